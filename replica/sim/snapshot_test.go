@@ -100,6 +100,10 @@ func (m *images) some(of map[string][]byte) string {
 
 const mostImage = 3 << 20
 
+// mergeEntries has the log take the entry of a merge, which may hold a whole extent. An entry may have half a segment, and a larger one fails the
+// log. An agent's segments have 16 MiB at least.
+func mergeEntries(o *replica.Options) { o.SegmentBytes = 2*mib + 256<<10 }
+
 func (m *images) write() {
 	path := m.some(m.files)
 	off, data := m.rng.IntN(mostImage-70000), make([]byte, 1+m.rng.IntN(60000))
@@ -266,7 +270,7 @@ func TestSim_Snapshots(t *testing.T) {
 				if seed%2 == 0 {
 					adjust = append(adjust, shortLog)
 				}
-				c := New(t, uint64(seed), 3, adjust...)
+				c := New(t, uint64(seed), 3, append(adjust, mergeEntries)...)
 				m := &images{c: c, t: t, rng: rng, vol: c.Volume("v"), files: map[string][]byte{"a": nil, "b": nil}, snaps: map[string]map[string][]byte{}}
 				for path := range m.files {
 					c.create(m.vol, path)
@@ -359,7 +363,7 @@ func TestCluster_SnapshotFullDisk(t *testing.T) {
 	for name, sizes := range map[string][3]int64{"one, to the last byte": {0, noByte, 0}, "all": {fullDisk, fullDisk, fullDisk}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := New(t, 7, 3)
+				c := New(t, 7, 3, mergeEntries)
 				m := &images{c: c, t: t, rng: rand.New(rand.NewPCG(7, 7)), vol: c.Volume("v"), files: map[string][]byte{"a": nil}, snaps: map[string]map[string][]byte{}}
 				c.create(m.vol, "a")
 				used := func() (bytes uint64) {

@@ -70,7 +70,9 @@ func (n *Node) mendFrom(ctx context.Context, g *replica, file volume.FileID, off
 		left, err := g.Volume.Mend(file, off, extent)
 		n.net.Free(extent)
 		if err != nil {
-			g.Fail(err)
+			if !errors.Is(err, volume.ErrUnsettled) {
+				g.Fail(err)
+			}
 			return false, group.ErrNotPrimary
 		}
 		if left == 0 {

@@ -71,6 +71,8 @@ type File interface {
 	// Truncate sets the size; growth is a hole.
 	Truncate(sizeBytes int64) error
 	// PunchHole makes [off, off+length) read as zeros and frees its blocks; the size stays.
+	// It must not begin at the file's end while another goroutine extends the file: ZFS turns
+	// such a punch into a truncation to the size that it saw (zpl_fallocate_common, zfs_freesp).
 	PunchHole(off, length int64) error
 	// Preallocate writes zeros over [0, sizeBytes), so that later writes there change no
 	// file-system metadata (an extent that is only reserved would).

@@ -107,27 +107,42 @@ func (f *memFile) write(p []byte, off int64) error {
 
 func (f *memFile) Truncate(sizeBytes int64) error {
 	return f.do("truncate", sizeBytes, 0, func() error {
-		n := f.node
-		if sizeBytes < n.size {
-			for b := range n.blocks {
-				if b*BlockBytes >= sizeBytes {
-					f.m.replace(n, b, nil)
-				}
-			}
-			if in := sizeBytes % BlockBytes; in > 0 && n.blocks[sizeBytes/BlockBytes] != nil {
-				clear(f.m.writable(n, sizeBytes/BlockBytes)[in:])
-			}
-		}
-		n.size = sizeBytes
+		f.truncate(sizeBytes)
 		return nil
 	})
 }
 
+func (f *memFile) truncate(sizeBytes int64) {
+	n := f.node
+	if sizeBytes < n.size {
+		for b := range n.blocks {
+			if b*BlockBytes >= sizeBytes {
+				f.m.replace(n, b, nil)
+			}
+		}
+		if in := sizeBytes % BlockBytes; in > 0 && n.blocks[sizeBytes/BlockBytes] != nil {
+			clear(f.m.writable(n, sizeBytes/BlockBytes)[in:])
+		}
+	}
+	n.size = sizeBytes
+}
+
+// PunchHole behaves as on ZFS: one that begins at the file's end truncates the file there, and so
+// removes what was appended while the hook ran.
 func (f *memFile) PunchHole(off, length int64) error {
-	return f.do("punch", off, length, func() error {
+	before, _ := f.Stat() // do reports a file that is dead
+	op, atEnd := "punch", off == before.SizeBytes
+	if atEnd {
+		op = "punchend"
+	}
+	return f.do(op, off, length, func() error {
 		n, end := f.node, off+length
 		if length == 0 {
 			return syscall.EINVAL // as fallocate(2)
+		}
+		if atEnd {
+			f.truncate(off)
+			return nil
 		}
 		for b := range n.blocks {
 			from, to := max(off, b*BlockBytes), min(end, (b+1)*BlockBytes)

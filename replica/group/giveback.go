@@ -2,10 +2,7 @@ package group
 
 import (
 	"context"
-	"errors"
 	"time"
-
-	"trinas/replica/volume"
 )
 
 // Room that snapshots have left behind comes back by entries of the primary (volume.Upkeep), one after the other. Guests are not to feel
@@ -19,17 +16,16 @@ const (
 // when something is in the way: it is to be called again. All who keep a volume with snapshots know these entries, also those that are off now.
 func (g *Group) GiveBack(ctx context.Context) {
 	v := g.view.Load()
-	for g.Serves(v) {
+	for g.Serves(v) && g.enterObjects() {
 		began := time.Now()
 		op, err := g.Volume.Upkeep()
+		g.leaveObjects()
 		switch bad := badBlock(err); {
 		case bad != nil:
 			if g.host.Mend(ctx, bad) != nil {
 				return
 			}
 			continue
-		case errors.Is(err, volume.ErrUnsettled):
-			return
 		case err != nil:
 			g.Fail(err)
 			return

@@ -116,30 +116,3 @@ func TestChanges(t *testing.T) {
 		knows("it cannot", c.ask(), read(0, 1), true)
 	})
 }
-
-// Goal: a resync waits for reads that are under way, and lets none in until it ends.
-func TestStill(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var s still
-		kept := false
-		for range 2 {
-			if !s.enter() {
-				t.Fatal("no read is let in")
-			}
-		}
-		go func() { s.keep(); kept = true }()
-		s.leave()
-		synctest.Wait()
-		if kept || s.enter() {
-			t.Error("a resync goes on beside a read, or a read begins while one waits")
-		}
-		s.leave()
-		synctest.Wait()
-		if !kept || s.enter() {
-			t.Error("a resync waits for nobody, or a read begins beside it")
-		}
-		if s.end(); !s.enter() {
-			t.Error("no read is let in after the resync")
-		}
-	})
-}

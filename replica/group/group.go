@@ -128,6 +128,8 @@ type Group struct {
 	majority     atomic.Uint64 // the room that a majority has, as leader
 	source       tableSource
 	resync       resyncState
+	readers      objectReaders
+	unsettled    chan struct{} // wakes settleLoop (1 buffered)
 	failure      atomic.Pointer[error]
 	count        counters
 	checkpointed atomic.Uint64   // index of the newest checkpoint made since the start
@@ -217,6 +219,7 @@ func Open(c Config) (*Group, error) {
 	}
 	g.store = &storage{Group: log.Group(id), sm: sm, redeem: g.redeem}
 	g.deposits.due = make(chan struct{}, 1)
+	g.unsettled = make(chan struct{}, 1)
 	g.proposed.init(int(opt.UnderWayBytes), g.diskTime)
 	g.queue.init()
 	g.reads.init()
@@ -304,7 +307,8 @@ func Open(c Config) (*Group, error) {
 	g.campaign.eager = alone
 	g.stopped.Go(g.applyLoop)
 	if g.Volume != nil {
-		g.stopped.Go(g.settle)
+		g.settleSoon()
+		g.stopped.Go(g.settleLoop)
 		g.stopped.Go(g.depositLoop)
 	}
 	g.post(event{call: func() {}}) // replay what is committed already

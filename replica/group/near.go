@@ -34,8 +34,6 @@ const (
 
 // near is what a member needs to read as a secondary.
 type near struct {
-	still still
-
 	grant  atomic.Pointer[held] // nil: there was none yet
 	asking atomic.Bool
 	again  atomic.Int64  // no grant is asked for before this moment of the group's clock
@@ -53,10 +51,9 @@ type held struct {
 // attributes in the result: other nodes change some of an image that they cannot write.
 func (g *Group) ReadNear(ctx context.Context, op *volume.Op, res *volume.Result) bool {
 	n := &g.near
-	if op.Kind != volume.Read || !n.still.enter() {
+	if op.Kind != volume.Read {
 		return false
 	}
-	defer n.still.leave()
 	grant := n.grant.Load() // before the fence is looked at, which is then as new as the grant
 	if !g.Volume.Alone(uint16(g.self), op.File, op.Gen) {
 		return false

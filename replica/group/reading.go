@@ -134,6 +134,12 @@ func badBlock(err error) *volume.BadBlock {
 
 // look queries the volume as it is. Damaged bytes are mended first, or refused.
 func (g *Group) look(ctx context.Context, op *volume.Op, res *volume.Result) error {
+	if op.Kind == volume.Read {
+		if !g.enterObjects() {
+			return ErrNotPrimary
+		}
+		defer g.leaveObjects()
+	}
 	r, err := g.Volume.Query(op)
 	for bad := badBlock(err); bad != nil; bad = badBlock(err) {
 		switch err := g.host.Mend(ctx, bad); {

@@ -170,18 +170,18 @@ func (g *Group) resyncVolume(index uint64) error {
 
 // resyncOnce is one try.
 func (g *Group) resyncOnce(index uint64) error {
-	g.near.still.keep()
-	defer g.near.still.end()
+	g.readers.exclude()
+	defer g.readers.admit()
 	table, err := g.fetchTable(index)
 	if err == nil {
 		err = g.saveCommit(g.Volume.LastReceipt())
 	}
 	if err == nil {
 		err = g.Volume.Restore(g.ctx, table, g.fetchObject, g.resync.progress)
+		g.settleSoon() // also after a failure: the log may bring the rest
 	}
 	if err == nil {
 		g.resync.end()
-		g.stopped.Go(g.settle)
 	}
 	return err
 }
@@ -345,41 +345,6 @@ func (g *Group) RenewTable(ctx context.Context) error {
 	case <-g.ctx.Done():
 		return ErrClosed
 	}
-}
-
-// settle finds out from which entry on this replica's objects are as old as its table: what the
-// primary has applied now. Whatever this node had applied before its restart, or has read of another's
-// objects, was committed by then.
-func (g *Group) settle() {
-	for try := 0; ; try++ {
-		if index, err := g.leaderIndex(); err == nil {
-			g.Volume.Settle(index)
-			return
-		}
-		select {
-		case <-time.After(min(retryFirst<<min(try, 10), time.Second)):
-		case <-g.ctx.Done():
-			return
-		}
-	}
-}
-
-func (g *Group) leaderIndex() (uint64, error) {
-	v := g.view.Load()
-	if v.Leader == g.self {
-		if err := g.readIndex(g.ctx, v); err != nil {
-			return 0, err
-		}
-		return g.applied.get(), nil
-	}
-	b, err := g.fromPrimary(g.ctx, binary.LittleEndian.AppendUint64([]byte{callIndex}, g.ID))
-	if err != nil {
-		return 0, err
-	}
-	if len(b) < answerHeadBytes+8 || b[0] != statusDone {
-		return 0, ErrNotPrimary
-	}
-	return binary.LittleEndian.Uint64(b[answerHeadBytes:]), nil
 }
 
 // Resyncs is the progress of a resync that is under way, else nil.

@@ -2,7 +2,6 @@ package group
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -72,6 +71,15 @@ func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volu
 	}
 }
 
+// awaitServing returns once this member leads and has applied the backlog of earlier terms, so that its table has all that was
+// acknowledged. Else ErrNotSent.
+func (g *Group) awaitServing(ctx context.Context) error {
+	if v := g.view.Load(); v.Leader != g.self || g.awaitUnder(ctx, v, v.readyAt) != nil {
+		return ErrNotSent
+	}
+	return nil
+}
+
 // complete adds to an operation what only the primary can say, and gives the entry for the log. enc is op encoded.
 func (g *Group) complete(ctx context.Context, op *volume.Op, enc []byte) (entry []byte, err error) {
 	changed := true
@@ -96,31 +104,31 @@ func (g *Group) complete(ctx context.Context, op *volume.Op, enc []byte) (entry 
 	return entry, nil
 }
 
-// fill reads what a write of parts of blocks needs of layers below (volume.Prepare); changed: op is to be encoded anew. Damaged bytes
-// are mended first; if nobody has the right ones the error is a *volume.BadBlock.
+// fill reads what a write of parts of blocks needs of layers below (volume.Prepare); changed: op is to be encoded again. Damaged bytes
+// are repaired first; if nobody has the right ones the error is a *volume.BadBlock.
 func (g *Group) fill(ctx context.Context, op *volume.Op) (changed bool, err error) {
+	if op.Fill == nil && (op.Offset%blockBytes == 0 && len(op.Data)%blockBytes == 0 || !g.Volume.Layered()) {
+		return false, nil // if a snapshot comes first, Apply answers EUNPREPARED
+	}
 	for {
-		v := g.view.Load()
+		// A table with a backlog from earlier terms shows bytes that may have been rolled back since.
+		if g.awaitServing(ctx) != nil || !g.enterObjects() {
+			return false, ErrNotSent
+		}
 		more, err := g.Volume.Prepare(op)
+		g.leaveObjects()
 		changed = changed || more
 		bad := badBlock(err)
 		switch {
 		case err == nil:
 			return changed, nil
-		case v.Leader != g.self:
-			return false, ErrNotSent
-		case bad != nil:
-			err = g.host.Mend(ctx, bad)
-		case errors.Is(err, volume.ErrUnsettled): // this leadership has just begun
-			err = g.awaitUnder(ctx, v, v.readyAt)
-		default:
+		case bad == nil:
 			g.Fail(err)
+			return false, ErrNotSent
 		}
-		switch {
-		case err == nil:
-		case badBlock(err) != nil:
+		if err := g.host.Mend(ctx, bad); badBlock(err) != nil && g.Leads() {
 			return false, err
-		default:
+		} else if err != nil {
 			return false, ErrNotSent
 		}
 	}

@@ -100,6 +100,13 @@ func (c *Cluster) machine() *machine {
 	for _, change := range c.adjust {
 		change(&m.opt)
 	}
+	applied := m.opt.Applied
+	m.opt.Applied = func(vol volume.ID, index uint64, kind volume.Kind, digest func(bool) ([32]byte, error)) {
+		if applied != nil {
+			applied(vol, index, kind, digest)
+		}
+		m.trouble.delayApply()
+	}
 	c.mu.Lock()
 	c.nodes = append(c.nodes, m)
 	c.mu.Unlock()

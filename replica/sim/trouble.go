@@ -6,6 +6,7 @@ import (
 	"syscall"
 	"time"
 
+	"trinas/replica/disk"
 	"trinas/replica/group"
 )
 
@@ -22,12 +23,68 @@ type trouble struct {
 	hangs    chan struct{} // if not nil the disk hangs from the next write of an object on, until it is closed
 	hanging  bool          // it does
 	standing chan struct{} // everything waits; closed when it goes on
+
+	// Virtual time stops while a goroutine waits for a mutex, so these delays come where Apply's is free.
+	apply       time.Duration // after each entry that a replica has applied
+	partialRead time.Duration // of a read of an object that begins within a block
+
+	deposits delayedDeposits
+}
+
+// delayedDeposits lets the worst interleaving happen on ZFS: a deposit that is in flight lands in the middle of a punch at an object's end. A
+// disk has one deposit in flight at a time.
+type delayedDeposits struct {
+	mu            sync.Mutex
+	hurry, landed chan struct{} // of the one that is in flight; nil: there is none
+}
+
+func (d *delayedDeposits) delay(by time.Duration) {
+	hurry := make(chan struct{}, 1)
+	d.mu.Lock()
+	d.hurry, d.landed = hurry, make(chan struct{})
+	d.mu.Unlock()
+	select {
+	case <-time.After(by):
+	case <-hurry:
+	}
+}
+
+func (d *delayedDeposits) land() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.landed != nil {
+		close(d.landed)
+	}
+	d.hurry, d.landed = nil, nil
+}
+
+func (d *delayedDeposits) inFlight() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.landed != nil
+}
+
+// rush returns when the deposit in flight, if any, has been written.
+func (d *delayedDeposits) rush() {
+	d.mu.Lock()
+	hurry, landed := d.hurry, d.landed
+	d.mu.Unlock()
+	select {
+	case hurry <- struct{}{}:
+	default:
+		return
+	}
+	select {
+	case <-landed:
+	case <-time.After(time.Second): // its write has failed
+	}
 }
 
 // hook is for disk.Mem.OnOp.
-func (t *trouble) hook(op, name string, _, _ int64) error {
+func (t *trouble) hook(op, name string, off, n int64) error {
 	t.mu.Lock()
 	delay, deposit, write, open, standing := t.sync, t.deposit, t.write, t.open, t.standing
+	partialRead := t.partialRead
 	isVotes := strings.HasPrefix(name, group.VotesFile) // what a witness has for a log
 	isLog := strings.HasPrefix(name, "log/") || isVotes
 	var err error
@@ -52,15 +109,32 @@ func (t *trouble) hook(op, name string, _, _ int64) error {
 		time.Sleep(delay)
 	}
 	if deposit > 0 && op == "writesync" && !isLog {
-		time.Sleep(deposit)
+		t.deposits.delay(deposit)
+	}
+	if op == "sync" && n > 0 && !isLog {
+		t.deposits.land()
 	}
 	if write > 0 && op == "write" && !isLog {
 		time.Sleep(write)
+	}
+	if op == "punchend" {
+		t.deposits.rush()
+	}
+	if op == "read" && off%disk.BlockBytes != 0 && strings.Contains(name, "/objects/") {
+		time.Sleep(partialRead)
 	}
 	if open > 0 && op == "open" && !isLog {
 		time.Sleep(open)
 	}
 	return err
+}
+
+// delayApply is called after each entry that the node's replicas apply.
+func (t *trouble) delayApply() {
+	t.mu.Lock()
+	delay := t.apply
+	t.mu.Unlock()
+	time.Sleep(delay)
 }
 
 func (t *trouble) pause() {
@@ -98,5 +172,6 @@ func (t *trouble) fails() bool {
 func (t *trouble) clear() {
 	t.set(func(t *trouble) {
 		t.sync, t.log, t.read, t.objects, t.write, t.open, t.deposit = 0, false, "", nil, 0, 0, 0
+		t.apply, t.partialRead = 0, 0
 	})
 }

@@ -8,7 +8,6 @@ import (
 	"hash/crc32"
 	"io"
 	"io/fs"
-	"math"
 	"time"
 
 	"trinas/replica/disk"
@@ -339,7 +338,7 @@ func joinChunks(b []byte) ([]byte, error) {
 // commit index covers.
 func Open(fsys disk.FS, opt Options) (*Volume, error) {
 	opt = opt.withDefaults()
-	v := &Volume{fs: fsys, opt: opt, gate: make(chan struct{}, 1), settled: math.MaxUint64}
+	v := &Volume{fs: fsys, opt: opt, gate: make(chan struct{}, 1), consistency: consistency{from: unknownIndex}}
 	path := fsys.Path(checkpointFile)
 	image, err := readImage(fsys, checkpointFile)
 	if errors.Is(err, fs.ErrNotExist) {

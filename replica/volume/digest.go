@@ -38,7 +38,7 @@ func (v *Volume) digestObject(h hash.Hash, id ObjectID, x *extents, buf []byte) 
 	for _, l := range x.leaves {
 		for i := range l.ext {
 			off, p := uint64(l.ext[i].num)*ExtentBytes, buf
-			got, missing, err := v.objects.readAt(id, p, int64(off), v.whole())
+			got, missing, err := v.objects.readAt(id, p, int64(off), v.Consistent())
 			if err != nil {
 				return err
 			}

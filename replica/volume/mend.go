@@ -27,12 +27,15 @@ func isBad(err error) bool {
 
 // Mend brings an extent, as another replica has it, into the blocks of this one whose checksums are wrong: those blocks
 // that have the right ones, so that it does not matter how new the other's are. left is how many blocks are damaged still.
-// An error is final: this replica is broken.
+// An error other than ErrUnsettled is final: this replica is broken.
 func (v *Volume) Mend(id FileID, off uint64, extent []byte) (left int, err error) {
 	v.applyMu.Lock()
 	defer v.applyMu.Unlock()
 	if err := v.broken(); err != nil {
 		return 0, err
+	}
+	if !v.Consistent() {
+		return 0, ErrUnsettled // a resync has begun since the read, and may be writing the same block
 	}
 	o, err := v.objects.acquire(id, false)
 	if errors.Is(err, fs.ErrNotExist) {

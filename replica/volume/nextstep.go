@@ -96,8 +96,14 @@ func (v *Volume) nextStep() (op *Op, parts []part, more bool) {
 // nextMerge is nextStep for a layer that is to be one with what lies below it. An extent that a guest writes to all the time is
 // left for later: each goes its turn.
 func (v *Volume) nextMerge(up *layer) (op *Op, parts []part) {
+	unites := up.reach == wholeReach && up.ext.blocks == 0 && up.zeros.blocks == 0
+	if low := up.below; unites && up.file != nil && low.below != nil && low.moved < up.moved {
+		// unite gives the file's top the lower layer's moved. An older one would admit a Fill that was read before a rollback
+		// (layer.complete). A Trim that frees nothing raises it, and does so on replicas of every version alike.
+		return &Op{Kind: Trim, File: low.id, Offset: MaxFileBytes}, nil
+	}
 	op = &Op{Kind: Merge, File: up.id, Verifier: v.applied, Data: make([]byte, bitmapBytes, bitmapBytes+ExtentBytes)}
-	if up.reach < wholeReach || up.ext.blocks == 0 && up.zeros.blocks == 0 {
+	if up.reach < wholeReach || unites {
 		return op, nil // the table is all that it takes
 	}
 	at := &v.upkeepAt

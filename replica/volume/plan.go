@@ -144,7 +144,7 @@ func (v *Volume) planWrite(e Entry, r reach) *Deposit {
 	v.mu.RLock()
 	defer v.mu.RUnlock()
 	in := v.target(op)
-	if in == nil || v.applied < v.settled || op.Fill != nil || r.off%disk.BlockBytes != 0 || r.end%disk.BlockBytes != 0 {
+	if in == nil || !v.consistent() || op.Fill != nil || r.off%disk.BlockBytes != 0 || r.end%disk.BlockBytes != 0 {
 		return nil
 	}
 	id, x := in.object(), in.blocks()

@@ -118,14 +118,14 @@ func (v *Volume) look(find func() []part, read func([]part, bool) (*part, error)
 
 func (v *Volume) lookOnce(find func() []part, read func([]part, bool) (*part, error), last bool) (again bool, err error) {
 	v.mu.RLock()
-	parts, whole, failure := find(), v.applied >= v.settled, v.failure
+	parts, consistent, failure := find(), v.consistent(), v.failure
 	v.mu.RUnlock()
 	switch {
 	case failure != nil:
 		return false, failure
 	case len(parts) == 0:
 		return false, nil
-	case !whole:
+	case !consistent:
 		return false, ErrUnsettled
 	}
 	lacks, err := read(parts, true)

@@ -215,14 +215,14 @@ func (v *Volume) readOnce(op *Op, r *Result, keepLock bool) (again bool, err err
 	if in.top != nil {
 		return v.readLayers(in, op, r, want, keepLock)
 	}
-	shrinks, whole := in.shrinks, v.applied >= v.settled
+	shrinks, check := in.shrinks, v.consistent()
 	var few [4]Run
 	holes := in.ext.holes(few[:0], op.Offset, op.Offset+uint64(want))
 	if !keepLock {
 		v.mu.RUnlock()
 	}
 	buf := slices.Grow(op.Data[:0], want)[:want]
-	got, missing, err := v.objects.readAt(in.id, buf, int64(op.Offset), whole)
+	got, missing, err := v.objects.readAt(in.id, buf, int64(op.Offset), check)
 	var suspect *BadBlock // which is given out all the same
 	if v.opt.Rescue != nil {
 		if suspect, _ = errors.AsType[*BadBlock](err); suspect != nil {

@@ -14,12 +14,12 @@ import (
 func (v *Volume) readLayers(in *inode, op *Op, r *Result, want int, keepLock bool) (again bool, err error) {
 	var few [8]part
 	parts := in.top.parts(few[:0], op.Offset, op.Offset+uint64(want))
-	shrinks, whole := in.shrinks, v.applied >= v.settled
+	shrinks, check := in.shrinks, v.consistent()
 	if !keepLock {
 		v.mu.RUnlock()
 	}
 	buf := slices.Grow(op.Data[:0], want)[:want]
-	lacks, err := v.readParts(parts, buf, whole)
+	lacks, err := v.readParts(parts, buf, check)
 	if !keepLock {
 		v.mu.RLock()
 	}

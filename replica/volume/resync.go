@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"math"
 	"strconv"
 
@@ -17,9 +16,6 @@ import (
 // table: whoever restores then applies the log from the table's index on, at least to the entry
 // that was the newest when the last object was read, and answers no query before. Replaying over a
 // newer object ends in the same state (DESIGN.md), exactly as after a crash.
-
-// unfinishedFile is there while objects are being overwritten that the checkpoint does not know.
-const unfinishedFile = "resyncing"
 
 // Image gives the volume's table, as a checkpoint holds it, and the index that it is at.
 func (v *Volume) Image() (image []byte, index uint64, err error) {
@@ -47,10 +43,10 @@ func (v *Volume) ReadObject(id FileID, off uint64, p []byte) error {
 	if off > math.MaxInt64-uint64(len(p)) {
 		return fmt.Errorf("read object %d: offset %d is past every end", id, off)
 	}
-	_, _, err := v.objects.readAt(id, p, int64(off), v.whole())
+	_, _, err := v.objects.readAt(id, p, int64(off), v.Consistent())
 	if isBad(err) {
 		v.applyMu.Lock()
-		_, _, err = v.objects.readAt(id, p, int64(off), v.whole())
+		_, _, err = v.objects.readAt(id, p, int64(off), v.Consistent())
 		v.applyMu.Unlock()
 	}
 	if err != nil && !isBad(err) {
@@ -67,7 +63,8 @@ type Fetch func(ctx context.Context, id FileID, off uint64, p []byte) error
 // fetches the allocated blocks of extents that changed after Applied; holes stay holes. progress
 // is told bytes fetched and bytes in all. It returns once all of it is durable. No entry may be
 // applied or stored meanwhile, and the log must keep no receipt behind the image. When fetch fails or ctx ends it may be called again, with another image: the
-// volume is as before but for newer bytes in objects, which the next call fetches again.
+// volume is as before but for newer bytes in objects, which the next call fetches again. In either case the replica is not consistent
+// afterwards, and Unfinished, until BeginSettle and FinishResync.
 func (v *Volume) Restore(ctx context.Context, image []byte, fetch Fetch, progress func(done, total uint64)) error {
 	next := &Volume{}
 	if at, err := decodeImage(next, image); err != nil {
@@ -86,8 +83,8 @@ func (v *Volume) Restore(ctx context.Context, image []byte, fetch Fetch, progres
 	if err := v.broken(); err != nil {
 		return err
 	}
-	v.unsettle()
-	if err := replaceMark(v.fs); err != nil {
+	defer v.endResync()
+	if err := v.beginResync(); err != nil {
 		return v.fail(fmt.Errorf("resync: %w", err))
 	}
 	r := &restoring{v: v, next: next, fetch: fetch, progress: progress, since: v.applied}
@@ -99,30 +96,12 @@ func (v *Volume) Restore(ctx context.Context, image []byte, fetch Fetch, progres
 	}
 	err := v.replaceCheckpoint(ctx, next.table.imageVersion(), image, next.applied)
 	if err == nil {
-		err = errors.Join(v.adopt(next), r.sweep(), v.fs.Remove(unfinishedFile), v.fs.SyncDir("."))
+		err = errors.Join(v.adopt(next), r.sweep())
 	}
 	if err != nil {
 		return v.stopped(ctx, "resync", err)
 	}
 	return nil
-}
-
-// Unfinished reports that a resync of this replica has begun and not ended: its files hold bytes
-// of different times until it is repeated.
-func (v *Volume) Unfinished() (bool, error) {
-	_, err := v.fs.Stat(unfinishedFile)
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
-	}
-	return err == nil, err
-}
-
-func replaceMark(fsys disk.FS) error {
-	file, err := fsys.Open(unfinishedFile, disk.Create)
-	if err != nil {
-		return err
-	}
-	return errors.Join(file.Sync(), file.Close(), fsys.SyncDir("."))
 }
 
 // adopt takes next's state over.

@@ -29,7 +29,7 @@ import (
 // A write notes checksums in memory and never waits for them. They go to their file when more than half of what is in memory
 // is dirty, and before a sync of the object counts: as the object's bytes, they are durable with the checkpoint, or done again
 // by the log. Reads take no lock that keeps writes out, so a write may come between bytes and checksum: only what is wrong again
-// with Apply kept out counts. Until the replica has settled (Settle) nothing is checked: objects may be newer than their checksums.
+// with Apply kept out counts. Until the replica is consistent nothing is checked: objects may be newer than their checksums.
 const (
 	sumsDir   = "sums"
 	sumBytes  = 4
@@ -38,12 +38,12 @@ const (
 
 // sums is what the objects of a volume share for their checksums.
 type sums struct {
-	fs      disk.FS
-	epoch   uint64      // of the files of checksums that count (sumsmark.go)
-	most    int         // pages in memory, about; half of them may be dirty
-	settled func() bool // objects are as old as the table
-	any     atomic.Bool // an object has a file of checksums, or had: a volume of small files is spared looking for them
-	swept   bool        // what earlier runs have left over is gone; guarded by Volume.gate
+	fs         disk.FS
+	epoch      uint64      // of the files of checksums that count (sumsmark.go)
+	most       int         // pages in memory, about; half of them may be dirty
+	consistent func() bool // Volume.Consistent
+	any        atomic.Bool // an object has a file of checksums, or had: a volume of small files is spared looking for them
+	swept      bool        // what earlier runs have left over is gone; guarded by Volume.gate
 
 	mu           sync.Mutex // guards below, and the pages of all objects; not held across I/O
 	clean, dirty list.List  // of *sumPage, most recently used first
@@ -244,7 +244,7 @@ func (f *summedFile) partly(p []byte, off int64) (uint32, error) {
 	if err != nil {
 		return 0, err
 	}
-	damaged := had != 0 && had != sumOf(b[:]) && f.of.settled()
+	damaged := had != 0 && had != sumOf(b[:]) && f.of.consistent()
 	copy(b[off%disk.BlockBytes:], p)
 	sum := sumOf(b[:])
 	if damaged {
@@ -262,8 +262,14 @@ func (f *summedFile) sum(off int64) (sum uint32, err error) {
 	return sum, err
 }
 
+// PunchHole never punches at or past the object's end, which a deposit may be moving meanwhile (disk.File.PunchHole). Only the caller
+// makes objects shorter, so a punch that begins before the end still does when the file system looks.
 func (f *summedFile) PunchHole(off, length int64) error {
-	if err := f.File.PunchHole(off, length); err != nil {
+	info, err := f.File.Stat()
+	if err == nil && off < info.SizeBytes {
+		err = f.File.PunchHole(off, length)
+	}
+	if err != nil {
 		return err
 	}
 	return f.useBlocks(off, off+length, func(_ int64, sums []uint32) bool {

@@ -203,7 +203,8 @@ func (v *Volume) moveDown(index uint64, up *layer, op *Op, r *Result) error {
 	return v.punch(up.id, full)
 }
 
-// unite has who uses up, which is empty, use the object below it instead.
+// unite has who uses up, which is empty, use the object below it instead. nextMerge has made sure that this does not lower
+// moved where a Fill depends on it.
 func (v *Volume) unite(up *layer) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"math"
 	"slices"
 
 	"trinas/replica/disk"
@@ -115,32 +114,6 @@ func (c *comparison) leave(id FileID, from, to uint64) {
 	}
 }
 
-// Settle says that objects are not newer than the table from index on: every entry that was ever
-// applied here is at or before it, or was when an object was read elsewhere. Before, digests are
-// Unsettled.
-func (v *Volume) Settle(index uint64) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.settled = min(v.settled, index)
-}
-
-// whole reports whether objects are not newer than the table, so that checksums must be right.
-func (v *Volume) whole() bool {
-	v.mu.RLock()
-	defer v.mu.RUnlock()
-	return v.applied >= v.settled
-}
-
-// unsettle ends comparing until the next Settle.
-func (v *Volume) unsettle() {
-	v.applyMu.Lock()
-	defer v.applyMu.Unlock()
-	v.comparison.wait()
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.settled = math.MaxUint64
-}
-
 // Compared waits for the digest of the entry at index, which has been applied. ErrNoDigest.
 func (v *Volume) Compared(ctx context.Context, index uint64) (Digest, error) {
 	v.mu.RLock()
@@ -196,7 +169,7 @@ func (v *Volume) remembered(c *comparison) {
 func (v *Volume) verifyRange(index uint64, op *Op) {
 	c := &comparison{done: make(chan struct{})}
 	c.digest.Index = index
-	c.digest.Unsettled = index <= v.settled
+	c.digest.Unsettled = !v.Consistent()
 	v.choose(c, op)
 	v.comparison.wait() // whoever proposes these waits for one before the next
 	v.comparison = c

@@ -117,9 +117,10 @@ type Volume struct {
 	applied uint64
 	term    uint64
 	failure error         // sticky: why this replica is broken, or ErrClosed
-	settled uint64        // objects may be newer than the table at indexes up to this one (Settle)
 	digests []*comparison // the last maxDigests entries that compare, the newest last
 	note    note
+
+	consistency consistency
 }
 
 // Info gives what the volume was made with.

@@ -26,8 +26,8 @@ func (c *cli) rescueCommand() *cobra.Command {
 		Use:   "rescue",
 		Short: "Read a stopped node's data directory, without cluster or agent",
 		Long: "Reads the data directory of a node whose agent is stopped. The directory is never changed, and may\n" +
-			"be on a disk that is mounted read-only. Shown is what the node knew to be committed; a node that was\n" +
-			"behind may hold less than the cluster had.",
+			"be on a disk that is mounted read-only. Shown is what the node knew to be committed, and later log\n" +
+			"entries as far as it may have applied them. A node that was behind may hold less than the cluster had.",
 		Args: cobra.NoArgs,
 		RunE: help,
 	}
@@ -63,13 +63,25 @@ func (f *rescueFlags) warn(v *rescue.Volume) {
 		_ = f.errOut.say("trinas: volume directory %s cannot be read: %v; use another node's directory if there is one\n", v.Dir, v.Err)
 	case f.opt.WithoutLog:
 		_ = f.errOut.say("trinas: volume %s is shown as of its checkpoint at entry %d, without the log: "+
-			"bytes of files may be newer than their sizes and names\n", v.Name, v.Checkpoint)
-	case v.Uncommitted() > 0 && f.opt.Uncommitted:
+			"later writes are missing, or are in files whose sizes and names are older\n", v.Name, v.Checkpoint)
+	default:
+		f.warnUncommitted(v)
+	}
+}
+
+func (f *rescueFlags) warnUncommitted(v *rescue.Volume) {
+	switch shown := v.Applied - v.Committed; {
+	case shown == 0:
+	case f.opt.Uncommitted:
 		_ = f.errOut.say("trinas: volume %s is shown with the log's last %d entries, which this node did not know to "+
-			"be committed: the cluster may have dropped or replaced them\n", v.Name, v.Uncommitted())
-	case v.Uncommitted() > 0:
+			"be committed: the cluster may have dropped or replaced them\n", v.Name, shown)
+	default:
+		_ = f.errOut.say("trinas: volume %s is shown with %d entries that the log does not record as committed, because "+
+			"this node may have applied them to its files already\n", v.Name, shown)
+	}
+	if hidden := v.Last - v.Applied; hidden > 0 {
 		_ = f.errOut.say("trinas: volume %s: the log's last %d entries are not shown, since this node did not know "+
-			"them to be committed: look at the other nodes' directories too, or add --uncommitted\n", v.Name, v.Uncommitted())
+			"them to be committed. They may have been acknowledged: look at the other nodes' directories too, or add --uncommitted\n", v.Name, hidden)
 	}
 }
 
@@ -172,8 +184,9 @@ func (f *rescueFlags) copyCommand() *cobra.Command {
 			"Zeros become holes. Mode, times and, for root, owners are kept. Nothing is overwritten. No\n" +
 			"symbolic link may lead to DEST: an earlier copy may have made it, to where a user of the volume wanted.\n\n" +
 			"A file that cannot be read whole does not hinder the others: what can be read of it gets a name that ends\n" +
-			"in " + rescue.DamagedSuffix + ", with zeros for the rest, and the exit status is not 0. A file with bytes that\n" +
-			"the disk has changed, as far as checksums tell, is copied as it is, and named.",
+			"in " + rescue.DamagedSuffix + ", with zeros for the rest. Bytes that do not match their checksums, and the files\n" +
+			"of a replica whose resync is unfinished, are copied as they are. In all these cases the command names the\n" +
+			"files and their byte ranges, and the exit status is not 0.",
 		Args: cobra.ExactArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, err := f.open(args[0])
@@ -199,19 +212,43 @@ func (f *rescueFlags) copyCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			words := fmt.Sprintf("Copied %d files, %s, in %s.\n", cp.Files, text.Bytes(cp.DataBytes), time.Since(began).Round(time.Millisecond))
-			if cp.SkippedFiles > 0 {
-				words += fmt.Sprintf("Left out %d files.\n", cp.SkippedFiles)
-			}
-			result := map[string]any{"files": cp.Files, "bytes": cp.DataBytes, "skipped": cp.SkippedFiles, "damaged": cp.DamagedFiles}
-			err = f.print(shown{result, func() string { return words }})
-			if err == nil && cp.DamagedFiles > 0 {
-				err = fmt.Errorf("%d files cannot be read whole: what can be read of them is at their names with %s behind, with zeros for the rest; "+
-					"use another node's directory if there is one", cp.DamagedFiles, rescue.DamagedSuffix)
-			}
-			return err
+			return f.reportCopy(cp, time.Since(began))
 		},
 	}
+}
+
+// reportCopy prints the outcome of a copy. It fails unless all of it is known to be right.
+func (f *rescueFlags) reportCopy(cp *rescue.Copier, took time.Duration) error {
+	why := "they do not match their checksums"
+	if cp.Volume.Unfinished {
+		why = "the replica's resync is unfinished"
+	}
+	for _, d := range cp.Doubtful {
+		if len(d.Unverified) > 0 {
+			_ = f.errOut.say("trinas: %s: %s may be wrong: %s\n", d.Path, d.Unverified, why)
+		}
+	}
+	words := fmt.Sprintf("Copied %d files, %s, in %s.\n", cp.Files, text.Bytes(cp.DataBytes), took.Round(time.Millisecond))
+	if cp.SkippedFiles > 0 {
+		words += fmt.Sprintf("Left out %d files.\n", cp.SkippedFiles)
+	}
+	result := map[string]any{"files": cp.Files, "bytes": cp.DataBytes, "skipped": cp.SkippedFiles, "damaged": cp.DamagedFiles,
+		"doubtful": append([]rescue.DoubtfulFile{}, cp.Doubtful...)}
+	if err := f.print(shown{result, func() string { return words }}); err != nil {
+		return err
+	}
+	next := "use another node's directory if there is one"
+	if cp.Volume.Applied < cp.Volume.Last {
+		next = "add --uncommitted, or " + next
+	}
+	switch {
+	case cp.DamagedFiles > 0:
+		return fmt.Errorf("%d files cannot be read whole: what can be read of them is at their names with %s behind, with zeros for the rest; %s",
+			cp.DamagedFiles, rescue.DamagedSuffix, next)
+	case len(cp.Doubtful) > 0:
+		return fmt.Errorf("%d files were copied with bytes that may be wrong; %s", len(cp.Doubtful), next)
+	}
+	return nil
 }
 
 // progressLine is one line on a terminal that is written over and over; elsewhere nothing.

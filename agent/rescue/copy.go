@@ -1,18 +1,15 @@
 package rescue
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"syscall"
 
-	"trinas/replica/disk"
+	"trinas/replica/text"
 	"trinas/replica/volume"
 )
 
@@ -32,11 +29,17 @@ type Copier struct {
 	DataBytes    uint64 // of regular files, with their holes
 	SkippedFiles int
 	DamagedFiles int
+	Doubtful     []DoubtfulFile // copies that may be wrong, damaged ones included
 
 	into  *destination
 	links map[volume.FileID]string // first copy of a file that has several names, from the destination
 	lost  map[volume.FileID]string // the same of one that cannot be read whole
-	buf   []byte
+}
+
+// DoubtfulFile is a file whose copy is not known to be right in all ranges.
+type DoubtfulFile struct {
+	Path text.Name `json:"path"`
+	Doubts
 }
 
 // DamagedSuffix is what the names of copies end in that lack something.
@@ -59,7 +62,6 @@ func (c *Copier) Copy(ctx context.Context, name, dest string) error {
 	}
 	defer c.into.Close()
 	c.links, c.lost = map[volume.FileID]string{}, map[volume.FileID]string{}
-	c.buf = make([]byte, volume.MaxIOBytes)
 	return c.copy(ctx, attr, name, dest)
 }
 
@@ -180,82 +182,23 @@ func (c *Copier) regular(ctx context.Context, attr volume.Attr, name, dest strin
 	return lost, c.into.Rename(dest, dest+DamagedSuffix)
 }
 
-// bytes copies what a file has, hole by hole: one of 10 TiB with 1 GiB of data takes as long as 1 GiB. lost says what cannot be read.
+// bytes copies a file's data, and reports its doubtful ranges. lost says what cannot be read.
 func (c *Copier) bytes(ctx context.Context, attr volume.Attr, name string, out *os.File) (lost, err error) {
 	if err := out.Truncate(int64(attr.SizeBytes)); err != nil {
 		return nil, err
 	}
-	var missing uint64
-	for off := uint64(0); ; {
-		start, end, errno := c.Volume.replica.NextData(attr.File, attr.Gen, off)
-		if errno != volume.OK {
-			return nil, fmt.Errorf("copy of %s: %w", name, syscall.Errno(errno))
-		}
-		if end == 0 {
-			break
-		}
-		n, first, err := c.run(ctx, attr, name, out, start, end)
-		if err != nil {
-			return nil, err
-		}
-		missing, lost = missing+n, cmp.Or(lost, first)
-		off = end
-		c.progress(name, off, attr.SizeBytes)
+	doubts, err := c.Volume.Extract(ctx, attr, name, out, func(done uint64) { c.progress(name, done, attr.SizeBytes) })
+	if err != nil {
+		return nil, err
 	}
 	c.progress(name, attr.SizeBytes, attr.SizeBytes)
+	missing := doubts.Lost.bytes()
 	c.DataBytes += attr.SizeBytes - missing
+	if len(doubts.Lost)+len(doubts.Unverified) > 0 {
+		c.Doubtful = append(c.Doubtful, DoubtfulFile{text.Name(name), doubts})
+	}
 	if missing > 0 {
-		return fmt.Errorf("%d of %d bytes cannot be read, the first because of: %w", missing, attr.SizeBytes, lost), nil
+		return fmt.Errorf("%d of %d bytes cannot be read (%s), the first because of: %w", missing, attr.SizeBytes, doubts.Lost, doubts.cause), nil
 	}
 	return nil, nil
-}
-
-// run copies the bytes from start to end, of one extent at most: at once, or block by block when that fails. missing is how much
-// cannot be read, the first of it because of lost.
-func (c *Copier) run(ctx context.Context, attr volume.Attr, name string, out *os.File, start, end uint64) (missing uint64, lost, err error) {
-	piece := end - start
-	for off := start; off < end; {
-		if err := ctx.Err(); err != nil {
-			return 0, nil, fmt.Errorf("copy of %s: %w", name, err)
-		}
-		want := min(piece, end-off)
-		n, err := c.Volume.readAt(attr, name, c.buf[:want], int64(off))
-		switch {
-		case err == nil:
-			if err := writeSparse(out, c.buf[:n], int64(off)); err != nil {
-				return 0, nil, err
-			}
-		case want > disk.BlockBytes:
-			piece = disk.BlockBytes
-			continue
-		default:
-			missing, lost = missing+want, cmp.Or(lost, err)
-		}
-		off += want
-	}
-	return missing, lost, nil
-}
-
-// writeSparse writes p at off, but leaves out blocks of zeros: the file is new and has its size,
-// so they read as zeros.
-func writeSparse(out io.WriterAt, p []byte, off int64) error {
-	var zeros [disk.BlockBytes]byte
-	start := 0 // of the run of blocks that has to be written
-	for at := 0; at < len(p); at += disk.BlockBytes {
-		end := min(at+disk.BlockBytes, len(p))
-		if !bytes.Equal(p[at:end], zeros[:end-at]) {
-			continue
-		}
-		if start < at {
-			if _, err := out.WriteAt(p[start:at], off+int64(start)); err != nil {
-				return err
-			}
-		}
-		start = end
-	}
-	if start < len(p) {
-		_, err := out.WriteAt(p[start:], off+int64(start))
-		return err
-	}
-	return nil
 }

@@ -63,7 +63,10 @@ func (b backend) Do(_ context.Context, id volume.ID, op *volume.Op, res *volume.
 	}
 	op.Cred = volume.Cred{}
 	var err error
-	if *res, err = v.replica.Query(op); err != nil {
+	if *res, err = v.replica.Query(op); err == nil && op.Kind == volume.Read && res.Count > 0 {
+		_, err = v.inspect(op.File, op.Gen, op.Offset, op.Offset+uint64(res.Count))
+	}
+	if err != nil {
 		*res = volume.Result{Err: volume.EIO}
 	}
 	res.Access &^= changes

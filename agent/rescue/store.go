@@ -1,7 +1,7 @@
 // Package rescue reads a stopped node's data directory with no cluster and no agent: it lists,
 // copies out and serves what the node's replicas hold. It must never change the directory: what
 // replaying the log writes stays in an overlay. It must never pass off as committed what is not
-// known to be.
+// known to be, nor as a file's bytes what may not be.
 //
 // Floor 5.
 package rescue
@@ -17,12 +17,9 @@ import (
 	"strconv"
 	"sync"
 
-	"go.etcd.io/raft/v3/raftpb"
-
 	"trinas/agent/datadir"
 	"trinas/replica"
 	"trinas/replica/disk"
-	"trinas/replica/group"
 	"trinas/replica/volume"
 	"trinas/replica/wal"
 )
@@ -33,7 +30,7 @@ type Options struct {
 	// committed: the cluster may have refused them to their clients, or replaced them.
 	Uncommitted bool
 	// WithoutLog reads the last checkpoints alone, for a log that is damaged. Files then have
-	// the names, sizes and owners of the checkpoint, over bytes that may be newer.
+	// the names, sizes and owners of the checkpoint, over bytes that may be newer or gone.
 	WithoutLog bool
 	// Scratch is the directory for changed blocks, at most about as many bytes as the log has.
 	// "": the system's directory for temporary files.
@@ -63,8 +60,10 @@ type Volume struct {
 	Applied    uint64 // log index that is shown
 	Files      uint64
 	UsedBytes  uint64
-	Unfinished bool // a resync of this replica stopped half-way
-	replica    *volume.Volume
+	Unfinished bool // a resync of this replica stopped half-way, or before the log behind it had arrived
+
+	mayLackBlocks bool // entries that are not shown may have freed blocks of the files that are
+	replica       *volume.Volume
 }
 
 // Uncommitted is how many entries the node holds beyond what it knew to be committed.
@@ -75,25 +74,34 @@ func (v *Volume) Uncommitted() uint64 {
 	return v.Last - v.Committed
 }
 
-// Open locks dir against agents, opens its log and replays every volume's committed entries over
-// its checkpoint. A volume that cannot be read has Err set and does not hinder the others.
+// Open locks dir against agents, opens its log and replays over every volume's checkpoint the
+// entries that are committed or may have been applied. A volume that cannot be read has Err set and does not hinder the others.
 func Open(dir string, opt Options) (*Store, error) {
-	s := &Store{Dir: dir}
-	if err := s.open(opt); err != nil {
+	lock, err := datadir.Shared(dir)
+	if errors.Is(err, datadir.ErrInUse) {
+		return nil, fmt.Errorf("%w: an agent runs on it: stop it first (systemctl stop trinas.socket trinas.service)", err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	s, err := OpenFS(disk.OS(dir), opt)
+	if err != nil {
+		return nil, errors.Join(err, lock.Release())
+	}
+	s.Dir, s.lock = dir, lock
+	return s, nil
+}
+
+// OpenFS is Open of a data directory that no agent can be using.
+func OpenFS(base disk.FS, opt Options) (*Store, error) {
+	s := &Store{Dir: base.Path(".")}
+	if err := s.open(base, opt); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 	return s, nil
 }
 
-func (s *Store) open(opt Options) error {
-	var err error
-	if s.lock, err = datadir.Shared(s.Dir); err != nil {
-		if errors.Is(err, datadir.ErrInUse) {
-			return fmt.Errorf("%w: an agent runs on it: stop it first (systemctl stop trinas)", err)
-		}
-		return err
-	}
-	base := disk.OS(s.Dir)
+func (s *Store) open(base disk.FS, opt Options) (err error) {
 	if m, _ := replica.Inspect(base); m.Witness { // whatever else is wrong with a directory, its volumes may be read
 		return fmt.Errorf("%s is that of witness %s, which has no data of volumes: rescue them on a node with data", s.Dir, m.Node)
 	}
@@ -116,7 +124,7 @@ func (s *Store) open(opt Options) error {
 	}
 	for _, name := range names {
 		v := &Volume{Dir: name}
-		if err := v.open(s, opt); err != nil {
+		if err := v.open(s, base, opt); err != nil {
 			v.Err = err
 		}
 		s.volumes = append(s.volumes, v)
@@ -125,7 +133,7 @@ func (s *Store) open(opt Options) error {
 	return nil
 }
 
-func (v *Volume) open(s *Store, opt Options) error {
+func (v *Volume) open(s *Store, base disk.FS, opt Options) error {
 	n, err := strconv.ParseUint(v.Dir, 16, 64)
 	id := volume.ID(n)
 	dir := replica.VolumeDir(id)
@@ -145,14 +153,13 @@ func (v *Volume) open(s *Store, opt Options) error {
 		return err
 	}
 	v.Checkpoint, _ = v.replica.Applied()
-	v.Committed, v.Last = v.Checkpoint, v.Checkpoint
-	if s.log != nil {
-		if err := v.replay(s.log.Group(n), opt.Uncommitted); err != nil {
+	v.Committed, v.Last, v.Applied = v.Checkpoint, v.Checkpoint, v.Checkpoint
+	if v.mayLackBlocks = true; s.log != nil {
+		if err := v.replay(s.log.Group(n), base.Sub(dir), opt.Uncommitted); err != nil {
 			return fmt.Errorf("volume %q: %w", v.Name, err)
 		}
 		v.replica.Settle(0) // checksums count from now on
 	}
-	v.Applied, _ = v.replica.Applied()
 	stats := v.replica.Stat()
 	v.Files, v.UsedBytes = uint64(stats.Files), stats.UsedBytes
 	return nil
@@ -167,55 +174,6 @@ func (v *Volume) suspect(log *slog.Logger) func(*volume.BadBlock) {
 				"event", "rescue-changed", "volume", v.Name, "path", v.replica.Path(bad.File), "offset", bad.Offset)
 		}
 	}
-}
-
-// maxReplayBytes is how much of the log is in memory at once during replay.
-const maxReplayBytes = 4 << 20
-
-// replay applies the log's entries after the checkpoint: those known to be committed, or all.
-//
-// The log's commit index may lag behind the checkpoint (it rides with later writes), and a
-// checkpoint only ever holds committed entries: what is known to be committed is the larger.
-func (v *Volume) replay(g *wal.Group, uncommitted bool) error {
-	last, err := g.LastIndex()
-	if err != nil {
-		return fmt.Errorf("read the log: %w", err)
-	}
-	if err := group.Reclaim(v.replica, g); err != nil {
-		return fmt.Errorf("%w (--without-log shows the checkpoint, at %d)", err, v.Checkpoint)
-	}
-	v.Last = max(last, v.Checkpoint)
-	v.Committed = max(min(g.HardState().GetCommit(), last), v.Checkpoint)
-	end := v.Committed
-	if uncommitted {
-		end = v.Last
-	}
-	for next := v.Checkpoint + 1; next <= end; {
-		entries, err := g.Entries(next, end+1, maxReplayBytes)
-		if err != nil {
-			return fmt.Errorf("read entry %d of the log: %w (--without-log shows the checkpoint, at %d)",
-				next, err, v.Checkpoint)
-		}
-		for _, e := range entries {
-			if err := v.apply(e); err != nil {
-				return err
-			}
-		}
-		next += uint64(len(entries))
-	}
-	return nil
-}
-
-// apply applies one entry. A change of the Raft group's members means nothing to a reader.
-func (v *Volume) apply(e *raftpb.Entry) error {
-	data := e.GetData()
-	if e.GetType() != raftpb.EntryNormal {
-		data = nil
-	}
-	if _, err := v.replica.Apply(e.GetIndex(), e.GetTerm(), data); err != nil {
-		return fmt.Errorf("replay entry %d of the log: %w", e.GetIndex(), err)
-	}
-	return nil
 }
 
 // Volumes lists the replicas, by name; those that cannot be read come first.

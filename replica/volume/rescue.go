@@ -1,0 +1,143 @@
+package volume
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+
+	"trinas/replica/disk"
+)
+
+// This file serves a reader of a stopped node, which has no primary to say how far the objects are
+// ahead of the table (consistent.go). The log's commit index is no bound for that: it is saved
+// with later writes, after the entries have been applied.
+
+// MayHaveApplied reports whether the objects may show the effect of an entry beyond Applied. If so,
+// the table has to reach that entry before files are read. found is the volume's directory as the
+// node left it, without what a replay has written since.
+//
+// An entry that frees or moves blocks always may. A write may if the objects hold some of its
+// bytes. Removals and truncations are not reported, so that they hide no file; Inspect finds the
+// blocks that they have taken.
+func (v *Volume) MayHaveApplied(e Entry, found disk.FS) (bool, error) {
+	if IsReceipt(e.Data) {
+		return false, nil // its bytes were there before it was logged
+	}
+	switch PeekKind(e.Data) {
+	case Merge, Trim, Deallocate, Repair:
+		return true, nil
+	case Write:
+		var op Op
+		if err := op.Decode(e.Data); err != nil {
+			return false, fmt.Errorf("entry %d: %w", e.Index, err)
+		}
+		return v.holdsWrite(&op, found)
+	}
+	return false, nil
+}
+
+// holdsWrite reports whether a block of the file's object has the bytes that op writes to it.
+func (v *Volume) holdsWrite(op *Op, found disk.FS) (bool, error) {
+	v.applyMu.Lock()
+	defer v.applyMu.Unlock()
+	in, e := v.table.find(op.File, op.Gen)
+	if e != OK || in.checkWrite(op) != OK {
+		return false, nil
+	}
+	file, err := found.Open(objectPath(in.object()), disk.ReadOnly)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	defer file.Close()
+	stored := make([]byte, len(op.Data))
+	if _, err := file.ReadAt(stored, int64(op.Offset)); err != nil && !errors.Is(err, io.EOF) {
+		return false, err
+	}
+	for at := op.Offset; at < op.end(); {
+		block := at / disk.BlockBytes
+		stop := min(op.end(), (block+1)*disk.BlockBytes)
+		written := op.Data[at-op.Offset : stop-op.Offset]
+		if bytes.Equal(written, stored[at-op.Offset:stop-op.Offset]) && (!zero(written) || in.blocks().allocated(block)) {
+			return true, nil
+		}
+		at = stop
+	}
+	return false, nil
+}
+
+// Inspection lists the ranges of a file that no checksum confirms and that are suspect. Holes and
+// other bytes without a checksum are in none of them.
+type Inspection struct {
+	Changed      []Run // bytes that do not match their checksums
+	Erased       []Run // zeros that do not
+	UnknownZeros []Run // zeros without a checksum: freed by a later entry, or written by the first release
+}
+
+// Inspect compares the bytes [off, end) of a regular file with their checksums. Nothing may be
+// applied meanwhile.
+func (v *Volume) Inspect(id FileID, gen uint32, off, end uint64) (found Inspection, err error) {
+	v.mu.RLock()
+	var parts []part
+	if in, e := v.table.find(id, gen); e == OK && in.typ == Regular {
+		top := in.top
+		if top == nil {
+			top = &layer{id: in.id, ext: in.ext}
+		}
+		parts = top.parts(nil, off, min(end, in.size))
+	}
+	v.mu.RUnlock()
+	for _, p := range parts {
+		if p.of == nil {
+			continue
+		}
+		if err := v.inspect(p, &found); err != nil {
+			return found, fmt.Errorf("read object %s: %w", v.fs.Path(objectPath(p.id)), err)
+		}
+	}
+	return found, nil
+}
+
+func (v *Volume) inspect(p part, found *Inspection) error {
+	o, err := v.objects.acquire(p.id, false)
+	if err != nil {
+		return err
+	}
+	defer v.objects.release(o)
+	first := p.off - p.off%disk.BlockBytes
+	blocks := make([]byte, blocksOf(p.end)*disk.BlockBytes-first)
+	if _, err := o.file.ReadAt(blocks, int64(first)); err != nil && !errors.Is(err, io.EOF) {
+		return err
+	}
+	for at := first; at < p.end; at += disk.BlockBytes {
+		block := blocks[at-first:][:disk.BlockBytes]
+		sum, err := o.file.sum(int64(at))
+		if err != nil {
+			return err
+		}
+		run := Run{max(at, p.off), min(at+disk.BlockBytes, p.end)}
+		switch {
+		case sum == sumOf(block), sum == 0 && !zero(block):
+		case sum == 0:
+			found.UnknownZeros = appendRun(found.UnknownZeros, run)
+		case zero(block):
+			found.Erased = appendRun(found.Erased, run)
+		default:
+			found.Changed = appendRun(found.Changed, run)
+		}
+	}
+	return nil
+}
+
+// appendRun appends a run, or extends the last one if they touch.
+func appendRun(runs []Run, r Run) []Run {
+	if n := len(runs); n > 0 && runs[n-1].End == r.Offset {
+		runs[n-1].End = r.End
+		return runs
+	}
+	return append(runs, r)
+}

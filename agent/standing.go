@@ -47,6 +47,8 @@ func lostLine(st replica.Status) string {
 		newest = cmp.Or(newest, v.Newest)
 	}
 	switch lost := st.Cluster.Lost; {
+	case slices.ContainsFunc(st.Nodes, func(n replica.NodeStatus) bool { return len(n.ReachedBy) > 0 }):
+		return cutLinkLines(st)
 	case slices.Contains(away, newest):
 		return fmt.Sprintf("%s went on alone, so the witness elects no other node, and requests wait: start %s. If it is lost for good, "+
 			"trinas node survive --without %s, on the other node with data, goes on WITHOUT THE WRITES that only it has", newest, newest, strings.Join(away, ","))
@@ -69,4 +71,16 @@ func lostLine(st replica.Status) string {
 			last.By, strings.Join(names, ", "), timeText(last.At))
 	}
 	return ""
+}
+
+// cutLinkLines names the nodes that are running although this one does not reach them. They are not lost, so no forced recovery is offered.
+func cutLinkLines(st replica.Status) string {
+	var lines []string
+	for _, n := range st.Nodes {
+		if len(n.ReachedBy) > 0 {
+			lines = append(lines, fmt.Sprintf("The link between %s and %s is cut: %[2]s is running, and %s can reach it. "+
+				"Check cables, switch and firewall (trinas check)", st.Node.Name, n.Name, strings.Join(n.ReachedBy, ", ")))
+		}
+	}
+	return strings.Join(lines, "\n")
 }

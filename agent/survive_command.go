@@ -24,11 +24,13 @@ func (c *cli) nodeSurvive() *cobra.Command {
 			"The cluster stays the same one for guests, mounts and Proxmox's storages.\n\n" +
 			"It says first what becomes of each volume, and since when writes may be missing here, and asks. What only the nodes left out have is lost to the cluster. " +
 			"A volume whose replica here is not whole, since it was being brought up to date, stands still; name it to go on all the same: some of its files then have " +
-			"bytes of different times, and some cannot be read.\n\n" +
+			"bytes of different times, and some read as zeros or not at all.\n\n" +
+			"A guest that continued on a disk which has lost writes would corrupt it. So the active images of these volumes are fenced: their guests get I/O errors " +
+			"until they are stopped and started again. The command lists them.\n\n" +
 			"The nodes left out can never be members again. One that comes back and reaches a member stops, says so, and keeps its data: trinas rescue reads them, and after " +
 			"trinas wipe it can join as a new node. But if several of them start where they reach no member, they form the cluster of before there, and serve what was in it: keep them off, or wipe " +
 			"them. And if they were not lost but only cut off, there are two clusters from now on; trinas status then says so on both sides.\n\n" +
-			"It is refused while one of those nodes answers, and while a majority is left: then trinas node remove loses nothing. Afterwards let other nodes join (trinas token), " +
+			"It is refused while this node, or any node that it reaches, can reach one of those nodes, and while a majority is left: then trinas node remove loses nothing. Afterwards let other nodes join (trinas token), " +
 			"which get copies of the volumes.",
 		Args: cobra.ArbitraryArgs,
 		ValidArgsFunction: func(cmd *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
@@ -56,8 +58,8 @@ func (c *cli) nodeSurvive() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.print(say(done, "Node %s goes on without %s. Let other nodes join, which get copies of the volumes: trinas token\n",
-				done.Node, strings.Join(done.Without, ", ")))
+			return c.print(say(done, "Node %s goes on without %s. Let other nodes join, which get copies of the volumes: trinas token\n%s",
+				done.Node, strings.Join(done.Without, ", "), restartText("These images are fenced. Stop their guests and start them again:", done)))
 		},
 	}
 	cmd.Flags().StringSliceVar(&req.Without, "without", nil, "the `nodes` that are left out, for ever")
@@ -85,9 +87,24 @@ func survivalText(s replica.Survival) string {
 		}
 		w.Flush() // a strings.Builder takes everything
 	}
+	b.WriteString(restartText("These images would be fenced, and their guests would have to be stopped and started again:", s))
 	fmt.Fprintf(&b, "\n%s can never be members again: each says so when it reaches a member, and keeps its data. Keep them off, or wipe them:\n"+
 		"if several start where they reach no member, they serve there what was in the volumes before.\n", others)
 	return b.String()
+}
+
+// restartText lists, below a heading, the images whose guests have to be restarted; "": there are none.
+func restartText(heading string, s replica.Survival) string {
+	var b strings.Builder
+	for _, v := range s.Volumes {
+		for _, i := range v.Restart {
+			fmt.Fprintf(&b, "  %s: %s, active on %s\n", v.Volume, i.Path, strings.Join(i.Nodes, ", "))
+		}
+	}
+	if b.Len() == 0 {
+		return ""
+	}
+	return "\n" + heading + "\n" + b.String()
 }
 
 // sinceText puts a time that may not be known behind words; it is never too late.

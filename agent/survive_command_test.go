@@ -23,6 +23,8 @@ func TestStatusText_LostNodes(t *testing.T) {
 		st.Volumes = st.Volumes[:1]
 		return st
 	}
+	cut := alone()
+	cut.Nodes[1].ReachedBy = []string{"witness"}
 	survived := fixedStatus()
 	survived.Cluster.Primary = "pve1"
 	survived.Nodes = survived.Nodes[:1]
@@ -42,6 +44,7 @@ func TestStatusText_LostNodes(t *testing.T) {
 		exit error
 	}{
 		"status-alone":    {alone(), notServing},
+		"status-link-cut": {cut, notServing},
 		"status-survived": {survived, nil},
 		"status-split":    {split, notServing},
 		"status-removed": {control.Status{Agent: control.About{Version: "1.2.3", State: control.Removed, Removed: removed.What(),
@@ -61,7 +64,7 @@ func TestStatusText_LostNodes(t *testing.T) {
 func TestSurvivalText(t *testing.T) {
 	at := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	golden(t, "survive", survivalText(replica.Survival{Node: "pve1", Without: []string{"pve2", "pve3"}, Forced: true, Since: at, Volumes: []replica.Outcome{
-		{Volume: "vms", Fate: replica.Forced, Since: at},
+		{Volume: "vms", Fate: replica.Forced, Since: at, Restart: []replica.ActiveImage{{Path: "images/100/vm-100-disk-0.raw", Nodes: []string{"pve1"}}}},
 		{Volume: "old", Fate: replica.Forced},
 		{Volume: "iso", Fate: replica.Incomplete, Reason: "it was being brought up to date"},
 		{Volume: "well", Fate: replica.Unhurt},

@@ -62,6 +62,8 @@ func (h *host) KeepReceipts() error           { return h.n.keepReceipts() }
 func (h *host) Regained()                     { h.n.regained(h.id) }
 func (h *host) LeftOut() func(id uint64) bool { return h.n.leftOut(h.id) }
 
+func (h *host) AwaitsFence() bool { return h.n.awaitsFence(h.id) }
+
 func (h *host) Mend(ctx context.Context, bad *volume.BadBlock) error {
 	return h.n.mend(ctx, h.replica, bad)
 }

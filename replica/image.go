@@ -136,10 +136,12 @@ func (n *Node) changeImage(ctx context.Context, kind volume.Kind, volumeName, pa
 		return fail(fmt.Errorf("%w: it is no regular file (errno %d)", ErrNoImage, res.Err))
 	}
 	if kind == volume.Deactivate {
+		n.activations.remove(v.ID, op.File)
 		n.log.Info("image is no longer active on this node", "event", "image-inactive", "volume", volumeName, "image", path)
 		return true, nil
 	}
 	n.fenced.forget(v.ID, op.File)
+	n.activations.add(v.ID, volume.FileRef{File: op.File, Gen: op.Gen, Path: strings.Join(slices.Collect(names(path)), "/")})
 	n.log.Info("image is active on this node", "event", "image-active", "volume", volumeName, "image", path)
 	return res.Count == 1, nil
 }
@@ -190,10 +192,10 @@ const maxFencedNotes = 1024
 // fencedNotes remembers which images this node was refused to write, so that each is said once.
 type fencedNotes struct {
 	mu   sync.Mutex
-	said map[fencedImage]bool
+	said map[imageID]bool
 }
 
-type fencedImage struct {
+type imageID struct {
 	vol  volume.ID
 	file volume.FileID
 }
@@ -202,12 +204,12 @@ type fencedImage struct {
 func (f *fencedNotes) first(vol volume.ID, file volume.FileID) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	key := fencedImage{vol, file}
+	key := imageID{vol, file}
 	if f.said[key] {
 		return false
 	}
 	if f.said == nil || len(f.said) >= maxFencedNotes {
-		f.said = map[fencedImage]bool{}
+		f.said = map[imageID]bool{}
 	}
 	f.said[key] = true
 	return true
@@ -216,7 +218,7 @@ func (f *fencedNotes) first(vol volume.ID, file volume.FileID) bool {
 func (f *fencedNotes) forget(vol volume.ID, file volume.FileID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	delete(f.said, fencedImage{vol, file})
+	delete(f.said, imageID{vol, file})
 }
 
 // noteFenced tells, once an image, that this node's changes to it are refused.
@@ -229,6 +231,6 @@ func (n *Node) noteFenced(vol volume.ID, file volume.FileID) {
 	if path == "" {
 		path = UnknownName(file)
 	}
-	n.log.Error("writes to an image are refused: it was activated on another node since; "+
-		"end what is left of its guest on this node", "event", "image-fenced", "volume", name, "image", path)
+	n.log.Error("writes to an image are refused: it was activated on another node since, or its volume was recovered by force; "+
+		"stop its guest on this node", "event", "image-fenced", "volume", name, "image", path)
 }

@@ -62,6 +62,26 @@ func (n *Node) gaps(s *cluster.State) (gaps []gap) {
 	return gaps
 }
 
+// reachedBy names the connected nodes that have told, since this one lost a node, that they still reach it.
+func (n *Node) reachedBy(s *cluster.State, node uint64) (names []string) {
+	now := n.opt.Clock()
+	lost := now - n.sessions.age(node, now)
+	if n.net.Connected(node) { // in one direction
+		lost = now - heardKeep
+	}
+	for _, m := range s.Nodes {
+		n.heard.mu.Lock()
+		r, when := n.heard.by[m.ID], n.heard.when[m.ID]
+		n.heard.mu.Unlock()
+		// Misses came with witnesses, and lists members only. Of a witness's report Members is not kept.
+		knows := r.Witnesses && (m.Witness || slices.ContainsFunc(r.Members, func(o cluster.Member) bool { return o.ID == node }))
+		if m.ID != node && knows && !slices.Contains(r.Misses, node) && when >= max(lost, now-heardKeep) && n.net.Connected(m.ID) {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}
+
 // apart gives a reason for each of the good nodes that has to be left out, so that the rest reach each other.
 func apart(good map[string]bool, gaps []gap) (why []string) {
 	for _, g := range gaps {

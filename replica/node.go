@@ -58,26 +58,27 @@ type Node struct {
 	back     []uint64                    // groups whose member here takes part again, to be noted in lives
 	rebuilds map[volume.ID]*rebuild      // volumes whose replica here is being made anew
 
-	sessions  sessions
-	addresses addressBook
-	fenced    fencedNotes
-	space     knownSpace
-	speed     slowLog
-	current   currency // with the cluster's state
-	outages   outages
-	lives     livesKeeper
-	twice     twices
-	touched   touched
-	split     splitNotes
-	survival  atomic.Pointer[survival] // while this node is about to go on without others
-	witnesses atomic.Pointer[[]uint64] // among the other nodes
-	waiting   waiting
-	line      line
-	changes   *group.Changes
-	buffer    group.Buffer
-	heard     heard
-	counters  counters
-	requests  requestNumbers
+	sessions    sessions
+	addresses   addressBook
+	fenced      fencedNotes
+	activations activations
+	space       knownSpace
+	speed       slowLog
+	current     currency // with the cluster's state
+	outages     outages
+	lives       livesKeeper
+	twice       twices
+	touched     touched
+	split       splitNotes
+	survival    atomic.Pointer[survival] // while this node is about to go on without others
+	witnesses   atomic.Pointer[[]uint64] // among the other nodes
+	waiting     waiting
+	line        line
+	changes     *group.Changes
+	buffer      group.Buffer
+	heard       heard
+	counters    counters
+	requests    requestNumbers
 
 	away       map[uint64]time.Duration // since when nodes are out of touch; maintain's own
 	lacks      map[volume.ID]*lack      // volumes that lack a replica; maintain's own

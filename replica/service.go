@@ -148,7 +148,7 @@ func (n *Node) judge(s *Service, v *cluster.Volume) {
 	default:
 		s.Reason = fmt.Sprintf("volume %q has no primary yet", v.Name)
 		if id := n.newest(v); id != 0 && !n.net.Connected(id) {
-			s.CutOff, s.Reason = n.sessions.age(id, n.opt.Clock()) >= cutOffTime, newestText(v.Name, n.nameOf(id))
+			s.CutOff, s.Reason = n.sessions.age(id, n.opt.Clock()) >= cutOffTime, n.newestText(v.Name, id)
 		}
 	}
 }

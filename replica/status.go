@@ -64,6 +64,9 @@ type NodeStatus struct {
 	Leaving   bool   `json:"leaving,omitempty"` // its replicas move to others; then it is no member any more
 	Lost      bool   `json:"lost,omitempty"`    // the others went on without it, and it is listed only for volumes that have no other whole replica
 
+	// ReachedBy names the nodes that reach it while this one does not: it is running, and the link between it and this node is down.
+	ReachedBy []string `json:"reached_by,omitempty"`
+
 	AddressTrouble string `json:"address_trouble,omitempty"` // what is not as it should be about its address
 	AddressRemedy  string `json:"address_remedy,omitempty"`  // what to do about that
 	Twice          *Twice `json:"twice,omitempty"`           // it was seen on two machines within the last hour
@@ -97,7 +100,7 @@ type VolumeStatus struct {
 	Verify    *VerifyStatus   `json:"verify,omitempty"`  // as the primary knows it
 	Missing   int             `json:"missing,omitempty"` // replicas that it lacks and that nobody is known to make anew
 
-	// Heard is, without a primary, when this node was last in touch with one, at the earliest: later writes may be missing here.
+	// Heard is, without a primary, when this node was last in touch with one, at the earliest. Its replica may have lagged then.
 	Heard time.Time `json:"heard,omitzero"`
 	// Newest is, without a primary, the node that alone has the newest writes, as the witness knows: it elects no other.
 	Newest string `json:"newest,omitempty"`
@@ -229,6 +232,9 @@ func (n *Node) status(fresh map[uint64]report) Status {
 		m := &s.Nodes[i]
 		ns := NodeStatus{ID: m.ID, Name: m.Name, Address: n.addressOf(*m), Twice: n.twice.of(m.ID), Witness: m.Witness,
 			Connected: n.connectedWith(m.ID), Joining: m.Pending != 0, Leaving: m.Leaving, Lost: m.Lost != 0}
+		if !ns.Connected && !ns.Joining && !ns.Lost {
+			ns.ReachedBy = n.reachedBy(&s, m.ID)
+		}
 		ns.AddressTrouble, ns.AddressRemedy = n.addressTrouble(*m)
 		ns.Health, ns.HealthReason = n.healthOf(m)
 		ns.ClockAhead = clocks[m.ID]

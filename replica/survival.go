@@ -10,6 +10,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
+	"trinas/replica/volume"
 )
 
 // Survival is what it means that this node goes on without others (Node.Survive).
@@ -27,9 +28,11 @@ type Survival struct {
 type Outcome struct {
 	Volume string    `json:"volume"`
 	Fate   Fate      `json:"fate"`
-	Since  time.Time `json:"since,omitzero"`   // of Forced: as of Survival; what was written after it may be lost
+	Since  time.Time `json:"since,omitzero"`   // of Forced: the time of the last change that this node holds; later ones are lost. Zero: not known
 	Nodes  []string  `json:"nodes,omitempty"`  // of Elsewhere: that have a replica; of Gone: that had the only ones
 	Reason string    `json:"reason,omitempty"` // of Incomplete: what is missing here
+
+	Restart []ActiveImage `json:"restart,omitempty"` // of Forced: these are fenced, and their guests have to be restarted
 }
 
 // Fate is an outcome in a word.
@@ -46,8 +49,8 @@ const (
 
 // Survive has this node go on without others that are lost for good, or whose data are not to count: with each volume that has a
 // replica here and no majority left. What only they had is lost, and they can never be members again. volumes names those that
-// go on although the replica here is not whole. With do false it only says what would become of each. Refused while one of the others answers, and
-// while nothing needs it.
+// go on although the replica here is not whole. With do false it only says what would become of each. Images that are active are fenced. Refused while
+// this node or any that it reaches can reach one of the others, and while nothing needs it.
 func (n *Node) Survive(ctx context.Context, without, volumes []string, do bool) (Survival, error) {
 	out, err := n.planSurvival(ctx, without, volumes)
 	if err != nil || !do {
@@ -87,7 +90,7 @@ func (n *Node) planSurvival(ctx context.Context, without, named []string) (Survi
 			return out, fmt.Errorf("no node is named %q (see trinas node list)", name)
 		case m.ID == n.id:
 			return out, fmt.Errorf("node %q is this one, which is to go on: name those that are lost", name)
-		case n.net.Connected(m.ID):
+		case n.net.Connected(m.ID) || n.net.Reached(m.ID):
 			return out, fmt.Errorf("node %q answers, so it is not lost: trinas node remove %s takes it out in good order; if its data are not to count, as "+
 				"after a restore from an old backup, stop its agent first (there: systemctl stop trinas.socket trinas.service)", name, name)
 		}
@@ -96,14 +99,20 @@ func (n *Node) planSurvival(ctx context.Context, without, named []string) (Survi
 	if len(force.Lost) == 0 {
 		return out, errors.New("name the nodes that are lost: --without NODE,NODE")
 	}
-	reports := n.gatherReports(ctx, leaderWait, leaderWait)
+	reports := n.gatherReports(ctx, gatherWait, gatherWait)
 	var all []uint64
 	for _, m := range s.Seated() {
 		if m.Lost == 0 {
 			all = append(all, m.ID)
 		}
-		if m.ID != n.id && m.Lost == 0 && !slices.Contains(force.Lost, m.ID) && !n.net.Connected(m.ID) {
-			return out, fmt.Errorf("node %q does not answer either: start its agent, or name it too if it is lost", m.Name)
+		if _, answers := reports[m.ID]; m.ID != n.id && m.Lost == 0 && !slices.Contains(force.Lost, m.ID) && !answers {
+			return out, fmt.Errorf("node %q does not answer either: start its agent, or stop it and name it too if it is lost", m.Name)
+		}
+	}
+	for _, id := range force.Lost {
+		if others := strings.Join(n.reachedBy(&s, id), ", "); others != "" {
+			return out, fmt.Errorf("node %q is not lost: %s can reach it, and it may be acknowledging writes. Repair the link between %s and %[1]s; "+
+				"to give up its data instead, stop its agent first (there: systemctl stop trinas.socket trinas.service)", n.nameOf(id), others, n.identity.Name)
 		}
 	}
 	if out.Forced = !n.majorityWithout(cluster.Group, all, force.Lost); out.Forced {
@@ -122,7 +131,7 @@ func (n *Node) planSurvival(ctx context.Context, without, named []string) (Survi
 			return out, err
 		}
 		if o.Fate == Forced {
-			force.Groups = append(force.Groups, uint64(v.ID))
+			force.Groups, force.Unfenced = append(force.Groups, uint64(v.ID)), append(force.Unfenced, uint64(v.ID))
 		}
 		out.Volumes = append(out.Volumes, o)
 	}
@@ -138,6 +147,7 @@ func (n *Node) planSurvival(ctx context.Context, without, named []string) (Survi
 	slices.SortFunc(out.Volumes, func(a, b Outcome) int { return strings.Compare(a.Volume, b.Volume) })
 	if last := n.survival.Load(); last != nil { // which has not come to its end
 		force.Lost, force.Groups = union(last.Lost, force.Lost), union(last.Groups, force.Groups)
+		force.Unfenced = union(last.Unfenced, force.Unfenced)
 	}
 	out.force = force
 	return out, nil
@@ -169,13 +179,26 @@ func (n *Node) outcomeOf(s cluster.State, v *cluster.Volume, lost []uint64, name
 	reason, usable := n.incomplete(v)
 	switch {
 	case reason == "" || named && usable:
-		o.Fate, o.Since = Forced, moment(n.touchedAt(uint64(v.ID)))
+		o.Fate, o.Since, o.Restart = Forced, n.completeUntil(v.ID), n.imagesToRestart(s, v.ID, lost)
 	case named:
 		return o, fmt.Errorf("volume %q cannot go on with the replica of node %s: %s; trinas rescue reads what is there, on the stopped node", v.Name, n.identity.Name, reason)
 	default:
 		o.Fate, o.Reason = Incomplete, reason
 	}
 	return o, nil
+}
+
+// completeUntil is the time up to which this node's replica has all acknowledged changes; zero: not known. A replica that has a primary may
+// lag by any amount, so that says nothing.
+func (n *Node) completeUntil(id volume.ID) time.Time {
+	g := n.group(uint64(id))
+	if g == nil {
+		return time.Time{}
+	}
+	if at := g.Volume.ChangedAt(); !at.After(n.opt.WallClock()) { // else a clock was ahead
+		return at
+	}
+	return time.Time{}
 }
 
 // incomplete says why this node's replica of a volume is not whole, as of some moment; "": it is. usable: a volume can be had of

@@ -20,6 +20,7 @@ import (
 //
 //  1. The decision is written to surviveFile: from then on it is carried out, whatever crashes.
 //  2. Each group that has no majority left is opened anew, without the lost members (group/leaveout.go).
+//     A volume's active images are fenced before it accepts changes (survivefence.go).
 //  3. The cluster's log gets the rest as ordinary commands: the lost nodes leave, and volumes have the replicas that are left.
 //  4. The file goes. Nodes that join later get what the volumes lack (lack.go).
 //
@@ -30,6 +31,8 @@ const surviveFile = "survive.json"
 type survival struct {
 	Lost   []uint64 `json:"lost"`   // nodes
 	Groups []uint64 `json:"groups"` // that go on without them by force
+
+	Unfenced []uint64 `json:"unfenced,omitempty"` // those of them that are volumes whose images are not fenced yet
 }
 
 // openSurvival finds what the last run was at.
@@ -77,8 +80,8 @@ func (n *Node) leftOut(group uint64) func(id uint64) bool {
 	return func(id uint64) bool { return id != n.id }
 }
 
-// beginSurvival makes the decision durable and opens the groups anew. Called by followCluster, as is all that opens and closes replicas.
-func (n *Node) beginSurvival(s *survival) error {
+// saveSurvival makes the decision durable, and then current. Called by followCluster.
+func (n *Node) saveSurvival(s *survival) error {
 	raw, err := json.Marshal(s)
 	if err == nil {
 		err = disk.ReplaceFile(n.opt.Disk, surviveFile, raw)
@@ -87,6 +90,14 @@ func (n *Node) beginSurvival(s *survival) error {
 		return fmt.Errorf("write %s: %w", n.opt.Disk.Path(surviveFile), err)
 	}
 	n.survival.Store(s)
+	return nil
+}
+
+// beginSurvival makes the decision durable and opens the groups again. Called by followCluster, as is all that opens and closes replicas.
+func (n *Node) beginSurvival(s *survival) error {
+	if err := n.saveSurvival(s); err != nil {
+		return err
+	}
 	if err := n.recall(s); err != nil {
 		return err
 	}
@@ -121,6 +132,9 @@ func (n *Node) beginSurvival(s *survival) error {
 func (n *Node) stepSurvival(ctx context.Context) {
 	s := n.survival.Load()
 	if s == nil {
+		return
+	}
+	if n.fenceForced(s); len(n.survival.Load().Unfenced) > 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)

@@ -14,8 +14,8 @@ import (
 	"trinas/replica/volume"
 )
 
-// When a node was last in touch with a majority of a group is asked when that majority is lost: what was written since may be
-// missing here. So it outlives the process: it is saved when a primary is lost and now and then, and can be too early by touchEvery.
+// When a node was last in touch with a majority of a group is asked when that majority is lost.
+// So it outlives the process: it is saved when a primary is lost and now and then, and can be too early by touchEvery.
 const (
 	touchFile  = "touched.json"
 	touchEvery = 10 * time.Minute

@@ -162,8 +162,13 @@ func (n *Node) newest(v *cluster.Volume) uint64 {
 }
 
 // newestText says why a volume waits for a node.
-func newestText(volume, node string) string {
-	return fmt.Sprintf("node %s alone has the newest writes of volume %q, and the witness elects no other: start %s", node, volume, node)
+func (n *Node) newestText(volume string, id uint64) string {
+	s, node := n.cluster.State(), n.nameOf(id)
+	next := "start " + node
+	if len(n.reachedBy(&s, id)) > 0 {
+		next = fmt.Sprintf("%s is running, so repair the link between it and %s", node, n.identity.Name)
+	}
+	return fmt.Sprintf("node %s alone has the newest writes of volume %q, and the witness elects no other: %s", node, volume, next)
 }
 
 // without is some nodes less one.

@@ -250,9 +250,18 @@ func volumeEvents() []Event {
 		},
 		{
 			Name: "image-fenced", ID: "395d28caf83048ba8b7b86ac926ce43c", Level: slog.LevelError,
-			Text:    "Writes to an image are refused on this node",
-			Meaning: "It was activated on another node since. Two guests on one image would destroy it.",
-			Next:    "End what is left of its guest on this node.",
+			Text: "Writes to an image are refused on this node",
+			Meaning: "It was activated on another node since, and two guests on one image would destroy it. Or trinas node survive " +
+				"has recovered its volume, which may lack writes of the guest.",
+			Next: "Stop its guest on this node. After trinas node survive, start it again.",
+		},
+		{
+			Name: "image-set-back", ID: "7be3752e9fad4603a44db8ce3fc7ae2c", Level: slog.LevelWarn,
+			Shared: true,
+			Text:   "An active image may have lost writes, and is fenced",
+			Meaning: "trinas node survive has recovered its volume from one replica, which may lack writes that the guest saw acknowledged. " +
+				"The guest gets I/O errors for its writes, because it would corrupt its file systems if it continued.",
+			Next: "Stop the guest and start it again. A reboot from inside the guest is not enough.",
 		},
 		{
 			Name: "guest-killed", ID: "7b892c8473a4449bbe617d8e71b9bf87", Level: slog.LevelError,

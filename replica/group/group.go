@@ -180,7 +180,7 @@ type Network interface {
 }
 
 // Host is the node that a group's member is on: it is asked what the group needs to know of it, and told what the group cannot
-// bear alone. Its methods must not block, but for Mend and KeepReceipts.
+// bear alone. Its methods must not block, but for Mend, KeepReceipts and AwaitContact.
 type Host interface {
 	LogFailed(error)
 	Failed()           // this member has, and Failure says why
@@ -196,6 +196,8 @@ type Host interface {
 	Regained()                     // it has that again
 	LeftOut() func(id uint64) bool // members that this one is to go on without; nil: nobody
 	Mend(context.Context, *volume.BadBlock) error
+
+	AwaitsFence() bool   // the volume was recovered by force, and accepts no change from clients yet
 	Deposits() bool      // large writes may go to their objects first
 	KeepReceipts() error // comes before each that does
 }

@@ -22,7 +22,7 @@ func (g *Group) Serve(ctx context.Context, op *volume.Op, enc []byte, res *volum
 // mutate sends op through the log and returns once it is applied here, hence durable on a
 // majority.
 func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volume.Result) error {
-	if g.view.Load().Leader != g.self {
+	if g.view.Load().Leader != g.self || g.host.AwaitsFence() {
 		return ErrNotSent
 	}
 	refused := g.Volume.Refuses(op)

@@ -98,6 +98,7 @@ type table struct {
 	first, last *inode
 	blocks      uint64 // allocated blocks of all objects
 	newest      int64  // no inode has a later ctime
+	changed     int64  // the time of the last operation applied since the table was loaded; 0: none
 	attachments int    // to all files
 
 	// Of files that have, or had, snapshots or clones (layer.go, snapshot.go).
@@ -130,6 +131,7 @@ func (t *table) add(in *inode) {
 
 // stamped notes that inodes may get the ctime of an operation of this time.
 func (t *table) stamped(now int64) {
+	t.changed = now
 	if now <= t.newest && t.newest < math.MaxInt64 {
 		now = t.newest + 1 // as inode.stamp
 	}

@@ -10,12 +10,14 @@
 package volume
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
 	"math"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"trinas/replica/disk"
 )
@@ -139,6 +141,14 @@ func (v *Volume) Newest() int64 {
 	v.mu.RLock()
 	defer v.mu.RUnlock()
 	return v.table.newest
+}
+
+// ChangedAt gives the time of the last change that is applied here, by the clock of the primary that proposed it. Every change that this
+// replica lacks was acknowledged later.
+func (v *Volume) ChangedAt() time.Time {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	return time.Unix(0, cmp.Or(v.table.changed, v.table.newest))
 }
 
 // Conf gives the Raft configuration as of Applied. The caller must not

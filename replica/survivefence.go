@@ -1,0 +1,184 @@
+package replica
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"trinas/replica/cluster"
+	"trinas/replica/text"
+	"trinas/replica/volume"
+)
+
+// A forced volume may lack writes that running guests saw acknowledged. A guest that continued on
+// such a disk would corrupt its file systems without an error. So the volume accepts no change
+// until all its active images are fenced on all nodes. Restarting a guest activates its images again.
+
+// ActiveImage is an image whose guest has to be restarted after a forced recovery.
+type ActiveImage struct {
+	Path  text.Name `json:"path"`  // from the volume's root
+	Nodes []string  `json:"nodes"` // the remaining nodes on which it is active
+}
+
+// activations are the images that were activated through this node since it started. A replica that
+// lags may not know of them.
+type activations struct {
+	mu     sync.Mutex
+	images map[imageID]volume.FileRef
+}
+
+// maxActivations bounds them: an image that is removed while it is active stays listed.
+const maxActivations = 1 << 16
+
+func (a *activations) add(vol volume.ID, f volume.FileRef) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.images == nil {
+		a.images = map[imageID]volume.FileRef{}
+	}
+	if len(a.images) < maxActivations {
+		a.images[imageID{vol, f.File}] = f
+	}
+}
+
+func (a *activations) remove(vol volume.ID, file volume.FileID) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	delete(a.images, imageID{vol, file})
+}
+
+func (a *activations) of(vol volume.ID) (files []volume.FileRef) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for id, f := range a.images {
+		if id.vol == vol {
+			files = append(files, f)
+		}
+	}
+	return files
+}
+
+// activeImages lists a volume's images that have writers, by path: those that the replica here
+// knows, if it is open, and those that this node has activated.
+func (n *Node) activeImages(vol volume.ID) []volume.Image {
+	images := map[volume.FileID]volume.Image{}
+	if g := n.group(uint64(vol)); g != nil {
+		for _, i := range g.Volume.Images() {
+			if len(i.Writers) > 0 {
+				images[i.File] = i
+			}
+		}
+	}
+	for _, f := range n.activations.of(vol) {
+		if known := images[f.File].Writers; !slices.Contains(known, n.Node()) {
+			images[f.File] = volume.Image{File: f.File, Gen: f.Gen, Path: f.Path, Writers: append(slices.Clone(known), n.Node())}
+		}
+	}
+	return slices.SortedFunc(maps.Values(images), func(a, b volume.Image) int { return cmp.Compare(a.Path, b.Path) })
+}
+
+// imagesToRestart lists the images of a volume that are active on nodes which are not lost.
+func (n *Node) imagesToRestart(s cluster.State, vol volume.ID, lost []uint64) (images []ActiveImage) {
+	for _, i := range n.activeImages(vol) {
+		nodes := slices.DeleteFunc(slices.Clone(i.Writers), func(id uint16) bool {
+			m := s.Node(uint64(id))
+			return m == nil || m.Lost != 0 || slices.Contains(lost, m.ID)
+		})
+		if len(nodes) > 0 {
+			images = append(images, ActiveImage{Path: text.Name(i.Path), Nodes: n.names(nodes)})
+		}
+	}
+	return images
+}
+
+// awaitsFence reports whether a volume is forced and its images are not fenced yet.
+func (n *Node) awaitsFence(group uint64) bool {
+	s := n.survival.Load()
+	return s != nil && slices.Contains(s.Unfenced, group)
+}
+
+// fenceForced fences the images of those forced volumes that serve again, and lets them accept
+// changes. After a crash it is repeated. For maintain.
+func (n *Node) fenceForced(s *survival) {
+	state := n.cluster.State()
+	var fenced []uint64
+	for _, id := range s.Unfenced {
+		if !n.isWithout(state, id, s.Lost) {
+			continue
+		}
+		if g := n.group(id); g != nil {
+			if !g.Serves(g.View()) {
+				continue
+			}
+			if err := n.fenceImages(g, state, s.Lost); err != nil {
+				g.Log.Debug("cannot fence the images of a forced volume yet", "err", err)
+				continue
+			}
+		}
+		fenced = append(fenced, id)
+	}
+	if len(fenced) == 0 {
+		return
+	}
+	saved := make(chan error, 1)
+	save := func() {
+		next := *n.survival.Load()
+		next.Unfenced = slices.DeleteFunc(slices.Clone(next.Unfenced), func(id uint64) bool { return slices.Contains(fenced, id) })
+		saved <- n.saveSurvival(&next)
+	}
+	select {
+	case n.reopening <- save: // in turn with beginSurvival
+		if err := <-saved; err != nil {
+			n.log.Debug("cannot record that images are fenced", "err", err)
+		}
+	case <-n.closing:
+	}
+}
+
+// fenceImages fences all active images of a volume that this node leads, and names them.
+func (n *Node) fenceImages(g *replica, s cluster.State, lost []uint64) error {
+	vol := volume.ID(g.ID)
+	images, restart := n.activeImages(vol), n.imagesToRestart(s, vol, lost)
+	errs := make([]error, len(images))
+	var fencing sync.WaitGroup
+	for at, image := range images {
+		fencing.Go(func() { errs[at] = n.fenceImage(g, image) })
+	}
+	fencing.Wait()
+	if err := errors.Join(errs...); err != nil {
+		return err
+	}
+	for _, i := range restart {
+		g.Log.Warn("an active image may have lost writes and is fenced: restart its guest", "event", "image-set-back",
+			"image", string(i.Path), "peers", i.Nodes)
+	}
+	return nil
+}
+
+// nobody is no node's number.
+const nobody = 0
+
+// fenceImage uses operations that every version knows: an activation fences the writers that it
+// does not list. This node is made a writer first if the replica has missed that.
+func (n *Node) fenceImage(g *replica, image volume.Image) error {
+	ops := []volume.Op{{Kind: volume.Activate, Node: nobody}, {Kind: volume.Deactivate, Node: nobody}}
+	if slices.Contains(image.Writers, n.Node()) {
+		ops = slices.Insert(ops, 0, volume.Op{Kind: volume.Activate, Node: n.Node()})
+	}
+	for _, op := range ops {
+		op.File, op.Gen = image.File, image.Gen
+		entry, err := op.Encode(nil)
+		if err == nil {
+			g.Stamp(entry)
+			_, _, err = g.ProposeHere(entry) // an image that the volume has lost is refused, and needs no fence
+		}
+		if err != nil {
+			return fmt.Errorf("fence image %s: %w", image.Path, err)
+		}
+	}
+	n.activations.remove(volume.ID(g.ID), image.File)
+	return nil
+}

@@ -67,10 +67,11 @@ func (c *cli) imageActivate() *cobra.Command {
 	var wait time.Duration
 	cmd := &cobra.Command{
 		Use:   "activate VOLUME PATH",
-		Short: "Let this node write an image, and shut nodes that are out of touch out of it",
+		Short: "Let this node write an image, and fence its unreachable writers",
 		Long: "Lets this node write the image at PATH, which counts from the volume's root, such as " +
-			"images/100/vm-100-disk-0.raw, or as trinas image list --json has it. Nodes where it is active stay writers if the volume's primary was in touch " +
-			"with them within 10 s; others are refused from then on, until they activate it again.",
+			"images/100/vm-100-disk-0.raw, or as trinas image list --json has it. Nodes where it is active stay writers if their agents have answered " +
+			"the volume's primary within 10 s; others are refused from then on, until they activate it again. If a writer has only just fallen silent, " +
+			"the command may wait up to 10 s for it.",
 		Args:              cobra.ExactArgs(2),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -64,6 +64,10 @@ func (h *host) LeftOut() func(id uint64) bool { return h.n.leftOut(h.id) }
 
 func (h *host) AwaitsFence() bool { return h.n.awaitsFence(h.id) }
 
+func (h *host) AwaitContact(ctx context.Context, writers []uint16) error {
+	return h.n.awaitContact(ctx, writers)
+}
+
 func (h *host) Mend(ctx context.Context, bad *volume.BadBlock) error {
 	return h.n.mend(ctx, h.replica, bad)
 }

@@ -32,7 +32,7 @@ type Image struct {
 }
 
 // Activate makes this node one that may write the image at path. Nodes that have it active stay so if
-// they are in touch with the primary (sessionTime), as in a live migration; others are shut out:
+// their agents answer the primary (contact.go), as in a live migration; others are fenced:
 // what they still have to write is refused, also when they come back. Returns once a majority has
 // synced that. It waits while the volume has no primary, but not on a node that is cut off from a
 // majority (Service); and one that is Unfit takes nothing new while others could. Errors: ErrNoVolume, ErrNoImage,
@@ -176,14 +176,6 @@ func (n *Node) names(ids []uint16) []string {
 		names = append(names, n.nameOf(uint64(id)))
 	}
 	return names
-}
-
-// inTouch gives the nodes whose guests count as alive: this one, and those that were connected
-// within sessionTime.
-func (n *Node) inTouch() []uint16 {
-	live := append(n.sessions.live(n.opt.Clock()), uint16(n.id))
-	slices.Sort(live)
-	return live
 }
 
 // maxFencedNotes bounds what fencedNotes remembers.

@@ -30,6 +30,7 @@ func (n *Node) maintain() {
 		n.noteAddresses(ctx)
 		n.watchReach(ctx)
 		n.noteAway()
+		n.pingIdle(ctx)
 		n.noteTouched()
 		n.stepSurvival(ctx)
 		n.shapeVolumes(ctx)

@@ -61,6 +61,7 @@ type Node struct {
 	sessions    sessions
 	addresses   addressBook
 	fenced      fencedNotes
+	contacts    contacts
 	activations activations
 	space       knownSpace
 	speed       slowLog

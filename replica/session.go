@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -11,7 +12,7 @@ import (
 // a minute at least), and longer than the restart of an agent during a live migration.
 const sessionTime = 10 * time.Second
 
-// sessions remembers when this node was last in touch with each other one.
+// sessions remembers when this node was last connected to each other one.
 type sessions struct {
 	mu   sync.Mutex
 	seen map[uint64]time.Duration // by member; the node's clock
@@ -35,8 +36,7 @@ func (s *sessions) connection(node uint64) uint64 {
 	return s.ups[node]
 }
 
-// follow takes over who is a member. A new one counts as seen: this node may just have started,
-// and knows nothing yet.
+// follow takes over who is a member. The age of a new one counts from now.
 func (s *sessions) follow(peers map[uint64]string, now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -72,16 +72,9 @@ func (s *sessions) age(node uint64, now time.Duration) time.Duration {
 	return now - seen
 }
 
-// live gives the members that were in touch within sessionTime.
-func (s *sessions) live(now time.Duration) []uint16 {
+// members gives the other members, in order.
+func (s *sessions) members() []uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var out []uint16
-	for id, seen := range s.seen {
-		if now-seen < sessionTime {
-			out = append(out, uint16(id))
-		}
-	}
-	slices.Sort(out)
-	return out
+	return slices.Sorted(maps.Keys(s.seen))
 }

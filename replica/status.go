@@ -169,6 +169,7 @@ type report struct {
 
 	Marks  map[uint64]group.Mark `json:"marks,omitempty"`  // of a witness, by group
 	Misses []uint64              `json:"misses,omitempty"` // the nodes that it is not connected with; older nodes do not tell
+	Silent []uint64              `json:"silent,omitempty"` // the nodes that have not answered it for sessionTime; older nodes do not tell
 
 	// How far this node's log of the cluster group is; older nodes do not tell.
 	ClusterTerm uint64 `json:"cluster_term"`
@@ -334,7 +335,7 @@ func (n *Node) gatherReports(ctx context.Context, wait, silent time.Duration) ma
 			defer cancel()
 			r := report{connection: n.sessions.connection(id)}
 			sent := n.opt.WallClock()
-			raw, err := n.net.Call(ctx, id, []byte{callStatus})
+			raw, err := n.callNoting(ctx, id, []byte{callStatus})
 			if err != nil {
 				n.noteSilent(id)
 				return // it shows as not connected, or as it was heard last
@@ -378,7 +379,7 @@ func (n *Node) ownReport() report {
 	n.reportKeys(&out)
 	room, _ := n.roomOn(n.id)
 	out.RoomBytes, out.Lack = max(room, 1), n.lackText()
-	out.Majority, out.Misses = n.seemedAt(cluster.Group), n.misses(&s)
+	out.Majority, out.Misses, out.Silent = n.seemedAt(cluster.Group), n.misses(&s), n.longSilent()
 	if n.IsWitness() {
 		out.Marks = n.witness.Marks()
 	} else {

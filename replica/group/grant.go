@@ -78,7 +78,7 @@ func (g *Group) awaitGrants(op *volume.Op) (v *View, done func(), err error) {
 	v = g.view.Load()
 	alone := g.grants.begin()
 	err = g.awaitUnder(g.ctx, v, v.readyAt)
-	others := slices.DeleteFunc(slices.Clone(g.Volume.Writers(op.File, op.Gen)), func(node uint16) bool { return node == op.Node })
+	others := g.otherWriters(op)
 	concerns := func(node uint64) bool {
 		// What another change that is under way makes of the writers is not known yet.
 		return node != uint64(op.Node) && (!alone || slices.Contains(others, uint16(node)))

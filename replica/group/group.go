@@ -197,9 +197,10 @@ type Host interface {
 	LeftOut() func(id uint64) bool // members that this one is to go on without; nil: nobody
 	Mend(context.Context, *volume.BadBlock) error
 
-	AwaitsFence() bool   // the volume was recovered by force, and accepts no change from clients yet
-	Deposits() bool      // large writes may go to their objects first
-	KeepReceipts() error // comes before each that does
+	AwaitContact(ctx context.Context, writers []uint16) error // returns once InTouch is right about these nodes
+	AwaitsFence() bool                                        // the volume was recovered by force, and accepts no change from clients yet
+	Deposits() bool                                           // large writes may go to their objects first
+	KeepReceipts() error                                      // comes before each that does
 }
 
 // Open starts the member. The log and the machine have been opened; entries after the

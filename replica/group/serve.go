@@ -3,6 +3,7 @@ package group
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"trinas/replica/volume"
@@ -24,6 +25,11 @@ func (g *Group) Serve(ctx context.Context, op *volume.Op, enc []byte, res *volum
 func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volume.Result) error {
 	if g.view.Load().Leader != g.self || g.host.AwaitsFence() {
 		return ErrNotSent
+	}
+	if op.Kind == volume.Activate {
+		if err := g.awaitWriters(ctx, op); err != nil {
+			return err
+		}
 	}
 	refused := g.Volume.Refuses(op)
 	if !g.hasRoom(op) {
@@ -78,6 +84,22 @@ func (g *Group) awaitServing(ctx context.Context) error {
 		return ErrNotSent
 	}
 	return nil
+}
+
+// awaitWriters returns when it is known which other writers of the image that op activates are alive.
+func (g *Group) awaitWriters(ctx context.Context, op *volume.Op) error {
+	if err := g.awaitServing(ctx); err != nil {
+		return err
+	}
+	if g.host.AwaitContact(ctx, g.otherWriters(op)) != nil {
+		return ErrNotSent
+	}
+	return nil
+}
+
+// otherWriters gives the nodes, but for op's own, on which op's image is active.
+func (g *Group) otherWriters(op *volume.Op) []uint16 {
+	return slices.DeleteFunc(slices.Clone(g.Volume.Writers(op.File, op.Gen)), func(node uint16) bool { return node == op.Node })
 }
 
 // complete adds to an operation what only the primary can say, and gives the entry for the log. enc is op encoded.

@@ -100,31 +100,6 @@ func TestCluster_Fence(t *testing.T) {
 	})
 }
 
-// Goal: a new primary that has just started does not take images from nodes that it has not met yet.
-func TestCluster_FenceAfterRestart(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := New(t, 32, 3)
-		vol := c.Volume("v")
-		f := c.create(vol, "disk")
-		if err := c.activate(1, "disk", time.Second); err != nil {
-			t.Fatal(err)
-		}
-		for id := uint64(1); id <= 3; id++ {
-			c.Crash(id)
-		}
-		c.Start(2)
-		c.Start(3)
-		if err := c.activate(2, "disk", 10*time.Second); err != nil {
-			t.Fatal(err)
-		}
-		c.Start(1)
-		if res, err := c.Do(1, vol, writeOp(f, 0, []byte("x")), 10*time.Second); err != nil || res.Err != volume.OK {
-			t.Errorf("node 1 was away for less than a session: %v, errno %d", err, res.Err)
-		}
-	})
-}
-
 // Goal: whatever crashes and partitions do, no write of an old incarnation of a guest gets into the
 // image once a new one was started in its place. Method: a guest is started on one node after the
 // other, each time after the node before was cut off for longer than a session; every incarnation

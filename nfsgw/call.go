@@ -27,13 +27,15 @@ type call struct {
 	ended  bool                 // hold has ended the operation: nothing of it was or will be done
 	silent bool                 // the client is to hear nothing
 	onHold func(sent bool) bool // hold; made once, so that a request allocates nothing
+
+	abandoned func() bool // in.Stalled; made once too
 }
 
 func (s *Server) newCall(in *rpc.Call, out *rpc.Reply) *call {
 	c, ok := s.calls.Get().(*call)
 	if !ok {
 		c = &call{server: s}
-		c.onHold = c.hold
+		c.onHold, c.abandoned = c.hold, func() bool { return c.in.Stalled() }
 	}
 	c.in, c.out = in, out
 	return c
@@ -46,7 +48,7 @@ func (s *Server) end(c *call) {
 }
 
 func (s *Server) free(c *call) {
-	*c = call{server: s, onHold: c.onHold} // nothing may keep buffers alive or show up in the next call
+	*c = call{server: s, onHold: c.onHold, abandoned: c.abandoned} // nothing may keep buffers alive or show up in the next call
 	s.calls.Put(c)
 }
 
@@ -98,7 +100,13 @@ func (c *call) do(ctx context.Context) nfs.NFSStatus {
 	if c.op.Kind.Mutates() {
 		c.op.ID = requestID(c.op.Node, c.in)
 	}
-	switch err := s.backend.Do(ctx, c.vol, &c.op, &c.res); {
+	var err error
+	if c.op.Kind.Mutates() && !c.in.Remote.Addr().IsLoopback() {
+		err = c.doExternal(ctx)
+	} else {
+		err = s.backend.Do(ctx, c.vol, &c.op, &c.res)
+	}
+	switch {
 	case err == nil:
 		c.ok = c.res.Err == volume.OK
 		return statusOf(c.res.Err)

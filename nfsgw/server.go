@@ -37,6 +37,8 @@ type Options struct {
 
 // Server is a running gateway.
 type Server struct {
+	overtaken overtakenCalls
+
 	backend  Backend
 	noVolume error
 	log      *slog.Logger

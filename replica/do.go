@@ -36,7 +36,7 @@ const (
 // Do carries op out on the volume's primary, wherever that is, or a READ here if that is as good, and returns its result: for a
 // mutation once a majority has synced it and the primary has applied it, for a query never older than what was acknowledged before the call. While there
 // is no primary it waits. It fails only when ctx ends (a mutation that this node's own log has: once the leadership ends too), the volume does not exist (ErrNoVolume),
-// the node shuts down (ErrClosed), or op.OnHold does not want to wait longer for a primary and no
+// the node shuts down (ErrClosed), op.Abandoned says so (volume.ErrAbandoned), or op.OnHold does not want to wait longer for a primary and no
 // node can have carried op out (ErrNoPrimary). op.Room and op.Data may be used again after the return. A Read
 // puts its bytes into op.Data where that has the capacity.
 func (n *Node) Do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume.Result) error {
@@ -65,6 +65,9 @@ func (n *Node) Do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 	}()
 	to := target{vol: vol}
 	for try := 0; ; try++ {
+		if op.Abandoned != nil && op.Abandoned() {
+			return volume.ErrAbandoned
+		}
 		var lasted time.Duration  // for how long there has been no primary
 		var again <-chan struct{} // closed when another try is worth it
 		if older := n.line.older(vol, op, arrival); older != nil {
@@ -138,7 +141,6 @@ func (n *Node) send(ctx context.Context, to *target, try int, op *volume.Op, enc
 			return fmt.Errorf("encode operation %d: %w", op.Kind, err)
 		}
 	}
-	volume.StampTime(*enc, 0, false) // the primary's to say, whatever this node has when it was that
 	if to.view != nil {
 		ctx = to.view.Context() // a primary that hangs is left when another takes over
 	}

@@ -93,6 +93,7 @@ type Server struct {
 	requests sync.Pool     // *request
 	seconds  atomic.Uint32 // that have begun since the server serves
 	left     leftCalls
+	stalls   stalls
 	closing  atomic.Bool
 	closed   chan struct{} // closed by Shutdown
 
@@ -112,6 +113,7 @@ func NewServer(opt Options, programs ...Program) *Server {
 	return &Server{
 		opt:       opt,
 		programs:  programs,
+		stalls:    stalls{start: time.Now()},
 		pools:     newPools(opt.MaxRecordBytes),
 		local:     newSide(&opt, localEighths, opt.MaxConns),
 		others:    newSide(&opt, othersEighths, max(1, opt.MaxConns/2)),
@@ -140,6 +142,7 @@ func (s *Server) Serve(l net.Listener) error {
 	}
 	if len(s.listeners) == 0 {
 		s.work.Add(1)
+		s.stalls.tick()
 		go s.sweep()
 	}
 	s.listeners[l] = struct{}{}
@@ -292,6 +295,7 @@ func (s *Server) sweep() {
 			return
 		case <-tick.C:
 		}
+		s.stalls.tick()
 		now := s.seconds.Add(1)
 		s.left.forget(now)
 		s.mu.Lock()

@@ -21,6 +21,9 @@ import (
 //	table    | kind 1 | group 8 | least 8 | index 8 | offset 8 |  ->  | index 8 | length 8 | chunk ... |
 //	object   | kind 1 | group 8 | file 8 | offset 8 | length 4 |  ->  bytes
 //	grant    | kind 1 | group 8 | reads 8 |         ->  | status 1 | primary 8 | index 8 |
+//
+// The primary stamps an operation's time. On the way there that field carries externalTime for Op.External, else 0. Older primaries
+// ignore it.
 const (
 	callDo       = 1
 	callPropose  = 2
@@ -32,6 +35,8 @@ const (
 
 	CallHeadBytes   = 9
 	answerHeadBytes = 9
+
+	externalTime = 1
 
 	statusDone       = 0
 	statusNotPrimary = 1 // primary: who leads as far as the node knows, 0 for nobody
@@ -118,6 +123,7 @@ func (g *Group) answerDo(ctx context.Context, enc, reply []byte) ([]byte, error)
 	if err := op.Decode(enc); err != nil {
 		return nil, err
 	}
+	op.External = op.Time == externalTime
 	g.senders.note(uint64(op.Node), 1)
 	if op.Kind == volume.Read { // straight into the answer, with room for what stands before it
 		count := int(min(op.Count, volume.MaxIOBytes))
@@ -161,6 +167,11 @@ var ErrGarbled = errors.New("the answer cannot be decoded")
 // sent again. hint is who leads, as the other node knows.
 func SendOn(ctx context.Context, net Network, primary uint64, vol volume.ID, enc []byte, op *volume.Op,
 	res *volume.Result) (hint uint64, err error) {
+	if op.External {
+		volume.StampTime(enc, externalTime, false)
+	} else {
+		volume.StampTime(enc, 0, false) // whatever this node has stamped when it was the primary
+	}
 	var head [CallHeadBytes]byte
 	head[0] = callDo
 	binary.LittleEndian.PutUint64(head[1:], uint64(vol))

@@ -26,6 +26,12 @@ func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volu
 	if g.view.Load().Leader != g.self || g.host.AwaitsFence() {
 		return ErrNotSent
 	}
+	if op.External {
+		if overtaken, err := g.overtaken(ctx, op); overtaken || err != nil {
+			*res = volume.Result{Err: volume.EOVERTAKEN}
+			return err
+		}
+	}
 	if op.Kind == volume.Activate {
 		if err := g.awaitWriters(ctx, op); err != nil {
 			return err
@@ -84,6 +90,14 @@ func (g *Group) awaitServing(ctx context.Context) error {
 		return ErrNotSent
 	}
 	return nil
+}
+
+// overtaken is volume.Overtaken, by a table that has all of the client's answered changes.
+func (g *Group) overtaken(ctx context.Context, op *volume.Op) (bool, error) {
+	if err := g.awaitServing(ctx); err != nil {
+		return false, err
+	}
+	return g.Volume.Overtaken(op), nil
 }
 
 // awaitWriters returns when it is known which other writers of the image that op activates are alive.

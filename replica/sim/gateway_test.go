@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"net/netip"
 	"sync"
 	"time"
 
@@ -63,6 +64,11 @@ type from struct {
 }
 
 func (f from) RemoteAddr() net.Addr { return f.client }
+
+// allowEverybody lets all hosts use volume v, as root.
+func (c *Cluster) allowEverybody() {
+	c.must(c.Node(1).Allow(context.Background(), "v", volume.Rule{Client: netip.MustParsePrefix("0.0.0.0/0"), Squash: volume.SquashNone}))
+}
 
 // watch keeps the gateways in step with the nodes.
 func (g *gateways) watch(c *Cluster) {

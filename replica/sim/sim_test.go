@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"net/netip"
 	"os"
 	"os/exec"
 	"slices"
@@ -177,10 +176,7 @@ func (s *simulation) run(seed uint64) {
 			t.Fatal(err, res.Err)
 		}
 	}
-	everybody := volume.Rule{Client: netip.MustParsePrefix("0.0.0.0/0"), Squash: volume.SquashNone}
-	if err := s.c.Node(1).Allow(context.Background(), "v", everybody); err != nil {
-		t.Fatal(err)
-	}
+	s.c.allowEverybody()
 	if s.rng.IntN(2) == 0 { // room for one waiting WRITE or two: clients are told to come back later
 		s.gateways.rpc.MaxTotalBytes = 640 << 10
 	}

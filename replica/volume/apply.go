@@ -187,7 +187,7 @@ func (v *Volume) remember(index uint64, op *Op, r *Result) {
 	if op.Kind == Attach {
 		p.file = FileID(r.Verifier)
 	}
-	v.replies.remember(op.ID, index, p)
+	v.replies.remember(op.ID, op.Node, index, p)
 }
 
 // again answers a retransmission: the first outcome, with attributes as they are now.

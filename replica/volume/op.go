@@ -1,6 +1,9 @@
 package volume
 
-import "fmt"
+import (
+	"errors"
+	"fmt"
+)
 
 // ID names a volume: the index, in the cluster group's log, of the entry that created it.
 // It is also the id of the volume's Raft group and the NFS fsid. Never used again.
@@ -204,7 +207,17 @@ type Op struct {
 	// for a while, by whoever brings the operation there. It returns whether to wait on; false is
 	// heeded only when sent is false: no node can have carried the operation out.
 	OnHold func(sent bool) bool
+
+	// External: the change is of a client that can move between nodes. The primary answers EOVERTAKEN instead of proposing it where
+	// Volume.Overtaken says so. It is not encoded.
+	External bool
+
+	// Abandoned, when set, is asked before each attempt to send the operation to its primary. True ends it with ErrAbandoned.
+	Abandoned func() bool
 }
+
+// ErrAbandoned: see Op.Abandoned. An earlier attempt may have been carried out.
+var ErrAbandoned = errors.New("the client may have abandoned the operation")
 
 // Errno is an operation's outcome, with Linux's numbers (the same on amd64 and arm64). 0 is
 // success. The gateway alone turns it into an NFS status.
@@ -250,6 +263,9 @@ const (
 
 	// EDETACHED: the change came through an attachment that has ended, or after its answer was given. Nobody waits for its outcome.
 	EDETACHED Errno = 1029
+
+	// EOVERTAKEN: an External change may be an old copy of one that its client has repeated through another node. Nothing has happened.
+	EOVERTAKEN Errno = 1030
 )
 
 // Limit says which limit of snapshots an operation has met, and what to do; "" for other errors.

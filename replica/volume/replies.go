@@ -38,6 +38,7 @@ type client struct {
 	last    uint64 // log index of its last mutation
 	replies []reply
 	next    int
+	node    uint16 // through which its last mutation came; 0: not known. Not saved, so Apply must not depend on it
 }
 
 func newReplies() replies { return replies{clients: make(map[uint64]*client)} }
@@ -72,7 +73,7 @@ func (r *replies) get(id RequestID) *reply {
 }
 
 // remember adds what the request came to.
-func (r *replies) remember(id RequestID, index uint64, p reply) {
+func (r *replies) remember(id RequestID, node uint16, index uint64, p reply) {
 	if id == (RequestID{}) {
 		return
 	}
@@ -84,7 +85,7 @@ func (r *replies) remember(id RequestID, index uint64, p reply) {
 		c = &client{}
 		r.clients[id.Client] = c
 	}
-	c.last = index
+	c.last, c.node = index, node
 	p.xid, p.sum = id.XID, id.Sum
 	if len(c.replies) < maxReplies {
 		c.replies = append(c.replies, p)
@@ -92,6 +93,28 @@ func (r *replies) remember(id RequestID, index uint64, p reply) {
 	}
 	c.replies[c.next] = p
 	c.next = (c.next + 1) % maxReplies
+}
+
+// reorderedReplies is by how many of its client's later changes a change may be overtaken in the ordinary course: a connection has so
+// many requests in flight.
+const reorderedReplies = 128
+
+// Overtaken reports whether a change may be a copy of one whose reply was evicted, or is about to be: its client's last change came
+// through another node, and its XID is no later than one of the older replies that are remembered. Clients count their XIDs up.
+// This is no proof: a client that has restarted begins at any XID.
+func (v *Volume) Overtaken(op *Op) bool {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	c := v.replies.clients[op.ID.Client]
+	if c == nil || c.node == op.Node {
+		return false
+	}
+	for i := range len(c.replies) - reorderedReplies {
+		if int32(c.replies[(c.next+i)%len(c.replies)].xid-op.ID.XID) >= 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // forgetOldest drops the client whose last mutation is the oldest. No two have the same index,

@@ -99,7 +99,7 @@ func TestReplies_Bounds(t *testing.T) {
 	index := uint64(0)
 	remember := func(client uint64, xid uint32) {
 		index++
-		r.remember(id(client, xid), index, reply{err: Errno(xid % 7)})
+		r.remember(id(client, xid), 1, index, reply{err: Errno(xid % 7)})
 	}
 	for xid := range uint32(1000) {
 		remember(1, xid+1)
@@ -123,7 +123,7 @@ func TestReplies_Bounds(t *testing.T) {
 	if cap(r.clients[3].replies) > 4 {
 		t.Errorf("a client with one request has room for %d", cap(r.clients[3].replies))
 	}
-	r.remember(RequestID{}, index+1, reply{})
+	r.remember(RequestID{}, 1, index+1, reply{})
 	if r.find(RequestID{}, index+2) != nil {
 		t.Error("the zero id was remembered")
 	}

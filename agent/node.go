@@ -46,6 +46,7 @@ func (d *daemon) replicaOptions() replica.Options {
 		Heartbeat:            time.Duration(c.Raft.Heartbeat),
 		Election:             time.Duration(c.Raft.Election),
 		Lease:                time.Duration(c.Raft.Lease),
+		ConfirmReads:         c.Raft.ConfirmReads,
 		Log:                  d.log,
 		Version:              versionText(),
 		Level:                control.Level,

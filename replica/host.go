@@ -31,7 +31,7 @@ func (n *Node) openReplica(id uint64, name string, sm group.Machine) (*replica, 
 func (n *Node) groupOptions() group.Options {
 	o := &n.opt
 	return group.Options{
-		Heartbeat: o.Heartbeat, Election: o.Election, Lease: o.Lease, Clock: o.Clock, WallClock: o.WallClock,
+		Heartbeat: o.Heartbeat, Election: o.Election, Lease: o.Lease, ConfirmReads: o.ConfirmReads, Clock: o.Clock, WallClock: o.WallClock,
 		LogBytes: o.LogBytes, UnderWayBytes: o.UnderWayBytes, ReserveBytes: o.ReserveBytes, ResyncBytesPerSecond: o.ResyncBytesPerSecond,
 		Changes: n.changes, Buffer: n.buffer, Log: o.Log, Applied: o.Applied, Closing: n.closing,
 	}

@@ -107,6 +107,9 @@ type Options struct {
 	Election  time.Duration // default 1 s: silence after which a secondary campaigns, at the earliest
 	Lease     time.Duration // default 300 ms; shorter than Election
 
+	// ConfirmReads has this node use no lease and no grant, which rely on its clock: a majority confirms each read (ReadIndex).
+	ConfirmReads bool
+
 	Log     *slog.Logger
 	Version string // of the program, told to the other nodes; for people
 	Level   int    // what the program can do, told to the other nodes; for programs

@@ -4,19 +4,25 @@ import (
 	"context"
 	"fmt"
 	"strings"
+
+	"trinas/agent/config"
 )
 
-// checkMachine says what a node that is a virtual machine must not go through: while it stands still its clocks do, too, and so it may
-// serve what it knows for up to a lease (300 ms) after others have taken over (replica/DESIGN.md, Reads).
-func checkMachine(ctx context.Context, _ Subject, h Host) []Finding {
+// checkMachine recommends raft.confirm_reads on a virtual machine. While that is paused its clocks stop too, so it may use a lease
+// (300 ms) after others have taken over (replica/DESIGN.md, Reads).
+func checkMachine(ctx context.Context, s Subject, h Host) []Finding {
 	raw, err := h.Run(ctx, "systemd-detect-virt", "--vm") // exit status 1 and "none" on a real one
 	switch kind := strings.TrimSpace(string(raw)); {
 	case kind == "none":
 		return []Finding{{Check: "machine", Text: "is no virtual one"}}
 	case kind == "" && err != nil:
 		return []Finding{{Check: "machine", Text: "whether it is a virtual one cannot be told: " + err.Error()}}
+	case s.Member != nil && s.Member.Witness:
+		return []Finding{{Check: "machine", Text: fmt.Sprintf("is a virtual one (%s); a witness serves no reads", kind)}}
+	case s.Config.Raft.ConfirmReads:
+		return []Finding{{Check: "machine", Text: fmt.Sprintf("is a virtual one (%s); raft.confirm_reads keeps reads current after a pause", kind)}}
 	default:
 		return []Finding{{"machine", Warning, fmt.Sprintf("is a virtual one (%s): after a pause, a snapshot with its memory or a live migration it may serve old data for 0.3 s", kind),
-			"stop the agent before any of these (systemctl stop trinas), and start it afterwards"}}
+			"set confirm_reads = true in the table [raft] of " + config.Path + ", then systemctl restart trinas"}}
 	}
 }

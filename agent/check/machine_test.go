@@ -13,10 +13,14 @@ func TestMachine(t *testing.T) {
 		want string
 	}{
 		{"none\n", errors.New("exit status 1"), "ok|no virtual one"},
-		{"kvm\n", nil, "warning|(kvm): after a pause|systemctl stop trinas"},
+		{"kvm\n", nil, "warning|(kvm): after a pause|confirm_reads = true"},
 		{"", errors.New("not found"), "ok|cannot be told: not found"},
 	} {
 		h := Host{Run: func(context.Context, string, ...string) ([]byte, error) { return []byte(c.out), c.err }}
 		expect(t, checkMachine(t.Context(), subject(), h), c.want)
 	}
+	confirming := subject()
+	confirming.Config.Raft.ConfirmReads = true
+	kvm := Host{Run: func(context.Context, string, ...string) ([]byte, error) { return []byte("kvm\n"), nil }}
+	expect(t, checkMachine(t.Context(), confirming, kvm), "ok|(kvm); raft.confirm_reads")
 }

@@ -131,6 +131,8 @@ type Raft struct {
 	Heartbeat Duration `toml:"heartbeat"`
 	Election  Duration `toml:"election"`
 	Lease     Duration `toml:"lease"`
+
+	ConfirmReads bool `toml:"confirm_reads"`
 }
 
 // Memory is the table [memory]. Limit is bytes; 0: Validate sets it by the machine's memory.

@@ -120,7 +120,7 @@ func (g *Group) answerGrant(from, reads uint64, reply []byte) []byte {
 // read: all that was acknowledged until then was acknowledged by this primary.
 func (g *Group) grant(node uint64) (index uint64, ok bool) {
 	v := g.view.Load()
-	if !g.Serves(v) || !g.host.KnowGrants() || !g.grants.give(node, g.opt.Clock()) {
+	if !g.Serves(v) || g.opt.ConfirmReads || !g.host.KnowGrants() || !g.grants.give(node, g.opt.Clock()) {
 		return 0, false
 	}
 	index = g.applied.get()

@@ -155,6 +155,7 @@ type Config struct {
 // Options are the same for all groups of a node; replica.Options explains them.
 type Options struct {
 	Heartbeat, Election, Lease time.Duration
+	ConfirmReads               bool
 	Clock                      func() time.Duration
 	WallClock                  func() time.Time
 

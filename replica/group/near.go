@@ -51,7 +51,7 @@ type held struct {
 // attributes in the result: other nodes change some of an image that they cannot write.
 func (g *Group) ReadNear(ctx context.Context, op *volume.Op, res *volume.Result) bool {
 	n := &g.near
-	if op.Kind != volume.Read {
+	if op.Kind != volume.Read || g.opt.ConfirmReads {
 		return false
 	}
 	grant := n.grant.Load() // before the fence is looked at, which is then as new as the grant

@@ -102,7 +102,7 @@ func (g *Group) awaitUnder(ctx context.Context, v *View, index uint64) error {
 
 // query answers a read as the primary. The lease is checked after the bytes were read: a lease
 // that held then was good for the whole read. Without it the read is done again behind a
-// ReadIndex round.
+// ReadIndex round; with Options.ConfirmReads only then.
 func (g *Group) query(ctx context.Context, op *volume.Op, res *volume.Result) error {
 	v := g.view.Load()
 	if v.Leader != g.self {
@@ -112,14 +112,13 @@ func (g *Group) query(ctx context.Context, op *volume.Op, res *volume.Result) er
 	if err := g.awaitUnder(ctx, v, v.readyAt); err != nil {
 		return err
 	}
-	if err := g.look(ctx, op, res); err != nil {
-		return err
-	}
 	g.count.reads.Add(1)
-	if v.leased(g.opt.Clock()) && g.view.Load() == v {
-		return nil
+	if !g.opt.ConfirmReads {
+		if err := g.look(ctx, op, res); err != nil || v.leased(g.opt.Clock()) && g.view.Load() == v {
+			return err
+		}
+		g.count.leaseMisses.Add(1)
 	}
-	g.count.leaseMisses.Add(1)
 	if err := g.readIndex(ctx, v); err != nil {
 		return err
 	}

@@ -164,6 +164,9 @@ func (s *simulation) run(seed uint64) {
 	if s.rng.IntN(3) == 0 { // verified all the time; nothing is damaged
 		adjust = append(adjust, func(o *replica.Options) { o.VerifyInterval, o.VerifyRepair = 2*time.Second, true })
 	}
+	if seed%5 == 0 {
+		adjust = append(adjust, func(o *replica.Options) { o.ConfirmReads = true })
+	}
 	s.story = append(s.story, fmt.Sprintf("%d nodes", size))
 	s.c = New(t, seed, size, adjust...)
 	if s.witness != 0 {

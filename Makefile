@@ -61,7 +61,9 @@ race: ## all tests with the race detector
 SEEDS ?= 100
 FIRST ?= 1
 sim: ## whole clusters in virtual time: SEEDS=n seeds from FIRST=x on
-	SEEDS=$(SEEDS) FIRST=$(FIRST) $(GO) test -count 1 -timeout 60m ./replica/sim -run TestSim
+	mkdir -p build
+	SEEDS=$(SEEDS) FIRST=$(FIRST) $(GO) test -count 1 -timeout 120m -v ./replica/sim -run 'TestMixed|TestSim' >build/sim.log; \
+	status=$$?; grep -vE '^ *(=== |--- PASS)' build/sim.log; exit $$status
 
 # PVE_PERL=DIR:DIR... runs the tests over the real classes of Proxmox VE that are there.
 plugin-test: ## the Proxmox storage plugin: perl -Tc, perlcritic, its tests (plugin/README.md)

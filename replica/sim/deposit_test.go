@@ -2,8 +2,6 @@ package sim
 
 import (
 	"bytes"
-	"fmt"
-	"math/rand/v2"
 	"sync"
 	"syscall"
 	"testing"
@@ -234,84 +232,4 @@ func TestDeposit_TableRepaired(t *testing.T) {
 		}
 		r.whole(3)
 	})
-}
-
-// restore writes some MiB at once, mostly behind an image's end.
-func (m *images) restore() {
-	path, n := m.some(m.files), 2+m.rng.IntN(3)
-	now := m.files[path]
-	first := (len(now) + mib - 1) / mib
-	if first > 16 || m.rng.IntN(5) == 0 {
-		first = max(0, first-n-m.rng.IntN(3))
-	}
-	now = append(now, make([]byte, max(0, (first+n)*mib-len(now)))...)
-	var writers sync.WaitGroup
-	for at := first; at < first+n; at++ {
-		writer, data := *m, mibOf(m.rng.IntN(1e9))
-		writer.rng = rand.New(rand.NewPCG(m.rng.Uint64(), 0))
-		copy(now[at*mib:], data)
-		writers.Go(func() { writer.op(path, volume.Op{Kind: volume.Write, Offset: uint64(at) * mib, Data: data}) })
-	}
-	writers.Wait()
-	m.files[path] = now
-}
-
-// Goal: as of TestSim_Snapshots, with large writes on disks so slow that faults meet them on their way. Even seeds have two nodes and a witness.
-//
-// SEEDS=n FIRST=x go test ./replica/sim -run TestSim_Deposits
-func TestSim_Deposits(t *testing.T) {
-	t.Parallel()
-	seeds, first := envInt("SEEDS", 6), envInt("FIRST", 1)
-	if testing.Short() {
-		seeds = 1
-	}
-	deposited := uint64(0)
-	for seed := first; seed < first+seeds; seed++ {
-		if !t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { deposited += playDeposits(t, uint64(seed)) })
-		}) {
-			t.Logf("repeat: FIRST=%d SEEDS=1 go test ./replica/sim -run TestSim_Deposits", seed)
-		}
-	}
-	if t.Logf("at least %d MiB were deposited", deposited/mib); deposited == 0 {
-		t.Fail()
-	}
-}
-
-func playDeposits(t *testing.T, seed uint64) (deposited uint64) {
-	rng := rand.New(rand.NewPCG(seed, 9))
-	keepers := 2 + int(seed%2)
-	c := New(t, seed, keepers, largeEntries, func(o *replica.Options) { o.CheckpointInterval = time.Duration(1+seed%3) * time.Second })
-	if keepers == 2 {
-		c.addWitness(farWay)
-	}
-	m := &images{c: c, t: t, rng: rng, vol: c.Volume("v"), files: map[string][]byte{"a": nil, "b": nil}, snaps: map[string]map[string][]byte{}}
-	for path := range m.files {
-		c.create(m.vol, path)
-	}
-	for node := range uint64(3) {
-		c.slowDisk(node+1, time.Duration(rng.IntN(60))*time.Millisecond)
-		c.slowDeposits(node+1, time.Duration(rng.IntN(60))*time.Millisecond)
-	}
-	stop, ended := make(chan struct{}), make(chan struct{})
-	go func() { m.trouble(rand.New(rand.NewPCG(seed, 8)), stop); close(ended) }()
-	others := []func(){m.write, m.truncate, m.truncate, m.snapshot, m.rollback, m.remove, func() { m.read(m.some(m.files)) }}
-	for range 40 {
-		n := m.any()
-		n.Gather(t.Context())
-		if m.restore(); rng.IntN(2) == 0 {
-			others[rng.IntN(len(others))]()
-		}
-		for _, v := range n.Figures().Volumes {
-			deposited = max(deposited, v.DepositedBytes)
-		}
-	}
-	close(stop)
-	<-ended
-	c.waitUpToDate(m.vol)
-	c.equalDigests(m.vol)
-	for path := range m.files {
-		m.read(path)
-	}
-	return deposited
 }

@@ -93,6 +93,13 @@ func (s *states) compare(node uint64, k stateKey, digest func(bool) ([32]byte, e
 	}
 }
 
+// forget drops what replicas have held so far.
+func (s *states) forget() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	clear(s.seen)
+}
+
 // inFlight is how many entries may have been on their way when a node's older version came.
 const inFlight = 128
 

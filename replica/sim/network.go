@@ -2,7 +2,7 @@
 // in memory that can crash and a network that delays, loses and partitions. Tests only: nothing of
 // the product imports it, and it fakes nothing but disk, network and clock.
 //
-// Floor 5. Its clients use gateways.
+// Floor 6. Its clients use gateways, and its tests rescue disks.
 package sim
 
 import (

@@ -1,0 +1,116 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"trinas/agent/rescue"
+	"trinas/replica"
+	"trinas/replica/volume"
+)
+
+// memoryFile is where a rescue copies to.
+type memoryFile []byte
+
+func (f memoryFile) WriteAt(p []byte, off int64) (int, error) { return copy(f[off:], p), nil }
+
+// rescue reads a stopped node's disk in one of the three ways. No byte that it vouches for may be older than the entry that it shows, or one that
+// the image never had. With the log, and without an unfinished resync, that holds for all bytes.
+func (m *mixed) rescue(id uint64) {
+	opt := []rescue.Options{{}, {}, {Uncommitted: true}, {WithoutLog: true}}[m.rng.IntN(4)]
+	m.tell("node %d is rescued: %+v", id, opt)
+	opt.Scratch, opt.Log = m.scratch, slog.New(slog.DiscardHandler)
+	store, err := rescue.OpenFS(m.c.nodes[id-1].disk.FS(), opt)
+	m.c.must(err)
+	defer store.Close()
+	v, err := store.Volume("v")
+	m.c.must(err)
+	if v.Unfinished {
+		m.watch.reached(rescueUnfinished)
+	} else if !opt.Uncommitted && v.Applied > v.Committed {
+		m.watch.reached(rescueBeyondCommit)
+	}
+
+	allowed := m.model.since(func(version modelVersion) bool { return version.index <= v.Applied })
+	for _, path := range allowed.required() {
+		file, err := v.Lookup(path)
+		m.c.must(err)
+		got := make(memoryFile, file.SizeBytes)
+		doubts, err := v.Extract(context.Background(), file, path, got, nil)
+		m.c.must(err)
+		var named []rescue.Range
+		if opt.WithoutLog || v.Unfinished {
+			named = slices.Concat(doubts.Lost, doubts.Unverified)
+		}
+		if !v.Unfinished && opt.WithoutLog && len(doubts.Lost) > 0 {
+			m.watch.reached(rescueNamedLost)
+		}
+		for off := 0; off < len(got); off += blockBytes {
+			end := min(off+blockBytes, len(got))
+			if slices.ContainsFunc(named, func(r rescue.Range) bool { return r.Offset < uint64(end) && uint64(off) < r.Offset+r.Length }) {
+				continue
+			}
+			if err := allowed.check(path, off, got[off:end]); err != nil {
+				m.t.Fatalf("rescue of node %d (checkpoint %d, committed %d, shown %d, last %d; doubts %+v): %v",
+					id, v.Checkpoint, v.Committed, v.Applied, v.Last, doubts, err)
+			}
+		}
+	}
+}
+
+// loseOthers stops all nodes but one, and asks what a forced recovery would do. If it would force the volume it is carried out, with a
+// chance of percent, which ends the run. Else the others return.
+func (m *mixed) loseOthers(id uint64, percent int) {
+	others := []uint64{id%3 + 1, (id+1)%3 + 1}
+	m.stop(others...)
+	time.Sleep(3 * time.Second)
+	lost := []string{fmt.Sprint("node", others[0]), fmt.Sprint("node", others[1])}
+	plan, err := m.c.Node(id).Survive(context.Background(), lost, nil, false)
+	m.c.must(err)
+	m.tell("a forced recovery on node %d would have the volume %s", id, plan.Volumes[0].Fate)
+	if plan.Volumes[0].Fate == replica.Incomplete {
+		m.watch.reached(surviveIncomplete)
+	}
+	if plan.Volumes[0].Fate != replica.Forced || m.rng.IntN(100) >= percent {
+		m.start(others...)
+		return
+	}
+	m.abandonWork()
+	m.c.slowApply(id, 0)
+	m.survivor = id
+	m.tables.forget() // it writes other entries in place of those that it lacks
+	m.checkSurvivor(m.c.survive(id, lost).Volumes[0])
+}
+
+// checkSurvivor expects all that was acknowledged before the reported time, and no byte that an image never had since.
+func (m *mixed) checkSurvivor(outcome replica.Outcome) {
+	if outcome.Since.IsZero() {
+		m.t.Fatal("the forced recovery does not say since when writes are lost")
+	}
+	allowed := m.model.since(func(v modelVersion) bool { return v.acknowledged.Before(outcome.Since) })
+	newest := m.model.since(func(modelVersion) bool { return true })
+	ask := func(op volume.Op) volume.Result {
+		res, err := m.c.Do(m.survivor, m.vol, op, time.Minute)
+		m.c.must(err)
+		return res
+	}
+	for _, path := range allowed.required() {
+		file := ask(volume.Op{Kind: volume.Lookup, File: volume.RootID, Gen: 1, Name: path}).Obj.After
+		for off := 0; off < mixedImageBytes; off += mib {
+			res := ask(readOp(file, uint64(off), mib))
+			if err := allowed.check(path, off, res.Data); err != nil || res.Err != volume.OK {
+				m.t.Fatalf("after the forced recovery, which reports losses since %s: %s at %d: errno %d, %v", outcome.Since, path, off, res.Err, err)
+			}
+			if newest.check(path, off, res.Data) != nil {
+				m.watch.reached(surviveLostWrites)
+			}
+		}
+		fenced := ask(writeOp(file, 0, []byte("x"))).Err == volume.EFENCED
+		if want := path == mainImage && m.home == m.survivor; fenced != want {
+			m.t.Errorf("after the forced recovery %s is fenced: %t, want %t", path, fenced, want)
+		}
+	}
+}

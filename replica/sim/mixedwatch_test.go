@@ -1,0 +1,187 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+
+	"trinas/replica"
+	"trinas/replica/volume"
+)
+
+// situation is something rare that the mixed simulation exists to reach.
+type situation string
+
+const (
+	primaryWithBacklog situation = "became primary with a backlog"
+	primaryAfterResync situation = "became primary with a backlog after a resync"
+	partialWithBacklog situation = "a partial write met a primary with a backlog"
+	rollbackInBacklog  situation = "a new primary had a rollback in its backlog"
+	writeAfterRollback situation = "a write that was prepared before a rollback landed after it"
+	mergeDuringResync  situation = "a merge ran during a resync"
+	resyncInterrupted  situation = "a node stopped during a resync"
+	holeBesideDeposit  situation = "a discard was applied while a deposit was in flight"
+	oneCopy            situation = "a witness counted in place of a replica"
+	secondaryRead      situation = "a secondary read from its own disk"
+	rescueBeyondCommit situation = "a rescue replayed beyond the saved commit index"
+	rescueUnfinished   situation = "a rescue met an unfinished resync"
+	rescueNamedLost    situation = "a rescue without the log named lost ranges"
+	surviveIncomplete  situation = "a forced recovery found an incomplete replica"
+	surviveLostWrites  situation = "a forced recovery lost acknowledged writes"
+	surviveAfterResync situation = "a forced recovery followed a resync at once"
+)
+
+func situations() []situation {
+	return []situation{
+		primaryWithBacklog, primaryAfterResync, partialWithBacklog, rollbackInBacklog, writeAfterRollback, mergeDuringResync,
+		resyncInterrupted, holeBesideDeposit, oneCopy, secondaryRead, rescueBeyondCommit, rescueUnfinished, rescueNamedLost,
+		surviveIncomplete, surviveLostWrites, surviveAfterResync,
+	}
+}
+
+// watch follows what the nodes of one run apply and log, and notes the situations that they reach.
+type watch struct {
+	c *Cluster
+
+	mu      sync.Mutex
+	seen    map[situation]bool
+	highest uint64 // the highest index that any node has applied
+	merges  int    // applied by all nodes together
+	nodes   [3]nodeWatch
+	partial bool // a partial write is in flight
+}
+
+type nodeWatch struct {
+	applied   uint64
+	resyncing bool
+	resyncs   int
+	copied    uint64 // highest, when its last resync ended
+	backlog   uint64 // highest, when it last became the primary
+}
+
+func (w *watch) reached(s situation) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.seen[s] = true
+}
+
+func (w *watch) highestIndex() uint64 {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.highest
+}
+
+func (w *watch) mergeCount() int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.merges
+}
+
+func (w *watch) node(id uint64) nodeWatch {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.nodes[id-1]
+}
+
+// note is reached, if it holds, with mu held.
+func (w *watch) note(s situation, holds bool) { w.seen[s] = w.seen[s] || holds }
+
+func (w *watch) writesPartly(write func()) {
+	set := func(on bool) {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.partial = on
+	}
+	set(true)
+	defer set(false)
+	write()
+}
+
+// stopped is told that a node has crashed.
+func (w *watch) stopped(id uint64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	n := &w.nodes[id-1]
+	w.note(resyncInterrupted, n.resyncing)
+	*n = nodeWatch{resyncs: n.resyncs}
+}
+
+// options has the nodes report to w, in the order in which they are created.
+func (w *watch) options() func(*replica.Options) {
+	last := uint64(0)
+	return func(o *replica.Options) {
+		last++
+		id, applied := last, o.Applied
+		o.Applied = func(vol volume.ID, index uint64, kind volume.Kind, digest func(bool) ([32]byte, error)) {
+			w.applied(id, index, kind)
+			applied(vol, index, kind, digest)
+		}
+		o.Log = slog.New(slog.NewMultiHandler(o.Log.Handler(), watchedLog{watch: w, node: id}))
+	}
+}
+
+func (w *watch) applied(id, index uint64, kind volume.Kind) {
+	depositing := w.c.nodes[id-1].trouble.deposits.inFlight()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	n := &w.nodes[id-1]
+	n.applied, w.highest = index, max(w.highest, index)
+	w.note(partialWithBacklog, index < n.backlog && w.partial)
+	w.note(rollbackInBacklog, index <= n.backlog && kind == volume.Rollback)
+	w.note(holeBesideDeposit, depositing && kind == volume.Deallocate)
+	if kind == volume.Merge {
+		w.merges++
+		w.note(mergeDuringResync, slices.ContainsFunc(w.nodes[:], func(other nodeWatch) bool { return other.resyncing }))
+	}
+}
+
+func (w *watch) logged(id uint64, event, primary string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch n := &w.nodes[id-1]; event {
+	case "resync-begin":
+		n.resyncing = true
+	case "resync-end":
+		n.resyncing, n.copied = false, w.highest
+		n.resyncs++
+	case "one-copy":
+		w.seen[oneCopy] = true
+	case "primary":
+		if n.backlog = 0; primary == fmt.Sprint("node", id) {
+			n.backlog = w.highest
+			w.note(primaryWithBacklog, n.applied < n.backlog)
+			w.note(primaryAfterResync, n.applied < n.copied)
+		}
+	}
+}
+
+// watchedLog passes the events of a node's volume on to a watch.
+type watchedLog struct {
+	watch    *watch
+	node     uint64
+	ofVolume bool
+}
+
+func (l watchedLog) Enabled(_ context.Context, level slog.Level) bool {
+	return l.ofVolume && level >= slog.LevelInfo
+}
+
+func (l watchedLog) WithGroup(string) slog.Handler { return l }
+
+func (l watchedLog) WithAttrs(attrs []slog.Attr) slog.Handler {
+	for _, a := range attrs {
+		l.ofVolume = l.ofVolume || a.Key == "volume"
+	}
+	return l
+}
+
+func (l watchedLog) Handle(_ context.Context, r slog.Record) error {
+	values := map[string]string{}
+	for a := range r.Attrs {
+		values[a.Key] = a.Value.String()
+	}
+	l.watch.logged(l.node, values["event"], values["primary"])
+	return nil
+}

@@ -101,7 +101,7 @@ func (g *Group) settle() {
 		settle := g.Volume.BeginSettle()
 		if index, err := g.leaderIndex(); err == nil {
 			if settle(index) && g.applied.wait(g.ctx, index) == nil {
-				g.failUnlessPutOff(g.Volume.FinishResync(g.ctx))
+				g.finishResync()
 			}
 			return
 		}
@@ -111,6 +111,15 @@ func (g *Group) settle() {
 			return
 		}
 	}
+}
+
+// finishResync takes a checkpoint first. The one that the resync brought is older than the bytes that it
+// copied, and a rescue without the log would take zeros for the blocks that were freed in between.
+func (g *Group) finishResync() {
+	if unfinished, _ := g.Volume.Unfinished(); unfinished { // FinishResync reports an error
+		g.Checkpoint(g.ctx)
+	}
+	g.failUnlessPutOff(g.Volume.FinishResync(g.ctx))
 }
 
 // leaderIndex is the primary's applied index, at a moment after the call began.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -45,7 +46,14 @@ func TestMixed(t *testing.T) {
 			}
 		}
 	})
-	for seed := first; seed < first+seeds; seed++ {
+	var all []int
+	for seed := range seeds {
+		all = append(all, first+seed)
+	}
+	if os.Getenv("SEEDS") == "" && os.Getenv("FIRST") == "" {
+		all = append(all, 174) // a rescue without the log, just after a resync that met a merge
+	}
+	for _, seed := range all {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			m := &mixed{scratch: t.TempDir(), watch: &watch{seen: map[situation]bool{}}}

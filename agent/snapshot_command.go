@@ -18,7 +18,9 @@ func (c *cli) imageSnapshots() *cobra.Command {
 		Use:   "snapshots VOLUME [PATH]",
 		Short: "List the snapshots of a volume's images, or of one image",
 		Long: "Lists snapshots, the oldest first. USED is what a snapshot has, shared with others or not; with --held, HELD is what " +
-			"its deletion would give back. Snapshots outlive their image: one that was removed by mistake can be cloned from them.",
+			"its deletion would give back. Snapshots outlive their image: one that was removed by mistake can be cloned from them. " +
+			"If several images have had the same path and a snapshot of the same name, the earlier ones are listed as PATH#NUMBER. " +
+			"trinas image clone and delete-snapshot take that as PATH; NUMBER is the field file of --json.",
 		Args:              cobra.RangeArgs(1, 2),
 		ValidArgsFunction: c.completeImages(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -47,7 +49,7 @@ func snapshotTable(list []replica.Snapshot) string {
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "SNAPSHOT\tIMAGE\tMADE\tSIZE\tUSED\tHELD")
 	for _, s := range list {
-		image, held := string(s.Path), "-"
+		image, held := s.Address(list), "-"
 		if s.Removed {
 			image += " (removed)"
 		}

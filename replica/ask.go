@@ -30,7 +30,7 @@ func (n *Node) Ask(ctx context.Context, node, topic string, body []byte) ([]byte
 		answer, err := n.net.Call(ctx, m.ID, head, body)
 		if err != nil {
 			if remote := (*transport.RemoteError)(nil); errors.As(err, &remote) {
-				return nil, fmt.Errorf("node %s: %s", node, remote.Text)
+				return nil, &DeclinedError{Node: node, Text: remote.Text}
 			}
 			return nil, fmt.Errorf("node %s: %w", node, err)
 		}
@@ -38,6 +38,11 @@ func (n *Node) Ask(ctx context.Context, node, topic string, body []byte) ([]byte
 	}
 	return nil, fmt.Errorf("no node is named %q (see trinas status)", node)
 }
+
+// DeclinedError is the error with which another node's agent has answered.
+type DeclinedError struct{ Node, Text string }
+
+func (e *DeclinedError) Error() string { return fmt.Sprintf("node %s: %s", e.Node, e.Text) }
 
 // ErrNotConnected: there is no connection to the node that was asked.
 var ErrNotConnected = transport.ErrNotConnected

@@ -79,7 +79,7 @@ func (n *Node) Do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 				if try > 0 {
 					n.outages.end(vol)
 				}
-				if res.Err == volume.EFENCED {
+				if res.Err == volume.EFENCED && changesBytes(op.Kind) {
 					n.noteFenced(vol, res.Obj.After.File)
 				}
 				return nil

@@ -45,6 +45,23 @@ func (n *Node) Activate(ctx context.Context, volumeName, path string) error {
 // Claim is Activate, and tells whether this node had the image active already. Who changes an image whose guest
 // does not run, on another node than the guest ran last, gives it back afterwards.
 func (n *Node) Claim(ctx context.Context, volumeName, path string) (already bool, err error) {
+	return n.claim(ctx, volumeName, path, nil)
+}
+
+// TakeOver is Claim that also fences the nodes in from, although they are in touch. The caller knows
+// that nothing uses the image there. A primary of an older version lets them keep it.
+func (n *Node) TakeOver(ctx context.Context, volumeName, path string, from []string) (already bool, err error) {
+	keep := []uint16{n.Node()}
+	for _, m := range n.cluster.State().Nodes {
+		if m.ID != n.id && !slices.Contains(from, m.Name) {
+			keep = append(keep, uint16(m.ID))
+		}
+	}
+	return n.claim(ctx, volumeName, path, keep)
+}
+
+// claim activates an image. If keep is not nil, no other nodes stay writers.
+func (n *Node) claim(ctx context.Context, volumeName, path string, keep []uint16) (already bool, err error) {
 	if why := n.unfitFor(volumeName); why != "" && !n.hasActive(volumeName, path) {
 		return false, fmt.Errorf("image %s: %w: %s", path, ErrUnfit, why)
 	}
@@ -53,7 +70,7 @@ func (n *Node) Claim(ctx context.Context, volumeName, path string) (already bool
 	defer watching.Wait()
 	defer cancel(nil)
 	watching.Go(func() { n.watchCutOff(ctx, volumeName, cancel) })
-	already, err = n.changeImage(ctx, volume.Activate, volumeName, path)
+	already, err = n.changeImage(ctx, volume.Op{Kind: volume.Activate, Nodes: keep}, volumeName, path)
 	if cause := context.Cause(ctx); errors.Is(cause, ErrCutOff) && err != nil {
 		return false, fmt.Errorf("image %s: %w", path, cause)
 	}
@@ -111,12 +128,12 @@ func (n *Node) watchCutOff(ctx context.Context, volumeName string, cancel contex
 // Deactivate ends what Activate has begun: this node has no guest any more that uses the image.
 // Errors as with Activate.
 func (n *Node) Deactivate(ctx context.Context, volumeName, path string) error {
-	_, err := n.changeImage(ctx, volume.Deactivate, volumeName, path)
+	_, err := n.changeImage(ctx, volume.Op{Kind: volume.Deactivate}, volumeName, path)
 	return err
 }
 
-// changeImage has kind done to an image; was tells whether it was active on this node before.
-func (n *Node) changeImage(ctx context.Context, kind volume.Kind, volumeName, path string) (was bool, err error) {
+// changeImage has op done to an image; was tells whether it was active on this node before.
+func (n *Node) changeImage(ctx context.Context, op volume.Op, volumeName, path string) (was bool, err error) {
 	fail := func(err error) (bool, error) {
 		return false, fmt.Errorf("image %s of volume %q: %w", path, volumeName, err)
 	}
@@ -128,14 +145,15 @@ func (n *Node) changeImage(ctx context.Context, kind volume.Kind, volumeName, pa
 	if err != nil {
 		return fail(err)
 	}
-	op, res := volume.Op{Kind: kind, File: at.File, Gen: at.Gen}, volume.Result{}
+	var res volume.Result
+	op.File, op.Gen = at.File, at.Gen
 	if err := n.Do(ctx, v.ID, &op, &res); err != nil {
 		return fail(err)
 	}
 	if res.Err != volume.OK {
 		return fail(fmt.Errorf("%w: it is no regular file (errno %d)", ErrNoImage, res.Err))
 	}
-	if kind == volume.Deactivate {
+	if op.Kind == volume.Deactivate {
 		n.activations.remove(v.ID, op.File)
 		n.log.Info("image is no longer active on this node", "event", "image-inactive", "volume", volumeName, "image", path)
 		return true, nil
@@ -168,6 +186,42 @@ func (n *Node) Images(volumeName string) ([]Image, error) {
 		images = append(images, Image{Path: i.Path, Writers: n.names(i.Writers), Barred: n.names(i.Barred)})
 	}
 	return images, nil
+}
+
+// ImageState says where an image is active now.
+type ImageState struct {
+	Image
+	Volume volume.ID
+	File   volume.FileID
+	Silent []string // those of Writers that have not answered this node for a while
+	Stale  bool     // the primary is of an older version: Image is from this node's replica, if it has one
+}
+
+// ImageState asks the volume's primary about an image. Errors: ErrNoVolume, ErrNoImage, ctx's.
+func (n *Node) ImageState(ctx context.Context, volumeName, path string) (ImageState, error) {
+	v, files, err := n.filesAt(ctx, volumeName, []string{path})
+	if err != nil {
+		return ImageState{}, err
+	}
+	f := files[0]
+	op, res := volume.Op{Kind: volume.Access, File: f.File, Gen: f.Gen, Count: volume.AccessFence}, volume.Result{}
+	if err := n.Do(ctx, v, &op, &res); err != nil {
+		return ImageState{}, fmt.Errorf("image %s: %w", f.Path, err)
+	}
+	if res.Err != volume.OK {
+		return ImageState{}, fmt.Errorf("image %s: %w: it has just been removed", f.Path, ErrNoImage)
+	}
+	writers, barred, known := volume.DecodeFence(res.Data)
+	if g := n.group(uint64(v)); !known && g != nil && g.Volume != nil {
+		writers = g.Volume.Writers(f.File, f.Gen)
+	}
+	silent := slices.DeleteFunc(slices.Clone(writers), func(id uint16) bool {
+		return id == n.Node() || slices.Contains(n.sessions.members(), uint64(id)) && !n.isLongSilent(uint64(id))
+	})
+	return ImageState{
+		Image:  Image{Path: f.Path, Writers: n.names(writers), Barred: n.names(barred)},
+		Volume: v, File: f.File, Silent: n.names(silent), Stale: !known,
+	}, nil
 }
 
 func (n *Node) names(ids []uint16) []string {
@@ -211,6 +265,12 @@ func (f *fencedNotes) forget(vol volume.ID, file volume.FileID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	delete(f.said, imageID{vol, file})
+}
+
+// changesBytes reports whether an operation is one that a guest makes. A refused rollback, removal or
+// attachment is no sign of a guest that was left behind.
+func changesBytes(kind volume.Kind) bool {
+	return kind == volume.Write || kind == volume.Deallocate || kind == volume.SetAttr || kind == volume.Create
 }
 
 // noteFenced tells, once an image, that this node's changes to it are refused.

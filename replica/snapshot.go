@@ -112,9 +112,13 @@ func (n *Node) claimAll(ctx context.Context, volumeName string, files []volume.F
 		}
 	}
 	for _, f := range files {
+		// The log refuses a rollback under another writer. Without a claim, a crash leaves none behind.
+		if s, err := n.ImageState(ctx, volumeName, f.Path); err == nil && !s.Stale && len(s.Writers) == 0 && !slices.Contains(s.Barred, n.Name()) {
+			continue
+		}
 		already, err := n.Claim(ctx, volumeName, f.Path)
 		if err == nil && already && !idle {
-			err = fmt.Errorf("image %s: %w on this node, %s: stop its guest first", f.Path, ErrImageInUse, n.identity.Name)
+			err = fmt.Errorf("image %s: %w on this node, %s: stop its guest first, or run trinas image deactivate if it has none", f.Path, ErrImageInUse, n.identity.Name)
 		}
 		if err != nil {
 			release()
@@ -129,25 +133,26 @@ func (n *Node) claimAll(ctx context.Context, volumeName string, files []volume.F
 
 // DeleteSnapshot deletes a snapshot of images, which may be gone; the room comes back by and by. Errors as of Rollback.
 func (n *Node) DeleteSnapshot(ctx context.Context, volumeName, name string, paths []string) error {
-	v, files, err := n.filesAt(ctx, volumeName, paths)
-	if errors.Is(err, ErrNoImage) {
-		v, files, err = n.filesGone(ctx, volumeName, name, paths, err)
-	}
-	if err == nil {
-		err = n.changeTogether(ctx, v, volume.Unsnapshot, name, files)
-	}
+	err := n.withSnapshot(ctx, volumeName, name, paths, func(v volume.ID, files []volume.FileRef) error {
+		if err := n.changeTogether(ctx, v, volume.Unsnapshot, name, files); err != nil {
+			return err
+		}
+		n.closeSnapshots(ctx, volumeName, v)
+		n.log.Info("snapshot was deleted", "event", "snapshot-deleted", "volume", volumeName, "snapshot", name, "image", pathsText(files))
+		return nil
+	})
 	if err != nil {
 		return fmt.Errorf("delete snapshot %q in volume %q: %w", name, volumeName, err)
 	}
-	n.closeSnapshots(ctx, volumeName, v)
-	n.log.Info("snapshot was deleted", "event", "snapshot-deleted", "volume", volumeName, "snapshot", name, "image", pathsText(files))
 	return nil
 }
 
 // CloneImage makes a new image at path to, which holds what the one at path does, or did at a snapshot ("": now). They share what neither has
 // changed. With a snapshot the image may be gone. Errors as of Rollback.
 func (n *Node) CloneImage(ctx context.Context, volumeName, path, snapshot, to string) error {
-	err := n.cloneImage(ctx, volumeName, path, snapshot, to)
+	err := n.withSnapshot(ctx, volumeName, snapshot, []string{path}, func(v volume.ID, files []volume.FileRef) error {
+		return n.cloneImage(ctx, v, files[0], snapshot, to)
+	})
 	if err != nil {
 		return fmt.Errorf("clone image %s of volume %q to %s: %w", path, volumeName, to, err)
 	}
@@ -155,18 +160,11 @@ func (n *Node) CloneImage(ctx context.Context, volumeName, path, snapshot, to st
 	return nil
 }
 
-func (n *Node) cloneImage(ctx context.Context, volumeName, path, snapshot, to string) error {
-	v, files, err := n.filesAt(ctx, volumeName, []string{path})
-	if errors.Is(err, ErrNoImage) && snapshot != "" {
-		v, files, err = n.filesGone(ctx, volumeName, snapshot, []string{path}, err)
-	}
-	if err != nil {
-		return err
-	}
+func (n *Node) cloneImage(ctx context.Context, v volume.ID, f volume.FileRef, snapshot, to string) error {
 	if err := n.knowSnapshots(ctx, v); err != nil {
 		return err
 	}
-	a, err := n.cloneTo(ctx, v, files[0], snapshot, to)
+	a, err := n.cloneTo(ctx, v, f, snapshot, to)
 	if err != nil || a.Mode&0o200 != 0 {
 		return err
 	}
@@ -228,7 +226,7 @@ func (n *Node) snapshotError(errno volume.Errno, name, path string) error {
 	case errno == volume.ENOENT || errno == volume.ESTALE:
 		err = fmt.Errorf("%w: see trinas image snapshots", ErrNoSnapshot)
 	case errno == volume.EFENCED:
-		err = fmt.Errorf("%w on another node (trinas image list says where): stop its guest first", ErrImageInUse)
+		err = fmt.Errorf("%w on another node (trinas image list says where): stop its guest first, or run trinas image deactivate there if it has none", ErrImageInUse)
 	case errno == volume.ENOSPC:
 		err = errors.New("no room is left: trinas status says on which nodes")
 	default:
@@ -296,33 +294,6 @@ func (n *Node) filesAt(ctx context.Context, volumeName string, paths []string) (
 			return v.ID, nil, fmt.Errorf("image %s: %w", path, err)
 		}
 		files = append(files, volume.FileRef{File: a.File, Gen: a.Gen, Path: path})
-	}
-	return v.ID, files, nil
-}
-
-// filesGone finds images that are gone by a snapshot that they have left; missing is returned where there is none.
-func (n *Node) filesGone(ctx context.Context, volumeName, name string, paths []string, missing error) (volume.ID, []volume.FileRef, error) {
-	all, err := n.Snapshots(ctx, volumeName, "", false)
-	if err != nil {
-		return 0, nil, err
-	}
-	v, err := n.findVolume(ctx, volumeName)
-	if err != nil {
-		return 0, nil, err
-	}
-	var files []volume.FileRef
-	for _, path := range paths {
-		path = strings.Join(slices.Collect(names(path)), "/")
-		at := -1
-		for i, s := range all { // the newest of several that had this path
-			if s.Name == name && string(s.Path) == path {
-				at = i
-			}
-		}
-		if at < 0 {
-			return 0, nil, missing
-		}
-		files = append(files, volume.FileRef{File: all[at].File, Gen: all[at].Gen, Path: path})
 	}
 	return v.ID, files, nil
 }

@@ -60,7 +60,12 @@ func (c *Client) Map(ctx context.Context, name, path string) (runs []volume.Run,
 			return nil, err
 		}
 		for _, r := range part.Runs {
-			runs, offset = append(runs, volume.Run{Offset: r[0], End: r[1]}), r[1]
+			if len(runs) > 0 && r[0] == offset { // a long run takes several answers
+				runs[len(runs)-1].End = r[1]
+			} else {
+				runs = append(runs, volume.Run{Offset: r[0], End: r[1]})
+			}
+			offset = r[1]
 		}
 		if part.Whole || len(part.Runs) == 0 {
 			return runs, nil

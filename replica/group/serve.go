@@ -116,12 +116,19 @@ func (g *Group) otherWriters(op *volume.Op) []uint16 {
 	return slices.DeleteFunc(slices.Clone(g.Volume.Writers(op.File, op.Gen)), func(node uint16) bool { return node == op.Node })
 }
 
+// keeping gives the Activate for the log, which lists the nodes that keep the image.
+func (g *Group) keeping(asked volume.Op) *volume.Op {
+	only := asked.Nodes
+	asked.Nodes = slices.DeleteFunc(g.host.InTouch(), func(node uint16) bool { return len(only) > 0 && !slices.Contains(only, node) })
+	return &asked
+}
+
 // complete adds to an operation what only the primary can say, and gives the entry for the log. enc is op encoded.
 func (g *Group) complete(ctx context.Context, op *volume.Op, enc []byte) (entry []byte, err error) {
 	changed := true
 	switch {
 	case op.Kind == volume.Activate:
-		op.Nodes = g.host.InTouch()
+		op = g.keeping(*op)
 	case op.Kind == volume.Create && op.How == volume.Exclusive && g.Volume.InUse(op):
 		guarded := *op
 		guarded.How = volume.Guarded

@@ -88,6 +88,24 @@ func (v *Volume) deactivate(op *Op, r *Result) {
 	r.Obj = Change{Known: true, After: in.attr()}
 }
 
+// AccessFence is a bit of an Access query that asks for the file's fence. NFS has no use for it, and
+// a primary of an older version ignores it.
+const AccessFence = 1 << 31
+
+func (f *fence) encode() []byte {
+	if f == nil {
+		f = &fence{}
+	}
+	return appendNodes(appendNodes(nil, f.writers), f.barred)
+}
+
+// DecodeFence reads the answer to a query with AccessFence. known is false if the primary has ignored the bit.
+func DecodeFence(data []byte) (writers, barred []uint16, known bool) {
+	d := &decoder{b: data}
+	writers, barred = d.nodes(), d.nodes()
+	return writers, barred, d.done("fence") == nil
+}
+
 // ascending reports whether the list is as with makes it.
 func ascending(list []uint16) bool {
 	for i := 1; i < len(list); i++ {

@@ -50,10 +50,13 @@ func (in *inode) held(pieces []piece, off, end uint64) []piece {
 // Run is a range of a file's bytes.
 type Run struct{ Offset, End uint64 }
 
-// maxMapRuns bounds the answer to a ReadMap.
-const maxMapRuns = 1024
+// Bounds of a ReadMap, which holds the table's lock.
+const (
+	maxMapRuns  = 1024
+	maxMapSteps = 4096 // pieces of data looked at, each within one extent
+)
 
-// readMap is ReadMap: the runs that are no holes, each 16 bytes, then, in EOF, whether that is all of them. Runs that touch are one.
+// readMap is ReadMap: the runs that are no holes, each 16 bytes, then, in EOF, whether that is all in the range. Runs that touch are one.
 func (in *inode) readMap(op *Op, r *Result) {
 	if r.Err = in.regular(); r.Err == OK && !in.readable(&op.Cred) {
 		r.Err = EACCES
@@ -62,8 +65,12 @@ func (in *inode) readMap(op *Op, r *Result) {
 		return
 	}
 	var runs []Run
-	for at := op.Offset; ; {
-		start, end := in.nextData(at)
+	at, limit := op.Offset, in.size
+	if op.Count != 0 {
+		limit = op.Offset + uint64(op.Count)
+	}
+	for range maxMapSteps {
+		start, end := in.nextData(at, limit)
 		if end == 0 {
 			r.EOF = true
 			break
@@ -83,8 +90,8 @@ func (in *inode) readMap(op *Op, r *Result) {
 	}
 }
 
-// DecodeMap gives what a ReadMap was answered: ranges that are no holes, in order. All between them is, and all behind them if the result's EOF is
-// set; else more is to be asked from the last one's end on.
+// DecodeMap gives what a ReadMap was answered: ranges that are no holes, in order. All between them is, and so is the rest of the range
+// if the result's EOF is set; else more is to be asked from the last one's end on. A primary of an older version answers beyond the range.
 func DecodeMap(data []byte) ([]Run, error) {
 	if len(data)%16 != 0 {
 		return nil, fmt.Errorf("a map of %d bytes cannot be", len(data))

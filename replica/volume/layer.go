@@ -187,15 +187,16 @@ func (in *inode) holds(from, to uint64) bool {
 }
 
 // next gives the first run of blocks at or after block from that are no holes, within one extent; first is end when there is none.
-func (l *layer) next(from uint64) (first, end uint64) {
+// It stops looking at block limit.
+func (l *layer) next(from, limit uint64) (first, end uint64) {
 	for {
-		near := uint64(maxExtents * extentBlocks)
+		near := limit
 		for below := l; below != nil; below = below.below {
 			if first, end := below.ext.next(from); first < end {
 				near = min(near, first)
 			}
 		}
-		if near == maxExtents*extentBlocks {
+		if near == limit {
 			return 0, 0
 		}
 		from = (near/extentBlocks + 1) * extentBlocks

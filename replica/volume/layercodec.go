@@ -51,6 +51,6 @@ func (op *Op) decodeLater(d *decoder) {
 	case Deallocate:
 		op.Offset, op.Count = d.u64(), d.u32()
 	case ReadMap:
-		op.Offset = d.u64()
+		op.Offset, op.Count, op.ID.Sum = d.u64(), op.ID.Sum, 0
 	}
 }

@@ -32,13 +32,13 @@ const (
 	// Queries: answered by the primary from its replica, never logged.
 	GetAttr  Kind = 1 // File
 	Lookup   Kind = 2 // File (directory), Name; "." and ".." allowed
-	Access   Kind = 3 // File, Count (RFC 1813 ACCESS3 bits asked for)
+	Access   Kind = 3 // File, Count (RFC 1813 ACCESS3 bits asked for, and AccessFence)
 	ReadLink Kind = 4 // File
 	Read     Kind = 5 // File, Offset, Count
 	ReadDir  Kind = 6 // File, Offset (cookie; 0: start), Count (most entries), Size (most bytes of names and 200 per entry)
 	FSStat   Kind = 7 // File
 	Commit   Kind = 8 // File: attributes, for a caller who may write. There is nothing to wait for: every write that was answered is durable on a majority
-	ReadMap  Kind = 9 // File, Offset: which bytes from there on are no holes; the result's Data is for DecodeMap. Not before every replica knows DisksOp
+	ReadMap  Kind = 9 // File, Offset, Count (0: up to the file's end): which of these bytes are no holes; the result's Data is for DecodeMap. Not before every replica knows DisksOp
 
 	// Mutations: one log entry each.
 	SetAttr Kind = 32 // File, Set, Guard
@@ -53,7 +53,7 @@ const (
 	Link    Kind = 41 // File (the file), File2 (directory), Name2
 
 	// An image is written only from the nodes that have activated it (fence.go). The primary fills in
-	// Nodes as it proposes. Neither changes attributes.
+	// Nodes as it proposes: those in touch, and of them only the given ones if any are. Neither changes attributes.
 	Activate   Kind = 42 // File (an image), Node, Nodes
 	Deactivate Kind = 43 // File, Node
 
@@ -325,7 +325,7 @@ type Result struct {
 	Verifier uint64 // ReadDir: the directory's cookie verifier; Attach: the attachment
 	Entries  []DirEntry
 	Space    Space
-	Data     []byte // Read: bytes; ReadLink: the target; ReadMap: for DecodeMap
+	Data     []byte // Read: bytes; ReadLink: the target; ReadMap: for DecodeMap; Access: for DecodeFence
 }
 
 // Space is what FSStat answers: how much can still be written to the volume, and that with what its files take. Disks

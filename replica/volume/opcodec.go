@@ -105,7 +105,7 @@ const (
 //	flag 64                        offset 8, at 8, head, tail, length 4, payload
 //	Attach                         others 1, 8 each
 //	Deallocate                     offset 8, count 4
-//	ReadMap                        offset 8
+//	ReadMap                        offset 8; its count stands in sum, which older versions ignore
 //	GetAttr, ReadLink,
 //	FSStat, Commit, Deactivate     nothing
 //
@@ -196,7 +196,11 @@ func (op *Op) header(b []byte) []byte {
 	b = appendU64(b, uint64(op.Time))
 	b = appendU64(b, op.ID.Client)
 	b = appendU32(b, op.ID.XID)
-	b = appendU32(b, op.ID.Sum)
+	if op.Kind == ReadMap {
+		b = appendU32(b, op.Count)
+	} else {
+		b = appendU32(b, op.ID.Sum)
+	}
 	b = appendU32(b, op.Cred.UID)
 	b = appendU32(b, op.Cred.GID)
 	b = appendU64(b, uint64(op.File))

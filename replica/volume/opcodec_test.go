@@ -71,7 +71,7 @@ func sampleOps() []Op {
 		op.exact, op.Offset, op.Data = true, 12, []byte("payload")
 		op.Fill = &Fill{At: 5, Head: make([]byte, 12), Tail: make([]byte, 4077)}
 	})
-	add(ReadMap, func(op *Op) { op.exact, op.Offset = true, 1<<40 })
+	add(ReadMap, func(op *Op) { op.exact, op.Offset, op.Count, op.ID.Sum = true, 1<<40, 3, 0 })
 	add(Attach, func(op *Op) { op.exact, op.Others = true, []uint64{1, 1 << 63} })
 	add(Attach, func(op *Op) { op.exact = true })
 	for _, attached := range []bool{false, true} {
@@ -100,7 +100,7 @@ func TestOp_RoundTrip(t *testing.T) {
 		if !reflect.DeepEqual(got, op) {
 			t.Errorf("kind %d:\n got %+v\nwant %+v", op.Kind, got, op)
 		}
-		if PeekKind(b) != op.Kind || PeekID(b) != op.ID {
+		if PeekKind(b) != op.Kind || PeekID(b) != op.ID && op.Kind != ReadMap { // whose count stands there
 			t.Errorf("kind %d: peeked %d, %+v", op.Kind, PeekKind(b), PeekID(b))
 		}
 		for n := 0; n < len(b); n += 1 + n/1000 {

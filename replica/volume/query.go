@@ -50,6 +50,9 @@ func (v *Volume) Query(op *Op) (Result, error) {
 	case Access:
 		r.Obj = self
 		r.Access = in.granted(&op.Cred, op.Count)
+		if op.Count&AccessFence != 0 {
+			r.Data = in.fence.encode()
+		}
 	case ReadLink:
 		r.Obj = self
 		if in.typ != SymLink {
@@ -84,24 +87,26 @@ func (v *Volume) NextData(id FileID, gen uint32, off uint64) (start, end uint64,
 	if e != OK {
 		return 0, 0, e
 	}
-	start, end = in.nextData(off)
+	start, end = in.nextData(off, in.size)
 	return start, end, OK
 }
 
-// nextData is NextData with mu held.
-func (in *inode) nextData(off uint64) (start, end uint64) {
-	if off >= in.size {
+// nextData is NextData with mu held, for the bytes before limit.
+func (in *inode) nextData(off, limit uint64) (start, end uint64) {
+	limit = min(limit, in.size)
+	if off >= limit {
 		return 0, 0
 	}
-	next := in.ext.next
+	var first, stop uint64
 	if in.top != nil {
-		next = in.top.next
+		first, stop = in.top.next(off/disk.BlockBytes, blocksOf(limit))
+	} else {
+		first, stop = in.ext.next(off / disk.BlockBytes)
 	}
-	first, stop := next(off / disk.BlockBytes)
-	if first == stop || first*disk.BlockBytes >= in.size {
+	if first == stop || first*disk.BlockBytes >= limit {
 		return 0, 0
 	}
-	return max(off, first*disk.BlockBytes), min(in.size, stop*disk.BlockBytes)
+	return max(off, first*disk.BlockBytes), min(limit, stop*disk.BlockBytes)
 }
 
 func (v *Volume) lookup(dir *inode, op *Op, r *Result) {

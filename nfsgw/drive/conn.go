@@ -2,15 +2,12 @@ package drive
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
 
 	"trinas/nfsgw/nbd"
-	"trinas/replica"
 	"trinas/replica/text"
 	"trinas/replica/volume"
 )
@@ -21,6 +18,7 @@ type conn struct {
 	server *Server
 	end    context.CancelFunc
 	since  time.Time
+	peer   Process
 
 	// Guarded by server.mu.
 	asked   string // the export that it asked for last; "": for nothing yet
@@ -56,13 +54,22 @@ func (c *conn) Exports(context.Context) ([]string, error) {
 	return names, nil
 }
 
-// Info tells what Open would, by doing it: only the volume's log knows where an image is active. The next connection takes the attachment back.
+// Info tells what Open would.
 func (c *conn) Info(ctx context.Context, name string) (nbd.Info, error) {
+	c.ask(name)
+	f, err := c.server.find(ctx, name)
+	if err != nil {
+		return nbd.Info{}, err
+	}
+	r, err := c.server.rightTo(ctx, &f)
+	if err != nil || r != unknown {
+		return f.info(r == readOnly), err
+	}
 	export, info, err := c.Open(ctx, name)
 	if err != nil {
 		return nbd.Info{}, err
 	}
-	return info, export.Close()
+	return info, export.(*disk).close(true)
 }
 
 // Open opens an image, for writing where it is active on this node.
@@ -72,49 +79,12 @@ func (c *conn) Open(ctx context.Context, name string) (nbd.Export, nbd.Info, err
 	if err != nil {
 		return nil, nbd.Info{}, err
 	}
-	i := c.server.hold(f.imageID)
-	d, readOnly, err := c.attach(ctx, i, f)
-	if err != nil {
-		c.server.release(i)
+	d := &disk{server: c.server, conn: c, image: c.server.hold(f.imageID), found: f, closed: make(chan struct{})}
+	if err := d.open(ctx); err != nil {
+		c.server.release(d.image)
 		return nil, nbd.Info{}, err
 	}
-	return d, d.info(readOnly), nil
-}
-
-// attach gives the connection its right to write an image. One connection at a time does: each one ends those that have hung up, and two would end
-// each other.
-func (c *conn) attach(ctx context.Context, i *image, f found) (_ *disk, readOnly bool, err error) {
-	if err := i.lock(ctx); err != nil {
-		return nil, false, err
-	}
-	defer i.unlock()
-	s := c.server
-	others, count := s.others(i)
-	if count >= s.opt.MaxImageConns {
-		return nil, false, fmt.Errorf("%s has %d connections, the most there may be", f.name, count)
-	}
-	number, err := s.node.Attach(ctx, f.vol, f.file, f.gen, others)
-	switch {
-	case errors.Is(err, replica.ErrNotActive):
-		readOnly = true
-	case errors.Is(err, replica.ErrShutOut):
-		// Its guest has the image as its disk still, and QEMU aborts when a disk becomes read-only. It gets a number that no attachment has, since those
-		// are log entries': the volume refuses all that it writes (EFENCED, an I/O error for the guest) until the image is active here again, and then
-		// has it connect anew.
-		number = 1<<63 | rand.Uint64()
-	case errors.Is(err, replica.ErrNoVolume) || errors.Is(err, replica.ErrNoImage):
-		return nil, false, fmt.Errorf("%w: %w", nbd.ErrNoExport, err)
-	case err != nil:
-		return nil, false, err
-	}
-	if f.size, err = s.sizeOf(ctx, f); err != nil { // Reopen closes those that are open, and the next ones look now
-		return nil, false, err
-	}
-	d := &disk{server: s, conn: c, image: i, found: f, sender: volume.Sender{Attachment: number}, closed: make(chan struct{})}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	i.disks[d] = struct{}{}
-	return d, readOnly, nil
+	return d, d.info(!d.writable), nil
 }
 
 // imageID names an image for as long as there is one.
@@ -164,27 +134,6 @@ func (s *Server) release(i *image) {
 	if i.users--; i.users == 0 {
 		delete(s.images, i.id)
 	}
-}
-
-// others gives the attachments that live on beside a new one, and how many connections there are. Who has hung up may have sent requests that were not read yet; his next
-// connection sends them again.
-func (s *Server) others(i *image) (attachments []uint64, count int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for d := range i.disks {
-		switch {
-		case d.conn.stopped:
-		case d.conn.HungUp():
-			d.conn.Stop()
-		default:
-			count++
-			if d.sender.Attachment != 0 {
-				attachments = append(attachments, d.sender.Attachment)
-			}
-		}
-	}
-	slices.Sort(attachments)
-	return attachments, count
 }
 
 // found is a file that an export's name stands for.
@@ -245,26 +194,16 @@ func (s *Server) find(ctx context.Context, name string) (found, error) {
 	return f, nil
 }
 
-// sizeOf gives a file's size now.
-func (s *Server) sizeOf(ctx context.Context, f found) (int64, error) {
-	op, res := volume.Op{Kind: volume.GetAttr, File: f.file, Gen: f.gen}, volume.Result{}
-	if err := s.node.Do(ctx, f.vol, &op, &res); err != nil {
-		return 0, fmt.Errorf("look at %s: %w", f.name, err)
-	}
-	if res.Err != volume.OK {
-		return 0, fmt.Errorf("%w as %s: it has just been removed", nbd.ErrNoExport, f.name)
-	}
-	return int64(res.Obj.After.SizeBytes), nil
-}
-
 // sectorBytes is what disks count in.
 const sectorBytes = 512
 
-// info describes the disk. A file that ends within a sector can be used to its last byte by clients that can.
+// info describes the disk. If the file ends within a sector the disk has all of that sector, as QEMU
+// assumes: the rest reads as zeros, and writing it makes the file longer.
 func (f *found) info(readOnly bool) nbd.Info {
-	info := nbd.Info{Size: f.size, ReadOnly: readOnly, MultiConn: true, MinBlock: sectorBytes, PreferredBlock: 4096, MaxPayload: volume.MaxIOBytes}
-	if f.size%sectorBytes != 0 {
-		info.MinBlock = 1
+	size := (f.size + sectorBytes - 1) / sectorBytes * sectorBytes
+	info := nbd.Info{Size: size, ReadOnly: readOnly, MultiConn: true, MinBlock: sectorBytes, PreferredBlock: 4096, MaxPayload: volume.MaxIOBytes}
+	if size != f.size {
+		info.MinBlock = 1 // for clients that want to end at the file's last byte
 	}
 	return info
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -19,8 +20,11 @@ type disk struct {
 	conn   *conn
 	image  *image
 	found
-	sender volume.Sender // of what it writes; without an attachment it only reads
-	closed chan struct{}
+	writable bool
+	stage    atomic.Int32
+	attached atomic.Bool   // sender has its attachment
+	sender   volume.Sender // of what it writes
+	closed   chan struct{}
 }
 
 // A write becomes a log entry where it was received.
@@ -96,6 +100,9 @@ func (d *disk) Zero(ctx context.Context, offset, length int64, how nbd.Flags) er
 	if from >= to || how&nbd.KeepFull != 0 && length <= keepBytes {
 		from, to = end, end
 	}
+	if how&nbd.Fast != 0 && to-from < length {
+		return syscall.ENOTSUP
+	}
 	if how&nbd.Trim == 0 {
 		for _, part := range [][2]int64{{offset, from}, {to, end}} {
 			if n := part[1] - part[0]; n > 0 {
@@ -105,12 +112,33 @@ func (d *disk) Zero(ctx context.Context, offset, length int64, how nbd.Flags) er
 			}
 		}
 	}
-	for at := from; at < to; at += volume.MaxHoleBytes {
-		if err := d.deallocate(ctx, at, min(to-at, volume.MaxHoleBytes)); err != nil {
-			return err
-		}
+	if err := d.punch(ctx, uint64(from), uint64(to)); err != nil {
+		return err
 	}
 	d.count(zeroing, length, began)
+	return nil
+}
+
+// punch makes the whole blocks from at to end holes. Those that are holes already cost no log entry.
+func (d *disk) punch(ctx context.Context, at, end uint64) error {
+	for at < end {
+		runs, whole, err := d.readMap(ctx, at, end)
+		if err != nil {
+			return err
+		}
+		for _, r := range runs {
+			for at = max(at, r.Offset); at < min(r.End, end); {
+				length := min(end-at, volume.MaxHoleBytes)
+				if err := d.deallocate(ctx, int64(at), int64(length)); err != nil {
+					return err
+				}
+				at += length
+			}
+		}
+		if whole {
+			break
+		}
+	}
 	return nil
 }
 
@@ -128,7 +156,7 @@ func (d *disk) Flush(context.Context) error { return nil }
 func (d *disk) Status(ctx context.Context, offset, length int64, extents *nbd.Extents) error {
 	at, end := uint64(offset), uint64(offset+length)
 	for at < end {
-		runs, whole, err := d.readMap(ctx, at)
+		runs, whole, err := d.readMap(ctx, at, end)
 		if err != nil {
 			return err
 		}
@@ -151,11 +179,11 @@ func (d *disk) Status(ctx context.Context, offset, length int64, extents *nbd.Ex
 	return nil
 }
 
-// readMap gives ranges from offset on that are no holes; whole: there are no others.
-func (d *disk) readMap(ctx context.Context, offset uint64) (runs []volume.Run, whole bool, err error) {
+// readMap gives ranges from offset on that are no holes; whole: there are no others before end.
+func (d *disk) readMap(ctx context.Context, offset, end uint64) (runs []volume.Run, whole bool, err error) {
 	c := d.newCall(volume.ReadMap)
 	defer d.free(c)
-	c.op.Offset = offset
+	c.op.Offset, c.op.Count = offset, uint32(end-offset) // an NBD request has less than 4 GiB
 	if err := d.do(ctx, c); err != nil {
 		return nil, false, err
 	}
@@ -164,17 +192,43 @@ func (d *disk) readMap(ctx context.Context, offset uint64) (runs []volume.Run, w
 }
 
 // Close ends the connection's part in the image.
-func (d *disk) Close() error {
-	d.server.mu.Lock()
+func (d *disk) Close() error { return d.close(d.conn.Left()) }
+
+// close is Close. done: the client has no more use for the image, and will not reconnect.
+func (d *disk) close(done bool) error {
+	s := d.server
+	s.mu.Lock()
 	delete(d.image.disks, d)
-	d.server.mu.Unlock()
-	d.server.release(d.image)
+	if d.stage.Load() == changing {
+		delete(s.settled, d.imageID)
+	}
+	if d.writable && !done && !d.hasSuccessor() {
+		s.away[holderID{d.imageID, d.conn.peer}] = true
+	}
+	s.mu.Unlock()
+	s.release(d.image)
+	if d.writable && done {
+		s.saveHolders()
+	}
 	close(d.closed)
 	return nil
 }
 
+// hasSuccessor reports whether d's process has another writable connection to the image. Server.mu is held.
+func (d *disk) hasSuccessor() bool {
+	for other := range d.image.disks {
+		if other.writable && other.conn.peer == d.conn.peer {
+			return true
+		}
+	}
+	return false
+}
+
 // change has a change carried out, in its place among the connection's others. One without an outcome keeps that: the connection ends with it.
 func (d *disk) change(ctx context.Context, c *call) error {
+	if err := d.prepareChange(ctx); err != nil {
+		return err
+	}
 	d.sender.Begin(&c.op)
 	err := d.do(ctx, c)
 	if !errors.Is(err, nbd.ErrNoReply) {

@@ -9,7 +9,9 @@ import (
 	"net"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -26,7 +28,7 @@ func TestDisk_Random(t *testing.T) {
 	file := n.image("disk", size)
 	n.activate(file)
 	d, info := connect(t, New(n, Options{})).open(t, "vms/disk")
-	if info.MinBlock != 1 || info.Size != size {
+	if info.MinBlock != 1 || info.Size != 1<<20 {
 		t.Fatalf("info: %+v", info)
 	}
 	seed := rand.Uint64()
@@ -146,5 +148,50 @@ func TestDisk_Allocations(t *testing.T) {
 		_ = d.Read(t.Context(), 0, room[nbd.Headroom:])
 	}); count > 0 {
 		t.Errorf("a write and a read allocate %v times", count)
+	}
+}
+
+// Goal: zeros that have to be written are refused as fast ones, and nothing is changed then.
+func TestDisk_FastZero(t *testing.T) {
+	n := &node{shared: newShared(t), number: 1}
+	n.activate(n.image("disk", 1<<20))
+	d, _ := connect(t, New(n, Options{})).open(t, "vms/disk")
+	if err := d.Write(t.Context(), 0, bytes.Repeat([]byte{1}, 1<<20), nil, 0); err != nil {
+		t.Fatal(err)
+	}
+	for _, tt := range []struct {
+		offset, length int64
+		how            nbd.Flags
+		want           error
+	}{{0, 512, 0, syscall.ENOTSUP}, {512, 8192, 0, syscall.ENOTSUP}, {0, 4096, nbd.KeepFull, syscall.ENOTSUP}, {0, 4096, 0, nil}, {4096, 128 << 10, nbd.KeepFull, nil}} {
+		before := n.index
+		if err := d.Zero(t.Context(), tt.offset, tt.length, tt.how|nbd.Fast); !errors.Is(err, tt.want) || (n.index == before) != (err != nil) {
+			t.Errorf("%+v: %v, %d entries", tt, err, n.index-before)
+		}
+	}
+}
+
+// Goal: a discard costs entries only where there is data, and a question about a range is answered about no more.
+func TestDisk_CostsByData(t *testing.T) {
+	const gib = 1 << 30
+	n := &node{shared: newShared(t), number: 1}
+	n.activate(n.image("disk", 3*gib))
+	d, _ := connect(t, New(n, Options{})).open(t, "vms/disk")
+	for _, at := range []int64{0, 1 << 20, 2 << 20, 2 * gib} {
+		if err := d.Write(t.Context(), at, bytes.Repeat([]byte{1}, 1<<20), nil, 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if runs, whole, err := d.readMap(t.Context(), 4096, 8192); err != nil || !whole || !slices.Equal(runs, []volume.Run{{Offset: 4096, End: 8192}}) {
+		t.Errorf("the map of one block: %v, %v, %v", runs, whole, err)
+	}
+	for _, want := range []uint64{2, 0} {
+		before := n.index
+		if err := d.Zero(t.Context(), 0, 3*gib, nbd.Trim); err != nil || n.index-before != want {
+			t.Errorf("a discard of all: %v, %d entries, want %d", err, n.index-before, want)
+		}
+	}
+	if runs, _, err := d.readMap(t.Context(), 0, 3*gib); err != nil || len(runs) > 0 {
+		t.Errorf("left are %v, %v", runs, err)
 	}
 }

@@ -47,6 +47,9 @@ type Options struct {
 	// Count, when set, is told of each read and write of an image.
 	Count func(vol volume.ID, file volume.FileID, write bool, bytes int, took time.Duration)
 
+	// HoldersFile keeps the holders of images across a restart; "": they are forgotten. It belongs on a tmpfs.
+	HoldersFile string
+
 	Log *slog.Logger // nil: nothing is logged
 }
 
@@ -68,6 +71,10 @@ type Server struct {
 	listeners []net.Listener
 	conns     map[*conn]struct{}
 	images    map[imageID]*image // those with connections
+	settled   map[imageID]bool   // no connection that has ended has changes in flight
+	away      map[holderID]bool  // holders whose connection the server has ended
+
+	saving sync.Mutex // of HoldersFile; before mu
 }
 
 // New makes a server of node's images. Serve has it listen.
@@ -82,7 +89,11 @@ func New(node Node, opt Options) *Server {
 		opt.Log = slog.New(slog.DiscardHandler)
 	}
 	opt.NBD.Log = opt.Log
-	s := &Server{node: node, opt: opt, nbd: nbd.NewServer(opt.NBD), conns: map[*conn]struct{}{}, images: map[imageID]*image{}}
+	s := &Server{
+		node: node, opt: opt, nbd: nbd.NewServer(opt.NBD),
+		conns: map[*conn]struct{}{}, images: map[imageID]*image{}, settled: map[imageID]bool{}, away: map[holderID]bool{},
+	}
+	s.loadHolders()
 	s.ctx, s.end = context.WithCancel(context.Background())
 	return s
 }
@@ -124,13 +135,14 @@ func (s *Server) accept(l net.Listener) {
 // admit serves a connection. Where there are too many it takes the place of the one that has been silent for longest, since that is no guest's; guests'
 // own are never closed for others.
 func (s *Server) admit(nc net.Conn) {
+	peer := peerOf(nc)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closing || len(s.conns) >= s.opt.MaxConns && !s.makeRoom() {
 		_ = nc.Close()
 		return
 	}
-	c := &conn{server: s, since: time.Now()}
+	c := &conn{server: s, since: time.Now(), peer: peer}
 	c.Conn = s.nbd.NewConn(nc, c)
 	ctx, end := context.WithCancel(s.ctx)
 	c.end = end

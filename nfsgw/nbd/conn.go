@@ -78,6 +78,7 @@ type Conn struct {
 	alone    int        // requests in a row without company; of who has the turn
 	ended    chan error // why no more requests are read
 	out      output
+	left     atomic.Bool // the client has ended the connection
 
 	// ctx ends with the connection, and every request gets it as it is. end ends both, and says why.
 	ctx context.Context
@@ -108,6 +109,7 @@ func (c *Conn) Serve(ctx context.Context) error {
 		c.readOn()
 		err = <-c.ended
 	}
+	c.left.Store(err == errGoodbye || c.Left())
 	if err == errStopped || err == errGoodbye {
 		c.requests.Wait() // what is under way is answered
 		err = nil
@@ -134,21 +136,32 @@ func (c *Conn) Stop() {
 	c.in.stop()
 }
 
+// Left reports whether the client has ended the connection, and not the server. Anybody may call it.
+func (c *Conn) Left() bool {
+	hungUp, err := c.peerClosed()
+	return hungUp && err == nil || c.left.Load()
+}
+
 // HungUp reports whether the client has closed its end. What it sent before may still be unread.
 func (c *Conn) HungUp() bool {
+	hungUp, err := c.peerClosed()
+	return hungUp || err != nil
+}
+
+// peerClosed fails once the server has closed its own end.
+func (c *Conn) peerClosed() (closed bool, err error) {
 	sc, ok := c.nc.(syscall.Conn)
 	if !ok {
-		return false
+		return false, nil
 	}
 	raw, err := sc.SyscallConn()
 	if err != nil {
-		return true
+		return false, err
 	}
-	gone := false
 	err = raw.Control(func(fd uintptr) {
 		p := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}
 		n, err := unix.Poll(p, 0)
-		gone = err == nil && n > 0
+		closed = err == nil && n > 0
 	})
-	return gone || err != nil
+	return closed, err
 }

@@ -13,6 +13,7 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/datadir"
 	"trinas/agent/drill"
+	"trinas/agent/internal/usage"
 	"trinas/agent/journal"
 	"trinas/agent/notify"
 	"trinas/agent/web"
@@ -52,7 +53,6 @@ type daemon struct {
 	control  *control.Server
 	pulse    *pulse
 	gateway  *nfsgw.Server
-	disks    *drive.Server
 	throttle drill.Throttle
 	drills   *drill.Host
 	lease    time.Duration // of drills; tests shorten it
@@ -69,15 +69,18 @@ type daemon struct {
 	entering sync.Mutex
 	founded  bool // by Init; set before member has the node
 
-	mu      sync.Mutex
-	state   string
-	lacks   error                 // why there is no data directory yet
-	removed *replica.RemovedError // the directory is a former member's
-	node    *replica.Node
-	serving *nfsgw.Server // gateway, while it serves
-	load    *loadKeeper   // once there is a node
-	drilled *drill.Host   // drills, while they may be asked
-	page    *web.Server   // while it serves
+	mu          sync.Mutex
+	state       string
+	lacks       error                 // why there is no data directory yet
+	removed     *replica.RemovedError // the directory is a former member's
+	node        *replica.Node
+	disks       *drive.Server // with node
+	servesDisks bool          // disks has a socket
+	guarded     *usage.Node   // with node
+	serving     *nfsgw.Server // gateway, while it serves
+	load        *loadKeeper   // once there is a node
+	drilled     *drill.Host   // drills, while they may be asked
+	page        *web.Server   // while it serves
 }
 
 func newDaemon(cfg config.Config, pprof string, log *slog.Logger) *daemon {
@@ -165,7 +168,7 @@ func (d *daemon) serveGuests(beside context.Context, node *replica.Node) (failed
 	if err := d.serveNFS(node); err != nil {
 		return nil, err
 	}
-	d.serveNBD(node)
+	d.serveNBD()
 	d.takePartInDrills(node)
 	return d.gateway.Failed(), nil
 }

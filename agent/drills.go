@@ -7,6 +7,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/drill"
+	"trinas/agent/internal/usage"
 	"trinas/agent/notify"
 	"trinas/nfsgw/nfs3"
 	"trinas/replica"
@@ -25,6 +26,8 @@ func (d *daemon) answer(ctx context.Context, from, topic string, body []byte) ([
 		return host.Answer(ctx, from, body)
 	case control.RebuildTopic:
 		return d.answerRebuild(ctx, body)
+	case usage.UsersTopic, usage.ActiveTopic:
+		return d.answerUsage(topic, body)
 	case eventsTopic:
 		return d.answerEvents(body)
 	}

@@ -23,7 +23,7 @@ func floors() map[string]int {
 		"replica/group": 2, "replica/cluster": 2, "agent/trim": 2,
 		"replica": 3,
 		"nfsgw":   4, "nfsgw/drive": 4, "agent/image": 4, "agent/drill": 4,
-		"agent/check": 5, "agent/control": 5, "agent/ha": 5, "agent/metrics": 5, "agent/rescue": 5, "agent/web": 5,
+		"agent/check": 5, "agent/control": 5, "agent/ha": 5, "agent/internal/usage": 5, "agent/metrics": 5, "agent/rescue": 5, "agent/web": 5,
 		"agent": 6, "replica/sim": 6,
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/image"
 	"trinas/replica/text"
 )
 
@@ -89,15 +90,22 @@ func (c *cli) imageActivate() *cobra.Command {
 
 func (c *cli) imageDeactivate() *cobra.Command {
 	return &cobra.Command{
-		Use:               "deactivate VOLUME PATH",
-		Short:             "This node no longer writes an image",
+		Use:   "deactivate VOLUME PATH",
+		Short: "This node no longer writes an image",
+		Long: "Ends this node's right to write the image at PATH. If a process here has it open for writing over NBD, " +
+			"the command names it and returns, and the image is deactivated when the last such process has closed it.",
 		Args:              cobra.ExactArgs(2),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client := c.client()
 			defer client.Close()
-			if err := client.Deactivate(cmd.Context(), args[0], args[1], 0); err != nil {
+			done, err := client.Release(cmd.Context(), args[0], args[1], 0)
+			if err != nil {
 				return err
+			}
+			if users := done.DeferredFor; len(users) > 0 {
+				return c.print(say(map[string]any{"deferred": text.Name(args[1]), "deferred_for": users},
+					"Image %s stays active until it is closed by %s.\n", args[1], image.UsersText(users)))
 			}
 			return c.print(say(map[string]text.Name{"inactive": text.Name(args[1])}, "Image %s is no longer active on this node.\n", args[1]))
 		},

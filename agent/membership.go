@@ -12,6 +12,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/control"
+	"trinas/agent/internal/usage"
 	"trinas/replica"
 )
 
@@ -41,11 +42,19 @@ func (d *daemon) About() control.About {
 
 // Cluster returns the node, or replica.ErrNoIdentity.
 func (d *daemon) Cluster() (control.Cluster, error) {
+	node, err := d.guardedNode()
+	if err != nil {
+		return nil, err
+	}
+	return node, nil
+}
+
+func (d *daemon) guardedNode() (*usage.Node, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
 	case d.node != nil:
-		return d.node, nil
+		return d.guarded, nil
 	case d.removed != nil:
 		return nil, d.removed
 	case errors.Is(d.lacks, replica.ErrTwice):

@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"trinas/agent/config"
 	"trinas/agent/control"
 	"trinas/nfsgw/drive"
 	"trinas/nfsgw/nbd"
 	"trinas/replica"
+	"trinas/replica/volume"
 )
 
 // listenNBD opens the socket of nbd.socket, unless systemd has handed it over. QEMU finds guests' disks there. An agent that cannot have it is one without: the
@@ -35,29 +37,35 @@ func (d *daemon) listenNBD() {
 	d.nbd, d.diskPath = append(d.nbd, l), path
 }
 
-// serveNBD starts to answer there. What is read and written counts as if it came by NFS.
-func (d *daemon) serveNBD(node *replica.Node) {
-	if len(d.nbd) == 0 {
-		return
-	}
-	disks := drive.New(node, drive.Options{
+// newDisks makes the NBD server, which serveNBD starts. What is read and written counts as if it came by NFS.
+func (d *daemon) newDisks(node *replica.Node) *drive.Server {
+	return drive.New(node, drive.Options{
 		NBD: nbd.Options{
 			MaxTotalBytes: d.config.Memory.Share(8, 128*config.MiB), MaxBytes: d.config.Memory.Share(16, 32*config.MiB),
 		},
-		Count: d.gateway.CountFile,
-		Log:   d.log.With("node", node.Name()),
+		Count: func(vol volume.ID, file volume.FileID, write bool, bytes int, took time.Duration) {
+			d.gateway.CountFile(vol, file, write, bytes, took)
+		},
+		HoldersFile: d.config.Control.Socket + ".disks",
+		Log:         d.log.With("node", node.Name()),
 	})
+}
+
+// serveNBD starts to answer on the sockets for disks. The gateway serves already.
+func (d *daemon) serveNBD() {
 	for _, l := range d.nbd {
-		disks.Serve(l)
+		d.disks.Serve(l)
 	}
-	d.nbd = nil
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.disks = disks
+	d.servesDisks, d.nbd = len(d.nbd) > 0, nil
 }
 
 // stopGuests takes no more requests, by NFS and NBD, and waits for those under way.
 func (d *daemon) stopGuests(ctx context.Context) error {
+	if node, err := d.guardedNode(); err == nil {
+		node.DropDeferred()
+	}
 	var stopping sync.WaitGroup
 	defer stopping.Wait()
 	stopping.Go(func() { d.stopNBD(ctx) })
@@ -79,6 +87,9 @@ func (d *daemon) stopNBD(ctx context.Context) {
 func (d *daemon) currentDisks() *drive.Server {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if !d.servesDisks {
+		return nil
+	}
 	return d.disks
 }
 
@@ -90,7 +101,10 @@ func (d *daemon) diskFigures() *drive.Figures {
 	return nil
 }
 
-// Disk tells how QEMU reaches an image over NBD. It does not look whether there is such an image.
+// stateWait is how long Disk waits to hear where an image is active: less than the storage plugin does.
+const stateWait = 3 * time.Second
+
+// Disk tells how QEMU reaches an image over NBD, also if there is no such image.
 func (d *daemon) Disk(ctx context.Context, volume, path string) (control.Disk, error) {
 	none := func(why any) (control.Disk, error) {
 		return control.Disk{}, fmt.Errorf("%w: %v", control.ErrNoDisks, why)
@@ -115,7 +129,11 @@ func (d *daemon) Disk(ctx context.Context, volume, path string) (control.Disk, e
 	case err != nil:
 		return none(err)
 	}
-	return control.Disk{Socket: d.diskPath, Export: drive.Name(volume, path)}, nil
+	ctx, cancel := context.WithTimeout(ctx, stateWait)
+	defer cancel()
+	state, err := node.ImageState(ctx, volume, path) // an error: the connection will tell
+	inactive := err == nil && !state.Stale && !slices.Contains(state.Writers, node.Name())
+	return control.Disk{Socket: d.diskPath, Export: drive.Name(volume, path), Inactive: inactive}, nil
 }
 
 // Reopen closes the connections to an image.

@@ -58,7 +58,7 @@ func (d *daemon) listenNFS() error {
 func (d *daemon) serveNFS(node *replica.Node) error {
 	own := d.nfs
 	d.nfs = nil
-	gateway, err := nfsgw.Listen(node, nfsgw.Options{
+	gateway, err := nfsgw.Listen(d.guarded, nfsgw.Options{
 		Listeners: own,
 		Further:   d.further,
 		Portmap:   d.config.NFS.Portmap,

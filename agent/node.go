@@ -10,6 +10,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/control"
+	"trinas/agent/internal/usage"
 	"trinas/replica"
 )
 
@@ -91,8 +92,9 @@ func (d *daemon) openNode() error {
 // setNode publishes the node, once.
 func (d *daemon) setNode(node *replica.Node) {
 	d.ring.Name(node.Name())
+	disks := d.newDisks(node)
 	d.mu.Lock()
-	d.node = node
+	d.node, d.disks, d.guarded = node, disks, usage.New(node, disks, d.log.With("node", node.Name()))
 	d.mu.Unlock()
 	d.member <- node
 }

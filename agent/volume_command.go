@@ -92,10 +92,12 @@ func volumeTable(vs []replica.VolumeStatus) string {
 }
 
 func (c *cli) volumeDelete() *cobra.Command {
-	var yes bool
+	var yes, force bool
 	cmd := &cobra.Command{
-		Use:               "delete NAME --yes",
-		Short:             "Delete a volume and everything in it, on every node",
+		Use:   "delete NAME --yes",
+		Short: "Delete a volume and everything in it, on every node",
+		Long: "Deletes the volume NAME and everything in it, on every node. While one of its images is active on a node, " +
+			"a guest may be using it: the command then names those images and refuses, unless --force is given.",
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -104,13 +106,18 @@ func (c *cli) volumeDelete() *cobra.Command {
 			}
 			client := c.client()
 			defer client.Close()
-			if err := client.DeleteVolume(cmd.Context(), args[0]); err != nil {
+			remove := client.DeleteVolume
+			if force {
+				remove = client.ForceDeleteVolume
+			}
+			if err := remove(cmd.Context(), args[0]); err != nil {
 				return err
 			}
 			return c.print(say(map[string]string{"deleted": args[0]}, "Volume %s is deleted.\n", args[0]))
 		},
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "delete it, without asking")
+	cmd.Flags().BoolVar(&force, "force", false, "delete it even if images are active: their guests lose their disks")
 	return cmd
 }
 

@@ -87,13 +87,20 @@ type Agent interface {
 	Disk(ctx context.Context, volume, path string) (Disk, error)
 	// Reopen closes this node's connections to an image, and returns once they have ended.
 	Reopen(ctx context.Context, volume, path string) (Reopened, error)
+	// ImageUse tells who uses an image, on all nodes.
+	ImageUse(ctx context.Context, volume, path string) (image.Use, error)
+	// ForgetUser is told that a user on this node, which has no connection, has closed an image.
+	ForgetUser(ctx context.Context, volume, path string, pid int) error
+	// ForceDeleteVolume is Cluster.DeleteVolume, also while images are active.
+	ForceDeleteVolume(ctx context.Context, name string) error
 }
 
 // Level counts what the API can do. Every answer has it in LevelHeader, and a request may have the one
 // that it needs there: an agent of less refuses it. 1: all but the following. 2: service, activate,
 // deactivate, images. 3: the headers, provide, file, folders of images, how to mount, load, health in
 // service, ask, events, web. 4: snapshots and clones of images. 5: images over NBD, map.
-const Level = 5
+// 6: users of images, deferred deactivation, forced deletion of a volume.
+const Level = 6
 
 const (
 	oldestLevel = 3 // below it a program that says its level is too old for this agent
@@ -213,6 +220,11 @@ type Mount struct {
 // Activation is the answer to an activation.
 type Activation struct {
 	WasActive bool `json:"was_active"` // on this node, before
+}
+
+// Deactivation is the answer to a deactivation.
+type Deactivation struct {
+	DeferredFor []image.User `json:"deferred_for,omitempty"` // it happens when these have closed the image
 }
 
 // provideRequest asks for a volume that all of Nodes can use. Those are Proxmox's: each has to have an

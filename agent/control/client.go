@@ -88,9 +88,14 @@ func (c *Client) CreateVolume(ctx context.Context, name string, replicas int) (r
 	return out, c.do(ctx, http.MethodPost, "/v1/volumes", volumeRequest{Name: name, Replicas: replicas}, &out)
 }
 
-// DeleteVolume removes a volume and everything in it, on every node.
+// DeleteVolume removes a volume and everything in it, on every node. It is refused while an image is active.
 func (c *Client) DeleteVolume(ctx context.Context, name string) error {
 	return c.do(ctx, http.MethodDelete, "/v1/volumes/"+url.PathEscape(name), nil, nil)
+}
+
+// ForceDeleteVolume is DeleteVolume, also while images of the volume are active.
+func (c *Client) ForceDeleteVolume(ctx context.Context, name string) error {
+	return c.do(ctx, http.MethodDelete, "/v1/volumes/"+url.PathEscape(name)+"?force=1", nil, nil)
 }
 
 // SetPrimary hands the volume's primary over to node; "": to any other.
@@ -188,17 +193,24 @@ func (c *Client) Images(ctx context.Context, volume, vmid string) ([]Image, erro
 // Activate lets the agent's node write the image at path, from the volume's root. It waits for a
 // primary, at most wait (0: a minute), in whole seconds.
 func (c *Client) Activate(ctx context.Context, volume, path string, wait time.Duration) error {
-	return c.changeImage(ctx, "activate", volume, path, wait)
+	return c.changeImage(ctx, "activate", volume, path, wait, nil)
 }
 
-// Deactivate ends what Activate began.
+// Deactivate ends what Activate began: at once, or when the image's last user on the node has closed it.
 func (c *Client) Deactivate(ctx context.Context, volume, path string, wait time.Duration) error {
-	return c.changeImage(ctx, "deactivate", volume, path, wait)
+	_, err := c.Release(ctx, volume, path, wait)
+	return err
 }
 
-func (c *Client) changeImage(ctx context.Context, what, volume, path string, wait time.Duration) error {
+// Release is Deactivate, and tells which of the two it is.
+func (c *Client) Release(ctx context.Context, volume, path string, wait time.Duration) (Deactivation, error) {
+	var out Deactivation
+	return out, c.changeImage(ctx, "deactivate", volume, path, wait, &out)
+}
+
+func (c *Client) changeImage(ctx context.Context, what, volume, path string, wait time.Duration, out any) error {
 	req := imageRequest{Path: text.Name(path), WaitSec: int(wait / time.Second)}
-	return c.do(ctx, http.MethodPost, "/v1/volumes/"+url.PathEscape(volume)+"/"+what, req, nil)
+	return c.do(ctx, http.MethodPost, "/v1/volumes/"+url.PathEscape(volume)+"/"+what, req, out)
 }
 
 // Allow puts a rule for client, an address or a network, into the volume's allow list, in place of

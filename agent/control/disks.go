@@ -3,8 +3,10 @@ package control
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
+	"strconv"
 
 	"trinas/replica/text"
 )
@@ -15,8 +17,9 @@ var ErrNoDisks = errors.New("no disks over NBD")
 
 // Disk is the answer to GET /v1/volumes/NAME/disk?path=PATH: where QEMU finds an image.
 type Disk struct {
-	Socket string `json:"socket"` // a Unix socket
-	Export string `json:"export"` // the export's name there
+	Socket   string `json:"socket"`             // a Unix socket
+	Export   string `json:"export"`             // the export's name there
+	Inactive bool   `json:"inactive,omitempty"` // the image is not active on this node, so the export is not writable
 }
 
 // Reopened is the answer to POST /v1/volumes/NAME/disk/reopen.
@@ -55,4 +58,24 @@ func (c *Client) Disk(ctx context.Context, volume, path string) (Disk, error) {
 func (c *Client) Reopen(ctx context.Context, volume, path string) (Reopened, error) {
 	var out Reopened
 	return out, c.do(ctx, http.MethodPost, "/v1/volumes/"+url.PathEscape(volume)+"/disk/reopen", reopenRequest{Path: text.Name(path)}, &out)
+}
+
+// imageUse answers GET /v1/volumes/NAME/users?path=PATH with an image.Use.
+func (s *Server) imageUse(w http.ResponseWriter, r *http.Request) {
+	s.withCluster(w, func(c Cluster) (any, error) {
+		if _, err := usable(r.Context(), c, r.PathValue("name")); err != nil {
+			return nil, err
+		}
+		return s.agent.ImageUse(r.Context(), r.PathValue("name"), string(text.ParseName(r.URL.Query().Get("path"))))
+	})
+}
+
+// forgetUser answers DELETE /v1/volumes/NAME/users/PID?path=PATH.
+func (s *Server) forgetUser(w http.ResponseWriter, r *http.Request) {
+	pid, err := strconv.Atoi(r.PathValue("pid"))
+	if err != nil {
+		refuse(w, http.StatusBadRequest, &Error{Text: fmt.Sprintf("%.20q is no process ID", r.PathValue("pid")), Hint: "give the pid of one of the image's users"})
+		return
+	}
+	finish(w, struct{}{}, s.agent.ForgetUser(r.Context(), r.PathValue("name"), string(text.ParseName(r.URL.Query().Get("path"))), pid))
 }

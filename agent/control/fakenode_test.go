@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"trinas/agent/image"
 	"trinas/agent/load"
 	"trinas/replica"
 	"trinas/replica/volume"
@@ -263,5 +264,20 @@ func (f *fakeNode) Allow(_ context.Context, name string, r volume.Rule) error {
 
 func (f *fakeNode) Deny(_ context.Context, name string, client netip.Prefix) error {
 	f.note("deny %s %v", name, client)
+	return f.err
+}
+
+func (f *fakeNode) ImageUse(_ context.Context, volume, path string) (image.Use, error) {
+	f.note("use %s %q", volume, path)
+	return image.Use{}, f.err
+}
+
+func (f *fakeNode) ForgetUser(_ context.Context, volume, path string, pid int) error {
+	f.note("forget %s %q %d", volume, path, pid)
+	return f.err
+}
+
+func (f *fakeNode) ForceDeleteVolume(_ context.Context, name string) error {
+	f.note("force deletion of %s", name)
 	return f.err
 }

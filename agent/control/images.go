@@ -2,6 +2,7 @@ package control
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/netip"
@@ -139,12 +140,16 @@ func (s *Server) activate(w http.ResponseWriter, r *http.Request) {
 
 func (s *Server) deactivate(w http.ResponseWriter, r *http.Request) {
 	s.changeImage(w, r, func(ctx context.Context, c Cluster, volume string, paths []string) (any, error) {
+		var out Deactivation
 		for _, path := range paths {
-			if err := c.Deactivate(ctx, volume, path); err != nil {
+			err := c.Deactivate(ctx, volume, path)
+			if deferred, ok := errors.AsType[*image.DeferredError](err); ok {
+				out.DeferredFor = append(out.DeferredFor, deferred.Users...)
+			} else if err != nil {
 				return nil, err
 			}
 		}
-		return struct{}{}, nil
+		return out, nil
 	})
 }
 

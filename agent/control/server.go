@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"time"
 
+	"trinas/agent/image"
 	"trinas/replica"
 	"trinas/replica/text"
 	"trinas/replica/volume"
@@ -105,6 +106,8 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("POST /v1/volumes/{name}/clone", s.clone)
 	mux.HandleFunc("GET /v1/volumes/{name}/disk", s.disk)
 	mux.HandleFunc("POST /v1/volumes/{name}/disk/reopen", s.reopen)
+	mux.HandleFunc("GET /v1/volumes/{name}/users", s.imageUse)
+	mux.HandleFunc("DELETE /v1/volumes/{name}/users/{pid}", s.forgetUser)
 	mux.HandleFunc("POST /v1/volumes/{name}/provide", s.provide)
 	mux.HandleFunc("POST /v1/volumes/{name}/activate", s.activate)
 	mux.HandleFunc("POST /v1/volumes/{name}/deactivate", s.deactivate)
@@ -239,6 +242,9 @@ func (s *Server) createVolume(w http.ResponseWriter, r *http.Request) {
 
 func (s *Server) deleteVolume(w http.ResponseWriter, r *http.Request) {
 	s.withCluster(w, func(c Cluster) (any, error) {
+		if r.URL.Query().Get("force") == "1" {
+			return struct{}{}, s.agent.ForceDeleteVolume(r.Context(), r.PathValue("name"))
+		}
 		return struct{}{}, c.DeleteVolume(r.Context(), r.PathValue("name"))
 	})
 }
@@ -444,7 +450,7 @@ func explain(err error) (int, *Error) {
 		e.Text = "this node belongs to no cluster yet"
 		e.Hint = "trinas init makes a new one, trinas join ADDRESS --token TOKEN enters an existing one"
 		return http.StatusConflict, e
-	case errors.As(err, new(*replica.RemovedError)):
+	case errors.As(err, new(*replica.RemovedError)), errors.Is(err, image.ErrActiveImages):
 		return http.StatusConflict, e
 	case errors.Is(err, ErrNoDisks):
 		e.Hint = "as a file of the mounted volume the image can be used all the same"

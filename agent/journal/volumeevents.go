@@ -229,6 +229,12 @@ func volumeEvents() []Event {
 			Meaning: "Its guest has ended, or moved.",
 		},
 		{
+			Name: "image-in-use", ID: "1ef0bf99b31c4666b0e03c5041da030f", Level: slog.LevelWarn,
+			Text:    "An image that is open cannot be removed or renamed",
+			Meaning: "A process on this node has it open over NBD. The program that tried was told \"Operation not permitted\".",
+			Next:    "Stop the guest, or detach the disk from it.",
+		},
+		{
 			Name: "snapshot-made", ID: "eb283cc455434453a71280bf8784b6a1", Level: slog.LevelInfo,
 			Text:    "A snapshot of images was made",
 			Meaning: "What they held at that moment is kept until the snapshot is deleted.",

@@ -1,0 +1,144 @@
+package usage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"time"
+
+	"trinas/agent/image"
+	"trinas/nfsgw/drive"
+	"trinas/replica"
+)
+
+const (
+	retryEvery  = 250 * time.Millisecond // of a deferred deactivation
+	releaseWait = 5 * time.Second        // for a deactivation that no caller waits for
+)
+
+type imageName struct{ volume, path string }
+
+func nameOf(volumeName, file string) imageName { return imageName{volumeName, path.Clean("/" + file)} }
+
+// deferral is a deactivation that waits for an image's users. A restart of the agent drops it: the
+// image then stays active, which is in nobody's way.
+type deferral struct {
+	cancel context.CancelFunc
+	done   chan struct{}
+}
+
+// Claim activates an image, and cancels a deferred deactivation of it.
+func (n *Node) Claim(ctx context.Context, volumeName, path string) (already bool, err error) {
+	if err := n.cancelDeferred(ctx, nameOf(volumeName, path)); err != nil {
+		return false, err
+	}
+	return n.base.Claim(ctx, volumeName, path)
+}
+
+// Deactivate deactivates an image that has no user on this node. Otherwise that happens when the last
+// one has closed it, and the error is an *image.DeferredError.
+func (n *Node) Deactivate(ctx context.Context, volumeName, path string) error {
+	s, err := n.ImageState(ctx, volumeName, path)
+	if err != nil {
+		return fmt.Errorf("deactivate in volume %q: %w", volumeName, err)
+	}
+	holders, err := n.deactivateUnheld(ctx, volumeName, s)
+	if len(holders) == 0 {
+		return err
+	}
+	name := nameOf(volumeName, path)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.deferred[name] == nil {
+		waiting, cancel := context.WithCancel(n.life)
+		d := &deferral{cancel: cancel, done: make(chan struct{})}
+		n.deferred[name] = d
+		go func() {
+			defer close(d.done)
+			defer cancel()
+			n.deactivateLater(waiting, volumeName, s)
+			n.mu.Lock()
+			defer n.mu.Unlock()
+			delete(n.deferred, name)
+		}()
+	}
+	return &image.DeferredError{Users: n.describe(holders)}
+}
+
+func (n *Node) deactivateUnheld(ctx context.Context, volumeName string, s replica.ImageState) ([]drive.Holder, error) {
+	return n.disks.IfUnheld(ctx, s.Volume, s.File, func() error { return n.base.Deactivate(ctx, volumeName, s.Path) })
+}
+
+// deactivateLater tries until it is done or waiting ends. A try is not cut short by that, so that it
+// cannot overtake the activation that has ended the wait.
+func (n *Node) deactivateLater(waiting context.Context, volumeName string, s replica.ImageState) {
+	for {
+		select {
+		case <-time.After(retryEvery):
+		case <-waiting.Done():
+			return
+		}
+		holders, err := n.deactivateUnheld(n.life, volumeName, s)
+		if len(holders) > 0 {
+			continue
+		}
+		if err != nil {
+			n.log.Debug("a deferred deactivation has failed", "volume", volumeName, "image", s.Path, "err", err)
+		}
+		return
+	}
+}
+
+func (n *Node) cancelDeferred(ctx context.Context, name imageName) error {
+	n.mu.Lock()
+	d := n.deferred[name]
+	n.mu.Unlock()
+	if d == nil {
+		return nil
+	}
+	d.cancel()
+	select {
+	case <-d.done:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("image %s of volume %q: an earlier deactivation waits for a primary: %w", name.path[1:], name.volume, ctx.Err())
+	}
+}
+
+// Rollback refuses images that have a user. With idle the caller knows that nothing uses them through
+// a mount either. Then an activation on another node is stale, and that node is fenced: its kernel may still hold writes.
+func (n *Node) Rollback(ctx context.Context, volumeName, name string, paths []string, idle bool) error {
+	fail := func(err error) error {
+		return fmt.Errorf("roll back to snapshot %q in volume %q: %w", name, volumeName, err)
+	}
+	for _, path := range paths {
+		use, err := n.Use(ctx, volumeName, path)
+		if err != nil {
+			return fail(err)
+		}
+		if len(use.Users) > 0 {
+			return fail(fmt.Errorf("image %s: %w and open in %s: stop that first", path, replica.ErrImageInUse, image.UsersText(use.Users)))
+		}
+		if !idle || len(use.Idle) == 0 {
+			continue
+		}
+		already, err := n.TakeOver(ctx, volumeName, path, use.Idle)
+		if err != nil {
+			return fail(err)
+		}
+		if !already {
+			defer n.release(volumeName, path)
+		}
+	}
+	return n.base.Rollback(ctx, volumeName, name, paths, idle)
+}
+
+// release deactivates an image that was activated for a rollback.
+func (n *Node) release(volumeName, path string) {
+	ctx, cancel := context.WithTimeout(n.life, releaseWait)
+	defer cancel()
+	if err := n.Deactivate(ctx, volumeName, path); err != nil && !errors.As(err, new(*image.DeferredError)) {
+		n.log.Debug("an image stays active after a rollback", "volume", volumeName, "image", path, "err", err)
+	}
+}

@@ -1,0 +1,106 @@
+package usage
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"trinas/agent/image"
+	"trinas/replica"
+	"trinas/replica/volume"
+)
+
+// Do is for the NFS gateway. It refuses to remove, rename or replace an image that has a user on this
+// node: QEMU reconnects by the name. The volume's fence refuses it on nodes where the image is not active.
+func (n *Node) Do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume.Result) error {
+	if op.Kind != volume.Remove && op.Kind != volume.Rename || !n.disks.HasHolders() {
+		return n.base.Do(ctx, vol, op, res)
+	}
+	lookups := []volume.Op{{File: op.File, Gen: op.Gen, Name: op.Name}}
+	if op.Kind == volume.Rename {
+		lookups = append(lookups, volume.Op{File: op.File2, Gen: op.Gen2, Name: op.Name2})
+	}
+	for _, lookup := range lookups {
+		lookup.Kind, lookup.Cred, lookup.OnHold, lookup.Abandoned = volume.Lookup, op.Cred, op.OnHold, op.Abandoned
+		var found volume.Result
+		if err := n.base.Do(ctx, vol, &lookup, &found); err != nil {
+			return err
+		}
+		file := found.Obj.After.File
+		if holders := n.disks.Holders(vol, file); found.Err == volume.OK && len(holders) > 0 {
+			volumeName, paths := n.FileNames(vol, file)
+			n.log.Warn("an image that is open cannot be removed or renamed", "event", "image-in-use",
+				"volume", volumeName, "image", cmp.Or(paths[file], lookup.Name), "cause", "it is open in "+image.UsersText(n.describe(holders)))
+			*res = volume.Result{Err: volume.EPERM}
+			return nil
+		}
+	}
+	return n.base.Do(ctx, vol, op, res)
+}
+
+// maxNamed is how many images an error names.
+const maxNamed = 10
+
+// DeleteVolume refuses while an image of the volume is active: a guest that uses a mount leaves no other sign.
+func (n *Node) DeleteVolume(ctx context.Context, name string) error {
+	var active []string
+	for _, i := range n.imagesOf(ctx, name) {
+		if len(i.Writers) > 0 {
+			active = append(active, fmt.Sprintf("%s on %s", i.Path, strings.Join(i.Writers, " and ")))
+		}
+	}
+	if len(active) == 0 {
+		return n.base.DeleteVolume(ctx, name)
+	}
+	if more := len(active) - maxNamed; more > 0 {
+		active = append(active[:maxNamed], fmt.Sprintf("and %d more", more))
+	}
+	return fmt.Errorf("volume %q %w: %s: stop their guests first (see trinas image list), or add --force", name, image.ErrActiveImages, strings.Join(active, ", "))
+}
+
+// ForceDeleteVolume deletes a volume whatever is active in it.
+func (n *Node) ForceDeleteVolume(ctx context.Context, name string) error {
+	return n.base.DeleteVolume(ctx, name)
+}
+
+// activeAnswer answers ActiveTopic, whose body is a volume's name.
+type activeAnswer struct {
+	Primary bool            `json:"primary"`
+	Images  []replica.Image `json:"images"`
+}
+
+// AnswerActive answers ActiveTopic.
+func (n *Node) AnswerActive(body []byte) ([]byte, error) {
+	var name string
+	if err := json.Unmarshal(body, &name); err != nil {
+		return nil, fmt.Errorf("question about active images: %w", err)
+	}
+	images, err := n.Images(name)
+	if err != nil {
+		return nil, err
+	}
+	primary, _ := n.Primary(name)
+	return json.Marshal(activeAnswer{Primary: primary == n.Name(), Images: images})
+}
+
+// imagesOf gives a volume's activated images as its primary knows them. If none answers, it gives what any replica knows.
+func (n *Node) imagesOf(ctx context.Context, name string) (images []replica.Image) {
+	for _, v := range n.Status(ctx).Volumes {
+		if v.Name != name {
+			continue
+		}
+		for _, node := range v.Keepers() {
+			var a activeAnswer
+			if n.askJSON(ctx, node, ActiveTopic, name, &a) == nil && a.Primary {
+				return a.Images
+			}
+			images = append(images, slices.DeleteFunc(a.Images, func(i replica.Image) bool {
+				return len(i.Writers) == 0 || slices.ContainsFunc(images, func(known replica.Image) bool { return known.Path == i.Path })
+			})...)
+		}
+	}
+	return images
+}

@@ -1,0 +1,150 @@
+// Package usage keeps images from being deactivated, rolled back or removed under their users.
+//
+// An activation is a node's right to write an image. It does not say that anything does: Proxmox VE
+// activates images that it never deactivates, and deactivates those that another guest has open. So
+// what may be done to an image is decided by the processes that have it open over NBD. Those that
+// use the mount are for the storage plugin to find, since the agent may not look at their files.
+//
+// Floor 5.
+package usage
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"trinas/agent/image"
+	"trinas/nfsgw/drive"
+	"trinas/replica"
+	"trinas/replica/volume"
+)
+
+// Topics under which agents ask each other (replica.Node.Ask).
+const (
+	UsersTopic  = "image-users"
+	ActiveTopic = "active-images"
+)
+
+// askWait is how long another node has for its answer.
+const askWait = 2 * time.Second
+
+// base lets Node embed a replica.Node without hiding its method Node.
+type base = replica.Node
+
+// Node is a replica.Node that respects the users of images.
+type Node struct {
+	*base
+	disks *drive.Server
+	log   *slog.Logger
+	life  context.Context // of what runs in the background
+	end   context.CancelFunc
+
+	mu       sync.Mutex
+	deferred map[imageName]*deferral
+}
+
+// New guards node by the holders of disks.
+func New(node *replica.Node, disks *drive.Server, log *slog.Logger) *Node {
+	n := &Node{base: node, disks: disks, log: log, deferred: map[imageName]*deferral{}}
+	n.life, n.end = context.WithCancel(context.Background())
+	return n
+}
+
+// DropDeferred gives up all deferred deactivations, for the agent's stop.
+func (n *Node) DropDeferred() { n.end() }
+
+// usersQuestion is the body of UsersTopic. The answer is a list of image.User.
+type usersQuestion struct {
+	Volume volume.ID     `json:"volume"`
+	File   volume.FileID `json:"file"`
+}
+
+// AnswerUsers answers UsersTopic.
+func (n *Node) AnswerUsers(body []byte) ([]byte, error) {
+	var q usersQuestion
+	if err := json.Unmarshal(body, &q); err != nil {
+		return nil, fmt.Errorf("question about the users of an image: %w", err)
+	}
+	return json.Marshal(n.describe(n.disks.Holders(q.Volume, q.File)))
+}
+
+// Use finds the users of an image on all nodes. Errors as of replica.Node.ImageState.
+func (n *Node) Use(ctx context.Context, volumeName, path string) (image.Use, error) {
+	s, err := n.ImageState(ctx, volumeName, path)
+	if err != nil {
+		return image.Use{}, err
+	}
+	use := image.Use{
+		Node: n.Name(), Active: slices.Contains(s.Writers, n.Name()), Users: n.describe(n.disks.Holders(s.Volume, s.File)),
+		Idle: []string{}, Outdated: []string{}, Unreachable: []string{},
+	}
+	for _, node := range s.Writers {
+		if node == n.Name() || slices.Contains(s.Silent, node) {
+			continue
+		}
+		var users []image.User
+		err := n.askJSON(ctx, node, UsersTopic, usersQuestion{Volume: s.Volume, File: s.File}, &users)
+		switch {
+		case len(users) > 0:
+			use.Users = append(use.Users, users...)
+		case errors.As(err, new(*replica.DeclinedError)), err == nil && s.Stale:
+			use.Outdated = append(use.Outdated, node)
+		case err != nil:
+			use.Unreachable = append(use.Unreachable, node)
+		default:
+			use.Idle = append(use.Idle, node)
+		}
+	}
+	return use, nil
+}
+
+// Forget is told that a user on this node, which has no connection, has closed an image.
+func (n *Node) Forget(ctx context.Context, volumeName, path string, pid int) error {
+	s, err := n.ImageState(ctx, volumeName, path)
+	if err == nil {
+		n.disks.Forget(s.Volume, s.File, pid)
+	}
+	return err
+}
+
+func (n *Node) askJSON(ctx context.Context, node, topic string, question, answer any) error {
+	ctx, cancel := context.WithTimeout(ctx, askWait)
+	defer cancel()
+	body, err := json.Marshal(question)
+	if err != nil {
+		return err
+	}
+	if body, err = n.Ask(ctx, node, topic, body); err != nil {
+		return err
+	}
+	return json.Unmarshal(body, answer)
+}
+
+// guestPIDFile is the part of QEMU's command line by which Proxmox VE itself knows a virtual machine.
+var guestPIDFile = regexp.MustCompile(`\x00--?pidfile\x00[^\x00]*/qemu-server/([0-9]{1,9})\.pid\x00`)
+
+// describe says who the holders are, as far as /proc tells.
+func (n *Node) describe(holders []drive.Holder) []image.User {
+	users := []image.User{}
+	for _, h := range holders {
+		u := image.User{Node: n.Name(), PID: h.PID, Program: "unknown", Connected: h.Connected}
+		if name, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", h.PID)); err == nil {
+			u.Program = strings.TrimSpace(string(name))
+		}
+		line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", h.PID)) // without it, it is no guest's
+		if m := guestPIDFile.FindSubmatch(line); m != nil {
+			u.Guest, _ = strconv.Atoi(string(m[1])) // at most nine digits
+		}
+		users = append(users, u)
+	}
+	return users
+}

@@ -149,6 +149,11 @@ func (r *runner) prepare(ctx context.Context, s *scenario, kit string) error {
 			return err
 		}
 	}
+	for _, name := range s.Folders {
+		if err := os.CopyFS(filepath.Join(kit, name), os.DirFS(filepath.Join(r.folder, "../..", name))); err != nil {
+			return err
+		}
+	}
 	if s.Disk > 0 {
 		if err := copyFile(r.binary, filepath.Join(kit, "trinas")); err != nil {
 			return err

@@ -45,6 +45,7 @@ type scenario struct {
 	Modules  []string    `toml:"modules"`  // kernel modules beside nfsv3
 	Disk     config.Size `toml:"disk"`     // "8GiB": the guest is a node itself, the third, with a disk of that size for it; see member.go
 	Programs []string    `toml:"programs"` // programs of the host that the script uses and Debian's base lacks
+	Folders  []string    `toml:"folders"`  // of the checkout, which lie beside the script
 
 	limit      time.Duration
 	expect     []string

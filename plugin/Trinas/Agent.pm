@@ -32,7 +32,8 @@ my $RETRY_SECONDS = 0.02; # while the agent's queue of connections is full
 
 # ask sends a request about a storage's volume and returns a hash reference. answer: what the agent
 # answered, decoded. Or error: why there is none, in one line, and code: the HTTP status, which is
-# absent when the agent cannot have understood the request. late: the time was over.
+# absent when the agent cannot have understood the request. late: the time was over. old: the agent's
+# level is too low.
 #
 # $what is the part of the request's path after the volume; limit: seconds; body: a reference to be
 # encoded; query: a hash reference; level: of the agent's API, when more than $LEVEL is needed.
@@ -149,7 +150,7 @@ sub understand {
     if (!defined($level) || $level < $needed) {
         return $garbled if !ref($answer);
         my $has = defined($level) ? "is of level $level" : 'is of level 2 or less';
-        return { code => $code, error => "the agent on this node $has, and the plugin needs level $needed: "
+        return { code => $code, old => 1, error => "the agent on this node $has, and the plugin needs level $needed: "
                 . 'upgrade trinas here, then systemctl restart trinas' };
     }
     return $garbled if !ref($answer);

@@ -33,11 +33,13 @@ sub blockdev {
     # a cloud-init disk anew while the guest has it.
     return if $options->{hints}->{'efi-disk'} || $volname =~ m!/vm-\d+-cloudinit\.!;
 
-    my ($socket, $export) = eval { where_is($scfg, $path) };
+    my ($socket, $export, $inactive) = eval { where_is($scfg, $path) };
     if (my $err = $@) {
         warn "volume '$storeid:$volname' is used through the mount until the guest's next start: $err";
         return;
     }
+    # A live import opens its source for writing without activating it. NBD would refuse that; the mount refuses only writes.
+    return if $inactive;
     return {
         driver => 'nbd',
         server => { type => 'unix', path => "$socket" },
@@ -47,7 +49,7 @@ sub blockdev {
     };
 }
 
-# where_is gives the agent's socket for disks, and the name that an image has there.
+# where_is gives the agent's socket for disks, the name that an image has there, and whether it is inactive on this node.
 sub where_is {
     my ($scfg, $path) = @_;
 
@@ -55,11 +57,11 @@ sub where_is {
     my ($socket) = ($disk->{socket} // '') =~ m!\A(/[^\x00-\x1f]{1,106})\z!;
     my ($export) = ($disk->{export} // '') =~ m!\A([^\x00-\x1f]{1,4096})\z!;
     die "the agent does not say where the disk is\n" if !defined($socket) || !defined($export);
-    return ($socket, $export);
+    return ($socket, $export, Trinas::Agent::is_true($disk->{inactive}));
 }
 
-# nodes_of gives the names of the block nodes by which the guest that owns an image, and runs here, reaches it over NBD.
-# None when it has it as a file, or nobody can tell: QEMU then changes the size itself, or refuses.
+# nodes_of gives the names of the block nodes by which a guest that runs here reaches an image over NBD, as a
+# reference. There are none when it has it as a file. undef: nobody can tell.
 sub nodes_of {
     my ($scfg, $vmid, $path) = @_;
 
@@ -69,8 +71,8 @@ sub nodes_of {
         my (undef, $export) = where_is($scfg, $path);
         my $all = $ask->($vmid, 'query-named-block-nodes', flat => JSON::true);
         [grep { $_->{drv} eq 'nbd' && $_->{file} =~ m!\Anbd\+unix:///\Q$export\E\?socket=! } @$all];
-    };
-    return map { $_->{'node-name'} =~ m/\A([A-Za-z0-9._-]+)\z/ ? $1 : () } @{ $nodes // [] };
+    } or return;
+    return [map { $_->{'node-name'} =~ m/\A([A-Za-z0-9._-]+)\z/ ? $1 : () } @$nodes];
 }
 
 # tell_size has QEMU learn the size that an image has now. It asks for it only when it connects, and connects anew only
@@ -78,15 +80,18 @@ sub nodes_of {
 #
 # The guest stands still until the sector is there, as in the block_resize that follows. That is at once, since the
 # image has just been changed.
+# $nodes has the block nodes by guest.
 sub tell_size {
-    my ($scfg, $vmid, $path, @nodes) = @_;
+    my ($scfg, $path, $nodes) = @_;
 
     Trinas::Agent::need($scfg, 'POST', 'disk/reopen', body => { path => $path }, level => $LEVEL, limit => $LIMIT->{claim});
-    for my $node (@nodes) {
-        my $said = PVE::QemuServer::Monitor::mon_cmd(
-            $vmid, 'human-monitor-command', 'command-line' => qq(qemu-io $node "read -q 0 512"), timeout => $LIMIT->{primary},
-        );
-        die Trinas::Agent::one_line($said) . "\n" if ($said // '') =~ m/\S/;
+    for my $vmid (sort keys %$nodes) {
+        for my $node (@{ $nodes->{$vmid} }) {
+            my $said = PVE::QemuServer::Monitor::mon_cmd(
+                $vmid, 'human-monitor-command', 'command-line' => qq(qemu-io $node "read -q 0 512"), timeout => $LIMIT->{primary},
+            );
+            die Trinas::Agent::one_line($said) . "\n" if ($said // '') =~ m/\S/;
+        }
     }
     return;
 }

@@ -13,6 +13,7 @@ use Time::Local qw(timegm);
 
 use Trinas::Agent qw(is_true number);
 use Trinas::Directory;
+use Trinas::Users;
 use Trinas::Volume;
 
 use base qw(Trinas::Directory);
@@ -63,6 +64,8 @@ sub clone_image {
     return $class->SUPER::clone_image($scfg, $storeid, $volname, $vmid, $snap) if !is_raw($class, $volname);
     die "cannot clone volume '$storeid:$volname': it is no template, and no snapshot is given\n"
         if !defined($snap) && !($class->parse_volname($volname))[5];
+    # The agent would take that of a removed image of the same name.
+    die "cannot clone volume '$storeid:$volname': it has no snapshot '$snap'\n" if defined($snap) && !has_snapshot($class, $scfg, $volname, $snap);
 
     my $name = $class->find_free_diskname($storeid, $scfg, $vmid, 'raw', 1);
     my $folder = Trinas::Volume::in_volume($scfg, $class->get_subdir($scfg, 'images')) . "/$vmid";
@@ -86,6 +89,8 @@ sub volume_snapshot {
 
     return as_writer($class, 'volume_snapshot', $scfg, $storeid, $volname, $snap) if !is_raw($class, $volname);
     my $body = { name => $snap, paths => [path_of($class, $scfg, $volname)] };
+    serving($scfg);
+    Trinas::Volume::flush($scfg, $body->{paths}->[0]);
     my $take = sub { request($scfg, 'POST', 'snapshots', body => $body) };
     return if eval { $take->(); 1 };
     my $err = $@;
@@ -100,17 +105,27 @@ sub volume_snapshot {
 sub volume_rollback_is_possible {
     my ($class, $scfg, $storeid, $volname, $snap, $blockers) = @_;
 
-    return $class->SUPER::volume_rollback_is_possible($scfg, $storeid, $volname, $snap, $blockers) if !is_raw($class, $volname);
-    die "cannot roll back volume '$storeid:$volname': it has no snapshot '$snap'\n" if !has_snapshot($class, $scfg, $volname, $snap);
+    if (!is_raw($class, $volname)) {
+        $class->SUPER::volume_rollback_is_possible($scfg, $storeid, $volname, $snap, $blockers);
+    } elsif (!has_snapshot($class, $scfg, $volname, $snap)) {
+        die "cannot roll back volume '$storeid:$volname': it has no snapshot '$snap'\n";
+    }
+    Trinas::Users::refuse_rollback($scfg, "$storeid:$volname", path_of($class, $scfg, $volname), $snap);
     return 1;
 }
 
-# Proxmox has stopped the guest.
+# Proxmox has stopped the guest, and has asked once more whether it is possible.
 sub volume_snapshot_rollback {
     my ($class, $scfg, $storeid, $volname, $snap) = @_;
 
     return as_writer($class, 'volume_snapshot_rollback', $scfg, $storeid, $volname, $snap) if !is_raw($class, $volname);
-    request($scfg, 'POST', 'rollback', body => { name => $snap, paths => [path_of($class, $scfg, $volname)], idle => JSON::true });
+    my $path = path_of($class, $scfg, $volname);
+    serving($scfg);
+    Trinas::Users::await_loops("$scfg->{path}/$path", $LIMIT->{claim});
+    my @users = Trinas::Users::of_file("$scfg->{path}/$path");
+    die "cannot roll back volume '$storeid:$volname': it is open in " . Trinas::Users::names(@users) . ": stop that first\n" if @users;
+    Trinas::Volume::flush($scfg, $path);
+    request($scfg, 'POST', 'rollback', body => { name => $snap, paths => [$path], idle => JSON::true });
     return;
 }
 
@@ -118,11 +133,12 @@ sub volume_snapshot_delete {
     my ($class, $scfg, $storeid, $volname, $snap, $running) = @_;
 
     return as_writer($class, 'volume_snapshot_delete', $scfg, $storeid, $volname, $snap, $running) if !is_raw($class, $volname);
-    serving($scfg);
     my $query = { path => path_of($class, $scfg, $volname) };
-    my $got = Trinas::Agent::ask($scfg, 'DELETE', in_agent($snap), query => $query, limit => $LIMIT->{claim});
+    # Asked for one that the image lacks, the agent would delete that of a removed image of the same name.
+    my $has = has_snapshot($class, $scfg, $volname, $snap);
+    my $got = $has ? Trinas::Agent::ask($scfg, 'DELETE', in_agent($snap), query => $query, limit => $LIMIT->{claim}) : undef;
     # One that is gone is as it should be: a deletion that was broken off can be done again.
-    if (Trinas::Volume::is_missing($got)) {
+    if (!$has || Trinas::Volume::is_missing($got)) {
         warn "volume '$storeid:$volname' has no snapshot '$snap' any more\n";
     } elsif (defined($got->{error})) {
         die "$got->{error}\n";

@@ -4,6 +4,7 @@ package Trinas::Trim;
 
 # pct fstrim activates and mounts a container's disks, and runs fstrim on each, by that name (pve-container, PVE/CLI/pct.pm). A
 # loop device over NFS refuses that, and no storage is asked. So that process gets another fstrim, which knows what to do then.
+# This is a convenience: if pct changes, it finds the real fstrim and reports that the discard is not supported.
 
 use strict;
 use warnings;

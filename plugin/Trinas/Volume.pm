@@ -3,7 +3,7 @@ package Trinas::Volume;
 # SPDX-License-Identifier: MIT OR Apache-2.0
 
 # Asks the agent about a storage's volume: whether it can be used through this node, what is known of a file,
-# and who may write an image. Nothing here looks at the mount.
+# and who may write an image. Only flush looks at the mount.
 
 use strict;
 use warnings;
@@ -11,6 +11,7 @@ use warnings;
 use JSON;
 
 use Trinas::Agent qw(is_true);
+use Trinas::Cache;
 
 # Time limits, in seconds. The agent answers "service" within 0.05.
 our $LIMIT = {
@@ -21,6 +22,8 @@ our $LIMIT = {
     release => 5,
     claim => 10,
     disk => 5,
+    loop => 3, # for the loop device of a stopped container to go
+    flush => 30,
     list => 20,
     provide => 25,
 };
@@ -58,6 +61,12 @@ sub file_of {
 
     my $query = { path => path_of($class, $scfg, $volname, $snapname) };
     return Trinas::Agent::need($scfg, 'GET', 'file', query => $query, limit => $seconds);
+}
+
+# flush has this node's kernel send what it has cached of the file at a path of the volume.
+sub flush {
+    my ($scfg, $path) = @_;
+    return Trinas::Cache::flush("$scfg->{path}/$path", $LIMIT->{flush});
 }
 
 # is_image tells whether volumes of a type are a guest's, which one node writes while others may not. Proxmox

@@ -152,7 +152,7 @@ SKIP: {
     is(dies(sub { resize($scfg, 2 << 20) }), '', 'resized while it runs');
     is($size->(), 2 << 20, '... and the guest sees it');
     is(-s $path, 2 << 20, '... as large as the image');
-    is_deeply([grep { m/disk/ } @{ $agent->asked() }],
+    is_deeply([grep { m/ disk/ } @{ $agent->asked() }],
         ['GET disk?path=images%2F100%2Fvm-100-disk-0.raw', qq(POST disk/reopen {"path":"images/$name"})], 'the agent hangs up');
     is(dies(sub { resize({ %$scfg, 'trinas-disks' => 'file' }, 3 << 20) }), '', 'also when the storage was changed meanwhile');
 

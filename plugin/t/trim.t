@@ -29,6 +29,7 @@ use Trinas::TestPVE qw($CLASS scfg);
 # fstrim gives status and output of the plugin's, where the two programs end so.
 sub fstrim {
     my (%status) = @_;
+    my $before = delete($status{before}) // '';
     my $bin = File::Temp->newdir();
     for my $name (keys %status) {
         open(my $fh, '>', "$bin/$name") or die "$name: $!";
@@ -36,7 +37,7 @@ sub fstrim {
         close($fh) or die "$name: $!";
         chmod(0755, "$bin/$name") or die "$name: $!";
     }
-    local $ENV{PATH} = "$FindBin::Bin/../pct:$bin";
+    local $ENV{PATH} = "$before$FindBin::Bin/../pct:$bin";
     my $said = qx(fstrim -v '/a b' 2>&1);
     return [$? >> 8, $said];
 }
@@ -44,5 +45,6 @@ sub fstrim {
 is_deeply(fstrim(fstrim => 0, trinas => 0), [0, "fstrim|-v|/a b|\n"], 'a disk of another storage');
 is_deeply(fstrim(fstrim => 1, trinas => 0), [0, "trinas|image|trim|--|/a b|\n"], 'one of trinas');
 is_deeply(fstrim(fstrim => 1, trinas => 1), [1, "trinas|image|trim|--|/a b|\nfstrim|-v|/a b|\n"], 'neither can: both say why');
+like(fstrim(fstrim => 0, trinas => 1, before => '/none:')->[1], qr/the real one is not on PATH/, 'not first on PATH: it does not call itself without end');
 
 done_testing();

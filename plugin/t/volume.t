@@ -69,6 +69,7 @@ sub put {
         $agent->asked(),
         [
             qq(POST activate {$no_chain,"path":"images/100/$name","wait_sec":39}),
+            'GET service?wait_sec=4',
             qq(POST deactivate {$no_chain,"path":"images/100/$name","wait_sec":4}),
         ],
         'and the agent told, with bounded waits',

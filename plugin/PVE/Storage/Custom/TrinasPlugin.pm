@@ -26,6 +26,7 @@ use Trinas::Settings;
 use Trinas::Snapshots;
 use Trinas::Transfer;
 use Trinas::Trim;
+use Trinas::Users;
 use Trinas::Volume;
 
 use base qw(Trinas::Transfer);
@@ -346,18 +347,28 @@ sub activate_volume {
     return 1;
 }
 
-# A guest's stop must not fail because of this: the image stays active until another node activates it.
+# Proxmox also deactivates what another guest has open. That stays active: the agent sees to it for NBD, and this for the
+# mount. Without a primary it stays active too, which is only a warning. A flush that fails is an error, because it must
+# keep a container from starting on another node.
 sub deactivate_volume {
     my ($class, $storeid, $scfg, $volname, $snapname, $cache) = @_;
 
-    eval {
-        if (my $path = recorded($class, $scfg, $volname, $snapname)) {
-            my $got = Trinas::Volume::change($scfg, 'deactivate', $path, $LIMIT->{release});
-            # One that is gone is active nowhere.
-            die "$got->{error}\n" if defined($got->{error}) && !Trinas::Volume::is_missing($got);
-        }
-    };
-    warn "volume '$storeid:$volname' stays active on this node: $@" if $@;
+    my $stays = "volume '$storeid:$volname' stays active on this node";
+    my $path = recorded($class, $scfg, $volname, $snapname) // return 1;
+    if (!eval { Trinas::Volume::serving($scfg, $LIMIT->{release} - $LIMIT->{check}) }) {
+        warn "$stays: $@";
+        return 1;
+    }
+    Trinas::Users::await_loops("$scfg->{path}/$path", $LIMIT->{loop});
+    my @users = Trinas::Users::of_file("$scfg->{path}/$path");
+    return 1 if grep { $_->{guest} } @users; # its cache is its own business
+    eval { Trinas::Volume::flush($scfg, $path) };
+    die "$stays: $@" if $@;
+    return 1 if @users;
+
+    my $got = Trinas::Volume::change($scfg, 'deactivate', $path, $LIMIT->{release});
+    # One that is gone is active nowhere.
+    warn "$stays: $got->{error}\n" if defined($got->{error}) && !Trinas::Volume::is_missing($got);
     return 1;
 }
 
@@ -377,7 +388,8 @@ sub create_base {
     my ($class, $storeid, $scfg, $volname) = @_;
 
     return Trinas::Volume::as_writer($class, $scfg, $volname, sub {
-        my $base = $class->SUPER::create_base($storeid, $scfg, $volname);
+        prepare_to_go($class, $scfg, $volname, "cannot make a template of volume '$storeid:$volname'");
+        my $base = without_chattr(sub { $class->SUPER::create_base($storeid, $scfg, $volname) });
         return ($base, $base);
     });
 }
@@ -394,8 +406,9 @@ sub free_image {
     my ($class, $storeid, $scfg, $volname, $is_base, $format) = @_;
 
     return Trinas::Volume::as_writer($class, $scfg, $volname, sub {
+        prepare_to_go($class, $scfg, $volname, "cannot remove volume '$storeid:$volname'");
         Trinas::Snapshots::forget($class, $scfg, $volname);
-        return (scalar($class->SUPER::free_image($storeid, $scfg, $volname, $is_base, $format)), undef);
+        return (without_chattr(sub { $class->SUPER::free_image($storeid, $scfg, $volname, $is_base, $format) }), undef);
     });
 }
 
@@ -406,6 +419,7 @@ sub rename_volume {
     die "volume '$storeid:$volname' cannot be called '$target_volname': it is of format $format\n"
         if defined($target_volname) && $target_volname !~ m/\.\Q$format\E\z/;
     return Trinas::Volume::as_writer($class, $scfg, $volname, sub {
+        prepare_to_go($class, $scfg, $volname, "cannot rename volume '$storeid:$volname'");
         my $volid = $class->SUPER::rename_volume($scfg, $storeid, $volname, $target_vmid, $target_volname);
         return ($volid, (PVE::Storage::Plugin::parse_volume_id($volid))[1]);
     });
@@ -421,16 +435,41 @@ sub volume_resize {
     return Trinas::Volume::as_writer($class, $scfg, $volname, sub { return (scalar($resize->(0)), $volname) }) if !$running;
 
     # QEMU makes a file larger itself, in Proxmox's next step. Over NBD it can only learn that its disk has grown.
-    my ($vmid, $path) = (($class->parse_volname($volname))[2], Trinas::Volume::path_of($class, $scfg, $volname));
-    my @nodes = Trinas::Snapshots::is_raw($class, $volname) ? Trinas::Disk::nodes_of($scfg, $vmid, $path) : ();
-    return $resize->($running) if !@nodes;
+    my $path = Trinas::Volume::path_of($class, $scfg, $volname);
+    my $nodes = Trinas::Snapshots::is_raw($class, $volname) ? Trinas::Users::nbd_nodes($scfg, $path, ($class->parse_volname($volname))[2]) : {};
+    return $resize->($running) if !%$nodes;
     $resize->(0);
-    eval { Trinas::Disk::tell_size($scfg, $vmid, $path, @nodes) };
+    eval { Trinas::Disk::tell_size($scfg, $path, $nodes) };
     die "volume '$storeid:$volname' has its new size, which the guest sees from its next start on: $@" if $@;
     return;
 }
 
 # Functions, no methods
+
+# prepare_to_go comes before an image loses its name. It dies if QEMU has it open over NBD, which reconnects by that
+# name, and lets the last writes of a stopped container arrive.
+sub prepare_to_go {
+    my ($class, $scfg, $volname, $cannot) = @_;
+
+    my $path = recorded($class, $scfg, $volname) // return;
+    Trinas::Users::refuse_if_open($scfg, $path, $cannot);
+    Trinas::Volume::flush($scfg, $path);
+    return;
+}
+
+# without_chattr runs a method of Proxmox's that sets or clears a template's immutable flag. NFS has no such flag, and
+# the method would print chattr's error. If Proxmox comes to run it another way, that error is all that returns.
+sub without_chattr {
+    my ($code) = @_;
+
+    my $run = PVE::Storage::Plugin->can('run_command') or return scalar($code->());
+    no warnings qw(once redefine); ## no critic (ProhibitNoWarnings)
+    local *PVE::Storage::Plugin::run_command = sub {
+        my ($command, @options) = @_;
+        return ref($command) eq 'ARRAY' && $command->[0] =~ m!/chattr\z! ? 0 : $run->($command, @options);
+    };
+    return scalar($code->());
+}
 
 # recorded gives the path in the volume of an image whose activation is recorded: those that a guest
 # may write. Nothing for what is only read.

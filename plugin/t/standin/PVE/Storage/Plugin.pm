@@ -122,15 +122,27 @@ sub alloc_image {
     return "$vmid/$name";
 }
 
+# As on NFS.
+sub run_command { my ($command) = @_; die "$command->[0]: Operation not supported\n" }
+
+sub chattr {
+    my (@arguments) = @_;
+    eval { run_command(['/usr/bin/chattr', @arguments]) };
+    warn $@ if $@;
+    return;
+}
+
 sub create_base {
     my ($class, $storeid, $scfg, $volname) = @_;
     (my $base = $volname) =~ s!/vm-!/base-!;
     rename($class->filesystem_path($scfg, $volname), $class->filesystem_path($scfg, $base)) or die "rename: $!\n";
+    chattr('+i', scalar($class->filesystem_path($scfg, $base)));
     return $base;
 }
 
 sub free_image {
-    my ($class, $storeid, $scfg, $volname) = @_;
+    my ($class, $storeid, $scfg, $volname, $is_base) = @_;
+    chattr('-i', scalar($class->filesystem_path($scfg, $volname))) if $is_base;
     unlink($class->filesystem_path($scfg, $volname)) or warn "disk image '$volname' does not exist\n";
     return;
 }

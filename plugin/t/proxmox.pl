@@ -1,0 +1,90 @@
+#!/usr/bin/perl
+
+# proxmox.pl STEP ARGUMENT...: calls the plugin as a command of Proxmox VE does, in the order of qemu-server 9.2.6,
+# pve-container 6.1.10 and pve-storage 9.1.7. For the scenario proxmox of packaging/e2e, which has a real agent and mount.
+# A virtual machine is a QEMU without a machine. Its configuration is /tmp/nodes/n3/qemu-server/ID.conf.
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::Bin/lib";
+
+use IO::Socket::UNIX;
+use JSON;
+use Trinas::Qemu;
+use Trinas::TestPVE qw($CLASS scfg);
+
+my $run = $Trinas::Users::PID_FILES = '/tmp/qemu-server';
+$Trinas::Users::NODES = '/tmp/nodes';
+$Trinas::Agent::SOCKET = $ENV{TRINAS_SOCKET};
+my $scfg = scfg(path => $ENV{TRINAS_MOUNT}, 'trinas-volume' => $ENV{VOLUME}, 'trinas-cluster' => undef, 'trinas-disks' => $ENV{DISKS} // 'nbd');
+
+sub mon_cmd {
+    my ($vmid, @command) = @_;
+    my $qemu = bless { dir => '', monitor => IO::Socket::UNIX->new(Peer => "$run/$vmid.qmp") // die "VM $vmid not running\n" }, 'Trinas::Qemu';
+    readline($qemu->{monitor});
+    $qemu->ask('qmp_capabilities');
+    return $qemu->ask(@command);
+}
+{
+    no warnings 'once'; ## no critic (ProhibitNoWarnings)
+    *PVE::QemuServer::Monitor::mon_cmd = \&mon_cmd;
+}
+
+sub activate { my (@disks) = @_; $CLASS->activate_volume('vms', $scfg, $_) for @disks; return }
+sub deactivate { my (@disks) = @_; $CLASS->deactivate_volume('vms', $scfg, $_) for @disks; return }
+
+# launch starts QEMU with these disks, as d0, d1 and so on, all for writing.
+sub launch {
+    my ($vmid, @disks) = @_;
+    my @blockdevs = map {
+        my $file = $CLASS->qemu_blockdev_options($scfg, 'vms', $disks[$_], '10.0', {});
+        $file->{'node-name'} = "e$_";
+        $file->{locking} = 'off' if $file->{driver} eq 'file'; # as in Proxmox's QEMU
+        ('-blockdev', encode_json({ driver => 'raw', 'node-name' => "d$_", cache => { direct => JSON::true }, file => $file }));
+    } 0 .. $#disks;
+    system('qemu-system-x86_64', qw(-machine none -nodefaults -display none -daemonize -pidfile), "$run/$vmid.pid",
+        '-qmp', "unix:$run/$vmid.qmp,server=on,wait=off", @blockdevs) == 0 or die "start failed\n";
+    return;
+}
+
+sub quit { my ($vmid) = @_; return Trinas::Qemu::end("$run/$vmid.pid") }
+
+my %steps = (
+    activate => \&activate, # a full clone, an offline migration, a container's start
+    deactivate => \&deactivate, # the end of a backup, a container's stop
+    start => sub { my ($vmid, @disks) = @_; activate(@disks); launch($vmid, @disks) },
+    stop => sub { my ($vmid, @named) = @_; quit($vmid); deactivate(@named) }, # all that its configuration names
+    import => sub { my ($vmid, $target, $source) = @_; activate($target); launch($vmid, $target, $source) },
+    io => sub {
+        my ($vmid, $node, $command) = @_;
+        print mon_cmd($vmid, 'human-monitor-command', 'command-line' => qq(qemu-io $node "$command"));
+    },
+    snapshot => sub { my ($snap, @disks) = @_; $CLASS->volume_snapshot($scfg, 'vms', $_, $snap) for @disks },
+    rollback => sub {
+        my ($vmid, $snap, @disks) = @_;
+        $CLASS->volume_rollback_is_possible($scfg, 'vms', $_, $snap) for @disks;
+        if (-e "$run/$vmid.pid") {
+            quit($vmid);
+            deactivate(@disks);
+        }
+        print "locked\n";
+        for my $disk (@disks) {
+            $CLASS->volume_rollback_is_possible($scfg, 'vms', $disk, $snap);
+            $CLASS->volume_snapshot_rollback($scfg, 'vms', $disk, $snap);
+        }
+    },
+    resize => sub {
+        my ($vmid, $node, $disk, $size) = @_;
+        activate($disk);
+        $CLASS->volume_resize($scfg, 'vms', $disk, $size, 1);
+        mon_cmd($vmid, 'block_resize', 'node-name' => $node, size => int($size));
+        print map { $_->{image}->{'virtual-size'} } grep { $_->{'node-name'} eq $node } @{ mon_cmd($vmid, 'query-named-block-nodes') };
+    },
+    free => sub { my ($disk) = @_; $CLASS->free_image('vms', $scfg, $disk, ($CLASS->parse_volname($disk))[5]) },
+    template => sub { my ($disk) = @_; $CLASS->create_base('vms', $scfg, $disk) },
+    delsnapshot => sub { my ($snap, $disk) = @_; $CLASS->volume_snapshot_delete($scfg, 'vms', $disk, $snap) },
+);
+my $step = $steps{ shift(@ARGV) // '' } or die 'steps: ' . join(', ', sort keys %steps) . "\n";
+$step->(@ARGV);

@@ -7,6 +7,7 @@ GO          ?= go
 STATICCHECK ?= honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
 # Debian packages by target. WEB_PACKAGES: tests of the web page, which are skipped without.
+LINT_PACKAGES  = shellcheck
 UNIT_PACKAGES  = systemd man-db qemu-utils libnbd-bin python3-libnbd
 RULES_PACKAGES = prometheus
 RACE_PACKAGES  = gcc libc6-dev
@@ -14,17 +15,17 @@ WEB_PACKAGES   = chromium
 DRILL_PACKAGES = iproute2
 DEMO_PACKAGES  = iproute2 qemu-utils qemu-block-extra e2fsprogs
 BENCH_PACKAGES = iproute2 util-linux qemu-utils qemu-block-extra mount nfs-ganesha nfs-ganesha-vfs nfs-ganesha-gluster glusterfs-server rpcbind user-mode-linux fio e2fsprogs
-E2E_PACKAGES   = iproute2 procps util-linux user-mode-linux mount nfs-common nfs-kernel-server rpcbind fio sqlite3 git python3 e2fsprogs qemu-utils qemu-block-extra qemu-system-x86 kmod xz-utils stress-ng dbench bonnie++ nbd-client
+E2E_PACKAGES   = iproute2 procps util-linux user-mode-linux mount nfs-common nfs-kernel-server rpcbind fio sqlite3 git python3 e2fsprogs qemu-utils qemu-block-extra qemu-system-x86 kmod xz-utils stress-ng dbench bonnie++ nbd-client libjson-perl
 PLUGIN_PACKAGES = perl libjson-perl libperl-critic-perl qemu-system-x86 qemu-utils
 DEB_PACKAGES   = dpkg-dev debhelper fakeroot lintian man-db systemd
 APT_PACKAGES   = apt-utils gpg gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount user-mode-linux qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build test lint rules race sim plugin-test demo drill-local bench bench-quick e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
+.PHONY: help build test lint rules race sim plugin-test proxmox-test demo drill-local bench bench-quick e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
 
 help:
-	@awk -F ':.*## ' '/^[a-z][a-z0-9-]*:.*## / {printf "make %-11s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z][a-z0-9-]*:.*## / {printf "make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 build: build/trinas ## the one binary: build/trinas
 
@@ -43,7 +44,9 @@ test: lint plugin-test ## gofmt, vet, staticcheck, all tests; as root also the q
 	@if [ "$$(id -u)" = 0 ] && [ -c /dev/net/tun ]; then $(MAKE) --no-print-directory e2e E2E_FLAGS=-quick; \
 	else echo "left out: the scenarios with a Linux NFS client, which need root and /dev/net/tun (make e2e)"; fi
 
-lint: ## gofmt, vet and staticcheck
+lint: ## gofmt, vet, staticcheck and shellcheck
+	packaging/deps.sh $(LINT_PACKAGES)
+	shellcheck -x -P SCRIPTDIR:packaging/e2e plugin/pct/fstrim packaging/e2e/proxmox/guest.sh test/proxmox/*.sh
 	@files=$$(gofmt -l .); if [ -n "$$files" ]; then echo "gofmt -w $$files" >&2; exit 1; fi
 	@if grep -nE '^  .{79,}' debian/changelog; then echo "debian/changelog: at most 80 characters a line (lintian)" >&2; exit 1; fi
 	$(GO) vet ./...
@@ -71,6 +74,9 @@ plugin-test: ## the Proxmox storage plugin: perl -Tc, perlcritic, its tests (plu
 	for f in $$(find plugin/PVE plugin/Trinas -name '*.pm'); do perl -T -Iplugin -Iplugin/t/standin -c $$f || exit 1; done
 	perlcritic --quiet --severity 4 plugin
 	prove -j 3 plugin/t
+
+proxmox-test: ## acceptance test on a node of a throw-away Proxmox VE cluster (test/proxmox/README.md)
+	test/proxmox/run.sh $(PARTS)
 
 demo: build/trinas build/demo ## three agents keep a disk image alive while their primary is killed
 	packaging/deps.sh $(DEMO_PACKAGES)
@@ -118,7 +124,7 @@ copyright: ## debian/copyright, when other modules are linked than before
 	mv build/copyright debian/copyright
 
 deps: ## install the Debian packages that the targets above need
-	packaging/deps.sh $(sort $(UNIT_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(WEB_PACKAGES) $(DEMO_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(BOOT_PACKAGES))
+	packaging/deps.sh $(sort $(LINT_PACKAGES) $(UNIT_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(WEB_PACKAGES) $(DEMO_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(BOOT_PACKAGES))
 
 tidy: ## go.mod, go.sum and the form of all Go files
 	$(GO) mod tidy

@@ -1,0 +1,117 @@
+# shellcheck shell=bash disable=SC2034,SC2154 # run.sh and checks.sh share the variables
+# The parts of the acceptance test. Each begins without guests.
+PARTS_ALL=(snapshots shared rollback migration import guards template container)
+small=$STORAGE:0.0625
+
+# Snapshots, clones and backups have the right bytes.
+part_snapshots() {
+    new_vm 9100 --scsi0 "$small,iothread=1,discard=on"
+    ok qm start 9100
+    put 9100 scsi0 1
+    ok qm snapshot 9100 s1
+    put 9100 scsi0 2
+    ok qm clone 9100 9101 --snapname s1 --full 0
+    is "the linked clone" "$(bytes "$(volume_of 9101 scsi0)")" 1
+    ok qm clone 9100 9102
+    is "the clone of the running guest" "$(bytes "$(volume_of 9102 scsi0)")" 2
+    ok vzdump 9100 --mode snapshot --storage local --compress 0
+    local backup
+    backup=$(pvesm list local --vmid 9100 --content backup | awk 'END { print $1 }')
+    ok qmrestore "$backup" 9103 --storage "$STORAGE"
+    is "the restored backup" "$(bytes "$(volume_of 9103 scsi0)")" 2
+    ok pvesm free "$backup"
+    ok qm rollback 9100 s1
+    is "the rollback" "$(bytes "$(volume_of 9100 scsi0)")" 1
+}
+
+# A guest keeps a disk that another guest's configuration names too.
+part_shared() {
+    new_vm 9110 --scsi0 "$small" --scsi1 "$small"
+    local disk
+    disk=$(volume_of 9110 scsi1)
+    ok qm set 9110 --delete scsi1
+    new_vm 9111 --scsi0 "$disk,iothread=1"
+    ok qm start 9111
+    ok qm start 9110
+    ok qm stop 9110
+    put 9111 scsi0 3
+    is "written after the other guest's stop" "$(bytes "$disk")" 3
+    ok qm disk resize 9111 scsi0 +32M
+    is "resized, although its name has another ID" "$(stat -c %s "$(pvesm path "$disk")")" $((96 << 20))
+}
+
+# A resize leaves a disk active on this node, and the guest moves away.
+part_rollback() {
+    new_vm 9120 --scsi0 "$small" --scsi1 "$small"
+    ok qm start 9120
+    ok qm snapshot 9120 s1
+    put 9120 scsi0 4
+    put 9120 scsi1 4
+    ok qm stop 9120
+    ok qm disk resize 9120 scsi1 +1M
+    ok qm migrate 9120 "$OTHER"
+    ok on_other qm rollback 9120 s1
+    is "both disks are back" "$(bytes "$(volume_of 9120 scsi0)") $(bytes "$(volume_of 9120 scsi1)")" "0 0"
+    is "no lock is left" "$(lock_of 9120)" ""
+}
+
+part_migration() {
+    new_vm 9130 --scsi0 "$small,iothread=1"
+    ok qm start 9130
+    put 9130 scsi0 5
+    ok qm migrate 9130 "$OTHER" --online
+    ok on_other qm migrate 9130 "$HERE" --online
+    is "there and back" "$(bytes "$(volume_of 9130 scsi0)")" 5
+    put 9130 scsi0 6
+    is "and written again" "$(bytes "$(volume_of 9130 scsi0)")" 6
+}
+
+part_import() {
+    new_vm 9140 --scsi0 "$small"
+    ok qm start 9140
+    put 9140 scsi0 7
+    ok qm stop 9140
+    new_vm 9141 --scsi0 "$STORAGE:0,import-from=$(volume_of 9140 scsi0)" --live-restore 1
+    is "the live import" "$(bytes "$(volume_of 9141 scsi0)")" 7
+    is "no lock is left" "$(lock_of 9141)" ""
+}
+
+# Nothing removes a disk under its guest.
+part_guards() {
+    new_vm 9150 --scsi0 "$small"
+    ok qm start 9150
+    local disk
+    disk=$(volume_of 9150 scsi0)
+    refused "open in VM 9150" pvesm free "$disk"
+    refused "open in VM 9150" on_other pvesm free "$disk"
+    refused "${disk#*:}" trinas volume delete "$VOLUME" --yes
+    put 9150 scsi0 8
+    is "it is still written" "$(bytes "$disk")" 8
+}
+
+part_template() {
+    new_vm 9160 --scsi0 "$small"
+    ok qm template 9160
+    is "chattr's errors" "$(grep -c chattr <<<"$said")" 0
+    ok qm clone 9160 9161
+    ok qm start 9161
+}
+
+# No write of a container arrives after its rollback.
+part_container() {
+    if [ -z "$TEMPLATE" ]; then
+        echo "left out: set TEMPLATE to a container template"
+        return
+    fi
+    ok pct create 9170 "$TEMPLATE" --rootfs "$STORAGE:1" --ostype unmanaged --memory 128
+    ok pct start 9170
+    ok pct snapshot 9170 s1
+    ok pct exec 9170 -- /bin/sh -c 'echo later >/later'
+    ok pct rollback 9170 s1
+    sync
+    local disk snapshot
+    disk=$(volume_of 9170 rootfs)
+    snapshot=$(perl -MPVE::Storage -e 'print scalar PVE::Storage::path(PVE::Storage::config(), @ARGV)' "$disk" s1)
+    ok cmp "$(pvesm path "$disk")" "$snapshot"
+    ok pct migrate 9170 "$OTHER"
+}

@@ -79,7 +79,8 @@ func (n *Node) Do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 				if try > 0 {
 					n.outages.end(vol)
 				}
-				if res.Err == volume.EFENCED && changesBytes(op.Kind) {
+				// A reader's attachment and a rollback are refused also where no guest was left behind.
+				if res.Err == volume.EFENCED && op.Kind != volume.Attach && op.Kind != volume.Rollback {
 					n.noteFenced(vol, res.Obj.After.File)
 				}
 				return nil

@@ -267,12 +267,6 @@ func (f *fencedNotes) forget(vol volume.ID, file volume.FileID) {
 	delete(f.said, imageID{vol, file})
 }
 
-// changesBytes reports whether an operation is one that a guest makes. A refused rollback, removal or
-// attachment is no sign of a guest that was left behind.
-func changesBytes(kind volume.Kind) bool {
-	return kind == volume.Write || kind == volume.Deallocate || kind == volume.SetAttr || kind == volume.Create
-}
-
 // noteFenced tells, once an image, that this node's changes to it are refused.
 func (n *Node) noteFenced(vol volume.ID, file volume.FileID) {
 	if !n.fenced.first(vol, file) {

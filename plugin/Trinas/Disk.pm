@@ -79,8 +79,7 @@ sub nodes_of {
 # when it wants something: so the agent hangs up, and a sector is read.
 #
 # The guest stands still until the sector is there, as in the block_resize that follows. That is at once, since the
-# image has just been changed.
-# $nodes has the block nodes by guest.
+# image has just been changed. $nodes has the block nodes by guest.
 sub tell_size {
     my ($scfg, $path, $nodes) = @_;
 

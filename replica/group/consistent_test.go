@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 )
 
-// Goal: a resync waits for reads that are under way, and lets none in until it ends.
+// Goal: a resync waits for reads that are in progress, and lets none in until it ends.
 func TestObjectReaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s objectReaders
@@ -19,7 +19,7 @@ func TestObjectReaders(t *testing.T) {
 		s.leave()
 		synctest.Wait()
 		if kept || s.enter() {
-			t.Error("a resync goes on beside a read, or a read begins while one waits")
+			t.Error("a resync runs beside a read, or a read begins while one waits")
 		}
 		s.leave()
 		synctest.Wait()

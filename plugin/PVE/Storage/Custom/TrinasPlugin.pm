@@ -361,7 +361,7 @@ sub deactivate_volume {
     }
     Trinas::Users::await_loops("$scfg->{path}/$path", $LIMIT->{loop});
     my @users = Trinas::Users::of_file("$scfg->{path}/$path");
-    return 1 if grep { $_->{guest} } @users; # its cache is its own business
+    return 1 if grep { $_->{guest} } @users; # a running QEMU flushes when its guest asks
     eval { Trinas::Volume::flush($scfg, $path) };
     die "$stays: $@" if $@;
     return 1 if @users;
@@ -388,7 +388,7 @@ sub create_base {
     my ($class, $storeid, $scfg, $volname) = @_;
 
     return Trinas::Volume::as_writer($class, $scfg, $volname, sub {
-        prepare_to_go($class, $scfg, $volname, "cannot make a template of volume '$storeid:$volname'");
+        before_unlink($class, $scfg, $volname, "cannot make a template of volume '$storeid:$volname'");
         my $base = without_chattr(sub { $class->SUPER::create_base($storeid, $scfg, $volname) });
         return ($base, $base);
     });
@@ -406,7 +406,7 @@ sub free_image {
     my ($class, $storeid, $scfg, $volname, $is_base, $format) = @_;
 
     return Trinas::Volume::as_writer($class, $scfg, $volname, sub {
-        prepare_to_go($class, $scfg, $volname, "cannot remove volume '$storeid:$volname'");
+        before_unlink($class, $scfg, $volname, "cannot remove volume '$storeid:$volname'");
         Trinas::Snapshots::forget($class, $scfg, $volname);
         return (without_chattr(sub { $class->SUPER::free_image($storeid, $scfg, $volname, $is_base, $format) }), undef);
     });
@@ -419,7 +419,7 @@ sub rename_volume {
     die "volume '$storeid:$volname' cannot be called '$target_volname': it is of format $format\n"
         if defined($target_volname) && $target_volname !~ m/\.\Q$format\E\z/;
     return Trinas::Volume::as_writer($class, $scfg, $volname, sub {
-        prepare_to_go($class, $scfg, $volname, "cannot rename volume '$storeid:$volname'");
+        before_unlink($class, $scfg, $volname, "cannot rename volume '$storeid:$volname'");
         my $volid = $class->SUPER::rename_volume($scfg, $storeid, $volname, $target_vmid, $target_volname);
         return ($volid, (PVE::Storage::Plugin::parse_volume_id($volid))[1]);
     });
@@ -446,9 +446,9 @@ sub volume_resize {
 
 # Functions, no methods
 
-# prepare_to_go comes before an image loses its name. It dies if QEMU has it open over NBD, which reconnects by that
+# before_unlink comes before an image is removed or renamed. It dies if QEMU has it open over NBD, which reconnects by that
 # name, and lets the last writes of a stopped container arrive.
-sub prepare_to_go {
+sub before_unlink {
     my ($class, $scfg, $volname, $cannot) = @_;
 
     my $path = recorded($class, $scfg, $volname) // return;
@@ -458,7 +458,7 @@ sub prepare_to_go {
 }
 
 # without_chattr runs a method of Proxmox's that sets or clears a template's immutable flag. NFS has no such flag, and
-# the method would print chattr's error. If Proxmox comes to run it another way, that error is all that returns.
+# the method would print chattr's error. If Proxmox ever runs chattr another way, only that message comes back.
 sub without_chattr {
     my ($code) = @_;
 

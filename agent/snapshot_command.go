@@ -18,7 +18,7 @@ func (c *cli) imageSnapshots() *cobra.Command {
 		Use:   "snapshots VOLUME [PATH]",
 		Short: "List the snapshots of a volume's images, or of one image",
 		Long: "Lists snapshots, the oldest first. USED is what a snapshot has, shared with others or not; with --held, HELD is what " +
-			"its deletion would give back. Snapshots outlive their image: one that was removed by mistake can be cloned from them. " +
+			"its deletion would free. Snapshots outlive their image: one that was removed by mistake can be cloned from them. " +
 			"If several images have had the same path and a snapshot of the same name, the earlier ones are listed as PATH#NUMBER. " +
 			"trinas image clone and delete-snapshot take that as PATH; NUMBER is the field file of --json.",
 		Args:              cobra.RangeArgs(1, 2),

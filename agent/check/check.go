@@ -12,12 +12,12 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"time"
 
 	"trinas/agent/config"
+	"trinas/agent/internal/filesystem"
 	"trinas/replica"
 )
 
@@ -80,11 +80,7 @@ type Host struct {
 func This() Host {
 	return Host{
 		Root: "/", Dial: (&net.Dialer{}).DialContext, PathMTU: pathMTU, Synced: clockSynced, Has: config.HasAddress,
-		Run: func(ctx context.Context, name string, args ...string) ([]byte, error) {
-			cmd := exec.CommandContext(ctx, name, args...)
-			cmd.WaitDelay = time.Second
-			return cmd.Output()
-		},
+		Run: filesystem.This().Run,
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"trinas/agent/internal/filesystem"
 	"trinas/replica/disk"
 )
 
@@ -23,7 +24,7 @@ const (
 
 // checkDisk measures a synced write as the log makes it: 4 KiB over preallocated blocks.
 func checkDisk(ctx context.Context, s Subject, h Host) []Finding {
-	if m, ok := h.mountOf(s.Config.DataDir); ok && remote(m.Type) {
+	if m, ok := h.mountOf(s.Config.DataDir); ok && filesystem.Remote(m.Type) {
 		return nil // the file system's check says enough, and a write there may never return
 	}
 	most := syncWarning

@@ -5,63 +5,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 
+	"trinas/agent/internal/filesystem"
 	"trinas/agent/mounts"
 	"trinas/replica/disk"
 )
 
-// mountOf finds the mount that path lies on, through symbolic links. What is on another machine is not touched.
-func (h Host) mountOf(path string) (mounts.Mount, bool) {
-	all, err := mounts.Read(h.Root)
-	if err != nil {
-		return mounts.Mount{}, false
-	}
-	const mostLinks = 40 // as the kernel's
-	rest, at := filepath.Clean(path), "/"
-	for links := 0; ; {
-		if rest = strings.TrimLeft(rest, "/"); rest == "" {
-			return mountAt(all, at)
-		}
-		var name string
-		name, rest, _ = strings.Cut(rest, "/")
-		next := filepath.Join(at, name)
-		if m, ok := mountAt(all, next); ok && remote(m.Type) {
-			return mountAt(all, filepath.Join(next, rest))
-		}
-		target, err := os.Readlink(next)
-		switch {
-		case err != nil || links == mostLinks:
-			at = next // no link, or not there
-		case filepath.IsAbs(target):
-			at, rest = "/", target+"/"+rest
-			links++
-		default:
-			rest = target + "/" + rest
-			links++
-		}
-	}
-}
+// machine is h as package filesystem reaches it.
+func (h Host) machine() filesystem.Machine { return filesystem.Machine{Root: h.Root, Run: h.Run} }
 
-// mountAt finds the mount of a path without links.
-func mountAt(all []mounts.Mount, path string) (best mounts.Mount, ok bool) {
-	for _, m := range all {
-		above := m.Dir == "/" || path == m.Dir || strings.HasPrefix(path, m.Dir+"/")
-		if above && len(m.Dir) >= len(best.Dir) { // a later mount on the same directory hides the earlier
-			best, ok = m, true
-		}
-	}
-	return best, ok
-}
-
-// remote tells whether a file system's data is on another machine, or may hang for one.
-func remote(fsType string) bool {
-	return slices.Contains([]string{"nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "afs", "glusterfs", "fuse.glusterfs", "fuse.sshfs", "fuse.ceph"}, fsType)
-}
+func (h Host) mountOf(path string) (mounts.Mount, bool) { return h.machine().MountOf(path) }
 
 // Free space and inodes below which the node counts as full (replica's reserves), and below which it is time to act.
 const (
@@ -76,7 +31,7 @@ func checkFileSystem(_ context.Context, s Subject, h Host) []Finding {
 	path := s.Config.DataDir
 	m, ok := h.mountOf(path)
 	switch {
-	case ok && remote(m.Type):
+	case ok && filesystem.Remote(m.Type):
 		return []Finding{{"file system", Error, fmt.Sprintf("%s is on %s: a replica must be on a disk of this node", path, m.Type), use}}
 	case ok && (m.Type == "tmpfs" || m.Type == "ramfs"):
 		return []Finding{{"file system", Error, fmt.Sprintf("%s is in memory (%s): a reboot loses it", path, m.Type), use}}

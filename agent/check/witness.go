@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"trinas/agent/internal/filesystem"
 )
 
 // What a witness may take. Only elections and the first write after a loss wait for it, and an answer must come within a lease.
@@ -35,7 +37,7 @@ func witnessProbes() []probe {
 }
 
 func checkWitnessDisk(ctx context.Context, s Subject, h Host) []Finding {
-	if m, ok := h.mountOf(s.Config.DataDir); ok && (remote(m.Type) || m.Type == "tmpfs" || m.Type == "ramfs") {
+	if m, ok := h.mountOf(s.Config.DataDir); ok && (filesystem.Remote(m.Type) || m.Type == "tmpfs" || m.Type == "ramfs") {
 		return []Finding{{"disk", Error, fmt.Sprintf("%s is on %s, where votes do not last or hang with other machines", s.Config.DataDir, m.Type),
 			"set data_dir to a folder on this machine's own disk"}}
 	}

@@ -76,6 +76,7 @@ func TestSurvive(t *testing.T) {
 		if got := c.count(1, vol, f, writes, 2); got != writes {
 			t.Errorf("%d writes were acknowledged by the survivor, %d are there after a restart", writes, got)
 		}
+		c.wait("the lost nodes to leave both volumes", func() bool { return !c.moving(1) })
 		if err := c.Node(1).SetReplicas(context.Background(), "w", 1); err != nil {
 			t.Error(err)
 		}

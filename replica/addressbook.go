@@ -26,6 +26,10 @@ type savedAddresses struct {
 	Format int                 `json:"format"`
 	Was    string              `json:"was,omitempty"` // this node's address before the one that it has
 	Hints  map[uint64][]string `json:"hints"`         // where others may be, the newest first
+
+	// Fallbacks are the further addresses that others have advertised. They are kept so that nodes find each other when they start
+	// while the preferred network is down.
+	Fallbacks map[uint64][]string `json:"fallbacks,omitempty"`
 }
 
 // addressBook is where nodes are, beside what the cluster's log says.
@@ -45,6 +49,9 @@ type addressBook struct {
 	untold  map[uint64]bool      // connected nodes that have not heard the newest
 	located map[string]string    // by name, in lower case: hosts, as the program around knows them
 	noted   time.Time            // when it was last tried to have the log say so (noteAddresses)
+
+	fallbacks []string        // this node's
+	probed    map[uint64]bool // nodes that have said that they answer probes
 }
 
 // foundAt is where a node is, other than the cluster's log said then.
@@ -58,6 +65,13 @@ func (a *addressBook) open(fsys disk.FS) {
 	}
 	if a.saved.Hints == nil {
 		a.saved.Hints = map[uint64][]string{}
+	}
+	if a.saved.Fallbacks == nil {
+		a.saved.Fallbacks = map[uint64][]string{}
+	}
+	a.probed = map[uint64]bool{}
+	for id := range a.saved.Fallbacks {
+		a.probed[id] = true
 	}
 }
 
@@ -94,6 +108,20 @@ func (a *addressBook) hint(node uint64, addr string) {
 	known = slices.DeleteFunc(slices.Clone(known), func(other string) bool { return other == addr })
 	a.saved.Hints[node] = append([]string{addr}, known[:min(len(known), maxHints-1)]...)
 	a.dirty = true
+	signal(a.moved)
+	signal(a.wake)
+}
+
+// noteLinks records whether a node answers probes, and its fallback addresses. mu is held.
+func (a *addressBook) noteLinks(node uint64, probed bool, fallbacks []string) {
+	if probed == a.probed[node] && slices.Equal(fallbacks, a.saved.Fallbacks[node]) {
+		return
+	}
+	a.dirty = a.dirty || !slices.Equal(fallbacks, a.saved.Fallbacks[node])
+	a.probed[node], a.saved.Fallbacks[node] = probed, fallbacks
+	if len(fallbacks) == 0 {
+		delete(a.saved.Fallbacks, node)
+	}
 	signal(a.moved)
 	signal(a.wake)
 }

@@ -32,6 +32,10 @@ const (
 type addressesTold struct {
 	Own    string            `json:"own"`
 	Others map[uint64]string `json:"others,omitempty"` // of nodes that have told it themselves
+
+	// Versions up to daec1dc send neither.
+	Probes    bool     `json:"probes,omitempty"`    // it answers probes of links
+	Fallbacks []string `json:"fallbacks,omitempty"` // its further addresses, in order of preference
 }
 
 // followAddresses tells others where nodes are, and looks for those that are missing.
@@ -84,10 +88,12 @@ func (n *Node) tellAddresses(ctx context.Context) {
 			if err == nil {
 				err = n.hearAddresses(id, answer)
 			}
-			if err != nil && !isRemote(err) { // older versions do not know the call
-				a.mu.Lock()
+			a.mu.Lock()
+			defer a.mu.Unlock()
+			if isRemote(err) { // older versions do not know the call
+				a.noteLinks(id, false, nil)
+			} else if err != nil {
 				a.untold[id] = true
-				a.mu.Unlock()
 			}
 		})
 	}
@@ -103,8 +109,9 @@ func (n *Node) answerAddress(from uint64, req, reply []byte) ([]byte, error) {
 }
 
 func (n *Node) knownAddresses(b []byte) []byte {
-	known := addressesTold{Own: n.Address(), Others: map[uint64]string{}}
+	known := addressesTold{Own: n.Address(), Others: map[uint64]string{}, Probes: true}
 	n.addresses.mu.Lock()
+	known.Fallbacks = n.addresses.fallbacks
 	for id, f := range n.addresses.found {
 		known.Others[id] = f.at
 	}
@@ -126,6 +133,8 @@ func (n *Node) hearAddresses(from uint64, raw []byte) error {
 	a := &n.addresses
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	fallbacks := slices.DeleteFunc(heard.Fallbacks, func(addr string) bool { return !good(addr) })
+	a.noteLinks(from, heard.Probes, fallbacks[:min(len(fallbacks), MaxFallbacks)])
 	if good(heard.Own) && a.told[from] != heard.Own {
 		a.told[from] = heard.Own
 		delete(a.refused, from)

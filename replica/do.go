@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"trinas/replica/group"
@@ -40,6 +41,14 @@ const (
 // node can have carried op out (ErrNoPrimary). op.Room and op.Data may be used again after the return. A Read
 // puts its bytes into op.Data where that has the capacity.
 func (n *Node) Do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume.Result) error {
+	requests := n.delays.of(vol)
+	batch := requests.enter()
+	err := n.do(ctx, vol, op, res)
+	requests.leave(batch, op, res, err)
+	return err
+}
+
+func (n *Node) do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume.Result) error {
 	op.Node = uint16(n.id)
 	var enc []byte
 	var arrival uint64 // of a change
@@ -126,7 +135,7 @@ func (n *Node) send(ctx context.Context, to *target, try int, op *volume.Op, enc
 		to.view = g.View()
 		primary = to.view.Leader
 	} else if primary == 0 && len(replicas) > 0 {
-		primary = replicas[try%len(replicas)]
+		primary = n.someReplica(replicas, try)
 	}
 	switch {
 	case primary == n.id && g != nil:
@@ -144,9 +153,25 @@ func (n *Node) send(ctx context.Context, to *target, try int, op *volume.Op, enc
 	}
 	if to.view != nil {
 		ctx = to.view.Context() // a primary that hangs is left when another takes over
+	} else {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(n.links.monitor.Responds(primary), cancel)() // without a replica this node hears of no election
 	}
 	to.hint, err = n.sendOn(ctx, primary, to.vol, *enc, op, res)
 	return err
+}
+
+// someReplica is the node to ask for a volume's primary. Those with a faulty link come last, because a call to them may hang.
+func (n *Node) someReplica(replicas []uint64, try int) uint64 {
+	good := slices.DeleteFunc(slices.Clone(replicas), func(id uint64) bool {
+		return slices.Contains(n.linkFaults(), group.LinkFault{Node: id})
+	})
+	if len(good) == 0 {
+		good = replicas
+	}
+	return good[try%len(good)]
 }
 
 // sendOn sends op to another node, and tells of what should not happen.

@@ -39,6 +39,9 @@ type Machine struct {
 	Reason string  `json:"reason,omitempty"`
 	Busy   float64 `json:"busy"` // 0: idle, to 1: its processors or disks can take no more
 
+	// Problems are the machine's reasons for the cluster's verdict. They travel with the node's own.
+	Problems []Problem `json:"-"`
+
 	// Load is for those who read it (trinas load): the node carries it and does not look into it.
 	Load json.RawMessage `json:"load,omitempty"`
 }
@@ -187,7 +190,7 @@ func (n *Node) ownHealth() (Health, string) {
 		}
 	}
 	n.judgeReach(&j)
-	if look(&n.lives, func(l *lives) bool { return len(l.Lost) > 0 }) {
+	if n.hasForgotten() {
 		j.add(Degraded, "it has lost what it had answered for, and has no vote until the others have brought it up to date")
 	}
 	n.mu.RLock()
@@ -212,6 +215,10 @@ func (n *Node) ownHealth() (Health, string) {
 	}
 	j.add(machine.Health, machine.Reason)
 	return j.health, strings.Join(j.reasons, "; ")
+}
+
+func (n *Node) hasForgotten() bool {
+	return look(&n.lives, func(l *lives) bool { return len(l.Lost) > 0 })
 }
 
 // judgeReach adds whether this node has long been out of touch with most of the others.

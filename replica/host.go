@@ -33,6 +33,7 @@ func (n *Node) groupOptions() group.Options {
 	return group.Options{
 		Heartbeat: o.Heartbeat, Election: o.Election, Lease: o.Lease, ConfirmReads: o.ConfirmReads, Clock: o.Clock, WallClock: o.WallClock,
 		LogBytes: o.LogBytes, UnderWayBytes: o.UnderWayBytes, ReserveBytes: o.ReserveBytes, ResyncBytesPerSecond: o.ResyncBytesPerSecond,
+		FallbackBytesPerSecond: o.FallbackResyncBytesPerSecond, FallbackPace: &n.links.pace,
 		Changes: n.changes, Buffer: n.buffer, Log: o.Log, Applied: o.Applied, Closing: n.closing,
 	}
 }
@@ -61,6 +62,11 @@ func (h *host) Deposits() bool                { return h.n.deposits(volume.ID(h.
 func (h *host) KeepReceipts() error           { return h.n.keepReceipts() }
 func (h *host) Regained()                     { h.n.regained(h.id) }
 func (h *host) LeftOut() func(id uint64) bool { return h.n.leftOut(h.id) }
+
+func (h *host) LinkFaults() []group.LinkFault          { return h.n.linkFaults() }
+func (h *host) OnFallback(node uint64) bool            { return h.n.links.monitor.InUse(node).Fallback }
+func (h *host) LinkVerified(node uint64) time.Duration { return h.n.linkVerified(node) }
+func (h *host) WinsSplit(node uint64) bool             { return h.n.splitWinner(h.n.id, node) == node }
 
 func (h *host) AwaitsFence() bool { return h.n.awaitsFence(h.id) }
 

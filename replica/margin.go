@@ -62,6 +62,20 @@ func (n *Node) gaps(s *cluster.State) (gaps []gap) {
 	return gaps
 }
 
+// faultyLinks are gaps too, but for small messages: the nodes could not replicate to each other. This node's own are among them.
+func (n *Node) faultyLinks(s *cluster.State) (gaps []gap) {
+	for _, m := range s.Nodes {
+		r, _ := n.recent(m.ID)
+		if m.ID == n.id {
+			r.Impaired = n.impaired()
+		}
+		for _, id := range r.Impaired {
+			gaps = append(gaps, gap{m.Name, n.nameOf(id)})
+		}
+	}
+	return gaps
+}
+
 // reachedBy names the connected nodes that have told, since this one lost a node, that they still reach it.
 func (n *Node) reachedBy(s *cluster.State, node uint64) (names []string) {
 	now := n.opt.Clock()
@@ -108,12 +122,18 @@ func (st *Status) findMargins(gaps []gap) {
 // spare is how many of the good ones among some voters a majority can do without.
 func spare(good, voters int) int { return max(0, good-(voters/2+1)) }
 
-// ownMargin is that of the cluster's group. Without it no guest's disk is made, and an agent that starts serves nobody.
-func (st *Status) ownMargin(gaps []gap) Margin {
+// clusterVoters are the nodes that vote in the cluster's group.
+func (st *Status) clusterVoters() []NodeStatus {
 	voters := slices.DeleteFunc(slices.Clone(st.Nodes), func(n NodeStatus) bool { return n.Joining || n.Lost })
 	if keepers := slices.DeleteFunc(slices.Clone(voters), func(n NodeStatus) bool { return n.Witness }); len(keepers)%2 == 1 {
-		voters = keepers
+		return keepers
 	}
+	return voters
+}
+
+// ownMargin is that of the cluster's group. Without it no guest's disk is made, and an agent that starts serves nobody.
+func (st *Status) ownMargin(gaps []gap) Margin {
+	voters := st.clusterVoters()
 	var why []string
 	good := map[string]bool{}
 	for _, n := range voters {

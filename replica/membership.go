@@ -127,6 +127,7 @@ func (n *Node) followPeers() {
 		n.net.AlsoAt(m.ID, more)
 	}
 	n.sessions.follow(peers, n.opt.Clock())
+	n.followLinks(peers)
 }
 
 // PeerAddresses are the other nodes' addresses, "host:port".

@@ -60,6 +60,8 @@ type Node struct {
 
 	sessions    sessions
 	addresses   addressBook
+	links       links
+	delays      delays
 	fenced      fencedNotes
 	contacts    contacts
 	activations activations
@@ -215,6 +217,7 @@ func (n *Node) open() error {
 	n.running.Go(n.measureLoop)
 	n.running.Go(n.maintain)
 	n.running.Go(n.verifyLoop)
+	n.running.Go(n.watchDelays)
 	return nil
 }
 
@@ -226,6 +229,7 @@ func (n *Node) stop() {
 	}
 	n.running.Wait()
 	if n.intro != nil {
+		n.links.monitor.Close()
 		n.intro.stop()
 	}
 	n.mu.Lock()
@@ -457,6 +461,7 @@ func (n *Node) tickLoop() {
 		n.watchLog()
 		now := n.opt.Clock()
 		n.sessions.touch(n.net.Connected, now)
+		n.findLinkFaults()
 		for _, g := range n.snapshotGroups() {
 			g.Tick(now, ticks)
 		}

@@ -70,6 +70,9 @@ type Network interface {
 	Reached(by uint64) bool             // it can send to this node
 	Tried(to uint64) bool               // it was reached, or could not be, since it was named
 	Close() error
+
+	Probe(ctx context.Context, node uint64, link int, addr string, padBytes int) error // tests one link
+	Use(node uint64, addr string)                                                      // moves the node's traffic there
 }
 
 // Clock is time since some fixed moment, counting suspended time (CLOCK_BOOTTIME): leases are
@@ -102,6 +105,9 @@ type Options struct {
 	ReserveBytes         uint64        // free space of the data directory below which this node counts as full; default 256 MiB
 	TableBytes           int64         // memory for the tables of files: with less left nothing new is made; 0: no bound
 	OpenObjects          int           // files of volumes that are kept open, with up to three descriptors each; default 65536
+
+	// FallbackResyncBytesPerSecond is the most that all resyncs of this node fetch over fallback links together; 0: no bound.
+	FallbackResyncBytesPerSecond int64
 
 	Heartbeat time.Duration // default 100 ms
 	Election  time.Duration // default 1 s: silence after which a secondary campaigns, at the earliest

@@ -33,6 +33,8 @@ type Service struct {
 	Health       Health `json:"health"`
 	HealthReason string `json:"health_reason,omitempty"`
 
+	Wait *Wait `json:"wait,omitempty"` // this node's requests for the volume are not served, although Serving may be true
+
 	// What the volume has and can still take, as last known; all zero when this node has not heard yet.
 	Space volume.Space `json:"space"`
 }
@@ -62,6 +64,11 @@ func (n *Node) Service(ctx context.Context, name string) (Service, error) {
 	s := Service{Cluster: n.identity.Cluster, ID: v.ID, Volume: name}
 	n.judge(&s, v)
 	s.Health, s.HealthReason = n.ownHealth()
+	for _, w := range n.delays.now() {
+		if w.Volume == name {
+			s.Wait = &w
+		}
+	}
 	if s.Serving {
 		op := volume.Op{Kind: volume.FSStat, File: volume.RootID, Gen: 1}
 		var res volume.Result

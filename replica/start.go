@@ -64,6 +64,7 @@ func (n *Node) openNetwork() (*meeting, error) {
 	first := &meeting{Network: net}
 	n.intro = newIntroductions(first)
 	n.net = n.intro
+	n.openLinks()
 	return first, nil
 }
 

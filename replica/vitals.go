@@ -46,6 +46,7 @@ func (n *Node) Abandon() {
 // Summary is this node's part, without asking the others.
 type Summary struct {
 	Primary, Secondary []string // volumes, by the role of this node's replica
+	Waiting            []string // volumes whose requests on this node are not served
 	Alone              []string // volumes with a replica here that have no primary
 	Failed             []string // volumes whose replica here is out of service
 	Resyncs            []Resync // replicas here that are being brought up to date
@@ -63,6 +64,9 @@ type Resync struct {
 // Summary sums up this node's part. It never waits for another node.
 func (n *Node) Summary() Summary {
 	out := Summary{Connected: 1, Nodes: 1, LogSlow: n.speed.isSlow(), Witness: n.IsWitness()}
+	for _, w := range n.delays.now() {
+		out.Waiting = append(out.Waiting, w.Volume)
+	}
 	for id := range n.peers() {
 		out.Nodes++
 		if n.net.Connected(id) {

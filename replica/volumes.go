@@ -13,6 +13,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
+	"trinas/replica/internal/link"
 
 	"trinas/replica/volume"
 )
@@ -189,8 +190,12 @@ func (n *Node) DeleteVolume(ctx context.Context, name string) error {
 	return nil
 }
 
+// transferPatience outlasts the catching up after a restart, and the time until a repaired link counts as good.
+const transferPatience = link.StableAfter + 5*time.Second
+
 // Transfer makes node the primary of a volume; "" lets the primary choose the replica that is
-// furthest along. Returns once the primary has changed.
+// furthest along. Returns once the primary has changed. A replica that is resyncing is refused at once, and one that cannot take
+// over for another reason after transferPatience. Writes continue meanwhile.
 func (n *Node) Transfer(ctx context.Context, name, node string) error {
 	v, err := n.findVolume(ctx, name)
 	if err != nil {
@@ -219,7 +224,7 @@ func (n *Node) Transfer(ctx context.Context, name, node string) error {
 			return fmt.Errorf("node %q is a witness, which has no data and cannot be a primary: name another one", node)
 		}
 	}
-	for try := 0; ; try++ {
+	for try, began := 0, time.Now(); ; try++ {
 		primary := n.primaryOf(ctx, v)
 		var err error
 		switch {
@@ -235,10 +240,23 @@ func (n *Node) Transfer(ctx context.Context, name, node string) error {
 		if err == nil && to == 0 {
 			return nil
 		}
+		if reason := refusalIn(err); reason == group.ErrResyncing.Error() || reason != "" && time.Since(began) >= transferPatience {
+			return fmt.Errorf("node %q cannot become the primary of volume %q: %s; try again when trinas health reports no problem with it",
+				node, name, reason)
+		}
 		if err := n.pause(ctx, nil, try); err != nil {
 			return fmt.Errorf("make %q the primary of volume %q: %w", node, name, err)
 		}
 	}
+}
+
+// refusalIn gives the reason for which a primary has refused a hand-over; "": err is no refusal. Errors of other nodes are only text.
+func refusalIn(err error) string {
+	if err == nil {
+		return ""
+	}
+	_, reason, _ := strings.Cut(err.Error(), group.ErrRefused.Error()+": ")
+	return reason
 }
 
 // primaryOf is the primary as this node or a node with a replica knows it; 0 when nobody does.

@@ -42,7 +42,7 @@ func (n *Node) openWitness() (err error) {
 	}
 	n.openTouched()
 	n.witness, err = group.OpenWitness(group.WitnessConfig{Self: n.id, Options: n.groupOptions(), Net: n.net, Disk: n.opt.Disk,
-		Loss: n.lossOf, Regained: n.regained})
+		Loss: n.lossOf, Regained: n.regained, Reaches: n.reachedNow})
 	if err != nil {
 		return fmt.Errorf("this witness does not know what it has voted for: %w; trinas wipe here, then trinas node replace %s on another node "+
 			"prints the line with which it joins again", err, n.identity.Name)

@@ -82,7 +82,7 @@ func (r *report) forWitness() {
 
 // ofWitness takes out of a witness's report what it has not to say: by members and their keys it could let anybody in.
 func (r *report) ofWitness(id uint64) {
-	r.Leads, r.Members, r.Keys = nil, nil, map[uint64]string{id: r.Keys[id]}
+	r.Leads, r.Waits, r.Members, r.Keys = nil, nil, nil, map[uint64]string{id: r.Keys[id]}
 }
 
 func (n *Node) answerState(ctx context.Context, req, reply []byte) ([]byte, error) {

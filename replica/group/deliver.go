@@ -64,6 +64,9 @@ func (g *Group) PeerLost(node uint64, gone bool) {
 		g.raft.ReportSnapshot(node, raft.SnapshotFailure)
 		if g.Leads() {
 			g.findOuts(g.opt.Clock())
+			for _, id := range g.marking.witnesses {
+				g.beat(id) // its answer says whether the node is gone or only the link (split.go)
+			}
 		}
 	}})
 	if gone {

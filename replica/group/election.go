@@ -21,7 +21,7 @@ import (
 //	the only other voter is a witness          campaigns after the shortest time-out                    Witness_DataNodeLost
 //	the group was just made                    campaigns at the next tick                               Cluster_NewVolume
 //
-// How a leader hands over is in handover.go.
+// How a leader hands over is in handover.go, and when it leaves because of the network in links.go and split.go.
 
 // slowYield is how long a member with a slow log waits for others to campaign when there is no leader: there
 // may be nobody else. The others notice up to one election time-out (1 s) later than the first.

@@ -71,7 +71,9 @@ func (g *Group) follow(now time.Duration) {
 	if c.times++; c.most == 0 || c.times < followWindows {
 		return
 	}
-	fit := func(node uint64) bool { return node == c.most && g.Fast(node) && g.host.Burden(node) <= fitBurden }
+	fit := func(node uint64) bool {
+		return node == c.most && g.Fast(node) && !g.worseLinked(node) && g.host.Burden(node) <= fitBurden
+	}
 	if to := g.furthest(fit); to != 0 {
 		g.stopped.Go(func() {
 			ctx, cancel := context.WithTimeout(g.ctx, followWait)

@@ -112,6 +112,9 @@ type Group struct {
 	answered   map[uint64]bool          // as leader: members that have answered an append of this term
 	heard      map[uint64]time.Duration // when members have last sent or answered a heartbeat, or a request for votes
 	marking    marking
+	links      linkState
+
+	witnessReaches NodeSet // as it has stated last
 
 	applyPlace applyPlace // the node's tick only
 	grants     grants
@@ -164,6 +167,9 @@ type Options struct {
 	ReserveBytes         uint64
 	ResyncBytesPerSecond int64
 
+	FallbackBytesPerSecond int64 // for all resyncs of this node over fallback links together
+	FallbackPace           *Pace
+
 	Changes *Changes // of this node; with volumes
 	Buffer  Buffer   // the same
 
@@ -198,6 +204,11 @@ type Host interface {
 	LeftOut() func(id uint64) bool // members that this one is to go on without; nil: nobody
 	Mend(context.Context, *volume.BadBlock) error
 
+	LinkFaults() []LinkFault                // nobody changes the slice
+	OnFallback(node uint64) bool            // traffic with it uses a fallback link, good or not
+	LinkVerified(node uint64) time.Duration // when a link to it was last seen to carry data, by Options.Clock
+	WinsSplit(node uint64) bool             // it is to serve, and not this node, when the two lose each other
+
 	AwaitContact(ctx context.Context, writers []uint16) error // returns once InTouch is right about these nodes
 	AwaitsFence() bool                                        // the volume was recovered by force, and accepts no change from clients yet
 	Deposits() bool                                           // large writes may go to their objects first
@@ -219,6 +230,7 @@ func Open(c Config) (*Group, error) {
 		losses:    map[uint64]known{},
 		answered:  map[uint64]bool{},
 		heard:     map[uint64]time.Duration{},
+		links:     linkState{costs: map[uint64]statedCost{}},
 		amnesia:   amnesia{loss: host.Loss()},
 	}
 	g.store = &storage{Group: log.Group(id), sm: sm, redeem: g.redeem}

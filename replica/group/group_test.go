@@ -73,6 +73,7 @@ func (m slowMachine) Apply(uint64, uint64, []byte) (volume.Result, error) {
 type loneHost struct{ Host }
 
 func (loneHost) IsWitness(uint64) bool      { return false }
+func (loneHost) LinkFaults() []LinkFault    { return nil }
 func (loneHost) SlowLog() bool              { return false }
 func (loneHost) Loss() uint64               { return 0 }
 func (loneHost) LeftOut() func(uint64) bool { return nil }

@@ -2,6 +2,7 @@ package group
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -10,9 +11,16 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 )
 
+var (
+	// ErrRefused is a hand-over that was not begun. Its text is followed by a colon and the reason.
+	ErrRefused = errors.New("the hand-over is refused")
+	// ErrResyncing is such a reason.
+	ErrResyncing = errors.New("its replica is resyncing")
+)
+
 // HandOver gives leadership to another member and returns once somebody else leads, or ctx ends.
 // The lease is given up first, for the rest of the term: from then on the receiver may win at any
-// moment. to 0 chooses the member (furthest).
+// moment. to 0 chooses the member (furthest). A member that cannot take over at once is refused with the reason.
 func (g *Group) HandOver(ctx context.Context, to uint64) error {
 	for {
 		v := g.view.Load()
@@ -45,6 +53,10 @@ func (g *Group) startHandOver(ctx context.Context, v *View, to uint64) error {
 			started <- nil
 			return
 		}
+		if err := g.cannotLead(to); err != nil {
+			started <- fmt.Errorf("%w: %w", ErrRefused, err)
+			return
+		}
 		target := to
 		if target == 0 {
 			target = g.furthest(g.Fast)
@@ -68,6 +80,29 @@ func (g *Group) startHandOver(ctx context.Context, v *View, to uint64) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// cannotLead says why a hand-over to a member would not last, or would block writes: Raft takes none until the member has the whole log. Baton
+// holder only.
+func (g *Group) cannotLead(id uint64) error {
+	if id == 0 || id == g.self {
+		return nil
+	}
+	pr, member := g.progress()[id]
+	follows := pr.State == tracker.StateReplicate
+	switch {
+	case !g.net.Connected(id):
+		return errors.New("it is not connected to the primary")
+	case pr.State == tracker.StateSnapshot || !follows && g.opt.Clock()-g.source.lastAsked(id) < snapshotQuiet:
+		return ErrResyncing
+	case !member || pr.IsLearner:
+		return errors.New("its replica has no vote yet")
+	case !follows || g.hasForgotten(id) || !g.upToDate(pr.Match, g.early.committed):
+		return errors.New("its replica is not UpToDate")
+	case g.linkFaulty(id) || g.worseLinked(id):
+		return errors.New("its network links are faulty, or were a moment ago")
+	}
+	return nil
 }
 
 // alone reports whether this member has nobody to hand over to, and nobody who would wait for it.
@@ -111,10 +146,10 @@ func (g *Group) furthest(fit func(id uint64) bool) (best uint64) {
 	return best
 }
 
-// Fast reports whether a member has told that its log is not slow. Baton holder only.
+// Fast reports whether a member has told that its log is not slow, and the link to it is good. Baton holder only.
 func (g *Group) Fast(id uint64) bool {
 	slow, told := g.slow[id]
-	return told && !slow
+	return told && !slow && !g.linkFaulty(id)
 }
 
 // Yield hands the group over to the best member that is fit; without one it goes on.
@@ -122,13 +157,19 @@ func (g *Group) Yield(fit func(node uint64) bool) {
 	if g.view.Load().Leader != g.self {
 		return
 	}
-	g.post(event{call: func() {
-		if !g.Leads() || g.raft.Status().LeadTransferee != 0 {
-			return
-		}
-		if to := g.furthest(fit); to != 0 {
-			g.lease.giveUp(g.view.Load())
-			g.raft.TransferLeader(to)
-		}
-	}})
+	g.post(event{call: func() { g.yield(fit) }})
+}
+
+// yield is Yield for the baton holder. It returns the member that is to take over; 0: none.
+func (g *Group) yield(fit func(node uint64) bool) (to uint64) {
+	if !g.Leads() || g.raft.Status().LeadTransferee != 0 {
+		return 0
+	}
+	to = g.furthest(fit)
+	if to == 0 || !g.upToDate(g.progress()[to].Match, g.early.committed) { // each try would block writes for an election timeout
+		return 0
+	}
+	g.lease.giveUp(g.view.Load())
+	g.raft.TransferLeader(to)
+	return to
 }

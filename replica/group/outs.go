@@ -40,6 +40,8 @@ type pursuit struct {
 	due   uint64 // what the primary's log had
 	since time.Duration
 	out   bool
+
+	outSince time.Duration
 }
 
 func newMarking() marking {
@@ -97,6 +99,9 @@ func (g *Group) findOuts(now time.Duration) {
 			p.out = true
 		}
 		p.out = p.out || !g.alive(id, now)
+		if p.outSince = now; before[id].out {
+			p.outSince = before[id].outSince
+		}
 		k.pursuits[id] = p
 	}
 }
@@ -116,7 +121,7 @@ func (g *Group) keepMark(now time.Duration) {
 		}
 	}
 	waits := held > st.GetCommit() && held >= v.readyAt
-	open := g.lease.voters.VoteResult(serves) != quorum.VoteWon && (k.mark.Open || waits)
+	open := g.lease.voters.VoteResult(serves) != quorum.VoteWon && (k.mark.Open || waits && g.mayOpenMark(now))
 	first := k.mark.Number == 0
 	switch {
 	case open != k.mark.Open || first && st.GetCommit() >= v.readyAt:

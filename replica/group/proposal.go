@@ -70,8 +70,8 @@ func (t *proposals) init(limitBytes int, diskTime func(guests bool) time.Duratio
 }
 
 // reserve waits until p's bytes may be under way too. What was reserved is given back when p's
-// entry is applied or abandoned, or by unreserve when p never got a place. It ends because a
-// leadership that commits nothing ends (CheckQuorum), which gives back all it had.
+// entry is applied or abandoned, or by unreserve when p never got a place. It lasts until
+// entries are committed or the leadership ends, which gives back all it had.
 func (t *proposals) reserve(p *proposal) {
 	t.mu.Lock()
 	if p.bytes >= largeBytes {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -144,6 +143,8 @@ var errSource = errors.New("cannot fetch from the primary")
 func (g *Group) resyncVolume(index uint64) error {
 	g.Log.Info("resync begins", "event", "resync-begin", "from", g.applied.get(), "to", index)
 	began := time.Now()
+	g.resync.begin()
+	defer g.resync.leave()
 	for try := 0; ; try++ {
 		err := g.resyncOnce(index)
 		if err == nil {
@@ -160,6 +161,7 @@ func (g *Group) resyncVolume(index uint64) error {
 			return err
 		}
 		g.Log.Debug("resync is interrupted", "err", err)
+		g.resync.interrupted(err)
 		select {
 		case <-time.After(min(retryFirst<<min(try, 10), time.Second)):
 		case <-g.ctx.Done():
@@ -235,84 +237,37 @@ func (g *Group) fetchObject(ctx context.Context, id volume.FileID, off uint64, p
 	return g.keepRate(ctx, len(p))
 }
 
-// keepRate waits until n bytes more keep to the rate of Options. A slow one must not look like a lost snapshot: the
-// primary hears of this member all the while (snapshotQuiet).
+// keepRate waits until n bytes more keep to the rate of Options. There is no limit while the primary's writes wait, perhaps for this
+// replica. A slow rate must not look like a lost snapshot: the primary hears of this member all the while (snapshotQuiet).
 func (g *Group) keepRate(ctx context.Context, n int) error {
 	rate := g.opt.ResyncBytesPerSecond
-	for most := int(max(rate, 1)) * int(snapshotQuiet/2/time.Second); rate > 0 && n > most; n -= most {
-		if err := g.resync.pace.Wait(ctx, most, rate); err != nil {
+	for most := int(rate) * int(snapshotQuiet/2/time.Second); rate > 0 && !g.resync.awaited.Load(); n -= most {
+		if err := g.resync.pace.Wait(ctx, min(n, most), rate); err != nil || n <= most {
 			return err
 		}
 		req := binary.LittleEndian.AppendUint64([]byte{callObject}, g.ID)
 		_, _ = g.fromPrimary(ctx, append(req, make([]byte, 20)...)) // no bytes of no file; what is wrong shows with the next fetch
 	}
-	return g.resync.pace.Wait(ctx, n, rate)
+	return nil
 }
 
-// fromPrimary calls the primary. Every failure is errSource.
+// fromPrimary calls the primary. Every failure is errSource. The limit for a fallback link holds even while writes wait: if corosync
+// were starved there, nodes would be fenced.
 func (g *Group) fromPrimary(ctx context.Context, req []byte) ([]byte, error) {
 	leader := g.view.Load().Leader
 	if leader == 0 || leader == g.self {
 		return nil, fmt.Errorf("%w: there is none", errSource)
 	}
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	calling, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	b, err := g.net.Call(ctx, leader, req)
+	b, err := g.net.Call(calling, leader, req)
+	if err == nil && g.host.OnFallback(leader) {
+		err = g.opt.FallbackPace.Wait(ctx, len(b), g.opt.FallbackBytesPerSecond)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: node %d: %w", errSource, leader, err)
 	}
 	return b, nil
-}
-
-// ResyncStatus is how far a replica is that is being brought up to date.
-type ResyncStatus struct {
-	DoneBytes   uint64  `json:"done_bytes"`
-	TotalBytes  uint64  `json:"total_bytes"`
-	SecondsLeft float64 `json:"seconds_left"`
-}
-
-// resyncState is a resync's progress and pace.
-type resyncState struct {
-	mu      sync.Mutex
-	running bool
-	began   time.Time
-	status  ResyncStatus
-	pace    Pace
-}
-
-func (r *resyncState) progress(done, total uint64) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !r.running {
-		r.running, r.began = true, time.Now()
-	}
-	r.status = ResyncStatus{DoneBytes: done, TotalBytes: total}
-	if done > 0 {
-		r.status.SecondsLeft = time.Since(r.began).Seconds() / float64(done) * float64(total-done)
-	}
-}
-
-func (r *resyncState) end() {
-	r.mu.Lock()
-	r.running = false
-	r.mu.Unlock()
-}
-
-func (r *resyncState) get() ResyncStatus {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.status
-}
-
-// current is the progress of a resync that is under way, else nil.
-func (r *resyncState) current() *ResyncStatus {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !r.running {
-		return nil
-	}
-	s := r.status
-	return &s
 }
 
 // RenewTable makes this replica's table the primary's, and returns when that is done.
@@ -346,6 +301,3 @@ func (g *Group) RenewTable(ctx context.Context) error {
 		return ErrClosed
 	}
 }
-
-// Resyncs is the progress of a resync that is under way, else nil.
-func (g *Group) Resyncs() *ResyncStatus { return g.resync.current() }

@@ -25,7 +25,7 @@ func (g *Group) step(e *event) {
 	}
 	switch m.GetType() {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
-		if g.outside() {
+		if g.outside() || m.GetType() == raftpb.MsgPreVote && g.abstains() {
 			return
 		}
 		// The clock itself is looked at: what is held when forget has let the others go waits for ever.
@@ -48,9 +48,13 @@ func (g *Group) step(e *event) {
 		if m.GetReject() && m.GetTerm() == g.term {
 			g.standAgain(from)
 		}
+		if g.host.IsWitness(from) {
+			g.witnessReaches = NodeSet(m.GetRejectHint())
+		}
 	case raftpb.MsgHeartbeat:
 		if m.GetTerm() >= g.term {
 			g.lease.promise(from, m.GetTerm(), e.round, g.when(e))
+			g.resync.awaited.Store(m.GetRejectHint() != 0)
 		}
 	case raftpb.MsgHeartbeatResp:
 		if v := g.view.Load(); v.Leader == g.self && m.GetTerm() == v.Term {
@@ -60,7 +64,10 @@ func (g *Group) step(e *event) {
 			g.noteRoom(from, e.room)
 			g.slow[from] = e.slow
 			if g.host.IsWitness(from) {
+				g.witnessReaches = NodeSet(m.GetRejectHint())
 				g.hearWitness(m)
+			} else {
+				g.hearCost(m, now)
 			}
 		}
 	}
@@ -124,6 +131,8 @@ func (g *Group) tick(now time.Duration, beat bool) {
 		g.keepMark(now)
 		g.sendCommits()
 		g.follow(now)
+		g.noteWaiting(now)
+		g.watchLinks(now)
 	}
 }
 
@@ -328,11 +337,13 @@ func (g *Group) send(m *raftpb.Message) {
 		if out.Round = int64(g.moment); out.Round == 0 {
 			out.Round = int64(g.opt.Clock())
 		}
+		g.markWaiting(m, time.Duration(out.Round))
 	case raftpb.MsgHeartbeatResp:
 		out.Round = g.lease.echo(to, m.GetTerm())
 		out.Free, out.Slow = uint64(g.host.Room()), g.host.SlowLog()
+		m.RejectHint = proto.Uint64(1 + g.linkCost(to))
 	case raftpb.MsgPreVote:
-		if g.host.SlowLog() && g.campaign.yields(g.opt.Clock()) {
+		if g.abstains() || g.host.SlowLog() && g.campaign.yields(g.opt.Clock()) {
 			return // not campaigning: others are better
 		}
 	}
@@ -388,6 +399,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 		g.campaign.lost(now, g.lease.heard(old.Leader, now))
 	}
 	g.campaign.changed(v.Leader)
+	g.noteLeader(old.Leader, v.Leader)
 	g.view.Store(v)
 	if old.Leader == g.self {
 		clear(g.commits)

@@ -3,6 +3,7 @@ package group
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"time"
 
 	"trinas/replica/disk"
@@ -77,12 +78,15 @@ func (w *Witness) save() error {
 	for id, s := range w.seats {
 		ballots[id] = s.now
 	}
+	w.saving = w.Options.Clock()
 	w.mu.Unlock()
 
 	err := writeVotes(w.Disk, ballots)
 
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	copy(w.saves[1:], w.saves[:])
+	w.saves[0], w.saving = w.Options.Clock()-w.saving, 0
 	if err != nil && w.failure == nil {
 		w.Options.Log.Error("this witness cannot keep its votes, and gives none; trying on", "event", "votes-not-kept", "err", err)
 	}
@@ -119,4 +123,16 @@ func (w *Witness) Failure() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.failure
+}
+
+// SaveTime is how long the witness takes to make a vote durable: the median of the last saves, or the time of one that takes longer now.
+func (w *Witness) SaveTime() time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	saves := w.saves
+	slices.Sort(saves[:])
+	if w.saving == 0 {
+		return saves[1]
+	}
+	return max(saves[1], w.Options.Clock()-w.saving)
 }

@@ -21,6 +21,8 @@ type Witness struct {
 	mu      sync.Mutex
 	seats   map[uint64]*seat // by group
 	failure error            // of the last save
+	saving  time.Duration    // when the save in flight began; 0: there is none
+	saves   [3]time.Duration // how long the last ones took
 }
 
 // WitnessConfig is what a witness is opened with.
@@ -32,6 +34,7 @@ type WitnessConfig struct {
 
 	Loss     func(group uint64) uint64 // as of Host
 	Regained func(group uint64)
+	Reaches  func() NodeSet // the nodes that have just answered over a good link (split.go)
 }
 
 // seat is a witness's part in one group.
@@ -119,7 +122,7 @@ func (w *Witness) follow(s *seat, m transport.Message, now time.Duration) transp
 
 func (w *Witness) beatAnswer(group uint64, s *seat, to uint64, context []byte) transport.Message {
 	m := w.message(raftpb.MsgHeartbeatResp, to, s.now.Term)
-	m.Context = context
+	m.Context, m.RejectHint = context, proto.Uint64(uint64(w.Reaches()))
 	if s.saved.Mark.Term == s.now.Term {
 		m.LogTerm = proto.Uint64(s.saved.Mark.Number)
 	}
@@ -164,6 +167,7 @@ func (w *Witness) vote(group uint64, s *seat, m *raftpb.Message) {
 	case !free || !s.now.Mark.admits(from, m.GetLogTerm(), m.GetIndex()):
 		answer.Term, answer.Reject = proto.Uint64(s.now.Term), proto.Bool(true)
 	case m.GetType() == raftpb.MsgVote:
+		answer.RejectHint = proto.Uint64(uint64(w.Reaches()))
 		s.now.Term, s.now.Vote, s.answer = term, from, answer
 		w.saveSoon()
 		return

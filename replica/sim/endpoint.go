@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -14,6 +15,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"trinas/replica"
+	"trinas/replica/group"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
 )
@@ -29,13 +31,16 @@ type endpoint struct {
 	more     map[uint64][]string // other addresses of them
 	up       map[uint64]bool     // to whom it has a connection, as its handler was told
 	identity *transport.Identity
-	ctx      context.Context // ends when the node stops
-	stop     context.CancelFunc
-	running  sync.WaitGroup
-	news     chan func() // what its handler is to be told of connections, in this order
+
+	onFallback map[uint64]bool // whose traffic it sends over the second network; the network's lock guards it
+
+	ctx     context.Context // ends when the node stops
+	stop    context.CancelFunc
+	running sync.WaitGroup
+	news    chan func() // what its handler is to be told of connections, in this order
 
 	mu    sync.Mutex
-	links map[uint64]chan delivery
+	links map[lane]chan delivery
 	tried map[uint64]bool
 }
 
@@ -142,36 +147,52 @@ func (e *endpoint) Send(to uint64, ms []transport.Message) (dropped bool) {
 	if target == nil || !e.isIn() {
 		return true
 	}
+	if e.net.isOlder(e.self) {
+		ms = cloned(ms)
+		for _, m := range ms {
+			if group.IsTimed(m.Raft) {
+				m.Raft.RejectHint = nil // it states nothing about links
+			}
+		}
+	}
 	e.net.noteSent(e.self, to)
 	copies, late := e.net.fate()
 	if copies == 0 {
 		return false // lost on the way: nobody is told
 	}
+	if e.impaired(to) {
+		return e.sendImpaired(to, ms, delay)
+	}
 	d := delivery{at: time.Now().Add(delay + e.net.sending(e.self, ms)), ms: cloned(ms)}
+	if copies == 2 {
+		again := delivery{at: d.at.Add(late), ms: cloned(ms)}
+		e.begin(func() { e.deliver(to, again) })
+	} else if late > 0 {
+		d.at = d.at.Add(late)
+		e.begin(func() { e.deliver(to, d) })
+		return false
+	}
+	return !e.enqueue(lane{e.self, to, beatLane}, d) // between sound ports one lane stands for all
+}
+
+// enqueue has a delivery follow the earlier ones of its lane, and reports whether it will.
+func (e *endpoint) enqueue(l lane, d delivery) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.ctx.Err() != nil {
-		return true
+		return false
 	}
-	link := e.links[to]
+	link := e.links[l]
 	if link == nil {
 		link = make(chan delivery, linkQueue)
-		e.links[to] = link
-		e.running.Go(func() { e.carry(to, link) })
-	}
-	if copies == 2 {
-		again := delivery{at: d.at.Add(late), ms: cloned(ms)}
-		e.running.Go(func() { e.deliver(to, again) })
-	} else if late > 0 {
-		d.at = d.at.Add(late)
-		e.running.Go(func() { e.deliver(to, d) })
-		return false
+		e.links[l] = link
+		e.running.Go(func() { e.carry(l.to, link) })
 	}
 	select {
 	case link <- d:
-		return false
-	default:
 		return true
+	default:
+		return false
 	}
 }
 
@@ -241,6 +262,9 @@ func (e *endpoint) Call(ctx context.Context, to uint64, parts ...[]byte) ([]byte
 		time.Sleep(delay)
 		return nil, errUnreachable
 	}
+	if !e.carryCall(ctx, to, len(req)) {
+		return nil, cmp.Or(ctx.Err(), errUnreachable)
+	}
 	target.begin(func() {
 		time.Sleep(delay + late)
 		if e.net.silent(e.self, to) {
@@ -268,26 +292,30 @@ func (e *endpoint) Call(ctx context.Context, to uint64, parts ...[]byte) ([]byte
 			hear(to, e.self, req, b)
 		}
 		time.Sleep(delay)
-		if comes, _ := e.net.fate(); comes == 0 {
+		if comes, _ := e.net.fate(); comes == 0 || !e.carryCall(callCtx, to, len(b)) {
 			b, err = nil, errUnreachable // it was carried out, and the connection breaks
 		}
 		e.net.awaitResumed(target.ctx, e.self, to)
 		got <- answer{b, err}
 	})
-	// A lost answer shows when the connection breaks.
-	lost := time.NewTimer(5 * time.Second)
+	// A lost answer shows when the connection breaks. That of a frozen process does not.
+	lost := time.NewTicker(5 * time.Second)
 	defer lost.Stop()
-	select {
-	case a := <-got:
-		return a.b, a.err
-	case <-target.ctx.Done():
-		return nil, errUnreachable
-	case <-e.ctx.Done():
-		return nil, errUnreachable
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	case <-lost.C:
-		return nil, errUnreachable
+	for {
+		select {
+		case a := <-got:
+			return a.b, a.err
+		case <-target.ctx.Done():
+			return nil, errUnreachable
+		case <-e.ctx.Done():
+			return nil, errUnreachable
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-lost.C:
+			if !e.net.silent(e.self, to) {
+				return nil, errUnreachable
+			}
+		}
 	}
 }
 

@@ -29,6 +29,9 @@ const (
 // forced recovery serves (mixedrecovery_test.go). Replicas must have equal tables all the time, and equal objects in the end. The rare situations
 // that runs reach are counted (mixedwatch_test.go): a long run fails if one never occurs.
 //
+// A steady guest on each node checks all the time that long waits are reported. Each run has a half-broken node at least once, and the
+// guests of the others must continue within 10 s (waits_test.go).
+//
 // make sim SEEDS=n FIRST=x
 func TestMixed(t *testing.T) {
 	t.Parallel()
@@ -88,6 +91,7 @@ type mixed struct {
 
 	model       byteModel
 	watch       *watch
+	guests      *steadyGuests
 	history     *history
 	tables      *states
 	abandonWork func() // returns when the workload has ended, in the middle of a step or not
@@ -116,7 +120,10 @@ func (m *mixed) run(t *testing.T, seed uint64) {
 		m.c.must(m.c.activate(m.home, mainImage, time.Minute))
 	}
 	stop := make(chan struct{})
+	m.guests = m.c.startGuests(m.vol, m.c.create(m.vol, "steady"), blockBytes, time.Second, []uint64{1, 2, 3}[:m.dataNodes]...)
+	defer m.guests.stop()
 	working.Go(func() { w.run(stop) })
+	m.halfBroken(1 + m.rng.Uint64N(3))
 	for range mixedFaults {
 		if time.Sleep(m.upTo(3 * time.Second)); m.survivor == 0 && !t.Failed() {
 			m.injectFault()
@@ -124,6 +131,9 @@ func (m *mixed) run(t *testing.T, seed uint64) {
 	}
 	close(stop)
 	working.Wait()
+	if m.guests.stop(); m.guests.reported {
+		m.watch.reached(waitReported)
+	}
 	if m.survivor == 0 && !t.Failed() {
 		working.Go(w.expectAll)
 		working.Wait()

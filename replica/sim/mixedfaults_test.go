@@ -19,6 +19,8 @@ func (m *mixed) injectFault() {
 	case dice < 6:
 		m.awaitMerge()
 		m.outage(m.upTo(2*time.Second), 1, 2, 3)
+	case dice < 7:
+		m.halfBroken(id)
 	case dice < 8:
 		m.badNetwork(id)
 	case dice < 11:
@@ -115,6 +117,24 @@ func (m *mixed) badNetwork(id uint64) {
 	time.Sleep(m.upTo(4 * time.Second))
 	m.c.Net.Rejoin(id)
 	m.c.Net.SetWeather(Weather{})
+}
+
+// halfBroken gives one node of a healthy cluster a fault of its network, and expects the guests of the others to continue.
+func (m *mixed) halfBroken(id uint64) {
+	fault := halfFaults()[m.rng.IntN(len(halfFaults()))]
+	served := []uint64{id%3 + 1, (id+1)%3 + 1}
+	if m.dataNodes == 2 {
+		served = servedBesideWitness(fault, id)
+	}
+	m.c.awaitOK(served[0])
+	for _, node := range served {
+		m.guests.takeLongest(node)
+	}
+	m.tell("node %d is half broken: %s; the primary is %s", id, fault.name, m.c.status(served[0]).Volumes[0].Primary)
+	fault.begin(m.c.Net, id)
+	time.Sleep(mostWait + 2*time.Second)
+	m.guests.mustContinue(mostWait, served...)
+	m.c.Net.repair(id)
 }
 
 // slowDown makes a node apply slowly until the returned function is called.

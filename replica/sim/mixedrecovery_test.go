@@ -79,6 +79,7 @@ func (m *mixed) loseOthers(id uint64, percent int) {
 		return
 	}
 	m.abandonWork()
+	m.guests.stop()
 	m.c.slowApply(id, 0)
 	m.survivor = id
 	m.tables.forget() // it writes other entries in place of those that it lacks

@@ -31,13 +31,14 @@ const (
 	surviveIncomplete  situation = "a forced recovery found an incomplete replica"
 	surviveLostWrites  situation = "a forced recovery lost acknowledged writes"
 	surviveAfterResync situation = "a forced recovery followed a resync at once"
+	waitReported       situation = "a guest waited for long enough to be reported"
 )
 
 func situations() []situation {
 	return []situation{
 		primaryWithBacklog, primaryAfterResync, partialWithBacklog, rollbackInBacklog, writeAfterRollback, mergeDuringResync,
 		resyncInterrupted, holeBesideDeposit, oneCopy, secondaryRead, rescueBeyondCommit, rescueUnfinished, rescueNamedLost,
-		surviveIncomplete, surviveLostWrites, surviveAfterResync,
+		surviveIncomplete, surviveLostWrites, surviveAfterResync, waitReported,
 	}
 }
 

@@ -29,6 +29,7 @@ type Network struct {
 	hung    map[uint64]bool
 	older   map[uint64]bool // SetOlder
 	weather Weather
+	ports   ports
 	paused  map[uint64]chan struct{} // by node; closed when it goes on
 	rate    int                      // bytes of entries that a node sends in a second; 0: no bound
 	busy    map[uint64]time.Time     // by node: until when it sends what it was given
@@ -166,6 +167,7 @@ func newNetwork(seed uint64) *Network {
 		older: map[uint64]bool{}, far: map[uint64]time.Duration{},
 		paused: map[uint64]chan struct{}{}, busy: map[uint64]time.Time{}, sent: map[[2]uint64]time.Time{},
 		accepted: map[[2]*transport.Identity]bool{},
+		ports:    ports{faults: map[uint64]Port{}, portBusy: map[uint64]time.Time{}, laneBusy: map[lane]time.Time{}, jammed: map[lane]time.Time{}},
 	}
 }
 
@@ -174,7 +176,7 @@ const linkQueue = 4096
 
 func (n *Network) attach(address string) func(uint64, transport.Handler, replica.JoinHandler) (replica.Network, error) {
 	return func(self uint64, h transport.Handler, admit replica.JoinHandler) (replica.Network, error) {
-		e := &endpoint{net: n, self: self, address: address, handler: h, admit: admit, links: map[uint64]chan delivery{},
+		e := &endpoint{net: n, self: self, address: address, handler: h, admit: admit, links: map[lane]chan delivery{}, onFallback: map[uint64]bool{},
 			more: map[uint64][]string{}, up: map[uint64]bool{}, tried: map[uint64]bool{}, news: make(chan func(), linkQueue)}
 		e.ctx, e.stop = context.WithCancel(context.Background())
 		return e, nil
@@ -263,7 +265,7 @@ func (n *Network) dials(node, other uint64) bool {
 func (n *Network) passes(from, to uint64) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return !n.cut[[2]uint64{from, to}] && n.dials(to, from)
+	return !n.cut[[2]uint64{from, to}] && n.dials(to, from) && !n.portDown(to, from)
 }
 
 // accepts asks the real thing, once for each pair of identities.
@@ -281,7 +283,7 @@ func (n *Network) accepts(e, other *endpoint) bool {
 func (n *Network) target(from, to uint64) (*endpoint, time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.cut[[2]uint64{from, to}] || !n.dials(from, to) {
+	if n.cut[[2]uint64{from, to}] || !n.dials(from, to) || n.portDown(from, to) {
 		return nil, 0
 	}
 	far := n.far[from] + n.far[to]

@@ -56,10 +56,11 @@ func TestCluster_HandOverAndGone(t *testing.T) {
 		to := old%3 + 1
 		time.Sleep(time.Second) // they have promised not to vote for another
 		c.Net.Refuse(old)
-		c.Net.Cut(to, old)
 		synctest.Wait()
 		began := time.Now()
 		go func() { _ = c.Node(old).Transfer(t.Context(), "v", c.Node(to).Name()) }()
+		synctest.Wait()
+		c.Net.Cut(to, old)
 		for !slices.Contains(c.Node(to).Summary().Primary, "v") {
 			if time.Since(began) > 50*time.Millisecond {
 				t.Fatal("the vote for who was handed the leadership is held back")

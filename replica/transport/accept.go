@@ -64,12 +64,15 @@ func (t *Transport) accepted(raw net.Conn, config *tls.Config) {
 		err = t.answerHello(c, h.lane, welcome)
 	}
 	if err == nil {
-		if p := t.peer(c.node); p != nil {
+		if p := t.peer(c.node); p != nil && !c.lane.isProbe() {
 			p.kick()
 		}
-		if c.lane == callLane {
+		switch {
+		case c.lane == callLane:
 			err = t.serveCalls(c)
-		} else {
+		case c.lane.isProbe():
+			err = c.answerProbes()
+		default:
 			err = t.receive(c)
 		}
 		if !errors.Is(err, errGarbage) {

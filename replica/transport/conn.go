@@ -17,7 +17,8 @@ import (
 type conn struct {
 	node NodeID
 	lane lane
-	run  run // of the other side
+	addr string // that was dialled; "" for an accepted one
+	run  run    // of the other side
 	wire *wire
 	tls  *tls.Conn
 	in   *bufio.Reader
@@ -72,11 +73,11 @@ func (t *Transport) dial(ctx context.Context, node NodeID, addr string, l lane, 
 		return nil, err
 	}
 	readBytes := idleReadBytes
-	if l == callLane {
+	if l == callLane || l.isProbe() {
 		readBytes = readAheadBytes
 	}
 	c := newConn(raw, readBytes)
-	c.node, c.lane = node, l
+	c.node, c.lane, c.addr = node, l, addr
 	if err := t.greet(ctx, c, config); err != nil {
 		c.fail(err)
 		return nil, c.reason()

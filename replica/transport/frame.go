@@ -77,6 +77,12 @@ func laneOf(kind raftpb.MessageType) (lane, bool) {
 	}
 }
 
+// IsBulk reports whether a message travels with the entries, and not with the heartbeats.
+func IsBulk(m Message) bool {
+	l, _ := laneOf(m.Raft.GetType())
+	return l == bulkLane
+}
+
 // plan is a message's shape on the wire.
 type plan struct {
 	proto bool

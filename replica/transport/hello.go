@@ -13,6 +13,9 @@ const (
 	bulkLane lane = 2
 	callLane lane = 3
 	lanes         = 3
+
+	// firstProbeLane and the following ones carry the probes of one link each (probe.go). Versions up to daec1dc refuse them.
+	firstProbeLane lane = 4
 )
 
 func (l lane) String() string {
@@ -23,10 +26,14 @@ func (l lane) String() string {
 		return "bulk"
 	case callLane:
 		return "call"
-	default:
-		return fmt.Sprintf("lane %d", uint8(l))
 	}
+	if l.isProbe() {
+		return "probe"
+	}
+	return fmt.Sprintf("lane %d", uint8(l))
 }
+
+func (l lane) isProbe() bool { return l >= firstProbeLane && l < firstProbeLane+MaxLinks }
 
 // Versions of the protocol that this build speaks. Two nodes use the highest that both speak.
 const (
@@ -87,7 +94,7 @@ func parseHello(b []byte) (h hello, err error) {
 			"upgrade the older one", h.min, h.max, minVersion, maxVersion)
 	}
 	h.lane, h.status = lane(b[12]), status(b[13])
-	if h.lane < beatLane || h.lane > callLane {
+	if h.lane < beatLane || h.lane > callLane && !h.lane.isProbe() {
 		return h, fmt.Errorf("hello for unknown %s", h.lane)
 	}
 	copy(h.cluster[:], b[16:])

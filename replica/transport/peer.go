@@ -19,6 +19,7 @@ type peer struct {
 	queues [2]*raftQueue // by lane-1: beat, bulk
 	calls  *caller
 	links  [lanes]*link
+	probes [MaxLinks]prober
 	ctx    context.Context // ends when the peer is dropped or the transport closed
 	stop   context.CancelFunc
 	ended  chan struct{} // closed when nothing of the peer runs any more
@@ -50,6 +51,14 @@ type link struct {
 	delay   time.Duration // before the next dial
 	quick   int           // short-lived connections in a row
 	conn    atomic.Pointer[conn]
+
+	dialling atomic.Pointer[attempt] // the newest, which may be over
+}
+
+// attempt is one dial.
+type attempt struct {
+	addr   string
+	cancel context.CancelFunc
 }
 
 // startPeer starts dialling a node, once its last peer has ended (after, which may be nil).
@@ -197,7 +206,30 @@ func (l *link) redial(lived time.Duration) (c *conn, refused bool) {
 }
 
 func (l *link) dial(ctx context.Context, addr string) (*conn, error) {
-	return l.p.t.dial(ctx, l.p.id, addr, l.lane, withRuns(l.p.t.trust.Load().dialConfig(l.p.id)))
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	l.dialling.Store(&attempt{addr, cancel})
+	return l.p.dial(ctx, addr, l.lane)
+}
+
+func (p *peer) dial(ctx context.Context, addr string, l lane) (*conn, error) {
+	return p.t.dial(ctx, p.id, addr, l, withRuns(p.t.trust.Load().dialConfig(p.id)))
+}
+
+// use moves the lanes to an address. Connections and dials to other addresses end.
+func (p *peer) use(addr string) {
+	moved := p.places.choose(addr)
+	for _, l := range p.links {
+		if c := l.conn.Load(); c != nil && c.addr != addr {
+			c.fail(errors.New("traffic moves to " + addr))
+		}
+		if a := l.dialling.Load(); a != nil && a.addr != addr {
+			a.cancel()
+		}
+	}
+	if moved {
+		p.kick()
+	}
 }
 
 // complain logs a failed dial, unless the last one to that address failed for the same reason.
@@ -208,7 +240,7 @@ func (p *peer) complain(l lane, addr string, err error) {
 	}
 	p.complaining.Lock()
 	defer p.complaining.Unlock()
-	if text := root.Error(); text != p.grumbles[addr] && p.ctx.Err() == nil {
+	if text := root.Error(); text != p.grumbles[addr] && p.ctx.Err() == nil && !errors.Is(err, context.Canceled) {
 		if p.grumbles == nil {
 			p.grumbles = map[string]string{}
 		}

@@ -56,3 +56,15 @@ func (p *places) also(addrs []string) {
 		p.at = len(p.more)
 	}
 }
+
+// choose makes addr the one that is dialled, and reports whether that was another one.
+func (p *places) choose(addr string) (moved bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	before := p.at
+	if p.at = slices.Index(p.all(), addr); p.at < 0 {
+		p.more = append(p.more, addr)
+		p.at = len(p.more)
+	}
+	return p.at != before
+}

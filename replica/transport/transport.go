@@ -370,6 +370,14 @@ func (t *Transport) AlsoAt(node NodeID, addrs []string) {
 	}
 }
 
+// Use moves all traffic for a node to one of its addresses. It does nothing where the traffic is there already. If the node is lost at that
+// address, the others are dialled in turn again.
+func (t *Transport) Use(node NodeID, addr string) {
+	if p := t.peer(node); p != nil {
+		p.use(addr)
+	}
+}
+
 // Address is where a node is dialled, or connected; "" for one that SetPeers has not named.
 func (t *Transport) Address(node NodeID) string {
 	if p := t.peer(node); p != nil {

@@ -1,0 +1,274 @@
+package replica
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"trinas/replica/internal/link"
+	"trinas/replica/text"
+)
+
+// Verdict is the health of a cluster in one word, as monitoring plugins have it.
+type Verdict string
+
+const (
+	OK       Verdict = "OK"
+	Warning  Verdict = "WARNING"  // guests are served, and something needs attention
+	Critical Verdict = "CRITICAL" // guests are not served, or their data is at risk
+)
+
+// Code is the exit status of a monitoring plugin: 0, 1 or 2.
+func (v Verdict) Code() int { return max(0, slices.Index([]Verdict{OK, Warning, Critical}, v)) }
+
+// ClusterHealth is the verdict with its reasons, the worst first. It is zero in what an agent up to daec1dc says.
+type ClusterHealth struct {
+	Verdict  Verdict   `json:"verdict"`
+	Problems []Problem `json:"problems"`
+}
+
+// Problem is one reason for a verdict.
+type Problem struct {
+	Severity Verdict `json:"severity"`
+	Check    string  `json:"check"` // its kind, such as "node-unreachable": programs may rely on it
+	Text     string  `json:"text"`
+	Next     string  `json:"next"` // what to do
+}
+
+const (
+	nextNetwork   = "check the cables, switch ports, MTU and firewall between them (trinas check)"
+	nextFreeSpace = "delete images or snapshots, discard unused blocks, or enlarge the file systems; then resume paused guests"
+
+	// slowWitness is the time for a synced write from which on a witness is reported. A failover needs several of them in a row.
+	slowWitness = 500 * time.Millisecond
+)
+
+// problemList collects problems. One that several nodes report is listed once.
+type problemList []Problem
+
+func (l *problemList) add(severity Verdict, check, next, format string, args ...any) {
+	l.addAll(Problem{Severity: severity, Check: check, Text: fmt.Sprintf(format, args...), Next: next})
+}
+
+func (l *problemList) addAll(problems ...Problem) {
+	for _, p := range problems {
+		if !slices.Contains(*l, p) {
+			*l = append(*l, p)
+		}
+	}
+}
+
+// ownProblems are those that only this node can see. They go into its report. Load is none of them: a busy node is no broken one.
+func (n *Node) ownProblems() (l problemList) {
+	name := n.identity.Name
+	if n.speed.isSlow() {
+		l.add(Warning, "log-slow", "check the disk under its data directory (trinas load, smartctl)", "the disk of the log on %s is slow", name)
+	}
+	if lack := n.lackText(); lack != "" {
+		l.add(Warning, "node-full", "free space on that node", "%s accepts no new data: %s", name, lack)
+	}
+	if n.hasForgotten() {
+		l.add(Warning, "node-restored", "keep the other nodes running until it has caught up", "%s was restored from a backup and has no vote yet", name)
+	}
+	if n.IsWitness() {
+		if err := n.witness.Failure(); err != nil {
+			l.add(Warning, "witness-failed", "repair its disk", "the witness %s cannot store its votes: %v", name, err)
+		} else if took := n.witness.SaveTime(); took >= slowWitness {
+			l.add(Warning, "witness-slow", "move its data directory to a faster disk",
+				"the witness %s takes %s for a synced write, and a failover takes several times as long", name, took.Round(100*time.Millisecond))
+		}
+	}
+	for _, g := range n.snapshotGroups() {
+		if why := g.ResyncStuck(); why != "" {
+			l.add(Warning, "resync-stuck", "check the network and the free space on that node; raise resync.rate and log.limit",
+				"the resync of volume %s on %s is stuck: %s", g.Name, name, why)
+		}
+	}
+	for _, id := range *n.links.peers.Load() {
+		l.addLinks(name, n.nameOf(id), n.links.monitor.Links(id))
+	}
+	n.heard.mu.Lock()
+	defer n.heard.mu.Unlock()
+	l.addAll(n.heard.own.Problems...)
+	return l
+}
+
+// addLinks words the problems alike on both nodes. A node that is down on all links is not reported here.
+func (l *problemList) addLinks(a, b string, links []LinkStatus) {
+	pair := min(a, b) + " and " + max(a, b)
+	for _, used := range links {
+		if !used.InUse || used.State == link.Down || used.State == link.Refused {
+			continue
+		}
+		if used.State.Faulty() {
+			l.add(Warning, "link-faulty", nextNetwork, "the link between %s %s", pair, linkText(used.State))
+		}
+		if used.Fallback {
+			l.add(Warning, "link-fallback", nextNetwork, "traffic between %s uses a fallback link, because the preferred one is faulty", pair)
+		} else if slices.ContainsFunc(links, func(spare LinkStatus) bool { return !spare.InUse && spare.Verified != 0 && spare.State.Faulty() }) {
+			l.add(Warning, "fallback-faulty", nextNetwork, "a fallback link between %s is faulty", pair)
+		}
+	}
+}
+
+// linkText completes "the link ...".
+func linkText(s link.State) string {
+	switch s {
+	case link.LosesLarge:
+		return "loses large packets, as with a wrong MTU"
+	case link.Slow:
+		return "is slower than 20 Mbit/s"
+	case link.Unstable:
+		return "has failed within the last " + link.StableAfter.String()
+	}
+	return "is " + string(s)
+}
+
+func linkInUse(n *NodeStatus) LinkStatus {
+	if i := slices.IndexFunc(n.Links, func(l LinkStatus) bool { return l.InUse }); i >= 0 {
+		return n.Links[i]
+	}
+	return LinkStatus{State: link.Unknown}
+}
+
+// node gives a node's status; an empty one if there is no such node.
+func (st *Status) node(name string) *NodeStatus {
+	if i := slices.IndexFunc(st.Nodes, func(n NodeStatus) bool { return n.Name == name }); i >= 0 {
+		return &st.Nodes[i]
+	}
+	return &NodeStatus{}
+}
+
+// judge gives the verdict, by the rest of st and by what the nodes have reported of themselves.
+func (st *Status) judge(reported []Problem, gaps []gap) {
+	l := problemList{}
+	for _, w := range st.Waits {
+		if w.Refused {
+			l.add(Critical, "writes-refused", w.Next, "writes to volume %s on %s are refused: %s", w.Volume, w.Node, w.Reason)
+		} else {
+			l.add(Critical, "guests-wait", w.Next, "guests on %s wait for volume %s: %s", w.Node, w.Volume, w.Reason)
+		}
+	}
+	if s := st.Cluster.Split; s != nil {
+		l.add(Critical, "split", "trinas status says how to end one of them",
+			"there are two clusters: this node and %s have each acknowledged writes that the other side lacks", strings.Join(s.Nodes, ", "))
+	}
+	if st.Cluster.Primary == "" {
+		l.add(Critical, "no-majority", "start the nodes that are down, or repair the network; see trinas status if they are lost permanently",
+			"the cluster's state has no primary, so volumes and nodes cannot be changed")
+	}
+	for i := range st.Nodes {
+		l.addNode(st, &st.Nodes[i])
+	}
+	for _, g := range gaps {
+		if st.node(g[0]).Connected && st.node(g[1]).Connected {
+			l.addCut(g[0], g[1])
+		}
+	}
+	l.addAll(reported...)
+	for i := range st.Volumes {
+		l.addVolume(st, &st.Volumes[i])
+	}
+	if st.Margin.MayFail == 0 && len(l) == 0 {
+		l.add(Warning, "no-redundancy", "add nodes or replicas (trinas token, trinas volume replicas), or wait for a move to finish", "%s", st.Margin)
+	}
+	slices.SortStableFunc(l, func(a, b Problem) int { return cmp.Compare(b.Severity.Code(), a.Severity.Code()) })
+	if st.Health = (ClusterHealth{Verdict: OK, Problems: l}); len(l) > 0 {
+		st.Health.Verdict = l[0].Severity
+	}
+}
+
+func (l *problemList) addCut(a, b string) {
+	l.add(Warning, "link-cut", nextNetwork, "%s and %s are running and do not reach each other", min(a, b), max(a, b))
+}
+
+func (l *problemList) addNode(st *Status, n *NodeStatus) {
+	switch {
+	case n.Joining || n.Lost:
+	case len(n.ReachedBy) > 0:
+		l.addCut(st.Node.Name, n.Name)
+	case !n.Connected || linkInUse(n).State == link.Down:
+		l.add(Warning, "node-unreachable", fmt.Sprintf("start it or repair its network; if it is lost permanently, trinas node replace %s", n.Name),
+			"node %s is unreachable", n.Name)
+	case n.AddressTrouble != "":
+		l.add(Warning, "address", n.AddressRemedy, "node %s %s", n.Name, n.AddressTrouble)
+	}
+	if n.Twice != nil {
+		l.add(Warning, "node-twice", "stop the copy, and run trinas wipe on it", "node %s has been seen on two machines", n.Name)
+	}
+	if n.ClockAhead != 0 {
+		l.add(Warning, "clock", "set up time synchronization on that node", "the clock of %s is off by %s", n.Name, n.ClockAhead.Abs().Round(time.Second))
+	}
+}
+
+func (l *problemList) addVolume(st *Status, v *VolumeStatus) {
+	if v.Primary == "" {
+		reason, next := st.explainNoPrimary(v)
+		l.add(Critical, "no-primary", next, "volume %s is not served: %s", v.Name, reason)
+	}
+	if v.Full {
+		l.add(Critical, "volume-full", nextFreeSpace, "volume %s is full", v.Name)
+	}
+	if v.Missing > 0 {
+		l.add(Warning, "replica-missing", "create it on another node: trinas volume rebuild", "volume %s lacks a replica", v.Name)
+	}
+	for _, r := range v.Replicas {
+		switch {
+		case r.State == Failed:
+			l.add(Warning, "replica-failed", fmt.Sprintf("repair the disk; then trinas volume retry %s, or trinas volume rebuild %[1]s, on %s", v.Name, r.Node),
+				"the replica of volume %s on %s has failed: %s", v.Name, r.Node, r.Reason)
+		case v.Primary != "" && r.State != UpToDate && st.node(r.Node).Connected:
+			l.add(Warning, "replica-behind", "stop no other node until trinas status shows it UpToDate", "%s", st.replicaTrouble(v, r))
+		}
+		if r.Damaged > 0 {
+			l.add(Warning, "replica-damaged", fmt.Sprintf("check that disk, then trinas verify %s --repair", v.Name),
+				"the replica of volume %s on %s has %d damaged ranges", v.Name, r.Node, r.Damaged)
+		}
+	}
+}
+
+// replicaTrouble says in a sentence why a replica cannot store a write now; "": it can.
+func (st *Status) replicaTrouble(v *VolumeStatus, r ReplicaStatus) string {
+	switch s := r.Resync; {
+	case r.State == UpToDate && r.Reason == "":
+		return ""
+	case !st.node(r.Node).Connected:
+		return r.Node + " is unreachable"
+	case r.Role == RoleWitness:
+		return fmt.Sprintf("the witness %s does not vote for volume %s", r.Node, v.Name)
+	case r.State == Failed:
+		return fmt.Sprintf("the replica of volume %s on %s has failed", v.Name, r.Node)
+	case r.Reason != "":
+		return r.Node + " is out of space"
+	case s != nil:
+		return fmt.Sprintf("the replica of volume %s on %s is resyncing, with %s left", v.Name, r.Node, text.Bytes(s.TotalBytes-min(s.DoneBytes, s.TotalBytes)))
+	}
+	return fmt.Sprintf("the replica of volume %s on %s is not up to date", v.Name, r.Node)
+}
+
+func (st *Status) explainNoPrimary(v *VolumeStatus) (reason, next string) {
+	var away, failed []string
+	cut := false
+	for _, r := range v.Replicas {
+		if n := st.node(r.Node); !n.Connected || linkInUse(n).State.Faulty() && linkInUse(n).State != link.Unstable {
+			away, cut = append(away, r.Node), cut || n.Connected || len(n.ReachedBy) > 0
+		} else if r.State == Failed {
+			failed = append(failed, r.Node)
+		}
+	}
+	next = "start " + strings.Join(away, ", ") + "; see trinas status if that is impossible"
+	if cut {
+		next = nextNetwork
+	}
+	switch {
+	case len(away) > 0 && v.Newest != "":
+		return fmt.Sprintf("%s alone has its newest writes, and %s does not reach it", v.Newest, st.Node.Name), next
+	case len(away) > 0:
+		return fmt.Sprintf("%s knows no primary, and has no working link to %s", st.Node.Name, strings.Join(away, ", ")), next
+	case len(failed) > 0:
+		return "it has no primary, and its replicas on " + strings.Join(failed, ", ") + " have failed", "trinas status says why they have failed"
+	}
+	return "it has no primary yet", "wait a few seconds for the election; if it stays so, see trinas events"
+}

@@ -11,6 +11,38 @@ import (
 // addressEvery is how often the agent looks whether this host's address is still the one that the other nodes know.
 const addressEvery = 10 * time.Second
 
+// keepLinks gives the node its fallback addresses, and the order in which nodes win a split. Both may come from corosync.conf.
+func (d *daemon) keepLinks(ctx context.Context, node *replica.Node) {
+	advertise := func(corosync pve.Corosync) {
+		var order []string
+		for _, n := range corosync.Nodes {
+			order = append(order, n.Name)
+		}
+		node.SetSplitOrder(order)
+		if err := node.AdvertiseFallbacks(d.config.FallbackAddresses(node.Address(), corosync.Node(node.Name()).Addresses)); err != nil {
+			d.log.Debug("fallback addresses are not advertised", "err", err) // Validate has checked them
+		}
+	}
+	d.besides.Go(func() {
+		tick := time.NewTicker(addressEvery)
+		defer tick.Stop()
+		var corosync pve.Corosync // the last that could be read: the cluster file system may be down just when it matters
+		for {
+			if d.config.PVE.Dir != "" {
+				if read, err := d.proxmox().Corosync(); err == nil {
+					corosync = read
+				}
+			}
+			advertise(corosync)
+			select {
+			case <-tick.C:
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+}
+
 // keepAddress has the node tell the others where it is: it may have come to another address since it ran last, or while it runs.
 func (d *daemon) keepAddress(ctx context.Context, node *replica.Node) {
 	d.besides.Go(func() {

@@ -55,7 +55,7 @@ func newCommand(out, errOut io.Writer) *cobra.Command {
 	root.PersistentFlags().BoolVar(&c.json, "json", false, "print JSON")
 	root.AddCommand(
 		c.agentCommand(), c.initCommand(), c.joinCommand(), c.tokenCommand(), c.nodeCommand(), c.keysCommand(), c.volumeCommand(), c.verifyCommand(), c.imageCommand(), c.haCommand(),
-		c.statusCommand(), c.loadCommand(), c.eventsCommand(), c.webCommand(), c.drillCommand(), c.checkCommand(), c.rescueCommand(), c.wipeCommand(), c.versionCommand(), c.doorCommand(), c.mountedCommand(),
+		c.statusCommand(), c.healthCommand(), c.loadCommand(), c.eventsCommand(), c.webCommand(), c.drillCommand(), c.checkCommand(), c.rescueCommand(), c.wipeCommand(), c.versionCommand(), c.doorCommand(), c.mountedCommand(),
 	)
 	return root
 }

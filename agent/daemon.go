@@ -129,6 +129,7 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 		return err
 	}
 	d.keepAddress(beside, node)
+	d.keepLinks(beside, node)
 	d.keepEvents(beside)
 	d.keepLoad(node)
 	gatewayFailed, err := d.serveGuests(beside, node)
@@ -186,6 +187,7 @@ func (d *daemon) Close() error {
 	d.systemd.Stopping(control.Stopping)
 	// First the others lead, while this node's own clients are still served, through them. The
 	// control API, which can tell how far the stop is, outlives the gateway.
+	d.warnOfBlockers(ctx)
 	d.handOver(ctx)
 	d.endBesides(ctx)
 	d.stopLoad(ctx)

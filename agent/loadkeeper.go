@@ -25,10 +25,11 @@ type loadKeeper struct {
 	log      *slog.Logger
 
 	// The goroutine's own.
-	sampler *load.Sampler
-	names   *imageNames
-	writes  latency.Counts // of the log, at the last look
-	looked  time.Time
+	sampler  *load.Sampler
+	names    *imageNames
+	problems *machineProblems
+	writes   latency.Counts // of the log, at the last look
+	looked   time.Time
 
 	stopped context.CancelFunc
 	ended   chan struct{}
@@ -43,9 +44,10 @@ func startLoadKeeper(interval time.Duration, dataDir string, node *replica.Node,
 	ctx, cancel := context.WithCancel(context.Background())
 	k := &loadKeeper{
 		interval: interval, node: node, gateway: gateway, log: log,
-		sampler: load.NewSampler(load.Options{DataDir: dataDir, Peers: node.PeerAddresses}),
-		names:   &imageNames{node: node, log: log},
-		stopped: cancel, ended: make(chan struct{}),
+		sampler:  load.NewSampler(load.Options{DataDir: dataDir, Peers: node.PeerAddresses}),
+		names:    &imageNames{node: node, log: log},
+		problems: newMachineProblems(node.Name(), dataDir),
+		stopped:  cancel, ended: make(chan struct{}),
 		histories: map[string]*load.History{}, newest: map[string]*load.Report{},
 	}
 	go k.run(ctx)
@@ -102,7 +104,7 @@ func (k *loadKeeper) look() {
 		k.log.Warn("cannot measure this machine's load", "event", "load-unknown", "err", err)
 		return
 	}
-	m := replica.Machine{Health: replica.Healthy, Reason: judged.Trouble, Busy: judged.Busy, Load: raw}
+	m := replica.Machine{Health: replica.Healthy, Reason: judged.Trouble, Busy: judged.Busy, Load: raw, Problems: k.problems.find(&r)}
 	if judged.Trouble != "" {
 		m.Health = replica.Degraded
 	}

@@ -33,7 +33,7 @@ func main() {
 	}
 }
 
-// Pages without their heads: trinas-pve(5), trinas-migrate(7), trinas-witness(7).
+// Pages without their heads: trinas-pve(5), trinas-migrate(7), trinas-witness(7), trinas-network(7).
 var (
 	//go:embed trinas-pve.md
 	pvePage []byte
@@ -41,6 +41,8 @@ var (
 	witnessPage []byte
 	//go:embed trinas-migrate.md
 	migratePage []byte
+	//go:embed trinas-network.md
+	networkPage []byte
 )
 
 // writeManual writes dir/man/*.1, trinas.toml.5, trinas-pve.5, those of section 7 beside them, the journal's
@@ -89,7 +91,7 @@ func writePages(root *cobra.Command, dir string) error {
 	for _, p := range []struct {
 		name, section string
 		text          []byte
-	}{{"trinas-pve", "5", pvePage}, {"trinas-migrate", "7", migratePage}, {"trinas-witness", "7", witnessPage}} {
+	}{{"trinas-pve", "5", pvePage}, {"trinas-migrate", "7", migratePage}, {"trinas-witness", "7", witnessPage}, {"trinas-network", "7", networkPage}} {
 		var b bytes.Buffer
 		pageHead(&b, strings.ToUpper(p.name), p.section, date)
 		b.Write(p.text)

@@ -42,6 +42,7 @@ func TestManual(t *testing.T) {
 		"man/trinas-join.1":           `\fB--token\fP`,
 		"man/trinas.toml.5":           `data_dir = "/var/lib/trinas"`,
 		"man/trinas-pve.5":            `\fBtrinas-cluster\fP`,
+		"man/trinas-network.7":        "fallback_rate",
 		"man/trinas-witness.7":        "trinas node survive",
 		"man/trinas-migrate.7":        "qm disk move 100 scsi0 vms\n",
 		"man/trinas-events.7":         "replica-failed",
@@ -87,7 +88,7 @@ var trinasCommand = regexp.MustCompile(`(?m)^    trinas (.+?)(?: +#.*)?$|\*\*tri
 // Goal: every command of trinas in the pages written by hand is there, takes the flags shown, and in examples as many
 // arguments.
 func TestManual_Commands(t *testing.T) {
-	for _, file := range []string{"trinas-pve.md", "trinas-migrate.md", "trinas-witness.md"} {
+	for _, file := range []string{"trinas-pve.md", "trinas-migrate.md", "trinas-witness.md", "trinas-network.md"} {
 		page, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)

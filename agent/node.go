@@ -39,20 +39,21 @@ func (d *daemon) replicaOptions() replica.Options {
 		OpenObjects:        openObjects(),
 		CheckpointInterval: time.Duration(c.Checkpoint.Interval),
 
-		ResyncBytesPerSecond: int64(c.Resync.Rate),
-		ReplaceAfter:         time.Duration(c.Placement.ReplaceAfter),
-		VerifyInterval:       time.Duration(c.Verify.Interval),
-		VerifyBytesPerSecond: int64(c.Verify.Rate),
-		VerifyRepair:         c.Verify.Repair,
-		Heartbeat:            time.Duration(c.Raft.Heartbeat),
-		Election:             time.Duration(c.Raft.Election),
-		Lease:                time.Duration(c.Raft.Lease),
-		ConfirmReads:         c.Raft.ConfirmReads,
-		Log:                  d.log,
-		Version:              versionText(),
-		Level:                control.Level,
-		Answer:               d.answer,
-		Locate:               locateNodes(d.proxmox()),
+		ResyncBytesPerSecond:         int64(c.Resync.Rate),
+		FallbackResyncBytesPerSecond: int64(c.Resync.FallbackRate),
+		ReplaceAfter:                 time.Duration(c.Placement.ReplaceAfter),
+		VerifyInterval:               time.Duration(c.Verify.Interval),
+		VerifyBytesPerSecond:         int64(c.Verify.Rate),
+		VerifyRepair:                 c.Verify.Repair,
+		Heartbeat:                    time.Duration(c.Raft.Heartbeat),
+		Election:                     time.Duration(c.Raft.Election),
+		Lease:                        time.Duration(c.Raft.Lease),
+		ConfirmReads:                 c.Raft.ConfirmReads,
+		Log:                          d.log,
+		Version:                      versionText(),
+		Level:                        control.Level,
+		Answer:                       d.answer,
+		Locate:                       locateNodes(d.proxmox()),
 	}
 }
 
@@ -142,6 +143,25 @@ func (d *daemon) waitForMembership(ctx context.Context) (*replica.Node, error) {
 			}
 		case <-ctx.Done():
 			return nil, nil
+		}
+	}
+}
+
+// blockersTimeout is how long a stop waits for other nodes to say whether they can do without this one.
+const blockersTimeout = 500 * time.Millisecond
+
+// warnOfBlockers tells the journal what this node's stop is about to block. The stop continues: systemd may have no choice.
+func (d *daemon) warnOfBlockers(ctx context.Context) {
+	node := d.currentNode()
+	if node == nil || node.Err() != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, blockersTimeout)
+	defer cancel()
+	blockers, _ := node.StopBlockers(ctx, "") // it fails only for other nodes
+	for _, b := range blockers {
+		if b.Volume != "" {
+			d.log.Warn("this stop blocks a volume until the node is back", "event", "stop-blocks-volume", "volume", b.Volume, "reason", b.Reason)
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 
 func (c *cli) nodeCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "node", Short: "List, find, remove and replace nodes, and go on without lost ones", Args: cobra.NoArgs, RunE: help}
-	cmd.AddCommand(c.nodeList(), c.nodeAddress(), c.nodeRemove(), c.nodeReplace(), c.nodeSurvive())
+	cmd.AddCommand(c.nodeList(), c.nodeOKToStop(), c.nodeAddress(), c.nodeRemove(), c.nodeReplace(), c.nodeSurvive())
 	return cmd
 }
 

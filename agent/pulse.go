@@ -114,6 +114,7 @@ func statusLine(s replica.Summary, hung []string) string {
 		}
 	}
 	list("does not go on: ", hung)
+	list("guests wait (trinas health): ", s.Waiting)
 	list("replica failed: ", s.Failed)
 	list("no primary: ", s.Alone)
 	for _, r := range s.Resyncs {

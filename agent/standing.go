@@ -20,7 +20,9 @@ func serves(st control.Status) error {
 		return notServing
 	case st.Status == nil:
 		return nil
-	case st.Cluster.Split != nil || slices.ContainsFunc(st.Volumes, func(v replica.VolumeStatus) bool { return v.Primary == "" }):
+	case st.Health.Verdict == replica.Critical:
+		return notServing
+	case st.Cluster.Split != nil || slices.ContainsFunc(st.Volumes, func(v replica.VolumeStatus) bool { return v.Primary == "" }): // an older agent gives no verdict
 		return notServing
 	}
 	return nil

@@ -38,6 +38,12 @@ func statusText(st control.Status) string {
 	if st.Agent.State != control.Running {
 		fmt.Fprintf(&b, "agent %s: %s\n", st.Agent.Version, st.Agent.State)
 	}
+	if st.Health.Verdict != "" {
+		fmt.Fprintf(&b, "health %s\n%s", st.Health.Verdict, problemLines(st.Health.Problems))
+	}
+	if winner := st.Cluster.SplitWinner; winner != "" {
+		fmt.Fprintf(&b, "if the link between the two nodes with data is cut, %s serves\n", winner)
+	}
 	b.WriteByte('\n')
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	if len(st.Volumes) > 0 {
@@ -72,11 +78,34 @@ func statusText(st control.Status) string {
 	for _, n := range st.Nodes {
 		fmt.Fprintf(w, "%s\t%s\t%s\n", n.Name, n.Address, nodeText(n, st.Node.ID))
 	}
+	linkLines(w, st.Nodes)
 	w.Flush() // a strings.Builder takes everything
 	for _, n := range st.Nodes {
 		b.WriteString(clockLine(n))
 	}
 	return b.String() + placeText(st.Nodes)
+}
+
+// linkLines lists the links to the other nodes, unless they say no more than the table of nodes.
+func linkLines(w *tabwriter.Writer, nodes []replica.NodeStatus) {
+	if !slices.ContainsFunc(nodes, func(n replica.NodeStatus) bool {
+		return len(n.Links) > 1 || len(n.Links) == 1 && n.Connected && n.Links[0].State.Faulty()
+	}) {
+		return
+	}
+	fmt.Fprintln(w, "\nLINK TO\tADDRESS\tROLE\tIN USE\tSTATE")
+	for _, n := range nodes {
+		for _, l := range n.Links {
+			role, used := "preferred", "no"
+			if l.Fallback {
+				role = "fallback"
+			}
+			if l.InUse {
+				used = "yes"
+			}
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", n.Name, l.Address, role, used, l.State)
+		}
+	}
 }
 
 // lackText says what gives a volume the replica that it lacks.

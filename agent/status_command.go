@@ -15,9 +15,10 @@ func (c *cli) statusCommand() *cobra.Command {
 		Long: "Shows the cluster as this node sees it. A replica is UpToDate, SyncTarget (catching up), Outdated\n" +
 			"(not connected), Failed (its disk did not do what it must) or Diskless. Lag is what a replica has\n" +
 			"yet to get of its primary's log. The second line says how many more nodes may fail, whichever they are,\n" +
-			"with guests going on and nothing lost, and why no more may.\n\n" +
-			"The exit status is 0 when every volume has a primary, 1 when the agent does not answer, and 2 when guests wait or\n" +
-			"people have to act: a volume has no primary, this node was removed from the cluster, or there are two clusters.",
+			"with guests going on and nothing lost, and why no more may. The verdict of trinas health follows. The links to the other\n" +
+			"nodes are listed if there is a fallback or a faulty one (trinas-network(7)).\n\n" +
+			"The exit status is 2 when guests wait or people have to act, which is when the verdict is CRITICAL. It is 1 when the agent\n" +
+			"does not answer, and else 0.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client := c.client()

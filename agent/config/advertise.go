@@ -40,6 +40,42 @@ func (c *Config) CurrentAddress(known string) (string, error) {
 	return c.AdvertiseAddress()
 }
 
+// FallbackAddresses returns peer.fallback as addresses with ports, without own, which is the preferred one. corosync are this node's addresses
+// in corosync.conf, as numbers or names. Those count that this host has and listens at. Only to be called after Validate.
+func (c *Config) FallbackAddresses(own string, corosync []string) (addrs []string) {
+	add := func(addr string) {
+		if addr != own && !slices.Contains(addrs, addr) && len(addrs) < MaxFallbacks {
+			addrs = append(addrs, addr)
+		}
+	}
+	listen, err := netip.ParseAddrPort(c.Peer.Listen)
+	for _, entry := range c.Peer.Fallback {
+		if entry != FallbackCorosync {
+			add(entry)
+			continue
+		}
+		for _, host := range corosync {
+			if addr, ok := ownAddress(host); ok && err == nil && listen.Addr().IsUnspecified() {
+				add(netip.AddrPortFrom(addr, listen.Port()).String())
+			}
+		}
+	}
+	return addrs
+}
+
+// ownAddress finds the address of this host that a number or a name stands for.
+func ownAddress(host string) (netip.Addr, bool) {
+	if addr, err := netip.ParseAddr(host); err == nil {
+		return addr, HasAddress(addr)
+	}
+	for _, addr := range named(host) {
+		if HasAddress(addr) {
+			return addr, true
+		}
+	}
+	return netip.Addr{}, false
+}
+
 // HasAddress reports whether an address is one of this host's.
 func HasAddress(addr netip.Addr) bool {
 	nets, err := net.InterfaceAddrs()

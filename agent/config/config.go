@@ -72,7 +72,15 @@ type Node struct {
 type Peer struct {
 	Listen    string `toml:"listen"`
 	Advertise string `toml:"advertise"` // "": found out by AdvertiseAddress
+
+	Fallback []string `toml:"fallback"` // "IP:port" or FallbackCorosync
 }
+
+// FallbackCorosync in peer.fallback stands for this node's addresses in Proxmox's corosync.conf.
+const FallbackCorosync = "corosync"
+
+// MaxFallbacks is how many fallback addresses a node may have.
+const MaxFallbacks = 3
 
 // NBD is the table [nbd]. Socket "": not served.
 type NBD struct {
@@ -109,9 +117,10 @@ type Checkpoint struct {
 	Interval Duration `toml:"interval"`
 }
 
-// Resync is the table [resync]. Rate is bytes per second; 0: no bound.
+// Resync is the table [resync]. Rates are bytes per second; 0: no bound.
 type Resync struct {
-	Rate Size `toml:"rate"`
+	Rate         Size `toml:"rate"`
+	FallbackRate Size `toml:"fallback_rate"`
 }
 
 // Placement is the table [placement]. ReplaceAfter 0: never.
@@ -175,12 +184,12 @@ func Default() Config {
 		DataDir:    "/var/lib/trinas",
 		LogLevel:   "info",
 		Control:    Control{Socket: Socket},
-		Peer:       Peer{Listen: "0.0.0.0:" + PeerPort},
+		Peer:       Peer{Listen: "0.0.0.0:" + PeerPort, Fallback: []string{FallbackCorosync}},
 		NFS:        NFS{Listen: Addresses{"127.0.0.1:2049"}, PrivilegedPorts: true, Portmap: PortmapAuto, MaxConnections: 2048},
 		NBD:        NBD{Socket: "/run/trinas-nbd.sock"},
 		Log:        Log{Limit: 2 * GiB, Segment: 64 * MiB, Cache: 32 * MiB, LargeOnce: true, StuckAfter: Duration(5 * time.Second)},
 		Checkpoint: Checkpoint{Interval: Duration(time.Minute)},
-		Resync:     Resync{Rate: 256 * MiB},
+		Resync:     Resync{Rate: 256 * MiB, FallbackRate: 25 * MiB},
 		Verify:     Verify{Interval: Duration(7 * 24 * time.Hour), Rate: 32 * MiB, Repair: true},
 		Raft: Raft{
 			Heartbeat: Duration(100 * time.Millisecond),

@@ -39,6 +39,7 @@ func (c *Config) Validate() error {
 		ValidName("node.name", c.Node.Name),
 		address("peer.listen", c.Peer.Listen),
 		c.advertise(),
+		c.fallback(),
 		c.nfsListen(),
 		oneOf("nfs.portmap", c.NFS.Portmap, PortmapAuto, PortmapOff),
 		inRange("nfs.max_connections", c.NFS.MaxConnections, 1, 65536),
@@ -49,6 +50,7 @@ func (c *Config) Validate() error {
 		inRange("log.stuck_after", c.Log.StuckAfter, Duration(2*time.Second), Duration(time.Hour)),
 		inRange("checkpoint.interval", c.Checkpoint.Interval, Duration(time.Second), Duration(time.Hour)),
 		inRange("resync.rate", c.Resync.Rate, 0, TiB),
+		inRange("resync.fallback_rate", c.Resync.FallbackRate, 0, TiB),
 		neverOr("verify.interval", c.Verify.Interval, Duration(time.Hour), Duration(365*24*time.Hour)),
 		neverOr("placement.replace_after", c.Placement.ReplaceAfter, Duration(time.Minute), Duration(365*24*time.Hour)),
 		inRange("verify.rate", c.Verify.Rate, 0, TiB),
@@ -119,6 +121,25 @@ func (c *Config) advertise() error {
 	if err != nil || a.Port() == 0 || a.Addr().IsUnspecified() {
 		return fmt.Errorf("peer.advertise = %q: must be the address and port that other nodes reach this node at, "+
 			"such as \"192.0.2.1:7370\"", c.Peer.Advertise)
+	}
+	return nil
+}
+
+// fallback checks peer.fallback.
+func (c *Config) fallback() error {
+	if len(c.Peer.Fallback) > MaxFallbacks {
+		return fmt.Errorf("peer.fallback: %d entries are too many: name at most %d", len(c.Peer.Fallback), MaxFallbacks)
+	}
+	for _, entry := range c.Peer.Fallback {
+		if entry == FallbackCorosync {
+			continue
+		}
+		if a, err := netip.ParseAddrPort(entry); err != nil || a.Port() == 0 || a.Addr().IsUnspecified() {
+			return fmt.Errorf("peer.fallback: %q must be %q, or a further address and port of this node, such as \"198.51.100.1:7370\"", entry, FallbackCorosync)
+		}
+		if listen, err := netip.ParseAddrPort(c.Peer.Listen); err == nil && !listen.Addr().IsUnspecified() {
+			return fmt.Errorf("peer.fallback: the agent would not listen at %s, because peer.listen names one address: set it to \"0.0.0.0:%d\"", entry, listen.Port())
+		}
 	}
 	return nil
 }

@@ -41,6 +41,7 @@ type Cluster interface {
 	RetryReplica(ctx context.Context, volume string) error
 	RebuildReplica(ctx context.Context, volume string, discard bool) error
 	RemoveNode(ctx context.Context, node string) error
+	StopBlockers(ctx context.Context, node string) ([]replica.Blocker, error)
 	SetAddress(ctx context.Context, node, address string) error
 	Keys(ctx context.Context) replica.Keys
 	RenewKeys(ctx context.Context) error
@@ -99,8 +100,8 @@ type Agent interface {
 // that it needs there: an agent of less refuses it. 1: all but the following. 2: service, activate,
 // deactivate, images. 3: the headers, provide, file, folders of images, how to mount, load, health in
 // service, ask, events, web. 4: snapshots and clones of images. 5: images over NBD, map.
-// 6: users of images, deferred deactivation, forced deletion of a volume.
-const Level = 6
+// 6: users of images, deferred deactivation, forced deletion of a volume. 7: health, waits and links in status, ok-to-stop.
+const Level = 7
 
 const (
 	oldestLevel = 3 // below it a program that says its level is too old for this agent

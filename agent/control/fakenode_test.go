@@ -56,6 +56,10 @@ func (f *fakeNode) About() About {
 
 func (f *fakeNode) KnowDisks(context.Context, volume.ID) error { return nil }
 
+func (f *fakeNode) StopBlockers(context.Context, string) ([]replica.Blocker, error) {
+	return nil, f.err
+}
+
 func (f *fakeNode) ClusterID() string { return "c" }
 
 func (f *fakeNode) Cluster() (Cluster, error) {

@@ -89,6 +89,7 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("DELETE /v1/nodes/{name}", s.removeNode)
 	mux.HandleFunc("POST /v1/nodes/{name}/replace", s.replaceNode)
 	mux.HandleFunc("POST /v1/nodes/{name}/address", s.setAddress)
+	mux.HandleFunc("GET /v1/ok-to-stop", s.okToStop)
 	mux.HandleFunc("POST /v1/survive", s.survive)
 	mux.HandleFunc("GET /v1/events", s.events)
 	mux.HandleFunc("POST /v1/web", s.web)

@@ -72,6 +72,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		figures, known := node.Figures(), node.Known()
 		e.log(&figures, &known)
 		e.cluster(&known)
+		e.health(&known)
 		e.replicas(&figures)
 		e.volumes(&known)
 	}

@@ -41,7 +41,11 @@ func fullSource(t *testing.T) Source {
 			Volumes: []replica.VolumeFigures{{Name: "vms", Primary: true, HasPrimary: true, Reads: 5, LeaseMisses: 2}, {Name: "iso"}}},
 		status: replica.Status{Node: replica.NodeStatus{Name: "n1", Health: replica.Degraded},
 			Cluster: replica.ClusterStatus{Primary: "n2"},
-			Nodes:   []replica.NodeStatus{{Name: "n1", Connected: true}, {Name: "n2"}},
+			Nodes: []replica.NodeStatus{{Name: "n1", Connected: true},
+				{Name: "n2", Links: []replica.LinkStatus{{Address: "a", State: "down"}, {Address: "b", State: "good", InUse: true, Fallback: true}}}},
+			Waits: []replica.Wait{{Node: "n2", Volume: "iso"}, {Node: "n1", Volume: "vms", Since: time.Now(), Refused: true}},
+			Health: replica.ClusterHealth{Verdict: replica.Critical,
+				Problems: slices.Repeat([]replica.Problem{{Severity: replica.Critical, Check: "guests-wait"}}, 2)},
 			Volumes: []replica.VolumeStatus{
 				{Name: "vms", Primary: "n1", FreeBytes: 99, Missing: 1, Replicas: []replica.ReplicaStatus{
 					{Node: "n1", State: replica.UpToDate},
@@ -101,6 +105,8 @@ func TestHandler(t *testing.T) {
 		`trinas_replica_damaged_ranges{node="n2",volume="vms"} 4`, `trinas_replica_resync_left_bytes{node="n2",volume="vms"} 20`,
 		`trinas_volume_missing_replicas{volume="vms"} 1`, `trinas_failed_replicas 1`, `trinas_node_health{health="Degraded"} 1`, `trinas_node_connected{peer="n2"} 0`,
 		`trinas_cluster_may_fail_nodes 0`, `trinas_volume_may_fail_nodes{volume="vms"} 0`, `trinas_node_witness 0`,
+		`trinas_health_status 2`, `trinas_health_problems{check="guests-wait",severity="CRITICAL"} 2`, `trinas_volume_wait_seconds{volume="iso"} 0`,
+		`trinas_volume_writes_refused{volume="vms"} 1`, `trinas_link_good{address="a",peer="n2"} 0`, `trinas_link_fallback{peer="n2"} 1`,
 		`trinas_machine_cpu_ratio 0.5`, `trinas_guest_cpu_ratio{kind="qemu",name="we` + "\uFFFD" + `b",vmid="100"} 0.25`,
 		`trinas_nfs_request_duration_seconds_count{procedure="READDIRPLUS"} 0`, "go_goroutines", "process_open_fds",
 	} {
@@ -108,9 +114,9 @@ func TestHandler(t *testing.T) {
 			t.Errorf("no %s", want)
 		}
 	}
-	for _, no := range []string{`state="Outdated",volume="iso"`, `trinas_volume_free_bytes{volume="iso"}`} {
+	for _, no := range []string{`state="Outdated",volume="iso"`, `trinas_volume_free_bytes{volume="iso"}`, "trinas_volume_wait_seconds{volume=\"vms\"} 0\n"} {
 		if strings.Contains(text, no) {
-			t.Errorf("%s: this node is not the primary", no)
+			t.Errorf("the metrics have %q", no)
 		}
 	}
 	empty := scrape(t, Source{Node: func() Node { return nil }, Gateway: func() *nfsgw.Server { return nil }, Disks: func() *drive.Figures { return nil }, Load: func() *load.Report { return nil }})

@@ -1,6 +1,9 @@
 package metrics
 
 import (
+	"slices"
+	"time"
+
 	"trinas/nfsgw"
 	"trinas/nfsgw/drive"
 	"trinas/replica"
@@ -28,6 +31,37 @@ func (e emitter) cluster(st *replica.Status) {
 	}
 	for _, h := range []replica.Health{replica.Healthy, replica.Degraded, replica.Unfit} {
 		e.is("trinas_node_health", "This node's health: 1 for the one that it has.", h == st.Node.Health, "health", string(h))
+	}
+}
+
+// health shows the verdict of trinas health, this node's waiting requests, and its links.
+func (e emitter) health(st *replica.Status) {
+	e.gauge("trinas_health_status", "The verdict of trinas health on this node: 0 is OK, 1 WARNING, 2 CRITICAL.", float64(st.Health.Verdict.Code()))
+	counts := map[[2]string]int{}
+	for _, p := range st.Health.Problems {
+		counts[[2]string{p.Check, string(p.Severity)}]++
+	}
+	for kind, n := range counts {
+		e.gauge("trinas_health_problems", "The reasons for that verdict, counted by kind.", float64(n), "check", kind[0], "severity", kind[1])
+	}
+	for _, v := range st.Volumes {
+		var own replica.Wait
+		waited := 0.0
+		if i := slices.IndexFunc(st.Waits, func(w replica.Wait) bool { return w.Node == st.Node.Name && w.Volume == v.Name }); i >= 0 {
+			own = st.Waits[i]
+			waited = max(time.Since(own.Since).Seconds(), 0.001) // the clock may have been set back
+		}
+		e.gauge("trinas_volume_wait_seconds", "For how long this node's requests for a volume have waited or been refused; 0 while none has waited for 5 s.",
+			waited, "volume", v.Name)
+		e.is("trinas_volume_writes_refused", "Whether this node's writes to a volume are refused for lack of space.", own.Refused, "volume", v.Name)
+	}
+	for _, n := range st.Nodes {
+		for _, l := range n.Links {
+			e.is("trinas_link_good", "Whether a link to another node passes large probes reliably.", l.State == "good", "peer", n.Name, "address", l.Address)
+			if l.InUse {
+				e.is("trinas_link_fallback", "Whether the traffic for another node uses a fallback link.", l.Fallback, "peer", n.Name)
+			}
+		}
 	}
 }
 

@@ -96,7 +96,7 @@ func (r *request) allowed() bool {
 	}
 	switch r.Do {
 	case "read":
-		return matches("storage.cfg", "datacenter.cfg", ".members", "ha/*", "nodes/*/qemu-server/*.conf", "nodes/*/lxc/*.conf", ours+"/*")
+		return matches("storage.cfg", "datacenter.cfg", ".members", "corosync.conf", "ha/*", "nodes/*/qemu-server/*.conf", "nodes/*/lxc/*.conf", ours+"/*")
 	case "list":
 		return matches("nodes", "nodes/*/qemu-server", "nodes/*/lxc", ours)
 	case "write", "remove":

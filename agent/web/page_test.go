@@ -40,8 +40,11 @@ func hour(w http.ResponseWriter, r *http.Request) {
 		}
 		loads = append(loads, map[string]any{"node": name, "answers": i < 2, "age_sec": 900 * (i / 2), "history": map[string]any{"time": at, "values": values}})
 	}
+	nodes[1]["links"] = []any{map[string]any{"address": "198.51.100.2:7370", "state": "good", "in_use": true, "fallback": true}}
 	answers := map[string]any{
 		"/v1/status": map[string]any{"agent": map[string]any{"state": "running"}, "cluster": map[string]any{"name": "<b>office</b>"},
+			"health": map[string]any{"verdict": "CRITICAL", "problems": []any{map[string]any{"severity": "CRITICAL", "check": "guests-wait",
+				"text": "guests on n1 wait for volume vms: <i>why</i>", "next": "start n3"}}},
 			"node": nodes[0], "nodes": nodes, "volumes": []any{map[string]any{"name": "vms", "primary": "n1", "used_bytes": 5 << 30, "free_bytes": 7 << 30, "files": 12,
 				"replicas": []any{map[string]any{"node": "n1", "role": "primary", "state": "UpToDate"},
 					map[string]any{"node": "n2", "role": "secondary", "state": "SyncTarget",
@@ -65,6 +68,7 @@ func TestPage_Hour(t *testing.T) {
 	link := func() string { return address + "/login#" + s.Token() }
 	dom := browser.DOM(t, link())
 	for _, want := range []string{"trinas: &lt;b&gt;office&lt;/b&gt;", "look at vms", `word wait">SyncTarget`, `word bad">Failed`, "input/output error",
+		"CRITICAL, seen from n1", "wait for volume vms: &lt;i&gt;why", "Next: start n3", "fallback link 198.51.100.2:7370: good, in use",
 		`value="25"`, "25.0 % of 4.0 GiB, 90 s left", "&lt;img src=x", "took 1.5 s", "n3 (figures are 15 min old)", "5.0 GiB used, 7.0 GiB free"} {
 		if !strings.Contains(dom, want) {
 			t.Errorf("the page does not show %q", want)

@@ -4,6 +4,11 @@ evaluation_interval: 1m
 tests:
   - interval: 1m
     input_series:
+      - {series: 'trinas_volume_wait_seconds{job="j", instance="n1", volume="vms"}', values: '0 0 6+60x20'}
+      - {series: 'trinas_volume_wait_seconds{job="j", instance="n2", volume="vms"}', values: '0x22'}
+      - {series: 'trinas_health_problems{job="j", instance="n1", check="volume-full", severity="CRITICAL"}', values: '_ 1x21'}
+      - {series: 'trinas_health_problems{job="j", instance="n1", check="link-fallback", severity="WARNING"}', values: '1x22'}
+      - {series: 'trinas_health_problems{job="j", instance="n2", check="link-fallback", severity="WARNING"}', values: '1x22'}
       - {series: 'trinas_volume_has_primary{job="j", instance="n1", volume="vms"}', values: '1 1 0x20'}
       - {series: 'trinas_volume_has_primary{job="j", instance="n2", volume="vms"}', values: '1 1 0x20'}
       - {series: 'trinas_volume_has_primary{job="j", instance="n1", volume="iso"}', values: '0x22'}
@@ -41,6 +46,9 @@ tests:
           {labels: '{alertname="TrinasCertificateEnds"}', value: 1},
           {labels: '{alertname="TrinasVolumeSpaceLow"}', value: 1}]}
       - {expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 20m, exp_samples: [
+          {labels: '{alertname="TrinasGuestsWait"}', value: 1},
+          {labels: '{alertname="TrinasHealthCritical"}', value: 1},
+          {labels: '{alertname="TrinasHealthWarning"}', value: 1},
           {labels: '{alertname="TrinasNoMajority"}', value: 1},
           {labels: '{alertname="TrinasClusterNoMajority"}', value: 1},
           {labels: '{alertname="TrinasNodeAway"}', value: 1},

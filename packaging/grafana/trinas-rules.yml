@@ -4,6 +4,32 @@
 groups:
   - name: trinas
     rules:
+      - alert: TrinasGuestsWait
+        expr: trinas_volume_wait_seconds > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: Guests on {{ $labels.instance }} are not served by volume {{ $labels.volume }}
+          description: Their requests have no answer, or their writes are refused. trinas health gives the reason and the next step.
+
+      - alert: TrinasHealthCritical
+        expr: max by (job, check) (trinas_health_problems{severity="CRITICAL"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: trinas health is CRITICAL ({{ $labels.check }})
+          description: Guests are not served, or their data is at risk. trinas health gives the reason and the next step.
+
+      - alert: TrinasHealthWarning
+        expr: max by (job, check) (trinas_health_problems{severity="WARNING"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: trinas health has had a warning for 15 minutes ({{ $labels.check }})
+          description: trinas health gives the reason and the next step.
+
       - alert: TrinasNoMajority
         expr: max by (job, volume) (trinas_volume_has_primary) == 0
         for: 1m

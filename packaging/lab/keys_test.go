@@ -14,6 +14,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -245,7 +246,8 @@ func TestKeys_Stolen(t *testing.T) {
 func (u *play) awaitWrites(w *Writer, more uint64) {
 	u.t.Helper()
 	least := w.Acknowledged() + more
-	u.must(u.lab.Nodes[0].Await(u.ctx, "writes", func(context.Context) (bool, error) { return w.Acknowledged() >= least, nil }))
+	running := u.lab.Nodes[slices.IndexFunc(u.lab.Nodes, (*Node).Running)]
+	u.must(running.Await(u.ctx, "writes", func(context.Context) (bool, error) { return w.Acknowledged() >= least, nil }))
 }
 
 // pose has a stopped node's agent say that it is n2, by the copy of the authority's key that it has.

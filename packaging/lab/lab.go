@@ -45,6 +45,10 @@ type Options struct {
 
 	Witness bool // the last node joins as one
 
+	// SecondNetwork puts the nodes on a second bridge, whose addresses are in the corosync.conf that the agents read. Its tie-breaker
+	// prefers the last node with data.
+	SecondNetwork bool
+
 	Config string // more of every agent's configuration: tables that the lab does not write itself
 }
 
@@ -82,8 +86,16 @@ func Open(ctx context.Context, opt Options) (*Lab, error) {
 	if l.net, err = openNetwork(ctx, opt.Name, names); err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
+	proxmox := ""
+	if opt.SecondNetwork {
+		proxmox = filepath.Join(dir, "pve")
+		if err := errors.Join(l.net.connectSecond(ctx), writeCorosync(proxmox, opt)); err != nil {
+			return nil, errors.Join(err, l.Close(), os.RemoveAll(dir))
+		}
+	}
 	for i, host := range l.net.hosts {
 		n := newNode(host, hostAddress(i), filepath.Join(dir, host.Name), binary)
+		n.proxmox = proxmox
 		n.openNFS, n.config, n.Witness = opt.OpenNFS, opt.Config, opt.Witness && i == opt.Nodes-1
 		if err := n.configure(); err != nil {
 			return nil, errors.Join(err, l.Close(), os.RemoveAll(dir))

@@ -32,6 +32,7 @@ type Node struct {
 	binary  string
 	openNFS bool
 	config  string // more tables
+	proxmox string // pve.dir, with a second network; else "": the host's Proxmox is none of the lab's business
 	control *control.Client
 
 	mu   sync.Mutex
@@ -77,10 +78,14 @@ func (n *Node) configure() error {
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "data_dir = %q\n", n.DataDir())
-	fmt.Fprint(&b, "[pve]\ndir = \"\"\n") // the host's Proxmox is none of the lab's business
+	fmt.Fprintf(&b, "[pve]\ndir = %q\n", n.proxmox)
 	fmt.Fprintf(&b, "[control]\nsocket = %q\n", n.Socket())
 	fmt.Fprintf(&b, "[node]\nname = %q\n", n.Name)
-	fmt.Fprintf(&b, "[peer]\nlisten = %q\nadvertise = %q\n", n.Addr+":7370", n.Addr+":7370")
+	listen := n.Addr
+	if n.proxmox != "" {
+		listen = "0.0.0.0"
+	}
+	fmt.Fprintf(&b, "[peer]\nlisten = %q\nadvertise = %q\n", listen+":7370", n.Addr+":7370")
 	fmt.Fprintf(&b, "[nfs]\nlisten = [%q", n.NFS())
 	if n.openNFS {
 		fmt.Fprintf(&b, ", %q", n.Addr+":2049")

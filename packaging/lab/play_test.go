@@ -27,11 +27,12 @@ func newPlay(t *testing.T, limit time.Duration, opt Options) *play {
 	if testing.Short() {
 		t.Skip("runs real agents")
 	}
-	ctx, cancel := context.WithTimeout(needNamespaces(t), limit)
-	t.Cleanup(cancel)
-	if opt.Binary == "" {
+	ctx := needNamespaces(t)
+	if opt.Binary == "" { // before the clock runs: a first build takes minutes on a busy machine
 		opt.Binary = build(t, "../..", filepath.Join(t.TempDir(), "trinas"))
 	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	t.Cleanup(cancel)
 	opt.Nodes = max(opt.Nodes, 3)
 	l, err := Open(ctx, opt)
 	if err != nil {

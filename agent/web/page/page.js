@@ -39,10 +39,18 @@
   const pad = (n, digits = 2) => String(n).padStart(digits, "0");
   const clock = (t) => `${t.getFullYear()}-${pad(t.getMonth() + 1)}-${pad(t.getDate())} ${pad(t.getHours())}:${pad(t.getMinutes())}:${pad(t.getSeconds())}`;
 
-  const words = { UpToDate: "good", Healthy: "good", SyncTarget: "wait", Degraded: "wait", Outdated: "bad", Failed: "bad", Unfit: "bad", "not connected": "bad" };
+  const words = { OK: "good", WARNING: "wait", CRITICAL: "bad", UpToDate: "good", Healthy: "good", SyncTarget: "wait", Degraded: "wait", Outdated: "bad", Failed: "bad", Unfit: "bad", "not connected": "bad" };
   const word = (text) => make("span", { class: `word ${words[text] || "soft"}` }, text);
 
   let nodes = []; // names, in order: a node's place is its colour
+
+  const drawHealth = (health) => {
+    const problems = (health.problems || []).map((p) => make("article", { class: "card" },
+      make("header", {}, make("h3", {}, p.check), word(p.severity)), make("p", {}, p.text), make("p", { class: "soft" }, `Next: ${p.next}`)));
+    byId("health").replaceChildren(...(problems.length ? problems : [make("p", {}, word(health.verdict || "unknown"))]));
+  };
+
+  const linkText = (l) => `${l.fallback ? "fallback" : "preferred"} link ${l.address}: ${l.state}${l.in_use ? ", in use" : ""}`;
 
   const drawNodes = (st) => {
     nodes = (st.nodes || []).map((n) => n.name);
@@ -53,6 +61,7 @@
         make("header", {}, make("h3", {}, n.name), word(what)),
         make("p", {}, n.address),
         make("p", {}, n.witness ? "witness" : leads.length ? `primary of ${leads.join(", ")}` : "primary of nothing"),
+        ...(n.links || []).map((l) => make("p", { class: l.state === "good" ? "soft" : "warn" }, linkText(l))),
         n.health_reason ? make("p", { class: "warn" }, n.health_reason) : null);
     }));
   };
@@ -93,8 +102,10 @@
     const connected = (st.nodes || []).filter((n) => n.connected).length;
     const trouble = (st.volumes || []).filter((v) => !v.primary || v.missing || (v.replicas || []).some((r) => r.state !== "UpToDate")).map((v) => v.name);
     const all = connected === (st.nodes || []).length && !trouble.length;
-    say(!st.nodes ? st.agent.state : `seen from ${st.node.name}: ${connected} of ${st.nodes.length} nodes connected, ` +
-      (trouble.length ? `look at ${trouble.join(", ")}` : "all replicas UpToDate"), st.nodes && !all);
+    const health = st.health || {};
+    drawHealth(health);
+    say(!st.nodes ? st.agent.state : `${health.verdict ? `${health.verdict}, ` : ""}seen from ${st.node.name}: ${connected} of ${st.nodes.length} nodes connected, ` +
+      (trouble.length ? `look at ${trouble.join(", ")}` : "all replicas UpToDate"), st.nodes && (!all || health.verdict === "CRITICAL"));
   };
 
   const say = (text, bad) => {

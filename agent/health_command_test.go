@@ -1,0 +1,62 @@
+package main
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"trinas/agent/control"
+	"trinas/agent/load"
+	"trinas/replica"
+)
+
+// Goal: the verdict, its reasons and the links are laid out for people, and status exits with 2 only for CRITICAL.
+func TestHealthText(t *testing.T) {
+	st := fixedStatus()
+	st.Volumes = st.Volumes[:1]
+	st.Nodes[1].Links = []replica.LinkStatus{{Address: "10.0.0.2:7370", State: "loses large packets"},
+		{Address: "10.1.0.2:7370", State: "good", InUse: true, Fallback: true}}
+	st.Health = replica.ClusterHealth{Verdict: replica.Warning, Problems: []replica.Problem{
+		{Severity: replica.Warning, Text: "node pve3 is unreachable", Next: "start it"},
+		{Severity: replica.Warning, Text: "traffic between pve1 and pve2 uses a fallback link", Next: "check the cables"}}}
+	golden(t, "status-health", statusText(st))
+	golden(t, "health", healthReport(st.Health))
+	if err := serves(st); err != nil {
+		t.Errorf("with warnings: %v", err)
+	}
+	if st.Health.Verdict = replica.Critical; serves(st) != notServing {
+		t.Errorf("with a critical problem: %v", serves(st))
+	}
+}
+
+// Goal: an agent that gives no verdict is never taken for OK.
+func TestHealth_WithoutVerdict(t *testing.T) {
+	for check, tt := range map[string]struct {
+		st   control.Status
+		err  error
+		code int
+	}{
+		"agent-down":   {err: errors.New("no agent"), code: 2},
+		"node-removed": {st: control.Status{Agent: control.About{Removed: "removed"}}, code: 2},
+		"no-cluster":   {st: control.Status{Agent: control.About{State: control.Waiting}}, code: 1},
+		"agent-old":    {st: fixedStatus(), code: 1},
+	} {
+		if h := healthOf(tt.st, tt.err); h.Verdict.Code() != tt.code || h.Problems[0].Check != check {
+			t.Errorf("%s: %+v", check, h)
+		}
+	}
+}
+
+// Goal: a file system that is 85 % full is a warning, sync=disabled is critical, and load is nothing.
+func TestMachineProblems(t *testing.T) {
+	m := newMachineProblems("n1", t.TempDir())
+	if got := m.find(&load.Report{CPUPercent: 100, Capacity: load.Amount{UsedBytes: 84, TotalBytes: 100}}); len(got) > 0 {
+		t.Errorf("busy and 84 %% full: %+v", got)
+	}
+	m = &machineProblems{node: "n1", syncDisabled: func(string) (string, bool) { return "tank/trinas", true }}
+	got := m.find(&load.Report{Capacity: load.Amount{UsedBytes: 85, TotalBytes: 100}})
+	if len(got) != 2 || got[0].Severity != replica.Critical || !strings.Contains(got[0].Next, "zfs set sync=standard tank/trinas") ||
+		got[1].Severity != replica.Warning || !strings.Contains(got[1].Text, "85 % full") {
+		t.Errorf("85 %% full, with sync=disabled: %+v", got)
+	}
+}

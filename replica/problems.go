@@ -119,7 +119,7 @@ func linkText(s link.State) string {
 	case link.LosesLarge:
 		return "loses large packets, as with a wrong MTU"
 	case link.Slow:
-		return "is slower than 20 Mbit/s"
+		return "is slower than 20 Mbit/s, or loses many packets"
 	case link.Unstable:
 		return "has failed within the last " + link.StableAfter.String()
 	}

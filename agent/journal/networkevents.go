@@ -26,7 +26,7 @@ func networkEvents() []Event {
 			Name: "link-faulty", ID: "921738c1f6924f0ebc59eeb93c89f626", Level: slog.LevelWarn,
 			Every: time.Minute,
 			Text:  "The link to a node is faulty",
-			Meaning: "Heartbeats pass, but the link loses large packets or is slower than 20 Mbit/s. Traffic moves to a fallback link " +
+			Meaning: "Heartbeats pass, but the link loses large packets, loses many, or is very slow. Traffic moves to a fallback link " +
 				"if there is one, and primaries move to nodes with better links.",
 			Next: "trinas health names the links. Check their cables, switch ports, MTU and firewall rules.",
 		},

@@ -167,6 +167,13 @@ func (g *Group) stepAside(now time.Duration, reason string) {
 	g.abstain(now)
 	g.lease.giveUp(g.view.Load())
 	g.stepDown()
+	// Entries that are still queued on a slow link would keep the others from campaigning. Any message of the new term makes them stale.
+	for id := range g.lease.voters.IDs() {
+		if id != g.self {
+			g.send(&raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: proto.Uint64(g.self), To: proto.Uint64(id),
+				Term: proto.Uint64(g.raft.BasicStatus().GetTerm())})
+		}
+	}
 }
 
 func (g *Group) abstain(now time.Duration) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -156,6 +157,29 @@ func TestWitness_DeafPrimary(t *testing.T) {
 			guests.mustContinue(mostWait, 2)
 		})
 	}
+}
+
+// Goal: entries that a primary has queued on its slow link before it steps down do not delay the election. They take 13 s to arrive.
+func TestHalfBroken_QueuedEntries(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 3442, 3)
+		vol := c.Volume("v")
+		f := c.create(vol, "f")
+		c.Transfer(vol, 1)
+		c.Net.SetPort(1, Port{BytesPerSecond: 250_000})
+		var crowd sync.WaitGroup
+		defer crowd.Wait()
+		for range 50 {
+			crowd.Go(func() { _, _ = c.Do(1, vol, writeOp(f, 0, make([]byte, 32<<10)), time.Second) }) // it may give up
+			time.Sleep(5 * time.Millisecond)
+		}
+		guests := c.startGuests(vol, f, blockBytes, 100*time.Millisecond, 2)
+		defer guests.stop()
+		time.Sleep(mostWait + time.Second)
+		guests.mustContinue(mostWait, 2)
+		c.Net.repair(1)
+	})
 }
 
 // Goal: with the link between two of three nodes cut, the third becomes the primary, and the guests of all three continue.

@@ -28,6 +28,17 @@ func takes(small, large time.Duration) behaviour {
 	}
 }
 
+// stallsOften loses a packet of every third probe.
+func stallsOften() behaviour {
+	probes := 0
+	return func(ctx context.Context, padBytes int) error {
+		if probes++; probes%3 != 0 {
+			return nil
+		}
+		return takes(200*time.Millisecond, 200*time.Millisecond)(ctx, padBytes)
+	}
+}
+
 func fails(err error) behaviour { return func(context.Context, int) error { return err } }
 
 // twoLinks is a network to node 1, with the addresses "a" and "b".
@@ -88,6 +99,7 @@ func TestMonitor_Faults(t *testing.T) {
 		{Down, fails(syscall.EHOSTUNREACH), time.Second},
 		{LosesLarge, takes(0, time.Hour), 3 * time.Second},
 		{Slow, takes(time.Millisecond, 52*time.Millisecond), 5 * time.Second},
+		{Slow, stallsOften(), 5 * time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			n := startTwoLinks(t)
@@ -107,7 +119,15 @@ func TestMonitor_Faults(t *testing.T) {
 func TestMonitor_NoFault(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startTwoLinks(t)
-		n.set(0, takes(200*time.Millisecond, 205*time.Millisecond), time.Minute)
+		for link := range 2 {
+			n.set(link, takes(200*time.Millisecond, 205*time.Millisecond), 0)
+		}
+		if time.Sleep(time.Minute); n.InUse(1).State != Good {
+			t.Errorf("at a distance of 200 ms: %+v", n.InUse(1))
+		}
+		n.mu.Lock()
+		n.used = nil // the sudden change was a fault
+		n.mu.Unlock()
 		for _, fault := range []behaviour{takes(time.Hour, time.Hour), fails(syscall.ECONNREFUSED)} { // a reboot
 			n.set(0, fault, 0)
 			n.set(1, fault, time.Minute)

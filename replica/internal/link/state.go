@@ -16,7 +16,7 @@ const (
 	Unknown    State = "unknown" // not probed yet
 	Good       State = "good"
 	Unstable   State = "unstable"            // it works, but has failed or was slow within StableAfter
-	Slow       State = "slow"                // below about 20 Mbit/s
+	Slow       State = "slow"                // below about 20 Mbit/s, or held up by many lost packets
 	LosesLarge State = "loses large packets" // small probes pass and large ones do not, as with a wrong MTU
 	Down       State = "down"                // no answer in time
 	Refused    State = "refused"             // the host answers and the agent does not: it is stopped, or a firewall rejects
@@ -39,6 +39,11 @@ const (
 	// removes the noise of a busy machine, and the difference removes the distance.
 	slowSamples = 5
 	slowBy      = 25 * time.Millisecond
+
+	// It is also Slow if half of the last stallSamples rounds took stallBy longer than the fastest one. A packet that TCP has to send again
+	// after a timeout costs 200 ms at least.
+	stallSamples = 8
+	stallBy      = 180 * time.Millisecond
 )
 
 // round is the outcome of one small probe and, maybe, a large one after it.
@@ -53,13 +58,14 @@ type round struct {
 // history is what the probes of one link have shown. Times are of Config.Clock.
 type history struct {
 	state        State
-	failed       time.Duration // start of the last round that failed or found the link slow
+	failed       [2]time.Duration // starts of the last two rounds, as far as they failed or found the link slow; the newest first
 	unstableTill time.Duration
 	workingSince time.Duration // end of the first round since the last failure
 	answered     time.Duration // start of the last round that succeeded
 	heard        time.Duration // its end
 	verified     time.Duration // start of the last complete round that succeeded; 0: none did
 	small, large []time.Duration
+	rounds       []time.Duration // the slower probe of each
 }
 
 func (h *history) note(r round) {
@@ -75,20 +81,33 @@ func (h *history) note(r round) {
 		h.verified = r.began
 	}
 	if r.hadLarge {
-		h.small, h.large = lastSamples(h.small, r.small), lastSamples(h.large, r.large)
+		h.small, h.large = keepLast(slowSamples, h.small, r.small), keepLast(slowSamples, h.large, r.large)
 	}
+	h.rounds = keepLast(stallSamples, h.rounds, max(r.small, r.large))
 	switch {
-	case len(h.large) == slowSamples && slices.Min(h.large)-slices.Min(h.small) > slowBy:
-		h.state, h.failed, h.unstableTill = Slow, r.began, r.ended+StableAfter
+	case h.isSlow():
+		h.state, h.unstableTill = Slow, r.ended+StableAfter
+		h.failed = [2]time.Duration{r.began, h.failed[0]}
 	case r.ended < h.unstableTill:
-		h.state = Unstable
+		h.state, h.failed = Unstable, [2]time.Duration{}
 	default:
-		h.state = Good
+		h.state, h.failed = Good, [2]time.Duration{}
 	}
 }
 
+func (h *history) isSlow() bool {
+	stalls, fastest := 0, slices.Min(h.rounds)
+	for _, took := range h.rounds {
+		if took-fastest > stallBy {
+			stalls++
+		}
+	}
+	return stalls >= stallSamples/2 || len(h.large) == slowSamples && slices.Min(h.large)-slices.Min(h.small) > slowBy
+}
+
 func (h *history) noteFailure(r round) {
-	h.failed, h.small, h.large = r.began, nil, nil
+	h.failed = [2]time.Duration{r.began, h.failed[0]}
+	h.small, h.large, h.rounds = nil, nil, nil
 	switch {
 	case !isNetworkFailure(r.err):
 		h.state = Refused
@@ -104,9 +123,9 @@ func (h *history) noteFailure(r round) {
 	h.unstableTill = r.ended + StableAfter
 }
 
-func lastSamples(samples []time.Duration, next time.Duration) []time.Duration {
+func keepLast(count int, samples []time.Duration, next time.Duration) []time.Duration {
 	samples = append(samples, next)
-	return samples[max(0, len(samples)-slowSamples):]
+	return samples[max(0, len(samples)-count):]
 }
 
 // isNetworkFailure tells a link that does not deliver from an agent that closes or refuses connections.
@@ -121,9 +140,11 @@ func choose(links []*history, current int) int {
 	now := links[current]
 	// An agent that stops or starts does so on all links, a moment apart. Only a link that worked both before and after a failure of
 	// the present one is known to be better.
-	outlasted := func(h *history) bool { return h.workingSince < now.failed && now.failed < h.answered }
+	outlasted := func(h *history) bool {
+		return slices.ContainsFunc(now.failed[:], func(at time.Duration) bool { return h.workingSince < at && at < h.answered })
+	}
 	for i, h := range links {
-		if h.state == Good && (i <= current || now.state != Good && outlasted(h)) {
+		if h.state == Good && (i <= current || outlasted(h)) {
 			return i
 		}
 	}

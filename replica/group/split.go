@@ -4,7 +4,8 @@ import "time"
 
 // When the link between two nodes with data is cut and both reach the witness, either can continue. If each primary kept its volume, both nodes
 // would have guests that wait, and Proxmox could fence the only node with a volume's newest writes. So all groups choose the same node: the
-// one that Host.WinsSplit. On the other one a primary does not open the mark, and steps down.
+// one that Host.WinsSplit. On the other one a primary does not open the mark, and steps down. So does one whose link to the witness is
+// faulty too, whichever node it is on.
 //
 // It has to know that the winner is alive, because the loss of a node must not cost any time. The witness states the nodes that it
 // reaches in each answer, in a field that Raft does not use there. A witness up to daec1dc states none, and primaries stay where they are.
@@ -31,12 +32,14 @@ func (g *Group) losesSplit(now time.Duration) bool {
 	}
 	witness := k.witnesses[0]
 	for other, p := range k.pursuits {
-		if !g.witnessReaches.has(other) || !g.host.WinsSplit(other) && !g.linkFaulty(witness) {
+		atFault := g.linkFaulty(witness) || !g.witnessReaches.has(g.self) // both of this node's links are bad, if that to other is
+		if !g.witnessReaches.has(other) || !atFault && !g.host.WinsSplit(other) {
 			return false
 		}
 		// A member is also out for a slow disk. Then large probes still pass.
 		verified := g.host.LinkVerified(other)
-		cut := !g.net.Connected(other) || now-verified > 5*g.election/2 || p.out && verified < p.outSince-g.election/2
+		cut := !g.net.Connected(other) || now-verified > 5*g.election/2 || p.out && verified < p.outSince-g.election/2 ||
+			atFault && g.linkFaulty(other)
 		if !cut || now-verified > splitElections*g.election {
 			return false
 		}

@@ -15,8 +15,9 @@ import (
 
 // halfFault is a fault of one node's network that some of its messages survive.
 type halfFault struct {
-	name  string
-	begin func(n *Network, node uint64)
+	name    string
+	begin   func(n *Network, node uint64)
+	gradual bool // it takes several probes to notice
 }
 
 func halfFaults() []halfFault {
@@ -33,12 +34,12 @@ func halfFaults() []halfFault {
 		}
 	}
 	return []halfFault{
-		{"large packets are lost", port(Port{MaxBytes: 8950})},
-		{"a third of the packets is lost", port(Port{Loss: 0.33})},
-		{"a hundredth of the speed", port(Port{BytesPerSecond: 1_250_000})},
-		{"it cannot receive", oneWay(true)},
-		{"it cannot send", oneWay(false)},
-		{"frozen with open connections", (*Network).Hang},
+		{"large packets are lost", port(Port{MaxBytes: 8950}), false},
+		{"a third of the packets is lost", port(Port{Loss: 0.33}), true},
+		{"a hundredth of the speed", port(Port{BytesPerSecond: 1_250_000}), true},
+		{"it cannot receive", oneWay(true), false},
+		{"it cannot send", oneWay(false), false},
+		{"frozen with open connections", (*Network).Hang, false},
 	}
 }
 

@@ -127,10 +127,14 @@ func (m *mixed) halfBroken(id uint64) {
 		served = servedBesideWitness(fault, id)
 	}
 	m.c.awaitOK(served[0])
+	primary := m.c.status(served[0]).Volumes[0].Primary
+	if m.dataNodes == 2 && fault.gradual && primary == fmt.Sprint("node", id) {
+		served = nil // under load the primary may continue alone before probes show whose fault it is, and the other node cannot take over then
+	}
 	for _, node := range served {
 		m.guests.takeLongest(node)
 	}
-	m.tell("node %d is half broken: %s; the primary is %s", id, fault.name, m.c.status(served[0]).Volumes[0].Primary)
+	m.tell("node %d is half broken: %s; the primary is %s", id, fault.name, primary)
 	fault.begin(m.c.Net, id)
 	time.Sleep(mostWait + 2*time.Second)
 	m.guests.mustContinue(mostWait, served...)

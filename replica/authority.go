@@ -68,7 +68,7 @@ func (n *Node) allKeys(ctx context.Context) (map[uint64]string, error) {
 // in the 15 years that are left then.
 func (n *Node) renewInTime() error {
 	s := n.cluster.State()
-	if !n.leads(cluster.Group) || s.CA == "" || certificateEnds(s.CA).Sub(n.opt.WallClock()) > transport.CALife/2 ||
+	if !n.leads(cluster.Group) || s.CA == "" || n.authority.facts(s.CA).ends.Sub(n.opt.WallClock()) > transport.CALife/2 ||
 		n.clocksOff()[n.id] != 0 {
 		return nil
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"trinas/replica/cluster"
@@ -67,7 +68,7 @@ func (n *Node) keepKeys() error {
 	own, s, now := n.own.Load(), n.cluster.State(), n.opt.WallClock()
 	next := *own
 	next.Keys = n.keysKnown(own, &s)
-	renew := s.CA != "" && (s.CA != own.CA || certificateEnds(own.Cert).Sub(now) < transport.NodeLife/2)
+	renew := s.CA != "" && (s.CA != own.CA || n.ownCertificate.facts(own.Cert).ends.Sub(now) < transport.NodeLife/2)
 	if renew {
 		id, err := n.renewed(own.transport(), &s)
 		if err != nil {
@@ -111,7 +112,7 @@ func (n *Node) renewed(own transport.Identity, s *cluster.State) (transport.Iden
 // reportKeys tells others what this node knows about keys, and the time.
 func (n *Node) reportKeys(r *report) {
 	own := n.own.Load()
-	r.Keys, r.Authority, r.CertificateEnds = own.Keys, transport.Fingerprint([]byte(own.CA)), certificateEnds(own.Cert)
+	r.Keys, r.Authority, r.CertificateEnds = own.Keys, n.authority.facts(own.CA).fingerprint, n.ownCertificate.facts(own.Cert).ends
 	r.WallClock = n.opt.WallClock().UnixNano()
 }
 
@@ -120,7 +121,7 @@ func (n *Node) keysKnown(own *identity, s *cluster.State) map[uint64]string {
 	keys := map[uint64]string{}
 	maps.Copy(keys, s.Keys)
 	maps.Copy(keys, own.Keys)
-	keys[n.id] = transport.KeyFingerprint([]byte(own.Cert))
+	keys[n.id] = n.ownCertificate.facts(own.Cert).key
 	peers := n.peers()
 	for id := range peers {
 		key := keys[id]
@@ -140,4 +141,24 @@ func (n *Node) keysKnown(own *identity, s *cluster.State) map[uint64]string {
 		}
 	}
 	return keys
+}
+
+// certificateCache keeps the facts of the last certificate that it was asked about. Each status and report needs them.
+type certificateCache struct {
+	last atomic.Pointer[certificateFacts]
+}
+
+type certificateFacts struct {
+	pem              string
+	ends             time.Time
+	fingerprint, key string
+}
+
+func (c *certificateCache) facts(pem string) *certificateFacts {
+	f := c.last.Load()
+	if f == nil || f.pem != pem {
+		f = &certificateFacts{pem: pem, ends: certificateEnds(pem), fingerprint: transport.Fingerprint([]byte(pem)), key: transport.KeyFingerprint([]byte(pem))}
+		c.last.Store(f)
+	}
+	return f
 }

@@ -83,6 +83,8 @@ type Node struct {
 	counters    counters
 	requests    requestNumbers
 
+	ownCertificate, authority certificateCache
+
 	away       map[uint64]time.Duration // since when nodes are out of touch; maintain's own
 	lacks      map[volume.ID]*lack      // volumes that lack a replica; maintain's own
 	overlooked overlooked

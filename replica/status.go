@@ -8,7 +8,6 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/group"
 
-	"trinas/replica/transport"
 	"trinas/replica/volume"
 )
 
@@ -183,7 +182,7 @@ func (n *Node) status(fresh map[uint64]report) Status {
 		return ""
 	}
 	out := Status{
-		Cluster: ClusterStatus{ID: n.identity.Cluster, Name: n.identity.ClusterName, Authority: transport.Fingerprint([]byte(n.own.Load().CA))},
+		Cluster: ClusterStatus{ID: n.identity.Cluster, Name: n.identity.ClusterName, Authority: n.authority.facts(n.own.Load().CA).fingerprint},
 		Node:    NodeStatus{ID: n.id, Name: n.identity.Name, Connected: true, Witness: n.IsWitness()},
 		Nodes:   make([]NodeStatus, 0, len(s.Nodes)),
 	}

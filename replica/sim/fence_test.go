@@ -109,7 +109,7 @@ func TestSim_Fence(t *testing.T) {
 	t.Parallel()
 	seeds := 6
 	if testing.Short() {
-		seeds = 2
+		seeds = 1
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {

@@ -53,7 +53,7 @@ func TestMixed(t *testing.T) {
 	for seed := range seeds {
 		all = append(all, first+seed)
 	}
-	if os.Getenv("SEEDS") == "" && os.Getenv("FIRST") == "" {
+	if os.Getenv("SEEDS") == "" && os.Getenv("FIRST") == "" && !testing.Short() {
 		all = append(all, 174) // a rescue without the log, just after a resync that met a merge
 	}
 	for _, seed := range all {

@@ -27,7 +27,7 @@ func TestSim_NearReads(t *testing.T) {
 	t.Parallel()
 	seeds, first := envInt("NEAR_SEEDS", 20), envInt("FIRST", 1)
 	if testing.Short() {
-		seeds = min(seeds, 4)
+		seeds = min(seeds, 2)
 	}
 	var near atomic.Uint64
 	t.Run("seeds", func(t *testing.T) {
@@ -45,7 +45,7 @@ func TestSim_NearReads(t *testing.T) {
 			})
 		}
 	})
-	if each := near.Load() / uint64(seeds); each < 100 {
+	if each := near.Load() / uint64(seeds); each < 100 && !testing.Short() {
 		t.Errorf("%d reads of each seed were answered by secondaries: too few", each)
 	}
 }

@@ -60,7 +60,7 @@ func TestSim_Witness(t *testing.T) {
 func simulate(t *testing.T, seeds int, witness bool) {
 	seeds, first := envInt("SEEDS", seeds), envInt("FIRST", 1)
 	if testing.Short() {
-		seeds = min(seeds, 10)
+		seeds = min(seeds, 2)
 	}
 	for seed := first; seed < first+seeds; seed++ {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {

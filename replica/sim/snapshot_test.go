@@ -260,6 +260,9 @@ func (m *images) trouble(rng *rand.Rand, stop <-chan struct{}) {
 func TestSim_Snapshots(t *testing.T) {
 	t.Parallel()
 	seeds, first := envInt("SEEDS", 12), envInt("FIRST", 1)
+	if testing.Short() {
+		seeds = min(seeds, 2)
+	}
 	for seed := first; seed < first+seeds; seed++ {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -33,6 +34,7 @@ const (
 
 func TestMain(m *testing.M) {
 	flag.Bool("update", false, "rewrite the traces in "+tracedPage)
+	debug.SetGCPercent(400) // simulated disks and messages are garbage at once
 	os.Exit(m.Run())
 }
 

@@ -15,15 +15,17 @@ import (
 func (c *cli) nodeAddress() *cobra.Command {
 	return &cobra.Command{
 		Use:   "address NODE ADDRESS",
-		Short: "Say where a node is that this one cannot find",
-		Long: "Has this node look for NODE at ADDRESS as well: an IP address, with the port behind it where that is not " + config.PeerPort + ". It waits\n" +
-			"some seconds for NODE, and looks for it there from then on.\n\n" +
-			"Nodes tell each other their addresses by themselves, and find each other after a move of the whole network where the\n" +
-			"last numbers of their addresses stay the same, or Proxmox knows the new ones. This is for when they do not: after all nodes were\n" +
-			"given other addresses while they were off. It works while the cluster has no primary. One address of one other node is enough for each\n" +
-			"that is missing, on any node; certificates say who answers there.\n\n" +
-			"A node's own address is peer.advertise in its trinas.toml, or found out when its agent starts.",
-		Example:           "  trinas node address n2 192.0.2.12",
+		Short: "Tell this node the address of a node that it cannot find",
+		Long: `Makes this node look for NODE at ADDRESS too, from now on, and waits a few seconds for it. ADDRESS
+is an IP address, with a port if that is not 7370. The command works without a majority.
+
+You rarely need it. Nodes tell each other their addresses. They also find each other after the whole
+network is renumbered, if the last parts of their addresses stay the same or Proxmox knows the new
+ones. Use it when all nodes got other addresses while they were off. For each missing node, one
+address on any one node is enough. Certificates prove who answers there.
+
+To change a node's own address, set peer.advertise in its trinas.toml.`,
+		Example:           `  trinas node address n2 192.0.2.12`,
 		Args:              cobra.ExactArgs(2),
 		ValidArgsFunction: c.completeNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -68,5 +70,5 @@ func placeText(nodes []replica.NodeStatus) string {
 
 func twiceText(n replica.NodeStatus) string {
 	return fmt.Sprintf("the one at %s goes on, the one at %s was started later and turned away (%s). That machine, or its data directory, is a copy: "+
-		"there, systemctl stop trinas, trinas wipe, then join it as a new node", n.Twice.Older, n.Twice.Younger, timeText(n.Twice.Seen))
+		"there, systemctl stop trinas.socket trinas.service, trinas wipe, then join it as a new node", n.Twice.Older, n.Twice.Younger, timeText(n.Twice.Seen))
 }

@@ -23,10 +23,15 @@ func (c *cli) agentCommand() *cobra.Command {
 	f := &agentFlags{set: map[string]*string{}}
 	cmd := &cobra.Command{
 		Use:   "agent",
-		Short: "Run this node's agent, until a signal",
-		Long: "Runs the agent: it keeps this node's replicas, and serves every volume over NFS. SIGTERM or an\n" +
-			"interrupt hands its primaries over to other nodes and ends it. Without its data directory it waits\n" +
-			"for the disk, without a cluster for trinas init or trinas join; trinas status says which.",
+		Short: "Run this node's agent",
+		Long: `Runs the agent, which keeps this node's replicas and serves all volumes over NFS and NBD. Normally
+systemd starts it.
+
+On SIGTERM or an interrupt the agent hands its primaries over to other nodes and exits. If the data
+directory is not mounted, it waits for that. If the node is in no cluster, it waits for "trinas
+init" or "trinas join". "trinas status" shows what it is waiting for.`,
+		Example: `  trinas agent --example >/etc/trinas/trinas.toml
+  trinas agent --log-level debug`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if f.example {
@@ -58,7 +63,7 @@ func (c *cli) agentCommand() *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&f.configPath, "config", config.Path, "configuration `file`")
-	flags.BoolVar(&f.example, "example", false, "print the configuration's keys with their defaults, and end")
+	flags.BoolVar(&f.example, "example", false, "print the example configuration with all defaults, and exit")
 	flags.StringVar(&f.pprof, "pprof", "", "serve runtime profiles at this loopback `address`")
 	_ = flags.MarkHidden("pprof") // the flag was defined in the line above
 	for _, o := range overrides() {
@@ -78,9 +83,9 @@ func overrides() []override {
 	return []override{
 		{"data-dir", "`directory` of this node's replicas (data_dir)", func(c *config.Config, v string) { c.DataDir = v }},
 		{"node", "`name` of this node (node.name)", func(c *config.Config, v string) { c.Node.Name = v }},
-		{"peer-listen", "`address` for other nodes (peer.listen)", func(c *config.Config, v string) { c.Peer.Listen = v }},
-		{"peer-advertise", "`address` told to other nodes (peer.advertise)", func(c *config.Config, v string) { c.Peer.Advertise = v }},
-		{"nfs-listen", "`addresses` of the NFS server, with commas between (nfs.listen)",
+		{"peer-listen", "`address` to listen on for other nodes (peer.listen)", func(c *config.Config, v string) { c.Peer.Listen = v }},
+		{"peer-advertise", "`address` advertised to other nodes (peer.advertise)", func(c *config.Config, v string) { c.Peer.Advertise = v }},
+		{"nfs-listen", "comma-separated `addresses` of the NFS server (nfs.listen)",
 			func(c *config.Config, v string) { c.NFS.Listen = config.SplitAddresses(v) }},
 		{"portmap", "auto or off (nfs.portmap)", func(c *config.Config, v string) { c.NFS.Portmap = v }},
 		{"log-level", "debug, info, warn or error (log_level)", func(c *config.Config, v string) { c.LogLevel = v }},

@@ -31,13 +31,17 @@ func (c *cli) checkCommand() *cobra.Command {
 	var configPath string
 	cmd := &cobra.Command{
 		Use:   "check",
-		Short: "Look for what is wrong on this node, and say how to mend it",
-		Long: "Looks at the agent and its unit, versions, ports, the data directory's file system and disk, memory,\n" +
-			"clocks, the network to the other nodes in both directions, packet sizes, certificates, and how volumes\n" +
-			"are mounted; a line for each, with what to do. It works with and without a running agent, before and\n" +
-			"after trinas init, changes nothing, and takes 10 seconds at most. The disk is tested with up to 200 synced\n" +
-			"writes of 4 KiB.\n\n" +
-			"The exit status is 0 when all is well, 1 with warnings, 2 with errors.",
+		Short: "Check this node's set-up, and say how to fix it",
+		Long: `Checks the agent and its unit, versions, ports, the data directory's file system and disk, memory,
+clocks, the network to the other nodes in both directions, packet sizes, certificates and mount
+options. It prints one line for each, with the fix.
+
+It works with or without a running agent, also before "trinas init". It changes nothing and takes at
+most 10 seconds. The disk test makes up to 200 synced writes of 4 KiB.
+
+The exit status is 0 if all is well, 1 for warnings and 2 for errors.`,
+		Example: `  trinas check
+  trinas check --json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			found := c.findings(cmd.Context(), configPath, !cmd.Flags().Changed("config"))

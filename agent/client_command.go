@@ -19,14 +19,17 @@ func (c *cli) volumeAllow() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "allow VOLUME CLIENT",
 		Short: "Let other hosts mount a volume",
-		Long: "Lets the hosts of CLIENT, an address or a network such as 192.0.2.0/24, mount VOLUME from every node\n" +
-			"whose nfs.listen names an address that they reach. A rule for the same CLIENT is replaced; of several\n" +
-			"that hold for a host the one with the longest prefix counts. All nodes must run a version that knows\n" +
-			"this command. The nodes themselves need no rule for their own agents.\n\n" +
-			"The hosts mount with the options vers=3,nolock,lookupcache=none,actimeo=0: no locks are kept for them,\n" +
-			"and what other hosts change is to be seen at once.\n" +
-			"Proxmox VE's own storage type nfs needs --squash none: it makes its folders as root.",
-		Example:           "  trinas volume allow vms 198.51.100.0/24 --squash none\n  trinas volume allow isos 198.51.100.7 --read-only",
+		Long: `Lets CLIENT mount VOLUME. CLIENT is an address or a network, such as 192.0.2.0/24. The hosts can
+mount from any node that has a suitable address in nfs.listen. The nodes themselves need no rule.
+
+A new rule for the same CLIENT replaces the old one. If several rules match a host, the one with the
+longest prefix applies. All nodes must run a version that has this command.
+
+The hosts must mount with vers=3,nolock,lookupcache=none,actimeo=0. trinas keeps no locks for them,
+and they have to see other hosts' changes at once. Proxmox's own storage type nfs needs --squash
+none, because it creates its directories as root.`,
+		Example: `  trinas volume allow vms 198.51.100.0/24 --squash none
+  trinas volume allow isos 198.51.100.7 --read-only`,
 		Args:              cobra.ExactArgs(2),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -39,9 +42,9 @@ func (c *cli) volumeAllow() *cobra.Command {
 			return c.print(say(rule, "Volume %s may be mounted by %s.\n", args[0], rule))
 		},
 	}
-	cmd.Flags().BoolVar(&readOnly, "read-only", false, "nothing may be changed")
+	cmd.Flags().BoolVar(&readOnly, "read-only", false, "allow reading only")
 	cmd.Flags().StringVar(&squash, "squash", string(volume.SquashRoot),
-		"`who` of the client's users becomes nobody (65534): root, none or all")
+		"which of the client's `users` become nobody (65534): root, none or all")
 	// The flag was defined in the line above.
 	_ = cmd.RegisterFlagCompletionFunc("squash", cobra.FixedCompletions(
 		[]string{string(volume.SquashRoot), string(volume.SquashNone), string(volume.SquashAll)}, cobra.ShellCompDirectiveNoFileComp))
@@ -51,9 +54,10 @@ func (c *cli) volumeAllow() *cobra.Command {
 func (c *cli) volumeDeny() *cobra.Command {
 	return &cobra.Command{
 		Use:   "deny VOLUME CLIENT",
-		Short: "Take back what trinas volume allow has granted",
-		Long: "Removes the rule for CLIENT. Its hosts get \"permission denied\" from their next request on, unless a\n" +
-			"rule for a larger network holds for them: what they had not written yet is lost, so unmount there first.",
+		Short: "Remove a rule of trinas volume allow",
+		Long: `Removes the rule for CLIENT. Its hosts get "permission denied" from their next request on, unless a
+rule for a larger network matches them. Their cached writes are lost, so unmount there first.`,
+		Example:           `  trinas volume deny vms 198.51.100.0/24`,
 		Args:              cobra.ExactArgs(2),
 		ValidArgsFunction: c.completeClient,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -71,6 +75,7 @@ func (c *cli) volumeShow() *cobra.Command {
 	return &cobra.Command{
 		Use:               "show VOLUME",
 		Short:             "Show a volume's replicas, and who may mount it",
+		Example:           `  trinas volume show vms`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -10,12 +10,15 @@ func (c *cli) initCommand() *cobra.Command {
 	var cluster, node string
 	cmd := &cobra.Command{
 		Use:   "init",
-		Short: "Make a new cluster with this node as its first",
-		Long: "Makes a new cluster whose first node is this one, and prints the command that lets another node\n" +
-			"join. The agent must be running, with an empty data directory. On Proxmox the other nodes of its\n" +
-			"cluster join by themselves, within seconds of their agent's start: invitations for them lie in\n" +
-			"/etc/pve/priv/trinas, which only root may read (pve.dir in trinas.toml(5)).",
-		Args: cobra.NoArgs,
+		Short: "Create a cluster with this node as its first member",
+		Long: `Creates a cluster with this node as its first member, and prints the command that joins the next
+node. The agent must be running, with an empty data directory.
+
+On Proxmox the other nodes of the Proxmox cluster join automatically, seconds after their agents
+start. Their invitations are in /etc/pve/priv/trinas, which only root can read. See pve.dir in
+trinas.toml(5).`,
+		Example: `  trinas init --name office`,
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client := c.client()
 			defer client.Close()
@@ -38,17 +41,23 @@ func (c *cli) joinCommand() *cobra.Command {
 	var witness bool
 	cmd := &cobra.Command{
 		Use:   "join ADDRESS --token TOKEN",
-		Short: "Make this node a member of an existing cluster",
-		Long: "Makes this node a member of the cluster that the node at ADDRESS (host or host:port) belongs to. The\n" +
-			"token comes from trinas init or trinas token there. The agent must be running, with an empty data\n" +
-			"directory. A join that fails or is interrupted leaves nothing behind: once its cause is mended, type\n" +
-			"it again; the token stays good until its hour is over or a node has arrived by it.\n\n" +
-			"What is on a command line is seen by every user of this machine while it runs, and kept by the shell.\n" +
-			"--token-file keeps the token out of it: the file holds the token, or the line that trinas token prints.\n\n" +
-			"With --witness this machine only votes, so that either of two nodes with data can go on without the other.\n" +
-			"It gets no guests' data and serves none: see trinas-witness(7).",
-		Example: "  trinas join 192.0.2.1 --token-file -\n  ssh root@192.0.2.1 trinas token | trinas join 192.0.2.1 --token-file -",
-		Args:    cobra.ExactArgs(1),
+		Short: "Join this node to an existing cluster",
+		Long: `Joins this node to the cluster of the node at ADDRESS (host or host:port). Get the token from
+"trinas init" or "trinas token" on a member. The agent must be running, with an empty data
+directory.
+
+A join that fails or is interrupted leaves nothing behind. Fix the cause and run it again: the token
+stays valid for its hour, or until a node has joined with it.
+
+Every user of this machine can see a command line, and the shell keeps it in its history. Use
+--token-file to keep the token out of it. The file holds the token, or the whole line that "trinas
+token" prints.
+
+With --witness this machine only votes, so that either of two data nodes can continue without the
+other. It stores and serves no guest data. See trinas-witness(7).`,
+		Example: `  trinas join 192.0.2.1 --token-file -
+  ssh root@192.0.2.1 trinas token | trinas join 192.0.2.1 --token-file -`,
+		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if tokenFile != "" {
 				var err error
@@ -82,9 +91,11 @@ func (c *cli) joinCommand() *cobra.Command {
 func (c *cli) tokenCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "token",
-		Short: "Make a token that lets one more node join",
-		Long:  "Makes a token that lets one more node join the cluster: once, within an hour.",
-		Args:  cobra.NoArgs,
+		Short: "Create a token that lets one node join",
+		Long: `Creates a token that lets one node join the cluster within an hour, and prints the command to run on
+that node.`,
+		Example: `  trinas token`,
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client := c.client()
 			defer client.Close()

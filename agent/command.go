@@ -39,11 +39,20 @@ func newCommand(out, errOut io.Writer) *cobra.Command {
 	c := &cli{out: newScreen(out), errOut: newScreen(errOut)}
 	root := &cobra.Command{
 		Use:   "trinas",
-		Short: "Replicated NFS storage on the nodes of a cluster",
-		Long: "Replicated NFS storage on the nodes of a cluster.\n\n" +
-			"What is not printable in a name or a reason is shown by its code, such as \\x1b. With --json texts are exact. JSON\n" +
-			"has no bytes that are not UTF-8: a file's name with such bytes has them there as %XX, % as %25, and one more slash\n" +
-			"before it (images/100//a%FF.raw). Commands that take files' names take it like that.",
+		Short: "Replicated storage for small Proxmox VE clusters",
+		Long: `trinas keeps volumes on the disks of several nodes, and serves them on every node over NFS and NBD.
+A write is acknowledged once a majority of the volume's nodes has it on disk.
+
+To set up a cluster, run "trinas init" on the first node, "trinas join" on the others, and then
+"trinas volume create". "trinas health" says whether all is well. The manual is in
+/usr/share/doc/trinas.
+
+Unprintable characters in names are shown as escapes, such as \x1b. JSON output has the exact text.
+There, a file name that is not UTF-8 is percent-encoded and marked with a double slash
+(images/100//a%FF.raw). Commands accept that form too.`,
+		Example: `  trinas init --name office
+  trinas volume create vms
+  trinas status`,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		Args:          cobra.NoArgs,
@@ -77,9 +86,10 @@ func (c *cli) print(what shown) error {
 
 func (c *cli) versionCommand() *cobra.Command {
 	return &cobra.Command{
-		Use:   "version",
-		Short: "Print this program's version",
-		Args:  cobra.NoArgs,
+		Use:     "version",
+		Short:   "Print the version of this program",
+		Example: `  trinas version`,
+		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			v := versionText()
 			return c.print(say(map[string]string{"version": v, "go": runtime.Version()}, "trinas %s (%s)\n", v, runtime.Version()))

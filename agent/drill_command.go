@@ -30,17 +30,22 @@ func (c *cli) drillCommand() *cobra.Command {
 	}
 	cmd := &cobra.Command{
 		Use:   "drill " + strings.Join(kinds, "|") + " VOLUME",
-		Short: "Lose a node on purpose, and measure what guests feel",
-		Long: "Strikes every node that keeps VOLUME, one after the other, and tells how long it took until another primary\n" +
-			"had acknowledged a write, how long I/O paused on each node, when all replicas were UpToDate again, and that\n" +
-			"no acknowledged write was lost:\n\n" +
-			drillsText() +
-			"\nA probe on every node writes and reads small blocks all the while, through that node's own NFS server. Nothing\n" +
-			"is struck while a replica is not UpToDate, and one drill runs at a time. When this command ends early the\n" +
-			"agents clean up by themselves, within " + drill.LeaseTime.String() + ". The exit status is 1 when anything was lost.\n" +
-			"With --guest, on a node of Proxmox, a guest is pinged meanwhile (fping, or ping).",
-		Example: "  trinas drill handover vms\n  trinas drill kill vms --rounds 10 --yes --markdown >kill.md\n" +
-			"  trinas drill handover vms --guest 100",
+		Short: "Inject a node failure, and measure its effect on guests",
+		Long: `Injects a fault into each node of VOLUME in turn. It reports how long it took until a new primary
+acknowledged a write, how long I/O paused on each node, when all replicas were UpToDate again, and
+whether an acknowledged write was lost. The faults are:
+
+` + drillsText() + `
+
+A probe on every node writes and reads small blocks throughout, through that node's NFS server. No
+fault is injected while a replica is not UpToDate, and only one drill runs at a time. If this
+command ends early, the agents clean up within ` + drill.LeaseTime.String() + `. The exit status is 1 if
+anything was lost.
+
+With --guest, on a Proxmox node, it also pings a guest (with fping or ping).`,
+		Example: `  trinas drill handover vms
+  trinas drill kill vms --rounds 10 --yes --markdown >kill.md
+  trinas drill handover vms --guest 100`,
 		Args: cobra.ExactArgs(2),
 		ValidArgsFunction: func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 			if len(args) == 0 {
@@ -53,21 +58,21 @@ func (c *cli) drillCommand() *cobra.Command {
 		},
 	}
 	flags := cmd.Flags()
-	flags.IntVar(&f.rounds, "rounds", 3, "`times` that each node is struck")
+	flags.IntVar(&f.rounds, "rounds", 3, "`number` of faults for each node")
 	flags.BoolVar(&f.markdown, "markdown", false, "print the report as Markdown")
-	flags.IntVar(&f.guest.ID, "guest", 0, "also ping the guest of Proxmox with this `VMID`; in a handover drill it moves along (qm migrate)")
+	flags.IntVar(&f.guest.ID, "guest", 0, "also ping the Proxmox guest with this `VMID`; a handover drill migrates it too (qm migrate)")
 	flags.StringVar(&f.guest.Address, "guest-address", "", "`address` of the guest (default: what its guest agent says)")
 	flags.BoolVar(&f.guest.HA, "guest-ha", false, "move the guest by Proxmox HA (ha-manager relocate: stop and start) instead")
-	flags.BoolVar(&f.yes, "yes", false, "do it, without asking")
+	flags.BoolVar(&f.yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }
 
 func drillsText() string {
 	var b strings.Builder
 	for _, k := range drill.Kinds() {
-		fmt.Fprintf(&b, "%s: %s.\n", k, k.Does())
+		fmt.Fprintf(&b, "- %s: %s.\n", k, k.Does())
 	}
-	return b.String()
+	return strings.TrimSuffix(b.String(), "\n")
 }
 
 func (f *drillFlags) run(ctx context.Context, plan drill.Plan) error {

@@ -27,13 +27,16 @@ func (c *cli) eventsCommand() *cobra.Command {
 	var since string
 	cmd := &cobra.Command{
 		Use:   "events",
-		Short: "Show what has happened in the cluster",
-		Long: "Shows what the agents of all nodes have noticed, in one list in order of time, the newest last: new primaries,\n" +
-			"hand-overs, resyncs, failures, nodes that come and go, with how long it took or lasted. What several nodes\n" +
-			"tell of the same thing is one line, with the nodes that told it. Times are the nodes' own clocks'. A node that\n" +
-			"does not answer is named. trinas-events(7) explains each event.",
-		Example: "  trinas events --since 1h\n  trinas events --follow\n  trinas events --since 2026-11-24T08:00:00+01:00 --json",
-		Args:    cobra.NoArgs,
+		Short: "Show the cluster's recent events",
+		Long: `Shows the events of all nodes in one list, the newest last: new primaries, hand-overs, resyncs,
+failures, and nodes that leave or return. Where it applies, an event shows how long it lasted.
+
+An event that several nodes report is shown once, with their names. Times come from each node's own
+clock. Nodes that do not answer are named. "man 7 trinas-events" explains each event.`,
+		Example: `  trinas events --since 1h
+  trinas events --follow
+  trinas events --since 2026-11-24T08:00:00+01:00 --json`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			from, err := sinceTime(since, time.Now())
 			if err != nil {
@@ -55,8 +58,8 @@ func (c *cli) eventsCommand() *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "go on showing what happens, until interrupted; with --json a line each")
-	cmd.Flags().StringVar(&since, "since", "24h", "show what has happened since this `time`: so long ago (90s, 2h), or RFC 3339")
+	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "keep showing new events until interrupted; with --json, one per line")
+	cmd.Flags().StringVar(&since, "since", "24h", "show events since this `time`: an age (90s, 2h), or RFC 3339")
 	return cmd
 }
 

@@ -22,7 +22,10 @@ func (c *cli) haCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ha",
 		Short: "Show where HA guests can run, and check the settings of Proxmox HA",
-		Args:  cobra.NoArgs, RunE: help,
+		Example: `  trinas ha status
+  trinas ha advise`,
+		Args: cobra.NoArgs,
+		RunE: help,
 	}
 	cmd.PersistentFlags().StringVar(&configPath, "config", config.Path, "configuration `file`")
 	read := func(cmd *cobra.Command) (ha.Cluster, replica.Status, error) {
@@ -66,13 +69,15 @@ type haReader func(cmd *cobra.Command) (ha.Cluster, replica.Status, error)
 func (c *cli) haStatus(read haReader) *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
-		Short: "Show each HA guest on trinas: its state, and which nodes could take it now",
-		Long: "Shows every guest that Proxmox HA manages and that has a disk on a storage of type trinas: the node it " +
-			"is on, its state, where the primaries of its volumes are, and which nodes could take it now. Below " +
-			"stands why the other nodes could not: what HA thinks of them, strict rules, storages that are " +
-			"limited to some nodes, and the state of their agents as this node sees it. The first line says so when HA is disarmed.",
-		Example: "  trinas ha status\n  trinas ha status --json | jq '.[] | select(.state == \"error\") | .sid'",
-		Args:    cobra.NoArgs,
+		Short: "Show each HA guest on trinas, and the nodes that could run it now",
+		Long: `Lists the guests that Proxmox HA manages and that have a disk on a trinas storage. For each it shows
+the node, the HA state, the primaries of its volumes, and the nodes that could run it now.
+
+Below the list it says why other nodes could not: their HA state, strict rules, storages that are
+limited to some nodes, or the state of their agents. The first line says if HA is disarmed.`,
+		Example: `  trinas ha status
+  trinas ha status --json | jq '.[] | select(.state == "error") | .sid'`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cluster, st, err := read(cmd)
 			if err != nil {
@@ -136,14 +141,17 @@ func haTable(guests []ha.Guest) string {
 func (c *cli) haAdvise(read haReader) *cobra.Command {
 	return &cobra.Command{
 		Use:   "advise",
-		Short: "Check the settings of Proxmox HA that matter to guests on trinas",
-		Long: "Checks what makes HA bring guests on trinas up again soonest, and says by which command it is set:\n\n" +
-			"shutdown_policy=migrate moves a node's guests away before it is shut down or rebooted;\n" +
-			"max_restart=0 and max_relocate=2 have a guest that cannot start on one node tried on the next at once;\n" +
-			"where a volume is on some of the nodes only, a node affinity rule keeps its guests on these.\n\n" +
-			"A disarmed HA (Proxmox VE 9.2 and later) is named as well, since it starts no guest anywhere.\n\n" +
-			"Nothing is changed. The exit status is 0 when all is well, 1 when something is to be set.",
-		Example: "  trinas ha advise",
+		Short: "Check the settings of Proxmox HA that matter for guests on trinas",
+		Long: `Checks the settings that let HA restart guests on trinas soonest, and prints the command for each
+one that differs:
+
+- shutdown_policy=migrate moves a node's guests away before it shuts down or reboots.
+- max_restart=0 and max_relocate=2 try a guest on the next node at once if it cannot start.
+- A node affinity rule keeps guests on the nodes of a volume that only some nodes have.
+
+It also reports a disarmed HA (Proxmox VE 9.2 and later), which starts no guests. It changes
+nothing. The exit status is 0 if all is well, and 1 if a setting should be changed.`,
+		Example: `  trinas ha advise`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cluster, st, err := read(cmd)

@@ -14,17 +14,27 @@ func (c *cli) healthCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "health",
 		Short: "Say whether the cluster is OK, and what to do if not",
-		Long: "Gives one verdict on the whole cluster, as this node sees it, and each reason with its next step.\n\n" +
-			"CRITICAL means that guests are not served or that their data is at risk. A request has waited for 5 seconds, whatever the\n" +
-			"cause; writes are refused or a volume is full; a volume or the cluster's state has no primary; there are two clusters; a\n" +
-			"ZFS dataset has sync=disabled; or this node's agent does not answer.\n\n" +
-			"WARNING means that guests are served and something needs attention. For example, a node is unreachable, a replica is\n" +
-			"behind, damaged or failed, a file system is 85 % full, a link is faulty or a fallback link is in use, the witness or a\n" +
-			"log is slow, a resync is stuck, or no node may fail. High load is no reason.\n\n" +
-			"The exit status is 0 for OK, 1 for WARNING and 2 for CRITICAL, and the first line is a summary, so the command works as\n" +
-			"a plugin for Nagios, Icinga or Checkmk. In JSON each problem has a stable name, \"check\".",
-		Example: "  trinas health\n  trinas health --json | jq -r '.problems[].check'",
-		Args:    cobra.NoArgs,
+		Long: `Gives one verdict on the whole cluster, as this node sees it, and each reason with its next step.
+
+CRITICAL means that guests are not served, or that their data is at risk:
+
+- A request has waited for 5 seconds, whatever the cause.
+- Writes are refused, or a volume is full.
+- A volume or the cluster's state has no primary, or the cluster has split in two.
+- A ZFS dataset has sync=disabled.
+- This node's agent does not answer, or the node was removed from the cluster.
+
+WARNING means that guests are served and something needs attention. For example, a node is
+unreachable, a replica is behind, damaged or failed, a file system is 85 % full, a link is faulty, a
+fallback link is in use, the witness or a log is slow, a resync is stuck, or there is no redundancy.
+High load is not a reason.
+
+The exit status is 0 for OK, 1 for WARNING and 2 for CRITICAL, and the first line is a summary. So
+the command works as a plugin for Nagios, Icinga or Checkmk. In JSON each problem has a stable name
+in the field "check".`,
+		Example: `  trinas health
+  trinas health --json | jq -r '.problems[].check'`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client := c.client()
 			defer client.Close()

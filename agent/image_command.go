@@ -16,11 +16,17 @@ import (
 func (c *cli) imageCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "image",
-		Short: "Guests' images: snapshots, clones, and which node may write them",
-		Long: "An image that a node has activated is written only from the nodes that have it active. The " +
-			"Proxmox storage plugin does that when a guest starts and stops. Activating an image on a node takes it " +
-			"from nodes that are out of touch, for good: what their guests still write is refused.",
-		Args: cobra.NoArgs, RunE: help,
+		Short: "Manage guests' disk images: snapshots, clones and activation",
+		Long: `An image is a guest's disk: a file in a volume. PATH in these commands is relative to the root of
+the volume.
+
+Once an image is activated, only the nodes where it is active may write it. The Proxmox plugin
+activates an image when its guest starts, and deactivates it when the guest stops. An activation
+fences the image's unreachable writers: whatever their guests still write is refused.`,
+		Example: `  trinas image list vms
+  trinas image snapshot vms before-upgrade images/100/vm-100-disk-0.raw`,
+		Args: cobra.NoArgs,
+		RunE: help,
 	}
 	cmd.AddCommand(c.imageList(), c.imageSnapshot(), c.imageSnapshots(), c.imageRollback(), c.imageDeleteSnapshot(), c.imageClone(),
 		c.imageTrim(), c.imageActivate(), c.imageDeactivate())
@@ -30,8 +36,10 @@ func (c *cli) imageCommand() *cobra.Command {
 func (c *cli) imageList() *cobra.Command {
 	var vmid string
 	cmd := &cobra.Command{
-		Use:               "list VOLUME",
-		Short:             "List a volume's images, and the nodes where each is active",
+		Use:   "list VOLUME",
+		Short: "List a volume's images, and the nodes where each is active",
+		Example: `  trinas image list vms
+  trinas image list vms --guest 100`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -69,10 +77,13 @@ func (c *cli) imageActivate() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "activate VOLUME PATH",
 		Short: "Let this node write an image, and fence its unreachable writers",
-		Long: "Lets this node write the image at PATH, which counts from the volume's root, such as " +
-			"images/100/vm-100-disk-0.raw, or as trinas image list --json has it. Nodes where it is active stay writers if their agents have answered " +
-			"the volume's primary within 10 s; others are refused from then on, until they activate it again. If a writer has only just fallen silent, " +
-			"the command may wait up to 10 s for it.",
+		Long: `Lets this node write the image at PATH. PATH is relative to the root of the volume, as "trinas image
+list --json" shows it.
+
+Other nodes where the image is active keep it if their agents have answered the volume's primary
+within 10 seconds. All others are fenced until they activate it again. If a writer has only just
+become unreachable, the command may wait up to 10 seconds for it.`,
+		Example:           `  trinas image activate vms images/100/vm-100-disk-0.raw`,
 		Args:              cobra.ExactArgs(2),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -91,9 +102,11 @@ func (c *cli) imageActivate() *cobra.Command {
 func (c *cli) imageDeactivate() *cobra.Command {
 	return &cobra.Command{
 		Use:   "deactivate VOLUME PATH",
-		Short: "This node no longer writes an image",
-		Long: "Ends this node's right to write the image at PATH. If a process here has it open for writing over NBD, " +
-			"the command names it and returns, and the image is deactivated when the last such process has closed it.",
+		Short: "End this node's right to write an image",
+		Long: `Ends this node's right to write the image at PATH. If a local process has the image open for writing
+over NBD, the command names it and returns. The image is then deactivated when the last such process
+closes it.`,
+		Example:           `  trinas image deactivate vms images/100/vm-100-disk-0.raw`,
 		Args:              cobra.ExactArgs(2),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -15,7 +15,13 @@ import (
 )
 
 func (c *cli) keysCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "keys", Short: "List and renew the cluster's keys", Args: cobra.NoArgs, RunE: help}
+	cmd := &cobra.Command{
+		Use:     "keys",
+		Short:   "List and renew the cluster's keys",
+		Example: `  trinas keys list`,
+		Args:    cobra.NoArgs,
+		RunE:    help,
+	}
 	cmd.AddCommand(c.keysList(), c.keysRenew())
 	return cmd
 }
@@ -24,9 +30,11 @@ func (c *cli) keysList() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list",
 		Short: "List the nodes' certificates",
-		Long: "Lists the nodes' certificates, and whether they are by the cluster's present keys. Everything is renewed by itself, years before its\n" +
-			"end; a node that was off for longer than that comes back all the same.",
-		Args: cobra.NoArgs,
+		Long: `Lists the nodes' certificates, and whether the cluster's current key has signed them. Keys and
+certificates are renewed automatically, years before they expire. A node that was off for longer
+than that can still return.`,
+		Example: `  trinas keys list`,
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client := c.client()
 			defer client.Close()
@@ -63,12 +71,15 @@ func keysTable(keys replica.Keys) string {
 func (c *cli) keysRenew() *cobra.Command {
 	return &cobra.Command{
 		Use:   "renew",
-		Short: "Give the cluster new keys, so that copies of the old ones are worth nothing",
-		Long: "Gives the cluster new keys while guests run. Every node has a copy of them, and with one that was stolen or sold somebody can pose as a\n" +
-			"node to others that join. Take that node out of the cluster first (trinas node remove, which then renews the keys by itself):\n" +
-			"who is a member gets the new ones. Nodes that are off get theirs when they are back. Tokens that were not used yet are void.\n" +
-			"All nodes must be of a version that knows this command.",
-		Args: cobra.NoArgs,
+		Short: "Replace the cluster's keys, and revoke the old ones",
+		Long: `Replaces the cluster's keys while guests keep running. Every data node has a copy of them, so
+someone with a stolen or sold node could impersonate a member to a node that joins.
+
+Remove such a node first, because every member gets the new keys. "trinas node remove" renews the
+keys automatically. Nodes that are off get the new keys when they return. Unused tokens become
+invalid. All nodes must run a version that has this command.`,
+		Example: `  trinas keys renew`,
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client := c.client()
 			defer client.Close()

@@ -16,17 +16,21 @@ func (c *cli) loadCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "load",
 		Short: "Show the load of all nodes, or of their guests",
-		Long: "Shows the load of all nodes, as measured within the last seconds: I/O delay (the share of time in which\n" +
-			"processors waited for a disk), CPU, load average over 1, 5 and 15 minutes, memory, capacity of the data\n" +
-			"directory's file system, network in and out; then the log's disk (how busy it is) and the agent's own\n" +
-			"writes of the log (what 99 of 100 did not exceed), and pressure: the share of time in which something\n" +
-			"waited for a disk. A node that does not answer is shown with its last figures and their age.\n\n" +
-			"With --guests, each of Proxmox's guests: CPU of the processors that it may use, memory, network as the\n" +
-			"guest sees it, and the I/O on each of its images through its node's agent.",
-		Example: "  trinas load --watch\n" +
-			"  trinas load --guests\n" +
-			"  trinas load --json --history 10m | jq '.nodes[0].history.values.cpu_percent'\n" +
-			"  trinas load --json | jq '.nodes[] | {node, cpu: .load.cpu_percent}'",
+		Long: `Shows each node's load over the last few seconds:
+
+- I/O delay (the share of time that CPUs waited for a disk), CPU use and load averages.
+- Memory, how full the data directory's file system is, and network traffic.
+- How busy the log's disk is, and the 99th percentile of the log's write latency.
+- I/O pressure: the share of time in which some task waited for a disk.
+
+A node that does not answer is shown with its last values and their age.
+
+With --guests it lists Proxmox's guests instead: the use of their own CPUs, memory, network traffic
+as the guest sees it, and the I/O on each image.`,
+		Example: `  trinas load --watch
+  trinas load --guests
+  trinas load --json --history 10m | jq '.nodes[0].history.values.cpu_percent'
+  trinas load --json | jq '.nodes[] | {node, cpu: .load.cpu_percent}'`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client := c.client()
@@ -55,8 +59,8 @@ func (c *cli) loadCommand() *cobra.Command {
 			return c.print(what)
 		},
 	}
-	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "show it again every second, with sparklines of the last ten minutes, until interrupted")
+	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "refresh every second, with sparklines of the last ten minutes")
 	cmd.Flags().BoolVarP(&guests, "guests", "g", false, "show the guests")
-	cmd.Flags().DurationVar(&history, "history", 0, "with --json: so much of the past, too, an hour at most")
+	cmd.Flags().DurationVar(&history, "history", 0, "with --json: include this much history, at most an hour")
 	return cmd
 }

@@ -122,7 +122,7 @@ func (d *daemon) enter(ctx context.Context, name string, makeIdentity func(repli
 		st := node.Status(ctx)
 		return nil, &control.Error{
 			Text: fmt.Sprintf("this node belongs to cluster %s already, as %s", st.Cluster.Name, st.Node.Name),
-			Hint: "another cluster needs an empty data directory: set data_dir, or stop the agent and see trinas wipe",
+			Hint: "another cluster needs an empty data directory: set data_dir, or see trinas wipe --help",
 		}
 	}
 	d.mu.Lock()

@@ -19,9 +19,10 @@ func (c *cli) volumeMove() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "move VOLUME FROM [TO]",
 		Short: "Move a volume's replica from one node to another",
-		Long: "Moves the replica of VOLUME on node FROM to node TO, or to the node with the fewest. The new replica is brought up to " +
-			"date first; the volume serves all the while.",
-		Args: cobra.RangeArgs(2, 3),
+		Long: `Moves the replica of VOLUME from node FROM to node TO. Without TO, trinas chooses a healthy node
+with much free space. The new replica is synchronized first, and the volume stays in service.`,
+		Example: `  trinas volume move vms n1 n4`,
+		Args:    cobra.RangeArgs(2, 3),
 		ValidArgsFunction: func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 			if len(args) == 0 || len(args) > 2 {
 				return c.completeVolume(cmd, args, prefix)
@@ -47,7 +48,7 @@ func (c *cli) volumeMove() *cobra.Command {
 				})
 		},
 	}
-	cmd.Flags().BoolVar(&wait, "wait", true, "wait until it is done, and show how far it is")
+	cmd.Flags().BoolVar(&wait, "wait", true, "wait for the end, and show progress")
 	return cmd
 }
 

@@ -14,7 +14,14 @@ import (
 )
 
 func (c *cli) nodeCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "node", Short: "List, find, remove and replace nodes, and go on without lost ones", Args: cobra.NoArgs, RunE: help}
+	cmd := &cobra.Command{
+		Use:   "node",
+		Short: "List, remove and replace nodes, and recover from lost ones",
+		Example: `  trinas node list
+  trinas node ok-to-stop --wait`,
+		Args: cobra.NoArgs,
+		RunE: help,
+	}
 	cmd.AddCommand(c.nodeList(), c.nodeOKToStop(), c.nodeAddress(), c.nodeRemove(), c.nodeReplace(), c.nodeSurvive())
 	return cmd
 }
@@ -23,10 +30,14 @@ func (c *cli) nodeList() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list",
 		Short: "List the nodes",
-		Long: "Lists the nodes. Health is Healthy, Degraded (a node serves, but not as it should: a replica has failed or is\n" +
-			"being brought up to date, or its machine is at its limits) or Unfit (it should be given nothing: its log has failed\n" +
-			"or is slow, its data directory is full, or it cannot be reached); below it says why.",
-		Args: cobra.NoArgs,
+		Long: `Lists the nodes with their health. The reasons follow below the table.
+
+- Healthy: nothing is wrong.
+- Degraded: the node serves, but a replica has failed or is resyncing, or the machine is overloaded.
+- Unfit: the node should get no new work. Its log has failed or is slow, its data directory is full,
+  or it is unreachable.`,
+		Example: `  trinas node list`,
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client := c.client()
 			defer client.Close()
@@ -92,10 +103,15 @@ func (c *cli) nodeRemove() *cobra.Command {
 	var wait bool
 	cmd := &cobra.Command{
 		Use:   "remove NODE",
-		Short: "Move a node's replicas elsewhere and take it out of the cluster",
-		Long: "Moves the replicas of NODE to other nodes and takes it out of the cluster. NODE may be dead: its replicas " +
-			"are made anew from the others. Then the cluster gets new keys, since NODE has a copy of the former ones: see trinas keys renew, which " +
-			"is to be typed where this does not wait. Its own data directory stays: delete it there by trinas wipe.",
+		Short: "Move a node's replicas elsewhere and remove it from the cluster",
+		Long: `Moves the replicas of NODE to other nodes and removes it from the cluster. NODE may be dead: its
+replicas are then rebuilt from the others.
+
+The cluster's keys are renewed afterwards, because NODE has a copy of them. With --wait=false, run
+"trinas keys renew" yourself once NODE has left.
+
+NODE keeps its data directory. Run "trinas wipe" there to delete it.`,
+		Example:           `  trinas node remove n3`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -115,17 +131,23 @@ func (c *cli) nodeRemove() *cobra.Command {
 			return err
 		},
 	}
-	cmd.Flags().BoolVar(&wait, "wait", true, "wait until it is done, and show how far it is")
+	cmd.Flags().BoolVar(&wait, "wait", true, "wait for the end, and show progress")
 	return cmd
 }
 
 func (c *cli) nodeReplace() *cobra.Command {
 	return &cobra.Command{
 		Use:   "replace NODE",
-		Short: "Print the line with which a new node takes the place of another",
-		Long: "Prints the command to be typed on a new node that takes the place of NODE, within an hour. The new one may have " +
-			"the same name and address. When it has joined it gets NODE's replicas, and NODE leaves the cluster. If NODE was stolen, or its disks leave " +
-			"your hands: trinas keys renew, after that.\n\nWith --witness at the end of that line the new node is a witness, and without it keeps data, whichever NODE was.",
+		Short: "Print the command that joins a new node in place of another",
+		Long: `Prints the command that joins a new node in place of NODE. Run it on the new node within an hour.
+The new node may have the same name and address. When it has joined, it gets the replicas of NODE,
+and NODE leaves the cluster.
+
+If NODE was stolen, or you give its disks away, run "trinas keys renew" afterwards.
+
+With --witness at the end of the printed command the new node is a witness. Without it, it stores
+data, whatever NODE did.`,
+		Example:           `  trinas node replace n3`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeNode,
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -20,12 +20,14 @@ func (c *cli) nodeOKToStop() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ok-to-stop [NODE]",
 		Short: "Say whether a node can stop now without blocking a volume",
-		Long: "Says whether NODE, by default this one, can stop now. It can if each of its volumes, and the cluster's state, keeps a\n" +
-			"majority of nodes that answer, are UpToDate and reach each other. The node's own guests are not considered: migrate\n" +
-			"them first. The answer holds for this moment and for one node, so stop one at a time.\n\n" +
-			"The exit status is 0 if the node can stop, 2 if it cannot, and 1 if the agent does not answer. --wait gives up only\n" +
-			"where waiting cannot help, as for a volume with one replica.",
-		Example:           "  trinas node ok-to-stop --wait && reboot",
+		Long: `Says whether NODE, by default this one, can stop now. It can if each of its volumes, and the
+cluster's state, keeps a majority of nodes that answer, are UpToDate and reach each other. The
+node's own guests are not considered: migrate them first. The answer holds for this moment and for
+one node, so stop one at a time.
+
+The exit status is 0 if the node can stop, 2 if it cannot, and 1 if the agent does not answer.
+--wait gives up only if waiting cannot help, as for a volume with one replica.`,
+		Example:           `  trinas node ok-to-stop --wait && reboot`,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: c.completeNode,
 		RunE: func(cmd *cobra.Command, args []string) error {

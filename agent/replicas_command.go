@@ -16,11 +16,17 @@ func (c *cli) volumeReplicas() *cobra.Command {
 	var wait bool
 	cmd := &cobra.Command{
 		Use:   "replicas VOLUME NUMBER",
-		Short: "Change how many nodes keep a volume",
-		Long: "Has NUMBER nodes keep VOLUME: 3, or 2 and the witness, or 1 or 5. New replicas are copied from those that are there, on the nodes with the most room, and those " +
-			"that are given up are removed; the volume serves all the while. With 3 or 2 one node may be lost, with 5 two, with 1 none.\n\n" +
-			"A volume that was made without --replicas while the cluster had fewer than three nodes gets three, or two and the witness, by itself.",
-		Args: cobra.ExactArgs(2),
+		Short: "Change a volume's number of replicas",
+		Long: `Sets the number of nodes that store VOLUME: 1, 3 or 5, or 2 with the witness. With 3 or 2 the volume
+tolerates one node failure, with 5 two, and with 1 none.
+
+New replicas go to the nodes with the most free space, and surplus ones are deleted. The volume
+stays in service.
+
+A volume that was created without --replicas in a cluster of fewer than three nodes gets its
+replicas automatically when nodes join.`,
+		Example: `  trinas volume replicas vms 3`,
+		Args:    cobra.ExactArgs(2),
 		ValidArgsFunction: func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 			if len(args) == 1 {
 				return []string{"1", "2", "3", "5"}, cobra.ShellCompDirectiveNoFileComp
@@ -39,7 +45,7 @@ func (c *cli) volumeReplicas() *cobra.Command {
 				func(st replica.Status) (bool, string) { return replicasOf(st, args[0], count) })
 		},
 	}
-	cmd.Flags().BoolVar(&wait, "wait", true, "wait until it is done, and show how far it is")
+	cmd.Flags().BoolVar(&wait, "wait", true, "wait for the end, and show progress")
 	return cmd
 }
 

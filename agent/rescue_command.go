@@ -24,10 +24,14 @@ func (c *cli) rescueCommand() *cobra.Command {
 	f := &rescueFlags{cli: c}
 	cmd := &cobra.Command{
 		Use:   "rescue",
-		Short: "Read a stopped node's data directory, without cluster or agent",
-		Long: "Reads the data directory of a node whose agent is stopped. The directory is never changed, and may\n" +
-			"be on a disk that is mounted read-only. Shown is what the node knew to be committed, and later log\n" +
-			"entries as far as it may have applied them. A node that was behind may hold less than the cluster had.",
+		Short: "Read a stopped node's data without a cluster or an agent",
+		Long: `Reads the data directory of a node whose agent is stopped. The directory is never changed, and may
+be mounted read-only.
+
+You see the writes that the node knew to be committed, and later log entries that it may have
+applied. A node that was behind may have less than the cluster had.`,
+		Example: `  trinas rescue list /var/lib/trinas
+  trinas rescue copy /var/lib/trinas vms/images/100 /mnt/backup`,
 		Args: cobra.NoArgs,
 		RunE: help,
 	}
@@ -88,8 +92,10 @@ func (f *rescueFlags) warnUncommitted(v *rescue.Volume) {
 func (f *rescueFlags) listCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list DATADIR [VOLUME[/PATH]]",
-		Short: "List the volumes of a data directory, or files of a volume",
-		Args:  cobra.RangeArgs(1, 2),
+		Short: "List the volumes in a data directory, or the files in a volume",
+		Example: `  trinas rescue list /var/lib/trinas
+  trinas rescue list /var/lib/trinas vms/images/100`,
+		Args: cobra.RangeArgs(1, 2),
 		RunE: func(_ *cobra.Command, args []string) error {
 			s, err := f.open(args[0])
 			if err != nil {
@@ -180,14 +186,17 @@ func (f *rescueFlags) copyCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "copy DATADIR VOLUME[/PATH] DEST",
 		Short: "Copy a file or a directory out of a data directory",
-		Long: "Copies a file, or a directory with everything in it, to DEST; into it when DEST is a directory.\n" +
-			"Zeros become holes. Mode, times and, for root, owners are kept. Nothing is overwritten. No\n" +
-			"symbolic link may lead to DEST: an earlier copy may have made it, to where a user of the volume wanted.\n\n" +
-			"A file that cannot be read whole does not hinder the others: what can be read of it gets a name that ends\n" +
-			"in " + rescue.DamagedSuffix + ", with zeros for the rest. Bytes that do not match their checksums, and the files\n" +
-			"of a replica whose resync is unfinished, are copied as they are. In all these cases the command names the\n" +
-			"files and their byte ranges, and the exit status is not 0.",
-		Args: cobra.ExactArgs(3),
+		Long: `Copies a file, or a directory with all its content, to DEST. If DEST is a directory, the copy goes
+into it. Zeros become holes. Modes and times are kept, and for root also owners. Nothing is
+overwritten. The path to DEST must not contain a symbolic link, because an earlier copy may have
+brought one that a user of the volume chose.
+
+A damaged file does not stop the copy. If only part of it can be read, that part is saved under a
+name that ends in .damaged, with zeros for the rest. Data with a wrong checksum, and the files of a
+replica with an unfinished resync, are copied as they are. In all these cases the command lists the
+files and byte ranges, and the exit status is not 0.`,
+		Example: `  trinas rescue copy /var/lib/trinas vms/images/100/vm-100-disk-0.raw /mnt/backup`,
+		Args:    cobra.ExactArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, err := f.open(args[0])
 			if err != nil {
@@ -285,9 +294,11 @@ func (f *rescueFlags) serveCommand() *cobra.Command {
 	var listen string
 	var anyPort bool
 	cmd := &cobra.Command{
-		Use:   "serve DATADIR",
-		Short: "Serve a data directory read-only over NFS, until a signal",
-		Args:  cobra.ExactArgs(1),
+		Use:     "serve DATADIR",
+		Short:   "Serve a data directory read-only over NFS",
+		Long:    `Serves the volumes in a data directory read-only over NFS, until it is interrupted.`,
+		Example: `  trinas rescue serve /var/lib/trinas`,
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, err := f.open(args[0])
 			if err != nil {

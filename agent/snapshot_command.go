@@ -17,10 +17,17 @@ func (c *cli) imageSnapshots() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "snapshots VOLUME [PATH]",
 		Short: "List the snapshots of a volume's images, or of one image",
-		Long: "Lists snapshots, the oldest first. USED is what a snapshot has, shared with others or not; with --held, HELD is what " +
-			"its deletion would free. Snapshots outlive their image: one that was removed by mistake can be cloned from them. " +
-			"If several images have had the same path and a snapshot of the same name, the earlier ones are listed as PATH#NUMBER. " +
-			"trinas image clone and delete-snapshot take that as PATH; NUMBER is the field file of --json.",
+		Long: `Lists snapshots, the oldest first. USED is all the data of a snapshot, shared or not. With --held,
+HELD is the space that deleting it would free.
+
+A snapshot survives the removal of its image, so an image that was removed by mistake can be cloned
+from it. Proxmox is the exception: when it removes a disk, it deletes all snapshots of that disk.
+
+If several images have had the same path and a snapshot of the same name, the earlier ones are
+listed as PATH#NUMBER. "trinas image clone" and "trinas image delete-snapshot" accept that as PATH.
+NUMBER is the field "file" in JSON.`,
+		Example: `  trinas image snapshots vms
+  trinas image snapshots vms images/100/vm-100-disk-0.raw --held`,
 		Args:              cobra.RangeArgs(1, 2),
 		ValidArgsFunction: c.completeImages(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -37,7 +44,7 @@ func (c *cli) imageSnapshots() *cobra.Command {
 			return c.print(show(list, snapshotTable))
 		},
 	}
-	cmd.Flags().BoolVar(&held, "held", false, "say what the deletion of each would give back, which takes some milliseconds for each GiB")
+	cmd.Flags().BoolVar(&held, "held", false, "show the space that deleting each would free; takes a few milliseconds per GiB")
 	return cmd
 }
 
@@ -65,10 +72,14 @@ func snapshotTable(list []replica.Snapshot) string {
 func (c *cli) imageSnapshot() *cobra.Command {
 	return &cobra.Command{
 		Use:   "snapshot VOLUME NAME PATH...",
-		Short: "Keep what images hold now, at once and at any size",
-		Long: "Keeps what the images hold at this moment under NAME; of several images, such as the disks of one guest, it is the same moment. " +
-			"It takes some milliseconds whatever their size, and room only for what is changed later. A guest that runs goes on: its disks " +
-			"are as after a power cut then, unless its file systems were frozen before (qm guest cmd ID fsfreeze-freeze).",
+		Short: "Take a snapshot of images",
+		Long: `Takes the snapshot NAME of one or more images. All of them are captured at the same moment, so name
+all disks of a guest together. It takes milliseconds at any size, and uses space only for blocks
+that change later.
+
+The guest keeps running. The snapshot is crash-consistent, as after a power failure, unless you
+freeze the guest's file systems first (qm guest cmd ID fsfreeze-freeze).`,
+		Example:           `  trinas image snapshot vms before-upgrade images/100/vm-100-disk-{0,1}.raw`,
 		Args:              cobra.MinimumNArgs(3),
 		ValidArgsFunction: c.completeImages(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -85,9 +96,11 @@ func (c *cli) imageSnapshot() *cobra.Command {
 func (c *cli) imageRollback() *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
-		Use:               "rollback VOLUME NAME PATH...",
-		Short:             "Have images become what they were at a snapshot",
-		Long:              "Has the images become what they were at the snapshot NAME, at once. What they hold now is lost. Refused while a guest uses one of them.",
+		Use:   "rollback VOLUME NAME PATH...",
+		Short: "Roll images back to a snapshot",
+		Long: `Rolls the images back to the snapshot NAME. Everything written since is lost. The command is refused
+while one of the images is active: stop its guest first.`,
+		Example:           `  trinas image rollback vms before-upgrade images/100/vm-100-disk-0.raw --yes`,
 		Args:              cobra.MinimumNArgs(3),
 		ValidArgsFunction: c.completeImages(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -102,15 +115,17 @@ func (c *cli) imageRollback() *cobra.Command {
 			return c.print(say(map[string]any{"rolled_back_to": args[1], "images": args[2:]}, "They are as at snapshot %s.\n", args[1]))
 		},
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "do it, without asking")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }
 
 func (c *cli) imageDeleteSnapshot() *cobra.Command {
 	return &cobra.Command{
-		Use:               "delete-snapshot VOLUME NAME PATH...",
-		Short:             "Delete a snapshot of images",
-		Long:              "Deletes the snapshot NAME of these images, which may be gone. What it alone has comes back as free space by and by.",
+		Use:   "delete-snapshot VOLUME NAME PATH...",
+		Short: "Delete a snapshot of images",
+		Long: `Deletes the snapshot NAME of these images, even if the images were removed. The space that only the
+snapshot used is reclaimed in the background.`,
+		Example:           `  trinas image delete-snapshot vms before-upgrade images/100/vm-100-disk-0.raw`,
 		Args:              cobra.MinimumNArgs(3),
 		ValidArgsFunction: c.completeImages(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -128,9 +143,12 @@ func (c *cli) imageClone() *cobra.Command {
 	var snapshot string
 	cmd := &cobra.Command{
 		Use:   "clone VOLUME PATH NEW",
-		Short: "Make a new image of what another one holds, at once and at any size",
-		Long: "Makes the image NEW, which holds what the one at PATH does now, or did at a snapshot. They share what neither changes; " +
-			"each can be written to and removed without the other.",
+		Short: "Create a copy-on-write clone of an image",
+		Long: `Creates the image NEW with the present content of the image at PATH, or with that of a snapshot. It
+takes milliseconds at any size. The two images share unchanged blocks. Each can be written and
+removed without affecting the other.`,
+		Example: `  trinas image clone vms images/100/vm-100-disk-0.raw images/101/vm-101-disk-0.raw
+  trinas image clone vms images/100/vm-100-disk-0.raw restored.raw --snapshot before-upgrade`,
 		Args:              cobra.ExactArgs(3),
 		ValidArgsFunction: c.completeImages(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -142,7 +160,7 @@ func (c *cli) imageClone() *cobra.Command {
 			return c.print(say(map[string]any{"clone": args[2]}, "Image %s is made.\n", args[2]))
 		},
 	}
-	cmd.Flags().StringVar(&snapshot, "snapshot", "", "the `name` of a snapshot of it to begin from")
+	cmd.Flags().StringVar(&snapshot, "snapshot", "", "clone the snapshot with this `name`")
 	return cmd
 }
 

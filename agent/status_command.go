@@ -12,13 +12,25 @@ func (c *cli) statusCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the cluster, its volumes and their replicas",
-		Long: "Shows the cluster as this node sees it. A replica is UpToDate, SyncTarget (catching up), Outdated\n" +
-			"(not connected), Failed (its disk did not do what it must) or Diskless. Lag is what a replica has\n" +
-			"yet to get of its primary's log. The second line says how many more nodes may fail, whichever they are,\n" +
-			"with guests going on and nothing lost, and why no more may. The verdict of trinas health follows. The links to the other\n" +
-			"nodes are listed if there is a fallback or a faulty one (trinas-network(7)).\n\n" +
-			"The exit status is 2 when guests wait or people have to act, which is when the verdict is CRITICAL. It is 1 when the agent\n" +
-			"does not answer, and else 0.",
+		Long: `Shows the cluster as this node sees it. The second line says how many more node failures the cluster
+tolerates without blocking guests or losing data, and what limits that. The verdict of "trinas
+health" follows. Network links are listed if there is a fallback link or a faulty one; see
+trinas-network(7).
+
+LAG is the part of the primary's log that a replica does not have yet. A replica has one of these
+states:
+
+- UpToDate: it has all acknowledged writes, apart from those in flight.
+- SyncTarget: it is catching up.
+- Outdated: its node is unreachable or out of space.
+- Failed: its disk has failed, or its files are damaged. Its role is then "diskless": the guests on
+  its node are served by the other replicas.
+- Unknown: there is no primary to ask.
+
+The exit status is 2 if guests wait or you have to act, which is when the verdict is CRITICAL. It is
+1 if the agent does not answer, and otherwise 0.`,
+		Example: `  trinas status
+  trinas status --watch`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client := c.client()
@@ -39,6 +51,6 @@ func (c *cli) statusCommand() *cobra.Command {
 			return serves(st)
 		},
 	}
-	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "show it again every second, until interrupted")
+	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "refresh every second until interrupted")
 	return cmd
 }

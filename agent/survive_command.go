@@ -18,21 +18,36 @@ func (c *cli) nodeSurvive() *cobra.Command {
 	var req control.SurvivalRequest
 	cmd := &cobra.Command{
 		Use:   "survive --without NODE,NODE [VOLUME...]",
-		Short: "Go on with this node's data when most nodes are lost for good",
-		Long: "Has this node go on without the nodes that --without names, with what it has itself. It is for when no majority of the nodes will come " +
-			"back, or when their data are not to count: two of three are lost for good; beside a witness, the node is lost that alone had the newest writes; nodes were restored from backups of different moments; or others have gone on without what this node has. " +
-			"The cluster stays the same one for guests, mounts and Proxmox's storages.\n\n" +
-			"It says first what becomes of each volume, and since when writes may be missing here, and asks. What only the nodes left out have is lost to the cluster. " +
-			"A volume whose replica here is not whole, since it was being brought up to date, stands still; name it to go on all the same: some of its files then have " +
-			"bytes of different times, and some read as zeros or not at all.\n\n" +
-			"A guest that continued on a disk which has lost writes would corrupt it. So the active images of these volumes are fenced: their guests get I/O errors " +
-			"until they are stopped and started again. The command lists them.\n\n" +
-			"The nodes left out can never be members again. One that comes back and reaches a member stops, says so, and keeps its data: trinas rescue reads them, and after " +
-			"trinas wipe it can join as a new node. But if several of them start where they reach no member, they form the cluster of before there, and serve what was in it: keep them off, or wipe " +
-			"them. And if they were not lost but only cut off, there are two clusters from now on; trinas status then says so on both sides.\n\n" +
-			"It is refused while this node, or any node that it reaches, can reach one of those nodes, and while a majority is left: then trinas node remove loses nothing. Afterwards let other nodes join (trinas token), " +
-			"which get copies of the volumes.",
-		Args: cobra.ArbitraryArgs,
+		Short: "Force a recovery from this node's data after the majority is lost",
+		Long: `Forces the cluster to continue without the nodes named by --without, from the data on this node.
+Writes that only those nodes have are lost. For guests, mounts and Proxmox it remains the same
+cluster. Use it only in these cases:
+
+- Two of three nodes are permanently lost.
+- In a cluster with a witness, the only node with the newest writes is lost.
+- Nodes were restored from backups taken at different times.
+- The other nodes have continued without writes that this node has, and you want this node's data.
+
+The command first shows what will happen to each volume, and since when writes may be missing. Then
+it asks. A volume whose replica here was in the middle of a resync stays blocked. Name it as VOLUME
+to force it too: some of its files then mix data from different times, read as zeros, or cannot be
+read.
+
+A guest that kept running on a disk which has lost writes would corrupt it. So the active images of
+the recovered volumes are fenced, and the command lists them. Their guests get I/O errors until you
+stop them and start them again.
+
+The excluded nodes can never be members again. One that returns and reaches a member stops, says
+why, and keeps its data. "trinas rescue" can read that data, and after "trinas wipe" the machine can
+join as a new node. But if several excluded nodes start where they reach no member, they form the
+old cluster again and serve its old data: keep them off, or wipe them. If they were only cut off,
+there are now two clusters, and "trinas status" says so on both sides.
+
+The command is refused while any reachable node can reach one of the excluded nodes. It is also
+refused while a majority is left, because "trinas node remove" loses nothing then. After the
+recovery, join new nodes ("trinas token") to restore redundancy.`,
+		Example: `  trinas node survive --without n2,n3`,
+		Args:    cobra.ArbitraryArgs,
 		ValidArgsFunction: func(cmd *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
 			return c.completeVolume(cmd, nil, prefix)
 		},
@@ -62,8 +77,8 @@ func (c *cli) nodeSurvive() *cobra.Command {
 				done.Node, strings.Join(done.Without, ", "), restartText("These images are fenced. Stop their guests and start them again:", done)))
 		},
 	}
-	cmd.Flags().StringSliceVar(&req.Without, "without", nil, "the `nodes` that are left out, for ever")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do it, without asking")
+	cmd.Flags().StringSliceVar(&req.Without, "without", nil, "the `nodes` to exclude permanently")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	_ = cmd.MarkFlagRequired("without") // the flag is there
 	_ = cmd.RegisterFlagCompletionFunc("without", func(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
 		return c.nodeNames(cmd), cobra.ShellCompDirectiveNoFileComp

@@ -23,12 +23,16 @@ type trimmed struct {
 func (c *cli) imageTrim() *cobra.Command {
 	return &cobra.Command{
 		Use:   "trim FOLDER",
-		Short: "Give back the room of what was deleted in a container's disk",
-		Long: "FOLDER is where an image with ext4 is mounted by a loop device, which takes no discard over NFS. This writes zeros over " +
-			"what was deleted there, and these become holes in the volume. On Proxmox pct fstrim does it.\n\n" +
-			"The container may run. For a moment it has only an eighth of its free room, at most 1 GiB; the rest comes back as fast " +
-			"as the zeros are written. Pieces below 64 KiB stay in the image. Where the container is busy, or little is free, a second time may bring more.",
-		Args: cobra.ExactArgs(1),
+		Short: "Reclaim the space of deleted files in a container's disk",
+		Long: `Reclaims unused space in an ext4 image that is mounted at FOLDER through a loop device. A loop
+device cannot discard over NFS. So this command writes zeros over the free space, and the volume
+turns them into holes. On Proxmox, "pct fstrim" runs it.
+
+The container may keep running. For a moment it has only an eighth of its free space, at most 1 GiB.
+The rest returns as the zeros are written. Free ranges below 64 KiB stay in the image. If the
+container is busy or nearly full, a second run may reclaim more.`,
+		Example: `  trinas image trim /var/lib/lxc/101/rootfs`,
+		Args:    cobra.ExactArgs(1),
 		ValidArgsFunction: func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 			return nil, cobra.ShellCompDirectiveFilterDirs
 		},

@@ -17,15 +17,22 @@ func (c *cli) verifyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "verify VOLUME",
 		Short: "Compare a volume's replicas byte for byte, and repair them",
-		Long: "Compares what all replicas of VOLUME have on their disks, file by file, while the volume is in use, and waits " +
-			"for the end. What most replicas have is right. Without --repair what differs is only told; a primary whose own copy " +
-			"is damaged hands over. Where no majority agrees it stays as it is. All replicas must be in touch: otherwise it waits " +
-			"for them.\n\n" +
-			"The bytes are read from the disk, past the kernel's memory. What another program has changed in a file below the data " +
-			"directory is found, and what the disk has lost. Blocks that a file never had are not looked at.\n\n" +
-			"It goes on when this command is interrupted (--stop ends it), and at another primary. Volumes are verified by schedule " +
-			"too: verify.interval in trinas.toml. The exit status is 2 when damage is left.",
-		Example:           "  trinas verify vms\n  trinas verify vms --repair\n  trinas verify vms --status --json",
+		Long: `Compares the data of all replicas of VOLUME while the volume is in use, and waits for the result.
+Other systems call this a scrub. It needs all replicas, and waits for unreachable ones.
+
+The data is read from disk, bypassing the page cache. That finds data that a disk has lost, and
+changes that another program has made in the data directory. Blocks that were never written are
+skipped.
+
+What most replicas have counts as right. Without --repair, differences are only reported, and a
+primary with a damaged copy hands over. Data on which no majority agrees is left as it is.
+
+The verification continues if this command is interrupted or the primary changes; --stop ends it.
+Volumes are also verified on a schedule: see verify.interval in trinas.toml(5). The exit status is 2
+if damage remains.`,
+		Example: `  trinas verify vms
+  trinas verify vms --repair
+  trinas verify vms --status --json`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -42,10 +49,10 @@ func (c *cli) verifyCommand() *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.BoolVar(&repair, "repair", false, "copy what most replicas have to those that have something else")
-	f.BoolVar(&status, "status", false, "only show the last verification, or the one that is under way")
-	f.BoolVar(&stop, "stop", false, "end the one that is under way")
-	f.BoolVar(&wait, "wait", true, "wait until it is done, and show how far it is")
+	f.BoolVar(&repair, "repair", false, "overwrite damaged data with what most replicas have")
+	f.BoolVar(&status, "status", false, "only show the last or the running verification")
+	f.BoolVar(&stop, "stop", false, "stop the running verification")
+	f.BoolVar(&wait, "wait", true, "wait for the end, and show progress")
 	cmd.MarkFlagsMutuallyExclusive("repair", "status", "stop")
 	return cmd
 }

@@ -15,7 +15,14 @@ import (
 )
 
 func (c *cli) volumeCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "volume", Short: "Make, list and delete volumes, and say who may mount them", Args: cobra.NoArgs, RunE: help}
+	cmd := &cobra.Command{
+		Use:   "volume",
+		Short: "Create, list and delete volumes, and control who may mount them",
+		Example: `  trinas volume create vms
+  trinas volume list`,
+		Args: cobra.NoArgs,
+		RunE: help,
+	}
 	cmd.AddCommand(c.volumeCreate(), c.volumeList(), c.volumeShow(), c.volumeDelete(), c.volumePrimary(), c.volumeMove(), c.volumeReplicas(), c.volumeRetry(), c.volumeRebuild(),
 		c.volumeAllow(), c.volumeDeny())
 	return cmd
@@ -24,8 +31,10 @@ func (c *cli) volumeCommand() *cobra.Command {
 func (c *cli) volumeCreate() *cobra.Command {
 	var replicas int
 	cmd := &cobra.Command{
-		Use:               "create NAME",
-		Short:             "Make an empty volume, exported as /NAME",
+		Use:   "create NAME",
+		Short: "Create an empty volume, exported as /NAME",
+		Example: `  trinas volume create vms
+  trinas volume create scratch --replicas 1`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -38,7 +47,7 @@ func (c *cli) volumeCreate() *cobra.Command {
 			return c.print(show(v, func(v replica.VolumeStatus) string { return createdText(v, replicas) }))
 		},
 	}
-	cmd.Flags().IntVar(&replicas, "replicas", 0, "`number` of nodes that keep a copy: 1, 3 or 5, or 2 with a witness (default 3, else 2 and the witness; 1 while the cluster has fewer nodes, and more by itself once it has them)")
+	cmd.Flags().IntVar(&replicas, "replicas", 0, "`number` of replicas: 1, 3 or 5, or 2 with a witness (default: 3 or 2; in a smaller cluster 1, growing as nodes join)")
 	return cmd
 }
 
@@ -60,9 +69,10 @@ func createdText(v replica.VolumeStatus, replicas int) string {
 
 func (c *cli) volumeList() *cobra.Command {
 	return &cobra.Command{
-		Use:   "list",
-		Short: "List the volumes",
-		Args:  cobra.NoArgs,
+		Use:     "list",
+		Short:   "List the volumes",
+		Example: `  trinas volume list`,
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client := c.client()
 			defer client.Close()
@@ -95,9 +105,11 @@ func (c *cli) volumeDelete() *cobra.Command {
 	var yes, force bool
 	cmd := &cobra.Command{
 		Use:   "delete NAME --yes",
-		Short: "Delete a volume and everything in it, on every node",
-		Long: "Deletes the volume NAME and everything in it, on every node. While one of its images is active on a node, " +
-			"a guest may be using it: the command then names those images and refuses, unless --force is given.",
+		Short: "Delete a volume and all its content, on every node",
+		Long: `Deletes the volume NAME and all its content, on every node. If one of its images is active on a
+node, a guest may be using it. The command then lists those images and refuses, unless you give
+--force.`,
+		Example:           `  trinas volume delete scratch --yes`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -116,7 +128,7 @@ func (c *cli) volumeDelete() *cobra.Command {
 			return c.print(say(map[string]string{"deleted": args[0]}, "Volume %s is deleted.\n", args[0]))
 		},
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "delete it, without asking")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	cmd.Flags().BoolVar(&force, "force", false, "delete it even if images are active: their guests lose their disks")
 	return cmd
 }
@@ -125,9 +137,13 @@ func (c *cli) volumePrimary() *cobra.Command {
 	return &cobra.Command{
 		Use:   "primary NAME [NODE]",
 		Short: "Hand a volume's primary over to another node",
-		Long: "Hands the primary of a volume over to NODE, or to the node that is furthest along.\n\n" +
-			"There is rarely a need to: the primary goes by itself to a node that three quarters or more of the\n" +
-			"volume's requests come from for half a minute, for instance after its guest has moved.",
+		Long: `Makes NODE the primary of a volume. Without NODE it chooses the replica that is furthest along. A
+replica that is resyncing is refused. One that is behind or has faulty network links is refused
+after 15 seconds.
+
+You rarely need this. The primary moves automatically to a node that sends at least three quarters
+of the volume's requests for half a minute, for example after a guest has migrated.`,
+		Example:           `  trinas volume primary vms n2`,
 		Args:              cobra.RangeArgs(1, 2),
 		ValidArgsFunction: c.completePrimary,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -152,9 +168,11 @@ func (c *cli) volumePrimary() *cobra.Command {
 func (c *cli) volumeRetry() *cobra.Command {
 	return &cobra.Command{
 		Use:   "retry VOLUME",
-		Short: "Bring this node's failed replica of a volume back into service",
-		Long: "Opens this node's replica of VOLUME again, which is Failed, without a restart of the agent: after its disk was mended or " +
-			"space was made. The agent does so by itself, a minute after the failure, then ever less often, at least each hour.",
+		Short: "Bring this node's failed replica back into service",
+		Long: `Reopens this node's Failed replica of VOLUME without restarting the agent. Use it after you have
+repaired the disk or freed space. The agent also retries automatically: a minute after the failure,
+and then at growing intervals of up to an hour.`,
+		Example:           `  trinas volume retry vms`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -172,12 +190,22 @@ func (c *cli) volumeRebuild() *cobra.Command {
 	var wait, discard bool
 	cmd := &cobra.Command{
 		Use:   "rebuild VOLUME [NODE]",
-		Short: "Make a node's failed replica of a volume anew from the others, in place",
-		Long: "Makes the replica of VOLUME on NODE, or on this node, anew from the other replicas, where it is. It is for one that is Failed and does " +
-			"not come back (trinas volume retry), because its checkpoint or its log is damaged.\n\nThe replica leaves the volume and joins again, empty. The volume " +
-			"serves all the while, and stands still if one more of its nodes is lost meanwhile, as with any Failed replica. It is refused while fewer of the other replicas are UpToDate than the volume needs. " +
-			"What the replica had is kept in DATA_DIR/rebuild until the new one is complete; with --discard it is removed first, where there is no room for both.\n\n" +
-			"If NODE is lost meanwhile, trinas status says that a replica is missing: the same command on a node without a replica makes it there. It is made there by itself when NODE is removed from the cluster, or after placement.replace_after.",
+		Short: "Rebuild a failed replica from the healthy ones",
+		Long: `Rebuilds the replica of VOLUME on NODE, by default this node, from the other replicas. Use it for a
+Failed replica whose checkpoint or log is damaged, so that "trinas volume retry" does not help.
+
+The replica leaves the volume and joins again empty. The volume stays in service, but blocks if it
+loses another node meanwhile. The command is refused while too few of the other replicas are
+UpToDate.
+
+The old copy is kept in the directory "rebuild" of the data directory until the new one is complete.
+If there is no space for both, --discard deletes the old one first.
+
+If NODE is lost during the rebuild, "trinas status" reports a missing replica. Run this command for
+a node without a replica to create it there. That also happens automatically when NODE is removed
+from the cluster, or after placement.replace_after.`,
+		Example: `  trinas volume rebuild vms
+  trinas volume rebuild vms n3 --discard`,
 		Args:              cobra.RangeArgs(1, 2),
 		ValidArgsFunction: c.completePrimary,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -198,8 +226,8 @@ func (c *cli) volumeRebuild() *cobra.Command {
 				})
 		},
 	}
-	cmd.Flags().BoolVar(&wait, "wait", true, "wait until it is done, and show how far it is")
-	cmd.Flags().BoolVar(&discard, "discard", false, "remove what the replica has before the new one is made, not after")
+	cmd.Flags().BoolVar(&wait, "wait", true, "wait for the end, and show progress")
+	cmd.Flags().BoolVar(&discard, "discard", false, "delete the old copy before the rebuild, not after it")
 	return cmd
 }
 

@@ -13,11 +13,14 @@ import (
 func (c *cli) webCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "web",
-		Short: "Print a link to the web page, good for one log-in",
-		Long: "Prints the address of this node's web page and a link that logs in there, once, within ten minutes. The page\n" +
-			"shows nodes, volumes, load and events, and changes nothing. A browser does not know this node's certificate:\n" +
-			"compare the fingerprint that it shows with the one printed here.",
-		Args: cobra.NoArgs,
+		Short: "Print a one-time login link for the web page",
+		Long: `Prints the address of this node's web page, and a login link that works once within ten minutes. The
+page shows health, nodes, volumes, load and events. It changes nothing.
+
+Browsers do not know this node's certificate. Compare the fingerprint in the browser with the one
+printed here.`,
+		Example: `  trinas web`,
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client := c.client()
 			defer client.Close()

@@ -30,12 +30,17 @@ func (c *cli) wipeCommand() *cobra.Command {
 	f := &wipeFlags{cli: c}
 	cmd := &cobra.Command{
 		Use:   "wipe",
-		Short: "Delete this node's replicas and identity, for ever",
-		Long: "Deletes what this node keeps in its data directory: its identity, its log and its replicas. Without --yes\n" +
-			"it says what would be lost, and does nothing. The agent must be stopped (systemctl stop trinas.socket\n" +
-			"trinas.service). Volumes stay on the other nodes; one that has its only replica here needs --force too.\n" +
-			"The cluster goes on counting the node as a member that is down. Configuration and other files in the\n" +
-			"directory stay. An interrupted wipe is finished by another, or by the next trinas init or join.",
+		Short: "Permanently delete this node's replicas and identity",
+		Long: `Deletes this node's identity, log and replicas from its data directory. Without --yes it only shows
+what would be lost. Stop the agent first: systemctl stop trinas.socket trinas.service.
+
+Volumes stay on the other nodes. If a volume has its only replica here, you also need --force. The
+cluster still counts the node as a member that is down, until you replace or remove it.
+
+The configuration and other files in the directory stay. An interrupted wipe is completed by the
+next wipe, init or join.`,
+		Example: `  trinas wipe
+  trinas wipe --yes n3`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if f.dataDir == "" {
@@ -50,8 +55,8 @@ func (c *cli) wipeCommand() *cobra.Command {
 	}
 	cmd.Flags().StringVar(&f.configPath, "config", config.Path, "configuration `file`, which names the data directory")
 	cmd.Flags().StringVar(&f.dataDir, "data-dir", "", "data `directory` (default: data_dir of the configuration)")
-	cmd.Flags().StringVar(&f.yes, "yes", "", "the `name` of the node, to show that this is meant")
-	cmd.Flags().BoolVar(&f.force, "force", false, "also when volumes have no replica on another node")
+	cmd.Flags().StringVar(&f.yes, "yes", "", "confirm by giving this node's `name`")
+	cmd.Flags().BoolVar(&f.force, "force", false, "wipe even if a volume has no replica on another node")
 	return cmd
 }
 

@@ -12,7 +12,7 @@ func checkAddresses(_ context.Context, s Subject, _ Host) []Finding {
 		if n.Twice != nil {
 			out = append(out, Finding{"addresses", Error,
 				fmt.Sprintf("%s runs on two machines, %s and %s; the latter was started later and turned away", n.Name, n.Twice.Older, n.Twice.Younger),
-				"it is a copy: there, systemctl stop trinas, trinas wipe, then join it as a new node"})
+				"it is a copy: there, systemctl stop trinas.socket trinas.service, trinas wipe, then join it as a new node"})
 		}
 		if n.AddressTrouble != "" {
 			out = append(out, Finding{"addresses", Warning, n.Name + " " + n.AddressTrouble, n.AddressRemedy})

@@ -48,9 +48,9 @@ func (k Kind) Does() string {
 	case Kill:
 		return "its agent is killed (SIGKILL) while it is primary; systemd starts it again"
 	case Silence:
-		return fmt.Sprintf("its agent is stopped (SIGSTOP) for %s while it is primary: guests on that node wait as long", silenceTime)
+		return fmt.Sprintf("its agent is frozen (SIGSTOP) for %s while it is primary, and its guests wait as long", silenceTime)
 	case SlowDisk:
-		return fmt.Sprintf("each sync of its log takes a hundred times as long, for %s, once while it is primary and once while it is not", slowTime)
+		return fmt.Sprintf("its log syncs 100 times slower for %s, once as primary and once as secondary", slowTime)
 	}
 	return ""
 }

@@ -4,7 +4,6 @@ package main
 
 import (
 	"bytes"
-	_ "embed"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -32,18 +31,6 @@ func main() {
 		os.Exit(1)
 	}
 }
-
-// Pages without their heads: trinas-pve(5), trinas-migrate(7), trinas-witness(7), trinas-network(7).
-var (
-	//go:embed trinas-pve.md
-	pvePage []byte
-	//go:embed trinas-witness.md
-	witnessPage []byte
-	//go:embed trinas-migrate.md
-	migratePage []byte
-	//go:embed trinas-network.md
-	networkPage []byte
-)
 
 // writeManual writes dir/man/*.1, trinas.toml.5, trinas-pve.5, those of section 7 beside them, the journal's
 // catalog as dir/trinas.catalog, and dir/completion/SHELL/FILE under the names that the shells look
@@ -88,13 +75,16 @@ func writePages(root *cobra.Command, dir string) error {
 	if err := os.WriteFile(filepath.Join(dir, "trinas.toml.5"), configPage(date), 0o644); err != nil {
 		return err
 	}
-	for _, p := range []struct {
-		name, section string
-		text          []byte
-	}{{"trinas-pve", "5", pvePage}, {"trinas-migrate", "7", migratePage}, {"trinas-witness", "7", witnessPage}, {"trinas-network", "7", networkPage}} {
+	for _, p := range []struct{ dir, name, section string }{
+		{"agent", "trinas-pve", "5"}, {"docs", "trinas-migrate", "7"}, {"docs", "trinas-witness", "7"}, {"docs", "trinas-network", "7"},
+	} {
+		text, err := os.ReadFile(filepath.Join(p.dir, p.name+".md"))
+		if err != nil {
+			return err
+		}
 		var b bytes.Buffer
 		pageHead(&b, strings.ToUpper(p.name), p.section, date)
-		b.Write(p.text)
+		b.Write(text)
 		if err := os.WriteFile(filepath.Join(dir, p.name+"."+p.section), md2man.Render(b.Bytes()), 0o644); err != nil {
 			return err
 		}

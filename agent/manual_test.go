@@ -23,6 +23,7 @@ func TestManual(t *testing.T) {
 	dir, again := t.TempDir(), t.TempDir()
 	for _, d := range []string{dir, again} {
 		cmd := exec.Command(program, d)
+		cmd.Dir = ".."
 		cmd.Env = append(os.Environ(), "SOURCE_DATE_EPOCH=1767225600") // 2026-01-01 00:00 UTC
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Fatalf("manual: %v\n%s", err, out)
@@ -88,7 +89,7 @@ var trinasCommand = regexp.MustCompile(`(?m)^    trinas (.+?)(?: +#.*)?$|\*\*tri
 // Goal: every command of trinas in the pages written by hand is there, takes the flags shown, and in examples as many
 // arguments.
 func TestManual_Commands(t *testing.T) {
-	for _, file := range []string{"trinas-pve.md", "trinas-migrate.md", "trinas-witness.md", "trinas-network.md"} {
+	for _, file := range []string{"trinas-pve.md", "../docs/trinas-migrate.md", "../docs/trinas-witness.md", "../docs/trinas-network.md"} {
 		page, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)

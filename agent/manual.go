@@ -4,9 +4,11 @@ package main
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"time"
 
@@ -18,9 +20,9 @@ import (
 	"trinas/agent/journal"
 )
 
-// This main is another program than the agent: go run -tags manual ./agent DIR writes the man pages
-// and the shell completions that the command tree has in it. It has a build tag instead of a hidden
-// command so that the agent carries no Markdown and YAML libraries.
+// This main is a separate program. In the root of the source tree, "go run -tags manual ./agent DIR"
+// writes the man pages and the shell completions. It has a build tag instead of a hidden command, so
+// that the agent links no Markdown and YAML libraries.
 func main() {
 	if len(os.Args) != 2 {
 		fmt.Fprintln(os.Stderr, "usage: go run -tags manual ./agent DIR")
@@ -76,7 +78,7 @@ func writePages(root *cobra.Command, dir string) error {
 		return err
 	}
 	for _, p := range []struct{ dir, name, section string }{
-		{"agent", "trinas-pve", "5"}, {"docs", "trinas-migrate", "7"}, {"docs", "trinas-witness", "7"}, {"docs", "trinas-network", "7"},
+		{"agent", "trinas-pve", "5"},
 	} {
 		text, err := os.ReadFile(filepath.Join(p.dir, p.name+".md"))
 		if err != nil {
@@ -89,7 +91,88 @@ func writePages(root *cobra.Command, dir string) error {
 			return err
 		}
 	}
-	return os.WriteFile(filepath.Join(dir, "trinas-events.7"), eventsPage(date), 0o644)
+	if err := os.WriteFile(filepath.Join(dir, "trinas-events.7"), eventsPage(date), 0o644); err != nil {
+		return err
+	}
+	if err := writeTopics(dir, date); err != nil {
+		return err
+	}
+	return referToTopics(dir)
+}
+
+// writeTopics renders the pages of the manual that are also man pages.
+func writeTopics(dir string, date time.Time) error {
+	files, err := filepath.Glob("docs/trinas-*.md")
+	if err != nil || len(files) == 0 {
+		return errors.New("no docs/trinas-*.md: run this in the root of the source tree")
+	}
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			return err
+		}
+		name, page, err := topicPage(string(text), date)
+		if err != nil {
+			return fmt.Errorf("%s: %w", file, err)
+		}
+		if err := os.WriteFile(filepath.Join(dir, name), page, 0o644); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+var (
+	topicTitle = regexp.MustCompile(`^# ([a-z-]+)\(([57])\): (.+)\n`)
+	topicLink  = regexp.MustCompile(`\[([^]]+)\]\(([^)#]*)[^)]*\)`)
+)
+
+// topicPage converts a page of the manual into a man page, and returns that with its file name. The
+// title becomes NAME, the text below it DESCRIPTION, and all other headings move up one level. A
+// link becomes its text, followed by the installed file if the target is not a man page.
+func topicPage(text string, date time.Time) (name string, page []byte, err error) {
+	title := topicTitle.FindStringSubmatch(text)
+	if title == nil {
+		return "", nil, errors.New(`the first line must have the form "# NAME(SECTION): summary"`)
+	}
+	body := topicLink.ReplaceAllStringFunc(text[len(title[0]):], func(link string) string {
+		m := topicLink.FindStringSubmatch(link)
+		if m[2] == "" || strings.HasPrefix(filepath.Base(m[2]), "trinas-") {
+			return "**" + m[1] + "**"
+		}
+		return fmt.Sprintf("%s (%s)", m[1], filepath.Join("/usr/share/doc/trinas/docs", m[2]))
+	})
+	var b bytes.Buffer
+	pageHead(&b, strings.ToUpper(title[1]), title[2], date)
+	fmt.Fprintf(&b, "# NAME\n%s - %s\n\n# DESCRIPTION\n", title[1], title[3])
+	for line := range strings.Lines(body) {
+		switch {
+		case strings.HasPrefix(line, "## "):
+			line = strings.ToUpper(line[1:])
+		case strings.HasPrefix(line, "### "):
+			line = line[1:]
+		}
+		b.WriteString(line)
+	}
+	return title[1] + "." + title[2], md2man.Render(b.Bytes()), nil
+}
+
+// referToTopics adds the pages of sections 5 and 7 to SEE ALSO, the last section of trinas(1).
+func referToTopics(dir string) error {
+	pages, err := filepath.Glob(filepath.Join(dir, "*.[57]"))
+	if err != nil {
+		return err
+	}
+	for i, page := range pages {
+		section := filepath.Ext(page)
+		pages[i] = fmt.Sprintf(`\fB%s(%s)\fP`, strings.TrimSuffix(filepath.Base(page), section), section[1:])
+	}
+	file := filepath.Join(dir, "trinas.1")
+	page, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(file, fmt.Appendf(page, ".PP\n%s\n", strings.Join(pages, ", ")), 0o644)
 }
 
 // buildDate is SOURCE_DATE_EPOCH (reproducible-builds.org), else now.
@@ -116,8 +199,8 @@ func configPage(date time.Time) []byte {
 	pageHead(&b, "TRINAS.TOML", "5", date)
 	fmt.Fprint(&b, "# NAME\ntrinas.toml - configuration of the trinas agent\n",
 		"# SYNOPSIS\n", config.Path, "\n",
-		"# DESCRIPTION\nThe file is TOML. Every key may be left out, and without the file the defaults hold.",
-		" An unknown key or a bad value keeps the agent from starting; it says which.\n",
+		"# DESCRIPTION\nThe file is in TOML format. It is optional, and so is every key.",
+		" An unknown key or a bad value keeps the agent from starting, and the error names the key.\n",
 		"# KEYS AND DEFAULTS\n```\n")
 	b.Write(config.Example())
 	fmt.Fprint(&b, "```\n# SEE ALSO\n**trinas-agent(1)**\n")
@@ -130,11 +213,11 @@ func eventsPage(date time.Time) []byte {
 	pageHead(&b, "TRINAS-EVENTS", "7", date)
 	fmt.Fprint(&b, "# NAME\ntrinas-events - what the trinas agent writes to the journal\n",
 		"# DESCRIPTION\nUnder systemd the agent writes to the journal: **journalctl -u trinas** shows its lines,",
-		" **journalctl -x -u trinas** explains each. A line is one of the events below. Of some, which would",
-		" repeat, only one line in a while is shown for the same volume and node; **left_out=** in the next",
-		" says how many were not.\n\nWithout a journal the same lines go to standard error, as text.\n",
+		" **journalctl -x -u trinas** explains each. Each line is one of the events below. Events that",
+		" repeat are rate-limited per volume and node. The field **left_out=** in the next line says how",
+		" many were suppressed.\n\nWithout a journal the same lines go to standard error, as text.\n",
 		"# FIELDS\n**TRINAS_EVENT**, **MESSAGE_ID**\n: The event, by name and by id. Neither ever changes.\n\n",
-		"**TRINAS_NODE**\n: The node whose agent writes.\n\n",
+		"**TRINAS_NODE**\n: The node that logged the line.\n\n",
 		"**TRINAS_VOLUME**\n: The volume that the line is about.\n\n",
 		"**TRINAS_PEER**\n: The other node that the line is about: its name, or its number in the cluster.\n\n",
 		"**PRIORITY**\n: 3 (error), 4 (warning), 6 (info), 7 (debug, shown with log_level debug).\n\n",

@@ -40,6 +40,7 @@ func TestManual(t *testing.T) {
 		}
 	})
 	for file, want := range map[string]string{
+		"man/trinas.1":                `\fBtrinas-witness(7)\fP, \fBtrinas.toml(5)\fP`,
 		"man/trinas-join.1":           `\fB--token\fP`,
 		"man/trinas.toml.5":           `data_dir = "/var/lib/trinas"`,
 		"man/trinas-pve.5":            `\fBtrinas-cluster\fP`,
@@ -83,35 +84,84 @@ func checkPages(t *testing.T, dir string) {
 	}
 }
 
-// trinasCommand is one in a page: a line of an example, up to a comment, or bold in the text.
-var trinasCommand = regexp.MustCompile(`(?m)^    trinas (.+?)(?: +#.*)?$|\*\*trinas ([^*]+)\*\*`)
+// manualCommands finds the trinas commands in a page. Examples are complete command lines in code
+// blocks. Mentions are in the text, and may lack arguments. In a console block only the lines with a
+// prompt count, and a text block is output.
+func manualCommands(page string) (examples, mentions []string) {
+	var (
+		command = regexp.MustCompile(`(?:^|&& |\| |^ssh \S+ )trinas ([^#&|>]+)`)
+		prompt  = regexp.MustCompile(`^n\d# `)
+		span    = regexp.MustCompile("`([^`]+)`")
+	)
+	prose, blocks := splitMarkdown(page)
+	for _, line := range blocks {
+		code := strings.TrimSpace(line.text)
+		if line.language == "text" || line.language == "console" && !prompt.MatchString(code) {
+			continue
+		}
+		for _, m := range command.FindAllStringSubmatch(prompt.ReplaceAllString(code, ""), -1) {
+			examples = append(examples, m[1])
+		}
+	}
+	for _, m := range span.FindAllStringSubmatch(prose, -1) {
+		if words := strings.Fields(m[1]); len(words) > 1 && words[0] == "trinas" {
+			mentions = append(mentions, strings.Join(words[1:], " "))
+		}
+	}
+	return examples, mentions
+}
 
-// Goal: every command of trinas in the pages written by hand is there, takes the flags shown, and in examples as many
-// arguments.
+// checkManualCommand reports whether a command exists and has these flags. An example must also
+// have valid arguments.
+func checkManualCommand(line string, example bool) error {
+	cmd, args, err := newCommand(nil, nil).Find(strings.Fields(line))
+	if err != nil {
+		return err
+	}
+	if cmd.HasSubCommands() && (example || len(args) > 0) {
+		return errors.New("no such command")
+	}
+	if err := cmd.ParseFlags(args); err != nil || !example {
+		return err
+	}
+	return cmd.ValidateArgs(cmd.Flags().Args())
+}
+
+// Goal: every trinas command in the README and the manual exists and accepts the flags shown.
 func TestManual_Commands(t *testing.T) {
-	for _, file := range []string{"trinas-pve.md", "../docs/trinas-migrate.md", "../docs/trinas-witness.md", "../docs/trinas-network.md"} {
+	files, err := filepath.Glob("../docs/*.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	checked := 0
+	for _, file := range append(files, "../README.md") {
 		page, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
-		found := trinasCommand.FindAllStringSubmatch(string(page), -1)
-		if len(found) < 3 {
-			t.Errorf("%s: %d commands", file, len(found))
+		examples, mentions := manualCommands(string(page))
+		for i, line := range append(examples, mentions...) {
+			if err := checkManualCommand(line, i < len(examples)); err != nil {
+				t.Errorf("%s: trinas %s: %v", file, line, err)
+			}
+			checked++
 		}
-		for _, m := range found {
-			cmd, args, err := newCommand(nil, nil).Find(strings.Fields(m[1] + m[2]))
-			if err == nil && cmd.HasSubCommands() {
-				err = errors.New("no such command")
-			}
-			if err == nil {
-				err = cmd.ParseFlags(args)
-			}
-			if err == nil && m[1] != "" {
-				err = cmd.ValidateArgs(cmd.Flags().Args())
-			}
-			if err != nil {
-				t.Errorf("%s: trinas %s%s: %v", file, m[1], m[2], err)
-			}
+	}
+	if checked < 100 {
+		t.Errorf("found only %d commands", checked)
+	}
+}
+
+// Goal: the check finds wrong commands in every place where a page can have one, and ignores output.
+func TestManual_WrongCommands(t *testing.T) {
+	examples, mentions := manualCommands("Run `trinas\nnothing` or `trinas rescue nothing`.\n\n    trinas status --nothing\n\n" +
+		"```sh\ntrue && trinas volume create # no name\n```\n```console\nn1# trinas node\ntrinas health has more\n```\n")
+	if len(examples) != 3 || len(mentions) != 2 {
+		t.Fatalf("examples %q, mentions %q", examples, mentions)
+	}
+	for i, line := range append(examples, mentions...) {
+		if checkManualCommand(line, i < len(examples)) == nil {
+			t.Errorf("trinas %s was accepted", line)
 		}
 	}
 }

@@ -3,38 +3,72 @@ package disk
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"math/rand/v2"
 )
 
-// BallastFile only takes room, which is given back to a small file that has to be written when others have filled the disk to the last byte
-// (ReplaceFile): without its lives a node does not start, and its guests would be without their storage. Its bytes cannot be
-// compressed, so that it takes that room on every file system.
+// BallastFile only takes space, which is released when something has to be written to a disk that is full to the last byte: without its
+// small files (ReplaceFile) a node does not start, and without its log nothing can be deleted.
 const (
 	BallastFile  = "ballast"
 	ballastBytes = 1 << 20
 )
 
-// KeepBallast makes the ballast, unless it is there.
-func KeepBallast(fsys FS) error {
-	if _, err := fsys.Stat(BallastFile); !errors.Is(err, fs.ErrNotExist) {
+// KeepBallast creates a ballast of 1 MiB, unless it is there.
+func KeepBallast(fsys FS) error { return KeepBallastOf(fsys, ballastBytes) }
+
+// KeepBallastOf is KeepBallast with a size, which is a multiple of BlockBytes.
+func KeepBallastOf(fsys FS, sizeBytes int64) error {
+	if info, err := fsys.Stat(BallastFile); err == nil && info.SizeBytes == sizeBytes {
+		return nil
+	}
+	space, err := fsys.Space()
+	if err != nil {
 		return err
 	}
 	f, err := fsys.Open(BallastFile, Create)
 	if err != nil {
-		return fmt.Errorf("make %s: %w", fsys.Path(BallastFile), err)
+		return fmt.Errorf("create %s: %w", fsys.Path(BallastFile), err)
 	}
-	b := make([]byte, ballastBytes)
-	random := rand.NewChaCha8([32]byte{})
-	_, _ = random.Read(b) // it never fails
-	_, err = f.WriteAt(b, 0)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+	if err = f.Truncate(0); err == nil && space.CopyOnWrite {
+		err = writeNoise(f, sizeBytes)
+	} else if err == nil {
+		err = f.Preallocate(sizeBytes)
+	}
+	if err = errors.Join(err, f.Close()); err != nil {
+		DropBallast(fsys) // it may have its size and not its space
 		return fmt.Errorf("write %s: %w", fsys.Path(BallastFile), err)
 	}
 	return nil
 }
 
-// dropBallast gives its room back; false: there was none.
-func dropBallast(fsys FS) bool {
-	return fsys.Remove(BallastFile) == nil && fsys.SyncDir(".") == nil // ZFS gives room back with a sync
+// writeNoise fills a file with bytes that a file system can neither compress nor deduplicate.
+func writeNoise(f File, sizeBytes int64) error {
+	b := make([]byte, min(sizeBytes, zeroChunkBytes))
+	random := rand.NewChaCha8([32]byte{})
+	for off := int64(0); off < sizeBytes; off += int64(len(b)) {
+		b = b[:min(int64(len(b)), sizeBytes-off)]
+		_, _ = random.Read(b) // it never fails
+		if _, err := f.WriteAt(b, off); err != nil {
+			return err
+		}
+	}
+	return f.Sync()
+}
+
+// ShrinkBallast releases 1 MiB of it; false: there was none. Other writers may take whatever is released, so the rest stays for the next time.
+func ShrinkBallast(fsys FS) bool {
+	info, err := fsys.Stat(BallastFile)
+	if err != nil || info.SizeBytes <= ballastBytes {
+		return DropBallast(fsys)
+	}
+	f, err := fsys.Open(BallastFile, ReadWrite)
+	if err == nil {
+		err = errors.Join(f.Truncate(info.SizeBytes-ballastBytes), f.Sync(), f.Close())
+	}
+	return err == nil || DropBallast(fsys) // even a truncation may need space
+}
+
+// DropBallast releases the ballast's space; false: there was none. ZFS and btrfs may take some seconds to make it available.
+func DropBallast(fsys FS) bool {
+	return fsys.Remove(BallastFile) == nil && fsys.SyncDir(".") == nil
 }

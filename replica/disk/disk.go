@@ -32,6 +32,8 @@ type Info struct {
 type Space struct {
 	TotalBytes, FreeBytes uint64 // free: what this process may still take
 	TotalFiles, FreeFiles uint64 // inodes; without a bound both are math.MaxUint64
+	CopyOnWrite           bool   // an overwrite may need free space too
+	Device                uint64 // tells file systems apart
 }
 
 // FS is one directory tree. Names are slash-separated and relative to its root, which is ".";

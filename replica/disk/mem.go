@@ -28,6 +28,11 @@ type Mem struct {
 	open    int64     // files that the run has open
 	zeros   *memBlock // the one block that all preallocated ones share; never written to
 	sector  int       // bytes that a crash keeps or loses as one; divides BlockBytes
+	device  uint64    // Space.Device
+
+	copyOnWrite bool
+	shared      map[*memBlock]bool // blocks that both a file and a snapshot hold
+	held        int64              // bytes of blocks that only snapshots hold
 }
 
 type memBlock [BlockBytes]byte
@@ -58,7 +63,7 @@ func NewMem(seed uint64) *Mem {
 		rng:   rand.New(rand.NewPCG(seed, 0)),
 		root:  newNode(true),
 		named: 1,
-		zeros: new(memBlock), sector: BlockBytes,
+		zeros: new(memBlock), sector: BlockBytes, device: seed,
 	}
 }
 
@@ -102,7 +107,7 @@ func (m *Mem) SetSpace(bytes int64) {
 func (m *Mem) FillUp() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.limit = m.used
+	m.limit = m.used + m.held
 }
 
 // SetFiles sets how many files and directories the disk can have; one more gives ENOSPC. 0: no limit.
@@ -191,7 +196,7 @@ func (n *node) crash(m *Mem, survives func() bool) {
 	n.zeroTail()
 	n.durableSize = n.size
 	clear(n.lost)
-	m.used += int64(len(n.blocks)) * BlockBytes
+	n.eachBlock(func(b *memBlock) { m.used += m.cost(b) })
 }
 
 // torn is what a crash leaves of a block: the durable content, the new one, or sectors of both.
@@ -263,13 +268,13 @@ func (m *Mem) unlink(n *node) {
 	if !n.unlinked {
 		n.unlinked = true
 		m.named--
-		m.used -= int64(len(n.blocks)) * BlockBytes
+		n.eachBlock(m.free)
 	}
 }
 
 // room reports whether n may take so many more blocks.
 func (m *Mem) room(n *node, blocks int64) bool {
-	return n.unlinked || m.limit == 0 || m.used+blocks*BlockBytes <= m.limit
+	return n.unlinked || m.limit == 0 || m.used+m.held+blocks*BlockBytes <= m.limit
 }
 
 // setBlock puts a block in place (nil: a hole), without a trace of what was there.
@@ -288,12 +293,8 @@ func (m *Mem) replace(n *node, b int64, content *memBlock) {
 		n.lost[b] = old
 	}
 	if !n.unlinked {
-		if old == nil && content != nil {
-			m.used += BlockBytes
-		}
-		if old != nil && content == nil {
-			m.used -= BlockBytes
-		}
+		m.free(old)
+		m.used += m.cost(content)
 	}
 	n.setBlock(b, content)
 }
@@ -302,7 +303,7 @@ func (m *Mem) replace(n *node, b int64, content *memBlock) {
 // or shared.
 func (m *Mem) writable(n *node, b int64) *memBlock {
 	old := n.blocks[b]
-	if _, changed := n.lost[b]; changed && old != nil && old != m.zeros {
+	if _, changed := n.lost[b]; changed && old != nil && old != m.zeros && !m.shared[old] {
 		return old
 	}
 	own := new(memBlock)

@@ -85,7 +85,7 @@ func (f *memFile) write(p []byte, off int64) error {
 	n, end := f.node, off+int64(len(p))
 	need := int64(0)
 	for b := off / BlockBytes; b <= (end-1)/BlockBytes; b++ {
-		if n.blocks[b] == nil {
+		if n.blocks[b] == nil || f.m.copyOnWrite {
 			need++
 		}
 	}
@@ -164,7 +164,7 @@ func (f *memFile) Preallocate(sizeBytes int64) error {
 		blocks := (sizeBytes + BlockBytes - 1) / BlockBytes
 		need := int64(0)
 		for b := range blocks {
-			if n.blocks[b] == nil {
+			if n.blocks[b] == nil && !f.m.copyOnWrite {
 				need++
 			}
 		}

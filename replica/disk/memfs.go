@@ -118,7 +118,7 @@ func (m *Mem) link(n *node, full string) error {
 	if err != nil {
 		return err
 	}
-	if m.inodes > 0 && m.named >= m.inodes {
+	if m.inodes > 0 && m.named >= m.inodes || m.copyOnWrite && !m.room(n, 1) {
 		return syscall.ENOSPC
 	}
 	m.named++
@@ -304,7 +304,8 @@ func (d *memFS) Space() (Space, error) {
 		if total == 0 {
 			total = math.MaxInt64
 		}
-		space = Space{TotalBytes: uint64(total), FreeBytes: uint64(max(0, total-d.m.used)), TotalFiles: math.MaxUint64, FreeFiles: math.MaxUint64}
+		space = Space{TotalBytes: uint64(total), FreeBytes: uint64(max(0, total-d.m.used-d.m.held)), TotalFiles: math.MaxUint64, FreeFiles: math.MaxUint64,
+			CopyOnWrite: d.m.copyOnWrite, Device: d.m.device}
 		if d.m.inodes > 0 {
 			space.TotalFiles, space.FreeFiles = uint64(d.m.inodes), uint64(max(0, d.m.inodes-d.m.named))
 		}

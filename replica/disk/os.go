@@ -90,7 +90,11 @@ func (d osFS) MkdirAll(dir string) error {
 	if err := checkName("mkdir", dir); err != nil {
 		return err
 	}
-	return os.MkdirAll(d.Path(dir), 0o700)
+	if err := os.MkdirAll(d.Path(dir), 0o700); err != nil {
+		return err
+	}
+	setNoCOW(d.Path(dir))
+	return nil
 }
 
 func (d osFS) Rename(from, to string) error {
@@ -133,7 +137,8 @@ func (d osFS) Space() (Space, error) {
 		return Space{}, &fs.PathError{Op: "statfs", Path: d.root, Err: err}
 	}
 	block := uint64(st.Bsize)
-	s := Space{TotalBytes: st.Blocks * block, FreeBytes: st.Bavail * block, TotalFiles: st.Files, FreeFiles: st.Ffree}
+	s := Space{TotalBytes: st.Blocks * block, FreeBytes: st.Bavail * block, TotalFiles: st.Files, FreeFiles: st.Ffree,
+		CopyOnWrite: kind(st.Type).copiesOnWrite(), Device: uint64(uint32(st.Fsid.Val[0]))<<32 | uint64(uint32(st.Fsid.Val[1]))}
 	if st.Files == 0 { // btrfs: it makes inodes as it needs them
 		s.TotalFiles, s.FreeFiles = math.MaxUint64, math.MaxUint64
 	}

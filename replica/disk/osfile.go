@@ -14,15 +14,10 @@ import (
 
 const zeroChunkBytes = 1 << 20 // what Preallocate writes at a time
 
-// writePieceBytes is the most that WriteAt writes at a time, between multiples of it. Linux keeps the pages of one
-// write together (a large folio; ext4 from 6.16 on), and each later write of 4 KiB into them looks at all their
-// blocks: 15 to 19 us of processor time among 1 MiB, under 4 us among 64 KiB (BenchmarkWriteAt), which take 20 us
-// more per MiB to write. QEMU's writes of 4 KiB, 16 at once, are 1.6 times as many so.
-const writePieceBytes = 64 << 10
-
 type osFile struct {
-	f   *os.File
-	raw syscall.RawConn // of f: keeps the descriptor open while a call uses it
+	f    *os.File
+	raw  syscall.RawConn // of f: keeps the descriptor open while a call uses it
+	kind func() kind     // of its file system, found when it is first needed
 
 	mu     sync.Mutex // guards below; not held across I/O, except an open
 	synced direct     // O_DIRECT|O_DSYNC
@@ -41,13 +36,21 @@ func newOSFile(f *os.File) (*osFile, error) {
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
-	return &osFile{f: f, raw: raw}, nil
+	file := &osFile{f: f, raw: raw}
+	file.kind = sync.OnceValue(file.findKind)
+	return file, nil
 }
 
 func (f *osFile) ReadAt(p []byte, off int64) (int, error) { return f.f.ReadAt(p, off) }
 func (f *osFile) Truncate(sizeBytes int64) error          { return f.f.Truncate(sizeBytes) }
 
 func (f *osFile) WriteAt(p []byte, off int64) (done int, err error) {
+	if !f.kind().writesInPieces() {
+		return f.f.WriteAt(p, off)
+	}
+	if err := f.allocateFirst(off, int64(len(p))); err != nil {
+		return 0, err
+	}
 	for {
 		at := off + int64(done)
 		n, err := f.f.WriteAt(p[done:min(len(p), done+writePieceBytes-int(at%writePieceBytes))], at)
@@ -86,6 +89,9 @@ func (f *osFile) PunchHole(off, length int64) error {
 // removal with every WriteSync later.
 func (f *osFile) Preallocate(sizeBytes int64) error {
 	zeros := AlignedBytes(int(min(zeroChunkBytes, max(sizeBytes, 0))))
+	if !f.kind().writesDirectly() {
+		return errors.Join(writeZeros(f.f, zeros, sizeBytes), f.Sync())
+	}
 	if direct, err := f.reopen(unix.O_WRONLY | unix.O_DIRECT); err == nil {
 		// One extent, if the file system can: the writes then only turn it into written blocks.
 		_ = f.call("allocate", func(fd int) error { return unix.Fallocate(fd, 0, 0, sizeBytes) })
@@ -144,6 +150,9 @@ func (f *osFile) WriteDirect(p []byte, off int64) error {
 
 // writeDirect writes with O_DIRECT and these flags; not done: the file system cannot, and nothing was written.
 func (f *osFile) writeDirect(d *direct, flags int, p []byte, off int64) (done bool, err error) {
+	if !f.kind().writesDirectly() {
+		return false, nil
+	}
 	file, err := f.openDirect(d, flags)
 	if file == nil {
 		return err != nil, err

@@ -30,11 +30,14 @@ func ReadFile(fsys FS, name string) ([]byte, error) {
 	return b, nil
 }
 
+// ballastTries bounds what one file takes of the ballast: ZFS frees space only seconds later.
+const ballastTries = 2
+
 // ReplaceFile makes content the durable content of name: after a crash the file holds the old
 // content or the new, whole. On a full disk the ballast makes room for it; fsys is the data directory.
 func ReplaceFile(fsys FS, name string, content []byte) error {
 	err := replaceOnce(fsys, name, content)
-	if NoRoom(err) && dropBallast(fsys) {
+	for try := 0; try < ballastTries && NoRoom(err) && ShrinkBallast(fsys); try++ {
 		err = replaceOnce(fsys, name, content)
 	}
 	return err

@@ -73,6 +73,7 @@ type Log struct {
 	steps       atomic.Uint64 // batches and frames that the writer is done with
 	busy        atomic.Bool   // the writer has a batch, and room for it
 	lacksRoom   atomic.Bool   // the writer waits for room
+	cramped     atomic.Bool   // there is no spare segment, and no room for one
 	lastWrite   atomic.Int64  // nanoseconds that the last frame took
 	opened      time.Time
 	done        chan struct{} // closed when the log has failed
@@ -80,6 +81,8 @@ type Log struct {
 	prepared    chan struct{} // closed when the preparer has returned
 
 	w writer // of whoever writes: the writer goroutine, or one that was lent (Lend)
+
+	unfinished func() error // the preparer's own: the rest of a step whose directory is not synced yet
 
 	mu       sync.Mutex // guards below; never held across I/O
 	work     sync.Cond  // the writer waits here: for items, or for a segment
@@ -92,12 +95,13 @@ type Log struct {
 	closing  bool  // nothing more is taken
 	stopPrep bool  // the writer has returned
 	err      error // final
-	full     error // why no segment could be prepared; cleared when one could
+	full     error // why no segment could be prepared; cleared for the next try
 	// segments are all files, by number and without gaps: freed ones, below oldest; those in use,
 	// to tail; spares, above it. Only the preparer changes the slice once the log is open.
 	segments     []*segment
 	oldest, tail uint32
 	seals        []*seal // wait to be written; at most one for each segment that was ready
+	removesFreed bool    // freed segments are not kept for reuse
 	indexed      int     // segments that Open did not read: their indexes said enough
 }
 

@@ -81,7 +81,7 @@ func (l *Log) freeSegments() {
 	oldest := l.oldestNeeded(false)
 	l.mu.Lock()
 	if oldest > l.oldest {
-		l.oldest = oldest
+		l.oldest, l.full = oldest, nil
 		l.prepare.Signal()
 	}
 	l.mu.Unlock()

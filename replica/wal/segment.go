@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-	"time"
 
 	"trinas/replica/disk"
 
@@ -54,14 +53,18 @@ func (l *Log) runPreparer() {
 		switch {
 		case len(l.seals) > 0: // first, so that few wait, and before their segments become others
 			l.writeSeal()
+		case l.full != nil:
+			l.pausePreparer()
+		case l.unfinished != nil:
+			l.background(l.finishStep)
 		case spares < l.opt.SpareSegments && freed > 0 && l.segments[0].size == l.opt.SegmentBytes:
 			l.background(l.recycle)
-		case freed > maxFreed || freed > 0 && l.segments[0].size != l.opt.SegmentBytes:
+		case freed > maxFreed || freed > 0 && (l.removesFreed || l.segments[0].size != l.opt.SegmentBytes):
 			l.background(l.removeFreed)
-		case spares < l.opt.SpareSegments && l.full == nil:
+		case spares < l.opt.SpareSegments:
 			l.background(l.create)
 		default:
-			l.prepare.Wait()
+			l.pausePreparer()
 		}
 	}
 }
@@ -81,17 +84,17 @@ func (l *Log) freed() int {
 // background runs one step of the preparer without the lock, which is held before and after. A
 // disk without room holds up the writer once it needs a segment; another error is final.
 func (l *Log) background(step func() error) {
-	l.full = nil // not known while the step runs: the writer waits for it
 	l.mu.Unlock()
 	err := step()
 	if err != nil && !disk.NoRoom(err) {
 		_ = l.fail(err)
 	}
 	l.mu.Lock()
-	if err != nil && l.err == nil {
+	if err != nil && l.err == nil && !l.cramped.Load() {
 		l.warnFull(err)
 	}
 	l.full = err
+	l.cramped.Store(err != nil && l.spares() == 0)
 	l.work.Broadcast()
 }
 
@@ -159,37 +162,52 @@ func (l *Log) recycle() error {
 	if err != nil {
 		return err
 	}
-	old := l.takeFreed()
-	err = l.fs.Rename(segmentName(old.num), segmentName(num))
-	if err == nil {
-		err = l.fs.SyncDir(".")
+	old := l.oldestFreed()
+	if err := l.fs.Rename(segmentName(old.num), segmentName(num)); err != nil {
+		return fmt.Errorf("recycle log segment %d as %d: %w", old.num, num, err)
 	}
-	if err != nil {
-		return fmt.Errorf("recycle log segment %d as %d: %w", old.num, num, errors.Join(err, old.file.Close()))
+	l.unfinished = func() error {
+		l.forgetFreed()
+		l.addSpare(&segment{num: num, file: old.file, size: old.size})
+		return nil
 	}
-	l.addSpare(&segment{num: num, file: old.file, size: old.size})
-	return nil
+	return l.finishStep()
 }
 
 // removeFreed removes the oldest segment, which is freed.
 func (l *Log) removeFreed() error {
-	old := l.takeFreed()
-	err := l.fs.Remove(segmentName(old.num))
-	if err == nil {
-		err = l.fs.SyncDir(".")
-	}
-	if err = errors.Join(err, old.file.Close()); err != nil {
+	old := l.oldestFreed()
+	if err := l.fs.Remove(segmentName(old.num)); err != nil {
 		return fmt.Errorf("remove log segment %d: %w", old.num, err)
 	}
-	return nil
+	l.unfinished = func() error {
+		l.forgetFreed()
+		return old.file.Close()
+	}
+	return l.finishStep()
 }
 
-func (l *Log) takeFreed() *segment {
+// finishStep makes a rename or removal durable, and only then notes it. Even that may find no space, and is then repeated before any other
+// step: the next segment's removal would leave a gap.
+func (l *Log) finishStep() error {
+	if err := l.fs.SyncDir("."); err != nil {
+		return fmt.Errorf("reuse or remove log segment %d: %w", l.oldestFreed().num, err)
+	}
+	note := l.unfinished
+	l.unfinished = nil
+	return note()
+}
+
+func (l *Log) oldestFreed() *segment {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	old := l.segments[0]
+	return l.segments[0]
+}
+
+func (l *Log) forgetFreed() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	l.segments = l.segments[1:]
-	return old
 }
 
 // nextSegment waits until there is a spare and returns it.
@@ -202,7 +220,7 @@ func (l *Log) nextSegment() (*segment, error) {
 			return nil, l.err
 		case l.spares() > 0:
 			return l.segments[l.freed()+int(l.tail+1-l.oldest)], nil
-		case l.full != nil && l.freed() == 0:
+		case l.full != nil:
 			if retried && !l.awaitRoom() { // the first time at once: there may be room by now
 				return nil, fmt.Errorf("the write-ahead log is full and has no room for another segment: free space under %s: %w",
 					l.fs.Path("."), l.full)
@@ -212,29 +230,6 @@ func (l *Log) nextSegment() (*segment, error) {
 		}
 		l.work.Wait()
 	}
-}
-
-// roomWait is how long the log waits before it looks again whether there is room.
-const roomWait = time.Second
-
-// awaitRoom lets whoever writes wait for a moment, since the disk is full: nothing of the log is lost by that, and it goes on by itself.
-// False: the log is being closed. l.mu is held.
-func (l *Log) awaitRoom() bool {
-	over := false
-	defer time.AfterFunc(roomWait, func() {
-		l.mu.Lock()
-		over = true
-		l.work.Broadcast()
-		l.mu.Unlock()
-	}).Stop()
-	l.lacksRoom.Store(true)
-	l.busy.Store(false) // it does not hang
-	for !over && !l.closing && l.err == nil {
-		l.work.Wait()
-	}
-	l.busy.Store(true)
-	l.lacksRoom.Store(false)
-	return over
 }
 
 // segment finds an open segment by its number; nil when it is gone.

@@ -311,6 +311,7 @@ func (l *Log) writeFrame(recs []record, n, served int) error {
 		return fmt.Errorf("write log segment %s at offset %d: the log writes nothing more; check the disk, "+
 			"then start the agent again: %w", l.fs.Path(segmentName(w.tail.num)), w.tail.end, err)
 	}
+	l.lacksRoom.Store(false)
 	w.frame++
 	w.last = w.tail.end
 	w.tail.end += int64(n)

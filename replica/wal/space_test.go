@@ -1,0 +1,71 @@
+package wal
+
+import (
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"trinas/replica/disk"
+)
+
+// Goal: on a copy-on-write disk even a rename, a removal or a directory's sync may find no space. That must leave no gap among the
+// segments, and the log continues when space is back. Method: one kind of operation fails for a while as segments are freed.
+func TestLog_NoSpaceToReuseSegments(t *testing.T) {
+	for _, refused := range []string{"rename", "remove", "syncdir"} {
+		synctest.Test(t, func(t *testing.T) {
+			mem := disk.NewMem(1)
+			l := open(t, mem.FS(), Options{SegmentBytes: small})
+			g := l.Group(1)
+			must(t, do(l, Append{Group: g, Entries: entries(1, 40, 1, small/8)}))
+			synctest.Wait()
+			var left atomic.Int64
+			left.Store(2)
+			mem.OnOp(func(op, name string, _, _ int64) error {
+				if op == refused && name != disk.BallastFile && left.Add(-1) >= 0 {
+					return syscall.EDQUOT
+				}
+				return nil
+			})
+			l.KeepFreed(refused != "remove")
+			g.Compact(40)
+			must(t, do(l, Append{Group: g, Entries: entries(41, 60, 1, small/8)}))
+			time.Sleep(time.Minute)
+			if left.Load() >= 0 || l.Cramped() {
+				t.Errorf("%s: %d refusals are left; cramped: %t", refused, left.Load(), l.Cramped())
+			}
+			mem.Crash()
+			if got := bounds(open(t, mem.FS(), Options{SegmentBytes: small}).Group(1)); got != "41-60" {
+				t.Errorf("%s: the log has entries %s", refused, got)
+			}
+		})
+	}
+}
+
+// Goal: a log on a disk without a free byte can still take a segment's worth of entries, and says that it is in its last segment.
+func TestLog_Ballast(t *testing.T) {
+	for _, copyOnWrite := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			mem := disk.NewMem(1)
+			mem.SetCopyOnWrite(copyOnWrite)
+			l := open(t, mem.FS(), Options{SegmentBytes: small})
+			g := l.Group(1)
+			must(t, do(l, Append{Group: g, Entries: entries(1, 1, 1, 2)}))
+			must(t, l.KeepBallast())
+			synctest.Wait()
+			mem.FillUp()
+			entriesLeft := uint64(38) // of the tail, the spare and the ballast
+			if copyOnWrite {
+				entriesLeft = 16 // of the ballast alone
+			}
+			for i := range entriesLeft {
+				l.Append(Append{Group: g, Entries: entries(i+2, i+2, 1, 2)})
+				synctest.Wait()
+			}
+			if last, _ := g.LastIndex(); last != entriesLeft+1 || !l.Cramped() {
+				t.Errorf("copy on write %t: the log ends at entry %d; cramped: %t", copyOnWrite, last, l.Cramped())
+			}
+		})
+	}
+}

@@ -32,7 +32,7 @@ func (c *cli) checkCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "check",
 		Short: "Check this node's set-up, and say how to fix it",
-		Long: `Checks the agent and its unit, versions, ports, the data directory's file system and disk, memory,
+		Long: `Checks the agent and its unit, versions, ports, file systems, ZFS properties, the disk, memory,
 clocks, the network to the other nodes in both directions, packet sizes, certificates and mount
 options. It prints one line for each, with the fix.
 

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"trinas/agent/internal/filesystem"
@@ -24,14 +25,18 @@ const (
 
 // checkDisk measures a synced write as the log makes it: 4 KiB over preallocated blocks.
 func checkDisk(ctx context.Context, s Subject, h Host) []Finding {
-	if m, ok := h.mountOf(s.Config.DataDir); ok && filesystem.Remote(m.Type) {
+	path := s.Config.DataDir
+	if dir, separate := h.logDir(s); separate {
+		path = dir
+	}
+	if m, ok := h.mountOf(path); ok && filesystem.Remote(m.Type) {
 		return nil // the file system's check says enough, and a write there may never return
 	}
 	most := syncWarning
 	if s.isWitness() {
 		most = witnessSync
 	}
-	dir, err := existing(s.Config.DataDir)
+	dir, err := existing(path)
 	var times []time.Duration
 	if err == nil {
 		times, err = measureSync(ctx, dir)
@@ -63,14 +68,13 @@ func existing(dir string) (string, error) {
 	}
 }
 
-// measureSync returns the times of synced writes, sorted; at least one. It leaves no file behind,
-// also when it is killed: the name is gone before the first write.
+// measureSync returns the times of synced writes, sorted; at least one.
 func measureSync(ctx context.Context, dir string) ([]time.Duration, error) {
-	f, err := unnamed(dir)
+	f, remove, err := scratchFile(dir)
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close()
+	defer remove()
 	if err := f.Preallocate(syncFile); err != nil {
 		return nil, err
 	}
@@ -90,18 +94,31 @@ func measureSync(ctx context.Context, dir string) ([]time.Duration, error) {
 	return times, nil
 }
 
-// unnamed opens a file that no name leads to.
-func unnamed(dir string) (disk.File, error) {
+// Scratch files are named scratchPrefix, process id and time. One that is older than scratchLife was left by a check that was killed.
+const (
+	scratchPrefix = ".trinas-check-"
+	scratchLife   = time.Minute
+)
+
+// scratchFile creates a file that keeps its name until remove is called, because ZFS does not sync a file that has none.
+func scratchFile(dir string) (f disk.File, remove func(), err error) {
 	fsys := disk.OS(dir)
-	name := fmt.Sprintf(".trinas-check-%d-%d", os.Getpid(), time.Now().UnixNano())
-	f, err := fsys.Open(name, disk.Create)
-	if err != nil {
-		return nil, err
+	names, _ := fsys.List(".") // Open reports what is wrong with it
+	for _, name := range names {
+		if !strings.HasPrefix(name, scratchPrefix) {
+			continue
+		}
+		if info, err := os.Lstat(fsys.Path(name)); err == nil && time.Since(info.ModTime()) > scratchLife {
+			_ = fsys.Remove(name) // another check may have been quicker
+		}
 	}
-	if err := fsys.Remove(name); err != nil {
-		return nil, errors.Join(err, f.Close())
+	name := fmt.Sprintf("%s%d-%d", scratchPrefix, os.Getpid(), time.Now().UnixNano())
+	if f, err = fsys.Open(name, disk.Create); err != nil {
+		return nil, nil, err
 	}
-	return f, nil
+	return f, func() {
+		_ = errors.Join(f.Close(), fsys.Remove(name)) // else the next check removes it
+	}, nil
 }
 
 func judgeSync(dir string, sorted []time.Duration, most time.Duration) Finding {

@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"syscall"
 
 	"trinas/agent/internal/filesystem"
 	"trinas/agent/mounts"
+	"trinas/replica"
 	"trinas/replica/disk"
 )
 
@@ -26,23 +28,40 @@ const (
 	holeTestLen = 64 << 10
 )
 
-func checkFileSystem(_ context.Context, s Subject, h Host) []Finding {
-	const use = "put data_dir on a local ext4, XFS or ZFS"
-	path := s.Config.DataDir
+func checkFileSystem(ctx context.Context, s Subject, h Host) []Finding {
+	var out []Finding
+	if dir, separate := h.logDir(s); separate { // the log may have grown to its limit there already
+		out = append(checkDirectory(s.Config.DataDir, 0, h), checkDirectory(dir, 0, h)...)
+	} else {
+		out = checkDirectory(s.Config.DataDir, uint64(s.Config.Log.Limit), h)
+	}
+	return append(out, checkZFS(ctx, s, h)...)
+}
+
+// logDir is the log's directory. separate: it is on another file system than the data directory.
+func (h Host) logDir(s Subject) (dir string, separate bool) {
+	dir = filepath.Join(s.Config.DataDir, replica.LogDir)
+	data, _ := h.mountOf(s.Config.DataDir)
+	log, _ := h.mountOf(dir)
+	return dir, log.Dir != data.Dir
+}
+
+// checkDirectory looks at the file system of path, where the log may still grow by logLimit bytes.
+func checkDirectory(path string, logLimit uint64, h Host) []Finding {
 	m, ok := h.mountOf(path)
 	switch {
 	case ok && filesystem.Remote(m.Type):
-		return []Finding{{"file system", Error, fmt.Sprintf("%s is on %s: a replica must be on a disk of this node", path, m.Type), use}}
+		return []Finding{{"file system", Error, fmt.Sprintf("%s is on %s: a replica must be on a disk of this node", path, m.Type), useLocal}}
 	case ok && (m.Type == "tmpfs" || m.Type == "ramfs"):
-		return []Finding{{"file system", Error, fmt.Sprintf("%s is in memory (%s): a reboot loses it", path, m.Type), use}}
+		return []Finding{{"file system", Error, fmt.Sprintf("%s is in memory (%s): a reboot loses it", path, m.Type), useLocal}}
 	case ok && m.Type == "overlay":
-		return []Finding{{"file system", Error, fmt.Sprintf("%s is on an overlay, which keeps neither holes nor the log's speed", path), use}}
+		return []Finding{{"file system", Error, fmt.Sprintf("%s is on an overlay, which keeps neither holes nor the log's speed", path), useLocal}}
 	}
 	dir, err := existing(path)
 	if err != nil {
 		return []Finding{{"file system", Error, fmt.Sprintf("%s cannot be read: %v", dir, err), diskRemedy(err)}}
 	}
-	out := []Finding{checkHoles(dir, m.Type), checkSpace(dir, m, uint64(s.Config.Log.Limit))}
+	out := []Finding{checkHoles(dir, m.Type), checkSpace(dir, m, logLimit)}
 	if slices.Contains(m.Options, "ro") {
 		out = append(out, Finding{"file system", Error, m.Dir + " is mounted read-only",
 			"see the kernel's log (dmesg) for why, then mount it for writing"})
@@ -50,14 +69,16 @@ func checkFileSystem(_ context.Context, s Subject, h Host) []Finding {
 	return out
 }
 
+const useLocal = "put data_dir on a local ext4, XFS, ZFS or btrfs"
+
 // checkHoles makes a hole, as volumes do for zeros.
 func checkHoles(dir, fsType string) Finding {
 	err := func() error {
-		f, err := unnamed(dir)
+		f, remove, err := scratchFile(dir)
 		if err != nil {
 			return err
 		}
-		defer f.Close()
+		defer remove()
 		b := bytes.Repeat([]byte{0xa5}, holeTestLen)
 		if _, err := f.WriteAt(b, 0); err != nil {
 			return err
@@ -76,7 +97,7 @@ func checkHoles(dir, fsType string) Finding {
 	switch {
 	case errors.Is(err, syscall.EOPNOTSUPP):
 		return Finding{"file system", Error, fmt.Sprintf("%s (%s) cannot make holes: deleted and zeroed data would take room for ever", dir, fsType),
-			"put data_dir on a local ext4, XFS or ZFS"}
+			useLocal}
 	case err != nil:
 		return Finding{"file system", Error, fmt.Sprintf("%s cannot be written to: %v", dir, err), diskRemedy(err)}
 	}
@@ -106,7 +127,10 @@ func judgeSpace(dir string, s disk.Space, logLimit uint64) Finding {
 		f.Level, f.Text = Error, fmt.Sprintf("%d of %d inodes are free in %s", s.FreeFiles, s.TotalFiles, dir)
 		f.Do = "remove files on that file system (df -i): until then this node's replicas take no new ones"
 	case s.FreeBytes < s.TotalBytes/spaceRatio, s.FreeBytes < logLimit:
-		f.Level, f.Do = Warning, "make room: the log alone may take "+gib(logLimit)+" (log.limit), and replicas on a full disk take nothing new"
+		f.Level, f.Do = Warning, "make room: replicas on a full disk take nothing new"
+		if logLimit > 0 {
+			f.Do += ", and the log alone may take " + gib(logLimit) + " (log.limit)"
+		}
 	}
 	return f
 }

@@ -41,7 +41,7 @@ func checkWitnessDisk(ctx context.Context, s Subject, h Host) []Finding {
 		return []Finding{{"disk", Error, fmt.Sprintf("%s is on %s, where votes do not last or hang with other machines", s.Config.DataDir, m.Type),
 			"set data_dir to a folder on this machine's own disk"}}
 	}
-	return checkDisk(ctx, s, h)
+	return append(checkDisk(ctx, s, h), checkZFS(ctx, s, h)...)
 }
 
 // checkWitnessMachine warns of a witness that may fail together with what it guards. No guest can tell whose it is.

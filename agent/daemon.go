@@ -115,7 +115,7 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 		return err
 	}
 	d.listenNBD()
-	if err := d.openNode(); err != nil {
+	if err := d.openNodeWhenItFits(ctx); err != nil || ctx.Err() != nil {
 		return err
 	}
 	d.haveDataDir()

@@ -9,6 +9,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/datadir"
+	"trinas/replica/disk"
 )
 
 // This file is how the agent comes to its data directory, whose disk may be mounted after the agent has started (nofail), or never.
@@ -83,9 +84,32 @@ func (d *daemon) lackDataDir(why error) error {
 	state := "waiting: " + why.Error()
 	d.setState(state)
 	d.systemd.Status(state)
-	d.log.Warn("the data directory is not there; waiting for it", "event", "data-dir-missing", "cause", why)
+	d.log.Warn("the data directory cannot be used yet; waiting for it", "event", "data-dir-missing", "cause", why)
 	d.startPulse()
 	return d.serveControl()
+}
+
+// openNodeWhenItFits is openNode, which it repeats while the disk is too full for a start, until ctx ends.
+func (d *daemon) openNodeWhenItFits(ctx context.Context) error {
+	ready := time.After(dataDirPatience)
+	for {
+		err := d.openNode()
+		if !disk.NoRoom(err) {
+			return err
+		}
+		why := &datadir.Missing{Dir: d.config.DataDir, Cause: "its file system is full", Do: "free space there (on ZFS and btrfs also " +
+			"delete the file system's snapshots); the agent then continues automatically"}
+		if err := d.lackDataDir(why); err != nil {
+			return err
+		}
+		select {
+		case <-time.After(dataDirEvery):
+		case <-ready:
+			d.systemd.Ready()
+		case <-ctx.Done():
+			return nil
+		}
+	}
 }
 
 // haveDataDir ends what lackDataDir began.

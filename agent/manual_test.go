@@ -44,6 +44,7 @@ func TestManual(t *testing.T) {
 		"man/trinas-join.1":           `\fB--token\fP`,
 		"man/trinas.toml.5":           `data_dir = "/var/lib/trinas"`,
 		"man/trinas-pve.5":            `\fBtrinas-cluster\fP`,
+		"man/trinas-filesystems.7":    "recordsize=16K",
 		"man/trinas-network.7":        "fallback_rate",
 		"man/trinas-witness.7":        "trinas node survive",
 		"man/trinas-migrate.7":        "qm disk move 100 scsi0 vms\n",

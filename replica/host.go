@@ -17,7 +17,8 @@ type replica struct {
 	writesBack atomic.Bool // its files are being written back
 	givesBack  atomic.Bool // room that snapshots have left is being given back
 
-	gaveBack time.Duration // when that was last begun, by the node's clock; maintain's own
+	gaveBack  time.Duration // when that was last begun, by the node's clock; maintain's own
+	restUntil time.Duration // no checkpoint for the sake of a full disk before this, by the node's clock; maintain's own
 }
 
 // openReplica has this node take part in a group.
@@ -48,6 +49,7 @@ type host struct {
 var _ group.Host = (*host)(nil)
 
 func (h *host) LogFailed(err error)           { h.n.logFailed(err) }
+func (h *host) ReleaseBallast()               { h.n.releaseBallast() }
 func (h *host) Failed()                       { h.n.replicaFailed(h.replica) }
 func (h *host) Room() group.Room              { return h.n.room() }
 func (h *host) SlowLog() bool                 { return h.n.slowLog() }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"syscall"
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
@@ -127,12 +128,21 @@ func noOrphan(fsys disk.FS) error {
 		return fmt.Errorf("read the data directory: %w", err)
 	}
 	for _, name := range []string{logDir, cluster.Dir, volumesDir} {
-		if slices.Contains(names, name) {
+		if slices.Contains(names, name) && !isEmptyDir(fsys, name) {
 			return fmt.Errorf("data directory %s has data (%s) but no identity (%s): bring that file back from a backup; "+
 				"trinas rescue reads the volumes, trinas wipe removes them", fsys.Path("."), name, identityFile)
 		}
 	}
 	return nil
+}
+
+// lostAndFound is the directory that a new ext4 has.
+const lostAndFound = "lost+found"
+
+// isEmptyDir reports whether dir holds no more than a file system that was just created and mounted there.
+func isEmptyDir(fsys disk.FS, dir string) bool {
+	names, err := fsys.List(dir)
+	return err == nil && (len(names) == 0 || len(names) == 1 && names[0] == lostAndFound)
 }
 
 // prepare makes an unused directory ready for an identity: what an Init, Join or Wipe that was cut
@@ -208,7 +218,11 @@ func kept() (names []string) {
 // clearData removes it.
 func clearData(fsys disk.FS) error {
 	for _, name := range kept() {
-		if err := fsys.RemoveAll(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		err := fsys.RemoveAll(name)
+		if errors.Is(err, syscall.EBUSY) && isEmptyDir(fsys, name) { // a mount point stays
+			err = fsys.SyncDir(name)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("clear the data directory: %w", err)
 		}
 		if name == identityFile {

@@ -81,7 +81,7 @@ func (n *Node) checkpoint(ctx context.Context, last map[uint64]time.Time) {
 // logUse is how much of the log's limits is used, on the disk or in memory: 1 is all. On a full disk that is what it has, so that it goes
 // on with that.
 func (n *Node) logUse() float64 {
-	if n.room().Bytes() < n.opt.ReserveBytes && n.wal.Bytes() > 2*n.opt.SegmentBytes {
+	if n.freeSpace().logFull || n.logIsTight() && n.wal.Bytes() > 2*n.opt.SegmentBytes {
 		return 1
 	}
 	return max(float64(n.wal.Bytes())/float64(n.opt.LogBytes), float64(n.wal.IndexBytes())/float64(n.opt.LogIndexBytes))
@@ -100,21 +100,27 @@ func (n *Node) shrinkLog(ctx context.Context, last map[uint64]time.Time) {
 		if g == nil {
 			continue // its replica is out of service: the log stays until it is mended or removed
 		}
-		if n.logUse() <= 1 && g.Feeds() {
+		if n.logUse() <= 1 && !n.freeSpace().logFull && g.Feeds() {
 			continue
 		}
 		if g.Compact() {
 			continue
 		}
-		if n.room().Bytes() >= n.opt.ReserveBytes || time.Since(last[id]) >= fullCheckpoints {
+		if began := n.opt.Clock(); n.room().Bytes() >= n.opt.ReserveBytes || began >= g.restUntil {
 			last[id] = time.Now()
 			g.Checkpoint(ctx)
+			now := n.opt.Clock()
+			g.restUntil = now + max(fullCheckpoints, fullCheckpointShare*(now-began))
 		}
 	}
 }
 
-// fullCheckpoints is how long a full disk is left alone after a checkpoint, for which it may have had no room.
-const fullCheckpoints = 10 * time.Second
+// A full disk is left alone after a checkpoint, for which it may have had no room: for a second, since writes may wait for the next one,
+// or for a multiple of the time that it took.
+const (
+	fullCheckpoints     = time.Second
+	fullCheckpointShare = 4
+)
 
 // giveBackEvery is how often a primary looks for room that snapshots have left behind. What is in the way, such as blocks that nobody has
 // compared yet, may stay for long.

@@ -88,10 +88,10 @@ type Node struct {
 	away       map[uint64]time.Duration // since when nodes are out of touch; maintain's own
 	lacks      map[volume.ID]*lack      // volumes that lack a replica; maintain's own
 	overlooked overlooked
-	unreached  atomic.Bool   // a node does not find this one: it should not lead
-	lacked     string        // lackText, as of the last look; maintain's own
-	ballast    bool          // it was made since there is room; maintain's own
-	free       atomic.Uint64 // room that the data directory has
+	unreached  atomic.Bool // a node does not find this one: it should not lead
+	lacked     string      // lackText, as of the last look; maintain's own
+	ballast    atomic.Bool // it was created since there is room
+	measured   atomic.Pointer[freeSpace]
 	opened     *volume.Opened
 	forgot     chan struct{} // there is something in lives.Lost (1 buffered)
 	changed    chan struct{} // the cluster's state changed (1 buffered)
@@ -110,9 +110,17 @@ type Node struct {
 
 // Open starts the node of a data directory that init or join has made. It returns as soon as its
 // replicas are open; they serve when their groups have a primary. ErrNoIdentity when the data
-// directory is empty.
+// directory is empty. After an error that disk.NoRoom knows, Open may be called again.
 func Open(opt Options) (*Node, error) {
 	opt = opt.withDefaults()
+	n, err := openNode(opt)
+	if disk.NoRoom(err) && disk.DropBallast(opt.Disk.Sub(logDir)) {
+		return openNode(opt)
+	}
+	return n, err
+}
+
+func openNode(opt Options) (*Node, error) {
 	id, err := readIdentity(opt.Disk)
 	if errors.Is(err, ErrNoIdentity) {
 		if err := noOrphan(opt.Disk); err != nil {
@@ -170,10 +178,10 @@ func Open(opt Options) (*Node, error) {
 
 // open is the boot order; stop undoes it.
 func (n *Node) open() error {
-	names, err := n.opt.Disk.List(logDir)
-	if err != nil || len(names) == 0 {
+	there, err := wal.Exists(n.opt.Disk.Sub(logDir))
+	if err != nil || !there {
 		return fmt.Errorf("the log %s is missing (%v): without it this node could break promises it made; "+
-			"bring it back from where it went", n.opt.Disk.Path(logDir), err)
+			"mount its file system, or bring it back from where it went", n.opt.Disk.Path(logDir), cmp.Or(err, errors.New("no segment is there")))
 	}
 	var wrong []error
 	if n.cluster, wrong, err = cluster.Open(n.opt.Disk, n.identity.Name); err != nil {
@@ -182,7 +190,6 @@ func (n *Node) open() error {
 	if err := finish(n.opt.Disk); err != nil {
 		return err
 	}
-	n.measureRoom()
 	n.wal, err = wal.Open(n.opt.Disk.Sub(logDir), wal.Options{
 		SegmentBytes: n.opt.SegmentBytes, CacheBytes: n.opt.LogCacheBytes, QueueBytes: n.opt.ReceivedBytes,
 		OnSync: func(took time.Duration, bytes, _ int) {
@@ -193,6 +200,7 @@ func (n *Node) open() error {
 	if err != nil {
 		return fmt.Errorf("open the log: %w", err)
 	}
+	n.measureRoom()
 	if err := n.checkCluster(wrong); err != nil {
 		return err
 	}
@@ -217,6 +225,7 @@ func (n *Node) open() error {
 	n.takePart(first)
 	n.running.Go(n.tickLoop)
 	n.running.Go(n.measureLoop)
+	n.running.Go(n.drainLoop)
 	n.running.Go(n.maintain)
 	n.running.Go(n.verifyLoop)
 	n.running.Go(n.watchDelays)

@@ -21,8 +21,9 @@ import (
 const (
 	retryReplicaFirst = time.Minute
 	retryReplicaMost  = time.Hour
-	retryLook         = time.Second // how often a node looks for replicas that are due
-	healthyAfter      = time.Hour   // in service without failing: the next failure counts as the first
+	retryFullMost     = 8 * time.Second // after a lack of space, which may end at any moment
+	retryLook         = time.Second     // how often a node looks for replicas that are due
+	healthyAfter      = time.Hour       // in service without failing: the next failure counts as the first
 	probeBytes        = 1 << 20
 	probeFile         = "probe"
 )
@@ -37,11 +38,6 @@ type outOfService struct {
 
 // setBroken notes that a replica is out of service, and when it is tried again.
 func (n *Node) setBroken(id volume.ID, err error) {
-	noRoom := disk.NoRoom(err)
-	if noRoom {
-		n.measureRoom()
-	}
-	full := noRoom && n.lackText() != "" // else it was for a moment, or something else is short
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	now := n.opt.Clock()
@@ -57,12 +53,10 @@ func (n *Node) setBroken(id volume.ID, err error) {
 		b.next = now // the others have what it lacks, and it knows that it has forgotten (dropFailed)
 	case errors.Is(err, group.ErrOtherHistory) && id != cluster.Group:
 		b.next = math.MaxInt64 // not by itself: people have to say which one counts
-	case full, noRoom && b.tries == 0:
-		b.next = now // probeDisk says when there is room
+	case disk.NoRoom(err):
+		b.next = now + min(retryLook<<min(b.tries, 10), retryFullMost)
 	}
-	if !full {
-		b.tries++
-	}
+	b.tries++
 	n.broken[id] = b
 }
 
@@ -96,7 +90,12 @@ func (n *Node) reopen(id volume.ID) {
 		}
 		dir, name = VolumeDir(id), v.Name
 	}
-	if err := n.probeDisk(dir); err != nil {
+	err := n.probeDisk(dir)
+	for try := 0; try < 2 && disk.NoRoom(err); try++ { // the probe takes a little more than one release frees
+		n.releaseBallast()
+		err = n.probeDisk(dir)
+	}
+	if err != nil {
 		n.log.Debug("the disk of a failed replica does not answer yet", "volume", name, "err", err)
 		n.setBroken(id, n.brokenBy(id, err))
 		return
@@ -148,9 +147,6 @@ func (n *Node) brokenBy(id volume.ID, err error) error {
 
 // probeDisk writes, syncs and reads 1 MiB beside a replica's files.
 func (n *Node) probeDisk(dir string) (err error) {
-	if lack := n.lackText(); lack != "" {
-		return errors.New(lack)
-	}
 	fsys := n.opt.Disk.Sub(dir)
 	if err := fsys.MkdirAll("."); err != nil {
 		return err

@@ -17,8 +17,8 @@ import (
 //	less than the reserve    it says so, and hands over what it is the primary of, to nodes that have room
 //	less than half of it     it takes no entry of the log that needs room, nor what follows one, as if it were lost on its way
 //
-// What takes no room, as a guest that overwrites its blocks, goes on in any case. Raft sends again what was not taken, so a node
-// catches up once it has room.
+// Overwrites need no room, unless the file system copies on write, the log has no space for them, or changes wait in memory already
+// (group.NoWrites). Raft sends again what was not taken, so a node catches up once it has room.
 
 // reserveFiles is how many inodes are kept in reserve, at most a 16th of all.
 const reserveFiles = 16384
@@ -26,21 +26,73 @@ const reserveFiles = 16384
 // tableBytes is about what a file takes in memory, on each node.
 const tableBytes = 460
 
-// measureRoom looks how much the data directory can still take. An error counts as nothing.
+// freeSpace is one measurement.
+type freeSpace struct {
+	room          group.Room
+	data, log     disk.Space
+	logBytes      uint64 // that the log can still take
+	logFull       bool   // it has no space for guests' writes
+	overflowBytes uint64 // of changes that wait in memory
+}
+
+// separateLog reports whether the log has a file system of its own.
+func (s *freeSpace) separateLog() bool { return s.log.Device != s.data.Device }
+
+// measureRoom looks how much the data directory and the log can still take.
 func (n *Node) measureRoom() {
-	s, err := n.opt.Disk.Space()
+	s := &freeSpace{data: n.spaceOf(n.opt.Disk)}
+	if s.log = s.data; n.wal != nil {
+		n.measureLog(s)
+	}
+	for _, g := range n.snapshotGroups() {
+		if g.Volume != nil {
+			s.overflowBytes += uint64(g.Volume.Overflow())
+		}
+	}
+	free := s.data.FreeBytes
+	if s.logFull {
+		free = min(free, s.logBytes)
+	}
+	s.room = group.Room(free)&^group.RoomFlags | group.HoldsBack
+	if s.logFull || s.overflowBytes > 0 || s.data.CopyOnWrite && s.data.FreeBytes < n.opt.ReserveBytes/2 {
+		s.room |= group.NoWrites
+	}
+	reserve := min(reserveFiles, s.data.TotalFiles/16)
+	if s.data.FreeFiles < reserve || n.opt.TableBytes > 0 && n.tableBytes() > n.opt.TableBytes {
+		s.room |= group.FewFiles
+	}
+	if s.data.FreeFiles < reserve/2 {
+		s.room |= group.LastFiles
+	}
+	n.measured.Store(s)
+}
+
+// measureLog fills in the log's part. A log device may be much smaller than the data's, so it limits nothing while the log can continue.
+func (n *Node) measureLog(s *freeSpace) {
+	s.log = n.spaceOf(n.opt.Disk.Sub(logDir))
+	s.logBytes, s.logFull = s.log.FreeBytes, n.wal.Cramped()
+	switch {
+	case s.log.CopyOnWrite: // a segment that exists has no space of its own
+		s.logFull = s.logFull || s.logBytes < n.opt.ReserveBytes/2
+	case s.separateLog():
+		s.logBytes += uint64(n.wal.UnusedBytes())
+		s.logFull = s.logFull || s.logBytes < 2*uint64(n.opt.SegmentBytes)
+	}
+}
+
+// logIsTight reports whether the log should keep as little as it can.
+func (n *Node) logIsTight() bool {
+	s := n.freeSpace()
+	return s.logFull || s.logBytes < max(n.opt.ReserveBytes, 3*uint64(n.opt.SegmentBytes))
+}
+
+// spaceOf counts an error as no space.
+func (n *Node) spaceOf(dir disk.FS) disk.Space {
+	s, err := dir.Space()
 	if err != nil {
-		n.log.Error("cannot see the free space of the data directory", "event", "space-unknown", "path", n.opt.Disk.Path("."), "err", err)
+		n.log.Error("cannot see the free space of the data directory", "event", "space-unknown", "path", dir.Path("."), "err", err)
 	}
-	r := group.Room(s.FreeBytes)&^group.RoomFlags | group.HoldsBack
-	reserve := min(reserveFiles, s.TotalFiles/16)
-	if s.FreeFiles < reserve || n.opt.TableBytes > 0 && n.tableBytes() > n.opt.TableBytes {
-		r |= group.FewFiles
-	}
-	if s.FreeFiles < reserve/2 {
-		r |= group.LastFiles
-	}
-	n.free.Store(uint64(r))
+	return s
 }
 
 // measureEvery is how often it looks: what is written in between must be less than half of the reserve.
@@ -60,7 +112,15 @@ func (n *Node) measureLoop() {
 	}
 }
 
-func (n *Node) room() group.Room { return group.Room(n.free.Load()) }
+// freeSpace is the last measurement.
+func (n *Node) freeSpace() *freeSpace {
+	if s := n.measured.Load(); s != nil {
+		return s
+	}
+	return &freeSpace{}
+}
+
+func (n *Node) room() group.Room { return n.freeSpace().room }
 
 func (n *Node) freeBytes() uint64 { return n.room().Bytes() }
 
@@ -87,18 +147,71 @@ func (n *Node) watchRoom() {
 		n.log.Info("this node has room again", "event", "room-again", "path", n.opt.Disk.Path("."))
 	}
 	if is == "" {
-		if !n.ballast {
-			n.ballast = true // one try: a disk that refuses it says so elsewhere
-			if err := disk.KeepBallast(n.opt.Disk); err != nil {
+		if !n.ballast.Swap(true) { // one try: a disk that refuses it says so elsewhere
+			if err := n.keepBallast(); err != nil {
 				n.log.Debug("no ballast", "err", err)
 			}
 		}
 		return
 	}
-	n.ballast = false // it may be needed
+	n.ballast.Store(false) // it may be needed
 	for _, g := range n.snapshotGroups() {
-		if g.Volume != nil {
-			g.Yield(g.Roomy)
+		if g.Volume == nil {
+			continue
+		}
+		g.Yield(g.Roomy)
+		if n.room()&group.NoWrites != 0 {
+			g.Yield(g.Writable)
+		}
+	}
+}
+
+// keepBallast gives the data directory a ballast of a quarter segment, 16 MiB by default, or 1 MiB on a witness.
+func (n *Node) keepBallast() error {
+	if size := n.opt.SegmentBytes / 4 >> 20 << 20; size > 0 && !n.IsWitness() {
+		return disk.KeepBallastOf(n.opt.Disk, size)
+	}
+	return disk.KeepBallast(n.opt.Disk)
+}
+
+// releaseBallast frees some of the ballast's space. It is created again once there is room.
+func (n *Node) releaseBallast() {
+	disk.ShrinkBallast(n.opt.Disk)
+	n.ballast.Store(false)
+}
+
+// marginShare is the part of the reserve that the overflow leaves to the log and the node's small files.
+const marginShare = 32
+
+// drainLoop writes what waits in memory once it fits, and looks after the log's spare space. It is not part of maintain, because writes
+// are refused until it is done.
+func (n *Node) drainLoop() {
+	t := time.NewTicker(maintainEvery)
+	defer t.Stop()
+	for ballast := false; ; {
+		select {
+		case <-t.C:
+		case <-n.closing:
+			return
+		}
+		s := n.freeSpace()
+		for _, g := range n.snapshotGroups() {
+			if g.Volume == nil || g.Volume.Overflow() == 0 {
+				continue
+			}
+			if err := g.Volume.Drain(s.data.FreeBytes >= s.overflowBytes+n.opt.ReserveBytes/marginShare); err != nil {
+				g.Fail(err)
+			}
+		}
+		tight := n.logIsTight()
+		n.wal.KeepFreed(!tight || !s.log.CopyOnWrite)
+		if tight {
+			ballast = false // the log may have used it
+		} else if !ballast && s.log.FreeBytes >= n.opt.ReserveBytes+uint64(n.opt.SegmentBytes) {
+			ballast = true
+			if err := n.wal.KeepBallast(); err != nil {
+				n.log.Debug("the log has no ballast", "err", err)
+			}
 		}
 	}
 }
@@ -106,12 +219,23 @@ func (n *Node) watchRoom() {
 // lackText says what this node has not enough of for anything new, and how much is missing; "": it has enough.
 func (n *Node) lackText() string {
 	var lacks []string
-	r := n.room()
-	if free := r.Bytes(); free < n.opt.ReserveBytes {
+	s := n.freeSpace()
+	if free := s.data.FreeBytes; free < n.opt.ReserveBytes {
 		lacks = append(lacks, fmt.Sprintf("its disk is full: %d MiB are free below %s, and %d MiB are kept in reserve; free %d MiB there",
 			free>>20, n.opt.Disk.Path("."), n.opt.ReserveBytes>>20, (n.opt.ReserveBytes-free+1<<20-1)>>20))
 	}
-	if r&group.FewFiles != 0 {
+	if s.logFull && (s.separateLog() || len(lacks) == 0) {
+		lacks = append(lacks, fmt.Sprintf("the disk of its log is full: %d MiB are free below %s; free %d MiB there",
+			s.log.FreeBytes>>20, n.opt.Disk.Path(logDir), max(n.opt.ReserveBytes, 3*uint64(n.opt.SegmentBytes))>>20))
+	}
+	if s.overflowBytes > 0 {
+		lacks = append(lacks, fmt.Sprintf("%d MiB of changes are in the log and wait for free space below %s",
+			(s.overflowBytes+1<<20-1)>>20, n.opt.Disk.Path(".")))
+	}
+	if s.data.CopyOnWrite && s.room&group.NoWrites != 0 {
+		lacks = append(lacks, "on this file system overwrites need free space too, and its snapshots keep what is deleted")
+	}
+	if s.room&group.FewFiles != 0 {
 		lacks = append(lacks, fmt.Sprintf("it can make hardly any more files: remove files on the file system of %s (df -i), or in volumes",
 			n.opt.Disk.Path(".")))
 	}

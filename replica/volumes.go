@@ -418,6 +418,7 @@ func (n *Node) openVolume(info cluster.Volume) error {
 		Opened:     n.opened,
 
 		SummedExtents: int(n.opt.UnderWayBytes / summedShare),
+		OverflowBytes: 2 * n.opt.UnderWayBytes,
 	})
 	if err != nil {
 		return fmt.Errorf("open the replica: %w", err)

@@ -39,10 +39,10 @@ func agentEvents() []Event {
 		{
 			Name: "data-dir-missing", ID: "6bc30c3a9c893f4eb8904e4aebc876cd", Level: slog.LevelWarn,
 			Text: "The trinas agent waits for its data directory",
-			Meaning: "Its disk is not mounted, or the directory does not exist; the message says which. Until " +
+			Meaning: "Its disk is not mounted or is full, or the directory does not exist; the message says which. Until " +
 				"then this node serves nothing, and its guests wait. The agent does not create a " +
 				"directory that trinas.toml names, because its disk may be mounted later.",
-			Next: "Follow the message. The agent continues automatically when the directory appears.",
+			Next: "Follow the message. The agent continues automatically when the directory can be used.",
 		},
 		{
 			Name: "data-dir-found", ID: "3c65022edf4dcf7800d2feb5684b665c", Level: slog.LevelInfo,
@@ -158,19 +158,20 @@ func agentEvents() []Event {
 		},
 		{
 			Name: "log-no-room", ID: "fea1758f2e2844aca67841fa5196f3e0", Level: slog.LevelWarn,
-			Text: "No room for the write-ahead log",
-			Meaning: "The agent goes on with what the log has. When that is used up this node's replicas take nothing more, and " +
-				"count as lost, until there is room; the agent stays, and its guests are served by other nodes.",
-			Next:  "Free space on the file system of data_dir (TRINAS_PATH). The log then goes on by itself.",
+			Text: "There is no free space for the write-ahead log",
+			Meaning: "This node accepts no writes until a checkpoint has freed a part of the log, or there is space. " +
+				"The agent keeps running, and other nodes serve its guests if they can.",
+			Next:  "Free space on the file system of the log (TRINAS_PATH). The log then continues automatically.",
 			Every: 10 * time.Minute,
 		},
 		{
 			Name: "no-room", ID: "9409bc598710445d872e3e8f604d0c9f", Level: slog.LevelError,
-			Text: "This node is out of room",
-			Meaning: "The line says which disk, and how much is missing. This node's replicas take nothing new. Volumes go on where a majority of their " +
-				"replicas has room, with one copy less of what is written; elsewhere guests hear \"no space left\" for what does not overwrite.",
-			Next: "Free what the line says. The replicas catch up by themselves. Where the volumes themselves fill the disk: move one to another " +
-				"node (trinas volume move); if one was made smaller since, trinas volume rebuild VOLUME --discard, on this node.",
+			Text: "This node is out of space",
+			Meaning: "The message says which disk, and how much is missing. This node's replicas accept no new data. " +
+				"Volumes continue where a majority of their replicas has space, with one copy less. Elsewhere guests " +
+				"get \"no space left\" for new blocks, and on a nearly full ZFS or btrfs also for overwrites.",
+			Next: "Free that much, or delete images or snapshots in the volumes. The replicas catch up automatically. " +
+				"If the volumes have outgrown this disk, move one with trinas volume move. See trinas-filesystems(7).",
 		},
 		{
 			Name: "no-descriptor", ID: "c292ebf6b5c14bbda88289505b231540", Level: slog.LevelWarn,
@@ -184,8 +185,8 @@ func agentEvents() []Event {
 		{
 			Name: "room-again", ID: "4f82bff6170f4f9ea0d1a538639f87c5", Level: slog.LevelInfo,
 			Ends:    "no-room",
-			Text:    "This node has room again",
-			Meaning: "Its replicas take what they have missed; trinas status shows when they are UpToDate.",
+			Text:    "This node has free space again",
+			Meaning: "Its replicas catch up; trinas status shows when they are UpToDate.",
 		},
 		{
 			Name: "log-no-index", ID: "7c1f0a52d9b64c6f8f0e0c3a4f1b9d27", Level: slog.LevelWarn,

@@ -131,6 +131,10 @@ func (g *Group) applyLoop() {
 
 // applyNow is a piece of the applier's work, for another goroutine.
 func (g *Group) applyNow() {
+	if g.Volume != nil && g.Volume.Overflow() > 0 { // the entry may have to wait for space
+		g.queue.wake()
+		return
+	}
 	if jobs := g.queue.takeNow(); jobs != nil {
 		g.queue.done(g.applyAll(jobs))
 	}
@@ -204,6 +208,9 @@ func (g *Group) applyEntry(e *raftpb.Entry) error {
 		return nil
 	}
 	if g.Volume != nil {
+		if err := g.awaitOverflow(); err != nil {
+			return err
+		}
 		if err := g.saveCommit(g.Volume.Spends(entryOf(e), g.store.SavedCommit)); err != nil {
 			return err
 		}

@@ -7,6 +7,7 @@ import (
 
 	"go.etcd.io/raft/v3/tracker"
 
+	"trinas/replica/disk"
 	"trinas/replica/volume"
 )
 
@@ -21,6 +22,9 @@ func (g *Group) Checkpoint(ctx context.Context) {
 	index, err := g.sm.Checkpoint(ctx)
 	if err == nil {
 		g.checkpointed.Store(index)
+	}
+	if g.Volume == nil && disk.NoRoom(err) {
+		return // the cluster's state is written whole, so the last one stands
 	}
 	g.failUnlessPutOff(err)
 }

@@ -120,26 +120,28 @@ type Group struct {
 	grants     grants
 	near       near
 
-	view         atomic.Pointer[View]
-	entered      atomic.Pointer[entered]
-	ticks        atomic.Uint64 // handled (Vital)
-	election     time.Duration // Options.Election
-	proposed     proposals
-	applied      waterline
-	queue        applyQueue
-	deposits     depositQueue
-	majority     atomic.Uint64 // the room that a majority has, as leader
-	source       tableSource
-	resync       resyncState
-	readers      objectReaders
-	unsettled    chan struct{} // wakes settleLoop (1 buffered)
-	failure      atomic.Pointer[error]
-	count        counters
-	checkpointed atomic.Uint64   // index of the newest checkpoint made since the start
-	replayTo     uint64          // entries up to here were committed at the start; 0: they were few (ReplayedMuch)
-	ctx          context.Context // ends when the group closes
-	end          context.CancelFunc
-	stopped      sync.WaitGroup
+	view          atomic.Pointer[View]
+	entered       atomic.Pointer[entered]
+	ticks         atomic.Uint64 // handled (Vital)
+	election      time.Duration // Options.Election
+	proposed      proposals
+	applied       waterline
+	queue         applyQueue
+	deposits      depositQueue
+	majority      atomic.Uint64 // the room that a majority has, as leader
+	noWritesSince atomic.Int64  // when a write first found no space even for overwrites, by the clock; 0: there is some
+	freeing       freeing
+	source        tableSource
+	resync        resyncState
+	readers       objectReaders
+	unsettled     chan struct{} // wakes settleLoop (1 buffered)
+	failure       atomic.Pointer[error]
+	count         counters
+	checkpointed  atomic.Uint64   // index of the newest checkpoint made since the start
+	replayTo      uint64          // entries up to here were committed at the start; 0: they were few (ReplayedMuch)
+	ctx           context.Context // ends when the group closes
+	end           context.CancelFunc
+	stopped       sync.WaitGroup
 }
 
 // Config is what a member is opened with.
@@ -187,9 +189,10 @@ type Network interface {
 }
 
 // Host is the node that a group's member is on: it is asked what the group needs to know of it, and told what the group cannot
-// bear alone. Its methods must not block, but for Mend, KeepReceipts and AwaitContact.
+// bear alone. Its methods must not block, but for Mend, ReleaseBallast, KeepReceipts and AwaitContact.
 type Host interface {
 	LogFailed(error)
+	ReleaseBallast()   // frees a little space on a full disk
 	Failed()           // this member has, and Failure says why
 	Room() Room        // what this node's disk can still take
 	SlowLog() bool     // this node's log is slow, or others do not find it: it should not lead

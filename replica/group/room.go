@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3/quorum"
-	"go.etcd.io/raft/v3/raftpb"
 
 	"trinas/replica/volume"
 )
@@ -20,7 +19,8 @@ const (
 	FewFiles  Room = 1 << iota // no more inodes than the reserve are free, or the tables have the memory that they may have
 	LastFiles                  // half of that reserve
 	HoldsBack                  // the node takes no entries that it has no room for; an older one takes all, and fails
-	RoomFlags = FewFiles | LastFiles | HoldsBack
+	NoWrites                   // the node has no space even for overwrites; an older one takes this bit for 8 bytes
+	RoomFlags = FewFiles | LastFiles | HoldsBack | NoWrites
 )
 
 func (r Room) Bytes() uint64 { return uint64(r &^ RoomFlags) }
@@ -30,6 +30,9 @@ func beyond(free, reserve uint64) uint64 { return free - min(free, reserve) }
 
 // hasRoom reports whether the volume can take op, of which the primary is asked.
 func (g *Group) hasRoom(op *volume.Op) bool {
+	if !g.hasLogRoom(op) {
+		return false
+	}
 	free, files := g.FreeBytesLeft(), g.filesLeft()
 	if free >= uint64(max(len(op.Data), blockBytes)) && files {
 		return true
@@ -38,13 +41,62 @@ func (g *Group) hasRoom(op *volume.Op) bool {
 	return free >= bytes && (files || !file)
 }
 
+// hasLogRoom reports whether there is space for the data in op's entry, wherever that goes in the volume. A merge is how a deleted
+// snapshot frees space, so it continues for longer than writes do.
+func (g *Group) hasLogRoom(op *volume.Op) bool {
+	switch op.Kind {
+	case volume.Write:
+		return g.takesWrites()
+	case volume.Merge:
+		return !g.wal.Cramped() && g.Volume.Overflow() < g.opt.UnderWayBytes
+	}
+	return true
+}
+
+// takesWrites reports whether this primary and a majority have space for overwrites.
+func (g *Group) takesWrites() bool { return (g.ownRoom()|Room(g.majority.Load()))&NoWrites == 0 }
+
+// ownRoom is Host.Room, with what has happened since the node last measured.
+func (g *Group) ownRoom() Room {
+	if g.wal.Cramped() || g.Volume.Overflow() > 0 {
+		return g.host.Room() | NoWrites
+	}
+	return g.host.Room()
+}
+
+// A lack of space for overwrites often ends with the next checkpoint or hand-over. A guest that hears ENOSPC is paused, so writes wait
+// first, until the lack has lasted writePatience.
+const (
+	writePatience = 5 * time.Second
+	roomPoll      = 50 * time.Millisecond
+)
+
+// awaitWrites returns when the volume takes writes, or has not for writePatience. ErrNotSent: this member leads no more, or ctx has ended.
+func (g *Group) awaitWrites(ctx context.Context) error {
+	for v := g.view.Load(); !g.takesWrites(); {
+		now := int64(max(g.opt.Clock(), 1))
+		g.noWritesSince.CompareAndSwap(0, now)
+		if since := g.noWritesSince.Load(); since != 0 && time.Duration(now-since) >= writePatience {
+			return nil
+		}
+		select {
+		case <-time.After(roomPoll):
+		case <-v.ended():
+			return ErrNotSent
+		case <-ctx.Done():
+			return ErrNotSent
+		}
+	}
+	return nil
+}
+
 // blockBytes is the least that something new takes of a disk.
 const blockBytes = 4096
 
 // FreeBytesLeft is how much can still be written to the volume: what a majority of its replicas has room for beyond the reserve. A
 // primary that is full, and has found nobody to hand over to, takes nothing.
 func (g *Group) FreeBytesLeft() uint64 {
-	if g.host.Room().Bytes() < g.opt.ReserveBytes/2 {
+	if own := g.host.Room(); own.Bytes() < g.opt.ReserveBytes/2 || (own|Room(g.majority.Load()))&NoWrites != 0 {
 		return 0
 	}
 	return beyond(Room(g.majority.Load()).Bytes(), g.opt.ReserveBytes)
@@ -90,7 +142,7 @@ func (g *Group) findRoom() {
 		}
 		return told || node == g.self || g.lease.answeredAt(node) == 0 && g.net.Connected(node) // it tells with its first answer
 	}
-	lost := FewFiles
+	lost := FewFiles | NoWrites
 	if g.lease.voters.CommittedIndex(figureOf(func(node uint64) uint64 {
 		if answers(node) {
 			return 1
@@ -112,17 +164,21 @@ func (g *Group) findRoom() {
 		return lost
 	}
 	free := uint64(g.lease.voters.CommittedIndex(figureOf(func(node uint64) uint64 { return roomOf(node).Bytes() })))
-	files := g.lease.voters.CommittedIndex(figureOf(func(node uint64) uint64 { return uint64(^roomOf(node) & FewFiles) }))
 	for _, r := range g.rooms {
 		if r&HoldsBack == 0 {
 			free = min(free, r.Bytes())
 		}
 	}
 	all := Room(free) &^ RoomFlags
-	if files == 0 {
-		all |= FewFiles
+	for _, lack := range [...]Room{FewFiles, NoWrites} {
+		if g.lease.voters.CommittedIndex(figureOf(func(node uint64) uint64 { return uint64(^roomOf(node) & lack) })) == 0 {
+			all |= lack
+		}
 	}
 	g.majority.Store(uint64(all))
+	if (all|own)&NoWrites == 0 {
+		g.noWritesSince.Store(0)
+	}
 }
 
 // leastRoom is what every voter with data that answers has room for. A witness counts as having that, so that no copy is given up for room.
@@ -139,69 +195,11 @@ func (g *Group) leastRoom(own Room) Room {
 // Roomy reports whether a member has told that it has room, and a log that is not slow. Baton holder only.
 func (g *Group) Roomy(node uint64) bool {
 	r := g.rooms[node]
-	return g.Fast(node) && r.Bytes() >= g.opt.ReserveBytes && r&FewFiles == 0
+	return g.Fast(node) && r.Bytes() >= g.opt.ReserveBytes && r&(FewFiles|NoWrites) == 0
 }
 
-// missed is what a member has not taken for want of room: entries from first on, since a time by the group's clock. first 0: nothing.
-type missed struct {
-	first uint64
-	since time.Duration
-}
-
-// askAgain is how long a member says nothing to what follows an entry that it has not taken. Then it does, and the primary sends that
-// one again: it may have been replaced, or taken for one that needs room since something before it was not applied yet.
-const askAgain = time.Second
-
-// holdsBack reports whether this member does not take what m brings, since it has no room for it. It says nothing then, as if m
-// had been lost: an answer would have the primary send the same again at once. Baton holder only.
-func (g *Group) holdsBack(m *raftpb.Message) bool {
-	own := g.host.Room()
-	if g.Volume == nil || own.Bytes() >= g.opt.ReserveBytes/2 && own&LastFiles == 0 {
-		g.missed = missed{}
-		return false
-	}
-	if m.GetType() == raftpb.MsgSnap {
-		return true
-	}
-	now := g.opt.Clock()
-	if g.missed.first != 0 && m.GetIndex() >= g.missed.first { // it follows what is missing here
-		if now-g.missed.since < askAgain {
-			return true
-		}
-		g.missed = missed{}
-		return false // Raft refuses it
-	}
-	for _, e := range m.GetEntries() {
-		if e.GetType() == raftpb.EntryNormal && e.GetIndex() > g.applied.get() && g.lacksRoomFor(e.GetData(), own) {
-			g.missed = missed{e.GetIndex(), now}
-			return true
-		}
-	}
-	g.missed = missed{}
-	return false
-}
-
-// awaitRoom waits while this node takes nothing that needs room.
-func (g *Group) awaitRoom(ctx context.Context) error {
-	for g.host.Room().Bytes() < g.opt.ReserveBytes/2 {
-		select {
-		case <-time.After(time.Second):
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-	return nil
-}
-
-// lacksRoomFor reports whether an entry needs what this node, which has own left, keeps for the rest.
-func (g *Group) lacksRoomFor(entry []byte, own Room) bool {
-	if len(entry) == 0 {
-		return false
-	}
-	var op volume.Op
-	if err := op.Decode(entry); err != nil || g.Volume.Answered(op.ID) {
-		return false // who applies it says so; it gets its first answer
-	}
-	bytes, file := g.Volume.Takes(&op)
-	return bytes > 0 && own.Bytes() < g.opt.ReserveBytes/2 || file && own&LastFiles != 0
+// Writable is Roomy for a primary that has no space even for overwrites: the member has that. Baton holder only.
+func (g *Group) Writable(node uint64) bool {
+	r := g.rooms[node]
+	return g.Fast(node) && r&(HoldsBack|NoWrites) == HoldsBack
 }

@@ -37,6 +37,11 @@ func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volu
 			return err
 		}
 	}
+	if !g.takesWrites() && !g.hasRoom(op) {
+		if err := g.awaitWrites(ctx); err != nil {
+			return err
+		}
+	}
 	refused := g.Volume.Refuses(op)
 	if !g.hasRoom(op) {
 		refused = volume.ENOSPC

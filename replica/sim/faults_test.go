@@ -100,6 +100,7 @@ func faults() []fault {
 		{"objects fail", func(s *simulation) {
 			id := s.any()
 			s.tell("node %d: objects fail", id)
+			s.scarce.Store(true)
 			s.c.nodes[id-1].trouble.set(func(t *trouble) { t.objects = []error{syscall.EIO, syscall.ENOSPC}[s.rng.IntN(2)] })
 		}},
 		{"log unread", func(s *simulation) {

@@ -24,7 +24,7 @@ const (
 // Goal: no wrong byte, wherever features meet recovery. This is the main simulation: whatever touches data belongs in it.
 //
 // Method: on three nodes, or two and a witness, a workload writes sectors and MiB, discards, resizes, snapshots, rolls back, clones and deletes
-// (mixedwork_test.go), and primaries merge behind it. Meanwhile nodes lose power, need resyncs, apply slowly, get their links late, hand over and
+// (mixedwork_test.go), and primaries merge behind it. Meanwhile nodes lose power, run out of space, need resyncs, apply slowly, get their links late, hand over and
 // are recovered by force (mixedfaults_test.go). A model of the bytes is compared with every read, with a rescue of every crashed disk and with what a
 // forced recovery serves (mixedrecovery_test.go). Replicas must have equal tables all the time, and equal objects in the end. The rare situations
 // that runs reach are counted (mixedwatch_test.go): a long run fails if one never occurs.
@@ -157,7 +157,7 @@ func (m *mixed) startCluster(seed uint64) {
 	m.tables = newStates(m.history)
 	m.tables.rotten = true // objects are too large to be digested all the time
 	m.c = New(m.t, seed, int(m.dataNodes), largeEntries, func(o *replica.Options) {
-		o.LogBytes = 20 * mib
+		o.LogBytes, o.ReserveBytes = 20*mib, 2*mib
 		o.LogCacheBytes = int64(1 + rng.IntN(2)*2*mib)
 		o.CheckpointInterval = []time.Duration{1, 2, 5, 60}[rng.IntN(4)] * time.Second
 		o.ResyncBytesPerSecond = int64(2+rng.IntN(8)) * mib

@@ -11,7 +11,9 @@ import (
 // injectFault does one thing to the cluster. All nodes run and reach each other again when it returns, unless one has survived alone.
 func (m *mixed) injectFault() {
 	id := 1 + m.rng.Uint64N(3)
-	switch dice := m.rng.IntN(20); {
+	switch dice := m.rng.IntN(22); {
+	case dice >= 20:
+		m.fullDisks()
 	case dice < 3:
 		m.outage(m.upTo(2*time.Second), id)
 	case dice < 4:

@@ -31,6 +31,7 @@ const (
 	surviveIncomplete  situation = "a forced recovery found an incomplete replica"
 	surviveLostWrites  situation = "a forced recovery lost acknowledged writes"
 	surviveAfterResync situation = "a forced recovery followed a resync at once"
+	overflowUsed       situation = "changes waited in memory for a full disk"
 	waitReported       situation = "a guest waited for long enough to be reported"
 )
 
@@ -38,7 +39,7 @@ func situations() []situation {
 	return []situation{
 		primaryWithBacklog, primaryAfterResync, partialWithBacklog, rollbackInBacklog, writeAfterRollback, mergeDuringResync,
 		resyncInterrupted, holeBesideDeposit, oneCopy, secondaryRead, rescueBeyondCommit, rescueUnfinished, rescueNamedLost,
-		surviveIncomplete, surviveLostWrites, surviveAfterResync, waitReported,
+		surviveIncomplete, surviveLostWrites, surviveAfterResync, overflowUsed, waitReported,
 	}
 }
 

@@ -79,6 +79,7 @@ func (w *workload) try(op volume.Op) (volume.Result, bool) {
 		}
 		res, err := w.c.Do(node, w.vol, op, 5*time.Second)
 		switch {
+		case err == nil && res.Err == volume.ENOSPC && w.guests.wasFull.Load() && time.Since(began) < 5*time.Minute:
 		case err == nil && res.Err != volume.OK:
 			w.t.Errorf("operation %d through node %d: errno %d", op.Kind, node, res.Err)
 		case err == nil:

@@ -147,19 +147,19 @@ func TestCluster_AllLogsSlow(t *testing.T) {
 // or by itself, without a restart, and holds the same.
 func TestCluster_ReplicaFailed(t *testing.T) {
 	t.Parallel()
-	for _, errno := range []syscall.Errno{syscall.EIO, syscall.ENOSPC} {
-		t.Run(errno.Error(), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { replicaFails(t, errno) })
+	for _, byHand := range []bool{true, false} {
+		t.Run(fmt.Sprint("by hand ", byHand), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { replicaFails(t, byHand) })
 		})
 	}
 }
 
-func replicaFails(t *testing.T, errno syscall.Errno) {
+func replicaFails(t *testing.T, byHand bool) {
 	c := New(t, 43, 3)
 	vol := c.Volume("v")
 	f := c.create(vol, "f")
 	for _, bad := range []uint64{c.Primary(vol), c.Primary(vol)%3 + 1} { // a primary's, a secondary's or the new primary's
-		c.nodes[bad-1].trouble.set(func(t *trouble) { t.objects = errno })
+		c.nodes[bad-1].trouble.set(func(t *trouble) { t.objects = syscall.EIO })
 		c.longestWrite(bad, vol, f, 3*time.Second) // through the node whose replica fails
 		if state, reason := c.replicaState(vol, bad); state != "Failed" || !strings.Contains(reason, "volumes/") {
 			t.Errorf("replica of node %d: %s, %q", bad, state, reason)
@@ -179,12 +179,11 @@ func replicaFails(t *testing.T, errno syscall.Errno) {
 			t.Errorf("on a bad disk the replica of node %d is %s", bad, state)
 		}
 		c.nodes[bad-1].trouble.clear()
-		switch errno {
-		case syscall.EIO: // by hand
+		if byHand {
 			if err := c.Node(bad).RetryReplica(context.Background(), "v"); err != nil {
 				t.Errorf("retried on a good disk: %v", err)
 			}
-		default: // by itself
+		} else {
 			time.Sleep(9 * time.Minute)
 		}
 		c.waitUpToDate(vol)

@@ -120,7 +120,7 @@ func TestCluster_OneDiskFull(t *testing.T) {
 	}
 }
 
-// Goal: a disk that is filled at once, before anybody has seen it, takes its replica out of service at most, which says why and is back as soon
+// Goal: a disk that is filled at once, before anybody has seen it, does not take its replica out of service: that says why it is behind, and catches up as soon
 // as there is room. Method: the first write to a file is on its way to the secondaries' objects.
 func TestCluster_FilledAtOnce(t *testing.T) {
 	t.Parallel()
@@ -133,7 +133,8 @@ func TestCluster_FilledAtOnce(t *testing.T) {
 		c.limit(full, noByte)
 		time.Sleep(fullAfter)
 		f.grow(volume.OK)
-		if state, reason := reasonOf(c, vol, full); state != replica.Failed || !strings.Contains(reason, "disk is full") {
+		time.Sleep(fullAfter)
+		if state, reason := reasonOf(c, vol, full); state != replica.Outdated || !strings.Contains(reason, "disk is full") {
 			t.Errorf("status says of the full replica: %s %q", state, reason)
 		}
 		c.nodes[full-1].disk.SetSpace(0)
@@ -205,8 +206,8 @@ func TestCluster_MajorityFull(t *testing.T) {
 }
 
 // Goal: a node whose disk has not a byte for its log stays, and does not look as if it hung; the others go on with what takes no room, and it
-// catches up by itself. Where no majority can log, writes wait, and are carried out once there is room. Method: guests overwrite their blocks until the
-// logs, which are kept short, need more than they have.
+// catches up by itself. When no disk has a byte, writes are answered, with ENOSPC if need be, and succeed once there is room. Method: guests overwrite their blocks
+// until the logs, which are kept short, need more than they have.
 func TestCluster_LogFull(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -236,9 +237,12 @@ func TestCluster_LogFull(t *testing.T) {
 			c.limit(node, noByte)
 		}
 		time.Sleep(fullAfter)
-		waiting := make(chan error, 1)
-		go func() { waiting <- overwrite(10 * time.Minute) }()
-		time.Sleep(5 * time.Minute)
+		for range 24 {
+			res, err := c.Do(3, vol, writeOp(f.file, 0, bytes.Repeat([]byte{8}, piece)), 30*time.Second)
+			if err != nil || res.Err != volume.OK && res.Err != volume.ENOSPC {
+				t.Fatalf("all logs are full: %v, errno %d", err, res.Err)
+			}
+		}
 		for node := uint64(1); node <= 3; node++ {
 			if err := c.Node(node).Err(); err != nil {
 				t.Errorf("node %d has ended: %v", node, err)
@@ -249,15 +253,11 @@ func TestCluster_LogFull(t *testing.T) {
 				}
 			}
 		}
-		select {
-		case err := <-waiting:
-			t.Errorf("all logs are full, and writes go on: %v", err)
-		default:
-		}
 		for _, m := range c.nodes {
 			m.disk.SetSpace(0)
 		}
-		if err := <-waiting; err != nil {
+		time.Sleep(fullAfter)
+		if err := overwrite(time.Second); err != nil {
 			t.Errorf("with room again: %v", err)
 		}
 		c.waitUpToDate(vol)

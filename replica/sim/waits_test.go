@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,6 +24,8 @@ const (
 
 // steadyGuests write through several nodes and never give up. They fail the test if their node does not report that they wait.
 type steadyGuests struct {
+	wasFull atomic.Bool // a disk has been full, so ENOSPC is an answer
+
 	c       *Cluster
 	running sync.WaitGroup
 	cancel  context.CancelFunc
@@ -71,7 +74,7 @@ func (g *steadyGuests) write(ctx context.Context, id uint64, vol volume.ID, op v
 	defer g.mu.Unlock()
 	delete(g.waiting, id)
 	g.longest[id] = max(g.longest[id], time.Since(began))
-	if err == nil && res.Err != volume.OK {
+	if err == nil && res.Err != volume.OK && (res.Err != volume.ENOSPC || !g.wasFull.Load()) {
 		g.c.t.Errorf("a guest's write through node %d: errno %d", id, res.Err)
 	}
 }

@@ -51,6 +51,9 @@ func (v *Volume) Checkpoint(ctx context.Context) (index uint64, err error) {
 		return 0, ErrBusy
 	}
 	defer v.end()
+	if v.Overflow() > 0 {
+		return 0, errOverflow // before the table is encoded in vain
+	}
 	last := int(v.tableBytes.Load())
 	room := touched(last + last/8 + 4096)
 	v.applyMu.Lock()
@@ -76,10 +79,9 @@ func (v *Volume) Checkpoint(ctx context.Context) (index uint64, err error) {
 		err = v.release(index)
 	}
 	if err == nil {
-		err = v.saveNote()
-	}
-	if errors.Is(err, ErrNoRoom) {
-		return 0, err
+		if err = v.saveNote(); disk.NoRoom(err) {
+			err = nil // the next checkpoint tries again
+		}
 	}
 	if err != nil {
 		return 0, v.stopped(ctx, "checkpoint", err)
@@ -145,8 +147,11 @@ func (v *Volume) begin() bool {
 
 func (v *Volume) end() { <-v.gate }
 
-// stopped says why a checkpoint or flush did not happen: since ctx has ended, or for good.
+// stopped says why a checkpoint or flush did not happen: because ctx has ended, for lack of space, or permanently.
 func (v *Volume) stopped(ctx context.Context, what string, err error) error {
+	if errors.Is(err, ErrNoRoom) {
+		return err
+	}
 	if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 		return fmt.Errorf("%s of volume %q stopped: %w", what, v.info.Name, err)
 	}
@@ -173,7 +178,10 @@ func (v *Volume) replaceCheckpoint(ctx context.Context, version uint32, image []
 	if err := writeImage(ctx, v.fs, checkpointNew, version, image); err != nil {
 		return v.giveUp(index, err)
 	}
-	if err := placeCheckpoint(v.fs); err != nil {
+	if err := v.fs.Rename(checkpointNew, checkpointFile); err != nil {
+		return v.giveUp(index, err)
+	}
+	if err := v.fs.SyncDir("."); err != nil {
 		return err
 	}
 	if v.checkpointed = index; index == last {
@@ -201,11 +209,6 @@ func writeCheckpoint(ctx context.Context, fsys disk.FS, image []byte) error {
 	if err := writeImage(ctx, fsys, checkpointNew, checkpointVersion, image); err != nil {
 		return err
 	}
-	return placeCheckpoint(fsys)
-}
-
-// placeCheckpoint has the new checkpoint take the last one's place; it returns once that is durable.
-func placeCheckpoint(fsys disk.FS) error {
 	if err := fsys.Rename(checkpointNew, checkpointFile); err != nil {
 		return err
 	}
@@ -359,6 +362,7 @@ func Open(fsys disk.FS, opt Options) (*Volume, error) {
 	v.checkpointed = v.applied
 	v.deposits.passed, v.deposits.freed = v.applied, map[ObjectID]uint64{}
 	v.claims = claims{gate: make(chan struct{}, 1), until: map[claim]uint64{}}
+	v.overflow = overflow{fs: fsys, limit: opt.OverflowBytes, files: map[*overflowFile]struct{}{}}
 	v.readNote()
 	if v.objects, err = newObjects(fsys, opt, openSums(v)); err != nil {
 		return nil, fmt.Errorf("open volume: list objects below %s: %w", fsys.Path("."), err)

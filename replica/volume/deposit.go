@@ -37,6 +37,9 @@ func (d *Deposit) Receipt() (data []byte, crc uint32) { return d.receipt, d.crc 
 // Store makes deposits durable, those that follow each other in an object with one write. buf is aligned, and has at least MaxIOBytes. Where
 // there is no room they get no receipt. An error means that this replica is broken.
 func (v *Volume) Store(all []*Deposit, buf []byte) error {
+	if v.Overflow() > 0 {
+		return nil // a hole that waits there would be punched over the deposit
+	}
 	all = slices.SortedFunc(slices.Values(all), func(a, b *Deposit) int {
 		return cmp.Or(cmp.Compare(a.object, b.object), cmp.Compare(a.off, b.off))
 	})

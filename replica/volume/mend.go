@@ -73,7 +73,7 @@ func (v *Volume) mend(o *object, off uint64, extent []byte) (left int, err error
 			left++
 			continue
 		}
-		if _, err := o.file.File.WriteAt(good, int64(off)); err != nil { // its checksum is there
+		if _, err := o.file.overflowFile.WriteAt(good, int64(off)); err != nil { // its checksum is there
 			return 0, err
 		}
 		v.objects.wrote(o, off, disk.BlockBytes)

@@ -136,20 +136,20 @@ func (s *objects) use(id FileID) *object {
 
 func (s *objects) openFile(id FileID, create bool) (*summedFile, error) {
 	path := objectPath(id)
-	file, err := s.fs.Open(path, disk.ReadWrite)
+	file, err := s.sums.overflow.open(path)
 	if err == nil {
 		return s.sums.open(id, file)
 	}
 	if !create || !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	if err := s.fs.MkdirAll(objectDir(id)); err != nil {
+	file, onDisk, err := s.sums.overflow.create(path)
+	if err != nil {
 		return nil, err
 	}
-	if file, err = s.fs.Open(path, disk.Create); err != nil {
-		return nil, err
+	if onDisk {
+		s.dirChanged(id)
 	}
-	s.dirChanged(id)
 	return s.sums.open(id, file)
 }
 
@@ -161,7 +161,7 @@ func (s *objects) dirChanged(id FileID) {
 }
 
 // evictClean takes clean objects beyond the bound out; the caller closes them without mu.
-func (s *objects) evictClean() (idle []disk.File) {
+func (s *objects) evictClean() (idle []io.Closer) {
 	for e := s.clean.Back(); e != nil && (s.clean.Len() > s.maxClean+int(s.layers.Load()) || s.opened.tooMany()); {
 		o, next := e.Value.(*object), e.Prev()
 		if o.refs == 0 {
@@ -173,7 +173,7 @@ func (s *objects) evictClean() (idle []disk.File) {
 }
 
 // forget takes an object out of the lists and gives its file, to be closed, if nobody uses it.
-func (s *objects) forget(o *object) disk.File {
+func (s *objects) forget(o *object) io.Closer {
 	s.listOf(o).Remove(o.place)
 	delete(s.open, o.id)
 	s.opened.now.Add(-1)
@@ -249,6 +249,9 @@ func (s *objects) settle() error {
 		err := o.file.Sync()
 		s.mu.Lock()
 		o.refs--
+		if errors.Is(err, errOverflow) {
+			break // it has to stay open; the overflow's limit bounds such objects
+		}
 		if err != nil {
 			return fmt.Errorf("sync object %s: %w", s.fs.Path(objectPath(o.id)), err)
 		}
@@ -327,7 +330,7 @@ func (s *objects) remove(id FileID) error {
 
 // change does something to bytes [off, off+n) of an object, which is then dirty. Without create an object that is
 // not there stays so. Called by Apply and Restore.
-func (s *objects) change(id FileID, off, n uint64, create bool, do func(disk.File) error) error {
+func (s *objects) change(id FileID, off, n uint64, create bool, do func(*summedFile) error) error {
 	o, err := s.acquire(id, create)
 	if errors.Is(err, fs.ErrNotExist) && !create {
 		return nil
@@ -350,27 +353,56 @@ func (s *objects) reopenLost(id FileID) error {
 	if _, err := s.fs.Stat(objectPath(id)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	s.drop(id)
+	s.mu.Lock()
+	o := s.open[id]
+	s.mu.Unlock()
+	if o == nil || !o.file.overflows.Load() { // else it may not have been created yet
+		s.drop(id)
+	}
 	return nil
 }
 
 // drop closes an object whose file is gone.
 func (s *objects) drop(id FileID) {
 	s.mu.Lock()
-	var file disk.File
-	if o := s.open[id]; o != nil {
+	var file io.Closer
+	o := s.open[id]
+	if o != nil {
 		file = s.forget(o)
 	}
 	s.mu.Unlock()
+	if o != nil {
+		o.file.discard()
+	}
 	if file != nil {
 		_ = file.Close() // the file is removed
 	}
 }
 
+// list gives the objects that are on the disk.
+func (s *objects) list() (ids []ObjectID, err error) {
+	dirs, err := s.fs.List(objectsDir)
+	if err != nil {
+		return nil, err
+	}
+	for _, dir := range dirs {
+		names, err := s.fs.List(objectsDir + "/" + dir)
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range names {
+			if id, err := strconv.ParseUint(name, 16, 64); err == nil { // else not ours
+				ids = append(ids, ObjectID(id))
+			}
+		}
+	}
+	return ids, nil
+}
+
 func (s *objects) close() error {
 	s.mu.Lock()
 	s.closed = true
-	var files []disk.File
+	var files []io.Closer
 	for _, o := range s.open {
 		if file := s.forget(o); file != nil {
 			files = append(files, file)
@@ -385,7 +417,7 @@ func (s *objects) close() error {
 }
 
 // closeAll closes clean objects' files.
-func closeAll(files []disk.File) {
+func closeAll(files []io.Closer) {
 	for _, file := range files {
 		if file != nil {
 			_ = file.Close() // synced: nothing can get lost

@@ -1,10 +1,10 @@
 package volume
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"sync/atomic"
-
-	"trinas/replica/disk"
 )
 
 // Opened counts the objects that the volumes of a node have open. Each takes up to three descriptors, of which a process has
@@ -32,7 +32,7 @@ func (v *Volume) CloseIdle() { v.objects.closeIdle() }
 
 func (s *objects) closeClean() {
 	s.mu.Lock()
-	var idle []disk.File
+	var idle []io.Closer
 	for e := s.clean.Back(); e != nil; {
 		o, next := e.Value.(*object), e.Prev()
 		if o.refs == 0 {
@@ -83,6 +83,7 @@ func (s *objects) closeSynced(o *object) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
+	case errors.Is(err, errOverflow): // it stays open
 	case err != nil && s.failure == nil:
 		s.failure = fmt.Errorf("sync object %s: %w", s.fs.Path(objectPath(o.id)), err)
 	case err == nil && !o.gone && o.refs == 1 && o.wrote == wrote: // who writes notes it before the release

@@ -246,7 +246,8 @@ func (v *Volume) readOnce(op *Op, r *Result, keepLock bool) (again bool, err err
 		v.mu.RLock()
 	}
 	now := v.table.inodes[in.id]
-	gone := now != in // removed; or there, in the table of a resync
+	removed := v.table.object(in.id) == nil // a snapshot may still have the object of a removed file
+	gone := now != in                       // removed; or there, in the table of a resync
 	damaged := missing && in.ext.blocks > 0 ||
 		in.ext.anyAllocated(from, op.Offset+uint64(want))
 	// What seems to be lacking may have been written just now; with the lock kept it was not.
@@ -257,7 +258,7 @@ func (v *Volume) readOnce(op *Op, r *Result, keepLock bool) (again bool, err err
 	case err != nil && !isBad(err):
 		return false, v.failRead(fmt.Errorf("read object %s at %d: %w", v.fs.Path(objectPath(in.id)), op.Offset, err), "")
 	case gone:
-		if now == nil {
+		if removed {
 			v.objects.drop(in.id) // we may have opened it again
 		}
 		return true, nil

@@ -126,7 +126,7 @@ func (v *Volume) clearHoles(id ObjectID, off, end uint64, kept *extents) error {
 	if x == nil {
 		x = &extents{}
 	}
-	err := v.objects.change(id, off, 0, false, func(f disk.File) error {
+	err := v.objects.change(id, off, 0, false, func(f *summedFile) error {
 		for _, hole := range x.holes(nil, off, end) {
 			for _, p := range kept.holes(nil, hole.Offset, hole.End) {
 				if err := f.PunchHole(int64(p.Offset), int64(p.End-p.Offset)); err != nil {

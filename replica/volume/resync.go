@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"strconv"
+	"time"
 
 	"trinas/replica/disk"
 )
@@ -66,13 +66,9 @@ type Fetch func(ctx context.Context, id FileID, off uint64, p []byte) error
 // volume is as before but for newer bytes in objects, which the next call fetches again. In either case the replica is not consistent
 // afterwards, and Unfinished, until BeginSettle and FinishResync.
 func (v *Volume) Restore(ctx context.Context, image []byte, fetch Fetch, progress func(done, total uint64)) error {
-	next := &Volume{}
-	if at, err := decodeImage(next, image); err != nil {
-		return fmt.Errorf("image of volume %q from another node: at byte %d: %w", v.info.Name, at, err)
-	}
-	if next.info.ID != v.info.ID || next.applied < v.applied {
-		return fmt.Errorf("image of volume %d at index %d: this is volume %d at index %d",
-			next.info.ID, next.applied, v.info.ID, v.applied)
+	next, err := v.decodeNewer(image)
+	if err != nil {
+		return err
 	}
 	select {
 	case v.gate <- struct{}{}:
@@ -94,7 +90,7 @@ func (v *Volume) Restore(ctx context.Context, image []byte, fetch Fetch, progres
 	if err := r.flush(ctx); err != nil {
 		return err
 	}
-	err := v.replaceCheckpoint(ctx, next.table.imageVersion(), image, next.applied)
+	err = untilItFits(ctx, func() error { return v.replaceCheckpoint(ctx, next.table.imageVersion(), image, next.applied) })
 	if err == nil {
 		err = errors.Join(v.adopt(next), r.sweep())
 	}
@@ -102,6 +98,36 @@ func (v *Volume) Restore(ctx context.Context, image []byte, fetch Fetch, progres
 		return v.stopped(ctx, "resync", err)
 	}
 	return nil
+}
+
+// decodeNewer decodes the image of another replica, which must have applied no less than this one.
+func (v *Volume) decodeNewer(image []byte) (*Volume, error) {
+	next := &Volume{}
+	if at, err := decodeImage(next, image); err != nil {
+		return nil, fmt.Errorf("image of volume %q from another node: at byte %d: %w", v.info.Name, at, err)
+	}
+	if next.info.ID != v.info.ID || next.applied < v.applied {
+		return nil, fmt.Errorf("image of volume %d at index %d: this is volume %d at index %d",
+			next.info.ID, next.applied, v.info.ID, v.applied)
+	}
+	return next, nil
+}
+
+// roomPause is how long a resync waits before it tries a full disk again.
+const roomPause = time.Second
+
+// untilItFits repeats do while it gives ErrNoRoom, so that a resync keeps what it has fetched.
+func untilItFits(ctx context.Context, do func() error) error {
+	for {
+		if err := do(); !errors.Is(err, ErrNoRoom) {
+			return err
+		}
+		select {
+		case <-time.After(roomPause):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 }
 
 // adopt takes next's state over.
@@ -182,7 +208,7 @@ func (r *restoring) extent(ctx context.Context, id ObjectID, e *extent, fetch bo
 // flush makes durable what has been written so far.
 func (r *restoring) flush(ctx context.Context) error {
 	objects := r.v.objects
-	if err := objects.flush(ctx, objects.capture()); err != nil {
+	if err := untilItFits(ctx, func() error { return objects.flush(ctx, objects.capture()) }); err != nil {
 		return r.v.stopped(ctx, "resync", err)
 	}
 	return nil
@@ -193,7 +219,7 @@ func (r *restoring) run(ctx context.Context, id ObjectID, off, n uint64) error {
 	if err := r.fetch(ctx, id, off, p); err != nil {
 		return err
 	}
-	if err := r.change(id, off, n, true, func(f disk.File) error {
+	if err := r.change(id, off, n, true, func(f *summedFile) error {
 		if n >= directBytes {
 			return f.WriteDirect(p, int64(off)) // nobody reads this replica now
 		}
@@ -208,10 +234,10 @@ func (r *restoring) run(ctx context.Context, id ObjectID, off, n uint64) error {
 }
 
 func (r *restoring) hole(id ObjectID, off, n uint64) error {
-	return r.change(id, off, n, false, func(f disk.File) error { return f.PunchHole(int64(off), int64(n)) })
+	return r.change(id, off, n, false, func(f *summedFile) error { return f.PunchHole(int64(off), int64(n)) })
 }
 
-func (r *restoring) change(id FileID, off, n uint64, create bool, do func(disk.File) error) error {
+func (r *restoring) change(id FileID, off, n uint64, create bool, do func(*summedFile) error) error {
 	if err := r.v.objects.change(id, off, n, create, do); err != nil {
 		return r.v.fail(fmt.Errorf("resync object %d: %w", id, err))
 	}
@@ -220,23 +246,16 @@ func (r *restoring) change(id FileID, off, n uint64, create bool, do func(disk.F
 
 // sweep removes objects that are gone.
 func (r *restoring) sweep() error {
-	dirs, err := r.v.fs.List(objectsDir)
+	ids, err := r.v.objects.list()
 	if err != nil {
 		return err
 	}
-	for _, dir := range dirs {
-		names, err := r.v.fs.List(objectsDir + "/" + dir)
-		if err != nil {
-			return err
+	for _, id := range ids {
+		if r.next.table.object(id) != nil {
+			continue
 		}
-		for _, name := range names {
-			id, err := strconv.ParseUint(name, 16, 64)
-			if err != nil || r.next.table.object(ObjectID(id)) != nil {
-				continue // not ours, or in use
-			}
-			if err := r.v.objects.remove(FileID(id)); err != nil {
-				return err
-			}
+		if err := r.v.objects.remove(id); err != nil {
+			return err
 		}
 	}
 	return nil // one that comes back after a crash belongs to no file

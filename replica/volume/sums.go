@@ -39,6 +39,7 @@ const (
 // sums is what the objects of a volume share for their checksums.
 type sums struct {
 	fs         disk.FS
+	overflow   *overflow   // opens objects and their files of checksums
 	epoch      uint64      // of the files of checksums that count (sumsmark.go)
 	most       int         // pages in memory, about; half of them may be dirty
 	consistent func() bool // Volume.Consistent
@@ -58,23 +59,23 @@ func (s *sums) path(id FileID) string { return fmt.Sprintf("%s/%016x", s.dir(), 
 // summedFile is an object's file with its checksums. One goroutine at a time changes it; others read meanwhile, and may
 // find a block without its new checksum.
 type summedFile struct {
-	disk.File
+	*overflowFile
 	of  *sums
 	id  FileID
 	own atomic.Bool // its checksums have a file
 
-	io    sync.RWMutex // held while the checksums' file is changed, shared while it is read
-	file  disk.File    // theirs, once own
+	io    sync.RWMutex  // held while the checksums' file is changed, shared while it is read
+	file  *overflowFile // theirs, once own
 	pages map[uint32]*sumPage
 }
 
 // open gives an object's file its checksums.
-func (s *sums) open(id FileID, object disk.File) (*summedFile, error) {
-	f := &summedFile{File: object, of: s, id: id}
+func (s *sums) open(id FileID, object *overflowFile) (*summedFile, error) {
+	f := &summedFile{overflowFile: object, of: s, id: id}
 	if !s.any.Load() || s.isSmall(id) {
 		return f, nil
 	}
-	file, err := s.fs.Open(s.path(id), disk.ReadWrite)
+	file, err := s.overflow.open(s.path(id))
 	if errors.Is(err, fs.ErrNotExist) {
 		return f, nil
 	}
@@ -108,12 +109,7 @@ func (f *summedFile) outgrow() error {
 		return nil // a verification was quicker
 	}
 	s := f.of
-	file, err := s.fs.Open(s.path(f.id), disk.Create)
-	if errors.Is(err, fs.ErrNotExist) {
-		if err = s.fs.MkdirAll(s.dir()); err == nil {
-			file, err = s.fs.Open(s.path(f.id), disk.Create)
-		}
-	}
+	file, _, err := s.overflow.create(s.path(f.id))
 	if err != nil {
 		return err
 	}
@@ -134,7 +130,7 @@ func (f *summedFile) outgrow() error {
 
 func (f *summedFile) WriteAt(p []byte, off int64) (int, error) {
 	err := f.write(p, off, func() error {
-		_, err := f.File.WriteAt(p, off)
+		_, err := f.overflowFile.WriteAt(p, off)
 		return err
 	})
 	if err != nil {
@@ -144,7 +140,7 @@ func (f *summedFile) WriteAt(p []byte, off int64) (int, error) {
 }
 
 func (f *summedFile) WriteDirect(p []byte, off int64) error {
-	return f.write(p, off, func() error { return f.File.WriteDirect(p, off) })
+	return f.write(p, off, func() error { return f.overflowFile.WriteDirect(p, off) })
 }
 
 // write has do write p at off, and notes the checksums.
@@ -224,7 +220,7 @@ var blockBuffers = sync.Pool{New: func() any { return new([disk.BlockBytes]byte)
 
 // block reads the block that off is in.
 func (f *summedFile) block(b *[disk.BlockBytes]byte, off int64) error {
-	n, err := f.File.ReadAt(b[:], off-off%disk.BlockBytes)
+	n, err := f.overflowFile.ReadAt(b[:], off-off%disk.BlockBytes)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
@@ -262,14 +258,8 @@ func (f *summedFile) sum(off int64) (sum uint32, err error) {
 	return sum, err
 }
 
-// PunchHole never punches at or past the object's end, which a deposit may be moving meanwhile (disk.File.PunchHole). Only the caller
-// makes objects shorter, so a punch that begins before the end still does when the file system looks.
 func (f *summedFile) PunchHole(off, length int64) error {
-	info, err := f.File.Stat()
-	if err == nil && off < info.SizeBytes {
-		err = f.File.PunchHole(off, length)
-	}
-	if err != nil {
+	if err := f.overflowFile.PunchHole(off, length); err != nil {
 		return err
 	}
 	return f.useBlocks(off, off+length, func(_ int64, sums []uint32) bool {
@@ -288,7 +278,7 @@ func (f *summedFile) Truncate(size int64) error {
 		}
 	}
 	if err == nil {
-		err = f.File.Truncate(size)
+		err = f.overflowFile.Truncate(size)
 	}
 	if err == nil {
 		err = f.forget(int64(blocksOf(uint64(size))))
@@ -385,7 +375,15 @@ func (f *summedFile) Sync() error {
 			return err
 		}
 	}
-	return f.File.Sync()
+	return f.overflowFile.Sync()
+}
+
+// discard forgets the overflow of an object that is removed.
+func (f *summedFile) discard() {
+	f.overflowFile.discard()
+	if f.own.Load() {
+		f.file.discard()
+	}
 }
 
 // Close drops checksums that were not saved: the log has what they are of.
@@ -397,7 +395,7 @@ func (f *summedFile) Close() error {
 		f.of.drop(p)
 	}
 	f.of.mu.Unlock()
-	err := f.File.Close()
+	err := f.overflowFile.Close()
 	if f.file != nil {
 		err = errors.Join(err, f.file.Close())
 	}

@@ -24,7 +24,7 @@ const (
 
 // openSums finds the checksums that go with the checkpoint that v was read from.
 func openSums(v *Volume) *sums {
-	s := &sums{fs: v.fs, epoch: v.applied, most: v.opt.SummedExtents, consistent: v.Consistent}
+	s := &sums{fs: v.fs, overflow: &v.overflow, epoch: v.applied, most: v.opt.SummedExtents, consistent: v.Consistent}
 	s.loadSmall(v.applied, &v.table)
 	// A mark that is lost makes all unknown, and no more.
 	if b, err := disk.ReadFile(s.fs, sumsMark); err == nil && len(b) == sumsMarkBytes && crcOf(0, b[4:]) == binary.LittleEndian.Uint32(b) {

@@ -6,9 +6,14 @@ import "trinas/replica/disk"
 // file there. A write over blocks that hold something takes nothing. It is an estimate, by the volume as it is now and without a look
 // at the disk: entries that are on their way may change it.
 func (v *Volume) Takes(op *Op) (bytes uint64, file bool) {
+	if op.Kind == Create && v.exists(op) {
+		return 0, false // it opens the file, or truncates it, or is refused
+	}
 	switch op.Kind {
 	case Create, MkDir, Symlink, MkNod, Link, Clone:
 		return disk.BlockBytes, true // it makes the table grow; and a file that was just made is mostly written to
+	case Snapshot:
+		return disk.BlockBytes, true // after it every overwrite needs a new block
 	case Write:
 	default: // a Merge frees as much above as it takes below: the reserve has room for the moment between
 		return 0, false
@@ -33,6 +38,14 @@ func (v *Volume) Takes(op *Op) (bytes uint64, file bool) {
 		outgrows = outgrows && !in.top.ext.anyAllocated(smallBytes, MaxFileBytes)
 	}
 	return bytes, bytes > 0 && (outgrows || in.blocks().blocks == 0 && !v.objects.isOpen(in.object()))
+}
+
+// exists reports whether the name that op is to create is there.
+func (v *Volume) exists(op *Op) bool {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	dir, e := v.table.find(op.File, op.Gen)
+	return e == OK && dir.typ == Directory && dir.dir.lookup(op.Name) != 0
 }
 
 // isOpen reports whether an object is open, as one is that was just cut: then it is there.

@@ -103,7 +103,7 @@ func (v *Volume) punch(id ObjectID, runs []span) error {
 	for _, s := range runs {
 		off, n := s.first*disk.BlockBytes, (s.end-s.first)*disk.BlockBytes
 		v.comparison.leave(id, off, off+n)
-		if err := v.objects.change(id, off, n, false, func(f disk.File) error { return f.PunchHole(int64(off), int64(n)) }); err != nil {
+		if err := v.objects.change(id, off, n, false, func(f *summedFile) error { return f.PunchHole(int64(off), int64(n)) }); err != nil {
 			return err
 		}
 	}
@@ -168,7 +168,7 @@ func (v *Volume) moveDown(index uint64, up *layer, op *Op, r *Result) error {
 	for _, s := range full {
 		off, n := s.first*disk.BlockBytes, (s.end-s.first)*disk.BlockBytes
 		v.comparison.leave(low.id, off, off+n)
-		if err := v.objects.change(low.id, off, n, true, func(f disk.File) error {
+		if err := v.objects.change(low.id, off, n, true, func(f *summedFile) error {
 			_, err := f.WriteAt(blocks[:n], int64(off))
 			return err
 		}); err != nil {

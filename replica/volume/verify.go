@@ -169,7 +169,7 @@ func (v *Volume) remembered(c *comparison) {
 func (v *Volume) verifyRange(index uint64, op *Op) {
 	c := &comparison{done: make(chan struct{})}
 	c.digest.Index = index
-	c.digest.Unsettled = !v.Consistent()
+	c.digest.Unsettled = !v.Consistent() || v.Overflow() > 0 // digests are of what the disk holds
 	v.choose(c, op)
 	v.comparison.wait() // whoever proposes these waits for one before the next
 	v.comparison = c
@@ -387,7 +387,7 @@ func (v *Volume) repair(op *Op, r *Result) error {
 	}
 	return e.runs(func(from, n uint64, allocated bool) error {
 		off := op.Offset + from
-		err := v.objects.change(op.File, off, n, allocated, func(f disk.File) error {
+		err := v.objects.change(op.File, off, n, allocated, func(f *summedFile) error {
 			if !allocated {
 				return f.PunchHole(int64(off), int64(n))
 			}

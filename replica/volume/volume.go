@@ -2,7 +2,7 @@
 // files' bytes, the replies to recent requests, and the checkpoints that make them durable.
 // Apply is deterministic: no clock, no randomness, no order of a map; two replicas with the same
 // applied index hold the same. It must never answer for an entry that it has not applied whole,
-// and never go on after a disk error.
+// and never continue after a disk error other than a lack of space.
 //
 // DESIGN.md says how a replica comes back from a crash.
 //
@@ -54,6 +54,9 @@ type Options struct {
 	Opened *Opened
 	// SummedExtents is of how many extents the checksums stay in memory, 1 KiB each. Default 16384.
 	SummedExtents int
+	// OverflowBytes is how much may wait in memory while the disk is full (overflow.go); the entry that reaches it is
+	// still applied whole. 0: a full disk is an error like any other.
+	OverflowBytes int64
 	// Node is the node that this replica is on: a Repair for others changes nothing here. 0: every
 	// Repair is carried out.
 	Node uint16
@@ -91,10 +94,11 @@ func never() bool { return false }
 //
 // Locks, in the order in which they are taken: gate, applyMu, deposits.mu, mu, objects.mu.
 type Volume struct {
-	fs      disk.FS
-	opt     Options
-	info    Info
-	objects *objects
+	fs       disk.FS
+	opt      Options
+	info     Info
+	objects  *objects
+	overflow overflow
 
 	deposits deposits
 	claims   claims

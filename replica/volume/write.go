@@ -154,7 +154,7 @@ var directBuffers = sync.Pool{New: func() any {
 }}
 
 // writePiece writes p into an object at off; x are the file's blocks before.
-func writePiece(file disk.File, x *extents, p []byte, off uint64) error {
+func writePiece(file *summedFile, x *extents, p []byte, off uint64) error {
 	if len(p) < directBytes || len(p) > MaxIOBytes || off%disk.BlockBytes != 0 || len(p)%disk.BlockBytes != 0 || x.anyAllocated(off, off+uint64(len(p))) {
 		_, err := file.WriteAt(p, int64(off))
 		return err

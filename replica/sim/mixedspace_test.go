@@ -1,0 +1,42 @@
+package sim
+
+import (
+	"strings"
+	"time"
+)
+
+// fullDisks has one disk or all of them copy on write and lose their last byte, perhaps with a snapshot that keeps whatever is freed. One
+// of them may lose power in that state.
+func (m *mixed) fullDisks() {
+	ids := []uint64{m.dataNode()}
+	if m.rng.IntN(2) == 0 {
+		ids = []uint64{1, 2, 3}[:m.dataNodes]
+	}
+	snapshot := m.rng.IntN(3) == 0
+	m.tell("the disks of nodes %d are full; with a snapshot: %t", ids, snapshot)
+	m.guests.wasFull.Store(true)
+	for _, id := range ids {
+		d := m.c.nodes[id-1].disk
+		if d.SetCopyOnWrite(true); snapshot {
+			d.Snapshot()
+		}
+		d.FillUp()
+	}
+	time.Sleep(m.upTo(15 * time.Second))
+	if _, reason := m.c.healthOf(ids[0], ids[0]); strings.Contains(reason, "wait for free space") {
+		m.watch.reached(overflowUsed)
+	}
+	crash := m.rng.IntN(2) == 0
+	if crash {
+		m.stop(ids[0])
+	}
+	m.tell("the disks have space again")
+	for _, id := range ids {
+		d := m.c.nodes[id-1].disk
+		d.DestroySnapshots()
+		d.SetSpace(0)
+	}
+	if crash {
+		m.start(ids[0])
+	}
+}

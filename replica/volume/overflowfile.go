@@ -1,0 +1,246 @@
+package volume
+
+import (
+	"errors"
+	"io"
+	"math"
+	"sync/atomic"
+
+	"trinas/replica/disk"
+)
+
+const (
+	noCut         = math.MaxInt64
+	holeCostBytes = 32              // what a hole counts in the overflow
+	fileCostBytes = disk.BlockBytes // and a file
+)
+
+// overflowFile is an open object or file of checksums, with the changes that its disk had no space for. Once there are some, all writes
+// join them, which keeps their order. They are lost when it is closed, so an object stays open until it has been synced.
+type overflowFile struct {
+	of        *overflow
+	name      string
+	overflows atomic.Bool // false: file is all there is, and may be used without the gate
+
+	gate      chan struct{} // holds one element while the fields below are used, I/O and all
+	file      disk.File     // nil: not created yet
+	cut       int64         // the size that file is to be truncated to; noCut: none
+	holes     []Run         // to be punched into it
+	blocks    map[int64]*overflowBlock
+	sizeBytes int64 // the file is at least this long
+	discarded bool
+}
+
+type overflowBlock struct {
+	data    [disk.BlockBytes]byte
+	differs bool // it was compared with the disk, and has not changed since
+}
+
+func (o *overflow) newFile(name string, file disk.File) *overflowFile {
+	return &overflowFile{of: o, name: name, gate: make(chan struct{}, 1), file: file, cut: noCut}
+}
+
+func (f *overflowFile) lock() (unlock func()) {
+	f.gate <- struct{}{}
+	return func() { <-f.gate }
+}
+
+// begin has the file overflow, unless it does; end is for when nothing is left.
+func (f *overflowFile) begin() {
+	if f.overflows.Load() {
+		return
+	}
+	f.blocks, f.sizeBytes = map[int64]*overflowBlock{}, 0
+	f.of.bytes.Add(fileCostBytes)
+	f.of.mu.Lock()
+	f.of.files[f] = struct{}{}
+	f.of.mu.Unlock()
+	f.overflows.Store(true)
+}
+
+func (f *overflowFile) end() {
+	f.of.mu.Lock()
+	delete(f.of.files, f)
+	f.of.mu.Unlock()
+	f.of.bytes.Add(-fileCostBytes - int64(len(f.blocks))*disk.BlockBytes - int64(len(f.holes))*holeCostBytes)
+	f.blocks, f.holes = nil, nil
+	f.overflows.Store(f.discarded)
+}
+
+// discard forgets the overflow of a file that is removed or closed. Drain does not create it afterwards.
+func (f *overflowFile) discard() {
+	if !f.overflows.Load() {
+		return
+	}
+	defer f.lock()()
+	if f.overflows.Load() && !f.discarded {
+		f.discarded = true
+		f.end()
+	}
+}
+
+func (f *overflowFile) dropBlock(num int64) {
+	delete(f.blocks, num)
+	f.of.bytes.Add(-disk.BlockBytes)
+}
+
+func (f *overflowFile) ReadAt(p []byte, off int64) (int, error) {
+	if !f.overflows.Load() {
+		return f.file.ReadAt(p, off)
+	}
+	defer f.lock()()
+	return f.read(p, off)
+}
+
+// read is ReadAt with the gate held.
+func (f *overflowFile) read(p []byte, off int64) (n int, err error) {
+	end := off + int64(len(p))
+	if f.file != nil && off < f.cut {
+		if n, err = f.file.ReadAt(p[:min(end, f.cut)-off], off); err != nil && !errors.Is(err, io.EOF) {
+			return 0, err
+		}
+	}
+	clear(p[n:])
+	for _, h := range f.holes {
+		if from, to := max(off, int64(h.Offset)), min(end, int64(h.End)); from < to {
+			clear(p[from-off : to-off])
+		}
+	}
+	for at := off; at < end; at += disk.BlockBytes - at%disk.BlockBytes {
+		if b := f.blocks[at/disk.BlockBytes]; b != nil {
+			copy(p[at-off:], b.data[at%disk.BlockBytes:])
+		}
+	}
+	if n = max(n, int(min(end, f.sizeBytes)-off)); n < len(p) {
+		return n, io.EOF
+	}
+	return n, nil
+}
+
+func (f *overflowFile) WriteAt(p []byte, off int64) (int, error) {
+	if !f.overflows.Load() {
+		if n, err := f.file.WriteAt(p, off); !f.of.takes(err) {
+			return n, err
+		}
+	}
+	return len(p), f.keep(p, off)
+}
+
+func (f *overflowFile) WriteDirect(p []byte, off int64) error {
+	if !f.overflows.Load() {
+		if err := f.file.WriteDirect(p, off); !f.of.takes(err) {
+			return err
+		}
+	}
+	return f.keep(p, off)
+}
+
+// keep writes to the overflow, in whole blocks: an object's length means nothing.
+func (f *overflowFile) keep(p []byte, off int64) error {
+	defer f.lock()()
+	if f.discarded {
+		return nil
+	}
+	f.begin()
+	for len(p) > 0 {
+		num, in := off/disk.BlockBytes, off%disk.BlockBytes
+		b := f.blocks[num]
+		if b == nil {
+			b = &overflowBlock{}
+			if in > 0 || len(p) < disk.BlockBytes {
+				if _, err := f.read(b.data[:], off-in); err != nil && !errors.Is(err, io.EOF) {
+					return err
+				}
+			}
+			f.blocks[num] = b
+			f.of.bytes.Add(disk.BlockBytes)
+		}
+		f.sizeBytes = max(f.sizeBytes, off-in+disk.BlockBytes)
+		n := copy(b.data[in:], p)
+		b.differs, p, off = false, p[n:], off+int64(n)
+	}
+	return nil
+}
+
+// PunchHole, of whole blocks, goes to the disk at once if it can, since it frees space.
+func (f *overflowFile) PunchHole(off, length int64) error {
+	defer f.lock()()
+	hole := Run{uint64(off), uint64(off + length)}
+	for num := range f.blocks {
+		if at := num * disk.BlockBytes; at >= off && at < off+length {
+			f.dropBlock(num)
+		}
+	}
+	if f.file == nil || f.discarded {
+		return nil
+	}
+	if err := punchBeforeEnd(f.file, hole); !f.of.takes(err) {
+		return err
+	}
+	f.begin()
+	f.holes = append(f.holes, hole)
+	f.of.bytes.Add(holeCostBytes)
+	return nil
+}
+
+// punchBeforeEnd never punches at or past the object's end, which a deposit may be moving meanwhile (disk.File.PunchHole). Only the caller
+// makes objects shorter, so a punch that begins before the end still does when the file system looks.
+func punchBeforeEnd(file disk.File, hole Run) error {
+	info, err := file.Stat()
+	if err != nil || int64(hole.Offset) >= info.SizeBytes {
+		return err
+	}
+	return file.PunchHole(int64(hole.Offset), int64(hole.End-hole.Offset))
+}
+
+// Truncate goes to the disk at once if it can, too.
+func (f *overflowFile) Truncate(sizeBytes int64) error {
+	defer f.lock()()
+	for num, b := range f.blocks {
+		if in := sizeBytes - num*disk.BlockBytes; in <= 0 {
+			f.dropBlock(num)
+		} else if in < disk.BlockBytes {
+			clear(b.data[in:])
+			b.differs = false
+		}
+	}
+	f.sizeBytes = min(f.sizeBytes, sizeBytes)
+	if f.file == nil || f.discarded {
+		return nil
+	}
+	if err := f.file.Truncate(sizeBytes); !f.of.takes(err) {
+		return err
+	}
+	f.begin()
+	f.cut = min(f.cut, sizeBytes)
+	return nil
+}
+
+func (f *overflowFile) Sync() error {
+	if f.overflows.Load() {
+		return errOverflow
+	}
+	return f.file.Sync()
+}
+
+func (f *overflowFile) StartWriteback(off, length int64) error {
+	if f.overflows.Load() {
+		return nil
+	}
+	return f.file.StartWriteback(off, length)
+}
+
+func (f *overflowFile) DropCached() error {
+	if f.overflows.Load() {
+		return nil
+	}
+	return f.file.DropCached()
+}
+
+func (f *overflowFile) Close() error {
+	f.discard()
+	if f.file == nil {
+		return nil
+	}
+	return f.file.Close()
+}

@@ -8,7 +8,7 @@ STATICCHECK ?= honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
 # Debian packages by target. WEB_PACKAGES: tests of the web page, which are skipped without.
 LINT_PACKAGES  = shellcheck
-UNIT_PACKAGES  = systemd man-db qemu-utils libnbd-bin python3-libnbd
+UNIT_PACKAGES  = systemd man-db qemu-utils libnbd-bin python3-libnbd iproute2 mount e2fsprogs xfsprogs btrfs-progs
 RULES_PACKAGES = prometheus
 RACE_PACKAGES  = gcc libc6-dev
 WEB_PACKAGES   = chromium
@@ -18,11 +18,12 @@ BENCH_PACKAGES = iproute2 util-linux qemu-utils qemu-block-extra mount nfs-ganes
 E2E_PACKAGES   = iproute2 procps util-linux user-mode-linux mount nfs-common nfs-kernel-server rpcbind fio sqlite3 git python3 e2fsprogs qemu-utils qemu-block-extra qemu-system-x86 kmod xz-utils stress-ng dbench bonnie++ nbd-client libjson-perl
 PLUGIN_PACKAGES = perl libjson-perl libperl-critic-perl qemu-system-x86 qemu-utils
 DEB_PACKAGES   = dpkg-dev debhelper fakeroot lintian man-db systemd
+ZFS_PACKAGES   = gcc make libc6-dev libelf-dev binutils kmod xz-utils debian-archive-keyring busybox-static fdisk iproute2 qemu-system-x86
 APT_PACKAGES   = apt-utils gpg gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount user-mode-linux qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build test lint rules race sim plugin-test proxmox-test demo drill-local bench bench-quick e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
+.PHONY: help build test lint rules race sim plugin-test proxmox-test zfs-test demo drill-local bench bench-quick e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^[a-z][a-z0-9-]*:.*## / {printf "make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -46,7 +47,7 @@ test: lint plugin-test ## gofmt, vet, staticcheck, all tests; as root also the q
 
 lint: ## gofmt, vet, staticcheck and shellcheck
 	packaging/deps.sh $(LINT_PACKAGES)
-	shellcheck -x -P SCRIPTDIR:packaging/e2e plugin/pct/fstrim packaging/e2e/proxmox/guest.sh test/proxmox/*.sh
+	shellcheck -x -P SCRIPTDIR:packaging/e2e plugin/pct/fstrim packaging/e2e/proxmox/guest.sh test/proxmox/*.sh test/filesystems/*.sh
 	@files=$$(gofmt -l .); if [ -n "$$files" ]; then echo "gofmt -w $$files" >&2; exit 1; fi
 	@if grep -nE '^  .{79,}' debian/changelog; then echo "debian/changelog: at most 80 characters a line (lintian)" >&2; exit 1; fi
 	$(GO) vet ./...
@@ -77,6 +78,12 @@ plugin-test: ## the Proxmox storage plugin: perl -Tc, perlcritic, its tests (plu
 
 proxmox-test: ## acceptance test on a node of a throw-away Proxmox VE cluster (test/proxmox/README.md)
 	test/proxmox/run.sh $(PARTS)
+
+zfs-test: ## the conformance test on real ZFS in an emulated machine; the first run compiles ZFS into build/zfs
+	packaging/deps.sh $(ZFS_PACKAGES)
+	test -d build/zfs || nice test/filesystems/zfs-build.sh build/zfs
+	CGO_ENABLED=0 $(GO) build -o build/trinas-static ./agent
+	GO=$(GO) test/filesystems/zfs-test.sh build/zfs build/trinas-static $(ZFS_FLAGS)
 
 demo: build/trinas build/demo ## three agents keep a disk image alive while their primary is killed
 	packaging/deps.sh $(DEMO_PACKAGES)
@@ -124,11 +131,11 @@ copyright: ## debian/copyright, when other modules are linked than before
 	mv build/copyright debian/copyright
 
 deps: ## install the Debian packages that the targets above need
-	packaging/deps.sh $(sort $(LINT_PACKAGES) $(UNIT_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(WEB_PACKAGES) $(DEMO_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(BOOT_PACKAGES))
+	packaging/deps.sh $(sort $(LINT_PACKAGES) $(UNIT_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(WEB_PACKAGES) $(DEMO_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(ZFS_PACKAGES) $(BOOT_PACKAGES))
 
 tidy: ## go.mod, go.sum and the form of all Go files
 	$(GO) mod tidy
-	gofmt -w agent nfsgw replica packaging
+	gofmt -w agent nfsgw replica packaging test
 
 clean: ## remove what was built
 	rm -rf build

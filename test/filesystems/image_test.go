@@ -1,0 +1,110 @@
+package filesystems
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"slices"
+
+	"trinas/agent/drill"
+)
+
+// nfs3ErrNoSpace is NFS3ERR_NOSPC (RFC 1813 §2.6).
+const nfs3ErrNoSpace = 28
+
+// image is a guest's disk, with what it must hold.
+type image struct {
+	*cluster
+	name   string
+	file   *drill.File
+	want   map[int64][]byte // by the number of the MiB
+	writes uint64
+}
+
+func (c *cluster) newImage(name string) *image {
+	m := &image{cluster: c, name: name, file: c.first.File(volumeName, name, true), want: map[int64][]byte{}}
+	c.t.Cleanup(m.file.Close)
+	return m
+}
+
+// tryWrite writes new bytes within one MiB; false: there was no space.
+func (m *image) tryWrite(off int64, length int) bool {
+	m.t.Helper()
+	m.writes++
+	data := noise(m.writes, length)
+	err := m.file.Write(m.ctx, data, off)
+	if drill.IsStatus(err, nfs3ErrNoSpace) {
+		return false
+	}
+	m.must(err)
+	if m.want[off/mib] == nil {
+		m.want[off/mib] = make([]byte, mib)
+	}
+	copy(m.want[off/mib][off%mib:], data)
+	return true
+}
+
+func (m *image) write(off int64, length int) {
+	m.t.Helper()
+	if !m.tryWrite(off, length) {
+		m.must(fmt.Errorf("%s: no space for a write at byte %d", m.name, off))
+	}
+}
+
+// overwrite writes over most of each of the first MiBs that were written, which leaves a part of each old extent in use. It returns how many
+// it could write.
+func (m *image) overwrite(mibs int) (done int) {
+	m.t.Helper()
+	for _, n := range slices.Sorted(maps.Keys(m.want)) {
+		if done == mibs || !m.tryWrite(n*mib, 960<<10) {
+			break
+		}
+		done++
+	}
+	return done
+}
+
+// expect reads everything that was ever written.
+func (m *image) expect() {
+	m.t.Helper()
+	for n, want := range m.want {
+		got, err := m.file.Read(m.ctx, mib, n*mib)
+		if m.must(err); !bytes.Equal(got, want) {
+			m.must(fmt.Errorf("%s: MiB %d is not what was written", m.name, n))
+		}
+	}
+}
+
+// discard discards the whole image as a guest does, over NBD (the protocol's "fixed newstyle" handshake, NBD_CMD_TRIM).
+func (m *image) discard() {
+	m.t.Helper()
+	m.must(m.control.Activate(m.ctx, volumeName, m.name, 0))
+	at, err := m.control.Disk(m.ctx, volumeName, m.name)
+	m.must(err)
+	conn, err := net.Dial("unix", at.Socket)
+	m.must(err)
+	defer conn.Close()
+	deadline, _ := m.ctx.Deadline()
+	m.must(conn.SetDeadline(deadline))
+	exchange := func(answerBytes int, fields ...any) []byte {
+		for _, f := range fields {
+			m.must(binary.Write(conn, binary.BigEndian, f))
+		}
+		answer := make([]byte, answerBytes)
+		_, err := io.ReadFull(conn, answer)
+		m.must(err)
+		return answer
+	}
+	const fixedNoZeros, optionExportName, requestMagic, commandTrim = 3, 1, 0x25609513, 4
+	exchange(18)
+	size := binary.BigEndian.Uint64(exchange(10, uint32(fixedNoZeros), []byte("IHAVEOPT"), uint32(optionExportName), uint32(len(at.Export)), []byte(at.Export)))
+	if errno := binary.BigEndian.Uint32(exchange(16, uint32(requestMagic), uint32(commandTrim), uint64(1), uint64(0), uint32(size))[4:]); errno != 0 {
+		m.t.Fatalf("discard of %s: error %d", m.name, errno)
+	}
+	for _, b := range m.want {
+		clear(b)
+	}
+}

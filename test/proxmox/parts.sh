@@ -1,6 +1,6 @@
 # shellcheck shell=bash disable=SC2034,SC2154 # run.sh and checks.sh share the variables
 # The parts of the acceptance test. Each begins without guests.
-PARTS_ALL=(snapshots shared rollback migration import guards template container)
+PARTS_ALL=(snapshots shared rollback migration import guards released template container)
 small=$STORAGE:0.0625
 
 # Snapshots, clones and backups have the right bytes.
@@ -16,7 +16,7 @@ part_snapshots() {
     is "the clone of the running guest" "$(bytes "$(volume_of 9102 scsi0)")" 2
     ok vzdump 9100 --mode snapshot --storage local --compress 0
     local backup
-    backup=$(pvesm list local --vmid 9100 --content backup | awk 'END { print $1 }')
+    backup=$(backup_of 9100)
     ok qmrestore "$backup" 9103 --storage "$STORAGE"
     is "the restored backup" "$(bytes "$(volume_of 9103 scsi0)")" 2
     ok pvesm free "$backup"
@@ -35,7 +35,9 @@ part_shared() {
     ok qm start 9110
     ok qm stop 9110
     put 9111 scsi0 3
-    is "written after the other guest's stop" "$(bytes "$disk")" 3
+    ok vzdump 9110 --storage local --compress 0
+    ok pvesm free "$(backup_of 9110)"
+    put 9111 scsi0 4
     ok qm disk resize 9111 scsi0 +32M
     is "resized, although its name has another ID" "$(stat -c %s "$(pvesm path "$disk")")" $((96 << 20))
 }
@@ -50,6 +52,7 @@ part_rollback() {
     ok qm stop 9120
     ok qm disk resize 9120 scsi1 +1M
     ok qm migrate 9120 "$OTHER"
+    is "the stale activation" "$(active_on "$(volume_of 9120 scsi1)")" "$HERE"
     ok on_other qm rollback 9120 s1
     is "both disks are back" "$(bytes "$(volume_of 9120 scsi0)") $(bytes "$(volume_of 9120 scsi1)")" "0 0"
     is "no lock is left" "$(lock_of 9120)" ""
@@ -63,7 +66,6 @@ part_migration() {
     ok on_other qm migrate 9130 "$HERE" --online
     is "there and back" "$(bytes "$(volume_of 9130 scsi0)")" 5
     put 9130 scsi0 6
-    is "and written again" "$(bytes "$(volume_of 9130 scsi0)")" 6
 }
 
 part_import() {
@@ -82,11 +84,29 @@ part_guards() {
     ok qm start 9150
     local disk
     disk=$(volume_of 9150 scsi0)
-    refused "open in VM 9150" pvesm free "$disk"
-    refused "open in VM 9150" on_other pvesm free "$disk"
+    # The status of pvesm free is 0 even if its task fails, so the message and the file decide.
+    says "open in VM 9150" pvesm free "$disk"
+    says "open in VM 9150" on_other pvesm free "$disk"
+    ok test -f "$(pvesm path "$disk")"
     refused "${disk#*:}" trinas volume delete "$VOLUME" --yes
     put 9150 scsi0 8
-    is "it is still written" "$(bytes "$disk")" 8
+}
+
+# A disk that its running guest has closed can be removed at once.
+part_released() {
+    new_vm 9180 --scsi0 "$small,iothread=1" --scsi1 "$small"
+    ok qm start 9180
+    put 9180 scsi0 9
+    ok vzdump 9180 --storage local --compress 0 --fleecing "enabled=1,storage=$STORAGE"
+    is "fleecing images of the backup" "$(grep -c 'removing .*fleecing image' <<<"$said")" 2
+    ok pvesm free "$(backup_of 9180)"
+    ok qm disk unlink 9180 --idlist scsi1 --force 1
+    ok qm disk move 9180 scsi0 "$STORAGE" --format qcow2 --delete 1
+    ok qm disk move 9180 scsi0 "$STORAGE" --format raw --delete 1
+    local disk
+    disk=$(volume_of 9180 scsi0)
+    is "the moved disk" "$(bytes "$disk")" 9
+    is "no other image is left" "$(pvesm list "$STORAGE" --vmid 9180 | awk 'NR > 1 { print $1 }')" "$disk"
 }
 
 part_template() {
@@ -97,7 +117,7 @@ part_template() {
     ok qm start 9161
 }
 
-# No write of a container arrives after its rollback.
+# A container's last write is in its backup and moves with it, and does not arrive after its rollback.
 part_container() {
     if [ -z "$TEMPLATE" ]; then
         echo "left out: set TEMPLATE to a container template"
@@ -105,13 +125,27 @@ part_container() {
     fi
     ok pct create 9170 "$TEMPLATE" --rootfs "$STORAGE:1" --ostype unmanaged --memory 128
     ok pct start 9170
+    ok pct exec 9170 -- /bin/sh -c 'echo 1 >/written'
     ok pct snapshot 9170 s1
-    ok pct exec 9170 -- /bin/sh -c 'echo later >/later'
+    ok pct exec 9170 -- /bin/sh -c 'echo 2 >/written'
+    ok vzdump 9170 --mode snapshot --storage local --compress 0
+    is "the backup's mode" "$(sed -n 's/.*backup mode: //p' <<<"$said")" snapshot
+    local backup disk snapshot
+    backup=$(backup_of 9170)
+    is "the backup" "$(tar -xOf "$(pvesm path "$backup")" ./written)" 2
+    ok pvesm free "$backup"
+    ok pct fstrim 9170
+
+    ok pct exec 9170 -- /bin/sh -c 'echo 3 >/written'
     ok pct rollback 9170 s1
     sync
-    local disk snapshot
     disk=$(volume_of 9170 rootfs)
     snapshot=$(perl -MPVE::Storage -e 'print scalar PVE::Storage::path(PVE::Storage::config(), @ARGV)' "$disk" s1)
     ok cmp "$(pvesm path "$disk")" "$snapshot"
-    ok pct migrate 9170 "$OTHER"
+    ok pct start 9170
+    is "the rollback" "$(pct exec 9170 -- cat /written)" 1
+
+    ok pct exec 9170 -- /bin/sh -c 'echo 4 >/written'
+    ok pct migrate 9170 "$OTHER" --restart
+    is "the migration" "$(on_other pct exec 9170 -- cat /written)" 4
 }

@@ -26,6 +26,10 @@ for folder in "$PVE_DIR"/nodes/*; do
     [ "${folder##*/}" = "$HERE" ] || OTHER=${folder##*/}
 done
 [ -n "$OTHER" ] || refuse "the cluster has only this node: join a second one"
+# Proxmox's own ssh command: plain ssh knows neither a node's address nor its host key.
+mapfile -t SSH < <(perl -MPVE::Cluster -MPVE::SSHInfo -le 'PVE::Cluster::cfs_update();
+    print for PVE::SSHInfo::ssh_info_to_command(PVE::SSHInfo::get_ssh_info(shift))->@*' "$OTHER")
+if [ ${#SSH[@]} = 0 ] || ! on_other true; then refuse "cannot log in to node $OTHER with ssh: see pvecm status"; fi
 VOLUME=$(pvesh get "/storage/$STORAGE" --output-format json | perl -MJSON -0ne 'print decode_json($_)->{"trinas-volume"}')
 
 pveversion --verbose | grep -E '^(pve-manager|qemu-server|pve-container|libpve-storage-perl|pve-qemu-kvm):'

@@ -39,6 +39,16 @@ sub serving {
     die "$why: see trinas status\n";
 }
 
+# warn_of_wait tells the task's log if this node's requests are not served although the volume has a primary.
+sub warn_of_wait {
+    my ($storeid, $service) = @_;
+
+    return if ref($service->{wait}) ne 'HASH';
+    my $why = Trinas::Agent::one_line($service->{wait}->{reason} // 'the cause is unknown');
+    warn "storage '$storeid': requests on this node are not served: $why: see trinas health\n";
+    return;
+}
+
 # in_volume turns a path below the mount into one from the volume's root.
 sub in_volume {
     my ($scfg, $path) = @_;

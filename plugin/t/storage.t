@@ -93,6 +93,15 @@ sub dies {
     is_deeply($agent->asked(), ['GET service'], 'mounted: asked once');
     ok(!-e $path, 'mounted: no look at the path');
 
+    {
+        my @warned;
+        local $SIG{__WARN__} = sub { push @warned, @_ };
+        $agent = agent({ wait => { reason => 'the volume is full' } });
+        $CLASS->activate_storage('vms', $scfg, {});
+        is_deeply(\@warned, ["storage 'vms': requests on this node are not served: the volume is full: see trinas health\n"],
+            'mounted, with a primary, and guests wait');
+    }
+
     $agent = agent({ serving => JSON::false, reason => 'volume "vms" has no primary yet' });
     is(dies(sub { $CLASS->activate_storage('vms', $scfg, {}) }),
         "cannot activate storage 'vms': volume \"vms\" has no primary yet: see trinas status\n", 'mounted, but without a primary');

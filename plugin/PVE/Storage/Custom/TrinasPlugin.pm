@@ -214,6 +214,7 @@ sub activate_storage {
         my $mounted = Trinas::Mount::is_mounted($path, $volume, undef, $cache->{mountdata});
         return if $mounted && is_pvestatd();
         $service = Trinas::Volume::serving($scfg, is_pvestatd() ? 0 : $LIMIT->{primary}) if !is_true($service->{serving});
+        Trinas::Volume::warn_of_wait($storeid, $service);
         return if $mounted;
 
         my ($extra) = Trinas::Settings::mount_options($scfg);

@@ -150,10 +150,9 @@ func (g *Group) watchLinks(now time.Duration) {
 		g.stepAside(now, "its links to a majority of the replicas are faulty")
 	case lasted >= settle && now-l.tried >= settle:
 		l.tried = now
-		full := g.host.Room().Bytes() < g.opt.ReserveBytes
 		// A member with a slow log or a full disk would hand back at once.
 		fit := func(id uint64) bool {
-			return slices.Contains(better, id) && !g.slow[id] && (full || g.rooms[id].Bytes() >= g.opt.ReserveBytes && g.rooms[id]&FewFiles == 0)
+			return slices.Contains(better, id) && !g.slow[id] && (g.isAmple(g.rooms[id]) || !g.isAmple(g.host.Room()))
 		}
 		if to := g.yield(fit); to != 0 {
 			g.Log.Warn("handing over to a node with better network links", "event", "primary-leaves", "peer", g.host.NameOf(to))

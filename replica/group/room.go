@@ -193,9 +193,11 @@ func (g *Group) leastRoom(own Room) Room {
 }
 
 // Roomy reports whether a member has told that it has room, and a log that is not slow. Baton holder only.
-func (g *Group) Roomy(node uint64) bool {
-	r := g.rooms[node]
-	return g.Fast(node) && r.Bytes() >= g.opt.ReserveBytes && r&(FewFiles|NoWrites) == 0
+func (g *Group) Roomy(node uint64) bool { return g.Fast(node) && g.isAmple(g.rooms[node]) }
+
+// isAmple reports whether a node with r left lacks nothing.
+func (g *Group) isAmple(r Room) bool {
+	return r.Bytes() >= g.opt.ReserveBytes && r&(FewFiles|NoWrites) == 0
 }
 
 // Writable is Roomy for a primary that has no space even for overwrites: the member has that. Baton holder only.

@@ -101,6 +101,7 @@ func (p *player) saw(op Op, r Result) {
 // alone, so that nothing is lost, and nothing is durable that was not. Whatever a crash leaves, the log from the checkpoint on brings back the volume that never crashed, every
 // byte of it; and no entry is needed that a checkpoint said is not. Checksums that are known are their blocks'.
 func TestCrash(t *testing.T) {
+	skipUnderRace(t)
 	known := 0
 	for seed := range uint64(16) {
 		if !t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { known += crashRun(t, seed, nil) }) {
@@ -276,6 +277,7 @@ func snapshots(p *player, r *rig) (op Op, ok bool) {
 
 // TestCrash_Layers is TestCrash of snapshots, clones and what gives their room back.
 func TestCrash_Layers(t *testing.T) {
+	skipUnderRace(t)
 	done := map[Kind]int{}
 	for seed := range seeds(10) {
 		if !t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { crashRun(t, 100+seed, done) }) {

@@ -286,6 +286,7 @@ func (m *model) checkTable(what string) {
 // before it is applied. Files and snapshots hold what a plain copy of each does; in the end, without snapshots, nothing of them is
 // left.
 func TestLayers(t *testing.T) {
+	skipUnderRace(t)
 	again, moved, holes := 0, 0, 0
 	for seed := range seeds(10) {
 		fsys := disk.NewMem(seed).FS()
@@ -367,4 +368,13 @@ func seeds(usual uint64) uint64 {
 		return n
 	}
 	return usual
+}
+
+// skipUnderRace leaves a long seeded test out of the short mode, in which make race runs. Such a test takes one step after the other, so it
+// has no race to find.
+func skipUnderRace(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("make test runs it")
+	}
 }

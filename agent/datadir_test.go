@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"trinas/agent/control"
+	"trinas/replica/disk"
 )
 
 // Goal: without its data directory the agent makes none, says what it waits for, and takes part in no cluster; it goes on when the
@@ -81,4 +82,24 @@ func status(t *testing.T, client *control.Client) control.Status {
 		t.Fatal(err)
 	}
 	return st
+}
+
+// Goal: an agent whose disk has no space for a start does not exit. It says so, and starts when there is space.
+func TestDataDir_Full(t *testing.T) {
+	c, mem := testConfig(t), disk.NewMem(1)
+	onMem := func(d *daemon) { d.files = mem.FS() }
+	client, stop := startAgent(t, c, onMem)
+	waitFor(t, client, "waiting", inState(control.Waiting))
+	if _, err := client.Init(t.Context(), "home", ""); err != nil {
+		t.Fatal(err)
+	}
+	if err := stop(); err != nil {
+		t.Fatal(err)
+	}
+	mem.SetCopyOnWrite(true)
+	mem.SetSpace(1)
+	client, _ = startAgent(t, c, onMem)
+	waitFor(t, client, "what it waits for", func(st control.Status) bool { return strings.Contains(st.Agent.State, "its file system is full") })
+	mem.SetSpace(0)
+	waitFor(t, client, "running", inState(control.Running))
 }

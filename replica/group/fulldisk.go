@@ -49,10 +49,8 @@ func (g *Group) awaitOverflow() error {
 // resync is to begin again with a newer table. Called by the applier.
 func (g *Group) awaitRoom(ctx context.Context) error {
 	for g.isShort(g.ownRoom()) {
-		if used, ok := g.primaryUsed(); ok && used+g.missingBytes() <= g.freeing.used {
+		if used, ok := g.primaryUsed(); ok && used+g.missingBytes() <= g.Volume.ResyncUsedBytes() {
 			return fmt.Errorf("%w: its table is outdated", errSource)
-		} else if ok {
-			g.freeing.used = max(g.freeing.used, used)
 		}
 		select {
 		case <-time.After(fullPause):

@@ -176,7 +176,6 @@ func (g *Group) resyncOnce(index uint64) error {
 	defer g.readers.admit()
 	table, err := g.fetchTable(index)
 	if err == nil {
-		g.freeing.used = 0 // awaitRoom finds out
 		err = g.freeBy(table)
 	}
 	if err == nil {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -199,8 +200,10 @@ func TestFullDisk_Overwrites(t *testing.T) {
 				done++
 				return false
 			}
-			_, reason := c.healthOf(1, c.Primary(c.vol))
-			return strings.Contains(reason, "overwrites need free space")
+			return slices.ContainsFunc([]uint64{1, 2, 3}, func(node uint64) bool {
+				_, reason := c.healthOf(node, node)
+				return strings.Contains(reason, "overwrites need free space")
+			})
 		}
 		c.wait("a refusal that status explains", refused)
 		if done >= pieces {
@@ -244,7 +247,7 @@ func TestFullDisk_FilledByOthers(t *testing.T) {
 	})
 }
 
-// Goal: a replica that the volume has outgrown catches up once a file is deleted, although the deletion is behind entries for which it has
+// Goal: a replica that the volume has outgrown catches up after a discard or a deletion, although that is behind entries for which it has
 // no space. Method: one disk is smaller. The primary's log still has those entries, or it takes a resync.
 func TestFullDisk_SmallerReplica(t *testing.T) {
 	t.Parallel()
@@ -271,7 +274,11 @@ func TestFullDisk_SmallerReplica(t *testing.T) {
 					c.write(big, 2000+n, 2)
 					time.Sleep(time.Second)
 				}
-				c.delete("big")
+				if pieces == 12 {
+					c.answer(volume.Op{Kind: volume.Deallocate, File: big.File, Gen: big.Gen, Offset: pieceBytes, Count: 8 * mib, Cred: root})
+				} else {
+					c.delete("big")
+				}
 				c.expectRecovery()
 				if c.resyncMarked(small, c.vol) {
 					t.Error("the replica still counts as unfinished")

@@ -83,6 +83,7 @@ func (v *Volume) Restore(ctx context.Context, image []byte, fetch Fetch, progres
 	if err := v.beginResync(); err != nil {
 		return v.fail(fmt.Errorf("resync: %w", err))
 	}
+	v.resyncBlocks.Store(next.table.blocks)
 	r := &restoring{v: v, next: next, fetch: fetch, progress: progress, since: v.applied}
 	if err := r.extents(ctx); err != nil {
 		return err
@@ -99,6 +100,9 @@ func (v *Volume) Restore(ctx context.Context, image []byte, fetch Fetch, progres
 	}
 	return nil
 }
+
+// ResyncUsedBytes is Stats.UsedBytes of the table that the last Restore was given.
+func (v *Volume) ResyncUsedBytes() uint64 { return v.resyncBlocks.Load() * disk.BlockBytes }
 
 // decodeNewer decodes the image of another replica, which must have applied no less than this one.
 func (v *Volume) decodeNewer(image []byte) (*Volume, error) {

@@ -105,6 +105,7 @@ type Volume struct {
 
 	gate         chan struct{} // holds one element while a Checkpoint or Restore runs, I/O and all
 	tableBytes   atomic.Int64  // of the last checkpoint
+	resyncBlocks atomic.Uint64 // that the table of the last Restore uses
 	checkpointed uint64        // its index; guarded by it
 
 	// applyMu is held while one entry is applied, its object I/O included, so that a checkpoint

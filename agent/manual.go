@@ -78,7 +78,7 @@ func writePages(root *cobra.Command, dir string) error {
 		return err
 	}
 	for _, p := range []struct{ dir, name, section string }{
-		{"agent", "trinas-pve", "5"},
+		{"docs", "trinas-pve", "5"},
 	} {
 		text, err := os.ReadFile(filepath.Join(p.dir, p.name+".md"))
 		if err != nil {
@@ -107,6 +107,9 @@ func writeTopics(dir string, date time.Time) error {
 		return errors.New("no docs/trinas-*.md: run this in the root of the source tree")
 	}
 	for _, file := range files {
+		if file == "docs/trinas-pve.md" { // still in the format of a man page
+			continue
+		}
 		text, err := os.ReadFile(file)
 		if err != nil {
 			return err

@@ -77,20 +77,6 @@ func writePages(root *cobra.Command, dir string) error {
 	if err := os.WriteFile(filepath.Join(dir, "trinas.toml.5"), configPage(date), 0o644); err != nil {
 		return err
 	}
-	for _, p := range []struct{ dir, name, section string }{
-		{"docs", "trinas-pve", "5"},
-	} {
-		text, err := os.ReadFile(filepath.Join(p.dir, p.name+".md"))
-		if err != nil {
-			return err
-		}
-		var b bytes.Buffer
-		pageHead(&b, strings.ToUpper(p.name), p.section, date)
-		b.Write(text)
-		if err := os.WriteFile(filepath.Join(dir, p.name+"."+p.section), md2man.Render(b.Bytes()), 0o644); err != nil {
-			return err
-		}
-	}
 	if err := os.WriteFile(filepath.Join(dir, "trinas-events.7"), eventsPage(date), 0o644); err != nil {
 		return err
 	}
@@ -107,9 +93,6 @@ func writeTopics(dir string, date time.Time) error {
 		return errors.New("no docs/trinas-*.md: run this in the root of the source tree")
 	}
 	for _, file := range files {
-		if file == "docs/trinas-pve.md" { // still in the format of a man page
-			continue
-		}
 		text, err := os.ReadFile(file)
 		if err != nil {
 			return err
@@ -157,7 +140,9 @@ func topicPage(text string, date time.Time) (name string, page []byte, err error
 		}
 		b.WriteString(line)
 	}
-	return title[1] + "." + title[2], md2man.Render(b.Bytes()), nil
+	// md2man ends a table's row after every long cell, and not only after the last one.
+	page = bytes.ReplaceAll(md2man.Render(b.Bytes()), []byte("T}\n\t"), []byte("T}\t"))
+	return title[1] + "." + title[2], page, nil
 }
 
 // referToTopics adds the pages of sections 5 and 7 to SEE ALSO, the last section of trinas(1).

@@ -43,7 +43,7 @@ func TestManual(t *testing.T) {
 		"man/trinas.1":                `\fBtrinas-witness(7)\fP, \fBtrinas.toml(5)\fP`,
 		"man/trinas-join.1":           `\fB--token\fP`,
 		"man/trinas.toml.5":           `data_dir = "/var/lib/trinas"`,
-		"man/trinas-pve.5":            `\fBtrinas-cluster\fP`,
+		"man/trinas-pve.5":            "T}\tyes\tyes\n", // a table row with a long first cell
 		"man/trinas-filesystems.7":    "recordsize=16K",
 		"man/trinas-network.7":        "fallback_rate",
 		"man/trinas-witness.7":        "trinas node survive",

@@ -227,6 +227,7 @@ func (l *Log) nextSegment() (*segment, error) {
 			}
 			retried, l.full = true, nil
 			l.prepare.Signal()
+			continue // the preparer tries on its own too, and may have succeeded during the wait
 		}
 		l.work.Wait()
 	}

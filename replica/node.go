@@ -83,6 +83,8 @@ type Node struct {
 	counters    counters
 	requests    requestNumbers
 
+	clusterLed atomic.Int64 // when the cluster's group was last seen to have a leader, by the node's clock
+
 	ownCertificate, authority certificateCache
 
 	away       map[uint64]time.Duration // since when nodes are out of touch; maintain's own
@@ -473,6 +475,7 @@ func (n *Node) tickLoop() {
 		now := n.opt.Clock()
 		n.sessions.touch(n.net.Connected, now)
 		n.findLinkFaults()
+		n.noteClusterPrimary(now)
 		for _, g := range n.snapshotGroups() {
 			g.Tick(now, ticks)
 		}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"trinas/replica/cluster"
 	"trinas/replica/internal/link"
 	"trinas/replica/text"
 )
@@ -141,8 +142,9 @@ func (st *Status) node(name string) *NodeStatus {
 	return &NodeStatus{}
 }
 
-// judge gives the verdict, by the rest of st and by what the nodes have reported of themselves.
-func (st *Status) judge(reported []Problem, gaps []gap) {
+// judge gives the verdict, by the rest of st and by what the nodes have reported of themselves. leaderless is for how long this node has
+// known no primary of the cluster's state.
+func (st *Status) judge(reported []Problem, gaps []gap, leaderless time.Duration) {
 	l := problemList{}
 	for _, w := range st.Waits {
 		if w.Refused {
@@ -155,10 +157,7 @@ func (st *Status) judge(reported []Problem, gaps []gap) {
 		l.add(Critical, "split", "trinas status says how to end one of them",
 			"there are two clusters: this node and %s have each acknowledged writes that the other side lacks", strings.Join(s.Nodes, ", "))
 	}
-	if st.Cluster.Primary == "" {
-		l.add(Critical, "no-majority", "start the nodes that are down, or repair the network; see trinas status if they are lost permanently",
-			"the cluster's state has no primary, so volumes and nodes cannot be changed")
-	}
+	l.addClusterState(st, leaderless)
 	for i := range st.Nodes {
 		l.addNode(st, &st.Nodes[i])
 	}
@@ -180,6 +179,24 @@ func (st *Status) judge(reported []Problem, gaps []gap) {
 	}
 }
 
+// addClusterState leaves out an election, or this node's start: nothing waits for long then.
+func (l *problemList) addClusterState(st *Status, leaderless time.Duration) {
+	voters := st.clusterVoters()
+	connected := len(slices.DeleteFunc(slices.Clone(voters), func(n NodeStatus) bool { return !n.Connected }))
+	hearsPrimary := !st.Node.Witness || slices.ContainsFunc(voters, func(n NodeStatus) bool { return n.Witness })
+	if st.Cluster.Primary == "" && (connected <= len(voters)/2 || hearsPrimary && leaderless >= WaitLimit) {
+		l.add(Critical, "no-majority", "start the nodes that are down, or repair the network; see trinas status if they are lost permanently",
+			"the cluster's state has no primary, so volumes and nodes cannot be changed")
+	}
+}
+
+// noteClusterPrimary keeps n.clusterLed up to date. It is called several times a second.
+func (n *Node) noteClusterPrimary(now time.Duration) {
+	if n.leaderOf(cluster.Group) != 0 {
+		n.clusterLed.Store(int64(now))
+	}
+}
+
 func (l *problemList) addCut(a, b string) {
 	l.add(Warning, "link-cut", nextNetwork, "%s and %s are running and do not reach each other", min(a, b), max(a, b))
 }
@@ -187,6 +204,9 @@ func (l *problemList) addCut(a, b string) {
 func (l *problemList) addNode(st *Status, n *NodeStatus) {
 	switch {
 	case n.Joining || n.Lost:
+	case n.Leaving && !n.Connected:
+		l.add(Warning, "node-leaving", "wait until its replicas are rebuilt on other nodes: trinas status shows the progress",
+			"node %s is unreachable, and is being replaced or removed", n.Name)
 	case len(n.ReachedBy) > 0:
 		l.addCut(st.Node.Name, n.Name)
 	case !n.Connected || linkInUse(n).State == link.Down:
@@ -212,12 +232,12 @@ func (l *problemList) addVolume(st *Status, v *VolumeStatus) {
 		l.add(Critical, "volume-full", nextFreeSpace, "volume %s is full", v.Name)
 	}
 	if v.Missing > 0 {
-		l.add(Warning, "replica-missing", "create it on another node: trinas volume rebuild", "volume %s lacks a replica", v.Name)
+		l.add(Warning, "replica-missing", "create it on a node that has none (trinas volume rebuild), or join a new node (trinas token)", "volume %s lacks a replica", v.Name)
 	}
 	for _, r := range v.Replicas {
 		switch {
 		case r.State == Failed:
-			l.add(Warning, "replica-failed", fmt.Sprintf("repair the disk; then trinas volume retry %s, or trinas volume rebuild %[1]s, on %s", v.Name, r.Node),
+			l.add(Warning, "replica-failed", fmt.Sprintf("fix that cause; then trinas volume retry %s, or trinas volume rebuild %[1]s, on %s", v.Name, r.Node),
 				"the replica of volume %s on %s has failed: %s", v.Name, r.Node, r.Reason)
 		case v.Primary != "" && r.State != UpToDate && st.node(r.Node).Connected:
 			l.add(Warning, "replica-behind", "stop no other node until trinas status shows it UpToDate", "%s", st.replicaTrouble(v, r))

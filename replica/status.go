@@ -257,7 +257,7 @@ func (n *Node) status(fresh map[uint64]report) Status {
 			out.Waits, problems = append(out.Waits, r.Waits...), append(problems, r.Problems...)
 		}
 	}
-	out.judge(problems, gaps)
+	out.judge(problems, gaps, n.opt.Clock()-max(n.links.opened, time.Duration(n.clusterLed.Load())))
 	return out
 }
 

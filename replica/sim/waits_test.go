@@ -332,3 +332,24 @@ func TestHealth_Warnings(t *testing.T) {
 		}
 	})
 }
+
+// Goal: the cluster's state is no critical problem during an election, nor for a witness that has no vote in it and so never hears its primary.
+func TestHealth_ClusterState(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 3408, 3)
+		witness := c.addWitness(farWay)
+		time.Sleep(10 * time.Second)
+		c.awaitOK(witness)
+		c.Crash(1)
+		for range 40 {
+			if h := c.Node(2).Known().Health; h.Verdict == replica.Critical {
+				t.Fatalf("with two of three nodes: %+v", h)
+			}
+			time.Sleep(50 * time.Millisecond)
+		}
+		c.Net.Hang(3) // it stays connected
+		time.Sleep(replica.WaitLimit + 3*time.Second)
+		c.mustReport(2, replica.Critical, "no-majority", "")
+	})
+}

@@ -157,14 +157,15 @@ data, whatever NODE did.`,
 			if err != nil {
 				return err
 			}
-			hint := ""
+			format := "On the new node, within an hour:\n\n    %s\n"
 			isWitness := func(n replica.NodeStatus) bool { return n.Name == args[0] && n.Witness }
 			if st, err := client.Status(cmd.Context()); err != nil {
 				return err
 			} else if st.Status != nil && slices.ContainsFunc(st.Nodes, isWitness) {
-				inv.Command, hint = inv.Command+" --witness", "\nWithout --witness the new node gets a third copy of the volumes.\n"
+				inv.Command += " --witness"
+				format += "\nWithout --witness the new node gets a third copy of the volumes.\n"
 			}
-			return c.print(say(inv, "On the new node, within an hour:\n\n    %s\n%s", inv.Command, hint))
+			return c.print(say(inv, format, inv.Command))
 		},
 	}
 }

@@ -112,6 +112,8 @@ func TestScreen_Any(t *testing.T) {
 	shows(t, listing)
 	shows(t, rescueTable)
 	shows(t, servedText)
+	shows(t, survivalText)
+	shows(t, survivedText)
 	shows(t, func(v replica.VolumeStatus) string { return verifyText(v.Name, v.Verify) })
 	shows(t, func(r drill.Report) string { return r.Text() + r.Markdown() })
 }

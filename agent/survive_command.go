@@ -73,8 +73,7 @@ recovery, join new nodes ("trinas token") to restore redundancy.`,
 			if err != nil {
 				return err
 			}
-			return c.print(say(done, "Node %s goes on without %s. Let other nodes join, which get copies of the volumes: trinas token\n%s",
-				done.Node, strings.Join(done.Without, ", "), restartText("These images are fenced. Stop their guests and start them again:", done)))
+			return c.print(show(done, survivedText))
 		},
 	}
 	cmd.Flags().StringSliceVar(&req.Without, "without", nil, "the `nodes` to exclude permanently")
@@ -106,6 +105,12 @@ func survivalText(s replica.Survival) string {
 	fmt.Fprintf(&b, "\n%s can never be members again: each says so when it reaches a member, and keeps its data. Keep them off, or wipe them:\n"+
 		"if several start where they reach no member, they serve there what was in the volumes before.\n", others)
 	return b.String()
+}
+
+// survivedText says what was done, and what the admin has to do next.
+func survivedText(s replica.Survival) string {
+	return fmt.Sprintf("Node %s goes on without %s. Let other nodes join, which get copies of the volumes: trinas token\n%s",
+		s.Node, strings.Join(s.Without, ", "), restartText("These images are fenced. Stop their guests and start them again:", s))
 }
 
 // restartText lists, below a heading, the images whose guests have to be restarted; "": there are none.

@@ -173,6 +173,6 @@ func TestSurvive_UnderGuest(t *testing.T) {
 		st, err := n2.Status(ctx)
 		return err == nil && len(st.Nodes[0].ReachedBy) == 0, err
 	}))
-	u.says(n2, 0, "v: disk, active on n2", "node", "survive", "--without", "n1", "--yes")
+	u.says(n2, 0, "again:\n  v: disk, active on n2\n", "node", "survive", "--without", "n1", "--yes")
 	guest.await("write failed: Input/output error")
 }

@@ -93,7 +93,7 @@ func TestWitness(t *testing.T) {
 
 	u.kill(w)
 	u.says(w, 1, "witness n3, which has no data", "rescue", "list", w.DataDir())
-	u.says(n1, 0, " --witness\n", "node", "replace", w.Name)
+	u.says(n1, 0, " --witness\n\nWithout --witness", "node", "replace", w.Name)
 	inv, err := n1.control.ReplaceNode(ctx, w.Name)
 	u.must(err)
 	u.says(w, 0, "", "wipe", "--data-dir", w.DataDir(), "--yes", w.Name)

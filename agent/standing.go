@@ -61,7 +61,7 @@ func lostLine(st replica.Status) string {
 		names := strings.Join(away, ", ")
 		return fmt.Sprintf("No majority of the nodes is there, and requests wait: start %s. If they are lost for good, trinas node survive --without %s "+
 			"says what this node can go on with", names, strings.Join(away, ","))
-	case len(lost) > 0 && (lacks || len(waiting) > 0):
+	case len(lost) > 0 && (lacks || len(waiting) > 0 || len(out) > 0):
 		last := lost[len(lost)-1]
 		var names []string
 		for _, l := range lost {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -32,6 +33,12 @@ func TestStatusText_LostNodes(t *testing.T) {
 	survived.Volumes[0].Replicas = survived.Volumes[0].Replicas[:1]
 	survived.Volumes[0].Missing = 1
 	survived.Cluster.Lost = []replica.LostNode{{Node: "old", At: at.Add(-time.Hour), By: "pve7"}, {Node: "pve2", At: at.Add(-time.Second), By: "pve1"}, {Node: "pve3", At: at, By: "pve1"}}
+	removing := fixedStatus() // just after node survive: the lost node is still listed, and no replica counts as missing yet
+	removing.Volumes, removing.Cluster.Lost = removing.Volumes[:1], survived.Cluster.Lost[1:2]
+	removing.Nodes[1].Connected, removing.Nodes[1].Lost = false, true
+	if line := lostLine(*removing.Status); !strings.Contains(line, "has gone on without pve2") {
+		t.Errorf("while the lost node is being removed, status says %q", line)
+	}
 	split := fixedStatus()
 	split.Volumes = split.Volumes[:1]
 	split.Cluster.Split = &replica.Split{Nodes: []string{"pve2", "pve3"}, Since: at}

@@ -169,7 +169,7 @@ func (n *Node) addressTrouble(m cluster.Member) (what, do string) {
 	told, refused := a.told[m.ID], !a.refused[m.ID].IsZero()
 	a.mu.Unlock()
 	switch {
-	case m.Pending != 0:
+	case m.Pending != 0 || m.Lost != 0:
 		return "", ""
 	case !n.net.Connected(m.ID):
 		return "is not found at " + strings.Join(append([]string{addr}, more...), ", "),

@@ -224,13 +224,19 @@ func (st *Status) explainWait(id volume.ID, refused bool) (reason, next string) 
 			troubles = append(troubles, trouble)
 		}
 	}
+	full := st.fullNodes(v)
 	switch primary := st.node(v.Primary); {
 	case refused:
 		return "the volume is full", nextFreeSpace
+	case len(full) > len(v.Replicas)/2:
+		return "no space is left on " + strings.Join(full, ", "), nextFreeSpace
 	case v.Primary == "":
 		return st.explainNoPrimary(v)
 	case linkInUse(primary).State.Faulty():
 		return fmt.Sprintf("the link to the primary, %s, %s", v.Primary, linkText(linkInUse(primary).State)), nextNetwork
+	case len(v.Replicas)-len(troubles) <= len(v.Replicas)/2 && len(full) > 0:
+		return "a majority of the replicas has to store each write, and " + strings.Join(troubles, ", and "),
+			"free some space on " + strings.Join(full, ", ") + ", and start the nodes that are down"
 	case len(v.Replicas)-len(troubles) <= len(v.Replicas)/2:
 		return "a majority of the replicas has to store each write, and " + strings.Join(troubles, ", and "),
 			"start the nodes that are down, and let a resync finish: trinas status shows its progress"
@@ -239,4 +245,14 @@ func (st *Status) explainWait(id volume.ID, refused bool) (reason, next string) 
 	}
 	return fmt.Sprintf("the primary, %s, does not answer in time, and no fault is known", v.Primary),
 		"look for a slow disk or network with trinas load, and see the journal on " + v.Primary
+}
+
+// fullNodes are those of a volume's nodes that report that they accept no new data.
+func (st *Status) fullNodes(v *VolumeStatus) (names []string) {
+	for _, r := range v.Replicas {
+		if slices.ContainsFunc(st.Health.Problems, func(p Problem) bool { return p.Check == checkNodeFull && strings.HasPrefix(p.Text, r.Node+" ") }) {
+			names = append(names, r.Node)
+		}
+	}
+	return names
 }

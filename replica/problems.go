@@ -42,6 +42,8 @@ const (
 	nextNetwork   = "check the cables, switch ports, MTU and firewall between them (trinas check)"
 	nextFreeSpace = "delete images or snapshots, discard unused blocks, or enlarge the file systems; then resume paused guests"
 
+	checkNodeFull = "node-full" // its text begins with the node's name
+
 	// slowWitness is the time for a synced write from which on a witness is reported. A failover needs several of them in a row.
 	slowWitness = 500 * time.Millisecond
 )
@@ -68,7 +70,7 @@ func (n *Node) ownProblems() (l problemList) {
 		l.add(Warning, "log-slow", "check the disk under its data directory (trinas load, smartctl)", "the disk of the log on %s is slow", name)
 	}
 	if lack := n.lackText(); lack != "" {
-		l.add(Warning, "node-full", "free space on that node", "%s accepts no new data: %s", name, lack)
+		l.add(Warning, checkNodeFull, "free space on that node", "%s accepts no new data: %s", name, lack)
 	}
 	if n.hasForgotten() {
 		l.add(Warning, "node-restored", "keep the other nodes running until it has caught up", "%s was restored from a backup and has no vote yet", name)

@@ -1,0 +1,30 @@
+package replica
+
+import (
+	"strings"
+	"testing"
+)
+
+// Goal: when writes wait because nodes are out of space, the advice is to free space, and names those nodes.
+func TestExplainWait_FullNodes(t *testing.T) {
+	for _, c := range []struct {
+		full         []string
+		reason, next string
+	}{
+		{nil, "a majority of the replicas", "start the nodes that are down, and let a resync finish"},
+		{[]string{"n10"}, "a majority of the replicas", "free some space on n10,"},
+		{[]string{"n1", "n10", "n2"}, "no space is left on n1, n10, n2", "delete images or snapshots"},
+	} {
+		st := Status{
+			Nodes: []NodeStatus{{Name: "n1", Connected: true}, {Name: "n10", Connected: true}, {Name: "n2"}},
+			Volumes: []VolumeStatus{{ID: 7, Primary: "n1", Replicas: []ReplicaStatus{
+				{Node: "n1", State: UpToDate}, {Node: "n10", State: Outdated}, {Node: "n2", State: Outdated}}}},
+		}
+		for _, name := range c.full {
+			st.Health.Problems = append(st.Health.Problems, Problem{Check: checkNodeFull, Text: name + " accepts no new data: its disk is full"})
+		}
+		if reason, next := st.explainWait(7, false); !strings.Contains(reason, c.reason) || !strings.Contains(next, c.next) {
+			t.Errorf("with %v full: %q; next: %q", c.full, reason, next)
+		}
+	}
+}

@@ -69,6 +69,6 @@ func placeText(nodes []replica.NodeStatus) string {
 }
 
 func twiceText(n replica.NodeStatus) string {
-	return fmt.Sprintf("the one at %s goes on, the one at %s was started later and turned away (%s). That machine, or its data directory, is a copy: "+
+	return fmt.Sprintf("the one at %s continues, and the one at %s was started later and refused (%s). That machine, or its data directory, is a copy: "+
 		"there, systemctl stop trinas.socket trinas.service, trinas wipe, then join it as a new node", n.Twice.Older, n.Twice.Younger, timeText(n.Twice.Seen))
 }

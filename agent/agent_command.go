@@ -48,7 +48,7 @@ init" or "trinas join". "trinas status" shows what it is waiting for.`,
 					"run the agent with CAP_SYS_RESOURCE", "event", "no-io-flusher", "cause", err)
 			}
 			if err := protectFromOOM(); err != nil {
-				log.Warn("when this machine's memory runs out the agent may be killed, and guests stand still: "+
+				log.Warn("the agent may be killed when this machine runs out of memory, which blocks the guests: "+
 					"run it with CAP_SYS_RESOURCE", "event", "oom-victim", "cause", err)
 			}
 			// GOGC and GOMAXPROCS stay: 25, 50 or 400, and 1 or 4, have gained nothing or cost speed.

@@ -88,7 +88,7 @@ func TestCommand_Check(t *testing.T) {
 	must("two nodes", r, "network", "ok", "connects back")
 	must("two nodes", r, "clock", "ok", "n2's is")
 	must("two nodes", r, "versions", "ok", "1 other nodes")
-	must("two nodes", r, "certificates", "ok", "n2's is good until")
+	must("two nodes", r, "certificates", "ok", "n2's is valid until")
 	must("two nodes", r, "mtu", "ok", "n2")
 	must("two nodes", r, "disk", r.levelOf("disk"), "a synced write of 4 KiB in "+one.DataDir)
 

@@ -26,9 +26,9 @@ trinas.toml(5).`,
 			if err != nil {
 				return err
 			}
-			return c.print(say(inv, "Cluster %s is made. On another node, within an hour:\n\n    %s\n\n"+
+			return c.print(say(inv, "Cluster %s is created. On another node, within an hour:\n\n    %s\n\n"+
 				"For one more node after that: trinas token\n"+
-				"Volumes can be made at once. No node may fail until there are three, or two and a witness (add --witness there).\n", cluster, inv.Command))
+				"You can create volumes now. No node may fail until there are three, or two and a witness (add --witness there).\n", cluster, inv.Command))
 		},
 	}
 	cmd.Flags().StringVar(&cluster, "name", "trinas", "`name` of the cluster")

@@ -214,7 +214,7 @@ func (d *daemon) abandon() {
 	gone := make(chan struct{})
 	go func() {
 		defer close(gone)
-		d.systemd.Stopping("the log hangs: the other nodes go on")
+		d.systemd.Stopping("the log hangs: the other nodes continue")
 		ctx, cancel := context.WithTimeout(context.Background(), abandonTimeout)
 		defer cancel()
 		d.handOver(ctx)
@@ -248,7 +248,7 @@ func (d *daemon) endBesides(ctx context.Context) {
 	select {
 	case <-ended:
 	case <-ctx.Done():
-		d.log.Warn("a join is under way, or Proxmox's cluster file system does not answer; going on", "event", "pve-hangs", "dir", d.config.PVE.Dir)
+		d.log.Warn("a join is in progress, or Proxmox's cluster file system does not answer; continuing", "event", "pve-hangs", "dir", d.config.PVE.Dir)
 	}
 }
 

@@ -30,7 +30,7 @@ func (c *cli) doorCommand() *cobra.Command {
 				return err
 			}
 			if socket == nil {
-				return errors.New("no socket named pve from systemd: trinas-pve.socket starts this by itself")
+				return errors.New("no socket named pve from systemd: trinas-pve.socket starts this command automatically")
 			}
 			ended := make(chan error, 1)
 			go func() { ended <- pve.Dir(cfg.PVE.Dir).Serve(socket) }()

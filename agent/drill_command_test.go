@@ -100,7 +100,7 @@ func TestDrill(t *testing.T) {
 	if err := begin(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := run("handover", "vm", "--yes", "--rounds", "1"); err == nil || !strings.Contains(err.Error(), "begun on n2, is under way on n1") {
+	if _, err := run("handover", "vm", "--yes", "--rounds", "1"); err == nil || !strings.Contains(err.Error(), "started from n2, is running on n1") {
 		t.Errorf("second drill: %v", err)
 	}
 	waitFor(t, agents[0].Client, "end of what was left", func(control.Status) bool { return len(left(t, agents)) == 0 })

@@ -28,10 +28,10 @@ func becomeIOFlusher() error {
 	}
 	program, err := os.Executable()
 	if err != nil {
-		return fmt.Errorf("start anew as I/O flusher: %w", err)
+		return fmt.Errorf("restart as I/O flusher: %w", err)
 	}
 	if err := unix.Prctl(unix.PR_SET_IO_FLUSHER, 1, 0, 0, 0); err != nil {
 		return fmt.Errorf("prctl PR_SET_IO_FLUSHER: %w", err)
 	}
-	return fmt.Errorf("start anew as I/O flusher: %w", unix.Exec(program, os.Args, os.Environ()))
+	return fmt.Errorf("restart as I/O flusher: %w", unix.Exec(program, os.Args, os.Environ()))
 }

@@ -119,7 +119,7 @@ func (c *cli) renewKeys(ctx context.Context, client *control.Client) (replica.Ke
 		select {
 		case <-time.After(moveLook):
 		case <-ctx.Done():
-			return keys, fmt.Errorf("the cluster has new keys, but %s did not get a certificate by them yet: %w; it goes on by itself, and trinas keys list shows how far it is",
+			return keys, fmt.Errorf("the cluster has new keys, but %s has no certificate signed by them yet: %w; the renewal continues in the background, and trinas keys list shows its progress",
 				strings.Join(missing, ", "), context.Cause(ctx))
 		}
 	}
@@ -136,7 +136,7 @@ func awayText(keys replica.Keys) string {
 	if len(away) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("When it is back, this gets its certificate by itself: %s.\n", strings.Join(away, ", "))
+	return fmt.Sprintf("These nodes get their certificates automatically when they are back: %s.\n", strings.Join(away, ", "))
 }
 
 // renewAfterRemoval takes the worth from the copy of the keys that a removed node has. The removal stands whatever comes of it.
@@ -144,10 +144,10 @@ func (c *cli) renewAfterRemoval(ctx context.Context, node string) {
 	client := c.client()
 	defer client.Close()
 	if _, err := c.renewKeys(ctx, client); err != nil {
-		_ = c.errOut.say("%s has a copy of the cluster's keys, which are still good: %v. If it leaves your hands: trinas keys renew\n", node, err)
+		_ = c.errOut.say("%s has a copy of the cluster's keys, which are still valid: %v. If it leaves your hands: trinas keys renew\n", node, err)
 		return
 	}
 	if !c.json {
-		_ = c.out.say("The cluster has new keys: the copy on %s is worth nothing.\n", node)
+		_ = c.out.say("The cluster has new keys: the copy on %s is no longer valid.\n", node)
 	}
 }

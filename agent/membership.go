@@ -165,7 +165,7 @@ func (d *daemon) openNew(name string, makeIdentity func(replica.Options, string)
 	node, err := replica.Open(opt)
 	if err != nil {
 		opt.Listener.Close()
-		return nil, fmt.Errorf("this node is a member of the cluster now, but it cannot be opened: %w; mend that and restart the agent", err)
+		return nil, fmt.Errorf("this node is a member of the cluster now, but it cannot be opened: %w; fix that and restart the agent", err)
 	}
 	return node, nil
 }

@@ -67,7 +67,7 @@ func moveEnd(v replica.VolumeStatus, from, how string) (bool, string) {
 const (
 	moveLook      = 500 * time.Millisecond
 	moveLookPipe  = 10 * time.Second // between two lines where there is no terminal
-	moveGoesOnTip = "it goes on by itself; see trinas status"
+	moveGoesOnTip = "it continues in the background; see trinas status"
 )
 
 // doneAnswer is the value of a command that has waited until all is done.
@@ -85,7 +85,7 @@ func (c *cli) move(ctx context.Context, wait bool, end shown, start func(context
 		return err
 	}
 	if !wait {
-		return c.print(say(map[string]bool{"started": true}, "It has begun; see trinas status.\n"))
+		return c.print(say(map[string]bool{"started": true}, "It has started; see trinas status.\n"))
 	}
 	line := newProgress(c.errOut, c.json)
 	defer line.end()

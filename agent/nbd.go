@@ -80,7 +80,7 @@ func (d *daemon) stopNBD(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if err := disks.Shutdown(ctx); err != nil {
-		d.log.Warn("requests under way were dropped: QEMU sends them again", "event", "requests-dropped", "cause", err)
+		d.log.Warn("requests in flight were dropped: QEMU sends them again", "event", "requests-dropped", "cause", err)
 	}
 }
 

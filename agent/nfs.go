@@ -98,7 +98,7 @@ func (d *daemon) stopNFS(ctx context.Context) error {
 	defer cancel()
 	d.setServing(nil)
 	if err := d.gateway.Shutdown(ctx); err != nil {
-		d.log.Warn("requests under way were dropped: their clients send them again", "event", "requests-dropped", "cause", err)
+		d.log.Warn("requests in flight were dropped: their clients send them again", "event", "requests-dropped", "cause", err)
 	}
 	return nil
 }

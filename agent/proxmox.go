@@ -70,7 +70,7 @@ func (i *inviter) complain(ctx context.Context, err error) {
 		text = err.Error()
 	}
 	if text != "" && text != i.said {
-		i.log.Warn("nodes of Proxmox cannot join by themselves; trinas token and trinas join work", "event", "pve-invite-failed", "cause", err)
+		i.log.Warn("Proxmox nodes cannot join automatically; use trinas token and trinas join", "event", "pve-invite-failed", "cause", err)
 	}
 	i.said = text
 }
@@ -223,7 +223,7 @@ func (v *invitee) complain(ctx context.Context, err error) {
 		return
 	}
 	v.said = err.Error()
-	v.log.Warn("this node cannot join by its invitation in Proxmox's cluster file system; trying on", "event", "pve-join-failed", "cause", err)
+	v.log.Warn("this node cannot join by its invitation in Proxmox's cluster file system; retrying", "event", "pve-join-failed", "cause", err)
 }
 
 // proxmox is Proxmox's cluster file system, through the door where there is one. "": Proxmox is left alone.

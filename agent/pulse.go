@@ -113,7 +113,7 @@ func statusLine(s replica.Summary, hung []string) string {
 			parts = append(parts, text+strings.Join(names, ", "))
 		}
 	}
-	list("does not go on: ", hung)
+	list("hung: ", hung)
 	list("guests wait (trinas health): ", s.Waiting)
 	list("replica failed: ", s.Failed)
 	list("no primary: ", s.Alone)

@@ -49,7 +49,7 @@ func TestStatusLine(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	s.Alone, s.Failed, s.Resyncs, s.Connected = []string{"d"}, []string{"e"}, []replica.Resync{{Volume: "c", Percent: 41}}, 2
-	want := "does not go on: log; replica failed: e; no primary: d; resync of c: 41%; primary of 2, secondary of 1 volumes; 2 of 3 nodes connected"
+	want := "hung: log; replica failed: e; no primary: d; resync of c: 41%; primary of 2, secondary of 1 volumes; 2 of 3 nodes connected"
 	if got := statusLine(s, []string{"log"}); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

@@ -96,7 +96,7 @@ func TestCommand_Rebuild(t *testing.T) {
 	refused("n1", "no node is named", "volume", "rebuild", "vms", "n9")
 
 	damage("n2")
-	run("n2", "made anew and UpToDate", "volume", "rebuild", "vms")
+	run("n2", "rebuilt and UpToDate", "volume", "rebuild", "vms")
 	waitFor(t, agents["n2"], "UpToDate", func(st control.Status) bool {
 		return stateOn(st, "n2") == "UpToDate" && len(st.Volumes[0].Replicas) == 3
 	})

@@ -88,7 +88,7 @@ freeze the guest's file systems first (qm guest cmd ID fsfreeze-freeze).`,
 			if err := client.TakeSnapshot(cmd.Context(), args[0], args[1], args[2:]); err != nil {
 				return err
 			}
-			return c.print(say(map[string]any{"snapshot": args[1], "images": args[2:]}, "Snapshot %s is made.\n", args[1]))
+			return c.print(say(map[string]any{"snapshot": args[1], "images": args[2:]}, "Snapshot %s is created.\n", args[1]))
 		},
 	}
 }
@@ -112,7 +112,7 @@ while one of the images is active: stop its guest first.`,
 			if err := client.Rollback(cmd.Context(), args[0], args[1], args[2:]); err != nil {
 				return err
 			}
-			return c.print(say(map[string]any{"rolled_back_to": args[1], "images": args[2:]}, "They are as at snapshot %s.\n", args[1]))
+			return c.print(say(map[string]any{"rolled_back_to": args[1], "images": args[2:]}, "The images are rolled back to snapshot %s.\n", args[1]))
 		},
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
@@ -157,7 +157,7 @@ removed without affecting the other.`,
 			if err := client.CloneImage(cmd.Context(), args[0], args[1], snapshot, args[2]); err != nil {
 				return err
 			}
-			return c.print(say(map[string]any{"clone": args[2]}, "Image %s is made.\n", args[2]))
+			return c.print(say(map[string]any{"clone": args[2]}, "Image %s is created.\n", args[2]))
 		},
 	}
 	cmd.Flags().StringVar(&snapshot, "snapshot", "", "clone the snapshot with this `name`")

@@ -52,15 +52,15 @@ func lostLine(st replica.Status) string {
 	case slices.ContainsFunc(st.Nodes, func(n replica.NodeStatus) bool { return len(n.ReachedBy) > 0 }):
 		return cutLinkLines(st)
 	case slices.Contains(away, newest):
-		return fmt.Sprintf("%s went on alone, so the witness elects no other node, and requests wait: start %s. If it is lost for good, "+
-			"trinas node survive --without %s, on the other node with data, goes on WITHOUT THE WRITES that only it has", newest, newest, strings.Join(away, ","))
+		return fmt.Sprintf("%s continued alone, so the witness elects no other node, and requests wait: start %s. If it is lost permanently, "+
+			"trinas node survive --without %s, on the other node with data, continues WITHOUT THE WRITES that only it has", newest, newest, strings.Join(away, ","))
 	case len(out) > 0 && len(waiting) > 0 && len(away) == 0:
-		return fmt.Sprintf("No whole replica is left of %s: trinas node survive --without %s, on each node, says whether something is left to go on with; "+
-			"trinas volume delete forgets a volume", strings.Join(waiting, ", "), strings.Join(out, ","))
+		return fmt.Sprintf("No complete replica is left of %s: trinas node survive --without %s, on each node, shows whether a partial one can be used; "+
+			"trinas volume delete removes a volume", strings.Join(waiting, ", "), strings.Join(out, ","))
 	case len(away) > 0 && (len(waiting) > 0 || st.Cluster.Primary == "") && 2*len(away) >= len(st.Nodes):
 		names := strings.Join(away, ", ")
-		return fmt.Sprintf("No majority of the nodes is there, and requests wait: start %s. If they are lost for good, trinas node survive --without %s "+
-			"says what this node can go on with", names, strings.Join(away, ","))
+		return fmt.Sprintf("No majority of the nodes is there, and requests wait: start %s. If they are lost permanently, trinas node survive --without %s "+
+			"shows what continuing without them would lose", names, strings.Join(away, ","))
 	case len(lost) > 0 && (lacks || len(waiting) > 0 || len(out) > 0):
 		last := lost[len(lost)-1]
 		var names []string
@@ -69,7 +69,7 @@ func lostLine(st replica.Status) string {
 				names = append(names, l.Node)
 			}
 		}
-		return fmt.Sprintf("Node %s has gone on without %s since %s: what only they had is gone",
+		return fmt.Sprintf("Node %s was forced to continue without %s at %s: writes that only they had are lost",
 			last.By, strings.Join(names, ", "), timeText(last.At))
 	}
 	return ""

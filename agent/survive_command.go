@@ -63,7 +63,7 @@ recovery, join new nodes ("trinas token") to restore redundancy.`,
 				if _, err := io.WriteString(c.errOut, show(plan, survivalText).words()); err != nil {
 					return err
 				}
-				question := fmt.Sprintf("\nType the name of this node, %s, to go on: ", plan.Node)
+				question := fmt.Sprintf("\nType the name of this node, %s, to continue: ", plan.Node)
 				if typed, _ := answer(cmd.InOrStdin(), c.errOut, question); typed != plan.Node {
 					return fmt.Errorf("nothing was changed: if that is meant, add --yes")
 				}
@@ -89,9 +89,9 @@ recovery, join new nodes ("trinas token") to restore redundancy.`,
 func survivalText(s replica.Survival) string {
 	var b strings.Builder
 	others := strings.Join(s.Without, ", ")
-	fmt.Fprintf(&b, "Node %s would go on with what it has, without %s.\n", s.Node, others)
+	fmt.Fprintf(&b, "Node %s would continue with the data that it has, without %s.\n", s.Node, others)
 	if s.Forced {
-		fmt.Fprintf(&b, "No majority of the nodes is left%s.\n", sinceText("; this one was last in touch with one at ", s.Since))
+		fmt.Fprintf(&b, "No majority of the nodes is left%s.\n", sinceText("; this node last reached a majority at ", s.Since))
 	}
 	if len(s.Volumes) > 0 {
 		b.WriteByte('\n')
@@ -109,7 +109,7 @@ func survivalText(s replica.Survival) string {
 
 // survivedText says what was done, and what the admin has to do next.
 func survivedText(s replica.Survival) string {
-	return fmt.Sprintf("Node %s goes on without %s. Let other nodes join, which get copies of the volumes: trinas token\n%s",
+	return fmt.Sprintf("Node %s continues without %s. To restore redundancy, join new nodes: trinas token\n%s",
 		s.Node, strings.Join(s.Without, ", "), restartText("These images are fenced. Stop their guests and start them again:", s))
 }
 
@@ -139,13 +139,13 @@ func outcomeText(v replica.Outcome, node string) string {
 	on := strings.Join(v.Nodes, ", ")
 	switch v.Fate {
 	case replica.Forced:
-		return fmt.Sprintf("goes on with what %s has, and may lack writes%s", node, sinceText(" since ", v.Since))
+		return fmt.Sprintf("continues with the replica on %s, and may lack writes%s", node, sinceText(" since ", v.Since))
 	case replica.Incomplete:
-		return fmt.Sprintf("stands still: the replica on %s is not whole, %s. To go on all the same, name the volume", node, v.Reason)
+		return fmt.Sprintf("stays blocked: the replica on %s is incomplete, %s. To use it anyway, name the volume", node, v.Reason)
 	case replica.Elsewhere:
-		return fmt.Sprintf("stands still: %s has a replica; give this command there, too", on)
+		return fmt.Sprintf("stays blocked: %s has a replica; run this command there too", on)
 	case replica.Gone:
-		return fmt.Sprintf("is lost: only %s had it. trinas rescue reads it there; trinas volume delete %s forgets it", on, v.Volume)
+		return fmt.Sprintf("is lost: only %s had it. trinas rescue reads it there; trinas volume delete %s removes it", on, v.Volume)
 	}
-	return "goes on, and loses nothing: a majority of its replicas is left"
+	return "continues, and loses nothing: a majority of its replicas is left"
 }

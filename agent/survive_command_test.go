@@ -36,7 +36,7 @@ func TestStatusText_LostNodes(t *testing.T) {
 	removing := fixedStatus() // just after node survive: the lost node is still listed, and no replica counts as missing yet
 	removing.Volumes, removing.Cluster.Lost = removing.Volumes[:1], survived.Cluster.Lost[1:2]
 	removing.Nodes[1].Connected, removing.Nodes[1].Lost = false, true
-	if line := lostLine(*removing.Status); !strings.Contains(line, "has gone on without pve2") {
+	if line := lostLine(*removing.Status); !strings.Contains(line, "was forced to continue without pve2") {
 		t.Errorf("while the lost node is being removed, status says %q", line)
 	}
 	split := fixedStatus()

@@ -72,14 +72,14 @@ func (c *cli) verify(ctx context.Context, name string, req replica.VerifyRequest
 	case req.Stop:
 		return c.print(say(map[string]bool{"stopped": true}, "The verification of %s ends.\n", name))
 	case !wait:
-		return c.print(say(map[string]bool{"started": true}, "It has begun; see trinas verify %s --status.\n", name))
+		return c.print(say(map[string]bool{"started": true}, "The verification has started; see trinas verify %s --status.\n", name))
 	}
 	line := newProgress(c.errOut, c.json)
 	defer line.end()
 	for {
 		v, err := volumeOf(ctx, client, name)
 		if err != nil {
-			return fmt.Errorf("%w; it goes on by itself: see trinas verify %s --status", err, name)
+			return fmt.Errorf("%w; it continues in the background: see trinas verify %s --status", err, name)
 		}
 		if s := v.Verify; s != nil && s.Ended != nil && s.Began != nil && !sameMoment(s, before.Verify) {
 			line.end()
@@ -90,7 +90,7 @@ func (c *cli) verify(ctx context.Context, name string, req replica.VerifyRequest
 		select {
 		case <-time.After(moveLook):
 		case <-ctx.Done():
-			return fmt.Errorf("%w; it goes on by itself: see trinas verify %s --status", ctx.Err(), name)
+			return fmt.Errorf("%w; it continues in the background: see trinas verify %s --status", ctx.Err(), name)
 		}
 	}
 }

@@ -25,7 +25,7 @@ func fixedVerify(state replica.VerifyState) *replica.VerifyStatus {
 		v.Ended, v.Next, v.DoneBytes, v.SecondsLeft = nil, nil, 25<<30, 4300
 	}
 	if state == replica.VerifyPaused {
-		v.Waiting = "node pve3 is out of touch"
+		v.Waiting = "node pve3 is unreachable"
 	}
 	return v
 }

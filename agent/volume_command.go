@@ -53,11 +53,11 @@ func (c *cli) volumeCreate() *cobra.Command {
 
 // createdText is what trinas volume create --replicas N says.
 func createdText(v replica.VolumeStatus, replicas int) string {
-	text := fmt.Sprintf("Volume %s is made and exported as /%s on every node.\n", v.Name, v.Name)
+	text := fmt.Sprintf("Volume %s is created and exported as /%s on every node.\n", v.Name, v.Name)
 	if len(v.Replicas) == 1 {
 		text += fmt.Sprintf("Only %s keeps it: if that is lost, so is the volume.", v.Replicas[0].Node)
 		if replicas == 0 {
-			text += " It gets more replicas by itself once the cluster has three nodes, or two and a witness (trinas token)."
+			text += " It gets more replicas automatically once the cluster has three nodes, or two and a witness (trinas token)."
 		}
 		text += "\n"
 	}
@@ -214,7 +214,7 @@ from the cluster, or after placement.replace_after.`,
 				node = args[1]
 			}
 			on := node
-			return c.move(cmd.Context(), wait, say(doneAnswer{true}, "The replica of %s is made anew and UpToDate.\n", args[0]),
+			return c.move(cmd.Context(), wait, say(doneAnswer{true}, "The replica of %s is rebuilt and UpToDate.\n", args[0]),
 				func(ctx context.Context, client *control.Client) error {
 					return client.RebuildReplica(ctx, args[0], node, discard)
 				},

@@ -71,7 +71,7 @@ func (s *Server) open(addr string) {
 			return
 		}
 		if !told {
-			s.log.Warn("cannot listen for other hosts, trying on: stop the NFS server that is there, or mend nfs.listen; this node's own clients are not concerned",
+			s.log.Warn("cannot listen for other hosts, retrying: stop the other NFS server, or change nfs.listen; this node's own clients are not affected",
 				"event", "nfs-address-taken", "address", addr, "error", err)
 		}
 		select {

@@ -55,7 +55,7 @@ func (n *Node) followAddresses() {
 		n.followTold(ctx)
 		n.locate(ctx)
 		if err := n.addresses.save(); err != nil {
-			n.log.Debug("cannot keep where other nodes may be; trying on", "err", err)
+			n.log.Debug("cannot keep where other nodes may be; retrying", "err", err)
 		}
 	}
 }

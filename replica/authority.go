@@ -57,7 +57,7 @@ func (n *Node) allKeys(ctx context.Context) (map[uint64]string, error) {
 		case keys[m.ID] == "" && m.Pending != 0:
 			return nil, fmt.Errorf("node %s is joining: wait until it has arrived (trinas status)", m.Name)
 		case keys[m.ID] == "":
-			return nil, fmt.Errorf("node %s is not connected, and may be of a version that would be shut out: start it, and upgrade it, or take it "+
+			return nil, fmt.Errorf("node %s is not connected, and may run a version that the new keys would lock out: start it, and upgrade it, or take it "+
 				"out of the cluster (trinas node remove %s)", m.Name, m.Name)
 		}
 	}

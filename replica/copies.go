@@ -21,7 +21,7 @@ const witnessed = cluster.ReplicasPerVolume - 1
 func checkReplicas(s *cluster.State, name string, count int) error {
 	switch {
 	case count == witnessed && s.Witness() == nil:
-		return fmt.Errorf("volume %q: 2 replicas need a witness, or neither could go on without the other; let one join (trinas join --witness), or use 3", name)
+		return fmt.Errorf("volume %q: 2 replicas need a witness, or neither could continue without the other; let one join (trinas join --witness), or use 3", name)
 	case count != witnessed && count%2 == 0 || count < 0 || count > 5:
 		return fmt.Errorf("volume %q: %d replicas make no sense; use 3 (or 1 or 5, or 2 with a witness)", name, count)
 	}
@@ -49,11 +49,11 @@ func (n *Node) SetReplicas(ctx context.Context, name string, count int) error {
 	case len(v.Leaving) > 0:
 		return fmt.Errorf("volume %q is moving, away from %s: wait until trinas status shows it UpToDate", name, strings.Join(n.names(ids16(v.Leaving)), ", "))
 	case v.Short():
-		return fmt.Errorf("volume %q lacks a replica, which is being made anew: wait until trinas status shows it UpToDate", name)
+		return fmt.Errorf("volume %q lacks a replica, which is being rebuilt: wait until trinas status shows it UpToDate", name)
 	case count > len(replicas):
 		replicas = append(replicas, n.newcomers(s, v, reports)...)
 		if len(replicas) < count {
-			return fmt.Errorf("volume %q needs %d more nodes that are healthy and have room for it: let others join (trinas token), or see to those that are there (trinas status)",
+			return fmt.Errorf("volume %q needs %d more nodes that are healthy and have space for it: join more nodes (trinas token), or repair the existing ones (trinas status)",
 				name, count-len(replicas))
 		}
 	case count < len(replicas):
@@ -129,7 +129,7 @@ func (n *Node) growVolumes(ctx context.Context, s cluster.State) {
 		}
 		replicas = replicas[:cluster.ReplicasPerVolume]
 		if errno, err := n.resize(ctx, v, replicas); err != nil || errno != volume.OK {
-			n.log.Debug("cannot give a volume more replicas; trying on", "volume", v.Name, "errno", errno, "err", err)
+			n.log.Debug("cannot give a volume more replicas; retrying", "volume", v.Name, "errno", errno, "err", err)
 			return
 		}
 		n.log.Info("a volume gets more replicas", "event", "volume-grows", "volume", v.Name, "to", strings.Join(n.names(ids16(replicas)), ","))

@@ -18,14 +18,14 @@ const (
 // there stay as they are. Returns once a majority has synced them. Errors: ErrNoVolume, ctx's.
 func (n *Node) MakeFolders(ctx context.Context, volumeName string, paths []string) error {
 	fail := func(path, why string, a ...any) error {
-		return fmt.Errorf("folder %s of volume %q: "+why, append([]any{path, volumeName}, a...)...)
+		return fmt.Errorf("directory %s of volume %q: "+why, append([]any{path, volumeName}, a...)...)
 	}
 	v, err := n.findVolume(ctx, volumeName)
 	if err != nil {
 		return err
 	}
 	if len(paths) > maxFolders {
-		return fmt.Errorf("volume %q: more than %d folders at once", volumeName, maxFolders)
+		return fmt.Errorf("volume %q: more than %d directories at once", volumeName, maxFolders)
 	}
 	for _, path := range paths {
 		at, depth := volume.Attr{File: volume.RootID, Gen: 1}, 0
@@ -40,7 +40,7 @@ func (n *Node) MakeFolders(ctx context.Context, volumeName string, paths []strin
 			case errno != volume.OK:
 				return fail(path, "%q cannot be made: %w", name, syscall.Errno(errno))
 			case next.Type != volume.Directory:
-				return fail(path, "%q is there and is no folder", name)
+				return fail(path, "%q exists and is not a directory", name)
 			}
 			at = next
 		}

@@ -203,7 +203,7 @@ func (n *Node) ownHealth() (Health, string) {
 			continue
 		}
 		if anew[id] != nil {
-			j.add(Degraded, fmt.Sprintf("its replica of volume %s is being made anew", n.volumeName(id)))
+			j.add(Degraded, fmt.Sprintf("its replica of volume %s is being rebuilt", n.volumeName(id)))
 			continue
 		}
 		j.add(Degraded, fmt.Sprintf("its replica of volume %s has failed", n.volumeName(id)))

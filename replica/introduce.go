@@ -130,7 +130,7 @@ func (n *Node) introduce(ctx context.Context, node uint64) bool {
 		if err == nil || isRemote(err) && strings.Contains(err.Error(), "unknown call") { // an older version
 			return true
 		}
-		n.log.Debug("another node does not take this one's life yet; trying on", "peer", n.nameOf(node), "err", err)
+		n.log.Debug("another node does not take this one's life yet; retrying", "peer", n.nameOf(node), "err", err)
 		select {
 		case <-time.After(introduceAgain):
 		case <-ctx.Done():

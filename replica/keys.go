@@ -33,12 +33,12 @@ func (n *Node) keysLoop() {
 	for {
 		look := keysLook
 		if err := n.keepKeys(); err != nil {
-			n.log.Warn("cannot renew this node's certificate, or note the others' keys; trying on", "event", "keys-not-kept", "err", err)
+			n.log.Warn("cannot renew this node's certificate, or store the other nodes' keys; retrying", "event", "keys-not-kept", "err", err)
 			look = keysAgain
 		}
 		if now := n.opt.Clock(); now >= tryAfter {
 			if err := n.renewInTime(); err != nil {
-				n.log.Debug("cannot renew the cluster's keys in time; trying on", "err", err)
+				n.log.Debug("cannot renew the cluster's keys in time; retrying", "err", err)
 				tryAfter = now + keysLook
 			}
 		}

@@ -69,24 +69,24 @@ func (n *Node) fillLack(ctx context.Context, s cluster.State, v *cluster.Volume,
 	}
 	for _, id := range away {
 		if since, noted := n.away[id]; !noted || n.opt.ReplaceAfter <= 0 || now-since < n.opt.ReplaceAfter {
-			n.tellLack(v, l, "see to node "+strings.Join(n.names(ids16(away)), ", ")+
-				", which may be at it and is out of touch, or have another one make it: trinas volume rebuild "+v.Name+" NODE")
+			n.tellLack(v, l, "start node "+strings.Join(n.names(ids16(away)), ", ")+
+				", which is unreachable and may be rebuilding it, or rebuild it on another node: trinas volume rebuild "+v.Name+" NODE")
 			return
 		}
 	}
 	fit := n.fit(s, v)
 	if len(fit) == 0 {
-		n.tellLack(v, l, "let another node join, which then gets it (trinas token): every healthy node that has room keeps one already")
+		n.tellLack(v, l, "join another node, which then gets it (trinas token): every healthy node with enough space already has a replica")
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	errno, err := n.resize(ctx, v, append(slices.Clone(v.Replicas), fit[0]))
 	if err != nil || errno != volume.OK {
-		n.log.Debug("cannot give a volume the replica that it lacks; trying on", "volume", v.Name, "errno", errno, "err", err)
+		n.log.Debug("cannot give a volume the replica that it lacks; retrying", "volume", v.Name, "errno", errno, "err", err)
 		return
 	}
-	n.log.Info("the replica that a volume lacks is made on another node", "event", "replica-added", "volume", v.Name, "to", n.nameOf(fit[0]))
+	n.log.Info("a missing replica is being created on another node", "event", "replica-added", "volume", v.Name, "to", n.nameOf(fit[0]))
 }
 
 // atLack tells whether a member is making the replica that v lacks, or may be and has not answered (busy), and which

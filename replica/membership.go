@@ -55,7 +55,7 @@ func (n *Node) noteArrival(ctx context.Context, do string, m cluster.Member) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	if _, _, err := n.command(ctx, cluster.Command{Do: do, Node: &m}); err != nil {
-		n.log.Debug("cannot note a node's arrival; trying on", "name", m.Name, "err", err)
+		n.log.Debug("cannot note a node's arrival; retrying", "name", m.Name, "err", err)
 		return
 	}
 	if do == cluster.DropNode {

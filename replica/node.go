@@ -327,7 +327,7 @@ func (n *Node) logFailed(err error) {
 	default:
 	}
 	n.doneOnce.Do(func() {
-		n.err = fmt.Errorf("the log of this node has failed: %w; mend the disk, then start the agent again", err)
+		n.err = fmt.Errorf("the log of this node has failed: %w; repair the disk, then start the agent again", err)
 		n.log.Error("log failed", "event", "log-failed", "err", err)
 		close(n.done)
 	})

@@ -140,7 +140,7 @@ func (n *Node) relocate(ctx context.Context, s cluster.State, due []departure) {
 			return
 		}
 		if errno == volume.OK && d.away > 0 {
-			n.log.Warn("a replica is made anew on another node", "event", "replica-replaced", "volume", d.volume.Name,
+			n.log.Warn("a replica is being rebuilt on another node", "event", "replica-replaced", "volume", d.volume.Name,
 				"from", n.nameOf(d.from), "to", n.nameOf(to), "away", d.away.Round(time.Second))
 		}
 	}
@@ -254,7 +254,7 @@ func (n *Node) MoveVolume(ctx context.Context, name, from, to string) error {
 	case !slices.Contains(v.Replicas, source.ID):
 		return fmt.Errorf("node %q has no replica of volume %q (see trinas status)", from, name)
 	case v.Short():
-		return fmt.Errorf("volume %q lacks a replica, which is being made anew: wait until trinas status shows it UpToDate", name)
+		return fmt.Errorf("volume %q lacks a replica, which is being rebuilt: wait until trinas status shows it UpToDate", name)
 	case len(v.Leaving) > 0 && n.isUpToDate(v.ID, from, reports()):
 		return fmt.Errorf("volume %q is moving already, away from %s: wait until trinas status shows it UpToDate, or move the replica that is still to come",
 			name, strings.Join(n.names(ids16(v.Leaving)), ", "))

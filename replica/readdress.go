@@ -75,7 +75,7 @@ func (n *Node) noteAddresses(ctx context.Context) {
 		defer cancel()
 		_, errno, err := n.command(ctx, cluster.Command{Do: cluster.AddressNode, Node: &cluster.Member{ID: m.ID, Address: addr}})
 		if err != nil || errno != volume.OK {
-			n.log.Debug("cannot note a node's address; trying on", "peer", m.Name, "err", err)
+			n.log.Debug("cannot note a node's address; retrying", "peer", m.Name, "err", err)
 			return
 		}
 	}
@@ -124,7 +124,7 @@ func (n *Node) SetAddress(ctx context.Context, name, addr string) error {
 	case m == nil:
 		return fmt.Errorf("no node is named %q (see trinas node list)", name)
 	case m.ID == n.id:
-		return fmt.Errorf("node %q is this one, and tells the others its address by itself, %s: for another one set peer.advertise in trinas.toml, "+
+		return fmt.Errorf("node %q is this one, and announces its own address, %s: to change it, set peer.advertise in trinas.toml, "+
 			"then systemctl restart trinas", name, n.Address())
 	case n.net.Connected(m.ID):
 		return fmt.Errorf("node %q is connected, at %s: there is nothing to do. To have the others use another address of it, set peer.advertise there",
@@ -146,10 +146,10 @@ func (n *Node) SetAddress(ctx context.Context, name, addr string) error {
 			continue
 		}
 		if err := n.answersAt(ctx, addr); err != nil {
-			return fmt.Errorf("node %q does not answer at %s: %w; see whether that is its address and its agent runs. This node goes on looking for it there",
+			return fmt.Errorf("node %q does not answer at %s: %w; see whether that is its address and its agent runs. This node keeps looking for it there",
 				name, addr, err)
 		}
-		return fmt.Errorf("what answers at %s has not shown itself to be node %q: journalctl -u trinas has what it said. This node goes on looking for it there",
+		return fmt.Errorf("what answers at %s has not shown itself to be node %q: journalctl -u trinas has what it said. This node keeps looking for it there",
 			addr, name)
 	}
 	return nil
@@ -190,7 +190,7 @@ func (n *Node) addressTrouble(m cluster.Member) (what, do string) {
 func (n *Node) notNoted(now, before string) (what, do string) {
 	what = fmt.Sprintf("is at %s now, and the cluster has noted %s", now, before)
 	if n.leaderOf(cluster.Group) == 0 {
-		return what, "that changes by itself when a majority of the nodes is connected"
+		return what, "this resolves automatically when a majority of the nodes is connected"
 	}
 	var old []uint64
 	for id := range n.peers() {
@@ -201,7 +201,7 @@ func (n *Node) notNoted(now, before string) (what, do string) {
 	if len(old) > 0 {
 		return what, "upgrade " + strings.Join(n.names(ids16(old)), ", ") + ", which would not know the note"
 	}
-	return what, "that changes by itself in some seconds"
+	return what, "this resolves automatically in a few seconds"
 }
 
 // addressOf is a member's address as people are to see it.

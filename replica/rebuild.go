@@ -28,7 +28,7 @@ const (
 	rebuildOld  = "old" // what the replica had, until the new one is complete
 	stageLeave  = "leave"
 	stageReturn = "return"
-	rebuildNote = "it is being made anew from the other replicas"
+	rebuildNote = "it is being rebuilt from the other replicas"
 )
 
 // rebuild is how far it is with one replica.
@@ -48,7 +48,7 @@ func rebuildDir(id volume.ID) string { return fmt.Sprintf("%s/%016x", rebuildsDi
 func (n *Node) loadRebuilds() error {
 	names, err := n.opt.Disk.List(rebuildsDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("look for replicas that are being made anew: %w", err)
+		return fmt.Errorf("look for replicas that are being rebuilt: %w", err)
 	}
 	for _, name := range names {
 		id, err := strconv.ParseUint(name, 16, 64)
@@ -73,7 +73,7 @@ func (n *Node) loadRebuilds() error {
 			err = fmt.Errorf("stage %q is unknown", r.Stage)
 		}
 		if err != nil {
-			n.log.Warn("it is not known how far a replica is that was being made anew: have it made anew again", "event", "rebuild-held",
+			n.log.Warn("the progress of an interrupted rebuild is unknown: start it again with trinas volume rebuild", "event", "rebuild-held",
 				"volume", n.volumeName(volume.ID(id)), "path", n.opt.Disk.Path(path), "err", err)
 			continue
 		}
@@ -190,7 +190,7 @@ func (n *Node) RebuildReplica(ctx context.Context, name string, discard bool) er
 		return fmt.Errorf("rebuild the replica of volume %q: %w", name, err)
 	}
 	n.setBroken(v.ID, errors.New(rebuildNote))
-	n.log.Info("a replica is made anew from the others", "event", "rebuild-begin", "volume", name)
+	n.log.Info("a replica is being rebuilt from the others", "event", "rebuild-begin", "volume", name)
 	return nil
 }
 
@@ -221,9 +221,9 @@ func (n *Node) mayRebuild(ctx context.Context, v *cluster.Volume, failed, discar
 	case len(v.Replicas) == 1:
 		return fmt.Errorf("volume %q has no other replica to copy from: restore it from a backup", v.Name)
 	case len(other) > 0:
-		return fmt.Errorf("the replica of volume %q on node %s is being made anew: wait until trinas status shows it UpToDate", v.Name, strings.Join(other, ", "))
+		return fmt.Errorf("the replica of volume %q on node %s is being rebuilt: wait until trinas status shows it UpToDate", v.Name, strings.Join(other, ", "))
 	case here && v.Lacks():
-		return fmt.Errorf("volume %q lacks a replica: have that one made anew first (trinas volume rebuild, on its node)", v.Name)
+		return fmt.Errorf("volume %q lacks a replica: rebuild that one first (trinas volume rebuild, on its node)", v.Name)
 	case !here && !v.Lacks():
 		return fmt.Errorf("node %q has no replica of volume %q, which lacks none (see trinas status)", n.identity.Name, v.Name)
 	case here && len(good) < majority:
@@ -232,7 +232,7 @@ func (n *Node) mayRebuild(ctx context.Context, v *cluster.Volume, failed, discar
 	}
 	room, _ := n.roomOn(n.id)
 	if !discard && room < vs.UsedBytes {
-		return fmt.Errorf("there is room for %d bytes in %s, and a new copy of volume %q takes %d: make room, or have the old copy removed first (--discard)",
+		return fmt.Errorf("%d bytes are free in %s, and a new copy of volume %q takes %d: free some space, or remove the old copy first (--discard)",
 			room, n.opt.Disk.Path("."), v.Name, vs.UsedBytes)
 	}
 	return nil
@@ -273,7 +273,7 @@ func (n *Node) leaveRebuilds() {
 			err = n.saveRebuild(id, r)
 		}
 		if err != nil {
-			n.log.Warn("cannot set aside what a replica had; trying on", "event", "rebuild-held", "volume", v.Name, "err", err)
+			n.log.Warn("cannot move the old copy of a replica aside; retrying", "event", "rebuild-held", "volume", v.Name, "err", err)
 			continue
 		}
 		n.mu.Lock()
@@ -374,7 +374,7 @@ func (n *Node) endRebuild(id volume.ID, r rebuild, name string, done bool) {
 		defer n.mu.Unlock()
 		if err != nil {
 			p.ending = false
-			n.log.Error("cannot remove the old copy of a replica that was made anew; trying on", "event", "replica-not-removed",
+			n.log.Error("cannot remove the old copy of a rebuilt replica; retrying", "event", "replica-not-removed",
 				"volume", name, "path", n.opt.Disk.Path(rebuildDir(id)), "err", err)
 			return
 		}
@@ -383,7 +383,7 @@ func (n *Node) endRebuild(id volume.ID, r rebuild, name string, done bool) {
 			n.cluster.Changed() // what is left of it here is removed as that of any former replica
 			return
 		}
-		n.log.Info("a replica was made anew", "event", "rebuild-end", "volume", name,
+		n.log.Info("a replica was rebuilt", "event", "rebuild-end", "volume", name,
 			"took", time.Since(time.Unix(0, r.Began)).Round(time.Millisecond))
 	})
 }

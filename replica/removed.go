@@ -215,7 +215,7 @@ func (s *splitNotes) meet(n *Node, name string, since int64, wait bool) {
 	s.by[name] = note
 	s.mu.Unlock()
 	if tell {
-		n.log.Error("there are two clusters of this name: nodes that were taken for lost go on", "event", "cluster-split", "peer", name,
+		n.log.Error("there are two clusters of this name: nodes that were declared lost are still running", "event", "cluster-split", "peer", name,
 			"since", time.Unix(0, since).UTC().Format(time.RFC3339))
 	}
 }

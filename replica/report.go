@@ -144,7 +144,7 @@ func (n *Node) ownReport() report {
 	for id, b := range n.broken {
 		out.Failed[id] = b.err.Error()
 		if disk.NoRoom(b.err) && out.Lack != "" {
-			out.Failed[id] = out.Lack + "; it then comes back by itself: " + out.Failed[id]
+			out.Failed[id] = out.Lack + "; it then recovers automatically: " + out.Failed[id]
 		}
 	}
 	n.mu.RUnlock()

@@ -184,7 +184,7 @@ func (n *Node) RetryReplica(ctx context.Context, name string) error {
 	n.mu.Unlock()
 	switch {
 	case anew:
-		return fmt.Errorf("the replica of volume %q on node %s is being made anew from the others (see trinas status)", name, n.identity.Name)
+		return fmt.Errorf("the replica of volume %q on node %s is being rebuilt from the others (see trinas status)", name, n.identity.Name)
 	case b == nil:
 		return fmt.Errorf("the replica of volume %q on node %s is not out of service (see trinas status)", name, n.identity.Name)
 	}

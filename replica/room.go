@@ -141,10 +141,10 @@ func (n *Node) watchRoom() {
 	n.lacked = is
 	switch {
 	case is != "" && was == "":
-		n.log.Error("this node is out of room: its replicas take nothing new, while those of other nodes go on where a majority has room",
+		n.log.Error("this node is out of space: its replicas accept no new data; volumes continue where a majority of their replicas has space",
 			"event", "no-room", "path", n.opt.Disk.Path("."), "reason", is)
 	case is == "" && was != "":
-		n.log.Info("this node has room again", "event", "room-again", "path", n.opt.Disk.Path("."))
+		n.log.Info("this node has free space again", "event", "room-again", "path", n.opt.Disk.Path("."))
 	}
 	if is == "" {
 		if !n.ballast.Swap(true) { // one try: a disk that refuses it says so elsewhere

@@ -182,7 +182,7 @@ func (n *Node) cloneTo(ctx context.Context, v volume.ID, f volume.FileRef, snaps
 	}
 	dir, err := n.lookUp(ctx, v, strings.Join(parts[:len(parts)-1], "/"))
 	if err != nil {
-		return volume.Attr{}, fmt.Errorf("its folder: %w", err)
+		return volume.Attr{}, fmt.Errorf("its directory: %w", err)
 	}
 	op := volume.Op{Kind: volume.Clone, ID: n.requests.next(), File: f.File, Gen: f.Gen, Name: snapshot,
 		File2: dir.File, Gen2: dir.Gen, Name2: parts[len(parts)-1]}

@@ -33,7 +33,7 @@ func (n *Node) checkCluster(wrong []error) error {
 		}
 	}
 	for _, err := range wrong {
-		n.log.Warn("one of the two files with the cluster's state is damaged or lost: it is written anew from the other", "event", "cluster-file-bad", "err", err)
+		n.log.Warn("one of the two files with the cluster's state is damaged or lost: it is rewritten from the other", "event", "cluster-file-bad", "err", err)
 	}
 	if err := n.saveCluster(); err != nil {
 		n.log.Debug("cannot write the cluster's state; maintain tries on", "err", err)

@@ -65,11 +65,11 @@ func (n *Node) Survive(ctx context.Context, without, volumes []string, do bool) 
 		return out, ctx.Err()
 	}
 	if err := <-began; err != nil {
-		return out, fmt.Errorf("go on without %s: %w", strings.Join(without, ", "), err)
+		return out, fmt.Errorf("continue without %s: %w", strings.Join(without, ", "), err)
 	}
 	for try := 0; n.survival.Load() != nil; try++ {
 		if err := n.pause(ctx, nil, try); err != nil {
-			return out, fmt.Errorf("it is decided that this node goes on without %s, and it does so by itself; see trinas status: %w", strings.Join(without, ", "), err)
+			return out, fmt.Errorf("the decision to continue without %s is stored, and the recovery continues in the background; see trinas status: %w", strings.Join(without, ", "), err)
 		}
 	}
 	out.Done = true
@@ -89,7 +89,7 @@ func (n *Node) planSurvival(ctx context.Context, without, named []string) (Survi
 		case m == nil:
 			return out, fmt.Errorf("no node is named %q (see trinas node list)", name)
 		case m.ID == n.id:
-			return out, fmt.Errorf("node %q is this one, which is to go on: name those that are lost", name)
+			return out, fmt.Errorf("node %q is this node, which is to continue: name the lost nodes", name)
 		case n.net.Connected(m.ID) || n.net.Reached(m.ID):
 			return out, fmt.Errorf("node %q answers, so it is not lost: trinas node remove %s takes it out in good order; if its data are not to count, as "+
 				"after a restore from an old backup, stop its agent first (there: systemctl stop trinas.socket trinas.service)", name, name)
@@ -181,7 +181,7 @@ func (n *Node) outcomeOf(s cluster.State, v *cluster.Volume, lost []uint64, name
 	case reason == "" || named && usable:
 		o.Fate, o.Since, o.Restart = Forced, n.completeUntil(v.ID), n.imagesToRestart(s, v.ID, lost)
 	case named:
-		return o, fmt.Errorf("volume %q cannot go on with the replica of node %s: %s; trinas rescue reads what is there, on the stopped node", v.Name, n.identity.Name, reason)
+		return o, fmt.Errorf("volume %q cannot continue with the replica of node %s: %s; trinas rescue reads what is there, on the stopped node", v.Name, n.identity.Name, reason)
 	default:
 		o.Fate, o.Reason = Incomplete, reason
 	}
@@ -206,7 +206,7 @@ func (n *Node) completeUntil(id volume.ID) time.Time {
 // read then.
 func (n *Node) incomplete(v *cluster.Volume) (reason string, usable bool) {
 	if _, anew := n.rebuildOf(v.ID); anew && !n.votes(v.ID) {
-		return "it was being made anew from the others", false
+		return "it was being rebuilt from the others", false
 	}
 	n.mu.RLock()
 	b := n.broken[v.ID]

@@ -46,7 +46,7 @@ func (n *Node) openSurvival() error {
 		err = json.Unmarshal(raw, s)
 	}
 	if err != nil {
-		return fmt.Errorf("read %s, which says without which nodes this one goes on: %w", n.opt.Disk.Path(surviveFile), err)
+		return fmt.Errorf("read %s, which lists the lost nodes: %w", n.opt.Disk.Path(surviveFile), err)
 	}
 	n.survival.Store(s)
 	return n.recall(s)
@@ -181,7 +181,7 @@ func (n *Node) stepSurvival(ctx context.Context) {
 		return
 	}
 	if err := n.opt.Disk.Remove(surviveFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		n.log.Debug("cannot note that the lost nodes are out; trying on", "err", err)
+		n.log.Debug("cannot note that the lost nodes are out; retrying", "err", err)
 		return
 	}
 	if n.opt.Disk.SyncDir(".") != nil {
@@ -189,7 +189,7 @@ func (n *Node) stepSurvival(ctx context.Context) {
 	}
 	n.survival.Store(nil)
 	n.cluster.Changed() // what was kept meanwhile may go
-	n.log.Warn("this node goes on without the nodes that are lost", "event", "survived", "peers", n.namesOf(state, s.Lost))
+	n.log.Warn("this node continues without the lost nodes", "event", "survived", "peers", n.namesOf(state, s.Lost))
 }
 
 // isWithout reports whether a group is open without lost members, or its volume is gone.

@@ -336,7 +336,7 @@ func (p *passRun) greet(ctx context.Context, id uint64) string {
 	}
 	name := p.n.nameOf(id)
 	if !p.n.net.Connected(id) {
-		return fmt.Sprintf("node %s is out of touch", name)
+		return fmt.Sprintf("node %s is unreachable", name)
 	}
 	connection := p.n.sessions.connection(id)
 	if by, knows := p.knows[id]; knows && by == connection {

@@ -382,7 +382,7 @@ func mendText(v cluster.Volume) string {
 	if len(v.Replicas) == 1 {
 		return "there is no other replica: restore the volume from a backup"
 	}
-	return fmt.Sprintf("check the disk, then have the replica made anew from the others, on this node: trinas volume rebuild %s", v.Name)
+	return fmt.Sprintf("check the disk, then rebuild the replica from the others, on this node: trinas volume rebuild %s", v.Name)
 }
 
 func (n *Node) openVolume(info cluster.Volume) error {

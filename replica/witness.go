@@ -70,7 +70,7 @@ func (n *Node) mirrorLoop() {
 		n.sessions.touch(n.net.Connected, n.opt.Clock())
 		n.noteClusterPrimary(n.opt.Clock())
 		if err := n.mirror(ctx, false); err != nil {
-			n.log.Debug("this witness has not got the cluster's state; trying on", "err", err)
+			n.log.Debug("this witness has not got the cluster's state; retrying", "err", err)
 		}
 	}
 }

@@ -34,5 +34,5 @@ func judgeCertificate(whose string, ends, now time.Time) Finding {
 	case left < certificateWarning:
 		return Finding{"certificates", Warning, fmt.Sprintf("%s ends on %s, and was not renewed", whose, date), do}
 	}
-	return Finding{Check: "certificates", Text: fmt.Sprintf("%s is good until %s, and renewed by itself before", whose, date)}
+	return Finding{Check: "certificates", Text: fmt.Sprintf("%s is valid until %s, and is renewed automatically before then", whose, date)}
 }

@@ -267,7 +267,7 @@ func TestCertificates(t *testing.T) {
 	s.Member = &replica.Membership{CertificateEnds: time.Now().AddDate(9, 0, 0)}
 	s.Probe = &replica.Probe{Peers: []replica.PeerProbe{{Node: "n2", CertificateEnds: time.Now().AddDate(0, 1, 0)},
 		{Node: "n3", CertificateEnds: time.Now().Add(-time.Hour)}, {Node: "n4", Error: "down"}}}
-	expect(t, checkCertificates(t.Context(), s, Host{}), "ok|this node's is good until", "warning|n2's ends on|keys-not-kept", "warning|n3's ended on|start the agent")
+	expect(t, checkCertificates(t.Context(), s, Host{}), "ok|this node's is valid until", "warning|n2's ends on|keys-not-kept", "warning|n3's ended on|start the agent")
 }
 
 // Goal: a loopback mount that can lose a guest's writes is an error; others' mounts are not ours to judge.
@@ -297,7 +297,7 @@ localhost:/b /mnt/b nfs4 rw,vers=4.2,hard,proto=tcp 0 0
 
 func TestUnit(t *testing.T) {
 	none := fakeHost(t, nil)
-	expect(t, checkUnit(t.Context(), subject(), none), "ok|systemd does not run here")
+	expect(t, checkUnit(t.Context(), subject(), none), "ok|systemd is not running")
 	h := fakeHost(t, map[string]string{"run/systemd/system/x": "",
 		"proc/7/limits": "Limit  Soft  Hard\nMax open files            1024                 4096                 files\n",
 		"proc/8/limits": "Max open files            524288               524288               files\n"})

@@ -96,7 +96,7 @@ func checkHoles(dir, fsType string) Finding {
 	}()
 	switch {
 	case errors.Is(err, syscall.EOPNOTSUPP):
-		return Finding{"file system", Error, fmt.Sprintf("%s (%s) cannot make holes: deleted and zeroed data would take room for ever", dir, fsType),
+		return Finding{"file system", Error, fmt.Sprintf("%s (%s) cannot punch holes: the space of discarded and zeroed data would never be reclaimed", dir, fsType),
 			useLocal}
 	case err != nil:
 		return Finding{"file system", Error, fmt.Sprintf("%s cannot be written to: %v", dir, err), diskRemedy(err)}
@@ -111,7 +111,7 @@ func checkSpace(dir string, m mounts.Mount, logLimit uint64) Finding {
 	}
 	f := judgeSpace(dir, s, logLimit)
 	if m.Type == "zfs" && f.Level > OK { // whose pool others fill as well
-		f.Do += fmt.Sprintf("; zfs set reservation=SIZE %s keeps room from what else is in the pool", m.Source)
+		f.Do += fmt.Sprintf("; zfs set reservation=SIZE %s reserves space against other users of the pool", m.Source)
 	}
 	return f
 }
@@ -127,7 +127,7 @@ func judgeSpace(dir string, s disk.Space, logLimit uint64) Finding {
 		f.Level, f.Text = Error, fmt.Sprintf("%d of %d inodes are free in %s", s.FreeFiles, s.TotalFiles, dir)
 		f.Do = "remove files on that file system (df -i): until then this node's replicas take no new ones"
 	case s.FreeBytes < s.TotalBytes/spaceRatio, s.FreeBytes < logLimit:
-		f.Level, f.Do = Warning, "make room: replicas on a full disk take nothing new"
+		f.Level, f.Do = Warning, "free some space: replicas on a full disk accept no new data"
 		if logLimit > 0 {
 			f.Do += ", and the log alone may take " + gib(logLimit) + " (log.limit)"
 		}

@@ -88,7 +88,7 @@ func TestDisk_Judge(t *testing.T) {
 
 func TestSpace_Judge(t *testing.T) {
 	const gib = 1 << 30
-	for free, want := range map[uint64]string{50 * gib: "ok|50.0 GiB of 100.0 GiB", 4 * gib: "warning|4.0 GiB|make room", gib / 8: "error|0.1 GiB|free 128 MiB"} {
+	for free, want := range map[uint64]string{50 * gib: "ok|50.0 GiB of 100.0 GiB", 4 * gib: "warning|4.0 GiB|free some space", gib / 8: "error|0.1 GiB|free 128 MiB"} {
 		expect(t, []Finding{judgeSpace("/d", disk.Space{TotalBytes: 100 * gib, FreeBytes: free, TotalFiles: 1e6, FreeFiles: 1e5}, 2*gib)}, want)
 	}
 	expect(t, []Finding{judgeSpace("/d", disk.Space{TotalBytes: 4 * gib, FreeBytes: gib}, 2*gib)}, "warning|1.0 GiB|log.limit")

@@ -56,9 +56,9 @@ func judgeMount(m mounts.Mount) Finding {
 	case remembers(m):
 		// Linux changes none of these options with -o remount (fs/nfs/super.c, nfs_compare_remount_data).
 		return Finding{"mounts", Warning,
-			fmt.Sprintf("%s (%s) is mounted without %s: for up to a minute this node goes on reading and writing a file that "+
+			fmt.Sprintf("%s (%s) is mounted without %s: for up to a minute this node keeps reading and writing a file that "+
 				"another node has renamed or replaced", m.Dir, m.Source, uncached),
-			fmt.Sprintf("move this node's guests away or stop them, then: umount %s; Proxmox mounts it anew by itself, "+
+			fmt.Sprintf("move this node's guests away or stop them, then: umount %s; Proxmox mounts it again automatically, "+
 				"elsewhere add %s in /etc/fstab, then: mount %[1]s", m.Dir, uncached)}
 	}
 	text := m.Dir + " (" + m.Source + ") is mounted with vers=3, proto=tcp, hard, nolock, " +

@@ -21,7 +21,7 @@ const journal = "journalctl -u trinas says why"
 func checkUnit(ctx context.Context, s Subject, h Host) []Finding {
 	out := checkFiles(s, h)
 	if _, err := os.Stat(filepath.Join(h.Root, "run/systemd/system")); errors.Is(err, fs.ErrNotExist) {
-		return append([]Finding{{Check: "unit", Text: "systemd does not run here: nothing starts the agent by itself"}}, out...)
+		return append([]Finding{{Check: "unit", Text: "systemd is not running: nothing starts the agent automatically"}}, out...)
 	}
 	raw, err := h.Run(ctx, "systemctl", "show", "--property=LoadState,ActiveState,UnitFileState,NRestarts,MainPID", "trinas.service")
 	if err != nil {

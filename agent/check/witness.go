@@ -39,7 +39,7 @@ func witnessProbes() []probe {
 func checkWitnessDisk(ctx context.Context, s Subject, h Host) []Finding {
 	if m, ok := h.mountOf(s.Config.DataDir); ok && (filesystem.Remote(m.Type) || m.Type == "tmpfs" || m.Type == "ramfs") {
 		return []Finding{{"disk", Error, fmt.Sprintf("%s is on %s, where votes do not last or hang with other machines", s.Config.DataDir, m.Type),
-			"set data_dir to a folder on this machine's own disk"}}
+			"set data_dir to a directory on this machine's own disk"}}
 	}
 	return append(checkDisk(ctx, s, h), checkZFS(ctx, s, h)...)
 }

@@ -460,7 +460,7 @@ func explain(err error) (int, *Error) {
 		e.Hint = "see trinas status and the network between the nodes; the others may be serving it"
 		return http.StatusServiceUnavailable, e
 	case errors.Is(err, replica.ErrUnfit):
-		e.Hint = "start the guest on another node (trinas ha status says which could take it); trinas check says what to mend here"
+		e.Hint = "start the guest on another node (trinas ha status says which could take it); trinas check says what to repair here"
 		return http.StatusServiceUnavailable, e
 	case errors.Is(err, replica.ErrImageInUse) || errors.Is(err, replica.ErrSnapshotExists) || errors.Is(err, replica.ErrImageExists):
 		return http.StatusConflict, e

@@ -62,7 +62,7 @@ type running struct {
 func NewHost(opt HostOptions) *Host {
 	h := &Host{opt: opt, boot: time.Now().UnixNano(), quit: make(chan struct{})}
 	if st, s, acknowledged, last, until, err := openState(h.statePath()); err != nil {
-		opt.Log.Warn("cannot go on with a drill", "event", "drill-broken", "err", err)
+		opt.Log.Warn("cannot continue a drill", "event", "drill-broken", "err", err)
 	} else if st != nil {
 		h.start(s, st, acknowledged, last, until)
 	}
@@ -120,7 +120,7 @@ func (h *Host) expire(r *running) {
 			h.opt.Log.Warn("a drill was left by those who asked for it: it is ended", "event", "drill-broken", "volume", r.Volume, "peer", r.By)
 			ctx, cancel := context.WithTimeout(context.Background(), askTimeout)
 			if err := h.end(ctx, r); err != nil {
-				h.opt.Log.Debug("end a drill; trying on", "err", err)
+				h.opt.Log.Debug("end a drill; retrying", "err", err)
 			}
 			cancel()
 		}
@@ -186,7 +186,7 @@ func (h *Host) answer(ctx context.Context, from string, req request) (answer, er
 		if req.Do == doEnd {
 			return answer{}, nil // it has ended
 		}
-		return answer{}, refuse("node %s: no such drill is under way: it was left for too long, or ended", h.opt.Node.Name())
+		return answer{}, refuse("node %s: no such drill is running: it has timed out or ended", h.opt.Node.Name())
 	}
 	switch req.Do {
 	case doRenew:
@@ -238,7 +238,7 @@ func (h *Host) begin(from string, req request) error {
 	case h.now != nil && h.now.ID == req.Session:
 		return nil // asked again
 	case h.now != nil:
-		return refuse("a drill of volume %s, begun on %s, is under way on %s: one at a time; it ends by itself %s after those who asked for it are gone",
+		return refuse("a drill of volume %s, started from %s, is running on %s: only one can run at a time; it ends automatically %s after its command has exited",
 			h.now.Volume, h.now.By, h.opt.Node.Name(), h.opt.Lease)
 	}
 	s := session{ID: req.Session, Volume: req.Volume, Kind: req.Kind, By: from}

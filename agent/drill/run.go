@@ -140,7 +140,7 @@ func (l *Leader) end(ctx context.Context, nodes []string) error {
 	var errs []error
 	for _, node := range nodes {
 		if err := l.ask(ctx, node, request{Do: doEnd}, nil); err != nil {
-			errs = append(errs, fmt.Errorf("end the drill on %s: %w; it ends by itself within %s", node, err, LeaseTime))
+			errs = append(errs, fmt.Errorf("end the drill on %s: %w; it ends automatically within %s", node, err, LeaseTime))
 		}
 	}
 	return errors.Join(errs...)

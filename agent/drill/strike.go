@@ -22,7 +22,7 @@ func (h *Host) order(r *running, req request) error {
 	case req.Victim == h.opt.Node.Name():
 		return refuse("node %s does not strike itself", req.Victim)
 	case r.order != 0 && r.round == nil:
-		return refuse("node %s: strike %d is still under way", h.opt.Node.Name(), r.order)
+		return refuse("node %s: fault %d is still being injected", h.opt.Node.Name(), r.order)
 	}
 	r.order, r.round = req.Number, nil
 	h.running.Go(func() {
@@ -52,7 +52,7 @@ func (h *Host) roundOf(r *running, number int) *Round {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if r.order != number {
-		return &Round{Number: number, Error: fmt.Sprintf("node %s has forgotten the strike: its agent was started anew meanwhile", h.opt.Node.Name())}
+		return &Round{Number: number, Error: fmt.Sprintf("node %s has no record of the fault: its agent was restarted meanwhile", h.opt.Node.Name())}
 	}
 	return r.round
 }

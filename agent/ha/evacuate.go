@@ -55,7 +55,7 @@ func (e *Evacuator) Run(ctx context.Context) {
 
 func (e *Evacuator) complain(ctx context.Context, err error) {
 	if err != nil && ctx.Err() == nil && err.Error() != e.said {
-		e.Log.Warn("this node's maintenance mode cannot be changed; trying on", "event", "ha-evacuate-failed", "cause", err)
+		e.Log.Warn("this node's maintenance mode cannot be changed; retrying", "event", "ha-evacuate-failed", "cause", err)
 		e.said = err.Error()
 	}
 }

@@ -177,7 +177,7 @@ func (k *Killer) kill(vmid int, s replica.Stuck) error {
 		k.ended = map[int]int{}
 	}
 	k.ended[vmid] = pid
-	k.Log.Error("a guest was killed, so that HA starts it on another node: its I/O waits here and cannot go on",
+	k.Log.Error("a guest was killed, so that HA starts it on another node: its I/O is blocked on this node",
 		"event", "guest-killed", "guest", vmid, "volume", s.Volume, "reason", s.Reason)
 	return nil
 }

@@ -93,7 +93,7 @@ func (e emitter) volumes(st *replica.Status) {
 		if v.Primary != st.Node.Name {
 			continue
 		}
-		e.gauge("trinas_volume_missing_replicas", "Replicas that a volume lacks and that no node is known to make anew.", float64(v.Missing), "volume", v.Name)
+		e.gauge("trinas_volume_missing_replicas", "Replicas that a volume lacks and that no node is known to rebuild.", float64(v.Missing), "volume", v.Name)
 		e.gauge("trinas_volume_may_fail_nodes", "How many more nodes a volume can do without.", float64(v.Margin.MayFail), "volume", v.Name)
 		e.gauge("trinas_volume_free_bytes", "What a majority of the replicas can still take.", float64(v.FreeBytes), "volume", v.Name)
 		for _, r := range v.Replicas {

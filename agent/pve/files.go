@@ -92,7 +92,7 @@ func (m mounted) private() error {
 		return fmt.Errorf("%s has mode %04o and must be root's alone: nothing of trinas is written there", m.Join(m.Root(), "priv"), mode)
 	}
 	if err := m.MkdirAll(ours, 0o700); err != nil {
-		return fmt.Errorf("make the folder for invitations: %w", err)
+		return fmt.Errorf("create the directory for invitations: %w", err)
 	}
 	return nil
 }

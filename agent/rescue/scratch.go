@@ -21,7 +21,7 @@ type scratch struct {
 func newScratch(dir string) (*scratch, error) {
 	f, err := os.CreateTemp(dir, "trinas-rescue-")
 	if err != nil {
-		return nil, fmt.Errorf("make scratch file: %w: name a directory with room with --scratch", err)
+		return nil, fmt.Errorf("create scratch file: %w: choose a directory with free space with --scratch", err)
 	}
 	if err := os.Remove(f.Name()); err != nil { // it lives as long as it is open
 		f.Close()
@@ -61,7 +61,7 @@ func (s *scratch) read(slot int64, p []byte, off int64) error {
 // write puts p at offset off of a slot. The first write of a slot covers all of it.
 func (s *scratch) write(slot int64, p []byte, off int64) error {
 	if _, err := s.file.WriteAt(p, slot*disk.BlockBytes+off); err != nil {
-		return fmt.Errorf("write scratch file: %w: name a directory with more room with --scratch", err)
+		return fmt.Errorf("write scratch file: %w: choose a directory with more free space with --scratch", err)
 	}
 	return nil
 }

@@ -21,7 +21,7 @@ type Disk struct {
 func Open(folder string) (*Disk, error) {
 	f, err := os.OpenFile(folder, os.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
-		return nil, fmt.Errorf("%w; name the folder where the disk is mounted", err)
+		return nil, fmt.Errorf("%w; name the directory where the disk is mounted", err)
 	}
 	image, err := imageOf(f)
 	if err != nil {

@@ -52,7 +52,7 @@ func TestOverlap(t *testing.T) {
 
 // Goal: what is no container's disk is refused, with the next step.
 func TestOpen_Refused(t *testing.T) {
-	for folder, want := range map[string]string{"/proc": "use fstrim", "/proc/version": "name the folder", t.TempDir() + "/none": "name the folder"} {
+	for folder, want := range map[string]string{"/proc": "use fstrim", "/proc/version": "name the directory", t.TempDir() + "/none": "name the directory"} {
 		if _, err := Open(folder); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", folder, err, want)
 		}

@@ -202,7 +202,7 @@ func (s *Server) Shutdown(ctx context.Context) (err error) {
 	select {
 	case <-done:
 	case <-ctx.Done():
-		err = fmt.Errorf("requests for guests' disks were still under way: %w", ctx.Err())
+		err = fmt.Errorf("requests for guests' disks were still in flight: %w", ctx.Err())
 	}
 	s.end()
 	<-done
@@ -234,7 +234,7 @@ func (s *Server) Reopen(ctx context.Context, name string) (closed int, err error
 		select {
 		case <-e:
 		case <-ctx.Done():
-			return 0, fmt.Errorf("connections to %s have requests under way: %w", name, ctx.Err())
+			return 0, fmt.Errorf("connections to %s have requests in flight: %w", name, ctx.Err())
 		}
 	}
 	return len(ended), nil

@@ -369,5 +369,5 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	}
 	s.mu.Unlock()
 	<-done
-	return fmt.Errorf("rpc server: requests were still under way: %w", ctx.Err())
+	return fmt.Errorf("rpc server: requests were still in flight: %w", ctx.Err())
 }

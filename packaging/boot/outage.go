@@ -125,8 +125,8 @@ func (t *trial) full(ctx context.Context) error {
 		return err
 	}
 	report(m.Name+"'s disk is full: another node's status says so after", time.Since(began), 0)
-	err = m.Await(soon, "its journal to say that it is out of room", func() error { // status may know a moment before
-		if out, err := m.Run(soon, "journalctl", "-u", "trinas", "-b", "--no-pager"); err != nil || !bytes.Contains(out, []byte("out of room")) {
+	err = m.Await(soon, "its journal to say that it is out of space", func() error { // status may know a moment before
+		if out, err := m.Run(soon, "journalctl", "-u", "trinas", "-b", "--no-pager"); err != nil || !bytes.Contains(out, []byte("out of space")) {
 			return fmt.Errorf("journalctl -u trinas: %v", err)
 		}
 		return nil

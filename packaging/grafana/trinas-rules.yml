@@ -37,7 +37,7 @@ groups:
           severity: critical
         annotations:
           summary: Volume {{ $labels.volume }} has no primary
-          description: No node that answers knows of one, so that fewer than a majority of the volume's replicas are there. Guests wait. See trinas status.
+          description: A majority of the volume's replicas is unreachable, and guest I/O is blocked. See trinas health.
 
       - alert: TrinasClusterNoMajority
         expr: max by (job) (trinas_cluster_has_primary) == 0
@@ -46,7 +46,7 @@ groups:
           severity: critical
         annotations:
           summary: Fewer than a majority of the nodes are there
-          description: Volumes cannot be made, moved or deleted, and no node can join. See trinas status.
+          description: Volumes cannot be created, moved or deleted, and no node can join. See trinas status.
 
       - alert: TrinasNoNodeMayFail
         expr: max by (job) (trinas_cluster_may_fail_nodes) == 0
@@ -55,7 +55,7 @@ groups:
           severity: warning
         annotations:
           summary: No node may fail
-          description: For 15 minutes the loss of one more node would stop guests, or lose what they wrote. The second line of trinas status says why.
+          description: For 15 minutes the cluster has had no redundancy. One more failure would block guests or lose data. The second line of trinas status says why.
 
       - alert: TrinasNodeAway
         expr: min by (job, peer) (trinas_node_connected) == 0
@@ -64,7 +64,7 @@ groups:
           severity: warning
         annotations:
           summary: Node {{ $labels.peer }} is not connected to all others
-          description: At least one node cannot reach it for 5 minutes. One more failure may stop volumes. See trinas node list.
+          description: At least one node has been unable to reach it for 5 minutes. One more failure may block volumes. See trinas node list.
 
       - alert: TrinasReplicaOutdated
         expr: trinas_replica_state{state="Outdated"} == 1
@@ -73,7 +73,7 @@ groups:
           severity: warning
         annotations:
           summary: The replica of {{ $labels.volume }} on {{ $labels.node }} is Outdated
-          description: Its primary is out of touch with it for 10 minutes. See trinas status.
+          description: The primary has been unable to reach it for 10 minutes. See trinas status.
 
       - alert: TrinasReplicaFailed
         expr: trinas_failed_replicas > 0
@@ -81,7 +81,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $value }} replicas on {{ $labels.instance }} have failed"
-          description: Their disk did not do what it must. The volumes go on with their other replicas. Mend the disk; the agent there tries it again by itself. If trinas status says that files are damaged, use trinas volume rebuild.
+          description: Their disk has returned errors. The volumes continue with their other replicas. Repair the disk; the agent retries automatically. If trinas status says that files are damaged, use trinas volume rebuild.
 
       - alert: TrinasReplicaMissing
         expr: trinas_volume_missing_replicas > 0
@@ -90,7 +90,7 @@ groups:
           severity: warning
         annotations:
           summary: Volume {{ $labels.volume }} lacks a replica
-          description: A rebuild of it came to no end, since its node is away or has left. Start that node, or make the replica on another one (trinas volume rebuild).
+          description: A rebuild did not finish, because its node is down or was removed. Start that node, or rebuild the replica on another one (trinas volume rebuild).
 
       - alert: TrinasLogSlow
         expr: trinas_log_slow == 1 or histogram_quantile(0.99, sum by (job, instance, le) (rate(trinas_log_write_duration_seconds_bucket[5m]))) > 0.1
@@ -99,7 +99,7 @@ groups:
           severity: warning
         annotations:
           summary: The log's disk on {{ $labels.instance }} is slow
-          description: Writes of the log take long (one of 100 more than 0.1 s), or so long that the node leads nothing. Look after the disk under the data directory.
+          description: The 99th percentile of log writes is above 0.1 s, or the node has handed over its primaries because of slow writes. Check the disk under the data directory.
 
       - alert: TrinasSpaceLow
         expr: trinas_data_used_bytes / trinas_data_size_bytes > 0.9
@@ -108,7 +108,7 @@ groups:
           severity: warning
         annotations:
           summary: The data directory's file system on {{ $labels.instance }} is {{ $value | humanizePercentage }} full
-          description: When it is full, all volumes with a replica there refuse writes.
+          description: When it is full, its replicas accept no new data. Volumes then lose redundancy, or refuse writes if a majority is full.
 
       - alert: TrinasVolumeSpaceLow
         expr: trinas_volume_free_bytes < 5 * 1024 ^ 3
@@ -125,7 +125,7 @@ groups:
           severity: warning
         annotations:
           summary: The certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}
-          description: Without a good one the node cannot connect to the others. See trinas check.
+          description: Without a valid one the node cannot connect to the others. See trinas check.
 
       - alert: TrinasVerifyDamage
         expr: trinas_replica_damaged_ranges > 0
@@ -142,4 +142,4 @@ groups:
           severity: warning
         annotations:
           summary: The node at {{ $labels.instance }} is Unfit
-          description: It should be given nothing. trinas node list says why.
+          description: Guests and primaries should not be placed on it. trinas node list says why.

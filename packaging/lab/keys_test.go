@@ -196,7 +196,7 @@ func TestKeys_Stolen(t *testing.T) {
 		st, err := l.Nodes[0].Status(ctx)
 		return err == nil && !st.Nodes[3].Connected, err
 	}))
-	refused("is not connected, and may be of a version that would be shut out")
+	refused("is not connected, and may run a version that the new keys would lock out")
 
 	u.must(thief.Start(ctx)) // else three of four nodes could decide nothing without the next one
 	u.must(l.Nodes[0].Await(ctx, "its return", func(ctx context.Context) (bool, error) {
@@ -213,7 +213,7 @@ func TestKeys_Stolen(t *testing.T) {
 	w.Longest()
 	out, err := l.Nodes[0].CLI(ctx, "node", "remove", "n4")
 	u.must(err)
-	if !strings.Contains(string(out), "the copy on n4 is worth nothing") {
+	if !strings.Contains(string(out), "the copy on n4 is no longer valid") {
 		t.Errorf("node remove: %s", out)
 	}
 	u.awaitWrites(w, 100)

@@ -31,14 +31,14 @@ func TestSurvive(t *testing.T) {
 	}))
 	u.says(n1, 2, "trinas node survive --without "+without, "status")
 	u.says(n1, 1, "nothing was changed", "node", "survive", "--without", without)
-	u.says(n1, 0, "goes on without", "node", "survive", "--without", without, "--yes")
+	u.says(n1, 0, "continues without", "node", "survive", "--without", without, "--yes")
 	for number := range u.files {
 		u.read(n1, number)
 	}
 	f := n1.File("v", u.nextFile(), true)
 	u.must(f.Write(ctx, u.content(u.files-1), 0))
 	f.Close()
-	u.says(n1, 0, "has gone on without n2, n3", "status")
+	u.says(n1, 0, "was forced to continue without n2, n3", "status")
 
 	for _, n := range lost { // both at once: they were a majority
 		u.must(n.Launch(ctx))

@@ -66,7 +66,7 @@ func (u *play) qemuIO(at control.Disk, flags string, commands ...string) {
 func TestImageInUse(t *testing.T) {
 	u, disk := usePlay(t, diskBytes)
 	n1, n2 := u.lab.Nodes[0], u.lab.Nodes[1]
-	u.says(n2, 0, "is made", "image", "snapshot", "v", "s", usedImage)
+	u.says(n2, 0, "Snapshot s is created", "image", "snapshot", "v", "s", usedImage)
 	q := openDisk(u.ctx, t, disk)
 	const user = "(qemu-io) on node n1"
 	for _, signal := range []syscall.Signal{0, syscall.SIGTERM, syscall.SIGKILL} {

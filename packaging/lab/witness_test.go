@@ -119,9 +119,9 @@ func TestWitness_Forced(t *testing.T) {
 	u.kill(n1)
 	u.must(n2.Launch(ctx))
 	u.comesToSay(n2, "no node may fail: volume v waits for n1, which alone has its newest writes")
-	u.says(n2, 2, "trinas node survive --without n1, on the other node with data, goes on WITHOUT THE WRITES", "status")
-	u.says(n2, 1, "goes on with what n2 has, and may lack writes", "node", "survive", "--without", "n1")
-	u.says(n2, 0, "goes on without n1", "node", "survive", "--without", "n1", "--yes")
+	u.says(n2, 2, "trinas node survive --without n1, on the other node with data, continues WITHOUT THE WRITES", "status")
+	u.says(n2, 1, "continues with the replica on n2, and may lack writes", "node", "survive", "--without", "n1")
+	u.says(n2, 0, "continues without n1", "node", "survive", "--without", "n1", "--yes")
 	for number := range u.files {
 		u.read(n2, number)
 	}

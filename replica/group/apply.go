@@ -297,7 +297,7 @@ func (g *Group) Fail(err error) {
 	}
 	g.failure.CompareAndSwap(nil, &err)
 	g.Log.Error("replica has failed and leaves service", "event", "replica-failed", "err", err,
-		"next", "mend the disk, then restart the agent; the other replicas go on")
+		"next", "repair the disk, then restart the agent; the other replicas continue")
 	g.host.Failed()
 }
 

@@ -277,7 +277,7 @@ func Open(c Config) (*Group, error) {
 	alone := false
 	if out := host.LeftOut(); out != nil {
 		if alone, err = g.leaveOut(out); err != nil {
-			return nil, fmt.Errorf("go on with %s without the nodes that are lost: %w", name, err)
+			return nil, fmt.Errorf("continue %s without the lost nodes: %w", name, err)
 		}
 	}
 	if g.Volume != nil {

@@ -88,7 +88,7 @@ func (w *Witness) save() error {
 	copy(w.saves[1:], w.saves[:])
 	w.saves[0], w.saving = w.Options.Clock()-w.saving, 0
 	if err != nil && w.failure == nil {
-		w.Options.Log.Error("this witness cannot keep its votes, and gives none; trying on", "event", "votes-not-kept", "err", err)
+		w.Options.Log.Error("this witness cannot store its votes, and does not vote; retrying", "event", "votes-not-kept", "err", err)
 	}
 	if w.failure = err; err != nil {
 		return err

@@ -44,8 +44,8 @@ func TestCluster_MakeFolders(t *testing.T) {
 		look(look(root, "template"), "iso")
 		look(look(root, "template"), "cache")
 		for path, why := range map[string]string{
-			"file":                           "is no folder",
-			"file/x":                         "is no folder",
+			"file":                           "is not a directory",
+			"file/x":                         "is not a directory",
 			"images/..":                      "without . and ..",
 			strings.Repeat("x/", maxDepth+1): "at most",
 			strings.Repeat("x", 300):         "cannot be made: file name too long",

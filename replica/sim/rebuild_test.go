@@ -93,7 +93,7 @@ func TestCluster_Rebuild(t *testing.T) {
 							for _, r := range v.Replicas {
 								mine := v.ID == vol && r.Node == c.Node(bad).Name()
 								resync = resync || mine && r.Resync != nil
-								seen = seen || mine && strings.Contains(r.Reason, "made anew")
+								seen = seen || mine && strings.Contains(r.Reason, "being rebuilt")
 							}
 						}
 						time.Sleep(5 * time.Millisecond)
@@ -176,7 +176,7 @@ func TestCluster_RebuildRefused(t *testing.T) {
 		time.Sleep(time.Second)
 
 		c.rebuild(bad, false)
-		if err := c.Node(bad).RetryReplica(context.Background(), "v"); err == nil || !strings.Contains(err.Error(), "made anew") {
+		if err := c.Node(bad).RetryReplica(context.Background(), "v"); err == nil || !strings.Contains(err.Error(), "being rebuilt") {
 			t.Errorf("retry in the middle of a rebuild: %v", err)
 		}
 		c.wait("it to leave", func() bool { return strings.Count(c.replicas(vol), "UpToDate") == 2 && !c.inService(vol, bad) })
@@ -230,7 +230,7 @@ func TestCluster_RebuildElsewhere(t *testing.T) {
 		})
 		c.rebuild(bad, false)
 		time.Sleep(10 * time.Second)
-		if state, reason := c.replicaState(vol, bad); state != "Failed" || !strings.Contains(reason, "being made anew") || !c.leftOne(vol) {
+		if state, reason := c.replicaState(vol, bad); state != "Failed" || !strings.Contains(reason, "being rebuilt") || !c.leftOne(vol) {
 			t.Errorf("a replica that cannot be set aside is %s: %s", state, reason)
 		}
 		c.Crash(bad)

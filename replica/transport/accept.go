@@ -22,7 +22,7 @@ func (t *Transport) accept() {
 			return
 		}
 		if err != nil { // out of descriptors, most likely: it may pass
-			t.log.Error("cannot accept a connection from another node; trying on", "event", "accept-failed", "err", err)
+			t.log.Error("cannot accept a connection from another node; retrying", "event", "accept-failed", "err", err)
 			select {
 			case <-time.After(minBackoff):
 			case <-t.ctx.Done():

@@ -245,7 +245,7 @@ func (p *peer) complain(l lane, addr string, err error) {
 			p.grumbles = map[string]string{}
 		}
 		p.grumbles[addr] = text
-		p.log.Warn("cannot connect to node; trying on", "event", "peer-unreachable", "address", addr, "lane", l.String(), "err", err)
+		p.log.Warn("cannot connect to node; retrying", "event", "peer-unreachable", "address", addr, "lane", l.String(), "err", err)
 	}
 }
 

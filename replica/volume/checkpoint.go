@@ -345,7 +345,7 @@ func Open(fsys disk.FS, opt Options) (*Volume, error) {
 	path := fsys.Path(checkpointFile)
 	image, err := readImage(fsys, checkpointFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("open volume: no checkpoint %s: this folder holds no volume; %w", path, err)
+		return nil, fmt.Errorf("open volume: no checkpoint %s: this directory holds no volume; %w", path, err)
 	}
 	if err == nil {
 		if at, derr := decodeImage(v, image); derr != nil {
@@ -423,7 +423,7 @@ func (v *Volume) make(fsys disk.FS) error {
 	case err == nil && there.info.ID == info.ID:
 		return there.Close()
 	case err == nil:
-		return fmt.Errorf("make volume %d in %s: volume %d (%q) is there; choose an empty folder",
+		return fmt.Errorf("make volume %d in %s: volume %d (%q) is there; choose an empty directory",
 			info.ID, fsys.Path("."), there.info.ID, there.info.Name)
 	case !errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("make volume %d in %s: %w", info.ID, fsys.Path("."), err)

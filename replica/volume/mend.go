@@ -47,7 +47,7 @@ func (v *Volume) Mend(id FileID, off uint64, extent []byte) (left int, err error
 		left, err = v.mend(o, off, extent)
 	}
 	if err != nil {
-		return 0, v.fail(fmt.Errorf("mend object %s: %w", v.fs.Path(objectPath(id)), err))
+		return 0, v.fail(fmt.Errorf("repair object %s: %w", v.fs.Path(objectPath(id)), err))
 	}
 	return left, nil
 }

@@ -282,7 +282,7 @@ func (v *Volume) readOnce(op *Op, r *Result, keepLock bool) (again bool, err err
 // lacking ends a read that has found less than the table promises.
 func (v *Volume) lacking(id ObjectID, from uint64) error {
 	return v.failRead(fmt.Errorf("object %s is missing or lacks bytes after %d that were written; "+
-		"somebody changed the volume's folder, or its disk lost data", v.fs.Path(objectPath(id)), from),
+		"somebody changed the volume's directory, or its disk lost data", v.fs.Path(objectPath(id)), from),
 		"trinas verify "+v.info.Name+" --repair copies it from the other replicas once this one is back in service")
 }
 

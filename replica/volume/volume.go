@@ -28,9 +28,9 @@ var (
 	// ErrDamaged: what is on the disk is not what was written there. The text says where.
 	ErrDamaged = errors.New("the replica's files are damaged")
 	// ErrBusy: a checkpoint, flush or resync is under way.
-	ErrBusy = errors.New("a checkpoint, flush or resync is under way")
+	ErrBusy = errors.New("a checkpoint, flush or resync is in progress")
 	// ErrNoRoom: there is no room for another checkpoint. The last one stands, and the volume goes on.
-	ErrNoRoom = errors.New("no room for a checkpoint")
+	ErrNoRoom = errors.New("no free space for a checkpoint")
 )
 
 // Info is what a volume was made with.

@@ -99,7 +99,7 @@ func (l *Log) background(step func() error) {
 }
 
 func (l *Log) warnFull(err error) {
-	go l.logger.Warn("no room for the log: free space on this disk", // the journal may hang as a disk does
+	go l.logger.Warn("the log is out of space: free some space on this disk", // the journal may hang as a disk does
 		"event", "log-no-room", "path", l.fs.Path("."), "err", err)
 }
 
@@ -222,7 +222,7 @@ func (l *Log) nextSegment() (*segment, error) {
 			return l.segments[l.freed()+int(l.tail+1-l.oldest)], nil
 		case l.full != nil:
 			if retried && !l.awaitRoom() { // the first time at once: there may be room by now
-				return nil, fmt.Errorf("the write-ahead log is full and has no room for another segment: free space under %s: %w",
+				return nil, fmt.Errorf("the write-ahead log is full and has no space for another segment: free space under %s: %w",
 					l.fs.Path("."), l.full)
 			}
 			retried, l.full = true, nil

@@ -60,7 +60,7 @@
       return make("article", { class: "card" },
         make("header", {}, make("h3", {}, n.name), word(what)),
         make("p", {}, n.address),
-        make("p", {}, n.witness ? "witness" : leads.length ? `primary of ${leads.join(", ")}` : "primary of nothing"),
+        make("p", {}, n.witness ? "witness" : leads.length ? `primary of ${leads.join(", ")}` : "primary of no volume"),
         ...(n.links || []).map((l) => make("p", { class: l.state === "good" ? "soft" : "warn" }, linkText(l))),
         n.health_reason ? make("p", { class: "warn" }, n.health_reason) : null);
     }));
@@ -200,7 +200,7 @@
         try {
           await f();
         } catch (err) {
-          say(`No answer from the agent (${err.message}); trying on.`, true);
+          say(`No answer from the agent (${err.message}); retrying.`, true);
         }
       }
       setTimeout(once, ms);

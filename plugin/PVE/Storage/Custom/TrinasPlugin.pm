@@ -223,7 +223,7 @@ sub activate_storage {
         delete $cache->{mountdata};
         Trinas::Mount::mount_volume($storeid, $path, $volume, $service->{mount}, $extra);
         eval { $class->provide($storeid, $scfg, [], 0, $LIMIT->{release}) };
-        warn "storage '$storeid': its folders: $@" if $@;
+        warn "storage '$storeid': cannot create its directories: $@" if $@;
     };
     die "cannot activate storage '$storeid': $@" if $@;
     return 1;

@@ -35,7 +35,7 @@ build/trinas: FORCE
 	$(GO) build -o $@ ./agent
 
 build/demo build/drill build/bench build/e2e build/boot: build/%: FORCE
-	$(GO) build -o $@ ./packaging/$*
+	$(GO) build -o $@ ./test/$*
 
 test: lint plugin-test ## gofmt, vet, staticcheck, all tests; as root also the quick scenarios of e2e
 	packaging/deps.sh $(UNIT_PACKAGES)
@@ -47,7 +47,7 @@ test: lint plugin-test ## gofmt, vet, staticcheck, all tests; as root also the q
 
 lint: ## gofmt, vet, staticcheck and shellcheck
 	packaging/deps.sh $(LINT_PACKAGES)
-	shellcheck -x -P SCRIPTDIR:packaging/e2e plugin/pct/fstrim packaging/e2e/proxmox/guest.sh test/proxmox/*.sh test/filesystems/*.sh
+	shellcheck -x -P SCRIPTDIR:test/e2e plugin/pct/fstrim test/e2e/proxmox/guest.sh test/proxmox/*.sh test/filesystems/*.sh
 	@files=$$(gofmt -l .); if [ -n "$$files" ]; then echo "gofmt -w $$files" >&2; exit 1; fi
 	@if grep -nE '^  .{79,}' debian/changelog; then echo "debian/changelog: at most 80 characters a line (lintian)" >&2; exit 1; fi
 	$(GO) vet ./...
@@ -103,7 +103,7 @@ bench-quick: build/trinas build/bench ## the same in short, beside the ratios of
 
 e2e: build/trinas build/e2e ## scenarios with a real Linux NFS client: all, or S="name ..." (E2E_FLAGS="-quick -v")
 	packaging/deps.sh $(E2E_PACKAGES)
-	test -d build/kernel || packaging/kernel.sh build/kernel
+	test -d build/kernel || test/kernel.sh build/kernel
 	build/e2e -binary build/trinas $(E2E_FLAGS) $(S)
 
 ARCH ?= $(shell dpkg --print-architecture)

@@ -29,18 +29,18 @@ func floors() map[string]int {
 	}
 }
 
-const packagingFloor = 7
+const toolsFloor = 7
 
 func floorOf(pkg string) (int, bool) {
 	if strings.HasPrefix(pkg, "packaging/") || strings.HasPrefix(pkg, "test/") {
-		return packagingFloor, true
+		return toolsFloor, true
 	}
 	floor, known := floors()[pkg]
 	return floor, known
 }
 
 // Goal: imports go down floors only, tests included, and every package has a floor, which its comment names. Programs of
-// packaging may import each other.
+// the top floor may import each other.
 func TestFloors(t *testing.T) {
 	cmd := exec.Command("go", "list", "-e", "-json=ImportPath,Dir,GoFiles,Imports,TestImports,XTestImports", "trinas/...")
 	out, err := cmd.Output()
@@ -66,7 +66,7 @@ func TestFloors(t *testing.T) {
 			t.Errorf("package %s has no floor: give it one in agent/floors_test.go", pkg)
 			continue
 		}
-		if want := fmt.Sprintf("Floor %d.", floor); floor != packagingFloor && !strings.Contains(packageDoc(t, p.Dir, p.GoFiles), want) {
+		if want := fmt.Sprintf("Floor %d.", floor); floor != toolsFloor && !strings.Contains(packageDoc(t, p.Dir, p.GoFiles), want) {
 			t.Errorf("the comment of package %s does not say %q", pkg, want)
 		}
 		if slices.Contains(p.Imports, "go.etcd.io/raft/v3") && pkg != "replica/group" && pkg != "replica/wal" {
@@ -103,7 +103,7 @@ func checkImports(t *testing.T, pkg string, floor int, imports []string) {
 			continue
 		}
 		below, known := floorOf(imported)
-		if known && (below < floor || below == packagingFloor && floor == packagingFloor) {
+		if known && (below < floor || below == toolsFloor && floor == toolsFloor) {
 			continue
 		}
 		t.Errorf("%s (floor %d) imports %s (floor %d): imports go down floors only", pkg, floor, imported, below)

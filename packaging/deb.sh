@@ -18,7 +18,7 @@ rm -rf "$src"
 mkdir -p "$src"
 trap 'rm -rf "$src"' EXIT
 trap 'exit 1' HUP INT TERM
-tar -c --exclude=./build --exclude=./.git --exclude=./packaging/e2e/out . | tar -x -C "$src"
+tar -c --exclude=./build --exclude=./.git --exclude=./test/e2e/out . | tar -x -C "$src"
 
 sed -i "1s/(.*)/($version)/" "$src/debian/changelog"
 # The results go to the folder above the sources: $out.

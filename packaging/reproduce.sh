@@ -7,7 +7,7 @@ deb=build/deb/trinas_$(dpkg-parsechangelog -S Version)_$1.deb
 again=$(mktemp -d -p /var/tmp)
 trap 'rm -rf "$again"' EXIT
 trap 'exit 1' HUP INT TERM
-tar -c --exclude=./build --exclude=./.git --exclude=./packaging/e2e/out . | tar -x -C "$again"
+tar -c --exclude=./build --exclude=./.git --exclude=./test/e2e/out . | tar -x -C "$again"
 "$again/packaging/deb.sh" "$1"
 cmp "$deb" "$again/$deb"
 echo "twice the same: $deb"

@@ -42,7 +42,7 @@ func (s *Server) withMount(service replica.Service) Service {
 // between; nil when it has none. nconnect: requests of many guests at once are not to wait for each other
 // in one connection. retry=0: whoever mounts tries again by himself. nolock: there is no NLM; a volume's
 // images are kept apart by activation. lookupcache=none,actimeo=0: other nodes rename, replace and grow files,
-// and the kernel would go on with the old ones for up to a minute (packaging/e2e/caches).
+// and the kernel would go on with the old ones for up to a minute (test/e2e/caches).
 func mountOf(addresses, volume string) *Mount {
 	for address := range strings.SplitSeq(addresses, ",") {
 		a, err := netip.ParseAddrPort(address)

@@ -9,7 +9,7 @@ import (
 	"trinas/replica/volume"
 )
 
-// The scenario container of packaging/e2e has the whole, with a kernel.
+// The scenario container of test/e2e has the whole, with a kernel.
 
 // Goal: zeros go exactly where the file has enough blocks in a row that are no holes of the image. Method: random files and images, block by block.
 func TestOverlap(t *testing.T) {

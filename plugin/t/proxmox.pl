@@ -1,7 +1,7 @@
 #!/usr/bin/perl
 
 # proxmox.pl STEP ARGUMENT...: calls the plugin as a command of Proxmox VE does, in the order of qemu-server 9.2.6,
-# pve-container 6.1.10 and pve-storage 9.1.7. For the scenario proxmox of packaging/e2e, which has a real agent and mount.
+# pve-container 6.1.10 and pve-storage 9.1.7. For the scenario proxmox of test/e2e, which has a real agent and mount.
 # A virtual machine is a QEMU without a machine. Its configuration is /tmp/nodes/n3/qemu-server/ID.conf.
 
 use strict;

@@ -1,7 +1,7 @@
 #!/usr/bin/perl
 
 # Goal: pct finds the plugin's fstrim once a disk is activated, and no other program does. That one leaves to the real fstrim
-# what it can do. Method: stand-ins for fstrim and trinas; the scenario container of packaging/e2e has the real ones.
+# what it can do. Method: stand-ins for fstrim and trinas; the scenario container of test/e2e has the real ones.
 
 use strict;
 use warnings;

@@ -2,7 +2,7 @@
 
 # Goal: what keeps an image from being rolled back or removed is said before anything changes, and nothing else does. A flush
 # cannot hang its caller. Method: an agent that tells of users, and guests' configurations as files; the scenario proxmox of
-# packaging/e2e has real ones.
+# test/e2e has real ones.
 
 use strict;
 use warnings;

@@ -7,7 +7,7 @@ import (
 )
 
 // A volume's primary follows its clients. Where another node is the primary each operation takes the network there and back, and a
-// read is copied and encrypted once more (packaging/bench/README.md has what that costs). A hand-over takes some
+// read is copied and encrypted once more (test/bench/README.md has what that costs). A hand-over takes some
 // milliseconds. So a primary hands over to a node that has sent most of the operations for a while; where several nodes use a volume
 // alike it stays.
 

@@ -6,7 +6,7 @@ import (
 )
 
 // Replicas get entries in order, over one connection. So a synced write of 4 KiB waits until everything that was before it
-// in the log has gone over the network (packaging/bench/README.md has what that costs beside a restore). Large operations
+// in the log has gone over the network (test/bench/README.md has what that costs beside a restore). Large operations
 // are therefore let into the log no faster than they leave it: what is under way of them shall take largeTime, and others
 // wait where nothing stands behind them. How much that is, is learnt from how long each takes, as TCP Vegas does (Brakmo and
 // Peterson, 1995).

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"trinas/agent/control"
-	"trinas/packaging/lab"
 	"trinas/replica/disk"
+	"trinas/test/lab"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"time"
 
-	"trinas/packaging/lab"
+	"trinas/test/lab"
 )
 
 // fileSystem is what the conformance test has to do differently on each.

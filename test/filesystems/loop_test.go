@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"trinas/packaging/lab"
 	"trinas/replica"
 	"trinas/replica/disk"
+	"trinas/test/lab"
 )
 
 // Goal: a volume behaves alike on ext4, XFS and btrfs, from its first write to a disk without a free byte and back (conform).

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"trinas/packaging/lab"
+	"trinas/test/lab"
 )
 
 // onZFS is a pool, named as the node, on one partition. An emulated machine is too slow for more than one agent.

@@ -1,0 +1,289 @@
+package lab
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"io/fs"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/willscott/go-nfs"
+
+	"trinas/nfsgw/nfs3"
+)
+
+// Stores are the data directories of three nodes, as releases have written them, with a list of what is in their volume: NAME.tar.gz and
+// NAME.txt in testdata, where NAME is the commit, with -witness if the third node is one. The binary of that commit makes them:
+//
+//	RECORD=NAME BINARY=FILE go test ./test/lab -run TestRelease
+//
+// There is one for each version of the formats (replica/DESIGN.md), and none is ever made anew.
+const (
+	stores       = "testdata"
+	firstRelease = "3a326a4"
+)
+
+// Goal: what a release has stored opens whole: its files read by trinas rescue from each node's disk, and served by a cluster that starts from it, writes
+// on, and finds its replicas the same. Method: real agents.
+func TestRelease(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs three agents")
+	}
+	ctx, cancel := context.WithTimeout(needNamespaces(t), 3*time.Minute)
+	defer cancel()
+	if name := os.Getenv("RECORD"); name != "" {
+		record(ctx, t, name, os.Getenv("BINARY"))
+		return
+	}
+	found, err := filepath.Glob(stores + "/*.tar.gz")
+	if err != nil || len(found) == 0 {
+		t.Fatalf("no stores in %s: %v", stores, err)
+	}
+	binary := build(t, "../..", filepath.Join(t.TempDir(), "trinas"))
+	for _, archive := range found {
+		t.Run(filepath.Base(archive), func(t *testing.T) {
+			want, err := os.ReadFile(strings.TrimSuffix(archive, ".tar.gz") + ".txt")
+			if err != nil {
+				t.Fatal(err)
+			}
+			l, u := openStores(ctx, t, binary, archive)
+			if out, err := exec.Command("tar", "-xzf", archive, "-C", l.Dir).CombinedOutput(); err != nil {
+				t.Fatalf("unpack: %v: %s", err, out)
+			}
+			same := func(when string) {
+				t.Helper()
+				for _, n := range l.Servers() {
+					if got := inventory(ctx, t, binary, n); got != string(want) {
+						t.Errorf("%s the disk of %s has\n%swant\n%s", when, n.Name, got, want)
+					}
+				}
+			}
+			same("before the start")
+			for _, n := range l.Nodes {
+				u.must(n.Launch(ctx))
+			}
+			u.must(l.Nodes[0].AwaitStart(ctx))
+			u.allUpToDate()
+			u.writeThroughAll()
+			if strings.Contains(string(want), heldClone) {
+				u.checkHeld()
+			}
+			out, err := l.Nodes[0].CLI(ctx, "verify", "v")
+			if err != nil || !strings.Contains(string(out), "All replicas are the same") {
+				t.Errorf("verify: %v: %s", err, out)
+			}
+			for i := range u.files {
+				f := l.Nodes[0].File("v", fmt.Sprintf("file%d", i), false)
+				u.must(f.Remove(ctx))
+				f.Close()
+			}
+			stopAll(ctx, l, syscall.SIGTERM)
+			same("after")
+		})
+	}
+}
+
+func openStores(ctx context.Context, t *testing.T, binary, name string) (*Lab, *play) {
+	t.Helper()
+	// The stores are old: a verification by schedule would be due at once, and in the way of the test's own.
+	l, err := Open(ctx, Options{Binary: binary, Nodes: 3, Name: "store-", Witness: strings.Contains(name, "-witness"),
+		Config: "[verify]\ninterval = \"0s\"\n[log]\nlimit = \"256MiB\"\nsegment = \"16MiB\"\n[checkpoint]\ninterval = \"10s\"\n"})
+	if err != nil {
+		t.Skip(err)
+	}
+	t.Cleanup(func() {
+		if err := l.Close(); err != nil {
+			t.Error(err)
+		}
+		l.Remove()
+	})
+	return l, &play{t: t, ctx: ctx, lab: l}
+}
+
+func stopAll(ctx context.Context, l *Lab, sig syscall.Signal) {
+	for _, n := range l.Nodes {
+		n.Kill(sig)
+	}
+	for _, n := range l.Nodes {
+		_ = n.Wait(ctx) // killed: an error
+	}
+}
+
+// What stores with snapshots have besides: an image that was changed after its snapshot "one", and a clone of it as it was then.
+const (
+	heldImage = "held.raw"
+	heldClone = "held as at one.raw"
+)
+
+// guestDisk is what stores with disks over NBD have besides. A guest is connected to it, so to speak.
+const guestDisk = "guest.raw"
+
+// checkHeld rolls the image back, compares it with the clone where anything was ever written, and has it be again what it was.
+func (u *play) checkHeld() {
+	u.t.Helper()
+	n := u.lab.Nodes[1]
+	image := func(args ...string) {
+		_, err := n.CLI(u.ctx, append([]string{"image"}, args...)...)
+		u.must(err)
+	}
+	image("snapshot", "v", "now", heldImage)
+	image("rollback", "v", "one", heldImage, "--yes")
+	rolled, clone := n.File("v", heldImage, false), n.File("v", heldClone, false)
+	defer rolled.Close()
+	defer clone.Close()
+	for _, off := range []int64{0, 5 << 20, 6 << 20, 64 << 20} {
+		a, err := rolled.Read(u.ctx, 32<<10, off)
+		u.must(err)
+		b, err := clone.Read(u.ctx, 32<<10, off)
+		u.must(err)
+		if !bytes.Equal(a, b) {
+			u.t.Errorf("at byte %d the image is not what it was at its snapshot", off)
+		}
+	}
+	image("rollback", "v", "now", heldImage, "--yes")
+	image("delete-snapshot", "v", "now", heldImage)
+}
+
+// inventory lists what a stopped node's disk has of volume v, as trinas rescue copies it out. The last entry of a log is not known to be committed.
+func inventory(ctx context.Context, t *testing.T, binary string, n *Node) string {
+	t.Helper()
+	dir := filepath.Join(t.TempDir(), "copy")
+	if out, err := exec.CommandContext(ctx, binary, "rescue", "copy", "--uncommitted", n.DataDir(), "v", dir).CombinedOutput(); err != nil {
+		t.Fatalf("rescue from %s: %v: %s", n.Name, err, out)
+	}
+	var b strings.Builder
+	err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		var st syscall.Stat_t
+		if err := syscall.Lstat(path, &st); err != nil {
+			return err
+		}
+		content := ""
+		switch st.Mode & syscall.S_IFMT {
+		case syscall.S_IFLNK:
+			content, err = os.Readlink(path)
+		case syscall.S_IFREG:
+			var f *os.File
+			if f, err = os.Open(path); err == nil {
+				sum := sha256.New()
+				_, err = io.Copy(sum, f)
+				content = fmt.Sprintf("%d bytes %x", st.Size, sum.Sum(nil)[:8])
+				f.Close()
+			}
+		}
+		fmt.Fprintf(&b, "%q %o %s\n", strings.TrimPrefix(path, dir), st.Mode, content)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b.String()
+}
+
+// record makes a store: with files of all kinds, some of them in the last checkpoint and some in the log alone, of agents that were killed.
+func record(ctx context.Context, t *testing.T, name, binary string) {
+	l, u := openStores(ctx, t, binary, name)
+	u.must(l.Form(ctx))
+	u.must(l.CreateVolume(ctx, "v"))
+	_, err := l.Nodes[0].CLI(ctx, "volume", "allow", "v", "198.51.100.0/24", "--read-only")
+	u.must(err)
+	c, err := l.Nodes[1].DialNFS(ctx)
+	u.must(err)
+	defer c.Close()
+	root, err := c.Mnt(ctx, "/v")
+	u.must(err)
+	rng := rand.New(rand.NewPCG(1, 2))
+	file := func(dir []byte, name string, offsets ...uint64) []byte {
+		fh, err := c.Create(ctx, dir, name, 0o640)
+		u.must(err)
+		for _, off := range offsets {
+			data := make([]byte, 1+rng.IntN(20000))
+			for i := range data {
+				data[i] = "what the first release has stored\n"[(i+int(off))%34]
+			}
+			_, _, err := c.Write(ctx, fh, off, data, nfs3.FileSync)
+			u.must(err)
+		}
+		return fh
+	}
+	images, err := c.MkDir(ctx, root, "images", 0o755)
+	u.must(err)
+	disk := file(images, "disk with holes.raw", 0, 64<<20, 5<<20)
+	file(images, "umläut \xff\x01", 3)
+	file(images, "empty")
+	var res nfs3.LinkRes
+	u.must(c.Call(ctx, nfs.NFSProcedureLink, &nfs3.LinkArgs{FH: disk, To: nfs3.NameArgs{FH: root, Name: "second name"}}, &res))
+	var made nfs3.CreateRes
+	u.must(c.Call(ctx, nfs.NFSProcedureSymlink, &nfs3.SymlinkArgs{NameArgs: nfs3.NameArgs{FH: root, Name: "link"}, Target: "images/none"}, &made))
+	for i := range 40 {
+		file(root, fmt.Sprintf("small%02d", i), uint64(i))
+	}
+	snapshots := name != firstRelease
+	image := func(args ...string) {
+		_, err := l.Nodes[0].CLI(ctx, append([]string{"image"}, args...)...)
+		u.must(err)
+	}
+	if snapshots {
+		file(root, heldImage, 0, 5<<20, 64<<20)
+		image("snapshot", "v", "one", heldImage)
+		image("clone", "v", heldImage, heldClone)
+		file(root, heldImage, 777, 6<<20)
+	}
+	disks := snapshots && name != "70aa917"
+	guest := func(commands ...string) {
+		at, err := l.Nodes[0].control.Disk(ctx, "v", guestDisk)
+		u.must(err)
+		args := []string{"-f", "raw"}
+		for _, c := range commands {
+			args = append(args, "-c", c)
+		}
+		out, err := exec.CommandContext(ctx, "qemu-io", append(args, diskURI(at))...).CombinedOutput()
+		if err != nil {
+			t.Fatalf("qemu-io: %v: %s", err, out)
+		}
+	}
+	if disks {
+		file(root, guestDisk, 1<<20)
+		u.must(l.Nodes[0].control.Activate(ctx, "v", guestDisk, 0))
+		guest("write -P 7 0 1M", "discard 64k 128k")
+	}
+	time.Sleep(20 * time.Second) // a checkpoint has all that
+	u.must(c.Remove(ctx, root, "small07"))
+	file(images, "disk with holes.raw", 4096, 10<<20)
+	if snapshots {
+		image("snapshot", "v", "two", heldImage)
+		file(root, heldImage, 99, 64<<20+7)
+	}
+	if disks {
+		guest("write -P 8 512k 64k", "discard 0 64k")
+	}
+	u.restore(l.Nodes[0], "restored.raw")
+	file(root, "late", 0)
+	u.allUpToDate()
+	time.Sleep(2 * time.Second) // all know what is committed
+	stopAll(ctx, l, syscall.SIGKILL)
+	all := []string{}
+	for _, n := range l.Servers() {
+		all = append(all, inventory(ctx, t, binary, n))
+	}
+	if slices.ContainsFunc(all, func(s string) bool { return s != all[0] || !strings.Contains(s, "late") }) {
+		t.Fatalf("the nodes' disks differ: %q", all)
+	}
+	out, err := exec.CommandContext(ctx, "tar", "--sparse", "--exclude=ballast", "--owner=0", "--group=0", "-czf", filepath.Join(stores, name+".tar.gz"), "-C", l.Dir, "n1/data", "n2/data", "n3/data").CombinedOutput()
+	if err != nil {
+		t.Fatalf("pack: %v: %s", err, out)
+	}
+	u.must(os.WriteFile(filepath.Join(stores, name+".txt"), []byte(all[0]), 0o644))
+}

@@ -23,7 +23,7 @@ func (d *daemon) keepLinks(ctx context.Context, node *replica.Node) {
 			d.log.Debug("fallback addresses are not advertised", "err", err) // Validate has checked them
 		}
 	}
-	d.besides.Go(func() {
+	d.background.Go(func() {
 		tick := time.NewTicker(addressEvery)
 		defer tick.Stop()
 		var corosync pve.Corosync // the last that could be read: the cluster file system may be down just when it matters
@@ -45,7 +45,7 @@ func (d *daemon) keepLinks(ctx context.Context, node *replica.Node) {
 
 // keepAddress has the node tell the others where it is: it may have come to another address since it ran last, or while it runs.
 func (d *daemon) keepAddress(ctx context.Context, node *replica.Node) {
-	d.besides.Go(func() {
+	d.background.Go(func() {
 		tick := time.NewTicker(addressEvery)
 		defer tick.Stop()
 		said := ""

@@ -51,7 +51,7 @@ type daemon struct {
 	nbd      []net.Listener // for guests' disks; those of disks once it serves
 	diskPath string         // where QEMU finds them; "": nowhere
 	control  *control.Server
-	pulse    *pulse
+	watchdog *watchdog
 	gateway  *nfsgw.Server
 	throttle drill.Throttle
 	drills   *drill.Host
@@ -61,9 +61,9 @@ type daemon struct {
 	// member has the node once the data directory has an identity, from the start or by Init or
 	// Join.
 	member chan *replica.Node
-	// besides is what runs beside Run: keeping or taking up invitations of Proxmox. It ends with
+	// background is what runs beside Run: keeping or taking up invitations of Proxmox. It ends with
 	// stopBesides.
-	besides     sync.WaitGroup
+	background  sync.WaitGroup
 	stopBesides context.CancelFunc
 	// entering is held by Init and Join, so that only one of them makes the identity.
 	entering sync.Mutex
@@ -78,7 +78,7 @@ type daemon struct {
 	servesDisks bool          // disks has a socket
 	guarded     *usage.Node   // with node
 	serving     *nfsgw.Server // gateway, while it serves
-	load        *loadKeeper   // once there is a node
+	load        *loadMonitor  // once there is a node
 	drilled     *drill.Host   // drills, while they may be asked
 	page        *web.Server   // while it serves
 }
@@ -100,7 +100,7 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, d.Close()) }()
 	beside, stop := context.WithCancel(ctx)
 	d.stopBesides = stop
-	d.besides.Go(func() { keepTimersCoarse(beside, d.log) })
+	d.background.Go(func() { keepTimersCoarse(beside, d.log) })
 
 	if err := d.awaitDataDir(ctx); err != nil || ctx.Err() != nil {
 		return err
@@ -139,7 +139,7 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 	d.servePage(node)
 	d.setState(control.Running)
 	d.startPulse()
-	d.besides.Go(func() { d.readyWhenServing(beside, node) })
+	d.background.Go(func() { d.readyWhenServing(beside, node) })
 
 	select {
 	case <-ctx.Done():
@@ -147,12 +147,12 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 		return nil
 	case <-node.Done():
 		if errors.Is(node.Err(), replica.ErrTwice) {
-			return d.standAside(ctx, node)
+			return d.serveControlOnly(ctx, node)
 		}
 		return fmt.Errorf("the node has stopped itself: %w", node.Err())
 	case err := <-gatewayFailed:
 		return err
-	case err := <-d.pulse.stuck:
+	case err := <-d.watchdog.stuck:
 		d.log.Error("log hangs", "event", "log-stuck", "path", d.files.Path("."))
 		d.hung = true
 		return err
@@ -242,7 +242,7 @@ func (d *daemon) endBesides(ctx context.Context) {
 	defer cancel()
 	ended := make(chan struct{})
 	go func() {
-		d.besides.Wait()
+		d.background.Wait()
 		close(ended)
 	}()
 	select {

@@ -94,7 +94,7 @@ func (d *daemon) openNodeWhenItFits(ctx context.Context) error {
 	ready := time.After(dataDirPatience)
 	for {
 		err := d.openNode()
-		if !disk.NoRoom(err) {
+		if !disk.IsNoSpace(err) {
 			return err
 		}
 		why := &datadir.Missing{Dir: d.config.DataDir, Cause: "its file system is full", Do: "free space there (on ZFS and btrfs also " +

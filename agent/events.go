@@ -105,7 +105,7 @@ func mergeEvents(all []journal.Entry) []control.Event {
 // directory without an identity stays empty.
 func (d *daemon) keepEvents(ctx context.Context) {
 	d.ring.Load(d.config.DataDir)
-	d.besides.Go(func() {
+	d.background.Go(func() {
 		if err := d.ring.Keep(ctx, d.config.DataDir); err != nil {
 			d.log.Warn("events are not kept over the next restart of the agent", "event", "events-not-kept", "err", err)
 		}

@@ -19,7 +19,7 @@ func (d *daemon) watchHA(ctx context.Context, node *replica.Node) {
 		return
 	}
 	dir, log := d.proxmox(), d.log.With("node", node.Name())
-	d.besides.Go(func() {
+	d.background.Go(func() {
 		name := awaitProxmox(ctx, dir, node.Name())
 		if ctx.Err() != nil {
 			return
@@ -27,11 +27,11 @@ func (d *daemon) watchHA(ctx context.Context, node *replica.Node) {
 		if c.Evacuate {
 			e := ha.Evacuator{Node: name, Dir: dir, Look: node.Summary, After: time.Duration(c.EvacuateAfter),
 				Return: time.Duration(c.ReturnAfter), Command: haManager, Log: log}
-			d.besides.Go(func() { e.Run(ctx) })
+			d.background.Go(func() { e.Run(ctx) })
 		}
 		if c.KillStuck {
 			k := ha.Killer{Node: name, Dir: dir, Stuck: node.Stuck, After: time.Duration(c.StuckAfter), PIDs: ha.PIDDir, Log: log}
-			d.besides.Go(func() { k.Run(ctx) })
+			d.background.Go(func() { k.Run(ctx) })
 		}
 	})
 }

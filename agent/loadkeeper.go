@@ -16,9 +16,9 @@ import (
 	"trinas/replica/volume"
 )
 
-// loadKeeper measures this machine's load every few seconds, tells it to the other nodes, and keeps what
+// loadMonitor measures this machine's load every few seconds, tells it to the other nodes, and keeps what
 // all of them have told for an hour, so that it can be asked for at any moment.
-type loadKeeper struct {
+type loadMonitor struct {
 	interval time.Duration
 	node     *replica.Node
 	gateway  func() *nfsgw.Server // nil: does not serve
@@ -40,9 +40,9 @@ type loadKeeper struct {
 }
 
 // startLoadKeeper begins to measure.
-func startLoadKeeper(interval time.Duration, dataDir string, node *replica.Node, gateway func() *nfsgw.Server, log *slog.Logger) *loadKeeper {
+func startLoadKeeper(interval time.Duration, dataDir string, node *replica.Node, gateway func() *nfsgw.Server, log *slog.Logger) *loadMonitor {
 	ctx, cancel := context.WithCancel(context.Background())
-	k := &loadKeeper{
+	k := &loadMonitor{
 		interval: interval, node: node, gateway: gateway, log: log,
 		sampler:  load.NewSampler(load.Options{DataDir: dataDir, Peers: node.PeerAddresses}),
 		names:    &imageNames{node: node, log: log},
@@ -55,7 +55,7 @@ func startLoadKeeper(interval time.Duration, dataDir string, node *replica.Node,
 }
 
 // stop ends it. A file system that hangs is not waited for longer than ctx lets.
-func (k *loadKeeper) stop(ctx context.Context) {
+func (k *loadMonitor) stop(ctx context.Context) {
 	k.stopped()
 	select {
 	case <-k.ended:
@@ -63,7 +63,7 @@ func (k *loadKeeper) stop(ctx context.Context) {
 	}
 }
 
-func (k *loadKeeper) run(ctx context.Context) {
+func (k *loadMonitor) run(ctx context.Context) {
 	defer close(k.ended)
 	defer k.names.stop()
 	tick := time.NewTicker(k.interval)
@@ -81,7 +81,7 @@ func (k *loadKeeper) run(ctx context.Context) {
 }
 
 // look measures this machine and tells the others.
-func (k *loadKeeper) look() {
+func (k *loadMonitor) look() {
 	r, err := k.sampler.Sample()
 	if err != nil {
 		k.log.Warn("cannot measure this machine's load", "event", "load-unknown", "err", err)
@@ -108,11 +108,11 @@ func (k *loadKeeper) look() {
 	if judged.Trouble != "" {
 		m.Health = replica.Degraded
 	}
-	k.node.Tell(m)
+	k.node.SetHostReport(m)
 }
 
 // images puts the gateway's counts into rates.
-func (k *loadKeeper) images(files []nfsgw.FileFigures, span time.Duration) []load.Image {
+func (k *loadMonitor) images(files []nfsgw.FileFigures, span time.Duration) []load.Image {
 	byVolume := map[volume.ID][]volume.FileID{}
 	for i := range files {
 		if f := &files[i]; f.File != 0 {
@@ -150,9 +150,9 @@ func perSec(n uint64, span time.Duration) float64 {
 }
 
 // hear takes in what the other nodes have told, and forgets those that are no members any more.
-func (k *loadKeeper) hear() {
+func (k *loadMonitor) hear() {
 	members := map[string]bool{}
-	for _, t := range k.node.Told() {
+	for _, t := range k.node.HostReports() {
 		members[t.Node] = true
 		if t.Self || !t.Ever || len(t.Load) == 0 || t.Age > k.interval+time.Second {
 			continue
@@ -175,7 +175,7 @@ func (k *loadKeeper) hear() {
 }
 
 // keep makes r a node's newest report, and returns the node's history.
-func (k *loadKeeper) keep(node string, r *load.Report) *load.History {
+func (k *loadMonitor) keep(node string, r *load.Report) *load.History {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	h := k.histories[node]
@@ -189,17 +189,17 @@ func (k *loadKeeper) keep(node string, r *load.Report) *load.History {
 }
 
 // own is this machine's newest report; nil: none yet.
-func (k *loadKeeper) own() *load.Report {
+func (k *loadMonitor) own() *load.Report {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.newest[k.node.Name()]
 }
 
 // load puts together what is known of all nodes, without asking any.
-func (k *loadKeeper) load(history time.Duration) control.Load {
+func (k *loadMonitor) load(history time.Duration) control.Load {
 	now := time.Now()
 	out := control.Load{IntervalSec: k.interval.Seconds(), Nodes: []control.NodeLoad{}, Volumes: []control.VolumeLoad{}}
-	for _, t := range k.node.Told() {
+	for _, t := range k.node.HostReports() {
 		n := control.NodeLoad{Node: t.Node, Self: t.Self, Connected: t.Connected, Health: t.Health, HealthReason: t.Reason}
 		k.mu.Lock()
 		r, h := k.newest[t.Node], k.histories[t.Node]

@@ -139,7 +139,7 @@ func (d *daemon) enter(ctx context.Context, name string, makeIdentity func(repli
 		return nil, err
 	}
 	d.setNode(node)
-	if err := node.Welcomed(ctx); err != nil {
+	if err := node.AwaitVoter(ctx); err != nil {
 		return nil, err
 	}
 	return node, nil

@@ -230,7 +230,7 @@ func (v *invitee) complain(ctx context.Context, err error) {
 func (d *daemon) proxmox() pve.Dir {
 	dir := pve.Dir(d.config.PVE.Dir)
 	if socket := os.Getenv(doorVariable); socket != "" && dir != "" {
-		dir = dir.Behind(socket)
+		dir = dir.ViaProxy(socket)
 	}
 	return dir
 }
@@ -243,7 +243,7 @@ func (d *daemon) awaitInvitation(ctx context.Context) {
 	}
 	v := &invitee{dir: d.proxmox(), name: d.config.Node.Name, log: d.log,
 		join: func(ctx context.Context, address, token string) error { return d.Join(ctx, "", address, token, false) }}
-	d.besides.Go(func() { v.run(ctx) })
+	d.background.Go(func() { v.run(ctx) })
 }
 
 // keepInvitations invites the other nodes of Proxmox.
@@ -252,5 +252,5 @@ func (d *daemon) keepInvitations(ctx context.Context, node *replica.Node) {
 		return
 	}
 	i := &inviter{dir: d.proxmox(), log: d.log, founded: d.founded}
-	d.besides.Go(func() { i.run(ctx, node) })
+	d.background.Go(func() { i.run(ctx, node) })
 }

@@ -12,12 +12,12 @@ import (
 // beatEvery is how often the pulse looks at the node. systemd's watchdog is pinged as often.
 const beatEvery = time.Second
 
-// pulse watches the loops that the node is nothing without, keeps systemd's watchdog content while
+// watchdog watches the loops that the node is nothing without, keeps systemd's watchdog content while
 // they go on, and tells systemd the node's state in a line when it changes.
 //
 // A loop hangs when looks over stuckAfter have found the same step in it. Looks are counted, not
 // time: when the whole process was stopped (SIGSTOP, a suspended host) no look took place either.
-type pulse struct {
+type watchdog struct {
 	systemd    *notify.Systemd
 	node       func() *replica.Node // nil: not a member yet
 	stuckAfter time.Duration
@@ -37,20 +37,20 @@ type beat struct {
 }
 
 // startPulse begins to look. Before the agent is ready systemd takes the pings for nothing, and shows the state.
-func startPulse(systemd *notify.Systemd, node func() *replica.Node, stuckAfter time.Duration) *pulse {
-	p := &pulse{systemd: systemd, node: node, stuckAfter: stuckAfter,
+func startPulse(systemd *notify.Systemd, node func() *replica.Node, stuckAfter time.Duration) *watchdog {
+	p := &watchdog{systemd: systemd, node: node, stuckAfter: stuckAfter,
 		stuck: make(chan error, 1), quit: make(chan struct{}), ended: make(chan struct{})}
 	go p.run()
 	return p
 }
 
 // stop ends the looking; it returns when nothing more is told to systemd.
-func (p *pulse) stop() {
+func (p *watchdog) stop() {
 	close(p.quit)
 	<-p.ended
 }
 
-func (p *pulse) run() {
+func (p *watchdog) run() {
 	defer close(p.ended)
 	tick := time.NewTicker(beatEvery)
 	defer tick.Stop()
@@ -64,7 +64,7 @@ func (p *pulse) run() {
 	}
 }
 
-func (p *pulse) look() {
+func (p *watchdog) look() {
 	node := p.node()
 	if node == nil {
 		p.systemd.Alive()
@@ -87,7 +87,7 @@ func (p *pulse) look() {
 }
 
 // hung returns the names of what hangs, the log's first.
-func (p *pulse) hung(vitals []replica.Vital) (names []string) {
+func (p *watchdog) hung(vitals []replica.LoopProgress) (names []string) {
 	beats := make(map[string]beat, len(vitals))
 	for _, v := range vitals {
 		b, seen := p.beats[v.Name]
@@ -130,15 +130,15 @@ func statusLine(s replica.Summary, hung []string) string {
 
 // startPulse begins to watch, once.
 func (d *daemon) startPulse() {
-	if d.pulse == nil {
-		d.pulse = startPulse(d.systemd, d.currentNode, time.Duration(d.config.Log.StuckAfter))
+	if d.watchdog == nil {
+		d.watchdog = startPulse(d.systemd, d.currentNode, time.Duration(d.config.Log.StuckAfter))
 	}
 }
 
 func (d *daemon) stopPulse() error {
-	if d.pulse != nil {
-		d.pulse.stop()
-		d.pulse = nil
+	if d.watchdog != nil {
+		d.watchdog.stop()
+		d.watchdog = nil
 	}
 	return nil
 }

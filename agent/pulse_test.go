@@ -20,9 +20,9 @@ import (
 // Goal: a loop that is at work and makes no step in stuckAfter hangs; one that idles, or goes on, or
 // was looked at once after a long pause of the process, does not.
 func TestPulse_Hung(t *testing.T) {
-	p := &pulse{stuckAfter: 3 * beatEvery}
+	p := &watchdog{stuckAfter: 3 * beatEvery}
 	look := func(logSteps uint64, logBusy bool, volumeSteps uint64) string {
-		return fmt.Sprint(p.hung([]replica.Vital{
+		return fmt.Sprint(p.hung([]replica.LoopProgress{
 			{Name: replica.LogVital, Steps: logSteps, Busy: logBusy}, {Name: "volume vms", Steps: volumeSteps, Busy: true}}))
 	}
 	for i, step := range []struct {

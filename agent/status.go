@@ -108,7 +108,7 @@ func linkLines(w *tabwriter.Writer, nodes []replica.NodeStatus) {
 	}
 }
 
-// lackText says what gives a volume the replica that it lacks.
+// lowSpaceText says what gives a volume the replica that it lacks.
 func lackText(v replica.VolumeStatus, nodes []replica.NodeStatus) string {
 	for _, n := range nodes {
 		keeps := slices.ContainsFunc(v.Replicas, func(r replica.ReplicaStatus) bool { return r.Node == n.Name })

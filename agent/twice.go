@@ -7,9 +7,9 @@ import (
 	"trinas/replica"
 )
 
-// standAside stops everything but the control API, which says why, and waits until ctx ends: another machine runs as this node. An agent that ended
+// serveControlOnly stops everything but the control API, which says why, and waits until ctx ends: another machine runs as this node. An agent that ended
 // would be started again, and turned away again.
-func (d *daemon) standAside(ctx context.Context, node *replica.Node) error {
+func (d *daemon) serveControlOnly(ctx context.Context, node *replica.Node) error {
 	why := node.Err()
 	stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()

@@ -28,7 +28,7 @@ func (c *call) allow(ctx context.Context) nfs.NFSStatus {
 	rule, ok, err := c.server.backend.Rule(ctx, c.vol, client)
 	switch {
 	case err != nil: // not known, so neither granted nor refused
-		return c.putOff()
+		return c.retryLater()
 	case !ok:
 		return nfs.NFSStatusAccess
 	case rule.ReadOnly && (c.op.Kind.Mutates() || c.op.Kind == volume.Commit):

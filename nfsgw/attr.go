@@ -18,14 +18,14 @@ func attrOf(vol volume.ID, a *volume.Attr) nfs3.Attr {
 	}
 }
 
-func postOpOf(vol volume.ID, c *volume.Change) (p nfs3.PostOp) {
+func postOpOf(vol volume.ID, c *volume.WCC) (p nfs3.PostOp) {
 	if c.Known {
 		p = nfs3.PostOp{Present: true, Attr: attrOf(vol, &c.After)}
 	}
 	return p
 }
 
-func wccOf(vol volume.ID, c *volume.Change) nfs3.Wcc {
+func wccOf(vol volume.ID, c *volume.WCC) nfs3.Wcc {
 	w := nfs3.Wcc{After: postOpOf(vol, c)}
 	if c.Known && c.HasBefore {
 		w.HasBefore, w.Size = true, c.BeforeSize

@@ -118,7 +118,7 @@ func (c *call) do(ctx context.Context) nfs.NFSStatus {
 		s.log.Debug("request put off", "volume", uint64(c.vol), "procedure", c.in.Proc, "error", err)
 	}
 	c.res = volume.Result{}
-	return c.putOff()
+	return c.retryLater()
 }
 
 // hold is asked while c.op waits for a primary that its volume has long been without, and says whether it is to wait on. The
@@ -135,11 +135,11 @@ func (c *call) hold(sent bool) bool {
 	return false
 }
 
-// putOff is the status for an operation without an outcome: the client asks again after a while, with a new request. So that is
+// retryLater is the status for an operation without an outcome: the client asks again after a while, with a new request. So that is
 // said only of what is over, here and at a node that its client may have left, and may be done twice: it might be a copy of one that
 // was carried out, and whose answer was lost with an earlier connection or agent. Of all else the client hears nothing, and sends the
 // same request again.
-func (c *call) putOff() nfs.NFSStatus {
+func (c *call) retryLater() nfs.NFSStatus {
 	kind := c.op.Kind
 	again := kind == volume.Write || kind == volume.SetAttr && c.op.Guard == nil
 	c.silent = c.sole || kind.Mutates() && !(again && c.ended && !c.in.Fresh())
@@ -175,7 +175,7 @@ func requestID(node uint16, in *rpc.Call) volume.RequestID {
 }
 
 // sendWcc answers with a status and a file's attributes around the operation.
-func (c *call) sendWcc(status nfs.NFSStatus, change *volume.Change) rpc.AcceptStat {
+func (c *call) sendWcc(status nfs.NFSStatus, change *volume.WCC) rpc.AcceptStat {
 	res := nfs3.WccRes{Status: status, Wcc: wccOf(c.vol, change)}
 	c.out.Body = res.Append(c.out.Body)
 	return rpc.Success

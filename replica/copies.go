@@ -44,11 +44,11 @@ func (n *Node) SetReplicas(ctx context.Context, name string, count int) error {
 	if err := checkReplicas(&s, name, count); err != nil {
 		return err
 	}
-	replicas := s.Keepers(v.Replicas)
+	replicas := s.DataNodes(v.Replicas)
 	switch reports := n.gatherReports(ctx, leaderWait, leaderWait); {
 	case len(v.Leaving) > 0:
 		return fmt.Errorf("volume %q is moving, away from %s: wait until trinas status shows it UpToDate", name, strings.Join(n.names(ids16(v.Leaving)), ", "))
-	case v.Short():
+	case v.IsRebuilding():
 		return fmt.Errorf("volume %q lacks a replica, which is being rebuilt: wait until trinas status shows it UpToDate", name)
 	case count > len(replicas):
 		replicas = append(replicas, n.newcomers(s, v, reports)...)
@@ -57,7 +57,7 @@ func (n *Node) SetReplicas(ctx context.Context, name string, count int) error {
 				name, count-len(replicas))
 		}
 	case count < len(replicas):
-		if replicas = s.Keepers(n.upToDate(v, reports)); len(replicas) < count {
+		if replicas = s.DataNodes(n.upToDate(v, reports)); len(replicas) < count {
 			return fmt.Errorf("volume %q has %d replicas that are UpToDate, and %d are to stay: bring the others up first (trinas status)", name, len(replicas), count)
 		}
 	}

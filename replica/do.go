@@ -58,18 +58,18 @@ func (n *Node) do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 		if enc, err = op.Encode(nil); err != nil {
 			return fmt.Errorf("encode operation %d: %w", op.Kind, err)
 		}
-		arrival = n.line.arrivals.Add(1)
+		arrival = n.orderQueue.arrivals.Add(1)
 		change := n.changes.Begin(vol, op)
 		defer func() { change.End(sent) }()
 	}
 	waits, carriedOut := false, false // waits: it is among n.waiting
-	var at *place                     // of a change that waits
+	var at *queuedOp                  // of a change that waits
 	defer func() {
 		if waits {
-			n.waiting.leave(vol, op.File, carriedOut, n.opt.Clock())
+			n.blockedRequests.leave(vol, op.File, carriedOut, n.opt.Clock())
 		}
 		if at != nil {
-			n.line.leave(vol, at)
+			n.orderQueue.leave(vol, at)
 		}
 	}()
 	to := target{vol: vol}
@@ -79,7 +79,7 @@ func (n *Node) do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 		}
 		var lasted time.Duration  // for how long there has been no primary
 		var again <-chan struct{} // closed when another try is worth it
-		if older := n.line.older(vol, op, arrival); older != nil {
+		if older := n.orderQueue.older(vol, op, arrival); older != nil {
 			lasted, again = n.outages.lasted(vol, n.opt.Clock()), older.left
 		} else {
 			err := n.send(ctx, &to, try, op, &enc, res)
@@ -102,9 +102,9 @@ func (n *Node) do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 		}
 		if !waits {
 			waits = true
-			n.waiting.enter(vol, op.File)
+			n.blockedRequests.enter(vol, op.File)
 			if op.Kind.Mutates() {
-				at = n.line.enter(vol, op, arrival)
+				at = n.orderQueue.enter(vol, op, arrival)
 			}
 		}
 		if op.OnHold != nil && try >= holdTries && lasted >= outageAfter && !op.OnHold(sent) && !sent {
@@ -143,7 +143,7 @@ func (n *Node) send(ctx context.Context, to *target, try int, op *volume.Op, enc
 	case primary == 0 || primary == n.id: // nobody, or the word of a node that has not heard yet that the replica here failed
 		to.hint = 0
 		return group.ErrNotSent
-	case g != nil && g.ReadNear(ctx, op, res):
+	case g != nil && g.FollowerRead(ctx, op, res):
 		return nil
 	}
 	if *enc == nil {
@@ -176,7 +176,7 @@ func (n *Node) someReplica(replicas []uint64, try int) uint64 {
 
 // sendOn sends op to another node, and tells of what should not happen.
 func (n *Node) sendOn(ctx context.Context, primary uint64, vol volume.ID, enc []byte, op *volume.Op, res *volume.Result) (hint uint64, err error) {
-	hint, err = group.SendOn(ctx, n.net, primary, vol, enc, op, res)
+	hint, err = group.Forward(ctx, n.net, primary, vol, enc, op, res)
 	switch {
 	case isRemote(err):
 		n.log.Warn("a node could not carry out an operation", "event", "operation-refused", "peer", n.nameOf(primary), "volume", n.volumeName(vol), "err", err)
@@ -188,7 +188,7 @@ func (n *Node) sendOn(ctx context.Context, primary uint64, vol volume.ID, enc []
 
 // pause waits before another try: until again is closed, or a little longer each time.
 func (n *Node) pause(ctx context.Context, again <-chan struct{}, try int) error {
-	return group.Pause(ctx, n.closing, again, try)
+	return group.Backoff(ctx, n.closing, again, try)
 }
 
 // Call answers another node (transport.Handler).
@@ -206,7 +206,7 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 	case callVerify:
 		return n.answerVerify(ctx, req, reply)
 	case callRecall:
-		return look(&n.lives, func(l *lives) life { return l.Met[from] }).append(reply), nil
+		return look(&n.lives, func(l *incarnationFile) incarnation { return l.Met[from] }).append(reply), nil
 	case callLife:
 		return n.answerLife(from, req, reply)
 	case callLoss:

@@ -11,19 +11,19 @@ import (
 	"trinas/replica/volume"
 )
 
-// Figures is what a node has counted of its own work since it was started, and what its replicas are
+// Stats is what a node has counted of its own work since it was started, and what its replicas are
 // now. For those who watch (Prometheus, trinas load).
-type Figures struct {
+type Stats struct {
 	LogWrites       latency.Counts // each write of the log with its sync
 	LogBytesWritten uint64
 	FreeBytes       uint64 // that the data directory can still take
 	CertificateEnds time.Time
-	Volumes         []VolumeFigures // with a replica on this node that is in service, by id
-	Failed          []string        // volumes whose replica here is out of service
+	Volumes         []VolumeStats // with a replica on this node that is in service, by id
+	Failed          []string      // volumes whose replica here is out of service
 }
 
-// VolumeFigures is one replica. What is counted starts at 0 when the replica is opened.
-type VolumeFigures struct {
+// VolumeStats is one replica. What is counted starts at 0 when the replica is opened.
+type VolumeStats struct {
 	Name       string
 	Primary    bool // this node is
 	HasPrimary bool // that this node knows of
@@ -65,15 +65,15 @@ func (n *Node) FileNames(vol volume.ID, files ...volume.FileID) (volumeName stri
 func UnknownName(file volume.FileID) string { return fmt.Sprintf("file %d", file) }
 
 // Figures gives what was counted. It never waits for disk or network.
-func (n *Node) Figures() Figures {
-	out := Figures{LogWrites: n.counters.writes.Counts(), LogBytesWritten: n.counters.logBytes.Load(),
+func (n *Node) Figures() Stats {
+	out := Stats{LogWrites: n.counters.writes.Counts(), LogBytesWritten: n.counters.logBytes.Load(),
 		FreeBytes: n.freeBytes(), CertificateEnds: certificateEnds(n.own.Load().Cert)}
-	for _, g := range n.snapshotGroups() {
+	for _, g := range n.groupList() {
 		if g.Volume == nil {
 			continue
 		}
 		stat, leader, count := g.Volume.Stat(), g.Leader(), g.Counts()
-		out.Volumes = append(out.Volumes, VolumeFigures{
+		out.Volumes = append(out.Volumes, VolumeStats{
 			Name: g.Name, Primary: leader == n.id, HasPrimary: leader != 0,
 			Files: stat.Files, UsedBytes: stat.UsedBytes, DirtyBytes: stat.DirtyBytes,
 			Commits: count.Commits, Reads: count.Reads, NearReads: count.NearReads, LeaseMisses: count.LeaseMisses,

@@ -52,8 +52,8 @@ const maxLoadBytes = 1 << 20
 // heardKeep is how long what a node has told is taken for true while it is connected and says nothing.
 const heardKeep = 10 * time.Second
 
-// heard is what the nodes have told of themselves, each last.
-type heard struct {
+// peerReports is what the nodes have told of themselves, each last.
+type peerReports struct {
 	mu   sync.Mutex
 	own  Machine
 	by   map[uint64]report
@@ -63,14 +63,14 @@ type heard struct {
 	clocks map[uint64]time.Duration // those that are wrong, as of the last look (watchClocks)
 }
 
-// Tell makes m what this node tells the others of its machine, until the next call.
-func (n *Node) Tell(m Machine) {
+// SetHostReport makes m what this node tells the others of its machine, until the next call.
+func (n *Node) SetHostReport(m Machine) {
 	if len(m.Load) > maxLoadBytes {
 		m.Load = nil // a reader then finds none, as with an older agent
 	}
-	n.heard.mu.Lock()
-	defer n.heard.mu.Unlock()
-	n.heard.own = m
+	n.peerReports.mu.Lock()
+	defer n.peerReports.mu.Unlock()
+	n.peerReports.own = m
 }
 
 // Told is what a node has told of itself.
@@ -84,20 +84,20 @@ type Told struct {
 	Machine
 }
 
-// Told gives what each node has told last, this one included, by node number. It never waits.
-func (n *Node) Told() []Told {
+// HostReports gives what each node has told last, this one included, by node number. It never waits.
+func (n *Node) HostReports() []Told {
 	s := n.cluster.State()
 	out := make([]Told, 0, len(s.Nodes))
 	for i := range s.Nodes {
 		m := &s.Nodes[i]
 		t := Told{Node: m.Name, Self: m.ID == n.id, Connected: m.ID == n.id || n.net.Connected(m.ID)}
-		n.heard.mu.Lock()
+		n.peerReports.mu.Lock()
 		if t.Self {
-			t.Machine, t.Ever = n.heard.own, true
-		} else if when, ok := n.heard.when[m.ID]; ok {
-			t.Machine, t.Ever, t.Age = n.heard.by[m.ID].Machine, true, n.opt.Clock()-when
+			t.Machine, t.Ever = n.peerReports.own, true
+		} else if when, ok := n.peerReports.when[m.ID]; ok {
+			t.Machine, t.Ever, t.Age = n.peerReports.by[m.ID].Machine, true, n.opt.Clock()-when
 		}
-		n.heard.mu.Unlock()
+		n.peerReports.mu.Unlock()
 		t.Health, t.Reason = n.healthOf(m)
 		out = append(out, t)
 	}
@@ -113,52 +113,52 @@ func (n *Node) note(node uint64, r report) {
 	if slices.ContainsFunc(r.Members, func(m cluster.Member) bool { return s.IsAhead(m.ID) }) {
 		defer n.cluster.Changed()
 	}
-	n.heard.mu.Lock()
-	defer n.heard.mu.Unlock()
-	n.heard.by[node], n.heard.when[node] = r, n.opt.Clock()
-	delete(n.heard.silent, node)
-	for id := range n.heard.by {
+	n.peerReports.mu.Lock()
+	defer n.peerReports.mu.Unlock()
+	n.peerReports.by[node], n.peerReports.when[node] = r, n.opt.Clock()
+	delete(n.peerReports.silent, node)
+	for id := range n.peerReports.by {
 		if s.Node(id) == nil {
-			delete(n.heard.by, id)
-			delete(n.heard.when, id)
-			delete(n.heard.silent, id)
+			delete(n.peerReports.by, id)
+			delete(n.peerReports.when, id)
+			delete(n.peerReports.silent, id)
 		}
 	}
 }
 
 // noteSilent remembers that a node has not answered in time.
 func (n *Node) noteSilent(node uint64) {
-	n.heard.mu.Lock()
-	defer n.heard.mu.Unlock()
-	n.heard.silent[node] = true
+	n.peerReports.mu.Lock()
+	defer n.peerReports.mu.Unlock()
+	n.peerReports.silent[node] = true
 }
 
 func (n *Node) isSilent(node uint64) bool {
-	n.heard.mu.Lock()
-	defer n.heard.mu.Unlock()
-	return n.heard.silent[node]
+	n.peerReports.mu.Lock()
+	defer n.peerReports.mu.Unlock()
+	return n.peerReports.silent[node]
 }
 
 // recent is what a node has told within heardKeep.
 func (n *Node) recent(node uint64) (r report, ok bool) {
-	n.heard.mu.Lock()
-	defer n.heard.mu.Unlock()
-	when, ok := n.heard.when[node]
+	n.peerReports.mu.Lock()
+	defer n.peerReports.mu.Unlock()
+	when, ok := n.peerReports.when[node]
 	if !ok || n.opt.Clock()-when > heardKeep {
 		return report{}, false
 	}
-	return n.heard.by[node], true
+	return n.peerReports.by[node], true
 }
 
-// burden is how little a node should be given of further work: 0 to 8 of one that is Healthy, the larger
+// loadScore is how little a node should be given of further work: 0 to 8 of one that is Healthy, the larger
 // the busier; 16 more of one that is Degraded, 32 more of one that is Unfit. In eighths, so that
 // noise decides nothing. What is not known of a node counts as good.
-func (n *Node) burden(node uint64) int {
+func (n *Node) loadScore(node uint64) int {
 	var m Machine
 	if node == n.id {
-		n.heard.mu.Lock()
-		m = n.heard.own
-		n.heard.mu.Unlock()
+		n.peerReports.mu.Lock()
+		m = n.peerReports.own
+		n.peerReports.mu.Unlock()
 		m.Health, _ = n.ownHealth()
 	} else {
 		r, _ := n.recent(node)
@@ -169,9 +169,9 @@ func (n *Node) burden(node uint64) int {
 
 // ownHealth judges this node: by itself, and by what Tell was told of the machine.
 func (n *Node) ownHealth() (Health, string) {
-	n.heard.mu.Lock()
-	machine := n.heard.own
-	n.heard.mu.Unlock()
+	n.peerReports.mu.Lock()
+	machine := n.peerReports.own
+	n.peerReports.mu.Unlock()
 	j := judgement{health: Healthy}
 	if n.dismissed.Load() {
 		j.add(Unfit, "it was removed from the cluster")
@@ -181,7 +181,7 @@ func (n *Node) ownHealth() (Health, string) {
 	if n.speed.isSlow() {
 		j.add(Unfit, "the disk of its log is slow")
 	}
-	if lack := n.lackText(); lack != "" {
+	if lack := n.lowSpaceText(); lack != "" {
 		j.add(Unfit, lack)
 	}
 	if n.IsWitness() {
@@ -208,7 +208,7 @@ func (n *Node) ownHealth() (Health, string) {
 		}
 		j.add(Degraded, fmt.Sprintf("its replica of volume %s has failed", n.volumeName(id)))
 	}
-	for _, g := range n.snapshotGroups() {
+	for _, g := range n.groupList() {
 		if r := g.Resyncs(); r != nil && g.Volume != nil {
 			j.add(Degraded, fmt.Sprintf("its replica of volume %s is being brought up to date", g.Name))
 		}
@@ -218,7 +218,7 @@ func (n *Node) ownHealth() (Health, string) {
 }
 
 func (n *Node) hasForgotten() bool {
-	return look(&n.lives, func(l *lives) bool { return len(l.Lost) > 0 })
+	return look(&n.lives, func(l *incarnationFile) bool { return len(l.Lost) > 0 })
 }
 
 // judgeReach adds whether this node has long been out of touch with most of the others.
@@ -268,10 +268,10 @@ func (n *Node) healthOf(m *cluster.Member) (Health, string) {
 		away := n.sessions.age(m.ID, now).Round(time.Second)
 		return Unfit, fmt.Sprintf("not connected for %s", away)
 	}
-	n.heard.mu.Lock()
-	when, ever := n.heard.when[m.ID]
-	r := n.heard.by[m.ID]
-	n.heard.mu.Unlock()
+	n.peerReports.mu.Lock()
+	when, ever := n.peerReports.when[m.ID]
+	r := n.peerReports.by[m.ID]
+	n.peerReports.mu.Unlock()
 	switch age := now - when; {
 	case !ever:
 		return "", ""

@@ -22,7 +22,7 @@ type replica struct {
 }
 
 // openReplica has this node take part in a group.
-func (n *Node) openReplica(id uint64, name string, sm group.Machine) (*replica, error) {
+func (n *Node) openReplica(id uint64, name string, sm group.StateMachine) (*replica, error) {
 	r := &replica{}
 	g, err := group.Open(group.Config{ID: id, Name: name, Self: n.id, Options: n.groupOptions(), Net: n.net, Log: n.wal, Machine: sm, Host: &host{n, r, id}})
 	r.Group = g
@@ -51,14 +51,14 @@ var _ group.Host = (*host)(nil)
 func (h *host) LogFailed(err error)           { h.n.logFailed(err) }
 func (h *host) ReleaseBallast()               { h.n.releaseBallast() }
 func (h *host) Failed()                       { h.n.replicaFailed(h.replica) }
-func (h *host) Room() group.Room              { return h.n.room() }
+func (h *host) Room() group.FreeSpace         { return h.n.room() }
 func (h *host) SlowLog() bool                 { return h.n.slowLog() }
 func (h *host) InTouch() []uint16             { return h.n.inTouch() }
-func (h *host) KnowExact() bool               { return h.n.allKnow(volume.ID(h.id), volume.ExactOp) }
+func (h *host) KnowExact() bool               { return h.n.allSupport(volume.ID(h.id), volume.ExactOp) }
 func (h *host) KnowGrants() bool              { return h.n.allKnowGrants(volume.ID(h.id)) }
 func (h *host) NameOf(node uint64) string     { return h.n.nameOf(node) }
 func (h *host) IsWitness(node uint64) bool    { return h.n.isWitness(node) }
-func (h *host) Burden(node uint64) int        { return h.n.burden(node) }
+func (h *host) Burden(node uint64) int        { return h.n.loadScore(node) }
 func (h *host) Loss() uint64                  { return h.n.lossOf(h.id) }
 func (h *host) Deposits() bool                { return h.n.deposits(volume.ID(h.id)) }
 func (h *host) KeepReceipts() error           { return h.n.keepReceipts() }
@@ -77,5 +77,5 @@ func (h *host) AwaitContact(ctx context.Context, writers []uint16) error {
 }
 
 func (h *host) Mend(ctx context.Context, bad *volume.BadBlock) error {
-	return h.n.mend(ctx, h.replica, bad)
+	return h.n.repairBlock(ctx, h.replica, bad)
 }

@@ -85,7 +85,7 @@ func (n *Node) unfitFor(volumeName string) string {
 	if health != Unfit || v == nil {
 		return ""
 	}
-	for _, id := range state.Keepers(v.Replicas) {
+	for _, id := range state.DataNodes(v.Replicas) {
 		if m := state.Node(id); m != nil && id != n.id {
 			if other, _ := n.healthOf(m); other != Unfit {
 				return why
@@ -112,7 +112,7 @@ func (n *Node) watchCutOff(ctx context.Context, volumeName string, cancel contex
 		state := n.cluster.State()
 		if v := state.Volume(volumeName); v != nil {
 			var s Service
-			if n.judge(&s, v); s.CutOff {
+			if n.checkService(&s, v); s.CutOff {
 				cancel(fmt.Errorf("%w: %s", ErrCutOff, s.Reason))
 				return
 			}

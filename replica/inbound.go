@@ -52,7 +52,7 @@ func (n *Node) PeerUp(node uint64) {
 		if !n.introduce(ctx, node) {
 			return false
 		}
-		for _, g := range n.snapshotGroups() {
+		for _, g := range n.groupList() {
 			g.Announce(node)
 		}
 		return true
@@ -64,7 +64,7 @@ func (n *Node) PeerUp(node uint64) {
 func (n *Node) PeerDown(node uint64, refused bool) {
 	n.intro.end(node)
 	n.log.Warn("connection lost", "event", "peer-down", "peer", n.nameOf(node), "refused", refused)
-	for _, g := range n.snapshotGroups() {
+	for _, g := range n.groupList() {
 		g.PeerLost(node, refused)
 	}
 	if refused && n.IsWitness() {

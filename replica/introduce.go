@@ -18,8 +18,8 @@ import (
 //	recall | kind 1 |                        ->  | number 8 | id 8 |   the life by which the caller is known; 0: by none
 //	life   | kind 1 | number 8 | id 8 |      ->  empty, once that is durable
 
-// introductions holds back what goes to nodes that this one has not introduced itself to since they were connected.
-type introductions struct {
+// incarnationHandshake holds back what goes to nodes that this one has not introduced itself to since they were connected.
+type incarnationHandshake struct {
 	Network
 
 	mu      sync.RWMutex
@@ -35,12 +35,12 @@ const maxHeld = 256
 // introduceAgain is the pause after a try that failed.
 const introduceAgain = 100 * time.Millisecond
 
-func newIntroductions(net Network) *introductions {
-	return &introductions{Network: net, known: map[uint64]context.CancelFunc{}, held: map[uint64][]transport.Message{}}
+func newIntroductions(net Network) *incarnationHandshake {
+	return &incarnationHandshake{Network: net, known: map[uint64]context.CancelFunc{}, held: map[uint64][]transport.Message{}}
 }
 
 // Send is Network's, for nodes that know this one's life. What others are to hear waits, but for entries, of which there may be many.
-func (i *introductions) Send(to uint64, ms []transport.Message) (dropped bool) {
+func (i *incarnationHandshake) Send(to uint64, ms []transport.Message) (dropped bool) {
 	i.mu.RLock()
 	pending, connected := i.known[to]
 	i.mu.RUnlock()
@@ -70,7 +70,7 @@ func (i *introductions) Send(to uint64, ms []transport.Message) (dropped bool) {
 
 // begin runs introduce for a node that was connected, with a context that ends with the connection. What was held back leaves when it
 // returns true.
-func (i *introductions) begin(node uint64, introduce func(context.Context) bool) {
+func (i *incarnationHandshake) begin(node uint64, introduce func(context.Context) bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if i.closed {
@@ -98,14 +98,14 @@ func (i *introductions) begin(node uint64, introduce func(context.Context) bool)
 }
 
 // end is told that the connection is gone.
-func (i *introductions) end(node uint64) {
+func (i *incarnationHandshake) end(node uint64) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.forget(node)
 	delete(i.held, node)
 }
 
-func (i *introductions) forget(node uint64) {
+func (i *incarnationHandshake) forget(node uint64) {
 	if cancel := i.known[node]; cancel != nil {
 		cancel()
 	}
@@ -113,7 +113,7 @@ func (i *introductions) forget(node uint64) {
 }
 
 // stop ends all introductions.
-func (i *introductions) stop() {
+func (i *incarnationHandshake) stop() {
 	i.mu.Lock()
 	i.closed = true
 	for node := range i.known {
@@ -148,24 +148,24 @@ func (n *Node) exchangeLives(ctx context.Context, node uint64) error {
 	if err != nil {
 		return err
 	}
-	if !look(&n.lives, func(l *lives) bool { return l.had(met) }) {
-		if err := n.setBack(node, met); err != nil {
+	if !look(&n.lives, func(l *incarnationFile) bool { return l.had(met) }) {
+		if err := n.onRestoreDetected(node, met); err != nil {
 			return err
 		}
 	}
-	_, err = n.net.Call(ctx, node, look(&n.lives, (*lives).now).append([]byte{callLife}))
+	_, err = n.net.Call(ctx, node, look(&n.lives, (*incarnationFile).now).append([]byte{callLife}))
 	return err
 }
 
-func (l life) append(b []byte) []byte {
+func (l incarnation) append(b []byte) []byte {
 	return binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(b, l.Number), l.ID)
 }
 
-func decodeLife(b []byte) (life, error) {
+func decodeLife(b []byte) (incarnation, error) {
 	if len(b) != 16 {
-		return life{}, errors.New("a node's life has the wrong length")
+		return incarnation{}, errors.New("a node's life has the wrong length")
 	}
-	return life{Number: binary.LittleEndian.Uint64(b), ID: binary.LittleEndian.Uint64(b[8:])}, nil
+	return incarnation{Number: binary.LittleEndian.Uint64(b), ID: binary.LittleEndian.Uint64(b[8:])}, nil
 }
 
 // answerLife notes the life that another node is in.

@@ -124,9 +124,9 @@ func checkAdvertise(addr string) error {
 	return nil
 }
 
-// Welcomed returns when this node knows the cluster and has a vote in it, some seconds after Join.
+// AwaitVoter returns when this node knows the cluster and has a vote in it, some seconds after Join.
 // Until then the cluster cannot yet lose another node on its account.
-func (n *Node) Welcomed(ctx context.Context) error {
+func (n *Node) AwaitVoter(ctx context.Context) error {
 	for {
 		if g := n.group(cluster.Group); g != nil {
 			if st, _ := g.Status(); st.Votes(n.id) {

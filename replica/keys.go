@@ -60,8 +60,8 @@ func (n *Node) lookAfterKeys() {
 // changed nothing after an error.
 func (n *Node) keepKeys() error {
 	select {
-	case n.keeping <- struct{}{}:
-		defer func() { <-n.keeping }()
+	case n.identityLock <- struct{}{}:
+		defer func() { <-n.identityLock }()
 	case <-n.closing:
 		return nil
 	}
@@ -125,12 +125,12 @@ func (n *Node) keysKnown(own *identity, s *cluster.State) map[uint64]string {
 	peers := n.peers()
 	for id := range peers {
 		key := keys[id]
-		n.heard.mu.Lock()
-		key = cmp.Or(key, n.heard.by[id].Keys[id])
-		for _, r := range n.heard.by {
+		n.peerReports.mu.Lock()
+		key = cmp.Or(key, n.peerReports.by[id].Keys[id])
+		for _, r := range n.peerReports.by {
 			key = cmp.Or(key, r.Keys[id])
 		}
-		n.heard.mu.Unlock()
+		n.peerReports.mu.Unlock()
 		if key != "" {
 			keys[id] = key
 		}

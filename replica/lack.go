@@ -20,8 +20,8 @@ const (
 	lackGrace = 5 * time.Second // how long nobody must have been: a node that has just started does not know it yet
 )
 
-// lack is what the cluster's primary knows of a volume that lacks a replica.
-type lack struct {
+// missingReplica is what the cluster's primary knows of a volume that lacks a replica.
+type missingReplica struct {
 	looked time.Duration // by the node's clock
 	since  time.Duration // nobody was at it from then on
 	told   string        // what the journal was told last
@@ -30,16 +30,16 @@ type lack struct {
 // fillLacks looks after the volumes that lack a replica. The cluster's primary does it. For maintain only.
 func (n *Node) fillLacks(ctx context.Context, s cluster.State) {
 	now := n.opt.Clock()
-	lacking := map[volume.ID]*lack{}
+	lacking := map[volume.ID]*missingReplica{}
 	var due []*cluster.Volume
 	for i := range s.Volumes {
 		v := &s.Volumes[i]
-		if !v.Lacks() || len(v.Leaving) > 0 {
+		if !v.UnderReplicated() || len(v.Leaving) > 0 {
 			continue
 		}
 		l := n.lacks[v.ID]
 		if l == nil {
-			l = &lack{looked: now - lackEvery, since: now}
+			l = &missingReplica{looked: now - lackEvery, since: now}
 		}
 		lacking[v.ID] = l
 		if now-l.looked >= lackEvery {
@@ -116,7 +116,7 @@ func (n *Node) atLack(s cluster.State, v *cluster.Volume, fresh map[uint64]repor
 // fit are the nodes that are fit for one more replica of v and have room, the best first.
 func (n *Node) fit(s cluster.State, v *cluster.Volume) []uint64 {
 	need := n.usedBytes(v.ID)
-	return slices.DeleteFunc(n.takers(s, v, 0), func(id uint64) bool {
+	return slices.DeleteFunc(n.placementCandidates(s, v, 0), func(id uint64) bool {
 		room, known := n.roomOn(id)
 		health, _ := n.healthOf(s.Node(id))
 		return health == Unfit || known && room <= need && !s.IsWitness(id)
@@ -125,7 +125,7 @@ func (n *Node) fit(s cluster.State, v *cluster.Volume) []uint64 {
 
 // tellLack has the journal say that a volume lacks a replica, once for each next step. With ReplaceAfter 0
 // nothing happens by itself while a node that may be at it is away: the line (replica-missing) has the command.
-func (n *Node) tellLack(v *cluster.Volume, l *lack, next string) {
+func (n *Node) tellLack(v *cluster.Volume, l *missingReplica, next string) {
 	if l.told == next {
 		return
 	}

@@ -8,26 +8,26 @@ import (
 	"trinas/replica/volume"
 )
 
-// line keeps changes that wait for a primary in order with those that come after them. A client may have given up what waits
+// orderQueue keeps changes that wait for a primary in order with those that come after them. A client may have given up what waits
 // here: it has asked again, over another connection or under another name, was answered, and went on. Carried out after what
 // came then, the old one would undo it. So a change does not start while an older one of the same bytes or the same name waits.
-type line struct {
+type orderQueue struct {
 	arrivals atomic.Uint64 // of changes, waiting or not
 	length   atomic.Int64  // how many wait: without any nobody looks further
 
 	mu     sync.Mutex
-	places map[spot][]*place
+	places map[orderKey][]*queuedOp
 }
 
-// spot is what the order of changes matters for: a file's content and attributes, or a name in a directory.
-type spot struct {
+// orderKey is what the order of changes matters for: a file's content and attributes, or a name in a directory.
+type orderKey struct {
 	vol  volume.ID
 	file volume.FileID
 	name string // "": the file itself
 }
 
-// place is a change that waits.
-type place struct {
+// queuedOp is a change that waits.
+type queuedOp struct {
 	arrival uint64
 	op      *volume.Op
 	left    chan struct{} // closed when it does not wait any more, whatever became of it
@@ -35,22 +35,22 @@ type place struct {
 
 // spots gives what op changes, or depends on. What it does to images' owners, or as a part of a verification, has an
 // order of its own.
-func spots(vol volume.ID, op *volume.Op) []spot {
+func spots(vol volume.ID, op *volume.Op) []orderKey {
 	switch op.Kind {
 	case volume.Write, volume.Deallocate, volume.SetAttr:
-		return []spot{{vol, op.File, ""}}
+		return []orderKey{{vol, op.File, ""}}
 	case volume.Create, volume.MkDir, volume.Symlink, volume.MkNod, volume.Remove, volume.RmDir:
-		return []spot{{vol, op.File, op.Name}}
+		return []orderKey{{vol, op.File, op.Name}}
 	case volume.Link:
-		return []spot{{vol, op.File2, op.Name2}}
+		return []orderKey{{vol, op.File2, op.Name2}}
 	case volume.Rename:
-		return []spot{{vol, op.File, op.Name}, {vol, op.File2, op.Name2}}
+		return []orderKey{{vol, op.File, op.Name}, {vol, op.File2, op.Name2}}
 	case volume.Clone:
-		return []spot{{vol, op.File, ""}, {vol, op.File2, op.Name2}}
-	case volume.Snapshot, volume.Rollback, volume.Unsnapshot:
-		s := make([]spot, len(op.Files))
+		return []orderKey{{vol, op.File, ""}, {vol, op.File2, op.Name2}}
+	case volume.Snapshot, volume.Rollback, volume.DeleteSnapshot:
+		s := make([]orderKey, len(op.Files))
 		for i, f := range op.Files {
-			s[i] = spot{vol, f.File, ""}
+			s[i] = orderKey{vol, f.File, ""}
 		}
 		return s
 	}
@@ -58,12 +58,12 @@ func spots(vol volume.ID, op *volume.Op) []spot {
 }
 
 // enter has a change wait that came as the arrival-th.
-func (l *line) enter(vol volume.ID, op *volume.Op, arrival uint64) *place {
-	p := &place{arrival: arrival, op: op, left: make(chan struct{})}
+func (l *orderQueue) enter(vol volume.ID, op *volume.Op, arrival uint64) *queuedOp {
+	p := &queuedOp{arrival: arrival, op: op, left: make(chan struct{})}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.places == nil {
-		l.places = map[spot][]*place{}
+		l.places = map[orderKey][]*queuedOp{}
 	}
 	for _, at := range spots(vol, op) {
 		l.places[at] = append(l.places[at], p)
@@ -73,11 +73,11 @@ func (l *line) enter(vol volume.ID, op *volume.Op, arrival uint64) *place {
 }
 
 // leave ends what enter began.
-func (l *line) leave(vol volume.ID, p *place) {
+func (l *orderQueue) leave(vol volume.ID, p *queuedOp) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, at := range spots(vol, p.op) {
-		l.places[at] = slices.DeleteFunc(l.places[at], func(o *place) bool { return o == p })
+		l.places[at] = slices.DeleteFunc(l.places[at], func(o *queuedOp) bool { return o == p })
 		if len(l.places[at]) == 0 {
 			delete(l.places, at)
 		}
@@ -87,7 +87,7 @@ func (l *line) leave(vol volume.ID, p *place) {
 }
 
 // older gives a change that op, which came as the arrival-th, has to wait for, or nil.
-func (l *line) older(vol volume.ID, op *volume.Op, arrival uint64) *place {
+func (l *orderQueue) older(vol volume.ID, op *volume.Op, arrival uint64) *queuedOp {
 	if l.length.Load() == 0 {
 		return nil
 	}

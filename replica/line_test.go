@@ -43,7 +43,7 @@ func TestLine(t *testing.T) {
 		{"a query", write(5, 0, 100), &volume.Op{Kind: volume.Read, File: 5, Count: 100}, false},
 	} {
 		for _, ops := range [][2]*volume.Op{{tc.a, tc.b}, {tc.b, tc.a}} {
-			var l line
+			var l orderQueue
 			first := l.enter(vol, ops[0], 7)
 			if got := l.older(vol, ops[1], 8) == first; got != tc.want {
 				t.Errorf("%s: waits is %t", tc.what, got)

@@ -22,8 +22,8 @@ type LinkStatus = link.Status
 // links is what the node knows of its network links. Groups use it to place their primaries (group/links.go, group/split.go).
 type links struct {
 	monitor *link.Monitor
-	opened  time.Duration // by the node's clock
-	pace    group.Pace    // of resyncs over fallback links
+	opened  time.Duration     // by the node's clock
+	pace    group.RateLimiter // of resyncs over fallback links
 
 	peers      atomic.Pointer[[]uint64]
 	faults     atomic.Pointer[[]group.LinkFault] // as of the last tick

@@ -18,9 +18,9 @@ import (
 )
 
 // openLives is a start of a node on a disk.
-func openLives(t *testing.T, fsys disk.FS) *livesKeeper {
+func openLives(t *testing.T, fsys disk.FS) *incarnationStore {
 	t.Helper()
-	k := &livesKeeper{}
+	k := &incarnationStore{}
 	if err := k.open(fsys); err != nil {
 		t.Fatal(err)
 	}
@@ -30,16 +30,16 @@ func openLives(t *testing.T, fsys disk.FS) *livesKeeper {
 // Goal: a directory knows its own lives, those before it was backed up, and after a loss whatever was lost; it does not know one that began
 // after the backup it comes from, however often it was started since.
 func TestLives(t *testing.T) {
-	var l lives
+	var l incarnationFile
 	l.First = 1
 	for range 3 {
 		l.begin()
 	}
 	old := l.clone()
-	first, last := life{1, l.IDs[0]}, l.now()
+	first, last := incarnation{1, l.IDs[0]}, l.now()
 	l.begin()
 	later := l.now()
-	for _, met := range []life{{}, first, last, later} {
+	for _, met := range []incarnation{{}, first, last, later} {
 		if !l.had(met) {
 			t.Errorf("life %d is not known", met.Number)
 		}
@@ -50,7 +50,7 @@ func TestLives(t *testing.T) {
 			t.Fatalf("restored, at life %d: the lost one known %t, the one before the backup %t", old.now().Number, old.had(later), old.had(last))
 		}
 	}
-	far := life{old.now().Number + 5, 7}
+	far := incarnation{old.now().Number + 5, 7}
 	old.lose(far, 9)
 	if !old.had(far) || old.now().Number != far.Number+1 || old.lossOf(cluster.Group) != 9 || old.lossOf(77) != 9 {
 		t.Errorf("after the loss: %+v", old)
@@ -61,11 +61,11 @@ func TestLives(t *testing.T) {
 	}
 	for _, gap := range []uint64{2, maxLives + 2, 1 << 60} {
 		next := old.clone()
-		next.lose(life{next.now().Number + gap, 5}, 1)
+		next.lose(incarnation{next.now().Number + gap, 5}, 1)
 		for range 2 * maxLives {
 			next.begin()
 		}
-		if len(next.IDs) > maxLives || !next.had(next.now()) || !next.had(first) || next.had(life{next.now().Number + 1, 5}) {
+		if len(next.IDs) > maxLives || !next.had(next.now()) || !next.had(first) || next.had(incarnation{next.now().Number + 1, 5}) {
 			t.Errorf("a gap of %d: %d lives are kept, from %d on", gap, len(next.IDs), next.First)
 		}
 	}
@@ -76,7 +76,7 @@ func TestLives(t *testing.T) {
 func TestLives_OnDisk(t *testing.T) {
 	mem := disk.NewMem(1)
 	k := openLives(t, mem.FS())
-	now := life{4, 44}
+	now := incarnation{4, 44}
 	if err := k.meet(2, now, map[uint64]string{2: "b:1"}); err != nil {
 		t.Fatal(err)
 	}
@@ -87,24 +87,24 @@ func TestLives_OnDisk(t *testing.T) {
 		return nil
 	})
 	for range 2 {
-		if err := k.meet(3, life{5, 55}, nil); !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), livesFile) {
+		if err := k.meet(3, incarnation{5, 55}, nil); !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), livesFile) {
 			t.Errorf("a full disk: %v", err)
 		}
 	}
 	mem.OnOp(nil)
 	mem.Crash()
 	again := openLives(t, mem.FS())
-	if again.lives.Met[2] != now || again.lives.Met[3] != (life{}) || again.lives.now().Number != 2 || !again.lives.had(k.lives.now()) {
-		t.Errorf("after a loss of power: %+v", again.lives)
+	if again.incarnationFile.Met[2] != now || again.incarnationFile.Met[3] != (incarnation{}) || again.incarnationFile.now().Number != 2 || !again.incarnationFile.had(k.incarnationFile.now()) {
+		t.Errorf("after a loss of power: %+v", again.incarnationFile)
 	}
 	for text, want := range map[string]string{"{": "", "": "", `{"format":9,"first":1,"ids":[1]}`: "format 9"} {
 		if err := disk.ReplaceFile(mem.FS(), livesFile, []byte(text)); err != nil {
 			t.Fatal(err)
 		}
-		k := &livesKeeper{}
+		k := &incarnationStore{}
 		err := k.open(mem.FS())
-		if want == "" && (err != nil || k.lives.now().Number != 1) || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
-			t.Errorf("%q: %v, %+v", text, err, k.lives)
+		if want == "" && (err != nil || k.incarnationFile.now().Number != 1) || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
+			t.Errorf("%q: %v, %+v", text, err, k.incarnationFile)
 		}
 	}
 }

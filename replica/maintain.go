@@ -33,12 +33,12 @@ func (n *Node) maintain() {
 		n.pingIdle(ctx)
 		n.noteTouched()
 		n.stepSurvival(ctx)
-		n.shapeVolumes(ctx)
+		n.reconcileVolumes(ctx)
 		n.stepRebuilds(ctx)
 		n.writeBack()
 		n.giveBack(ctx)
 		n.checkpoint(ctx, last)
-		n.shrinkLog(ctx, last)
+		n.compactLog(ctx, last)
 	}
 }
 
@@ -49,7 +49,7 @@ const writebackTime = 10 * time.Second
 // writeBack begins to write back volumes that were at rest. Little by little, since a disk that is given thousands of blocks at
 // once takes twice as long for each synced write of the log meanwhile.
 func (n *Node) writeBack() {
-	for _, g := range n.snapshotGroups() {
+	for _, g := range n.groupList() {
 		if g.Volume == nil || g.Volume.DirtyBytes() == 0 || !g.writesBack.CompareAndSwap(false, true) {
 			continue
 		}
@@ -63,7 +63,7 @@ func (n *Node) writeBack() {
 // checkpoint makes every group's checkpoint that is due by time. The cluster's own state is small
 // and seldom changes: it is written at once, so that Inspect finds the members of today.
 func (n *Node) checkpoint(ctx context.Context, last map[uint64]time.Time) {
-	for _, g := range n.snapshotGroups() {
+	for _, g := range n.groupList() {
 		if at, ok := last[g.ID]; !ok {
 			last[g.ID] = time.Now()
 		} else if g.ID == cluster.Group || time.Since(at) >= n.opt.CheckpointInterval || g.ReplayedMuch() {
@@ -87,11 +87,11 @@ func (n *Node) logUse() float64 {
 	return max(float64(n.wal.Bytes())/float64(n.opt.LogBytes), float64(n.wal.IndexBytes())/float64(n.opt.LogIndexBytes))
 }
 
-// shrinkLog keeps the log below its limits. Entries are kept beyond their checkpoint for replicas
+// compactLog keeps the log below its limits. Entries are kept beyond their checkpoint for replicas
 // that lag, until the log has half its limit; then the groups that hold the oldest segment drop
 // what their checkpoints cover, after a new checkpoint where that is too old. While a replica is
 // being brought up to date they wait until the log has its limit.
-func (n *Node) shrinkLog(ctx context.Context, last map[uint64]time.Time) {
+func (n *Node) compactLog(ctx context.Context, last map[uint64]time.Time) {
 	if n.logUse() <= 0.5 {
 		return
 	}
@@ -100,7 +100,7 @@ func (n *Node) shrinkLog(ctx context.Context, last map[uint64]time.Time) {
 		if g == nil {
 			continue // its replica is out of service: the log stays until it is mended or removed
 		}
-		if n.logUse() <= 1 && !n.freeSpace().logFull && g.Feeds() {
+		if n.logUse() <= 1 && !n.freeSpace().logFull && g.IsResyncSource() {
 			continue
 		}
 		if g.Compact() {
@@ -129,14 +129,14 @@ const giveBackEvery = 5 * time.Second
 // giveBack has each primary give that back.
 func (n *Node) giveBack(ctx context.Context) {
 	now := n.opt.Clock()
-	for _, g := range n.snapshotGroups() {
+	for _, g := range n.groupList() {
 		if g.Volume == nil || !g.Volume.Layered() || !g.Leads() || now-g.gaveBack < giveBackEvery || !g.givesBack.CompareAndSwap(false, true) {
 			continue
 		}
 		g.gaveBack = now
 		n.running.Go(func() {
 			defer g.givesBack.Store(false)
-			g.GiveBack(ctx)
+			g.CollectGarbage(ctx)
 		})
 	}
 }

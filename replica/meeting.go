@@ -17,8 +17,8 @@ import (
 // meetingMost bounds that: a host that does not answer is given up by then.
 const meetingMost = 5 * time.Second
 
-// meeting holds votes back.
-type meeting struct {
+// startupVoteHold holds votes back.
+type startupVoteHold struct {
 	Network
 
 	over atomic.Bool // changes with mu held
@@ -33,7 +33,7 @@ type heldVote struct {
 }
 
 // Send is Network's.
-func (t *meeting) Send(to uint64, ms []transport.Message) (dropped bool) {
+func (t *startupVoteHold) Send(to uint64, ms []transport.Message) (dropped bool) {
 	if t.over.Load() {
 		return t.Network.Send(to, ms)
 	}
@@ -58,7 +58,7 @@ func (t *meeting) Send(to uint64, ms []transport.Message) (dropped bool) {
 }
 
 // end lets votes go.
-func (t *meeting) end() {
+func (t *startupVoteHold) end() {
 	t.mu.Lock()
 	t.over.Store(true)
 	held := t.held
@@ -70,7 +70,7 @@ func (t *meeting) end() {
 }
 
 // awaitMeeting ends the meeting when each other node was reached, or was not to be.
-func (n *Node) awaitMeeting(t *meeting) {
+func (n *Node) awaitMeeting(t *startupVoteHold) {
 	look := time.NewTicker(10 * time.Millisecond)
 	defer look.Stop()
 	for began := n.opt.Clock(); n.opt.Clock()-began < meetingMost; {

@@ -151,14 +151,14 @@ func (n *Node) otherMembers() []cluster.Member {
 	if len(members) == 0 {
 		members = n.identity.Peers
 	}
-	n.heard.mu.Lock()
-	for _, r := range n.heard.by {
+	n.peerReports.mu.Lock()
+	for _, r := range n.peerReports.by {
 		for _, m := range r.Members {
 			if s.IsAhead(m.ID) {
 				members = append(slices.Clone(members), m)
 			}
 		}
 	}
-	n.heard.mu.Unlock()
+	n.peerReports.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(members), func(m cluster.Member) bool { return m.ID == n.id || m.Lost != 0 })
 }

@@ -24,9 +24,9 @@ const (
 	mendByMostTry = 4               // the try from which on the checksum is in doubt: a replica may lag a little
 )
 
-// mend returns when the block is what was written there. The error is bad when no replica has the right bytes in time,
+// repairBlock returns when the block is what was written there. The error is bad when no replica has the right bytes in time,
 // else it says why that is not known.
-func (n *Node) mend(until context.Context, g *replica, bad *volume.BadBlock) error {
+func (n *Node) repairBlock(until context.Context, g *replica, bad *volume.BadBlock) error {
 	ctx, cancel := context.WithTimeout(until, mendTimeout)
 	defer cancel()
 	log := g.Log.With("path", g.Volume.Path(bad.File), "offset", bad.Offset, "peer", n.nameOf(n.id))
@@ -67,7 +67,7 @@ func (n *Node) mendFrom(ctx context.Context, g *replica, file volume.FileID, off
 		if err != nil {
 			continue
 		}
-		left, err := g.Volume.Mend(file, off, extent)
+		left, err := g.Volume.RepairBlock(file, off, extent)
 		n.net.Free(extent)
 		if err != nil {
 			if !errors.Is(err, volume.ErrUnsettled) {

@@ -37,86 +37,86 @@ const LogDir = logDir
 // Node is this machine's part of the cluster: its log, its replicas, its connections. Open starts
 // it, HandOver lets others lead, Close stops it.
 type Node struct {
-	id       uint64
-	opt      Options
-	log      *slog.Logger
-	identity identity                 // as of the start, without its keys and certificates:
-	own      atomic.Pointer[identity] // with those of now (keepKeys)
-	keeping  chan struct{}            // held while node.json is changed, or a witness takes a state: not a mutex, since the disk may stand still
-	keysDue  chan struct{}            // keysLoop is to look (1 buffered)
-	net      Network
-	intro    *introductions // the same
-	wal      *wal.Log       // nil on a witness
-	witness  *group.Witness // on a witness only
-	cluster  *cluster.Machine
+	id           uint64
+	opt          Options
+	log          *slog.Logger
+	identity     identity                 // as of the start, without its keys and certificates:
+	own          atomic.Pointer[identity] // with those of now (keepKeys)
+	identityLock chan struct{}            // held while node.json is changed, or a witness takes a state: not a mutex, since the disk may stand still
+	keysDue      chan struct{}            // keysLoop is to look (1 buffered)
+	net          Network
+	intro        *incarnationHandshake // the same
+	wal          *wal.Log              // nil on a witness
+	witness      *group.Witness        // on a witness only
+	cluster      *cluster.Machine
 
-	mu       sync.RWMutex
-	groups   map[uint64]*replica
-	ordered  []*replica                  // the same, by id; nil: to be made when it is asked for
-	broken   map[volume.ID]*outOfService // volumes whose replica here could not be opened, or has failed
-	setbacks map[volume.ID]*outOfService // the same, and what has come back since
-	back     []uint64                    // groups whose member here takes part again, to be noted in lives
-	rebuilds map[volume.ID]*rebuild      // volumes whose replica here is being made anew
+	mu            sync.RWMutex
+	groups        map[uint64]*replica
+	ordered       []*replica                  // the same, by id; nil: to be made when it is asked for
+	broken        map[volume.ID]*outOfService // volumes whose replica here could not be opened, or has failed
+	reopenBackoff map[volume.ID]*outOfService // the same, and what has come back since
+	back          []uint64                    // groups whose member here takes part again, to be noted in lives
+	rebuilds      map[volume.ID]*rebuild      // volumes whose replica here is being made anew
 
-	sessions    sessions
-	addresses   addressBook
-	links       links
-	delays      delays
-	fenced      fencedNotes
-	contacts    contacts
-	activations activations
-	space       knownSpace
-	speed       slowLog
-	current     currency // with the cluster's state
-	outages     outages
-	lives       livesKeeper
-	twice       twices
-	touched     touched
-	split       splitNotes
-	survival    atomic.Pointer[survival] // while this node is about to go on without others
-	witnesses   atomic.Pointer[[]uint64] // among the other nodes
-	waiting     waiting
-	line        line
-	changes     *group.Changes
-	buffer      group.Buffer
-	heard       heard
-	counters    counters
-	requests    requestNumbers
+	sessions          sessions
+	addresses         addressBook
+	links             links
+	delays            delays
+	fenced            fencedNotes
+	contacts          contacts
+	activations       activations
+	space             knownSpace
+	speed             slowLog
+	current           catchUpState // with the cluster's state
+	outages           outages
+	lives             incarnationStore
+	twice             duplicateNodes
+	lastQuorumContact lastQuorumContact
+	split             splitNotes
+	survival          atomic.Pointer[survival] // while this node is about to go on without others
+	witnesses         atomic.Pointer[[]uint64] // among the other nodes
+	blockedRequests   blockedRequests
+	orderQueue        orderQueue
+	changes           *group.RecentWrites
+	buffer            group.Buffer
+	peerReports       peerReports
+	counters          counters
+	requests          requestNumbers
 
 	clusterLed atomic.Int64 // when the cluster's group was last seen to have a leader, by the node's clock
 
 	ownCertificate, authority certificateCache
 
-	away       map[uint64]time.Duration // since when nodes are out of touch; maintain's own
-	lacks      map[volume.ID]*lack      // volumes that lack a replica; maintain's own
-	overlooked overlooked
-	unreached  atomic.Bool // a node does not find this one: it should not lead
-	lacked     string      // lackText, as of the last look; maintain's own
-	ballast    atomic.Bool // it was created since there is room
-	measured   atomic.Pointer[freeSpace]
-	opened     *volume.Opened
-	forgot     chan struct{} // there is something in lives.Lost (1 buffered)
-	changed    chan struct{} // the cluster's state changed (1 buffered)
-	failed     chan *replica
-	reopening  chan func() // for followCluster to do
-	dismissal  sync.Once
-	judging    sync.Mutex  // whether this node is to heed that it is no member any more
-	dismissed  atomic.Bool // this node is no member any more
-	closing    chan struct{}
-	closeOnce  sync.Once
-	done       chan struct{} // the node stopped by itself
-	doneOnce   sync.Once
-	err        error
-	running    sync.WaitGroup
+	away        map[uint64]time.Duration      // since when nodes are out of touch; maintain's own
+	lacks       map[volume.ID]*missingReplica // volumes that lack a replica; maintain's own
+	oneWayLinks oneWayLinks
+	unreached   atomic.Bool // a node does not find this one: it should not lead
+	lacked      string      // lowSpaceText, as of the last look; maintain's own
+	ballast     atomic.Bool // it was created since there is room
+	measured    atomic.Pointer[freeSpace]
+	opened      *volume.OpenObjectLimit
+	forgot      chan struct{} // there is something in lives.Lost (1 buffered)
+	changed     chan struct{} // the cluster's state changed (1 buffered)
+	failed      chan *replica
+	reopening   chan func() // for followCluster to do
+	dismissal   sync.Once
+	judging     sync.Mutex  // whether this node is to heed that it is no member any more
+	dismissed   atomic.Bool // this node is no member any more
+	closing     chan struct{}
+	closeOnce   sync.Once
+	done        chan struct{} // the node stopped by itself
+	doneOnce    sync.Once
+	err         error
+	running     sync.WaitGroup
 }
 
 // Open starts the node of a data directory that init or join has made. It returns as soon as its
 // replicas are open; they serve when their groups have a primary. ErrNoIdentity when the data
-// directory is empty. After an error that disk.NoRoom knows, Open may be called again.
+// directory is empty. After an error that disk.IsNoSpace knows, Open may be called again.
 func Open(opt Options) (*Node, error) {
 	opt = opt.withDefaults()
 	n, err := openNode(opt)
-	if disk.NoRoom(err) && disk.DropBallast(opt.Disk.Sub(logDir)) {
+	if disk.IsNoSpace(err) && disk.DropBallast(opt.Disk.Sub(logDir)) {
 		return openNode(opt)
 	}
 	return n, err
@@ -141,31 +141,31 @@ func openNode(opt Options) (*Node, error) {
 	}
 	n := &Node{
 		id: id.Node, identity: id, opt: opt, log: opt.Log.With("node", id.Name),
-		groups:   map[uint64]*replica{},
-		broken:   map[volume.ID]*outOfService{},
-		setbacks: map[volume.ID]*outOfService{},
-		rebuilds: map[volume.ID]*rebuild{},
-		away:     map[uint64]time.Duration{},
-		space:    knownSpace{by: map[volume.ID]volume.Space{}},
-		changed:  make(chan struct{}, 1),
-		keysDue:  make(chan struct{}, 1),
-		forgot:   make(chan struct{}, 1),
-		failed:   make(chan *replica, cluster.MaxVolumes),
+		groups:        map[uint64]*replica{},
+		broken:        map[volume.ID]*outOfService{},
+		reopenBackoff: map[volume.ID]*outOfService{},
+		rebuilds:      map[volume.ID]*rebuild{},
+		away:          map[uint64]time.Duration{},
+		space:         knownSpace{by: map[volume.ID]volume.Space{}},
+		changed:       make(chan struct{}, 1),
+		keysDue:       make(chan struct{}, 1),
+		forgot:        make(chan struct{}, 1),
+		failed:        make(chan *replica, cluster.MaxVolumes),
 
-		reopening: make(chan func()),
-		closing:   make(chan struct{}),
-		done:      make(chan struct{}),
-		current:   currency{asking: make(chan struct{}, 1)},
-		heard:     heard{by: map[uint64]report{}, when: map[uint64]time.Duration{}, silent: map[uint64]bool{}},
-		speed:     slowLog{every: opt.Heartbeat},
-		keeping:   make(chan struct{}, 1),
-		changes:   group.NewChanges(opt.Clock()),
-		buffer:    group.NewBuffer(),
+		reopening:    make(chan func()),
+		closing:      make(chan struct{}),
+		done:         make(chan struct{}),
+		current:      catchUpState{asking: make(chan struct{}, 1)},
+		peerReports:  peerReports{by: map[uint64]report{}, when: map[uint64]time.Duration{}, silent: map[uint64]bool{}},
+		speed:        slowLog{every: opt.Heartbeat},
+		identityLock: make(chan struct{}, 1),
+		changes:      group.NewChanges(opt.Clock()),
+		buffer:       group.NewBuffer(),
 	}
 	n.own.Store(&id)
 	n.identity.CA, n.identity.Cert, n.identity.Key = "", "", ""
 	n.opt.Log = n.log
-	n.opt.Disk = disk.Patient(opt.Disk, n.closeIdle, n.closing)
+	n.opt.Disk = disk.RetryOnEMFILE(opt.Disk, n.closeIdle, n.closing)
 	n.opened = volume.NewOpened(int64(opt.OpenObjects))
 	open := n.open
 	if id.Witness {
@@ -237,7 +237,7 @@ func (n *Node) open() error {
 // stop undoes open, in reverse.
 func (n *Node) stop() {
 	n.closeOnce.Do(func() { close(n.closing) })
-	for _, g := range n.snapshotGroups() {
+	for _, g := range n.groupList() {
 		g.Resign() // the clock stands: nothing else would end what waits for a majority that is not there
 	}
 	n.running.Wait()
@@ -259,7 +259,7 @@ func (n *Node) stop() {
 			n.log.Debug("close the transport", "err", err)
 		}
 	}
-	if n.touched.at != nil {
+	if n.lastQuorumContact.at != nil {
 		n.saveTouched()
 	}
 	if n.wal != nil {
@@ -288,7 +288,7 @@ func (n *Node) HandOver(ctx context.Context) error {
 	var all sync.WaitGroup
 	var mu sync.Mutex
 	var joined error
-	for _, g := range n.snapshotGroups() {
+	for _, g := range n.groupList() {
 		all.Go(func() {
 			if err := g.HandOver(ctx, 0); err != nil {
 				mu.Lock()
@@ -397,9 +397,9 @@ func (n *Node) forgetGroup(id uint64) {
 	n.ordered = nil
 }
 
-// snapshotGroups are the groups as they are now, by id. They are looked at many times a second: the slice is
+// groupList are the groups as they are now, by id. They are looked at many times a second: the slice is
 // everybody's, and nobody changes it.
-func (n *Node) snapshotGroups() []*replica {
+func (n *Node) groupList() []*replica {
 	n.mu.RLock()
 	now := n.ordered
 	n.mu.RUnlock()
@@ -432,7 +432,7 @@ func (n *Node) route(ctx context.Context, vol volume.ID) (*replica, []uint64, er
 		s := n.cluster.State()
 		i := slices.IndexFunc(s.Volumes, func(v cluster.Volume) bool { return v.ID == vol })
 		if i >= 0 {
-			return nil, without(s.Keepers(s.Volumes[i].Replicas), n.id), nil
+			return nil, without(s.DataNodes(s.Volumes[i].Replicas), n.id), nil
 		}
 		if asked {
 			return nil, nil, ErrNoVolume
@@ -476,7 +476,7 @@ func (n *Node) tickLoop() {
 		n.sessions.touch(n.net.Connected, now)
 		n.findLinkFaults()
 		n.noteClusterPrimary(now)
-		for _, g := range n.snapshotGroups() {
+		for _, g := range n.groupList() {
 			g.Tick(now, ticks)
 		}
 	}
@@ -485,7 +485,7 @@ func (n *Node) tickLoop() {
 // closeIdle has all replicas close what nobody uses: there is no descriptor left.
 func (n *Node) closeIdle() {
 	n.log.Warn("no file descriptor is left: files of volumes that nobody uses are closed, and what needs one waits", "event", "no-descriptor")
-	for _, g := range n.snapshotGroups() {
+	for _, g := range n.groupList() {
 		if g.Volume != nil {
 			g.Volume.CloseIdle()
 		}

@@ -20,23 +20,23 @@ import (
 // cluster's log that the change is done (cluster.Volume.Leaving). Every step can be repeated by another
 // primary.
 
-// shapeVolumes takes the next step for every volume whose primary this node is, and says in the cluster's
+// reconcileVolumes takes the next step for every volume whose primary this node is, and says in the cluster's
 // log which are done. The cluster's primary also gives the replicas of nodes that are lost or leave to others.
-func (n *Node) shapeVolumes(ctx context.Context) {
+func (n *Node) reconcileVolumes(ctx context.Context) {
 	s := n.cluster.State()
-	var due []departure
-	for _, g := range n.snapshotGroups() {
+	var due []pendingMove
+	for _, g := range n.groupList() {
 		info := s.VolumeByID(volume.ID(g.ID))
 		if g.Volume == nil || info == nil || g.Leader() != n.id {
 			continue
 		}
-		waits, settled := g.Reshape(info.Replicas)
+		waits, settled := g.Reconfigure(info.Replicas)
 		switch away, gone := n.gone(s, waits); {
 		case len(info.Leaving) == 0:
 		case settled:
-			n.settleVolume(ctx, info)
+			n.finishMove(ctx, info)
 		case waits != 0 && (gone || n.failedOn(waits, info.ID)): // it would wait for ever
-			due = append(due, departure{info, waits, away})
+			due = append(due, pendingMove{info, waits, away})
 		}
 	}
 	if g := n.group(cluster.Group); g != nil && g.Leader() == n.id {
@@ -73,8 +73,8 @@ func (n *Node) noteAway() {
 	}
 }
 
-// departure is a replica that another node is to get.
-type departure struct {
+// pendingMove is a replica that another node is to get.
+type pendingMove struct {
 	volume *cluster.Volume
 	from   uint64
 	away   time.Duration // how long that node has been out of touch; 0: it leaves the cluster
@@ -82,10 +82,10 @@ type departure struct {
 
 // departures are the replicas of nodes that leave the cluster, or have been out of touch for Options.ReplaceAfter: one of a
 // volume at a time.
-func (n *Node) departures(s cluster.State) (out []departure) {
+func (n *Node) departures(s cluster.State) (out []pendingMove) {
 	for i := range s.Volumes {
 		v := &s.Volumes[i]
-		if len(v.Leaving) > 0 || v.Short() {
+		if len(v.Leaving) > 0 || v.IsRebuilding() {
 			continue
 		}
 		for _, id := range v.Replicas {
@@ -93,7 +93,7 @@ func (n *Node) departures(s cluster.State) (out []departure) {
 				break // its volumes are settled by whoever has them (survive.go); what only lost nodes have cannot move
 			}
 			if away, gone := n.gone(s, id); gone {
-				out = append(out, departure{v, id, away})
+				out = append(out, pendingMove{v, id, away})
 				break
 			}
 		}
@@ -114,25 +114,25 @@ func (n *Node) gone(s cluster.State, id uint64) (away time.Duration, gone bool) 
 	return away, n.opt.ReplaceAfter > 0 && away >= n.opt.ReplaceAfter
 }
 
-// settleVolume says that those who leave a volume have left.
-func (n *Node) settleVolume(ctx context.Context, v *cluster.Volume) {
+// finishMove says that those who leave a volume have left.
+func (n *Node) finishMove(ctx context.Context, v *cluster.Volume) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	_, errno, err := n.command(ctx, cluster.Command{Do: cluster.SettleVolume, Volume: &cluster.Volume{ID: v.ID, Replicas: v.Replicas}})
-	if err == nil && errno == volume.OK && !v.Short() { // else it is to come again (rebuild.go)
+	if err == nil && errno == volume.OK && !v.IsRebuilding() { // else it is to come again (rebuild.go)
 		n.log.Info("volume has moved", "event", "volume-moved", "volume", v.Name,
 			"from", strings.Join(n.names(ids16(v.Leaving)), ","), "to", strings.Join(n.names(ids16(v.Replicas)), ","))
 	}
 }
 
 // relocate gives replicas to other nodes, as far as there are any.
-func (n *Node) relocate(ctx context.Context, s cluster.State, due []departure) {
+func (n *Node) relocate(ctx context.Context, s cluster.State, due []pendingMove) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	reports := n.reports(ctx)
 	for _, d := range due {
 		to := n.choose(s, d.volume, d.from, reports)
-		if to == 0 || len(d.volume.Leaving) > 0 && len(n.older(reports())) > 0 {
+		if to == 0 || len(d.volume.Leaving) > 0 && len(n.withoutRedirects(reports())) > 0 {
 			continue // tried again; who asked for it was told what is in the way, and a node may have gone since
 		}
 		_, errno, err := n.command(ctx, placeCommand(d.volume, d.from, to))
@@ -186,7 +186,7 @@ func (n *Node) reports(ctx context.Context) func() map[uint64]report {
 
 // choose gives the best node for a replica of v that leaves another one; 0 when there is none.
 func (n *Node) choose(s cluster.State, v *cluster.Volume, from uint64, reports func() map[uint64]report) uint64 {
-	for _, id := range n.takers(s, v, from) {
+	for _, id := range n.placementCandidates(s, v, from) {
 		if n.cleared(id, v.ID, reports()) {
 			return id
 		}
@@ -205,8 +205,8 @@ func (n *Node) cleared(id uint64, v volume.ID, reports map[uint64]report) bool {
 	return answered && !failed
 }
 
-// older are the connected nodes that may not know cluster.RedirectVolume, and would stop at it.
-func (n *Node) older(reports map[uint64]report) (ids []uint64) {
+// withoutRedirects are the connected nodes that may not know cluster.RedirectVolume, and would stop at it.
+func (n *Node) withoutRedirects(reports map[uint64]report) (ids []uint64) {
 	for id := range n.peers() {
 		if n.net.Connected(id) && !reports[id].Redirects {
 			ids = append(ids, id)
@@ -215,9 +215,9 @@ func (n *Node) older(reports map[uint64]report) (ids []uint64) {
 	return ids
 }
 
-// takers are the nodes that could take the replica of v that from has (0: one more), the best first, and the witness last. One that is to leave it may
+// placementCandidates are the nodes that could take the replica of v that from has (0: one more), the best first, and the witness last. One that is to leave it may
 // keep its own.
-func (n *Node) takers(s cluster.State, v *cluster.Volume, from uint64) []uint64 {
+func (n *Node) placementCandidates(s cluster.State, v *cluster.Volume, from uint64) []uint64 {
 	ids := n.rank(s, n.usedBytes(v.ID))
 	if w := s.Witness(); w != nil && s.TakesWitness(without(v.Replicas, from)) {
 		ids = append(ids, w.ID)
@@ -253,14 +253,14 @@ func (n *Node) MoveVolume(ctx context.Context, name, from, to string) error {
 		return fmt.Errorf("no node is named %q (see trinas node list)", from)
 	case !slices.Contains(v.Replicas, source.ID):
 		return fmt.Errorf("node %q has no replica of volume %q (see trinas status)", from, name)
-	case v.Short():
+	case v.IsRebuilding():
 		return fmt.Errorf("volume %q lacks a replica, which is being rebuilt: wait until trinas status shows it UpToDate", name)
 	case len(v.Leaving) > 0 && n.isUpToDate(v.ID, from, reports()):
 		return fmt.Errorf("volume %q is moving already, away from %s: wait until trinas status shows it UpToDate, or move the replica that is still to come",
 			name, strings.Join(n.names(ids16(v.Leaving)), ", "))
-	case len(v.Leaving) > 0 && len(n.older(reports())) > 0:
+	case len(v.Leaving) > 0 && len(n.withoutRedirects(reports())) > 0:
 		return fmt.Errorf("volume %q is moving already, away from %s, and can go elsewhere only once all nodes tell that they know how: upgrade %s",
-			name, strings.Join(n.names(ids16(v.Leaving)), ", "), strings.Join(n.names(ids16(n.older(reports()))), ", "))
+			name, strings.Join(n.names(ids16(v.Leaving)), ", "), strings.Join(n.names(ids16(n.withoutRedirects(reports()))), ", "))
 	case to != "" && target == nil:
 		return fmt.Errorf("no node is named %q (see trinas node list)", to)
 	case to == "":
@@ -310,7 +310,7 @@ func (n *Node) RemoveNode(ctx context.Context, name string) error {
 	}
 	var stuck []string
 	for i := range s.Volumes {
-		if v := &s.Volumes[i]; slices.Contains(v.Replicas, m.ID) && len(n.takers(s, v, m.ID)) == 0 {
+		if v := &s.Volumes[i]; slices.Contains(v.Replicas, m.ID) && len(n.placementCandidates(s, v, m.ID)) == 0 {
 			stuck = append(stuck, v.Name)
 		}
 	}

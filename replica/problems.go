@@ -69,7 +69,7 @@ func (n *Node) ownProblems() (l problemList) {
 	if n.speed.isSlow() {
 		l.add(Warning, "log-slow", "check the disk under its data directory (trinas load, smartctl)", "the disk of the log on %s is slow", name)
 	}
-	if lack := n.lackText(); lack != "" {
+	if lack := n.lowSpaceText(); lack != "" {
 		l.add(Warning, checkNodeFull, "free space on that node", "%s accepts no new data: %s", name, lack)
 	}
 	if n.hasForgotten() {
@@ -83,7 +83,7 @@ func (n *Node) ownProblems() (l problemList) {
 				"the witness %s takes %s for a synced write, and a failover takes several times as long", name, took.Round(100*time.Millisecond))
 		}
 	}
-	for _, g := range n.snapshotGroups() {
+	for _, g := range n.groupList() {
 		if why := g.ResyncStuck(); why != "" {
 			l.add(Warning, "resync-stuck", "check the network and the free space on that node; raise resync.rate and log.limit",
 				"the resync of volume %s on %s is stuck: %s", g.Name, name, why)
@@ -92,9 +92,9 @@ func (n *Node) ownProblems() (l problemList) {
 	for _, id := range *n.links.peers.Load() {
 		l.addLinks(name, n.nameOf(id), n.links.monitor.Links(id))
 	}
-	n.heard.mu.Lock()
-	defer n.heard.mu.Unlock()
-	l.addAll(n.heard.own.Problems...)
+	n.peerReports.mu.Lock()
+	defer n.peerReports.mu.Unlock()
+	l.addAll(n.peerReports.own.Problems...)
 	return l
 }
 

@@ -68,7 +68,7 @@ func (n *Node) noteAddresses(ctx context.Context) {
 			continue
 		}
 		n.addresses.noted = time.Now()
-		if len(n.mindsAddresses(n.gatherReports(ctx, leaderWait, leaderWait))) > 0 {
+		if len(n.withoutAddressLog(n.gatherReports(ctx, leaderWait, leaderWait))) > 0 {
 			return
 		}
 		ctx, cancel := context.WithTimeout(ctx, commandTimeout)
@@ -102,8 +102,8 @@ func (n *Node) notable(m cluster.Member, leader uint64, alone bool) string {
 	return addr
 }
 
-// mindsAddresses are the connected nodes that do not know cluster.AddressNode, and would stop at it.
-func (n *Node) mindsAddresses(reports map[uint64]report) (ids []uint64) {
+// withoutAddressLog are the connected nodes that do not know cluster.AddressNode, and would stop at it.
+func (n *Node) withoutAddressLog(reports map[uint64]report) (ids []uint64) {
 	for id := range n.peers() {
 		if n.net.Connected(id) && !reports[id].Addresses {
 			ids = append(ids, id)

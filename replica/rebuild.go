@@ -58,8 +58,8 @@ func (n *Node) loadRebuilds() error {
 		path := rebuildDir(volume.ID(id)) + "/" + rebuildFile
 		b, err := disk.ReadFile(n.opt.Disk, path)
 		if errors.Is(err, fs.ErrNotExist) {
-			n.clearRebuild(volume.ID(id))                                          // one that had not begun, or was over
-			if old := rebuildDir(volume.ID(id)) + "/" + rebuildOld; n.there(old) { // a version before may have left it after a power cut
+			n.clearRebuild(volume.ID(id))                                               // one that had not begun, or was over
+			if old := rebuildDir(volume.ID(id)) + "/" + rebuildOld; n.fileExists(old) { // a version before may have left it after a power cut
 				n.log.Warn("an old copy of a replica is left over, and nothing needs it: remove it by hand", "event", "rebuild-left",
 					"volume", n.volumeName(volume.ID(id)), "path", n.opt.Disk.Path(old))
 			}
@@ -83,8 +83,8 @@ func (n *Node) loadRebuilds() error {
 	return nil
 }
 
-// there reports whether a file is, as far as the disk can tell.
-func (n *Node) there(name string) bool {
+// fileExists reports whether a file is, as far as the disk can tell.
+func (n *Node) fileExists(name string) bool {
 	_, err := n.opt.Disk.Stat(name)
 	return err == nil
 }
@@ -222,9 +222,9 @@ func (n *Node) mayRebuild(ctx context.Context, v *cluster.Volume, failed, discar
 		return fmt.Errorf("volume %q has no other replica to copy from: restore it from a backup", v.Name)
 	case len(other) > 0:
 		return fmt.Errorf("the replica of volume %q on node %s is being rebuilt: wait until trinas status shows it UpToDate", v.Name, strings.Join(other, ", "))
-	case here && v.Lacks():
+	case here && v.UnderReplicated():
 		return fmt.Errorf("volume %q lacks a replica: rebuild that one first (trinas volume rebuild, on its node)", v.Name)
-	case !here && !v.Lacks():
+	case !here && !v.UnderReplicated():
 		return fmt.Errorf("node %q has no replica of volume %q, which lacks none (see trinas status)", n.identity.Name, v.Name)
 	case here && len(good) < majority:
 		return fmt.Errorf("volume %q would be left without a majority that has everything: %d of its other replicas are UpToDate (%s), and %d are needed; "+
@@ -323,7 +323,7 @@ func (n *Node) stepRebuilds(ctx context.Context) {
 		case len(v.Leaving) > 0:
 			continue // one change at a time
 		}
-		here, short := slices.Contains(v.Replicas, n.id), v.Lacks()
+		here, short := slices.Contains(v.Replicas, n.id), v.UnderReplicated()
 		self := s.Node(n.id)
 		switch {
 		case r.Stage == stageLeave && here && !short:

@@ -101,7 +101,7 @@ func TestRemoveRebuild_Again(t *testing.T) {
 		if failed == nil {
 			return
 		}
-		if err := n.removeRebuild(vol); err != nil || n.there(rebuildDir(vol)) {
+		if err := n.removeRebuild(vol); err != nil || n.fileExists(rebuildDir(vol)) {
 			t.Fatalf("after a failure at operation %d (%v): %v", k, failed, err)
 		}
 	}

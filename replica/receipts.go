@@ -16,8 +16,8 @@ func (n *Node) keepReceipts() error {
 		return nil
 	}
 	select {
-	case n.keeping <- struct{}{}:
-		defer func() { <-n.keeping }()
+	case n.identityLock <- struct{}{}:
+		defer func() { <-n.identityLock }()
 	case <-n.closing:
 		return ErrClosed
 	}

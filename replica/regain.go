@@ -14,23 +14,23 @@ import (
 // This file is how a node finds out that it has forgotten what it answered for, and has its members take part again (group/amnesia.go). Nobody
 // needs to do anything while a majority of the others is there.
 //
-//	loss | kind 1 | ( group 8 | loss 8 ) ... |  ->  ( term 8 | needed 1 ) ...   by group: what group.HearLoss gives
+//	loss | kind 1 | ( group 8 | loss 8 ) ... |  ->  ( term 8 | needed 1 ) ...   by group: what group.PeerLostState gives
 
 const (
 	regainLook = 200 * time.Millisecond // between two looks for terms in which this node's members can take part again
 	regainWait = 3 * time.Second        // for a node's answer, hand-overs included
 )
 
-// setBack is told by another node that it has met this one in a life that its directory knows nothing of.
-func (n *Node) setBack(by uint64, met life) error {
-	if look(&n.lives, func(l *lives) bool { return l.Lost[allGroups] != 0 }) {
+// onRestoreDetected is told by another node that it has met this one in a life that its directory knows nothing of.
+func (n *Node) onRestoreDetected(by uint64, met incarnation) error {
+	if look(&n.lives, func(l *incarnationFile) bool { return l.Lost[allGroups] != 0 }) {
 		return nil // the others have not brought it up to date since
 	}
 	loss := randomNumber()
-	for _, g := range n.snapshotGroups() {
-		g.Lose(loss)
+	for _, g := range n.groupList() {
+		g.MarkStateLost(loss)
 	}
-	if err := n.lives.change(func(l *lives) { l.lose(met, loss) }); err != nil {
+	if err := n.lives.change(func(l *incarnationFile) { l.lose(met, loss) }); err != nil {
 		return err
 	}
 	n.log.Warn("the data directory is older than what this node has answered for: it has no vote until the others have brought it up to date",
@@ -42,7 +42,7 @@ func (n *Node) setBack(by uint64, met life) error {
 // lostEnd notes that a group's log has lost entries that this node had answered for: its member is to be opened as one that has forgotten.
 func (n *Node) lostEnd(group uint64) {
 	loss := randomNumber()
-	if err := n.lives.change(func(l *lives) { l.Lost[group] = loss }); err != nil {
+	if err := n.lives.change(func(l *incarnationFile) { l.Lost[group] = loss }); err != nil {
 		n.logFailed(err) // it must not vote as if nothing had happened
 		return
 	}
@@ -55,7 +55,7 @@ func (n *Node) wakeRegain() {
 
 // lossOf names what this node's member of a group has lost.
 func (n *Node) lossOf(group uint64) uint64 {
-	return look(&n.lives, func(l *lives) uint64 { return l.lossOf(group) })
+	return look(&n.lives, func(l *incarnationFile) uint64 { return l.lossOf(group) })
 }
 
 // regained is told that a member takes part again.
@@ -70,7 +70,7 @@ func (n *Node) regainLoop() {
 	ctx, cancel := n.whileOpen()
 	defer cancel()
 	for {
-		for look(&n.lives, func(l *lives) bool { return len(l.Lost) > 0 }) {
+		for look(&n.lives, func(l *incarnationFile) bool { return len(l.Lost) > 0 }) {
 			n.askForTerms(ctx)
 			if err := n.noteRegained(ctx); err != nil {
 				n.log.Debug("cannot note yet what has come back", "err", err)
@@ -94,7 +94,7 @@ func (n *Node) askForTerms(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, regainWait)
 	defer cancel()
 	n.gatherReports(ctx, leaderWait, leaderWait) // for members that this node knows nothing of any more
-	var groups []func(term uint64, needed bool)  // each one's MayHear
+	var groups []func(term uint64, needed bool)  // each one's SetRejoinTerm
 	req := []byte{callLoss}
 	askFor := func(id uint64, mayHear func(uint64, bool)) {
 		if loss := n.lossOf(id); loss != 0 {
@@ -102,8 +102,8 @@ func (n *Node) askForTerms(ctx context.Context) {
 			req = binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(req, id), loss)
 		}
 	}
-	for _, g := range n.snapshotGroups() {
-		askFor(g.ID, g.MayHear)
+	for _, g := range n.groupList() {
+		askFor(g.ID, g.SetRejoinTerm)
 	}
 	if n.IsWitness() {
 		for _, id := range n.seats() {
@@ -142,7 +142,7 @@ func (n *Node) answerLoss(ctx context.Context, from uint64, req, reply []byte) (
 		if g == nil {
 			continue
 		}
-		term, needed, handOver := g.HearLoss(from, binary.LittleEndian.Uint64(req[each*i+8:]))
+		term, needed, handOver := g.PeerLostState(from, binary.LittleEndian.Uint64(req[each*i+8:]))
 		binary.LittleEndian.PutUint64(answers[i][:], term)
 		if needed {
 			answers[i][8] = 1
@@ -165,7 +165,7 @@ func (n *Node) noteRegained(ctx context.Context) error {
 	n.back = nil
 	n.mu.Unlock()
 	if len(back) > 0 {
-		err := n.lives.change(func(l *lives) {
+		err := n.lives.change(func(l *incarnationFile) {
 			for _, id := range back {
 				delete(l.Lost, id)
 				if l.Lost[allGroups] != 0 {
@@ -180,7 +180,7 @@ func (n *Node) noteRegained(ctx context.Context) error {
 			return err
 		}
 	}
-	if n.lossOf(cluster.Group) != 0 || look(&n.lives, func(l *lives) bool { return l.Lost[allGroups] == 0 }) {
+	if n.lossOf(cluster.Group) != 0 || look(&n.lives, func(l *incarnationFile) bool { return l.Lost[allGroups] == 0 }) {
 		return nil
 	}
 	if err := n.catchUp(ctx); err != nil { // what the cluster's state said before the loss does not count
@@ -199,7 +199,7 @@ func (n *Node) noteRegained(ctx context.Context) error {
 	if !all {
 		return nil
 	}
-	if err := n.lives.change(func(l *lives) { l.Lost, l.Regained = nil, nil }); err != nil {
+	if err := n.lives.change(func(l *incarnationFile) { l.Lost, l.Regained = nil, nil }); err != nil {
 		return err
 	}
 	n.log.Info("this node has all again that it had answered for, and votes", "event", "node-regained")

@@ -92,7 +92,7 @@ func wasRemoved(fsys disk.FS, id identity) error {
 	return e
 }
 
-var _ transport.Doorkeeper = (*Node)(nil)
+var _ transport.RemovalHandler = (*Node)(nil)
 
 // Farewell tells a node that is no peer why (transport.Doorkeeper).
 func (n *Node) Farewell(node uint64) []byte {
@@ -161,7 +161,7 @@ func (n *Node) livesOn(teller uint64, fork int64) bool {
 // dismiss stops all that this node takes part in, then remembers that, and has the process end.
 func (n *Node) dismiss(e *RemovedError) {
 	n.dismissed.Store(true)
-	for _, g := range n.snapshotGroups() {
+	for _, g := range n.groupList() {
 		g.Resign()
 		g.Status() // returns when it has
 	}

@@ -33,9 +33,9 @@ type report struct {
 	Members    []cluster.Member `json:"members"`              // as it knows them; older nodes do not tell
 	RoomBytes  uint64           `json:"room_bytes"`           // what its data directory can take beyond the reserve; at least 1: 0 is an older node's
 
-	Marks  map[uint64]group.Mark `json:"marks,omitempty"`  // of a witness, by group
-	Misses []uint64              `json:"misses,omitempty"` // the nodes that it is not connected with; older nodes do not tell
-	Silent []uint64              `json:"silent,omitempty"` // the nodes that have not answered it for sessionTime; older nodes do not tell
+	Marks  map[uint64]group.WitnessPosition `json:"marks,omitempty"`  // of a witness, by group
+	Misses []uint64                         `json:"misses,omitempty"` // the nodes that it is not connected with; older nodes do not tell
+	Silent []uint64                         `json:"silent,omitempty"` // the nodes that have not answered it for sessionTime; older nodes do not tell
 
 	// How far this node's log of the cluster group is; older nodes do not tell.
 	ClusterTerm uint64 `json:"cluster_term"`
@@ -126,11 +126,11 @@ func (n *Node) answerStatus(from uint64, reply []byte) ([]byte, error) {
 // ownReport describes the volumes whose primary this node is, its replicas' resyncs, and its machine.
 func (n *Node) ownReport() report {
 	s := n.cluster.State()
-	out := report{Redirects: true, Addresses: true, Overlooked: n.overlooked.told.Load(), Ops: volume.NewestOp, Grants: true, Witnesses: true, Receipts: true, Members: s.Nodes, Leads: []VolumeStatus{}, Resyncs: map[volume.ID]group.ResyncStatus{},
+	out := report{Redirects: true, Addresses: true, Overlooked: n.oneWayLinks.told.Load(), Ops: volume.NewestOp, Grants: true, Witnesses: true, Receipts: true, Members: s.Nodes, Leads: []VolumeStatus{}, Resyncs: map[volume.ID]group.ResyncStatus{},
 		Failed: map[volume.ID]string{}}
 	n.reportKeys(&out)
 	room, _ := n.roomOn(n.id)
-	out.RoomBytes, out.Lack = max(room, 1), n.lackText()
+	out.RoomBytes, out.Lack = max(room, 1), n.lowSpaceText()
 	out.Majority, out.Misses, out.Silent = n.seemedAt(cluster.Group), n.misses(&s), n.longSilent()
 	out.Waits, out.Problems, out.Impaired, out.Forgot = n.delays.now(), n.ownProblems(), n.impaired(), n.hasForgotten()
 	if n.IsWitness() {
@@ -143,16 +143,16 @@ func (n *Node) ownReport() report {
 	n.mu.RLock()
 	for id, b := range n.broken {
 		out.Failed[id] = b.err.Error()
-		if disk.NoRoom(b.err) && out.Lack != "" {
+		if disk.IsNoSpace(b.err) && out.Lack != "" {
 			out.Failed[id] = out.Lack + "; it then recovers automatically: " + out.Failed[id]
 		}
 	}
 	n.mu.RUnlock()
-	n.heard.mu.Lock()
-	out.Machine = n.heard.own
-	n.heard.mu.Unlock()
+	n.peerReports.mu.Lock()
+	out.Machine = n.peerReports.own
+	n.peerReports.mu.Unlock()
 	out.Machine.Health, out.Machine.Reason = n.ownHealth()
-	for _, g := range n.snapshotGroups() {
+	for _, g := range n.groupList() {
 		if r := g.Resyncs(); r != nil {
 			out.Resyncs[volume.ID(g.ID)] = *r
 		}

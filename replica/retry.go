@@ -16,7 +16,7 @@ import (
 )
 
 // A replica that has failed is opened again, as by a restart of the agent, when its disk answers: from its last
-// checkpoint, which the log reaches back to as long as the replica is out of service (shrinkLog). What a failed sync
+// checkpoint, which the log reaches back to as long as the replica is out of service (compactLog). What a failed sync
 // may have lost is so written anew. A disk that fails again is tried ever less often.
 const (
 	retryReplicaFirst = time.Minute
@@ -41,10 +41,10 @@ func (n *Node) setBroken(id volume.ID, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	now := n.opt.Clock()
-	b := n.setbacks[id]
+	b := n.reopenBackoff[id]
 	if b == nil || b.tries > 0 && n.broken[id] == nil && now-b.since > healthyAfter {
 		b = &outOfService{}
-		n.setbacks[id] = b
+		n.reopenBackoff[id] = b
 	}
 	b.err = err
 	b.next = now + min(retryReplicaFirst<<min(b.tries, 10), retryReplicaMost)
@@ -53,7 +53,7 @@ func (n *Node) setBroken(id volume.ID, err error) {
 		b.next = now // the others have what it lacks, and it knows that it has forgotten (dropFailed)
 	case errors.Is(err, group.ErrOtherHistory) && id != cluster.Group:
 		b.next = math.MaxInt64 // not by itself: people have to say which one counts
-	case disk.NoRoom(err):
+	case disk.IsNoSpace(err):
 		b.next = now + min(retryLook<<min(b.tries, 10), retryFullMost)
 	}
 	b.tries++
@@ -91,7 +91,7 @@ func (n *Node) reopen(id volume.ID) {
 		dir, name = VolumeDir(id), v.Name
 	}
 	err := n.probeDisk(dir)
-	for try := 0; try < 2 && disk.NoRoom(err); try++ { // the probe takes a little more than one release frees
+	for try := 0; try < 2 && disk.IsNoSpace(err); try++ { // the probe takes a little more than one release frees
 		n.releaseBallast()
 		err = n.probeDisk(dir)
 	}
@@ -112,7 +112,7 @@ func (n *Node) reopen(id volume.ID) {
 		n.mu.Unlock()
 		return
 	}
-	n.setbacks[id].since = n.opt.Clock()
+	n.reopenBackoff[id].since = n.opt.Clock()
 	delete(n.broken, id)
 	n.mu.Unlock()
 	if id == cluster.Group {

@@ -28,7 +28,7 @@ const tableBytes = 460
 
 // freeSpace is one measurement.
 type freeSpace struct {
-	room          group.Room
+	room          group.FreeSpace
 	data, log     disk.Space
 	logBytes      uint64 // that the log can still take
 	logFull       bool   // it has no space for guests' writes
@@ -44,7 +44,7 @@ func (n *Node) measureRoom() {
 	if s.log = s.data; n.wal != nil {
 		n.measureLog(s)
 	}
-	for _, g := range n.snapshotGroups() {
+	for _, g := range n.groupList() {
 		if g.Volume != nil {
 			s.overflowBytes += uint64(g.Volume.Overflow())
 		}
@@ -53,7 +53,7 @@ func (n *Node) measureRoom() {
 	if s.logFull {
 		free = min(free, s.logBytes)
 	}
-	s.room = group.Room(free)&^group.RoomFlags | group.HoldsBack
+	s.room = group.FreeSpace(free)&^group.RoomFlags | group.HoldsBack
 	if s.logFull || s.overflowBytes > 0 || s.data.CopyOnWrite && s.data.FreeBytes < n.opt.ReserveBytes/2 {
 		s.room |= group.NoWrites
 	}
@@ -120,14 +120,14 @@ func (n *Node) freeSpace() *freeSpace {
 	return &freeSpace{}
 }
 
-func (n *Node) room() group.Room { return n.freeSpace().room }
+func (n *Node) room() group.FreeSpace { return n.freeSpace().room }
 
 func (n *Node) freeBytes() uint64 { return n.room().Bytes() }
 
 // tableBytes is about what the tables of this node's replicas take in memory.
 func (n *Node) tableBytes() int64 {
 	files := 0
-	for _, g := range n.snapshotGroups() {
+	for _, g := range n.groupList() {
 		if g.Volume != nil {
 			files += g.Volume.Files()
 		}
@@ -137,7 +137,7 @@ func (n *Node) tableBytes() int64 {
 
 // watchRoom tells when the disk has become full or has room again, and gives away what this node leads while it is full.
 func (n *Node) watchRoom() {
-	was, is := n.lacked, n.lackText()
+	was, is := n.lacked, n.lowSpaceText()
 	n.lacked = is
 	switch {
 	case is != "" && was == "":
@@ -155,11 +155,11 @@ func (n *Node) watchRoom() {
 		return
 	}
 	n.ballast.Store(false) // it may be needed
-	for _, g := range n.snapshotGroups() {
+	for _, g := range n.groupList() {
 		if g.Volume == nil {
 			continue
 		}
-		g.Yield(g.Roomy)
+		g.Yield(g.HasFreeSpace)
 		if n.room()&group.NoWrites != 0 {
 			g.Yield(g.Writable)
 		}
@@ -195,7 +195,7 @@ func (n *Node) drainLoop() {
 			return
 		}
 		s := n.freeSpace()
-		for _, g := range n.snapshotGroups() {
+		for _, g := range n.groupList() {
 			if g.Volume == nil || g.Volume.Overflow() == 0 {
 				continue
 			}
@@ -216,8 +216,8 @@ func (n *Node) drainLoop() {
 	}
 }
 
-// lackText says what this node has not enough of for anything new, and how much is missing; "": it has enough.
-func (n *Node) lackText() string {
+// lowSpaceText says what this node has not enough of for anything new, and how much is missing; "": it has enough.
+func (n *Node) lowSpaceText() string {
 	var lacks []string
 	s := n.freeSpace()
 	if free := s.data.FreeBytes; free < n.opt.ReserveBytes {
@@ -248,7 +248,7 @@ func (n *Node) showLacks(vs *VolumeStatus, s cluster.State) {
 		m := &s.Nodes[i]
 		lack := ""
 		if m.ID == n.id {
-			lack = n.lackText()
+			lack = n.lowSpaceText()
 		} else if r, ok := n.recent(m.ID); ok && n.net.Connected(m.ID) {
 			lack = r.Lack
 		}

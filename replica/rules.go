@@ -52,8 +52,8 @@ func (n *Node) changeRules(ctx context.Context, name, command string, r volume.R
 	return errno, nil
 }
 
-// currency is whether this node has caught up with the cluster since it started.
-type currency struct {
+// catchUpState is whether this node has caught up with the cluster since it started.
+type catchUpState struct {
 	reached atomic.Bool
 	asking  chan struct{} // holds a value while somebody finds out
 }

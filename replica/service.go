@@ -62,7 +62,7 @@ func (n *Node) Service(ctx context.Context, name string) (Service, error) {
 		return Service{}, err
 	}
 	s := Service{Cluster: n.identity.Cluster, ID: v.ID, Volume: name}
-	n.judge(&s, v)
+	n.checkService(&s, v)
 	s.Health, s.HealthReason = n.ownHealth()
 	for _, w := range n.delays.now() {
 		if w.Volume == name {
@@ -114,7 +114,7 @@ func (n *Node) Unserved() (reasons []string) {
 	state := n.cluster.State()
 	for i := range state.Volumes {
 		var s Service
-		if n.judge(&s, &state.Volumes[i]); !s.Serving {
+		if n.checkService(&s, &state.Volumes[i]); !s.Serving {
 			reasons = append(reasons, s.Reason)
 		}
 	}
@@ -133,8 +133,8 @@ func (n *Node) Unprotected(ctx context.Context) (reasons []string) {
 	return reasons
 }
 
-// judge fills in whether this node can serve a volume.
-func (n *Node) judge(s *Service, v *cluster.Volume) {
+// checkService fills in whether this node can serve a volume.
+func (n *Node) checkService(s *Service, v *cluster.Volume) {
 	majority := len(v.Replicas)/2 + 1
 	reached, since := n.reach(v, majority)
 	g := n.group(uint64(v.ID))

@@ -88,7 +88,7 @@ func (s *slowLog) isSlow() bool {
 // watchLog judges the log, and gives away what this node leads while it is slow.
 func (n *Node) watchLog() {
 	now := n.opt.Clock()
-	for _, g := range n.snapshotGroups() {
+	for _, g := range n.groupList() {
 		g.ProbeApply(now)
 	}
 	slow, changed := n.speed.look(n.wal.InFlight(), now)
@@ -103,7 +103,7 @@ func (n *Node) watchLog() {
 	if !slow {
 		return
 	}
-	for _, g := range n.snapshotGroups() {
+	for _, g := range n.groupList() {
 		g.Yield(g.Fast)
 	}
 }

@@ -134,7 +134,7 @@ func (n *Node) claimAll(ctx context.Context, volumeName string, files []volume.F
 // DeleteSnapshot deletes a snapshot of images, which may be gone; the room comes back by and by. Errors as of Rollback.
 func (n *Node) DeleteSnapshot(ctx context.Context, volumeName, name string, paths []string) error {
 	err := n.withSnapshot(ctx, volumeName, name, paths, func(v volume.ID, files []volume.FileRef) error {
-		if err := n.changeTogether(ctx, v, volume.Unsnapshot, name, files); err != nil {
+		if err := n.changeTogether(ctx, v, volume.DeleteSnapshot, name, files); err != nil {
 			return err
 		}
 		n.closeSnapshots(ctx, volumeName, v)
@@ -252,7 +252,7 @@ func checkSnapshotName(name string) error {
 
 // knowSnapshots refuses while a node that keeps the volume does not know snapshots.
 func (n *Node) knowSnapshots(ctx context.Context, id volume.ID) error {
-	return n.know(ctx, id, volume.LayersOp, "snapshots")
+	return n.requireSupport(ctx, id, volume.LayersOp, "snapshots")
 }
 
 // lookUp finds a file by its path from the volume's root.
@@ -382,7 +382,7 @@ func (g *replica) snapshots(ctx context.Context, ask snapshotsAsked) ([]Snapshot
 		one := Snapshot{Name: s.Name, Path: text.Name(s.Path), Removed: s.Removed, Created: time.Unix(0, s.Created).UTC(),
 			SizeBytes: s.SizeBytes, UsedBytes: s.UsedBytes, File: s.File, Gen: s.Gen}
 		if ask.Held {
-			held := g.Volume.HeldAlone(volume.FileRef{File: s.File, Gen: s.Gen}, s.Name)
+			held := g.Volume.ExclusiveBytes(volume.FileRef{File: s.File, Gen: s.Gen}, s.Name)
 			one.HeldBytes = &held
 		}
 		out = append(out, one)

@@ -80,7 +80,7 @@ func (n *Node) DeleteSnapshots(ctx context.Context, volumeName, path string) err
 			continue // of one that was there before
 		}
 		// One that is gone meanwhile is as it should be.
-		if err := n.changeTogether(ctx, v, volume.Unsnapshot, s.Name, files); err != nil && !errors.Is(err, ErrNoSnapshot) {
+		if err := n.changeTogether(ctx, v, volume.DeleteSnapshot, s.Name, files); err != nil && !errors.Is(err, ErrNoSnapshot) {
 			return fail(err)
 		}
 		deleted = append(deleted, s.Name)

@@ -48,7 +48,7 @@ func (n *Node) saveCluster() error {
 }
 
 // openNetwork begins a new life, and listens for the others. Nobody is let in before takePart.
-func (n *Node) openNetwork() (*meeting, error) {
+func (n *Node) openNetwork() (*startupVoteHold, error) {
 	n.cluster.Changed = func() {
 		signal(n.changed)
 		n.lookAfterKeys()
@@ -61,7 +61,7 @@ func (n *Node) openNetwork() (*meeting, error) {
 	if err != nil {
 		return nil, err
 	}
-	first := &meeting{Network: net}
+	first := &startupVoteHold{Network: net}
 	n.intro = newIntroductions(first)
 	n.net = n.intro
 	n.openLinks()
@@ -82,7 +82,7 @@ func (n *Node) connect() (Network, error) {
 }
 
 // takePart connects to the others, once all is open: what they say at once, who leads, is to be heard.
-func (n *Node) takePart(first *meeting) {
+func (n *Node) takePart(first *startupVoteHold) {
 	n.followPeers()
 	n.running.Go(func() { n.awaitMeeting(first) })
 	n.running.Go(n.followCluster)

@@ -236,7 +236,7 @@ func (n *Node) status(fresh map[uint64]report) Status {
 				vs.Replicas = append(vs.Replicas, ReplicaStatus{Node: m.Name, Role: "diskless", State: Failed, Reason: reason})
 			}
 		}
-		if vs.Missing = 0; v.Lacks() && len(v.Leaving) == 0 && len(vs.Replicas) <= len(v.Replicas) {
+		if vs.Missing = 0; v.UnderReplicated() && len(v.Leaving) == 0 && len(vs.Replicas) <= len(v.Replicas) {
 			vs.Missing = 1
 		}
 		out.Volumes = append(out.Volumes, vs)

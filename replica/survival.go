@@ -170,7 +170,7 @@ func (n *Node) outcomeOf(s cluster.State, v *cluster.Volume, lost []uint64, name
 	case n.majorityWithout(uint64(v.ID), v.Replicas, lost):
 		return o, nil
 	case len(left) == 0:
-		o.Fate, o.Nodes = Gone, n.namesOf(s, s.Keepers(v.Replicas))
+		o.Fate, o.Nodes = Gone, n.namesOf(s, s.DataNodes(v.Replicas))
 		return o, nil
 	case !slices.Contains(left, n.id):
 		o.Fate, o.Nodes = Elsewhere, n.namesOf(s, left)

@@ -54,10 +54,10 @@ func (n *Node) openSurvival() error {
 
 // recall has the members that go on by force count, although they may have forgotten what they answered for: nobody is left who knows better.
 func (n *Node) recall(s *survival) error {
-	if look(&n.lives, func(l *lives) bool { return len(l.Lost) == 0 }) {
+	if look(&n.lives, func(l *incarnationFile) bool { return len(l.Lost) == 0 }) {
 		return nil
 	}
-	return n.lives.change(func(l *lives) {
+	return n.lives.change(func(l *incarnationFile) {
 		for _, id := range s.Groups {
 			delete(l.Lost, id)
 			if l.Lost[allGroups] != 0 && !slices.Contains(l.Regained, id) {

@@ -21,8 +21,8 @@ const (
 	touchEvery = 10 * time.Minute
 )
 
-// touched holds nanoseconds since 1970, by group. They are people's time: compared with other nodes', and shown.
-type touched struct {
+// lastQuorumContact holds nanoseconds since 1970, by group. They are people's time: compared with other nodes', and shown.
+type lastQuorumContact struct {
 	mu    sync.Mutex
 	at    map[uint64]int64
 	lost  []uint64 // groups without a primary, as of the last look
@@ -36,16 +36,16 @@ func (n *Node) openTouched() {
 	if raw, err := disk.ReadFile(n.opt.Disk, touchFile); err == nil && json.Unmarshal(raw, &at) != nil {
 		at = map[uint64]int64{}
 	}
-	n.touched.at, n.touched.saved, n.touched.kept = at, time.Now(), at[cluster.Group]
+	n.lastQuorumContact.at, n.lastQuorumContact.saved, n.lastQuorumContact.kept = at, time.Now(), at[cluster.Group]
 }
 
 // noteTouched is told by maintain, a few times a second, to look which groups have a primary. That one is in touch with a majority.
 func (n *Node) noteTouched() {
 	now := time.Now()
-	t := &n.touched
+	t := &n.lastQuorumContact
 	t.mu.Lock()
 	var lost []uint64
-	for _, g := range n.snapshotGroups() {
+	for _, g := range n.groupList() {
 		if g.Leader() != 0 {
 			t.at[g.ID] = now.UnixNano()
 		} else {
@@ -66,7 +66,7 @@ func (n *Node) noteTouched() {
 // saveTouched is not needed to succeed: a time that is too early misleads nobody much.
 func (n *Node) saveTouched() {
 	s := n.cluster.State()
-	t := &n.touched
+	t := &n.lastQuorumContact
 	t.mu.Lock()
 	maps.DeleteFunc(t.at, func(id uint64, _ int64) bool {
 		return id != cluster.Group && s.Format != 0 && s.VolumeByID(volume.ID(id)) == nil
@@ -85,7 +85,7 @@ func (n *Node) saveTouched() {
 // wasMajority reports whether this node has been in touch with a majority of the nodes after a time, and sees to it that a later run
 // knows that, too.
 func (n *Node) wasMajority(after int64) bool {
-	t := &n.touched
+	t := &n.lastQuorumContact
 	t.mu.Lock()
 	was, save := t.at[cluster.Group] > after, t.kept <= after
 	t.mu.Unlock()
@@ -97,7 +97,7 @@ func (n *Node) wasMajority(after int64) bool {
 
 // touch notes that this node was with others that have been in touch with a majority of the nodes at a time.
 func (n *Node) touch(at int64) {
-	t := &n.touched
+	t := &n.lastQuorumContact
 	t.mu.Lock()
 	t.at[cluster.Group] = max(t.at[cluster.Group], at)
 	t.mu.Unlock()
@@ -112,7 +112,7 @@ func (n *Node) touchedAt(id uint64) int64 {
 
 // seemedAt is the same, and may be too late by that.
 func (n *Node) seemedAt(group uint64) int64 {
-	n.touched.mu.Lock()
-	defer n.touched.mu.Unlock()
-	return n.touched.at[group]
+	n.lastQuorumContact.mu.Lock()
+	defer n.lastQuorumContact.mu.Unlock()
+	return n.lastQuorumContact.at[group]
 }

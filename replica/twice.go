@@ -20,13 +20,13 @@ type Twice struct {
 // twiceShown is how long status tells of it: who was turned away has stopped, and is not heard again.
 const twiceShown = time.Hour
 
-// twices are the nodes that were seen twice.
-type twices struct {
+// duplicateNodes are the nodes that were seen twice.
+type duplicateNodes struct {
 	mu sync.Mutex
 	by map[uint64]Twice
 }
 
-func (t *twices) note(node uint64, w Twice) {
+func (t *duplicateNodes) note(node uint64, w Twice) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.by == nil {
@@ -35,7 +35,7 @@ func (t *twices) note(node uint64, w Twice) {
 	t.by[node] = w
 }
 
-func (t *twices) of(node uint64) *Twice {
+func (t *duplicateNodes) of(node uint64) *Twice {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if w, ok := t.by[node]; ok && time.Since(w.Seen) < twiceShown {

@@ -18,8 +18,8 @@ const (
 	yieldAgain     = 2 * time.Second // between two times that others are asked to hand over
 )
 
-// overlooked is what a node knows of others that do not find it. maintain's own.
-type overlooked struct {
+// oneWayLinks is what a node knows of others that do not find it. maintain's own.
+type oneWayLinks struct {
 	missed int         // looks in a row that found some
 	told   atomic.Bool // in this node's report
 	asked  time.Time   // when they were last asked to hand over
@@ -33,19 +33,19 @@ func (n *Node) watchReach(ctx context.Context) {
 			blind = append(blind, id)
 		}
 	}
-	if n.overlooked.missed++; len(blind) == 0 {
-		n.overlooked.missed = 0
+	if n.oneWayLinks.missed++; len(blind) == 0 {
+		n.oneWayLinks.missed = 0
 	}
-	missed := n.overlooked.missed >= unreachedLooks
-	n.overlooked.told.Store(missed)
+	missed := n.oneWayLinks.missed >= unreachedLooks
+	n.oneWayLinks.told.Store(missed)
 	if !missed {
 		n.unreached.Store(false)
 		return
 	}
-	if time.Since(n.overlooked.asked) < yieldAgain {
+	if time.Since(n.oneWayLinks.asked) < yieldAgain {
 		return
 	}
-	n.overlooked.asked = time.Now()
+	n.oneWayLinks.asked = time.Now()
 	ctx, cancel := context.WithTimeout(ctx, yieldAgain)
 	defer cancel()
 	reports := n.gatherReports(ctx, leaderWait, leaderWait)
@@ -55,7 +55,7 @@ func (n *Node) watchReach(ctx context.Context) {
 	if !better {
 		return
 	}
-	for _, g := range n.snapshotGroups() {
+	for _, g := range n.groupList() {
 		switch leader := g.Leader(); {
 		case leader == n.id:
 			g.Yield(func(id uint64) bool { return g.Fast(id) && fit(id) })

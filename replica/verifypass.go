@@ -36,7 +36,7 @@ func (n *Node) verifyLoop() {
 		case <-n.closing:
 			return
 		}
-		groups := n.snapshotGroups()
+		groups := n.groupList()
 		busy := slices.ContainsFunc(groups, func(g *replica) bool {
 			g.verify.mu.Lock()
 			defer g.verify.mu.Unlock()
@@ -167,7 +167,7 @@ type passRun struct {
 	view  *group.View
 	noted time.Time
 	knows map[uint64]uint64 // nodes that know these entries, and the connection (sessions.connection) by which they said so
-	pace  group.Pace
+	pace  group.RateLimiter
 }
 
 var (

@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// Vital is one of the loops that a node is nothing without. Busy and the same Steps for too long:
+// LoopProgress is one of the loops that a node is nothing without. Busy and the same Steps for too long:
 // it hangs.
-type Vital struct {
+type LoopProgress struct {
 	Name  string // "log", "volume vms", "cluster"
 	Steps uint64 // grows while it goes on
 	Busy  bool   // it has something to do
@@ -19,18 +19,18 @@ const LogVital = "log"
 
 // Vitals returns the log, which is busy while it has something to write, and every group, which
 // always is: it has a clock to follow (Options.Heartbeat). It never waits.
-func (n *Node) Vitals() []Vital {
+func (n *Node) Vitals() []LoopProgress {
 	if n.IsWitness() {
 		return nil
 	}
 	steps, busy := n.wal.Progress()
-	out := []Vital{{Name: LogVital, Steps: steps, Busy: busy}}
-	for _, g := range n.snapshotGroups() {
+	out := []LoopProgress{{Name: LogVital, Steps: steps, Busy: busy}}
+	for _, g := range n.groupList() {
 		name := g.Name
 		if g.Volume != nil {
 			name = "volume " + g.Name
 		}
-		out = append(out, Vital{Name: name, Steps: g.Steps(), Busy: true})
+		out = append(out, LoopProgress{Name: name, Steps: g.Steps(), Busy: true})
 	}
 	return out
 }
@@ -73,7 +73,7 @@ func (n *Node) Summary() Summary {
 			out.Connected++
 		}
 	}
-	for _, g := range n.snapshotGroups() {
+	for _, g := range n.groupList() {
 		if g.Volume == nil {
 			continue
 		}

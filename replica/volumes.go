@@ -159,7 +159,7 @@ func (n *Node) rank(s cluster.State, need uint64) []uint64 {
 		}
 	}
 	slices.SortStableFunc(ids, func(a, b uint64) int {
-		return cmp.Or(full(a)-full(b), load[a]-load[b], n.burden(a)-n.burden(b), away(a)-away(b))
+		return cmp.Or(full(a)-full(b), load[a]-load[b], n.loadScore(a)-n.loadScore(b), away(a)-away(b))
 	})
 	return ids
 }
@@ -361,7 +361,7 @@ func (n *Node) openVolumes() {
 	if n.survival.Load() != nil {
 		return // the state does not say yet what is kept here
 	}
-	for _, g := range n.snapshotGroups() {
+	for _, g := range n.groupList() {
 		if !wanted[g.ID] {
 			n.removeVolume(g)
 		}

@@ -10,11 +10,11 @@ import (
 	"trinas/replica/volume"
 )
 
-// waiting is which files this node's requests wait for that have found no primary: of a request that names a file
+// blockedRequests is which files this node's requests wait for that have found no primary: of a request that names a file
 // in a directory it is the directory. One that was told to come back later counts for waitingKept more, since
 // its client does come back. How many wait is bounded by those who make requests, and those that were sent
 // away by maxSentAway in each volume.
-type waiting struct {
+type blockedRequests struct {
 	mu sync.Mutex
 	by map[volume.ID]map[volume.FileID]*waiter
 }
@@ -29,7 +29,7 @@ const (
 	maxSentAway = 4096
 )
 
-func (w *waiting) enter(vol volume.ID, file volume.FileID) {
+func (w *blockedRequests) enter(vol volume.ID, file volume.FileID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.by == nil {
@@ -45,7 +45,7 @@ func (w *waiting) enter(vol volume.ID, file volume.FileID) {
 }
 
 // leave ends what enter began: the request was carried out, or sent away.
-func (w *waiting) leave(vol volume.ID, file volume.FileID, carriedOut bool, now time.Duration) {
+func (w *blockedRequests) leave(vol volume.ID, file volume.FileID, carriedOut bool, now time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	files := w.by[vol]
@@ -61,7 +61,7 @@ func (w *waiting) leave(vol volume.ID, file volume.FileID, carriedOut bool, now 
 }
 
 // drop forgets a file that nobody waits for.
-func (w *waiting) drop(vol volume.ID, file volume.FileID, now time.Duration) {
+func (w *blockedRequests) drop(vol volume.ID, file volume.FileID, now time.Duration) {
 	f := w.by[vol][file]
 	if f.requests > 0 || f.sentAway > 0 && now-f.sentAway < waitingKept {
 		return
@@ -72,7 +72,7 @@ func (w *waiting) drop(vol volume.ID, file volume.FileID, now time.Duration) {
 }
 
 // files gives the files of a volume that requests wait for, ascending.
-func (w *waiting) files(vol volume.ID, now time.Duration) []volume.FileID {
+func (w *blockedRequests) files(vol volume.ID, now time.Duration) []volume.FileID {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for id := range w.by[vol] {
@@ -98,12 +98,12 @@ func (n *Node) Stuck() []Stuck {
 	var out []Stuck
 	for i := range state.Volumes {
 		v := &state.Volumes[i]
-		files := n.waiting.files(v.ID, n.opt.Clock())
+		files := n.blockedRequests.files(v.ID, n.opt.Clock())
 		if len(files) == 0 {
 			continue
 		}
 		var s Service
-		if n.judge(&s, v); !s.CutOff {
+		if n.checkService(&s, v); !s.CutOff {
 			continue
 		}
 		stuck := Stuck{Volume: v.Name, Reason: s.Reason, Replicas: n.names(ids16(v.Replicas))}

@@ -11,7 +11,7 @@ import (
 // Goal: a file whose requests are sent away, and come back a while later, counts as waited for all the while; one
 // whose request was carried out does not; and what is remembered is bounded.
 func TestWaiting(t *testing.T) {
-	var w waiting
+	var w blockedRequests
 	check := func(now time.Duration, want ...volume.FileID) {
 		t.Helper()
 		if got := w.files(1, now); !slices.Equal(got, want) {

@@ -56,10 +56,10 @@ func (n *Node) clocksOff() map[uint64]time.Duration {
 // watchClocks says in the journal whose clock has gone wrong, and whose is right again.
 func (n *Node) watchClocks() {
 	off := n.clocksOff()
-	n.heard.mu.Lock()
-	before := n.heard.clocks
-	n.heard.clocks = off
-	n.heard.mu.Unlock()
+	n.peerReports.mu.Lock()
+	before := n.peerReports.clocks
+	n.peerReports.clocks = off
+	n.peerReports.mu.Unlock()
 	for id, d := range off {
 		if before[id] == 0 {
 			n.log.Warn("the clock of a node is wrong", "event", "clock-wrong", "peer", n.nameOf(id), "off", ClockText(d))

@@ -121,8 +121,8 @@ func (n *Node) mirrorFrom(ctx context.Context, node uint64, current bool) error 
 		return fmt.Errorf("decode the cluster's state: %w", err)
 	}
 	select {
-	case n.keeping <- struct{}{}:
-		defer func() { <-n.keeping }()
+	case n.identityLock <- struct{}{}:
+		defer func() { <-n.identityLock }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}

@@ -79,7 +79,7 @@ func checkRivals(ctx context.Context, s Subject, h Host) []Finding {
 			service.Addrs = append(service.Addrs, a)
 		}
 	}
-	rivals, err := rpc.Rivals(ctx, filepath.Join(h.Root, "run/rpcbind.sock"), service)
+	rivals, err := rpc.OtherServers(ctx, filepath.Join(h.Root, "run/rpcbind.sock"), service)
 	switch {
 	case err != nil:
 		return []Finding{{"ports", Warning, "what rpcbind has registered cannot be read: " + err.Error(), "systemctl restart rpcbind, then trinas"}}

@@ -256,7 +256,7 @@ func (f *fakeNode) Do(_ context.Context, _ volume.ID, op *volume.Op, res *volume
 	if op.File == 3 {
 		attr.Type, attr.SizeBytes = volume.Regular, 1<<30
 	}
-	*res = volume.Result{EOF: true, Obj: volume.Change{Known: true, After: attr},
+	*res = volume.Result{EOF: true, Obj: volume.WCC{Known: true, After: attr},
 		Entries: []volume.DirEntry{{Name: names[op.File], Cookie: 3, Attr: attr}}}
 	return nil
 }

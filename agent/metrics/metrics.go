@@ -36,7 +36,7 @@ type Source struct {
 
 // Node is what is asked of a node. *replica.Node is one.
 type Node interface {
-	Figures() replica.Figures
+	Figures() replica.Stats
 	Known() replica.Status
 }
 

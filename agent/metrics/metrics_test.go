@@ -26,19 +26,19 @@ import (
 
 // fakeNode is a node that has everything that a node can have.
 type fakeNode struct {
-	figures replica.Figures
+	figures replica.Stats
 	status  replica.Status
 }
 
-func (f *fakeNode) Figures() replica.Figures { return f.figures }
-func (f *fakeNode) Known() replica.Status    { return f.status }
+func (f *fakeNode) Figures() replica.Stats { return f.figures }
+func (f *fakeNode) Known() replica.Status  { return f.status }
 
 // fullSource shows every metric that there is.
 func fullSource(t *testing.T) Source {
 	t.Helper()
 	node := &fakeNode{
-		figures: replica.Figures{LogBytesWritten: 7, FreeBytes: 1 << 30, CertificateEnds: time.Unix(2e9, 0), Failed: []string{"old"},
-			Volumes: []replica.VolumeFigures{{Name: "vms", Primary: true, HasPrimary: true, Reads: 5, LeaseMisses: 2}, {Name: "iso"}}},
+		figures: replica.Stats{LogBytesWritten: 7, FreeBytes: 1 << 30, CertificateEnds: time.Unix(2e9, 0), Failed: []string{"old"},
+			Volumes: []replica.VolumeStats{{Name: "vms", Primary: true, HasPrimary: true, Reads: 5, LeaseMisses: 2}, {Name: "iso"}}},
 		status: replica.Status{Node: replica.NodeStatus{Name: "n1", Health: replica.Degraded},
 			Cluster: replica.ClusterStatus{Primary: "n2"},
 			Nodes: []replica.NodeStatus{{Name: "n1", Connected: true},
@@ -219,7 +219,7 @@ func TestGrafana_Dashboard(t *testing.T) {
 }
 
 func BenchmarkScrape(b *testing.B) {
-	registry := Registry(Source{Node: func() Node { return &fakeNode{figures: replica.Figures{Volumes: make([]replica.VolumeFigures, 1)}} },
+	registry := Registry(Source{Node: func() Node { return &fakeNode{figures: replica.Stats{Volumes: make([]replica.VolumeStats, 1)}} },
 		Gateway: func() *nfsgw.Server { return nil }, Disks: func() *drive.Figures { return nil }, Load: func() *load.Report { return nil }})
 	b.ReportAllocs()
 	for b.Loop() {

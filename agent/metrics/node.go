@@ -10,7 +10,7 @@ import (
 )
 
 // log shows the node's write-ahead log, its disk and its certificate.
-func (e emitter) log(f *replica.Figures, st *replica.Status) {
+func (e emitter) log(f *replica.Stats, st *replica.Status) {
 	e.histogram("trinas_log_write_duration_seconds", "How long writes of the log took, each with its sync.", &f.LogWrites)
 	e.counter("trinas_log_written_bytes_total", "Bytes written to the log.", float64(f.LogBytesWritten))
 	e.gauge("trinas_log_size_bytes", "Size of the log.", float64(st.Log.Bytes))
@@ -66,7 +66,7 @@ func (e emitter) health(st *replica.Status) {
 }
 
 // replicas shows what this node's replicas have counted.
-func (e emitter) replicas(f *replica.Figures) {
+func (e emitter) replicas(f *replica.Stats) {
 	for i := range f.Volumes {
 		v := &f.Volumes[i]
 		e.is("trinas_volume_has_primary", "Whether a volume with a replica here has a primary that this node knows of.", v.HasPrimary, "volume", v.Name)

@@ -129,39 +129,39 @@ func (d Dir) carryOut(r request) (a reply, err error) {
 // commandTimeout bounds a command of Proxmox.
 const commandTimeout = time.Minute
 
-// door is the cluster file system behind a Door.
-type door struct {
+// proxy is the cluster file system behind a Door.
+type proxy struct {
 	socket, at string
 	timeout    time.Duration // doorTimeout
 }
 
-func (d door) read(name string) ([]byte, error) {
+func (d proxy) read(name string) ([]byte, error) {
 	a, err := d.ask(context.Background(), request{Do: "read", Name: name}, d.timeout)
 	return a.Data, err
 }
 
-func (d door) list(name string) ([]string, error) {
+func (d proxy) list(name string) ([]string, error) {
 	a, err := d.ask(context.Background(), request{Do: "list", Name: name}, d.timeout)
 	return a.Names, err
 }
 
-func (d door) write(name string, data []byte) error {
+func (d proxy) write(name string, data []byte) error {
 	_, err := d.ask(context.Background(), request{Do: "write", Name: name, Data: data}, d.timeout)
 	return err
 }
 
-func (d door) remove(name string) error {
+func (d proxy) remove(name string) error {
 	_, err := d.ask(context.Background(), request{Do: "remove", Name: name}, d.timeout)
 	return err
 }
 
-func (d door) run(ctx context.Context, command string, args ...string) error {
+func (d proxy) run(ctx context.Context, command string, args ...string) error {
 	_, err := d.ask(ctx, request{Do: "run", Name: command, Args: args}, commandTimeout)
 	return err
 }
 
 // ask waits for its turn, and then for the answer for as long as is said or until ctx ends.
-func (d door) ask(ctx context.Context, r request, wait time.Duration) (a reply, err error) {
+func (d proxy) ask(ctx context.Context, r request, wait time.Duration) (a reply, err error) {
 	conn, err := (&net.Dialer{Timeout: d.timeout}).DialContext(ctx, "unix", d.socket)
 	if err != nil {
 		return a, fmt.Errorf("door to %s: %w: systemctl status trinas-pve.socket", d.at, err)

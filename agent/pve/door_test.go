@@ -32,7 +32,7 @@ func open(t *testing.T, d Dir) Dir {
 		l.Close()
 		<-ended
 	})
-	return d.Behind(socket)
+	return d.ViaProxy(socket)
 }
 
 // Goal: through a door everything is as in place: what is read, written, noted and missing.
@@ -56,7 +56,7 @@ func TestDoor(t *testing.T) {
 	if behind.String() != d.String() || !behind.Present() {
 		t.Errorf("%s is present: %v", behind, behind.Present())
 	}
-	if d.Behind(string(d) + "/none").Present() {
+	if d.ViaProxy(string(d) + "/none").Present() {
 		t.Error("present without a door: where Proxmox is not, systemd opens none")
 	}
 	if err := behind.Invite(Invitation{Cluster: "00ff", Node: "pve2", Token: "x"}); err != nil {
@@ -121,9 +121,9 @@ func TestDoor_Refuses(t *testing.T) {
 }
 
 // hasty is behind, for an agent that waits for a moment only.
-func hasty(behind Dir) door {
+func hasty(behind Dir) proxy {
 	socket, at := behind.split()
-	return door{socket: socket, at: at, timeout: 20 * time.Millisecond}
+	return proxy{socket: socket, at: at, timeout: 20 * time.Millisecond}
 }
 
 // Goal: while the cluster file system hangs the agent gets an error in its time. Method: a pipe that nobody writes to hangs whoever

@@ -27,8 +27,8 @@ type Dir string
 // behind begins a Dir that is reached through a door: "unix:SOCKET:/PATH".
 const behind = "unix:"
 
-// Behind is the same cluster file system, reached through the Door that listens at socket.
-func (d Dir) Behind(socket string) Dir { return Dir(behind + socket + ":" + string(d)) }
+// ViaProxy is the same cluster file system, reached through the Door that listens at socket.
+func (d Dir) ViaProxy(socket string) Dir { return Dir(behind + socket + ":" + string(d)) }
 
 // String is the path where it is mounted.
 func (d Dir) String() string {
@@ -48,7 +48,7 @@ func (d Dir) split() (socket, at string) {
 func (d Dir) files() files {
 	socket, at := d.split()
 	if socket != "" {
-		return door{socket: socket, at: at, timeout: doorTimeout}
+		return proxy{socket: socket, at: at, timeout: doorTimeout}
 	}
 	return mountedAt(at)
 }

@@ -46,7 +46,7 @@ func newCrashing(t *testing.T) *crashing {
 	var err error
 	c.v, err = volume.Open(files, volume.Options{})
 	c.must(err)
-	c.v.Settle(0)
+	c.v.MarkConsistent(0)
 	fill := func(text string) {
 		for off := uint64(0); off < imageBytes; off += 1 << 20 {
 			c.write(off, bytes.Repeat([]byte(text), 1<<18))
@@ -56,7 +56,7 @@ func newCrashing(t *testing.T) *crashing {
 	fill("old ")
 	c.apply(&volume.Op{Kind: volume.Snapshot, Name: "s", Files: []volume.FileRef{image}})
 	fill("new ")
-	c.apply(&volume.Op{Kind: volume.Unsnapshot, Name: "s", Files: []volume.FileRef{image}})
+	c.apply(&volume.Op{Kind: volume.DeleteSnapshot, Name: "s", Files: []volume.FileRef{image}})
 	c.commit, err = c.v.Checkpoint(t.Context())
 	c.must(err)
 	return c
@@ -71,7 +71,7 @@ func (c *crashing) apply(op *volume.Op) {
 	if res, err := c.v.Apply(index, testTerm, data); err != nil || res.Err != volume.OK {
 		c.t.Fatalf("apply %d: errno %d, %v", index, res.Err, err)
 	}
-	c.must(c.v.Tidy())
+	c.must(c.v.RemoveDeferred())
 }
 
 func (c *crashing) write(off uint64, data []byte) {
@@ -80,7 +80,7 @@ func (c *crashing) write(off uint64, data []byte) {
 
 func (c *crashing) merge(steps int) {
 	for range steps {
-		op, err := c.v.Upkeep()
+		op, err := c.v.NextGCStep()
 		c.must(err)
 		c.apply(op)
 	}

@@ -158,7 +158,7 @@ func (v *Volume) open(s *Store, base disk.FS, opt Options) error {
 		if err := v.replay(s.log.Group(n), base.Sub(dir), opt.Uncommitted); err != nil {
 			return fmt.Errorf("volume %q: %w", v.Name, err)
 		}
-		v.replica.Settle(0) // checksums count from now on
+		v.replica.MarkConsistent(0) // checksums count from now on
 	}
 	stats := v.replica.Stat()
 	v.Files, v.UsedBytes = uint64(stats.Files), stats.UsedBytes

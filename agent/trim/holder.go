@@ -67,7 +67,7 @@ func (h *holder) take(most, spare uint64) error {
 		return err
 	}
 	// Where the container was quicker, ext4 leaves the file what it has got.
-	if err := unix.Fallocate(int(h.Fd()), 0, int64(h.end), int64(bytes)); err != nil && !disk.NoRoom(err) {
+	if err := unix.Fallocate(int(h.Fd()), 0, int64(h.end), int64(bytes)); err != nil && !disk.IsNoSpace(err) {
 		return err
 	}
 	places, err := placesOf(h.File)

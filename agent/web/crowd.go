@@ -10,9 +10,9 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// crowd is a listener with places for so many connections. When all are taken a new one gets the place of the oldest one of
+// limitListener is a listener with places for so many connections. When all are taken a new one gets the place of the oldest one of
 // whoever has the most: nobody shuts others out, however many he opens, and nobody waits.
-type crowd struct {
+type limitListener struct {
 	net.Listener
 	most int
 	who  func(net.Conn) string
@@ -24,22 +24,22 @@ type crowd struct {
 // place is a connection in a crowd.
 type place struct {
 	net.Conn
-	crowd *crowd
-	who   string // whose it is; "": was not asked yet
+	limitListener *limitListener
+	who           string // whose it is; "": was not asked yet
 }
 
 // Crowd bounds the connections that l accepts. Those of this machine are told apart by their users, others by their hosts.
 func Crowd(l net.Listener, most int) net.Listener {
-	return &crowd{Listener: l, most: most, who: ownerOf}
+	return &limitListener{Listener: l, most: most, who: ownerOf}
 }
 
 // Accept is net.Listener's.
-func (c *crowd) Accept() (net.Conn, error) {
+func (c *limitListener) Accept() (net.Conn, error) {
 	conn, err := c.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	p := &place{Conn: conn, crowd: c}
+	p := &place{Conn: conn, limitListener: c}
 	if out := c.enter(p); out != nil {
 		out.Close()
 	}
@@ -47,7 +47,7 @@ func (c *crowd) Accept() (net.Conn, error) {
 }
 
 // enter gives p a place, and returns whose connection has to go for it, if any.
-func (c *crowd) enter(p *place) (out *place) {
+func (c *limitListener) enter(p *place) (out *place) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.conns) >= c.most {
@@ -70,15 +70,15 @@ func (c *crowd) enter(p *place) (out *place) {
 }
 
 // drop takes a connection off the list, if it is still there. mu is held.
-func (c *crowd) drop(p *place) {
+func (c *limitListener) drop(p *place) {
 	c.conns = slices.DeleteFunc(c.conns, func(other *place) bool { return other == p })
 }
 
 // Close is net.Conn's.
 func (p *place) Close() error {
-	p.crowd.mu.Lock()
-	p.crowd.drop(p)
-	p.crowd.mu.Unlock()
+	p.limitListener.mu.Lock()
+	p.limitListener.drop(p)
+	p.limitListener.mu.Unlock()
 	return p.Conn.Close()
 }
 

@@ -19,7 +19,7 @@ func TestCrowd(t *testing.T) {
 		t.Fatal(err)
 	}
 	owners := map[net.Conn]string{}
-	c := &crowd{Listener: l, most: 5, who: func(conn net.Conn) string { return owners[conn] }}
+	c := &limitListener{Listener: l, most: 5, who: func(conn net.Conn) string { return owners[conn] }}
 	defer c.Close()
 	var clients []net.Conn
 	come := func(who string) *place {

@@ -17,9 +17,9 @@ const (
 	maxTurns    = 4  // requests of one session under way; further ones wait
 )
 
-// door knows who may enter. Of tokens and sessions it keeps sums only. Attempts are not counted: nobody guesses 130 bits, and who is shut out
+// authenticator knows who may enter. Of tokens and sessions it keeps sums only. Attempts are not counted: nobody guesses 130 bits, and who is shut out
 // for wrong ones may be somebody with a good one who has the same address.
-type door struct {
+type authenticator struct {
 	mu       sync.Mutex // guards below
 	tokens   []pass
 	sessions []pass
@@ -32,7 +32,7 @@ type pass struct {
 }
 
 // token makes one that is good once.
-func (d *door) token(now time.Time) string {
+func (d *authenticator) token(now time.Time) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	text := rand.Text() // 130 bits
@@ -41,7 +41,7 @@ func (d *door) token(now time.Time) string {
 }
 
 // enter changes a token for a session.
-func (d *door) enter(token string, now time.Time) (session string, ok bool) {
+func (d *authenticator) enter(token string, now time.Time) (session string, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	at := find(d.tokens, token, now)
@@ -55,7 +55,7 @@ func (d *door) enter(token string, now time.Time) (session string, ok bool) {
 }
 
 // open reports whether a session lasts, and gives its turns.
-func (d *door) open(session string, now time.Time) (turns chan struct{}, ok bool) {
+func (d *authenticator) open(session string, now time.Time) (turns chan struct{}, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	at := find(d.sessions, session, now)
@@ -66,7 +66,7 @@ func (d *door) open(session string, now time.Time) (turns chan struct{}, ok bool
 }
 
 // leave ends a session.
-func (d *door) leave(session string) {
+func (d *authenticator) leave(session string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if at := find(d.sessions, session, time.Time{}); at >= 0 {

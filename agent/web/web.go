@@ -41,16 +41,16 @@ func Readable() []string { return []string{"/v1/status", "/v1/load", "/v1/events
 
 // Server serves the page.
 type Server struct {
-	log   *slog.Logger
-	http  *http.Server
-	door  *door
-	files map[string][]byte // by name
-	ended chan struct{}
+	log           *slog.Logger
+	http          *http.Server
+	authenticator *authenticator
+	files         map[string][]byte // by name
+	ended         chan struct{}
 }
 
 // Serve answers on l, by TLS 1.3, until Shutdown, which also closes l.
 func Serve(l net.Listener, opt Options) (*Server, error) {
-	s := &Server{log: opt.Log, door: &door{}, files: map[string][]byte{}, ended: make(chan struct{})}
+	s := &Server{log: opt.Log, authenticator: &authenticator{}, files: map[string][]byte{}, ended: make(chan struct{})}
 	page, err := fs.Sub(files, "page")
 	if err != nil {
 		return nil, err
@@ -95,7 +95,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 }
 
 // Token makes a token that begins one session, once, within TokenLife.
-func (s *Server) Token() string { return s.door.token(time.Now()) }
+func (s *Server) Token() string { return s.authenticator.token(time.Now()) }
 
 // routes asks for a session before it looks at what is wanted, but for what logs in.
 func (s *Server) routes(api http.Handler) http.Handler {
@@ -128,7 +128,7 @@ func (s *Server) routes(api http.Handler) http.Handler {
 
 // inside hands a request on to next when it has a session, and the session a turn.
 func (s *Server) inside(w http.ResponseWriter, r *http.Request, next http.Handler) {
-	turns, ok := s.door.open(sessionOf(r), time.Now())
+	turns, ok := s.authenticator.open(sessionOf(r), time.Now())
 	if !ok {
 		s.refuse(w)
 		return
@@ -169,7 +169,7 @@ func (s *Server) refuse(w http.ResponseWriter) {
 
 // login changes a token for a session.
 func (s *Server) login(w http.ResponseWriter, r *http.Request) {
-	session, ok := s.door.enter(r.PostFormValue("token"), time.Now())
+	session, ok := s.authenticator.enter(r.PostFormValue("token"), time.Now())
 	if !ok {
 		s.log.Warn("a log-in to the web page was refused", "event", "web-login-refused", "remote", r.RemoteAddr)
 		s.refuse(w)
@@ -182,7 +182,7 @@ func (s *Server) login(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) logout(w http.ResponseWriter, r *http.Request) {
-	s.door.leave(sessionOf(r))
+	s.authenticator.leave(sessionOf(r))
 	http.SetCookie(w, &http.Cookie{Name: cookieName, Path: "/", MaxAge: -1, Secure: true, HttpOnly: true, SameSite: http.SameSiteStrictMode})
 	http.Redirect(w, r, "/login", http.StatusSeeOther)
 }

@@ -173,7 +173,7 @@ func TestServer_Session(t *testing.T) {
 
 // Goal: tokens and sessions end by themselves, and their numbers are bounded.
 func TestDoor(t *testing.T) {
-	d, now := &door{}, time.Unix(1e9, 0)
+	d, now := &authenticator{}, time.Unix(1e9, 0)
 	token := d.token(now)
 	if _, ok := d.enter(token, now.Add(TokenLife)); ok {
 		t.Error("a token that is over")

@@ -49,16 +49,16 @@ func setDefault[T int | int64 | time.Duration](v *T, def T) {
 
 // Server is what connections share: memory. It has nothing to close.
 type Server struct {
-	opt      Options
-	pools    pools
-	requests sync.Pool // *request
-	total    total
+	opt          Options
+	pools        pools
+	requests     sync.Pool // *request
+	sharedBudget sharedBudget
 }
 
 // NewServer makes a server.
 func NewServer(opt Options) *Server {
 	s := &Server{opt: opt.withDefaults()}
-	s.total.most = s.opt.MaxTotalBytes
+	s.sharedBudget.most = s.opt.MaxTotalBytes
 	return s
 }
 
@@ -71,7 +71,7 @@ type Conn struct {
 	in      input
 	session
 	export   Export
-	room     room
+	budget   budget
 	requests sync.WaitGroup
 	working  atomic.Int32 // requests that the backend has
 	turn     turn.Turn
@@ -92,7 +92,7 @@ type Conn struct {
 func (s *Server) NewConn(nc net.Conn, b Backend) *Conn {
 	c := &Conn{server: s, backend: b, nc: nc, stop: make(chan struct{}), ended: make(chan error, 1)}
 	c.in = input{nc: nc, ahead: make([]byte, aheadBytes), patience: s.opt.RequestTimeout}
-	c.room = room{maxRequests: s.opt.MaxRequests, maxBytes: s.opt.MaxBytes, total: &s.total, freed: make(chan struct{}, 1)}
+	c.budget = budget{maxRequests: s.opt.MaxRequests, maxBytes: s.opt.MaxBytes, sharedBudget: &s.sharedBudget, freed: make(chan struct{}, 1)}
 	return c
 }
 

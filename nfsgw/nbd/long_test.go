@@ -60,7 +60,7 @@ func TestServe_LongRequestsWait(t *testing.T) {
 	for range greedy {
 		s.dial(t).untold().send(request28(cmdRead, 0, 1, 0, long))
 	}
-	all := &(<-s.last).server.total
+	all := &(<-s.last).server.sharedBudget
 	for end := time.Now().Add(time.Minute); all.waiters.Load() != greedy-1 || all.bytes.Load() != roomFor(long); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("%d bytes are held, %d wait", all.bytes.Load(), all.waiters.Load())

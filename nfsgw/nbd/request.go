@@ -126,18 +126,18 @@ func (r *request) free() {
 	c.server.pools.put(r.buf)
 	r.buf, r.conn, r.extents.out = nil, nil, nil
 	c.server.requests.Put(r)
-	c.room.give(bytes)
+	c.budget.give(bytes)
 }
 
 // serve carries a request out and sends its reply.
 func (r *request) serve() {
-	r.carryOut()
+	r.execute()
 	r.conn.send(r)
 }
 
-// carryOut sees to a request's outcome.
-func (r *request) carryOut() {
-	err := r.ask(r.conn.ctx)
+// execute sees to a request's outcome.
+func (r *request) execute() {
+	err := r.callBackend(r.conn.ctx)
 	r.conn.working.Add(-1)
 	if err == nil {
 		return
@@ -156,8 +156,8 @@ func noReply(err error) bool {
 // errPanic is a request's failure that is the backend's defect.
 var errPanic = errors.New("the backend panicked")
 
-// ask has the backend do what the client wants. A panic is one request's failure, not the agent's.
-func (r *request) ask(ctx context.Context) (err error) {
+// callBackend has the backend do what the client wants. A panic is one request's failure, not the agent's.
+func (r *request) callBackend(ctx context.Context) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			r.conn.server.opt.Log.Error("a request made its handler panic; please report this",
@@ -171,7 +171,7 @@ func (r *request) ask(ctx context.Context) (err error) {
 	export, offset, length := r.conn.export, int64(r.offset), int64(r.length)
 	switch r.kind {
 	case cmdRead, cmdWrite:
-		return r.move(ctx)
+		return r.transfer(ctx)
 	case cmdTrim, cmdWriteZeroes:
 		return export.Zero(ctx, offset, length, r.how())
 	case cmdBlockStatus:
@@ -181,8 +181,8 @@ func (r *request) ask(ctx context.Context) (err error) {
 	return export.Flush(ctx)
 }
 
-// move has the backend read or write, in pieces that it takes. A piece's headroom is the end of the one before, which is written by then.
-func (r *request) move(ctx context.Context) (err error) {
+// transfer has the backend read or write, in pieces that it takes. A piece's headroom is the end of the one before, which is written by then.
+func (r *request) transfer(ctx context.Context) (err error) {
 	export, piece := r.conn.export, int(r.conn.info.MaxPayload)
 	for at := 0; at < int(r.length) && err == nil; at += piece {
 		room, offset := r.buf.mem[at:Headroom+min(at+piece, int(r.length))], int64(r.offset)+int64(at)

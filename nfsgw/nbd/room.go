@@ -7,16 +7,16 @@ import (
 	"time"
 )
 
-// room bounds what a connection has under way. One goroutine takes, any may give back.
+// budget bounds what a connection has under way. One goroutine takes, any may give back.
 //
 // Invariant: somebody can always go on, since a request is let in when its connection has no other,
 // whatever it takes. So each connection may exceed the limits, its own and that of all, by one
 // request of Info.MaxPayload. A longer one waits until it fits into the limit of all, or is alone.
-type room struct {
-	maxRequests int
-	maxBytes    int64
-	total       *total
-	freed       chan struct{} // one is in it when something was given back while somebody waited
+type budget struct {
+	maxRequests  int
+	maxBytes     int64
+	sharedBudget *sharedBudget
+	freed        chan struct{} // one is in it when something was given back while somebody waited
 
 	mu       sync.Mutex
 	requests int
@@ -31,16 +31,16 @@ const lookEvery = time.Second
 // admit waits for room for a request with n bytes.
 func (c *Conn) admit(n int64) error {
 	usual := n <= roomFor(int(c.info.MaxPayload))
-	if c.room.try(n, usual) {
+	if c.budget.try(n, usual) {
 		return nil
 	}
-	c.room.total.watch(&c.room)
-	defer c.room.total.unwatch(&c.room)
+	c.budget.sharedBudget.watch(&c.budget)
+	defer c.budget.sharedBudget.unwatch(&c.budget)
 	look := time.NewTicker(lookEvery)
 	defer look.Stop()
-	for !c.room.try(n, usual) {
+	for !c.budget.try(n, usual) {
 		select {
-		case <-c.room.freed:
+		case <-c.budget.freed:
 		case <-c.stop:
 			return errStopped
 		case <-c.ctx.Done():
@@ -54,11 +54,11 @@ func (c *Conn) admit(n int64) error {
 	return nil
 }
 
-func (r *room) try(n int64, usual bool) bool {
+func (r *budget) try(n int64, usual bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	first := r.requests == 0
-	r.waiting = !first && (r.requests >= r.maxRequests || r.bytes+n > r.maxBytes) || !r.total.take(n, first && usual)
+	r.waiting = !first && (r.requests >= r.maxRequests || r.bytes+n > r.maxBytes) || !r.sharedBudget.take(n, first && usual)
 	if r.waiting {
 		return false
 	}
@@ -68,7 +68,7 @@ func (r *room) try(n int64, usual bool) bool {
 }
 
 // give returns what a request took.
-func (r *room) give(n int64) {
+func (r *budget) give(n int64) {
 	r.mu.Lock()
 	r.requests--
 	r.bytes -= n
@@ -77,19 +77,19 @@ func (r *room) give(n int64) {
 	if waiting {
 		r.wake()
 	}
-	r.total.give(n)
+	r.sharedBudget.give(n)
 }
 
 // wake has the one who waits try again.
-func (r *room) wake() {
+func (r *budget) wake() {
 	select {
 	case r.freed <- struct{}{}:
 	default:
 	}
 }
 
-// total is what the requests of all connections take.
-type total struct {
+// sharedBudget is what the requests of all connections take.
+type sharedBudget struct {
 	most  int64
 	bytes atomic.Int64
 
@@ -97,11 +97,11 @@ type total struct {
 	// sees the other.
 	waiters atomic.Int32
 	mu      sync.Mutex
-	rooms   map[*room]struct{} // of those who wait
+	rooms   map[*budget]struct{} // of those who wait
 }
 
 // take takes n bytes if they are there or nobody has any, or in any case.
-func (t *total) take(n int64, anyway bool) bool {
+func (t *sharedBudget) take(n int64, anyway bool) bool {
 	for {
 		have := t.bytes.Load()
 		if n > 0 && have > 0 && !anyway && have+n > t.most {
@@ -113,7 +113,7 @@ func (t *total) take(n int64, anyway bool) bool {
 	}
 }
 
-func (t *total) give(n int64) {
+func (t *sharedBudget) give(n int64) {
 	t.bytes.Add(-n)
 	if t.waiters.Load() == 0 {
 		return
@@ -125,17 +125,17 @@ func (t *total) give(n int64) {
 	}
 }
 
-func (t *total) watch(r *room) {
+func (t *sharedBudget) watch(r *budget) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.rooms == nil {
-		t.rooms = map[*room]struct{}{}
+		t.rooms = map[*budget]struct{}{}
 	}
 	t.rooms[r] = struct{}{}
 	t.waiters.Add(1)
 }
 
-func (t *total) unwatch(r *room) {
+func (t *sharedBudget) unwatch(r *budget) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.rooms, r)

@@ -186,9 +186,9 @@ func TestServe_ClientDoesNotRead(t *testing.T) {
 				t.Error("the connection ended with", err)
 			}
 		default:
-			conn.room.mu.Lock()
-			most = max(most, conn.room.bytes)
-			conn.room.mu.Unlock()
+			conn.budget.mu.Lock()
+			most = max(most, conn.budget.bytes)
+			conn.budget.mu.Unlock()
 			time.Sleep(time.Millisecond)
 		}
 	}
@@ -245,7 +245,7 @@ func TestServe_Total(t *testing.T) {
 		greedy = append(greedy, c)
 		conn = <-server.last
 	}
-	all := &conn.server.total
+	all := &conn.server.sharedBudget
 	for range 1000 { // until all wait
 		if all.waiters.Load() == most {
 			break

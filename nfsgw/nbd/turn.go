@@ -36,10 +36,10 @@ func (c *Conn) isAlone() bool {
 // serveAlone serves r. False: it took long, and another goroutine reads on.
 func (c *Conn) serveAlone(r *request) bool {
 	c.working.Add(1)
-	risk, began := c.turn.Risk(), time.Now()
-	r.carryOut()
+	risk, began := c.turn.BeginInline(), time.Now()
+	r.execute()
 	if time.Since(began) > lookAfter {
-		if !c.turn.Keep(risk) {
+		if !c.turn.EndInline(risk) {
 			c.send(r)
 			return false
 		}
@@ -48,8 +48,8 @@ func (c *Conn) serveAlone(r *request) bool {
 		if c.turn.HasMore() {
 			c.alone = 0
 		}
-		risk = c.turn.Risk()
+		risk = c.turn.BeginInline()
 	}
 	c.send(r) // a client that takes no replies may send requests all the same
-	return c.turn.Keep(risk)
+	return c.turn.EndInline(risk)
 }

@@ -35,14 +35,14 @@ type conn struct {
 
 	heldRequests int // see Call.Hold; guarded by side.mu
 
-	waiting  atomic.Bool // the reader waits for a budget, so it does not see the client leave
-	stopped  atomic.Bool // no further request is read
-	gone     atomic.Bool // closed: replies go nowhere
-	requests sync.WaitGroup
-	turn     turn.Turn
-	in       recordReader // and alone: of who has the turn
-	alone    int          // requests in a row without company
-	copies   copies
+	waiting     atomic.Bool // the reader waits for a budget, so it does not see the client leave
+	stopped     atomic.Bool // no further request is read
+	gone        atomic.Bool // closed: replies go nowhere
+	requests    sync.WaitGroup
+	turn        turn.Turn
+	in          recordReader // and alone: of who has the turn
+	alone       int          // requests in a row without company
+	retransmits retransmits
 
 	deadlineMu sync.Mutex // orders stopReading against the reader's own deadlines
 

@@ -11,7 +11,7 @@ import (
 //
 // A copy that was sent before the client heard the answer may be read after that has left. What the client has sent since stands
 // behind the copy, and could overtake it. So a call that took long enough to be copied stays listed for a while.
-type copies struct {
+type retransmits struct {
 	mu       sync.Mutex
 	underWay [copyChains]*request    // by xid; each is a chain
 	answered map[uint32]answeredCall // by xid; those that took long
@@ -48,12 +48,12 @@ func (c *conn) list(r *request) bool {
 	if r.program == nil {
 		return true
 	}
-	c.copies.mu.Lock()
-	defer c.copies.mu.Unlock()
-	if a, known := c.copies.answered[r.XID]; known && a.sum == r.Sum {
+	c.retransmits.mu.Lock()
+	defer c.retransmits.mu.Unlock()
+	if a, known := c.retransmits.answered[r.XID]; known && a.sum == r.Sum {
 		return false
 	}
-	chain := &c.copies.underWay[r.XID%copyChains]
+	chain := &c.retransmits.underWay[r.XID%copyChains]
 	for o := *chain; o != nil; o = o.next {
 		if o.XID == r.XID && o.Sum == r.Sum {
 			return false
@@ -65,7 +65,7 @@ func (c *conn) list(r *request) bool {
 
 // unlist ends what list began, before the answers leave: a client may then use the xids again.
 func (c *conn) unlist(rs ...*request) {
-	l, now := &c.copies, c.server.seconds.Load()
+	l, now := &c.retransmits, c.server.seconds.Load()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, r := range rs {
@@ -88,15 +88,15 @@ func (c *conn) unlist(rs ...*request) {
 
 // forgetCopies forgets answered calls whose copies must have been read by now. unread: the connection is not being read.
 func (c *conn) forgetCopies(now uint32, unread bool) {
-	c.copies.mu.Lock()
-	defer c.copies.mu.Unlock()
-	for xid, a := range c.copies.answered {
+	c.retransmits.mu.Lock()
+	defer c.retransmits.mu.Unlock()
+	for xid, a := range c.retransmits.answered {
 		switch {
 		case unread:
 			a.when = now
-			c.copies.answered[xid] = a
+			c.retransmits.answered[xid] = a
 		case now-a.when > answeredSeconds:
-			delete(c.copies.answered, xid)
+			delete(c.retransmits.answered, xid)
 		}
 	}
 }

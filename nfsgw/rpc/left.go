@@ -6,10 +6,10 @@ import (
 	"sync/atomic"
 )
 
-// leftCalls are calls whose connections ended before their answers. Their clients send them again over the next connection, which for
+// orphanedCalls are calls whose connections ended before their answers. Their clients send them again over the next connection, which for
 // some (libnfs) comes from another port: by this list they are known to be the same (Call.Port). What it says of itself tells nothing:
 // all users of libnfs are "libnfs", and those started in the same second may have the same xids.
-type leftCalls struct {
+type orphanedCalls struct {
 	number atomic.Int64 // while there are none nobody looks further
 
 	mu    sync.Mutex
@@ -34,11 +34,11 @@ const (
 // leaveCalls notes the calls that are under way on a connection whose client has gone.
 func (c *conn) leaveCalls() {
 	l, now := &c.server.left, c.server.seconds.Load()
-	c.copies.mu.Lock()
-	defer c.copies.mu.Unlock()
+	c.retransmits.mu.Lock()
+	defer c.retransmits.mu.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, r := range c.copies.underWay {
+	for _, r := range c.retransmits.underWay {
 		for ; r != nil && len(l.calls) < maxLeft; r = r.next {
 			if l.calls == nil {
 				l.calls = map[leftKey]leftCall{}
@@ -50,7 +50,7 @@ func (c *conn) leaveCalls() {
 }
 
 // portOf is the port from which r was sent first.
-func (l *leftCalls) portOf(r *request) uint16 {
+func (l *orphanedCalls) portOf(r *request) uint16 {
 	port := r.Remote.Port()
 	if l.number.Load() == 0 {
 		return port
@@ -67,7 +67,7 @@ func (l *leftCalls) portOf(r *request) uint16 {
 }
 
 // forget drops the calls that nobody has sent again.
-func (l *leftCalls) forget(now uint32) {
+func (l *orphanedCalls) forget(now uint32) {
 	if l.number.Load() == 0 {
 		return
 	}

@@ -77,9 +77,9 @@ func (s *Service) split(version uint32, all []Registration) (own, rivals []Regis
 	return own, rivals
 }
 
-// Rivals gives the registrations that rpcbind, asked on its socket, has of the service's programs for another server. While
+// OtherServers gives the registrations that rpcbind, asked on its socket, has of the service's programs for another server. While
 // there is one, clients that ask rpcbind get to that one.
-func Rivals(ctx context.Context, socket string, s Service) ([]Registration, error) {
+func OtherServers(ctx context.Context, socket string, s Service) ([]Registration, error) {
 	way := rpcbind{"unix", socket, rpcbindVersion}
 	all, err := way.list(ctx)
 	if isAbsent(err) {

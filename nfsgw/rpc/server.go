@@ -92,7 +92,7 @@ type Server struct {
 	others   *side
 	requests sync.Pool     // *request
 	seconds  atomic.Uint32 // that have begun since the server serves
-	left     leftCalls
+	left     orphanedCalls
 	stalls   stalls
 	closing  atomic.Bool
 	closed   chan struct{} // closed by Shutdown

@@ -28,9 +28,9 @@ func (c *conn) initTurn() {
 	})
 }
 
-// hurry has the client's next requests sent. QEMU's client (libnfs) leaves Nagle's algorithm on (RFC 896): of requests that it sends together
+// quickAck has the client's next requests sent. QEMU's client (libnfs) leaves Nagle's algorithm on (RFC 896): of requests that it sends together
 // the first one leaves alone, and the others wait until that is acknowledged, which Linux would do with the reply, or after 40 ms.
-func hurry(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK, 1) }
+func quickAck(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK, 1) }
 
 // inTurn reports whether the request that has just been read, and counted, is served by who has the turn.
 func (c *conn) inTurn() bool {
@@ -43,22 +43,22 @@ func (c *conn) inTurn() bool {
 	} else if c.alone++; c.alone > turn.Alone {
 		return true
 	}
-	_ = c.turn.Control(hurry)
+	_ = c.turn.Control(quickAck)
 	return false
 }
 
 // serveInTurn serves r. False: the turn has passed meanwhile.
 func (c *conn) serveInTurn(r *request) bool {
-	began := c.turn.Risk()
+	began := c.turn.BeginInline()
 	r.prepare()
-	if !c.turn.Keep(began) {
+	if !c.turn.EndInline(began) {
 		c.send(r)
 		return false
 	}
 	if c.turn.HasMore() {
 		c.alone = 0 // it has held up another one
 	}
-	began = c.turn.Risk() // a client that takes no replies may send requests all the same
+	began = c.turn.BeginInline() // a client that takes no replies may send requests all the same
 	c.send(r)
-	return c.turn.Keep(began)
+	return c.turn.EndInline(began)
 }

@@ -64,8 +64,8 @@ func (t *Turn) Control(do func(fd uintptr)) error { return t.raw.Control(do) }
 // Count grows with each request that is served in turn.
 func (t *Turn) Count() uint64 { return t.count.Load() }
 
-// Risk begins what may take long.
-func (t *Turn) Risk() (began uint64) {
+// BeginInline begins what may take long.
+func (t *Turn) BeginInline() (began uint64) {
 	began = t.count.Add(1)
 	if t.watched.CompareAndSwap(false, true) {
 		t.alarm.Reset(t.patience)
@@ -73,8 +73,8 @@ func (t *Turn) Risk() (began uint64) {
 	return began
 }
 
-// Keep ends it; false: the turn has passed, and with it all that is the reader's.
-func (t *Turn) Keep(began uint64) bool { return t.count.CompareAndSwap(began, began+1) }
+// EndInline ends it; false: the turn has passed, and with it all that is the reader's.
+func (t *Turn) EndInline(began uint64) bool { return t.count.CompareAndSwap(began, began+1) }
 
 // ring is run by the alarm. It takes the turn if the same request has had it since the last time.
 func (t *Turn) ring() {

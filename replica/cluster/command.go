@@ -176,7 +176,7 @@ func (s *State) placeVolume(c *Command) volume.Errno {
 		return volume.ENOENT
 	case len(v.Leaving) > 0 != redirect || !slices.Equal(v.Replicas, c.From):
 		return volume.EEXIST
-	case len(c.Volume.Replicas) == 0 || redirect && (v.Short() || len(c.Volume.Replicas) != len(v.Replicas)):
+	case len(c.Volume.Replicas) == 0 || redirect && (v.IsRebuilding() || len(c.Volume.Replicas) != len(v.Replicas)):
 		return volume.EINVAL
 	}
 	for i, id := range c.Volume.Replicas {
@@ -184,7 +184,7 @@ func (s *State) placeVolume(c *Command) volume.Errno {
 			return volume.EINVAL
 		}
 	}
-	if len(s.Keepers(c.Volume.Replicas)) == 0 {
+	if len(s.DataNodes(c.Volume.Replicas)) == 0 {
 		return volume.EINVAL
 	}
 	if v.Founders == nil {

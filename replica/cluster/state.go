@@ -65,13 +65,13 @@ type Volume struct {
 	Bereft bool `json:"bereft,omitempty"`
 }
 
-// Short reports whether a volume lacks a replica: it is made with an odd number, and one that is made anew (replica/rebuild.go)
+// IsRebuilding reports whether a volume lacks a replica: it is made with an odd number, and one that is made anew (replica/rebuild.go)
 // leaves before it comes again. Nothing else is changed of it meanwhile, so that a node in the middle of that
 // can tell a state from before from one after.
-func (v *Volume) Short() bool { return len(v.Replicas)%2 == 0 }
+func (v *Volume) IsRebuilding() bool { return len(v.Replicas)%2 == 0 }
 
-// Lacks reports whether a volume has fewer replicas than it shall have.
-func (v *Volume) Lacks() bool { return v.Short() || v.Bereft }
+// UnderReplicated reports whether a volume has fewer replicas than it shall have.
+func (v *Volume) UnderReplicated() bool { return v.IsRebuilding() || v.Bereft }
 
 // State is what the cluster group's log builds up. Every node but a witness holds the authority's key:
 // root on any node could read every volume anyway, and any node can so admit another.

@@ -11,8 +11,8 @@ func (s *State) IsWitness(id uint64) bool {
 	return m != nil && m.Witness
 }
 
-// Keepers are those of some nodes that are no witnesses.
-func (s *State) Keepers(ids []uint64) []uint64 {
+// DataNodes are those of some nodes that are no witnesses.
+func (s *State) DataNodes(ids []uint64) []uint64 {
 	return slices.DeleteFunc(slices.Clone(ids), s.IsWitness)
 }
 

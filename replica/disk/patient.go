@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// NoRoom reports whether err says that a disk, or what this process may take of it, is full. Nothing is wrong with the disk.
-func NoRoom(err error) bool {
+// IsNoSpace reports whether err says that a disk, or what this process may take of it, is full. Nothing is wrong with the disk.
+func IsNoSpace(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
@@ -19,9 +19,9 @@ func NoDescriptor(err error) bool {
 // patience is how long a Patient waits at most between two tries.
 const patience = 100 * time.Millisecond
 
-// Patient is fsys without the errors that NoDescriptor knows: whatever needs a descriptor calls release, which closes what can be
+// RetryOnEMFILE is fsys without the errors that NoDescriptor knows: whatever needs a descriptor calls release, which closes what can be
 // opened again, and waits until there is one. Once stop is closed it gives the error.
-func Patient(fsys FS, release func(), stop <-chan struct{}) FS {
+func RetryOnEMFILE(fsys FS, release func(), stop <-chan struct{}) FS {
 	return patientFS{FS: fsys, release: release, stop: stop}
 }
 

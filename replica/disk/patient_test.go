@@ -17,7 +17,7 @@ func TestPatient(t *testing.T) {
 		stop := make(chan struct{})
 		var idle []File
 		released := 0
-		fs := Patient(mem.FS(), func() {
+		fs := RetryOnEMFILE(mem.FS(), func() {
 			released++
 			if len(idle) > 0 {
 				check(t, idle[0].Close())
@@ -56,7 +56,7 @@ func TestMem_Files(t *testing.T) {
 	}
 	create(t, fs, "dir/a")
 	create(t, fs, "dir/b")
-	if _, err := fs.Open("dir/c", Create); !NoRoom(err) || left(fs) != 0 {
+	if _, err := fs.Open("dir/c", Create); !IsNoSpace(err) || left(fs) != 0 {
 		t.Errorf("one too many: %v, %d left", err, left(fs))
 	}
 	check(t, fs.Remove("dir/a"))

@@ -37,7 +37,7 @@ const ballastTries = 2
 // content or the new, whole. On a full disk the ballast makes room for it; fsys is the data directory.
 func ReplaceFile(fsys FS, name string, content []byte) error {
 	err := replaceOnce(fsys, name, content)
-	for try := 0; try < ballastTries && NoRoom(err) && ShrinkBallast(fsys); try++ {
+	for try := 0; try < ballastTries && IsNoSpace(err) && ShrinkBallast(fsys); try++ {
 		err = replaceOnce(fsys, name, content)
 	}
 	return err

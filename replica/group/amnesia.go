@@ -39,8 +39,8 @@ type amnesia struct {
 // known is what a member knows of another one's loss: since which term.
 type known struct{ loss, term uint64 }
 
-// Lose has this member take part no more as if it remembered what it has answered for.
-func (g *Group) Lose(loss uint64) {
+// MarkStateLost has this member take part no more as if it remembered what it has answered for.
+func (g *Group) MarkStateLost(loss uint64) {
 	g.post(event{call: func() {
 		if g.amnesia.loss != 0 {
 			return // that one covers all that was lost before
@@ -60,10 +60,10 @@ func (g *Group) stepDown() {
 		Term: proto.Uint64(g.raft.BasicStatus().GetTerm() + 1), Reject: proto.Bool(true)})
 }
 
-// deaf reports whether a member that has forgotten, or is about to leave service, must not hear m. What the log and the applier say is heard.
-func (g *Group) deaf(m *raftpb.Message) bool {
+// mustDrop reports whether a member that has forgotten, or is about to leave service, must not hear m. What the log and the applier say is heard.
+func (g *Group) mustDrop(m *raftpb.Message) bool {
 	if g.amnesia.loss == 0 {
-		return g.parts() && m.GetTerm() <= g.parting.term && fromPrimary(m)
+		return g.parts() && m.GetTerm() <= g.divergence.term && fromPrimary(m)
 	}
 	return g.amnesia.deaf(m)
 }
@@ -109,10 +109,10 @@ func (g *Group) remember() {
 	}
 }
 
-// HearLoss is told that another member has forgotten what it answered for, and gives the term from which on it may take part, as far as this
+// PeerLostState is told that another member has forgotten what it answered for, and gives the term from which on it may take part, as far as this
 // member knows: its own, if it leads and knew of the loss before. needed: there is no majority without that member.
 // handOver: this member should give its leadership away, so that there is such a term.
-func (g *Group) HearLoss(node, loss uint64) (term uint64, needed, handOver bool) {
+func (g *Group) PeerLostState(node, loss uint64) (term uint64, needed, handOver bool) {
 	done := make(chan struct{})
 	g.post(event{closing: done, call: func() {
 		defer close(done)
@@ -145,7 +145,7 @@ func (g *Group) BeginTerm(ctx context.Context) {
 	}
 	g.post(event{call: func() {
 		now := g.opt.Clock()
-		if g.Leads() && slices.ContainsFunc(g.marking.witnesses, func(id uint64) bool { return g.alive(id, now) && !g.hasForgotten(id) }) {
+		if g.Leads() && slices.ContainsFunc(g.witnessTracker.witnesses, func(id uint64) bool { return g.alive(id, now) && !g.hasForgotten(id) }) {
 			g.lease.giveUp(g.view.Load())
 			g.stepDown()
 			g.askForVotes()
@@ -159,8 +159,8 @@ func (g *Group) hasForgotten(node uint64) bool {
 	return k.loss != 0 && k.term >= g.view.Load().Term
 }
 
-// MayHear is told what another member knows of this one's loss.
-func (g *Group) MayHear(term uint64, needed bool) {
+// SetRejoinTerm is told what another member knows of this one's loss.
+func (g *Group) SetRejoinTerm(term uint64, needed bool) {
 	g.post(event{call: func() { g.amnesia.mayHear(term, needed) }})
 }
 

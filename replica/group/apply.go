@@ -211,7 +211,7 @@ func (g *Group) applyEntry(e *raftpb.Entry) error {
 		if err := g.awaitOverflow(); err != nil {
 			return err
 		}
-		if err := g.saveCommit(g.Volume.Spends(entryOf(e), g.store.SavedCommit)); err != nil {
+		if err := g.saveCommit(g.Volume.RequiredCommit(entryOf(e), g.store.SavedCommit)); err != nil {
 			return err
 		}
 	}
@@ -233,7 +233,7 @@ func (g *Group) applyEntry(e *raftpb.Entry) error {
 	if g.opt.Applied != nil {
 		g.opt.Applied(volume.ID(g.ID), index, volume.PeekKind(e.GetData()), g.Volume.Digest)
 	}
-	if err := g.Volume.Tidy(); err != nil {
+	if err := g.Volume.RemoveDeferred(); err != nil {
 		return fmt.Errorf("apply entry %d of %s: %w", index, g.Name, err)
 	}
 	return nil

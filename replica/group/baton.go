@@ -16,7 +16,7 @@ type event struct {
 	msg   *raftpb.Message // from a peer, or from the local log or applier
 	round int64           // with a heartbeat or its answer: when the leader sent it
 	at    time.Duration   // with a message of a peer or tick: the group's clock after it had come; 0: not read
-	room  Room            // with a heartbeat's answer
+	room  FreeSpace       // with a heartbeat's answer
 	slow  bool            // the same
 	prop  *proposal
 	read  *indexRead
@@ -34,18 +34,18 @@ func (g *Group) post(es ...event) {
 	}
 }
 
-// work is post for a goroutine that has nothing better to do than to wait for the disk: on an idle group
+// postInline is post for a goroutine that has nothing better to do than to wait for the disk: on an idle group
 // it writes the log and applies what is committed itself, without waking anybody. It does so only for one small
 // piece of work, when nobody else is at it and the log's last write took less than a millisecond. A disk that
 // hangs so holds up one request's goroutine, once. What a slow write of the primary's own log costs shows here,
 // where on a busy group the others' logs hide it. Clocks and heartbeats never lend themselves.
-func (g *Group) work(es ...event) {
+func (g *Group) postInline(es ...event) {
 	if !g.push(es) {
 		return
 	}
 	appended, committed := g.run(true)
 	if appended {
-		g.wal.Lend()
+		g.wal.WriteInline()
 	}
 	if committed {
 		g.applyNow()
@@ -88,8 +88,8 @@ func (g *Group) run(lend bool) (appended, committed bool) {
 	for {
 		g.mu.Lock()
 		if len(g.inbox) == 0 {
-			appended, committed = g.lentLog, g.lentApply
-			g.lentLog, g.lentApply = false, false
+			appended, committed = g.logWakePending, g.applyWakePending
+			g.logWakePending, g.applyWakePending = false, false
 			g.running = false
 			g.mu.Unlock()
 			return appended, committed
@@ -98,7 +98,7 @@ func (g *Group) run(lend bool) (appended, committed bool) {
 		work := g.round
 		closed := g.closed
 		g.mu.Unlock()
-		g.rouse()
+		g.wakeWorkers()
 		if closed {
 			for _, e := range work {
 				e.refuse()
@@ -108,17 +108,17 @@ func (g *Group) run(lend bool) (appended, committed bool) {
 		}
 		g.countOperations(work)
 		g.moment = 0
-		g.quiet = lend && g.calm > calmRounds
+		g.inline = lend && g.singleOpRounds > calmRounds
 		for i := range work {
 			g.handle(&work[i])
 			work[i] = event{}
 		}
-		if g.marking.troubled() {
+		if g.witnessTracker.troubled() {
 			g.keepMark(g.opt.Clock())
 		}
 		g.proposeBatch()
 		g.askReads()
-		g.handOut()
+		g.processReady()
 	}
 }
 
@@ -134,23 +134,23 @@ func (g *Group) countOperations(round []event) {
 			n++
 		}
 	}
-	if g.calm++; n > 1 || g.proposed.underWay() > 1 {
-		g.calm = 0
+	if g.singleOpRounds++; n > 1 || g.proposed.underWay() > 1 {
+		g.singleOpRounds = 0
 	}
 	if n > 0 {
 		g.idle = 0
 	}
 }
 
-// rouse wakes who was to be spared: there is more to do. Baton holder only.
-func (g *Group) rouse() {
-	if g.lentLog {
+// wakeWorkers wakes who was to be spared: there is more to do. Baton holder only.
+func (g *Group) wakeWorkers() {
+	if g.logWakePending {
 		g.wal.Wake()
 	}
-	if g.lentApply {
+	if g.applyWakePending {
 		g.queue.wake()
 	}
-	g.lentLog, g.lentApply = false, false
+	g.logWakePending, g.applyWakePending = false, false
 }
 
 func (g *Group) handle(e *event) {

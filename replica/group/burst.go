@@ -26,9 +26,9 @@ type bursts struct {
 	timer *time.Timer
 }
 
-// gathers reports whether the batch waits for company. It does only while the log has nothing of this group: else more gathers
+// delaysBatch reports whether the batch waits for company. It does only while the log has nothing of this group: else more gathers
 // while that is written.
-func (g *Group) gathers() bool {
+func (g *Group) delaysBatch() bool {
 	b := &g.bursts
 	inLog, bytes := g.proposed.load()
 	waits := !b.until.IsZero()

@@ -16,13 +16,13 @@ func TestGroup_Gathers(t *testing.T) {
 		pause := time.Duration(0) // between two operations
 		g := &Group{closed: true} // so that the timer's event finds nobody
 		g.proposed.init(1<<30, nil)
-		g.proposed.large.limit = 1 << 30
+		g.proposed.largeWriteThrottle.limit = 1 << 30
 		// burst tells how many of size operations the first write of the log has, and how long they waited.
 		burst := func(size, bytes int) (together int, waited time.Duration) {
 			var all []*proposal
 			began := time.Now()
 			propose := func() {
-				if len(g.batch) == 0 || g.gathers() {
+				if len(g.batch) == 0 || g.delaysBatch() {
 					return
 				}
 				if together == 0 {

@@ -162,10 +162,10 @@ func (g *Group) answerPropose(entry, reply []byte) ([]byte, error) {
 // ErrGarbled: what a node has answered is no result.
 var ErrGarbled = errors.New("the answer cannot be decoded")
 
-// SendOn sends op, encoded as enc, to the node primary. A broken connection or another answer than a result is
+// Forward sends op, encoded as enc, to the node primary. A broken connection or another answer than a result is
 // ErrNotPrimary: whether the operation happened is then unknown, unless it is ErrNotSent, and it is
 // sent again. hint is who leads, as the other node knows.
-func SendOn(ctx context.Context, net Network, primary uint64, vol volume.ID, enc []byte, op *volume.Op,
+func Forward(ctx context.Context, net Network, primary uint64, vol volume.ID, enc []byte, op *volume.Op,
 	res *volume.Result) (hint uint64, err error) {
 	if op.External {
 		volume.StampTime(enc, externalTime, false)
@@ -243,7 +243,7 @@ func (g *Group) askLeader(ctx context.Context, kind byte, body []byte, size int,
 		if err == nil && len(answer) >= size && answer[0] == statusDone {
 			return answer, nil
 		}
-		if err := Pause(ctx, g.opt.Closing, v.Changes(), try); err != nil {
+		if err := Backoff(ctx, g.opt.Closing, v.Changes(), try); err != nil {
 			return nil, fmt.Errorf("no majority of the nodes answered: %w", err)
 		}
 	}
@@ -256,8 +256,8 @@ const (
 	retryMost  = 100 * time.Millisecond
 )
 
-// Pause waits before another try: until again is closed, or a little longer each time. ErrClosed when closing is closed.
-func Pause(ctx context.Context, closing, again <-chan struct{}, try int) error {
+// Backoff waits before another try: until again is closed, or a little longer each time. ErrClosed when closing is closed.
+func Backoff(ctx context.Context, closing, again <-chan struct{}, try int) error {
 	timer := time.NewTimer(min(retryFirst<<min(try, 10), retryMost))
 	defer timer.Stop()
 	select {

@@ -7,19 +7,19 @@ import (
 	"trinas/replica/volume"
 )
 
-// Changes notes what a node changes, in all volumes: what it reads by itself (near.go) may lack that. A change counts as under way until
+// RecentWrites notes what a node changes, in all volumes: what it reads by itself (near.go) may lack that. A change counts as under way until
 // it is answered, and then until a grant is used that was asked for afterwards, since a grant counts on all that was answered before.
 //
 // Notes are kept by extent; by file for holes of more than one; and by volume for changes of anything but bytes. There is a fixed number of
 // places, which several of these may share: then a read asks the primary needlessly.
-type Changes struct {
+type RecentWrites struct {
 	since  time.Duration // when the node started, by its clock
 	asked  atomic.Uint64 // grants, so far
 	places [1 << changeBits]place
 }
 
 // NewChanges is for a node that starts now.
-func NewChanges(now time.Duration) *Changes { return &Changes{since: now} }
+func NewChanges(now time.Duration) *RecentWrites { return &RecentWrites{since: now} }
 
 const changeBits = 14 // 16,384 places of 16 bytes: a guest that writes to a thousand extents between two grants shares one in 16 reads
 
@@ -36,20 +36,20 @@ type place struct {
 
 // Change is one that is under way.
 type Change struct {
-	of     *Changes
+	of     *RecentWrites
 	places [2]*place // bytes of one extent's size are in two at most
 }
 
 // whole stands for all extents of a file, and with file 0 for all of a volume.
 const whole = ^uint64(0)
 
-func (c *Changes) place(vol, file, extent uint64) *place {
+func (c *RecentWrites) place(vol, file, extent uint64) *place {
 	const odd = 0x9e3779b97f4a7c15 // 2^64 by the golden ratio: neighbours get places far from each other
 	return &c.places[((vol*odd+file)*odd+extent)*odd>>(64-changeBits)]
 }
 
 // touched gives the places of bytes [from, to) of a file.
-func (c *Changes) touched(vol uint64, file volume.FileID, from, to uint64) (p [2]*place) {
+func (c *RecentWrites) touched(vol uint64, file volume.FileID, from, to uint64) (p [2]*place) {
 	if from < to {
 		p[0] = c.place(vol, uint64(file), from/volume.ExtentBytes)
 		if last := (to - 1) / volume.ExtentBytes; last != from/volume.ExtentBytes {
@@ -60,7 +60,7 @@ func (c *Changes) touched(vol uint64, file volume.FileID, from, to uint64) (p [2
 }
 
 // Begin notes a change before it is sent anywhere.
-func (c *Changes) Begin(vol volume.ID, op *volume.Op) Change {
+func (c *RecentWrites) Begin(vol volume.ID, op *volume.Op) Change {
 	ch := Change{of: c}
 	switch size := max(uint64(len(op.Data)), uint64(op.Count)); {
 	case op.Kind != volume.Write && op.Kind != volume.Deallocate:
@@ -102,10 +102,10 @@ func (p *place) end(asked *atomic.Uint64) {
 }
 
 // ask gives the number of the grant that is about to be asked for.
-func (c *Changes) ask() uint64 { return c.asked.Add(1) }
+func (c *RecentWrites) ask() uint64 { return c.asked.Add(1) }
 
 // knows reports whether a grant counts on all that this node has changed of what op reads.
-func (c *Changes) knows(grant uint64, vol volume.ID, op *volume.Op) bool {
+func (c *RecentWrites) knows(grant uint64, vol volume.ID, op *volume.Op) bool {
 	p := c.touched(uint64(vol), op.File, op.Offset, op.Offset+min(uint64(op.Count), volume.MaxIOBytes))
 	return c.place(uint64(vol), 0, whole).before(grant) && c.place(uint64(vol), uint64(op.File), whole).before(grant) &&
 		p[0].before(grant) && p[1].before(grant)

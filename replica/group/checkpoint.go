@@ -23,7 +23,7 @@ func (g *Group) Checkpoint(ctx context.Context) {
 	if err == nil {
 		g.checkpointed.Store(index)
 	}
-	if g.Volume == nil && disk.NoRoom(err) {
+	if g.Volume == nil && disk.IsNoSpace(err) {
 		return // the cluster's state is written whole, so the last one stands
 	}
 	g.failUnlessPutOff(err)
@@ -72,9 +72,9 @@ func (g *Group) failUnlessPutOff(err error) {
 	}
 }
 
-// Feeds reports whether this member leads and a replica is being brought up to date, which will
+// IsResyncSource reports whether this member leads and a replica is being brought up to date, which will
 // need the log from its snapshot on. A resync that outlasts even that is followed by another, smaller one.
-func (g *Group) Feeds() (yes bool) {
+func (g *Group) IsResyncSource() (yes bool) {
 	if g.view.Load().Leader != g.self {
 		return false
 	}

@@ -17,13 +17,13 @@ func (g *Group) Deliver(from uint64, ms []transport.Message, at time.Duration) {
 	events := make([]event, 0, len(ms))
 	for _, m := range ms {
 		if m.Raft.GetFrom() == from && m.Raft.GetTo() == g.self {
-			events = append(events, event{msg: m.Raft, at: at, round: m.Round, room: Room(m.Free), slow: m.Slow})
+			events = append(events, event{msg: m.Raft, at: at, round: m.Round, room: FreeSpace(m.Free), slow: m.Slow})
 		}
 	}
 	switch {
 	case len(events) == 0:
 	case len(events) == 1 && bulk(events[0].msg):
-		g.work(events...)
+		g.postInline(events...)
 	default:
 		g.post(events...)
 	}
@@ -63,8 +63,8 @@ func (g *Group) PeerLost(node uint64, gone bool) {
 	g.post(event{call: func() {
 		g.raft.ReportSnapshot(node, raft.SnapshotFailure)
 		if g.Leads() {
-			g.findOuts(g.opt.Clock())
-			for _, id := range g.marking.witnesses {
+			g.findExcluded(g.opt.Clock())
+			for _, id := range g.witnessTracker.witnesses {
 				g.beat(id) // its answer says whether the node is gone or only the link (split.go)
 			}
 		}

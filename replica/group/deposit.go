@@ -43,7 +43,7 @@ type depositQueue struct {
 
 type queuedAppend struct {
 	wal.Append
-	deposits []*volume.Deposit
+	deposits []*volume.IndirectWrite
 	arrived  func()
 }
 
@@ -53,7 +53,7 @@ func (g *Group) toLog(a wal.Append) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.appends)+len(deposits) == 0 || q.closed {
-		g.lentLog = g.lentLog || a.Lend
+		g.logWakePending = g.logWakePending || a.Lend
 		g.wal.Append(a)
 		return
 	}
@@ -65,7 +65,7 @@ func (g *Group) toLog(a wal.Append) {
 	}
 }
 
-func (g *Group) plan(entries []*raftpb.Entry) []*volume.Deposit {
+func (g *Group) plan(entries []*raftpb.Entry) []*volume.IndirectWrite {
 	if g.Volume == nil || len(entries) == 0 {
 		return nil
 	}
@@ -119,7 +119,7 @@ func (g *Group) depositLoop() {
 }
 
 // batch tells how many appends come next, with their deposits. It ends behind small ones, for which somebody waits.
-func (q *depositQueue) batch() (n int, deposits []*volume.Deposit) {
+func (q *depositQueue) batch() (n int, deposits []*volume.IndirectWrite) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	bytes := 0
@@ -139,7 +139,7 @@ func (q *depositQueue) batch() (n int, deposits []*volume.Deposit) {
 }
 
 // deposit stores what it can.
-func (g *Group) deposit(deposits []*volume.Deposit) {
+func (g *Group) deposit(deposits []*volume.IndirectWrite) {
 	if len(deposits) == 0 {
 		return
 	}
@@ -166,7 +166,7 @@ func (g *Group) deposit(deposits []*volume.Deposit) {
 func (g *Group) logQueued(n int) {
 	q := &g.deposits
 	for _, a := range q.appends[:n] {
-		a.Briefs = make([]wal.Brief, len(a.Entries))
+		a.Briefs = make([]wal.IndirectEntry, len(a.Entries))
 		for _, d := range a.deposits {
 			b := &a.Briefs[d.Index()-a.Entries[0].GetIndex()]
 			if b.Data, b.CRC = d.Receipt(); b.Data != nil {

@@ -101,9 +101,9 @@ func (g *Group) applyEarly() {
 // toApplier gives a message with committed entries to the applier.
 func (g *Group) toApplier(m *raftpb.Message) {
 	j := applyJob{msg: m}
-	if g.quiet && j.prompt() {
+	if g.inline && j.prompt() {
 		g.queue.putQuietly(j)
-		g.lentApply = true
+		g.applyWakePending = true
 	} else {
 		g.queue.put(j)
 	}

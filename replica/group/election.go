@@ -107,14 +107,14 @@ func (g *Group) leaderGone(leader uint64) {
 // askForVotes makes this member a candidate, unless Raft refuses.
 func (g *Group) askForVotes() {
 	if g.amnesia.loss == 0 && !g.parts() {
-		g.stand(func() { _ = g.raft.Campaign() })
+		g.startCampaign(func() { _ = g.raft.Campaign() })
 	}
 }
 
-// stand has Raft do something that may make this member a candidate. First Raft looks for changes of the configuration among all
+// startCampaign has Raft do something that may make this member a candidate. First Raft looks for changes of the configuration among all
 // entries that are still to be applied. After a restart that may be GiB, and nothing else of the group is done
 // meanwhile, votes for others included: so it gets them without their data.
-func (g *Group) stand(do func()) {
+func (g *Group) startCampaign(do func()) {
 	g.store.outlines = true
 	do()
 	g.store.outlines = false
@@ -198,8 +198,8 @@ func (g *Group) rankWithout(leader uint64) (rank int) {
 	return rank
 }
 
-// onlyHeir reports whether only witnesses vote beside this member and leader: nobody can split the vote.
-func (g *Group) onlyHeir(leader uint64) bool {
+// onlyCandidate reports whether only witnesses vote beside this member and leader: nobody can split the vote.
+func (g *Group) onlyCandidate(leader uint64) bool {
 	others := g.raft.Status().Config.Voters.IDs()
 	delete(others, leader)
 	delete(others, g.self)
@@ -236,11 +236,11 @@ func (g *Group) tickElection(now time.Duration) {
 	if c.gone == 0 {
 		g.hearHeld()
 	}
-	if leader := g.Leader(); leader != 0 && now-g.heard[leader] >= g.election && g.onlyHeir(leader) {
+	if leader := g.Leader(); leader != 0 && now-g.heard[leader] >= g.election && g.onlyCandidate(leader) {
 		g.askForVotes()
 	}
 	if g.raft.BasicStatus().RaftState != raft.StateCandidate || !c.waits(g.ticks.Load()) {
-		g.stand(g.raft.Tick)
+		g.startCampaign(g.raft.Tick)
 	}
 	if c.eager && g.raft.BasicStatus().RaftState == raft.StateFollower {
 		g.askForVotes() // refused while a configuration change waits: the next tick again

@@ -77,7 +77,7 @@ func (g *Group) primaryUsed() (bytes uint64, ok bool) {
 	ctx, cancel := context.WithTimeout(g.ctx, fullPause)
 	defer cancel()
 	var res volume.Result
-	_, err = SendOn(ctx, g.net, leader, volume.ID(g.ID), enc, &op, &res)
+	_, err = Forward(ctx, g.net, leader, volume.ID(g.ID), enc, &op, &res)
 	return res.Space.TotalBytes - res.Space.FreeBytes, err == nil && res.Err == volume.OK
 }
 
@@ -132,7 +132,7 @@ func (g *Group) freeBy(table []byte) error {
 	if begun {
 		g.settleSoon()
 	}
-	if disk.NoRoom(err) {
+	if disk.IsNoSpace(err) {
 		g.freeing.used = 0 // the next time may find space for that file
 		return nil
 	}

@@ -12,13 +12,13 @@ const (
 	giveBackPause = 2 * time.Millisecond
 )
 
-// GiveBack gives back what no file and no snapshot needs any more, while this member leads. It returns when nothing is left for now, or
+// CollectGarbage gives back what no file and no snapshot needs any more, while this member leads. It returns when nothing is left for now, or
 // when something is in the way: it is to be called again. All who keep a volume with snapshots know these entries, also those that are off now.
-func (g *Group) GiveBack(ctx context.Context) {
+func (g *Group) CollectGarbage(ctx context.Context) {
 	v := g.view.Load()
 	for g.Serves(v) && g.enterObjects() {
 		began := time.Now()
-		op, err := g.Volume.Upkeep()
+		op, err := g.Volume.NextGCStep()
 		g.leaveObjects()
 		switch bad := badBlock(err); {
 		case bad != nil:

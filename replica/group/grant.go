@@ -19,8 +19,8 @@ import (
 // grantTime is how long a grant is good: for its holder from when it asked, less driftMargin, and for the primary from when it was asked.
 const grantTime = 300 * time.Millisecond
 
-// grants are what a primary has promised.
-type grants struct {
+// readLeases are what a primary has promised.
+type readLeases struct {
 	mu       sync.Mutex
 	changing int                      // changes of fences that wait, or are not applied yet
 	until    map[uint64]time.Duration // by node: the end of its grant, by the group's clock
@@ -28,14 +28,14 @@ type grants struct {
 }
 
 // lead begins a leadership. The primary before it gave grants only while it had a lease, hence before now.
-func (s *grants) lead(now time.Duration) {
+func (s *readLeases) lead(now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.before, s.until = now+grantTime, map[uint64]time.Duration{}
 }
 
 // give promises a node that no fence changes; false: one is about to.
-func (s *grants) give(node uint64, now time.Duration) bool {
+func (s *readLeases) give(node uint64, now time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.changing > 0 || s.until == nil {
@@ -46,21 +46,21 @@ func (s *grants) give(node uint64, now time.Duration) bool {
 }
 
 // begin announces a change of a fence: there are no new grants until end. alone: no other one is under way.
-func (s *grants) begin() (alone bool) {
+func (s *readLeases) begin() (alone bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.changing++
 	return s.changing == 1
 }
 
-func (s *grants) end() {
+func (s *readLeases) end() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.changing--
 }
 
 // last is when the last grant ends that one of these nodes may have.
-func (s *grants) last(concerns func(node uint64) bool) time.Duration {
+func (s *readLeases) last(concerns func(node uint64) bool) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	last := s.before
@@ -76,7 +76,7 @@ func (s *grants) last(concerns func(node uint64) bool) time.Duration {
 // be called when the outcome is known.
 func (g *Group) awaitGrants(op *volume.Op) (v *View, done func(), err error) {
 	v = g.view.Load()
-	alone := g.grants.begin()
+	alone := g.readLeases.begin()
 	err = g.awaitUnder(g.ctx, v, v.readyAt)
 	others := g.otherWriters(op)
 	concerns := func(node uint64) bool {
@@ -84,7 +84,7 @@ func (g *Group) awaitGrants(op *volume.Op) (v *View, done func(), err error) {
 		return node != uint64(op.Node) && (!alone || slices.Contains(others, uint16(node)))
 	}
 	for err == nil && (!alone || len(others) > 0) {
-		left := g.grants.last(concerns) - g.opt.Clock()
+		left := g.readLeases.last(concerns) - g.opt.Clock()
 		if left <= 0 {
 			break
 		}
@@ -95,10 +95,10 @@ func (g *Group) awaitGrants(op *volume.Op) (v *View, done func(), err error) {
 		}
 	}
 	if err != nil {
-		g.grants.end()
+		g.readLeases.end()
 		return nil, nil, ErrNotSent
 	}
-	return v, g.grants.end, nil
+	return v, g.readLeases.end, nil
 }
 
 // answerGrant answers a secondary that wants to read by itself, and has answered so many reads since it asked last.
@@ -120,7 +120,7 @@ func (g *Group) answerGrant(from, reads uint64, reply []byte) []byte {
 // read: all that was acknowledged until then was acknowledged by this primary.
 func (g *Group) grant(node uint64) (index uint64, ok bool) {
 	v := g.view.Load()
-	if !g.Serves(v) || g.opt.ConfirmReads || !g.host.KnowGrants() || !g.grants.give(node, g.opt.Clock()) {
+	if !g.Serves(v) || g.opt.ConfirmReads || !g.host.KnowGrants() || !g.readLeases.give(node, g.opt.Clock()) {
 		return 0, false
 	}
 	index = g.applied.get()

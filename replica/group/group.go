@@ -28,9 +28,9 @@ import (
 	"trinas/replica/wal"
 )
 
-// Machine is what a group's committed entries change: a volume, or the cluster's own state.
+// StateMachine is what a group's committed entries change: a volume, or the cluster's own state.
 // Apply is called by one goroutine in index order; its error means that this replica is broken.
-type Machine interface {
+type StateMachine interface {
 	Apply(index, term uint64, data []byte) (volume.Result, error)
 	Applied() (index, term uint64)
 	Conf() []byte                                    // the group's raftpb.ConfState as of Applied, marshalled
@@ -65,7 +65,7 @@ type Group struct {
 	opt    Options
 	net    Network
 	Log    *slog.Logger
-	sm     Machine
+	sm     StateMachine
 	wal    *wal.Log
 	store  *storage
 	Volume *volume.Volume // sm, when the group is a volume's
@@ -77,55 +77,55 @@ type Group struct {
 	closed  bool
 
 	// Owned by the baton holder.
-	raft       *raft.RawNode
-	round      []event       // what is worked on; a zero event is done
-	moment     time.Duration // the newest at of this round so far: a time that has been; 0: none
-	batch      []*proposal   // proposals to be stepped as one: of this round, and of those before it that waited for company
-	calm       int           // rounds in a row with one operation at most
-	idle       int           // ticks since the last operation or read
-	readBefore uint64        // reads, as of the last tick
-	quiet      bool          // this is one of many such rounds, and its caller may wait for the disk
-	lentLog    bool          // the log has something from a quiet round, and was not woken
-	lentApply  bool          // the same of the applier
-	accepted   []*proposal   // stepped; their entries are in the next Ready
-	term       uint64
-	vote       uint64
-	durable    uint64 // the log has the entries up to here as Raft has them; above it may still have others in their place
-	outbox     map[uint64][]transport.Message
-	commits    map[uint64]*raftpb.Message // append messages that only carry a commit index, held back until the next tick or a real one
-	lease      leaseKeeper
-	early      early
-	bursts     bursts
-	senders    senders
-	marks      commitMarks
-	reads      readQueue
-	installing bool // a snapshot is: what Raft wants appended waits in deferred
-	deferred   []*raftpb.Message
-	rooms      map[uint64]Room          // as leader: what members have told of their disks
-	missed     missed                   // for want of room
-	slow       map[uint64]bool          // as leader: whether their log is slow, by members that have told
-	snapshots  map[uint64]time.Duration // as leader: since when members have been waited for that were sent a snapshot
-	campaign   campaign
-	amnesia    amnesia
-	parting    parting
-	losses     map[uint64]known         // what other members have forgotten, by node
-	answered   map[uint64]bool          // as leader: members that have answered an append of this term
-	heard      map[uint64]time.Duration // when members have last sent or answered a heartbeat, or a request for votes
-	marking    marking
-	links      linkState
+	raft             *raft.RawNode
+	round            []event       // what is worked on; a zero event is done
+	moment           time.Duration // the newest at of this round so far: a time that has been; 0: none
+	batch            []*proposal   // proposals to be stepped as one: of this round, and of those before it that waited for company
+	singleOpRounds   int           // rounds in a row with one operation at most
+	idle             int           // ticks since the last operation or read
+	readBefore       uint64        // reads, as of the last tick
+	inline           bool          // this is one of many such rounds, and its caller may wait for the disk
+	logWakePending   bool          // the log has something from a quiet round, and was not woken
+	applyWakePending bool          // the same of the applier
+	accepted         []*proposal   // stepped; their entries are in the next Ready
+	term             uint64
+	vote             uint64
+	durable          uint64 // the log has the entries up to here as Raft has them; above it may still have others in their place
+	outbox           map[uint64][]transport.Message
+	commits          map[uint64]*raftpb.Message // append messages that only carry a commit index, held back until the next tick or a real one
+	lease            leaseKeeper
+	early            early
+	bursts           bursts
+	senders          senders
+	marks            commitMarks
+	reads            readQueue
+	installing       bool // a snapshot is: what Raft wants appended waits in deferred
+	deferred         []*raftpb.Message
+	rooms            map[uint64]FreeSpace     // as leader: what members have told of their disks
+	rejectedEntries  rejectedEntries          // for want of room
+	slow             map[uint64]bool          // as leader: whether their log is slow, by members that have told
+	snapshots        map[uint64]time.Duration // as leader: since when members have been waited for that were sent a snapshot
+	campaign         campaign
+	amnesia          amnesia
+	divergence       divergence
+	losses           map[uint64]known         // what other members have forgotten, by node
+	answered         map[uint64]bool          // as leader: members that have answered an append of this term
+	heard            map[uint64]time.Duration // when members have last sent or answered a heartbeat, or a request for votes
+	witnessTracker   witnessTracker
+	links            linkState
 
 	witnessReaches NodeSet // as it has stated last
 
-	applyPlace applyPlace // the node's tick only
-	grants     grants
-	near       near
+	applyPlace    applyPlace // the node's tick only
+	readLeases    readLeases
+	followerReads followerReads
 
 	view          atomic.Pointer[View]
 	entered       atomic.Pointer[entered]
 	ticks         atomic.Uint64 // handled (Vital)
 	election      time.Duration // Options.Election
 	proposed      proposals
-	applied       waterline
+	applied       watermark
 	queue         applyQueue
 	deposits      depositQueue
 	majority      atomic.Uint64 // the room that a majority has, as leader
@@ -153,7 +153,7 @@ type Config struct {
 	Options Options
 	Net     Network
 	Log     *wal.Log
-	Machine Machine
+	Machine StateMachine
 	Host    Host
 }
 
@@ -170,10 +170,10 @@ type Options struct {
 	ResyncBytesPerSecond int64
 
 	FallbackBytesPerSecond int64 // for all resyncs of this node over fallback links together
-	FallbackPace           *Pace
+	FallbackPace           *RateLimiter
 
-	Changes *Changes // of this node; with volumes
-	Buffer  Buffer   // the same
+	Changes *RecentWrites // of this node; with volumes
+	Buffer  Buffer        // the same
 
 	Log     *slog.Logger
 	Applied func(vol volume.ID, index uint64, kind volume.Kind, digest func(objects bool) ([32]byte, error))
@@ -194,7 +194,7 @@ type Host interface {
 	LogFailed(error)
 	ReleaseBallast()   // frees a little space on a full disk
 	Failed()           // this member has, and Failure says why
-	Room() Room        // what this node's disk can still take
+	Room() FreeSpace   // what this node's disk can still take
 	SlowLog() bool     // this node's log is slow, or others do not find it: it should not lead
 	InTouch() []uint16 // the nodes whose guests count as alive
 	KnowExact() bool   // all who keep the volume know operations of volume.ExactOp
@@ -227,7 +227,7 @@ func Open(c Config) (*Group, error) {
 		Log:       opt.Log.With("group", name),
 		outbox:    map[uint64][]transport.Message{},
 		commits:   map[uint64]*raftpb.Message{},
-		rooms:     map[uint64]Room{},
+		rooms:     map[uint64]FreeSpace{},
 		slow:      map[uint64]bool{},
 		snapshots: map[uint64]time.Duration{},
 		losses:    map[uint64]known{},
@@ -245,7 +245,7 @@ func Open(c Config) (*Group, error) {
 	g.ctx, g.end = context.WithCancel(context.Background())
 	if g.Volume, _ = sm.(*volume.Volume); g.Volume != nil {
 		g.Log = opt.Log.With("volume", name)
-		g.near.again.Store(int64(opt.Changes.since + lateTime))
+		g.followerReads.again.Store(int64(opt.Changes.since + lateTime))
 	}
 	index, term := sm.Applied()
 	g.applied.set(index)
@@ -276,7 +276,7 @@ func Open(c Config) (*Group, error) {
 	}
 	alone := false
 	if out := host.LeftOut(); out != nil {
-		if alone, err = g.leaveOut(out); err != nil {
+		if alone, err = g.forceConfig(out); err != nil {
 			return nil, fmt.Errorf("continue %s without the lost nodes: %w", name, err)
 		}
 	}

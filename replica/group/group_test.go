@@ -46,7 +46,7 @@ func TestGroup_Calm(t *testing.T) {
 			g.proposed.reserve(newProposal(nil))
 		}
 		g.countOperations(test.round)
-		if got := g.calm > calmRounds; got != test.calm {
+		if got := g.singleOpRounds > calmRounds; got != test.calm {
 			t.Errorf("%s: calm %v, want %v", name, got, test.calm)
 		}
 	}
@@ -54,7 +54,7 @@ func TestGroup_Calm(t *testing.T) {
 
 // slowMachine applies nothing before it is told to.
 type slowMachine struct {
-	Machine
+	StateMachine
 	index, term uint64
 	conf        []byte
 	apply       chan struct{}
@@ -77,7 +77,7 @@ func (loneHost) LinkFaults() []LinkFault    { return nil }
 func (loneHost) SlowLog() bool              { return false }
 func (loneHost) Loss() uint64               { return 0 }
 func (loneHost) LeftOut() func(uint64) bool { return nil }
-func (loneHost) Room() Room                 { return 1 << 30 }
+func (loneHost) Room() FreeSpace            { return 1 << 30 }
 func (loneHost) NameOf(uint64) string       { return "a" }
 
 // nowhere is a network that loses everything.

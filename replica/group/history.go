@@ -72,10 +72,10 @@ func (g *Group) compare(m *raftpb.Message) bool {
 	return len(m.GetEntries()) > 0
 }
 
-// parting is a member's state once it has found that it has other writes than the primary of a term. It leaves service, but not yet: a member that has
+// divergence is a member's state once it has found that it has other writes than the primary of a term. It leaves service, but not yet: a member that has
 // forgotten keeps silent until there is a later term (amnesia.go), and this one's vote may be the only one left for that. Until then it hears
 // no primary and does not stand. Baton holder only.
-type parting struct {
+type divergence struct {
 	term  uint64
 	since time.Duration // by the group's clock
 }
@@ -85,23 +85,23 @@ const partingElections = 5
 
 // part has this member leave service; false: it does so later.
 func (g *Group) part(term uint64) bool {
-	if g.parting.term == 0 && !g.Leads() {
-		g.parting = parting{term, g.opt.Clock()}
+	if g.divergence.term == 0 && !g.Leads() {
+		g.divergence = divergence{term, g.opt.Clock()}
 	}
-	if term != g.parting.term {
-		panic(unread{ErrOtherHistory})
+	if term != g.divergence.term {
+		panic(logReadPanic{ErrOtherHistory})
 	}
 	return false
 }
 
 // parts reports whether this member is about to leave service, and the term is still the same.
-func (g *Group) parts() bool { return g.parting.term != 0 && g.term <= g.parting.term }
+func (g *Group) parts() bool { return g.divergence.term != 0 && g.term <= g.divergence.term }
 
 // tickParting is a tick of such a member.
 func (g *Group) tickParting(now time.Duration) {
-	switch waited := now - g.parting.since; {
+	switch waited := now - g.divergence.since; {
 	case waited > partingElections*g.election:
-		panic(unread{ErrOtherHistory})
+		panic(logReadPanic{ErrOtherHistory})
 	case waited > g.election:
 		_ = g.raft.ForgetLeader() // or Raft would take it for alive, and refuse to vote for another one
 	}

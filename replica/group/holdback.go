@@ -12,8 +12,8 @@ import (
 // behind it, also the deletion that frees space. So one that is still not committed after askAgain is taken all the same. The primary has
 // stopped accepting such entries by then, which bounds them to Options.UnderWayBytes.
 
-// missed is what a member has not taken for lack of space. Times are by the group's clock.
-type missed struct {
+// rejectedEntries is what a member has not taken for lack of space. Times are by the group's clock.
+type rejectedEntries struct {
 	first  uint64        // the first such entry; 0: none
 	since  time.Duration // when that was first held back
 	silent time.Duration // until when the member does not answer to the entries behind it
@@ -25,7 +25,7 @@ type missed struct {
 const askAgain = time.Second
 
 // isShort reports whether a node with own left has no space for entries that need some.
-func (g *Group) isShort(own Room) bool {
+func (g *Group) isShort(own FreeSpace) bool {
 	return own.Bytes() < g.opt.ReserveBytes/2 || own&NoWrites != 0
 }
 
@@ -37,7 +37,7 @@ func (g *Group) holdsBack(m *raftpb.Message) bool {
 	}
 	own := g.ownRoom()
 	if !g.isShort(own) && own&LastFiles == 0 {
-		g.missed = missed{}
+		g.rejectedEntries = rejectedEntries{}
 		return false
 	}
 	if m.GetType() == raftpb.MsgSnap {
@@ -45,39 +45,39 @@ func (g *Group) holdsBack(m *raftpb.Message) bool {
 		return true
 	}
 	now := g.opt.Clock()
-	if g.missed.first != 0 && m.GetIndex() >= g.missed.first { // it follows what is missing here
-		return now < g.missed.silent // else Raft refuses it
+	if g.rejectedEntries.first != 0 && m.GetIndex() >= g.rejectedEntries.first { // it follows what is missing here
+		return now < g.rejectedEntries.silent // else Raft refuses it
 	}
 	for _, e := range m.GetEntries() {
 		index := e.GetIndex()
 		if e.GetType() != raftpb.EntryNormal || index <= g.applied.get() || !g.lacksRoomFor(e.GetData(), own) {
 			continue
 		}
-		if index != g.missed.first {
-			g.missed.first, g.missed.since = index, now
+		if index != g.rejectedEntries.first {
+			g.rejectedEntries.first, g.rejectedEntries.since = index, now
 		}
 		if index <= m.GetCommit() {
 			g.freeAheadSoon()
 		} else if g.isNeeded(now) {
 			continue
 		}
-		g.missed.silent = now + askAgain
+		g.rejectedEntries.silent = now + askAgain
 		return true
 	}
-	g.missed.first = 0
+	g.rejectedEntries.first = 0
 	return false
 }
 
 // isNeeded reports whether this member is to take the entry missed.first, which is not committed.
 func (g *Group) isNeeded(now time.Duration) bool {
-	if now-g.missed.since >= askAgain {
-		g.missed.needed = now + askAgain
+	if now-g.rejectedEntries.since >= askAgain {
+		g.rejectedEntries.needed = now + askAgain
 	}
-	return now < g.missed.needed && !g.Volume.OverflowFull()
+	return now < g.rejectedEntries.needed && !g.Volume.OverflowFull()
 }
 
 // lacksRoomFor reports whether an entry needs what this node, which has own left, keeps for the rest.
-func (g *Group) lacksRoomFor(entry []byte, own Room) bool {
+func (g *Group) lacksRoomFor(entry []byte, own FreeSpace) bool {
 	if len(entry) == 0 {
 		return false
 	}
@@ -88,6 +88,6 @@ func (g *Group) lacksRoomFor(entry []byte, own Room) bool {
 	if op.Kind == volume.Write && own&NoWrites != 0 {
 		return true
 	}
-	bytes, file := g.Volume.Takes(&op)
+	bytes, file := g.Volume.SpaceNeeded(&op)
 	return bytes > 0 && own.Bytes() < g.opt.ReserveBytes/2 || file && own&LastFiles != 0
 }

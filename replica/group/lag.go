@@ -55,9 +55,9 @@ func (g *Group) noteEntered(before map[uint64]struct{}, index uint64) {
 	}
 }
 
-// hasSeat reports whether a member has a vote, and the others have heard so by now: they act by what they know to be committed.
+// isCommittedVoter reports whether a member has a vote, and the others have heard so by now: they act by what they know to be committed.
 // Before, the volume cannot do without another member in its place.
-func (g *Group) hasSeat(id uint64, learner bool) bool {
+func (g *Group) isCommittedVoter(id uint64, learner bool) bool {
 	e := g.entered.Load()
 	return !learner && (e == nil || e.index <= g.marks.past.Load() || !slices.Contains(e.ids, id))
 }

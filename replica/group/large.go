@@ -19,8 +19,8 @@ const (
 	largeAlone = 64 // so many in a row, and no small one: no guest is at work
 )
 
-// large are the large proposals of a group that are under way. Guarded by proposals.mu.
-type large struct {
+// largeWriteThrottle are the large proposals of a group that are under way. Guarded by proposals.mu.
+type largeWriteThrottle struct {
 	number, bytes int
 	limit         int       // of bytes, where there are more than largeLeast
 	unmixed       int       // since the last small one
@@ -28,7 +28,7 @@ type large struct {
 }
 
 // enter waits until one of n bytes may be under way too, and returns the bytes of all.
-func (l *large) enter(n int) int {
+func (l *largeWriteThrottle) enter(n int) int {
 	for l.number >= largeLeast && l.bytes >= l.limit {
 		l.room.Wait()
 	}
@@ -40,7 +40,7 @@ func (l *large) enter(n int) int {
 }
 
 // leave ends what enter began.
-func (l *large) leave(n int) {
+func (l *largeWriteThrottle) leave(n int) {
 	l.number--
 	l.bytes -= n
 	l.room.Signal()
@@ -48,7 +48,7 @@ func (l *large) leave(n int) {
 
 // learn sets the limit by a proposal that was applied: it took so long from its place in the log on, and bytes were under way when it
 // came. Time of the disk, about logWrite, is no reason to have less under way. most is the highest limit.
-func (l *large) learn(bytes, most int, took, logWrite time.Duration) {
+func (l *largeWriteThrottle) learn(bytes, most int, took, logWrite time.Duration) {
 	fits := float64(bytes) * float64(largeTime+2*logWrite) / float64(max(took, time.Microsecond))
 	l.limit += (int(min(fits, float64(most))) - l.limit) / 4
 }

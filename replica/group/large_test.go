@@ -64,7 +64,7 @@ func TestProposals_Large(t *testing.T) {
 			}
 			time.Sleep(4 * time.Second)
 			table.mu.Lock()
-			number := table.large.number
+			number := table.largeWriteThrottle.number
 			table.mu.Unlock()
 			if number < c.least || number > c.most {
 				t.Errorf("%s: %d are under way, want %d to %d", c.what, number, c.least, c.most)
@@ -78,7 +78,7 @@ func TestProposals_Large(t *testing.T) {
 			}
 			running.Wait()
 		}
-		if l := &table.large; l.number != 0 || l.bytes != 0 || table.bytes != 0 {
+		if l := &table.largeWriteThrottle; l.number != 0 || l.bytes != 0 || table.bytes != 0 {
 			t.Errorf("when all is done %d large ones of %d bytes and %d bytes in all are under way", l.number, l.bytes, table.bytes)
 		}
 	})

@@ -21,9 +21,9 @@ import (
 // same index and term as one made here.
 const forcedTerms = 1 << 20
 
-// leaveOut takes members out of the configuration, and makes this one a voter. It reports whether there was something to do.
+// forceConfig takes members out of the configuration, and makes this one a voter. It reports whether there was something to do.
 // Open only.
-func (g *Group) leaveOut(out func(id uint64) bool) (changed bool, err error) {
+func (g *Group) forceConfig(out func(id uint64) bool) (changed bool, err error) {
 	index, term := g.sm.Applied()
 	last, err := g.store.LastIndex()
 	if err != nil {

@@ -19,8 +19,8 @@ import (
 // a member with data, or the mark is closed, Raft's argument holds (thesis §3.6.3). With an open mark the witness votes for nobody but the
 // one that has made it, whose own disk has all that was counted, and those who have an entry of a later term, whose primary had all.
 
-// Mark is where a witness takes its log to end. The zero Mark is before every log.
-type Mark struct {
+// WitnessPosition is where a witness takes its log to end. The zero Mark is before every log.
+type WitnessPosition struct {
 	Term    uint64 `json:"term"`
 	Number  uint64 `json:"number"`  // counts the marks of a term, from 1 on
 	Index   uint64 `json:"index"`   // of an entry of that term
@@ -29,14 +29,14 @@ type Mark struct {
 }
 
 // admits reports whether a node whose log ends with that entry has all that the witness was counted for.
-func (k Mark) admits(node, term, index uint64) bool {
+func (k WitnessPosition) admits(node, term, index uint64) bool {
 	if term != k.Term {
 		return term > k.Term
 	}
 	return index >= k.Index && (!k.Open || node == k.Primary)
 }
 
-func (k Mark) newer(than Mark) bool {
+func (k WitnessPosition) newer(than WitnessPosition) bool {
 	return k.Term > than.Term || k.Term == than.Term && k.Number > than.Number
 }
 
@@ -45,23 +45,23 @@ func (k Mark) newer(than Mark) bool {
 //	heartbeat   LogTerm: its number; 0: none yet   Index: its entry   Vote: the primary, if it is open
 //	answer      LogTerm: the number of this term's mark that is durable
 
-func (k Mark) putInto(heartbeat *raftpb.Message) {
+func (k WitnessPosition) putInto(heartbeat *raftpb.Message) {
 	heartbeat.LogTerm, heartbeat.Index = proto.Uint64(k.Number), proto.Uint64(k.Index)
 	if k.Open {
 		heartbeat.Vote = proto.Uint64(k.Primary)
 	}
 }
 
-func markIn(heartbeat *raftpb.Message) Mark {
+func markIn(heartbeat *raftpb.Message) WitnessPosition {
 	if heartbeat.GetLogTerm() == 0 {
-		return Mark{}
+		return WitnessPosition{}
 	}
-	return Mark{Term: heartbeat.GetTerm(), Number: heartbeat.GetLogTerm(), Index: heartbeat.GetIndex(),
+	return WitnessPosition{Term: heartbeat.GetTerm(), Number: heartbeat.GetLogTerm(), Index: heartbeat.GetIndex(),
 		Primary: heartbeat.GetFrom(), Open: heartbeat.GetVote() != 0}
 }
 
 // AdmittedBy reports whether a witness with that mark would vote for this member.
-func (g *Group) AdmittedBy(k Mark) bool {
+func (g *Group) AdmittedBy(k WitnessPosition) bool {
 	last, err := g.store.LastIndex()
 	if err != nil {
 		return false

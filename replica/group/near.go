@@ -32,30 +32,30 @@ const (
 	nearOlder = 30 * time.Second // the same after a primary that does not know grants
 )
 
-// near is what a member needs to read as a secondary.
-type near struct {
-	grant  atomic.Pointer[held] // nil: there was none yet
+// followerReads is what a member needs to read as a secondary.
+type followerReads struct {
+	grant  atomic.Pointer[readLease] // nil: there was none yet
 	asking atomic.Bool
 	again  atomic.Int64  // no grant is asked for before this moment of the group's clock
 	last   atomic.Int64  // when the last read came
 	untold atomic.Uint64 // reads that were answered here since the primary heard of some
 }
 
-// held is a grant as its holder has it. Never changed.
-type held struct {
+// readLease is a grant as its holder has it. Never changed.
+type readLease struct {
 	number uint64        // Changes.ask
 	until  time.Duration // by the group's clock
 }
 
-// ReadNear answers a read from this node's own disk, as new as the primary's answer would be. False: that one is to be asked. There are no
+// FollowerRead answers a read from this node's own disk, as new as the primary's answer would be. False: that one is to be asked. There are no
 // attributes in the result: other nodes change some of an image that they cannot write.
-func (g *Group) ReadNear(ctx context.Context, op *volume.Op, res *volume.Result) bool {
-	n := &g.near
+func (g *Group) FollowerRead(ctx context.Context, op *volume.Op, res *volume.Result) bool {
+	n := &g.followerReads
 	if op.Kind != volume.Read || g.opt.ConfirmReads {
 		return false
 	}
 	grant := n.grant.Load() // before the fence is looked at, which is then as new as the grant
-	if !g.Volume.Alone(uint16(g.self), op.File, op.Gen) {
+	if !g.Volume.IsSoleWriter(uint16(g.self), op.File, op.Gen) {
 		return false
 	}
 	// The clock is a system call. Whether to try, the time of the last read tells well enough.
@@ -66,21 +66,21 @@ func (g *Group) ReadNear(ctx context.Context, op *volume.Op, res *volume.Result)
 	if !read || res.Err != volume.OK || res.EOF || !g.covers(grant, op, now) {
 		return false
 	}
-	res.Obj = volume.Change{}
+	res.Obj = volume.WCC{}
 	n.untold.Add(1)
 	g.count.near.Add(1)
 	return true
 }
 
 // covers reports whether a grant is in force, and counts on all that this node has changed of what op reads.
-func (g *Group) covers(grant *held, op *volume.Op, now time.Duration) bool {
+func (g *Group) covers(grant *readLease, op *volume.Op, now time.Duration) bool {
 	return grant != nil && now < grant.until && g.opt.Changes.knows(grant.number, volume.ID(g.ID), op)
 }
 
 // wantGrant is told that a read has come, and sees to it that there is a grant for the next ones. Reads that come more seldom than a grant
 // lasts would find each one over.
 func (g *Group) wantGrant(now time.Duration) {
-	n := &g.near
+	n := &g.followerReads
 	often := int64(now)-n.last.Swap(int64(now)) < int64(grantTime)
 	if !often || int64(now) < n.again.Load() || !n.asking.CompareAndSwap(false, true) {
 		return
@@ -90,11 +90,11 @@ func (g *Group) wantGrant(now time.Duration) {
 
 // askGrant asks the primary for a grant, and has it used once all that it counts on is applied here. Until then the one before is.
 func (g *Group) askGrant() {
-	n := &g.near
+	n := &g.followerReads
 	defer n.asking.Store(false)
 	ctx, cancel := context.WithTimeout(g.ctx, grantTime) // then it would be over
 	defer cancel()
-	grant := &held{number: g.opt.Changes.ask()}
+	grant := &readLease{number: g.opt.Changes.ask()}
 	asked, reads := g.opt.Clock(), n.untold.Swap(0)
 	grant.until = asked + grantTime - grantTime/driftMargin
 	n.again.Store(int64(asked + nearAgain))

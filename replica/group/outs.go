@@ -22,12 +22,12 @@ import (
 // anybody noticing, and its own disk fails before it is needed.
 const markEvery = 10 * time.Second
 
-// marking is what a primary knows of its witnesses, in one leadership. Baton holder only.
-type marking struct {
-	witnesses []uint64           // among the members, as of the last tick
-	pursuits  map[uint64]pursuit // by other member with data
+// witnessTracker is what a primary knows of its witnesses, in one leadership. Baton holder only.
+type witnessTracker struct {
+	witnesses []uint64               // among the members, as of the last tick
+	pursuits  map[uint64]followerLag // by other member with data
 
-	mark    Mark
+	mark    WitnessPosition
 	made    time.Duration     // when, by the group's clock
 	turned  uint64            // number of the first mark since it was last opened or closed
 	taken   map[uint64]uint64 // by witness: the number of the mark that it has told to be durable
@@ -35,8 +35,8 @@ type marking struct {
 	alone   bool              // one was counted since the mark was opened
 }
 
-// pursuit is how a member with data follows its primary.
-type pursuit struct {
+// followerLag is how a member with data follows its primary.
+type followerLag struct {
 	due   uint64 // what the primary's log had
 	since time.Duration
 	out   bool
@@ -44,12 +44,12 @@ type pursuit struct {
 	outSince time.Duration
 }
 
-func newMarking() marking {
-	return marking{pursuits: map[uint64]pursuit{}, taken: map[uint64]uint64{}}
+func newMarking() witnessTracker {
+	return witnessTracker{pursuits: map[uint64]followerLag{}, taken: map[uint64]uint64{}}
 }
 
 // troubled reports whether anything is to be done between two ticks: not while all is well.
-func (k *marking) troubled() bool {
+func (k *witnessTracker) troubled() bool {
 	for _, p := range k.pursuits {
 		if p.out {
 			return true
@@ -71,9 +71,9 @@ func (g *Group) progress() map[uint64]tracker.Progress {
 	return all
 }
 
-// findOuts decides who is out.
-func (g *Group) findOuts(now time.Duration) {
-	k := &g.marking
+// findExcluded decides who is out.
+func (g *Group) findExcluded(now time.Duration) {
+	k := &g.witnessTracker
 	k.witnesses = k.witnesses[:0]
 	g.raft.WithProgress(func(id uint64, _ raft.ProgressType, _ tracker.Progress) {
 		if g.host.IsWitness(id) {
@@ -86,7 +86,7 @@ func (g *Group) findOuts(now time.Duration) {
 		return
 	}
 	all := g.progress()
-	k.pursuits = map[uint64]pursuit{}
+	k.pursuits = map[uint64]followerLag{}
 	for id, pr := range all {
 		if id == g.self || slices.Contains(k.witnesses, id) {
 			continue
@@ -94,7 +94,7 @@ func (g *Group) findOuts(now time.Duration) {
 		p := before[id]
 		if took := now - p.since; pr.Match >= p.due {
 			swift := took <= lagTicks*g.opt.Heartbeat && pr.State == tracker.StateReplicate
-			p = pursuit{due: all[g.self].Match, since: now, out: p.out && !swift}
+			p = followerLag{due: all[g.self].Match, since: now, out: p.out && !swift}
 		} else if took >= g.election-g.opt.Heartbeat { // the entry may have come a tick before
 			p.out = true
 		}
@@ -108,7 +108,7 @@ func (g *Group) findOuts(now time.Duration) {
 
 // keepMark makes the mark what it has to be, and counts the witnesses that have an open one.
 func (g *Group) keepMark(now time.Duration) {
-	k, v, st := &g.marking, g.view.Load(), g.raft.BasicStatus()
+	k, v, st := &g.witnessTracker, g.view.Load(), g.raft.BasicStatus()
 	if len(k.witnesses) == 0 || st.RaftState != raft.StateLeader || st.GetTerm() != v.Term { // the view follows at the end of the round
 		return
 	}
@@ -141,24 +141,24 @@ func (g *Group) keepMark(now time.Duration) {
 // noteAlone tells the journal when a witness begins or ceases to count in a replica's place.
 func (g *Group) noteAlone(alone bool) {
 	switch {
-	case g.Volume == nil || alone == g.marking.alone:
+	case g.Volume == nil || alone == g.witnessTracker.alone:
 	case alone:
 		g.Log.Warn("a replica is out: with the witness's leave, writes are on this node's disk alone", "event", "one-copy")
 	default:
 		g.Log.Info("writes are on two disks again", "event", "two-copies")
 	}
-	g.marking.alone = alone
+	g.witnessTracker.alone = alone
 }
 
 func (g *Group) makeMark(open bool, now time.Duration) {
-	k, v := &g.marking, g.view.Load()
-	k.mark = Mark{Term: v.Term, Number: k.mark.Number + 1, Index: max(v.readyAt, g.early.committed, k.counted), Primary: g.self, Open: open}
+	k, v := &g.witnessTracker, g.view.Load()
+	k.mark = WitnessPosition{Term: v.Term, Number: k.mark.Number + 1, Index: max(v.readyAt, g.early.committed, k.counted), Primary: g.self, Open: open}
 	k.made = now
 }
 
 // turnMark opens or closes the mark, and tells the witnesses at once.
 func (g *Group) turnMark(open bool, now time.Duration) {
-	k := &g.marking
+	k := &g.witnessTracker
 	g.noteAlone(false)
 	g.makeMark(open, now)
 	k.turned = k.mark.Number
@@ -170,12 +170,12 @@ func (g *Group) turnMark(open bool, now time.Duration) {
 // hearWitness takes a witness's answer to a heartbeat, before Raft does. That is told that it has all that is committed, which
 // commits nothing, so that it reads no log to send there.
 func (g *Group) hearWitness(m *raftpb.Message) {
-	g.marking.taken[m.GetFrom()] = m.GetLogTerm()
+	g.witnessTracker.taken[m.GetFrom()] = m.GetLogTerm()
 	g.answerFor(m.GetFrom(), g.early.committed)
 }
 
 func (g *Group) answerFor(witness, index uint64) {
-	g.marking.counted = max(g.marking.counted, index)
+	g.witnessTracker.counted = max(g.witnessTracker.counted, index)
 	_ = g.raft.Step(&raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: proto.Uint64(witness), To: proto.Uint64(g.self),
 		Term: proto.Uint64(g.view.Load().Term), Index: proto.Uint64(index)}) // refused for one that is no member
 }
@@ -183,7 +183,7 @@ func (g *Group) answerFor(witness, index uint64) {
 // standsBy reports whether a member could do its part if this primary were lost now, as far as marks decide that: a witness has
 // the mark, and one with data would be admitted by it.
 func (g *Group) standsBy(id, match uint64, now time.Duration) bool {
-	k := &g.marking
+	k := &g.witnessTracker
 	switch {
 	case g.host.IsWitness(id):
 		return k.mark.Number > 0 && k.taken[id] >= max(k.turned, k.mark.Number-1) && g.alive(id, now)

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Pace spreads work over time.
-type Pace struct {
+// RateLimiter spreads work over time.
+type RateLimiter struct {
 	mu   sync.Mutex
 	next time.Time // when more may be done
 }
@@ -16,7 +16,7 @@ type Pace struct {
 const paceCredit = 50 * time.Millisecond
 
 // Wait returns when n bytes more keep to the rate; 0 is no bound.
-func (p *Pace) Wait(ctx context.Context, n int, bytesPerSecond int64) error {
+func (p *RateLimiter) Wait(ctx context.Context, n int, bytesPerSecond int64) error {
 	if bytesPerSecond <= 0 {
 		return nil
 	}

@@ -55,18 +55,18 @@ type proposals struct {
 	diskTime   func(guests bool) time.Duration
 	waiting    atomic.Int64 // proposals that have reserved and not given back
 
-	mu      sync.Mutex
-	byIndex map[uint64]*proposal
-	bytes   int
-	large   large     // of bytes, what large proposals have
-	room    sync.Cond // bytes went down
+	mu                 sync.Mutex
+	byIndex            map[uint64]*proposal
+	bytes              int
+	largeWriteThrottle largeWriteThrottle // of bytes, what large proposals have
+	room               sync.Cond          // bytes went down
 }
 
 func (t *proposals) init(limitBytes int, diskTime func(guests bool) time.Duration) {
 	t.limitBytes, t.diskTime = limitBytes, diskTime
 	t.byIndex = map[uint64]*proposal{}
 	t.room.L = &t.mu
-	t.large.room.L = &t.mu
+	t.largeWriteThrottle.room.L = &t.mu
 }
 
 // reserve waits until p's bytes may be under way too. What was reserved is given back when p's
@@ -75,9 +75,9 @@ func (t *proposals) init(limitBytes int, diskTime func(guests bool) time.Duratio
 func (t *proposals) reserve(p *proposal) {
 	t.mu.Lock()
 	if p.bytes >= largeBytes {
-		p.large = t.large.enter(p.bytes)
+		p.large = t.largeWriteThrottle.enter(p.bytes)
 	} else {
-		t.large.unmixed = 0
+		t.largeWriteThrottle.unmixed = 0
 	}
 	for t.bytes > 0 && t.bytes+p.bytes > t.limitBytes {
 		t.room.Wait()
@@ -106,7 +106,7 @@ func (t *proposals) unreserve(p *proposal) {
 func (t *proposals) giveBack(bytes int) {
 	t.bytes -= bytes
 	if bytes >= largeBytes {
-		t.large.leave(bytes)
+		t.largeWriteThrottle.leave(bytes)
 	}
 	t.waiting.Add(-1)
 	t.room.Broadcast()
@@ -132,7 +132,7 @@ func (t *proposals) finish(index, term uint64, res *volume.Result) {
 	if p != nil {
 		delete(t.byIndex, index)
 		if p.large > 0 {
-			t.large.learn(p.large, t.limitBytes, time.Since(p.placed), t.diskTime(t.large.unmixed < largeAlone))
+			t.largeWriteThrottle.learn(p.large, t.limitBytes, time.Since(p.placed), t.diskTime(t.largeWriteThrottle.unmixed < largeAlone))
 		}
 		t.giveBack(p.bytes)
 	}

@@ -26,7 +26,7 @@ func (l raftLogger) Panic(v ...any)              { panic("raft: " + fmt.Sprint(v
 // Panicf ends the agent, but for a heartbeat that tells of entries which this member had and has lost.
 func (l raftLogger) Panicf(f string, v ...any) {
 	if strings.HasPrefix(f, "tocommit(") {
-		panic(unread{ErrLostEnd})
+		panic(logReadPanic{ErrLostEnd})
 	}
 	panic("raft: " + fmt.Sprintf(f, v...))
 }

@@ -20,7 +20,7 @@ func Reclaim(v *volume.Volume, log *wal.Group) error {
 	if err := errors.Join(err, err2); err != nil {
 		return err
 	}
-	return v.Reclaim(appendEntries(nil, receipts), last)
+	return v.RecoverIntents(appendEntries(nil, receipts), last)
 }
 
 // redeem makes entries whole that Raft wants to send. raft.ErrCompacted has it begin a resync instead: where the bytes are gone, and
@@ -35,7 +35,7 @@ func (g *Group) redeem(entries []*raftpb.Entry) error {
 		if committed && g.store.BytesAfter(own.Index, g.opt.LogBytes) == g.opt.LogBytes {
 			return raft.ErrCompacted
 		}
-		data, err := g.Volume.Redeem(own)
+		data, err := g.Volume.ResolveEntry(own)
 		if committed && errors.Is(err, volume.ErrSpent) {
 			return raft.ErrCompacted
 		}

@@ -10,7 +10,7 @@ import (
 // at a time at 256 MiB/s (3.9 ms), where each takes 3 ms by itself.
 func TestPace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var p Pace
+		var p RateLimiter
 		work := func(pieces int, each time.Duration) time.Duration {
 			begun := time.Now()
 			for range pieces {

@@ -20,7 +20,7 @@ type resyncState struct {
 	running bool
 	began   time.Time
 	status  ResyncStatus
-	pace    Pace
+	pace    RateLimiter
 
 	advanced time.Time // when it began, or last copied something; zero: no resync is needed
 	left     time.Time // when the last one ended

@@ -9,21 +9,21 @@ import (
 	"trinas/replica/volume"
 )
 
-// Room is what a node's disk can still take: free bytes, which are a multiple of the disk's blocks, and flags in their lowest bits.
+// FreeSpace is what a node's disk can still take: free bytes, which are a multiple of the disk's blocks, and flags in their lowest bits.
 // So it travels with answers to heartbeats (transport.Message.Free), where older nodes have the bytes alone,
 // and 1 for none. The flags are in these bits because nodes of the first release refuse frames with fields that
 // they do not know.
-type Room uint64
+type FreeSpace uint64
 
 const (
-	FewFiles  Room = 1 << iota // no more inodes than the reserve are free, or the tables have the memory that they may have
-	LastFiles                  // half of that reserve
-	HoldsBack                  // the node takes no entries that it has no room for; an older one takes all, and fails
-	NoWrites                   // the node has no space even for overwrites; an older one takes this bit for 8 bytes
+	FewFiles  FreeSpace = 1 << iota // no more inodes than the reserve are free, or the tables have the memory that they may have
+	LastFiles                       // half of that reserve
+	HoldsBack                       // the node takes no entries that it has no room for; an older one takes all, and fails
+	NoWrites                        // the node has no space even for overwrites; an older one takes this bit for 8 bytes
 	RoomFlags = FewFiles | LastFiles | HoldsBack | NoWrites
 )
 
-func (r Room) Bytes() uint64 { return uint64(r &^ RoomFlags) }
+func (r FreeSpace) Bytes() uint64 { return uint64(r &^ RoomFlags) }
 
 // beyond is what is left of free bytes beyond a reserve.
 func beyond(free, reserve uint64) uint64 { return free - min(free, reserve) }
@@ -37,7 +37,7 @@ func (g *Group) hasRoom(op *volume.Op) bool {
 	if free >= uint64(max(len(op.Data), blockBytes)) && files {
 		return true
 	}
-	bytes, file := g.Volume.Takes(op)
+	bytes, file := g.Volume.SpaceNeeded(op)
 	return free >= bytes && (files || !file)
 }
 
@@ -54,10 +54,10 @@ func (g *Group) hasLogRoom(op *volume.Op) bool {
 }
 
 // takesWrites reports whether this primary and a majority have space for overwrites.
-func (g *Group) takesWrites() bool { return (g.ownRoom()|Room(g.majority.Load()))&NoWrites == 0 }
+func (g *Group) takesWrites() bool { return (g.ownRoom()|FreeSpace(g.majority.Load()))&NoWrites == 0 }
 
 // ownRoom is Host.Room, with what has happened since the node last measured.
-func (g *Group) ownRoom() Room {
+func (g *Group) ownRoom() FreeSpace {
 	if g.wal.Cramped() || g.Volume.Overflow() > 0 {
 		return g.host.Room() | NoWrites
 	}
@@ -96,19 +96,19 @@ const blockBytes = 4096
 // FreeBytesLeft is how much can still be written to the volume: what a majority of its replicas has room for beyond the reserve. A
 // primary that is full, and has found nobody to hand over to, takes nothing.
 func (g *Group) FreeBytesLeft() uint64 {
-	if own := g.host.Room(); own.Bytes() < g.opt.ReserveBytes/2 || (own|Room(g.majority.Load()))&NoWrites != 0 {
+	if own := g.host.Room(); own.Bytes() < g.opt.ReserveBytes/2 || (own|FreeSpace(g.majority.Load()))&NoWrites != 0 {
 		return 0
 	}
-	return beyond(Room(g.majority.Load()).Bytes(), g.opt.ReserveBytes)
+	return beyond(FreeSpace(g.majority.Load()).Bytes(), g.opt.ReserveBytes)
 }
 
 // filesLeft is the same for files.
 func (g *Group) filesLeft() bool {
-	return Room(g.majority.Load())&FewFiles == 0 && g.host.Room()&LastFiles == 0
+	return FreeSpace(g.majority.Load())&FewFiles == 0 && g.host.Room()&LastFiles == 0
 }
 
 // noteRoom remembers what a replica's disk can still take. Baton holder only.
-func (g *Group) noteRoom(node uint64, r Room) {
+func (g *Group) noteRoom(node uint64, r FreeSpace) {
 	if r != 0 && g.rooms[node] != r { // 0: not told
 		g.rooms[node] = r
 		g.findRoom()
@@ -151,7 +151,7 @@ func (g *Group) findRoom() {
 	})) == 0 {
 		lost = own
 	}
-	roomOf := func(node uint64) Room {
+	roomOf := func(node uint64) FreeSpace {
 		if r, told := g.rooms[node]; told {
 			return r
 		}
@@ -169,8 +169,8 @@ func (g *Group) findRoom() {
 			free = min(free, r.Bytes())
 		}
 	}
-	all := Room(free) &^ RoomFlags
-	for _, lack := range [...]Room{FewFiles, NoWrites} {
+	all := FreeSpace(free) &^ RoomFlags
+	for _, lack := range [...]FreeSpace{FewFiles, NoWrites} {
 		if g.lease.voters.CommittedIndex(figureOf(func(node uint64) uint64 { return uint64(^roomOf(node) & lack) })) == 0 {
 			all |= lack
 		}
@@ -182,21 +182,21 @@ func (g *Group) findRoom() {
 }
 
 // leastRoom is what every voter with data that answers has room for. A witness counts as having that, so that no copy is given up for room.
-func (g *Group) leastRoom(own Room) Room {
+func (g *Group) leastRoom(own FreeSpace) FreeSpace {
 	least, voters := own, g.lease.voters.IDs()
 	for node, r := range g.rooms {
 		if _, votes := voters[node]; votes {
-			least = Room(min(least.Bytes(), r.Bytes())) | (least|r)&RoomFlags
+			least = FreeSpace(min(least.Bytes(), r.Bytes())) | (least|r)&RoomFlags
 		}
 	}
 	return least
 }
 
-// Roomy reports whether a member has told that it has room, and a log that is not slow. Baton holder only.
-func (g *Group) Roomy(node uint64) bool { return g.Fast(node) && g.isAmple(g.rooms[node]) }
+// HasFreeSpace reports whether a member has told that it has room, and a log that is not slow. Baton holder only.
+func (g *Group) HasFreeSpace(node uint64) bool { return g.Fast(node) && g.isAmple(g.rooms[node]) }
 
 // isAmple reports whether a node with r left lacks nothing.
-func (g *Group) isAmple(r Room) bool {
+func (g *Group) isAmple(r FreeSpace) bool {
 	return r.Bytes() >= g.opt.ReserveBytes && r&(FewFiles|NoWrites) == 0
 }
 

@@ -18,10 +18,10 @@ func (r reached) Connected(node uint64) bool { return !r.lost[node] }
 // ownRoom is a node with so much room.
 type ownRoom struct {
 	loneHost
-	has Room
+	has FreeSpace
 }
 
-func (o ownRoom) Room() Room { return o.has }
+func (o ownRoom) Room() FreeSpace { return o.has }
 
 // Goal: a volume has the room that a majority of its voters has, both while the membership changes, and no more than a node of the first
 // release has, which would take all and fail. Who is lost has none, unless no majority is left, which is
@@ -31,22 +31,22 @@ func TestGroup_Room(t *testing.T) {
 	three := quorum.JointConfig{quorum.MajorityConfig{1: {}, 2: {}, 3: {}}}
 	for _, c := range []struct {
 		what   string
-		own    Room
-		told   map[uint64]Room
+		own    FreeSpace
+		told   map[uint64]FreeSpace
 		lost   map[uint64]bool
 		voters quorum.JointConfig
 		free   uint64
 		files  bool
 	}{
-		{"one is full", 500*mib | HoldsBack, map[uint64]Room{2: HoldsBack, 3: 400*mib | HoldsBack}, nil, three, 300 * mib, true},
-		{"two are full", 500*mib | HoldsBack, map[uint64]Room{2: HoldsBack, 3: 90*mib | HoldsBack}, nil, three, 0, true},
-		{"one is full, of the first release", 500*mib | HoldsBack, map[uint64]Room{2: 1, 3: 400*mib | HoldsBack}, nil, three, 0, true},
-		{"one is full, one is lost", 500*mib | HoldsBack, map[uint64]Room{2: HoldsBack}, map[uint64]bool{3: true}, three, 0, true},
+		{"one is full", 500*mib | HoldsBack, map[uint64]FreeSpace{2: HoldsBack, 3: 400*mib | HoldsBack}, nil, three, 300 * mib, true},
+		{"two are full", 500*mib | HoldsBack, map[uint64]FreeSpace{2: HoldsBack, 3: 90*mib | HoldsBack}, nil, three, 0, true},
+		{"one is full, of the first release", 500*mib | HoldsBack, map[uint64]FreeSpace{2: 1, 3: 400*mib | HoldsBack}, nil, three, 0, true},
+		{"one is full, one is lost", 500*mib | HoldsBack, map[uint64]FreeSpace{2: HoldsBack}, map[uint64]bool{3: true}, three, 0, true},
 		{"both others are lost", 500*mib | HoldsBack, nil, map[uint64]bool{2: true, 3: true}, three, 400 * mib, true},
-		{"one has not told yet", 500*mib | HoldsBack, map[uint64]Room{2: HoldsBack}, nil, three, 400 * mib, true},
-		{"the primary is full", 40*mib | HoldsBack, map[uint64]Room{2: 500*mib | HoldsBack, 3: 400*mib | HoldsBack}, nil, three, 0, true},
-		{"two have few inodes", 500*mib | HoldsBack | FewFiles, map[uint64]Room{2: 500*mib | HoldsBack | FewFiles, 3: 500*mib | HoldsBack}, nil, three, 400 * mib, false},
-		{"a move to a full node", 500*mib | HoldsBack, map[uint64]Room{2: 500*mib | HoldsBack, 3: HoldsBack, 4: HoldsBack}, nil,
+		{"one has not told yet", 500*mib | HoldsBack, map[uint64]FreeSpace{2: HoldsBack}, nil, three, 400 * mib, true},
+		{"the primary is full", 40*mib | HoldsBack, map[uint64]FreeSpace{2: 500*mib | HoldsBack, 3: 400*mib | HoldsBack}, nil, three, 0, true},
+		{"two have few inodes", 500*mib | HoldsBack | FewFiles, map[uint64]FreeSpace{2: 500*mib | HoldsBack | FewFiles, 3: 500*mib | HoldsBack}, nil, three, 400 * mib, false},
+		{"a move to a full node", 500*mib | HoldsBack, map[uint64]FreeSpace{2: 500*mib | HoldsBack, 3: HoldsBack, 4: HoldsBack}, nil,
 			quorum.JointConfig{three[0], quorum.MajorityConfig{1: {}, 3: {}, 4: {}}}, 0, true},
 	} {
 		g := &Group{self: 1, host: ownRoom{has: c.own}, net: reached{lost: c.lost}, rooms: c.told, opt: Options{ReserveBytes: 100 * mib}, election: time.Second}

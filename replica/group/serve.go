@@ -47,7 +47,7 @@ func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volu
 		refused = volume.ENOSPC
 	}
 	if refused != volume.OK {
-		if done, err := g.didBefore(op.ID); err != nil {
+		if done, err := g.isDuplicate(op.ID); err != nil {
 			return err
 		} else if !done {
 			*res = volume.Result{Err: refused}
@@ -182,9 +182,9 @@ func (g *Group) fill(ctx context.Context, op *volume.Op) (changed bool, err erro
 	}
 }
 
-// didBefore reports whether the request was carried out already. An attempt of before, whose answer was lost, may
+// isDuplicate reports whether the request was carried out already. An attempt of before, whose answer was lost, may
 // still be on its way through the log: an empty entry is behind it.
-func (g *Group) didBefore(id volume.RequestID) (bool, error) {
+func (g *Group) isDuplicate(id volume.RequestID) (bool, error) {
 	if id == (volume.RequestID{}) {
 		return false, nil
 	}
@@ -198,7 +198,7 @@ func (g *Group) didBefore(id volume.RequestID) (bool, error) {
 // ends this leadership, at the latest.
 func (g *Group) await(p *proposal) error {
 	g.proposed.reserve(p)
-	g.work(event{prop: p})
+	g.postInline(event{prop: p})
 	<-p.done
 	if p.index == 0 {
 		g.proposed.unreserve(p)

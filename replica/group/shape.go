@@ -13,10 +13,10 @@ import (
 // caughtUpEntries is how many entries a learner may lack and still be made a voter: those under way.
 const caughtUpEntries = maxInflightMsgs
 
-// shape takes the next step from the group's configuration towards the nodes wanted. Only the
+// reconfigure takes the next step from the group's configuration towards the nodes wanted. Only the
 // leader does anything. done reports that nothing is left to do; waits is a node that it waits for, until that has
 // caught up. Baton holder only.
-func (g *Group) shape(want []uint64) (waits uint64, done bool) {
+func (g *Group) reconfigure(want []uint64) (waits uint64, done bool) {
 	if !g.Leads() {
 		return 0, false
 	}
@@ -113,10 +113,10 @@ func (g *Group) tryChange(cc raftpb.ConfChangeI) error {
 	return nil
 }
 
-// Reshape is shape for the node.
-func (g *Group) Reshape(want []uint64) (waits uint64, settled bool) {
+// Reconfigure is shape for the node.
+func (g *Group) Reconfigure(want []uint64) (waits uint64, settled bool) {
 	done := make(chan struct{})
-	g.post(event{call: func() { waits, settled = g.shape(want); close(done) }, closing: done})
+	g.post(event{call: func() { waits, settled = g.reconfigure(want); close(done) }, closing: done})
 	<-done
 	return waits, settled
 }

@@ -43,7 +43,7 @@ func (g *Group) answerTable(from, least, index, off uint64, reply []byte) ([]byt
 	g.source.Lock()
 	defer g.source.Unlock()
 	if index == 0 {
-		table, at, err := g.Volume.Image()
+		table, at, err := g.Volume.EncodeTable()
 		if err != nil {
 			return nil, err
 		}

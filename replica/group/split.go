@@ -26,7 +26,7 @@ const splitElections = 10
 
 // losesSplit reports whether this primary should leave the group to the only other member with data.
 func (g *Group) losesSplit(now time.Duration) bool {
-	k := &g.marking
+	k := &g.witnessTracker
 	if len(k.witnesses) != 1 || len(k.pursuits) != 1 || k.mark.Open || now < g.links.stayUntil {
 		return false
 	}
@@ -52,7 +52,7 @@ func (g *Group) losesSplit(now time.Duration) bool {
 // mayOpenMark reports whether this primary may begin to write without the other members with data. An open mark locks them out, so one that
 // cannot hear the witness, and will get no use of it, must not send it.
 func (g *Group) mayOpenMark(now time.Duration) bool {
-	for _, id := range g.marking.witnesses {
+	for _, id := range g.witnessTracker.witnesses {
 		if at, ever := g.heard[id]; ever && now-at < g.election/2 {
 			return !g.losesSplit(now)
 		}

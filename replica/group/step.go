@@ -17,7 +17,7 @@ import (
 func (g *Group) step(e *event) {
 	m := e.msg
 	from := m.GetFrom()
-	if g.deaf(m) {
+	if g.mustDrop(m) {
 		return
 	}
 	if IsTimed(m) || IsVote(m) {
@@ -25,7 +25,7 @@ func (g *Group) step(e *event) {
 	}
 	switch m.GetType() {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
-		if g.outside() || m.GetType() == raftpb.MsgPreVote && g.abstains() {
+		if g.hasNoConfig() || m.GetType() == raftpb.MsgPreVote && g.abstains() {
 			return
 		}
 		// The clock itself is looked at: what is held when forget has let the others go waits for ever.
@@ -79,9 +79,9 @@ func (g *Group) step(e *event) {
 	}
 }
 
-// outside reports whether this member knows of no configuration: it is new, or was here before and has
+// hasNoConfig reports whether this member knows of no configuration: it is new, or was here before and has
 // forgotten what it voted for. It has no vote before the leader has told it everything.
-func (g *Group) outside() bool { return len(g.raft.Status().Config.Voters.IDs()) == 0 }
+func (g *Group) hasNoConfig() bool { return len(g.raft.Status().Config.Voters.IDs()) == 0 }
 
 // when is a time since e had come, and before now: the clock is read once for all groups that an event of a node is for,
 // since there are hundreds each second of an idle one and each reading is a system call.
@@ -127,7 +127,7 @@ func (g *Group) tick(now time.Duration, beat bool) {
 		g.dropRooms(now)
 		g.marks.note(g.early.committed)
 		g.resendSnapshots(now)
-		g.findOuts(now)
+		g.findExcluded(now)
 		g.keepMark(now)
 		g.sendCommits()
 		g.follow(now)
@@ -148,7 +148,7 @@ func (g *Group) sendCommits() {
 // proposeBatch steps the batch as one message: one append, one broadcast.
 func (g *Group) proposeBatch() {
 	g.batch = slices.DeleteFunc(g.batch, g.comesTooLate)
-	if len(g.batch) == 0 || g.Leads() && g.gathers() {
+	if len(g.batch) == 0 || g.Leads() && g.delaysBatch() {
 		return
 	}
 	ents := make([]*raftpb.Entry, len(g.batch))
@@ -170,7 +170,7 @@ func (g *Group) proposeBatch() {
 	g.batch = g.batch[:0]
 	// Entries that were accepted have their place now; hand them out before another MsgProp, so that
 	// the tail of the next Ready's entries is exactly these proposals.
-	g.handOut()
+	g.processReady()
 }
 
 // comesTooLate fails a proposal that was for a leadership before this one.
@@ -182,9 +182,9 @@ func (g *Group) comesTooLate(p *proposal) bool {
 	return late
 }
 
-// handOut takes everything that Raft wants done and gives it to the log, the applier and the
+// processReady takes everything that Raft wants done and gives it to the log, the applier and the
 // network. None of them blocks.
-func (g *Group) handOut() {
+func (g *Group) processReady() {
 	for g.raft.HasReady() {
 		g.store.applies = true
 		rd := g.raft.Ready()
@@ -271,7 +271,7 @@ func (g *Group) append(m *raftpb.Message) {
 		g.install(m)
 		return
 	}
-	answers, prompt := m.GetResponses(), g.quiet && len(a.Entries) <= 1
+	answers, prompt := m.GetResponses(), g.inline && len(a.Entries) <= 1
 	a.Done = func(err error) { g.answer(answers, prompt, err) }
 	a.Lend = prompt
 	g.toLog(a)
@@ -320,11 +320,11 @@ func (g *Group) send(m *raftpb.Message) {
 		if m.GetType() != raftpb.MsgHeartbeat {
 			return // it gets no entries, and never leads
 		}
-		if g.marking.mark.Term == m.GetTerm() {
-			g.marking.mark.putInto(m)
+		if g.witnessTracker.mark.Term == m.GetTerm() {
+			g.witnessTracker.mark.putInto(m)
 		}
 	}
-	out := transport.Message{Group: g.ID, Raft: m, Prompt: g.quiet}
+	out := transport.Message{Group: g.ID, Raft: m, Prompt: g.inline}
 	switch m.GetType() {
 	case raftpb.MsgApp:
 		g.nameEntry(m)
@@ -370,7 +370,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 		return
 	}
 	v := newView(leader, term)
-	g.marking = newMarking()
+	g.witnessTracker = newMarking()
 	g.heard[leader] = g.opt.Clock()
 	if v.Leader == g.self {
 		v.readyAt = math.MaxUint64 // unless the term's first entry is found, nothing is served
@@ -381,18 +381,18 @@ func (g *Group) noteView(rd *raft.Ready) {
 			}
 		}
 		if g.Volume != nil {
-			g.Volume.Settle(v.readyAt) // every entry that was ever applied anywhere is before it
+			g.Volume.MarkConsistent(v.readyAt) // every entry that was ever applied anywhere is before it
 		}
 		g.lease.lead(v, g.raft.Status().Config.Voters)
 		g.senders.lead(g.opt.Clock(), g.operations())
-		g.grants.lead(g.opt.Clock())
+		g.readLeases.lead(g.opt.Clock())
 		clear(g.answered)
 		clear(g.rooms) // heartbeats tell it anew
 		clear(g.slow)
 		clear(g.snapshots)
 		g.marks.begin(g.early.committed)
 		g.findRoom()
-		g.findOuts(g.opt.Clock())
+		g.findExcluded(g.opt.Clock())
 	}
 	if v.Leader == 0 && old.Leader != 0 {
 		now := g.opt.Clock()

@@ -12,7 +12,7 @@ import (
 // storage is Raft's view of the group's log and of the machine behind it.
 type storage struct {
 	*wal.Group
-	sm     Machine
+	sm     StateMachine
 	redeem func([]*raftpb.Entry) error
 
 	outlines bool // Raft asks for entries' types only (group.stand)

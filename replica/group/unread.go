@@ -14,8 +14,8 @@ import (
 // ends this group, before anything that Raft has made since the last round leaves it. Every other panic
 // goes on.
 
-// unread is the value that storage panics with.
-type unread struct{ err error }
+// logReadPanic is the value that storage panics with.
+type logReadPanic struct{ err error }
 
 // ErrLostEnd: the leader counts on entries that this member had answered for, and its log ends before them. The log itself
 // cannot tell a last frame that went bad from one that a crash tore.
@@ -32,7 +32,7 @@ func (s *storage) Entries(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 		err = s.redeem(es)
 	}
 	if err != nil && !errors.Is(err, raft.ErrCompacted) && !errors.Is(err, raft.ErrUnavailable) {
-		panic(unread{err})
+		panic(logReadPanic{err})
 	}
 	return es, err
 }
@@ -41,7 +41,7 @@ func (s *storage) Entries(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 func (g *Group) endUnread() {
 	switch p := recover().(type) {
 	case nil:
-	case unread:
+	case logReadPanic:
 		err := fmt.Errorf("read the log of %s: %w", g.Name, p.err)
 		switch {
 		case errors.Is(p.err, ErrOtherHistory):
@@ -55,7 +55,7 @@ func (g *Group) endUnread() {
 		}
 		g.Fail(err)
 		g.shut()
-		g.rouse()
+		g.wakeWorkers()
 		for _, e := range g.round {
 			e.refuse() // also the one that was worked on: it has not come to its end
 		}

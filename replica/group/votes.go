@@ -18,9 +18,9 @@ const saveAgain = time.Second
 
 // ballot is what a witness must not forget of a group.
 type ballot struct {
-	Term uint64 `json:"term"`
-	Vote uint64 `json:"vote"`
-	Mark Mark   `json:"mark"`
+	Term uint64          `json:"term"`
+	Vote uint64          `json:"vote"`
+	Mark WitnessPosition `json:"mark"`
 }
 
 // MakeVotes begins the file, so that a later start can tell a lost one from a new witness.

@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 )
 
-// waterline is an index that only rises, and that others wait for.
-type waterline struct {
+// watermark is an index that only rises, and that others wait for.
+type watermark struct {
 	index   atomic.Uint64
 	waiting atomic.Int32
 
@@ -15,9 +15,9 @@ type waterline struct {
 	rises chan struct{} // closed at the next rise, when somebody waits
 }
 
-func (w *waterline) get() uint64 { return w.index.Load() }
+func (w *watermark) get() uint64 { return w.index.Load() }
 
-func (w *waterline) set(index uint64) {
+func (w *watermark) set(index uint64) {
 	w.index.Store(index)
 	if w.waiting.Load() == 0 {
 		return
@@ -31,7 +31,7 @@ func (w *waterline) set(index uint64) {
 }
 
 // wait returns once the waterline has reached index; ErrNotPrimary when ctx ends before.
-func (w *waterline) wait(ctx context.Context, index uint64) error {
+func (w *watermark) wait(ctx context.Context, index uint64) error {
 	if w.get() >= index {
 		return nil
 	}

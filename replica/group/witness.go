@@ -187,7 +187,7 @@ func (w *Witness) PeerGone(node uint64) {
 	}
 }
 
-// MayHear is Group.MayHear.
+// SetRejoinTerm is Group.SetRejoinTerm.
 func (w *Witness) MayHear(group, term uint64, needed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -205,10 +205,10 @@ func (w *Witness) Leader(group uint64) uint64 {
 }
 
 // Marks are those of all groups.
-func (w *Witness) Marks() map[uint64]Mark {
+func (w *Witness) Marks() map[uint64]WitnessPosition {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	marks := map[uint64]Mark{}
+	marks := map[uint64]WitnessPosition{}
 	for id, s := range w.seats {
 		marks[id] = s.now.Mark
 	}

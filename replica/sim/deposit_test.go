@@ -62,7 +62,7 @@ func (r restored) whole(through uint64) {
 	r.equalDigests(r.vol)
 }
 
-func (c *Cluster) figures(node uint64) replica.VolumeFigures {
+func (c *Cluster) figures(node uint64) replica.VolumeStats {
 	return c.Node(node).Figures().Volumes[0]
 }
 

@@ -112,13 +112,13 @@ func TestCluster_Health(t *testing.T) {
 		vol := c.Volume("v")
 		f := c.create(vol, "f")
 		c.mustBe(1, 2, replica.Healthy, "")
-		c.Node(2).Tell(replica.Machine{Health: replica.Degraded, Reason: "its processors are busy", Busy: 1, Load: json.RawMessage(`{"x":1}`)})
+		c.Node(2).SetHostReport(replica.Machine{Health: replica.Degraded, Reason: "its processors are busy", Busy: 1, Load: json.RawMessage(`{"x":1}`)})
 		c.mustBe(1, 2, replica.Degraded, "its processors are busy")
 		s, err := c.Node(2).Service(context.Background(), "v")
 		if err != nil || s.Health != replica.Degraded || s.HealthReason != "its processors are busy" {
 			t.Errorf("service: %+v, %v", s, err)
 		}
-		for _, told := range c.Node(1).Told() {
+		for _, told := range c.Node(1).HostReports() {
 			if told.Node == "node2" && (!told.Ever || string(told.Load) != `{"x":1}` || told.Busy != 1 || told.Health != replica.Degraded) {
 				t.Errorf("told: %+v", told)
 			}
@@ -144,7 +144,7 @@ func TestCluster_HandOverToTheLeastBurdened(t *testing.T) {
 		c := New(t, 74, 3)
 		vol := c.Volume("v")
 		tell := func(node uint64, h replica.Health, busy float64) {
-			c.Node(node).Tell(replica.Machine{Health: h, Busy: busy})
+			c.Node(node).SetHostReport(replica.Machine{Health: h, Busy: busy})
 			for id := uint64(1); id <= 3; id++ {
 				c.Node(id).Gather(context.Background())
 			}

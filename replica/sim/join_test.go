@@ -104,7 +104,7 @@ func TestJoin_CutShort(t *testing.T) {
 		c.Start(3)
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
-		if err := c.Node(3).Welcomed(ctx); err != nil {
+		if err := c.Node(3).AwaitVoter(ctx); err != nil {
 			t.Fatal(err)
 		}
 		if arrived, joining := c.members(); len(arrived) != 3 || joining != nil {
@@ -266,7 +266,7 @@ func TestJoin_Bad(t *testing.T) {
 		}
 		c.nodes = append(c.nodes, m)
 		c.Start(4)
-		if err := c.Node(4).Welcomed(t.Context()); err != nil {
+		if err := c.Node(4).AwaitVoter(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if err := other.join("other", good); err == nil || !strings.Contains(err.Error(), `used already, by node "late"`) {
@@ -339,7 +339,7 @@ func TestCluster_LedByUnknown(t *testing.T) {
 		primary := func(node uint64) string { return c.Node(node).Status(context.Background()).Cluster.Primary }
 		c.wait("the new node's leadership", func() bool {
 			for id := uint64(1); id <= 2; id++ {
-				c.Node(id).Tell(replica.Machine{Health: replica.Unfit})
+				c.Node(id).SetHostReport(replica.Machine{Health: replica.Unfit})
 				c.Node(4).Status(context.Background()) // so that it is known
 				if primary(id) == c.Node(id).Name() {
 					_ = c.Node(id).HandOver(context.Background())

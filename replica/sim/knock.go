@@ -53,7 +53,7 @@ func (e *endpoint) dial(to uint64) bool {
 	if other == nil || friends || strangers {
 		return !cut
 	}
-	keeper, ok := other.handler.(transport.Doorkeeper)
+	keeper, ok := other.handler.(transport.RemovalHandler)
 	if cut || !ok || n.isOlder(to) || n.isOlder(e.self) {
 		return !cut
 	}
@@ -62,7 +62,7 @@ func (e *endpoint) dial(to uint64) bool {
 	case <-e.ctx.Done():
 	}
 	if words := keeper.Farewell(e.self); len(words) > 0 {
-		e.handler.(transport.Doorkeeper).Dismissed(to, words)
+		e.handler.(transport.RemovalHandler).Dismissed(to, words)
 	}
 	return true
 }

@@ -282,7 +282,7 @@ func (w *workload) deleteSnapshot() {
 }
 
 func (w *workload) delete(s modelSnapshot) {
-	w.do(volume.Op{Kind: volume.Unsnapshot, Name: s.name, Files: []volume.FileRef{s.file}})
+	w.do(volume.Op{Kind: volume.DeleteSnapshot, Name: s.name, Files: []volume.FileRef{s.file}})
 	w.snaps = slices.DeleteFunc(w.snaps, func(other modelSnapshot) bool { return other.name == s.name })
 }
 

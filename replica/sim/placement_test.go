@@ -361,7 +361,7 @@ func TestCluster_PlacedByLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 58, 5)
 		for id := uint64(1); id <= 2; id++ { // the one that places, and another
-			c.Node(id).Tell(replica.Machine{Health: replica.Healthy, Busy: 0.9})
+			c.Node(id).SetHostReport(replica.Machine{Health: replica.Healthy, Busy: 0.9})
 		}
 		if got := c.replicas(c.Volume("v")); got != "node3:UpToDate node4:UpToDate node5:UpToDate" {
 			t.Errorf("placed on %s", got)

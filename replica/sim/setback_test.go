@@ -17,7 +17,7 @@ func (c *Cluster) regained(node uint64) bool {
 	return !strings.Contains(c.Node(node).Status(context.Background()).Node.HealthReason, "it has lost what it had answered for")
 }
 
-// setBack gives a node the disk that it had before, while all others are well: what only it and one other had acknowledged is there still.
+// onRestoreDetected gives a node the disk that it had before, while all others are well: what only it and one other had acknowledged is there still.
 func setBack(s *simulation) {
 	s.mend()
 	s.awaitRemovals()

@@ -15,13 +15,13 @@ import (
 
 // conn is one connection of one lane.
 type conn struct {
-	node NodeID
-	lane lane
-	addr string // that was dialled; "" for an accepted one
-	run  run    // of the other side
-	wire *wire
-	tls  *tls.Conn
-	in   *bufio.Reader
+	node     NodeID
+	lane     lane
+	addr     string   // that was dialled; "" for an accepted one
+	instance instance // of the other side
+	wire     *wire
+	tls      *tls.Conn
+	in       *bufio.Reader
 
 	once sync.Once
 	err  error         // why it is gone; read it after gone is closed

@@ -9,7 +9,7 @@ const maxFarewellBytes = 4 << 10
 // turnAway tells a node that it is no peer, and what the handler has to say to it.
 func (t *Transport) turnAway(c *conn) {
 	b := t.say(c, c.lane, notMember)
-	if d, ok := t.opt.Handler.(Doorkeeper); ok {
+	if d, ok := t.opt.Handler.(RemovalHandler); ok {
 		b = append(b, d.Farewell(c.node)...)
 	}
 	if _, err := c.tls.Write(b); err == nil {
@@ -19,7 +19,7 @@ func (t *Transport) turnAway(c *conn) {
 
 // hearFarewell gives the handler what a node says that has turned this one away.
 func (t *Transport) hearFarewell(c *conn) {
-	d, ok := t.opt.Handler.(Doorkeeper)
+	d, ok := t.opt.Handler.(RemovalHandler)
 	if !ok {
 		return
 	}

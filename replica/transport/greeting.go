@@ -6,9 +6,9 @@ import (
 	"sync"
 )
 
-// greetings counts accepted connections that have not said who they are, by host. Anybody can open some: so no host may have more than
+// pendingHandshakes counts accepted connections that have not said who they are, by host. Anybody can open some: so no host may have more than
 // its share, and those at members' addresses are not counted with the others. Whoever fills the rest keeps no restarted node out.
-type greetings struct {
+type pendingHandshakes struct {
 	mu       sync.Mutex
 	members  map[netip.Addr]bool // the peers' addresses; those that are names are strangers'
 	hosts    map[netip.Addr]int
@@ -40,7 +40,7 @@ func hostAddr(addr netip.Addr) netip.Addr {
 }
 
 // follow takes over the peers' addresses "host:port".
-func (g *greetings) follow(peers map[NodeID]string) {
+func (g *pendingHandshakes) follow(peers map[NodeID]string) {
 	members := map[netip.Addr]bool{}
 	for _, addr := range peers {
 		if a, err := netip.ParseAddrPort(addr); err == nil {
@@ -59,7 +59,7 @@ func (g *greetings) follow(peers map[NodeID]string) {
 }
 
 // enter counts a connection, if there is room for it. first: it is the first one for which there is none.
-func (g *greetings) enter(host netip.Addr) (ok, first bool) {
+func (g *pendingHandshakes) enter(host netip.Addr) (ok, first bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.hosts[host] >= handshakesPerHost || !g.members[host] && g.strange >= maxHandshakes {
@@ -79,7 +79,7 @@ func (g *greetings) enter(host netip.Addr) (ok, first bool) {
 }
 
 // leave undoes enter.
-func (g *greetings) leave(host netip.Addr) {
+func (g *pendingHandshakes) leave(host netip.Addr) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.hosts[host]--; g.hosts[host] == 0 {

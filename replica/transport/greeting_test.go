@@ -31,7 +31,7 @@ func TestTransport_IdleStrangers(t *testing.T) {
 // Goal: each host has its share, strangers together theirs, and members are beside them; all is given back, also when somebody has become a member
 // meanwhile.
 func TestGreetings(t *testing.T) {
-	var g greetings
+	var g pendingHandshakes
 	member, strangers := netip.MustParseAddr("192.0.2.1"), []netip.Addr{}
 	g.follow(map[NodeID]string{1: "192.0.2.1:7370", 2: "name:7370"})
 	for i := 0; ; i++ {

@@ -12,19 +12,19 @@ import (
 
 // peer is one other node: the lanes on which this node sends to it.
 type peer struct {
-	t      *Transport
-	id     NodeID
-	places places
-	log    *slog.Logger
-	queues [2]*raftQueue // by lane-1: beat, bulk
-	calls  *caller
-	links  [lanes]*link
-	probes [MaxLinks]prober
-	ctx    context.Context // ends when the peer is dropped or the transport closed
-	stop   context.CancelFunc
-	ended  chan struct{} // closed when nothing of the peer runs any more
-	up     atomic.Int32  // lanes that are connected
-	tried  atomic.Bool   // a lane was dialled
+	t           *Transport
+	id          NodeID
+	addressList addressList
+	log         *slog.Logger
+	queues      [2]*raftQueue // by lane-1: beat, bulk
+	calls       *caller
+	links       [lanes]*link
+	probes      [MaxLinks]prober
+	ctx         context.Context // ends when the peer is dropped or the transport closed
+	stop        context.CancelFunc
+	ended       chan struct{} // closed when nothing of the peer runs any more
+	up          atomic.Int32  // lanes that are connected
+	tried       atomic.Bool   // a lane was dialled
 
 	tell sync.Mutex // orders PeerUp and PeerDown; held while the handler is told
 	told bool       // Invariant: the handler heard PeerUp and since then no PeerDown
@@ -64,7 +64,7 @@ type attempt struct {
 // startPeer starts dialling a node, once its last peer has ended (after, which may be nil).
 func (t *Transport) startPeer(id NodeID, addr string, after <-chan struct{}) *peer {
 	p := &peer{
-		t: t, id: id, places: places{first: addr},
+		t: t, id: id, addressList: addressList{first: addr},
 		log:   t.log.With("peer", id),
 		ended: make(chan struct{}),
 		calls: newCaller(id, &t.pool),
@@ -111,7 +111,7 @@ func (p *peer) tellUp() {
 	if !p.told && p.connected() && p.ctx.Err() == nil {
 		p.told = true
 		p.hush()
-		p.log.Debug("node connected", "address", p.places.now())
+		p.log.Debug("node connected", "address", p.addressList.now())
 		p.t.opt.Handler.PeerUp(p.id)
 	}
 }
@@ -121,7 +121,7 @@ func (p *peer) tellDown(refused bool, cause error) {
 	defer p.tell.Unlock()
 	if p.told && p.t.ctx.Err() == nil {
 		p.told = false
-		p.log.Debug("node lost", "address", p.places.now(), "refused", refused, "err", cause)
+		p.log.Debug("node lost", "address", p.addressList.now(), "refused", refused, "err", cause)
 		p.t.opt.Handler.PeerDown(p.id, refused)
 	}
 }
@@ -132,10 +132,10 @@ func (l *link) run() {
 	var c *conn
 	for p.ctx.Err() == nil {
 		if c == nil {
-			addr := p.places.now()
+			addr := p.addressList.now()
 			var err error
 			c, err = l.dial(p.ctx, addr)
-			if err == nil || p.places.leave(addr) {
+			if err == nil || p.addressList.leave(addr) {
 				p.tried.Store(true)
 			}
 			if err != nil {
@@ -149,7 +149,7 @@ func (l *link) run() {
 		if p.ctx.Err() != nil {
 			return
 		}
-		p.log.Debug("connection lost", "address", p.places.now(), "lane", l.lane.String(), "err", err)
+		p.log.Debug("connection lost", "address", p.addressList.now(), "lane", l.lane.String(), "err", err)
 		refused := false
 		c, refused = l.redial(time.Since(began))
 		p.tellDown(refused, err)
@@ -191,7 +191,7 @@ func (l *link) redial(lived time.Duration) (c *conn, refused bool) {
 	}
 	ctx, cancel := context.WithTimeout(l.p.ctx, hintTimeout)
 	defer cancel()
-	addr := l.p.places.now()
+	addr := l.p.addressList.now()
 	for {
 		c, err := l.dial(ctx, addr)
 		if err == nil || errors.Is(err, syscall.ECONNREFUSED) {
@@ -218,7 +218,7 @@ func (p *peer) dial(ctx context.Context, addr string, l lane) (*conn, error) {
 
 // use moves the lanes to an address. Connections and dials to other addresses end.
 func (p *peer) use(addr string) {
-	moved := p.places.choose(addr)
+	moved := p.addressList.choose(addr)
 	for _, l := range p.links {
 		if c := l.conn.Load(); c != nil && c.addr != addr {
 			c.fail(errors.New("traffic moves to " + addr))

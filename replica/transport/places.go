@@ -5,25 +5,25 @@ import (
 	"sync"
 )
 
-// places are the addresses at which a node may be.
-type places struct {
+// addressList are the addresses at which a node may be.
+type addressList struct {
 	mu    sync.Mutex
 	first string   // its own, as far as is known
 	more  []string // others, dialled in turn with it
 	at    int      // which one is dialled: 0 is first
 }
 
-func (p *places) all() []string { return append([]string{p.first}, p.more...) }
+func (p *addressList) all() []string { return append([]string{p.first}, p.more...) }
 
 // now is the address that is dialled, or connected.
-func (p *places) now() string {
+func (p *addressList) now() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.all()[p.at]
 }
 
 // leave goes on to the next address, after one where the node was not found, and reports whether all have been tried.
-func (p *places) leave(addr string) (around bool) {
+func (p *addressList) leave(addr string) (around bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if all := p.all(); all[p.at] == addr { // else another lane has
@@ -34,7 +34,7 @@ func (p *places) leave(addr string) (around bool) {
 }
 
 // lead makes addr the node's own, and reports whether that is done: not where the node is connected at another one.
-func (p *places) lead(addr string, connected bool) bool {
+func (p *addressList) lead(addr string, connected bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if now := p.all()[p.at]; addr == p.first || connected && now != addr {
@@ -46,7 +46,7 @@ func (p *places) lead(addr string, connected bool) bool {
 }
 
 // also makes addrs the other addresses. The one where the node is now stays.
-func (p *places) also(addrs []string) {
+func (p *addressList) also(addrs []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := p.all()[p.at]
@@ -58,7 +58,7 @@ func (p *places) also(addrs []string) {
 }
 
 // choose makes addr the one that is dialled, and reports whether that was another one.
-func (p *places) choose(addr string) (moved bool) {
+func (p *addressList) choose(addr string) (moved bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	before := p.at

@@ -39,25 +39,25 @@ const (
 // established is a connection's state while neither side has ended it (TCP_ESTABLISHED of the kernel's tcp_states.h).
 const established = 1
 
-// run is one run of a node's program.
-type run struct {
+// instance is one run of a node's program.
+type instance struct {
 	id    uint64 // random; 0: it was not told
 	began time.Time
 }
 
-func newRun() run {
+func newRun() instance {
 	var b [8]byte
 	rand.Read(b[:])
-	return run{id: max(1, binary.LittleEndian.Uint64(b[:])), began: time.Now()}
+	return instance{id: max(1, binary.LittleEndian.Uint64(b[:])), began: time.Now()}
 }
 
-func (r run) append(b []byte) []byte {
+func (r instance) append(b []byte) []byte {
 	b = binary.LittleEndian.AppendUint64(b, r.id)
 	return binary.LittleEndian.AppendUint64(b, uint64(time.Since(r.began)))
 }
 
 // olderThan orders different runs of a node; false where one of them was not told.
-func (r run) olderThan(other run) bool {
+func (r instance) olderThan(other instance) bool {
 	if r.id == 0 || other.id == 0 || r.id == other.id {
 		return false
 	}
@@ -67,8 +67,8 @@ func (r run) olderThan(other run) bool {
 	return r.id < other.id
 }
 
-// twins are two runs of a node of which the younger one has come while the older one was connected.
-type twins struct {
+// duplicateInstance are two runs of a node of which the younger one has come while the older one was connected.
+type duplicateInstance struct {
 	younger uint64
 	since   time.Time
 	told    bool // the handler was
@@ -86,7 +86,7 @@ func (c *conn) tellsRun() bool { return c.tls.ConnectionState().NegotiatedProtoc
 func (t *Transport) say(c *conn, l lane, s status) []byte {
 	b := t.hello(l, s).append(nil)
 	if c.tellsRun() {
-		b = t.run.append(b)
+		b = t.instance.append(b)
 	}
 	return b
 }
@@ -100,7 +100,7 @@ func (c *conn) hearRun() error {
 	if _, err := io.ReadFull(c.in, b[:]); err != nil {
 		return fmt.Errorf("read hello: %w", err)
 	}
-	c.run = run{id: binary.LittleEndian.Uint64(b[:]), began: time.Now().Add(-time.Duration(binary.LittleEndian.Uint64(b[8:])))}
+	c.instance = instance{id: binary.LittleEndian.Uint64(b[:]), began: time.Now().Add(-time.Duration(binary.LittleEndian.Uint64(b[8:])))}
 	return nil
 }
 
@@ -121,9 +121,9 @@ func (t *Transport) hearOlder(c *conn, s status) error {
 }
 
 // olderRun is a connection of an older run of a node than r; nil: there is none. mu is held.
-func (t *Transport) olderRun(node NodeID, r run) *conn {
+func (t *Transport) olderRun(node NodeID, r instance) *conn {
 	for l := beatLane; l <= lanes; l++ {
-		if c := t.incoming[incomingKey{node, l}]; c != nil && c.run.olderThan(r) && c.stands() {
+		if c := t.incoming[incomingKey{node, l}]; c != nil && c.instance.olderThan(r) && c.stands() {
 			return c
 		}
 	}
@@ -134,7 +134,7 @@ func (t *Transport) olderRun(node NodeID, r run) *conn {
 func (t *Transport) checkRun(c *conn) error {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	if older := t.olderRun(c.node, c.run); older != nil {
+	if older := t.olderRun(c.node, c.instance); older != nil {
 		return fmt.Errorf("an agent answers there that is the same node as one that has run for longer, at %s", hostText(older))
 	}
 	return nil
@@ -169,14 +169,14 @@ func (t *Transport) yield(c *conn) error {
 	patience := time.After(yieldTime)
 	for {
 		t.mu.Lock()
-		older := t.olderRun(c.node, c.run)
+		older := t.olderRun(c.node, c.instance)
 		if older == nil {
 			t.mu.Unlock()
 			return nil
 		}
 		pair := t.twins[c.node]
-		if pair == nil || pair.younger != c.run.id {
-			pair = &twins{younger: c.run.id, since: time.Now()}
+		if pair == nil || pair.younger != c.instance.id {
+			pair = &duplicateInstance{younger: c.instance.id, since: time.Now()}
 			t.twins[c.node] = pair
 		}
 		both := time.Since(pair.since) >= twiceTime
@@ -209,7 +209,7 @@ func (t *Transport) refuse(c *conn, s status, older *conn) error {
 // endYounger closes what younger runs of c's node have. mu is held.
 func (t *Transport) endYounger(c *conn) {
 	for l := beatLane; l <= lanes; l++ {
-		if other := t.incoming[incomingKey{c.node, l}]; other != nil && c.run.olderThan(other.run) {
+		if other := t.incoming[incomingKey{c.node, l}]; other != nil && c.instance.olderThan(other.instance) {
 			other.fail(errors.New("an older run of the node is there"))
 		}
 	}

@@ -27,7 +27,7 @@ func newTwins(t *testing.T) pair {
 		older:   startNode(t, same, func(o *Options) { o.Listener, o.Dial = toOlder, toOne.dial }),
 		younger: startNode(t, same, func(o *Options) { o.Listener, o.Dial = toYounger, toOne.dial }),
 	}
-	p.older.run.began = p.older.run.began.Add(-time.Hour)
+	p.older.instance.began = p.older.instance.began.Add(-time.Hour)
 	p.one.SetPeers(map[NodeID]string{2: "two"})
 	return p
 }
@@ -130,7 +130,7 @@ func TestRuns_BusyReader(t *testing.T) {
 	defer close(free)
 	two.Send(1, []Message{plainMessage(raftpb.MsgAppResp, 1)})
 	<-busy
-	next := run{id: 7, began: time.Now().Add(time.Hour)}
+	next := instance{id: 7, began: time.Now().Add(time.Hour)}
 	older := func() *conn {
 		one.mu.RLock()
 		defer one.mu.RUnlock()

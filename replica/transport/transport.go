@@ -64,8 +64,8 @@ type Handler interface {
 	Twice(node NodeID, older, younger string)
 }
 
-// Doorkeeper is what a Handler may be, too: it knows who was a member once.
-type Doorkeeper interface {
+// RemovalHandler is what a Handler may be, too: it knows who was a member once.
+type RemovalHandler interface {
 	// Farewell is what a node is told that has a certificate of the cluster and is no peer: at most 4 KiB; nil: it may be one soon.
 	Farewell(node NodeID) []byte
 	// Dismissed is told a farewell, by a peer to which this node is none. Nothing comes of that connection, and Tried is false until it returns.
@@ -156,8 +156,8 @@ type Transport struct {
 	ctx      context.Context // ends at Close
 	stop     context.CancelFunc
 	running  sync.WaitGroup
-	greeting greetings
-	run      run
+	greeting pendingHandshakes
+	instance instance
 	ended    atomic.Bool   // the handler was told to stop
 	joins    chan struct{} // a slot per join being answered
 
@@ -167,7 +167,7 @@ type Transport struct {
 	peers    map[NodeID]*peer
 	retired  map[NodeID]<-chan struct{} // closed when the node's last dropped peer has ended
 	incoming map[incomingKey]*conn
-	twins    map[NodeID]*twins
+	twins    map[NodeID]*duplicateInstance
 	strange  map[NodeID]bool // nodes without membership that were logged since the last SetPeers
 }
 
@@ -212,8 +212,8 @@ func Listen(opt Options) (*Transport, error) {
 		peers:    make(map[NodeID]*peer),
 		retired:  make(map[NodeID]<-chan struct{}),
 		incoming: make(map[incomingKey]*conn),
-		run:      newRun(),
-		twins:    make(map[NodeID]*twins),
+		instance: newRun(),
+		twins:    make(map[NodeID]*duplicateInstance),
 		strange:  make(map[NodeID]bool),
 	}
 	t.trust.Store(trust)
@@ -240,7 +240,7 @@ func (t *Transport) SetPeers(addrs map[NodeID]string) {
 	clear(t.strange)
 	t.greeting.follow(addrs)
 	for id, p := range t.peers {
-		if addr, ok := addrs[id]; ok && (p.places.lead(addr, p.up.Load() > 0)) {
+		if addr, ok := addrs[id]; ok && (p.addressList.lead(addr, p.up.Load() > 0)) {
 			continue
 		}
 		delete(t.peers, id)
@@ -366,7 +366,7 @@ func (t *Transport) answeringShare() int {
 // only a hint. Whoever answers there has to show that node's certificate.
 func (t *Transport) AlsoAt(node NodeID, addrs []string) {
 	if p := t.peer(node); p != nil {
-		p.places.also(addrs)
+		p.addressList.also(addrs)
 	}
 }
 
@@ -381,7 +381,7 @@ func (t *Transport) Use(node NodeID, addr string) {
 // Address is where a node is dialled, or connected; "" for one that SetPeers has not named.
 func (t *Transport) Address(node NodeID) string {
 	if p := t.peer(node); p != nil {
-		return p.places.now()
+		return p.addressList.now()
 	}
 	return ""
 }

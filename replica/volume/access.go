@@ -57,8 +57,8 @@ func (in *inode) readable(c *Cred) bool {
 	return c.UID == in.uid || in.permits(c, mayRead) || in.permits(c, mayExec)
 }
 
-// stuck reports whether the directory's sticky bit keeps c from removing or renaming child.
-func stuck(c *Cred, dir, child *inode) bool {
+// stickyDenies reports whether the directory's sticky bit keeps c from removing or renaming child.
+func stickyDenies(c *Cred, dir, child *inode) bool {
 	return dir.mode&modeSticky != 0 && !c.root() && c.UID != child.uid && c.UID != dir.uid
 }
 

@@ -12,8 +12,8 @@ func (v *Volume) Writers(id FileID, gen uint32) []uint16 {
 	return nil
 }
 
-// Alone reports whether node is the only one that may change a file's bytes, by all that is applied here, and that the file's
+// IsSoleWriter reports whether node is the only one that may change a file's bytes, by all that is applied here, and that the file's
 // object is not newer than that. A file that is active nowhere is open to everybody.
-func (v *Volume) Alone(node uint16, id FileID, gen uint32) bool {
+func (v *Volume) IsSoleWriter(node uint16, id FileID, gen uint32) bool {
 	return v.Consistent() && slices.Equal(v.Writers(id, gen), []uint16{node})
 }

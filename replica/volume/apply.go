@@ -32,7 +32,7 @@ func (v *Volume) Apply(index, term uint64, data []byte) (Result, error) {
 		return Result{}, nil
 	}
 	var r Result
-	var d *Deposit
+	var d *IndirectWrite
 	err := v.op.decodeEntry(data)
 	if err == nil {
 		d, err = v.takeDeposit(Entry{index, data}, &v.op)
@@ -47,10 +47,10 @@ func (v *Volume) Apply(index, term uint64, data []byte) (Result, error) {
 	return r, nil
 }
 
-// Tidy takes away the object of a file that the last entry has removed: work that nobody has to wait
+// RemoveDeferred takes away the object of a file that the last entry has removed: work that nobody has to wait
 // for, since no handle reaches it any more. For the caller of Apply, once it has answered; Checkpoint
 // and the next Apply do what was left out. Errors as with Apply.
-func (v *Volume) Tidy() error {
+func (v *Volume) RemoveDeferred() error {
 	v.applyMu.Lock()
 	defer v.applyMu.Unlock()
 	return v.tidy()
@@ -106,14 +106,14 @@ func (v *Volume) expect(index, term uint64) error {
 	return nil
 }
 
-func (v *Volume) applyOp(index, term uint64, op *Op, d *Deposit, r *Result) error {
+func (v *Volume) applyOp(index, term uint64, op *Op, d *IndirectWrite, r *Result) error {
 	if !op.Kind.Mutates() {
 		return fmt.Errorf("operation %d is a query and has no place in the log", op.Kind)
 	}
-	if p := v.replies.find(op.ID, index); p != nil {
+	if p := v.replyCache.find(op.ID, index); p != nil {
 		v.mu.Lock()
 		defer v.mu.Unlock()
-		v.again(op, p, term, r)
+		v.replyFromCache(op, p, term, r)
 		v.applied, v.term = index, term
 		return nil
 	}
@@ -122,7 +122,7 @@ func (v *Volume) applyOp(index, term uint64, op *Op, d *Deposit, r *Result) erro
 		return v.write(index, term, op, d, r)
 	case VerifyRange, VerifyTable, VerifyNote, Repair:
 		return v.verify(index, term, op, r)
-	case Trim, Merge:
+	case FreeLayer, Merge:
 		return v.upkeep(index, term, op, r)
 	}
 	v.after = effects{}
@@ -163,7 +163,7 @@ func (v *Volume) mutate(index, term uint64, op *Op, r *Result) {
 		v.snapshot(index, op, r)
 	case Rollback:
 		v.rollback(index, op, r)
-	case Unsnapshot:
+	case DeleteSnapshot:
 		v.unsnapshot(op, r)
 	case Clone:
 		v.clone(index, term, op, r)
@@ -175,7 +175,7 @@ func (v *Volume) mutate(index, term uint64, op *Op, r *Result) {
 func (v *Volume) Answered(id RequestID) bool {
 	v.mu.RLock()
 	defer v.mu.RUnlock()
-	return v.replies.get(id) != nil
+	return v.replyCache.get(id) != nil
 }
 
 // remember keeps the outcome for a retransmission.
@@ -187,14 +187,14 @@ func (v *Volume) remember(index uint64, op *Op, r *Result) {
 	if op.Kind == Attach {
 		p.file = FileID(r.Verifier)
 	}
-	v.replies.remember(op.ID, op.Node, index, p)
+	v.replyCache.remember(op.ID, op.Node, index, p)
 }
 
-// again answers a retransmission: the first outcome, with attributes as they are now.
-func (v *Volume) again(op *Op, p *reply, term uint64, r *Result) {
+// replyFromCache answers a retransmission: the first outcome, with attributes as they are now.
+func (v *Volume) replyFromCache(op *Op, p *reply, term uint64, r *Result) {
 	r.Err = p.err
 	if in, e := v.table.find(p.file, p.gen); e == OK {
-		r.Obj = Change{Known: true, After: in.attr()}
+		r.Obj = WCC{Known: true, After: in.attr()}
 	}
 	switch op.Kind {
 	case Write:
@@ -205,12 +205,12 @@ func (v *Volume) again(op *Op, p *reply, term uint64, r *Result) {
 		r.Verifier = uint64(p.file)
 	case Create, MkDir, Symlink, MkNod, Remove, RmDir, Rename:
 		if in, e := v.table.find(op.File, op.Gen); e == OK {
-			r.Dir = Change{Known: true, After: in.attr()}
+			r.Dir = WCC{Known: true, After: in.attr()}
 		}
 	}
 	if op.Kind == Rename || op.Kind == Link || op.Kind == Clone {
 		if in, e := v.table.find(op.File2, op.Gen2); e == OK {
-			r.Dir2 = Change{Known: true, After: in.attr()}
+			r.Dir2 = WCC{Known: true, After: in.attr()}
 		}
 	}
 }

@@ -27,7 +27,7 @@ func attachedID(attachment uint64, number, oldest uint32) RequestID {
 
 // refuses gives why an operation may not change the file's bytes, OK if it may.
 func (f *fence) refuses(op *Op) Errno {
-	if f.shuts(op.Node) {
+	if f.denies(op.Node) {
 		return EFENCED
 	}
 	if !op.Attached {
@@ -96,7 +96,7 @@ func (v *Volume) attach(index uint64, op *Op, r *Result) {
 		r.Verifier = index
 	}
 	if in != nil {
-		r.Obj = Change{Known: true, After: in.attr()}
+		r.Obj = WCC{Known: true, After: in.attr()}
 	}
 }
 
@@ -127,7 +127,7 @@ func (f *fence) appendAttached(b []byte) []byte {
 }
 
 // decodeAttached reads what appendAttached wrote.
-func (d *image) decodeAttached(in *inode) {
+func (d *tableDecoder) decodeAttached(in *inode) {
 	for n := d.u8(); n > 0 && !d.short; n-- {
 		in.fence.attached = append(in.fence.attached, attachment{number: d.u64(), node: d.u16(), oldest: d.u32()})
 	}

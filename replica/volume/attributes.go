@@ -10,7 +10,7 @@ func (v *Volume) setAttr(index uint64, op *Op, r *Result) {
 	if r.Err = in.checkSet(&op.Cred, &op.Set); r.Err != OK {
 		return
 	}
-	if in.fence.shuts(op.Node) {
+	if in.fence.denies(op.Node) {
 		r.Err = EFENCED
 		return
 	}

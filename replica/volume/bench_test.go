@@ -10,7 +10,7 @@ import (
 
 func benchFile(b *testing.B, sizeBytes int) (*rig, Attr) {
 	r := newRig(b, disk.OS(b.TempDir()))
-	r.v.Settle(0)
+	r.v.MarkConsistent(0)
 	f := r.must(in(rootDir, Create, "f"))
 	data := bytes.Repeat([]byte("x"), 1<<20)
 	for off := 0; off < sizeBytes; off += len(data) {
@@ -173,7 +173,7 @@ func BenchmarkApply_Snapshot(b *testing.B) {
 			r.v.table.inodes[f.File].ext.set(0, uint64(gib*1024)*extentBlocks, true, r.index)
 			for b.Loop() {
 				r.must(snap(Snapshot, "s", f))
-				r.must(snap(Unsnapshot, "s", f))
+				r.must(snap(DeleteSnapshot, "s", f))
 			}
 		})
 	}

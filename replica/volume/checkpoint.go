@@ -79,7 +79,7 @@ func (v *Volume) Checkpoint(ctx context.Context) (index uint64, err error) {
 		err = v.release(index)
 	}
 	if err == nil {
-		if err = v.saveNote(); disk.NoRoom(err) {
+		if err = v.saveNote(); disk.IsNoSpace(err) {
 			err = nil // the next checkpoint tries again
 		}
 	}
@@ -193,7 +193,7 @@ func (v *Volume) replaceCheckpoint(ctx context.Context, version uint32, image []
 // giveUp makes err, which came before the last checkpoint was touched, ErrNoRoom if it is one of a full disk, and gives back what was written
 // in vain.
 func (v *Volume) giveUp(index uint64, err error) error {
-	if !disk.NoRoom(err) {
+	if !disk.IsNoSpace(err) {
 		return err
 	}
 	for _, name := range []string{checkpointNew, smallPath(index)} {
@@ -361,7 +361,7 @@ func Open(fsys disk.FS, opt Options) (*Volume, error) {
 	v.tableBytes.Store(int64(len(image)))
 	v.checkpointed = v.applied
 	v.deposits.passed, v.deposits.freed = v.applied, map[ObjectID]uint64{}
-	v.claims = claims{gate: make(chan struct{}, 1), until: map[claim]uint64{}}
+	v.claims = claims{gate: make(chan struct{}, 1), until: map[writeIntent]uint64{}}
 	v.overflow = overflow{fs: fsys, limit: opt.OverflowBytes, files: map[*overflowFile]struct{}{}}
 	v.readNote()
 	if v.objects, err = newObjects(fsys, opt, openSums(v)); err != nil {
@@ -378,7 +378,7 @@ func fileOffset(at int) int64 { return int64(headBytes + at + at/chunkBytes*4) }
 // fsys's own folder in its parent is the caller's to sync. A volume with the same ID that is
 // there already is left as it is; another one is an error.
 func Make(fsys disk.FS, info Info, conf []byte) error {
-	v := &Volume{info: info, conf: conf, table: newTable(), replies: newReplies(), applied: 1, term: 1}
+	v := &Volume{info: info, conf: conf, table: newTable(), replyCache: newReplies(), applied: 1, term: 1}
 	v.table.add(&inode{
 		id: RootID, gen: 1, typ: Directory, mode: 0o755, nlink: 2, dir: newDirectory(RootID),
 		atime: info.Created, mtime: info.Created, ctime: info.Created,
@@ -395,7 +395,7 @@ func MakeEmpty(fsys disk.FS, info Info) error {
 			return fmt.Errorf("make volume %q: %w", info.Name, err)
 		}
 	}
-	v := &Volume{info: info, table: newTable(), replies: newReplies()}
+	v := &Volume{info: info, table: newTable(), replyCache: newReplies()}
 	return v.make(fsys)
 }
 

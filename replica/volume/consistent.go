@@ -58,10 +58,10 @@ func (v *Volume) Consistent() bool {
 // consistent is Consistent with mu held.
 func (v *Volume) consistent() bool { return v.applied >= v.consistency.from }
 
-// Settle says that the replica is consistent once it has applied index: no entry after it has been
+// MarkConsistent says that the replica is consistent once it has applied index: no entry after it has been
 // applied by any replica so far. It is ignored during a Restore. A caller that has to ask another
 // node for the index uses BeginSettle.
-func (v *Volume) Settle(index uint64) { v.BeginSettle()(index) }
+func (v *Volume) MarkConsistent(index uint64) { v.BeginSettle()(index) }
 
 // BeginSettle is called before the primary is asked for its applied index. The function that it
 // returns is Settle for the answer. It does nothing, and returns false, if a Restore has run since.

@@ -14,7 +14,7 @@ func TestConsistent_AfterResync(t *testing.T) {
 	for _, failure := range []error{nil, errors.New("the source is gone")} {
 		source, _ := layered(t)
 		v := newRig(t, disk.NewMem(2).FS()).v
-		image, _, err := source.v.Image()
+		image, _, err := source.v.EncodeTable()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -22,7 +22,7 @@ func TestConsistent_AfterResync(t *testing.T) {
 		var during func(uint64) bool
 		err = v.Restore(t.Context(), image, func(_ context.Context, id FileID, off uint64, p []byte) error {
 			during = v.BeginSettle()
-			v.Settle(0)
+			v.MarkConsistent(0)
 			return errors.Join(failure, source.v.ReadObject(id, off, p))
 		}, func(uint64, uint64) {})
 		if !errors.Is(err, failure) {
@@ -39,7 +39,7 @@ func TestConsistent_AfterResync(t *testing.T) {
 			t.Error("an old answer was accepted")
 		}
 		expect("after old answers", false)
-		if _, err := v.Mend(2, 0, make([]byte, ExtentBytes)); !errors.Is(err, ErrUnsettled) {
+		if _, err := v.RepairBlock(2, 0, make([]byte, ExtentBytes)); !errors.Is(err, ErrUnsettled) {
 			t.Errorf("a repair of blocks: %v", err)
 		}
 		applied, term := v.Applied()
@@ -64,10 +64,10 @@ func TestWrite_StaleAfterMerge(t *testing.T) {
 		t.Fatalf("nothing to prepare: %v", err)
 	}
 	r.must(snap(Rollback, "good", f))
-	r.must(snap(Unsnapshot, "bad", f))
-	r.must(snap(Unsnapshot, "good", f))
+	r.must(snap(DeleteSnapshot, "bad", f))
+	r.must(snap(DeleteSnapshot, "good", f))
 	for {
-		step, err := r.v.Upkeep()
+		step, err := r.v.NextGCStep()
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -118,7 +118,7 @@ func crashRun(t *testing.T, seed uint64, layers map[Kind]int) (known int) {
 	good := newRig(t, disk.NewMem(seed).FS()) // never crashes
 	play := newPlayer(seed)
 	if layers != nil {
-		good.v.Settle(0)
+		good.v.MarkConsistent(0)
 		play.done = layers
 		play.more = func() (Op, bool) { return snapshots(play, good) }
 	}
@@ -148,7 +148,7 @@ func crashRun(t *testing.T, seed uint64, layers map[Kind]int) (known int) {
 			t.Fatalf("entry %d: %+v, want %+v", index, got, want)
 		}
 		if err == nil && rng.IntN(2) == 0 { // else the next Apply, or a checkpoint, does it
-			if err := v.Tidy(); err != nil && !crashed {
+			if err := v.RemoveDeferred(); err != nil && !crashed {
 				t.Fatal(err)
 			}
 		}
@@ -196,7 +196,7 @@ func crashRun(t *testing.T, seed uint64, layers map[Kind]int) (known int) {
 			until = 0 // not now
 			compare(t, v, good)
 			known += checkSums(t, v)
-			v.Settle(good.index)
+			v.MarkConsistent(good.index)
 			until = rest
 		}
 		for !crashed {
@@ -233,7 +233,7 @@ func crashRun(t *testing.T, seed uint64, layers map[Kind]int) (known int) {
 	last := &rig{t: t, term: 1, log: good.log}
 	last.open(mem.FS(), opt)
 	compare(t, last.v, good)
-	if err := last.v.Tidy(); err != nil { // the last entry may be a removal
+	if err := last.v.RemoveDeferred(); err != nil { // the last entry may be a removal
 		t.Fatal(err)
 	}
 	sameObjects(t, mem.FS(), last.v)
@@ -257,7 +257,7 @@ func snapshots(p *player, r *rig) (op Op, ok bool) {
 	case 2:
 		return snap(Rollback, name, f), true
 	case 3, 4:
-		return snap(Unsnapshot, name, f), true
+		return snap(DeleteSnapshot, name, f), true
 	case 5:
 		op = on(f, Clone).to(p.dir(), p.name())
 		if name != "none" && p.rng.IntN(2) == 0 {
@@ -265,7 +265,7 @@ func snapshots(p *player, r *rig) (op Op, ok bool) {
 		}
 		return op, true
 	}
-	next, err := r.v.Upkeep()
+	next, err := r.v.NextGCStep()
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -284,7 +284,7 @@ func TestCrash_Layers(t *testing.T) {
 			return
 		}
 	}
-	for _, kind := range []Kind{Snapshot, Rollback, Unsnapshot, Clone, Trim, Merge, Deallocate} {
+	for _, kind := range []Kind{Snapshot, Rollback, DeleteSnapshot, Clone, FreeLayer, Merge, Deallocate} {
 		if done[kind] < 50 {
 			t.Errorf("operations of kind %d: %d, want 50", kind, done[kind])
 		}

@@ -12,35 +12,35 @@ import (
 	"trinas/replica/disk"
 )
 
-// Deposit is a write whose bytes go to their object before its entry goes to the log (plan.go).
-type Deposit struct {
-	reach
+// IndirectWrite is a write whose bytes go to their object before its entry goes to the log (plan.go).
+type IndirectWrite struct {
+	footprint
 	object ObjectID
 	pieces []piece // what is not zeros; no holes
 	until  uint64  // with this entry it ends: its own, or the first that has replaced one before it. Guarded by deposits.mu
 
 	// Store's own until the entry is logged.
-	entry   []byte
-	receipt receipt // nil: the bytes are not all there, and the log has them
-	crc     uint32
+	entry          []byte
+	indirectRecord indirectRecord // nil: the bytes are not all there, and the log has them
+	crc            uint32
 }
 
 // Index is that of its entry.
-func (d *Deposit) Index() uint64 { return d.index }
+func (d *IndirectWrite) Index() uint64 { return d.index }
 
 // Bytes is the length of its write.
-func (d *Deposit) Bytes() uint64 { return d.end - d.off }
+func (d *IndirectWrite) Bytes() uint64 { return d.end - d.off }
 
 // Receipt gives, after Store, what the log is to hold, and the CRC-32C of the entry. nil: it has to hold the entry.
-func (d *Deposit) Receipt() (data []byte, crc uint32) { return d.receipt, d.crc }
+func (d *IndirectWrite) Receipt() (data []byte, crc uint32) { return d.indirectRecord, d.crc }
 
 // Store makes deposits durable, those that follow each other in an object with one write. buf is aligned, and has at least MaxIOBytes. Where
 // there is no room they get no receipt. An error means that this replica is broken.
-func (v *Volume) Store(all []*Deposit, buf []byte) error {
+func (v *Volume) Store(all []*IndirectWrite, buf []byte) error {
 	if v.Overflow() > 0 {
 		return nil // a hole that waits there would be punched over the deposit
 	}
-	all = slices.SortedFunc(slices.Values(all), func(a, b *Deposit) int {
+	all = slices.SortedFunc(slices.Values(all), func(a, b *IndirectWrite) int {
 		return cmp.Or(cmp.Compare(a.object, b.object), cmp.Compare(a.off, b.off))
 	})
 	for len(all) > 0 {
@@ -49,7 +49,7 @@ func (v *Volume) Store(all []*Deposit, buf []byte) error {
 			n++
 		}
 		// An object that somebody has removed is for reads and verifications to find.
-		if err := v.storeIn(id, all[:n], buf); err != nil && !disk.NoRoom(err) && !errors.Is(err, fs.ErrNotExist) {
+		if err := v.storeIn(id, all[:n], buf); err != nil && !disk.IsNoSpace(err) && !errors.Is(err, fs.ErrNotExist) {
 			return v.fail(fmt.Errorf("write object %s: %w", v.fs.Path(objectPath(id)), err))
 		}
 		all = all[n:]
@@ -58,14 +58,14 @@ func (v *Volume) Store(all []*Deposit, buf []byte) error {
 }
 
 // storeIn writes through a descriptor of its own, and syncs what it has written only: all else that is dirty of a guest's image may take seconds.
-func (v *Volume) storeIn(id ObjectID, all []*Deposit, buf []byte) error {
+func (v *Volume) storeIn(id ObjectID, all []*IndirectWrite, buf []byte) error {
 	file, err := v.fs.Open(objectPath(id), disk.ReadWrite)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
 	w := &runWriter{file: file, buf: buf[:0]}
-	receipts := make([]receipt, len(all))
+	receipts := make([]indirectRecord, len(all))
 	for i, d := range all {
 		// A verification gives holes the checksum of zeros. Other bytes there would be taken for damage, and mended.
 		summed, err := v.objects.anySummed(id, d.off, d.end)
@@ -82,13 +82,13 @@ func (v *Volume) storeIn(id ObjectID, all []*Deposit, buf []byte) error {
 		return err
 	}
 	for i, d := range all {
-		d.receipt, d.entry = receipts[i], nil
+		d.indirectRecord, d.entry = receipts[i], nil
 	}
 	return nil
 }
 
 // writeTo goes through the bytes once: a block is summed while the processor has it at hand.
-func (d *Deposit) writeTo(w *runWriter) (receipt, error) {
+func (d *IndirectWrite) writeTo(w *runWriter) (indirectRecord, error) {
 	at := len(d.entry) - int(d.Bytes())
 	head, data := d.entry[:at], d.entry[at:]
 	r := newReceipt(d.object, head, len(data))

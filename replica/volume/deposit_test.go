@@ -39,7 +39,7 @@ func newDepositor(t *testing.T, seed uint64) *depositor {
 	d := &depositor{t: t, rng: rand.New(rand.NewPCG(seed, 3)), mem: disk.NewMem(seed), good: newRig(t, disk.NewMem(seed).FS()), play: newPlayer(seed),
 		noise: make([]byte, 2*MaxIOBytes), buf: disk.AlignedBytes(2 * MaxIOBytes), whole: make([][]byte, 2), logged: make([][]byte, 2)}
 	_, _ = rand.NewChaCha8([32]byte{byte(seed)}).Read(d.noise)
-	d.good.v.Settle(0)
+	d.good.v.MarkConsistent(0)
 	d.ok(Make(d.mem.FS(), d.good.v.Info(), nil))
 	d.start()
 	d.newFile()
@@ -71,10 +71,10 @@ func (d *depositor) start() {
 			receipts = append(receipts, Entry{i, d.logged[i]})
 		}
 	}
-	for err := v.Reclaim(receipts, d.next()-1); d.ok(err) && v.applied < d.good.index; {
+	for err := v.RecoverIntents(receipts, d.next()-1); d.ok(err) && v.applied < d.good.index; {
 		_, err = d.apply(d.logged)
 	}
-	v.Settle(d.good.index)
+	v.MarkConsistent(d.good.index)
 }
 
 // log has entries replace those from an index on, and tells how many have a receipt.
@@ -109,7 +109,7 @@ func (d *depositor) log(from uint64, ops ...Op) (receipts int) {
 
 func (d *depositor) apply(log [][]byte) (Result, error) {
 	e := Entry{d.v.applied + 1, log[d.v.applied+1]}
-	d.saved = max(d.saved, d.v.Spends(e, func() uint64 { return d.saved }))
+	d.saved = max(d.saved, d.v.RequiredCommit(e, func() uint64 { return d.saved }))
 	return d.v.Apply(e.Index, 1, e.Data)
 }
 
@@ -193,13 +193,13 @@ func (d *depositor) check() {
 	compare(d.t, d.v, d.good)
 	for i := d.saved + 1; i < d.next(); i++ {
 		if IsReceipt(d.logged[i]) {
-			if got, err := d.v.Redeem(Entry{i, d.logged[i]}); err != nil || !bytes.Equal(got, d.whole[i]) {
+			if got, err := d.v.ResolveEntry(Entry{i, d.logged[i]}); err != nil || !bytes.Equal(got, d.whole[i]) {
 				d.t.Fatalf("entry %d cannot be sent: %v", i, err)
 			}
 		}
 	}
 	d.commitAll()
-	d.ok(d.v.Tidy())
+	d.ok(d.v.RemoveDeferred())
 	checkSums(d.t, d.v)
 	sameObjects(d.t, d.mem.FS(), d.v)
 }
@@ -352,7 +352,7 @@ func TestRestore_Deposits(t *testing.T) {
 	for range 3 {
 		d.good.must(d.write(33, 1))
 	}
-	image, _, err := d.good.v.Image()
+	image, _, err := d.good.v.EncodeTable()
 	d.ok(err)
 	d.ok(d.v.Restore(t.Context(), image, func(_ context.Context, id FileID, off uint64, p []byte) error { return d.good.v.ReadObject(id, off, p) }, func(_, _ uint64) {}))
 	compare(t, d.v, d.good)

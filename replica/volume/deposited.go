@@ -10,10 +10,10 @@ import (
 
 // This file is what becomes of a deposit: its entry is applied, or its bytes are withdrawn.
 
-// Spends tells the caller of Apply which commit index the log has to know for good before the next entry; 0: saved is enough. An entry whose bytes
+// RequiredCommit tells the caller of Apply which commit index the log has to know for good before the next entry; 0: saved is enough. An entry whose bytes
 // are overwritten can be given to nobody any more. A replica that came back from a crash, and did not know it to be committed, could as
 // primary neither send nor apply it.
-func (v *Volume) Spends(e Entry, saved func() uint64) (commit uint64) {
+func (v *Volume) RequiredCommit(e Entry, saved func() uint64) (commit uint64) {
 	s := &v.deposits
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -22,7 +22,7 @@ func (v *Volume) Spends(e Entry, saved func() uint64) (commit uint64) {
 		return 0
 	}
 	known := saved()
-	s.applied = slices.DeleteFunc(s.applied, func(r reach) bool { return r.index <= known })
+	s.applied = slices.DeleteFunc(s.applied, func(r footprint) bool { return r.index <= known })
 	var op Op
 	r := reachOf(e, &op)
 	if own && e.Index > known && v.target(&op) == nil {
@@ -51,14 +51,14 @@ func (v *Volume) LastReceipt() (index uint64) {
 func (v *Volume) withdrawCut(index uint64) error {
 	s := &v.deposits
 	s.mu.Lock()
-	due := slices.DeleteFunc(slices.Clone(s.cut), func(d *Deposit) bool { return d.until > index })
+	due := slices.DeleteFunc(slices.Clone(s.cut), func(d *IndirectWrite) bool { return d.until > index })
 	s.mu.Unlock()
 	for _, d := range due {
-		if err := v.withdraw(d); err != nil {
+		if err := v.abortIndirect(d); err != nil {
 			return err
 		}
 		s.mu.Lock()
-		s.cut = slices.DeleteFunc(s.cut, func(other *Deposit) bool { return other == d })
+		s.cut = slices.DeleteFunc(s.cut, func(other *IndirectWrite) bool { return other == d })
 		s.mu.Unlock()
 	}
 	return nil
@@ -72,23 +72,25 @@ func (v *Volume) withdrawAll() error {
 	s.waiting, s.cut = nil, nil
 	s.mu.Unlock()
 	for _, d := range due {
-		if err := v.withdraw(d); err != nil {
+		if err := v.abortIndirect(d); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (v *Volume) withdraw(d *Deposit) error { return v.clearHoles(d.object, d.off, d.end, &extents{}) }
+func (v *Volume) abortIndirect(d *IndirectWrite) error {
+	return v.clearHoles(d.object, d.off, d.end, &extents{})
+}
 
 // takeDeposit gives the deposit of the entry that Apply has decoded, if there is one and the write happens; other bytes it withdraws.
-func (v *Volume) takeDeposit(e Entry, op *Op) (*Deposit, error) {
-	var d *Deposit
+func (v *Volume) takeDeposit(e Entry, op *Op) (*IndirectWrite, error) {
+	var d *IndirectWrite
 	s := &v.deposits
 	s.mu.Lock()
 	if len(s.waiting) > 0 && s.waiting[0].index == e.Index {
 		d, s.waiting[0], s.waiting = s.waiting[0], nil, s.waiting[1:]
-		s.applied = append(s.applied, d.reach)
+		s.applied = append(s.applied, d.footprint)
 	}
 	s.mu.Unlock()
 	switch {
@@ -96,13 +98,13 @@ func (v *Volume) takeDeposit(e Entry, op *Op) (*Deposit, error) {
 		return nil, errors.New("it is a receipt for bytes of which nothing is known")
 	case d == nil:
 		return nil, nil
-	case d.receipt == nil:
-		return nil, v.withdraw(d)
+	case d.indirectRecord == nil:
+		return nil, v.abortIndirect(d)
 	}
 	in := v.target(op)
 	if in == nil {
 		s.noteFreed(d.object)
-		return nil, v.withdraw(d)
+		return nil, v.abortIndirect(d)
 	}
 	if in.object() != d.object {
 		return nil, fmt.Errorf("its bytes are in object %d, and the file is written to %d", d.object, in.object())
@@ -111,7 +113,7 @@ func (v *Volume) takeDeposit(e Entry, op *Op) (*Deposit, error) {
 }
 
 // sumDeposit is writeObject of bytes that are there. It does not look at them: at a replay they may be newer, or gone.
-func (v *Volume) sumDeposit(d *Deposit) error {
+func (v *Volume) sumDeposit(d *IndirectWrite) error {
 	o, err := v.objects.acquire(d.object, true)
 	if err != nil {
 		return err
@@ -124,7 +126,7 @@ func (v *Volume) sumDeposit(d *Deposit) error {
 	}
 	err = o.file.useBlocks(int64(d.off), int64(d.end), func(at int64, sums []uint32) bool {
 		for i := range sums {
-			sums[i] = d.receipt.sum((uint64(at)-d.off)/disk.BlockBytes + uint64(i))
+			sums[i] = d.indirectRecord.sum((uint64(at)-d.off)/disk.BlockBytes + uint64(i))
 		}
 		return true
 	})

@@ -23,8 +23,8 @@ type fence struct {
 // maxFenceNodes bounds each list, by what the codec carries; a cluster has fewer nodes.
 const maxFenceNodes = 255
 
-// shuts reports whether node may not change the file.
-func (f *fence) shuts(node uint16) bool {
+// denies reports whether node may not change the file.
+func (f *fence) denies(node uint16) bool {
 	switch {
 	case f == nil:
 		return false
@@ -68,7 +68,7 @@ func (v *Volume) activate(op *Op, r *Result) {
 		return
 	}
 	v.table.setFence(in, next)
-	r.Obj = Change{Known: true, After: in.attr()}
+	r.Obj = WCC{Known: true, After: in.attr()}
 }
 
 // deactivate is Deactivate: op.Node no longer writes.
@@ -85,7 +85,7 @@ func (v *Volume) deactivate(op *Op, r *Result) {
 		}
 		v.table.setFence(in, next)
 	}
-	r.Obj = Change{Known: true, After: in.attr()}
+	r.Obj = WCC{Known: true, After: in.attr()}
 }
 
 // AccessFence is a bit of an Access query that asks for the file's fence. NFS has no use for it, and

@@ -81,5 +81,5 @@ func (v *Volume) findFreed(next *table) (gone []ObjectID, holes map[ObjectID][]R
 func (s *deposits) waitIn(id ObjectID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.ContainsFunc(s.waiting, func(d *Deposit) bool { return d.object == id })
+	return slices.ContainsFunc(s.waiting, func(d *IndirectWrite) bool { return d.object == id })
 }

@@ -60,10 +60,10 @@ func (v *Volume) appendState(b []byte) []byte {
 }
 
 func (v *Volume) appendReplies(b []byte) []byte {
-	ids := v.replies.byAge()
+	ids := v.replyCache.byAge()
 	b = appendU32(b, uint32(len(ids)))
 	for _, id := range ids {
-		c := v.replies.clients[id]
+		c := v.replyCache.clients[id]
 		b = appendU64(b, id)
 		b = appendU64(b, c.last)
 		b = appendU32(b, uint32(len(c.replies)))
@@ -157,21 +157,21 @@ func (d *directory) append(b []byte) []byte {
 	return b
 }
 
-// image reads an image. The first thing wrong with it is the error; the decoder's offset is
+// tableDecoder reads an image. The first thing wrong with it is the error; the decoder's offset is
 // then about where.
-type image struct {
+type tableDecoder struct {
 	decoder
 	err  error
 	tops map[*inode]ObjectID
 }
 
-func (d *image) wrong(format string, args ...any) {
+func (d *tableDecoder) wrong(format string, args ...any) {
 	if d.err == nil {
 		d.err = fmt.Errorf(format, args...)
 	}
 }
 
-func (d *image) ok() bool {
+func (d *tableDecoder) ok() bool {
 	if d.short {
 		d.wrong("it ends too early")
 	}
@@ -179,7 +179,7 @@ func (d *image) ok() bool {
 }
 
 // count reads a number of things that take at least minBytes each.
-func (d *image) count(n uint64, minBytes int, what string) int {
+func (d *tableDecoder) count(n uint64, minBytes int, what string) int {
 	if n > uint64(d.left()/minBytes) {
 		d.wrong("it claims %d %s in %d bytes", n, what, d.left())
 		return 0
@@ -187,7 +187,7 @@ func (d *image) count(n uint64, minBytes int, what string) int {
 	return int(n)
 }
 
-func (d *image) mark() {
+func (d *tableDecoder) mark() {
 	if d.ok() && d.u8() != imageMark {
 		d.wrong("a section does not end where it should")
 	}
@@ -195,14 +195,14 @@ func (d *image) mark() {
 
 // decodeImage reads an image into v, which is new. The offset is where decoding stopped.
 func decodeImage(v *Volume, b []byte) (offset int, err error) {
-	d := &image{decoder: decoder{b: b}}
+	d := &tableDecoder{decoder: decoder{b: b}}
 	v.info = Info{ID: ID(d.u64()), Name: d.str16(), Created: d.i64()}
 	v.conf = append([]byte(nil), d.bytes(d.count(uint64(d.u32()), 1, "bytes of configuration"))...)
 	v.applied, v.term = d.u64(), d.u64()
-	v.table, v.replies = newTable(), newReplies()
+	v.table, v.replyCache = newTable(), newReplies()
 	d.decodeTable(&v.table, v.applied)
 	d.mark()
-	d.decodeReplies(&v.replies)
+	d.decodeReplies(&v.replyCache)
 	d.mark()
 	d.decodeLayers(&v.table)
 	if d.ok() && d.left() != 0 {
@@ -217,7 +217,7 @@ func decodeImage(v *Volume, b []byte) (offset int, err error) {
 	return d.off, d.err
 }
 
-func (d *image) decodeTable(t *table, applied uint64) {
+func (d *tableDecoder) decodeTable(t *table, applied uint64) {
 	for n := d.count(d.u64(), 72, "files"); n > 0 && d.ok(); n-- {
 		in := d.decodeInode()
 		if !d.ok() {
@@ -231,7 +231,7 @@ func (d *image) decodeTable(t *table, applied uint64) {
 	}
 }
 
-func (d *image) decodeInode() *inode {
+func (d *tableDecoder) decodeInode() *inode {
 	in := &inode{id: FileID(d.u64()), gen: d.u32(), typ: FileType(d.u8())}
 	flags := d.u8()
 	in.exclusive = flags&inodeExclusive != 0
@@ -275,7 +275,7 @@ func (d *image) decodeInode() *inode {
 	return in
 }
 
-func (d *image) decodeExtents(id ObjectID, x *extents) {
+func (d *tableDecoder) decodeExtents(id ObjectID, x *extents) {
 	next := uint32(0)
 	for n := d.count(uint64(d.u32()), 14, "extents"); n > 0 && d.ok(); n-- {
 		num, changed, blocks := d.u32(), d.u64(), d.u16()
@@ -302,7 +302,7 @@ func (d *image) decodeExtents(id ObjectID, x *extents) {
 	}
 }
 
-func (d *image) decodeDirectory(in *inode) {
+func (d *tableDecoder) decodeDirectory(in *inode) {
 	in.dir = newDirectory(FileID(d.u64()))
 	in.dir.cookie = d.u64()
 	before := uint64(cookieDotDot)
@@ -325,7 +325,7 @@ func goodName(name string) bool {
 	return name != "" && len(name) <= NameBytes && !isDot(name) && !strings.ContainsAny(name, "/\x00")
 }
 
-func (d *image) decodeReplies(r *replies) {
+func (d *tableDecoder) decodeReplies(r *replyCache) {
 	n := d.count(uint64(d.u32()), 20, "clients")
 	if n > maxClients {
 		d.wrong("it has %d clients, at most %d", n, maxClients)

@@ -82,9 +82,9 @@ func (in *inode) changed(op *Op) {
 func (in *inode) touched(op *Op) { in.ctime = in.stamp(op.Time) }
 
 // before remembers what an operation is about to change.
-func (in *inode) before() Change {
+func (in *inode) before() WCC {
 	a := in.attr()
-	return Change{
+	return WCC{
 		Known: true, HasBefore: true,
 		BeforeSize: a.SizeBytes, BeforeMtime: a.Mtime, BeforeCtime: a.Ctime, After: a,
 	}

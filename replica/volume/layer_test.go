@@ -26,7 +26,7 @@ func (r *rig) prepared(op Op) Result {
 func (r *rig) tidy() (steps int) {
 	r.t.Helper()
 	for {
-		op, err := r.v.Upkeep()
+		op, err := r.v.NextGCStep()
 		if err != nil {
 			r.t.Fatal(err)
 		}
@@ -119,7 +119,7 @@ func (m *model) pick() Op {
 	case n < 15:
 		op = snap(Rollback, name, f)
 	case n < 17:
-		op = snap(Unsnapshot, name, f)
+		op = snap(DeleteSnapshot, name, f)
 	case n < 18 && len(m.files) < 5:
 		op = on(f, Clone).to(rootDir, fmt.Sprint("clone", m.index, m.named))
 		if m.rng.IntN(2) == 0 {
@@ -128,7 +128,7 @@ func (m *model) pick() Op {
 	case n < 19 && len(m.files) > 1:
 		op = in(rootDir, Remove, m.v.Path(f.File))
 	default:
-		next, err := m.v.Upkeep()
+		next, err := m.v.NextGCStep()
 		if err != nil {
 			m.t.Fatal(err)
 		}
@@ -174,7 +174,7 @@ func (m *model) happened(op Op, r Result, removed FileID) {
 		}
 	case Rollback:
 		m.files[op.Files[0].File] = slices.Clone(m.snaps[snapKey(op.Files[0].File, op.Name)])
-	case Unsnapshot:
+	case DeleteSnapshot:
 		delete(m.snaps, snapKey(op.Files[0].File, op.Name))
 	case Clone:
 		from := m.files[op.File]
@@ -294,7 +294,7 @@ func TestLayers(t *testing.T) {
 			rig: newRig(t, fsys), rng: rand.New(rand.NewPCG(seed, 3)),
 			files: map[FileID][]byte{}, snaps: map[string][]byte{}, attrs: map[FileID]Attr{},
 		}
-		m.v.Settle(0)
+		m.v.MarkConsistent(0)
 		for i := range 2 {
 			f := m.must(in(rootDir, Create, fmt.Sprint("f", i)))
 			m.must(on(f, SetAttr).set(SetAttrs{Size: p(uint64(modelFrom))}))
@@ -332,7 +332,7 @@ func TestLayers(t *testing.T) {
 		before := m.digest(true)
 		m.log = nil
 		m.open(fsys, Options{})
-		m.v.Settle(0)
+		m.v.MarkConsistent(0)
 		if m.digest(true) != before {
 			t.Fatalf("seed %d: another volume after a restart", seed)
 		}
@@ -343,8 +343,8 @@ func TestLayers(t *testing.T) {
 			fmt.Sscan(key, &f.File, &name)
 			f.Gen = 1
 			m.tidy()
-			used, alone := m.v.Stat().UsedBytes, m.v.HeldAlone(FileRef{File: f.File, Gen: f.Gen}, name)
-			op := snap(Unsnapshot, name, f)
+			used, alone := m.v.Stat().UsedBytes, m.v.ExclusiveBytes(FileRef{File: f.File, Gen: f.Gen}, name)
+			op := snap(DeleteSnapshot, name, f)
 			m.happened(op, m.do(op), 0)
 			m.tidy()
 			if now := m.v.Stat().UsedBytes; now != used-alone {

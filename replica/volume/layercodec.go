@@ -3,7 +3,7 @@ package volume
 // appendLater appends what stands behind the groups of operations that came after the first release, as Encode says.
 func (op *Op) appendLater(b []byte) []byte {
 	switch op.Kind {
-	case Snapshot, Rollback, Unsnapshot:
+	case Snapshot, Rollback, DeleteSnapshot:
 		b = append(appendStr16(b, op.Name), byte(len(op.Files)))
 		for _, f := range op.Files {
 			b = appendStr16(appendU32(appendU64(b, uint64(f.File)), f.Gen), f.Path)
@@ -11,7 +11,7 @@ func (op *Op) appendLater(b []byte) []byte {
 	case Clone:
 		b = appendU32(appendU64(b, uint64(op.File2)), op.Gen2)
 		b = appendStr16(appendStr16(b, op.Name), op.Name2)
-	case Trim:
+	case FreeLayer:
 		b = appendU64(b, op.Offset)
 	case Merge:
 		b = appendU64(appendU64(b, op.Offset), op.Verifier)
@@ -31,7 +31,7 @@ func (op *Op) appendLater(b []byte) []byte {
 
 func (op *Op) decodeLater(d *decoder) {
 	switch op.Kind {
-	case Snapshot, Rollback, Unsnapshot:
+	case Snapshot, Rollback, DeleteSnapshot:
 		op.Name = d.str16()
 		for n := d.u8(); n > 0 && !d.short; n-- {
 			op.Files = append(op.Files, FileRef{FileID(d.u64()), d.u32(), d.str16()})
@@ -39,7 +39,7 @@ func (op *Op) decodeLater(d *decoder) {
 	case Clone:
 		op.File2, op.Gen2 = FileID(d.u64()), d.u32()
 		op.Name, op.Name2 = d.str16(), d.str16()
-	case Trim:
+	case FreeLayer:
 		op.Offset = d.u64()
 	case Merge:
 		op.Offset, op.Verifier = d.u64(), d.u64()

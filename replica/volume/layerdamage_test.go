@@ -12,8 +12,8 @@ import (
 func TestLayers_Damage(t *testing.T) {
 	fsys := disk.NewMem(2).FS()
 	good, r := newRig(t, disk.NewMem(1).FS()), newRig(t, fsys)
-	good.v.Settle(0)
-	r.v.Settle(0)
+	good.v.MarkConsistent(0)
+	r.v.MarkConsistent(0)
 	f := good.must(in(rootDir, Create, "f"))
 	good.must(on(f, Write).data(0, patchless(3*disk.BlockBytes)))
 	good.must(snap(Snapshot, "s", f))
@@ -30,7 +30,7 @@ func TestLayers_Damage(t *testing.T) {
 		}
 		extent, err := good.v.ReadExtent(bad.File, 0)
 		must(t, err)
-		if left, err := r.v.Mend(bad.File, 0, extent); left != 0 || err != nil {
+		if left, err := r.v.RepairBlock(bad.File, 0, extent); left != 0 || err != nil {
 			t.Fatalf("%s: %d blocks are left, %v", what, left, err)
 		}
 	}
@@ -45,9 +45,9 @@ func TestLayers_Damage(t *testing.T) {
 	r.prepared(write)
 	good.follow(r)
 
-	r.must(snap(Unsnapshot, "s", f))
+	r.must(snap(DeleteSnapshot, "s", f))
 	flip(t, fsys, upper, 7)
-	_, err = r.v.Upkeep()
+	_, err = r.v.NextGCStep()
 	damaged("merge", upper, err)
 	r.tidy()
 	good.follow(r)
@@ -61,7 +61,7 @@ func TestLayers_Damage(t *testing.T) {
 	told := 0
 	left, err := Open(fsys, Options{Rescue: func(*BadBlock) { told++ }})
 	must(t, err)
-	left.Settle(0)
+	left.MarkConsistent(0)
 	if res, err := left.Query(&read); err != nil || res.Count != 3*disk.BlockBytes-10 || told != 1 {
 		t.Errorf("rescue: %d bytes, told %d times, %v", res.Count, told, err)
 	}

@@ -48,7 +48,7 @@ func (t *table) appendSnapshots(b []byte) []byte {
 }
 
 // decodeLayers reads what appendLayers wrote, and gives files their tops.
-func (d *image) decodeLayers(t *table) {
+func (d *tableDecoder) decodeLayers(t *table) {
 	if d.ok() && d.left() > 0 {
 		below := make(map[*layer]ObjectID)
 		for n := d.count(uint64(d.u32()), 48, "layers"); n > 0 && d.ok(); n-- {
@@ -101,7 +101,7 @@ func (t *table) checkLayers() error {
 }
 
 // use gives a layer that something uses.
-func (d *image) use(t *table, id ObjectID) *layer {
+func (d *tableDecoder) use(t *table, id ObjectID) *layer {
 	l := t.layers[id]
 	if l == nil {
 		d.wrong("there is no layer %d", id)
@@ -111,7 +111,7 @@ func (d *image) use(t *table, id ObjectID) *layer {
 	return l
 }
 
-func (d *image) decodeSnapshots(t *table) {
+func (d *tableDecoder) decodeSnapshots(t *table) {
 	for n := d.count(uint64(d.u32()), 50, "snapshots"); n > 0 && d.ok(); n-- {
 		s := &snapshot{
 			file: FileID(d.u64()), gen: d.u32(), name: d.str16(), path: d.str16(), created: d.i64(), size: d.u64(),

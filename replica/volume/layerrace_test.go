@@ -16,7 +16,7 @@ import (
 func TestLayers_Beside(t *testing.T) {
 	const blocks = 300
 	r := newRig(t, disk.NewMem(1).FS())
-	r.v.Settle(0)
+	r.v.MarkConsistent(0)
 	f := r.must(in(rootDir, Create, "f"))
 	var newest [blocks]atomic.Uint64
 	number := func(n uint64, bytes int) []byte {
@@ -49,7 +49,7 @@ func TestLayers_Beside(t *testing.T) {
 						return
 					}
 				}
-				_ = r.v.HeldAlone(FileRef{File: f.File, Gen: f.Gen}, "s1")
+				_ = r.v.ExclusiveBytes(FileRef{File: f.File, Gen: f.Gen}, "s1")
 			}
 		})
 	}
@@ -58,11 +58,11 @@ func TestLayers_Beside(t *testing.T) {
 		switch rng.IntN(12) {
 		case 0:
 			if made++; made > 3 {
-				r.must(snap(Unsnapshot, fmt.Sprint("s", made-3), f))
+				r.must(snap(DeleteSnapshot, fmt.Sprint("s", made-3), f))
 			}
 			r.must(snap(Snapshot, fmt.Sprint("s", made), f))
 		case 1, 2, 3, 4:
-			op, err := r.v.Upkeep()
+			op, err := r.v.NextGCStep()
 			must(t, err)
 			if op != nil && r.do(*op).Err == OK {
 				merged++

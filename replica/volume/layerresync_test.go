@@ -17,7 +17,7 @@ func TestRestore_Layers(t *testing.T) {
 	restored, crashes, fetched, used := 0, 0, uint64(0), uint64(0)
 	for seed := range seeds(10) {
 		good, play := newRig(t, disk.NewMem(seed).FS()), newPlayer(seed)
-		good.v.Settle(0)
+		good.v.MarkConsistent(0)
 		play.more = func() (Op, bool) { return snapshots(play, good) }
 		step := func() {
 			op := play.next()
@@ -55,7 +55,7 @@ func TestRestore_Layers(t *testing.T) {
 			for range 20 + rng.IntN(60) {
 				step()
 			}
-			image, at, err := good.v.Image()
+			image, at, err := good.v.EncodeTable()
 			must(t, err)
 			if rng.IntN(2) == 0 {
 				until = 1 + rng.IntN(60)
@@ -84,7 +84,7 @@ func TestRestore_Layers(t *testing.T) {
 				must(t, err)
 			}
 			compare(t, away, good)
-			must(t, errors.Join(away.Tidy(), good.v.Tidy()))
+			must(t, errors.Join(away.RemoveDeferred(), good.v.RemoveDeferred()))
 			sameObjects(t, mem.FS(), away)
 			checkSums(t, away)
 			must(t, away.Close())
@@ -103,9 +103,9 @@ func TestRestore_Freed(t *testing.T) {
 	for name, meanwhile := range map[string]func(r *rig, f, clone Attr){
 		"half merged": func(r *rig, f, clone Attr) {
 			r.do(in(rootDir, Remove, "clone"))
-			r.do(snap(Unsnapshot, "s", f))
+			r.do(snap(DeleteSnapshot, "s", f))
 			for range 2 { // the clone's layer, and one extent
-				op, err := r.v.Upkeep()
+				op, err := r.v.NextGCStep()
 				must(r.t, err)
 				if res := r.do(*op); res.Err != OK {
 					r.t.Fatal(res.Err)
@@ -119,7 +119,7 @@ func TestRestore_Freed(t *testing.T) {
 			for _, f := range []Attr{f, clone} {
 				r.must(on(f, SetAttr).set(SetAttrs{Size: p(uint64(100))}))
 			}
-			r.must(snap(Unsnapshot, "s", f))
+			r.must(snap(DeleteSnapshot, "s", f))
 			if r.tidy() == 0 || r.v.table.inodes[f.File].top == nil {
 				r.t.Fatal("nothing was trimmed")
 			}
@@ -132,7 +132,7 @@ func TestRestore_Freed(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			good, away := newRig(t, disk.NewMem(1).FS()), newRig(t, disk.NewMem(2).FS())
-			good.v.Settle(0)
+			good.v.MarkConsistent(0)
 			f := good.must(in(rootDir, Create, "f"))
 			for _, off := range []uint64{0, 1 << 20, 2 << 20} {
 				good.must(on(f, Write).data(off, large))
@@ -144,7 +144,7 @@ func TestRestore_Freed(t *testing.T) {
 			clone := good.must(Op{Kind: Clone, File: f.File, Gen: f.Gen, Name: "s"}.to(rootDir, "clone"))
 			away.follow(good)
 			meanwhile(good, f, clone)
-			image, _, err := good.v.Image()
+			image, _, err := good.v.EncodeTable()
 			must(t, err)
 			var total uint64
 			must(t, away.v.Restore(t.Context(), image,

@@ -25,10 +25,10 @@ func isBad(err error) bool {
 	return bad
 }
 
-// Mend brings an extent, as another replica has it, into the blocks of this one whose checksums are wrong: those blocks
+// RepairBlock brings an extent, as another replica has it, into the blocks of this one whose checksums are wrong: those blocks
 // that have the right ones, so that it does not matter how new the other's are. left is how many blocks are damaged still.
 // An error other than ErrUnsettled is final: this replica is broken.
-func (v *Volume) Mend(id FileID, off uint64, extent []byte) (left int, err error) {
+func (v *Volume) RepairBlock(id FileID, off uint64, extent []byte) (left int, err error) {
 	v.applyMu.Lock()
 	defer v.applyMu.Unlock()
 	if err := v.broken(); err != nil {

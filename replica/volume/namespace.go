@@ -43,7 +43,7 @@ func (v *Volume) create(index, term uint64, op *Op, r *Result) {
 		set = SetAttrs{}
 	}
 	v.set(index, in, op, &set, op.Time)
-	r.Obj = Change{Known: true, After: in.attr()}
+	r.Obj = WCC{Known: true, After: in.attr()}
 	r.Dir.After = dir.attr()
 }
 
@@ -124,14 +124,14 @@ func (v *Volume) createExisting(index uint64, op *Op, child *inode, r *Result) {
 			r.Err = EEXIST
 			return
 		}
-		r.Obj = Change{Known: true, After: child.attr()}
+		r.Obj = WCC{Known: true, After: child.attr()}
 		return
 	}
 	r.Obj = child.before()
 	if child.typ == Regular {
 		set := SetAttrs{Size: op.Set.Size}
 		r.Err = child.checkSet(&op.Cred, &set)
-		if r.Err == OK && set.Size != nil && child.fence.shuts(op.Node) {
+		if r.Err == OK && set.Size != nil && child.fence.denies(op.Node) {
 			r.Err = EFENCED
 		}
 		if r.Err == OK {
@@ -195,7 +195,7 @@ func (v *Volume) remove(op *Op, r *Result) {
 	switch {
 	case child == nil:
 		r.Err = ENOENT
-	case stuck(&op.Cred, dir, child):
+	case stickyDenies(&op.Cred, dir, child):
 		r.Err = EPERM
 	case op.Kind == Remove && child.typ == Directory:
 		r.Err = EISDIR
@@ -203,7 +203,7 @@ func (v *Volume) remove(op *Op, r *Result) {
 		r.Err = ENOTDIR
 	case op.Kind == RmDir && child.dir.len() > 0:
 		r.Err = ENOTEMPTY
-	case child.fence.shuts(op.Node):
+	case child.fence.denies(op.Node):
 		r.Err, r.Obj = EFENCED, child.before()
 	default:
 		dir.dir.remove(op.Name)
@@ -269,7 +269,7 @@ func (v *Volume) rename(op *Op, r *Result) {
 	r.Obj = child.before()
 	old := v.table.inodes[to.dir.lookup(op.Name2)]
 	r.Err = v.checkMove(op, from, to, child, old)
-	if r.Err == EFENCED && !child.fence.shuts(op.Node) {
+	if r.Err == EFENCED && !child.fence.denies(op.Node) {
 		r.Obj = old.before() // what is refused is the image that stands there
 	}
 	if r.Err != OK || child == old {
@@ -323,7 +323,7 @@ func (v *Volume) checkMove(op *Op, from, to, child, old *inode) Errno {
 		return ENOTEMPTY
 	case child == old:
 		return OK
-	case stuck(c, from, child), old != nil && stuck(c, to, old):
+	case stickyDenies(c, from, child), old != nil && stickyDenies(c, to, old):
 		return EPERM
 	case old != nil && child.typ == Directory && old.typ != Directory:
 		return ENOTDIR
@@ -333,7 +333,7 @@ func (v *Volume) checkMove(op *Op, from, to, child, old *inode) Errno {
 		return EACCES // its ".." changes
 	case old != nil && old.typ == Directory && old.dir.len() > 0:
 		return ENOTEMPTY
-	case child.fence.shuts(op.Node), old != nil && old.fence.shuts(op.Node):
+	case child.fence.denies(op.Node), old != nil && old.fence.denies(op.Node):
 		return EFENCED
 	}
 	return OK

@@ -21,10 +21,10 @@ type upkeepAt struct {
 	block  uint64   // nor has it before this block
 }
 
-// Upkeep gives the next step of giving back what no file and no snapshot needs any more, as an operation to propose; nil when there
+// NextGCStep gives the next step of giving back what no file and no snapshot needs any more, as an operation to propose; nil when there
 // is none for now: it is asked again in a while, which costs nothing where there is nothing to do. Each has at most 1 MiB of bytes. A
 // result of ENOTSYNC says no more than that the file was written to meanwhile. One goroutine calls it; else as Prepare.
-func (v *Volume) Upkeep() (op *Op, err error) {
+func (v *Volume) NextGCStep() (op *Op, err error) {
 	for more := true; more && op == nil; {
 		if err = v.look(func() (parts []part) {
 			op, parts, more = v.nextStep()
@@ -62,7 +62,7 @@ func (v *Volume) nextStep() (op *Op, parts []part, more bool) {
 	above := t.allAbove()
 	for _, l := range t.order {
 		if l.users == 0 {
-			return &Op{Kind: Trim, File: l.id}, nil, false
+			return &Op{Kind: FreeLayer, File: l.id}, nil, false
 		}
 	}
 	for _, l := range t.order {
@@ -82,7 +82,7 @@ func (v *Volume) nextStep() (op *Op, parts []part, more bool) {
 		runs, next := unseen(l, above, at.block, 1)
 		if at.block = next; len(runs) > 0 {
 			at.block = runs[0].first
-			return &Op{Kind: Trim, File: l.id, Offset: at.block * disk.BlockBytes}, nil, false
+			return &Op{Kind: FreeLayer, File: l.id, Offset: at.block * disk.BlockBytes}, nil, false
 		}
 		if next == 0 {
 			at.shared++
@@ -100,7 +100,7 @@ func (v *Volume) nextMerge(up *layer) (op *Op, parts []part) {
 	if low := up.below; unites && up.file != nil && low.below != nil && low.moved < up.moved {
 		// unite gives the file's top the lower layer's moved. An older one would admit a Fill that was read before a rollback
 		// (layer.complete). A Trim that frees nothing raises it, and does so on replicas of every version alike.
-		return &Op{Kind: Trim, File: low.id, Offset: MaxFileBytes}, nil
+		return &Op{Kind: FreeLayer, File: low.id, Offset: MaxFileBytes}, nil
 	}
 	op = &Op{Kind: Merge, File: up.id, Verifier: v.applied, Data: make([]byte, bitmapBytes, bitmapBytes+ExtentBytes)}
 	if up.reach < wholeReach || unites {

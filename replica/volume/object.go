@@ -35,7 +35,7 @@ type objects struct {
 	layers     atomic.Int64 // and one for each layer: a read may need 64
 	maxDirty   int          // dirty objects; one more has the least recently used synced at once
 	dropSynced func() bool  // Options.DropSynced
-	opened     *Opened
+	opened     *OpenObjectLimit
 	closer     sync.Mutex // held by closeIdle
 
 	mu          sync.Mutex // guards below; not held across I/O

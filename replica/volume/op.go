@@ -66,14 +66,14 @@ const (
 
 	// Snapshots and clones (snapshot.go). All of Files, or none; then the result's Obj is the one that is why. Not before every
 	// replica knows LayersOp.
-	Snapshot   Kind = 48 // Files, Name
-	Rollback   Kind = 49 // Files, Name: each becomes what it was at the snapshot of that name
-	Unsnapshot Kind = 50 // Files, Name
-	Clone      Kind = 51 // File, Name (a snapshot of it, also if the file is gone; "": as it is), File2 (directory), Name2
+	Snapshot       Kind = 48 // Files, Name
+	Rollback       Kind = 49 // Files, Name: each becomes what it was at the snapshot of that name
+	DeleteSnapshot Kind = 50 // Files, Name
+	Clone          Kind = 51 // File, Name (a snapshot of it, also if the file is gone; "": as it is), File2 (directory), Name2
 
 	// What no file and no snapshot needs any more is given back, step by step: proposed by the primary as Upkeep says.
-	Trim  Kind = 52 // File (an object), Offset
-	Merge Kind = 53 // File (an object), Offset (an extent), Verifier (the index as of which Data was read), Data
+	FreeLayer Kind = 52 // File (an object), Offset
+	Merge     Kind = 53 // File (an object), Offset (an extent), Verifier (the index as of which Data was read), Data
 
 	// A disk that its guest has without NFS (attachment.go, hole.go). Not before every replica knows DisksOp.
 	Attach     Kind = 54 // File (an image that is active on Node), Node, Others; the result's Verifier is the new attachment
@@ -295,9 +295,9 @@ type Attr struct {
 	Atime, Mtime, Ctime int64
 }
 
-// Change is a file's weak cache consistency data (RFC 1813 §2.6, wcc_data): what it was before
+// WCC is a file's weak cache consistency data (RFC 1813 §2.6, wcc_data): what it was before
 // the operation and is after it. Before counts only when the operation is a mutation.
-type Change struct {
+type WCC struct {
 	Known                    bool // false: no attributes (the file is not there, or is not known yet)
 	HasBefore                bool
 	BeforeSize               uint64
@@ -316,9 +316,9 @@ type DirEntry struct {
 // Result is an operation's answer. Which fields count follows the operation as in RFC 1813.
 type Result struct {
 	Err      Errno
-	Obj      Change // the file named by File, or the one that Lookup found or a creation made; with EFENCED the image
-	Dir      Change // the directory of Name (for Rename: the from directory)
-	Dir2     Change // the directory of Name2
+	Obj      WCC // the file named by File, or the one that Lookup found or a creation made; with EFENCED the image
+	Dir      WCC // the directory of Name (for Rename: the from directory)
+	Dir2     WCC // the directory of Name2
 	Access   uint32
 	EOF      bool
 	Count    uint32 // Write: bytes written; Read: bytes read; Activate: 1 when it was active on Node before; Attach, refused: 1 when others have shut Node out

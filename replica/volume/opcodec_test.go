@@ -59,11 +59,11 @@ func sampleOps() []Op {
 		op.Offset, op.Verifier, op.Nodes, op.Data = 1<<20, 77, []uint16{2, 3}, []byte("good bytes")
 	})
 	files := []FileRef{{File: 6, Gen: 7, Path: "images/100/vm-100-disk-0.raw"}, {File: 8, Gen: 9}}
-	for _, kind := range []Kind{Snapshot, Rollback, Unsnapshot} {
+	for _, kind := range []Kind{Snapshot, Rollback, DeleteSnapshot} {
 		add(kind, func(op *Op) { op.exact, op.Name, op.Files = true, "before the upgrade", files })
 	}
 	add(Clone, func(op *Op) { op.exact, op.Name, op.File2, op.Gen2, op.Name2 = true, "s", 20, 21, "copy" })
-	add(Trim, func(op *Op) { op.exact, op.Offset = true, 1<<30 })
+	add(FreeLayer, func(op *Op) { op.exact, op.Offset = true, 1<<30 })
 	add(Merge, func(op *Op) {
 		op.exact, op.Offset, op.Verifier, op.Data = true, 1<<30, 76, make([]byte, MaxIOBytes+bitmapBytes)
 	})

@@ -7,21 +7,21 @@ import (
 	"sync/atomic"
 )
 
-// Opened counts the objects that the volumes of a node have open. Each takes up to three descriptors, of which a process has
+// OpenObjectLimit counts the objects that the volumes of a node have open. Each takes up to three descriptors, of which a process has
 // a limited number, whatever the number of its volumes is. Where there are too many, whoever opens or changes one closes others of
 // its volume, and each volume may still have one that is dirty, and those in use.
-type Opened struct {
+type OpenObjectLimit struct {
 	most int64
 	now  atomic.Int64
 }
 
 // NewOpened bounds them to most.
-func NewOpened(most int64) *Opened { return &Opened{most: most} }
+func NewOpened(most int64) *OpenObjectLimit { return &OpenObjectLimit{most: most} }
 
-func (o *Opened) tooMany() bool { return o.now.Load() > o.most }
+func (o *OpenObjectLimit) tooMany() bool { return o.now.Load() > o.most }
 
 // Crowded reports whether there are half as many as may be: time to close those of volumes at rest (CloseClean).
-func (o *Opened) Crowded() bool { return o.now.Load() > o.most/2 }
+func (o *OpenObjectLimit) Crowded() bool { return o.now.Load() > o.most/2 }
 
 // CloseClean closes all objects that nobody uses and that have nothing to sync.
 func (v *Volume) CloseClean() { v.objects.closeClean() }

@@ -33,7 +33,7 @@ type overflow struct {
 }
 
 // takes reports whether a change that has failed with err goes to the overflow.
-func (o *overflow) takes(err error) bool { return o.limit > 0 && disk.NoRoom(err) }
+func (o *overflow) takes(err error) bool { return o.limit > 0 && disk.IsNoSpace(err) }
 
 // open opens an existing file.
 func (o *overflow) open(name string) (*overflowFile, error) {
@@ -75,9 +75,9 @@ func (v *Volume) Drain(mayWrite bool) error {
 	for _, f := range v.overflow.active() {
 		for more := true; more; {
 			var err error
-			if more, err = f.drainSome(mayWrite); disk.NoRoom(err) && mayWrite {
+			if more, err = f.drainSome(mayWrite); disk.IsNoSpace(err) && mayWrite {
 				more, mayWrite = true, false
-			} else if err != nil && !disk.NoRoom(err) {
+			} else if err != nil && !disk.IsNoSpace(err) {
 				return v.fail(fmt.Errorf("write %s: %w", v.fs.Path(f.name), err))
 			}
 		}

@@ -32,8 +32,8 @@ type Entry struct {
 	Data  []byte
 }
 
-// reach is the bytes that an entry may change or read.
-type reach struct {
+// footprint is the bytes that an entry may change or read.
+type footprint struct {
 	index    uint64
 	all      bool // of any object; else:
 	file     FileID
@@ -41,25 +41,25 @@ type reach struct {
 	large    bool // a write that could be deposited, by its size
 }
 
-func (r reach) meets(other reach) bool {
+func (r footprint) meets(other footprint) bool {
 	return r.all || other.all || r.file == other.file && r.off < other.end && other.off < r.end
 }
 
 // reachOf gives an entry's reach, and leaves a write decoded in op.
-func reachOf(e Entry, op *Op) reach {
+func reachOf(e Entry, op *Op) footprint {
 	switch PeekKind(e.Data) {
 	case 0, MkDir, RmDir, Symlink, MkNod, Link, VerifyTable, VerifyNote:
-		return reach{index: e.Index}
+		return footprint{index: e.Index}
 	case Write, Deallocate:
 		if op.decodeEntry(e.Data) == nil {
-			return reach{index: e.Index, file: op.File, off: op.Offset, end: op.end(), large: len(op.Data) >= depositBytes}
+			return footprint{index: e.Index, file: op.File, off: op.Offset, end: op.end(), large: len(op.Data) >= depositBytes}
 		}
 	case Create, SetAttr:
 		if op.Decode(e.Data) == nil && op.Set.Size == nil {
-			return reach{index: e.Index}
+			return footprint{index: e.Index}
 		}
 	}
-	return reach{index: e.Index, all: true}
+	return footprint{index: e.Index, all: true}
 }
 
 // deposits is what a volume knows of entries between its log and its table.
@@ -67,14 +67,14 @@ type deposits struct {
 	mu      sync.Mutex // taken before Volume.mu; not held across I/O
 	op      Op         // decoded here, to use its memory again
 	paused  int
-	passed  uint64  // Apply is done with entries up to here, also on the disk
-	barrier uint64  // entries up to here may reach anything
-	ahead   []reach // those behind both
-	last    uint64  // of the log
+	passed  uint64      // Apply is done with entries up to here, also on the disk
+	barrier uint64      // entries up to here may reach anything
+	ahead   []footprint // those behind both
+	last    uint64      // of the log
 
-	waiting []*Deposit // not applied, by index
-	cut     []*Deposit // whose entries the log has replaced
-	applied []reach    // of receipts that the log may not know to be committed
+	waiting []*IndirectWrite // not applied, by index
+	cut     []*IndirectWrite // whose entries the log has replaced
+	applied []footprint      // of receipts that the log may not know to be committed
 
 	// By object, the last entry that has freed blocks, unless a checkpoint holds it: a replay would do that again, over the only copy.
 	freed map[ObjectID]uint64
@@ -82,7 +82,7 @@ type deposits struct {
 
 // Plan is told of all entries before the log, in its order: they replace what it has from their first index on. It gives the deposits that
 // are to be stored before they are logged, if wanted says so. It never waits for the disk.
-func (v *Volume) Plan(entries []Entry, wanted func() bool) (planned []*Deposit) {
+func (v *Volume) Plan(entries []Entry, wanted func() bool) (planned []*IndirectWrite) {
 	s := &v.deposits
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -109,8 +109,8 @@ func (s *deposits) makePlace(index uint64) {
 		s.barrier, s.ahead = index-1, nil
 	case index <= s.last:
 		s.barrier = min(s.barrier, index-1)
-		s.ahead = slices.DeleteFunc(s.ahead, func(r reach) bool { return r.index >= index })
-		if i := slices.IndexFunc(s.waiting, func(d *Deposit) bool { return d.index >= index }); i >= 0 {
+		s.ahead = slices.DeleteFunc(s.ahead, func(r footprint) bool { return r.index >= index })
+		if i := slices.IndexFunc(s.waiting, func(d *IndirectWrite) bool { return d.index >= index }); i >= 0 {
 			s.cut = append(s.cut, s.waiting[i:]...)
 			s.waiting = slices.Delete(s.waiting, i, len(s.waiting))
 		}
@@ -122,8 +122,8 @@ func (s *deposits) makePlace(index uint64) {
 }
 
 // leaveRoomFor reports whether the entries before a write leave its blocks as the table has them now, and enough are large.
-func (s *deposits) leaveRoomFor(r reach) bool {
-	if s.paused > 0 || s.barrier > s.passed || r.index <= s.passed || slices.ContainsFunc(s.cut, func(d *Deposit) bool { return d.meets(r) }) {
+func (s *deposits) leaveRoomFor(r footprint) bool {
+	if s.paused > 0 || s.barrier > s.passed || r.index <= s.passed || slices.ContainsFunc(s.cut, func(d *IndirectWrite) bool { return d.meets(r) }) {
 		return false
 	}
 	stream := r.end - r.off
@@ -139,7 +139,7 @@ func (s *deposits) leaveRoomFor(r reach) bool {
 }
 
 // planWrite asks the table about the write that was just decoded.
-func (v *Volume) planWrite(e Entry, r reach) *Deposit {
+func (v *Volume) planWrite(e Entry, r footprint) *IndirectWrite {
 	s, op := &v.deposits, &v.deposits.op
 	v.mu.RLock()
 	defer v.mu.RUnlock()
@@ -161,13 +161,13 @@ func (v *Volume) planWrite(e Entry, r reach) *Deposit {
 	if bytes < depositBytes*uint64(max(len(pieces), 1)) {
 		return nil
 	}
-	return &Deposit{reach: r, until: r.index, object: id, pieces: pieces, entry: e.Data}
+	return &IndirectWrite{footprint: r, until: r.index, object: id, pieces: pieces, entry: e.Data}
 }
 
 // target gives the file that a write would change if it were applied now; nil: none.
 func (v *Volume) target(op *Op) *inode {
 	in, e := v.table.find(op.File, op.Gen)
-	if e != OK || in.admits(op) != OK || v.replies.get(op.ID) != nil {
+	if e != OK || in.admits(op) != OK || v.replyCache.get(op.ID) != nil {
 		return nil
 	}
 	return in

@@ -37,7 +37,7 @@ func (v *Volume) Query(op *Op) (Result, error) {
 	if r.Err = e; e != OK {
 		return r, nil
 	}
-	self := Change{Known: true, After: in.attr()}
+	self := WCC{Known: true, After: in.attr()}
 	switch op.Kind {
 	case GetAttr:
 		r.Obj = self
@@ -133,7 +133,7 @@ func (v *Volume) lookup(dir *inode, op *Op, r *Result) {
 		r.Err = ENOENT
 		return
 	}
-	r.Obj = Change{Known: true, After: in.attr()}
+	r.Obj = WCC{Known: true, After: in.attr()}
 }
 
 // checkCommit: Linux asks of COMMIT what it asks of WRITE.
@@ -308,7 +308,7 @@ func (v *Volume) startRead(op *Op, r *Result) (in *inode, want int, err error) {
 	if r.Err = e; e != OK {
 		return nil, 0, nil
 	}
-	r.Obj = Change{Known: true, After: in.attr()}
+	r.Obj = WCC{Known: true, After: in.attr()}
 	if r.Err = in.regular(); r.Err != OK {
 		return nil, 0, nil
 	}

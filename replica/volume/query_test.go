@@ -70,7 +70,7 @@ func TestRead_BesideResync(t *testing.T) {
 	r.follow(source)
 	source.must(on(f, Write).data(0, bytes.Repeat([]byte("b"), disk.BlockBytes)))
 	onRead(mem, func() {
-		image, index, err := source.v.Image()
+		image, index, err := source.v.EncodeTable()
 		if err != nil {
 			t.Error(err)
 		}

@@ -8,7 +8,7 @@ import (
 	"trinas/replica/disk"
 )
 
-// receipt is what a replica's log holds of a write whose bytes are deposited. It never leaves the node. Little endian:
+// indirectRecord is what a replica's log holds of a write whose bytes are deposited. It never leaves the node. Little endian:
 //
 //	 0     1      2        4        12
 //	+-----+------+--------+--------+-----------------------------------+-------------------------+
@@ -16,7 +16,7 @@ import (
 //	+-----+------+--------+--------+-----------------------------------+-------------------------+
 //
 // 128 stands where an operation has its version. A checksum of 0 is that of zeros which were not written.
-type receipt []byte
+type indirectRecord []byte
 
 const (
 	receiptVersion   = 128
@@ -27,22 +27,22 @@ const (
 func IsReceipt(entry []byte) bool { return len(entry) > 0 && entry[0] == receiptVersion }
 
 // newReceipt is that of a write whose entry has head before so many bytes.
-func newReceipt(object ObjectID, head []byte, bytes int) receipt {
+func newReceipt(object ObjectID, head []byte, bytes int) indirectRecord {
 	blocks := bytes / disk.BlockBytes
 	b := make([]byte, 0, receiptHeadBytes+blocks*sumBytes+len(head))
 	b = appendU64(appendU16(append(b, receiptVersion, byte(Write)), uint16(blocks)), uint64(object))
 	return appendU32(append(b[:len(b)+blocks*sumBytes], head[:len(head)-4]...), 0)
 }
 
-func (r receipt) blocks() uint64   { return uint64(binary.LittleEndian.Uint16(r[2:])) }
-func (r receipt) object() ObjectID { return ObjectID(binary.LittleEndian.Uint64(r[4:])) }
-func (r receipt) write() []byte    { return r[receiptHeadBytes+r.blocks()*sumBytes:] }
+func (r indirectRecord) blocks() uint64   { return uint64(binary.LittleEndian.Uint16(r[2:])) }
+func (r indirectRecord) object() ObjectID { return ObjectID(binary.LittleEndian.Uint64(r[4:])) }
+func (r indirectRecord) write() []byte    { return r[receiptHeadBytes+r.blocks()*sumBytes:] }
 
-func (r receipt) sum(block uint64) uint32 {
+func (r indirectRecord) sum(block uint64) uint32 {
 	return binary.LittleEndian.Uint32(r[receiptHeadBytes+block*sumBytes:])
 }
 
-func (r receipt) setSum(block uint64, sum uint32) {
+func (r indirectRecord) setSum(block uint64, sum uint32) {
 	binary.LittleEndian.PutUint32(r[receiptHeadBytes+block*sumBytes:], sum)
 }
 
@@ -50,7 +50,7 @@ func (r receipt) setSum(block uint64, sum uint32) {
 var absent [MaxIOBytes]byte
 
 // decode checks the receipt, and gives its write. Of Data only the length counts.
-func (r receipt) decode(op *Op) error {
+func (r indirectRecord) decode(op *Op) error {
 	if !IsReceipt(r) || len(r) < receiptHeadBytes || r.blocks() > extentBlocks || uint64(len(r)) < receiptHeadBytes+r.blocks()*sumBytes {
 		return fmt.Errorf("these %d bytes are no receipt", len(r))
 	}
@@ -67,19 +67,19 @@ func (r receipt) decode(op *Op) error {
 // decodeEntry is Decode of what this replica's own log holds.
 func (op *Op) decodeEntry(entry []byte) error {
 	if IsReceipt(entry) {
-		return receipt(entry).decode(op)
+		return indirectRecord(entry).decode(op)
 	}
 	return op.Decode(entry)
 }
 
 // depositOf gives the deposit that an entry is the receipt of.
-func depositOf(e Entry) (*Deposit, error) {
+func depositOf(e Entry) (*IndirectWrite, error) {
 	var op Op
-	r := receipt(e.Data)
+	r := indirectRecord(e.Data)
 	if err := r.decode(&op); err != nil {
 		return nil, fmt.Errorf("%w: entry %d: %w", ErrDamaged, e.Index, err)
 	}
-	d := &Deposit{reach: reach{index: e.Index, file: op.File, off: op.Offset, end: op.end()}, until: e.Index, object: r.object(), receipt: r}
+	d := &IndirectWrite{footprint: footprint{index: e.Index, file: op.File, off: op.Offset, end: op.end()}, until: e.Index, object: r.object(), indirectRecord: r}
 	for block := range r.blocks() {
 		if at := d.off + block*disk.BlockBytes; r.sum(block) != 0 {
 			d.pieces = extend(d.pieces, at, at+disk.BlockBytes)
@@ -91,17 +91,17 @@ func depositOf(e Entry) (*Deposit, error) {
 // ErrSpent: the bytes of a receipt are not in their object any more.
 var ErrSpent = errors.New("its bytes were overwritten, or are damaged")
 
-// Redeem gives the entry that a receipt stands for. ErrSpent.
-func (v *Volume) Redeem(e Entry) ([]byte, error) {
+// ResolveEntry gives the entry that a receipt stands for. ErrSpent.
+func (v *Volume) ResolveEntry(e Entry) ([]byte, error) {
 	d, err := depositOf(e)
 	if err != nil {
 		return nil, err
 	}
 	room := disk.AlignedBytes(disk.BlockBytes + int(d.Bytes()))
-	head, data := d.receipt.write(), room[disk.BlockBytes:]
+	head, data := d.indirectRecord.write(), room[disk.BlockBytes:]
 	_, err = readStored(v.fs, d.object, d.off, data)
-	for i := uint64(0); i < d.receipt.blocks() && err == nil; i++ {
-		if block, sum := data[i*disk.BlockBytes:][:disk.BlockBytes], d.receipt.sum(i); sum == 0 {
+	for i := uint64(0); i < d.indirectRecord.blocks() && err == nil; i++ {
+		if block, sum := data[i*disk.BlockBytes:][:disk.BlockBytes], d.indirectRecord.sum(i); sum == 0 {
 			clear(block)
 		} else if sum != sumOf(block) {
 			err = ErrSpent

@@ -17,25 +17,27 @@ const (
 	claimBytes = 1 << 30
 )
 
-type claim struct {
+type writeIntent struct {
 	object ObjectID
 	part   uint64
 }
 
-func (c claim) path() string { return fmt.Sprintf(claimsDir+"/"+claimName, uint64(c.object), c.part) }
+func (c writeIntent) path() string {
+	return fmt.Sprintf(claimsDir+"/"+claimName, uint64(c.object), c.part)
+}
 
 // claims are those that are durable.
 type claims struct {
-	gate  chan struct{}    // holds one element while they are used, I/O and all
-	until map[claim]uint64 // a checkpoint that holds this entry ends it
+	gate  chan struct{}          // holds one element while they are used, I/O and all
+	until map[writeIntent]uint64 // a checkpoint that holds this entry ends it
 }
 
 // claim returns once a deposit's place is claimed, and its object's name is durable.
-func (v *Volume) claim(d *Deposit) error {
+func (v *Volume) claim(d *IndirectWrite) error {
 	v.claims.gate <- struct{}{}
 	defer func() { <-v.claims.gate }()
 	for part := d.off / claimBytes; part*claimBytes < d.end; part++ {
-		c := claim{d.object, part}
+		c := writeIntent{d.object, part}
 		if v.claims.until[c] == 0 {
 			if err := v.writeClaim(c); err != nil {
 				return err
@@ -46,7 +48,7 @@ func (v *Volume) claim(d *Deposit) error {
 	return nil
 }
 
-func (v *Volume) writeClaim(c claim) error {
+func (v *Volume) writeClaim(c writeIntent) error {
 	if err := v.fs.MkdirAll(claimsDir); err != nil {
 		return err
 	}
@@ -82,9 +84,9 @@ func (v *Volume) release(index uint64) error {
 	return nil
 }
 
-// Reclaim comes between Open and the first Plan or Apply, with the receipts that the log holds behind Applied, and its last index. What it
+// RecoverIntents comes between Open and the first Plan or Apply, with the receipts that the log holds behind Applied, and its last index. What it
 // takes away of other entries' bytes, they bring again.
-func (v *Volume) Reclaim(receipts []Entry, last uint64) error {
+func (v *Volume) RecoverIntents(receipts []Entry, last uint64) error {
 	s := &v.deposits
 	s.barrier, s.last = last, last
 	kept := map[ObjectID]extents{}
@@ -107,7 +109,7 @@ func (v *Volume) Reclaim(receipts []Entry, last uint64) error {
 		return err
 	}
 	for _, name := range names {
-		var c claim
+		var c writeIntent
 		if _, err := fmt.Sscanf(name, claimName, &c.object, &c.part); err != nil || c.part > MaxFileBytes/claimBytes {
 			continue // not ours
 		}

@@ -19,7 +19,7 @@ type reply struct {
 	file     FileID // the file that the operation made or changed; 0: none
 }
 
-// replies remembers what recent mutations came to, so that one that is sent again, maybe to
+// replyCache remembers what recent mutations came to, so that one that is sent again, maybe to
 // another primary, gets the first answer. It is part of the state: the same on every replica.
 //
 // A client is an address and port as one node sees it, and the one whose last change is the oldest is forgotten first. So a
@@ -29,7 +29,7 @@ type reply struct {
 // intent, and a right to write to the volume: root on a node, or hosts with a read-write rule, of which one that may use the ports
 // below 1024 only needs two nodes or two addresses. A kinder choice would have to be made by all replicas from the same entry on,
 // and not while a node of an older version is among them.
-type replies struct {
+type replyCache struct {
 	clients map[uint64]*client
 }
 
@@ -41,10 +41,10 @@ type client struct {
 	node    uint16 // through which its last mutation came; 0: not known. Not saved, so Apply must not depend on it
 }
 
-func newReplies() replies { return replies{clients: make(map[uint64]*client)} }
+func newReplies() replyCache { return replyCache{clients: make(map[uint64]*client)} }
 
 // find gives what the request came to when it was first applied, or nil.
-func (r *replies) find(id RequestID, index uint64) *reply {
+func (r *replyCache) find(id RequestID, index uint64) *reply {
 	p := r.get(id)
 	if p != nil {
 		r.clients[id.Client].last = index
@@ -53,7 +53,7 @@ func (r *replies) find(id RequestID, index uint64) *reply {
 }
 
 // get is find that changes nothing.
-func (r *replies) get(id RequestID) *reply {
+func (r *replyCache) get(id RequestID) *reply {
 	c := r.clients[id.Client]
 	if c == nil || id == (RequestID{}) {
 		return nil
@@ -73,7 +73,7 @@ func (r *replies) get(id RequestID) *reply {
 }
 
 // remember adds what the request came to.
-func (r *replies) remember(id RequestID, node uint16, index uint64, p reply) {
+func (r *replyCache) remember(id RequestID, node uint16, index uint64, p reply) {
 	if id == (RequestID{}) {
 		return
 	}
@@ -105,7 +105,7 @@ const reorderedReplies = 128
 func (v *Volume) Overtaken(op *Op) bool {
 	v.mu.RLock()
 	defer v.mu.RUnlock()
-	c := v.replies.clients[op.ID.Client]
+	c := v.replyCache.clients[op.ID.Client]
 	if c == nil || c.node == op.Node {
 		return false
 	}
@@ -119,7 +119,7 @@ func (v *Volume) Overtaken(op *Op) bool {
 
 // forgetOldest drops the client whose last mutation is the oldest. No two have the same index,
 // so that the map's order does not matter.
-func (r *replies) forgetOldest() {
+func (r *replyCache) forgetOldest() {
 	var oldest uint64
 	for id, c := range r.clients {
 		if o := r.clients[oldest]; o == nil || c.last < o.last {
@@ -130,7 +130,7 @@ func (r *replies) forgetOldest() {
 }
 
 // byAge gives the clients' ids, the one with the oldest last mutation first.
-func (r *replies) byAge() []uint64 {
+func (r *replyCache) byAge() []uint64 {
 	ids := make([]uint64, 0, len(r.clients))
 	for id := range r.clients {
 		ids = append(ids, id)
@@ -148,7 +148,7 @@ func (c *client) inOrder(f func(*reply)) {
 	}
 }
 
-func (r *replies) count() (n int) {
+func (r *replyCache) count() (n int) {
 	for _, c := range r.clients {
 		n += len(c.replies)
 	}

@@ -26,7 +26,7 @@ func (v *Volume) MayHaveApplied(e Entry, found disk.FS) (bool, error) {
 		return false, nil // its bytes were there before it was logged
 	}
 	switch PeekKind(e.Data) {
-	case Merge, Trim, Deallocate, Repair:
+	case Merge, FreeLayer, Deallocate, Repair:
 		return true, nil
 	case Write:
 		var op Op

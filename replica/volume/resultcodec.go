@@ -138,7 +138,7 @@ func (r *Result) Decode(b []byte) error {
 	return d.done("result")
 }
 
-func (c *Change) append(b []byte) []byte {
+func (c *WCC) append(b []byte) []byte {
 	if !c.Known {
 		return b
 	}
@@ -150,7 +150,7 @@ func (c *Change) append(b []byte) []byte {
 	return c.After.append(b)
 }
 
-func (c *Change) decode(d *decoder, known, before uint8) {
+func (c *WCC) decode(d *decoder, known, before uint8) {
 	if known == 0 {
 		return
 	}

@@ -11,12 +11,12 @@ func sampleResults() []Result {
 		File: 1, Gen: 2, Type: Regular, Mode: 0o4755, Nlink: 3, UID: 4, GID: 5, SizeBytes: 6, UsedBytes: 7,
 		Rdev: [2]uint32{8, 9}, Atime: -10, Mtime: 11, Ctime: 12,
 	}
-	c := Change{Known: true, HasBefore: true, BeforeSize: 1, BeforeMtime: -2, BeforeCtime: 3, After: a}
+	c := WCC{Known: true, HasBefore: true, BeforeSize: 1, BeforeMtime: -2, BeforeCtime: 3, After: a}
 	return []Result{
 		{},
 		{Err: EBADCOOKIE},
-		{Obj: c, Dir: Change{Known: true, After: a}, Dir2: c, Access: 63, Verifier: 1 << 60},
-		{EOF: true, Count: 5, Data: []byte("hello"), Obj: Change{Known: true, After: a}},
+		{Obj: c, Dir: WCC{Known: true, After: a}, Dir2: c, Access: 63, Verifier: 1 << 60},
+		{EOF: true, Count: 5, Data: []byte("hello"), Obj: WCC{Known: true, After: a}},
 		{Space: Space{1, 2, 3}},
 		{Entries: []DirEntry{{".", 1, a}, {strings.Repeat("n", NameBytes), 1 << 50, a}}},
 	}
@@ -46,7 +46,7 @@ func TestResult_RoundTrip(t *testing.T) {
 
 // Goal: memory set aside for an answer is enough, and what stands before data is where the data are not.
 func TestResult_Bytes(t *testing.T) {
-	all := Change{Known: true, HasBefore: true, After: Attr{File: 1}}
+	all := WCC{Known: true, HasBefore: true, After: Attr{File: 1}}
 	r := Result{Obj: all, Dir: all, Dir2: all, Space: Space{1, 2, 3}}
 	if n := len(r.Encode(nil)); n > MaxResultHeadBytes {
 		t.Errorf("%d bytes before the data, said to be at most %d", n, MaxResultHeadBytes)

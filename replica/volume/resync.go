@@ -17,8 +17,8 @@ import (
 // that was the newest when the last object was read, and answers no query before. Replaying over a
 // newer object ends in the same state (DESIGN.md), exactly as after a crash.
 
-// Image gives the volume's table, as a checkpoint holds it, and the index that it is at.
-func (v *Volume) Image() (image []byte, index uint64, err error) {
+// EncodeTable gives the volume's table, as a checkpoint holds it, and the index that it is at.
+func (v *Volume) EncodeTable() (image []byte, index uint64, err error) {
 	v.applyMu.Lock()
 	defer v.applyMu.Unlock()
 	if err := v.broken(); err != nil {
@@ -139,7 +139,7 @@ func (v *Volume) adopt(next *Volume) error {
 	v.applyMu.Lock()
 	defer v.applyMu.Unlock()
 	v.mu.Lock()
-	v.table, v.replies, v.conf = next.table, next.replies, next.conf
+	v.table, v.replyCache, v.conf = next.table, next.replyCache, next.conf
 	v.applied, v.term = next.applied, next.term
 	v.upkeepAt = upkeepAt{}
 	v.mu.Unlock()

@@ -51,7 +51,7 @@ func TestVolume_Takes(t *testing.T) {
 		{"another file", Op{Kind: Create, File: RootID, Gen: 1, Name: "new"}, disk.BlockBytes, true},
 		{"a removal", Op{Kind: Remove, File: RootID, Gen: 1, Name: "f"}, 0, false},
 	} {
-		if bytes, file := r.v.Takes(&c.op); bytes != c.bytes || file != c.file {
+		if bytes, file := r.v.SpaceNeeded(&c.op); bytes != c.bytes || file != c.file {
 			t.Errorf("%s: takes %d bytes, a file: %t; want %d, %t", c.what, bytes, file, c.bytes, c.file)
 		}
 	}

@@ -418,7 +418,7 @@ func TestLinks(t *testing.T) {
 	if r := w.ask(on(w.file, Read).read(0, 10)); r.Err != ESTALE {
 		t.Errorf("read of a replaced file: errno %d", r.Err)
 	}
-	if err := w.v.Tidy(); err != nil {
+	if err := w.v.RemoveDeferred(); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := w.v.fs.Stat(objectPath(w.file.File)); err == nil {
@@ -521,7 +521,7 @@ func TestTimes(t *testing.T) {
 			if is.Ctime < was[i].Ctime {
 				t.Errorf("%s: the ctime of file %d went back", c.name, i)
 			}
-			for _, change := range []Change{r.Obj, r.Dir, r.Dir2} {
+			for _, change := range []WCC{r.Obj, r.Dir, r.Dir2} {
 				if change.After.File == is.File && (change.After != is ||
 					change.HasBefore && change.BeforeCtime != was[i].Ctime) {
 					t.Errorf("%s: wcc %+v, file %+v", c.name, change, is)

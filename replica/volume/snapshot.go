@@ -49,7 +49,7 @@ func (v *Volume) together(op *Op, r *Result, check func(FileRef) Errno, do func(
 		}
 		if r.Err != OK {
 			if in, e := v.table.find(f.File, f.Gen); e == OK {
-				r.Obj = Change{Known: true, After: in.attr()}
+				r.Obj = WCC{Known: true, After: in.attr()}
 			}
 			return
 		}
@@ -118,7 +118,7 @@ func (v *Volume) rollback(index uint64, op *Op, r *Result) {
 		if e == OK && t.snapshotOf(f, op.Name) < 0 {
 			e = ENOENT
 		}
-		if e == OK && (in.fence.shuts(op.Node) || in.fence != nil && len(without(in.fence.writers, op.Node)) > 0) {
+		if e == OK && (in.fence.denies(op.Node) || in.fence != nil && len(without(in.fence.writers, op.Node)) > 0) {
 			e = EFENCED
 		}
 		return e
@@ -181,7 +181,7 @@ func (v *Volume) clone(index, term uint64, op *Op, r *Result) {
 	t.show(in, t.over(newObject(index, 1), from.of, index))
 	dir.enter(op.Name2, in)
 	dir.changed(op)
-	r.Obj, r.Dir2.After = Change{Known: true, After: in.attr()}, dir.attr()
+	r.Obj, r.Dir2.After = WCC{Known: true, After: in.attr()}, dir.attr()
 }
 
 // checkClone checks the new name, as checkLink does.

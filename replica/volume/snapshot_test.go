@@ -12,7 +12,7 @@ import (
 // layered is a volume with one file of two blocks, "old" in them, of which there is a snapshot "s".
 func layered(t testing.TB) (*rig, Attr) {
 	r := newRig(t, disk.NewMem(1).FS())
-	r.v.Settle(0)
+	r.v.MarkConsistent(0)
 	f := r.must(in(rootDir, Create, "f"))
 	r.must(on(f, Write).data(0, bytes.Repeat([]byte("old "), 2048)))
 	r.must(snap(Snapshot, "s", f))
@@ -42,8 +42,8 @@ func TestWrite_Stale(t *testing.T) {
 		},
 		"merge": func(r *rig, f Attr) {
 			r.prepared(on(f, Write).data(100, []byte("NEW")))
-			r.must(snap(Unsnapshot, "s", f))
-			op, err := r.v.Upkeep()
+			r.must(snap(DeleteSnapshot, "s", f))
+			op, err := r.v.NextGCStep()
 			if err != nil || op == nil || r.do(*op).Err != OK || r.v.table.inodes[f.File].top == nil {
 				r.t.Fatalf("no block went down: %+v, %v", op, err)
 			}
@@ -108,8 +108,8 @@ func TestSnapshot_Errno(t *testing.T) {
 		{"rollback of one that has none", snap(Rollback, "s", f, other), ENOENT},
 		{"rollback of a removed file", snap(Rollback, "s", gone), ESTALE},
 		{"rollback where a guest runs", snap(Rollback, "s", f, active), EFENCED},
-		{"delete none", snap(Unsnapshot, "none", f), ENOENT},
-		{"delete of one of two", snap(Unsnapshot, "s", f, other), ENOENT},
+		{"delete none", snap(DeleteSnapshot, "none", f), ENOENT},
+		{"delete of one of two", snap(DeleteSnapshot, "s", f, other), ENOENT},
 		{"clone to a name that is there", on(f, Clone).to(rootDir, "other"), EEXIST},
 		{"clone to dot", on(f, Clone).to(rootDir, "."), EEXIST},
 		{"clone to no name", on(f, Clone).to(rootDir, ""), EACCES},
@@ -118,7 +118,7 @@ func TestSnapshot_Errno(t *testing.T) {
 		{"clone of a removed file", on(gone, Clone).to(rootDir, "x"), ESTALE},
 		{"clone by somebody", on(f, Clone).to(rootDir, "x").as(bob), EACCES},
 		{"clone of a removed file's snapshot", Op{Kind: Clone, File: gone.File, Gen: gone.Gen, Name: "s"}.to(rootDir, "back"), OK},
-		{"delete a removed file's snapshot", snap(Unsnapshot, "s", gone), OK},
+		{"delete a removed file's snapshot", snap(DeleteSnapshot, "s", gone), OK},
 	} {
 		before := r.v.Snapshots()
 		res := r.do(row.op)
@@ -151,23 +151,23 @@ func TestSnapshot_Life(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 	// s alone has the second block's old bytes: the clone and t have the new ones.
-	if s, u := r.v.HeldAlone(FileRef{File: f.File, Gen: f.Gen}, "s"), r.v.HeldAlone(FileRef{File: f.File, Gen: f.Gen}, "t"); s != 4096 || u != 0 {
+	if s, u := r.v.ExclusiveBytes(FileRef{File: f.File, Gen: f.Gen}, "s"), r.v.ExclusiveBytes(FileRef{File: f.File, Gen: f.Gen}, "t"); s != 4096 || u != 0 {
 		t.Errorf("s holds %d bytes alone, t %d", s, u)
 	}
 	used := r.v.Stat().UsedBytes
-	r.must(snap(Unsnapshot, "s", f))
+	r.must(snap(DeleteSnapshot, "s", f))
 	r.tidy()
 	if now := r.v.Stat().UsedBytes; now != used-4096 {
 		t.Errorf("%d bytes are used, %d before s was deleted", now, used)
 	}
 	r.do(in(rootDir, Remove, "clone"))
 	r.prepared(on(f, Write).data(0, []byte("head")))
-	r.must(snap(Unsnapshot, "t", f))
+	r.must(snap(DeleteSnapshot, "t", f))
 	r.tidy()
 	if top := r.v.table.inodes[f.File].top; top != nil || r.v.Layered() {
 		t.Errorf("layers are left: %+v", top)
 	}
-	must(t, r.v.Tidy())
+	must(t, r.v.RemoveDeferred())
 	sameObjects(t, r.v.fs, r.v)
 	if r.text(f, 0, 8) != "headold " || r.text(f, 4096, 4) != "new " {
 		t.Errorf("%q", r.text(f, 0, 8))
@@ -201,7 +201,7 @@ func TestSnapshot_Limits(t *testing.T) {
 	want := r.text(f, 0, 1<<20)
 	r.must(snap(Rollback, name(made-1), f))
 	for i := 10; i < 20; i++ {
-		r.must(snap(Unsnapshot, name(i), f))
+		r.must(snap(DeleteSnapshot, name(i), f))
 	}
 	r.tidy()
 	if depth := r.v.table.inodes[f.File].top.depth(); depth != MaxLayers-10 {
@@ -238,7 +238,7 @@ func TestSnapshot_Limits(t *testing.T) {
 // of them still shows stays.
 func TestUpkeep_Shared(t *testing.T) {
 	r := newRig(t, disk.NewMem(1).FS())
-	r.v.Settle(0)
+	r.v.MarkConsistent(0)
 	f := r.must(in(rootDir, Create, "f"))
 	const blocks = 4 * trimRuns
 	for off := uint64(0); off < blocks*disk.BlockBytes; off += MaxIOBytes {
@@ -270,7 +270,7 @@ func TestSnapshot_Rescue(t *testing.T) {
 	at := r.checkpoint()
 	r.log = make([][]byte, at-1)
 	r.open(r.v.fs, Options{Rescue: func(*BadBlock) {}})
-	r.v.Settle(0)
+	r.v.MarkConsistent(0)
 	left := r.v.Snapshots()
 	if len(left) != 1 || left[0].Name != "s" {
 		t.Fatalf("%+v", left)
@@ -288,8 +288,8 @@ func TestSnapshot_Rescue(t *testing.T) {
 func TestSnapshot_OfCut(t *testing.T) {
 	r, f := layered(t)
 	r.must(on(f, SetAttr).set(SetAttrs{Size: p(uint64(100))}))
-	r.must(snap(Unsnapshot, "s", f))
-	op, err := r.v.Upkeep()
+	r.must(snap(DeleteSnapshot, "s", f))
+	op, err := r.v.NextGCStep()
 	must(t, err)
 	r.must(*op)
 	r.must(snap(Snapshot, "t", f))

@@ -53,12 +53,12 @@ func (v *Volume) Snapshots(files ...FileID) []SnapshotInfo {
 	return out
 }
 
-// aloneStep is how many bytes of a snapshot HeldAlone looks at before it lets others at the table.
+// aloneStep is how many bytes of a snapshot ExclusiveBytes looks at before it lets others at the table.
 const aloneStep = 1 << 30
 
-// HeldAlone gives how many bytes would be given back without a snapshot; 0 also when it is gone. It takes about a
+// ExclusiveBytes gives how many bytes would be given back without a snapshot; 0 also when it is gone. It takes about a
 // millisecond for each GiB that the snapshot has, and holds nobody up for longer than one.
-func (v *Volume) HeldAlone(f FileRef, name string) (bytes uint64) {
+func (v *Volume) ExclusiveBytes(f FileRef, name string) (bytes uint64) {
 	for off := uint64(0); ; off += aloneStep {
 		v.mu.RLock()
 		at := v.table.snapshotOf(f, name)

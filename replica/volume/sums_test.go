@@ -82,7 +82,7 @@ func TestSums_Operations(t *testing.T) {
 		_ = r.v.Close()
 		opt := Options{SummedExtents: 1 + int(seed%3)*1000}
 		r.open(fsys, opt)
-		r.v.Settle(0)
+		r.v.MarkConsistent(0)
 		var files []Attr
 		reach := []uint64{smallBytes, 2 * smallBytes, 4 << 20} // one stays small, one grows out of that, one is large at once
 		for i, most := range reach {
@@ -125,7 +125,7 @@ func TestSums_Operations(t *testing.T) {
 			_ = r.v.Close()
 			r.log = nil
 			r.open(fsys, opt)
-			r.v.Settle(0)
+			r.v.MarkConsistent(0)
 		}
 	}
 }
@@ -154,12 +154,12 @@ func (r *rig) flipEach(fsys disk.FS, rng *rand.Rand, f Attr) {
 func TestSums_Mend(t *testing.T) {
 	fsys := disk.NewMem(1).FS()
 	r := newRig(t, fsys)
-	r.v.Settle(0)
+	r.v.MarkConsistent(0)
 	f := r.must(in(rootDir, Create, "f"))
 	good := bytes.Repeat([]byte("trinas!"), 1<<20/7+1)[:1<<20]
 	r.must(on(f, Write).data(0, good))
 	mend := func(b []byte) int {
-		left, err := r.v.Mend(f.File, 0, b)
+		left, err := r.v.RepairBlock(f.File, 0, b)
 		must(t, err)
 		return left
 	}
@@ -187,7 +187,7 @@ func TestSums_Mend(t *testing.T) {
 	if got := r.ask(on(f, Read).read(0, 1<<20)); !bytes.Equal(got.Data, good) {
 		t.Error("a write of all of the block has not made it good")
 	}
-	if _, err := r.v.Mend(99, 0, good); err != nil {
+	if _, err := r.v.RepairBlock(99, 0, good); err != nil {
 		t.Errorf("a file that is gone: %v", err)
 	}
 }
@@ -218,7 +218,7 @@ func TestSums_Older(t *testing.T) {
 			must(t, fsys.RemoveAll(sumsDir))
 			must(t, fsys.Rename("away", sumsDir))
 			r.open(fsys, Options{})
-			r.v.Settle(0)
+			r.v.MarkConsistent(0)
 			want := all
 			if saves {
 				want = 0

@@ -2,10 +2,10 @@ package volume
 
 import "trinas/replica/disk"
 
-// Takes tells what an operation would take of a replica's disk: bytes for blocks that hold nothing yet, and whether it makes a
+// SpaceNeeded tells what an operation would take of a replica's disk: bytes for blocks that hold nothing yet, and whether it makes a
 // file there. A write over blocks that hold something takes nothing. It is an estimate, by the volume as it is now and without a look
 // at the disk: entries that are on their way may change it.
-func (v *Volume) Takes(op *Op) (bytes uint64, file bool) {
+func (v *Volume) SpaceNeeded(op *Op) (bytes uint64, file bool) {
 	if op.Kind == Create && v.exists(op) {
 		return 0, false // it opens the file, or truncates it, or is refused
 	}

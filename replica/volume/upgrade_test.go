@@ -39,7 +39,7 @@ func (r *rig) lookup(dir Attr, name string) Attr {
 func TestUpgrade_Writes(t *testing.T) {
 	dir := t.TempDir()
 	r := newRig(t, disk.OS(dir))
-	r.v.Settle(0)
+	r.v.MarkConsistent(0)
 	for _, entry := range fixtureLog(t) {
 		r.index++
 		if _, err := r.v.Apply(r.index, 1, entry); err != nil {
@@ -77,7 +77,7 @@ func TestUpgrade_Writes(t *testing.T) {
 		t.Errorf("with a snapshot the checkpoint is of version %d", v)
 	}
 	r.prepared(on(image, Write).data(1, []byte("x")))
-	r.must(snap(Unsnapshot, "s", image))
+	r.must(snap(DeleteSnapshot, "s", image))
 	r.tidy()
 	if v := version(); v != checkpointVersion {
 		t.Errorf("after the last snapshot the checkpoint is of version %d", v)
@@ -90,7 +90,7 @@ func TestUpgrade_Opens(t *testing.T) {
 	must(t, os.CopyFS(dir, os.DirFS(fixture)))
 	r := &rig{t: t, term: 1}
 	r.open(disk.OS(dir), Options{})
-	r.v.Settle(0)
+	r.v.MarkConsistent(0)
 	image := r.lookup(r.lookup(rootDir, "images"), "vm-100-disk-0.raw")
 	want := make([]byte, 1<<20)
 	copy(want, bytes.Repeat([]byte("boot"), 1024))
@@ -111,7 +111,7 @@ func TestUpgrade_Opens(t *testing.T) {
 	r.checkpoint()
 	r.log = nil
 	r.open(disk.OS(dir), Options{})
-	r.v.Settle(0)
+	r.v.MarkConsistent(0)
 	same(clone, want)
 	copy(want[100<<10:], "later")
 	same(image, want)

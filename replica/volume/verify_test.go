@@ -70,8 +70,8 @@ func TestVerify_Same(t *testing.T) {
 	skipUnderRace(t)
 	for seed := range uint64(6) {
 		a, b := newRig(t, disk.NewMem(seed).FS()), newRig(t, disk.OS(t.TempDir()))
-		a.v.Settle(0)
-		b.v.Settle(0)
+		a.v.MarkConsistent(0)
+		b.v.MarkConsistent(0)
 		play := newPlayer(seed)
 		if seed%2 == 1 {
 			play.more = func() (Op, bool) { return snapshots(play, a) }
@@ -156,8 +156,8 @@ func TestVerify_DamageAndRepair(t *testing.T) {
 			good.must(on(f, Write).data(0, bytes.Repeat([]byte("image!! "), 25<<10)))
 			good.must(on(f, Write).data(1<<20, bytes.Repeat([]byte("second. "), 25<<10)))
 			bad.follow(good)
-			good.v.Settle(0)
-			bad.v.Settle(0)
+			good.v.MarkConsistent(0)
+			bad.v.MarkConsistent(0)
 			path := filepath.Join(dir, objectPath(f.File))
 			damage(t, path)
 
@@ -222,7 +222,7 @@ func TestRepair_Void(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t, disk.NewMem(1).FS())
-			r.v.Settle(0)
+			r.v.MarkConsistent(0)
 			f := r.must(in(rootDir, Create, "f"))
 			r.must(on(f, Write).data(0, bytes.Repeat([]byte{7}, 1<<20)))
 			r.verifyAll()
@@ -250,7 +250,7 @@ func TestVerify_AtOnePlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := disk.NewMem(1)
 		r := newRig(t, mem.FS())
-		r.v.Settle(0)
+		r.v.MarkConsistent(0)
 		f, other := r.must(in(rootDir, Create, "f")), r.must(in(rootDir, Create, "other"))
 		for i, change := range []Op{
 			on(f, Write).data(0, []byte("changed")),
@@ -273,7 +273,7 @@ func TestVerify_AtOnePlace(t *testing.T) {
 			done := make(chan struct{})
 			go func() {
 				r.do(change)
-				_ = r.v.Tidy()
+				_ = r.v.RemoveDeferred()
 				close(done)
 			}()
 			synctest.Wait()
@@ -297,7 +297,7 @@ func TestVerify_AtOnePlace(t *testing.T) {
 func TestVerify_Unreadable(t *testing.T) {
 	mem := disk.NewMem(1)
 	r := newRig(t, mem.FS())
-	r.v.Settle(0)
+	r.v.MarkConsistent(0)
 	f := r.must(in(rootDir, Create, "f"))
 	r.must(on(f, Write).data(0, []byte("hello")))
 	good, err := r.v.ReadExtent(f.File, 0)

@@ -51,7 +51,7 @@ type Options struct {
 	// the oldest synced on the spot; at half of it WantsFlush asks for a Flush. Default 2048.
 	DirtyObjects int
 	// Opened bounds how many objects all volumes of the node keep open together. nil: nothing does.
-	Opened *Opened
+	Opened *OpenObjectLimit
 	// SummedExtents is of how many extents the checksums stay in memory, 1 KiB each. Default 16384.
 	SummedExtents int
 	// OverflowBytes is how much may wait in memory while the disk is full (overflow.go); the entry that reaches it is
@@ -117,15 +117,15 @@ type Volume struct {
 	upkeepAt   upkeepAt
 	comparison *comparison // the last VerifyRange's, which may still read; nil: none yet
 
-	mu      sync.RWMutex // guards below; not held across I/O
-	table   table
-	replies replies
-	conf    []byte
-	applied uint64
-	term    uint64
-	failure error         // sticky: why this replica is broken, or ErrClosed
-	digests []*comparison // the last maxDigests entries that compare, the newest last
-	note    note
+	mu         sync.RWMutex // guards below; not held across I/O
+	table      table
+	replyCache replyCache
+	conf       []byte
+	applied    uint64
+	term       uint64
+	failure    error         // sticky: why this replica is broken, or ErrClosed
+	digests    []*comparison // the last maxDigests entries that compare, the newest last
+	note       note
 
 	consistency consistency
 }
@@ -197,7 +197,7 @@ func (v *Volume) Stat() Stats {
 	defer v.mu.RUnlock()
 	s.Files, s.Snapshots = len(v.table.inodes), len(v.table.snaps)
 	s.UsedBytes = v.table.blocks * disk.BlockBytes
-	s.Clients, s.Replies = len(v.replies.clients), v.replies.count()
+	s.Clients, s.Replies = len(v.replyCache.clients), v.replyCache.count()
 	return s
 }
 

@@ -21,7 +21,7 @@ type piece struct {
 }
 
 // write is WRITE (RFC 1813 §3.3.7), and DEALLOCATE (RFC 7862 §15.4). d, if there is one, has the bytes.
-func (v *Volume) write(index, term uint64, op *Op, d *Deposit, r *Result) error {
+func (v *Volume) write(index, term uint64, op *Op, d *IndirectWrite, r *Result) error {
 	in, e := v.table.find(op.File, op.Gen)
 	if e == OK {
 		r.Obj = in.before()

@@ -285,7 +285,7 @@ func TestRead_Buffer(t *testing.T) {
 // applied: after the answer, but before anything could rely on it.
 func TestTidy(t *testing.T) {
 	for name, next := range map[string]func(*rig) error{
-		"tidy":       func(r *rig) error { return r.v.Tidy() },
+		"tidy":       func(r *rig) error { return r.v.RemoveDeferred() },
 		"checkpoint": func(r *rig) error { _, err := r.v.Checkpoint(t.Context()); return err },
 		"entry":      func(r *rig) error { r.must(in(rootDir, MkDir, "next")); return nil },
 	} {

@@ -9,9 +9,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// Brief is what the log holds in place of an entry's data that is durable elsewhere. Entries gives the entry as it was appended while
+// IndirectEntry is what the log holds in place of an entry's data that is durable elsewhere. Entries gives the entry as it was appended while
 // that is in memory, and later with the brief's Data: its owner tells the two apart. All else, sizes and checksums, is of the entry.
-type Brief struct {
+type IndirectEntry struct {
 	Data []byte // nil: the entry is logged whole
 	CRC  uint32 // CRC-32C of the entry's data
 }
@@ -24,7 +24,7 @@ type Brief struct {
 //	+--------------+-----------+--------------+-----------+------+
 const briefHeadBytes = 16
 
-func (b Brief) encode(entryBytes int) []byte {
+func (b IndirectEntry) encode(entryBytes int) []byte {
 	out := make([]byte, 0, briefHeadBytes+len(b.Data))
 	for _, word := range []uint32{uint32(entryBytes), b.CRC, uint32(len(b.Data)), crc32.Checksum(b.Data, castagnoli)} {
 		out = binary.LittleEndian.AppendUint32(out, word)

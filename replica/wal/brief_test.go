@@ -19,8 +19,8 @@ func TestBriefs(t *testing.T) {
 		es := entries(1, 60, 1, small/4)
 		for i := 0; i < len(es); i += 2 {
 			es[i].Data = es[i].Data[:10]
-			brief := Brief{Data: []byte{'b', byte(i + 1)}, CRC: crc32.Checksum(es[i+1].Data, castagnoli)}
-			must(t, do(l, Append{Group: l.Group(1), Entries: es[i : i+2], Briefs: []Brief{{}, brief}}))
+			brief := IndirectEntry{Data: []byte{'b', byte(i + 1)}, CRC: crc32.Checksum(es[i+1].Data, castagnoli)}
+			must(t, do(l, Append{Group: l.Group(1), Entries: es[i : i+2], Briefs: []IndirectEntry{{}, brief}}))
 		}
 		if l.Bytes() > 3*small {
 			t.Errorf("the log takes %d bytes", l.Bytes())

@@ -231,7 +231,7 @@ func (c *crashRun) queue(l *Log, a Append, steps ...step) {
 	a.Lend = c.rng.IntN(2) == 0
 	l.Append(a)
 	if a.Lend {
-		l.Lend()
+		l.WriteInline()
 	}
 }
 

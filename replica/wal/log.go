@@ -111,7 +111,7 @@ type Append struct {
 	// Entries are contiguous. One whose index is at most LastIndex cuts the entries from there on.
 	// They and their data must not be changed until they are compacted.
 	Entries   []*raftpb.Entry
-	Briefs    []Brief           // none, or one for each entry
+	Briefs    []IndirectEntry   // none, or one for each entry
 	HardState *raftpb.HardState // nil: unchanged
 	// Sync false says that a HardState with a new commit index only need not be durable: it rides
 	// with the next frame. Entries, a new term and a new vote are synced all the same.
@@ -143,7 +143,7 @@ type item struct {
 	hasHard     bool
 	group       *Group
 	entries     []*raftpb.Entry
-	briefs      []Brief
+	briefs      []IndirectEntry
 	hard        hardState
 	index, term uint64
 	bytes       int64 // cacheCost of entries

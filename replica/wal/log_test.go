@@ -192,7 +192,7 @@ func testLend(t *testing.T) {
 				t.Error(err)
 			}
 		}})
-		l.Lend()
+		l.WriteInline()
 	}
 	if lend(2); fmt.Sprint(order) != "[2]" || bounds(g) != "1-2" {
 		t.Fatalf("after Lend: answered %v, durable %s", order, bounds(g))

@@ -86,7 +86,7 @@ func (l *Log) freed() int {
 func (l *Log) background(step func() error) {
 	l.mu.Unlock()
 	err := step()
-	if err != nil && !disk.NoRoom(err) {
+	if err != nil && !disk.IsNoSpace(err) {
 		_ = l.fail(err)
 	}
 	l.mu.Lock()

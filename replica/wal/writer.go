@@ -55,10 +55,10 @@ func (l *Log) run() {
 	}
 }
 
-// Lend writes what is queued in the caller's goroutine, if that is a single append, nobody writes, and
+// WriteInline writes what is queued in the caller's goroutine, if that is a single append, nobody writes, and
 // the disk is swift: on an idle log that saves waking the log's goroutine and waiting for it. Else it
 // wakes that. Whoever appends with Lend set calls it.
-func (l *Log) Lend() {
+func (l *Log) WriteInline() {
 	l.mu.Lock()
 	if l.writing || len(l.queue) != 1 || l.LastWrite() >= swiftWrite {
 		if len(l.queue) > 0 {
@@ -301,7 +301,7 @@ func (l *Log) writeFrame(recs []record, n, served int) error {
 	encodeFrame(buf, header{logID: l.id, segment: uint64(w.tail.num), frame: w.frame + 1}, recs)
 	var from time.Duration
 	var err error
-	for again := true; again; again = disk.NoRoom(err) && l.pauseFull(err) {
+	for again := true; again; again = disk.IsNoSpace(err) && l.pauseFull(err) {
 		from = time.Since(l.opened)
 		l.writingFrom.Store(max(1, int64(from)))
 		err = w.tail.file.WriteSync(buf, w.tail.end)

@@ -70,7 +70,7 @@ func (fs onLoop) squeeze(c *cluster, n *lab.Node, leaveBytes uint64) {
 		info, err := f.Stat()
 		c.must(err)
 		err = unix.Fallocate(int(f.Fd()), 0, info.Size(), int64(step))
-		if disk.NoRoom(err) {
+		if disk.IsNoSpace(err) {
 			step /= 4
 		} else if c.must(err); leaveBytes > 0 {
 			break

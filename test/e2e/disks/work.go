@@ -65,7 +65,7 @@ func (s *steps) done() {
 	s.next.at = s.random.IntN(areaBytes/blockBytes-blocks+1) * blockBytes
 }
 
-// carryOut does to the bytes of an area what the step does to the disk.
+// execute does to the bytes of an area what the step does to the disk.
 func (s step) carryOut(area []byte) {
 	b := area[s.at:][:s.length]
 	switch s.kind {

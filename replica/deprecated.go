@@ -1,0 +1,23 @@
+package replica
+
+import "context"
+
+// This file keeps the exported names of earlier releases.
+
+// Deprecated: Use SetHostReport.
+func (n *Node) Tell(m Machine) { n.SetHostReport(m) }
+
+// Deprecated: Use HostReports.
+func (n *Node) Told() []Told { return n.HostReports() }
+
+// Deprecated: Use AwaitVoter.
+func (n *Node) Welcomed(ctx context.Context) error { return n.AwaitVoter(ctx) }
+
+// Deprecated: Use Stats.
+type Figures = Stats
+
+// Deprecated: Use VolumeStats.
+type VolumeFigures = VolumeStats
+
+// Deprecated: Use LoopProgress.
+type Vital = LoopProgress

@@ -1,0 +1,57 @@
+package volume
+
+// This file keeps the exported names of earlier releases.
+
+// Deprecated: Use IndirectWrite.
+type Deposit = IndirectWrite
+
+// Deprecated: Use ResolveEntry.
+func (v *Volume) Redeem(e Entry) ([]byte, error) { return v.ResolveEntry(e) }
+
+// Deprecated: Use RecoverIntents.
+func (v *Volume) Reclaim(receipts []Entry, last uint64) error {
+	return v.RecoverIntents(receipts, last)
+}
+
+// Deprecated: Use RequiredCommit.
+func (v *Volume) Spends(e Entry, saved func() uint64) (commit uint64) {
+	return v.RequiredCommit(e, saved)
+}
+
+// Deprecated: Use SpaceNeeded.
+func (v *Volume) Takes(op *Op) (bytes uint64, file bool) { return v.SpaceNeeded(op) }
+
+// Deprecated: Use RemoveDeferred.
+func (v *Volume) Tidy() error { return v.RemoveDeferred() }
+
+// Deprecated: Use NextGCStep.
+func (v *Volume) Upkeep() (op *Op, err error) { return v.NextGCStep() }
+
+// Deprecated: Use FreeLayer.
+const Trim = FreeLayer
+
+// Deprecated: Use DeleteSnapshot.
+const Unsnapshot = DeleteSnapshot
+
+// Deprecated: Use MarkConsistent.
+func (v *Volume) Settle(index uint64) { v.MarkConsistent(index) }
+
+// Deprecated: Use RepairBlock.
+func (v *Volume) Mend(id FileID, off uint64, extent []byte) (left int, err error) {
+	return v.RepairBlock(id, off, extent)
+}
+
+// Deprecated: Use IsSoleWriter.
+func (v *Volume) Alone(node uint16, id FileID, gen uint32) bool { return v.IsSoleWriter(node, id, gen) }
+
+// Deprecated: Use ExclusiveBytes.
+func (v *Volume) HeldAlone(f FileRef, name string) (bytes uint64) { return v.ExclusiveBytes(f, name) }
+
+// Deprecated: Use EncodeTable.
+func (v *Volume) Image() (image []byte, index uint64, err error) { return v.EncodeTable() }
+
+// Deprecated: Use OpenObjectLimit.
+type Opened = OpenObjectLimit
+
+// Deprecated: Use WCC.
+type Change = WCC

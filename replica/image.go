@@ -32,7 +32,7 @@ type Image struct {
 }
 
 // Activate makes this node one that may write the image at path. Nodes that have it active stay so if
-// their agents answer the primary (contact.go), as in a live migration; others are fenced:
+// their agents answer the primary (image_writers.go), as in a live migration; others are fenced:
 // what they still have to write is refused, also when they come back. Returns once a majority has
 // synced that. It waits while the volume has no primary, but not on a node that is cut off from a
 // majority (Service); and one that is Unfit takes nothing new while others could. Errors: ErrNoVolume, ErrNoImage,

@@ -90,7 +90,7 @@ func (n *Node) departures(s cluster.State) (out []pendingMove) {
 		}
 		for _, id := range v.Replicas {
 			if m := s.Node(id); m != nil && m.Lost != 0 {
-				break // its volumes are settled by whoever has them (survive.go); what only lost nodes have cannot move
+				break // its volumes are settled by whoever has them (member_survive.go); what only lost nodes have cannot move
 			}
 			if away, gone := n.gone(s, id); gone {
 				out = append(out, pendingMove{v, id, away})
@@ -119,7 +119,7 @@ func (n *Node) finishMove(ctx context.Context, v *cluster.Volume) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	_, errno, err := n.command(ctx, cluster.Command{Do: cluster.SettleVolume, Volume: &cluster.Volume{ID: v.ID, Replicas: v.Replicas}})
-	if err == nil && errno == volume.OK && !v.IsRebuilding() { // else it is to come again (rebuild.go)
+	if err == nil && errno == volume.OK && !v.IsRebuilding() { // else it is to come again (placement_rebuild.go)
 		n.log.Info("volume has moved", "event", "volume-moved", "volume", v.Name,
 			"from", strings.Join(n.names(ids16(v.Leaving)), ","), "to", strings.Join(n.names(ids16(v.Replicas)), ","))
 	}

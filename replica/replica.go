@@ -2,17 +2,17 @@
 //
 // The way of a WRITE, from the gateway to three disks and back:
 //
-//	Node.Do               any node: finds the volume's primary; here, or one call away   do.go
+//	Node.Do               any node: finds the volume's primary; here, or one call away   request_submit.go
 //	Group.Serve           primary: room on the disks, and in flight                      group/serve.go
-//	Group.work, run       whoever holds the baton steps Raft, one proposal per batch     group/baton.go
+//	Group.work, run       whoever holds the baton steps Raft, one proposal per batch     group/inline.go
 //	Group.processReady         gives away what Raft wants done: no call blocks                group/step.go
-//	Group.toLog           large bytes for holes go to their object first                 group/deposit.go
+//	Group.toLog           large bytes for holes go to their object first                 group/indirectwrite.go
 //	wal.Log.Append        the entry goes to this node's log ...
 //	Network.Send          ... and to the secondaries' logs at the same time
 //	Group.applyLoop       a majority has synced it: Volume.Apply writes the object       group/apply.go
 //	proposals.finish      the waiting request gets its result                            group/proposal.go
 //
-// A READ goes from Node.Do to Group.query (group/reading.go), on the primary; or to Group.FollowerRead (group/near.go), on the node of a guest.
+// A READ goes from Node.Do to Group.query (group/readindex.go), on the primary; or to Group.FollowerRead (group/followerread.go), on the node of a guest.
 //
 // What all nodes agree on is in cluster, one Raft group in group. This package is the node that has them: which replicas it keeps, who takes
 // part, where volumes go when nodes leave, fill up or fail, and what others are told.

@@ -200,7 +200,7 @@ type Host interface {
 	KnowExact() bool   // all who keep the volume know operations of volume.ExactOp
 	KnowGrants() bool  // all who keep the volume know what a new primary owes to grants of the one before
 	NameOf(node uint64) string
-	IsWitness(node uint64) bool    // it votes and has no data (mark.go); known before it is connected
+	IsWitness(node uint64) bool    // it votes and has no data (witnessposition.go); known before it is connected
 	Burden(node uint64) int        // how little it should lead
 	Loss() uint64                  // names what this member has forgotten of what it answered for; 0: nothing
 	Regained()                     // it has that again

@@ -11,7 +11,7 @@ import (
 	"trinas/replica/transport"
 )
 
-// Witness is the part of a node without data in all groups (mark.go). It answers heartbeats and requests for votes as a member would, and
+// Witness is the part of a node without data in all groups (witnessposition.go). It answers heartbeats and requests for votes as a member would, and
 // never stands. It needs no configuration: who asks knows whether the answer counts.
 type Witness struct {
 	WitnessConfig

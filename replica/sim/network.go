@@ -309,7 +309,7 @@ func (n *Network) SetFar(node uint64, d time.Duration) {
 
 var errUnreachable = errors.New("unreachable")
 
-// A node of an older version does not know calls from firstNewCall on (callVerify of replica/do.go), and says so. It makes
+// A node of an older version does not know calls from firstNewCall on (callVerify of replica/request_submit.go), and says so. It makes
 // none either: so it verifies nothing when it becomes primary.
 const firstNewCall = 10
 

@@ -19,7 +19,7 @@ import (
 //
 // A restart looks the same for a moment: what the former run leaves behind ends at once, or some 3 s after its host has vanished (tune).
 // A connection that is there for longer is that of a process that goes on. So only then there are two: a restart, an address that has changed
-// and a data directory that was restored are never taken for a clone, nor a clone for any of them. (A run is no life of replica/lives.go,
+// and a data directory that was restored are never taken for a clone, nor a clone for any of them. (A run is no life of replica/incarnation.go,
 // which says what a data directory has forgotten, and not who else has it.)
 //
 // Versions that tell no run speak peerALPN alone. They are let in as ever.

@@ -15,7 +15,7 @@ func (n *Node) allSupport(id volume.ID, version int) bool {
 	return n.allTell(id, func(r *report) bool { return r.Ops >= version })
 }
 
-// allKnowGrants reports whether all of them know grants (group/grant.go): each may be the next primary.
+// allKnowGrants reports whether all of them know grants (group/readlease.go): each may be the next primary.
 func (n *Node) allKnowGrants(id volume.ID) bool {
 	return n.allTell(id, func(r *report) bool { return r.Grants })
 }

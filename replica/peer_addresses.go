@@ -18,7 +18,7 @@ import (
 //   - an admin names one (SetAddress), and the program around may know some (Options.Locate);
 //   - where this node has come to another network, the others may have come along, with the same last bytes (movedAlong).
 //
-// What a node tells of itself, and is found at, goes into the cluster's log (readdress.go).
+// What a node tells of itself, and is found at, goes into the cluster's log (peer_readdress.go).
 //
 //	address | kind 1 | JSON, addressesTold |  ->  JSON, addressesTold
 

@@ -17,10 +17,10 @@ import (
 )
 
 // A node that was removed while it was off does not know it, and two such would form the cluster of before, and serve what was in it. So
-// any member that one of them reaches tells it so (Farewell), and it stops before it has voted (meeting.go), for good: removedFile says so to each
+// any member that one of them reaches tells it so (Farewell), and it stops before it has voted (member_votehold.go), for good: removedFile says so to each
 // later start. Its data stay.
 //
-// The removal of a node is a fact of the cluster's log, and obeyed. But nodes that were left out as lost (survive.go) may live, and only have
+// The removal of a node is a fact of the cluster's log, and obeyed. But nodes that were left out as lost (member_survive.go) may live, and only have
 // been out of touch. If they have been a majority since, they go on: both sides have acknowledged writes then, and people have to choose.
 const removedFile = "removed.json"
 

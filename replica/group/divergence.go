@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// Where a node was set back (amnesia.go) and nobody was there who could know, a majority without what was acknowledged may have gone on. Raft cannot
+// Where a node was set back (loststate.go) and nobody was there who could know, a majority without what was acknowledged may have gone on. Raft cannot
 // see that: it takes entries with the same index and term for the same, although a term that was forgotten may be used twice; and a member
 // answers an append below its commit index with that index, and does not look whether the entries are the same. The primary takes
 // the answer for what both have, and commits what only itself has.
@@ -73,7 +73,7 @@ func (g *Group) compare(m *raftpb.Message) bool {
 }
 
 // divergence is a member's state once it has found that it has other writes than the primary of a term. It leaves service, but not yet: a member that has
-// forgotten keeps silent until there is a later term (amnesia.go), and this one's vote may be the only one left for that. Until then it hears
+// forgotten keeps silent until there is a later term (loststate.go), and this one's vote may be the only one left for that. Until then it hears
 // no primary and does not stand. Baton holder only.
 type divergence struct {
 	term  uint64

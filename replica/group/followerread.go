@@ -12,7 +12,7 @@ import (
 )
 
 // A guest's reads need not go to the primary. Nobody but this node changes an image that it alone may write, and this node knows what it
-// has changed. It must know for sure that it still is alone: by a grant of the primary (grant.go). What then is here is what the primary
+// has changed. It must know for sure that it still is alone: by a grant of the primary (readlease.go). What then is here is what the primary
 // has, unless a change was under way since the grant was asked for (Changes).
 //
 //	case                                                why no read is stale

@@ -24,13 +24,13 @@ const (
 	callProbe   = 8
 	callAsk     = 9
 	callVerify  = 10
-	callRecall  = 11 // introduce.go
+	callRecall  = 11 // incarnation_handshake.go
 	callLife    = 12
-	callLoss    = 13 // regain.go
-	callAddress = 14 // addresses.go
+	callLoss    = 13 // incarnation_recovery.go
+	callAddress = 14 // peer_addresses.go
 
 	callSnapshots = 15 // | kind 1 | volume 8 | JSON, snapshotsAsked | -> JSON, Snapshots
-	callState     = 17 // witnessed.go
+	callState     = 17 // witness_peers.go
 	callCertify   = 18
 )
 

@@ -21,7 +21,7 @@ import (
 //   - it counts on nothing that this member said before.
 //
 // So the member keeps silent until there is such a term: it neither votes nor stands nor answers a primary of an earlier one. It asks the
-// others (replica/regain.go); a primary that hears of the loss for the first time in its own term hands over, which costs 5 to 20 ms. Then
+// others (replica/incarnation_recovery.go); a primary that hears of the loss for the first time in its own term hands over, which costs 5 to 20 ms. Then
 // the member is brought up to date as any other that lags, by what it lacks. It votes again when it has an entry of such a term: whom it votes
 // for from then on has all that was ever acknowledged. (Viewstamped replication recovers a replica that has lost its disk in the
 // same way: Liskov and Cowling, Viewstamped Replication Revisited, section 4.3.)

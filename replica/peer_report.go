@@ -25,9 +25,9 @@ type report struct {
 
 	Redirects  bool             `json:"redirects"`            // it knows cluster.RedirectVolume; older nodes do not tell
 	Addresses  bool             `json:"addresses"`            // it knows cluster.AddressNode; older nodes do not tell
-	Overlooked bool             `json:"overlooked,omitempty"` // a node that it finds does not find it (unreached.go)
+	Overlooked bool             `json:"overlooked,omitempty"` // a node that it finds does not find it (peer_oneway.go)
 	Ops        int              `json:"ops"`                  // volume.NewestOp; older nodes do not tell
-	Grants     bool             `json:"grants"`               // it knows group/grant.go; older nodes do not tell
+	Grants     bool             `json:"grants"`               // it knows group/readlease.go; older nodes do not tell
 	Witnesses  bool             `json:"witnesses"`            // it knows what they are; older nodes do not tell
 	Receipts   bool             `json:"receipts"`             // the same
 	Members    []cluster.Member `json:"members"`              // as it knows them; older nodes do not tell
@@ -40,7 +40,7 @@ type report struct {
 	// How far this node's log of the cluster group is; older nodes do not tell.
 	ClusterTerm uint64 `json:"cluster_term"`
 	ClusterLast uint64 `json:"cluster_last"`
-	Majority    int64  `json:"majority"` // when it was last in touch with a majority of the nodes (touch.go); older nodes do not tell
+	Majority    int64  `json:"majority"` // when it was last in touch with a majority of the nodes (health_quorum.go); older nodes do not tell
 
 	// Older nodes tell none of these.
 	Keys            map[uint64]string `json:"keys"`             // what it knows the nodes by, itself too

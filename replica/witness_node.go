@@ -14,8 +14,8 @@ import (
 	"trinas/replica/volume"
 )
 
-// This file is a node that is a witness. It has no log and no replicas, but its votes (group/mark.go), and a copy of the cluster's state without
-// the secrets, which it asks the others for. What those do about it is in witnessed.go.
+// This file is a node that is a witness. It has no log and no replicas, but its votes (group/witnessposition.go), and a copy of the cluster's state without
+// the secrets, which it asks the others for. What those do about it is in witness_peers.go.
 
 // ErrWitness: only a node with data can do that.
 var ErrWitness = errors.New("this node is a witness, which only votes: do that on a node with data")

@@ -9,7 +9,7 @@ import (
 	"trinas/replica/volume"
 )
 
-// A secondary may answer reads of images that its node alone may write (near.go) for as long as the primary grants it. A grant says up to
+// A secondary may answer reads of images that its node alone may write (followerread.go) for as long as the primary grants it. A grant says up to
 // which entry all is applied that anybody was told of, and promises that until its end no fence changes in such a way that somebody else
 // may write what its holder reads. So whoever activates an image that is active on another node waits for that one's grant to end,
 // and there are no new ones meanwhile.

@@ -17,7 +17,7 @@ import (
 	"trinas/replica/volume"
 )
 
-// Snapshots of images, and clones, are one operation each, however large the image (replica/volume, snapshot.go). This file finds the
+// Snapshots of images, and clones, are one operation each, however large the image (replica/volume, image_snapshot.go). This file finds the
 // files that people name, and says what is in the way.
 
 // ErrNoSnapshot: an image has no snapshot of that name.

@@ -17,7 +17,7 @@ import (
 // A data directory that was put back from a backup, or by a snapshot of its disk, has forgotten what this node answered for since:
 // votes, and entries that were acknowledged because it had them. By itself the directory looks like one that merely lags. So
 // each start of a node is a life with a random number, added to a list in its directory, and the others keep the newest life that they
-// have met (introduce.go). A node that is known by a life which its list lacks was set back.
+// have met (incarnation_handshake.go). A node that is known by a life which its list lacks was set back.
 //
 // A count of starts would not do: the next start uses the same number again. Nor would the log's last index, which is outgrown.
 
@@ -42,7 +42,7 @@ type incarnationFile struct {
 	Met    map[uint64]incarnation `json:"met"`   // by node: the newest life of it that this node has met
 
 	// Lost names the groups whose member here has forgotten what it answered for, and each such loss by a random number;
-	// Regained those that take part again after a loss of allGroups (group/amnesia.go).
+	// Regained those that take part again after a loss of allGroups (group/loststate.go).
 	Lost     map[uint64]uint64 `json:"lost,omitempty"`
 	Regained []uint64          `json:"regained,omitempty"`
 }

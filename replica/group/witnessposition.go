@@ -12,7 +12,7 @@ import (
 //	        witness for whatever its own disk has, without asking.
 //
 // While the members with data are a majority the mark is closed, and writes are acknowledged by them alone. It is opened when one is
-// out and an entry waits (outs.go), and closed, at the last entry that was counted, when that one is back. So no write ever goes to the
+// out and an entry waits (exclusion.go), and closed, at the last entry that was counted, when that one is back. So no write ever goes to the
 // witness, and only the first one after a loss waits for it.
 //
 // Why nothing is lost: a later primary is elected by a majority, which shares a voter with the one that was counted for an entry. If that is

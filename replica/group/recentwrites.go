@@ -7,7 +7,7 @@ import (
 	"trinas/replica/volume"
 )
 
-// RecentWrites notes what a node changes, in all volumes: what it reads by itself (near.go) may lack that. A change counts as under way until
+// RecentWrites notes what a node changes, in all volumes: what it reads by itself (followerread.go) may lack that. A change counts as under way until
 // it is answered, and then until a grant is used that was asked for afterwards, since a grant counts on all that was answered before.
 //
 // Notes are kept by extent; by file for holes of more than one; and by volume for changes of anything but bytes. There is a fixed number of

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// This file is the primary of a group with a witness: it decides who is out, makes the marks (mark.go), and answers Raft in the witness's
+// This file is the primary of a group with a witness: it decides who is out, makes the marks (witnessposition.go), and answers Raft in the witness's
 // place. Who is out decides how many disks have a write, and how long that waits; no wrong decision loses anything.
 //
 //	a member with data is   when

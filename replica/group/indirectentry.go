@@ -10,7 +10,7 @@ import (
 	"trinas/replica/wal"
 )
 
-// This file is what it takes that the log holds receipts in place of some entries (deposit.go). They are applied as they are, and never sent.
+// This file is what it takes that the log holds receipts in place of some entries (indirectwrite.go). They are applied as they are, and never sent.
 
 // Reclaim is volume.Reclaim of one that was just opened, with its log.
 func Reclaim(v *volume.Volume, log *wal.Group) error {

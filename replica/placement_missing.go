@@ -11,7 +11,7 @@ import (
 	"trinas/replica/volume"
 )
 
-// A volume lacks a replica when one left it to be made anew (rebuild.go) and its node was lost before it came again. The
+// A volume lacks a replica when one left it to be made anew (placement_rebuild.go) and its node was lost before it came again. The
 // cluster's primary gives the volume another one, on a healthy node that has none: at once when no member can be at it any more,
 // and after Options.ReplaceAfter when one that may be is out of touch. A node that comes back too late finds its place
 // taken and clears up. Whatever is decided wrongly costs a copy, and no more: an odd number of replicas lacks none.

@@ -10,7 +10,7 @@ import (
 	"trinas/replica/transport"
 )
 
-// What the transport tells a node, but for calls (do.go).
+// What the transport tells a node, but for calls (request_submit.go).
 
 var _ transport.Handler = (*Node)(nil)
 

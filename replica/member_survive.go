@@ -19,12 +19,12 @@ import (
 // admin says so (Survive), since no node can tell lost from cut off. What only the lost ones had is gone then.
 //
 //  1. The decision is written to surviveFile: from then on it is carried out, whatever crashes.
-//  2. Each group that has no majority left is opened anew, without the lost members (group/leaveout.go).
-//     A volume's active images are fenced before it accepts changes (survivefence.go).
+//  2. Each group that has no majority left is opened anew, without the lost members (group/forceconfig.go).
+//     A volume's active images are fenced before it accepts changes (member_survivefence.go).
 //  3. The cluster's log gets the rest as ordinary commands: the lost nodes leave, and volumes have the replicas that are left.
-//  4. The file goes. Nodes that join later get what the volumes lack (lack.go).
+//  4. The file goes. Nodes that join later get what the volumes lack (placement_missing.go).
 //
-// The cluster's log knows a lost node as such (Member.Lost, cluster.State.Removed), and every member tells it that when it comes back (removed.go).
+// The cluster's log knows a lost node as such (Member.Lost, cluster.State.Removed), and every member tells it that when it comes back (member_evicted.go).
 const surviveFile = "survive.json"
 
 // survival is surviveFile.
@@ -115,7 +115,7 @@ func (n *Node) beginSurvival(s *survival) error {
 		n.mu.Lock()
 		delete(n.broken, volume.ID(id))
 		n.mu.Unlock()
-		quiet := make(chan error, 1) // what was queued to the log comes before what is read there now (retry.go)
+		quiet := make(chan error, 1) // what was queued to the log comes before what is read there now (placement_retry.go)
 		n.wal.Append(wal.Append{Group: n.wal.Group(id), Sync: true, Done: func(err error) { quiet <- err }})
 		if err := <-quiet; err != nil {
 			return err

@@ -12,7 +12,7 @@ import (
 )
 
 // A node that has just started votes for nobody, and asks nobody for a vote, before it has tried to reach each other node once: one of
-// them may tell it that it is no member any more (removed.go). Two such nodes would elect each other otherwise.
+// them may tell it that it is no member any more (member_evicted.go). Two such nodes would elect each other otherwise.
 
 // meetingMost bounds that: a host that does not answer is given up by then.
 const meetingMost = 5 * time.Second

@@ -11,7 +11,7 @@ import (
 	"trinas/replica/cluster"
 )
 
-// This file is how a node finds out that it has forgotten what it answered for, and has its members take part again (group/amnesia.go). Nobody
+// This file is how a node finds out that it has forgotten what it answered for, and has its members take part again (group/loststate.go). Nobody
 // needs to do anything while a majority of the others is there.
 //
 //	loss | kind 1 | ( group 8 | loss 8 ) ... |  ->  ( term 8 | needed 1 ) ...   by group: what group.PeerLostState gives

@@ -53,7 +53,7 @@ func TestFullDisk_BacklogWaits(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 		time.Sleep(100 * time.Millisecond) // its log has them all
-		c.limit(slow, mib) // less than it holds
+		c.limit(slow, mib)                 // less than it holds
 		c.slowApply(slow, 0)
 		time.Sleep(time.Minute)
 		if _, reason := c.healthOf(slow, slow); !strings.Contains(reason, "3 MiB of changes") { // the limit of 2 MiB, and one entry

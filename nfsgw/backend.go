@@ -1,10 +1,10 @@
-// Package nfsgw is the gateway: an NFSv3 and MOUNT server whose procedures become operations on
-// volumes (replica/volume.Op) and whose results become NFS results. DESIGN.md shows the way of a
-// request.
+// Package nfsgw is the NFS gateway: an NFSv3 and MOUNT server that translates procedures into
+// volume operations (replica/volume.Op), and their results into NFS results. DESIGN.md shows the
+// path of a request.
 //
-// It must never answer OK before the backend has, never pass on to a client an error that only
-// says "not now" (the client of a hard mount is a guest's disk), never keep state that another
-// node's gateway would need: any gateway can go on where this one stopped.
+// It must never report success before the backend has. It must never pass a temporary error on to a
+// client, because the client of a hard mount is a guest's disk. It must never keep state that
+// another node's gateway would need, so that any gateway can take over from this one.
 //
 // Floor 4.
 package nfsgw

@@ -1,9 +1,9 @@
-// Package drive serves volumes' images over NBD (nfsgw/nbd) on a Unix socket of the node, so that QEMU reaches a guest's disk without
-// the kernel's NFS client. The export VOLUME/PATH is the file at PATH from the volume's root. nfsgw/DESIGN.md has the rules for requests that
-// are sent again.
+// Package drive serves the images in volumes over NBD (nfsgw/nbd) on a local Unix socket, so that
+// QEMU can access a guest's disk without the kernel's NFS client. The export VOLUME/PATH is the
+// file at PATH, relative to the volume's root. nfsgw/DESIGN.md has the rules for resent requests.
 //
-// It must never answer OK before the volume has, never make an error of "not now", and never write an image that is not active
-// on this node.
+// It must never report success before the volume has, never turn a temporary failure into an error,
+// and never write to an image that is not active on this node.
 //
 // Floor 4.
 package drive

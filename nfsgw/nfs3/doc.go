@@ -1,9 +1,10 @@
-// Package nfs3 is the wire format of NFS version 3 and its MOUNT protocol (RFC 1813): arguments
-// and results of every procedure, decoded and encoded both ways, file handles, and a small client
-// for tests and tools. Status codes, procedure numbers and file types are go-nfs's.
+// Package nfs3 implements the wire format of NFS version 3 and its MOUNT protocol (RFC 1813). It
+// encodes and decodes file handles, and the arguments and results of every procedure. It also has a
+// small client for tests and tools. Status codes, procedure numbers and file types come from
+// go-nfs.
 //
-// It must never panic on what a peer sent and never decide anything: no I/O on volumes, no
-// permissions. Decoded slices alias what they were decoded from.
+// It must never panic on a peer's input. It makes no decisions: it does no I/O on volumes and
+// checks no permissions. Decoded slices alias the buffer that they were decoded from.
 //
 // Floor 2.
 package nfs3

@@ -1,8 +1,13 @@
-// Package turn decides which goroutine reads a connection. One at a time has the turn. A client that sends one request after the
-// other is served by that goroutine, which reads on when it has answered: no other is woken for a request, and no read comes before there
-// is something to be read. The turn passes to another goroutine when a request takes longer than a moment, whatever it waits for.
+// Package turn decides which goroutine reads a connection. Only one goroutine at a time has that
+// role, which is called the turn.
 //
-// It must never let two goroutines read one connection, nor leave one without.
+// If a client sends its requests one at a time, the reading goroutine serves each request inline,
+// and resumes reading after the reply. This avoids waking another goroutine for each request, and
+// avoids reads before any data has arrived. If a request takes more than a short time, for whatever
+// reason, the turn passes to another goroutine.
+//
+// It must never let two goroutines read one connection, and never leave a connection without a
+// reader.
 //
 // Floor 0.
 package turn

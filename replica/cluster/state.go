@@ -1,8 +1,11 @@
-// Package cluster is what all nodes agree on: who belongs to the cluster, which volumes there are and who keeps them, who may mount
-// them, and whose certificates count.
+// Package cluster is the replicated state that all nodes agree on: the cluster's members, the
+// volumes and the nodes that store them, the clients that may mount them, and the trusted
+// certificates.
 //
-// The state follows from the commands in a log (Machine.Apply), the same on every node and in every version: a command that this version does not
-// know, or a field of one, stops this node. It must never read a clock, a disk or another node to find out what a command does.
+// The state is a function of the commands in a log (Machine.Apply), and is the same on every node
+// and in every version. A node stops if it meets a command, or a field of a command, that its
+// version does not know. The effect of a command must never depend on a clock, a disk or another
+// node.
 //
 // Floor 2.
 package cluster

@@ -1,6 +1,7 @@
-// Package disk is the only way the replica reaches a node's disk. It holds the two file systems
-// that the code above runs on: the real one (OS) and an in-memory one that can crash, fail and
-// be slow (Mem). It must never hide an error or answer for a sync that did not happen.
+// Package disk is the replica's only interface to a node's disk. It provides two file systems for
+// the packages above it: the real one (OS), and an in-memory one (Mem) that can simulate crashes,
+// errors and slow I/O. It must never hide an error, and never report success for a sync that did
+// not happen.
 //
 // Floor 0.
 package disk

@@ -1,5 +1,5 @@
-// Package latency counts how long things took, without a lock and without allocating, and says
-// afterwards how long they took mostly. It must never hold up what it counts.
+// Package latency records durations in histograms, without locks or allocations, and computes their
+// quantiles. It must never delay the operations that it measures.
 //
 // Floor 0.
 package latency

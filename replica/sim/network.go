@@ -1,8 +1,9 @@
-// Package sim runs whole clusters in one process, in virtual time (testing/synctest), over disks
-// in memory that can crash and a network that delays, loses and partitions. Tests only: nothing of
-// the product imports it, and it fakes nothing but disk, network and clock.
+// Package sim runs whole clusters in one process, in virtual time (testing/synctest). Its in-memory
+// disks can crash, and its network can delay messages, drop them and partition the nodes. It fakes
+// only the disk, the network and the clock. It is for tests only, and no product code imports it.
 //
-// Floor 6. Its clients use gateways, and its tests rescue disks.
+// Floor 6. It is that high because its clients use the gateways, and its tests run rescues on
+// disks.
 package sim
 
 import (

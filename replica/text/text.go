@@ -1,6 +1,7 @@
-// Package text is for words that users, other nodes or strangers have chosen: names of files and guests, versions, reasons, errors that hold
-// them. Line and Lines make them harmless to read, Name keeps them exact in JSON. It must never let a control character through, nor lose a byte of
-// a name.
+// Package text handles untrusted strings that come from users, other nodes or unknown peers: names
+// of files and guests, versions, reasons, and errors that contain any of these. Line and Lines make
+// such strings safe to display. Name preserves them exactly in JSON. The package must never let a
+// control character through, and never lose a byte of a name.
 //
 // Floor 0.
 package text

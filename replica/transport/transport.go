@@ -1,10 +1,13 @@
-// Package transport carries Raft messages and calls between the nodes of a cluster, over mutual
-// TLS and nothing else. It holds the connections, the frames on them, and the certificates that
-// say who is who. It must never hand over bytes from a peer whose certificate it has not checked,
-// never block a sender of Raft messages, and never queue without a bound.
+// Package transport carries Raft messages and calls between the nodes of a cluster, exclusively
+// over mutual TLS. It manages the connections, their framing, and the certificates that identify
+// the nodes.
 //
-// Raft messages may be lost (Raft sends again) but arrive in order and whole. A call is answered,
-// or fails with an error that says whether the other node can have seen it.
+// Raft messages may be lost, in which case Raft resends them. Those that arrive are complete and in
+// order. A call either gets a reply, or fails with an error that says whether the other node may
+// have received it.
+//
+// It must never deliver data from a peer whose certificate it has not verified, never block a
+// sender of Raft messages, and never let a queue grow without a bound.
 //
 // Floor 1.
 package transport

@@ -1,10 +1,13 @@
-// Package volume is a volume's state machine: its inode table, names, the objects that hold the
-// files' bytes, the replies to recent requests, and the checkpoints that make them durable.
-// Apply is deterministic: no clock, no randomness, no order of a map; two replicas with the same
-// applied index hold the same. It must never answer for an entry that it has not applied whole,
-// and never continue after a disk error other than a lack of space.
+// Package volume is the state machine of a volume. It holds the inode table, the directories, the
+// objects that store file data, a cache of replies to recent requests, and the checkpoints that
+// make all of these durable.
 //
-// DESIGN.md says how a replica comes back from a crash.
+// Apply is deterministic: it uses no clock, no randomness and no map iteration order. Two replicas
+// with the same applied index have the same state. The package must never return a result for an
+// entry that it has not applied completely. It must never continue after a disk error other than a
+// lack of space.
+//
+// DESIGN.md explains how a replica recovers from a crash.
 //
 // Floor 1.
 package volume

@@ -1,11 +1,12 @@
-// Package wal is a node's one write-ahead log, which all its Raft groups append to. It holds
-// entries, hard states and bases (what a group's log starts after) of every group, and makes
-// whatever has queued up durable with one write (group commit). DESIGN.md has the limits and
-// the crash cases, format.go the format.
+// Package wal is a node's write-ahead log, which all of its Raft groups share. For each group it
+// stores the entries, the hard state and the base (the position after which the group's log
+// starts). It makes all queued records durable with one write (group commit). DESIGN.md has the
+// limits and the crash cases, and format.go has the format.
 //
-// It must never call a Done without error before everything up to it is durable, never write
-// again after a write or sync that failed, and never start over damage that it
-// has read in its middle; what it need not read at a start is checked when it is read.
+// It must never call a Done callback with a nil error before that append and all earlier ones are
+// durable. It must never write again after a failed write or sync. It must never open a log in
+// which it has found corruption before the end. Data that it does not need to read on opening is
+// checked when it is read later.
 //
 // Floor 1.
 package wal

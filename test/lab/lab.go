@@ -1,9 +1,10 @@
-// Package lab runs a small cluster on one machine: every node is a real agent process with a
-// network namespace of its own, joined by a bridge, as if it were a host. Demo, bench and
-// whole-machine tests build on it. It must never touch the network of the machine it runs on, and
-// never leave a process or a namespace behind.
+// Package lab runs a small cluster on one machine. Each node is a real agent process in its own
+// network namespace, connected to a bridge as if it were a separate host. The demo, the benchmarks
+// and the whole-machine tests build on this package. It must never touch the network of the machine
+// that it runs on, and never leave a process or a namespace behind.
 //
-// The namespaces need root; Private gives a process that has none a user namespace in which it is.
+// Creating the namespaces requires root. Private gives an unprivileged process a user namespace in
+// which it is root.
 package lab
 
 import (

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"trinas/replica/group"
+	"trinas/replica/internal/verify"
 
 	"trinas/replica/volume"
 )
@@ -13,7 +14,7 @@ import (
 // replica is this node's member of a group, with what the node does about it: a volume's replica, or what it has of the cluster's own.
 type replica struct {
 	*group.Group
-	verify     verifying
+	verify     verify.Replica
 	writesBack atomic.Bool // its files are being written back
 	givesBack  atomic.Bool // room that snapshots have left is being given back
 
@@ -25,7 +26,7 @@ type replica struct {
 func (n *Node) openReplica(id uint64, name string, sm group.StateMachine) (*replica, error) {
 	r := &replica{}
 	g, err := group.Open(group.Config{ID: id, Name: name, Self: n.id, Options: n.groupOptions(), Net: n.net, Log: n.wal, Machine: sm, Host: &host{n, r, id}})
-	r.Group = g
+	r.Group, r.verify.Group = g, g
 	return r, err
 }
 
@@ -77,5 +78,5 @@ func (h *host) AwaitContact(ctx context.Context, writers []uint16) error {
 }
 
 func (h *host) Mend(ctx context.Context, bad *volume.BadBlock) error {
-	return h.n.repairBlock(ctx, h.replica, bad)
+	return h.n.verifier().RepairBlock(ctx, &h.replica.verify, bad)
 }

@@ -12,6 +12,7 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
 	"trinas/replica/group"
+	"trinas/replica/internal/verify"
 	"trinas/replica/volume"
 )
 
@@ -168,7 +169,7 @@ func (n *Node) ownReport() report {
 			Term: st.Term, Files: uint64(stat.Files), UsedBytes: stat.UsedBytes, FreeBytes: g.FreeBytesLeft()}
 		vs.Full = vs.FreeBytes < volume.MaxIOBytes
 		if info := s.VolumeByID(vs.ID); info != nil {
-			vs.Verify = g.verifyStatus(n.opt.VerifyInterval, info.Created)
+			vs.Verify = g.verify.VerifyStatus(n.opt.VerifyInterval, info.Created)
 		}
 		last := st.Members[n.id].Synced
 		for _, id := range slices.Sorted(maps.Keys(st.Members)) {
@@ -189,7 +190,7 @@ func (n *Node) ownReport() report {
 				r.LagBytes = g.LagBytes(pr.Synced)
 			}
 			if vs.Verify != nil {
-				r.Damaged = vs.Verify.damagedOn(r.Node)
+				r.Damaged = verify.DamagedOn(vs.Verify, r.Node)
 			}
 			vs.Replicas = append(vs.Replicas, r)
 		}

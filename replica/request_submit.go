@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"trinas/replica/group"
+	"trinas/replica/internal/verify"
+	"trinas/replica/transport"
 
 	"trinas/replica/volume"
 )
@@ -23,8 +25,8 @@ const (
 	callStatus  = 3
 	callProbe   = 8
 	callAsk     = 9
-	callVerify  = 10
-	callRecall  = 11 // incarnation_handshake.go
+	callVerify  = verify.CallKind // 10
+	callRecall  = 11              // incarnation_handshake.go
 	callLife    = 12
 	callLoss    = 13 // incarnation_recovery.go
 	callAddress = 14 // peer_addresses.go
@@ -204,7 +206,7 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 	}
 	switch req[0] {
 	case callVerify:
-		return n.answerVerify(ctx, req, reply)
+		return n.verifier().Answer(ctx, req, reply)
 	case callRecall:
 		return look(&n.lives, func(l *incarnationFile) incarnation { return l.Met[from] }).append(reply), nil
 	case callLife:
@@ -241,10 +243,16 @@ func (n *Node) groupOf(id uint64) *group.Group {
 func (n *Node) AnswerBytes(req []byte) int {
 	const usual = 1 << 10
 	switch {
-	case len(req) == verifyHeadBytes+16 && req[0] == callVerify && req[verifyHeadBytes-1] == verifyBytes:
+	case verify.AsksForExtent(req):
 		return volume.ExtentBytes
 	case len(req) > 0 && req[0] == callProbe:
 		return usual + len(req)
 	}
 	return cmp.Or(group.AnswerBytes(req), usual)
+}
+
+// isRemote reports whether err is the other node's reply to a call, and not a network failure.
+func isRemote(err error) bool {
+	var remote *transport.RemoteError
+	return errors.As(err, &remote)
 }

@@ -1,4 +1,4 @@
-package replica
+package verify
 
 import (
 	"context"
@@ -14,19 +14,19 @@ import (
 	"trinas/replica/volume"
 )
 
-// comparison is what all replicas found at one entry.
+// comparison holds the digests of all replicas at one entry.
 type comparison struct {
 	index uint64
 	by    map[uint64]volume.Digest
 }
 
-// compare puts op into the log and gathers what every replica finds there.
-func (p *passRun) compare(ctx context.Context, members []uint64, op *volume.Op) (*comparison, error) {
+// compare proposes op, and collects every replica's digest at that entry.
+func (p *pass) compare(ctx context.Context, members []uint64, op *volume.Op) (*comparison, error) {
 	index, _, err := p.propose(op)
 	if err != nil {
 		return nil, err
 	}
-	p.g.TellCommits() // the others need not wait for a heartbeat to begin
+	p.g.TellCommits() // so that the followers need not wait for a heartbeat
 	c := &comparison{index: index, by: map[uint64]volume.Digest{}}
 	var mu sync.Mutex
 	var away error
@@ -38,34 +38,34 @@ func (p *passRun) compare(ctx context.Context, members []uint64, op *volume.Op) 
 			defer mu.Unlock()
 			switch {
 			case err != nil:
-				away = fmt.Errorf("%w: node %s: %v", errReplicaAway, p.n.nameOf(id), err)
+				away = fmt.Errorf("%w: node %s: %v", errReplicaUnavailable, p.vf.Host.NodeName(id), err)
 			case d.Unsettled:
-				away = fmt.Errorf("%w: node %s is catching up", errReplicaAway, p.n.nameOf(id))
+				away = fmt.Errorf("%w: node %s is catching up", errReplicaUnavailable, p.vf.Host.NodeName(id))
 			}
 			c.by[id] = d
 		})
 	}
 	asking.Wait()
 	if ctx.Err() != nil {
-		return nil, errPassOver
+		return nil, errNotLeader
 	}
 	return c, away
 }
 
-func (p *passRun) digest(ctx context.Context, id, index uint64) (d volume.Digest, err error) {
-	if id == p.n.id {
+func (p *pass) digest(ctx context.Context, id, index uint64) (d volume.Digest, err error) {
+	if id == p.vf.Self {
 		return p.g.compared(ctx, index)
 	}
 	ctx, cancel := context.WithTimeout(ctx, digestTimeout+time.Second)
 	defer cancel()
-	raw, err := p.n.net.Call(ctx, id, verifyCall(p.g.ID, verifyDigest), binary.LittleEndian.AppendUint64(nil, index))
+	raw, err := p.vf.Net.Call(ctx, id, newCall(p.g.ID, callDigest), binary.LittleEndian.AppendUint64(nil, index))
 	if err == nil {
 		err = json.Unmarshal(raw, &d)
 	}
 	return d, err
 }
 
-// layout is the digest of a replica whose table names the same extents as most.
+// layout returns the digest of a replica whose table lists the same extents as most others.
 func (c *comparison) layout() (best volume.Digest) {
 	most := 0
 	for _, id := range slices.Sorted(maps.Keys(c.by)) {
@@ -92,14 +92,14 @@ func sameExtents(a, b volume.Digest) bool {
 type difference struct {
 	part  volume.Part
 	index uint64
-	nodes []uint64 // whose copies are not what most have, ascending; all, if there is no such
-	good  []uint64 // that have what most have
-	sum   []byte   // of that; nil: no majority
+	nodes []uint64 // the nodes that differ from the majority, ascending; all if there is none
+	good  []uint64 // the nodes that form the majority
+	sum   []byte   // the majority's digest; nil if there is no majority
 	what  string
 	note  string
 }
 
-// judge compares part i of all. It gives nil when all are whole and the same.
+// judge compares part i of all digests. It returns nil if all are readable and equal.
 func (c *comparison) judge(i int) *difference {
 	right := c.layout()
 	by := map[string][]uint64{}
@@ -114,7 +114,7 @@ func (c *comparison) judge(i int) *difference {
 			out.sum, out.good = []byte(sum), ids
 		}
 	}
-	if id := c.soundOfTwo(i); out.sum == nil && id != 0 {
+	if id := c.intactOfTwo(i); out.sum == nil && id != 0 {
 		out.sum, out.good = c.by[id].Parts[i].Sum, []uint64{id}
 	}
 	if len(out.good) == len(c.by) {
@@ -143,8 +143,9 @@ func (c *comparison) judge(i int) *difference {
 	return out
 }
 
-// soundOfTwo is the one of two replicas whose part i goes with its checksums, if the other one's is known not to; else 0.
-func (c *comparison) soundOfTwo(i int) uint64 {
+// intactOfTwo decides between two replicas. It returns the one whose part i matches its checksums,
+// if the other is unreadable or fails its checksums. Otherwise it returns 0.
+func (c *comparison) intactOfTwo(i int) uint64 {
 	ids := slices.Collect(maps.Keys(c.by))
 	if len(ids) != 2 || !sameExtents(c.by[ids[0]], c.by[ids[1]]) {
 		return 0
@@ -158,8 +159,8 @@ func (c *comparison) soundOfTwo(i int) uint64 {
 	return 0
 }
 
-// again compares the same place once more.
-func (p *passRun) again(ctx context.Context, members []uint64, d *difference) (*difference, error) {
+// compareAgain repeats the comparison that found d, at a new entry.
+func (p *pass) compareAgain(ctx context.Context, members []uint64, d *difference) (*difference, error) {
 	op := &volume.Op{Kind: volume.VerifyRange, File: d.part.File, Offset: d.part.Offset, Count: 1}
 	if p.Table {
 		op = &volume.Op{Kind: volume.VerifyTable, File: p.File, Count: volume.MaxVerifyInodes}
@@ -170,7 +171,7 @@ func (p *passRun) again(ctx context.Context, members []uint64, d *difference) (*
 	}
 	right := c.layout()
 	if !p.Table && (len(right.Parts) == 0 || right.Parts[0].File != d.part.File || right.Parts[0].Offset != d.part.Offset) {
-		return nil, nil // it was removed, or cut
+		return nil, nil // the file was removed or truncated
 	}
 	next := c.judge(0)
 	if next != nil && p.Table {

@@ -1,0 +1,85 @@
+package verify
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"trinas/replica/group"
+	"trinas/replica/volume"
+)
+
+// CallKind is the first byte of every call of this package between nodes.
+const CallKind = 10
+
+// The second-level kinds of a call, with their arguments (sizes in bytes) and replies.
+const (
+	callHello  = 0 // -> the node's progress record
+	callDigest = 1 // index 8 -> volume.Digest, in JSON
+	callBytes  = 2 // file 8, offset 8 -> the extent
+	callStart  = 3 // Request, in JSON -> empty
+	callTable  = 4 // -> empty; the callee fetches the leader's table
+)
+
+const callHeadBytes = group.CallHeadBytes + 1
+
+func newCall(group uint64, what byte) []byte {
+	return append(binary.LittleEndian.AppendUint64([]byte{CallKind}, group), what)
+}
+
+// Answer handles a call of kind CallKind, and appends the result to reply.
+func (vf *Verifier) Answer(ctx context.Context, req, reply []byte) ([]byte, error) {
+	if len(req) < callHeadBytes {
+		return nil, errors.New("call is too short")
+	}
+	g := vf.Host.Replica(binary.LittleEndian.Uint64(req[1:]))
+	if g == nil || g.Volume == nil {
+		return nil, vf.ErrNoReplica
+	}
+	body, word := req[callHeadBytes:], binary.LittleEndian.Uint64
+	switch what := req[group.CallHeadBytes]; {
+	case what == callHello:
+		return append(reply, g.Volume.Note()...), nil
+	case what == callDigest && len(body) == 8:
+		d, err := g.compared(ctx, word(body))
+		if err != nil {
+			return nil, err
+		}
+		raw, err := json.Marshal(d)
+		return append(reply, raw...), err
+	case what == callBytes && len(body) == 16:
+		b, err := g.Volume.ReadExtent(volume.FileID(word(body)), word(body[8:]))
+		return append(reply, b...), err
+	case what == callStart:
+		var r Request
+		if err := json.Unmarshal(body, &r); err != nil {
+			return nil, err
+		}
+		return reply, g.Request(r)
+	case what == callTable:
+		return reply, g.RenewTable(ctx)
+	default:
+		return nil, fmt.Errorf("unknown part %d of a verification: the sender runs a newer version; upgrade this node", what)
+	}
+}
+
+// compared waits until the entry at index is applied here, and returns its digest.
+func (g *Replica) compared(ctx context.Context, index uint64) (volume.Digest, error) {
+	ctx, cancel := context.WithTimeout(ctx, digestTimeout)
+	defer cancel()
+	if err := g.AwaitApplied(ctx, index); err != nil {
+		return volume.Digest{}, fmt.Errorf("this replica has not reached entry %d: %w", index, ctx.Err())
+	}
+	return g.Volume.Compared(ctx, index)
+}
+
+// StartCall returns the head of the call that passes a Request to a volume's leader. The request
+// follows as JSON.
+func StartCall(id volume.ID) []byte { return newCall(uint64(id), callStart) }
+
+// AsksForExtent reports whether req is a call whose reply is an extent.
+func AsksForExtent(req []byte) bool {
+	return len(req) == callHeadBytes+16 && req[0] == CallKind && req[callHeadBytes-1] == callBytes
+}

@@ -1,0 +1,73 @@
+// Package verify compares the replicas of a volume, and repairs those that differ. Other systems
+// call this scrubbing. It also repairs a block whose checksum fails during a read.
+//
+// The leader proposes an entry that names some extents. Every replica computes their digests as of
+// that entry, and the leader collects them. The majority's content is correct, and a Repair entry
+// carries it to the others. The progress is in the log too, so that a new leader continues there.
+//
+// The package never changes a replica unless a majority or a checksum shows the correct content.
+// Floor 3.
+package verify
+
+import (
+	"context"
+	"time"
+
+	"trinas/replica/cluster"
+	"trinas/replica/group"
+	"trinas/replica/volume"
+)
+
+// Host is the node that a Verifier runs on.
+type Host interface {
+	// Replicas returns the node's open groups, in a fixed order.
+	Replicas() []*Replica
+	// Replica returns one open group, or nil.
+	Replica(id uint64) *Replica
+	// Volume returns a volume's entry in the cluster state, or nil if it was deleted.
+	Volume(id volume.ID) *cluster.Volume
+	// NodeName returns a node's name for messages.
+	NodeName(node uint64) string
+	// Connection returns a number that changes whenever the node reconnects.
+	Connection(node uint64) uint64
+	// Verify passes a request to the volume's leader, wherever that is.
+	Verify(ctx context.Context, name string, req Request) error
+	// Backoff waits before a retry. It fails if ctx ends or the node closes.
+	Backoff(ctx context.Context, try int) error
+	// Go runs f in a goroutine that the node waits for when it closes.
+	Go(f func())
+}
+
+// Network is the part of the transport that a Verifier uses.
+type Network interface {
+	Connected(node uint64) bool
+	Call(ctx context.Context, node uint64, parts ...[]byte) ([]byte, error)
+	Free(reply []byte)
+}
+
+// Verifier runs the verifications of one node. Its fields do not change after the first call.
+type Verifier struct {
+	Self uint64 // this node's ID
+	Host Host
+	Net  Network
+
+	Interval       time.Duration // between scheduled verifications of a volume; 0: none
+	BytesPerSecond int64         // the most that a verification reads on each node; 0: no limit
+	Repair         bool          // scheduled verifications repair what they find
+	CallTimeout    time.Duration // for a short call to another node, or a hand-over
+	ErrNoReplica   error         // the reply to a call about a volume that has no replica here
+}
+
+// Replica is a group together with its verification state.
+type Replica struct {
+	*group.Group
+	state replicaState
+}
+
+func (vf *Verifier) names(nodes []uint64) []string {
+	names := []string{}
+	for _, id := range nodes {
+		names = append(names, vf.Host.NodeName(id))
+	}
+	return names
+}

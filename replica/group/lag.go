@@ -5,23 +5,26 @@ import (
 	"sync/atomic"
 )
 
-// A secondary that takes part always lacks what is on its way. It is UpToDate when it has all that was
-// committed lagTicks ago and lacks at most lagBytes: else an admin who reads UpToDate would take a
-// replica that falls behind for one that could go on alone.
+// A follower that is replicating normally always lacks the entries in flight. It counts as UpToDate
+// if it has every entry that was committed lagTicks ago and lacks less than lagBytes of log.
+// Without these limits, an admin who sees UpToDate could mistake a replica that is falling behind
+// for one that could continue alone.
 const (
 	lagTicks = 5       // heartbeats
 	lagBytes = 8 << 20 // of log
 )
 
-// commitMarks are the commit indexes that a primary had at its last heartbeats.
+// commitMarks records the leader's commit index at each of its last lagTicks heartbeats.
 type commitMarks struct {
-	last [lagTicks]uint64 // baton holder only
-	n    int              // the same
+	last [lagTicks]uint64 // ring buffer; Raft loop owner only
+	n    int              // number of indexes recorded; Raft loop owner only
 
-	past atomic.Uint64 // what was committed lagTicks ago; when it began, while this primary is younger
+	// past is the commit index of lagTicks ago. While the leadership is younger than that, it is
+	// the commit index at which the leadership began.
+	past atomic.Uint64
 }
 
-// begin starts anew with a leadership, which begins with that commit index.
+// begin resets the history for a new leadership that starts at the given commit index.
 func (m *commitMarks) begin(commit uint64) {
 	m.n = 0
 	m.past.Store(commit)
@@ -36,13 +39,14 @@ func (m *commitMarks) note(commit uint64) {
 	m.n++
 }
 
-// entered are the members that the last change of the configuration has given a vote.
+// entered lists the members that were promoted by the latest configuration change to add voters.
 type entered struct {
-	index uint64 // of its entry
+	index uint64 // index of the configuration change
 	ids   []uint64
 }
 
-// noteEntered remembers who has a vote since entry index. Baton holder only.
+// noteEntered records the members that became voters with the entry at index. before is the
+// previous set of voters. Raft loop owner only.
 func (g *Group) noteEntered(before map[uint64]struct{}, index uint64) {
 	var ids []uint64
 	for id := range g.raft.Status().Config.Voters.IDs() {
@@ -55,14 +59,15 @@ func (g *Group) noteEntered(before map[uint64]struct{}, index uint64) {
 	}
 }
 
-// isCommittedVoter reports whether a member has a vote, and the others have heard so by now: they act by what they know to be committed.
-// Before, the volume cannot do without another member in its place.
+// isCommittedVoter reports whether a member is a voter and its promotion was committed long enough
+// ago for the other members to know of it. Members act only on the configuration that they know to
+// be committed. Until then, the new voter cannot take the place of another member.
 func (g *Group) isCommittedVoter(id uint64, learner bool) bool {
 	e := g.entered.Load()
 	return !learner && (e == nil || e.index <= g.marks.past.Load() || !slices.Contains(e.ids, id))
 }
 
-// upToDate reports whether a secondary that has synced up to match is.
+// upToDate reports whether a follower that has synced its log up to match counts as UpToDate.
 func (g *Group) upToDate(match, commit uint64) bool {
 	if match >= commit {
 		return true

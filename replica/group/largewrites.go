@@ -5,29 +5,36 @@ import (
 	"time"
 )
 
-// Replicas get entries in order, over one connection. So a synced write of 4 KiB waits until everything that was before it
-// in the log has gone over the network (test/bench/README.md has what that costs beside a restore). Large operations
-// are therefore let into the log no faster than they leave it: what is under way of them shall take largeTime, and others
-// wait where nothing stands behind them. How much that is, is learnt from how long each takes, as TCP Vegas does (Brakmo and
-// Peterson, 1995).
+// This file throttles large writes to keep the latency of small writes low.
+//
+// Replicas receive entries in order, over one connection. A synced write of 4 KiB therefore waits
+// until all earlier entries have crossed the network (test/bench/README.md shows the cost during a
+// restore). So large operations are admitted to the log no faster than they complete. The target is
+// that the large operations in flight take largeTime. The others wait outside the log, where they
+// delay nothing. The byte limit that meets the target is estimated from the latency of each
+// operation, as in TCP Vegas (Brakmo and Peterson, 1995).
 const (
-	largeBytes = 64 << 10 // from here on an operation is large
+	largeBytes = 64 << 10 // an operation of at least this size is large
 	largeTime  = 5 * time.Millisecond
-	// largeLeast may always be under way: one on the network while another is synced. A WRITE of 1 MiB takes 17 ms to two
-	// secondaries at 1 Gbit/s, so Linux' clients are asked for 256 KiB at once (wtpref of nfsgw's FSINFO).
+	// largeLeast is the number of large operations that may always be in flight: one on the network
+	// while another is being synced. Sending a WRITE of 1 MiB to two followers takes 17 ms at 1
+	// Gbit/s, so Linux clients are asked to write 256 KiB at a time (wtpref in nfsgw's FSINFO).
 	largeLeast = 2
-	largeAlone = 64 // so many in a row, and no small one: no guest is at work
+	// largeAlone is the number of consecutive large operations, with no small one between them,
+	// after which no guest is assumed to be writing.
+	largeAlone = 64
 )
 
-// largeWriteThrottle are the large proposals of a group that are under way. Guarded by proposals.mu.
+// largeWriteThrottle limits a group's large proposals in flight. Guarded by proposals.mu.
 type largeWriteThrottle struct {
 	number, bytes int
-	limit         int       // of bytes, where there are more than largeLeast
-	unmixed       int       // since the last small one
-	room          sync.Cond // first come, first served
+	limit         int       // byte limit; applies only beyond largeLeast proposals
+	unmixed       int       // number of large proposals since the last small one
+	room          sync.Cond // wakes waiting proposals in FIFO order
 }
 
-// enter waits until one of n bytes may be under way too, and returns the bytes of all.
+// enter waits until a proposal of n bytes can be admitted. It returns the bytes of all large
+// proposals in flight, including this one.
 func (l *largeWriteThrottle) enter(n int) int {
 	for l.number >= largeLeast && l.bytes >= l.limit {
 		l.room.Wait()
@@ -35,19 +42,21 @@ func (l *largeWriteThrottle) enter(n int) int {
 	l.number++
 	l.unmixed++
 	l.bytes += n
-	l.room.Signal() // there may be room for the next one as well
+	l.room.Signal() // the next waiter may fit as well
 	return l.bytes
 }
 
-// leave ends what enter began.
+// leave releases the n bytes that enter admitted.
 func (l *largeWriteThrottle) leave(n int) {
 	l.number--
 	l.bytes -= n
 	l.room.Signal()
 }
 
-// learn sets the limit by a proposal that was applied: it took so long from its place in the log on, and bytes were under way when it
-// came. Time of the disk, about logWrite, is no reason to have less under way. most is the highest limit.
+// learn adjusts the limit after a proposal was applied. took is the time since the proposal was
+// assigned its log index, and bytes is the value that enter returned for it. logWrite estimates the
+// disk's latency, which is added to the target because it is no reason to lower the limit. most is
+// the upper bound of the limit.
 func (l *largeWriteThrottle) learn(bytes, most int, took, logWrite time.Duration) {
 	fits := float64(bytes) * float64(largeTime+2*logWrite) / float64(max(took, time.Microsecond))
 	l.limit += (int(min(fits, float64(most))) - l.limit) / 4

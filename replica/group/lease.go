@@ -8,31 +8,33 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// leaseKeeper holds both sides of the leader lease; the baton holder owns it.
+// leaseKeeper implements both sides of the leader lease. Raft loop owner only.
 //
-// Leader: every heartbeat carries the moment of its sending (round) by the leader's clock, and
-// the answer echoes it. Once a majority has answered rounds sent at or after T, no other leader
-// can be elected before T + lease, because whoever answered promised on its own clock, started
-// later, not to vote for or become another leader for a whole lease. The leader uses a little less
-// (driftMargin), which covers clocks that differ in speed by up to 2 %.
+// Leader side: every heartbeat carries its send time on the leader's clock, called its round, and
+// the response echoes it. Once a majority has answered rounds sent at or after T, no other leader
+// can be elected before T + lease. The reason is that each member that answered has promised not to
+// vote for another leader, or become one, for a whole lease. It measures that promise on its own
+// clock, starting later than T. The leader uses slightly less than the whole lease (driftMargin),
+// which covers clocks whose rates differ by up to 2 %.
 //
-// Promise: ends lease after the heartbeat was received. It also holds for one lease after a
-// start, since a restart forgets it. It is waived for a campaign that the leader itself asked for
-// (leadership transfer): that leader has given its lease up before, for the rest of its term.
+// Follower side: the promise ends one lease after the heartbeat was received. A promise also holds
+// for one lease after startup, because a restart forgets the previous one. The promise is waived
+// for a campaign that the leader itself requested (leadership transfer), because that leader has
+// already given up its lease for the rest of its term.
 type leaseKeeper struct {
 	lease  time.Duration
 	voters quorum.JointConfig
-	rounds map[uint64]int64 // as leader: by node, the newest round answered in this term
+	rounds map[uint64]int64 // as leader: the newest round that each node answered in this term
 	gaveUp bool
 
 	promiseUntil  time.Duration
 	promiseLeader uint64
 	promiseTerm   uint64
-	lastRound     int64 // the newest round heard from promiseLeader in promiseTerm
+	lastRound     int64 // the newest round received from promiseLeader in promiseTerm
 }
 
-// driftMargin is the share of a lease that the leader does not use: two clocks that each drift
-// by 1 % differ by 2 %, and as much again for safety.
+// driftMargin sets the fraction of a lease that the leader does not use. Two clocks that each drift
+// by 1 % differ by 2 %, and that is doubled for safety.
 const driftMargin = 25 // one 25th, 4 %
 
 func (l *leaseKeeper) init(opt Options) {
@@ -41,39 +43,42 @@ func (l *leaseKeeper) init(opt Options) {
 	l.rounds = map[uint64]int64{}
 }
 
-// lead starts a leadership without lease.
+// lead starts a new leadership, which has no lease yet.
 func (l *leaseKeeper) lead(v *View, voters quorum.JointConfig) {
 	l.count(v, voters)
 	l.gaveUp = false
 }
 
-// count has the answers of voters count from now on, and no earlier ones, and ends the lease that was made of those: another such
-// change may follow at once, after which a majority might have promised nothing. The term goes on, and so a lease that was given up
-// stays so.
+// count switches to a new set of voters. It discards all earlier heartbeat responses and ends the
+// lease that was based on them: another configuration change may follow at once, after which there
+// might be a majority that has promised nothing. The term does not change, so a lease that was
+// given up stays given up.
 func (l *leaseKeeper) count(v *View, voters quorum.JointConfig) {
 	l.voters = voters
 	clear(l.rounds)
 	v.leaseUntil.Store(0)
 }
 
-// answered notes that node has answered the heartbeat sent at round. A round in the future cannot be ours and is dropped.
+// answered records that node has answered the heartbeat sent at round. A round in the future cannot
+// have been sent by this leader and is ignored.
 func (l *leaseKeeper) answered(node uint64, round int64, now time.Duration) {
 	if round <= int64(now) {
 		l.rounds[node] = max(l.rounds[node], round)
 	}
 }
 
-// answeredAt is when the newest heartbeat was sent that node has answered, in this term.
+// answeredAt returns the send time of the newest heartbeat that node has answered in this term.
 func (l *leaseKeeper) answeredAt(node uint64) time.Duration { return time.Duration(l.rounds[node]) }
 
-// AckedIndex makes rounds countable by Raft's own quorum arithmetic, which knows joint
-// configurations (quorum.AckedIndexer).
+// AckedIndex implements quorum.AckedIndexer. It presents rounds as indexes so that they can be
+// counted by Raft's quorum arithmetic, which handles joint configurations.
 func (l *leaseKeeper) AckedIndex(node uint64) (quorum.Index, bool) {
 	r, ok := l.rounds[node]
 	return quorum.Index(r), ok
 }
 
-// renew writes the moment until which v's leader may read alone.
+// renew updates v.leaseUntil, the time until which the leader may serve reads without contacting
+// its followers.
 func (l *leaseKeeper) renew(v *View, now time.Duration) {
 	if l.gaveUp {
 		return
@@ -92,8 +97,9 @@ func (l *leaseKeeper) giveUp(v *View) {
 	v.leaseUntil.Store(0)
 }
 
-// promise binds this node to leader for a lease from now. A round belongs to one term: a leader
-// that rebooted counts from zero again, in a later term.
+// promise records this node's promise to leader, which lasts for one lease from now. Rounds are
+// comparable only within a term: the clock of a leader that rebooted restarts at zero, in a later
+// term.
 func (l *leaseKeeper) promise(leader, term uint64, round int64, now time.Duration) {
 	if leader != l.promiseLeader || term != l.promiseTerm {
 		l.lastRound = 0
@@ -103,7 +109,7 @@ func (l *leaseKeeper) promise(leader, term uint64, round int64, now time.Duratio
 	l.lastRound = max(l.lastRound, round)
 }
 
-// echo is the round to put into the answer to a heartbeat of leader in term.
+// echo returns the round to put into the response to a heartbeat from leader in term.
 func (l *leaseKeeper) echo(leader, term uint64) int64 {
 	if leader != l.promiseLeader || term != l.promiseTerm {
 		return 0
@@ -115,8 +121,8 @@ func (l *leaseKeeper) promised(now time.Duration) bool { return now < l.promiseU
 
 func (l *leaseKeeper) left(now time.Duration) time.Duration { return max(0, l.promiseUntil-now) }
 
-// heard is when leader, which is none any more, was last heard from. One whose promise still holds has
-// handed over: until now.
+// heard returns the time of the last contact with leader, which no longer leads. If the promise to
+// it still holds, it has handed over its leadership, and the result is now.
 func (l *leaseKeeper) heard(leader uint64, now time.Duration) time.Duration {
 	if leader != l.promiseLeader || l.promised(now) {
 		return now
@@ -124,19 +130,20 @@ func (l *leaseKeeper) heard(leader uint64, now time.Duration) time.Duration {
 	return l.promiseUntil - l.lease
 }
 
-// campaignTransfer marks the votes of a campaign that the leader asked for. The text is that of the
-// constant of this name in go.etcd.io/raft, which is not exported.
+// campaignTransfer marks the vote requests of a campaign that the leader requested. The value is
+// copied from the unexported constant of the same name in go.etcd.io/raft.
 const campaignTransfer = "CampaignTransfer"
 
-// forTransfer reports whether a vote request is of a campaign that the leader asked for.
+// forTransfer reports whether a vote request belongs to a leadership transfer.
 func forTransfer(m *raftpb.Message) bool { return string(m.GetContext()) == campaignTransfer }
 
-// forbidsVote reports whether a promise keeps this node from hearing a vote request.
+// forbidsVote reports whether a promise forbids this node to process the vote request m.
 func (l *leaseKeeper) forbidsVote(m *raftpb.Message, now time.Duration) bool {
 	return l.promised(now) && l.against(m)
 }
 
-// against reports whether a vote request is one that the leader has not made or asked for.
+// against reports whether a vote request challenges the promised leader, which means that this
+// leader neither sent it nor requested it by a leadership transfer.
 func (l *leaseKeeper) against(m *raftpb.Message) bool {
 	return m.GetFrom() != l.promiseLeader && !forTransfer(m)
 }

@@ -11,52 +11,66 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Raft keeps a primary for as long as its heartbeats are answered. They also pass on links that lose large packets, lose many, or have become
-// very slow, and one broken link does not cost a primary its majority. So the primary moves to the member with the best links:
+// This file moves the leadership to the member with the best network links.
 //
-//	the primary's links            another member's      the primary
-//	are all good                   any                   stays
-//	are faulty to some nodes       no better             stays: a fault that all share must not cause elections
-//	are faulty to some nodes       better                hands over after settleElections
-//	are faulty to a majority       better                the same; if that fails, or an entry waits, it steps down and does not campaign
+// Raft keeps a leader for as long as its heartbeats are answered. But heartbeats also pass over
+// links that drop large packets, drop many packets, or have become very slow, and one broken link
+// does not cost a leader its majority. So the leader compares its links with those of the others:
 //
-// Members state the cost of their links with each answer to a heartbeat, in a field that Raft does not use there. Versions up to daec1dc
-// state none, and are never found better.
+//	the leader's links     another member's   the leader
+//	all good               any                stays
+//	faulty to some nodes   no better          stays: a shared fault must not cause elections
+//	faulty to some nodes   better             hands over after settleElections
+//	faulty to a majority   better             the same; if that fails or an entry is stalled,
+//	                                          it steps down and does not campaign
 //
-//	answer of a member with data   RejectHint: 1 + linkCost
-//	heartbeat                      RejectHint: 1 if an entry has waited for an election timeout (resync.go lifts its rate limit then)
+// Members report the cost of their links in each heartbeat response, in a field that Raft does not
+// use in that message. Versions up to daec1dc report no cost and are never considered better.
+//
+//	response of a data member   RejectHint: 1 + linkCost
+//	heartbeat                   RejectHint: 1 if an entry has been uncommitted for an election
+//	                            timeout (resync.go then lifts its rate limit)
 
-// Times, in election timeouts.
+// Durations, in election timeouts.
 const (
-	settleElections  = 3  // nodes notice a fault up to a second apart, which must not look like a difference between them
-	abstainElections = 4  // two rounds of campaigns by the others
-	retryElections   = 60 // after a step-down that nobody made use of
+	// settleElections is how long another member's links must be better before a handover. Nodes
+	// notice the same fault up to a second apart, which must not look like a difference between
+	// their links.
+	settleElections = 3
+	// abstainElections is how long a leader that stepped down does not campaign. It allows the
+	// other members two rounds of campaigns.
+	abstainElections = 4
+	// retryElections is how long a leader waits before it steps down again if no other member took
+	// over the last time.
+	retryElections = 60
 )
 
-// LinkFault is a node to which this one has no good preferred link.
+// LinkFault identifies a node to which this node's preferred link is faulty.
 type LinkFault struct {
 	Node     uint64
-	Fallback bool // traffic passes well on a fallback link
+	Fallback bool // a fallback link carries the traffic well
 }
 
-// The cost of a fault: a voter matters more than any number of other nodes, and those more than any number of fallback links.
+// Costs of a link fault. A fault to a voter outweighs any number of faults to other nodes, and one
+// of those outweighs any number of faults that a fallback link covers.
 const (
 	fallbackCost = 1
 	nodeCost     = 1 << 8
 	voterCost    = 1 << 16
 )
 
-// linkState is what a member knows of links. Baton holder only. Times are of the group's clock.
+// linkState holds a member's state for link-based leader placement. Times are on the group's clock.
+// Raft loop owner only.
 type linkState struct {
-	costs      map[uint64]statedCost // by member
-	worseSince time.Duration         // since when this primary should not be one; 0: it should
-	tried      time.Duration         // when it last tried to hand over for that
+	costs      map[uint64]statedCost // the last cost that each member reported
+	worseSince time.Duration         // since when another member should lead; 0: none should
+	tried      time.Duration         // time of the last handover attempt for that reason
 
-	abstainUntil time.Duration // it does not campaign before
-	steppedAside bool          // and no other member has led since
-	stayUntil    time.Duration // it does not step aside again before
+	abstainUntil time.Duration // this member does not campaign before this time
+	steppedAside bool          // it stepped down, and no other member has led since
+	stayUntil    time.Duration // it does not step down again before this time
 
-	waitingIndex uint64 // as primary: an entry that is not committed yet
+	waitingIndex uint64 // as leader: index of an entry that is not committed yet
 	waitingSince time.Duration
 }
 
@@ -65,8 +79,8 @@ type statedCost struct {
 	at   time.Duration
 }
 
-// linkCost sums up this node's faulty links to nodes with data. The link to except is left out: two members that compare their costs
-// share that one.
+// linkCost returns the total cost of this node's faulty links to data nodes. It omits the link to
+// except, because two members that compare their costs share that link.
 func (g *Group) linkCost(except uint64) (cost uint64) {
 	for _, f := range g.host.LinkFaults() {
 		switch {
@@ -89,12 +103,12 @@ func (g *Group) isVoter(node uint64) (votes bool) {
 	return votes
 }
 
-// linkFaulty reports whether no link to a node carries data well.
+// linkFaulty reports whether neither the preferred link to node nor a fallback link works well.
 func (g *Group) linkFaulty(node uint64) bool {
 	return slices.Contains(g.host.LinkFaults(), LinkFault{Node: node})
 }
 
-// linksMajority reports whether this primary has good links to a majority.
+// linksMajority reports whether this leader has good links to a majority of the voters.
 func (g *Group) linksMajority() bool {
 	good := map[uint64]bool{}
 	for id := range g.lease.voters.IDs() {
@@ -103,7 +117,7 @@ func (g *Group) linksMajority() bool {
 	return g.lease.voters.VoteResult(good) == quorum.VoteWon
 }
 
-// hearCost takes the cost from a member's answer to a heartbeat.
+// hearCost records the link cost that a member reported in its heartbeat response.
 func (g *Group) hearCost(m *raftpb.Message, now time.Duration) {
 	if m.GetRejectHint() == 0 {
 		delete(g.links.costs, m.GetFrom())
@@ -112,7 +126,8 @@ func (g *Group) hearCost(m *raftpb.Message, now time.Duration) {
 	g.links.costs[m.GetFrom()] = statedCost{cost: m.GetRejectHint() - 1, at: now}
 }
 
-// betterLinked gives the voters that have stated, since a time, a lower cost than this member has.
+// betterLinked returns the voters that have reported a lower link cost than this member's. It
+// ignores reports older than since.
 func (g *Group) betterLinked(since time.Duration) (ids []uint64) {
 	for id, stated := range g.links.costs {
 		if stated.at >= since && stated.cost < g.linkCost(id) && g.isVoter(id) {
@@ -122,10 +137,12 @@ func (g *Group) betterLinked(since time.Duration) (ids []uint64) {
 	return ids
 }
 
-// worseLinked reports whether a member would hand the leadership back because of its links.
+// worseLinked reports whether a member has worse links than this one, and so would hand the
+// leadership back.
 func (g *Group) worseLinked(id uint64) bool { return g.links.costs[id].cost > g.linkCost(id) }
 
-// watchLinks gives the leadership to a member with better links. As primary, each tick.
+// watchLinks gives up the leadership if another member has better links. The leader calls it on
+// each tick.
 func (g *Group) watchLinks(now time.Duration) {
 	l := &g.links
 	var better []uint64
@@ -150,7 +167,7 @@ func (g *Group) watchLinks(now time.Duration) {
 		g.stepAside(now, "its links to a majority of the replicas are faulty")
 	case lasted >= settle && now-l.tried >= settle:
 		l.tried = now
-		// A member with a slow log or a full disk would hand back at once.
+		// A member with a slow log or a full disk would hand the leadership back at once.
 		fit := func(id uint64) bool {
 			return slices.Contains(better, id) && !g.slow[id] && (g.isAmple(g.rooms[id]) || !g.isAmple(g.host.Room()))
 		}
@@ -160,13 +177,14 @@ func (g *Group) watchLinks(now time.Duration) {
 	}
 }
 
-// stepAside ends this member's leadership, and leaves the election to the others.
+// stepAside makes this leader step down and abstain from the following election.
 func (g *Group) stepAside(now time.Duration, reason string) {
 	g.Log.Warn("this node steps down as primary", "event", "primary-steps-down", "reason", reason)
 	g.abstain(now)
 	g.lease.giveUp(g.view.Load())
 	g.stepDown()
-	// Entries that are still queued on a slow link would keep the others from campaigning. Any message of the new term makes them stale.
+	// Announce the new term. Entries that are still queued on a slow link would otherwise keep the
+	// followers from campaigning. Any message of the new term makes them stale.
 	for id := range g.lease.voters.IDs() {
 		if id != g.self {
 			g.send(&raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: proto.Uint64(g.self), To: proto.Uint64(id),
@@ -179,13 +197,14 @@ func (g *Group) abstain(now time.Duration) {
 	g.links.abstainUntil, g.links.steppedAside = now+abstainElections*g.election, true
 }
 
-// abstains reports whether this member takes no part in pre-votes. It has the longest log, so it would win again; and its term is ahead, so
-// its refusal would end another member's campaign.
+// abstains reports whether this member neither sends nor answers pre-votes. It has the longest log,
+// so it would win again. Its term is also ahead, so a rejection from it would end another member's
+// campaign.
 func (g *Group) abstains() bool {
 	return g.links.steppedAside && g.opt.Clock() < g.links.abstainUntil
 }
 
-// noteLeader is told that the leader is another one than before; 0: there is none.
+// noteLeader updates the link state after a change of leader or term. 0 means no leader.
 func (g *Group) noteLeader(before, leader uint64) {
 	l, now := &g.links, g.opt.Clock()
 	l.worseSince, l.waitingIndex = 0, 0
@@ -193,26 +212,28 @@ func (g *Group) noteLeader(before, leader uint64) {
 	case leader == g.self && l.steppedAside:
 		l.stayUntil = now + retryElections*g.election
 	case leader == 0 && before == g.self && now >= l.stayUntil && len(g.betterLinked(now-abstainElections*g.election)) > 0 && !g.linksMajority():
-		g.abstain(now) // Raft was faster than watchLinks
+		g.abstain(now) // Raft stepped down before watchLinks did
 	}
 	if leader != 0 {
 		l.steppedAside = false
 	}
 }
 
-// noteWaiting follows the oldest entry that is not committed. As primary, each tick.
+// noteWaiting tracks how long the log has been waiting for a commit. It watches the last durable
+// entry until that is committed, then picks the next. The leader calls it on each tick.
 func (g *Group) noteWaiting(now time.Duration) {
 	if l := &g.links; l.waitingIndex <= g.early.committed {
 		l.waitingIndex, l.waitingSince = g.durable, now
 	}
 }
 
-// commitWaits reports whether an entry has been on this primary's disk for an election timeout without being committed.
+// commitWaits reports whether an entry has been on this leader's disk for an election timeout
+// without being committed.
 func (g *Group) commitWaits(now time.Duration) bool {
 	return g.links.waitingIndex > g.early.committed && now-g.links.waitingSince >= g.election
 }
 
-// markWaiting has a heartbeat say so.
+// markWaiting flags a heartbeat if commits are stalled (commitWaits).
 func (g *Group) markWaiting(heartbeat *raftpb.Message, now time.Duration) {
 	if g.commitWaits(now) {
 		heartbeat.RejectHint = proto.Uint64(1)

@@ -8,20 +8,24 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// Raft has no way to hear that its log cannot be read: it panics, or takes what it gets for the log. But
-// one unreadable or damaged block of the log is no reason to end the agent, which serves other volumes. So
-// storage panics itself, with a value of its own; whoever has the baton meets that (endUnread) and
-// ends this group, before anything that Raft has made since the last round leaves it. Every other panic
-// goes on.
+// This file confines a log read error to the affected group.
+//
+// Raft cannot handle a read error from its log: it either panics or treats the result as the log's
+// contents. But one unreadable or damaged log block must not terminate the agent, which also serves
+// other volumes. So storage itself panics, with a logReadPanic. The owner of the Raft loop recovers
+// it in endUnread and stops the group before any output that Raft has produced since the last round
+// is sent. All other panics propagate.
 
 // logReadPanic is the value that storage panics with.
 type logReadPanic struct{ err error }
 
-// ErrLostEnd: the leader counts on entries that this member had answered for, and its log ends before them. The log itself
-// cannot tell a last frame that went bad from one that a crash tore.
+// ErrLostEnd means that this member's log ends before entries that it acknowledged and that the
+// leader relies on. The log cannot detect this by itself, because a corrupted last frame looks like
+// one that was torn by a crash.
 var ErrLostEnd = errors.New("its end is lost, although the disk had said that it is durable")
 
-// Entries is for Raft only, with the baton: an error of the disk, or damage, ends the group.
+// Entries implements raft.Storage. Only Raft may call it, within the Raft loop, because a disk
+// error or damaged data causes a panic that stops the group.
 func (s *storage) Entries(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 	read := s.Group.Entries
 	if s.outlines {
@@ -37,7 +41,7 @@ func (s *storage) Entries(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 	return es, err
 }
 
-// endUnread, deferred by who has the baton, ends the group when Raft could not read its log.
+// endUnread recovers a logReadPanic and stops the group. The owner of the Raft loop defers it.
 func (g *Group) endUnread() {
 	switch p := recover().(type) {
 	case nil:
@@ -57,7 +61,7 @@ func (g *Group) endUnread() {
 		g.shut()
 		g.wakeWorkers()
 		for _, e := range g.round {
-			e.refuse() // also the one that was worked on: it has not come to its end
+			e.refuse() // includes the event in progress, which did not complete
 		}
 		g.round = nil
 		g.mu.Lock()
@@ -72,7 +76,8 @@ func (g *Group) endUnread() {
 	}
 }
 
-// shut ends what others wait for, and takes no more events. Baton holder only, once.
+// shut fails all pending proposals and reads, ends the view, and rejects further events. Raft loop
+// owner only; call it once.
 func (g *Group) shut() {
 	g.mu.Lock()
 	g.closed = true

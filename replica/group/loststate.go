@@ -11,39 +11,51 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A member that has forgotten what it answered for must not count as it did. A vote that it gave it might give again in the same term; a
-// primary might commit what only itself has, since it takes what this member had for still there; and a candidate might win by this vote
-// that lacks what was acknowledged.
+// This file recovers a member that has lost state which it had acknowledged: votes or entries.
 //
-// None of that can happen in a term that began, without this member's vote, when the loss was known:
-//   - its primary was elected by a majority of the others. That shares a member with every majority that ever acknowledged an entry or
-//     elected anybody, one that has forgotten nothing: so the primary has all that was acknowledged, and is the only one of its term;
-//   - it counts on nothing that this member said before.
+// Such a member must not count towards a quorum as before. It might vote a second time in the same
+// term. A leader might commit an entry that only the leader has, because it assumes that this
+// member still has its copy. And this member's vote might elect a candidate that lacks acknowledged
+// entries.
 //
-// So the member keeps silent until there is such a term: it neither votes nor stands nor answers a primary of an earlier one. It asks the
-// others (replica/incarnation_recovery.go); a primary that hears of the loss for the first time in its own term hands over, which costs 5 to 20 ms. Then
-// the member is brought up to date as any other that lags, by what it lacks. It votes again when it has an entry of such a term: whom it votes
-// for from then on has all that was ever acknowledged. (Viewstamped replication recovers a replica that has lost its disk in the
-// same way: Liskov and Cowling, Viewstamped Replication Revisited, section 4.3.)
+// None of this can happen in a term that began after the loss was known, without this member's
+// vote:
+//   - The leader of that term was elected by a majority formed of the other members. That majority
+//     shares a member with every majority that ever acknowledged an entry or elected a leader, and
+//     the shared member has lost nothing. So the leader has all acknowledged entries and is the
+//     only leader of its term.
+//   - That leader relies on nothing that this member said before the loss.
 //
-// Of two members there is no majority without the one that has forgotten. But then both had all that was acknowledged: it votes for the other one.
+// So the member stays silent until such a term exists: it does not vote, campaign, or respond to a
+// leader of an earlier term. It asks the other members for such a term
+// (replica/incarnation_recovery.go). A leader that first learns of the loss during its own term
+// hands over its leadership, which takes 5 to 20 ms. The member then catches up like any lagging
+// follower, by receiving the data that it lacks. It votes again once it has an entry of such a
+// term, because any candidate that it votes for from then on has all acknowledged entries.
+// (Viewstamped Replication recovers a replica that has lost its disk in the same way: Liskov and
+// Cowling, Viewstamped Replication Revisited, section 4.3.)
+//
+// A group of two has no majority without the member that lost its state. But in such a group both
+// members had all acknowledged entries, so the member may vote for the other one.
 
-// amnesia is what a member knows of its own loss. Baton holder only.
+// amnesia tracks this member's recovery from its own state loss. Raft loop owner only.
 type amnesia struct {
-	loss   uint64 // its name; 0: nothing is forgotten
-	from   uint64 // the first term that began when it was known; 0: there is none yet
+	loss   uint64 // ID of the loss; 0: no state is lost
+	from   uint64 // the first term that began after the loss was known; 0: none yet
 	needed bool   // the others have no majority without this member
-	unsaid int    // ticks since a primary was heard
+	unsaid int    // ticks since the last message from a leader
 }
 
-// known is what a member knows of another one's loss: since which term.
+// known records another member's state loss: its ID, and the term in which this member learned of
+// it.
 type known struct{ loss, term uint64 }
 
-// MarkStateLost has this member take part no more as if it remembered what it has answered for.
+// MarkStateLost tells this member that it has lost acknowledged state. The member stops taking part
+// in the group until it has recovered. loss is the ID of the loss.
 func (g *Group) MarkStateLost(loss uint64) {
 	g.post(event{call: func() {
 		if g.amnesia.loss != 0 {
-			return // that one covers all that was lost before
+			return // the recovery in progress covers all earlier losses
 		}
 		g.amnesia = amnesia{loss: loss}
 		if g.raft.BasicStatus().RaftState == raft.StateFollower {
@@ -54,13 +66,15 @@ func (g *Group) MarkStateLost(loss uint64) {
 	}})
 }
 
-// stepDown gives up a leadership or a candidacy. Raft has no way for that but to hear of a later term.
+// stepDown makes a leader or candidate a follower. Raft has no API for this, so stepDown feeds it a
+// message with a higher term.
 func (g *Group) stepDown() {
 	_ = g.raft.Step(&raftpb.Message{Type: raftpb.MsgVoteResp.Enum(), From: proto.Uint64(g.self), To: proto.Uint64(g.self),
 		Term: proto.Uint64(g.raft.BasicStatus().GetTerm() + 1), Reject: proto.Bool(true)})
 }
 
-// mustDrop reports whether a member that has forgotten, or is about to leave service, must not hear m. What the log and the applier say is heard.
+// mustDrop reports whether m must be ignored because this member has lost state, or has diverged
+// and is about to leave service. Messages from the local log and applier are never dropped.
 func (g *Group) mustDrop(m *raftpb.Message) bool {
 	if g.amnesia.loss == 0 {
 		return g.parts() && m.GetTerm() <= g.divergence.term && fromPrimary(m)
@@ -84,7 +98,7 @@ func (a *amnesia) deaf(m *raftpb.Message) bool {
 	return false
 }
 
-// fromPrimary reports whether only a primary sends m.
+// fromPrimary reports whether m is of a type that only a leader sends.
 func fromPrimary(m *raftpb.Message) bool {
 	switch m.GetType() {
 	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap, raftpb.MsgTimeoutNow:
@@ -93,11 +107,12 @@ func fromPrimary(m *raftpb.Message) bool {
 	return false
 }
 
-// remember is a tick of a member that has forgotten: it does not stand, and counts again when its log has an entry of a term from
-// which on it may.
+// remember handles a tick while this member is recovering from a state loss. The member does not
+// campaign. The recovery ends once its log has an entry of term amnesia.from or later.
 func (g *Group) remember() {
 	if g.amnesia.unsaid++; time.Duration(g.amnesia.unsaid)*g.opt.Heartbeat > g.election {
-		_ = g.raft.ForgetLeader() // or Raft would take it for alive, and refuse to vote for another one
+		// Otherwise Raft would consider the leader alive and refuse to vote for another one.
+		_ = g.raft.ForgetLeader()
 	}
 	last, err := g.store.LastIndex()
 	if err != nil || g.amnesia.from == 0 {
@@ -109,9 +124,11 @@ func (g *Group) remember() {
 	}
 }
 
-// PeerLostState is told that another member has forgotten what it answered for, and gives the term from which on it may take part, as far as this
-// member knows: its own, if it leads and knew of the loss before. needed: there is no majority without that member.
-// handOver: this member should give its leadership away, so that there is such a term.
+// PeerLostState records that another member has lost acknowledged state, and returns:
+//   - term: the term from which that member may take part again, or 0 if this member knows of none.
+//     It is the current term if this member leads and knew of the loss before the term began.
+//   - needed: whether the group has no majority without that member.
+//   - handOver: whether this member should transfer its leadership so that such a term begins.
 func (g *Group) PeerLostState(node, loss uint64) (term uint64, needed, handOver bool) {
 	done := make(chan struct{})
 	g.post(event{closing: done, call: func() {
@@ -137,8 +154,9 @@ func (g *Group) PeerLostState(node, loss uint64) (term uint64, needed, handOver 
 	return term, needed, handOver
 }
 
-// BeginTerm has another term begin: this member hands over, or has a witness elect it again where nobody else could lead. It may
-// fail: who needs the term asks again.
+// BeginTerm tries to start a new term. This member transfers its leadership or, if no other member
+// can lead, has a witness elect it again. The attempt may fail, in which case the member that needs
+// the new term asks again.
 func (g *Group) BeginTerm(ctx context.Context) {
 	if g.HandOver(ctx, 0) == nil || ctx.Err() != nil {
 		return
@@ -153,13 +171,15 @@ func (g *Group) BeginTerm(ctx context.Context) {
 	}})
 }
 
-// hasForgotten reports whether a member may have answered in this term for what it has forgotten. Baton holder only.
+// hasForgotten reports whether node may have lost state that it acknowledged in the current term.
+// Raft loop owner only.
 func (g *Group) hasForgotten(node uint64) bool {
 	k := g.losses[node]
 	return k.loss != 0 && k.term >= g.view.Load().Term
 }
 
-// SetRejoinTerm is told what another member knows of this one's loss.
+// SetRejoinTerm passes on another member's answer about this member's state loss. term and needed
+// are the results of PeerLostState on that member.
 func (g *Group) SetRejoinTerm(term uint64, needed bool) {
 	g.post(event{call: func() { g.amnesia.mayHear(term, needed) }})
 }
@@ -170,7 +190,8 @@ func (a *amnesia) mayHear(term uint64, needed bool) {
 	}
 }
 
-// CountAlone has the only member of a group count: nobody else can have what it has forgotten.
+// CountAlone ends the recovery from a state loss if the group has only one voter, because no other
+// member can have the lost state.
 func (g *Group) CountAlone() {
 	g.post(event{call: func() {
 		if voters := g.raft.Status().Config.Voters.IDs(); g.amnesia.loss != 0 && len(voters) == 1 {

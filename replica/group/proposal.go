@@ -12,28 +12,28 @@ import (
 	"trinas/replica/volume"
 )
 
-// ErrNotPrimary: this node does not lead the group, or stopped to before the outcome was known.
-// The operation may or may not have happened; it is sent again with the same RequestID, and the
-// volume answers a repetition with the first result.
+// ErrNotPrimary means that this node does not lead the group, or lost the leadership before the
+// outcome was known. The operation may or may not have taken effect. The caller retries it with the
+// same RequestID, and the volume answers a duplicate with the original result.
 var ErrNotPrimary = errors.New("not the primary, or no longer")
 
-// ErrNotSent is an ErrNotPrimary of which is known that nothing has happened.
+// ErrNotSent is an ErrNotPrimary for an operation that is known to have had no effect.
 var ErrNotSent = fmt.Errorf("%w: nothing was done", ErrNotPrimary)
 
-// ErrClosed: the node shuts down.
+// ErrClosed means that the node is shutting down.
 var ErrClosed = errors.New("the node is shutting down")
 
-// proposal is an operation on its way through the log. The proposer waits on done; afterwards
-// index, term, result and err are its own to read.
+// proposal is an operation that is being replicated through the log. The proposer waits on done,
+// and may then read index, term, result and err.
 type proposal struct {
 	data []byte // the entry; Raft copies it when it is stepped
 	kind raftpb.EntryType
-	only *View // the leadership in which it may get its place; nil: any
+	only *View // the only leadership in which it may be appended; nil: any
 
-	index, term uint64    // index 0: it never got a place in the log
-	bytes       int       // what it takes of the room under way
-	large       int       // if it is large: bytes of all such under way when it came in
-	placed      time.Time // ... and when it got its place
+	index, term uint64    // index 0: it was never appended to the log
+	bytes       int       // its share of the in-flight budget
+	large       int       // if it is large: bytes of all large proposals in flight at admission
+	placed      time.Time // if it is large: when it was assigned its index
 	result      volume.Result
 	err         error
 	done        chan struct{}
@@ -48,18 +48,18 @@ func (p *proposal) fail(err error) {
 	close(p.done)
 }
 
-// proposals are the entries of this leadership that have their place in the log and are not
-// applied yet. It also bounds their bytes.
+// proposals tracks the entries that were appended during this leadership and are not applied yet.
+// It also bounds their total size.
 type proposals struct {
 	limitBytes int
 	diskTime   func(guests bool) time.Duration
-	waiting    atomic.Int64 // proposals that have reserved and not given back
+	waiting    atomic.Int64 // number of proposals that hold a reservation
 
 	mu                 sync.Mutex
 	byIndex            map[uint64]*proposal
 	bytes              int
-	largeWriteThrottle largeWriteThrottle // of bytes, what large proposals have
-	room               sync.Cond          // bytes went down
+	largeWriteThrottle largeWriteThrottle // the part of bytes that large proposals hold
+	room               sync.Cond          // signalled when bytes decreases
 }
 
 func (t *proposals) init(limitBytes int, diskTime func(guests bool) time.Duration) {
@@ -69,9 +69,10 @@ func (t *proposals) init(limitBytes int, diskTime func(guests bool) time.Duratio
 	t.largeWriteThrottle.room.L = &t.mu
 }
 
-// reserve waits until p's bytes may be under way too. What was reserved is given back when p's
-// entry is applied or abandoned, or by unreserve when p never got a place. It lasts until
-// entries are committed or the leadership ends, which gives back all it had.
+// reserve waits until p fits into the in-flight budget and reserves its bytes. The reservation is
+// released when p's entry is applied or abandoned, or by unreserve if p was never appended. The
+// wait lasts until other entries are committed or the leadership ends, which releases all of its
+// reservations.
 func (t *proposals) reserve(p *proposal) {
 	t.mu.Lock()
 	if p.bytes >= largeBytes {
@@ -87,10 +88,10 @@ func (t *proposals) reserve(p *proposal) {
 	t.waiting.Add(1)
 }
 
-// underWay counts the proposals that hold room.
+// underWay returns the number of proposals in flight, that is, those that hold a reservation.
 func (t *proposals) underWay() int64 { return t.waiting.Load() }
 
-// load tells how many proposals have their place in the log, and the bytes of all that hold room.
+// load returns the number of pending proposals that are in the log, and the total bytes reserved.
 func (t *proposals) load() (inLog, bytes int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -112,7 +113,8 @@ func (t *proposals) giveBack(bytes int) {
 	t.room.Broadcast()
 }
 
-// accept notes the log places of ps, given as the entries that Raft made of them.
+// accept records the index and term of each proposal in ps. ents are the entries that Raft created
+// for them, in the same order.
 func (t *proposals) accept(ps []*proposal, ents []*raftpb.Entry) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -125,7 +127,8 @@ func (t *proposals) accept(ps []*proposal, ents []*raftpb.Entry) {
 	}
 }
 
-// finish gives the outcome of the applied entry at index to whoever proposed it here.
+// finish delivers the result of the applied entry at index to its proposer, if it was proposed on
+// this node.
 func (t *proposals) finish(index, term uint64, res *volume.Result) {
 	t.mu.Lock()
 	p := t.byIndex[index]
@@ -147,7 +150,7 @@ func (t *proposals) finish(index, term uint64, res *volume.Result) {
 	}
 }
 
-// abandon fails everything that is under way: the leadership has ended.
+// abandon fails all pending proposals that are in the log. It is called when the leadership ends.
 func (t *proposals) abandon() {
 	t.mu.Lock()
 	ps := t.byIndex

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// raftLogger gives Raft's own messages to slog. Its Info is our Debug: elections that matter to
-// an admin are told by noteView.
+// raftLogger forwards the Raft library's log messages to slog. Raft's Info and Warning levels map
+// to Debug, because noteView already logs the elections that matter to an admin.
 type raftLogger struct{ log *slog.Logger }
 
 func (l raftLogger) Debug(v ...any)              { l.log.Debug(fmt.Sprint(v...)) }
@@ -23,7 +23,8 @@ func (l raftLogger) Fatal(v ...any)              { panic("raft: " + fmt.Sprint(v
 func (l raftLogger) Fatalf(f string, v ...any)   { panic("raft: " + fmt.Sprintf(f, v...)) }
 func (l raftLogger) Panic(v ...any)              { panic("raft: " + fmt.Sprint(v...)) }
 
-// Panicf ends the agent, but for a heartbeat that tells of entries which this member had and has lost.
+// Panicf terminates the agent, with one exception. If a heartbeat commits entries that this member
+// acknowledged but has since lost, it panics with a logReadPanic, which stops only this group.
 func (l raftLogger) Panicf(f string, v ...any) {
 	if strings.HasPrefix(f, "tocommit(") {
 		panic(logReadPanic{ErrLostEnd})

@@ -6,16 +6,17 @@ import (
 	"time"
 )
 
-// RateLimiter spreads work over time.
+// RateLimiter limits throughput to a given number of bytes per second.
 type RateLimiter struct {
 	mu   sync.Mutex
-	next time.Time // when more may be done
+	next time.Time // the earliest time at which more work may be done
 }
 
-// paceCredit is how much time that went by with other things counts: what the work itself takes is no pause.
+// paceCredit is the most time spent outside Wait that is credited against the next wait. Without
+// it, the time that the work itself takes would be added to the pauses.
 const paceCredit = 50 * time.Millisecond
 
-// Wait returns when n bytes more keep to the rate; 0 is no bound.
+// Wait blocks until n more bytes are within the rate bytesPerSecond. A rate of 0 means no limit.
 func (p *RateLimiter) Wait(ctx context.Context, n int, bytesPerSecond int64) error {
 	if bytesPerSecond <= 0 {
 		return nil

@@ -10,8 +10,8 @@ import (
 	"trinas/replica/volume"
 )
 
-// indexRead is a reader that has no lease to rely on: it waits until a majority has confirmed,
-// after the reader began, that this member still leads (ReadIndex, Raft thesis §6.4).
+// indexRead is a read that cannot rely on a lease. It waits until a majority has confirmed, after
+// the read began, that this member is still the leader (ReadIndex, Raft thesis §6.4).
 type indexRead struct {
 	done  chan struct{}
 	index uint64 // the read must see the log applied up to here
@@ -23,7 +23,8 @@ func (r *indexRead) resolve(index uint64, err error) {
 	close(r.done)
 }
 
-// readQueue gathers readers, so that those of one round share one question. Baton holder only.
+// readQueue batches reads, so that all reads of one round of the Raft loop share one ReadIndex
+// request. Raft loop owner only.
 type readQueue struct {
 	waiting []*indexRead
 	asked   map[uint64][]*indexRead
@@ -53,7 +54,7 @@ func (q *readQueue) abandon() {
 	}
 }
 
-// askReads asks one question for all readers that came in this round.
+// askReads issues one ReadIndex request for all reads that arrived in this round.
 func (g *Group) askReads() {
 	q := &g.reads
 	if len(q.waiting) == 0 {
@@ -69,8 +70,8 @@ func (g *Group) askReads() {
 	g.raft.ReadIndex(binary.LittleEndian.AppendUint64(nil, q.serial))
 }
 
-// readIndex returns once everything that was acknowledged before the call is applied here. Its error is
-// ctx's, or ErrNotPrimary.
+// readIndex returns once every entry that was acknowledged before the call is applied locally. The
+// error is ctx.Err() or ErrNotPrimary.
 func (g *Group) readIndex(ctx context.Context, v *View) error {
 	r := &indexRead{done: make(chan struct{})}
 	g.post(event{read: r})
@@ -85,7 +86,8 @@ func (g *Group) readIndex(ctx context.Context, v *View) error {
 	return g.awaitUnder(ctx, v, r.index)
 }
 
-// awaitUnder returns once index is applied here, ctx has ended (then its error), or v has (ErrNotPrimary).
+// awaitUnder waits until index is applied locally. It returns ctx.Err() if ctx ends first, and
+// ErrNotPrimary if the view v ends first.
 func (g *Group) awaitUnder(ctx context.Context, v *View, index uint64) error {
 	if g.applied.get() >= index {
 		return nil
@@ -100,15 +102,15 @@ func (g *Group) awaitUnder(ctx context.Context, v *View, index uint64) error {
 	return err
 }
 
-// query answers a read as the primary. The lease is checked after the bytes were read: a lease
-// that held then was good for the whole read. Without it the read is done again behind a
-// ReadIndex round; with Options.ConfirmReads only then.
+// query serves a read on the leader. It checks the lease after reading the data, because a lease
+// that is valid then was valid during the whole read. Without a valid lease, it repeats the read
+// after a ReadIndex round. With Options.ConfirmReads, it reads only after a ReadIndex round.
 func (g *Group) query(ctx context.Context, op *volume.Op, res *volume.Result) error {
 	v := g.view.Load()
 	if v.Leader != g.self {
 		return ErrNotPrimary
 	}
-	// Entries of earlier terms are applied here only once this term's first one is.
+	// Entries of earlier terms are certain to be applied only once this term's first entry is.
 	if err := g.awaitUnder(ctx, v, v.readyAt); err != nil {
 		return err
 	}
@@ -125,13 +127,14 @@ func (g *Group) query(ctx context.Context, op *volume.Op, res *volume.Result) er
 	return g.look(ctx, op, res)
 }
 
-// badBlock is err, if it says that bytes are damaged.
+// badBlock returns the *volume.BadBlock in err's chain, which reports damaged data, or nil.
 func badBlock(err error) *volume.BadBlock {
 	bad, _ := errors.AsType[*volume.BadBlock](err)
 	return bad
 }
 
-// look queries the volume as it is. Damaged bytes are mended first, or refused.
+// look runs a query against the local replica, without checking that the replica is current.
+// Damaged blocks are repaired first. If that is impossible, the leader answers EIO.
 func (g *Group) look(ctx context.Context, op *volume.Op, res *volume.Result) error {
 	if op.Kind == volume.Read {
 		if !g.enterObjects() {

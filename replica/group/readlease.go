@@ -9,32 +9,38 @@ import (
 	"trinas/replica/volume"
 )
 
-// A secondary may answer reads of images that its node alone may write (followerread.go) for as long as the primary grants it. A grant says up to
-// which entry all is applied that anybody was told of, and promises that until its end no fence changes in such a way that somebody else
-// may write what its holder reads. So whoever activates an image that is active on another node waits for that one's grant to end,
-// and there are no new ones meanwhile.
+// This file is the leader's side of read leases, which identifiers call grants.
 //
-// Who changes a fence needs no promise against itself: it notes what it changes (Changes).
+// While a follower holds a read lease, it may serve reads of images that only its own node may
+// write (followerread.go). A read lease names an applied index that covers every write acknowledged
+// so far. It also promises that, until it expires, no fence changes in a way that lets another node
+// write an image that the holder reads. So activating an image that is active on another node waits
+// until that node's read lease has expired, and no new read leases are issued in the meantime.
+//
+// The node that changes a fence does not wait for its own read lease, because it tracks its own
+// changes (RecentWrites).
 
-// grantTime is how long a grant is good: for its holder from when it asked, less driftMargin, and for the primary from when it was asked.
+// grantTime is the duration of a read lease. The holder counts it from when it sent the request,
+// and subtracts driftMargin. The leader counts it from when it received the request.
 const grantTime = 300 * time.Millisecond
 
-// readLeases are what a primary has promised.
+// readLeases tracks the read leases that a leader has issued.
 type readLeases struct {
 	mu       sync.Mutex
-	changing int                      // changes of fences that wait, or are not applied yet
-	until    map[uint64]time.Duration // by node: the end of its grant, by the group's clock
-	before   time.Duration            // the end of all that other primaries may have given
+	changing int                      // fence changes that are waiting or not applied yet
+	until    map[uint64]time.Duration // expiry of each node's read lease, on the group's clock
+	before   time.Duration            // latest expiry of any read lease from an earlier leader
 }
 
-// lead begins a leadership. The primary before it gave grants only while it had a lease, hence before now.
+// lead resets the state for a new leadership. The previous leader issued read leases only while it
+// held the leader lease, so all of them were issued before now.
 func (s *readLeases) lead(now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.before, s.until = now+grantTime, map[uint64]time.Duration{}
 }
 
-// give promises a node that no fence changes; false: one is about to.
+// give records a read lease for node. It returns false if a fence change is pending.
 func (s *readLeases) give(node uint64, now time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -45,7 +51,8 @@ func (s *readLeases) give(node uint64, now time.Duration) bool {
 	return true
 }
 
-// begin announces a change of a fence: there are no new grants until end. alone: no other one is under way.
+// begin registers a fence change. No read leases are issued until end is called. alone reports that
+// no other fence change is in flight.
 func (s *readLeases) begin() (alone bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -59,7 +66,7 @@ func (s *readLeases) end() {
 	s.changing--
 }
 
-// last is when the last grant ends that one of these nodes may have.
+// last returns the latest expiry of any read lease that a node selected by concerns may hold.
 func (s *readLeases) last(concerns func(node uint64) bool) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -72,15 +79,17 @@ func (s *readLeases) last(concerns func(node uint64) bool) time.Duration {
 	return last
 }
 
-// awaitGrants returns when op, which changes a fence, may be proposed, in the leadership v alone, or when that has ended (ErrNotSent). done is to
-// be called when the outcome is known.
+// awaitGrants waits until the read leases that conflict with op, a fence change, have expired. op
+// may then be proposed, but only in the returned leadership v. The caller must call done once the
+// outcome is known. If the leadership ends during the wait, the error is ErrNotSent.
 func (g *Group) awaitGrants(op *volume.Op) (v *View, done func(), err error) {
 	v = g.view.Load()
 	alone := g.readLeases.begin()
 	err = g.awaitUnder(g.ctx, v, v.readyAt)
 	others := g.otherWriters(op)
 	concerns := func(node uint64) bool {
-		// What another change that is under way makes of the writers is not known yet.
+		// If another fence change is in flight, the resulting writers are not known yet, so wait
+		// for all other nodes.
 		return node != uint64(op.Node) && (!alone || slices.Contains(others, uint16(node)))
 	}
 	for err == nil && (!alone || len(others) > 0) {
@@ -101,7 +110,8 @@ func (g *Group) awaitGrants(op *volume.Op) (v *View, done func(), err error) {
 	return v, g.readLeases.end, nil
 }
 
-// answerGrant answers a secondary that wants to read by itself, and has answered so many reads since it asked last.
+// answerGrant answers a follower's request for a read lease. reads is the number of reads that the
+// follower has served since its last request.
 func (g *Group) answerGrant(from, reads uint64, reply []byte) []byte {
 	g.senders.note(from, reads)
 	g.count.told.Add(reads)
@@ -110,14 +120,17 @@ func (g *Group) answerGrant(from, reads uint64, reply []byte) []byte {
 		return appendHead(reply, statusNotPrimary, g.Leader())
 	}
 	g.post(event{call: func() {
-		g.idle = 0      // at rest it would have no lease most of the time
-		g.sendCommits() // for the grant is of use only once all that it counts on is applied there
+		// An idle leader sends fewer heartbeats and would have no leader lease most of the time.
+		g.idle = 0
+		// The follower can use the read lease only once it has applied the entry at index.
+		g.sendCommits()
 	}})
 	return binary.LittleEndian.AppendUint64(appendHead(reply, statusDone, g.self), index)
 }
 
-// grant lets node read by itself for grantTime from now on, once it has applied the entry at index. The lease is checked last, as for a
-// read: all that was acknowledged until then was acknowledged by this primary.
+// grant issues a read lease to node for grantTime from now. The node may use it once it has applied
+// the entry at index. As for a read, the leader lease is checked last: it proves that every write
+// acknowledged until then was acknowledged by this leader.
 func (g *Group) grant(node uint64) (index uint64, ok bool) {
 	v := g.view.Load()
 	if !g.Serves(v) || g.opt.ConfirmReads || !g.host.KnowGrants() || !g.readLeases.give(node, g.opt.Clock()) {

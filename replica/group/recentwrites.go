@@ -7,48 +7,54 @@ import (
 	"trinas/replica/volume"
 )
 
-// RecentWrites notes what a node changes, in all volumes: what it reads by itself (followerread.go) may lack that. A change counts as under way until
-// it is answered, and then until a grant is used that was asked for afterwards, since a grant counts on all that was answered before.
+// RecentWrites tracks this node's recent changes to all volumes, because a follower read
+// (followerread.go) might not see them. A change blocks follower reads until it is answered, and
+// after that until a read lease that was requested later is in use. This suffices because a read
+// lease covers all changes that were answered before it was requested.
 //
-// Notes are kept by extent; by file for holes of more than one; and by volume for changes of anything but bytes. There is a fixed number of
-// places, which several of these may share: then a read asks the primary needlessly.
+// Changes are tracked per extent. A deallocation larger than one extent is tracked per file, and a
+// change to anything other than file data is tracked per volume. These keys are hashed into a fixed
+// number of slots (places). A collision only sends a read to the leader unnecessarily.
 type RecentWrites struct {
-	since  time.Duration // when the node started, by its clock
-	asked  atomic.Uint64 // grants, so far
+	since  time.Duration // when the node started, on its own clock
+	asked  atomic.Uint64 // number of read leases requested so far
 	places [1 << changeBits]place
 }
 
-// NewChanges is for a node that starts now.
+// NewChanges returns the RecentWrites for a node that starts at time now.
 func NewChanges(now time.Duration) *RecentWrites { return &RecentWrites{since: now} }
 
-const changeBits = 14 // 16,384 places of 16 bytes: a guest that writes to a thousand extents between two grants shares one in 16 reads
+// changeBits sizes the table: 16,384 slots of 16 bytes. If a guest writes to a thousand extents
+// between two read leases, one read in 16 has a collision.
+const changeBits = 14
 
-// lateTime is how long something that was sent to a primary, and had no answer, may still be carried out: it waits in the memory of a
-// host that stood still, or behind others. It is also how long a node that has started reads nothing by itself, for it does not know what
-// it had sent before.
+// lateTime is how long an unanswered request to a leader is assumed to remain able to execute. The
+// request may be waiting in the memory of a host that was frozen, or be queued behind others. A
+// node also serves no follower reads for this long after it starts, because it does not know which
+// requests it sent before the restart.
 const lateTime = 10 * time.Second
 
-// place is where changes of some extents are noted.
+// place is a hash slot that tracks the changes to the extents that map to it.
 type place struct {
-	open  atomic.Int64  // changes under way
-	ended atomic.Uint64 // how many grants had been asked for when the last one was answered
+	open  atomic.Int64  // number of changes in flight
+	ended atomic.Uint64 // value of RecentWrites.asked when the last change was answered
 }
 
-// Change is one that is under way.
+// Change is a handle for a change in flight.
 type Change struct {
 	of     *RecentWrites
-	places [2]*place // bytes of one extent's size are in two at most
+	places [2]*place // a range of up to one extent's size touches at most two extents
 }
 
-// whole stands for all extents of a file, and with file 0 for all of a volume.
+// whole is the extent number that stands for a whole file or, with file 0, a whole volume.
 const whole = ^uint64(0)
 
 func (c *RecentWrites) place(vol, file, extent uint64) *place {
-	const odd = 0x9e3779b97f4a7c15 // 2^64 by the golden ratio: neighbours get places far from each other
+	const odd = 0x9e3779b97f4a7c15 // 2^64 / golden ratio: maps adjacent keys to distant slots
 	return &c.places[((vol*odd+file)*odd+extent)*odd>>(64-changeBits)]
 }
 
-// touched gives the places of bytes [from, to) of a file.
+// touched returns the slots for the byte range [from, to) of a file.
 func (c *RecentWrites) touched(vol uint64, file volume.FileID, from, to uint64) (p [2]*place) {
 	if from < to {
 		p[0] = c.place(vol, uint64(file), from/volume.ExtentBytes)
@@ -59,7 +65,7 @@ func (c *RecentWrites) touched(vol uint64, file volume.FileID, from, to uint64) 
 	return p
 }
 
-// Begin notes a change before it is sent anywhere.
+// Begin records a change. It must be called before the change is sent anywhere.
 func (c *RecentWrites) Begin(vol volume.ID, op *volume.Op) Change {
 	ch := Change{of: c}
 	switch size := max(uint64(len(op.Data)), uint64(op.Count)); {
@@ -78,7 +84,8 @@ func (c *RecentWrites) Begin(vol volume.ID, op *volume.Op) Change {
 	return ch
 }
 
-// End notes that a change is answered, or given up. late: something was sent that had no answer.
+// End records that a change was answered or abandoned. late means that an attempt was sent and
+// never answered, in which case the change stays in flight for another lateTime.
 func (ch Change) End(late bool) {
 	if late {
 		time.AfterFunc(lateTime, func() { ch.End(false) })
@@ -98,20 +105,22 @@ func (p *place) end(asked *atomic.Uint64) {
 			break
 		}
 	}
-	p.open.Add(-1) // not before: who sees none under way has to see when the last one ended
+	p.open.Add(-1) // must come last: a reader that sees open == 0 must also see the new ended
 }
 
-// ask gives the number of the grant that is about to be asked for.
+// ask returns the sequence number for a read lease that is about to be requested.
 func (c *RecentWrites) ask() uint64 { return c.asked.Add(1) }
 
-// knows reports whether a grant counts on all that this node has changed of what op reads.
+// knows reports whether read lease number grant covers all of this node's changes to the data that
+// op reads.
 func (c *RecentWrites) knows(grant uint64, vol volume.ID, op *volume.Op) bool {
 	p := c.touched(uint64(vol), op.File, op.Offset, op.Offset+min(uint64(op.Count), volume.MaxIOBytes))
 	return c.place(uint64(vol), 0, whole).before(grant) && c.place(uint64(vol), uint64(op.File), whole).before(grant) &&
 		p[0].before(grant) && p[1].before(grant)
 }
 
-// before reports whether all changes of a place were answered before a grant was asked for.
+// before reports whether all changes in this slot were answered before read lease number grant was
+// requested.
 func (p *place) before(grant uint64) bool {
 	return p == nil || p.open.Load() == 0 && p.ended.Load() < grant
 }

@@ -10,19 +10,20 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// caughtUpEntries is how many entries a learner may lack and still be made a voter: those under way.
+// caughtUpEntries is how many entries a learner may lack and still be promoted to voter. It allows
+// for the entries in flight.
 const caughtUpEntries = maxInflightMsgs
 
-// reconfigure takes the next step from the group's configuration towards the nodes wanted. Only the
-// leader does anything. done reports that nothing is left to do; waits is a node that it waits for, until that has
-// caught up. Baton holder only.
+// reconfigure takes one step towards the configuration whose voters are want. It does nothing
+// unless this member is the leader. done reports that the configuration has been reached. waits is
+// a node that must catch up before the next step, or 0. Raft loop owner only.
 func (g *Group) reconfigure(want []uint64) (waits uint64, done bool) {
 	if !g.Leads() {
 		return 0, false
 	}
 	st := g.raft.Status()
 	if len(st.Config.Voters[1]) > 0 {
-		return 0, false // between two configurations; Raft goes on by itself
+		return 0, false // in a joint configuration, which Raft leaves automatically
 	}
 	voters := st.Config.Voters[0]
 	var missing, extra []uint64
@@ -61,7 +62,7 @@ func (g *Group) reconfigure(want []uint64) (waits uint64, done bool) {
 	case len(missing)+len(extra) == 0:
 		return 0, true
 	case slices.Contains(extra, g.self):
-		// Another one leads when this one goes, so that nobody waits for an election.
+		// Transfer the leadership before this member is removed, to avoid an election timeout.
 		to := g.furthest(func(id uint64) bool { return slices.Contains(want, id) && !slices.Contains(missing, id) })
 		if to != 0 && st.LeadTransferee == 0 {
 			g.lease.giveUp(g.view.Load())
@@ -71,7 +72,8 @@ func (g *Group) reconfigure(want []uint64) (waits uint64, done bool) {
 		if to != 0 {
 			return 0, false
 		}
-		// Nobody who stays is there yet: the joint change makes some, and this one steps down.
+		// None of the current voters that stay can take over. The joint change adds the new voters,
+		// and this leader then steps down.
 	}
 	cc := &raftpb.ConfChangeV2{Transition: raftpb.ConfChangeTransitionAuto.Enum()}
 	for _, id := range missing {
@@ -84,7 +86,7 @@ func (g *Group) reconfigure(want []uint64) (waits uint64, done bool) {
 	return 0, false
 }
 
-// memberChange is what becomes of a member.
+// memberChange is the kind of a membership change.
 type memberChange = raftpb.ConfChangeType
 
 const (
@@ -93,7 +95,8 @@ const (
 	RemoveMember = raftpb.ConfChangeRemoveNode
 )
 
-// ChangeMember proposes one change, if this member leads. Raft drops it while another one is under way.
+// ChangeMember proposes one membership change if this member is the leader. Raft drops the proposal
+// while another configuration change is in flight.
 func (g *Group) ChangeMember(kind memberChange, node uint64) (err error) {
 	done := make(chan struct{})
 	g.post(event{closing: done, call: func() {
@@ -113,7 +116,7 @@ func (g *Group) tryChange(cc raftpb.ConfChangeI) error {
 	return nil
 }
 
-// Reconfigure is shape for the node.
+// Reconfigure runs reconfigure in the Raft loop and returns its results.
 func (g *Group) Reconfigure(want []uint64) (waits uint64, settled bool) {
 	done := make(chan struct{})
 	g.post(event{call: func() { waits, settled = g.reconfigure(want); close(done) }, closing: done})
@@ -125,8 +128,8 @@ func (g *Group) change(kind memberChange, node uint64) {
 	g.proposeChange(&raftpb.ConfChange{Type: kind.Enum(), NodeId: proto.Uint64(node)})
 }
 
-// proposeChange proposes a change of the configuration. Raft drops it while another one is under way:
-// the next round proposes it again.
+// proposeChange proposes a configuration change. Raft drops the proposal while another change is in
+// flight; a later call of reconfigure then proposes it again.
 func (g *Group) proposeChange(cc raftpb.ConfChangeI) {
 	if err := g.tryChange(cc); err != nil {
 		g.Log.Warn("cannot change who keeps a volume", "event", "placement-failed", "err", err)

@@ -16,21 +16,25 @@ import (
 	"trinas/replica/wal"
 )
 
-// A member whose next entry has left the leader's log gets a snapshot. The message carries the
-// cluster's state whole, but of a volume only the index: the member fetches the table and the
-// extents that changed since what it has (volume.Restore), from whoever leads at that moment, and
-// then follows the log. Raft hands out no entries meanwhile; what it wants written to the log waits
-// (group.deferred), since the log begins anew behind the snapshot.
+// This file installs Raft snapshots, which for a volume means a resync.
+//
+// A member receives a snapshot when the next entry that it needs has been compacted out of the
+// leader's log. For the cluster group, the message carries the whole state. For a volume, it
+// carries only the index. The member then fetches the table and the extents that changed since its
+// own state (volume.Restore) from the current leader, whichever node that is, and afterwards
+// follows the log again. Raft delivers no entries to apply in the meantime. Its log writes wait in
+// Group.deferred, because the log is reset to start after the snapshot.
 
-// install hands a snapshot to the applier, behind the entries that were committed before it, once nothing is being deposited.
+// install queues a snapshot for the applier, behind the entries that were committed before it. It
+// passes through the log queue first, so that no indirect write is still in flight.
 func (g *Group) install(m *raftpb.Message) {
 	g.installing = true
 	g.toLog(wal.Append{Group: g.store.Group, Done: func(error) { g.queue.put(applyJob{msg: m}) }})
 }
 
-// appendVote has the log keep the term and the vote that are in m, and answers who asked for the vote, while
-// a snapshot is being installed: the primary may be lost meanwhile, and without this vote there might be
-// no other to fetch from. What is left of m it returns.
+// appendVote persists the term and vote in m and sends its vote responses while a snapshot is being
+// installed. It returns the rest of m. Votes cannot wait for the installation: the leader may fail
+// in the meantime, and without this member's vote there might be no new leader to fetch from.
 func (g *Group) appendVote(m *raftpb.Message) (rest *raftpb.Message) {
 	rest = &raftpb.Message{Type: m.Type, To: m.To, From: m.From, Entries: m.GetEntries(), Snapshot: m.GetSnapshot()}
 	var answers []*raftpb.Message
@@ -45,16 +49,17 @@ func (g *Group) appendVote(m *raftpb.Message) (rest *raftpb.Message) {
 	a := wal.Append{Group: g.store.Group, Done: func(err error) { g.answer(answers, false, err) }}
 	if m.Term != nil || m.Vote != nil || m.Commit != nil {
 		a.Sync = g.noteVote(m)
-		// The log does not reach to the snapshot's commit index yet.
+		// Keep the old commit index: the log does not reach the snapshot's index yet.
 		a.HardState = &raftpb.HardState{Term: m.Term, Vote: m.Vote, Commit: proto.Uint64(g.store.HardState().GetCommit())}
 	}
 	g.toLog(a)
 	return rest
 }
 
-// deferAppend keeps what Raft wants written after a snapshot that is being installed, which may take hours, and
-// drops what is needless by m: all before another snapshot, entries that m cuts, answers that
-// m repeats. So it is bounded by the entries that a primary sends ahead.
+// deferAppend queues the log write m until the snapshot is installed, which may take hours. It
+// drops the queued messages that m supersedes: all of them if m has another snapshot, entries that
+// m overwrites, and responses that m repeats. The queue is therefore bounded by the entries that a
+// leader may have in flight.
 func (g *Group) deferAppend(m *raftpb.Message) {
 	whole := !raft.IsEmptySnap(m.GetSnapshot())
 	g.deferred = slices.DeleteFunc(g.deferred, func(d *raftpb.Message) bool {
@@ -69,8 +74,9 @@ func (g *Group) deferAppend(m *raftpb.Message) {
 	g.deferred = append(g.deferred, m)
 }
 
-// restore makes the snapshot this member's state, then its log. Called by the applier. A crash
-// between the two leaves a checkpoint that is ahead of the log, which Open mends.
+// restore installs the snapshot in the state machine and then resets the log to it. A crash between
+// the two steps leaves a checkpoint that is ahead of the log, which Open repairs. Called by the
+// applier.
 func (g *Group) restore(m *raftpb.Message) error {
 	meta := m.GetSnapshot().GetMetadata()
 	index, term := meta.GetIndex(), meta.GetTerm()
@@ -81,7 +87,8 @@ func (g *Group) restore(m *raftpb.Message) error {
 			err = sn.Restore(m.GetSnapshot().GetData(), index, term, conf)
 		}
 	} else if err = g.applyOwnLog(g.store.HardState().GetCommit()); err == nil && g.applied.get() < index {
-		// Not another time for one that was sent while the last was being installed.
+		// The index check avoids a second resync for a snapshot that was sent while the previous
+		// one was being installed.
 		err = g.resyncVolume(index)
 	}
 	if err != nil {
@@ -107,9 +114,9 @@ func (g *Group) restore(m *raftpb.Message) error {
 	return nil
 }
 
-// applyOwnLog applies what this node's log still holds up to commit, which is known to be committed. A snapshot
-// can come right after a start, before Raft has handed that out, and what is not applied would be copied.
-// Called by the applier.
+// applyOwnLog applies the entries that the local log still holds up to commit, an index that is
+// known to be committed. A snapshot can arrive right after startup, before Raft has delivered these
+// entries, and the resync would then copy their data needlessly. Called by the applier.
 func (g *Group) applyOwnLog(commit uint64) error {
 	last, err := g.store.LastIndex()
 	if err != nil {
@@ -126,7 +133,7 @@ func (g *Group) applyOwnLog(commit uint64) error {
 		}
 		for _, e := range es {
 			if e.GetType() != raftpb.EntryNormal {
-				return nil // Raft has the snapshot's configuration, which is a later one
+				return nil // Raft already has the snapshot's configuration, which is newer
 			}
 			if err := g.applyEntry(e); err != nil {
 				return err
@@ -136,10 +143,11 @@ func (g *Group) applyOwnLog(commit uint64) error {
 	return nil
 }
 
-// errSource: the replica to copy from did not answer; another try may find it or another one.
+// errSource means that fetching from the resync source failed. A retry may reach the same source or
+// a new one.
 var errSource = errors.New("cannot fetch from the primary")
 
-// resyncVolume brings the volume to an index of at least index.
+// resyncVolume resyncs the volume to index or later. It retries while the source is unavailable.
 func (g *Group) resyncVolume(index uint64) error {
 	g.Log.Info("resync begins", "event", "resync-begin", "from", g.applied.get(), "to", index)
 	began := time.Now()
@@ -170,7 +178,7 @@ func (g *Group) resyncVolume(index uint64) error {
 	}
 }
 
-// resyncOnce is one try.
+// resyncOnce makes one resync attempt.
 func (g *Group) resyncOnce(index uint64) error {
 	g.readers.exclude()
 	defer g.readers.admit()
@@ -183,7 +191,7 @@ func (g *Group) resyncOnce(index uint64) error {
 	}
 	if err == nil {
 		err = g.Volume.Restore(g.ctx, table, g.fetchObject, g.resync.progress)
-		g.settleSoon() // also after a failure: the log may bring the rest
+		g.settleSoon() // also after a failure: replaying the log may supply the rest
 	}
 	if err == nil {
 		g.resync.end()
@@ -191,7 +199,8 @@ func (g *Group) resyncOnce(index uint64) error {
 	return err
 }
 
-// fetchTable gets the volume's table from the primary, in chunks of one and the same table.
+// fetchTable fetches the volume's table from the leader, at index least or later. All chunks come
+// from the same version of the table.
 func (g *Group) fetchTable(least uint64) ([]byte, error) {
 	var table []byte
 	var index uint64
@@ -219,7 +228,8 @@ func (g *Group) fetchTable(least uint64) ([]byte, error) {
 	}
 }
 
-// fetchObject is volume.Fetch, at the rate of Options and as far as the disk has room.
+// fetchObject implements volume.Fetch. It waits for free disk space and obeys the resync rate limit
+// in Options.
 func (g *Group) fetchObject(ctx context.Context, id volume.FileID, off uint64, p []byte) error {
 	if err := g.awaitRoom(ctx); err != nil {
 		return err
@@ -240,8 +250,10 @@ func (g *Group) fetchObject(ctx context.Context, id volume.FileID, off uint64, p
 	return g.keepRate(ctx, len(p))
 }
 
-// keepRate waits until n bytes more keep to the rate of Options. There is no limit while the primary's writes wait, perhaps for this
-// replica. A slow rate must not look like a lost snapshot: the primary hears of this member all the while (snapshotQuiet).
+// keepRate waits until n more bytes are within the resync rate limit. The limit is lifted while the
+// leader's commits are stalled, because they may be waiting for this replica. During a long wait,
+// keepRate sends keepalives so that the leader does not mistake a low rate for a lost snapshot
+// (snapshotQuiet).
 func (g *Group) keepRate(ctx context.Context, n int) error {
 	rate := g.opt.ResyncBytesPerSecond
 	for most := int(rate) * int(snapshotQuiet/2/time.Second); rate > 0 && !g.resync.awaited.Load(); n -= most {
@@ -249,13 +261,15 @@ func (g *Group) keepRate(ctx context.Context, n int) error {
 			return err
 		}
 		req := binary.LittleEndian.AppendUint64([]byte{callObject}, g.ID)
-		_, _ = g.fromPrimary(ctx, append(req, make([]byte, 20)...)) // no bytes of no file; what is wrong shows with the next fetch
+		// The keepalive reads zero bytes of file 0. Any error will recur in the next fetch.
+		_, _ = g.fromPrimary(ctx, append(req, make([]byte, 20)...))
 	}
 	return nil
 }
 
-// fromPrimary calls the primary. Every failure is errSource. The limit for a fallback link holds even while writes wait: if corosync
-// were starved there, nodes would be fenced.
+// fromPrimary sends a request to the leader and wraps every failure in errSource. The rate limit
+// for fallback links applies even while commits are stalled, because starving corosync on such a
+// link would get nodes fenced.
 func (g *Group) fromPrimary(ctx context.Context, req []byte) ([]byte, error) {
 	leader := g.view.Load().Leader
 	if leader == 0 || leader == g.self {
@@ -273,9 +287,10 @@ func (g *Group) fromPrimary(ctx context.Context, req []byte) ([]byte, error) {
 	return b, nil
 }
 
-// RenewTable makes this replica's table the primary's, and returns when that is done.
+// RenewTable replaces this replica's table with the leader's and returns when that is done.
 func (g *Group) RenewTable(ctx context.Context) error {
-	last, resume := g.Volume.PauseDeposits() // the log goes on, and Restore would take their bytes
+	// Pause indirect writes: the log keeps accepting entries, and Restore would discard their data.
+	last, resume := g.Volume.PauseDeposits()
 	if g.applied.wait(ctx, last) != nil {
 		resume()
 		return ctx.Err()
@@ -291,7 +306,9 @@ func (g *Group) RenewTable(ctx context.Context) error {
 		g.resync.end()
 		done <- err
 		if errors.Is(err, errSource) || g.ctx.Err() != nil {
-			return nil // as before, but for newer bytes of what the log changes anyway
+			// The replica is unchanged, except for newer data in ranges that the log will overwrite
+			// anyway.
+			return nil
 		}
 		return err
 	}})

@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// ResyncStatus is how far a replica is that is being brought up to date.
+// ResyncStatus is the progress of a replica's resync.
 type ResyncStatus struct {
 	DoneBytes   uint64  `json:"done_bytes"`
 	TotalBytes  uint64  `json:"total_bytes"`
 	SecondsLeft float64 `json:"seconds_left"`
 }
 
-// resyncState is a resync's progress and pace.
+// resyncState holds the progress and the rate limiter of a resync.
 type resyncState struct {
 	mu      sync.Mutex
 	running bool
@@ -22,12 +22,12 @@ type resyncState struct {
 	status  ResyncStatus
 	pace    RateLimiter
 
-	advanced time.Time // when it began, or last copied something; zero: no resync is needed
-	left     time.Time // when the last one ended
-	rounds   int       // in a row
-	failure  error     // of the last try
+	advanced time.Time // when the resync began or last copied data; zero: no resync is needed
+	left     time.Time // when the last resync ended
+	rounds   int       // number of consecutive resyncs
+	failure  error     // error of the last attempt
 
-	awaited atomic.Bool // the primary's last heartbeat says that entries wait for a majority
+	awaited atomic.Bool // the leader's last heartbeat said that entries are waiting for a majority
 }
 
 func (r *resyncState) progress(done, total uint64) {
@@ -57,7 +57,7 @@ func (r *resyncState) get() ResyncStatus {
 	return r.status
 }
 
-// current is the progress of a resync that is under way, else nil.
+// current returns the progress of the running resync, or nil if there is none.
 func (r *resyncState) current() *ResyncStatus {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -68,10 +68,11 @@ func (r *resyncState) current() *ResyncStatus {
 	return &s
 }
 
-// Resyncs is the progress of a resync that is under way, else nil.
+// Resyncs returns the progress of the running resync, or nil if there is none.
 func (g *Group) Resyncs() *ResyncStatus { return g.resync.current() }
 
-// A resync is stuck when it has copied nothing for stuckAfter, or is the stuckRounds-th in a row that began within stuckAfter of the last.
+// A resync is stuck if it has copied nothing for stuckAfter. It is also stuck after stuckRounds
+// consecutive resyncs, each of which began within stuckAfter of the end of the previous one.
 const (
 	stuckAfter  = time.Minute
 	stuckRounds = 3
@@ -99,7 +100,8 @@ func (r *resyncState) interrupted(err error) {
 	r.failure = err
 }
 
-// ResyncStuck says why this replica's resync is not coming to an end; "": it is, or there is none.
+// ResyncStuck returns the reason why this replica's resync is not finishing. It returns "" if the
+// resync is making progress or there is none.
 func (g *Group) ResyncStuck() string {
 	r := &g.resync
 	r.mu.Lock()

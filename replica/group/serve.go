@@ -9,10 +9,13 @@ import (
 	"trinas/replica/volume"
 )
 
-// Serve carries op out as its primary; ErrNotPrimary when this node is not (then ErrNotSent), or
-// ceased to be.
-// A query also ends with ctx; a mutation when it is known what became of it, or with this leadership.
-// enc is op encoded, for a mutation; its memory may be used again after the return.
+// Serve executes op on the leader. It returns ErrNotPrimary if this node is not the leader or loses
+// the leadership. For a mutation that was never proposed, the error may be the more specific
+// ErrNotSent.
+//
+// A query also returns when ctx ends. A proposed mutation returns only when its outcome is known or
+// the leadership ends. For a mutation, enc is the encoding of op. The caller may reuse enc after
+// Serve returns.
 func (g *Group) Serve(ctx context.Context, op *volume.Op, enc []byte, res *volume.Result) error {
 	if op.Kind.Mutates() {
 		return g.mutate(ctx, op, enc, res)
@@ -20,8 +23,8 @@ func (g *Group) Serve(ctx context.Context, op *volume.Op, enc []byte, res *volum
 	return g.query(ctx, op, res)
 }
 
-// mutate sends op through the log and returns once it is applied here, hence durable on a
-// majority.
+// mutate replicates op through the log. It returns once op is applied locally, which implies that
+// it is durable on a majority.
 func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volume.Result) error {
 	if g.view.Load().Leader != g.self || g.host.AwaitsFence() {
 		return ErrNotSent
@@ -79,7 +82,8 @@ func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volu
 		if err := g.await(p); err != nil {
 			return err
 		}
-		if p.result.Err == volume.EUNPREPARED { // what lies below the write has changed meanwhile: nothing was done
+		if p.result.Err == volume.EUNPREPARED {
+			// The layers below the write changed in the meantime, so it had no effect. Retry.
 			continue
 		}
 		g.count.commits.Observe(time.Since(began))
@@ -88,8 +92,9 @@ func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volu
 	}
 }
 
-// awaitServing returns once this member leads and has applied the backlog of earlier terms, so that its table has all that was
-// acknowledged. Else ErrNotSent.
+// awaitServing waits until this leader has applied the backlog of earlier terms, so that its table
+// contains every acknowledged change. It returns ErrNotSent if this member is not the leader or the
+// wait is interrupted.
 func (g *Group) awaitServing(ctx context.Context) error {
 	if v := g.view.Load(); v.Leader != g.self || g.awaitUnder(ctx, v, v.readyAt) != nil {
 		return ErrNotSent
@@ -97,7 +102,8 @@ func (g *Group) awaitServing(ctx context.Context) error {
 	return nil
 }
 
-// overtaken is volume.Overtaken, by a table that has all of the client's answered changes.
+// overtaken calls Volume.Overtaken once the table contains all of the client's acknowledged
+// changes.
 func (g *Group) overtaken(ctx context.Context, op *volume.Op) (bool, error) {
 	if err := g.awaitServing(ctx); err != nil {
 		return false, err
@@ -105,7 +111,8 @@ func (g *Group) overtaken(ctx context.Context, op *volume.Op) (bool, error) {
 	return g.Volume.Overtaken(op), nil
 }
 
-// awaitWriters returns when it is known which other writers of the image that op activates are alive.
+// awaitWriters waits until it is known which other writers of the image that op activates are
+// alive.
 func (g *Group) awaitWriters(ctx context.Context, op *volume.Op) error {
 	if err := g.awaitServing(ctx); err != nil {
 		return err
@@ -116,19 +123,21 @@ func (g *Group) awaitWriters(ctx context.Context, op *volume.Op) error {
 	return nil
 }
 
-// otherWriters gives the nodes, but for op's own, on which op's image is active.
+// otherWriters returns the nodes on which op's image is active, except op's own node.
 func (g *Group) otherWriters(op *volume.Op) []uint16 {
 	return slices.DeleteFunc(slices.Clone(g.Volume.Writers(op.File, op.Gen)), func(node uint16) bool { return node == op.Node })
 }
 
-// keeping gives the Activate for the log, which lists the nodes that keep the image.
+// keeping returns the Activate operation to log. Its Nodes field lists the nodes that keep their
+// write access to the image: the reachable ones, restricted to asked.Nodes if that is not empty.
 func (g *Group) keeping(asked volume.Op) *volume.Op {
 	only := asked.Nodes
 	asked.Nodes = slices.DeleteFunc(g.host.InTouch(), func(node uint16) bool { return len(only) > 0 && !slices.Contains(only, node) })
 	return &asked
 }
 
-// complete adds to an operation what only the primary can say, and gives the entry for the log. enc is op encoded.
+// complete fills in the parts of op that only the leader can determine, and returns the log entry.
+// enc is the encoding of op, and is returned if nothing changed.
 func (g *Group) complete(ctx context.Context, op *volume.Op, enc []byte) (entry []byte, err error) {
 	changed := true
 	switch {
@@ -152,14 +161,16 @@ func (g *Group) complete(ctx context.Context, op *volume.Op, enc []byte) (entry 
 	return entry, nil
 }
 
-// fill reads what a write of parts of blocks needs of layers below (volume.Prepare); changed: op is to be encoded again. Damaged bytes
-// are repaired first; if nobody has the right ones the error is a *volume.BadBlock.
+// fill reads the data from lower layers that a partial-block write needs (Volume.Prepare). changed
+// reports that op must be encoded again. Damaged blocks are repaired first. If no replica has a
+// good copy, the error is a *volume.BadBlock.
 func (g *Group) fill(ctx context.Context, op *volume.Op) (changed bool, err error) {
 	if op.Fill == nil && (op.Offset%blockBytes == 0 && len(op.Data)%blockBytes == 0 || !g.Volume.Layered()) {
-		return false, nil // if a snapshot comes first, Apply answers EUNPREPARED
+		return false, nil // if a snapshot is applied first, Apply returns EUNPREPARED
 	}
 	for {
-		// A table with a backlog from earlier terms shows bytes that may have been rolled back since.
+		// Until the backlog of earlier terms is applied, the table may show data that has since
+		// been rolled back.
 		if g.awaitServing(ctx) != nil || !g.enterObjects() {
 			return false, ErrNotSent
 		}
@@ -182,8 +193,9 @@ func (g *Group) fill(ctx context.Context, op *volume.Op) (changed bool, err erro
 	}
 }
 
-// isDuplicate reports whether the request was carried out already. An attempt of before, whose answer was lost, may
-// still be on its way through the log: an empty entry is behind it.
+// isDuplicate reports whether the request has already been executed. An earlier attempt whose reply
+// was lost may still be in the log and not applied yet, so isDuplicate first commits an empty entry
+// as a barrier.
 func (g *Group) isDuplicate(id volume.RequestID) (bool, error) {
 	if id == (volume.RequestID{}) {
 		return false, nil
@@ -194,8 +206,8 @@ func (g *Group) isDuplicate(id volume.RequestID) (bool, error) {
 	return g.Volume.Answered(id), nil
 }
 
-// await proposes p and returns when it is answered. Without a majority that is when CheckQuorum
-// ends this leadership, at the latest.
+// await proposes p and waits for its outcome. Without a majority, it returns at the latest when
+// CheckQuorum ends this leadership.
 func (g *Group) await(p *proposal) error {
 	g.proposed.reserve(p)
 	g.postInline(event{prop: p})
@@ -206,15 +218,16 @@ func (g *Group) await(p *proposal) error {
 	return p.err
 }
 
-// Stamp puts the wall clock's time into an encoded operation. Once a clock was ahead, files' ctime has to be later
-// than what the clock says now, and an mtime that says the time all the same needs replicas that know it.
+// Stamp writes the wall-clock time into an encoded operation. If a clock was ahead in the past, the
+// ctime of files has to be later than the current time. Setting mtime to the current time
+// regardless requires that all replicas support volume.ExactOp.
 func (g *Group) Stamp(enc []byte) {
 	now := g.opt.WallClock().UnixNano()
 	volume.StampTime(enc, now, now <= g.Volume.Newest() && g.host.KnowExact())
 }
 
-// ProposeHere puts an entry into the log, if this member leads, and returns its index and outcome once it is applied; index 0: it got no place
-// in the log.
+// ProposeHere proposes an entry if this member is the leader, and returns its index and result once
+// it is applied. An index of 0 means that the entry was never appended to the log.
 func (g *Group) ProposeHere(entry []byte) (index uint64, errno volume.Errno, err error) {
 	p := newProposal(entry)
 	err = g.await(p)

@@ -14,20 +14,24 @@ import (
 	"trinas/replica/volume"
 )
 
-// A member that installs a snapshot writes nothing to its log before it is done. If a new primary
-// needs just its vote to commit (of three, the third is lost), the term's first entry cannot be
-// applied before that. So a primary is a source before it may answer reads: a table need only be as new as
-// the snapshot, and objects as new as the table.
+// This file is the leader's side of a resync.
+//
+// A member that is installing a snapshot appends no entries until it has finished. A new leader may
+// need exactly that member to commit, for example if the third of three members is lost. The first
+// entry of its term then cannot be applied before the resync ends. So a leader acts as a resync
+// source even before it may serve reads. This is safe because the table only has to be as new as
+// the snapshot, and the objects as new as the table.
 
 const (
 	tableChunkBytes = 4 << 20
 	mostTableBytes  = 1 << 30
-	tableKeep       = time.Minute // a source keeps a table for its next chunk
+	tableKeep       = time.Minute // how long the source keeps a table for the next chunk request
 )
 
-// answerTable gives node from a chunk of the volume's table, at an index of at least least, which is known to
-// be committed; index 0 asks for a new table, another one for more of that one. Only the primary
-// answers: it has everything that is committed, in its log if not yet applied.
+// answerTable returns a chunk of the volume's table to node from. The table is at index least or
+// later, and least is known to be committed. An index of 0 requests a new table; any other value
+// requests more of the table at that index. Only the leader answers, because it has every committed
+// entry, at least in its log.
 func (g *Group) answerTable(from, least, index, off uint64, reply []byte) ([]byte, error) {
 	v := g.view.Load()
 	if v.Leader != g.self {
@@ -35,10 +39,10 @@ func (g *Group) answerTable(from, least, index, off uint64, reply []byte) ([]byt
 	}
 	g.source.noteAsked(from, g.opt.Clock())
 	if g.applied.get() < least {
-		// A new primary learns what its predecessor has committed from the first entry of its own that is
-		// committed, or by this.
+		// A new leader normally learns its predecessor's commit index only when its own first entry
+		// is committed. Here the request proves that least is committed.
 		g.queue.put(applyJob{do: func() error { return g.applyOwnLog(least) }})
-		return nil, ErrNotPrimary // it is asked again
+		return nil, ErrNotPrimary // the requester retries
 	}
 	g.source.Lock()
 	defer g.source.Unlock()
@@ -66,9 +70,10 @@ func (g *Group) answerTable(from, least, index, off uint64, reply []byte) ([]byt
 	return append(reply, s.table[off:min(off+tableChunkBytes, uint64(len(s.table)))]...), nil
 }
 
-// answerObject gives node from bytes of an object, as new as the table that it has at least: this primary has
-// applied everything that was committed before its term, or has itself given the table in this term. Damaged bytes are
-// mended first, or not given.
+// answerObject returns a range of an object to node from. The data is at least as new as the
+// requester's table, because this leader has either applied everything that was committed before
+// its term or sent that table itself in this term. Damaged blocks are repaired first, and are never
+// sent.
 func (g *Group) answerObject(ctx context.Context, from uint64, id volume.FileID, off uint64, n uint32, reply []byte) ([]byte, error) {
 	if n > volume.ExtentBytes {
 		return nil, fmt.Errorf("%d bytes of an object are more than an extent", n)
@@ -83,21 +88,21 @@ func (g *Group) answerObject(ctx context.Context, from uint64, id volume.FileID,
 	err := g.Volume.ReadObject(id, off, reply[at:])
 	for bad := badBlock(err); bad != nil; bad = badBlock(err) {
 		if err := g.host.Mend(ctx, bad); err != nil {
-			return nil, err // who asked takes nothing, and asks again
+			return nil, err // the requester stores nothing and retries
 		}
 		err = g.Volume.ReadObject(id, off, reply[at:])
 	}
 	return reply, err
 }
 
-// tableSource is the table that a primary is sending, kept until it is sent.
+// tableSource caches the encoded table while the leader is sending it.
 type tableSource struct {
 	sync.Mutex
 	table []byte
 	index uint64
 	drop  *time.Timer
-	given map[uint64]*View         // by node: the leadership in which it last got a table
-	asked map[uint64]time.Duration // by node: when it last asked for something, by the group's clock
+	given map[uint64]*View         // the leadership in which each node last received a table
+	asked map[uint64]time.Duration // time of each node's last request, on the group's clock
 }
 
 func (s *tableSource) noteAsked(node uint64, now time.Duration) {
@@ -115,12 +120,14 @@ func (s *tableSource) lastAsked(node uint64) time.Duration {
 	return s.asked[node]
 }
 
-// snapshotQuiet is how long a member that was sent a snapshot may ask for nothing before it is sent
-// another. One that has the first meanwhile takes the second for a small resync after it.
+// snapshotQuiet is how long a member that was sent a snapshot may go without fetching anything
+// before it is sent another. If the first snapshot did arrive, the second only causes a small
+// additional resync.
 const snapshotQuiet = 5 * time.Second
 
-// resendSnapshots sees to it that a snapshot message that was lost is sent again: Raft waits for the
-// answer to it for ever. Baton holder of a leader only, each tick.
+// resendSnapshots reports snapshots that appear to be lost as failed, so that Raft sends them
+// again. Raft would otherwise wait for the response forever. The leader calls it on each tick. Raft
+// loop owner only.
 func (g *Group) resendSnapshots(now time.Duration) {
 	var lost []uint64
 	g.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
@@ -141,7 +148,7 @@ func (g *Group) resendSnapshots(now time.Duration) {
 	}
 }
 
-// gave reports whether node got a table in the leadership v.
+// gave reports whether node received a table during the leadership v.
 func (s *tableSource) gave(node uint64, v *View) bool {
 	s.Lock()
 	defer s.Unlock()

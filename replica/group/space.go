@@ -9,26 +9,34 @@ import (
 	"trinas/replica/volume"
 )
 
-// FreeSpace is what a node's disk can still take: free bytes, which are a multiple of the disk's blocks, and flags in their lowest bits.
-// So it travels with answers to heartbeats (transport.Message.Free), where older nodes have the bytes alone,
-// and 1 for none. The flags are in these bits because nodes of the first release refuse frames with fields that
-// they do not know.
+// FreeSpace describes the free space on a node's disk. It holds the free bytes, which are a
+// multiple of the disk's block size, and flags in the lowest bits. It is sent in this form in
+// heartbeat responses (transport.Message.Free). Older nodes send only the bytes there, and 1 for a
+// full disk. The flags share the field because nodes of the first release reject frames with
+// unknown fields.
 type FreeSpace uint64
 
 const (
-	FewFiles  FreeSpace = 1 << iota // no more inodes than the reserve are free, or the tables have the memory that they may have
-	LastFiles                       // half of that reserve
-	HoldsBack                       // the node takes no entries that it has no room for; an older one takes all, and fails
-	NoWrites                        // the node has no space even for overwrites; an older one takes this bit for 8 bytes
+	// FewFiles means that the free inodes are below the reserve, or that the volumes' tables have
+	// exceeded their memory limit.
+	FewFiles FreeSpace = 1 << iota
+	// LastFiles means that the free inodes are below half of the reserve.
+	LastFiles
+	// HoldsBack means that the node rejects entries for which it has no space. An older node
+	// accepts all entries, and its replica then fails.
+	HoldsBack
+	// NoWrites means that the node has no space even for overwrites. An older node reads this bit
+	// as 8 free bytes.
+	NoWrites
 	RoomFlags = FewFiles | LastFiles | HoldsBack | NoWrites
 )
 
 func (r FreeSpace) Bytes() uint64 { return uint64(r &^ RoomFlags) }
 
-// beyond is what is left of free bytes beyond a reserve.
+// beyond returns the free bytes in excess of reserve, or 0.
 func beyond(free, reserve uint64) uint64 { return free - min(free, reserve) }
 
-// hasRoom reports whether the volume can take op, of which the primary is asked.
+// hasRoom reports whether the volume has enough free space for op. It is called on the leader.
 func (g *Group) hasRoom(op *volume.Op) bool {
 	if !g.hasLogRoom(op) {
 		return false
@@ -41,8 +49,9 @@ func (g *Group) hasRoom(op *volume.Op) bool {
 	return free >= bytes && (files || !file)
 }
 
-// hasLogRoom reports whether there is space for the data in op's entry, wherever that goes in the volume. A merge is how a deleted
-// snapshot frees space, so it continues for longer than writes do.
+// hasLogRoom reports whether there is space for the data in op's log entry, regardless of where
+// that data goes in the volume. Merges free the space of deleted snapshots, so they are still
+// allowed when writes no longer are.
 func (g *Group) hasLogRoom(op *volume.Op) bool {
 	switch op.Kind {
 	case volume.Write:
@@ -53,10 +62,11 @@ func (g *Group) hasLogRoom(op *volume.Op) bool {
 	return true
 }
 
-// takesWrites reports whether this primary and a majority have space for overwrites.
+// takesWrites reports whether both this leader and a majority have space for overwrites.
 func (g *Group) takesWrites() bool { return (g.ownRoom()|FreeSpace(g.majority.Load()))&NoWrites == 0 }
 
-// ownRoom is Host.Room, with what has happened since the node last measured.
+// ownRoom returns Host.Room, plus NoWrites if the log or the volume has run out of space since the
+// node last measured.
 func (g *Group) ownRoom() FreeSpace {
 	if g.wal.Cramped() || g.Volume.Overflow() > 0 {
 		return g.host.Room() | NoWrites
@@ -64,14 +74,16 @@ func (g *Group) ownRoom() FreeSpace {
 	return g.host.Room()
 }
 
-// A lack of space for overwrites often ends with the next checkpoint or hand-over. A guest that hears ENOSPC is paused, so writes wait
-// first, until the lack has lasted writePatience.
+// A lack of space for overwrites often ends with the next checkpoint or leadership transfer. A
+// guest that receives ENOSPC is paused, so writes block instead until the shortage has lasted for
+// writePatience.
 const (
 	writePatience = 5 * time.Second
 	roomPoll      = 50 * time.Millisecond
 )
 
-// awaitWrites returns when the volume takes writes, or has not for writePatience. ErrNotSent: this member leads no more, or ctx has ended.
+// awaitWrites waits until the volume accepts writes, or has not accepted any for writePatience. It
+// returns ErrNotSent if the leadership or ctx ends first.
 func (g *Group) awaitWrites(ctx context.Context) error {
 	for v := g.view.Load(); !g.takesWrites(); {
 		now := int64(max(g.opt.Clock(), 1))
@@ -90,11 +102,12 @@ func (g *Group) awaitWrites(ctx context.Context) error {
 	return nil
 }
 
-// blockBytes is the least that something new takes of a disk.
+// blockBytes is the smallest amount of disk space that an allocation takes.
 const blockBytes = 4096
 
-// FreeBytesLeft is how much can still be written to the volume: what a majority of its replicas has room for beyond the reserve. A
-// primary that is full, and has found nobody to hand over to, takes nothing.
+// FreeBytesLeft returns how many bytes can still be written to the volume: the free space beyond
+// the reserve that a majority of its replicas has. It returns 0 on a leader that is itself full and
+// has found no member to hand over to.
 func (g *Group) FreeBytesLeft() uint64 {
 	if own := g.host.Room(); own.Bytes() < g.opt.ReserveBytes/2 || (own|FreeSpace(g.majority.Load()))&NoWrites != 0 {
 		return 0
@@ -102,21 +115,21 @@ func (g *Group) FreeBytesLeft() uint64 {
 	return beyond(FreeSpace(g.majority.Load()).Bytes(), g.opt.ReserveBytes)
 }
 
-// filesLeft is the same for files.
+// filesLeft reports whether a majority and this leader have enough free inodes for new files.
 func (g *Group) filesLeft() bool {
 	return FreeSpace(g.majority.Load())&FewFiles == 0 && g.host.Room()&LastFiles == 0
 }
 
-// noteRoom remembers what a replica's disk can still take. Baton holder only.
+// noteRoom records the free space that a replica reported. Raft loop owner only.
 func (g *Group) noteRoom(node uint64, r FreeSpace) {
-	if r != 0 && g.rooms[node] != r { // 0: not told
+	if r != 0 && g.rooms[node] != r { // 0: not reported
 		g.rooms[node] = r
 		g.findRoom()
 	}
 }
 
-// dropRooms forgets the room of nodes that are out of touch, or have answered nothing for as long as an election waits. Baton
-// holder only.
+// dropRooms forgets the free space of nodes that are unreachable or have not answered for an
+// election timeout. Raft loop owner only.
 func (g *Group) dropRooms(now time.Duration) {
 	for node := range g.rooms {
 		if !g.net.Connected(node) || now-g.lease.answeredAt(node) > g.election {
@@ -126,21 +139,25 @@ func (g *Group) dropRooms(now time.Duration) {
 	g.findRoom()
 }
 
-// figureOf is a figure of each voter, to find the highest that a majority reaches (quorum.AckedIndexer).
+// figureOf adapts a per-voter value to quorum.AckedIndexer, to find the highest value that a
+// majority reaches.
 type figureOf func(node uint64) uint64
 
 func (f figureOf) AckedIndex(node uint64) (quorum.Index, bool) { return quorum.Index(f(node)), true }
 
-// findRoom finds what a majority of the voters has room for, and every node of an older version, which would fail. Where no majority
-// answers, that is an outage: nobody is told that a disk is full, and requests wait for the others. Baton holder only.
+// findRoom computes the free space that a majority of the voters has, and stores it in g.majority.
+// Every node of an older version also limits the result, because its replica would fail on a full
+// disk. If no majority responds, that is an outage and not a lack of space: clients are not told
+// that a disk is full, and requests wait for the other members. Raft loop owner only.
 func (g *Group) findRoom() {
 	own := g.host.Room()
 	answers := func(node uint64) bool {
 		_, told := g.rooms[node]
 		if g.host.IsWitness(node) {
-			return true // it tells no room, and limits none
+			return true // a witness reports no free space and imposes no limit
 		}
-		return told || node == g.self || g.lease.answeredAt(node) == 0 && g.net.Connected(node) // it tells with its first answer
+		// A connected node that has not answered yet will report in its first response.
+		return told || node == g.self || g.lease.answeredAt(node) == 0 && g.net.Connected(node)
 	}
 	lost := FewFiles | NoWrites
 	if g.lease.voters.CommittedIndex(figureOf(func(node uint64) uint64 {
@@ -181,7 +198,8 @@ func (g *Group) findRoom() {
 	}
 }
 
-// leastRoom is what every voter with data that answers has room for. A witness counts as having that, so that no copy is given up for room.
+// leastRoom returns the smallest free space among the responding voters that hold data. A witness
+// counts as having this much, so that a lack of space never costs the volume a copy.
 func (g *Group) leastRoom(own FreeSpace) FreeSpace {
 	least, voters := own, g.lease.voters.IDs()
 	for node, r := range g.rooms {
@@ -192,15 +210,17 @@ func (g *Group) leastRoom(own FreeSpace) FreeSpace {
 	return least
 }
 
-// HasFreeSpace reports whether a member has told that it has room, and a log that is not slow. Baton holder only.
+// HasFreeSpace reports whether a member has reported enough free space and is Fast: its log is not
+// slow and its link is good. Raft loop owner only.
 func (g *Group) HasFreeSpace(node uint64) bool { return g.Fast(node) && g.isAmple(g.rooms[node]) }
 
-// isAmple reports whether a node with r left lacks nothing.
+// isAmple reports whether a node with free space r is short of neither bytes nor inodes.
 func (g *Group) isAmple(r FreeSpace) bool {
 	return r.Bytes() >= g.opt.ReserveBytes && r&(FewFiles|NoWrites) == 0
 }
 
-// Writable is Roomy for a primary that has no space even for overwrites: the member has that. Baton holder only.
+// Writable reports whether a member is Fast and has space for overwrites. It replaces HasFreeSpace
+// when the leader has no space even for overwrites. Raft loop owner only.
 func (g *Group) Writable(node uint64) bool {
 	r := g.rooms[node]
 	return g.Fast(node) && r&(HoldsBack|NoWrites) == HoldsBack

@@ -10,31 +10,31 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 )
 
-// Status is what a member knows of its group.
+// Status is the state of a group as seen by one member.
 type Status struct {
 	Leads   bool
 	Term    uint64
 	Commit  uint64              // index of the newest entry that is known to be committed
-	Voters  []uint64            // by id; of both configurations while one follows another
-	Keepers []uint64            // those of them that are no witnesses
-	Joint   bool                // one configuration follows another
-	Moving  bool                // the same, or somebody is about to get a vote
-	Members map[uint64]Progress // as leader: who has a vote, or is about to get one
+	Voters  []uint64            // sorted by ID; includes both halves of a joint configuration
+	Keepers []uint64            // the voters that are not witnesses
+	Joint   bool                // the configuration is joint
+	Moving  bool                // the configuration is joint, or has a learner
+	Members map[uint64]Progress // as leader: all voters and learners
 
 	voters quorum.JointConfig
 }
 
-// Progress is how far a member is, as the leader knows.
+// Progress is a member's replication progress as seen by the leader.
 type Progress struct {
-	Synced   uint64 // up to this index
-	UpToDate bool   // it has a vote, and lacks nothing but what is on its way
-	Silent   bool   // it has not answered lately
+	Synced   uint64 // the member has synced its log up to this index
+	UpToDate bool   // it is a voter and lacks only the entries in flight
+	Silent   bool   // it has not responded recently
 }
 
-// Votes reports whether a member has a vote.
+// Votes reports whether a member is a voter.
 func (s *Status) Votes(id uint64) bool { return slices.Contains(s.Voters, id) }
 
-// MajorityWithout reports whether the voters who are not lost are a majority.
+// MajorityWithout reports whether the voters that are not in lost form a majority.
 func (s *Status) MajorityWithout(lost []uint64) bool {
 	votes := map[uint64]bool{}
 	for _, id := range s.Voters {
@@ -43,7 +43,8 @@ func (s *Status) MajorityWithout(lost []uint64) bool {
 	return s.voters.VoteResult(votes) == quorum.VoteWon
 }
 
-// Status gives it; ok is false when the group has closed. It waits for the baton holder, who never waits.
+// Status returns the group's status; ok is false if the group is closed. It waits for the owner of
+// the Raft loop, which never blocks.
 func (g *Group) Status() (s Status, ok bool) {
 	got := make(chan struct{})
 	g.post(event{call: func() { s, ok = g.status(), true; close(got) }, closing: got})
@@ -64,7 +65,9 @@ func (g *Group) status() Status {
 		if g.host.IsWitness(id) {
 			p.Silent = !g.alive(id, now)
 		} else {
-			heard, ever := g.heard[id] // one that stands still keeps its connections, and lacks nothing while nobody writes
+			// Check the heartbeats too: a frozen member keeps its connections, and does not lag
+			// while there are no writes.
+			heard, ever := g.heard[id]
 			p.Silent = p.Silent || id != g.self && ever && now-heard >= 2*g.election
 			p.UpToDate = p.UpToDate && follows && g.upToDate(pr.Match, st.GetCommit())
 		}
@@ -74,7 +77,7 @@ func (g *Group) status() Status {
 	return s
 }
 
-// LagBytes is how much of the log follows an entry; 0 where the log does not reach back to it.
+// LagBytes returns the size of the log after index, or 0 if the log no longer reaches back to it.
 func (g *Group) LagBytes(index uint64) uint64 {
 	if n := g.store.BytesAfter(index, math.MaxInt64); n < math.MaxInt64 {
 		return uint64(n)
@@ -82,7 +85,7 @@ func (g *Group) LagBytes(index uint64) uint64 {
 	return 0
 }
 
-// raftStatus asks the baton holder; ok is false when the group has closed.
+// raftStatus fetches Raft's status through the Raft loop; ok is false if the group is closed.
 func (g *Group) raftStatus() (st raft.Status, ok bool) {
 	got := make(chan struct{})
 	g.post(event{call: func() { st, ok = g.raft.Status(), true; close(got) }, closing: got})

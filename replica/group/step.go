@@ -13,7 +13,7 @@ import (
 	"trinas/replica/wal"
 )
 
-// step gives Raft one message, with the lease's rules around it (lease.go).
+// step passes one message to Raft, subject to the lease rules (lease.go).
 func (g *Group) step(e *event) {
 	m := e.msg
 	from := m.GetFrom()
@@ -28,7 +28,8 @@ func (g *Group) step(e *event) {
 		if g.hasNoConfig() || m.GetType() == raftpb.MsgPreVote && g.abstains() {
 			return
 		}
-		// The clock itself is looked at: what is held when forget has let the others go waits for ever.
+		// Read the clock instead of using the event's earlier time: a request that is held after
+		// forget has released the others would wait forever.
 		if g.campaign.holds(m, g.lease.forbidsVote(m, g.opt.Clock())) {
 			return
 		}
@@ -41,7 +42,7 @@ func (g *Group) step(e *event) {
 			g.answered[from] = true
 		}
 	case raftpb.MsgStorageAppendResp:
-		if m.GetTerm() == g.term { // in one term nothing is replaced
+		if m.GetTerm() == g.term { // entries are never overwritten within a term
 			g.durable = max(g.durable, m.GetIndex())
 		}
 	case raftpb.MsgVoteResp:
@@ -79,16 +80,19 @@ func (g *Group) step(e *event) {
 	}
 }
 
-// hasNoConfig reports whether this member knows of no configuration: it is new, or was here before and has
-// forgotten what it voted for. It has no vote before the leader has told it everything.
+// hasNoConfig reports whether this member knows no configuration. It is then either new, or a
+// former member that has forgotten its votes. It must not vote until the leader has brought it up
+// to date.
 func (g *Group) hasNoConfig() bool { return len(g.raft.Status().Config.Voters.IDs()) == 0 }
 
-// when is a time since e had come, and before now: the clock is read once for all groups that an event of a node is for,
-// since there are hundreds each second of an idle one and each reading is a system call.
+// when returns a time between the arrival of e and now. The node reads the clock once per event for
+// all groups that the event concerns, because even an idle node has hundreds of group events per
+// second and each reading is a system call.
 //
-// No promise is broken by a time that has been. What the leader counts from is then earlier than it sent, and the lease
-// ends earlier; a promise still counts from a time after the heartbeat had come, hence after it was sent, and whether one holds
-// is asked as of earlier.
+// A slightly old time is safe for leases. The leader then counts from before it sent the heartbeat,
+// so its lease ends earlier. A follower's promise still counts from after the heartbeat arrived,
+// and therefore from after it was sent. Checking a promise against an old time only makes it last
+// longer.
 func (g *Group) when(e *event) time.Duration {
 	if e.at == 0 {
 		return g.opt.Clock()
@@ -96,15 +100,17 @@ func (g *Group) when(e *event) time.Duration {
 	return e.at
 }
 
-// A group that had no operation or read for restAfter ticks sends a heartbeat at every RestBeat-th only, which is the same one for all
-// groups of a node: what wakes a node costs more than what is then done. A lease lasts for three ticks, so that the first
-// read after a rest may have to ask the others; a secondary waits for ten before it campaigns.
+// A group is idle once it has had no operation or read for restAfter ticks. An idle group sends
+// heartbeats only on every RestBeat-th tick. That is the same tick for all groups of a node,
+// because waking a node costs more than the work that follows. A lease lasts for three ticks, so
+// the first read after an idle period may need a ReadIndex round. A follower waits for ten ticks
+// before it campaigns.
 const (
 	restAfter = 10
 	RestBeat  = 4
 )
 
-// tick is told the time, and whether groups at rest send their heartbeats at this one.
+// tick does the group's periodic work. beat says whether idle groups send heartbeats on this tick.
 func (g *Group) tick(now time.Duration, beat bool) {
 	g.ticks.Add(1)
 	leads := g.Leads()
@@ -119,7 +125,7 @@ func (g *Group) tick(now time.Duration, beat bool) {
 		if g.idle++; !leads {
 			g.tickElection(now)
 		} else if g.idle < restAfter || beat {
-			g.raft.Tick() // never without entries' data: a leader sends them
+			g.raft.Tick() // not via startCampaign, which omits entry data: a leader sends entries
 		}
 	}
 	if leads {
@@ -136,8 +142,8 @@ func (g *Group) tick(now time.Duration, beat bool) {
 	}
 }
 
-// sendCommits tells the others what is committed, without waiting for entries that would carry it.
-// Baton holder only.
+// sendCommits sends the commit index to the followers without waiting for new entries to carry it.
+// Raft loop owner only.
 func (g *Group) sendCommits() {
 	for to, m := range g.commits {
 		g.enqueue(to, transport.Message{Group: g.ID, Raft: m})
@@ -145,7 +151,7 @@ func (g *Group) sendCommits() {
 	clear(g.commits)
 }
 
-// proposeBatch steps the batch as one message: one append, one broadcast.
+// proposeBatch passes the batch to Raft as one message, which causes one append and one broadcast.
 func (g *Group) proposeBatch() {
 	g.batch = slices.DeleteFunc(g.batch, g.comesTooLate)
 	if len(g.batch) == 0 || g.Leads() && g.delaysBatch() {
@@ -168,12 +174,12 @@ func (g *Group) proposeBatch() {
 	}
 	clear(g.batch)
 	g.batch = g.batch[:0]
-	// Entries that were accepted have their place now; hand them out before another MsgProp, so that
-	// the tail of the next Ready's entries is exactly these proposals.
+	// The accepted entries now have their indexes. Process them before another MsgProp, so that the
+	// last entries of the next Ready are exactly these proposals.
 	g.processReady()
 }
 
-// comesTooLate fails a proposal that was for a leadership before this one.
+// comesTooLate reports whether p is restricted to an earlier leadership, and fails it if so.
 func (g *Group) comesTooLate(p *proposal) bool {
 	late := p.only != nil && p.only != g.view.Load()
 	if late {
@@ -182,8 +188,8 @@ func (g *Group) comesTooLate(p *proposal) bool {
 	return late
 }
 
-// processReady takes everything that Raft wants done and gives it to the log, the applier and the
-// network. None of them blocks.
+// processReady drains Raft's Ready and dispatches the work to the log, the applier and the network.
+// None of them blocks.
 func (g *Group) processReady() {
 	for g.raft.HasReady() {
 		g.store.applies = true
@@ -192,7 +198,7 @@ func (g *Group) processReady() {
 		g.noteView(&rd)
 		g.early.noteCommit(&rd)
 		var appendMsg *raftpb.Message
-		var votes []*raftpb.Message // requests
+		var votes []*raftpb.Message // vote requests
 		for _, m := range rd.Messages {
 			switch m.GetTo() {
 			case raft.LocalAppendThread:
@@ -209,10 +215,12 @@ func (g *Group) processReady() {
 				}
 			}
 		}
-		if appendMsg != nil { // there is one with votes: the term is new
-			// Votes are asked for once the candidate's own is durable. Raft asks at once, and counts its own
-			// when it is: elected by others whose disks are swifter, then crashed, this member could be elected a second
-			// time in the same term, and make other entries with the same index and term.
+		if appendMsg != nil { // always true if there are vote requests, because the term is new
+			// Send vote requests only once the candidate's own vote is durable. Raft would send
+			// them at once, and count its own vote when that is durable. Members with faster disks
+			// could then elect this one before its vote is on disk. After a crash it could be
+			// elected a second time in the same term, and create different entries with the same
+			// index and term.
 			appendMsg.Responses = append(g.answerPreVotes(appendMsg.Responses), votes...)
 			g.append(appendMsg)
 		}
@@ -233,8 +241,9 @@ func (g *Group) processReady() {
 	}
 }
 
-// answerPreVotes sends the answers that need not wait for the log, and gives the others. A pre-vote that is granted promises nothing:
-// it says that a vote would be. Raft has it wait all the same, and then a candidate loses its time to a slow log twice.
+// answerPreVotes sends granted pre-votes at once and returns the remaining responses, which must
+// wait for the log. A granted pre-vote promises nothing: it only says that a vote would be granted.
+// Raft still makes it wait for the log, so a slow log would delay a candidate twice.
 func (g *Group) answerPreVotes(answers []*raftpb.Message) []*raftpb.Message {
 	return slices.DeleteFunc(answers, func(m *raftpb.Message) bool {
 		now := m.GetType() == raftpb.MsgPreVoteResp && !m.GetReject() && m.GetTo() != g.self
@@ -245,8 +254,8 @@ func (g *Group) answerPreVotes(answers []*raftpb.Message) []*raftpb.Message {
 	})
 }
 
-// append queues entries and hard state to the node's log. Raft's answers go out once they are
-// durable: to peers straight from the log's goroutine, to ourselves as events.
+// append queues entries and hard state for the node's log. Raft's responses are delivered once the
+// write is durable: to peers directly from the log's goroutine, and to this member as events.
 func (g *Group) append(m *raftpb.Message) {
 	if g.installing {
 		g.deferAppend(g.appendVote(m))
@@ -277,7 +286,7 @@ func (g *Group) append(m *raftpb.Message) {
 	g.toLog(a)
 }
 
-// noteVote takes over the term and the vote that m has the log keep, and reports whether they are new.
+// noteVote records the term and vote that m persists, and reports whether they have changed.
 func (g *Group) noteVote(m *raftpb.Message) bool {
 	if m.GetTerm() == g.term && m.GetVote() == g.vote {
 		return false
@@ -287,7 +296,7 @@ func (g *Group) noteVote(m *raftpb.Message) bool {
 	return true
 }
 
-// answer delivers what Raft wanted said once a log write was durable.
+// answer delivers the responses that Raft attached to a log write, once that write is durable.
 func (g *Group) answer(ms []*raftpb.Message, prompt bool, err error) {
 	if err != nil {
 		g.host.LogFailed(err)
@@ -295,7 +304,7 @@ func (g *Group) answer(ms []*raftpb.Message, prompt bool, err error) {
 	}
 	var own [4]event
 	events := own[:0]
-	var out []transport.Message // to one node; it leaves together
+	var out []transport.Message // consecutive messages to one node, sent together
 	for i, m := range ms {
 		to := m.GetTo()
 		if to == g.self {
@@ -318,7 +327,7 @@ func (g *Group) send(m *raftpb.Message) {
 	to := m.GetTo()
 	if fromPrimary(m) && g.host.IsWitness(to) {
 		if m.GetType() != raftpb.MsgHeartbeat {
-			return // it gets no entries, and never leads
+			return // a witness receives no entries and never leads
 		}
 		if g.witnessTracker.mark.Term == m.GetTerm() {
 			g.witnessTracker.mark.putInto(m)
@@ -329,7 +338,7 @@ func (g *Group) send(m *raftpb.Message) {
 	case raftpb.MsgApp:
 		g.nameEntry(m)
 		if len(m.GetEntries()) == 0 {
-			g.commits[to] = m // the next entries tell the commit index as well; else the tick does
+			g.commits[to] = m // the next append carries the commit index; failing that, the tick sends it
 			return
 		}
 		delete(g.commits, to)
@@ -344,7 +353,7 @@ func (g *Group) send(m *raftpb.Message) {
 		m.RejectHint = proto.Uint64(1 + g.linkCost(to))
 	case raftpb.MsgPreVote:
 		if g.abstains() || g.host.SlowLog() && g.campaign.yields(g.opt.Clock()) {
-			return // not campaigning: others are better
+			return // do not campaign: other members are better candidates
 		}
 	}
 	g.enqueue(to, out)
@@ -352,11 +361,11 @@ func (g *Group) send(m *raftpb.Message) {
 
 func (g *Group) enqueue(to uint64, m transport.Message) { g.outbox[to] = append(g.outbox[to], m) }
 
-// Leads reports whether this member is the leader. Baton holder only.
+// Leads reports whether this member is the leader. Raft loop owner only.
 func (g *Group) Leads() bool { return g.view.Load().Leader == g.self }
 
-// noteView publishes a change of leader or term, and fails what was proposed to a leadership
-// that has ended.
+// noteView publishes a new View when the leader or term changes. If this member's leadership has
+// ended, it fails the pending proposals and reads.
 func (g *Group) noteView(rd *raft.Ready) {
 	old := g.view.Load()
 	leader, term := old.Leader, old.Term
@@ -373,7 +382,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 	g.witnessTracker = newMarking()
 	g.heard[leader] = g.opt.Clock()
 	if v.Leader == g.self {
-		v.readyAt = math.MaxUint64 // unless the term's first entry is found, nothing is served
+		v.readyAt = math.MaxUint64 // serve nothing unless the term's first entry is found
 		for _, e := range rd.Entries {
 			if e.GetTerm() == v.Term {
 				v.readyAt = e.GetIndex()
@@ -381,13 +390,13 @@ func (g *Group) noteView(rd *raft.Ready) {
 			}
 		}
 		if g.Volume != nil {
-			g.Volume.MarkConsistent(v.readyAt) // every entry that was ever applied anywhere is before it
+			g.Volume.MarkConsistent(v.readyAt) // all entries ever applied on any member precede it
 		}
 		g.lease.lead(v, g.raft.Status().Config.Voters)
 		g.senders.lead(g.opt.Clock(), g.operations())
 		g.readLeases.lead(g.opt.Clock())
 		clear(g.answered)
-		clear(g.rooms) // heartbeats tell it anew
+		clear(g.rooms) // heartbeat responses will report it again
 		clear(g.slow)
 		clear(g.snapshots)
 		g.marks.begin(g.early.committed)
@@ -411,7 +420,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 	old.end()
 	if v.Leader != 0 && v.Leader != old.Leader {
 		g.count.primaries.Add(1)
-		without := time.Duration(0) // how long there was none, as far as this node knows
+		without := time.Duration(0) // time without a leader, as far as this node knows
 		if old.Leader == 0 {
 			without = g.opt.Clock() - g.campaign.heard
 		}
@@ -428,5 +437,5 @@ func (g *Group) failAccepted() {
 	g.accepted = g.accepted[:0]
 }
 
-// TellCommits is sendCommits for the node.
+// TellCommits schedules sendCommits in the Raft loop. Any goroutine may call it.
 func (g *Group) TellCommits() { g.post(event{call: g.sendCommits}) }

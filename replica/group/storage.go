@@ -9,18 +9,19 @@ import (
 	"trinas/replica/wal"
 )
 
-// storage is Raft's view of the group's log and of the machine behind it.
+// storage implements raft.Storage on top of the group's log and state machine.
 type storage struct {
 	*wal.Group
 	sm     StateMachine
 	redeem func([]*raftpb.Entry) error
 
-	outlines bool // Raft asks for entries' types only (group.stand)
-	applies  bool // Raft asks for entries to be applied, not sent
+	outlines bool // Raft needs only the types of entries, not their data (Group.startCampaign)
+	applies  bool // Raft is reading entries to apply them, not to send them
 }
 
-// InitialState gives what was durable at the last stop. The commit index rides with later log
-// writes and may lag behind the checkpoint, which holds only committed entries.
+// InitialState returns the state that was durable at the last stop. The commit index is persisted
+// only with later log writes, so it may lag behind the checkpoint. The checkpoint holds only
+// committed entries, so the higher of the two indexes is used.
 func (s *storage) InitialState() (*raftpb.HardState, *raftpb.ConfState, error) {
 	hs := s.HardState()
 	if hs == nil {
@@ -36,8 +37,8 @@ func (s *storage) InitialState() (*raftpb.HardState, *raftpb.ConfState, error) {
 	return hs, cs, nil
 }
 
-// Snapshot names the state for a member whose next entry has left the log. The cluster's state
-// travels in it; a volume's is fetched (resync.go).
+// Snapshot returns a snapshot for a member whose next entry has been compacted. The cluster's state
+// is included in the snapshot. A volume's state is fetched separately (resync.go).
 func (s *storage) Snapshot() (*raftpb.Snapshot, error) {
 	var data []byte
 	index, term, conf := s.sm.Position()
@@ -52,11 +53,12 @@ func (s *storage) Snapshot() (*raftpb.Snapshot, error) {
 		ConfState: cs, Index: proto.Uint64(index), Term: proto.Uint64(term)}}, nil
 }
 
-// Configuration is that of a group whose voters these are, as a machine keeps it (machine.Conf).
+// Configuration returns the encoded configuration of a group with the given voters, in the format
+// of StateMachine.Conf.
 func Configuration(voters ...uint64) []byte {
 	conf, err := proto.Marshal(&raftpb.ConfState{Voters: voters})
 	if err != nil {
-		panic("encode a configuration: " + err.Error()) // numbers only
+		panic("encode a configuration: " + err.Error()) // cannot happen: it holds only numbers
 	}
 	return conf
 }

@@ -6,16 +6,16 @@ import (
 	"time"
 )
 
-// View is what this node knows of a group's leadership. A new one is made whenever leader or term
-// changes; the old one has ended then. Fields without a note never change.
+// View is this node's knowledge of a group's leadership. Whenever the leader or term changes, a new
+// View is created and the old one ends. All fields except leaseUntil are immutable.
 type View struct {
 	Leader  uint64 // 0: unknown
 	Term    uint64
-	readyAt uint64 // as leader: the index of the term's first entry; reads wait until it is applied
+	readyAt uint64 // as leader: index of the term's first entry; reads wait until it is applied
 
-	leaseUntil atomic.Int64 // as leader: reads are safe before this moment of the group's clock
+	leaseUntil atomic.Int64 // as leader: reads are safe before this time on the group's clock
 
-	ctx context.Context // ends with the view: calls sent to the leader hang on it
+	ctx context.Context // ends with the view, which cancels calls to the leader
 	end context.CancelFunc
 }
 
@@ -27,7 +27,8 @@ func newView(leader, term uint64) *View {
 
 func (v *View) ended() <-chan struct{} { return v.ctx.Done() }
 
-// Changes is what to wait for when the view was of no use: its end, or nothing when that has been, or there is no view.
+// Changes returns a channel that is closed when v ends, so that a caller can retry after a leader
+// change. It returns nil if v is nil or has already ended.
 func (v *View) Changes() <-chan struct{} {
 	if v == nil || v.ctx.Err() != nil {
 		return nil
@@ -38,25 +39,28 @@ func (v *View) Changes() <-chan struct{} {
 // leased reports whether the leader may answer a read from its own replica at now.
 func (v *View) leased(now time.Duration) bool { return int64(now) < v.leaseUntil.Load() }
 
-// Leader is who leads the group as far as this member knows; 0: nobody.
+// Leader returns the group's leader as far as this member knows, or 0 if there is none.
 func (g *Group) Leader() uint64 { return g.view.Load().Leader }
 
-// Term is in which term.
+// Term returns the current term as far as this member knows.
 func (g *Group) Term() uint64 { return g.view.Load().Term }
 
-// Applied is the newest entry that is applied here.
+// Applied returns the index of the last entry that was applied locally.
 func (g *Group) Applied() uint64 { return g.applied.get() }
 
-// AwaitApplied returns once an entry is applied here; ErrNotPrimary when ctx ends before.
+// AwaitApplied waits until the entry at index is applied locally. It returns ErrNotPrimary if ctx
+// ends first.
 func (g *Group) AwaitApplied(ctx context.Context, index uint64) error {
 	return g.applied.wait(ctx, index)
 }
 
-// View is what this member knows now.
+// View returns the current view.
 func (g *Group) View() *View { return g.view.Load() }
 
-// Serves reports whether this member leads, as v says, and has applied all that was acknowledged before its term.
+// Serves reports whether this member is the leader in v and has applied every entry that was
+// acknowledged before its term.
 func (g *Group) Serves(v *View) bool { return v.Leader == g.self && g.applied.get() >= v.readyAt }
 
-// Context ends with v: calls to its leader hang on it.
+// Context returns a context that ends with v. Calls to v's leader use it, so that they are
+// cancelled when the leader or term changes.
 func (v *View) Context() context.Context { return v.ctx }

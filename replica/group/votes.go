@@ -10,20 +10,23 @@ import (
 	"trinas/replica/transport"
 )
 
-// VotesFile is all that a witness has answered for: a ballot for each group, in JSON, sealed (disk.Seal).
+// VotesFile is the file that holds all of a witness's durable state: one ballot per group, in JSON,
+// sealed with disk.Seal.
 const VotesFile = "votes"
 
-// saveAgain is the pause after a save that has failed. Another try is safe, since it writes a new file.
+// saveAgain is the delay before a failed save is retried. A retry is safe because it writes a new
+// file.
 const saveAgain = time.Second
 
-// ballot is what a witness must not forget of a group.
+// ballot is a witness's durable state for one group.
 type ballot struct {
 	Term uint64          `json:"term"`
 	Vote uint64          `json:"vote"`
 	Mark WitnessPosition `json:"mark"`
 }
 
-// MakeVotes begins the file, so that a later start can tell a lost one from a new witness.
+// MakeVotes creates an empty VotesFile, so that a later start can distinguish a lost file from a
+// new witness.
 func MakeVotes(fsys disk.FS) error { return writeVotes(fsys, map[uint64]ballot{}) }
 
 func writeVotes(fsys disk.FS, ballots map[uint64]ballot) error {
@@ -45,7 +48,8 @@ func readVotes(fsys disk.FS) (ballots map[uint64]ballot, err error) {
 	if err := json.Unmarshal(body, &ballots); err != nil {
 		return nil, fmt.Errorf("decode %s: %w", fsys.Path(VotesFile), err)
 	}
-	return ballots, fsys.SyncDir(".") // the run before may have ended between the rename and its sync
+	// Sync the directory: the previous process may have stopped between the rename and its sync.
+	return ballots, fsys.SyncDir(".")
 }
 
 func (w *Witness) saveSoon() {
@@ -55,7 +59,7 @@ func (w *Witness) saveSoon() {
 	}
 }
 
-// Run saves what changes, of all groups at once, until the node stops.
+// Run saves changed ballots until the node stops. Each save covers all groups.
 func (w *Witness) Run() {
 	var again <-chan time.Time
 	for {
@@ -71,7 +75,7 @@ func (w *Witness) Run() {
 	}
 }
 
-// save makes the ballots durable, and sends what has waited for that.
+// save makes the ballots durable and then sends the responses that were waiting for them.
 func (w *Witness) save() error {
 	ballots := map[uint64]ballot{}
 	w.mu.Lock()
@@ -101,11 +105,12 @@ func (w *Witness) save() error {
 	return nil
 }
 
-// durable is told what the disk has of a group. mu is held.
+// durable records that a group's ballot b is on disk, and sends the responses that were waiting for
+// it. The caller holds mu.
 func (w *Witness) durable(group uint64, s *seat, b ballot) {
 	marked := b.Mark != s.saved.Mark
 	s.saved = b
-	if marked && b.Mark.Term == s.now.Term { // a write may wait for it
+	if marked && b.Mark.Term == s.now.Term { // a write may be waiting for this position
 		w.Net.Send(b.Mark.Primary, []transport.Message{w.beatAnswer(group, s, b.Mark.Primary, nil)})
 	}
 	if s.answer != nil && b == s.now {
@@ -118,14 +123,15 @@ func (w *Witness) durable(group uint64, s *seat, b ballot) {
 	}
 }
 
-// Failure says why the witness cannot keep its votes; nil: it can.
+// Failure returns the error of the last attempt to save the votes, or nil if it succeeded.
 func (w *Witness) Failure() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.failure
 }
 
-// SaveTime is how long the witness takes to make a vote durable: the median of the last saves, or the time of one that takes longer now.
+// SaveTime returns how long the witness takes to make a vote durable: the median of the last three
+// saves, or the elapsed time of the save in flight if that is longer.
 func (w *Witness) SaveTime() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()

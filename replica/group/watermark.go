@@ -6,13 +6,13 @@ import (
 	"sync/atomic"
 )
 
-// watermark is an index that only rises, and that others wait for.
+// watermark is a monotonically increasing index that goroutines can wait for.
 type watermark struct {
 	index   atomic.Uint64
 	waiting atomic.Int32
 
 	mu    sync.Mutex
-	rises chan struct{} // closed at the next rise, when somebody waits
+	rises chan struct{} // created by a waiter, and closed by the next set
 }
 
 func (w *watermark) get() uint64 { return w.index.Load() }
@@ -30,12 +30,13 @@ func (w *watermark) set(index uint64) {
 	w.mu.Unlock()
 }
 
-// wait returns once the waterline has reached index; ErrNotPrimary when ctx ends before.
+// wait blocks until the watermark reaches index. It returns ErrNotPrimary if ctx ends first.
 func (w *watermark) wait(ctx context.Context, index uint64) error {
 	if w.get() >= index {
 		return nil
 	}
-	// Announce first, look again after: set stores first and looks for waiters after.
+	// Register as a waiter before checking the index again. set stores the index before it checks
+	// for waiters, so no wake-up is lost.
 	w.waiting.Add(1)
 	defer w.waiting.Add(-1)
 	for {

@@ -11,46 +11,50 @@ import (
 	"trinas/replica/transport"
 )
 
-// Witness is the part of a node without data in all groups (witnessposition.go). It answers heartbeats and requests for votes as a member would, and
-// never stands. It needs no configuration: who asks knows whether the answer counts.
+// Witness represents a node without data in all of its groups (witnessposition.go). It answers
+// heartbeats and vote requests like any member, but never campaigns. It needs no configuration,
+// because the sender of a request knows whether the response counts.
 type Witness struct {
 	WitnessConfig
 	started time.Duration
-	due     chan struct{} // something is to be saved (1 buffered)
+	due     chan struct{} // signals that a save is needed (capacity 1)
 
 	mu      sync.Mutex
 	seats   map[uint64]*seat // by group
-	failure error            // of the last save
+	failure error            // error of the last save
 	saving  time.Duration    // when the save in flight began; 0: there is none
-	saves   [3]time.Duration // how long the last ones took
+	saves   [3]time.Duration // durations of the last saves
 }
 
-// WitnessConfig is what a witness is opened with.
+// WitnessConfig holds the parameters of OpenWitness.
 type WitnessConfig struct {
 	Self    uint64
 	Options Options
 	Net     Network
-	Disk    disk.FS // has VotesFile
+	Disk    disk.FS // contains VotesFile
 
-	Loss     func(group uint64) uint64 // as of Host
+	Loss     func(group uint64) uint64 // like Host.Loss, for one group
 	Regained func(group uint64)
-	Reaches  func() NodeSet // the nodes that have just answered over a good link (split.go)
+	Reaches  func() NodeSet // the nodes that recently answered over a good link (split.go)
 }
 
-// seat is a witness's part in one group.
+// seat is a witness's state in one group.
 type seat struct {
 	now, saved ballot
-	answer     *raftpb.Message // the vote of now, until that is saved
+	answer     *raftpb.Message // the response that grants now.Vote, held until now is saved
 
 	lease leaseKeeper
-	loyal time.Duration   // until when its primary counts as there, by the clock: one node that does not hear it deposes nobody
-	held  *raftpb.Message // a request for a vote that waits for that
+	// loyal is the time until which the witness considers the leader alive. It keeps a single node
+	// that cannot hear the leader from deposing it.
+	loyal time.Duration
+	held  *raftpb.Message // a vote request that waits for loyal and the promise to expire
 
 	amnesia  amnesia
-	regained uint64 // the last loss that is over
+	regained uint64 // ID of the last state loss from which it has recovered
 }
 
-// OpenWitness reads what a witness has answered for. Run has to run for it to answer for more.
+// OpenWitness loads a witness's saved ballots. The witness cannot grant votes or confirm new
+// witness positions unless Run is running.
 func OpenWitness(c WitnessConfig) (*Witness, error) {
 	ballots, err := readVotes(c.Disk)
 	if err != nil {
@@ -64,11 +68,13 @@ func OpenWitness(c WitnessConfig) (*Witness, error) {
 	return w, nil
 }
 
-// seat gives a group's, as far as the node knows what it has forgotten. mu is held.
+// seat returns the state for a group and creates it if necessary. It also updates the state with
+// any loss that the node has detected. The caller holds mu.
 func (w *Witness) seat(group uint64) *seat {
 	s := w.seats[group]
 	if s == nil {
-		s = &seat{lease: leaseKeeper{lease: w.Options.Lease, promiseUntil: w.started + w.Options.Lease}} // of the run before
+		// Honour any promise that was made before the restart.
+		s = &seat{lease: leaseKeeper{lease: w.Options.Lease, promiseUntil: w.started + w.Options.Lease}}
 		w.seats[group] = s
 	}
 	if loss := w.Loss(group); loss != s.amnesia.loss && (loss == 0 || loss != s.regained) {
@@ -77,7 +83,7 @@ func (w *Witness) seat(group uint64) *seat {
 	return s
 }
 
-// Deliver gives the witness what a node has sent it, for any groups.
+// Deliver processes messages that a node has sent to the witness. They may be for any groups.
 func (w *Witness) Deliver(from uint64, ms []transport.Message) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -101,15 +107,18 @@ func (w *Witness) Deliver(from uint64, ms []transport.Message) {
 	}
 }
 
-// follow answers a heartbeat. One of an earlier term changes nothing, and its answer deposes who has sent it.
+// follow processes a heartbeat and returns the response. A heartbeat of an earlier term changes
+// nothing, and the response makes its sender step down.
 func (w *Witness) follow(s *seat, m transport.Message, now time.Duration) transport.Message {
 	primary, term := m.Raft.GetFrom(), m.Raft.GetTerm()
 	if term < s.now.Term {
-		return w.beatAnswer(m.Group, s, primary, nil) // without the context: that may name a read of the present term too
+		// Omit the context: it might also match a ReadIndex request of the current term.
+		return w.beatAnswer(m.Group, s, primary, nil)
 	}
 	s.lease.promise(primary, term, m.Round, now)
 	s.loyal, s.held = now+w.Options.Election-2*w.Options.Heartbeat, nil
-	next := ballot{Term: term, Vote: primary, Mark: s.now.Mark} // the term has its primary: nobody else gets a vote
+	// This term has a leader, so no other node may get the vote.
+	next := ballot{Term: term, Vote: primary, Mark: s.now.Mark}
 	if mark := markIn(m.Raft); mark.newer(next.Mark) {
 		next.Mark = mark
 	}
@@ -133,7 +142,8 @@ func (w *Witness) message(kind raftpb.MessageType, to, term uint64) *raftpb.Mess
 	return &raftpb.Message{Type: kind.Enum(), From: proto.Uint64(w.Self), To: proto.Uint64(to), Term: proto.Uint64(term)}
 }
 
-// hearHeld answers the request for a vote that waits, as soon as it may. mu is held.
+// hearHeld answers the held vote request, either now or as soon as that is allowed. The caller
+// holds mu.
 func (w *Witness) hearHeld(group uint64) {
 	s := w.seat(group)
 	m := s.held
@@ -155,7 +165,8 @@ func (w *Witness) hearHeld(group uint64) {
 	})
 }
 
-// vote answers a request (Raft thesis §3.4, §3.6.1, §9.6). A vote that is given leaves once it is durable.
+// vote answers a vote or pre-vote request (Raft thesis §3.4, §3.6.1, §9.6). A granted vote is sent
+// only once it is durable.
 func (w *Witness) vote(group uint64, s *seat, m *raftpb.Message) {
 	from, term := m.GetFrom(), m.GetTerm()
 	free := term > s.now.Term || term == s.now.Term && s.now.Vote == from
@@ -175,7 +186,8 @@ func (w *Witness) vote(group uint64, s *seat, m *raftpb.Message) {
 	w.Net.Send(from, []transport.Message{{Group: group, Raft: answer}})
 }
 
-// PeerGone is told that a node's process has probably ended: only promises are kept to it.
+// PeerGone tells the witness that a node's process has probably exited. The witness stops
+// considering that node a live leader, but still keeps its lease promises to it.
 func (w *Witness) PeerGone(node uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -187,14 +199,14 @@ func (w *Witness) PeerGone(node uint64) {
 	}
 }
 
-// SetRejoinTerm is Group.SetRejoinTerm.
+// MayHear is the witness's equivalent of Group.SetRejoinTerm.
 func (w *Witness) MayHear(group, term uint64, needed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.seat(group).amnesia.mayHear(term, needed)
 }
 
-// Leader is who has led a group within the last election time-out; 0: nobody.
+// Leader returns the node that has led a group within the last election timeout, or 0.
 func (w *Witness) Leader(group uint64) uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -204,7 +216,7 @@ func (w *Witness) Leader(group uint64) uint64 {
 	return 0
 }
 
-// Marks are those of all groups.
+// Marks returns the witness position of each group.
 func (w *Witness) Marks() map[uint64]WitnessPosition {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -215,7 +227,8 @@ func (w *Witness) Marks() map[uint64]WitnessPosition {
 	return marks
 }
 
-// Forget drops groups that are no more. One that the witness merely has left stays: it may come back there.
+// Forget drops the state of groups that no longer exist. The state of a group that the witness has
+// merely left is kept, because the witness may rejoin it.
 func (w *Witness) Forget(gone func(group uint64) bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

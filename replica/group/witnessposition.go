@@ -5,30 +5,40 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A witness votes, and has no log. All that a vote needs of a log is where it ends, so that is what the primary tells it: a mark.
+// A witness votes but has no log. Voting only requires knowing where the log ends, so the leader
+// sends the witness just that: a witness position, which identifiers call a mark. A position is
+// either closed or open:
+//   - Closed means "your log equals mine up to this entry". The entry is committed, so a follower
+//     in service has it and can be elected.
+//   - Open means "your log equals mine, however far mine grows in this term". Once this position is
+//     on the witness's disk, the leader counts the witness as having every entry that is on the
+//     leader's own disk, without asking it.
 //
-//	closed  "your log is mine up to this entry". The entry is committed, so a secondary in service has it, and can be elected.
-//	open    "your log is mine, however far that gets in this term". Once that is on the witness's disk, the primary counts the
-//	        witness for whatever its own disk has, without asking.
+// While the data members form a majority, the position is closed and they alone acknowledge writes.
+// The leader opens it when a data member is excluded and an entry is waiting (exclusion.go). When
+// that member is back, the leader closes it at the last entry for which the witness was counted. So
+// no write is ever sent to the witness, and only the first write after the loss of a member waits
+// for it.
 //
-// While the members with data are a majority the mark is closed, and writes are acknowledged by them alone. It is opened when one is
-// out and an entry waits (exclusion.go), and closed, at the last entry that was counted, when that one is back. So no write ever goes to the
-// witness, and only the first one after a loss waits for it.
-//
-// Why nothing is lost: a later primary is elected by a majority, which shares a voter with the one that was counted for an entry. If that is
-// a member with data, or the mark is closed, Raft's argument holds (thesis §3.6.3). With an open mark the witness votes for nobody but the
-// one that has made it, whose own disk has all that was counted, and those who have an entry of a later term, whose primary had all.
+// No committed entry can be lost. A later leader is elected by a majority, which shares a voter
+// with the majority that was counted for the entry. If that voter is a data member, or the position
+// is closed, Raft's own argument applies (thesis §3.6.3). With an open position, the witness votes
+// for only two kinds of candidate. One is the leader that opened the position, whose own disk has
+// every entry that was counted. The other is a candidate with an entry of a later term, whose
+// leader had all of those entries.
 
-// WitnessPosition is where a witness takes its log to end. The zero Mark is before every log.
+// WitnessPosition is the point at which a witness considers its log to end. The zero value precedes
+// every log.
 type WitnessPosition struct {
 	Term    uint64 `json:"term"`
-	Number  uint64 `json:"number"`  // counts the marks of a term, from 1 on
-	Index   uint64 `json:"index"`   // of an entry of that term
-	Primary uint64 `json:"primary"` // who has made it
+	Number  uint64 `json:"number"`  // sequence number within the term, starting at 1
+	Index   uint64 `json:"index"`   // index of an entry of that term
+	Primary uint64 `json:"primary"` // the leader that created this position
 	Open    bool   `json:"open,omitempty"`
 }
 
-// admits reports whether a node whose log ends with that entry has all that the witness was counted for.
+// admits reports whether a node whose log ends at term and index has every entry for which the
+// witness was counted.
 func (k WitnessPosition) admits(node, term, index uint64) bool {
 	if term != k.Term {
 		return term > k.Term
@@ -40,10 +50,14 @@ func (k WitnessPosition) newer(than WitnessPosition) bool {
 	return k.Term > than.Term || k.Term == than.Term && k.Number > than.Number
 }
 
-// A mark rides on each heartbeat, in fields that Raft does not use there. So none stays lost, not even by a witness that was restored.
+// Every heartbeat to a witness carries the position, in fields that Raft does not use in that
+// message. A lost position is therefore always replaced, even on a witness that was restored from a
+// backup.
 //
-//	heartbeat   LogTerm: its number; 0: none yet   Index: its entry   Vote: the primary, if it is open
-//	answer      LogTerm: the number of this term's mark that is durable
+//	heartbeat   LogTerm: the position's Number, or 0 if there is none yet
+//	            Index:   the position's Index
+//	            Vote:    the leader, if the position is open
+//	response    LogTerm: the Number of this term's durable position
 
 func (k WitnessPosition) putInto(heartbeat *raftpb.Message) {
 	heartbeat.LogTerm, heartbeat.Index = proto.Uint64(k.Number), proto.Uint64(k.Index)
@@ -60,7 +74,7 @@ func markIn(heartbeat *raftpb.Message) WitnessPosition {
 		Primary: heartbeat.GetFrom(), Open: heartbeat.GetVote() != 0}
 }
 
-// AdmittedBy reports whether a witness with that mark would vote for this member.
+// AdmittedBy reports whether a witness at position k would vote for this member.
 func (g *Group) AdmittedBy(k WitnessPosition) bool {
 	last, err := g.store.LastIndex()
 	if err != nil {
@@ -70,7 +84,8 @@ func (g *Group) AdmittedBy(k WitnessPosition) bool {
 	return err == nil && k.admits(g.self, term, last)
 }
 
-// FromWitness reports whether a witness may send m: it only answers, and never for entries.
+// FromWitness reports whether m is of a type that a witness may send. A witness sends only
+// responses, and never acknowledges entries.
 func FromWitness(m *raftpb.Message) bool {
 	switch m.GetType() {
 	case raftpb.MsgHeartbeatResp, raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:

@@ -82,6 +82,7 @@ func (g *Group) mustDrop(m *raftpb.Message) bool {
 	return g.amnesia.deaf(m)
 }
 
+// deaf reports whether m must be ignored during the recovery from a state loss.
 func (a *amnesia) deaf(m *raftpb.Message) bool {
 	if a.loss == 0 {
 		return false
@@ -184,6 +185,7 @@ func (g *Group) SetRejoinTerm(term uint64, needed bool) {
 	g.post(event{call: func() { g.amnesia.mayHear(term, needed) }})
 }
 
+// mayHear records the earliest term in which this member may follow a leader again.
 func (a *amnesia) mayHear(term uint64, needed bool) {
 	if a.needed = a.needed || needed; term != 0 && (a.from == 0 || term < a.from) {
 		a.from = term

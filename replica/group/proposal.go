@@ -104,6 +104,7 @@ func (t *proposals) unreserve(p *proposal) {
 	t.mu.Unlock()
 }
 
+// giveBack releases one reservation of the given size. The caller holds mu.
 func (t *proposals) giveBack(bytes int) {
 	t.bytes -= bytes
 	if bytes >= largeBytes {

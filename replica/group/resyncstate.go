@@ -45,6 +45,7 @@ func (r *resyncState) progress(done, total uint64) {
 	}
 }
 
+// end stops reporting progress. It does not affect the detection of a stuck resync (see leave).
 func (r *resyncState) end() {
 	r.mu.Lock()
 	r.running = false
@@ -88,6 +89,7 @@ func (r *resyncState) begin() {
 	r.advanced, r.failure = time.Now(), nil
 }
 
+// leave records that the resync started by begin is over, whether or not it succeeded.
 func (r *resyncState) leave() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -338,7 +338,7 @@ func (g *Group) send(m *raftpb.Message) {
 	case raftpb.MsgApp:
 		g.nameEntry(m)
 		if len(m.GetEntries()) == 0 {
-			g.commits[to] = m // the next append carries the commit index; failing that, the tick sends it
+			g.commits[to] = m // the next append or the next tick sends the commit index
 			return
 		}
 		delete(g.commits, to)

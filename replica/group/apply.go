@@ -11,28 +11,31 @@ import (
 	"trinas/replica/volume"
 )
 
-// applyQueue holds committed entries, and snapshots, between Raft and whoever applies: one goroutine
-// at a time (busy), which is the group's applier or, on an idle group, who else has time (group.work).
-// Raft bounds it (maxApplyBytes): it hands out no more before these are applied.
+// applyQueue holds committed entries and snapshots from Raft until they are applied. One goroutine
+// applies at a time, which busy enforces. That is normally the applier (applyLoop). On an idle
+// group it may be another goroutine that has time to apply inline (Group.postInline). Raft bounds
+// the queue: once maxApplyBytes are outstanding, it hands out no more until they are applied.
 type applyQueue struct {
 	mu     sync.Mutex
 	ready  sync.Cond
 	jobs   []applyJob
-	turns  uint64 // how often somebody began
+	turns  uint64 // how many times a goroutine has taken jobs
 	busy   bool
 	closed bool
 }
 
-// applyJob is one message of Raft's, or something else to be done between two entries.
+// applyJob is either a message from Raft or a function to run between two entries.
 type applyJob struct {
 	msg *raftpb.Message
 	do  func() error // an error means that this replica is broken
 }
 
-// promptBytes: a larger entry is left to the applier, which holds up nobody.
+// promptBytes is the size of the largest entry that is applied inline. A larger entry is left to
+// the applier, where it does not block a caller.
 const promptBytes = 64 << 10
 
-// prompt reports whether the job is one small entry, as an operation on an idle group gives.
+// prompt reports whether the job may be applied inline. It must be a single small entry, such as an
+// operation on an idle group produces.
 func (j applyJob) prompt() bool {
 	es := j.msg.GetEntries()
 	return j.msg.GetSnapshot() == nil && len(es) == 1 && es[0].GetType() == raftpb.EntryNormal &&
@@ -46,22 +49,22 @@ func (q *applyQueue) put(j applyJob) {
 	q.wake()
 }
 
-// putQuietly is put for a caller that sees to it that the job is done.
+// putQuietly is like put but does not wake the applier. The caller must ensure that the job runs.
 func (q *applyQueue) putQuietly(j applyJob) {
 	q.mu.Lock()
 	q.jobs = append(q.jobs, j)
 	q.mu.Unlock()
 }
 
-// wake has the applier look.
+// wake makes the applier check the queue.
 func (q *applyQueue) wake() {
 	q.mu.Lock()
 	q.ready.Broadcast()
 	q.mu.Unlock()
 }
 
-// take waits for work, and for others to be done with theirs; nil when the queue is closed. Whoever
-// took calls done.
+// take waits until there are jobs and no other goroutine is applying, and returns the jobs. It
+// returns nil if the queue is closed. A caller that gets jobs must call done.
 func (q *applyQueue) take() []applyJob {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -71,13 +74,14 @@ func (q *applyQueue) take() []applyJob {
 	return q.takeLocked()
 }
 
-// takeNow is take for a goroutine that was not made for it: only what is done in no time, and only
-// when nobody is at it. Else nil, and the applier does it.
+// takeNow is a non-blocking take for goroutines other than the applier. It returns only a single
+// quick job, and only if no other goroutine is applying. Otherwise it returns nil and leaves the
+// jobs to the applier.
 func (q *applyQueue) takeNow() []applyJob {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	switch {
-	case q.busy || len(q.jobs) == 0: // whoever is at it looks again
+	case q.busy || len(q.jobs) == 0: // if busy, done checks the queue again
 		return nil
 	case len(q.jobs) > 1 || !q.jobs[0].prompt():
 		q.ready.Broadcast()
@@ -96,7 +100,8 @@ func (q *applyQueue) takeLocked() []applyJob {
 	return jobs
 }
 
-// done ends what take began; after a failure (ok false) nothing more is given out.
+// done ends the turn that take began. After a failure (ok is false) the queue hands out no more
+// jobs.
 func (q *applyQueue) done(ok bool) {
 	q.mu.Lock()
 	q.busy = false
@@ -107,7 +112,7 @@ func (q *applyQueue) done(ok bool) {
 	q.mu.Unlock()
 }
 
-// close ends the queue; it returns when nobody applies any more.
+// close closes the queue and waits until no goroutine is applying.
 func (q *applyQueue) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -118,7 +123,7 @@ func (q *applyQueue) close() {
 	}
 }
 
-// applyLoop is the applier.
+// applyLoop is the applier goroutine. It runs until the queue is closed.
 func (g *Group) applyLoop() {
 	for {
 		jobs := g.queue.take()
@@ -129,7 +134,7 @@ func (g *Group) applyLoop() {
 	}
 }
 
-// applyNow is a piece of the applier's work, for another goroutine.
+// applyNow applies a single quick job inline, on the calling goroutine instead of the applier.
 func (g *Group) applyNow() {
 	if g.Volume != nil && g.Volume.Overflow() > 0 { // the entry may have to wait for space
 		g.queue.wake()
@@ -140,17 +145,20 @@ func (g *Group) applyNow() {
 	}
 }
 
-// applyPlace is where who applies was last seen. For the node's tick only.
+// applyPlace is the last observed position of the applying goroutine. Only the node's tick accesses
+// it.
 type applyPlace struct {
 	turn, applied uint64
 	since         time.Duration // by the node's clock
 }
 
-// applyPatience is how long who applies may be at the same entry before the node asks whether the disk hangs: a write that
-// waits for the disk in the middle of it shows in no other way, if whoever could write to the log waits for it.
+// applyPatience is how long one entry may take to apply before the node checks whether the disk
+// hangs. A write that blocks during apply would otherwise go unnoticed if every goroutine that
+// could write to the log is waiting for it.
 const applyPatience = time.Second
 
-// ProbeApply has the log's disk tried while somebody is at the same entry, or deposit, for long.
+// ProbeApply probes the log's disk if applying one entry, or storing one batch of indirect writes,
+// has taken applyPatience or longer.
 func (g *Group) ProbeApply(now time.Duration) {
 	g.queue.mu.Lock()
 	turn, busy := g.queue.turns, g.queue.busy
@@ -166,8 +174,8 @@ func (g *Group) ProbeApply(now time.Duration) {
 	}
 }
 
-// applyAll applies committed entries, in order, and answers the requests that wait for them. False: this
-// replica has failed.
+// applyAll applies committed entries in order and completes the requests that wait for them. It
+// returns false if this replica has failed.
 func (g *Group) applyAll(jobs []applyJob) bool {
 	for _, j := range jobs {
 		if err := g.applyJob(j); err != nil {
@@ -199,8 +207,9 @@ func (g *Group) applyJob(j applyJob) error {
 func (g *Group) applyEntry(e *raftpb.Entry) error {
 	index, term := e.GetIndex(), e.GetTerm()
 	if index <= g.applied.get() {
-		// A snapshot that was installed meanwhile holds it, but its configuration is that of an
-		// earlier index: Raft has to see this change.
+		// The entry is already applied, for example through a snapshot that was installed
+		// meanwhile. The snapshot's configuration belongs to an earlier index, so Raft must still
+		// see a configuration change.
 		if e.GetType() != raftpb.EntryNormal {
 			_, err := g.changeConf(e)
 			return err
@@ -252,7 +261,7 @@ func (g *Group) applyConf(e *raftpb.Entry) error {
 	return g.sm.ApplyConf(e.GetIndex(), e.GetTerm(), conf)
 }
 
-// changeConf makes Raft's configuration what the entry says, and returns it.
+// changeConf applies the entry's configuration change to Raft and returns the new configuration.
 func (g *Group) changeConf(e *raftpb.Entry) (*raftpb.ConfState, error) {
 	cc, err := decodeChange(e)
 	if err != nil {
@@ -263,7 +272,8 @@ func (g *Group) changeConf(e *raftpb.Entry) (*raftpb.ConfState, error) {
 		before := g.raft.Status().Config.Voters.IDs()
 		cs := g.raft.ApplyConfChange(cc)
 		g.noteEntered(before, e.GetIndex())
-		g.lease.count(g.view.Load(), g.raft.Status().Config.Voters) // the old majority's answers count no more
+		// Heartbeat responses from the old majority no longer count toward the lease.
+		g.lease.count(g.view.Load(), g.raft.Status().Config.Voters)
 		changed <- cs
 	}})
 	select {
@@ -274,7 +284,7 @@ func (g *Group) changeConf(e *raftpb.Entry) (*raftpb.ConfState, error) {
 	}
 }
 
-// decodeChange gives the change of the configuration that e is.
+// decodeChange decodes the configuration change in e.
 func decodeChange(e *raftpb.Entry) (cc raftpb.ConfChangeI, err error) {
 	if e.GetType() == raftpb.EntryConfChange {
 		v1 := &raftpb.ConfChange{}
@@ -289,8 +299,8 @@ func decodeChange(e *raftpb.Entry) (cc raftpb.ConfChangeI, err error) {
 	return cc, nil
 }
 
-// Fail takes this replica out of service: the disk under it does not do what it must. The group
-// goes on without it.
+// Fail takes this replica out of service because its disk has malfunctioned. The group continues
+// without it.
 func (g *Group) Fail(err error) {
 	if g.ctx.Err() != nil {
 		return
@@ -301,7 +311,7 @@ func (g *Group) Fail(err error) {
 	g.host.Failed()
 }
 
-// Failure says why this member has left service; nil: it has not.
+// Failure returns the error that took this member out of service, or nil if it has not failed.
 func (g *Group) Failure() error {
 	if err := g.failure.Load(); err != nil {
 		return *err

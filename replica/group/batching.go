@@ -5,29 +5,40 @@ import (
 	"time"
 )
 
-// A client that keeps 16 requests under way often sends them together, waits for all the answers, and sends the next 16. The first
-// of them would go to the log alone, and the others would wait for its sync and need one more. So the first operation of a burst
-// waits until as many have come as came together lately, and one sync does for all: write gathering (Juszczak, USENIX Winter
-// 1994), or PostgreSQL's commit_delay, by what the clients do instead of by a setting. One operation after the other never waits.
+// This file implements group commit. A client that keeps 16 requests in flight often sends them
+// together, waits for all replies, and then sends the next 16. Without a delay, the first request
+// would be logged alone. The others would wait for its sync and then need a second one. So the
+// first operation of a burst waits until the batch is as large as recent bursts were, and one sync
+// covers them all.
+//
+// This is write gathering (Juszczak, USENIX Winter 1994), or PostgreSQL's commit_delay, driven by
+// the clients' behaviour instead of a setting. Operations that arrive one at a time never wait.
 
 const (
-	burstsLooked = 8                      // so many bursts in a row must have been as large
-	burstTime    = 250 * time.Microsecond // longest wait; the runtime's timers may make a millisecond of it
-	burstBytes   = 256 << 10              // from here on a sync costs little beside the writing, and nothing waits
+	// burstsLooked is the number of recent bursts that are remembered. A batch waits only for the
+	// size that all of them reached.
+	burstsLooked = 8
+	// burstTime is the longest delay. The runtime's timers may stretch it to a millisecond.
+	burstTime = 250 * time.Microsecond
+	// burstBytes is the size from which a batch is not delayed, because a sync then costs little
+	// compared with the write.
+	burstBytes = 256 << 10
 )
 
-// bursts is what a group remembers of its operations' company. Baton holder only.
+// bursts records how many operations have recently arrived together. A burst begins when none of
+// the group's proposals is pending in the log. Only the owner of the Raft loop may access it.
 type bursts struct {
-	size  int               // most operations under way at once in this burst: since none was in the log
-	last  [burstsLooked]int // the same of the last ones
-	next  int               // place in last
-	late  int               // waits in a row that ended without the company
-	until time.Time         // the batch waits for company; zero: it does not
+	size  int               // peak number of operations in flight in the current burst
+	last  [burstsLooked]int // the sizes of the previous bursts
+	next  int               // the next slot to overwrite in last
+	late  int               // consecutive delays that timed out before the batch filled
+	until time.Time         // when the current delay ends; zero if the batch is not delayed
 	timer *time.Timer
 }
 
-// delaysBatch reports whether the batch waits for company. It does only while the log has nothing of this group: else more gathers
-// while that is written.
+// delaysBatch reports whether the batch should wait for more proposals. It waits only while none of
+// this group's proposals is pending in the log. Otherwise proposals accumulate anyway during the
+// log write.
 func (g *Group) delaysBatch() bool {
 	b := &g.bursts
 	inLog, bytes := g.proposed.load()
@@ -55,7 +66,8 @@ func (g *Group) delaysBatch() bool {
 	}
 	b.until = time.Now().Add(burstTime)
 	if b.timer == nil {
-		b.timer = time.AfterFunc(burstTime, func() { g.post(event{call: func() {}}) }) // a round, which proposes
+		// The empty event starts a round, which proposes the batch.
+		b.timer = time.AfterFunc(burstTime, func() { g.post(event{call: func() {}}) })
 	} else {
 		b.timer.Reset(burstTime)
 	}

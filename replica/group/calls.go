@@ -12,7 +12,8 @@ import (
 	"trinas/replica/volume"
 )
 
-// Calls of other nodes that are for a group begin with their kind, and the group.
+// A call from another node to a group begins with the call's kind and the group's ID. The numbers
+// below are sizes in bytes.
 //
 //	do       | kind 1 | group 8 | operation ... |   ->  | status 1 | primary 8 | result ... |
 //	propose  | kind 1 | group 8 | entry ... |       ->  | status 1 | primary 8 | index 8 | errno 2 |
@@ -22,8 +23,8 @@ import (
 //	object   | kind 1 | group 8 | file 8 | offset 8 | length 4 |  ->  bytes
 //	grant    | kind 1 | group 8 | reads 8 |         ->  | status 1 | primary 8 | index 8 |
 //
-// The primary stamps an operation's time. On the way there that field carries externalTime for Op.External, else 0. Older primaries
-// ignore it.
+// The leader stamps an operation with the time. In a forwarded operation, the time field carries
+// externalTime if Op.External is set, and 0 otherwise. Leaders of older versions ignore it.
 const (
 	callDo       = 1
 	callPropose  = 2
@@ -31,22 +32,28 @@ const (
 	callIndex    = 5
 	callTable    = 6
 	callObject   = 7
-	callGrant    = 16 // 8 to 15 are the node's
+	callGrant    = 16 // kinds 8 to 15 are calls to the node
 
 	CallHeadBytes   = 9
 	answerHeadBytes = 9
 
 	externalTime = 1
 
-	statusDone       = 0
-	statusNotPrimary = 1 // primary: who leads as far as the node knows, 0 for nobody
-	statusNotSent    = 2 // the same, and nothing was done; 3a326a4 says 1, and reads it as 1
+	statusDone = 0
+	// statusNotPrimary means that the node is not the leader. The response's primary field holds
+	// the leader that the node knows of, or 0 if it knows none.
+	statusNotPrimary = 1
+	// statusNotSent is like statusNotPrimary, and also guarantees that nothing was done. The
+	// version at commit 3a326a4 sends statusNotPrimary instead, and reads this status as
+	// statusNotPrimary.
+	statusNotSent = 2
 )
 
-// ErrNoGroup answers a call for a group that this node is not in, if who asked does not simply ask another one then.
+// ErrNoGroup is returned for a call to a group that has no member on this node. Calls that the
+// caller simply retries on another node get a status instead.
 var ErrNoGroup = errors.New("the volume has no replica in service here")
 
-// IsCall reports whether calls of a kind are for a group (Answer).
+// IsCall reports whether calls of this kind are addressed to a group and handled by Answer.
 func IsCall(kind byte) bool {
 	switch kind {
 	case callDo, callPropose, callTransfer, callIndex, callTable, callObject, callGrant:
@@ -55,12 +62,14 @@ func IsCall(kind byte) bool {
 	return false
 }
 
-// TransferCall asks a group's leader to hand over to a member; 0: to whom it likes.
+// TransferCall encodes a call that asks a group's leader to transfer leadership to the member to.
+// If to is 0, the leader chooses the member.
 func TransferCall(group, to uint64) []byte {
 	return binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64([]byte{callTransfer}, group), to)
 }
 
-// Answer answers a call of node from. find gives this node's member of a group, nil if it has none.
+// Answer handles a call from the node from and appends the response to reply. find returns this
+// node's member of a group, or nil if there is none.
 func Answer(ctx context.Context, find func(group uint64) *Group, from uint64, req, reply []byte) ([]byte, error) {
 	if len(req) < CallHeadBytes {
 		return nil, errors.New("call is too short")
@@ -96,7 +105,8 @@ func Answer(ctx context.Context, find func(group uint64) *Group, from uint64, re
 	return nil, errors.New("call has the wrong length")
 }
 
-// AnswerBytes is about the most that Answer appends; 0: as usual.
+// AnswerBytes returns the approximate maximum that Answer appends for req, or 0 if the response
+// needs no more than the usual buffer.
 func AnswerBytes(req []byte) int {
 	if len(req) < CallHeadBytes {
 		return 0
@@ -125,7 +135,7 @@ func (g *Group) answerDo(ctx context.Context, enc, reply []byte) ([]byte, error)
 	}
 	op.External = op.Time == externalTime
 	g.senders.note(uint64(op.Node), 1)
-	if op.Kind == volume.Read { // straight into the answer, with room for what stands before it
+	if op.Kind == volume.Read { // read directly into the reply, leaving space for the headers
 		count := int(min(op.Count, volume.MaxIOBytes))
 		reply = slices.Grow(reply, answerHeadBytes+volume.MaxResultHeadBytes+count)
 		at := len(reply) + answerHeadBytes + volume.MaxResultHeadBytes
@@ -159,18 +169,19 @@ func (g *Group) answerPropose(entry, reply []byte) ([]byte, error) {
 	return binary.LittleEndian.AppendUint16(reply, uint16(errno)), nil
 }
 
-// ErrGarbled: what a node has answered is no result.
+// ErrGarbled means that a node's response could not be decoded as a result.
 var ErrGarbled = errors.New("the answer cannot be decoded")
 
-// Forward sends op, encoded as enc, to the node primary. A broken connection or another answer than a result is
-// ErrNotPrimary: whether the operation happened is then unknown, unless it is ErrNotSent, and it is
-// sent again. hint is who leads, as the other node knows.
+// Forward sends op, encoded as enc, to the node primary and decodes the result into res. It returns
+// ErrNotPrimary if the connection breaks or the response is not a result. Unless that error is also
+// ErrNotSent, the operation may or may not have been executed. In both cases the caller sends it
+// again. hint is the leader as far as the other node knows.
 func Forward(ctx context.Context, net Network, primary uint64, vol volume.ID, enc []byte, op *volume.Op,
 	res *volume.Result) (hint uint64, err error) {
 	if op.External {
 		volume.StampTime(enc, externalTime, false)
 	} else {
-		volume.StampTime(enc, 0, false) // whatever this node has stamped when it was the primary
+		volume.StampTime(enc, 0, false) // clear any time that this node stamped as leader
 	}
 	var head [CallHeadBytes]byte
 	head[0] = callDo
@@ -198,13 +209,14 @@ func Forward(ctx context.Context, net Network, primary uint64, vol volume.ID, en
 	}
 	if op.Kind == volume.Read && cap(op.Data) >= len(res.Data) {
 		res.Data = append(op.Data[:0], res.Data...)
-		net.Free(answer) // the rest of res has no memory of it
+		net.Free(answer) // no other field of res refers to this memory
 	}
 	return primary, nil
 }
 
-// Propose puts an entry into the group's log from any of its members, and returns the entry's index
-// and outcome once it is applied at the primary. For the cluster group's rare commands.
+// Propose appends an entry to the group's log, and may be called on any member. It returns the
+// entry's index and outcome once the leader has applied it. It is meant for the cluster group's
+// infrequent commands.
 func (g *Group) Propose(ctx context.Context, entry []byte) (index uint64, errno volume.Errno, err error) {
 	answer, err := g.askLeader(ctx, callPropose, entry, answerHeadBytes+10, func() ([]byte, error) { return g.answerPropose(entry, nil) })
 	if err != nil {
@@ -213,7 +225,8 @@ func (g *Group) Propose(ctx context.Context, entry []byte) (index uint64, errno 
 	return binary.LittleEndian.Uint64(answer[answerHeadBytes:]), volume.Errno(binary.LittleEndian.Uint16(answer[answerHeadBytes+8:])), nil
 }
 
-// CatchUp returns once this member has applied everything that the group had acknowledged before the call.
+// CatchUp returns once this member has applied every entry that the group had acknowledged before
+// the call.
 func (g *Group) CatchUp(ctx context.Context) error {
 	answer, err := g.askLeader(ctx, callIndex, nil, answerHeadBytes+8, func() ([]byte, error) { return g.answerIndex(ctx, nil) })
 	if err != nil {
@@ -222,7 +235,8 @@ func (g *Group) CatchUp(ctx context.Context) error {
 	return g.applied.wait(ctx, binary.LittleEndian.Uint64(answer[answerHeadBytes:]))
 }
 
-// askLeader gets an answer of at least size bytes from the leader, which may be this member (here).
+// askLeader calls the leader, retrying until it gets a successful response of at least size bytes.
+// If this member is the leader, it calls here instead.
 func (g *Group) askLeader(ctx context.Context, kind byte, body []byte, size int, here func() ([]byte, error)) ([]byte, error) {
 	head := binary.LittleEndian.AppendUint64([]byte{kind}, g.ID)
 	for try := 0; ; try++ {
@@ -249,14 +263,15 @@ func (g *Group) askLeader(ctx context.Context, kind byte, body []byte, size int,
 	}
 }
 
-// Waits between two tries of an operation that found no primary. A new primary ends the wait at
-// once, where this node has a replica.
+// Shortest and longest delay between two attempts of an operation that found no leader. If this
+// node has a replica, a new leader ends the delay immediately.
 const (
 	retryFirst = 2 * time.Millisecond
 	retryMost  = 100 * time.Millisecond
 )
 
-// Backoff waits before another try: until again is closed, or a little longer each time. ErrClosed when closing is closed.
+// Backoff waits before a retry. The delay grows with try, and ends early if again is closed.
+// Backoff returns ErrClosed if closing is closed.
 func Backoff(ctx context.Context, closing, again <-chan struct{}, try int) error {
 	timer := time.NewTimer(min(retryFirst<<min(try, 10), retryMost))
 	defer timer.Stop()

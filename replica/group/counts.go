@@ -6,36 +6,40 @@ import (
 	"trinas/replica/latency"
 )
 
-// counters are a member's, since it was opened.
+// counters holds a member's statistics since it was opened.
 type counters struct {
 	commits     latency.Histogram
 	reads       atomic.Uint64
-	near        atomic.Uint64
-	told        atomic.Uint64 // as primary: reads that others have answered by its grants
+	near        atomic.Uint64 // follower reads served by this member
+	told        atomic.Uint64 // as leader: reads that followers served under its read leases
 	leaseMisses atomic.Uint64
 	primaries   atomic.Uint64
 	resyncs     atomic.Uint64
 	resyncBytes atomic.Uint64
-	deposited   atomic.Uint64
+	deposited   atomic.Uint64 // bytes stored by indirect writes
 }
 
-// Counts is what was counted.
+// Counts is a snapshot of a member's statistics since it was opened.
 type Counts struct {
-	Commits        latency.Counts // as primary: from an operation's arrival until a majority had synced it and it was applied
-	Reads          uint64         // as primary
-	NearReads      uint64         // as secondary, from the own disk
-	LeaseMisses    uint64         // reads that the lease did not cover
-	Primaries      uint64         // changes of the primary
-	Resyncs        uint64         // that have ended
-	ResyncBytes    uint64         // fetched by them
-	DepositedBytes uint64         // of large writes that went to the disk once
+	// Commits is the latency, measured on the leader, from an operation's arrival until a majority
+	// has synced it and it is applied.
+	Commits        latency.Counts
+	Reads          uint64 // reads served as leader
+	NearReads      uint64 // reads served as follower, from the local disk
+	LeaseMisses    uint64 // reads that the lease did not cover
+	Primaries      uint64 // leader changes
+	Resyncs        uint64 // completed resyncs
+	ResyncBytes    uint64 // bytes fetched by resyncs
+	DepositedBytes uint64 // bytes of indirect writes, which go to the disk only once
 }
 
+// Counts returns the member's current statistics.
 func (g *Group) Counts() Counts {
 	c := &g.count
 	return Counts{Commits: c.commits.Counts(), Reads: c.reads.Load(), NearReads: c.near.Load(), LeaseMisses: c.leaseMisses.Load(),
 		Primaries: c.primaries.Load(), Resyncs: c.resyncs.Load(), ResyncBytes: c.resyncBytes.Load(), DepositedBytes: c.deposited.Load()}
 }
 
-// Steps grows as long as the group has a clock to follow.
+// Steps returns the number of ticks that the group has handled. It grows as long as the Raft loop
+// keeps processing the node's ticks.
 func (g *Group) Steps() uint64 { return g.ticks.Load() }

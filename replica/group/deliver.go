@@ -9,10 +9,10 @@ import (
 	"trinas/replica/transport"
 )
 
-// What the node tells a group: messages, the time, and who is there.
+// This file holds the node's inputs to a group: messages, ticks and the loss of peers.
 
-// Deliver gives the group what another member has sent it; at is when that had come, by the group's clock, or 0, unless a
-// message IsTimed.
+// Deliver passes messages from another member to the group. at is their arrival time by the group's
+// clock. It may be 0 unless IsTimed is true for one of the messages.
 func (g *Group) Deliver(from uint64, ms []transport.Message, at time.Duration) {
 	events := make([]event, 0, len(ms))
 	for _, m := range ms {
@@ -29,7 +29,7 @@ func (g *Group) Deliver(from uint64, ms []transport.Message, at time.Duration) {
 	}
 }
 
-// IsTimed reports whether it counts when a message came.
+// IsTimed reports whether the message's arrival time matters.
 func IsTimed(m *raftpb.Message) bool {
 	switch m.GetType() {
 	case raftpb.MsgHeartbeat, raftpb.MsgHeartbeatResp:
@@ -38,7 +38,7 @@ func IsTimed(m *raftpb.Message) bool {
 	return false
 }
 
-// IsVote reports whether a message asks for a vote, or gives one.
+// IsVote reports whether a message is a vote or pre-vote request, or a response to one.
 func IsVote(m *raftpb.Message) bool {
 	switch m.GetType() {
 	case raftpb.MsgVote, raftpb.MsgPreVote, raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
@@ -47,25 +47,30 @@ func IsVote(m *raftpb.Message) bool {
 	return false
 }
 
-// bulk reports whether a message came on a lane that may wait for the disk.
+// bulk reports whether a message arrived on a transport lane whose goroutine may wait for the disk.
 func bulk(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgApp || m.GetType() == raftpb.MsgAppResp
 }
 
-// Tick is one of the node's: each Options.Heartbeat, numbered. now is the group's clock.
+// Tick advances the group by one tick. The node calls it every Options.Heartbeat, with the tick's
+// sequence number. now is the time by the group's clock.
 func (g *Group) Tick(now time.Duration, number int) {
 	g.post(event{tick: true, at: now, beat: number%RestBeat == 0})
 }
 
-// PeerLost is told that a member cannot be reached any more; gone: its process has probably ended.
+// PeerLost tells the group that a member has become unreachable. gone means that the member's
+// process has probably exited.
 func (g *Group) PeerLost(node uint64, gone bool) {
-	// A snapshot that was on its way may be lost: Raft would wait for its end.
+	// A snapshot in flight may have been lost. Report it as failed, or Raft would keep waiting for
+	// it.
 	g.post(event{call: func() {
 		g.raft.ReportSnapshot(node, raft.SnapshotFailure)
 		if g.Leads() {
 			g.findExcluded(g.opt.Clock())
 			for _, id := range g.witnessTracker.witnesses {
-				g.beat(id) // its answer says whether the node is gone or only the link (split.go)
+				// The witness's response tells whether the node is down or only the link
+				// (split.go).
+				g.beat(id)
 			}
 		}
 	}})

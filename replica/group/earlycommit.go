@@ -9,46 +9,56 @@ import (
 	"trinas/replica/volume"
 )
 
-// A primary need not have an entry on its own disk to know that it is committed: when a majority of the others
-// have it, it is (Raft thesis §10.2.1). Raft's library hands it out for apply only when it is stable here as
-// well, so that each write would wait for the primary's log: a disk a hundred times as slow as the others
-// would make all writes as slow. The primary therefore applies what is committed from memory, ahead of its own log.
+// This file lets the leader apply committed writes before they are in its own log ("early"). An
+// entry is committed once a majority has it, even if that majority does not include the leader
+// (Raft thesis §10.2.1). But the Raft library hands out an entry for apply only when it is also
+// stable locally, so every write would wait for the leader's log. A leader's disk that is a hundred
+// times slower than the others would slow all writes as much. The leader therefore applies
+// committed entries from memory.
 //
-// A crash loses nothing by that: what is applied early is on a majority's disks, and a checkpoint that is ahead of this
-// node's log is met by Open, which begins the log anew behind it. Raft hands the same entries out once more
-// when they are stable; the applier passes over what is applied.
+// This loses nothing in a crash, because an entry that is applied early is on the disks of a
+// majority. If Open finds a checkpoint that is ahead of the local log, it restarts the log after
+// the checkpoint. Raft hands out the same entries again once they are stable, and the applier skips
+// those that it has applied.
 //
-// Only writes are applied early. What takes bytes away, a removal or a truncation, waits for the own log: a node that
-// is alone after a crash (trinas rescue) then has newer bytes than its table says at most, and lacks none. A write that is
-// deposited waits too, since its bytes come with the own log.
+// Only writes are applied early. An operation that discards data, such as a removal or a
+// truncation, waits for the local log. A node that is alone after a crash (trinas rescue) may then
+// have data that is newer than its table, but it lacks no data. An indirect write also waits,
+// because its data is stored on the way to the local log.
 
-// earlyShare bounds how far apply may be ahead of the own log: to this part of Options.UnderWayBytes. Then writes wait
-// for it, or the log's queue would grow without end.
+// earlyShare limits how far apply may run ahead of the local log, to Options.UnderWayBytes /
+// earlyShare. Beyond that, writes wait for the log. Otherwise the log's queue would grow without
+// bound.
 const earlyShare = 2
 
-// early is what a primary may apply ahead of its own log. Baton holder only.
+// early tracks the entries that a leader may apply ahead of its own log. Only the owner of the Raft
+// loop may access it.
 type early struct {
-	entries   []*raftpb.Entry // given to the log in this leadership, not handed out by Raft yet; without gaps
-	committed uint64          // index, as Raft knows it
-	handed    uint64          // index of the last entry that the applier was given
-	bytes     int64           // of those of entries that the applier was given
-	awaited   uint64          // nothing is early before Raft has handed out this entry
+	// entries were submitted to the log in this leadership, and Raft has not handed them out for
+	// apply yet. Their indexes are consecutive.
+	entries   []*raftpb.Entry
+	committed uint64 // Raft's commit index
+	handed    uint64 // index of the last entry passed to the applier
+	bytes     int64  // total size of those entries that were passed to the applier
+	awaited   uint64 // no entry is applied early until Raft has handed out this index
 }
 
-// note takes what Raft wants written to the log; leads: by the primary.
+// note records the entries that Raft wants written to the log, if this member is the leader.
 func (a *early) note(entries []*raftpb.Entry, leads bool) {
 	if leads {
 		a.entries = append(a.entries, entries...)
 	}
 }
 
-// await is told of an entry that is deposited.
+// await records that the entry at index is an indirect write, which must not be applied early.
 func (a *early) await(index uint64) { a.awaited = index }
 
-// stop forgets what is not handed out: another member may lead, and Raft decides alone.
+// stop discards the tracked entries when the leadership ends. Another member may lead now, so only
+// Raft decides which entries are applied.
 func (a *early) stop() { a.entries, a.bytes = nil, 0 }
 
-// handedOut notes that Raft has handed out entries up to index: they are stable.
+// handedOut records that Raft has handed out the entries up to index, which means that they are
+// stable.
 func (a *early) handedOut(index uint64) {
 	n := 0
 	for n < len(a.entries) && a.entries[n].GetIndex() <= index {
@@ -64,8 +74,8 @@ func (a *early) handedOut(index uint64) {
 	a.handed = max(a.handed, index)
 }
 
-// take gives the committed writes that come next and may be applied within limit bytes. Anything else is left to
-// Raft, and so is all that follows it.
+// take returns the next committed writes that may be applied early, staying within limit bytes. It
+// stops at the first entry that does not qualify, and leaves that entry and all later ones to Raft.
 func (a *early) take(limit int64) []*raftpb.Entry {
 	if a.committed <= a.handed || a.handed < a.awaited || len(a.entries) == 0 || a.entries[0].GetIndex() > a.handed+1 {
 		return nil
@@ -85,10 +95,11 @@ func (a *early) take(limit int64) []*raftpb.Entry {
 		return nil
 	}
 	a.handed = a.entries[to-1].GetIndex()
-	return slices.Clone(a.entries[from:to]) // the applier's own: handedOut clears
+	// The applier needs a copy, because handedOut clears a.entries.
+	return slices.Clone(a.entries[from:to])
 }
 
-// applyEarly hands out what is committed and Raft holds back.
+// applyEarly passes the committed writes that Raft still holds back to the applier.
 func (g *Group) applyEarly() {
 	if g.Volume == nil || !g.Leads() {
 		return
@@ -98,7 +109,7 @@ func (g *Group) applyEarly() {
 	}
 }
 
-// toApplier gives a message with committed entries to the applier.
+// toApplier queues a message with committed entries for the applier.
 func (g *Group) toApplier(m *raftpb.Message) {
 	j := applyJob{msg: m}
 	if g.inline && j.prompt() {
@@ -109,7 +120,7 @@ func (g *Group) toApplier(m *raftpb.Message) {
 	}
 }
 
-// noteCommit keeps what Raft says of the commit index.
+// noteCommit records the commit index from rd.
 func (a *early) noteCommit(rd *raft.Ready) {
 	if !raft.IsEmptyHardState(rd.HardState) {
 		a.committed = rd.HardState.GetCommit()

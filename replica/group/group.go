@@ -1,12 +1,17 @@
-// Package group is a node's member of one Raft group, whatever that replicates: a volume, or the cluster's own state.
+// Package group implements a node's member of one Raft group. A group replicates either a volume or
+// the cluster's own state.
 //
-// Entries go to the log of the node (replica/wal) and to the other members at the same time, and to a Machine once a majority has them on
-// disk. The member that leads answers reads by a lease, or by a round that asks the others. Who lags is brought up to date.
+// Entries are written to the node's log (replica/wal) and sent to the other members concurrently.
+// They are applied to a StateMachine once a majority has them on disk. The leader serves reads
+// under a lease, or after a ReadIndex round with the other members. It also brings lagging members
+// up to date.
 //
-// It must never answer for an entry that a majority has not synced, never answer a read without a lease, a
-// round or a grant, never vote twice in a term, and never go on after its log has failed.
+// A member must never acknowledge an entry that a majority has not synced. It must never serve a
+// read without a leader lease, a ReadIndex round or a follower's read lease. It must never vote
+// twice in a term, and never continue after its log has failed.
 //
-// The way through it is in replica/replica.go. Of the node it knows what Host says; of Raft nobody else knows more than messages.
+// replica/replica.go describes a request's path through this package. The package sees the node
+// only through Host. Other packages see nothing of Raft but its messages.
 //
 // Floor 2.
 package group
@@ -28,39 +33,50 @@ import (
 	"trinas/replica/wal"
 )
 
-// StateMachine is what a group's committed entries change: a volume, or the cluster's own state.
-// Apply is called by one goroutine in index order; its error means that this replica is broken.
+// StateMachine is the state to which a group applies its committed entries: a volume, or the
+// cluster's own state. One goroutine at a time calls Apply, in index order. An error from Apply
+// means that this replica is broken.
 type StateMachine interface {
 	Apply(index, term uint64, data []byte) (volume.Result, error)
 	Applied() (index, term uint64)
-	Conf() []byte                                    // the group's raftpb.ConfState as of Applied, marshalled
-	ApplyConf(index, term uint64, conf []byte) error // as Apply, of an entry that changed Conf
-	Position() (index, term uint64, conf []byte)     // Applied and Conf in one look
+	// Conf returns the group's marshalled raftpb.ConfState as of Applied.
+	Conf() []byte
+	// ApplyConf is like Apply, for an entry that changes Conf.
+	ApplyConf(index, term uint64, conf []byte) error
+	// Position returns Applied and Conf atomically.
+	Position() (index, term uint64, conf []byte)
 	Checkpoint(ctx context.Context) (index uint64, err error)
 	Close() error
 }
 
-// snapshotter is a machine small enough to travel whole inside a snapshot message.
+// snapshotter is a state machine that is small enough to be sent whole in a snapshot message.
 type snapshotter interface {
 	Snapshot() (data []byte, index, term uint64, conf []byte)
 	Restore(data []byte, index, term uint64, conf []byte) error
 }
 
-// Bounds on what a group keeps in memory and sends ahead.
+// Bounds on the data that a group keeps in memory and has in flight.
 const (
-	maxMsgBytes     = 1 << 20 // entries in one append message (one entry may be larger)
-	maxInflightMsgs = 512     // append messages under way to one replica; their bytes: half of Options.UnderWayBytes
-	maxApplyBytes   = 8 << 20 // committed entries handed to the applier at once; a quarter of Options.UnderWayBytes where that is less
+	// maxMsgBytes bounds the entries in one append message. A single entry may be larger.
+	maxMsgBytes = 1 << 20
+	// maxInflightMsgs bounds the append messages in flight to one replica. Their bytes are bounded
+	// by half of Options.UnderWayBytes.
+	maxInflightMsgs = 512
+	// maxApplyBytes bounds the committed entries that are handed to the applier at once. A quarter
+	// of Options.UnderWayBytes is used instead if that is less.
+	maxApplyBytes = 8 << 20
 )
 
 // Group is this node's member of one Raft group.
 //
-// Raft's state has one owner at a time: whoever holds the baton (running). post hands in work;
-// when nobody holds the baton the caller takes it and works until the inbox is empty, so that an
-// operation on an idle group needs no wake-up of another goroutine.
+// Raft's state belongs to one goroutine at a time, the owner of the Raft loop. The field running
+// says whether there is an owner. Work is submitted as events with post. If the loop has no owner,
+// the caller of post becomes the owner and processes events until the inbox is empty. An operation
+// on an idle group therefore does not have to wake another goroutine. The events that the owner
+// takes from the inbox at once are called a round.
 type Group struct {
 	ID     uint64
-	Name   string // for messages: "volume vmstore", "cluster"
+	Name   string // for messages: "vmstore", "cluster"
 	self   uint64
 	opt    Options
 	net    Network
@@ -68,7 +84,7 @@ type Group struct {
 	sm     StateMachine
 	wal    *wal.Log
 	store  *storage
-	Volume *volume.Volume // sm, when the group is a volume's
+	Volume *volume.Volume // sm if the group replicates a volume, otherwise nil
 	host   Host
 
 	mu      sync.Mutex
@@ -76,60 +92,83 @@ type Group struct {
 	running bool
 	closed  bool
 
-	// Owned by the baton holder.
-	raft             *raft.RawNode
-	round            []event       // what is worked on; a zero event is done
-	moment           time.Duration // the newest at of this round so far: a time that has been; 0: none
-	batch            []*proposal   // proposals to be stepped as one: of this round, and of those before it that waited for company
-	singleOpRounds   int           // rounds in a row with one operation at most
-	idle             int           // ticks since the last operation or read
-	readBefore       uint64        // reads, as of the last tick
-	inline           bool          // this is one of many such rounds, and its caller may wait for the disk
-	logWakePending   bool          // the log has something from a quiet round, and was not woken
-	applyWakePending bool          // the same of the applier
-	accepted         []*proposal   // stepped; their entries are in the next Ready
+	// Only the owner of the Raft loop may access these fields.
+	raft  *raft.RawNode
+	round []event // the events being processed; a finished one is zeroed
+	// moment is the latest event.at seen so far in this round, so it is never in the future. It is
+	// 0 if there is none.
+	moment time.Duration
+	// batch holds the proposals to be stepped as one message: those of this round, and those that
+	// earlier rounds delayed to form a larger batch.
+	batch          []*proposal
+	singleOpRounds int    // consecutive rounds with at most one operation
+	idle           int    // ticks since the last operation or read
+	readBefore     uint64 // the read count at the last tick
+	// inline is set if this round is one of many consecutive single-operation rounds and its caller
+	// may wait for the disk.
+	inline           bool
+	logWakePending   bool        // an inline round appended to the log and did not wake it
+	applyWakePending bool        // the same for the applier
+	accepted         []*proposal // stepped; their entries are in the next Ready
 	term             uint64
 	vote             uint64
-	durable          uint64 // the log has the entries up to here as Raft has them; above it may still have others in their place
-	outbox           map[uint64][]transport.Message
-	commits          map[uint64]*raftpb.Message // append messages that only carry a commit index, held back until the next tick or a real one
-	lease            leaseKeeper
-	early            early
-	bursts           bursts
-	senders          senders
-	marks            commitMarks
-	reads            readQueue
-	installing       bool // a snapshot is: what Raft wants appended waits in deferred
-	deferred         []*raftpb.Message
-	rooms            map[uint64]FreeSpace     // as leader: what members have told of their disks
-	rejectedEntries  rejectedEntries          // for want of room
-	slow             map[uint64]bool          // as leader: whether their log is slow, by members that have told
-	snapshots        map[uint64]time.Duration // as leader: since when members have been waited for that were sent a snapshot
-	campaign         campaign
-	amnesia          amnesia
-	divergence       divergence
-	losses           map[uint64]known         // what other members have forgotten, by node
-	answered         map[uint64]bool          // as leader: members that have answered an append of this term
-	heard            map[uint64]time.Duration // when members have last sent or answered a heartbeat, or a request for votes
-	witnessTracker   witnessTracker
-	links            linkState
+	// durable is the index up to which the log on disk matches Raft's log. Above it, the disk may
+	// still hold entries that Raft has replaced.
+	durable uint64
+	outbox  map[uint64][]transport.Message
+	// commits holds append messages that carry only a commit index. They are held back until the
+	// next tick, or until an append with entries replaces them.
+	commits map[uint64]*raftpb.Message
+	lease   leaseKeeper
+	early   early
+	bursts  bursts
+	senders senders
+	marks   commitMarks
+	reads   readQueue
+	// installing is set while a snapshot is being installed. Raft's appends wait in deferred
+	// meanwhile.
+	installing bool
+	deferred   []*raftpb.Message
+	// rooms holds, on the leader, the free space that each member has reported.
+	rooms           map[uint64]FreeSpace
+	rejectedEntries rejectedEntries // entries refused for lack of free space
+	// slow holds, on the leader, whether a member's log is slow. Members that have not reported are
+	// absent.
+	slow map[uint64]bool
+	// snapshots holds, on the leader, the time at which it began to wait for each member that was
+	// sent a snapshot.
+	snapshots  map[uint64]time.Duration
+	campaign   campaign
+	amnesia    amnesia
+	divergence divergence
+	// losses records, by node, the state that other members have lost (loststate.go).
+	losses map[uint64]known
+	// answered holds, on the leader, the members that have acknowledged an append in this term.
+	answered map[uint64]bool
+	// heard holds the time at which each member last sent or answered a heartbeat or a vote
+	// request.
+	heard          map[uint64]time.Duration
+	witnessTracker witnessTracker
+	links          linkState
 
-	witnessReaches NodeSet // as it has stated last
+	witnessReaches NodeSet // the nodes that the witness last reported it can reach
 
-	applyPlace    applyPlace // the node's tick only
+	applyPlace    applyPlace // accessed only by the node's tick
 	readLeases    readLeases
 	followerReads followerReads
 
-	view          atomic.Pointer[View]
-	entered       atomic.Pointer[entered]
-	ticks         atomic.Uint64 // handled (Vital)
-	election      time.Duration // Options.Election
-	proposed      proposals
-	applied       watermark
-	queue         applyQueue
-	deposits      depositQueue
-	majority      atomic.Uint64 // the room that a majority has, as leader
-	noWritesSince atomic.Int64  // when a write first found no space even for overwrites, by the clock; 0: there is some
+	view     atomic.Pointer[View]
+	entered  atomic.Pointer[entered]
+	ticks    atomic.Uint64 // ticks handled; see Steps
+	election time.Duration // Options.Election
+	proposed proposals
+	applied  watermark
+	queue    applyQueue
+	deposits depositQueue  // appends that wait for indirect writes
+	majority atomic.Uint64 // as leader: the free space that a majority has
+	// noWritesSince is the time, by the group's clock, at which a write first found no space even
+	// for overwrites. It is 0 while there is space.
+	noWritesSince atomic.Int64
 	freeing       freeing
 	source        tableSource
 	resync        resyncState
@@ -137,14 +176,16 @@ type Group struct {
 	unsettled     chan struct{} // wakes settleLoop (1 buffered)
 	failure       atomic.Pointer[error]
 	count         counters
-	checkpointed  atomic.Uint64   // index of the newest checkpoint made since the start
-	replayTo      uint64          // entries up to here were committed at the start; 0: they were few (ReplayedMuch)
-	ctx           context.Context // ends when the group closes
-	end           context.CancelFunc
-	stopped       sync.WaitGroup
+	checkpointed  atomic.Uint64 // index of the newest checkpoint taken since Open
+	// replayTo is the commit index found by Open, or 0 if there was little to replay. See
+	// ReplayedMuch.
+	replayTo uint64
+	ctx      context.Context // ends when the group closes
+	end      context.CancelFunc
+	stopped  sync.WaitGroup
 }
 
-// Config is what a member is opened with.
+// Config holds the arguments of Open.
 type Config struct {
 	ID   uint64
 	Name string // for messages: "vmstore", "cluster"
@@ -169,11 +210,12 @@ type Options struct {
 	ReserveBytes         uint64
 	ResyncBytesPerSecond int64
 
-	FallbackBytesPerSecond int64 // for all resyncs of this node over fallback links together
+	// FallbackBytesPerSecond limits the combined rate of this node's resyncs over fallback links.
+	FallbackBytesPerSecond int64
 	FallbackPace           *RateLimiter
 
-	Changes *RecentWrites // of this node; with volumes
-	Buffer  Buffer        // the same
+	Changes *RecentWrites // this node's recent writes; required for volumes
+	Buffer  Buffer        // this node's buffer for indirect writes; required for volumes
 
 	Log     *slog.Logger
 	Applied func(vol volume.ID, index uint64, kind volume.Kind, digest func(objects bool) ([32]byte, error))
@@ -184,42 +226,75 @@ type Options struct {
 type Network interface {
 	Send(to uint64, ms []transport.Message) (dropped bool)
 	Call(ctx context.Context, to uint64, parts ...[]byte) ([]byte, error)
-	Free(answer []byte) // takes the memory of Call's answer back; not required
+	// Free releases the memory of a response returned by Call. Calling it is optional.
+	Free(answer []byte)
 	Connected(to uint64) bool
 }
 
-// Host is the node that a group's member is on: it is asked what the group needs to know of it, and told what the group cannot
-// bear alone. Its methods must not block, but for Mend, ReleaseBallast, KeepReceipts and AwaitContact.
+// Host supplies node state to the group and handles its failures. Its methods must not block,
+// except for Mend, ReleaseBallast, KeepReceipts and AwaitContact.
 type Host interface {
 	LogFailed(error)
-	ReleaseBallast()   // frees a little space on a full disk
-	Failed()           // this member has, and Failure says why
-	Room() FreeSpace   // what this node's disk can still take
-	SlowLog() bool     // this node's log is slow, or others do not find it: it should not lead
-	InTouch() []uint16 // the nodes whose guests count as alive
-	KnowExact() bool   // all who keep the volume know operations of volume.ExactOp
-	KnowGrants() bool  // all who keep the volume know what a new primary owes to grants of the one before
+	// ReleaseBallast frees a little space on a full disk.
+	ReleaseBallast()
+	// Failed tells the node that this member has failed. Group.Failure returns the cause.
+	Failed()
+	// Room returns the free space on this node's disk.
+	Room() FreeSpace
+	// SlowLog reports whether this node should not lead, because its log is slow or out of space,
+	// or because other nodes cannot reach it.
+	SlowLog() bool
+	// InTouch returns the nodes whose guests count as alive.
+	InTouch() []uint16
+	// KnowExact reports whether all replicas of the volume support volume.ExactOp operations.
+	KnowExact() bool
+	// KnowGrants reports whether all replicas of the volume would, as a new leader, honour the read
+	// leases that the previous leader granted.
+	KnowGrants() bool
 	NameOf(node uint64) string
-	IsWitness(node uint64) bool    // it votes and has no data (witnessposition.go); known before it is connected
-	Burden(node uint64) int        // how little it should lead
-	Loss() uint64                  // names what this member has forgotten of what it answered for; 0: nothing
-	Regained()                     // it has that again
-	LeftOut() func(id uint64) bool // members that this one is to go on without; nil: nobody
+	// IsWitness reports whether the node votes but stores no data (witnessposition.go). This is
+	// known before the node is connected.
+	IsWitness(node uint64) bool
+	// Burden returns the node's load score. The higher it is, the less suitable the node is as a
+	// leader.
+	Burden(node uint64) int
+	// Loss returns an identifier for the acknowledged state that this member has lost, or 0 if it
+	// has lost none.
+	Loss() uint64
+	// Regained tells the node that this member has recovered its lost state.
+	Regained()
+	// LeftOut returns a predicate that selects the members to be removed by force (forceconfig.go),
+	// or nil if there are none.
+	LeftOut() func(id uint64) bool
+	// Mend repairs a damaged block.
 	Mend(context.Context, *volume.BadBlock) error
 
-	LinkFaults() []LinkFault                // nobody changes the slice
-	OnFallback(node uint64) bool            // traffic with it uses a fallback link, good or not
-	LinkVerified(node uint64) time.Duration // when a link to it was last seen to carry data, by Options.Clock
-	WinsSplit(node uint64) bool             // it is to serve, and not this node, when the two lose each other
+	// LinkFaults returns the known faults of network links. The slice must not be modified.
+	LinkFaults() []LinkFault
+	// OnFallback reports whether traffic with the node uses a fallback link, healthy or not.
+	OnFallback(node uint64) bool
+	// LinkVerified returns the time, by Options.Clock, at which a link to the node was last seen to
+	// carry data.
+	LinkVerified(node uint64) time.Duration
+	// WinsSplit reports whether the given node, rather than this one, should serve when the two
+	// cannot reach each other.
+	WinsSplit(node uint64) bool
 
-	AwaitContact(ctx context.Context, writers []uint16) error // returns once InTouch is right about these nodes
-	AwaitsFence() bool                                        // the volume was recovered by force, and accepts no change from clients yet
-	Deposits() bool                                           // large writes may go to their objects first
-	KeepReceipts() error                                      // comes before each that does
+	// AwaitContact returns once InTouch is accurate for the given nodes.
+	AwaitContact(ctx context.Context, writers []uint16) error
+	// AwaitsFence reports whether the volume was recovered by force and does not accept changes
+	// from clients yet.
+	AwaitsFence() bool
+	// Deposits reports whether indirect writes are allowed, in which the data of a large write goes
+	// to its object before the entry is logged.
+	Deposits() bool
+	// KeepReceipts prepares the data directory for indirect entries. It is called before every
+	// batch of indirect writes.
+	KeepReceipts() error
 }
 
-// Open starts the member. The log and the machine have been opened; entries after the
-// machine's applied index are replayed as soon as they are known to be committed.
+// Open starts the member. The log and the state machine must already be open. Entries after the
+// state machine's applied index are replayed as soon as they are known to be committed.
 func Open(c Config) (*Group, error) {
 	id, name, self, opt, log, sm, host := c.ID, c.Name, c.Self, c.Options, c.Log, c.Machine, c.Host
 	g := &Group{
@@ -266,8 +341,9 @@ func Open(c Config) (*Group, error) {
 		}
 	}
 	if last < index || at != term || index == 0 && last > 0 {
-		// New, or stopped while a snapshot was being installed, or here once and removed. What the checkpoint
-		// holds is committed; entries from there on that do not go with it never will be.
+		// Restart the log at the checkpoint. The member is new, or it stopped while installing a
+		// snapshot, or it was on this node before and was removed. Everything in the checkpoint is
+		// committed, so later entries that do not match it can never be committed.
 		reset := make(chan error, 1)
 		g.store.Reset(index, term, func(err error) { reset <- err })
 		if err := <-reset; err != nil {
@@ -287,26 +363,32 @@ func Open(c Config) (*Group, error) {
 			return nil, fmt.Errorf("open %s: %w", name, err)
 		}
 	}
-	// A restart forgets what this node promised to a leader just before: wait it out.
+	// A restart loses any lease promise that this node has just made to a leader. Wait until such a
+	// promise would have expired.
 	g.lease.init(opt)
 
 	g.election = opt.Election
 	ticks := int((opt.Election - opt.Lease) / opt.Heartbeat)
 	rn, err := raft.NewRawNode(&raft.Config{
-		ID:                        self,
-		ElectionTick:              max(ticks, 2),
-		HeartbeatTick:             1,
-		Storage:                   g.store,
-		Applied:                   index,
-		AsyncStorageWrites:        true,
-		MaxSizePerMsg:             maxMsgBytes,
-		MaxCommittedSizePerReady:  min(maxApplyBytes, uint64(opt.UnderWayBytes)/4), // one entry at least
-		MaxUncommittedEntriesSize: 0,                                               // proposals.reserve bounds them; Raft would give back less for a receipt than it has counted
+		ID:                 self,
+		ElectionTick:       max(ticks, 2),
+		HeartbeatTick:      1,
+		Storage:            g.store,
+		Applied:            index,
+		AsyncStorageWrites: true,
+		MaxSizePerMsg:      maxMsgBytes,
+		// One entry at least.
+		MaxCommittedSizePerReady: min(maxApplyBytes, uint64(opt.UnderWayBytes)/4),
+		// No limit here: proposals.reserve bounds the uncommitted entries. For an indirect entry,
+		// Raft would release fewer bytes than it has counted.
+		MaxUncommittedEntriesSize: 0,
 		MaxInflightMsgs:           maxInflightMsgs,
-		MaxInflightBytes:          max(uint64(opt.UnderWayBytes)/2, maxMsgBytes), // Raft wants at least MaxSizePerMsg
-		CheckQuorum:               true,
-		PreVote:                   true,
-		DisableProposalForwarding: true, // the primary stamps time: Node.Do sends operations on itself
+		// Raft requires at least MaxSizePerMsg.
+		MaxInflightBytes: max(uint64(opt.UnderWayBytes)/2, maxMsgBytes),
+		CheckQuorum:      true,
+		PreVote:          true,
+		// The leader stamps each operation with the time, so Node.Do forwards operations itself.
+		DisableProposalForwarding: true,
 		StepDownOnRemoval:         true,
 		Logger:                    raftLogger{g.Log},
 	})
@@ -330,12 +412,12 @@ func Open(c Config) (*Group, error) {
 		g.stopped.Go(g.settleLoop)
 		g.stopped.Go(g.depositLoop)
 	}
-	g.post(event{call: func() {}}) // replay what is committed already
+	g.post(event{call: func() {}}) // replay the entries that are already committed
 	return g, nil
 }
 
-// Close stops the member: whoever waits on it gets ErrNotPrimary, the applier ends, the machine
-// is closed. What was durable stays so. May be called twice.
+// Close stops the member. Waiting requests fail with ErrNotPrimary, the applier exits and the state
+// machine is closed. Durable state stays durable. Close may be called twice.
 func (g *Group) Close() error {
 	last := make(chan struct{})
 	g.post(event{call: func() {
@@ -348,5 +430,6 @@ func (g *Group) Close() error {
 	return g.sm.Close()
 }
 
-// Resign has this member take no more part: whoever waits on it gets ErrNotPrimary. close follows.
+// Resign stops this member from taking part in the group. Waiting requests fail with ErrNotPrimary.
+// The caller must still call Close.
 func (g *Group) Resign() { g.post(event{call: g.shut}) }

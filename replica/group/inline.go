@@ -6,39 +6,45 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// calmRounds is after how many rounds in a row with one operation at most a group counts as used by one operation at a
-// time. Where more come together it pays to wake others and let work gather meanwhile.
+// calmRounds is the number of consecutive rounds with at most one operation after which the group
+// starts to run operations inline. When several operations arrive together, it is better to wake
+// the log and the applier, and let work accumulate meanwhile.
 const calmRounds = 16
 
-// event is one piece of work for the baton holder; exactly one field of msg, prop, read, tick
-// and call says what it is.
+// event is one piece of work for the owner of the Raft loop. Exactly one of the fields msg, prop,
+// read, tick and call is set, and determines the kind of event.
 type event struct {
 	msg   *raftpb.Message // from a peer, or from the local log or applier
-	round int64           // with a heartbeat or its answer: when the leader sent it
-	at    time.Duration   // with a message of a peer or tick: the group's clock after it had come; 0: not read
-	room  FreeSpace       // with a heartbeat's answer
-	slow  bool            // the same
-	prop  *proposal
-	read  *indexRead
-	tick  bool
-	beat  bool // with a tick: groups at rest send their heartbeats
-	call  func()
+	round int64           // for a heartbeat or its response: when the leader sent it
+	// For a peer's message or a tick: the group's clock after arrival; 0 if not read.
+	at   time.Duration
+	room FreeSpace // for a heartbeat response: the sender's free space
+	slow bool      // for a heartbeat response: the sender's log is slow
+	prop *proposal
+	read *indexRead
+	tick bool
+	beat bool // for a tick: idle groups send their heartbeats too
+	call func()
 
-	closing chan struct{} // with call: closed instead when the group is closed already
+	closing chan struct{} // for call: closed instead of running call if the group is closed
 }
 
-// post hands events to the baton holder, or becomes it. Never blocks on disk or network.
+// post submits events to the owner of the Raft loop. If there is no owner, the caller becomes the
+// owner and processes them. post never blocks on the disk or the network.
 func (g *Group) post(es ...event) {
 	if g.push(es) {
 		g.run(false)
 	}
 }
 
-// postInline is post for a goroutine that has nothing better to do than to wait for the disk: on an idle group
-// it writes the log and applies what is committed itself, without waking anybody. It does so only for one small
-// piece of work, when nobody else is at it and the log's last write took less than a millisecond. A disk that
-// hangs so holds up one request's goroutine, once. What a slow write of the primary's own log costs shows here,
-// where on a busy group the others' logs hide it. Clocks and heartbeats never lend themselves.
+// postInline is like post, for a goroutine that would otherwise just wait for the disk. On an idle
+// group, the caller writes the log and applies the committed entry itself, without waking another
+// goroutine. It does so only for one small piece of work, only if no other goroutine is doing that
+// work, and only if the log's last write took less than a millisecond. A disk that hangs therefore
+// blocks one request's goroutine, once.
+//
+// On this path a slow write to the leader's own log delays the request, whereas on a busy group the
+// followers' logs hide it. Ticks and heartbeats never run inline.
 func (g *Group) postInline(es ...event) {
 	if !g.push(es) {
 		return
@@ -52,7 +58,8 @@ func (g *Group) postInline(es ...event) {
 	}
 }
 
-// push puts events into the inbox; true: the caller has the baton now and must run.
+// push adds events to the inbox. If it returns true, the caller has become the owner of the Raft
+// loop and must call run.
 func (g *Group) push(es []event) bool {
 	g.mu.Lock()
 	if g.closed {
@@ -69,7 +76,7 @@ func (g *Group) push(es []event) bool {
 	return baton
 }
 
-// refuse answers whoever waits on an event that will not be worked on.
+// refuse releases the goroutine that waits for an event that will not be processed.
 func (e event) refuse() {
 	switch {
 	case e.prop != nil:
@@ -81,8 +88,9 @@ func (e event) refuse() {
 	}
 }
 
-// run works until the inbox is empty; the caller has the baton. With lend the caller looks after what
-// the last round has given to the log (appended) or the applier (committed) without waking them.
+// run processes events until the inbox is empty. The caller must be the owner of the Raft loop. If
+// lend is set, the last round may run inline: it may queue work for the log (appended) or the
+// applier (committed) without waking them, and the caller must then see that work done.
 func (g *Group) run(lend bool) (appended, committed bool) {
 	defer g.endUnread()
 	for {
@@ -122,12 +130,14 @@ func (g *Group) run(lend bool) (appended, committed bool) {
 	}
 }
 
-// countOperations keeps calm and idle. An operation is what was proposed, here or at the primary: on a primary the answers of
-// followers and of the log, of which several may come in one round, belong to one. Baton holder only.
+// countOperations updates singleOpRounds and idle. An operation is a proposal, made either here or
+// on the leader. On the leader, the responses from the followers and from the log belong to one
+// operation, even if several arrive in one round. Only the owner of the Raft loop may call it.
 func (g *Group) countOperations(round []event) {
 	n := 0
 	for i := range round {
-		if m := round[i].msg; m.GetType() != raftpb.MsgStorageApplyResp { // which repeats what was applied
+		// MsgStorageApplyResp only repeats entries that were applied.
+		if m := round[i].msg; m.GetType() != raftpb.MsgStorageApplyResp {
 			n += len(m.GetEntries())
 		}
 		if round[i].prop != nil {
@@ -142,7 +152,9 @@ func (g *Group) countOperations(round []event) {
 	}
 }
 
-// wakeWorkers wakes who was to be spared: there is more to do. Baton holder only.
+// wakeWorkers wakes the log and the applier if an inline round left work for them, because the
+// caller has more events to process and cannot do that work. Only the owner of the Raft loop may
+// call it.
 func (g *Group) wakeWorkers() {
 	if g.logWakePending {
 		g.wal.Wake()

@@ -8,23 +8,28 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// Where a node was set back (loststate.go) and nobody was there who could know, a majority without what was acknowledged may have gone on. Raft cannot
-// see that: it takes entries with the same index and term for the same, although a term that was forgotten may be used twice; and a member
-// answers an append below its commit index with that index, and does not look whether the entries are the same. The primary takes
-// the answer for what both have, and commits what only itself has.
+// This file detects diverged logs. If a node was restored from a backup (loststate.go) while no
+// node that could notice was up, a majority may have continued without some acknowledged entries.
+// Raft cannot detect that, for two reasons. First, it assumes that entries with the same index and
+// term are identical, but a forgotten term may be used twice. Second, a follower responds to an
+// append below its commit index with that index, without comparing the entries. The leader takes
+// the response as proof that both logs match up to there, and commits entries that only it has.
 //
-// So a member compares. Until a primary has its first answer of a member in its term, its appends name the newest entry with data that they
-// follow by its checksum (Message.Context; versions that do not know that ignore it, and send none). One that finds that it has other entries than
-// the primary leaves service: both histories may have been acknowledged, and which one counts is for people to say.
+// So followers compare the logs themselves. Until a follower has acknowledged an append in the
+// current term, the leader's appends carry the index and checksum of the newest preceding entry
+// with data, in Message.Context. Older versions ignore that field and do not set it. A follower
+// whose entries differ from the leader's leaves service. Both histories may have been acknowledged,
+// so an administrator must decide which one to keep.
 
-// ErrOtherHistory is why.
+// ErrOtherHistory is the failure of a member whose log has diverged from the leader's.
 var ErrOtherHistory = errors.New("it holds other writes than the primary does, and both may have been acknowledged: another node " +
 	"came back with an older data directory while this one was away")
 
-// sumBytes is what a Context has: index 8, checksum 4.
+// sumBytes is the size of an append's Context: an 8-byte index and a 4-byte checksum.
 const sumBytes = 12
 
-// nameEntry adds to an append which entry it follows, as long as the other member's log was not compared with this one's.
+// nameEntry adds the index and checksum of the newest preceding entry with data to an append. It
+// does so until the recipient's log has been compared with this member's.
 func (g *Group) nameEntry(m *raftpb.Message) {
 	if g.answered[m.GetTo()] || m.GetIndex() > g.durable {
 		return
@@ -34,8 +39,9 @@ func (g *Group) nameEntry(m *raftpb.Message) {
 	}
 }
 
-// compare is asked before Raft gets an append or a snapshot of a primary; false: Raft shall not have it. It ends this member's part in the
-// group when it has something else than the primary (part).
+// compare checks a leader's append or snapshot against the local log, and reports whether the
+// message may be passed to Raft. If the logs have diverged, it takes this member out of service
+// (see part).
 func (g *Group) compare(m *raftpb.Message) bool {
 	commit := g.early.committed
 	if m.GetType() == raftpb.MsgSnap {
@@ -53,7 +59,8 @@ func (g *Group) compare(m *raftpb.Message) bool {
 			own, crc := g.store.Sum(at)
 			same = own == 0 || own == at && crc == binary.LittleEndian.Uint32(named[8:])
 			if !same {
-				return g.part(m.GetTerm()) // Raft would take what follows for a continuation of it
+				// Raft would append the new entries to a different history.
+				return g.part(m.GetTerm())
 			}
 		}
 	}
@@ -68,22 +75,28 @@ func (g *Group) compare(m *raftpb.Message) bool {
 			return g.part(m.GetTerm())
 		}
 	}
-	// Without entries it says nothing of those up to the commit index, which the answer would be taken for.
+	// Drop an append without entries. It proves nothing about the entries up to the commit index,
+	// but the leader would take the response as proof that they match.
 	return len(m.GetEntries()) > 0
 }
 
-// divergence is a member's state once it has found that it has other writes than the primary of a term. It leaves service, but not yet: a member that has
-// forgotten keeps silent until there is a later term (loststate.go), and this one's vote may be the only one left for that. Until then it hears
-// no primary and does not stand. Baton holder only.
+// divergence is the state of a member that has found its log to differ from that of the leader of
+// term. The member leaves service, but only after a delay. Another member that has lost state stays
+// silent until a later term begins (loststate.go), and this member's vote may be the only one
+// available to begin that term. During the delay, this member ignores the leader and does not
+// campaign. Only the owner of the Raft loop may access it.
 type divergence struct {
 	term  uint64
 	since time.Duration // by the group's clock
 }
 
-// partingElections is for how many election time-outs a member waits for such a term. Mostly nobody has forgotten anything, and there is none.
+// partingElections is the number of election timeouts for which a diverged member waits for a later
+// term. Usually no member has lost state, and no such term begins.
 const partingElections = 5
 
-// part has this member leave service; false: it does so later.
+// part handles a divergence from the leader of term. On a follower's first divergence, and on
+// further ones in the same term, it returns false, and the member leaves service later. Otherwise
+// it takes the member out of service immediately, by a logReadPanic.
 func (g *Group) part(term uint64) bool {
 	if g.divergence.term == 0 && !g.Leads() {
 		g.divergence = divergence{term, g.opt.Clock()}
@@ -94,20 +107,23 @@ func (g *Group) part(term uint64) bool {
 	return false
 }
 
-// parts reports whether this member is about to leave service, and the term is still the same.
+// parts reports whether this member has diverged and is still waiting for a later term before it
+// leaves service.
 func (g *Group) parts() bool { return g.divergence.term != 0 && g.term <= g.divergence.term }
 
-// tickParting is a tick of such a member.
+// tickParting handles a tick of a diverged member that is waiting for a later term.
 func (g *Group) tickParting(now time.Duration) {
 	switch waited := now - g.divergence.since; {
 	case waited > partingElections*g.election:
 		panic(logReadPanic{ErrOtherHistory})
 	case waited > g.election:
-		_ = g.raft.ForgetLeader() // or Raft would take it for alive, and refuse to vote for another one
+		// Otherwise Raft would consider the leader alive and refuse to vote for another member.
+		_ = g.raft.ForgetLeader()
 	}
 }
 
-// sameTerm reports whether this member's entry at index is of a term; known is false where the log has none there, or not yet.
+// sameTerm reports whether this member's entry at index has the given term. known is false if the
+// log has no entry at index, or if that entry is not durable yet.
 func (g *Group) sameTerm(index, term uint64) (same, known bool) {
 	own, err := g.store.Term(index)
 	return own == term, err == nil && index <= g.durable

@@ -8,47 +8,59 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Raft elects a leader when a time-out of its own ends. What trinas does beside that has guests wait for a second and not for several:
+// Raft starts an election when its own timeout expires. The additions below keep a guest's wait to
+// about one second instead of several. The name after each one is the test that shows it, without
+// the prefix Test.
 //
-//	situation                                  what a member does                                       shown by (Test…)
-//	the leader's process has gone              forgets it once the promise to it is over (lease.go),    Cluster_PrimaryLost
-//	                                           and campaigns; after those with lower numbers            Cluster_PrimaryLostAhead
-//	it is asked for a vote it may not give yet keeps the request until it may                           Group_VoteAfterPromise
-//	the leader hands over, and ends            votes at once                                            Cluster_HandOverAndGone
-//	two campaign at the same moment            the one with the lower number campaigns anew at once     Cluster_HostVanishes
-//	its own log is slow                        lets others try first                                    Cluster_SlowVote
-//	votes take longer than an election         waits longer for them with each campaign                 Cluster_SlowVoter
-//	the only other voter is a witness          campaigns after the shortest time-out                    Witness_DataNodeLost
-//	the group was just made                    campaigns at the next tick                               Cluster_NewVolume
+//   - When the leader's process has exited, a member forgets the leader as soon as its lease
+//     promise expires (lease.go). It then campaigns, after the members with lower IDs
+//     (Cluster_PrimaryLost, Cluster_PrimaryLostAhead).
+//   - A member that may not grant a vote yet keeps the request until it may
+//     (Group_VoteAfterPromise).
+//   - When the leader transfers leadership and exits, members vote immediately
+//     (Cluster_HandOverAndGone).
+//   - When two members campaign at the same time, the one with the lower ID campaigns again
+//     without waiting for a timeout (Cluster_HostVanishes).
+//   - A member whose log is slow lets the others campaign first (Cluster_SlowVote).
+//   - When votes take longer than an election timeout, a candidate waits longer for them with
+//     each campaign (Cluster_SlowVoter).
+//   - When the only other voter is a witness, a member campaigns after the shortest timeout
+//     (Witness_DataNodeLost).
+//   - A member of a newly created group campaigns at the next tick (Cluster_NewVolume).
 //
-// How a leader hands over is in handover.go, and when it leaves because of the network in links.go and split.go.
+// handover.go covers leadership transfer. links.go and split.go decide when a leader gives up its
+// leadership because of the network.
 
-// slowYield is how long a member with a slow log waits for others to campaign when there is no leader: there
-// may be nobody else. The others notice up to one election time-out (1 s) later than the first.
+// slowYield is how long a member with a slow log waits for others to campaign when there is no
+// leader. The wait is bounded because there may be no other candidate. The others notice the
+// leader's loss up to one election timeout (1 s) later than the first member does.
 const slowYield = 1500 * time.Millisecond
 
-// campaign is what a member knows of the leader that it has not, and of its own attempts to become one. The baton holder owns it.
+// campaign is a member's election state: what it knows of the lost leader, and its own attempts to
+// become leader. Only the owner of the Raft loop may access it.
 type campaign struct {
-	self  uint64
-	gone  uint64                     // the leader whose process is probably gone, until forget
-	held  map[uint64]*raftpb.Message // requests for votes that wait for the end of a promise, by node
-	eager bool                       // campaign at the next tick, until there is a leader
+	self uint64
+	gone uint64 // the leader whose process has probably exited, until forget runs
+	// held keeps, by node, the vote requests that wait for a lease promise to expire.
+	held  map[uint64]*raftpb.Message
+	eager bool // campaign at the next tick, until there is a leader
 
 	since     time.Duration // while there is no leader: since when, by the group's clock
-	heard     time.Duration // while there is no leader: when the last one was heard from
-	stood     int           // how often it has asked for votes since there was a leader
-	voted     time.Duration // when it has voted for another member, last
-	outranked uint64        // the last term in which a member with a lower number has refused it its vote
+	heard     time.Duration // while there is no leader: when the last one was last heard from
+	stood     int           // campaigns for votes since there last was a leader
+	voted     time.Duration // when this member last voted for another member
+	outranked uint64        // the last term in which a member with a lower ID refused its vote
 }
 
 func newCampaign(self uint64, now time.Duration) campaign {
 	return campaign{self: self, since: now, heard: now, held: map[uint64]*raftpb.Message{}}
 }
 
-// lost is told that there is no leader any more, and when that one was heard from.
+// lost records that the group has no leader any more, and when the former leader was last heard
+// from.
 func (c *campaign) lost(now, heard time.Duration) { c.since, c.heard = now, heard }
 
-// changed is told that the leader or the term is another. leader 0: there is none.
+// changed records a change of leader or term. leader is 0 if there is none.
 func (c *campaign) changed(leader uint64) {
 	c.gone = 0
 	clear(c.held)
@@ -57,8 +69,9 @@ func (c *campaign) changed(leader uint64) {
 	}
 }
 
-// holds reports whether a request for a vote has to wait, and keeps it. promised: this member may not vote for who asks. That of a transfer passes also
-// when the process that led has ended meanwhile.
+// holds reports whether a vote request must wait, and if so keeps it for later. promised means that
+// a lease promise forbids voting for the requester. Requests also wait while the leader's process
+// is considered gone, except those that result from a leadership transfer.
 func (c *campaign) holds(m *raftpb.Message, promised bool) bool {
 	if promised || c.gone != 0 && !forTransfer(m) {
 		c.held[m.GetFrom()] = m // bounded by the number of nodes
@@ -67,7 +80,7 @@ func (c *campaign) holds(m *raftpb.Message, promised bool) bool {
 	return false
 }
 
-// noteVote is told for whom this member votes in a new term; 0: for nobody yet.
+// noteVote records this member's vote in a new term. vote is 0 if it has not voted yet.
 func (c *campaign) noteVote(vote uint64, now time.Duration) {
 	switch vote {
 	case 0:
@@ -78,21 +91,25 @@ func (c *campaign) noteVote(vote uint64, now time.Duration) {
 	}
 }
 
-// yields reports whether a member with a slow log leaves the campaign to others. Whom it has voted for waits for this log to have that; but not for
-// ever, should nobody else hear that one.
+// yields reports whether a member with a slow log should still leave campaigning to others. Voting
+// for another member restarts the wait, because that candidate is waiting for this slow log to
+// persist the vote. The extension is bounded, in case no other member can hear that candidate.
 func (c *campaign) yields(now time.Duration) bool {
 	return now-max(c.since, min(c.voted, c.since+3*slowYield)) < slowYield
 }
 
-// waits reports whether a tick does not count for a candidate. Who asks for votes has been promised them by a majority (pre-vote), and has
-// them when their logs have. If that takes longer than an election time-out it would ask again and again, each time for a new term, and no
-// answer would ever be in time. So from the fourth time on it waits twice as long each time, up to 8 times.
-// With logs that take 1.5 s a write there is a primary after 8 to 22 s, and without this none at all.
+// waits reports whether a candidate should skip this tick, which stretches its election timeout. A
+// candidate has won the pre-vote of a majority, and gets the real votes once the voters' logs have
+// persisted them. If that takes longer than an election timeout, the candidate would campaign again
+// and again, each time in a new term, and no response would ever arrive in time. So from the fourth
+// campaign on, the timeout doubles each time, up to a factor of 8. With logs that take 1.5 s per
+// write, a leader is elected after 8 to 22 s. Without this backoff, none is elected at all.
 func (c *campaign) waits(tick uint64) bool { return tick%(1<<min(max(c.stood-3, 0), 3)) != 0 }
 
-// leaderGone is told that leader's process is probably gone. When the promise to it is over the
-// member forgets it and campaigns, long before the election time-out. The promise is never cut
-// short: a firewall that rejects looks the same.
+// leaderGone handles the news that the process of leader has probably exited. When the lease
+// promise to that leader expires, this member forgets it and campaigns, long before the election
+// timeout. The promise is never cut short, because a firewall that rejects connections looks the
+// same as an exited process.
 func (g *Group) leaderGone(leader uint64) {
 	g.post(event{call: func() {
 		if v := g.view.Load(); v.Leader != leader || leader == g.self {
@@ -111,22 +128,25 @@ func (g *Group) askForVotes() {
 	}
 }
 
-// startCampaign has Raft do something that may make this member a candidate. First Raft looks for changes of the configuration among all
-// entries that are still to be applied. After a restart that may be GiB, and nothing else of the group is done
-// meanwhile, votes for others included: so it gets them without their data.
+// startCampaign runs do, a Raft call that may make this member a candidate. Before it campaigns,
+// Raft scans all unapplied entries for configuration changes. After a restart these may be
+// gigabytes, and the group can do nothing else during the scan, not even vote for others. So
+// storage returns the entries without their data while do runs.
 func (g *Group) startCampaign(do func()) {
 	g.store.outlines = true
 	do()
 	g.store.outlines = false
 }
 
+// forget drops a leader whose process has exited, once the lease promise has expired. It then
+// releases the held vote requests and campaigns, in the order of rankWithout.
 func (g *Group) forget(leader uint64) {
 	if g.campaign.gone != leader {
-		return // another leader meanwhile
+		return // the leader or the term has changed meanwhile
 	}
 	g.campaign.gone = 0
 	if g.lease.promised(g.opt.Clock()) {
-		return // it has been heard from again
+		return // the leader has been heard from again
 	}
 	if err := g.raft.ForgetLeader(); err != nil {
 		return
@@ -144,7 +164,8 @@ func (g *Group) forget(leader uint64) {
 		stand()
 		return
 	}
-	// Those before it may lack entries that this one has, and then nobody votes for them.
+	// Campaign after the members with lower IDs have had their turn. They may lack entries that
+	// this member has, in which case they cannot win.
 	term := g.term
 	time.AfterFunc(time.Duration(rank)*g.opt.Heartbeat, func() {
 		g.post(event{call: func() {
@@ -155,7 +176,8 @@ func (g *Group) forget(leader uint64) {
 	})
 }
 
-// hearHeld gives Raft the requests for votes that had to wait: no promise binds this member any more.
+// hearHeld passes the held vote requests to Raft. It is called once no lease promise binds this
+// member.
 func (g *Group) hearHeld() {
 	for from, m := range g.campaign.held {
 		delete(g.campaign.held, from)
@@ -163,10 +185,14 @@ func (g *Group) hearHeld() {
 	}
 }
 
-// standAgain is told that another member has refused this one its vote. Mostly both campaign, each has voted for itself, and
-// both would wait for an election time-out again, maybe the same one. So one campaigns anew at once: whom
-// nobody with a lower id has refused. The time-outs of two members end at the same tick one time in seven.
-// A witness in touch decides between the two, and its answer may take longer than a heartbeat.
+// standAgain handles a vote that the member refused has denied to this member. Usually both are
+// campaigning and each has voted for itself. Both would then wait for another election timeout,
+// possibly of the same length: the timeouts of two members end on the same tick one time in seven.
+// So one of them campaigns again after a single heartbeat interval, namely the one that no member
+// with a lower ID has refused.
+//
+// standAgain does nothing while a witness is reachable. The witness's vote decides between the two,
+// and may take longer than a heartbeat interval to arrive.
 func (g *Group) standAgain(refused uint64) {
 	for id := range g.raft.Status().Config.Voters.IDs() {
 		if id != refused && g.host.IsWitness(id) && g.net.Connected(id) {
@@ -187,8 +213,8 @@ func (g *Group) standAgain(refused uint64) {
 	})
 }
 
-// rankWithout is the number of voters without leader whose id is lower than this node's: they campaign
-// one after the other, so that they do not split the vote.
+// rankWithout returns the number of voters whose ID is lower than this node's, not counting leader
+// and witnesses. Members campaign in the order of this rank, so that they do not split the vote.
 func (g *Group) rankWithout(leader uint64) (rank int) {
 	for id := range g.raft.Status().Config.Voters.IDs() {
 		if id != leader && id < g.self && !g.host.IsWitness(id) {
@@ -198,7 +224,8 @@ func (g *Group) rankWithout(leader uint64) (rank int) {
 	return rank
 }
 
-// onlyCandidate reports whether only witnesses vote beside this member and leader: nobody can split the vote.
+// onlyCandidate reports whether there are voters besides this member and leader, and all of them
+// are witnesses. No other candidate can split the vote then.
 func (g *Group) onlyCandidate(leader uint64) bool {
 	others := g.raft.Status().Config.Voters.IDs()
 	delete(others, leader)
@@ -211,8 +238,8 @@ func (g *Group) onlyCandidate(leader uint64) bool {
 	return len(others) > 0
 }
 
-// Announce has node hear from its leader, if this member is that: one that was just started does not know who leads, and
-// its requests would wait for the next heartbeat.
+// Announce sends node a heartbeat if this member is the leader. A node that has just started does
+// not know the leader, so its requests would otherwise wait for the next regular heartbeat.
 func (g *Group) Announce(node uint64) {
 	g.post(event{call: func() {
 		if _, member := g.raft.Status().Progress[node]; member && g.Leads() {
@@ -221,16 +248,17 @@ func (g *Group) Announce(node uint64) {
 	}})
 }
 
-// beat sends a member a heartbeat out of turn.
+// beat sends a member an extra heartbeat, outside the regular schedule.
 func (g *Group) beat(node uint64) {
 	g.send(&raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: proto.Uint64(g.self), To: proto.Uint64(node), Term: proto.Uint64(g.Term())})
 }
 
-// CampaignNow makes this member campaign for a group that has just been made, rather than wait for an
-// election time-out.
+// CampaignNow makes this member campaign at the next tick instead of waiting for an election
+// timeout. It is meant for a newly created group.
 func (g *Group) CampaignNow() { g.post(event{call: func() { g.campaign.eager = true }}) }
 
-// tickElection is a tick of a member that does not lead, and is bound by no promise. Baton holder only.
+// tickElection handles a tick of a member that is not the leader and is not bound by a lease
+// promise. Only the owner of the Raft loop may call it.
 func (g *Group) tickElection(now time.Duration) {
 	c := &g.campaign
 	if c.gone == 0 {
@@ -243,6 +271,7 @@ func (g *Group) tickElection(now time.Duration) {
 		g.startCampaign(g.raft.Tick)
 	}
 	if c.eager && g.raft.BasicStatus().RaftState == raft.StateFollower {
-		g.askForVotes() // refused while a configuration change waits: the next tick again
+		// Raft refuses while a configuration change is pending. The next tick retries.
+		g.askForVotes()
 	}
 }

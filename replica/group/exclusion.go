@@ -11,35 +11,39 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// This file is the primary of a group with a witness: it decides who is out, makes the marks (witnessposition.go), and answers Raft in the witness's
-// place. Who is out decides how many disks have a write, and how long that waits; no wrong decision loses anything.
+// This file holds the leader's side of a group with a witness. The leader decides which members
+// with data are excluded ("out"), creates the witness positions (witnessposition.go), and
+// acknowledges entries to Raft on the witness's behalf. Exclusion determines how many disks hold a
+// write and how long the write waits. A wrong decision never loses data.
 //
-//	a member with data is   when
-//	out                     it is not connected, was silent for an election time-out, or has lacked an entry for as long
-//	back                    it has got within lagTicks all that the primary had
+// A member with data is excluded when it is not connected, has been silent for an election timeout,
+// or has lacked an entry for that long. It is readmitted when it receives all that the leader's log
+// held within lagTicks.
 
-// markEvery is how often a mark is made anew in any case. So a witness refuses a node that was put back to an older state without
-// anybody noticing, and its own disk fails before it is needed.
+// markEvery is the interval at which the witness position is renewed even if nothing has changed.
+// Renewal lets a witness refuse a node that was restored to an older state unnoticed. It also
+// reveals a failure of the witness's disk before the witness is needed.
 const markEvery = 10 * time.Second
 
-// witnessTracker is what a primary knows of its witnesses, in one leadership. Baton holder only.
+// witnessTracker is the leader's state about its witnesses during one leadership. Only the owner of
+// the Raft loop may access it.
 type witnessTracker struct {
-	witnesses []uint64               // among the members, as of the last tick
-	pursuits  map[uint64]followerLag // by other member with data
+	witnesses []uint64               // the members that are witnesses, as of the last tick
+	pursuits  map[uint64]followerLag // the lag of each follower with data
 
-	mark    WitnessPosition
-	made    time.Duration     // when, by the group's clock
-	turned  uint64            // number of the first mark since it was last opened or closed
-	taken   map[uint64]uint64 // by witness: the number of the mark that it has told to be durable
-	counted uint64            // the last entry that Raft was told a witness has
-	alone   bool              // one was counted since the mark was opened
+	mark    WitnessPosition   // the current witness position
+	made    time.Duration     // when mark was created, by the group's clock
+	turned  uint64            // number of the first position since mark last opened or closed
+	taken   map[uint64]uint64 // by witness: the position number that it reported as durable
+	counted uint64            // the highest index acknowledged to Raft on a witness's behalf
+	alone   bool              // a witness has counted toward a quorum since mark was opened
 }
 
-// followerLag is how a member with data follows its primary.
+// followerLag tracks how well a follower with data keeps up with the leader.
 type followerLag struct {
-	due   uint64 // what the primary's log had
+	due   uint64 // the index to reach: where the leader's log ended at since
 	since time.Duration
-	out   bool
+	out   bool // the follower is excluded
 
 	outSince time.Duration
 }
@@ -48,7 +52,8 @@ func newMarking() witnessTracker {
 	return witnessTracker{pursuits: map[uint64]followerLag{}, taken: map[uint64]uint64{}}
 }
 
-// troubled reports whether anything is to be done between two ticks: not while all is well.
+// troubled reports whether the witness position needs attention between ticks. That is so while a
+// follower is excluded, or the position is open or does not exist yet.
 func (k *witnessTracker) troubled() bool {
 	for _, p := range k.pursuits {
 		if p.out {
@@ -58,20 +63,20 @@ func (k *witnessTracker) troubled() bool {
 	return len(k.witnesses) > 0 && (k.mark.Open || k.mark.Number == 0)
 }
 
-// alive reports whether a member was heard within an election time-out.
+// alive reports whether a member is connected and was heard from within an election timeout.
 func (g *Group) alive(id uint64, now time.Duration) bool {
 	at, ever := g.heard[id]
 	return ever && now-at < g.election && g.net.Connected(id)
 }
 
-// progress is how far all members are. As primary.
+// progress returns the replication progress of all members. It is valid only on the leader.
 func (g *Group) progress() map[uint64]tracker.Progress {
 	all := map[uint64]tracker.Progress{}
 	g.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) { all[id] = pr })
 	return all
 }
 
-// findExcluded decides who is out.
+// findExcluded decides which followers with data are excluded.
 func (g *Group) findExcluded(now time.Duration) {
 	k := &g.witnessTracker
 	k.witnesses = k.witnesses[:0]
@@ -95,7 +100,8 @@ func (g *Group) findExcluded(now time.Duration) {
 		if took := now - p.since; pr.Match >= p.due {
 			swift := took <= lagTicks*g.opt.Heartbeat && pr.State == tracker.StateReplicate
 			p = followerLag{due: all[g.self].Match, since: now, out: p.out && !swift}
-		} else if took >= g.election-g.opt.Heartbeat { // the entry may have come a tick before
+		} else if took >= g.election-g.opt.Heartbeat {
+			// The limit is one tick short, because the entry may have arrived a tick before since.
 			p.out = true
 		}
 		p.out = p.out || !g.alive(id, now)
@@ -106,14 +112,16 @@ func (g *Group) findExcluded(now time.Duration) {
 	}
 }
 
-// keepMark makes the mark what it has to be, and counts the witnesses that have an open one.
+// keepMark opens, closes or renews the witness position as needed. It also acknowledges entries on
+// behalf of the witnesses that have persisted an open position.
 func (g *Group) keepMark(now time.Duration) {
 	k, v, st := &g.witnessTracker, g.view.Load(), g.raft.BasicStatus()
-	if len(k.witnesses) == 0 || st.RaftState != raft.StateLeader || st.GetTerm() != v.Term { // the view follows at the end of the round
+	// The view is updated only at the end of the round, so it may lag behind Raft.
+	if len(k.witnesses) == 0 || st.RaftState != raft.StateLeader || st.GetTerm() != v.Term {
 		return
 	}
 	all := g.progress()
-	held := all[g.self].Match // by every voter in service, this one too
+	held := all[g.self].Match // the index that all voters in service have, including this one
 	serves := map[uint64]bool{}
 	for id, pr := range all {
 		if serves[id] = !pr.IsLearner && !g.host.IsWitness(id) && !k.pursuits[id].out; serves[id] {
@@ -126,11 +134,13 @@ func (g *Group) keepMark(now time.Duration) {
 	switch {
 	case open != k.mark.Open || first && st.GetCommit() >= v.readyAt:
 		g.turnMark(open, now)
-	case !first && now/markEvery != k.made/markEvery: // at the same tick for all groups: one write of the witness
+	case !first && now/markEvery != k.made/markEvery:
+		// All groups renew on the same tick, so that the witness needs only one write.
 		g.makeMark(open, now)
 	}
 	for _, id := range k.witnesses {
-		// Not for ever without a word of it: Raft takes this for one, and a primary that is cut off is to step down.
+		// Stop acknowledging for a witness that has gone silent. Raft takes the acknowledgement as
+		// a sign of life, and a leader that is cut off must step down.
 		if open && k.taken[id] >= k.turned && held > all[id].Match && g.alive(id, now) {
 			g.noteAlone(true)
 			g.answerFor(id, held)
@@ -138,7 +148,7 @@ func (g *Group) keepMark(now time.Duration) {
 	}
 }
 
-// noteAlone tells the journal when a witness begins or ceases to count in a replica's place.
+// noteAlone logs when a witness starts or stops counting in place of a replica.
 func (g *Group) noteAlone(alone bool) {
 	switch {
 	case g.Volume == nil || alone == g.witnessTracker.alone:
@@ -156,7 +166,7 @@ func (g *Group) makeMark(open bool, now time.Duration) {
 	k.made = now
 }
 
-// turnMark opens or closes the mark, and tells the witnesses at once.
+// turnMark opens or closes the witness position and sends it to the witnesses immediately.
 func (g *Group) turnMark(open bool, now time.Duration) {
 	k := &g.witnessTracker
 	g.noteAlone(false)
@@ -167,21 +177,25 @@ func (g *Group) turnMark(open bool, now time.Duration) {
 	}
 }
 
-// hearWitness takes a witness's answer to a heartbeat, before Raft does. That is told that it has all that is committed, which
-// commits nothing, so that it reads no log to send there.
+// hearWitness handles a witness's heartbeat response before Raft sees it. It tells Raft that the
+// witness has all committed entries. That commits nothing new, and keeps Raft from reading the log
+// to send entries to the witness.
 func (g *Group) hearWitness(m *raftpb.Message) {
 	g.witnessTracker.taken[m.GetFrom()] = m.GetLogTerm()
 	g.answerFor(m.GetFrom(), g.early.committed)
 }
 
+// answerFor acknowledges the entries up to index to Raft on behalf of a witness.
 func (g *Group) answerFor(witness, index uint64) {
 	g.witnessTracker.counted = max(g.witnessTracker.counted, index)
+	// Raft refuses the message if the witness is not a member.
 	_ = g.raft.Step(&raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: proto.Uint64(witness), To: proto.Uint64(g.self),
-		Term: proto.Uint64(g.view.Load().Term), Index: proto.Uint64(index)}) // refused for one that is no member
+		Term: proto.Uint64(g.view.Load().Term), Index: proto.Uint64(index)})
 }
 
-// standsBy reports whether a member could do its part if this primary were lost now, as far as marks decide that: a witness has
-// the mark, and one with data would be admitted by it.
+// standsBy reports whether a member could play its part in a failover if this leader were lost now,
+// as far as witness positions decide that. A witness must have persisted the position. A member
+// with data must be one that the position admits as a candidate.
 func (g *Group) standsBy(id, match uint64, now time.Duration) bool {
 	k := &g.witnessTracker
 	switch {

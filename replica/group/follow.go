@@ -6,31 +6,33 @@ import (
 	"time"
 )
 
-// A volume's primary follows its clients. Where another node is the primary each operation takes the network there and back, and a
-// read is copied and encrypted once more (test/bench/README.md has what that costs). A hand-over takes some
-// milliseconds. So a primary hands over to a node that has sent most of the operations for a while; where several nodes use a volume
-// alike it stays.
+// This file moves a volume's leadership to the node that uses the volume. If another node is the
+// leader, each operation takes a network round trip, and the data of a read is copied and encrypted
+// once more (test/bench/README.md has the cost). A leadership transfer takes a few milliseconds. So
+// the leader transfers leadership to a node that has sent most of the operations for a while. If
+// several nodes use the volume about equally, the leader stays.
 
 const (
 	followWindow  = 10 * time.Second
-	followWindows = 3   // in a row in which the same node has sent most
-	followLeast   = 200 // operations in a window: an idle volume's primary stays where it is
+	followWindows = 3   // consecutive windows in which one node must send the most
+	followLeast   = 200 // minimum operations per window, so an idle volume keeps its leader
 	followWait    = 10 * time.Second
 
-	fitBurden = 8 // most burden of a node that is Healthy (Node.burden)
+	fitBurden = 8 // the highest load score of a Healthy node (Node.loadScore)
 )
 
-// senders counts, by node, the operations that others have sent to a primary, and the reads that they have answered by its grants. Its own
-// pay nothing for that.
+// senders counts, by node, the operations that other nodes have sent to the leader and the reads
+// that they have served under its read leases. The leader's own operations are not counted here, so
+// they incur no overhead.
 type senders struct {
 	mu     sync.Mutex
-	counts map[uint64]uint64 // in this window
+	counts map[uint64]uint64 // operations by node in the current window
 
-	// Baton holder only.
+	// Only the owner of the Raft loop may access these fields.
 	since time.Duration // when the window began, by the group's clock
-	most  uint64        // the node that has sent most in the last windows; 0: none
-	times int           // in so many of them
-	done  uint64        // operations carried out before this window
+	most  uint64        // the node that sent the most in the last windows; 0 if none
+	times int           // the number of consecutive windows in which it did
+	done  uint64        // operations executed before the current window
 }
 
 func (c *senders) note(node, operations uint64) {
@@ -42,8 +44,9 @@ func (c *senders) note(node, operations uint64) {
 	c.counts[node] += operations
 }
 
-// end begins another window and gives the other node that has sent three quarters of the last one's operations or more, 0 if none
-// has; done is how many operations the group has carried out so far.
+// end starts a new window. It returns the other node that sent at least three quarters of the
+// operations in the finished window, or 0 if there is none. done is the number of operations that
+// the group has executed so far.
 func (c *senders) end(done uint64) (most uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -58,7 +61,8 @@ func (c *senders) end(done uint64) (most uint64) {
 	return most
 }
 
-// follow hands over to the node that uses the volume. Baton holder only, as primary.
+// follow transfers leadership to the node that uses the volume most. Only the owner of the Raft
+// loop may call it, and only on the leader.
 func (g *Group) follow(now time.Duration) {
 	c := &g.senders
 	if now-c.since < followWindow {
@@ -79,7 +83,8 @@ func (g *Group) follow(now time.Duration) {
 			ctx, cancel := context.WithTimeout(g.ctx, followWait)
 			defer cancel()
 			if err := g.HandOver(ctx, to); err != nil {
-				g.Log.Debug("the node that most requests come from has not become the primary", "err", err) // the next window tries again
+				// The next window retries.
+				g.Log.Debug("the node that most requests come from has not become the primary", "err", err)
 				return
 			}
 			g.Log.Info("handed over to the node that most requests come from", "event", "primary-follows", "peer", g.host.NameOf(to))
@@ -87,13 +92,14 @@ func (g *Group) follow(now time.Duration) {
 	}
 }
 
-// operations is how many the group has carried out as primary, or let others carry out.
+// operations returns the number of operations that this member has executed as leader, including
+// the reads that followers served under its read leases.
 func (g *Group) operations() uint64 {
 	commits := g.count.commits.Counts()
 	return g.count.reads.Load() + g.count.told.Load() + commits.Total()
 }
 
-// lead begins the counting anew.
+// lead restarts the counting at the beginning of a leadership.
 func (c *senders) lead(now time.Duration, done uint64) {
 	c.end(done)
 	c.since, c.most, c.times = now, 0, 0

@@ -13,16 +13,19 @@ import (
 	"trinas/replica/wal"
 )
 
-// A member whose others are lost for good goes on without them by what its own log says: before Raft is started it gets entries
-// behind the last one that take the lost members out of the configuration, and all that it holds counts as committed. That is one write of the
-// log, so a crash leaves either all of it or nothing; done again, it changes nothing.
+// This file implements forced reconfiguration. When the other members are permanently lost, a
+// member continues without them on the basis of its own log. Before Raft starts, entries that
+// remove the lost members from the configuration are appended to the log, and the whole log is
+// marked as committed. This is a single log write, so it is atomic in a crash. It is also
+// idempotent.
 
-// forcedTerms is how far the term of such entries is ahead: should the lost members live and go on, no entry of theirs has the
-// same index and term as one made here.
+// forcedTerms is the amount by which forced entries advance the term. If the lost members are in
+// fact alive and continue, none of their entries will have the same index and term as an entry
+// created here.
 const forcedTerms = 1 << 20
 
-// forceConfig takes members out of the configuration, and makes this one a voter. It reports whether there was something to do.
-// Open only.
+// forceConfig removes the members that out selects from the configuration, and makes this member a
+// voter. It reports whether it changed anything. Only Open may call it.
 func (g *Group) forceConfig(out func(id uint64) bool) (changed bool, err error) {
 	index, term := g.sm.Applied()
 	last, err := g.store.LastIndex()
@@ -52,10 +55,10 @@ func (g *Group) forceConfig(out func(id uint64) bool) (changed bool, err error) 
 	return true, <-durable
 }
 
-// configuration is a group's, outside of Raft.
+// configuration is a group's Raft configuration, maintained outside a running Raft instance.
 type configuration struct{ confchange.Changer }
 
-// lastConf is the configuration once all that the log holds is applied.
+// lastConf returns the configuration that results from applying all entries in the log.
 func (g *Group) lastConf(applied, last uint64) (*configuration, error) {
 	cs := &raftpb.ConfState{}
 	if err := proto.Unmarshal(g.sm.Conf(), cs); err != nil {
@@ -67,7 +70,7 @@ func (g *Group) lastConf(applied, last uint64) (*configuration, error) {
 			return nil, err
 		}
 	}
-	const step = 4096 // entries looked at at once: only their types
+	const step = 4096 // entries scanned at a time, without their data
 	for from := applied + 1; from <= last; from += step {
 		outlines, err := g.store.Outlines(from, min(from+step, last+1), 1<<62)
 		if err != nil {
@@ -100,7 +103,7 @@ func (c *configuration) become(conf tracker.Config, progress tracker.ProgressMap
 	return err
 }
 
-// apply does what Raft does with a change.
+// apply applies a configuration change in the same way as Raft.
 func (c *configuration) apply(change *raftpb.ConfChangeV2) error {
 	if change.LeaveJoint() {
 		return c.become(c.LeaveJoint())
@@ -111,8 +114,8 @@ func (c *configuration) apply(change *raftpb.ConfChangeV2) error {
 	return c.become(c.Simple(change.Changes...))
 }
 
-// without gives the changes after which self is a voter and those who are out take no part. One member each: no majority of the
-// former members is needed for any.
+// without returns the configuration changes that make self a voter and remove the members that out
+// selects. Each change affects one member, so none of them needs a majority of the former members.
 func (c *configuration) without(out func(id uint64) bool, self uint64) (changes []raftpb.ConfChangeI, err error) {
 	lost := slices.DeleteFunc(slices.Sorted(maps.Keys(c.Tracker.Progress)), func(id uint64) bool { return !out(id) })
 	if len(lost) == 0 {
@@ -130,7 +133,8 @@ func (c *configuration) without(out func(id uint64) bool, self uint64) (changes 
 		add(&raftpb.ConfChange{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: proto.Uint64(self)})
 	}
 	for _, id := range lost {
-		if _, there := c.Tracker.Progress[id]; there { // some go with the end of a joint configuration
+		// Leaving a joint configuration may already have removed the member.
+		if _, there := c.Tracker.Progress[id]; there {
 			add(&raftpb.ConfChange{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: proto.Uint64(id)})
 		}
 	}

@@ -12,15 +12,18 @@ import (
 )
 
 var (
-	// ErrRefused is a hand-over that was not begun. Its text is followed by a colon and the reason.
+	// ErrRefused means that a leadership transfer was not started. In the returned error, its text
+	// is followed by a colon and the reason.
 	ErrRefused = errors.New("the hand-over is refused")
-	// ErrResyncing is such a reason.
+	// ErrResyncing is the reason for ErrRefused when the target's replica is resyncing.
 	ErrResyncing = errors.New("its replica is resyncing")
 )
 
-// HandOver gives leadership to another member and returns once somebody else leads, or ctx ends.
-// The lease is given up first, for the rest of the term: from then on the receiver may win at any
-// moment. to 0 chooses the member (furthest). A member that cannot take over at once is refused with the reason.
+// HandOver transfers leadership to the member to. It returns once this member is no longer the
+// leader, or when ctx ends. The leader first gives up its lease for the rest of the term, because
+// from then on the target may win an election at any moment. If to is 0, HandOver chooses the
+// target (see furthest). A target that cannot take over immediately is refused with ErrRefused and
+// the reason.
 func (g *Group) HandOver(ctx context.Context, to uint64) error {
 	for {
 		v := g.view.Load()
@@ -30,8 +33,8 @@ func (g *Group) HandOver(ctx context.Context, to uint64) error {
 		if err := g.startHandOver(ctx, v, to); err != nil {
 			return err
 		}
-		// The message that tells the receiver to campaign may be lost. Raft then forgets the hand-over
-		// after an election time-out, and so it is asked for again.
+		// The message that tells the target to campaign may be lost. Raft then abandons the
+		// transfer after an election timeout, so request it again.
 		again := time.NewTimer(g.election)
 		select {
 		case <-v.ended():
@@ -45,7 +48,8 @@ func (g *Group) HandOver(ctx context.Context, to uint64) error {
 	}
 }
 
-// startHandOver asks Raft for a hand-over, unless one is under way. It returns at once when v ends.
+// startHandOver asks Raft to transfer leadership, unless a transfer is in progress. It returns
+// immediately when the view v ends.
 func (g *Group) startHandOver(ctx context.Context, v *View, to uint64) error {
 	started := make(chan error, 1)
 	g.post(event{call: func() {
@@ -82,8 +86,9 @@ func (g *Group) startHandOver(ctx context.Context, v *View, to uint64) error {
 	}
 }
 
-// cannotLead says why a hand-over to a member would not last, or would block writes: Raft takes none until the member has the whole log. Baton
-// holder only.
+// cannotLead returns the reason why a leadership transfer to a member would not last or would block
+// writes, or nil if there is none. Raft accepts no proposals during a transfer until the target has
+// the whole log. Only the owner of the Raft loop may call it.
 func (g *Group) cannotLead(id uint64) error {
 	if id == 0 || id == g.self {
 		return nil
@@ -105,19 +110,22 @@ func (g *Group) cannotLead(id uint64) error {
 	return nil
 }
 
-// alone reports whether this member has nobody to hand over to, and nobody who would wait for it.
+// alone reports whether this member is the only voter. There is then no member to transfer
+// leadership to, and none that would wait for this one.
 func (g *Group) alone() bool {
 	st, ok := g.raftStatus()
 	return ok && len(st.Config.Voters.IDs()) == 1
 }
 
-// closeEntries is how many entries a member may lack against the one that is furthest along, and still be
-// handed the leadership in its place: they arrive while it takes over.
+// closeEntries is the number of entries by which a member may trail the most advanced follower and
+// still be chosen as the new leader. The missing entries arrive during the transfer.
 const closeEntries = 64
 
-// furthest is the other voter to hand over to, of those that are fit: one that has been heard from lately
-// and has synced as good as everything that any of them has; of these the one with the least
-// burden, then the one that has synced the most. 0 when there is none. Baton holder only.
+// furthest chooses the target of a leadership transfer among the other voters that fit accepts. A
+// candidate must be connected and replicating, and must have synced nearly as much as the most
+// advanced candidate (closeEntries). Among those, the lowest load score wins, and then the highest
+// synced index. furthest returns 0 if there is no candidate. Only the owner of the Raft loop may
+// call it.
 func (g *Group) furthest(fit func(id uint64) bool) (best uint64) {
 	st := g.raft.Status()
 	var able []uint64
@@ -146,13 +154,15 @@ func (g *Group) furthest(fit func(id uint64) bool) (best uint64) {
 	return best
 }
 
-// Fast reports whether a member has told that its log is not slow, and the link to it is good. Baton holder only.
+// Fast reports whether a member has reported that its log is not slow, and the link to it is
+// healthy. Only the owner of the Raft loop may call it.
 func (g *Group) Fast(id uint64) bool {
 	slow, told := g.slow[id]
 	return told && !slow && !g.linkFaulty(id)
 }
 
-// Yield hands the group over to the best member that is fit; without one it goes on.
+// Yield transfers leadership to the best member that fit accepts. If there is none, this member
+// stays the leader.
 func (g *Group) Yield(fit func(node uint64) bool) {
 	if g.view.Load().Leader != g.self {
 		return
@@ -160,13 +170,15 @@ func (g *Group) Yield(fit func(node uint64) bool) {
 	g.post(event{call: func() { g.yield(fit) }})
 }
 
-// yield is Yield for the baton holder. It returns the member that is to take over; 0: none.
+// yield implements Yield for the owner of the Raft loop. It returns the target of the transfer, or
+// 0 if it started none.
 func (g *Group) yield(fit func(node uint64) bool) (to uint64) {
 	if !g.Leads() || g.raft.Status().LeadTransferee != 0 {
 		return 0
 	}
 	to = g.furthest(fit)
-	if to == 0 || !g.upToDate(g.progress()[to].Match, g.early.committed) { // each try would block writes for an election timeout
+	// Each attempt to transfer to a lagging member would block writes for an election timeout.
+	if to == 0 || !g.upToDate(g.progress()[to].Match, g.early.committed) {
 		return 0
 	}
 	g.lease.giveUp(g.view.Load())

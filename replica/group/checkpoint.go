@@ -11,10 +11,11 @@ import (
 	"trinas/replica/volume"
 )
 
-// A member's checkpoint holds what is applied, so that the log need not reach back further. When one is made is the node's to say: its
-// groups share a disk and a log.
+// A checkpoint stores a member's applied state, so that the log need not keep the entries that it
+// covers. The node decides when to take one, because its groups share a disk and a log.
 
-// Checkpoint makes one, unless the newest has everything: an idle volume leaves the disk alone.
+// Checkpoint takes a checkpoint, unless the newest one already covers all applied entries. An idle
+// volume therefore causes no disk writes.
 func (g *Group) Checkpoint(ctx context.Context) {
 	if g.checkpointed.Load() == g.applied.get() {
 		return
@@ -24,19 +25,20 @@ func (g *Group) Checkpoint(ctx context.Context) {
 		g.checkpointed.Store(index)
 	}
 	if g.Volume == nil && disk.IsNoSpace(err) {
-		return // the cluster's state is written whole, so the last one stands
+		return // the cluster's state is written whole, so the previous checkpoint is intact
 	}
 	g.failUnlessPutOff(err)
 }
 
-// Flush has the volume's files reach the disk before there are too many that do not.
+// Flush syncs the volume's files to disk before too many of them are dirty.
 func (g *Group) Flush(ctx context.Context) {
 	if g.Volume != nil && g.Volume.WantsFlush() {
 		g.failUnlessPutOff(g.Volume.Flush(ctx))
 	}
 }
 
-// WriteBack begins to write back what was at rest for age, until nothing is left.
+// WriteBack writes back the volume's dirty data in passes, until none is left. Each pass is spread
+// evenly over the duration age.
 func (g *Group) WriteBack(age time.Duration) {
 	for g.Volume.DirtyBytes() > 0 {
 		if err := g.Volume.WriteBack(g.ctx, age); err != nil {
@@ -46,34 +48,40 @@ func (g *Group) WriteBack(age time.Duration) {
 	}
 }
 
-// Compact drops the entries that the newest checkpoint covers; false: it covers nothing that the log has.
+// Compact drops the log entries that the newest checkpoint covers. It returns false if the
+// checkpoint covers no entry that is still in the log.
 func (g *Group) Compact() bool {
 	first, err := g.store.FirstIndex()
 	if err != nil || g.checkpointed.Load() < first {
 		return false
 	}
-	// Raft reads what it has not handed out yet, although it may be applied already (applyOwnLog).
+	// Keep the entries that Raft has not handed out yet. It will read them even if they are already
+	// applied (applyOwnLog).
 	if st, ok := g.raftStatus(); ok {
 		g.store.Compact(min(g.checkpointed.Load(), st.Applied))
 	}
 	return true
 }
 
-// ReplayedMuch reports whether a start has just applied a quarter of the log's limit or more: without a checkpoint at once,
-// an agent that crashes again and again would apply all of it each time, and more.
+// ReplayedMuch reports whether the member has replayed at least a quarter of the log's size limit
+// since Open, and has taken no checkpoint yet. The node should then take one immediately. Otherwise
+// an agent that crashes repeatedly would replay all those entries, and more, at every start.
 func (g *Group) ReplayedMuch() bool {
 	return g.replayTo > 0 && g.checkpointed.Load() == 0 && g.applied.get() >= g.replayTo
 }
 
-// failUnlessPutOff takes the replica out of service when what was to make it durable has failed, and was not put off.
+// failUnlessPutOff takes the replica out of service if an operation that makes it durable has
+// failed. It ignores errors that only postpone the operation: cancellation, a busy volume and lack
+// of space.
 func (g *Group) failUnlessPutOff(err error) {
 	if err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, volume.ErrBusy) && !errors.Is(err, volume.ErrNoRoom) {
 		g.Fail(err)
 	}
 }
 
-// IsResyncSource reports whether this member leads and a replica is being brought up to date, which will
-// need the log from its snapshot on. A resync that outlasts even that is followed by another, smaller one.
+// IsResyncSource reports whether this member is the leader and a replica is resyncing from it. That
+// replica will need the log from its snapshot's index on. If the resync takes so long that those
+// entries are dropped anyway, another, smaller resync follows.
 func (g *Group) IsResyncSource() (yes bool) {
 	if g.view.Load().Leader != g.self {
 		return false

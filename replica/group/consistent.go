@@ -6,11 +6,13 @@ import (
 	"time"
 )
 
-// After a restart or a resync a replica's objects are ahead of its table (volume/consistent.go).
-// This file finds out when that has ended, and keeps readers away until then.
+// After a restart or a resync, a replica's objects may be ahead of its table
+// (volume/consistent.go). This file detects when the two are consistent again ("settled"), and
+// keeps readers out until then.
 
-// enterObjects reports whether the volume's objects may be read now: they are consistent with the
-// table, and no resync begins before leaveObjects. It never waits.
+// enterObjects reports whether the volume's objects may be read now. If it returns true, the
+// objects are consistent with the table, and no resync begins until leaveObjects is called. It
+// never blocks.
 func (g *Group) enterObjects() bool {
 	if !g.readers.enter() {
 		return false
@@ -22,16 +24,17 @@ func (g *Group) enterObjects() bool {
 	return true
 }
 
-// leaveObjects ends an enterObjects that has succeeded.
+// leaveObjects must be called after each successful enterObjects.
 func (g *Group) leaveObjects() { g.readers.leave() }
 
-// objectReaders keeps readers of objects and resyncs apart. Unlike a sync.RWMutex it refuses
-// readers instead of blocking them, and a resync that waits for it is idle in virtual time.
+// objectReaders provides mutual exclusion between readers of objects and resyncs. Unlike a
+// sync.RWMutex, it refuses readers instead of blocking them, and a resync that waits for it counts
+// as idle in the virtual time of tests.
 type objectReaders struct {
 	mu       sync.Mutex
 	active   int
 	excluded bool          // a resync is running, or waits for the active readers
-	drained  chan struct{} // closed when the last of them has left; nil: nobody waits for that
+	drained  chan struct{} // closed when the last reader has left; nil if no resync waits
 }
 
 func (r *objectReaders) enter() bool {
@@ -52,7 +55,7 @@ func (r *objectReaders) leave() {
 	}
 }
 
-// exclude returns when no reader is active. None enters until admit.
+// exclude waits until no reader is active. New readers are refused until admit is called.
 func (r *objectReaders) exclude() {
 	r.mu.Lock()
 	r.excluded = true
@@ -81,8 +84,7 @@ func (g *Group) settleSoon() {
 	}
 }
 
-// settleLoop settles the volume after the start and after each attempt at a resync, until the
-// group closes.
+// settleLoop calls settle after Open and after each resync attempt, until the group closes.
 func (g *Group) settleLoop() {
 	for {
 		select {
@@ -94,8 +96,9 @@ func (g *Group) settleLoop() {
 	}
 }
 
-// settle asks the primary for its applied index, and returns when this replica has applied it too
-// and so is consistent. It gives up if a resync interferes: that calls settleSoon when it ends.
+// settle asks the leader for its applied index and waits until this replica has applied that index
+// too, which makes the replica consistent. It gives up if a resync intervenes, because the resync
+// calls settleSoon when it ends.
 func (g *Group) settle() {
 	for try := 0; ; try++ {
 		settle := g.Volume.BeginSettle()
@@ -113,16 +116,17 @@ func (g *Group) settle() {
 	}
 }
 
-// finishResync takes a checkpoint first. The one that the resync brought is older than the bytes that it
-// copied, and a rescue without the log would take zeros for the blocks that were freed in between.
+// finishResync marks an unfinished resync as complete, after taking a checkpoint. The checkpoint
+// that came with the resync is older than the data that the resync copied. With that checkpoint, a
+// rescue without the log would read zeros for the blocks that were freed in between.
 func (g *Group) finishResync() {
-	if unfinished, _ := g.Volume.Unfinished(); unfinished { // FinishResync reports an error
+	if unfinished, _ := g.Volume.Unfinished(); unfinished { // FinishResync reports any error
 		g.Checkpoint(g.ctx)
 	}
 	g.failUnlessPutOff(g.Volume.FinishResync(g.ctx))
 }
 
-// leaderIndex is the primary's applied index, at a moment after the call began.
+// leaderIndex returns the leader's applied index as of some time after the call began.
 func (g *Group) leaderIndex() (uint64, error) {
 	v := g.view.Load()
 	if v.Leader == g.self {

@@ -11,58 +11,72 @@ import (
 	"trinas/replica/volume"
 )
 
-// A guest's reads need not go to the primary. Nobody but this node changes an image that it alone may write, and this node knows what it
-// has changed. It must know for sure that it still is alone: by a grant of the primary (readlease.go). What then is here is what the primary
-// has, unless a change was under way since the grant was asked for (Changes).
+// This file lets a follower serve a guest's reads from its own disk. If this node is the sole
+// writer of an image, no other node changes the image, and this node knows its own changes. It must
+// be certain that it is still the sole writer, which a read lease from the leader guarantees
+// (readlease.go). The local data then equals the leader's, unless a write to it has been in flight
+// since the lease was requested (RecentWrites).
 //
-//	case                                                why no read is stale
-//	the node is suspended while it reads                it looks at the clock afterwards
-//	it writes what it reads, from another goroutine     it looks at its changes afterwards
-//	another node activates the image                    the primary waits for the grant to end before it proposes that
-//	that primary is lost                                the next one waits as long
-//	the replica lags                                    a grant is of use once the entry is applied that it names
-//	a resync changes objects ahead of the table         nobody reads meanwhile, nor until the table has caught up
-//	the node restarts, and what it sent is on its way   it asks for no grant for lateTime
+//	case                                      why no read is stale
+//	the node is suspended during the read     it checks the clock after reading
+//	another goroutine writes the same range   it checks its recent writes after reading
+//	another node activates the image          the leader waits for the read lease to expire
+//	                                          before it proposes the activation
+//	that leader is lost                       the next leader waits just as long
+//	the replica lags                          a read lease is used only once the entry that it
+//	                                          names is applied
+//	a resync puts objects ahead of the table  reads are refused during the resync, and until
+//	                                          the table has caught up
+//	the node restarts with writes in flight   it requests no read lease for lateTime
 //
-// What is looked at afterwards matters although the read began before: this replica may have applied what the primary has yet to apply,
-// which another reader then finds there as it was.
+// The checks after the read matter even though the read began earlier. This replica may have
+// applied an entry that the leader has not applied yet, so a later reader could still get the old
+// data from the leader.
 
 const (
-	nearAgain = grantTime / 3    // after a grant the next one is asked for, while reads come: each is in use until the next one can be
-	nearOlder = 30 * time.Second // the same after a primary that does not know grants
+	// nearAgain is the interval between read lease requests while reads keep arriving. Each lease
+	// stays in use until the next one is usable.
+	nearAgain = grantTime / 3
+	// nearOlder replaces nearAgain after a request to a leader that does not support read leases.
+	nearOlder = 30 * time.Second
 )
 
-// followerReads is what a member needs to read as a secondary.
+// followerReads is the state that a member needs to serve reads as a follower.
 type followerReads struct {
-	grant  atomic.Pointer[readLease] // nil: there was none yet
+	grant  atomic.Pointer[readLease] // the latest read lease; nil if there has been none
 	asking atomic.Bool
-	again  atomic.Int64  // no grant is asked for before this moment of the group's clock
-	last   atomic.Int64  // when the last read came
-	untold atomic.Uint64 // reads that were answered here since the primary heard of some
+	again  atomic.Int64  // no read lease is requested before this time of the group's clock
+	last   atomic.Int64  // when the last read arrived
+	untold atomic.Uint64 // reads served here and not yet reported to the leader
 }
 
-// readLease is a grant as its holder has it. Never changed.
+// readLease is a read lease as the follower holds it. It is immutable.
 type readLease struct {
-	number uint64        // Changes.ask
-	until  time.Duration // by the group's clock
+	number uint64        // from RecentWrites.ask
+	until  time.Duration // expiry, by the group's clock
 }
 
-// FollowerRead answers a read from this node's own disk, as new as the primary's answer would be. False: that one is to be asked. There are no
-// attributes in the result: other nodes change some of an image that they cannot write.
+// FollowerRead serves a read from this node's own disk. The data is as current as the leader's
+// would be. If FollowerRead returns false, the caller must ask the leader. The result has no
+// attributes, because other nodes can change some attributes of an image that they may not write.
 func (g *Group) FollowerRead(ctx context.Context, op *volume.Op, res *volume.Result) bool {
 	n := &g.followerReads
 	if op.Kind != volume.Read || g.opt.ConfirmReads {
 		return false
 	}
-	grant := n.grant.Load() // before the fence is looked at, which is then as new as the grant
+	// Load the lease before checking the fence, so that the fence is at least as recent as the
+	// lease.
+	grant := n.grant.Load()
 	if !g.Volume.IsSoleWriter(uint16(g.self), op.File, op.Gen) {
 		return false
 	}
-	// The clock is a system call. Whether to try, the time of the last read tells well enough.
+	// Reading the clock is a system call. The time of the previous read is accurate enough to
+	// decide whether to try.
 	read := g.covers(grant, op, time.Duration(n.last.Load())) && g.look(ctx, op, res) == nil
 	now := g.opt.Clock()
 	g.wantGrant(now)
-	// At the file's end it matters whether that has moved, by a change of other bytes.
+	// A read that reaches the end of the file goes to the leader, because a write to other bytes
+	// may have moved the end.
 	if !read || res.Err != volume.OK || res.EOF || !g.covers(grant, op, now) {
 		return false
 	}
@@ -72,27 +86,31 @@ func (g *Group) FollowerRead(ctx context.Context, op *volume.Op, res *volume.Res
 	return true
 }
 
-// covers reports whether a grant is in force, and counts on all that this node has changed of what op reads.
+// covers reports whether the read lease is valid at now, and accounts for all of this node's writes
+// to the range that op reads.
 func (g *Group) covers(grant *readLease, op *volume.Op, now time.Duration) bool {
 	return grant != nil && now < grant.until && g.opt.Changes.knows(grant.number, volume.ID(g.ID), op)
 }
 
-// wantGrant is told that a read has come, and sees to it that there is a grant for the next ones. Reads that come more seldom than a grant
-// lasts would find each one over.
+// wantGrant records a read and, if needed, requests a read lease for the following ones. It
+// requests none if reads are further apart than a lease lasts, because each lease would expire
+// unused.
 func (g *Group) wantGrant(now time.Duration) {
 	n := &g.followerReads
 	often := int64(now)-n.last.Swap(int64(now)) < int64(grantTime)
 	if !often || int64(now) < n.again.Load() || !n.asking.CompareAndSwap(false, true) {
 		return
 	}
-	g.post(event{call: func() { g.stopped.Go(g.askGrant) }}) // not once the group is closed
+	// Going through post ensures that no goroutine starts once the group is closed.
+	g.post(event{call: func() { g.stopped.Go(g.askGrant) }})
 }
 
-// askGrant asks the primary for a grant, and has it used once all that it counts on is applied here. Until then the one before is.
+// askGrant requests a read lease from the leader, and installs it once the entry that it names is
+// applied locally. The previous lease stays in use until then.
 func (g *Group) askGrant() {
 	n := &g.followerReads
 	defer n.asking.Store(false)
-	ctx, cancel := context.WithTimeout(g.ctx, grantTime) // then it would be over
+	ctx, cancel := context.WithTimeout(g.ctx, grantTime) // the lease would have expired by then
 	defer cancel()
 	grant := &readLease{number: g.opt.Changes.ask()}
 	asked, reads := g.opt.Clock(), n.untold.Swap(0)

@@ -11,26 +11,33 @@ import (
 	"trinas/replica/volume"
 )
 
-// This file is how the applier gets out of a full disk: it waits for space, and frees ahead of its log what the primary has deleted
+// This file holds the applier's recovery from a full disk. The applier waits for free space. It
+// also frees data that the leader has deleted, before it reaches the deletion in its own log
 // (volume/freeahead.go).
 
-// freeing is what a member remembers of that.
+// freeing is a member's state for freeing data ahead of its log.
 type freeing struct {
-	queued atomic.Bool // the applier has a job for it
+	queued atomic.Bool // a freeAhead job is in the apply queue
 
-	// The applier's own.
-	next    time.Duration // when the primary may be asked again, by the group's clock
-	used    uint64        // bytes that the volume used when the primary's table was last fetched; 0: not known
-	applied uint64        // this member's index then
+	// Only the applier may access these fields.
+	next time.Duration // when the leader may be asked again, by the group's clock
+	// used is the volume's usage when the leader's table was last fetched; 0 if unknown.
+	used    uint64
+	applied uint64 // this member's applied index at that time
 }
 
 const (
-	fullPause      = time.Second // between two looks of an applier that waits for space
-	leastFreeBytes = 1 << 20     // less is not worth a table
-	freeAheadShare = 20          // the pause after a comparison of tables, in multiples of its duration: a table may have gigabytes
+	// fullPause is the interval at which an applier that waits for free space checks again.
+	fullPause = time.Second
+	// leastFreeBytes is the smallest gain that justifies fetching the leader's table.
+	leastFreeBytes = 1 << 20
+	// freeAheadShare sets the pause after a comparison of tables, as a multiple of the comparison's
+	// duration. A table may be gigabytes in size.
+	freeAheadShare = 20
 )
 
-// awaitOverflow returns when the volume's overflow has space for another entry. Called by the applier.
+// awaitOverflow returns when the volume's overflow has space for another entry. Called by the
+// applier.
 func (g *Group) awaitOverflow() error {
 	for g.Volume.OverflowFull() {
 		if err := errors.Join(g.Volume.Drain(true), g.freeAhead()); err != nil || !g.Volume.OverflowFull() {
@@ -45,8 +52,9 @@ func (g *Group) awaitOverflow() error {
 	return nil
 }
 
-// awaitRoom has a resync wait while this node takes nothing that needs room. errSource: the primary has deleted enough meanwhile, so the
-// resync is to begin again with a newer table. Called by the applier.
+// awaitRoom blocks a resync while this node is too short of space to accept entries that need any.
+// It returns errSource if the leader has deleted enough meanwhile, so that the resync restarts with
+// a newer table. Called by the applier.
 func (g *Group) awaitRoom(ctx context.Context) error {
 	for g.isShort(g.ownRoom()) {
 		if used, ok := g.primaryUsed(); ok && used+g.missingBytes() <= g.Volume.ResyncUsedBytes() {
@@ -61,12 +69,12 @@ func (g *Group) awaitRoom(ctx context.Context) error {
 	return nil
 }
 
-// missingBytes is about how much has to be freed until this node takes entries again.
+// missingBytes estimates how much space must be freed before this node accepts entries again.
 func (g *Group) missingBytes() uint64 {
 	return max(beyond(g.opt.ReserveBytes/2, g.host.Room().Bytes())+uint64(g.Volume.Overflow()), leastFreeBytes)
 }
 
-// primaryUsed asks the primary how many bytes the volume uses.
+// primaryUsed asks the leader how many bytes the volume uses.
 func (g *Group) primaryUsed() (bytes uint64, ok bool) {
 	op := volume.Op{Kind: volume.FSStat, File: volume.RootID, Gen: 1}
 	enc, err := op.Encode(nil)
@@ -81,7 +89,7 @@ func (g *Group) primaryUsed() (bytes uint64, ok bool) {
 	return res.Space.TotalBytes - res.Space.FreeBytes, err == nil && res.Err == volume.OK
 }
 
-// freeAheadSoon has the applier call freeAhead.
+// freeAheadSoon schedules a call of freeAhead on the applier.
 func (g *Group) freeAheadSoon() {
 	if g.freeing.queued.CompareAndSwap(false, true) {
 		g.queue.put(applyJob{do: func() error {
@@ -91,8 +99,8 @@ func (g *Group) freeAheadSoon() {
 	}
 }
 
-// freeAhead frees what the primary has deleted, if that is enough for this member to continue. An error means that the replica is broken.
-// Called by the applier.
+// freeAhead frees the data that the leader has deleted, if that gains enough space for this member
+// to continue. An error means that the replica is broken. Called by the applier.
 func (g *Group) freeAhead() error {
 	f, began := &g.freeing, g.opt.Clock()
 	if began < f.next {
@@ -101,7 +109,7 @@ func (g *Group) freeAhead() error {
 	defer func() { f.next = g.opt.Clock() + max(fullPause, freeAheadShare*(g.opt.Clock()-began)) }()
 	before := g.Volume.Stat().UsedBytes
 	if f.used != 0 && f.applied == g.applied.get() {
-		before = f.used // the table has not changed since the last time, and says too much
+		before = f.used // the local table is unchanged since the last run and overstates the usage
 	}
 	used, ok := g.primaryUsed()
 	if !ok || used+g.missingBytes() > before {
@@ -109,7 +117,7 @@ func (g *Group) freeAhead() error {
 	}
 	table, err := g.fetchTable(g.applied.get())
 	if err != nil {
-		return nil // the primary has changed
+		return nil // the leader has changed
 	}
 	f.used, f.applied = used, g.applied.get()
 	g.readers.exclude()
@@ -117,7 +125,8 @@ func (g *Group) freeAhead() error {
 	return g.freeBy(table)
 }
 
-// freeBy is volume.FreeAhead, if this node is short of space. Readers are excluded.
+// freeBy calls Volume.FreeAhead with the leader's table if this node is short of space. The caller
+// must have excluded readers.
 func (g *Group) freeBy(table []byte) error {
 	if !g.isShort(g.ownRoom()) {
 		return nil
@@ -133,7 +142,7 @@ func (g *Group) freeBy(table []byte) error {
 		g.settleSoon()
 	}
 	if disk.IsNoSpace(err) {
-		g.freeing.used = 0 // the next time may find space for that file
+		g.freeing.used = 0 // the next attempt may find space for that file
 		return nil
 	}
 	return err

@@ -5,15 +5,18 @@ import (
 	"time"
 )
 
-// Room that snapshots have left behind comes back by entries of the primary (volume.Upkeep), one after the other. Guests are not to feel
-// them: after each comes a pause of several times what it took.
+// The leader reclaims the space that snapshots have left behind by proposing garbage collection
+// entries (Volume.NextGCStep), one at a time. To keep guests from noticing, each step is followed
+// by a pause of several times its duration.
 const (
-	giveBackShare = 4 // one part work, so many parts pause
+	giveBackShare = 4 // length of the pause as a multiple of the step's duration
 	giveBackPause = 2 * time.Millisecond
 )
 
-// CollectGarbage gives back what no file and no snapshot needs any more, while this member leads. It returns when nothing is left for now, or
-// when something is in the way: it is to be called again. All who keep a volume with snapshots know these entries, also those that are off now.
+// CollectGarbage reclaims the space that no file or snapshot needs any more, for as long as this
+// member is the leader. It returns when no garbage is left for now or when it cannot proceed, so
+// the caller must call it again later. All replicas of a volume with snapshots support these
+// entries, including replicas that are currently down.
 func (g *Group) CollectGarbage(ctx context.Context) {
 	v := g.view.Load()
 	for g.Serves(v) && g.enterObjects() {

@@ -8,29 +8,34 @@ import (
 	"trinas/replica/volume"
 )
 
-// A secondary that is short of space leaves the entries that need some to the others. But an entry that no majority takes would block all
-// behind it, also the deletion that frees space. So one that is still not committed after askAgain is taken all the same. The primary has
-// stopped accepting such entries by then, which bounds them to Options.UnderWayBytes.
+// A follower that is short of space rejects ("holds back") entries that need space, and leaves them
+// to the other members. But an entry that no majority accepts would block all later entries,
+// including a deletion that would free space. So the follower accepts an entry anyway if it is
+// still uncommitted after askAgain. By then the leader has stopped accepting such entries, which
+// bounds them to Options.UnderWayBytes.
 
-// rejectedEntries is what a member has not taken for lack of space. Times are by the group's clock.
+// rejectedEntries tracks the entries that a member has rejected for lack of space. Times are by the
+// group's clock.
 type rejectedEntries struct {
-	first  uint64        // the first such entry; 0: none
-	since  time.Duration // when that was first held back
-	silent time.Duration // until when the member does not answer to the entries behind it
-	needed time.Duration // until when it takes entries that are not committed
+	first  uint64        // index of the first rejected entry; 0 if none
+	since  time.Duration // when that entry was first rejected
+	silent time.Duration // until when the member ignores appends that follow that entry
+	needed time.Duration // until when the member accepts uncommitted entries anyway
 }
 
-// askAgain is how long a member says nothing to what follows an entry that it has not taken. Then it does, and the primary sends that
-// one again: it may have been replaced, or taken for one that needs room since something before it was not applied yet.
+// askAgain is how long a member ignores the appends that follow a rejected entry. After that it
+// responds, and the leader resends the entry. The entry may have been replaced meanwhile, or it may
+// only have seemed to need space because an earlier entry was not applied yet.
 const askAgain = time.Second
 
-// isShort reports whether a node with own left has no space for entries that need some.
+// isShort reports whether a node with the free space own must reject entries that need space.
 func (g *Group) isShort(own FreeSpace) bool {
 	return own.Bytes() < g.opt.ReserveBytes/2 || own&NoWrites != 0
 }
 
-// holdsBack reports whether this member does not take what m brings, since it has no room for it. It says nothing then, as if m
-// had been lost: an answer would have the primary send the same again at once. Baton holder only.
+// holdsBack reports whether this member drops m because it has no space for the contents. It sends
+// no response, as if m had been lost, because a response would make the leader resend the same
+// message immediately. Only the owner of the Raft loop may call it.
 func (g *Group) holdsBack(m *raftpb.Message) bool {
 	if g.Volume == nil {
 		return false
@@ -45,8 +50,10 @@ func (g *Group) holdsBack(m *raftpb.Message) bool {
 		return true
 	}
 	now := g.opt.Clock()
-	if g.rejectedEntries.first != 0 && m.GetIndex() >= g.rejectedEntries.first { // it follows what is missing here
-		return now < g.rejectedEntries.silent // else Raft refuses it
+	// If m follows the rejected entry, drop it during the silent period. After that, Raft gets it
+	// and rejects it.
+	if g.rejectedEntries.first != 0 && m.GetIndex() >= g.rejectedEntries.first {
+		return now < g.rejectedEntries.silent
 	}
 	for _, e := range m.GetEntries() {
 		index := e.GetIndex()
@@ -68,7 +75,8 @@ func (g *Group) holdsBack(m *raftpb.Message) bool {
 	return false
 }
 
-// isNeeded reports whether this member is to take the entry missed.first, which is not committed.
+// isNeeded reports whether this member must accept the uncommitted entry rejectedEntries.first
+// despite the lack of space.
 func (g *Group) isNeeded(now time.Duration) bool {
 	if now-g.rejectedEntries.since >= askAgain {
 		g.rejectedEntries.needed = now + askAgain
@@ -76,14 +84,17 @@ func (g *Group) isNeeded(now time.Duration) bool {
 	return now < g.rejectedEntries.needed && !g.Volume.OverflowFull()
 }
 
-// lacksRoomFor reports whether an entry needs what this node, which has own left, keeps for the rest.
+// lacksRoomFor reports whether an entry needs space or inodes that this node must keep in reserve.
+// own is the node's free space.
 func (g *Group) lacksRoomFor(entry []byte, own FreeSpace) bool {
 	if len(entry) == 0 {
 		return false
 	}
 	var op volume.Op
 	if err := op.Decode(entry); err != nil || g.Volume.Answered(op.ID) {
-		return false // who applies it says so; it gets its first answer
+		// Apply reports an entry that cannot be decoded. A duplicate request gets its cached reply
+		// and needs no space.
+		return false
 	}
 	if op.Kind == volume.Write && own&NoWrites != 0 {
 		return true

@@ -10,9 +10,11 @@ import (
 	"trinas/replica/wal"
 )
 
-// This file is what it takes that the log holds receipts in place of some entries (indirectwrite.go). They are applied as they are, and never sent.
+// This file handles the indirect entries that the log holds in place of some writes
+// (indirectwrite.go). An indirect entry is applied as it is, but is never sent to another member.
 
-// Reclaim is volume.Reclaim of one that was just opened, with its log.
+// Reclaim calls Volume.RecoverIntents on a volume that was just opened, with the unapplied indirect
+// entries from its log.
 func Reclaim(v *volume.Volume, log *wal.Group) error {
 	applied, _ := v.Applied()
 	receipts, err := log.Briefs(applied)
@@ -23,15 +25,18 @@ func Reclaim(v *volume.Volume, log *wal.Group) error {
 	return v.RecoverIntents(appendEntries(nil, receipts), last)
 }
 
-// redeem makes entries whole that Raft wants to send. raft.ErrCompacted has it begin a resync instead: where the bytes are gone, and
-// where more is missing than the log would hold, since only a resync keeps to a rate. Baton holder only.
+// redeem restores the data of the indirect entries among those that Raft wants to send. It returns
+// raft.ErrCompacted, which makes Raft start a resync instead, in two cases. One is that the data is
+// no longer in its object. The other is that the follower lacks more than the log would hold,
+// because only a resync is rate-limited. Only the owner of the Raft loop may call it.
 func (g *Group) redeem(entries []*raftpb.Entry) error {
 	for _, e := range entries {
 		own := entryOf(e)
 		if g.Volume == nil || !volume.IsReceipt(own.Data) {
 			continue
 		}
-		committed := own.Index <= max(g.early.committed, g.applied.get()) // so a resync will bring it
+		// A resync can deliver the entry only if it is committed.
+		committed := own.Index <= max(g.early.committed, g.applied.get())
 		if committed && g.store.BytesAfter(own.Index, g.opt.LogBytes) == g.opt.LogBytes {
 			return raft.ErrCompacted
 		}
@@ -42,12 +47,13 @@ func (g *Group) redeem(entries []*raftpb.Entry) error {
 		if err != nil {
 			return err
 		}
-		e.Data = data // it was read for this call
+		e.Data = data // safe to modify: e was read from the log for this call
 	}
 	return nil
 }
 
-// saveCommit returns once the log knows for good that the entries up to index are committed (volume.Spends). Called by the applier.
+// saveCommit returns once the log has durably recorded that the entries up to index are committed
+// (see Volume.RequiredCommit). Called by the applier.
 func (g *Group) saveCommit(index uint64) error {
 	if index == 0 {
 		return nil

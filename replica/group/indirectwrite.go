@@ -13,31 +13,33 @@ import (
 	"trinas/replica/wal"
 )
 
-// Entries whose bytes go to their object first (volume/plan.go) wait for that here, and so does all that follows them in this group. The log,
-// which is that of all groups, does not.
+// An indirect write ("deposit") stores its data in the object before its entry is logged
+// (volume/plan.go). The append waits in a queue here until the data is stored, and so do all later
+// appends of this group. The log, which all groups share, does not wait.
 
-// batchBytes is how much is deposited at once.
+// batchBytes is the amount of data in one batch of indirect writes.
 const batchBytes = 4 << 20
 
-// Buffer is the memory through which a node's groups deposit, one at a time.
+// Buffer is the memory that a node's groups use for indirect writes, one group at a time.
 type Buffer chan []byte
 
-// NewBuffer takes no memory before it is used.
+// NewBuffer returns a Buffer that allocates its memory on first use.
 func NewBuffer() Buffer {
 	b := make(Buffer, 1)
 	b <- nil
 	return b
 }
 
-// depositQueue holds appends on their way to the log. Raft bounds it, and wal.Log.AwaitRoom.
+// depositQueue holds the appends that wait for indirect writes on their way to the log. Raft and
+// wal.Log.AwaitRoom bound its size.
 type depositQueue struct {
-	due     chan struct{}  // there are some (1 buffered)
-	since   atomic.Int64   // when the batch under way began, by the group's clock; 0: there is none
-	took    atomic.Int64   // nanoseconds, of the last batch; 0: large writes are logged
-	entries []volume.Entry // the baton holder's, to use the memory again
+	due     chan struct{}  // signals that appends are queued (1 buffered)
+	since   atomic.Int64   // start of the batch in flight, by the group's clock; 0 if none
+	took    atomic.Int64   // duration of the last batch in ns; 0 if large writes are logged whole
+	entries []volume.Entry // scratch space for the owner of the Raft loop
 
 	mu      sync.Mutex
-	appends []queuedAppend // each stays until the log has it
+	appends []queuedAppend // each stays here until it is submitted to the log
 	closed  bool
 }
 
@@ -47,7 +49,8 @@ type queuedAppend struct {
 	arrived  func()
 }
 
-// toLog is the way of every append. Baton holder only.
+// toLog submits an append to the log, or queues it if it or an earlier append has indirect writes
+// pending. Every append passes through here. Only the owner of the Raft loop may call it.
 func (g *Group) toLog(a wal.Append) {
 	q, deposits := &g.deposits, g.plan(a.Entries)
 	q.mu.Lock()
@@ -95,7 +98,8 @@ func entryOf(e *raftpb.Entry) volume.Entry {
 	return volume.Entry{Index: e.GetIndex(), Data: e.GetData()}
 }
 
-// depositLoop works until the group closes. What is left then is logged whole.
+// depositLoop stores queued indirect writes and logs their appends until the group closes. Appends
+// that are still queued then are logged with their full data.
 func (g *Group) depositLoop() {
 	q := &g.deposits
 	for g.ctx.Err() == nil {
@@ -118,7 +122,9 @@ func (g *Group) depositLoop() {
 	q.closed = true
 }
 
-// batch tells how many appends come next, with their deposits. It ends behind small ones, for which somebody waits.
+// batch returns the number of queued appends in the next batch, and their indirect writes. The
+// batch takes no more indirect writes after an append of small entries, because a client is waiting
+// for those.
 func (q *depositQueue) batch() (n int, deposits []*volume.IndirectWrite) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -138,7 +144,8 @@ func (q *depositQueue) batch() (n int, deposits []*volume.IndirectWrite) {
 	return n, deposits
 }
 
-// deposit stores what it can.
+// deposit stores the data of as many of the indirect writes as it can. The others are logged with
+// their full data.
 func (g *Group) deposit(deposits []*volume.IndirectWrite) {
 	if len(deposits) == 0 {
 		return
@@ -162,7 +169,7 @@ func (g *Group) deposit(deposits []*volume.IndirectWrite) {
 	}
 }
 
-// logQueued gives the first n appends to the log. The queue's mu is held.
+// logQueued submits the first n queued appends to the log. The caller must hold the queue's mu.
 func (g *Group) logQueued(n int) {
 	q := &g.deposits
 	for _, a := range q.appends[:n] {
@@ -173,7 +180,7 @@ func (g *Group) logQueued(n int) {
 				g.count.deposited.Add(d.Bytes())
 			}
 		}
-		a.Lend = true // one frame for all
+		a.Lend = true // wake the log only once, so that all share one frame
 		g.wal.Append(a.Append)
 		a.arrived()
 	}
@@ -181,14 +188,16 @@ func (g *Group) logQueued(n int) {
 	q.appends = slices.Delete(q.appends, 0, n)
 }
 
-// stuck reports whether a batch has taken so long that the disk may hang.
+// stuck reports whether the batch in flight has taken so long that the disk may be hanging.
 func (q *depositQueue) stuck(now time.Duration) bool {
 	since := time.Duration(q.since.Load())
 	return since != 0 && now-since >= applyPatience
 }
 
-// diskTime is about how long this node's disk takes to make a large entry durable. Twice that is allowed for (large.learn), so that batches grow
-// to their full size; with guests, who wait behind them, they stay small.
+// diskTime estimates how long this node's disk takes to make a large entry durable.
+// largeWriteThrottle.learn allows for twice that time, so that batches grow to their full size. If
+// guests is set, guests' small writes are waiting behind the batches, and only half of a batch's
+// time is counted, so that batches stay small.
 func (g *Group) diskTime(guests bool) time.Duration {
 	took := time.Duration(g.deposits.took.Load())
 	if guests {

@@ -33,28 +33,25 @@ type queuedOp struct {
 	left    chan struct{} // closed when it does not wait any more, whatever became of it
 }
 
-// spots gives what op changes, or depends on. What it does to images' owners, or as a part of a verification, has an
-// order of its own.
-func spots(vol volume.ID, op *volume.Op) []orderKey {
-	switch op.Kind {
-	case volume.Write, volume.Deallocate, volume.SetAttr:
-		return []orderKey{{vol, op.File, ""}}
-	case volume.Create, volume.MkDir, volume.Symlink, volume.MkNod, volume.Remove, volume.RmDir:
-		return []orderKey{{vol, op.File, op.Name}}
-	case volume.Link:
-		return []orderKey{{vol, op.File2, op.Name2}}
-	case volume.Rename:
-		return []orderKey{{vol, op.File, op.Name}, {vol, op.File2, op.Name2}}
-	case volume.Clone:
-		return []orderKey{{vol, op.File, ""}, {vol, op.File2, op.Name2}}
-	case volume.Snapshot, volume.Rollback, volume.DeleteSnapshot:
-		s := make([]orderKey, len(op.Files))
-		for i, f := range op.Files {
-			s[i] = orderKey{vol, f.File, ""}
-		}
-		return s
+// orderKeys returns the files and names that op changes or depends on.
+func orderKeys(vol volume.ID, op *volume.Op) []orderKey {
+	var keys []orderKey
+	order := op.Kind.Order()
+	if order&volume.OrderFile != 0 {
+		keys = append(keys, orderKey{vol, op.File, ""})
 	}
-	return nil
+	if order&volume.OrderName != 0 {
+		keys = append(keys, orderKey{vol, op.File, op.Name})
+	}
+	if order&volume.OrderName2 != 0 {
+		keys = append(keys, orderKey{vol, op.File2, op.Name2})
+	}
+	if order&volume.OrderFiles != 0 {
+		for _, f := range op.Files {
+			keys = append(keys, orderKey{vol, f.File, ""})
+		}
+	}
+	return keys
 }
 
 // enter has a change wait that came as the arrival-th.
@@ -65,7 +62,7 @@ func (l *orderQueue) enter(vol volume.ID, op *volume.Op, arrival uint64) *queued
 	if l.places == nil {
 		l.places = map[orderKey][]*queuedOp{}
 	}
-	for _, at := range spots(vol, op) {
+	for _, at := range orderKeys(vol, op) {
 		l.places[at] = append(l.places[at], p)
 	}
 	l.length.Add(1)
@@ -76,7 +73,7 @@ func (l *orderQueue) enter(vol volume.ID, op *volume.Op, arrival uint64) *queued
 func (l *orderQueue) leave(vol volume.ID, p *queuedOp) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, at := range spots(vol, p.op) {
+	for _, at := range orderKeys(vol, p.op) {
 		l.places[at] = slices.DeleteFunc(l.places[at], func(o *queuedOp) bool { return o == p })
 		if len(l.places[at]) == 0 {
 			delete(l.places, at)
@@ -93,7 +90,7 @@ func (l *orderQueue) older(vol volume.ID, op *volume.Op, arrival uint64) *queued
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, at := range spots(vol, op) {
+	for _, at := range orderKeys(vol, op) {
 		for _, p := range l.places[at] {
 			if p.arrival < arrival && (!ofBytes(p.op) || !ofBytes(op) || op.Overlaps(p.op)) {
 				return p

@@ -163,17 +163,15 @@ func (op *Op) validate() error {
 	return nil
 }
 
-func (k Kind) known() bool { return k >= GetAttr && k <= ReadMap || k >= SetAttr && k <= Deallocate }
-
 // version gives the oldest version that has the operation.
 func (op *Op) version() byte {
 	switch {
-	case op.Kind >= Attach || op.Kind == ReadMap || op.Attached:
-		return DisksOp
-	case op.Kind >= Snapshot || op.Fill != nil:
-		return LayersOp
+	case op.Attached:
+		return max(kinds[op.Kind].since, DisksOp)
+	case op.Fill != nil:
+		return max(kinds[op.Kind].since, LayersOp)
 	}
-	return opVersion
+	return max(kinds[op.Kind].since, opVersion)
 }
 
 // header appends the fixed part, the groups and, for a Write, everything before the payload.

@@ -8,7 +8,7 @@ import (
 )
 
 // A large write into holes need not go to the disk twice. Its bytes are deposited: made durable in their object before the entry is logged. The log
-// holds a receipt for them. Each replica decides that for itself, entry by entry; Raft's entries and messages are as ever (DESIGN.md, Deposits).
+// holds a receipt for them. Each replica decides that for itself, entry by entry; Raft's entries and messages are as ever (DESIGN.md, Indirect writes).
 //
 //	Plan      may the bytes be deposited? Without I/O        plan.go
 //	Store     bytes into the object, synced; the receipt     deposit.go
@@ -47,14 +47,15 @@ func (r footprint) meets(other footprint) bool {
 
 // reachOf gives an entry's reach, and leaves a write decoded in op.
 func reachOf(e Entry, op *Op) footprint {
-	switch PeekKind(e.Data) {
-	case 0, MkDir, RmDir, Symlink, MkNod, Link, VerifyTable, VerifyNote:
+	kind := PeekKind(e.Data)
+	switch touches := kinds[kind].touches; {
+	case kind == 0 || touches == touchesNoData:
 		return footprint{index: e.Index}
-	case Write, Deallocate:
+	case touches == touchesRange:
 		if op.decodeEntry(e.Data) == nil {
 			return footprint{index: e.Index, file: op.File, off: op.Offset, end: op.end(), large: len(op.Data) >= depositBytes}
 		}
-	case Create, SetAttr:
+	case touches == touchesAllIfResizing:
 		if op.Decode(e.Data) == nil && op.Set.Size == nil {
 			return footprint{index: e.Index}
 		}

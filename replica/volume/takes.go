@@ -9,13 +9,11 @@ func (v *Volume) SpaceNeeded(op *Op) (bytes uint64, file bool) {
 	if op.Kind == Create && v.exists(op) {
 		return 0, false // it opens the file, or truncates it, or is refused
 	}
-	switch op.Kind {
-	case Create, MkDir, Symlink, MkNod, Link, Clone:
-		return disk.BlockBytes, true // it makes the table grow; and a file that was just made is mostly written to
-	case Snapshot:
-		return disk.BlockBytes, true // after it every overwrite needs a new block
-	case Write:
-	default: // a Merge frees as much above as it takes below: the reserve has room for the moment between
+	switch kinds[op.Kind].space {
+	case needsEntry:
+		return disk.BlockBytes, true
+	case needsNewBlocks:
+	default:
 		return 0, false
 	}
 	v.mu.RLock()

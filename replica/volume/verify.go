@@ -13,7 +13,7 @@ import (
 )
 
 // Replicas are compared by entries of the log: each digests the same extents, or inodes, as they are
-// once that entry is applied, and whoever leads asks all for their digests (replica/verify.go). Apply
+// once that entry is applied, and whoever leads asks all for their digests (replica/internal/verify). Apply
 // does not wait for the disk: the bytes are read beside it, and only an entry that changes one of the
 // extents that are being read waits for that, 1 MiB at most. Digests are no part of the state: a crash loses
 // them, and who asked asks for another one. There is one comparison at a time.

@@ -4,25 +4,75 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"trinas/replica/volume"
 )
 
-// A node stops at an operation that it does not know. This file tells what those know who keep a volume.
+// This file tracks which features the other nodes support. During an upgrade a node must not use a
+// feature that another one lacks: a node stops at a log entry that it does not know.
 
-// allSupport reports whether all who keep a volume, or are about to, know operations of that version.
-func (n *Node) allSupport(id volume.ID, version int) bool {
-	return n.allTell(id, func(r *report) bool { return r.Ops >= version })
+// feature is something that an earlier release lacks.
+type feature int
+
+const (
+	featureRedirects      feature = iota // cluster.RedirectVolume
+	featureAddressLog                    // cluster.AddressNode
+	featureKeyRenewal                    // changing over to a new certificate authority
+	featureSnapshots                     // operations of volume.LayersOp
+	featureDisks                         // operations of volume.DisksOp
+	featureExactOps                      // operations of volume.ExactOp
+	featureReadLeases                    // group/readlease.go; every replica may become the leader
+	featureWitnesses                     // also the report's Misses
+	featureIndirectWrites                // log entries without their data (volume/plan.go)
+	featureCount
+)
+
+// features says how a node shows each feature. An older node leaves the field out, which reads as
+// "not supported". The fields are part of the wire format, so each stays as long as a release
+// reads it.
+var features = [featureCount]struct {
+	name     string                            // for messages
+	inReport func(node uint64, r *report) bool // of a member
+	inJoin   func(r *joinRequest) bool         // nil: a node may join without the feature
+}{
+	featureRedirects:  {name: "changes to a move", inReport: func(_ uint64, r *report) bool { return r.Redirects }},
+	featureAddressLog: {name: "address changes", inReport: func(_ uint64, r *report) bool { return r.Addresses }},
+	featureKeyRenewal: {name: "key renewal", inReport: func(node uint64, r *report) bool { return r.Keys[node] != "" },
+		inJoin: func(r *joinRequest) bool { return r.Keys }},
+	featureSnapshots:  {name: "snapshots", inReport: opsVersion(volume.LayersOp)},
+	featureDisks:      {name: "disks over NBD", inReport: opsVersion(volume.DisksOp)},
+	featureExactOps:   {name: "exact operations", inReport: opsVersion(volume.ExactOp)},
+	featureReadLeases: {name: "read leases", inReport: func(_ uint64, r *report) bool { return r.Grants }},
+	featureWitnesses: {name: "witness", inReport: func(_ uint64, r *report) bool { return r.Witnesses },
+		inJoin: func(r *joinRequest) bool { return r.Witnesses }},
+	featureIndirectWrites: {name: "indirect writes", inReport: func(_ uint64, r *report) bool { return r.Receipts }},
 }
 
-// allKnowGrants reports whether all of them know grants (group/readlease.go): each may be the next primary.
-func (n *Node) allKnowGrants(id volume.ID) bool {
-	return n.allTell(id, func(r *report) bool { return r.Grants })
+func opsVersion(version int) func(uint64, *report) bool {
+	return func(_ uint64, r *report) bool { return r.Ops >= version }
 }
 
-// allTell reports whether all others who keep a volume, or are about to, have told something of themselves. Each
-// has said so by its last connection: after another one it may run an older version.
-func (n *Node) allTell(id volume.ID, what func(r *report) bool) bool {
+// announceFeatures sets the flags by which this node shows its features. reportKeys adds the keys.
+func (r *report) announceFeatures() {
+	r.Redirects, r.Addresses, r.Grants, r.Witnesses, r.Receipts = true, true, true, true, true
+	r.Ops = volume.NewestOp
+}
+
+// shownBy reports whether a node's report shows the feature. An empty report shows none.
+func (f feature) shownBy(node uint64, r report) bool { return features[f].inReport(node, &r) }
+
+// allowsJoin reports whether a joining node has the feature, or need not have it.
+func (f feature) allowsJoin(r *joinRequest) bool {
+	return features[f].inJoin == nil || features[f].inJoin(r)
+}
+
+// The three functions below differ in how they treat a node that has not answered.
+
+// allSupport reports whether all data nodes of a volume support a feature, including those that are
+// about to get or lose a replica. It does not wait. A node that has not reported since it last
+// connected blocks the feature, because it may now run an older version.
+func (n *Node) allSupport(id volume.ID, f feature) bool {
 	s := n.cluster.State()
 	v := s.VolumeByID(id)
 	if v == nil {
@@ -32,26 +82,51 @@ func (n *Node) allTell(id volume.ID, what func(r *report) bool) bool {
 	defer n.peerReports.mu.Unlock()
 	return !slices.ContainsFunc(s.DataNodes(slices.Concat(v.Replicas, v.Leaving)), func(node uint64) bool {
 		r := n.peerReports.by[node]
-		return node != n.id && (!what(&r) || r.connection != n.sessions.connection(node))
+		return node != n.id && (!f.shownBy(node, r) || r.connection != n.sessions.connection(node))
 	})
 }
 
-// requireSupport refuses while a node that keeps the volume is connected and does not know operations of that version, which came with what. One
-// that is off does not count: it catches up once it is upgraded.
-func (n *Node) requireSupport(ctx context.Context, id volume.ID, version int, what string) error {
+// requireSupport fails if a data node of the volume answers, and lacks the feature. A node that is
+// down does not block it: that node catches up once it is upgraded.
+func (n *Node) requireSupport(ctx context.Context, id volume.ID, f feature) error {
 	s := n.cluster.State()
 	v := s.VolumeByID(id)
 	switch {
 	case v == nil:
 		return ErrNoVolume
-	case n.allSupport(id, version):
+	case n.allSupport(id, f):
 		return nil
 	}
 	reports := n.gatherReports(ctx, leaderWait, leaderWait)
 	for _, node := range s.DataNodes(slices.Concat(v.Replicas, v.Leaving)) {
-		if r, answers := reports[node]; answers && r.Ops < version {
-			return fmt.Errorf("node %s is of an older version, which knows no %s: upgrade it first", n.nameOf(node), what)
+		if r, answers := reports[node]; answers && !f.shownBy(node, r) {
+			return f.missingOn(n.nameOf(node))
 		}
 	}
 	return nil
+}
+
+// connectedWithout returns the connected nodes that lack a feature, or have no report in reports.
+// A node that is down does not block the feature.
+func (n *Node) connectedWithout(f feature, reports map[uint64]report) (ids []uint64) {
+	for id := range n.peers() {
+		if n.net.Connected(id) && !f.shownBy(id, reports[id]) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// missingOn is the error for a node that lacks the feature.
+func (f feature) missingOn(node string) error {
+	return fmt.Errorf("node %s is of an older version, which knows no %s: upgrade it first", node, features[f].name)
+}
+
+// unknownCall begins the reply to a call that a node does not know. Every release uses these words,
+// and a newer node recognizes an older one by them: never change them.
+const unknownCall = "unknown call"
+
+// isUnknownCall reports whether a call failed because the other node runs an older version.
+func isUnknownCall(err error) bool {
+	return isRemote(err) && strings.Contains(err.Error(), unknownCall)
 }

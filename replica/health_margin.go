@@ -88,7 +88,7 @@ func (n *Node) reachedBy(s *cluster.State, node uint64) (names []string) {
 		r, when := n.peerReports.by[m.ID], n.peerReports.when[m.ID]
 		n.peerReports.mu.Unlock()
 		// Misses came with witnesses, and lists members only. Of a witness's report Members is not kept.
-		knows := r.Witnesses && (m.Witness || slices.ContainsFunc(r.Members, func(o cluster.Member) bool { return o.ID == node }))
+		knows := featureWitnesses.shownBy(m.ID, r) && (m.Witness || slices.ContainsFunc(r.Members, func(o cluster.Member) bool { return o.ID == node }))
 		if m.ID != node && knows && !slices.Contains(r.Misses, node) && when >= max(lost, now-heardKeep) && n.net.Connected(m.ID) {
 			names = append(names, m.Name)
 		}

@@ -55,8 +55,8 @@ func (h *host) Failed()                       { h.n.replicaFailed(h.replica) }
 func (h *host) Room() group.FreeSpace         { return h.n.room() }
 func (h *host) SlowLog() bool                 { return h.n.slowLog() }
 func (h *host) InTouch() []uint16             { return h.n.inTouch() }
-func (h *host) KnowExact() bool               { return h.n.allSupport(volume.ID(h.id), volume.ExactOp) }
-func (h *host) KnowGrants() bool              { return h.n.allKnowGrants(volume.ID(h.id)) }
+func (h *host) KnowExact() bool               { return h.n.allSupport(volume.ID(h.id), featureExactOps) }
+func (h *host) KnowGrants() bool              { return h.n.allSupport(volume.ID(h.id), featureReadLeases) }
 func (h *host) NameOf(node uint64) string     { return h.n.nameOf(node) }
 func (h *host) IsWitness(node uint64) bool    { return h.n.isWitness(node) }
 func (h *host) Burden(node uint64) int        { return h.n.loadScore(node) }

@@ -17,7 +17,7 @@ var ErrShutOut = errors.New("the image was activated elsewhere while this node w
 
 // KnowDisks refuses while a node that keeps the volume does not know guests' disks without NFS, which it names.
 func (n *Node) KnowDisks(ctx context.Context, id volume.ID) error {
-	return n.requireSupport(ctx, id, volume.DisksOp, "disks over NBD")
+	return n.requireSupport(ctx, id, featureDisks)
 }
 
 // Attach gives a new connection to an image a number, under which its changes go (volume.Sender). Of this node's other connections

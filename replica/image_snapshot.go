@@ -252,7 +252,7 @@ func checkSnapshotName(name string) error {
 
 // knowSnapshots refuses while a node that keeps the volume does not know snapshots.
 func (n *Node) knowSnapshots(ctx context.Context, id volume.ID) error {
-	return n.requireSupport(ctx, id, volume.LayersOp, "snapshots")
+	return n.requireSupport(ctx, id, featureSnapshots)
 }
 
 // lookUp finds a file by its path from the volume's root.

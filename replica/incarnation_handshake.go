@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"strings"
 	"sync"
 	"time"
 
@@ -127,7 +126,7 @@ func (i *incarnationHandshake) stop() {
 func (n *Node) introduce(ctx context.Context, node uint64) bool {
 	for {
 		err := n.exchangeLives(ctx, node)
-		if err == nil || isRemote(err) && strings.Contains(err.Error(), "unknown call") { // an older version
+		if err == nil || isUnknownCall(err) {
 			return true
 		}
 		n.log.Debug("another node does not take this one's life yet; retrying", "peer", n.nameOf(node), "err", err)

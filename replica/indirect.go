@@ -7,7 +7,7 @@ import "trinas/replica/volume"
 
 // deposits reports whether this node's replica may write large data once.
 func (n *Node) deposits(id volume.ID) bool {
-	return !n.opt.LogAll && (n.own.Load().Format == receiptsFormat || n.allTell(id, func(r *report) bool { return r.Receipts }))
+	return !n.opt.LogAll && (n.own.Load().Format == receiptsFormat || n.allSupport(id, featureIndirectWrites))
 }
 
 // keepReceipts returns once older versions refuse the data directory.

@@ -122,11 +122,11 @@ func (n *Node) checkJoin(r joinRequest) error {
 		return fmt.Errorf("this node runs trinas %s, which refuses the certificate of node %s for its dates: upgrade this node, then join again",
 			orUnknown(r.Version), n.identity.Name)
 	}
-	if !r.Keys && n.cluster.State().Keys != nil {
+	if !featureKeyRenewal.allowsJoin(&r) && n.cluster.State().Keys != nil {
 		// It could not meet nodes that were off then and are back, and would hold up the next renewal.
 		return fmt.Errorf("this node runs trinas %s, which cannot join a cluster whose keys were renewed: upgrade it, then join again", orUnknown(r.Version))
 	}
-	if s := n.cluster.State(); s.HadWitness() && !r.Witnesses {
+	if s := n.cluster.State(); s.HadWitness() && !featureWitnesses.allowsJoin(&r) {
 		return fmt.Errorf("this node runs trinas %s, which knows no witness, and the cluster has or had one: upgrade it, then join again", orUnknown(r.Version))
 	}
 	if err := checkName("node", r.Name); err != nil {

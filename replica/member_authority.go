@@ -50,8 +50,8 @@ func (n *Node) allKeys(ctx context.Context) (map[uint64]string, error) {
 		r, answers := reports[m.ID]
 		switch {
 		case m.ID == n.id:
-		case answers && r.Keys[m.ID] == "":
-			return nil, fmt.Errorf("node %s is of an older version: upgrade it first", m.Name)
+		case answers && !featureKeyRenewal.shownBy(m.ID, r):
+			return nil, featureKeyRenewal.missingOn(m.Name)
 		case !answers && n.net.Connected(m.ID):
 			return nil, fmt.Errorf("node %s does not answer: try again, or see trinas status", m.Name)
 		case keys[m.ID] == "" && m.Pending != 0:

@@ -49,7 +49,9 @@ func (n *Node) watchReach(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, yieldAgain)
 	defer cancel()
 	reports := n.gatherReports(ctx, leaderWait, leaderWait)
-	fit := func(id uint64) bool { return reports[id].Addresses && !reports[id].Overlooked && n.net.Reached(id) }
+	fit := func(id uint64) bool {
+		return featureAddressLog.shownBy(id, reports[id]) && !reports[id].Overlooked && n.net.Reached(id)
+	}
 	better := slices.ContainsFunc(slices.Collect(maps.Keys(reports)), fit)
 	n.unreached.Store(better) // where all are overlooked somebody has to lead all the same
 	if !better {

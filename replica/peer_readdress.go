@@ -68,7 +68,7 @@ func (n *Node) noteAddresses(ctx context.Context) {
 			continue
 		}
 		n.addresses.noted = time.Now()
-		if len(n.withoutAddressLog(n.gatherReports(ctx, leaderWait, leaderWait))) > 0 {
+		if len(n.connectedWithout(featureAddressLog, n.gatherReports(ctx, leaderWait, leaderWait))) > 0 {
 			return
 		}
 		ctx, cancel := context.WithTimeout(ctx, commandTimeout)
@@ -100,16 +100,6 @@ func (n *Node) notable(m cluster.Member, leader uint64, alone bool) string {
 		return ""
 	}
 	return addr
-}
-
-// withoutAddressLog are the connected nodes that do not know cluster.AddressNode, and would stop at it.
-func (n *Node) withoutAddressLog(reports map[uint64]report) (ids []uint64) {
-	for id := range n.peers() {
-		if n.net.Connected(id) && !reports[id].Addresses {
-			ids = append(ids, id)
-		}
-	}
-	return ids
 }
 
 // SetAddress has this node look for another one at addr (host:port), where an admin knows it to be, and returns when it is connected. It needs no
@@ -194,7 +184,7 @@ func (n *Node) notNoted(now, before string) (what, do string) {
 	}
 	var old []uint64
 	for id := range n.peers() {
-		if r, ok := n.recent(id); ok && n.net.Connected(id) && !r.Addresses {
+		if r, ok := n.recent(id); ok && n.net.Connected(id) && !featureAddressLog.shownBy(id, r) {
 			old = append(old, id)
 		}
 	}

@@ -127,8 +127,9 @@ func (n *Node) answerStatus(from uint64, reply []byte) ([]byte, error) {
 // ownReport describes the volumes whose primary this node is, its replicas' resyncs, and its machine.
 func (n *Node) ownReport() report {
 	s := n.cluster.State()
-	out := report{Redirects: true, Addresses: true, Overlooked: n.oneWayLinks.told.Load(), Ops: volume.NewestOp, Grants: true, Witnesses: true, Receipts: true, Members: s.Nodes, Leads: []VolumeStatus{}, Resyncs: map[volume.ID]group.ResyncStatus{},
+	out := report{Overlooked: n.oneWayLinks.told.Load(), Members: s.Nodes, Leads: []VolumeStatus{}, Resyncs: map[volume.ID]group.ResyncStatus{},
 		Failed: map[volume.ID]string{}}
+	out.announceFeatures()
 	n.reportKeys(&out)
 	room, _ := n.roomOn(n.id)
 	out.RoomBytes, out.Lack = max(room, 1), n.lowSpaceText()

@@ -132,7 +132,7 @@ func (n *Node) relocate(ctx context.Context, s cluster.State, due []pendingMove)
 	reports := n.reports(ctx)
 	for _, d := range due {
 		to := n.choose(s, d.volume, d.from, reports)
-		if to == 0 || len(d.volume.Leaving) > 0 && len(n.withoutRedirects(reports())) > 0 {
+		if to == 0 || len(d.volume.Leaving) > 0 && len(n.connectedWithout(featureRedirects, reports())) > 0 {
 			continue // tried again; who asked for it was told what is in the way, and a node may have gone since
 		}
 		_, errno, err := n.command(ctx, placeCommand(d.volume, d.from, to))
@@ -205,16 +205,6 @@ func (n *Node) cleared(id uint64, v volume.ID, reports map[uint64]report) bool {
 	return answered && !failed
 }
 
-// withoutRedirects are the connected nodes that may not know cluster.RedirectVolume, and would stop at it.
-func (n *Node) withoutRedirects(reports map[uint64]report) (ids []uint64) {
-	for id := range n.peers() {
-		if n.net.Connected(id) && !reports[id].Redirects {
-			ids = append(ids, id)
-		}
-	}
-	return ids
-}
-
 // placementCandidates are the nodes that could take the replica of v that from has (0: one more), the best first, and the witness last. One that is to leave it may
 // keep its own.
 func (n *Node) placementCandidates(s cluster.State, v *cluster.Volume, from uint64) []uint64 {
@@ -258,9 +248,9 @@ func (n *Node) MoveVolume(ctx context.Context, name, from, to string) error {
 	case len(v.Leaving) > 0 && n.isUpToDate(v.ID, from, reports()):
 		return fmt.Errorf("volume %q is moving already, away from %s: wait until trinas status shows it UpToDate, or move the replica that is still to come",
 			name, strings.Join(n.names(ids16(v.Leaving)), ", "))
-	case len(v.Leaving) > 0 && len(n.withoutRedirects(reports())) > 0:
+	case len(v.Leaving) > 0 && len(n.connectedWithout(featureRedirects, reports())) > 0:
 		return fmt.Errorf("volume %q is moving already, away from %s, and can go elsewhere only once all nodes tell that they know how: upgrade %s",
-			name, strings.Join(n.names(ids16(v.Leaving)), ", "), strings.Join(n.names(ids16(n.withoutRedirects(reports()))), ", "))
+			name, strings.Join(n.names(ids16(v.Leaving)), ", "), strings.Join(n.names(ids16(n.connectedWithout(featureRedirects, reports()))), ", "))
 	case to != "" && target == nil:
 		return fmt.Errorf("no node is named %q (see trinas node list)", to)
 	case to == "":

@@ -228,7 +228,7 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 	case callSnapshots:
 		return n.answerSnapshots(ctx, req, reply)
 	}
-	return nil, fmt.Errorf("unknown call %d: the sender runs a newer version; upgrade this node", req[0])
+	return nil, fmt.Errorf(unknownCall+" %d: the sender runs a newer version; upgrade this node", req[0])
 }
 
 // groupOf is this node's member of a group; nil: it has none in service.

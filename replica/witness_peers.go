@@ -136,8 +136,8 @@ func (n *Node) checkWitness(ctx context.Context, hash string) error {
 	reports := n.gatherReports(ctx, leaderWait, leaderWait)
 	for _, m := range s.Seated() {
 		switch r, answers := reports[m.ID]; {
-		case answers && !r.Witnesses:
-			return fmt.Errorf("node %s is of an older version, which knows no witness: upgrade it first", m.Name)
+		case answers && !featureWitnesses.shownBy(m.ID, r):
+			return featureWitnesses.missingOn(m.Name)
 		case !answers && m.ID != n.id && m.ID != replaces && m.Lost == 0:
 			return fmt.Errorf("node %s does not answer, and may be of a version that knows no witness: start it, or have the witness take its place "+
 				"(trinas node replace %s)", m.Name, m.Name)

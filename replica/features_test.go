@@ -1,0 +1,32 @@
+package replica
+
+import (
+	"encoding/json"
+	"testing"
+)
+
+// Goal: this version shows every feature, also after the trip over the wire, and a node that reports
+// nothing shows none.
+func TestFeatures(t *testing.T) {
+	own := report{Keys: map[uint64]string{7: "key"}}
+	own.announceFeatures()
+	raw, err := json.Marshal(own)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var received report
+	if err := json.Unmarshal(raw, &received); err != nil {
+		t.Fatal(err)
+	}
+	for f := range featureCount {
+		if features[f].name == "" || features[f].inReport == nil {
+			t.Fatalf("feature %d has no row in the table", f)
+		}
+		if !f.shownBy(7, received) {
+			t.Errorf("this version does not announce %s", features[f].name)
+		}
+		if f.shownBy(7, report{}) {
+			t.Errorf("an empty report shows %s", features[f].name)
+		}
+	}
+}

@@ -25,11 +25,14 @@ func floors() map[string]int {
 		"replica": 3,
 		"nfsgw":   4, "nfsgw/drive": 4, "agent/image": 4, "agent/drill": 4,
 		"agent/check": 5, "agent/control": 5, "agent/ha": 5, "agent/internal/usage": 5, "agent/metrics": 5, "agent/rescue": 5, "agent/web": 5,
-		"agent": 6, "replica/sim": 6,
+		"agent/internal/agenttest": 6, "replica/sim": 6,
+		"agent/internal/daemon": 7,
+		"agent/internal/cli":    8,
+		"agent":                 9,
 	}
 }
 
-const toolsFloor = 7
+const toolsFloor = 10
 
 func floorOf(pkg string) (int, bool) {
 	if strings.HasPrefix(pkg, "packaging/") || strings.HasPrefix(pkg, "test/") {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"trinas/agent/internal/cli"
 	"trinas/agent/journal"
 )
 
@@ -15,7 +16,7 @@ var exampleCommand = regexp.MustCompile(`\btrinas ([^|&>\n]+)`)
 
 // Goal: every command's help has an example and fits 100 columns, and each example is a valid command line.
 func TestHelp_Examples(t *testing.T) {
-	walk(newCommand(nil, nil), func(cmd *cobra.Command) {
+	walk(cli.New(versionText(), nil, nil), func(cmd *cobra.Command) {
 		if !strings.Contains(cmd.Example, cmd.CommandPath()) {
 			t.Errorf("%s has no example", cmd.CommandPath())
 		}
@@ -25,7 +26,7 @@ func TestHelp_Examples(t *testing.T) {
 			}
 		}
 		for _, m := range exampleCommand.FindAllStringSubmatch(cmd.Example, -1) {
-			called, args, err := newCommand(nil, nil).Find(strings.Fields(m[1]))
+			called, args, err := cli.New(versionText(), nil, nil).Find(strings.Fields(m[1]))
 			if err == nil {
 				err = called.ParseFlags(args)
 			}

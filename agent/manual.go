@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra/doc"
 
 	"trinas/agent/config"
+	"trinas/agent/internal/cli"
 	"trinas/agent/journal"
 )
 
@@ -38,7 +39,7 @@ func main() {
 // catalog as dir/trinas.catalog, and dir/completion/SHELL/FILE under the names that the shells look
 // for.
 func writeManual(dir string) error {
-	root := newCommand(os.Stdout, os.Stderr)
+	root := cli.New(versionText(), os.Stdout, os.Stderr)
 	if err := writePages(root, filepath.Join(dir, "man")); err != nil {
 		return err
 	}

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"trinas/agent/internal/cli"
 )
 
 // Goal: every command has its man page, with its summary and its flags, and every shell its
@@ -30,7 +32,7 @@ func TestManual(t *testing.T) {
 		}
 	}
 	checkPages(t, dir)
-	walk(newCommand(nil, nil), func(cmd *cobra.Command) {
+	walk(cli.New(versionText(), nil, nil), func(cmd *cobra.Command) {
 		name := strings.ReplaceAll(cmd.CommandPath(), " ", "-")
 		page := readBoth(t, dir, again, filepath.Join("man", name+".1"))
 		for _, want := range []string{name + " - " + cmd.Short, `"Jan 2026"`} {
@@ -115,7 +117,7 @@ func manualCommands(page string) (examples, mentions []string) {
 // checkManualCommand reports whether a command exists and has these flags. An example must also
 // have valid arguments.
 func checkManualCommand(line string, example bool) error {
-	cmd, args, err := newCommand(nil, nil).Find(strings.Fields(line))
+	cmd, args, err := cli.New(versionText(), nil, nil).Find(strings.Fields(line))
 	if err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"log/slog"
 	"net"
 	"os"
 	"os/exec"
@@ -14,7 +15,10 @@ import (
 
 	"github.com/willscott/go-nfs"
 
+	"trinas/agent/config"
 	"trinas/agent/control"
+	"trinas/agent/internal/agenttest"
+	"trinas/agent/internal/daemon"
 	"trinas/nfsgw/nfs3"
 )
 
@@ -25,18 +29,18 @@ func TestPlugin(t *testing.T) {
 	if err := exec.Command("qemu-img", "--version").Run(); err != nil {
 		t.Skipf("qemu-img: %v (make deps)", err)
 	}
-	c := testConfig(t)
-	client, stop := startAgent(t, c)
+	c := agenttest.Config(t)
+	client, stop := agenttest.Start(t, c, runAgent)
 	defer func() {
 		if err := stop(); err != nil {
 			t.Error(err)
 		}
 	}()
-	waitFor(t, client, "waiting", inState(control.Waiting))
+	agenttest.WaitFor(t, client, "waiting", agenttest.InState(control.Waiting))
 	if _, err := client.Init(t.Context(), "home", ""); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, client, "running", inState(control.Running))
+	agenttest.WaitFor(t, client, "running", agenttest.InState(control.Running))
 	if _, err := client.CreateVolume(t.Context(), "vm", 1); err != nil {
 		t.Fatal(err)
 	}
@@ -57,13 +61,13 @@ func TestPlugin(t *testing.T) {
 // plugin/t/snapshot.t asks one of three agents, and reads and writes files through its NFS.
 func TestPlugin_Snapshots(t *testing.T) {
 	needPerl(t)
-	agents := startCluster(t, 3)
+	agents := agenttest.StartCluster(t, 3, runAgent)
 	if _, err := agents[0].CreateVolume(t.Context(), "vm", 3); err != nil {
 		t.Fatal(err)
 	}
-	t.Setenv("TRINAS_FILES", serveFiles(t, agents[0].config.NFS.Listen[0]))
-	putImages(t, agents[0].config.NFS.Listen[0], map[string][]byte{"vm-100-disk-1.qcow2": nil})
-	prove(t, "snapshot.t", agents[0].config.Control.Socket)
+	t.Setenv("TRINAS_FILES", serveFiles(t, agents[0].Config.NFS.Listen[0]))
+	putImages(t, agents[0].Config.NFS.Listen[0], map[string][]byte{"vm-100-disk-1.qcow2": nil})
+	prove(t, "snapshot.t", agents[0].Config.Control.Socket)
 }
 
 // serveFiles lets a test that has no mount read and write files of the volume vm, through the NFS server at addr. It takes "read PATH\n", which
@@ -140,16 +144,16 @@ func serveFile(ctx context.Context, client *nfs3.Client, req string) (out []byte
 // why. Method: plugin/t/broken.t asks the one agent of three that is left.
 func TestPlugin_NoMajority(t *testing.T) {
 	needPerl(t)
-	agents := startCluster(t, 3)
+	agents := agenttest.StartCluster(t, 3, runAgent)
 	if _, err := agents[0].CreateVolume(t.Context(), "vm", 3); err != nil {
 		t.Fatal(err)
 	}
 	for _, a := range agents[1:] {
-		if err := a.stop(); err != nil {
+		if err := a.Stop(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	prove(t, "broken.t", agents[0].config.Control.Socket)
+	prove(t, "broken.t", agents[0].Config.Control.Socket)
 }
 
 // prove runs a test of the plugin's with the agent at socket, which is n1 and has a volume vm.
@@ -206,4 +210,8 @@ func putImages(t *testing.T, addr string, files map[string][]byte) {
 			}
 		}
 	}
+}
+
+func runAgent(ctx context.Context, c config.Config) error {
+	return daemon.Run(ctx, daemon.Options{Config: c, Version: versionText(), Log: slog.New(slog.DiscardHandler)})
 }

@@ -24,6 +24,7 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/drill"
 	"trinas/agent/ha"
+	"trinas/agent/internal/cli"
 	"trinas/agent/journal"
 	"trinas/replica/text"
 )
@@ -59,7 +60,7 @@ func TestPromise(t *testing.T) {
 // offered lists what people and programs can rely on, sorted.
 func offered(t *testing.T) (all []string) {
 	add := func(format string, args ...any) { all = append(all, fmt.Sprintf(format, args...)) }
-	walk(newCommand(io.Discard, io.Discard), func(cmd *cobra.Command) {
+	walk(cli.New(versionText(), io.Discard, io.Discard), func(cmd *cobra.Command) {
 		add("command %s", cmd.CommandPath())
 		cmd.Flags().VisitAll(func(f *pflag.Flag) { add("flag %s --%s %s", cmd.CommandPath(), f.Name, f.Value.Type()) })
 	})

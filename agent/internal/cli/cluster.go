@@ -1,0 +1,109 @@
+package cli
+
+import (
+	"errors"
+
+	"github.com/spf13/cobra"
+)
+
+func (c *cli) initCommand() *cobra.Command {
+	var cluster, node string
+	cmd := &cobra.Command{
+		Use:   "init",
+		Short: "Create a cluster with this node as its first member",
+		Long: `Creates a cluster with this node as its first member, and prints the command that joins the next
+node. The agent must be running, with an empty data directory.
+
+On Proxmox the other nodes of the Proxmox cluster join automatically, seconds after their agents
+start. Their invitations are in /etc/pve/priv/trinas, which only root can read. See pve.dir in
+trinas.toml(5).`,
+		Example: `  trinas init --name office`,
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			client := c.client()
+			defer client.Close()
+			inv, err := client.Init(cmd.Context(), cluster, node)
+			if err != nil {
+				return err
+			}
+			return c.print(say(inv, "Cluster %s is created. On another node, within an hour:\n\n    %s\n\n"+
+				"For one more node after that: trinas token\n"+
+				"You can create volumes now. No node may fail until there are three, or two and a witness (add --witness there).\n", cluster, inv.Command))
+		},
+	}
+	cmd.Flags().StringVar(&cluster, "name", "trinas", "`name` of the cluster")
+	cmd.Flags().StringVar(&node, "node", "", "`name` of this node (default: node.name of the configuration)")
+	return cmd
+}
+
+func (c *cli) joinCommand() *cobra.Command {
+	var token, tokenFile, node string
+	var witness bool
+	cmd := &cobra.Command{
+		Use:   "join ADDRESS --token TOKEN",
+		Short: "Join this node to an existing cluster",
+		Long: `Joins this node to the cluster of the node at ADDRESS (host or host:port). Get the token from
+"trinas init" or "trinas token" on a member. The agent must be running, with an empty data
+directory.
+
+A join that fails or is interrupted leaves nothing behind. Fix the cause and run it again: the token
+stays valid for its hour, or until a node has joined with it.
+
+Every user of this machine can see a command line, and the shell keeps it in its history. Use
+--token-file to keep the token out of it. The file holds the token, or the whole line that "trinas
+token" prints.
+
+With --witness this machine only votes, so that either of two data nodes can continue without the
+other. It stores and serves no guest data. See trinas-witness(7).`,
+		Example: `  trinas join 192.0.2.1 --token-file -
+  ssh root@192.0.2.1 trinas token | trinas join 192.0.2.1 --token-file -`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if tokenFile != "" {
+				var err error
+				if token, err = c.readToken(cmd.InOrStdin(), tokenFile, witness); err != nil {
+					return err
+				}
+			}
+			if token == "" {
+				return errors.New("a token is needed: trinas token prints one on a member; give it by --token or --token-file")
+			}
+			client := c.client()
+			defer client.Close()
+			join, as := client.Join, ""
+			if witness {
+				join, as = client.JoinAsWitness, " as its witness"
+			}
+			if err := join(cmd.Context(), node, args[0], token); err != nil {
+				return err
+			}
+			return c.print(say(map[string]string{"joined": args[0]}, "This node has joined the cluster of %s%s.\ntrinas status says what may fail, and how far volumes have grown.\n", args[0], as))
+		},
+	}
+	cmd.Flags().StringVar(&token, "token", "", "`token` from the cluster")
+	cmd.Flags().StringVar(&tokenFile, "token-file", "", "`file` with the token; -: standard input")
+	cmd.Flags().StringVar(&node, "node", "", "`name` of this node (default: node.name of the configuration)")
+	cmd.Flags().BoolVar(&witness, "witness", false, "only vote, and keep no data")
+	cmd.MarkFlagsMutuallyExclusive("token", "token-file")
+	return cmd
+}
+
+func (c *cli) tokenCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "token",
+		Short: "Create a token that lets one node join",
+		Long: `Creates a token that lets one node join the cluster within an hour, and prints the command to run on
+that node.`,
+		Example: `  trinas token`,
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			client := c.client()
+			defer client.Close()
+			inv, err := client.Token(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return c.print(say(inv, "%s\n", inv.Command))
+		},
+	}
+}

@@ -1,0 +1,87 @@
+package cli
+
+import (
+	"io"
+	"runtime"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"trinas/agent/config"
+	"trinas/agent/control"
+)
+
+// cli is what all commands share.
+type cli struct {
+	version     string
+	out, errOut *screen
+	socket      string
+	json        bool
+}
+
+// New builds the command tree. Commands print results to out, and warnings and progress to errOut.
+// They report version as the version of this program.
+func New(version string, out, errOut io.Writer) *cobra.Command {
+	c := &cli{version: version, out: newScreen(out), errOut: newScreen(errOut)}
+	root := &cobra.Command{
+		Use:   "trinas",
+		Short: "Replicated storage for small Proxmox VE clusters",
+		Long: `trinas keeps volumes on the disks of several nodes, and serves them on every node over NFS and NBD.
+A write is acknowledged once a majority of the volume's nodes has it on disk.
+
+To set up a cluster, run "trinas init" on the first node, "trinas join" on the others, and then
+"trinas volume create". "trinas health" says whether all is well. The manual is in
+/usr/share/doc/trinas.
+
+Unprintable characters in names are shown as escapes, such as \x1b. JSON output has the exact text.
+There, a file name that is not UTF-8 is percent-encoded and marked with a double slash
+(images/100//a%FF.raw). Commands accept that form too.`,
+		Example: `  trinas init --name office
+  trinas volume create vms
+  trinas status`,
+		SilenceUsage:  true,
+		SilenceErrors: true,
+		Args:          cobra.NoArgs,
+		RunE:          help,
+	}
+	root.SetOut(c.out)
+	root.SetErr(c.errOut)
+	root.PersistentFlags().StringVar(&c.socket, "socket", config.Socket, "control `socket` of the agent to ask")
+	root.PersistentFlags().BoolVar(&c.json, "json", false, "print JSON")
+	root.AddCommand(
+		c.agentCommand(), c.initCommand(), c.joinCommand(), c.tokenCommand(), c.nodeCommand(), c.keysCommand(), c.volumeCommand(), c.verifyCommand(), c.imageCommand(), c.haCommand(),
+		c.statusCommand(), c.healthCommand(), c.loadCommand(), c.eventsCommand(), c.webCommand(), c.drillCommand(), c.checkCommand(), c.rescueCommand(), c.wipeCommand(), c.versionCommand(), c.doorCommand(), c.mountedCommand(),
+	)
+	return root
+}
+
+// help is what a command does that only has others under it; its Args refuse unknown ones.
+func help(cmd *cobra.Command, _ []string) error { return cmd.Help() }
+
+// client is the agent that --socket names. The caller closes it.
+func (c *cli) client() *control.Client { return control.NewClient(c.socket) }
+
+// print writes a value when --json was given, else words about it: show, say.
+func (c *cli) print(what shown) error {
+	if c.json {
+		return c.out.json(what.value, true)
+	}
+	_, err := io.WriteString(c.out, what.words())
+	return err
+}
+
+func (c *cli) versionCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:     "version",
+		Short:   "Print the version of this program",
+		Example: `  trinas version`,
+		Args:    cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			v := c.version
+			return c.print(say(map[string]string{"version": v, "go": runtime.Version()}, "trinas %s (%s)\n", v, runtime.Version()))
+		},
+	}
+}
+
+// timeText is how commands print a moment.
+func timeText(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05") }

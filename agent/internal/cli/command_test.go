@@ -1,0 +1,60 @@
+package cli
+
+import (
+	"bytes"
+	"io"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"trinas/agent/config"
+)
+
+const testVersion = "0.0.0-test"
+
+// runCLI runs the command line as a user would.
+func runCLI(t *testing.T, args ...string) (out string, err error) {
+	t.Helper()
+	var b bytes.Buffer
+	cmd := New(testVersion, &b, io.Discard)
+	cmd.SetArgs(args)
+	err = cmd.ExecuteContext(t.Context())
+	return b.String(), err
+}
+
+// Goal: commands print what they promise, and refuse in one line.
+func TestCommand(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "none.sock")
+	if out, err := runCLI(t, "agent", "--example"); err != nil || out != string(config.Example()) {
+		t.Errorf("example: %v", err)
+	}
+	if out, err := runCLI(t, "version", "--json"); err != nil || !strings.Contains(out, `"version"`) {
+		t.Errorf("version: %q, %v", out, err)
+	}
+	if out, err := runCLI(t, "completion", "bash"); err != nil || !strings.Contains(out, "__start_trinas") {
+		t.Errorf("completion: %v", err)
+	}
+	refused := []struct {
+		args []string
+		say  string
+	}{
+		{[]string{"status", "--socket", socket}, "no agent answers at " + socket},
+		{[]string{"volume", "delete", "vm"}, "--yes"},
+		{[]string{"volume", "create"}, "arg"},
+		{[]string{"join", "10.0.0.1:7370"}, "token"},
+		{[]string{"nothing"}, "unknown command"},
+		{[]string{"volume", "nothing"}, "unknown command"},
+		{[]string{"status", "--nothing"}, "unknown flag"},
+		{[]string{"agent", "--config", socket}, "read configuration"},
+		{[]string{"agent", "--data-dir", "relative"}, "data_dir"},
+		{[]string{"agent", "--log-level", "loud"}, "log_level"},
+		{[]string{"rescue", "list", filepath.Dir(socket)}, "no data directory of trinas"},
+		{[]string{"rescue", "list", "--uncommitted", "--without-log", "/x"}, "uncommitted"},
+	}
+	for _, tt := range refused {
+		_, err := runCLI(t, tt.args...)
+		if err == nil || !strings.Contains(err.Error(), tt.say) || strings.Contains(err.Error(), "\n") {
+			t.Errorf("%v: %v, want one line with %q", tt.args, err, tt.say)
+		}
+	}
+}

@@ -1,0 +1,62 @@
+package cli
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+	"time"
+
+	"trinas/agent/control"
+	"trinas/agent/journal"
+)
+
+// Goal: --follow shows each event once, also when another node tells it later, or its entry comes late.
+func TestEvents_Follow(t *testing.T) {
+	var out bytes.Buffer
+	c := &cli{out: newScreen(&out)}
+	event := func(text string, ids ...string) control.Event {
+		return control.Event{Entry: journal.Entry{Time: time.Unix(1000, 0), Text: text}, IDs: ids}
+	}
+	shown := map[string]time.Time{}
+	for _, look := range [][]control.Event{
+		{event("one", "a")},
+		{event("one", "a", "b"), event("two", "c")},
+		{event("late", "d"), event("one", "b", "a"), event("two", "c")},
+	} {
+		if err := c.showNew(look, shown); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for text, want := range map[string]int{"one": 1, "two": 1, "late": 1} {
+		if got := strings.Count(out.String(), text); got != want {
+			t.Errorf("%q is shown %d times", text, got)
+		}
+	}
+}
+
+func TestEvents_Since(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	for text, want := range map[string]time.Time{"90s": now.Add(-90 * time.Second), "2001-09-09T01:46:40Z": now} {
+		if got, err := sinceTime(text, now); err != nil || !got.Equal(want) {
+			t.Errorf("%s: %s, %v", text, got, err)
+		}
+	}
+	for _, bad := range []string{"yesterday", "-5m", ""} {
+		if _, err := sinceTime(bad, now); err == nil || !strings.Contains(err.Error(), "--since") {
+			t.Errorf("%q: %v", bad, err)
+		}
+	}
+}
+
+// Goal: the line of an event shows its text, details, duration and peer.
+func TestEvents_Text(t *testing.T) {
+	at := time.Unix(1000, 0)
+	merged := []control.Event{
+		{Nodes: []string{"n2", "n1"}, Entry: journal.Entry{Time: at, Event: "primary", Level: "info", Text: "text",
+			Took: 300 * time.Millisecond, Details: map[string]string{"primary": "n2", "term": "5"}}},
+		{Nodes: []string{"n2"}, Entry: journal.Entry{Time: at, Event: "peer-down", Level: "info", Text: "text", Peer: "n3"}},
+	}
+	if text := eventsText(merged); !strings.Contains(text, "text primary=n2 term=5 took=300ms") || !strings.Contains(text, "node=n3") {
+		t.Errorf("text:\n%s", text)
+	}
+}

@@ -1,0 +1,88 @@
+package cli
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"trinas/agent/control"
+	"trinas/replica"
+)
+
+func (c *cli) healthCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "health",
+		Short: "Say whether the cluster is OK, and what to do if not",
+		Long: `Gives one verdict on the whole cluster, as this node sees it, and each reason with its next step.
+
+CRITICAL means that guests are not served, or that their data is at risk:
+
+- A request has waited for 5 seconds, whatever the cause.
+- Writes are refused, or a volume is full.
+- A volume or the cluster's state has no primary, or the cluster has split in two.
+- A ZFS dataset has sync=disabled.
+- This node's agent does not answer, or the node was removed from the cluster.
+
+WARNING means that guests are served and something needs attention. For example, a node is
+unreachable, a replica is behind, damaged or failed, a file system is 85 % full, a link is faulty, a
+fallback link is in use, the witness or a log is slow, a resync is stuck, or there is no redundancy.
+High load is not a reason.
+
+The exit status is 0 for OK, 1 for WARNING and 2 for CRITICAL, and the first line is a summary. So
+the command works as a plugin for Nagios, Icinga or Checkmk. In JSON each problem has a stable name
+in the field "check".`,
+		Example: `  trinas health
+  trinas health --json | jq -r '.problems[].check'`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			client := c.client()
+			defer client.Close()
+			h := healthOf(client.Status(cmd.Context()))
+			if err := c.print(show(h, healthReport)); err != nil || h.Verdict == replica.OK {
+				return err
+			}
+			return exitStatus(h.Verdict.Code())
+		},
+	}
+}
+
+// healthOf is the cluster's health as an agent gives it, or the reason why it gives none.
+func healthOf(st control.Status, err error) replica.ClusterHealth {
+	one := func(v replica.Verdict, check, text, next string) replica.ClusterHealth {
+		return replica.ClusterHealth{Verdict: v, Problems: []replica.Problem{{Severity: v, Check: check, Text: text, Next: next}}}
+	}
+	switch {
+	case err != nil:
+		return one(replica.Critical, "agent-down", err.Error(), "systemctl status trinas; trinas check")
+	case st.Agent.Removed != "":
+		return one(replica.Critical, "node-removed", st.Agent.Removed, st.Agent.Next)
+	case st.Status == nil && st.Agent.State == control.Waiting:
+		return one(replica.Warning, "no-cluster", "this node belongs to no cluster yet", "trinas init or trinas join")
+	case st.Status == nil:
+		return one(replica.Critical, "agent-down", "the agent does not serve: "+st.Agent.State, "trinas check")
+	case st.Health.Verdict == "":
+		return one(replica.Warning, "agent-old", "the running agent is older than this command and gives no verdict", "systemctl restart trinas")
+	}
+	return st.Health
+}
+
+// healthReport has a summary for monitoring systems in its first line.
+func healthReport(h replica.ClusterHealth) string {
+	if len(h.Problems) == 0 {
+		return fmt.Sprintf("%s: no problems\n", h.Verdict)
+	}
+	more := ""
+	if len(h.Problems) > 1 {
+		more = fmt.Sprintf(" (and %d more)", len(h.Problems)-1)
+	}
+	return fmt.Sprintf("%s: %s%s\n\n%s", h.Verdict, h.Problems[0].Text, more, problemLines(h.Problems))
+}
+
+func problemLines(problems []replica.Problem) string {
+	var b strings.Builder
+	for _, p := range problems {
+		fmt.Fprintf(&b, "%-8s  %s\n%8s  next: %s\n", p.Severity, p.Text, "", p.Next)
+	}
+	return b.String()
+}

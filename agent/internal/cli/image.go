@@ -1,0 +1,126 @@
+package cli
+
+import (
+	"fmt"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"trinas/agent/control"
+	"trinas/agent/image"
+	"trinas/replica/text"
+)
+
+func (c *cli) imageCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "image",
+		Short: "Manage guests' disk images: snapshots, clones and activation",
+		Long: `An image is a guest's disk: a file in a volume. PATH in these commands is relative to the root of
+the volume.
+
+Once an image is activated, only the nodes where it is active may write it. The Proxmox plugin
+activates an image when its guest starts, and deactivates it when the guest stops. An activation
+fences the image's unreachable writers: whatever their guests still write is refused.`,
+		Example: `  trinas image list vms
+  trinas image snapshot vms before-upgrade images/100/vm-100-disk-0.raw`,
+		Args: cobra.NoArgs,
+		RunE: help,
+	}
+	cmd.AddCommand(c.imageList(), c.imageSnapshot(), c.imageSnapshots(), c.imageRollback(), c.imageDeleteSnapshot(), c.imageClone(),
+		c.imageTrim(), c.imageActivate(), c.imageDeactivate())
+	return cmd
+}
+
+func (c *cli) imageList() *cobra.Command {
+	var vmid string
+	cmd := &cobra.Command{
+		Use:   "list VOLUME",
+		Short: "List a volume's images, and the nodes where each is active",
+		Example: `  trinas image list vms
+  trinas image list vms --guest 100`,
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: c.completeVolume,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			client := c.client()
+			defer client.Close()
+			images, err := client.Images(cmd.Context(), args[0], vmid)
+			if err != nil {
+				return err
+			}
+			return c.print(show(images, imageTable))
+		},
+	}
+	cmd.Flags().StringVar(&vmid, "guest", "", "only the images of the guest with this `number`")
+	return cmd
+}
+
+// imageTable has a line for each image.
+func imageTable(images []control.Image) string {
+	if len(images) == 0 {
+		return "No images.\n"
+	}
+	var b strings.Builder
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "IMAGE\tSIZE\tUSED\tACTIVE ON\tREFUSED TO")
+	for _, i := range images {
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", i.Path, text.Bytes(i.SizeBytes), text.Bytes(i.UsedBytes),
+			orNone(strings.Join(i.Writers, ",")), orNone(strings.Join(i.Barred, ",")))
+	}
+	w.Flush() // a strings.Builder takes everything
+	return b.String()
+}
+
+func (c *cli) imageActivate() *cobra.Command {
+	var wait time.Duration
+	cmd := &cobra.Command{
+		Use:   "activate VOLUME PATH",
+		Short: "Let this node write an image, and fence its unreachable writers",
+		Long: `Lets this node write the image at PATH. PATH is relative to the root of the volume, as "trinas image
+list --json" shows it.
+
+Other nodes where the image is active keep it if their agents have answered the volume's primary
+within 10 seconds. All others are fenced until they activate it again. If a writer has only just
+become unreachable, the command may wait up to 10 seconds for it.`,
+		Example:           `  trinas image activate vms images/100/vm-100-disk-0.raw`,
+		Args:              cobra.ExactArgs(2),
+		ValidArgsFunction: c.completeVolume,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			client := c.client()
+			defer client.Close()
+			if err := client.Activate(cmd.Context(), args[0], args[1], wait); err != nil {
+				return err
+			}
+			return c.print(say(map[string]text.Name{"active": text.Name(args[1])}, "Image %s is active on this node.\n", args[1]))
+		},
+	}
+	cmd.Flags().DurationVar(&wait, "wait", 40*time.Second, "how long to wait for the volume's primary")
+	return cmd
+}
+
+func (c *cli) imageDeactivate() *cobra.Command {
+	return &cobra.Command{
+		Use:   "deactivate VOLUME PATH",
+		Short: "End this node's right to write an image",
+		Long: `Ends this node's right to write the image at PATH. If a local process has the image open for writing
+over NBD, the command names it and returns. The image is then deactivated when the last such process
+closes it.`,
+		Example:           `  trinas image deactivate vms images/100/vm-100-disk-0.raw`,
+		Args:              cobra.ExactArgs(2),
+		ValidArgsFunction: c.completeVolume,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			client := c.client()
+			defer client.Close()
+			done, err := client.Release(cmd.Context(), args[0], args[1], 0)
+			if err != nil {
+				return err
+			}
+			if users := done.DeferredFor; len(users) > 0 {
+				return c.print(say(map[string]any{"deferred": text.Name(args[1]), "deferred_for": users},
+					"Image %s stays active until it is closed by %s.\n", args[1], image.UsersText(users)))
+			}
+			return c.print(say(map[string]text.Name{"inactive": text.Name(args[1])}, "Image %s is no longer active on this node.\n", args[1]))
+		},
+	}
+}

@@ -1,0 +1,153 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"trinas/agent/control"
+	"trinas/replica"
+)
+
+func (c *cli) keysCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "keys",
+		Short:   "List and renew the cluster's keys",
+		Example: `  trinas keys list`,
+		Args:    cobra.NoArgs,
+		RunE:    help,
+	}
+	cmd.AddCommand(c.keysList(), c.keysRenew())
+	return cmd
+}
+
+func (c *cli) keysList() *cobra.Command {
+	return &cobra.Command{
+		Use:   "list",
+		Short: "List the nodes' certificates",
+		Long: `Lists the nodes' certificates, and whether the cluster's current key has signed them. Keys and
+certificates are renewed automatically, years before they expire. A node that was off for longer
+than that can still return.`,
+		Example: `  trinas keys list`,
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			client := c.client()
+			defer client.Close()
+			keys, err := client.Keys(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return c.print(show(keys, keysTable))
+		},
+	}
+}
+
+func keysTable(keys replica.Keys) string {
+	var b strings.Builder
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "NODE\tCERTIFICATE\tGOOD UNTIL")
+	for _, n := range keys.Nodes {
+		state, ends := "by the present keys", n.CertificateEnds.UTC().Format(time.DateOnly)
+		switch {
+		case !n.Answers:
+			state, ends = "not known: no answer", "-"
+		case n.CertificateEnds.IsZero():
+			state, ends = "not known: an older version", "-"
+		case !n.Renewed:
+			state = "by former keys; renewed within seconds"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\n", n.Node, state, ends)
+	}
+	w.Flush() // a strings.Builder takes everything
+	fmt.Fprintf(&b, "\nThe cluster's keys are good until %s (SHA-256 %s).\n", keys.Ends.UTC().Format(time.DateOnly), keys.Authority)
+	return b.String()
+}
+
+func (c *cli) keysRenew() *cobra.Command {
+	return &cobra.Command{
+		Use:   "renew",
+		Short: "Replace the cluster's keys, and revoke the old ones",
+		Long: `Replaces the cluster's keys while guests keep running. Every data node has a copy of them, so
+someone with a stolen or sold node could impersonate a member to a node that joins.
+
+Remove such a node first, because every member gets the new keys. "trinas node remove" renews the
+keys automatically. Nodes that are off get the new keys when they return. Unused tokens become
+invalid. All nodes must run a version that has this command.`,
+		Example: `  trinas keys renew`,
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			client := c.client()
+			defer client.Close()
+			keys, err := c.renewKeys(cmd.Context(), client)
+			if err != nil {
+				return err
+			}
+			return c.print(show(keys, func(keys replica.Keys) string { return "The cluster has new keys.\n" + awayText(keys) }))
+		},
+	}
+}
+
+// renewTimeout is how long a node that answers may take for its new certificate.
+const renewTimeout = time.Minute
+
+// renewKeys gives the cluster new keys and waits until all nodes that answer have certificates by them.
+func (c *cli) renewKeys(ctx context.Context, client *control.Client) (replica.Keys, error) {
+	if err := client.RenewKeys(ctx); err != nil {
+		return replica.Keys{}, err
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, renewTimeout, errors.New("see keys-not-kept in trinas events"))
+	defer cancel()
+	show := newProgress(c.errOut, c.json)
+	defer show.end()
+	for {
+		keys, err := client.Keys(ctx)
+		var missing []string
+		for _, n := range keys.Nodes {
+			if n.Answers && !n.Renewed {
+				missing = append(missing, n.Node)
+			}
+		}
+		if err == nil && len(missing) == 0 {
+			return keys, nil
+		}
+		show.say("new certificates are missing on " + strings.Join(missing, ", "))
+		select {
+		case <-time.After(moveLook):
+		case <-ctx.Done():
+			return keys, fmt.Errorf("the cluster has new keys, but %s has no certificate signed by them yet: %w; the renewal continues in the background, and trinas keys list shows its progress",
+				strings.Join(missing, ", "), context.Cause(ctx))
+		}
+	}
+}
+
+// awayText names the nodes that get their certificates later.
+func awayText(keys replica.Keys) string {
+	var away []string
+	for _, n := range keys.Nodes {
+		if !n.Answers {
+			away = append(away, n.Node)
+		}
+	}
+	if len(away) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("These nodes get their certificates automatically when they are back: %s.\n", strings.Join(away, ", "))
+}
+
+// renewAfterRemoval takes the worth from the copy of the keys that a removed node has. The removal stands whatever comes of it.
+func (c *cli) renewAfterRemoval(ctx context.Context, node string) {
+	client := c.client()
+	defer client.Close()
+	if _, err := c.renewKeys(ctx, client); err != nil {
+		_ = c.errOut.say("%s has a copy of the cluster's keys, which are still valid: %v. If it leaves your hands: trinas keys renew\n", node, err)
+		return
+	}
+	if !c.json {
+		_ = c.out.say("The cluster has new keys: the copy on %s is no longer valid.\n", node)
+	}
+}

@@ -1,0 +1,39 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"trinas/replica"
+)
+
+// Goal: trinas keys says of each node how it stands, and who gets a certificate later; status names the clock that is wrong, and by how much.
+func TestKeysText(t *testing.T) {
+	ends := time.Date(2036, 12, 1, 0, 0, 0, 0, time.UTC)
+	keys := replica.Keys{Authority: "ab12", Ends: ends.AddDate(20, 0, 0), Nodes: []replica.NodeKeys{
+		{Node: "pve1", Answers: true, Renewed: true, CertificateEnds: ends},
+		{Node: "pve2", Answers: true, CertificateEnds: ends.AddDate(-5, 0, 0)},
+		{Node: "pve3", Answers: true},
+		{Node: "pve4"},
+	}}
+	want := `NODE  CERTIFICATE                              GOOD UNTIL
+pve1  by the present keys                      2036-12-01
+pve2  by former keys; renewed within seconds   2031-12-01
+pve3  not known: an older version              -
+pve4  not known: no answer                     -
+
+The cluster's keys are good until 2056-12-01 (SHA-256 ab12).
+`
+	if got := keysTable(keys); strings.Join(strings.Fields(got), " ") != strings.Join(strings.Fields(want), " ") {
+		t.Errorf("%s\nwant\n%s", got, want)
+	}
+	if got := awayText(keys); !strings.Contains(got, "pve4") || strings.Contains(got, "pve3") {
+		t.Errorf("away: %q", got)
+	}
+	st := fixedStatus()
+	st.Nodes[1].ClockAhead = -30 * 24 * time.Hour
+	if got := statusText(st); !strings.Contains(got, "\nThe clock of pve2 is 30 days behind: set it right there (timedatectl; chronyc tracking).\n") {
+		t.Errorf("status: %s", got)
+	}
+}

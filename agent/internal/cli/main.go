@@ -1,0 +1,52 @@
+// Package cli holds the commands of trinas, their flags and help texts, and their output.
+//
+// Commands reach a running agent only through the control API. They must never decide what replica,
+// nfsgw or rescue decide. They print only through screen, which escapes unprintable characters.
+//
+// Floor 8.
+package cli
+
+import (
+	"context"
+	"errors"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"trinas/agent/notify"
+)
+
+// Main runs the command that os.Args names. It returns if the command succeeds, and otherwise exits
+// the process with a non-zero status.
+func Main(version string) {
+	began := time.Now()
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	// The first signal asks; a second one ends the process as it would without us.
+	context.AfterFunc(ctx, stop)
+	err := New(version, os.Stdout, os.Stderr).ExecuteContext(ctx)
+	if err == nil {
+		return
+	}
+	status := exitStatus(1)
+	if !errors.As(err, &status) {
+		_ = newScreen(os.Stderr).say("trinas: %s\n", err) // there is nobody else to tell
+	}
+	if notify.Awaited() {
+		pauseAfterFailure(ctx, began)
+	}
+	os.Exit(int(status))
+}
+
+// failPause is how long a run that ends by an error lasts at least. systemd starts a failed agent again after 100 ms, or at once
+// when a request waits at the socket: an agent that refuses its configuration is to say so every other
+// second only. Here and not in the unit (ExecStopPost=), where it would cost every restart a process in a sandbox of its own.
+const failPause = 2 * time.Second
+
+// pauseAfterFailure waits until the run that began then is failPause old, or a signal asks to end.
+func pauseAfterFailure(ctx context.Context, began time.Time) {
+	select {
+	case <-time.After(time.Until(began.Add(failPause))):
+	case <-ctx.Done():
+	}
+}

@@ -1,0 +1,50 @@
+package cli
+
+import (
+	"github.com/spf13/cobra"
+
+	"trinas/agent/config"
+	"trinas/agent/mounts"
+	"trinas/replica/text"
+)
+
+// mountedCommand is what systemd/unmount asks. It looks at nothing that is mounted, and asks no agent.
+func (c *cli) mountedCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:    "mounted",
+		Short:  "List the directories where volumes of this node's agent are mounted, a line each",
+		Hidden: true,
+		Args:   cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cfg, err := config.Load(config.Path, true)
+			if err != nil {
+				cfg = config.Default() // at a shutdown it is too late to mend it
+			}
+			all, err := mounts.Read("/")
+			if err != nil {
+				return err
+			}
+			return c.print(show(ownMounts(all, cfg.NFS.Listen), mountedText))
+		},
+	}
+}
+
+// ownMounts are the directories, the last mounted first, without those that a line would not show as they are: whoever reads lines would take
+// another directory for them.
+func ownMounts(all []mounts.Mount, addresses []string) []string {
+	dirs := []string{}
+	for _, m := range all {
+		if m.Own(addresses) && text.Line(m.Dir) == m.Dir {
+			dirs = append([]string{m.Dir}, dirs...)
+		}
+	}
+	return dirs
+}
+
+func mountedText(dirs []string) string {
+	lines := ""
+	for _, dir := range dirs {
+		lines += dir + "\n"
+	}
+	return lines
+}

@@ -1,0 +1,178 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"trinas/agent/control"
+	"trinas/replica"
+)
+
+func (c *cli) nodeCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "node",
+		Short: "List, remove and replace nodes, and recover from lost ones",
+		Example: `  trinas node list
+  trinas node ok-to-stop --wait`,
+		Args: cobra.NoArgs,
+		RunE: help,
+	}
+	cmd.AddCommand(c.nodeList(), c.nodeOKToStop(), c.nodeAddress(), c.nodeRemove(), c.nodeReplace(), c.nodeSurvive())
+	return cmd
+}
+
+func (c *cli) nodeList() *cobra.Command {
+	return &cobra.Command{
+		Use:   "list",
+		Short: "List the nodes",
+		Long: `Lists the nodes with their health. The reasons follow below the table.
+
+- Healthy: nothing is wrong.
+- Degraded: the node serves, but a replica has failed or is resyncing, or the machine is overloaded.
+- Unfit: the node should get no new work. Its log has failed or is slow, its data directory is full,
+  or it is unreachable.`,
+		Example: `  trinas node list`,
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			client := c.client()
+			defer client.Close()
+			st, err := client.Status(cmd.Context())
+			if err != nil {
+				return err
+			}
+			if st.Status == nil {
+				return replica.ErrNoIdentity
+			}
+			return c.print(shown{st.Nodes, show(*st.Status, nodeTable).words})
+		},
+	}
+}
+
+// nodeTable has a line for each node.
+func nodeTable(st replica.Status) string {
+	var b strings.Builder
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "NODE\tADDRESS\tSTATE\tHEALTH\tPRIMARY OF\tREPLICAS")
+	for _, n := range st.Nodes {
+		var leads, keeps []string
+		for _, v := range st.Volumes {
+			if v.Primary == n.Name {
+				leads = append(leads, v.Name)
+			}
+			for _, r := range v.Replicas {
+				if r.Node == n.Name {
+					keeps = append(keeps, v.Name)
+				}
+			}
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", n.Name, n.Address, nodeState(n), healthText(n.Health),
+			orNone(strings.Join(leads, ",")), orNone(strings.Join(keeps, ",")))
+	}
+	w.Flush() // a strings.Builder takes everything
+	for _, n := range st.Nodes {
+		b.WriteString(troubleText(n.Name, n.Health, n.HealthReason) + clockLine(n))
+	}
+	return b.String() + placeText(st.Nodes)
+}
+
+func nodeState(n replica.NodeStatus) string {
+	state := "connected"
+	switch {
+	case n.Lost:
+		return "lost"
+	case !n.Connected:
+		state = "not connected"
+	case n.Joining:
+		state = "joining"
+	}
+	if n.Witness {
+		state += ", " + replica.RoleWitness
+	}
+	if n.Leaving {
+		state += ", leaving"
+	}
+	return state
+}
+
+func (c *cli) nodeRemove() *cobra.Command {
+	var wait bool
+	cmd := &cobra.Command{
+		Use:   "remove NODE",
+		Short: "Move a node's replicas elsewhere and remove it from the cluster",
+		Long: `Moves the replicas of NODE to other nodes and removes it from the cluster. NODE may be dead: its
+replicas are then rebuilt from the others.
+
+The cluster's keys are renewed afterwards, because NODE has a copy of them. With --wait=false, run
+"trinas keys renew" yourself once NODE has left.
+
+NODE keeps its data directory. Run "trinas wipe" there to delete it.`,
+		Example:           `  trinas node remove n3`,
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: c.completeNode,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			err := c.move(cmd.Context(), wait, say(doneAnswer{true}, "Node %s is not in the cluster any more.\n", args[0]),
+				func(ctx context.Context, client *control.Client) error { return client.RemoveNode(ctx, args[0]) },
+				func(st replica.Status) (bool, string) {
+					for _, n := range st.Nodes {
+						if n.Name == args[0] {
+							return false, movesOf(st)
+						}
+					}
+					return true, ""
+				})
+			if err == nil && wait {
+				c.renewAfterRemoval(cmd.Context(), args[0])
+			}
+			return err
+		},
+	}
+	cmd.Flags().BoolVar(&wait, "wait", true, "wait for the end, and show progress")
+	return cmd
+}
+
+func (c *cli) nodeReplace() *cobra.Command {
+	return &cobra.Command{
+		Use:   "replace NODE",
+		Short: "Print the command that joins a new node in place of another",
+		Long: `Prints the command that joins a new node in place of NODE. Run it on the new node within an hour.
+The new node may have the same name and address. When it has joined, it gets the replicas of NODE,
+and NODE leaves the cluster.
+
+If NODE was stolen, or you give its disks away, run "trinas keys renew" afterwards.
+
+With --witness at the end of the printed command the new node is a witness. Without it, it stores
+data, whatever NODE did.`,
+		Example:           `  trinas node replace n3`,
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: c.completeNode,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			client := c.client()
+			defer client.Close()
+			inv, err := client.ReplaceNode(cmd.Context(), args[0])
+			if err != nil {
+				return err
+			}
+			format := "On the new node, within an hour:\n\n    %s\n"
+			isWitness := func(n replica.NodeStatus) bool { return n.Name == args[0] && n.Witness }
+			if st, err := client.Status(cmd.Context()); err != nil {
+				return err
+			} else if st.Status != nil && slices.ContainsFunc(st.Nodes, isWitness) {
+				inv.Command += " --witness"
+				format += "\nWithout --witness the new node gets a third copy of the volumes.\n"
+			}
+			return c.print(say(inv, format, inv.Command))
+		},
+	}
+}
+
+func (c *cli) completeNode(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+	if len(args) > 0 {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	return c.nodeNames(cmd), cobra.ShellCompDirectiveNoFileComp
+}

@@ -1,0 +1,347 @@
+package cli
+
+import (
+	"fmt"
+	"log/slog"
+	"net"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"trinas/agent/rescue"
+	"trinas/replica/text"
+)
+
+// rescueFlags are what all rescue commands take.
+type rescueFlags struct {
+	*cli
+	opt rescue.Options
+}
+
+func (c *cli) rescueCommand() *cobra.Command {
+	f := &rescueFlags{cli: c}
+	cmd := &cobra.Command{
+		Use:   "rescue",
+		Short: "Read a stopped node's data without a cluster or an agent",
+		Long: `Reads the data directory of a node whose agent is stopped. The directory is never changed, and may
+be mounted read-only.
+
+You see the writes that the node knew to be committed, and later log entries that it may have
+applied. A node that was behind may have less than the cluster had.`,
+		Example: `  trinas rescue list /var/lib/trinas
+  trinas rescue copy /var/lib/trinas vms/images/100 /mnt/backup`,
+		Args: cobra.NoArgs,
+		RunE: help,
+	}
+	flags := cmd.PersistentFlags()
+	flags.BoolVar(&f.opt.Uncommitted, "uncommitted", false, "also replay log entries that are not known to be committed")
+	flags.BoolVar(&f.opt.WithoutLog, "without-log", false, "read the last checkpoints alone (for a damaged log)")
+	flags.StringVar(&f.opt.Scratch, "scratch", "", "`directory` for temporary data (default: $TMPDIR or /tmp)")
+	cmd.MarkFlagsMutuallyExclusive("uncommitted", "without-log")
+	cmd.AddCommand(f.listCommand(), f.copyCommand(), f.serveCommand())
+	return cmd
+}
+
+// open opens the data directory and warns of everything that is not shown.
+func (f *rescueFlags) open(dir string) (*rescue.Store, error) {
+	f.opt.Log = slog.New(slog.NewTextHandler(f.errOut, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	s, err := rescue.Open(dir, f.opt)
+	if err != nil {
+		return nil, err
+	}
+	for _, v := range s.Volumes() {
+		f.warn(v)
+	}
+	return s, nil
+}
+
+func (f *rescueFlags) warn(v *rescue.Volume) {
+	if v.Unfinished {
+		_ = f.errOut.say("trinas: volume %s: this node was being brought up to date and stopped half-way: its files mix "+
+			"bytes of different times; use another node's directory if there is one\n", v.Name)
+	}
+	switch {
+	case v.Err != nil:
+		_ = f.errOut.say("trinas: volume directory %s cannot be read: %v; use another node's directory if there is one\n", v.Dir, v.Err)
+	case f.opt.WithoutLog:
+		_ = f.errOut.say("trinas: volume %s is shown as of its checkpoint at entry %d, without the log: "+
+			"later writes are missing, or are in files whose sizes and names are older\n", v.Name, v.Checkpoint)
+	default:
+		f.warnUncommitted(v)
+	}
+}
+
+func (f *rescueFlags) warnUncommitted(v *rescue.Volume) {
+	switch shown := v.Applied - v.Committed; {
+	case shown == 0:
+	case f.opt.Uncommitted:
+		_ = f.errOut.say("trinas: volume %s is shown with the log's last %d entries, which this node did not know to "+
+			"be committed: the cluster may have dropped or replaced them\n", v.Name, shown)
+	default:
+		_ = f.errOut.say("trinas: volume %s is shown with %d entries that the log does not record as committed, because "+
+			"this node may have applied them to its files already\n", v.Name, shown)
+	}
+	if hidden := v.Last - v.Applied; hidden > 0 {
+		_ = f.errOut.say("trinas: volume %s: the log's last %d entries are not shown, since this node did not know "+
+			"them to be committed. They may have been acknowledged: look at the other nodes' directories too, or add --uncommitted\n", v.Name, hidden)
+	}
+}
+
+func (f *rescueFlags) listCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "list DATADIR [VOLUME[/PATH]]",
+		Short: "List the volumes in a data directory, or the files in a volume",
+		Example: `  trinas rescue list /var/lib/trinas
+  trinas rescue list /var/lib/trinas vms/images/100`,
+		Args: cobra.RangeArgs(1, 2),
+		RunE: func(_ *cobra.Command, args []string) error {
+			s, err := f.open(args[0])
+			if err != nil {
+				return err
+			}
+			defer s.Close()
+			if len(args) == 1 {
+				return f.print(show(rescuedVolumes(s), rescueTable))
+			}
+			v, path, err := locate(s, args[1])
+			if err != nil {
+				return err
+			}
+			entries, err := v.List(path)
+			if err != nil {
+				return err
+			}
+			return f.print(show(entries, listing))
+		},
+	}
+}
+
+// rescuedVolume is a line of trinas rescue list in JSON. Indexes are of the volume's log.
+type rescuedVolume struct {
+	Name       string `json:"name"`
+	Dir        string `json:"dir"`
+	Error      string `json:"error,omitempty"`
+	Files      uint64 `json:"files"`
+	UsedBytes  uint64 `json:"used_bytes"`
+	Checkpoint uint64 `json:"checkpoint"`
+	Committed  uint64 `json:"committed"`
+	Last       uint64 `json:"last"`
+	Shown      uint64 `json:"shown"`
+}
+
+func rescuedVolumes(s *rescue.Store) []rescuedVolume {
+	out := []rescuedVolume{}
+	for _, v := range s.Volumes() {
+		r := rescuedVolume{Name: v.Name, Dir: v.Dir, Files: v.Files, UsedBytes: v.UsedBytes,
+			Checkpoint: v.Checkpoint, Committed: v.Committed, Last: v.Last, Shown: v.Applied}
+		if v.Err != nil {
+			r.Error = v.Err.Error()
+		}
+		out = append(out, r)
+	}
+	return out
+}
+
+func rescueTable(volumes []rescuedVolume) string {
+	var b strings.Builder
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "VOLUME\tFILES\tUSED\tCHECKPOINT\tCOMMITTED\tLAST\tSHOWN")
+	for _, v := range volumes {
+		if v.Error != "" {
+			fmt.Fprintf(w, "%s\tcannot be read\n", v.Dir)
+			continue
+		}
+		fmt.Fprintf(w, "%s\t%d\t%s\t%d\t%d\t%d\t%d\n", v.Name, v.Files, text.Bytes(v.UsedBytes),
+			v.Checkpoint, v.Committed, v.Last, v.Shown)
+	}
+	w.Flush() // a strings.Builder takes everything
+	return b.String()
+}
+
+// listing is what ls -l would print.
+func listing(entries []rescue.Entry) string {
+	var b strings.Builder
+	w := tabwriter.NewWriter(&b, 0, 0, 1, ' ', 0)
+	for _, e := range entries {
+		name := e.Name
+		if e.Target != "" {
+			name += " -> " + e.Target
+		}
+		fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%s\t%s\n", e.Mode, e.Links, e.UID, e.GID, e.SizeBytes, timeText(e.Modified), name)
+	}
+	w.Flush()
+	return b.String()
+}
+
+// locate finds VOLUME/PATH.
+func locate(s *rescue.Store, arg string) (*rescue.Volume, string, error) {
+	name, path, _ := strings.Cut(strings.Trim(arg, "/"), "/")
+	v, err := s.Volume(name)
+	return v, string(text.ParseName(path)), err
+}
+
+func (f *rescueFlags) copyCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "copy DATADIR VOLUME[/PATH] DEST",
+		Short: "Copy a file or a directory out of a data directory",
+		Long: `Copies a file, or a directory with all its content, to DEST. If DEST is a directory, the copy goes
+into it. Zeros become holes. Modes and times are kept, and for root also owners. Nothing is
+overwritten. The path to DEST must not contain a symbolic link, because an earlier copy may have
+brought one that a user of the volume chose.
+
+A damaged file does not stop the copy. If only part of it can be read, that part is saved under a
+name that ends in .damaged, with zeros for the rest. Data with a wrong checksum, and the files of a
+replica with an unfinished resync, are copied as they are. In all these cases the command lists the
+files and byte ranges, and the exit status is not 0.`,
+		Example: `  trinas rescue copy /var/lib/trinas vms/images/100/vm-100-disk-0.raw /mnt/backup`,
+		Args:    cobra.ExactArgs(3),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			s, err := f.open(args[0])
+			if err != nil {
+				return err
+			}
+			defer s.Close()
+			v, path, err := locate(s, args[1])
+			if err != nil {
+				return err
+			}
+			began := time.Now()
+			progress := f.progress()
+			cp := &rescue.Copier{Volume: v, Progress: progress.show, Skipped: func(name, reason string) {
+				progress.end()
+				_ = f.errOut.say("trinas: %s is left out: %s\n", name, reason)
+			}, Damaged: func(name, reason string) {
+				progress.end()
+				_ = f.errOut.say("trinas: %s cannot be read whole: %s\n", name, reason)
+			}}
+			err = cp.Copy(cmd.Context(), path, args[2])
+			progress.end()
+			if err != nil {
+				return err
+			}
+			return f.reportCopy(cp, time.Since(began))
+		},
+	}
+}
+
+// reportCopy prints the outcome of a copy. It fails unless all of it is known to be right.
+func (f *rescueFlags) reportCopy(cp *rescue.Copier, took time.Duration) error {
+	why := "they do not match their checksums"
+	if cp.Volume.Unfinished {
+		why = "the replica's resync is unfinished"
+	}
+	for _, d := range cp.Doubtful {
+		if len(d.Unverified) > 0 {
+			_ = f.errOut.say("trinas: %s: %s may be wrong: %s\n", d.Path, d.Unverified, why)
+		}
+	}
+	words := fmt.Sprintf("Copied %d files, %s, in %s.\n", cp.Files, text.Bytes(cp.DataBytes), took.Round(time.Millisecond))
+	if cp.SkippedFiles > 0 {
+		words += fmt.Sprintf("Left out %d files.\n", cp.SkippedFiles)
+	}
+	result := map[string]any{"files": cp.Files, "bytes": cp.DataBytes, "skipped": cp.SkippedFiles, "damaged": cp.DamagedFiles,
+		"doubtful": append([]rescue.DoubtfulFile{}, cp.Doubtful...)}
+	if err := f.print(shown{result, func() string { return words }}); err != nil {
+		return err
+	}
+	next := "use another node's directory if there is one"
+	if cp.Volume.Applied < cp.Volume.Last {
+		next = "add --uncommitted, or " + next
+	}
+	switch {
+	case cp.DamagedFiles > 0:
+		return fmt.Errorf("%d files cannot be read whole: what can be read of them is at their names with %s behind, with zeros for the rest; %s",
+			cp.DamagedFiles, rescue.DamagedSuffix, next)
+	case len(cp.Doubtful) > 0:
+		return fmt.Errorf("%d files were copied with bytes that may be wrong; %s", len(cp.Doubtful), next)
+	}
+	return nil
+}
+
+// progressLine is one line on a terminal that is written over and over; elsewhere nothing.
+type progressLine struct {
+	out   *screen // nil: nowhere
+	last  time.Time
+	shown bool
+}
+
+func (f *rescueFlags) progress() *progressLine {
+	if f.json || !f.errOut.terminal {
+		return &progressLine{}
+	}
+	return &progressLine{out: f.errOut}
+}
+
+func (p *progressLine) show(name string, done, size uint64) {
+	if p.out == nil || time.Since(p.last) < 200*time.Millisecond {
+		return
+	}
+	p.last, p.shown = time.Now(), true
+	p.out.steer(clearLine)
+	_ = p.out.say("%3.0f %%  %s of %s  %s", percent(done, size), text.Bytes(done), text.Bytes(size), name)
+}
+
+func (p *progressLine) end() {
+	if p.shown {
+		p.out.steer(clearLine)
+		p.shown = false
+	}
+}
+
+func (f *rescueFlags) serveCommand() *cobra.Command {
+	var listen string
+	var anyPort bool
+	cmd := &cobra.Command{
+		Use:     "serve DATADIR",
+		Short:   "Serve a data directory read-only over NFS",
+		Long:    `Serves the volumes in a data directory read-only over NFS, until it is interrupted.`,
+		Example: `  trinas rescue serve /var/lib/trinas`,
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			s, err := f.open(args[0])
+			if err != nil {
+				return err
+			}
+			defer s.Close()
+			l, err := net.Listen("tcp", listen)
+			if err != nil {
+				return fmt.Errorf("--listen: %w: set another address", err)
+			}
+			if err := f.print(show(served(s, l.Addr()), servedText)); err != nil {
+				return err
+			}
+			return s.Serve(cmd.Context(), l, rescue.ServeOptions{PrivilegedPorts: !anyPort})
+		},
+	}
+	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:20490", "`address` and port to listen on")
+	cmd.Flags().BoolVar(&anyPort, "any-port", false, "serve clients from source ports above 1023 too: any local user can then read everything")
+	return cmd
+}
+
+// servedVolumes says how to mount what is served.
+type servedVolumes struct {
+	Address string   `json:"address"`
+	Mount   []string `json:"mount"` // a command for each volume
+}
+
+func served(s *rescue.Store, addr net.Addr) servedVolumes {
+	host, port, _ := net.SplitHostPort(addr.String()) // a TCP listener's address has both
+	out := servedVolumes{Address: addr.String(), Mount: []string{}}
+	for _, v := range s.Volumes() {
+		if v.Err == nil {
+			out.Mount = append(out.Mount, fmt.Sprintf("mount -t nfs -o ro,vers=3,proto=tcp,mountproto=tcp,nolock,port=%s,mountport=%s %s:/%s /mnt",
+				port, port, host, v.Name))
+		}
+	}
+	return out
+}
+
+func servedText(s servedVolumes) string {
+	var b strings.Builder
+	for _, command := range s.Mount {
+		fmt.Fprintln(&b, command)
+	}
+	return b.String()
+}

@@ -1,0 +1,185 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"trinas/replica"
+	"trinas/replica/text"
+)
+
+func (c *cli) imageSnapshots() *cobra.Command {
+	var held bool
+	cmd := &cobra.Command{
+		Use:   "snapshots VOLUME [PATH]",
+		Short: "List the snapshots of a volume's images, or of one image",
+		Long: `Lists snapshots, the oldest first. USED is all the data of a snapshot, shared or not. With --held,
+HELD is the space that deleting it would free.
+
+A snapshot survives the removal of its image, so an image that was removed by mistake can be cloned
+from it. Proxmox is the exception: when it removes a disk, it deletes all snapshots of that disk.
+
+If several images have had the same path and a snapshot of the same name, the earlier ones are
+listed as PATH#NUMBER. "trinas image clone" and "trinas image delete-snapshot" accept that as PATH.
+NUMBER is the field "file" in JSON.`,
+		Example: `  trinas image snapshots vms
+  trinas image snapshots vms images/100/vm-100-disk-0.raw --held`,
+		Args:              cobra.RangeArgs(1, 2),
+		ValidArgsFunction: c.completeImages(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			path := ""
+			if len(args) == 2 {
+				path = args[1]
+			}
+			client := c.client()
+			defer client.Close()
+			list, err := client.Snapshots(cmd.Context(), args[0], path, held)
+			if err != nil {
+				return err
+			}
+			return c.print(show(list, snapshotTable))
+		},
+	}
+	cmd.Flags().BoolVar(&held, "held", false, "show the space that deleting each would free; takes a few milliseconds per GiB")
+	return cmd
+}
+
+func snapshotTable(list []replica.Snapshot) string {
+	if len(list) == 0 {
+		return "No snapshots.\n"
+	}
+	var b strings.Builder
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "SNAPSHOT\tIMAGE\tMADE\tSIZE\tUSED\tHELD")
+	for _, s := range list {
+		image, held := s.Address(list), "-"
+		if s.Removed {
+			image += " (removed)"
+		}
+		if s.HeldBytes != nil {
+			held = text.Bytes(*s.HeldBytes)
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", s.Name, image, s.Created.Local().Format("2006-01-02 15:04:05"), text.Bytes(s.SizeBytes), text.Bytes(s.UsedBytes), held)
+	}
+	w.Flush() // a strings.Builder takes everything
+	return b.String()
+}
+
+func (c *cli) imageSnapshot() *cobra.Command {
+	return &cobra.Command{
+		Use:   "snapshot VOLUME NAME PATH...",
+		Short: "Take a snapshot of images",
+		Long: `Takes the snapshot NAME of one or more images. All of them are captured at the same moment, so name
+all disks of a guest together. It takes milliseconds at any size, and uses space only for blocks
+that change later.
+
+The guest keeps running. The snapshot is crash-consistent, as after a power failure, unless you
+freeze the guest's file systems first (qm guest cmd ID fsfreeze-freeze).`,
+		Example:           `  trinas image snapshot vms before-upgrade images/100/vm-100-disk-{0,1}.raw`,
+		Args:              cobra.MinimumNArgs(3),
+		ValidArgsFunction: c.completeImages(2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			client := c.client()
+			defer client.Close()
+			if err := client.TakeSnapshot(cmd.Context(), args[0], args[1], args[2:]); err != nil {
+				return err
+			}
+			return c.print(say(map[string]any{"snapshot": args[1], "images": args[2:]}, "Snapshot %s is created.\n", args[1]))
+		},
+	}
+}
+
+func (c *cli) imageRollback() *cobra.Command {
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "rollback VOLUME NAME PATH...",
+		Short: "Roll images back to a snapshot",
+		Long: `Rolls the images back to the snapshot NAME. Everything written since is lost. The command is refused
+while one of the images is active: stop its guest first.`,
+		Example:           `  trinas image rollback vms before-upgrade images/100/vm-100-disk-0.raw --yes`,
+		Args:              cobra.MinimumNArgs(3),
+		ValidArgsFunction: c.completeImages(2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if !yes {
+				return errors.New("what the images hold now would be lost: add --yes if that is wanted")
+			}
+			client := c.client()
+			defer client.Close()
+			if err := client.Rollback(cmd.Context(), args[0], args[1], args[2:]); err != nil {
+				return err
+			}
+			return c.print(say(map[string]any{"rolled_back_to": args[1], "images": args[2:]}, "The images are rolled back to snapshot %s.\n", args[1]))
+		},
+	}
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	return cmd
+}
+
+func (c *cli) imageDeleteSnapshot() *cobra.Command {
+	return &cobra.Command{
+		Use:   "delete-snapshot VOLUME NAME PATH...",
+		Short: "Delete a snapshot of images",
+		Long: `Deletes the snapshot NAME of these images, even if the images were removed. The space that only the
+snapshot used is reclaimed in the background.`,
+		Example:           `  trinas image delete-snapshot vms before-upgrade images/100/vm-100-disk-0.raw`,
+		Args:              cobra.MinimumNArgs(3),
+		ValidArgsFunction: c.completeImages(2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			client := c.client()
+			defer client.Close()
+			if err := client.DeleteSnapshot(cmd.Context(), args[0], args[1], args[2:]); err != nil {
+				return err
+			}
+			return c.print(say(map[string]any{"deleted": args[1], "images": args[2:]}, "Snapshot %s is deleted.\n", args[1]))
+		},
+	}
+}
+
+func (c *cli) imageClone() *cobra.Command {
+	var snapshot string
+	cmd := &cobra.Command{
+		Use:   "clone VOLUME PATH NEW",
+		Short: "Create a copy-on-write clone of an image",
+		Long: `Creates the image NEW with the present content of the image at PATH, or with that of a snapshot. It
+takes milliseconds at any size. The two images share unchanged blocks. Each can be written and
+removed without affecting the other.`,
+		Example: `  trinas image clone vms images/100/vm-100-disk-0.raw images/101/vm-101-disk-0.raw
+  trinas image clone vms images/100/vm-100-disk-0.raw restored.raw --snapshot before-upgrade`,
+		Args:              cobra.ExactArgs(3),
+		ValidArgsFunction: c.completeImages(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			client := c.client()
+			defer client.Close()
+			if err := client.CloneImage(cmd.Context(), args[0], args[1], snapshot, args[2]); err != nil {
+				return err
+			}
+			return c.print(say(map[string]any{"clone": args[2]}, "Image %s is created.\n", args[2]))
+		},
+	}
+	cmd.Flags().StringVar(&snapshot, "snapshot", "", "clone the snapshot with this `name`")
+	return cmd
+}
+
+// completeImages completes a volume, and images from the argument number first on.
+func (c *cli) completeImages(first int) func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+	return func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+		if len(args) < first {
+			return c.completeVolume(cmd, args, prefix)
+		}
+		client := c.client()
+		defer client.Close()
+		images, err := client.Images(cmd.Context(), args[0], "")
+		if err != nil {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		var paths []string
+		for _, i := range images {
+			paths = append(paths, string(i.Path))
+		}
+		return paths, cobra.ShellCompDirectiveNoFileComp
+	}
+}

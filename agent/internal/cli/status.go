@@ -1,0 +1,198 @@
+package cli
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"trinas/agent/check"
+	"trinas/agent/control"
+	"trinas/replica"
+	"trinas/replica/text"
+)
+
+// statusText is what trinas status shows: the cluster in a line, a line for each replica of each
+// volume, a line for each node.
+func statusText(st control.Status) string {
+	var b strings.Builder
+	if st.Status == nil {
+		fmt.Fprintf(&b, "agent %s: %s\n", st.Agent.Version, st.Agent.State)
+		if st.Agent.Removed != "" {
+			fmt.Fprintf(&b, "\n%s.\n%s.\n", st.Agent.Removed, st.Agent.Next)
+		}
+		return b.String()
+	}
+	if s := st.Cluster.Split; s != nil {
+		fmt.Fprintf(&b, "Take care: %s.\nTo end one of them: %s.\n\n", check.SplitText(s), check.SplitNext)
+	}
+	own := fmt.Sprintf("log %s of %s", text.Bytes(uint64(st.Log.Bytes)), text.Bytes(uint64(st.Log.LimitBytes)))
+	if st.Node.Witness {
+		own = replica.RoleWitness
+	}
+	fmt.Fprintf(&b, "cluster %s   node %s   nodes connected %s   %s\n", st.Cluster.Name, st.Node.Name, connectedText(st.Nodes), own)
+	if st.Margin.Known() {
+		fmt.Fprintln(&b, st.Margin)
+	}
+	if st.Agent.State != control.Running {
+		fmt.Fprintf(&b, "agent %s: %s\n", st.Agent.Version, st.Agent.State)
+	}
+	if st.Health.Verdict != "" {
+		fmt.Fprintf(&b, "health %s\n%s", st.Health.Verdict, problemLines(st.Health.Problems))
+	}
+	if winner := st.Cluster.SplitWinner; winner != "" {
+		fmt.Fprintf(&b, "if the link between the two nodes with data is cut, %s serves\n", winner)
+	}
+	b.WriteByte('\n')
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	if len(st.Volumes) > 0 {
+		fmt.Fprintln(w, "VOLUME\tPRIMARY\tUSED\tREPLICA\tROLE\tSTATE\tLAG")
+	} else {
+		fmt.Fprintln(w, "No volumes. Make one: trinas volume create NAME")
+	}
+	for _, v := range st.Volumes {
+		volumeLines(w, v)
+	}
+	for _, v := range st.Volumes {
+		for _, r := range v.Replicas {
+			if r.Reason != "" {
+				fmt.Fprintf(w, "\n%s on %s: %s\n", v.Name, r.Node, r.Reason)
+			}
+		}
+		if v.Primary == "" && !v.Heard.IsZero() {
+			fmt.Fprintf(w, "\n%s has had no primary since about %s\n", v.Name, timeText(v.Heard))
+		}
+		if v.Missing > 0 {
+			fmt.Fprintf(w, "\n%s lacks a replica: %s\n", v.Name, lackText(v, st.Nodes))
+		}
+		if line := verifyLine(v); line != "" {
+			fmt.Fprintf(w, "\n%s\n", line)
+		}
+	}
+	if line := lostLine(*st.Status); line != "" {
+		fmt.Fprintf(w, "\n%s\n", line)
+	}
+	fmt.Fprintln(w)
+	fmt.Fprintln(w, "NODE\tADDRESS\tCONNECTED")
+	for _, n := range st.Nodes {
+		fmt.Fprintf(w, "%s\t%s\t%s\n", n.Name, n.Address, nodeText(n, st.Node.ID))
+	}
+	linkLines(w, st.Nodes)
+	w.Flush() // a strings.Builder takes everything
+	for _, n := range st.Nodes {
+		b.WriteString(clockLine(n))
+	}
+	return b.String() + placeText(st.Nodes)
+}
+
+// linkLines lists the links to the other nodes, unless they say no more than the table of nodes.
+func linkLines(w *tabwriter.Writer, nodes []replica.NodeStatus) {
+	if !slices.ContainsFunc(nodes, func(n replica.NodeStatus) bool {
+		return len(n.Links) > 1 || len(n.Links) == 1 && n.Connected && n.Links[0].State.Faulty()
+	}) {
+		return
+	}
+	fmt.Fprintln(w, "\nLINK TO\tADDRESS\tROLE\tIN USE\tSTATE")
+	for _, n := range nodes {
+		for _, l := range n.Links {
+			role, used := "preferred", "no"
+			if l.Fallback {
+				role = "fallback"
+			}
+			if l.InUse {
+				used = "yes"
+			}
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", n.Name, l.Address, role, used, l.State)
+		}
+	}
+}
+
+// lowSpaceText says what gives a volume the replica that it lacks.
+func lackText(v replica.VolumeStatus, nodes []replica.NodeStatus) string {
+	for _, n := range nodes {
+		keeps := slices.ContainsFunc(v.Replicas, func(r replica.ReplicaStatus) bool { return r.Node == n.Name })
+		if !keeps && n.Connected && !n.Joining && !n.Leaving && !n.Witness {
+			return fmt.Sprintf("trinas volume rebuild %s %s makes it there", v.Name, n.Name)
+		}
+	}
+	return "let another node join, which then gets it (trinas token)"
+}
+
+// volumeLines has a line for each replica; the volume's own columns stand in the first.
+func volumeLines(w *tabwriter.Writer, v replica.VolumeStatus) {
+	name, primary, used := v.Name, orNone(v.Primary), text.Bytes(v.UsedBytes)
+	if len(v.Replicas) == 0 {
+		fmt.Fprintf(w, "%s\t%s\t%s\t-\t-\t-\t-\n", name, primary, used)
+	}
+	for _, r := range v.Replicas {
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", name, primary, used, r.Node, r.Role, r.State, lagText(r))
+		name, primary, used = "", "", ""
+	}
+}
+
+// lagText says how far a replica is behind its primary.
+func lagText(r replica.ReplicaStatus) string {
+	if s := r.Resync; s != nil && s.TotalBytes > 0 {
+		return resyncText(s)
+	}
+	if r.LagEntries == 0 {
+		return "0"
+	}
+	return fmt.Sprintf("%d entries", r.LagEntries)
+}
+
+// resyncText says how far the copying of a replica is.
+func resyncText(s *replica.ResyncStatus) string {
+	left := time.Duration(s.SecondsLeft * float64(time.Second)).Round(time.Second)
+	return fmt.Sprintf("%.1f%% of %s, %s left", 100*float64(s.DoneBytes)/float64(max(s.TotalBytes, 1)), text.Bytes(s.TotalBytes), left)
+}
+
+// replicaSummary counts replicas by state: "3 UpToDate", "2 UpToDate, 1 SyncTarget".
+func replicaSummary(rs []replica.ReplicaStatus) string {
+	count := map[replica.ReplicaState]int{}
+	var order []replica.ReplicaState
+	for _, r := range rs {
+		if r.Role == replica.RoleWitness { // it is no copy
+			r.State = replica.RoleWitness + " " + r.State
+		}
+		if count[r.State] == 0 {
+			order = append(order, r.State)
+		}
+		count[r.State]++
+	}
+	parts := make([]string, len(order))
+	for i, state := range order {
+		parts[i] = fmt.Sprintf("%d %s", count[state], state)
+	}
+	return orNone(strings.Join(parts, ", "))
+}
+
+func connectedText(nodes []replica.NodeStatus) string {
+	n := 0
+	for _, node := range nodes {
+		if node.Connected {
+			n++
+		}
+	}
+	return fmt.Sprintf("%d of %d", n, len(nodes))
+}
+
+func nodeText(n replica.NodeStatus, self uint64) string {
+	switch {
+	case n.ID == self:
+		return "this node"
+	case n.Connected:
+		return "yes"
+	case n.Lost:
+		return "lost"
+	}
+	return "no"
+}
+
+func orNone(s string) string {
+	if s == "" {
+		return "-"
+	}
+	return s
+}

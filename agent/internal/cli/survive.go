@@ -1,0 +1,151 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"trinas/agent/control"
+	"trinas/replica"
+)
+
+func (c *cli) nodeSurvive() *cobra.Command {
+	var yes bool
+	var req control.SurvivalRequest
+	cmd := &cobra.Command{
+		Use:   "survive --without NODE,NODE [VOLUME...]",
+		Short: "Force a recovery from this node's data after the majority is lost",
+		Long: `Forces the cluster to continue without the nodes named by --without, from the data on this node.
+Writes that only those nodes have are lost. For guests, mounts and Proxmox it remains the same
+cluster. Use it only in these cases:
+
+- Two of three nodes are permanently lost.
+- In a cluster with a witness, the only node with the newest writes is lost.
+- Nodes were restored from backups taken at different times.
+- The other nodes have continued without writes that this node has, and you want this node's data.
+
+The command first shows what will happen to each volume, and since when writes may be missing. Then
+it asks. A volume whose replica here was in the middle of a resync stays blocked. Name it as VOLUME
+to force it too: some of its files then mix data from different times, read as zeros, or cannot be
+read.
+
+A guest that kept running on a disk which has lost writes would corrupt it. So the active images of
+the recovered volumes are fenced, and the command lists them. Their guests get I/O errors until you
+stop them and start them again.
+
+The excluded nodes can never be members again. One that returns and reaches a member stops, says
+why, and keeps its data. "trinas rescue" can read that data, and after "trinas wipe" the machine can
+join as a new node. But if several excluded nodes start where they reach no member, they form the
+old cluster again and serve its old data: keep them off, or wipe them. If they were only cut off,
+there are now two clusters, and "trinas status" says so on both sides.
+
+The command is refused while any reachable node can reach one of the excluded nodes. It is also
+refused while a majority is left, because "trinas node remove" loses nothing then. After the
+recovery, join new nodes ("trinas token") to restore redundancy.`,
+		Example: `  trinas node survive --without n2,n3`,
+		Args:    cobra.ArbitraryArgs,
+		ValidArgsFunction: func(cmd *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
+			return c.completeVolume(cmd, nil, prefix)
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req.Volumes = args
+			client := c.client()
+			defer client.Close()
+			plan, err := client.Survive(cmd.Context(), req)
+			if err != nil {
+				return err
+			}
+			if !yes {
+				if _, err := io.WriteString(c.errOut, show(plan, survivalText).words()); err != nil {
+					return err
+				}
+				question := fmt.Sprintf("\nType the name of this node, %s, to continue: ", plan.Node)
+				if typed, _ := answer(cmd.InOrStdin(), c.errOut, question); typed != plan.Node {
+					return fmt.Errorf("nothing was changed: if that is meant, add --yes")
+				}
+			}
+			req.Do = true
+			done, err := client.Survive(cmd.Context(), req)
+			if err != nil {
+				return err
+			}
+			return c.print(show(done, survivedText))
+		},
+	}
+	cmd.Flags().StringSliceVar(&req.Without, "without", nil, "the `nodes` to exclude permanently")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	_ = cmd.MarkFlagRequired("without") // the flag is there
+	_ = cmd.RegisterFlagCompletionFunc("without", func(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
+		return c.nodeNames(cmd), cobra.ShellCompDirectiveNoFileComp
+	})
+	return cmd
+}
+
+// survivalText says what it means, before anything is done.
+func survivalText(s replica.Survival) string {
+	var b strings.Builder
+	others := strings.Join(s.Without, ", ")
+	fmt.Fprintf(&b, "Node %s would continue with the data that it has, without %s.\n", s.Node, others)
+	if s.Forced {
+		fmt.Fprintf(&b, "No majority of the nodes is left%s.\n", sinceText("; this node last reached a majority at ", s.Since))
+	}
+	if len(s.Volumes) > 0 {
+		b.WriteByte('\n')
+		w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+		for _, v := range s.Volumes {
+			fmt.Fprintf(w, "%s\t%s\n", v.Volume, outcomeText(v, s.Node))
+		}
+		w.Flush() // a strings.Builder takes everything
+	}
+	b.WriteString(restartText("These images would be fenced, and their guests would have to be stopped and started again:", s))
+	fmt.Fprintf(&b, "\n%s can never be members again: each says so when it reaches a member, and keeps its data. Keep them off, or wipe them:\n"+
+		"if several start where they reach no member, they serve there what was in the volumes before.\n", others)
+	return b.String()
+}
+
+// survivedText says what was done, and what the admin has to do next.
+func survivedText(s replica.Survival) string {
+	return fmt.Sprintf("Node %s continues without %s. To restore redundancy, join new nodes: trinas token\n%s",
+		s.Node, strings.Join(s.Without, ", "), restartText("These images are fenced. Stop their guests and start them again:", s))
+}
+
+// restartText lists, below a heading, the images whose guests have to be restarted; "": there are none.
+func restartText(heading string, s replica.Survival) string {
+	var b strings.Builder
+	for _, v := range s.Volumes {
+		for _, i := range v.Restart {
+			fmt.Fprintf(&b, "  %s: %s, active on %s\n", v.Volume, i.Path, strings.Join(i.Nodes, ", "))
+		}
+	}
+	if b.Len() == 0 {
+		return ""
+	}
+	return "\n" + heading + "\n" + b.String()
+}
+
+// sinceText puts a time that may not be known behind words; it is never too late.
+func sinceText(words string, t time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+	return words + timeText(t)
+}
+
+func outcomeText(v replica.Outcome, node string) string {
+	on := strings.Join(v.Nodes, ", ")
+	switch v.Fate {
+	case replica.Forced:
+		return fmt.Sprintf("continues with the replica on %s, and may lack writes%s", node, sinceText(" since ", v.Since))
+	case replica.Incomplete:
+		return fmt.Sprintf("stays blocked: the replica on %s is incomplete, %s. To use it anyway, name the volume", node, v.Reason)
+	case replica.Elsewhere:
+		return fmt.Sprintf("stays blocked: %s has a replica; run this command there too", on)
+	case replica.Gone:
+		return fmt.Sprintf("is lost: only %s had it. trinas rescue reads it there; trinas volume delete %s removes it", on, v.Volume)
+	}
+	return "continues, and loses nothing: a majority of its replicas is left"
+}

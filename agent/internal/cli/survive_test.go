@@ -1,0 +1,81 @@
+package cli
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"trinas/agent/control"
+	"trinas/replica"
+)
+
+// Goal: an admin reads what is lost, since when, and what to type next, in each state that lost nodes lead to; scripts get it as an exit status.
+func TestStatusText_LostNodes(t *testing.T) {
+	at := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
+	alone := func() control.Status { // two of three are away
+		st := fixedStatus()
+		st.Nodes[1].Connected = false
+		v := &st.Volumes[0]
+		v.Primary, v.Heard = "", at
+		for i := range v.Replicas {
+			v.Replicas[i] = replica.ReplicaStatus{Node: v.Replicas[i].Node, Role: "secondary", State: replica.Unknown}
+		}
+		st.Volumes = st.Volumes[:1]
+		return st
+	}
+	cut := alone()
+	cut.Nodes[1].ReachedBy = []string{"witness"}
+	survived := fixedStatus()
+	survived.Cluster.Primary = "pve1"
+	survived.Nodes = survived.Nodes[:1]
+	survived.Volumes = survived.Volumes[:1]
+	survived.Volumes[0].Replicas = survived.Volumes[0].Replicas[:1]
+	survived.Volumes[0].Missing = 1
+	survived.Cluster.Lost = []replica.LostNode{{Node: "old", At: at.Add(-time.Hour), By: "pve7"}, {Node: "pve2", At: at.Add(-time.Second), By: "pve1"}, {Node: "pve3", At: at, By: "pve1"}}
+	removing := fixedStatus() // just after node survive: the lost node is still listed, and no replica counts as missing yet
+	removing.Volumes, removing.Cluster.Lost = removing.Volumes[:1], survived.Cluster.Lost[1:2]
+	removing.Nodes[1].Connected, removing.Nodes[1].Lost = false, true
+	if line := lostLine(*removing.Status); !strings.Contains(line, "was forced to continue without pve2") {
+		t.Errorf("while the lost node is being removed, status says %q", line)
+	}
+	split := fixedStatus()
+	split.Volumes = split.Volumes[:1]
+	split.Cluster.Split = &replica.Split{Nodes: []string{"pve2", "pve3"}, Since: at}
+	well := fixedStatus()
+	well.Volumes = well.Volumes[:1]
+	removed := &replica.RemovedError{Node: "pve2", Cluster: "home", Dir: "/var/lib/trinas"}
+	removed.At, removed.By, removed.Teller, removed.Lost = at.UnixNano(), "pve1", "pve1", true
+	for name, c := range map[string]struct {
+		st   control.Status
+		exit error
+	}{
+		"status-alone":    {alone(), notServing},
+		"status-link-cut": {cut, notServing},
+		"status-survived": {survived, nil},
+		"status-split":    {split, notServing},
+		"status-removed": {control.Status{Agent: control.About{Version: "1.2.3", State: control.Removed, Removed: removed.What(),
+			Next: removed.Next()}}, notServing},
+		"status-well": {well, nil},
+	} {
+		if name != "status-well" {
+			golden(t, name, statusText(c.st))
+		}
+		if got := serves(c.st); !errors.Is(got, c.exit) {
+			t.Errorf("%s: exit status %v, want %v", name, got, c.exit)
+		}
+	}
+}
+
+// Goal: before anything is done an admin reads what becomes of each volume.
+func TestSurvivalText(t *testing.T) {
+	at := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
+	golden(t, "survive", survivalText(replica.Survival{Node: "pve1", Without: []string{"pve2", "pve3"}, Forced: true, Since: at, Volumes: []replica.Outcome{
+		{Volume: "vms", Fate: replica.Forced, Since: at, Restart: []replica.ActiveImage{{Path: "images/100/vm-100-disk-0.raw", Nodes: []string{"pve1"}}}},
+		{Volume: "old", Fate: replica.Forced},
+		{Volume: "iso", Fate: replica.Incomplete, Reason: "it was being brought up to date"},
+		{Volume: "well", Fate: replica.Unhurt},
+		{Volume: "there", Fate: replica.Elsewhere, Nodes: []string{"pve4"}},
+		{Volume: "gone", Fate: replica.Gone, Nodes: []string{"pve2"}},
+	}}))
+}

@@ -1,0 +1,308 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"trinas/agent/control"
+	"trinas/replica"
+	"trinas/replica/text"
+)
+
+func (c *cli) volumeCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "volume",
+		Short: "Create, list and delete volumes, and control who may mount them",
+		Example: `  trinas volume create vms
+  trinas volume list`,
+		Args: cobra.NoArgs,
+		RunE: help,
+	}
+	cmd.AddCommand(c.volumeCreate(), c.volumeList(), c.volumeShow(), c.volumeDelete(), c.volumePrimary(), c.volumeMove(), c.volumeReplicas(), c.volumeRetry(), c.volumeRebuild(),
+		c.volumeAllow(), c.volumeDeny())
+	return cmd
+}
+
+func (c *cli) volumeCreate() *cobra.Command {
+	var replicas int
+	cmd := &cobra.Command{
+		Use:   "create NAME",
+		Short: "Create an empty volume, exported as /NAME",
+		Example: `  trinas volume create vms
+  trinas volume create scratch --replicas 1`,
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			client := c.client()
+			defer client.Close()
+			v, err := client.CreateVolume(cmd.Context(), args[0], replicas)
+			if err != nil {
+				return err
+			}
+			return c.print(show(v, func(v replica.VolumeStatus) string { return createdText(v, replicas) }))
+		},
+	}
+	cmd.Flags().IntVar(&replicas, "replicas", 0, "`number` of replicas: 1, 3 or 5, or 2 with a witness (default: 3 or 2; in a smaller cluster 1, growing as nodes join)")
+	return cmd
+}
+
+// createdText is what trinas volume create --replicas N says.
+func createdText(v replica.VolumeStatus, replicas int) string {
+	text := fmt.Sprintf("Volume %s is created and exported as /%s on every node.\n", v.Name, v.Name)
+	if len(v.Replicas) == 1 {
+		text += fmt.Sprintf("Only %s keeps it: if that is lost, so is the volume.", v.Replicas[0].Node)
+		if replicas == 0 {
+			text += " It gets more replicas automatically once the cluster has three nodes, or two and a witness (trinas token)."
+		}
+		text += "\n"
+	}
+	if keepers := v.Keepers(); len(keepers) < len(v.Replicas) {
+		text += fmt.Sprintf("%s keep it, and the witness votes. While one of them is away, new writes are on one disk only.\n", strings.Join(keepers, " and "))
+	}
+	return text
+}
+
+func (c *cli) volumeList() *cobra.Command {
+	return &cobra.Command{
+		Use:     "list",
+		Short:   "List the volumes",
+		Example: `  trinas volume list`,
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			client := c.client()
+			defer client.Close()
+			vs, err := client.Volumes(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return c.print(show(vs, volumeTable))
+		},
+	}
+}
+
+// volumeTable has a line for each volume.
+func volumeTable(vs []replica.VolumeStatus) string {
+	if len(vs) == 0 {
+		return "No volumes. Make one: trinas volume create NAME\n"
+	}
+	var b strings.Builder
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "VOLUME\tPRIMARY\tREPLICAS\tFILES\tUSED\tCLIENTS")
+	for _, v := range vs {
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\n", v.Name, orNone(v.Primary), replicaSummary(v.Replicas), v.Files,
+			text.Bytes(v.UsedBytes), clientSummary(v.Clients))
+	}
+	w.Flush() // a strings.Builder takes everything
+	return b.String()
+}
+
+func (c *cli) volumeDelete() *cobra.Command {
+	var yes, force bool
+	cmd := &cobra.Command{
+		Use:   "delete NAME --yes",
+		Short: "Delete a volume and all its content, on every node",
+		Long: `Deletes the volume NAME and all its content, on every node. If one of its images is active on a
+node, a guest may be using it. The command then lists those images and refuses, unless you give
+--force.`,
+		Example:           `  trinas volume delete scratch --yes`,
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: c.completeVolume,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if !yes {
+				return fmt.Errorf("volume %s and everything in it would be gone on every node: add --yes if that is wanted", args[0])
+			}
+			client := c.client()
+			defer client.Close()
+			remove := client.DeleteVolume
+			if force {
+				remove = client.ForceDeleteVolume
+			}
+			if err := remove(cmd.Context(), args[0]); err != nil {
+				return err
+			}
+			return c.print(say(map[string]string{"deleted": args[0]}, "Volume %s is deleted.\n", args[0]))
+		},
+	}
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&force, "force", false, "delete it even if images are active: their guests lose their disks")
+	return cmd
+}
+
+func (c *cli) volumePrimary() *cobra.Command {
+	return &cobra.Command{
+		Use:   "primary NAME [NODE]",
+		Short: "Hand a volume's primary over to another node",
+		Long: `Makes NODE the primary of a volume. Without NODE it chooses the replica that is furthest along. A
+replica that is resyncing is refused. One that is behind or has faulty network links is refused
+after 15 seconds.
+
+You rarely need this. The primary moves automatically to a node that sends at least three quarters
+of the volume's requests for half a minute, for example after a guest has migrated.`,
+		Example:           `  trinas volume primary vms n2`,
+		Args:              cobra.RangeArgs(1, 2),
+		ValidArgsFunction: c.completePrimary,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			node := ""
+			if len(args) == 2 {
+				node = args[1]
+			}
+			client := c.client()
+			defer client.Close()
+			if err := client.SetPrimary(cmd.Context(), args[0], node); err != nil {
+				return err
+			}
+			v, err := volumeOf(cmd.Context(), client, args[0])
+			if err != nil {
+				return err
+			}
+			return c.print(say(map[string]string{"volume": v.Name, "primary": v.Primary}, "The primary of %s is now %s.\n", v.Name, orNone(v.Primary)))
+		},
+	}
+}
+
+func (c *cli) volumeRetry() *cobra.Command {
+	return &cobra.Command{
+		Use:   "retry VOLUME",
+		Short: "Bring this node's failed replica back into service",
+		Long: `Reopens this node's Failed replica of VOLUME without restarting the agent. Use it after you have
+repaired the disk or freed space. The agent also retries automatically: a minute after the failure,
+and then at growing intervals of up to an hour.`,
+		Example:           `  trinas volume retry vms`,
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: c.completeVolume,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			client := c.client()
+			defer client.Close()
+			if err := client.RetryReplica(cmd.Context(), args[0]); err != nil {
+				return err
+			}
+			return c.print(say(map[string]string{"retried": args[0]}, "The replica of %s is in service; trinas status shows when it is UpToDate.\n", args[0]))
+		},
+	}
+}
+
+func (c *cli) volumeRebuild() *cobra.Command {
+	var wait, discard bool
+	cmd := &cobra.Command{
+		Use:   "rebuild VOLUME [NODE]",
+		Short: "Rebuild a failed replica from the healthy ones",
+		Long: `Rebuilds the replica of VOLUME on NODE, by default this node, from the other replicas. Use it for a
+Failed replica whose checkpoint or log is damaged, so that "trinas volume retry" does not help.
+
+The replica leaves the volume and joins again empty. The volume stays in service, but blocks if it
+loses another node meanwhile. The command is refused while too few of the other replicas are
+UpToDate.
+
+The old copy is kept in the directory "rebuild" of the data directory until the new one is complete.
+If there is no space for both, --discard deletes the old one first.
+
+If NODE is lost during the rebuild, "trinas status" reports a missing replica. Run this command for
+a node without a replica to create it there. That also happens automatically when NODE is removed
+from the cluster, or after placement.replace_after.`,
+		Example: `  trinas volume rebuild vms
+  trinas volume rebuild vms n3 --discard`,
+		Args:              cobra.RangeArgs(1, 2),
+		ValidArgsFunction: c.completePrimary,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			node := ""
+			if len(args) == 2 {
+				node = args[1]
+			}
+			on := node
+			return c.move(cmd.Context(), wait, say(doneAnswer{true}, "The replica of %s is rebuilt and UpToDate.\n", args[0]),
+				func(ctx context.Context, client *control.Client) error {
+					return client.RebuildReplica(ctx, args[0], node, discard)
+				},
+				func(st replica.Status) (bool, string) {
+					if on == "" {
+						on = st.Node.Name
+					}
+					return rebuildOf(st, args[0], on)
+				})
+		},
+	}
+	cmd.Flags().BoolVar(&wait, "wait", true, "wait for the end, and show progress")
+	cmd.Flags().BoolVar(&discard, "discard", false, "delete the old copy before the rebuild, not after it")
+	return cmd
+}
+
+// rebuildOf says whether a replica is made anew, and how far it is.
+func rebuildOf(st replica.Status, volume, node string) (done bool, how string) {
+	for _, v := range st.Volumes {
+		if v.Name != volume {
+			continue
+		}
+		for _, r := range v.Replicas {
+			switch {
+			case r.Node != node:
+			case r.Resync != nil:
+				return false, fmt.Sprintf("%s on %s: %s", volume, node, resyncText(r.Resync))
+			case r.State == replica.UpToDate:
+				return true, ""
+			default:
+				return false, fmt.Sprintf("%s on %s: %s", volume, node, r.State)
+			}
+		}
+		return false, fmt.Sprintf("%s on %s: not there yet", volume, node)
+	}
+	return true, "" // deleted meanwhile
+}
+
+func volumeOf(ctx context.Context, client *control.Client, name string) (replica.VolumeStatus, error) {
+	vs, err := client.Volumes(ctx)
+	if err != nil {
+		return replica.VolumeStatus{}, err
+	}
+	for _, v := range vs {
+		if v.Name == name {
+			return v, nil
+		}
+	}
+	return replica.VolumeStatus{}, fmt.Errorf("volume %s: %w (see trinas volume list)", name, replica.ErrNoVolume)
+}
+
+func (c *cli) completeVolume(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+	if len(args) > 0 {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	st := c.statusForCompletion(cmd)
+	var names []string
+	for _, v := range st.Volumes {
+		names = append(names, v.Name)
+	}
+	return names, cobra.ShellCompDirectiveNoFileComp
+}
+
+func (c *cli) completePrimary(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+	if len(args) != 1 {
+		return c.completeVolume(cmd, args, prefix)
+	}
+	return c.nodeNames(cmd), cobra.ShellCompDirectiveNoFileComp
+}
+
+// nodeNames are the nodes' names, for completion.
+func (c *cli) nodeNames(cmd *cobra.Command) (names []string) {
+	for _, n := range c.statusForCompletion(cmd).Nodes {
+		names = append(names, n.Name)
+	}
+	return names
+}
+
+// statusForCompletion is the node's status, or an empty one: a shell that waits for a completion
+// is not to hang, nor to be told why there is none.
+func (c *cli) statusForCompletion(cmd *cobra.Command) replica.Status {
+	ctx, cancel := context.WithTimeout(cmd.Context(), time.Second)
+	defer cancel()
+	client := c.client()
+	defer client.Close()
+	st, err := client.Status(ctx)
+	if err != nil || st.Status == nil {
+		return replica.Status{}
+	}
+	return *st.Status
+}

@@ -1,0 +1,54 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	"trinas/agent/control"
+	"trinas/replica/text"
+)
+
+// watch shows what look finds at once and at every tick until ctx ends, which is
+// no error. An agent that does not answer is shown as that: it may be restarting.
+func (c *cli) watch(ctx context.Context, ticker *time.Ticker, look func(context.Context) (shown, error)) error {
+	defer ticker.Stop()
+	for first := true; ; first = false {
+		what, err := look(ctx)
+		if ctx.Err() != nil {
+			return nil
+		}
+		if err := c.frame(what, err, first); err != nil {
+			return fmt.Errorf("print: %w", err)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-ticker.C:
+		}
+	}
+}
+
+// frame is one showing: words with the time, in place of the last ones or below them, or one line of JSON.
+func (c *cli) frame(what shown, err error, first bool) error {
+	if c.json {
+		if err != nil {
+			what.value = control.Error{Text: err.Error()}
+		}
+		return c.out.json(what.value, false)
+	}
+	words := ""
+	if err != nil {
+		words = text.Message(err.Error()) + "\n"
+	} else {
+		words = what.words()
+	}
+	words = timeText(time.Now()) + "\n" + words
+	if !first && !c.out.terminal {
+		words = "\n" + words
+	}
+	c.out.steer(clearScreen)
+	_, err = io.WriteString(c.out, words)
+	return err
+}

@@ -1,0 +1,90 @@
+package daemon
+
+import (
+	"context"
+	"time"
+
+	"trinas/agent/pve"
+	"trinas/replica"
+)
+
+// addressEvery is how often the agent looks whether this host's address is still the one that the other nodes know.
+const addressEvery = 10 * time.Second
+
+// keepLinks gives the node its fallback addresses, and the order in which nodes win a split. Both may come from corosync.conf.
+func (d *daemon) keepLinks(ctx context.Context, node *replica.Node) {
+	advertise := func(corosync pve.Corosync) {
+		var order []string
+		for _, n := range corosync.Nodes {
+			order = append(order, n.Name)
+		}
+		node.SetSplitOrder(order)
+		if err := node.AdvertiseFallbacks(d.config.FallbackAddresses(node.Address(), corosync.Node(node.Name()).Addresses)); err != nil {
+			d.log.Debug("fallback addresses are not advertised", "err", err) // Validate has checked them
+		}
+	}
+	d.background.Go(func() {
+		tick := time.NewTicker(addressEvery)
+		defer tick.Stop()
+		var corosync pve.Corosync // the last that could be read: the cluster file system may be down just when it matters
+		for {
+			if d.config.PVE.Dir != "" {
+				if read, err := d.proxmox().Corosync(); err == nil {
+					corosync = read
+				}
+			}
+			advertise(corosync)
+			select {
+			case <-tick.C:
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+}
+
+// keepAddress has the node tell the others where it is: it may have come to another address since it ran last, or while it runs.
+func (d *daemon) keepAddress(ctx context.Context, node *replica.Node) {
+	d.background.Go(func() {
+		tick := time.NewTicker(addressEvery)
+		defer tick.Stop()
+		said := ""
+		for {
+			address, err := d.config.CurrentAddress(node.Address())
+			if err == nil {
+				err = node.Advertise(address)
+			}
+			if text := errorText(err); text != said {
+				if said = text; err != nil {
+					d.log.Warn("the other nodes cannot be told where this one is", "event", "address-unknown", "address", node.Address(), "cause", err)
+				}
+			}
+			select {
+			case <-tick.C:
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+}
+
+func errorText(err error) string {
+	if err == nil {
+		return ""
+	}
+	return err.Error()
+}
+
+// locateNodes is where Proxmox knows its nodes to be.
+func locateNodes(dir pve.Dir) func(context.Context) map[string]string {
+	return func(context.Context) map[string]string {
+		if !dir.Present() {
+			return nil
+		}
+		q, err := dir.Quorum()
+		if err != nil {
+			return nil // it is asked again
+		}
+		return q.Addresses
+	}
+}

@@ -1,0 +1,83 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"trinas/agent/config"
+	"trinas/agent/control"
+	"trinas/agent/datadir"
+	"trinas/agent/internal/agenttest"
+)
+
+func testOptions(c config.Config) Options {
+	return Options{Config: c, Version: "0.0.0-test", Log: slog.New(slog.DiscardHandler)}
+}
+
+// runAgent runs a daemon, after adjust has changed its fields.
+func runAgent(adjust ...func(*daemon)) agenttest.RunFunc {
+	return func(ctx context.Context, c config.Config) error {
+		d := newDaemon(testOptions(c))
+		for _, change := range adjust {
+			change(d)
+		}
+		return d.Run(ctx)
+	}
+}
+
+func startAgent(t *testing.T, c config.Config, adjust ...func(*daemon)) (*control.Client, func() error) {
+	t.Helper()
+	return agenttest.Start(t, c, runAgent(adjust...))
+}
+
+// Goal: an address for other hosts is served beside the node's own, also when no
+// interface has it yet.
+func TestDaemon_FurtherAddress(t *testing.T) {
+	c := agenttest.Config(t)
+	port := netip.MustParseAddrPort(c.NFS.Listen[0]).Port()
+	c.NFS.Listen = append(c.NFS.Listen, fmt.Sprintf("192.0.2.1:%d", port))
+	if err := c.Validate(); err != nil {
+		t.Fatal(err)
+	}
+	client, _ := startAgent(t, c)
+	agenttest.WaitFor(t, client, "waiting", agenttest.InState(control.Waiting))
+	if _, err := client.Init(t.Context(), "home", ""); err != nil {
+		t.Fatal(err)
+	}
+	agenttest.WaitFor(t, client, "both addresses", func(st control.Status) bool {
+		return len(strings.Split(st.Agent.NFS, ",")) == 2 && strings.HasPrefix(st.Agent.NFS, c.NFS.Listen[0])
+	})
+}
+
+// Goal: an agent that cannot start says why in one line and leaves nothing behind.
+func TestDaemon_CannotStart(t *testing.T) {
+	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer taken.Close()
+	c := agenttest.Config(t)
+	c.NFS.Listen = config.Addresses{taken.Addr().String()}
+	err = newDaemon(testOptions(c)).Run(t.Context())
+	if err == nil || !strings.Contains(err.Error(), "nfs.listen") || strings.Contains(err.Error(), "\n") {
+		t.Errorf("port taken: %v", err)
+	}
+	lock, err := datadir.Exclusive(c.DataDir)
+	if err != nil {
+		t.Fatalf("the directory is still held: %v", err)
+	}
+	lock.Release()
+
+	c = agenttest.Config(t)
+	o := testOptions(c)
+	o.Pprof = "0.0.0.0:0"
+	err = Run(t.Context(), o)
+	if err == nil || !strings.Contains(err.Error(), "loopback") {
+		t.Errorf("profiles for everybody: %v", err)
+	}
+}

@@ -1,0 +1,163 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"trinas/agent/config"
+	"trinas/agent/datadir"
+	"trinas/replica/disk"
+)
+
+// This file is how the agent comes to its data directory, whose disk may be mounted after the agent has started (nofail), or never.
+
+const (
+	dataDirEvery = time.Second
+	// dataDirPatience is how long systemd waits too, so that guests start after their storage. A disk of this node is there by then; one
+	// over a network is mounted only when the agent is ready.
+	dataDirPatience = 30 * time.Second
+)
+
+// awaitDataDir returns when the data directory can be used, or ctx ends. Meanwhile the journal, systemd and the control API say what is
+// waited for.
+func (d *daemon) awaitDataDir(ctx context.Context) error {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	looks := make(chan error)
+	go d.lookForDataDir(ctx, looks)
+	ready := time.After(dataDirPatience)
+	for {
+		var why error
+		select {
+		case why = <-looks:
+			if why == nil {
+				return nil
+			}
+		case <-time.After(2 * dataDirEvery):
+			why = &datadir.Missing{Dir: d.config.DataDir, Cause: "it does not answer", Do: "see whether its disk, or what mounts it, hangs"}
+		case <-ready:
+			d.systemd.Ready()
+			continue
+		case <-ctx.Done():
+			return nil
+		}
+		if err := d.lackDataDir(why); err != nil {
+			return err
+		}
+	}
+}
+
+// lookForDataDir tells what each look has found. One that hangs holds up nobody else.
+func (d *daemon) lookForDataDir(ctx context.Context, looks chan<- error) {
+	tick := time.NewTicker(dataDirEvery)
+	defer tick.Stop()
+	for {
+		why := datadir.Look(d.config.DataDir, d.ownDataDir())
+		select {
+		case looks <- why:
+		case <-ctx.Done():
+			return
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// ownDataDir reports whether nobody has chosen the directory: then the agent may make it.
+func (d *daemon) ownDataDir() bool { return d.config.DataDir == config.Default().DataDir }
+
+// lackDataDir tells why there is no data directory yet, once for each reason.
+func (d *daemon) lackDataDir(why error) error {
+	d.mu.Lock()
+	told := d.lacks != nil && d.lacks.Error() == why.Error()
+	d.lacks = why
+	d.mu.Unlock()
+	if told {
+		return nil
+	}
+	state := "waiting: " + why.Error()
+	d.setState(state)
+	d.systemd.Status(state)
+	d.log.Warn("the data directory cannot be used yet; waiting for it", "event", "data-dir-missing", "cause", why)
+	d.startPulse()
+	return d.serveControl()
+}
+
+// openNodeWhenItFits is openNode, which it repeats while the disk is too full for a start, until ctx ends.
+func (d *daemon) openNodeWhenItFits(ctx context.Context) error {
+	ready := time.After(dataDirPatience)
+	for {
+		err := d.openNode()
+		if !disk.IsNoSpace(err) {
+			return err
+		}
+		why := &datadir.Missing{Dir: d.config.DataDir, Cause: "its file system is full", Do: "free space there (on ZFS and btrfs also " +
+			"delete the file system's snapshots); the agent then continues automatically"}
+		if err := d.lackDataDir(why); err != nil {
+			return err
+		}
+		select {
+		case <-time.After(dataDirEvery):
+		case <-ready:
+			d.systemd.Ready()
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// haveDataDir ends what lackDataDir began.
+func (d *daemon) haveDataDir() {
+	d.mu.Lock()
+	lacked := d.lacks != nil
+	d.lacks = nil
+	d.mu.Unlock()
+	if lacked {
+		d.log.Info("the data directory is there", "event", "data-dir-found", "path", d.config.DataDir)
+	}
+}
+
+// followMount goes over to a disk that was mounted over the data directory, as one without a unit can be at any time (ZFS). It is for an
+// agent that has no node: below the disk there was none.
+func (d *daemon) followMount() error {
+	if !d.entering.TryLock() {
+		return nil // a cluster is being made or joined
+	}
+	defer d.entering.Unlock()
+	if d.currentNode() != nil || !d.lock.Covered(d.config.DataDir) {
+		return nil
+	}
+	d.log.Info("the data directory is there", "event", "data-dir-found", "path", d.config.DataDir)
+	if err := errors.Join(d.lock.Release(), d.lockDataDir()); err != nil {
+		return err
+	}
+	return d.openNode()
+}
+
+// lockDataDir takes the data directory for this agent alone.
+func (d *daemon) lockDataDir() error {
+	if d.ownDataDir() {
+		if err := os.MkdirAll(d.config.DataDir, 0o700); err != nil {
+			return fmt.Errorf("make data directory: %w", err)
+		}
+	}
+	var err error
+	d.lock, err = datadir.Exclusive(d.config.DataDir)
+	if errors.Is(err, datadir.ErrInUse) {
+		return fmt.Errorf("%w: another agent or a trinas rescue has it: stop that first", err)
+	}
+	return err
+}
+
+func (d *daemon) unlockDataDir() error {
+	if d.lock == nil || d.hung {
+		return nil // the lock goes with the last thread that could write
+	}
+	return d.lock.Release()
+}

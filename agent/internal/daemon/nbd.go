@@ -1,0 +1,150 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"trinas/agent/config"
+	"trinas/agent/control"
+	"trinas/nfsgw/drive"
+	"trinas/nfsgw/nbd"
+	"trinas/replica"
+	"trinas/replica/volume"
+)
+
+// listenNBD opens the socket of nbd.socket, unless systemd has handed it over. QEMU finds guests' disks there. An agent that cannot have it is one without: the
+// guests then take the files.
+func (d *daemon) listenNBD() {
+	path := d.config.NBD.Socket
+	if path == "" {
+		return
+	}
+	for _, l := range d.nbd {
+		if l.Addr().String() == path {
+			d.diskPath = path
+			return
+		}
+	}
+	l, err := control.ListenAs("nbd.socket", path)
+	if err != nil {
+		d.log.Warn("guests' disks are not served over NBD", "event", "nbd-missing", "cause", err)
+		return
+	}
+	d.nbd, d.diskPath = append(d.nbd, l), path
+}
+
+// newDisks makes the NBD server, which serveNBD starts. What is read and written counts as if it came by NFS.
+func (d *daemon) newDisks(node *replica.Node) *drive.Server {
+	return drive.New(node, drive.Options{
+		NBD: nbd.Options{
+			MaxTotalBytes: d.config.Memory.Share(8, 128*config.MiB), MaxBytes: d.config.Memory.Share(16, 32*config.MiB),
+		},
+		Count: func(vol volume.ID, file volume.FileID, write bool, bytes int, took time.Duration) {
+			d.gateway.CountFile(vol, file, write, bytes, took)
+		},
+		HoldersFile: d.config.Control.Socket + ".disks",
+		Log:         d.log.With("node", node.Name()),
+	})
+}
+
+// serveNBD starts to answer on the sockets for disks. The gateway serves already.
+func (d *daemon) serveNBD() {
+	for _, l := range d.nbd {
+		d.disks.Serve(l)
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.servesDisks, d.nbd = len(d.nbd) > 0, nil
+}
+
+// stopGuests takes no more requests, by NFS and NBD, and waits for those under way.
+func (d *daemon) stopGuests(ctx context.Context) error {
+	if node, err := d.guardedNode(); err == nil {
+		node.DropDeferred()
+	}
+	var stopping sync.WaitGroup
+	defer stopping.Wait()
+	stopping.Go(func() { d.stopNBD(ctx) })
+	return d.stopNFS(ctx)
+}
+
+func (d *daemon) stopNBD(ctx context.Context) {
+	disks := d.currentDisks()
+	if disks == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if err := disks.Shutdown(ctx); err != nil {
+		d.log.Warn("requests in flight were dropped: QEMU sends them again", "event", "requests-dropped", "cause", err)
+	}
+}
+
+func (d *daemon) currentDisks() *drive.Server {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !d.servesDisks {
+		return nil
+	}
+	return d.disks
+}
+
+// diskFigures is what was counted of guests' disks; nil: none are served.
+func (d *daemon) diskFigures() *drive.Figures {
+	if disks := d.currentDisks(); disks != nil {
+		return new(disks.Figures())
+	}
+	return nil
+}
+
+// stateWait is how long Disk waits to hear where an image is active: less than the storage plugin does.
+const stateWait = 3 * time.Second
+
+// Disk tells how QEMU reaches an image over NBD, also if there is no such image.
+func (d *daemon) Disk(ctx context.Context, volume, path string) (control.Disk, error) {
+	none := func(why any) (control.Disk, error) {
+		return control.Disk{}, fmt.Errorf("%w: %v", control.ErrNoDisks, why)
+	}
+	node := d.currentNode()
+	switch {
+	case node == nil:
+		return control.Disk{}, replica.ErrNoIdentity
+	case d.config.NBD.Socket == "":
+		return none("nbd.socket is empty in trinas.toml")
+	case d.diskPath == "":
+		return none("this agent has no socket for them, see nbd-missing in trinas events")
+	}
+	exports := node.Exports()
+	at := slices.IndexFunc(exports, func(e replica.Export) bool { return e.Name == volume })
+	if at < 0 {
+		return control.Disk{}, fmt.Errorf("volume %q: %w (see trinas volume list)", volume, replica.ErrNoVolume)
+	}
+	switch err := node.KnowDisks(ctx, exports[at].ID); {
+	case errors.Is(err, replica.ErrNoVolume) || ctx.Err() != nil:
+		return control.Disk{}, err
+	case err != nil:
+		return none(err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, stateWait)
+	defer cancel()
+	state, err := node.ImageState(ctx, volume, path) // an error: the connection will tell
+	inactive := err == nil && !state.Stale && !slices.Contains(state.Writers, node.Name())
+	return control.Disk{Socket: d.diskPath, Export: drive.Name(volume, path), Inactive: inactive}, nil
+}
+
+// Reopen closes the connections to an image.
+func (d *daemon) Reopen(ctx context.Context, volume, path string) (control.Reopened, error) {
+	disks := d.currentDisks()
+	if disks == nil {
+		return control.Reopened{}, nil
+	}
+	closed, err := disks.Reopen(ctx, drive.Name(volume, path))
+	if errors.Is(err, nbd.ErrNoExport) {
+		err = fmt.Errorf("%w: %w", replica.ErrNoImage, err)
+	}
+	return control.Reopened{Closed: closed}, err
+}

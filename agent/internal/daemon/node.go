@@ -1,0 +1,205 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"trinas/agent/config"
+	"trinas/agent/control"
+	"trinas/agent/internal/usage"
+	"trinas/replica"
+)
+
+// replicaOptions are the node's, without the address for the other nodes: only Init and Join need
+// one, and a host may have none that can be found out before it is configured.
+func (d *daemon) replicaOptions() replica.Options {
+	c := d.config
+	name := ""
+	if c.Node.Given {
+		name = c.Node.Name
+	}
+	return replica.Options{
+		Name:               name,
+		Disk:               d.files,
+		Listen:             c.Peer.Listen,
+		LogBytes:           int64(c.Log.Limit),
+		LogAll:             !c.Log.LargeOnce,
+		SegmentBytes:       int64(c.Log.Segment),
+		LogIndexBytes:      c.Memory.Share(8, 64*config.MiB),
+		LogCacheBytes:      c.Memory.Share(8, c.Log.Cache),
+		UnderWayBytes:      c.Memory.Share(8, 32*config.MiB),
+		ReceivedBytes:      c.Memory.Share(16, 32*config.MiB),
+		QueueBytes:         c.Memory.Share(8, 32*config.MiB),
+		AnsweringBytes:     c.Memory.Share(8, 64*config.MiB),
+		TableBytes:         c.Memory.TableBytes(),
+		OpenObjects:        openObjects(),
+		CheckpointInterval: time.Duration(c.Checkpoint.Interval),
+
+		ResyncBytesPerSecond:         int64(c.Resync.Rate),
+		FallbackResyncBytesPerSecond: int64(c.Resync.FallbackRate),
+		ReplaceAfter:                 time.Duration(c.Placement.ReplaceAfter),
+		VerifyInterval:               time.Duration(c.Verify.Interval),
+		VerifyBytesPerSecond:         int64(c.Verify.Rate),
+		VerifyRepair:                 c.Verify.Repair,
+		Heartbeat:                    time.Duration(c.Raft.Heartbeat),
+		Election:                     time.Duration(c.Raft.Election),
+		Lease:                        time.Duration(c.Raft.Lease),
+		ConfirmReads:                 c.Raft.ConfirmReads,
+		Log:                          d.log,
+		Version:                      d.version,
+		Level:                        control.Level,
+		Answer:                       d.answer,
+		Locate:                       locateNodes(d.proxmox()),
+	}
+}
+
+// openObjects is how many files of volumes may be kept open, each with up to three descriptors: half of what the agent may have, the other half
+// is for connections and the log.
+func openObjects() int {
+	var files unix.Rlimit
+	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &files); err != nil {
+		return 0 // the default
+	}
+	return int(max(1, min(files.Cur/6, 65536)))
+}
+
+// openNode opens the data directory. Without an identity there is no node yet.
+func (d *daemon) openNode() error {
+	node, err := replica.Open(d.replicaOptions())
+	if errors.Is(err, replica.ErrNoIdentity) {
+		return nil
+	}
+	if removed := (*replica.RemovedError)(nil); errors.As(err, &removed) {
+		d.mu.Lock()
+		d.removed = removed
+		d.mu.Unlock()
+		return nil
+	}
+	if errors.Is(err, unix.EADDRNOTAVAIL) {
+		return fmt.Errorf("peer.listen: %w: this machine does not have that address; set another one in trinas.toml, or \"0.0.0.0:%s\" for all, then systemctl restart trinas",
+			err, config.PeerPort)
+	}
+	if err != nil {
+		return fmt.Errorf("open data directory %s: %w", d.config.DataDir, err)
+	}
+	d.setNode(node)
+	return nil
+}
+
+// setNode publishes the node, once.
+func (d *daemon) setNode(node *replica.Node) {
+	d.ring.Name(node.Name())
+	disks := d.newDisks(node)
+	d.mu.Lock()
+	d.node, d.disks, d.guarded = node, disks, usage.New(node, disks, d.log.With("node", node.Name()))
+	d.mu.Unlock()
+	d.member <- node
+}
+
+// wasRemoved is not nil when the data directory is a former member's.
+func (d *daemon) wasRemoved() *replica.RemovedError {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.removed
+}
+
+func (d *daemon) currentNode() *replica.Node {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.node
+}
+
+// waitForMembership returns the node; nil when ctx ended before there was one.
+func (d *daemon) waitForMembership(ctx context.Context) (*replica.Node, error) {
+	select {
+	case node := <-d.member:
+		return node, nil
+	default:
+	}
+	state := control.Waiting
+	if removed := d.wasRemoved(); removed != nil {
+		state = control.Removed
+		d.log.Error("this node was removed from its cluster and serves nothing any more", "event", "node-dismissed", "err", removed)
+	} else {
+		d.log.Info("this node belongs to no cluster yet: waiting for trinas init or trinas join", "event", "agent-waiting")
+	}
+	d.setState(state)
+	d.systemd.Status(state)
+	d.systemd.Ready()
+	d.startPulse()
+	look := time.NewTicker(dataDirEvery)
+	defer look.Stop()
+	for {
+		select {
+		case node := <-d.member:
+			return node, nil
+		case <-look.C:
+			if err := d.followMount(); err != nil {
+				return nil, err
+			}
+		case <-ctx.Done():
+			return nil, nil
+		}
+	}
+}
+
+// blockersTimeout is how long a stop waits for other nodes to say whether they can do without this one.
+const blockersTimeout = 500 * time.Millisecond
+
+// warnOfBlockers tells the journal what this node's stop is about to block. The stop continues: systemd may have no choice.
+func (d *daemon) warnOfBlockers(ctx context.Context) {
+	node := d.currentNode()
+	if node == nil || node.Err() != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, blockersTimeout)
+	defer cancel()
+	blockers, _ := node.StopBlockers(ctx, "") // it fails only for other nodes
+	for _, b := range blockers {
+		if b.Volume != "" {
+			d.log.Warn("this stop blocks a volume until the node is back", "event", "stop-blocks-volume", "volume", b.Volume, "reason", b.Reason)
+		}
+	}
+}
+
+// handOver gives away what the node leads. A volume that no other node could take over waits for
+// one, or for this one to come back.
+func (d *daemon) handOver(ctx context.Context) {
+	node := d.currentNode()
+	if node == nil || node.Err() != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
+	defer cancel()
+	if err := node.HandOver(ctx); err != nil {
+		d.log.Warn("not everything was handed over", "event", "hand-over-failed", "cause", err)
+	}
+}
+
+// stopNode stops the node. One that the disk holds up is left to the process's end.
+func (d *daemon) stopNode(ctx context.Context) error {
+	// A node that Init or Join is making right now must not be left behind.
+	d.entering.Lock()
+	defer d.entering.Unlock()
+	node := d.currentNode()
+	if node == nil {
+		return nil
+	}
+	closed := make(chan struct{})
+	go func() {
+		defer close(closed)
+		node.Close()
+	}()
+	select {
+	case <-closed:
+		return nil
+	case <-ctx.Done():
+		d.hung = true
+		return fmt.Errorf("the node did not stop within %s: the disk under the data directory hangs; "+
+			"what was acknowledged is safe, the log is replayed at the next start", stopTimeout)
+	}
+}

@@ -1,0 +1,58 @@
+// Package daemon runs the agent of one node. It starts the node, the gateways and the control API
+// in order, connects them, and stops them in reverse order.
+//
+// It must never decide what replica or nfsgw decide, and it never parses flags or formats the
+// output of commands.
+//
+// Floor 7.
+package daemon
+
+import (
+	"context"
+	"log/slog"
+	"runtime/debug"
+	"time"
+
+	"trinas/agent/config"
+)
+
+// Options configures one run of the agent.
+type Options struct {
+	// Config must have passed Validate.
+	Config config.Config
+	// Version is reported in the status, in the metrics and to other nodes.
+	Version string
+	// Log must not be nil.
+	Log *slog.Logger
+	// Pprof is the loopback address that serves runtime profiles. Empty means none.
+	Pprof string
+	// OwnsProcess lets Run change process-wide settings: the I/O flusher state, the OOM score and
+	// Go's memory limit. Setting the first re-executes the program, so tests leave this false.
+	OwnsProcess bool
+	// DrillLease is how long a drill continues without renewal. Zero means drill.LeaseTime.
+	DrillLease time.Duration
+}
+
+// Run starts the agent, waits until ctx ends or a part of the agent fails, and stops it. It returns
+// nil only after a stop that ctx requested.
+func Run(ctx context.Context, o Options) error {
+	if o.OwnsProcess {
+		prepareProcess(o.Config, o.Log)
+	}
+	return newDaemon(o).Run(ctx)
+}
+
+// prepareProcess applies the process-wide settings. The agent also runs without them, so a failure
+// is only a warning.
+func prepareProcess(cfg config.Config, log *slog.Logger) {
+	if err := becomeIOFlusher(); err != nil {
+		log.Warn("a guest that swaps to a volume of its own node could stall: "+
+			"run the agent with CAP_SYS_RESOURCE", "event", "no-io-flusher", "cause", err)
+	}
+	if err := protectFromOOM(); err != nil {
+		log.Warn("the agent may be killed when this machine runs out of memory, which blocks the guests: "+
+			"run it with CAP_SYS_RESOURCE", "event", "oom-victim", "cause", err)
+	}
+	// GOGC and GOMAXPROCS stay: 25, 50 or 400, and 1 or 4, have gained nothing or cost speed.
+	debug.SetMemoryLimit(int64(cfg.Memory.Limit))
+}

@@ -22,8 +22,8 @@ func floors() map[string]int {
 		"replica/wal": 1, "replica/volume": 1, "replica/transport": 1, "nfsgw/rpc": 1, "nfsgw/nbd": 1, "nfsgw/nfs3": 2, "agent/datadir": 1, "agent/journal": 1, "agent/load": 1, "agent/notify": 1,
 		"agent/internal/filesystem": 1,
 		"replica/group":             2, "replica/cluster": 2, "agent/trim": 2,
-		"replica": 3,
-		"nfsgw":   4, "nfsgw/drive": 4, "agent/image": 4, "agent/drill": 4,
+		"replica/internal/verify": 3, "replica": 3,
+		"nfsgw": 4, "nfsgw/drive": 4, "agent/image": 4, "agent/drill": 4,
 		"agent/check": 5, "agent/control": 5, "agent/ha": 5, "agent/internal/usage": 5, "agent/metrics": 5, "agent/rescue": 5, "agent/web": 5,
 		"agent/internal/agenttest": 6, "replica/sim": 6,
 		"agent/internal/daemon": 7,
@@ -104,6 +104,9 @@ func checkImports(t *testing.T, pkg string, floor int, imports []string) {
 		imported, ours := strings.CutPrefix(path, "trinas/")
 		if !ours || imported == pkg { // an external test imports its own package
 			continue
+		}
+		if pkg == "replica" && imported == "replica/internal/verify" {
+			continue // both are on floor 3, and verify is the lower: it must not import replica
 		}
 		below, known := floorOf(imported)
 		if known && (below < floor || below == toolsFloor && floor == toolsFloor) {

@@ -8,10 +8,13 @@ import (
 	"trinas/replica/group"
 )
 
-// A node hears of what the cluster has decided with the next heartbeat, and later if it was away. Commands are typed on any node, and scripts do
-// not wait between two. So a command that changes the cluster's state is judged by the current one.
+// A node learns of a committed cluster command with the next heartbeat, or later if it was
+// disconnected. Admins type commands on any node, and scripts do not pause between commands. So a
+// command that changes the cluster state is validated against the current state, not against a
+// local copy that may be stale.
 
-// catchUp returns once this node knows all that the cluster had decided before the call.
+// catchUp returns once this node's cluster state includes everything that was committed before the
+// call.
 func (n *Node) catchUp(ctx context.Context) error {
 	if n.IsWitness() {
 		return n.mirror(ctx, true)
@@ -23,7 +26,8 @@ func (n *Node) catchUp(ctx context.Context) error {
 	return g.CatchUp(ctx)
 }
 
-// currentState is the cluster's state with all that was decided before the call. It needs a majority.
+// currentState returns the cluster state, including everything that was committed before the call.
+// It needs a majority.
 func (n *Node) currentState(ctx context.Context) (cluster.State, error) {
 	if err := n.catchUp(ctx); err != nil {
 		return cluster.State{}, err
@@ -31,7 +35,7 @@ func (n *Node) currentState(ctx context.Context) (cluster.State, error) {
 	return n.cluster.State(), nil
 }
 
-// currentVolume is currentState, and what that says of a volume.
+// currentVolume returns the result of currentState and the named volume in that state.
 func (n *Node) currentVolume(ctx context.Context, name string) (cluster.State, *cluster.Volume, error) {
 	s, err := n.currentState(ctx)
 	if err != nil {
@@ -43,7 +47,7 @@ func (n *Node) currentVolume(ctx context.Context, name string) (cluster.State, *
 	return s, nil, noVolume(name)
 }
 
-// currentNode is currentState, and what that says of a node.
+// currentNode returns the result of currentState and the named member in that state.
 func (n *Node) currentNode(ctx context.Context, name string) (cluster.State, *cluster.Member, error) {
 	s, err := n.currentState(ctx)
 	if err != nil {
@@ -55,8 +59,8 @@ func (n *Node) currentNode(ctx context.Context, name string) (cluster.State, *cl
 	return s, nil, fmt.Errorf("no node is named %q (see trinas node list)", name)
 }
 
-// findVolume gives what the cluster's state says of a volume. That there is none is only said once this
-// node has caught up with the others: after a start it may not have heard of it yet.
+// findVolume looks a volume up in the local cluster state. It reports a missing volume only after
+// catching up with the cluster, because a node that has just started may not know the volume yet.
 func (n *Node) findVolume(ctx context.Context, name string) (*cluster.Volume, error) {
 	for asked := false; ; asked = true {
 		state := n.cluster.State()

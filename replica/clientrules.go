@@ -12,8 +12,8 @@ import (
 	"trinas/replica/volume"
 )
 
-// Allow puts a rule into a volume's allow list, in place of the one for the same client. It holds
-// at this node when Allow returns, at the others as soon as they have heard of it.
+// Allow adds a rule to a volume's allow list, replacing any rule for the same client. The rule is
+// in effect on this node when Allow returns, and on the other nodes as soon as they apply it.
 func (n *Node) Allow(ctx context.Context, name string, r volume.Rule) error {
 	if err := r.Check(); err != nil {
 		return fmt.Errorf("volume %q: %w", name, err)
@@ -30,7 +30,8 @@ func (n *Node) Allow(ctx context.Context, name string, r volume.Rule) error {
 	return nil
 }
 
-// Deny takes the rule for client from a volume's allow list; as Allow.
+// Deny removes the rule for client from a volume's allow list. The change takes effect as described
+// for Allow.
 func (n *Node) Deny(ctx context.Context, name string, client netip.Prefix) error {
 	errno, err := n.changeRules(ctx, name, cluster.Deny, volume.Rule{Client: client})
 	if err == nil && errno == volume.ENOENT {
@@ -39,7 +40,7 @@ func (n *Node) Deny(ctx context.Context, name string, client netip.Prefix) error
 	return err
 }
 
-// changeRules puts a command about a volume's rules into the cluster's log.
+// changeRules proposes a command that changes a volume's rules to the cluster log.
 func (n *Node) changeRules(ctx context.Context, name, command string, r volume.Rule) (volume.Errno, error) {
 	_, v, err := n.currentVolume(ctx, name)
 	if err != nil {
@@ -52,16 +53,18 @@ func (n *Node) changeRules(ctx context.Context, name, command string, r volume.R
 	return errno, nil
 }
 
-// catchUpState is whether this node has caught up with the cluster since it started.
+// catchUpState records whether this node has caught up with the cluster since it started.
 type catchUpState struct {
 	reached atomic.Bool
-	asking  chan struct{} // holds a value while somebody finds out
+	asking  chan struct{} // semaphore, held by the goroutine that is catching up
 }
 
-// Rule is the rule that holds for a client of a volume; ok is false when there is none, and the
-// volume not the client's to see. It costs no lock and no memory, but for the first time: what
-// this node knows from before its start may have changed, so nobody gets an answer before it has
-// heard from a majority. It fails only when ctx ends or the node shuts down.
+// Rule returns the rule that applies to a client of a volume. If there is none, ok is false and the
+// client must not see the volume.
+//
+// The rules may have changed while this node was down, so after a start all calls block until the
+// node has heard from a majority. From then on Rule takes no lock and does not allocate. It fails
+// only when ctx ends or the node shuts down.
 func (n *Node) Rule(ctx context.Context, vol volume.ID, client netip.Addr) (rule volume.Rule, ok bool, err error) {
 	if !n.current.reached.Load() {
 		if err := n.becomeCurrent(ctx); err != nil {
@@ -72,8 +75,8 @@ func (n *Node) Rule(ctx context.Context, vol volume.ID, client netip.Addr) (rule
 	return rule, ok, nil
 }
 
-// becomeCurrent waits until this node knows all that the cluster had decided at the time of the
-// call. One asks, the others wait for it.
+// becomeCurrent waits until this node has caught up with the cluster once since it started. One
+// caller runs catchUp, and concurrent callers wait for it.
 func (n *Node) becomeCurrent(ctx context.Context) error {
 	select {
 	case n.current.asking <- struct{}{}:
@@ -93,5 +96,6 @@ func (n *Node) becomeCurrent(ctx context.Context) error {
 	return nil
 }
 
-// rulesOf are a volume's rules for a status; never nil, which JSON would show as null.
+// rulesOf returns a copy of a volume's rules for a status. The result is never nil, which JSON
+// would encode as null.
 func rulesOf(v cluster.Volume) []volume.Rule { return append([]volume.Rule{}, v.Clients...) }

@@ -14,35 +14,49 @@ import (
 	"trinas/replica/disk"
 )
 
-// A data directory that was put back from a backup, or by a snapshot of its disk, has forgotten what this node answered for since:
-// votes, and entries that were acknowledged because it had them. By itself the directory looks like one that merely lags. So
-// each start of a node is a life with a random number, added to a list in its directory, and the others keep the newest life that they
-// have met (incarnation_handshake.go). A node that is known by a life which its list lacks was set back.
+// This file detects a data directory that was restored from a backup or from a disk snapshot.
 //
-// A count of starts would not do: the next start uses the same number again. Nor would the log's last index, which is outgrown.
+// Such a directory lacks the state that the node has acknowledged since: its votes, and entries
+// that were committed because this node had stored them. Seen alone, it looks like a directory that
+// merely lags. So each start of a node is an incarnation with a random ID, which is appended to a
+// list in the data directory. The other nodes record the newest incarnation that they have seen
+// (incarnation_handshake.go). If a peer has recorded an incarnation that is missing from the list,
+// the directory was restored.
+//
+// A start counter would not be enough, because the first start after a restore reuses a number. The
+// log's last index would not be enough either, because the restored log grows past it.
 
 const (
+	// livesFile stores the incarnationFile.
 	livesFile   = "lives.json"
 	livesFormat = 1
-	maxLives    = 1024 // that are kept by their random numbers; older ones are taken for right
-	allGroups   = 0    // in lives.Lost: every group that is not in lives.Regained
+	// maxLives is the number of incarnations whose IDs are kept. Older incarnations are assumed to
+	// be this directory's.
+	maxLives = 1024
+	// allGroups is the key in incarnationFile.Lost that stands for every group not listed in
+	// incarnationFile.Regained.
+	allGroups = 0
 )
 
-// incarnation is one run of a node: the how-manieth in its directory, from 1 on, and its random number. The zero life is none.
+// incarnation identifies one start of a node by a sequence number, counted from 1 in each data
+// directory, and a random ID. The zero value means no incarnation.
 type incarnation struct {
 	Number uint64 `json:"number"`
 	ID     uint64 `json:"id"`
 }
 
-// incarnationFile is livesFile.
+// incarnationFile is the content of livesFile.
 type incarnationFile struct {
-	Format int                    `json:"format"`
-	First  uint64                 `json:"first"` // the number of IDs[0]
-	IDs    []uint64               `json:"ids"`   // of this directory's lives; the last one is now. 0: one that was lost, and that is known
-	Met    map[uint64]incarnation `json:"met"`   // by node: the newest life of it that this node has met
+	Format int    `json:"format"`
+	First  uint64 `json:"first"` // sequence number of IDs[0]
+	// IDs lists this directory's incarnations, ending with the current one. 0 stands for an
+	// incarnation that is already known to be lost.
+	IDs []uint64               `json:"ids"`
+	Met map[uint64]incarnation `json:"met"` // newest incarnation seen of each peer
 
-	// Lost names the groups whose member here has forgotten what it answered for, and each such loss by a random number;
-	// Regained those that take part again after a loss of allGroups (group/loststate.go).
+	// Lost maps each group whose local member has lost acknowledged state to a random ID for that
+	// loss. Regained lists the groups that have rejoined after a loss recorded under allGroups
+	// (group/loststate.go).
 	Lost     map[uint64]uint64 `json:"lost,omitempty"`
 	Regained []uint64          `json:"regained,omitempty"`
 }
@@ -56,11 +70,13 @@ func (l *incarnationFile) clone() incarnationFile {
 	return out
 }
 
+// now returns the current incarnation.
 func (l *incarnationFile) now() incarnation {
 	return incarnation{Number: l.First + uint64(len(l.IDs)) - 1, ID: l.IDs[len(l.IDs)-1]}
 }
 
-// had reports whether a life that another node has met was one of this directory's.
+// had reports whether met, an incarnation that a peer has recorded for this node, belongs to this
+// directory's history.
 func (l *incarnationFile) had(met incarnation) bool {
 	if met.Number < l.First {
 		return true
@@ -72,8 +88,10 @@ func (l *incarnationFile) had(met incarnation) bool {
 	return id == met.ID || id == 0
 }
 
-// lose notes that this directory has lost a life, and those before it up to the backup that it comes from. The present one gets a number of its
-// own: another node, set back itself, may still know this one by a life that was lost.
+// lose records that this directory has lost the incarnation met, and all earlier ones back to the
+// backup that it was restored from. It marks all groups as having lost state. The current run gets
+// a new, unused sequence number, because a peer that was itself restored from a backup may still
+// know this node by one of the lost incarnations.
 func (l *incarnationFile) lose(met incarnation, loss uint64) {
 	l.IDs[len(l.IDs)-1] = 0
 	switch now := l.now().Number; {
@@ -86,7 +104,7 @@ func (l *incarnationFile) lose(met incarnation, loss uint64) {
 	l.begin()
 }
 
-// begin adds the life that begins now.
+// begin appends a new incarnation and drops the oldest ones beyond maxLives.
 func (l *incarnationFile) begin() {
 	l.IDs = append(l.IDs, randomNumber())
 	if more := len(l.IDs) - maxLives; more > 0 {
@@ -95,7 +113,7 @@ func (l *incarnationFile) begin() {
 	}
 }
 
-// lossOf names what a group's member has lost; 0: nothing.
+// lossOf returns the ID of the state loss of a group's local member, or 0 if it has lost nothing.
 func (l *incarnationFile) lossOf(group uint64) uint64 {
 	if loss := l.Lost[group]; loss != 0 || slices.Contains(l.Regained, group) {
 		return loss
@@ -109,17 +127,21 @@ func randomNumber() uint64 {
 	return max(1, binary.LittleEndian.Uint64(b[:]))
 }
 
-// incarnationStore has the lives in memory, and on the disk as they were when keep returned.
+// incarnationStore keeps the incarnationFile in memory and on disk. The copy in memory is updated
+// only after a change is durable.
 type incarnationStore struct {
-	disk   disk.FS
-	saving chan struct{} // held while the file is written: not a mutex, since the disk may stand still
+	disk disk.FS
+	// saving is held while the file is written. It is not a mutex, because disk I/O may block
+	// indefinitely.
+	saving chan struct{}
 
 	mu              sync.Mutex
 	incarnationFile incarnationFile
 }
 
-// open reads the file and begins a new life, which is durable when open returns. Without a good file, as after a version that knew no
-// lives, the node has had none: if others have met one, they will say so.
+// open reads the file and begins a new incarnation, which is durable when open returns. If the file
+// is corrupt or missing, as after an upgrade from a version without incarnations, the history
+// starts empty. A peer that has recorded an earlier incarnation reports it in the handshake.
 func (k *incarnationStore) open(fsys disk.FS) error {
 	k.disk, k.saving = fsys, make(chan struct{}, 1)
 	none := incarnationFile{Format: livesFormat, First: 1}
@@ -137,14 +159,15 @@ func (k *incarnationStore) open(fsys disk.FS) error {
 	return k.change(func(l *incarnationFile) { l.begin() })
 }
 
-// look gives what get takes from the lives.
+// look calls get with the store's lock held and returns its result.
 func look[T any](k *incarnationStore, get func(*incarnationFile) T) T {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return get(&k.incarnationFile)
 }
 
-// change makes a change, which is durable when it returns. After an error nothing has changed.
+// change applies do to the incarnationFile. The change is durable when change returns. After an
+// error nothing has changed.
 func (k *incarnationStore) change(do func(*incarnationFile)) error {
 	k.saving <- struct{}{}
 	defer func() { <-k.saving }()
@@ -163,7 +186,8 @@ func (k *incarnationStore) change(do func(*incarnationFile)) error {
 	return nil
 }
 
-// meet notes another node's life; it is durable when meet returns without an error. Nodes that are no members any more are forgotten.
+// meet records a peer's current incarnation, which is durable when meet returns nil. It also drops
+// the records of nodes that are no longer members.
 func (k *incarnationStore) meet(node uint64, now incarnation, members map[uint64]string) error {
 	if look(k, func(l *incarnationFile) incarnation { return l.Met[node] }) == now {
 		return nil

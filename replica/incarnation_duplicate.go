@@ -7,20 +7,22 @@ import (
 	"time"
 )
 
-// ErrTwice: another machine runs as this node, and has for longer.
+// ErrTwice means that another machine runs as this node and has been running for longer.
 var ErrTwice = errors.New("another machine runs as this same node")
 
-// Twice is where a node runs on two machines, as after one was cloned with its data directory.
+// Twice describes a node that runs on two machines, for example after a machine was cloned with its
+// data directory.
 type Twice struct {
-	Older   string    `json:"older"`   // the host that goes on as the node
-	Younger string    `json:"younger"` // the one that was turned away, and has stopped
+	Older   string    `json:"older"`   // the host that continues as the node
+	Younger string    `json:"younger"` // the host that was rejected and has stopped
 	Seen    time.Time `json:"seen"`
 }
 
-// twiceShown is how long status tells of it: who was turned away has stopped, and is not heard again.
+// twiceShown is how long the status reports a duplicate. The report expires by time because the
+// rejected instance stops and is not heard from again.
 const twiceShown = time.Hour
 
-// duplicateNodes are the nodes that were seen twice.
+// duplicateNodes records the nodes that were seen running on two machines.
 type duplicateNodes struct {
 	mu sync.Mutex
 	by map[uint64]Twice
@@ -44,7 +46,8 @@ func (t *duplicateNodes) of(node uint64) *Twice {
 	return nil
 }
 
-// Twice is told of a node that runs on two machines (transport.Handler). The younger one must stop: neither knows what the other answers for.
+// Twice handles a node that runs on two machines (transport.Handler). The younger instance must
+// stop, because neither instance knows which votes and entries the other has acknowledged.
 func (n *Node) Twice(node uint64, older, younger string) {
 	if node != n.id {
 		n.twice.note(node, Twice{Older: older, Younger: younger, Seen: time.Now()})

@@ -10,35 +10,49 @@ import (
 	"trinas/replica/transport"
 )
 
-// Nothing of Raft's goes to another node before that one has said by which life it knows this node, and has the present one on its
-// disk. So who was set back finds out before its vote or its answer counts for anybody who could know; and whoever counted on this life
-// will know it after the next loss. Versions that know no lives are not waited for.
+// This file implements the incarnation handshake. A node sends no Raft message to a peer until the
+// peer has reported the incarnation that it has on record for the node, and has durably stored the
+// current one. This gives two guarantees:
+//   - A node that was restored from a backup detects the restore before its votes or
+//     acknowledgements reach any peer that knows of the lost incarnation.
+//   - Every peer that relies on the current incarnation has recorded it, and so can reveal a later
+//     restore.
 //
-//	recall | kind 1 |                        ->  | number 8 | id 8 |   the life by which the caller is known; 0: by none
-//	life   | kind 1 | number 8 | id 8 |      ->  empty, once that is durable
+// The handshake is skipped for peers whose version does not support incarnations.
+//
+//	callRecall | kind 1 |                    ->  | number 8 | id 8 |
+//	callLife   | kind 1 | number 8 | id 8 |  ->  empty, once the incarnation is durable
+//
+// The response to callRecall is the incarnation on record for the caller, or zeros if there is
+// none.
 
-// incarnationHandshake holds back what goes to nodes that this one has not introduced itself to since they were connected.
+// incarnationHandshake wraps a Network and holds back the messages to a peer until the handshake on
+// the current connection is complete.
 type incarnationHandshake struct {
 	Network
 
-	mu      sync.RWMutex
-	known   map[uint64]context.CancelFunc // by node that is connected: ends its introduction; nil: that is done
+	mu sync.RWMutex
+	// known has an entry for each connected peer: the function that cancels its handshake, or nil
+	// once the handshake is complete.
+	known   map[uint64]context.CancelFunc
 	held    map[uint64][]transport.Message
 	closed  bool
 	running sync.WaitGroup
 }
 
-// maxHeld bounds what waits for one node; more is lost, as on a connection that breaks.
+// maxHeld bounds the messages held for one peer. Further messages are dropped, as on a broken
+// connection.
 const maxHeld = 256
 
-// introduceAgain is the pause after a try that failed.
+// introduceAgain is the delay before a failed handshake is retried.
 const introduceAgain = 100 * time.Millisecond
 
 func newIntroductions(net Network) *incarnationHandshake {
 	return &incarnationHandshake{Network: net, known: map[uint64]context.CancelFunc{}, held: map[uint64][]transport.Message{}}
 }
 
-// Send is Network's, for nodes that know this one's life. What others are to hear waits, but for entries, of which there may be many.
+// Send implements Network. While the handshake with a peer is in progress, Send holds the messages
+// to that peer. It drops those that carry log entries, because there may be many of them.
 func (i *incarnationHandshake) Send(to uint64, ms []transport.Message) (dropped bool) {
 	i.mu.RLock()
 	pending, connected := i.known[to]
@@ -51,7 +65,7 @@ func (i *incarnationHandshake) Send(to uint64, ms []transport.Message) (dropped 
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	switch pending, connected = i.known[to]; { // meanwhile
+	switch pending, connected = i.known[to]; { // may have changed while unlocked
 	case !connected:
 		return len(ms) > 0
 	case pending == nil:
@@ -67,8 +81,8 @@ func (i *incarnationHandshake) Send(to uint64, ms []transport.Message) (dropped 
 	return dropped
 }
 
-// begin runs introduce for a node that was connected, with a context that ends with the connection. What was held back leaves when it
-// returns true.
+// begin starts the handshake with a newly connected peer. It runs introduce with a context that
+// ends with the connection, and sends the held messages if introduce returns true.
 func (i *incarnationHandshake) begin(node uint64, introduce func(context.Context) bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -86,7 +100,7 @@ func (i *incarnationHandshake) begin(node uint64, introduce func(context.Context
 		i.mu.Lock()
 		defer i.mu.Unlock()
 		if ctx.Err() != nil {
-			return // another connection meanwhile
+			return // the connection was closed or replaced in the meantime
 		}
 		i.known[node] = nil
 		if ms := i.held[node]; len(ms) > 0 {
@@ -96,7 +110,7 @@ func (i *incarnationHandshake) begin(node uint64, introduce func(context.Context
 	})
 }
 
-// end is told that the connection is gone.
+// end cancels the handshake with a peer that has disconnected, and drops its held messages.
 func (i *incarnationHandshake) end(node uint64) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -111,7 +125,7 @@ func (i *incarnationHandshake) forget(node uint64) {
 	delete(i.known, node)
 }
 
-// stop ends all introductions.
+// stop cancels all handshakes and waits for them to end.
 func (i *incarnationHandshake) stop() {
 	i.mu.Lock()
 	i.closed = true
@@ -122,7 +136,8 @@ func (i *incarnationHandshake) stop() {
 	i.running.Wait()
 }
 
-// introduce tells a node this one's life, after that one has told what it knows. It tries until ctx ends.
+// introduce runs the handshake with a peer: it checks the incarnation that the peer has on record,
+// and then sends the current one. It retries until ctx ends, and returns false in that case.
 func (n *Node) introduce(ctx context.Context, node uint64) bool {
 	for {
 		err := n.exchangeLives(ctx, node)
@@ -167,7 +182,7 @@ func decodeLife(b []byte) (incarnation, error) {
 	return incarnation{Number: binary.LittleEndian.Uint64(b), ID: binary.LittleEndian.Uint64(b[8:])}, nil
 }
 
-// answerLife notes the life that another node is in.
+// answerLife handles callLife by durably recording the caller's current incarnation.
 func (n *Node) answerLife(from uint64, req, reply []byte) ([]byte, error) {
 	now, err := decodeLife(req[1:])
 	if err != nil {

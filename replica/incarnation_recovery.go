@@ -11,20 +11,27 @@ import (
 	"trinas/replica/cluster"
 )
 
-// This file is how a node finds out that it has forgotten what it answered for, and has its members take part again (group/loststate.go). Nobody
-// needs to do anything while a majority of the others is there.
+// This file handles the discovery that this node has lost acknowledged state, and makes its members
+// rejoin their groups (group/loststate.go). Recovery needs no admin as long as a majority formed of
+// the other nodes is available.
 //
-//	loss | kind 1 | ( group 8 | loss 8 ) ... |  ->  ( term 8 | needed 1 ) ...   by group: what group.PeerLostState gives
+//	callLoss | kind 1 | ( group 8 | loss 8 ) ... |  ->  ( term 8 | needed 1 ) ...
+//
+// The response holds the result of group.Group.PeerLostState for each group in the request.
 
 const (
-	regainLook = 200 * time.Millisecond // between two looks for terms in which this node's members can take part again
-	regainWait = 3 * time.Second        // for a node's answer, hand-overs included
+	// regainLook is the interval between requests for terms in which this node's members may
+	// rejoin.
+	regainLook = 200 * time.Millisecond
+	// regainWait bounds the wait for a peer's response, including any leadership transfers.
+	regainWait = 3 * time.Second
 )
 
-// onRestoreDetected is told by another node that it has met this one in a life that its directory knows nothing of.
+// onRestoreDetected marks all groups as having lost state. It is called when the peer by has
+// recorded an incarnation of this node, met, that is missing from this directory's history.
 func (n *Node) onRestoreDetected(by uint64, met incarnation) error {
 	if look(&n.lives, func(l *incarnationFile) bool { return l.Lost[allGroups] != 0 }) {
-		return nil // the others have not brought it up to date since
+		return nil // recovery from a detected restore is still in progress
 	}
 	loss := randomNumber()
 	for _, g := range n.groupList() {
@@ -39,11 +46,12 @@ func (n *Node) onRestoreDetected(by uint64, met incarnation) error {
 	return nil
 }
 
-// lostEnd notes that a group's log has lost entries that this node had answered for: its member is to be opened as one that has forgotten.
+// lostEnd records that a group's log has lost entries that this node had acknowledged. The group's
+// member will then be opened as one that has lost state.
 func (n *Node) lostEnd(group uint64) {
 	loss := randomNumber()
 	if err := n.lives.change(func(l *incarnationFile) { l.Lost[group] = loss }); err != nil {
-		n.logFailed(err) // it must not vote as if nothing had happened
+		n.logFailed(err) // the member must not vote as if it had lost nothing
 		return
 	}
 	n.wakeRegain()
@@ -53,19 +61,21 @@ func (n *Node) wakeRegain() {
 	signal(n.forgot)
 }
 
-// lossOf names what this node's member of a group has lost.
+// lossOf returns the ID of the state loss of this node's member of a group, or 0 if there is none.
 func (n *Node) lossOf(group uint64) uint64 {
 	return look(&n.lives, func(l *incarnationFile) uint64 { return l.lossOf(group) })
 }
 
-// regained is told that a member takes part again.
+// regained is called when a member has rejoined its group after a state loss. noteRegained makes
+// that durable.
 func (n *Node) regained(group uint64) {
 	n.mu.Lock()
 	n.back = append(n.back, group)
 	n.mu.Unlock()
 }
 
-// regainLoop looks after this node's members that have forgotten, while there are any.
+// regainLoop drives the recovery of this node's members that have lost state. It is idle while
+// there are none.
 func (n *Node) regainLoop() {
 	ctx, cancel := n.whileOpen()
 	defer cancel()
@@ -89,12 +99,13 @@ func (n *Node) regainLoop() {
 	}
 }
 
-// askForTerms asks the other nodes for terms in which this node's members may take part again.
+// askForTerms asks the peers for the terms in which this node's members may rejoin their groups.
 func (n *Node) askForTerms(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, regainWait)
 	defer cancel()
-	n.gatherReports(ctx, leaderWait, leaderWait) // for members that this node knows nothing of any more
-	var groups []func(term uint64, needed bool)  // each one's SetRejoinTerm
+	// The reports reveal cluster members that are missing from this node's restored state.
+	n.gatherReports(ctx, leaderWait, leaderWait)
+	var groups []func(term uint64, needed bool) // SetRejoinTerm of each group in req
 	req := []byte{callLoss}
 	askFor := func(id uint64, mayHear func(uint64, bool)) {
 		if loss := n.lossOf(id); loss != 0 {
@@ -118,7 +129,7 @@ func (n *Node) askForTerms(ctx context.Context) {
 		asking.Go(func() {
 			answer, err := n.net.Call(ctx, id, req)
 			if err != nil || len(answer) != 9*len(groups) {
-				return // it is asked again
+				return // regainLoop retries
 			}
 			for i, mayHear := range groups {
 				mayHear(binary.LittleEndian.Uint64(answer[9*i:]), answer[9*i+8] != 0)
@@ -128,7 +139,8 @@ func (n *Node) askForTerms(ctx context.Context) {
 	asking.Wait()
 }
 
-// answerLoss tells another node from which terms on its members that have forgotten may take part.
+// answerLoss handles callLoss. For each group in which the caller has lost state, it returns the
+// term from which the caller's member may rejoin.
 func (n *Node) answerLoss(ctx context.Context, from uint64, req, reply []byte) ([]byte, error) {
 	const each = 16
 	req = req[1:]
@@ -158,7 +170,8 @@ func (n *Node) answerLoss(ctx context.Context, from uint64, req, reply []byte) (
 	return reply, nil
 }
 
-// noteRegained keeps on the disk which members take part again, and ends the loss when all do.
+// noteRegained durably records the members that have rejoined their groups, and clears the loss
+// once all of them have.
 func (n *Node) noteRegained(ctx context.Context) error {
 	n.mu.Lock()
 	back := n.back
@@ -183,7 +196,8 @@ func (n *Node) noteRegained(ctx context.Context) error {
 	if n.lossOf(cluster.Group) != 0 || look(&n.lives, func(l *incarnationFile) bool { return l.Lost[allGroups] == 0 }) {
 		return nil
 	}
-	if err := n.catchUp(ctx); err != nil { // what the cluster's state said before the loss does not count
+	// Catch up first, because the cluster state from before the loss may be stale.
+	if err := n.catchUp(ctx); err != nil {
 		return err
 	}
 	all := true

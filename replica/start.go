@@ -9,7 +9,9 @@ import (
 	"trinas/replica/transport"
 )
 
-// checkCluster sees to it that the state that was read can be relied on, before anything is.
+// checkCluster verifies that the cluster state read from disk is consistent with the log, and makes
+// it durable, before anything relies on it. wrong holds the errors of the state files that were
+// damaged or missing.
 func (n *Node) checkCluster(wrong []error) error {
 	index, _ := n.cluster.Applied()
 	first, err := n.wal.Group(cluster.Group).FirstIndex()
@@ -18,15 +20,16 @@ func (n *Node) checkCluster(wrong []error) error {
 	case err != nil || err2 != nil:
 		return fmt.Errorf("read the log of the cluster: %w", errors.Join(err, err2))
 	case index == 0 && (last > 0 || n.id == cluster.FirstNode):
-		// It is durable before the log has anything of it, and from the start on the node that made the cluster.
+		// The state must exist here: it is made durable before the log gets any entry of the
+		// cluster group, and the node that created the cluster has it from the start.
 		return cluster.LostError(n.identity.Name, fmt.Errorf("%s and %s are missing, and the log goes to entry %d of it",
 			n.opt.Disk.Path(cluster.Files[0]), n.opt.Disk.Path(cluster.Files[1]), last))
 	case index == 0:
-		return nil // joined, and nothing heard of the cluster yet
+		return nil // this node has joined, but has not received the cluster state yet
 	case first > index+1:
 		return cluster.LostError(n.identity.Name, append(wrong, fmt.Errorf("what is left of it is of entry %d, and the log begins at entry %d", index, first))...)
 	}
-	// The run before may have ended between a rename and its sync.
+	// The previous run may have ended between a rename and the sync of its directory.
 	for _, dir := range []string{cluster.Dir, "."} {
 		if err := n.opt.Disk.SyncDir(dir); err != nil {
 			return fmt.Errorf("open the cluster's state: %w", err)
@@ -41,13 +44,14 @@ func (n *Node) checkCluster(wrong []error) error {
 	return nil
 }
 
-// saveCluster makes the cluster's state durable as it is known here.
+// saveCluster makes this node's copy of the cluster state durable.
 func (n *Node) saveCluster() error {
 	_, err := n.cluster.Checkpoint(context.Background())
 	return err
 }
 
-// openNetwork begins a new life, and listens for the others. Nobody is let in before takePart.
+// openNetwork begins a new incarnation and starts listening for peers. No peer is accepted before
+// takePart.
 func (n *Node) openNetwork() (*startupVoteHold, error) {
 	n.cluster.Changed = func() {
 		signal(n.changed)
@@ -81,7 +85,8 @@ func (n *Node) connect() (Network, error) {
 		QueueBytes: int(n.opt.QueueBytes), AnsweringBytes: int(n.opt.AnsweringBytes)})
 }
 
-// takePart connects to the others, once all is open: what they say at once, who leads, is to be heard.
+// takePart connects to the peers and starts the background loops. It is called once everything is
+// open, so that the peers' first messages, which announce the leaders, are not missed.
 func (n *Node) takePart(first *startupVoteHold) {
 	n.followPeers()
 	n.running.Go(func() { n.awaitMeeting(first) })

@@ -14,22 +14,25 @@ import (
 	"trinas/replica/volume"
 )
 
-// This file is a node that is a witness. It has no log and no replicas, but its votes (group/witnessposition.go), and a copy of the cluster's state without
-// the secrets, which it asks the others for. What those do about it is in witness_peers.go.
+// This file implements a node that runs as a witness. A witness has no log and no replicas. It
+// stores only its votes (group/witnessposition.go) and a copy of the cluster state without the
+// secrets, which it requests from the data nodes. The data nodes' side is in witness_peers.go.
 
-// ErrWitness: only a node with data can do that.
+// ErrWitness means that the operation needs a data node, and this node is a witness.
 var ErrWitness = errors.New("this node is a witness, which only votes: do that on a node with data")
 
-// witnessReserveBytes is Options.ReserveBytes of a witness: it only replaces small files.
+// witnessReserveBytes is Options.ReserveBytes on a witness. It is small because a witness only
+// replaces small files.
 const witnessReserveBytes = 2 << 20
 
-// IsWitness reports whether this node is one.
+// IsWitness reports whether this node is a witness.
 func (n *Node) IsWitness() bool { return n.identity.Witness }
 
-// openWitness is the boot order of a witness; stop undoes it.
+// openWitness starts the components of a witness in boot order. stop undoes it.
 func (n *Node) openWitness() (err error) {
 	n.opt.ReserveBytes = witnessReserveBytes
-	if n.cluster, _, err = cluster.Open(n.opt.Disk, n.identity.Name); err != nil { // one file that is wrong is written anew with the next state
+	// If one of the two state files is damaged, it is rewritten when the next state arrives.
+	if n.cluster, _, err = cluster.Open(n.opt.Disk, n.identity.Name); err != nil {
 		return err
 	}
 	if err := finish(n.opt.Disk); err != nil {
@@ -53,7 +56,8 @@ func (n *Node) openWitness() (err error) {
 	return nil
 }
 
-// mirrorLoop is a witness's housekeeping.
+// mirrorLoop runs a witness's periodic maintenance, which includes refreshing its copy of the
+// cluster state.
 func (n *Node) mirrorLoop() {
 	ctx, cancel := n.whileOpen()
 	defer cancel()
@@ -75,7 +79,8 @@ func (n *Node) mirrorLoop() {
 	}
 }
 
-// informants are the nodes that a witness asks: the cluster's primary, or all with data that are connected.
+// informants returns the nodes to which a witness sends its requests: the leader of the cluster
+// group if it is known and connected, and otherwise all connected data nodes.
 func (n *Node) informants() (ids []uint64) {
 	if leader := n.witness.Leader(cluster.Group); leader != 0 && n.net.Connected(leader) {
 		return []uint64{leader}
@@ -90,7 +95,9 @@ func (n *Node) informants() (ids []uint64) {
 
 var errNoInformant = fmt.Errorf("%w: no node with data answers", transport.ErrNotConnected)
 
-// mirror takes the cluster's state from those who have a newer one. current: it is to have all that was decided before the call.
+// mirror fetches the cluster state from the informants that have a newer one. It succeeds if at
+// least one of them responds. If current is true, the state includes everything that was committed
+// before the call.
 func (n *Node) mirror(ctx context.Context, current bool) error {
 	errs := []error{errNoInformant}
 	ids := n.informants()
@@ -134,16 +141,19 @@ func (n *Node) mirrorFrom(ctx context.Context, node uint64, current bool) error 
 		return err
 	}
 	s := n.cluster.State()
-	n.witness.Forget(func(id uint64) bool { // a volume's id is the index of the entry that has made it
+	// A volume's ID is the index of the log entry that created it.
+	n.witness.Forget(func(id uint64) bool {
 		return id != cluster.Group && s.VolumeByID(volume.ID(id)) == nil && (id <= told.At.Index || before.VolumeByID(volume.ID(id)) != nil)
 	})
 	return nil
 }
 
-// mirrorWait bounds one question: the state of a thousand volumes takes a second at 1 Mbit/s.
+// mirrorWait bounds one request for the cluster state. The state of a thousand volumes takes a
+// second to transfer at 1 Mbit/s.
 const mirrorWait = 5 * time.Second
 
-// certified is a witness's identity with a certificate by the authority ca, which another node makes.
+// certified returns the witness's identity with a new certificate from the CA ca. A data node signs
+// the certificate, because a witness does not have the CA's key.
 func (n *Node) certified(own transport.Identity, ca []byte) (transport.Identity, error) {
 	ids := n.informants()
 	if len(ids) == 0 {
@@ -160,7 +170,7 @@ func (n *Node) certified(own transport.Identity, ca []byte) (transport.Identity,
 	return own.With(ca, cert)
 }
 
-// seats are the groups in which a witness has a part.
+// seats returns the IDs of the groups that this witness is a member of.
 func (n *Node) seats() []uint64 {
 	ids := []uint64{cluster.Group}
 	for _, v := range n.cluster.State().Volumes {

@@ -11,19 +11,21 @@ import (
 	"trinas/replica/transport"
 )
 
-// This file is what nodes with data do about a witness. It may stand where others can get at it, so it is told and believed no more than it
-// takes to vote: it gets no bytes or names of files and no authority's key, and decides nothing.
+// This file implements how data nodes deal with a witness. A witness may run in a less secure
+// location, so it gets only the information and trust that voting requires. It receives no file
+// data, no file names and no CA key, and it makes no decisions.
 //
-//	state   | kind 1 | JSON, stateAsked |   ->  JSON, stateTold; empty: there is no newer one
-//	certify | kind 1 | its certificate |    ->  one for the same key, by the present authority
+//	callState   | kind 1 | JSON, stateAsked |  ->  JSON, stateTold; empty if no state is newer
+//	callCertify | kind 1 | certificate |       ->  certificate for that key from the current CA
 
-// statePlace names a state of the cluster by the last entry that it holds.
+// statePlace identifies a version of the cluster state by the last log entry applied to it.
 type statePlace struct {
 	Term  uint64 `json:"term"`
 	Index uint64 `json:"index"`
 }
 
-// after goes by the term first: a node that has gone on alone may have a shorter log than the lost ones had.
+// after reports whether p is newer than other. It compares the terms first, because after a forced
+// recovery the surviving node may have a shorter log than the lost nodes had.
 func (p statePlace) after(other statePlace) bool {
 	return p.Term > other.Term || p.Term == other.Term && p.Index > other.Index
 }
@@ -33,9 +35,10 @@ func (n *Node) statePlace() (p statePlace) {
 	return p
 }
 
+// stateAsked is the request of callState, and stateTold is the response.
 type stateAsked struct {
 	Has     statePlace `json:"has"`
-	Current bool       `json:"current,omitempty"` // with all that was decided before the call
+	Current bool       `json:"current,omitempty"` // include all that was committed before the call
 }
 
 type stateTold struct {
@@ -43,13 +46,15 @@ type stateTold struct {
 	State json.RawMessage `json:"state"`
 }
 
-// isWitness reports whether another node is one, or was while it was a member. It costs no lock.
+// isWitness reports whether a peer is a witness, or was one while it was a member. It takes no
+// lock.
 func (n *Node) isWitness(id uint64) bool {
 	known := n.witnesses.Load()
 	return known != nil && slices.Contains(*known, id)
 }
 
-// noteWitnesses is told of members before they are connected. For followPeers only.
+// noteWitnesses records which members are witnesses, before they are connected. Only followPeers
+// may call it.
 func (n *Node) noteWitnesses(members []cluster.Member) {
 	var known []uint64
 	if before := n.witnesses.Load(); before != nil {
@@ -63,7 +68,7 @@ func (n *Node) noteWitnesses(members []cluster.Member) {
 	n.witnesses.Store(&known)
 }
 
-// witnessMay reports whether a call of that kind is answered to a witness.
+// witnessMay reports whether a witness is allowed to make a call of the given kind.
 func witnessMay(kind byte) bool {
 	switch kind {
 	case callStatus, callProbe, callRecall, callLife, callLoss, callAddress, callState, callCertify:
@@ -72,7 +77,7 @@ func witnessMay(kind byte) bool {
 	return false
 }
 
-// forWitness takes out of a report what names guests and files.
+// forWitness removes the names of guests and files from a report that is sent to a witness.
 func (r *report) forWitness() {
 	r.Machine.Load = nil
 	for i := range r.Leads {
@@ -80,7 +85,8 @@ func (r *report) forWitness() {
 	}
 }
 
-// ofWitness takes out of a witness's report what it has not to say: by members and their keys it could let anybody in.
+// ofWitness removes the fields that a witness is not trusted with from a report that it has sent.
+// By reporting members and their keys, a witness could otherwise get any node admitted.
 func (r *report) ofWitness(id uint64) {
 	r.Leads, r.Waits, r.Members, r.Keys = nil, nil, nil, map[uint64]string{id: r.Keys[id]}
 }
@@ -114,7 +120,8 @@ func (n *Node) answerCertify(from uint64, req, reply []byte) ([]byte, error) {
 	return append(reply, cert...), err
 }
 
-// checkWitness refuses one that wants to join by a token where it would do harm, or be of no use.
+// checkWitness refuses a witness's join request if the witness would be harmful or useless. hash
+// identifies the join token.
 func (n *Node) checkWitness(ctx context.Context, hash string) error {
 	s := n.cluster.State()
 	var replaces uint64
@@ -146,7 +153,8 @@ func (n *Node) checkWitness(ctx context.Context, hash string) error {
 	return nil
 }
 
-// newest is the other node that alone has a volume's newest writes, by its witness's word; 0: none is known to.
+// newest returns the other node that, according to the witness position, is the only one with a
+// volume's newest writes. It returns 0 if no such node is known.
 func (n *Node) newest(v *cluster.Volume) uint64 {
 	g := n.group(uint64(v.ID))
 	for _, id := range v.Replicas {
@@ -161,7 +169,7 @@ func (n *Node) newest(v *cluster.Volume) uint64 {
 	return 0
 }
 
-// newestText says why a volume waits for a node.
+// newestText returns a message that explains why a volume is waiting for the node id.
 func (n *Node) newestText(volume string, id uint64) string {
 	s, node := n.cluster.State(), n.nameOf(id)
 	next := "start " + node
@@ -171,7 +179,7 @@ func (n *Node) newestText(volume string, id uint64) string {
 	return fmt.Sprintf("node %s alone has the newest writes of volume %q, and the witness elects no other: %s", node, volume, next)
 }
 
-// without is some nodes less one.
+// without returns a copy of ids with id removed.
 func without(ids []uint64, id uint64) []uint64 {
 	return slices.DeleteFunc(slices.Clone(ids), func(other uint64) bool { return other == id })
 }

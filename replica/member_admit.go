@@ -15,12 +15,12 @@ import (
 	"trinas/replica/volume"
 )
 
-// reachTimeout bounds how long a member tries to connect to a node that wants to join. It and the
-// command that admits the node have to fit into the time that the transport gives a join.
+// reachTimeout bounds how long a member tries to connect back to a joining node. This attempt and
+// the command that admits the node must together fit into the transport's timeout for a join.
 const reachTimeout = 3 * time.Second
 
-// admit answers a node that wants to join (transport.Options.Join). Everything that can be wrong
-// is looked for before the cluster is told: a refusal changes nothing.
+// admit handles a join request (transport.Options.Join). It runs all checks before it proposes the
+// new member to the cluster, so a refusal changes nothing.
 func (n *Node) admit(ctx context.Context, remote net.Addr, raw []byte) ([]byte, error) {
 	var r joinRequest
 	if err := json.Unmarshal(raw, &r); err != nil {
@@ -39,7 +39,8 @@ func (n *Node) admit(ctx context.Context, remote net.Addr, raw []byte) ([]byte, 
 		}
 	}
 	before := n.cluster.State()
-	// A key that cannot be signed must not use up the token: sign with the number it would get.
+	// Sign once as a trial, with the ID that the node would get, so that a key that cannot be
+	// signed does not use up the token.
 	if _, err := transport.SignNode([]byte(before.CA), []byte(before.CAKey), []byte(r.CSR), before.NextNode, n.identity.transport().Cluster, n.opt.WallClock()); err != nil {
 		return nil, fmt.Errorf("sign the node's key: %w", err)
 	}
@@ -78,8 +79,10 @@ func (n *Node) admit(ctx context.Context, remote net.Addr, raw []byte) ([]byte, 
 		Cert: string(cert), Peers: s.Nodes, Keys: n.own.Load().Keys})
 }
 
-// checkToken refuses a request whose token is no good, before anything is done for it: without that anybody could have this node connect
-// to any address, or write to the cluster's log. A token that this node does not know may have been made elsewhere just now.
+// checkToken refuses a request with an invalid token before any work is done for it. Otherwise
+// anyone could make this node connect to an arbitrary address or write to the cluster log. If the
+// token is unknown, checkToken catches up and looks again, because another node may have just
+// created it.
 func (n *Node) checkToken(ctx context.Context, hash, name string) error {
 	for asked := false; ; asked = true {
 		s := n.cluster.State()
@@ -96,8 +99,8 @@ func (n *Node) checkToken(ctx context.Context, hash, name string) error {
 	}
 }
 
-// checkJoin looks at what can be judged by the request alone. Versions come first: the rest of a
-// request in another format may mean something else.
+// checkJoin validates the fields of a join request. It checks the format version first, because the
+// other fields may have a different meaning in another format.
 func (n *Node) checkJoin(r joinRequest) error {
 	if n.IsWitness() {
 		return fmt.Errorf("node %s is a witness, which admits nobody: name the address of a node with data", n.identity.Name)
@@ -118,12 +121,14 @@ func (n *Node) checkJoin(r joinRequest) error {
 		return fmt.Errorf("the clock of this node is %s %s node %s's: set them right (timedatectl, chrony), then join again",
 			d.Abs().Round(time.Second), way, n.identity.Name)
 	}
-	if r.Secret == "" { // it goes by the dates of certificates
+	// The first release omits the secret if this node's certificate looks expired to it.
+	if r.Secret == "" {
 		return fmt.Errorf("this node runs trinas %s, which refuses the certificate of node %s for its dates: upgrade this node, then join again",
 			orUnknown(r.Version), n.identity.Name)
 	}
 	if !featureKeyRenewal.allowsJoin(&r) && n.cluster.State().Keys != nil {
-		// It could not meet nodes that were off then and are back, and would hold up the next renewal.
+		// The node could not authenticate members that were down during the renewal and have
+		// returned, and it would block the next renewal.
 		return fmt.Errorf("this node runs trinas %s, which cannot join a cluster whose keys were renewed: upgrade it, then join again", orUnknown(r.Version))
 	}
 	if s := n.cluster.State(); s.HadWitness() && !featureWitnesses.allowsJoin(&r) {
@@ -138,8 +143,9 @@ func (n *Node) checkJoin(r joinRequest) error {
 	return nil
 }
 
-// conflict says which member has the name or the address that a joining node wants. One that is not there is most often the same machine before it
-// was reinstalled.
+// conflict returns an error that names the member whose name or address a joining node has
+// requested. If that member is not connected, it is usually the same machine before a
+// reinstallation.
 func (n *Node) conflict(s cluster.State, r joinRequest) error {
 	for _, m := range s.Nodes {
 		there := m.ID == n.id || n.net.Connected(m.ID)
@@ -167,7 +173,7 @@ func orUnknown(version string) string {
 	return version
 }
 
-// dialOnce is how a member finds out whether a node that wants to join can be reached.
+// dialOnce checks that a joining node is reachable by opening and closing a TCP connection.
 func dialOnce(ctx context.Context, addr string) error {
 	var dialer net.Dialer
 	c, err := dialer.DialContext(ctx, "tcp", addr)

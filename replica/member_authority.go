@@ -12,8 +12,9 @@ import (
 	"trinas/replica/volume"
 )
 
-// RenewKeys gives the cluster a new authority, so that the former one's key, of which every node has a copy, is good for nothing any more. The members
-// have certificates by the new one within seconds, and those that are off when they are back (Keys).
+// RenewKeys replaces the cluster's certificate authority (CA). This invalidates the previous CA
+// key, of which every data node has a copy. Running members get certificates from the new CA within
+// seconds, and the others when they return. Keys reports the progress.
 func (n *Node) RenewKeys(ctx context.Context) error {
 	if err := n.catchUp(ctx); err != nil {
 		return fmt.Errorf("renew the cluster's keys: %w", err)
@@ -40,8 +41,9 @@ func (n *Node) RenewKeys(ctx context.Context) error {
 	return nil
 }
 
-// allKeys is what all members are known by. Who has told it is of a version that can change over to a new
-// authority. One that is off counts as one of the first release until somebody has heard its key.
+// allKeys returns the key fingerprints of all members, or an error if a member might not support a
+// change of CA. A node that has reported its key runs a version that supports it. A node that is
+// down is assumed to run the first release unless some node has learned its key.
 func (n *Node) allKeys(ctx context.Context) (map[uint64]string, error) {
 	reports := n.gatherReports(ctx, leaderWait, leaderWait)
 	s, own := n.cluster.State(), n.own.Load()
@@ -64,8 +66,8 @@ func (n *Node) allKeys(ctx context.Context) (map[uint64]string, error) {
 	return keys, nil
 }
 
-// renewInTime is a duty of the node that leads the cluster's group: the authority's certificate has an end too. What hinders it may pass
-// in the 15 years that are left then.
+// renewInTime renews the CA once half of its certificate's lifetime has passed. Only the leader of
+// the cluster group does so. That leaves 15 years for any obstacle to the renewal to go away.
 func (n *Node) renewInTime() error {
 	s := n.cluster.State()
 	if !n.leads(cluster.Group) || s.CA == "" || n.authority.facts(s.CA).ends.Sub(n.opt.WallClock()) > transport.CALife/2 ||
@@ -77,22 +79,23 @@ func (n *Node) renewInTime() error {
 	return n.RenewKeys(ctx)
 }
 
-// Keys says who has a certificate by the cluster's present authority.
+// Keys reports which nodes have a certificate from the cluster's current CA.
 type Keys struct {
-	Authority string     `json:"authority"` // SHA-256 of its certificate
-	Ends      time.Time  `json:"ends"`      // of that; it is renewed long before
-	Nodes     []NodeKeys `json:"nodes"`     // by number
+	Authority string     `json:"authority"` // SHA-256 of the CA certificate
+	Ends      time.Time  `json:"ends"`      // its expiry; the CA is renewed long before that
+	Nodes     []NodeKeys `json:"nodes"`     // sorted by node ID
 }
 
-// NodeKeys is a node's part in it. Renewed is false, and CertificateEnds zero, of one that does not answer.
+// NodeKeys is one node's entry in Keys. If the node does not respond, Renewed is false and
+// CertificateEnds is zero.
 type NodeKeys struct {
 	Node            string    `json:"node"`
 	Answers         bool      `json:"answers"`
-	Renewed         bool      `json:"renewed"` // its certificate is by the present authority
+	Renewed         bool      `json:"renewed"` // its certificate is from the current CA
 	CertificateEnds time.Time `json:"certificate_ends"`
 }
 
-// Keys asks the other nodes.
+// Keys queries the other nodes and returns the certificate status of every member.
 func (n *Node) Keys(ctx context.Context) Keys {
 	reports := n.gatherReports(ctx, leaderWait, leaderWait)
 	reports[n.id] = n.ownReport()

@@ -16,22 +16,27 @@ import (
 	"trinas/replica/transport"
 )
 
-// A node that was removed while it was off does not know it, and two such would form the cluster of before, and serve what was in it. So
-// any member that one of them reaches tells it so (Farewell), and it stops before it has voted (member_votehold.go), for good: removedFile says so to each
-// later start. Its data stay.
+// removedFile records that this node was removed from its cluster.
 //
-// The removal of a node is a fact of the cluster's log, and obeyed. But nodes that were left out as lost (member_survive.go) may live, and only have
-// been out of touch. If they have been a majority since, they go on: both sides have acknowledged writes then, and people have to choose.
+// A node that was removed while it was down does not know of its removal. Two such nodes could form
+// the old cluster again and serve its data. So any member that a removed node reaches notifies it
+// (Farewell), and the node stops before it has voted (member_votehold.go). The stop is permanent,
+// because every later start finds this file. The node's data is kept.
+//
+// A regular removal is committed to the cluster log and is always obeyed. But nodes that were
+// evicted as lost (member_survive.go) may only have been unreachable. If they have formed a
+// majority since their eviction, they keep running. Both sides have then acknowledged writes, and
+// an admin must choose between them.
 const removedFile = "removed.json"
 
-// farewell is what a former member is told.
+// farewell is the removal notice that is sent to a former member.
 type farewell struct {
 	cluster.Removal
-	Fork   int64  `json:"fork,omitempty"` // cluster.State.Forked of who tells
+	Fork   int64  `json:"fork,omitempty"` // the sender's cluster.State.Forked
 	Teller string `json:"teller"`
 }
 
-// lostNodes are those that the others went on without.
+// lostNodes returns the nodes that were evicted as lost by a forced recovery.
 func lostNodes(s *cluster.State) (out []LostNode) {
 	all := slices.Clone(s.Removed)
 	for i := range s.Nodes {
@@ -47,7 +52,7 @@ func lostNodes(s *cluster.State) (out []LostNode) {
 	return out
 }
 
-// RemovedError says that this node is no member of its cluster any more.
+// RemovedError reports that this node is no longer a member of its cluster.
 type RemovedError struct {
 	Node, Cluster, Dir string
 	farewell
@@ -55,7 +60,7 @@ type RemovedError struct {
 
 func (e *RemovedError) Error() string { return e.What() + ". " + e.Next() }
 
-// What says what has happened.
+// What describes the removal.
 func (e *RemovedError) What() string {
 	text := fmt.Sprintf("node %s was removed from cluster %s", e.Node, e.Cluster)
 	if e.At != 0 {
@@ -70,13 +75,13 @@ func (e *RemovedError) What() string {
 	return text + fmt.Sprintf(" (node %s says so), and serves nothing", e.Teller)
 }
 
-// Next says what can be done.
+// Next describes the admin's options.
 func (e *RemovedError) Next() string {
 	return fmt.Sprintf("Its data are still in %s: trinas rescue reads them. To bring it back, with new copies of the volumes: "+
 		"systemctl stop trinas.socket trinas.service, then trinas wipe, systemctl start trinas, and the line that trinas token prints on %s", e.Dir, e.Teller)
 }
 
-// wasRemoved gives a *RemovedError when the node of a data directory has heard that it was removed.
+// wasRemoved returns a *RemovedError if the data directory records that its node was removed.
 func wasRemoved(fsys disk.FS, id identity) error {
 	raw, err := disk.ReadFile(fsys, removedFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -94,7 +99,8 @@ func wasRemoved(fsys disk.FS, id identity) error {
 
 var _ transport.RemovalHandler = (*Node)(nil)
 
-// Farewell tells a node that is no peer why (transport.Doorkeeper).
+// Farewell returns the removal notice for a node that is not a peer, or nil if the node is not a
+// former member (transport.RemovalHandler).
 func (n *Node) Farewell(node uint64) []byte {
 	s := n.cluster.State()
 	r, ok := s.Former(node)
@@ -111,7 +117,8 @@ func (n *Node) Farewell(node uint64) []byte {
 	return raw
 }
 
-// Dismissed is told by another node that this one is no member any more (transport.Doorkeeper).
+// Dismissed handles a peer's notice that this node is no longer a member
+// (transport.RemovalHandler).
 func (n *Node) Dismissed(by uint64, raw []byte) {
 	e := &RemovedError{Node: n.identity.Name, Cluster: n.identity.ClusterName, Dir: n.opt.Disk.Path(".")}
 	if json.Unmarshal(raw, &e.farewell) != nil || e.ID != n.id {
@@ -124,16 +131,20 @@ func (n *Node) Dismissed(by uint64, raw []byte) {
 	n.dismissal.Do(func() { n.dismiss(e) })
 }
 
-// forkWait is how long a node that was told that it is lost waits for others that may know better.
+// forkWait is how long a node that was declared lost waits to connect to its other peers, which may
+// know that its side has formed a majority since.
 const forkWait = time.Second
 
-// livesOn reports whether nodes that were left out as lost at a time, this one among them, were a majority all the same since. A node that has
-// just started may not know that, but who was with it does.
+// livesOn reports whether the nodes that were evicted as lost at the time fork, including this one,
+// have nevertheless formed a majority since then. A node that has just started may not know this,
+// so it also asks its peers. teller is the node that sent the removal notice.
 func (n *Node) livesOn(teller uint64, fork int64) bool {
 	if s := n.cluster.State(); fork == 0 || s.Forked == fork {
-		return false // this node knows that others were left out: it was a member after that
+		// There was no forced recovery, or this node knows of it and so was still a member
+		// afterwards.
+		return false
 	}
-	n.judging.Lock() // each lane is turned away
+	n.judging.Lock() // called concurrently, because each lane of a connection is rejected
 	defer n.judging.Unlock()
 	if n.dismissed.Load() || n.wasMajority(fork) {
 		return !n.dismissed.Load()
@@ -158,12 +169,13 @@ func (n *Node) livesOn(teller uint64, fork int64) bool {
 	return false
 }
 
-// dismiss stops all that this node takes part in, then remembers that, and has the process end.
+// dismiss withdraws this node from all its groups, then records the removal in removedFile, and
+// makes the process exit.
 func (n *Node) dismiss(e *RemovedError) {
 	n.dismissed.Store(true)
 	for _, g := range n.groupList() {
 		g.Resign()
-		g.Status() // returns when it has
+		g.Status() // returns once the member has resigned
 	}
 	raw, err := json.Marshal(e.farewell)
 	if err == nil {
@@ -179,23 +191,28 @@ func (n *Node) dismiss(e *RemovedError) {
 	})
 }
 
-// splitNotes remembers nodes that live although others were to go on without them.
+// splitNotes tracks a split brain: it records the nodes seen running on the other side of a forced
+// recovery.
 type splitNotes struct {
 	mu sync.Mutex
 	by map[string]splitNote // by name
 }
 
-// splitNote has times of the node's clock, but for since: nanoseconds since 1970.
+// splitNote records the contacts with one such node. first and last are readings of Options.Clock.
+// since is the time of the split, in nanoseconds since 1970. told is set once the split is logged.
 type splitNote struct {
 	first, last time.Duration
 	since       int64
 	told        bool
 }
 
-// splitAfter is how long a node that was left out must go on connecting: one that heeds what it is told stops at once.
+// splitAfter is how long an evicted node must keep connecting before a split brain is reported. A
+// node that accepts its eviction stops at once.
 const splitAfter = 10 * time.Second
 
-// meet notes a node of the other cluster. wait: it may have stopped after it was told.
+// meet records a contact with a node on the other side of a split, and logs the split once. If wait
+// is true, the split is reported only after splitAfter, because the node may still stop in response
+// to its removal notice.
 func (s *splitNotes) meet(n *Node, name string, since int64, wait bool) {
 	now := n.opt.Clock()
 	s.mu.Lock()
@@ -220,7 +237,7 @@ func (s *splitNotes) meet(n *Node, name string, since int64, wait bool) {
 	}
 }
 
-// now gives the nodes of the other cluster that were met lately, and since when there are two.
+// now returns the recently seen nodes on the other side of a split, and the time of the split.
 func (s *splitNotes) now(clock time.Duration) (nodes []string, since time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

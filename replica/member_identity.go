@@ -17,14 +17,14 @@ import (
 	"trinas/replica/wal"
 )
 
-// Formats of a data directory. A version that does not know one must not open it.
+// Formats of a data directory. A version must not open a directory whose format it does not know.
 const (
 	identityFormat = 1
 	witnessFormat  = 2
-	receiptsFormat = 3 // its log may hold receipts
+	receiptsFormat = 3 // the log may contain indirect entries
 )
 
-// identityFormatOf is that of a new one.
+// identityFormatOf returns the format of a new data directory.
 func identityFormatOf(witness bool) int {
 	if witness {
 		return witnessFormat
@@ -32,8 +32,8 @@ func identityFormatOf(witness bool) int {
 	return identityFormat
 }
 
-// identity is node.json: who this data directory is. Written last by Init and Join: without it
-// the directory belongs to nobody.
+// identity is the content of node.json, which identifies the node that owns the data directory.
+// Init and Join write it last. A directory without it belongs to no node.
 type identity struct {
 	Format      int              `json:"format"`
 	Cluster     string           `json:"cluster"` // 32 hex digits
@@ -44,14 +44,17 @@ type identity struct {
 	CA          string           `json:"ca"`
 	Cert        string           `json:"cert"`
 	Key         string           `json:"key"`
-	Peers       []cluster.Member `json:"peers"` // as of joining; the cluster's own list replaces it
+	Peers       []cluster.Member `json:"peers"` // as of the join; superseded by the cluster state
 
-	Keys   map[uint64]string `json:"keys,omitempty"`   // what the nodes are known by, this one too: transport.Identity.Keys
-	Former []string          `json:"former,omitempty"` // transport.Identity.Former
+	// Keys holds the key fingerprints of all nodes, including this one (transport.Identity.Keys).
+	Keys map[uint64]string `json:"keys,omitempty"`
+	// Former holds this node's certificates from earlier CAs (transport.Identity.Former).
+	Former []string `json:"former,omitempty"`
 }
 
-// unfinishedFile is in a data directory while Init, Join or Wipe is at work there. Without an
-// identity beside it nothing in the directory counts: the next Init or Join clears it away.
+// unfinishedFile exists in a data directory while Init, Join or Wipe is in progress. If the
+// directory has this file and no identity, its contents are invalid, and the next Init or Join
+// removes them.
 const unfinishedFile = "unfinished"
 
 func readIdentity(fsys disk.FS) (identity, error) {
@@ -81,11 +84,13 @@ func (id identity) transport() transport.Identity {
 	for _, cert := range id.Former {
 		t.Former = append(t.Former, []byte(cert))
 	}
-	hex.Decode(t.Cluster[:], []byte(id.Cluster)) // a bad one does not fit the certificate: Validate
+	// A malformed ID does not match the certificate, so Validate rejects it.
+	hex.Decode(t.Cluster[:], []byte(id.Cluster))
 	return t
 }
 
-// write makes the data directory this identity's. prepare has come before.
+// write saves the identity and removes unfinishedFile, which assigns the data directory to this
+// node. prepare must have been called first.
 func (id identity) write(opt Options) error {
 	if err := id.save(opt.Disk); err != nil {
 		return err
@@ -93,7 +98,7 @@ func (id identity) write(opt Options) error {
 	return finish(opt.Disk)
 }
 
-// save makes id the durable content of node.json.
+// save durably writes id to node.json.
 func (id identity) save(fsys disk.FS) error {
 	raw, err := json.MarshalIndent(id, "", " ")
 	if err == nil {
@@ -105,7 +110,7 @@ func (id identity) save(fsys disk.FS) error {
 	return nil
 }
 
-// unused fails unless the data directory is nobody's.
+// unused returns an error unless the data directory belongs to no node.
 func unused(opt Options) error {
 	id, err := readIdentity(opt.Disk)
 	if err == nil {
@@ -118,7 +123,8 @@ func unused(opt Options) error {
 	return err
 }
 
-// noOrphan fails when a directory without an identity has data that may be somebody's all the same.
+// noOrphan returns an error if a directory without an identity contains data that may still belong
+// to a node.
 func noOrphan(fsys disk.FS) error {
 	names, err := fsys.List(".")
 	if errors.Is(err, fs.ErrNotExist) || slices.Contains(names, unfinishedFile) {
@@ -136,18 +142,20 @@ func noOrphan(fsys disk.FS) error {
 	return nil
 }
 
-// lostAndFound is the directory that a new ext4 has.
+// lostAndFound is the directory that every new ext4 file system contains.
 const lostAndFound = "lost+found"
 
-// isEmptyDir reports whether dir holds no more than a file system that was just created and mounted there.
+// isEmptyDir reports whether dir is empty apart from lostAndFound, like the mount point of a new
+// file system.
 func isEmptyDir(fsys disk.FS, dir string) bool {
 	names, err := fsys.List(dir)
 	return err == nil && (len(names) == 0 || len(names) == 1 && names[0] == lostAndFound)
 }
 
-// prepare makes an unused directory ready for an identity: what an Init, Join or Wipe that was cut
-// short left behind goes, and an empty log is made, so that a later start can tell a lost log from
-// a new node. It comes before the cluster is asked: a disk that refuses is found out in time.
+// prepare makes an unused directory ready for an identity. It removes the leftovers of an
+// interrupted Init, Join or Wipe. It then creates an empty log (on a witness, the votes file), so
+// that a later start can distinguish a lost log from a new node. prepare runs before the cluster is
+// contacted, so that an unwritable disk is detected in time.
 func prepare(opt Options) error {
 	if err := begin(opt.Disk); err != nil {
 		return err
@@ -171,7 +179,7 @@ func prepare(opt Options) error {
 	return nil
 }
 
-// undo takes back what prepare made, after err, which it returns.
+// undo reverts prepare after the failure err, and returns err.
 func undo(opt Options, err error) error {
 	if clearErr := errors.Join(clearData(opt.Disk), finish(opt.Disk)); clearErr != nil {
 		return fmt.Errorf("%w (and %s could not be cleared, which the next attempt does: %v)", err, opt.Disk.Path("."), clearErr)
@@ -179,6 +187,7 @@ func undo(opt Options, err error) error {
 	return err
 }
 
+// begin creates the data directory and durably creates unfinishedFile in it.
 func begin(fsys disk.FS) error {
 	if err := fsys.MkdirAll("."); err != nil {
 		return fmt.Errorf("make the data directory: %w", err)
@@ -193,6 +202,7 @@ func begin(fsys disk.FS) error {
 	return nil
 }
 
+// finish durably removes unfinishedFile.
 func finish(fsys disk.FS) error {
 	err := fsys.Remove(unfinishedFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -207,7 +217,8 @@ func finish(fsys disk.FS) error {
 	return nil
 }
 
-// kept are the names of all that a node ever keeps in its directory, but for unfinishedFile. debian/trinas.postrm has them too.
+// kept returns the names of all files and directories that a node ever stores in its data
+// directory, except unfinishedFile. debian/trinas.postrm lists them too.
 func kept() (names []string) {
 	for _, file := range []string{identityFile, livesFile, addressesFile, removedFile, touchFile, surviveFile, group.VotesFile} {
 		names = append(names, file, file+".new")
@@ -215,18 +226,19 @@ func kept() (names []string) {
 	return append(names, disk.BallastFile, volumesDir, rebuildsDir, cluster.Dir, logDir)
 }
 
-// clearData removes it.
+// clearData removes everything that kept lists.
 func clearData(fsys disk.FS) error {
 	for _, name := range kept() {
 		err := fsys.RemoveAll(name)
-		if errors.Is(err, syscall.EBUSY) && isEmptyDir(fsys, name) { // a mount point stays
+		// a mount point cannot be removed
+		if errors.Is(err, syscall.EBUSY) && isEmptyDir(fsys, name) {
 			err = fsys.SyncDir(name)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("clear the data directory: %w", err)
 		}
 		if name == identityFile {
-			// Gone for good before anything that it vouches for.
+			// The identity must be durably removed before any of the data that it vouches for.
 			if err := fsys.SyncDir("."); err != nil {
 				return fmt.Errorf("clear the data directory: %w", err)
 			}
@@ -238,8 +250,8 @@ func clearData(fsys disk.FS) error {
 	return nil
 }
 
-// Leftovers tells whether a directory without an identity has what an Init, Join or Wipe that was
-// cut short left behind. Nothing of it counts.
+// Leftovers reports whether a directory without an identity contains the leftovers of an
+// interrupted Init, Join or Wipe. Such leftovers hold no valid data.
 func Leftovers(fsys disk.FS) (bool, error) {
 	names, err := fsys.List(".")
 	if err != nil {
@@ -248,9 +260,10 @@ func Leftovers(fsys disk.FS) (bool, error) {
 	return slices.Contains(names, unfinishedFile), nil
 }
 
-// Wipe removes everything that a node has kept in its data directory: identity, log and replicas.
-// Nobody else may use the directory meanwhile. Cut short at any point it leaves the node as it was,
-// or a directory that Init and Join take for an empty one; another Wipe goes on.
+// Wipe removes everything that a node has stored in its data directory: identity, log and replicas.
+// Nothing else may use the directory in the meantime. If Wipe is interrupted at any point, it
+// leaves either the intact node or a directory that Init and Join treat as empty. Another Wipe
+// completes the removal.
 func Wipe(fsys disk.FS) error {
 	if err := begin(fsys); err != nil {
 		return err

@@ -12,8 +12,8 @@ import (
 	"trinas/replica/transport"
 )
 
-// Init makes a new cluster with this node as its first, in an unused data directory, and returns
-// a token with which another node can join (see NewToken).
+// Init creates a new cluster in an unused data directory, with this node as its first member. It
+// returns a token with which another node can join (see NewToken).
 func Init(opt Options, clusterName, nodeName string) (token string, err error) {
 	opt = opt.withDefaults()
 	if err := errors.Join(checkName("cluster", clusterName), checkName("node", nodeName)); err != nil {
@@ -34,7 +34,7 @@ func Init(opt Options, clusterName, nodeName string) (token string, err error) {
 	return token, nil
 }
 
-// makeCluster makes the cluster's authority, its state and the first node's identity.
+// makeCluster creates the cluster's CA, the initial cluster state and the first node's identity.
 func makeCluster(opt Options, clusterName, nodeName string) (token string, err error) {
 	var id transport.ClusterID
 	rand.Read(id[:])

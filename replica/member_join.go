@@ -14,10 +14,12 @@ import (
 	"trinas/replica/transport"
 )
 
-// joinFormat is the version of the two messages below. Nodes join with the same one only.
+// joinFormat is the version of joinRequest and joinAnswer. Both sides of a join must use the same
+// version.
 const joinFormat = 1
 
-// joinFormatOf is another one for a witness, so that a version that knows none does not admit it as a node with data.
+// joinFormatOf returns the format of a join request. A witness uses a different format, so that a
+// version without witness support does not admit it as a data node.
 func joinFormatOf(witness bool) int {
 	if witness {
 		return joinFormat + 1
@@ -25,20 +27,20 @@ func joinFormatOf(witness bool) int {
 	return joinFormat
 }
 
-// joinRequest is what a joining node sends, joinAnswer what it gets. The first release leaves the secret out where the member's certificate
-// looks expired to it.
+// joinRequest is the request of a joining node, and joinAnswer is the response. The first release
+// omits Secret if the member's certificate looks expired to it.
 type joinRequest struct {
 	Format  int    `json:"format"`
-	Version string `json:"version"` // of the program, for messages to people
+	Version string `json:"version"` // program version, for error messages
 	Secret  string `json:"secret,omitempty"`
 	Name    string `json:"name"`
 	Address string `json:"address"`
 	CSR     string `json:"csr"`
 	Time    int64  `json:"time"` // nanoseconds since 1970
-	Keys    bool   `json:"keys"` // it can change over to a new authority; the first release does not say it
+	Keys    bool   `json:"keys"` // supports a change of CA; not sent by the first release
 
-	Witnesses bool `json:"witnesses"`         // it knows what they are
-	Witness   bool `json:"witness,omitempty"` // it is to be one
+	Witnesses bool `json:"witnesses"`         // the node supports witnesses
+	Witness   bool `json:"witness,omitempty"` // the node joins as a witness
 }
 
 type joinAnswer struct {
@@ -49,17 +51,17 @@ type joinAnswer struct {
 	Cert        string           `json:"cert"`
 	Peers       []cluster.Member `json:"peers"`
 
-	Keys map[uint64]string `json:"keys,omitempty"` // what the others are known by
+	Keys map[uint64]string `json:"keys,omitempty"` // key fingerprints of the other nodes
 }
 
-// mostClockDifference is how far a joining node's clock may be off: file times come from whichever
-// node is primary, so clocks must roughly agree.
+// mostClockDifference is the maximum clock skew of a joining node. File timestamps come from
+// whichever node is the leader, so the clocks must roughly agree.
 const mostClockDifference = time.Minute
 
 // Join makes this node a member of the cluster that the node at addr (host:port) belongs to. After
-// an error nothing of it is left in the data directory. What an attempt that was cut short left
-// behind, here or in the cluster, the next one clears: the same token is good for the same name or
-// address until the node has arrived.
+// an error, Join leaves nothing in the data directory. If an attempt is interrupted, the next one
+// cleans up its leftovers, both here and in the cluster. The token stays valid for the same name or
+// address until the node has caught up with the cluster.
 func Join(ctx context.Context, opt Options, nodeName, addr, token string) error {
 	opt = opt.withDefaults()
 	if err := checkName("node", nodeName); err != nil {
@@ -124,8 +126,9 @@ func checkAdvertise(addr string) error {
 	return nil
 }
 
-// AwaitVoter returns when this node knows the cluster and has a vote in it, some seconds after Join.
-// Until then the cluster cannot yet lose another node on its account.
+// AwaitVoter returns once this node has the cluster state and is a voter in the cluster group,
+// which takes a few seconds after Join. Until then the node adds nothing to the cluster's fault
+// tolerance. A witness only waits until it is no longer pending.
 func (n *Node) AwaitVoter(ctx context.Context) error {
 	for {
 		if g := n.group(cluster.Group); g != nil {

@@ -13,23 +13,30 @@ import (
 	"trinas/replica/transport"
 )
 
-// A node has its number and its key for life, and the others know it by that key: each notes it in node.json,
-// as told by the node itself, or by another one that knows it. So a certificate only has to say who a node is
-// that nobody has met, and the cluster can change its authority while nodes are off. Every node has the
-// authority's key (cluster.State), and signs its certificate itself; a witness asks for one. A node that was off for years is let in by
-// its key, and knows the others by theirs or by their former certificates. It then gets the log, and signs a
-// certificate by the new authority.
+// This file maintains the node's certificate and its record of the other nodes' keys.
+//
+// A node's ID and key never change, and its peers identify it by that key. Each peer records the
+// key in node.json, after learning it from the node itself or from another node that knows it. A
+// certificate is therefore needed only to identify a node whose key is not known yet, and the
+// cluster can change its CA while nodes are down.
+//
+// Every data node has the CA's key (cluster.State) and signs its own certificate. A witness
+// requests its certificate from a data node.
+//
+// A node that was down for years is accepted by its key. It recognizes its peers by their keys or
+// by their former certificates. It then receives the log and signs itself a certificate from the
+// new CA.
 
 const (
-	keysLook  = time.Hour   // how often a node looks after its certificate in any case
-	keysAgain = time.Minute // the same, after a failure
+	keysLook  = time.Hour   // maximum interval between checks of the certificate
+	keysAgain = time.Minute // the same interval after a failure
 	maxKeys   = 2 * cluster.MaxNodes
 )
 
-// keysLoop keeps this node's certificate and its notes of the others' keys as they should be, and the authority itself. It looks when the cluster's state has
-// changed, and when others have told something of themselves.
+// keysLoop keeps this node's certificate, its record of the peers' keys and the CA up to date. It
+// runs a check periodically, when the cluster state changes, and when peers send reports.
 func (n *Node) keysLoop() {
-	tryAfter := time.Duration(0) // by the node's clock
+	tryAfter := time.Duration(0) // a reading of Options.Clock
 	for {
 		look := keysLook
 		if err := n.keepKeys(); err != nil {
@@ -51,13 +58,14 @@ func (n *Node) keysLoop() {
 	}
 }
 
-// lookAfterKeys has keysLoop look soon.
+// lookAfterKeys wakes keysLoop.
 func (n *Node) lookAfterKeys() {
 	signal(n.keysDue)
 }
 
-// keepKeys makes node.json, and what the transport shows and trusts, what the cluster's state and the other nodes' reports say. It has
-// changed nothing after an error.
+// keepKeys updates node.json, and the certificates and keys that the transport presents and trusts,
+// to match the cluster state and the peers' reports. After an error the identity in use is
+// unchanged.
 func (n *Node) keepKeys() error {
 	select {
 	case n.identityLock <- struct{}{}:
@@ -83,7 +91,8 @@ func (n *Node) keepKeys() error {
 		return nil
 	}
 	if s.CA != own.CA {
-		// A start with an older state would go back to the former authority.
+		// Save the cluster state first. A restart with an older state would revert to the previous
+		// CA.
 		if err := n.saveCluster(); err != nil {
 			return err
 		}
@@ -101,7 +110,7 @@ func (n *Node) keepKeys() error {
 	return nil
 }
 
-// renewed is this node's identity with a new certificate.
+// renewed returns this node's identity with a new certificate.
 func (n *Node) renewed(own transport.Identity, s *cluster.State) (transport.Identity, error) {
 	if n.IsWitness() {
 		return n.certified(own, []byte(s.CA))
@@ -109,14 +118,17 @@ func (n *Node) renewed(own transport.Identity, s *cluster.State) (transport.Iden
 	return own.Renewed([]byte(s.CA), []byte(s.CAKey), n.opt.WallClock())
 }
 
-// reportKeys tells others what this node knows about keys, and the time.
+// reportKeys adds the known keys, the CA's fingerprint, the expiry of this node's certificate and
+// the wall-clock time to a report.
 func (n *Node) reportKeys(r *report) {
 	own := n.own.Load()
 	r.Keys, r.Authority, r.CertificateEnds = own.Keys, n.authority.facts(own.CA).fingerprint, n.ownCertificate.facts(own.Cert).ends
 	r.WallClock = n.opt.WallClock().UnixNano()
 }
 
-// keysKnown is what this node knows the nodes by. What was noted once stays, of former members too: one that comes back is to hear that it is none.
+// keysKnown returns the key fingerprints of all nodes known to this node. A recorded key is never
+// replaced. The keys of former members are kept too, up to maxKeys keys in total, so that a former
+// member that returns can be notified of its removal.
 func (n *Node) keysKnown(own *identity, s *cluster.State) map[uint64]string {
 	keys := map[uint64]string{}
 	maps.Copy(keys, s.Keys)
@@ -137,13 +149,14 @@ func (n *Node) keysKnown(own *identity, s *cluster.State) map[uint64]string {
 	}
 	for _, id := range slices.Sorted(maps.Keys(keys)) {
 		if _, peer := peers[id]; len(keys) > maxKeys && !peer && id != n.id {
-			delete(keys, id) // who left first
+			delete(keys, id) // drop the former members with the lowest IDs first
 		}
 	}
 	return keys
 }
 
-// certificateCache keeps the facts of the last certificate that it was asked about. Each status and report needs them.
+// certificateCache caches the parsed fields of the most recently requested certificate, because
+// every status and report needs them.
 type certificateCache struct {
 	last atomic.Pointer[certificateFacts]
 }

@@ -10,13 +10,14 @@ import (
 	"trinas/replica/volume"
 )
 
-// NewToken makes a token with which one node can join within an hour. node: the only one that may
-// use it, in place of the former token for it; "": any.
+// NewToken creates a token with which one node can join within an hour. If node is not empty, only
+// the node of that name may use the token, and it replaces any earlier token for that node.
 func (n *Node) NewToken(ctx context.Context, node string) (string, error) {
 	return n.makeToken(ctx, node, 0)
 }
 
-// makeToken makes a token for node ("": any) that takes the place of replaces (0: of nobody).
+// makeToken creates a token for the named node, or for any node if the name is empty. replaces is
+// the ID of the member that the joining node replaces, or 0 for none.
 func (n *Node) makeToken(ctx context.Context, node string, replaces uint64) (string, error) {
 	text, tok := cluster.NewToken([]byte(n.own.Load().CA), time.Now())
 	tok.For, tok.Replaces = node, replaces

@@ -11,20 +11,24 @@ import (
 	"trinas/replica/transport"
 )
 
-// A node that has just started votes for nobody, and asks nobody for a vote, before it has tried to reach each other node once: one of
-// them may tell it that it is no member any more (member_evicted.go). Two such nodes would elect each other otherwise.
+// A node that has just started neither grants nor requests votes until it has tried once to reach
+// every peer. One of the peers may notify it that it is no longer a member (member_evicted.go).
+// Without this delay, two removed nodes could elect each other.
 
-// meetingMost bounds that: a host that does not answer is given up by then.
+// meetingMost bounds how long votes are held. After that the node stops waiting for hosts that do
+// not respond.
 const meetingMost = 5 * time.Second
 
-// startupVoteHold holds votes back.
+// startupVoteHold wraps a Network and holds back vote messages after a start.
 type startupVoteHold struct {
 	Network
 
-	over atomic.Bool // changes with mu held
+	over atomic.Bool // written with mu held
 
-	mu   sync.Mutex
-	held []heldVote // bounded by the number of groups and nodes: a later one takes the place of an earlier one
+	mu sync.Mutex
+	// held is bounded by the number of groups and nodes, because a message replaces an earlier one
+	// with the same recipient, group and type.
+	held []heldVote
 }
 
 type heldVote struct {
@@ -32,7 +36,7 @@ type heldVote struct {
 	m  transport.Message
 }
 
-// Send is Network's.
+// Send implements Network. It holds vote messages until end is called.
 func (t *startupVoteHold) Send(to uint64, ms []transport.Message) (dropped bool) {
 	if t.over.Load() {
 		return t.Network.Send(to, ms)
@@ -57,7 +61,7 @@ func (t *startupVoteHold) Send(to uint64, ms []transport.Message) (dropped bool)
 	return t.Network.Send(to, ms)
 }
 
-// end lets votes go.
+// end stops holding votes and sends the held ones.
 func (t *startupVoteHold) end() {
 	t.mu.Lock()
 	t.over.Store(true)
@@ -69,7 +73,8 @@ func (t *startupVoteHold) end() {
 	}
 }
 
-// awaitMeeting ends the meeting when each other node was reached, or was not to be.
+// awaitMeeting ends the hold once every peer has been dialed, successfully or not, or after
+// meetingMost. If this node was notified of its removal, the votes are never sent.
 func (n *Node) awaitMeeting(t *startupVoteHold) {
 	look := time.NewTicker(10 * time.Millisecond)
 	defer look.Stop()

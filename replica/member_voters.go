@@ -10,9 +10,10 @@ import (
 	"trinas/replica/group"
 )
 
-// admitMembers is the cluster leader's duty: nodes that were admitted become learners of the
-// cluster group; when they have caught up they have arrived, and become voters. Those that do not
-// arrive in time are dropped, and those that are no members any more leave the group. One step at a time.
+// admitMembers performs at most one membership step, and only on the leader of the cluster group.
+// An admitted node first becomes a learner. Once it has caught up, it is recorded as arrived (no
+// longer pending) and is promoted to voter. A node that does not arrive in time is dropped. Nodes
+// that are no longer cluster members are removed from the group.
 func (n *Node) admitMembers(ctx context.Context) {
 	g := n.group(cluster.Group)
 	if g == nil || !g.Leads() {
@@ -33,7 +34,7 @@ func (n *Node) admitMembers(ctx context.Context) {
 		if m.ID == n.id {
 			ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 			defer cancel()
-			_ = g.HandOver(ctx, 0) // whoever leads then forgets this node
+			_ = g.HandOver(ctx, 0) // the next leader removes this node
 			return
 		}
 		err = g.ChangeMember(group.RemoveMember, m.ID)
@@ -47,10 +48,12 @@ func (n *Node) admitMembers(ctx context.Context) {
 	}
 }
 
-// commandTimeout bounds how long the housekeeping waits for the cluster to note an arrival.
+// commandTimeout bounds how long background maintenance waits for a cluster command, such as the
+// one that records an arrival.
 const commandTimeout = 2 * time.Second
 
-// noteArrival notes that a pending node has arrived, or has not in time. A failure is tried again.
+// noteArrival proposes the command do, which records either that a pending node has arrived or that
+// it has not arrived in time. After a failure, a later call of admitMembers retries.
 func (n *Node) noteArrival(ctx context.Context, do string, m cluster.Member) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
@@ -66,22 +69,22 @@ func (n *Node) noteArrival(ctx context.Context, do string, m cluster.Member) {
 	n.log.Info("node joined", "event", "node-joined", "peer", m.Name, "address", m.Address)
 }
 
-// memberStep is what the leader does next about the cluster's membership.
+// memberStep is the leader's next action on the cluster's membership.
 type memberStep int
 
 const (
 	stepNone   memberStep = iota
-	stepForget            // take who is no member out of the group
+	stepForget            // remove a former member from the group
 	stepLearn             // make a node a learner
-	stepSeat              // note that a pending node has arrived
+	stepSeat              // record that a pending node has arrived
 	stepVote              // make a node a voter
 	stepDrop              // drop a node that has not arrived in time
 )
 
-// nextStep chooses it.
+// nextStep chooses the next membership step and the member that it applies to.
 func nextStep(s cluster.State, st *group.Status, now time.Time, connected func(uint64) bool) (memberStep, cluster.Member) {
 	for _, id := range slices.Sorted(maps.Keys(st.Members)) { // voters and learners
-		// A witness stays while there would be no majority without it.
+		// A leaving witness stays in the group as long as there is no majority without it.
 		away := slices.DeleteFunc(slices.Clone(st.Voters), connected)
 		needed := s.IsWitness(id) && st.Votes(id) && connected(id) && 2*len(away) >= len(st.Voters)-1
 		if m := s.Node(id); m == nil || m.Lost != 0 || s.Emptied(id) && !needed {
@@ -98,14 +101,16 @@ func nextStep(s cluster.State, st *group.Status, now time.Time, connected func(u
 			return stepDrop, m
 		case !known:
 			return stepLearn, m
-		case pr.Synced < st.Commit: // still catching up, or not there: look at the next
+		case pr.Synced < st.Commit: // still catching up, or down: try the next node
 		case m.Pending != 0:
 			return stepSeat, m
 		case !m.Witness || len(st.Keepers)%2 == 0 && !m.Leaving && !pr.Silent:
 			return stepVote, m
 		}
 	}
-	// Beside an odd number a witness only makes the majority larger. But its vote may be needed while one of those is off, or leaves.
+	// With an odd number of data voters, a witness only increases the quorum size, so it is demoted
+	// to learner. It keeps its vote while one of them is down, behind or leaving, because the vote
+	// may be needed then.
 	unsure := func(id uint64) bool { return !st.Members[id].UpToDate || !connected(id) || s.Node(id).Leaving }
 	if w := s.Witness(); w != nil && st.Votes(w.ID) && len(st.Keepers)%2 == 1 && !slices.ContainsFunc(st.Keepers, unsure) {
 		return stepLearn, *w
@@ -113,7 +118,7 @@ func nextStep(s cluster.State, st *group.Status, now time.Time, connected func(u
 	return stepNone, cluster.Member{}
 }
 
-// followPeers makes connections and sessions what the cluster's state says.
+// followPeers updates the connections and sessions to match the cluster state.
 func (n *Node) followPeers() {
 	members := n.otherMembers()
 	n.noteWitnesses(members)
@@ -130,10 +135,10 @@ func (n *Node) followPeers() {
 	n.followLinks(peers)
 }
 
-// PeerAddresses are the other nodes' addresses, "host:port".
+// PeerAddresses returns the other nodes' addresses as "host:port".
 func (n *Node) PeerAddresses() []string { return slices.Collect(maps.Values(n.peers())) }
 
-// peers are the other nodes' addresses.
+// peers returns the other nodes' addresses by node ID.
 func (n *Node) peers() map[uint64]string {
 	out := map[uint64]string{}
 	for _, m := range n.otherMembers() {
@@ -142,9 +147,10 @@ func (n *Node) peers() map[uint64]string {
 	return out
 }
 
-// otherMembers are the other nodes as the cluster knows them, or, until this node has heard
-// from it, as they were when it joined. And those of nodes that have joined since, as far as others have told: one of them may
-// lead, and nobody else would tell this node what it lacks.
+// otherMembers returns the other nodes in the cluster state, except lost ones. Until this node has
+// received that state, it uses the member list from its join. It also includes nodes that joined
+// later and are known only from peers' reports. One of those may be the leader, and only the leader
+// would send this node the entries that it lacks.
 func (n *Node) otherMembers() []cluster.Member {
 	s := n.cluster.State()
 	members := s.Nodes

@@ -15,27 +15,35 @@ import (
 	"trinas/replica/wal"
 )
 
-// Where most nodes are lost for good, or hold other data than people want to go on with, one node goes on without them: its
-// admin says so (Survive), since no node can tell lost from cut off. What only the lost ones had is gone then.
+// surviveFile records a forced recovery that is in progress.
 //
-//  1. The decision is written to surviveFile: from then on it is carried out, whatever crashes.
-//  2. Each group that has no majority left is opened anew, without the lost members (group/forceconfig.go).
-//     A volume's active images are fenced before it accepts changes (member_survivefence.go).
-//  3. The cluster's log gets the rest as ordinary commands: the lost nodes leave, and volumes have the replicas that are left.
-//  4. The file goes. Nodes that join later get what the volumes lack (placement_missing.go).
+// A forced recovery lets one node continue without the others, when most nodes are permanently lost
+// or hold data that the admin wants to discard. The admin must request it (Survive), because no
+// node can distinguish a lost peer from an unreachable one. Data that only the lost nodes had is
+// lost. The steps are:
 //
-// The cluster's log knows a lost node as such (Member.Lost, cluster.State.Removed), and every member tells it that when it comes back (member_evicted.go).
+//  1. The decision is written to surviveFile. From then on it is carried out, despite any crash.
+//  2. Each group that has lost its majority is reopened without the lost members
+//     (group/forceconfig.go). A volume's active images are fenced before it accepts changes
+//     (member_survivefence.go).
+//  3. The remaining changes go through the cluster log as ordinary commands: the lost nodes leave,
+//     and each volume is placed on its remaining replicas.
+//  4. The file is removed. Nodes that join later receive the volumes' missing replicas
+//     (placement_missing.go).
+//
+// The cluster state marks the nodes as lost (cluster.Member.Lost, cluster.State.Removed). If such a
+// node returns, every member notifies it of its eviction (member_evicted.go).
 const surviveFile = "survive.json"
 
-// survival is surviveFile.
+// survival is the content of surviveFile.
 type survival struct {
-	Lost   []uint64 `json:"lost"`   // nodes
-	Groups []uint64 `json:"groups"` // that go on without them by force
+	Lost   []uint64 `json:"lost"`   // IDs of the lost nodes
+	Groups []uint64 `json:"groups"` // groups that are forced to continue without them
 
-	Unfenced []uint64 `json:"unfenced,omitempty"` // those of them that are volumes whose images are not fenced yet
+	Unfenced []uint64 `json:"unfenced,omitempty"` // forced volumes whose images are not fenced yet
 }
 
-// openSurvival finds what the last run was at.
+// openSurvival loads the forced recovery that the previous run left unfinished, if there is one.
 func (n *Node) openSurvival() error {
 	raw, err := disk.ReadFile(n.opt.Disk, surviveFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -52,7 +60,8 @@ func (n *Node) openSurvival() error {
 	return n.recall(s)
 }
 
-// recall has the members that go on by force count, although they may have forgotten what they answered for: nobody is left who knows better.
+// recall clears any recorded state loss for the forced groups, so that their local members count
+// towards a quorum. They may have lost acknowledged state, but no member with better state is left.
 func (n *Node) recall(s *survival) error {
 	if look(&n.lives, func(l *incarnationFile) bool { return len(l.Lost) == 0 }) {
 		return nil
@@ -67,8 +76,9 @@ func (n *Node) recall(s *survival) error {
 	})
 }
 
-// leftOut says which members a group is to go on without. In a volume's group this node is alone then: whoever else is left gets
-// a new replica, and need not be asked what it has.
+// leftOut returns a predicate for the members that a forced group must drop, or nil if the group is
+// not forced. In a volume's group only this node remains. Any other surviving member gets a new
+// replica, so its state need not be examined.
 func (n *Node) leftOut(group uint64) func(id uint64) bool {
 	s := n.survival.Load()
 	switch {
@@ -80,7 +90,8 @@ func (n *Node) leftOut(group uint64) func(id uint64) bool {
 	return func(id uint64) bool { return id != n.id }
 }
 
-// saveSurvival makes the decision durable, and then current. Called by followCluster.
+// saveSurvival makes the decision durable and then publishes it in n.survival. It runs on the
+// followCluster goroutine.
 func (n *Node) saveSurvival(s *survival) error {
 	raw, err := json.Marshal(s)
 	if err == nil {
@@ -93,7 +104,8 @@ func (n *Node) saveSurvival(s *survival) error {
 	return nil
 }
 
-// beginSurvival makes the decision durable and opens the groups again. Called by followCluster, as is all that opens and closes replicas.
+// beginSurvival makes the decision durable and reopens the forced groups. It runs on the
+// followCluster goroutine, like all code that opens and closes replicas.
 func (n *Node) beginSurvival(s *survival) error {
 	if err := n.saveSurvival(s); err != nil {
 		return err
@@ -103,7 +115,7 @@ func (n *Node) beginSurvival(s *survival) error {
 	}
 	for _, id := range s.Groups {
 		if g := n.group(id); g != nil {
-			if id != cluster.Group { // which others expect to be there
+			if id != cluster.Group { // other code expects the cluster group to exist
 				n.mu.Lock()
 				n.forgetGroup(id)
 				n.mu.Unlock()
@@ -115,7 +127,9 @@ func (n *Node) beginSurvival(s *survival) error {
 		n.mu.Lock()
 		delete(n.broken, volume.ID(id))
 		n.mu.Unlock()
-		quiet := make(chan error, 1) // what was queued to the log comes before what is read there now (placement_retry.go)
+		// Wait for the queued log writes, so that the reopened group reads them
+		// (placement_retry.go).
+		quiet := make(chan error, 1)
 		n.wal.Append(wal.Append{Group: n.wal.Group(id), Sync: true, Done: func(err error) { quiet <- err }})
 		if err := <-quiet; err != nil {
 			return err
@@ -128,7 +142,8 @@ func (n *Node) beginSurvival(s *survival) error {
 	return nil
 }
 
-// stepSurvival puts into the cluster's log what follows from the decision, and ends it. Called by maintain.
+// stepSurvival proposes the cluster commands that follow from the decision, and then ends the
+// forced recovery. It is called by maintain.
 func (n *Node) stepSurvival(ctx context.Context) {
 	s := n.survival.Load()
 	if s == nil {
@@ -152,7 +167,9 @@ func (n *Node) stepSurvival(ctx context.Context) {
 	}
 	state := n.cluster.State()
 	if slices.ContainsFunc(s.Groups, func(id uint64) bool { return !n.isWithout(state, id, s.Lost) }) {
-		return // beginSurvival is at it, or openVolumes after a start: who ends it now has them open with the lost members
+		// beginSurvival, or openVolumes after a start, is still reopening the groups. Ending the
+		// recovery now would make them open with the lost members.
+		return
 	}
 	for _, id := range s.Lost {
 		if m := state.Node(id); m != nil && m.Lost == 0 && !do(cluster.Command{Do: cluster.LeaveNode, Node: &cluster.Member{ID: id, Leaving: true}, From: []uint64{n.id}}) {
@@ -168,7 +185,7 @@ func (n *Node) stepSurvival(ctx context.Context) {
 		case len(left) == 0 || slices.Equal(left, v.Replicas) && len(v.Leaving) == 0:
 			continue
 		case len(v.Leaving) > 0 && !forced:
-			moving = true // which comes to its end: a majority is there
+			moving = true // the move will complete, because the volume has a majority
 			continue
 		case len(v.Leaving) > 0 && !do(cluster.Command{Do: cluster.SettleVolume, Volume: &cluster.Volume{ID: v.ID, Replicas: v.Replicas}}):
 			return
@@ -188,11 +205,12 @@ func (n *Node) stepSurvival(ctx context.Context) {
 		return
 	}
 	n.survival.Store(nil)
-	n.cluster.Changed() // what was kept meanwhile may go
+	n.cluster.Changed() // replicas retained during the recovery may now be removed
 	n.log.Warn("this node continues without the lost nodes", "event", "survived", "peers", n.namesOf(state, s.Lost))
 }
 
-// isWithout reports whether a group is open without lost members, or its volume is gone.
+// isWithout reports whether a group is open with no lost node among its voters, or its volume no
+// longer exists.
 func (n *Node) isWithout(state cluster.State, group uint64, lost []uint64) bool {
 	if group != cluster.Group && state.VolumeByID(volume.ID(group)) == nil {
 		return true
@@ -205,8 +223,8 @@ func (n *Node) isWithout(state cluster.State, group uint64, lost []uint64) bool 
 	return len(st.Voters) > 0 && !slices.ContainsFunc(lost, st.Votes)
 }
 
-// left are the replicas that a volume keeps; none: this node has not to say, since no majority of them is left, and the volume does
-// not go on here.
+// left returns the replicas that a volume keeps. It returns nil if the volume has lost its majority
+// and is not forced on this node, because the decision is then not this node's to make.
 func (s *survival) left(v *cluster.Volume, forced bool, self uint64) []uint64 {
 	if forced {
 		return []uint64{self}

@@ -23,14 +23,15 @@ type ActiveImage struct {
 	Nodes []string  `json:"nodes"` // the remaining nodes on which it is active
 }
 
-// activations are the images that were activated through this node since it started. A replica that
-// lags may not know of them.
+// activations records the images that were activated through this node since it started. A lagging
+// replica may not know of them.
 type activations struct {
 	mu     sync.Mutex
 	images map[imageID]volume.FileRef
 }
 
-// maxActivations bounds them: an image that is removed while it is active stays listed.
+// maxActivations bounds activations. The bound is needed because an image that is removed while it
+// is active stays listed.
 const maxActivations = 1 << 16
 
 func (a *activations) add(vol volume.ID, f volume.FileRef) {
@@ -61,8 +62,8 @@ func (a *activations) of(vol volume.ID) (files []volume.FileRef) {
 	return files
 }
 
-// activeImages lists a volume's images that have writers, by path: those that the replica here
-// knows, if it is open, and those that this node has activated.
+// activeImages lists a volume's images that have writers, sorted by path. It combines the images
+// known to the local replica, if that is open, with those that this node has activated.
 func (n *Node) activeImages(vol volume.ID) []volume.Image {
 	images := map[volume.FileID]volume.Image{}
 	if g := n.group(uint64(vol)); g != nil {
@@ -100,8 +101,8 @@ func (n *Node) awaitsFence(group uint64) bool {
 	return s != nil && slices.Contains(s.Unfenced, group)
 }
 
-// fenceForced fences the images of those forced volumes that serve again, and lets them accept
-// changes. After a crash it is repeated. For maintain.
+// fenceForced fences the images of the forced volumes that are serving again, and then lets those
+// volumes accept changes. It is repeated after a crash. It is called by maintain.
 func (n *Node) fenceForced(s *survival) {
 	state := n.cluster.State()
 	var fenced []uint64
@@ -130,7 +131,7 @@ func (n *Node) fenceForced(s *survival) {
 		saved <- n.saveSurvival(&next)
 	}
 	select {
-	case n.reopening <- save: // in turn with beginSurvival
+	case n.reopening <- save: // serialized with beginSurvival
 		if err := <-saved; err != nil {
 			n.log.Debug("cannot record that images are fenced", "err", err)
 		}
@@ -138,7 +139,8 @@ func (n *Node) fenceForced(s *survival) {
 	}
 }
 
-// fenceImages fences all active images of a volume that this node leads, and names them.
+// fenceImages fences all active images of a volume that this node leads, and logs those whose
+// guests must be restarted.
 func (n *Node) fenceImages(g *replica, s cluster.State, lost []uint64) error {
 	vol := volume.ID(g.ID)
 	images, restart := n.activeImages(vol), n.imagesToRestart(s, vol, lost)
@@ -158,11 +160,12 @@ func (n *Node) fenceImages(g *replica, s cluster.State, lost []uint64) error {
 	return nil
 }
 
-// nobody is no node's number.
+// nobody is a node ID that no node has.
 const nobody = 0
 
-// fenceImage uses operations that every version knows: an activation fences the writers that it
-// does not list. This node is made a writer first if the replica has missed that.
+// fenceImage fences all writers of an image. It uses only operations that every version supports:
+// an activation fences the writers that it does not list. If this node is a writer, it is activated
+// first, in case the replica has missed that activation.
 func (n *Node) fenceImage(g *replica, image volume.Image) error {
 	ops := []volume.Op{{Kind: volume.Activate, Node: nobody}, {Kind: volume.Deactivate, Node: nobody}}
 	if slices.Contains(image.Writers, n.Node()) {
@@ -173,7 +176,8 @@ func (n *Node) fenceImage(g *replica, image volume.Image) error {
 		entry, err := op.Encode(nil)
 		if err == nil {
 			g.Stamp(entry)
-			_, _, err = g.ProposeHere(entry) // an image that the volume has lost is refused, and needs no fence
+			// If the volume has lost the image, the operation is refused, and no fence is needed.
+			_, _, err = g.ProposeHere(entry)
 		}
 		if err != nil {
 			return fmt.Errorf("fence image %s: %w", image.Path, err)

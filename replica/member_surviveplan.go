@@ -13,44 +13,66 @@ import (
 	"trinas/replica/volume"
 )
 
-// Survival is what it means that this node goes on without others (Node.Survive).
+// Survival describes the consequences of a forced recovery, in which this node continues without
+// some other nodes (Node.Survive).
 type Survival struct {
-	Node    string    `json:"node"`           // this one
-	Without []string  `json:"without"`        // who is left out, for ever
-	Forced  bool      `json:"forced"`         // no majority of the nodes is left
-	Since   time.Time `json:"since,omitzero"` // when this node was last in touch with a majority of them, at the earliest; zero: not known
-	Volumes []Outcome `json:"volumes"`        // by name
-	Done    bool      `json:"done"`           // it has come to pass
-	force   *survival // what is to be done
+	Node    string   `json:"node"`    // this node
+	Without []string `json:"without"` // the nodes that are permanently evicted
+	Forced  bool     `json:"forced"`  // no majority of the nodes is left
+	// Since is a lower bound on the time of this node's last contact with a majority of the nodes.
+	// It is zero if that time is unknown.
+	Since   time.Time `json:"since,omitzero"`
+	Volumes []Outcome `json:"volumes"` // sorted by name
+	Done    bool      `json:"done"`    // the recovery is complete
+	force   *survival // the plan to carry out
 }
 
-// Outcome is what becomes of a volume.
+// Outcome describes the effect of a forced recovery on one volume.
 type Outcome struct {
-	Volume string    `json:"volume"`
-	Fate   Fate      `json:"fate"`
-	Since  time.Time `json:"since,omitzero"`   // of Forced: the time of the last change that this node holds; later ones are lost. Zero: not known
-	Nodes  []string  `json:"nodes,omitempty"`  // of Elsewhere: that have a replica; of Gone: that had the only ones
-	Reason string    `json:"reason,omitempty"` // of Incomplete: what is missing here
+	Volume string `json:"volume"`
+	Fate   Fate   `json:"fate"`
+	// Since, for Forced, is the time of the last change that this node holds. Later changes are
+	// lost. It is zero if that time is unknown.
+	Since time.Time `json:"since,omitzero"`
+	// Nodes, for Elsewhere, lists the nodes that have a replica. For Gone, it lists the nodes that
+	// had the only replicas.
+	Nodes []string `json:"nodes,omitempty"`
+	// Reason, for Incomplete, explains what the local replica lacks.
+	Reason string `json:"reason,omitempty"`
 
-	Restart []ActiveImage `json:"restart,omitempty"` // of Forced: these are fenced, and their guests have to be restarted
+	// Restart, for Forced, lists the images that are fenced. Their guests must be restarted.
+	Restart []ActiveImage `json:"restart,omitempty"`
 }
 
-// Fate is an outcome in a word.
+// Fate classifies an Outcome.
 type Fate string
 
 // The fates of volumes.
 const (
-	Unhurt     Fate = "unhurt"     // a majority of its replicas is left: nothing is lost
-	Forced     Fate = "forced"     // it goes on with what this node has
-	Incomplete Fate = "incomplete" // this node's replica is not whole: it stands still, unless it was named
-	Elsewhere  Fate = "elsewhere"  // another node has a replica, and would have to go on with it
-	Gone       Fate = "gone"       // nobody who is left has a replica
+	// Unhurt means that a majority of the replicas remains, so no data is lost.
+	Unhurt Fate = "unhurt"
+	// Forced means that the volume continues with this node's data.
+	Forced Fate = "forced"
+	// Incomplete means that this node's replica is incomplete. The volume stays blocked unless it
+	// is named in the call to Survive.
+	Incomplete Fate = "incomplete"
+	// Elsewhere means that only other nodes have a replica. The volume must be forced on one of
+	// them.
+	Elsewhere Fate = "elsewhere"
+	// Gone means that no remaining node has a replica.
+	Gone Fate = "gone"
 )
 
-// Survive has this node go on without others that are lost for good, or whose data are not to count: with each volume that has a
-// replica here and no majority left. What only they had is lost, and they can never be members again. volumes names those that
-// go on although the replica here is not whole. With do false it only says what would become of each. Images that are active are fenced. Refused while
-// this node or any that it reaches can reach one of the others, and while nothing needs it.
+// Survive makes this node continue without the nodes named in without, which are permanently lost
+// or hold data that is to be discarded. It forces each volume that has a replica on this node and
+// no remaining majority, and fences that volume's active images. Data that only the named nodes had
+// is lost, and they can never be members again.
+//
+// volumes names the volumes to force even though the local replica is incomplete. If do is false,
+// Survive is a dry run that only reports the outcome for each volume.
+//
+// Survive is refused if this node, or any node that it reaches, can reach one of the named nodes.
+// It is also refused if no group needs to be forced.
 func (n *Node) Survive(ctx context.Context, without, volumes []string, do bool) (Survival, error) {
 	out, err := n.planSurvival(ctx, without, volumes)
 	if err != nil || !do {
@@ -145,7 +167,7 @@ func (n *Node) planSurvival(ctx context.Context, without, named []string) (Survi
 			strings.Join(without, ", "))
 	}
 	slices.SortFunc(out.Volumes, func(a, b Outcome) int { return strings.Compare(a.Volume, b.Volume) })
-	if last := n.survival.Load(); last != nil { // which has not come to its end
+	if last := n.survival.Load(); last != nil { // an earlier recovery is still in progress
 		force.Lost, force.Groups = union(last.Lost, force.Lost), union(last.Groups, force.Groups)
 		force.Unfenced = union(last.Unfenced, force.Unfenced)
 	}
@@ -159,7 +181,8 @@ func union(a, b []uint64) []uint64 {
 	return slices.Compact(all)
 }
 
-// outcomeOf says what becomes of a volume without the lost nodes.
+// outcomeOf determines the outcome for a volume without the lost nodes. named is true if the admin
+// asked to force the volume even with an incomplete replica.
 func (n *Node) outcomeOf(s cluster.State, v *cluster.Volume, lost []uint64, named bool) (Outcome, error) {
 	o := Outcome{Volume: v.Name, Fate: Unhurt}
 	left := slices.DeleteFunc(slices.Concat(v.Replicas, v.Leaving), func(id uint64) bool {
@@ -188,22 +211,24 @@ func (n *Node) outcomeOf(s cluster.State, v *cluster.Volume, lost []uint64, name
 	return o, nil
 }
 
-// completeUntil is the time up to which this node's replica has all acknowledged changes; zero: not known. A replica that has a primary may
-// lag by any amount, so that says nothing.
+// completeUntil returns the time up to which this node's replica has all acknowledged changes, or
+// zero if that is unknown. It uses the time of the last applied change. Contact with a leader
+// proves nothing, because a replica that has a leader may lag by any amount.
 func (n *Node) completeUntil(id volume.ID) time.Time {
 	g := n.group(uint64(id))
 	if g == nil {
 		return time.Time{}
 	}
-	if at := g.Volume.ChangedAt(); !at.After(n.opt.WallClock()) { // else a clock was ahead
+	if at := g.Volume.ChangedAt(); !at.After(n.opt.WallClock()) { // otherwise a clock was ahead
 		return at
 	}
 	return time.Time{}
 }
 
-// incomplete says why this node's replica of a volume is not whole, as of some moment; "": it is. usable: a volume can be had of
-// it all the same, in which files may have bytes of different times. Blocks whose checksums are wrong cannot be
-// read then.
+// incomplete returns the reason why this node's replica of a volume is not a complete copy as of
+// some point in time, or "" if it is one. usable reports whether the volume can be forced from the
+// replica anyway. Its files may then mix data from different times, and blocks with wrong checksums
+// cannot be read.
 func (n *Node) incomplete(v *cluster.Volume) (reason string, usable bool) {
 	if _, anew := n.rebuildOf(v.ID); anew && !n.votes(v.ID) {
 		return "it was being rebuilt from the others", false
@@ -219,7 +244,7 @@ func (n *Node) incomplete(v *cluster.Volume) (reason string, usable bool) {
 		if b == nil {
 			return "it is not there yet", false
 		}
-		return "", true // it has other writes than the others, and is whole
+		return "", true // the replica has diverged from the others, but is complete
 	}
 	st, _ := g.Status()
 	if len(st.Voters) == 0 {
@@ -234,11 +259,14 @@ func (n *Node) incomplete(v *cluster.Volume) (reason string, usable bool) {
 	return "", true
 }
 
-// majorityWithout reports whether those of a group's members who are not lost are a majority. members: of one that this node has no part in.
+// majorityWithout reports whether a group's members that are not lost form a majority. members is
+// used if this node is not part of the group and so does not know its configuration.
 func (n *Node) majorityWithout(group uint64, members, lost []uint64) bool {
 	if g := n.group(group); g != nil {
 		if st, _ := g.Status(); len(st.Voters) > 0 {
-			if leader := g.Leader(); leader == 0 || slices.Contains(lost, leader) { // a witness that could help would have
+			// Without a live leader, count the witnesses as lost too. A witness that was able to
+			// help would already have elected a leader.
+			if leader := g.Leader(); leader == 0 || slices.Contains(lost, leader) {
 				lost = append(slices.DeleteFunc(slices.Clone(st.Voters), func(id uint64) bool { return !n.isWitness(id) }), lost...)
 			}
 			return st.MajorityWithout(lost)
@@ -248,7 +276,7 @@ func (n *Node) majorityWithout(group uint64, members, lost []uint64) bool {
 	return 2*len(left) > len(members)
 }
 
-// moment is the zero time for 0.
+// moment converts nanoseconds since 1970 to a time. It returns the zero time for 0.
 func moment(nanoseconds int64) (t time.Time) {
 	if nanoseconds != 0 {
 		t = time.Unix(0, nanoseconds)

@@ -15,7 +15,8 @@ import (
 
 // A forced volume may lack writes that running guests saw acknowledged. A guest that continued on
 // such a disk would corrupt its file systems without an error. So the volume accepts no change
-// until all its active images are fenced on all nodes. Restarting a guest activates its images again.
+// until all its active images are fenced on all nodes. Restarting a guest activates its images
+// again.
 
 // ActiveImage is an image whose guest has to be restarted after a forced recovery.
 type ActiveImage struct {

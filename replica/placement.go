@@ -13,15 +13,16 @@ import (
 	"trinas/replica/volume"
 )
 
-// Who keeps a volume is decided in the cluster's log (cluster.Volume.Replicas) and carried out by the
-// volume's primary, which brings its group's configuration there step by step: those who come are
-// learners first, and when all of them have caught up one joint change makes them voters and takes
-// those who leave out. Nodes that have left keep their data until the primary has said in the
-// cluster's log that the change is done (cluster.Volume.Leaving). Every step can be repeated by another
-// primary.
+// This file moves replicas between nodes. The cluster log records which nodes should hold a volume
+// (cluster.Volume.Replicas). The volume's leader changes the group's configuration step by step to
+// match. New members join as learners. Once all of them have caught up, one joint configuration
+// change promotes them to voters and removes the departing members. A departed node keeps its data
+// until the leader has recorded in the cluster log that the change is complete
+// (cluster.Volume.Leaving). A new leader can repeat any step.
 
-// reconcileVolumes takes the next step for every volume whose primary this node is, and says in the cluster's
-// log which are done. The cluster's primary also gives the replicas of nodes that are lost or leave to others.
+// reconcileVolumes takes the next reconfiguration step for every volume that this node leads, and
+// records completed moves in the cluster log. The cluster leader also reassigns the replicas of
+// nodes that are lost or leaving the cluster.
 func (n *Node) reconcileVolumes(ctx context.Context) {
 	s := n.cluster.State()
 	var due []pendingMove
@@ -35,7 +36,8 @@ func (n *Node) reconcileVolumes(ctx context.Context) {
 		case len(info.Leaving) == 0:
 		case settled:
 			n.finishMove(ctx, info)
-		case waits != 0 && (gone || n.failedOn(waits, info.ID)): // it would wait for ever
+		// The move would wait for this node forever, so redirect it to another one.
+		case waits != 0 && (gone || n.failedOn(waits, info.ID)):
 			due = append(due, pendingMove{info, waits, away})
 		}
 	}
@@ -50,14 +52,15 @@ func (n *Node) reconcileVolumes(ctx context.Context) {
 	}
 }
 
-// failedOn reports whether a node has told lately that its replica of a volume is out of service.
+// failedOn reports whether a node has recently reported its replica of a volume as out of service.
 func (n *Node) failedOn(node uint64, id volume.ID) bool {
 	r, known := n.recent(node)
 	_, failed := r.Failed[id]
 	return known && failed
 }
 
-// noteAway remembers since when nodes are out of touch, by this node's clock. For maintain only.
+// noteAway records when each node became unreachable, by this node's clock. Only maintain may call
+// it.
 func (n *Node) noteAway() {
 	now := n.opt.Clock()
 	s := n.cluster.State()
@@ -73,15 +76,15 @@ func (n *Node) noteAway() {
 	}
 }
 
-// pendingMove is a replica that another node is to get.
+// pendingMove is a replica that must be moved to another node.
 type pendingMove struct {
 	volume *cluster.Volume
 	from   uint64
-	away   time.Duration // how long that node has been out of touch; 0: it leaves the cluster
+	away   time.Duration // how long from has been unreachable; 0 if it is leaving the cluster
 }
 
-// departures are the replicas of nodes that leave the cluster, or have been out of touch for Options.ReplaceAfter: one of a
-// volume at a time.
+// departures returns the replicas on nodes that are leaving the cluster or have been unreachable
+// for Options.ReplaceAfter. It returns at most one replica per volume.
 func (n *Node) departures(s cluster.State) (out []pendingMove) {
 	for i := range s.Volumes {
 		v := &s.Volumes[i]
@@ -90,7 +93,9 @@ func (n *Node) departures(s cluster.State) (out []pendingMove) {
 		}
 		for _, id := range v.Replicas {
 			if m := s.Node(id); m != nil && m.Lost != 0 {
-				break // its volumes are settled by whoever has them (member_survive.go); what only lost nodes have cannot move
+				// The surviving replicas reconfigure the volumes of a lost node
+				// (member_survive.go). A volume that exists only on lost nodes cannot move.
+				break
 			}
 			if away, gone := n.gone(s, id); gone {
 				out = append(out, pendingMove{v, id, away})
@@ -101,7 +106,8 @@ func (n *Node) departures(s cluster.State) (out []pendingMove) {
 	return out
 }
 
-// gone reports whether a node's replicas are to go to others; away as in departure. For maintain only.
+// gone reports whether a node's replicas must be moved to other nodes. away has the same meaning as
+// pendingMove.away. Only maintain may call it.
 func (n *Node) gone(s cluster.State, id uint64) (away time.Duration, gone bool) {
 	if m := s.Node(id); m == nil || m.Leaving {
 		return 0, true
@@ -114,18 +120,19 @@ func (n *Node) gone(s cluster.State, id uint64) (away time.Duration, gone bool) 
 	return away, n.opt.ReplaceAfter > 0 && away >= n.opt.ReplaceAfter
 }
 
-// finishMove says that those who leave a volume have left.
+// finishMove records in the cluster log that the departing replicas have left the volume's group.
 func (n *Node) finishMove(ctx context.Context, v *cluster.Volume) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	_, errno, err := n.command(ctx, cluster.Command{Do: cluster.SettleVolume, Volume: &cluster.Volume{ID: v.ID, Replicas: v.Replicas}})
-	if err == nil && errno == volume.OK && !v.IsRebuilding() { // else it is to come again (placement_rebuild.go)
+	// A replica that left for a rebuild has not moved: it will rejoin (placement_rebuild.go).
+	if err == nil && errno == volume.OK && !v.IsRebuilding() {
 		n.log.Info("volume has moved", "event", "volume-moved", "volume", v.Name,
 			"from", strings.Join(n.names(ids16(v.Leaving)), ","), "to", strings.Join(n.names(ids16(v.Replicas)), ","))
 	}
 }
 
-// relocate gives replicas to other nodes, as far as there are any.
+// relocate assigns each replica in due to another node, if a suitable one exists.
 func (n *Node) relocate(ctx context.Context, s cluster.State, due []pendingMove) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
@@ -133,7 +140,9 @@ func (n *Node) relocate(ctx context.Context, s cluster.State, due []pendingMove)
 	for _, d := range due {
 		to := n.choose(s, d.volume, d.from, reports)
 		if to == 0 || len(d.volume.Leaving) > 0 && len(n.connectedWithout(featureRedirects, reports())) > 0 {
-			continue // tried again; who asked for it was told what is in the way, and a node may have gone since
+			// The next round retries. An admin who requested the move has already been told of any
+			// obstacle, but a node may have gone down since then.
+			continue
 		}
 		_, errno, err := n.command(ctx, placeCommand(d.volume, d.from, to))
 		if err != nil {
@@ -146,8 +155,10 @@ func (n *Node) relocate(ctx context.Context, s cluster.State, due []pendingMove)
 	}
 }
 
-// removeEmptied ends the membership of nodes that are emptied, once they have no vote in the cluster's group any more (nextStep): nobody is
-// connected to them after that, and the others may need their vote to take it away while another node is off.
+// removeEmptied removes the leaving nodes that no longer hold any replica from the cluster. It
+// waits until such a node has lost its vote in the cluster group (nextStep). No node stays
+// connected to a removed node, and while another node is down the rest may need the leaving node's
+// vote to commit the change that takes this vote away.
 func (n *Node) removeEmptied(ctx context.Context, s cluster.State) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
@@ -169,7 +180,8 @@ func (n *Node) removeEmptied(ctx context.Context, s cluster.State) {
 	}
 }
 
-// placeCommand puts to in from's place, also while v is moving.
+// placeCommand returns the command that replaces node from with node to among the replicas of v. It
+// also works while v is already moving.
 func placeCommand(v *cluster.Volume, from, to uint64) cluster.Command {
 	do, replicas := cluster.PlaceVolume, slices.Clone(v.Replicas)
 	if len(v.Leaving) > 0 {
@@ -179,12 +191,13 @@ func placeCommand(v *cluster.Volume, from, to uint64) cluster.Command {
 	return cluster.Command{Do: do, Volume: &cluster.Volume{ID: v.ID, Replicas: replicas}, From: v.Replicas}
 }
 
-// reports asks the nodes for theirs when it is called first.
+// reports returns a function that gathers the other nodes' reports on its first call and caches
+// them.
 func (n *Node) reports(ctx context.Context) func() map[uint64]report {
 	return sync.OnceValue(func() map[uint64]report { return n.gatherReports(ctx, leaderWait, leaderWait) })
 }
 
-// choose gives the best node for a replica of v that leaves another one; 0 when there is none.
+// choose returns the best node to take over the replica of v on node from, or 0 if there is none.
 func (n *Node) choose(s cluster.State, v *cluster.Volume, from uint64, reports func() map[uint64]report) uint64 {
 	for _, id := range n.placementCandidates(s, v, from) {
 		if n.cleared(id, v.ID, reports()) {
@@ -194,8 +207,9 @@ func (n *Node) choose(s cluster.State, v *cluster.Volume, from uint64, reports f
 	return 0
 }
 
-// cleared reports whether a node that does not keep a volume has nothing left of a failed replica of it. One that has could not tell
-// a new place from the one that it had, and the volume would move there for ever.
+// cleared reports whether a node that is not a replica of a volume has removed the remains of any
+// failed replica of it. A node with such remains could not distinguish a new assignment from its
+// old one, and the move to that node would never finish.
 func (n *Node) cleared(id uint64, v volume.ID, reports map[uint64]report) bool {
 	r, answered := reports[id]
 	if id == n.id {
@@ -205,8 +219,9 @@ func (n *Node) cleared(id uint64, v volume.ID, reports map[uint64]report) bool {
 	return answered && !failed
 }
 
-// placementCandidates are the nodes that could take the replica of v that from has (0: one more), the best first, and the witness last. One that is to leave it may
-// keep its own.
+// placementCandidates returns the nodes that could take over the replica of v on node from, or hold
+// an additional replica if from is 0. The best node comes first and the witness last. A node that
+// is leaving the volume is a candidate too: it would keep its own replica.
 func (n *Node) placementCandidates(s cluster.State, v *cluster.Volume, from uint64) []uint64 {
 	ids := n.rank(s, n.usedBytes(v.ID))
 	if w := s.Witness(); w != nil && s.TakesWitness(without(v.Replicas, from)) {
@@ -219,7 +234,7 @@ func (n *Node) placementCandidates(s cluster.State, v *cluster.Volume, from uint
 	})
 }
 
-// usedBytes is how much a volume takes, as far as this node knows.
+// usedBytes returns the space that a volume uses, according to this node's cached status.
 func (n *Node) usedBytes(id volume.ID) uint64 {
 	known := n.Known().Volumes
 	if i := slices.IndexFunc(known, func(k VolumeStatus) bool { return k.ID == id }); i >= 0 {
@@ -228,9 +243,10 @@ func (n *Node) usedBytes(id volume.ID) uint64 {
 	return 0
 }
 
-// MoveVolume makes a volume's replica move from one node to another ("": which one is chosen), and returns
-// once that is decided; VolumeStatus.Leaving tells how long it goes on: until the new replica is UpToDate
-// and the old one has no part in the volume any more. Errors name what is in the way.
+// MoveVolume moves a volume's replica from one node to another. If to is "", it chooses the target.
+// It returns once the move is committed to the cluster log. VolumeStatus.Leaving shows the move as
+// in progress until the new replica is UpToDate and the old one has left the volume's group. An
+// error explains what prevents the move.
 func (n *Node) MoveVolume(ctx context.Context, name, from, to string) error {
 	s, v, err := n.currentVolume(ctx, name)
 	if err != nil {
@@ -288,8 +304,9 @@ func (n *Node) isUpToDate(id volume.ID, node string, reports map[uint64]report) 
 	return false
 }
 
-// RemoveNode makes a node leave the cluster, and returns once that is decided; it goes on until its
-// replicas have moved. The node may be dead: its replicas are made anew from the others.
+// RemoveNode starts removing a node from the cluster, and returns once that is committed to the
+// cluster log. The removal continues until the node's replicas have moved. The node may be dead:
+// its replicas are then rebuilt from the other replicas.
 func (n *Node) RemoveNode(ctx context.Context, name string) error {
 	s, m, err := n.currentNode(ctx, name)
 	if err != nil {
@@ -318,8 +335,9 @@ func (n *Node) RemoveNode(ctx context.Context, name string) error {
 	return nil
 }
 
-// ReplaceToken makes a token with which one new node can join within an hour in the place of another:
-// it gets the name of the old one, if it asks for it, and its replicas; the old one leaves.
+// ReplaceToken creates a token that lets one new node join within an hour as the replacement for
+// the named node. The new node takes over the old node's replicas, and its name if it asks for it.
+// The old node leaves the cluster.
 func (n *Node) ReplaceToken(ctx context.Context, name string) (string, error) {
 	_, m, err := n.currentNode(ctx, name)
 	if err != nil {

@@ -11,11 +11,12 @@ import (
 	"trinas/replica/volume"
 )
 
-// How many replicas a volume has can be changed while it serves: that is decided in the cluster's log, and the volume's primary
-// carries it out as it does a move (placement.go). A volume that was made without a number while the cluster had fewer than three
-// nodes has one replica, and gets the others as soon as there are nodes for them (cluster.Volume.Grows).
+// This file changes the number of replicas of a volume while it is in service. The change is
+// committed to the cluster log, and the volume's leader carries it out like a move (placement.go).
+// A volume created without a replica count in a cluster of fewer than three nodes starts with one
+// replica. It gets the others as soon as there are nodes for them (cluster.Volume.Grows).
 
-// witnessed is the number of replicas that goes with a witness.
+// witnessed is the number of data replicas of a volume that uses a witness.
 const witnessed = cluster.ReplicasPerVolume - 1
 
 func checkReplicas(s *cluster.State, name string, count int) error {
@@ -28,8 +29,10 @@ func checkReplicas(s *cluster.State, name string, count int) error {
 	return nil
 }
 
-// SetReplicas makes a volume have count replicas with data, 2 with the witness, and returns once that is decided. It is done when VolumeStatus has so many that are
-// UpToDate, and nobody is leaving. Errors name what is in the way.
+// SetReplicas changes a volume to count data replicas. A count of 2 means two data replicas and the
+// witness. It returns once the change is committed to the cluster log. The change is complete when
+// VolumeStatus shows that many UpToDate replicas and no leaving node. An error explains what
+// prevents the change.
 func (n *Node) SetReplicas(ctx context.Context, name string, count int) error {
 	if n.IsWitness() {
 		return ErrWitness
@@ -86,12 +89,13 @@ func (n *Node) resize(ctx context.Context, v *cluster.Volume, replicas []uint64)
 	return errno, err
 }
 
-// newcomers are the nodes that are fit for one more replica of v and have nothing left of it, the best first.
+// newcomers returns the nodes that are fit to hold an additional replica of v and have no remains
+// of an earlier one, best first.
 func (n *Node) newcomers(s cluster.State, v *cluster.Volume, reports map[uint64]report) []uint64 {
 	return slices.DeleteFunc(n.fit(s, v), func(id uint64) bool { return !n.cleared(id, v.ID, reports) })
 }
 
-// upToDate are the nodes whose replica of v is, its primary first.
+// upToDate returns the nodes whose replica of v is UpToDate, with the leader first.
 func (n *Node) upToDate(v *cluster.Volume, reports map[uint64]report) (ids []uint64) {
 	for _, vs := range n.status(reports).Volumes {
 		if vs.ID != v.ID {
@@ -109,12 +113,13 @@ func (n *Node) upToDate(v *cluster.Volume, reports map[uint64]report) (ids []uin
 	return ids
 }
 
-// growVolumes gives volumes that have one replica for want of nodes the others. The cluster's primary does it. For maintain only.
+// growVolumes adds replicas to the volumes that have only one because the cluster had too few
+// nodes. It runs on the cluster leader. Only maintain may call it.
 func (n *Node) growVolumes(ctx context.Context, s cluster.State) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	reports := n.reports(ctx)
-	var last []uint64 // the witness, for want of a third node with data
+	var last []uint64 // the witness, in case there is no third data node
 	if w := s.Witness(); w != nil && n.net.Connected(w.ID) {
 		last = append(last, w.ID)
 	}

@@ -11,23 +11,29 @@ import (
 	"trinas/replica/volume"
 )
 
-// A volume lacks a replica when one left it to be made anew (placement_rebuild.go) and its node was lost before it came again. The
-// cluster's primary gives the volume another one, on a healthy node that has none: at once when no member can be at it any more,
-// and after Options.ReplaceAfter when one that may be is out of touch. A node that comes back too late finds its place
-// taken and clears up. Whatever is decided wrongly costs a copy, and no more: an odd number of replicas lacks none.
+// A volume is missing a replica if one left the group to be rebuilt (placement_rebuild.go) and its
+// node was lost before it rejoined. The cluster leader then adds a replica on a healthy node that
+// has none. It does so promptly if no member can still be rebuilding the replica, and after
+// Options.ReplaceAfter if a member that may be rebuilding it is unreachable. A node that returns
+// too late finds that it was replaced, and removes its data. A wrong decision costs at most an
+// unnecessary copy, because a volume with an odd number of replicas is not missing one.
 const (
-	lackEvery = time.Second     // how often the nodes are asked who is at it
-	lackGrace = 5 * time.Second // how long nobody must have been: a node that has just started does not know it yet
+	// lackEvery is how often the nodes are asked whether they are rebuilding the replica.
+	lackEvery = time.Second
+	// lackGrace is how long no node must have been rebuilding it. A node that has just started does
+	// not know of its own rebuild yet.
+	lackGrace = 5 * time.Second
 )
 
-// missingReplica is what the cluster's primary knows of a volume that lacks a replica.
+// missingReplica is the cluster leader's state for a volume that is missing a replica.
 type missingReplica struct {
-	looked time.Duration // by the node's clock
-	since  time.Duration // nobody was at it from then on
-	told   string        // what the journal was told last
+	looked time.Duration // time of the last check, by the node's clock
+	since  time.Duration // no node has been rebuilding the replica since this time
+	told   string        // the advice that was logged last
 }
 
-// fillLacks looks after the volumes that lack a replica. The cluster's primary does it. For maintain only.
+// fillLacks restores the replica count of under-replicated volumes. It runs on the cluster leader.
+// Only maintain may call it.
 func (n *Node) fillLacks(ctx context.Context, s cluster.State) {
 	now := n.opt.Clock()
 	lacking := map[volume.ID]*missingReplica{}
@@ -89,8 +95,9 @@ func (n *Node) fillLack(ctx context.Context, s cluster.State, v *cluster.Volume,
 	n.log.Info("a missing replica is being created on another node", "event", "replica-added", "volume", v.Name, "to", n.nameOf(fit[0]))
 }
 
-// atLack tells whether a member is making the replica that v lacks, or may be and has not answered (busy), and which
-// members that once kept one are out of touch.
+// atLack checks whether a rebuild of the missing replica of v may be in progress. busy is true if a
+// member is rebuilding it, or is connected but has not answered and so may be. away lists the
+// unreachable members that once held a replica of v.
 func (n *Node) atLack(s cluster.State, v *cluster.Volume, fresh map[uint64]report) (busy bool, away []uint64) {
 	for _, m := range s.Seated() {
 		if slices.Contains(v.Replicas, m.ID) || m.Witness {
@@ -113,7 +120,8 @@ func (n *Node) atLack(s cluster.State, v *cluster.Volume, fresh map[uint64]repor
 	return busy, away
 }
 
-// fit are the nodes that are fit for one more replica of v and have room, the best first.
+// fit returns the nodes that are healthy enough for an additional replica of v and have free space
+// for it, best first.
 func (n *Node) fit(s cluster.State, v *cluster.Volume) []uint64 {
 	need := n.usedBytes(v.ID)
 	return slices.DeleteFunc(n.placementCandidates(s, v, 0), func(id uint64) bool {
@@ -123,8 +131,9 @@ func (n *Node) fit(s cluster.State, v *cluster.Volume) []uint64 {
 	})
 }
 
-// tellLack has the journal say that a volume lacks a replica, once for each next step. With ReplaceAfter 0
-// nothing happens by itself while a node that may be at it is away: the line (replica-missing) has the command.
+// tellLack logs that a volume is missing a replica, once each time the advice in next changes. If
+// ReplaceAfter is 0, nothing happens automatically while a node that may be rebuilding the replica
+// is unreachable. The log line (replica-missing) then gives the command to run.
 func (n *Node) tellLack(v *cluster.Volume, l *missingReplica, next string) {
 	if l.told == next {
 		return

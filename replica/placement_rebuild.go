@@ -18,33 +18,39 @@ import (
 	"trinas/replica/volume"
 )
 
-// A replica that cannot come back, since its checkpoint or its log is damaged, is made anew from the others where it
-// is: it leaves the volume (place-volume without this node), and once that is settled it forgets what it had and voted for
-// and joins again (place-volume with this node), empty. So there is never a member that counts and has forgotten. This node
-// sees to all of it; how far it is it keeps on its disk (rebuildFile), so that a crash holds nothing up.
+// A replica that cannot be reopened because its checkpoint or log is damaged is rebuilt on the same
+// node from the other replicas. First it leaves the volume (place-volume without this node). Once
+// that change is complete, it drops its data and its vote, and rejoins empty (place-volume with
+// this node). A member that has lost its state therefore never counts toward a quorum. This node
+// drives the whole procedure. It stores its progress on disk (rebuildFile), so that the rebuild
+// resumes after a crash.
 const (
-	rebuildsDir = "rebuild" // one folder each, named as in volumesDir
+	rebuildsDir = "rebuild" // one subdirectory per rebuild, named as in volumesDir
 	rebuildFile = "stage"
-	rebuildOld  = "old" // what the replica had, until the new one is complete
+	rebuildOld  = "old" // the old replica's files, kept until the new one is complete
 	stageLeave  = "leave"
 	stageReturn = "return"
 	rebuildNote = "it is being rebuilt from the other replicas"
 )
 
-// rebuild is how far it is with one replica.
+// rebuild is the progress of the rebuild of one replica.
 type rebuild struct {
-	Stage   string `json:"stage"`   // stageLeave until nothing of the old replica counts any more; "": just asked for
-	After   uint64 `json:"after"`   // index of the cluster's log: what older states say of the volume does not count
-	Discard bool   `json:"discard"` // the old copy is removed before the new one is made
+	// Stage is stageLeave until no state of the old replica counts any more, then stageReturn. It
+	// is "" while the rebuild has only been requested.
+	Stage string `json:"stage"`
+	// After is an index of the cluster log. The rebuild ignores cluster states older than that.
+	After   uint64 `json:"after"`
+	Discard bool   `json:"discard"` // remove the old copy before creating the new one
 	Began   int64  `json:"began"`   // nanoseconds since 1970
 
-	opened bool // the new replica was opened by this run: from then on it is one like any other
+	opened bool // this process has opened the new replica, which is then treated like any other
 	ending bool // the old copy is being removed
 }
 
 func rebuildDir(id volume.ID) string { return fmt.Sprintf("%s/%016x", rebuildsDir, uint64(id)) }
 
-// loadRebuilds finds what the last run was at. Before openVolumes.
+// loadRebuilds loads the rebuilds that were in progress when the node last stopped. It must run
+// before openVolumes.
 func (n *Node) loadRebuilds() error {
 	names, err := n.opt.Disk.List(rebuildsDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -58,8 +64,9 @@ func (n *Node) loadRebuilds() error {
 		path := rebuildDir(volume.ID(id)) + "/" + rebuildFile
 		b, err := disk.ReadFile(n.opt.Disk, path)
 		if errors.Is(err, fs.ErrNotExist) {
-			n.clearRebuild(volume.ID(id))                                               // one that had not begun, or was over
-			if old := rebuildDir(volume.ID(id)) + "/" + rebuildOld; n.fileExists(old) { // a version before may have left it after a power cut
+			n.clearRebuild(volume.ID(id)) // the rebuild had not begun, or had finished
+			// An earlier version may have left the old copy behind after a power failure.
+			if old := rebuildDir(volume.ID(id)) + "/" + rebuildOld; n.fileExists(old) {
 				n.log.Warn("an old copy of a replica is left over, and nothing needs it: remove it by hand", "event", "rebuild-left",
 					"volume", n.volumeName(volume.ID(id)), "path", n.opt.Disk.Path(old))
 			}
@@ -83,13 +90,14 @@ func (n *Node) loadRebuilds() error {
 	return nil
 }
 
-// fileExists reports whether a file is, as far as the disk can tell.
+// fileExists reports whether a file exists. Any disk error counts as absence.
 func (n *Node) fileExists(name string) bool {
 	_, err := n.opt.Disk.Stat(name)
 	return err == nil
 }
 
-// clearRebuild removes a rebuild's folder that nothing is in which counts. What it leaves does no harm.
+// clearRebuild removes the directory of a rebuild that has no stage file. It ignores errors,
+// because anything left behind is harmless.
 func (n *Node) clearRebuild(id volume.ID) {
 	_ = n.opt.Disk.Remove(rebuildDir(id) + "/" + rebuildFile + ".new")
 	_ = n.opt.Disk.Remove(rebuildDir(id))
@@ -107,7 +115,8 @@ func (n *Node) saveRebuild(id volume.ID, r rebuild) error {
 	return err
 }
 
-// rebuildOf is how far it is with a replica; ok is false where it is not being made anew.
+// rebuildOf returns the progress of a replica's rebuild. ok is false if the replica is not being
+// rebuilt.
 func (n *Node) rebuildOf(id volume.ID) (r rebuild, ok bool) {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
@@ -117,13 +126,15 @@ func (n *Node) rebuildOf(id volume.ID) (r rebuild, ok bool) {
 	return rebuild{}, false
 }
 
-// held reports whether a replica must not be opened, or opened again, because the old one is on its way out. n.mu is held.
+// held reports whether a replica must not be opened or reopened because a rebuild is still
+// replacing the old copy. The caller holds n.mu.
 func (n *Node) held(id volume.ID) bool {
 	r := n.rebuilds[id]
 	return r != nil && (r.Stage != stageReturn || !r.opened)
 }
 
-// mayOpen reports whether a replica that the cluster's state of that index wants here is to be opened now.
+// mayOpen reports whether to open a replica now. The cluster state at the given log index assigns
+// the replica to this node.
 func (n *Node) mayOpen(id volume.ID, index uint64) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -140,10 +151,12 @@ func (n *Node) mayOpen(id volume.ID, index uint64) bool {
 	return false
 }
 
-// RebuildReplica has this node's replica of a volume, which is out of service, made anew from the others, and returns once
-// that is decided; it goes on by itself, also after a crash. On a node without a replica it makes the one that the volume
-// lacks since such a rebuild came to no end. With discard the old copy is removed first, and not when the new one is
-// complete: there need not be room for both. Errors name what is in the way.
+// RebuildReplica rebuilds this node's replica of a volume from the other replicas. The replica must
+// be out of service. It returns once the request is durable; the rebuild continues automatically,
+// even after a crash. On a node without a replica, it creates the replica that the volume is
+// missing after an unfinished rebuild. With discard, the old copy is removed first instead of after
+// the new one is complete, so the disk needs no space for both. An error explains what prevents the
+// rebuild.
 func (n *Node) RebuildReplica(ctx context.Context, name string, discard bool) error {
 	if n.IsWitness() {
 		return ErrWitness
@@ -194,7 +207,7 @@ func (n *Node) RebuildReplica(ctx context.Context, name string, discard bool) er
 	return nil
 }
 
-// mayRebuild refuses what would lose a last good copy, or cannot be done.
+// mayRebuild returns an error if a rebuild would lose the last good copy, or is impossible.
 func (n *Node) mayRebuild(ctx context.Context, v *cluster.Volume, failed, discard bool) error {
 	here, majority := slices.Contains(v.Replicas, n.id), len(v.Replicas)/2+1
 	st := n.status(n.gatherReports(ctx, leaderWait, leaderWait))
@@ -208,7 +221,7 @@ func (n *Node) mayRebuild(ctx context.Context, v *cluster.Volume, failed, discar
 		switch m := n.memberNamed(r.Node); {
 		case r.Node == n.identity.Name:
 		case m == nil || !slices.Contains(v.Replicas, m.ID):
-			other = append(other, r.Node) // being made anew there
+			other = append(other, r.Node) // being rebuilt on that node
 		case r.State == UpToDate:
 			good = append(good, r.Node)
 		}
@@ -243,23 +256,25 @@ func (n *Node) memberNamed(name string) *cluster.Member {
 	return s.NodeNamed(name)
 }
 
-// rebuildIDs are the volumes whose replica here is being made anew.
+// rebuildIDs returns the volumes whose local replica is being rebuilt.
 func (n *Node) rebuildIDs() []volume.ID {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	return slices.Sorted(maps.Keys(n.rebuilds))
 }
 
-// rebuildView is what the cluster's state says of a volume, and with which index of its log; ok is false while the state
-// is older than the rebuild.
+// rebuildView returns the cluster state, the volume's entry in it, and the applied index of the
+// cluster log. ok is false while the state is older than the rebuild, or the rebuild has not been
+// saved yet.
 func (n *Node) rebuildView(id volume.ID, r rebuild) (s cluster.State, v *cluster.Volume, index uint64, ok bool) {
-	index, _ = n.cluster.Applied() // the state is this new at least
+	index, _ = n.cluster.Applied() // the state read next is at least this recent
 	s = n.cluster.State()
 	return s, s.VolumeByID(id), index, index >= r.After && r.Stage != ""
 }
 
-// leaveRebuilds has replicas that have left their volume forget what they had. Called by followCluster, as is all that opens
-// and closes replicas.
+// leaveRebuilds drops the old state of each rebuilding replica that has left its volume, and
+// advances it to stageReturn. It runs in followCluster, like all code that opens and closes
+// replicas.
 func (n *Node) leaveRebuilds() {
 	for _, id := range n.rebuildIDs() {
 		r, _ := n.rebuildOf(id)
@@ -284,8 +299,9 @@ func (n *Node) leaveRebuilds() {
 	}
 }
 
-// setAside puts away what a replica had, for as long as the new one is not complete, and forgets its log. What is
-// aside already stays.
+// setAside moves a replica's files to rebuildOld, where they stay until the new replica is
+// complete, and deletes its log. With discard, it removes the files instead. A copy that was set
+// aside earlier is kept.
 func (n *Node) setAside(id volume.ID, discard bool) error {
 	old := rebuildDir(id) + "/" + rebuildOld
 	_, err := n.opt.Disk.Stat(old)
@@ -295,7 +311,8 @@ func (n *Node) setAside(id volume.ID, discard bool) error {
 	case !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
-	if err := n.saveCluster(); err != nil { // after a crash nothing may want the old replica
+	// After a crash, the stored cluster state must not ask for the old replica.
+	if err := n.saveCluster(); err != nil {
 		return err
 	}
 	if err := n.opt.Disk.Rename(VolumeDir(id), old); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -309,7 +326,8 @@ func (n *Node) setAside(id volume.ID, discard bool) error {
 	return n.forgetLog(id)
 }
 
-// stepRebuilds asks the cluster for the next step of each rebuild, and ends those that are done. Called by maintain.
+// stepRebuilds proposes the next step of each rebuild to the cluster, and ends the finished
+// rebuilds. maintain calls it.
 func (n *Node) stepRebuilds(ctx context.Context) {
 	for _, id := range n.rebuildIDs() {
 		r, _ := n.rebuildOf(id)
@@ -331,14 +349,15 @@ func (n *Node) stepRebuilds(ctx context.Context) {
 		case r.Stage == stageReturn && here && n.votes(id):
 			n.endRebuild(id, r, v.Name, true)
 		case r.Stage == stageReturn && !here && !short:
-			n.endRebuild(id, r, v.Name, false) // another node has its place
+			n.endRebuild(id, r, v.Name, false) // another node has replaced this one
 		case r.Stage == stageReturn && !here && self != nil && !self.Leaving:
 			n.placeOn(ctx, v, append(slices.Clone(v.Replicas), n.id))
 		}
 	}
 }
 
-// placeOn proposes other replicas for a volume. Whether that has come to pass shows in the cluster's state.
+// placeOn proposes a new set of replicas for a volume. The cluster state shows whether the proposal
+// took effect.
 func (n *Node) placeOn(ctx context.Context, v *cluster.Volume, replicas []uint64) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
@@ -348,7 +367,8 @@ func (n *Node) placeOn(ctx context.Context, v *cluster.Volume, replicas []uint64
 	}
 }
 
-// votes reports whether this node's replica of a volume is a full member: it has everything then.
+// votes reports whether this node's replica of a volume is a full voter, which implies that it has
+// all the data.
 func (n *Node) votes(id volume.ID) bool {
 	g := n.group(uint64(id))
 	if g == nil || g.Volume == nil {
@@ -358,11 +378,12 @@ func (n *Node) votes(id volume.ID) bool {
 	return st.Votes(n.id) && !st.Joint
 }
 
-// endRebuild removes the old copy, which can take long, and then the note that there was a rebuild.
+// endRebuild removes the old copy and then the record of the rebuild. It does so in the background,
+// because removing the copy can take a long time.
 func (n *Node) endRebuild(id volume.ID, r rebuild, name string, done bool) {
 	n.mu.Lock()
 	p := n.rebuilds[id]
-	if p == nil || p.Began != r.Began || p.Stage != r.Stage { // another one has begun
+	if p == nil || p.Began != r.Began || p.Stage != r.Stage { // another rebuild has begun
 		n.mu.Unlock()
 		return
 	}
@@ -380,7 +401,7 @@ func (n *Node) endRebuild(id volume.ID, r rebuild, name string, done bool) {
 		}
 		delete(n.rebuilds, id)
 		if !done {
-			n.cluster.Changed() // what is left of it here is removed as that of any former replica
+			n.cluster.Changed() // its remains are removed like those of any former replica
 			return
 		}
 		n.log.Info("a replica was rebuilt", "event", "rebuild-end", "volume", name,
@@ -388,8 +409,9 @@ func (n *Node) endRebuild(id volume.ID, r rebuild, name string, done bool) {
 	})
 }
 
-// removeRebuild removes the old copy, then the note of it. Each step is durable before the next, so that after a crash
-// nothing is there without the note. May be done again after a failure.
+// removeRebuild removes the old copy and then the stage file. Each step is durable before the next
+// begins, so a crash never leaves the copy without the stage file. It may be called again after a
+// failure.
 func (n *Node) removeRebuild(id volume.ID) error {
 	dir := rebuildDir(id)
 	if _, err := n.opt.Disk.Stat(dir); errors.Is(err, fs.ErrNotExist) {
@@ -401,7 +423,8 @@ func (n *Node) removeRebuild(id volume.ID) error {
 	if err := n.opt.Disk.SyncDir(dir); err != nil {
 		return err
 	}
-	for _, name := range []string{rebuildFile + ".new", rebuildFile} { // a save may have been cut short
+	// An interrupted save may have left the ".new" file.
+	for _, name := range []string{rebuildFile + ".new", rebuildFile} {
 		if err := n.opt.Disk.Remove(dir + "/" + name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}

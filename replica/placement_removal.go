@@ -14,10 +14,11 @@ import (
 	"trinas/replica/volume"
 )
 
-// leavingFile is in the folder of a replica that is being removed.
+// leavingFile marks the directory of a replica that is being removed.
 const leavingFile = "leaving"
 
-// removeVolume ends this node's replica of a deleted volume.
+// removeVolume closes and removes this node's replica of a volume that was deleted or has moved
+// away.
 func (n *Node) removeVolume(g *replica) {
 	n.mu.Lock()
 	n.forgetGroup(g.ID)
@@ -28,7 +29,8 @@ func (n *Node) removeVolume(g *replica) {
 	n.removeData(volume.ID(g.ID), g.Name)
 }
 
-// removeData removes what this node has of a volume that is not kept here any more, and says so.
+// removeData removes the local data of a volume that is no longer assigned to this node, and logs
+// the result.
 func (n *Node) removeData(id volume.ID, name string) {
 	if err := n.removeReplica(id); err != nil {
 		n.log.Error("cannot remove the data of a volume that is not kept here any more; they take space until the "+
@@ -38,10 +40,16 @@ func (n *Node) removeData(id volume.ID, name string) {
 	n.log.Info("volume is not kept on this node any more", "event", "replica-removed", "volume", name)
 }
 
-// removeReplica removes what this node has of a volume. The cluster's state, which says that it is not kept here, is made
-// durable first: a start with an older one would make the replica anew, as a founder that has forgotten what it voted for. Then
-// goes the checkpoint, without which what is left after a crash cannot be taken for a replica, and then the log. The
-// file leavingFile tells such a rest from a replica whose checkpoint was lost, until the log has gone.
+// removeReplica removes the local data of a volume, in this order:
+//   - It makes the cluster state durable, which no longer assigns the volume to this node. After a
+//     restart with an older state, the node would create the replica again as a founder that has
+//     forgotten its vote.
+//   - It removes the checkpoint, so that the remains after a crash cannot be mistaken for a
+//     replica.
+//   - It removes the log, and then the remaining files.
+//
+// Until the log is gone, leavingFile distinguishes such remains from a replica that has lost its
+// checkpoint.
 func (n *Node) removeReplica(id volume.ID) error {
 	if err := n.saveCluster(); err != nil {
 		return err
@@ -64,15 +72,16 @@ func (n *Node) removeReplica(id volume.ID) error {
 	return n.opt.Disk.SyncDir(volumesDir)
 }
 
-// endRemoval ends a removal that a crash cut short, before a replica is made in its place. A log without a checkpoint is
-// damage else: a member that began anew would have forgotten what it voted for.
+// endRemoval finishes a removal that a crash interrupted, before a new replica is created in the
+// same directory. Without leavingFile, a log without a checkpoint is reported as damage, because a
+// member that started from scratch would have forgotten its vote.
 func (n *Node) endRemoval(id volume.ID, fsys disk.FS) error {
 	there := func(name string) bool {
 		_, err := fsys.Stat(name)
 		return !errors.Is(err, fs.ErrNotExist)
 	}
 	switch {
-	case there(volume.CheckpointFile) && there(leavingFile): // it had hardly begun, and does not count any more
+	case there(volume.CheckpointFile) && there(leavingFile): // nothing was removed yet: cancel it
 		if err := fsys.Remove(leavingFile); err != nil {
 			return err
 		}
@@ -89,15 +98,16 @@ func (n *Node) endRemoval(id volume.ID, fsys disk.FS) error {
 	return nil
 }
 
-// forgetLog removes what the log has of a volume; returns once that is durable.
+// forgetLog removes a volume's state from the log, and returns once the removal is durable.
 func (n *Node) forgetLog(id volume.ID) error {
 	gone := make(chan error, 1)
 	n.wal.Group(uint64(id)).Remove(func(err error) { gone <- err })
 	return <-gone
 }
 
-// sweep removes what a crash has left of replicas that are not kept here any more. It must know the
-// cluster's state as it is: a volume that an old state does not hold may be a new one.
+// sweep removes the remains that a crash has left of replicas no longer assigned to this node. It
+// needs the current cluster state, because a volume that is absent from a stale state may be a new
+// one.
 func (n *Node) sweep(ctx context.Context) (done bool) {
 	g := n.group(cluster.Group)
 	if g == nil || n.survival.Load() != nil {
@@ -118,7 +128,7 @@ func (n *Node) sweep(ctx context.Context) (done bool) {
 		left[volume.ID(id)] = true
 	}
 	delete(left, cluster.Group)
-	// Only now: what has been made by now is in the state that is looked at.
+	// Catch up only after listing, so that the state includes every replica that was listed.
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	if err := g.CatchUp(ctx); err != nil {
@@ -131,7 +141,7 @@ func (n *Node) sweep(ctx context.Context) (done bool) {
 			continue
 		}
 		if _, anew := n.rebuildOf(id); anew {
-			continue // leaveRebuilds sees to it
+			continue // leaveRebuilds handles it
 		}
 		if err := n.removeReplica(id); err != nil {
 			n.log.Error("cannot remove what is left of a former replica", "event", "replica-not-removed", "path", n.opt.Disk.Path(VolumeDir(id)), "err", err)

@@ -11,18 +11,22 @@ import (
 	"trinas/replica/volume"
 )
 
-// replica is this node's member of a group, with what the node does about it: a volume's replica, or what it has of the cluster's own.
+// replica is this node's member of a Raft group, together with the node's own state for it. The
+// group is either a volume's group or the cluster group.
 type replica struct {
 	*group.Group
 	verify     verify.Replica
-	writesBack atomic.Bool // its files are being written back
-	givesBack  atomic.Bool // room that snapshots have left is being given back
+	writesBack atomic.Bool // a writeback of its files is running
+	givesBack  atomic.Bool // garbage collection of snapshot space is running
 
-	gaveBack  time.Duration // when that was last begun, by the node's clock; maintain's own
-	restUntil time.Duration // no checkpoint for the sake of a full disk before this, by the node's clock; maintain's own
+	// gaveBack is when garbage collection last started, by the node's clock. Only maintain uses it.
+	gaveBack time.Duration
+	// restUntil is the earliest time for the next checkpoint that compactLog takes on a full disk,
+	// by the node's clock. Only maintain uses it.
+	restUntil time.Duration
 }
 
-// openReplica has this node take part in a group.
+// openReplica opens this node's member of a group.
 func (n *Node) openReplica(id uint64, name string, sm group.StateMachine) (*replica, error) {
 	r := &replica{}
 	g, err := group.Open(group.Config{ID: id, Name: name, Self: n.id, Options: n.groupOptions(), Net: n.net, Log: n.wal, Machine: sm, Host: &host{n, r, id}})
@@ -40,7 +44,7 @@ func (n *Node) groupOptions() group.Options {
 	}
 }
 
-// host is what a group asks of the node that it is on.
+// host implements group.Host: it supplies node state to a group and handles its failures.
 type host struct {
 	n       *Node
 	replica *replica

@@ -2,15 +2,18 @@ package replica
 
 import "trinas/replica/volume"
 
-// A version that knows no receipts (volume/plan.go) cannot read a log that has some. So a node makes none while an upgrade may still be undone, and
-// marks its data directory before the first.
+// A version without indirect writes (volume/plan.go) cannot read a log that contains indirect
+// entries. A node therefore writes none while an upgrade may still be rolled back, and marks its
+// data directory with a new format before it writes the first.
 
-// deposits reports whether this node's replica may write large data once.
+// deposits reports whether this node's replica may use indirect writes, which store large data once
+// instead of in both the log and the volume.
 func (n *Node) deposits(id volume.ID) bool {
 	return !n.opt.LogAll && (n.own.Load().Format == receiptsFormat || n.allSupport(id, featureIndirectWrites))
 }
 
-// keepReceipts returns once older versions refuse the data directory.
+// keepReceipts prepares the data directory for indirect entries. It returns once the directory has
+// a format that older versions refuse to open.
 func (n *Node) keepReceipts() error {
 	if n.own.Load().Format == receiptsFormat {
 		return nil

@@ -7,10 +7,11 @@ import (
 	"trinas/replica/cluster"
 )
 
-// maintainEvery is how often a node looks after its log, its space and the cluster's membership.
+// maintainEvery is how often a node checks its log, its free space and the cluster membership.
 const maintainEvery = 250 * time.Millisecond
 
-// maintain is the node's housekeeping. One goroutine, so that checkpoints take turns.
+// maintain runs the node's periodic housekeeping. It is a single goroutine, so that checkpoints run
+// one at a time.
 func (n *Node) maintain() {
 	ctx, cancel := n.whileOpen()
 	defer cancel()
@@ -42,12 +43,13 @@ func (n *Node) maintain() {
 	}
 }
 
-// writebackTime is how long what a guest writes stays in memory before it goes to the disk, about: a block that is written again
-// and again goes there once in that time.
+// writebackTime is roughly how long a guest's writes stay in memory before they are written back. A
+// block that is overwritten repeatedly is written to the disk once in that time.
 const writebackTime = 10 * time.Second
 
-// writeBack begins to write back volumes that were at rest. Little by little, since a disk that is given thousands of blocks at
-// once takes twice as long for each synced write of the log meanwhile.
+// writeBack starts the writeback of each volume that has dirty data and no writeback running. The
+// writeback is paced, because a disk that receives thousands of blocks at once takes twice as long
+// for each synced log write in the meantime.
 func (n *Node) writeBack() {
 	for _, g := range n.groupList() {
 		if g.Volume == nil || g.Volume.DirtyBytes() == 0 || !g.writesBack.CompareAndSwap(false, true) {
@@ -60,8 +62,9 @@ func (n *Node) writeBack() {
 	}
 }
 
-// checkpoint makes every group's checkpoint that is due by time. The cluster's own state is small
-// and seldom changes: it is written at once, so that Inspect finds the members of today.
+// checkpoint writes a checkpoint for every group whose checkpoint is due. The cluster state is
+// small and seldom changes, so it is written without delay. Inspect therefore finds the current
+// members.
 func (n *Node) checkpoint(ctx context.Context, last map[uint64]time.Time) {
 	for _, g := range n.groupList() {
 		if at, ok := last[g.ID]; !ok {
@@ -78,8 +81,9 @@ func (n *Node) checkpoint(ctx context.Context, last map[uint64]time.Time) {
 	}
 }
 
-// logUse is how much of the log's limits is used, on the disk or in memory: 1 is all. On a full disk that is what it has, so that it goes
-// on with that.
+// logUse returns the used fraction of the log's disk limit or memory limit, whichever is higher; 1
+// means that the limit is reached. On a full disk the log's current size counts as its limit, so
+// that the log continues within the space it already has.
 func (n *Node) logUse() float64 {
 	if n.freeSpace().logFull || n.logIsTight() && n.wal.Bytes() > 2*n.opt.SegmentBytes {
 		return 1
@@ -87,10 +91,11 @@ func (n *Node) logUse() float64 {
 	return max(float64(n.wal.Bytes())/float64(n.opt.LogBytes), float64(n.wal.IndexBytes())/float64(n.opt.LogIndexBytes))
 }
 
-// compactLog keeps the log below its limits. Entries are kept beyond their checkpoint for replicas
-// that lag, until the log has half its limit; then the groups that hold the oldest segment drop
-// what their checkpoints cover, after a new checkpoint where that is too old. While a replica is
-// being brought up to date they wait until the log has its limit.
+// compactLog keeps the log below its limits. Entries that a checkpoint covers are retained for
+// lagging replicas until the log reaches half its limit. The groups with entries in the oldest
+// segment then drop the entries that their checkpoints cover. A group whose checkpoint is too old
+// writes a new one first. A group that is the source of a resync waits until the log reaches its
+// full limit.
 func (n *Node) compactLog(ctx context.Context, last map[uint64]time.Time) {
 	if n.logUse() <= 0.5 {
 		return
@@ -98,7 +103,7 @@ func (n *Node) compactLog(ctx context.Context, last map[uint64]time.Time) {
 	for _, id := range n.wal.Oldest() {
 		g := n.group(id)
 		if g == nil {
-			continue // its replica is out of service: the log stays until it is mended or removed
+			continue // out of service: the log stays until the replica is repaired or removed
 		}
 		if n.logUse() <= 1 && !n.freeSpace().logFull && g.IsResyncSource() {
 			continue
@@ -115,18 +120,21 @@ func (n *Node) compactLog(ctx context.Context, last map[uint64]time.Time) {
 	}
 }
 
-// A full disk is left alone after a checkpoint, for which it may have had no room: for a second, since writes may wait for the next one,
-// or for a multiple of the time that it took.
+// On a full disk, compactLog pauses after a checkpoint, which may have failed for lack of space.
+// The pause is fullCheckpointShare times the duration of the checkpoint, and at least
+// fullCheckpoints. That minimum is only a second, because writes may be waiting for the next
+// checkpoint.
 const (
 	fullCheckpoints     = time.Second
 	fullCheckpointShare = 4
 )
 
-// giveBackEvery is how often a primary looks for room that snapshots have left behind. What is in the way, such as blocks that nobody has
-// compared yet, may stay for long.
+// giveBackEvery is how often a leader checks for space to reclaim from snapshots. An obstacle, such
+// as blocks that have not been compared yet, may persist for a long time.
 const giveBackEvery = 5 * time.Second
 
-// giveBack has each primary give that back.
+// giveBack starts garbage collection, which reclaims that space, on each volume that this node
+// leads.
 func (n *Node) giveBack(ctx context.Context) {
 	now := n.opt.Clock()
 	for _, g := range n.groupList() {

@@ -18,43 +18,45 @@ import (
 const (
 	addressesFile   = "addresses.json"
 	addressesFormat = 1
-	maxHints        = 4 // that are kept for a node
+	maxHints        = 4 // per node
 )
 
-// savedAddresses is addressesFile. Without it hints have to be heard again, and nothing else is lost.
+// savedAddresses is the content of addressesFile. If the file is lost, the hints must be learned
+// again; nothing else depends on it.
 type savedAddresses struct {
 	Format int                 `json:"format"`
-	Was    string              `json:"was,omitempty"` // this node's address before the one that it has
-	Hints  map[uint64][]string `json:"hints"`         // where others may be, the newest first
+	Was    string              `json:"was,omitempty"` // this node's previous address
+	Hints  map[uint64][]string `json:"hints"`         // possible addresses of other nodes, newest first
 
-	// Fallbacks are the further addresses that others have advertised. They are kept so that nodes find each other when they start
-	// while the preferred network is down.
+	// Fallbacks are the additional addresses that other nodes have advertised. They are stored so
+	// that nodes find each other when they start while the preferred network is down.
 	Fallbacks map[uint64][]string `json:"fallbacks,omitempty"`
 }
 
-// addressBook is where nodes are, beside what the cluster's log says.
+// addressBook holds the node addresses that are known in addition to those in the cluster log.
 type addressBook struct {
 	disk   disk.FS
-	saving sync.Mutex    // held while the file is written, by who may wait for the disk
-	wake   chan struct{} // for followAddresses
-	moved  chan struct{} // for followCluster: nodes are to be dialled elsewhere (1 buffered, as wake)
+	saving sync.Mutex    // held while writing the file; only for callers that may block on the disk
+	wake   chan struct{} // wakes followAddresses
+	moved  chan struct{} // tells followCluster to dial new addresses (buffer of 1, like wake)
 
 	mu      sync.Mutex
 	saved   savedAddresses
-	dirty   bool                 // the file lacks something of saved
-	own     string               // this node's; "": as the cluster's log has it
-	told    map[uint64]string    // by the nodes themselves, since this one was started
-	found   map[uint64]foundAt   // where that is good
-	refused map[uint64]time.Time // when that was tried last, and is not
-	untold  map[uint64]bool      // connected nodes that have not heard the newest
-	located map[string]string    // by name, in lower case: hosts, as the program around knows them
-	noted   time.Time            // when it was last tried to have the log say so (noteAddresses)
+	dirty   bool                 // saved has changes that are not in the file yet
+	own     string               // this node's address; "" means the one in the cluster log
+	told    map[uint64]string    // addresses announced by their owners since this node started
+	found   map[uint64]foundAt   // announced addresses that this node has accepted
+	refused map[uint64]time.Time // when an announced address was last tried and unreachable
+	untold  map[uint64]bool      // connected nodes that need the latest addresses
+	located map[string]string    // hosts from Options.Locate, by lower-case node name
+	noted   time.Time            // last attempt to update the cluster log (noteAddresses)
 
-	fallbacks []string        // this node's
-	probed    map[uint64]bool // nodes that have said that they answer probes
+	fallbacks []string        // this node's fallback addresses
+	probed    map[uint64]bool // nodes that have announced that they answer link probes
 }
 
-// foundAt is where a node is, other than the cluster's log said then.
+// foundAt records that a node was found at the address at, while the cluster log listed the address
+// instead.
 type foundAt struct{ at, instead string }
 
 func (a *addressBook) open(fsys disk.FS) {
@@ -75,7 +77,7 @@ func (a *addressBook) open(fsys disk.FS) {
 	}
 }
 
-// save makes what is new durable.
+// save makes any unsaved changes durable.
 func (a *addressBook) save() error {
 	a.saving.Lock()
 	defer a.saving.Unlock()
@@ -99,7 +101,7 @@ func (a *addressBook) save() error {
 	return nil
 }
 
-// hint notes that a node may be at addr. mu is held.
+// hint records that a node may be at addr. The caller holds mu.
 func (a *addressBook) hint(node uint64, addr string) {
 	known := a.saved.Hints[node]
 	if len(known) > 0 && known[0] == addr {
@@ -112,7 +114,7 @@ func (a *addressBook) hint(node uint64, addr string) {
 	signal(a.wake)
 }
 
-// noteLinks records whether a node answers probes, and its fallback addresses. mu is held.
+// noteLinks records whether a node answers probes, and its fallback addresses. The caller holds mu.
 func (a *addressBook) noteLinks(node uint64, probed bool, fallbacks []string) {
 	if probed == a.probed[node] && slices.Equal(fallbacks, a.saved.Fallbacks[node]) {
 		return
@@ -126,11 +128,12 @@ func (a *addressBook) noteLinks(node uint64, probed bool, fallbacks []string) {
 	signal(a.wake)
 }
 
-// where gives a member's address, and others at which it may be.
+// where returns a member's address, and other addresses at which it may be found.
 func (a *addressBook) where(m cluster.Member) (addr string, more []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if addr = m.Address; a.found[m.ID].instead == m.Address { // else the log knows better
+	// A found address applies only until the member's address in the cluster log changes.
+	if addr = m.Address; a.found[m.ID].instead == m.Address {
 		addr = a.found[m.ID].at
 	}
 	more = append([]string{m.Address, movedAlong(a.saved.Was, a.own, m.Address)}, a.saved.Hints[m.ID]...)
@@ -141,8 +144,9 @@ func (a *addressBook) where(m cluster.Member) (addr string, more []string) {
 	return addr, slices.DeleteFunc(slices.Compact(more), func(other string) bool { return other == addr || other == a.own || other == "" })
 }
 
-// movedAlong is where other is if it has gone to another network together with a node that was at one address and is at another one
-// now; "" where nothing speaks for that. The last bytes, which that node has kept, number the hosts.
+// movedAlong guesses the new address of a peer at other, assuming that it moved to another network
+// together with a node whose address changed from was to is. The trailing bytes that this node kept
+// are taken as the host number. It returns "" if the addresses do not suggest such a move.
 func movedAlong(was, is, other string) string {
 	from, err1 := netip.ParseAddrPort(was)
 	to, err2 := netip.ParseAddrPort(is)

@@ -12,33 +12,39 @@ import (
 	"time"
 )
 
-// A node may have another address at each start, and so may all of them at once. An address is a hint and no more: who answers there shows a
-// certificate of the cluster. So this node takes hints from everybody, and goes where they lead while it cannot reach the node in question:
-//   - each node tells those that it reaches where it is itself, and where others are that have told it so (callAddress);
-//   - an admin names one (SetAddress), and the program around may know some (Options.Locate);
-//   - where this node has come to another network, the others may have come along, with the same last bytes (movedAlong).
+// This file discovers the addresses of other nodes. A node may have a different address at each
+// start, and all nodes may change theirs at once. An address is only a hint, because the peer there
+// must present a certificate of the cluster. This node therefore accepts hints from any source, and
+// tries them while it cannot reach the node in question. There are three sources:
+//   - Each node sends its peers its own address and the addresses that other nodes have announced
+//     to it (callAddress).
+//   - An admin can supply an address (SetAddress), and so can the embedding program
+//     (Options.Locate).
+//   - If this node has moved to another network, the others may have moved with it and kept the
+//     last bytes of their addresses (movedAlong).
 //
-// What a node tells of itself, and is found at, goes into the cluster's log (peer_readdress.go).
+// Once a node is reached at the address that it announced, that address is recorded in the cluster
+// log (peer_readdress.go).
 //
 //	address | kind 1 | JSON, addressesTold |  ->  JSON, addressesTold
 
 const (
-	addressesEvery = time.Second      // how often this node looks whom it has to tell, and whom it misses
-	locateAfter    = 5 * time.Second  // that a node is out of touch, before the program is asked for it
-	reachAgain     = 10 * time.Second // between two tries of an address that a node tells and is not reached at
+	addressesEvery = time.Second      // interval for sending updates and finding missing nodes
+	locateAfter    = 5 * time.Second  // time a node is unreachable before Options.Locate is called
+	reachAgain     = 10 * time.Second // retry interval for an announced address that is unreachable
 )
 
-// addressesTold is what nodes tell each other of addresses.
+// addressesTold is the message in which nodes exchange addresses.
 type addressesTold struct {
 	Own    string            `json:"own"`
-	Others map[uint64]string `json:"others,omitempty"` // of nodes that have told it themselves
+	Others map[uint64]string `json:"others,omitempty"` // as announced by those nodes themselves
 
-	// Versions up to daec1dc send neither.
-	Probes    bool     `json:"probes,omitempty"`    // it answers probes of links
-	Fallbacks []string `json:"fallbacks,omitempty"` // its further addresses, in order of preference
+	// Versions up to daec1dc send neither of these fields.
+	Probes    bool     `json:"probes,omitempty"`    // the sender answers link probes
+	Fallbacks []string `json:"fallbacks,omitempty"` // its other addresses, in order of preference
 }
 
-// followAddresses tells others where nodes are, and looks for those that are missing.
+// followAddresses sends known addresses to the other nodes, and searches for unreachable nodes.
 func (n *Node) followAddresses() {
 	ctx, cancel := n.whileOpen()
 	defer cancel()
@@ -60,7 +66,7 @@ func (n *Node) followAddresses() {
 	}
 }
 
-// untold has nodes told what this one knows.
+// untold schedules sending this node's known addresses to the given nodes.
 func (n *Node) untold(nodes ...uint64) {
 	n.addresses.mu.Lock()
 	for _, id := range nodes {
@@ -79,7 +85,7 @@ func (n *Node) tellAddresses(ctx context.Context) {
 	var telling sync.WaitGroup
 	for _, id := range untold {
 		if !n.net.Connected(id) {
-			continue // PeerUp has it told
+			continue // PeerUp schedules it again
 		}
 		telling.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, gatherWait)
@@ -100,7 +106,8 @@ func (n *Node) tellAddresses(ctx context.Context) {
 	telling.Wait()
 }
 
-// answerAddress takes what another node tells of addresses, and tells what this one knows.
+// answerAddress records the addresses that another node sent, and replies with those that this node
+// knows.
 func (n *Node) answerAddress(from uint64, req, reply []byte) ([]byte, error) {
 	if err := n.hearAddresses(from, req[1:]); err != nil {
 		return nil, err
@@ -148,7 +155,8 @@ func (n *Node) hearAddresses(from uint64, raw []byte) error {
 	return nil
 }
 
-// followTold goes over to the addresses that nodes tell of themselves. A connection is given up for one only where that can be reached.
+// followTold switches to the addresses that nodes have announced for themselves. It gives up an
+// existing connection only if the new address is reachable.
 func (n *Node) followTold(ctx context.Context) {
 	a := &n.addresses
 	s := n.cluster.State()
@@ -183,14 +191,14 @@ func (n *Node) followTold(ctx context.Context) {
 	}
 }
 
-// answersAt finds out whether anything listens at addr.
+// answersAt returns an error unless something is listening at addr.
 func (n *Node) answersAt(ctx context.Context, addr string) error {
 	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
 	return n.opt.Reach(ctx, addr)
 }
 
-// locate asks the program around for nodes that are out of touch.
+// locate asks the embedding program (Options.Locate) for the hosts of unreachable nodes.
 func (n *Node) locate(ctx context.Context) {
 	now := n.opt.Clock()
 	missing := func(id uint64) bool { return !n.net.Connected(id) && n.sessions.age(id, now) >= locateAfter }

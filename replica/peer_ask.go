@@ -8,13 +8,13 @@ import (
 	"trinas/replica/transport"
 )
 
-// maxTopicBytes bounds the name of what is asked of another agent.
+// maxTopicBytes limits the length of the topic of a request to another agent.
 const maxTopicBytes = 64
 
-// Ask has the agent of a node of the cluster answer body, by its Options.Answer; that node may be
-// this one. topic says who answers there; what the bytes are is theirs to know. The answer is
-// transport.MaxFrameBytes at most. The error of a node that cannot be reached matches
-// ErrNotConnected: it has seen nothing of it.
+// Ask sends body to the agent of a node, which may be this node, and returns the reply from its
+// Options.Answer. topic selects the handler there; the bytes are opaque to this package. The reply
+// is at most transport.MaxFrameBytes long. If the node is unreachable, the error matches
+// ErrNotConnected, and the node has not received the request.
 func (n *Node) Ask(ctx context.Context, node, topic string, body []byte) ([]byte, error) {
 	if len(topic) > maxTopicBytes {
 		return nil, fmt.Errorf("topic %q: more than %d bytes", topic, maxTopicBytes)
@@ -39,15 +39,15 @@ func (n *Node) Ask(ctx context.Context, node, topic string, body []byte) ([]byte
 	return nil, fmt.Errorf("no node is named %q (see trinas status)", node)
 }
 
-// DeclinedError is the error with which another node's agent has answered.
+// DeclinedError is an error that another node's agent returned.
 type DeclinedError struct{ Node, Text string }
 
 func (e *DeclinedError) Error() string { return fmt.Sprintf("node %s: %s", e.Node, e.Text) }
 
-// ErrNotConnected: there is no connection to the node that was asked.
+// ErrNotConnected means that there is no connection to the node that was asked.
 var ErrNotConnected = transport.ErrNotConnected
 
-// answerAsk answers the agent of node from.
+// answerAsk handles an Ask request from the agent of node from.
 func (n *Node) answerAsk(ctx context.Context, from uint64, req, reply []byte) ([]byte, error) {
 	if len(req) < 2 || len(req) < 2+int(req[1]) || req[1] > maxTopicBytes {
 		return nil, errors.New("call is too short")
@@ -64,8 +64,9 @@ func (n *Node) answerHere(ctx context.Context, from uint64, topic string, body [
 	return n.opt.Answer(ctx, n.nameOf(from), topic, body)
 }
 
-// Primary is the name of a volume's primary as this node's replica of it knows it; "" while it knows
-// none. It never waits. ok is false when this node has no replica of it in service.
+// Primary returns the name of a volume's primary according to the local replica, or "" if that
+// replica knows of none. It never blocks. ok is false if this node has no replica of the volume in
+// service.
 func (n *Node) Primary(name string) (primary string, ok bool) {
 	s := n.cluster.State()
 	v := s.Volume(name)

@@ -10,12 +10,13 @@ import (
 	"trinas/replica/transport"
 )
 
-// What the transport tells a node, but for calls (request_submit.go).
+// This file handles the transport's callbacks, except for calls (request_submit.go).
 
 var _ transport.Handler = (*Node)(nil)
 
-// Raft gets messages from another node (transport.Handler). Entries are taken in only as fast as the log
-// writes them: else that node's memory, and not this one's, would say how many wait here.
+// Raft receives messages from another node (transport.Handler). It applies backpressure: entries
+// are accepted only as fast as the log writes them. Otherwise the number of entries queued here
+// would be bounded by the sender's memory instead of this node's.
 func (n *Node) Raft(from uint64, ms []transport.Message) {
 	switch {
 	case n.IsWitness():
@@ -29,7 +30,7 @@ func (n *Node) Raft(from uint64, ms []transport.Message) {
 	if slices.ContainsFunc(ms, func(m transport.Message) bool { return len(m.Raft.GetEntries()) > 0 }) {
 		n.wal.AwaitRoom()
 	}
-	at := time.Duration(0) // read for messages that ask for it
+	at := time.Duration(0) // the clock is read only if a message needs its arrival time
 	for i := 0; i < len(ms); {
 		id, first := ms[i].Group, i
 		for ; i < len(ms) && ms[i].Group == id; i++ {
@@ -43,7 +44,7 @@ func (n *Node) Raft(from uint64, ms []transport.Message) {
 	}
 }
 
-// PeerUp: a node can be reached (transport.Handler).
+// PeerUp is called when a node becomes reachable (transport.Handler).
 func (n *Node) PeerUp(node uint64) {
 	n.sessions.connected(node)
 	n.untold(node)
@@ -59,8 +60,8 @@ func (n *Node) PeerUp(node uint64) {
 	})
 }
 
-// PeerDown: a node cannot be reached any more; when connecting is refused its process is
-// probably gone (transport.Handler).
+// PeerDown is called when a node becomes unreachable (transport.Handler). If the connection was
+// refused, the node's process is probably gone.
 func (n *Node) PeerDown(node uint64, refused bool) {
 	n.intro.end(node)
 	n.log.Warn("connection lost", "event", "peer-down", "peer", n.nameOf(node), "refused", refused)

@@ -13,24 +13,27 @@ import (
 	"trinas/replica/transport"
 )
 
-// MaxFallbacks is how many addresses a node may advertise beside its preferred one.
+// MaxFallbacks is how many addresses a node may advertise in addition to its preferred one.
 const MaxFallbacks = transport.MaxLinks - 1
 
-// LinkStatus is one network link to another node. Its State is "good", "unstable", "slow", "loses large packets", "down", "refused" or "unknown".
+// LinkStatus describes one network link to another node. Its State is "good", "unstable", "slow",
+// "loses large packets", "down", "refused" or "unknown".
 type LinkStatus = link.Status
 
-// links is what the node knows of its network links. Groups use it to place their primaries (group/links.go, group/split.go).
+// links holds the state of the node's network links. Groups use it to place their leaders
+// (group/links.go, group/split.go).
 type links struct {
 	monitor *link.Monitor
-	opened  time.Duration     // by the node's clock
-	pace    group.RateLimiter // of resyncs over fallback links
+	opened  time.Duration     // when the node started, by its clock
+	pace    group.RateLimiter // limits resyncs over fallback links
 
 	peers      atomic.Pointer[[]uint64]
 	faults     atomic.Pointer[[]group.LinkFault] // as of the last tick
 	splitOrder atomic.Pointer[[]string]          // SetSplitOrder
 }
 
-// probeInterval is the time between two probes of a link. It is that between the heartbeats of an idle group.
+// probeInterval returns the time between two probes of a link. It equals the heartbeat interval of
+// an idle group.
 func (n *Node) probeInterval() time.Duration { return group.RestBeat * n.opt.Heartbeat }
 
 func (n *Node) openLinks() {
@@ -41,7 +44,8 @@ func (n *Node) openLinks() {
 		Changed: n.linkChanged})
 }
 
-// followLinks has the links to the peers probed, given their preferred addresses.
+// followLinks tells the link monitor which links to probe. peers maps each peer to its preferred
+// address.
 func (n *Node) followLinks(peers map[uint64]string) {
 	probed, ids := map[uint64]link.Peer{}, []uint64{}
 	n.addresses.mu.Lock()
@@ -58,8 +62,8 @@ func (n *Node) followLinks(peers map[uint64]string) {
 	n.links.monitor.SetPeers(probed)
 }
 
-// AdvertiseFallbacks names further addresses (host:port) of this node, in order of preference. The others use them while the one of Advertise
-// is faulty.
+// AdvertiseFallbacks sets additional addresses (host:port) of this node, in order of preference.
+// The other nodes use them while the link to the address from Advertise is faulty.
 func (n *Node) AdvertiseFallbacks(addrs []string) error {
 	if len(addrs) > MaxFallbacks {
 		return fmt.Errorf("%d fallback addresses are more than %d: name fewer in peer.fallback", len(addrs), MaxFallbacks)
@@ -79,7 +83,8 @@ func (n *Node) AdvertiseFallbacks(addrs []string) error {
 	return nil
 }
 
-// linkChanged tells the journal. A node that does not answer at all has events of its own.
+// linkChanged logs a change of the link to a node. A node that does not answer at all is logged
+// through separate events.
 func (n *Node) linkChanged(node uint64, before, now link.Status) {
 	log := n.log.With("peer", n.nameOf(node), "address", now.Address)
 	switch {
@@ -92,7 +97,7 @@ func (n *Node) linkChanged(node uint64, before, now link.Status) {
 	}
 }
 
-// findLinkFaults renews what linkFaults gives. For the tick.
+// findLinkFaults recomputes the result of linkFaults. The node's tick calls it.
 func (n *Node) findLinkFaults() {
 	var faults []group.LinkFault
 	for _, id := range *n.links.peers.Load() {
@@ -109,7 +114,7 @@ func (n *Node) findLinkFaults() {
 
 func (n *Node) linkFaults() []group.LinkFault { return *n.links.faults.Load() }
 
-// impaired gives the nodes to which the link in use passes heartbeats, and is of no use for data.
+// impaired returns the nodes whose current link carries heartbeats but is unusable for data.
 func (n *Node) impaired() []uint64 {
 	return slices.DeleteFunc(slices.Clone(*n.links.peers.Load()), func(id uint64) bool {
 		state := n.links.monitor.InUse(id).State
@@ -117,7 +122,8 @@ func (n *Node) impaired() []uint64 {
 	})
 }
 
-// linkVerified is when a link to a node was last seen to carry data. This node's start counts as such a time.
+// linkVerified returns when a link to a node was last seen to carry data. The start of this node
+// counts as such a time.
 func (n *Node) linkVerified(node uint64) time.Duration {
 	probed := n.links.monitor.Links(node)
 	if len(probed) == 0 {
@@ -131,7 +137,7 @@ func (n *Node) linkVerified(node uint64) time.Duration {
 	return at
 }
 
-// reachedNow gives the nodes that have answered one of the last two probes over a good link.
+// reachedNow returns the nodes that have answered one of the last two probes over a good link.
 func (n *Node) reachedNow() (nodes group.NodeSet) {
 	since := n.opt.Clock() - 2*n.probeInterval()
 	for _, id := range *n.links.peers.Load() {
@@ -142,11 +148,12 @@ func (n *Node) reachedNow() (nodes group.NodeSet) {
 	return nodes
 }
 
-// SetSplitOrder says which node serves when two nodes with data lose each other and both reach the witness: the one whose name comes first.
-// Nodes that are not named follow by their IDs. All nodes must be given the same order.
+// SetSplitOrder sets which node serves when two data nodes lose contact with each other and both
+// reach the witness: the one that comes first in names. Unlisted nodes follow in the order of their
+// IDs. All nodes must be given the same order.
 func (n *Node) SetSplitOrder(names []string) { n.links.splitOrder.Store(new(slices.Clone(names))) }
 
-// splitWinner is that one of two nodes.
+// splitWinner returns the one of two nodes that comes first in the split order.
 func (n *Node) splitWinner(a, b uint64) uint64 {
 	order := n.links.splitOrder.Load()
 	if order == nil || len(*order) == 0 {

@@ -10,22 +10,30 @@ import (
 	"trinas/replica/group"
 )
 
-// A node of a version before learns no addresses: it does not find one that was given another, although that one finds it. So neither of them
-// should lead: what the older one sends does not arrive, nor do its guests' requests at the other one. Until it is upgraded, that is for nodes that both find.
+// This file handles one-way links. A node of an older version does not learn addresses. It cannot
+// connect to a node whose address has changed, although that node can connect to it. Messages from
+// the older node then do not arrive at the other node, and neither do its guests' requests, so
+// neither of the two should lead. Until the older node is upgraded, leadership goes to nodes that
+// both can reach.
 
 const (
-	unreachedLooks = 8               // looks of maintain in a row that have to show it: two nodes do not connect to each other at the same moment
-	yieldAgain     = 2 * time.Second // between two times that others are asked to hand over
+	// unreachedLooks is how many consecutive rounds of maintain must find a one-way link. One round
+	// is not enough, because two nodes do not connect to each other at the same moment.
+	unreachedLooks = 8
+	// yieldAgain is the interval between requests to other nodes to transfer leadership.
+	yieldAgain = 2 * time.Second
 )
 
-// oneWayLinks is what a node knows of others that do not find it. maintain's own.
+// oneWayLinks tracks the peers that this node can reach but that cannot reach it. Only maintain
+// updates it.
 type oneWayLinks struct {
-	missed int         // looks in a row that found some
-	told   atomic.Bool // in this node's report
-	asked  time.Time   // when they were last asked to hand over
+	missed int         // consecutive rounds that found such a peer
+	told   atomic.Bool // sent as report.Overlooked
+	asked  time.Time   // when those peers were last asked to transfer leadership
 }
 
-// watchReach has this node leave the lead to others while one does not find it, and has that one do so too.
+// watchReach moves leadership away from both ends of a one-way link: from this node, and from any
+// peer that cannot reach it.
 func (n *Node) watchReach(ctx context.Context) {
 	var blind []uint64
 	for id := range n.peers() {
@@ -53,7 +61,7 @@ func (n *Node) watchReach(ctx context.Context) {
 		return featureAddressLog.shownBy(id, reports[id]) && !reports[id].Overlooked && n.net.Reached(id)
 	}
 	better := slices.ContainsFunc(slices.Collect(maps.Keys(reports)), fit)
-	n.unreached.Store(better) // where all are overlooked somebody has to lead all the same
+	n.unreached.Store(better) // if every node has a one-way link, one must still lead
 	if !better {
 		return
 	}
@@ -61,13 +69,14 @@ func (n *Node) watchReach(ctx context.Context) {
 		switch leader := g.Leader(); {
 		case leader == n.id:
 			g.Yield(func(id uint64) bool { return g.Fast(id) && fit(id) })
-		case leader == 0: // that it hears of
+		case leader == 0: // the leader may be a peer whose messages do not arrive
 			n.askToYield(ctx, g, blind, fit)
 		}
 	}
 }
 
-// askToYield has a leader among nodes hand a group over to a voter that is fit. Who does not lead does nothing.
+// askToYield asks each of nodes to transfer the leadership of a group to a voter that fit accepts.
+// A node that is not the leader does nothing.
 func (n *Node) askToYield(ctx context.Context, g *replica, nodes []uint64, fit func(uint64) bool) {
 	st, _ := g.Status()
 	for _, to := range st.Keepers {

@@ -17,39 +17,43 @@ import (
 	"trinas/replica/disk"
 )
 
-// Probe is what a node finds out about its connections to the others when it is asked to look.
+// Probe is the result of an on-demand check of a node's connections to the other nodes.
 type Probe struct {
-	CertificateEnds time.Time   `json:"certificate_ends"` // this node's
-	Peers           []PeerProbe `json:"peers"`            // by node number
+	CertificateEnds time.Time   `json:"certificate_ends"` // expiry of this node's certificate
+	Peers           []PeerProbe `json:"peers"`            // ordered by node ID
 }
 
-// PeerProbe is one other node, as reached through the agents' own connection.
+// PeerProbe is the result of probing one other node over the agents' own connection.
 type PeerProbe struct {
 	Node    string `json:"node"`
 	Address string `json:"address"`
-	Error   string `json:"error,omitempty"` // why it could not be asked; the rest is then empty
+	Error   string `json:"error,omitempty"` // why the probe failed; the fields below are then empty
 
-	RoundTrip       time.Duration `json:"round_trip_ns"`  // the shortest of some
-	ClockAhead      time.Duration `json:"clock_ahead_ns"` // its clock less this node's, give or take half a round trip
-	Version         string        `json:"version"`        // of the program
-	Level           int           `json:"level"`          // what it can do (Options.Level); 0: it does not say
-	CertificateEnds time.Time     `json:"certificate_ends"`
-	BackError       string        `json:"back_error,omitempty"`  // why it cannot connect to this node
-	LargeError      string        `json:"large_error,omitempty"` // why 64 KiB do not get there and back
+	// RoundTrip is the shortest of several round trips.
+	RoundTrip time.Duration `json:"round_trip_ns"`
+	// ClockAhead is the peer's clock minus this node's, accurate to half a round trip.
+	ClockAhead time.Duration `json:"clock_ahead_ns"`
+	// Version is the version of the peer's program.
+	Version string `json:"version"`
+	// Level is the peer's capability level (Options.Level), or 0 if it reports none.
+	Level           int       `json:"level"`
+	CertificateEnds time.Time `json:"certificate_ends"`
+	BackError       string    `json:"back_error,omitempty"`  // why it cannot connect to this node
+	LargeError      string    `json:"large_error,omitempty"` // why a 64 KiB round trip failed
 }
 
-// What a probe call asks for.
+// The kinds of probe call.
 const (
-	probeTime  = 0 // the clock, at once
+	probeTime  = 0 // reply with the clock immediately
 	probeBack  = 1 // connect to the caller's address
-	probeLarge = 2 // answer with as many bytes
+	probeLarge = 2 // reply with as many bytes as the request has
 )
 
 const (
 	probeRounds     = 5
 	probeLargeBytes = 64 << 10
-	probeTimeout    = 4 * time.Second // of a node's whole probe
-	presentTimeout  = 2 * time.Second // of Present
+	probeTimeout    = 4 * time.Second // for the whole probe of one node
+	presentTimeout  = 2 * time.Second // for Present
 )
 
 type probeAnswer struct {
@@ -60,14 +64,14 @@ type probeAnswer struct {
 	BackError       string    `json:"back_error,omitempty"`
 }
 
-// Probe asks every other node for its clock, its version, and whether it can connect back. It takes
-// probeTimeout at most.
+// Probe asks every other node for its clock and its version, and whether it can connect back to
+// this node. It takes at most probeTimeout.
 func (n *Node) Probe(ctx context.Context) Probe {
 	return Probe{CertificateEnds: certificateEnds(n.own.Load().Cert), Peers: n.askPeers(ctx, probeTimeout, n.probe)}
 }
 
-// Present asks every other member, joining ones too, whether it answers, and for its Version and
-// Level; the rest of the answers is empty. It takes presentTimeout at most.
+// Present pings every other member, including joining ones. It fills in each member's Version and
+// Level, or Error, and leaves the measurements empty. It takes at most presentTimeout.
 func (n *Node) Present(ctx context.Context) []PeerProbe {
 	return n.askPeers(ctx, presentTimeout, func(ctx context.Context, id uint64, p *PeerProbe) error {
 		a, err := n.callProbe(ctx, id, []byte{probeTime})
@@ -76,8 +80,8 @@ func (n *Node) Present(ctx context.Context) []PeerProbe {
 	})
 }
 
-// askPeers has ask find out about every other member at the same time, within timeout. By node
-// number.
+// askPeers calls ask for all other members concurrently, within timeout. The results are ordered by
+// node ID.
 func (n *Node) askPeers(ctx context.Context, timeout time.Duration,
 	ask func(ctx context.Context, id uint64, p *PeerProbe) error) []PeerProbe {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -172,7 +176,8 @@ func (n *Node) reachBack(ctx context.Context, node uint64) string {
 	return ""
 }
 
-// certificateEnds is when a certificate (PEM) stops being good; zero when it is none.
+// certificateEnds returns the expiry time of a PEM certificate, or zero if text is not a
+// certificate.
 func certificateEnds(text string) time.Time {
 	block, _ := pem.Decode([]byte(text))
 	if block == nil {
@@ -185,20 +190,22 @@ func certificateEnds(text string) time.Time {
 	return cert.NotAfter
 }
 
-// Membership is what a data directory says of its node, its agent running or not. Members and
-// volumes are as of the cluster's last checkpoint there, or of joining.
+// Membership describes a node as recorded in its data directory, whether or not its agent is
+// running. Members and Volumes are as of the last local checkpoint of the cluster state, or as of
+// the time the node joined.
 type Membership struct {
 	Cluster         string // name
 	Node            string // name
 	ID              uint64
 	Witness         bool
 	CertificateEnds time.Time
-	Members         []cluster.Member // this node too, where it has heard from the cluster
+	Members         []cluster.Member // includes this node once it has heard from the cluster
 	Volumes         []cluster.Volume
-	Removed         *RemovedError // the node has heard that it is no member any more
+	Removed         *RemovedError // set if the node has learned that it was removed
 }
 
-// Inspect reads a data directory without opening the node. ErrNoIdentity when it is nobody's.
+// Inspect reads a data directory without opening the node. It returns ErrNoIdentity if the
+// directory belongs to no node.
 func Inspect(fsys disk.FS) (Membership, error) {
 	id, err := readIdentity(fsys)
 	if errors.Is(err, ErrNoIdentity) {

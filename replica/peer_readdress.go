@@ -11,14 +11,16 @@ import (
 	"trinas/replica/volume"
 )
 
-// This file is how addresses are changed: this node's own, another one's by an admin, and what the cluster's log has of either.
+// This file changes addresses: this node's own, another node's at an admin's request, and the
+// record of either in the cluster log.
 
 const (
-	noteAgain    = 5 * time.Second // between two tries to have the cluster's log say where a node is
+	noteAgain    = 5 * time.Second // retry interval for recording an address in the cluster log
 	foundTimeout = 5 * time.Second // how long SetAddress waits for the node
 )
 
-// Address is where the others reach this node, "host:port"; "" before the cluster's log has said so.
+// Address returns the address (host:port) at which the other nodes reach this node. It returns ""
+// if none was advertised and the cluster log has none yet.
 func (n *Node) Address() string {
 	n.addresses.mu.Lock()
 	own := n.addresses.own
@@ -29,7 +31,8 @@ func (n *Node) Address() string {
 	return own
 }
 
-// Advertise makes addr (host:port) the address at which the others reach this node, until the next call, and has them told.
+// Advertise sets the address (host:port) at which the other nodes reach this node, and announces it
+// to them. It applies until the next call.
 func (n *Node) Advertise(addr string) error {
 	if err := checkAdvertise(addr); err != nil {
 		return err
@@ -53,8 +56,9 @@ func (n *Node) Advertise(addr string) error {
 	return nil
 }
 
-// noteAddresses has the cluster's log say where nodes are that tell another address than it has, and are connected there. That is the duty of the
-// cluster's primary; for the primary itself it is the others', since who has another address does not see whether it is good.
+// noteAddresses updates the cluster log for each node that announces a different address than the
+// log has, and is connected at that address. The cluster leader does this for the other nodes. They
+// do it for the leader, because a node cannot tell whether its own new address is reachable.
 func (n *Node) noteAddresses(ctx context.Context) {
 	g := n.group(cluster.Group)
 	if g == nil || time.Since(n.addresses.noted) < noteAgain {
@@ -81,7 +85,8 @@ func (n *Node) noteAddresses(ctx context.Context) {
 	}
 }
 
-// notable is the address of a member that this node is to have noted; "": none.
+// notable returns the address that this node should record in the cluster log for a member, or ""
+// if there is none.
 func (n *Node) notable(m cluster.Member, leader uint64, alone bool) string {
 	if m.ID == n.id {
 		if own := n.Address(); alone && own != m.Address {
@@ -102,8 +107,9 @@ func (n *Node) notable(m cluster.Member, leader uint64, alone bool) string {
 	return addr
 }
 
-// SetAddress has this node look for another one at addr (host:port), where an admin knows it to be, and returns when it is connected. It needs no
-// primary. An error says why the node is not found yet; it is looked for there all the same.
+// SetAddress makes this node search for another node at addr (host:port), an address supplied by an
+// admin, and returns once that node is connected. It needs no cluster leader. An error explains why
+// the node has not been found yet; this node keeps trying the address regardless.
 func (n *Node) SetAddress(ctx context.Context, name, addr string) error {
 	s := n.cluster.State()
 	if len(s.Nodes) == 0 {
@@ -145,7 +151,8 @@ func (n *Node) SetAddress(ctx context.Context, name, addr string) error {
 	return nil
 }
 
-// addressTrouble says what is not as it should be about a node's address, and what to do; "": nothing.
+// addressTrouble describes a problem with a node's address, and the remedy. Both are "" if there is
+// no problem.
 func (n *Node) addressTrouble(m cluster.Member) (what, do string) {
 	if m.ID == n.id {
 		if own := n.Address(); own != m.Address {
@@ -176,7 +183,7 @@ func (n *Node) addressTrouble(m cluster.Member) (what, do string) {
 	return "", ""
 }
 
-// notNoted says why the cluster's log does not have a node's new address yet.
+// notNoted explains why the cluster log does not have a node's new address yet.
 func (n *Node) notNoted(now, before string) (what, do string) {
 	what = fmt.Sprintf("is at %s now, and the cluster has noted %s", now, before)
 	if n.leaderOf(cluster.Group) == 0 {
@@ -194,7 +201,7 @@ func (n *Node) notNoted(now, before string) (what, do string) {
 	return what, "this resolves automatically in a few seconds"
 }
 
-// addressOf is a member's address as people are to see it.
+// addressOf returns a member's address for display.
 func (n *Node) addressOf(m cluster.Member) string {
 	if m.ID == n.id {
 		return n.Address()

@@ -16,58 +16,72 @@ import (
 	"trinas/replica/volume"
 )
 
-// report is what a node tells another of its part (callStatus). Older nodes tell no Machine.
+// report is the status that a node sends to another node (callStatus). Older nodes omit Machine.
 type report struct {
-	Leads   []VolumeStatus                   `json:"leads"`
-	Resyncs map[volume.ID]group.ResyncStatus `json:"resyncs"` // of its own replicas
-	Failed  map[volume.ID]string             `json:"failed"`  // its own replicas that are out of service, and why
-	Lack    string                           `json:"lack"`    // what it has not enough room of, and how much is missing
-	Machine Machine                          `json:"machine"` // its Health is the node's
+	// Leads describes the volumes that the sender leads.
+	Leads []VolumeStatus `json:"leads"`
+	// Resyncs describes the resyncs of the sender's own replicas.
+	Resyncs map[volume.ID]group.ResyncStatus `json:"resyncs"`
+	// Failed holds the reason for each of the sender's replicas that is out of service.
+	Failed map[volume.ID]string `json:"failed"`
+	// Lack says where the sender is low on free space, and by how much.
+	Lack string `json:"lack"`
+	// Machine describes the sender's host. Its Health is that of the node.
+	Machine Machine `json:"machine"`
 
-	Redirects  bool             `json:"redirects"`            // it knows cluster.RedirectVolume; older nodes do not tell
-	Addresses  bool             `json:"addresses"`            // it knows cluster.AddressNode; older nodes do not tell
-	Overlooked bool             `json:"overlooked,omitempty"` // a node that it finds does not find it (peer_oneway.go)
-	Ops        int              `json:"ops"`                  // volume.NewestOp; older nodes do not tell
-	Grants     bool             `json:"grants"`               // it knows group/readlease.go; older nodes do not tell
-	Witnesses  bool             `json:"witnesses"`            // it knows what they are; older nodes do not tell
-	Receipts   bool             `json:"receipts"`             // the same
-	Members    []cluster.Member `json:"members"`              // as it knows them; older nodes do not tell
-	RoomBytes  uint64           `json:"room_bytes"`           // what its data directory can take beyond the reserve; at least 1: 0 is an older node's
+	// Feature flags (features.go) and other facts about the sender. Older nodes omit them.
+	Redirects  bool             `json:"redirects"`            // supports cluster.RedirectVolume
+	Addresses  bool             `json:"addresses"`            // supports cluster.AddressNode
+	Overlooked bool             `json:"overlooked,omitempty"` // has a one-way link (peer_oneway.go)
+	Ops        int              `json:"ops"`                  // its volume.NewestOp
+	Grants     bool             `json:"grants"`               // supports group/readlease.go
+	Witnesses  bool             `json:"witnesses"`            // supports witnesses
+	Receipts   bool             `json:"receipts"`             // supports indirect entries
+	Members    []cluster.Member `json:"members"`              // the members that it knows of
+	// RoomBytes is the free space of the sender's data directory beyond the reserve. It is at least
+	// 1, because 0 identifies an older node.
+	RoomBytes uint64 `json:"room_bytes"`
 
-	Marks  map[uint64]group.WitnessPosition `json:"marks,omitempty"`  // of a witness, by group
-	Misses []uint64                         `json:"misses,omitempty"` // the nodes that it is not connected with; older nodes do not tell
-	Silent []uint64                         `json:"silent,omitempty"` // the nodes that have not answered it for sessionTime; older nodes do not tell
+	// Marks holds a witness's position in each group.
+	Marks map[uint64]group.WitnessPosition `json:"marks,omitempty"`
+	// Misses lists the nodes that the sender is not connected with. Older nodes omit it.
+	Misses []uint64 `json:"misses,omitempty"`
+	// Silent lists the nodes that have not answered the sender for sessionTime. Older nodes omit
+	// it.
+	Silent []uint64 `json:"silent,omitempty"`
 
-	// How far this node's log of the cluster group is; older nodes do not tell.
+	// The term and index of the last entry in the sender's cluster log. Older nodes omit them.
 	ClusterTerm uint64 `json:"cluster_term"`
 	ClusterLast uint64 `json:"cluster_last"`
-	Majority    int64  `json:"majority"` // when it was last in touch with a majority of the nodes (health_quorum.go); older nodes do not tell
+	// Majority is when the sender was last in contact with a majority of the nodes
+	// (health_quorum.go). Older nodes omit it.
+	Majority int64 `json:"majority"`
 
-	// Older nodes tell none of these.
-	Keys            map[uint64]string `json:"keys"`             // what it knows the nodes by, itself too
-	Authority       string            `json:"authority"`        // whose certificate it shows: transport.Fingerprint
-	CertificateEnds time.Time         `json:"certificate_ends"` // of that certificate
+	// Older nodes omit all of these.
+	Keys            map[uint64]string `json:"keys"`             // its known key for each node, itself too
+	Authority       string            `json:"authority"`        // transport.Fingerprint of its issuing CA
+	CertificateEnds time.Time         `json:"certificate_ends"` // expiry of its certificate
 	WallClock       int64             `json:"wall_clock"`       // nanoseconds since 1970
 
-	// Versions up to daec1dc tell none of these.
+	// Versions up to daec1dc omit all of these.
 	Waits    []Wait    `json:"waits,omitempty"`
 	Problems []Problem `json:"problems,omitempty"`
-	Impaired []uint64  `json:"impaired,omitempty"` // the nodes to which its link is of no use for data
-	Forgot   bool      `json:"forgot,omitempty"`   // it was restored, and has no vote in some group
+	Impaired []uint64  `json:"impaired,omitempty"` // peers whose link is unusable for data
+	Forgot   bool      `json:"forgot,omitempty"`   // restored from a backup; no vote in some group
 
-	ahead      time.Duration // its wall clock less this node's
-	connection uint64        // by which it was asked (sessions.connection)
+	ahead      time.Duration // the sender's wall clock minus this node's
+	connection uint64        // the connection that carried the request (sessions.connection)
 }
 
-// Gather asks the other nodes for what they tell of themselves, so that Status and Told have it
-// when somebody asks. It waits for all that are connected, until ctx ends.
+// Gather fetches the other nodes' reports, so that Status and HostReports have them when they are
+// called. It waits for all connected nodes, until ctx ends or for at most gatherWait.
 func (n *Node) Gather(ctx context.Context) { n.gatherReports(ctx, gatherWait, gatherWait) }
 
 // gatherWait bounds Gather.
 const gatherWait = 2 * time.Second
 
-// gatherReports asks the nodes that are connected for their reports, and returns those that came within wait, or
-// within silent from those that did not answer the last time.
+// gatherReports asks the connected nodes for their reports, and returns those that arrive within
+// wait. For a node that did not answer the previous request, the limit is silent instead.
 func (n *Node) gatherReports(ctx context.Context, wait, silent time.Duration) map[uint64]report {
 	var mu sync.Mutex
 	fresh := map[uint64]report{}
@@ -81,7 +95,9 @@ func (n *Node) gatherReports(ctx context.Context, wait, silent time.Duration) ma
 			patience = silent
 		}
 		if patience < wait && (n.IsWitness() || n.isWitness(id)) {
-			continue // its link may be slow, and whoever polls would fill that with reports that come too late; Gather waits for them
+			// The link to a witness may be slow, and a polling caller would fill it with reports
+			// that arrive too late. Gather does wait for these reports.
+			continue
 		}
 		asking.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, patience)
@@ -91,7 +107,7 @@ func (n *Node) gatherReports(ctx context.Context, wait, silent time.Duration) ma
 			raw, err := n.callNoting(ctx, id, []byte{callStatus})
 			if err != nil {
 				n.noteSilent(id)
-				return // it shows as not connected, or as it was heard last
+				return // the node shows as not connected, or with its last report
 			}
 			if json.Unmarshal(raw, &r) != nil {
 				return
@@ -124,7 +140,7 @@ func (n *Node) answerStatus(from uint64, reply []byte) ([]byte, error) {
 	return append(reply, raw...), nil
 }
 
-// ownReport describes the volumes whose primary this node is, its replicas' resyncs, and its machine.
+// ownReport describes the volumes that this node leads, its replicas' resyncs, and its host.
 func (n *Node) ownReport() report {
 	s := n.cluster.State()
 	out := report{Overlooked: n.oneWayLinks.told.Load(), Members: s.Nodes, Leads: []VolumeStatus{}, Resyncs: map[volume.ID]group.ResyncStatus{},
@@ -200,7 +216,7 @@ func (n *Node) ownReport() report {
 	return out
 }
 
-// stateOf puts a group's view of a secondary into words.
+// stateOf converts a follower's progress to the state that users see.
 func stateOf(p group.Progress) ReplicaState {
 	switch {
 	case p.Silent:

@@ -11,37 +11,40 @@ import (
 	"trinas/replica/volume"
 )
 
-// Stats is what a node has counted of its own work since it was started, and what its replicas are
-// now. For those who watch (Prometheus, trinas load).
+// Stats holds a node's counters since its start and the current state of its replicas. It is meant
+// for monitoring (Prometheus, trinas load).
 type Stats struct {
-	LogWrites       latency.Counts // each write of the log with its sync
+	LogWrites       latency.Counts // duration of each log write, including its sync
 	LogBytesWritten uint64
-	FreeBytes       uint64 // that the data directory can still take
+	FreeBytes       uint64 // free space of the data directory
 	CertificateEnds time.Time
-	Volumes         []VolumeStats // with a replica on this node that is in service, by id
-	Failed          []string      // volumes whose replica here is out of service
+	Volumes         []VolumeStats // volumes whose local replica is in service, by ID
+	Failed          []string      // volumes whose local replica is out of service
 }
 
-// VolumeStats is one replica. What is counted starts at 0 when the replica is opened.
+// VolumeStats holds the statistics of one replica. Its counters start at 0 when the replica is
+// opened.
 type VolumeStats struct {
 	Name       string
-	Primary    bool // this node is
-	HasPrimary bool // that this node knows of
+	Primary    bool // this node is the primary
+	HasPrimary bool // this node knows of a primary
 	Files      int
 	UsedBytes  uint64
-	DirtyBytes int64 // of files, that the disk was not yet told to write
+	DirtyBytes int64 // file data not yet submitted to the disk
 
-	Commits        latency.Counts // as primary: from an operation's arrival until a majority had synced it and it was applied
-	Reads          uint64         // as primary
-	NearReads      uint64         // as secondary, from the own disk
-	LeaseMisses    uint64         // reads that the lease did not cover, and that had to ask the secondaries
-	Primaries      uint64         // changes of the primary
-	Resyncs        uint64         // that have ended
-	ResyncBytes    uint64         // fetched by them
-	DepositedBytes uint64         // of large writes that went to the disk once
+	// Commits is the latency of operations on the primary, from their arrival until a majority had
+	// synced them and they were applied.
+	Commits        latency.Counts
+	Reads          uint64 // reads served as primary
+	NearReads      uint64 // reads served as secondary, from the local disk
+	LeaseMisses    uint64 // reads not covered by the lease, which had to ask the secondaries
+	Primaries      uint64 // changes of the primary
+	Resyncs        uint64 // resyncs that have ended
+	ResyncBytes    uint64 // bytes fetched by resyncs
+	DepositedBytes uint64 // bytes of indirect writes: large writes that went to the disk once
 }
 
-// counters are the node's own.
+// counters holds the statistics that belong to the node and not to a volume.
 type counters struct {
 	writes   latency.Histogram
 	logBytes atomic.Uint64
@@ -52,8 +55,8 @@ func (c *counters) synced(took time.Duration, bytes int) {
 	c.logBytes.Add(uint64(bytes))
 }
 
-// FileNames names files of a volume for people: the volume, and the paths from its root of those files that this
-// node's replica knows; nil: it has none.
+// FileNames returns display names for files of a volume: the volume's name, and the path from its
+// root for each file that the local replica knows. paths is nil if this node has no replica.
 func (n *Node) FileNames(vol volume.ID, files ...volume.FileID) (volumeName string, paths map[volume.FileID]string) {
 	if g := n.group(uint64(vol)); g != nil && g.Volume != nil {
 		paths = g.Volume.Paths(files...)
@@ -61,10 +64,10 @@ func (n *Node) FileNames(vol volume.ID, files ...volume.FileID) (volumeName stri
 	return n.volumeName(vol), paths
 }
 
-// UnknownName is what a file is called whose path is not known.
+// UnknownName returns the display name of a file whose path is unknown.
 func UnknownName(file volume.FileID) string { return fmt.Sprintf("file %d", file) }
 
-// Figures gives what was counted. It never waits for disk or network.
+// Figures returns the node's statistics. It never waits for the disk or the network.
 func (n *Node) Figures() Stats {
 	out := Stats{LogWrites: n.counters.writes.Counts(), LogBytesWritten: n.counters.logBytes.Load(),
 		FreeBytes: n.freeBytes(), CertificateEnds: certificateEnds(n.own.Load().Cert)}

@@ -26,7 +26,7 @@ const (
 type savedAddresses struct {
 	Format int                 `json:"format"`
 	Was    string              `json:"was,omitempty"` // this node's previous address
-	Hints  map[uint64][]string `json:"hints"`         // possible addresses of other nodes, newest first
+	Hints  map[uint64][]string `json:"hints"`         // possible peer addresses, newest first
 
 	// Fallbacks are the additional addresses that other nodes have advertised. They are stored so
 	// that nodes find each other when they start while the preferred network is down.

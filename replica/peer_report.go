@@ -58,8 +58,8 @@ type report struct {
 	Majority int64 `json:"majority"`
 
 	// Older nodes omit all of these.
-	Keys            map[uint64]string `json:"keys"`             // its known key for each node, itself too
-	Authority       string            `json:"authority"`        // transport.Fingerprint of its issuing CA
+	Keys            map[uint64]string `json:"keys"`             // key fingerprints, its own too
+	Authority       string            `json:"authority"`        // its CA's transport.Fingerprint
 	CertificateEnds time.Time         `json:"certificate_ends"` // expiry of its certificate
 	WallClock       int64             `json:"wall_clock"`       // nanoseconds since 1970
 

@@ -15,28 +15,29 @@ import (
 	"trinas/replica/wal"
 )
 
-// A replica that has failed is opened again, as by a restart of the agent, when its disk answers: from its last
-// checkpoint, which the log reaches back to as long as the replica is out of service (compactLog). What a failed sync
-// may have lost is so written anew. A disk that fails again is tried ever less often.
+// A failed replica is reopened once its disk responds, in the same way as after a restart of the
+// agent. It starts from its last checkpoint. The log keeps all entries since that checkpoint while
+// the replica is out of service (compactLog), so replaying them rewrites any data that a failed
+// sync may have lost. If the disk fails again, the retries back off exponentially.
 const (
 	retryReplicaFirst = time.Minute
 	retryReplicaMost  = time.Hour
-	retryFullMost     = 8 * time.Second // after a lack of space, which may end at any moment
-	retryLook         = time.Second     // how often a node looks for replicas that are due
-	healthyAfter      = time.Hour       // in service without failing: the next failure counts as the first
+	retryFullMost     = 8 * time.Second // limit after a full disk, which can clear at any time
+	retryLook         = time.Second     // how often a node checks for retries that are due
+	healthyAfter      = time.Hour       // this long in service resets the backoff
 	probeBytes        = 1 << 20
 	probeFile         = "probe"
 )
 
-// outOfService is a volume's replica here that could not be opened, or has failed.
+// outOfService describes a local replica that could not be opened or has failed.
 type outOfService struct {
 	err   error
-	tries int           // failures in a row
-	since time.Duration // by the node's clock: when it was last opened
-	next  time.Duration // when it is tried again
+	tries int           // consecutive failures
+	since time.Duration // when it was last opened, by the node's clock
+	next  time.Duration // time of the next retry
 }
 
-// setBroken notes that a replica is out of service, and when it is tried again.
+// setBroken records that a replica is out of service, and schedules the next retry.
 func (n *Node) setBroken(id volume.ID, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -50,9 +51,11 @@ func (n *Node) setBroken(id volume.ID, err error) {
 	b.next = now + min(retryReplicaFirst<<min(b.tries, 10), retryReplicaMost)
 	switch {
 	case errors.Is(err, group.ErrLostEnd):
-		b.next = now // the others have what it lacks, and it knows that it has forgotten (dropFailed)
+		// Retry at once. The other replicas have the missing entries, and the loss is on record
+		// (dropFailed).
+		b.next = now
 	case errors.Is(err, group.ErrOtherHistory) && id != cluster.Group:
-		b.next = math.MaxInt64 // not by itself: people have to say which one counts
+		b.next = math.MaxInt64 // never automatically: an admin must choose the valid history
 	case disk.IsNoSpace(err):
 		b.next = now + min(retryLook<<min(b.tries, 10), retryFullMost)
 	}
@@ -60,7 +63,8 @@ func (n *Node) setBroken(id volume.ID, err error) {
 	n.broken[id] = b
 }
 
-// retryBroken opens the replicas again that are due and whose disk answers. Called by followCluster.
+// retryBroken reopens the failed replicas whose retry is due and whose disk responds. followCluster
+// calls it.
 func (n *Node) retryBroken() {
 	if n.dismissed.Load() {
 		return
@@ -79,19 +83,20 @@ func (n *Node) retryBroken() {
 	}
 }
 
-// reopen is one try; its outcome is in broken.
+// reopen makes one attempt to reopen a replica. n.broken shows the outcome.
 func (n *Node) reopen(id volume.ID) {
 	s := n.cluster.State()
 	dir, name := cluster.Dir, "cluster"
 	if id != cluster.Group {
 		v := s.VolumeByID(id)
 		if v == nil {
-			return // deleted: openVolumes removes what is left of it
+			return // deleted: openVolumes removes its remains
 		}
 		dir, name = VolumeDir(id), v.Name
 	}
 	err := n.probeDisk(dir)
-	for try := 0; try < 2 && disk.IsNoSpace(err); try++ { // the probe takes a little more than one release frees
+	// Try twice, because the probe needs slightly more space than one release frees.
+	for try := 0; try < 2 && disk.IsNoSpace(err); try++ {
 		n.releaseBallast()
 		err = n.probeDisk(dir)
 	}
@@ -100,15 +105,15 @@ func (n *Node) reopen(id volume.ID) {
 		n.setBroken(id, n.brokenBy(id, err))
 		return
 	}
-	// What the replica had queued to the log before it failed, a vote among it, comes before what
-	// it reads there now.
+	// Wait for the log writes that the replica queued before it failed, which may include a vote.
+	// They must complete before the reopened replica reads the log.
 	quiet := make(chan error, 1)
 	n.wal.Append(wal.Append{Group: n.wal.Group(uint64(id)), Sync: true, Done: func(err error) { quiet <- err }})
 	if err := <-quiet; err != nil {
-		return // the node stops
+		return // the node is stopping
 	}
 	n.mu.Lock()
-	if n.held(id) { // since the probe
+	if n.held(id) { // a rebuild has begun since the probe
 		n.mu.Unlock()
 		return
 	}
@@ -125,7 +130,7 @@ func (n *Node) reopen(id volume.ID) {
 	}
 }
 
-// reopenCluster has this node take part in the cluster group again, with the state that it had.
+// reopenCluster reopens this node's member of the cluster group with its existing state.
 func (n *Node) reopenCluster() {
 	g, err := n.openReplica(cluster.Group, "cluster", n.cluster)
 	if err != nil {
@@ -135,7 +140,8 @@ func (n *Node) reopenCluster() {
 	n.setGroup(g)
 }
 
-// brokenBy keeps the first reason of a replica: what a probe says is less.
+// brokenBy returns the original error of a failed replica, which is more informative than the error
+// of a probe. It returns err if there is none.
 func (n *Node) brokenBy(id volume.ID, err error) error {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
@@ -145,7 +151,7 @@ func (n *Node) brokenBy(id volume.ID, err error) error {
 	return err
 }
 
-// probeDisk writes, syncs and reads 1 MiB beside a replica's files.
+// probeDisk writes, syncs and reads back 1 MiB in a replica's directory.
 func (n *Node) probeDisk(dir string) (err error) {
 	fsys := n.opt.Disk.Sub(dir)
 	if err := fsys.MkdirAll("."); err != nil {
@@ -169,8 +175,8 @@ func (n *Node) probeDisk(dir string) (err error) {
 	return errors.Join(err, file.Close(), fsys.Remove(probeFile))
 }
 
-// RetryReplica opens this node's replica of a volume, which is out of service, again now, and returns the reason when it
-// stays so.
+// RetryReplica immediately tries to reopen this node's replica of a volume, which must be out of
+// service. If the replica stays out of service, it returns the reason.
 func (n *Node) RetryReplica(ctx context.Context, name string) error {
 	v, err := n.findVolume(ctx, name)
 	if err != nil {

@@ -23,7 +23,7 @@ import (
 type Export = struct {
 	ID    volume.ID
 	Name  string
-	Rules []volume.Rule // not to be changed
+	Rules []volume.Rule // must not be modified
 }
 
 // Exports lists the cluster's volumes by name.
@@ -36,8 +36,9 @@ func (n *Node) Exports() []Export {
 	return out
 }
 
-// CreateVolume makes a volume on replicas nodes and returns when it has a primary. 2: and the witness.
-// 0: three, or two and the witness, or one for as long as there are not so many.
+// CreateVolume creates a volume on the given number of nodes, and returns once it has a primary and
+// every replica is UpToDate. 2 means two data replicas and the witness. 0 means three replicas if
+// possible, otherwise two and the witness, otherwise one until the cluster has enough nodes.
 func (n *Node) CreateVolume(ctx context.Context, name string, replicas int) (VolumeStatus, error) {
 	if err := checkName("volume", name); err != nil {
 		return VolumeStatus{}, err
@@ -46,8 +47,9 @@ func (n *Node) CreateVolume(ctx context.Context, name string, replicas int) (Vol
 	if err != nil {
 		return VolumeStatus{}, fmt.Errorf("create volume %q: %w", name, err)
 	}
-	// Names that differ by case alone are taken for each other, as nodes' are. This is looked at here and not where the cluster's log is
-	// applied: nodes of an older version would come to another result there.
+	// Names that differ only in case count as equal, as node names do. The check is made here and
+	// not when the cluster log is applied, because nodes of an older version would then reach a
+	// different result.
 	if i := slices.IndexFunc(s.Volumes, func(v cluster.Volume) bool { return strings.EqualFold(v.Name, name) }); i >= 0 {
 		return VolumeStatus{}, fmt.Errorf("volume %q exists already: choose another name, or see trinas volume list", s.Volumes[i].Name)
 	}
@@ -55,7 +57,7 @@ func (n *Node) CreateVolume(ctx context.Context, name string, replicas int) (Vol
 	if err := checkReplicas(&s, name, count); err != nil {
 		return VolumeStatus{}, err
 	}
-	n.gatherReports(ctx, leaderWait, leaderWait) // for their free space
+	n.gatherReports(ctx, leaderWait, leaderWait) // to learn the nodes' free space
 	info := &cluster.Volume{Name: name, Replicas: n.place(s, count)}
 	add := cluster.Command{Do: cluster.AddVolume, Volume: info}
 	if w := s.Witness(); w != nil && replicas < cluster.ReplicasPerVolume && s.TakesWitness(info.Replicas) {
@@ -80,8 +82,8 @@ func (n *Node) CreateVolume(ctx context.Context, name string, replicas int) (Vol
 	return n.formed(ctx, volume.ID(index), name)
 }
 
-// formed waits until every replica of a new volume is UpToDate, so that it can lose a node from
-// the start.
+// formed waits until every replica of a new volume is UpToDate, so that the volume tolerates the
+// loss of a node from the start.
 func (n *Node) formed(ctx context.Context, id volume.ID, name string) (VolumeStatus, error) {
 	for {
 		status := n.status(n.gatherReports(ctx, leaderWait, leaderWait))
@@ -110,14 +112,20 @@ func (n *Node) place(s cluster.State, replicas int) []uint64 {
 	return ids[:min(replicas, len(ids))]
 }
 
-// roomSteps is how finely free space is compared: in eighths of what the emptiest node has. Nodes with
-// about the same are told apart by how much they have to do.
+// roomSteps is the granularity at which free space is compared: eighths of the largest free space
+// of any node. Nodes with about the same free space are ranked by their load.
 const roomSteps = 8
 
-// rank orders the nodes with data for a new replica of need bytes: those with room for it first, then by free space
-// in eighths, by the number of replicas, by their burden (health, and how busy they are), and among
-// equals this node, since the admin works here, then those that are in touch. Of a node that has not told
-// its free space, as one of an older version, the most is assumed.
+// rank orders the data nodes by preference for a new replica of need bytes. The criteria are, in
+// this order:
+//   - enough free space for the replica;
+//   - more free space, in eighths (roomSteps);
+//   - fewer replicas;
+//   - a lower loadScore, which reflects health and activity;
+//   - this node, because the admin is working on it, and then connected nodes.
+//
+// A node that has not reported its free space, such as one of an older version, is assumed to have
+// the most.
 func (n *Node) rank(s cluster.State, need uint64) []uint64 {
 	load := map[uint64]int{}
 	for _, v := range s.Volumes {
@@ -164,7 +172,8 @@ func (n *Node) rank(s cluster.State, need uint64) []uint64 {
 	return ids
 }
 
-// roomOn is how many bytes a node's data directory can still take beyond its reserve, as it has told.
+// roomOn returns the free space of a node's data directory beyond its reserve, as the node last
+// reported it.
 func (n *Node) roomOn(id uint64) (bytes uint64, known bool) {
 	if id == n.id {
 		free := n.freeBytes()
@@ -174,7 +183,7 @@ func (n *Node) roomOn(id uint64) (bytes uint64, known bool) {
 	return r.RoomBytes, ok && r.RoomBytes > 0
 }
 
-// DeleteVolume removes a volume and every copy of its data, for ever.
+// DeleteVolume permanently removes a volume and every copy of its data.
 func (n *Node) DeleteVolume(ctx context.Context, name string) error {
 	_, v, err := n.currentVolume(ctx, name)
 	if err != nil {
@@ -190,12 +199,14 @@ func (n *Node) DeleteVolume(ctx context.Context, name string) error {
 	return nil
 }
 
-// transferPatience outlasts the catching up after a restart, and the time until a repaired link counts as good.
+// transferPatience is longer than a replica needs to catch up after a restart, and longer than a
+// repaired link needs to count as good.
 const transferPatience = link.StableAfter + 5*time.Second
 
-// Transfer makes node the primary of a volume; "" lets the primary choose the replica that is
-// furthest along. Returns once the primary has changed. A replica that is resyncing is refused at once, and one that cannot take
-// over for another reason after transferPatience. Writes continue meanwhile.
+// Transfer makes node the primary of a volume. If node is "", the primary chooses the most
+// up-to-date replica. Transfer returns once the primary has changed. It fails at once if the target
+// is resyncing, and after transferPatience if the target cannot take over for another reason.
+// Writes continue during the transfer.
 func (n *Node) Transfer(ctx context.Context, name, node string) error {
 	v, err := n.findVolume(ctx, name)
 	if err != nil {
@@ -207,7 +218,8 @@ func (n *Node) Transfer(ctx context.Context, name, node string) error {
 	}
 	var to uint64
 	if node != "" {
-		if !slices.Contains(n.names(ids16(v.Replicas)), node) { // only a refusal needs a majority of the cluster
+		// Only a refusal needs the current state, and so a majority of the cluster.
+		if !slices.Contains(n.names(ids16(v.Replicas)), node) {
 			if s, v, err = n.currentVolume(ctx, name); err != nil {
 				return err
 			}
@@ -250,7 +262,8 @@ func (n *Node) Transfer(ctx context.Context, name, node string) error {
 	}
 }
 
-// refusalIn gives the reason for which a primary has refused a hand-over; "": err is no refusal. Errors of other nodes are only text.
+// refusalIn returns the reason why a leader refused a leadership transfer, or "" if err is not a
+// refusal. It matches on the message, because errors from other nodes arrive only as text.
 func refusalIn(err error) string {
 	if err == nil {
 		return ""
@@ -259,7 +272,8 @@ func refusalIn(err error) string {
 	return reason
 }
 
-// primaryOf is the primary as this node or a node with a replica knows it; 0 when nobody does.
+// primaryOf returns the leader of a volume according to the local replica or, without one, the
+// other nodes' reports. It returns 0 if no leader is known.
 func (n *Node) primaryOf(ctx context.Context, v *cluster.Volume) uint64 {
 	if g := n.group(uint64(v.ID)); g != nil {
 		return g.Leader()
@@ -273,7 +287,7 @@ func (n *Node) primaryOf(ctx context.Context, v *cluster.Volume) uint64 {
 	return 0
 }
 
-// command puts c into the cluster's log, and returns when this node has applied it.
+// command proposes c to the cluster log, and returns once this node has applied it.
 func (n *Node) command(ctx context.Context, c cluster.Command) (index uint64, errno volume.Errno, err error) {
 	if n.IsWitness() {
 		return 0, 0, ErrWitness
@@ -284,7 +298,7 @@ func (n *Node) command(ctx context.Context, c cluster.Command) (index uint64, er
 		return 0, 0, err
 	}
 	g := n.group(cluster.Group)
-	if g == nil { // the node stops
+	if g == nil { // the node is stopping
 		return 0, 0, group.ErrClosed
 	}
 	if index, errno, err = g.Propose(ctx, entry); err == nil {
@@ -293,7 +307,8 @@ func (n *Node) command(ctx context.Context, c cluster.Command) (index uint64, er
 	return index, errno, err
 }
 
-// checkName holds for volumes and nodes: what is safe in a path, a URL and PVE's configuration.
+// checkName validates a volume or node name. It accepts only names that are safe in a path, a URL
+// and PVE's configuration.
 func checkName(what, name string) error {
 	ok := len(name) > 0 && len(name) <= 63
 	for i, r := range name {
@@ -306,7 +321,7 @@ func checkName(what, name string) error {
 	return nil
 }
 
-// followCluster makes this node's replicas and connections what the cluster's state says.
+// followCluster keeps this node's replicas and connections in line with the cluster state.
 func (n *Node) followCluster() {
 	retry := time.NewTicker(retryLook)
 	defer retry.Stop()
@@ -331,12 +346,12 @@ func (n *Node) followCluster() {
 	}
 }
 
-// openVolumes opens the replicas that this node shall have and removes those it shall not.
+// openVolumes opens the replicas that are assigned to this node, and removes the others.
 func (n *Node) openVolumes() {
 	if n.dismissed.Load() || n.IsWitness() {
 		return
 	}
-	index, _ := n.cluster.Applied() // the state is this new at least
+	index, _ := n.cluster.Applied() // the state read next is at least this recent
 	s := n.cluster.State()
 	wanted := map[uint64]bool{cluster.Group: true}
 	for _, v := range s.Volumes {
@@ -356,10 +371,10 @@ func (n *Node) openVolumes() {
 		}
 	}
 	if s.Format == 0 {
-		return // joined, and not told yet what there is: remove nothing
+		return // just joined, and has no cluster state yet: remove nothing
 	}
 	if n.survival.Load() != nil {
-		return // the state does not say yet what is kept here
+		return // the state does not show yet which replicas stay on this node
 	}
 	for _, g := range n.groupList() {
 		if !wanted[g.ID] {
@@ -377,7 +392,7 @@ func (n *Node) openVolumes() {
 	}
 }
 
-// mendText says what to do about a replica that does not come back by itself.
+// mendText returns the advice for a replica that will not recover automatically.
 func mendText(v cluster.Volume) string {
 	if len(v.Replicas) == 1 {
 		return "there is no other replica: restore the volume from a backup"
@@ -394,8 +409,9 @@ func (n *Node) openVolume(info cluster.Volume) error {
 	made := volume.Info{ID: info.ID, Name: info.Name, Created: info.Created}
 	var err error
 	if _, anew := n.rebuildOf(info.ID); anew || slices.Contains(info.Joined, n.id) {
-		// It may have been here before and forgotten what it voted for: it takes no part before the
-		// others have told it everything, its configuration included.
+		// This node may have been a member before and forgotten its vote. The replica therefore
+		// starts empty, and does not participate until it has received everything from the others,
+		// including its configuration.
 		if err = n.endRemoval(info.ID, fsys); err == nil {
 			err = volume.MakeEmpty(fsys, made)
 		}
@@ -405,8 +421,8 @@ func (n *Node) openVolume(info cluster.Volume) error {
 	if err != nil {
 		return fmt.Errorf("make the replica: %w", err)
 	}
-	// VolumeDir too: the run before may have ended between the rename of a checkpoint and its sync, and the log is
-	// cut by what the checkpoint says.
+	// Sync VolumeDir too. The previous process may have stopped between renaming a checkpoint and
+	// syncing the directory, and the log is truncated based on that checkpoint.
 	for _, dir := range []string{VolumeDir(info.ID), volumesDir, "."} {
 		if err := n.opt.Disk.SyncDir(dir); err != nil {
 			return fmt.Errorf("make the replica: %w", err)
@@ -434,17 +450,21 @@ func (n *Node) openVolume(info cluster.Volume) error {
 	return nil
 }
 
-// summedShare: checksums in memory are half of the operations under way at most, at 1 KiB for an extent.
+// summedShare limits the checksums in memory to half of Options.UnderWayBytes, the budget for
+// operations in flight. The checksums of one extent take 1 KiB.
 const summedShare = 2 << 10
 
-// dropFailed closes a replica whose disk failed. Operations of this node go to the others.
+// dropFailed closes a replica whose disk has failed. This node's operations then go to the other
+// replicas.
 func (n *Node) dropFailed(g *replica) {
 	n.mu.Lock()
 	if n.groups[g.ID] != g {
 		n.mu.Unlock()
 		return
 	}
-	if g.ID != cluster.Group { // which others expect to be there, and which answers nobody now
+	// The cluster group stays registered, because other code expects it to exist. Once closed, it
+	// answers no requests.
+	if g.ID != cluster.Group {
 		n.forgetGroup(g.ID)
 	}
 	n.mu.Unlock()
@@ -458,11 +478,12 @@ func (n *Node) dropFailed(g *replica) {
 	n.setBroken(volume.ID(g.ID), err)
 }
 
-// Position is how far a node's replica of a volume is.
+// Position is the Raft term and the applied index of a replica.
 type Position struct{ Term, Applied uint64 }
 
-// Position tells where this node's replica of a volume is; ok is false where it has none in service. For
-// tests: neither ever goes back while the node runs, nor does the term when it starts again.
+// Position returns the position of this node's replica of a volume. ok is false if the node has no
+// replica of it in service. It is meant for tests: neither value decreases while the node runs, and
+// the term does not decrease across a restart either.
 func (n *Node) Position(vol volume.ID) (p Position, ok bool) {
 	g := n.group(uint64(vol))
 	if g == nil || g.Volume == nil {
@@ -471,8 +492,9 @@ func (n *Node) Position(vol volume.ID) (p Position, ok bool) {
 	return Position{Term: g.Term(), Applied: g.Applied()}, true
 }
 
-// Digest is a checksum of what this node's replica of a volume holds, files' bytes included; has is
-// false where it has none in service. For tests: the replica applies nothing meanwhile.
+// Digest returns a checksum of the contents of this node's replica of a volume, including file
+// data. has is false if the node has no replica of it in service. It is meant for tests: the
+// replica applies no entries during the call.
 func (n *Node) Digest(vol volume.ID) (sum [32]byte, has bool, err error) {
 	g := n.group(uint64(vol))
 	if g == nil || g.Volume == nil {

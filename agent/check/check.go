@@ -1,6 +1,7 @@
-// Package check looks for what is wrong on a node and says in plain words how to mend it. It must
-// never change anything that lasts, never wait longer than its bounds, and never touch what lies
-// below a mount of NFS: that can hang for ever.
+// Package check diagnoses the set-up of a node and says how to fix each problem.
+//
+// It must never make a lasting change or exceed its time limits. It must never touch a path below
+// an NFS mount, because that can hang forever.
 //
 // Floor 5.
 package check

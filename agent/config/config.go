@@ -1,6 +1,7 @@
-// Package config holds the agent's configuration: the keys, their defaults, and what makes a
-// value acceptable. It must never touch anything but the file it reads: every check is made
-// before the agent has any effect.
+// Package config holds the agent's configuration keys, their defaults and their validation.
+//
+// It must never touch anything except the configuration file. Every value is validated before the
+// agent has any side effect.
 //
 // Floor 0.
 package config

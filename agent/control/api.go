@@ -1,6 +1,8 @@
-// Package control is the agent's control API: JSON over HTTP on a Unix socket that only root may
-// open, its server and its client. It must never decide anything: it checks the form of a
-// request, asks the node, and puts the answer into words.
+// Package control holds the server and the client of the agent's control API. The API is JSON over
+// HTTP, on a Unix socket that only root can open.
+//
+// It must never make decisions of its own. It validates the form of a request, calls the node, and
+// formats the reply.
 //
 // Floor 5.
 package control

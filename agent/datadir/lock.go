@@ -1,6 +1,8 @@
-// Package datadir guards a node's data directory: one agent at a time, and never an agent beside
-// a rescue. It must never change anything in the directory, so that a rescue can hold the lock on
-// a disk that is mounted read-only.
+// Package datadir checks that a node's data directory is present, and locks it. The lock admits one
+// agent at a time, and never an agent together with a rescue.
+//
+// It must never change anything inside the directory, so that a rescue can hold the lock on a disk
+// that is mounted read-only.
 //
 // Floor 1.
 package datadir

@@ -1,11 +1,13 @@
-// Package drill lets a running cluster lose a node on purpose, and measures what its users would have
-// felt. A probe on every node writes small synced blocks and reads them back all the while, through
-// that node's own NFS server as a guest does. One node strikes: it hands the primary over, has another
-// node's agent killed, stopped or its log's disk throttled, and measures the time to move on its own
-// clock. The command line leads it (Run), so that any agent may be the one that is struck.
+// Package drill injects a node failure into a running cluster, and measures the effect on clients.
 //
-// It must never strike while a replica is not UpToDate or another drill runs, never outlast those who
-// asked for it, and never leave a file or a throttle behind.
+// A probe on every node continuously writes small synced blocks and reads them back. Like a guest,
+// it uses its own node's NFS server. One node injects the fault. It hands the primary over, has
+// another node's agent killed or stopped, or has that node's log disk throttled. It measures the
+// failover time on its own clock. The command line coordinates the drill (Run), so any agent can be
+// the target.
+//
+// It must never inject a fault while a replica is not UpToDate or another drill is running. A drill
+// must never outlive the command that started it, or leave a file or a throttle behind.
 //
 // Floor 4.
 package drill

@@ -1,6 +1,8 @@
-// Package ha puts together what Proxmox HA and trinas know: where each guest on a volume can run, which settings
-// matter, and, where the admin has allowed it, what HA has to be told of this node (Evacuator, Killer). It
-// must never end a process that it has not recognized, and decides nothing about volumes.
+// Package ha combines the state of Proxmox HA with the state of trinas. It reports where each guest
+// on a volume can run, and which HA settings matter. If the admin enables them, Evacuator puts this
+// node into maintenance mode, and Killer kills blocked guests so that HA restarts them elsewhere.
+//
+// It must never kill a process that it has not identified, and it makes no decisions about volumes.
 //
 // Floor 5.
 package ha

@@ -1,6 +1,8 @@
-// Package image lists the guest images of a volume as Proxmox lays them out (FOLDER/VMID/FILE), with what
-// can be known of them without starting a program for each: sizes from the attributes, and the virtual size
-// and backing file from a qcow2 file's first bytes. It must never change anything.
+// Package image lists the guest images in a volume, in Proxmox's layout (DIRECTORY/VMID/FILE). It
+// does not start a program for each image. Sizes come from the file attributes. The virtual size
+// and the backing file of a qcow2 image come from its header.
+//
+// It must never change anything.
 //
 // Floor 4.
 package image

@@ -1,10 +1,14 @@
-// Package journal is what the agent says to its admin: the table of all events, and the slog
-// handler that sends them to the systemd journal with native fields, or as text to stderr where no
-// journal listens. The catalog (journalctl -x) and the manual page trinas-events(7) are written
-// from the same table. It must never fail the agent: a line that cannot be sent goes to stderr.
+// Package journal holds the table of all events and the agent's slog handler. The handler sends
+// events to the systemd journal with native fields. Without a journal it writes them to stderr as
+// text. The catalog (journalctl -x) and the man page trinas-events(7) are generated from the same
+// table.
 //
-// Floor 1. Packages of all floors name their events by the slog
-// attribute "event"; a test compares the names that the sources use with the table.
+// Packages on all floors name their events in the slog attribute "event". A test compares the names
+// in the sources with the table.
+//
+// It must never make the agent fail. A line that cannot be sent goes to stderr.
+//
+// Floor 1.
 package journal
 
 import (

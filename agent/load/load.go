@@ -1,7 +1,9 @@
-// Package load measures the load of this machine and of its guests: what /proc, /sys and the control
-// groups say, as rates over the time since the last look. It keeps an hour of each node's figures. It
-// must never ask Proxmox's cluster file system or anything else that may hang, never fail because a guest
-// or a disk vanished while it looked, and cost next to nothing.
+// Package load measures the load of this machine and its guests. It reads /proc, /sys and the
+// control groups, and computes rates since the previous sample. It keeps one hour of statistics for
+// each node.
+//
+// It must never read Proxmox's cluster file system or anything else that can hang. It must never
+// fail because a guest or a disk disappeared during a sample. Its overhead must stay negligible.
 //
 // Floor 1.
 package load

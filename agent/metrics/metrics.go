@@ -1,10 +1,11 @@
-// Package metrics shows what the node, the gateway and the load keeper have counted to Prometheus. It must never
-// make them wait, keep figures of its own, or say anything of a file's content. packaging/grafana has a
-// dashboard and alert rules for it.
+// Package metrics exports the statistics of the node, the gateway and the load monitor to
+// Prometheus. packaging/grafana has a dashboard and alert rules for them.
 //
-// Names and units are by Prometheus' conventions (https://prometheus.io/docs/practices/naming): base
-// units, _total for counters. Each node shows what it knows itself: its own log, gateway and machine, and
-// of the volumes that it is the primary of all replicas.
+// Names and units follow the Prometheus conventions (https://prometheus.io/docs/practices/naming):
+// base units, and _total for counters. Each node exports its own log, gateway and machine. It also
+// exports all replicas of the volumes for which it is the primary.
+//
+// It must never block its sources, keep statistics of its own, or reveal the contents of a file.
 //
 // Floor 5.
 package metrics

@@ -1,5 +1,7 @@
-// Package mounts reads what is mounted on this machine, and tells which of it is a volume of this node's agent. It must never touch
-// anything that is mounted: looking at a volume waits for the agent.
+// Package mounts reads this machine's mount table, and identifies the mounts that this node's agent
+// serves.
+//
+// It must never access a mounted file system, because an access to a volume waits for the agent.
 //
 // Floor 0.
 package mounts

@@ -1,7 +1,8 @@
-// Package notify is the agent's side of the service manager: it tells systemd how the agent fares,
-// keeps its watchdog content, and takes over the sockets that systemd listens on for it. Without
-// systemd every call does nothing. It must never fail the agent: a message that cannot be sent is
-// only logged.
+// Package notify connects the agent to systemd. It reports readiness and status, pings the
+// watchdog, and takes over the sockets that systemd passes in. Without systemd every call does
+// nothing.
+//
+// It must never make the agent fail. A message that cannot be sent is only logged.
 //
 // Floor 1.
 package notify

@@ -1,10 +1,13 @@
-// Package pve reads Proxmox VE's cluster file system (pmxcfs, usually /etc/pve), and keeps
-// trinas's invitations, and which nodes it has had evacuated, in the part of it that only root may read. A folder made the same way serves
-// as well. It must never put a secret where anybody but root can read it.
+// Package pve reads Proxmox VE's cluster file system (pmxcfs, usually /etc/pve). It stores
+// invitations and the records of evacuated nodes in the part that only root can read. An ordinary
+// directory with the same layout also works.
 //
-// pmxcfs holds the same small files on every node of a Proxmox cluster; without quorum writes fail
-// with "permission denied", and while it is stopped its folders are not there. It can hang, and whoever waits for it in the kernel then
-// cannot even be killed: the agent, which guests wait for, reaches it through a Door.
+// pmxcfs holds the same small files on every node of a Proxmox cluster. Without quorum, writes fail
+// with "permission denied". While pmxcfs is stopped, its directories are missing. It can also hang,
+// and a process that waits for it in the kernel cannot be killed. Guests depend on the agent, so
+// the agent reaches pmxcfs through a separate process (Door).
+//
+// This package must never store a secret where a user other than root can read it.
 //
 // Floor 0.
 package pve

@@ -1,7 +1,8 @@
-// Package rescue reads a stopped node's data directory with no cluster and no agent: it lists,
-// copies out and serves what the node's replicas hold. It must never change the directory: what
-// replaying the log writes stays in an overlay. It must never pass off as committed what is not
-// known to be, nor as a file's bytes what may not be.
+// Package rescue reads the data directory of a stopped node, without a cluster or an agent. It
+// lists, copies and serves the files in the node's replicas.
+//
+// It must never change the directory, so the writes of the log replay go to an overlay. It must
+// never present an entry as committed, or data as a file's contents, unless that is certain.
 //
 // Floor 5.
 package rescue

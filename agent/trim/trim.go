@@ -1,11 +1,13 @@
-// Package trim gives a volume the room of what was deleted in a container's disk. That is ext4 on a loop device over a file of an NFS mount, which
-// takes no discard. But zeros become holes in a volume:
+// Package trim reclaims the space of files that were deleted inside a container's disk. Such a disk
+// is ext4 on a loop device, backed by a file on an NFS mount, and does not support discard. A
+// volume stores zeros as holes, so the package writes zeros instead:
 //
-//  1. A file without a name takes the file system's free blocks. That writes nothing.
-//  2. It gives back at once those that are holes in the image.
-//  3. Zeros are written to it over the others, which it gives back one after the other.
+//  1. An unnamed file allocates the free blocks of the file system. This writes no data.
+//  2. The file immediately releases the blocks that are already holes in the image.
+//  3. The remaining blocks are zeroed through the file, and released one after the other.
 //
-// It must never write but to that file: then no wrong map and no late write harms the container, and however it ends, the kernel clears up.
+// It must never write to anything except that file. A wrong block map or a late write then cannot
+// harm the container, and the kernel cleans up however the process ends.
 //
 // Floor 2.
 package trim

@@ -1,7 +1,9 @@
-// Package web is the agent's web page: what trinas status, load and events show, in a browser. It only
-// reads. Everything but the way to log in is behind a session, which a token from the control socket
-// begins (trinas web): who may open that socket may look. It must never answer a request without
-// a session with anything but 401 and the same page, and never change anything.
+// Package web serves the agent's read-only web page, which shows the same information as trinas
+// status, load and events. Everything except the login requires a session. A session starts with a
+// token from the control socket (trinas web), so anyone who can open that socket can view the page.
+//
+// It must never change anything. It must never answer a request that has no session with anything
+// except status 401 and the same page.
 //
 // Floor 5.
 package web

@@ -1,5 +1,8 @@
-// Package filesystem finds out which file system a directory is on, and reads the ZFS properties that matter to a replica. It must never
-// change a setting, and never touch a file system of another machine, which can hang forever.
+// Package filesystem identifies the file system that holds a directory, and reads the ZFS
+// properties that matter to a replica.
+//
+// It must never change a setting. It must never touch a network file system, because that can hang
+// forever.
 //
 // Floor 1.
 package filesystem

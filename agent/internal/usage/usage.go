@@ -1,9 +1,11 @@
-// Package usage keeps images from being deactivated, rolled back or removed under their users.
+// Package usage tracks which processes use an image. It must never let an image be deactivated,
+// rolled back or removed while it is in use.
 //
-// An activation is a node's right to write an image. It does not say that anything does: Proxmox VE
-// activates images that it never deactivates, and deactivates those that another guest has open. So
-// what may be done to an image is decided by the processes that have it open over NBD. Those that
-// use the mount are for the storage plugin to find, since the agent may not look at their files.
+// An activation is a node's right to write an image. It does not show that the image is in use.
+// Proxmox VE activates images that it never deactivates, and deactivates images that another guest
+// has open. Decisions therefore depend on the processes that have the image open over NBD. The
+// storage plugin finds the processes that use the mount, because the agent is not permitted to
+// inspect their open files.
 //
 // Floor 5.
 package usage

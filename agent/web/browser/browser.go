@@ -1,5 +1,6 @@
-// Package browser shows a page in headless Chromium, for tests. It must never use anything of the user's
-// own browser.
+// Package browser renders a page in headless Chromium, for tests.
+//
+// It must never use the profile or any other state of the user's own browser.
 //
 // Floor 0.
 package browser

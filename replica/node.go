@@ -21,42 +21,50 @@ import (
 	"trinas/replica/wal"
 )
 
-// Folders and files of a data directory, beside that of replica/cluster.
+// Directories and files in a data directory, in addition to the file of replica/cluster.
 const (
 	logDir       = "log"     // replica/wal
-	volumesDir   = "volumes" // one folder each, named by the volume's id in 16 hex digits: replica/volume
+	volumesDir   = "volumes" // replica/volume: one directory per volume ID, in 16 hex digits
 	identityFile = "node.json"
 )
 
-// VolumeDir is the folder of a volume in a data directory.
+// VolumeDir returns the path of a volume's directory within a data directory.
 func VolumeDir(id volume.ID) string { return fmt.Sprintf("%s/%016x", volumesDir, uint64(id)) }
 
-// LogDir is the folder of the log in a data directory.
+// LogDir is the path of the log's directory within a data directory.
 const LogDir = logDir
 
-// Node is this machine's part of the cluster: its log, its replicas, its connections. Open starts
-// it, HandOver lets others lead, Close stops it.
+// Node is this machine's part of the cluster: its log, replicas and connections. Open starts it,
+// HandOver transfers its leaderships to other nodes, and Close stops it.
 type Node struct {
-	id           uint64
-	opt          Options
-	log          *slog.Logger
-	identity     identity                 // as of the start, without its keys and certificates:
-	own          atomic.Pointer[identity] // with those of now (keepKeys)
-	identityLock chan struct{}            // held while node.json is changed, or a witness takes a state: not a mutex, since the disk may stand still
-	keysDue      chan struct{}            // keysLoop is to look (1 buffered)
+	id       uint64
+	opt      Options
+	log      *slog.Logger
+	identity identity                 // as of startup, without keys and certificates
+	own      atomic.Pointer[identity] // with the current keys and certificates (keepKeys)
+	// identityLock is held while node.json is changed or a witness stores a cluster state. It is a
+	// channel and not a mutex because the disk may block.
+	identityLock chan struct{}
+	keysDue      chan struct{} // wakes keysLoop (capacity 1)
 	net          Network
-	intro        *incarnationHandshake // the same
+	intro        *incarnationHandshake // set together with net
 	wal          *wal.Log              // nil on a witness
 	witness      *group.Witness        // on a witness only
 	cluster      *cluster.Machine
 
-	mu            sync.RWMutex
-	groups        map[uint64]*replica
-	ordered       []*replica                  // the same, by id; nil: to be made when it is asked for
-	broken        map[volume.ID]*outOfService // volumes whose replica here could not be opened, or has failed
-	reopenBackoff map[volume.ID]*outOfService // the same, and what has come back since
-	back          []uint64                    // groups whose member here takes part again, to be noted in lives
-	rebuilds      map[volume.ID]*rebuild      // volumes whose replica here is being made anew
+	mu     sync.RWMutex
+	groups map[uint64]*replica
+	// ordered caches groups sorted by ID. If it is nil, groupList rebuilds it.
+	ordered []*replica
+	// broken holds the volumes whose local replica has failed or could not be opened.
+	broken map[volume.ID]*outOfService
+	// reopenBackoff is like broken, but also keeps the replicas that have since been reopened.
+	reopenBackoff map[volume.ID]*outOfService
+	// back lists the groups whose local member participates again after losing its state. That has
+	// yet to be recorded in lives.
+	back []uint64
+	// rebuilds holds the volumes whose local replica is being rebuilt.
+	rebuilds map[volume.ID]*rebuild
 
 	sessions          sessions
 	addresses         addressBook
@@ -67,14 +75,14 @@ type Node struct {
 	activations       activations
 	space             knownSpace
 	speed             slowLog
-	current           catchUpState // with the cluster's state
+	current           catchUpState // whether this node has caught up with the cluster state
 	outages           outages
 	lives             incarnationStore
 	twice             duplicateNodes
 	lastQuorumContact lastQuorumContact
 	split             splitNotes
-	survival          atomic.Pointer[survival] // while this node is about to go on without others
-	witnesses         atomic.Pointer[[]uint64] // among the other nodes
+	survival          atomic.Pointer[survival] // set while preparing to continue without lost nodes
+	witnesses         atomic.Pointer[[]uint64] // the peers that are witnesses
 	blockedRequests   blockedRequests
 	orderQueue        orderQueue
 	changes           *group.RecentWrites
@@ -83,36 +91,40 @@ type Node struct {
 	counters          counters
 	requests          requestNumbers
 
-	clusterLed atomic.Int64 // when the cluster's group was last seen to have a leader, by the node's clock
+	// clusterLed is when the cluster group was last seen to have a leader, on the node's clock.
+	clusterLed atomic.Int64
 
 	ownCertificate, authority certificateCache
 
-	away        map[uint64]time.Duration      // since when nodes are out of touch; maintain's own
-	lacks       map[volume.ID]*missingReplica // volumes that lack a replica; maintain's own
+	// away records since when each node has been unreachable. Only maintain uses it.
+	away map[uint64]time.Duration
+	// lacks holds the volumes that are missing a replica. Only maintain uses it.
+	lacks       map[volume.ID]*missingReplica
 	oneWayLinks oneWayLinks
-	unreached   atomic.Bool // a node does not find this one: it should not lead
-	lacked      string      // lowSpaceText, as of the last look; maintain's own
-	ballast     atomic.Bool // it was created since there is room
+	unreached   atomic.Bool // a peer cannot reach this node, so it should not lead
+	lacked      string      // lowSpaceText at the last check; only maintain uses it
+	ballast     atomic.Bool // creating the ballast was tried since space became free
 	measured    atomic.Pointer[freeSpace]
 	opened      *volume.OpenObjectLimit
-	forgot      chan struct{} // there is something in lives.Lost (1 buffered)
-	changed     chan struct{} // the cluster's state changed (1 buffered)
+	forgot      chan struct{} // signals that lives.Lost is not empty (capacity 1)
+	changed     chan struct{} // signals a change of the cluster state (capacity 1)
 	failed      chan *replica
-	reopening   chan func() // for followCluster to do
+	reopening   chan func() // work for followCluster
 	dismissal   sync.Once
-	judging     sync.Mutex  // whether this node is to heed that it is no member any more
-	dismissed   atomic.Bool // this node is no member any more
+	judging     sync.Mutex  // held while deciding whether to accept an eviction
+	dismissed   atomic.Bool // this node is no longer a member
 	closing     chan struct{}
 	closeOnce   sync.Once
-	done        chan struct{} // the node stopped by itself
+	done        chan struct{} // closed when the node has stopped on its own
 	doneOnce    sync.Once
 	err         error
 	running     sync.WaitGroup
 }
 
-// Open starts the node of a data directory that init or join has made. It returns as soon as its
-// replicas are open; they serve when their groups have a primary. ErrNoIdentity when the data
-// directory is empty. After an error that disk.IsNoSpace knows, Open may be called again.
+// Open starts the node in a data directory that init or join has created. It returns as soon as the
+// replicas are open; they serve requests once their groups have a primary. It returns ErrNoIdentity
+// if the data directory is empty. After an error that satisfies disk.IsNoSpace, Open may be called
+// again.
 func Open(opt Options) (*Node, error) {
 	opt = opt.withDefaults()
 	n, err := openNode(opt)
@@ -178,7 +190,7 @@ func openNode(opt Options) (*Node, error) {
 	return n, nil
 }
 
-// open is the boot order; stop undoes it.
+// open starts the node's components in boot order. stop undoes it.
 func (n *Node) open() error {
 	there, err := wal.Exists(n.opt.Disk.Sub(logDir))
 	if err != nil || !there {
@@ -234,11 +246,12 @@ func (n *Node) open() error {
 	return nil
 }
 
-// stop undoes open, in reverse.
+// stop undoes open, in reverse order.
 func (n *Node) stop() {
 	n.closeOnce.Do(func() { close(n.closing) })
 	for _, g := range n.groupList() {
-		g.Resign() // the clock stands: nothing else would end what waits for a majority that is not there
+		// Ticks have stopped, so nothing else would end requests that wait for an absent majority.
+		g.Resign()
 	}
 	n.running.Wait()
 	if n.intro != nil {
@@ -269,7 +282,7 @@ func (n *Node) stop() {
 	}
 }
 
-// whileOpen is a context that ends when the node closes.
+// whileOpen returns a context that is cancelled when the node closes.
 func (n *Node) whileOpen() (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.running.Go(func() {
@@ -282,8 +295,8 @@ func (n *Node) whileOpen() (context.Context, context.CancelFunc) {
 	return ctx, cancel
 }
 
-// HandOver gives away every leadership that this node holds and returns when others lead, or ctx
-// ends. Operations go on, through the new primaries.
+// HandOver transfers every leadership that this node holds. It returns when other nodes lead or ctx
+// ends. Operations continue through the new primaries.
 func (n *Node) HandOver(ctx context.Context) error {
 	var all sync.WaitGroup
 	var mu sync.Mutex
@@ -301,15 +314,15 @@ func (n *Node) HandOver(ctx context.Context) error {
 	return joined
 }
 
-// Close stops the node as it is; call HandOver before. What was durable stays so. May be called
-// twice.
+// Close stops the node without transferring its leaderships; call HandOver first. Durable data
+// stays durable. Close may be called twice.
 func (n *Node) Close() { n.stop() }
 
-// Done is closed when the node has stopped by itself, because its log failed; Err says why. The
-// process must end then.
+// Done returns a channel that is closed when the node has stopped because its log failed. Err
+// returns the cause. The process must then exit.
 func (n *Node) Done() <-chan struct{} { return n.done }
 
-// Err is the reason after Done.
+// Err returns the cause of the failure once Done is closed, and nil before.
 func (n *Node) Err() error {
 	select {
 	case <-n.done:
@@ -319,11 +332,12 @@ func (n *Node) Err() error {
 	}
 }
 
-// logFailed: a write or sync of the log failed. Nothing more may be promised.
+// logFailed handles a failed write or sync of the log. The node must not acknowledge anything
+// afterwards.
 func (n *Node) logFailed(err error) {
 	select {
 	case <-n.closing:
-		return // the log was closed by us
+		return // this node closed the log itself
 	default:
 	}
 	n.doneOnce.Do(func() {
@@ -337,28 +351,29 @@ func (n *Node) logFailed(err error) {
 func (n *Node) replicaFailed(g *replica) {
 	select {
 	case n.failed <- g:
-	default: // bounded by the number of groups; each fails once
+	default: // the channel holds all groups, and each fails only once
 	}
 }
 
 func (n *Node) slowLog() bool { return n.speed.isSlow() || n.wal.LacksRoom() || n.unreached.Load() }
 
-// ID is the node's number in the cluster.
+// ID returns the node's number in the cluster.
 func (n *Node) ID() uint64 { return n.id }
 
-// Name is the node's name in the cluster.
+// Name returns the node's name in the cluster.
 func (n *Node) Name() string { return n.identity.Name }
 
-// ClusterID is the id of the node's cluster.
+// ClusterID returns the ID of the node's cluster.
 func (n *Node) ClusterID() string { return n.identity.Cluster }
 
-// Certificate is the node's, with its key: what it shows to whoever connects to it.
+// Certificate returns the certificate that the node presents on incoming connections, with its
+// private key.
 func (n *Node) Certificate() (tls.Certificate, error) {
 	own := n.own.Load()
 	return tls.X509KeyPair([]byte(own.Cert), []byte(own.Key))
 }
 
-// Node is the node's number as operations carry it.
+// Node returns the node's number in the form that operations carry.
 func (n *Node) Node() uint16 { return uint16(n.id) }
 
 func (n *Node) group(id uint64) *replica {
@@ -373,7 +388,8 @@ func (n *Node) leads(id uint64) bool {
 	return g != nil && g.Leads()
 }
 
-// leaderOf is who leads a group, as far as this node takes part in it; 0: nobody.
+// leaderOf returns the leader of a group. It returns 0 if there is none, or if this node is not a
+// member of the group.
 func (n *Node) leaderOf(id uint64) uint64 {
 	if n.IsWitness() {
 		return n.witness.Leader(id)
@@ -391,14 +407,14 @@ func (n *Node) setGroup(g *replica) {
 	n.mu.Unlock()
 }
 
-// forgetGroup takes a group out; called with mu held.
+// forgetGroup removes a group from the node. The caller must hold mu.
 func (n *Node) forgetGroup(id uint64) {
 	delete(n.groups, id)
 	n.ordered = nil
 }
 
-// groupList are the groups as they are now, by id. They are looked at many times a second: the slice is
-// everybody's, and nobody changes it.
+// groupList returns the current groups, sorted by ID. It is called many times a second, so all
+// callers share the slice and must not modify it.
 func (n *Node) groupList() []*replica {
 	n.mu.RLock()
 	now := n.ordered
@@ -412,10 +428,10 @@ func (n *Node) groupList() []*replica {
 	return n.ordered
 }
 
-// route finds the way to a volume: this node's replica of it when there is one that works, else
-// the other nodes that have one: nobody, while the only replica is this node's and not open yet, or
-// out of service. The request then waits. That a volume does not exist is only said once this node has caught up
-// with the cluster: a node that just started may not have heard of it yet.
+// route returns this node's replica of a volume if that is in service, and otherwise the other data
+// nodes that have one. The list is empty if the only replica is local and is not yet open or is out
+// of service; the request then waits. route returns ErrNoVolume only after this node has caught up
+// with the cluster state, because a node that has just started may not know the volume yet.
 func (n *Node) route(ctx context.Context, vol volume.ID) (*replica, []uint64, error) {
 	if g := n.group(uint64(vol)); g != nil && g.Volume != nil {
 		return g, nil, nil
@@ -451,7 +467,7 @@ func (n *Node) nameOf(id uint64) string {
 	return fmt.Sprintf("node %d", id)
 }
 
-// volumeName is for messages.
+// volumeName returns a volume's name for use in messages.
 func (n *Node) volumeName(id volume.ID) string {
 	for _, v := range n.cluster.State().Volumes {
 		if v.ID == id {
@@ -461,7 +477,8 @@ func (n *Node) volumeName(id volume.ID) string {
 	return fmt.Sprintf("volume %d", id)
 }
 
-// tickLoop is Raft's clock for all groups. What one round sends to one node leaves together.
+// tickLoop drives the Raft clock of all groups. The messages that one round produces for one node
+// are sent together.
 func (n *Node) tickLoop() {
 	t := time.NewTicker(n.opt.Heartbeat)
 	defer t.Stop()
@@ -482,7 +499,8 @@ func (n *Node) tickLoop() {
 	}
 }
 
-// closeIdle has all replicas close what nobody uses: there is no descriptor left.
+// closeIdle makes all replicas close their unused files. It is called when the process has run out
+// of file descriptors.
 func (n *Node) closeIdle() {
 	n.log.Warn("no file descriptor is left: files of volumes that nobody uses are closed, and what needs one waits", "event", "no-descriptor")
 	for _, g := range n.groupList() {
@@ -492,7 +510,7 @@ func (n *Node) closeIdle() {
 	}
 }
 
-// signal wakes who waits at a channel with room for one.
+// signal wakes the receiver of a channel with capacity 1. It never blocks.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:

@@ -1,24 +1,40 @@
-// Package replica keeps volumes: directory trees that live on the disks of several nodes at once.
+// Package replica stores volumes: directory trees that are replicated on the disks of several
+// nodes.
 //
-// The way of a WRITE, from the gateway to three disks and back:
+// The path of a WRITE, from the gateway to three disks and back:
 //
-//	Node.Do               any node: finds the volume's primary; here, or one call away   request_submit.go
-//	Group.Serve           primary: room on the disks, and in flight                      group/serve.go
-//	Group.work, run       whoever holds the baton steps Raft, one proposal per batch     group/inline.go
-//	Group.processReady         gives away what Raft wants done: no call blocks                group/step.go
-//	Group.toLog           large bytes for holes go to their object first                 group/indirectwrite.go
-//	wal.Log.Append        the entry goes to this node's log ...
-//	Network.Send          ... and to the secondaries' logs at the same time
-//	Group.applyLoop       a majority has synced it: Volume.Apply writes the object       group/apply.go
-//	proposals.finish      the waiting request gets its result                            group/proposal.go
+//	Node.Do             any node: finds the primary, local or one call away  request_submit.go
+//	Group.Serve         primary: checks free space and the in-flight limit   group/serve.go
+//	Group.postInline,   the owner of the Raft loop steps Raft,               group/inline.go
+//	Group.run           with one proposal per batch
+//	Group.processReady  dispatches Raft's Ready without blocking             group/step.go
+//	Group.toLog         large writes to holes go to their object first       group/indirectwrite.go
+//	wal.Log.Append      the entry goes to this node's log ...
+//	Network.Send        ... and to the secondaries' logs at the same time
+//	Group.applyLoop     once a majority has synced the entry,                group/apply.go
+//	                    Volume.Apply writes the object
+//	proposals.finish    the waiting request gets its result                  group/proposal.go
 //
-// A READ goes from Node.Do to Group.query (group/readindex.go), on the primary; or to Group.FollowerRead (group/followerread.go), on the node of a guest.
+// A READ goes from Node.Do either to Group.query (group/readindex.go) on the primary, or to
+// Group.FollowerRead (group/followerread.go) on the guest's node.
 //
-// What all nodes agree on is in cluster, one Raft group in group. This package is the node that has them: which replicas it keeps, who takes
-// part, where volumes go when nodes leave, fill up or fail, and what others are told.
+// Package cluster holds the state that all nodes agree on, and package group implements one Raft
+// group. This package implements the node that runs them. It manages the local replicas and the
+// membership, moves volumes when nodes leave, fill up or fail, and reports to the other nodes. The
+// prefix of a file name gives its topic:
 //
-// It must never answer for a write that a majority has not synced, never answer a read without
-// a lease, a grant or a ReadIndex round, and never go on after its log has failed.
+//	request_      routing, ordering and monitoring of client requests
+//	image_        activation, fencing, snapshots and clones of guests' disks
+//	member_       cluster membership: init, join, keys, eviction and forced recovery
+//	placement_    placing, moving, rebuilding and removing replicas
+//	peer_         addresses, links, probes and reports of the other nodes
+//	incarnation_  detection of restored or duplicated nodes, and recovery from a restore
+//	health_       status, problems, free space, slow disks and clocks
+//	witness_      the witness, a node that votes but stores no data
+//
+// The package must never acknowledge a write that a majority has not synced. It must never answer a
+// read without a leader lease, a follower's read lease or a ReadIndex round. It must never continue
+// after its log has failed.
 //
 // Floor 3.
 package replica
@@ -37,23 +53,23 @@ import (
 	"trinas/replica/volume"
 )
 
-// Errors that callers tell apart.
+// Errors that callers can test for.
 var (
 	ErrNoIdentity = errors.New("this node belongs to no cluster yet: run trinas init or trinas join")
 	ErrNoVolume   = errors.New("no such volume")
 	ErrNoPrimary  = errors.New("the volume has no primary")
 )
 
-// ErrClosed: the node shuts down.
+// ErrClosed means that the node is shutting down.
 var ErrClosed = group.ErrClosed
 
-// What users of a node see of the rooms below.
+// Aliases for the types of lower packages that appear in this package's API.
 type (
 	Member       = cluster.Member
 	ResyncStatus = group.ResyncStatus
 )
 
-// TokenLife is how long a token can admit a node.
+// TokenLife is how long a join token is valid.
 const TokenLife = cluster.TokenLife
 
 // Network carries messages and calls between nodes. transport.Transport is the real one; the
@@ -63,81 +79,125 @@ type Network interface {
 	SetIdentity(transport.Identity) error
 	Send(to uint64, ms []transport.Message) (dropped bool)
 	Call(ctx context.Context, to uint64, parts ...[]byte) ([]byte, error)
-	Free(answer []byte)                 // takes the memory of Call's answer back; not required
-	AlsoAt(node uint64, addrs []string) // further addresses at which a node may be
-	Address(node uint64) string         // where it is dialled, or connected
-	Connected(to uint64) bool           // this node can send to it
-	Reached(by uint64) bool             // it can send to this node
-	Tried(to uint64) bool               // it was reached, or could not be, since it was named
+	// Free releases the buffer of a reply from Call for reuse. Calling it is optional.
+	Free(answer []byte)
+	// AlsoAt sets additional addresses at which a node may be reachable.
+	AlsoAt(node uint64, addrs []string)
+	// Address returns the address at which a node is being dialled or is connected.
+	Address(node uint64) string
+	// Connected reports whether this node can send to the other node.
+	Connected(to uint64) bool
+	// Reached reports whether the other node can send to this node.
+	Reached(by uint64) bool
+	// Tried reports whether an attempt to connect to the node has succeeded or failed since the
+	// node became a peer.
+	Tried(to uint64) bool
 	Close() error
 
-	Probe(ctx context.Context, node uint64, link int, addr string, padBytes int) error // tests one link
-	Use(node uint64, addr string)                                                      // moves the node's traffic there
+	// Probe tests one link to a node.
+	Probe(ctx context.Context, node uint64, link int, addr string, padBytes int) error
+	// Use moves the traffic for a node to addr.
+	Use(node uint64, addr string)
 }
 
-// Clock is time since some fixed moment, counting suspended time (CLOCK_BOOTTIME): leases are
-// measured on it.
+// Clock returns the time since a fixed moment, including time spent suspended (CLOCK_BOOTTIME).
+// Leases are measured with it.
 type Clock func() time.Duration
 
-// Options says how a node runs. Zero fields take the defaults given here.
+// Options configures a node. Zero fields take the defaults given here.
 type Options struct {
 	Disk      disk.FS // the data directory
-	Name      string  // when set, Open refuses the data directory of a node with another name
-	Listen    string  // host:port for the other nodes
-	Advertise string  // host:port told to the other nodes
-	Witness   bool    // Join makes a witness; Open goes by the data directory
+	Name      string  // if set, Open refuses another node's data directory
+	Listen    string  // host:port on which to accept the other nodes
+	Advertise string  // host:port announced to the other nodes
+	Witness   bool    // Join creates a witness; Open takes the role from the data directory
 
-	LogBytes             int64         // most bytes of log kept for replicas that lag; default 2 GiB
-	SegmentBytes         int64         // default 64 MiB
-	LogIndexBytes        int64         // memory for the places of the entries that are kept: fewer are, where it is less than LogBytes' would take; default 64 MiB
-	LogCacheBytes        int64         // default 32 MiB
-	LogAll               bool          // large writes go through the log as all others do, and so to the disk twice
-	UnderWayBytes        int64         // proposals between acceptance and apply, per group, and half of it sent ahead to one replica; default 32 MiB
-	ReceivedBytes        int64         // entries that came from other nodes and wait for this one's log; default 32 MiB
-	QueueBytes           int64         // messages queued for one other node; default 32 MiB
-	AnsweringBytes       int64         // requests of other nodes that are being answered, with their answers; default 64 MiB
-	CheckpointInterval   time.Duration // default 60 s
-	ResyncBytesPerSecond int64         // most that a replica which fell behind fetches; 0: no bound
-	ReplaceAfter         time.Duration // how long a node is out of touch before others get its replicas; 0: never
-	VerifyInterval       time.Duration // between two verifications of a volume; 0: none by schedule
-	VerifyBytesPerSecond int64         // most that a verification reads on each node; 0: no bound
-	VerifyRepair         bool          // a scheduled verification repairs what it finds
-	ReserveBytes         uint64        // free space of the data directory below which this node counts as full; default 256 MiB
-	TableBytes           int64         // memory for the tables of files: with less left nothing new is made; 0: no bound
-	OpenObjects          int           // files of volumes that are kept open, with up to three descriptors each; default 65536
+	// LogBytes limits the log that is retained for lagging replicas. The default is 2 GiB.
+	LogBytes int64
+	// SegmentBytes is the size of a log segment. The default is 64 MiB.
+	SegmentBytes int64
+	// LogIndexBytes limits the memory for the index of retained log entries. If it is too small to
+	// index LogBytes of log, fewer entries are retained. The default is 64 MiB.
+	LogIndexBytes int64
+	// LogCacheBytes is the size of the log's cache. The default is 32 MiB.
+	LogCacheBytes int64
+	// LogAll disables indirect writes. Large writes then go through the log like all others, and so
+	// are written to disk twice.
+	LogAll bool
+	// UnderWayBytes limits each group's proposals in flight, from acceptance until apply. Up to
+	// half as much is sent ahead to one replica. The default is 32 MiB.
+	UnderWayBytes int64
+	// ReceivedBytes limits the entries from other nodes that wait for this node's log. The default
+	// is 32 MiB.
+	ReceivedBytes int64
+	// QueueBytes limits the messages queued for one peer. The default is 32 MiB.
+	QueueBytes int64
+	// AnsweringBytes limits the memory for requests from other nodes that are being served,
+	// including their replies. The default is 64 MiB.
+	AnsweringBytes int64
+	// CheckpointInterval is the time between checkpoints. The default is 60 s.
+	CheckpointInterval time.Duration
+	// ResyncBytesPerSecond limits the rate at which a lagging replica fetches data. 0 means no
+	// limit.
+	ResyncBytesPerSecond int64
+	// ReplaceAfter is how long a node may be unreachable before its replicas move to other nodes. 0
+	// means never.
+	ReplaceAfter time.Duration
+	// VerifyInterval is the time between two verifications of a volume. 0 disables scheduled
+	// verification.
+	VerifyInterval time.Duration
+	// VerifyBytesPerSecond limits the read rate of a verification on each node. 0 means no limit.
+	VerifyBytesPerSecond int64
+	// VerifyRepair makes a scheduled verification repair the damage that it finds.
+	VerifyRepair bool
+	// ReserveBytes is the free space in the data directory below which this node counts as full.
+	// The default is 256 MiB.
+	ReserveBytes uint64
+	// TableBytes limits the memory for the volumes' file tables. Beyond it no new files are
+	// created. 0 means no limit.
+	TableBytes int64
+	// OpenObjects limits how many files of volumes are kept open. Each uses up to three
+	// descriptors. The default is 65536.
+	OpenObjects int
 
-	// FallbackResyncBytesPerSecond is the most that all resyncs of this node fetch over fallback links together; 0: no bound.
+	// FallbackResyncBytesPerSecond limits the combined rate of this node's resyncs over fallback
+	// links. 0 means no limit.
 	FallbackResyncBytesPerSecond int64
 
 	Heartbeat time.Duration // default 100 ms
-	Election  time.Duration // default 1 s: silence after which a secondary campaigns, at the earliest
+	Election  time.Duration // default 1 s; minimum silence before a secondary campaigns
 	Lease     time.Duration // default 300 ms; shorter than Election
 
-	// ConfirmReads has this node use no lease and no grant, which rely on its clock: a majority confirms each read (ReadIndex).
+	// ConfirmReads disables leader leases and read leases on this node, because both rely on its
+	// clock. A majority then confirms each read (ReadIndex).
 	ConfirmReads bool
 
 	Log     *slog.Logger
-	Version string // of the program, told to the other nodes; for people
-	Level   int    // what the program can do, told to the other nodes; for programs
+	Version string // the program's version, reported to other nodes for display
+	Level   int    // the program's capability level, reported to other nodes for programs
 
-	// Answer answers the agents of the other nodes, and this one's own (Node.Ask): from is the name of
-	// the node that asks. Called from several goroutines; an error travels as text.
+	// Answer handles requests from the agents of other nodes and from this node's own (Node.Ask).
+	// from is the name of the requesting node. Answer is called from several goroutines. An error
+	// is transmitted as text.
 	Answer func(ctx context.Context, from, topic string, body []byte) ([]byte, error)
 
-	// Locate tells where the hosts of nodes are, by the nodes' names, as far as the machine knows. Called while one is out of touch, every second.
+	// Locate returns the addresses of the nodes' hosts by node name, as far as this machine knows
+	// them. It is called every second while a node is unreachable.
 	Locate func(ctx context.Context) map[string]string
 
-	// Listener, when set, is used instead of Listen. It is the node's once Open has succeeded.
+	// Listener, if set, is used instead of Listen. The node owns it once Open has succeeded.
 	Listener net.Listener
 
-	// For tests and the simulation. Applied is told of each entry that a replica of a volume has applied, by
-	// who applies, with what its replica holds then (volume.Volume.Digest).
+	// The remaining fields are for tests and the simulation. Applied is called after a volume's
+	// replica has applied an entry, on the applying goroutine. Its digest argument hashes the
+	// replica's content at that point (volume.Volume.Digest).
 	Clock       Clock
-	WallClock   func() time.Time // files' times, and certificates'
+	WallClock   func() time.Time // for file timestamps and certificates
 	Applied     func(vol volume.ID, index uint64, kind volume.Kind, digest func(objects bool) ([32]byte, error))
 	Network     func(self uint64, h transport.Handler, admit JoinHandler) (Network, error)
 	RequestJoin func(ctx context.Context, addr, caFingerprint string, request []byte) ([]byte, error)
-	Reach       func(ctx context.Context, addr string) error // connects to a node that wants to join
+	// Reach connects to a node that wants to join.
+	Reach func(ctx context.Context, addr string) error
 }
 
 // JoinHandler answers a node that asks to join the cluster.

@@ -10,10 +10,11 @@ import (
 	"trinas/replica/volume"
 )
 
-// blockedRequests is which files this node's requests wait for that have found no primary: of a request that names a file
-// in a directory it is the directory. One that was told to come back later counts for waitingKept more, since
-// its client does come back. How many wait is bounded by those who make requests, and those that were sent
-// away by maxSentAway in each volume.
+// blockedRequests tracks the files for which local requests are waiting because they found no
+// primary. A request that names a file in a directory is recorded under the directory. A request
+// whose client was told to retry later counts for another waitingKept, because the client does
+// retry. The callers bound the number of waiting requests, and maxSentAway bounds the rejected ones
+// in each volume.
 type blockedRequests struct {
 	mu sync.Mutex
 	by map[volume.ID]map[volume.FileID]*waiter
@@ -21,11 +22,13 @@ type blockedRequests struct {
 
 type waiter struct {
 	requests int
-	sentAway time.Duration // when the last one ended without being carried out, by the node's clock; 0: none did
+	// sentAway is when the last request ended without being executed, on the node's clock. It is 0
+	// if none did.
+	sentAway time.Duration
 }
 
 const (
-	waitingKept = 10 * time.Second // twice what Linux' client waits after NFS3ERR_JUKEBOX
+	waitingKept = 10 * time.Second // twice the Linux client's delay after NFS3ERR_JUKEBOX
 	maxSentAway = 4096
 )
 
@@ -44,7 +47,7 @@ func (w *blockedRequests) enter(vol volume.ID, file volume.FileID) {
 	w.by[vol][file].requests++
 }
 
-// leave ends what enter began: the request was carried out, or sent away.
+// leave undoes enter, after the request was executed (carriedOut) or rejected.
 func (w *blockedRequests) leave(vol volume.ID, file volume.FileID, carriedOut bool, now time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -60,7 +63,7 @@ func (w *blockedRequests) leave(vol volume.ID, file volume.FileID, carriedOut bo
 	w.drop(vol, file, now)
 }
 
-// drop forgets a file that nobody waits for.
+// drop forgets a file if no request waits for it any longer.
 func (w *blockedRequests) drop(vol volume.ID, file volume.FileID, now time.Duration) {
 	f := w.by[vol][file]
 	if f.requests > 0 || f.sentAway > 0 && now-f.sentAway < waitingKept {
@@ -71,7 +74,7 @@ func (w *blockedRequests) drop(vol volume.ID, file volume.FileID, now time.Durat
 	}
 }
 
-// files gives the files of a volume that requests wait for, ascending.
+// files returns the files of a volume that requests wait for, in ascending order.
 func (w *blockedRequests) files(vol volume.ID, now time.Duration) []volume.FileID {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -81,18 +84,19 @@ func (w *blockedRequests) files(vol volume.ID, now time.Duration) []volume.FileI
 	return slices.Sorted(maps.Keys(w.by[vol]))
 }
 
-// Stuck is a volume that this node is cut off from (Service.CutOff) while requests of this node's own
+// Stuck describes a volume that this node is cut off from (Service.CutOff) while local requests
 // wait for it.
 type Stuck struct {
 	Volume   string
 	Reason   string
-	Replicas []string // the nodes that keep the volume; a majority of them could serve it
-	// Paths are the files that requests wait for, from the volume's root; for a request that names a file in a
-	// directory it is the directory, "" for the root. nil: this node has no replica to look them up in.
+	Replicas []string // the nodes that store the volume; a majority of them could serve it
+	// Paths are the files that requests wait for, relative to the volume's root. For a request that
+	// names a file in a directory, the path is that of the directory, and "" for the root. Paths is
+	// nil if this node has no replica in which to look them up.
 	Paths []string
 }
 
-// Stuck gives the volumes that are stuck on this node, by name. It never waits.
+// Stuck returns the volumes that are stuck on this node, sorted by name. It never blocks.
 func (n *Node) Stuck() []Stuck {
 	state := n.cluster.State()
 	var out []Stuck

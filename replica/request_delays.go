@@ -14,9 +14,11 @@ import (
 	"trinas/replica/volume"
 )
 
-// Whether guests wait is measured on their requests, and not concluded from the state of the cluster: an unknown cause must show too. A request
-// costs two atomic additions and reads no clock. It joins the volume's current batch, and watchDelays starts a new batch every delayLook. The
-// oldest batch with unfinished requests says how long they have waited.
+// This file detects that guests are waiting. It measures their requests instead of inferring delays
+// from the cluster's state, so that a delay with an unknown cause shows too. A request costs two
+// atomic additions and reads no clock. It joins the volume's current batch, and watchDelays starts
+// a new batch every delayLook. The age of the oldest batch with unfinished requests is the waiting
+// time.
 
 const (
 	// WaitLimit is how long a request may take before it is reported. A failover takes less.
@@ -26,45 +28,48 @@ const (
 	reasonEvery = 2 * time.Second
 )
 
-// Wait says that the requests of one node for one volume are not answered, or are refused.
+// Wait reports that one node's requests for one volume are unanswered or are being refused.
 type Wait struct {
-	Node     string    `json:"node"`
-	Volume   string    `json:"volume"`
-	Since    time.Time `json:"since"`
-	Requests int       `json:"requests"`          // unanswered for WaitLimit or longer; clients that were told to try again are not counted
-	Refused  bool      `json:"refused,omitempty"` // writes get ENOSPC
-	Reason   string    `json:"reason"`
-	Next     string    `json:"next"`
+	Node   string    `json:"node"`
+	Volume string    `json:"volume"`
+	Since  time.Time `json:"since"`
+	// Requests counts the requests unanswered for WaitLimit or longer. Clients that were told to
+	// retry are not counted.
+	Requests int    `json:"requests"`
+	Refused  bool   `json:"refused,omitempty"` // writes get ENOSPC
+	Reason   string `json:"reason"`
+	Next     string `json:"next"`
 }
 
-// delays follows this node's requests.
+// delays tracks how long this node's requests wait.
 type delays struct {
 	volumes sync.Map               // volume.ID to *requests
-	waits   atomic.Pointer[[]Wait] // as of the last look
+	waits   atomic.Pointer[[]Wait] // as of the last check
 }
 
-// requests are those for one volume.
+// requests tracks the requests for one volume.
 type requests struct {
 	current  atomic.Pointer[batch]
 	refusals atomic.Uint64
-	// Clients that are told to try again have no request in flight, but still wait. The counts end with the next answer of that kind.
+	// A client that was told to retry has no request in flight, but is still waiting. Each count is
+	// reset by the next answered request of its kind.
 	readsSentAway, writesSentAway atomic.Uint64
 
-	// watchDelays' own. Times are of the node's clock; 0: there is none.
-	closed            []*batch // with unfinished requests, the oldest first
+	// Only watchDelays uses the remaining fields. Times are on the node's clock, and 0 means unset.
+	closed            []*batch // batches with unfinished requests, oldest first
 	refused, sentAway streak
-	since             time.Duration // of the Wait that is reported
+	since             time.Duration // start of the reported Wait
 	wait              Wait
 	explained         time.Duration
 }
 
-// batch counts the unfinished requests that came between two looks.
+// batch counts the unfinished requests that arrived between two checks.
 type batch struct {
 	unfinished atomic.Int64
 	closedAt   time.Duration
 }
 
-// streak is a time in which a counter has kept rising.
+// streak is a period during which a counter has kept rising.
 type streak struct {
 	count       uint64
 	first, last time.Duration
@@ -110,14 +115,16 @@ func (r *requests) leave(b *batch, op *volume.Op, res *volume.Result, err error)
 	case errors.Is(err, ErrNoPrimary):
 		sentAway.Add(1)
 	case err != nil:
-	case res.Err == volume.ENOSPC && op.Kind != volume.Snapshot && op.Kind != volume.Clone: // those come from admins, who see the error
+	// Snapshots and clones are requested by admins, who see the error.
+	case res.Err == volume.ENOSPC && op.Kind != volume.Snapshot && op.Kind != volume.Clone:
 		r.refusals.Add(1)
 	case sentAway.Load() != 0:
 		sentAway.Store(0)
 	}
 }
 
-// look starts a new batch. It returns since when clients wait, if that is for WaitLimit or longer, and how many requests do.
+// look starts a new batch. If clients have waited for WaitLimit or longer, it returns the start of
+// the wait and the number of requests that have waited that long.
 func (r *requests) look(now time.Duration) (since time.Duration, count int) {
 	if b := r.current.Load(); b.unfinished.Load() > 0 {
 		b.closedAt = now
@@ -141,7 +148,8 @@ func (r *requests) look(now time.Duration) (since time.Duration, count int) {
 	return since, count
 }
 
-// watchDelays keeps n.delays.waits up to date until the node stops. It waits for nothing that guests may be waiting for.
+// watchDelays keeps n.delays.waits up to date until the node stops. It never blocks on anything
+// that guests may be waiting for.
 func (n *Node) watchDelays() {
 	ctx, cancel := n.whileOpen()
 	defer cancel()
@@ -178,7 +186,8 @@ func (n *Node) lookAtVolume(id volume.ID, r *requests, status func() *Status) {
 		n.delays.volumes.Delete(id)
 		return
 	}
-	// QEMU pauses a guest at ENOSPC and sends nothing more. So a refusal counts for as long as the volume stays full.
+	// QEMU pauses a guest on ENOSPC and sends no further requests. A refusal therefore counts for
+	// as long as the volume stays full.
 	if r.refused.first != 0 && now-r.refused.last > waitingKept && now-r.explained >= reasonEvery && !status().volume(id).Full {
 		r.refused.first = 0
 	}
@@ -207,7 +216,7 @@ func (n *Node) lookAtVolume(id volume.ID, r *requests, status func() *Status) {
 	}
 }
 
-// volume gives a volume's status; an empty one if there is no such volume.
+// volume returns a volume's status, or an empty status if there is no such volume.
 func (st *Status) volume(id volume.ID) *VolumeStatus {
 	if i := slices.IndexFunc(st.Volumes, func(v VolumeStatus) bool { return v.ID == id }); i >= 0 {
 		return &st.Volumes[i]
@@ -215,7 +224,8 @@ func (st *Status) volume(id volume.ID) *VolumeStatus {
 	return &VolumeStatus{}
 }
 
-// explainWait gives the most likely reason why this node's requests for a volume are not served, and the next step.
+// explainWait returns the most likely reason why this node's requests for a volume are not served,
+// and the next step for the admin.
 func (st *Status) explainWait(id volume.ID, refused bool) (reason, next string) {
 	v := st.volume(id)
 	var troubles []string
@@ -247,7 +257,7 @@ func (st *Status) explainWait(id volume.ID, refused bool) (reason, next string) 
 		"look for a slow disk or network with trinas load, and see the journal on " + v.Primary
 }
 
-// fullNodes are those of a volume's nodes that report that they accept no new data.
+// fullNodes returns the nodes of a volume that report that they accept no new data.
 func (st *Status) fullNodes(v *VolumeStatus) (names []string) {
 	for _, r := range v.Replicas {
 		if slices.ContainsFunc(st.Health.Problems, func(p Problem) bool { return p.Check == checkNodeFull && strings.HasPrefix(p.Text, r.Node+" ") }) {

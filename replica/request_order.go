@@ -8,29 +8,32 @@ import (
 	"trinas/replica/volume"
 )
 
-// orderQueue keeps changes that wait for a primary in order with those that come after them. A client may have given up what waits
-// here: it has asked again, over another connection or under another name, was answered, and went on. Carried out after what
-// came then, the old one would undo it. So a change does not start while an older one of the same bytes or the same name waits.
+// orderQueue keeps mutations that wait for a primary in order with later mutations. A client may
+// have abandoned a request that still waits here: it has retried over another connection or under
+// another identity, received a reply, and continued. If the old request ran after the client's
+// later ones, it would undo them. A mutation therefore does not start while an older mutation of
+// the same bytes or the same name is waiting.
 type orderQueue struct {
-	arrivals atomic.Uint64 // of changes, waiting or not
-	length   atomic.Int64  // how many wait: without any nobody looks further
+	arrivals atomic.Uint64 // counts all mutations, waiting or not
+	length   atomic.Int64  // number of waiting mutations; if 0, older skips the lookup
 
 	mu     sync.Mutex
 	places map[orderKey][]*queuedOp
 }
 
-// orderKey is what the order of changes matters for: a file's content and attributes, or a name in a directory.
+// orderKey identifies an item whose mutations must stay in order: a file's content and attributes,
+// or a name in a directory.
 type orderKey struct {
 	vol  volume.ID
 	file volume.FileID
 	name string // "": the file itself
 }
 
-// queuedOp is a change that waits.
+// queuedOp is a waiting mutation.
 type queuedOp struct {
 	arrival uint64
 	op      *volume.Op
-	left    chan struct{} // closed when it does not wait any more, whatever became of it
+	left    chan struct{} // closed when it stops waiting, whatever the outcome
 }
 
 // orderKeys returns the files and names that op changes or depends on.
@@ -54,7 +57,7 @@ func orderKeys(vol volume.ID, op *volume.Op) []orderKey {
 	return keys
 }
 
-// enter has a change wait that came as the arrival-th.
+// enter records a mutation as waiting. arrival is its sequence number from arrivals.
 func (l *orderQueue) enter(vol volume.ID, op *volume.Op, arrival uint64) *queuedOp {
 	p := &queuedOp{arrival: arrival, op: op, left: make(chan struct{})}
 	l.mu.Lock()
@@ -69,7 +72,7 @@ func (l *orderQueue) enter(vol volume.ID, op *volume.Op, arrival uint64) *queued
 	return p
 }
 
-// leave ends what enter began.
+// leave undoes enter, and wakes the mutations that wait for p.
 func (l *orderQueue) leave(vol volume.ID, p *queuedOp) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -83,7 +86,8 @@ func (l *orderQueue) leave(vol volume.ID, p *queuedOp) {
 	close(p.left)
 }
 
-// older gives a change that op, which came as the arrival-th, has to wait for, or nil.
+// older returns an earlier waiting mutation that op must wait for, or nil. arrival is the sequence
+// number of op.
 func (l *orderQueue) older(vol volume.ID, op *volume.Op, arrival uint64) *queuedOp {
 	if l.length.Load() == 0 {
 		return nil
@@ -100,5 +104,5 @@ func (l *orderQueue) older(vol volume.ID, op *volume.Op, arrival uint64) *queued
 	return nil
 }
 
-// ofBytes reports whether op changes a range of a file's bytes, and nothing else of it.
+// ofBytes reports whether op changes only a byte range of a file.
 func ofBytes(op *volume.Op) bool { return op.Kind == volume.Write || op.Kind == volume.Deallocate }

@@ -9,29 +9,31 @@ import (
 	"trinas/replica/volume"
 )
 
-// A request that finds no primary waits. After a volume has had none for outageAfter the requester
-// is asked whether to go on (volume.Op.OnHold); a failover is far shorter. A request that comes
-// later is asked after its first holdTries tries, about 15 ms.
+// A request that finds no primary waits. Once a volume has had no primary for outageAfter, the
+// caller is asked whether to keep waiting (volume.Op.OnHold). A failover takes far less time. For a
+// request that arrives later in the outage, the caller is asked after the first holdTries attempts,
+// which take about 15 ms.
 const (
 	outageAfter = 2 * time.Second
 	holdTries   = 3
-	// outageGap ends an outage that no request has met for that long: nobody knows how it is now.
-	// Waiting requests try every retryMost.
+	// outageGap ends an outage that no request has observed for this long, because the volume's
+	// state is then unknown. Waiting requests retry at least every retryMost.
 	outageGap = time.Second
 )
 
-// outages remembers since when volumes have no primary, as this node's requests meet it: that
-// counts for nodes with and without a replica, and whatever keeps them from the primary.
+// outages records since when each volume has had no primary, as observed by this node's requests.
+// This works on nodes with and without a replica, and for any cause that keeps requests from the
+// primary.
 type outages struct {
 	mu       sync.Mutex
 	byVolume map[volume.ID]outage
 }
 
-// outage is times of the node's clock: of the first request in a row that found no primary, and of
-// the last.
+// outage holds the times, on the node's clock, of the first and the last of a series of requests
+// that found no primary.
 type outage struct{ since, last time.Duration }
 
-// meet notes that a request found no primary now, and returns for how long there has been none.
+// meet records that a request has just found no primary, and returns the duration of the outage.
 func (o *outages) meet(vol volume.ID, now time.Duration) time.Duration {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -39,14 +41,14 @@ func (o *outages) meet(vol volume.ID, now time.Duration) time.Duration {
 	if !known || now-was.last > outageGap {
 		was.since = now
 	}
-	if o.byVolume == nil || len(o.byVolume) > cluster.MaxVolumes { // volumes that were deleted meanwhile
+	if o.byVolume == nil || len(o.byVolume) > cluster.MaxVolumes { // drops deleted volumes
 		o.byVolume = map[volume.ID]outage{}
 	}
 	o.byVolume[vol] = outage{since: was.since, last: now}
 	return now - was.since
 }
 
-// lasted is for how long there has been no primary, by what other requests have met.
+// lasted returns the duration of the outage that other requests have observed, or 0.
 func (o *outages) lasted(vol volume.ID, now time.Duration) time.Duration {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -56,7 +58,7 @@ func (o *outages) lasted(vol volume.ID, now time.Duration) time.Duration {
 	return 0
 }
 
-// end notes that a request was answered.
+// end clears a volume's outage after a request was answered.
 func (o *outages) end(vol volume.ID) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

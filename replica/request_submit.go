@@ -15,12 +15,13 @@ import (
 	"trinas/replica/volume"
 )
 
-// Calls between nodes begin with their kind. Those for a group are answered there (group/calls.go: 1, 2, 4 to 7, 16).
+// The first byte of a call between nodes is its kind. Package group answers the calls for a group
+// (group/calls.go: kinds 1, 2, 4 to 7, and 16). Sizes are in bytes.
 //
-//	status   | kind 1 |                             ->  JSON, report
-//	verify   | kind 1 | group 8 | part 1 | ... |     ->  by part (verify.go)
-//	probe    | kind 1 | what 1 | padding ... |      ->  JSON, probeAnswer, and padding
-//	ask      | kind 1 | topic length 1 | topic | body ... |  ->  what the agent answers
+//	status  | kind 1 |                                    -> JSON, report
+//	verify  | kind 1 | group 8 | part 1 | ... |           -> depends on part (internal/verify)
+//	probe   | kind 1 | what 1 | padding ... |             -> JSON, probeAnswer, and padding
+//	ask     | kind 1 | topic length 1 | topic | body ... | -> the agent's reply
 const (
 	callStatus  = 3
 	callProbe   = 8
@@ -36,12 +37,22 @@ const (
 	callCertify   = 18
 )
 
-// Do carries op out on the volume's primary, wherever that is, or a READ here if that is as good, and returns its result: for a
-// mutation once a majority has synced it and the primary has applied it, for a query never older than what was acknowledged before the call. While there
-// is no primary it waits. It fails only when ctx ends (a mutation that this node's own log has: once the leadership ends too), the volume does not exist (ErrNoVolume),
-// the node shuts down (ErrClosed), op.Abandoned says so (volume.ErrAbandoned), or op.OnHold does not want to wait longer for a primary and no
-// node can have carried op out (ErrNoPrimary). op.Room and op.Data may be used again after the return. A Read
-// puts its bytes into op.Data where that has the capacity.
+// Do executes op on the volume's primary, on whichever node that is. A READ is served locally if
+// that gives the same guarantee. A mutation returns once a majority has synced it and the primary
+// has applied it. A query reflects everything that was acknowledged before the call. While there is
+// no primary, Do waits.
+//
+// Do fails only in these cases:
+//   - ctx ends. If the mutation is already in this node's log, Do returns only once the leadership
+//     has ended too.
+//   - The volume does not exist (ErrNoVolume).
+//   - The node shuts down (ErrClosed).
+//   - op.Abandoned returns true (volume.ErrAbandoned).
+//   - op.OnHold declines to wait longer for a primary, and no node can have executed op
+//     (ErrNoPrimary).
+//
+// op.Room and op.Data may be reused after Do returns. A Read stores its bytes in op.Data if that
+// has enough capacity.
 func (n *Node) Do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume.Result) error {
 	requests := n.delays.of(vol)
 	batch := requests.enter()
@@ -53,8 +64,8 @@ func (n *Node) Do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 func (n *Node) do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume.Result) error {
 	op.Node = uint16(n.id)
 	var enc []byte
-	var arrival uint64 // of a change
-	sent := false      // op may have been carried out, or may yet be, without an answer
+	var arrival uint64 // sequence number of a mutation
+	sent := false      // op may have been executed, or may still be, without a reply
 	if op.Kind.Mutates() {
 		var err error
 		if enc, err = op.Encode(nil); err != nil {
@@ -64,8 +75,8 @@ func (n *Node) do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 		change := n.changes.Begin(vol, op)
 		defer func() { change.End(sent) }()
 	}
-	waits, carriedOut := false, false // waits: it is among n.waiting
-	var at *queuedOp                  // of a change that waits
+	waits, carriedOut := false, false // waits: op is in n.blockedRequests
+	var at *queuedOp                  // set while a mutation waits
 	defer func() {
 		if waits {
 			n.blockedRequests.leave(vol, op.File, carriedOut, n.opt.Clock())
@@ -79,8 +90,8 @@ func (n *Node) do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 		if op.Abandoned != nil && op.Abandoned() {
 			return volume.ErrAbandoned
 		}
-		var lasted time.Duration  // for how long there has been no primary
-		var again <-chan struct{} // closed when another try is worth it
+		var lasted time.Duration  // duration of the outage
+		var again <-chan struct{} // closed when a retry is worthwhile
 		if older := n.orderQueue.older(vol, op, arrival); older != nil {
 			lasted, again = n.outages.lasted(vol, n.opt.Clock()), older.left
 		} else {
@@ -90,7 +101,8 @@ func (n *Node) do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 				if try > 0 {
 					n.outages.end(vol)
 				}
-				// A reader's attachment and a rollback are refused also where no guest was left behind.
+				// A reader's Attach and a Rollback can get EFENCED even though no fenced guest is
+				// still running here.
 				if res.Err == volume.EFENCED && op.Kind != volume.Attach && op.Kind != volume.Rollback {
 					n.noteFenced(vol, res.Obj.After.File)
 				}
@@ -118,14 +130,15 @@ func (n *Node) do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 	}
 }
 
-// target is where an operation is sent.
+// target is the destination of an operation.
 type target struct {
 	vol  volume.ID
-	view *group.View // of this node's replica, at the last try; nil without one
-	hint uint64      // who led, by the word of another node; 0: nobody has told
+	view *group.View // view of the local replica at the last attempt; nil without one
+	hint uint64      // the leader according to another node; 0: unknown
 }
 
-// send tries once to have op carried out. enc is op encoded, if it is already.
+// send makes one attempt to execute op. enc caches the encoded op, and is nil until op has been
+// encoded.
 func (n *Node) send(ctx context.Context, to *target, try int, op *volume.Op, enc *[]byte, res *volume.Result) error {
 	g, replicas, err := n.route(ctx, to.vol)
 	if err != nil {
@@ -142,7 +155,9 @@ func (n *Node) send(ctx context.Context, to *target, try int, op *volume.Op, enc
 	switch {
 	case primary == n.id && g != nil:
 		return g.Serve(ctx, op, *enc, res)
-	case primary == 0 || primary == n.id: // nobody, or the word of a node that has not heard yet that the replica here failed
+	// Either there is no leader, or the hint came from a node that does not know yet that the local
+	// replica has failed.
+	case primary == 0 || primary == n.id:
 		to.hint = 0
 		return group.ErrNotSent
 	case g != nil && g.FollowerRead(ctx, op, res):
@@ -154,18 +169,20 @@ func (n *Node) send(ctx context.Context, to *target, try int, op *volume.Op, enc
 		}
 	}
 	if to.view != nil {
-		ctx = to.view.Context() // a primary that hangs is left when another takes over
+		ctx = to.view.Context() // abandons a hung primary when another one takes over
 	} else {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithCancel(ctx)
 		defer cancel()
-		defer context.AfterFunc(n.links.monitor.Responds(primary), cancel)() // without a replica this node hears of no election
+		// Without a replica this node does not learn of elections.
+		defer context.AfterFunc(n.links.monitor.Responds(primary), cancel)()
 	}
 	to.hint, err = n.sendOn(ctx, primary, to.vol, *enc, op, res)
 	return err
 }
 
-// someReplica is the node to ask for a volume's primary. Those with a faulty link come last, because a call to them may hang.
+// someReplica picks a node to ask for a volume's primary. Nodes with a faulty link are the last
+// resort, because a call to them may hang.
 func (n *Node) someReplica(replicas []uint64, try int) uint64 {
 	good := slices.DeleteFunc(slices.Clone(replicas), func(id uint64) bool {
 		return slices.Contains(n.linkFaults(), group.LinkFault{Node: id})
@@ -176,7 +193,7 @@ func (n *Node) someReplica(replicas []uint64, try int) uint64 {
 	return good[try%len(good)]
 }
 
-// sendOn sends op to another node, and tells of what should not happen.
+// sendOn forwards op to another node and logs unexpected errors.
 func (n *Node) sendOn(ctx context.Context, primary uint64, vol volume.ID, enc []byte, op *volume.Op, res *volume.Result) (hint uint64, err error) {
 	hint, err = group.Forward(ctx, n.net, primary, vol, enc, op, res)
 	switch {
@@ -188,12 +205,12 @@ func (n *Node) sendOn(ctx context.Context, primary uint64, vol volume.ID, enc []
 	return hint, err
 }
 
-// pause waits before another try: until again is closed, or a little longer each time.
+// pause waits before a retry, until again is closed or a delay has passed that grows with try.
 func (n *Node) pause(ctx context.Context, again <-chan struct{}, try int) error {
 	return group.Backoff(ctx, n.closing, again, try)
 }
 
-// Call answers another node (transport.Handler).
+// Call handles a call from another node (transport.Handler).
 func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte, error) {
 	if len(req) < 1 {
 		return nil, errors.New("empty call")
@@ -231,7 +248,7 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 	return nil, fmt.Errorf(unknownCall+" %d: the sender runs a newer version; upgrade this node", req[0])
 }
 
-// groupOf is this node's member of a group; nil: it has none in service.
+// groupOf returns this node's member of a group, or nil if it has none in service.
 func (n *Node) groupOf(id uint64) *group.Group {
 	if r := n.group(id); r != nil {
 		return r.Group
@@ -239,7 +256,7 @@ func (n *Node) groupOf(id uint64) *group.Group {
 	return nil
 }
 
-// AnswerBytes is about the most that Call appends (transport.Handler).
+// AnswerBytes estimates the maximum size of the reply that Call appends (transport.Handler).
 func (n *Node) AnswerBytes(req []byte) int {
 	const usual = 1 << 10
 	switch {

@@ -13,43 +13,46 @@ import (
 	"trinas/replica/volume"
 )
 
-// ErrNoImage: there is no such file in the volume, or it is none that a guest could have as its
-// disk.
+// ErrNoImage means that the file does not exist in the volume, or cannot be a guest's disk.
 var ErrNoImage = errors.New("no such image")
 
-// ErrCutOff: this node has not reached a majority of a volume's replicas for a while, and others may
-// be serving it.
+// ErrCutOff means that this node has not reached a majority of a volume's replicas for a while.
+// Other nodes may be serving the volume.
 var ErrCutOff = errors.New("this node is cut off")
 
-// ErrUnfit: this node's health is Unfit, and others can serve.
+// ErrUnfit means that this node's health is Unfit and other nodes can serve the volume.
 var ErrUnfit = errors.New("this node is unfit")
 
 // Image is a file that nodes have activated.
 type Image struct {
-	Path    string   `json:"path"`    // from the volume's root
-	Writers []string `json:"writers"` // the nodes where it is active, and that may write it
-	Barred  []string `json:"barred"`  // the nodes that may not write it until they activate it again
+	Path    string   `json:"path"`    // relative to the volume's root
+	Writers []string `json:"writers"` // nodes on which it is active; they may write it
+	Barred  []string `json:"barred"`  // fenced nodes; they must activate it again to write it
 }
 
-// Activate makes this node one that may write the image at path. Nodes that have it active stay so if
-// their agents answer the primary (image_writers.go), as in a live migration; others are fenced:
-// what they still have to write is refused, also when they come back. Returns once a majority has
-// synced that. It waits while the volume has no primary, but not on a node that is cut off from a
-// majority (Service); and one that is Unfit takes nothing new while others could. Errors: ErrNoVolume, ErrNoImage,
-// ErrCutOff, ErrUnfit, ctx's.
+// Activate makes this node a writer of the image at path. Existing writers remain writers if their
+// agents answer the primary (image_writers.go), as in a live migration. The others are fenced:
+// their outstanding writes are refused, even after they come back. Activate returns once a majority
+// has synced the change.
+//
+// It waits while the volume has no primary, unless this node is cut off from a majority (Service).
+// An Unfit node activates no new image while another node could. Errors: ErrNoVolume, ErrNoImage,
+// ErrCutOff, ErrUnfit, or the context's error.
 func (n *Node) Activate(ctx context.Context, volumeName, path string) error {
 	_, err := n.Claim(ctx, volumeName, path)
 	return err
 }
 
-// Claim is Activate, and tells whether this node had the image active already. Who changes an image whose guest
-// does not run, on another node than the guest ran last, gives it back afterwards.
+// Claim is like Activate, and also reports whether the image was already active on this node. A
+// caller that changes the image of a stopped guest, on a node other than the one where the guest
+// last ran, should deactivate the image afterwards.
 func (n *Node) Claim(ctx context.Context, volumeName, path string) (already bool, err error) {
 	return n.claim(ctx, volumeName, path, nil)
 }
 
-// TakeOver is Claim that also fences the nodes in from, although they are in touch. The caller knows
-// that nothing uses the image there. A primary of an older version lets them keep it.
+// TakeOver is like Claim, but also fences the nodes in from, even if they are reachable. The caller
+// must know that nothing uses the image on those nodes. A primary of an older version leaves them
+// as writers.
 func (n *Node) TakeOver(ctx context.Context, volumeName, path string, from []string) (already bool, err error) {
 	keep := []uint16{n.Node()}
 	for _, m := range n.cluster.State().Nodes {
@@ -60,7 +63,7 @@ func (n *Node) TakeOver(ctx context.Context, volumeName, path string, from []str
 	return n.claim(ctx, volumeName, path, keep)
 }
 
-// claim activates an image. If keep is not nil, no other nodes stay writers.
+// claim activates an image. If keep is not nil, only the nodes in keep may remain writers.
 func (n *Node) claim(ctx context.Context, volumeName, path string, keep []uint16) (already bool, err error) {
 	if why := n.unfitFor(volumeName); why != "" && !n.hasActive(volumeName, path) {
 		return false, fmt.Errorf("image %s: %w: %s", path, ErrUnfit, why)
@@ -77,7 +80,8 @@ func (n *Node) claim(ctx context.Context, volumeName, path string, keep []uint16
 	return already, err
 }
 
-// unfitFor gives why this node is Unfit while another that keeps the volume is not; "" when it may take new guests.
+// unfitFor returns the reason why this node is Unfit, provided that another data node of the volume
+// is not. It returns "" if this node may take new guests.
 func (n *Node) unfitFor(volumeName string) string {
 	health, why := n.ownHealth()
 	state := n.cluster.State()
@@ -95,16 +99,17 @@ func (n *Node) unfitFor(volumeName string) string {
 	return ""
 }
 
-// hasActive reports whether an image is active on this node, as its own replica knows it.
+// hasActive reports whether an image is active on this node, according to the local replica.
 func (n *Node) hasActive(volumeName, path string) bool {
 	path = strings.Join(slices.Collect(names(path)), "/")
-	images, _ := n.Images(volumeName) // an error: not known here
+	images, _ := n.Images(volumeName) // after an error the image counts as inactive
 	return slices.ContainsFunc(images, func(i Image) bool {
 		return i.Path == path && slices.Contains(i.Writers, n.identity.Name)
 	})
 }
 
-// watchCutOff ends ctx by cancel when this node is cut off from the volume.
+// watchCutOff calls cancel when this node is cut off from the volume. It also returns when ctx
+// ends.
 func (n *Node) watchCutOff(ctx context.Context, volumeName string, cancel context.CancelCauseFunc) {
 	tick := time.NewTicker(n.opt.Heartbeat)
 	defer tick.Stop()
@@ -125,14 +130,14 @@ func (n *Node) watchCutOff(ctx context.Context, volumeName string, cancel contex
 	}
 }
 
-// Deactivate ends what Activate has begun: this node has no guest any more that uses the image.
-// Errors as with Activate.
+// Deactivate undoes Activate, once no guest on this node uses the image. It returns the same errors
+// as Activate.
 func (n *Node) Deactivate(ctx context.Context, volumeName, path string) error {
 	_, err := n.changeImage(ctx, volume.Op{Kind: volume.Deactivate}, volumeName, path)
 	return err
 }
 
-// changeImage has op done to an image; was tells whether it was active on this node before.
+// changeImage applies op to an image. was reports whether the image was active on this node before.
 func (n *Node) changeImage(ctx context.Context, op volume.Op, volumeName, path string) (was bool, err error) {
 	fail := func(err error) (bool, error) {
 		return false, fmt.Errorf("image %s of volume %q: %w", path, volumeName, err)
@@ -164,13 +169,14 @@ func (n *Node) changeImage(ctx context.Context, op volume.Op, volumeName, path s
 	return res.Count == 1, nil
 }
 
-// names gives the parts of a path.
+// names returns the components of a path.
 func names(path string) iter.Seq[string] {
 	return strings.FieldsFuncSeq(path, func(r rune) bool { return r == '/' })
 }
 
-// Images lists the images of a volume that nodes have activated, as this node's replica knows them;
-// it may lag. Errors: ErrNoVolume, also where this node has no replica that works.
+// Images lists the activated images of a volume according to the local replica, which may lag. It
+// returns ErrNoVolume for an unknown volume, and another error if this node has no replica in
+// service.
 func (n *Node) Images(volumeName string) ([]Image, error) {
 	s := n.cluster.State()
 	v := s.Volume(volumeName)
@@ -193,11 +199,12 @@ type ImageState struct {
 	Image
 	Volume volume.ID
 	File   volume.FileID
-	Silent []string // those of Writers that have not answered this node for a while
-	Stale  bool     // the primary is of an older version: Image is from this node's replica, if it has one
+	Silent []string // the Writers that have not answered this node for a while
+	Stale  bool     // the primary is an older version; Image is from the local replica, if any
 }
 
-// ImageState asks the volume's primary about an image. Errors: ErrNoVolume, ErrNoImage, ctx's.
+// ImageState asks the volume's primary about an image. Errors: ErrNoVolume, ErrNoImage, or the
+// context's error.
 func (n *Node) ImageState(ctx context.Context, volumeName, path string) (ImageState, error) {
 	v, files, err := n.filesAt(ctx, volumeName, []string{path})
 	if err != nil {
@@ -232,10 +239,11 @@ func (n *Node) names(ids []uint16) []string {
 	return names
 }
 
-// maxFencedNotes bounds what fencedNotes remembers.
+// maxFencedNotes bounds the number of images in fencedNotes.
 const maxFencedNotes = 1024
 
-// fencedNotes remembers which images this node was refused to write, so that each is said once.
+// fencedNotes records the images for which this node's writes were refused, so that each is logged
+// only once.
 type fencedNotes struct {
 	mu   sync.Mutex
 	said map[imageID]bool
@@ -246,7 +254,7 @@ type imageID struct {
 	file volume.FileID
 }
 
-// first reports whether the image is to be told of, and remembers it.
+// first records an image and reports whether it is new, and so should be logged.
 func (f *fencedNotes) first(vol volume.ID, file volume.FileID) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -267,7 +275,7 @@ func (f *fencedNotes) forget(vol volume.ID, file volume.FileID) {
 	delete(f.said, imageID{vol, file})
 }
 
-// noteFenced tells, once an image, that this node's changes to it are refused.
+// noteFenced logs, once per image, that this node's changes to the image are refused.
 func (n *Node) noteFenced(vol volume.ID, file volume.FileID) {
 	if !n.fenced.first(vol, file) {
 		return

@@ -9,20 +9,25 @@ import (
 	"trinas/replica/volume"
 )
 
-// ErrNotActive: an image is not active on this node, so nobody may write it from here as a disk of its own.
+// ErrNotActive means that an image is not active on this node, so it cannot be attached here as a
+// writable disk.
 var ErrNotActive = errors.New("the image is not active on this node")
 
-// ErrShutOut: it was, until others have activated it while this node was away.
+// ErrShutOut means that this node is fenced: the image was active here until another node activated
+// it while this one was unreachable.
 var ErrShutOut = errors.New("the image was activated elsewhere while this node was away")
 
-// KnowDisks refuses while a node that keeps the volume does not know guests' disks without NFS, which it names.
+// KnowDisks returns an error if a data node of the volume does not support guests' disks over NBD.
+// The error names the node.
 func (n *Node) KnowDisks(ctx context.Context, id volume.ID) error {
 	return n.requireSupport(ctx, id, featureDisks)
 }
 
-// Attach gives a new connection to an image a number, under which its changes go (volume.Sender). Of this node's other connections
-// to it only others go on: what the rest have under way is refused from now on, wherever it is. Returns once a majority has synced
-// that. Errors: ErrNoVolume, ErrNoImage, ErrNotActive, ErrShutOut, ctx's, and KnowDisks'.
+// Attach assigns a number to a new connection to an image. The connection's mutations carry this
+// number (volume.Sender). Of this node's other connections to the image, only those in others
+// remain valid. Requests in flight from the rest are refused from now on, wherever they are. Attach
+// returns once a majority has synced the change. Errors: ErrNoVolume, ErrNoImage, ErrNotActive,
+// ErrShutOut, the context's error, and the errors of KnowDisks.
 func (n *Node) Attach(ctx context.Context, id volume.ID, file volume.FileID, gen uint32, others []uint64) (attachment uint64, err error) {
 	if err := n.KnowDisks(ctx, id); err != nil {
 		return 0, err

@@ -8,14 +8,15 @@ import (
 	"trinas/replica/volume"
 )
 
-// Bounds of MakeFolders.
+// Limits on the arguments of MakeFolders.
 const (
 	maxFolders     = 64
 	maxFolderDepth = 16
 )
 
-// MakeFolders makes directories in a volume, with those above them, for root, mode 0755; ones that are
-// there stay as they are. Returns once a majority has synced them. Errors: ErrNoVolume, ctx's.
+// MakeFolders creates directories in a volume, including their parents, with owner root and mode
+// 0755. Existing directories are left unchanged. It returns once a majority has synced them.
+// Errors: ErrNoVolume, or the context's error.
 func (n *Node) MakeFolders(ctx context.Context, volumeName string, paths []string) error {
 	fail := func(path, why string, a ...any) error {
 		return fmt.Errorf("directory %s of volume %q: "+why, append([]any{path, volumeName}, a...)...)
@@ -48,11 +49,11 @@ func (n *Node) MakeFolders(ctx context.Context, volumeName string, paths []strin
 	return nil
 }
 
-// makeFolder makes one directory, or gives the file of that name that is there.
+// makeFolder creates one directory, or returns the existing file of that name.
 func (n *Node) makeFolder(ctx context.Context, id volume.ID, in volume.Attr, name string) (volume.Attr, volume.Errno, error) {
 	mode := uint32(0o755)
 	lookup := volume.Op{Kind: volume.Lookup, File: in.File, Gen: in.Gen, Name: name}
-	for { // ends: somebody else who makes the same one is done then
+	for { // terminates: after EEXIST the lookup finds the directory created concurrently
 		op, res := lookup, volume.Result{}
 		if err := n.Do(ctx, id, &op, &res); err != nil || res.Err != volume.ENOENT {
 			return res.Obj.After, res.Err, err

@@ -7,19 +7,20 @@ import (
 	"time"
 )
 
-// sessionTime is how long a node may be out of touch before an image that is activated elsewhere is
-// taken from it. Shorter than anything that starts a lost node's guests elsewhere (Proxmox HA takes
-// a minute at least), and longer than the restart of an agent during a live migration.
+// sessionTime is how long a node may be unreachable before it is fenced from an image that another
+// node activates. It is shorter than any mechanism takes to restart a lost node's guests elsewhere
+// (Proxmox HA takes at least a minute). It is longer than the restart of an agent during a live
+// migration.
 const sessionTime = 10 * time.Second
 
-// sessions remembers when this node was last connected to each other one.
+// sessions records when this node was last connected to each peer.
 type sessions struct {
 	mu   sync.Mutex
-	seen map[uint64]time.Duration // by member; the node's clock
-	ups  map[uint64]uint64        // by node: how often it was connected
+	seen map[uint64]time.Duration // by member, on the node's clock
+	ups  map[uint64]uint64        // by node: the number of connections so far
 }
 
-// connected notes that a node has a new connection to this one.
+// connected records that a node has opened a new connection to this one.
 func (s *sessions) connected(node uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -29,14 +30,15 @@ func (s *sessions) connected(node uint64) {
 	s.ups[node]++
 }
 
-// connection is a number that is another one after each new connection of a node: it may run another version then.
+// connection returns a number that changes with each new connection from a node. After
+// reconnecting, the node may run a different version.
 func (s *sessions) connection(node uint64) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.ups[node]
 }
 
-// follow takes over who is a member. The age of a new one counts from now.
+// follow updates the set of members. The age of a new member counts from now.
 func (s *sessions) follow(peers map[uint64]string, now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -50,7 +52,7 @@ func (s *sessions) follow(peers map[uint64]string, now time.Duration) {
 	s.seen = seen
 }
 
-// touch notes which members are connected.
+// touch records the current time for every connected member.
 func (s *sessions) touch(connected func(uint64) bool, now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -61,7 +63,7 @@ func (s *sessions) touch(connected func(uint64) bool, now time.Duration) {
 	}
 }
 
-// age is how long ago a member was in touch; 0 for one that is not known.
+// age returns the time since a member was last connected, or 0 for an unknown node.
 func (s *sessions) age(node uint64, now time.Duration) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -72,7 +74,7 @@ func (s *sessions) age(node uint64, now time.Duration) time.Duration {
 	return now - seen
 }
 
-// members gives the other members, in order.
+// members returns the IDs of the other members in ascending order.
 func (s *sessions) members() []uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -17,35 +17,40 @@ import (
 	"trinas/replica/volume"
 )
 
-// Snapshots of images, and clones, are one operation each, however large the image (replica/volume, image_snapshot.go). This file finds the
-// files that people name, and says what is in the way.
+// A snapshot or a clone of an image is a single operation, however large the image is (see
+// replica/volume). This file resolves the paths that users give, and turns refusals into error
+// messages.
 
-// ErrNoSnapshot: an image has no snapshot of that name.
+// ErrNoSnapshot means that an image has no snapshot of that name.
 var ErrNoSnapshot = errors.New("no such snapshot")
 
-// ErrSnapshotExists: an image has a snapshot of that name already.
+// ErrSnapshotExists means that an image already has a snapshot of that name.
 var ErrSnapshotExists = errors.New("there is a snapshot of that name already")
 
-// ErrImageExists: there is a file where a clone is to be made.
+// ErrImageExists means that a file already exists at the target path of a clone.
 var ErrImageExists = errors.New("there is a file of that name already")
 
-// ErrImageInUse: a guest may be writing to the image.
+// ErrImageInUse means that a guest may be writing to the image.
 var ErrImageInUse = errors.New("the image is active")
 
-// Snapshot is what one image held at one moment.
+// Snapshot describes the content of one image at one point in time.
 type Snapshot struct {
-	Name      string        `json:"name"`
-	Path      text.Name     `json:"path"`              // of the image, from the volume's root; where it was, if it is gone
-	Removed   bool          `json:"removed,omitempty"` // the image is gone
-	Created   time.Time     `json:"created"`
-	SizeBytes uint64        `json:"size_bytes"`
-	UsedBytes uint64        `json:"used_bytes"`           // of its blocks that are no holes, shared ones too
-	HeldBytes *uint64       `json:"held_bytes,omitempty"` // what its deletion would give back; nil: nobody has asked
+	Name string `json:"name"`
+	// Path is the image's path from the volume's root, or its former path if it was removed.
+	Path      text.Name `json:"path"`
+	Removed   bool      `json:"removed,omitempty"` // the image was removed
+	Created   time.Time `json:"created"`
+	SizeBytes uint64    `json:"size_bytes"`
+	// UsedBytes is the size of the allocated blocks, including shared ones.
+	UsedBytes uint64 `json:"used_bytes"`
+	// HeldBytes is the space that deleting the snapshot would reclaim. It is nil unless requested.
+	HeldBytes *uint64       `json:"held_bytes,omitempty"`
 	File      volume.FileID `json:"file"`
 	Gen       uint32        `json:"gen"`
 }
 
-// requestNumbers give operations of the node's own an id, so that one that is sent again takes effect once.
+// requestNumbers generates IDs for the node's own operations, so that a retried operation takes
+// effect only once.
 type requestNumbers struct {
 	once   sync.Once
 	client uint64
@@ -57,8 +62,10 @@ func (r *requestNumbers) next() volume.RequestID {
 	return volume.RequestID{Client: r.client, XID: r.last.Add(1)}
 }
 
-// TakeSnapshot keeps what these images hold now under a name, all as of the same moment. Paths count from the volume's root. Returns once
-// a majority has synced it. Errors: ErrNoVolume, ErrNoImage, ErrSnapshotExists, ctx's; limits, and nodes of an older version, by their text.
+// TakeSnapshot creates a named snapshot of the given images, all at the same point in time. Paths
+// are relative to the volume's root. It returns once a majority has synced the snapshot. Errors:
+// ErrNoVolume, ErrNoImage, ErrSnapshotExists, or the context's error. Exceeded limits and nodes of
+// an older version are reported only in the error text.
 func (n *Node) TakeSnapshot(ctx context.Context, volumeName, name string, paths []string) error {
 	v, files, err := n.filesAt(ctx, volumeName, paths)
 	if err == nil {
@@ -77,8 +84,9 @@ func (n *Node) TakeSnapshot(ctx context.Context, volumeName, name string, paths 
 	return nil
 }
 
-// Rollback has images become what they were at a snapshot; what they hold now is lost. idle: the caller knows that no guest of this node
-// writes to them, although they may be active here. Errors as of TakeSnapshot, ErrNoSnapshot, ErrImageInUse.
+// Rollback rolls images back to a snapshot. Their current content is lost. If idle is set, the
+// caller asserts that no guest on this node writes to the images, although they may be active here.
+// Errors: those of TakeSnapshot, ErrNoSnapshot and ErrImageInUse.
 func (n *Node) Rollback(ctx context.Context, volumeName, name string, paths []string, idle bool) error {
 	v, files, err := n.filesAt(ctx, volumeName, paths)
 	if err == nil {
@@ -95,14 +103,16 @@ func (n *Node) Rollback(ctx context.Context, volumeName, name string, paths []st
 	return nil
 }
 
-// releaseWait is how long a rollback tries to give an image back.
+// releaseWait is how long a rollback tries to deactivate the images that it has claimed.
 const releaseWait = 5 * time.Second
 
-// claimAll makes this node the only one that may write to images; release gives back what was not active here before.
+// claimAll claims images for a rollback, which requires that no other node may write to them.
+// release deactivates those that were not active here before.
 func (n *Node) claimAll(ctx context.Context, volumeName string, files []volume.FileRef, idle bool) (release func(), err error) {
 	var claimed []string
 	release = func() {
-		// Also when the caller has given up: the image would stay active here, in the way of a rollback on another node.
+		// Release even if the caller has given up. Otherwise the image would stay active here and
+		// block a rollback on another node.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseWait)
 		defer cancel()
 		for _, path := range claimed {
@@ -112,7 +122,9 @@ func (n *Node) claimAll(ctx context.Context, volumeName string, files []volume.F
 		}
 	}
 	for _, f := range files {
-		// The log refuses a rollback under another writer. Without a claim, a crash leaves none behind.
+		// An image without writers needs no claim, because the rollback is refused at apply if
+		// another writer exists by then. Without a claim, a crash leaves no stale activation
+		// behind.
 		if s, err := n.ImageState(ctx, volumeName, f.Path); err == nil && !s.Stale && len(s.Writers) == 0 && !slices.Contains(s.Barred, n.Name()) {
 			continue
 		}
@@ -131,7 +143,8 @@ func (n *Node) claimAll(ctx context.Context, volumeName string, files []volume.F
 	return release, nil
 }
 
-// DeleteSnapshot deletes a snapshot of images, which may be gone; the room comes back by and by. Errors as of Rollback.
+// DeleteSnapshot deletes a snapshot of the given images, which may have been removed. The space is
+// reclaimed gradually. It returns the same errors as Rollback.
 func (n *Node) DeleteSnapshot(ctx context.Context, volumeName, name string, paths []string) error {
 	err := n.withSnapshot(ctx, volumeName, name, paths, func(v volume.ID, files []volume.FileRef) error {
 		if err := n.changeTogether(ctx, v, volume.DeleteSnapshot, name, files); err != nil {
@@ -147,8 +160,10 @@ func (n *Node) DeleteSnapshot(ctx context.Context, volumeName, name string, path
 	return nil
 }
 
-// CloneImage makes a new image at path to, which holds what the one at path does, or did at a snapshot ("": now). They share what neither has
-// changed. With a snapshot the image may be gone. Errors as of Rollback.
+// CloneImage creates a new image at the path to, with the content that the image at path had at a
+// snapshot. If snapshot is "", it clones the current content. The two images share the blocks that
+// neither has changed. If a snapshot is given, the source image may have been removed. CloneImage
+// returns the same errors as Rollback.
 func (n *Node) CloneImage(ctx context.Context, volumeName, path, snapshot, to string) error {
 	err := n.withSnapshot(ctx, volumeName, snapshot, []string{path}, func(v volume.ID, files []volume.FileRef) error {
 		return n.cloneImage(ctx, v, files[0], snapshot, to)
@@ -168,13 +183,13 @@ func (n *Node) cloneImage(ctx context.Context, v volume.ID, f volume.FileRef, sn
 	if err != nil || a.Mode&0o200 != 0 {
 		return err
 	}
-	// It is of a template, which is protected against being written to.
+	// The source is a write-protected template, so make the clone writable.
 	mode := a.Mode&0o440 | 0o200
 	op, res := volume.Op{Kind: volume.SetAttr, ID: n.requests.next(), File: a.File, Gen: a.Gen, Set: volume.SetAttrs{Mode: &mode}}, volume.Result{}
 	return n.Do(ctx, v, &op, &res)
 }
 
-// cloneTo makes a file at path to of what another one holds, or did at a snapshot ("": now).
+// cloneTo clones f to the path to, as of a snapshot, or with its current content if snapshot is "".
 func (n *Node) cloneTo(ctx context.Context, v volume.ID, f volume.FileRef, snapshot, to string) (volume.Attr, error) {
 	parts := slices.Collect(names(to))
 	if len(parts) == 0 {
@@ -201,7 +216,7 @@ func (n *Node) cloneTo(ctx context.Context, v volume.ID, f volume.FileRef, snaps
 	return volume.Attr{}, n.snapshotError(res.Err, snapshot, f.Path)
 }
 
-// changeTogether has one operation done to all files, or to none.
+// changeTogether applies one operation atomically to all files.
 func (n *Node) changeTogether(ctx context.Context, v volume.ID, kind volume.Kind, name string, files []volume.FileRef) error {
 	op := volume.Op{Kind: kind, ID: n.requests.next(), Name: name, Files: files}
 	var res volume.Result
@@ -215,7 +230,7 @@ func (n *Node) changeTogether(ctx context.Context, v volume.ID, kind volume.Kind
 	return n.snapshotError(res.Err, name, files[at].Path)
 }
 
-// snapshotError says what is in the way.
+// snapshotError converts the errno of a snapshot operation into an error that explains the cause.
 func (n *Node) snapshotError(errno volume.Errno, name, path string) error {
 	var err error
 	switch limit := errno.Limit(); {
@@ -235,10 +250,10 @@ func (n *Node) snapshotError(errno volume.Errno, name, path string) error {
 	return fmt.Errorf("image %s: %w", path, err)
 }
 
-// maxSnapshotName leaves room for what Proxmox puts around a snapshot's name.
+// maxSnapshotName is long enough for the text that Proxmox adds around a snapshot's name.
 const maxSnapshotName = 128
 
-// checkSnapshotName refuses names that cannot stand in a path, a command or a table.
+// checkSnapshotName rejects names that cannot be used in a path, a command or a table.
 func checkSnapshotName(name string) error {
 	ok := name != "" && len(name) <= maxSnapshotName && name != "." && name != ".."
 	for _, r := range name {
@@ -250,7 +265,7 @@ func checkSnapshotName(name string) error {
 	return nil
 }
 
-// knowSnapshots refuses while a node that keeps the volume does not know snapshots.
+// knowSnapshots returns an error if a data node of the volume does not support snapshots.
 func (n *Node) knowSnapshots(ctx context.Context, id volume.ID) error {
 	return n.requireSupport(ctx, id, featureSnapshots)
 }
@@ -312,8 +327,10 @@ type snapshotsAsked struct {
 	Held bool      `json:"held"`
 }
 
-// Snapshots lists the snapshots of a volume, the oldest first; path: only those of this image. held: with what the deletion of each would give back,
-// which takes about a millisecond for each GiB. It has everything that was acknowledged before the call.
+// Snapshots lists the snapshots of a volume, oldest first. If path is not empty, it lists only
+// those of that image. If held is set, it also computes the space that deleting each snapshot would
+// reclaim, which takes about a millisecond per GiB. The list reflects everything that was
+// acknowledged before the call.
 func (n *Node) Snapshots(ctx context.Context, volumeName, path string, held bool) ([]Snapshot, error) {
 	v, err := n.findVolume(ctx, volumeName)
 	if err != nil {
@@ -348,7 +365,7 @@ func (n *Node) Snapshots(ctx context.Context, volumeName, path string, held bool
 	}
 }
 
-// answerSnapshots answers another node.
+// answerSnapshots handles callSnapshots from another node.
 func (n *Node) answerSnapshots(ctx context.Context, req, reply []byte) ([]byte, error) {
 	if len(req) < 9 {
 		return nil, errors.New("call is too short")
@@ -369,7 +386,8 @@ func (n *Node) answerSnapshots(ctx context.Context, req, reply []byte) ([]byte, 
 	return append(reply, raw...), err
 }
 
-// snapshots lists what this replica has, once it has all that was acknowledged.
+// snapshots lists this replica's snapshots, after waiting until it has applied everything that was
+// acknowledged.
 func (g *replica) snapshots(ctx context.Context, ask snapshotsAsked) ([]Snapshot, error) {
 	if err := g.CatchUp(ctx); err != nil {
 		return nil, err

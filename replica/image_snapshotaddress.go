@@ -10,11 +10,11 @@ import (
 	"trinas/replica/volume"
 )
 
-// Snapshots outlive their image, and its path can be used again. So several snapshots may have the
-// same name and path. PATH means that of the present image, or else the newest. PATH#FILE means that
-// of the image with this file number.
+// Snapshots outlive their image, and the image's path can be reused. Several snapshots may
+// therefore have the same name and path. The address PATH selects the snapshot of the current
+// image, or else the newest one. PATH#FILE selects the snapshot of the image with that file number.
 
-// Address gives the path by which s, which is one of all, is cloned or deleted.
+// Address returns the path that selects s for cloning or deletion. s must be an element of all.
 func (s *Snapshot) Address(all []Snapshot) string {
 	if !s.Removed {
 		return string(s.Path)
@@ -27,7 +27,8 @@ func (s *Snapshot) Address(all []Snapshot) string {
 
 func (s *Snapshot) numbered() string { return fmt.Sprintf("%s#%d", string(s.Path), s.File) }
 
-// findSnapshot gives the snapshot that a name and a path mean, nil if there is none. all has the oldest first.
+// findSnapshot returns the snapshot that a name and a path select, or nil. all must be sorted
+// oldest first.
 func findSnapshot(all []Snapshot, name, path string) (found *Snapshot) {
 	for i := range all {
 		switch s := &all[i]; {
@@ -41,8 +42,8 @@ func findSnapshot(all []Snapshot, name, path string) (found *Snapshot) {
 	return found
 }
 
-// withSnapshot runs do on the images at paths. If one is gone or lacks the snapshot, it runs do again on
-// the images that the name and the paths mean.
+// withSnapshot calls do with the images at paths. If an image was removed or lacks the snapshot, it
+// calls do with the images that findSnapshot selects for the name and the paths.
 func (n *Node) withSnapshot(ctx context.Context, volumeName, name string, paths []string, do func(volume.ID, []volume.FileRef) error) error {
 	v, files, failure := n.filesAt(ctx, volumeName, paths)
 	if failure == nil {

@@ -11,22 +11,27 @@ import (
 	"trinas/replica/volume"
 )
 
-// A snapshot is no file. Who has to read one as a file, such as a container's backup, which mounts it, has it opened: that makes a clone of
-// it in snapshotFolder. The clone takes no room, lasts as long as the snapshot, and is the same for all who read it: nobody closes it.
+// A snapshot is not a file. A program that must read it as one, such as a container backup that
+// mounts it, opens the snapshot. Opening creates a clone in snapshotFolder. The clone takes no
+// space, exists as long as the snapshot does, and is shared by all readers, so there is no close
+// operation.
 
-// snapshotFolder is in a volume's root.
+// snapshotFolder is the directory for opened snapshots, in a volume's root.
 const snapshotFolder = ".trinas-snapshots"
 
-// openedName is how files in snapshotFolder are called, by image, time and name. A later snapshot of the same name has another file, whatever
-// was left of the first: Proxmox VE goes on with a loop device that it finds for a path.
+// openedName matches the file names in snapshotFolder, which consist of the image's file number,
+// the creation time and the snapshot's name. A later snapshot of the same name thus gets a
+// different path, whatever is left of the earlier one. This matters because Proxmox VE reuses any
+// loop device that it finds for a path.
 var openedName = regexp.MustCompile(`^[0-9]+-[0-9]+-.`)
 
 func (s *Snapshot) openedAs() string {
 	return fmt.Sprintf("%d-%d-%s", s.File, s.Created.UnixNano(), s.Name)
 }
 
-// OpenSnapshot gives the path, from the volume's root, of a file that holds what the image at path did at a snapshot. It is only to be read,
-// and goes with the snapshot. Errors: ErrNoVolume, ErrNoImage, ErrNoSnapshot, ctx's.
+// OpenSnapshot returns the path, from the volume's root, of a file with the content that the image
+// at path had at a snapshot. The file must only be read, and is removed with the snapshot. Errors:
+// ErrNoVolume, ErrNoImage, ErrNoSnapshot, or the context's error.
 func (n *Node) OpenSnapshot(ctx context.Context, volumeName, name, path string) (string, error) {
 	file, err := n.openSnapshot(ctx, volumeName, name, path)
 	if err != nil {
@@ -61,7 +66,8 @@ func (n *Node) openSnapshot(ctx context.Context, volumeName, name, path string) 
 	return opened, nil
 }
 
-// DeleteSnapshots deletes all snapshots of the image at path, as is fit before the image itself goes. Errors: ErrNoVolume, ErrNoImage, ctx's.
+// DeleteSnapshots deletes all snapshots of the image at path, in preparation for removing the
+// image. Errors: ErrNoVolume, ErrNoImage, or the context's error.
 func (n *Node) DeleteSnapshots(ctx context.Context, volumeName, path string) error {
 	fail := func(err error) error {
 		return fmt.Errorf("delete the snapshots of an image of volume %q: %w", volumeName, err)
@@ -77,9 +83,9 @@ func (n *Node) DeleteSnapshots(ctx context.Context, volumeName, path string) err
 	var deleted []string
 	for _, s := range all {
 		if s.File != files[0].File || s.Gen != files[0].Gen {
-			continue // of one that was there before
+			continue // belongs to an earlier image at this path
 		}
-		// One that is gone meanwhile is as it should be.
+		// A snapshot that was deleted concurrently is not an error.
 		if err := n.changeTogether(ctx, v, volume.DeleteSnapshot, s.Name, files); err != nil && !errors.Is(err, ErrNoSnapshot) {
 			return fail(err)
 		}
@@ -92,13 +98,15 @@ func (n *Node) DeleteSnapshots(ctx context.Context, volumeName, path string) err
 	return nil
 }
 
-// closeSnapshots removes the files of snapshots that are gone. What it cannot remove now, the next deletion of a snapshot does.
+// closeSnapshots removes the opened files of deleted snapshots. If it fails, the next deletion of a
+// snapshot removes them.
 func (n *Node) closeSnapshots(ctx context.Context, volumeName string, v volume.ID) {
 	folder, err := n.lookUp(ctx, v, snapshotFolder)
 	if errors.Is(err, ErrNoImage) {
 		return
 	}
-	// In this order: what is opened from now on is not looked at.
+	// List the files before the snapshots, so that a file opened in between is not considered for
+	// removal.
 	var opened []string
 	if err == nil {
 		opened, err = n.openedIn(ctx, v, folder)
@@ -122,7 +130,7 @@ func (n *Node) closeSnapshots(ctx context.Context, volumeName string, v volume.I
 	}
 }
 
-// openedIn lists the files of snapshots in snapshotFolder.
+// openedIn lists the files of opened snapshots in snapshotFolder.
 func (n *Node) openedIn(ctx context.Context, v volume.ID, folder volume.Attr) (opened []string, err error) {
 	op := volume.Op{Kind: volume.ReadDir, File: folder.File, Gen: folder.Gen, Count: 1024, Size: 256 << 10}
 	for {

@@ -7,32 +7,33 @@ import (
 	"time"
 )
 
-// When an image is activated, the primary decides which of its other writers keep it: the source of
-// a live migration must, and a node whose guest has been restarted elsewhere must not. It decides
-// by answers from the writer's agent. An open connection proves nothing, because the kernel keeps
-// those of a frozen process, and neither does a primary's own recent start.
+// When an image is activated, the primary decides which of its other writers keep it. The source of
+// a live migration must keep it. A node whose guest has been restarted elsewhere must not. The
+// primary decides by the replies from the writer's agent. An open connection proves nothing,
+// because the kernel keeps the connections of a frozen process open. A recent start of the primary
+// proves nothing either.
 //
-//	the writer                                                  it
-//	has answered a call made within sessionTime                 keeps the image
-//	has been silent for sessionTime, and does not answer now    is fenced
-//	neither: the primary has just started, or lost it just now  is waited for, sessionTime at most
+//   - A writer that has answered a call made within sessionTime keeps the image.
+//   - A writer that has been silent for sessionTime, and does not answer now, is fenced.
+//   - Otherwise the primary has just started, or has only just lost contact with the writer. It
+//     then waits for the writer, for sessionTime at most.
 //
-// A primary that has just started accepts another data node's word for the silence.
+// A primary that has just started accepts another data node's report that the writer is silent.
 
-// pingAfter is the longest time between two calls to another node. An agent asks for reports more
-// often, so it hardly ever pings.
+// pingAfter is the longest interval between two calls to another node. An agent requests reports
+// more often than that, so it rarely needs to ping.
 const pingAfter = 5 * time.Second
 
-// contacts records how the other nodes answer this one's calls. Times are of the node's clock.
+// contacts records how the other nodes answer this node's calls. Times are on the node's clock.
 type contacts struct {
 	mu     sync.Mutex
 	byNode map[uint64]contact
 }
 
 type contact struct {
-	asked    time.Duration // when the newest call was made
-	answered time.Duration // when the newest call that got an answer was made; 0: none did
-	failed   time.Duration // when the first call since then failed; 0: none did
+	asked    time.Duration // start of the newest call
+	answered time.Duration // start of the newest call that was answered; 0: none
+	failed   time.Duration // time of the first failure since then; 0: none
 }
 
 func (c *contacts) get(node uint64) contact {
@@ -52,7 +53,8 @@ func (c *contacts) update(node uint64, change func(*contact)) {
 	c.byNode[node] = k
 }
 
-// callNoting is Network.Call that records whether the node's agent has answered. A refusal is an answer too.
+// callNoting wraps Network.Call and records whether the node's agent has answered. A refusal counts
+// as an answer.
 func (n *Node) callNoting(ctx context.Context, node uint64, req []byte) ([]byte, error) {
 	asked := n.opt.Clock()
 	n.contacts.update(node, func(k *contact) { k.asked = asked })
@@ -68,7 +70,8 @@ func (n *Node) callNoting(ctx context.Context, node uint64, req []byte) ([]byte,
 	return answer, err
 }
 
-// pingIdle calls the data nodes that nobody has called for a while. For maintain.
+// pingIdle calls the connected data nodes that have not been called for pingAfter. It runs as part
+// of maintain.
 func (n *Node) pingIdle(ctx context.Context) {
 	now := n.opt.Clock()
 	for _, id := range n.sessions.members() {
@@ -78,7 +81,8 @@ func (n *Node) pingIdle(ctx context.Context) {
 		n.running.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, gatherWait)
 			defer cancel()
-			_, _ = n.callNoting(ctx, id, []byte{callRecall}) // the cheapest call; only that it is answered counts
+			// This is the cheapest call. Only the fact that it is answered matters.
+			_, _ = n.callNoting(ctx, id, []byte{callRecall})
 		})
 	}
 }
@@ -95,20 +99,21 @@ func (n *Node) isLongSilent(node uint64) bool {
 	return !n.answersLately(node) && (n.sessions.age(node, now) >= sessionTime || k.failed != 0 && now-k.failed >= sessionTime)
 }
 
-// longSilent lists those nodes, for this node's report.
+// longSilent lists the nodes for which isLongSilent is true, for this node's report.
 func (n *Node) longSilent() []uint64 {
 	return slices.DeleteFunc(n.sessions.members(), func(id uint64) bool { return !n.isLongSilent(id) })
 }
 
-// inTouch gives the nodes that keep an image when another one activates it. Of the image's present
-// writers awaitContact has to be asked first.
+// inTouch returns the nodes that may remain writers of an image when another node activates it. The
+// caller must first call awaitContact for the image's current writers.
 func (n *Node) inTouch() []uint16 {
 	live := append(ids16(slices.DeleteFunc(n.sessions.members(), n.isLongSilent)), uint16(n.id))
 	slices.Sort(live)
 	return live
 }
 
-// awaitContact returns when each of the writers has either answered lately or is long silent.
+// awaitContact waits until each writer has either answered recently (answersLately) or has been
+// silent for sessionTime (isLongSilent).
 func (n *Node) awaitContact(ctx context.Context, writers []uint16) error {
 	doubtful := slices.DeleteFunc(n.sessions.members(), func(id uint64) bool {
 		return !slices.Contains(writers, uint16(id)) || n.answersLately(id)
@@ -131,8 +136,8 @@ func (n *Node) awaitContact(ctx context.Context, writers []uint16) error {
 	return nil
 }
 
-// adoptSilence has a node count as long silent if it has never answered this one, which has tried
-// to reach it, and another data node reports it so.
+// adoptSilence marks a node as long silent if another data node reports it as such. This applies
+// only if this node has tried to reach it and has never had an answer.
 func (n *Node) adoptSilence(node uint64, reports map[uint64]report) {
 	for from, r := range reports {
 		if n.isWitness(from) || !slices.Contains(r.Silent, node) || !n.net.Tried(node) {

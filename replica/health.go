@@ -16,75 +16,77 @@ import (
 	"trinas/replica/volume"
 )
 
-// Health is how fit a node is to serve, in a word; "" where that is not known, as of a node whose agent is
-// older than the word.
+// Health summarizes how fit a node is to serve. It is "" if unknown, for example when the node's
+// agent is too old to report it.
 type Health string
 
-// The healths, from good to bad.
+// The values of Health, from best to worst.
 const (
 	Healthy  Health = "Healthy"
-	Degraded Health = "Degraded" // it serves, but not as it should
-	Unfit    Health = "Unfit"    // it should lead nothing, and be given nothing new
+	Degraded Health = "Degraded" // the node serves, but is impaired
+	Unfit    Health = "Unfit"    // the node should lead no group and get no new work
 )
 
-// rank orders healths, the better first. Not known counts as good.
+// rank orders Health values, with 0 for the best. An unknown value counts as Healthy.
 func (h Health) rank() int {
 	return max(0, slices.Index([]Health{Healthy, Degraded, Unfit}, h))
 }
 
-// Machine is what the program around a node tells of the machine, to this node and through it to the
-// others (Node.Tell).
+// Machine is the host report: the state of the machine, which the surrounding program passes to
+// this node and through it to the others (Node.SetHostReport).
 type Machine struct {
-	Health Health  `json:"health"` // as far as the machine goes
+	Health Health  `json:"health"` // of the machine alone
 	Reason string  `json:"reason,omitempty"`
-	Busy   float64 `json:"busy"` // 0: idle, to 1: its processors or disks can take no more
+	Busy   float64 `json:"busy"` // from 0 (idle) to 1 (CPUs or disks saturated)
 
-	// Problems are the machine's reasons for the cluster's verdict. They travel with the node's own.
+	// Problems are the machine's contribution to the cluster's verdict. They are sent together with
+	// the node's own problems.
 	Problems []Problem `json:"-"`
 
-	// Load is for those who read it (trinas load): the node carries it and does not look into it.
+	// Load holds the data for trinas load. The node forwards it without interpreting it.
 	Load json.RawMessage `json:"load,omitempty"`
 }
 
 // maxLoadBytes bounds Machine.Load.
 const maxLoadBytes = 1 << 20
 
-// heardKeep is how long what a node has told is taken for true while it is connected and says nothing.
+// heardKeep is how long the last report of a connected but silent node stays valid.
 const heardKeep = 10 * time.Second
 
-// peerReports is what the nodes have told of themselves, each last.
+// peerReports holds the latest report of each node.
 type peerReports struct {
 	mu   sync.Mutex
 	own  Machine
 	by   map[uint64]report
-	when map[uint64]time.Duration // by the node's clock
+	when map[uint64]time.Duration // arrival of each report, on the node's clock
 
-	silent map[uint64]bool          // those that were asked since, and did not answer in time
-	clocks map[uint64]time.Duration // those that are wrong, as of the last look (watchClocks)
+	silent map[uint64]bool          // nodes that timed out since their last report
+	clocks map[uint64]time.Duration // offsets of wrong clocks at the last check (watchClocks)
 }
 
-// SetHostReport makes m what this node tells the others of its machine, until the next call.
+// SetHostReport sets the host report that this node sends to the others, until the next call.
 func (n *Node) SetHostReport(m Machine) {
 	if len(m.Load) > maxLoadBytes {
-		m.Load = nil // a reader then finds none, as with an older agent
+		m.Load = nil // readers then see no load, as with an older agent
 	}
 	n.peerReports.mu.Lock()
 	defer n.peerReports.mu.Unlock()
 	n.peerReports.own = m
 }
 
-// Told is what a node has told of itself.
+// Told is a node's latest host report, as returned by HostReports.
 type Told struct {
 	Node string
 	Self bool
-	// Connected: the node can be reached now; of others Age says how long ago they told, Ever whether
-	// they did since this node was started.
+	// Connected is true if the node is reachable now. Ever is true if it has reported since this
+	// node started, and Age is the age of that report.
 	Connected, Ever bool
 	Age             time.Duration
 	Machine
 }
 
-// HostReports gives what each node has told last, this one included, by node number. It never waits.
+// HostReports returns the latest host report of each node, including this one, ordered by node
+// number. It never blocks.
 func (n *Node) HostReports() []Told {
 	s := n.cluster.State()
 	out := make([]Told, 0, len(s.Nodes))
@@ -104,7 +106,7 @@ func (n *Node) HostReports() []Told {
 	return out
 }
 
-// note remembers what a node has told, and forgets nodes that are no members any more.
+// note stores a node's report, and drops the reports of nodes that are no longer members.
 func (n *Node) note(node uint64, r report) {
 	if len(r.Machine.Load) > maxLoadBytes {
 		r.Machine.Load = nil
@@ -126,7 +128,7 @@ func (n *Node) note(node uint64, r report) {
 	}
 }
 
-// noteSilent remembers that a node has not answered in time.
+// noteSilent records that a node has not answered in time.
 func (n *Node) noteSilent(node uint64) {
 	n.peerReports.mu.Lock()
 	defer n.peerReports.mu.Unlock()
@@ -139,7 +141,7 @@ func (n *Node) isSilent(node uint64) bool {
 	return n.peerReports.silent[node]
 }
 
-// recent is what a node has told within heardKeep.
+// recent returns a node's latest report if it is no older than heardKeep.
 func (n *Node) recent(node uint64) (r report, ok bool) {
 	n.peerReports.mu.Lock()
 	defer n.peerReports.mu.Unlock()
@@ -150,9 +152,9 @@ func (n *Node) recent(node uint64) (r report, ok bool) {
 	return n.peerReports.by[node], true
 }
 
-// loadScore is how little a node should be given of further work: 0 to 8 of one that is Healthy, the larger
-// the busier; 16 more of one that is Degraded, 32 more of one that is Unfit. In eighths, so that
-// noise decides nothing. What is not known of a node counts as good.
+// loadScore rates a node for new work; lower is better. A Healthy node scores 0 to 8, rising with
+// its load. Degraded adds 16 and Unfit adds 32. The load is rounded down to eighths, so that noise
+// does not affect decisions. Unknown values count as good.
 func (n *Node) loadScore(node uint64) int {
 	var m Machine
 	if node == n.id {
@@ -167,7 +169,8 @@ func (n *Node) loadScore(node uint64) int {
 	return 16*m.Health.rank() + int(8*min(max(m.Busy, 0), 1))
 }
 
-// ownHealth judges this node: by itself, and by what Tell was told of the machine.
+// ownHealth returns this node's health and the reasons for it, based on the node's own state and on
+// the host report (SetHostReport).
 func (n *Node) ownHealth() (Health, string) {
 	n.peerReports.mu.Lock()
 	machine := n.peerReports.own
@@ -221,7 +224,8 @@ func (n *Node) hasForgotten() bool {
 	return look(&n.lives, func(l *incarnationFile) bool { return len(l.Lost) > 0 })
 }
 
-// judgeReach adds whether this node has long been out of touch with most of the others.
+// judgeReach marks this node Unfit if at least half of the nodes have been unreachable for
+// cutOffTime.
 func (n *Node) judgeReach(j *judgement) {
 	s := n.cluster.State()
 	now := n.opt.Clock()
@@ -240,7 +244,7 @@ func (n *Node) judgeReach(j *judgement) {
 	}
 }
 
-// judgement gathers what is wrong with a node, the worst word for all of it.
+// judgement collects the reasons why a node is not Healthy, and the worst Health among them.
 type judgement struct {
 	health  Health
 	reasons []string
@@ -256,7 +260,7 @@ func (j *judgement) add(h Health, reason string) {
 	j.reasons = append(j.reasons, cmp.Or(reason, "not told why"))
 }
 
-// healthOf is a member's health, as this node can know it.
+// healthOf returns a member's health and the reason for it, as far as this node knows.
 func (n *Node) healthOf(m *cluster.Member) (Health, string) {
 	now := n.opt.Clock()
 	switch {
@@ -281,9 +285,10 @@ func (n *Node) healthOf(m *cluster.Member) (Health, string) {
 	return r.Machine.Health, r.Machine.Reason
 }
 
-// volumesHeard puts together what the nodes tell of the volumes they lead: those that have answered
-// now, and for the others that are connected what they told within heardKeep, unless this node knows
-// of a later term. And, by node, which replicas are out of service, and why.
+// volumesHeard merges the nodes' reports on the volumes that they lead. It uses the fresh reports
+// first. For the other connected nodes it uses reports no older than heardKeep, unless this node
+// knows a later term. It also returns, by node, the replicas that are out of service and the
+// reasons.
 func (n *Node) volumesHeard(own report, fresh map[uint64]report) (all []VolumeStatus, failed map[string]map[volume.ID]string) {
 	all = slices.Clone(own.Leads)
 	failed = map[string]map[volume.ID]string{n.identity.Name: own.Failed}
@@ -301,12 +306,12 @@ func (n *Node) volumesHeard(own report, fresh map[uint64]report) (all []VolumeSt
 			if g := n.group(uint64(v.ID)); !now && g != nil && g.Term() > v.Term {
 				continue
 			}
-			v.Replicas = slices.Clone(v.Replicas) // those of the report stay as they are
+			v.Replicas = slices.Clone(v.Replicas) // do not modify the stored report
 			v.primary = id
 			all = append(all, v)
 		}
 	}
-	// Two may both believe to lead for a moment: the higher term is right.
+	// Two nodes may briefly both believe that they lead. The higher term wins.
 	slices.SortFunc(all, func(a, b VolumeStatus) int {
 		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(b.Term, a.Term))
 	})

@@ -10,13 +10,14 @@ import (
 	"trinas/replica/text"
 )
 
-// Margin is what may still fail: so many more nodes, whichever they are, and guests go on with all that was acknowledged.
+// Margin is the remaining fault tolerance. Any MayFail more nodes can fail, and guests continue
+// without losing acknowledged writes.
 type Margin struct {
 	MayFail int    `json:"may_fail"`
-	Reason  string `json:"reason,omitempty"` // why no more may; "" where there are all that there should be
+	Reason  string `json:"reason,omitempty"` // why MayFail is not higher; "" at full redundancy
 }
 
-// String says it in one line.
+// String describes the margin in one line.
 func (m Margin) String() string {
 	line := fmt.Sprintf("%d more nodes may fail", m.MayFail)
 	switch m.MayFail {
@@ -31,13 +32,14 @@ func (m Margin) String() string {
 	return line
 }
 
-// Known is false in what an older agent has told.
+// Known reports whether the margin is set. It is not set in the status of an older agent.
 func (m Margin) Known() bool { return m != Margin{} }
 
-// gap is two nodes of which the first does not reach the second. Each may be in touch with a third one, and still they could not go on without that.
+// gap is a pair of nodes in which the first cannot reach the second. Both may reach a third node,
+// but they could not continue without it.
 type gap [2]string
 
-// connectedWith reports whether messages get there and back.
+// connectedWith reports whether messages pass in both directions between this node and another.
 func (n *Node) connectedWith(node uint64) bool {
 	return node == n.id || n.net.Connected(node) && n.net.Reached(node)
 }
@@ -51,7 +53,7 @@ func (n *Node) misses(s *cluster.State) (nodes []uint64) {
 	return nodes
 }
 
-// gaps are those between other nodes, as these have told.
+// gaps returns the gaps between other nodes, according to their reports.
 func (n *Node) gaps(s *cluster.State) (gaps []gap) {
 	for _, m := range s.Nodes {
 		r, _ := n.recent(m.ID)
@@ -62,7 +64,8 @@ func (n *Node) gaps(s *cluster.State) (gaps []gap) {
 	return gaps
 }
 
-// faultyLinks are gaps too, but for small messages: the nodes could not replicate to each other. This node's own are among them.
+// faultyLinks returns the links that carry only small messages, including this node's own. They
+// count as gaps, because the two nodes could not replicate to each other.
 func (n *Node) faultyLinks(s *cluster.State) (gaps []gap) {
 	for _, m := range s.Nodes {
 		r, _ := n.recent(m.ID)
@@ -76,18 +79,20 @@ func (n *Node) faultyLinks(s *cluster.State) (gaps []gap) {
 	return gaps
 }
 
-// reachedBy names the connected nodes that have told, since this one lost a node, that they still reach it.
+// reachedBy returns the names of the connected nodes that still reach node, according to reports
+// received since this node lost contact with it.
 func (n *Node) reachedBy(s *cluster.State, node uint64) (names []string) {
 	now := n.opt.Clock()
 	lost := now - n.sessions.age(node, now)
-	if n.net.Connected(node) { // in one direction
+	if n.net.Connected(node) { // in one direction only
 		lost = now - heardKeep
 	}
 	for _, m := range s.Nodes {
 		n.peerReports.mu.Lock()
 		r, when := n.peerReports.by[m.ID], n.peerReports.when[m.ID]
 		n.peerReports.mu.Unlock()
-		// Misses came with witnesses, and lists members only. Of a witness's report Members is not kept.
+		// The field Misses was introduced with witnesses, and lists only members. Members is not
+		// retained from a witness's report.
 		knows := featureWitnesses.shownBy(m.ID, r) && (m.Witness || slices.ContainsFunc(r.Members, func(o cluster.Member) bool { return o.ID == node }))
 		if m.ID != node && knows && !slices.Contains(r.Misses, node) && when >= max(lost, now-heardKeep) && n.net.Connected(m.ID) {
 			names = append(names, m.Name)
@@ -96,7 +101,8 @@ func (n *Node) reachedBy(s *cluster.State, node uint64) (names []string) {
 	return names
 }
 
-// apart gives a reason for each of the good nodes that has to be left out, so that the rest reach each other.
+// apart removes nodes from good until the remaining ones all reach each other. It returns one
+// reason for each removed node.
 func apart(good map[string]bool, gaps []gap) (why []string) {
 	for _, g := range gaps {
 		if good[g[0]] && good[g[1]] {
@@ -107,10 +113,11 @@ func apart(good map[string]bool, gaps []gap) (why []string) {
 	return why
 }
 
-// findMargins gives each volume its margin, and the cluster the least of these and of its own group's.
+// findMargins sets the margin of each volume. It sets the cluster's margin to the minimum of these
+// and the margin of the cluster group.
 func (st *Status) findMargins(gaps []gap) {
 	st.Margin = st.ownMargin(gaps)
-	for i := range slices.Backward(st.Volumes) { // of equal ones the first is named
+	for i := range slices.Backward(st.Volumes) { // backward, so that the first volume wins a tie
 		v := &st.Volumes[i]
 		v.Margin = st.marginOf(v, gaps)
 		if m := v.Margin; m.MayFail < st.Margin.MayFail || m.MayFail == st.Margin.MayFail && m.Reason != "" {
@@ -119,10 +126,10 @@ func (st *Status) findMargins(gaps []gap) {
 	}
 }
 
-// spare is how many of the good ones among some voters a majority can do without.
+// spare returns how many of the good voters can fail while a majority of all voters remains.
 func spare(good, voters int) int { return max(0, good-(voters/2+1)) }
 
-// clusterVoters are the nodes that vote in the cluster's group.
+// clusterVoters returns the voters of the cluster group.
 func (st *Status) clusterVoters() []NodeStatus {
 	voters := slices.DeleteFunc(slices.Clone(st.Nodes), func(n NodeStatus) bool { return n.Joining || n.Lost })
 	if keepers := slices.DeleteFunc(slices.Clone(voters), func(n NodeStatus) bool { return n.Witness }); len(keepers)%2 == 1 {
@@ -131,7 +138,8 @@ func (st *Status) clusterVoters() []NodeStatus {
 	return voters
 }
 
-// ownMargin is that of the cluster's group. Without it no guest's disk is made, and an agent that starts serves nobody.
+// ownMargin returns the margin of the cluster group. Without that group no guest disk can be
+// created, and an agent that starts cannot serve.
 func (st *Status) ownMargin(gaps []gap) Margin {
 	voters := st.clusterVoters()
 	var why []string
@@ -145,7 +153,8 @@ func (st *Status) ownMargin(gaps []gap) Margin {
 	return Margin{MayFail: spare(len(voters)-len(why), len(voters)), Reason: cmp.Or(strings.Join(why, ", "), st.tooFew())}
 }
 
-// tooFew says which nodes the cluster lacks to do without one; "": none.
+// tooFew describes the nodes that must join before the cluster can tolerate a failure. It returns
+// "" if there are enough.
 func (st *Status) tooFew() string {
 	keepers, witness := 0, false
 	for _, n := range st.Nodes {
@@ -177,7 +186,8 @@ func (st *Status) marginOf(v *VolumeStatus, gaps []gap) Margin {
 	case len(v.Replicas) == 1:
 		return Margin{Reason: fmt.Sprintf("volume %s is on %s alone; %s", v.Name, v.Primary, cmp.Or(st.tooFew(), "see trinas volume replicas"))}
 	}
-	// While a volume moves, all count as voters, though some have no vote yet: what is said is never too much.
+	// While a volume moves, all replicas count as voters, although some have no vote yet. The
+	// margin is thus never overstated.
 	var why []string
 	good := map[string]bool{}
 	for _, r := range v.Replicas {
@@ -194,7 +204,7 @@ func (st *Status) marginOf(v *VolumeStatus, gaps []gap) Margin {
 	return m
 }
 
-// troubleOf says why a volume cannot count on a replica; "": it can.
+// troubleOf returns the reason why a volume cannot rely on a replica, or "" if it can.
 func (st *Status) troubleOf(v *VolumeStatus, r ReplicaStatus) string {
 	behind := r.LagBytes
 	if r.Resync != nil {

@@ -7,15 +7,16 @@ import (
 	"strings"
 )
 
-// Blocker is something that would not be served if a node stopped now.
+// Blocker is a volume, or the cluster state, that would be unavailable if a node stopped now.
 type Blocker struct {
-	Volume string `json:"volume,omitempty"` // "": the cluster's state, without which a restarted agent serves nobody
+	// Volume is "" for the cluster state, without which a restarted agent cannot serve.
+	Volume string `json:"volume,omitempty"`
 	Reason string `json:"reason"`
-	// Permanent: waiting does not help, because there are too few replicas or nodes.
+	// Permanent means that waiting does not help, because there are too few replicas or nodes.
 	Permanent bool `json:"permanent,omitempty"`
 }
 
-// String is one sentence.
+// String describes the blocker in one sentence.
 func (b Blocker) String() string {
 	if b.Volume == "" {
 		return "the cluster's state would have no majority: " + b.Reason
@@ -23,7 +24,8 @@ func (b Blocker) String() string {
 	return fmt.Sprintf("volume %s would be blocked: %s", b.Volume, b.Reason)
 }
 
-// StopBlockers lists what would be blocked if a node stopped now; "" is this node. It asks all nodes, and counts only on those that answer.
+// StopBlockers lists everything that would be blocked if the named node stopped now. The name ""
+// means this node. It queries all nodes, and relies only on those that answer.
 func (n *Node) StopBlockers(ctx context.Context, name string) ([]Blocker, error) {
 	s := n.cluster.State()
 	if name == "" {
@@ -51,7 +53,8 @@ func (n *Node) StopBlockers(ctx context.Context, name string) ([]Blocker, error)
 
 func (st *Status) stopBlockers(stopping string, gaps []gap, forgetful func(node string) bool) []Blocker {
 	blockers := []Blocker{}
-	// check is given the voters, and what is wrong with those that cannot be counted on.
+	// check adds a blocker if a group would lose its majority. troubles holds the reason for each
+	// voter that cannot be relied on.
 	check := func(volume string, voters []string, troubles map[string]string) {
 		if !slices.Contains(voters, stopping) {
 			return
@@ -92,7 +95,7 @@ func (st *Status) stopBlockers(stopping string, gaps []gap, forgetful func(node 
 	for _, n := range st.clusterVoters() {
 		voters = append(voters, n.Name)
 	}
-	if len(voters) > 1 { // a single node serves nobody else
+	if len(voters) > 1 { // in a single-node cluster no other node is affected
 		check("", voters, nil)
 	}
 	return blockers

@@ -12,7 +12,7 @@ import (
 	"trinas/replica/text"
 )
 
-// Verdict is the health of a cluster in one word, as monitoring plugins have it.
+// Verdict is the health of a cluster in one word, following the convention of monitoring plugins.
 type Verdict string
 
 const (
@@ -21,10 +21,11 @@ const (
 	Critical Verdict = "CRITICAL" // guests are not served, or their data is at risk
 )
 
-// Code is the exit status of a monitoring plugin: 0, 1 or 2.
+// Code returns the exit status for a monitoring plugin: 0, 1 or 2.
 func (v Verdict) Code() int { return max(0, slices.Index([]Verdict{OK, Warning, Critical}, v)) }
 
-// ClusterHealth is the verdict with its reasons, the worst first. It is zero in what an agent up to daec1dc says.
+// ClusterHealth is the verdict with its reasons, worst first. It is zero in the status of agents up
+// to commit daec1dc.
 type ClusterHealth struct {
 	Verdict  Verdict   `json:"verdict"`
 	Problems []Problem `json:"problems"`
@@ -33,9 +34,9 @@ type ClusterHealth struct {
 // Problem is one reason for a verdict.
 type Problem struct {
 	Severity Verdict `json:"severity"`
-	Check    string  `json:"check"` // its kind, such as "node-unreachable": programs may rely on it
+	Check    string  `json:"check"` // the kind, such as "node-unreachable"; stable for programs
 	Text     string  `json:"text"`
-	Next     string  `json:"next"` // what to do
+	Next     string  `json:"next"` // the next step for the admin
 }
 
 const (
@@ -44,7 +45,8 @@ const (
 
 	checkNodeFull = "node-full" // its text begins with the node's name
 
-	// slowWitness is the time for a synced write from which on a witness is reported. A failover needs several of them in a row.
+	// slowWitness is the latency of a synced write at which a witness is reported as slow. A
+	// failover needs several such writes in a row.
 	slowWitness = 500 * time.Millisecond
 )
 
@@ -63,7 +65,8 @@ func (l *problemList) addAll(problems ...Problem) {
 	}
 }
 
-// ownProblems are those that only this node can see. They go into its report. Load is none of them: a busy node is no broken one.
+// ownProblems returns the problems that only this node can see, for its report. High load is not
+// among them, because a busy node is not a broken one.
 func (n *Node) ownProblems() (l problemList) {
 	name := n.identity.Name
 	if n.speed.isSlow() {
@@ -98,7 +101,8 @@ func (n *Node) ownProblems() (l problemList) {
 	return l
 }
 
-// addLinks words the problems alike on both nodes. A node that is down on all links is not reported here.
+// addLinks adds the problems of the links between nodes a and b. Both nodes produce the same text,
+// so each problem is listed once. A node that is down on all links is not reported here.
 func (l *problemList) addLinks(a, b string, links []LinkStatus) {
 	pair := min(a, b) + " and " + max(a, b)
 	for _, used := range links {
@@ -136,7 +140,7 @@ func linkInUse(n *NodeStatus) LinkStatus {
 	return LinkStatus{State: link.Unknown}
 }
 
-// node gives a node's status; an empty one if there is no such node.
+// node returns a node's status, or an empty status if there is no such node.
 func (st *Status) node(name string) *NodeStatus {
 	if i := slices.IndexFunc(st.Nodes, func(n NodeStatus) bool { return n.Name == name }); i >= 0 {
 		return &st.Nodes[i]
@@ -144,8 +148,8 @@ func (st *Status) node(name string) *NodeStatus {
 	return &NodeStatus{}
 }
 
-// judge gives the verdict, by the rest of st and by what the nodes have reported of themselves. leaderless is for how long this node has
-// known no primary of the cluster's state.
+// judge sets st.Health from the rest of st and from the problems that the nodes have reported.
+// leaderless is how long this node has known no primary of the cluster group.
 func (st *Status) judge(reported []Problem, gaps []gap, leaderless time.Duration) {
 	l := problemList{}
 	for _, w := range st.Waits {
@@ -181,7 +185,8 @@ func (st *Status) judge(reported []Problem, gaps []gap, leaderless time.Duration
 	}
 }
 
-// addClusterState leaves out an election, or this node's start: nothing waits for long then.
+// addClusterState reports a cluster group without a primary. It ignores an election and this node's
+// startup, because neither delays anything for long.
 func (l *problemList) addClusterState(st *Status, leaderless time.Duration) {
 	voters := st.clusterVoters()
 	connected := len(slices.DeleteFunc(slices.Clone(voters), func(n NodeStatus) bool { return !n.Connected }))
@@ -251,7 +256,8 @@ func (l *problemList) addVolume(st *Status, v *VolumeStatus) {
 	}
 }
 
-// replicaTrouble says in a sentence why a replica cannot store a write now; "": it can.
+// replicaTrouble returns a sentence that explains why a replica cannot store a write now, or "" if
+// it can.
 func (st *Status) replicaTrouble(v *VolumeStatus, r ReplicaStatus) string {
 	switch s := r.Resync; {
 	case r.State == UpToDate && r.Reason == "":

@@ -6,19 +6,20 @@ import (
 	"slices"
 )
 
-// LoopProgress is one of the loops that a node is nothing without. Busy and the same Steps for too long:
-// it hangs.
+// LoopProgress is the progress of one of the node's essential loops. A loop hangs if it stays Busy
+// for too long without a change in Steps.
 type LoopProgress struct {
 	Name  string // "log", "volume vms", "cluster"
-	Steps uint64 // grows while it goes on
-	Busy  bool   // it has something to do
+	Steps uint64 // increases while the loop makes progress
+	Busy  bool   // the loop has work to do
 }
 
-// LogVital is the name of the log's Vital.
+// LogVital is the Name in the log's LoopProgress.
 const LogVital = "log"
 
-// Vitals returns the log, which is busy while it has something to write, and every group, which
-// always is: it has a clock to follow (Options.Heartbeat). It never waits.
+// Vitals returns the progress of the log and of every group. The log is busy while it has data to
+// write. A group is always busy, because it must process ticks (Options.Heartbeat). Vitals never
+// blocks.
 func (n *Node) Vitals() []LoopProgress {
 	if n.IsWitness() {
 		return nil
@@ -35,33 +36,34 @@ func (n *Node) Vitals() []LoopProgress {
 	return out
 }
 
-// Abandon leaves the other nodes to themselves: their connections end, so that they need not find
-// out. For a node whose log hangs: Close would wait for it. Nothing else may be called after it.
+// Abandon closes the connections to the other nodes, so that they need not wait to detect this
+// node's failure. It is for a node whose log hangs, where Close would block. No other method may be
+// called afterwards.
 func (n *Node) Abandon() {
 	if err := n.net.Close(); err != nil {
 		n.log.Debug("close the transport", "err", err)
 	}
 }
 
-// Summary is this node's part, without asking the others.
+// Summary is the state of this node, as known without asking the others.
 type Summary struct {
 	Primary, Secondary []string // volumes, by the role of this node's replica
 	Waiting            []string // volumes whose requests on this node are not served
-	Alone              []string // volumes with a replica here that have no primary
-	Failed             []string // volumes whose replica here is out of service
-	Resyncs            []Resync // replicas here that are being brought up to date
-	Connected, Nodes   int      // nodes that can be reached, this one included, and all
-	LogSlow            bool     // the disk of the log is
-	Witness            bool     // this node is one
+	Alone              []string // volumes with a local replica and no primary
+	Failed             []string // volumes whose local replica is out of service
+	Resyncs            []Resync // local replicas that are resyncing
+	Connected, Nodes   int      // reachable nodes, including this one, and all nodes
+	LogSlow            bool     // the log's disk is slow
+	Witness            bool     // this node is a witness
 }
 
-// Resync is how far a replica has been brought up to date, in percent.
+// Resync is the progress of a replica's resync, in percent.
 type Resync struct {
 	Volume  string
 	Percent int
 }
 
-// Summary sums up this node's part. It never waits for another node.
+// Summary returns the state of this node. It never waits for another node.
 func (n *Node) Summary() Summary {
 	out := Summary{Connected: 1, Nodes: 1, LogSlow: n.speed.isSlow(), Witness: n.IsWitness()}
 	for _, w := range n.delays.now() {

@@ -14,23 +14,26 @@ import (
 	"trinas/replica/volume"
 )
 
-// When a node was last in touch with a majority of a group is asked when that majority is lost.
-// So it outlives the process: it is saved when a primary is lost and now and then, and can be too early by touchEvery.
+// The time of a node's last contact with a majority of a group is needed once that majority is
+// lost, so it must survive a restart. It is saved when a primary is lost, and periodically. The
+// saved time can be too early by up to touchEvery.
 const (
 	touchFile  = "touched.json"
 	touchEvery = 10 * time.Minute
 )
 
-// lastQuorumContact holds nanoseconds since 1970, by group. They are people's time: compared with other nodes', and shown.
+// lastQuorumContact holds the time of the last contact with each group's majority, in nanoseconds
+// since 1970. It uses the wall clock, because the times are displayed and compared between nodes.
 type lastQuorumContact struct {
 	mu    sync.Mutex
 	at    map[uint64]int64
-	lost  []uint64 // groups without a primary, as of the last look
+	lost  []uint64 // groups without a primary at the last check
 	saved time.Time
-	kept  int64 // at of the cluster group, as it was saved
+	kept  int64 // the cluster group's value in at, as last saved
 }
 
-// openTouched reads what earlier runs knew. Without a good file nothing is known.
+// openTouched loads the times that earlier runs saved. If the file is missing or invalid, they are
+// unknown.
 func (n *Node) openTouched() {
 	at := map[uint64]int64{}
 	if raw, err := disk.ReadFile(n.opt.Disk, touchFile); err == nil && json.Unmarshal(raw, &at) != nil {
@@ -39,7 +42,8 @@ func (n *Node) openTouched() {
 	n.lastQuorumContact.at, n.lastQuorumContact.saved, n.lastQuorumContact.kept = at, time.Now(), at[cluster.Group]
 }
 
-// noteTouched is told by maintain, a few times a second, to look which groups have a primary. That one is in touch with a majority.
+// noteTouched records the current time for every group that has a primary, because a primary is in
+// contact with a majority. maintain calls it a few times a second.
 func (n *Node) noteTouched() {
 	now := time.Now()
 	t := &n.lastQuorumContact
@@ -63,7 +67,8 @@ func (n *Node) noteTouched() {
 	}
 }
 
-// saveTouched is not needed to succeed: a time that is too early misleads nobody much.
+// saveTouched writes the times to disk. A failure is tolerated, because a time that is too early
+// does little harm.
 func (n *Node) saveTouched() {
 	s := n.cluster.State()
 	t := &n.lastQuorumContact
@@ -82,8 +87,8 @@ func (n *Node) saveTouched() {
 	}
 }
 
-// wasMajority reports whether this node has been in touch with a majority of the nodes after a time, and sees to it that a later run
-// knows that, too.
+// wasMajority reports whether this node has been in contact with a majority of the nodes after the
+// given time. If so, it saves that fact for later runs.
 func (n *Node) wasMajority(after int64) bool {
 	t := &n.lastQuorumContact
 	t.mu.Lock()
@@ -95,7 +100,8 @@ func (n *Node) wasMajority(after int64) bool {
 	return was
 }
 
-// touch notes that this node was with others that have been in touch with a majority of the nodes at a time.
+// touch records a contact with a majority of the nodes at the given time. The contact is indirect:
+// it was reported by nodes that this node was with.
 func (n *Node) touch(at int64) {
 	t := &n.lastQuorumContact
 	t.mu.Lock()
@@ -104,13 +110,14 @@ func (n *Node) touch(at int64) {
 	n.saveTouched()
 }
 
-// touchedAt is when this node was last in touch with a majority of a group; 0: not known. It is never too late: a primary at rest that has lost its
-// majority notices that after two election time-outs of its slower ticks.
+// touchedAt returns when this node was last in contact with a majority of a group, or 0 if that is
+// unknown. The result is never too late. It subtracts the time that an idle primary takes to notice
+// the loss of its majority: two election timeouts at its slower tick rate.
 func (n *Node) touchedAt(id uint64) int64 {
 	return max(0, n.seemedAt(id)-int64(2*group.RestBeat*n.opt.Election))
 }
 
-// seemedAt is the same, and may be too late by that.
+// seemedAt is like touchedAt without the subtraction, so its result may be too late by that amount.
 func (n *Node) seemedAt(group uint64) int64 {
 	n.lastQuorumContact.mu.Lock()
 	defer n.lastQuorumContact.mu.Unlock()

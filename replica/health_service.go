@@ -15,45 +15,49 @@ import (
 	"trinas/replica/volume"
 )
 
-// Service is what those who use a volume through this node need to know before they do.
+// Service describes whether a volume can be used through this node. Clients check it before they
+// use the volume.
 type Service struct {
 	Cluster string    `json:"cluster"` // the cluster's id
 	ID      volume.ID `json:"id"`
 	Volume  string    `json:"volume"`
-	Primary string    `json:"primary"` // "" while there is none that this node knows of
+	Primary string    `json:"primary"` // "" while this node knows no primary
 
-	// Serving: operations through this node are carried out. When it is false Reason says why not, and
-	// CutOff whether waiting is idle: this node has reached no majority of the volume's
-	// replicas for cutOffTime, while others may well be serving.
+	// Serving is true if operations through this node are executed. Otherwise Reason explains why
+	// not. CutOff is true if waiting is pointless: this node has reached no majority of the
+	// volume's replicas for cutOffTime, and other nodes may well be serving the volume.
 	Serving bool   `json:"serving"`
 	CutOff  bool   `json:"cut_off"`
 	Reason  string `json:"reason,omitempty"`
 
-	// Health is this node's, in a word, and HealthReason why it is not Healthy.
+	// Health is this node's health. HealthReason explains why it is not Healthy.
 	Health       Health `json:"health"`
 	HealthReason string `json:"health_reason,omitempty"`
 
-	Wait *Wait `json:"wait,omitempty"` // this node's requests for the volume are not served, although Serving may be true
+	// Wait is set if this node's requests for the volume are not served. Serving may still be true.
+	Wait *Wait `json:"wait,omitempty"`
 
-	// What the volume has and can still take, as last known; all zero when this node has not heard yet.
+	// Space is the volume's last known used and free space. It is zero until this node has learned
+	// it.
 	Space volume.Space `json:"space"`
 }
 
-// cutOffTime is how long a node may reach no majority before it tells that it is cut off. Elections,
-// a peer's restart and the start of a whole cluster take less.
+// cutOffTime is how long a node may be without a majority before it reports that it is cut off. An
+// election, a peer's restart and the start of a whole cluster take less time.
 const cutOffTime = 10 * time.Second
 
 // serviceWait bounds how long Service waits for the other nodes.
 const serviceWait = 50 * time.Millisecond
 
-// knownSpace is the space of each volume as last heard.
+// knownSpace caches the last known space of each volume.
 type knownSpace struct {
 	mu sync.Mutex
 	by map[volume.ID]volume.Space
 }
 
-// Service answers within serviceWait, whatever the others do. Errors: ErrNoVolume, or that this
-// node cannot know yet whether there is such a volume.
+// Service returns the service state of a volume. It returns within serviceWait, even if other nodes
+// do not answer. It fails with ErrNoVolume, or with another error if this node cannot know yet
+// whether the volume exists.
 func (n *Node) Service(ctx context.Context, name string) (Service, error) {
 	ctx, cancel := context.WithTimeout(ctx, serviceWait)
 	defer cancel()
@@ -84,8 +88,8 @@ func (n *Node) Service(ctx context.Context, name string) (Service, error) {
 	return s, nil
 }
 
-// AwaitService is Service once this node can serve the volume, or is cut off from it, or ctx has
-// ended: it waits while the volume elects or forms.
+// AwaitService is like Service, but waits while the volume is being created or elects a primary. It
+// returns once this node can serve the volume or is cut off from it, or when ctx ends.
 func (n *Node) AwaitService(ctx context.Context, name string) (Service, error) {
 	tick := time.NewTicker(n.opt.Heartbeat)
 	defer tick.Stop()
@@ -102,8 +106,9 @@ func (n *Node) AwaitService(ctx context.Context, name string) (Service, error) {
 	}
 }
 
-// Unserved gives why this node does not serve yet, a reason for each volume that it does not serve and one for the
-// cluster's state; none: it serves all, be its own replicas up to date or catching up. It never waits.
+// Unserved returns the reasons why this node does not serve yet: one for each volume that it does
+// not serve, and one if the cluster state has no primary. An empty result means that it serves all
+// volumes, whether its own replicas are up to date or catching up. It never blocks.
 func (n *Node) Unserved() (reasons []string) {
 	if n.IsWitness() {
 		return nil
@@ -121,8 +126,9 @@ func (n *Node) Unserved() (reasons []string) {
 	return reasons
 }
 
-// Unprotected gives the volumes with a witness that this node could not go on with if the other one with data stopped now, since it is
-// still catching up. It asks their primaries.
+// Unprotected returns a reason for each volume with a witness whose local replica is still catching
+// up. This node could not continue to serve such a volume if the other data node stopped now.
+// Unprotected asks the volumes' primaries.
 func (n *Node) Unprotected(ctx context.Context) (reasons []string) {
 	s, reports := n.cluster.State(), n.reports(ctx)
 	for _, v := range s.Volumes {
@@ -150,7 +156,8 @@ func (n *Node) checkService(s *Service, v *cluster.Volume) {
 		s.CutOff = since >= cutOffTime
 		s.Reason = fmt.Sprintf("this node reaches %s of the %d nodes that keep volume %q (%s), and %d are needed",
 			orNobody(n.names(reached)), len(v.Replicas), v.Name, strings.Join(n.names(ids16(v.Replicas)), ", "), majority)
-	case s.Primary != "" || g == nil || g.Volume == nil: // without a replica here others know who leads
+	// Without a local replica, the other nodes know the leader.
+	case s.Primary != "" || g == nil || g.Volume == nil:
 		s.Serving = true
 	default:
 		s.Reason = fmt.Sprintf("volume %q has no primary yet", v.Name)
@@ -160,8 +167,8 @@ func (n *Node) checkService(s *Service, v *cluster.Volume) {
 	}
 }
 
-// reach gives the nodes with a replica of v that take part and that this node is in touch with,
-// itself among them, and for how long they have been fewer than majority.
+// reach returns the reachable nodes that have a replica of v, including this node if its replica is
+// in service. since is how long there have been fewer than majority of them.
 func (n *Node) reach(v *cluster.Volume, majority int) (nodes []uint16, since time.Duration) {
 	now := n.opt.Clock()
 	var ages []time.Duration
@@ -173,7 +180,7 @@ func (n *Node) reach(v *cluster.Volume, majority int) (nodes []uint16, since tim
 			}
 		} else if !n.net.Connected(id) {
 			if age = n.sessions.age(id, now); age == 0 {
-				age = 1 // not now
+				age = 1 // nonzero, because the node is not connected now
 			}
 		}
 		if age == 0 {

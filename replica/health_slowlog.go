@@ -5,13 +5,17 @@ import (
 	"time"
 )
 
-// A node whose log's disk is slow must not lead: every write of its volumes would wait for it, while
-// as a follower it holds up nobody. When slowSyncs writes of the log took slowSync each within
-// slowWindow, the node hands over what it leads, to members whose log is not slow, and leaves it
-// to the others to campaign; it is well again after slowQuiet without such a write. A write that
-// hangs counts again for each slowSync that it takes, so that nobody waits for its end; where the log is idle and the write of an
-// object hangs, a write of the log is made (group.Group.ProbeApply). Time in which
-// the whole process stood still (SIGSTOP, a suspended host) is not the disk's: it does not count.
+// A node whose log disk is slow must not lead, because every write to its volumes would wait for
+// that disk. As a follower it delays no writes.
+//
+// The log counts as slow when slowSyncs log writes within slowWindow have each taken slowSync or
+// longer. The node then transfers its leaderships to members whose log is not slow, and leaves
+// campaigning to the others. It recovers after slowQuiet without a slow write.
+//
+// A hung write counts once for each slowSync that it lasts, so that detection need not wait for it
+// to finish. If the log is idle and a write to an object hangs, the log is probed with a write
+// (group.Group.ProbeApply). Time during which the whole process was frozen (SIGSTOP, a suspended
+// host) is not attributed to the disk.
 const (
 	slowSync   = 250 * time.Millisecond
 	slowSyncs  = 3
@@ -19,19 +23,19 @@ const (
 	slowQuiet  = 30 * time.Second
 )
 
-// slowLog judges the speed of a node's log.
+// slowLog detects that a node's log is slow.
 type slowLog struct {
-	every time.Duration // how often look is called, about
+	every time.Duration // approximate interval between calls of look
 
 	mu       sync.Mutex
-	noticed  time.Duration   // when look or synced was called last; 0: never
-	stood    time.Duration   // how long the process stood still during the write under way
-	inflight int             // how often the write under way has counted already
-	late     []time.Duration // when slow writes were noticed, the last slowSyncs of them
+	noticed  time.Duration   // time of the last call of look or synced; 0: never
+	stood    time.Duration   // how long the process was frozen during the write in flight
+	inflight int             // how often the write in flight has been counted
+	late     []time.Duration // when the last slowSyncs slow writes were noticed
 	slow     bool
 }
 
-// synced is told how long a write took, at its end.
+// synced records the duration of a completed write.
 func (s *slowLog) synced(took, now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -40,7 +44,8 @@ func (s *slowLog) synced(took, now time.Duration) {
 	s.inflight, s.stood = 0, 0
 }
 
-// wake notes that the process runs, and for how long it has not. mu is held.
+// wake records that the process is running, and accounts for any time that it was frozen. The
+// caller must hold mu.
 func (s *slowLog) wake(now time.Duration) {
 	if still := now - s.noticed; s.noticed != 0 && still > 3*s.every {
 		s.stood += still - s.every
@@ -48,7 +53,8 @@ func (s *slowLog) wake(now time.Duration) {
 	s.noticed = now
 }
 
-// count notes what a write that has taken this long adds. mu is held.
+// count records one slow write for each slowSync in taken that has not been counted yet. The caller
+// must hold mu.
 func (s *slowLog) count(taken, now time.Duration) {
 	for times := int((taken - s.stood) / slowSync); s.inflight < times; s.inflight++ {
 		s.late = append(s.late, now)
@@ -58,8 +64,8 @@ func (s *slowLog) count(taken, now time.Duration) {
 	}
 }
 
-// look judges, given how long the write under way has taken (0: there is none), and reports
-// whether the judgement is another than before.
+// look decides whether the log is slow, and reports whether that has changed. taken is the duration
+// so far of the write in flight, or 0 if there is none.
 func (s *slowLog) look(taken, now time.Duration) (slow, changed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -78,14 +84,14 @@ func (s *slowLog) look(taken, now time.Duration) (slow, changed bool) {
 	return s.slow, s.slow != was
 }
 
-// isSlow is the last judgement.
+// isSlow returns the result of the last look.
 func (s *slowLog) isSlow() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.slow
 }
 
-// watchLog judges the log, and gives away what this node leads while it is slow.
+// watchLog checks the speed of the log, and transfers this node's leaderships while it is slow.
 func (n *Node) watchLog() {
 	now := n.opt.Clock()
 	for _, g := range n.groupList() {

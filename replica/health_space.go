@@ -11,34 +11,37 @@ import (
 	"trinas/replica/disk"
 )
 
-// A volume can take what a majority of its replicas has room for. A node whose disk is full counts as lost for what takes room, and
-// for nothing else:
+// A volume can accept as much data as a majority of its replicas has free space for. A node with a
+// full disk counts as lost for operations that need space, but not for any others:
 //
-//	less than the reserve    it says so, and hands over what it is the primary of, to nodes that have room
-//	less than half of it     it takes no entry of the log that needs room, nor what follows one, as if it were lost on its way
+//   - With less free space than the reserve, the node reports that it is full, and transfers its
+//     leaderships to nodes that have free space.
+//   - With less than half the reserve, it drops each log entry that needs space and all entries
+//     after it, as if they were lost in transit.
 //
-// Overwrites need no room, unless the file system copies on write, the log has no space for them, or changes wait in memory already
-// (group.NoWrites). Raft sends again what was not taken, so a node catches up once it has room.
+// Overwrites need no space, unless the file system is copy-on-write, the log has no space for them,
+// or changes are already waiting in memory (group.NoWrites). Raft resends the dropped entries, so a
+// node catches up once it has free space.
 
-// reserveFiles is how many inodes are kept in reserve, at most a 16th of all.
+// reserveFiles is the number of inodes kept in reserve, capped at a 16th of all inodes.
 const reserveFiles = 16384
 
-// tableBytes is about what a file takes in memory, on each node.
+// tableBytes is the approximate memory that one file takes on each node.
 const tableBytes = 460
 
-// freeSpace is one measurement.
+// freeSpace is one measurement of the node's free space.
 type freeSpace struct {
 	room          group.FreeSpace
 	data, log     disk.Space
-	logBytes      uint64 // that the log can still take
-	logFull       bool   // it has no space for guests' writes
-	overflowBytes uint64 // of changes that wait in memory
+	logBytes      uint64 // space still available to the log
+	logFull       bool   // the log has no space for guests' writes
+	overflowBytes uint64 // size of the changes that wait in memory
 }
 
 // separateLog reports whether the log has a file system of its own.
 func (s *freeSpace) separateLog() bool { return s.log.Device != s.data.Device }
 
-// measureRoom looks how much the data directory and the log can still take.
+// measureRoom measures the free space of the data directory and the log.
 func (n *Node) measureRoom() {
 	s := &freeSpace{data: n.spaceOf(n.opt.Disk)}
 	if s.log = s.data; n.wal != nil {
@@ -67,12 +70,13 @@ func (n *Node) measureRoom() {
 	n.measured.Store(s)
 }
 
-// measureLog fills in the log's part. A log device may be much smaller than the data's, so it limits nothing while the log can continue.
+// measureLog fills in the log's fields of s. A log device may be much smaller than the data device,
+// so it does not limit the reported free space as long as the log can continue.
 func (n *Node) measureLog(s *freeSpace) {
 	s.log = n.spaceOf(n.opt.Disk.Sub(logDir))
 	s.logBytes, s.logFull = s.log.FreeBytes, n.wal.Cramped()
 	switch {
-	case s.log.CopyOnWrite: // a segment that exists has no space of its own
+	case s.log.CopyOnWrite: // an existing segment reserves no space for overwrites
 		s.logFull = s.logFull || s.logBytes < n.opt.ReserveBytes/2
 	case s.separateLog():
 		s.logBytes += uint64(n.wal.UnusedBytes())
@@ -80,13 +84,13 @@ func (n *Node) measureLog(s *freeSpace) {
 	}
 }
 
-// logIsTight reports whether the log should keep as little as it can.
+// logIsTight reports whether the log is short of space and should retain as little as possible.
 func (n *Node) logIsTight() bool {
 	s := n.freeSpace()
 	return s.logFull || s.logBytes < max(n.opt.ReserveBytes, 3*uint64(n.opt.SegmentBytes))
 }
 
-// spaceOf counts an error as no space.
+// spaceOf returns the space of a directory's file system. An error counts as no free space.
 func (n *Node) spaceOf(dir disk.FS) disk.Space {
 	s, err := dir.Space()
 	if err != nil {
@@ -95,10 +99,12 @@ func (n *Node) spaceOf(dir disk.FS) disk.Space {
 	return s
 }
 
-// measureEvery is how often it looks: what is written in between must be less than half of the reserve.
+// measureEvery is the interval between measurements. The data written in one interval must be less
+// than half of the reserve.
 const measureEvery = 50 * time.Millisecond
 
-// measureLoop measures while housekeeping is busy, too.
+// measureLoop measures the free space periodically. It has its own goroutine so that it runs even
+// while maintain is busy.
 func (n *Node) measureLoop() {
 	t := time.NewTicker(measureEvery)
 	defer t.Stop()
@@ -112,7 +118,7 @@ func (n *Node) measureLoop() {
 	}
 }
 
-// freeSpace is the last measurement.
+// freeSpace returns the last measurement.
 func (n *Node) freeSpace() *freeSpace {
 	if s := n.measured.Load(); s != nil {
 		return s
@@ -124,7 +130,7 @@ func (n *Node) room() group.FreeSpace { return n.freeSpace().room }
 
 func (n *Node) freeBytes() uint64 { return n.room().Bytes() }
 
-// tableBytes is about what the tables of this node's replicas take in memory.
+// tableBytes estimates the memory that the file tables of this node's replicas take.
 func (n *Node) tableBytes() int64 {
 	files := 0
 	for _, g := range n.groupList() {
@@ -135,7 +141,8 @@ func (n *Node) tableBytes() int64 {
 	return int64(files) * tableBytes
 }
 
-// watchRoom tells when the disk has become full or has room again, and gives away what this node leads while it is full.
+// watchRoom logs when the disk becomes full or has free space again. While the disk is full, it
+// transfers this node's leaderships of volumes.
 func (n *Node) watchRoom() {
 	was, is := n.lacked, n.lowSpaceText()
 	n.lacked = is
@@ -147,14 +154,14 @@ func (n *Node) watchRoom() {
 		n.log.Info("this node has free space again", "event", "room-again", "path", n.opt.Disk.Path("."))
 	}
 	if is == "" {
-		if !n.ballast.Swap(true) { // one try: a disk that refuses it says so elsewhere
+		if !n.ballast.Swap(true) { // one attempt only: a failing disk is reported elsewhere
 			if err := n.keepBallast(); err != nil {
 				n.log.Debug("no ballast", "err", err)
 			}
 		}
 		return
 	}
-	n.ballast.Store(false) // it may be needed
+	n.ballast.Store(false) // the ballast may get used up, so create it again later
 	for _, g := range n.groupList() {
 		if g.Volume == nil {
 			continue
@@ -166,7 +173,8 @@ func (n *Node) watchRoom() {
 	}
 }
 
-// keepBallast gives the data directory a ballast of a quarter segment, 16 MiB by default, or 1 MiB on a witness.
+// keepBallast creates the data directory's ballast, a file that reserves space for a full disk. Its
+// size is a quarter of a segment (16 MiB by default), or 1 MiB on a witness.
 func (n *Node) keepBallast() error {
 	if size := n.opt.SegmentBytes / 4 >> 20 << 20; size > 0 && !n.IsWitness() {
 		return disk.KeepBallastOf(n.opt.Disk, size)
@@ -174,17 +182,20 @@ func (n *Node) keepBallast() error {
 	return disk.KeepBallast(n.opt.Disk)
 }
 
-// releaseBallast frees some of the ballast's space. It is created again once there is room.
+// releaseBallast frees some of the ballast's space. The ballast is recreated once there is free
+// space.
 func (n *Node) releaseBallast() {
 	disk.ShrinkBallast(n.opt.Disk)
 	n.ballast.Store(false)
 }
 
-// marginShare is the part of the reserve that the overflow leaves to the log and the node's small files.
+// marginShare sets the fraction of the reserve, 1/marginShare, that draining the overflow leaves
+// free for the log and the node's small files.
 const marginShare = 32
 
-// drainLoop writes what waits in memory once it fits, and looks after the log's spare space. It is not part of maintain, because writes
-// are refused until it is done.
+// drainLoop writes the overflow (the changes that wait in memory) to disk once it fits, and manages
+// the log's spare space. It is separate from maintain, because writes are refused until the
+// overflow is drained.
 func (n *Node) drainLoop() {
 	t := time.NewTicker(maintainEvery)
 	defer t.Stop()
@@ -216,7 +227,8 @@ func (n *Node) drainLoop() {
 	}
 }
 
-// lowSpaceText says what this node has not enough of for anything new, and how much is missing; "": it has enough.
+// lowSpaceText describes which resources this node lacks to accept new data, and how much is
+// missing. It returns "" if the node has enough.
 func (n *Node) lowSpaceText() string {
 	var lacks []string
 	s := n.freeSpace()
@@ -242,7 +254,8 @@ func (n *Node) lowSpaceText() string {
 	return strings.Join(lacks, "; ")
 }
 
-// showLacks says of replicas whose node is out of room that it is, and why they are behind.
+// showLacks sets the Reason of each replica whose node is out of space, which explains why the
+// replica lags. Such a replica is shown as Outdated instead of SyncTarget.
 func (n *Node) showLacks(vs *VolumeStatus, s cluster.State) {
 	for i := range s.Nodes {
 		m := &s.Nodes[i]

@@ -11,45 +11,50 @@ import (
 	"trinas/replica/volume"
 )
 
-// Status is what a node knows of the cluster. The JSON is an interface for programs: fields are
-// added, never changed.
+// Status is a node's view of the cluster. Its JSON is an interface for programs: fields are added,
+// but never changed.
 type Status struct {
 	Cluster ClusterStatus  `json:"cluster"`
-	Node    NodeStatus     `json:"node"` // this one
+	Node    NodeStatus     `json:"node"` // this node
 	Nodes   []NodeStatus   `json:"nodes"`
 	Volumes []VolumeStatus `json:"volumes"`
-	Log     LogStatus      `json:"log"`             // this node's
-	Margin  Margin         `json:"margin,omitzero"` // the least of all volumes' and the cluster's own
+	Log     LogStatus      `json:"log"`             // this node's log
+	Margin  Margin         `json:"margin,omitzero"` // minimum over the volumes and cluster group
 
 	Health ClusterHealth `json:"health,omitzero"`
-	Waits  []Wait        `json:"waits,omitempty"` // on all nodes that answer
+	Waits  []Wait        `json:"waits,omitempty"` // from all nodes that answer
 }
 
-// ClusterStatus names the cluster. Primary leads its own group; "" while nobody does.
+// ClusterStatus identifies the cluster. Primary is the leader of the cluster group, or "" while
+// there is none.
 type ClusterStatus struct {
 	ID      string `json:"id"`
 	Name    string `json:"name"`
 	Primary string `json:"primary"`
 
-	Authority string `json:"authority"` // SHA-256 of its certificate, with which tokens end
+	// Authority is the SHA-256 of the cluster's CA certificate. Join tokens end with it.
+	Authority string `json:"authority"`
 
-	// SplitWinner is the node that serves all volumes if two nodes with data lose each other and both reach the witness.
+	// SplitWinner is the node that serves all volumes if the two data nodes lose contact with each
+	// other while both reach the witness.
 	SplitWinner string `json:"split_winner,omitempty"`
 
-	Lost  []LostNode `json:"lost,omitempty"`  // nodes that the others went on without, the newest last
-	Split *Split     `json:"split,omitempty"` // there are two clusters
+	Lost  []LostNode `json:"lost,omitempty"`  // nodes that were declared lost, newest last
+	Split *Split     `json:"split,omitempty"` // set after a split brain
 }
 
-// LostNode is a node that the others went on without (Node.Survive).
+// LostNode is a node that was declared lost, so that the others could continue without it
+// (Node.Survive).
 type LostNode struct {
 	Node string    `json:"node"`
 	At   time.Time `json:"at"`
-	By   string    `json:"by,omitempty"` // the node that went on
+	By   string    `json:"by,omitempty"` // the node that continued
 }
 
-// Split tells of nodes that were taken for lost and live, or that took this one for lost: each side has acknowledged what the other one has not.
+// Split describes a split brain: nodes that were declared lost are still running, or have declared
+// this node lost. Each side has acknowledged writes that the other side lacks.
 type Split struct {
-	Nodes []string  `json:"nodes"` // of the other side, as far as this node has met them
+	Nodes []string  `json:"nodes"` // the nodes of the other side that this node has seen
 	Since time.Time `json:"since"`
 }
 
@@ -59,61 +64,82 @@ type NodeStatus struct {
 	Name      string `json:"name"`
 	Address   string `json:"address"`
 	Connected bool   `json:"connected"`
-	Witness   bool   `json:"witness,omitempty"` // it votes, and has no data
-	Joining   bool   `json:"joining,omitempty"` // admitted, and not arrived yet: it counts for nothing
-	Leaving   bool   `json:"leaving,omitempty"` // its replicas move to others; then it is no member any more
-	Lost      bool   `json:"lost,omitempty"`    // the others went on without it, and it is listed only for volumes that have no other whole replica
+	Witness   bool   `json:"witness,omitempty"` // votes, but stores no data
+	// Joining means that the node was admitted but has not arrived yet. It is not counted for any
+	// purpose.
+	Joining bool `json:"joining,omitempty"`
+	// Leaving means that the node's replicas are moving to other nodes. It then stops being a
+	// member.
+	Leaving bool `json:"leaving,omitempty"`
+	// Lost means that the others have continued without the node. It remains listed only for
+	// volumes that have no other complete replica.
+	Lost bool `json:"lost,omitempty"`
 
-	// ReachedBy names the nodes that reach it while this one does not: it is running, and the link between it and this node is down.
+	// ReachedBy names the nodes that reach the node while this one does not. If there are any, the
+	// node is running and its link to this node is down.
 	ReachedBy []string `json:"reached_by,omitempty"`
 
-	// Links are those from this node to it, in order of preference; none if its agent answers no probes.
+	// Links are the links from this node to the node, in order of preference. There are none if its
+	// agent does not answer probes.
 	Links []LinkStatus `json:"links,omitempty"`
 
-	AddressTrouble string `json:"address_trouble,omitempty"` // what is not as it should be about its address
-	AddressRemedy  string `json:"address_remedy,omitempty"`  // what to do about that
-	Twice          *Twice `json:"twice,omitempty"`           // it was seen on two machines within the last hour
+	// AddressTrouble describes a problem with the node's address.
+	AddressTrouble string `json:"address_trouble,omitempty"`
+	// AddressRemedy tells the admin how to fix AddressTrouble.
+	AddressRemedy string `json:"address_remedy,omitempty"`
+	// Twice is set if the node was seen on two machines within the last hour.
+	Twice *Twice `json:"twice,omitempty"`
 
 	Health       Health `json:"health,omitempty"`
 	HealthReason string `json:"health_reason,omitempty"` // why it is not Healthy
 
-	// ClockAhead is how far its wall clock is ahead of what most nodes' show; 0 where that is no more than 5 s, or not known.
+	// ClockAhead is how far the node's wall clock is ahead of that of most nodes. It is 0 if the
+	// offset is unknown or at most 5 s.
 	ClockAhead time.Duration `json:"clock_ahead_ns,omitempty"`
 }
 
-// LogStatus is the node's write-ahead log.
+// LogStatus describes the node's write-ahead log.
 type LogStatus struct {
 	Bytes      int64 `json:"bytes"`
 	LimitBytes int64 `json:"limit_bytes"`
-	Slow       bool  `json:"slow"` // its disk is; the node gives away what it leads
+	Slow       bool  `json:"slow"` // the log's disk is slow, so the node gives up its leaderships
 }
 
-// VolumeStatus is one volume. Primary is "" while there is none that this node knows of.
+// VolumeStatus describes one volume. Primary is "" while this node knows no primary.
 type VolumeStatus struct {
-	ID        volume.ID       `json:"id"`
-	Name      string          `json:"name"`
-	Primary   string          `json:"primary"`
-	Term      uint64          `json:"term"`
-	Files     uint64          `json:"files"`
-	UsedBytes uint64          `json:"used_bytes"`
-	FreeBytes uint64          `json:"free_bytes"`     // what a majority of the replicas can still take; 0 where that is not known
-	Full      bool            `json:"full,omitempty"` // its primary refuses writes that need space
-	Replicas  []ReplicaStatus `json:"replicas"`
-	Leaving   []string        `json:"leaving,omitempty"` // nodes that keep it until others have what they have
-	Clients   []volume.Rule   `json:"clients"`           // the allow list, the longest prefixes first
-	Verify    *VerifyStatus   `json:"verify,omitempty"`  // as the primary knows it
-	Missing   int             `json:"missing,omitempty"` // replicas that it lacks and that nobody is known to make anew
+	ID        volume.ID `json:"id"`
+	Name      string    `json:"name"`
+	Primary   string    `json:"primary"`
+	Term      uint64    `json:"term"`
+	Files     uint64    `json:"files"`
+	UsedBytes uint64    `json:"used_bytes"`
+	// FreeBytes is how much more data a majority of the replicas can store, or 0 if that is
+	// unknown.
+	FreeBytes uint64 `json:"free_bytes"`
+	// Full means that the primary refuses writes that need space.
+	Full     bool            `json:"full,omitempty"`
+	Replicas []ReplicaStatus `json:"replicas"`
+	// Leaving lists the nodes that keep their replica until other nodes have its data.
+	Leaving []string `json:"leaving,omitempty"`
+	// Clients is the allow list, longest prefixes first.
+	Clients []volume.Rule `json:"clients"`
+	// Verify is the state of verification, as the primary knows it.
+	Verify *VerifyStatus `json:"verify,omitempty"`
+	// Missing counts the missing replicas that no node is known to be rebuilding.
+	Missing int `json:"missing,omitempty"`
 
-	// Heard is, without a primary, when this node was last in touch with one, at the earliest. Its replica may have lagged then.
+	// Heard is set while there is no primary. It is a lower bound on the time of this node's last
+	// contact with one. The local replica may have lagged at that time.
 	Heard time.Time `json:"heard,omitzero"`
-	// Newest is, without a primary, the node that alone has the newest writes, as the witness knows: it elects no other.
+	// Newest is set while there is no primary. It names the only node that has the newest writes,
+	// according to the witness. The witness votes for no other node.
 	Newest string `json:"newest,omitempty"`
 	Margin Margin `json:"margin,omitzero"`
 
 	primary uint64
 }
 
-// Keepers are the nodes of the replicas that have data.
+// Keepers returns the nodes whose replicas store data, which excludes a witness.
 func (v *VolumeStatus) Keepers() (nodes []string) {
 	for _, r := range v.Replicas {
 		if r.Role != RoleWitness {
@@ -123,56 +149,73 @@ func (v *VolumeStatus) Keepers() (nodes []string) {
 	return nodes
 }
 
-// ReplicaState is what users read, in DRBD's words.
+// ReplicaState is the state of a replica as shown to users, in DRBD's terms.
 type ReplicaState string
 
 const (
-	UpToDate   ReplicaState = "UpToDate"   // has everything that was acknowledged, but for what is on its way (group/lag.go)
-	SyncTarget ReplicaState = "SyncTarget" // is being brought up to date
-	Outdated   ReplicaState = "Outdated"   // out of touch or of room: may lack what was acknowledged
-	Failed     ReplicaState = "Failed"     // out of service, its disk failed
-	Unknown    ReplicaState = "Unknown"    // no primary to ask
+	// UpToDate means that the replica has every acknowledged write, except for those still in
+	// flight to it (group/lag.go).
+	UpToDate ReplicaState = "UpToDate"
+	// SyncTarget means that the replica is being brought up to date.
+	SyncTarget ReplicaState = "SyncTarget"
+	// Outdated means that the replica is unreachable or out of space, and may lack acknowledged
+	// writes.
+	Outdated ReplicaState = "Outdated"
+	// Failed means that the replica is out of service because its disk failed.
+	Failed ReplicaState = "Failed"
+	// Unknown means that there is no primary to ask.
+	Unknown ReplicaState = "Unknown"
 )
 
 // RoleWitness is the role of a replica without data. It is UpToDate when it can vote.
 const RoleWitness = "witness"
 
-// ReplicaStatus is one replica of a volume. Synced is the index of the newest entry that it is
-// known to have synced; Lag how many entries the primary's log is ahead of that.
+// ReplicaStatus describes one replica of a volume. Synced is the index of the newest entry that the
+// replica is known to have synced. LagEntries is the number of entries by which the primary's log
+// is ahead of that.
 type ReplicaStatus struct {
-	Node       string       `json:"node"`
-	Role       string       `json:"role"` // "primary", "secondary", RoleWitness, or of Failed "diskless": its node's guests are served by the others
-	State      ReplicaState `json:"state"`
-	Synced     uint64       `json:"synced"`
-	Applied    uint64       `json:"applied"` // known for this node's own and the primary's
-	LagEntries uint64       `json:"lag_entries"`
-	LagBytes   uint64       `json:"lag_bytes,omitempty"` // of the log, of one that is not UpToDate, as far as the log reaches back
-	Reason     string       `json:"reason,omitempty"`    // of Failed, and of any state while its node is out of room
+	Node string `json:"node"`
+	// Role is "primary", "secondary" or RoleWitness. A Failed replica has the role "diskless": the
+	// other replicas serve the guests on its node.
+	Role   string       `json:"role"`
+	State  ReplicaState `json:"state"`
+	Synced uint64       `json:"synced"`
+	// Applied is known only for this node's replica and the primary's.
+	Applied    uint64 `json:"applied"`
+	LagEntries uint64 `json:"lag_entries"`
+	// LagBytes is the lag in bytes of log, as far as the log reaches back. It is set for a replica
+	// that is not UpToDate.
+	LagBytes uint64 `json:"lag_bytes,omitempty"`
+	// Reason is set for a Failed replica, and in any state while the node is out of space.
+	Reason string `json:"reason,omitempty"`
 
-	Resync  *group.ResyncStatus `json:"resync,omitempty"`  // of SyncTarget, while data is copied
-	Damaged int                 `json:"damaged,omitempty"` // ranges that its last verification found damaged and that are not repaired
+	// Resync is set for a SyncTarget while data is being copied.
+	Resync *group.ResyncStatus `json:"resync,omitempty"`
+	// Damaged counts the ranges that the last verification found damaged and that are not yet
+	// repaired.
+	Damaged int `json:"damaged,omitempty"`
 }
 
 const (
-	// statusWait bounds how long Status waits for the other nodes. For those that take longer there is
-	// what they told before (Gather).
+	// statusWait bounds how long Status waits for the other nodes. For slower nodes it uses their
+	// previous reports (Gather).
 	statusWait = 25 * time.Millisecond
-	// silentWait is the same for those that did not answer the last time.
+	// silentWait replaces statusWait for nodes that did not answer the last time.
 	silentWait = 5 * time.Millisecond
-	// leaderWait is the same for who needs to know how things are now.
+	// leaderWait replaces statusWait for callers that need current reports.
 	leaderWait = 300 * time.Millisecond
 )
 
-// Status gathers the cluster's state. It answers within statusWait, whatever the others do: those that do
-// not answer are shown as they were heard last, for heardKeep.
+// Status gathers the cluster's state. It returns within statusWait, even if other nodes do not
+// answer. Such a node is shown with its last report, for up to heardKeep.
 func (n *Node) Status(ctx context.Context) Status {
 	return n.status(n.gatherReports(ctx, statusWait, silentWait))
 }
 
-// Known is Status without asking anybody.
+// Known is like Status, but uses only cached reports and asks no other node.
 func (n *Node) Known() Status { return n.status(nil) }
 
-// status puts together what this node knows, and what others have told just now (fresh) or before.
+// status combines this node's own knowledge with the other nodes' reports, both fresh and cached.
 func (n *Node) status(fresh map[uint64]report) Status {
 	s := n.cluster.State()
 	name := func(id uint64) string {
@@ -230,7 +273,7 @@ func (n *Node) status(fresh map[uint64]report) Status {
 			}
 		}
 		n.showLacks(&vs, s)
-		for _, m := range s.Nodes { // a replica that is made anew is none for a while
+		for _, m := range s.Nodes { // a replica that is being rebuilt is temporarily not a member
 			reason, ok := failed[m.Name][v.ID]
 			if ok && !slices.ContainsFunc(vs.Replicas, func(r ReplicaStatus) bool { return r.Node == m.Name }) {
 				vs.Replicas = append(vs.Replicas, ReplicaStatus{Node: m.Name, Role: "diskless", State: Failed, Reason: reason})
@@ -261,7 +304,7 @@ func (n *Node) status(fresh map[uint64]report) Status {
 	return out
 }
 
-// unheard describes a volume whose primary has told nothing: as far as this node's own replica knows.
+// unheard describes a volume whose primary has not reported, using the local replica's knowledge.
 func (n *Node) unheard(v *cluster.Volume) VolumeStatus {
 	out := VolumeStatus{ID: v.ID, Name: v.Name}
 	leader := uint64(0)

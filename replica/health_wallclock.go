@@ -6,11 +6,12 @@ import (
 	"time"
 )
 
-// clockTolerance is how far a node's wall clock may be from the others' before status and journal name it: files' times come from whichever node is
-// primary.
+// clockTolerance is how far a node's wall clock may differ from the others' before the status and
+// the journal report it. Clocks matter because file timestamps come from whichever node is primary.
 const clockTolerance = 5 * time.Second
 
-// compareClock notes by how much a node's wall clock is ahead of this one's: it told its time between sent and now.
+// compareClock records how far the reporting node's wall clock is ahead of this node's. The
+// reporting node read its clock between sent and now.
 func (r *report) compareClock(sent, now time.Time) {
 	half := now.Sub(sent) / 2
 	if ahead := time.Unix(0, r.WallClock).Sub(sent.Add(half).Round(0)); ahead.Abs() > half {
@@ -18,8 +19,9 @@ func (r *report) compareClock(sent, now time.Time) {
 	}
 }
 
-// wrongClocks gives those nodes whose clocks are off, and by how much: ahead of what most nodes show. Of two nodes it is the other one that is named.
-// ahead is by node, less this one's, which is self.
+// wrongClocks returns the nodes whose clocks are wrong, and how far each is ahead of the median
+// clock. With only two nodes, it blames the other node. ahead holds each peer's offset from this
+// node's clock, and self is this node's ID.
 func wrongClocks(ahead map[uint64]time.Duration, self uint64) map[uint64]time.Duration {
 	right := time.Duration(0)
 	if len(ahead) > 1 {
@@ -42,7 +44,7 @@ func wrongClocks(ahead map[uint64]time.Duration, self uint64) map[uint64]time.Du
 	return wrong
 }
 
-// clocksOff is wrongClocks as of what the other nodes have told last.
+// clocksOff applies wrongClocks to the latest reports of the other nodes.
 func (n *Node) clocksOff() map[uint64]time.Duration {
 	ahead := map[uint64]time.Duration{}
 	for id := range n.peers() {
@@ -53,7 +55,7 @@ func (n *Node) clocksOff() map[uint64]time.Duration {
 	return wrongClocks(ahead, n.id)
 }
 
-// watchClocks says in the journal whose clock has gone wrong, and whose is right again.
+// watchClocks logs when a node's clock becomes wrong, and when it is correct again.
 func (n *Node) watchClocks() {
 	off := n.clocksOff()
 	n.peerReports.mu.Lock()
@@ -72,7 +74,7 @@ func (n *Node) watchClocks() {
 	}
 }
 
-// ClockText words how far a clock is from what most nodes show.
+// ClockText formats a clock's offset from the time that most nodes show.
 func ClockText(off time.Duration) string {
 	way := "ahead"
 	if off < 0 {

@@ -47,7 +47,7 @@ type Node struct {
 	identityLock chan struct{}
 	keysDue      chan struct{} // wakes keysLoop (capacity 1)
 	net          Network
-	intro        *incarnationHandshake // set together with net
+	intro        *incarnationHandshake // the same value as net, with its concrete type
 	wal          *wal.Log              // nil on a witness
 	witness      *group.Witness        // on a witness only
 	cluster      *cluster.Machine

@@ -17,7 +17,7 @@ const (
 	outageAfter = 2 * time.Second
 	holdTries   = 3
 	// outageGap ends an outage that no request has observed for this long, because the volume's
-	// state is then unknown. Waiting requests retry at least every retryMost.
+	// state is then unknown. Waiting requests retry at least every retryMost (group/calls.go).
 	outageGap = time.Second
 )
 

@@ -10,6 +10,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"trinas/replica/disk"
 )
@@ -134,6 +135,8 @@ type incarnationStore struct {
 	// saving is held while the file is written. It is not a mutex, because disk I/O may block
 	// indefinitely.
 	saving chan struct{}
+	// lossOfThisRun is the ID of the last restore that this process has recorded, or 0.
+	lossOfThisRun atomic.Uint64
 
 	mu              sync.Mutex
 	incarnationFile incarnationFile

@@ -30,16 +30,22 @@ const (
 // onRestoreDetected marks all groups as having lost state. It is called when the peer by has
 // recorded an incarnation of this node, met, that is missing from this directory's history.
 func (n *Node) onRestoreDetected(by uint64, met incarnation) error {
-	if look(&n.lives, func(l *incarnationFile) bool { return l.Lost[allGroups] != 0 }) {
-		return nil // recovery from a detected restore is still in progress
+	// Every peer may report the same restore. But a loss that an earlier run has recorded does not
+	// cover this one: the backup may have been taken during that recovery.
+	if last := n.lives.lossOfThisRun.Load(); last != 0 && look(&n.lives, func(l *incarnationFile) bool { return l.Lost[allGroups] == last }) {
+		return nil
 	}
 	loss := randomNumber()
 	for _, g := range n.groupList() {
 		g.MarkStateLost(loss)
 	}
+	n.mu.Lock()
+	n.back = nil // these groups have recovered from an earlier loss only
+	n.mu.Unlock()
 	if err := n.lives.change(func(l *incarnationFile) { l.lose(met, loss) }); err != nil {
 		return err
 	}
+	n.lives.lossOfThisRun.Store(loss)
 	n.log.Warn("the data directory is older than what this node has answered for: it has no vote until the others have brought it up to date",
 		"event", "node-set-back", "path", n.opt.Disk.Path("."), "peer", n.nameOf(by))
 	n.wakeRegain()
@@ -193,10 +199,14 @@ func (n *Node) noteRegained(ctx context.Context) error {
 			return err
 		}
 	}
-	if n.lossOf(cluster.Group) != 0 || look(&n.lives, func(l *incarnationFile) bool { return l.Lost[allGroups] == 0 }) {
+	loss := look(&n.lives, func(l *incarnationFile) uint64 { return l.Lost[allGroups] })
+	if loss == 0 || n.lossOf(cluster.Group) != 0 {
 		return nil
 	}
-	// Catch up first, because the cluster state from before the loss may be stale.
+	// Catch up first, because the cluster state from before the loss may be stale. The wait is
+	// bounded: if another restore is detected meanwhile, regainLoop must ask for terms again.
+	ctx, cancel := context.WithTimeout(ctx, regainWait)
+	defer cancel()
 	if err := n.catchUp(ctx); err != nil {
 		return err
 	}
@@ -213,9 +223,14 @@ func (n *Node) noteRegained(ctx context.Context) error {
 	if !all {
 		return nil
 	}
-	if err := n.lives.change(func(l *incarnationFile) { l.Lost, l.Regained = nil, nil }); err != nil {
+	err := n.lives.change(func(l *incarnationFile) {
+		if all = l.Lost[allGroups] == loss; all {
+			l.Lost, l.Regained = nil, nil
+		}
+	})
+	if err != nil || !all {
 		return err
 	}
-	n.log.Info("this node has all again that it had answered for, and votes", "event", "node-regained")
+	n.log.Info("this node has recovered all data that it had acknowledged, and votes again", "event", "node-regained")
 	return nil
 }

@@ -51,11 +51,12 @@ type amnesia struct {
 type known struct{ loss, term uint64 }
 
 // MarkStateLost tells this member that it has lost acknowledged state. The member stops taking part
-// in the group until it has recovered. loss is the ID of the loss.
+// in the group until it has recovered. loss is the ID of the loss. A recovery from another loss
+// starts again.
 func (g *Group) MarkStateLost(loss uint64) {
 	g.post(event{call: func() {
-		if g.amnesia.loss != 0 {
-			return // the recovery in progress covers all earlier losses
+		if g.amnesia.loss == loss {
+			return
 		}
 		g.amnesia = amnesia{loss: loss}
 		if g.raft.BasicStatus().RaftState == raft.StateFollower {

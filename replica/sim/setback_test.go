@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"trinas/replica/disk"
 	"trinas/replica/volume"
 )
 
@@ -17,7 +19,7 @@ func (c *Cluster) regained(node uint64) bool {
 	return !strings.Contains(c.Node(node).Status(context.Background()).Node.HealthReason, "it has lost what it had answered for")
 }
 
-// onRestoreDetected gives a node the disk that it had before, while all others are well: what only it and one other had acknowledged is there still.
+// setBack gives a node the disk that it had before, while all others are well: what only it and one other had acknowledged is there still.
 func setBack(s *simulation) {
 	s.mend()
 	s.awaitRemovals()
@@ -229,6 +231,53 @@ func TestSetBack_OfTwo(t *testing.T) {
 		c.wait("node 2", func() bool { return c.regained(2) })
 		if _, err := c.Node(2).CreateVolume(context.Background(), "w", 1); err != nil {
 			t.Errorf("both are there: %v", err)
+		}
+	})
+}
+
+// Goal: a backup that was taken during the recovery from an earlier restore is recognized too. It lists groups as
+// recovered, and the node must not vote in those with their old state.
+func TestSetBack_BackupDuringRecovery(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const writes = 20
+		c, vol, f := setBackAfterOutage(t, 309, true, writes)
+		c.Net.SetDelay(time.Millisecond)
+		c.Start(3)
+		partlyRecovered := func() bool {
+			raw, _ := disk.ReadFile(c.nodes[0].disk.FS(), "lives.json")
+			_, rest, _ := strings.Cut(string(raw), `"regained":[`)
+			groups, _, _ := strings.Cut(rest, "]")
+			return slices.Contains(strings.Split(groups, ","), fmt.Sprint(uint64(vol)))
+		}
+		for began := time.Now(); !partlyRecovered(); time.Sleep(200 * time.Microsecond) {
+			if time.Since(began) > 10*time.Second {
+				t.Fatal("node 1 never listed the volume as recovered")
+			}
+		}
+		c.Kill(1)
+		old := c.Backup(1)
+		c.Start(1)
+		c.waitUpToDate(vol)
+		c.wait("node 1", func() bool { return c.regained(1) })
+		c.Transfer(vol, 3)
+		c.Kill(2)
+		if done := c.fill(3, vol, f, writes, 2); done != writes {
+			t.Fatalf("%d of %d writes were acknowledged", done, writes)
+		}
+		c.Crash(1)
+		c.Crash(3)
+		c.Restore(1, old)
+		c.Start(1)
+		c.Start(2)
+		time.Sleep(5 * time.Second)
+		if res, err := c.Do(2, vol, readOp(f, 0, 4096), 3*time.Second); err == nil {
+			t.Errorf("a read returned %.1x without the only node that has the newest writes", res.Data)
+		}
+		c.Start(3)
+		c.waitUpToDate(vol)
+		if got := c.count(2, vol, f, writes, 2); got != writes {
+			t.Errorf("%d writes were acknowledged, %d are there", writes, got)
 		}
 	})
 }

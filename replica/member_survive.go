@@ -149,7 +149,8 @@ func (n *Node) stepSurvival(ctx context.Context) {
 	if s == nil {
 		return
 	}
-	if n.fenceForced(s); len(n.survival.Load().Unfenced) > 0 {
+	n.fenceForced(s)
+	if s = n.survival.Load(); len(s.Unfenced) > 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
@@ -197,8 +198,21 @@ func (n *Node) stepSurvival(ctx context.Context) {
 	if moving {
 		return
 	}
+	ended := make(chan struct{})
+	select {
+	case n.reopening <- func() { n.endSurvival(state, s); close(ended) }: // serialized with beginSurvival
+		<-ended
+	case <-n.closing:
+	}
+}
+
+// endSurvival removes the completed decision s, unless a later one has replaced it meanwhile.
+func (n *Node) endSurvival(state cluster.State, s *survival) {
+	if n.survival.Load() != s {
+		return
+	}
 	if err := n.opt.Disk.Remove(surviveFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		n.log.Debug("cannot note that the lost nodes are out; retrying", "err", err)
+		n.log.Debug("cannot record that the lost nodes are removed; retrying", "err", err)
 		return
 	}
 	if n.opt.Disk.SyncDir(".") != nil {

@@ -186,7 +186,10 @@ func (n *Node) cloneImage(ctx context.Context, v volume.ID, f volume.FileRef, sn
 	// The source is a write-protected template, so make the clone writable.
 	mode := a.Mode&0o440 | 0o200
 	op, res := volume.Op{Kind: volume.SetAttr, ID: n.requests.next(), File: a.File, Gen: a.Gen, Set: volume.SetAttrs{Mode: &mode}}, volume.Result{}
-	return n.Do(ctx, v, &op, &res)
+	if err := n.Do(ctx, v, &op, &res); err != nil || res.Err == volume.OK {
+		return err
+	}
+	return fmt.Errorf("the clone exists, but is still read-only (errno %d): make it writable with chmod u+w", res.Err)
 }
 
 // cloneTo clones f to the path to, as of a snapshot, or with its current content if snapshot is "".

@@ -153,7 +153,7 @@ func (g *Group) noteAlone(alone bool) {
 	switch {
 	case g.Volume == nil || alone == g.witnessTracker.alone:
 	case alone:
-		g.Log.Warn("a replica is out: with the witness's leave, writes are on this node's disk alone", "event", "one-copy")
+		g.Log.Warn("a replica is excluded with the witness's consent: writes are stored on this node's disk only", "event", "one-copy")
 	default:
 		g.Log.Info("writes are on two disks again", "event", "two-copies")
 	}

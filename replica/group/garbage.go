@@ -37,7 +37,7 @@ func (g *Group) CollectGarbage(ctx context.Context) {
 		}
 		enc, err := op.Encode(nil)
 		if err != nil {
-			g.Log.Debug("cannot give room of snapshots back", "err", err)
+			g.Log.Debug("cannot reclaim the space of snapshots", "err", err)
 			return
 		}
 		g.Stamp(enc)

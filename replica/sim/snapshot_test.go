@@ -352,7 +352,7 @@ func TestCluster_SnapshotRefusals(t *testing.T) {
 		}
 		refused(n.CloneImage(ctx, "v", "disk.raw", "two", "new.raw"), "no such snapshot")
 		refused(n.CloneImage(ctx, "v", "disk.raw", "one", "disk.raw"), "already")
-		refused(n.CloneImage(ctx, "v", "disk.raw", "one", "away/new.raw"), "folder", "not there")
+		refused(n.CloneImage(ctx, "v", "disk.raw", "one", "away/new.raw"), "directory", "not there")
 		if list, err := c.Node(3).Snapshots(ctx, "v", "disk.raw", true); err != nil || len(list) != 1 || list[0].Name != "one" || list[0].HeldBytes == nil {
 			t.Errorf("%+v, %v", list, err)
 		}

@@ -50,8 +50,8 @@ type Machine struct {
 // maxLoadBytes bounds Machine.Load.
 const maxLoadBytes = 1 << 20
 
-// heardKeep is how long the last report of a connected but silent node stays valid.
-const heardKeep = 10 * time.Second
+// reportTTL is how long the last report of a connected but silent node stays valid.
+const reportTTL = 10 * time.Second
 
 // peerReports holds the latest report of each node.
 type peerReports struct {
@@ -106,8 +106,8 @@ func (n *Node) HostReports() []Told {
 	return out
 }
 
-// note stores a node's report, and drops the reports of nodes that are no longer members.
-func (n *Node) note(node uint64, r report) {
+// storeReport stores a node's report, and drops the reports of nodes that are no longer members.
+func (n *Node) storeReport(node uint64, r report) {
 	if len(r.Machine.Load) > maxLoadBytes {
 		r.Machine.Load = nil
 	}
@@ -141,12 +141,12 @@ func (n *Node) isSilent(node uint64) bool {
 	return n.peerReports.silent[node]
 }
 
-// recent returns a node's latest report if it is no older than heardKeep.
+// recent returns a node's latest report if it is no older than reportTTL.
 func (n *Node) recent(node uint64) (r report, ok bool) {
 	n.peerReports.mu.Lock()
 	defer n.peerReports.mu.Unlock()
 	when, ok := n.peerReports.when[node]
-	if !ok || n.opt.Clock()-when > heardKeep {
+	if !ok || n.opt.Clock()-when > reportTTL {
 		return report{}, false
 	}
 	return n.peerReports.by[node], true
@@ -193,7 +193,7 @@ func (n *Node) ownHealth() (Health, string) {
 		}
 	}
 	n.judgeReach(&j)
-	if n.hasForgotten() {
+	if n.hasLostState() {
 		j.add(Degraded, "it has lost what it had answered for, and has no vote until the others have brought it up to date")
 	}
 	n.mu.RLock()
@@ -220,8 +220,8 @@ func (n *Node) ownHealth() (Health, string) {
 	return j.health, strings.Join(j.reasons, "; ")
 }
 
-func (n *Node) hasForgotten() bool {
-	return look(&n.lives, func(l *incarnationFile) bool { return len(l.Lost) > 0 })
+func (n *Node) hasLostState() bool {
+	return withIncarnations(&n.incarnations, func(l *incarnationFile) bool { return len(l.Lost) > 0 })
 }
 
 // judgeReach marks this node Unfit if at least half of the nodes have been unreachable for
@@ -279,17 +279,17 @@ func (n *Node) healthOf(m *cluster.Member) (Health, string) {
 	switch age := now - when; {
 	case !ever:
 		return "", ""
-	case age > heardKeep:
+	case age > reportTTL:
 		return Unfit, fmt.Sprintf("connected, but does not answer for %s", age.Round(time.Second))
 	}
 	return r.Machine.Health, r.Machine.Reason
 }
 
-// volumesHeard merges the nodes' reports on the volumes that they lead. It uses the fresh reports
-// first. For the other connected nodes it uses reports no older than heardKeep, unless this node
+// mergeVolumeReports merges the nodes' reports on the volumes that they lead. It uses the fresh reports
+// first. For the other connected nodes it uses reports no older than reportTTL, unless this node
 // knows a later term. It also returns, by node, the replicas that are out of service and the
 // reasons.
-func (n *Node) volumesHeard(own report, fresh map[uint64]report) (all []VolumeStatus, failed map[string]map[volume.ID]string) {
+func (n *Node) mergeVolumeReports(own report, fresh map[uint64]report) (all []VolumeStatus, failed map[string]map[volume.ID]string) {
 	all = slices.Clone(own.Leads)
 	failed = map[string]map[volume.ID]string{n.identity.Name: own.Failed}
 	resyncs := map[string]map[volume.ID]group.ResyncStatus{n.identity.Name: own.Resyncs} // by node

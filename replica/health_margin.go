@@ -85,7 +85,7 @@ func (n *Node) reachedBy(s *cluster.State, node uint64) (names []string) {
 	now := n.opt.Clock()
 	lost := now - n.sessions.age(node, now)
 	if n.net.Connected(node) { // in one direction only
-		lost = now - heardKeep
+		lost = now - reportTTL
 	}
 	for _, m := range s.Nodes {
 		n.peerReports.mu.Lock()
@@ -94,7 +94,7 @@ func (n *Node) reachedBy(s *cluster.State, node uint64) (names []string) {
 		// The field Misses was introduced with witnesses, and lists only members. Members is not
 		// retained from a witness's report.
 		knows := featureWitnesses.shownBy(m.ID, r) && (m.Witness || slices.ContainsFunc(r.Members, func(o cluster.Member) bool { return o.ID == node }))
-		if m.ID != node && knows && !slices.Contains(r.Misses, node) && when >= max(lost, now-heardKeep) && n.net.Connected(m.ID) {
+		if m.ID != node && knows && !slices.Contains(r.Misses, node) && when >= max(lost, now-reportTTL) && n.net.Connected(m.ID) {
 			names = append(names, m.Name)
 		}
 	}

@@ -46,7 +46,7 @@ func (n *Node) StopBlockers(ctx context.Context, name string) ([]Blocker, error)
 	gaps := append(n.gaps(&s), n.faultyLinks(&s)...)
 	forgetful := func(node string) bool {
 		id := st.node(node).ID
-		return fresh[id].Forgot || id == n.id && n.hasForgotten()
+		return fresh[id].Forgot || id == n.id && n.hasLostState()
 	}
 	return st.stopBlockers(name, gaps, forgetful), nil
 }

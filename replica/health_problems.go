@@ -75,7 +75,7 @@ func (n *Node) ownProblems() (l problemList) {
 	if lack := n.lowSpaceText(); lack != "" {
 		l.add(Warning, checkNodeFull, "free space on that node", "%s accepts no new data: %s", name, lack)
 	}
-	if n.hasForgotten() {
+	if n.hasLostState() {
 		l.add(Warning, "node-restored", "keep the other nodes running until it has caught up", "%s was restored from a backup and has no vote yet", name)
 	}
 	if n.IsWitness() {

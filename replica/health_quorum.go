@@ -42,9 +42,9 @@ func (n *Node) openTouched() {
 	n.lastQuorumContact.at, n.lastQuorumContact.saved, n.lastQuorumContact.kept = at, time.Now(), at[cluster.Group]
 }
 
-// noteTouched records the current time for every group that has a primary, because a primary is in
+// noteQuorumContact records the current time for every group that has a primary, because a primary is in
 // contact with a majority. maintain calls it a few times a second.
-func (n *Node) noteTouched() {
+func (n *Node) noteQuorumContact() {
 	now := time.Now()
 	t := &n.lastQuorumContact
 	t.mu.Lock()
@@ -110,15 +110,15 @@ func (n *Node) touch(at int64) {
 	n.saveTouched()
 }
 
-// touchedAt returns when this node was last in contact with a majority of a group, or 0 if that is
+// quorumContactAt returns when this node was last in contact with a majority of a group, or 0 if that is
 // unknown. The result is never too late. It subtracts the time that an idle primary takes to notice
 // the loss of its majority: two election timeouts at its slower tick rate.
-func (n *Node) touchedAt(id uint64) int64 {
-	return max(0, n.seemedAt(id)-int64(2*group.RestBeat*n.opt.Election))
+func (n *Node) quorumContactAt(id uint64) int64 {
+	return max(0, n.rawQuorumContactAt(id)-int64(2*group.RestBeat*n.opt.Election))
 }
 
-// seemedAt is like touchedAt without the subtraction, so its result may be too late by that amount.
-func (n *Node) seemedAt(group uint64) int64 {
+// rawQuorumContactAt is like quorumContactAt without the subtraction, so its result may be too late by that amount.
+func (n *Node) rawQuorumContactAt(group uint64) int64 {
 	n.lastQuorumContact.mu.Lock()
 	defer n.lastQuorumContact.mu.Unlock()
 	return n.lastQuorumContact.at[group]

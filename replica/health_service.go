@@ -161,7 +161,7 @@ func (n *Node) checkService(s *Service, v *cluster.Volume) {
 		s.Serving = true
 	default:
 		s.Reason = fmt.Sprintf("volume %q has no primary yet", v.Name)
-		if id := n.newest(v); id != 0 && !n.net.Connected(id) {
+		if id := n.soleUpToDateNode(v); id != 0 && !n.net.Connected(id) {
 			s.CutOff, s.Reason = n.sessions.age(id, n.opt.Clock()) >= cutOffTime, n.newestText(v.Name, id)
 		}
 	}

@@ -29,7 +29,7 @@ type slowLog struct {
 
 	mu       sync.Mutex
 	noticed  time.Duration   // time of the last call of look or synced; 0: never
-	stood    time.Duration   // how long the process was frozen during the write in flight
+	frozen   time.Duration   // how long the process was frozen during the write in flight
 	inflight int             // how often the write in flight has been counted
 	late     []time.Duration // when the last slowSyncs slow writes were noticed
 	slow     bool
@@ -41,14 +41,14 @@ func (s *slowLog) synced(took, now time.Duration) {
 	defer s.mu.Unlock()
 	s.wake(now)
 	s.count(took, now)
-	s.inflight, s.stood = 0, 0
+	s.inflight, s.frozen = 0, 0
 }
 
 // wake records that the process is running, and accounts for any time that it was frozen. The
 // caller must hold mu.
 func (s *slowLog) wake(now time.Duration) {
 	if still := now - s.noticed; s.noticed != 0 && still > 3*s.every {
-		s.stood += still - s.every
+		s.frozen += still - s.every
 	}
 	s.noticed = now
 }
@@ -56,7 +56,7 @@ func (s *slowLog) wake(now time.Duration) {
 // count records one slow write for each slowSync in taken that has not been counted yet. The caller
 // must hold mu.
 func (s *slowLog) count(taken, now time.Duration) {
-	for times := int((taken - s.stood) / slowSync); s.inflight < times; s.inflight++ {
+	for times := int((taken - s.frozen) / slowSync); s.inflight < times; s.inflight++ {
 		s.late = append(s.late, now)
 	}
 	if extra := len(s.late) - slowSyncs; extra > 0 {
@@ -71,7 +71,7 @@ func (s *slowLog) look(taken, now time.Duration) (slow, changed bool) {
 	defer s.mu.Unlock()
 	s.wake(now)
 	if taken == 0 {
-		s.stood = 0
+		s.frozen = 0
 	}
 	s.count(taken, now)
 	was := s.slow

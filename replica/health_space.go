@@ -41,8 +41,8 @@ type freeSpace struct {
 // separateLog reports whether the log has a file system of its own.
 func (s *freeSpace) separateLog() bool { return s.log.Device != s.data.Device }
 
-// measureRoom measures the free space of the data directory and the log.
-func (n *Node) measureRoom() {
+// measureFreeSpace measures the free space of the data directory and the log.
+func (n *Node) measureFreeSpace() {
 	s := &freeSpace{data: n.spaceOf(n.opt.Disk)}
 	if s.log = s.data; n.wal != nil {
 		n.measureLog(s)
@@ -111,7 +111,7 @@ func (n *Node) measureLoop() {
 	for {
 		select {
 		case <-t.C:
-			n.measureRoom()
+			n.measureFreeSpace()
 		case <-n.closing:
 			return
 		}
@@ -141,11 +141,11 @@ func (n *Node) tableBytes() int64 {
 	return int64(files) * tableBytes
 }
 
-// watchRoom logs when the disk becomes full or has free space again. While the disk is full, it
+// watchFreeSpace logs when the disk becomes full or has free space again. While the disk is full, it
 // transfers this node's leaderships of volumes.
-func (n *Node) watchRoom() {
-	was, is := n.lacked, n.lowSpaceText()
-	n.lacked = is
+func (n *Node) watchFreeSpace() {
+	was, is := n.lastLowSpaceText, n.lowSpaceText()
+	n.lastLowSpaceText = is
 	switch {
 	case is != "" && was == "":
 		n.log.Error("this node is out of space: its replicas accept no new data; volumes continue where a majority of their replicas has space",
@@ -254,9 +254,9 @@ func (n *Node) lowSpaceText() string {
 	return strings.Join(lacks, "; ")
 }
 
-// showLacks sets the Reason of each replica whose node is out of space, which explains why the
+// markOutOfSpace sets the Reason of each replica whose node is out of space, which explains why the
 // replica lags. Such a replica is shown as Outdated instead of SyncTarget.
-func (n *Node) showLacks(vs *VolumeStatus, s cluster.State) {
+func (n *Node) markOutOfSpace(vs *VolumeStatus, s cluster.State) {
 	for i := range s.Nodes {
 		m := &s.Nodes[i]
 		lack := ""

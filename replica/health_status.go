@@ -207,7 +207,7 @@ const (
 )
 
 // Status gathers the cluster's state. It returns within statusWait, even if other nodes do not
-// answer. Such a node is shown with its last report, for up to heardKeep.
+// answer. Such a node is shown with its last report, for up to reportTTL.
 func (n *Node) Status(ctx context.Context) Status {
 	return n.status(n.gatherReports(ctx, statusWait, silentWait))
 }
@@ -238,11 +238,11 @@ func (n *Node) status(fresh map[uint64]report) Status {
 		out.Cluster.Split = &Split{Nodes: nodes, Since: since}
 	}
 	own := n.ownReport()
-	known, failed := n.volumesHeard(own, fresh)
+	known, failed := n.mergeVolumeReports(own, fresh)
 	clocks := n.clocksOff()
 	for i := range s.Nodes {
 		m := &s.Nodes[i]
-		ns := NodeStatus{ID: m.ID, Name: m.Name, Address: n.addressOf(*m), Twice: n.twice.of(m.ID), Witness: m.Witness,
+		ns := NodeStatus{ID: m.ID, Name: m.Name, Address: n.addressOf(*m), Twice: n.duplicates.of(m.ID), Witness: m.Witness,
 			Connected: n.connectedWith(m.ID), Joining: m.Pending != 0, Leaving: m.Leaving, Lost: m.Lost != 0}
 		if !ns.Connected && !ns.Joining && !ns.Lost {
 			ns.ReachedBy = n.reachedBy(&s, m.ID)
@@ -260,7 +260,7 @@ func (n *Node) status(fresh map[uint64]report) Status {
 		if i := slices.IndexFunc(known, func(k VolumeStatus) bool { return k.ID == v.ID }); i >= 0 {
 			vs = known[i]
 		} else {
-			vs = n.unheard(&v)
+			vs = n.localVolumeStatus(&v)
 		}
 		vs.Clients, vs.Leaving = rulesOf(v), n.names(ids16(v.Leaving))
 		for i := range vs.Replicas {
@@ -272,7 +272,7 @@ func (n *Node) status(fresh map[uint64]report) Status {
 				r.Role, r.State, r.Reason = "diskless", Failed, reason
 			}
 		}
-		n.showLacks(&vs, s)
+		n.markOutOfSpace(&vs, s)
 		for _, m := range s.Nodes { // a replica that is being rebuilt is temporarily not a member
 			reason, ok := failed[m.Name][v.ID]
 			if ok && !slices.ContainsFunc(vs.Replicas, func(r ReplicaStatus) bool { return r.Node == m.Name }) {
@@ -304,8 +304,8 @@ func (n *Node) status(fresh map[uint64]report) Status {
 	return out
 }
 
-// unheard describes a volume whose primary has not reported, using the local replica's knowledge.
-func (n *Node) unheard(v *cluster.Volume) VolumeStatus {
+// localVolumeStatus describes a volume whose primary has not reported, using the local replica's knowledge.
+func (n *Node) localVolumeStatus(v *cluster.Volume) VolumeStatus {
 	out := VolumeStatus{ID: v.ID, Name: v.Name}
 	leader := uint64(0)
 	if g := n.group(uint64(v.ID)); g != nil && g.Volume != nil {
@@ -317,8 +317,8 @@ func (n *Node) unheard(v *cluster.Volume) VolumeStatus {
 		}
 	}
 	if leader == 0 {
-		out.Heard = moment(n.touchedAt(uint64(v.ID)))
-		if id := n.newest(v); id != 0 {
+		out.Heard = moment(n.quorumContactAt(uint64(v.ID)))
+		if id := n.soleUpToDateNode(v); id != 0 {
 			out.Newest = n.nameOf(id)
 		}
 	}

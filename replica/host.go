@@ -17,10 +17,10 @@ type replica struct {
 	*group.Group
 	verify     verify.Replica
 	writesBack atomic.Bool // a writeback of its files is running
-	givesBack  atomic.Bool // garbage collection of snapshot space is running
+	gcRunning  atomic.Bool // garbage collection of snapshot space is running
 
-	// gaveBack is when garbage collection last started, by the node's clock. Only maintain uses it.
-	gaveBack time.Duration
+	// lastGC is when garbage collection last started, by the node's clock. Only maintain uses it.
+	lastGC time.Duration
 	// restUntil is the earliest time for the next checkpoint that compactLog takes on a full disk,
 	// by the node's clock. Only maintain uses it.
 	restUntil time.Duration
@@ -58,15 +58,15 @@ func (h *host) ReleaseBallast()               { h.n.releaseBallast() }
 func (h *host) Failed()                       { h.n.replicaFailed(h.replica) }
 func (h *host) Room() group.FreeSpace         { return h.n.room() }
 func (h *host) SlowLog() bool                 { return h.n.slowLog() }
-func (h *host) InTouch() []uint16             { return h.n.inTouch() }
+func (h *host) InTouch() []uint16             { return h.n.liveNodes() }
 func (h *host) KnowExact() bool               { return h.n.allSupport(volume.ID(h.id), featureExactOps) }
 func (h *host) KnowGrants() bool              { return h.n.allSupport(volume.ID(h.id), featureReadLeases) }
 func (h *host) NameOf(node uint64) string     { return h.n.nameOf(node) }
 func (h *host) IsWitness(node uint64) bool    { return h.n.isWitness(node) }
 func (h *host) Burden(node uint64) int        { return h.n.loadScore(node) }
 func (h *host) Loss() uint64                  { return h.n.lossOf(h.id) }
-func (h *host) Deposits() bool                { return h.n.deposits(volume.ID(h.id)) }
-func (h *host) KeepReceipts() error           { return h.n.keepReceipts() }
+func (h *host) Deposits() bool                { return h.n.allowsIndirectWrites(volume.ID(h.id)) }
+func (h *host) KeepReceipts() error           { return h.n.enableIndirectFormat() }
 func (h *host) Regained()                     { h.n.regained(h.id) }
 func (h *host) LeftOut() func(id uint64) bool { return h.n.leftOut(h.id) }
 

@@ -34,7 +34,7 @@ func (n *Node) MakeFolders(ctx context.Context, volumeName string, paths []strin
 			if depth++; name == "." || name == ".." || depth > maxFolderDepth {
 				return fail(path, "give its path from the volume's root, without . and .., at most %d deep", maxFolderDepth)
 			}
-			next, errno, err := n.makeFolder(ctx, v.ID, at, name)
+			next, errno, err := n.makeDirectory(ctx, v.ID, at, name)
 			switch {
 			case err != nil:
 				return fail(path, "%w", err)
@@ -49,8 +49,8 @@ func (n *Node) MakeFolders(ctx context.Context, volumeName string, paths []strin
 	return nil
 }
 
-// makeFolder creates one directory, or returns the existing file of that name.
-func (n *Node) makeFolder(ctx context.Context, id volume.ID, in volume.Attr, name string) (volume.Attr, volume.Errno, error) {
+// makeDirectory creates one directory, or returns the existing file of that name.
+func (n *Node) makeDirectory(ctx context.Context, id volume.ID, in volume.Attr, name string) (volume.Attr, volume.Errno, error) {
 	mode := uint32(0o755)
 	lookup := volume.Op{Kind: volume.Lookup, File: in.File, Gen: in.Gen, Name: name}
 	for { // terminates: after EEXIST the lookup finds the directory created concurrently

@@ -12,14 +12,14 @@ import (
 )
 
 // A snapshot is not a file. A program that must read it as one, such as a container backup that
-// mounts it, opens the snapshot. Opening creates a clone in snapshotFolder. The clone takes no
+// mounts it, opens the snapshot. Opening creates a clone in snapshotDir. The clone takes no
 // space, exists as long as the snapshot does, and is shared by all readers, so there is no close
 // operation.
 
-// snapshotFolder is the directory for opened snapshots, in a volume's root.
-const snapshotFolder = ".trinas-snapshots"
+// snapshotDir is the directory for opened snapshots, in a volume's root.
+const snapshotDir = ".trinas-snapshots"
 
-// openedName matches the file names in snapshotFolder, which consist of the image's file number,
+// openedName matches the file names in snapshotDir, which consist of the image's file number,
 // the creation time and the snapshot's name. A later snapshot of the same name thus gets a
 // different path, whatever is left of the earlier one. This matters because Proxmox VE reuses any
 // loop device that it finds for a path.
@@ -53,11 +53,11 @@ func (n *Node) openSnapshot(ctx context.Context, volumeName, name, path string) 
 	if at < 0 {
 		return "", n.snapshotError(volume.ENOENT, name, files[0].Path)
 	}
-	opened := snapshotFolder + "/" + all[at].openedAs()
+	opened := snapshotDir + "/" + all[at].openedAs()
 	if _, err := n.lookUp(ctx, v, opened); !errors.Is(err, ErrNoImage) {
 		return opened, err
 	}
-	if err := n.MakeFolders(ctx, volumeName, []string{snapshotFolder}); err != nil {
+	if err := n.MakeFolders(ctx, volumeName, []string{snapshotDir}); err != nil {
 		return "", err
 	}
 	if _, err := n.cloneTo(ctx, v, files[0], name, opened); err != nil && !errors.Is(err, ErrImageExists) {
@@ -101,7 +101,7 @@ func (n *Node) DeleteSnapshots(ctx context.Context, volumeName, path string) err
 // closeSnapshots removes the opened files of deleted snapshots. If it fails, the next deletion of a
 // snapshot removes them.
 func (n *Node) closeSnapshots(ctx context.Context, volumeName string, v volume.ID) {
-	folder, err := n.lookUp(ctx, v, snapshotFolder)
+	folder, err := n.lookUp(ctx, v, snapshotDir)
 	if errors.Is(err, ErrNoImage) {
 		return
 	}
@@ -126,11 +126,11 @@ func (n *Node) closeSnapshots(ctx context.Context, volumeName string, v volume.I
 		err = n.Do(ctx, v, &op, &res)
 	}
 	if err != nil {
-		n.log.Debug("files of deleted snapshots are left: the next deletion of a snapshot removes them", "volume", volumeName, "folder", snapshotFolder, "err", err)
+		n.log.Debug("files of deleted snapshots are left: the next deletion of a snapshot removes them", "volume", volumeName, "folder", snapshotDir, "err", err)
 	}
 }
 
-// openedIn lists the files of opened snapshots in snapshotFolder.
+// openedIn lists the files of opened snapshots in snapshotDir.
 func (n *Node) openedIn(ctx context.Context, v volume.ID, folder volume.Attr) (opened []string, err error) {
 	op := volume.Op{Kind: volume.ReadDir, File: folder.File, Gen: folder.Gen, Count: 1024, Size: 256 << 10}
 	for {

@@ -104,9 +104,9 @@ func (n *Node) longSilent() []uint64 {
 	return slices.DeleteFunc(n.sessions.members(), func(id uint64) bool { return !n.isLongSilent(id) })
 }
 
-// inTouch returns the nodes that may remain writers of an image when another node activates it. The
+// liveNodes returns the nodes that may remain writers of an image when another node activates it. The
 // caller must first call awaitContact for the image's current writers.
-func (n *Node) inTouch() []uint16 {
+func (n *Node) liveNodes() []uint16 {
 	live := append(ids16(slices.DeleteFunc(n.sessions.members(), n.isLongSilent)), uint16(n.id))
 	slices.Sort(live)
 	return live

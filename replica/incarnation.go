@@ -28,12 +28,12 @@ import (
 // log's last index would not be enough either, because the restored log grows past it.
 
 const (
-	// livesFile stores the incarnationFile.
-	livesFile   = "lives.json"
-	livesFormat = 1
-	// maxLives is the number of incarnations whose IDs are kept. Older incarnations are assumed to
+	// incarnationsFile stores the incarnationFile.
+	incarnationsFile   = "lives.json"
+	incarnationsFormat = 1
+	// maxIncarnations is the number of incarnations whose IDs are kept. Older incarnations are assumed to
 	// be this directory's.
-	maxLives = 1024
+	maxIncarnations = 1024
 	// allGroups is the key in incarnationFile.Lost that stands for every group not listed in
 	// incarnationFile.Regained.
 	allGroups = 0
@@ -46,7 +46,7 @@ type incarnation struct {
 	ID     uint64 `json:"id"`
 }
 
-// incarnationFile is the content of livesFile.
+// incarnationFile is the content of incarnationsFile.
 type incarnationFile struct {
 	Format int    `json:"format"`
 	First  uint64 `json:"first"` // sequence number of IDs[0]
@@ -96,7 +96,7 @@ func (l *incarnationFile) had(met incarnation) bool {
 func (l *incarnationFile) lose(met incarnation, loss uint64) {
 	l.IDs[len(l.IDs)-1] = 0
 	switch now := l.now().Number; {
-	case met.Number > now+maxLives:
+	case met.Number > now+maxIncarnations:
 		l.First, l.IDs = met.Number, []uint64{0}
 	case met.Number > now:
 		l.IDs = append(l.IDs, make([]uint64, met.Number-now)...)
@@ -105,10 +105,10 @@ func (l *incarnationFile) lose(met incarnation, loss uint64) {
 	l.begin()
 }
 
-// begin appends a new incarnation and drops the oldest ones beyond maxLives.
+// begin appends a new incarnation and drops the oldest ones beyond maxIncarnations.
 func (l *incarnationFile) begin() {
 	l.IDs = append(l.IDs, randomNumber())
-	if more := len(l.IDs) - maxLives; more > 0 {
+	if more := len(l.IDs) - maxIncarnations; more > 0 {
 		l.IDs = slices.Delete(l.IDs, 0, more)
 		l.First += uint64(more)
 	}
@@ -147,23 +147,23 @@ type incarnationStore struct {
 // starts empty. A peer that has recorded an earlier incarnation reports it in the handshake.
 func (k *incarnationStore) open(fsys disk.FS) error {
 	k.disk, k.saving = fsys, make(chan struct{}, 1)
-	none := incarnationFile{Format: livesFormat, First: 1}
+	none := incarnationFile{Format: incarnationsFormat, First: 1}
 	k.incarnationFile = none
-	raw, err := disk.ReadFile(fsys, livesFile)
+	raw, err := disk.ReadFile(fsys, incarnationsFile)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		return fmt.Errorf("read the runs that this node has had: %w", err)
 	case json.Unmarshal(raw, &k.incarnationFile) != nil || k.incarnationFile.First == 0:
 		k.incarnationFile = none
-	case k.incarnationFile.Format != livesFormat:
-		return fmt.Errorf("%s has format %d, this version knows %d: install the trinas version that wrote it", fsys.Path(livesFile), k.incarnationFile.Format, livesFormat)
+	case k.incarnationFile.Format != incarnationsFormat:
+		return fmt.Errorf("%s has format %d, this version knows %d: install the trinas version that wrote it", fsys.Path(incarnationsFile), k.incarnationFile.Format, incarnationsFormat)
 	}
 	return k.change(func(l *incarnationFile) { l.begin() })
 }
 
-// look calls get with the store's lock held and returns its result.
-func look[T any](k *incarnationStore, get func(*incarnationFile) T) T {
+// withIncarnations calls get with the store's lock held and returns its result.
+func withIncarnations[T any](k *incarnationStore, get func(*incarnationFile) T) T {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return get(&k.incarnationFile)
@@ -174,14 +174,14 @@ func look[T any](k *incarnationStore, get func(*incarnationFile) T) T {
 func (k *incarnationStore) change(do func(*incarnationFile)) error {
 	k.saving <- struct{}{}
 	defer func() { <-k.saving }()
-	next := look(k, func(l *incarnationFile) incarnationFile { return l.clone() })
+	next := withIncarnations(k, func(l *incarnationFile) incarnationFile { return l.clone() })
 	do(&next)
 	raw, err := json.Marshal(next)
 	if err == nil {
-		err = disk.ReplaceFile(k.disk, livesFile, append(raw, '\n'))
+		err = disk.ReplaceFile(k.disk, incarnationsFile, append(raw, '\n'))
 	}
 	if err != nil {
-		return fmt.Errorf("write %s: %w", k.disk.Path(livesFile), err)
+		return fmt.Errorf("write %s: %w", k.disk.Path(incarnationsFile), err)
 	}
 	k.mu.Lock()
 	k.incarnationFile = next
@@ -192,7 +192,7 @@ func (k *incarnationStore) change(do func(*incarnationFile)) error {
 // meet records a peer's current incarnation, which is durable when meet returns nil. It also drops
 // the records of nodes that are no longer members.
 func (k *incarnationStore) meet(node uint64, now incarnation, members map[uint64]string) error {
-	if look(k, func(l *incarnationFile) incarnation { return l.Met[node] }) == now {
+	if withIncarnations(k, func(l *incarnationFile) incarnation { return l.Met[node] }) == now {
 		return nil
 	}
 	return k.change(func(l *incarnationFile) {

@@ -21,7 +21,7 @@ import (
 // The handshake is skipped for peers whose version does not support incarnations.
 //
 //	callRecall | kind 1 |                    ->  | number 8 | id 8 |
-//	callLife   | kind 1 | number 8 | id 8 |  ->  empty, once the incarnation is durable
+//	callIncarnation   | kind 1 | number 8 | id 8 |  ->  empty, once the incarnation is durable
 //
 // The response to callRecall is the incarnation on record for the caller, or zeros if there is
 // none.
@@ -47,7 +47,7 @@ const maxHeld = 256
 // introduceAgain is the delay before a failed handshake is retried.
 const introduceAgain = 100 * time.Millisecond
 
-func newIntroductions(net Network) *incarnationHandshake {
+func newIncarnationHandshake(net Network) *incarnationHandshake {
 	return &incarnationHandshake{Network: net, known: map[uint64]context.CancelFunc{}, held: map[uint64][]transport.Message{}}
 }
 
@@ -140,7 +140,7 @@ func (i *incarnationHandshake) stop() {
 // and then sends the current one. It retries until ctx ends, and returns false in that case.
 func (n *Node) introduce(ctx context.Context, node uint64) bool {
 	for {
-		err := n.exchangeLives(ctx, node)
+		err := n.exchangeIncarnations(ctx, node)
 		if err == nil || isUnknownCall(err) {
 			return true
 		}
@@ -153,21 +153,21 @@ func (n *Node) introduce(ctx context.Context, node uint64) bool {
 	}
 }
 
-func (n *Node) exchangeLives(ctx context.Context, node uint64) error {
+func (n *Node) exchangeIncarnations(ctx context.Context, node uint64) error {
 	answer, err := n.net.Call(ctx, node, []byte{callRecall})
 	if err != nil {
 		return err
 	}
-	met, err := decodeLife(answer)
+	met, err := decodeIncarnation(answer)
 	if err != nil {
 		return err
 	}
-	if !look(&n.lives, func(l *incarnationFile) bool { return l.had(met) }) {
+	if !withIncarnations(&n.incarnations, func(l *incarnationFile) bool { return l.had(met) }) {
 		if err := n.onRestoreDetected(node, met); err != nil {
 			return err
 		}
 	}
-	_, err = n.net.Call(ctx, node, look(&n.lives, (*incarnationFile).now).append([]byte{callLife}))
+	_, err = n.net.Call(ctx, node, withIncarnations(&n.incarnations, (*incarnationFile).now).append([]byte{callIncarnation}))
 	return err
 }
 
@@ -175,18 +175,18 @@ func (l incarnation) append(b []byte) []byte {
 	return binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(b, l.Number), l.ID)
 }
 
-func decodeLife(b []byte) (incarnation, error) {
+func decodeIncarnation(b []byte) (incarnation, error) {
 	if len(b) != 16 {
 		return incarnation{}, errors.New("a node's life has the wrong length")
 	}
 	return incarnation{Number: binary.LittleEndian.Uint64(b), ID: binary.LittleEndian.Uint64(b[8:])}, nil
 }
 
-// answerLife handles callLife by durably recording the caller's current incarnation.
-func (n *Node) answerLife(from uint64, req, reply []byte) ([]byte, error) {
-	now, err := decodeLife(req[1:])
+// answerIncarnation handles callIncarnation by durably recording the caller's current incarnation.
+func (n *Node) answerIncarnation(from uint64, req, reply []byte) ([]byte, error) {
+	now, err := decodeIncarnation(req[1:])
 	if err != nil {
 		return nil, err
 	}
-	return reply, n.lives.meet(from, now, n.peers())
+	return reply, n.incarnations.meet(from, now, n.peers())
 }

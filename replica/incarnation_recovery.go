@@ -32,7 +32,7 @@ const (
 func (n *Node) onRestoreDetected(by uint64, met incarnation) error {
 	// Every peer may report the same restore. But a loss that an earlier run has recorded does not
 	// cover this one: the backup may have been taken during that recovery.
-	if last := n.lives.lossOfThisRun.Load(); last != 0 && look(&n.lives, func(l *incarnationFile) bool { return l.Lost[allGroups] == last }) {
+	if last := n.incarnations.lossOfThisRun.Load(); last != 0 && withIncarnations(&n.incarnations, func(l *incarnationFile) bool { return l.Lost[allGroups] == last }) {
 		return nil
 	}
 	loss := randomNumber()
@@ -40,23 +40,23 @@ func (n *Node) onRestoreDetected(by uint64, met incarnation) error {
 		g.MarkStateLost(loss)
 	}
 	n.mu.Lock()
-	n.back = nil // these groups have recovered from an earlier loss only
+	n.rejoinedGroups = nil // these groups have recovered from an earlier loss only
 	n.mu.Unlock()
-	if err := n.lives.change(func(l *incarnationFile) { l.lose(met, loss) }); err != nil {
+	if err := n.incarnations.change(func(l *incarnationFile) { l.lose(met, loss) }); err != nil {
 		return err
 	}
-	n.lives.lossOfThisRun.Store(loss)
+	n.incarnations.lossOfThisRun.Store(loss)
 	n.log.Warn("the data directory is older than what this node has answered for: it has no vote until the others have brought it up to date",
 		"event", "node-set-back", "path", n.opt.Disk.Path("."), "peer", n.nameOf(by))
 	n.wakeRegain()
 	return nil
 }
 
-// lostEnd records that a group's log has lost entries that this node had acknowledged. The group's
+// onLogTailLost records that a group's log has lost entries that this node had acknowledged. The group's
 // member will then be opened as one that has lost state.
-func (n *Node) lostEnd(group uint64) {
+func (n *Node) onLogTailLost(group uint64) {
 	loss := randomNumber()
-	if err := n.lives.change(func(l *incarnationFile) { l.Lost[group] = loss }); err != nil {
+	if err := n.incarnations.change(func(l *incarnationFile) { l.Lost[group] = loss }); err != nil {
 		n.logFailed(err) // the member must not vote as if it had lost nothing
 		return
 	}
@@ -64,19 +64,19 @@ func (n *Node) lostEnd(group uint64) {
 }
 
 func (n *Node) wakeRegain() {
-	signal(n.forgot)
+	signal(n.stateLost)
 }
 
 // lossOf returns the ID of the state loss of this node's member of a group, or 0 if there is none.
 func (n *Node) lossOf(group uint64) uint64 {
-	return look(&n.lives, func(l *incarnationFile) uint64 { return l.lossOf(group) })
+	return withIncarnations(&n.incarnations, func(l *incarnationFile) uint64 { return l.lossOf(group) })
 }
 
 // regained is called when a member has rejoined its group after a state loss. noteRegained makes
 // that durable.
 func (n *Node) regained(group uint64) {
 	n.mu.Lock()
-	n.back = append(n.back, group)
+	n.rejoinedGroups = append(n.rejoinedGroups, group)
 	n.mu.Unlock()
 }
 
@@ -86,7 +86,7 @@ func (n *Node) regainLoop() {
 	ctx, cancel := n.whileOpen()
 	defer cancel()
 	for {
-		for look(&n.lives, func(l *incarnationFile) bool { return len(l.Lost) > 0 }) {
+		for withIncarnations(&n.incarnations, func(l *incarnationFile) bool { return len(l.Lost) > 0 }) {
 			n.askForTerms(ctx)
 			if err := n.noteRegained(ctx); err != nil {
 				n.log.Debug("cannot note yet what has come back", "err", err)
@@ -98,7 +98,7 @@ func (n *Node) regainLoop() {
 			}
 		}
 		select {
-		case <-n.forgot:
+		case <-n.stateLost:
 		case <-n.closing:
 			return
 		}
@@ -123,7 +123,7 @@ func (n *Node) askForTerms(ctx context.Context) {
 		askFor(g.ID, g.SetRejoinTerm)
 	}
 	if n.IsWitness() {
-		for _, id := range n.seats() {
+		for _, id := range n.witnessGroups() {
 			askFor(id, func(term uint64, needed bool) { n.witness.MayHear(id, term, needed) })
 		}
 	}
@@ -180,11 +180,11 @@ func (n *Node) answerLoss(ctx context.Context, from uint64, req, reply []byte) (
 // once all of them have.
 func (n *Node) noteRegained(ctx context.Context) error {
 	n.mu.Lock()
-	back := n.back
-	n.back = nil
+	back := n.rejoinedGroups
+	n.rejoinedGroups = nil
 	n.mu.Unlock()
 	if len(back) > 0 {
-		err := n.lives.change(func(l *incarnationFile) {
+		err := n.incarnations.change(func(l *incarnationFile) {
 			for _, id := range back {
 				delete(l.Lost, id)
 				if l.Lost[allGroups] != 0 {
@@ -194,12 +194,12 @@ func (n *Node) noteRegained(ctx context.Context) error {
 		})
 		if err != nil {
 			n.mu.Lock()
-			n.back = append(n.back, back...)
+			n.rejoinedGroups = append(n.rejoinedGroups, back...)
 			n.mu.Unlock()
 			return err
 		}
 	}
-	loss := look(&n.lives, func(l *incarnationFile) uint64 { return l.Lost[allGroups] })
+	loss := withIncarnations(&n.incarnations, func(l *incarnationFile) uint64 { return l.Lost[allGroups] })
 	if loss == 0 || n.lossOf(cluster.Group) != 0 {
 		return nil
 	}
@@ -223,7 +223,7 @@ func (n *Node) noteRegained(ctx context.Context) error {
 	if !all {
 		return nil
 	}
-	err := n.lives.change(func(l *incarnationFile) {
+	err := n.incarnations.change(func(l *incarnationFile) {
 		if all = l.Lost[allGroups] == loss; all {
 			l.Lost, l.Regained = nil, nil
 		}

@@ -59,13 +59,13 @@ func TestLives(t *testing.T) {
 	if old.lossOf(77) != 0 || old.lossOf(78) != 9 {
 		t.Errorf("group 77 has come back: %+v", old)
 	}
-	for _, gap := range []uint64{2, maxLives + 2, 1 << 60} {
+	for _, gap := range []uint64{2, maxIncarnations + 2, 1 << 60} {
 		next := old.clone()
 		next.lose(incarnation{next.now().Number + gap, 5}, 1)
-		for range 2 * maxLives {
+		for range 2 * maxIncarnations {
 			next.begin()
 		}
-		if len(next.IDs) > maxLives || !next.had(next.now()) || !next.had(first) || next.had(incarnation{next.now().Number + 1, 5}) {
+		if len(next.IDs) > maxIncarnations || !next.had(next.now()) || !next.had(first) || next.had(incarnation{next.now().Number + 1, 5}) {
 			t.Errorf("a gap of %d: %d lives are kept, from %d on", gap, len(next.IDs), next.First)
 		}
 	}
@@ -87,7 +87,7 @@ func TestLives_OnDisk(t *testing.T) {
 		return nil
 	})
 	for range 2 {
-		if err := k.meet(3, incarnation{5, 55}, nil); !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), livesFile) {
+		if err := k.meet(3, incarnation{5, 55}, nil); !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), incarnationsFile) {
 			t.Errorf("a full disk: %v", err)
 		}
 	}
@@ -98,7 +98,7 @@ func TestLives_OnDisk(t *testing.T) {
 		t.Errorf("after a loss of power: %+v", again.incarnationFile)
 	}
 	for text, want := range map[string]string{"{": "", "": "", `{"format":9,"first":1,"ids":[1]}`: "format 9"} {
-		if err := disk.ReplaceFile(mem.FS(), livesFile, []byte(text)); err != nil {
+		if err := disk.ReplaceFile(mem.FS(), incarnationsFile, []byte(text)); err != nil {
 			t.Fatal(err)
 		}
 		k := &incarnationStore{}
@@ -127,7 +127,7 @@ func (h *heardBy) Send(_ uint64, ms []transport.Message) bool {
 func TestIntroductions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := &heardBy{}
-		i := newIntroductions(net)
+		i := newIncarnationHandshake(net)
 		defer i.stop()
 		send := func(kind raftpb.MessageType, entries ...*raftpb.Entry) bool {
 			return i.Send(2, []transport.Message{{Raft: &raftpb.Message{Type: kind.Enum(), Entries: entries}}})

@@ -6,16 +6,16 @@ import "trinas/replica/volume"
 // entries. A node therefore writes none while an upgrade may still be rolled back, and marks its
 // data directory with a new format before it writes the first.
 
-// deposits reports whether this node's replica may use indirect writes, which store large data once
+// allowsIndirectWrites reports whether this node's replica may use indirect writes, which store large data once
 // instead of in both the log and the volume.
-func (n *Node) deposits(id volume.ID) bool {
-	return !n.opt.LogAll && (n.own.Load().Format == receiptsFormat || n.allSupport(id, featureIndirectWrites))
+func (n *Node) allowsIndirectWrites(id volume.ID) bool {
+	return !n.opt.LogAll && (n.own.Load().Format == indirectEntriesFormat || n.allSupport(id, featureIndirectWrites))
 }
 
-// keepReceipts prepares the data directory for indirect entries. It returns once the directory has
+// enableIndirectFormat prepares the data directory for indirect entries. It returns once the directory has
 // a format that older versions refuse to open.
-func (n *Node) keepReceipts() error {
-	if n.own.Load().Format == receiptsFormat {
+func (n *Node) enableIndirectFormat() error {
+	if n.own.Load().Format == indirectEntriesFormat {
 		return nil
 	}
 	select {
@@ -25,7 +25,7 @@ func (n *Node) keepReceipts() error {
 		return ErrClosed
 	}
 	next := *n.own.Load()
-	next.Format = receiptsFormat
+	next.Format = indirectEntriesFormat
 	if err := next.save(n.opt.Disk); err != nil {
 		return err
 	}

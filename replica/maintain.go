@@ -25,19 +25,19 @@ func (n *Node) maintain() {
 		case <-n.closing:
 			return
 		}
-		n.watchRoom()
+		n.watchFreeSpace()
 		swept = swept || n.sweep(ctx)
 		n.admitMembers(ctx)
 		n.noteAddresses(ctx)
-		n.watchReach(ctx)
+		n.checkOneWayLinks(ctx)
 		n.noteAway()
 		n.pingIdle(ctx)
-		n.noteTouched()
+		n.noteQuorumContact()
 		n.stepSurvival(ctx)
 		n.reconcileVolumes(ctx)
 		n.stepRebuilds(ctx)
 		n.writeBack()
-		n.giveBack(ctx)
+		n.collectGarbage(ctx)
 		n.checkpoint(ctx, last)
 		n.compactLog(ctx, last)
 	}
@@ -129,21 +129,21 @@ const (
 	fullCheckpointShare = 4
 )
 
-// giveBackEvery is how often a leader checks for space to reclaim from snapshots. An obstacle, such
+// gcInterval is how often a leader checks for space to reclaim from snapshots. An obstacle, such
 // as blocks that have not been compared yet, may persist for a long time.
-const giveBackEvery = 5 * time.Second
+const gcInterval = 5 * time.Second
 
-// giveBack starts garbage collection, which reclaims that space, on each volume that this node
+// collectGarbage starts garbage collection, which reclaims that space, on each volume that this node
 // leads.
-func (n *Node) giveBack(ctx context.Context) {
+func (n *Node) collectGarbage(ctx context.Context) {
 	now := n.opt.Clock()
 	for _, g := range n.groupList() {
-		if g.Volume == nil || !g.Volume.Layered() || !g.Leads() || now-g.gaveBack < giveBackEvery || !g.givesBack.CompareAndSwap(false, true) {
+		if g.Volume == nil || !g.Volume.Layered() || !g.Leads() || now-g.lastGC < gcInterval || !g.gcRunning.CompareAndSwap(false, true) {
 			continue
 		}
-		g.gaveBack = now
+		g.lastGC = now
 		n.running.Go(func() {
-			defer g.givesBack.Store(false)
+			defer g.gcRunning.Store(false)
 			g.CollectGarbage(ctx)
 		})
 	}

@@ -113,7 +113,7 @@ func (n *Node) checkJoin(r joinRequest) error {
 		return fmt.Errorf("this node runs trinas %s, node %s runs %s, and they cannot join with each other: upgrade %s",
 			orUnknown(r.Version), n.identity.Name, orUnknown(n.opt.Version), older)
 	}
-	if d := time.Until(time.Unix(0, r.Time)); d.Abs() > mostClockDifference {
+	if d := time.Until(time.Unix(0, r.Time)); d.Abs() > maxClockSkew {
 		way := "ahead of"
 		if d < 0 {
 			way = "behind"

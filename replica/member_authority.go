@@ -35,7 +35,7 @@ func (n *Node) RenewKeys(ctx context.Context) error {
 		return fmt.Errorf("renew the cluster's keys: %w", err)
 	}
 	n.log.Info("the cluster has new keys: copies of the former ones are good for nothing", "event", "keys-renewed", "authority", transport.Fingerprint(ca))
-	if err := n.keepKeys(); err != nil {
+	if err := n.updateIdentity(); err != nil {
 		n.log.Debug("this node has no certificate by the new keys yet; keysLoop tries on", "err", err)
 	}
 	return nil
@@ -100,7 +100,7 @@ func (n *Node) Keys(ctx context.Context) Keys {
 	reports := n.gatherReports(ctx, leaderWait, leaderWait)
 	reports[n.id] = n.ownReport()
 	s := n.cluster.State()
-	out := Keys{Authority: transport.Fingerprint([]byte(s.CA)), Ends: certificateEnds(s.CA), Nodes: []NodeKeys{}}
+	out := Keys{Authority: transport.Fingerprint([]byte(s.CA)), Ends: certificateExpiry(s.CA), Nodes: []NodeKeys{}}
 	for _, m := range s.Nodes {
 		r, answers := reports[m.ID]
 		out.Nodes = append(out.Nodes, NodeKeys{Node: m.Name, Answers: answers, Renewed: answers && r.Authority == out.Authority, CertificateEnds: r.CertificateEnds})

@@ -124,7 +124,7 @@ func (n *Node) Dismissed(by uint64, raw []byte) {
 	if json.Unmarshal(raw, &e.farewell) != nil || e.ID != n.id {
 		return
 	}
-	if n.livesOn(by, e.Fork) {
+	if n.hadMajoritySinceEviction(by, e.Fork) {
 		n.split.meet(n, n.nameOf(by), e.Fork, false)
 		return
 	}
@@ -135,10 +135,10 @@ func (n *Node) Dismissed(by uint64, raw []byte) {
 // know that its side has formed a majority since.
 const forkWait = time.Second
 
-// livesOn reports whether the nodes that were evicted as lost at the time fork, including this one,
+// hadMajoritySinceEviction reports whether the nodes that were evicted as lost at the time fork, including this one,
 // have nevertheless formed a majority since then. A node that has just started may not know this,
 // so it also asks its peers. teller is the node that sent the removal notice.
-func (n *Node) livesOn(teller uint64, fork int64) bool {
+func (n *Node) hadMajoritySinceEviction(teller uint64, fork int64) bool {
 	if s := n.cluster.State(); fork == 0 || s.Forked == fork {
 		// There was no forced recovery, or this node knows of it and so was still a member
 		// afterwards.

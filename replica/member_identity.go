@@ -19,9 +19,9 @@ import (
 
 // Formats of a data directory. A version must not open a directory whose format it does not know.
 const (
-	identityFormat = 1
-	witnessFormat  = 2
-	receiptsFormat = 3 // the log may contain indirect entries
+	identityFormat        = 1
+	witnessFormat         = 2
+	indirectEntriesFormat = 3 // the log may contain indirect entries
 )
 
 // identityFormatOf returns the format of a new data directory.
@@ -70,8 +70,8 @@ func readIdentity(fsys disk.FS) (identity, error) {
 	if err := json.Unmarshal(raw, &id); err != nil {
 		return identity{}, fmt.Errorf("decode %s: %w; bring the file back from a backup, or join again with an empty data directory", path, err)
 	}
-	if id.Format != identityFormatOf(id.Witness) && (id.Witness || id.Format != receiptsFormat) {
-		return identity{}, fmt.Errorf("%s has format %d, this version knows up to %d: install the trinas version that wrote it", path, id.Format, receiptsFormat)
+	if id.Format != identityFormatOf(id.Witness) && (id.Witness || id.Format != indirectEntriesFormat) {
+		return identity{}, fmt.Errorf("%s has format %d, this version knows up to %d: install the trinas version that wrote it", path, id.Format, indirectEntriesFormat)
 	}
 	if err := id.transport().Validate(); err != nil {
 		return identity{}, fmt.Errorf("%s: %w", path, err)
@@ -95,7 +95,7 @@ func (id identity) write(opt Options) error {
 	if err := id.save(opt.Disk); err != nil {
 		return err
 	}
-	return finish(opt.Disk)
+	return clearUnfinished(opt.Disk)
 }
 
 // save durably writes id to node.json.
@@ -157,7 +157,7 @@ func isEmptyDir(fsys disk.FS, dir string) bool {
 // that a later start can distinguish a lost log from a new node. prepare runs before the cluster is
 // contacted, so that an unwritable disk is detected in time.
 func prepare(opt Options) error {
-	if err := begin(opt.Disk); err != nil {
+	if err := markUnfinished(opt.Disk); err != nil {
 		return err
 	}
 	if err := clearData(opt.Disk); err != nil {
@@ -181,14 +181,14 @@ func prepare(opt Options) error {
 
 // undo reverts prepare after the failure err, and returns err.
 func undo(opt Options, err error) error {
-	if clearErr := errors.Join(clearData(opt.Disk), finish(opt.Disk)); clearErr != nil {
+	if clearErr := errors.Join(clearData(opt.Disk), clearUnfinished(opt.Disk)); clearErr != nil {
 		return fmt.Errorf("%w (and %s could not be cleared, which the next attempt does: %v)", err, opt.Disk.Path("."), clearErr)
 	}
 	return err
 }
 
-// begin creates the data directory and durably creates unfinishedFile in it.
-func begin(fsys disk.FS) error {
+// markUnfinished creates the data directory and durably creates unfinishedFile in it.
+func markUnfinished(fsys disk.FS) error {
 	if err := fsys.MkdirAll("."); err != nil {
 		return fmt.Errorf("make the data directory: %w", err)
 	}
@@ -202,8 +202,8 @@ func begin(fsys disk.FS) error {
 	return nil
 }
 
-// finish durably removes unfinishedFile.
-func finish(fsys disk.FS) error {
+// clearUnfinished durably removes unfinishedFile.
+func clearUnfinished(fsys disk.FS) error {
 	err := fsys.Remove(unfinishedFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -217,10 +217,10 @@ func finish(fsys disk.FS) error {
 	return nil
 }
 
-// kept returns the names of all files and directories that a node ever stores in its data
+// dataDirEntries returns the names of all files and directories that a node ever stores in its data
 // directory, except unfinishedFile. debian/trinas.postrm lists them too.
-func kept() (names []string) {
-	for _, file := range []string{identityFile, livesFile, addressesFile, removedFile, touchFile, surviveFile, group.VotesFile} {
+func dataDirEntries() (names []string) {
+	for _, file := range []string{identityFile, incarnationsFile, addressesFile, removedFile, touchFile, surviveFile, group.VotesFile} {
 		names = append(names, file, file+".new")
 	}
 	return append(names, disk.BallastFile, volumesDir, rebuildsDir, cluster.Dir, logDir)
@@ -228,7 +228,7 @@ func kept() (names []string) {
 
 // clearData removes everything that kept lists.
 func clearData(fsys disk.FS) error {
-	for _, name := range kept() {
+	for _, name := range dataDirEntries() {
 		err := fsys.RemoveAll(name)
 		// a mount point cannot be removed
 		if errors.Is(err, syscall.EBUSY) && isEmptyDir(fsys, name) {
@@ -265,11 +265,11 @@ func Leftovers(fsys disk.FS) (bool, error) {
 // leaves either the intact node or a directory that Init and Join treat as empty. Another Wipe
 // completes the removal.
 func Wipe(fsys disk.FS) error {
-	if err := begin(fsys); err != nil {
+	if err := markUnfinished(fsys); err != nil {
 		return err
 	}
 	if err := clearData(fsys); err != nil {
 		return err
 	}
-	return finish(fsys)
+	return clearUnfinished(fsys)
 }

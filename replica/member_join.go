@@ -54,9 +54,9 @@ type joinAnswer struct {
 	Keys map[uint64]string `json:"keys,omitempty"` // key fingerprints of the other nodes
 }
 
-// mostClockDifference is the maximum clock skew of a joining node. File timestamps come from
+// maxClockSkew is the maximum clock skew of a joining node. File timestamps come from
 // whichever node is the leader, so the clocks must roughly agree.
-const mostClockDifference = time.Minute
+const maxClockSkew = time.Minute
 
 // Join makes this node a member of the cluster that the node at addr (host:port) belongs to. After
 // an error, Join leaves nothing in the data directory. If an attempt is interrupted, the next one

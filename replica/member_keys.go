@@ -39,7 +39,7 @@ func (n *Node) keysLoop() {
 	tryAfter := time.Duration(0) // a reading of Options.Clock
 	for {
 		look := keysLook
-		if err := n.keepKeys(); err != nil {
+		if err := n.updateIdentity(); err != nil {
 			n.log.Warn("cannot renew this node's certificate, or store the other nodes' keys; retrying", "event", "keys-not-kept", "err", err)
 			look = keysAgain
 		}
@@ -63,10 +63,10 @@ func (n *Node) lookAfterKeys() {
 	signal(n.keysDue)
 }
 
-// keepKeys updates node.json, and the certificates and keys that the transport presents and trusts,
+// updateIdentity updates node.json, and the certificates and keys that the transport presents and trusts,
 // to match the cluster state and the peers' reports. After an error the identity in use is
 // unchanged.
-func (n *Node) keepKeys() error {
+func (n *Node) updateIdentity() error {
 	select {
 	case n.identityLock <- struct{}{}:
 		defer func() { <-n.identityLock }()
@@ -105,7 +105,7 @@ func (n *Node) keepKeys() error {
 	}
 	n.own.Store(&next)
 	if renew {
-		n.log.Info("this node has a new certificate", "event", "certificate-renewed", "ends", certificateEnds(next.Cert).UTC().Format(time.DateOnly))
+		n.log.Info("this node has a new certificate", "event", "certificate-renewed", "ends", certificateExpiry(next.Cert).UTC().Format(time.DateOnly))
 	}
 	return nil
 }
@@ -170,7 +170,7 @@ type certificateFacts struct {
 func (c *certificateCache) facts(pem string) *certificateFacts {
 	f := c.last.Load()
 	if f == nil || f.pem != pem {
-		f = &certificateFacts{pem: pem, ends: certificateEnds(pem), fingerprint: transport.Fingerprint([]byte(pem)), key: transport.KeyFingerprint([]byte(pem))}
+		f = &certificateFacts{pem: pem, ends: certificateExpiry(pem), fingerprint: transport.Fingerprint([]byte(pem)), key: transport.KeyFingerprint([]byte(pem))}
 		c.last.Store(f)
 	}
 	return f

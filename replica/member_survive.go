@@ -57,16 +57,16 @@ func (n *Node) openSurvival() error {
 		return fmt.Errorf("read %s, which lists the lost nodes: %w", n.opt.Disk.Path(surviveFile), err)
 	}
 	n.survival.Store(s)
-	return n.recall(s)
+	return n.clearForcedLosses(s)
 }
 
-// recall clears any recorded state loss for the forced groups, so that their local members count
+// clearForcedLosses clears any recorded state loss for the forced groups, so that their local members count
 // towards a quorum. They may have lost acknowledged state, but no member with better state is left.
-func (n *Node) recall(s *survival) error {
-	if look(&n.lives, func(l *incarnationFile) bool { return len(l.Lost) == 0 }) {
+func (n *Node) clearForcedLosses(s *survival) error {
+	if withIncarnations(&n.incarnations, func(l *incarnationFile) bool { return len(l.Lost) == 0 }) {
 		return nil
 	}
-	return n.lives.change(func(l *incarnationFile) {
+	return n.incarnations.change(func(l *incarnationFile) {
 		for _, id := range s.Groups {
 			delete(l.Lost, id)
 			if l.Lost[allGroups] != 0 && !slices.Contains(l.Regained, id) {
@@ -110,7 +110,7 @@ func (n *Node) beginSurvival(s *survival) error {
 	if err := n.saveSurvival(s); err != nil {
 		return err
 	}
-	if err := n.recall(s); err != nil {
+	if err := n.clearForcedLosses(s); err != nil {
 		return err
 	}
 	for _, id := range s.Groups {
@@ -181,7 +181,7 @@ func (n *Node) stepSurvival(ctx context.Context) {
 	for i := range state.Volumes {
 		v := &state.Volumes[i]
 		forced := slices.Contains(s.Groups, uint64(v.ID))
-		left := s.left(v, forced, n.id)
+		left := s.remainingReplicas(v, forced, n.id)
 		switch {
 		case len(left) == 0 || slices.Equal(left, v.Replicas) && len(v.Leaving) == 0:
 			continue
@@ -237,9 +237,9 @@ func (n *Node) isWithout(state cluster.State, group uint64, lost []uint64) bool 
 	return len(st.Voters) > 0 && !slices.ContainsFunc(lost, st.Votes)
 }
 
-// left returns the replicas that a volume keeps. It returns nil if the volume has lost its majority
+// remainingReplicas returns the replicas that a volume keeps. It returns nil if the volume has lost its majority
 // and is not forced on this node, because the decision is then not this node's to make.
-func (s *survival) left(v *cluster.Volume, forced bool, self uint64) []uint64 {
+func (s *survival) remainingReplicas(v *cluster.Volume, forced bool, self uint64) []uint64 {
 	if forced {
 		return []uint64{self}
 	}

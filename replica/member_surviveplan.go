@@ -99,7 +99,7 @@ func (n *Node) Survive(ctx context.Context, without, volumes []string, do bool) 
 }
 
 func (n *Node) planSurvival(ctx context.Context, without, named []string) (Survival, error) {
-	out := Survival{Node: n.identity.Name, Without: without, Since: moment(n.touchedAt(cluster.Group))}
+	out := Survival{Node: n.identity.Name, Without: without, Since: moment(n.quorumContactAt(cluster.Group))}
 	s := n.cluster.State()
 	if n.IsWitness() {
 		return out, ErrWitness

@@ -15,9 +15,9 @@ import (
 // every peer. One of the peers may notify it that it is no longer a member (member_evicted.go).
 // Without this delay, two removed nodes could elect each other.
 
-// meetingMost bounds how long votes are held. After that the node stops waiting for hosts that do
+// maxVoteHold bounds how long votes are held. After that the node stops waiting for hosts that do
 // not respond.
-const meetingMost = 5 * time.Second
+const maxVoteHold = 5 * time.Second
 
 // startupVoteHold wraps a Network and holds back vote messages after a start.
 type startupVoteHold struct {
@@ -73,12 +73,12 @@ func (t *startupVoteHold) end() {
 	}
 }
 
-// awaitMeeting ends the hold once every peer has been dialed, successfully or not, or after
-// meetingMost. If this node was notified of its removal, the votes are never sent.
-func (n *Node) awaitMeeting(t *startupVoteHold) {
+// releaseVotesAfterDial ends the hold once every peer has been dialed, successfully or not, or after
+// maxVoteHold. If this node was notified of its removal, the votes are never sent.
+func (n *Node) releaseVotesAfterDial(t *startupVoteHold) {
 	look := time.NewTicker(10 * time.Millisecond)
 	defer look.Stop()
-	for began := n.opt.Clock(); n.opt.Clock()-began < meetingMost; {
+	for began := n.opt.Clock(); n.opt.Clock()-began < maxVoteHold; {
 		all := true
 		for id := range n.peers() {
 			all = all && t.Tried(id)

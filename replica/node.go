@@ -41,13 +41,13 @@ type Node struct {
 	opt      Options
 	log      *slog.Logger
 	identity identity                 // as of startup, without keys and certificates
-	own      atomic.Pointer[identity] // with the current keys and certificates (keepKeys)
+	own      atomic.Pointer[identity] // with the current keys and certificates (updateIdentity)
 	// identityLock is held while node.json is changed or a witness stores a cluster state. It is a
 	// channel and not a mutex because the disk may block.
 	identityLock chan struct{}
 	keysDue      chan struct{} // wakes keysLoop (capacity 1)
 	net          Network
-	intro        *incarnationHandshake // the same value as net, with its concrete type
+	handshake    *incarnationHandshake // the same value as net, with its concrete type
 	wal          *wal.Log              // nil on a witness
 	witness      *group.Witness        // on a witness only
 	cluster      *cluster.Machine
@@ -60,9 +60,9 @@ type Node struct {
 	broken map[volume.ID]*outOfService
 	// reopenBackoff is like broken, but also keeps the replicas that have since been reopened.
 	reopenBackoff map[volume.ID]*outOfService
-	// back lists the groups whose local member participates again after losing its state. That has
+	// rejoinedGroups lists the groups whose local member participates again after losing its state. That has
 	// yet to be recorded in lives.
-	back []uint64
+	rejoinedGroups []uint64
 	// rebuilds holds the volumes whose local replica is being rebuilt.
 	rebuilds map[volume.ID]*rebuild
 
@@ -77,8 +77,8 @@ type Node struct {
 	speed             slowLog
 	current           catchUpState // whether this node has caught up with the cluster state
 	outages           outages
-	lives             incarnationStore
-	twice             duplicateNodes
+	incarnations      incarnationStore
+	duplicates        duplicateNodes
 	lastQuorumContact lastQuorumContact
 	split             splitNotes
 	survival          atomic.Pointer[survival] // set while preparing to continue without lost nodes
@@ -98,27 +98,27 @@ type Node struct {
 
 	// away records since when each node has been unreachable. Only maintain uses it.
 	away map[uint64]time.Duration
-	// lacks holds the volumes that are missing a replica. Only maintain uses it.
-	lacks       map[volume.ID]*missingReplica
-	oneWayLinks oneWayLinks
-	unreached   atomic.Bool // a peer cannot reach this node, so it should not lead
-	lacked      string      // lowSpaceText at the last check; only maintain uses it
-	ballast     atomic.Bool // creating the ballast was tried since space became free
-	measured    atomic.Pointer[freeSpace]
-	opened      *volume.OpenObjectLimit
-	forgot      chan struct{} // signals that lives.Lost is not empty (capacity 1)
-	changed     chan struct{} // signals a change of the cluster state (capacity 1)
-	failed      chan *replica
-	reopening   chan func() // work for followCluster
-	dismissal   sync.Once
-	judging     sync.Mutex  // held while deciding whether to accept an eviction
-	dismissed   atomic.Bool // this node is no longer a member
-	closing     chan struct{}
-	closeOnce   sync.Once
-	done        chan struct{} // closed when the node has stopped on its own
-	doneOnce    sync.Once
-	err         error
-	running     sync.WaitGroup
+	// missingReplicas holds the volumes that are missing a replica. Only maintain uses it.
+	missingReplicas  map[volume.ID]*missingReplica
+	oneWayLinks      oneWayLinks
+	unreached        atomic.Bool // a peer cannot reach this node, so it should not lead
+	lastLowSpaceText string      // lowSpaceText at the last check; only maintain uses it
+	ballast          atomic.Bool // creating the ballast was tried since space became free
+	measured         atomic.Pointer[freeSpace]
+	opened           *volume.OpenObjectLimit
+	stateLost        chan struct{} // signals that lives.Lost is not empty (capacity 1)
+	changed          chan struct{} // signals a change of the cluster state (capacity 1)
+	failed           chan *replica
+	reopening        chan func() // work for followCluster
+	dismissal        sync.Once
+	judging          sync.Mutex  // held while deciding whether to accept an eviction
+	dismissed        atomic.Bool // this node is no longer a member
+	closing          chan struct{}
+	closeOnce        sync.Once
+	done             chan struct{} // closed when the node has stopped on its own
+	doneOnce         sync.Once
+	err              error
+	running          sync.WaitGroup
 }
 
 // Open starts the node in a data directory that init or join has created. It returns as soon as the
@@ -161,7 +161,7 @@ func openNode(opt Options) (*Node, error) {
 		space:         knownSpace{by: map[volume.ID]volume.Space{}},
 		changed:       make(chan struct{}, 1),
 		keysDue:       make(chan struct{}, 1),
-		forgot:        make(chan struct{}, 1),
+		stateLost:     make(chan struct{}, 1),
 		failed:        make(chan *replica, cluster.MaxVolumes),
 
 		reopening:    make(chan func()),
@@ -201,7 +201,7 @@ func (n *Node) open() error {
 	if n.cluster, wrong, err = cluster.Open(n.opt.Disk, n.identity.Name); err != nil {
 		return err
 	}
-	if err := finish(n.opt.Disk); err != nil {
+	if err := clearUnfinished(n.opt.Disk); err != nil {
 		return err
 	}
 	n.wal, err = wal.Open(n.opt.Disk.Sub(logDir), wal.Options{
@@ -214,7 +214,7 @@ func (n *Node) open() error {
 	if err != nil {
 		return fmt.Errorf("open the log: %w", err)
 	}
-	n.measureRoom()
+	n.measureFreeSpace()
 	if err := n.checkCluster(wrong); err != nil {
 		return err
 	}
@@ -236,7 +236,7 @@ func (n *Node) open() error {
 	}
 	n.openVolumes()
 
-	n.takePart(first)
+	n.connectPeers(first)
 	n.running.Go(n.tickLoop)
 	n.running.Go(n.measureLoop)
 	n.running.Go(n.drainLoop)
@@ -254,9 +254,9 @@ func (n *Node) stop() {
 		g.Resign()
 	}
 	n.running.Wait()
-	if n.intro != nil {
+	if n.handshake != nil {
 		n.links.monitor.Close()
-		n.intro.stop()
+		n.handshake.stop()
 	}
 	n.mu.Lock()
 	groups := n.groups

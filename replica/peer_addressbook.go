@@ -136,7 +136,7 @@ func (a *addressBook) where(m cluster.Member) (addr string, more []string) {
 	if addr = m.Address; a.found[m.ID].instead == m.Address {
 		addr = a.found[m.ID].at
 	}
-	more = append([]string{m.Address, movedAlong(a.saved.Was, a.own, m.Address)}, a.saved.Hints[m.ID]...)
+	more = append([]string{m.Address, guessMovedAddress(a.saved.Was, a.own, m.Address)}, a.saved.Hints[m.ID]...)
 	if _, port, err := net.SplitHostPort(m.Address); err == nil && a.located[strings.ToLower(m.Name)] != "" {
 		more = append(more, net.JoinHostPort(a.located[strings.ToLower(m.Name)], port))
 	}
@@ -144,10 +144,10 @@ func (a *addressBook) where(m cluster.Member) (addr string, more []string) {
 	return addr, slices.DeleteFunc(slices.Compact(more), func(other string) bool { return other == addr || other == a.own || other == "" })
 }
 
-// movedAlong guesses the new address of a peer at other, assuming that it moved to another network
+// guessMovedAddress guesses the new address of a peer at other, assuming that it moved to another network
 // together with a node whose address changed from was to is. The trailing bytes that this node kept
 // are taken as the host number. It returns "" if the addresses do not suggest such a move.
-func movedAlong(was, is, other string) string {
+func guessMovedAddress(was, is, other string) string {
 	from, err1 := netip.ParseAddrPort(was)
 	to, err2 := netip.ParseAddrPort(is)
 	peer, err3 := netip.ParseAddrPort(other)

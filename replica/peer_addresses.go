@@ -21,12 +21,12 @@ import (
 //   - An admin can supply an address (SetAddress), and so can the embedding program
 //     (Options.Locate).
 //   - If this node has moved to another network, the others may have moved with it and kept the
-//     last bytes of their addresses (movedAlong).
+//     last bytes of their addresses (guessMovedAddress).
 //
 // Once a node is reached at the address that it announced, that address is recorded in the cluster
 // log (peer_readdress.go).
 //
-//	address | kind 1 | JSON, addressesTold |  ->  JSON, addressesTold
+//	address | kind 1 | JSON, addressMessage |  ->  JSON, addressMessage
 
 const (
 	addressesEvery = time.Second      // interval for sending updates and finding missing nodes
@@ -34,8 +34,8 @@ const (
 	reachAgain     = 10 * time.Second // retry interval for an announced address that is unreachable
 )
 
-// addressesTold is the message in which nodes exchange addresses.
-type addressesTold struct {
+// addressMessage is the message in which nodes exchange addresses.
+type addressMessage struct {
 	Own    string            `json:"own"`
 	Others map[uint64]string `json:"others,omitempty"` // as announced by those nodes themselves
 
@@ -58,7 +58,7 @@ func (n *Node) followAddresses() {
 			return
 		}
 		n.tellAddresses(ctx)
-		n.followTold(ctx)
+		n.adoptAnnouncedAddresses(ctx)
 		n.locate(ctx)
 		if err := n.addresses.save(); err != nil {
 			n.log.Debug("cannot keep where other nodes may be; retrying", "err", err)
@@ -66,8 +66,8 @@ func (n *Node) followAddresses() {
 	}
 }
 
-// untold schedules sending this node's known addresses to the given nodes.
-func (n *Node) untold(nodes ...uint64) {
+// scheduleAddressUpdate schedules sending this node's known addresses to the given nodes.
+func (n *Node) scheduleAddressUpdate(nodes ...uint64) {
 	n.addresses.mu.Lock()
 	for _, id := range nodes {
 		n.addresses.untold[id] = true
@@ -116,7 +116,7 @@ func (n *Node) answerAddress(from uint64, req, reply []byte) ([]byte, error) {
 }
 
 func (n *Node) knownAddresses(b []byte) []byte {
-	known := addressesTold{Own: n.Address(), Others: map[uint64]string{}, Probes: true}
+	known := addressMessage{Own: n.Address(), Others: map[uint64]string{}, Probes: true}
 	n.addresses.mu.Lock()
 	known.Fallbacks = n.addresses.fallbacks
 	for id, f := range n.addresses.found {
@@ -131,7 +131,7 @@ func (n *Node) knownAddresses(b []byte) []byte {
 }
 
 func (n *Node) hearAddresses(from uint64, raw []byte) error {
-	var heard addressesTold
+	var heard addressMessage
 	if err := json.Unmarshal(raw, &heard); err != nil {
 		return fmt.Errorf("decode addresses: %w", err)
 	}
@@ -155,9 +155,9 @@ func (n *Node) hearAddresses(from uint64, raw []byte) error {
 	return nil
 }
 
-// followTold switches to the addresses that nodes have announced for themselves. It gives up an
+// adoptAnnouncedAddresses switches to the addresses that nodes have announced for themselves. It gives up an
 // existing connection only if the new address is reachable.
-func (n *Node) followTold(ctx context.Context) {
+func (n *Node) adoptAnnouncedAddresses(ctx context.Context) {
 	a := &n.addresses
 	s := n.cluster.State()
 	for id, addr := range n.peers() {
@@ -186,7 +186,7 @@ func (n *Node) followTold(ctx context.Context) {
 		a.hint(id, told) // for the next start
 		a.mu.Unlock()
 		n.log.Info("a node has another address now", "event", "node-moved", "peer", m.Name, "address", told, "before", addr)
-		n.untold(slices.Collect(maps.Keys(n.peers()))...)
+		n.scheduleAddressUpdate(slices.Collect(maps.Keys(n.peers()))...)
 		signal(a.moved)
 	}
 }

@@ -47,9 +47,9 @@ func (n *Node) Raft(from uint64, ms []transport.Message) {
 // PeerUp is called when a node becomes reachable (transport.Handler).
 func (n *Node) PeerUp(node uint64) {
 	n.sessions.connected(node)
-	n.untold(node)
+	n.scheduleAddressUpdate(node)
 	n.log.Info("connected", "event", "peer-up", "peer", n.nameOf(node))
-	n.intro.begin(node, func(ctx context.Context) bool {
+	n.handshake.begin(node, func(ctx context.Context) bool {
 		if !n.introduce(ctx, node) {
 			return false
 		}
@@ -63,7 +63,7 @@ func (n *Node) PeerUp(node uint64) {
 // PeerDown is called when a node becomes unreachable (transport.Handler). If the connection was
 // refused, the node's process is probably gone.
 func (n *Node) PeerDown(node uint64, refused bool) {
-	n.intro.end(node)
+	n.handshake.end(node)
 	n.log.Warn("connection lost", "event", "peer-down", "peer", n.nameOf(node), "refused", refused)
 	for _, g := range n.groupList() {
 		g.PeerLost(node, refused)

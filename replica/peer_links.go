@@ -78,7 +78,7 @@ func (n *Node) AdvertiseFallbacks(addrs []string) error {
 	n.addresses.fallbacks = slices.Clone(addrs)
 	n.addresses.mu.Unlock()
 	if changed {
-		n.untold(*n.links.peers.Load()...)
+		n.scheduleAddressUpdate(*n.links.peers.Load()...)
 	}
 	return nil
 }

@@ -32,9 +32,9 @@ type oneWayLinks struct {
 	asked  time.Time   // when those peers were last asked to transfer leadership
 }
 
-// watchReach moves leadership away from both ends of a one-way link: from this node, and from any
+// checkOneWayLinks moves leadership away from both ends of a one-way link: from this node, and from any
 // peer that cannot reach it.
-func (n *Node) watchReach(ctx context.Context) {
+func (n *Node) checkOneWayLinks(ctx context.Context) {
 	var blind []uint64
 	for id := range n.peers() {
 		if n.net.Connected(id) && !n.net.Reached(id) {

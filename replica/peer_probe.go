@@ -67,7 +67,7 @@ type probeAnswer struct {
 // Probe asks every other node for its clock and its version, and whether it can connect back to
 // this node. It takes at most probeTimeout.
 func (n *Node) Probe(ctx context.Context) Probe {
-	return Probe{CertificateEnds: certificateEnds(n.own.Load().Cert), Peers: n.askPeers(ctx, probeTimeout, n.probe)}
+	return Probe{CertificateEnds: certificateExpiry(n.own.Load().Cert), Peers: n.askPeers(ctx, probeTimeout, n.probe)}
 }
 
 // Present pings every other member, including joining ones. It fills in each member's Version and
@@ -146,7 +146,7 @@ func (n *Node) answerProbe(ctx context.Context, from uint64, req, reply []byte) 
 	if len(req) < 2 || len(req) > 1+probeLargeBytes {
 		return nil, errors.New("call has the wrong length")
 	}
-	a := probeAnswer{Version: n.opt.Version, Level: n.opt.Level, CertificateEnds: certificateEnds(n.own.Load().Cert)}
+	a := probeAnswer{Version: n.opt.Version, Level: n.opt.Level, CertificateEnds: certificateExpiry(n.own.Load().Cert)}
 	if req[1] == probeBack {
 		a.BackError = n.reachBack(ctx, from)
 	}
@@ -176,9 +176,9 @@ func (n *Node) reachBack(ctx context.Context, node uint64) string {
 	return ""
 }
 
-// certificateEnds returns the expiry time of a PEM certificate, or zero if text is not a
+// certificateExpiry returns the expiry time of a PEM certificate, or zero if text is not a
 // certificate.
-func certificateEnds(text string) time.Time {
+func certificateExpiry(text string) time.Time {
 	block, _ := pem.Decode([]byte(text))
 	if block == nil {
 		return time.Time{}
@@ -216,7 +216,7 @@ func Inspect(fsys disk.FS) (Membership, error) {
 	if err != nil {
 		return Membership{}, err
 	}
-	out := Membership{Cluster: id.ClusterName, Node: id.Name, ID: id.Node, Witness: id.Witness, CertificateEnds: certificateEnds(id.Cert), Members: id.Peers}
+	out := Membership{Cluster: id.ClusterName, Node: id.Name, ID: id.Node, Witness: id.Witness, CertificateEnds: certificateExpiry(id.Cert), Members: id.Peers}
 	if err := wasRemoved(fsys, id); err != nil && !errors.As(err, &out.Removed) {
 		return out, err
 	}

@@ -50,7 +50,7 @@ func (n *Node) Advertise(addr string) error {
 	}
 	n.log.Info("this node has another address now, and tells the others", "event", "address-changed", "address", addr, "before", before)
 	for id := range n.peers() {
-		n.untold(id)
+		n.scheduleAddressUpdate(id)
 	}
 	signal(a.moved)
 	return nil
@@ -67,7 +67,7 @@ func (n *Node) noteAddresses(ctx context.Context) {
 	leader := g.Leader()
 	s := n.cluster.State()
 	for _, m := range s.Nodes {
-		addr := n.notable(m, leader, len(s.Nodes) == 1)
+		addr := n.addressToRecord(m, leader, len(s.Nodes) == 1)
 		if addr == "" {
 			continue
 		}
@@ -85,9 +85,9 @@ func (n *Node) noteAddresses(ctx context.Context) {
 	}
 }
 
-// notable returns the address that this node should record in the cluster log for a member, or ""
+// addressToRecord returns the address that this node should record in the cluster log for a member, or ""
 // if there is none.
-func (n *Node) notable(m cluster.Member, leader uint64, alone bool) string {
+func (n *Node) addressToRecord(m cluster.Member, leader uint64, alone bool) string {
 	if m.ID == n.id {
 		if own := n.Address(); alone && own != m.Address {
 			return own

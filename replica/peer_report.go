@@ -113,10 +113,10 @@ func (n *Node) gatherReports(ctx context.Context, wait, silent time.Duration) ma
 				return
 			}
 			if n.isWitness(id) {
-				r.ofWitness(id)
+				r.dropUntrustedFields(id)
 			}
 			r.compareClock(sent, n.opt.WallClock())
-			n.note(id, r)
+			n.storeReport(id, r)
 			mu.Lock()
 			fresh[id] = r
 			mu.Unlock()
@@ -147,10 +147,10 @@ func (n *Node) ownReport() report {
 		Failed: map[volume.ID]string{}}
 	out.announceFeatures()
 	n.reportKeys(&out)
-	room, _ := n.roomOn(n.id)
+	room, _ := n.freeSpaceOn(n.id)
 	out.RoomBytes, out.Lack = max(room, 1), n.lowSpaceText()
-	out.Majority, out.Misses, out.Silent = n.seemedAt(cluster.Group), n.misses(&s), n.longSilent()
-	out.Waits, out.Problems, out.Impaired, out.Forgot = n.delays.now(), n.ownProblems(), n.impaired(), n.hasForgotten()
+	out.Majority, out.Misses, out.Silent = n.rawQuorumContactAt(cluster.Group), n.misses(&s), n.longSilent()
+	out.Waits, out.Problems, out.Impaired, out.Forgot = n.delays.now(), n.ownProblems(), n.impaired(), n.hasLostState()
 	if n.IsWitness() {
 		out.Marks = n.witness.Marks()
 	} else {

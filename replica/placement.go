@@ -32,7 +32,7 @@ func (n *Node) reconcileVolumes(ctx context.Context) {
 			continue
 		}
 		waits, settled := g.Reconfigure(info.Replicas)
-		switch away, gone := n.gone(s, waits); {
+		switch away, gone := n.mustEvacuate(s, waits); {
 		case len(info.Leaving) == 0:
 		case settled:
 			n.finishMove(ctx, info)
@@ -44,11 +44,11 @@ func (n *Node) reconcileVolumes(ctx context.Context) {
 	if g := n.group(cluster.Group); g != nil && g.Leader() == n.id {
 		n.relocate(ctx, s, append(due, n.departures(s)...))
 		n.removeEmptied(ctx, s)
-		n.fillLacks(ctx, s)
+		n.restoreMissingReplicas(ctx, s)
 		n.growVolumes(ctx, s)
 	} else {
 		n.relocate(ctx, s, due)
-		n.lacks = nil
+		n.missingReplicas = nil
 	}
 }
 
@@ -97,7 +97,7 @@ func (n *Node) departures(s cluster.State) (out []pendingMove) {
 				// (member_survive.go). A volume that exists only on lost nodes cannot move.
 				break
 			}
-			if away, gone := n.gone(s, id); gone {
+			if away, gone := n.mustEvacuate(s, id); gone {
 				out = append(out, pendingMove{v, id, away})
 				break
 			}
@@ -106,9 +106,9 @@ func (n *Node) departures(s cluster.State) (out []pendingMove) {
 	return out
 }
 
-// gone reports whether a node's replicas must be moved to other nodes. away has the same meaning as
+// mustEvacuate reports whether a node's replicas must be moved to other nodes. away has the same meaning as
 // pendingMove.away. Only maintain may call it.
-func (n *Node) gone(s cluster.State, id uint64) (away time.Duration, gone bool) {
+func (n *Node) mustEvacuate(s cluster.State, id uint64) (away time.Duration, gone bool) {
 	if m := s.Node(id); m == nil || m.Leaving {
 		return 0, true
 	}

@@ -92,7 +92,7 @@ func (n *Node) resize(ctx context.Context, v *cluster.Volume, replicas []uint64)
 // newcomers returns the nodes that are fit to hold an additional replica of v and have no remains
 // of an earlier one, best first.
 func (n *Node) newcomers(s cluster.State, v *cluster.Volume, reports map[uint64]report) []uint64 {
-	return slices.DeleteFunc(n.fit(s, v), func(id uint64) bool { return !n.cleared(id, v.ID, reports) })
+	return slices.DeleteFunc(n.eligibleNodes(s, v), func(id uint64) bool { return !n.cleared(id, v.ID, reports) })
 }
 
 // upToDate returns the nodes whose replica of v is UpToDate, with the leader first.
@@ -125,7 +125,7 @@ func (n *Node) growVolumes(ctx context.Context, s cluster.State) {
 	}
 	for i := range s.Volumes {
 		v := &s.Volumes[i]
-		if !v.Grows || len(v.Replicas) > 1 || len(v.Leaving) > 0 || len(n.fit(s, v))+len(last) < cluster.ReplicasPerVolume-1 {
+		if !v.Grows || len(v.Replicas) > 1 || len(v.Leaving) > 0 || len(n.eligibleNodes(s, v))+len(last) < cluster.ReplicasPerVolume-1 {
 			continue
 		}
 		replicas := slices.Concat(v.Replicas, n.newcomers(s, v, reports()), last)

@@ -32,9 +32,9 @@ type missingReplica struct {
 	told   string        // the advice that was logged last
 }
 
-// fillLacks restores the replica count of under-replicated volumes. It runs on the cluster leader.
+// restoreMissingReplicas restores the replica count of under-replicated volumes. It runs on the cluster leader.
 // Only maintain may call it.
-func (n *Node) fillLacks(ctx context.Context, s cluster.State) {
+func (n *Node) restoreMissingReplicas(ctx context.Context, s cluster.State) {
 	now := n.opt.Clock()
 	lacking := map[volume.ID]*missingReplica{}
 	var due []*cluster.Volume
@@ -43,7 +43,7 @@ func (n *Node) fillLacks(ctx context.Context, s cluster.State) {
 		if !v.UnderReplicated() || len(v.Leaving) > 0 {
 			continue
 		}
-		l := n.lacks[v.ID]
+		l := n.missingReplicas[v.ID]
 		if l == nil {
 			l = &missingReplica{looked: now - lackEvery, since: now}
 		}
@@ -53,19 +53,19 @@ func (n *Node) fillLacks(ctx context.Context, s cluster.State) {
 			due = append(due, v)
 		}
 	}
-	n.lacks = lacking
+	n.missingReplicas = lacking
 	if len(due) == 0 {
 		return
 	}
 	fresh := n.gatherReports(ctx, leaderWait, leaderWait)
 	for _, v := range due {
-		n.fillLack(ctx, s, v, fresh)
+		n.restoreMissingReplica(ctx, s, v, fresh)
 	}
 }
 
-func (n *Node) fillLack(ctx context.Context, s cluster.State, v *cluster.Volume, fresh map[uint64]report) {
-	l, now := n.lacks[v.ID], n.opt.Clock()
-	busy, away := n.atLack(s, v, fresh)
+func (n *Node) restoreMissingReplica(ctx context.Context, s cluster.State, v *cluster.Volume, fresh map[uint64]report) {
+	l, now := n.missingReplicas[v.ID], n.opt.Clock()
+	busy, away := n.rebuildActivity(s, v, fresh)
 	if busy {
 		l.since, l.told = now, ""
 		return
@@ -75,14 +75,14 @@ func (n *Node) fillLack(ctx context.Context, s cluster.State, v *cluster.Volume,
 	}
 	for _, id := range away {
 		if since, noted := n.away[id]; !noted || n.opt.ReplaceAfter <= 0 || now-since < n.opt.ReplaceAfter {
-			n.tellLack(v, l, "start node "+strings.Join(n.names(ids16(away)), ", ")+
+			n.logMissingReplica(v, l, "start node "+strings.Join(n.names(ids16(away)), ", ")+
 				", which is unreachable and may be rebuilding it, or rebuild it on another node: trinas volume rebuild "+v.Name+" NODE")
 			return
 		}
 	}
-	fit := n.fit(s, v)
+	fit := n.eligibleNodes(s, v)
 	if len(fit) == 0 {
-		n.tellLack(v, l, "join another node, which then gets it (trinas token): every healthy node with enough space already has a replica")
+		n.logMissingReplica(v, l, "join another node, which then gets it (trinas token): every healthy node with enough space already has a replica")
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
@@ -95,10 +95,10 @@ func (n *Node) fillLack(ctx context.Context, s cluster.State, v *cluster.Volume,
 	n.log.Info("a missing replica is being created on another node", "event", "replica-added", "volume", v.Name, "to", n.nameOf(fit[0]))
 }
 
-// atLack checks whether a rebuild of the missing replica of v may be in progress. busy is true if a
+// rebuildActivity checks whether a rebuild of the missing replica of v may be in progress. busy is true if a
 // member is rebuilding it, or is connected but has not answered and so may be. away lists the
 // unreachable members that once held a replica of v.
-func (n *Node) atLack(s cluster.State, v *cluster.Volume, fresh map[uint64]report) (busy bool, away []uint64) {
+func (n *Node) rebuildActivity(s cluster.State, v *cluster.Volume, fresh map[uint64]report) (busy bool, away []uint64) {
 	for _, m := range s.Seated() {
 		if slices.Contains(v.Replicas, m.ID) || m.Witness {
 			continue
@@ -120,21 +120,21 @@ func (n *Node) atLack(s cluster.State, v *cluster.Volume, fresh map[uint64]repor
 	return busy, away
 }
 
-// fit returns the nodes that are healthy enough for an additional replica of v and have free space
+// eligibleNodes returns the nodes that are healthy enough for an additional replica of v and have free space
 // for it, best first.
-func (n *Node) fit(s cluster.State, v *cluster.Volume) []uint64 {
+func (n *Node) eligibleNodes(s cluster.State, v *cluster.Volume) []uint64 {
 	need := n.usedBytes(v.ID)
 	return slices.DeleteFunc(n.placementCandidates(s, v, 0), func(id uint64) bool {
-		room, known := n.roomOn(id)
+		room, known := n.freeSpaceOn(id)
 		health, _ := n.healthOf(s.Node(id))
 		return health == Unfit || known && room <= need && !s.IsWitness(id)
 	})
 }
 
-// tellLack logs that a volume is missing a replica, once each time the advice in next changes. If
+// logMissingReplica logs that a volume is missing a replica, once each time the advice in next changes. If
 // ReplaceAfter is 0, nothing happens automatically while a node that may be rebuilding the replica
 // is unreachable. The log line (replica-missing) then gives the command to run.
-func (n *Node) tellLack(v *cluster.Volume, l *missingReplica, next string) {
+func (n *Node) logMissingReplica(v *cluster.Volume, l *missingReplica, next string) {
 	if l.told == next {
 		return
 	}

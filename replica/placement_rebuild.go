@@ -126,9 +126,9 @@ func (n *Node) rebuildOf(id volume.ID) (r rebuild, ok bool) {
 	return rebuild{}, false
 }
 
-// held reports whether a replica must not be opened or reopened because a rebuild is still
+// heldForRebuild reports whether a replica must not be opened or reopened because a rebuild is still
 // replacing the old copy. The caller holds n.mu.
-func (n *Node) held(id volume.ID) bool {
+func (n *Node) heldForRebuild(id volume.ID) bool {
 	r := n.rebuilds[id]
 	return r != nil && (r.Stage != stageReturn || !r.opened)
 }
@@ -141,7 +141,7 @@ func (n *Node) mayOpen(id volume.ID, index uint64) bool {
 	switch r := n.rebuilds[id]; {
 	case n.groups[uint64(id)] != nil:
 		return false
-	case !n.held(id):
+	case !n.heldForRebuild(id):
 		return n.broken[id] == nil
 	case r.Stage == stageReturn && index >= r.After:
 		r.opened = true
@@ -167,7 +167,7 @@ func (n *Node) RebuildReplica(ctx context.Context, name string, discard bool) er
 	}
 	index, _ := n.cluster.Applied()
 	n.mu.RLock()
-	under, b := n.held(v.ID), n.broken[v.ID]
+	under, b := n.heldForRebuild(v.ID), n.broken[v.ID]
 	n.mu.RUnlock()
 	if under {
 		return nil
@@ -178,7 +178,7 @@ func (n *Node) RebuildReplica(ctx context.Context, name string, discard bool) er
 	r := &rebuild{After: index, Discard: discard, Began: time.Now().UnixNano()}
 	n.mu.Lock()
 	last := n.rebuilds[v.ID]
-	if n.held(v.ID) || last != nil && last.ending || n.broken[v.ID] != b {
+	if n.heldForRebuild(v.ID) || last != nil && last.ending || n.broken[v.ID] != b {
 		n.mu.Unlock()
 		return fmt.Errorf("the replica of volume %q changed its state meanwhile; see trinas status, then try again", name)
 	}
@@ -243,7 +243,7 @@ func (n *Node) mayRebuild(ctx context.Context, v *cluster.Volume, failed, discar
 		return fmt.Errorf("volume %q would be left without a majority that has everything: %d of its other replicas are UpToDate (%s), and %d are needed; "+
 			"bring the others up first (trinas status)", v.Name, len(good), orNobody(good), majority)
 	}
-	room, _ := n.roomOn(n.id)
+	room, _ := n.freeSpaceOn(n.id)
 	if !discard && room < vs.UsedBytes {
 		return fmt.Errorf("%d bytes are free in %s, and a new copy of volume %q takes %d: free some space, or remove the old copy first (--discard)",
 			room, n.opt.Disk.Path("."), v.Name, vs.UsedBytes)

@@ -73,7 +73,7 @@ func (n *Node) retryBroken() {
 	var due []volume.ID
 	n.mu.RLock()
 	for id, b := range n.broken {
-		if now >= b.next && !n.held(id) {
+		if now >= b.next && !n.heldForRebuild(id) {
 			due = append(due, id)
 		}
 	}
@@ -113,7 +113,7 @@ func (n *Node) reopen(id volume.ID) {
 		return // the node is stopping
 	}
 	n.mu.Lock()
-	if n.held(id) { // a rebuild has begun since the probe
+	if n.heldForRebuild(id) { // a rebuild has begun since the probe
 		n.mu.Unlock()
 		return
 	}
@@ -183,7 +183,7 @@ func (n *Node) RetryReplica(ctx context.Context, name string) error {
 		return err
 	}
 	n.mu.Lock()
-	b, anew := n.broken[v.ID], n.held(v.ID)
+	b, anew := n.broken[v.ID], n.heldForRebuild(v.ID)
 	if b != nil {
 		b.next = 0
 	}

@@ -79,12 +79,12 @@ func (n *Node) CreateVolume(ctx context.Context, name string, replicas int) (Vol
 	default:
 		return VolumeStatus{}, fmt.Errorf("create volume %q: the cluster has its most of %d volumes", name, cluster.MaxVolumes)
 	}
-	return n.formed(ctx, volume.ID(index), name)
+	return n.awaitUpToDate(ctx, volume.ID(index), name)
 }
 
-// formed waits until every replica of a new volume is UpToDate, so that the volume tolerates the
+// awaitUpToDate waits until every replica of a new volume is UpToDate, so that the volume tolerates the
 // loss of a node from the start.
-func (n *Node) formed(ctx context.Context, id volume.ID, name string) (VolumeStatus, error) {
+func (n *Node) awaitUpToDate(ctx context.Context, id volume.ID, name string) (VolumeStatus, error) {
 	for {
 		status := n.status(n.gatherReports(ctx, leaderWait, leaderWait))
 		i := slices.IndexFunc(status.Volumes, func(v VolumeStatus) bool { return v.ID == id })
@@ -112,14 +112,14 @@ func (n *Node) place(s cluster.State, replicas int) []uint64 {
 	return ids[:min(replicas, len(ids))]
 }
 
-// roomSteps is the granularity at which free space is compared: eighths of the largest free space
+// freeSpaceSteps is the granularity at which free space is compared: eighths of the largest free space
 // of any node. Nodes with about the same free space are ranked by their load.
-const roomSteps = 8
+const freeSpaceSteps = 8
 
 // rank orders the data nodes by preference for a new replica of need bytes. The criteria are, in
 // this order:
 //   - enough free space for the replica;
-//   - more free space, in eighths (roomSteps);
+//   - more free space, in eighths (freeSpaceSteps);
 //   - fewer replicas;
 //   - a lower loadScore, which reflects health and activity;
 //   - this node, because the admin is working on it, and then connected nodes.
@@ -150,7 +150,7 @@ func (n *Node) rank(s cluster.State, need uint64) []uint64 {
 		}
 		ids = append(ids, m.ID)
 		var known bool
-		if free[m.ID], known = n.roomOn(m.ID); known {
+		if free[m.ID], known = n.freeSpaceOn(m.ID); known {
 			most = max(most, free[m.ID])
 		} else {
 			free[m.ID] = math.MaxUint64
@@ -159,11 +159,11 @@ func (n *Node) rank(s cluster.State, need uint64) []uint64 {
 	full := func(id uint64) int {
 		switch f := free[id]; {
 		case f <= need:
-			return 2 * roomSteps
+			return 2 * freeSpaceSteps
 		case f >= most:
 			return 0
 		default:
-			return roomSteps - int(f/(most/roomSteps+1))
+			return freeSpaceSteps - int(f/(most/freeSpaceSteps+1))
 		}
 	}
 	slices.SortStableFunc(ids, func(a, b uint64) int {
@@ -172,9 +172,9 @@ func (n *Node) rank(s cluster.State, need uint64) []uint64 {
 	return ids
 }
 
-// roomOn returns the free space of a node's data directory beyond its reserve, as the node last
+// freeSpaceOn returns the free space of a node's data directory beyond its reserve, as the node last
 // reported it.
-func (n *Node) roomOn(id uint64) (bytes uint64, known bool) {
+func (n *Node) freeSpaceOn(id uint64) (bytes uint64, known bool) {
 	if id == n.id {
 		free := n.freeBytes()
 		return free - min(free, n.opt.ReserveBytes), true
@@ -278,7 +278,7 @@ func (n *Node) primaryOf(ctx context.Context, v *cluster.Volume) uint64 {
 	if g := n.group(uint64(v.ID)); g != nil {
 		return g.Leader()
 	}
-	known, _ := n.volumesHeard(n.ownReport(), n.gatherReports(ctx, leaderWait, leaderWait))
+	known, _ := n.mergeVolumeReports(n.ownReport(), n.gatherReports(ctx, leaderWait, leaderWait))
 	for _, s := range known {
 		if s.ID == v.ID {
 			return s.primary
@@ -364,7 +364,7 @@ func (n *Node) openVolumes() {
 		}
 		if err := n.openVolume(v); err != nil {
 			if errors.Is(err, volume.ErrDamaged) {
-				err = fmt.Errorf("%w; %s", err, mendText(v))
+				err = fmt.Errorf("%w; %s", err, repairAdvice(v))
 			}
 			n.log.Error("replica cannot be opened and stays out of service", "event", "replica-failed", "volume", v.Name, "err", err)
 			n.setBroken(v.ID, err)
@@ -382,7 +382,7 @@ func (n *Node) openVolumes() {
 		}
 	}
 	n.mu.RLock()
-	broken := slices.DeleteFunc(slices.Sorted(maps.Keys(n.broken)), func(id volume.ID) bool { return wanted[uint64(id)] || n.held(id) })
+	broken := slices.DeleteFunc(slices.Sorted(maps.Keys(n.broken)), func(id volume.ID) bool { return wanted[uint64(id)] || n.heldForRebuild(id) })
 	n.mu.RUnlock()
 	for _, id := range broken {
 		n.mu.Lock()
@@ -392,8 +392,8 @@ func (n *Node) openVolumes() {
 	}
 }
 
-// mendText returns the advice for a replica that will not recover automatically.
-func mendText(v cluster.Volume) string {
+// repairAdvice returns the advice for a replica that will not recover automatically.
+func repairAdvice(v cluster.Volume) string {
 	if len(v.Replicas) == 1 {
 		return "there is no other replica: restore the volume from a backup"
 	}
@@ -473,7 +473,7 @@ func (n *Node) dropFailed(g *replica) {
 	}
 	err := g.Failure()
 	if errors.Is(err, group.ErrLostEnd) {
-		n.lostEnd(g.ID)
+		n.onLogTailLost(g.ID)
 	}
 	n.setBroken(volume.ID(g.ID), err)
 }

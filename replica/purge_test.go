@@ -13,7 +13,7 @@ func TestPurge(t *testing.T) {
 	purge := func(replicas bool) (left []os.DirEntry, said string) {
 		root := t.TempDir()
 		dir := filepath.Join(root, "var/lib/trinas")
-		for _, name := range append(kept(), unfinishedFile) {
+		for _, name := range append(dataDirEntries(), unfinishedFile) {
 			if err := os.MkdirAll(filepath.Join(dir, name), 0o700); err != nil { // a directory does for a file
 				t.Fatal(err)
 			}
@@ -37,7 +37,7 @@ func TestPurge(t *testing.T) {
 	if left, said := purge(false); len(left) != 0 || said != "" {
 		t.Errorf("%v is left; it says %q", left, said)
 	}
-	if left, said := purge(true); len(left) != len(kept())+1 || !strings.Contains(said, "trinas node remove") {
+	if left, said := purge(true); len(left) != len(dataDirEntries())+1 || !strings.Contains(said, "trinas node remove") {
 		t.Errorf("%v is left of a node with replicas; it says %q", left, said)
 	}
 }

@@ -17,8 +17,8 @@ type orderQueue struct {
 	arrivals atomic.Uint64 // counts all mutations, waiting or not
 	length   atomic.Int64  // number of waiting mutations; if 0, older skips the lookup
 
-	mu     sync.Mutex
-	places map[orderKey][]*queuedOp
+	mu    sync.Mutex
+	byKey map[orderKey][]*queuedOp
 }
 
 // orderKey identifies an item whose mutations must stay in order: a file's content and attributes,
@@ -62,11 +62,11 @@ func (l *orderQueue) enter(vol volume.ID, op *volume.Op, arrival uint64) *queued
 	p := &queuedOp{arrival: arrival, op: op, left: make(chan struct{})}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.places == nil {
-		l.places = map[orderKey][]*queuedOp{}
+	if l.byKey == nil {
+		l.byKey = map[orderKey][]*queuedOp{}
 	}
 	for _, at := range orderKeys(vol, op) {
-		l.places[at] = append(l.places[at], p)
+		l.byKey[at] = append(l.byKey[at], p)
 	}
 	l.length.Add(1)
 	return p
@@ -77,9 +77,9 @@ func (l *orderQueue) leave(vol volume.ID, p *queuedOp) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, at := range orderKeys(vol, p.op) {
-		l.places[at] = slices.DeleteFunc(l.places[at], func(o *queuedOp) bool { return o == p })
-		if len(l.places[at]) == 0 {
-			delete(l.places, at)
+		l.byKey[at] = slices.DeleteFunc(l.byKey[at], func(o *queuedOp) bool { return o == p })
+		if len(l.byKey[at]) == 0 {
+			delete(l.byKey, at)
 		}
 	}
 	l.length.Add(-1)
@@ -95,7 +95,7 @@ func (l *orderQueue) older(vol volume.ID, op *volume.Op, arrival uint64) *queued
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, at := range orderKeys(vol, op) {
-		for _, p := range l.places[at] {
+		for _, p := range l.byKey[at] {
 			if p.arrival < arrival && (!ofBytes(p.op) || !ofBytes(op) || op.Overlaps(p.op)) {
 				return p
 			}

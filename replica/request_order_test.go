@@ -55,7 +55,7 @@ func TestLine(t *testing.T) {
 				t.Errorf("%s: waits for another volume's", tc.what)
 			}
 			l.leave(vol, first)
-			if l.older(vol, ops[1], 8) != nil || len(l.places) > 0 {
+			if l.older(vol, ops[1], 8) != nil || len(l.byKey) > 0 {
 				t.Errorf("%s: waits for one that has left", tc.what)
 			}
 		}

@@ -33,8 +33,8 @@ type outages struct {
 // that found no primary.
 type outage struct{ since, last time.Duration }
 
-// meet records that a request has just found no primary, and returns the duration of the outage.
-func (o *outages) meet(vol volume.ID, now time.Duration) time.Duration {
+// observe records that a request has just found no primary, and returns the duration of the outage.
+func (o *outages) observe(vol volume.ID, now time.Duration) time.Duration {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	was, known := o.byVolume[vol]

@@ -23,14 +23,14 @@ import (
 //	probe   | kind 1 | what 1 | padding ... |             -> JSON, probeAnswer, and padding
 //	ask     | kind 1 | topic length 1 | topic | body ... | -> the agent's reply
 const (
-	callStatus  = 3
-	callProbe   = 8
-	callAsk     = 9
-	callVerify  = verify.CallKind // 10
-	callRecall  = 11              // incarnation_handshake.go
-	callLife    = 12
-	callLoss    = 13 // incarnation_recovery.go
-	callAddress = 14 // peer_addresses.go
+	callStatus      = 3
+	callProbe       = 8
+	callAsk         = 9
+	callVerify      = verify.CallKind // 10
+	callRecall      = 11              // incarnation_handshake.go
+	callIncarnation = 12
+	callLoss        = 13 // incarnation_recovery.go
+	callAddress     = 14 // peer_addresses.go
 
 	callSnapshots = 15 // | kind 1 | volume 8 | JSON, snapshotsAsked | -> JSON, Snapshots
 	callState     = 17 // witness_peers.go
@@ -112,7 +112,7 @@ func (n *Node) do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 				return err
 			}
 			sent = sent || op.Kind.Mutates() && !errors.Is(err, group.ErrNotSent)
-			lasted, again = n.outages.meet(vol, n.opt.Clock()), to.view.Changes()
+			lasted, again = n.outages.observe(vol, n.opt.Clock()), to.view.Changes()
 		}
 		if !waits {
 			waits = true
@@ -177,7 +177,7 @@ func (n *Node) send(ctx context.Context, to *target, try int, op *volume.Op, enc
 		// Without a replica this node does not learn of elections.
 		defer context.AfterFunc(n.links.monitor.Responds(primary), cancel)()
 	}
-	to.hint, err = n.sendOn(ctx, primary, to.vol, *enc, op, res)
+	to.hint, err = n.forward(ctx, primary, to.vol, *enc, op, res)
 	return err
 }
 
@@ -193,8 +193,8 @@ func (n *Node) someReplica(replicas []uint64, try int) uint64 {
 	return good[try%len(good)]
 }
 
-// sendOn forwards op to another node and logs unexpected errors.
-func (n *Node) sendOn(ctx context.Context, primary uint64, vol volume.ID, enc []byte, op *volume.Op, res *volume.Result) (hint uint64, err error) {
+// forward forwards op to another node and logs unexpected errors.
+func (n *Node) forward(ctx context.Context, primary uint64, vol volume.ID, enc []byte, op *volume.Op, res *volume.Result) (hint uint64, err error) {
 	hint, err = group.Forward(ctx, n.net, primary, vol, enc, op, res)
 	switch {
 	case isRemote(err):
@@ -225,9 +225,9 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 	case callVerify:
 		return n.verifier().Answer(ctx, req, reply)
 	case callRecall:
-		return look(&n.lives, func(l *incarnationFile) incarnation { return l.Met[from] }).append(reply), nil
-	case callLife:
-		return n.answerLife(from, req, reply)
+		return withIncarnations(&n.incarnations, func(l *incarnationFile) incarnation { return l.Met[from] }).append(reply), nil
+	case callIncarnation:
+		return n.answerIncarnation(from, req, reply)
 	case callLoss:
 		return n.answerLoss(ctx, from, req, reply)
 	case callAddress:

@@ -51,13 +51,13 @@ func (n *Node) saveCluster() error {
 }
 
 // openNetwork begins a new incarnation and starts listening for peers. No peer is accepted before
-// takePart.
+// connectPeers.
 func (n *Node) openNetwork() (*startupVoteHold, error) {
 	n.cluster.Changed = func() {
 		signal(n.changed)
 		n.lookAfterKeys()
 	}
-	if err := n.lives.open(n.opt.Disk); err != nil {
+	if err := n.incarnations.open(n.opt.Disk); err != nil {
 		return nil, err
 	}
 	n.addresses.open(n.opt.Disk)
@@ -66,8 +66,8 @@ func (n *Node) openNetwork() (*startupVoteHold, error) {
 		return nil, err
 	}
 	first := &startupVoteHold{Network: net}
-	n.intro = newIntroductions(first)
-	n.net = n.intro
+	n.handshake = newIncarnationHandshake(first)
+	n.net = n.handshake
 	n.openLinks()
 	return first, nil
 }
@@ -85,11 +85,11 @@ func (n *Node) connect() (Network, error) {
 		QueueBytes: int(n.opt.QueueBytes), AnsweringBytes: int(n.opt.AnsweringBytes)})
 }
 
-// takePart connects to the peers and starts the background loops. It is called once everything is
+// connectPeers connects to the peers and starts the background loops. It is called once everything is
 // open, so that the peers' first messages, which announce the leaders, are not missed.
-func (n *Node) takePart(first *startupVoteHold) {
+func (n *Node) connectPeers(first *startupVoteHold) {
 	n.followPeers()
-	n.running.Go(func() { n.awaitMeeting(first) })
+	n.running.Go(func() { n.releaseVotesAfterDial(first) })
 	n.running.Go(n.followCluster)
 	n.running.Go(n.followAddresses)
 	n.running.Go(n.keysLoop)

@@ -70,7 +70,7 @@ func UnknownName(file volume.FileID) string { return fmt.Sprintf("file %d", file
 // Figures returns the node's statistics. It never waits for the disk or the network.
 func (n *Node) Figures() Stats {
 	out := Stats{LogWrites: n.counters.writes.Counts(), LogBytesWritten: n.counters.logBytes.Load(),
-		FreeBytes: n.freeBytes(), CertificateEnds: certificateEnds(n.own.Load().Cert)}
+		FreeBytes: n.freeBytes(), CertificateEnds: certificateExpiry(n.own.Load().Cert)}
 	for _, g := range n.groupList() {
 		if g.Volume == nil {
 			continue

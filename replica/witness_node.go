@@ -35,10 +35,10 @@ func (n *Node) openWitness() (err error) {
 	if n.cluster, _, err = cluster.Open(n.opt.Disk, n.identity.Name); err != nil {
 		return err
 	}
-	if err := finish(n.opt.Disk); err != nil {
+	if err := clearUnfinished(n.opt.Disk); err != nil {
 		return err
 	}
-	n.measureRoom()
+	n.measureFreeSpace()
 	first, err := n.openNetwork()
 	if err != nil {
 		return err
@@ -50,7 +50,7 @@ func (n *Node) openWitness() (err error) {
 		return fmt.Errorf("this witness does not know what it has voted for: %w; trinas wipe here, then trinas node replace %s on another node "+
 			"prints the line with which it joins again", err, n.identity.Name)
 	}
-	n.takePart(first)
+	n.connectPeers(first)
 	n.running.Go(n.witness.Run)
 	n.running.Go(n.mirrorLoop)
 	return nil
@@ -69,8 +69,8 @@ func (n *Node) mirrorLoop() {
 		case <-n.closing:
 			return
 		}
-		n.measureRoom()
-		n.watchRoom()
+		n.measureFreeSpace()
+		n.watchFreeSpace()
 		n.sessions.touch(n.net.Connected, n.opt.Clock())
 		n.noteClusterPrimary(n.opt.Clock())
 		if err := n.mirror(ctx, false); err != nil {
@@ -115,7 +115,7 @@ func (n *Node) mirror(ctx context.Context, current bool) error {
 func (n *Node) mirrorFrom(ctx context.Context, node uint64, current bool) error {
 	ctx, cancel := context.WithTimeout(ctx, mirrorWait)
 	defer cancel()
-	req, err := json.Marshal(stateAsked{Has: n.statePlace(), Current: current})
+	req, err := json.Marshal(stateAsked{Has: n.stateVersion(), Current: current})
 	if err != nil {
 		return err
 	}
@@ -133,7 +133,7 @@ func (n *Node) mirrorFrom(ctx context.Context, node uint64, current bool) error 
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if !told.At.after(n.statePlace()) {
+	if !told.At.after(n.stateVersion()) {
 		return nil
 	}
 	before := n.cluster.State()
@@ -170,8 +170,8 @@ func (n *Node) certified(own transport.Identity, ca []byte) (transport.Identity,
 	return own.With(ca, cert)
 }
 
-// seats returns the IDs of the groups that this witness is a member of.
-func (n *Node) seats() []uint64 {
+// witnessGroups returns the IDs of the groups that this witness is a member of.
+func (n *Node) witnessGroups() []uint64 {
 	ids := []uint64{cluster.Group}
 	for _, v := range n.cluster.State().Volumes {
 		if slices.Contains(v.Replicas, n.id) || slices.Contains(v.Leaving, n.id) {

@@ -18,31 +18,31 @@ import (
 //	callState   | kind 1 | JSON, stateAsked |  ->  JSON, stateTold; empty if no state is newer
 //	callCertify | kind 1 | certificate |       ->  certificate for that key from the current CA
 
-// statePlace identifies a version of the cluster state by the last log entry applied to it.
-type statePlace struct {
+// stateVersion identifies a version of the cluster state by the last log entry applied to it.
+type stateVersion struct {
 	Term  uint64 `json:"term"`
 	Index uint64 `json:"index"`
 }
 
 // after reports whether p is newer than other. It compares the terms first, because after a forced
 // recovery the surviving node may have a shorter log than the lost nodes had.
-func (p statePlace) after(other statePlace) bool {
+func (p stateVersion) after(other stateVersion) bool {
 	return p.Term > other.Term || p.Term == other.Term && p.Index > other.Index
 }
 
-func (n *Node) statePlace() (p statePlace) {
+func (n *Node) stateVersion() (p stateVersion) {
 	p.Index, p.Term = n.cluster.Applied()
 	return p
 }
 
 // stateAsked is the request of callState, and stateTold is the response.
 type stateAsked struct {
-	Has     statePlace `json:"has"`
-	Current bool       `json:"current,omitempty"` // include all that was committed before the call
+	Has     stateVersion `json:"has"`
+	Current bool         `json:"current,omitempty"` // include all that was committed before the call
 }
 
 type stateTold struct {
-	At    statePlace      `json:"at"`
+	At    stateVersion    `json:"at"`
 	State json.RawMessage `json:"state"`
 }
 
@@ -71,7 +71,7 @@ func (n *Node) noteWitnesses(members []cluster.Member) {
 // witnessMay reports whether a witness is allowed to make a call of the given kind.
 func witnessMay(kind byte) bool {
 	switch kind {
-	case callStatus, callProbe, callRecall, callLife, callLoss, callAddress, callState, callCertify:
+	case callStatus, callProbe, callRecall, callIncarnation, callLoss, callAddress, callState, callCertify:
 		return true
 	}
 	return false
@@ -85,9 +85,9 @@ func (r *report) forWitness() {
 	}
 }
 
-// ofWitness removes the fields that a witness is not trusted with from a report that it has sent.
+// dropUntrustedFields removes the fields that a witness is not trusted with from a report that it has sent.
 // By reporting members and their keys, a witness could otherwise get any node admitted.
-func (r *report) ofWitness(id uint64) {
+func (r *report) dropUntrustedFields(id uint64) {
 	r.Leads, r.Waits, r.Members, r.Keys = nil, nil, nil, map[uint64]string{id: r.Keys[id]}
 }
 
@@ -101,12 +101,12 @@ func (n *Node) answerState(ctx context.Context, req, reply []byte) ([]byte, erro
 			return nil, err
 		}
 	}
-	if !n.statePlace().after(asked.Has) {
+	if !n.stateVersion().after(asked.Has) {
 		return reply, nil
 	}
 	data, index, term, err := n.cluster.ForWitness()
 	if err == nil {
-		data, err = json.Marshal(stateTold{At: statePlace{term, index}, State: data})
+		data, err = json.Marshal(stateTold{At: stateVersion{term, index}, State: data})
 	}
 	return append(reply, data...), err
 }
@@ -153,9 +153,9 @@ func (n *Node) checkWitness(ctx context.Context, hash string) error {
 	return nil
 }
 
-// newest returns the other node that, according to the witness position, is the only one with a
+// soleUpToDateNode returns the other node that, according to the witness position, is the only one with a
 // volume's newest writes. It returns 0 if no such node is known.
-func (n *Node) newest(v *cluster.Volume) uint64 {
+func (n *Node) soleUpToDateNode(v *cluster.Volume) uint64 {
 	g := n.group(uint64(v.ID))
 	for _, id := range v.Replicas {
 		r, _ := n.recent(id)

@@ -34,9 +34,9 @@ type applyJob struct {
 // the applier, where it does not block a caller.
 const promptBytes = 64 << 10
 
-// prompt reports whether the job may be applied inline. It must be a single small entry, such as an
+// canApplyInline reports whether the job may be applied inline. It must be a single small entry, such as an
 // operation on an idle group produces.
-func (j applyJob) prompt() bool {
+func (j applyJob) canApplyInline() bool {
 	es := j.msg.GetEntries()
 	return j.msg.GetSnapshot() == nil && len(es) == 1 && es[0].GetType() == raftpb.EntryNormal &&
 		len(es[0].GetData()) <= promptBytes
@@ -83,7 +83,7 @@ func (q *applyQueue) takeNow() []applyJob {
 	switch {
 	case q.busy || len(q.jobs) == 0: // if busy, done checks the queue again
 		return nil
-	case len(q.jobs) > 1 || !q.jobs[0].prompt():
+	case len(q.jobs) > 1 || !q.jobs[0].canApplyInline():
 		q.ready.Broadcast()
 		return nil
 	}
@@ -273,7 +273,7 @@ func (g *Group) changeConf(e *raftpb.Entry) (*raftpb.ConfState, error) {
 		cs := g.raft.ApplyConfChange(cc)
 		g.noteEntered(before, e.GetIndex())
 		// Heartbeat responses from the old majority no longer count toward the lease.
-		g.lease.count(g.view.Load(), g.raft.Status().Config.Voters)
+		g.lease.setVoters(g.view.Load(), g.raft.Status().Config.Voters)
 		changed <- cs
 	}})
 	select {

@@ -47,7 +47,7 @@ func (g *Group) delaysBatch() bool {
 		b.remember(b.size)
 		b.size = 0
 	}
-	b.size = max(b.size, int(g.proposed.underWay()))
+	b.size = max(b.size, int(g.proposed.inFlight()))
 	enough := inLog > 0 || bytes >= burstBytes || len(g.batch) >= slices.Min(b.last[:])
 	switch {
 	case enough && !waits:

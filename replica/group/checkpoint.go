@@ -27,13 +27,13 @@ func (g *Group) Checkpoint(ctx context.Context) {
 	if g.Volume == nil && disk.IsNoSpace(err) {
 		return // the cluster's state is written whole, so the previous checkpoint is intact
 	}
-	g.failUnlessPutOff(err)
+	g.failUnlessPostponed(err)
 }
 
 // Flush syncs the volume's files to disk before too many of them are dirty.
 func (g *Group) Flush(ctx context.Context) {
 	if g.Volume != nil && g.Volume.WantsFlush() {
-		g.failUnlessPutOff(g.Volume.Flush(ctx))
+		g.failUnlessPostponed(g.Volume.Flush(ctx))
 	}
 }
 
@@ -42,7 +42,7 @@ func (g *Group) Flush(ctx context.Context) {
 func (g *Group) WriteBack(age time.Duration) {
 	for g.Volume.DirtyBytes() > 0 {
 		if err := g.Volume.WriteBack(g.ctx, age); err != nil {
-			g.failUnlessPutOff(err)
+			g.failUnlessPostponed(err)
 			return
 		}
 	}
@@ -70,10 +70,10 @@ func (g *Group) ReplayedMuch() bool {
 	return g.replayTo > 0 && g.checkpointed.Load() == 0 && g.applied.get() >= g.replayTo
 }
 
-// failUnlessPutOff takes the replica out of service if an operation that makes it durable has
+// failUnlessPostponed takes the replica out of service if an operation that makes it durable has
 // failed. It ignores errors that only postpone the operation: cancellation, a busy volume and lack
 // of space.
-func (g *Group) failUnlessPutOff(err error) {
+func (g *Group) failUnlessPostponed(err error) {
 	if err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, volume.ErrBusy) && !errors.Is(err, volume.ErrNoRoom) {
 		g.Fail(err)
 	}

@@ -123,7 +123,7 @@ func (g *Group) finishResync() {
 	if unfinished, _ := g.Volume.Unfinished(); unfinished { // FinishResync reports any error
 		g.Checkpoint(g.ctx)
 	}
-	g.failUnlessPutOff(g.Volume.FinishResync(g.ctx))
+	g.failUnlessPostponed(g.Volume.FinishResync(g.ctx))
 }
 
 // leaderIndex returns the leader's applied index as of some time after the call began.
@@ -135,7 +135,7 @@ func (g *Group) leaderIndex() (uint64, error) {
 		}
 		return g.applied.get(), nil
 	}
-	b, err := g.fromPrimary(g.ctx, binary.LittleEndian.AppendUint64([]byte{callIndex}, g.ID))
+	b, err := g.callLeader(g.ctx, binary.LittleEndian.AppendUint64([]byte{callIndex}, g.ID))
 	if err != nil {
 		return 0, err
 	}

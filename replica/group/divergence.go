@@ -28,9 +28,9 @@ var ErrOtherHistory = errors.New("it holds other writes than the primary does, a
 // sumBytes is the size of an append's Context: an 8-byte index and a 4-byte checksum.
 const sumBytes = 12
 
-// nameEntry adds the index and checksum of the newest preceding entry with data to an append. It
+// attachPrevChecksum adds the index and checksum of the newest preceding entry with data to an append. It
 // does so until the recipient's log has been compared with this member's.
-func (g *Group) nameEntry(m *raftpb.Message) {
+func (g *Group) attachPrevChecksum(m *raftpb.Message) {
 	if g.answered[m.GetTo()] || m.GetIndex() > g.durable {
 		return
 	}
@@ -47,7 +47,7 @@ func (g *Group) compare(m *raftpb.Message) bool {
 	if m.GetType() == raftpb.MsgSnap {
 		at := m.GetSnapshot().GetMetadata()
 		if same, known := g.sameTerm(at.GetIndex(), at.GetTerm()); at.GetIndex() <= commit && known && !same {
-			return g.part(m.GetTerm())
+			return g.onDivergence(m.GetTerm())
 		}
 		return true
 	}
@@ -60,7 +60,7 @@ func (g *Group) compare(m *raftpb.Message) bool {
 			same = own == 0 || own == at && crc == binary.LittleEndian.Uint32(named[8:])
 			if !same {
 				// Raft would append the new entries to a different history.
-				return g.part(m.GetTerm())
+				return g.onDivergence(m.GetTerm())
 			}
 		}
 	}
@@ -68,11 +68,11 @@ func (g *Group) compare(m *raftpb.Message) bool {
 		return true
 	}
 	if known && !same {
-		return g.part(m.GetTerm())
+		return g.onDivergence(m.GetTerm())
 	}
 	for _, e := range m.GetEntries() {
 		if e.GetIndex() <= min(commit, g.durable) && g.store.Differs(e) {
-			return g.part(m.GetTerm())
+			return g.onDivergence(m.GetTerm())
 		}
 	}
 	// Drop an append without entries. It proves nothing about the entries up to the commit index,
@@ -90,14 +90,14 @@ type divergence struct {
 	since time.Duration // by the group's clock
 }
 
-// partingElections is the number of election timeouts for which a diverged member waits for a later
+// divergedWaitElections is the number of election timeouts for which a diverged member waits for a later
 // term. Usually no member has lost state, and no such term begins.
-const partingElections = 5
+const divergedWaitElections = 5
 
-// part handles a divergence from the leader of term. On a follower's first divergence, and on
+// onDivergence handles a divergence from the leader of term. On a follower's first divergence, and on
 // further ones in the same term, it returns false, and the member leaves service later. Otherwise
 // it takes the member out of service immediately, by a logReadPanic.
-func (g *Group) part(term uint64) bool {
+func (g *Group) onDivergence(term uint64) bool {
 	if g.divergence.term == 0 && !g.Leads() {
 		g.divergence = divergence{term, g.opt.Clock()}
 	}
@@ -107,14 +107,14 @@ func (g *Group) part(term uint64) bool {
 	return false
 }
 
-// parts reports whether this member has diverged and is still waiting for a later term before it
+// hasDiverged reports whether this member has diverged and is still waiting for a later term before it
 // leaves service.
-func (g *Group) parts() bool { return g.divergence.term != 0 && g.term <= g.divergence.term }
+func (g *Group) hasDiverged() bool { return g.divergence.term != 0 && g.term <= g.divergence.term }
 
-// tickParting handles a tick of a diverged member that is waiting for a later term.
-func (g *Group) tickParting(now time.Duration) {
+// tickDiverged handles a tick of a diverged member that is waiting for a later term.
+func (g *Group) tickDiverged(now time.Duration) {
 	switch waited := now - g.divergence.since; {
-	case waited > partingElections*g.election:
+	case waited > divergedWaitElections*g.election:
 		panic(logReadPanic{ErrOtherHistory})
 	case waited > g.election:
 		// Otherwise Raft would consider the leader alive and refuse to vote for another member.

@@ -112,7 +112,7 @@ func (g *Group) applyEarly() {
 // toApplier queues a message with committed entries for the applier.
 func (g *Group) toApplier(m *raftpb.Message) {
 	j := applyJob{msg: m}
-	if g.inline && j.prompt() {
+	if g.inline && j.canApplyInline() {
 		g.queue.putQuietly(j)
 		g.applyWakePending = true
 	} else {

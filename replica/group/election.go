@@ -123,7 +123,7 @@ func (g *Group) leaderGone(leader uint64) {
 
 // askForVotes makes this member a candidate, unless Raft refuses.
 func (g *Group) askForVotes() {
-	if g.amnesia.loss == 0 && !g.parts() {
+	if g.stateLoss.loss == 0 && !g.hasDiverged() {
 		g.startCampaign(func() { _ = g.raft.Campaign() })
 	}
 }
@@ -151,7 +151,7 @@ func (g *Group) forget(leader uint64) {
 	if err := g.raft.ForgetLeader(); err != nil {
 		return
 	}
-	g.hearHeld()
+	g.stepHeldVotes()
 	if g.host.SlowLog() {
 		return
 	}
@@ -176,24 +176,24 @@ func (g *Group) forget(leader uint64) {
 	})
 }
 
-// hearHeld passes the held vote requests to Raft. It is called once no lease promise binds this
+// stepHeldVotes passes the held vote requests to Raft. It is called once no lease promise binds this
 // member.
-func (g *Group) hearHeld() {
+func (g *Group) stepHeldVotes() {
 	for from, m := range g.campaign.held {
 		delete(g.campaign.held, from)
 		_ = g.raft.Step(m)
 	}
 }
 
-// standAgain handles a vote that the member refused has denied to this member. Usually both are
+// retrySplitVote handles a vote that the member refused has denied to this member. Usually both are
 // campaigning and each has voted for itself. Both would then wait for another election timeout,
 // possibly of the same length: the timeouts of two members end on the same tick one time in seven.
 // So one of them campaigns again after a single heartbeat interval, namely the one that no member
 // with a lower ID has refused.
 //
-// standAgain does nothing while a witness is reachable. The witness's vote decides between the two,
+// retrySplitVote does nothing while a witness is reachable. The witness's vote decides between the two,
 // and may take longer than a heartbeat interval to arrive.
-func (g *Group) standAgain(refused uint64) {
+func (g *Group) retrySplitVote(refused uint64) {
 	for id := range g.raft.Status().Config.Voters.IDs() {
 		if id != refused && g.host.IsWitness(id) && g.net.Connected(id) {
 			return
@@ -262,7 +262,7 @@ func (g *Group) CampaignNow() { g.post(event{call: func() { g.campaign.eager = t
 func (g *Group) tickElection(now time.Duration) {
 	c := &g.campaign
 	if c.gone == 0 {
-		g.hearHeld()
+		g.stepHeldVotes()
 	}
 	if leader := g.Leader(); leader != 0 && now-g.heard[leader] >= g.election && g.onlyCandidate(leader) {
 		g.askForVotes()

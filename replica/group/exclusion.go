@@ -29,7 +29,7 @@ const markEvery = 10 * time.Second
 // the Raft loop may access it.
 type witnessTracker struct {
 	witnesses []uint64               // the members that are witnesses, as of the last tick
-	pursuits  map[uint64]followerLag // the lag of each follower with data
+	lags      map[uint64]followerLag // the lag of each follower with data
 
 	mark    WitnessPosition   // the current witness position
 	made    time.Duration     // when mark was created, by the group's clock
@@ -48,14 +48,14 @@ type followerLag struct {
 	outSince time.Duration
 }
 
-func newMarking() witnessTracker {
-	return witnessTracker{pursuits: map[uint64]followerLag{}, taken: map[uint64]uint64{}}
+func newWitnessTracker() witnessTracker {
+	return witnessTracker{lags: map[uint64]followerLag{}, taken: map[uint64]uint64{}}
 }
 
 // troubled reports whether the witness position needs attention between ticks. That is so while a
 // follower is excluded, or the position is open or does not exist yet.
 func (k *witnessTracker) troubled() bool {
-	for _, p := range k.pursuits {
+	for _, p := range k.lags {
 		if p.out {
 			return true
 		}
@@ -85,13 +85,13 @@ func (g *Group) findExcluded(now time.Duration) {
 			k.witnesses = append(k.witnesses, id)
 		}
 	})
-	before := k.pursuits
+	before := k.lags
 	if len(k.witnesses) == 0 {
 		clear(before)
 		return
 	}
 	all := g.progress()
-	k.pursuits = map[uint64]followerLag{}
+	k.lags = map[uint64]followerLag{}
 	for id, pr := range all {
 		if id == g.self || slices.Contains(k.witnesses, id) {
 			continue
@@ -108,13 +108,13 @@ func (g *Group) findExcluded(now time.Duration) {
 		if p.outSince = now; before[id].out {
 			p.outSince = before[id].outSince
 		}
-		k.pursuits[id] = p
+		k.lags[id] = p
 	}
 }
 
-// keepMark opens, closes or renews the witness position as needed. It also acknowledges entries on
+// updateWitnessPosition opens, closes or renews the witness position as needed. It also acknowledges entries on
 // behalf of the witnesses that have persisted an open position.
-func (g *Group) keepMark(now time.Duration) {
+func (g *Group) updateWitnessPosition(now time.Duration) {
 	k, v, st := &g.witnessTracker, g.view.Load(), g.raft.BasicStatus()
 	// The view is updated only at the end of the round, so it may lag behind Raft.
 	if len(k.witnesses) == 0 || st.RaftState != raft.StateLeader || st.GetTerm() != v.Term {
@@ -124,7 +124,7 @@ func (g *Group) keepMark(now time.Duration) {
 	held := all[g.self].Match // the index that all voters in service have, including this one
 	serves := map[uint64]bool{}
 	for id, pr := range all {
-		if serves[id] = !pr.IsLearner && !g.host.IsWitness(id) && !k.pursuits[id].out; serves[id] {
+		if serves[id] = !pr.IsLearner && !g.host.IsWitness(id) && !k.lags[id].out; serves[id] {
 			held = min(held, pr.Match)
 		}
 	}
@@ -133,7 +133,7 @@ func (g *Group) keepMark(now time.Duration) {
 	first := k.mark.Number == 0
 	switch {
 	case open != k.mark.Open || first && st.GetCommit() >= v.readyAt:
-		g.turnMark(open, now)
+		g.switchWitnessPosition(open, now)
 	case !first && now/markEvery != k.made/markEvery:
 		// All groups renew on the same tick, so that the witness needs only one write.
 		g.makeMark(open, now)
@@ -166,8 +166,8 @@ func (g *Group) makeMark(open bool, now time.Duration) {
 	k.made = now
 }
 
-// turnMark opens or closes the witness position and sends it to the witnesses immediately.
-func (g *Group) turnMark(open bool, now time.Duration) {
+// switchWitnessPosition opens or closes the witness position and sends it to the witnesses immediately.
+func (g *Group) switchWitnessPosition(open bool, now time.Duration) {
 	k := &g.witnessTracker
 	g.noteAlone(false)
 	g.makeMark(open, now)
@@ -193,10 +193,10 @@ func (g *Group) answerFor(witness, index uint64) {
 		Term: proto.Uint64(g.view.Load().Term), Index: proto.Uint64(index)})
 }
 
-// standsBy reports whether a member could play its part in a failover if this leader were lost now,
+// readyForFailover reports whether a member could play its part in a failover if this leader were lost now,
 // as far as witness positions decide that. A witness must have persisted the position. A member
 // with data must be one that the position admits as a candidate.
-func (g *Group) standsBy(id, match uint64, now time.Duration) bool {
+func (g *Group) readyForFailover(id, match uint64, now time.Duration) bool {
 	k := &g.witnessTracker
 	switch {
 	case g.host.IsWitness(id):
@@ -204,5 +204,5 @@ func (g *Group) standsBy(id, match uint64, now time.Duration) bool {
 	case id == g.self || len(k.witnesses) == 0:
 		return true
 	}
-	return k.mark.Number > 0 && k.mark.admits(id, k.mark.Term, match) && !k.pursuits[id].out
+	return k.mark.Number > 0 && k.mark.admits(id, k.mark.Term, match) && !k.lags[id].out
 }

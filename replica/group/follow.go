@@ -61,9 +61,9 @@ func (c *senders) end(done uint64) (most uint64) {
 	return most
 }
 
-// follow transfers leadership to the node that uses the volume most. Only the owner of the Raft
+// moveLeaderToClient transfers leadership to the node that uses the volume most. Only the owner of the Raft
 // loop may call it, and only on the leader.
-func (g *Group) follow(now time.Duration) {
+func (g *Group) moveLeaderToClient(now time.Duration) {
 	c := &g.senders
 	if now-c.since < followWindow {
 		return
@@ -78,7 +78,7 @@ func (g *Group) follow(now time.Duration) {
 	fit := func(node uint64) bool {
 		return node == c.most && g.Fast(node) && !g.worseLinked(node) && g.host.Burden(node) <= fitBurden
 	}
-	if to := g.furthest(fit); to != 0 {
+	if to := g.chooseTransferTarget(fit); to != 0 {
 		g.stopped.Go(func() {
 			ctx, cancel := context.WithTimeout(g.ctx, followWait)
 			defer cancel()

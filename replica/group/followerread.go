@@ -34,11 +34,11 @@ import (
 // data from the leader.
 
 const (
-	// nearAgain is the interval between read lease requests while reads keep arriving. Each lease
+	// readLeaseRenewInterval is the interval between read lease requests while reads keep arriving. Each lease
 	// stays in use until the next one is usable.
-	nearAgain = grantTime / 3
-	// nearOlder replaces nearAgain after a request to a leader that does not support read leases.
-	nearOlder = 30 * time.Second
+	readLeaseRenewInterval = grantTime / 3
+	// readLeaseUnsupportedRetry replaces readLeaseRenewInterval after a request to a leader that does not support read leases.
+	readLeaseUnsupportedRetry = 30 * time.Second
 )
 
 // followerReads is the state that a member needs to serve reads as a follower.
@@ -72,7 +72,7 @@ func (g *Group) FollowerRead(ctx context.Context, op *volume.Op, res *volume.Res
 	}
 	// Reading the clock is a system call. The time of the previous read is accurate enough to
 	// decide whether to try.
-	read := g.covers(grant, op, time.Duration(n.last.Load())) && g.look(ctx, op, res) == nil
+	read := g.covers(grant, op, time.Duration(n.last.Load())) && g.queryLocal(ctx, op, res) == nil
 	now := g.opt.Clock()
 	g.wantGrant(now)
 	// A read that reaches the end of the file goes to the leader, because a write to other bytes
@@ -89,7 +89,7 @@ func (g *Group) FollowerRead(ctx context.Context, op *volume.Op, res *volume.Res
 // covers reports whether the read lease is valid at now, and accounts for all of this node's writes
 // to the range that op reads.
 func (g *Group) covers(grant *readLease, op *volume.Op, now time.Duration) bool {
-	return grant != nil && now < grant.until && g.opt.Changes.knows(grant.number, volume.ID(g.ID), op)
+	return grant != nil && now < grant.until && g.opt.Changes.coveredByLease(grant.number, volume.ID(g.ID), op)
 }
 
 // wantGrant records a read and, if needed, requests a read lease for the following ones. It
@@ -115,14 +115,14 @@ func (g *Group) askGrant() {
 	grant := &readLease{number: g.opt.Changes.ask()}
 	asked, reads := g.opt.Clock(), n.untold.Swap(0)
 	grant.until = asked + grantTime - grantTime/driftMargin
-	n.again.Store(int64(asked + nearAgain))
+	n.again.Store(int64(asked + readLeaseRenewInterval))
 
 	call := binary.LittleEndian.AppendUint64([]byte{callGrant}, g.ID)
 	answer, err := g.net.Call(ctx, g.Leader(), binary.LittleEndian.AppendUint64(call, reads))
 	if err != nil {
 		n.untold.Add(reads)
 		if _, is := errors.AsType[*transport.RemoteError](err); is {
-			n.again.Store(int64(asked + nearOlder))
+			n.again.Store(int64(asked + readLeaseUnsupportedRetry))
 		}
 		return
 	}

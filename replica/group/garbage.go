@@ -9,8 +9,8 @@ import (
 // entries (Volume.NextGCStep), one at a time. To keep guests from noticing, each step is followed
 // by a pause of several times its duration.
 const (
-	giveBackShare = 4 // length of the pause as a multiple of the step's duration
-	giveBackPause = 2 * time.Millisecond
+	gcPauseFactor = 4 // length of the pause as a multiple of the step's duration
+	gcMinPause    = 2 * time.Millisecond
 )
 
 // CollectGarbage reclaims the space that no file or snapshot needs any more, for as long as this
@@ -32,7 +32,7 @@ func (g *Group) CollectGarbage(ctx context.Context) {
 		case err != nil:
 			g.Fail(err)
 			return
-		case op == nil || !g.hasRoom(op):
+		case op == nil || !g.hasSpaceFor(op):
 			return
 		}
 		enc, err := op.Encode(nil)
@@ -45,7 +45,7 @@ func (g *Group) CollectGarbage(ctx context.Context) {
 			return
 		}
 		select {
-		case <-time.After(giveBackPause + giveBackShare*time.Since(began)):
+		case <-time.After(gcMinPause + gcPauseFactor*time.Since(began)):
 		case <-v.ended():
 			return
 		case <-ctx.Done():

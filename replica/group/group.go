@@ -123,7 +123,7 @@ type Group struct {
 	early   early
 	bursts  bursts
 	senders senders
-	marks   commitMarks
+	marks   commitHistory
 	reads   readQueue
 	// installing is set while a snapshot is being installed. Raft's appends wait in deferred
 	// meanwhile.
@@ -139,10 +139,10 @@ type Group struct {
 	// sent a snapshot.
 	snapshots  map[uint64]time.Duration
 	campaign   campaign
-	amnesia    amnesia
+	stateLoss  stateLoss
 	divergence divergence
 	// losses records, by node, the state that other members have lost (loststate.go).
-	losses map[uint64]known
+	losses map[uint64]peerLoss
 	// answered holds, on the leader, the members that have acknowledged an append in this term.
 	answered map[uint64]bool
 	// heard holds the time at which each member last sent or answered a heartbeat or a vote
@@ -158,14 +158,14 @@ type Group struct {
 	followerReads followerReads
 
 	view     atomic.Pointer[View]
-	entered  atomic.Pointer[entered]
+	entered  atomic.Pointer[promotedVoters]
 	ticks    atomic.Uint64 // ticks handled; see Steps
 	election time.Duration // Options.Election
 	proposed proposals
 	applied  watermark
 	queue    applyQueue
-	deposits depositQueue  // appends that wait for indirect writes
-	majority atomic.Uint64 // as leader: the free space that a majority has
+	deposits indirectWriteQueue // appends that wait for indirect writes
+	majority atomic.Uint64      // as leader: the free space that a majority has
 	// noWritesSince is the time, by the group's clock, at which a write first found no space even
 	// for overwrites. It is 0 while there is space.
 	noWritesSince atomic.Int64
@@ -305,13 +305,13 @@ func Open(c Config) (*Group, error) {
 		rooms:     map[uint64]FreeSpace{},
 		slow:      map[uint64]bool{},
 		snapshots: map[uint64]time.Duration{},
-		losses:    map[uint64]known{},
+		losses:    map[uint64]peerLoss{},
 		answered:  map[uint64]bool{},
 		heard:     map[uint64]time.Duration{},
 		links:     linkState{costs: map[uint64]statedCost{}},
-		amnesia:   amnesia{loss: host.Loss()},
+		stateLoss: stateLoss{loss: host.Loss()},
 	}
-	g.store = &storage{Group: log.Group(id), sm: sm, redeem: g.redeem}
+	g.store = &storage{Group: log.Group(id), sm: sm, redeem: g.resolveIndirectEntries}
 	g.deposits.due = make(chan struct{}, 1)
 	g.unsettled = make(chan struct{}, 1)
 	g.proposed.init(int(opt.UnderWayBytes), g.diskTime)
@@ -410,7 +410,7 @@ func Open(c Config) (*Group, error) {
 	if g.Volume != nil {
 		g.settleSoon()
 		g.stopped.Go(g.settleLoop)
-		g.stopped.Go(g.depositLoop)
+		g.stopped.Go(g.indirectWriteLoop)
 	}
 	g.post(event{call: func() {}}) // replay the entries that are already committed
 	return g, nil

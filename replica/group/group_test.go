@@ -39,14 +39,14 @@ func TestGroup_Calm(t *testing.T) {
 	} {
 		g := &Group{}
 		g.proposed.init(1<<20, nil)
-		for range calmRounds {
+		for range inlineAfterRounds {
 			g.countOperations(nil)
 		}
 		for range test.underWay {
 			g.proposed.reserve(newProposal(nil))
 		}
 		g.countOperations(test.round)
-		if got := g.singleOpRounds > calmRounds; got != test.calm {
+		if got := g.singleOpRounds > inlineAfterRounds; got != test.calm {
 			t.Errorf("%s: calm %v, want %v", name, got, test.calm)
 		}
 	}

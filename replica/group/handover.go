@@ -63,10 +63,10 @@ func (g *Group) startHandOver(ctx context.Context, v *View, to uint64) error {
 		}
 		target := to
 		if target == 0 {
-			target = g.furthest(g.Fast)
+			target = g.chooseTransferTarget(g.Fast)
 		}
 		if target == 0 {
-			target = g.furthest(func(uint64) bool { return true })
+			target = g.chooseTransferTarget(func(uint64) bool { return true })
 		}
 		if target == 0 {
 			started <- fmt.Errorf("hand over %s: no other replica is in sync; wait until one is UpToDate", g.Name)
@@ -102,7 +102,7 @@ func (g *Group) cannotLead(id uint64) error {
 		return ErrResyncing
 	case !member || pr.IsLearner:
 		return errors.New("its replica has no vote yet")
-	case !follows || g.hasForgotten(id) || !g.upToDate(pr.Match, g.early.committed):
+	case !follows || g.hasLostState(id) || !g.upToDate(pr.Match, g.early.committed):
 		return errors.New("its replica is not UpToDate")
 	case g.linkFaulty(id) || g.worseLinked(id):
 		return errors.New("its network links are faulty, or were a moment ago")
@@ -121,12 +121,12 @@ func (g *Group) alone() bool {
 // still be chosen as the new leader. The missing entries arrive during the transfer.
 const closeEntries = 64
 
-// furthest chooses the target of a leadership transfer among the other voters that fit accepts. A
+// chooseTransferTarget chooses the target of a leadership transfer among the other voters that fit accepts. A
 // candidate must be connected and replicating, and must have synced nearly as much as the most
 // advanced candidate (closeEntries). Among those, the lowest load score wins, and then the highest
 // synced index. furthest returns 0 if there is no candidate. Only the owner of the Raft loop may
 // call it.
-func (g *Group) furthest(fit func(id uint64) bool) (best uint64) {
+func (g *Group) chooseTransferTarget(fit func(id uint64) bool) (best uint64) {
 	st := g.raft.Status()
 	var able []uint64
 	most := uint64(0)
@@ -134,7 +134,7 @@ func (g *Group) furthest(fit func(id uint64) bool) (best uint64) {
 		if id == g.self || pr.IsLearner || g.host.IsWitness(id) {
 			continue
 		}
-		if pr.State == tracker.StateReplicate && g.net.Connected(id) && !g.hasForgotten(id) && fit(id) {
+		if pr.State == tracker.StateReplicate && g.net.Connected(id) && !g.hasLostState(id) && fit(id) {
 			able = append(able, id)
 			most = max(most, pr.Match)
 		}
@@ -176,7 +176,7 @@ func (g *Group) yield(fit func(node uint64) bool) (to uint64) {
 	if !g.Leads() || g.raft.Status().LeadTransferee != 0 {
 		return 0
 	}
-	to = g.furthest(fit)
+	to = g.chooseTransferTarget(fit)
 	// Each attempt to transfer to a lagging member would block writes for an election timeout.
 	if to == 0 || !g.upToDate(g.progress()[to].Match, g.early.committed) {
 		return 0

@@ -25,11 +25,11 @@ func Reclaim(v *volume.Volume, log *wal.Group) error {
 	return v.RecoverIntents(appendEntries(nil, receipts), last)
 }
 
-// redeem restores the data of the indirect entries among those that Raft wants to send. It returns
+// resolveIndirectEntries restores the data of the indirect entries among those that Raft wants to send. It returns
 // raft.ErrCompacted, which makes Raft start a resync instead, in two cases. One is that the data is
 // no longer in its object. The other is that the follower lacks more than the log would hold,
 // because only a resync is rate-limited. Only the owner of the Raft loop may call it.
-func (g *Group) redeem(entries []*raftpb.Entry) error {
+func (g *Group) resolveIndirectEntries(entries []*raftpb.Entry) error {
 	for _, e := range entries {
 		own := entryOf(e)
 		if g.Volume == nil || !volume.IsReceipt(own.Data) {

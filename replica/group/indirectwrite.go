@@ -30,9 +30,9 @@ func NewBuffer() Buffer {
 	return b
 }
 
-// depositQueue holds the appends that wait for indirect writes on their way to the log. Raft and
+// indirectWriteQueue holds the appends that wait for indirect writes on their way to the log. Raft and
 // wal.Log.AwaitRoom bound its size.
-type depositQueue struct {
+type indirectWriteQueue struct {
 	due     chan struct{}  // signals that appends are queued (1 buffered)
 	since   atomic.Int64   // start of the batch in flight, by the group's clock; 0 if none
 	took    atomic.Int64   // duration of the last batch in ns; 0 if large writes are logged whole
@@ -98,9 +98,9 @@ func entryOf(e *raftpb.Entry) volume.Entry {
 	return volume.Entry{Index: e.GetIndex(), Data: e.GetData()}
 }
 
-// depositLoop stores queued indirect writes and logs their appends until the group closes. Appends
+// indirectWriteLoop stores queued indirect writes and logs their appends until the group closes. Appends
 // that are still queued then are logged with their full data.
-func (g *Group) depositLoop() {
+func (g *Group) indirectWriteLoop() {
 	q := &g.deposits
 	for g.ctx.Err() == nil {
 		n, deposits := q.batch()
@@ -111,7 +111,7 @@ func (g *Group) depositLoop() {
 			}
 			continue
 		}
-		g.deposit(deposits)
+		g.storeIndirectWrites(deposits)
 		q.mu.Lock()
 		g.logQueued(n)
 		q.mu.Unlock()
@@ -125,7 +125,7 @@ func (g *Group) depositLoop() {
 // batch returns the number of queued appends in the next batch, and their indirect writes. The
 // batch takes no more indirect writes after an append of small entries, because a client is waiting
 // for those.
-func (q *depositQueue) batch() (n int, deposits []*volume.IndirectWrite) {
+func (q *indirectWriteQueue) batch() (n int, deposits []*volume.IndirectWrite) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	bytes := 0
@@ -144,9 +144,9 @@ func (q *depositQueue) batch() (n int, deposits []*volume.IndirectWrite) {
 	return n, deposits
 }
 
-// deposit stores the data of as many of the indirect writes as it can. The others are logged with
+// storeIndirectWrites stores the data of as many of the indirect writes as it can. The others are logged with
 // their full data.
-func (g *Group) deposit(deposits []*volume.IndirectWrite) {
+func (g *Group) storeIndirectWrites(deposits []*volume.IndirectWrite) {
 	if len(deposits) == 0 {
 		return
 	}
@@ -189,7 +189,7 @@ func (g *Group) logQueued(n int) {
 }
 
 // stuck reports whether the batch in flight has taken so long that the disk may be hanging.
-func (q *depositQueue) stuck(now time.Duration) bool {
+func (q *indirectWriteQueue) stuck(now time.Duration) bool {
 	since := time.Duration(q.since.Load())
 	return since != 0 && now-since >= applyPatience
 }

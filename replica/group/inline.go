@@ -6,10 +6,10 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// calmRounds is the number of consecutive rounds with at most one operation after which the group
+// inlineAfterRounds is the number of consecutive rounds with at most one operation after which the group
 // starts to run operations inline. When several operations arrive together, it is better to wake
 // the log and the applier, and let work accumulate meanwhile.
-const calmRounds = 16
+const inlineAfterRounds = 16
 
 // event is one piece of work for the owner of the Raft loop. Exactly one of the fields msg, prop,
 // read, tick and call is set, and determines the kind of event.
@@ -92,7 +92,7 @@ func (e event) refuse() {
 // lend is set, the last round may run inline: it may queue work for the log (appended) or the
 // applier (committed) without waking them, and the caller must then see that work done.
 func (g *Group) run(lend bool) (appended, committed bool) {
-	defer g.endUnread()
+	defer g.recoverLogRead()
 	for {
 		g.mu.Lock()
 		if len(g.inbox) == 0 {
@@ -116,13 +116,13 @@ func (g *Group) run(lend bool) (appended, committed bool) {
 		}
 		g.countOperations(work)
 		g.moment = 0
-		g.inline = lend && g.singleOpRounds > calmRounds
+		g.inline = lend && g.singleOpRounds > inlineAfterRounds
 		for i := range work {
 			g.handle(&work[i])
 			work[i] = event{}
 		}
 		if g.witnessTracker.troubled() {
-			g.keepMark(g.opt.Clock())
+			g.updateWitnessPosition(g.opt.Clock())
 		}
 		g.proposeBatch()
 		g.askReads()
@@ -144,7 +144,7 @@ func (g *Group) countOperations(round []event) {
 			n++
 		}
 	}
-	if g.singleOpRounds++; n > 1 || g.proposed.underWay() > 1 {
+	if g.singleOpRounds++; n > 1 || g.proposed.inFlight() > 1 {
 		g.singleOpRounds = 0
 	}
 	if n > 0 {

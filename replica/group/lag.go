@@ -14,8 +14,8 @@ const (
 	lagBytes = 8 << 20 // of log
 )
 
-// commitMarks records the leader's commit index at each of its last lagTicks heartbeats.
-type commitMarks struct {
+// commitHistory records the leader's commit index at each of its last lagTicks heartbeats.
+type commitHistory struct {
 	last [lagTicks]uint64 // ring buffer; Raft loop owner only
 	n    int              // number of indexes recorded; Raft loop owner only
 
@@ -25,12 +25,12 @@ type commitMarks struct {
 }
 
 // begin resets the history for a new leadership that starts at the given commit index.
-func (m *commitMarks) begin(commit uint64) {
+func (m *commitHistory) begin(commit uint64) {
 	m.n = 0
 	m.past.Store(commit)
 }
 
-func (m *commitMarks) note(commit uint64) {
+func (m *commitHistory) note(commit uint64) {
 	at := &m.last[m.n%lagTicks]
 	if m.n >= lagTicks {
 		m.past.Store(*at)
@@ -39,8 +39,8 @@ func (m *commitMarks) note(commit uint64) {
 	m.n++
 }
 
-// entered lists the members that were promoted by the latest configuration change to add voters.
-type entered struct {
+// promotedVoters lists the members that were promoted by the latest configuration change to add voters.
+type promotedVoters struct {
 	index uint64 // index of the configuration change
 	ids   []uint64
 }
@@ -55,7 +55,7 @@ func (g *Group) noteEntered(before map[uint64]struct{}, index uint64) {
 		}
 	}
 	if len(ids) > 0 {
-		g.entered.Store(&entered{index, ids})
+		g.entered.Store(&promotedVoters{index, ids})
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 
 // Goal: what was committed some heartbeats ago is told as such; of a younger primary, what was when it began.
 func TestCommitMarks(t *testing.T) {
-	var m commitMarks
+	var m commitHistory
 	for range 2 {
 		m.begin(7)
 		for commit := uint64(1); commit <= 20; commit++ {

@@ -45,15 +45,15 @@ func (l *leaseKeeper) init(opt Options) {
 
 // lead starts a new leadership, which has no lease yet.
 func (l *leaseKeeper) lead(v *View, voters quorum.JointConfig) {
-	l.count(v, voters)
+	l.setVoters(v, voters)
 	l.gaveUp = false
 }
 
-// count switches to a new set of voters. It discards all earlier heartbeat responses and ends the
+// setVoters switches to a new set of voters. It discards all earlier heartbeat responses and ends the
 // lease that was based on them: another configuration change may follow at once, after which there
 // might be a majority that has promised nothing. The term does not change, so a lease that was
 // given up stays given up.
-func (l *leaseKeeper) count(v *View, voters quorum.JointConfig) {
+func (l *leaseKeeper) setVoters(v *View, voters quorum.JointConfig) {
 	l.voters = voters
 	clear(l.rounds)
 	v.leaseUntil.Store(0)
@@ -139,11 +139,11 @@ func forTransfer(m *raftpb.Message) bool { return string(m.GetContext()) == camp
 
 // forbidsVote reports whether a promise forbids this node to process the vote request m.
 func (l *leaseKeeper) forbidsVote(m *raftpb.Message, now time.Duration) bool {
-	return l.promised(now) && l.against(m)
+	return l.promised(now) && l.challengesLeader(m)
 }
 
-// against reports whether a vote request challenges the promised leader, which means that this
+// challengesLeader reports whether a vote request challenges the promised leader, which means that this
 // leader neither sent it nor requested it by a leadership transfer.
-func (l *leaseKeeper) against(m *raftpb.Message) bool {
+func (l *leaseKeeper) challengesLeader(m *raftpb.Message) bool {
 	return m.GetFrom() != l.promiseLeader && !forTransfer(m)
 }

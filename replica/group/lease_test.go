@@ -54,7 +54,7 @@ func TestLease_GivenUp(t *testing.T) {
 	l.answered(2, int64(time.Second), time.Second)
 	l.renew(v, time.Second)
 	l.giveUp(v)
-	l.count(v, threeVoters())
+	l.setVoters(v, threeVoters())
 	l.answered(3, int64(time.Second), time.Second)
 	l.renew(v, time.Second)
 	if v.leased(time.Second) {
@@ -67,7 +67,7 @@ func TestLease_OtherVoters(t *testing.T) {
 	l, v := newKeeper(time.Second), newView(1, 5)
 	l.answered(2, int64(time.Second), time.Second)
 	l.renew(v, time.Second)
-	l.count(v, quorum.JointConfig{quorum.MajorityConfig{1: {}, 3: {}, 4: {}}})
+	l.setVoters(v, quorum.JointConfig{quorum.MajorityConfig{1: {}, 3: {}, 4: {}}})
 	l.answered(2, int64(time.Second), time.Second)
 	l.renew(v, time.Second)
 	if v.leased(time.Second) {

@@ -13,7 +13,7 @@ import (
 // Raft cannot handle a read error from its log: it either panics or treats the result as the log's
 // contents. But one unreadable or damaged log block must not terminate the agent, which also serves
 // other volumes. So storage itself panics, with a logReadPanic. The owner of the Raft loop recovers
-// it in endUnread and stops the group before any output that Raft has produced since the last round
+// it in recoverLogRead and stops the group before any output that Raft has produced since the last round
 // is sent. All other panics propagate.
 
 // logReadPanic is the value that storage panics with.
@@ -41,8 +41,8 @@ func (s *storage) Entries(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 	return es, err
 }
 
-// endUnread recovers a logReadPanic and stops the group. The owner of the Raft loop defers it.
-func (g *Group) endUnread() {
+// recoverLogRead recovers a logReadPanic and stops the group. The owner of the Raft loop defers it.
+func (g *Group) recoverLogRead() {
 	switch p := recover().(type) {
 	case nil:
 	case logReadPanic:

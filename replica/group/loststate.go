@@ -38,27 +38,27 @@ import (
 // A group of two has no majority without the member that lost its state. But in such a group both
 // members had all acknowledged entries, so the member may vote for the other one.
 
-// amnesia tracks this member's recovery from its own state loss. Raft loop owner only.
-type amnesia struct {
-	loss   uint64 // ID of the loss; 0: no state is lost
-	from   uint64 // the first term that began after the loss was known; 0: none yet
-	needed bool   // the others have no majority without this member
-	unsaid int    // ticks since the last message from a leader
+// stateLoss tracks this member's recovery from its own state loss. Raft loop owner only.
+type stateLoss struct {
+	loss             uint64 // ID of the loss; 0: no state is lost
+	from             uint64 // the first term that began after the loss was known; 0: none yet
+	needed           bool   // the others have no majority without this member
+	ticksSinceLeader int    // ticks since the last message from a leader
 }
 
-// known records another member's state loss: its ID, and the term in which this member learned of
+// peerLoss records another member's state loss: its ID, and the term in which this member learned of
 // it.
-type known struct{ loss, term uint64 }
+type peerLoss struct{ loss, term uint64 }
 
 // MarkStateLost tells this member that it has lost acknowledged state. The member stops taking part
 // in the group until it has recovered. loss is the ID of the loss. A recovery from another loss
 // starts again.
 func (g *Group) MarkStateLost(loss uint64) {
 	g.post(event{call: func() {
-		if g.amnesia.loss == loss {
+		if g.stateLoss.loss == loss {
 			return
 		}
-		g.amnesia = amnesia{loss: loss}
+		g.stateLoss = stateLoss{loss: loss}
 		if g.raft.BasicStatus().RaftState == raft.StateFollower {
 			_ = g.raft.ForgetLeader()
 			return
@@ -77,14 +77,14 @@ func (g *Group) stepDown() {
 // mustDrop reports whether m must be ignored because this member has lost state, or has diverged
 // and is about to leave service. Messages from the local log and applier are never dropped.
 func (g *Group) mustDrop(m *raftpb.Message) bool {
-	if g.amnesia.loss == 0 {
-		return g.parts() && m.GetTerm() <= g.divergence.term && fromPrimary(m)
+	if g.stateLoss.loss == 0 {
+		return g.hasDiverged() && m.GetTerm() <= g.divergence.term && isLeaderMessage(m)
 	}
-	return g.amnesia.deaf(m)
+	return g.stateLoss.mustDrop(m)
 }
 
-// deaf reports whether m must be ignored during the recovery from a state loss.
-func (a *amnesia) deaf(m *raftpb.Message) bool {
+// mustDrop reports whether m must be ignored during the recovery from a state loss.
+func (a *stateLoss) mustDrop(m *raftpb.Message) bool {
 	if a.loss == 0 {
 		return false
 	}
@@ -94,14 +94,14 @@ func (a *amnesia) deaf(m *raftpb.Message) bool {
 	case raftpb.MsgTimeoutNow:
 		return true
 	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
-		a.unsaid = 0
+		a.ticksSinceLeader = 0
 		return a.from == 0 || m.GetTerm() < a.from
 	}
 	return false
 }
 
-// fromPrimary reports whether m is of a type that only a leader sends.
-func fromPrimary(m *raftpb.Message) bool {
+// isLeaderMessage reports whether m is of a type that only a leader sends.
+func isLeaderMessage(m *raftpb.Message) bool {
 	switch m.GetType() {
 	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap, raftpb.MsgTimeoutNow:
 		return true
@@ -109,19 +109,19 @@ func fromPrimary(m *raftpb.Message) bool {
 	return false
 }
 
-// remember handles a tick while this member is recovering from a state loss. The member does not
-// campaign. The recovery ends once its log has an entry of term amnesia.from or later.
-func (g *Group) remember() {
-	if g.amnesia.unsaid++; time.Duration(g.amnesia.unsaid)*g.opt.Heartbeat > g.election {
+// tickRecovery handles a tick while this member is recovering from a state loss. The member does not
+// campaign. The recovery ends once its log has an entry of term stateLoss.from or later.
+func (g *Group) tickRecovery() {
+	if g.stateLoss.ticksSinceLeader++; time.Duration(g.stateLoss.ticksSinceLeader)*g.opt.Heartbeat > g.election {
 		// Otherwise Raft would consider the leader alive and refuse to vote for another one.
 		_ = g.raft.ForgetLeader()
 	}
 	last, err := g.store.LastIndex()
-	if err != nil || g.amnesia.from == 0 {
+	if err != nil || g.stateLoss.from == 0 {
 		return
 	}
-	if term, err := g.store.Term(last); err == nil && term >= g.amnesia.from {
-		g.amnesia = amnesia{}
+	if term, err := g.store.Term(last); err == nil && term >= g.stateLoss.from {
+		g.stateLoss = stateLoss{}
 		g.host.Regained()
 	}
 }
@@ -137,15 +137,15 @@ func (g *Group) PeerLostState(node, loss uint64) (term uint64, needed, handOver 
 		defer close(done)
 		st := g.raft.Status()
 		if g.losses[node].loss != loss {
-			g.losses[node] = known{loss, st.GetTerm()}
+			g.losses[node] = peerLoss{loss, st.GetTerm()}
 		}
 		votes := map[uint64]bool{}
 		for id := range st.Config.Voters.IDs() {
 			votes[id] = id != node
 		}
 		needed = len(votes) == 2 && st.Config.Voters.VoteResult(votes) != quorum.VoteWon
-		if g.Leads() && g.amnesia.loss == 0 {
-			if g.hasForgotten(node) {
+		if g.Leads() && g.stateLoss.loss == 0 {
+			if g.hasLostState(node) {
 				handOver = !needed
 			} else {
 				term = g.term
@@ -165,7 +165,7 @@ func (g *Group) BeginTerm(ctx context.Context) {
 	}
 	g.post(event{call: func() {
 		now := g.opt.Clock()
-		if g.Leads() && slices.ContainsFunc(g.witnessTracker.witnesses, func(id uint64) bool { return g.alive(id, now) && !g.hasForgotten(id) }) {
+		if g.Leads() && slices.ContainsFunc(g.witnessTracker.witnesses, func(id uint64) bool { return g.alive(id, now) && !g.hasLostState(id) }) {
 			g.lease.giveUp(g.view.Load())
 			g.stepDown()
 			g.askForVotes()
@@ -173,9 +173,9 @@ func (g *Group) BeginTerm(ctx context.Context) {
 	}})
 }
 
-// hasForgotten reports whether node may have lost state that it acknowledged in the current term.
+// hasLostState reports whether node may have lost state that it acknowledged in the current term.
 // Raft loop owner only.
-func (g *Group) hasForgotten(node uint64) bool {
+func (g *Group) hasLostState(node uint64) bool {
 	k := g.losses[node]
 	return k.loss != 0 && k.term >= g.view.Load().Term
 }
@@ -183,11 +183,11 @@ func (g *Group) hasForgotten(node uint64) bool {
 // SetRejoinTerm passes on another member's answer about this member's state loss. term and needed
 // are the results of PeerLostState on that member.
 func (g *Group) SetRejoinTerm(term uint64, needed bool) {
-	g.post(event{call: func() { g.amnesia.mayHear(term, needed) }})
+	g.post(event{call: func() { g.stateLoss.setRejoinTerm(term, needed) }})
 }
 
-// mayHear records the earliest term in which this member may follow a leader again.
-func (a *amnesia) mayHear(term uint64, needed bool) {
+// setRejoinTerm records the earliest term in which this member may follow a leader again.
+func (a *stateLoss) setRejoinTerm(term uint64, needed bool) {
 	if a.needed = a.needed || needed; term != 0 && (a.from == 0 || term < a.from) {
 		a.from = term
 	}
@@ -197,8 +197,8 @@ func (a *amnesia) mayHear(term uint64, needed bool) {
 // member can have the lost state.
 func (g *Group) CountAlone() {
 	g.post(event{call: func() {
-		if voters := g.raft.Status().Config.Voters.IDs(); g.amnesia.loss != 0 && len(voters) == 1 {
-			g.amnesia = amnesia{}
+		if voters := g.raft.Status().Config.Voters.IDs(); g.stateLoss.loss != 0 && len(voters) == 1 {
+			g.stateLoss = stateLoss{}
 			g.host.Regained()
 		}
 	}})

@@ -88,8 +88,8 @@ func (t *proposals) reserve(p *proposal) {
 	t.waiting.Add(1)
 }
 
-// underWay returns the number of proposals in flight, that is, those that hold a reservation.
-func (t *proposals) underWay() int64 { return t.waiting.Load() }
+// inFlight returns the number of proposals in flight, that is, those that hold a reservation.
+func (t *proposals) inFlight() int64 { return t.waiting.Load() }
 
 // load returns the number of pending proposals that are in the log, and the total bytes reserved.
 func (t *proposals) load() (inLog, bytes int) {
@@ -100,12 +100,12 @@ func (t *proposals) load() (inLog, bytes int) {
 
 func (t *proposals) unreserve(p *proposal) {
 	t.mu.Lock()
-	t.giveBack(p.bytes)
+	t.release(p.bytes)
 	t.mu.Unlock()
 }
 
-// giveBack releases one reservation of the given size. The caller holds mu.
-func (t *proposals) giveBack(bytes int) {
+// release releases one reservation of the given size. The caller holds mu.
+func (t *proposals) release(bytes int) {
 	t.bytes -= bytes
 	if bytes >= largeBytes {
 		t.largeWriteThrottle.leave(bytes)
@@ -138,7 +138,7 @@ func (t *proposals) finish(index, term uint64, res *volume.Result) {
 		if p.large > 0 {
 			t.largeWriteThrottle.learn(p.large, t.limitBytes, time.Since(p.placed), t.diskTime(t.largeWriteThrottle.unmixed < largeAlone))
 		}
-		t.giveBack(p.bytes)
+		t.release(p.bytes)
 	}
 	t.mu.Unlock()
 	switch {
@@ -157,7 +157,7 @@ func (t *proposals) abandon() {
 	ps := t.byIndex
 	t.byIndex = map[uint64]*proposal{}
 	for _, p := range ps {
-		t.giveBack(p.bytes)
+		t.release(p.bytes)
 	}
 	t.mu.Unlock()
 	for _, p := range ps {

@@ -83,12 +83,12 @@ func (g *Group) readIndex(ctx context.Context, v *View) error {
 	if r.err != nil {
 		return r.err
 	}
-	return g.awaitUnder(ctx, v, r.index)
+	return g.awaitAppliedInView(ctx, v, r.index)
 }
 
-// awaitUnder waits until index is applied locally. It returns ctx.Err() if ctx ends first, and
+// awaitAppliedInView waits until index is applied locally. It returns ctx.Err() if ctx ends first, and
 // ErrNotPrimary if the view v ends first.
-func (g *Group) awaitUnder(ctx context.Context, v *View, index uint64) error {
+func (g *Group) awaitAppliedInView(ctx context.Context, v *View, index uint64) error {
 	if g.applied.get() >= index {
 		return nil
 	}
@@ -111,12 +111,12 @@ func (g *Group) query(ctx context.Context, op *volume.Op, res *volume.Result) er
 		return ErrNotPrimary
 	}
 	// Entries of earlier terms are certain to be applied only once this term's first entry is.
-	if err := g.awaitUnder(ctx, v, v.readyAt); err != nil {
+	if err := g.awaitAppliedInView(ctx, v, v.readyAt); err != nil {
 		return err
 	}
 	g.count.reads.Add(1)
 	if !g.opt.ConfirmReads {
-		if err := g.look(ctx, op, res); err != nil || v.leased(g.opt.Clock()) && g.view.Load() == v {
+		if err := g.queryLocal(ctx, op, res); err != nil || v.leased(g.opt.Clock()) && g.view.Load() == v {
 			return err
 		}
 		g.count.leaseMisses.Add(1)
@@ -124,7 +124,7 @@ func (g *Group) query(ctx context.Context, op *volume.Op, res *volume.Result) er
 	if err := g.readIndex(ctx, v); err != nil {
 		return err
 	}
-	return g.look(ctx, op, res)
+	return g.queryLocal(ctx, op, res)
 }
 
 // badBlock returns the *volume.BadBlock in err's chain, which reports damaged data, or nil.
@@ -133,9 +133,9 @@ func badBlock(err error) *volume.BadBlock {
 	return bad
 }
 
-// look runs a query against the local replica, without checking that the replica is current.
+// queryLocal runs a query against the local replica, without checking that the replica is current.
 // Damaged blocks are repaired first. If that is impossible, the leader answers EIO.
-func (g *Group) look(ctx context.Context, op *volume.Op, res *volume.Result) error {
+func (g *Group) queryLocal(ctx context.Context, op *volume.Op, res *volume.Result) error {
 	if op.Kind == volume.Read {
 		if !g.enterObjects() {
 			return ErrNotPrimary

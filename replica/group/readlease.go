@@ -85,7 +85,7 @@ func (s *readLeases) last(concerns func(node uint64) bool) time.Duration {
 func (g *Group) awaitGrants(op *volume.Op) (v *View, done func(), err error) {
 	v = g.view.Load()
 	alone := g.readLeases.begin()
-	err = g.awaitUnder(g.ctx, v, v.readyAt)
+	err = g.awaitAppliedInView(g.ctx, v, v.readyAt)
 	others := g.otherWriters(op)
 	concerns := func(node uint64) bool {
 		// If another fence change is in flight, the resulting writers are not known yet, so wait

@@ -80,7 +80,7 @@ func TestChanges(t *testing.T) {
 		first := c.ask()
 		knows := func(what string, grant uint64, op *volume.Op, want bool) {
 			t.Helper()
-			if got := c.knows(grant, vol, op); got != want {
+			if got := c.coveredByLease(grant, vol, op); got != want {
 				t.Errorf("%s: %t", what, got)
 			}
 		}
@@ -105,7 +105,7 @@ func TestChanges(t *testing.T) {
 		hole.End(false)
 		name := c.Begin(vol, &volume.Op{Kind: volume.Remove, File: 1, Name: "x"})
 		knows("something without an extent changes", c.ask(), read(0, 1), false)
-		if !c.knows(c.ask(), vol+1, read(0, 1)) {
+		if !c.coveredByLease(c.ask(), vol+1, read(0, 1)) {
 			t.Error("a change concerns another volume")
 		}
 		name.End(true)

@@ -18,7 +18,7 @@ import (
 type RecentWrites struct {
 	since  time.Duration // when the node started, on its own clock
 	asked  atomic.Uint64 // number of read leases requested so far
-	places [1 << changeBits]place
+	places [1 << changeBits]writeSlot
 }
 
 // NewChanges returns the RecentWrites for a node that starts at time now.
@@ -34,8 +34,8 @@ const changeBits = 14
 // requests it sent before the restart.
 const lateTime = 10 * time.Second
 
-// place is a hash slot that tracks the changes to the extents that map to it.
-type place struct {
+// writeSlot is a hash slot that tracks the changes to the extents that map to it.
+type writeSlot struct {
 	open  atomic.Int64  // number of changes in flight
 	ended atomic.Uint64 // value of RecentWrites.asked when the last change was answered
 }
@@ -43,19 +43,19 @@ type place struct {
 // Change is a handle for a change in flight.
 type Change struct {
 	of     *RecentWrites
-	places [2]*place // a range of up to one extent's size touches at most two extents
+	places [2]*writeSlot // a range of up to one extent's size touches at most two extents
 }
 
 // whole is the extent number that stands for a whole file or, with file 0, a whole volume.
 const whole = ^uint64(0)
 
-func (c *RecentWrites) place(vol, file, extent uint64) *place {
+func (c *RecentWrites) place(vol, file, extent uint64) *writeSlot {
 	const odd = 0x9e3779b97f4a7c15 // 2^64 / golden ratio: maps adjacent keys to distant slots
 	return &c.places[((vol*odd+file)*odd+extent)*odd>>(64-changeBits)]
 }
 
 // touched returns the slots for the byte range [from, to) of a file.
-func (c *RecentWrites) touched(vol uint64, file volume.FileID, from, to uint64) (p [2]*place) {
+func (c *RecentWrites) touched(vol uint64, file volume.FileID, from, to uint64) (p [2]*writeSlot) {
 	if from < to {
 		p[0] = c.place(vol, uint64(file), from/volume.ExtentBytes)
 		if last := (to - 1) / volume.ExtentBytes; last != from/volume.ExtentBytes {
@@ -98,7 +98,7 @@ func (ch Change) End(late bool) {
 	}
 }
 
-func (p *place) end(asked *atomic.Uint64) {
+func (p *writeSlot) end(asked *atomic.Uint64) {
 	for {
 		before, now := p.ended.Load(), asked.Load()
 		if before >= now || p.ended.CompareAndSwap(before, now) {
@@ -111,9 +111,9 @@ func (p *place) end(asked *atomic.Uint64) {
 // ask returns the sequence number for a read lease that is about to be requested.
 func (c *RecentWrites) ask() uint64 { return c.asked.Add(1) }
 
-// knows reports whether read lease number grant covers all of this node's changes to the data that
+// coveredByLease reports whether read lease number grant covers all of this node's changes to the data that
 // op reads.
-func (c *RecentWrites) knows(grant uint64, vol volume.ID, op *volume.Op) bool {
+func (c *RecentWrites) coveredByLease(grant uint64, vol volume.ID, op *volume.Op) bool {
 	p := c.touched(uint64(vol), op.File, op.Offset, op.Offset+min(uint64(op.Count), volume.MaxIOBytes))
 	return c.place(uint64(vol), 0, whole).before(grant) && c.place(uint64(vol), uint64(op.File), whole).before(grant) &&
 		p[0].before(grant) && p[1].before(grant)
@@ -121,6 +121,6 @@ func (c *RecentWrites) knows(grant uint64, vol volume.ID, op *volume.Op) bool {
 
 // before reports whether all changes in this slot were answered before read lease number grant was
 // requested.
-func (p *place) before(grant uint64) bool {
+func (p *writeSlot) before(grant uint64) bool {
 	return p == nil || p.open.Load() == 0 && p.ended.Load() < grant
 }

@@ -54,7 +54,7 @@ func (g *Group) reconfigure(want []uint64) (waits uint64, done bool) {
 		if pr := st.Progress[id]; pr.State != tracker.StateReplicate || pr.Match+caughtUpEntries < st.GetCommit() {
 			return id, false
 		}
-		if g.host.IsWitness(id) && !g.standsBy(id, 0, g.opt.Clock()) {
+		if g.host.IsWitness(id) && !g.readyForFailover(id, 0, g.opt.Clock()) {
 			return id, false
 		}
 	}
@@ -63,7 +63,7 @@ func (g *Group) reconfigure(want []uint64) (waits uint64, done bool) {
 		return 0, true
 	case slices.Contains(extra, g.self):
 		// Transfer the leadership before this member is removed, to avoid an election timeout.
-		to := g.furthest(func(id uint64) bool { return slices.Contains(want, id) && !slices.Contains(missing, id) })
+		to := g.chooseTransferTarget(func(id uint64) bool { return slices.Contains(want, id) && !slices.Contains(missing, id) })
 		if to != 0 && st.LeadTransferee == 0 {
 			g.lease.giveUp(g.view.Load())
 			g.raft.TransferLeader(to)

@@ -97,7 +97,7 @@ func (g *Group) restore(m *raftpb.Message) error {
 	at, _ := g.sm.Applied()
 	g.applied.set(at)
 	g.post(event{call: func() {
-		g.lease.count(g.view.Load(), g.raft.Status().Config.Voters)
+		g.lease.setVoters(g.view.Load(), g.raft.Status().Config.Voters)
 		g.store.Reset(index, term, nil)
 		g.durable = 0
 		answers := m.GetResponses()
@@ -209,7 +209,7 @@ func (g *Group) fetchTable(least uint64) ([]byte, error) {
 		req = binary.LittleEndian.AppendUint64(req, least)
 		req = binary.LittleEndian.AppendUint64(req, index)
 		req = binary.LittleEndian.AppendUint64(req, uint64(len(table)))
-		b, err := g.fromPrimary(g.ctx, req)
+		b, err := g.callLeader(g.ctx, req)
 		if err != nil {
 			return nil, err
 		}
@@ -238,7 +238,7 @@ func (g *Group) fetchObject(ctx context.Context, id volume.FileID, off uint64, p
 	req = binary.LittleEndian.AppendUint64(req, uint64(id))
 	req = binary.LittleEndian.AppendUint64(req, off)
 	req = binary.LittleEndian.AppendUint32(req, uint32(len(p)))
-	b, err := g.fromPrimary(ctx, req)
+	b, err := g.callLeader(ctx, req)
 	if err != nil {
 		return err
 	}
@@ -262,15 +262,15 @@ func (g *Group) keepRate(ctx context.Context, n int) error {
 		}
 		req := binary.LittleEndian.AppendUint64([]byte{callObject}, g.ID)
 		// The keepalive reads zero bytes of file 0. Any error will recur in the next fetch.
-		_, _ = g.fromPrimary(ctx, append(req, make([]byte, 20)...))
+		_, _ = g.callLeader(ctx, append(req, make([]byte, 20)...))
 	}
 	return nil
 }
 
-// fromPrimary sends a request to the leader and wraps every failure in errSource. The rate limit
+// isLeaderMessage sends a request to the leader and wraps every failure in errSource. The rate limit
 // for fallback links applies even while commits are stalled, because starving corosync on such a
 // link would get nodes fenced.
-func (g *Group) fromPrimary(ctx context.Context, req []byte) ([]byte, error) {
+func (g *Group) callLeader(ctx context.Context, req []byte) ([]byte, error) {
 	leader := g.view.Load().Leader
 	if leader == 0 || leader == g.self {
 		return nil, fmt.Errorf("%w: there is none", errSource)

@@ -40,13 +40,13 @@ func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volu
 			return err
 		}
 	}
-	if !g.takesWrites() && !g.hasRoom(op) {
+	if !g.takesWrites() && !g.hasSpaceFor(op) {
 		if err := g.awaitWrites(ctx); err != nil {
 			return err
 		}
 	}
 	refused := g.Volume.Refuses(op)
-	if !g.hasRoom(op) {
+	if !g.hasSpaceFor(op) {
 		refused = volume.ENOSPC
 	}
 	if refused != volume.OK {
@@ -96,7 +96,7 @@ func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volu
 // contains every acknowledged change. It returns ErrNotSent if this member is not the leader or the
 // wait is interrupted.
 func (g *Group) awaitServing(ctx context.Context) error {
-	if v := g.view.Load(); v.Leader != g.self || g.awaitUnder(ctx, v, v.readyAt) != nil {
+	if v := g.view.Load(); v.Leader != g.self || g.awaitAppliedInView(ctx, v, v.readyAt) != nil {
 		return ErrNotSent
 	}
 	return nil
@@ -128,9 +128,9 @@ func (g *Group) otherWriters(op *volume.Op) []uint16 {
 	return slices.DeleteFunc(slices.Clone(g.Volume.Writers(op.File, op.Gen)), func(node uint16) bool { return node == op.Node })
 }
 
-// keeping returns the Activate operation to log. Its Nodes field lists the nodes that keep their
+// withRetainedWriters returns the Activate operation to log. Its Nodes field lists the nodes that keep their
 // write access to the image: the reachable ones, restricted to asked.Nodes if that is not empty.
-func (g *Group) keeping(asked volume.Op) *volume.Op {
+func (g *Group) withRetainedWriters(asked volume.Op) *volume.Op {
 	only := asked.Nodes
 	asked.Nodes = slices.DeleteFunc(g.host.InTouch(), func(node uint16) bool { return len(only) > 0 && !slices.Contains(only, node) })
 	return &asked
@@ -142,7 +142,7 @@ func (g *Group) complete(ctx context.Context, op *volume.Op, enc []byte) (entry 
 	changed := true
 	switch {
 	case op.Kind == volume.Activate:
-		op = g.keeping(*op)
+		op = g.withRetainedWriters(*op)
 	case op.Kind == volume.Create && op.How == volume.Exclusive && g.Volume.InUse(op):
 		guarded := *op
 		guarded.How = volume.Guarded

@@ -36,8 +36,8 @@ func (r FreeSpace) Bytes() uint64 { return uint64(r &^ RoomFlags) }
 // beyond returns the free bytes in excess of reserve, or 0.
 func beyond(free, reserve uint64) uint64 { return free - min(free, reserve) }
 
-// hasRoom reports whether the volume has enough free space for op. It is called on the leader.
-func (g *Group) hasRoom(op *volume.Op) bool {
+// hasSpaceFor reports whether the volume has enough free space for op. It is called on the leader.
+func (g *Group) hasSpaceFor(op *volume.Op) bool {
 	if !g.hasLogRoom(op) {
 		return false
 	}
@@ -124,7 +124,7 @@ func (g *Group) filesLeft() bool {
 func (g *Group) noteRoom(node uint64, r FreeSpace) {
 	if r != 0 && g.rooms[node] != r { // 0: not reported
 		g.rooms[node] = r
-		g.findRoom()
+		g.updateQuorumSpace()
 	}
 }
 
@@ -136,20 +136,20 @@ func (g *Group) dropRooms(now time.Duration) {
 			delete(g.rooms, node)
 		}
 	}
-	g.findRoom()
+	g.updateQuorumSpace()
 }
 
-// figureOf adapts a per-voter value to quorum.AckedIndexer, to find the highest value that a
+// voterValue adapts a per-voter value to quorum.AckedIndexer, to find the highest value that a
 // majority reaches.
-type figureOf func(node uint64) uint64
+type voterValue func(node uint64) uint64
 
-func (f figureOf) AckedIndex(node uint64) (quorum.Index, bool) { return quorum.Index(f(node)), true }
+func (f voterValue) AckedIndex(node uint64) (quorum.Index, bool) { return quorum.Index(f(node)), true }
 
-// findRoom computes the free space that a majority of the voters has, and stores it in g.majority.
+// updateQuorumSpace computes the free space that a majority of the voters has, and stores it in g.majority.
 // Every node of an older version also limits the result, because its replica would fail on a full
 // disk. If no majority responds, that is an outage and not a lack of space: clients are not told
 // that a disk is full, and requests wait for the other members. Raft loop owner only.
-func (g *Group) findRoom() {
+func (g *Group) updateQuorumSpace() {
 	own := g.host.Room()
 	answers := func(node uint64) bool {
 		_, told := g.rooms[node]
@@ -160,7 +160,7 @@ func (g *Group) findRoom() {
 		return told || node == g.self || g.lease.answeredAt(node) == 0 && g.net.Connected(node)
 	}
 	lost := FewFiles | NoWrites
-	if g.lease.voters.CommittedIndex(figureOf(func(node uint64) uint64 {
+	if g.lease.voters.CommittedIndex(voterValue(func(node uint64) uint64 {
 		if answers(node) {
 			return 1
 		}
@@ -180,7 +180,7 @@ func (g *Group) findRoom() {
 		}
 		return lost
 	}
-	free := uint64(g.lease.voters.CommittedIndex(figureOf(func(node uint64) uint64 { return roomOf(node).Bytes() })))
+	free := uint64(g.lease.voters.CommittedIndex(voterValue(func(node uint64) uint64 { return roomOf(node).Bytes() })))
 	for _, r := range g.rooms {
 		if r&HoldsBack == 0 {
 			free = min(free, r.Bytes())
@@ -188,7 +188,7 @@ func (g *Group) findRoom() {
 	}
 	all := FreeSpace(free) &^ RoomFlags
 	for _, lack := range [...]FreeSpace{FewFiles, NoWrites} {
-		if g.lease.voters.CommittedIndex(figureOf(func(node uint64) uint64 { return uint64(^roomOf(node) & lack) })) == 0 {
+		if g.lease.voters.CommittedIndex(voterValue(func(node uint64) uint64 { return uint64(^roomOf(node) & lack) })) == 0 {
 			all |= lack
 		}
 	}

@@ -51,7 +51,7 @@ func TestGroup_Room(t *testing.T) {
 	} {
 		g := &Group{self: 1, host: ownRoom{has: c.own}, net: reached{lost: c.lost}, rooms: c.told, opt: Options{ReserveBytes: 100 * mib}, election: time.Second}
 		g.lease.voters = c.voters
-		g.findRoom()
+		g.updateQuorumSpace()
 		if free, files := g.FreeBytesLeft(), g.filesLeft(); free != c.free || files != c.files {
 			t.Errorf("%s: %d MiB, files %t; want %d, %t", c.what, free/mib, files, c.free/mib, c.files)
 		}

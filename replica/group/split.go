@@ -34,11 +34,11 @@ const splitElections = 10
 // losesSplit reports whether this leader should leave the group to the only other data member.
 func (g *Group) losesSplit(now time.Duration) bool {
 	k := &g.witnessTracker
-	if len(k.witnesses) != 1 || len(k.pursuits) != 1 || k.mark.Open || now < g.links.stayUntil {
+	if len(k.witnesses) != 1 || len(k.lags) != 1 || k.mark.Open || now < g.links.stayUntil {
 		return false
 	}
 	witness := k.witnesses[0]
-	for other, p := range k.pursuits {
+	for other, p := range k.lags {
 		// atFault: if the link to other is bad too, then both of this node's links are bad.
 		atFault := g.linkFaulty(witness) || !g.witnessReaches.has(g.self)
 		if !g.witnessReaches.has(other) || !atFault && !g.host.WinsSplit(other) {

@@ -61,7 +61,7 @@ func (g *Group) status() Status {
 	for id, pr := range st.Progress {
 		follows := pr.State == tracker.StateReplicate
 		p := Progress{Synced: pr.Match, Silent: !pr.RecentActive && !follows,
-			UpToDate: g.isCommittedVoter(id, pr.IsLearner) && g.standsBy(id, pr.Match, now)}
+			UpToDate: g.isCommittedVoter(id, pr.IsLearner) && g.readyForFailover(id, pr.Match, now)}
 		if g.host.IsWitness(id) {
 			p.Silent = !g.alive(id, now)
 		} else {

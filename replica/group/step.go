@@ -47,7 +47,7 @@ func (g *Group) step(e *event) {
 		}
 	case raftpb.MsgVoteResp:
 		if m.GetReject() && m.GetTerm() == g.term {
-			g.standAgain(from)
+			g.retrySplitVote(from)
 		}
 		if g.host.IsWitness(from) {
 			g.witnessReaches = NodeSet(m.GetRejectHint())
@@ -114,10 +114,10 @@ const (
 func (g *Group) tick(now time.Duration, beat bool) {
 	g.ticks.Add(1)
 	leads := g.Leads()
-	if g.amnesia.loss != 0 {
-		g.remember()
-	} else if g.parts() {
-		g.tickParting(now)
+	if g.stateLoss.loss != 0 {
+		g.tickRecovery()
+	} else if g.hasDiverged() {
+		g.tickDiverged(now)
 	} else if leads || !g.lease.promised(now) {
 		if reads := g.count.reads.Load(); reads != g.readBefore {
 			g.readBefore, g.idle = reads, 0
@@ -134,9 +134,9 @@ func (g *Group) tick(now time.Duration, beat bool) {
 		g.marks.note(g.early.committed)
 		g.resendSnapshots(now)
 		g.findExcluded(now)
-		g.keepMark(now)
+		g.updateWitnessPosition(now)
 		g.sendCommits()
-		g.follow(now)
+		g.moveLeaderToClient(now)
 		g.noteWaiting(now)
 		g.watchLinks(now)
 	}
@@ -325,7 +325,7 @@ func (g *Group) answer(ms []*raftpb.Message, prompt bool, err error) {
 // send queues a message for a peer until the end of this round.
 func (g *Group) send(m *raftpb.Message) {
 	to := m.GetTo()
-	if fromPrimary(m) && g.host.IsWitness(to) {
+	if isLeaderMessage(m) && g.host.IsWitness(to) {
 		if m.GetType() != raftpb.MsgHeartbeat {
 			return // a witness receives no entries and never leads
 		}
@@ -336,7 +336,7 @@ func (g *Group) send(m *raftpb.Message) {
 	out := transport.Message{Group: g.ID, Raft: m, Prompt: g.inline}
 	switch m.GetType() {
 	case raftpb.MsgApp:
-		g.nameEntry(m)
+		g.attachPrevChecksum(m)
 		if len(m.GetEntries()) == 0 {
 			g.commits[to] = m // the next append or the next tick sends the commit index
 			return
@@ -379,7 +379,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 		return
 	}
 	v := newView(leader, term)
-	g.witnessTracker = newMarking()
+	g.witnessTracker = newWitnessTracker()
 	g.heard[leader] = g.opt.Clock()
 	if v.Leader == g.self {
 		v.readyAt = math.MaxUint64 // serve nothing unless the term's first entry is found
@@ -400,7 +400,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 		clear(g.slow)
 		clear(g.snapshots)
 		g.marks.begin(g.early.committed)
-		g.findRoom()
+		g.updateQuorumSpace()
 		g.findExcluded(g.opt.Clock())
 	}
 	if v.Leader == 0 && old.Leader != 0 {

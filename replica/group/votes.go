@@ -107,7 +107,7 @@ func (w *Witness) save() error {
 
 // durable records that a group's ballot b is on disk, and sends the responses that were waiting for
 // it. The caller holds mu.
-func (w *Witness) durable(group uint64, s *seat, b ballot) {
+func (w *Witness) durable(group uint64, s *witnessGroup, b ballot) {
 	marked := b.Mark != s.saved.Mark
 	s.saved = b
 	if marked && b.Mark.Term == s.now.Term { // a write may be waiting for this position
@@ -117,8 +117,8 @@ func (w *Witness) durable(group uint64, s *seat, b ballot) {
 		w.Net.Send(b.Vote, []transport.Message{{Group: group, Raft: s.answer}})
 		s.answer = nil
 	}
-	if a := s.amnesia; a.loss != 0 && a.from != 0 && b.Mark.Term >= a.from {
-		s.regained, s.amnesia = a.loss, amnesia{}
+	if a := s.stateLoss; a.loss != 0 && a.from != 0 && b.Mark.Term >= a.from {
+		s.regained, s.stateLoss = a.loss, stateLoss{}
 		w.Regained(group)
 	}
 }

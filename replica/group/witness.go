@@ -20,10 +20,10 @@ type Witness struct {
 	due     chan struct{} // signals that a save is needed (capacity 1)
 
 	mu      sync.Mutex
-	seats   map[uint64]*seat // by group
-	failure error            // error of the last save
-	saving  time.Duration    // when the save in flight began; 0: there is none
-	saves   [3]time.Duration // durations of the last saves
+	seats   map[uint64]*witnessGroup // by group
+	failure error                    // error of the last save
+	saving  time.Duration            // when the save in flight began; 0: there is none
+	saves   [3]time.Duration         // durations of the last saves
 }
 
 // WitnessConfig holds the parameters of OpenWitness.
@@ -38,19 +38,19 @@ type WitnessConfig struct {
 	Reaches  func() NodeSet // the nodes that recently answered over a good link (split.go)
 }
 
-// seat is a witness's state in one group.
-type seat struct {
+// witnessGroup is a witness's state in one group.
+type witnessGroup struct {
 	now, saved ballot
 	answer     *raftpb.Message // the response that grants now.Vote, held until now is saved
 
 	lease leaseKeeper
-	// loyal is the time until which the witness considers the leader alive. It keeps a single node
+	// leaderAliveUntil is the time until which the witness considers the leader alive. It keeps a single node
 	// that cannot hear the leader from deposing it.
-	loyal time.Duration
-	held  *raftpb.Message // a vote request that waits for loyal and the promise to expire
+	leaderAliveUntil time.Duration
+	held             *raftpb.Message // a vote request that waits for loyal and the promise to expire
 
-	amnesia  amnesia
-	regained uint64 // ID of the last state loss from which it has recovered
+	stateLoss stateLoss
+	regained  uint64 // ID of the last state loss from which it has recovered
 }
 
 // OpenWitness loads a witness's saved ballots. The witness cannot grant votes or confirm new
@@ -60,7 +60,7 @@ func OpenWitness(c WitnessConfig) (*Witness, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &Witness{WitnessConfig: c, started: c.Options.Clock(), due: make(chan struct{}, 1), seats: map[uint64]*seat{}}
+	w := &Witness{WitnessConfig: c, started: c.Options.Clock(), due: make(chan struct{}, 1), seats: map[uint64]*witnessGroup{}}
 	for id, b := range ballots {
 		s := w.seat(id)
 		s.now, s.saved = b, b
@@ -70,15 +70,15 @@ func OpenWitness(c WitnessConfig) (*Witness, error) {
 
 // seat returns the state for a group and creates it if necessary. It also updates the state with
 // any loss that the node has detected. The caller holds mu.
-func (w *Witness) seat(group uint64) *seat {
+func (w *Witness) seat(group uint64) *witnessGroup {
 	s := w.seats[group]
 	if s == nil {
 		// Honour any promise that was made before the restart.
-		s = &seat{lease: leaseKeeper{lease: w.Options.Lease, promiseUntil: w.started + w.Options.Lease}}
+		s = &witnessGroup{lease: leaseKeeper{lease: w.Options.Lease, promiseUntil: w.started + w.Options.Lease}}
 		w.seats[group] = s
 	}
-	if loss := w.Loss(group); loss != s.amnesia.loss && (loss == 0 || loss != s.regained) {
-		s.amnesia = amnesia{loss: loss}
+	if loss := w.Loss(group); loss != s.stateLoss.loss && (loss == 0 || loss != s.regained) {
+		s.stateLoss = stateLoss{loss: loss}
 	}
 	return s
 }
@@ -91,7 +91,7 @@ func (w *Witness) Deliver(from uint64, ms []transport.Message) {
 	var out []transport.Message
 	for _, m := range ms {
 		s := w.seat(m.Group)
-		if m.Raft.GetFrom() != from || m.Raft.GetTo() != w.Self || s.amnesia.deaf(m.Raft) {
+		if m.Raft.GetFrom() != from || m.Raft.GetTo() != w.Self || s.stateLoss.mustDrop(m.Raft) {
 			continue
 		}
 		switch m.Raft.GetType() {
@@ -109,14 +109,14 @@ func (w *Witness) Deliver(from uint64, ms []transport.Message) {
 
 // follow processes a heartbeat and returns the response. A heartbeat of an earlier term changes
 // nothing, and the response makes its sender step down.
-func (w *Witness) follow(s *seat, m transport.Message, now time.Duration) transport.Message {
+func (w *Witness) follow(s *witnessGroup, m transport.Message, now time.Duration) transport.Message {
 	primary, term := m.Raft.GetFrom(), m.Raft.GetTerm()
 	if term < s.now.Term {
 		// Omit the context: it might also match a ReadIndex request of the current term.
 		return w.beatAnswer(m.Group, s, primary, nil)
 	}
 	s.lease.promise(primary, term, m.Round, now)
-	s.loyal, s.held = now+w.Options.Election-2*w.Options.Heartbeat, nil
+	s.leaderAliveUntil, s.held = now+w.Options.Election-2*w.Options.Heartbeat, nil
 	// This term has a leader, so no other node may get the vote.
 	next := ballot{Term: term, Vote: primary, Mark: s.now.Mark}
 	if mark := markIn(m.Raft); mark.newer(next.Mark) {
@@ -129,7 +129,7 @@ func (w *Witness) follow(s *seat, m transport.Message, now time.Duration) transp
 	return w.beatAnswer(m.Group, s, primary, m.Raft.GetContext())
 }
 
-func (w *Witness) beatAnswer(group uint64, s *seat, to uint64, context []byte) transport.Message {
+func (w *Witness) beatAnswer(group uint64, s *witnessGroup, to uint64, context []byte) transport.Message {
 	m := w.message(raftpb.MsgHeartbeatResp, to, s.now.Term)
 	m.Context, m.RejectHint = context, proto.Uint64(uint64(w.Reaches()))
 	if s.saved.Mark.Term == s.now.Term {
@@ -142,16 +142,16 @@ func (w *Witness) message(kind raftpb.MessageType, to, term uint64) *raftpb.Mess
 	return &raftpb.Message{Type: kind.Enum(), From: proto.Uint64(w.Self), To: proto.Uint64(to), Term: proto.Uint64(term)}
 }
 
-// hearHeld answers the held vote request, either now or as soon as that is allowed. The caller
+// stepHeldVotes answers the held vote request, either now or as soon as that is allowed. The caller
 // holds mu.
 func (w *Witness) hearHeld(group uint64) {
 	s := w.seat(group)
 	m := s.held
-	if m == nil || s.amnesia.deaf(m) {
+	if m == nil || s.stateLoss.mustDrop(m) {
 		return
 	}
-	wait := max(s.lease.promiseUntil, s.loyal) - w.Options.Clock()
-	if wait <= 0 || !s.lease.against(m) {
+	wait := max(s.lease.promiseUntil, s.leaderAliveUntil) - w.Options.Clock()
+	if wait <= 0 || !s.lease.challengesLeader(m) {
 		s.held = nil
 		w.vote(group, s, m)
 		return
@@ -167,7 +167,7 @@ func (w *Witness) hearHeld(group uint64) {
 
 // vote answers a vote or pre-vote request (Raft thesis §3.4, §3.6.1, §9.6). A granted vote is sent
 // only once it is durable.
-func (w *Witness) vote(group uint64, s *seat, m *raftpb.Message) {
+func (w *Witness) vote(group uint64, s *witnessGroup, m *raftpb.Message) {
 	from, term := m.GetFrom(), m.GetTerm()
 	free := term > s.now.Term || term == s.now.Term && s.now.Vote == from
 	answer := w.message(raftpb.MsgVoteResp, from, term)
@@ -193,7 +193,7 @@ func (w *Witness) PeerGone(node uint64) {
 	defer w.mu.Unlock()
 	for id, s := range w.seats {
 		if s.lease.promiseLeader == node {
-			s.loyal = 0
+			s.leaderAliveUntil = 0
 			w.hearHeld(id)
 		}
 	}
@@ -203,14 +203,14 @@ func (w *Witness) PeerGone(node uint64) {
 func (w *Witness) MayHear(group, term uint64, needed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.seat(group).amnesia.mayHear(term, needed)
+	w.seat(group).stateLoss.setRejoinTerm(term, needed)
 }
 
 // Leader returns the node that has led a group within the last election timeout, or 0.
 func (w *Witness) Leader(group uint64) uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if s := w.seats[group]; s != nil && w.Options.Clock() < s.loyal {
+	if s := w.seats[group]; s != nil && w.Options.Clock() < s.leaderAliveUntil {
 		return s.lease.promiseLeader
 	}
 	return 0

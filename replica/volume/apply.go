@@ -5,7 +5,7 @@ import "fmt"
 // effects is what an entry does to objects besides writing: it happens after the table has
 // changed, so that nobody can read, by what the table said before, what is cut off.
 type effects struct {
-	remove FileID // its object goes, in Tidy; 0: none
+	remove FileID // its object goes, in RemoveDeferred; 0: none
 	cut    FileID // its object is cut to cutSize; 0: none
 	size   uint64
 }
@@ -24,7 +24,7 @@ func (v *Volume) Apply(index, term uint64, data []byte) (Result, error) {
 	if err := v.expect(index, term); err != nil {
 		return Result{}, err
 	}
-	defer v.deposits.pass(index)
+	defer v.indirectWrites.pass(index)
 	if len(data) == 0 {
 		v.mu.Lock()
 		v.applied, v.term = index, term
@@ -56,7 +56,7 @@ func (v *Volume) RemoveDeferred() error {
 	return v.tidy()
 }
 
-// tidy is Tidy with applyMu held.
+// tidy is RemoveDeferred with applyMu held.
 func (v *Volume) tidy() error {
 	if err := v.broken(); err != nil {
 		return err
@@ -82,7 +82,7 @@ func (v *Volume) ApplyConf(index, term uint64, conf []byte) error {
 	if err := v.expect(index, term); err != nil {
 		return err
 	}
-	defer v.deposits.pass(index)
+	defer v.indirectWrites.pass(index)
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.applied, v.term = index, term
@@ -133,7 +133,7 @@ func (v *Volume) applyOp(index, term uint64, op *Op, d *IndirectWrite, r *Result
 	v.mu.Unlock()
 
 	if v.after.cut != 0 {
-		v.deposits.noteFreed(v.after.cut)
+		v.indirectWrites.noteFreed(v.after.cut)
 		v.comparison.leave(v.after.cut, v.after.size, MaxFileBytes)
 		return v.objects.truncate(v.after.cut, v.after.size)
 	}

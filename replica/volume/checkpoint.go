@@ -334,7 +334,7 @@ func joinChunks(b []byte) ([]byte, error) {
 }
 
 // Open loads a volume's checkpoint. It changes nothing on the disk. The caller has synced the folder before, as an
-// earlier run may not have come to that; and then calls Reclaim, and applies the
+// earlier run may not have come to that; and then calls RecoverIntents, and applies the
 // log from Applied()+1 on, at least up to the last entry that was ever applied here, before
 // anything is read: objects may be newer than the table until then. A Raft leader has done so once it has applied an
 // entry of its own term; who only reads what is left (rescue) applies the whole local log, not just what the last saved
@@ -360,7 +360,7 @@ func Open(fsys disk.FS, opt Options) (*Volume, error) {
 	}
 	v.tableBytes.Store(int64(len(image)))
 	v.checkpointed = v.applied
-	v.deposits.passed, v.deposits.freed = v.applied, map[ObjectID]uint64{}
+	v.indirectWrites.passed, v.indirectWrites.freed = v.applied, map[ObjectID]uint64{}
 	v.claims = claims{gate: make(chan struct{}, 1), until: map[writeIntent]uint64{}}
 	v.overflow = overflow{fs: fsys, limit: opt.OverflowBytes, files: map[*overflowFile]struct{}{}}
 	v.readNote()

@@ -64,7 +64,7 @@ func (v *Volume) consistent() bool { return v.applied >= v.consistency.from }
 func (v *Volume) MarkConsistent(index uint64) { v.BeginSettle()(index) }
 
 // BeginSettle is called before the primary is asked for its applied index. The function that it
-// returns is Settle for the answer. It does nothing, and returns false, if a Restore has run since.
+// returns is MarkConsistent for the answer. It does nothing, and returns false, if a Restore has run since.
 func (v *Volume) BeginSettle() func(index uint64) bool {
 	v.mu.RLock()
 	asked := v.consistency.resyncs

@@ -162,7 +162,7 @@ func crashRun(t *testing.T, seed uint64, layers map[Kind]int) (known int) {
 			}
 			return nil // the dead file system says so itself
 		}
-		// A checkpoint's one removal is Tidy's, with Apply locked out; so it is while checksums are written.
+		// A checkpoint's one removal is RemoveDeferred's, with Apply locked out; so it is while checksums are written.
 		if within && op != "remove" && !(op == "write" && strings.HasPrefix(name, sumsDir)) && !crashed && rng.IntN(3) == 0 {
 			within = false // not again from the operations that it makes itself
 			apply()
@@ -240,7 +240,7 @@ func crashRun(t *testing.T, seed uint64, layers map[Kind]int) (known int) {
 	return known + checkSums(t, last.v)
 }
 
-// snapshots gives, half of the time, an operation on snapshots and clones, or a step of Upkeep.
+// snapshots gives, half of the time, an operation on snapshots and clones, or a step of NextGCStep.
 func snapshots(p *player, r *rig) (op Op, ok bool) {
 	if len(p.files) == 0 || p.rng.IntN(2) == 0 {
 		return op, false

@@ -14,7 +14,7 @@ import (
 // are overwritten can be given to nobody any more. A replica that came back from a crash, and did not know it to be committed, could as
 // primary neither send nor apply it.
 func (v *Volume) RequiredCommit(e Entry, saved func() uint64) (commit uint64) {
-	s := &v.deposits
+	s := &v.indirectWrites
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	own := len(s.waiting) > 0 && s.waiting[0].index == e.Index
@@ -24,7 +24,7 @@ func (v *Volume) RequiredCommit(e Entry, saved func() uint64) (commit uint64) {
 	known := saved()
 	s.applied = slices.DeleteFunc(s.applied, func(r footprint) bool { return r.index <= known })
 	var op Op
-	r := reachOf(e, &op)
+	r := footprintOf(e, &op)
 	if own && e.Index > known && v.target(&op) == nil {
 		return e.Index
 	}
@@ -36,9 +36,9 @@ func (v *Volume) RequiredCommit(e Entry, saved func() uint64) (commit uint64) {
 	return commit
 }
 
-// LastReceipt is Spends of a Restore.
+// LastReceipt is RequiredCommit of a Restore.
 func (v *Volume) LastReceipt() (index uint64) {
-	s := &v.deposits
+	s := &v.indirectWrites
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if n := len(s.applied); n > 0 {
@@ -49,7 +49,7 @@ func (v *Volume) LastReceipt() (index uint64) {
 
 // withdrawCut comes before an entry is applied. So the log holds that, and no crash brings back a receipt that it has replaced.
 func (v *Volume) withdrawCut(index uint64) error {
-	s := &v.deposits
+	s := &v.indirectWrites
 	s.mu.Lock()
 	due := slices.DeleteFunc(slices.Clone(s.cut), func(d *IndirectWrite) bool { return d.until > index })
 	s.mu.Unlock()
@@ -66,7 +66,7 @@ func (v *Volume) withdrawCut(index uint64) error {
 
 // withdrawAll comes when the checkpoint of a resync is durable, and with that the log of before counts no more.
 func (v *Volume) withdrawAll() error {
-	s := &v.deposits
+	s := &v.indirectWrites
 	s.mu.Lock()
 	due := slices.Concat(s.waiting, s.cut)
 	s.waiting, s.cut = nil, nil
@@ -86,7 +86,7 @@ func (v *Volume) abortIndirect(d *IndirectWrite) error {
 // takeDeposit gives the deposit of the entry that Apply has decoded, if there is one and the write happens; other bytes it withdraws.
 func (v *Volume) takeDeposit(e Entry, op *Op) (*IndirectWrite, error) {
 	var d *IndirectWrite
-	s := &v.deposits
+	s := &v.indirectWrites
 	s.mu.Lock()
 	if len(s.waiting) > 0 && s.waiting[0].index == e.Index {
 		d, s.waiting[0], s.waiting = s.waiting[0], nil, s.waiting[1:]
@@ -135,7 +135,7 @@ func (v *Volume) sumDeposit(d *IndirectWrite) error {
 }
 
 // hide takes out of p, which was read from an object at off while Apply was kept out, what is deposited and not applied.
-func (s *deposits) hide(id ObjectID, p []byte, off uint64) {
+func (s *indirectWrites) hide(id ObjectID, p []byte, off uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, d := range slices.Concat(s.waiting, s.cut) {

@@ -46,7 +46,7 @@ func (v *Volume) digestObject(h hash.Hash, id ObjectID, x *extents, buf []byte) 
 				x.anyAllocated(off+uint64(got), off+uint64(len(p))) {
 				return fmt.Errorf("bytes are missing after %d", off+uint64(got))
 			}
-			v.deposits.hide(id, p, off)
+			v.indirectWrites.hide(id, p, off)
 			for len(p) > 0 {
 				n := min(len(p), disk.BlockBytes)
 				if !zero(p[:n]) {

@@ -62,7 +62,7 @@ func (v *Volume) findFreed(next *table) (gone []ObjectID, holes map[ObjectID][]R
 	for _, id := range stored {
 		own, newer := v.table.object(id), next.object(id)
 		switch {
-		case newer == nil && !v.deposits.waitIn(id):
+		case newer == nil && !v.indirectWrites.waitIn(id):
 			info, _ := v.fs.Stat(objectPath(id)) // only for the sum
 			gone, bytes = append(gone, id), bytes+uint64(info.AllocatedBytes)
 		case newer != nil && own != nil:
@@ -78,7 +78,7 @@ func (v *Volume) findFreed(next *table) (gone []ObjectID, holes map[ObjectID][]R
 }
 
 // waitIn reports whether an object has a deposit that is not applied yet.
-func (s *deposits) waitIn(id ObjectID) bool {
+func (s *indirectWrites) waitIn(id ObjectID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.ContainsFunc(s.waiting, func(d *IndirectWrite) bool { return d.object == id })

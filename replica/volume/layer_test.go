@@ -22,7 +22,7 @@ func (r *rig) prepared(op Op) Result {
 	return r.do(op)
 }
 
-// tidy does all that Upkeep finds.
+// tidy does all that NextGCStep finds.
 func (r *rig) tidy() (steps int) {
 	r.t.Helper()
 	for {
@@ -282,7 +282,7 @@ func (m *model) checkTable(what string) {
 	}
 }
 
-// TestLayers: random writes, cuts, holes, snapshots, rollbacks, clones, removals and steps of Upkeep, each prepared up to five entries
+// TestLayers: random writes, cuts, holes, snapshots, rollbacks, clones, removals and steps of NextGCStep, each prepared up to five entries
 // before it is applied. Files and snapshots hold what a plain copy of each does; in the end, without snapshots, nothing of them is
 // left.
 func TestLayers(t *testing.T) {

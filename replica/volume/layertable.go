@@ -107,7 +107,7 @@ func (t *table) hide(in *inode) {
 	}
 }
 
-// release has one less use a layer. What nothing uses goes by and by (Upkeep).
+// release has one less use a layer. What nothing uses goes by and by (NextGCStep).
 func (t *table) release(l *layer) {
 	l.users--
 	t.letGo++

@@ -9,7 +9,7 @@ import (
 	"trinas/replica/disk"
 )
 
-// upkeepAt is how far Upkeep has come. Its caller changes it, with Volume.mu held for reading.
+// upkeepAt is how far NextGCStep has come. Its caller changes it, with Volume.mu held for reading.
 type upkeepAt struct {
 	letGo uint64 // table.letGo and 1, when what follows began
 	idle  bool   // there was nothing left to do
@@ -99,7 +99,7 @@ func (v *Volume) nextMerge(up *layer) (op *Op, parts []part) {
 	unites := up.reach == wholeReach && up.ext.blocks == 0 && up.zeros.blocks == 0
 	if low := up.below; unites && up.file != nil && low.below != nil && low.moved < up.moved {
 		// unite gives the file's top the lower layer's moved. An older one would admit a Fill that was read before a rollback
-		// (layer.complete). A Trim that frees nothing raises it, and does so on replicas of every version alike.
+		// (layer.complete). A FreeLayer that frees nothing raises it, and does so on replicas of every version alike.
 		return &Op{Kind: FreeLayer, File: low.id, Offset: MaxFileBytes}, nil
 	}
 	op = &Op{Kind: Merge, File: up.id, Verifier: v.applied, Data: make([]byte, bitmapBytes, bitmapBytes+ExtentBytes)}

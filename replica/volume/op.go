@@ -71,7 +71,7 @@ const (
 	DeleteSnapshot Kind = 50 // Files, Name
 	Clone          Kind = 51 // File, Name (a snapshot of it, also if the file is gone; "": as it is), File2 (directory), Name2
 
-	// What no file and no snapshot needs any more is given back, step by step: proposed by the primary as Upkeep says.
+	// What no file and no snapshot needs any more is given back, step by step: proposed by the primary as NextGCStep says.
 	FreeLayer Kind = 52 // File (an object), Offset
 	Merge     Kind = 53 // File (an object), Offset (an extent), Verifier (the index as of which Data was read), Data
 
@@ -196,7 +196,7 @@ type Op struct {
 	Fill     *Fill     // Write; nil: it needs none
 	Attached bool      // Write, Deallocate: ID is of an attachment's change (Sender)
 	Others   []uint64  // Attach: the node's other attachments to the file that live on
-	Files    []FileRef // Snapshot, Rollback, Unsnapshot
+	Files    []FileRef // Snapshot, Rollback, DeleteSnapshot
 
 	// Room, when set, is the memory that Data is the end of: Data is Room[len(Room)-len(Data):]
 	// and at least MaxHeaderBytes stand before it. Encode then writes the header there, and the

@@ -11,16 +11,16 @@ import (
 // holds a receipt for them. Each replica decides that for itself, entry by entry; Raft's entries and messages are as ever (DESIGN.md, Indirect writes).
 //
 //	Plan      may the bytes be deposited? Without I/O        plan.go
-//	Store     bytes into the object, synced; the receipt     deposit.go
+//	Store     bytes into the object, synced; the receipt     indirectwrite.go
 //	Apply     table and checksums                            deposited.go
-//	Redeem    the entry again, for a replica that lags       receipt.go
-//	Reclaim   at a start: bytes without a receipt go         reclaim.go
+//	Redeem    the entry again, for a replica that lags       indirectrecord.go
+//	Reclaim   at a start: bytes without a indirectrecord.go         intents.go
 
 // A deposit costs a sync more than the log alone, with the file system's journal. These say when that pays.
 const (
-	depositBytes = 256 << 10 // in one run, on average
-	streamBytes  = 512 << 10 // of such writes wait to be applied
-	claimedBytes = 4 << 20   // the object holds already. So it exists, and small files need no claim
+	minIndirectBytes = 256 << 10 // in one run, on average
+	streamBytes      = 512 << 10 // of such writes wait to be applied
+	claimedBytes     = 4 << 20   // the object holds already. So it exists, and small files need no claim
 )
 
 // maxAhead bounds the entries that are looked through for each deposit.
@@ -45,15 +45,15 @@ func (r footprint) meets(other footprint) bool {
 	return r.all || other.all || r.file == other.file && r.off < other.end && other.off < r.end
 }
 
-// reachOf gives an entry's reach, and leaves a write decoded in op.
-func reachOf(e Entry, op *Op) footprint {
+// footprintOf gives an entry's reach, and leaves a write decoded in op.
+func footprintOf(e Entry, op *Op) footprint {
 	kind := PeekKind(e.Data)
 	switch touches := kinds[kind].touches; {
 	case kind == 0 || touches == touchesNoData:
 		return footprint{index: e.Index}
 	case touches == touchesRange:
 		if op.decodeEntry(e.Data) == nil {
-			return footprint{index: e.Index, file: op.File, off: op.Offset, end: op.end(), large: len(op.Data) >= depositBytes}
+			return footprint{index: e.Index, file: op.File, off: op.Offset, end: op.end(), large: len(op.Data) >= minIndirectBytes}
 		}
 	case touches == touchesAllIfResizing:
 		if op.Decode(e.Data) == nil && op.Set.Size == nil {
@@ -63,8 +63,8 @@ func reachOf(e Entry, op *Op) footprint {
 	return footprint{index: e.Index, all: true}
 }
 
-// deposits is what a volume knows of entries between its log and its table.
-type deposits struct {
+// indirectWrites is what a volume knows of entries between its log and its table.
+type indirectWrites struct {
 	mu      sync.Mutex // taken before Volume.mu; not held across I/O
 	op      Op         // decoded here, to use its memory again
 	paused  int
@@ -84,12 +84,12 @@ type deposits struct {
 // Plan is told of all entries before the log, in its order: they replace what it has from their first index on. It gives the deposits that
 // are to be stored before they are logged, if wanted says so. It never waits for the disk.
 func (v *Volume) Plan(entries []Entry, wanted func() bool) (planned []*IndirectWrite) {
-	s := &v.deposits
+	s := &v.indirectWrites
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, e := range entries {
 		s.makePlace(e.Index)
-		r := reachOf(e, &s.op)
+		r := footprintOf(e, &s.op)
 		if r.large && s.leaveRoomFor(r) && wanted() {
 			if d := v.planWrite(e, r); d != nil {
 				s.waiting, planned = append(s.waiting, d), append(planned, d)
@@ -104,7 +104,7 @@ func (v *Volume) Plan(entries []Entry, wanted func() bool) (planned []*IndirectW
 }
 
 // makePlace has the log end with a new entry.
-func (s *deposits) makePlace(index uint64) {
+func (s *indirectWrites) makePlace(index uint64) {
 	switch {
 	case index > s.last+1: // behind a resync
 		s.barrier, s.ahead = index-1, nil
@@ -123,7 +123,7 @@ func (s *deposits) makePlace(index uint64) {
 }
 
 // leaveRoomFor reports whether the entries before a write leave its blocks as the table has them now, and enough are large.
-func (s *deposits) leaveRoomFor(r footprint) bool {
+func (s *indirectWrites) leaveRoomFor(r footprint) bool {
 	if s.paused > 0 || s.barrier > s.passed || r.index <= s.passed || slices.ContainsFunc(s.cut, func(d *IndirectWrite) bool { return d.meets(r) }) {
 		return false
 	}
@@ -141,7 +141,7 @@ func (s *deposits) leaveRoomFor(r footprint) bool {
 
 // planWrite asks the table about the write that was just decoded.
 func (v *Volume) planWrite(e Entry, r footprint) *IndirectWrite {
-	s, op := &v.deposits, &v.deposits.op
+	s, op := &v.indirectWrites, &v.indirectWrites.op
 	v.mu.RLock()
 	defer v.mu.RUnlock()
 	in := v.target(op)
@@ -159,7 +159,7 @@ func (v *Volume) planWrite(e Entry, r footprint) *IndirectWrite {
 			return nil
 		}
 	}
-	if bytes < depositBytes*uint64(max(len(pieces), 1)) {
+	if bytes < minIndirectBytes*uint64(max(len(pieces), 1)) {
 		return nil
 	}
 	return &IndirectWrite{footprint: r, until: r.index, object: id, pieces: pieces, entry: e.Data}
@@ -176,7 +176,7 @@ func (v *Volume) target(op *Op) *inode {
 
 // PauseDeposits has none planned until resume is called. Once entry last is applied there are none.
 func (v *Volume) PauseDeposits() (last uint64, resume func()) {
-	s := &v.deposits
+	s := &v.indirectWrites
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.paused++
@@ -191,14 +191,14 @@ func (v *Volume) PauseDeposits() (last uint64, resume func()) {
 }
 
 // noteFreed is told by Apply that its entry punches or cuts an object, or would if that were there.
-func (s *deposits) noteFreed(id ObjectID) {
+func (s *indirectWrites) noteFreed(id ObjectID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.freed[id] = s.passed + 1
 }
 
 // pass is told that Apply is done with an entry.
-func (s *deposits) pass(index uint64) {
+func (s *indirectWrites) pass(index uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.passed = index

@@ -9,7 +9,7 @@ import (
 )
 
 // BadBlock is the error of a read that met a block whose checksum is wrong. The replica is not broken by it; nothing of
-// what was read is given out. Mend brings the right bytes.
+// what was read is given out. RepairBlock brings the right bytes.
 type BadBlock struct {
 	File   FileID
 	Offset uint64 // bytes, a multiple of the block size

@@ -143,7 +143,7 @@ func (v *Volume) adopt(next *Volume) error {
 	v.applied, v.term = next.applied, next.term
 	v.upkeepAt = upkeepAt{}
 	v.mu.Unlock()
-	v.deposits.pass(v.applied)
+	v.indirectWrites.pass(v.applied)
 	return v.withdrawAll()
 }
 

@@ -378,7 +378,7 @@ func (v *Volume) repair(op *Op, r *Result) error {
 	if v.opt.Node != 0 && !slices.Contains(op.Nodes, v.opt.Node) {
 		return nil
 	}
-	v.deposits.noteFreed(op.File)
+	v.indirectWrites.noteFreed(op.File)
 	v.comparison.leave(op.File, op.Offset, op.Offset+ExtentBytes)
 	data := make([]byte, ExtentBytes)
 	copy(data, op.Data)

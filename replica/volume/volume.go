@@ -103,8 +103,8 @@ type Volume struct {
 	objects  *objects
 	overflow overflow
 
-	deposits deposits
-	claims   claims
+	indirectWrites indirectWrites
+	claims         claims
 
 	gate         chan struct{} // holds one element while a Checkpoint or Restore runs, I/O and all
 	tableBytes   atomic.Int64  // of the last checkpoint
@@ -116,7 +116,7 @@ type Volume struct {
 	applyMu    sync.Mutex
 	op         Op      // decoded here, to use its memory again
 	pieces     []piece // of the write under way
-	after      effects // on objects: of the entry under way, or what Tidy still has to do of the last one
+	after      effects // on objects: of the entry under way, or what RemoveDeferred still has to do of the last one
 	upkeepAt   upkeepAt
 	comparison *comparison // the last VerifyRange's, which may still read; nil: none yet
 

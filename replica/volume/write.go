@@ -114,7 +114,7 @@ func (v *Volume) writeObject(in *inode, off uint64, data []byte) error {
 	create := false
 	for _, p := range v.pieces {
 		if p.hole {
-			v.deposits.noteFreed(id)
+			v.indirectWrites.noteFreed(id)
 		} else {
 			create = true
 		}

@@ -281,7 +281,7 @@ func TestRead_Buffer(t *testing.T) {
 	}
 }
 
-// A removed file's object goes with Tidy at the latest when a checkpoint counts or another entry is
+// A removed file's object goes with RemoveDeferred at the latest when a checkpoint counts or another entry is
 // applied: after the answer, but before anything could rely on it.
 func TestTidy(t *testing.T) {
 	for name, next := range map[string]func(*rig) error{

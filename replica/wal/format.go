@@ -60,7 +60,7 @@ const (
 	kindState  kind = 2 // index, term: the group's base; data: state
 	kindReset  kind = 3 // index, term: the new base; the group has no entries any more
 	kindRemove kind = 4 // the group is gone
-	kindBrief  kind = 5 // as kindEntry; data: brief.go
+	kindBrief  kind = 5 // as kindEntry; data: indirectentry.go
 )
 
 // record is one record of a frame. Its slot in the table:

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	quarter    = depositBytes
+	quarter    = minIndirectBytes
 	depositEnd = 20 << 20 // of files
 )
 

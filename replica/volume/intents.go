@@ -66,7 +66,7 @@ func (v *Volume) writeClaim(c writeIntent) error {
 
 // release is told that the checkpoint at index is durable. A claim that a crash brings back does no harm.
 func (v *Volume) release(index uint64) error {
-	s := &v.deposits
+	s := &v.indirectWrites
 	s.mu.Lock()
 	maps.DeleteFunc(s.freed, func(_ ObjectID, by uint64) bool { return by <= index })
 	s.mu.Unlock()
@@ -87,7 +87,7 @@ func (v *Volume) release(index uint64) error {
 // RecoverIntents comes between Open and the first Plan or Apply, with the receipts that the log holds behind Applied, and its last index. What it
 // takes away of other entries' bytes, they bring again.
 func (v *Volume) RecoverIntents(receipts []Entry, last uint64) error {
-	s := &v.deposits
+	s := &v.indirectWrites
 	s.barrier, s.last = last, last
 	kept := map[ObjectID]extents{}
 	for _, e := range receipts {

@@ -11,13 +11,13 @@ import (
 // snapshot, the lower one mostly the whole image, which stays where it is on the disk. Where several use it, what none of them
 // shows is freed. The bytes to be moved are in the entry, as Apply reads no layer.
 
-// Bounds of one Trim, on which all replicas have to agree. A run of blocks that is freed takes a file system up to 0.1 ms.
+// Bounds of one FreeLayer, on which all replicas have to agree. A run of blocks that is freed takes a file system up to 0.1 ms.
 const (
 	trimRuns    = 256
 	trimExtents = 4096 // that it looks at
 )
 
-// upkeep applies Trim and Merge. Which of their steps it is, the table says. ENOTSYNC: it has changed since the step was found.
+// upkeep applies FreeLayer and Merge. Which of their steps it is, the table says. ENOTSYNC: it has changed since the step was found.
 func (v *Volume) upkeep(index, term uint64, op *Op, r *Result) (err error) {
 	v.after = effects{}
 	l := v.table.layers[op.File]
@@ -99,7 +99,7 @@ func unseen(l *layer, above map[*layer][]*layer, from uint64, most int) (runs []
 
 // punch makes holes of blocks that the table says are free.
 func (v *Volume) punch(id ObjectID, runs []span) error {
-	v.deposits.noteFreed(id)
+	v.indirectWrites.noteFreed(id)
 	for _, s := range runs {
 		off, n := s.first*disk.BlockBytes, (s.end-s.first)*disk.BlockBytes
 		v.comparison.leave(id, off, off+n)
@@ -135,7 +135,7 @@ func (v *Volume) cutBelow(index uint64, up *layer) error {
 	v.table.blocks -= was - low.ext.blocks
 	up.reach = wholeReach
 	v.mu.Unlock()
-	v.deposits.noteFreed(low.id)
+	v.indirectWrites.noteFreed(low.id)
 	v.comparison.leave(low.id, size, MaxFileBytes)
 	return v.objects.truncate(low.id, size)
 }
@@ -161,7 +161,7 @@ func (v *Volume) moveDown(index uint64, up *layer, op *Op, r *Result) error {
 		}
 		block = stop
 	}
-	if e.bitmap() != moved { // a Trim came between
+	if e.bitmap() != moved { // a FreeLayer came between
 		r.Err = ENOTSYNC
 		return nil
 	}

@@ -1,6 +1,10 @@
 package replica
 
-import "context"
+import (
+	"context"
+
+	"trinas/replica/cluster"
+)
 
 // This file keeps the exported names of earlier releases.
 
@@ -21,3 +25,6 @@ type VolumeFigures = VolumeStats
 
 // Deprecated: Use LoopProgress.
 type Vital = LoopProgress
+
+// Deprecated: Use cluster.Volume.
+type VolumeInfo = cluster.Volume

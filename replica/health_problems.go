@@ -134,8 +134,8 @@ func linkText(s link.State) string {
 }
 
 func linkInUse(n *NodeStatus) LinkStatus {
-	if i := slices.IndexFunc(n.Links, func(l LinkStatus) bool { return l.InUse }); i >= 0 {
-		return n.Links[i]
+	if i := slices.IndexFunc(n.LinkList(), func(l LinkStatus) bool { return l.InUse }); i >= 0 {
+		return n.LinkList()[i]
 	}
 	return LinkStatus{State: link.Unknown}
 }
@@ -214,7 +214,7 @@ func (l *problemList) addNode(st *Status, n *NodeStatus) {
 	case n.Leaving && !n.Connected:
 		l.add(Warning, "node-leaving", "wait until its replicas are rebuilt on other nodes: trinas status shows the progress",
 			"node %s is unreachable, and is being replaced or removed", n.Name)
-	case len(n.ReachedBy) > 0:
+	case len(n.ReachedByList()) > 0:
 		l.addCut(st.Node.Name, n.Name)
 	case !n.Connected || linkInUse(n).State == link.Down:
 		l.add(Warning, "node-unreachable", fmt.Sprintf("start it or repair its network; if it is lost permanently, trinas node replace %s", n.Name),
@@ -281,7 +281,7 @@ func (st *Status) explainNoPrimary(v *VolumeStatus) (reason, next string) {
 	cut := false
 	for _, r := range v.Replicas {
 		if n := st.node(r.Node); !n.Connected || linkInUse(n).State.Faulty() && linkInUse(n).State != link.Unstable {
-			away, cut = append(away, r.Node), cut || n.Connected || len(n.ReachedBy) > 0
+			away, cut = append(away, r.Node), cut || n.Connected || len(n.ReachedByList()) > 0
 		} else if r.State == Failed {
 			failed = append(failed, r.Node)
 		}

@@ -77,11 +77,13 @@ type NodeStatus struct {
 
 	// ReachedBy names the nodes that reach the node while this one does not. If there are any, the
 	// node is running and its link to this node is down.
-	ReachedBy []string `json:"reached_by,omitempty"`
+	// Like Links, it is a pointer. Use ReachedByList.
+	ReachedBy *[]string `json:"reached_by,omitempty"`
 
 	// Links are the links from this node to the node, in order of preference. There are none if its
 	// agent does not answer probes.
-	Links []LinkStatus `json:"links,omitempty"`
+	// It is a pointer so that NodeStatus stays comparable, as it was released. Use LinkList.
+	Links *[]LinkStatus `json:"links,omitempty"`
 
 	// AddressTrouble describes a problem with the node's address.
 	AddressTrouble string `json:"address_trouble,omitempty"`
@@ -96,6 +98,22 @@ type NodeStatus struct {
 	// ClockAhead is how far the node's wall clock is ahead of that of most nodes. It is 0 if the
 	// offset is unknown or at most 5 s.
 	ClockAhead time.Duration `json:"clock_ahead_ns,omitempty"`
+}
+
+// ReachedByList returns the content of ReachedBy, or nil.
+func (n NodeStatus) ReachedByList() []string {
+	if n.ReachedBy == nil {
+		return nil
+	}
+	return *n.ReachedBy
+}
+
+// LinkList returns the content of Links, or nil.
+func (n NodeStatus) LinkList() []LinkStatus {
+	if n.Links == nil {
+		return nil
+	}
+	return *n.Links
 }
 
 // LogStatus describes the node's write-ahead log.
@@ -245,11 +263,16 @@ func (n *Node) status(fresh map[uint64]report) Status {
 		ns := NodeStatus{ID: m.ID, Name: m.Name, Address: n.addressOf(*m), Twice: n.duplicates.of(m.ID), Witness: m.Witness,
 			Connected: n.connectedWith(m.ID), Joining: m.Pending != 0, Leaving: m.Leaving, Lost: m.Lost != 0}
 		if !ns.Connected && !ns.Joining && !ns.Lost {
-			ns.ReachedBy = n.reachedBy(&s, m.ID)
+			if by := n.reachedBy(&s, m.ID); len(by) > 0 {
+				ns.ReachedBy = &by
+			}
 		}
 		ns.AddressTrouble, ns.AddressRemedy = n.addressTrouble(*m)
 		ns.Health, ns.HealthReason = n.healthOf(m)
-		ns.ClockAhead, ns.Links = clocks[m.ID], n.links.monitor.Links(m.ID)
+		ns.ClockAhead = clocks[m.ID]
+		if links := n.links.monitor.Links(m.ID); len(links) > 0 {
+			ns.Links = &links
+		}
 		if m.ID == n.id {
 			out.Node = ns
 		}

@@ -49,7 +49,7 @@ func (c *Config) FallbackAddresses(own string, corosync []string) (addrs []strin
 		}
 	}
 	listen, err := netip.ParseAddrPort(c.Peer.Listen)
-	for _, entry := range c.Peer.Fallback {
+	for _, entry := range c.Peer.fallbacks() {
 		if entry != FallbackCorosync {
 			add(entry)
 			continue

@@ -20,7 +20,7 @@ func TestFallbackAddresses(t *testing.T) {
 		{own, own, []string{FallbackCorosync}, ""},
 		{"0.0.0.0:7370", own, nil, ""},
 	} {
-		c := Config{Peer: Peer{Listen: tt.listen, Fallback: tt.fallback}}
+		c := Config{Peer: Peer{Listen: tt.listen, Fallback: &tt.fallback}}
 		if got := strings.Join(c.FallbackAddresses(tt.own, []string{"203.0.113.9", "127.0.0.1"}), " "); got != tt.want || c.fallback() != nil {
 			t.Errorf("%+v: got %q, %v", tt, got, c.fallback())
 		}
@@ -30,9 +30,9 @@ func TestFallbackAddresses(t *testing.T) {
 // Goal: a fallback that cannot work is refused with the cause.
 func TestFallback_Refused(t *testing.T) {
 	for want, peer := range map[string]Peer{
-		"further address and port": {Listen: "0.0.0.0:7370", Fallback: []string{"198.51.100.1"}},
-		"would not listen":         {Listen: "192.0.2.1:7370", Fallback: []string{"198.51.100.1:7370"}},
-		"at most 3":                {Listen: "0.0.0.0:7370", Fallback: slices.Repeat([]string{FallbackCorosync}, 4)},
+		"further address and port": {Listen: "0.0.0.0:7370", Fallback: &[]string{"198.51.100.1"}},
+		"would not listen":         {Listen: "192.0.2.1:7370", Fallback: &[]string{"198.51.100.1:7370"}},
+		"at most 3":                {Listen: "0.0.0.0:7370", Fallback: new(slices.Repeat([]string{FallbackCorosync}, 4))},
 	} {
 		c := Config{Peer: peer}
 		if err := c.fallback(); err == nil || !strings.Contains(err.Error(), want) {

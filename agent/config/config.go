@@ -74,7 +74,16 @@ type Peer struct {
 	Listen    string `toml:"listen"`
 	Advertise string `toml:"advertise"` // "": found out by AdvertiseAddress
 
-	Fallback []string `toml:"fallback"` // "IP:port" or FallbackCorosync
+	// Fallback lists "IP:port" or FallbackCorosync. It is a pointer so that Peer stays comparable,
+	// as it was released.
+	Fallback *[]string `toml:"fallback"`
+}
+
+func (p Peer) fallbacks() []string {
+	if p.Fallback == nil {
+		return nil
+	}
+	return *p.Fallback
 }
 
 // FallbackCorosync in peer.fallback stands for this node's addresses in Proxmox's corosync.conf.
@@ -185,7 +194,7 @@ func Default() Config {
 		DataDir:    "/var/lib/trinas",
 		LogLevel:   "info",
 		Control:    Control{Socket: Socket},
-		Peer:       Peer{Listen: "0.0.0.0:" + PeerPort, Fallback: []string{FallbackCorosync}},
+		Peer:       Peer{Listen: "0.0.0.0:" + PeerPort, Fallback: &[]string{FallbackCorosync}},
 		NFS:        NFS{Listen: Addresses{"127.0.0.1:2049"}, PrivilegedPorts: true, Portmap: PortmapAuto, MaxConnections: 2048},
 		NBD:        NBD{Socket: "/run/trinas-nbd.sock"},
 		Log:        Log{Limit: 2 * GiB, Segment: 64 * MiB, Cache: 32 * MiB, LargeOnce: true, StuckAfter: Duration(5 * time.Second)},

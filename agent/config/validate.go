@@ -127,10 +127,10 @@ func (c *Config) advertise() error {
 
 // fallback checks peer.fallback.
 func (c *Config) fallback() error {
-	if len(c.Peer.Fallback) > MaxFallbacks {
-		return fmt.Errorf("peer.fallback: %d entries are too many: name at most %d", len(c.Peer.Fallback), MaxFallbacks)
+	if len(c.Peer.fallbacks()) > MaxFallbacks {
+		return fmt.Errorf("peer.fallback: %d entries are too many: name at most %d", len(c.Peer.fallbacks()), MaxFallbacks)
 	}
-	for _, entry := range c.Peer.Fallback {
+	for _, entry := range c.Peer.fallbacks() {
 		if entry == FallbackCorosync {
 			continue
 		}

@@ -42,7 +42,7 @@ func fullSource(t *testing.T) Source {
 		status: replica.Status{Node: replica.NodeStatus{Name: "n1", Health: replica.Degraded},
 			Cluster: replica.ClusterStatus{Primary: "n2"},
 			Nodes: []replica.NodeStatus{{Name: "n1", Connected: true},
-				{Name: "n2", Links: []replica.LinkStatus{{Address: "a", State: "down"}, {Address: "b", State: "good", InUse: true, Fallback: true}}}},
+				{Name: "n2", Links: &[]replica.LinkStatus{{Address: "a", State: "down"}, {Address: "b", State: "good", InUse: true, Fallback: true}}}},
 			Waits: []replica.Wait{{Node: "n2", Volume: "iso"}, {Node: "n1", Volume: "vms", Since: time.Now(), Refused: true}},
 			Health: replica.ClusterHealth{Verdict: replica.Critical,
 				Problems: slices.Repeat([]replica.Problem{{Severity: replica.Critical, Check: "guests-wait"}}, 2)},

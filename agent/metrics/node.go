@@ -56,7 +56,7 @@ func (e emitter) health(st *replica.Status) {
 		e.is("trinas_volume_writes_refused", "Whether this node's writes to a volume are refused for lack of space.", own.Refused, "volume", v.Name)
 	}
 	for _, n := range st.Nodes {
-		for _, l := range n.Links {
+		for _, l := range n.LinkList() {
 			e.is("trinas_link_good", "Whether a link to another node passes large probes reliably.", l.State == "good", "peer", n.Name, "address", l.Address)
 			if l.InUse {
 				e.is("trinas_link_fallback", "Whether the traffic for another node uses a fallback link.", l.Fallback, "peer", n.Name)

@@ -50,7 +50,7 @@ func TestForced_RefusedWhileReached(t *testing.T) {
 		p.writes(1, 2)
 		time.Sleep(12 * time.Second)
 		p.refuses(2, []string{"node1"}, `"node1" is not lost: node3 can reach it`)
-		if got := p.status(2).Nodes[0].ReachedBy; !slices.Equal(got, []string{"node3"}) {
+		if got := p.status(2).Nodes[0].ReachedByList(); !slices.Equal(got, []string{"node3"}) {
 			t.Errorf("status says that %q reach node 1", got)
 		}
 		if s, err := p.Node(2).Service(context.Background(), "v"); err != nil || !strings.Contains(s.Reason, "repair the link") {
@@ -62,7 +62,7 @@ func TestForced_RefusedWhileReached(t *testing.T) {
 		p.Net.WakeUp(theWitness)
 
 		p.Crash(1)
-		if got := p.status(2).Nodes[0].ReachedBy; len(got) > 0 {
+		if got := p.status(2).Nodes[0].ReachedByList(); len(got) > 0 {
 			t.Errorf("status says that %q reach a node that is off", got)
 		}
 		p.survive(2, []string{"node1"})

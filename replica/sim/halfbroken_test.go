@@ -289,7 +289,7 @@ func (c *Cluster) advertiseFallbacks() {
 }
 
 func (c *Cluster) onFallback(from, to uint64) bool {
-	return slices.ContainsFunc(c.Node(from).Known().Nodes[to-1].Links, func(l replica.LinkStatus) bool { return l.InUse && l.Fallback })
+	return slices.ContainsFunc(c.Node(from).Known().Nodes[to-1].LinkList(), func(l replica.LinkStatus) bool { return l.InUse && l.Fallback })
 }
 
 // Goal: with a second network the guests of all nodes continue. Traffic moves there within 3 s, stays while the preferred link comes and

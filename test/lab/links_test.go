@@ -103,7 +103,7 @@ func TestLinks_Fallback(t *testing.T) {
 				return false, err
 			}
 			for _, n := range st.Nodes[1:] {
-				if len(n.Links) != 2 || !n.Links[link].InUse || !n.Connected || string(n.Links[1-link].State) != other {
+				if len(n.LinkList()) != 2 || !n.LinkList()[link].InUse || !n.Connected || string(n.LinkList()[1-link].State) != other {
 					return false, fmt.Errorf("it has %+v", n)
 				}
 			}

@@ -16,6 +16,7 @@ import (
 	"trinas/nfsgw/nfs3"
 	"trinas/replica"
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 // Goal: nothing that waited on a frozen agent lands on newer data: not the write of a guest that was restarted elsewhere, and not that of another
@@ -135,7 +136,7 @@ func TestRescue_DuringMerge(t *testing.T) {
 // accepted, names the image of a running guest, and that guest gets an error. Method: real agents, a witness and qemu-io.
 func TestSurvive_UnderGuest(t *testing.T) {
 	if err := Need("qemu-io"); err != nil {
-		t.Skip(err)
+		need.Missing(t, err)
 	}
 	u := newPlay(t, 3*time.Minute, Options{Name: "guest-", Witness: true})
 	ctx, l := u.ctx, u.lab
@@ -161,7 +162,7 @@ func TestSurvive_UnderGuest(t *testing.T) {
 	u.must(other.Write(ctx, u.content(0), 0)) // on n1 alone
 	u.must(n2.Await(ctx, "the cut to show", func(ctx context.Context) (bool, error) {
 		st, err := n2.Status(ctx)
-		return err == nil && len(st.Nodes[0].ReachedBy) > 0 && st.Volumes[0].Primary == "", err
+		return err == nil && len(st.Nodes[0].ReachedByList()) > 0 && st.Volumes[0].Primary == "", err
 	}))
 	u.says(n2, 2, "The link between n2 and n1 is cut", "status")
 	u.says(n2, 1, `"n1" is not lost: n3 can reach it`, "node", "survive", "--without", "n1", "--yes")
@@ -171,7 +172,7 @@ func TestSurvive_UnderGuest(t *testing.T) {
 	_ = n1.Wait(ctx) // killed: an error
 	u.must(n2.Await(ctx, "the loss to show", func(ctx context.Context) (bool, error) {
 		st, err := n2.Status(ctx)
-		return err == nil && len(st.Nodes[0].ReachedBy) == 0, err
+		return err == nil && len(st.Nodes[0].ReachedByList()) == 0, err
 	}))
 	u.says(n2, 0, "again:\n  v: disk, active on n2\n", "node", "survive", "--without", "n1", "--yes")
 	guest.await("write failed: Input/output error")

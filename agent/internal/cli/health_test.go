@@ -12,7 +12,7 @@ import (
 func TestHealthText(t *testing.T) {
 	st := fixedStatus()
 	st.Volumes = st.Volumes[:1]
-	st.Nodes[1].Links = []replica.LinkStatus{{Address: "10.0.0.2:7370", State: "loses large packets"},
+	st.Nodes[1].Links = &[]replica.LinkStatus{{Address: "10.0.0.2:7370", State: "loses large packets"},
 		{Address: "10.1.0.2:7370", State: "good", InUse: true, Fallback: true}}
 	st.Health = replica.ClusterHealth{Verdict: replica.Warning, Problems: []replica.Problem{
 		{Severity: replica.Warning, Text: "node pve3 is unreachable", Next: "start it"},

@@ -49,7 +49,7 @@ func lostLine(st replica.Status) string {
 		newest = cmp.Or(newest, v.Newest)
 	}
 	switch lost := st.Cluster.Lost; {
-	case slices.ContainsFunc(st.Nodes, func(n replica.NodeStatus) bool { return len(n.ReachedBy) > 0 }):
+	case slices.ContainsFunc(st.Nodes, func(n replica.NodeStatus) bool { return len(n.ReachedByList()) > 0 }):
 		return cutLinkLines(st)
 	case slices.Contains(away, newest):
 		return fmt.Sprintf("%s continued alone, so the witness elects no other node, and requests wait: start %s. If it is lost permanently, "+
@@ -79,9 +79,9 @@ func lostLine(st replica.Status) string {
 func cutLinkLines(st replica.Status) string {
 	var lines []string
 	for _, n := range st.Nodes {
-		if len(n.ReachedBy) > 0 {
+		if len(n.ReachedByList()) > 0 {
 			lines = append(lines, fmt.Sprintf("The link between %s and %s is cut: %[2]s is running, and %s can reach it. "+
-				"Check cables, switch and firewall (trinas check)", st.Node.Name, n.Name, strings.Join(n.ReachedBy, ", ")))
+				"Check cables, switch and firewall (trinas check)", st.Node.Name, n.Name, strings.Join(n.ReachedByList(), ", ")))
 		}
 	}
 	return strings.Join(lines, "\n")

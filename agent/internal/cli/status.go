@@ -89,13 +89,13 @@ func statusText(st control.Status) string {
 // linkLines lists the links to the other nodes, unless they say no more than the table of nodes.
 func linkLines(w *tabwriter.Writer, nodes []replica.NodeStatus) {
 	if !slices.ContainsFunc(nodes, func(n replica.NodeStatus) bool {
-		return len(n.Links) > 1 || len(n.Links) == 1 && n.Connected && n.Links[0].State.Faulty()
+		return len(n.LinkList()) > 1 || len(n.LinkList()) == 1 && n.Connected && n.LinkList()[0].State.Faulty()
 	}) {
 		return
 	}
 	fmt.Fprintln(w, "\nLINK TO\tADDRESS\tROLE\tIN USE\tSTATE")
 	for _, n := range nodes {
-		for _, l := range n.Links {
+		for _, l := range n.LinkList() {
 			role, used := "preferred", "no"
 			if l.Fallback {
 				role = "fallback"

@@ -25,7 +25,7 @@ func TestStatusText_LostNodes(t *testing.T) {
 		return st
 	}
 	cut := alone()
-	cut.Nodes[1].ReachedBy = []string{"witness"}
+	cut.Nodes[1].ReachedBy = &[]string{"witness"}
 	survived := fixedStatus()
 	survived.Cluster.Primary = "pve1"
 	survived.Nodes = survived.Nodes[:1]

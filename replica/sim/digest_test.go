@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"crypto/sha256"
+	"flag"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -20,29 +21,53 @@ import (
 	"trinas/replica/volume"
 )
 
-// Goal: a change that is to change no behaviour changes none. Method: each seed chooses 60 writes, hand-overs, restarts and losses of a
-// node's process, one after the other. Which entries come of them, and which primary sends them, is the same in each run; the
-// test prints a digest of that, to be compared with another commit's:
+// digestsFile has one line for each of the seeds 1 to 20.
+const digestsFile = "testdata/digests"
+
+// Goal: a refactoring does not change behaviour. Method: each seed chooses 60 writes, hand-overs,
+// restarts and crashes, one after the other. The resulting entries, and the leader that sends each,
+// are the same in every run. Their digest must equal the one in digestsFile. After an intended change:
 //
-//	SEEDS=20 go test ./replica/sim -count 1 -run TestDigest -v      DIGEST=/tmp/a writes down what it is of: /tmp/a.1 ...
+//	SEEDS=20 go test ./replica/sim -count 1 -run TestDigest -update
 //
-// Not the same in each run are times (by some milliseconds), whether a node that starts is sent an entry once or twice, and campaigns
-// that fail. With the faults of TestSim entries vary, too: Raft draws its time-outs from the system's random numbers, and clients
-// work at the same time.
+// DIGEST=/tmp/a writes the digested text to /tmp/a.1 and so on, for a diff with another commit's.
+//
+// The digest leaves out what varies between runs: times, entries sent twice to a starting node, and
+// failed campaigns. With the faults of TestSim the entries vary too, because Raft draws its timeouts
+// from the system's random numbers, and clients work concurrently.
 func TestDigest(t *testing.T) {
 	seeds, first := envInt("SEEDS", 2), envInt("FIRST", 1)
+	raw, err := os.ReadFile(digestsFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	stored := strings.Split(strings.TrimSpace(string(raw)), "\n")
+	update := flag.Lookup("update").Value.String() == "true"
 	for seed := uint64(first); seed < uint64(first+seeds); seed++ {
 		synctest.Test(t, func(t *testing.T) {
 			d := decisions{lines: map[string]bool{}}
 			d.run(t, seed)
 			text := strings.Join(slices.Sorted(maps.Keys(d.lines)), "\n") + "\n"
-			t.Logf("seed %d: %x (%d lines)", seed, sha256.Sum256([]byte(text)), len(d.lines))
+			got := fmt.Sprintf("seed %d: %x (%d lines)", seed, sha256.Sum256([]byte(text)), len(d.lines))
+			switch {
+			case seed == 0 || seed > uint64(len(stored)):
+				t.Log(got)
+			case update:
+				stored[seed-1] = got
+			case got != stored[seed-1]:
+				t.Errorf("the cluster behaves differently:\n got %s\nwant %s", got, stored[seed-1])
+			}
 			if name := os.Getenv("DIGEST"); name != "" {
 				if err := os.WriteFile(fmt.Sprintf("%s.%d", name, seed), []byte(text), 0o644); err != nil {
 					t.Fatal(err)
 				}
 			}
 		})
+	}
+	if update {
+		if err := os.WriteFile(digestsFile, []byte(strings.Join(stored, "\n")+"\n"), 0o644); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 

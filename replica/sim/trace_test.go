@@ -33,7 +33,7 @@ const (
 )
 
 func TestMain(m *testing.M) {
-	flag.Bool("update", false, "rewrite the traces in "+tracedPage)
+	flag.Bool("update", false, "rewrite the traces in "+tracedPage+", and "+digestsFile)
 	debug.SetGCPercent(400) // simulated disks and messages are garbage at once
 	os.Exit(m.Run())
 }

@@ -5,13 +5,23 @@
 
 GO          ?= go
 STATICCHECK ?= honnef.co/go/tools/cmd/staticcheck@v0.8.2
+DEADCODE    ?= golang.org/x/tools/cmd/deadcode@v0.53.0
+APIDIFF     ?= golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
+GOVULNCHECK ?= golang.org/x/vuln/cmd/govulncheck@v1.10.0
 
-# Debian packages by target. WEB_PACKAGES: tests of the web page, which are skipped without.
+# The newest release, whose exported Go names must keep working.
+RELEASE = daec1dc
+
+# Scripts that predate shellcheck and are not clean yet. Every other script is checked.
+UNCHECKED_SCRIPTS = packaging/aptrepo.sh test/bench/kernel.sh test/boot/mount/%.sh test/boot/proxmox/install.sh test/e2e/checks.sh \
+	$(patsubst %,test/e2e/%/guest.sh,basic caches clock container crowd failover fence image loads nas nbd once outage posix pressure stress)
+SCRIPTS = $(filter-out $(UNCHECKED_SCRIPTS),$(shell find agent packaging plugin test -name '*.sh')) plugin/pct/fstrim .ci/run
+
+# Debian packages by target.
 LINT_PACKAGES  = shellcheck
-UNIT_PACKAGES  = systemd man-db qemu-utils libnbd-bin python3-libnbd iproute2 mount e2fsprogs xfsprogs btrfs-progs
+UNIT_PACKAGES  = systemd man-db qemu-utils libnbd-bin python3-libnbd iproute2 mount e2fsprogs xfsprogs btrfs-progs cpio chromium libjson-perl
 RULES_PACKAGES = prometheus
 RACE_PACKAGES  = gcc libc6-dev
-WEB_PACKAGES   = chromium
 DRILL_PACKAGES = iproute2
 DEMO_PACKAGES  = iproute2 qemu-utils qemu-block-extra e2fsprogs
 BENCH_PACKAGES = iproute2 util-linux qemu-utils qemu-block-extra mount nfs-ganesha nfs-ganesha-vfs nfs-ganesha-gluster glusterfs-server rpcbind user-mode-linux fio e2fsprogs
@@ -23,7 +33,7 @@ APT_PACKAGES   = apt-utils gpg gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount user-mode-linux qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build test lint rules race sim plugin-test proxmox-test zfs-test demo drill-local bench bench-quick e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
+.PHONY: help build check test lint apidiff vulncheck rules race sim plugin-test proxmox-test zfs-test demo drill-local bench bench-quick e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^[a-z][a-z0-9-]*:.*## / {printf "make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -37,7 +47,11 @@ build/trinas: FORCE
 build/demo build/drill build/bench build/e2e build/boot: build/%: FORCE
 	$(GO) build -o $@ ./test/$*
 
-test: lint plugin-test ## gofmt, vet, staticcheck, all tests; as root also the quick scenarios of e2e
+check: lint ## the linters and the fast tests, for everyday work
+	$(GO) test -short $$($(GO) list ./... | grep -v '/replica/sim$$')
+	$(GO) test -short ./replica/sim -run 'TestDigest|TestTrace|TestCluster_'
+
+test: lint apidiff plugin-test ## the linters and all tests; as root also the quick scenarios of e2e
 	packaging/deps.sh $(UNIT_PACKAGES)
 	$(GO) test -timeout 25m ./...
 	@if [ "$$(id -u)" = 0 ] || command -v promtool >/dev/null; then $(MAKE) --no-print-directory rules; \
@@ -45,13 +59,23 @@ test: lint plugin-test ## gofmt, vet, staticcheck, all tests; as root also the q
 	@if [ "$$(id -u)" = 0 ] && [ -c /dev/net/tun ]; then $(MAKE) --no-print-directory e2e E2E_FLAGS=-quick; \
 	else echo "left out: the scenarios with a Linux NFS client, which need root and /dev/net/tun (make e2e)"; fi
 
-lint: ## gofmt, vet, staticcheck and shellcheck
+lint: ## gofmt, vet, staticcheck, deadcode and shellcheck
 	packaging/deps.sh $(LINT_PACKAGES)
-	shellcheck -x -P SCRIPTDIR:test/e2e plugin/pct/fstrim test/e2e/proxmox/guest.sh test/proxmox/*.sh test/filesystems/*.sh
+	shellcheck -x -P SCRIPTDIR:test/e2e $(SCRIPTS)
 	@files=$$(gofmt -l .); if [ -n "$$files" ]; then echo "gofmt -w $$files" >&2; exit 1; fi
 	@if grep -nE '^  .{79,}' debian/changelog; then echo "debian/changelog: at most 80 characters a line (lintian)" >&2; exit 1; fi
 	$(GO) vet ./...
+	$(GO) vet -tags manual ./agent
 	$(GO) run $(STATICCHECK) ./...
+	@mkdir -p build
+	$(GO) run $(DEADCODE) -test ./... >build/deadcode
+	@if grep -v '/deprecated\.go:' build/deadcode; then echo "remove these functions, or move released ones to deprecated.go" >&2; exit 1; fi
+
+apidiff: ## the exported Go names against the newest release
+	GO=$(GO) test/apidiff.sh $(RELEASE) $(APIDIFF)
+
+vulncheck: ## known vulnerabilities in Go and the modules; needs the network
+	$(GO) run $(GOVULNCHECK) ./...
 
 rules: ## the alert rules for Prometheus, by promtool
 	packaging/deps.sh $(RULES_PACKAGES)
@@ -131,7 +155,7 @@ copyright: ## debian/copyright, when other modules are linked than before
 	mv build/copyright debian/copyright
 
 deps: ## install the Debian packages that the targets above need
-	packaging/deps.sh $(sort $(LINT_PACKAGES) $(UNIT_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(WEB_PACKAGES) $(DEMO_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(ZFS_PACKAGES) $(BOOT_PACKAGES))
+	packaging/deps.sh $(sort $(LINT_PACKAGES) $(UNIT_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(ZFS_PACKAGES) $(BOOT_PACKAGES))
 
 tidy: ## go.mod, go.sum and the form of all Go files
 	$(GO) mod tidy

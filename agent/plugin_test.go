@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -20,6 +21,7 @@ import (
 	"trinas/agent/internal/agenttest"
 	"trinas/agent/internal/daemon"
 	"trinas/nfsgw/nfs3"
+	"trinas/test/need"
 )
 
 // Goal: the Proxmox storage plugin and this agent understand each other. Method: plugin/t/live.t asks an
@@ -27,7 +29,7 @@ import (
 func TestPlugin(t *testing.T) {
 	needPerl(t)
 	if err := exec.Command("qemu-img", "--version").Run(); err != nil {
-		t.Skipf("qemu-img: %v (make deps)", err)
+		need.Missing(t, err)
 	}
 	c := agenttest.Config(t)
 	client, stop := agenttest.Start(t, c, runAgent)
@@ -171,7 +173,7 @@ func prove(t *testing.T, test, socket string) {
 func needPerl(t *testing.T) {
 	t.Helper()
 	if err := exec.Command("perl", "-MJSON", "-e", "1").Run(); err != nil {
-		t.Skipf("perl with JSON: %v (make deps)", err)
+		need.Missing(t, fmt.Errorf("perl with JSON: %w", err))
 	}
 }
 

@@ -27,6 +27,7 @@ import (
 	"trinas/agent/internal/cli"
 	"trinas/agent/journal"
 	"trinas/replica/text"
+	"trinas/test/need"
 )
 
 // promised is what the first release (commit 3a326a4) offered, a line each. It was written by offered on that commit:
@@ -101,7 +102,7 @@ func offered(t *testing.T) (all []string) {
 	const options = "print join ' ', keys %{PVE::Storage::Custom::TrinasPlugin->options()}"
 	out, err := exec.Command("perl", "-I../plugin", "-I../plugin/t/standin", "-MPVE::Storage::Custom::TrinasPlugin", "-e", options).Output()
 	if err != nil {
-		t.Skipf("the plugin's options cannot be asked for (make plugin-test installs what is missing): %v", err)
+		need.Missing(t, fmt.Errorf("ask the plugin for its options: %w", err))
 	}
 	for _, option := range strings.Fields(string(out)) {
 		add("plugin option %s", option)

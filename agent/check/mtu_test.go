@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"trinas/replica"
+	"trinas/test/need"
 )
 
 // Goal: on this machine's own loopback the largest packet arrives, and is answered.
@@ -30,7 +31,7 @@ func TestPathMTU_BlackHole(t *testing.T) {
 		t.Skip("needs root for network namespaces")
 	}
 	if _, err := exec.LookPath("ip"); err != nil {
-		t.Skip("needs iproute2")
+		need.Missing(t, "iproute2 is not installed")
 	}
 	near, far := fmt.Sprintf("trinas-mtu-a%d", os.Getpid()), fmt.Sprintf("trinas-mtu-b%d", os.Getpid())
 	ip := func(args string) {

@@ -13,6 +13,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 // single is a volume by itself, without a cluster.
@@ -73,7 +74,7 @@ var rootDir = volume.Attr{File: volume.RootID, Gen: 1}
 func qcow2File(t *testing.T, args ...string) []byte {
 	t.Helper()
 	if _, err := exec.LookPath("qemu-img"); err != nil {
-		t.Skip("no qemu-img here (make deps)")
+		need.Missing(t, "qemu-img is not installed")
 	}
 	name := filepath.Join(t.TempDir(), "x.qcow2")
 	args = append([]string{"create", "-q", "-f", "qcow2", "-u"}, append(args, name, "5G")...)

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"trinas/test/need"
 )
 
 // Goal: systemd takes the catalog and finds every event in it. Method: journalctl builds its
@@ -13,7 +15,7 @@ import (
 func TestCatalog_Systemd(t *testing.T) {
 	journalctl, err := exec.LookPath("journalctl")
 	if err != nil {
-		t.Skip("systemd's journalctl is not here")
+		need.Missing(t, "journalctl is not installed")
 	}
 	root := t.TempDir()
 	for _, dir := range []string{"usr/lib/systemd/catalog", "var/lib/systemd/catalog", "etc"} {

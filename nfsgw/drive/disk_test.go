@@ -18,6 +18,7 @@ import (
 	"trinas/nfsgw/nbd"
 	"trinas/replica"
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 // Goal: reads, writes, zeros and discards of all sizes leave what a disk would hold, also in a file that ends within a sector, and whole blocks that were
@@ -103,7 +104,7 @@ func TestDisk_Outcomes(t *testing.T) {
 // Goal: a map of more pieces than fit into an answer, of the volume or over NBD, is whole. Method: libnbd asks for it.
 func TestDisk_Map(t *testing.T) {
 	if _, err := exec.LookPath("nbdinfo"); err != nil {
-		t.Skip("nbdinfo is missing: apt install libnbd-bin")
+		need.Missing(t, "nbdinfo, of libnbd-bin, is not installed")
 	}
 	n := &node{shared: newShared(t), number: 1}
 	const pieces = 5000

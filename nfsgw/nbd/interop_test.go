@@ -3,6 +3,7 @@ package nbd
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -11,13 +12,15 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"trinas/test/need"
 )
 
 // run runs a program of a Debian package, and skips the test where that is missing.
 func run(t *testing.T, pkg, program string, args ...string) string {
 	t.Helper()
 	if _, err := exec.LookPath(program); err != nil {
-		t.Skipf("%s is missing: apt install %s", program, pkg)
+		need.Missing(t, fmt.Sprintf("%s, of %s, is not installed", program, pkg))
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

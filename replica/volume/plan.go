@@ -7,16 +7,19 @@ import (
 	"trinas/replica/disk"
 )
 
-// A large write into holes need not go to the disk twice. Its bytes are deposited: made durable in their object before the entry is logged. The log
-// holds a receipt for them. Each replica decides that for itself, entry by entry; Raft's entries and messages are as ever (DESIGN.md, Indirect writes).
+// A large write into holes need not go to the disk twice. As an indirect write, its data is made
+// durable in its object before the entry is logged, and the log holds only a record of it. Each
+// replica decides that for itself, entry by entry. Raft's entries and messages do not change
+// (DESIGN.md, Indirect writes).
 //
-//	Plan      may the bytes be deposited? Without I/O        plan.go
-//	Store     bytes into the object, synced; the receipt     indirectwrite.go
-//	Apply     table and checksums                            deposited.go
-//	Redeem    the entry again, for a replica that lags       indirectrecord.go
-//	Reclaim   at a start: bytes without a indirectrecord.go         intents.go
+//	Plan            decides, without I/O                            plan.go
+//	Store           writes and syncs the data, returns the record   indirectwrite.go
+//	Apply           updates the table and the checksums             deposited.go
+//	ResolveEntry    rebuilds the entry for a lagging replica        indirectrecord.go
+//	RecoverIntents  at a start, frees data that has no record       intents.go
 
-// A deposit costs a sync more than the log alone, with the file system's journal. These say when that pays.
+// An indirect write costs one more sync than the log alone, including the file system's journal.
+// These limits say when that pays off.
 const (
 	minIndirectBytes = 256 << 10 // in one run, on average
 	streamBytes      = 512 << 10 // of such writes wait to be applied

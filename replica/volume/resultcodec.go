@@ -4,7 +4,6 @@ import "fmt"
 
 const (
 	resultVersion  = 1
-	changeBytes    = 24
 	attrBytes      = 76
 	minEntryBytes  = 8 + 2 + attrBytes
 	maxResultNames = maxDirEntries

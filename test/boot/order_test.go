@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"trinas/test/need"
 )
 
 // Goal: a node of Proxmox boots and shuts down with all that it has: systemd finds no cycle in the order of its units, ours and mounts of
@@ -15,7 +17,7 @@ import (
 // stops always goes before what starts (systemd, job_compare): a shutdown has no cycle that this start has not.
 func TestOrder(t *testing.T) {
 	if _, err := exec.LookPath("systemd-analyze"); err != nil {
-		t.Skip("needs systemd-analyze, of Debian's package systemd")
+		need.Missing(t, "systemd-analyze is not installed")
 	}
 	if out := analyze(t, ""); strings.Contains(out, "ordering cycle") {
 		t.Error(out)

@@ -18,6 +18,7 @@ import (
 	"trinas/agent/control"
 	"trinas/replica/disk"
 	"trinas/test/lab"
+	"trinas/test/need"
 )
 
 const (
@@ -59,6 +60,9 @@ func trinasProgram(t *testing.T) string {
 func startCluster(t *testing.T, program string, nodes int, limit time.Duration, mount func(c *cluster, number int, n *lab.Node)) *cluster {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	t.Cleanup(cancel)
+	if err := lab.Need("ip"); err != nil {
+		need.Missing(t, err)
+	}
 	l, err := lab.Open(ctx, lab.Options{Binary: program, Nodes: nodes, Name: filepath.Base(t.Name()) + "-", Config: config})
 	if err != nil {
 		t.Skip(err)

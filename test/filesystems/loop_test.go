@@ -13,6 +13,7 @@ import (
 	"trinas/replica"
 	"trinas/replica/disk"
 	"trinas/test/lab"
+	"trinas/test/need"
 )
 
 // Goal: a volume behaves alike on ext4, XFS and btrfs, from its first write to a disk without a free byte and back (conform).
@@ -22,7 +23,7 @@ func TestConformance(t *testing.T) {
 		t.Run(fs.name, func(t *testing.T) {
 			t.Parallel()
 			if err := lab.Need("ip", "mount", "mkfs."+fs.name); err != nil {
-				t.Skip(err)
+				need.Missing(t, err)
 			}
 			conform(startCluster(t, program, 3, 3*time.Minute, fs.mount), fs)
 		})

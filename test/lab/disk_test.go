@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/test/need"
 )
 
 // diskBytes is the size of the test's images.
@@ -102,7 +103,7 @@ func (q *qemuIO) end() {
 func TestDisks(t *testing.T) {
 	for _, program := range []string{"qemu-io", "qemu-img", "nbdinfo", "nbdcopy"} {
 		if _, err := exec.LookPath(program); err != nil {
-			t.Skipf("%v: make deps installs it", err)
+			need.Missing(t, err)
 		}
 	}
 	u := newPlay(t, 2*time.Minute, Options{Name: "disks-"})

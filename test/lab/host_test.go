@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"trinas/test/need"
 )
 
 // needNamespaces skips a test where namespaces cannot be had.
@@ -17,7 +19,7 @@ func needNamespaces(t *testing.T) context.Context {
 		t.Skip("network namespaces need root")
 	}
 	if err := Need("ip"); err != nil {
-		t.Skip(err)
+		need.Missing(t, err)
 	}
 	host, err := OpenHost(t.Context(), "try")
 	if err != nil {

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"trinas/test/need"
 )
 
 // play is one with real agents, and files that were written in it.
@@ -34,6 +36,9 @@ func newPlay(t *testing.T, limit time.Duration, opt Options) *play {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	t.Cleanup(cancel)
 	opt.Nodes = max(opt.Nodes, 3)
+	if err := Need("ip"); err != nil {
+		need.Missing(t, err)
+	}
 	l, err := Open(ctx, opt)
 	if err != nil {
 		t.Skip(err)
@@ -132,7 +137,7 @@ func buildOld(t *testing.T, commit string) string {
 	}
 	git := func(args ...string) {
 		if out, err := exec.Command("git", append([]string{"-C", "../.."}, args...)...).CombinedOutput(); err != nil {
-			t.Skipf("no older version to be had: git %s: %v: %s", strings.Join(args, " "), err, out)
+			need.Missing(t, fmt.Errorf("get an older version, which needs the full git history: git %s: %w: %s", strings.Join(args, " "), err, out))
 		}
 	}
 	dir := t.TempDir()

@@ -69,6 +69,3 @@ func hideRun() error {
 	}
 	return nil
 }
-
-// Rootless reports whether the program runs in the namespaces that Private has made.
-func Rootless() bool { return os.Getenv(privateEnv) != "" }

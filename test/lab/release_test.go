@@ -20,6 +20,7 @@ import (
 	"github.com/willscott/go-nfs"
 
 	"trinas/nfsgw/nfs3"
+	"trinas/test/need"
 )
 
 // Stores are the data directories of three nodes, as releases have written them, with a list of what is in their volume: NAME.tar.gz and
@@ -96,6 +97,9 @@ func TestRelease(t *testing.T) {
 func openStores(ctx context.Context, t *testing.T, binary, name string) (*Lab, *play) {
 	t.Helper()
 	// The stores are old: a verification by schedule would be due at once, and in the way of the test's own.
+	if err := Need("ip"); err != nil {
+		need.Missing(t, err)
+	}
 	l, err := Open(ctx, Options{Binary: binary, Nodes: 3, Name: "store-", Witness: strings.Contains(name, "-witness"),
 		Config: "[verify]\ninterval = \"0s\"\n[log]\nlimit = \"256MiB\"\nsegment = \"16MiB\"\n[checkpoint]\ninterval = \"10s\"\n"})
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/test/need"
 )
 
 const usedImage = "images/100/vm-100-disk-0.raw"
@@ -21,7 +22,7 @@ const usedImage = "images/100/vm-100-disk-0.raw"
 func usePlay(t *testing.T, size int64) (*play, control.Disk) {
 	t.Helper()
 	if err := Need("qemu-io"); err != nil {
-		t.Skip(err)
+		need.Missing(t, err)
 	}
 	u := newPlay(t, 5*time.Minute, Options{Name: "use-"})
 	n := u.lab.Nodes[0]

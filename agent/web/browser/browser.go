@@ -9,13 +9,15 @@ import (
 	"os"
 	"os/exec"
 	"testing"
+
+	"trinas/test/need"
 )
 
 // Need skips the test where Chromium is not installed.
 func Need(t testing.TB) {
 	t.Helper()
 	if _, err := exec.LookPath("chromium"); err != nil {
-		t.Skip("chromium is not installed: make deps")
+		need.Missing(t, "chromium is not installed")
 	}
 }
 

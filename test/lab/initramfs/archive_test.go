@@ -6,13 +6,15 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"trinas/test/need"
 )
 
 // Goal: what the archive holds comes out of another program's reader as it went in.
 func TestArchive(t *testing.T) {
 	cpio, err := exec.LookPath("cpio")
 	if err != nil {
-		t.Skip(err)
+		need.Missing(t, err)
 	}
 	var a Archive
 	a.Dir("folder")

@@ -23,7 +23,7 @@ func (n *Node) Allow(ctx context.Context, name string, r volume.Rule) error {
 	case err != nil:
 		return err
 	case errno == volume.ENOSPC:
-		return fmt.Errorf("volume %q has its most of %d rules: name networks instead of single addresses", name, volume.MaxRules)
+		return fmt.Errorf("volume %q has the maximum of %d rules: name networks instead of single addresses", name, volume.MaxRules)
 	case errno != volume.OK:
 		return fmt.Errorf("volume %q: the cluster does not take the rule %s (error %d)", name, r, errno)
 	}

@@ -189,12 +189,12 @@ func (n *Node) ownHealth() (Health, string) {
 	}
 	if n.IsWitness() {
 		if err := n.witness.Failure(); err != nil {
-			j.add(Unfit, "it cannot keep its votes: "+err.Error())
+			j.add(Unfit, "it cannot store its votes: "+err.Error())
 		}
 	}
 	n.judgeReach(&j)
 	if n.hasLostState() {
-		j.add(Degraded, "it has lost what it had answered for, and has no vote until the others have brought it up to date")
+		j.add(Degraded, "it has lost data that it had acknowledged, and has no vote until the others have brought it up to date")
 	}
 	n.mu.RLock()
 	broken := slices.Sorted(maps.Keys(n.broken))
@@ -267,7 +267,7 @@ func (n *Node) healthOf(m *cluster.Member) (Health, string) {
 	case m.ID == n.id:
 		return n.ownHealth()
 	case m.Pending != 0:
-		return Unfit, "it has not arrived yet"
+		return Unfit, "it has not finished joining"
 	case !n.net.Connected(m.ID):
 		away := n.sessions.age(m.ID, now).Round(time.Second)
 		return Unfit, fmt.Sprintf("not connected for %s", away)

@@ -100,8 +100,8 @@ func (n *Node) watchLog() {
 	slow, changed := n.speed.look(n.wal.InFlight(), now)
 	switch {
 	case changed && slow:
-		n.log.Warn("the log's disk is slow: this node hands over what it is primary of and leaves that to others; "+
-			"look after the disk below the data directory", "event", "log-slow",
+		n.log.Warn("the log's disk is slow: this node hands over its primaries and takes no new ones; "+
+			"check the disk that holds the data directory", "event", "log-slow",
 			"path", n.opt.Disk.Path(logDir), "slower_than", slowSync)
 	case changed:
 		n.log.Info("the log's disk is fast again", "event", "log-fast", "path", n.opt.Disk.Path(logDir))

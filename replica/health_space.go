@@ -248,7 +248,7 @@ func (n *Node) lowSpaceText() string {
 		lacks = append(lacks, "on this file system overwrites need free space too, and its snapshots keep what is deleted")
 	}
 	if s.room&group.FewFiles != 0 {
-		lacks = append(lacks, fmt.Sprintf("it can make hardly any more files: remove files on the file system of %s (df -i), or in volumes",
+		lacks = append(lacks, fmt.Sprintf("it has almost no free inodes: remove files on the file system of %s (df -i), or in volumes",
 			n.opt.Disk.Path(".")))
 	}
 	return strings.Join(lacks, "; ")

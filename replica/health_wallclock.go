@@ -69,7 +69,7 @@ func (n *Node) watchClocks() {
 	}
 	for id := range before {
 		if off[id] == 0 {
-			n.log.Info("the clock of a node is right again", "event", "clock-right", "peer", n.nameOf(id))
+			n.log.Info("the clock of a node is correct again", "event", "clock-right", "peer", n.nameOf(id))
 		}
 	}
 }

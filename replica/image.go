@@ -156,7 +156,7 @@ func (n *Node) changeImage(ctx context.Context, op volume.Op, volumeName, path s
 		return fail(err)
 	}
 	if res.Err != volume.OK {
-		return fail(fmt.Errorf("%w: it is no regular file (errno %d)", ErrNoImage, res.Err))
+		return fail(fmt.Errorf("%w: it is not a regular file (errno %d)", ErrNoImage, res.Err))
 	}
 	if op.Kind == volume.Deactivate {
 		n.activations.remove(v.ID, op.File)

@@ -45,7 +45,7 @@ func (n *Node) Attach(ctx context.Context, id volume.ID, file volume.FileID, gen
 		}
 		return 0, ErrNotActive
 	case volume.EMLINK:
-		return 0, fmt.Errorf("it has %d connections, the most there may be: close some", volume.MaxAttachments)
+		return 0, fmt.Errorf("it has %d connections, which is the maximum: close some", volume.MaxAttachments)
 	}
 	return 0, fmt.Errorf("%w: %w", ErrNoImage, syscall.Errno(res.Err))
 }

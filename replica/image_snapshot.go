@@ -99,7 +99,7 @@ func (n *Node) Rollback(ctx context.Context, volumeName, name string, paths []st
 	if err != nil {
 		return fmt.Errorf("roll back to snapshot %q in volume %q: %w", name, volumeName, err)
 	}
-	n.log.Info("image is what it was at a snapshot", "event", "snapshot-rollback", "volume", volumeName, "snapshot", name, "image", pathsText(files))
+	n.log.Info("image was rolled back to a snapshot", "event", "snapshot-rollback", "volume", volumeName, "snapshot", name, "image", pathsText(files))
 	return nil
 }
 
@@ -306,7 +306,7 @@ func (n *Node) filesAt(ctx context.Context, volumeName string, paths []string) (
 		path = strings.Join(slices.Collect(names(path)), "/")
 		a, err := n.lookUp(ctx, v.ID, path)
 		if err == nil && a.Type != volume.Regular {
-			err = fmt.Errorf("%w: it is no regular file", ErrNoImage)
+			err = fmt.Errorf("%w: it is not a regular file", ErrNoImage)
 		}
 		if err != nil {
 			return v.ID, nil, fmt.Errorf("image %s: %w", path, err)
@@ -358,7 +358,7 @@ func (n *Node) Snapshots(ctx context.Context, volumeName, path string, held bool
 			}
 			var out []Snapshot
 			if err := json.Unmarshal(raw, &out); err != nil {
-				return nil, fmt.Errorf("node %s answers what is no list of snapshots: %w", n.nameOf(id), err)
+				return nil, fmt.Errorf("node %s sent an invalid list of snapshots: %w", n.nameOf(id), err)
 			}
 			return out, nil
 		}

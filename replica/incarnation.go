@@ -153,7 +153,7 @@ func (k *incarnationStore) open(fsys disk.FS) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
-		return fmt.Errorf("read the runs that this node has had: %w", err)
+		return fmt.Errorf("read this node's incarnations: %w", err)
 	case json.Unmarshal(raw, &k.incarnationFile) != nil || k.incarnationFile.First == 0:
 		k.incarnationFile = none
 	case k.incarnationFile.Format != incarnationsFormat:

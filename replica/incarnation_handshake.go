@@ -177,7 +177,7 @@ func (l incarnation) append(b []byte) []byte {
 
 func decodeIncarnation(b []byte) (incarnation, error) {
 	if len(b) != 16 {
-		return incarnation{}, errors.New("a node's life has the wrong length")
+		return incarnation{}, errors.New("a node's incarnation has the wrong length")
 	}
 	return incarnation{Number: binary.LittleEndian.Uint64(b), ID: binary.LittleEndian.Uint64(b[8:])}, nil
 }

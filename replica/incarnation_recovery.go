@@ -46,7 +46,7 @@ func (n *Node) onRestoreDetected(by uint64, met incarnation) error {
 		return err
 	}
 	n.incarnations.lossOfThisRun.Store(loss)
-	n.log.Warn("the data directory is older than what this node has answered for: it has no vote until the others have brought it up to date",
+	n.log.Warn("the data directory lacks data that this node has acknowledged: it has no vote until the others have brought it up to date",
 		"event", "node-set-back", "path", n.opt.Disk.Path("."), "peer", n.nameOf(by))
 	n.wakeRegain()
 	return nil

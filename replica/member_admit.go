@@ -64,7 +64,7 @@ func (n *Node) admit(ctx context.Context, remote net.Addr, raw []byte) ([]byte, 
 	case volume.EEXIST:
 		return nil, n.conflict(s, r)
 	default:
-		return nil, fmt.Errorf("the cluster has its most of %d nodes", cluster.MaxNodes)
+		return nil, fmt.Errorf("the cluster has the maximum of %d nodes", cluster.MaxNodes)
 	}
 	t := s.Token(hash)
 	if t == nil || s.Node(t.Node) == nil {
@@ -103,7 +103,7 @@ func (n *Node) checkToken(ctx context.Context, hash, name string) error {
 // other fields may have a different meaning in another format.
 func (n *Node) checkJoin(r joinRequest) error {
 	if n.IsWitness() {
-		return fmt.Errorf("node %s is a witness, which admits nobody: name the address of a node with data", n.identity.Name)
+		return fmt.Errorf("node %s is a witness, which cannot admit nodes: name the address of a node with data", n.identity.Name)
 	}
 	if r.Format != joinFormatOf(r.Witness) {
 		older := "this node"
@@ -118,7 +118,7 @@ func (n *Node) checkJoin(r joinRequest) error {
 		if d < 0 {
 			way = "behind"
 		}
-		return fmt.Errorf("the clock of this node is %s %s node %s's: set them right (timedatectl, chrony), then join again",
+		return fmt.Errorf("the clock of this node is %s %s node %s's: synchronize them (timedatectl, chrony), then join again",
 			d.Abs().Round(time.Second), way, n.identity.Name)
 	}
 	// The first release omits the secret if this node's certificate looks expired to it.

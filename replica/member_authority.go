@@ -34,7 +34,7 @@ func (n *Node) RenewKeys(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("renew the cluster's keys: %w", err)
 	}
-	n.log.Info("the cluster has new keys: copies of the former ones are good for nothing", "event", "keys-renewed", "authority", transport.Fingerprint(ca))
+	n.log.Info("the cluster has new keys: copies of the previous ones are no longer valid", "event", "keys-renewed", "authority", transport.Fingerprint(ca))
 	if err := n.updateIdentity(); err != nil {
 		n.log.Debug("this node has no certificate by the new keys yet; keysLoop tries on", "err", err)
 	}
@@ -57,7 +57,7 @@ func (n *Node) allKeys(ctx context.Context) (map[uint64]string, error) {
 		case !answers && n.net.Connected(m.ID):
 			return nil, fmt.Errorf("node %s does not answer: try again, or see trinas status", m.Name)
 		case keys[m.ID] == "" && m.Pending != 0:
-			return nil, fmt.Errorf("node %s is joining: wait until it has arrived (trinas status)", m.Name)
+			return nil, fmt.Errorf("node %s is joining: wait until it has joined (trinas status)", m.Name)
 		case keys[m.ID] == "":
 			return nil, fmt.Errorf("node %s is not connected, and may run a version that the new keys would lock out: start it, and upgrade it, or take it "+
 				"out of the cluster (trinas node remove %s)", m.Name, m.Name)

@@ -70,7 +70,7 @@ func (e *RemovedError) What() string {
 		text += " through node " + e.By
 	}
 	if e.Lost {
-		text += ", since it was taken for lost"
+		text += ", because it was declared lost"
 	}
 	return text + fmt.Sprintf(" (node %s says so), and serves nothing", e.Teller)
 }

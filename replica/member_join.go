@@ -114,7 +114,7 @@ func askToJoin(ctx context.Context, opt Options, nodeName, addr, secret, fingerp
 	id := identity{Format: identityFormatOf(opt.Witness), Witness: opt.Witness, Cluster: a.Cluster, ClusterName: a.ClusterName, Node: a.Node,
 		Name: nodeName, CA: a.CA, Cert: a.Cert, Key: string(key), Peers: a.Peers, Keys: a.Keys}
 	if err := id.transport().Validate(); err != nil {
-		return identity{}, fmt.Errorf("its answer does not hold together: %w", err)
+		return identity{}, fmt.Errorf("its answer is inconsistent: %w", err)
 	}
 	return id, nil
 }

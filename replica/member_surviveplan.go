@@ -113,7 +113,7 @@ func (n *Node) planSurvival(ctx context.Context, without, named []string) (Survi
 		case m.ID == n.id:
 			return out, fmt.Errorf("node %q is this node, which is to continue: name the lost nodes", name)
 		case n.net.Connected(m.ID) || n.net.Reached(m.ID):
-			return out, fmt.Errorf("node %q answers, so it is not lost: trinas node remove %s takes it out in good order; if its data are not to count, as "+
+			return out, fmt.Errorf("node %q answers, so it is not lost: trinas node remove %s removes it safely; to discard its data, as "+
 				"after a restore from an old backup, stop its agent first (there: systemctl stop trinas.socket trinas.service)", name, name)
 		}
 		force.Lost = append(force.Lost, m.ID)
@@ -163,7 +163,7 @@ func (n *Node) planSurvival(ctx context.Context, without, named []string) (Survi
 		}
 	}
 	if len(force.Groups) == 0 {
-		return out, fmt.Errorf("a majority is left without %s, so nothing needs to be given up: trinas node remove takes a node out in good order",
+		return out, fmt.Errorf("a majority is left without %s, so nothing needs to be given up: trinas node remove removes a node safely",
 			strings.Join(without, ", "))
 	}
 	slices.SortFunc(out.Volumes, func(a, b Outcome) int { return strings.Compare(a.Volume, b.Volume) })
@@ -251,7 +251,7 @@ func (n *Node) incomplete(v *cluster.Volume) (reason string, usable bool) {
 		return "it has nothing yet", false
 	}
 	if half, err := g.Volume.Unfinished(); half || err != nil {
-		return "it was being brought up to date, and its files have bytes of different times", true
+		return "it was resyncing, and its files mix old and new data", true
 	}
 	if !st.Votes(n.id) {
 		return "it had no vote yet, and may lack what was written long ago", true

@@ -62,7 +62,7 @@ func (n *Node) noteArrival(ctx context.Context, do string, m cluster.Member) {
 		return
 	}
 	if do == cluster.DropNode {
-		n.log.Warn("a node that was admitted has not arrived in time: it has to join again, with a new token",
+		n.log.Warn("a node that was admitted has not finished joining in time: it has to join again, with a new token",
 			"event", "node-late", "peer", m.Name, "address", m.Address)
 		return
 	}

@@ -192,8 +192,8 @@ func openNode(opt Options) (*Node, error) {
 func (n *Node) open() error {
 	there, err := wal.Exists(n.opt.Disk.Sub(logDir))
 	if err != nil || !there {
-		return fmt.Errorf("the log %s is missing (%v): without it this node could break promises it made; "+
-			"mount its file system, or bring it back from where it went", n.opt.Disk.Path(logDir), cmp.Or(err, errors.New("no segment is there")))
+		return fmt.Errorf("the log %s is missing (%v): without it this node could lose acknowledged writes; "+
+			"mount its file system, or move it back", n.opt.Disk.Path(logDir), cmp.Or(err, errors.New("no segment is there")))
 	}
 	var wrong []error
 	if n.cluster, wrong, err = cluster.Open(n.opt.Disk, n.identity.Name); err != nil {
@@ -417,7 +417,7 @@ func (n *Node) tickLoop() {
 // closeIdle makes all replicas close their unused files. It is called when the process has run out
 // of file descriptors.
 func (n *Node) closeIdle() {
-	n.log.Warn("no file descriptor is left: files of volumes that nobody uses are closed, and what needs one waits", "event", "no-descriptor")
+	n.log.Warn("no file descriptor is left: idle files of volumes are closed, and requests that need a descriptor wait", "event", "no-descriptor")
 	for _, g := range n.groupList() {
 		if g.Volume != nil {
 			g.Volume.CloseIdle()

@@ -174,7 +174,7 @@ func (n *Node) adoptAnnouncedAddresses(ctx context.Context) {
 				a.refused[id] = time.Now()
 				a.mu.Unlock()
 				if refused.IsZero() && ctx.Err() == nil {
-					n.log.Warn("a node tells an address at which it cannot be reached; it stays connected at the one before",
+					n.log.Warn("a node advertises an unreachable address; it stays connected at its previous one",
 						"event", "address-unreachable", "peer", m.Name, "address", told, "before", at, "err", err)
 				}
 				continue

@@ -59,7 +59,7 @@ func (n *Node) answerAsk(ctx context.Context, from uint64, req, reply []byte) ([
 
 func (n *Node) answerHere(ctx context.Context, from uint64, topic string, body []byte) ([]byte, error) {
 	if n.opt.Answer == nil {
-		return nil, errors.New("the agent answers nothing yet")
+		return nil, errors.New("the agent is not ready to answer yet")
 	}
 	return n.opt.Answer(ctx, n.nameOf(from), topic, body)
 }

@@ -145,7 +145,7 @@ func (n *Node) SetAddress(ctx context.Context, name, addr string) error {
 			return fmt.Errorf("node %q does not answer at %s: %w; see whether that is its address and its agent runs. This node keeps looking for it there",
 				name, addr, err)
 		}
-		return fmt.Errorf("what answers at %s has not shown itself to be node %q: journalctl -u trinas has what it said. This node keeps looking for it there",
+		return fmt.Errorf("what answers at %s has not authenticated as node %q: journalctl -u trinas has the details. This node keeps looking for it there",
 			addr, name)
 	}
 	return nil
@@ -175,8 +175,8 @@ func (n *Node) addressTrouble(m cluster.Member) (what, do string) {
 		return fmt.Sprintf("does not connect to this node, which is at %s", n.Address()),
 			fmt.Sprintf("upgrade it, if its agent is older than this one; else, on %s: trinas node address %s %s", m.Name, n.identity.Name, n.Address())
 	case refused:
-		return fmt.Sprintf("tells that it is at %s, where it cannot be reached from here; it is connected at %s", told, n.net.Address(m.ID)),
-			"set peer.advertise right there, or open the way"
+		return fmt.Sprintf("advertises %s, which is unreachable from here; it is connected at %s", told, n.net.Address(m.ID)),
+			"correct peer.advertise there, or open the firewall"
 	case addr != m.Address:
 		return n.notNoted(addr, m.Address)
 	}
@@ -196,7 +196,7 @@ func (n *Node) notNoted(now, before string) (what, do string) {
 		}
 	}
 	if len(old) > 0 {
-		return what, "upgrade " + strings.Join(n.names(ids16(old)), ", ") + ", which would not know the note"
+		return what, "upgrade " + strings.Join(n.names(ids16(old)), ", ") + ", whose version cannot record address changes"
 	}
 	return what, "this resolves automatically in a few seconds"
 }

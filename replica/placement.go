@@ -265,7 +265,7 @@ func (n *Node) MoveVolume(ctx context.Context, name, from, to string) error {
 		return fmt.Errorf("volume %q is moving already, away from %s: wait until trinas status shows it UpToDate, or move the replica that is still to come",
 			name, strings.Join(n.names(ids16(v.Leaving)), ", "))
 	case len(v.Leaving) > 0 && len(n.connectedWithout(featureRedirects, reports())) > 0:
-		return fmt.Errorf("volume %q is moving already, away from %s, and can go elsewhere only once all nodes tell that they know how: upgrade %s",
+		return fmt.Errorf("volume %q is moving already, away from %s, and can go elsewhere only when all nodes support that: upgrade %s",
 			name, strings.Join(n.names(ids16(v.Leaving)), ", "), strings.Join(n.names(ids16(n.connectedWithout(featureRedirects, reports()))), ", "))
 	case to != "" && target == nil:
 		return fmt.Errorf("no node is named %q (see trinas node list)", to)
@@ -278,11 +278,11 @@ func (n *Node) MoveVolume(ctx context.Context, name, from, to string) error {
 	case slices.Contains(v.Replicas, target.ID):
 		return fmt.Errorf("node %q has a replica of volume %q already", to, name)
 	case target.Witness && !s.TakesWitness(without(v.Replicas, source.ID)):
-		return fmt.Errorf("node %q is a witness, which stands beside exactly two replicas with data, and volume %q would not have these: name another node", to, name)
+		return fmt.Errorf("node %q is a witness, which needs exactly two replicas with data, and volume %q would not have these: name another node", to, name)
 	case target.ID != n.id && !n.net.Connected(target.ID):
 		return fmt.Errorf("node %q cannot be reached: start its agent first", to)
 	case !n.cleared(target.ID, v.ID, reports()):
-		return fmt.Errorf("node %q has not cleared up yet what it had of volume %q: try again in some seconds, or see its journal", to, name)
+		return fmt.Errorf("node %q has not yet removed its old replica of volume %q: try again in a few seconds, or see its journal", to, name)
 	}
 	_, errno, err := n.command(ctx, placeCommand(v, source.ID, target.ID))
 	if err != nil {

@@ -24,7 +24,7 @@ func checkReplicas(s *cluster.State, name string, count int) error {
 	case count == witnessed && s.Witness() == nil:
 		return fmt.Errorf("volume %q: 2 replicas need a witness, or neither could continue without the other; let one join (trinas join --witness), or use 3", name)
 	case count != witnessed && count%2 == 0 || count < 0 || count > 5:
-		return fmt.Errorf("volume %q: %d replicas make no sense; use 3 (or 1 or 5, or 2 with a witness)", name, count)
+		return fmt.Errorf("volume %q: %d replicas are not supported; use 3 (or 1 or 5, or 2 with a witness)", name, count)
 	}
 	return nil
 }

@@ -93,7 +93,7 @@ func (n *Node) endRemoval(id volume.ID, fsys disk.FS) error {
 	}
 	g := n.wal.Group(uint64(id))
 	if last, err := g.LastIndex(); err != nil || last > 0 || g.HardState() != nil {
-		return errors.Join(err, fmt.Errorf("%w: there is no checkpoint %s, and the log has something of this replica", volume.ErrDamaged, fsys.Path(volume.CheckpointFile)))
+		return errors.Join(err, fmt.Errorf("%w: there is no checkpoint %s, but the log has entries of this replica", volume.ErrDamaged, fsys.Path(volume.CheckpointFile)))
 	}
 	return nil
 }

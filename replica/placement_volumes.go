@@ -75,7 +75,7 @@ func (n *Node) CreateVolume(ctx context.Context, name string, replicas int) (Vol
 	case volume.EEXIST:
 		return VolumeStatus{}, fmt.Errorf("volume %q exists already: choose another name, or see trinas volume list", name)
 	default:
-		return VolumeStatus{}, fmt.Errorf("create volume %q: the cluster has its most of %d volumes", name, cluster.MaxVolumes)
+		return VolumeStatus{}, fmt.Errorf("create volume %q: the cluster has the maximum of %d volumes", name, cluster.MaxVolumes)
 	}
 	return n.awaitUpToDate(ctx, volume.ID(index), name)
 }

@@ -114,7 +114,7 @@ func (n *Node) answerState(ctx context.Context, req, reply []byte) ([]byte, erro
 func (n *Node) answerCertify(from uint64, req, reply []byte) ([]byte, error) {
 	s, old := n.cluster.State(), req[1:]
 	if key := n.keysKnown(n.own.Load(), &s)[from]; key == "" || key != transport.KeyFingerprint(old) {
-		return nil, errors.New("that is not the key by which this node knows who asks")
+		return nil, errors.New("that is not the key that this node has recorded for the caller")
 	}
 	cert, err := transport.SignAgain([]byte(s.CA), []byte(s.CAKey), old, from, n.identity.transport().Cluster, n.opt.WallClock())
 	return append(reply, cert...), err
@@ -133,7 +133,7 @@ func (n *Node) checkWitness(ctx context.Context, hash string) error {
 	}
 	for i := range s.Volumes {
 		if v := &s.Volumes[i]; slices.Contains(v.Replicas, replaces) && !s.IsWitness(replaces) && !s.TakesWitness(without(v.Replicas, replaces)) {
-			return fmt.Errorf("a witness cannot take the place of node %s in volume %q, since it stands beside exactly two nodes with data: join without --witness",
+			return fmt.Errorf("a witness cannot take the place of node %s in volume %q, because a witness needs exactly two nodes with data: join without --witness",
 				n.nameOf(replaces), v.Name)
 		}
 	}

@@ -11,7 +11,7 @@ func checkAddresses(_ context.Context, s Subject, _ Host) []Finding {
 	for _, n := range s.Nodes {
 		if n.Twice != nil {
 			out = append(out, Finding{"addresses", Error,
-				fmt.Sprintf("%s runs on two machines, %s and %s; the latter was started later and turned away", n.Name, n.Twice.Older, n.Twice.Younger),
+				fmt.Sprintf("%s runs on two machines, %s and %s; the second one was started later and is refused", n.Name, n.Twice.Older, n.Twice.Younger),
 				"it is a copy: there, systemctl stop trinas.socket trinas.service, trinas wipe, then join it as a new node"})
 		}
 		if n.AddressTrouble != "" {

@@ -26,7 +26,7 @@ func checkCertificates(_ context.Context, s Subject, _ Host) []Finding {
 
 // judgeCertificate: nodes of this version do not look at the date.
 func judgeCertificate(whose string, ends, now time.Time) Finding {
-	const do = "start the agent there if it does not run; else keys-not-kept in trinas events says what hinders it"
+	const do = "start the agent there if it is not running; otherwise the event keys-not-kept in trinas events gives the cause"
 	date := ends.UTC().Format(time.DateOnly)
 	switch left := ends.Sub(now); {
 	case left <= 0:

@@ -143,7 +143,7 @@ func run(ctx context.Context, s Subject, h Host, all []probe) []Finding {
 		case found := <-results[i]:
 			out = append(out, found...)
 		case <-time.After(untilDone(ctx)):
-			out = append(out, Finding{p.name, Error, fmt.Sprintf("was not done within %s", probeTimeout),
+			out = append(out, Finding{p.name, Error, fmt.Sprintf("did not finish within %s", probeTimeout),
 				"see the kernel's log (dmesg) for a disk or a mount that does not answer"})
 		}
 	}
@@ -196,12 +196,12 @@ func checkMargin(_ context.Context, s Subject, _ Host) []Finding {
 }
 
 // SplitNext says how to end one of two clusters.
-const SplitNext = "choose whose data count, and stop the other side's guests; on its nodes copy out what is needed, then systemctl stop trinas.socket trinas.service, " +
+const SplitNext = "decide which side's data to keep, and stop the other side's guests; on its nodes copy out what is needed, then systemctl stop trinas.socket trinas.service, " +
 	"trinas wipe, systemctl start trinas, and trinas join with a token of the side that stays"
 
 // SplitText says that there are two clusters.
 func SplitText(s *replica.Split) string {
-	return fmt.Sprintf("there are two clusters of this name since %s, with different data: one has this node, the other %s, which were taken for lost or have taken this one for it",
+	return fmt.Sprintf("there are two clusters of this name since %s, with different data: one has this node, the other %s, which were declared lost or have declared this node lost",
 		s.Since.Local().Format("2006-01-02 15:04:05"), strings.Join(s.Nodes, ", "))
 }
 
@@ -211,7 +211,7 @@ func checkVersions(_ context.Context, s Subject, _ Host) []Finding {
 	if s.AgentVersion != "" {
 		if s.AgentVersion != s.Version {
 			out = append(out, Finding{"versions", Warning,
-				fmt.Sprintf("this program is trinas %s, the agent that runs is %s", s.Version, s.AgentVersion), "systemctl restart trinas"})
+				fmt.Sprintf("this program is trinas %s, the running agent is %s", s.Version, s.AgentVersion), "systemctl restart trinas"})
 		}
 		ours, whose = s.AgentVersion, "the agent"
 	}

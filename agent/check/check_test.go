@@ -92,7 +92,7 @@ func TestRun_Hangs(t *testing.T) {
 		if took := time.Since(began); took > probeTimeout+2*time.Second {
 			t.Errorf("took %s", took)
 		}
-		expect(t, got, "ok|one", "error|not done|dmesg", "warning|gave up", "error|not done|dmesg")
+		expect(t, got, "ok|one", "error|did not finish|dmesg", "warning|gave up", "error|did not finish|dmesg")
 		if Worst(got) != Error || Worst(got[:1]) != OK || Worst(nil) != OK {
 			t.Error("worst")
 		}
@@ -129,7 +129,7 @@ func TestVersions(t *testing.T) {
 	expect(t, checkVersions(t.Context(), s, Host{}), "ok|1.0")
 	s.AgentVersion = "1.1"
 	s.Probe = &replica.Probe{Peers: []replica.PeerProbe{{Node: "n2", Version: "1.1"}, {Node: "n3", Version: "0.9"}, {Node: "n4", Error: "down"}}}
-	expect(t, checkVersions(t.Context(), s, Host{}), "warning|agent that runs is 1.1|restart", "warning|on n3 it is 0.9|same version")
+	expect(t, checkVersions(t.Context(), s, Host{}), "warning|running agent is 1.1|restart", "warning|on n3 it is 0.9|same version")
 }
 
 // procFiles is a machine on which process 1 is systemd, 7 trinas, 9 an NFS server in user space.
@@ -165,9 +165,9 @@ func TestPorts(t *testing.T) {
 	for addr, want := range map[string]string{
 		"10.0.0.10:2051": "error|taken by ganesha.nfsd (process 9)|stop ganesha.nfsd, or set nfs.listen",
 		"0.0.0.0:2051":   "error|taken by ganesha.nfsd|",
-		"127.0.0.1:2051": "error|nobody listens|journalctl",
+		"127.0.0.1:2051": "error|nothing listens|journalctl",
 		"127.0.0.1:2052": "error|the kernel|nfs-kernel-server",
-		"127.0.0.1:2050": "error|nobody listens|", // a connection is no listener
+		"127.0.0.1:2050": "error|nothing listens|", // a connection is no listener
 	} {
 		s.Config.NFS.Listen = config.Addresses{addr}
 		expect(t, checkPorts(t.Context(), s, h)[1:], want)
@@ -250,11 +250,11 @@ func testNetwork(t *testing.T) {
 	s.Address = "192.0.2.1:7370"
 	up := l.Addr().String()
 	s.Peers = []replica.Member{{Name: "n2", Address: up}, {Name: "n3", Address: dead.Addr().String()}}
-	expect(t, checkNetwork(t.Context(), s, h), "ok|n2 ("+up+") takes connections; the way back is not tested", "error|refused|systemctl start trinas")
+	expect(t, checkNetwork(t.Context(), s, h), "ok|n2 ("+up+") accepts connections; the reverse direction is not tested", "error|refused|systemctl start trinas")
 	s.Peers = append(s.Peers[:1], replica.Member{Name: "n4", Address: up}, replica.Member{Name: "n5", Address: up}, replica.Member{Name: "n6", Address: up})
 	s.Probe = &replica.Probe{Peers: []replica.PeerProbe{{Node: "n2", RoundTrip: 300 * time.Microsecond}, {Node: "n4", Error: "not connected"},
 		{Node: "n5", BackError: "i/o timeout"}, {Node: "n6", RoundTrip: 20 * time.Millisecond}}}
-	expect(t, checkNetwork(t.Context(), s, h), "ok|connects back; a round trip takes 300µs", "error|agents do not talk: not connected|journalctl",
+	expect(t, checkNetwork(t.Context(), s, h), "ok|connects back; a round trip takes 300µs", "error|agents are not connected: not connected|journalctl",
 		"error|n5 ("+up+") cannot connect back to this node at 192.0.2.1:7370|firewall", "warning|20ms|every write")
 	s.Probe, s.Peers = nil, s.Peers[:1]
 	h.Dial = func(context.Context, string, string) (net.Conn, error) { return nil, context.DeadlineExceeded }
@@ -285,7 +285,7 @@ localhost:/b /mnt/b nfs4 rw,vers=4.2,hard,proto=tcp 0 0
 192.0.2.9:/nas /mnt/nas nfs rw,vers=3,soft 0 0
 `})
 	expect(t, checkMounts(t.Context(), subject(), h), "ok|/mnt/v ms (127.0.0.1:/vms) is mounted with vers=3, proto=tcp, hard, nolock, lookupcache=none, actimeo=0, nconnect=4",
-		"error|soft: while|hard,nolock", "error|version \"4.2\"|vers=3", "error|over udp|proto=tcp", "warning|without nolock|nolock", "ok|/mnt/e",
+		"error|soft: during|hard,nolock", "error|version \"4.2\"|vers=3", "error|over udp|proto=tcp", "warning|without nolock|nolock", "ok|/mnt/e",
 		"warning|/mnt/g (127.0.0.1:/g) is mounted without lookupcache=none,actimeo=0|umount /mnt/g;", "warning|/mnt/h|umount /mnt/h;")
 	s := subject()
 	s.Config.NFS.Listen = config.Addresses{"127.0.0.1:12049"}
@@ -309,9 +309,9 @@ func TestUnit(t *testing.T) {
 		{8, "", "ok|enabled and active"},
 		{8, "LoadState=not-found", "warning|not-found|apt install"},
 		{0, "ActiveState=failed", "error|has failed|journalctl"},
-		{8, "MainPID=5", "warning|not the unit's|systemctl start"},
+		{8, "MainPID=5", "warning|not started by the unit|systemctl start"},
 		{8, "UnitFileState=disabled", "warning|disabled: it does not start after a reboot|systemctl enable"},
-		{8, "NRestarts=4", "warning|again 4 times|journalctl"},
+		{8, "NRestarts=4", "warning|restart the agent 4 times|journalctl"},
 	} {
 		h.Run = func(context.Context, string, ...string) ([]byte, error) { return []byte(good + tt.change + "\n"), nil }
 		s := subject()

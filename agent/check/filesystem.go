@@ -55,7 +55,7 @@ func checkDirectory(path string, logLimit uint64, h Host) []Finding {
 	case ok && (m.Type == "tmpfs" || m.Type == "ramfs"):
 		return []Finding{{"file system", Error, fmt.Sprintf("%s is in memory (%s): a reboot loses it", path, m.Type), useLocal}}
 	case ok && m.Type == "overlay":
-		return []Finding{{"file system", Error, fmt.Sprintf("%s is on an overlay, which keeps neither holes nor the log's speed", path), useLocal}}
+		return []Finding{{"file system", Error, fmt.Sprintf("%s is on an overlay, which does not keep files sparse and slows down the log", path), useLocal}}
 	}
 	dir, err := existing(path)
 	if err != nil {
@@ -101,7 +101,7 @@ func checkHoles(dir, fsType string) Finding {
 	case err != nil:
 		return Finding{"file system", Error, fmt.Sprintf("%s cannot be written to: %v", dir, err), diskRemedy(err)}
 	}
-	return Finding{Check: "file system", Text: fmt.Sprintf("%s is on %s, which can make holes", dir, orUnknown(fsType))}
+	return Finding{Check: "file system", Text: fmt.Sprintf("%s is on %s, which can punch holes", dir, orUnknown(fsType))}
 }
 
 func checkSpace(dir string, m mounts.Mount, logLimit uint64) Finding {
@@ -122,10 +122,10 @@ func judgeSpace(dir string, s disk.Space, logLimit uint64) Finding {
 	switch {
 	case s.FreeBytes < spaceError:
 		f.Level = Error
-		f.Do = fmt.Sprintf("free %d MiB there: until then this node's replicas take nothing new, and volumes have a copy less of it", (spaceError-s.FreeBytes+1<<20-1)>>20)
+		f.Do = fmt.Sprintf("free %d MiB there: until then this node's replicas accept no new data, and volumes have one copy less", (spaceError-s.FreeBytes+1<<20-1)>>20)
 	case s.FreeFiles < min(filesError, s.TotalFiles/16):
 		f.Level, f.Text = Error, fmt.Sprintf("%d of %d inodes are free in %s", s.FreeFiles, s.TotalFiles, dir)
-		f.Do = "remove files on that file system (df -i): until then this node's replicas take no new ones"
+		f.Do = "remove files on that file system (df -i): until then this node's replicas cannot create files"
 	case s.FreeBytes < s.TotalBytes/spaceRatio, s.FreeBytes < logLimit:
 		f.Level, f.Do = Warning, "free some space: replicas on a full disk accept no new data"
 		if logLimit > 0 {

@@ -54,7 +54,7 @@ func TestFileSystem_Real(t *testing.T) {
 	if len(got) != 2 {
 		t.Fatalf("%+v", got)
 	}
-	expect(t, got[:1], "ok|"+dir+" is on ext4, which can make holes")
+	expect(t, got[:1], "ok|"+dir+" is on ext4, which can punch holes")
 	s.Config.DataDir = dir + "/ro"
 	expect(t, checkFileSystem(t.Context(), s, h)[2:], "error|read-only|dmesg")
 	disked := checkDisk(t.Context(), s, h)

@@ -16,13 +16,13 @@ func checkMachine(ctx context.Context, s Subject, h Host) []Finding {
 	case kind == "none":
 		return []Finding{{Check: "machine", Text: "is no virtual one"}}
 	case kind == "" && err != nil:
-		return []Finding{{Check: "machine", Text: "whether it is a virtual one cannot be told: " + err.Error()}}
+		return []Finding{{Check: "machine", Text: "cannot tell whether it is a virtual machine: " + err.Error()}}
 	case s.Member != nil && s.Member.Witness:
-		return []Finding{{Check: "machine", Text: fmt.Sprintf("is a virtual one (%s); a witness serves no reads", kind)}}
+		return []Finding{{Check: "machine", Text: fmt.Sprintf("is a virtual machine (%s); a witness serves no reads", kind)}}
 	case s.Config.Raft.ConfirmReads:
-		return []Finding{{Check: "machine", Text: fmt.Sprintf("is a virtual one (%s); raft.confirm_reads keeps reads current after a pause", kind)}}
+		return []Finding{{Check: "machine", Text: fmt.Sprintf("is a virtual machine (%s); raft.confirm_reads keeps reads current after a pause", kind)}}
 	default:
-		return []Finding{{"machine", Warning, fmt.Sprintf("is a virtual one (%s): after a pause, a snapshot with its memory or a live migration it may serve old data for 0.3 s", kind),
+		return []Finding{{"machine", Warning, fmt.Sprintf("is a virtual machine (%s): after a pause, a snapshot with its memory or a live migration it may serve old data for 0.3 s", kind),
 			"set confirm_reads = true in the table [raft] of " + config.Path + ", then systemctl restart trinas"}}
 	}
 }

@@ -46,7 +46,7 @@ func judgeMount(m mounts.Mount) Finding {
 	}
 	switch {
 	case has("soft") || has("softerr"):
-		return bad(Error, "is mounted soft: while a primary is chosen, writes of guests fail and data is lost")
+		return bad(Error, "is mounted soft: during a failover, guests' writes fail and data is lost")
 	case m.Option("vers") != "3" && !has("vers=3.0"):
 		return bad(Error, fmt.Sprintf("is mounted with NFS version %q; trinas speaks 3", m.Option("vers")))
 	case m.Option("proto") != "" && !strings.HasPrefix(m.Option("proto"), "tcp"):

@@ -98,11 +98,11 @@ func TestMTU(t *testing.T) {
 		p    *replica.PeerProbe
 		want string
 	}{
-		{PathMTU{1500, true, true, false}, nil, nil, "ok|1500 bytes arrive at n2"},
+		{PathMTU{1500, true, true, false}, nil, nil, "ok|1500 bytes reach n2"},
 		{PathMTU{9000, true, false, false}, nil, fine, "error|9000 bytes, as this node sends them, do not arrive|same MTU"},
 		{PathMTU{1500, false, false, true}, nil, fine, "error|do not arrive|same MTU"},
 		{PathMTU{1500, false, false, false}, nil, fine, "ok|64 KiB"},
-		{PathMTU{1500, false, false, false}, nil, large, "error|64 KiB do not get|same MTU"},
+		{PathMTU{1500, false, false, false}, nil, large, "error|round trip of 64 KiB to n2 fails|same MTU"},
 		{PathMTU{1500, false, false, false}, nil, nil, "warning|answers no UDP|network"},
 		{PathMTU{}, errors.New("no route"), nil, "warning|no route|network"},
 		{PathMTU{}, errors.New("no route"), &replica.PeerProbe{Error: "x"}, "warning|no route|network"},

@@ -64,15 +64,15 @@ func checkNetwork(ctx context.Context, s Subject, h Host) []Finding {
 		witness := m.Witness || s.isWitness()
 		switch {
 		case p == nil:
-			return []Finding{roundTrip(name+" takes connections; the way back is not tested, since the agent here does not run", took, witness)}
+			return []Finding{roundTrip(name+" accepts connections; the reverse direction is not tested, because the agent here is not running", took, witness)}
 		case p.Error != "":
-			return []Finding{{"network", Error, fmt.Sprintf("%s takes connections, but the agents do not talk: %s", name, p.Error),
+			return []Finding{{"network", Error, fmt.Sprintf("%s accepts connections, but the agents are not connected: %s", name, p.Error),
 				"journalctl -u trinas says why, on both nodes"}}
 		case p.BackError != "":
 			return []Finding{{"network", Error, fmt.Sprintf("%s cannot connect back to this node at %s: %s", name, s.Address, p.BackError),
-				"open that port here in the firewall (nft list ruleset; on Proxmox the node's firewall), or set peer.advertise right"}}
+				"open that port here in the firewall (nft list ruleset; on Proxmox the node's firewall), or correct peer.advertise"}}
 		}
-		return []Finding{roundTrip(name+" takes connections, and connects back", p.RoundTrip, witness)}
+		return []Finding{roundTrip(name+" accepts connections, and connects back", p.RoundTrip, witness)}
 	})
 }
 
@@ -80,16 +80,16 @@ func connectRemedy(err error, m replica.Member) string {
 	if errors.Is(err, syscall.ECONNREFUSED) {
 		return fmt.Sprintf("start the agent on %s (systemctl start trinas), or see whether its firewall rejects", m.Name)
 	}
-	return fmt.Sprintf("see that %s is up, that the address is its own, and that no firewall drops TCP to it", m.Name)
+	return fmt.Sprintf("check that %s is up, that the address is its own, and that no firewall drops TCP to it", m.Name)
 }
 
 func roundTrip(text string, took time.Duration, witness bool) Finding {
 	f := Finding{Check: "network", Text: fmt.Sprintf("%s; a round trip takes %s", text, took.Round(time.Microsecond))}
 	switch {
 	case witness && took > witnessRoundTrip:
-		f.Level, f.Do = Warning, "guests wait for three when a node fails: give the witness a nearer or less busy network"
+		f.Level, f.Do = Warning, "a failover takes three round trips: give the witness a nearer or less busy network"
 	case !witness && took > roundTripWarning:
-		f.Level, f.Do = Warning, "every write waits for one: give the nodes a nearer or less busy network"
+		f.Level, f.Do = Warning, "every write waits for a round trip: give the nodes a nearer or less busy network"
 	}
 	return f
 }

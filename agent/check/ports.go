@@ -121,7 +121,7 @@ func (w wantedPort) judge(s Subject, h Host, open []listener) Finding {
 	}
 	if w.serving {
 		f.Level, f.Do = Error, "journalctl -u trinas says why; systemctl restart trinas"
-		f.Text += "the agent runs, and nobody listens"
+		f.Text += "the agent is running, but nothing listens there"
 		return f
 	}
 	f.Text += "free"
@@ -142,7 +142,7 @@ func (w wantedPort) free(pid int, name string) string {
 	case w.key == "nfs.listen" && pid == 0:
 		return "if it is the kernel's NFS server: systemctl disable --now nfs-kernel-server; else run this as root, or set nfs.listen"
 	case pid == 0:
-		return "run this as root to see who, or set " + w.key
+		return "run this as root to see the process, or set " + w.key
 	}
 	return fmt.Sprintf("stop %s, or set %s", name, w.key)
 }

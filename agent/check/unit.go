@@ -49,12 +49,12 @@ func judgeUnit(p map[string]string, agent int) Finding {
 	case p["ActiveState"] == "failed":
 		return Finding{"unit", Error, "trinas.service has failed", journal}
 	case agent != 0 && main != agent:
-		return Finding{"unit", Warning, fmt.Sprintf("the agent (process %d) is not the unit's: a reboot would not start it as it is", agent),
+		return Finding{"unit", Warning, fmt.Sprintf("the agent (process %d) was not started by the unit, so a reboot would not start it the same way", agent),
 			"stop it, then systemctl start trinas"}
 	case p["UnitFileState"] != "enabled":
 		return Finding{"unit", Warning, "trinas.service is " + orNone(p["UnitFileState"]) + ": it does not start after a reboot", "systemctl enable trinas.service trinas.socket"}
 	case restarts > 0:
-		return Finding{"unit", Warning, fmt.Sprintf("systemd had to start the agent again %d times", restarts), journal}
+		return Finding{"unit", Warning, fmt.Sprintf("systemd had to restart the agent %d times", restarts), journal}
 	}
 	return Finding{Check: "unit", Text: "trinas.service is enabled and " + orNone(p["ActiveState"])}
 }

@@ -38,7 +38,7 @@ func witnessProbes() []probe {
 
 func checkWitnessDisk(ctx context.Context, s Subject, h Host) []Finding {
 	if m, ok := h.mountOf(s.Config.DataDir); ok && (filesystem.Remote(m.Type) || m.Type == "tmpfs" || m.Type == "ramfs") {
-		return []Finding{{"disk", Error, fmt.Sprintf("%s is on %s, where votes do not last or hang with other machines", s.Config.DataDir, m.Type),
+		return []Finding{{"disk", Error, fmt.Sprintf("%s is on %s, where votes are not durable, or depend on another machine", s.Config.DataDir, m.Type),
 			"set data_dir to a directory on this machine's own disk"}}
 	}
 	return append(checkDisk(ctx, s, h), checkZFS(ctx, s, h)...)
@@ -51,6 +51,6 @@ func checkWitnessMachine(ctx context.Context, _ Subject, h Host) []Finding {
 	if !slices.Contains([]string{"kvm", "qemu", "lxc"}, kind) {
 		return []Finding{{Check: "machine", Text: "shows no sign of being a guest of Proxmox"}}
 	}
-	return []Finding{{"machine", Warning, fmt.Sprintf("is a guest (%s): as one of this cluster it would fail together with a node, or wait for the volume that it guards", kind),
-		"see to it that it runs on another machine, with its disk on no volume of this cluster"}}
+	return []Finding{{"machine", Warning, fmt.Sprintf("is a guest (%s): on this cluster it would fail together with a node, or wait for the volume that it votes for", kind),
+		"run it on another machine, and keep its disk off this cluster's volumes"}}
 }

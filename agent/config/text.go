@@ -25,7 +25,7 @@ func DecodeText(b []byte) ([]byte, error) {
 	case bytes.HasPrefix(b, []byte("\xfe\xff")):
 		order = binary.BigEndian
 	case bytes.IndexByte(b, 0) >= 0:
-		return nil, errors.New(": it has zero bytes, as UTF-16 without a mark has: save it as UTF-8")
+		return nil, errors.New(": it has zero bytes, like UTF-16 without a byte order mark: save it as UTF-8")
 	default:
 		return b, nil
 	}

@@ -35,7 +35,7 @@ func TestLoad_Text(t *testing.T) {
 		"no unit":                 {"[load]\ninterval = 60\n", `load.interval: 60 has no unit: write a number and ms, s, m or h in quotes, such as "60s"`},
 		"no unit, in upper case":  {"[LOAD]\nINTERVAL = 60\n", `60 has no unit`},
 		"an interval of no time":  {clean + "[verify]\ninterval = 0\n", ""},
-		"a unit without a number": {"[load]\ninterval = \"s\"\n", "is no duration"},
+		"a unit without a number": {"[load]\ninterval = \"s\"\n", "is not a duration"},
 	} {
 		path := filepath.Join(t.TempDir(), "trinas.toml")
 		if err := os.WriteFile(path, []byte(tc.text), 0o600); err != nil {

@@ -35,7 +35,7 @@ func (s *Size) UnmarshalText(b []byte) error {
 	}
 	n, err := strconv.ParseInt(number, 10, 64)
 	if err != nil || n < 0 || n > math.MaxInt64/int64(unit) {
-		return fmt.Errorf("%q is no size: write a whole number and KiB, MiB, GiB or TiB, such as \"64MiB\"", b)
+		return fmt.Errorf("%q is not a size: write a whole number and KiB, MiB, GiB or TiB, such as \"64MiB\"", b)
 	}
 	*s = Size(n) * unit
 	return nil
@@ -61,7 +61,7 @@ type Duration time.Duration
 func (d *Duration) UnmarshalText(b []byte) error {
 	v, err := time.ParseDuration(strings.TrimSpace(string(b)))
 	if err != nil {
-		return fmt.Errorf("%q is no duration: write a number and ms, s, m or h, such as \"100ms\"", b)
+		return fmt.Errorf("%q is not a duration: write a number and ms, s, m or h, such as \"100ms\"", b)
 	}
 	*d = Duration(v)
 	return nil

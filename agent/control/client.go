@@ -248,7 +248,7 @@ func (c *Client) do(ctx context.Context, method, path string, in, out any) error
 	defer resp.Body.Close()
 	b, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswerBytes+1))
 	if err != nil {
-		return fmt.Errorf("the agent broke off its answer: %w: see its log", err)
+		return fmt.Errorf("the agent's answer ended early: %w: see its log", err)
 	}
 	if len(b) > maxAnswerBytes {
 		return fmt.Errorf("the agent's answer is longer than %d bytes", maxAnswerBytes)

@@ -227,8 +227,8 @@ func TestControl_BadRequests(t *testing.T) {
 		{"POST", "/v1/volumes", `{"name":"x"}{"name":"y"}`, 400, "more than one"},
 		{"POST", "/v1/volumes", `{"name":5}`, 400, "cannot be read"},
 		{"POST", "/v1/volumes", `{"name":"` + strings.Repeat("x", maxRequestBytes) + `"}`, 400, "too large"},
-		{"GET", "/v1/load?history=soon", "", 400, "no duration"},
-		{"GET", "/v1/load?history=-1s", "", 400, "no duration"},
+		{"GET", "/v1/load?history=soon", "", 400, "not a duration"},
+		{"GET", "/v1/load?history=-1s", "", 400, "not a duration"},
 		{"POST", "/v1/volumes/vm/primary", ``, 400, "cannot be read"},
 	}
 	for _, tt := range tests {

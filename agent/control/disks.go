@@ -74,7 +74,7 @@ func (s *Server) imageUse(w http.ResponseWriter, r *http.Request) {
 func (s *Server) forgetUser(w http.ResponseWriter, r *http.Request) {
 	pid, err := strconv.Atoi(r.PathValue("pid"))
 	if err != nil {
-		refuse(w, http.StatusBadRequest, &Error{Text: fmt.Sprintf("%.20q is no process ID", r.PathValue("pid")), Hint: "give the pid of one of the image's users"})
+		refuse(w, http.StatusBadRequest, &Error{Text: fmt.Sprintf("%.20q is not a process ID", r.PathValue("pid")), Hint: "give the pid of one of the image's users"})
 		return
 	}
 	finish(w, struct{}{}, s.agent.ForgetUser(r.Context(), r.PathValue("name"), string(text.ParseName(r.URL.Query().Get("path"))), pid))

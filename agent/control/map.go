@@ -24,7 +24,7 @@ func (s *Server) fileMap(w http.ResponseWriter, r *http.Request) {
 	name, path := r.PathValue("name"), string(text.ParseName(r.URL.Query().Get("path")))
 	offset, err := strconv.ParseUint(cmp.Or(r.URL.Query().Get("offset"), "0"), 10, 63)
 	if err != nil {
-		refuse(w, http.StatusBadRequest, &Error{Text: "offset is no number of bytes", Hint: "give the end of the last run, or none"})
+		refuse(w, http.StatusBadRequest, &Error{Text: "offset is not a number of bytes", Hint: "give the end of the last run, or none"})
 		return
 	}
 	s.withCluster(w, func(c Cluster) (any, error) {

@@ -45,7 +45,7 @@ func Serve(l net.Listener, agent Agent, log *slog.Logger) *Server {
 	go func() {
 		defer close(s.ended)
 		if err := s.http.Serve(l); !errors.Is(err, http.ErrServerClosed) {
-			log.Error("control API ended: restart the agent to have it again", "event", "control-ended", "cause", err)
+			log.Error("the control API has stopped: restart the agent", "event", "control-ended", "cause", err)
 		}
 	}()
 	return s
@@ -142,12 +142,12 @@ func (s *Server) misfit(r *http.Request) (int, *Error) {
 		case err != nil || level < oldestLevel:
 			return http.StatusUpgradeRequired, &Error{
 				Text: fmt.Sprintf("the agent takes requests of level %d and above, and this one is of level %.10q", oldestLevel, text),
-				Hint: "the program that asks is older than the agent: on Proxmox, systemctl reload-or-restart pvedaemon pvestatd pve-ha-lrm",
+				Hint: "the calling program is older than the agent: on Proxmox, systemctl reload-or-restart pvedaemon pvestatd pve-ha-lrm",
 			}
 		case level > Level:
 			return http.StatusUpgradeRequired, &Error{
 				Text: fmt.Sprintf("the agent is of level %d, and level %d is asked for", Level, level),
-				Hint: "it is older than the program that asks: upgrade trinas on this node, or systemctl restart trinas",
+				Hint: "it is older than the calling program: upgrade trinas on this node, or systemctl restart trinas",
 			}
 		}
 	}
@@ -449,12 +449,12 @@ func explain(err error) (int, *Error) {
 		return http.StatusConflict, e
 	case errors.Is(err, replica.ErrNoIdentity):
 		e.Text = "this node belongs to no cluster yet"
-		e.Hint = "trinas init makes a new one, trinas join ADDRESS --token TOKEN enters an existing one"
+		e.Hint = "trinas init creates a cluster, and trinas join ADDRESS --token TOKEN joins an existing one"
 		return http.StatusConflict, e
 	case errors.As(err, new(*replica.RemovedError)), errors.Is(err, image.ErrActiveImages):
 		return http.StatusConflict, e
 	case errors.Is(err, ErrNoDisks):
-		e.Hint = "as a file of the mounted volume the image can be used all the same"
+		e.Hint = "the image can still be used as a file of the mounted volume"
 		return http.StatusNotImplemented, e
 	case errors.Is(err, replica.ErrCutOff):
 		e.Hint = "see trinas status and the network between the nodes; the others may be serving it"

@@ -48,7 +48,7 @@ func look(root, dir string, mayMake bool) error {
 		}
 		if !mounted {
 			return &Missing{dir, "its disk is not mounted at " + at + " yet",
-				"systemctl status " + name + " says why; where no disk is to be, take it out of /etc/fstab, then systemctl daemon-reload"}
+				"systemctl status " + name + " says why; if no disk belongs there, remove it from /etc/fstab, then systemctl daemon-reload"}
 		}
 	}
 	if why := foreign(dir); why != nil {
@@ -58,7 +58,7 @@ func look(root, dir string, mayMake bool) error {
 	case err == nil, mayMake && errors.Is(err, fs.ErrNotExist):
 		return nil
 	case errors.Is(err, fs.ErrNotExist):
-		return &Missing{dir, "it does not exist", "mount its disk; or correct data_dir in trinas.toml, then systemctl restart trinas; or make it: mkdir -m 700 " + dir}
+		return &Missing{dir, "it does not exist", "mount its disk; or correct data_dir in trinas.toml, then systemctl restart trinas; or create it: mkdir -m 700 " + dir}
 	}
 	return &Missing{dir, err.Error(), "see that root can read it, also in the unit's sandbox, which has no /home: systemctl edit trinas.service, ReadWritePaths="}
 }

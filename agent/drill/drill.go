@@ -39,7 +39,7 @@ func (k Kind) Check() error {
 	if slices.Contains(Kinds(), k) {
 		return nil
 	}
-	return fmt.Errorf("no drill is called %q: use one of %v", string(k), Kinds())
+	return fmt.Errorf("there is no drill named %q: use one of %v", string(k), Kinds())
 }
 
 // Does says what it does to each node, in words.

@@ -117,7 +117,7 @@ func (h *Host) expire(r *running) {
 			if !past {
 				continue
 			}
-			h.opt.Log.Warn("a drill was left by those who asked for it: it is ended", "event", "drill-broken", "volume", r.Volume, "peer", r.By)
+			h.opt.Log.Warn("a drill was abandoned by its command, and is ended", "event", "drill-broken", "volume", r.Volume, "peer", r.By)
 			ctx, cancel := context.WithTimeout(context.Background(), askTimeout)
 			if err := h.end(ctx, r); err != nil {
 				h.opt.Log.Debug("end a drill; retrying", "err", err)
@@ -267,7 +267,7 @@ func (h *Host) act(r *running, kind Kind) error {
 	switch kind {
 	case Kill:
 		if !h.opt.Supervised {
-			return refuse("node %s: nobody would start its agent again", h.opt.Node.Name())
+			return refuse("node %s: nothing would restart its agent", h.opt.Node.Name())
 		}
 		killSelf()
 	case Silence:

@@ -73,7 +73,7 @@ func (l *Leader) look(ctx context.Context) error {
 		return err
 	}
 	if l.plan.Rounds < 1 || l.plan.Rounds > MaxRounds {
-		return fmt.Errorf("%d rounds: between 1 and %d can be had", l.plan.Rounds, MaxRounds)
+		return fmt.Errorf("%d rounds: use between 1 and %d", l.plan.Rounds, MaxRounds)
 	}
 	st, err := l.Status(ctx)
 	if err != nil {
@@ -96,7 +96,7 @@ func (l *Leader) look(ctx context.Context) error {
 			return err
 		}
 		if l.plan.Kind == Kill && !hello.Supervised {
-			return fmt.Errorf("the agent of %s was not started by systemd, and nobody would start it again after a kill", node)
+			return fmt.Errorf("the agent of %s was not started by systemd, so nothing would restart it after a kill", node)
 		}
 	}
 	return nil
@@ -268,10 +268,10 @@ func Describe(plan Plan, st replica.Status) string {
 	v, witness := volumeOf(st, plan.Volume), ""
 	nodes := v.Keepers()
 	if len(nodes) < len(v.Replicas) {
-		witness = "The witness is not struck. While a node is, new writes are on one disk only.\n"
+		witness = "No fault is injected on the witness. During a fault, new writes are on one disk only.\n"
 	}
 	return fmt.Sprintf("Drill %s of volume %s: for each of %s, in turn, %d times: %s.\n"+
 		"A probe on every node writes to a file of its own in the volume meanwhile (1 MiB, removed at the end).\n"+
-		"Guests wait as the report will tell; nothing is lost.\n",
+		"Guests pause for the times that the report will show; nothing is lost.\n",
 		plan.Kind, plan.Volume, strings.Join(nodes, ", "), plan.Rounds, plan.Kind.Does()) + witness
 }

@@ -20,7 +20,7 @@ func (h *Host) order(r *running, req request) error {
 	case req.Number == r.order:
 		return nil // asked again
 	case req.Victim == h.opt.Node.Name():
-		return refuse("node %s does not strike itself", req.Victim)
+		return refuse("node %s does not inject a fault on itself", req.Victim)
 	case r.order != 0 && r.round == nil:
 		return refuse("node %s: fault %d is still being injected", h.opt.Node.Name(), r.order)
 	}
@@ -92,7 +92,7 @@ func (s *strike) carryOut(ctx context.Context) error {
 	if kind == SlowDisk {
 		return s.slow(ctx, first)
 	}
-	s.host.opt.Log.Warn("drill: a node is struck", "event", "drill-strike", "volume", s.run.Volume, "peer", s.req.Victim, "kind", kind)
+	s.host.opt.Log.Warn("drill: a fault is injected on a node", "event", "drill-strike", "volume", s.run.Volume, "peer", s.req.Victim, "kind", kind)
 	return s.move(ctx)
 }
 
@@ -207,7 +207,7 @@ func (s *strike) slow(ctx context.Context, primary string) (err error) {
 	if s.round.Before, err = s.marks(ctx, true); err != nil {
 		return err
 	}
-	s.host.opt.Log.Warn("drill: a node is struck", "event", "drill-strike", "volume", s.run.Volume, "peer", s.req.Victim, "kind", s.run.Kind)
+	s.host.opt.Log.Warn("drill: a fault is injected on a node", "event", "drill-strike", "volume", s.run.Volume, "peer", s.req.Victim, "kind", s.run.Kind)
 	s.round.At = time.Now()
 	if _, err := s.ask(ctx, s.req.Victim, request{Do: doAct, Kind: SlowDisk}); err != nil {
 		return err

@@ -54,7 +54,7 @@ func adviseRetries(r *pve.Resource) Advice {
 		Good:    r.MaxRestart == goodRestart && r.MaxRelocate >= goodRelocate,
 	}
 	if !a.Good {
-		a.Text += fmt.Sprintf(": %d and %d bring it up soonest when a node's storage is not served", goodRestart, goodRelocate)
+		a.Text += fmt.Sprintf(": %d and %d restart it fastest when a node's storage is unavailable", goodRestart, goodRelocate)
 		a.Do = fmt.Sprintf("ha-manager set %s --max_restart %d --max_relocate %d", r.SID, goodRestart, max(goodRelocate, r.MaxRelocate))
 	}
 	return a

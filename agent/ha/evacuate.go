@@ -128,7 +128,7 @@ func (e *Evacuator) follow() (own pve.Evacuation, err error) {
 				return own, err
 			}
 			if note == pve.NotEvacuated {
-				e.Log.Info("a node's maintenance mode is not trinas's any more", "event", "ha-left", "evacuated", node, "ended", !again)
+				e.Log.Info("trinas no longer controls a node's maintenance mode", "event", "ha-left", "evacuated", node, "ended", !again)
 			}
 		}
 		if strings.EqualFold(node, e.Node) {

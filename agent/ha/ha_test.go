@@ -79,14 +79,14 @@ func TestStatus(t *testing.T) {
 	st.Volumes[1].Primary = ""
 	want := []string{
 		"ct:102 dns on pve1 started [{vms pve1}] | pve1: yes | pve2: its agent is not connected to pve1 | " +
-			"pve3: HA takes the node for maintenance | pve4: its agent is unfit: the disk of its log is slow",
+			"pve3: its HA state is maintenance | pve4: its agent is unfit: the disk of its log is slow",
 		"vm:100 web on pve1 started [{vms pve1}] | pve1: yes | pve2: its agent is not connected to pve1 | " +
-			"pve3: HA takes the node for maintenance | pve4: its agent is unfit: the disk of its log is slow",
+			"pve3: its HA state is maintenance | pve4: its agent is unfit: the disk of its log is slow",
 		"vm:101 sql on pve2 error [{vms pve1} {data }] | pve1: volume data has no primary | pve2: its agent is not connected to pve1 | " +
-			"pve3: HA takes the node for maintenance; the strict rule two allows pve1, pve2 only; storage db is for pve1, pve2 only; volume data has no primary | " +
+			"pve3: its HA state is maintenance; the strict rule two allows pve1, pve2 only; storage db is for pve1, pve2 only; volume data has no primary | " +
 			"pve4: the strict rule two allows pve1, pve2 only; storage db is for pve1, pve2 only; its agent is unfit: the disk of its log is slow; volume data has no primary",
 		"vm:104 by-hand on pve1 ignored [{vms pve1}] | pve1: yes | pve2: its agent is not connected to pve1 | " +
-			"pve3: HA takes the node for maintenance | pve4: its agent is unfit: the disk of its log is slow",
+			"pve3: its HA state is maintenance | pve4: its agent is unfit: the disk of its log is slow",
 	}
 	var got []string
 	for _, g := range Status(c, st) {
@@ -102,7 +102,7 @@ func TestStatus(t *testing.T) {
 	}
 	st.Nodes[3].Joining = true
 	st.Volumes = st.Volumes[1:]
-	if g := Status(c, st)[1]; g.Nodes[3].Reasons[0] != "it is no node of the trinas cluster" || g.Nodes[0].Reasons[0] != "there is no volume vms" {
+	if g := Status(c, st)[1]; g.Nodes[3].Reasons[0] != "it is not a member of the trinas cluster" || g.Nodes[0].Reasons[0] != "there is no volume vms" {
 		t.Errorf("got %s", line(g))
 	}
 }
@@ -120,8 +120,8 @@ func TestAdvise(t *testing.T) {
 	want := `false shutdown_policy: shutdown_policy=conditional: guests do not move away when a node is shut down or rebooted: pvesh set /cluster/options --ha shutdown_policy=migrate
 true retries of ct:102: max_restart=0, max_relocate=2: 
 true retries of vm:100: max_restart=0, max_relocate=2: 
-false retries of vm:101: max_restart=1, max_relocate=1: 0 and 2 bring it up soonest when a node's storage is not served: ha-manager set vm:101 --max_restart 0 --max_relocate 2
-false retries of vm:104: max_restart=1, max_relocate=1: 0 and 2 bring it up soonest when a node's storage is not served: ha-manager set vm:104 --max_restart 0 --max_relocate 2
+false retries of vm:101: max_restart=1, max_relocate=1: 0 and 2 restart it fastest when a node's storage is unavailable: ha-manager set vm:101 --max_restart 0 --max_relocate 2
+false retries of vm:104: max_restart=1, max_relocate=1: 0 and 2 restart it fastest when a node's storage is unavailable: ha-manager set vm:104 --max_restart 0 --max_relocate 2
 false affinity to volume vms: vm:104 may be put on any node, and pve1, pve2, pve3 keep the volume: ha-manager rules add node-affinity trinas-vms --resources vm:104 --nodes pve1,pve2,pve3 (Proxmox VE 8: a group of these nodes)
 true affinity to volume data: vm:101 prefer pve1, pve2, pve3, which keep the volume: `
 	if got := text(); got != want {

@@ -18,7 +18,7 @@ func (c *Cluster) restarts(m *managed) error {
 		return errors.New(Disarmed(mode))
 	}
 	if state := c.Manager.Nodes[service.Node]; state != pve.NodeOnline {
-		return fmt.Errorf("HA takes %s for %q and sees to its guests itself", service.Node, state)
+		return fmt.Errorf("HA reports %s as %q, and handles its guests itself", service.Node, state)
 	}
 	if service.State != "started" {
 		return fmt.Errorf("HA has %s in state %q, from which it starts no guest elsewhere", m.Resource.SID, service.State)

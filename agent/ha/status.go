@@ -71,7 +71,7 @@ func primaryOf(st replica.Status, volume string) string {
 // proxmoxReasons is why Proxmox would not run the guest on the node.
 func (c *Cluster) proxmoxReasons(m *managed, node string) (reasons []string) {
 	if state := c.Manager.Nodes[node]; state != pve.NodeOnline {
-		reasons = append(reasons, fmt.Sprintf("HA takes the node for %s", cmp.Or(state, "unknown")))
+		reasons = append(reasons, fmt.Sprintf("its HA state is %s", cmp.Or(state, "unknown")))
 	}
 	for _, a := range c.Affinities {
 		if a.Strict && slices.Contains(a.Resources, m.Resource.SID) && !slices.Contains(a.Nodes, node) {
@@ -93,7 +93,7 @@ func trinasReasons(m *managed, node string, st replica.Status) (reasons []string
 	i := slices.IndexFunc(st.Nodes, func(n replica.NodeStatus) bool { return !n.Joining && strings.EqualFold(n.Name, node) })
 	switch {
 	case i < 0:
-		return []string{"it is no node of the trinas cluster"}
+		return []string{"it is not a member of the trinas cluster"}
 	case st.Nodes[i].Witness:
 		reasons = append(reasons, "it is the witness, which serves no volume")
 	case !st.Nodes[i].Connected:

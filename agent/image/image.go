@@ -177,7 +177,7 @@ func (l *lister) qcow2(image *Image, file volume.Attr) error {
 		return err
 	}
 	if len(head) < qcow2HeadBytes || binary.BigEndian.Uint32(head) != qcow2Magic {
-		image.Damage = "it does not begin as a qcow2 file does"
+		image.Damage = "it has no qcow2 header"
 		return nil
 	}
 	image.SizeBytes = binary.BigEndian.Uint64(head[24:])
@@ -186,7 +186,7 @@ func (l *lister) qcow2(image *Image, file volume.Attr) error {
 	case offset == 0:
 		return nil
 	case size > maxBackingName || offset > file.SizeBytes:
-		image.Damage = "the place of its backing file's name is out of range"
+		image.Damage = "the offset of its backing file's name is out of range"
 		return nil
 	}
 	if offset+uint64(size) > uint64(len(head)) {

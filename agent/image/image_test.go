@@ -116,7 +116,7 @@ func TestList(t *testing.T) {
 		`images/100/vm-100-disk-0.raw raw 10 "" ""`,
 		`images/100/vm-100-disk-1.qcow2 qcow2 5368709120 "" ""`,
 		`images/101/vm-101-disk-0.qcow2 qcow2 5368709120 "../100/base-100-disk-0.raw" ""`,
-		`images/101/broken.qcow2 qcow2 41 "" "it does not begin as a qcow2 file does"`,
+		`images/101/broken.qcow2 qcow2 41 "" "it has no qcow2 header"`,
 	}
 	if !reflect.DeepEqual(lines, want) {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(lines, "\n"), strings.Join(want, "\n"))

@@ -70,7 +70,7 @@ func TestJudge(t *testing.T) {
 		busy   float64
 	}{
 		"well":     {func(*Report) {}, "", 0},
-		"cpu":      {func(r *Report) { r.CPUPercent = 97 }, "processors are busy (97 %)", 0.97},
+		"cpu":      {func(r *Report) { r.CPUPercent = 97 }, "CPUs are busy (97 %)", 0.97},
 		"busy":     {func(r *Report) { r.CPUPercent = 80 }, "", 0.8},
 		"wait":     {func(r *Report) { r.IODelayPercent = 60 }, "I/O delay 60 %", 0.6},
 		"log":      {func(r *Report) { r.LogWrites.P99Ms = 300 }, "writes of its log take long (300 ms)", 0},

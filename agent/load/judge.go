@@ -38,7 +38,7 @@ func Judge(r *Report, h *History) Judgement {
 			troubles = append(troubles, fmt.Sprintf(format, a...))
 		}
 	}
-	add(cpu >= busyCPUPercent, "its processors are busy (%.0f %%)", cpu)
+	add(cpu >= busyCPUPercent, "its CPUs are busy (%.0f %%)", cpu)
 	add(wait >= waitingPercent, "it waits for its disks (I/O delay %.0f %%)", wait)
 	add(disk >= busyDiskPercent && r.LogDisk != nil && r.LogDisk.WriteMs >= busyDiskMs, "the disk of its log is busy (%.0f %%)", disk)
 	add(h.mean(from, LogWriteP99Ms) >= slowLogMs, "writes of its log take long (%.0f ms)", h.mean(from, LogWriteP99Ms))

@@ -30,7 +30,7 @@ func (d Dir) Serve(socket net.Listener) error {
 		turns <- struct{}{}
 		conn, err := socket.Accept()
 		if err != nil {
-			return fmt.Errorf("door to %s: %w", d, err)
+			return fmt.Errorf("proxy for %s: %w", d, err)
 		}
 		go func() {
 			defer func() { <-turns }()
@@ -75,7 +75,7 @@ func (d Dir) answer(conn net.Conn) {
 		return
 	}
 	var a reply
-	err := fmt.Errorf("%s %s: that is nothing that trinas does in %s", r.Do, r.Name, d)
+	err := fmt.Errorf("%s %s: trinas does not use this operation in %s", r.Do, r.Name, d)
 	if r.allowed() {
 		a, err = d.carryOut(r)
 	}
@@ -164,7 +164,7 @@ func (d proxy) run(ctx context.Context, command string, args ...string) error {
 func (d proxy) ask(ctx context.Context, r request, wait time.Duration) (a reply, err error) {
 	conn, err := (&net.Dialer{Timeout: d.timeout}).DialContext(ctx, "unix", d.socket)
 	if err != nil {
-		return a, fmt.Errorf("door to %s: %w: systemctl status trinas-pve.socket", d.at, err)
+		return a, fmt.Errorf("proxy for %s: %w: systemctl status trinas-pve.socket", d.at, err)
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
@@ -183,7 +183,7 @@ func (d proxy) ask(ctx context.Context, r request, wait time.Duration) (a reply,
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return reply{}, fmt.Errorf("%s does not answer: systemctl status pve-cluster", d.at)
 	case err != nil:
-		return reply{}, fmt.Errorf("door to %s: %w: systemctl status trinas-pve", d.at, err)
+		return reply{}, fmt.Errorf("proxy for %s: %w: systemctl status trinas-pve", d.at, err)
 	case a.Error != "":
 		return reply{}, &doorError{a}
 	}

@@ -104,14 +104,14 @@ func TestDoor_Refuses(t *testing.T) {
 		_, readErr := files.read(name)
 		_, listErr := files.list(name)
 		for _, err := range []error{readErr, listErr, files.write(name, nil), files.remove(name)} {
-			if err == nil || !strings.Contains(err.Error(), "nothing that trinas does") {
+			if err == nil || !strings.Contains(err.Error(), "does not use this operation") {
 				t.Errorf("%q: %v", name, err)
 			}
 		}
 	}
 	for _, command := range []string{"true", "ha-manager status", "ha-manager crm-command node-maintenance enable --help", "ha-manager crm-command stop vm:100 0"} {
 		words := strings.Fields(command)
-		if err := files.run(t.Context(), words[0], words[1:]...); err == nil || !strings.Contains(err.Error(), "nothing that trinas does") {
+		if err := files.run(t.Context(), words[0], words[1:]...); err == nil || !strings.Contains(err.Error(), "does not use this operation") {
 			t.Errorf("%q: %v", command, err)
 		}
 	}

@@ -54,7 +54,7 @@ func (d Dir) Evacuations() (map[string]Evacuation, error) {
 // SetEvacuation notes how far the node's evacuation is, or with NotEvacuated forgets it.
 func (d Dir) SetEvacuation(node string, to Evacuation) error {
 	if !nodeName.MatchString(node) {
-		return fmt.Errorf("evacuation of %q: no name of a node", node)
+		return fmt.Errorf("evacuation of %q: not a valid node name", node)
 	}
 	name := path.Join(ours, strings.ToLower(node)+evacuatedSuffix)
 	if to == NotEvacuated {

@@ -89,7 +89,7 @@ func (m mounted) private() error {
 		return fmt.Errorf("root's part of the Proxmox cluster: %w", err)
 	}
 	if mode := info.Mode().Perm(); mode&0o077 != 0 {
-		return fmt.Errorf("%s has mode %04o and must be root's alone: nothing of trinas is written there", m.Join(m.Root(), "priv"), mode)
+		return fmt.Errorf("%s has mode %04o and must be accessible to root only: trinas writes nothing there", m.Join(m.Root(), "priv"), mode)
 	}
 	if err := m.MkdirAll(ours, 0o700); err != nil {
 		return fmt.Errorf("create the directory for invitations: %w", err)

@@ -107,7 +107,7 @@ const ours = "priv/trinas"
 
 func invitationFile(node string) (string, error) {
 	if !nodeName.MatchString(node) {
-		return "", fmt.Errorf("invitation for %q: no name of a node", node)
+		return "", fmt.Errorf("invitation for %q: not a valid node name", node)
 	}
 	return path.Join(ours, strings.ToLower(node)+".json"), nil
 }

@@ -108,7 +108,7 @@ func (s *Store) open(base disk.FS, opt Options) (err error) {
 	}
 	volumesDir := path.Dir(replica.VolumeDir(0))
 	if info, err := base.Stat(volumesDir); err != nil || !info.Dir {
-		return fmt.Errorf("%s is no data directory of trinas: it has no directory %q", s.Dir, volumesDir)
+		return fmt.Errorf("%s is not a trinas data directory: it has no directory %q", s.Dir, volumesDir)
 	}
 	if s.overlay, err = NewOverlay(base, opt.Scratch); err != nil {
 		return err

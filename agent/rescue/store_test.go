@@ -297,7 +297,7 @@ func TestStore_DamagedVolume(t *testing.T) {
 }
 
 func TestOpen_Refuses(t *testing.T) {
-	if _, err := Open(t.TempDir(), Options{}); err == nil || !strings.Contains(err.Error(), "no data directory of trinas") {
+	if _, err := Open(t.TempDir(), Options{}); err == nil || !strings.Contains(err.Error(), "not a trinas data directory") {
 		t.Errorf("empty directory: %v", err)
 	}
 	dir := makeDataDir(t, 0)

@@ -50,7 +50,7 @@ func imageOf(folder *os.File) (string, error) {
 	case err != nil:
 		return "", err
 	case system.Type != unix.EXT4_SUPER_MAGIC || string(offset) != "0\n":
-		return "", errors.New("only ext4 that begins with its image can be trimmed: fill this one with a file of zeros, and remove that")
+		return "", errors.New("only ext4 without a partition table can be trimmed: fill this one with a file of zeros, and remove that")
 	}
 	return strings.TrimSuffix(string(image), "\n"), nil
 }

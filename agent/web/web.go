@@ -80,7 +80,7 @@ func Serve(l net.Listener, opt Options) (*Server, error) {
 	go func() {
 		defer close(s.ended)
 		if err := s.http.ServeTLS(Crowd(l, maxConns), "", ""); !errors.Is(err, http.ErrServerClosed) {
-			opt.Log.Warn("the web page ended: restart the agent to have it again", "event", "web-ended", "cause", err)
+			opt.Log.Warn("the web server has stopped: restart the agent", "event", "web-ended", "cause", err)
 		}
 	}()
 	return s, nil

@@ -67,7 +67,7 @@ func (d *disk) open(ctx context.Context) error {
 	defer i.unlock()
 	count, settled := s.endDeparted(i)
 	if count >= s.opt.MaxImageConns {
-		return fmt.Errorf("%s has %d connections, the most there may be", d.name, count)
+		return fmt.Errorf("%s has %d connections, which is the maximum", d.name, count)
 	}
 	r, err := s.rightTo(ctx, &d.found) // under the lock: Reopen closes those that have seen an old size
 	if err != nil {

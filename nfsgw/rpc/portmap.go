@@ -263,7 +263,7 @@ func (p *Portmap) Close() {
 		p.serving.Wait()
 		if p.rpcbind != nil {
 			if err := p.withdraw(context.Background(), *p.rpcbind); err != nil {
-				p.log.Warn("cannot take the NFS server's registration back from rpcbind", "event", "portmap-left", "error", err)
+				p.log.Warn("cannot unregister the NFS server from rpcbind", "event", "portmap-left", "error", err)
 			}
 		}
 	})
@@ -277,7 +277,7 @@ func (p *Portmap) withdraw(ctx context.Context, way rpcbind) error {
 	}
 	own, rivals := p.service.split(way.version, all)
 	if way.version == portmapVersion && len(own) > 0 && len(rivals) > 0 {
-		return fmt.Errorf("it would forget another server's with it: %v", rivals) // UNSET takes a program's UDP too
+		return fmt.Errorf("that would also remove another server's registration: %v", rivals) // UNSET takes a program's UDP too
 	}
 	return way.unset(ctx, own)
 }

@@ -88,7 +88,7 @@ func (s *State) Token(hash string) *Token {
 
 // Refusal says why a token did not admit the node name.
 func (s *State) Refusal(hash, name string, now time.Time) error {
-	const next = "make a new one with trinas token on a member"
+	const next = "create a new one with trinas token on a member"
 	t := s.Token(hash)
 	switch {
 	case t == nil:
@@ -102,7 +102,7 @@ func (s *State) Refusal(hash, name string, now time.Time) error {
 		}
 		return fmt.Errorf("the token was used already, by %s: %s", who, next)
 	case t.Expires < now.UnixNano():
-		return fmt.Errorf("the token expired %s ago (it is good for %s): %s",
+		return fmt.Errorf("the token expired %s ago (it is valid for %s): %s",
 			now.Sub(time.Unix(0, t.Expires)).Round(time.Second), TokenLife, next)
 	}
 	return errors.New("the token was refused: " + next)

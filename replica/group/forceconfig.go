@@ -34,7 +34,7 @@ func (g *Group) forceConfig(out func(id uint64) bool) (changed bool, err error) 
 	}
 	conf, err := g.lastConf(index, last)
 	if err != nil {
-		return false, fmt.Errorf("read who takes part in %s: %w", g.Name, err)
+		return false, fmt.Errorf("read the members of %s: %w", g.Name, err)
 	}
 	changes, err := conf.without(out, g.self)
 	if err != nil || len(changes) == 0 {

@@ -22,7 +22,7 @@ type logReadPanic struct{ err error }
 // ErrLostEnd means that this member's log ends before entries that it acknowledged and that the
 // leader relies on. The log cannot detect this by itself, because a corrupted last frame looks like
 // one that was torn by a crash.
-var ErrLostEnd = errors.New("its end is lost, although the disk had said that it is durable")
+var ErrLostEnd = errors.New("its last entries are lost, although the disk had reported them as durable")
 
 // Entries implements raft.Storage. Only Raft may call it, within the Raft loop, because a disk
 // error or damaged data causes a panic that stops the group.
@@ -49,8 +49,8 @@ func (g *Group) recoverLogRead() {
 		err := fmt.Errorf("read the log of %s: %w", g.Name, p.err)
 		switch {
 		case errors.Is(p.err, ErrOtherHistory):
-			err = fmt.Errorf("the replica of %s: %w; keep its data (trinas rescue reads them on a stopped node) until it is clear which count. "+
-				"If the others' do: trinas volume rebuild, on this node. If this node's do: stop the others, then trinas node survive here", g.Name, p.err)
+			err = fmt.Errorf("the replica of %s: %w; keep its data (trinas rescue reads them on a stopped node) until you know which data to keep. "+
+				"To keep the other nodes': trinas volume rebuild, on this node. To keep this node's: stop the others, then trinas node survive here", g.Name, p.err)
 		case g.Volume == nil:
 		case errors.Is(err, ErrLostEnd):
 			err = fmt.Errorf("%w; the others have it, and send it again; look at the disk", err)

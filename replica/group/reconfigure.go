@@ -132,6 +132,6 @@ func (g *Group) change(kind memberChange, node uint64) {
 // flight; a later call of reconfigure then proposes it again.
 func (g *Group) proposeChange(cc raftpb.ConfChangeI) {
 	if err := g.tryChange(cc); err != nil {
-		g.Log.Warn("cannot change who keeps a volume", "event", "placement-failed", "err", err)
+		g.Log.Warn("cannot change the replicas of a volume", "event", "placement-failed", "err", err)
 	}
 }

@@ -112,10 +112,10 @@ func TestCluster_Health(t *testing.T) {
 		vol := c.Volume("v")
 		f := c.create(vol, "f")
 		c.mustBe(1, 2, replica.Healthy, "")
-		c.Node(2).SetHostReport(replica.Machine{Health: replica.Degraded, Reason: "its processors are busy", Busy: 1, Load: json.RawMessage(`{"x":1}`)})
-		c.mustBe(1, 2, replica.Degraded, "its processors are busy")
+		c.Node(2).SetHostReport(replica.Machine{Health: replica.Degraded, Reason: "its CPUs are busy", Busy: 1, Load: json.RawMessage(`{"x":1}`)})
+		c.mustBe(1, 2, replica.Degraded, "its CPUs are busy")
 		s, err := c.Node(2).Service(context.Background(), "v")
-		if err != nil || s.Health != replica.Degraded || s.HealthReason != "its processors are busy" {
+		if err != nil || s.Health != replica.Degraded || s.HealthReason != "its CPUs are busy" {
 			t.Errorf("service: %+v, %v", s, err)
 		}
 		for _, told := range c.Node(1).HostReports() {
@@ -125,7 +125,7 @@ func TestCluster_Health(t *testing.T) {
 		}
 		c.slowDisk(2, 400*time.Millisecond)
 		c.longestWrite(1, vol, f, 5*time.Second)
-		c.mustBe(3, 2, replica.Unfit, "log is slow; its processors are busy")
+		c.mustBe(3, 2, replica.Unfit, "log is slow; its CPUs are busy")
 		c.slowDisk(2, 0)
 		c.Net.Isolate(3)
 		time.Sleep(time.Second)

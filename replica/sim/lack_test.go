@@ -186,7 +186,7 @@ func TestCluster_PlacedOnceClearedUp(t *testing.T) {
 		c.Start(bad)
 		time.Sleep(5 * time.Second)
 		err := c.Node(1).MoveVolume(context.Background(), "v", fmt.Sprintf("node%d", none), fmt.Sprintf("node%d", bad))
-		if err == nil || !strings.Contains(err.Error(), "not cleared up") {
+		if err == nil || !strings.Contains(err.Error(), "not yet removed its old replica") {
 			t.Errorf("a move to a node that cannot clear up: %v", err)
 		}
 		c.Crash(none)

@@ -63,7 +63,7 @@ func TestCluster_LogEndLost(t *testing.T) {
 		c.Start(bad)
 		c.wait("the replica's failure", func() bool { state, _ := c.replicaState(vol, bad); return state == "Failed" })
 		_, reason := c.replicaState(vol, bad)
-		for _, part := range []string{"the log of v", "its end is lost", "look at the disk"} {
+		for _, part := range []string{"the log of v", "its last entries are lost", "look at the disk"} {
 			if !strings.Contains(reason, part) {
 				t.Errorf("the reason %q does not say %q", reason, part)
 			}

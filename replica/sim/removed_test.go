@@ -72,7 +72,7 @@ func TestRemoved_LostComeBack(t *testing.T) {
 						}
 					}
 					for _, id := range order {
-						if text := c.dismissed(id).Error(); !strings.Contains(text, "through node node1, since it was taken for lost") || !strings.Contains(text, "trinas rescue") {
+						if text := c.dismissed(id).Error(); !strings.Contains(text, "through node node1, because it was declared lost") || !strings.Contains(text, "trinas rescue") {
 							t.Errorf("node %d says %q", id, text)
 						}
 					}

@@ -16,7 +16,7 @@ import (
 
 // regained reports whether a node has nothing left of what a loss has taken.
 func (c *Cluster) regained(node uint64) bool {
-	return !strings.Contains(c.Node(node).Status(context.Background()).Node.HealthReason, "it has lost what it had answered for")
+	return !strings.Contains(c.Node(node).Status(context.Background()).Node.HealthReason, "it has lost data that it had acknowledged")
 }
 
 // setBack gives a node the disk that it had before, while all others are well: what only it and one other had acknowledged is there still.

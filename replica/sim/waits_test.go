@@ -303,7 +303,7 @@ func TestWaits_FullVolume(t *testing.T) {
 func TestHealth_Warnings(t *testing.T) {
 	t.Parallel()
 	withPair(t, 3407, func(t *testing.T, p pair) {
-		p.Node(1).SetHostReport(replica.Machine{Health: replica.Degraded, Reason: "its processors are busy", Busy: 1})
+		p.Node(1).SetHostReport(replica.Machine{Health: replica.Degraded, Reason: "its CPUs are busy", Busy: 1})
 		p.awaitOK(2)
 		for node := uint64(1); node <= 3; node++ {
 			if got := p.blockers(1, node); got != "" {

@@ -181,7 +181,7 @@ func TestWitness_Leave(t *testing.T) {
 	withPair(t, 2512, func(t *testing.T, p pair) {
 		p.nodes[theWitness-1].trouble.set(func(t *trouble) { t.log = true })
 		p.awaitSaid(1, "no node may fail: node3 does not vote for v")
-		p.mustBe(1, theWitness, replica.Unfit, "cannot keep its votes")
+		p.mustBe(1, theWitness, replica.Unfit, "cannot store its votes")
 		p.Crash(2)
 		acknowledged := make(chan int, 1)
 		go func() { acknowledged <- p.fill(1, p.vol, p.f, 1, 2) }()

@@ -34,7 +34,7 @@ func (t *Transport) accept() {
 		} else {
 			raw.Close()
 			if first {
-				t.log.Warn("too many connections at once that have not said who they are; closing new ones",
+				t.log.Warn("too many unauthenticated connections at once; closing new ones",
 					"event", "connections-crowded", "remote", raw.RemoteAddr().String(), "most", maxHandshakes, "of_a_host", handshakesPerHost)
 			}
 		}
@@ -88,7 +88,7 @@ func (t *Transport) accepted(raw net.Conn, config *tls.Config) {
 }
 
 // errQuietly closes a connection about which the log says enough, or that is nothing to tell of.
-var errQuietly = errors.New("not a member, or it has said nothing")
+var errQuietly = errors.New("not a member, or it has sent nothing")
 
 // welcome does the TLS handshake and reads the hello of a member, or the request of a node that
 // wants to become one (then request is not nil).

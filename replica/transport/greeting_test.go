@@ -21,7 +21,7 @@ func TestTransport_IdleStrangers(t *testing.T) {
 		}
 		defer c.Close()
 	}
-	one.seen.awaitLog(t, "too many connections at once")
+	one.seen.awaitLog(t, "too many unauthenticated connections")
 	two := startNode(t, ca.identity(2))
 	one.SetPeers(map[NodeID]string{2: two.addr()})
 	two.SetPeers(map[NodeID]string{1: one.addr()})

@@ -210,7 +210,7 @@ func (t *Transport) refuse(c *conn, s status, older *conn) error {
 func (t *Transport) endYounger(c *conn) {
 	for l := beatLane; l <= lanes; l++ {
 		if other := t.incoming[incomingKey{c.node, l}]; other != nil && c.instance.olderThan(other.instance) {
-			other.fail(errors.New("an older run of the node is there"))
+			other.fail(errors.New("an earlier instance of the node is connected"))
 		}
 	}
 }

@@ -75,7 +75,7 @@ func (t *trust) verify(shown []*x509.Certificate, want NodeID) (NodeID, error) {
 			return 0, err
 		}
 		if known != "" {
-			return 0, fmt.Errorf("it has a certificate of node %d, and not that node's key: somebody has made it who has a copy of the cluster's "+
+			return 0, fmt.Errorf("it has a certificate of node %d, and not that node's key: it was created with a copy of the cluster's "+
 				"keys; find out whose machine it is, then trinas keys renew", node)
 		}
 	}

@@ -133,6 +133,6 @@ func (d *tableDecoder) decodeAttached(in *inode) {
 	}
 	ordered := slices.IsSortedFunc(in.fence.attached, func(a, b attachment) int { return cmp.Compare(a.number, b.number) })
 	if len(in.fence.attached) == 0 || !ordered || len(in.fence.attachedOf(in.fence.writers)) != len(in.fence.attached) {
-		d.wrong("file %d has attachments that cannot be", in.id)
+		d.wrong("file %d has invalid attachments", in.id)
 	}
 }

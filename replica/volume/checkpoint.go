@@ -299,7 +299,7 @@ func readImage(fsys disk.FS, name string) ([]byte, error) {
 // joinChunks checks a checkpoint file's content and gives the image in it, using b's memory.
 func joinChunks(b []byte) ([]byte, error) {
 	if len(b) < headBytes || string(b[:8]) != checkpointMagic {
-		return nil, &damage{0, "this is no checkpoint, or it is cut short"}
+		return nil, &damage{0, "this is not a checkpoint, or it is truncated"}
 	}
 	if binary.LittleEndian.Uint32(b[headBytes-4:]) != crcOf(0, b[:headBytes-4]) {
 		return nil, &damage{0, "the header's checksum is wrong"}
@@ -311,7 +311,7 @@ func joinChunks(b []byte) ([]byte, error) {
 	}
 	want, crc := appendHead(nil, max(version, checkpointVersion), int(binary.LittleEndian.Uint64(b[16:])))
 	if string(want) != string(b[:headBytes]) {
-		return nil, &damage{0, "the header is none of this version's"}
+		return nil, &damage{0, "the header is not valid for this version"}
 	}
 	length := binary.LittleEndian.Uint64(b[16:])
 	image, rest := b[headBytes:headBytes], b[headBytes:]

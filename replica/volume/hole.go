@@ -94,7 +94,7 @@ func (in *inode) readMap(op *Op, r *Result) {
 // if the result's EOF is set; else more is to be asked from the last one's end on. A primary of an older version answers beyond the range.
 func DecodeMap(data []byte) ([]Run, error) {
 	if len(data)%16 != 0 {
-		return nil, fmt.Errorf("a map of %d bytes cannot be", len(data))
+		return nil, fmt.Errorf("a map of %d bytes is invalid", len(data))
 	}
 	runs := make([]Run, 0, len(data)/16)
 	for ; len(data) > 0; data = data[16:] {

@@ -272,11 +272,11 @@ const (
 func (e Errno) Limit() string {
 	switch e {
 	case ELAYERS:
-		return fmt.Sprintf("the file already lies in %d layers, the most there may be: delete snapshots of it, and try again in some minutes", MaxLayers)
+		return fmt.Sprintf("the file already lies in %d layers, which is the maximum: delete snapshots of it, and try again in some minutes", MaxLayers)
 	case ESNAPSHOTS:
-		return fmt.Sprintf("the file already has %d snapshots, the most there may be: delete some", MaxSnapshots)
+		return fmt.Sprintf("the file already has %d snapshots, which is the maximum: delete some", MaxSnapshots)
 	case EFULLTABLE:
-		return fmt.Sprintf("the table of this volume's files and snapshots has more than %d MiB, with which there may be no further snapshot or clone: delete snapshots", MaxTableBytes>>20)
+		return fmt.Sprintf("the table of this volume's files and snapshots has more than %d MiB, so no more snapshots or clones are allowed: delete snapshots", MaxTableBytes>>20)
 	}
 	return ""
 }

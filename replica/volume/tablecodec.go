@@ -266,7 +266,7 @@ func (d *tableDecoder) decodeInode() *inode {
 	if flags&inodeFenced != 0 {
 		in.fence = &fence{writers: d.nodes(), barred: d.nodes()}
 		if !ascending(in.fence.writers) || !ascending(in.fence.barred) || in.typ != Regular {
-			d.wrong("file %d has a fence that cannot be", in.id)
+			d.wrong("file %d has an invalid fence", in.id)
 		}
 		if flags&inodeAttached != 0 {
 			d.decodeAttached(in)
@@ -366,7 +366,7 @@ func (t *table) check() error {
 		for _, e := range in.dir.entries {
 			child := t.inodes[e.file]
 			if child == nil || child.id == RootID {
-				return fmt.Errorf("directory %d: %q is file %d, which cannot be", in.id, e.name, e.file)
+				return fmt.Errorf("directory %d: %q is file %d, which is invalid", in.id, e.name, e.file)
 			}
 			if child.typ != Directory {
 				links[child.id]++

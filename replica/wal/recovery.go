@@ -62,7 +62,7 @@ func (l *Log) recover() error {
 			return err
 		}
 		if r.cut != nil {
-			l.logger.Info("the log's last frame is not whole, as a crash leaves it, and is cut",
+			l.logger.Info("the log's last frame is incomplete, as after a crash, and is discarded",
 				"event", "log-cut", "path", l.fs.Path("."), "err", r.cut)
 		}
 		l.logger.Debug("the log was read", "why", unread, "segments", len(l.segments), "by_index", l.indexed)

@@ -148,7 +148,7 @@ func TestWitness_OlderNode(t *testing.T) {
 	u.must(n1.Start(ctx))
 	u.comesToSay(n1, "connected 2 of 2")
 	u.must(w.Join(ctx, n1))
-	u.says(n1, 0, "as many nodes as wanted", "volume", "replicas", "v", "2")
+	u.says(n1, 0, "requested number of replicas", "volume", "replicas", "v", "2")
 	u.allUpToDate()
 	u.readThroughAll()
 }

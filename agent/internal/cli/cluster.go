@@ -77,7 +77,7 @@ other. It stores and serves no guest data. See trinas-witness(7).`,
 			if err := join(cmd.Context(), node, args[0], token); err != nil {
 				return err
 			}
-			return c.print(say(map[string]string{"joined": args[0]}, "This node has joined the cluster of %s%s.\ntrinas status says what may fail, and how far volumes have grown.\n", args[0], as))
+			return c.print(say(map[string]string{"joined": args[0]}, "This node has joined the cluster of %s%s.\ntrinas status shows the redundancy, and the progress of copying the volumes.\n", args[0], as))
 		},
 	}
 	cmd.Flags().StringVar(&token, "token", "", "`token` from the cluster")

@@ -48,7 +48,7 @@ func TestCommand(t *testing.T) {
 		{[]string{"agent", "--config", socket}, "read configuration"},
 		{[]string{"agent", "--data-dir", "relative"}, "data_dir"},
 		{[]string{"agent", "--log-level", "loud"}, "log_level"},
-		{[]string{"rescue", "list", filepath.Dir(socket)}, "no data directory of trinas"},
+		{[]string{"rescue", "list", filepath.Dir(socket)}, "not a trinas data directory"},
 		{[]string{"rescue", "list", "--uncommitted", "--without-log", "/x"}, "uncommitted"},
 	}
 	for _, tt := range refused {

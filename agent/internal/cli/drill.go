@@ -146,7 +146,7 @@ func (f *drillFlags) consent(ctx context.Context, plan drill.Plan, status func(c
 	fmt.Fprint(f.errOut, drill.Describe(clean(plan), clean(st)))
 	switch typed, asked := answer(os.Stdin, f.errOut, "Go on? [y/N] "); {
 	case !asked:
-		return errors.New("nothing was done: if that is wanted, add --yes")
+		return errors.New("nothing was done: to proceed, add --yes")
 	case !strings.EqualFold(typed, "y") && !strings.EqualFold(typed, "yes"):
 		return errors.New("nothing was done")
 	}

@@ -65,7 +65,7 @@ func TestDrill(t *testing.T) {
 	}
 	refused("--yes", "handover", "vm")
 	refused("no such volume", "handover", "none", "--yes")
-	refused("no drill is called", "burn", "vm", "--yes")
+	refused("no drill named", "burn", "vm", "--yes")
 	refused("was not started by systemd", "kill", "vm", "--yes")
 	refused("between 1 and", "handover", "vm", "--yes", "--rounds", "0")
 

@@ -59,12 +59,12 @@ func keysTable(keys replica.Keys) string {
 		case n.CertificateEnds.IsZero():
 			state, ends = "not known: an older version", "-"
 		case !n.Renewed:
-			state = "by former keys; renewed within seconds"
+			state = "signed by the previous keys; renewed within seconds"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\n", n.Node, state, ends)
 	}
 	w.Flush() // a strings.Builder takes everything
-	fmt.Fprintf(&b, "\nThe cluster's keys are good until %s (SHA-256 %s).\n", keys.Ends.UTC().Format(time.DateOnly), keys.Authority)
+	fmt.Fprintf(&b, "\nThe cluster's keys are valid until %s (SHA-256 %s).\n", keys.Ends.UTC().Format(time.DateOnly), keys.Authority)
 	return b.String()
 }
 

@@ -19,11 +19,11 @@ func TestKeysText(t *testing.T) {
 	}}
 	want := `NODE  CERTIFICATE                              GOOD UNTIL
 pve1  by the present keys                      2036-12-01
-pve2  by former keys; renewed within seconds   2031-12-01
+pve2  signed by the previous keys; renewed within seconds   2031-12-01
 pve3  not known: an older version              -
 pve4  not known: no answer                     -
 
-The cluster's keys are good until 2056-12-01 (SHA-256 ab12).
+The cluster's keys are valid until 2056-12-01 (SHA-256 ab12).
 `
 	if got := keysTable(keys); strings.Join(strings.Fields(got), " ") != strings.Join(strings.Fields(want), " ") {
 		t.Errorf("%s\nwant\n%s", got, want)

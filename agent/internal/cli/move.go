@@ -58,7 +58,7 @@ func moveEnd(v replica.VolumeStatus, from, how string) (bool, string) {
 		return false, how
 	}
 	if slices.ContainsFunc(v.Replicas, func(r replica.ReplicaStatus) bool { return r.Node == from }) {
-		return true, fmt.Sprintf("the replica of %s stays on %s: the node that it was to go to is lost, or could not take it (trinas events says which); see to that one, or name another", v.Name, from)
+		return true, fmt.Sprintf("the replica of %s stays on %s: the target node is lost, or could not take it (trinas events says which); repair that node, or name another", v.Name, from)
 	}
 	return true, ""
 }

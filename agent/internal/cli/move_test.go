@@ -56,8 +56,8 @@ func TestCommand_Move(t *testing.T) {
 		}
 	}
 	run("exported as /vms", "volume", "create", "vms")
-	run("as wanted: 1", "volume", "replicas", "vms", "1")
-	run("as wanted: 3", "volume", "replicas", "vms", "3")
+	run("of replicas: 1", "volume", "replicas", "vms", "1")
+	run("of replicas: 3", "volume", "replicas", "vms", "3")
 	st, err := agents["n1"].Status(ctx)
 	if err != nil {
 		t.Fatal(err)

@@ -38,7 +38,7 @@ replicas automatically when nodes join.`,
 			if err != nil || count == 0 {
 				return fmt.Errorf("number of replicas %q: use 3 (or 1 or 5, or 2 with a witness)", args[1])
 			}
-			return c.move(cmd.Context(), wait, say(doneAnswer{true}, "Volume %s is kept by as many nodes as wanted: %d.\n", args[0], count),
+			return c.move(cmd.Context(), wait, say(doneAnswer{true}, "Volume %s now has the requested number of replicas: %d.\n", args[0], count),
 				func(ctx context.Context, client *control.Client) error {
 					return client.SetReplicas(ctx, args[0], count)
 				},

@@ -59,7 +59,7 @@ func (f *rescueFlags) open(dir string) (*rescue.Store, error) {
 
 func (f *rescueFlags) warn(v *rescue.Volume) {
 	if v.Unfinished {
-		_ = f.errOut.say("trinas: volume %s: this node was being brought up to date and stopped half-way: its files mix "+
+		_ = f.errOut.say("trinas: volume %s: this node stopped in the middle of a resync: its files mix "+
 			"bytes of different times; use another node's directory if there is one\n", v.Name)
 	}
 	switch {
@@ -252,7 +252,7 @@ func (f *rescueFlags) reportCopy(cp *rescue.Copier, took time.Duration) error {
 	}
 	switch {
 	case cp.DamagedFiles > 0:
-		return fmt.Errorf("%d files cannot be read whole: what can be read of them is at their names with %s behind, with zeros for the rest; %s",
+		return fmt.Errorf("%d files cannot be read whole: the readable parts are saved under their names plus %s, with zeros for the rest; %s",
 			cp.DamagedFiles, rescue.DamagedSuffix, next)
 	case len(cp.Doubtful) > 0:
 		return fmt.Errorf("%d files were copied with bytes that may be wrong; %s", len(cp.Doubtful), next)

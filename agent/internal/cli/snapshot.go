@@ -105,7 +105,7 @@ while one of the images is active: stop its guest first.`,
 		ValidArgsFunction: c.completeImages(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !yes {
-				return errors.New("what the images hold now would be lost: add --yes if that is wanted")
+				return errors.New("what the images hold now would be lost: add --yes to proceed")
 			}
 			client := c.client()
 			defer client.Close()

@@ -59,7 +59,7 @@ func lostLine(st replica.Status) string {
 			"trinas volume delete removes a volume", strings.Join(waiting, ", "), strings.Join(out, ","))
 	case len(away) > 0 && (len(waiting) > 0 || st.Cluster.Primary == "") && 2*len(away) >= len(st.Nodes):
 		names := strings.Join(away, ", ")
-		return fmt.Sprintf("No majority of the nodes is there, and requests wait: start %s. If they are lost permanently, trinas node survive --without %s "+
+		return fmt.Sprintf("No majority of the nodes is reachable, and requests wait: start %s. If they are lost permanently, trinas node survive --without %s "+
 			"shows what continuing without them would lose", names, strings.Join(away, ","))
 	case len(lost) > 0 && (lacks || len(waiting) > 0 || len(out) > 0):
 		last := lost[len(lost)-1]

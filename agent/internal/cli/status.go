@@ -49,7 +49,7 @@ func statusText(st control.Status) string {
 	if len(st.Volumes) > 0 {
 		fmt.Fprintln(w, "VOLUME\tPRIMARY\tUSED\tREPLICA\tROLE\tSTATE\tLAG")
 	} else {
-		fmt.Fprintln(w, "No volumes. Make one: trinas volume create NAME")
+		fmt.Fprintln(w, "No volumes. Create one: trinas volume create NAME")
 	}
 	for _, v := range st.Volumes {
 		volumeLines(w, v)
@@ -113,7 +113,7 @@ func lackText(v replica.VolumeStatus, nodes []replica.NodeStatus) string {
 	for _, n := range nodes {
 		keeps := slices.ContainsFunc(v.Replicas, func(r replica.ReplicaStatus) bool { return r.Node == n.Name })
 		if !keeps && n.Connected && !n.Joining && !n.Leaving && !n.Witness {
-			return fmt.Sprintf("trinas volume rebuild %s %s makes it there", v.Name, n.Name)
+			return fmt.Sprintf("trinas volume rebuild %s %s creates it there", v.Name, n.Name)
 		}
 	}
 	return "let another node join, which then gets it (trinas token)"

@@ -65,7 +65,7 @@ recovery, join new nodes ("trinas token") to restore redundancy.`,
 				}
 				question := fmt.Sprintf("\nType the name of this node, %s, to continue: ", plan.Node)
 				if typed, _ := answer(cmd.InOrStdin(), c.errOut, question); typed != plan.Node {
-					return fmt.Errorf("nothing was changed: if that is meant, add --yes")
+					return fmt.Errorf("nothing was changed: to proceed, add --yes")
 				}
 			}
 			req.Do = true
@@ -103,7 +103,7 @@ func survivalText(s replica.Survival) string {
 	}
 	b.WriteString(restartText("These images would be fenced, and their guests would have to be stopped and started again:", s))
 	fmt.Fprintf(&b, "\n%s can never be members again: each says so when it reaches a member, and keeps its data. Keep them off, or wipe them:\n"+
-		"if several start where they reach no member, they serve there what was in the volumes before.\n", others)
+		"if several of them start without reaching a member, they serve the volumes' old data.\n", others)
 	return b.String()
 }
 

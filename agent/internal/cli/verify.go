@@ -70,7 +70,7 @@ func (c *cli) verify(ctx context.Context, name string, req replica.VerifyRequest
 	}
 	switch {
 	case req.Stop:
-		return c.print(say(map[string]bool{"stopped": true}, "The verification of %s ends.\n", name))
+		return c.print(say(map[string]bool{"stopped": true}, "The verification of %s is stopping.\n", name))
 	case !wait:
 		return c.print(say(map[string]bool{"started": true}, "The verification has started; see trinas verify %s --status.\n", name))
 	}
@@ -104,7 +104,7 @@ func sameMoment(a, b *replica.VerifyStatus) bool {
 func (c *cli) verified(v replica.VolumeStatus) error {
 	s := v.Verify
 	if s == nil {
-		return fmt.Errorf("volume %s has no primary that could tell: see trinas status", v.Name)
+		return fmt.Errorf("volume %s has no primary to ask: see trinas status", v.Name)
 	}
 	if err := c.print(shown{s, show(v, func(v replica.VolumeStatus) string { return verifyText(v.Name, v.Verify) }).words}); err != nil {
 		return err
@@ -173,10 +173,10 @@ func nextSteps(name string, s *replica.VerifyStatus) string {
 	}
 	text := ""
 	if repair && s.Ended != nil {
-		text += fmt.Sprintf("Copy what most replicas have to the others: trinas verify %s --repair\n", name)
+		text += fmt.Sprintf("To copy the majority's data to the others: trinas verify %s --repair\n", name)
 	}
 	if lost {
-		text += "Where no majority agrees nobody knows which copy is right: restore the file from a backup.\n"
+		text += "Where no majority agrees, the correct copy is unknown: restore the file from a backup.\n"
 	}
 	return text
 }

@@ -88,7 +88,7 @@ func (c *cli) volumeList() *cobra.Command {
 // volumeTable has a line for each volume.
 func volumeTable(vs []replica.VolumeStatus) string {
 	if len(vs) == 0 {
-		return "No volumes. Make one: trinas volume create NAME\n"
+		return "No volumes. Create one: trinas volume create NAME\n"
 	}
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
@@ -114,7 +114,7 @@ node, a guest may be using it. The command then lists those images and refuses, 
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !yes {
-				return fmt.Errorf("volume %s and everything in it would be gone on every node: add --yes if that is wanted", args[0])
+				return fmt.Errorf("volume %s and everything in it would be gone on every node: add --yes to proceed", args[0])
 			}
 			client := c.client()
 			defer client.Close()

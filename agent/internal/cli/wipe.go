@@ -80,13 +80,13 @@ func (f *wipeFlags) run() error {
 		return f.print(say(map[string]any{"wiped": false, "data_dir": f.dataDir}, "%s holds nothing of trinas.\n", f.dataDir))
 	}
 	if f.yes != loss.word {
-		return fmt.Errorf("%s; nothing was deleted: if that is meant, add --yes %s", loss, loss.word)
+		return fmt.Errorf("%s; nothing was deleted: to proceed, add --yes %s", loss, loss.word)
 	}
 	if len(loss.only) > 0 && !f.force {
 		return fmt.Errorf("%s; nothing was deleted: copy out what is needed with trinas rescue; if the rest is to be lost, add --force", loss)
 	}
 	if err := replica.Wipe(fsys); err != nil {
-		return fmt.Errorf("wipe %s: %w; what is left counts for nothing: run trinas wipe again", f.dataDir, err)
+		return fmt.Errorf("wipe %s: %w; the remaining files are unusable: run trinas wipe again", f.dataDir, err)
 	}
 	for _, name := range ownFiles() {
 		if err := os.Remove(filepath.Join(f.dataDir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -56,7 +56,7 @@ func (d *daemon) keepAddress(ctx context.Context, node *replica.Node) {
 			}
 			if text := errorText(err); text != said {
 				if said = text; err != nil {
-					d.log.Warn("the other nodes cannot be told where this one is", "event", "address-unknown", "address", node.Address(), "cause", err)
+					d.log.Warn("cannot announce this node's address to the others", "event", "address-unknown", "address", node.Address(), "cause", err)
 				}
 			}
 			select {

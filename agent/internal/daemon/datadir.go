@@ -119,7 +119,7 @@ func (d *daemon) haveDataDir() {
 	d.lacks = nil
 	d.mu.Unlock()
 	if lacked {
-		d.log.Info("the data directory is there", "event", "data-dir-found", "path", d.config.DataDir)
+		d.log.Info("the data directory is available", "event", "data-dir-found", "path", d.config.DataDir)
 	}
 }
 
@@ -133,7 +133,7 @@ func (d *daemon) followMount() error {
 	if d.currentNode() != nil || !d.lock.Covered(d.config.DataDir) {
 		return nil
 	}
-	d.log.Info("the data directory is there", "event", "data-dir-found", "path", d.config.DataDir)
+	d.log.Info("the data directory is available", "event", "data-dir-found", "path", d.config.DataDir)
 	if err := errors.Join(d.lock.Release(), d.lockDataDir()); err != nil {
 		return err
 	}

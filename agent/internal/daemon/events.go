@@ -107,7 +107,7 @@ func (d *daemon) keepEvents(ctx context.Context) {
 	d.ring.Load(d.config.DataDir)
 	d.background.Go(func() {
 		if err := d.ring.Keep(ctx, d.config.DataDir); err != nil {
-			d.log.Warn("events are not kept over the next restart of the agent", "event", "events-not-kept", "err", err)
+			d.log.Warn("events will be lost when the agent restarts", "event", "events-not-kept", "err", err)
 		}
 	})
 }

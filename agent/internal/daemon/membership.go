@@ -129,7 +129,7 @@ func (d *daemon) enter(ctx context.Context, name string, makeIdentity func(repli
 	lacks := d.lacks
 	d.mu.Unlock()
 	if lacks != nil {
-		return nil, fmt.Errorf("this node can be in no cluster yet: %w", lacks)
+		return nil, fmt.Errorf("this node cannot be a cluster member yet: %w", lacks)
 	}
 	if removed := d.wasRemoved(); removed != nil {
 		return nil, removed

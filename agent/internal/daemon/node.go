@@ -176,7 +176,7 @@ func (d *daemon) handOver(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
 	defer cancel()
 	if err := node.HandOver(ctx); err != nil {
-		d.log.Warn("not everything was handed over", "event", "hand-over-failed", "cause", err)
+		d.log.Warn("some primaries were not handed over", "event", "hand-over-failed", "cause", err)
 	}
 }
 

@@ -196,8 +196,8 @@ func (v *invitee) accept(ctx context.Context, now time.Time) bool {
 	case inv.Token == v.tried && now.Sub(v.at) < acceptAgain:
 		return false
 	case !inv.Expires.After(now):
-		v.complain(ctx, fmt.Errorf("the invitation of cluster %s ended at %s: a member of it makes a new one; where that is "+
-			"in the future, set this node's clock right", inv.ClusterName, inv.Expires.Format(time.DateTime)))
+		v.complain(ctx, fmt.Errorf("the invitation of cluster %s ended at %s: a member creates a new one; if that time is "+
+			"in the future, correct this node's clock", inv.ClusterName, inv.Expires.Format(time.DateTime)))
 		return false
 	}
 	v.tried, v.at = inv.Token, now

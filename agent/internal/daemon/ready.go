@@ -29,7 +29,7 @@ func (d *daemon) readyWhenServing(ctx context.Context, node *replica.Node) {
 			break
 		}
 		if time.Since(begun) >= readyWait {
-			d.log.Warn("agent says that it is ready although it does not serve yet", "event", "agent-not-serving", "reason", strings.Join(missing, "; "))
+			d.log.Warn("the agent reports readiness to systemd although it is not serving yet", "event", "agent-not-serving", "reason", strings.Join(missing, "; "))
 			break
 		}
 		select {

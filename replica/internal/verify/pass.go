@@ -127,7 +127,7 @@ func (vf *Verifier) forwardRequest(ctx context.Context, g *Replica) {
 		ctx, cancel := context.WithTimeout(ctx, digestTimeout)
 		defer cancel()
 		if err := vf.Host.Verify(ctx, info.Name, *req); err != nil {
-			g.Log.Warn("a verification that was asked for does not begin: ask again", "event", "verify-forgotten", "err", err)
+			g.Log.Warn("a requested verification did not start: request it again", "event", "verify-forgotten", "err", err)
 		}
 	})
 }

@@ -33,7 +33,7 @@ func (vf *Verifier) RepairBlock(until context.Context, g *Replica, bad *volume.B
 	ctx, cancel := context.WithTimeout(until, readRepairTimeout)
 	defer cancel()
 	log := g.Log.With("path", g.Volume.Path(bad.File), "offset", bad.Offset, "peer", vf.Host.NodeName(vf.Self))
-	log.Error("damaged bytes were read, and not given out", "event", "verify-damage", "what", "checksum", "detail", bad.Error(), "repair", true)
+	log.Error("damaged bytes were read, and not returned to the client", "event", "verify-damage", "what", "checksum", "detail", bad.Error(), "repair", true)
 	off := bad.Offset - bad.Offset%volume.ExtentBytes
 	for try := 0; ctx.Err() == nil; try++ {
 		done, err := vf.repairByChecksum(ctx, g, bad.File, off)

@@ -35,9 +35,9 @@ func (m Margin) String() string {
 // Known reports whether the margin is set. It is not set in the status of an older agent.
 func (m Margin) Known() bool { return m != Margin{} }
 
-// gap is a pair of nodes in which the first cannot reach the second. Both may reach a third node,
+// brokenLink is a pair of nodes in which the first cannot reach the second. Both may reach a third node,
 // but they could not continue without it.
-type gap [2]string
+type brokenLink [2]string
 
 // connectedWith reports whether messages pass in both directions between this node and another.
 func (n *Node) connectedWith(node uint64) bool {
@@ -54,11 +54,11 @@ func (n *Node) misses(s *cluster.State) (nodes []uint64) {
 }
 
 // gaps returns the gaps between other nodes, according to their reports.
-func (n *Node) gaps(s *cluster.State) (gaps []gap) {
+func (n *Node) gaps(s *cluster.State) (gaps []brokenLink) {
 	for _, m := range s.Nodes {
 		r, _ := n.recent(m.ID)
 		for _, id := range without(r.Misses, n.id) {
-			gaps = append(gaps, gap{m.Name, n.nameOf(id)})
+			gaps = append(gaps, brokenLink{m.Name, n.nameOf(id)})
 		}
 	}
 	return gaps
@@ -66,14 +66,14 @@ func (n *Node) gaps(s *cluster.State) (gaps []gap) {
 
 // faultyLinks returns the links that carry only small messages, including this node's own. They
 // count as gaps, because the two nodes could not replicate to each other.
-func (n *Node) faultyLinks(s *cluster.State) (gaps []gap) {
+func (n *Node) faultyLinks(s *cluster.State) (gaps []brokenLink) {
 	for _, m := range s.Nodes {
 		r, _ := n.recent(m.ID)
 		if m.ID == n.id {
 			r.Impaired = n.impaired()
 		}
 		for _, id := range r.Impaired {
-			gaps = append(gaps, gap{m.Name, n.nameOf(id)})
+			gaps = append(gaps, brokenLink{m.Name, n.nameOf(id)})
 		}
 	}
 	return gaps
@@ -103,7 +103,7 @@ func (n *Node) reachedBy(s *cluster.State, node uint64) (names []string) {
 
 // apart removes nodes from good until the remaining ones all reach each other. It returns one
 // reason for each removed node.
-func apart(good map[string]bool, gaps []gap) (why []string) {
+func apart(good map[string]bool, gaps []brokenLink) (why []string) {
 	for _, g := range gaps {
 		if good[g[0]] && good[g[1]] {
 			good[g[1]] = false
@@ -113,9 +113,10 @@ func apart(good map[string]bool, gaps []gap) (why []string) {
 	return why
 }
 
-// findMargins sets the margin of each volume. It sets the cluster's margin to the minimum of these
-// and the margin of the cluster group.
-func (st *Status) findMargins(gaps []gap) {
+// findMargins computes how many more nodes may fail: for each volume, and for the cluster, which
+// gets the minimum over the volumes and the cluster group. gaps lists the pairs of nodes in which
+// one does not reach the other.
+func (st *Status) findMargins(gaps []brokenLink) {
 	st.Margin = st.ownMargin(gaps)
 	for i := range slices.Backward(st.Volumes) { // backward, so that the first volume wins a tie
 		v := &st.Volumes[i]
@@ -140,7 +141,7 @@ func (st *Status) clusterVoters() []NodeStatus {
 
 // ownMargin returns the margin of the cluster group. Without that group no guest disk can be
 // created, and an agent that starts cannot serve.
-func (st *Status) ownMargin(gaps []gap) Margin {
+func (st *Status) ownMargin(gaps []brokenLink) Margin {
 	voters := st.clusterVoters()
 	var why []string
 	good := map[string]bool{}
@@ -177,7 +178,7 @@ func (st *Status) tooFew() string {
 	return ""
 }
 
-func (st *Status) marginOf(v *VolumeStatus, gaps []gap) Margin {
+func (st *Status) marginOf(v *VolumeStatus, gaps []brokenLink) Margin {
 	switch {
 	case v.Newest != "":
 		return Margin{Reason: fmt.Sprintf("volume %s waits for %s, which alone has its newest writes", v.Name, v.Newest)}

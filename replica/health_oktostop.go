@@ -51,7 +51,7 @@ func (n *Node) StopBlockers(ctx context.Context, name string) ([]Blocker, error)
 	return st.stopBlockers(name, gaps, forgetful), nil
 }
 
-func (st *Status) stopBlockers(stopping string, gaps []gap, forgetful func(node string) bool) []Blocker {
+func (st *Status) stopBlockers(stopping string, gaps []brokenLink, forgetful func(node string) bool) []Blocker {
 	blockers := []Blocker{}
 	// check adds a blocker if a group would lose its majority. troubles holds the reason for each
 	// voter that cannot be relied on.

@@ -150,7 +150,7 @@ func (st *Status) node(name string) *NodeStatus {
 
 // judge sets st.Health from the rest of st and from the problems that the nodes have reported.
 // leaderless is how long this node has known no primary of the cluster group.
-func (st *Status) judge(reported []Problem, gaps []gap, leaderless time.Duration) {
+func (st *Status) judge(reported []Problem, gaps []brokenLink, leaderless time.Duration) {
 	l := problemList{}
 	for _, w := range st.Waits {
 		if w.Refused {

@@ -155,7 +155,7 @@ func (n *Node) watchFreeSpace() {
 	}
 	if is == "" {
 		if !n.ballast.Swap(true) { // one attempt only: a failing disk is reported elsewhere
-			if err := n.keepBallast(); err != nil {
+			if err := n.ensureBallast(); err != nil {
 				n.log.Debug("no ballast", "err", err)
 			}
 		}
@@ -173,9 +173,9 @@ func (n *Node) watchFreeSpace() {
 	}
 }
 
-// keepBallast creates the data directory's ballast, a file that reserves space for a full disk. Its
+// ensureBallast creates the data directory's ballast, a file that reserves space for a full disk. Its
 // size is a quarter of a segment (16 MiB by default), or 1 MiB on a witness.
-func (n *Node) keepBallast() error {
+func (n *Node) ensureBallast() error {
 	if size := n.opt.SegmentBytes / 4 >> 20 << 20; size > 0 && !n.IsWitness() {
 		return disk.KeepBallastOf(n.opt.Disk, size)
 	}

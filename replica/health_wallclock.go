@@ -44,7 +44,8 @@ func wrongClocks(ahead map[uint64]time.Duration, self uint64) map[uint64]time.Du
 	return wrong
 }
 
-// clocksOff applies wrongClocks to the latest reports of the other nodes.
+// clocksOff returns the nodes, possibly including this one, whose wall clocks differ from the
+// median by more than clockTolerance, with their offsets. It uses the latest reports.
 func (n *Node) clocksOff() map[uint64]time.Duration {
 	ahead := map[uint64]time.Duration{}
 	for id := range n.peers() {

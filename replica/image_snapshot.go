@@ -216,7 +216,7 @@ func (n *Node) cloneTo(ctx context.Context, v volume.ID, f volume.FileRef, snaps
 	case volume.ENOENT:
 		return volume.Attr{}, fmt.Errorf("%w: the image has none of the name %q (see trinas image snapshots)", ErrNoSnapshot, snapshot)
 	}
-	return volume.Attr{}, n.snapshotError(res.Err, snapshot, f.Path)
+	return volume.Attr{}, n.snapshotError(res.Err, f.Path)
 }
 
 // changeTogether applies one operation atomically to all files.
@@ -230,11 +230,11 @@ func (n *Node) changeTogether(ctx context.Context, v volume.ID, kind volume.Kind
 		return nil
 	}
 	at := max(0, slices.IndexFunc(files, func(f volume.FileRef) bool { return res.Obj.Known && f.File == res.Obj.After.File }))
-	return n.snapshotError(res.Err, name, files[at].Path)
+	return n.snapshotError(res.Err, files[at].Path)
 }
 
 // snapshotError converts the errno of a snapshot operation into an error that explains the cause.
-func (n *Node) snapshotError(errno volume.Errno, name, path string) error {
+func (n *Node) snapshotError(errno volume.Errno, path string) error {
 	var err error
 	switch limit := errno.Limit(); {
 	case limit != "":

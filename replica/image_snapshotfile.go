@@ -51,7 +51,7 @@ func (n *Node) openSnapshot(ctx context.Context, volumeName, name, path string) 
 	}
 	at := slices.IndexFunc(all, func(s Snapshot) bool { return s.File == files[0].File && s.Gen == files[0].Gen && s.Name == name })
 	if at < 0 {
-		return "", n.snapshotError(volume.ENOENT, name, files[0].Path)
+		return "", n.snapshotError(volume.ENOENT, files[0].Path)
 	}
 	opened := snapshotDir + "/" + all[at].openedAs()
 	if _, err := n.lookUp(ctx, v, opened); !errors.Is(err, ErrNoImage) {

@@ -105,7 +105,8 @@ func (l *incarnationFile) lose(met incarnation, loss uint64) {
 	l.begin()
 }
 
-// begin appends a new incarnation and drops the oldest ones beyond maxIncarnations.
+// begin appends a random ID for this run of the node, and drops the oldest ones beyond
+// maxIncarnations.
 func (l *incarnationFile) begin() {
 	l.IDs = append(l.IDs, randomNumber())
 	if more := len(l.IDs) - maxIncarnations; more > 0 {

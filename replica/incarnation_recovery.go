@@ -145,9 +145,9 @@ func (n *Node) askForTerms(ctx context.Context) {
 	asking.Wait()
 }
 
-// answerLoss handles callLoss. For each group in which the caller has lost state, it returns the
+// answerRejoinTerms handles callLoss. For each group in which the caller has lost state, it returns the
 // term from which the caller's member may rejoin.
-func (n *Node) answerLoss(ctx context.Context, from uint64, req, reply []byte) ([]byte, error) {
+func (n *Node) answerRejoinTerms(ctx context.Context, from uint64, req, reply []byte) ([]byte, error) {
 	const each = 16
 	req = req[1:]
 	if len(req)%each != 0 {

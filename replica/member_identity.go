@@ -89,9 +89,9 @@ func (id identity) transport() transport.Identity {
 	return t
 }
 
-// write saves the identity and removes unfinishedFile, which assigns the data directory to this
+// commit saves the identity and removes unfinishedFile, which assigns the data directory to this
 // node. prepare must have been called first.
-func (id identity) write(opt Options) error {
+func (id identity) commit(opt Options) error {
 	if err := id.save(opt.Disk); err != nil {
 		return err
 	}

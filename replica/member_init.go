@@ -59,6 +59,6 @@ func makeCluster(opt Options, clusterName, nodeName string) (token string, err e
 		return "", fmt.Errorf("write the cluster's state: %w", err)
 	}
 	err = identity{Format: identityFormat, Cluster: id.String(), ClusterName: clusterName, Node: cluster.FirstNode,
-		Name: nodeName, CA: string(ca), Cert: string(cert), Key: string(key)}.write(opt)
+		Name: nodeName, CA: string(ca), Cert: string(cert), Key: string(key)}.commit(opt)
 	return text, err
 }

@@ -87,7 +87,7 @@ func Join(ctx context.Context, opt Options, nodeName, addr, token string) error 
 	if err != nil {
 		return undo(opt, fmt.Errorf("join through %s: %w", addr, err))
 	}
-	if err := id.write(opt); err != nil {
+	if err := id.commit(opt); err != nil {
 		return undo(opt, err)
 	}
 	return nil

@@ -60,8 +60,8 @@ func (n *Node) PeerUp(node uint64) {
 	})
 }
 
-// PeerDown is called when a node becomes unreachable (transport.Handler). If the connection was
-// refused, the node's process is probably gone.
+// PeerDown ends the handshake with a node that has become unreachable, and notifies every group
+// (transport.Handler). refused means that the node's process is probably gone.
 func (n *Node) PeerDown(node uint64, refused bool) {
 	n.handshake.end(node)
 	n.log.Warn("connection lost", "event", "peer-down", "peer", n.nameOf(node), "refused", refused)

@@ -67,7 +67,7 @@ func (n *Node) noteAddresses(ctx context.Context) {
 	leader := g.Leader()
 	s := n.cluster.State()
 	for _, m := range s.Nodes {
-		addr := n.addressToRecord(m, leader, len(s.Nodes) == 1)
+		addr := n.changedAddressToPropose(m, leader, len(s.Nodes) == 1)
 		if addr == "" {
 			continue
 		}
@@ -85,9 +85,9 @@ func (n *Node) noteAddresses(ctx context.Context) {
 	}
 }
 
-// addressToRecord returns the address that this node should record in the cluster log for a member, or ""
+// changedAddressToPropose returns the address that this node should record in the cluster log for a member, or ""
 // if there is none.
-func (n *Node) addressToRecord(m cluster.Member, leader uint64, alone bool) string {
+func (n *Node) changedAddressToPropose(m cluster.Member, leader uint64, alone bool) string {
 	if m.ID == n.id {
 		if own := n.Address(); alone && own != m.Address {
 			return own

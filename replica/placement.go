@@ -44,8 +44,8 @@ func (n *Node) reconcileVolumes(ctx context.Context) {
 	if g := n.group(cluster.Group); g != nil && g.Leader() == n.id {
 		n.relocate(ctx, s, append(due, n.departures(s)...))
 		n.removeEmptied(ctx, s)
-		n.restoreMissingReplicas(ctx, s)
-		n.growVolumes(ctx, s)
+		n.repairUnderReplicatedVolumes(ctx, s)
+		n.replicateSingleCopyVolumes(ctx, s)
 	} else {
 		n.relocate(ctx, s, due)
 		n.missingReplicas = nil

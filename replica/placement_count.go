@@ -113,9 +113,9 @@ func (n *Node) upToDate(v *cluster.Volume, reports map[uint64]report) (ids []uin
 	return ids
 }
 
-// growVolumes adds replicas to the volumes that have only one because the cluster had too few
+// replicateSingleCopyVolumes adds replicas to the volumes that have only one because the cluster had too few
 // nodes. It runs on the cluster leader. Only maintain may call it.
-func (n *Node) growVolumes(ctx context.Context, s cluster.State) {
+func (n *Node) replicateSingleCopyVolumes(ctx context.Context, s cluster.State) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	reports := n.reports(ctx)

@@ -32,9 +32,9 @@ type missingReplica struct {
 	told   string        // the advice that was logged last
 }
 
-// restoreMissingReplicas restores the replica count of under-replicated volumes. It runs on the cluster leader.
+// repairUnderReplicatedVolumes restores the replica count of under-replicated volumes. It runs on the cluster leader.
 // Only maintain may call it.
-func (n *Node) restoreMissingReplicas(ctx context.Context, s cluster.State) {
+func (n *Node) repairUnderReplicatedVolumes(ctx context.Context, s cluster.State) {
 	now := n.opt.Clock()
 	lacking := map[volume.ID]*missingReplica{}
 	var due []*cluster.Volume
@@ -59,11 +59,11 @@ func (n *Node) restoreMissingReplicas(ctx context.Context, s cluster.State) {
 	}
 	fresh := n.gatherReports(ctx, leaderWait, leaderWait)
 	for _, v := range due {
-		n.restoreMissingReplica(ctx, s, v, fresh)
+		n.repairUnderReplicatedVolume(ctx, s, v, fresh)
 	}
 }
 
-func (n *Node) restoreMissingReplica(ctx context.Context, s cluster.State, v *cluster.Volume, fresh map[uint64]report) {
+func (n *Node) repairUnderReplicatedVolume(ctx context.Context, s cluster.State, v *cluster.Volume, fresh map[uint64]report) {
 	l, now := n.missingReplicas[v.ID], n.opt.Clock()
 	busy, away := n.rebuildActivity(s, v, fresh)
 	if busy {

@@ -26,12 +26,12 @@ const (
 // primary.
 type outages struct {
 	mu       sync.Mutex
-	byVolume map[volume.ID]outage
+	byVolume map[volume.ID]primaryOutage
 }
 
-// outage holds the times, on the node's clock, of the first and the last of a series of requests
+// primaryOutage holds the times, on the node's clock, of the first and the last of a series of requests
 // that found no primary.
-type outage struct{ since, last time.Duration }
+type primaryOutage struct{ since, last time.Duration }
 
 // observe records that a request has just found no primary, and returns the duration of the outage.
 func (o *outages) observe(vol volume.ID, now time.Duration) time.Duration {
@@ -42,9 +42,9 @@ func (o *outages) observe(vol volume.ID, now time.Duration) time.Duration {
 		was.since = now
 	}
 	if o.byVolume == nil || len(o.byVolume) > cluster.MaxVolumes { // drops deleted volumes
-		o.byVolume = map[volume.ID]outage{}
+		o.byVolume = map[volume.ID]primaryOutage{}
 	}
-	o.byVolume[vol] = outage{since: was.since, last: now}
+	o.byVolume[vol] = primaryOutage{since: was.since, last: now}
 	return now - was.since
 }
 

@@ -229,7 +229,7 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 	case callIncarnation:
 		return n.answerIncarnation(from, req, reply)
 	case callLoss:
-		return n.answerLoss(ctx, from, req, reply)
+		return n.answerRejoinTerms(ctx, from, req, reply)
 	case callAddress:
 		return n.answerAddress(from, req, reply)
 	case callStatus:

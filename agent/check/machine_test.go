@@ -14,7 +14,7 @@ func TestMachine(t *testing.T) {
 	}{
 		{"none\n", errors.New("exit status 1"), "ok|no virtual one"},
 		{"kvm\n", nil, "warning|(kvm): after a pause|confirm_reads = true"},
-		{"", errors.New("not found"), "ok|cannot be told: not found"},
+		{"", errors.New("not found"), "ok|virtual machine: not found"},
 	} {
 		h := Host{Run: func(context.Context, string, ...string) ([]byte, error) { return []byte(c.out), c.err }}
 		expect(t, checkMachine(t.Context(), subject(), h), c.want)

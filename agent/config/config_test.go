@@ -80,7 +80,7 @@ func TestLoad_Bad(t *testing.T) {
 	}{
 		{"unknown key", "data_dir = \"/x\"\n[nfs]\nlissten = \"127.0.0.1:1\"\n", []string{"trinas.toml:3:", `unknown key "nfs.lissten"`}},
 		{"unknown table", "\n[nsf]\nlisten = \"127.0.0.1:1\"\n", []string{"trinas.toml:2:", `unknown key "nsf"`}},
-		{"bad size", "[log]\nlimit = \"2GB\"\n", []string{"trinas.toml:2:", "log.limit", `"2GB" is no size`}},
+		{"bad size", "[log]\nlimit = \"2GB\"\n", []string{"trinas.toml:2:", "log.limit", `"2GB" is not a size`}},
 		{"bad duration", "[raft]\n\nlease = \"300\"\n", []string{"trinas.toml:3:", "raft.lease", `"300" is not a duration`}},
 		{"wrong type", "[nfs]\nprivileged_ports = \"yes\"\n", []string{"trinas.toml:2:", "nfs.privileged_ports"}},
 		{"syntax", "data_dir = \n", []string{"trinas.toml:1:"}},

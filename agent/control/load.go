@@ -57,7 +57,7 @@ func (s *Server) load(w http.ResponseWriter, r *http.Request) {
 		var err error
 		if history, err = time.ParseDuration(text); err != nil || history < 0 {
 			refuse(w, http.StatusBadRequest, &Error{
-				Text: fmt.Sprintf("history=%q is no duration", text), Hint: "write a number and s, m or h, such as 10m",
+				Text: fmt.Sprintf("history=%q is not a duration", text), Hint: "write a number and s, m or h, such as 10m",
 			})
 			return
 		}

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// budget bounds what a connection has under way. One goroutine takes, any may give back.
+// budget bounds a connection's requests in flight. One goroutine acquires, and any may release.
 //
 // Invariant: somebody can always go on, since a request is let in when its connection has no other,
 // whatever it takes. So each connection may exceed the limits, its own and that of all, by one

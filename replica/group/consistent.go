@@ -10,10 +10,10 @@ import (
 // (volume/consistent.go). This file detects when the two are consistent again ("settled"), and
 // keeps readers out until then.
 
-// enterObjects reports whether the volume's objects may be read now. If it returns true, the
-// objects are consistent with the table, and no resync begins until leaveObjects is called. It
+// tryBeginObjectRead reports whether the volume's objects may be read now. If it returns true, the
+// objects are consistent with the table, and no resync begins until endObjectRead is called. It
 // never blocks.
-func (g *Group) enterObjects() bool {
+func (g *Group) tryBeginObjectRead() bool {
 	if !g.readers.enter() {
 		return false
 	}
@@ -24,8 +24,8 @@ func (g *Group) enterObjects() bool {
 	return true
 }
 
-// leaveObjects must be called after each successful enterObjects.
-func (g *Group) leaveObjects() { g.readers.leave() }
+// endObjectRead must be called after each successful tryBeginObjectRead.
+func (g *Group) endObjectRead() { g.readers.leave() }
 
 // objectReaders provides mutual exclusion between readers of objects and resyncs. Unlike a
 // sync.RWMutex, it refuses readers instead of blocking them, and a resync that waits for it counts
@@ -76,7 +76,8 @@ func (r *objectReaders) admit() {
 	r.excluded = false
 }
 
-// settleSoon tells settleLoop that the objects may be ahead of the table.
+// settleSoon wakes settleLoop after Open or a resync, when file data may be newer than the metadata
+// table. Reads are refused until this replica has caught up with the leader's applied index.
 func (g *Group) settleSoon() {
 	select {
 	case g.unsettled <- struct{}{}:

@@ -43,7 +43,7 @@ func (g *Group) attachPrevChecksum(m *raftpb.Message) {
 // message may be passed to Raft. If the logs have diverged, it takes this member out of service
 // (see part).
 func (g *Group) compare(m *raftpb.Message) bool {
-	commit := g.early.committed
+	commit := g.earlyApply.committed
 	if m.GetType() == raftpb.MsgSnap {
 		at := m.GetSnapshot().GetMetadata()
 		if same, known := g.sameTerm(at.GetIndex(), at.GetTerm()); at.GetIndex() <= commit && known && !same {

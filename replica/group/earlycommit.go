@@ -31,9 +31,9 @@ import (
 // bound.
 const earlyShare = 2
 
-// early tracks the entries that a leader may apply ahead of its own log. Only the owner of the Raft
+// earlyApply tracks the entries that a leader may apply ahead of its own log. Only the owner of the Raft
 // loop may access it.
-type early struct {
+type earlyApply struct {
 	// entries were submitted to the log in this leadership, and Raft has not handed them out for
 	// apply yet. Their indexes are consecutive.
 	entries   []*raftpb.Entry
@@ -44,22 +44,22 @@ type early struct {
 }
 
 // note records the entries that Raft wants written to the log, if this member is the leader.
-func (a *early) note(entries []*raftpb.Entry, leads bool) {
+func (a *earlyApply) note(entries []*raftpb.Entry, leads bool) {
 	if leads {
 		a.entries = append(a.entries, entries...)
 	}
 }
 
 // await records that the entry at index is an indirect write, which must not be applied early.
-func (a *early) await(index uint64) { a.awaited = index }
+func (a *earlyApply) await(index uint64) { a.awaited = index }
 
 // stop discards the tracked entries when the leadership ends. Another member may lead now, so only
 // Raft decides which entries are applied.
-func (a *early) stop() { a.entries, a.bytes = nil, 0 }
+func (a *earlyApply) stop() { a.entries, a.bytes = nil, 0 }
 
 // handedOut records that Raft has handed out the entries up to index, which means that they are
 // stable.
-func (a *early) handedOut(index uint64) {
+func (a *earlyApply) handedOut(index uint64) {
 	n := 0
 	for n < len(a.entries) && a.entries[n].GetIndex() <= index {
 		if a.entries[n].GetIndex() <= a.handed {
@@ -74,9 +74,9 @@ func (a *early) handedOut(index uint64) {
 	a.handed = max(a.handed, index)
 }
 
-// take returns the next committed writes that may be applied early, staying within limit bytes. It
+// takeCommittedWrites returns the next committed writes that may be applied early, staying within limit bytes. It
 // stops at the first entry that does not qualify, and leaves that entry and all later ones to Raft.
-func (a *early) take(limit int64) []*raftpb.Entry {
+func (a *earlyApply) takeCommittedWrites(limit int64) []*raftpb.Entry {
 	if a.committed <= a.handed || a.handed < a.awaited || len(a.entries) == 0 || a.entries[0].GetIndex() > a.handed+1 {
 		return nil
 	}
@@ -104,7 +104,7 @@ func (g *Group) applyEarly() {
 	if g.Volume == nil || !g.Leads() {
 		return
 	}
-	if es := g.early.take(g.opt.UnderWayBytes / earlyShare); es != nil {
+	if es := g.earlyApply.takeCommittedWrites(g.opt.UnderWayBytes / earlyShare); es != nil {
 		g.toApplier(&raftpb.Message{Entries: es})
 	}
 }
@@ -121,7 +121,7 @@ func (g *Group) toApplier(m *raftpb.Message) {
 }
 
 // noteCommit records the commit index from rd.
-func (a *early) noteCommit(rd *raft.Ready) {
+func (a *earlyApply) noteCommit(rd *raft.Ready) {
 	if !raft.IsEmptyHardState(rd.HardState) {
 		a.committed = rd.HardState.GetCommit()
 	}

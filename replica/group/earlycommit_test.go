@@ -24,13 +24,13 @@ func TestEarly(t *testing.T) {
 	}
 	conf := raftpb.EntryConfChangeV2
 	change := uint64(8)
-	a := early{handed: 2}
+	a := earlyApply{handed: 2}
 	a.note([]*raftpb.Entry{entry(1, volume.Write)}, false) // as a secondary
 	a.note([]*raftpb.Entry{entry(3, volume.Write), entry(4, volume.Write), entry(5, volume.Write), entry(6, volume.Remove),
 		entry(7, volume.Write), {Index: &change, Type: &conf}, entry(9, volume.Write)}, true)
 	take := func(limit int64, want ...uint64) {
 		t.Helper()
-		es := a.take(limit)
+		es := a.takeCommittedWrites(limit)
 		for i, e := range es {
 			if i >= len(want) || e.GetIndex() != want[i] {
 				t.Errorf("entry %d is given, want %d", e.GetIndex(), want)

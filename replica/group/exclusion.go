@@ -162,7 +162,7 @@ func (g *Group) noteAlone(alone bool) {
 
 func (g *Group) makeMark(open bool, now time.Duration) {
 	k, v := &g.witnessTracker, g.view.Load()
-	k.mark = WitnessPosition{Term: v.Term, Number: k.mark.Number + 1, Index: max(v.readyAt, g.early.committed, k.counted), Primary: g.self, Open: open}
+	k.mark = WitnessPosition{Term: v.Term, Number: k.mark.Number + 1, Index: max(v.readyAt, g.earlyApply.committed, k.counted), Primary: g.self, Open: open}
 	k.made = now
 }
 
@@ -182,7 +182,7 @@ func (g *Group) switchWitnessPosition(open bool, now time.Duration) {
 // to send entries to the witness.
 func (g *Group) hearWitness(m *raftpb.Message) {
 	g.witnessTracker.taken[m.GetFrom()] = m.GetLogTerm()
-	g.answerFor(m.GetFrom(), g.early.committed)
+	g.answerFor(m.GetFrom(), g.earlyApply.committed)
 }
 
 // answerFor acknowledges the entries up to index to Raft on behalf of a witness.

@@ -43,15 +43,15 @@ const (
 
 // followerReads is the state that a member needs to serve reads as a follower.
 type followerReads struct {
-	grant  atomic.Pointer[readLease] // the latest read lease; nil if there has been none
+	grant  atomic.Pointer[heldReadLease] // the latest read lease; nil if there has been none
 	asking atomic.Bool
 	again  atomic.Int64  // no read lease is requested before this time of the group's clock
 	last   atomic.Int64  // when the last read arrived
 	untold atomic.Uint64 // reads served here and not yet reported to the leader
 }
 
-// readLease is a read lease as the follower holds it. It is immutable.
-type readLease struct {
+// heldReadLease is a read lease as the follower holds it. It is immutable.
+type heldReadLease struct {
 	number uint64        // from RecentWrites.ask
 	until  time.Duration // expiry, by the group's clock
 }
@@ -88,7 +88,7 @@ func (g *Group) FollowerRead(ctx context.Context, op *volume.Op, res *volume.Res
 
 // covers reports whether the read lease is valid at now, and accounts for all of this node's writes
 // to the range that op reads.
-func (g *Group) covers(grant *readLease, op *volume.Op, now time.Duration) bool {
+func (g *Group) covers(grant *heldReadLease, op *volume.Op, now time.Duration) bool {
 	return grant != nil && now < grant.until && g.opt.Changes.coveredByLease(grant.number, volume.ID(g.ID), op)
 }
 
@@ -112,7 +112,7 @@ func (g *Group) askGrant() {
 	defer n.asking.Store(false)
 	ctx, cancel := context.WithTimeout(g.ctx, grantTime) // the lease would have expired by then
 	defer cancel()
-	grant := &readLease{number: g.opt.Changes.ask()}
+	grant := &heldReadLease{number: g.opt.Changes.ask()}
 	asked, reads := g.opt.Clock(), n.untold.Swap(0)
 	grant.until = asked + grantTime - grantTime/driftMargin
 	n.again.Store(int64(asked + readLeaseRenewInterval))

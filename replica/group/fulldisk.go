@@ -15,8 +15,8 @@ import (
 // also frees data that the leader has deleted, before it reaches the deletion in its own log
 // (volume/freeahead.go).
 
-// freeing is a member's state for freeing data ahead of its log.
-type freeing struct {
+// freeAheadState is a member's state for freeing data ahead of its log.
+type freeAheadState struct {
 	queued atomic.Bool // a freeAhead job is in the apply queue
 
 	// Only the applier may access these fields.
@@ -91,9 +91,9 @@ func (g *Group) primaryUsed() (bytes uint64, ok bool) {
 
 // freeAheadSoon schedules a call of freeAhead on the applier.
 func (g *Group) freeAheadSoon() {
-	if g.freeing.queued.CompareAndSwap(false, true) {
+	if g.freeAheadState.queued.CompareAndSwap(false, true) {
 		g.queue.put(applyJob{do: func() error {
-			defer g.freeing.queued.Store(false)
+			defer g.freeAheadState.queued.Store(false)
 			return g.freeAhead()
 		}})
 	}
@@ -102,7 +102,7 @@ func (g *Group) freeAheadSoon() {
 // freeAhead frees the data that the leader has deleted, if that gains enough space for this member
 // to continue. An error means that the replica is broken. Called by the applier.
 func (g *Group) freeAhead() error {
-	f, began := &g.freeing, g.opt.Clock()
+	f, began := &g.freeAheadState, g.opt.Clock()
 	if began < f.next {
 		return nil
 	}
@@ -142,7 +142,7 @@ func (g *Group) freeBy(table []byte) error {
 		g.settleSoon()
 	}
 	if disk.IsNoSpace(err) {
-		g.freeing.used = 0 // the next attempt may find space for that file
+		g.freeAheadState.used = 0 // the next attempt may find space for that file
 		return nil
 	}
 	return err

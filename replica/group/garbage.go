@@ -19,10 +19,10 @@ const (
 // entries, including replicas that are currently down.
 func (g *Group) CollectGarbage(ctx context.Context) {
 	v := g.view.Load()
-	for g.Serves(v) && g.enterObjects() {
+	for g.Serves(v) && g.tryBeginObjectRead() {
 		began := time.Now()
 		op, err := g.Volume.NextGCStep()
-		g.leaveObjects()
+		g.endObjectRead()
 		switch bad := badBlock(err); {
 		case bad != nil:
 			if g.host.Mend(ctx, bad) != nil {

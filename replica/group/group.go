@@ -118,13 +118,13 @@ type Group struct {
 	outbox  map[uint64][]transport.Message
 	// commits holds append messages that carry only a commit index. They are held back until the
 	// next tick, or until an append with entries replaces them.
-	commits map[uint64]*raftpb.Message
-	lease   leaseKeeper
-	early   early
-	bursts  bursts
-	senders senders
-	marks   commitHistory
-	reads   readQueue
+	commits    map[uint64]*raftpb.Message
+	lease      leaseKeeper
+	earlyApply earlyApply
+	bursts     bursts
+	senders    senders
+	marks      commitHistory
+	reads      readQueue
 	// installing is set while a snapshot is being installed. Raft's appends wait in deferred
 	// meanwhile.
 	installing bool
@@ -153,9 +153,9 @@ type Group struct {
 
 	witnessReaches NodeSet // the nodes that the witness last reported it can reach
 
-	applyPlace    applyPlace // accessed only by the node's tick
-	readLeases    readLeases
-	followerReads followerReads
+	applyPlace        applyPlace // accessed only by the node's tick
+	grantedReadLeases grantedReadLeases
+	followerReads     followerReads
 
 	view     atomic.Pointer[View]
 	entered  atomic.Pointer[promotedVoters]
@@ -168,15 +168,15 @@ type Group struct {
 	majority atomic.Uint64      // as leader: the free space that a majority has
 	// noWritesSince is the time, by the group's clock, at which a write first found no space even
 	// for overwrites. It is 0 while there is space.
-	noWritesSince atomic.Int64
-	freeing       freeing
-	source        tableSource
-	resync        resyncState
-	readers       objectReaders
-	unsettled     chan struct{} // wakes settleLoop (1 buffered)
-	failure       atomic.Pointer[error]
-	count         counters
-	checkpointed  atomic.Uint64 // index of the newest checkpoint taken since Open
+	noWritesSince  atomic.Int64
+	freeAheadState freeAheadState
+	source         tableSource
+	resync         resyncState
+	readers        objectReaders
+	unsettled      chan struct{} // wakes settleLoop (1 buffered)
+	failure        atomic.Pointer[error]
+	count          counters
+	checkpointed   atomic.Uint64 // index of the newest checkpoint taken since Open
 	// replayTo is the commit index found by Open, or 0 if there was little to replay. See
 	// ReplayedMuch.
 	replayTo uint64
@@ -402,7 +402,7 @@ func Open(c Config) (*Group, error) {
 		g.replayTo = hs.GetCommit()
 	}
 	g.durable, _ = g.store.LastIndex()
-	g.early.handed, g.early.committed = index, max(index, hs.GetCommit())
+	g.earlyApply.handed, g.earlyApply.committed = index, max(index, hs.GetCommit())
 	g.view.Store(newView(0, g.term))
 	g.campaign = newCampaign(self, opt.Clock())
 	g.campaign.eager = alone

@@ -102,7 +102,7 @@ func (g *Group) cannotLead(id uint64) error {
 		return ErrResyncing
 	case !member || pr.IsLearner:
 		return errors.New("its replica has no vote yet")
-	case !follows || g.hasLostState(id) || !g.upToDate(pr.Match, g.early.committed):
+	case !follows || g.hasLostState(id) || !g.upToDate(pr.Match, g.earlyApply.committed):
 		return errors.New("its replica is not UpToDate")
 	case g.linkFaulty(id) || g.worseLinked(id):
 		return errors.New("its network links are faulty, or were a moment ago")
@@ -178,7 +178,7 @@ func (g *Group) yield(fit func(node uint64) bool) (to uint64) {
 	}
 	to = g.chooseTransferTarget(fit)
 	// Each attempt to transfer to a lagging member would block writes for an election timeout.
-	if to == 0 || !g.upToDate(g.progress()[to].Match, g.early.committed) {
+	if to == 0 || !g.upToDate(g.progress()[to].Match, g.earlyApply.committed) {
 		return 0
 	}
 	g.lease.giveUp(g.view.Load())

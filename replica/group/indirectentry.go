@@ -36,7 +36,7 @@ func (g *Group) resolveIndirectEntries(entries []*raftpb.Entry) error {
 			continue
 		}
 		// A resync can deliver the entry only if it is committed.
-		committed := own.Index <= max(g.early.committed, g.applied.get())
+		committed := own.Index <= max(g.earlyApply.committed, g.applied.get())
 		if committed && g.store.BytesAfter(own.Index, g.opt.LogBytes) == g.opt.LogBytes {
 			return raft.ErrCompacted
 		}

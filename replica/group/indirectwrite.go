@@ -77,7 +77,7 @@ func (g *Group) plan(entries []*raftpb.Entry) []*volume.IndirectWrite {
 	deposits := g.Volume.Plan(q.entries, func() bool { return g.host.Room().Bytes() >= g.opt.ReserveBytes && g.host.Deposits() })
 	clear(q.entries)
 	if n := len(deposits); n > 0 {
-		g.early.await(deposits[n-1].Index())
+		g.earlyApply.await(deposits[n-1].Index())
 	} else if len(entries[0].GetData()) >= largeBytes {
 		q.took.Store(0)
 	}

@@ -222,7 +222,7 @@ func (g *Group) noteLeader(before, leader uint64) {
 // noteWaiting tracks how long the log has been waiting for a commit. It watches the last durable
 // entry until that is committed, then picks the next. The leader calls it on each tick.
 func (g *Group) noteWaiting(now time.Duration) {
-	if l := &g.links; l.waitingIndex <= g.early.committed {
+	if l := &g.links; l.waitingIndex <= g.earlyApply.committed {
 		l.waitingIndex, l.waitingSince = g.durable, now
 	}
 }
@@ -230,7 +230,7 @@ func (g *Group) noteWaiting(now time.Duration) {
 // commitWaits reports whether an entry has been on this leader's disk for an election timeout
 // without being committed.
 func (g *Group) commitWaits(now time.Duration) bool {
-	return g.links.waitingIndex > g.early.committed && now-g.links.waitingSince >= g.election
+	return g.links.waitingIndex > g.earlyApply.committed && now-g.links.waitingSince >= g.election
 }
 
 // markWaiting flags a heartbeat if commits are stalled (commitWaits).

@@ -102,10 +102,10 @@ func (g *Group) awaitAppliedInView(ctx context.Context, v *View, index uint64) e
 	return err
 }
 
-// query serves a read on the leader. It checks the lease after reading the data, because a lease
+// queryAsLeader serves a read on the leader. It checks the lease after reading the data, because a lease
 // that is valid then was valid during the whole read. Without a valid lease, it repeats the read
 // after a ReadIndex round. With Options.ConfirmReads, it reads only after a ReadIndex round.
-func (g *Group) query(ctx context.Context, op *volume.Op, res *volume.Result) error {
+func (g *Group) queryAsLeader(ctx context.Context, op *volume.Op, res *volume.Result) error {
 	v := g.view.Load()
 	if v.Leader != g.self {
 		return ErrNotPrimary
@@ -137,10 +137,10 @@ func badBlock(err error) *volume.BadBlock {
 // Damaged blocks are repaired first. If that is impossible, the leader answers EIO.
 func (g *Group) queryLocal(ctx context.Context, op *volume.Op, res *volume.Result) error {
 	if op.Kind == volume.Read {
-		if !g.enterObjects() {
+		if !g.tryBeginObjectRead() {
 			return ErrNotPrimary
 		}
-		defer g.leaveObjects()
+		defer g.endObjectRead()
 	}
 	r, err := g.Volume.Query(op)
 	for bad := badBlock(err); bad != nil; bad = badBlock(err) {

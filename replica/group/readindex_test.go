@@ -21,11 +21,11 @@ func TestGroup_QueryEnds(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		var res volume.Result
-		if err := g.query(ctx, &volume.Op{Kind: volume.GetAttr}, &res); !errors.Is(err, context.DeadlineExceeded) {
+		if err := g.queryAsLeader(ctx, &volume.Op{Kind: volume.GetAttr}, &res); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("the context has ended: %v", err)
 		}
 		time.AfterFunc(time.Second, v.end)
-		if err := g.query(context.Background(), &volume.Op{Kind: volume.GetAttr}, &res); !errors.Is(err, ErrNotPrimary) {
+		if err := g.queryAsLeader(context.Background(), &volume.Op{Kind: volume.GetAttr}, &res); !errors.Is(err, ErrNotPrimary) {
 			t.Errorf("the leadership has ended: %v", err)
 		}
 	})

@@ -24,8 +24,8 @@ import (
 // and subtracts driftMargin. The leader counts it from when it received the request.
 const grantTime = 300 * time.Millisecond
 
-// readLeases tracks the read leases that a leader has issued.
-type readLeases struct {
+// grantedReadLeases tracks the read leases that a leader has issued.
+type grantedReadLeases struct {
 	mu       sync.Mutex
 	changing int                      // fence changes that are waiting or not applied yet
 	until    map[uint64]time.Duration // expiry of each node's read lease, on the group's clock
@@ -34,14 +34,14 @@ type readLeases struct {
 
 // lead resets the state for a new leadership. The previous leader issued read leases only while it
 // held the leader lease, so all of them were issued before now.
-func (s *readLeases) lead(now time.Duration) {
+func (s *grantedReadLeases) lead(now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.before, s.until = now+grantTime, map[uint64]time.Duration{}
 }
 
 // give records a read lease for node. It returns false if a fence change is pending.
-func (s *readLeases) give(node uint64, now time.Duration) bool {
+func (s *grantedReadLeases) give(node uint64, now time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.changing > 0 || s.until == nil {
@@ -53,21 +53,21 @@ func (s *readLeases) give(node uint64, now time.Duration) bool {
 
 // begin registers a fence change. No read leases are issued until end is called. alone reports that
 // no other fence change is in flight.
-func (s *readLeases) begin() (alone bool) {
+func (s *grantedReadLeases) begin() (alone bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.changing++
 	return s.changing == 1
 }
 
-func (s *readLeases) end() {
+func (s *grantedReadLeases) end() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.changing--
 }
 
 // last returns the latest expiry of any read lease that a node selected by concerns may hold.
-func (s *readLeases) last(concerns func(node uint64) bool) time.Duration {
+func (s *grantedReadLeases) last(concerns func(node uint64) bool) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	last := s.before
@@ -84,7 +84,7 @@ func (s *readLeases) last(concerns func(node uint64) bool) time.Duration {
 // outcome is known. If the leadership ends during the wait, the error is ErrNotSent.
 func (g *Group) awaitGrants(op *volume.Op) (v *View, done func(), err error) {
 	v = g.view.Load()
-	alone := g.readLeases.begin()
+	alone := g.grantedReadLeases.begin()
 	err = g.awaitAppliedInView(g.ctx, v, v.readyAt)
 	others := g.otherWriters(op)
 	concerns := func(node uint64) bool {
@@ -93,7 +93,7 @@ func (g *Group) awaitGrants(op *volume.Op) (v *View, done func(), err error) {
 		return node != uint64(op.Node) && (!alone || slices.Contains(others, uint16(node)))
 	}
 	for err == nil && (!alone || len(others) > 0) {
-		left := g.readLeases.last(concerns) - g.opt.Clock()
+		left := g.grantedReadLeases.last(concerns) - g.opt.Clock()
 		if left <= 0 {
 			break
 		}
@@ -104,10 +104,10 @@ func (g *Group) awaitGrants(op *volume.Op) (v *View, done func(), err error) {
 		}
 	}
 	if err != nil {
-		g.readLeases.end()
+		g.grantedReadLeases.end()
 		return nil, nil, ErrNotSent
 	}
-	return v, g.readLeases.end, nil
+	return v, g.grantedReadLeases.end, nil
 }
 
 // answerGrant answers a follower's request for a read lease. reads is the number of reads that the
@@ -133,7 +133,7 @@ func (g *Group) answerGrant(from, reads uint64, reply []byte) []byte {
 // acknowledged until then was acknowledged by this leader.
 func (g *Group) grant(node uint64) (index uint64, ok bool) {
 	v := g.view.Load()
-	if !g.Serves(v) || g.opt.ConfirmReads || !g.host.KnowGrants() || !g.readLeases.give(node, g.opt.Clock()) {
+	if !g.Serves(v) || g.opt.ConfirmReads || !g.host.KnowGrants() || !g.grantedReadLeases.give(node, g.opt.Clock()) {
 		return 0, false
 	}
 	index = g.applied.get()

@@ -29,8 +29,8 @@ func TestGrants(t *testing.T) {
 			"no lease":            {func(_ *Group, v *View) { v.leaseUntil.Store(0) }, false},
 			"it has yet to apply": {func(_ *Group, v *View) { v.readyAt = 8 }, false},
 			"another one leads":   {func(g *Group, _ *View) { g.view.Store(newView(2, 5)) }, false},
-			"a fence changes":     {func(g *Group, _ *View) { g.readLeases.begin() }, false},
-			"a fence has changed": {func(g *Group, _ *View) { g.readLeases.begin(); g.readLeases.end() }, true},
+			"a fence changes":     {func(g *Group, _ *View) { g.grantedReadLeases.begin() }, false},
+			"a fence has changed": {func(g *Group, _ *View) { g.grantedReadLeases.begin(); g.grantedReadLeases.end() }, true},
 			"an older node":       {func(g *Group, _ *View) { g.host = knowing{old: true} }, false},
 		} {
 			g := &Group{self: 1, host: knowing{}, opt: testOptions()}
@@ -39,13 +39,13 @@ func TestGrants(t *testing.T) {
 			v.leaseUntil.Store(int64(g.opt.Clock() + time.Second))
 			g.view.Store(v)
 			g.applied.set(7)
-			g.readLeases.lead(g.opt.Clock())
+			g.grantedReadLeases.lead(g.opt.Clock())
 			test.change(g, v)
 			if index, ok := g.grant(2); ok != test.ok || ok && index != 7 {
 				t.Errorf("%s: %d, %t", name, index, ok)
 			}
 		}
-		var s readLeases
+		var s grantedReadLeases
 		s.lead(time.Second)
 		is := func(want uint64) func(uint64) bool { return func(node uint64) bool { return node == want } }
 		s.give(2, 2*time.Second)

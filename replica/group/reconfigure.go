@@ -95,8 +95,9 @@ const (
 	RemoveMember = raftpb.ConfChangeRemoveNode
 )
 
-// ChangeMember proposes one membership change if this member is the leader. Raft drops the proposal
-// while another configuration change is in flight.
+// ChangeMember proposes one membership change, and does not wait for its commit. It also returns
+// nil if this member is not the leader, or if Raft drops the proposal because another configuration
+// change is in flight.
 func (g *Group) ChangeMember(kind memberChange, node uint64) (err error) {
 	done := make(chan struct{})
 	g.post(event{closing: done, call: func() {

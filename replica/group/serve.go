@@ -20,7 +20,7 @@ func (g *Group) Serve(ctx context.Context, op *volume.Op, enc []byte, res *volum
 	if op.Kind.Mutates() {
 		return g.mutate(ctx, op, enc, res)
 	}
-	return g.query(ctx, op, res)
+	return g.queryAsLeader(ctx, op, res)
 }
 
 // mutate replicates op through the log. It returns once op is applied locally, which implies that
@@ -171,11 +171,11 @@ func (g *Group) fill(ctx context.Context, op *volume.Op) (changed bool, err erro
 	for {
 		// Until the backlog of earlier terms is applied, the table may show data that has since
 		// been rolled back.
-		if g.awaitServing(ctx) != nil || !g.enterObjects() {
+		if g.awaitServing(ctx) != nil || !g.tryBeginObjectRead() {
 			return false, ErrNotSent
 		}
 		more, err := g.Volume.Prepare(op)
-		g.leaveObjects()
+		g.endObjectRead()
 		changed = changed || more
 		bad := badBlock(err)
 		switch {

@@ -219,8 +219,9 @@ func (g *Group) isAmple(r FreeSpace) bool {
 	return r.Bytes() >= g.opt.ReserveBytes && r&(FewFiles|NoWrites) == 0
 }
 
-// Writable reports whether a member is Fast and has space for overwrites. It replaces HasFreeSpace
-// when the leader has no space even for overwrites. Raft loop owner only.
+// Writable reports whether a member has a fast log, a healthy link and space for overwrites. A
+// leader without space for overwrites uses it instead of HasFreeSpace to choose a successor. Raft
+// loop owner only.
 func (g *Group) Writable(node uint64) bool {
 	r := g.rooms[node]
 	return g.Fast(node) && r&(HoldsBack|NoWrites) == HoldsBack

@@ -131,7 +131,7 @@ func (g *Group) tick(now time.Duration, beat bool) {
 	if leads {
 		g.lease.renew(g.view.Load(), now)
 		g.dropRooms(now)
-		g.marks.note(g.early.committed)
+		g.marks.note(g.earlyApply.committed)
 		g.resendSnapshots(now)
 		g.findExcluded(now)
 		g.updateWitnessPosition(now)
@@ -196,7 +196,7 @@ func (g *Group) processReady() {
 		rd := g.raft.Ready()
 		g.store.applies = false
 		g.noteView(&rd)
-		g.early.noteCommit(&rd)
+		g.earlyApply.noteCommit(&rd)
 		var appendMsg *raftpb.Message
 		var votes []*raftpb.Message // vote requests
 		for _, m := range rd.Messages {
@@ -205,7 +205,7 @@ func (g *Group) processReady() {
 				appendMsg = m
 			case raft.LocalApplyThread:
 				es := m.GetEntries()
-				g.early.handedOut(es[len(es)-1].GetIndex())
+				g.earlyApply.handedOut(es[len(es)-1].GetIndex())
 				g.toApplier(m)
 			default:
 				if m.GetType() == raftpb.MsgVote {
@@ -270,7 +270,7 @@ func (g *Group) append(m *raftpb.Message) {
 		a.Sync = true
 		g.durable = min(g.durable, a.Entries[0].GetIndex()-1)
 	}
-	g.early.note(a.Entries, g.Leads())
+	g.earlyApply.note(a.Entries, g.Leads())
 	if n := len(g.accepted); n > 0 && len(a.Entries) >= n {
 		g.proposed.accept(g.accepted, a.Entries[len(a.Entries)-n:])
 		clear(g.accepted)
@@ -394,12 +394,12 @@ func (g *Group) noteView(rd *raft.Ready) {
 		}
 		g.lease.lead(v, g.raft.Status().Config.Voters)
 		g.senders.lead(g.opt.Clock(), g.operations())
-		g.readLeases.lead(g.opt.Clock())
+		g.grantedReadLeases.lead(g.opt.Clock())
 		clear(g.answered)
 		clear(g.rooms) // heartbeat responses will report it again
 		clear(g.slow)
 		clear(g.snapshots)
-		g.marks.begin(g.early.committed)
+		g.marks.begin(g.earlyApply.committed)
 		g.updateQuorumSpace()
 		g.findExcluded(g.opt.Clock())
 	}
@@ -412,7 +412,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 	g.view.Store(v)
 	if old.Leader == g.self {
 		clear(g.commits)
-		g.early.stop()
+		g.earlyApply.stop()
 		g.failAccepted()
 		g.proposed.abandon()
 		g.reads.abandon()

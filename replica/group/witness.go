@@ -62,15 +62,15 @@ func OpenWitness(c WitnessConfig) (*Witness, error) {
 	}
 	w := &Witness{WitnessConfig: c, started: c.Options.Clock(), due: make(chan struct{}, 1), seats: map[uint64]*witnessGroup{}}
 	for id, b := range ballots {
-		s := w.seat(id)
+		s := w.ensureGroup(id)
 		s.now, s.saved = b, b
 	}
 	return w, nil
 }
 
-// seat returns the state for a group and creates it if necessary. It also updates the state with
+// ensureGroup returns the state for a group and creates it if necessary. It also updates the state with
 // any loss that the node has detected. The caller holds mu.
-func (w *Witness) seat(group uint64) *witnessGroup {
+func (w *Witness) ensureGroup(group uint64) *witnessGroup {
 	s := w.seats[group]
 	if s == nil {
 		// Honour any promise that was made before the restart.
@@ -90,7 +90,7 @@ func (w *Witness) Deliver(from uint64, ms []transport.Message) {
 	now := w.Options.Clock()
 	var out []transport.Message
 	for _, m := range ms {
-		s := w.seat(m.Group)
+		s := w.ensureGroup(m.Group)
 		if m.Raft.GetFrom() != from || m.Raft.GetTo() != w.Self || s.stateLoss.mustDrop(m.Raft) {
 			continue
 		}
@@ -145,7 +145,7 @@ func (w *Witness) message(kind raftpb.MessageType, to, term uint64) *raftpb.Mess
 // stepHeldVotes answers the held vote request, either now or as soon as that is allowed. The caller
 // holds mu.
 func (w *Witness) hearHeld(group uint64) {
-	s := w.seat(group)
+	s := w.ensureGroup(group)
 	m := s.held
 	if m == nil || s.stateLoss.mustDrop(m) {
 		return
@@ -203,7 +203,7 @@ func (w *Witness) PeerGone(node uint64) {
 func (w *Witness) MayHear(group, term uint64, needed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.seat(group).stateLoss.setRejoinTerm(term, needed)
+	w.ensureGroup(group).stateLoss.setRejoinTerm(term, needed)
 }
 
 // Leader returns the node that has led a group within the last election timeout, or 0.

@@ -134,7 +134,7 @@ func TestAddress_Named(t *testing.T) {
 		if nodes[1].Connected || !strings.Contains(nodes[1].AddressRemedy, "trinas node address node2 ") || !strings.Contains(nodes[0].AddressTrouble, "192.0.2.31:7370 now") {
 			t.Fatalf("status says %+v", nodes)
 		}
-		if err := c.Node(1).SetAddress(t.Context(), "node2", where[2]); err == nil || !strings.Contains(err.Error(), "has not shown itself") {
+		if err := c.Node(1).SetAddress(t.Context(), "node2", where[2]); err == nil || !strings.Contains(err.Error(), "has not authenticated") {
 			t.Errorf("another node's address: %v", err)
 		}
 		if err := c.Node(1).SetAddress(t.Context(), "node2", where[1]); err != nil {

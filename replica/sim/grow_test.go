@@ -126,7 +126,7 @@ func TestGrow_Refusals(t *testing.T) {
 	withPair(t, 2533, func(t *testing.T, p pair) {
 		n := p.Node(1)
 		refused(t, join(p.Cluster, "node1", p.token()), "has a witness, node3")
-		refused(t, join(p.Cluster, "node3", p.token()), "admits nobody")
+		refused(t, join(p.Cluster, "node3", p.token()), "cannot admit nodes")
 		refused(t, n.Transfer(ctx, "v", "node3"), "cannot be a primary")
 		refused(t, n.SetReplicas(ctx, "v", 3), "needs 1 more nodes")
 		refused(t, n.RemoveNode(ctx, "node3"), "trinas node replace node3")

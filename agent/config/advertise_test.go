@@ -1,6 +1,8 @@
 package config
 
 import (
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -37,6 +39,23 @@ func TestFallback_Refused(t *testing.T) {
 		c := Config{Peer: peer}
 		if err := c.fallback(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: %v, want %q", peer, err, want)
+		}
+	}
+}
+
+// Goal: the file can keep the default, replace it, and turn the fallback off.
+func TestFallback_FromFile(t *testing.T) {
+	for line, want := range map[string][]string{
+		"":                                 {FallbackCorosync},
+		"fallback = []":                    nil,
+		`fallback = ["198.51.100.1:7370"]`: {"198.51.100.1:7370"},
+	} {
+		path := filepath.Join(t.TempDir(), "trinas.toml")
+		if err := os.WriteFile(path, []byte("[peer]\n"+line+"\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if c, err := Load(path, false); err != nil || !slices.Equal(c.Peer.fallbacks(), want) {
+			t.Errorf("%q gives %q, %v; want %q", line, c.Peer.fallbacks(), err, want)
 		}
 	}
 }

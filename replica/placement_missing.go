@@ -16,7 +16,7 @@ import (
 // has none. It does so promptly if no member can still be rebuilding the replica, and after
 // Options.ReplaceAfter if a member that may be rebuilding it is unreachable. A node that returns
 // too late finds that it was replaced, and removes its data. A wrong decision costs at most an
-// unnecessary copy, because a volume with an odd number of replicas is not missing one.
+// unnecessary copy, because a volume that has its full number of replicas again gets no more.
 const (
 	// lackEvery is how often the nodes are asked whether they are rebuilding the replica.
 	lackEvery = time.Second

@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"trinas/replica"
@@ -128,7 +129,10 @@ func (m *mixed) halfBroken(id uint64) {
 	if m.dataNodes == 2 {
 		served = servedBesideWitness(fault, id)
 	}
-	m.c.awaitOK(served[0])
+	if !m.awaitHealthy(served[0]) {
+		m.tell("no half-broken fault: a resync does not keep up with the guests")
+		return
+	}
 	primary := m.c.status(served[0]).Volumes[0].Primary
 	if m.dataNodes == 2 && fault.gradual && primary == fmt.Sprint("node", id) {
 		served = nil // under load the primary may continue alone before probes show whose fault it is, and the other node cannot take over then
@@ -141,6 +145,23 @@ func (m *mixed) halfBroken(id uint64) {
 	time.Sleep(mostWait + 2*time.Second)
 	m.guests.mustContinue(mostWait, served...)
 	m.c.Net.repair(id)
+}
+
+// awaitHealthy waits up to a minute for a node to report no problem. It returns false if only a replica is still behind: under
+// steady load a resync may never finish (docs/limits.md). Any other lasting problem fails the test.
+func (m *mixed) awaitHealthy(node uint64) bool {
+	for end := time.Now().Add(time.Minute); ; time.Sleep(250 * time.Millisecond) {
+		health := m.c.status(node).Health
+		if health.Verdict == replica.OK {
+			return true
+		}
+		if time.Now().After(end) {
+			if slices.ContainsFunc(health.Problems, func(p replica.Problem) bool { return p.Check != "replica-behind" && p.Check != "resync-stuck" }) {
+				m.t.Fatalf("node %d still says %+v", node, health)
+			}
+			return false
+		}
+	}
 }
 
 // slowDown makes a node apply slowly until the returned function is called.

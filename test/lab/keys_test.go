@@ -190,7 +190,7 @@ func TestKeys_Stolen(t *testing.T) {
 			t.Errorf("renewal with a node of the first release: %v: %s", err, out)
 		}
 	}
-	refused("which knows no key renewal: upgrade it")
+	refused("is of an older version, which knows no key renewal: upgrade it")
 	u.stopNodes(thief)
 	u.must(l.Nodes[0].Await(ctx, "its loss", func(ctx context.Context) (bool, error) {
 		st, err := l.Nodes[0].Status(ctx)

@@ -63,12 +63,12 @@ type Volume struct {
 
 	// Grows: it has one replica only because there were no nodes for more (replica/placement_count.go).
 	Grows bool `json:"grows,omitempty"`
-	// Bereft: it has fewer replicas than usual since others were on nodes that are lost for good (replica/member_survive.go). With
+	// Bereft: it has fewer replicas than usual since others were on nodes that are permanently lost (replica/member_survive.go). With
 	// two replicas it needs both.
 	Bereft bool `json:"bereft,omitempty"`
 }
 
-// IsRebuilding reports whether a volume lacks a replica: it is made with an odd number, and one that is made anew (replica/placement_rebuild.go)
+// IsRebuilding reports whether a volume lacks a replica: it is created with an odd number, and one that is being rebuilt (replica/placement_rebuild.go)
 // leaves before it comes again. Nothing else is changed of it meanwhile, so that a node in the middle of that
 // can tell a state from before from one after.
 func (v *Volume) IsRebuilding() bool { return len(v.Replicas)%2 == 0 }

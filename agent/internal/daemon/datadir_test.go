@@ -10,7 +10,7 @@ import (
 	"trinas/replica/disk"
 )
 
-// Goal: an agent that has begun with the empty directory below its disk goes on with the disk when that is mounted. Method: another
+// Goal: an agent that has begun with the empty directory below its disk continues with the disk when that is mounted. Method: another
 // directory at the same path is as good.
 func TestDataDir_MountedLater(t *testing.T) {
 	c := agenttest.Config(t)

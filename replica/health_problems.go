@@ -75,6 +75,10 @@ func (n *Node) ownProblems() (l problemList) {
 	if lack := n.lowSpaceText(); lack != "" {
 		l.add(Warning, checkNodeFull, "free space on that node", "%s accepts no new data: %s", name, lack)
 	}
+	if n.freeSpace().tablesFull {
+		l.add(Warning, "metadata-full", "delete snapshots, or raise memory.tables on that node",
+			"the volumes' metadata on %s has reached its memory limit of %s, so it refuses snapshots and clones", name, text.Bytes(uint64(n.opt.TableBytes)))
+	}
 	if n.hasLostState() {
 		l.add(Warning, "node-restored", "keep the other nodes running until it has caught up", "%s was restored from a backup and has no vote yet", name)
 	}
@@ -88,7 +92,7 @@ func (n *Node) ownProblems() (l problemList) {
 	}
 	for _, g := range n.groupList() {
 		if why := g.ResyncStuck(); why != "" {
-			l.add(Warning, "resync-stuck", "check the network and the free space on that node; raise resync.rate and log.limit",
+			l.add(Warning, "resync-stuck", "check the network, the disk and the free space on that node; raise log.limit",
 				"the resync of volume %s on %s is stuck: %s", g.Name, name, why)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
+	"trinas/replica/volume"
 
 	"trinas/replica/disk"
 )
@@ -26,15 +27,13 @@ import (
 // reserveFiles is the number of inodes kept in reserve, capped at a 16th of all inodes.
 const reserveFiles = 16384
 
-// tableBytes is the approximate memory that one file takes on each node.
-const tableBytes = 460
-
 // freeSpace is one measurement of the node's free space.
 type freeSpace struct {
 	room          group.FreeSpace
 	data, log     disk.Space
 	logBytes      uint64 // space still available to the log
 	logFull       bool   // the log has no space for guests' writes
+	tablesFull    bool   // the tables have reached Options.TableBytes, so snapshots are refused
 	overflowBytes uint64 // size of the changes that wait in memory
 }
 
@@ -47,9 +46,11 @@ func (n *Node) measureFreeSpace() {
 	if s.log = s.data; n.wal != nil {
 		n.measureLog(s)
 	}
+	files := 0
 	for _, g := range n.groupList() {
 		if g.Volume != nil {
 			s.overflowBytes += uint64(g.Volume.Overflow())
+			files += g.Volume.Files()
 		}
 	}
 	free := s.data.FreeBytes
@@ -60,8 +61,9 @@ func (n *Node) measureFreeSpace() {
 	if s.logFull || s.overflowBytes > 0 || s.data.CopyOnWrite && s.data.FreeBytes < n.opt.ReserveBytes/2 {
 		s.room |= group.NoWrites
 	}
+	s.tablesFull = n.opt.TableBytes > 0 && n.TableMemory() > n.opt.TableBytes
 	reserve := min(reserveFiles, s.data.TotalFiles/16)
-	if s.data.FreeFiles < reserve || n.opt.TableBytes > 0 && n.tableBytes() > n.opt.TableBytes {
+	if s.data.FreeFiles < reserve || n.opt.TableBytes > 0 && int64(files)*volume.FileMemoryBytes > n.opt.TableBytes {
 		s.room |= group.FewFiles
 	}
 	if s.data.FreeFiles < reserve/2 {
@@ -130,15 +132,14 @@ func (n *Node) room() group.FreeSpace { return n.freeSpace().room }
 
 func (n *Node) freeBytes() uint64 { return n.room().Bytes() }
 
-// tableBytes estimates the memory that the file tables of this node's replicas take.
-func (n *Node) tableBytes() int64 {
-	files := 0
+// TableMemory estimates the memory that the tables of this node's replicas take, in bytes.
+func (n *Node) TableMemory() (bytes int64) {
 	for _, g := range n.groupList() {
 		if g.Volume != nil {
-			files += g.Volume.Files()
+			bytes += g.Volume.TableMemory()
 		}
 	}
-	return int64(files) * tableBytes
+	return bytes
 }
 
 // watchFreeSpace logs when the disk becomes full or has free space again. While the disk is full, it

@@ -143,6 +143,8 @@ type VolumeStatus struct {
 	Clients []volume.Rule `json:"clients"`
 	// Verify is the state of verification, as the primary knows it.
 	Verify *VerifyStatus `json:"verify,omitempty"`
+	// Merges is set while the space of deleted snapshots has yet to be reclaimed.
+	Merges *MergeStatus `json:"merges,omitempty"`
 	// Missing counts the missing replicas that no node is known to be rebuilding.
 	Missing int `json:"missing,omitempty"`
 
@@ -207,7 +209,7 @@ type ReplicaStatus struct {
 	// Reason is set for a Failed replica, and in any state while the node is out of space.
 	Reason string `json:"reason,omitempty"`
 
-	// Resync is set for a SyncTarget while data is being copied.
+	// Resync is set for a SyncTarget during its resync.
 	Resync *group.ResyncStatus `json:"resync,omitempty"`
 	// Damaged counts the ranges that the last verification found damaged and that are not yet
 	// repaired.

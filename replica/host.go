@@ -39,6 +39,7 @@ func (n *Node) groupOptions() group.Options {
 	return group.Options{
 		Heartbeat: o.Heartbeat, Election: o.Election, Lease: o.Lease, ConfirmReads: o.ConfirmReads, Clock: o.Clock, WallClock: o.WallClock,
 		LogBytes: o.LogBytes, UnderWayBytes: o.UnderWayBytes, ReserveBytes: o.ReserveBytes, ResyncBytesPerSecond: o.ResyncBytesPerSecond,
+		TableBytes:             o.TableBytes,
 		FallbackBytesPerSecond: o.FallbackResyncBytesPerSecond, FallbackPace: &n.links.pace,
 		Changes: n.changes, Buffer: n.buffer, Log: o.Log, Applied: o.Applied, Closing: n.closing,
 	}

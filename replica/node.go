@@ -239,6 +239,7 @@ func (n *Node) open() error {
 	n.running.Go(n.measureLoop)
 	n.running.Go(n.drainLoop)
 	n.running.Go(n.maintain)
+	n.running.Go(n.maintainLog)
 	n.running.Go(n.verifyLoop)
 	n.running.Go(n.watchDelays)
 	return nil

@@ -183,7 +183,7 @@ func (n *Node) ownReport() report {
 		}
 		stat := g.Volume.Stat()
 		vs := VolumeStatus{ID: volume.ID(g.ID), Name: g.Volume.Info().Name, Primary: n.identity.Name, primary: n.id,
-			Term: st.Term, Files: uint64(stat.Files), UsedBytes: stat.UsedBytes, FreeBytes: g.FreeBytesLeft()}
+			Term: st.Term, Files: uint64(stat.Files), UsedBytes: stat.UsedBytes, FreeBytes: g.FreeBytesLeft(), Merges: g.Merges()}
 		vs.Full = vs.FreeBytes < volume.MaxIOBytes
 		if info := s.VolumeByID(vs.ID); info != nil {
 			vs.Verify = g.verify.VerifyStatus(n.opt.VerifyInterval, info.Created)

@@ -124,8 +124,10 @@ func (n *Node) openVolume(info cluster.Volume) error {
 	}
 	vol, err := volume.Open(fsys, volume.Options{
 		Log: n.log, Node: uint16(n.id),
-		DropSynced: func() bool { return !n.leads(uint64(info.ID)) },
-		Opened:     n.opened,
+		DropSynced:      func() bool { return !n.leads(uint64(info.ID)) },
+		Opened:          n.opened,
+		TablesFull:      func() bool { return n.freeSpace().tablesFull },
+		WholeTableBytes: n.opt.WholeTableBytes,
 
 		SummedExtents: int(n.opt.UnderWayBytes / summedShare),
 		OverflowBytes: 2 * n.opt.UnderWayBytes,

@@ -67,6 +67,7 @@ var ErrClosed = group.ErrClosed
 type (
 	Member       = cluster.Member
 	ResyncStatus = group.ResyncStatus
+	MergeStatus  = group.MergeStatus
 )
 
 // TokenLife is how long a join token is valid.
@@ -153,8 +154,9 @@ type Options struct {
 	// ReserveBytes is the free space in the data directory below which this node counts as full.
 	// The default is 256 MiB.
 	ReserveBytes uint64
-	// TableBytes limits the memory for the volumes' file tables. Beyond it no new files are
-	// created. 0 means no limit.
+	// TableBytes limits the memory for the volumes' tables. Beyond it no snapshots or clones are
+	// created, and no files if the files alone exceed it. A resync refuses a table that needs 1.5
+	// times as much. 0 means no limit.
 	TableBytes int64
 	// OpenObjects limits how many files of volumes are kept open. Each uses up to three
 	// descriptors. The default is 65536.
@@ -191,11 +193,12 @@ type Options struct {
 	// The remaining fields are for tests and the simulation. Applied is called after a volume's
 	// replica has applied an entry, on the applying goroutine. Its digest argument hashes the
 	// replica's content at that point (volume.Volume.Digest).
-	Clock       Clock
-	WallClock   func() time.Time // for file timestamps and certificates
-	Applied     func(vol volume.ID, index uint64, kind volume.Kind, digest func(objects bool) ([32]byte, error))
-	Network     func(self uint64, h transport.Handler, admit JoinHandler) (Network, error)
-	RequestJoin func(ctx context.Context, addr, caFingerprint string, request []byte) ([]byte, error)
+	WholeTableBytes int64 // volume.Options.WholeTableBytes
+	Clock           Clock
+	WallClock       func() time.Time // for file timestamps and certificates
+	Applied         func(vol volume.ID, index uint64, kind volume.Kind, digest func(objects bool) ([32]byte, error))
+	Network         func(self uint64, h transport.Handler, admit JoinHandler) (Network, error)
+	RequestJoin     func(ctx context.Context, addr, caFingerprint string, request []byte) ([]byte, error)
 	// Reach connects to a node that wants to join.
 	Reach func(ctx context.Context, addr string) error
 }

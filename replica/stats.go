@@ -42,6 +42,11 @@ type VolumeStats struct {
 	Resyncs        uint64 // resyncs that have ended
 	ResyncBytes    uint64 // bytes fetched by resyncs
 	DepositedBytes uint64 // bytes of indirect writes: large writes that went to the disk once
+	MergedBytes    uint64 // bytes that merges of snapshots have moved, as primary
+
+	TableBytes      int64         // estimated memory of the volume's table
+	CheckpointBytes uint64        // written by checkpoints
+	CheckpointStall time.Duration // the longest time for which a checkpoint has held up writes
 }
 
 // counters holds the statistics that belong to the node and not to a volume.
@@ -76,11 +81,13 @@ func (n *Node) Figures() Stats {
 			continue
 		}
 		stat, leader, count := g.Volume.Stat(), g.Leader(), g.Counts()
+		written, stall := g.Volume.CheckpointStats()
 		out.Volumes = append(out.Volumes, VolumeStats{
 			Name: g.Name, Primary: leader == n.id, HasPrimary: leader != 0,
 			Files: stat.Files, UsedBytes: stat.UsedBytes, DirtyBytes: stat.DirtyBytes,
 			Commits: count.Commits, Reads: count.Reads, NearReads: count.NearReads, LeaseMisses: count.LeaseMisses,
 			Primaries: count.Primaries, Resyncs: count.Resyncs, ResyncBytes: count.ResyncBytes, DepositedBytes: count.DepositedBytes,
+			MergedBytes: count.MergedBytes, TableBytes: g.Volume.TableMemory(), CheckpointBytes: written, CheckpointStall: stall,
 		})
 	}
 	n.mu.RLock()

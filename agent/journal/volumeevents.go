@@ -202,8 +202,15 @@ func volumeEvents() []Event {
 			Name: "resync-begin", ID: "858b85a9f89d4d79a8f402baaa97f257", Level: slog.LevelInfo,
 			Text: "A replica has started a resync",
 			Meaning: "It was away for longer than the log reaches back. The data that has changed since is " +
-				"copied from the primary.",
+				"copied from the primary, or an interrupted resync continues.",
 			Next: "trinas status shows the progress.",
+		},
+		{
+			Name: "resync-refused", ID: "6d0c3f0b8a7e4c5d9b21e47f53a9c816", Level: slog.LevelError,
+			Text: "A replica cannot resync for lack of memory",
+			Meaning: "The volume's metadata needs more than one and a half times this node's memory.tables. " +
+				"The replica stays out of date, and retries every second.",
+			Next: "Raise memory.tables on this node and restart its agent, add memory, or delete snapshots.",
 		},
 		{
 			Name: "resync-end", ID: "ddcfc828fd8d439d960c34ece89639b7", Level: slog.LevelInfo,

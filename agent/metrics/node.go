@@ -1,6 +1,7 @@
 package metrics
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -80,8 +81,13 @@ func (e emitter) replicas(f *replica.Stats) {
 		e.counter("trinas_lease_misses_total", "Reads that the lease did not cover, so that the secondaries were asked.", float64(v.LeaseMisses), "volume", v.Name)
 		e.counter("trinas_primary_changes_total", "Changes of the volume's primary that this node has seen.", float64(v.Primaries), "volume", v.Name)
 		e.counter("trinas_resyncs_total", "Resyncs of this replica that have ended.", float64(v.Resyncs), "volume", v.Name)
-		e.counter("trinas_resync_fetched_bytes_total", "Bytes that these resyncs have fetched.", float64(v.ResyncBytes), "volume", v.Name)
+		e.counter("trinas_resync_fetched_bytes_total", "Bytes of file data that resyncs have fetched.", float64(v.ResyncBytes), "volume", v.Name)
 		e.counter("trinas_deposited_bytes_total", "Bytes of large writes that went to their files alone, and not through the log as well.", float64(v.DepositedBytes), "volume", v.Name)
+		e.counter("trinas_merged_bytes_total", "Bytes that merges of deleted snapshots have moved while this node was the primary.", float64(v.MergedBytes), "volume", v.Name)
+		e.gauge("trinas_volume_table_bytes", "Estimated memory that the volume's metadata takes on this node.", float64(v.TableBytes), "volume", v.Name)
+		e.counter("trinas_volume_checkpoint_bytes_total", "Bytes of metadata that checkpoints have written.", float64(v.CheckpointBytes), "volume", v.Name)
+		e.gauge("trinas_volume_checkpoint_stall_seconds", "The longest time for which a checkpoint has held up writes since the replica was opened.",
+			v.CheckpointStall.Seconds(), "volume", v.Name)
 	}
 	e.gauge("trinas_failed_replicas", "Replicas of this node that are out of service.", float64(len(f.Failed)))
 }
@@ -96,6 +102,9 @@ func (e emitter) volumes(st *replica.Status) {
 		e.gauge("trinas_volume_missing_replicas", "Replicas that a volume lacks and that no node is known to rebuild.", float64(v.Missing), "volume", v.Name)
 		e.gauge("trinas_volume_may_fail_nodes", "How many more nodes a volume can do without.", float64(v.Margin.MayFail), "volume", v.Name)
 		e.gauge("trinas_volume_free_bytes", "What a majority of the replicas can still take.", float64(v.FreeBytes), "volume", v.Name)
+		merges := cmp.Or(v.Merges, &replica.MergeStatus{})
+		e.gauge("trinas_volume_merge_backlog_layers", "Layers of deleted snapshots that have yet to be merged or removed.", float64(merges.Layers), "volume", v.Name)
+		e.gauge("trinas_volume_merge_backlog_bytes", "Data that merges of deleted snapshots have yet to move.", float64(merges.Bytes), "volume", v.Name)
 		for _, r := range v.Replicas {
 			for _, s := range states {
 				e.is("trinas_replica_state", "A replica's state, told by the primary: 1 for the one that it has.", r.State == s,

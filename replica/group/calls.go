@@ -21,6 +21,8 @@ import (
 //	index    | kind 1 | group 8 |                   ->  | status 1 | primary 8 | index 8 |
 //	table    | kind 1 | group 8 | least 8 | index 8 | offset 8 |  ->  | index 8 | length 8 | chunk ... |
 //	object   | kind 1 | group 8 | file 8 | offset 8 | length 4 |  ->  bytes
+//	entries  | kind 1 | group 8 | least 8 | index 8 | term 8 |   ->  see answerEntries
+//	blocks   | kind 1 | group 8 | least 8 | volume.BlockRequest ... |  ->  its answer
 //	grant    | kind 1 | group 8 | reads 8 |         ->  | status 1 | primary 8 | index 8 |
 //
 // The leader stamps an operation with the time. In a forwarded operation, the time field carries
@@ -33,6 +35,8 @@ const (
 	callTable    = 6
 	callObject   = 7
 	callGrant    = 16 // kinds 8 to 15 are calls to the node
+	callEntries  = 19 // so are 17 and 18
+	callBlocks   = 20
 
 	CallHeadBytes   = 9
 	answerHeadBytes = 9
@@ -56,7 +60,7 @@ var ErrNoGroup = errors.New("the volume has no replica in service here")
 // IsCall reports whether calls of this kind are addressed to a group and handled by Answer.
 func IsCall(kind byte) bool {
 	switch kind {
-	case callDo, callPropose, callTransfer, callIndex, callTable, callObject, callGrant:
+	case callDo, callPropose, callTransfer, callIndex, callTable, callObject, callGrant, callEntries, callBlocks:
 		return true
 	}
 	return false
@@ -76,7 +80,7 @@ func Answer(ctx context.Context, find func(group uint64) *Group, from uint64, re
 	}
 	word := binary.LittleEndian.Uint64
 	g, body := find(word(req[1:])), req[CallHeadBytes:]
-	volumes := req[0] == callDo || req[0] == callTable || req[0] == callObject || req[0] == callGrant
+	volumes := req[0] != callPropose && req[0] != callTransfer && req[0] != callIndex
 	if there := g != nil && (g.Volume != nil || !volumes); !there {
 		switch req[0] {
 		case callDo:
@@ -99,6 +103,10 @@ func Answer(ctx context.Context, find func(group uint64) *Group, from uint64, re
 		return g.answerTable(from, word(body), word(body[8:]), word(body[16:]), reply)
 	case req[0] == callObject && len(body) == 20:
 		return g.answerObject(ctx, from, volume.FileID(word(body)), word(body[8:]), binary.LittleEndian.Uint32(body[16:]), reply)
+	case req[0] == callEntries && len(body) == 24:
+		return g.answerEntries(from, word(body), word(body[8:]), word(body[16:]), reply)
+	case req[0] == callBlocks && len(body) >= 8:
+		return g.answerBlocks(ctx, from, word(body), body[8:], reply)
 	case req[0] == callGrant && len(body) == 8:
 		return g.answerGrant(from, word(body), reply), nil
 	}
@@ -116,6 +124,10 @@ func AnswerBytes(req []byte) int {
 		return answerHeadBytes + volume.AnswerBytes(body)
 	case callTable:
 		return 16 + tableChunkBytes
+	case callEntries:
+		return entriesChunkBytes + volume.MaxIOBytes
+	case callBlocks:
+		return volume.MaxBlocksAnswerBytes
 	case callObject:
 		if len(body) == 20 {
 			return int(min(binary.LittleEndian.Uint32(body[16:]), volume.ExtentBytes))

@@ -20,14 +20,19 @@ func (g *Group) Checkpoint(ctx context.Context) {
 	if g.checkpointed.Load() == g.applied.get() {
 		return
 	}
-	index, err := g.sm.Checkpoint(ctx)
-	if err == nil {
-		g.checkpointed.Store(index)
-	}
+	err := g.takeCheckpoint(ctx)
 	if g.Volume == nil && disk.IsNoSpace(err) {
 		return // the cluster's state is written whole, so the previous checkpoint is intact
 	}
 	g.failUnlessPostponed(err)
+}
+
+func (g *Group) takeCheckpoint(ctx context.Context) error {
+	index, err := g.sm.Checkpoint(ctx)
+	for old := g.checkpointed.Load(); err == nil && old < index && !g.checkpointed.CompareAndSwap(old, index); {
+		old = g.checkpointed.Load()
+	}
+	return err
 }
 
 // Flush syncs the volume's files to disk before too many of them are dirty.
@@ -55,12 +60,52 @@ func (g *Group) Compact() bool {
 	if err != nil || g.checkpointed.Load() < first {
 		return false
 	}
-	// Keep the entries that Raft has not handed out yet. It will read them even if they are already
-	// applied (applyOwnLog).
-	if st, ok := g.raftStatus(); ok {
-		g.store.Compact(min(g.checkpointed.Load(), st.Applied))
-	}
+	g.CompactTo(g.checkpointed.Load())
 	return true
+}
+
+// CompactTo drops the log entries up to index, as far as the newest checkpoint covers them. It
+// returns false if a newer checkpoint would allow it to drop more.
+func (g *Group) CompactTo(index uint64) bool {
+	checkpointed := g.checkpointed.Load()
+	done := make(chan struct{})
+	g.post(event{closing: done, call: func() {
+		defer close(done)
+		// Keep the entries that Raft has not handed out yet. It will read them even if they are
+		// already applied (applyOwnLog). With a pending snapshot, it no longer uses the log at all.
+		limit := min(index, checkpointed)
+		if !g.installing {
+			limit = min(limit, g.raft.BasicStatus().Applied)
+		}
+		g.store.Compact(limit)
+	}})
+	<-done
+	return checkpointed >= min(index, g.applied.get())
+}
+
+// LastOutside returns the index of the last entry that is older than the newest keepBytes of the
+// node's log, or 0 if the log has no such entry.
+func (g *Group) LastOutside(keepBytes int64) uint64 {
+	index := g.store.LastOutside(keepBytes)
+	if first, err := g.store.FirstIndex(); err != nil || index < first {
+		return 0
+	}
+	return index
+}
+
+// MayBeNeeded reports whether another member may still lack the entry at index. Only the leader
+// knows. A follower assumes so while a member is disconnected, because it may become the leader.
+func (g *Group) MayBeNeeded(index uint64) bool {
+	st, _ := g.raftStatus()
+	for _, members := range []map[uint64]struct{}{st.Config.Voters.IDs(), st.Config.Learners} {
+		for id := range members {
+			pr, known := st.Progress[id]
+			if id != g.self && !g.host.IsWitness(id) && (known && pr.Match < index || !g.net.Connected(id)) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // ReplayedMuch reports whether the member has replayed at least a quarter of the log's size limit
@@ -80,15 +125,14 @@ func (g *Group) failUnlessPostponed(err error) {
 }
 
 // IsResyncSource reports whether this member is the leader and a replica is resyncing from it. That
-// replica will need the log from its snapshot's index on. If the resync takes so long that those
-// entries are dropped anyway, another, smaller resync follows.
+// replica needs the log from the index of the table that it receives.
 func (g *Group) IsResyncSource() (yes bool) {
 	if g.view.Load().Leader != g.self {
 		return false
 	}
 	st, _ := g.raftStatus()
-	for _, pr := range st.Progress {
-		yes = yes || pr.State == tracker.StateSnapshot
+	for id, pr := range st.Progress {
+		yes = yes || pr.State == tracker.StateSnapshot || pr.State == tracker.StateProbe && g.source.askedWithin(id, g.opt.Clock(), snapshotQuiet)
 	}
 	return yes
 }

@@ -136,7 +136,7 @@ func (g *Group) leaderIndex() (uint64, error) {
 		}
 		return g.applied.get(), nil
 	}
-	b, err := g.callLeader(g.ctx, binary.LittleEndian.AppendUint64([]byte{callIndex}, g.ID))
+	b, err := g.callLeader(g.ctx, g.newCall(callIndex))
 	if err != nil {
 		return 0, err
 	}

@@ -16,6 +16,7 @@ type counters struct {
 	primaries   atomic.Uint64
 	resyncs     atomic.Uint64
 	resyncBytes atomic.Uint64
+	mergedBytes atomic.Uint64
 	deposited   atomic.Uint64 // bytes stored by indirect writes
 }
 
@@ -30,6 +31,7 @@ type Counts struct {
 	Primaries      uint64 // leader changes
 	Resyncs        uint64 // completed resyncs
 	ResyncBytes    uint64 // bytes fetched by resyncs
+	MergedBytes    uint64 // bytes that merges have moved while this member was the leader
 	DepositedBytes uint64 // bytes of indirect writes, which go to the disk only once
 }
 
@@ -37,7 +39,8 @@ type Counts struct {
 func (g *Group) Counts() Counts {
 	c := &g.count
 	return Counts{Commits: c.commits.Counts(), Reads: c.reads.Load(), NearReads: c.near.Load(), LeaseMisses: c.leaseMisses.Load(),
-		Primaries: c.primaries.Load(), Resyncs: c.resyncs.Load(), ResyncBytes: c.resyncBytes.Load(), DepositedBytes: c.deposited.Load()}
+		Primaries: c.primaries.Load(), Resyncs: c.resyncs.Load(), ResyncBytes: c.resyncBytes.Load(), DepositedBytes: c.deposited.Load(),
+		MergedBytes: c.mergedBytes.Load()}
 }
 
 // Steps returns the number of ticks that the group has handled. It grows as long as the Raft loop

@@ -123,7 +123,7 @@ func (g *Group) leaderGone(leader uint64) {
 
 // askForVotes makes this member a candidate, unless Raft refuses.
 func (g *Group) askForVotes() {
-	if g.stateLoss.loss == 0 && !g.hasDiverged() {
+	if g.stateLoss.loss == 0 && !g.hasDiverged() && !g.resuming {
 		g.startCampaign(func() { _ = g.raft.Campaign() })
 	}
 }

@@ -58,17 +58,48 @@ func (g *Group) forceConfig(out func(id uint64) bool) (changed bool, err error) 
 // configuration is a group's Raft configuration, maintained outside a running Raft instance.
 type configuration struct{ confchange.Changer }
 
-// lastConf returns the configuration that results from applying all entries in the log.
-func (g *Group) lastConf(applied, last uint64) (*configuration, error) {
+// appliedConf returns the configuration of the state machine.
+func (g *Group) appliedConf(last uint64) (*configuration, error) {
 	cs := &raftpb.ConfState{}
 	if err := proto.Unmarshal(g.sm.Conf(), cs); err != nil {
 		return nil, err
 	}
 	c := &configuration{confchange.Changer{Tracker: tracker.MakeProgressTracker(1, 0), LastIndex: last}}
 	if len(cs.GetVoters()) > 0 {
-		if err := c.become(confchange.Restore(c.Changer, cs)); err != nil {
-			return nil, err
-		}
+		return c, c.become(confchange.Restore(c.Changer, cs))
+	}
+	return c, nil
+}
+
+// applyConfWithoutRaft applies a configuration change that Raft has not handed out to the state
+// machine. Raft learns of it later, from the entry or from a snapshot. Called by the applier.
+func (g *Group) applyConfWithoutRaft(e *raftpb.Entry) error {
+	change, err := decodeChange(e)
+	if err != nil {
+		return err
+	}
+	c, err := g.appliedConf(e.GetIndex())
+	if err == nil {
+		err = c.apply(change.AsV2())
+	}
+	if err != nil {
+		return fmt.Errorf("apply the configuration change at %d of %s: %w", e.GetIndex(), g.Name, err)
+	}
+	conf, err := proto.Marshal(c.Tracker.ConfState())
+	if err == nil {
+		err = g.sm.ApplyConf(e.GetIndex(), e.GetTerm(), conf)
+	}
+	if err == nil {
+		g.applied.set(e.GetIndex())
+	}
+	return err
+}
+
+// lastConf returns the configuration that results from applying all entries in the log.
+func (g *Group) lastConf(applied, last uint64) (*configuration, error) {
+	c, err := g.appliedConf(last)
+	if err != nil {
+		return nil, err
 	}
 	const step = 4096 // entries scanned at a time, without their data
 	for from := applied + 1; from <= last; from += step {

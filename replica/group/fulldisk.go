@@ -3,7 +3,6 @@ package group
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -53,12 +52,13 @@ func (g *Group) awaitOverflow() error {
 }
 
 // awaitRoom blocks a resync while this node is too short of space to accept entries that need any.
-// It returns errSource if the leader has deleted enough meanwhile, so that the resync restarts with
-// a newer table. Called by the applier.
-func (g *Group) awaitRoom(ctx context.Context) error {
+// usedBytes is the usage by the table that the resync works towards. awaitRoom returns errNeedTable
+// if the leader has deleted enough since that table. Called by the applier.
+func (g *Group) awaitRoom(ctx context.Context, usedBytes uint64) error {
 	for g.isShort(g.ownRoom()) {
-		if used, ok := g.primaryUsed(); ok && used+g.missingBytes() <= g.Volume.ResyncUsedBytes() {
-			return fmt.Errorf("%w: its table is outdated", errSource)
+		g.resync.setWaiting(waitsForSpace)
+		if used, ok := g.primaryUsed(); ok && used+g.missingBytes() <= usedBytes {
+			return errNeedTable
 		}
 		select {
 		case <-time.After(fullPause):
@@ -120,24 +120,23 @@ func (g *Group) freeAhead() error {
 		return nil // the leader has changed
 	}
 	f.used, f.applied = used, g.applied.get()
-	g.readers.exclude()
-	defer g.readers.admit()
 	return g.freeBy(table)
 }
 
-// freeBy calls Volume.FreeAhead with the leader's table if this node is short of space. The caller
-// must have excluded readers.
-func (g *Group) freeBy(table []byte) error {
+// freeBy calls Volume.FreeAheadOf with the leader's table if this node is short of space.
+func (g *Group) freeBy(table *volume.ReceivedTable) error {
 	if !g.isShort(g.ownRoom()) {
 		return nil
 	}
+	g.readers.exclude()
+	defer g.readers.admit()
 	_, resume := g.Volume.PauseDeposits()
 	defer resume()
 	if err := g.saveCommit(g.Volume.LastReceipt()); err != nil {
 		return err
 	}
 	g.host.ReleaseBallast() // for the file that marks the replica as unfinished
-	begun, err := g.Volume.FreeAhead(g.ctx, table, g.missingBytes())
+	begun, err := g.Volume.FreeAheadOf(g.ctx, table, g.missingBytes())
 	if begun {
 		g.settleSoon()
 	}

@@ -129,6 +129,10 @@ type Group struct {
 	// meanwhile.
 	installing bool
 	deferred   []*raftpb.Message
+	// resuming is set while a resync that a restart interrupted is being finished (resync.go).
+	resuming bool
+	// resyncing holds, on the leader, the members that would ignore entries because they are resuming.
+	resyncing map[uint64]bool
 	// rooms holds, on the leader, the free space that each member has reported.
 	rooms           map[uint64]FreeSpace
 	rejectedEntries rejectedEntries // entries refused for lack of free space
@@ -171,6 +175,8 @@ type Group struct {
 	noWritesSince  atomic.Int64
 	freeAheadState freeAheadState
 	source         tableSource
+	throttle       writeThrottle
+	gcObstacle     atomic.Pointer[string] // why a merge cannot proceed
 	resync         resyncState
 	readers        objectReaders
 	unsettled      chan struct{} // wakes settleLoop (1 buffered)
@@ -209,6 +215,7 @@ type Options struct {
 	UnderWayBytes        int64
 	ReserveBytes         uint64
 	ResyncBytesPerSecond int64
+	TableBytes           int64
 
 	// FallbackBytesPerSecond limits the combined rate of this node's resyncs over fallback links.
 	FallbackBytesPerSecond int64
@@ -305,6 +312,7 @@ func Open(c Config) (*Group, error) {
 		rooms:     map[uint64]FreeSpace{},
 		slow:      map[uint64]bool{},
 		snapshots: map[uint64]time.Duration{},
+		resyncing: map[uint64]bool{},
 		losses:    map[uint64]peerLoss{},
 		answered:  map[uint64]bool{},
 		heard:     map[uint64]time.Duration{},
@@ -363,6 +371,11 @@ func Open(c Config) (*Group, error) {
 			return nil, fmt.Errorf("open %s: %w", name, err)
 		}
 	}
+	if g.Volume != nil {
+		if err := g.prepareResume(); err != nil {
+			return nil, fmt.Errorf("open %s: %w", name, err)
+		}
+	}
 	// A restart loses any lease promise that this node has just made to a leader. Wait until such a
 	// promise would have expired.
 	g.lease.init(opt)
@@ -411,6 +424,7 @@ func Open(c Config) (*Group, error) {
 		g.settleSoon()
 		g.stopped.Go(g.settleLoop)
 		g.stopped.Go(g.indirectWriteLoop)
+		g.stopped.Go(func() { g.failUnlessPostponed(g.Volume.RunBackground(g.ctx)) })
 	}
 	g.post(event{call: func() {}}) // replay the entries that are already committed
 	return g, nil

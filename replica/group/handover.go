@@ -98,7 +98,7 @@ func (g *Group) cannotLead(id uint64) error {
 	switch {
 	case !g.net.Connected(id):
 		return errors.New("it is not connected to the primary")
-	case pr.State == tracker.StateSnapshot || !follows && g.opt.Clock()-g.source.lastAsked(id) < snapshotQuiet:
+	case pr.State == tracker.StateSnapshot || !follows && g.source.askedWithin(id, g.opt.Clock(), snapshotQuiet):
 		return ErrResyncing
 	case !member || pr.IsLearner:
 		return errors.New("its replica has no vote yet")

@@ -74,9 +74,13 @@ func (g *Group) stepDown() {
 		Term: proto.Uint64(g.raft.BasicStatus().GetTerm() + 1), Reject: proto.Bool(true)})
 }
 
-// mustDrop reports whether m must be ignored because this member has lost state, or has diverged
-// and is about to leave service. Messages from the local log and applier are never dropped.
+// mustDrop reports whether m must be ignored because this member has lost state, is resuming a
+// resync, or has diverged and is about to leave service. Messages from the local log and applier are
+// never dropped.
 func (g *Group) mustDrop(m *raftpb.Message) bool {
+	if g.resuming && isLeaderMessage(m) && m.GetType() != raftpb.MsgHeartbeat {
+		return true // even the answer to an old snapshot would make the replica look up to date
+	}
 	if g.stateLoss.loss == 0 {
 		return g.hasDiverged() && m.GetTerm() <= g.divergence.term && isLeaderMessage(m)
 	}

@@ -1,323 +1,400 @@
 package group
 
 import (
-	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
+	"math"
+	"sync"
 	"time"
 
-	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"trinas/replica/text"
 	"trinas/replica/volume"
-	"trinas/replica/wal"
 )
 
-// This file installs Raft snapshots, which for a volume means a resync.
+// This file is the resyncing replica's side of a resync. source.go is the leader's side.
 //
-// A member receives a snapshot when the next entry that it needs has been compacted out of the
-// leader's log. For the cluster group, the message carries the whole state. For a volume, it
-// carries only the index. The member then fetches the table and the extents that changed since its
-// own state (volume.Restore) from the current leader, whichever node that is, and afterwards
-// follows the log again. Raft delivers no entries to apply in the meantime. Its log writes wait in
-// Group.deferred, because the log is reset to start after the snapshot.
-
-// install queues a snapshot for the applier, behind the entries that were committed before it. It
-// passes through the log queue first, so that no indirect write is still in flight.
-func (g *Group) install(m *raftpb.Message) {
-	g.installing = true
-	g.toLog(wal.Append{Group: g.store.Group, Done: func(error) { g.queue.put(applyJob{msg: m}) }})
-}
-
-// appendVote persists the term and vote in m and sends its vote responses while a snapshot is being
-// installed. It returns the rest of m. Votes cannot wait for the installation: the leader may fail
-// in the meantime, and without this member's vote there might be no new leader to fetch from.
-func (g *Group) appendVote(m *raftpb.Message) (rest *raftpb.Message) {
-	rest = &raftpb.Message{Type: m.Type, To: m.To, From: m.From, Entries: m.GetEntries(), Snapshot: m.GetSnapshot()}
-	var answers []*raftpb.Message
-	for _, r := range m.GetResponses() {
-		switch r.GetType() {
-		case raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
-			answers = append(answers, r)
-		default:
-			rest.Responses = append(rest.Responses, r)
-		}
-	}
-	a := wal.Append{Group: g.store.Group, Done: func(err error) { g.answer(answers, false, err) }}
-	if m.Term != nil || m.Vote != nil || m.Commit != nil {
-		a.Sync = g.noteVote(m)
-		// Keep the old commit index: the log does not reach the snapshot's index yet.
-		a.HardState = &raftpb.HardState{Term: m.Term, Vote: m.Vote, Commit: proto.Uint64(g.store.HardState().GetCommit())}
-	}
-	g.toLog(a)
-	return rest
-}
-
-// deferAppend queues the log write m until the snapshot is installed, which may take hours. It
-// drops the queued messages that m supersedes: all of them if m has another snapshot, entries that
-// m overwrites, and responses that m repeats. The queue is therefore bounded by the entries that a
-// leader may have in flight.
-func (g *Group) deferAppend(m *raftpb.Message) {
-	whole := !raft.IsEmptySnap(m.GetSnapshot())
-	g.deferred = slices.DeleteFunc(g.deferred, func(d *raftpb.Message) bool {
-		is, es := d.GetEntries(), m.GetEntries()
-		switch {
-		case whole || len(is) == 0 && raft.IsEmptySnap(d.GetSnapshot()):
-			return true
-		default:
-			return len(is) > 0 && len(es) > 0 && is[0].GetIndex() >= es[0].GetIndex() && raft.IsEmptySnap(d.GetSnapshot())
-		}
-	})
-	g.deferred = append(g.deferred, m)
-}
-
-// restore installs the snapshot in the state machine and then resets the log to it. A crash between
-// the two steps leaves a checkpoint that is ahead of the log, which Open repairs. Called by the
-// applier.
-func (g *Group) restore(m *raftpb.Message) error {
-	meta := m.GetSnapshot().GetMetadata()
-	index, term := meta.GetIndex(), meta.GetTerm()
-	var err error
-	if sn, ok := g.sm.(snapshotter); ok {
-		var conf []byte
-		if conf, err = proto.Marshal(meta.GetConfState()); err == nil {
-			err = sn.Restore(m.GetSnapshot().GetData(), index, term, conf)
-		}
-	} else if err = g.applyOwnLog(g.store.HardState().GetCommit()); err == nil && g.applied.get() < index {
-		// The index check avoids a second resync for a snapshot that was sent while the previous
-		// one was being installed.
-		err = g.resyncVolume(index)
-	}
-	if err != nil {
-		return fmt.Errorf("install the snapshot at %d of %s: %w", index, g.Name, err)
-	}
-	at, _ := g.sm.Applied()
-	g.applied.set(at)
-	g.post(event{call: func() {
-		g.lease.setVoters(g.view.Load(), g.raft.Status().Config.Voters)
-		g.store.Reset(index, term, nil)
-		g.durable = 0
-		answers := m.GetResponses()
-		g.toLog(wal.Append{Group: g.store.Group, Entries: m.GetEntries(), Sync: true,
-			HardState: &raftpb.HardState{Term: proto.Uint64(g.term), Vote: proto.Uint64(g.vote), Commit: proto.Uint64(index)},
-			Done:      func(err error) { g.answer(answers, false, err) }})
-		g.installing = false
-		waiting := g.deferred
-		g.deferred = nil
-		for _, m := range waiting {
-			g.append(m)
-		}
-	}})
-	return nil
-}
-
-// applyOwnLog applies the entries that the local log still holds up to commit, an index that is
-// known to be committed. A snapshot can arrive right after startup, before Raft has delivered these
-// entries, and the resync would then copy their data needlessly. Called by the applier.
-func (g *Group) applyOwnLog(commit uint64) error {
-	last, err := g.store.LastIndex()
-	if err != nil {
-		return err
-	}
-	end := min(commit, last)
-	for g.applied.get() < end {
-		es, err := g.store.Group.Entries(g.applied.get()+1, end+1, maxApplyBytes)
-		if errors.Is(err, raft.ErrCompacted) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		for _, e := range es {
-			if e.GetType() != raftpb.EntryNormal {
-				return nil // Raft already has the snapshot's configuration, which is newer
-			}
-			if err := g.applyEntry(e); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
+// The replica adopts the leader's table, and notes the extents that have changed as missing. It then
+// alternates between two things: it applies the entries that the leader has applied meanwhile, and
+// it fetches a batch of missing extents. So it never falls behind the leader's log, however long the
+// copying takes. Checkpoints save the progress, and any leader can take over as the source.
+//
+// The entries are fetched outside Raft and are not logged, so the replica does not count towards a
+// majority until it is complete. Otherwise it could hold the only surviving copy of an acknowledged
+// write, while it lacks the rest of that extent and cannot lead.
 
 // errSource means that fetching from the resync source failed. A retry may reach the same source or
 // a new one.
 var errSource = errors.New("cannot fetch from the primary")
 
-// resyncVolume resyncs the volume to index or later. It retries while the source is unavailable.
+// errNeedTable means that the resync cannot continue from the replica's own table.
+var errNeedTable = errors.New("the resync needs a newer table")
+
+const (
+	// followEvery is the longest pause between two requests for entries.
+	followEvery = 250 * time.Millisecond
+
+	// fetchers is the number of requests for blocks that are in flight at once.
+	fetchers = 4
+	// A batch of missing extents is sized to take about batchTime, between these bounds.
+	batchTime     = 250 * time.Millisecond
+	minBatchBytes = 256 << 10
+	maxBatchBytes = 16 << 20
+
+	// A checkpoint is begun when this much has been received or this much time has passed. The next
+	// one waits for it, so an interruption loses at most twice the bytes, and a batch.
+	saveEveryBytes = 16 << 20
+	saveEvery      = 10 * time.Second
+
+	// compareDiscount is how much less a byte counts against the rate limit if it was only compared.
+	// It costs the source a read, but no traffic.
+	compareDiscount = 8
+)
+
+// resyncer is one resync. Only the applier uses it.
+type resyncer struct {
+	*Group
+	least uint64 // the index to reach
+
+	endChanges func() // nil until beginChanges
+	needsTable bool
+	batchBytes uint64
+	nextBatch  time.Duration // the earliest time for it, by the rate limit
+
+	saving  sync.WaitGroup // the checkpoint in the background
+	savedAt time.Duration
+	unsaved uint64 // bytes received since then
+}
+
+// resyncVolume resyncs the volume to index or later, and returns when that is durable. It retries
+// while the source is unavailable.
 func (g *Group) resyncVolume(index uint64) error {
-	g.Log.Info("resync begins", "event", "resync-begin", "from", g.applied.get(), "to", index)
+	g.Log.Info("resync begins", "event", "resync-begin", "from", g.applied.get(), "to", max(index, g.applied.get()))
 	began := time.Now()
 	g.resync.begin()
 	defer g.resync.leave()
-	for try := 0; ; try++ {
-		err := g.resyncOnce(index)
-		if err == nil {
-			p := g.resync.get()
-			g.count.resyncs.Add(1)
-			g.count.resyncBytes.Add(p.DoneBytes)
-			g.Log.Info("resync is done", "event", "resync-end", "bytes", p.DoneBytes, "took", time.Since(began).Round(time.Millisecond))
-			return nil
-		}
-		if g.ctx.Err() != nil {
-			return ErrClosed
-		}
-		if !errors.Is(err, errSource) {
-			return err
-		}
-		g.Log.Debug("resync is interrupted", "err", err)
-		g.resync.interrupted(err)
-		select {
-		case <-time.After(min(retryFirst<<min(try, 10), time.Second)):
-		case <-g.ctx.Done():
-			return ErrClosed
-		}
+	r := &resyncer{Group: g, least: index, needsTable: g.Volume.HasIndirectWrites(), batchBytes: minBatchBytes, savedAt: g.opt.Clock()}
+	if err := r.run(); err != nil {
+		return err
 	}
+	g.count.resyncs.Add(1)
+	g.Log.Info("resync is done", "event", "resync-end", "bytes", g.resync.receivedBytes(), "took", time.Since(began).Round(time.Millisecond))
+	return nil
 }
 
-// resyncOnce makes one resync attempt.
-func (g *Group) resyncOnce(index uint64) error {
-	g.readers.exclude()
-	defer g.readers.admit()
-	table, err := g.fetchTable(index)
-	if err == nil {
-		err = g.freeBy(table)
+func (r *resyncer) run() error {
+	defer r.settleSoon()
+	defer r.saving.Wait()
+	defer func() {
+		if r.endChanges != nil {
+			r.endChanges()
+		}
+	}()
+	for failures := 0; !r.isComplete(); {
+		err := r.round()
+		switch {
+		case r.ctx.Err() != nil:
+			return ErrClosed
+		case errors.Is(err, errNeedTable):
+			r.needsTable = true
+		case errors.Is(err, errSource):
+			r.Log.Debug("resync is interrupted", "err", err)
+			r.resync.interrupted(err)
+			if failures++; !r.sleep(min(retryFirst<<min(failures, 10), time.Second)) {
+				return ErrClosed
+			}
+		case err != nil:
+			return err
+		default:
+			failures = 0
+		}
 	}
-	if err == nil {
-		err = g.saveCommit(g.Volume.LastReceipt())
+	r.saving.Wait()
+	return r.awaitCheckpoint()
+}
+
+// beginChanges marks the replica as inconsistent, which keeps readers out. It is called only once a
+// source has answered: until then the replica is old but complete, and good for a forced recovery.
+func (r *resyncer) beginChanges() (err error) {
+	if r.endChanges != nil {
+		return nil
 	}
-	if err == nil {
-		err = g.Volume.Restore(g.ctx, table, g.fetchObject, g.resync.progress)
-		g.settleSoon() // also after a failure: replaying the log may supply the rest
-	}
-	if err == nil {
-		g.resync.end()
+	r.readers.exclude()
+	defer r.readers.admit()
+	if err = r.saveCommit(r.Volume.LastReceipt()); err == nil {
+		r.endChanges, err = r.Volume.BeginResync(r.ctx)
 	}
 	return err
 }
 
-// fetchTable fetches the volume's table from the leader, at index least or later. All chunks come
-// from the same version of the table.
-func (g *Group) fetchTable(least uint64) ([]byte, error) {
-	var table []byte
-	var index uint64
-	for {
-		req := binary.LittleEndian.AppendUint64([]byte{callTable}, g.ID)
-		req = binary.LittleEndian.AppendUint64(req, least)
-		req = binary.LittleEndian.AppendUint64(req, index)
-		req = binary.LittleEndian.AppendUint64(req, uint64(len(table)))
-		b, err := g.callLeader(g.ctx, req)
+func (r *resyncer) isComplete() bool {
+	_, incomplete := r.Volume.Missing()
+	return !incomplete && r.applied.get() >= r.least
+}
+
+// round catches up with the leader's log, or adopts its table, and then fetches one batch of extents.
+func (r *resyncer) round() error {
+	err := r.catchUp()
+	if isUnknownCall(err) {
+		return r.restoreWhole(max(r.least, r.applied.get()))
+	}
+	if err != nil || r.isComplete() {
+		return err
+	}
+	if wait := r.nextBatch - r.opt.Clock(); wait > 0 && !r.resync.awaited.Load() {
+		r.sleep(min(wait, followEvery))
+	} else if err := r.fetchBatch(); err != nil {
+		return err
+	}
+	r.saveProgress()
+	return nil
+}
+
+// catchUp applies the entries that the leader had applied when it was called.
+func (r *resyncer) catchUp() error {
+	for goal := uint64(math.MaxUint64); r.applied.get() < goal; {
+		if !r.needsTable {
+			if err := r.awaitRoom(r.ctx, r.Volume.Stat().UsedBytes); err != nil {
+				return err
+			}
+		}
+		answer, err := r.fetchEntries()
 		if err != nil {
-			return nil, err
-		}
-		if len(b) < 16 {
-			return nil, fmt.Errorf("%w: its answer is cut short", errSource)
-		}
-		index = binary.LittleEndian.Uint64(b)
-		total := binary.LittleEndian.Uint64(b[8:])
-		table = append(table, b[16:]...)
-		switch {
-		case total > mostTableBytes || uint64(len(table)) > total || len(b) == 16 && total > 0:
-			return nil, fmt.Errorf("%w: its table of %d bytes does not come whole", errSource, total)
-		case uint64(len(table)) == total:
-			return table, nil
-		}
-	}
-}
-
-// fetchObject implements volume.Fetch. It waits for free disk space and obeys the resync rate limit
-// in Options.
-func (g *Group) fetchObject(ctx context.Context, id volume.FileID, off uint64, p []byte) error {
-	if err := g.awaitRoom(ctx); err != nil {
-		return err
-	}
-	req := binary.LittleEndian.AppendUint64([]byte{callObject}, g.ID)
-	req = binary.LittleEndian.AppendUint64(req, uint64(id))
-	req = binary.LittleEndian.AppendUint64(req, off)
-	req = binary.LittleEndian.AppendUint32(req, uint32(len(p)))
-	b, err := g.callLeader(ctx, req)
-	if err != nil {
-		return err
-	}
-	if len(b) != len(p) {
-		return fmt.Errorf("%w: %d bytes instead of %d", errSource, len(b), len(p))
-	}
-	copy(p, b)
-	g.net.Free(b)
-	return g.keepRate(ctx, len(p))
-}
-
-// keepRate waits until n more bytes are within the resync rate limit. The limit is lifted while the
-// leader's commits are stalled, because they may be waiting for this replica. During a long wait,
-// keepRate sends keepalives so that the leader does not mistake a low rate for a lost snapshot
-// (snapshotQuiet).
-func (g *Group) keepRate(ctx context.Context, n int) error {
-	rate := g.opt.ResyncBytesPerSecond
-	for most := int(rate) * int(snapshotQuiet/2/time.Second); rate > 0 && !g.resync.awaited.Load(); n -= most {
-		if err := g.resync.pace.Wait(ctx, min(n, most), rate); err != nil || n <= most {
 			return err
 		}
-		req := binary.LittleEndian.AppendUint64([]byte{callObject}, g.ID)
-		// The keepalive reads zero bytes of file 0. Any error will recur in the next fetch.
-		_, _ = g.callLeader(ctx, append(req, make([]byte, 20)...))
+		if answer.status == entriesCompacted {
+			r.needsTable = true
+			return r.adoptTable(answer.tableMemory)
+		}
+		if err := r.beginChanges(); err != nil {
+			return err
+		}
+		if err := r.applyFetched(answer.entries); err != nil {
+			return err
+		}
+		if goal = min(goal, answer.last); len(answer.entries) == 0 {
+			break
+		}
+		r.saveProgress()
+	}
+	if _, incomplete := r.Volume.Missing(); !incomplete && r.applied.get() < r.least {
+		r.sleep(retryFirst) // the leader has applied entries that are not in its own log yet
 	}
 	return nil
 }
 
-// isLeaderMessage sends a request to the leader and wraps every failure in errSource. The rate limit
-// for fallback links applies even while commits are stalled, because starving corosync on such a
-// link would get nodes fenced.
-func (g *Group) callLeader(ctx context.Context, req []byte) ([]byte, error) {
-	leader := g.view.Load().Leader
-	if leader == 0 || leader == g.self {
-		return nil, fmt.Errorf("%w: there is none", errSource)
-	}
-	calling, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	b, err := g.net.Call(calling, leader, req)
-	if err == nil && g.host.OnFallback(leader) {
-		err = g.opt.FallbackPace.Wait(ctx, len(b), g.opt.FallbackBytesPerSecond)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%w: node %d: %w", errSource, leader, err)
-	}
-	return b, nil
+// entriesAnswer is a decoded answer of answerEntries.
+type entriesAnswer struct {
+	status      byte
+	last        uint64
+	tableMemory int64
+	entries     []*raftpb.Entry
 }
 
-// RenewTable replaces this replica's table with the leader's and returns when that is done.
-func (g *Group) RenewTable(ctx context.Context) error {
-	// Pause indirect writes: the log keeps accepting entries, and Restore would discard their data.
-	last, resume := g.Volume.PauseDeposits()
-	if g.applied.wait(ctx, last) != nil {
-		resume()
-		return ctx.Err()
+func (r *resyncer) fetchEntries() (a entriesAnswer, err error) {
+	index, term := r.sm.Applied()
+	least := max(index, r.least)
+	if r.needsTable {
+		index, term = 0, 0
 	}
-	done := make(chan error, 1)
-	g.queue.put(applyJob{do: func() error {
-		defer resume()
-		err := g.resyncOnce(g.applied.get())
-		if err == nil {
-			at, _ := g.sm.Applied()
-			g.applied.set(at)
+	b, err := r.callLeader(r.ctx, r.newCall(callEntries, least, index, term))
+	if err != nil {
+		return a, err
+	}
+	if a, err = decodeEntries(b, index); a.status == entriesDiverged {
+		return a, ErrOtherHistory
+	}
+	r.unsaved += uint64(len(b))
+	return a, err
+}
+
+// decodeEntries decodes the answer to a request for the entries after index.
+func decodeEntries(b []byte, index uint64) (a entriesAnswer, err error) {
+	const headBytes, entryHeadBytes = 17, 13
+	word := binary.LittleEndian.Uint64
+	if len(b) < headBytes || b[0] > entriesDiverged {
+		return a, fmt.Errorf("%w: its answer is malformed", errSource)
+	}
+	a = entriesAnswer{status: b[0], last: word(b[1:]), tableMemory: int64(word(b[9:]))}
+	for b = b[headBytes:]; len(b) > 0; {
+		if len(b) < entryHeadBytes || uint64(binary.LittleEndian.Uint32(b[9:])) > uint64(len(b)-entryHeadBytes) {
+			return entriesAnswer{}, fmt.Errorf("%w: its answer is cut short", errSource)
 		}
-		g.resync.end()
-		done <- err
-		if errors.Is(err, errSource) || g.ctx.Err() != nil {
-			// The replica is unchanged, except for newer data in ranges that the log will overwrite
-			// anyway.
-			return nil
+		end := entryHeadBytes + int(binary.LittleEndian.Uint32(b[9:]))
+		index++
+		a.entries = append(a.entries, &raftpb.Entry{Index: proto.Uint64(index), Term: proto.Uint64(word(b)),
+			Type: raftpb.EntryType(b[8]).Enum(), Data: b[entryHeadBytes:end:end]})
+		b = b[end:]
+	}
+	return a, nil
+}
+
+func (r *resyncer) applyFetched(entries []*raftpb.Entry) error {
+	for _, e := range entries {
+		if e.GetType() != raftpb.EntryNormal {
+			if err := r.applyConfWithoutRaft(e); err != nil {
+				return err
+			}
+			continue
 		}
+		if err := r.awaitOverflow(); err != nil {
+			return err
+		}
+		if err := r.Volume.ApplyFetched(e.GetIndex(), e.GetTerm(), e.GetData()); err != nil {
+			return fmt.Errorf("apply entry %d of %s: %w", e.GetIndex(), r.Name, err)
+		}
+		r.applied.set(e.GetIndex())
+		if r.opt.Applied != nil {
+			r.opt.Applied(volume.ID(r.ID), e.GetIndex(), volume.PeekKind(e.GetData()), r.Volume.Digest)
+		}
+	}
+	r.noteProgress(0, 0)
+	return nil
+}
+
+// adoptTable fetches and adopts the leader's table, which takes tableMemory bytes there.
+func (r *resyncer) adoptTable(tableMemory int64) error {
+	if err := r.checkTableFits(tableMemory); err != nil {
 		return err
-	}})
+	}
+	r.saving.Wait()
+	table, err := r.fetchTable(max(r.least, r.applied.get()))
+	if err == nil {
+		err = r.freeBy(table)
+	}
+	if err == nil {
+		err = r.beginChanges()
+	}
+	if err != nil {
+		return err
+	}
+	r.resync.setWaiting("it is saving the volume's metadata")
+	if err := r.Volume.Adopt(r.ctx, table); err != nil {
+		return err
+	}
+	index, _ := r.sm.Applied()
+	r.applied.set(index)
+	r.needsTable, r.unsaved, r.savedAt = false, 0, r.opt.Clock()
+	r.resync.adopted()
+	r.noteProgress(0, 0)
+	return nil
+}
+
+// checkTableFits refuses a table that would exhaust this node's memory. The limit is higher than the
+// one for snapshots, because writes make a table grow beyond that one.
+func (r *resyncer) checkTableFits(tableMemory int64) error {
+	limit := r.opt.TableBytes + r.opt.TableBytes/2
+	if limit <= 0 || tableMemory <= limit {
+		return nil
+	}
+	err := fmt.Errorf("%w: the volume's metadata needs %s of memory, and this node allows %s: raise memory.tables here, or delete snapshots",
+		errSource, text.Bytes(uint64(tableMemory)), text.Bytes(uint64(limit)))
+	if r.resync.refuse() {
+		r.Log.Error("resync is refused", "event", "resync-refused", "err", err)
+	}
+	return err
+}
+
+// fetchBatch fetches and stores the next missing extents.
+func (r *resyncer) fetchBatch() error {
+	rate := uint64(r.opt.ResyncBytesPerSecond)
+	if r.resync.awaited.Load() {
+		rate = 0 // commits may be waiting for this replica
+	}
+	size := r.batchBytes
+	if rate > 0 {
+		size = min(size, rate/uint64(time.Second/batchTime))
+	}
+	began, requests := r.opt.Clock(), r.Volume.PlanFetch(size)
+	var mu sync.Mutex // guards requests and the results
+	var cost uint64
+	var failure error
+	var workers sync.WaitGroup
+	for range min(fetchers, len(requests)) {
+		workers.Go(func() {
+			mu.Lock()
+			defer mu.Unlock()
+			for len(requests) > 0 && failure == nil {
+				request := requests[0]
+				requests = requests[1:]
+				mu.Unlock()
+				done, received, err := r.fetchBlocks(request)
+				mu.Lock()
+				if failure == nil || err != nil && !errors.Is(err, errSource) {
+					failure = err
+				}
+				cost += received + (done-received)/compareDiscount
+				r.unsaved += received
+				r.noteProgress(done, received)
+			}
+		})
+	}
+	workers.Wait()
+	if took := r.opt.Clock() - began; failure != nil || took > 2*batchTime {
+		r.batchBytes = max(r.batchBytes/2, minBatchBytes)
+	} else if took < batchTime {
+		r.batchBytes = min(r.batchBytes*2, maxBatchBytes)
+	}
+	if r.nextBatch = 0; rate > 0 {
+		r.nextBatch = began + time.Duration(float64(cost)/float64(rate)*float64(time.Second))
+	}
+	return failure
+}
+
+func (r *resyncer) fetchBlocks(request *volume.BlockRequest) (doneBytes, receivedBytes uint64, err error) {
+	answer, err := r.callLeader(r.ctx, request.Encode(r.newCall(callBlocks, r.applied.get())))
+	if err != nil {
+		return 0, 0, err
+	}
+	defer r.net.Free(answer)
+	if doneBytes, receivedBytes, err = request.Store(answer); errors.Is(err, volume.ErrBadAnswer) {
+		err = fmt.Errorf("%w: %w", errSource, err)
+	}
+	return doneBytes, receivedBytes, err
+}
+
+func (r *resyncer) noteProgress(doneBytes, receivedBytes uint64) {
+	left, _ := r.Volume.Missing()
+	r.count.resyncBytes.Add(receivedBytes)
+	r.resync.advance(doneBytes, receivedBytes, left)
+}
+
+// saveProgress begins a checkpoint in the background if one is due.
+func (r *resyncer) saveProgress() {
+	if r.unsaved < saveEveryBytes && r.opt.Clock()-r.savedAt < saveEvery {
+		return
+	}
+	r.saving.Wait()
+	r.unsaved, r.savedAt = 0, r.opt.Clock()
+	r.saving.Go(func() { r.failUnlessPostponed(r.takeCheckpoint(r.ctx)) })
+}
+
+// awaitCheckpoint returns once a checkpoint has succeeded. Called by the applier.
+func (g *Group) awaitCheckpoint() error {
+	for {
+		pause := retryFirst
+		switch err := g.takeCheckpoint(g.ctx); {
+		case errors.Is(err, volume.ErrNoRoom):
+			g.resync.setWaiting(waitsForSpace)
+			pause = fullPause
+		case !errors.Is(err, volume.ErrBusy):
+			return err
+		}
+		if !g.sleep(pause) {
+			return ErrClosed
+		}
+	}
+}
+
+// sleep returns false if the group has closed.
+func (g *Group) sleep(d time.Duration) bool {
 	select {
-	case err := <-done:
-		return err
-	case <-ctx.Done():
-		return ctx.Err()
+	case <-time.After(d):
+		return true
 	case <-g.ctx.Done():
-		return ErrClosed
+		return false
 	}
 }

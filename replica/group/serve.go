@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -45,8 +46,11 @@ func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volu
 			return err
 		}
 	}
+	if err := g.awaitReclaiming(ctx, op); err != nil {
+		return err
+	}
 	refused := g.Volume.Refuses(op)
-	if !g.hasSpaceFor(op) {
+	if refused == volume.OK && !g.hasSpaceFor(op) {
 		refused = volume.ENOSPC
 	}
 	if refused != volume.OK {
@@ -216,6 +220,28 @@ func (g *Group) await(p *proposal) error {
 		g.proposed.unreserve(p)
 	}
 	return p.err
+}
+
+// awaitAll proposes entries as one batch, so that they are adjacent in the log and share its write.
+// It waits for all outcomes.
+func (g *Group) awaitAll(ps []*proposal) (err error) {
+	// The last one holds the reservation of all. Several reservations could wait for each other.
+	events, last := make([]event, len(ps)), ps[len(ps)-1]
+	for i, p := range ps {
+		if p != last {
+			last.bytes, p.bytes = last.bytes+p.bytes, 0
+		}
+		g.proposed.reserve(p)
+		events[i] = event{prop: p}
+	}
+	g.post(events...)
+	for _, p := range ps {
+		if <-p.done; p.index == 0 {
+			g.proposed.unreserve(p)
+		}
+		err = cmp.Or(err, p.err)
+	}
+	return err
 }
 
 // Stamp writes the wall-clock time into an encoded operation. If a clock was ahead in the past, the

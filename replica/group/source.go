@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
 	"trinas/replica/volume"
@@ -23,16 +24,15 @@ import (
 // the snapshot, and the objects as new as the table.
 
 const (
-	tableChunkBytes = 4 << 20
-	mostTableBytes  = 1 << 30
-	tableKeep       = time.Minute // how long the source keeps a table for the next chunk request
+	tableChunkBytes   = 4 << 20
+	entriesChunkBytes = 1 << 20
+	tableKeep         = time.Minute // how long the source keeps a table for the next chunk request
 )
 
-// answerTable returns a chunk of the volume's table to node from. The table is at index least or
-// later, and least is known to be committed. An index of 0 requests a new table; any other value
-// requests more of the table at that index. Only the leader answers, because it has every committed
-// entry, at least in its log.
-func (g *Group) answerTable(from, least, index, off uint64, reply []byte) ([]byte, error) {
+// beginAnswer admits a resync's request from node from. The request proves that the entries up to
+// least are committed, and needs a source that has applied them. Only the leader answers, because it
+// has every committed entry, at least in its log.
+func (g *Group) beginAnswer(from, least uint64) (*View, error) {
 	v := g.view.Load()
 	if v.Leader != g.self {
 		return nil, ErrNotPrimary
@@ -40,40 +40,131 @@ func (g *Group) answerTable(from, least, index, off uint64, reply []byte) ([]byt
 	g.source.noteAsked(from, g.opt.Clock())
 	if g.applied.get() < least {
 		// A new leader normally learns its predecessor's commit index only when its own first entry
-		// is committed. Here the request proves that least is committed.
+		// is committed, which may have to wait for this very resync.
 		g.queue.put(applyJob{do: func() error { return g.applyOwnLog(least) }})
-		return nil, ErrNotPrimary // the requester retries
+		return nil, errors.New("it has yet to apply its log") // the requester retries
 	}
-	g.source.Lock()
-	defer g.source.Unlock()
+	return v, nil
+}
+
+// answerTable returns a chunk of the volume's table, at index least or later, to node from. An index
+// of 0 requests a new table; any other value requests more of the table at that index.
+func (g *Group) answerTable(from, least, index, off uint64, reply []byte) ([]byte, error) {
+	v, err := g.beginAnswer(from, least)
+	if err != nil {
+		return nil, err
+	}
+	table := g.source.tableOf(from)
 	if index == 0 {
-		table, at, err := g.Volume.EncodeTable()
-		if err != nil {
+		if table, err = g.Volume.FreezeTable(); err != nil {
 			return nil, err
 		}
-		g.source.table, g.source.index = table, at
 	}
-	s := &g.source
-	if index != 0 && index != s.index || off > uint64(len(s.table)) {
-		return nil, errors.New("another table was asked for meanwhile: begin again")
+	if table == nil || index != 0 && index != table.Index() || off > uint64(table.EncodedBytes()) {
+		return nil, errors.New(tableGone)
 	}
-	if s.drop != nil {
-		s.drop.Stop()
+	g.source.keep(from, table, v)
+	reply = binary.LittleEndian.AppendUint64(reply, table.Index())
+	reply = binary.LittleEndian.AppendUint64(reply, uint64(table.EncodedBytes()))
+	return table.AppendRange(reply, int64(off), tableChunkBytes), nil
+}
+
+// tableGone ends the reply to a request for a table that the source no longer has. Every release
+// uses its last two words.
+const tableGone = "that table is no longer available: begin again"
+
+// The first byte of the answer to callEntries.
+const (
+	entriesFollow    = 0
+	entriesCompacted = 1 // the requester needs a new table
+	entriesDiverged  = 2 // the leader's entry at the requester's index has another term
+)
+
+// answerEntries returns the applied entries after the one at index, which must have the given term.
+// An index of 0 only asks about the table. The numbers below are sizes in bytes:
+//
+//	| status 1 | the last index available 8 | the table's memory 8 |
+//	entries, each: | term 8 | type 1 | length 4 | data ... |
+func (g *Group) answerEntries(from, least, index, term uint64, reply []byte) ([]byte, error) {
+	last, err := g.store.LastIndex()
+	if err != nil {
+		return nil, err
 	}
-	s.drop = time.AfterFunc(tableKeep, s.forget)
-	if s.given == nil {
-		s.given = map[uint64]*View{}
+	status := byte(entriesFollow)
+	switch own, err := g.store.Term(index); {
+	case index == 0 || errors.Is(err, raft.ErrCompacted):
+		status = entriesCompacted
+	case err == nil && own != term && index <= g.applied.get():
+		status = entriesDiverged
 	}
-	s.given[from] = v
-	reply = binary.LittleEndian.AppendUint64(reply, s.index)
-	reply = binary.LittleEndian.AppendUint64(reply, uint64(len(s.table)))
-	return append(reply, s.table[off:min(off+tableChunkBytes, uint64(len(s.table)))]...), nil
+	if _, err := g.beginAnswer(from, least); err != nil {
+		return nil, err
+	}
+	last = min(last, g.applied.get())
+	var entries []*raftpb.Entry
+	if status == entriesFollow && index < last {
+		entries, err = g.store.Group.Entries(index+1, last+1, entriesChunkBytes)
+		if errors.Is(err, raft.ErrCompacted) {
+			status = entriesCompacted
+		} else if err != nil {
+			g.Fail(fmt.Errorf("%w: read the log of %s: %w", volume.ErrDamaged, g.Name, err))
+			return nil, err
+		}
+	}
+	reply = binary.LittleEndian.AppendUint64(append(reply, status), last)
+	return g.appendFetched(binary.LittleEndian.AppendUint64(reply, uint64(g.Volume.TableMemory())), entries), nil
+}
+
+// appendFetched encodes entries for answerEntries. It restores the data of indirect entries, unless
+// that has changed since, or the requester is behind by more than the log would hold. The requester
+// then fetches that data like any that it lacks, within its rate limit.
+func (g *Group) appendFetched(reply []byte, entries []*raftpb.Entry) []byte {
+	start := len(reply)
+	isFarBehind := sync.OnceValue(func() bool { return g.store.BytesAfter(entries[0].GetIndex(), g.opt.LogBytes) == g.opt.LogBytes })
+	for _, e := range entries {
+		data := e.GetData()
+		if own := entryOf(e); volume.IsReceipt(own.Data) && !isFarBehind() {
+			if whole, err := g.Volume.ResolveEntry(own); err == nil {
+				data = whole
+			}
+		}
+		reply = append(binary.LittleEndian.AppendUint64(reply, e.GetTerm()), byte(e.GetType()))
+		reply = append(binary.LittleEndian.AppendUint32(reply, uint32(len(data))), data...)
+		if len(reply)-start >= entriesChunkBytes {
+			break
+		}
+	}
+	return reply
+}
+
+// answerBlocks answers a volume.BlockRequest with data that is at least as new as the entry least.
+func (g *Group) answerBlocks(ctx context.Context, from, least uint64, request, reply []byte) (answer []byte, err error) {
+	if _, err := g.beginAnswer(from, least); err != nil {
+		return nil, err
+	}
+	err = g.readRepaired(ctx, func() error {
+		answer, err = g.Volume.AnswerBlocks(request, reply)
+		return err
+	})
+	return answer, err
+}
+
+// readRepaired calls read, and again after each repair of a damaged block that it has met. Damaged
+// blocks are never sent.
+func (g *Group) readRepaired(ctx context.Context, read func() error) error {
+	err := read()
+	for bad := badBlock(err); bad != nil; bad = badBlock(err) {
+		if err := g.host.Mend(ctx, bad); err != nil {
+			return err // the requester stores nothing and retries
+		}
+		err = read()
+	}
+	return err
 }
 
 // answerObject returns a range of an object to node from. The data is at least as new as the
 // requester's table, because this leader has either applied everything that was committed before
-// its term or sent that table itself in this term. Damaged blocks are repaired first, and are never
-// sent.
+// its term or sent that table itself in this term.
 func (g *Group) answerObject(ctx context.Context, from uint64, id volume.FileID, off uint64, n uint32, reply []byte) ([]byte, error) {
 	if n > volume.ExtentBytes {
 		return nil, fmt.Errorf("%d bytes of an object are more than an extent", n)
@@ -85,44 +176,67 @@ func (g *Group) answerObject(ctx context.Context, from uint64, id volume.FileID,
 	g.source.noteAsked(from, g.opt.Clock())
 	at := len(reply)
 	reply = append(reply, make([]byte, n)...)
-	err := g.Volume.ReadObject(id, off, reply[at:])
-	for bad := badBlock(err); bad != nil; bad = badBlock(err) {
-		if err := g.host.Mend(ctx, bad); err != nil {
-			return nil, err // the requester stores nothing and retries
-		}
-		err = g.Volume.ReadObject(id, off, reply[at:])
-	}
-	return reply, err
+	return reply, g.readRepaired(ctx, func() error { return g.Volume.ReadObject(id, off, reply[at:]) })
 }
 
-// tableSource caches the encoded table while the leader is sending it.
+// tableSource is what the leader remembers about the nodes that resync from it.
 type tableSource struct {
-	sync.Mutex
-	table []byte
-	index uint64
+	mu      sync.Mutex
+	targets map[uint64]*resyncTarget
+}
+
+type resyncTarget struct {
+	table *volume.FrozenTable // while it is being sent
 	drop  *time.Timer
-	given map[uint64]*View         // the leadership in which each node last received a table
-	asked map[uint64]time.Duration // time of each node's last request, on the group's clock
+	given *View         // the leadership in which the node last received a table
+	asked time.Duration // time of its last request, on the group's clock
+}
+
+// with calls do for a node's record, while holding the lock.
+func (s *tableSource) with(node uint64, do func(*resyncTarget)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.targets[node] == nil {
+		if s.targets == nil {
+			s.targets = map[uint64]*resyncTarget{}
+		}
+		s.targets[node] = &resyncTarget{}
+	}
+	do(s.targets[node])
 }
 
 func (s *tableSource) noteAsked(node uint64, now time.Duration) {
-	s.Lock()
-	defer s.Unlock()
-	if s.asked == nil {
-		s.asked = map[uint64]time.Duration{}
-	}
-	s.asked[node] = now
+	s.with(node, func(t *resyncTarget) { t.asked = now })
 }
 
-func (s *tableSource) lastAsked(node uint64) time.Duration {
-	s.Lock()
-	defer s.Unlock()
-	return s.asked[node]
+func (s *tableSource) askedWithin(node uint64, now, d time.Duration) (yes bool) {
+	s.with(node, func(t *resyncTarget) { yes = t.asked != 0 && now-t.asked < d })
+	return yes
+}
+
+func (s *tableSource) tableOf(node uint64) (table *volume.FrozenTable) {
+	s.with(node, func(t *resyncTarget) { table = t.table })
+	return table
+}
+
+// keep keeps a table for the node's next request, for up to tableKeep.
+func (s *tableSource) keep(node uint64, table *volume.FrozenTable, v *View) {
+	s.with(node, func(t *resyncTarget) {
+		if t.table, t.given = table, v; t.drop != nil {
+			t.drop.Stop()
+		}
+		t.drop = time.AfterFunc(tableKeep, func() { s.with(node, func(t *resyncTarget) { t.table = nil }) })
+	})
+}
+
+// gave reports whether node received a table during the leadership v.
+func (s *tableSource) gave(node uint64, v *View) (yes bool) {
+	s.with(node, func(t *resyncTarget) { yes = t.given == v })
+	return yes
 }
 
 // snapshotQuiet is how long a member that was sent a snapshot may go without fetching anything
-// before it is sent another. If the first snapshot did arrive, the second only causes a small
-// additional resync.
+// before it is sent another. If the first snapshot did arrive, the second does no harm.
 const snapshotQuiet = 5 * time.Second
 
 // resendSnapshots reports snapshots that appear to be lost as failed, so that Raft sends them
@@ -131,6 +245,11 @@ const snapshotQuiet = 5 * time.Second
 func (g *Group) resendSnapshots(now time.Duration) {
 	var lost []uint64
 	g.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
+		if pr.State == tracker.StateProbe && g.source.askedWithin(id, now, 2*followEvery) {
+			g.resyncing[id] = true
+		} else {
+			delete(g.resyncing, id)
+		}
 		if pr.State != tracker.StateSnapshot {
 			delete(g.snapshots, id)
 			return
@@ -138,7 +257,7 @@ func (g *Group) resendSnapshots(now time.Duration) {
 		since, known := g.snapshots[id]
 		if !known {
 			g.snapshots[id] = now
-		} else if now-max(since, g.source.lastAsked(id)) >= snapshotQuiet {
+		} else if now-since >= snapshotQuiet && !g.source.askedWithin(id, now, snapshotQuiet) {
 			lost = append(lost, id)
 		}
 	})
@@ -146,17 +265,4 @@ func (g *Group) resendSnapshots(now time.Duration) {
 		delete(g.snapshots, id)
 		g.raft.ReportSnapshot(id, raft.SnapshotFailure)
 	}
-}
-
-// gave reports whether node received a table during the leadership v.
-func (s *tableSource) gave(node uint64, v *View) bool {
-	s.Lock()
-	defer s.Unlock()
-	return s.given[node] == v
-}
-
-func (s *tableSource) forget() {
-	s.Lock()
-	defer s.Unlock()
-	s.table, s.index = nil, 0
 }

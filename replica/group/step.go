@@ -38,6 +38,7 @@ func (g *Group) step(e *event) {
 			return
 		}
 	case raftpb.MsgAppResp:
+		delete(g.resyncing, from)
 		if !g.answered[from] && !m.GetReject() && m.GetTerm() == g.term {
 			g.answered[from] = true
 		}
@@ -336,6 +337,9 @@ func (g *Group) send(m *raftpb.Message) {
 	out := transport.Message{Group: g.ID, Raft: m, Prompt: g.inline}
 	switch m.GetType() {
 	case raftpb.MsgApp:
+		if len(g.resyncing) > 0 && g.resyncing[to] {
+			return // Raft would repeat it with every heartbeat
+		}
 		g.attachPrevChecksum(m)
 		if len(m.GetEntries()) == 0 {
 			g.commits[to] = m // the next append or the next tick sends the commit index
@@ -352,7 +356,7 @@ func (g *Group) send(m *raftpb.Message) {
 		out.Free, out.Slow = uint64(g.host.Room()), g.host.SlowLog()
 		m.RejectHint = proto.Uint64(1 + g.linkCost(to))
 	case raftpb.MsgPreVote:
-		if g.abstains() || g.host.SlowLog() && g.campaign.yields(g.opt.Clock()) {
+		if g.resuming || g.abstains() || g.host.SlowLog() && g.campaign.yields(g.opt.Clock()) {
 			return // do not campaign: other members are better candidates
 		}
 	}
@@ -399,6 +403,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 		clear(g.rooms) // heartbeat responses will report it again
 		clear(g.slow)
 		clear(g.snapshots)
+		clear(g.resyncing)
 		g.marks.begin(g.earlyApply.committed)
 		g.updateQuorumSpace()
 		g.findExcluded(g.opt.Clock())

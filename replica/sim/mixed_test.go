@@ -161,6 +161,7 @@ func (m *mixed) startCluster(seed uint64) {
 		o.LogCacheBytes = int64(1 + rng.IntN(2)*2*mib)
 		o.CheckpointInterval = []time.Duration{1, 2, 5, 60}[rng.IntN(4)] * time.Second
 		o.ResyncBytesPerSecond = int64(2+rng.IntN(8)) * mib
+		o.WholeTableBytes = int64(rng.IntN(2)) // 1: all checkpoints are incremental
 		if o.Log == nil {
 			o.Log = slog.New(noDamage{m.history})
 		}

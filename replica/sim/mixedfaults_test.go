@@ -3,7 +3,6 @@ package sim
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"trinas/replica"
@@ -129,10 +128,7 @@ func (m *mixed) halfBroken(id uint64) {
 	if m.dataNodes == 2 {
 		served = servedBesideWitness(fault, id)
 	}
-	if !m.awaitHealthy(served[0]) {
-		m.tell("no half-broken fault: a resync does not keep up with the guests")
-		return
-	}
+	m.awaitHealthy(served[0])
 	primary := m.c.status(served[0]).Volumes[0].Primary
 	if m.dataNodes == 2 && fault.gradual && primary == fmt.Sprint("node", id) {
 		served = nil // under load the primary may continue alone before probes show whose fault it is, and the other node cannot take over then
@@ -147,19 +143,11 @@ func (m *mixed) halfBroken(id uint64) {
 	m.c.Net.repair(id)
 }
 
-// awaitHealthy waits up to a minute for a node to report no problem. It returns false if only a replica is still behind: under
-// steady load a resync may never finish (docs/limits.md). Any other lasting problem fails the test.
-func (m *mixed) awaitHealthy(node uint64) bool {
-	for end := time.Now().Add(time.Minute); ; time.Sleep(250 * time.Millisecond) {
-		health := m.c.status(node).Health
-		if health.Verdict == replica.OK {
-			return true
-		}
+// awaitHealthy waits up to a minute for a node to report no problem.
+func (m *mixed) awaitHealthy(node uint64) {
+	for end := time.Now().Add(time.Minute); m.c.status(node).Health.Verdict != replica.OK; time.Sleep(250 * time.Millisecond) {
 		if time.Now().After(end) {
-			if slices.ContainsFunc(health.Problems, func(p replica.Problem) bool { return p.Check != "replica-behind" && p.Check != "resync-stuck" }) {
-				m.t.Fatalf("node %d still says %+v", node, health)
-			}
-			return false
+			m.t.Fatalf("node %d still says %+v", node, m.c.status(node).Health)
 		}
 	}
 }
@@ -205,9 +193,8 @@ func (m *mixed) longOutage(id uint64) {
 	if !m.await(3*time.Second, func() bool { return m.watch.node(id).resyncing }) {
 		return
 	}
-	if m.rng.IntN(5) == 0 {
-		time.Sleep(m.upTo(2 * time.Second))
-		m.outage(m.upTo(time.Second), m.dataNode())
+	if m.rng.IntN(2) == 0 {
+		m.interruptResync(id)
 		return
 	}
 	defer m.slowDown(id)()
@@ -223,5 +210,20 @@ func (m *mixed) longOutage(id uint64) {
 		m.loseOthers(id, 50)
 	default:
 		m.handOver(id)
+	}
+}
+
+// interruptResync stops the resyncing node or another one, or changes the source, one to three times.
+func (m *mixed) interruptResync(id uint64) {
+	for range 1 + m.rng.IntN(3) {
+		time.Sleep(m.upTo(time.Second))
+		switch m.rng.IntN(4) {
+		case 0:
+			m.handOver(m.dataNode())
+		case 1:
+			m.outage(m.upTo(time.Second), m.dataNode())
+		default:
+			m.outage(m.upTo(6*time.Second), id)
+		}
 	}
 }

@@ -22,6 +22,8 @@ const (
 	writeAfterRollback situation = "a write that was prepared before a rollback landed after it"
 	mergeDuringResync  situation = "a merge ran during a resync"
 	resyncInterrupted  situation = "a node stopped during a resync"
+	resyncFollows      situation = "a resyncing replica applied a merge from the source's log"
+	resyncResumed      situation = "a resync continued from its checkpoint after a restart"
 	holeBesideDeposit  situation = "a discard was applied while a deposit was in flight"
 	oneCopy            situation = "a witness counted in place of a replica"
 	secondaryRead      situation = "a secondary read from its own disk"
@@ -39,7 +41,7 @@ func situations() []situation {
 	return []situation{
 		primaryWithBacklog, primaryAfterResync, partialWithBacklog, rollbackInBacklog, writeAfterRollback, mergeDuringResync,
 		resyncInterrupted, holeBesideDeposit, oneCopy, secondaryRead, rescueBeyondCommit, rescueUnfinished, rescueNamedLost,
-		surviveIncomplete, surviveLostWrites, surviveAfterResync, overflowUsed, waitReported,
+		surviveIncomplete, surviveLostWrites, surviveAfterResync, overflowUsed, waitReported, resyncFollows, resyncResumed,
 	}
 }
 
@@ -135,23 +137,25 @@ func (w *watch) applied(id, index uint64, kind volume.Kind) {
 	w.note(holeBesideDeposit, depositing && kind == volume.Deallocate)
 	if kind == volume.Merge {
 		w.merges++
+		w.note(resyncFollows, n.resyncing)
 		w.note(mergeDuringResync, slices.ContainsFunc(w.nodes[:], func(other nodeWatch) bool { return other.resyncing }))
 	}
 }
 
-func (w *watch) logged(id uint64, event, primary string) {
+func (w *watch) logged(id uint64, values map[string]string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	switch n := &w.nodes[id-1]; event {
+	switch n := &w.nodes[id-1]; values["event"] {
 	case "resync-begin":
 		n.resyncing = true
+		w.note(resyncResumed, values["from"] == values["to"])
 	case "resync-end":
 		n.resyncing, n.copied = false, w.highest
 		n.resyncs++
 	case "one-copy":
 		w.seen[oneCopy] = true
 	case "primary":
-		if n.backlog = 0; primary == fmt.Sprint("node", id) {
+		if n.backlog = 0; values["primary"] == fmt.Sprint("node", id) {
 			n.backlog = w.highest
 			w.note(primaryWithBacklog, n.applied < n.backlog)
 			w.note(primaryAfterResync, n.applied < n.copied)
@@ -184,6 +188,6 @@ func (l watchedLog) Handle(_ context.Context, r slog.Record) error {
 	for a := range r.Attrs {
 		values[a.Key] = a.Value.String()
 	}
-	l.watch.logged(l.node, values["event"], values["primary"])
+	l.watch.logged(l.node, values)
 	return nil
 }

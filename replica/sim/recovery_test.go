@@ -19,6 +19,9 @@ func (c *Cluster) must(err error) {
 
 func slowResync(o *replica.Options) { o.ResyncBytesPerSecond = mib }
 
+// needsTable makes the log so short that resyncDuringMerge cannot be caught up from it.
+func needsTable(o *replica.Options) { o.LogBytes = 16 * mib }
+
 // slowApply makes a node take so long to apply each entry.
 func (c *Cluster) slowApply(node uint64, d time.Duration) {
 	c.nodes[node-1].trouble.set(func(t *trouble) { t.apply = d })
@@ -59,6 +62,9 @@ func (r restored) resyncDuringMerge(meanwhile func()) {
 	r.Net.Rejoin(3)
 	time.Sleep(2500 * time.Millisecond)
 	r.must(r.Node(1).DeleteSnapshot(ctx, "v", "monday", f))
+	if r.Node(3).Summary().Resyncs == nil {
+		r.t.Fatal("no resync is running")
+	}
 	meanwhile()
 	for r.figures(3).Resyncs == 0 {
 		time.Sleep(5 * time.Millisecond)
@@ -73,7 +79,7 @@ func TestRecovery_PartialWriteAfterResync(t *testing.T) {
 		r.resyncDuringMerge(func() { r.slowApply(3, 10*time.Millisecond) })
 		r.Transfer(r.vol, 3)
 		r.sectorKeepsBlock(11*mib, r.want[11])
-	}, slowResync)
+	}, slowResync, needsTable)
 }
 
 // Goal: a replica that becomes the primary with a rollback in its backlog does not bring rolled-back bytes back with a partial write.
@@ -114,16 +120,16 @@ func TestRecovery_IncompleteAfterResync(t *testing.T) {
 	t.Parallel()
 	for _, restart := range []bool{false, true} {
 		withRestored(t, func(t *testing.T, r restored) {
-			r.resyncDuringMerge(func() { r.slowDisk(3, 20*time.Millisecond) })
+			r.resyncDuringMerge(func() { r.Net.SetFar(3, 20*time.Millisecond) })
+			r.Net.Isolate(3)
 			if restart {
-				r.Net.Isolate(3)
 				r.Crash(3)
 				r.Start(3)
 			}
 			if fate := r.fateOnNode3(); fate != replica.Incomplete {
 				t.Errorf("restart %t: the volume would be %s", restart, fate)
 			}
-		}, slowResync)
+		}, slowResync, needsTable)
 	}
 }
 
@@ -139,7 +145,8 @@ func TestRecovery_ResyncEndedByLog(t *testing.T) {
 		r.writes(1, 5, 12, 1)
 		r.writes(1, 5, 12, 2)
 		r.Start(3)
-		time.Sleep(3 * time.Second)
+		r.wait("the resync", func() bool { return r.Node(3).Summary().Resyncs != nil })
+		time.Sleep(100 * time.Millisecond)
 		r.Crash(3)
 		if !r.resyncMarked(3, r.vol) {
 			t.Fatal("no resync was interrupted")

@@ -6,8 +6,9 @@ import "fmt"
 // changed, so that nobody can read, by what the table said before, what is cut off.
 type effects struct {
 	remove FileID // its object goes, in RemoveDeferred; 0: none
-	cut    FileID // its object is cut to cutSize; 0: none
+	cut    FileID // its object is cut to size; 0: none
 	size   uint64
+	freed  uint64 // the number of blocks that the cut frees
 }
 
 // Apply applies one committed entry. One goroutine calls it, in order of index and without gaps;
@@ -19,6 +20,11 @@ type effects struct {
 //	WRITE:   check → bytes into the object, unless they are deposited → table
 //	others:  check → table → objects cut; removed by Tidy
 func (v *Volume) Apply(index, term uint64, data []byte) (Result, error) {
+	return v.apply(index, term, data, v.takeDeposit)
+}
+
+// apply is Apply. indirect returns the entry's indirect write, if it has one.
+func (v *Volume) apply(index, term uint64, data []byte, indirect func(Entry, *Op) (*IndirectWrite, error)) (Result, error) {
 	v.applyMu.Lock()
 	defer v.applyMu.Unlock()
 	if err := v.expect(index, term); err != nil {
@@ -35,7 +41,7 @@ func (v *Volume) Apply(index, term uint64, data []byte) (Result, error) {
 	var d *IndirectWrite
 	err := v.op.decodeEntry(data)
 	if err == nil {
-		d, err = v.takeDeposit(Entry{index, data}, &v.op)
+		d, err = indirect(Entry{index, data}, &v.op)
 	}
 	if err == nil {
 		err = v.applyOp(index, term, &v.op, d, &r)
@@ -135,7 +141,7 @@ func (v *Volume) applyOp(index, term uint64, op *Op, d *IndirectWrite, r *Result
 	if v.after.cut != 0 {
 		v.indirectWrites.noteFreed(v.after.cut)
 		v.comparison.leave(v.after.cut, v.after.size, MaxFileBytes)
-		return v.objects.truncate(v.after.cut, v.after.size)
+		return v.objects.truncate(v.after.cut, v.after.size, v.after.freed)
 	}
 	return nil
 }

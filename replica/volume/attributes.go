@@ -139,7 +139,7 @@ func (v *Volume) resize(index uint64, in *inode, size uint64) {
 		}
 		v.table.blocks -= was - x.blocks
 		in.shrinks++
-		v.after.cut, v.after.size = in.object(), size
+		v.after.cut, v.after.size, v.after.freed = in.object(), size, was-x.blocks
 	}
 	in.size = size
 }

@@ -97,7 +97,7 @@ func BenchmarkCheckpoint_Pause(b *testing.B) {
 	var image []byte
 	b.ReportAllocs()
 	for b.Loop() {
-		image = r.v.appendImage(make([]byte, 0, len(image)+len(image)/8+4096))
+		image = r.v.appendImage(make([]byte, 0, len(image)+len(image)/8+4096), nil)
 	}
 	b.ReportMetric(float64(len(image)), "bytes")
 }

@@ -126,7 +126,7 @@ func TestOpen_Damage(t *testing.T) {
 		v.Close()
 	}
 	head := slices.Clone(all[:headBytes])
-	head[8] = checkpointDisks + 1
+	head[8] = checkpointIncremental + 1
 	file.WriteAt(appendU32(head[:headBytes-4], crcOf(0, head[:headBytes-4])), 0)
 	if _, err := Open(fsys, Options{}); err == nil || !strings.Contains(err.Error(), "upgrade trinas") {
 		t.Errorf("newer format: %v", err)
@@ -273,7 +273,7 @@ func TestWriteBack(t *testing.T) {
 func TestImage_Layers(t *testing.T) {
 	r, f := layered(t)
 	r.must(on(f, Clone).to(rootDir, "clone"))
-	image := r.v.appendImage(nil)
+	image := r.v.appendImage(nil, nil)
 	for n := range image {
 		if _, err := decodeImage(&Volume{}, image[:n]); err == nil {
 			t.Errorf("decoded %d of %d bytes", n, len(image))
@@ -284,7 +284,7 @@ func TestImage_Layers(t *testing.T) {
 			v := &Volume{}
 			if _, err := decodeImage(v, b); err == nil {
 				v.table.inodes[f.File].used()
-				v.appendImage(nil)
+				v.appendImage(nil, nil)
 			}
 		}
 	}
@@ -293,13 +293,13 @@ func TestImage_Layers(t *testing.T) {
 // FuzzOpen: no content of a checkpoint file panics, with good checksums or bad ones.
 func FuzzOpen(f *testing.F) {
 	r := filled(f, disk.NewMem(1).FS())
-	image := r.v.appendImage(nil)
+	image := r.v.appendImage(nil, nil)
 	f.Add(image, false)
 	small := newRig(f, disk.NewMem(1).FS())
-	image = small.v.appendImage(nil)
+	image = small.v.appendImage(nil, nil)
 	f.Add(image, false)
 	with, _ := layered(f)
-	f.Add(with.v.appendImage(nil), false)
+	f.Add(with.v.appendImage(nil, nil), false)
 	mem := disk.NewMem(1).FS()
 	if err := writeCheckpoint(context.Background(), mem, image); err != nil {
 		f.Fatal(err)
@@ -322,12 +322,12 @@ func FuzzOpen(f *testing.F) {
 			return
 		}
 		// What is taken for good encodes and decodes to itself.
-		again := v.appendImage(nil)
+		again := v.appendImage(nil, nil)
 		w := &Volume{}
 		if _, err := decodeImage(w, again); err != nil {
 			t.Fatal(err)
 		}
-		if string(w.appendImage(nil)) != string(again) {
+		if string(w.appendImage(nil, nil)) != string(again) {
 			t.Fatal("an image does not come back")
 		}
 	})

@@ -44,8 +44,8 @@ const resyncMark = "resyncing"
 // consistency is what a replica knows about its objects. Guarded by Volume.mu.
 type consistency struct {
 	from      uint64 // the replica is consistent once it has applied this index
-	resyncing bool   // Restore is changing objects
-	resyncs   uint64 // calls of Restore that have ended
+	resyncing int    // the number of resyncs, which may be nested, that are changing objects
+	resyncs   uint64 // the number of those that have ended
 }
 
 // Consistent reports whether the objects hold exactly what the table says.
@@ -56,7 +56,7 @@ func (v *Volume) Consistent() bool {
 }
 
 // consistent is Consistent with mu held.
-func (v *Volume) consistent() bool { return v.applied >= v.consistency.from }
+func (v *Volume) consistent() bool { return v.applied >= v.consistency.from && v.missing.empty() }
 
 // MarkConsistent says that the replica is consistent once it has applied index: no entry after it has been
 // applied by any replica so far. It is ignored during a Restore. A caller that has to ask another
@@ -73,12 +73,26 @@ func (v *Volume) BeginSettle() func(index uint64) bool {
 		v.mu.Lock()
 		defer v.mu.Unlock()
 		c := &v.consistency
-		if c.resyncing || c.resyncs != asked {
+		if c.resyncing > 0 || c.resyncs != asked || !v.missing.empty() {
 			return false
 		}
 		c.from = min(c.from, index)
 		return true
 	}
+}
+
+// BeginResync returns once the replica durably counts as inconsistent. It stays so until end has
+// been called, which the caller must do whatever the result, and then until BeginSettle. An error
+// other than ctx's is final.
+func (v *Volume) BeginResync(ctx context.Context) (end func(), err error) {
+	if err := v.awaitGate(ctx); err != nil {
+		return func() {}, err
+	}
+	defer v.end()
+	if err := v.beginResync(); err != nil {
+		return v.endResync, v.fail(fmt.Errorf("begin a resync: %w", err))
+	}
+	return v.endResync, nil
 }
 
 // beginResync returns once the replica durably counts as inconsistent. The caller holds the gate,
@@ -87,7 +101,8 @@ func (v *Volume) beginResync() error {
 	v.applyMu.Lock()
 	v.comparison.wait()
 	v.mu.Lock()
-	v.consistency.from, v.consistency.resyncing = unknownIndex, true
+	v.consistency.from = unknownIndex
+	v.consistency.resyncing++
 	v.mu.Unlock()
 	v.applyMu.Unlock()
 
@@ -101,7 +116,7 @@ func (v *Volume) beginResync() error {
 func (v *Volume) endResync() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.consistency.resyncing = false
+	v.consistency.resyncing--
 	v.consistency.resyncs++
 }
 
@@ -121,14 +136,12 @@ func (v *Volume) FinishResync(ctx context.Context) error {
 	if unfinished, err := v.Unfinished(); !unfinished && err == nil {
 		return nil
 	}
-	select {
-	case v.gate <- struct{}{}:
-		defer v.end()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	if err := v.broken(); err != nil || !v.Consistent() {
+	if err := v.awaitGate(ctx); err != nil {
 		return err
+	}
+	defer v.end()
+	if !v.Consistent() {
+		return nil
 	}
 	err := v.fs.Remove(resyncMark)
 	if err == nil || errors.Is(err, fs.ErrNotExist) {

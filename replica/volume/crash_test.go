@@ -11,13 +11,14 @@ import (
 
 // player makes random operations that mostly succeed.
 type player struct {
-	rng   *rand.Rand
-	dirs  []Attr
-	files []Attr
-	xid   uint32
-	last  Op
-	more  func() (op Op, ok bool) // other operations; nil: none
-	done  map[Kind]int            // how many have succeeded
+	rng    *rand.Rand
+	dirs   []Attr
+	files  []Attr
+	xid    uint32
+	last   Op
+	more   func() (op Op, ok bool) // other operations; nil: none
+	spread bool                    // writes go to many extents, in several leaves
+	done   map[Kind]int            // how many have succeeded
 }
 
 func newPlayer(seed uint64) *player {
@@ -25,6 +26,14 @@ func newPlayer(seed uint64) *player {
 }
 
 func (p *player) name() string { return fmt.Sprintf("n%d", p.rng.IntN(12)) }
+
+// base returns the offset near which the next operation lands.
+func (p *player) base() uint64 {
+	if !p.spread {
+		return 0
+	}
+	return []uint64{0, 0, 1, 2, 3, 4, 5, 255, 600}[p.rng.IntN(9)] * ExtentBytes
+}
 
 func (p *player) dir() Attr { return p.dirs[p.rng.IntN(len(p.dirs))] }
 
@@ -48,18 +57,21 @@ func (p *player) pick() Op {
 		switch p.rng.IntN(9) {
 		case 8:
 			op := on(f, Deallocate)
-			op.Offset, op.Count = p.rng.Uint64N(256)*disk.BlockBytes, uint32(1+p.rng.IntN(64))*disk.BlockBytes
+			op.Offset, op.Count = p.base()+p.rng.Uint64N(256)*disk.BlockBytes, uint32(1+p.rng.IntN(64))*disk.BlockBytes
 			return op
 		case 0:
-			size := p.rng.Uint64N(3 << 19)
+			size := p.base() + p.rng.Uint64N(3<<19)
+			if p.spread && p.rng.IntN(2) == 0 {
+				size -= size % disk.BlockBytes // only such a truncation is deferred
+			}
 			return on(f, SetAttr).set(SetAttrs{Size: &size})
 		case 1:
 			return on(f, Link).to(p.dir(), p.name())
 		case 2:
-			op := on(f, Write).data(p.rng.Uint64N(1<<20), make([]byte, 1+p.rng.IntN(300<<10)))
+			op := on(f, Write).data(p.base()+p.rng.Uint64N(1<<20), make([]byte, 1+p.rng.IntN(300<<10)))
 			return op
 		default:
-			return on(f, Write).data(p.rng.Uint64N(1<<20), patches(p.rng, 1+p.rng.IntN(40<<10)))
+			return on(f, Write).data(p.base()+p.rng.Uint64N(1<<20), patches(p.rng, 1+p.rng.IntN(40<<10)))
 		}
 	}
 	switch p.rng.IntN(8) {
@@ -100,6 +112,7 @@ func (p *player) saw(op Op, r Result) {
 // before any operation on the disk, among them those of a checkpoint and of a replay; half of them are of the program
 // alone, so that nothing is lost, and nothing is durable that was not. Whatever a crash leaves, the log from the checkpoint on brings back the volume that never crashed, every
 // byte of it; and no entry is needed that a checkpoint said is not. Checksums that are known are their blocks'.
+// Every second seed has incremental checkpoints, and leaves the freeing of blocks to background steps.
 func TestCrash(t *testing.T) {
 	skipUnderRace(t)
 	known := 0
@@ -127,6 +140,9 @@ func crashRun(t *testing.T, seed uint64, layers map[Kind]int) (known int) {
 		t.Fatal(err)
 	}
 	opt := Options{OpenObjects: 2, DirtyObjects: 1 + rng.IntN(4), SummedExtents: 1 + rng.IntN(4)}
+	if play.spread = seed%2 == 1; play.spread {
+		opt.WholeTableBytes = 1
+	}
 
 	var v *Volume
 	var crashed, within bool // within: in a checkpoint, whose hook may apply entries
@@ -162,8 +178,9 @@ func crashRun(t *testing.T, seed uint64, layers map[Kind]int) (known int) {
 			}
 			return nil // the dead file system says so itself
 		}
-		// A checkpoint's one removal is RemoveDeferred's, with Apply locked out; so it is while checksums are written.
-		if within && op != "remove" && !(op == "write" && strings.HasPrefix(name, sumsDir)) && !crashed && rng.IntN(3) == 0 {
+		// Apply is locked out during RemoveDeferred, and may have to wait for a punch, or while checksums are saved.
+		locked := op == "remove" || strings.HasPrefix(name, sumsDir) && op != "sync" || strings.HasPrefix(name, objectsDir) && op != "sync" && op != "writeback"
+		if within && !locked && !crashed && rng.IntN(3) == 0 {
 			within = false // not again from the operations that it makes itself
 			apply()
 			within = true
@@ -182,6 +199,7 @@ func crashRun(t *testing.T, seed uint64, layers map[Kind]int) (known int) {
 			}
 			continue
 		}
+		v.objects.freeing.running.Store(play.spread)
 		index, _ := v.Applied()
 		if index < saved {
 			t.Fatalf("opened at %d, though entries up to %d were said to be saved", index, saved)
@@ -201,6 +219,11 @@ func crashRun(t *testing.T, seed uint64, layers map[Kind]int) (known int) {
 		}
 		for !crashed {
 			apply()
+			if play.spread && !crashed && rng.IntN(4) == 0 {
+				if _, err := v.objects.freeStep(64 << 10); err != nil && !crashed {
+					t.Fatal(err)
+				}
+			}
 			if !crashed && rng.IntN(15) == 0 {
 				within = true
 				at, err := v.Checkpoint(t.Context())

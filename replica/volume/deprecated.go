@@ -1,5 +1,10 @@
 package volume
 
+import (
+	"bytes"
+	"context"
+)
+
 // This file keeps the exported names of earlier releases.
 
 // Deprecated: Use IndirectWrite.
@@ -47,7 +52,7 @@ func (v *Volume) Alone(node uint16, id FileID, gen uint32) bool { return v.IsSol
 // Deprecated: Use ExclusiveBytes.
 func (v *Volume) HeldAlone(f FileRef, name string) (bytes uint64) { return v.ExclusiveBytes(f, name) }
 
-// Deprecated: Use EncodeTable.
+// Deprecated: Use FreezeTable.
 func (v *Volume) Image() (image []byte, index uint64, err error) { return v.EncodeTable() }
 
 // Deprecated: Use OpenObjectLimit.
@@ -55,3 +60,33 @@ type Opened = OpenObjectLimit
 
 // Deprecated: Use WCC.
 type Change = WCC
+
+// Deprecated: The size of a table is limited by the node's memory (Options.TablesFull).
+const MaxTableBytes = 512 << 20
+
+// Deprecated: Use FreezeTable, which needs no memory for the whole encoding.
+func (v *Volume) EncodeTable() (image []byte, index uint64, err error) {
+	f, err := v.FreezeTable()
+	if err != nil {
+		return nil, 0, err
+	}
+	return f.encode(), f.index, nil
+}
+
+// Deprecated: Use ReceiveTable and RestoreTable.
+func (v *Volume) Restore(ctx context.Context, image []byte, fetch Fetch, progress func(done, total uint64)) error {
+	t, err := v.ReceiveTable(bytes.NewReader(image), int64(len(image)))
+	if err != nil {
+		return err
+	}
+	return v.RestoreTable(ctx, t, fetch, progress)
+}
+
+// Deprecated: Use ReceiveTable and FreeAheadOf.
+func (v *Volume) FreeAhead(ctx context.Context, image []byte, leastBytes uint64) (begun bool, err error) {
+	t, err := v.ReceiveTable(bytes.NewReader(image), int64(len(image)))
+	if err != nil {
+		return false, err
+	}
+	return v.FreeAheadOf(ctx, t, leastBytes)
+}

@@ -19,7 +19,7 @@ func (v *Volume) Digest(objects bool) (sum [32]byte, err error) {
 		return sum, err
 	}
 	h := sha256.New()
-	h.Write(v.appendState(nil))
+	h.Write(v.appendState(nil, nil))
 	if objects {
 		buf := make([]byte, ExtentBytes)
 		for row := range v.table.rows(0) {
@@ -35,26 +35,24 @@ func (v *Volume) Digest(objects bool) (sum [32]byte, err error) {
 
 // digestObject adds the object's blocks that are not all zeros.
 func (v *Volume) digestObject(h hash.Hash, id ObjectID, x *extents, buf []byte) error {
-	for _, l := range x.leaves {
-		for i := range l.ext {
-			off, p := uint64(l.ext[i].num)*ExtentBytes, buf
-			got, missing, err := v.objects.readAt(id, p, int64(off), v.Consistent())
-			if err != nil {
-				return err
+	for e := range x.from(0) {
+		off, p := e.offset(), buf
+		got, missing, err := v.objects.readAt(id, p, int64(off), v.Consistent())
+		if err != nil {
+			return err
+		}
+		if missing && x.blocks > 0 ||
+			x.anyAllocated(off+uint64(got), off+uint64(len(p))) {
+			return fmt.Errorf("bytes are missing after %d", off+uint64(got))
+		}
+		v.indirectWrites.hide(id, p, off)
+		for len(p) > 0 {
+			n := min(len(p), disk.BlockBytes)
+			if !zero(p[:n]) {
+				h.Write(appendU64(appendU64(nil, uint64(id)), off))
+				h.Write(p[:n])
 			}
-			if missing && x.blocks > 0 ||
-				x.anyAllocated(off+uint64(got), off+uint64(len(p))) {
-				return fmt.Errorf("bytes are missing after %d", off+uint64(got))
-			}
-			v.indirectWrites.hide(id, p, off)
-			for len(p) > 0 {
-				n := min(len(p), disk.BlockBytes)
-				if !zero(p[:n]) {
-					h.Write(appendU64(appendU64(nil, uint64(id)), off))
-					h.Write(p[:n])
-				}
-				p, off = p[n:], off+uint64(n)
-			}
+			p, off = p[n:], off+uint64(n)
 		}
 	}
 	return nil

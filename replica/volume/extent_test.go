@@ -76,16 +76,16 @@ func TestExtents_Model(t *testing.T) {
 		}
 		for num, index := range changed {
 			// A cut marks an extent that it only touches; nothing is marked too rarely.
-			if e := x.find(num); e == nil || e.changed < index {
+			if e := x.find(num); !e.exists || e.changed < index {
 				t.Fatalf("seed %d: extent %d changed at %d: %+v", seed, num, index, e)
 			}
 		}
-		for _, l := range x.leaves {
-			for _, e := range l.ext {
-				if (e.bits == nil) != (e.blocks == 0 || e.blocks == extentBlocks) {
-					t.Fatalf("seed %d: extent %d has a bitmap for %d blocks", seed, e.num, e.blocks)
-				}
-			}
+		inUse := 0
+		for range x.inUse(0, maxExtents) {
+			inUse++
+		}
+		if inUse != x.countInUse() {
+			t.Fatalf("seed %d: %d extents have blocks, and the leaves count %d", seed, inUse, x.countInUse())
 		}
 	}
 }

@@ -58,12 +58,11 @@ type span struct{ first, end uint64 }
 
 // trim frees blocks from op.Offset on that nobody sees: the table first, so that a read that comes behind them looks again.
 func (v *Volume) trim(index uint64, l *layer, op *Op, r *Result) error {
-	above := v.table.allAbove()
-	if l.users > len(above[l]) {
+	if l.isVisible() {
 		r.Err = ENOTSYNC
 		return nil
 	}
-	runs, _ := unseen(l, above, op.Offset/disk.BlockBytes, trimRuns)
+	runs, _ := unseen(l, op.Offset/disk.BlockBytes, trimRuns)
 	r.Count = uint32(len(runs))
 	v.mu.Lock()
 	for _, s := range runs {
@@ -78,7 +77,7 @@ func (v *Volume) trim(index uint64, l *layer, op *Op, r *Result) error {
 
 // unseen gives the first runs of the layer's blocks that no file and no snapshot shows, of trimExtents from block from on; next is where to
 // go on, 0 at the end.
-func unseen(l *layer, above map[*layer][]*layer, from uint64, most int) (runs []span, next uint64) {
+func unseen(l *layer, from uint64, most int) (runs []span, next uint64) {
 	last, looked := uint64(maxExtents), 0
 	for len(runs) < most {
 		first, end := l.ext.next(from)
@@ -91,7 +90,7 @@ func unseen(l *layer, above map[*layer][]*layer, from uint64, most int) (runs []
 				return runs, first
 			}
 		}
-		eachHidden(above[l], above, first, end, func(first, end uint64) { runs = append(runs, span{first, end}) })
+		eachHidden(l.above, first, end, func(first, end uint64) { runs = append(runs, span{first, end}) })
 		from = end
 	}
 	return runs[:most], from // what is left out is found again from the start
@@ -103,7 +102,7 @@ func (v *Volume) punch(id ObjectID, runs []span) error {
 	for _, s := range runs {
 		off, n := s.first*disk.BlockBytes, (s.end-s.first)*disk.BlockBytes
 		v.comparison.leave(id, off, off+n)
-		if err := v.objects.change(id, off, n, false, func(f *summedFile) error { return f.PunchHole(int64(off), int64(n)) }); err != nil {
+		if err := v.objects.change(id, off, n, false, func(f *summedFile) error { return v.objects.punchSoon(f, off, off+n) }); err != nil {
 			return err
 		}
 	}
@@ -132,12 +131,13 @@ func (v *Volume) cutBelow(index uint64, up *layer) error {
 	v.mu.Lock()
 	was := low.ext.blocks
 	low.limit(size, index)
-	v.table.blocks -= was - low.ext.blocks
+	freed := was - low.ext.blocks
+	v.table.blocks -= freed
 	up.reach = wholeReach
 	v.mu.Unlock()
 	v.indirectWrites.noteFreed(low.id)
 	v.comparison.leave(low.id, size, MaxFileBytes)
-	return v.objects.truncate(low.id, size)
+	return v.objects.truncate(low.id, size, freed)
 }
 
 // moveDown moves an extent's blocks: their bytes first, into blocks that nobody sees yet, then the table, then what they have left.
@@ -145,7 +145,7 @@ func (v *Volume) moveDown(index uint64, up *layer, op *Op, r *Result) error {
 	num := uint32(min(op.Offset/ExtentBytes, maxExtents))
 	moved, blocks, ok := splitMerge(op.Data)
 	e := up.ext.find(num)
-	if !ok || e == nil || e.changed > op.Verifier {
+	if !ok || !e.exists || e.changed > op.Verifier {
 		r.Err = ENOTSYNC
 		return nil
 	}
@@ -161,7 +161,7 @@ func (v *Volume) moveDown(index uint64, up *layer, op *Op, r *Result) error {
 		}
 		block = stop
 	}
-	if e.bitmap() != moved { // a FreeLayer came between
+	if e.bits != moved { // a FreeLayer came between
 		r.Err = ENOTSYNC
 		return nil
 	}
@@ -203,7 +203,7 @@ func (v *Volume) moveDown(index uint64, up *layer, op *Op, r *Result) error {
 	return v.punch(up.id, full)
 }
 
-// unite has who uses up, which is empty, use the object below it instead. nextMerge has made sure that this does not lower
+// unite has who uses up, which is empty, use the object below it instead. mergeSteps has made sure that this does not lower
 // moved where a Fill depends on it.
 func (v *Volume) unite(up *layer) {
 	v.mu.Lock()

@@ -19,6 +19,8 @@ type IndirectWrite struct {
 	pieces []piece // what is not zeros; no holes
 	until  uint64  // with this entry it ends: its own, or the first that has replaced one before it. Guarded by deposits.mu
 
+	withoutData bool // it is another replica's, and its data has yet to be fetched (ApplyFetched)
+
 	// Store's own until the entry is logged.
 	entry          []byte
 	indirectRecord indirectRecord // nil: the bytes are not all there, and the log has them

@@ -23,9 +23,10 @@ type layer struct {
 	moved uint64  // index of the last entry that has freed blocks and noted no change of theirs, or changed what shows from below
 
 	// Not saved.
-	users int    // layers right above it, snapshots, and the file that it is the top of
-	file  *inode // that one
-	frees uint32 // counts what frees blocks, so that a read that ran beside it sees it
+	above []*layer // those that have it right below them, by id
+	users int      // layers right above it, snapshots, and the file that it is the top of
+	file  *inode   // that one
+	frees uint32   // counts what frees blocks, so that a read that ran beside it sees it
 }
 
 // wholeReach: all of what lies below shows. Past the size that a file had when it got a new top there is nothing.
@@ -44,20 +45,17 @@ const (
 func (l *layer) run(block, end uint64) (stop uint64, state blockState) {
 	num := uint32(block / extentBlocks)
 	e, z := l.ext.find(num), l.zeros.find(num)
-	if e == nil && z == nil {
+	if !e.exists && !z.exists {
 		return min(end, uint64(min(l.ext.first(num), l.zeros.first(num)))*extentBlocks), blockAbsent
 	}
 	start := uint64(num) * extentBlocks
-	from, to, has := uint(block-start), uint(min(end-start, extentBlocks)), false
-	if e != nil {
-		if to, has = e.run(from, to); has {
-			return start + uint64(to), blockData
-		}
+	from := uint(block - start)
+	to, has := e.run(from, uint(min(end-start, extentBlocks)))
+	if has {
+		return start + uint64(to), blockData
 	}
-	if z != nil {
-		if to, has = z.run(from, to); has {
-			return start + uint64(to), blockZeros
-		}
+	if to, has = z.run(from, to); has {
+		return start + uint64(to), blockZeros
 	}
 	return start + uint64(to), blockAbsent
 }
@@ -192,8 +190,8 @@ func (l *layer) next(from, limit uint64) (first, end uint64) {
 	for {
 		near := limit
 		for below := l; below != nil; below = below.below {
-			if first, end := below.ext.next(from); first < end {
-				near = min(near, first)
+			if first, end := below.ext.nextBefore(from, near); first < end {
+				near = first
 			}
 		}
 		if near == limit {

@@ -13,18 +13,18 @@ func (t *table) layered() bool { return len(t.layers)+len(t.snaps) > 0 }
 //	snapshots 4, each, the oldest first:
 //	    file 8, gen 4, name text, path text, created 8, size 8, mode 2, uid 4, gid 4, layer 8
 //	mark 1 (a5)
-func (t *table) appendLayers(b []byte) []byte {
+func (t *table) appendLayers(b []byte, f *FrozenTable) []byte {
 	if !t.layered() {
 		return b
 	}
 	b = appendU32(b, uint32(len(t.order)))
 	for _, l := range t.order {
-		b = l.append(b)
+		b = l.append(b, f)
 	}
 	return append(t.appendSnapshots(b), imageMark)
 }
 
-func (l *layer) append(b []byte) []byte {
+func (l *layer) append(b []byte, f *FrozenTable) []byte {
 	below := ObjectID(0)
 	if l.below != nil {
 		below = l.below.id
@@ -32,7 +32,7 @@ func (l *layer) append(b []byte) []byte {
 	for _, n := range [...]uint64{uint64(l.id), uint64(below), l.reach, l.shown, l.moved} {
 		b = appendU64(b, n)
 	}
-	return l.zeros.append(l.ext.append(b))
+	return f.appendMap(f.appendMap(b, mapKey{l.id, dataMap}, &l.ext), mapKey{l.id, zerosMap}, &l.zeros)
 }
 
 func (t *table) appendSnapshots(b []byte) []byte {
@@ -51,12 +51,12 @@ func (t *table) appendSnapshots(b []byte) []byte {
 func (d *tableDecoder) decodeLayers(t *table) {
 	if d.ok() && d.left() > 0 {
 		below := make(map[*layer]ObjectID)
-		for n := d.count(uint64(d.u32()), 48, "layers"); n > 0 && d.ok(); n-- {
+		for n := d.count(uint64(d.u32()), 40, "layers"); n > 0 && d.ok(); n-- {
 			l := &layer{id: ObjectID(d.u64())}
 			below[l] = ObjectID(d.u64())
 			l.reach, l.shown, l.moved = d.u64(), d.u64(), d.u64()
-			d.decodeExtents(l.id, &l.ext)
-			d.decodeExtents(l.id, &l.zeros)
+			l.ext = d.decodeExtents(mapKey{l.id, dataMap})
+			l.zeros = d.decodeExtents(mapKey{l.id, zerosMap})
 			if n := len(t.order); l.id == 0 || n > 0 && t.order[n-1].id >= l.id {
 				d.wrong("layer %d is out of order", l.id)
 				return
@@ -67,6 +67,7 @@ func (d *tableDecoder) decodeLayers(t *table) {
 		for _, l := range t.order {
 			if id := below[l]; id != 0 {
 				l.below = d.use(t, id)
+				l.link()
 			}
 		}
 		d.decodeSnapshots(t)

@@ -14,10 +14,28 @@ func (t *table) addLayer(l *layer) {
 	t.layers[l.id] = l
 	at, _ := t.layerAt(l.id)
 	t.order = slices.Insert(t.order, at, l)
+	l.link()
 }
+
+// link enters a layer in the list of the layer below it.
+func (l *layer) link() {
+	if l.below != nil {
+		at, _ := slices.BinarySearchFunc(l.below.above, l.id, compareLayerID)
+		l.below.above = slices.Insert(l.below.above, at, l)
+	}
+}
+
+func compareLayerID(l *layer, id ObjectID) int { return cmp.Compare(l.id, id) }
+
+// isVisible reports whether a file or a snapshot refers to the layer itself. Otherwise its blocks
+// can be seen only through the layers above it.
+func (l *layer) isVisible() bool { return l.users > len(l.above) }
 
 // dropLayer takes a layer out, whose blocks are gone or another's.
 func (t *table) dropLayer(id ObjectID) {
+	if l := t.layers[id]; l.below != nil {
+		l.below.above = slices.DeleteFunc(l.below.above, func(other *layer) bool { return other == l })
+	}
 	delete(t.layers, id)
 	at, _ := t.layerAt(id)
 	t.order = slices.Delete(t.order, at, at+1)
@@ -27,7 +45,7 @@ func (t *table) dropLayer(id ObjectID) {
 }
 
 func (t *table) layerAt(id ObjectID) (at int, found bool) {
-	return slices.BinarySearchFunc(t.order, id, func(l *layer, id ObjectID) int { return cmp.Compare(l.id, id) })
+	return slices.BinarySearchFunc(t.order, id, compareLayerID)
 }
 
 // object gives what an object has by the table, nil if there is none.

@@ -1,149 +1,253 @@
 package volume
 
 import (
-	"encoding/binary"
 	"errors"
 	"io/fs"
-	"math/bits"
+	"maps"
 
 	"trinas/replica/disk"
 )
 
-// upkeepAt is how far NextGCStep has come. Its caller changes it, with Volume.mu held for reading.
-type upkeepAt struct {
-	letGo uint64 // table.letGo and 1, when what follows began
-	idle  bool   // there was nothing left to do
+// This file plans garbage collection on the primary. garbage.go applies its steps.
 
-	up     ObjectID // is being merged
-	extent uint32   // and this one of it comes next
+// GCTask is a layer whose space is to be reclaimed.
+type GCTask struct {
+	// Layer is the layer to be removed or trimmed, or the upper one of a merge.
+	Layer ObjectID
+	// Image is the file that has the layer as its top, or 0. Writes to that file add to the task.
+	Image FileID
+	// Bytes is the amount of data that a merge has yet to move, and Extents the number of its steps.
+	Bytes   uint64
+	Extents int
 
-	shared ObjectID // layers before this one have nothing to be trimmed
-	block  uint64   // nor has it before this block
+	kind gcKind
 }
 
-// NextGCStep gives the next step of giving back what no file and no snapshot needs any more, as an operation to propose; nil when there
-// is none for now: it is asked again in a while, which costs nothing where there is nothing to do. Each has at most 1 MiB of bytes. A
-// result of ENOTSYNC says no more than that the file was written to meanwhile. One goroutine calls it; else as Prepare.
-func (v *Volume) NextGCStep() (op *Op, err error) {
-	for more := true; more && op == nil; {
-		if err = v.look(func() (parts []part) {
-			op, parts, more = v.nextStep()
-			return parts
-		}, func(parts []part, check bool) (*part, error) {
-			return v.readParts(parts, op.Data[bitmapBytes:], check)
-		}); err != nil {
-			return nil, err
+type gcKind uint8
+
+const (
+	gcRemove gcKind = iota // nothing uses the layer
+	gcMerge                // the layer below it has no other user
+	gcTrim                 // it is not visible itself, and several layers are above it
+)
+
+// gcProgress is how far the tasks have come. One goroutine changes it, with Volume.mu held for reading.
+type gcProgress struct {
+	merges map[ObjectID]uint32 // the extent that is moved next
+	trims  map[ObjectID]trimProgress
+}
+
+type trimProgress struct {
+	letGo uint64 // table.letGo when this pass began
+	block uint64 // the next one to examine
+	done  bool
+}
+
+func (l *layer) canMerge() bool { return l.users > 0 && l.below != nil && l.below.users == 1 }
+
+// GCTasks returns the tasks that can be worked on now, in no particular order. It takes time in
+// proportion to the number of layers. One goroutine calls it and GCSteps.
+func (v *Volume) GCTasks() (tasks []GCTask) {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	t := &v.table
+	maps.DeleteFunc(v.gc.merges, func(id ObjectID, _ uint32) bool { return t.layers[id] == nil })
+	maps.DeleteFunc(v.gc.trims, func(id ObjectID, p trimProgress) bool { return t.layers[id] == nil || p.done && p.letGo != t.letGo })
+	var removals []GCTask
+	for _, l := range t.order {
+		if l.users == 0 {
+			removals = append(removals, GCTask{Layer: l.id, kind: gcRemove})
+		}
+		if l.canMerge() && !l.below.canMerge() { // a chain is merged from the bottom, so that data moves once
+			tasks = append(tasks, l.mergeTask())
+		}
+		if l.users > 1 && !l.isVisible() && !v.gc.trims[l.id].done {
+			tasks = append(tasks, GCTask{Layer: l.id, kind: gcTrim})
 		}
 	}
-	if op == nil || len(op.Data) <= bitmapBytes {
+	if len(removals) > 0 {
+		return removals // they are quick, and may make other tasks needless
+	}
+	return tasks
+}
+
+func (l *layer) mergeTask() GCTask {
+	task := GCTask{Layer: l.id, kind: gcMerge, Bytes: l.ext.blocks * disk.BlockBytes}
+	if l.file != nil { // only then is the exact number needed
+		task.Image, task.Extents = l.file.id, max(l.ext.countInUse(), l.zeros.countInUse())
+	}
+	return task
+}
+
+// GCBacklog returns the number of layers that wait to be merged or removed, and the bytes that the
+// merges have to move.
+func (v *Volume) GCBacklog() (layers int, bytes uint64) {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	for _, l := range v.table.order {
+		if l.canMerge() {
+			layers, bytes = layers+1, bytes+l.ext.blocks*disk.BlockBytes
+		} else if l.users == 0 {
+			layers++
+		}
+	}
+	return layers, bytes
+}
+
+// ErrUnverified means that a merge has to wait for a verification, because some of its data has no
+// checksums. That data may be damaged here, and a merge would copy it to all replicas.
+var ErrUnverified = errors.New("some of the data has no checksums yet")
+
+// GCSteps returns the next steps of a task, as operations to propose in order. It stops after
+// most extents, or when their data has reached maxBytes. It returns none if the task is finished or
+// has ceased to exist. A result of ENOTSYNC only means that the file was written to meanwhile.
+// Errors are ErrUnverified and those of Prepare.
+func (v *Volume) GCSteps(task GCTask, most int, maxBytes uint64) ([]*Op, error) {
+	switch task.kind {
+	case gcMerge:
+		return v.mergeSteps(task.Layer, most, maxBytes)
+	case gcTrim:
+		return v.trimSteps(task.Layer), nil
+	}
+	return []*Op{{Kind: FreeLayer, File: task.Layer}}, nil
+}
+
+// NextGCStep returns the next step of any task, or nil if there is none for now. It is GCTasks and
+// GCSteps for a caller that needs neither batches nor fairness.
+func (v *Volume) NextGCStep() (*Op, error) {
+	for _, task := range v.GCTasks() {
+		ops, err := v.GCSteps(task, 1, 1)
+		if err != nil && !errors.Is(err, ErrUnverified) {
+			return nil, err
+		}
+		if len(ops) > 0 {
+			return ops[0], nil
+		}
+	}
+	return nil, nil
+}
+
+// trimSteps looks for the next blocks of a layer that no file or snapshot shows.
+func (v *Volume) trimSteps(id ObjectID) []*Op {
+	for {
+		v.mu.RLock()
+		l := v.table.layers[id]
+		p, begun := v.gc.trims[id]
+		if l == nil || l.isVisible() || p.done {
+			v.mu.RUnlock()
+			return nil
+		}
+		if !begun {
+			p.letGo = v.table.letGo
+		}
+		runs, next := unseen(l, p.block, 1)
+		if p.block, p.done = next, next == 0; len(runs) > 0 {
+			p.block, p.done = runs[0].first, false
+		}
+		v.gc.trims = setKey(v.gc.trims, id, p)
+		v.mu.RUnlock()
+		if len(runs) > 0 {
+			return []*Op{{Kind: FreeLayer, File: id, Offset: p.block * disk.BlockBytes}}
+		}
+	}
+}
+
+func setKey[V any](m map[ObjectID]V, id ObjectID, value V) map[ObjectID]V {
+	if m == nil {
+		m = map[ObjectID]V{}
+	}
+	m[id] = value
+	return m
+}
+
+// mergeSteps plans the next steps of a merge. It takes the extents in turn, so one that a guest
+// writes to all the time holds up no others.
+func (v *Volume) mergeSteps(id ObjectID, most int, maxBytes uint64) (ops []*Op, err error) {
+	v.mu.RLock()
+	up := v.table.layers[id]
+	if up == nil || !up.canMerge() {
+		v.mu.RUnlock()
+		return nil, nil
+	}
+	// Which kind of step a Merge is depends on the table when it is applied, so any of them may turn
+	// out to be the last. That gives a file's top the lower layer's moved, and an older value would
+	// admit a Fill that was read before a rollback (layer.complete). A FreeLayer that frees nothing
+	// raises it first, and does so on replicas of every version alike.
+	raise := up.file != nil && up.below.below != nil
+	first := up.firstToMove(v.gc.merges[id])
+	if first == maxExtents {
+		first = up.firstToMove(0)
+	}
+	onlyTable := first == maxExtents || up.reach < wholeReach
+	if raise && (most > 1 || first == maxExtents && up.below.moved < up.moved) {
+		ops = append(ops, &Op{Kind: FreeLayer, File: up.below.id, Offset: MaxFileBytes})
+	}
+	v.mu.RUnlock()
+	if onlyTable {
+		return append(ops, &Op{Kind: Merge, File: id, Data: make([]byte, bitmapBytes)}), nil
+	}
+
+	moves, bytes := 0, uint64(0)
+	for num := first; moves < most && bytes < maxBytes; moves++ {
+		op, err := v.moveStep(id, num)
+		if err != nil {
+			return nil, err
+		}
+		if op == nil {
+			break
+		}
+		ops, bytes = append(ops, op), bytes+uint64(len(op.Data))
+		num = uint32(op.Offset/ExtentBytes) + 1
+	}
+	return ops, nil
+}
+
+// moveStep returns the Merge for the first extent from num on that a layer has anything of, or nil.
+func (v *Volume) moveStep(id ObjectID, num uint32) (op *Op, err error) {
+	var e extent
+	err = v.look(func() (parts []part) {
+		up := v.table.layers[id]
+		if op = nil; up == nil {
+			return nil
+		}
+		if e = up.ext.find(up.firstToMove(num)); !e.exists {
+			return nil
+		}
+		v.gc.merges = setKey(v.gc.merges, id, e.num+1)
+		op = &Op{Kind: Merge, File: id, Offset: e.offset(), Verifier: v.applied}
+		op.Data = e.bits.append(make([]byte, 0, bitmapBytes+e.bytes()))[:bitmapBytes+e.bytes()]
+		_ = e.bits.runs(func(from, n uint64, allocated bool) error {
+			if allocated {
+				parts = append(parts, part{op.Offset + from, op.Offset + from + n, up, up.id, up.frees})
+			}
+			return nil
+		})
+		return parts
+	}, func(parts []part, check bool) (*part, error) {
+		return v.readParts(parts, op.Data[bitmapBytes:], check)
+	})
+	if err != nil {
+		return nil, err
+	}
+	if op == nil || e.blocks == 0 {
 		return op, nil
 	}
-	// What nobody has compared or written since there are checksums may be damaged here, and would go to all replicas.
-	which, _, _ := splitMerge(op.Data)
-	known, err := v.objects.known(op.File, uint32(op.Offset/ExtentBytes), which)
-	if err != nil {
+	if known, err := v.objects.known(id, e.num, e.bits); err != nil {
 		return nil, v.failRead(err, "")
-	}
-	if !known {
-		return nil, nil // the next verification makes it known
+	} else if !known {
+		return nil, ErrUnverified
 	}
 	return op, nil
 }
 
-// nextStep finds what is to be done, and what has to be read for it; more: it has not looked everywhere. Called with mu held for reading.
-func (v *Volume) nextStep() (op *Op, parts []part, more bool) {
-	t, at := &v.table, &v.upkeepAt
-	if at.letGo != t.letGo+1 {
-		*at = upkeepAt{letGo: t.letGo + 1}
-	}
-	if at.idle || len(t.order) == 0 {
-		return nil, nil, false
-	}
-	above := t.allAbove()
-	for _, l := range t.order {
-		if l.users == 0 {
-			return &Op{Kind: FreeLayer, File: l.id}, nil, false
-		}
-	}
-	for _, l := range t.order {
-		if l.users == 1 && len(above[l]) == 1 {
-			op, parts = v.nextMerge(above[l][0])
-			return op, parts, false
-		}
-	}
-	from, _ := t.layerAt(at.shared)
-	for _, l := range t.order[from:] {
-		if l.users > len(above[l]) {
-			continue // a file or a snapshot has it
-		}
-		if l.id != at.shared {
-			at.shared, at.block = l.id, 0
-		}
-		runs, next := unseen(l, above, at.block, 1)
-		if at.block = next; len(runs) > 0 {
-			at.block = runs[0].first
-			return &Op{Kind: FreeLayer, File: l.id, Offset: at.block * disk.BlockBytes}, nil, false
-		}
-		if next == 0 {
-			at.shared++
-		}
-		return nil, nil, true
-	}
-	at.idle = true
-	return nil, nil, false
-}
-
-// nextMerge is nextStep for a layer that is to be one with what lies below it. An extent that a guest writes to all the time is
-// left for later: each goes its turn.
-func (v *Volume) nextMerge(up *layer) (op *Op, parts []part) {
-	unites := up.reach == wholeReach && up.ext.blocks == 0 && up.zeros.blocks == 0
-	if low := up.below; unites && up.file != nil && low.below != nil && low.moved < up.moved {
-		// unite gives the file's top the lower layer's moved. An older one would admit a Fill that was read before a rollback
-		// (layer.complete). A FreeLayer that frees nothing raises it, and does so on replicas of every version alike.
-		return &Op{Kind: FreeLayer, File: low.id, Offset: MaxFileBytes}, nil
-	}
-	op = &Op{Kind: Merge, File: up.id, Verifier: v.applied, Data: make([]byte, bitmapBytes, bitmapBytes+ExtentBytes)}
-	if up.reach < wholeReach || unites {
-		return op, nil // the table is all that it takes
-	}
-	at := &v.upkeepAt
-	if at.up != up.id {
-		at.up, at.extent = up.id, 0
-	}
-	num := up.firstToMove(at.extent)
-	if num == maxExtents {
-		num = up.firstToMove(0)
-	}
-	at.extent = num + 1
-	op.Offset = uint64(num) * ExtentBytes
-	e := up.ext.find(num)
-	for i, word := range e.bitmap() {
-		binary.LittleEndian.PutUint64(op.Data[i*8:], word)
-	}
-	op.Data = op.Data[:bitmapBytes+int(e.blocks)*disk.BlockBytes]
-	_ = e.runs(func(from, n uint64, allocated bool) error {
-		if allocated {
-			parts = append(parts, part{op.Offset + from, op.Offset + from + n, up, up.id, up.frees})
-		}
-		return nil
-	})
-	return op, parts
-}
-
-// firstToMove gives the first extent from num on of which the layer has anything. Whatever it has zeros of it has an extent of.
+// firstToMove returns the first extent from num on in which the layer has data or zeros. An extent
+// with zeros also exists in ext.
 func (l *layer) firstToMove(num uint32) uint32 {
-	for ; ; num++ {
-		if num = l.ext.first(num); num == maxExtents || l.ext.find(num).blocks > 0 {
-			return num
-		}
-		if z := l.zeros.find(num); z != nil && z.blocks > 0 {
-			return num
-		}
-	}
+	return min(l.ext.firstInUse(num), l.zeros.firstInUse(num))
 }
 
 // known reports whether these blocks of an extent have a checksum.
-func (s *objects) known(id ObjectID, num uint32, which [extentBlocks / 64]uint64) (known bool, err error) {
+func (s *objects) known(id ObjectID, num uint32, which bitmap) (known bool, err error) {
 	o, err := s.acquire(id, false)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil // removed meanwhile
@@ -155,7 +259,7 @@ func (s *objects) known(id ObjectID, num uint32, which [extentBlocks / 64]uint64
 	known = true
 	err = o.file.use(num, func(sums *[extentBlocks]uint32) bool {
 		for i, sum := range sums {
-			known = known && (sum != 0 || which[i/64]&(1<<(i%64)) == 0)
+			known = known && (sum != 0 || !which.has(uint(i)))
 		}
 		return false
 	})
@@ -166,15 +270,9 @@ func (s *objects) known(id ObjectID, num uint32, which [extentBlocks / 64]uint64
 const bitmapBytes = extentBlocks / 8
 
 // splitMerge gives the blocks that a Merge has, and their bytes.
-func splitMerge(b []byte) (which [extentBlocks / 64]uint64, blocks []byte, ok bool) {
-	if len(b) < bitmapBytes {
-		return which, nil, false
-	}
-	n := 0
-	for i := range which {
-		which[i] = binary.LittleEndian.Uint64(b[i*8:])
-		n += bits.OnesCount64(which[i])
-	}
-	blocks = b[bitmapBytes:]
-	return which, blocks, len(blocks) == n*disk.BlockBytes
+func splitMerge(b []byte) (which bitmap, blocks []byte, ok bool) {
+	d := decoder{b: b}
+	which = d.bitmap()
+	blocks = d.bytes(which.count() * disk.BlockBytes)
+	return which, blocks, d.done("") == nil
 }

@@ -37,7 +37,7 @@ func (v *Volume) readNote() {
 		return
 	}
 	if err == nil && (len(b) < 4 || crcOf(0, b[4:]) != binary.LittleEndian.Uint32(b)) {
-		err = &damage{0, "its checksum is wrong"}
+		err = &damage{reason: "its checksum is wrong"}
 	}
 	if err != nil {
 		v.opt.Log.Warn("cannot read when this replica was verified last", "event", "verify-note-lost",

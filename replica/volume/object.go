@@ -37,6 +37,7 @@ type objects struct {
 	dropSynced func() bool  // Options.DropSynced
 	opened     *OpenObjectLimit
 	closer     sync.Mutex // held by closeIdle
+	freeing    freeingQueue
 
 	mu          sync.Mutex // guards below; not held across I/O
 	open        map[FileID]*object
@@ -76,6 +77,7 @@ func newObjects(fsys disk.FS, opt Options, sums *sums) (*objects, error) {
 		open:        make(map[FileID]*object),
 		changedDirs: make(map[string]struct{}),
 		flushDirs:   make(map[string]struct{}),
+		freeing:     freeingQueue{due: make(chan struct{}, 1)},
 	}
 	dirs, err := fsys.List(objectsDir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -122,6 +124,13 @@ func (s *objects) acquire(id FileID, create bool) (*object, error) {
 	s.mu.Unlock()
 	closeAll(idle)
 	return o, nil
+}
+
+// acquireOpen is like acquire, but returns nil if the object is not open.
+func (s *objects) acquireOpen(id FileID) *object {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.use(id)
 }
 
 // use gives an object that is open. Called with mu held.
@@ -295,8 +304,9 @@ func (s *objects) readAt(id FileID, p []byte, off int64, check bool) (got int, m
 	return got, false, err
 }
 
-// truncate cuts the object, if there is one. Called by Apply.
-func (s *objects) truncate(id FileID, size uint64) error {
+// truncate cuts the object, if there is one. freed is the number of blocks that this frees. Called
+// by Apply.
+func (s *objects) truncate(id FileID, size, freed uint64) error {
 	o, err := s.acquire(id, false)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // replay: a later entry has removed it already
@@ -305,7 +315,7 @@ func (s *objects) truncate(id FileID, size uint64) error {
 		return err
 	}
 	defer s.release(o)
-	if err := o.file.Truncate(int64(size)); err != nil {
+	if err := s.truncateSoon(o.file, size, freed); err != nil {
 		return err
 	}
 	s.wrote(o, size, 0)
@@ -313,7 +323,9 @@ func (s *objects) truncate(id FileID, size uint64) error {
 }
 
 // remove takes the object away, if there is one. Called by Apply.
-func (s *objects) remove(id FileID) error {
+func (s *objects) remove(id FileID) (err error) {
+	held := s.holdLarge(id)
+	defer func() { s.freeSoon(held, err == nil) }()
 	s.drop(id)
 	if err := s.sums.remove(id); err != nil {
 		return err
@@ -402,7 +414,7 @@ func (s *objects) list() (ids []ObjectID, err error) {
 func (s *objects) close() error {
 	s.mu.Lock()
 	s.closed = true
-	var files []io.Closer
+	files := s.freeing.takeRemoved()
 	for _, o := range s.open {
 		if file := s.forget(o); file != nil {
 			files = append(files, file)

@@ -276,7 +276,8 @@ func (e Errno) Limit() string {
 	case ESNAPSHOTS:
 		return fmt.Sprintf("the file already has %d snapshots, which is the maximum: delete some", MaxSnapshots)
 	case EFULLTABLE:
-		return fmt.Sprintf("the table of this volume's files and snapshots has more than %d MiB, so no more snapshots or clones are allowed: delete snapshots", MaxTableBytes>>20)
+		return "the metadata of the volumes on the primary's node has reached its memory limit, so no more snapshots or clones " +
+			"are allowed: delete snapshots, or raise memory.tables on the nodes"
 	}
 	return ""
 }

@@ -93,6 +93,9 @@ func (v *Volume) Plan(entries []Entry, wanted func() bool) (planned []*IndirectW
 	for _, e := range entries {
 		s.makePlace(e.Index)
 		r := footprintOf(e, &s.op)
+		if (r.off|r.end)%disk.BlockBytes != 0 && s.op.Kind == Write {
+			v.prefetchEdges(&s.op)
+		}
 		if r.large && s.leaveRoomFor(r) && wanted() {
 			if d := v.planWrite(e, r); d != nil {
 				s.waiting, planned = append(s.waiting, d), append(planned, d)

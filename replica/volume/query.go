@@ -101,7 +101,7 @@ func (in *inode) nextData(off, limit uint64) (start, end uint64) {
 	if in.top != nil {
 		first, stop = in.top.next(off/disk.BlockBytes, blocksOf(limit))
 	} else {
-		first, stop = in.ext.next(off / disk.BlockBytes)
+		first, stop = in.ext.nextBefore(off/disk.BlockBytes, blocksOf(limit))
 	}
 	if first == stop || first*disk.BlockBytes >= limit {
 		return 0, 0

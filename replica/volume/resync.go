@@ -4,27 +4,164 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"time"
-
-	"trinas/replica/disk"
 )
 
-// A replica that fell behind the log is brought up to date by two others' means: the table as it
-// is at some index (Image), and, of the objects, only the extents that changed after what this
-// replica has applied (Restore). Objects are read as they are at that moment, newer than the
-// table: whoever restores then applies the log from the table's index on, at least to the entry
-// that was the newest when the last object was read, and answers no query before. Replaying over a
-// newer object ends in the same state (DESIGN.md), exactly as after a crash.
+// This file replaces a replica's table with that of another replica, when the log no longer reaches
+// back far enough. A resync has these steps (replica/group/resync.go):
+//
+//	BeginResync     the replica stops counting as consistent         consistent.go
+//	ReceiveTable    decodes the source's FrozenTable
+//	Adopt           makes it the table, and notes the missing extents missing.go
+//	ApplyFetched    applies the entries that follow the table
+//	PlanFetch       in turns with that: fetches missing extents      blockrequest.go
+//
+// The source reads its objects as they are at that moment, so the data may be newer than this
+// replica's table. It is never older, because no entry is applied between a request and the storing
+// of its answer. Applying entries over newer data ends in the same state, exactly as after a crash.
 
-// EncodeTable gives the volume's table, as a checkpoint holds it, and the index that it is at.
-func (v *Volume) EncodeTable() (image []byte, index uint64, err error) {
+// ReceivedTable is another replica's table, decoded.
+type ReceivedTable struct{ state *Volume }
+
+// ReceiveTable decodes the table of a replica that has applied no less than this one, from a stream
+// of size bytes (FrozenTable.AppendRange). The parts that equal this replica's table take no
+// additional memory. An error of the stream is returned as it is.
+func (v *Volume) ReceiveTable(stream io.Reader, size int64) (*ReceivedTable, error) {
+	own, err := v.FreezeTable()
+	if err != nil {
+		return nil, err
+	}
+	next, d := &Volume{}, &tableDecoder{similar: own.mapsByKey()}
+	d.readFrom(stream, size)
+	switch err := d.decodeImage(next); {
+	case d.readErr != nil:
+		return nil, d.readErr
+	case err != nil:
+		return nil, fmt.Errorf("table of volume %q from another node: at byte %d: %w", v.info.Name, d.passed+int64(d.off), err)
+	case next.info.ID != v.info.ID || next.applied < own.index:
+		return nil, fmt.Errorf("table of volume %d at index %d: this is volume %d at index %d", next.info.ID, next.applied, v.info.ID, own.index)
+	}
+	return &ReceivedTable{next}, nil
+}
+
+// Adopt makes a received table this volume's state at once, and returns when that is durable. The
+// extents that changed after Applied are missing from then on, until they have been fetched. The
+// caller has called BeginResync, and the log must know LastReceipt to be committed. No entry may be
+// applied or stored meanwhile. An error other than ctx's is final.
+func (v *Volume) Adopt(ctx context.Context, t *ReceivedTable) error {
+	if err := v.awaitGate(ctx); err != nil {
+		return err
+	}
+	defer v.end()
+	next := t.state
+	freed, err := v.findFreed(&next.table)
+	if err != nil {
+		return v.fail(fmt.Errorf("resync: %w", err))
+	}
+	if err := v.free(freed); err != nil {
+		return err
+	}
+	for row := range next.table.rows(0) {
+		if x := row.ext(); x != nil {
+			for e := range x.from(0) {
+				if e.changed > v.applied || v.missing.has(row.id, e.num) {
+					next.missing.add(row.id, e.num, e.bytes())
+				}
+			}
+		}
+	}
+	return v.replaceTable(ctx, next)
+}
+
+// replaceTable takes a checkpoint of next's state, and then takes that state over. The caller holds
+// the gate.
+func (v *Volume) replaceTable(ctx context.Context, next *Volume) error {
+	if err := v.flushResynced(ctx); err != nil {
+		return err
+	}
+	table := next.freeze(nil)
+	if err := untilItFits(ctx, func() error { return v.replaceCheckpoint(ctx, table) }); err != nil {
+		return v.stopped(ctx, "resync", err)
+	}
 	v.applyMu.Lock()
 	defer v.applyMu.Unlock()
-	if err := v.broken(); err != nil {
-		return nil, 0, err
+	v.mu.Lock()
+	v.table, v.replyCache, v.conf, v.missing = next.table, next.replyCache, next.conf, next.missing
+	v.applied, v.term = next.applied, next.term
+	v.gc = gcProgress{}
+	v.mu.Unlock()
+	v.indirectWrites.pass(v.applied)
+	if err := errors.Join(v.withdrawAll(), v.removeUnknownObjects()); err != nil {
+		return v.stopped(ctx, "resync", err)
 	}
-	return v.appendImage(nil), v.applied, nil
+	return nil
+}
+
+// flushResynced makes the objects durable. The caller holds the gate.
+func (v *Volume) flushResynced(ctx context.Context) error {
+	if err := untilItFits(ctx, func() error { return v.objects.flush(ctx, v.objects.capture()) }); err != nil {
+		return v.stopped(ctx, "resync", err)
+	}
+	return nil
+}
+
+// roomPause is how long a resync waits before it tries a full disk again.
+const roomPause = time.Second
+
+// untilItFits repeats do while it gives ErrNoRoom, so that a resync keeps what it has fetched.
+func untilItFits(ctx context.Context, do func() error) error {
+	for {
+		if err := do(); !errors.Is(err, ErrNoRoom) {
+			return err
+		}
+		select {
+		case <-time.After(roomPause):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// removeUnknownObjects removes the objects that the table does not have. One that reappears after a
+// crash belongs to no file.
+func (v *Volume) removeUnknownObjects() error {
+	ids, err := v.objects.list()
+	for _, id := range ids {
+		if err == nil && v.table.object(id) == nil {
+			err = v.objects.remove(id)
+		}
+	}
+	return err
+}
+
+// ApplyFetched is Apply for an entry that a resync has fetched, which is not in the local log. It
+// may be one of the source's indirect entries. The extents of that write are then missing.
+func (v *Volume) ApplyFetched(index, term uint64, data []byte) error {
+	_, err := v.apply(index, term, data, func(e Entry, _ *Op) (*IndirectWrite, error) {
+		if !IsReceipt(e.Data) {
+			return nil, nil
+		}
+		d, err := depositOf(e)
+		if err == nil {
+			d.withoutData = true
+		}
+		return d, err
+	})
+	if err != nil {
+		return err
+	}
+	return v.RemoveDeferred()
+}
+
+// HasIndirectWrites reports whether the local log has left data in objects that is not applied. Only
+// Adopt and RestoreTable dispose of that, so one of them must precede ApplyFetched.
+func (v *Volume) HasIndirectWrites() bool {
+	s := &v.indirectWrites
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.waiting)+len(s.cut) > 0
 }
 
 // Position gives the last entry applied and the configuration as of it, in one look.
@@ -53,214 +190,4 @@ func (v *Volume) ReadObject(id FileID, off uint64, p []byte) error {
 		return v.fail(fmt.Errorf("read object %d: %w", id, err))
 	}
 	return err
-}
-
-// Fetch fills p with another replica's ReadObject. Its error stops Restore and is given back as
-// it is; the replica is not broken by it.
-type Fetch func(ctx context.Context, id FileID, off uint64, p []byte) error
-
-// Restore makes image, taken of another replica at an index above Applied, this volume's state. It
-// fetches the allocated blocks of extents that changed after Applied; holes stay holes. progress
-// is told bytes fetched and bytes in all. It returns once all of it is durable. No entry may be
-// applied or stored meanwhile, and the log must keep no receipt behind the image. When fetch fails or ctx ends it may be called again, with another image: the
-// volume is as before but for newer bytes in objects, which the next call fetches again. In either case the replica is not consistent
-// afterwards, and Unfinished, until BeginSettle and FinishResync.
-func (v *Volume) Restore(ctx context.Context, image []byte, fetch Fetch, progress func(done, total uint64)) error {
-	next, err := v.decodeNewer(image)
-	if err != nil {
-		return err
-	}
-	select {
-	case v.gate <- struct{}{}:
-		defer v.end()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	if err := v.broken(); err != nil {
-		return err
-	}
-	defer v.endResync()
-	if err := v.beginResync(); err != nil {
-		return v.fail(fmt.Errorf("resync: %w", err))
-	}
-	v.resyncBlocks.Store(next.table.blocks)
-	r := &restoring{v: v, next: next, fetch: fetch, progress: progress, since: v.applied}
-	if err := r.extents(ctx); err != nil {
-		return err
-	}
-	if err := r.flush(ctx); err != nil {
-		return err
-	}
-	err = untilItFits(ctx, func() error { return v.replaceCheckpoint(ctx, next.table.imageVersion(), image, next.applied) })
-	if err == nil {
-		err = errors.Join(v.adopt(next), r.sweep())
-	}
-	if err != nil {
-		return v.stopped(ctx, "resync", err)
-	}
-	return nil
-}
-
-// ResyncUsedBytes is Stats.UsedBytes of the table that the last Restore was given.
-func (v *Volume) ResyncUsedBytes() uint64 { return v.resyncBlocks.Load() * disk.BlockBytes }
-
-// decodeNewer decodes the image of another replica, which must have applied no less than this one.
-func (v *Volume) decodeNewer(image []byte) (*Volume, error) {
-	next := &Volume{}
-	if at, err := decodeImage(next, image); err != nil {
-		return nil, fmt.Errorf("image of volume %q from another node: at byte %d: %w", v.info.Name, at, err)
-	}
-	if next.info.ID != v.info.ID || next.applied < v.applied {
-		return nil, fmt.Errorf("image of volume %d at index %d: this is volume %d at index %d",
-			next.info.ID, next.applied, v.info.ID, v.applied)
-	}
-	return next, nil
-}
-
-// roomPause is how long a resync waits before it tries a full disk again.
-const roomPause = time.Second
-
-// untilItFits repeats do while it gives ErrNoRoom, so that a resync keeps what it has fetched.
-func untilItFits(ctx context.Context, do func() error) error {
-	for {
-		if err := do(); !errors.Is(err, ErrNoRoom) {
-			return err
-		}
-		select {
-		case <-time.After(roomPause):
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-}
-
-// adopt takes next's state over.
-func (v *Volume) adopt(next *Volume) error {
-	v.applyMu.Lock()
-	defer v.applyMu.Unlock()
-	v.mu.Lock()
-	v.table, v.replyCache, v.conf = next.table, next.replyCache, next.conf
-	v.applied, v.term = next.applied, next.term
-	v.upkeepAt = upkeepAt{}
-	v.mu.Unlock()
-	v.indirectWrites.pass(v.applied)
-	return v.withdrawAll()
-}
-
-// restoring is one Restore under way.
-type restoring struct {
-	v, next     *Volume
-	fetch       Fetch
-	progress    func(done, total uint64)
-	since       uint64
-	done, total uint64
-	buf         []byte
-}
-
-// extents brings every extent that changed into its object.
-func (r *restoring) extents(ctx context.Context) error {
-	_ = r.each(func(_ ObjectID, e *extent, fetch bool) error {
-		if fetch {
-			r.total += uint64(e.blocks) * disk.BlockBytes
-		}
-		return nil
-	})
-	r.buf = disk.AlignedBytes(ExtentBytes)
-	r.progress(0, r.total)
-	return r.each(func(id ObjectID, e *extent, fetch bool) error { return r.extent(ctx, id, e, fetch) })
-}
-
-// each calls do for every extent that changed after since; and for those that have only lost blocks, from which there is nothing to
-// fetch.
-func (r *restoring) each(do func(id ObjectID, e *extent, fetch bool) error) error {
-	for row := range r.next.table.rows(0) {
-		x := row.ext()
-		if x == nil {
-			continue
-		}
-		freed := row.l != nil && row.l.moved > r.since
-		for _, l := range x.leaves {
-			for i := range l.ext {
-				if e := &l.ext[i]; e.changed > r.since || freed && e.blocks < extentBlocks {
-					if err := do(row.id, e, e.changed > r.since); err != nil {
-						return err
-					}
-				}
-			}
-		}
-	}
-	return nil
-}
-
-// extent fetches the runs of allocated blocks and makes holes of the others.
-func (r *restoring) extent(ctx context.Context, id ObjectID, e *extent, fetch bool) error {
-	start := uint64(e.num) * ExtentBytes
-	if err := e.runs(func(from, n uint64, allocated bool) error {
-		switch {
-		case !allocated:
-			return r.hole(id, start+from, n)
-		case fetch:
-			return r.run(ctx, id, start+from, n)
-		}
-		return nil
-	}); err != nil || !r.v.WantsFlush() {
-		return err
-	}
-	return r.flush(ctx)
-}
-
-// flush makes durable what has been written so far.
-func (r *restoring) flush(ctx context.Context) error {
-	objects := r.v.objects
-	if err := untilItFits(ctx, func() error { return objects.flush(ctx, objects.capture()) }); err != nil {
-		return r.v.stopped(ctx, "resync", err)
-	}
-	return nil
-}
-
-func (r *restoring) run(ctx context.Context, id ObjectID, off, n uint64) error {
-	p := r.buf[:n]
-	if err := r.fetch(ctx, id, off, p); err != nil {
-		return err
-	}
-	if err := r.change(id, off, n, true, func(f *summedFile) error {
-		if n >= directBytes {
-			return f.WriteDirect(p, int64(off)) // nobody reads this replica now
-		}
-		_, err := f.WriteAt(p, int64(off))
-		return err
-	}); err != nil {
-		return err
-	}
-	r.done += n
-	r.progress(r.done, r.total)
-	return nil
-}
-
-func (r *restoring) hole(id ObjectID, off, n uint64) error {
-	return r.change(id, off, n, false, func(f *summedFile) error { return f.PunchHole(int64(off), int64(n)) })
-}
-
-func (r *restoring) change(id FileID, off, n uint64, create bool, do func(*summedFile) error) error {
-	if err := r.v.objects.change(id, off, n, create, do); err != nil {
-		return r.v.fail(fmt.Errorf("resync object %d: %w", id, err))
-	}
-	return nil
-}
-
-// sweep removes objects that are gone.
-func (r *restoring) sweep() error {
-	ids, err := r.v.objects.list()
-	if err != nil {
-		return err
-	}
-	for _, id := range ids {
-		if r.next.table.object(id) != nil {
-			continue
-		}
-		if err := r.v.objects.remove(id); err != nil {
-			return err
-		}
-	}
-	return nil // one that comes back after a crash belongs to no file
 }

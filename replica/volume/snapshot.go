@@ -14,11 +14,6 @@ const (
 	MaxTogether  = 64  // files of one entry
 )
 
-// MaxTableBytes is up to which size of the table the primary proposes another snapshot or clone (Refuses). Each checkpoint has the table as a
-// whole, and so has a replica that was away. An extent takes 14 bytes of it, 46 if it has holes: a guest of 100 GiB 1.4 MB, and a snapshot since
-// which a tenth of it was changed here and there 0.5 MB.
-const MaxTableBytes = 512 << 20
-
 // snapshot is one snapshot of one file.
 type snapshot struct {
 	file       FileID // may be gone
@@ -33,7 +28,11 @@ type snapshot struct {
 
 // snapshotOf gives where a file's snapshot of that name is, -1 for nowhere.
 func (t *table) snapshotOf(f FileRef, name string) int {
-	return slices.IndexFunc(t.snaps, func(s *snapshot) bool { return s.file == f.File && s.gen == f.Gen && s.name == name })
+	return slices.IndexFunc(t.snaps, func(s *snapshot) bool { return s.is(f, name) })
+}
+
+func (s *snapshot) is(f FileRef, name string) bool {
+	return s.file == f.File && s.gen == f.Gen && s.name == name
 }
 
 // together carries out an operation on each of op.Files, or on none: then r.Obj is the file that is why.
@@ -101,9 +100,10 @@ func (t *table) countSnapshots(f FileRef) (n int) {
 	return n
 }
 
-// Refuses gives EFULLTABLE where an operation would make a table larger that is too large already, by the last checkpoint.
+// Refuses returns EFULLTABLE for a snapshot or a clone while Options.TablesFull holds. Writes are
+// not refused, because a guest cannot do without them.
 func (v *Volume) Refuses(op *Op) Errno {
-	if (op.Kind == Snapshot || op.Kind == Clone) && v.tableBytes.Load() > MaxTableBytes {
+	if (op.Kind == Snapshot || op.Kind == Clone) && v.opt.TablesFull() {
 		return EFULLTABLE
 	}
 	return OK

@@ -223,9 +223,9 @@ func TestSnapshot_Limits(t *testing.T) {
 		t.Errorf("%d layers of a file that did not change", depth)
 	}
 
-	r.v.tableBytes.Store(MaxTableBytes + 1)
+	r.v.opt.TablesFull = func() bool { return true }
 	for _, op := range []Op{snap(Snapshot, "full", f), on(f, Clone).to(rootDir, "full")} {
-		if e := r.v.Refuses(&op); e != EFULLTABLE || !strings.Contains(e.Limit(), "512 MiB") {
+		if e := r.v.Refuses(&op); e != EFULLTABLE || !strings.Contains(e.Limit(), "memory.tables") {
 			t.Errorf("errno %d, %q", e, e.Limit())
 		}
 	}

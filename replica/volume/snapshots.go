@@ -53,34 +53,45 @@ func (v *Volume) Snapshots(files ...FileID) []SnapshotInfo {
 	return out
 }
 
-// aloneStep is how many bytes of a snapshot ExclusiveBytes looks at before it lets others at the table.
-const aloneStep = 1 << 30
+// exclusiveStep is how many bytes of a snapshot ExclusiveBytes examines while it holds the table's lock.
+const exclusiveStep = 1 << 30
 
-// ExclusiveBytes gives how many bytes would be given back without a snapshot; 0 also when it is gone. It takes about a
-// millisecond for each GiB that the snapshot has, and holds nobody up for longer than one.
+// ExclusiveBytes returns how many bytes the deletion of a snapshot would reclaim, or 0 if the
+// snapshot is gone. It blocks other users of the table for about a millisecond at a time.
 func (v *Volume) ExclusiveBytes(f FileRef, name string) (bytes uint64) {
-	for off := uint64(0); ; off += aloneStep {
+	at := -1
+	for off := uint64(0); ; off += exclusiveStep {
 		v.mu.RLock()
-		at := v.table.snapshotOf(f, name)
+		if at < 0 || at >= len(v.table.snaps) || !v.table.snaps[at].is(f, name) {
+			at = v.table.snapshotOf(f, name)
+		}
 		if at < 0 || off >= v.table.snaps[at].size {
 			v.mu.RUnlock()
 			return bytes
 		}
-		bytes += v.table.alone(v.table.snaps[at].of, off, off+aloneStep) * disk.BlockBytes
+		bytes += v.table.snaps[at].of.exclusiveBlocks(off, off+exclusiveStep) * disk.BlockBytes
 		v.mu.RUnlock()
 	}
 }
 
-// alone gives how many blocks of [off, end) nobody would see if one who uses the layer did not.
-func (t *table) alone(l *layer, off, end uint64) (blocks uint64) {
-	above := t.allAbove()
-	others := above[l]
+// exclusiveBlocks returns how many blocks of bytes [off, end) would become invisible if the layer
+// lost one of its users.
+func (l *layer) exclusiveBlocks(off, end uint64) (blocks uint64) {
+	others := l.above
 	if l.users > len(others)+1 {
 		return 0 // it has another name, or is a file's top
 	}
-	seenBy := map[*layer][]*layer{l: others} // whoever else could see blocks of it
-	for up, low := l, l.below; low != nil && low.users == len(above[low]); up, low = low, low.below {
-		for _, o := range above[low] {
+	count := func(first, end uint64) { blocks += end - first }
+	if l.below == nil || l.below.isVisible() { // only its own blocks can be exclusive
+		limit := blocksOf(end)
+		for first, stop := l.ext.nextBefore(blocksOf(off), limit); first < stop; first, stop = l.ext.nextBefore(stop, limit) {
+			eachHidden(others, first, stop, count)
+		}
+		return blocks
+	}
+	seenBy := map[*layer][]*layer{l: others} // the other layers through which blocks of a layer may show
+	for up, low := l, l.below; low != nil && !low.isVisible(); up, low = low, low.below {
+		for _, o := range low.above {
 			if o != up {
 				others = append(others[:len(others):len(others)], o)
 			}
@@ -89,24 +100,15 @@ func (t *table) alone(l *layer, off, end uint64) (blocks uint64) {
 	}
 	for _, p := range l.parts(nil, off, end) {
 		if others, ok := seenBy[p.of]; ok {
-			eachHidden(others, above, p.off/disk.BlockBytes, blocksOf(p.end), func(first, end uint64) { blocks += end - first })
+			eachHidden(others, p.off/disk.BlockBytes, blocksOf(p.end), count)
 		}
 	}
 	return blocks
 }
 
-// allAbove gives, for each layer, those that have it right below them.
-func (t *table) allAbove() map[*layer][]*layer {
-	above := make(map[*layer][]*layer, len(t.order))
-	for _, l := range t.order {
-		above[l.below] = append(above[l.below], l)
-	}
-	return above
-}
-
-// eachHidden calls do for the runs of blocks [first, end) that do not show through any of these layers. One that only others use, which
-// above gives, shows what they show.
-func eachHidden(layers []*layer, above map[*layer][]*layer, first, end uint64, do func(first, end uint64)) {
+// eachHidden calls do for the runs of blocks [first, end) that do not show through any of these
+// layers. A layer that is not visible itself shows what the layers above it show.
+func eachHidden(layers []*layer, first, end uint64, do func(first, end uint64)) {
 	if len(layers) == 0 {
 		if first < end {
 			do(first, end)
@@ -117,12 +119,12 @@ func eachHidden(layers []*layer, above map[*layer][]*layer, first, end uint64, d
 		stop, state := l.run(first, end)
 		if state == blockAbsent {
 			hidden := min(max(first, blocksOf(l.reach)), stop)
-			if first < hidden && l.users == len(above[l]) {
-				eachHidden(slices.Concat(above[l], layers[1:]), above, first, hidden, do)
+			if first < hidden && !l.isVisible() {
+				eachHidden(slices.Concat(l.above, layers[1:]), first, hidden, do)
 			}
 			first = hidden
 		}
-		eachHidden(layers[1:], above, first, stop, do)
+		eachHidden(layers[1:], first, stop, do)
 		first = stop
 	}
 }

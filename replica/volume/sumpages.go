@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"sync"
 
 	"trinas/replica/disk"
 )
@@ -16,8 +17,12 @@ type sumPage struct {
 	of    *summedFile
 	num   uint32
 	dirty bool // they are newer than their file
-	place *list.Element
-	sums  [extentBlocks]uint32
+	// loaded is false while the page has not been read from its file. Only the checksums of the
+	// blocks in set are valid then, and the page is dirty.
+	loaded bool
+	set    bitmap
+	place  *list.Element
+	sums   [extentBlocks]uint32
 }
 
 // use calls do with an extent's checksums, while nobody else has them.
@@ -25,20 +30,60 @@ func (f *summedFile) use(num uint32, do func(*[extentBlocks]uint32) (changed boo
 	for {
 		f.of.mu.Lock()
 		p, small := f.pages[num], !f.own.Load()
+		ready := small || p != nil && p.loaded
 		switch {
 		case small:
 			f.of.useSmall(f.id, num, do)
-		case p != nil:
+		case ready:
 			f.of.touch(p, do(&p.sums) || p.dirty)
 		}
 		f.of.mu.Unlock()
-		if small || p != nil {
+		if ready {
 			return nil
 		}
 		if err := f.load(num); err != nil {
 			return err
 		}
 	}
+}
+
+// setSums sets the checksums of an extent's blocks from block first on. It never reads the file.
+func (f *summedFile) setSums(num uint32, first uint, sums []uint32) {
+	s := f.of
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !f.own.Load() {
+		s.useSmall(f.id, num, func(page *[extentBlocks]uint32) bool { return copy(page[first:], sums) > 0 })
+		return
+	}
+	p := f.pages[num]
+	if p == nil {
+		p = &sumPage{of: f, num: num, dirty: true}
+		s.put(p)
+	}
+	copy(p.sums[first:], sums)
+	if !p.loaded {
+		p.set.assign(first, first+uint(len(sums)), true)
+		// Zeros are compared with the file first, which probably has a hole there.
+		p.loaded = len(sums) == extentBlocks && sums[0] != 0
+	}
+	s.touch(p, true)
+}
+
+// isLoaded reports whether an extent's checksums are in memory.
+func (f *summedFile) isLoaded(num uint32) bool {
+	f.of.mu.Lock()
+	defer f.of.mu.Unlock()
+	p := f.pages[num]
+	return !f.own.Load() || p != nil && p.loaded
+}
+
+// needsLoad reports whether an extent has a page that is not loaded.
+func (f *summedFile) needsLoad(num uint32) bool {
+	f.of.mu.Lock()
+	defer f.of.mu.Unlock()
+	p := f.pages[num]
+	return p != nil && !p.loaded
 }
 
 // useBlocks is use of those of bytes [off, end), which are whole blocks, an extent's at a time; at is where these begin.
@@ -54,20 +99,36 @@ func (f *summedFile) useBlocks(off, end int64, do func(at int64, sums []uint32) 
 func (f *summedFile) load(num uint32) error {
 	f.io.RLock() // a page that is not in memory is as its file has it
 	defer f.io.RUnlock()
+	return f.loadLocked(num)
+}
+
+// loadLocked is load with io held.
+func (f *summedFile) loadLocked(num uint32) error {
 	raw := make([]byte, pageBytes)
 	if _, err := f.file.ReadAt(raw, int64(num)*pageBytes); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	p := &sumPage{of: f, num: num}
-	for i := range p.sums {
-		p.sums[i] = binary.LittleEndian.Uint32(raw[i*sumBytes:])
-	}
 	s := f.of
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if f.pages[num] == nil { // else somebody else was quicker
+	p := f.pages[num]
+	if p == nil {
+		p = &sumPage{of: f, num: num}
 		s.put(p)
 	}
+	if p.loaded {
+		return nil // another goroutine was quicker
+	}
+	changed := false
+	for i := range uint(extentBlocks) {
+		if stored := binary.LittleEndian.Uint32(raw[i*sumBytes:]); !p.set.has(i) {
+			p.sums[i] = stored
+		} else if p.sums[i] != stored {
+			changed = true
+		}
+	}
+	p.loaded = true
+	s.touch(p, changed)
 	return nil
 }
 
@@ -83,59 +144,127 @@ func (s *sums) put(p *sumPage) {
 	}
 }
 
-// savePages is how many extents' checksums are written at once at most.
+// savePages is how many pages are saved while the file's lock is held.
 const savePages = 64
 
-// save writes what has changed of the checksums to their file, neighbours together.
-func (f *summedFile) save() error {
-	f.io.Lock()
-	defer f.io.Unlock()
-	s := f.of
-	s.mu.Lock()
-	var changed []*sumPage
-	for _, p := range f.pages {
+// dirtyPages returns the extent numbers of the dirty pages, and of those among them that are not
+// loaded. Both are sorted.
+func (f *summedFile) dirtyPages() (dirty, unloaded []uint32) {
+	f.of.mu.Lock()
+	for num, p := range f.pages {
 		if p.dirty {
-			changed = append(changed, p)
+			dirty = append(dirty, num)
+		}
+		if !p.loaded {
+			unloaded = append(unloaded, num)
 		}
 	}
-	s.mu.Unlock()
-	slices.SortFunc(changed, func(a, b *sumPage) int { return cmp.Compare(a.num, b.num) })
-	raw := make([]byte, 0, min(len(changed), savePages)*pageBytes)
-	for i, p := range changed {
-		s.mu.Lock()
-		for _, sum := range p.sums {
-			raw = binary.LittleEndian.AppendUint32(raw, sum)
-		}
-		s.touch(p, false)
-		s.mu.Unlock()
-		if len(raw) < cap(raw) && i+1 < len(changed) && changed[i+1].num == p.num+1 {
-			continue
-		}
-		if _, err := f.file.WriteAt(raw, (int64(p.num)+1)*pageBytes-int64(len(raw))); err != nil {
-			return err
-		}
-		raw = raw[:0]
-	}
-	return nil
+	f.of.mu.Unlock()
+	slices.Sort(dirty)
+	slices.Sort(unloaded)
+	return dirty, unloaded
 }
 
-// bound saves the objects' checksums whose page was changed longest ago, while too many are dirty. Called by who
-// changes objects.
-func (s *sums) bound() error {
+// loadAndSave first reads the pages that were never loaded, in parallel, and then saves. The caller
+// must have acquired the object.
+func (f *summedFile) loadAndSave() error {
+	const readers, leastEach = 8, 32
+	dirty, unloaded := f.dirtyPages()
+	if len(unloaded) >= 2*leastEach {
+		var loads sync.WaitGroup
+		for some := range slices.Chunk(unloaded, max(len(unloaded)/readers+1, leastEach)) {
+			loads.Go(func() {
+				for _, num := range some {
+					_ = f.load(num) // savePages tries again, and reports the error
+				}
+			})
+		}
+		loads.Wait()
+	}
+	return f.saveAll(dirty)
+}
+
+// save writes the changed checksums to their file.
+func (f *summedFile) save() error {
+	dirty, _ := f.dirtyPages()
+	return f.saveAll(dirty)
+}
+
+// saveAll saves pages. It also waits for any that another goroutine is saving, which are no longer
+// marked as dirty.
+func (f *summedFile) saveAll(nums []uint32) error {
 	for {
+		n := min(len(nums), savePages)
+		if err := f.savePages(nums[:n]); err != nil || n == len(nums) {
+			return err
+		}
+		nums = nums[n:]
+	}
+}
+
+// savePages saves those of the pages that are still dirty. It writes neighbours together.
+func (f *summedFile) savePages(nums []uint32) error {
+	f.io.Lock()
+	defer f.io.Unlock()
+	raw, first := make([]byte, 0, len(nums)*pageBytes), uint32(0)
+	write := func() (err error) {
+		if len(raw) > 0 {
+			_, err = f.file.WriteAt(raw, int64(first)*pageBytes)
+		}
+		raw = raw[:0]
+		return err
+	}
+	s := f.of
+	for _, num := range nums {
+		if f.needsLoad(num) {
+			f.saveErr = cmp.Or(f.saveErr, f.loadLocked(num))
+		}
+		if num != first+uint32(len(raw)/pageBytes) {
+			f.saveErr, first = cmp.Or(f.saveErr, write()), num
+		}
+		if f.saveErr != nil {
+			return f.saveErr
+		}
 		s.mu.Lock()
-		var f *summedFile
-		if s.dirty.Len() > s.most/2 {
-			f = s.dirty.Back().Value.(*sumPage).of
+		if p := f.pages[num]; p != nil && p.dirty && p.loaded {
+			for _, sum := range p.sums {
+				raw = binary.LittleEndian.AppendUint32(raw, sum)
+			}
+			s.touch(p, false)
 		}
 		s.mu.Unlock()
-		if f == nil {
-			return nil
-		}
+	}
+	f.saveErr = cmp.Or(f.saveErr, write())
+	return f.saveErr
+}
+
+// oldestDirty returns the file whose page has been dirty for longest, if more than limit are dirty.
+func (s *sums) oldestDirty(limit int) *summedFile {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.dirty.Len() <= limit {
+		return nil
+	}
+	return s.dirty.Back().Value.(*sumPage).of
+}
+
+// The background goroutine saves pages once an eighth of those in memory are dirty. At half, the
+// goroutine that changes objects has to do it itself.
+func (s *sums) backgroundLimit() int { return s.most / 8 }
+func (s *sums) hardLimit() int       { return s.most / 2 }
+
+// bound is called after a change of checksums, and keeps the number of dirty pages within limits.
+func (s *sums) bound() error {
+	if s.oldestDirty(s.backgroundLimit()) == nil {
+		return nil
+	}
+	wake(s.crowded)
+	for f := s.oldestDirty(s.hardLimit()); f != nil; f = s.oldestDirty(s.hardLimit()) {
 		if err := f.save(); err != nil {
 			return err
 		}
 	}
+	return nil
 }
 
 // touch makes a page the most recently used one of those that are dirty, or clean. Called with mu held.

@@ -26,8 +26,8 @@ import (
 // Not known are holes, and what a version without checksums has written. A verification takes what it reads there for right;
 // if it was damaged before, the comparison of replicas finds that as ever, and the Repair makes the checksums anew.
 //
-// A write notes checksums in memory and never waits for them. They go to their file when more than half of what is in memory
-// is dirty, and before a sync of the object counts: as the object's bytes, they are durable with the checkpoint, or done again
+// A write of whole blocks notes checksums in memory, and reads nothing. They go to their file when too many are
+// dirty (sumpages.go), and before a sync of the object counts: as the object's bytes, they are durable with the checkpoint, or done again
 // by the log. Reads take no lock that keeps writes out, so a write may come between bytes and checksum: only what is wrong again
 // with Apply kept out counts. Until the replica is consistent nothing is checked: objects may be newer than their checksums.
 const (
@@ -39,12 +39,13 @@ const (
 // sums is what the objects of a volume share for their checksums.
 type sums struct {
 	fs         disk.FS
-	overflow   *overflow   // opens objects and their files of checksums
-	epoch      uint64      // of the files of checksums that count (sumsmark.go)
-	most       int         // pages in memory, about; half of them may be dirty
-	consistent func() bool // Volume.Consistent
-	any        atomic.Bool // an object has a file of checksums, or had: a volume of small files is spared looking for them
-	swept      bool        // what earlier runs have left over is gone; guarded by Volume.gate
+	overflow   *overflow     // opens objects and their files of checksums
+	epoch      uint64        // of the files of checksums that count (sumsmark.go)
+	most       int           // pages in memory, about; half of them may be dirty
+	consistent func() bool   // Volume.Consistent
+	any        atomic.Bool   // an object has a file of checksums, or had: a volume of small files is spared looking for them
+	crowded    chan struct{} // wakes the background goroutine that saves pages (1 buffered)
+	swept      bool          // what earlier runs have left over is gone; guarded by Volume.gate
 
 	mu           sync.Mutex // guards below, and the pages of all objects; not held across I/O
 	clean, dirty list.List  // of *sumPage, most recently used first
@@ -64,14 +65,18 @@ type summedFile struct {
 	id  FileID
 	own atomic.Bool // its checksums have a file
 
-	io    sync.RWMutex  // held while the checksums' file is changed, shared while it is read
-	file  *overflowFile // theirs, once own
-	pages map[uint32]*sumPage
+	io   sync.RWMutex  // held while the checksums' file is changed, shared while it is read
+	file *overflowFile // theirs, once own
+	// saveErr is the first error of saving pages. It is kept so that no later Sync succeeds. Guarded by io.
+	saveErr error
+	pages   map[uint32]*sumPage
+
+	punches pendingPunches
 }
 
 // open gives an object's file its checksums.
 func (s *sums) open(id FileID, object *overflowFile) (*summedFile, error) {
-	f := &summedFile{overflowFile: object, of: s, id: id}
+	f := &summedFile{overflowFile: object, of: s, id: id, punches: pendingPunches{gate: make(chan struct{}, 1)}}
 	if !s.any.Load() || s.isSmall(id) {
 		return f, nil
 	}
@@ -119,7 +124,7 @@ func (f *summedFile) outgrow() error {
 	s.any.Store(true)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p := &sumPage{of: f, dirty: true}
+	p := &sumPage{of: f, dirty: true, loaded: true}
 	copy(p.sums[:], s.small[f.id])
 	delete(s.small, f.id)
 	s.put(p)
@@ -146,6 +151,9 @@ func (f *summedFile) WriteDirect(p []byte, off int64) error {
 // write has do write p at off, and notes the checksums.
 func (f *summedFile) write(p []byte, off int64, do func() error) error {
 	end := off + int64(len(p))
+	if err := f.finishPunches(uint64(off), uint64(end)); err != nil {
+		return err
+	}
 	if end > smallBytes && !f.own.Load() {
 		if err := f.outgrow(); err != nil {
 			return err
@@ -165,7 +173,7 @@ func (f *summedFile) write(p []byte, off int64, do func() error) error {
 	if err != nil {
 		return err
 	}
-	err = eachExtent(off, end, func(num uint32, at, stop int64) error {
+	_ = eachExtent(off, end, func(num uint32, at, stop int64) error {
 		var now [extentBlocks]uint32
 		from, n := at%ExtentBytes/disk.BlockBytes, 0
 		for ; at < stop; n++ {
@@ -180,14 +188,9 @@ func (f *summedFile) write(p []byte, off int64, do func() error) error {
 			}
 			at = next
 		}
-		return f.use(num, func(sums *[extentBlocks]uint32) bool {
-			copy(sums[from:], now[:n])
-			return true
-		})
+		f.setSums(num, uint(from), now[:n])
+		return nil
 	})
-	if err != nil {
-		return err
-	}
 	return f.of.bound()
 }
 
@@ -220,7 +223,7 @@ var blockBuffers = sync.Pool{New: func() any { return new([disk.BlockBytes]byte)
 
 // block reads the block that off is in.
 func (f *summedFile) block(b *[disk.BlockBytes]byte, off int64) error {
-	n, err := f.overflowFile.ReadAt(b[:], off-off%disk.BlockBytes)
+	n, err := f.ReadAt(b[:], off-off%disk.BlockBytes)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
@@ -262,10 +265,24 @@ func (f *summedFile) PunchHole(off, length int64) error {
 	if err := f.overflowFile.PunchHole(off, length); err != nil {
 		return err
 	}
-	return f.useBlocks(off, off+length, func(_ int64, sums []uint32) bool {
+	return f.clearSums(off, off+length)
+}
+
+// clearSums makes the checksums of bytes [off, end), which are whole blocks, unknown.
+func (f *summedFile) clearSums(off, end int64) error {
+	return f.useBlocks(off, end, func(_ int64, sums []uint32) bool {
 		known := slices.Max(sums) != 0
 		clear(sums)
 		return known
+	})
+}
+
+// clearSumsUnread is like clearSums, but does not wait for the old checksums to be read.
+func (f *summedFile) clearSumsUnread(off, end int64) error {
+	var none [extentBlocks]uint32
+	return eachExtent(off, end, func(num uint32, at, stop int64) error {
+		f.setSums(num, uint(at%ExtentBytes/disk.BlockBytes), none[:(stop-at)/disk.BlockBytes])
+		return f.of.bound()
 	})
 }
 
@@ -367,8 +384,11 @@ func (f *summedFile) isRead(p []byte, off int64, sum uint32) (bool, error) {
 
 // Sync returns once the object and its checksums are durable.
 func (f *summedFile) Sync() error {
+	if err := f.finishAllPunches(); err != nil {
+		return err
+	}
 	if f.own.Load() {
-		if err := f.save(); err != nil {
+		if err := f.loadAndSave(); err != nil {
 			return err
 		}
 		if err := f.file.Sync(); err != nil {

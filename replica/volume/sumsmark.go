@@ -24,8 +24,9 @@ const (
 
 // openSums finds the checksums that go with the checkpoint that v was read from.
 func openSums(v *Volume) *sums {
-	s := &sums{fs: v.fs, overflow: &v.overflow, epoch: v.applied, most: v.opt.SummedExtents, consistent: v.Consistent}
-	s.loadSmall(v.applied, &v.table)
+	s := &sums{fs: v.fs, overflow: &v.overflow, epoch: v.applied, most: v.opt.SummedExtents, consistent: v.Consistent,
+		crowded: make(chan struct{}, 1)}
+	s.loadSmall(&v.saved, &v.table)
 	// A mark that is lost makes all unknown, and no more.
 	if b, err := disk.ReadFile(s.fs, sumsMark); err == nil && len(b) == sumsMarkBytes && crcOf(0, b[4:]) == binary.LittleEndian.Uint32(b) {
 		if word := binary.LittleEndian.Uint64; word(b[12:]) == v.applied || word(b[20:]) == v.applied {
@@ -38,8 +39,9 @@ func openSums(v *Volume) *sums {
 }
 
 // accompany has the checksums go with the checkpoint at index next as well, which is about to replace the one at index
-// last. Those that have files of their own are durable.
-func (s *sums) accompany(ctx context.Context, last, next uint64) error {
+// last. Those that have files of their own are durable. saveSmall says that those of small objects
+// need their file, because the checkpoint has no table file to hold them.
+func (s *sums) accompany(ctx context.Context, last, next uint64, saveSmall bool) error {
 	if !s.any.Load() && s.noSmall() {
 		return nil
 	}
@@ -47,9 +49,8 @@ func (s *sums) accompany(ctx context.Context, last, next uint64) error {
 	if err == nil && !s.swept {
 		err = s.sweep(last)
 	}
-	if err == nil {
-		s.swept = true
-		err = s.saveSmall(ctx, next)
+	if s.swept = s.swept || err == nil; err == nil && saveSmall {
+		err = writeImage(ctx, s.fs, smallPath(next), checkpointVersion, s.encodeSmall())
 	}
 	if err == nil && s.any.Load() {
 		err = s.mark(last, next)

@@ -1,8 +1,10 @@
 package volume
 
 import (
-	"context"
+	"encoding/binary"
 	"fmt"
+	"maps"
+	"slices"
 
 	"trinas/replica/disk"
 )
@@ -13,7 +15,7 @@ import (
 //
 //	objects 4, each: id 8, blocks 1, checksums 4 each
 //
-// A checkpoint without such a file, as an older version makes it, leaves them unknown.
+// A checkpoint with a table file keeps them there instead. One with neither, as an older version makes it, leaves them unknown.
 const (
 	smallBytes  = 64 << 10
 	smallBlocks = smallBytes / disk.BlockBytes
@@ -53,27 +55,39 @@ func (s *sums) useSmall(id FileID, num uint32, do func(*[extentBlocks]uint32) (c
 	s.small[id] = append(s.small[id][:0], s.page[:n]...)
 }
 
-// saveSmall writes small objects' checksums, to go with the checkpoint at index next.
-func (s *sums) saveSmall(ctx context.Context, next uint64) error {
+// encodeSmall encodes the checksums of small objects. They are sorted by object, so that a patch
+// between two encodings is small.
+func (s *sums) encodeSmall() []byte {
 	s.mu.Lock()
-	b := appendU32(make([]byte, 0, 4+len(s.small)*16), uint32(len(s.small)))
-	for id, sums := range s.small {
-		b = append(appendU64(b, uint64(id)), byte(len(sums)))
-		for _, sum := range sums {
-			b = appendU32(b, sum)
-		}
-	}
+	ids := slices.AppendSeq(make([]FileID, 0, len(s.small)), maps.Keys(s.small))
 	s.mu.Unlock()
-	return writeImage(ctx, s.fs, smallPath(next), checkpointVersion, b)
+	slices.Sort(ids)
+	b, count := make([]byte, 4, 4+len(ids)*16), uint32(0)
+	for some := range slices.Chunk(ids, 1024) { // reads and writes wait for the lock
+		s.mu.Lock()
+		for _, id := range some {
+			if sums := s.small[id]; sums != nil {
+				b, count = append(appendU64(b, uint64(id)), byte(len(sums))), count+1
+				for _, sum := range sums {
+					b = appendU32(b, sum)
+				}
+			}
+		}
+		s.mu.Unlock()
+	}
+	binary.LittleEndian.PutUint32(b, count)
+	return b
 }
 
-// loadSmall reads those that go with the checkpoint at index applied, whose table is t. One that cannot be read leaves them
-// unknown, and no more.
-func (s *sums) loadSmall(applied uint64, t *table) {
+// loadSmall reads the checksums of small objects that belong to a checkpoint, whose table is t. If
+// they cannot be read, they are unknown.
+func (s *sums) loadSmall(checkpoint *savedCheckpoint, t *table) {
 	s.small = make(map[FileID][]uint32)
-	b, err := readImage(s.fs, smallPath(applied))
-	if err != nil {
-		return
+	var b []byte
+	if checkpoint.table != nil {
+		b = checkpoint.table.smallSums
+	} else {
+		b, _, _ = readImage(s.fs, smallPath(checkpoint.index))
 	}
 	d := decoder{b: b}
 	for n := d.u32(); n > 0 && !d.short; n-- {

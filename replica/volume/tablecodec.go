@@ -1,10 +1,5 @@
 package volume
 
-import (
-	"fmt"
-	"strings"
-)
-
 // imageMark is the first byte after each section of an image, to tell a codec that has lost its
 // way from one that has not.
 const imageMark = 0xa5
@@ -38,25 +33,27 @@ const (
 //	    xid 4, sum 4, err 2, file 8, gen 4
 //	mark 1 (a5)
 //	with snapshots or clones, what appendLayers says
-func (v *Volume) appendImage(b []byte) []byte {
+//
+// If f is not nil, large block maps are frozen into it and left out.
+func (v *Volume) appendImage(b []byte, f *FrozenTable) []byte {
 	b = appendU64(b, uint64(v.info.ID))
 	b = appendStr16(b, v.info.Name)
 	b = appendU64(b, uint64(v.info.Created))
 	b = appendU32(b, uint32(len(v.conf)))
 	b = append(b, v.conf...)
-	return v.appendState(b)
+	return v.appendState(b, f)
 }
 
 // appendState appends the part that is the same on all replicas.
-func (v *Volume) appendState(b []byte) []byte {
+func (v *Volume) appendState(b []byte, f *FrozenTable) []byte {
 	b = appendU64(b, v.applied)
 	b = appendU64(b, v.term)
 	b = appendU64(b, uint64(len(v.table.inodes)))
 	for in := v.table.first; in != nil; in = in.next {
-		b = in.append(b)
+		b = in.append(b, f)
 	}
 	b = append(b, imageMark)
-	return v.table.appendLayers(append(v.appendReplies(b), imageMark))
+	return v.table.appendLayers(append(v.appendReplies(b), imageMark), f)
 }
 
 func (v *Volume) appendReplies(b []byte) []byte {
@@ -78,7 +75,7 @@ func (v *Volume) appendReplies(b []byte) []byte {
 	return b
 }
 
-func (in *inode) append(b []byte) []byte {
+func (in *inode) append(b []byte, f *FrozenTable) []byte {
 	var flags uint8
 	if in.exclusive {
 		flags = inodeExclusive
@@ -111,7 +108,7 @@ func (in *inode) append(b []byte) []byte {
 		if in.top != nil {
 			b = appendU64(b, uint64(in.top.id))
 		} else {
-			b = in.ext.append(b)
+			b = f.appendMap(b, mapKey{in.id, dataMap}, &in.ext)
 		}
 	case Directory:
 		b = in.dir.append(b)
@@ -127,20 +124,35 @@ func (in *inode) append(b []byte) []byte {
 
 func (x *extents) append(b []byte) []byte {
 	b = appendU32(b, uint32(x.count()))
-	for _, l := range x.leaves {
-		for i := range l.ext {
-			e := &l.ext[i]
-			b = appendU32(b, e.num)
-			b = appendU64(b, e.changed)
-			b = appendU16(b, e.blocks)
-			if e.bits != nil {
-				for _, word := range e.bits {
-					b = appendU64(b, word)
-				}
-			}
+	for i := range x.leaves {
+		b = x.leaves[i].append(b)
+	}
+	return b
+}
+
+// encodedExtentBytes is the size of an extent in an image, without a bitmap.
+const encodedExtentBytes = 14
+
+func (l *leaf) append(b []byte) []byte {
+	for slot := l.present().seek(0, true); slot < leafExtents; slot = l.present().seek(slot+1, true) {
+		e := l.get(slot)
+		b = appendU16(appendU64(appendU32(b, e.num), e.changed), e.blocks)
+		if e.blocks != 0 && e.blocks != extentBlocks {
+			b = e.bits.append(b)
 		}
 	}
 	return b
+}
+
+// encodedBytes returns the number of bytes that append appends.
+func (l *leaf) encodedBytes() (n int64) {
+	const wholeRun = extentBlocks - 1
+	for _, head := range l.heads() {
+		if n += encodedExtentBytes; uint16(head) != noRun && uint16(head) != wholeRun {
+			n += bitmapBytes
+		}
+	}
+	return n
 }
 
 func (d *directory) append(b []byte) []byte {
@@ -155,261 +167,4 @@ func (d *directory) append(b []byte) []byte {
 		}
 	}
 	return b
-}
-
-// tableDecoder reads an image. The first thing wrong with it is the error; the decoder's offset is
-// then about where.
-type tableDecoder struct {
-	decoder
-	err  error
-	tops map[*inode]ObjectID
-}
-
-func (d *tableDecoder) wrong(format string, args ...any) {
-	if d.err == nil {
-		d.err = fmt.Errorf(format, args...)
-	}
-}
-
-func (d *tableDecoder) ok() bool {
-	if d.short {
-		d.wrong("it ends too early")
-	}
-	return d.err == nil
-}
-
-// count reads a number of things that take at least minBytes each.
-func (d *tableDecoder) count(n uint64, minBytes int, what string) int {
-	if n > uint64(d.left()/minBytes) {
-		d.wrong("it claims %d %s in %d bytes", n, what, d.left())
-		return 0
-	}
-	return int(n)
-}
-
-func (d *tableDecoder) mark() {
-	if d.ok() && d.u8() != imageMark {
-		d.wrong("a section does not end where it should")
-	}
-}
-
-// decodeImage reads an image into v, which is new. The offset is where decoding stopped.
-func decodeImage(v *Volume, b []byte) (offset int, err error) {
-	d := &tableDecoder{decoder: decoder{b: b}}
-	v.info = Info{ID: ID(d.u64()), Name: d.str16(), Created: d.i64()}
-	v.conf = append([]byte(nil), d.bytes(d.count(uint64(d.u32()), 1, "bytes of configuration"))...)
-	v.applied, v.term = d.u64(), d.u64()
-	v.table, v.replyCache = newTable(), newReplies()
-	d.decodeTable(&v.table, v.applied)
-	d.mark()
-	d.decodeReplies(&v.replyCache)
-	d.mark()
-	d.decodeLayers(&v.table)
-	if d.ok() && d.left() != 0 {
-		d.wrong("%d bytes are left over", d.left())
-	}
-	if d.ok() && (v.applied > 0 || len(v.table.inodes) > 0) { // else it was made empty
-		d.err = v.table.check()
-	}
-	if d.ok() {
-		v.table.noteNames(nil)
-	}
-	return d.off, d.err
-}
-
-func (d *tableDecoder) decodeTable(t *table, applied uint64) {
-	for n := d.count(d.u64(), 72, "files"); n > 0 && d.ok(); n-- {
-		in := d.decodeInode()
-		if !d.ok() {
-			return
-		}
-		if t.last != nil && in.id <= t.last.id || in.id == 0 || uint64(in.id) > applied {
-			d.wrong("file %d is out of order", in.id)
-			return
-		}
-		t.add(in)
-	}
-}
-
-func (d *tableDecoder) decodeInode() *inode {
-	in := &inode{id: FileID(d.u64()), gen: d.u32(), typ: FileType(d.u8())}
-	flags := d.u8()
-	in.exclusive = flags&inodeExclusive != 0
-	in.mode = d.u16()
-	in.nlink, in.uid, in.gid = d.u32(), d.u32(), d.u32()
-	in.rdev = [2]uint32{d.u32(), d.u32()}
-	in.atime, in.mtime, in.ctime = d.i64(), d.i64(), d.i64()
-	in.verifier = d.u64()
-	switch {
-	case in.typ < Regular || in.typ > FIFO || flags&^(inodeExclusive|inodeFenced|inodeLayered|inodeAttached) != 0 || flags&(inodeFenced|inodeAttached) == inodeAttached || flags&inodeLayered != 0 && in.typ != Regular || in.mode&^modeAll != 0:
-		d.wrong("file %d has type %d, flags %#x and mode %#o", in.id, in.typ, flags, in.mode)
-	case in.typ == Regular:
-		if in.size = d.u64(); in.size > MaxFileBytes {
-			d.wrong("file %d has a size of %d bytes", in.id, in.size)
-		}
-		if flags&inodeLayered != 0 {
-			if d.tops == nil {
-				d.tops = make(map[*inode]ObjectID)
-			}
-			d.tops[in] = ObjectID(d.u64())
-			break
-		}
-		d.decodeExtents(in.id, &in.ext)
-		if d.ok() && in.ext.anyAllocated(in.size, MaxFileBytes) {
-			d.wrong("file %d has blocks past its end", in.id)
-		}
-	case in.typ == Directory:
-		d.decodeDirectory(in)
-	case in.typ == SymLink:
-		in.target = new(d.str16())
-	}
-	if flags&inodeFenced != 0 {
-		in.fence = &fence{writers: d.nodes(), barred: d.nodes()}
-		if !ascending(in.fence.writers) || !ascending(in.fence.barred) || in.typ != Regular {
-			d.wrong("file %d has an invalid fence", in.id)
-		}
-		if flags&inodeAttached != 0 {
-			d.decodeAttached(in)
-		}
-	}
-	return in
-}
-
-func (d *tableDecoder) decodeExtents(id ObjectID, x *extents) {
-	next := uint32(0)
-	for n := d.count(uint64(d.u32()), 14, "extents"); n > 0 && d.ok(); n-- {
-		num, changed, blocks := d.u32(), d.u64(), d.u16()
-		if num < next || num >= maxExtents || blocks > extentBlocks {
-			d.wrong("object %d has extent %d with %d blocks after extent %d", id, num, blocks, next)
-			return
-		}
-		next = num + 1
-		e := x.get(num)
-		e.changed = changed
-		if blocks == 0 || blocks == extentBlocks {
-			e.blocks = blocks
-		} else {
-			e.bits = new([extentBlocks / 64]uint64)
-			for i := range e.bits {
-				e.bits[i] = d.u64()
-			}
-			e.assign(0, 0, true) // counts the bits
-			if e.blocks != blocks {
-				d.wrong("object %d, extent %d: %d blocks, not %d", id, num, e.blocks, blocks)
-			}
-		}
-		x.blocks += uint64(e.blocks)
-	}
-}
-
-func (d *tableDecoder) decodeDirectory(in *inode) {
-	in.dir = newDirectory(FileID(d.u64()))
-	in.dir.cookie = d.u64()
-	before := uint64(cookieDotDot)
-	for n := d.count(uint64(d.u32()), 18, "names"); n > 0 && d.ok(); n-- {
-		e := entry{cookie: d.u64(), file: FileID(d.u64()), name: d.str16()}
-		if _, twice := in.dir.names[e.name]; twice || e.file == 0 || !goodName(e.name) {
-			d.wrong("directory %d has a bad name %q", in.id, e.name)
-			return
-		}
-		if e.cookie <= before || e.cookie > in.dir.cookie {
-			d.wrong("directory %d: the cookie %d of %q is out of order", in.id, e.cookie, e.name)
-			return
-		}
-		before = e.cookie
-		in.dir.restore(e)
-	}
-}
-
-func goodName(name string) bool {
-	return name != "" && len(name) <= NameBytes && !isDot(name) && !strings.ContainsAny(name, "/\x00")
-}
-
-func (d *tableDecoder) decodeReplies(r *replyCache) {
-	n := d.count(uint64(d.u32()), 20, "clients")
-	if n > maxClients {
-		d.wrong("it has %d clients, at most %d", n, maxClients)
-	}
-	last := uint64(0)
-	for ; n > 0 && d.ok(); n-- {
-		id, c := d.u64(), &client{last: d.u64()}
-		replies := d.count(uint64(d.u32()), 22, "replies")
-		if r.clients[id] != nil || c.last <= last || replies > maxReplies {
-			d.wrong("client %#x is out of order or has %d replies", id, replies)
-			return
-		}
-		last = c.last
-		r.clients[id] = c
-		c.replies = make([]reply, replies)
-		for i := range c.replies {
-			p := &c.replies[i]
-			p.xid, p.sum, p.err = d.u32(), d.u32(), Errno(d.u16())
-			p.file, p.gen = FileID(d.u64()), d.u32()
-		}
-	}
-}
-
-// check makes sure that names and files fit each other: every file has the links that it counts,
-// and every directory is below the root.
-func (t *table) check() error {
-	links := make(map[FileID]uint32, len(t.inodes))
-	for in := t.first; in != nil; in = in.next {
-		if in.typ != Directory {
-			continue
-		}
-		links[in.id] += 2
-		if in.id == RootID {
-			if in.dir.parent != RootID {
-				return fmt.Errorf("the root directory is not its own parent")
-			}
-		}
-		for _, e := range in.dir.entries {
-			child := t.inodes[e.file]
-			if child == nil || child.id == RootID {
-				return fmt.Errorf("directory %d: %q is file %d, which is invalid", in.id, e.name, e.file)
-			}
-			if child.typ != Directory {
-				links[child.id]++
-				continue
-			}
-			if child.dir.parent != in.id {
-				return fmt.Errorf("directory %d is in %d, not in its parent %d", child.id, in.id, child.dir.parent)
-			}
-			links[in.id]++
-		}
-	}
-	if root := t.inodes[RootID]; root == nil || root.typ != Directory {
-		return fmt.Errorf("there is no root directory")
-	}
-	for in := t.first; in != nil; in = in.next {
-		if in.nlink != links[in.id] {
-			return fmt.Errorf("file %d has %d links, not %d", in.id, links[in.id], in.nlink)
-		}
-	}
-	return t.checkDepth()
-}
-
-// checkDepth makes sure that every directory is reached from the root, so that no walk towards
-// the root goes in circles.
-func (t *table) checkDepth() error {
-	reached := map[FileID]bool{RootID: true}
-	for todo := []*inode{t.inodes[RootID]}; len(todo) > 0; {
-		dir := todo[len(todo)-1]
-		todo = todo[:len(todo)-1]
-		for _, e := range dir.dir.entries {
-			if child := t.inodes[e.file]; child.typ == Directory {
-				if reached[child.id] {
-					return fmt.Errorf("directory %d has two names", child.id)
-				}
-				reached[child.id] = true
-				todo = append(todo, child)
-			}
-		}
-	}
-	for in := t.first; in != nil; in = in.next {
-		if in.typ == Directory && !reached[in.id] {
-			return fmt.Errorf("directory %d has no name", in.id)
-		}
-	}
-	return nil
 }

@@ -81,8 +81,8 @@ var ErrNoDigest = errors.New("there is no digest of that entry")
 // comparison is one entry's digest, maybe still being made. A nil one is done.
 type comparison struct {
 	digest Digest
-	bits   [][extentBlocks / 64]uint64 // allocated blocks, by part
-	done   chan struct{}               // closed when digest is whole
+	bits   []bitmap      // allocated blocks, by part
+	done   chan struct{} // closed when digest is whole
 }
 
 func (c *comparison) wait() {
@@ -191,39 +191,16 @@ func (v *Volume) choose(c *comparison, op *Op) {
 		if x == nil {
 			continue
 		}
-		for _, l := range x.leaves {
-			if uint64(l.key+1)*leafExtents <= uint64(first) {
-				continue
+		for e := range x.from(first) {
+			if n := len(d.Parts); n > 0 && (e.bytes() > left || n == maxVerifyParts) {
+				d.Next, d.NextOffset = row.id, e.offset()
+				return
 			}
-			for i := range l.ext {
-				e := &l.ext[i]
-				bytes := uint64(e.blocks) * disk.BlockBytes
-				if e.num < first {
-					continue
-				}
-				if n := len(d.Parts); n > 0 && (bytes > left || n == maxVerifyParts) {
-					d.Next, d.NextOffset = row.id, uint64(e.num)*ExtentBytes
-					return
-				}
-				left -= min(left, bytes)
-				d.Parts = append(d.Parts, Part{File: row.id, Offset: uint64(e.num) * ExtentBytes, Bytes: bytes})
-				c.bits = append(c.bits, e.bitmap())
-			}
+			left -= min(left, e.bytes())
+			d.Parts = append(d.Parts, Part{File: row.id, Offset: e.offset(), Bytes: e.bytes()})
+			c.bits = append(c.bits, e.bits)
 		}
 	}
-}
-
-// bitmap gives the extent's allocated blocks.
-func (e *extent) bitmap() (b [extentBlocks / 64]uint64) {
-	switch {
-	case e.bits != nil:
-		b = *e.bits
-	case e.blocks != 0:
-		for i := range b {
-			b[i] = ^uint64(0)
-		}
-	}
-	return b
 }
 
 // from gives the first inode with at least id.
@@ -243,7 +220,7 @@ func (v *Volume) digestParts(c *comparison) {
 	buf := disk.AlignedBytes(ExtentBytes)
 	for i := range c.digest.Parts {
 		p := &c.digest.Parts[i]
-		got, err := readStored(v.fs, p.File, p.Offset, buf)
+		got, err := v.readStored(p.File, p.Offset, buf)
 		if err != nil {
 			p.State, p.Detail = PartUnreadable, err.Error()
 			continue
@@ -277,19 +254,27 @@ func (v *Volume) learn(id FileID, off uint64, b []byte) (state SumsState) {
 }
 
 // lastBlock gives the number of blocks up to the last one that is allocated.
-func lastBlock(bits [extentBlocks / 64]uint64) int {
+func lastBlock(bits bitmap) int {
 	for block := extentBlocks - 1; block >= 0; block-- {
-		if bits[block/64]&(1<<(block%64)) != 0 {
+		if bits.has(uint(block)) {
 			return block + 1
 		}
 	}
 	return 0
 }
 
-// readStored fills p with a file's bytes from off on as the disk has them, with zeros where it has
+// readStored is readFromDisk after the range's deferred punches have been done.
+func (v *Volume) readStored(id FileID, off uint64, p []byte) (got int, err error) {
+	if err := v.objects.finishPunches(id, off, off+uint64(len(p))); err != nil {
+		return 0, v.fail(fmt.Errorf("free blocks of object %s: %w", v.fs.Path(objectPath(id)), err))
+	}
+	return readFromDisk(v.fs, id, off, p)
+}
+
+// readFromDisk fills p with a file's bytes from off on as the disk has them, with zeros where it has
 // none; got is where the object ends. The object is opened by name, as after a restart: one that is
 // open may have lost its name. p is aligned.
-func readStored(fsys disk.FS, id FileID, off uint64, p []byte) (got int, err error) {
+func readFromDisk(fsys disk.FS, id FileID, off uint64, p []byte) (got int, err error) {
 	clear(p)
 	file, err := fsys.Open(objectPath(id), disk.ReadOnly)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -323,42 +308,57 @@ func (v *Volume) ReadExtent(id FileID, off uint64) ([]byte, error) {
 		return nil, fmt.Errorf("read object %d: there is no extent at byte %d", id, off)
 	}
 	buf := disk.AlignedBytes(ExtentBytes)
-	_, err := readStored(v.fs, id, off, buf)
+	_, err := v.readStored(id, off, buf)
 	return buf, err
 }
 
-// verifyTable digests inodes, or the replies, at once: they are in memory.
+// verifyTable computes a digest of files and layers, or of the replies and snapshots. Large block
+// maps are frozen and hashed in the background, which may take seconds.
 func (v *Volume) verifyTable(index uint64, op *Op) {
 	c := &comparison{done: make(chan struct{})}
-	close(c.done)
 	c.digest.Index = index
-	h := sha256.New()
+	f := &FrozenTable{}
+	var b []byte
 	if op.File == 0 {
-		h.Write(v.appendReplies(nil))
-		if v.table.layered() {
-			h.Write(v.table.appendSnapshots(nil))
+		if b = v.appendReplies(b); v.table.layered() {
+			b = v.table.appendSnapshots(b)
 		}
 	} else {
 		n := uint32(0)
-		var b []byte
 		for row := range v.table.rows(op.File) {
 			if n == min(op.Count, MaxVerifyInodes) {
 				c.digest.Next = row.id
 				break
 			}
-			if b = b[:0]; row.in != nil {
-				b = row.in.append(b)
+			if row.in != nil {
+				b = row.in.append(b, f)
 			}
 			if row.l != nil {
-				b = row.l.append(b)
+				b = row.l.append(b, f)
 			}
-			h.Write(b)
 			n++
 		}
-		h.Write(appendU64(appendU64(nil, uint64(len(v.table.inodes))), v.table.blocks))
+		b = appendU64(appendU64(b, uint64(len(v.table.inodes))), v.table.blocks)
 	}
-	c.digest.Parts = []Part{{File: op.File, State: PartRead, Sum: h.Sum(nil)}}
+	f.metadata = b
 	v.remembered(c)
+	file := op.File
+	hash := func() {
+		defer close(c.done)
+		h := sha256.New()
+		var chunk []byte
+		for off := int64(0); off < f.EncodedBytes() && v.broken() == nil; off += 4 * ExtentBytes {
+			chunk = f.AppendRange(chunk[:0], off, 4*ExtentBytes)
+			h.Write(chunk)
+		}
+		c.digest.Unsettled = v.broken() != nil // the digest may be incomplete then
+		c.digest.Parts = []Part{{File: file, State: PartRead, Sum: h.Sum(nil)}}
+	}
+	if len(f.maps) == 0 {
+		hash()
+	} else {
+		v.hashing.Go(hash)
+	}
 }
 
 // repair is Repair. Whether it happens is for the table to say, the same everywhere: not when the
@@ -371,7 +371,7 @@ func (v *Volume) repair(op *Op, r *Result) error {
 		return nil
 	}
 	e := x.find(uint32(min(op.Offset/ExtentBytes, maxExtents)))
-	if e == nil || e.changed > op.Verifier || op.Offset%ExtentBytes != 0 || len(op.Data) > ExtentBytes {
+	if !e.exists || e.changed > op.Verifier || op.Offset%ExtentBytes != 0 || len(op.Data) > ExtentBytes {
 		r.Err = ENOTSYNC
 		return nil
 	}
@@ -385,7 +385,7 @@ func (v *Volume) repair(op *Op, r *Result) error {
 	if err := v.objects.reopenLost(op.File); err != nil {
 		return fmt.Errorf("repair object %s: %w", v.fs.Path(objectPath(op.File)), err)
 	}
-	return e.runs(func(from, n uint64, allocated bool) error {
+	return e.bits.runs(func(from, n uint64, allocated bool) error {
 		off := op.Offset + from
 		err := v.objects.change(op.File, off, n, allocated, func(f *summedFile) error {
 			if !allocated {

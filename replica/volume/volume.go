@@ -60,6 +60,11 @@ type Options struct {
 	// OverflowBytes is how much may wait in memory while the disk is full (overflow.go); the entry that reaches it is
 	// still applied whole. 0: a full disk is an error like any other.
 	OverflowBytes int64
+	// WholeTableBytes is the size of the encoded table up to which each checkpoint writes all of it,
+	// in a format that older releases can open. Default 512 KiB.
+	WholeTableBytes int64
+	// TablesFull reports whether the node's tables have reached their memory limit. nil: never.
+	TablesFull func() bool
 	// Node is the node that this replica is on: a Repair for others changes nothing here. 0: every
 	// Repair is carried out.
 	Node uint16
@@ -72,6 +77,12 @@ type Options struct {
 func (o Options) withDefaults() Options {
 	if o.DropSynced == nil {
 		o.DropSynced = never
+	}
+	if o.TablesFull == nil {
+		o.TablesFull = never
+	}
+	if o.WholeTableBytes <= 0 {
+		o.WholeTableBytes = 512 << 10
 	}
 	if o.OpenObjects <= 0 {
 		o.OpenObjects = 512
@@ -106,18 +117,24 @@ type Volume struct {
 	indirectWrites indirectWrites
 	claims         claims
 
-	gate         chan struct{} // holds one element while a Checkpoint or Restore runs, I/O and all
-	tableBytes   atomic.Int64  // of the last checkpoint
-	resyncBlocks atomic.Uint64 // that the table of the last Restore uses
-	checkpointed uint64        // its index; guarded by it
+	gate       chan struct{}   // holds one element while a checkpoint is taken or the table replaced, I/O and all
+	saved      savedCheckpoint // guarded by gate
+	hashing    sync.WaitGroup  // digests of the table
+	gc         gcProgress
+	prefetches chan blockAt
+
+	metadataBytes   atomic.Int64  // of the last frozen table
+	mapMemoryBytes  atomic.Int64  // of the last checkpoint's block maps
+	resyncBlocks    atomic.Uint64 // that the table of the last RestoreTable uses
+	checkpointBytes atomic.Uint64 // written since Open
+	checkpointStall atomic.Int64  // the longest since Open, in ns
 
 	// applyMu is held while one entry is applied, its object I/O included, so that a checkpoint
 	// sees the volume between two entries. Its holder may read what mu guards without mu.
 	applyMu    sync.Mutex
-	op         Op      // decoded here, to use its memory again
-	pieces     []piece // of the write under way
-	after      effects // on objects: of the entry under way, or what RemoveDeferred still has to do of the last one
-	upkeepAt   upkeepAt
+	op         Op          // decoded here, to use its memory again
+	pieces     []piece     // of the write under way
+	after      effects     // on objects: of the entry under way, or what RemoveDeferred still has to do of the last one
 	comparison *comparison // the last VerifyRange's, which may still read; nil: none yet
 
 	mu         sync.RWMutex // guards below; not held across I/O
@@ -131,6 +148,7 @@ type Volume struct {
 	note       note
 
 	consistency consistency
+	missing     missingExtents
 }
 
 // Info gives what the volume was made with.
@@ -235,5 +253,12 @@ func (v *Volume) Close() error {
 		v.failure = ErrClosed
 	}
 	v.mu.Unlock()
+	v.hashing.Wait()
 	return v.objects.close()
+}
+
+// CheckpointStats returns the bytes that checkpoints have written since Open, and the longest time
+// for which one of them has held up Apply.
+func (v *Volume) CheckpointStats() (writtenBytes uint64, longestStall time.Duration) {
+	return v.checkpointBytes.Load(), time.Duration(v.checkpointStall.Load())
 }

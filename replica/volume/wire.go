@@ -54,6 +54,15 @@ func (d *decoder) u64() uint64 {
 	return 0
 }
 
+func (d *decoder) uvarint() uint64 {
+	n, size := binary.Uvarint(d.b[d.off:])
+	if d.short = d.short || size <= 0; d.short {
+		return 0
+	}
+	d.off += size
+	return n
+}
+
 func (d *decoder) i64() int64 { return int64(d.u64()) }
 
 // str16 reads a string behind its 16-bit length.

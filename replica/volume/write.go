@@ -39,6 +39,9 @@ func (v *Volume) write(index, term uint64, op *Op, d *IndirectWrite, r *Result) 
 		}
 		var err error
 		switch {
+		case d != nil && d.withoutData:
+			v.pieces = append(v.pieces, d.pieces...)
+			v.noteMissing(in.object(), d.pieces)
 		case d != nil:
 			v.pieces = append(v.pieces, d.pieces...)
 			err = v.sumDeposit(d)
@@ -129,7 +132,7 @@ func (v *Volume) writeObject(in *inode, off uint64, data []byte) error {
 	defer v.objects.release(o)
 	for _, p := range v.pieces {
 		if p.hole {
-			err = o.file.PunchHole(int64(p.off), int64(p.end-p.off))
+			err = v.objects.punchSoon(o.file, p.off, p.end)
 		} else {
 			err = writePiece(o.file, in.blocks(), data[p.off-off:p.end-off], p.off)
 		}

@@ -3,6 +3,7 @@ package wal
 import (
 	"fmt"
 	"slices"
+	"sort"
 	"sync"
 
 	"go.etcd.io/raft/v3"
@@ -116,6 +117,16 @@ func (g *Group) BytesAfter(index uint64, limit int64) (n int64) {
 		n += g.refs[i-g.first].logBytes()
 	}
 	return min(n, limit)
+}
+
+// LastOutside returns the index of the group's last entry that is not within the newest keepBytes of
+// the log, counted in whole segments. The segment that is being written is always kept. The result
+// is below FirstIndex if there is no such entry.
+func (g *Group) LastOutside(keepBytes int64) uint64 {
+	kept := g.log.oldestWithin(keepBytes)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.first - 1 + uint64(sort.Search(len(g.refs), func(i int) bool { return g.refs[i].segment >= kept }))
 }
 
 // Compact says that entries up to index (at most LastIndex) are no longer needed. FirstIndex

@@ -254,6 +254,21 @@ func (l *Log) Bytes() int64 {
 	return n
 }
 
+// oldestWithin returns the oldest segment from which on the log takes at most n bytes, or the tail.
+func (l *Log) oldestWithin(n int64) uint32 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	sizes := make(map[uint32]int64, len(l.segments))
+	for _, s := range l.segments {
+		sizes[s.num] = s.size
+	}
+	oldest := l.tail
+	for n -= sizes[oldest]; oldest > l.oldest && n >= sizes[oldest-1]; n -= sizes[oldest] {
+		oldest--
+	}
+	return oldest
+}
+
 // IndexBytes returns what the places of the entries that are kept take in memory.
 func (l *Log) IndexBytes() int64 {
 	n := 0

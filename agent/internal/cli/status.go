@@ -59,6 +59,12 @@ func statusText(st control.Status) string {
 			if r.Reason != "" {
 				fmt.Fprintf(w, "\n%s on %s: %s\n", v.Name, r.Node, r.Reason)
 			}
+			if r.Resync != nil && r.Resync.Waiting != "" {
+				fmt.Fprintf(w, "\nthe resync of %s on %s waits: %s\n", v.Name, r.Node, r.Resync.Waiting)
+			}
+		}
+		if v.Merges != nil {
+			fmt.Fprintf(w, "\n%s\n", mergeLine(v.Name, v.Merges))
 		}
 		if v.Primary == "" && !v.Heard.IsZero() {
 			fmt.Fprintf(w, "\n%s has had no primary since about %s\n", v.Name, timeText(v.Heard))
@@ -144,8 +150,24 @@ func lagText(r replica.ReplicaStatus) string {
 
 // resyncText says how far the copying of a replica is.
 func resyncText(s *replica.ResyncStatus) string {
-	left := time.Duration(s.SecondsLeft * float64(time.Second)).Round(time.Second)
-	return fmt.Sprintf("%.1f%% of %s, %s left", 100*float64(s.DoneBytes)/float64(max(s.TotalBytes, 1)), text.Bytes(s.TotalBytes), left)
+	done := fmt.Sprintf("%.1f%% of %s", 100*float64(s.DoneBytes)/float64(max(s.TotalBytes, 1)), text.Bytes(s.TotalBytes))
+	left := time.Duration(min(s.SecondsLeft, 1e9) * float64(time.Second)).Round(time.Second)
+	switch {
+	case s.BytesPerSecond > 0:
+		return fmt.Sprintf("%s, %s left at %s/s", done, left, text.Bytes(uint64(s.BytesPerSecond)))
+	case s.SecondsLeft > 0: // an older agent reports no rate
+		return fmt.Sprintf("%s, %s left", done, left)
+	}
+	return done
+}
+
+// mergeLine describes the backlog of a volume's merges.
+func mergeLine(volume string, m *replica.MergeStatus) string {
+	line := fmt.Sprintf("%s is reclaiming the space of deleted snapshots: %d to go, with %s to move", volume, m.Layers, text.Bytes(m.Bytes))
+	if m.Waiting != "" {
+		line += "; it waits because " + m.Waiting
+	}
+	return line
 }
 
 // replicaSummary counts replicas by state: "3 UpToDate", "2 UpToDate, 1 SyncTarget".

@@ -73,9 +73,10 @@
       const percent = 100 * s.done_bytes / s.total_bytes;
       const bar = make("progress", { max: "100", value: String(percent) });
       bar.setAttribute("aria-label", plain(`resync of ${r.node}`));
-      last.append(bar, `${percent.toFixed(1)} % of ${bytes(s.total_bytes)}, ${secondsLeft(s.seconds_left)} left`);
+      const left = s.seconds_left > 0 ? `, ${secondsLeft(s.seconds_left)} left` : "";
+      last.append(bar, `${percent.toFixed(1)} % of ${bytes(s.total_bytes)}${left}`, plain(s.waiting ? `; it waits: ${s.waiting}` : ""));
     } else {
-      last.append(plain(r.reason || (r.lag_entries ? `${r.lag_entries} entries behind` : "")));
+      last.append(plain(r.reason || (s && s.waiting) || (r.lag_entries ? `${r.lag_entries} entries behind` : "")));
     }
     return make("tr", {}, make("th", { scope: "row" }, r.node), make("td", {}, r.role), make("td", {}, word(r.state)), last);
   };

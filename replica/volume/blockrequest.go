@@ -1,0 +1,250 @@
+package volume
+
+import (
+	"bytes"
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/rand"
+	"errors"
+	"fmt"
+
+	"trinas/replica/disk"
+)
+
+// A resync knows which extents have changed, but not which of their blocks. So for the blocks that
+// it has, it sends hashes, and the source returns only the blocks that differ. Little endian:
+//
+//	request:  key 16, extents, each: object 8, number 4, wanted 32, offered 32, a hash 16 for each offered
+//	answer:   extents, each: sent 32, the sent blocks
+//
+// wanted, offered and sent are bitmaps of blocks. The hash is GMAC with a random key. The stored
+// CRC-32C would save reading the data, but is not good enough: all blocks that end in their own
+// CRC-32C have the same one.
+const (
+	hashKeyBytes = 16
+	hashBytes    = 16
+
+	maxRequestExtents = 64
+	// MaxBlocksAnswerBytes bounds what AnswerBlocks appends.
+	MaxBlocksAnswerBytes = ExtentBytes + maxRequestExtents*bitmapBytes
+
+	// leastExtentCost is the least that an extent counts in PlanFetch, in bytes. Even an empty one
+	// costs a read of the local object.
+	leastExtentCost = ExtentBytes / maxRequestExtents
+)
+
+// BlockRequest fetches missing extents with up to 1 MiB of allocated blocks in all.
+type BlockRequest struct {
+	volume *Volume
+	parts  []requestPart
+	data   *[]byte // the wanted blocks, in order; from directBuffers
+}
+
+type requestPart struct {
+	id      ObjectID
+	extent  extent
+	local   bitmap // the blocks of the local object that are not zeros
+	offered bitmap // those of them that are allocated
+}
+
+// PlanFetch returns requests for the next missing extents, about limitBytes of them. No entry may be
+// applied until each request has been stored or given up. The requests may be used concurrently.
+func (v *Volume) PlanFetch(limitBytes uint64) (requests []*BlockRequest) {
+	v.applyMu.Lock()
+	defer v.applyMu.Unlock()
+	v.dropDoneObjects()
+	var total, inRequest uint64
+	planned := map[ObjectID]bool{}
+	for _, id := range v.missing.order {
+		o, x := v.missing.objects[id], v.table.object(id)
+		if o == nil || x == nil || planned[id] {
+			continue
+		}
+		planned[id] = true // an object that became missing again is in the order twice
+		for num := range o.numbers {
+			e := x.find(num)
+			cost := max(e.bytes(), leastExtentCost)
+			if total > 0 && total+cost > limitBytes {
+				return requests
+			}
+			if len(requests) == 0 || inRequest+cost > ExtentBytes {
+				requests, inRequest = append(requests, &BlockRequest{volume: v}), 0
+			}
+			r := requests[len(requests)-1]
+			r.parts = append(r.parts, requestPart{id: id, extent: e})
+			total, inRequest = total+cost, inRequest+cost
+		}
+	}
+	return requests
+}
+
+// Encode reads the local data and appends the request to b.
+func (r *BlockRequest) Encode(b []byte) []byte {
+	key := make([]byte, hashKeyBytes)
+	_, _ = rand.Read(key) // it never fails
+	b = append(b, key...)
+	hash := newBlockHash(key)
+	buf := directBuffers.Get().(*[]byte)
+	defer directBuffers.Put(buf)
+	r.data = directBuffers.Get().(*[]byte)
+	data := *r.data
+	for i := range r.parts {
+		p := &r.parts[i]
+		r.readLocal(p, *buf)
+		b = p.offered.append(p.extent.bits.append(appendU32(appendU64(b, uint64(p.id)), p.extent.num)))
+		for n := p.extent.bits.seek(0, true); n < extentBlocks; n = p.extent.bits.seek(n+1, true) {
+			if p.offered.has(n) {
+				copy(data, blockOf(*buf, n))
+				b = hash(b, data[:disk.BlockBytes])
+			}
+			data = data[disk.BlockBytes:]
+		}
+	}
+	return b
+}
+
+// readLocal reads an extent from the disk into buf, and notes which blocks it has.
+// If the disk cannot tell what the extent holds, all of it is replaced.
+func (r *BlockRequest) readLocal(p *requestPart, buf []byte) {
+	overflows := r.volume.Overflow() > 0
+	got, err := r.volume.readStored(p.id, p.extent.offset(), buf)
+	if overflows || err != nil {
+		p.local.assign(0, extentBlocks, true)
+		return
+	}
+	for n := range uint(blocksOf(uint64(got))) {
+		if !zero(blockOf(buf, n)) {
+			p.local.add(n)
+		}
+	}
+	for i := range p.offered {
+		p.offered[i] = p.local[i] & p.extent.bits[i]
+	}
+}
+
+func blockOf(extent []byte, n uint) []byte { return extent[n*disk.BlockBytes:][:disk.BlockBytes] }
+
+// newBlockHash returns a function that appends the hash of a block to b.
+func newBlockHash(key []byte) func(b, block []byte) []byte {
+	c, _ := aes.NewCipher(key) // cannot fail for a key of this length
+	gcm, _ := cipher.NewGCM(c)
+	nonce := make([]byte, gcm.NonceSize()) // it need not vary, because nothing is encrypted
+	return func(b, block []byte) []byte { return gcm.Seal(b, nonce, nil, block) }
+}
+
+// AnswerBlocks appends the answer to an encoded BlockRequest to reply. Errors as with ReadObject.
+func (v *Volume) AnswerBlocks(request, reply []byte) ([]byte, error) {
+	d := decoder{b: request}
+	key := d.bytes(hashKeyBytes)
+	if d.short {
+		return nil, d.done("request for blocks")
+	}
+	hash, start := newBlockHash(key), len(reply)
+	buf := directBuffers.Get().(*[]byte)
+	defer directBuffers.Put(buf)
+	var sum []byte
+	for d.left() > 0 {
+		id, off := ObjectID(d.u64()), uint64(d.u32())*ExtentBytes
+		wanted, offered := d.bitmap(), d.bitmap()
+		hashes := d.bytes(offered.count() * hashBytes)
+		if d.short || len(reply)-start+bitmapBytes+wanted.count()*disk.BlockBytes > MaxBlocksAnswerBytes {
+			return nil, errors.New("a request for blocks is cut short, or asks for too many")
+		}
+		if err := wanted.runs(func(from, n uint64, member bool) error {
+			if !member {
+				return nil
+			}
+			return v.ReadObject(id, off+from, (*buf)[from:from+n])
+		}); err != nil {
+			return nil, err
+		}
+		sent := wanted
+		for n := offered.seek(0, true); n < extentBlocks; n, hashes = offered.seek(n+1, true), hashes[hashBytes:] {
+			if sum = hash(sum[:0], blockOf(*buf, n)); bytes.Equal(sum, hashes[:hashBytes]) {
+				sent.assign(n, n+1, false)
+			}
+		}
+		reply = sent.append(reply)
+		for n := sent.seek(0, true); n < extentBlocks; n = sent.seek(n+1, true) {
+			reply = append(reply, blockOf(*buf, n)...)
+		}
+	}
+	return reply, nil
+}
+
+// ErrBadAnswer means that the answer to a BlockRequest does not fit it. The replica is not broken.
+var ErrBadAnswer = errors.New("the answer does not fit the request for blocks")
+
+// Store writes the answer to the objects. The extents are then no longer missing, which the next
+// checkpoint makes durable. It returns the bytes that they hold, and how many of those the answer
+// had. Any error other than ErrBadAnswer is final.
+func (r *BlockRequest) Store(answer []byte) (doneBytes, receivedBytes uint64, err error) {
+	v, d := r.volume, decoder{b: answer}
+	defer directBuffers.Put(r.data)
+	v.applyMu.Lock()
+	defer v.applyMu.Unlock()
+	data := *r.data
+	for i := range r.parts {
+		p := &r.parts[i]
+		sent := d.bitmap()
+		blocks := d.bytes(sent.count() * disk.BlockBytes)
+		if d.short || !p.accepts(&sent) {
+			return doneBytes, receivedBytes, ErrBadAnswer
+		}
+		receivedBytes += uint64(len(blocks))
+		for n := sent.seek(0, true); n < extentBlocks; n = sent.seek(n+1, true) {
+			blocks = blocks[copy(blockOf(data, uint(p.extent.bits.rank(n))), blocks):]
+		}
+		if err := v.objects.change(p.id, p.extent.offset(), uint64(sent.count())*disk.BlockBytes, p.extent.blocks > 0, func(f *summedFile) error {
+			return p.store(f, data, &sent)
+		}); err != nil {
+			return doneBytes, receivedBytes, v.fail(fmt.Errorf("resync object %s: %w", v.fs.Path(objectPath(p.id)), err))
+		}
+		data, doneBytes = data[p.extent.bytes():], doneBytes+p.extent.bytes()
+		v.mu.Lock()
+		v.missing.remove(p.id, p.extent.num, p.extent.bytes())
+		v.mu.Unlock()
+	}
+	return doneBytes, receivedBytes, nil
+}
+
+// accepts reports whether the sent blocks are all wanted, and include those that were not offered.
+func (p *requestPart) accepts(sent *bitmap) bool {
+	for i, wanted := range p.extent.bits {
+		if sent[i]|p.offered[i] != wanted {
+			return false
+		}
+	}
+	return true
+}
+
+// store brings an extent into its object. data has its allocated blocks. Those that were not sent
+// are in the object already, but their checksums may be stale.
+func (p *requestPart) store(f *summedFile, data []byte, sent *bitmap) error {
+	start := int64(p.extent.offset())
+	for n := uint(0); n < extentBlocks; {
+		end, allocated := p.extent.run(n, extentBlocks)
+		end = min(end, sent.seek(n, !sent.has(n)))
+		off, length := start+int64(n)*disk.BlockBytes, int64(end-n)*disk.BlockBytes
+		var err error
+		switch {
+		case !allocated && p.local.seek(n, true) < end:
+			err = f.PunchHole(off, length)
+		case !allocated:
+			err = f.clearSums(off, off+length)
+		case !sent.has(n):
+			err = f.write(data[:length], off, func() error { return nil })
+		case length >= directBytes:
+			err = f.WriteDirect(data[:length], off) // nobody reads this replica now
+		default:
+			_, err = f.WriteAt(data[:length], off)
+		}
+		if err != nil {
+			return err
+		}
+		if n = end; allocated {
+			data = data[length:]
+		}
+	}
+	return nil
+}

@@ -1,0 +1,149 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"trinas/replica/disk"
+)
+
+// Open loads a volume's checkpoint. It changes nothing on the disk. The caller has synced the folder before, as an
+// earlier run may not have come to that; and then calls RecoverIntents, and applies the
+// log from Applied()+1 on, at least up to the last entry that was ever applied here, before
+// anything is read: objects may be newer than the table until then. A Raft leader has done so once it has applied an
+// entry of its own term; who only reads what is left (rescue) applies the whole local log, not just what the last saved
+// commit index covers.
+func Open(fsys disk.FS, opt Options) (*Volume, error) {
+	opt = opt.withDefaults()
+	v := &Volume{fs: fsys, opt: opt, gate: make(chan struct{}, 1), consistency: consistency{from: unknownIndex}}
+	path := fsys.Path(checkpointFile)
+	image, version, err := readImage(fsys, checkpointFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("open volume: no checkpoint %s: this directory holds no volume; %w", path, err)
+	}
+	if err == nil && version == checkpointIncremental {
+		err = v.loadIncremental(image)
+	} else if err == nil {
+		if at, derr := decodeImage(v, image); derr != nil {
+			err = &damage{offset: fileOffset(at), reason: derr.Error()}
+		}
+	}
+	if bad := (*damage)(nil); errors.As(err, &bad) {
+		return nil, fmt.Errorf("open volume: %w: checkpoint %s, %w", ErrDamaged, path, err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("open volume: checkpoint %s: %w", path, err)
+	}
+	v.saved.index = v.applied
+	v.mapMemoryBytes.Store(v.freeze(nil).mapMemoryBytes())
+	v.prefetches = make(chan blockAt, maxPrefetches)
+	v.indirectWrites.passed, v.indirectWrites.freed = v.applied, map[ObjectID]uint64{}
+	v.claims = claims{gate: make(chan struct{}, 1), until: map[writeIntent]uint64{}}
+	v.overflow = overflow{fs: fsys, limit: opt.OverflowBytes, files: map[*overflowFile]struct{}{}}
+	v.readNote()
+	if v.objects, err = newObjects(fsys, opt, openSums(v)); err != nil {
+		return nil, fmt.Errorf("open volume: list objects below %s: %w", fsys.Path("."), err)
+	}
+	return v, nil
+}
+
+// loadIncremental loads the table file that a checkpoint refers to.
+func (v *Volume) loadIncremental(reference []byte) (err error) {
+	s := &v.saved
+	if s.file, err = decodeTableFile(reference); err != nil {
+		return err
+	}
+	if s.table, s.baseBytes, s.records, err = loadTableFile(v.fs, s.file); err != nil {
+		return err
+	}
+	d := &tableDecoder{decoder: decoder{b: s.table.metadata}, maps: s.table.maps}
+	if err := d.decodeImage(v); err != nil {
+		return &damage{file: s.file.name(), offset: s.file.length, reason: err.Error()}
+	}
+	if v.opt.Rescue == nil { // a rescue reads whatever is there
+		v.missing.load(s.table.maps, &v.table)
+	}
+	return nil
+}
+
+// Make makes a volume in fsys: a first checkpoint at index 1, term 1, with an empty root
+// directory (mode 0755, owned by root). It returns once that is durable; only the entry of
+// fsys's own folder in its parent is the caller's to sync. A volume with the same ID that is
+// there already is left as it is; another one is an error.
+func Make(fsys disk.FS, info Info, conf []byte) error {
+	v := &Volume{info: info, conf: conf, table: newTable(), replyCache: newReplies(), applied: 1, term: 1}
+	v.table.add(&inode{
+		id: RootID, gen: 1, typ: Directory, mode: 0o755, nlink: 2, dir: newDirectory(RootID),
+		atime: info.Created, mtime: info.Created, ctime: info.Created,
+	})
+	return v.make(fsys)
+}
+
+// MakeEmpty is Make for a replica of a volume that others have: it is at index 0, with no files and no
+// configuration, until Restore.
+// What a removal that a crash cut short has left of an earlier replica is removed (Forget).
+func MakeEmpty(fsys disk.FS, info Info) error {
+	if _, err := fsys.Stat(checkpointFile); errors.Is(err, fs.ErrNotExist) {
+		if err := errors.Join(fsys.RemoveAll(objectsDir), fsys.RemoveAll(sumsDir), fsys.RemoveAll(claimsDir)); err != nil {
+			return fmt.Errorf("make volume %q: %w", info.Name, err)
+		}
+	}
+	v := &Volume{info: info, table: newTable(), replyCache: newReplies()}
+	return v.make(fsys)
+}
+
+// Forget begins the removal of a replica: it returns once its checkpoint is durably gone, without which
+// what is left is none. The volume must be closed; there need not be one.
+func Forget(fsys disk.FS) error {
+	err := fsys.Remove(checkpointFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err == nil {
+		err = fsys.SyncDir(".")
+	}
+	return err
+}
+
+// make writes v as a volume's first checkpoint.
+func (v *Volume) make(fsys disk.FS) error {
+	info := v.info
+	if len(info.Name) > NameBytes {
+		return fmt.Errorf("make volume: its name has %d bytes, at most %d", len(info.Name), NameBytes)
+	}
+	there, err := Open(fsys, Options{})
+	switch {
+	case err == nil && there.info.ID == info.ID:
+		return there.Close()
+	case err == nil:
+		return fmt.Errorf("make volume %d in %s: volume %d (%q) is there; choose an empty directory",
+			info.ID, fsys.Path("."), there.info.ID, there.info.Name)
+	case !errors.Is(err, fs.ErrNotExist):
+		return fmt.Errorf("make volume %d in %s: %w", info.ID, fsys.Path("."), err)
+	}
+	if err := checkEmpty(fsys); err != nil {
+		return fmt.Errorf("make volume %q: %w", info.Name, err)
+	}
+	if err := fsys.MkdirAll(objectsDir); err != nil {
+		return fmt.Errorf("make volume %q: %w", info.Name, err)
+	}
+	if err := writeCheckpoint(context.Background(), fsys, v.appendImage(nil, nil)); err != nil {
+		return fmt.Errorf("make volume %q: %w", info.Name, err)
+	}
+	return nil
+}
+
+// checkEmpty refuses a folder that has objects but no checkpoint: they are somebody's data, and
+// would show through in the new volume's files.
+func checkEmpty(fsys disk.FS) error {
+	names, err := fsys.List(objectsDir)
+	if errors.Is(err, fs.ErrNotExist) || err == nil && len(names) == 0 {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return fmt.Errorf("%w: %s holds objects, and there is no checkpoint", ErrDamaged, fsys.Path(objectsDir))
+}

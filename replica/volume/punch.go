@@ -1,0 +1,230 @@
+package volume
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"trinas/replica/disk"
+)
+
+// A file system needs up to 0.1 ms to free one fragment, and an image may have millions. So Apply
+// does not free blocks itself. It notes the range as a pending punch, which a background goroutine
+// carries out in small steps (background.go). Until then:
+//
+//   - reads see zeros there,
+//   - a write or a read from the disk first punches the part that it touches, and
+//   - a sync first punches everything. A checkpoint therefore covers no pending punch, and replay
+//     repeats those that a crash has lost.
+
+const (
+	// maxPendingPunches bounds the pending punches of one object. Beyond it, Apply punches at once.
+	maxPendingPunches = 4096
+	// maxFreeStep and minFreeStep bound the bytes that are freed at a time. A punch holds the
+	// object's lock in the kernel, for which Apply may have to wait.
+	maxFreeStep = 8 << 20
+	minFreeStep = 256 << 10
+)
+
+// pendingPunches are those of one object.
+type pendingPunches struct {
+	gate  chan struct{} // holds one element while a punch is carried out, I/O and all
+	count atomic.Int64  // len(runs)
+
+	mu    sync.Mutex     // guards below; not held across I/O
+	runs  []pendingPunch // the oldest first; each stays until it is carried out
+	added uint64
+}
+
+type pendingPunch struct {
+	Run
+	number uint64 // counts up
+}
+
+// overlapping returns the pending parts of bytes [off, end).
+func (p *pendingPunches) overlapping(off, end uint64) (parts []Run) {
+	if p.count.Load() == 0 {
+		return nil
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, r := range p.runs {
+		if from, to := max(off, r.Offset), min(end, r.End); from < to {
+			parts = append(parts, Run{from, to})
+		}
+	}
+	return parts
+}
+
+func (p *pendingPunches) add(r Run) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.added++
+	p.runs = append(p.runs, pendingPunch{r, p.added})
+	p.count.Store(int64(len(p.runs)))
+}
+
+// remove takes a range that was punched out of the pending punches up to number.
+func (p *pendingPunches) remove(done Run, number uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i := 0; i < len(p.runs) && p.runs[i].number <= number; {
+		r := p.runs[i]
+		if r.End <= done.Offset || done.End <= r.Offset {
+			i++
+			continue
+		}
+		var left []pendingPunch
+		if r.Offset < done.Offset {
+			left = append(left, pendingPunch{Run{r.Offset, done.Offset}, r.number})
+		}
+		if done.End < r.End {
+			left = append(left, pendingPunch{Run{done.End, r.End}, r.number})
+		}
+		p.runs = slices.Replace(p.runs, i, i+1, left...)
+		i += len(left)
+	}
+	p.count.Store(int64(len(p.runs)))
+}
+
+// oldest returns the oldest pending punch, and the number of the newest.
+func (p *pendingPunches) oldest() (oldest pendingPunch, newest uint64, ok bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.runs) == 0 {
+		return pendingPunch{}, p.added, false
+	}
+	return p.runs[0], p.added, true
+}
+
+func (p *pendingPunches) bytes() (n uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, r := range p.runs {
+		n += r.End - r.Offset
+	}
+	return n
+}
+
+// ReadAt reads the object, with zeros in place of pending punches.
+func (f *summedFile) ReadAt(p []byte, off int64) (int, error) {
+	pending := f.punches.overlapping(uint64(off), uint64(off)+uint64(len(p))) // before they can be carried out
+	n, err := f.overflowFile.ReadAt(p, off)
+	for _, r := range pending {
+		clear(p[r.Offset-uint64(off) : r.End-uint64(off)])
+	}
+	return n, err
+}
+
+// punchStep carries out up to stepBytes of the oldest pending punch, if its number is at most
+// upTo. It reports whether it did.
+func (f *summedFile) punchStep(stepBytes, upTo uint64) (bool, error) {
+	p := &f.punches
+	p.gate <- struct{}{}
+	defer func() { <-p.gate }()
+	oldest, _, ok := p.oldest()
+	if !ok || oldest.number > upTo {
+		return false, nil
+	}
+	return true, f.punchPending(Run{oldest.Offset, min(oldest.End, oldest.Offset+stepBytes)}, oldest.number)
+}
+
+// punchPending is called with the gate of the pending punches held.
+func (f *summedFile) punchPending(r Run, number uint64) error {
+	err := f.overflowFile.PunchHole(int64(r.Offset), int64(r.End-r.Offset))
+	if err == nil {
+		f.punches.remove(r, number)
+	}
+	return err
+}
+
+// finishAllPunches carries out the punches that are pending now.
+func (f *summedFile) finishAllPunches() (err error) {
+	_, newest, more := f.punches.oldest()
+	for more && err == nil {
+		more, err = f.punchStep(maxFreeStep, newest)
+	}
+	return err
+}
+
+// finishPunches carries out the pending punches in the blocks that bytes [off, end) touch.
+func (f *summedFile) finishPunches(off, end uint64) error {
+	p := &f.punches
+	off, end = off-off%disk.BlockBytes, blocksOf(end)*disk.BlockBytes
+	if p.overlapping(off, end) == nil {
+		return nil
+	}
+	p.gate <- struct{}{}
+	defer func() { <-p.gate }()
+	_, newest, _ := p.oldest()
+	for _, r := range p.overlapping(off, end) {
+		if err := f.punchPending(r, newest); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// finishPunches carries out the pending punches in bytes [off, end) of an object.
+func (s *objects) finishPunches(id ObjectID, off, end uint64) error {
+	o := s.acquireOpen(id)
+	if o == nil {
+		return nil
+	}
+	defer s.release(o)
+	return o.file.finishPunches(off, end)
+}
+
+// punchSoon is PunchHole of bytes [off, end), but leaves the work to the background goroutine if
+// there is one. The caller must mark the object as dirty, which keeps it open. It must also call
+// indirectWrites.noteFreed, because indirect writes do not look for pending punches.
+func (s *objects) punchSoon(f *summedFile, off, end uint64) error {
+	if !s.mayDefer(f) {
+		return f.PunchHole(int64(off), int64(end-off))
+	}
+	s.deferPunch(f, Run{off, end})
+	return f.clearSumsUnread(int64(off), int64(end))
+}
+
+// truncateSoon is to Truncate what punchSoon is to PunchHole. freed is the number of blocks that the
+// truncation frees. If they are many, the object keeps its length, which has no meaning.
+func (s *objects) truncateSoon(f *summedFile, size, freed uint64) error {
+	if !s.mayDefer(f) || size%disk.BlockBytes != 0 || freed*disk.BlockBytes <= minFreeStep {
+		return f.Truncate(int64(size))
+	}
+	info, err := f.overflowFile.file.Stat()
+	if err != nil {
+		return err
+	}
+	if end := blocksOf(uint64(info.SizeBytes)) * disk.BlockBytes; size < end {
+		s.deferPunch(f, Run{size, end})
+	}
+	return f.forget(int64(size / disk.BlockBytes))
+}
+
+// mayDefer reports whether a punch may be left pending. On a full disk the space is needed at once.
+func (s *objects) mayDefer(f *summedFile) bool {
+	return s.freeing.running.Load() && f.punches.count.Load() < maxPendingPunches && s.sums.overflow.bytes.Load() == 0
+}
+
+func (s *objects) deferPunch(f *summedFile, r Run) {
+	f.punches.add(r)
+	s.freeing.addObject(f.id)
+}
+
+// PendingPunchBytes returns the size of the ranges of a file that were discarded, and that the file
+// system has yet to free.
+func (v *Volume) PendingPunchBytes(id FileID, gen uint32) uint64 {
+	v.mu.RLock()
+	in, e := v.table.find(id, gen)
+	if e == OK {
+		id = in.object()
+	}
+	v.mu.RUnlock()
+	o := v.objects.acquireOpen(id)
+	if o == nil {
+		return 0
+	}
+	defer v.objects.release(o)
+	return o.file.punches.bytes()
+}

@@ -67,12 +67,21 @@ func (vf *Verifier) Answer(ctx context.Context, req, reply []byte) ([]byte, erro
 
 // compared waits until the entry at index is applied here, and returns its digest.
 func (g *Replica) compared(ctx context.Context, index uint64) (volume.Digest, error) {
-	ctx, cancel := context.WithTimeout(ctx, digestTimeout)
+	return awaitDigest(ctx, index, g.AwaitApplied, g.Volume.Compared)
+}
+
+// awaitDigest calls applied and then digest, each with its own timeout. A call does not name the
+// kind of the entry, so the second timeout is the one for a table.
+func awaitDigest(ctx context.Context, index uint64, applied func(context.Context, uint64) error,
+	digest func(context.Context, uint64) (volume.Digest, error)) (volume.Digest, error) {
+	applying, cancel := context.WithTimeout(ctx, digestTimeout)
 	defer cancel()
-	if err := g.AwaitApplied(ctx, index); err != nil {
-		return volume.Digest{}, fmt.Errorf("this replica has not reached entry %d: %w", index, ctx.Err())
+	if err := applied(applying, index); err != nil {
+		return volume.Digest{}, fmt.Errorf("this replica has not reached entry %d: %w", index, applying.Err())
 	}
-	return g.Volume.Compared(ctx, index)
+	ctx, cancel = context.WithTimeout(ctx, tableTimeout)
+	defer cancel()
+	return digest(ctx, index)
 }
 
 // StartCall returns the head of the call that passes a Request to a volume's leader. The request

@@ -33,7 +33,7 @@ func (p *pass) compare(ctx context.Context, members []uint64, op *volume.Op) (*c
 	var asking sync.WaitGroup
 	for _, id := range members {
 		asking.Go(func() {
-			d, err := p.digest(ctx, id, index)
+			d, err := p.digest(ctx, id, index, op.Kind)
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
@@ -52,12 +52,17 @@ func (p *pass) compare(ctx context.Context, members []uint64, op *volume.Op) (*c
 	return c, away
 }
 
-func (p *pass) digest(ctx context.Context, id, index uint64) (d volume.Digest, err error) {
+// digest returns a node's digest of the entry at index, which has the given kind.
+func (p *pass) digest(ctx context.Context, id, index uint64, kind volume.Kind) (d volume.Digest, err error) {
+	timeout := digestTimeout + time.Second // the replica's own timeout gives the better message
+	if kind == volume.VerifyTable {
+		timeout += tableTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
 	if id == p.vf.Self {
 		return p.g.compared(ctx, index)
 	}
-	ctx, cancel := context.WithTimeout(ctx, digestTimeout+time.Second)
-	defer cancel()
 	raw, err := p.vf.Net.Call(ctx, id, newCall(p.g.ID, callDigest), binary.LittleEndian.AppendUint64(nil, index))
 	if err == nil {
 		err = json.Unmarshal(raw, &d)

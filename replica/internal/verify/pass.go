@@ -19,6 +19,10 @@ const (
 	notePeriod    = 10 * time.Second // the most work that a new leader repeats
 	repairTries   = 10               // for an extent that is written to all the time
 	minPacedBytes = 64 << 10         // the least that an entry counts towards the rate limit
+
+	// tableTimeout is the additional time for the digest of a VerifyTable entry, which can cover
+	// gigabytes of metadata. A shorter wait would repeat the entry forever on a large volume.
+	tableTimeout = 5 * time.Minute
 )
 
 // Run starts verifications of the volumes that this node leads, and continues those of their

@@ -149,6 +149,9 @@ type Options struct {
 	VerifyInterval time.Duration
 	// VerifyBytesPerSecond limits the read rate of a verification on each node. 0 means no limit.
 	VerifyBytesPerSecond int64
+	// VerifyRateFollowsData raises that limit as the data grows, so that all replicas on this node
+	// can be verified in half of VerifyInterval.
+	VerifyRateFollowsData bool
 	// VerifyRepair makes a scheduled verification repair the damage that it finds.
 	VerifyRepair bool
 	// ReserveBytes is the free space in the data directory below which this node counts as full.

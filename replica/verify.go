@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"time"
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
@@ -74,12 +75,18 @@ func (n *Node) Verify(ctx context.Context, name string, req VerifyRequest) error
 	}
 }
 
+// VerifyRateFor returns the bytes per second at which dataBytes are verified in half of interval.
+// An interval of 0 counts as a week. See Options.VerifyRateFollowsData.
+func VerifyRateFor(dataBytes uint64, interval time.Duration) int64 {
+	return verify.RateFor(dataBytes, interval)
+}
+
 // verifier returns the node's Verifier. All its state is in the replicas, so it is built on demand.
 func (n *Node) verifier() *verify.Verifier {
 	return &verify.Verifier{
 		Self: n.id, Host: verifyHost{n}, Net: n.net,
 		Interval: n.opt.VerifyInterval, BytesPerSecond: n.opt.VerifyBytesPerSecond, Repair: n.opt.VerifyRepair,
-		CallTimeout: commandTimeout, ErrNoReplica: fmt.Errorf("%w here", ErrNoVolume),
+		FollowsData: n.opt.VerifyRateFollowsData, CallTimeout: commandTimeout, ErrNoReplica: fmt.Errorf("%w here", ErrNoVolume),
 	}
 }
 

@@ -167,6 +167,8 @@ type pass struct {
 	noted time.Time
 	knows map[uint64]uint64 // the nodes that can take part, and the Host.Connection on which they said so
 	pace  group.RateLimiter
+	rate  int64     // bytes per second; see bytesPerSecond
+	rated time.Time // when rate was computed
 }
 
 var (
@@ -399,7 +401,7 @@ func (p *pass) step(ctx context.Context, members []uint64) (more bool, err error
 		p.Done = p.Total
 		return false, nil
 	}
-	return true, p.pace.Wait(ctx, int(max(bytes, minPacedBytes)), p.vf.BytesPerSecond)
+	return true, p.pace.Wait(ctx, int(max(bytes, minPacedBytes)), p.bytesPerSecond())
 }
 
 // stepTable compares a batch of inodes. After the last batch it compares the reply cache (File 0).

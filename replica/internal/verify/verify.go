@@ -53,6 +53,7 @@ type Verifier struct {
 
 	Interval       time.Duration // between scheduled verifications of a volume; 0: none
 	BytesPerSecond int64         // the most that a verification reads on each node; 0: no limit
+	FollowsData    bool          // raise that limit to RateFor the data on this node
 	Repair         bool          // scheduled verifications repair what they find
 	CallTimeout    time.Duration // for a short call to another node, or a hand-over
 	ErrNoReplica   error         // the reply to a call about a volume that has no replica here

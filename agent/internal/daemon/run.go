@@ -10,7 +10,7 @@ package daemon
 import (
 	"context"
 	"log/slog"
-	"runtime/debug"
+	"sync"
 	"time"
 
 	"trinas/agent/config"
@@ -27,7 +27,7 @@ type Options struct {
 	// Pprof is the loopback address that serves runtime profiles. Empty means none.
 	Pprof string
 	// OwnsProcess lets Run change process-wide settings: the I/O flusher state, the OOM score and
-	// Go's memory limit. Setting the first re-executes the program, so tests leave this false.
+	// the garbage collector's. The first re-executes the program, so tests leave this false.
 	OwnsProcess bool
 	// DrillLease is how long a drill continues without renewal. Zero means drill.LeaseTime.
 	DrillLease time.Duration
@@ -36,15 +36,22 @@ type Options struct {
 // Run starts the agent, waits until ctx ends or a part of the agent fails, and stops it. It returns
 // nil only after a stop that ctx requested.
 func Run(ctx context.Context, o Options) error {
-	if o.OwnsProcess {
-		prepareProcess(o.Config, o.Log)
+	if !o.OwnsProcess {
+		return newDaemon(o).Run(ctx)
 	}
-	return newDaemon(o).Run(ctx)
+	prepareProcess(o.Log)
+	d := newDaemon(o)
+	var tuning sync.WaitGroup
+	defer tuning.Wait()
+	running, stop := context.WithCancel(context.WithoutCancel(ctx)) // also while the agent stops
+	defer stop()
+	tuning.Go(func() { tuneCollector(running, int64(o.Config.Memory.Limit), d.tableMemory) })
+	return d.Run(ctx)
 }
 
 // prepareProcess applies the process-wide settings. The agent also runs without them, so a failure
 // is only a warning.
-func prepareProcess(cfg config.Config, log *slog.Logger) {
+func prepareProcess(log *slog.Logger) {
 	if err := becomeIOFlusher(); err != nil {
 		log.Warn("a guest that swaps to a volume of its own node could stall: "+
 			"run the agent with CAP_SYS_RESOURCE", "event", "no-io-flusher", "cause", err)
@@ -53,6 +60,4 @@ func prepareProcess(cfg config.Config, log *slog.Logger) {
 		log.Warn("the agent may be killed when this machine runs out of memory, which blocks the guests: "+
 			"run it with CAP_SYS_RESOURCE", "event", "oom-victim", "cause", err)
 	}
-	// GOGC and GOMAXPROCS stay: 25, 50 or 400, and 1 or 4, have gained nothing or cost speed.
-	debug.SetMemoryLimit(int64(cfg.Memory.Limit))
 }

@@ -58,6 +58,11 @@ type Subject struct {
 	Serving      bool // NFS
 	Waiting      bool // for a cluster
 
+	// The agent's limits and what counts against them; zero if it could not be asked.
+	Limits     config.Limits
+	TableBytes int64  // the memory of the tables of this node's replicas
+	DataBytes  uint64 // the data in this node's replicas
+
 	Split   *replica.Split       // there are two clusters
 	Margin  replica.Margin       // what may fail, as the agent knows
 	Member  *replica.Membership  // nil: the data directory has no identity, or it could not be read
@@ -105,6 +110,7 @@ func probes() []probe {
 		{"file system", checkFileSystem},
 		{"disk", checkDisk},
 		{"memory", checkMemory},
+		{"limits", checkLimits},
 		{"machine", checkMachine},
 		{"clock", checkClock},
 		{"addresses", checkAddresses},

@@ -33,7 +33,8 @@ func checkFileSystem(ctx context.Context, s Subject, h Host) []Finding {
 	if dir, separate := h.logDir(s); separate { // the log may have grown to its limit there already
 		out = append(checkDirectory(s.Config.DataDir, 0, h), checkDirectory(dir, 0, h)...)
 	} else {
-		out = checkDirectory(s.Config.DataDir, uint64(s.Config.Log.Limit), h)
+		m, _ := h.measure(s) // checkDirectory reports a remote file system
+		out = checkDirectory(s.Config.DataDir, uint64(s.limitsOn(m).LogBytes), h)
 	}
 	return append(out, checkZFS(ctx, s, h)...)
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"trinas/agent/config"
 	"trinas/agent/internal/filesystem"
 )
 
@@ -33,7 +34,7 @@ func checkZFS(ctx context.Context, s Subject, h Host) []Finding {
 		switch {
 		case s.isWitness():
 		case dir == logDir:
-			found = append(append(found, judgeOverhead(m.Source, p)...), judgeLogDataset(m.Source, p, uint64(s.Config.Log.Limit))...)
+			found = append(append(found, judgeOverhead(m.Source, p)...), judgeLogDataset(m.Source, p, logReservation(s))...)
 		case m.Dir == "/": // its properties are not for trinas to choose
 			pool, _, _ := strings.Cut(m.Source, "/")
 			found = append(found, Finding{"zfs", Warning, fmt.Sprintf("%s is on the root dataset %s, whose record size and snapshots do not suit guests' disks", dir, m.Source),
@@ -42,7 +43,7 @@ func checkZFS(ctx context.Context, s Subject, h Host) []Finding {
 			found = append(append(found, judgeOverhead(m.Source, p)...), judgeDataDataset(m.Source, p)...)
 			if !separate {
 				found = append(found, Finding{"zfs", Warning, fmt.Sprintf("the log shares dataset %s with the volumes, so a full pool stops it too", m.Source),
-					fmt.Sprintf("zfs create -o recordsize=128K -o reservation=%s -o mountpoint=%s %s/log, %s", mebibytes(uint64(s.Config.Log.Limit)), logDir, m.Source, moveAdvice)})
+					fmt.Sprintf("zfs create -o recordsize=128K -o reservation=%s -o mountpoint=%s %s/log, %s", mebibytes(logReservation(s)), logDir, m.Source, moveAdvice)})
 			}
 		}
 		if len(found) == 0 {
@@ -51,6 +52,15 @@ func checkZFS(ctx context.Context, s Subject, h Host) []Finding {
 		out = append(out, found...)
 	}
 	return out
+}
+
+// logReservation returns the space to reserve for the log. A derived limit would follow the pool's
+// free space, and the log shrinks when that is low, so a fixed amount is enough for it.
+func logReservation(s Subject) uint64 {
+	if s.Config.Log.Limit == config.Auto {
+		return 2 << 30
+	}
+	return uint64(s.Config.Log.Limit)
 }
 
 const moveAdvice = "while the agent is stopped and that directory is moved aside (man trinas-filesystems has the steps)"
@@ -98,6 +108,6 @@ func judgeLogDataset(dataset string, p filesystem.Properties, limitBytes uint64)
 	if max(p.Bytes("reservation"), p.Bytes("refreservation")) >= limitBytes {
 		return nil
 	}
-	return []Finding{{"zfs", Warning, fmt.Sprintf("the log's dataset %s has less than log.limit reserved, so a full pool stops it", dataset),
+	return []Finding{{"zfs", Warning, fmt.Sprintf("the log's dataset %s has less than %s reserved (see log.limit), so a full pool stops it", dataset, mebibytes(limitBytes)),
 		fmt.Sprintf("zfs set reservation=%s %s", mebibytes(limitBytes), dataset)}}
 }

@@ -111,7 +111,7 @@ const (
 	PortmapOff  = "off"
 )
 
-// Log is the table [log]: the write-ahead log. Sizes are bytes.
+// Log is the table [log]: the write-ahead log. Sizes are bytes. Limit may be Auto.
 type Log struct {
 	Limit   Size `toml:"limit"`
 	Segment Size `toml:"segment"`
@@ -127,7 +127,7 @@ type Checkpoint struct {
 	Interval Duration `toml:"interval"`
 }
 
-// Resync is the table [resync]. Rates are bytes per second; 0: no bound.
+// Resync is the table [resync]. Rates are bytes per second; 0: no bound. Rate may be Auto.
 type Resync struct {
 	Rate         Size `toml:"rate"`
 	FallbackRate Size `toml:"fallback_rate"`
@@ -138,7 +138,8 @@ type Placement struct {
 	ReplaceAfter Duration `toml:"replace_after"`
 }
 
-// Verify is the table [verify]. Interval 0: never by schedule. Rate is bytes per second; 0: no bound.
+// Verify is the table [verify]. Interval 0: never by schedule. Rate is bytes per second, or
+// Auto; 0: no bound.
 type Verify struct {
 	Interval Duration `toml:"interval"`
 	Rate     Size     `toml:"rate"`
@@ -154,9 +155,10 @@ type Raft struct {
 	ConfirmReads bool `toml:"confirm_reads"`
 }
 
-// Memory is the table [memory]. Limit is bytes; 0: Validate sets it by the machine's memory.
+// Memory is the table [memory]. Sizes are bytes.
 type Memory struct {
-	Limit Size `toml:"limit"`
+	Limit  Size `toml:"limit"`  // 0 or Auto: Validate sets it by the machine's memory
+	Tables Size `toml:"tables"` // 0 or Auto: derived from the memory that the agent may use
 }
 
 // Sampling is the table [load].
@@ -188,6 +190,15 @@ type HA struct {
 	StuckAfter    Duration `toml:"stuck_after"`
 }
 
+// Limits holds the values in effect for the keys that the agent derives at its start if they are
+// Auto. It is part of the agent's status.
+type Limits struct {
+	LogBytes             int64 `json:"log_bytes"`               // log.limit
+	LogIndexBytes        int64 `json:"log_index_bytes"`         // the memory for the log's index
+	TableBytes           int64 `json:"table_bytes"`             // memory.tables; 0: no limit
+	ResyncBytesPerSecond int64 `json:"resync_bytes_per_second"` // resync.rate; 0: no limit
+}
+
 // Default returns the configuration of an agent without a file.
 func Default() Config {
 	return Config{
@@ -197,18 +208,19 @@ func Default() Config {
 		Peer:       Peer{Listen: "0.0.0.0:" + PeerPort, Fallback: &[]string{FallbackCorosync}},
 		NFS:        NFS{Listen: Addresses{"127.0.0.1:2049"}, PrivilegedPorts: true, Portmap: PortmapAuto, MaxConnections: 2048},
 		NBD:        NBD{Socket: "/run/trinas-nbd.sock"},
-		Log:        Log{Limit: 2 * GiB, Segment: 64 * MiB, Cache: 32 * MiB, LargeOnce: true, StuckAfter: Duration(5 * time.Second)},
+		Log:        Log{Limit: Auto, Segment: 64 * MiB, Cache: 32 * MiB, LargeOnce: true, StuckAfter: Duration(5 * time.Second)},
 		Checkpoint: Checkpoint{Interval: Duration(time.Minute)},
-		Resync:     Resync{Rate: 256 * MiB, FallbackRate: 25 * MiB},
-		Verify:     Verify{Interval: Duration(7 * 24 * time.Hour), Rate: 32 * MiB, Repair: true},
+		Resync:     Resync{Rate: Auto, FallbackRate: 25 * MiB},
+		Verify:     Verify{Interval: Duration(7 * 24 * time.Hour), Rate: Auto, Repair: true},
 		Raft: Raft{
 			Heartbeat: Duration(100 * time.Millisecond),
 			Election:  Duration(time.Second),
 			Lease:     Duration(300 * time.Millisecond),
 		},
-		Load: Sampling{Interval: Duration(3 * time.Second)},
-		PVE:  PVE{Dir: "/etc/pve"},
-		Web:  Web{Listen: "127.0.0.1:7372"},
+		Memory: Memory{Tables: Auto},
+		Load:   Sampling{Interval: Duration(3 * time.Second)},
+		PVE:    PVE{Dir: "/etc/pve"},
+		Web:    Web{Listen: "127.0.0.1:7372"},
 		HA: HA{EvacuateAfter: Duration(30 * time.Second), ReturnAfter: Duration(10 * time.Minute),
 			StuckAfter: Duration(time.Minute)},
 	}

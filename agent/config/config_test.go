@@ -181,7 +181,13 @@ func TestValidate_Bad(t *testing.T) {
 		{"nfs.portmap", func(c *Config) { c.NFS.Portmap = "on" }},
 		{"nfs.max_connections", func(c *Config) { c.NFS.MaxConnections = 0 }},
 		{"log.limit", func(c *Config) { c.Log.Limit = MiB }},
-		{"log.limit", func(c *Config) { c.Log.Segment = GiB }},
+		{"log.limit", func(c *Config) { c.Log.Limit, c.Log.Segment = 2*GiB, GiB }},
+		{"log.limit", func(c *Config) { c.Log.Limit = 0 }},
+		{"log.segment = auto", func(c *Config) { c.Log.Segment = Auto }},
+		{"resync.rate", func(c *Config) { c.Resync.Rate = -1 }},
+		{"resync.fallback_rate = auto", func(c *Config) { c.Resync.FallbackRate = Auto }},
+		{"verify.rate", func(c *Config) { c.Verify.Rate = -1 }},
+		{"memory.tables", func(c *Config) { c.Memory.Tables = MiB }},
 		{"log.segment", func(c *Config) { c.Log.Segment = 64*MiB + 1 }},
 		{"log.cache", func(c *Config) { c.Log.Cache = 0 }},
 		{"log.stuck_after", func(c *Config) { c.Log.StuckAfter = Duration(time.Second) }},
@@ -261,6 +267,10 @@ func TestValidate_MemoryLimit(t *testing.T) {
 	c.Node.Name = "node1"
 	if err := c.Validate(); err != nil || c.Memory.Limit != memoryFor(machine) {
 		t.Errorf("without a key: %s, %v", c.Memory.Limit, err)
+	}
+	c.Memory.Limit = Auto
+	if err := c.Validate(); err != nil || c.Memory.Limit != memoryFor(machine) {
+		t.Errorf("with auto: %s, %v", c.Memory.Limit, err)
 	}
 	c.Memory.Limit = 128 * MiB
 	if err := c.Validate(); err != nil || c.Memory.Limit != 128*MiB {

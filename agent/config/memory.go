@@ -15,8 +15,12 @@ const (
 // memoryFor is the default of memory.limit on a machine with so much memory.
 func memoryFor(machine Size) Size { return max(leastMemory, min(machine/4, mostMemory)) }
 
-// TableBytes is how much memory the tables of files may take before nothing new is made: half of the machine's. 0: not known.
+// TableBytes returns memory.tables, or by default half of the machine's memory. It returns 0 if
+// that is unknown. It does not consider the limit of a control group; Limits.TableBytes does.
 func (m Memory) TableBytes() int64 {
+	if m.Tables > 0 {
+		return int64(m.Tables)
+	}
 	machine, err := machineMemory()
 	if err != nil {
 		return 0

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -15,7 +16,7 @@ import (
 var nodeName = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9-]{0,61}[a-zA-Z0-9])?$`)
 
 // Validate reports the first key whose value cannot work, and fills in node.name from the host
-// where it is empty and memory.limit where it is 0. It has no other effect.
+// where it is empty and memory.limit where it is 0 or Auto. It has no other effect.
 func (c *Config) Validate() error {
 	c.Node.Given = c.Node.Given || c.Node.Name != ""
 	if c.Node.Name == "" {
@@ -25,7 +26,7 @@ func (c *Config) Validate() error {
 		}
 		c.Node.Name, _, _ = strings.Cut(host, ".")
 	}
-	if c.Memory.Limit == 0 {
+	if c.Memory.Limit == 0 || c.Memory.Limit == Auto {
 		machine, err := machineMemory()
 		if err != nil {
 			return err
@@ -44,21 +45,22 @@ func (c *Config) Validate() error {
 		oneOf("nfs.portmap", c.NFS.Portmap, PortmapAuto, PortmapOff),
 		inRange("nfs.max_connections", c.NFS.MaxConnections, 1, 65536),
 		c.nbdSocket(),
-		inRange("log.limit", c.Log.Limit, 256*MiB, TiB),
+		autoOr("log.limit", c.Log.Limit, 256*MiB, TiB),
 		inRange("log.segment", c.Log.Segment, 16*MiB, GiB),
 		inRange("log.cache", c.Log.Cache, MiB, 8*GiB),
 		inRange("log.stuck_after", c.Log.StuckAfter, Duration(2*time.Second), Duration(time.Hour)),
 		inRange("checkpoint.interval", c.Checkpoint.Interval, Duration(time.Second), Duration(time.Hour)),
-		inRange("resync.rate", c.Resync.Rate, 0, TiB),
+		autoOr("resync.rate", c.Resync.Rate, 0, TiB),
 		inRange("resync.fallback_rate", c.Resync.FallbackRate, 0, TiB),
 		neverOr("verify.interval", c.Verify.Interval, Duration(time.Hour), Duration(365*24*time.Hour)),
 		neverOr("placement.replace_after", c.Placement.ReplaceAfter, Duration(time.Minute), Duration(365*24*time.Hour)),
-		inRange("verify.rate", c.Verify.Rate, 0, TiB),
+		autoOr("verify.rate", c.Verify.Rate, 0, TiB),
 		inRange("raft.heartbeat", c.Raft.Heartbeat, Duration(10*time.Millisecond), Duration(10*time.Second)),
 		inRange("raft.election", c.Raft.Election, Duration(100*time.Millisecond), Duration(time.Minute)),
 		inRange("raft.lease", c.Raft.Lease, Duration(20*time.Millisecond), Duration(time.Minute)),
 		inRange("load.interval", c.Load.Interval, Duration(time.Second), Duration(5*time.Second)),
 		inRange("memory.limit", c.Memory.Limit, 64*MiB, TiB),
+		autoOr("memory.tables", cmp.Or(c.Memory.Tables, Auto), 16*MiB, TiB),
 		c.metricsListen(),
 		c.pveDir(),
 		c.webListen(),
@@ -93,7 +95,7 @@ func (c *Config) together() error {
 	switch {
 	case c.Log.Segment%4096 != 0:
 		return fmt.Errorf("log.segment = %s: must be a multiple of 4KiB", c.Log.Segment)
-	case c.Log.Limit < 4*c.Log.Segment:
+	case c.Log.Limit != Auto && c.Log.Limit < 4*c.Log.Segment:
 		// One segment fills, one is prepared, and the oldest can only go as a whole.
 		return fmt.Errorf("log.limit = %s: must be at least four times log.segment (%s)", c.Log.Limit, c.Log.Segment)
 	case (c.HA.Evacuate || c.HA.KillStuck) && c.PVE.Dir == "":
@@ -241,6 +243,14 @@ func neverOr(key string, value, low, high Duration) error {
 		return nil
 	}
 	return inRange(key, value, low, high)
+}
+
+// autoOr checks a size that is Auto or in a range.
+func autoOr(key string, value, low, high Size) error {
+	if value != Auto && (value < low || value > high) {
+		return fmt.Errorf("%s = %v: must be from %v to %v, or \"auto\"", key, value, low, high)
+	}
+	return nil
 }
 
 func inRange[T Size | Duration | int](key string, value, low, high T) error {

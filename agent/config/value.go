@@ -19,14 +19,22 @@ const (
 	TiB Size = 1 << 40
 )
 
+// Auto is the Size "auto": the agent derives the value from the machine and the data. Validate
+// accepts it only for keys that have such a rule, and leaves it in place.
+const Auto Size = math.MinInt64
+
 var units = [...]struct {
 	name  string
 	bytes Size
 }{{"TiB", TiB}, {"GiB", GiB}, {"MiB", MiB}, {"KiB", KiB}}
 
-// UnmarshalText reads "64MiB", "2 GiB" or "4096".
+// UnmarshalText reads "64MiB", "2 GiB", "4096" or "auto".
 func (s *Size) UnmarshalText(b []byte) error {
 	number, unit := strings.TrimSpace(string(b)), Size(1)
+	if number == Auto.String() {
+		*s = Auto
+		return nil
+	}
 	for _, u := range units {
 		if rest, ok := strings.CutSuffix(number, u.name); ok {
 			number, unit = strings.TrimSpace(rest), u.bytes
@@ -46,6 +54,9 @@ func (s Size) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
 // String is the size in the largest unit that divides it.
 func (s Size) String() string {
+	if s == Auto {
+		return "auto"
+	}
 	for _, u := range units {
 		if s != 0 && s%u.bytes == 0 {
 			return strconv.FormatInt(int64(s/u.bytes), 10) + u.name

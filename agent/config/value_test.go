@@ -12,7 +12,7 @@ func TestSize_Text(t *testing.T) {
 		out  string // "": refused
 	}{
 		{"64MiB", 64 * MiB, "64MiB"}, {"2048 MiB", 2 * GiB, "2GiB"}, {"0", 0, "0"}, {"4096", 4 * KiB, "4KiB"},
-		{"4097", 4097, "4097"}, {" 1TiB ", TiB, "1TiB"},
+		{"4097", 4097, "4097"}, {" 1TiB ", TiB, "1TiB"}, {"auto", Auto, "auto"},
 		// From 2^63 on: refused, not wrapped.
 		{"9000000TiB", 0, ""}, {"8388608TiB", 0, ""}, {"99999999999999999999", 0, ""},
 		{"", 0, ""}, {"MiB", 0, ""}, {"-1MiB", 0, ""}, {"1.5GiB", 0, ""}, {"64MB", 0, ""},

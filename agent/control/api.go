@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"time"
 
+	"trinas/agent/config"
 	"trinas/agent/image"
 	"trinas/agent/journal"
 	"trinas/replica"
@@ -129,6 +130,10 @@ type About struct {
 	UptimeSec   int64  `json:"uptime_sec"`
 	HeapBytes   uint64 `json:"heap_bytes"`
 	MemoryBytes uint64 `json:"memory_bytes"` // what the Go runtime has taken from the system
+
+	// Limits and TableBytes are set once the node is open.
+	Limits     config.Limits `json:"limits,omitzero"`
+	TableBytes int64         `json:"table_bytes,omitempty"` // the memory of the replicas' tables
 }
 
 // The states of an agent.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -35,6 +36,10 @@ func (c *cli) checkCommand() *cobra.Command {
 		Long: `Checks the agent and its unit, versions, ports, file systems, ZFS properties, the disk, memory,
 clocks, the network to the other nodes in both directions, packet sizes, certificates and mount
 options. It prints one line for each, with the fix.
+
+It also prints the values of log.limit, memory.tables, resync.rate and verify.rate, which by default
+follow the machine and the data. It warns if one of them, or a memory limit of the agent's control
+group, is too small for the data on this node.
 
 It works with or without a running agent, also before "trinas init". It changes nothing and takes at
 most 10 seconds. The disk test makes up to 200 synced writes of 4 KiB.
@@ -127,6 +132,12 @@ func (c *cli) askAgent(ctx context.Context, s *check.Subject) error {
 		s.Config.Peer.Listen = own.String()
 	}
 	s.Nodes = st.Nodes
+	s.Limits, s.TableBytes = st.Agent.Limits, st.Agent.TableBytes
+	for _, v := range st.Volumes {
+		if slices.Contains(v.Keepers(), st.Node.Name) {
+			s.DataBytes += v.UsedBytes
+		}
+	}
 	s.Split, s.Margin = st.Cluster.Split, st.Margin
 	s.Peers = []replica.Member{}
 	for _, n := range st.Nodes {

@@ -21,12 +21,12 @@ type checkReport struct {
 	Checks []struct{ Check, Level, Text, Do string }
 }
 
-// runCheck runs trinas check --json for an agent's configuration.
-func runCheck(t *testing.T, c config.Config) checkReport {
+// runCheck runs trinas check --json for an agent's configuration, with more lines in its file.
+func runCheck(t *testing.T, c config.Config, more ...string) checkReport {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "trinas.toml")
 	text := "data_dir = \"" + c.DataDir + "\"\n[node]\nname = \"" + c.Node.Name + "\"\n[peer]\nlisten = \"" + c.Peer.Listen +
-		"\"\n[nfs]\nportmap = \"off\"\nlisten = \"" + c.NFS.Listen[0] + "\"\n"
+		"\"\n[nfs]\nportmap = \"off\"\nlisten = \"" + c.NFS.Listen[0] + "\"\n" + strings.Join(more, "\n")
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -91,6 +91,7 @@ func TestCommand_Check(t *testing.T) {
 	must("two nodes", r, "versions", "ok", "1 other nodes")
 	must("two nodes", r, "certificates", "ok", "n2's is valid until")
 	must("two nodes", r, "mtu", "ok", "n2")
+	must("two nodes", r, "limits", "ok", "verify.rate is 32 MiB/s (auto)")
 	must("two nodes", r, "disk", r.levelOf("disk"), "a synced write of 4 KiB in "+one.DataDir)
 
 	if err := stopSecond(); err != nil {
@@ -112,6 +113,27 @@ func TestCommand_Check(t *testing.T) {
 	must("identity lost", runCheck(t, one), "data", "error", "node.json")
 	one.NFS.Listen = config.Addresses{"nowhere"}
 	must("bad configuration", runCheck(t, one), "configuration", "error", "nfs.listen")
+}
+
+// Goal: check judges the limits that the agent runs with against the data that the agent reports.
+func TestCommand_CheckLimits(t *testing.T) {
+	c := agenttest.Config(t)
+	c.Log.Limit = 256 * config.MiB
+	client, _ := startAgent(t, c)
+	agenttest.WaitFor(t, client, "waiting", agenttest.InState(control.Waiting))
+	if _, err := client.Init(t.Context(), "home", ""); err != nil {
+		t.Fatal(err)
+	}
+	agenttest.WaitFor(t, client, "running", agenttest.InState(control.Running))
+	if _, err := client.CreateVolume(t.Context(), "vm", 0); err != nil {
+		t.Fatal(err)
+	}
+	agenttest.WriteFile(t, c.NFS.Listen[0], strings.Repeat("x", 1<<20))
+	r := runCheck(t, c, "[verify]", `rate = "1"`)
+	if !r.has("limits", "ok", "log.limit is 256 MiB") || !r.has("limits", "ok", "the tables of this node's replicas take") ||
+		!r.has("limits", "warning", "verifying this node's 1.0 MiB takes 12.1 days") {
+		t.Errorf("%+v", r.Checks)
+	}
 }
 
 // waitForMembers waits until a data directory names so many members.

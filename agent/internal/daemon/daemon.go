@@ -75,6 +75,7 @@ type daemon struct {
 	state       string
 	lacks       error                 // why there is no data directory yet
 	removed     *replica.RemovedError // the directory is a former member's
+	limits      config.Limits         // those that node was opened with
 	node        *replica.Node
 	disks       *drive.Server // with node
 	servesDisks bool          // disks has a socket

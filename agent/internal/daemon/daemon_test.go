@@ -35,6 +35,33 @@ func startAgent(t *testing.T, c config.Config, adjust ...func(*daemon)) (*contro
 	return agenttest.Start(t, c, runAgent(adjust...))
 }
 
+// Goal: a node is opened with the derived limits, which the status shows, and finds its own address
+// again at the next start.
+func TestDaemon_DerivedLimits(t *testing.T) {
+	a := agenttest.StartCluster(t, 1, runAgent())[0]
+	st, err := a.Status(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	d := newDaemon(testOptions(a.Config))
+	if got := d.knownAddress(); got != a.Config.Peer.Listen {
+		t.Errorf("known address %q, want %q", got, a.Config.Peer.Listen)
+	}
+	limits := st.Agent.Limits
+	if limits.LogBytes < 256<<20 || limits.LogBytes != st.Log.LimitBytes || limits.TableBytes <= 0 || limits.ResyncBytesPerSecond != 256<<20 {
+		t.Errorf("limits %+v, log %+v", limits, st.Log)
+	}
+	o := d.replicaOptions(config.Limits{LogBytes: 1, LogIndexBytes: 2, TableBytes: 3, ResyncBytesPerSecond: 4})
+	if o.LogBytes != 1 || o.LogIndexBytes != 2 || o.TableBytes != 3 || o.ResyncBytesPerSecond != 4 ||
+		o.VerifyBytesPerSecond != 32<<20 || !o.VerifyRateFollowsData {
+		t.Errorf("default options: %+v", o)
+	}
+	d.config.Verify.Rate = config.MiB
+	if o := d.replicaOptions(limits); o.VerifyBytesPerSecond != 1<<20 || o.VerifyRateFollowsData {
+		t.Errorf("explicit verify.rate: %+v", o)
+	}
+}
+
 // Goal: an address for other hosts is served beside the node's own, also when no
 // interface has it yet.
 func TestDaemon_FurtherAddress(t *testing.T) {

@@ -32,8 +32,13 @@ func (d *daemon) About() control.About {
 	if d.removed != nil {
 		removed, next = d.removed.What(), d.removed.Next()
 	}
+	var limits config.Limits
+	var tables int64
+	if d.node != nil {
+		limits, tables = d.limits, d.node.TableMemory()
+	}
 	return control.About{
-		Removed: removed, Next: next,
+		Removed: removed, Next: next, Limits: limits, TableBytes: tables,
 		Version: d.version, Level: control.Level, State: d.state, DataDir: d.config.DataDir, NFS: nfs,
 		PID: os.Getpid(), UptimeSec: int64(time.Since(d.started) / time.Second),
 		HeapBytes: memory[0].Value.Uint64(), MemoryBytes: memory[1].Value.Uint64(),
@@ -149,11 +154,12 @@ func (d *daemon) enter(ctx context.Context, name string, makeIdentity func(repli
 // cluster hears of this node: one that is in use must not leave a member that cannot be reached,
 // and the cluster connects back before it admits a node.
 func (d *daemon) openNew(name string, makeIdentity func(replica.Options, string) error) (*replica.Node, error) {
-	opt := d.replicaOptions()
-	var err error
-	if opt.Advertise, err = d.config.AdvertiseAddress(); err != nil {
+	address, err := d.config.AdvertiseAddress()
+	if err != nil {
 		return nil, err
 	}
+	opt := d.replicaOptions(d.deriveLimits(address))
+	opt.Advertise = address
 	opt.Listener, err = net.Listen("tcp", d.config.Peer.Listen)
 	if err != nil {
 		return nil, fmt.Errorf("peer.listen: %w: stop what listens there (trinas check names it), or set another address", err)

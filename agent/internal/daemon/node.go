@@ -4,19 +4,21 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"trinas/agent/config"
 	"trinas/agent/control"
+	"trinas/agent/internal/sizing"
 	"trinas/agent/internal/usage"
 	"trinas/replica"
 )
 
 // replicaOptions are the node's, without the address for the other nodes: only Init and Join need
 // one, and a host may have none that can be found out before it is configured.
-func (d *daemon) replicaOptions() replica.Options {
+func (d *daemon) replicaOptions(limits config.Limits) replica.Options {
 	c := d.config
 	name := ""
 	if c.Node.Given {
@@ -26,24 +28,25 @@ func (d *daemon) replicaOptions() replica.Options {
 		Name:               name,
 		Disk:               d.files,
 		Listen:             c.Peer.Listen,
-		LogBytes:           int64(c.Log.Limit),
+		LogBytes:           limits.LogBytes,
 		LogAll:             !c.Log.LargeOnce,
 		SegmentBytes:       int64(c.Log.Segment),
-		LogIndexBytes:      c.Memory.Share(8, 64*config.MiB),
+		LogIndexBytes:      limits.LogIndexBytes,
 		LogCacheBytes:      c.Memory.Share(8, c.Log.Cache),
 		UnderWayBytes:      c.Memory.Share(8, 32*config.MiB),
 		ReceivedBytes:      c.Memory.Share(16, 32*config.MiB),
 		QueueBytes:         c.Memory.Share(8, 32*config.MiB),
 		AnsweringBytes:     c.Memory.Share(8, 64*config.MiB),
-		TableBytes:         c.Memory.TableBytes(),
+		TableBytes:         limits.TableBytes,
 		OpenObjects:        openObjects(),
 		CheckpointInterval: time.Duration(c.Checkpoint.Interval),
 
-		ResyncBytesPerSecond:         int64(c.Resync.Rate),
+		ResyncBytesPerSecond:         limits.ResyncBytesPerSecond,
 		FallbackResyncBytesPerSecond: int64(c.Resync.FallbackRate),
 		ReplaceAfter:                 time.Duration(c.Placement.ReplaceAfter),
 		VerifyInterval:               time.Duration(c.Verify.Interval),
-		VerifyBytesPerSecond:         int64(c.Verify.Rate),
+		VerifyBytesPerSecond:         sizing.BaseVerifyRate(c.Verify),
+		VerifyRateFollowsData:        c.Verify.Rate == config.Auto,
 		VerifyRepair:                 c.Verify.Repair,
 		Heartbeat:                    time.Duration(c.Raft.Heartbeat),
 		Election:                     time.Duration(c.Raft.Election),
@@ -55,6 +58,32 @@ func (d *daemon) replicaOptions() replica.Options {
 		Answer:                       d.answer,
 		Locate:                       locateNodes(d.proxmox()),
 	}
+}
+
+// deriveLimits returns the limits for a node with the given address, and records them for the
+// status. The data directory must be mounted.
+func (d *daemon) deriveLimits(address string) config.Limits {
+	machine := sizing.Host{Root: "/"}.Measure(d.config.DataDir, replica.LogDir, address, os.Getpid())
+	limits := machine.Limits(d.config)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.limits = limits
+	return limits
+}
+
+// knownAddress returns this node's address before it is opened, or "". It does not look up the host
+// name, because a start must not wait for DNS.
+func (d *daemon) knownAddress() string {
+	if d.config.Peer.Advertise != "" {
+		return d.config.Peer.Advertise
+	}
+	membership, _ := replica.Inspect(d.files) // Open reports what is wrong with the directory
+	for _, m := range membership.Members {
+		if m.ID == membership.ID {
+			return m.Address
+		}
+	}
+	return ""
 }
 
 // openObjects is how many files of volumes may be kept open, each with up to three descriptors: half of what the agent may have, the other half
@@ -69,7 +98,7 @@ func openObjects() int {
 
 // openNode opens the data directory. Without an identity there is no node yet.
 func (d *daemon) openNode() error {
-	node, err := replica.Open(d.replicaOptions())
+	node, err := replica.Open(d.replicaOptions(d.deriveLimits(d.knownAddress())))
 	if errors.Is(err, replica.ErrNoIdentity) {
 		return nil
 	}

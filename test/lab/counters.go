@@ -1,0 +1,77 @@
+package lab
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"strconv"
+	"strings"
+)
+
+// MetricsConfig is the part of Options.Config that Node.Metric needs.
+const MetricsConfig = "[metrics]\nlisten = \"" + metricsAddress + "\"\n"
+
+const metricsAddress = "127.0.0.1:7371"
+
+// ErrNoMetric means that the agent does not export a metric, for example because it is too old.
+var ErrNoMetric = errors.New("no such metric")
+
+// Metric returns the value of the first series of one of the agent's Prometheus metrics.
+func (n *Node) Metric(ctx context.Context, name string) (float64, error) {
+	dial := func(ctx context.Context, _, address string) (conn net.Conn, err error) {
+		nsErr := inNamespace(n.NS, func() { conn, err = new(net.Dialer).DialContext(ctx, "tcp4", address) })
+		return conn, errors.Join(nsErr, err)
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+metricsAddress+"/metrics", nil)
+	if err != nil {
+		return 0, err
+	}
+	resp, err := (&http.Transport{DialContext: dial, DisableKeepAlives: true}).RoundTrip(req)
+	if err != nil {
+		return 0, fmt.Errorf("node %s: metrics: %w", n.Name, err)
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	if err != nil {
+		return 0, fmt.Errorf("node %s: metrics: %w", n.Name, err)
+	}
+	for line := range strings.Lines(string(text)) {
+		if strings.HasPrefix(line, name+"{") || strings.HasPrefix(line, name+" ") {
+			fields := strings.Fields(line)
+			return strconv.ParseFloat(fields[len(fields)-1], 64)
+		}
+	}
+	return 0, fmt.Errorf("node %s: %s: %w", n.Name, name, ErrNoMetric)
+}
+
+// ReceivedBytes returns the kernel's count of the bytes that the node has received from the lab's
+// network, headers included. A restart of the agent does not reset it.
+func (n *Node) ReceivedBytes() (received int64, err error) {
+	var table []byte
+	nsErr := inNamespace(n.NS, func() { table, err = os.ReadFile("/proc/thread-self/net/dev") })
+	if err = errors.Join(nsErr, err); err == nil {
+		_, counters, _ := strings.Cut(string(table), " eth0:")
+		_, err = fmt.Sscan(counters, &received)
+	}
+	if err != nil {
+		return 0, fmt.Errorf("node %s: bytes received: %w", n.Name, err)
+	}
+	return received, nil
+}
+
+// Events counts the events in the node's log whose name begins with name, such as "resync-begin".
+func (n *Node) Events(name string) (int, error) {
+	log, err := os.ReadFile(n.LogFile())
+	if err != nil {
+		return 0, fmt.Errorf("node %s: %w", n.Name, err)
+	}
+	return bytes.Count(log, eventField(name)), nil
+}
+
+// eventField is how an event appears in an agent's log.
+func eventField(name string) []byte { return []byte("event=" + name) }

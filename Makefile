@@ -25,6 +25,7 @@ RACE_PACKAGES  = gcc libc6-dev
 DRILL_PACKAGES = iproute2
 DEMO_PACKAGES  = iproute2 qemu-utils qemu-block-extra e2fsprogs
 BENCH_PACKAGES = iproute2 util-linux qemu-utils qemu-block-extra mount nfs-ganesha nfs-ganesha-vfs nfs-ganesha-gluster glusterfs-server rpcbind user-mode-linux fio e2fsprogs
+SCALE_PACKAGES = iproute2 qemu-utils
 E2E_PACKAGES   = iproute2 procps util-linux user-mode-linux mount nfs-common nfs-kernel-server rpcbind fio sqlite3 git python3 e2fsprogs qemu-utils qemu-block-extra qemu-system-x86 kmod xz-utils stress-ng dbench bonnie++ nbd-client libjson-perl
 PLUGIN_PACKAGES = perl libjson-perl libperl-critic-perl qemu-system-x86 qemu-utils
 DEB_PACKAGES   = dpkg-dev debhelper fakeroot lintian man-db systemd
@@ -33,7 +34,7 @@ APT_PACKAGES   = apt-utils gpg gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount user-mode-linux qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build check test lint apidiff vulncheck rules race sim plugin-test proxmox-test zfs-test demo drill-local bench bench-quick e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
+.PHONY: help build check test lint apidiff vulncheck rules race sim plugin-test proxmox-test zfs-test demo drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^[a-z][a-z0-9-]*:.*## / {printf "make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -125,6 +126,10 @@ bench-quick: build/trinas build/bench ## the same in short, beside the ratios of
 	packaging/deps.sh $(BENCH_PACKAGES)
 	build/bench -binary build/trinas -client qemu -gluster=false -seconds 1 -image 256 -guard build/bench-quick.json $(BENCH_FLAGS)
 
+bench-scale: build/trinas build/bench ## large volumes: resync, tables, merges (BENCH_FLAGS="-shrink 32 -pattern merge")
+	packaging/deps.sh $(SCALE_PACKAGES)
+	build/bench -binary build/trinas -client scale $(BENCH_FLAGS)
+
 e2e: build/trinas build/e2e ## scenarios with a real Linux NFS client: all, or S="name ..." (E2E_FLAGS="-quick -v")
 	packaging/deps.sh $(E2E_PACKAGES)
 	test -d build/kernel || test/kernel.sh build/kernel
@@ -155,7 +160,7 @@ copyright: ## debian/copyright, when other modules are linked than before
 	mv build/copyright debian/copyright
 
 deps: ## install the Debian packages that the targets above need
-	packaging/deps.sh $(sort $(LINT_PACKAGES) $(UNIT_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(ZFS_PACKAGES) $(BOOT_PACKAGES))
+	packaging/deps.sh $(sort $(LINT_PACKAGES) $(UNIT_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(SCALE_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(ZFS_PACKAGES) $(BOOT_PACKAGES))
 
 tidy: ## go.mod, go.sum and the form of all Go files
 	$(GO) mod tidy

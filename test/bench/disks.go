@@ -10,6 +10,9 @@ import (
 // diskImage is reached by NFS and over NBD.
 const diskImage = "disk.img"
 
+// nbdURL is the name by which QEMU opens an active image.
+func nbdURL(disk control.Disk) string { return "nbd+unix:///" + disk.Export + "?socket=" + disk.Socket }
+
 // disks has QEMU use an image by its own NFS client, which costs less than a mount, and over NBD; then over NBD on a secondary, by the network that most small clusters have.
 func (b *longBench) disks(ctx context.Context) error {
 	n1, n2 := b.lab.Nodes[0], b.lab.Nodes[1]
@@ -27,7 +30,7 @@ func (b *longBench) disks(ctx context.Context) error {
 		return err
 	}
 	nbd := *nfs
-	nbd.name, nbd.url = "NBD", "nbd+unix:///"+disk.Export+"?socket="+disk.Socket
+	nbd.name, nbd.url = "NBD", nbdURL(disk)
 	secondary := nbd
 	secondary.name, secondary.ready = "secondary", func(ctx context.Context) error { return b.lab.SetPrimary(ctx, volume, n2) }
 	for _, p := range patterns()[:4] {

@@ -21,7 +21,8 @@ type figures struct {
 	Rows       []row       `json:"rows"`   // with QEMU's client
 	Kernel     []kernelRow `json:"kernel"` // with a Linux kernel's
 	Long       []trial     `json:"long"`
-	Memory     []memory    `json:"memory"` // of each agent
+	Shrink     int64       `json:"shrink,omitempty"` // the divisor of the scale part's sizes; 0 in the other parts
+	Memory     []memory    `json:"memory"`           // of each agent
 }
 
 // row is one pattern: the median runs.
@@ -90,6 +91,11 @@ func (r row) speed(perSecond float64) string {
 }
 
 func (f *figures) print(out io.Writer) {
+	if f.Shrink > 0 {
+		fmt.Fprintf(out, "\n%s, %s; sizes divided by %d\n", f.Date, f.Machine, f.Shrink)
+		printTrials(out, f.Long)
+		return
+	}
 	fmt.Fprintf(out, "\n%s, %s; %d x %g s each, medians\n", f.Date, f.Machine, f.Rounds, f.Seconds)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	if len(f.Rows) > 0 {

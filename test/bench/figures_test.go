@@ -17,7 +17,11 @@ func TestFigures_Print(t *testing.T) {
 				kernelResult{10, 1000, 1, rpcCounts{"CREATE": {900, 30}}}, kernelResult{40, 1000, 1, nil}, kernelResult{16, 1000, 1, nil}},
 			{"fio", true, 0, kernelResult{4, 8000, 2, nil}, kernelResult{4, 16000, 1, nil}, kernelResult{4, 4000, 1, nil}, kernelResult{4, 8000, 1, nil}},
 		},
-		Long:   []trial{{"restore", 1.25, 1.2, false, "", "500, 400 MB/s"}, {"idle", 120, 100, true, " MiB", ""}},
+		Long: []trial{
+			{Name: "restore", Value: 1.25, Goal: 1.2, Detail: "500, 400 MB/s"},
+			{Name: "idle", Value: 120, Goal: 100, Most: true, Unit: " MiB"},
+			{Name: "fetched", Value: 7, NoGoal: true, Unit: " MiB", Detail: "of 1 MiB"},
+		},
 		Memory: []memory{{50 << 20, 200 << 20}},
 	}
 	const want = `
@@ -36,6 +40,7 @@ Linux' client
 trial    measured    goal                     
 restore  1.25        at least 1.2     met     500, 400 MB/s
 idle     120.00 MiB  at most 100 MiB  MISSED  
+fetched  7.00 MiB    -                        of 1 MiB
 
 agent 1: 50 MiB resident idle, 200 MiB at most
 `

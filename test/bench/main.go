@@ -3,6 +3,7 @@
 // of three copies. All do real syncs. One part has QEMU's
 // NFS client work on a disk image (qemu-img bench with cache none), another a Linux kernel's on a
 // source tree and a file. The long one has several guests write for a minute and more.
+// The scale part measures large volumes, without the other servers.
 //
 // It must never compare runs of different conditions: all servers stay up, turns alternate, the
 // median counts.
@@ -34,6 +35,7 @@ const (
 	clientQEMU   = "qemu"
 	clientKernel = "kernel"
 	clientLong   = "long"
+	clientScale  = "scale" // not included in clientAll
 )
 
 // settings is what the flags say.
@@ -53,6 +55,7 @@ type settings struct {
 	longTime   time.Duration  // of its sustained writes
 	against    string         // other programs than binary, to take turns with
 	before     string         // a program that writes large data twice; "": binary is told to
+	shrink     int64          // the divisor of the scale part's sizes
 }
 
 func main() { os.Exit(run()) }
@@ -65,18 +68,20 @@ func run() int {
 	flag.StringVar(&s.guardFile, "guard", "", "compare QEMU's patterns with the run in this file, which is made by the first run; fail when one is worse")
 	flag.Float64Var(&s.seconds, "seconds", 4, "length of each run")
 	flag.IntVar(&s.rounds, "rounds", 3, "runs of each pattern and server, of which the median counts")
-	flag.StringVar(&s.client, "client", clientAll, "run only one part: qemu or kernel, by its client, or long")
+	flag.StringVar(&s.client, "client", clientAll, "run only one part: qemu or kernel, by its client, or long, or scale (which all leaves out)")
 	flag.BoolVar(&s.gluster, "gluster", true, "have GlusterFS (replica 3, behind nfs-ganesha) run QEMU's patterns too")
-	only := flag.String("pattern", "", "run only the patterns, works and long trials whose name matches this regular expression")
+	only := flag.String("pattern", "", "run only the patterns, works, long trials and scale rows whose name matches this regular expression")
 	mib := flag.Int64("image", 1024, "size of the image in MiB")
 	longMiB := flag.Int64("long-image", 8192, "size of the long part's image in MiB: of which seven copies are made, without GlusterFS four")
 	flag.DurationVar(&s.longTime, "long-time", time.Minute, "length of the sustained writes")
 	flag.StringVar(&s.against, "against", "", "take turns with other builds of trinas (paths, separated by commas), -rounds each, and measure nothing else")
 	flag.StringVar(&s.before, "before", "", "the build that the long part compares restores with (default: this one, with log.large_once off)")
+	flag.Int64Var(&s.shrink, "shrink", 1, "divide the sizes of the scale part by this, for a trial run (-quick: by 32)")
 	flag.BoolVar(&s.quick, "quick", false, "one round of 1 s each on 256 MiB and 500 files: to see that it works")
 	flag.Parse()
 	if s.quick {
 		s.seconds, s.rounds, *mib, *longMiB, s.longTime = 1, 1, 256, 512, 5*time.Second
+		s.shrink = max(s.shrink, 32)
 	}
 	s.imageBytes, s.longBytes = *mib<<20, *longMiB<<20
 	var err error
@@ -87,11 +92,13 @@ func run() int {
 		return fail(err)
 	}
 	// Ganesha opens files by handle, which no user namespace allows (open_by_handle_at(2)).
-	if os.Geteuid() != 0 {
+	if os.Geteuid() != 0 && s.client != clientScale {
 		return fail(errors.New("make bench needs root: nfs-ganesha's VFS does"))
 	}
-	if _, _, err := lab.Private(); err != nil {
+	if status, done, err := lab.Private(); err != nil {
 		return fail(err)
+	} else if done {
+		return status
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -101,15 +108,22 @@ func run() int {
 		}
 		return 0
 	}
-	figures, err := measure(ctx, s)
-	if err != nil {
-		return fail(err)
+	part := measure
+	if s.client == clientScale {
+		part = measureScale
+	}
+	figures, failure := part(ctx, s)
+	if figures == nil {
+		return fail(failure)
 	}
 	figures.print(os.Stdout)
 	if s.jsonFile != "" {
 		if err := figures.save(s.jsonFile); err != nil {
 			return fail(err)
 		}
+	}
+	if failure != nil {
+		return fail(failure)
 	}
 	if s.guardFile != "" {
 		if err := figures.guard(s.guardFile, os.Stdout); err != nil {
@@ -125,10 +139,16 @@ func (s settings) check() error {
 		return errors.New("-image, -long-image: at least 64 MiB")
 	case s.seconds < 0.1 || s.seconds > 600:
 		return errors.New("-seconds: between 0.1 and 600")
-	case !slices.Contains([]string{clientAll, clientQEMU, clientKernel, clientLong}, s.client):
-		return fmt.Errorf("-client is %q: must be all, qemu, kernel or long", s.client)
+	case !slices.Contains([]string{clientAll, clientQEMU, clientKernel, clientLong, clientScale}, s.client):
+		return fmt.Errorf("-client is %q: must be all, qemu, kernel, long or scale", s.client)
 	case s.rounds < 1 || s.rounds > 100:
 		return errors.New("-rounds: between 1 and 100")
+	case s.shrink < 1 || s.shrink > 256:
+		return errors.New("-shrink: between 1 and 256")
+	case s.client == clientScale && (s.guardFile != "" || s.against != ""):
+		return errors.New("-guard and -against do not apply to -client scale")
+	case s.client == clientScale:
+		return lab.Need("ip", "qemu-io")
 	}
 	if s.withGluster() {
 		if err := lab.Need("glusterd", "gluster"); err != nil {

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"syscall"
 	"time"
 
 	"trinas/agent/config"
@@ -15,8 +14,7 @@ func (b *longBench) resync(ctx context.Context) error {
 		return err
 	}
 	away := b.lab.Nodes[len(b.lab.Nodes)-1]
-	away.Kill(syscall.SIGTERM)
-	if err := away.Wait(ctx); err != nil {
+	if err := away.Shutdown(ctx); err != nil {
 		return err
 	}
 	mib := int(b.longBytes >> 20)

@@ -11,8 +11,9 @@ type trial struct {
 	Name   string  `json:"name"`
 	Value  float64 `json:"value"`
 	Goal   float64 `json:"goal"`
-	Most   bool    `json:"most"` // the goal is the most that the value may be; else the least
-	Unit   string  `json:"unit"` // "": a ratio
+	Most   bool    `json:"most"`              // the goal is the most that the value may be; else the least
+	NoGoal bool    `json:"no_goal,omitempty"` // the value is only reported
+	Unit   string  `json:"unit"`              // "": a ratio
 	Detail string  `json:"detail"`
 }
 
@@ -24,6 +25,9 @@ func (t trial) met() bool {
 }
 
 func (t trial) goalText() string {
+	if t.NoGoal {
+		return "-"
+	}
 	if t.Most {
 		return fmt.Sprintf("at most %g%s", t.Goal, t.Unit)
 	}
@@ -35,7 +39,10 @@ func printTrials(out io.Writer, trials []trial) {
 	fmt.Fprintln(w, "\ntrial\tmeasured\tgoal\t\t")
 	for _, t := range trials {
 		verdict := "met"
-		if !t.met() {
+		switch {
+		case t.NoGoal:
+			verdict = ""
+		case !t.met():
 			verdict = "MISSED"
 		}
 		fmt.Fprintf(w, "%s\t%.2f%s\t%s\t%s\t%s\n", t.Name, t.Value, t.Unit, t.goalText(), verdict, t.Detail)

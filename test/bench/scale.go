@@ -1,0 +1,209 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"trinas/agent/control"
+	"trinas/replica"
+	"trinas/test/lab"
+)
+
+const (
+	// scaleRowTimeout bounds one row, including its set-up.
+	scaleRowTimeout = 15 * time.Minute
+	// scalePoll is the interval of polls beside a measurement, long enough not to disturb it.
+	scalePoll = 50 * time.Millisecond
+	// neighborBytes is the size of the image of a guest whose latency is measured.
+	neighborBytes = 64 << 20
+	// changedRunBytes is the length of a run that a guest changes between two snapshots.
+	changedRunBytes = 32 << 10
+)
+
+// scaleBench is the part that measures large volumes. Each row starts clusters of its own.
+type scaleBench struct {
+	*longBench
+	clusters int // started so far
+}
+
+// scaleRow is a group of trials that -pattern selects by name.
+type scaleRow struct {
+	name     string
+	run      func(context.Context) error
+	optional bool // runs only if -pattern is given
+}
+
+func (b *scaleBench) rows() []scaleRow {
+	return []scaleRow{
+		{name: "converge", run: b.converge},
+		{name: "interrupt", run: b.interrupt},
+		{name: "missed", run: b.missedWrites},
+		{name: "merge-rate", run: b.mergeRates},
+		{name: "merge-busy", run: b.mergesUnderWrites},
+		{name: "fragments", run: b.fragments},
+		{name: "commands", run: b.commands},
+		{name: "reboot", run: b.reboot, optional: true},
+	}
+}
+
+// measureScale runs the selected rows. A row that fails does not keep the others from running: it
+// is listed as missed, and its error is returned beside the figures.
+func measureScale(ctx context.Context, s settings) (*figures, error) {
+	b := &scaleBench{longBench: &longBench{bench: &bench{settings: s, started: time.Now()}}}
+	var errs []error
+	for _, row := range b.rows() {
+		if !s.pattern.MatchString(row.name) || row.optional && s.pattern.String() == "" || ctx.Err() != nil {
+			continue
+		}
+		b.say("%s", row.name)
+		rowCtx, cancel := context.WithTimeout(ctx, scaleRowTimeout)
+		err := row.run(rowCtx)
+		cancel()
+		if err != nil {
+			b.note(trial{Name: row.name + ": errors", Value: 1, Most: true, Detail: "the row did not finish"})
+			errs = append(errs, fmt.Errorf("%s: %w", row.name, err))
+		}
+	}
+	if len(b.trials) == 0 {
+		return nil, errors.Join(ctx.Err(), fmt.Errorf("-pattern %q: no row has run", s.pattern))
+	}
+	b.say("done")
+	f := &figures{Date: time.Now().Format(time.DateOnly), Machine: describeMachine()}
+	f.Long, f.Shrink = b.trials, s.shrink
+	return f, errors.Join(errs...)
+}
+
+// scaled divides a full size or count by -shrink.
+func (b *scaleBench) scaled(full int64) int64 { return max(full/b.shrink, 1) }
+
+// scaledTime divides a duration by -shrink, but leaves at least a second.
+func (b *scaleBench) scaledTime(full time.Duration) time.Duration {
+	return max(full/time.Duration(b.shrink), time.Second)
+}
+
+// cluster is a lab with one volume. Guests and commands use the first node, which is the primary.
+type cluster struct {
+	*lab.Lab
+	*server
+	first, last *lab.Node
+	agent       *control.Client // of the first node
+	volumeDir   string          // relative to a node's data directory
+	opened      []*lab.Images
+}
+
+// withCluster runs do on a new cluster. After a failure only the agents' logs are kept.
+func (b *scaleBench) withCluster(ctx context.Context, nodes int, config string, do func(*cluster) error) (err error) {
+	b.clusters++
+	l, err := lab.Open(ctx, lab.Options{Binary: b.binary, Dir: b.dir, Nodes: nodes,
+		Name: fmt.Sprint("scale", b.clusters), Config: config + lab.MetricsConfig})
+	if err != nil {
+		return err
+	}
+	c := &cluster{Lab: l, first: l.Nodes[0], last: l.Nodes[nodes-1], agent: control.NewClient(l.Nodes[0].Socket())}
+	defer func() {
+		if err = errors.Join(err, c.close()); err != nil {
+			err = fmt.Errorf("%w\nlogs are in %s", err, l.Dir)
+			return
+		}
+		err = l.Remove()
+	}()
+	if c.server, err = startCluster(ctx, l); err != nil {
+		return err
+	}
+	st, err := c.first.Volume(ctx, volume)
+	if err := errors.Join(err, c.ready(ctx)); err != nil {
+		return err
+	}
+	c.volumeDir = replica.VolumeDir(st.ID)
+	return do(c)
+}
+
+// close stops the agents and removes their data.
+func (c *cluster) close() error {
+	for _, images := range c.opened {
+		images.Close()
+	}
+	c.agent.Close()
+	err := c.Lab.Close()
+	for _, n := range c.Nodes {
+		err = errors.Join(err, os.RemoveAll(n.DataDir()))
+	}
+	return err
+}
+
+// replicaDir is the directory of a node's replica of the volume.
+func (c *cluster) replicaDir(n *lab.Node) string { return filepath.Join(n.DataDir(), c.volumeDir) }
+
+// open opens or creates images, and writes the first filledBytes of each. They are closed with the
+// cluster.
+func (c *cluster) open(ctx context.Context, filledBytes int64, names ...string) (*lab.Images, error) {
+	images, err := c.first.OpenImages(ctx, volume, names...)
+	if err != nil {
+		return nil, err
+	}
+	c.opened = append(c.opened, images)
+	if filledBytes == 0 {
+		return images, nil
+	}
+	return images, images.Fill(ctx, filledBytes)
+}
+
+// imageNames returns the names of count guests' images.
+func imageNames(count int) []string {
+	names := make([]string, count)
+	for i := range names {
+		names[i] = "guest" + strconv.Itoa(i) + ".raw"
+	}
+	return names
+}
+
+// during runs a workload for as long as do takes.
+func during(ctx context.Context, images *lab.Images, w lab.Workload, do func() error) (loaded, error) {
+	began := time.Now()
+	stop := images.Start(ctx, w)
+	failure := do()
+	latencies, err := stop()
+	return loaded{writes: len(latencies), took: time.Since(began), rounds: latencies}, errors.Join(failure, err)
+}
+
+// writeFor runs a workload for a fixed time.
+func writeFor(ctx context.Context, images *lab.Images, w lab.Workload, length time.Duration) (loaded, error) {
+	return during(ctx, images, w, func() error { return sleep(ctx, length) })
+}
+
+func sleep(ctx context.Context, length time.Duration) error {
+	select {
+	case <-time.After(length):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// poll evaluates a condition every scalePoll, and reports whether it came true within the timeout.
+func poll(ctx context.Context, timeout time.Duration, holds func() (bool, error)) (bool, error) {
+	for began := time.Now(); time.Since(began) < timeout; {
+		if ok, err := holds(); ok || err != nil {
+			return ok, err
+		}
+		if err := sleep(ctx, scalePoll); err != nil {
+			return false, err
+		}
+	}
+	return false, nil
+}
+
+func mebibytes(bytes int64) float64 { return float64(bytes) / (1 << 20) }
+
+// oneIf is 1 for true and 0 for false, for trials whose result is yes or no.
+func oneIf(yes bool) float64 {
+	if yes {
+		return 1
+	}
+	return 0
+}

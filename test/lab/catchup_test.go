@@ -1,0 +1,117 @@
+package lab
+
+import (
+	"fmt"
+	"math"
+	"testing"
+	"time"
+)
+
+// unlimitedVerify keeps the comparison of replicas at the end of a test short.
+const unlimitedVerify = "[verify]\nrate = \"0\"\n"
+
+// absentPlay has a volume whose third node has missed the writing of a whole image. That is more
+// than the log holds. The node is still stopped.
+func absentPlay(t *testing.T, name string, imageBytes, resyncRateBytes int64) (*play, *Images) {
+	t.Helper()
+	config := fmt.Sprintf("%s[resync]\nrate = \"%d\"\n", SmallLogConfig, resyncRateBytes)
+	u := newPlay(t, 3*time.Minute, Options{Name: name, Config: config + unlimitedVerify})
+	u.must(u.lab.Form(u.ctx))
+	u.must(u.lab.CreateVolume(u.ctx, "v"))
+	u.must(u.lab.SetPrimary(u.ctx, "v", u.lab.Nodes[0]))
+	u.must(u.lab.Nodes[2].Shutdown(u.ctx))
+	return u, u.filledImage("disk", imageBytes)
+}
+
+// filledImage creates an image through the first node and writes all of it.
+func (u *play) filledImage(name string, sizeBytes int64) *Images {
+	u.t.Helper()
+	image, err := u.lab.Nodes[0].OpenImages(u.ctx, "v", name)
+	u.must(err)
+	u.t.Cleanup(image.Close)
+	u.must(image.Fill(u.ctx, sizeBytes))
+	return image
+}
+
+// requireResync fails the test unless the node has begun a resync.
+func (u *play) requireResync(n *Node) {
+	u.t.Helper()
+	resyncs, err := n.Events("resync-begin")
+	u.must(err)
+	if resyncs == 0 {
+		u.t.Fatalf("%s has caught up without a resync, so the test proves nothing", n.Name)
+	}
+}
+
+// Goal: one resync is enough beside a guest that scatters writes at half of resync.rate. Method:
+// during one pass over the image, the guest writes as much as the log holds.
+func TestResync_ConvergesUnderWrites(t *testing.T) {
+	const imageBytes, rateBytes, blockBytes = 512 << 20, 80 << 20, 64 << 10
+	u, image := absentPlay(t, "converge-", imageBytes, rateBytes)
+	n1, n3 := u.lab.Nodes[0], u.lab.Nodes[2]
+	guest := Scattered(blockBytes, 8, imageBytes)
+	guest.PerSecond = rateBytes / 2 / blockBytes
+	stop := image.Start(u.ctx, guest)
+	defer stop()
+
+	u.must(n3.Start(u.ctx))
+	u.must(n3.AwaitCatchUp(u.ctx, "v", n1, 1))
+	_, err := stop()
+	u.must(err)
+	u.requireResync(n3)
+	u.says(n1, 0, "All replicas are the same", "verify", "v")
+}
+
+// Goal: a resync continues where it was after a restart of the replica's agent. Method: the kernel
+// counts the bytes that the node receives.
+func TestResync_ContinuesAfterRestart(t *testing.T) {
+	const imageBytes, maxRefetchedBytes = SmallLogOverflowBytes, 64 << 20
+	u, _ := absentPlay(t, "continue-", imageBytes, 96<<20)
+	n1, n3 := u.lab.Nodes[0], u.lab.Nodes[2]
+	before, err := n3.ReceivedBytes()
+	u.must(err)
+
+	u.must(n3.Start(u.ctx))
+	u.must(n3.AwaitReceived(u.ctx, before+imageBytes/2))
+	u.must(n3.Shutdown(u.ctx))
+	u.requireResync(n3)
+	u.must(n3.Start(u.ctx))
+	u.must(n3.AwaitCatchUp(u.ctx, "v", n1, math.MaxInt))
+
+	after, err := n3.ReceivedBytes()
+	u.must(err)
+	if received := after - before; received > imageBytes+maxRefetchedBytes {
+		t.Errorf("the replica lacked %d MiB and has received %d MiB", imageBytes>>20, received>>20)
+	}
+	u.says(n1, 0, "All replicas are the same", "verify", "v")
+}
+
+// Goal: when a snapshot of two images is deleted, all its space is reclaimed although a guest keeps
+// writing to the first of them.
+func TestMerge_FinishesUnderWrites(t *testing.T) {
+	const busyBytes, idleBytes = 64 << 20, 30 << 20
+	u := newPlay(t, 2*time.Minute, Options{Name: "merge-", Config: unlimitedVerify})
+	n1 := u.lab.Nodes[0]
+	u.must(u.lab.Form(u.ctx))
+	u.must(u.lab.CreateVolume(u.ctx, "v"))
+	busy, idle := u.filledImage("busy", busyBytes), u.filledImage("idle", idleBytes)
+	plain, err := n1.Volume(u.ctx, "v")
+	u.must(err)
+	both := []string{"busy", "idle"}
+	u.must(n1.control.TakeSnapshot(u.ctx, "v", "s", both))
+	u.must(idle.Fill(u.ctx, idleBytes))
+
+	guest := Scattered(4096, 4, busyBytes)
+	guest.Count = 1000 // every extent has changed before the merge begins
+	_, err = busy.Write(u.ctx, guest)
+	u.must(err)
+	guest.Count, guest.PerSecond = 0, 600
+	stop := busy.Start(u.ctx, guest)
+	defer stop()
+
+	u.must(n1.control.DeleteSnapshot(u.ctx, "v", "s", both))
+	u.must(n1.AwaitMerged(u.ctx, "v", plain.UsedBytes))
+	_, err = stop()
+	u.must(err)
+	u.says(n1, 0, "All replicas are the same", "verify", "v")
+}

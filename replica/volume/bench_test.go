@@ -3,6 +3,7 @@ package volume
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"testing"
 
 	"trinas/replica/disk"
@@ -176,5 +177,28 @@ func BenchmarkApply_Snapshot(b *testing.B) {
 				r.must(snap(DeleteSnapshot, "s", f))
 			}
 		})
+	}
+}
+
+// BenchmarkOpen_Large opens a TiB with 30 snapshots, each of which has two runs in a tenth of the extents.
+func BenchmarkOpen_Large(b *testing.B) {
+	fsys := disk.OS(b.TempDir())
+	r := newRig(b, fsys)
+	f := r.must(in(rootDir, Create, "disk"))
+	r.must(on(f, SetAttr).set(SetAttrs{Size: p(uint64(1 << 40))}))
+	must(b, r.v.Plant(f.File, slices.Values([]Run{{0, 1 << 40}})))
+	for day := range uint64(30) {
+		r.must(snap(Snapshot, fmt.Sprint("day", day), f))
+		must(b, r.v.Plant(f.File, func(yield func(Run) bool) {
+			for off := day % 10 * ExtentBytes; off < 1<<40 && yield(Run{off, off + 16<<10}) && yield(Run{off + 64<<10, off + 80<<10}); {
+				off += 10 * ExtentBytes
+			}
+		}))
+	}
+	r.checkpoint()
+	for b.Loop() {
+		v, err := Open(fsys, Options{})
+		must(b, err)
+		must(b, v.Close())
 	}
 }

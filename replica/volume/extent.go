@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"encoding/binary"
 	"math/bits"
 
 	"trinas/replica/disk"
@@ -84,8 +85,9 @@ func (b *bitmap) append(to []byte) []byte {
 }
 
 func (d *decoder) bitmap() (b bitmap) {
-	for i := range b {
-		b[i] = d.u64()
+	if p := d.bytes(bitmapBytes); p != nil {
+		word := binary.LittleEndian.Uint64
+		b = bitmap{word(p), word(p[8:]), word(p[16:]), word(p[24:])}
 	}
 	return b
 }

@@ -154,17 +154,18 @@ type extentsBuilder struct {
 	bitmaps []uint64
 }
 
-func (b *extentsBuilder) add(e *extent) {
+// add adds an extent, whose runOf is run. It uses the extent's bits only if that is manyRuns.
+func (b *extentsBuilder) add(e *extent, run uint16) {
 	if key := e.num / leafExtents; key != b.open.key {
 		b.closeLeaf()
 		b.open.key = key
 	}
-	slot, run := uint(e.num%leafExtents), runOf(e)
+	slot := uint(e.num % leafExtents)
 	(*bitmap)(b.sets[:]).add(slot)
 	b.heads = append(b.heads, e.changed<<16|uint64(run))
 	if run == manyRuns {
 		(*bitmap)(b.sets[bitmapWords:]).add(slot)
-		b.bitmaps = append(b.bitmaps, e.bits[:]...)
+		b.bitmaps = append(b.bitmaps, e.bits[0], e.bits[1], e.bits[2], e.bits[3])
 	}
 	if run != noRun {
 		b.open.inUse++

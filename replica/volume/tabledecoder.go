@@ -207,7 +207,7 @@ func (d *tableDecoder) decodeExtents(key mapKey) extents {
 		case e.bits.count() != int(e.blocks):
 			d.wrong("object %d, extent %d: %d blocks, not %d", key.id, e.num, e.bits.count(), e.blocks)
 		default:
-			d.builder.add(&e)
+			d.builder.add(&e, runOf(&e))
 		}
 		next = e.num + 1
 	}

@@ -178,32 +178,48 @@ func (d *tableDecoder) decodeMapChanges(maps map[mapKey]*extents) {
 		case action == deleteMap:
 			delete(maps, key)
 		case x == nil:
-			d.decodeChangedExtents(key.id, d.builder.add)
+			d.decodeChangedExtents(key.id, nil)
 			maps[key] = new(d.builder.finish())
 		default:
-			d.decodeChangedExtents(key.id, func(e *extent) { x.put(e, x.find(e.num).blocks) })
+			d.decodeChangedExtents(key.id, x)
 		}
 	}
 }
 
-func (d *tableDecoder) decodeChangedExtents(id ObjectID, store func(*extent)) {
+// decodeChangedExtents stores extents in x, or in the builder if x is nil. A start spends most of its
+// time here.
+func (d *tableDecoder) decodeChangedExtents(id ObjectID, x *extents) {
 	var e extent
 	for next := uint64(0); d.ok(); next = uint64(e.num) + 1 {
 		distance := d.uvarint()
 		if distance == 0 {
 			return
 		}
-		e = extent{num: uint32(next + distance - 1), changed: d.uvarint()}
-		if run := d.u16(); run == manyRuns {
+		e.num, e.changed = uint32(next+distance-1), d.uvarint()
+		run := d.u16()
+		first, last := run>>8, run&0xff
+		valid := distance <= maxExtents-next && e.changed <= maxChanged
+		switch {
+		case first <= last:
+			e.blocks = last + 1 - first
+		case run == manyRuns:
 			e.bits = d.bitmap()
 			e.blocks = uint16(e.bits.count())
-		} else {
-			e.setRun(run)
+			valid = valid && e.blocks > 0 && e.blocks < extentBlocks
+		default:
+			e.blocks, valid = 0, valid && run == noRun
 		}
-		if distance > maxExtents-next || e.changed > maxChanged {
+		switch {
+		case !valid:
 			d.wrong("object %d has an invalid extent after extent %d", id, next)
-			return
+		case x == nil:
+			d.builder.add(&e, run)
+		default:
+			if run != manyRuns {
+				e.bits = bitmap{}
+				e.setRun(run)
+			}
+			x.put(&e, x.find(e.num).blocks)
 		}
-		store(&e)
 	}
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"time"
-
-	"trinas/agent/config"
 )
 
 // resync restores an image (again) while a node is down, more than the log keeps for it, and has that node come back.
@@ -30,7 +28,11 @@ func (b *longBench) resync(ctx context.Context) error {
 	}
 	took := time.Since(begun)
 	speed := float64(b.longBytes) / took.Seconds()
-	b.note(trial{Name: "a replica that was away, over resync.rate", Value: speed / float64(config.Default().Resync.Rate), Goal: 0.8,
+	st, err := away.Status(ctx)
+	if err != nil {
+		return err
+	}
+	b.note(trial{Name: "a replica that was away, over resync.rate", Value: speed / float64(st.Agent.Limits.ResyncBytesPerSecond), Goal: 0.8,
 		Detail: fmt.Sprintf("%d MiB in %.1f s, %.0f MB/s", mib, took.Seconds(), speed/1e6)})
 	return nil
 }

@@ -101,15 +101,17 @@ func (n *Node) openVolume(info cluster.Volume) error {
 		founders = info.Replicas
 	}
 	made := volume.Info{ID: info.ID, Name: info.Name, Created: info.Created}
+	// Make would load an existing table only to check its ID, which doubles the time of a start.
+	exists := func() bool { _, err := fsys.Stat(volume.CheckpointFile); return err == nil }
 	var err error
 	if _, anew := n.rebuildOf(info.ID); anew || slices.Contains(info.Joined, n.id) {
 		// This node may have been a member before and forgotten its vote. The replica therefore
 		// starts empty, and does not participate until it has received everything from the others,
 		// including its configuration.
-		if err = n.endRemoval(info.ID, fsys); err == nil {
+		if err = n.endRemoval(info.ID, fsys); err == nil && !exists() {
 			err = volume.MakeEmpty(fsys, made)
 		}
-	} else {
+	} else if !exists() {
 		err = volume.Make(fsys, made, group.Configuration(founders...))
 	}
 	if err != nil {
@@ -134,6 +136,10 @@ func (n *Node) openVolume(info cluster.Volume) error {
 	})
 	if err != nil {
 		return fmt.Errorf("open the replica: %w", err)
+	}
+	if found := vol.Info(); found.ID != info.ID {
+		return errors.Join(fmt.Errorf("open the replica: %s holds another volume, %q (%d): move that directory away",
+			fsys.Path("."), found.Name, found.ID), vol.Close())
 	}
 	g, err := n.openReplica(uint64(info.ID), info.Name, vol)
 	if err != nil {

@@ -132,7 +132,7 @@ func (g *Group) IsResyncSource() (yes bool) {
 	}
 	st, _ := g.raftStatus()
 	for id, pr := range st.Progress {
-		yes = yes || pr.State == tracker.StateSnapshot || pr.State == tracker.StateProbe && g.source.askedWithin(id, g.opt.Clock(), snapshotQuiet)
+		yes = yes || pr.State == tracker.StateSnapshot || pr.State == tracker.StateProbe && g.source.askedWithin(id, g.opt.Clock(), tableKeep)
 	}
 	return yes
 }

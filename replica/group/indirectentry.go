@@ -37,7 +37,7 @@ func (g *Group) resolveIndirectEntries(entries []*raftpb.Entry) error {
 		}
 		// A resync can deliver the entry only if it is committed.
 		committed := own.Index <= max(g.earlyApply.committed, g.applied.get())
-		if committed && g.store.BytesAfter(own.Index, g.opt.LogBytes) == g.opt.LogBytes {
+		if committed && g.isBeyondLogLimit(own.Index) {
 			return raft.ErrCompacted
 		}
 		data, err := g.Volume.ResolveEntry(own)
@@ -50,6 +50,13 @@ func (g *Group) resolveIndirectEntries(entries []*raftpb.Entry) error {
 		e.Data = data // safe to modify: e was read from the log for this call
 	}
 	return nil
+}
+
+// isBeyondLogLimit reports whether the entries after index would fill the log, if their indirect
+// writes were logged with their data. Counting them may take milliseconds, so it is the last resort.
+func (g *Group) isBeyondLogLimit(index uint64) bool {
+	limit := g.opt.LogBytes
+	return g.store.Bytes() >= limit && g.store.BytesAfter(index, limit) == limit
 }
 
 // saveCommit returns once the log has durably recorded that the entries up to index are committed

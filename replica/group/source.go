@@ -86,6 +86,9 @@ const (
 //	| status 1 | the last index available 8 | the table's memory 8 |
 //	entries, each: | term 8 | type 1 | length 4 | data ... |
 func (g *Group) answerEntries(from, least, index, term uint64, reply []byte) ([]byte, error) {
+	if _, err := g.beginAnswer(from, max(least, index)); err != nil {
+		return nil, err
+	}
 	last, err := g.store.LastIndex()
 	if err != nil {
 		return nil, err
@@ -94,11 +97,8 @@ func (g *Group) answerEntries(from, least, index, term uint64, reply []byte) ([]
 	switch own, err := g.store.Term(index); {
 	case index == 0 || errors.Is(err, raft.ErrCompacted):
 		status = entriesCompacted
-	case err == nil && own != term && index <= g.applied.get():
+	case err == nil && own != term:
 		status = entriesDiverged
-	}
-	if _, err := g.beginAnswer(from, least); err != nil {
-		return nil, err
 	}
 	last = min(last, g.applied.get())
 	var entries []*raftpb.Entry
@@ -120,7 +120,7 @@ func (g *Group) answerEntries(from, least, index, term uint64, reply []byte) ([]
 // then fetches that data like any that it lacks, within its rate limit.
 func (g *Group) appendFetched(reply []byte, entries []*raftpb.Entry) []byte {
 	start := len(reply)
-	isFarBehind := sync.OnceValue(func() bool { return g.store.BytesAfter(entries[0].GetIndex(), g.opt.LogBytes) == g.opt.LogBytes })
+	isFarBehind := sync.OnceValue(func() bool { return g.isBeyondLogLimit(entries[0].GetIndex()) })
 	for _, e := range entries {
 		data := e.GetData()
 		if own := entryOf(e); volume.IsReceipt(own.Data) && !isFarBehind() {

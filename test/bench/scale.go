@@ -45,6 +45,7 @@ func (b *scaleBench) rows() []scaleRow {
 		{name: "missed", run: b.missedWrites},
 		{name: "table-1", run: func(ctx context.Context) error { return b.largeTable(ctx, 1) }},
 		{name: "table-2", run: func(ctx context.Context) error { return b.largeTable(ctx, 2) }},
+		{name: "table-resync", run: b.largeResync},
 		{name: "cpu", run: b.cpuPerWrite},
 		{name: "wear", run: b.checkpointWear},
 		{name: "merge-rate", run: b.mergeRates},

@@ -166,21 +166,7 @@ func (b *scaleBench) missedWrites(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := c.last.AwaitCatchUp(ctx, volume, c.first, math.MaxInt); err != nil {
-			return err
-		}
-		if err := c.last.Shutdown(ctx); err != nil {
-			return err
-		}
-		if _, err := image.Write(ctx, guest); err != nil {
-			return err
-		}
-		// A temporary file pushes those writes out of the log, and leaves nothing to fetch.
-		filler, err := c.open(ctx, lab.SmallLogOverflowBytes, "filler")
-		if err != nil {
-			return err
-		}
-		if err := filler.Remove(ctx); err != nil {
+		if err := c.missWrites(ctx, image, guest); err != nil {
 			return err
 		}
 		received, err := c.rejoin(ctx, nil)
@@ -229,6 +215,65 @@ func (b *scaleBench) reboot(ctx context.Context) error {
 		b.note(trial{Name: "resyncs after a five-minute reboot", Value: float64(resyncs), Most: true,
 			Detail: fmt.Sprintf("log.limit %s; %d writes in %.0f s, caught up in %.1f s",
 				logLimit, guest.Count, started.Sub(stopped).Seconds(), time.Since(started).Seconds())})
+		return nil
+	})
+}
+
+// missWrites stops the last node, and runs a workload that it cannot get from the log.
+func (c *cluster) missWrites(ctx context.Context, image *lab.Images, guest lab.Workload) error {
+	if err := c.last.AwaitCatchUp(ctx, volume, c.first, math.MaxInt); err != nil {
+		return err
+	}
+	if err := c.last.Shutdown(ctx); err != nil {
+		return err
+	}
+	if _, err := image.Write(ctx, guest); err != nil {
+		return err
+	}
+	// A temporary file pushes those writes out of the log, and leaves nothing to fetch.
+	filler, err := c.open(ctx, lab.SmallLogOverflowBytes, "filler")
+	if err != nil {
+		return err
+	}
+	return filler.Remove(ctx)
+}
+
+// largeResync has a node miss scattered writes to a volume whose encoded table exceeds 1 GiB. A guest
+// writes during the resync.
+func (b *scaleBench) largeResync(ctx context.Context) error {
+	shape := newShape(b.scaled(8<<40), scaleImages)
+	shape.snapshots, shape.runs = 30, 1
+	return b.withCluster(ctx, 3, lab.SmallLogConfig, func(c *cluster) error {
+		if err := c.plant(ctx, shape); err != nil {
+			return err
+		}
+		if _, err := c.startPlanted(ctx); err != nil {
+			return err
+		}
+		images, err := c.open(ctx, 0, imageNames(shape.images)...)
+		if err != nil {
+			return err
+		}
+		guest := lab.Scattered(loadBytes, loadDepth, shape.imageBytes)
+		guest.Count = int(b.scaled(5000))
+		if err := c.missWrites(ctx, images, guest); err != nil {
+			return err
+		}
+		var received int64
+		guest.Depth, guest.Count, guest.PerSecond = 1, 0, 200
+		done, err := during(ctx, images, guest, func() (err error) {
+			received, err = c.rejoin(ctx, nil)
+			return err
+		})
+		resyncs, err2 := c.resyncs()
+		_, peak, err3 := lab.Memory(c.last.PID())
+		if err := errors.Join(err, err2, err3); err != nil {
+			return err
+		}
+		b.note(trial{Name: fmt.Sprintf("start and resync with a table of %.3g TiB", gibibytes(shape.totalBytes())/1024),
+			Value: done.took.Seconds(), Unit: " s", NoGoal: true,
+			Detail: fmt.Sprintf("%d resync-begin; received %.0f MiB; peak RSS %.2f GiB; a guest's longest write %.0f ms",
+				resyncs, mebibytes(received), gibibytes(peak), done.millis(1))})
 		return nil
 	})
 }

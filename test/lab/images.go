@@ -3,6 +3,7 @@ package lab
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
@@ -132,14 +133,17 @@ func (m *Images) run(ctx context.Context, w Workload, stopping <-chan struct{}) 
 	if w.Count == 0 {
 		w.Count = math.MaxInt
 	}
-	data := bytes.Repeat([]byte{0xa5}, w.BlockBytes) // zeros would become holes
 	latencies, errs := make([][]time.Duration, w.Depth), make([]error, w.Depth)
 	began := time.Now()
 	var issued atomic.Int64
 	var workers sync.WaitGroup
 	for i := range w.Depth {
 		workers.Go(func() {
+			data := bytes.Repeat([]byte{0xa5}, w.BlockBytes) // zeros would become holes
 			for errs[i] == nil {
+				for off := 0; off+8 <= len(data); off += 4096 { // a resync skips blocks that have not changed
+					binary.LittleEndian.PutUint64(data[off:], rand.Uint64())
+				}
 				n := int(issued.Add(1) - 1)
 				// The first write is always made, so that there is at least one latency.
 				if n >= w.Count || n > 0 && !w.awaitTurn(began, n, stopping) {

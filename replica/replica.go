@@ -138,6 +138,9 @@ type Options struct {
 	AnsweringBytes int64
 	// CheckpointInterval is the time between checkpoints. The default is 60 s.
 	CheckpointInterval time.Duration
+	// WholeTableBytes is the size of a volume's encoded table up to which checkpoints write all of
+	// it, in a format that older releases can open. The default is 512 KiB.
+	WholeTableBytes int64
 	// ResyncBytesPerSecond limits the rate at which a lagging replica fetches data. 0 means no
 	// limit.
 	ResyncBytesPerSecond int64
@@ -196,12 +199,11 @@ type Options struct {
 	// The remaining fields are for tests and the simulation. Applied is called after a volume's
 	// replica has applied an entry, on the applying goroutine. Its digest argument hashes the
 	// replica's content at that point (volume.Volume.Digest).
-	WholeTableBytes int64 // volume.Options.WholeTableBytes
-	Clock           Clock
-	WallClock       func() time.Time // for file timestamps and certificates
-	Applied         func(vol volume.ID, index uint64, kind volume.Kind, digest func(objects bool) ([32]byte, error))
-	Network         func(self uint64, h transport.Handler, admit JoinHandler) (Network, error)
-	RequestJoin     func(ctx context.Context, addr, caFingerprint string, request []byte) ([]byte, error)
+	Clock       Clock
+	WallClock   func() time.Time // for file timestamps and certificates
+	Applied     func(vol volume.ID, index uint64, kind volume.Kind, digest func(objects bool) ([32]byte, error))
+	Network     func(self uint64, h transport.Handler, admit JoinHandler) (Network, error)
+	RequestJoin func(ctx context.Context, addr, caFingerprint string, request []byte) ([]byte, error)
 	// Reach connects to a node that wants to join.
 	Reach func(ctx context.Context, addr string) error
 }

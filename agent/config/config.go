@@ -125,6 +125,9 @@ type Log struct {
 // Checkpoint is the table [checkpoint].
 type Checkpoint struct {
 	Interval Duration `toml:"interval"`
+	// IncrementalAbove is the size of a volume's metadata above which checkpoints write only its
+	// changes. 0: never.
+	IncrementalAbove Size `toml:"incremental_above"`
 }
 
 // Resync is the table [resync]. Rates are bytes per second; 0: no bound. Rate may be Auto.
@@ -209,7 +212,7 @@ func Default() Config {
 		NFS:        NFS{Listen: Addresses{"127.0.0.1:2049"}, PrivilegedPorts: true, Portmap: PortmapAuto, MaxConnections: 2048},
 		NBD:        NBD{Socket: "/run/trinas-nbd.sock"},
 		Log:        Log{Limit: Auto, Segment: 64 * MiB, Cache: 32 * MiB, LargeOnce: true, StuckAfter: Duration(5 * time.Second)},
-		Checkpoint: Checkpoint{Interval: Duration(time.Minute)},
+		Checkpoint: Checkpoint{Interval: Duration(time.Minute), IncrementalAbove: 512 * KiB},
 		Resync:     Resync{Rate: Auto, FallbackRate: 25 * MiB},
 		Verify:     Verify{Interval: Duration(7 * 24 * time.Hour), Rate: Auto, Repair: true},
 		Raft: Raft{

@@ -49,6 +49,7 @@ func (c *Config) Validate() error {
 		inRange("log.segment", c.Log.Segment, 16*MiB, GiB),
 		inRange("log.cache", c.Log.Cache, MiB, 8*GiB),
 		inRange("log.stuck_after", c.Log.StuckAfter, Duration(2*time.Second), Duration(time.Hour)),
+		inRange("checkpoint.incremental_above", c.Checkpoint.IncrementalAbove, 0, GiB),
 		inRange("checkpoint.interval", c.Checkpoint.Interval, Duration(time.Second), Duration(time.Hour)),
 		autoOr("resync.rate", c.Resync.Rate, 0, TiB),
 		inRange("resync.fallback_rate", c.Resync.FallbackRate, 0, TiB),

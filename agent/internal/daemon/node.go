@@ -1,9 +1,11 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"time"
 
@@ -40,6 +42,7 @@ func (d *daemon) replicaOptions(limits config.Limits) replica.Options {
 		TableBytes:         limits.TableBytes,
 		OpenObjects:        openObjects(),
 		CheckpointInterval: time.Duration(c.Checkpoint.Interval),
+		WholeTableBytes:    cmp.Or(int64(c.Checkpoint.IncrementalAbove), math.MaxInt64),
 
 		ResyncBytesPerSecond:         limits.ResyncBytesPerSecond,
 		FallbackResyncBytesPerSecond: int64(c.Resync.FallbackRate),

@@ -3,6 +3,7 @@ package lab
 import (
 	"fmt"
 	"math"
+	"path/filepath"
 	"testing"
 	"time"
 )
@@ -114,4 +115,37 @@ func TestMerge_FinishesUnderWrites(t *testing.T) {
 	_, err = stop()
 	u.must(err)
 	u.says(n1, 0, "All replicas are the same", "verify", "v")
+}
+
+// Goal: during an upgrade, a replica of this version resyncs from a primary of the last release, and
+// the reverse. The older replicas also apply this version's batches of merges.
+func TestResync_WithLastRelease(t *testing.T) {
+	old, now := buildOld(t, lastRelease), build(t, "../..", filepath.Join(t.TempDir(), "trinas"))
+	u := newPlay(t, 4*time.Minute, Options{Binary: old, Name: "mixed-", Config: SmallLogConfig + unlimitedVerify})
+	ctx, l := u.ctx, u.lab
+	n1, n2, n3 := l.Nodes[0], l.Nodes[1], l.Nodes[2]
+	u.must(l.Form(ctx))
+	u.must(l.CreateVolume(ctx, "v"))
+	u.must(l.SetPrimary(ctx, "v", n1))
+	u.must(n3.Shutdown(ctx))
+	image := u.filledImage("disk", SmallLogOverflowBytes)
+	plain, err := n1.Volume(ctx, "v")
+	u.must(err)
+	u.must(n1.control.TakeSnapshot(ctx, "v", "s", []string{"disk"}))
+	n3.binary = now
+	u.must(n3.Start(ctx))
+	u.must(n3.AwaitCatchUp(ctx, "v", n1, math.MaxInt))
+	u.requireResync(n3)
+
+	u.must(l.SetPrimary(ctx, "v", n3))
+	u.must(n2.Shutdown(ctx))
+	u.must(image.Fill(ctx, SmallLogOverflowBytes))
+	u.must(l.SetPrimary(ctx, "v", n3)) // it may have followed the guest
+	u.must(n2.Start(ctx))
+	u.must(n2.AwaitCatchUp(ctx, "v", n3, math.MaxInt))
+	u.requireResync(n2)
+
+	u.must(n3.control.DeleteSnapshot(ctx, "v", "s", []string{"disk"}))
+	u.must(n3.AwaitMerged(ctx, "v", plain.UsedBytes))
+	u.says(n3, 0, "All replicas are the same", "verify", "v")
 }

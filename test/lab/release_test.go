@@ -24,7 +24,8 @@ import (
 )
 
 // Stores are the data directories of three nodes, as releases have written them, with a list of what is in their volume: NAME.tar.gz and
-// NAME.txt in testdata, where NAME is the commit, with -witness if the third node is one. The binary of that commit makes them:
+// NAME.txt in testdata, where NAME is the commit, with -witness if the third node is one, or -incremental for table
+// files. The binary of that commit makes them:
 //
 //	RECORD=NAME BINARY=FILE go test ./test/lab -run TestRelease
 //
@@ -32,6 +33,7 @@ import (
 const (
 	stores       = "testdata"
 	firstRelease = "3a326a4"
+	lastRelease  = "daec1dc"
 )
 
 // Goal: what a release has stored opens whole: its files read by trinas rescue from each node's disk, and served by a cluster that starts from it, writes
@@ -100,8 +102,11 @@ func openStores(ctx context.Context, t *testing.T, binary, name string) (*Lab, *
 	if err := Need("ip"); err != nil {
 		need.Missing(t, err)
 	}
-	l, err := Open(ctx, Options{Binary: binary, Nodes: 3, Name: "store-", Witness: strings.Contains(name, "-witness"),
-		Config: "[verify]\ninterval = \"0s\"\n[log]\nlimit = \"256MiB\"\nsegment = \"16MiB\"\n[checkpoint]\ninterval = \"10s\"\n"})
+	config := "[verify]\ninterval = \"0s\"\n[log]\nlimit = \"256MiB\"\nsegment = \"16MiB\"\n[checkpoint]\ninterval = \"10s\"\n"
+	if strings.Contains(name, "-incremental") {
+		config += "incremental_above = \"1\"\n"
+	}
+	l, err := Open(ctx, Options{Binary: binary, Nodes: 3, Name: "store-", Witness: strings.Contains(name, "-witness"), Config: config})
 	if err != nil {
 		t.Skip(err)
 	}
@@ -262,6 +267,11 @@ func record(ctx context.Context, t *testing.T, name, binary string) {
 		file(root, guestDisk, 1<<20)
 		u.must(l.Nodes[0].control.Activate(ctx, "v", guestDisk, 0))
 		guest("write -P 7 0 1M", "discard 64k 128k")
+	}
+	if strings.Contains(name, "-incremental") { // a block map that is created in one record, and changed in the next
+		file(root, "extents", 0, 1<<20, 1<<20+64<<10, 2<<20, 3<<20, 4<<20, 300<<20)
+		time.Sleep(12 * time.Second)
+		file(root, "extents", 2<<20+64<<10, 5<<20)
 	}
 	time.Sleep(20 * time.Second) // a checkpoint has all that
 	u.must(c.Remove(ctx, root, "small07"))

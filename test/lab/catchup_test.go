@@ -128,7 +128,7 @@ func TestResync_WithLastRelease(t *testing.T) {
 	u.must(l.CreateVolume(ctx, "v"))
 	u.must(l.SetPrimary(ctx, "v", n1))
 	u.must(n3.Shutdown(ctx))
-	image := u.filledImage("disk", SmallLogOverflowBytes)
+	u.filledImage("disk", SmallLogOverflowBytes)
 	plain, err := n1.Volume(ctx, "v")
 	u.must(err)
 	u.must(n1.control.TakeSnapshot(ctx, "v", "s", []string{"disk"}))
@@ -139,8 +139,10 @@ func TestResync_WithLastRelease(t *testing.T) {
 
 	u.must(l.SetPrimary(ctx, "v", n3))
 	u.must(n2.Shutdown(ctx))
+	image, err := n3.OpenImages(ctx, "v", "disk")
+	u.must(err)
+	defer image.Close()
 	u.must(image.Fill(ctx, SmallLogOverflowBytes))
-	u.must(l.SetPrimary(ctx, "v", n3)) // it may have followed the guest
 	u.must(n2.Start(ctx))
 	u.must(n2.AwaitCatchUp(ctx, "v", n3, math.MaxInt))
 	u.requireResync(n2)

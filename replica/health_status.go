@@ -200,7 +200,7 @@ type ReplicaStatus struct {
 	Role   string       `json:"role"`
 	State  ReplicaState `json:"state"`
 	Synced uint64       `json:"synced"`
-	// Applied is known only for this node's replica and the primary's.
+	// Applied is known only for the primary's replica.
 	Applied    uint64 `json:"applied"`
 	LagEntries uint64 `json:"lag_entries"`
 	// LagBytes is the lag in bytes of log, as far as the log reaches back. It is set for a replica

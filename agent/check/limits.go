@@ -111,9 +111,9 @@ func judgeTables(s Subject, m sizing.Machine) Finding {
 	}
 	switch {
 	case s.TableBytes > limit:
-		f.Level, f.Text = Error, f.Text+": new files, snapshots and clones are refused"
+		f.Level, f.Text = Error, f.Text+": new snapshots and clones are refused"
 	case s.TableBytes*100 >= limit*tablesWarningPercent:
-		f.Level, f.Text = Warning, f.Text+": at the limit, new files, snapshots and clones will be refused"
+		f.Level, f.Text = Warning, f.Text+": at the limit, new snapshots and clones will be refused"
 	default:
 		return f
 	}

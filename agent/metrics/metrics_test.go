@@ -102,6 +102,7 @@ func TestHandler(t *testing.T) {
 		`trinas_log_write_duration_seconds_bucket{le="0.004096"} 0`, `trinas_log_written_bytes_total 7`, `trinas_certificate_expiry_timestamp_seconds 2e+09`,
 		`trinas_volume_has_primary{volume="vms"} 1`, `trinas_volume_has_primary{volume="iso"} 0`, `trinas_lease_misses_total{volume="vms"} 2`,
 		`trinas_replica_state{node="n2",state="SyncTarget",volume="vms"} 1`, `trinas_replica_state{node="n2",state="UpToDate",volume="vms"} 0`,
+		`trinas_volume_merge_backlog_bytes{volume="vms"} 0`, `trinas_volume_checkpoint_stall_seconds{volume="vms"} 0`,
 		`trinas_replica_damaged_ranges{node="n2",volume="vms"} 4`, `trinas_replica_resync_left_bytes{node="n2",volume="vms"} 20`,
 		`trinas_volume_missing_replicas{volume="vms"} 1`, `trinas_failed_replicas 1`, `trinas_node_health{health="Degraded"} 1`, `trinas_node_connected{peer="n2"} 0`,
 		`trinas_cluster_may_fail_nodes 0`, `trinas_volume_may_fail_nodes{volume="vms"} 0`, `trinas_node_witness 0`,

@@ -31,7 +31,7 @@ func gcPaceFor(fast bool) gcPace {
 	if fast {
 		return gcPace{extents: 64, bytes: 4 << 20, pauseFactor: 1}
 	}
-	return gcPace{extents: 10, bytes: 512 << 10, pauseFactor: 2}
+	return gcPace{extents: 4, bytes: 256 << 10, pauseFactor: 1}
 }
 
 const (

@@ -1,9 +1,12 @@
 package group
 
 import (
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
 )
 
 // Goal: a rate is kept to, and what the work itself takes is no further pause; a long one is not made up for. Method: 1 MiB
@@ -28,6 +31,27 @@ func TestPace(t *testing.T) {
 		time.Sleep(time.Minute)
 		if took := work(256, 0); took < time.Second-paceCredit-10*time.Millisecond {
 			t.Errorf("after a pause 256 MiB took %v", took)
+		}
+	})
+}
+
+// Goal: no answer to a request for entries makes the decoder panic or return more than it was given.
+func FuzzDecodeEntries(f *testing.F) {
+	whole := (&Group{}).appendFetched(make([]byte, 17), []*raftpb.Entry{{Data: []byte("first")}, {Data: []byte("second")}})
+	if a, err := decodeEntries(whole, 7); err != nil || len(a.entries) != 2 || a.entries[1].GetIndex() != 9 || string(a.entries[1].GetData()) != "second" {
+		f.Fatalf("%v, %v", a.entries, err)
+	}
+	for n := range len(whole) + 1 {
+		f.Add(whole[:n])
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		a, err := decodeEntries(b, 7)
+		size := 17
+		for _, e := range a.entries {
+			size += 13 + len(e.GetData())
+		}
+		if err == nil && size != len(b) || err != nil && !errors.Is(err, errSource) {
+			t.Errorf("%d of %d bytes, %v", size, len(b), err)
 		}
 	})
 }

@@ -130,3 +130,21 @@ func TestStatusText_Lack(t *testing.T) {
 		t.Errorf("c can: %q", got)
 	}
 }
+
+// Goal: the status shows a resync's rate and why it waits, and the backlog of merges.
+func TestStatus_ResyncAndMerges(t *testing.T) {
+	resync := &replica.ResyncStatus{DoneBytes: 1 << 30, TotalBytes: 4 << 30, SecondsLeft: 30, BytesPerSecond: 100 << 20, Waiting: "this node is out of space"}
+	got := statusText(control.Status{Status: &replica.Status{Volumes: []replica.VolumeStatus{{
+		Name: "vms", Primary: "n1", Replicas: []replica.ReplicaStatus{{Node: "n3", State: replica.SyncTarget, Resync: resync}},
+		Merges: &replica.MergeStatus{Layers: 2, Bytes: 64 << 20, Waiting: "the volume is out of space"},
+	}}}})
+	for _, want := range []string{
+		"25.0% of 4.0 GiB, 30s left at 100 MiB/s",
+		"the resync of vms on n3 waits: this node is out of space",
+		"vms is reclaiming the space of deleted snapshots: 2 to go, with 64 MiB to move; it waits because the volume is out of space",
+	} {
+		if !strings.Contains(got, want) {
+			t.Errorf("no %q in\n%s", want, got)
+		}
+	}
+}

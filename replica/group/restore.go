@@ -81,7 +81,7 @@ func (g *Group) keepRate(ctx context.Context, n int) error {
 
 // RenewTable replaces this replica's table with the leader's and returns when that is done.
 func (g *Group) RenewTable(ctx context.Context) error {
-	// Pause indirect writes: the log keeps accepting entries, and Restore would discard their data.
+	// Pause indirect writes: the log keeps accepting entries, and their data would be discarded.
 	last, resume := g.Volume.PauseDeposits()
 	if g.applied.wait(ctx, last) != nil {
 		resume()

@@ -14,7 +14,7 @@ import (
 // Checkpoint makes everything applied so far durable without the log: entries up to the index
 // that it returns are not needed to recover. It freezes the table between two entries (Apply waits
 // for that; queries do not), then syncs dirty objects, of which WriteBack has left little to write,
-// then writes the table or its changes. ErrBusy while another one runs, or a Flush, or a Restore.
+// then writes the table or its changes. ErrBusy while another one runs, or a Flush, or while the table is replaced.
 //
 // When ctx ends, its error is returned and the last checkpoint stands; so it does with ErrNoRoom. Any other error is final:
 // the volume is broken.

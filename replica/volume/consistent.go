@@ -24,7 +24,7 @@ import (
 // Every reader of objects outside Apply asks Consistent, or needs no answer:
 //
 //	reader                            while the replica is not consistent
-//	Prepare, Upkeep                   ErrUnsettled
+//	Prepare, GCSteps                  ErrUnsettled
 //	reads of primary and secondaries  wait, or go to the primary (replica/group, enterObjects)
 //	verification                      its digest is Unsettled, and is not compared
 //	Mend                              ErrUnsettled
@@ -59,12 +59,12 @@ func (v *Volume) Consistent() bool {
 func (v *Volume) consistent() bool { return v.applied >= v.consistency.from && v.missing.empty() }
 
 // MarkConsistent says that the replica is consistent once it has applied index: no entry after it has been
-// applied by any replica so far. It is ignored during a Restore. A caller that has to ask another
+// applied by any replica so far. It is ignored during a resync. A caller that has to ask another
 // node for the index uses BeginSettle.
 func (v *Volume) MarkConsistent(index uint64) { v.BeginSettle()(index) }
 
 // BeginSettle is called before the primary is asked for its applied index. The function that it
-// returns is MarkConsistent for the answer. It does nothing, and returns false, if a Restore has run since.
+// returns is MarkConsistent for the answer. It does nothing, and returns false, if a resync has run since.
 func (v *Volume) BeginSettle() func(index uint64) bool {
 	v.mu.RLock()
 	asked := v.consistency.resyncs

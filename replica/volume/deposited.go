@@ -36,7 +36,7 @@ func (v *Volume) RequiredCommit(e Entry, saved func() uint64) (commit uint64) {
 	return commit
 }
 
-// LastReceipt is RequiredCommit of a Restore.
+// LastReceipt is RequiredCommit for a resync.
 func (v *Volume) LastReceipt() (index uint64) {
 	s := &v.indirectWrites
 	s.mu.Lock()

@@ -105,7 +105,7 @@ type table struct {
 	layers map[ObjectID]*layer // nil without any
 	order  []*layer            // by id
 	snaps  []*snapshot         // the oldest first
-	letGo  uint64              // counts what ceases to use a layer, which may be work for NextGCStep; not saved
+	letGo  uint64              // counts what ceases to use a layer, which may be work for GCTasks; not saved
 }
 
 // minShrink is the size from which on a table is worth to be made smaller.

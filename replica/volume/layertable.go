@@ -125,7 +125,7 @@ func (t *table) hide(in *inode) {
 	}
 }
 
-// release has one less use a layer. What nothing uses goes by and by (NextGCStep).
+// release removes one user of a layer. Garbage collection removes a layer without users.
 func (t *table) release(l *layer) {
 	l.users--
 	t.letGo++

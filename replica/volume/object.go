@@ -341,7 +341,7 @@ func (s *objects) remove(id FileID) (err error) {
 }
 
 // change does something to bytes [off, off+n) of an object, which is then dirty. Without create an object that is
-// not there stays so. Called by Apply and Restore.
+// not there stays so. Called by Apply and by a resync.
 func (s *objects) change(id FileID, off, n uint64, create bool, do func(*summedFile) error) error {
 	o, err := s.acquire(id, create)
 	if errors.Is(err, fs.ErrNotExist) && !create {

@@ -71,7 +71,7 @@ const (
 	DeleteSnapshot Kind = 50 // Files, Name
 	Clone          Kind = 51 // File, Name (a snapshot of it, also if the file is gone; "": as it is), File2 (directory), Name2
 
-	// What no file and no snapshot needs any more is given back, step by step: proposed by the primary as NextGCStep says.
+	// Steps of garbage collection, which the primary proposes (GCSteps).
 	FreeLayer Kind = 52 // File (an object), Offset
 	Merge     Kind = 53 // File (an object), Offset (an extent), Verifier (the index as of which Data was read), Data
 

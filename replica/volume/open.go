@@ -82,7 +82,7 @@ func Make(fsys disk.FS, info Info, conf []byte) error {
 }
 
 // MakeEmpty is Make for a replica of a volume that others have: it is at index 0, with no files and no
-// configuration, until Restore.
+// configuration, until a resync.
 // What a removal that a crash cut short has left of an earlier replica is removed (Forget).
 func MakeEmpty(fsys disk.FS, info Info) error {
 	if _, err := fsys.Stat(checkpointFile); errors.Is(err, fs.ErrNotExist) {

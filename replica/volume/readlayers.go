@@ -10,7 +10,7 @@ import (
 
 // readLayers is the rest of readOnce for a file whose bytes may lie in several objects. It is called with mu held for
 // reading, and gives it back. What was found in the table holds for what is read as long as no object of it has
-// lost blocks meanwhile: by a truncation, or a step of NextGCStep.
+// lost blocks meanwhile: by a truncation, or a step of garbage collection.
 func (v *Volume) readLayers(in *inode, op *Op, r *Result, want int, keepLock bool) (again bool, err error) {
 	var few [8]part
 	parts := in.top.parts(few[:0], op.Offset, op.Offset+uint64(want))

@@ -4,7 +4,7 @@ import "slices"
 
 // A snapshot keeps what a file holds at one entry of the log, under a name that is the file's own. It outlives the file, as
 // on ZFS and Btrfs: who removes an image by mistake clones it from its last snapshot. What nothing needs any more is
-// given back by NextGCStep.
+// reclaimed by garbage collection.
 
 // Limits of snapshots. Beyond them Snapshot and Clone change nothing (Errno.Limit). All replicas have to agree: other values need a new
 // version of operations.

@@ -51,6 +51,9 @@ func (g *Group) losesSplit(now time.Duration) bool {
 		if !cut || now-verified > splitElections*g.election {
 			return false
 		}
+		if g.heard[witness] < verified-g.election {
+			return false // the witness fell silent first, so its list is older than the fault
+		}
 		pr := g.progress()[other]
 		return !pr.IsLearner && (k.mark.Number == 0 || k.mark.admits(other, k.mark.Term, pr.Match))
 	}

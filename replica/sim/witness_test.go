@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -156,9 +157,11 @@ func TestWitness_SlowSecondary(t *testing.T) {
 	})
 }
 
-// Goal: nobody notices that the witness is lost, but status; and without it no write is acknowledged by one disk.
+// Goal: only status shows that the witness is lost. Without it, one disk acknowledges no write, and
+// the primary does not act on the witness's last list of reachable nodes.
 func TestWitness_Lost(t *testing.T) {
 	t.Parallel()
+	var steppedDown atomic.Int32
 	withPair(t, 2511, func(t *testing.T, p pair) {
 		p.Crash(theWitness)
 		if took := p.longestWrite(2, p.vol, p.f, 5*time.Second); took > 5*time.Millisecond {
@@ -171,7 +174,10 @@ func TestWitness_Lost(t *testing.T) {
 		}
 		p.Start(theWitness)
 		p.writes(1, 3)
-	})
+		if n := steppedDown.Load(); n > 0 {
+			t.Errorf("node 1 stepped down %d times in favour of a node that had crashed", n)
+		}
+	}, func(o *replica.Options) { o.Log = slog.New(counter{event: "primary-steps-down", lines: &steppedDown}) })
 }
 
 // Goal: the primary goes on alone only once the witness's disk has the leave, and not for long when it hears the witness no more. A

@@ -30,7 +30,7 @@ var (
 	ErrClosed = errors.New("volume is closed")
 	// ErrDamaged: what is on the disk is not what was written there. The text says where.
 	ErrDamaged = errors.New("the replica's files are damaged")
-	// ErrBusy: a checkpoint, flush or resync is under way.
+	// ErrBusy: a checkpoint, flush or resync is in progress.
 	ErrBusy = errors.New("a checkpoint, flush or resync is in progress")
 	// ErrNoRoom: there is no room for another checkpoint. The last one stands, and the volume goes on.
 	ErrNoRoom = errors.New("no free space for a checkpoint")
@@ -133,8 +133,8 @@ type Volume struct {
 	// sees the volume between two entries. Its holder may read what mu guards without mu.
 	applyMu    sync.Mutex
 	op         Op          // decoded here, to use its memory again
-	pieces     []piece     // of the write under way
-	after      effects     // on objects: of the entry under way, or what RemoveDeferred still has to do of the last one
+	pieces     []piece     // of the current write
+	after      effects     // on objects: of the current entry, or what RemoveDeferred still has to do of the last one
 	comparison *comparison // the last VerifyRange's, which may still read; nil: none yet
 
 	mu         sync.RWMutex // guards below; not held across I/O
@@ -240,7 +240,7 @@ func (v *Volume) broken() error {
 	return v.failure
 }
 
-// Close closes the objects, after a checkpoint or an Apply under way. It makes nothing durable:
+// Close closes the objects, after a checkpoint or an Apply in progress. It makes nothing durable:
 // what is not in a checkpoint comes back from the log. It may be called twice.
 func (v *Volume) Close() error {
 	v.gate <- struct{}{}

@@ -49,8 +49,28 @@ There, a file name that is not UTF-8 is percent-encoded and marked with a double
 	root.PersistentFlags().StringVar(&c.socket, "socket", config.Socket, "control `socket` of the agent to ask")
 	root.PersistentFlags().BoolVar(&c.json, "json", false, "print JSON")
 	root.AddCommand(
-		c.agentCommand(), c.initCommand(), c.joinCommand(), c.tokenCommand(), c.nodeCommand(), c.keysCommand(), c.volumeCommand(), c.verifyCommand(), c.imageCommand(), c.haCommand(),
-		c.statusCommand(), c.healthCommand(), c.loadCommand(), c.eventsCommand(), c.webCommand(), c.drillCommand(), c.checkCommand(), c.rescueCommand(), c.wipeCommand(), c.versionCommand(), c.doorCommand(), c.mountedCommand(),
+		c.agentCommand(),
+		c.initCommand(),
+		c.joinCommand(),
+		c.tokenCommand(),
+		c.nodeCommand(),
+		c.keysCommand(),
+		c.volumeCommand(),
+		c.verifyCommand(),
+		c.imageCommand(),
+		c.haCommand(),
+		c.statusCommand(),
+		c.healthCommand(),
+		c.loadCommand(),
+		c.eventsCommand(),
+		c.webCommand(),
+		c.drillCommand(),
+		c.checkCommand(),
+		c.rescueCommand(),
+		c.wipeCommand(),
+		c.versionCommand(),
+		c.doorCommand(),
+		c.mountedCommand(),
 	)
 	return root
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/willscott/go-nfs"
 
+	"trinas/nfsgw/internal/inflight"
 	"trinas/nfsgw/nfs3"
 	"trinas/nfsgw/rpc"
 	"trinas/replica/volume"
@@ -28,16 +29,18 @@ type call struct {
 	silent bool                 // the client is to hear nothing
 	onHold func(sent bool) bool // hold; made once, so that a request allocates nothing
 
-	abandoned func() bool // in.Stalled; made once too
+	abandoned func() bool    // in.Stalled; made once too
+	slot      *inflight.Slot // holds the request while it is unanswered
 }
 
 func (s *Server) newCall(in *rpc.Call, out *rpc.Reply) *call {
 	c, ok := s.calls.Get().(*call)
 	if !ok {
 		c = &call{server: s}
+		c.slot = inflight.NewSlot(&s.inflight, c)
 		c.onHold, c.abandoned = c.hold, func() bool { return c.in.Stalled() }
 	}
-	c.in, c.out = in, out
+	c.in, c.out, c.began = in, out, time.Now()
 	return c
 }
 
@@ -48,7 +51,8 @@ func (s *Server) end(c *call) {
 }
 
 func (s *Server) free(c *call) {
-	*c = call{server: s, onHold: c.onHold, abandoned: c.abandoned} // nothing may keep buffers alive or show up in the next call
+	c.slot.End()
+	*c = call{server: s, onHold: c.onHold, abandoned: c.abandoned, slot: c.slot} // nothing may keep buffers alive or show up in the next call
 	s.calls.Put(c)
 }
 
@@ -61,6 +65,7 @@ func (c *call) run(ctx context.Context, kind volume.Kind, fh []byte) nfs.NFSStat
 	}
 	c.vol = volume.ID(h.Volume)
 	c.op.Kind, c.op.File, c.op.Gen = kind, volume.FileID(h.File), h.Gen
+	c.slot.Begin(c.vol, c.op.File, c.began)
 	if status := c.allow(ctx); status != nfs.NFSStatusOk {
 		return status
 	}
@@ -109,12 +114,14 @@ func (c *call) do(ctx context.Context) nfs.NFSStatus {
 	switch {
 	case err == nil:
 		c.ok = c.res.Err == volume.OK
+		s.inflight.Answered(c.vol, c.op.File)
 		return statusOf(c.res.Err)
 	case s.noVolume != nil && errors.Is(err, s.noVolume):
 		c.res = volume.Result{}
 		return nfs.NFSStatusStale
 	case ctx.Err() != nil: // the client is gone: whatever this says, nobody hears it
 	default:
+		s.inflight.Retry(c.vol, c.op.File, c.began, time.Now())
 		s.log.Debug("request put off", "volume", uint64(c.vol), "procedure", c.in.Proc, "error", err)
 	}
 	c.res = volume.Result{}

@@ -2,7 +2,6 @@ package nfsgw
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/willscott/go-nfs"
 
+	"trinas/nfsgw/internal/inflight"
 	"trinas/replica/latency"
 	"trinas/replica/volume"
 )
@@ -40,8 +40,8 @@ type FileFigures struct {
 	ReadBytes, WrittenBytes uint64
 }
 
-// maxFiles bounds the files that are counted by themselves.
-const maxFiles = 512
+// maxFiles bounds the files that are counted separately. Each takes 1.7 KiB.
+const maxFiles = 2048
 
 // counters are a gateway's.
 type counters struct {
@@ -50,15 +50,14 @@ type counters struct {
 	files       fileTable
 }
 
-// fileTable counts the files in use, up to maxFiles; what is read and written of more of them is
-// counted together. Files that were idle from one take to the next leave it, so that nothing is allocated
-// while the same files are in use. Counting costs nothing that can be measured, as long as it is deferred beside the
-// freeing of the call (call.end): a frame more on the way of a request was felt.
+// fileTable counts the I/O of the files in use, up to maxFiles. Further files share one set of
+// counters. A file leaves the table once it was idle from one take to the next, so nothing is
+// allocated while the same files are in use. Counting is deferred together with the freeing of the
+// call (call.end), because one more stack frame on the path of a request was measurable.
 type fileTable struct {
-	by   atomic.Pointer[map[fileKey]*fileCounters] // replaced, never changed: looking it up must not be felt
+	by   sync.Map // fileKey to *fileCounters; a lookup takes no lock
+	size atomic.Int32
 	rest fileCounters
-
-	mu sync.Mutex // held by whoever replaces it
 }
 
 type fileKey struct {
@@ -73,36 +72,21 @@ type fileCounters struct {
 
 // of gives a file's counters. Only a file's first operation allocates.
 func (t *fileTable) of(key fileKey) *fileCounters {
-	if by := t.by.Load(); by != nil {
-		if f := (*by)[key]; f != nil {
-			return f
-		}
-		if len(*by) >= maxFiles {
-			return &t.rest
-		}
+	if f, known := t.by.Load(key); known {
+		return f.(*fileCounters)
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	by := map[fileKey]*fileCounters{}
-	if old := t.by.Load(); old != nil {
-		if f := (*old)[key]; f != nil {
-			return f
-		}
-		if len(*old) >= maxFiles {
-			return &t.rest
-		}
-		maps.Copy(by, *old)
+	if t.size.Load() >= maxFiles {
+		return &t.rest
 	}
-	f := &fileCounters{}
-	by[key] = f
-	t.by.Store(&by)
-	return f
+	f, known := t.by.LoadOrStore(key, &fileCounters{})
+	if !known {
+		t.size.Add(1)
+	}
+	return f.(*fileCounters)
 }
 
 // take empties the counters. One that a request has got hold of just before it left the table counts for nobody.
 func (t *fileTable) take() []FileFigures {
-	t.mu.Lock()
-	defer t.mu.Unlock()
 	var out []FileFigures
 	take := func(key fileKey, f *fileCounters) (busy bool) {
 		x := FileFigures{Volume: key.volume, File: key.file, Reads: f.reads.Take(), Writes: f.writes.Take(),
@@ -113,15 +97,13 @@ func (t *fileTable) take() []FileFigures {
 		out = append(out, x)
 		return true
 	}
-	if old := t.by.Load(); old != nil {
-		by := map[fileKey]*fileCounters{}
-		for key, f := range *old {
-			if take(key, f) {
-				by[key] = f
-			}
+	t.by.Range(func(key, f any) bool {
+		if !take(key.(fileKey), f.(*fileCounters)) {
+			t.by.Delete(key)
+			t.size.Add(-1)
 		}
-		t.by.Store(&by)
-	}
+		return true
+	})
 	take(fileKey{}, &t.rest)
 	slices.SortFunc(out, func(a, b FileFigures) int {
 		return cmp.Or(cmp.Compare(a.Volume, b.Volume), cmp.Compare(a.File, b.File))
@@ -144,13 +126,13 @@ func (s *counters) count(c *call, took time.Duration) {
 		n := uint64(len(c.res.Data))
 		s.read.Add(n)
 		f := s.files.of(fileKey{c.vol, c.op.File})
-		f.reads.Count(took)
+		f.reads.Observe(took)
 		f.read.Add(n)
 	case nfs.NFSProcedureWrite:
 		n := uint64(c.res.Count)
 		s.wrote.Add(n)
 		f := s.files.of(fileKey{c.vol, c.op.File})
-		f.writes.Count(took)
+		f.writes.Observe(took)
 		f.wrote.Add(n)
 	}
 }
@@ -170,13 +152,20 @@ func (s *Server) Figures() Figures {
 func (s *Server) CountFile(vol volume.ID, file volume.FileID, write bool, bytes int, took time.Duration) {
 	f := s.counters.files.of(fileKey{vol, file})
 	if write {
-		f.writes.Count(took)
+		f.writes.Observe(took)
 		f.wrote.Add(uint64(bytes))
 	} else {
-		f.reads.Count(took)
+		f.reads.Observe(took)
 		f.read.Add(uint64(bytes))
 	}
 }
 
 // TakeFiles gives what was read and written, by files, since the last call. For one caller.
 func (s *Server) TakeFiles() []FileFigures { return s.counters.files.take() }
+
+// FileWait describes the unanswered requests for one file. A request that names a file in a
+// directory is recorded under the directory.
+type FileWait = inflight.Wait
+
+// Waits returns the files with NFS requests that have been unanswered for at least minAge.
+func (s *Server) Waits(minAge time.Duration) []FileWait { return s.inflight.Waits(time.Now(), minAge) }

@@ -35,8 +35,8 @@ func TestCounters(t *testing.T) {
 	if writes := s.procedures[nfs.NFSProcedureWrite].Counts(); writes.Total() != 2 || s.read.Load() != 4096 || s.wrote.Load() != 100 {
 		t.Errorf("%d writes, %d and %d bytes", writes.Total(), s.read.Load(), s.wrote.Load())
 	}
-	if got := s.files.take(); len(got) != 0 || len(*s.files.by.Load()) != 0 {
-		t.Errorf("idle files are still there: %+v, %d in the table", got, len(*s.files.by.Load()))
+	if got := s.files.take(); len(got) != 0 || s.files.size.Load() != 0 {
+		t.Errorf("idle files are still there: %+v, %d in the table", got, s.files.size.Load())
 	}
 	for file := range uint64(maxFiles + 10) {
 		s.count(countedCall(nfs.NFSProcedureRead, file+1, 1, true), time.Millisecond)
@@ -64,6 +64,37 @@ func TestFigures(t *testing.T) {
 	}
 	if files := g.server.TakeFiles(); len(files) != 1 || files[0].Volume != testVolume || files[0].ReadBytes != 100 {
 		t.Errorf("%d files: %+v", len(files), files)
+	}
+}
+
+// Goal: counting the I/O of a file in use allocates nothing.
+func TestCounters_NoAllocation(t *testing.T) {
+	var s counters
+	c := countedCall(nfs.NFSProcedureRead, 5000, 4096, true)
+	if n := testing.AllocsPerRun(100, func() { s.count(c, time.Millisecond) }); n != 0 {
+		t.Errorf("%v allocations", n)
+	}
+}
+
+// Goal: requests for a volume without a primary are reported until they are answered. Those that
+// the client was told to retry count as one.
+func TestWaits(t *testing.T) {
+	g, lame, dead := startLame(t)
+	const calls, held = 300, 256
+	out := g.send(t, calls, nfs.NFSProcedureWrite, &nfs3.WriteArgs{FH: dead, Data: make([]byte, 100)})
+	lame.settle(t, calls, held)
+	for range calls - held {
+		<-out
+	}
+	if got := g.server.Waits(0); len(got) != 1 || got[0].Volume != deadVolume || got[0].Requests != held+1 {
+		t.Errorf("while the volume is down: %+v", got)
+	}
+	close(lame.revived)
+	for range held {
+		<-out
+	}
+	if got := g.server.Waits(0); len(got) != 0 {
+		t.Errorf("once it is back: %+v", got)
 	}
 }
 

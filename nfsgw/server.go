@@ -7,10 +7,10 @@ import (
 	"net"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/willscott/go-nfs"
 
+	"trinas/nfsgw/internal/inflight"
 	"trinas/nfsgw/nfs3"
 	"trinas/nfsgw/rpc"
 )
@@ -50,6 +50,7 @@ type Server struct {
 	failed   chan error // what made a listener fail; holds one per listener
 	closing  chan struct{}
 	counters counters
+	inflight inflight.Table
 	close    sync.Once
 
 	mu    sync.Mutex
@@ -113,7 +114,6 @@ func (s *Server) Shutdown(ctx context.Context) error {
 // handleNFS runs one NFS call.
 func (s *Server) handleNFS(ctx context.Context, in *rpc.Call, out *rpc.Reply) rpc.AcceptStat {
 	c := s.newCall(in, out)
-	c.began = time.Now()
 	defer s.end(c)
 	stat := c.procedure(ctx)
 	if c.silent {

@@ -21,8 +21,9 @@ type conn struct {
 	peer   Process
 
 	// Guarded by server.mu.
-	asked   string // the export that it asked for last; "": for nothing yet
-	stopped bool   // by Reopen
+	asked   string    // the export that it asked for last; "": for nothing yet
+	opening time.Time // since when it waits for that export; zero if it does not
+	stopped bool      // by Reopen
 }
 
 // ask notes what a client asks for.
@@ -56,7 +57,7 @@ func (c *conn) Exports(context.Context) ([]string, error) {
 
 // Info tells what Open would.
 func (c *conn) Info(ctx context.Context, name string) (nbd.Info, error) {
-	c.ask(name)
+	defer c.beginOpen(name)()
 	f, err := c.server.find(ctx, name)
 	if err != nil {
 		return nbd.Info{}, err
@@ -74,7 +75,7 @@ func (c *conn) Info(ctx context.Context, name string) (nbd.Info, error) {
 
 // Open opens an image, for writing where it is active on this node.
 func (c *conn) Open(ctx context.Context, name string) (nbd.Export, nbd.Info, error) {
-	c.ask(name)
+	defer c.beginOpen(name)()
 	f, err := c.server.find(ctx, name)
 	if err != nil {
 		return nil, nbd.Info{}, err

@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"time"
 
+	"trinas/nfsgw/internal/inflight"
 	"trinas/nfsgw/nbd"
 	"trinas/replica"
 	replicadisk "trinas/replica/disk"
@@ -32,27 +33,33 @@ const _ = uint(nbd.Headroom - volume.MaxHeaderBytes)
 
 // call is an operation on its way; pooled, since it is large.
 type call struct {
-	op  volume.Op
-	res volume.Result
+	op    volume.Op
+	res   volume.Result
+	began time.Time
+	slot  *inflight.Slot // holds the request while it is unanswered
 }
 
 func (d *disk) newCall(kind volume.Kind) *call {
 	c, ok := d.server.calls.Get().(*call)
 	if !ok {
 		c = &call{}
+		c.slot = inflight.NewSlot(&d.server.inflight, c)
 	}
+	c.began = time.Now()
+	c.slot.Begin(d.vol, d.file, c.began)
 	c.op.Kind, c.op.File, c.op.Gen = kind, d.file, d.gen
 	return c
 }
 
 func (d *disk) free(c *call) {
-	*c = call{} // nothing may keep buffers alive or show up in the next call
+	c.slot.End()
+	*c = call{slot: c.slot} // nothing may keep buffers alive or show up in the next call
 	d.server.calls.Put(c)
 }
 
 // Read reads the file. Behind its end, where it has become shorter, it is zeros.
 func (d *disk) Read(ctx context.Context, offset int64, p []byte) error {
-	c, began := d.newCall(volume.Read), time.Now()
+	c := d.newCall(volume.Read)
 	defer d.free(c)
 	c.op.Offset, c.op.Count, c.op.Data = uint64(offset), uint32(len(p)), p[:0:len(p)]
 	if err := d.do(ctx, c); err != nil {
@@ -63,7 +70,7 @@ func (d *disk) Read(ctx context.Context, offset int64, p []byte) error {
 		copy(p, c.res.Data)
 	}
 	clear(p[n:])
-	d.count(reads, int64(len(p)), began)
+	d.count(reads, int64(len(p)), c.began)
 	return nil
 }
 

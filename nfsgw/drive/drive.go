@@ -17,6 +17,7 @@ import (
 	"sync"
 	"time"
 
+	"trinas/nfsgw/internal/inflight"
 	"trinas/nfsgw/nbd"
 	"trinas/replica"
 	"trinas/replica/volume"
@@ -60,6 +61,7 @@ type Server struct {
 	nbd      *nbd.Server
 	calls    sync.Pool // *call
 	counters counters
+	inflight inflight.Table
 
 	ctx     context.Context // ends all connections at once
 	end     context.CancelFunc

@@ -85,6 +85,8 @@ type Agent interface {
 	// Load gives what is known of all nodes' load, with so much of its history, or
 	// replica.ErrNoIdentity. It never waits.
 	Load(history time.Duration) (Load, error)
+	// Top gathers the I/O of the guests and images on all nodes, or fails with replica.ErrNoIdentity.
+	Top(ctx context.Context, history time.Duration) (Top, error)
 	// Join makes this node a member of the cluster that the node at address belongs to.
 	Join(ctx context.Context, node, address, token string, witness bool) error
 	// Disk tells how QEMU reaches an image over NBD. The error matches ErrNoDisks where it cannot.

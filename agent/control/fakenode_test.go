@@ -74,6 +74,11 @@ func (f *fakeNode) Init(_ context.Context, cluster, node string) (Invitation, er
 	return Invitation{Token: "tok"}, f.err
 }
 
+func (f *fakeNode) Top(_ context.Context, history time.Duration) (Top, error) {
+	f.note("top %s", history)
+	return Top{}, f.err
+}
+
 func (f *fakeNode) Load(history time.Duration) (Load, error) {
 	f.note("load %s", history)
 	if !f.member {

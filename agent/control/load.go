@@ -52,16 +52,24 @@ func (c *Client) Load(ctx context.Context, history time.Duration) (Load, error) 
 }
 
 func (s *Server) load(w http.ResponseWriter, r *http.Request) {
-	var history time.Duration
-	if text := r.URL.Query().Get("history"); text != "" {
-		var err error
-		if history, err = time.ParseDuration(text); err != nil || history < 0 {
-			refuse(w, http.StatusBadRequest, &Error{
-				Text: fmt.Sprintf("history=%q is not a duration", text), Hint: "write a number and s, m or h, such as 10m",
-			})
-			return
-		}
+	if history, ok := readHistory(w, r); ok {
+		out, err := s.agent.Load(history)
+		finish(w, out, err)
 	}
-	out, err := s.agent.Load(min(history, load.Keep))
-	finish(w, out, err)
+}
+
+// readHistory returns the parameter "history". If that is malformed, it refuses the request.
+func readHistory(w http.ResponseWriter, r *http.Request) (history time.Duration, ok bool) {
+	text := r.URL.Query().Get("history")
+	if text == "" {
+		return 0, true
+	}
+	history, err := time.ParseDuration(text)
+	if err != nil || history < 0 {
+		refuse(w, http.StatusBadRequest, &Error{
+			Text: fmt.Sprintf("history=%q is not a duration", text), Hint: "write a number and s, m or h, such as 10m",
+		})
+		return 0, false
+	}
+	return min(history, load.Keep), true
 }

@@ -116,12 +116,14 @@ func NewHistory(interval time.Duration) *History {
 
 // Add appends a report, unless it is older than the last one. The first of a machine has no rates, and is left out.
 func (h *History) Add(r *Report) {
-	if r.IntervalSec == 0 {
-		return
+	if r.IntervalSec != 0 {
+		h.add(pointOf(r))
 	}
+}
+
+func (h *History) add(p point) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	p := pointOf(r)
 	if n := len(h.points); n > 0 && h.points[(h.next+n-1)%n].at >= p.at {
 		return
 	}
@@ -135,10 +137,15 @@ func (h *History) Add(r *Report) {
 
 // Since gives the points at from and later.
 func (h *History) Since(from time.Time) Series {
+	names := Columns()
+	return h.since(from, names[:])
+}
+
+// since is Since for the first columns, under the given names.
+func (h *History) since(from time.Time, names []string) Series {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s := Series{Time: []int64{}, Values: map[string]Values{}}
-	names := Columns()
 	for _, name := range names {
 		s.Values[name] = Values{}
 	}

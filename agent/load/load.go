@@ -10,9 +10,7 @@ package load
 
 import (
 	"path"
-	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"trinas/replica/text"
@@ -41,8 +39,10 @@ type Report struct {
 	LogWrites *Latency  `json:"log_writes,omitempty"` // of the agent's log, each with its sync
 	Pressure  *Pressure `json:"pressure,omitempty"`   // absent in kernels without PSI
 
+	IO *IO `json:"io,omitempty"` // of all files through this node; absent up to commit daec1dc
+
 	Guests []Guest `json:"guests"` // by VMID
-	Files  []Image `json:"files"`  // that this node's gateway serves and that belong to no guest of this node, the busiest first
+	Files  []Image `json:"files"`  // that this node's gateway serves and that belong to no guest of this node: all that wait, then the busiest
 }
 
 // Amount is how much of something is used.
@@ -92,6 +92,7 @@ type Latency struct {
 	PerSec float64 `json:"per_sec"`
 	P50Ms  float64 `json:"p50_ms"` // the median
 	P99Ms  float64 `json:"p99_ms"` // what 99 of 100 did not exceed
+	MeanMs float64 `json:"mean_ms,omitempty"`
 }
 
 // Pressure is the share of time in which tasks waited: some, or full: all that had anything to do
@@ -130,29 +131,29 @@ type Image struct {
 	Writes           Latency   `json:"writes"`
 	ReadBytesPerSec  float64   `json:"read_bytes_per_sec"`
 	WriteBytesPerSec float64   `json:"write_bytes_per_sec"`
+	WaitingRequests  int       `json:"waiting_requests"` // unanswered for WaitAfter or longer
+	OldestWaitSec    float64   `json:"oldest_wait_sec"`  // the age of the oldest of them
 }
 
 func (i *Image) bytesPerSec() float64 { return i.ReadBytesPerSec + i.WriteBytesPerSec }
 
-// maxFiles bounds Report.Files.
+// maxFiles bounds Report.Files, apart from those with waiting requests.
 const maxFiles = 32
 
-// AddImages gives each image to the guest that it belongs to by its path (images/VMID/NAME, in any folder);
-// the busiest others become Files.
+// AddImages gives each image to the guest that owns it by its path (images/VMID/NAME, in any
+// directory). Of the others, all that have waiting requests and the busiest become Files. It sets IO
+// to the sum of all images.
 func (r *Report) AddImages(images []Image) {
-	slices.SortFunc(images, func(a, b Image) int {
-		switch {
-		case a.bytesPerSec() > b.bytesPerSec():
-			return -1
-		case a.bytesPerSec() < b.bytesPerSec():
-			return 1
-		}
-		return strings.Compare(a.Volume+"/"+string(a.Path), b.Volume+"/"+string(b.Path))
-	})
+	sortImages(images)
+	r.IO = new(Sum(images))
+	guests := make(map[int]*Guest, len(r.Guests))
+	for i := range r.Guests {
+		guests[r.Guests[i].VMID] = &r.Guests[i]
+	}
 	for _, image := range images {
-		if at := slices.IndexFunc(r.Guests, func(g Guest) bool { return g.VMID == vmidOf(string(image.Path)) }); at >= 0 {
-			r.Guests[at].Images = append(r.Guests[at].Images, image)
-		} else if len(r.Files) < maxFiles {
+		if g := guests[image.VMID()]; g != nil {
+			g.Images = append(g.Images, image)
+		} else if len(r.Files) < maxFiles || image.WaitingRequests > 0 {
 			r.Files = append(r.Files, image)
 		}
 	}

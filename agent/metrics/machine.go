@@ -55,5 +55,8 @@ func (e emitter) images(images []load.Image) {
 		}
 		side("read", i.Reads, i.ReadBytesPerSec)
 		side("write", i.Writes, i.WriteBytesPerSec)
+		labels := []string{"volume", i.Volume, "path", string(i.Path)}
+		e.gauge("trinas_image_waiting_requests", "Requests for a file that have been unanswered for a second or longer.", float64(i.WaitingRequests), labels...)
+		e.gauge("trinas_image_wait_seconds", "Age of the oldest waiting request for a file.", i.OldestWaitSec, labels...)
 	}
 }

@@ -55,7 +55,7 @@ func fullSource(t *testing.T) Source {
 	}
 	node.figures.LogWrites.Buckets[50], node.figures.LogWrites.Sum = 3, 30*time.Millisecond
 	report := &load.Report{CPUPercent: 50, LogDisk: &load.Disk{Device: "sda", UtilPercent: 10}, Pressure: &load.Pressure{IOSomePercent: 1},
-		Guests: []load.Guest{{VMID: 100, Name: "we\xffb", Kind: load.QEMU, CPUPercent: 25, Images: []load.Image{{Volume: "vms", Path: "images/100/x.raw"}}}},
+		Guests: []load.Guest{{VMID: 100, Name: "we\xffb", Kind: load.QEMU, CPUPercent: 25, Images: []load.Image{{Volume: "vms", Path: "images/100/x.raw", WaitingRequests: 2, OldestWaitSec: 7}}}},
 		Files:  []load.Image{{Path: "other files"}}}
 	gateway, err := nfsgw.Listen(noBackend{}, nfsgw.Options{Addrs: []string{"127.0.0.1:0"}})
 	if err != nil {
@@ -108,6 +108,7 @@ func TestHandler(t *testing.T) {
 		`trinas_cluster_may_fail_nodes 0`, `trinas_volume_may_fail_nodes{volume="vms"} 0`, `trinas_node_witness 0`,
 		`trinas_health_status 2`, `trinas_health_problems{check="guests-wait",severity="CRITICAL"} 2`, `trinas_volume_wait_seconds{volume="iso"} 0`,
 		`trinas_volume_writes_refused{volume="vms"} 1`, `trinas_link_good{address="a",peer="n2"} 0`, `trinas_link_fallback{peer="n2"} 1`,
+		`trinas_image_waiting_requests{path="images/100/x.raw",volume="vms"} 2`, `trinas_image_wait_seconds{path="images/100/x.raw",volume="vms"} 7`,
 		`trinas_machine_cpu_ratio 0.5`, `trinas_guest_cpu_ratio{kind="qemu",name="we` + "\uFFFD" + `b",vmid="100"} 0.25`,
 		`trinas_nfs_request_duration_seconds_count{procedure="READDIRPLUS"} 0`, "go_goroutines", "process_open_fds",
 	} {

@@ -62,6 +62,7 @@ There, a file name that is not UTF-8 is percent-encoded and marked with a double
 		c.statusCommand(),
 		c.healthCommand(),
 		c.loadCommand(),
+		c.topCommand(),
 		c.eventsCommand(),
 		c.webCommand(),
 		c.drillCommand(),

@@ -26,7 +26,8 @@ func (c *cli) loadCommand() *cobra.Command {
 A node that does not answer is shown with its last values and their age.
 
 With --guests it lists Proxmox's guests instead: the use of their own CPUs, memory, network traffic
-as the guest sees it, and the I/O on each image.`,
+as the guest sees it, and the I/O on each image. Images with waiting requests come first.
+"trinas top" sums up the I/O by guest.`,
 		Example: `  trinas load --watch
   trinas load --guests
   trinas load --json --history 10m | jq '.nodes[0].history.values.cpu_percent'

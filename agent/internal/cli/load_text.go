@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -119,15 +121,25 @@ func sparkline(values load.Values, full float64) string {
 	return b.String()
 }
 
-// guestText is what trinas load --guests shows: a line for each guest, and one for each of its images.
+// guestText is what trinas load --guests shows: a line for each guest, and one for each image. The
+// images that have waited longest come first.
 func guestText(l control.Load) string {
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	var images []string
+	type row struct {
+		guest, node string
+		load.Image
+	}
+	var images, files []row
+	var notes strings.Builder
 	guests := 0
 	for _, n := range l.Nodes {
 		if n.Load == nil {
+			fmt.Fprintf(&notes, "%s has reported no load: its guests are missing.\n", n.Node)
 			continue
+		}
+		if !n.Answers {
+			fmt.Fprintf(&notes, "%s does not answer: its last values are shown.\n", n.Node)
 		}
 		for _, g := range n.Load.Guests {
 			if guests == 0 {
@@ -137,28 +149,28 @@ func guestText(l control.Load) string {
 			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", fmt.Sprintf("%s/%d", g.Kind, g.VMID), orNone(g.Name), n.Node,
 				fmt.Sprintf("%s of %g", percentText(g.CPUPercent), g.Cores), amountText(g.Memory), rateText(g.Network.In), rateText(g.Network.Out), ageText(n))
 			for _, i := range g.Images {
-				images = append(images, imageLine(fmt.Sprint(g.VMID), n.Node, i))
+				images = append(images, row{fmt.Sprint(g.VMID), n.Node, i})
 			}
+		}
+		for _, i := range n.Load.Files {
+			files = append(files, row{"-", n.Node, i})
 		}
 	}
 	if guests == 0 {
 		b.WriteString("No guests run on these nodes.\n")
 	}
 	w.Flush() // a strings.Builder takes everything
-	for _, n := range l.Nodes {
-		if n.Load != nil {
-			for _, i := range n.Load.Files {
-				images = append(images, imageLine("-", n.Node, i))
-			}
-		}
-	}
-	if len(images) > 0 {
+	if images = append(images, files...); len(images) > 0 {
+		slices.SortStableFunc(images, func(a, b row) int { return cmp.Compare(b.OldestWaitSec, a.OldestWaitSec) })
 		fmt.Fprintln(&b)
-		fmt.Fprintln(w, "IMAGE\tGUEST\tNODE\tREADS\t\tP50\tP99\tWRITES\t\tP50\tP99")
-		for _, line := range images {
-			fmt.Fprintln(w, line)
+		fmt.Fprintln(w, "IMAGE\tGUEST\tNODE\tREADS\t\tP50\tP99\tWRITES\t\tP50\tP99\tWAITING\tOLDEST")
+		for _, i := range images {
+			fmt.Fprintln(w, imageLine(i.guest, i.node, i.Image))
 		}
 		w.Flush()
+	}
+	if notes.Len() > 0 {
+		fmt.Fprint(&b, "\n", notes.String())
 	}
 	return b.String()
 }
@@ -174,7 +186,8 @@ func imageLine(guest, node string, i load.Image) string {
 		}
 		return fmt.Sprintf("%.0f/s\t%s\t%s\t%s", math.Ceil(l.PerSec), rateText(bytesPerSec), msText(l.P50Ms), msText(l.P99Ms))
 	}
-	return strings.Join([]string{name, guest, node, side(i.Reads, i.ReadBytesPerSec), side(i.Writes, i.WriteBytesPerSec)}, "\t")
+	cells := []string{name, guest, node, side(i.Reads, i.ReadBytesPerSec), side(i.Writes, i.WriteBytesPerSec)}
+	return strings.Join(append(cells, waitCells(i.IO())...), "\t")
 }
 
 // ageText says how old a node's figures are.

@@ -19,7 +19,8 @@ func fixedLoad() control.Load {
 		Guests: []load.Guest{{VMID: 100, Name: "web", Kind: load.QEMU, Cores: 4, CPUPercent: 50, Memory: load.Amount{UsedBytes: 1 << 30, TotalBytes: 2 << 30},
 			Network: load.Rate{In: 100, Out: 200}, Images: []load.Image{{Volume: "vms", Path: "images/100/vm-100-disk-0.raw",
 				Reads: load.Latency{PerSec: 12.1, P50Ms: 0.2, P99Ms: 30}, ReadBytesPerSec: 4096}}}},
-		Files: []load.Image{{Path: "other files", Writes: load.Latency{PerSec: 1, P50Ms: 1, P99Ms: 2}, WriteBytesPerSec: 10}}}
+		Files: []load.Image{{Path: "other files", Writes: load.Latency{PerSec: 1, P50Ms: 1, P99Ms: 2}, WriteBytesPerSec: 10},
+			{Volume: "vms", Path: "images/101/vm-101-disk-0.raw", WaitingRequests: 16, OldestWaitSec: 75.2}}}
 	history := load.Series{Time: []int64{1, 2, 3}, Values: map[string]load.Values{
 		load.CPUPercent: {0, 50, 100}, load.IODelayPercent: {0, 0, float32(math.NaN())}, load.NetworkInBytesPerSec: {0, 1000, 2000}}}
 	swapping := *report
@@ -40,7 +41,7 @@ func fixedLoad() control.Load {
 func TestLoadText(t *testing.T) {
 	golden(t, "load", loadText(fixedLoad()))
 	golden(t, "load-guests", guestText(fixedLoad()))
-	golden(t, "load-no-guests", guestText(control.Load{Nodes: []control.NodeLoad{{Node: "pve1"}}}))
+	golden(t, "load-no-guests", guestText(control.Load{Nodes: []control.NodeLoad{{Node: "pve1", Answers: true, Load: &load.Report{}}}}))
 	st := fixedStatus()
 	st.Nodes[0].Health = replica.Healthy
 	st.Nodes[1].Health, st.Nodes[1].HealthReason = replica.Degraded, "its replica of volume vmstore is being brought up to date"

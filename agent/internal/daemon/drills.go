@@ -28,6 +28,8 @@ func (d *daemon) answer(ctx context.Context, from, topic string, body []byte) ([
 		return d.answerRebuild(ctx, body)
 	case usage.UsersTopic, usage.ActiveTopic:
 		return d.answerUsage(topic, body)
+	case topTopic:
+		return d.answerTop()
 	case eventsTopic:
 		return d.answerEvents(body)
 	}

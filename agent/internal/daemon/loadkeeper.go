@@ -9,11 +9,8 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/load"
-	"trinas/nfsgw"
 	"trinas/replica"
 	"trinas/replica/latency"
-	"trinas/replica/text"
-	"trinas/replica/volume"
 )
 
 // loadMonitor measures this machine's load every few seconds, tells it to the other nodes, and keeps what
@@ -21,12 +18,15 @@ import (
 type loadMonitor struct {
 	interval time.Duration
 	node     *replica.Node
-	gateway  func() *nfsgw.Server // nil: does not serve
+	activity func() fileActivity
 	log      *slog.Logger
+
+	ioHistory load.IOHistory // of all nodes together
 
 	// The goroutine's own.
 	sampler  *load.Sampler
 	names    *imageNames
+	guests   *guestNames
 	problems *machineProblems
 	writes   latency.Counts // of the log, at the last look
 	looked   time.Time
@@ -37,21 +37,28 @@ type loadMonitor struct {
 	mu        sync.Mutex
 	histories map[string]*load.History // by node
 	newest    map[string]*load.Report  // not changed once it is here
+	sample    ioSample                 // this node's newest; likewise
 }
 
-// startLoadKeeper begins to measure.
-func startLoadKeeper(interval time.Duration, dataDir string, node *replica.Node, gateway func() *nfsgw.Server, log *slog.Logger) *loadMonitor {
+// keepLoad begins to measure.
+func (d *daemon) keepLoad(node *replica.Node) {
 	ctx, cancel := context.WithCancel(context.Background())
+	interval, dataDir := time.Duration(d.config.Load.Interval), d.config.DataDir
 	k := &loadMonitor{
-		interval: interval, node: node, gateway: gateway, log: log,
-		sampler:  load.NewSampler(load.Options{DataDir: dataDir, Peers: node.PeerAddresses}),
-		names:    &imageNames{node: node, log: log},
-		problems: newMachineProblems(node.Name(), dataDir),
-		stopped:  cancel, ended: make(chan struct{}),
-		histories: map[string]*load.History{}, newest: map[string]*load.Report{},
+		interval: interval, node: node, activity: d.takeActivity, log: d.log,
+		ioHistory: load.NewIOHistory(interval),
+		sampler:   load.NewSampler(load.Options{DataDir: dataDir, Peers: node.PeerAddresses}),
+		names:     &imageNames{node: node, log: d.log},
+		guests:    &guestNames{dir: d.proxmox(), log: d.log},
+		problems:  newMachineProblems(node.Name(), dataDir),
+		looked:    time.Now(),
+		stopped:   cancel, ended: make(chan struct{}),
+		histories: map[string]*load.History{}, newest: map[string]*load.Report{}, sample: ioSample{taken: time.Now()},
 	}
 	go k.run(ctx)
-	return k
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.load = k
 }
 
 // stop ends it. A file system that hangs is not waited for longer than ctx lets.
@@ -72,6 +79,7 @@ func (k *loadMonitor) run(ctx context.Context) {
 		k.look()
 		k.node.Gather(ctx)
 		k.hear()
+		k.recordIO()
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -93,9 +101,13 @@ func (k *loadMonitor) look() {
 		writes := figures.LogWrites.Since(&k.writes)
 		r.LogWrites = new(latencyOf(&writes, span))
 	}
-	if gateway := k.gateway(); gateway != nil {
-		r.AddImages(k.images(gateway.TakeFiles(), span))
-	}
+	activity := k.activity()
+	images := activity.images(span, k.names.of)
+	r.AddImages(images)
+	sample := ioSample{Images: images, Names: k.guests.of(images, r.Guests), taken: time.Now()}
+	k.mu.Lock()
+	k.sample = sample
+	k.mu.Unlock()
 	k.writes, k.looked = figures.LogWrites, time.Now()
 	history := k.keep(k.node.Name(), &r)
 	judged := load.Judge(&r, history)
@@ -111,37 +123,10 @@ func (k *loadMonitor) look() {
 	k.node.SetHostReport(m)
 }
 
-// images puts the gateway's counts into rates.
-func (k *loadMonitor) images(files []nfsgw.FileFigures, span time.Duration) []load.Image {
-	byVolume := map[volume.ID][]volume.FileID{}
-	for i := range files {
-		if f := &files[i]; f.File != 0 {
-			byVolume[f.Volume] = append(byVolume[f.Volume], f.File)
-		}
-	}
-	volumes, paths := map[volume.ID]string{}, map[volume.ID]map[volume.FileID]string{}
-	for vol, files := range byVolume {
-		volumes[vol], paths[vol] = k.names.of(vol, files)
-	}
-	out := make([]load.Image, 0, len(files))
-	for i := range files {
-		f := &files[i]
-		image := load.Image{Reads: latencyOf(&f.Reads, span), Writes: latencyOf(&f.Writes, span),
-			ReadBytesPerSec: perSec(f.ReadBytes, span), WriteBytesPerSec: perSec(f.WrittenBytes, span)}
-		if image.Path = "other files"; f.File != 0 {
-			image.Volume, image.Path = volumes[f.Volume], text.Name(paths[f.Volume][f.File])
-			if image.Path == "" {
-				image.Path = text.Name(replica.UnknownName(f.File))
-			}
-		}
-		out = append(out, image)
-	}
-	return out
-}
-
 func latencyOf(c *latency.Counts, span time.Duration) load.Latency {
-	ms := func(q float64) float64 { return float64(c.Quantile(q).Microseconds()) / 1000 }
-	return load.Latency{PerSec: perSec(c.Total(), span), P50Ms: ms(0.5), P99Ms: ms(0.99)}
+	ms := func(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
+	return load.Latency{PerSec: perSec(c.Total(), span), P50Ms: ms(c.Quantile(0.5)), P99Ms: ms(c.Quantile(0.99)),
+		MeanMs: ms(c.Sum / time.Duration(max(c.Total(), 1)))}
 }
 
 // perSec leaves a digit after the point.
@@ -172,6 +157,17 @@ func (k *loadMonitor) hear() {
 			delete(k.histories, name)
 		}
 	}
+}
+
+// recordIO adds the I/O of all nodes that answer to the history.
+func (k *loadMonitor) recordIO() {
+	var sum load.IO
+	for _, n := range k.load(0).Nodes {
+		if n.Answers {
+			sum.Add(n.Load.TotalIO())
+		}
+	}
+	k.ioHistory.Add(time.Now(), sum)
 }
 
 // keep makes r a node's newest report, and returns the node's history.
@@ -221,14 +217,6 @@ func (k *loadMonitor) load(history time.Duration) control.Load {
 		out.Volumes = append(out.Volumes, control.VolumeLoad{Volume: v.Name, Primary: v.Primary, UsedBytes: v.UsedBytes, FreeBytes: v.FreeBytes})
 	}
 	return out
-}
-
-// keepLoad begins to measure.
-func (d *daemon) keepLoad(node *replica.Node) {
-	keeper := startLoadKeeper(time.Duration(d.config.Load.Interval), d.config.DataDir, node, d.currentGateway, d.log)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.load = keeper
 }
 
 // stopLoad ends that. What was measured can still be asked for.

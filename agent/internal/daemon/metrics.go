@@ -41,9 +41,7 @@ func (d *daemon) metricsNode() metrics.Node {
 
 // ownLoad is this machine's newest report; nil: none yet.
 func (d *daemon) ownLoad() *load.Report {
-	d.mu.Lock()
-	keeper := d.load
-	d.mu.Unlock()
+	keeper := d.loadMonitor()
 	if keeper == nil {
 		return nil
 	}

@@ -1,0 +1,150 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"trinas/agent/control"
+	"trinas/agent/load"
+	"trinas/replica"
+)
+
+// topTopic asks another agent for its ioSample. The images are fetched on demand, because the load
+// report travels with every status and must stay small.
+const topTopic = "top"
+
+// topWait is how long Top waits for another node.
+const topWait = 600 * time.Millisecond
+
+// ioSample is the I/O through one node in its latest sample.
+type ioSample struct {
+	Images []load.Image   `json:"images"`
+	Names  map[int]string `json:"names"`           // of guests, by VMID
+	Stale  time.Duration  `json:"stale,omitempty"` // its age, if a newer sample is overdue
+
+	taken time.Time
+}
+
+func (d *daemon) loadMonitor() *loadMonitor {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.load
+}
+
+// answerTop answers another agent.
+func (d *daemon) answerTop() ([]byte, error) {
+	k := d.loadMonitor()
+	if k == nil {
+		return json.Marshal(ioSample{}) // no guest is served yet
+	}
+	k.mu.Lock()
+	sample := k.sample
+	k.mu.Unlock()
+	if age := time.Since(sample.taken); age >= 3*k.interval {
+		sample.Stale = age
+	}
+	return json.Marshal(sample)
+}
+
+// Top gathers the I/O of all nodes, within topWait.
+func (d *daemon) Top(ctx context.Context, history time.Duration) (control.Top, error) {
+	k := d.loadMonitor()
+	switch {
+	case k == nil:
+		return control.Top{}, replica.ErrNoIdentity
+	case k.node.IsWitness():
+		return control.Top{}, &control.Error{Text: "this node is a witness, which is not told about guests", Hint: "ask a node that stores data"}
+	}
+	ctx, cancel := context.WithTimeout(ctx, topWait)
+	defer cancel()
+	status := k.node.Known()
+	nodes := slices.DeleteFunc(status.Nodes, func(n replica.NodeStatus) bool { return n.Witness || n.Joining })
+	reports := map[string]*load.Report{}
+	for _, n := range k.load(0).Nodes {
+		if n.Answers {
+			reports[n.Node] = n.Load
+		}
+	}
+	samples := make([]nodeSample, len(nodes))
+	var asking sync.WaitGroup
+	for i, n := range nodes {
+		asking.Go(func() {
+			raw, err := k.node.Ask(ctx, n.Name, topTopic, nil)
+			samples[i] = readSample(n.Name, raw, err, reports[n.Name])
+		})
+	}
+	asking.Wait()
+	out := mergeSamples(samples)
+	out.IntervalSec, out.Waits = k.interval.Seconds(), append([]replica.Wait{}, status.Waits...)
+	if history > 0 {
+		out.History = new(k.ioHistory.Since(time.Now().Add(-history)))
+	}
+	return out, nil
+}
+
+// nodeSample is what is known of one node. gap says what is missing, and is "" if nothing is.
+type nodeSample struct {
+	node, gap string
+	ioSample
+}
+
+// readSample interprets a node's answer. report is that node's current load report, or nil.
+func readSample(node string, raw []byte, err error, report *load.Report) nodeSample {
+	s := nodeSample{node: node}
+	if err == nil {
+		err = json.Unmarshal(raw, &s.ioSample)
+	}
+	_, declined := errors.AsType[*replica.DeclinedError](err)
+	switch {
+	case declined && report != nil && report.IO == nil:
+		s.Images, s.Names = report.Images(), runningNames(report.Guests)
+		s.gap = node + " runs an older version of trinas: its waiting requests are missing, and its latencies are medians"
+	case errors.Is(err, replica.ErrNotConnected):
+		s.gap = node + " is unreachable: its guests are missing"
+	case errors.Is(err, context.DeadlineExceeded):
+		s.gap = node + " does not answer in time: its guests are missing"
+	case err != nil:
+		s.gap = fmt.Sprintf("the guests of %s are missing: %v", node, err)
+	case s.Stale > 0:
+		s.Images = nil
+		s.gap = fmt.Sprintf("%s has taken no sample for %s: its guests are missing", node, s.Stale.Round(time.Second))
+	}
+	return s
+}
+
+// mergeSamples lists the images of all nodes, and sums them up by guest.
+func mergeSamples(samples []nodeSample) control.Top {
+	out := control.Top{Guests: []control.TopGuest{}, Images: []control.TopImage{}, Incomplete: []control.TopNode{}}
+	for _, s := range samples {
+		if s.gap != "" {
+			out.Incomplete = append(out.Incomplete, control.TopNode{Node: s.node, Reason: s.gap})
+		}
+		index := map[int]int{} // in out.Guests, by VMID
+		for _, image := range s.Images {
+			vmid := image.VMID()
+			row := control.TopGuest{VMID: vmid, Name: s.Names[vmid], Node: s.node, IO: image.IO()}
+			out.Images = append(out.Images, control.TopImage{Volume: image.Volume, Path: image.Path, TopGuest: row})
+			out.Total.Add(row.IO)
+			if at, listed := index[vmid]; listed {
+				out.Guests[at].Add(row.IO)
+			} else {
+				index[vmid] = len(out.Guests)
+				out.Guests = append(out.Guests, row)
+			}
+		}
+	}
+	order := func(a, b control.TopGuest) int {
+		return cmp.Or(cmp.Compare(b.OldestWaitSec, a.OldestWaitSec), cmp.Compare(b.IOPS(), a.IOPS()),
+			cmp.Compare(a.VMID, b.VMID), strings.Compare(a.Node, b.Node))
+	}
+	slices.SortFunc(out.Guests, order)
+	slices.SortStableFunc(out.Images, func(a, b control.TopImage) int { return order(a.TopGuest, b.TopGuest) })
+	return out
+}

@@ -9,6 +9,9 @@ type ObjectID = FileID
 // newObject gives the id of the nth object, from 1 on, that the entry at index makes. An index stays below 2^48.
 func newObject(index uint64, nth int) ObjectID { return ObjectID(index | uint64(nth)<<48) }
 
+// objectIndex returns the index of the entry that created an object.
+func objectIndex(id ObjectID) uint64 { return uint64(id) & (1<<48 - 1) }
+
 // layer is one object of a file that has, or had, snapshots or clones. A file shows its top: blocks that the top has, and
 // through all others what lies below. Only the top of a file is written to; the layers below it are shared and frozen.
 // A block of a layer is data, or zeros whatever is below, or absent. That the table says, never the object: it holds zeros

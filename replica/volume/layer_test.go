@@ -190,6 +190,7 @@ func (m *model) happened(op Op, r Result, removed FileID) {
 // check compares everything with the volume.
 func (m *model) check(what string) {
 	m.t.Helper()
+	m.checkUsage(what, m.v.Usage(UsageOptions{Listed: func(_, name string) bool { return name != "f0" }}))
 	for id, want := range m.files {
 		a := m.attr(m.attrs[id])
 		if a.SizeBytes != modelFrom+uint64(len(want)) {

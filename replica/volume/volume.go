@@ -198,6 +198,13 @@ func (v *Volume) Files() int {
 	return len(v.table.inodes)
 }
 
+// UsedBytes returns the space that is allocated to files and snapshots.
+func (v *Volume) UsedBytes() uint64 {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	return v.table.blocks * disk.BlockBytes
+}
+
 // Stats is what a volume's replica shows of itself.
 type Stats struct {
 	Files        int    // of every type

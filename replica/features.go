@@ -25,6 +25,7 @@ const (
 	featureReadLeases                    // group/readlease.go; every replica may become the leader
 	featureWitnesses                     // also the report's Misses
 	featureIndirectWrites                // log entries without their data (volume/plan.go)
+	featureQuotas                        // cluster.SetQuota
 	featureCount
 )
 
@@ -47,6 +48,8 @@ var features = [featureCount]struct {
 	featureWitnesses: {name: "witness", inReport: func(_ uint64, r *report) bool { return r.Witnesses },
 		inJoin: func(r *joinRequest) bool { return r.Witnesses }},
 	featureIndirectWrites: {name: "indirect writes", inReport: func(_ uint64, r *report) bool { return r.Receipts }},
+	featureQuotas: {name: "quotas", inReport: func(_ uint64, r *report) bool { return r.Quotas },
+		inJoin: func(r *joinRequest) bool { return r.Quotas }},
 }
 
 func opsVersion(version int) func(uint64, *report) bool {
@@ -56,7 +59,7 @@ func opsVersion(version int) func(uint64, *report) bool {
 // announceFeatures sets the flags by which this node shows its features. reportKeys adds the keys.
 func (r *report) announceFeatures() {
 	r.Redirects, r.Addresses, r.Grants, r.Witnesses, r.Receipts = true, true, true, true, true
-	r.Ops = volume.NewestOp
+	r.Quotas, r.Ops = true, volume.NewestOp
 }
 
 // shownBy reports whether a node's report shows the feature. An empty report shows none.
@@ -67,7 +70,7 @@ func (f feature) allowsJoin(r *joinRequest) bool {
 	return features[f].inJoin == nil || features[f].inJoin(r)
 }
 
-// The three functions below differ in how they treat a node that has not answered.
+// The four functions below differ in how they treat a node that has not answered.
 
 // allSupport reports whether all data nodes of a volume support a feature, including those that are
 // about to get or lose a replica. It does not wait. A node that has not reported since it last
@@ -101,6 +104,23 @@ func (n *Node) requireSupport(ctx context.Context, id volume.ID, f feature) erro
 	for _, node := range s.DataNodes(slices.Concat(v.Replicas, v.Leaving)) {
 		if r, answers := reports[node]; answers && !f.shownBy(node, r) {
 			return f.missingOn(n.nameOf(node))
+		}
+	}
+	return nil
+}
+
+// requireEverywhere fails unless every member answers and supports the feature. A member that is
+// down blocks it, because it would stop at a command of the cluster's log that it does not know.
+func (n *Node) requireEverywhere(ctx context.Context, f feature) error {
+	reports := n.gatherReports(ctx, gatherWait, gatherWait)
+	for _, m := range n.cluster.State().Nodes {
+		switch r, answers := reports[m.ID]; {
+		case m.ID == n.id || m.Lost != 0:
+		case !answers:
+			return fmt.Errorf("node %s does not answer, and may run a version without %s: start it, or remove it (trinas node remove %[1]s)",
+				m.Name, features[f].name)
+		case !f.shownBy(m.ID, r):
+			return f.missingOn(m.Name)
 		}
 	}
 	return nil

@@ -239,9 +239,7 @@ func (l *problemList) addVolume(st *Status, v *VolumeStatus) {
 		reason, next := st.explainNoPrimary(v)
 		l.add(Critical, "no-primary", next, "volume %s is not served: %s", v.Name, reason)
 	}
-	if v.Full {
-		l.add(Critical, "volume-full", nextFreeSpace, "volume %s is full", v.Name)
-	}
+	l.addSpace(v)
 	if v.Missing > 0 {
 		l.add(Warning, "replica-missing", "create it on a node that has none (trinas volume rebuild), or join a new node (trinas token)", "volume %s lacks a replica", v.Name)
 	}

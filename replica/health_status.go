@@ -131,9 +131,13 @@ type VolumeStatus struct {
 	Term      uint64    `json:"term"`
 	Files     uint64    `json:"files"`
 	UsedBytes uint64    `json:"used_bytes"`
-	// FreeBytes is how much more data a majority of the replicas can store, or 0 if that is
-	// unknown.
+	// FreeBytes is how much more data a majority of the replicas can store within the quota, or 0 if
+	// that is unknown.
 	FreeBytes uint64 `json:"free_bytes"`
+	// QuotaBytes limits UsedBytes; 0: no limit.
+	QuotaBytes uint64 `json:"quota_bytes,omitempty"`
+	// DiskFreeBytes is what FreeBytes would be without the quota. It is set only if there is one.
+	DiskFreeBytes uint64 `json:"disk_free_bytes,omitempty"`
 	// Full means that the primary refuses writes that need space.
 	Full     bool            `json:"full,omitempty"`
 	Replicas []ReplicaStatus `json:"replicas"`
@@ -158,6 +162,9 @@ type VolumeStatus struct {
 
 	primary uint64
 }
+
+// FreeKnown reports whether FreeBytes is known. It is not until the primary has reported.
+func (v *VolumeStatus) FreeKnown() bool { return v.Primary != "" && (v.FreeBytes > 0 || v.Full) }
 
 // Keepers returns the nodes whose replicas store data, which excludes a witness.
 func (v *VolumeStatus) Keepers() (nodes []string) {
@@ -203,9 +210,13 @@ type ReplicaStatus struct {
 	// Applied is known only for the primary's replica.
 	Applied    uint64 `json:"applied"`
 	LagEntries uint64 `json:"lag_entries"`
-	// LagBytes is the lag in bytes of log, as far as the log reaches back. It is set for a replica
-	// that is not UpToDate.
+	// LagBytes is the size of those entries. A block that was overwritten counts each time.
 	LagBytes uint64 `json:"lag_bytes,omitempty"`
+	// LagSec is the age of the oldest of them. Primaries up to version daec1dc omit it.
+	LagSec float64 `json:"lag_sec,omitempty"`
+	// LagAtLeast means that the replica was already unreachable or behind when the primary was
+	// elected, so the real lag may be larger.
+	LagAtLeast bool `json:"lag_at_least,omitempty"`
 	// Reason is set for a Failed replica, and in any state while the node is out of space.
 	Reason string `json:"reason,omitempty"`
 
@@ -291,7 +302,7 @@ func (n *Node) status(fresh map[uint64]report) Status {
 		for i := range vs.Replicas {
 			r := &vs.Replicas[i]
 			if m := s.NodeNamed(r.Node); m != nil && m.Witness {
-				r.Role, r.LagEntries, r.LagBytes = RoleWitness, 0, 0
+				r.Role, r.LagEntries, r.LagBytes, r.LagSec, r.LagAtLeast = RoleWitness, 0, 0, 0, false
 			}
 			if reason, ok := failed[r.Node][v.ID]; ok {
 				r.Role, r.State, r.Reason = "diskless", Failed, reason
@@ -331,7 +342,7 @@ func (n *Node) status(fresh map[uint64]report) Status {
 
 // localVolumeStatus describes a volume whose primary has not reported, using the local replica's knowledge.
 func (n *Node) localVolumeStatus(v *cluster.Volume) VolumeStatus {
-	out := VolumeStatus{ID: v.ID, Name: v.Name}
+	out := VolumeStatus{ID: v.ID, Name: v.Name, QuotaBytes: v.QuotaBytes}
 	leader := uint64(0)
 	if g := n.group(uint64(v.ID)); g != nil && g.Volume != nil {
 		stat := g.Volume.Stat()

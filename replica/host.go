@@ -58,6 +58,7 @@ func (h *host) LogFailed(err error)           { h.n.logFailed(err) }
 func (h *host) ReleaseBallast()               { h.n.releaseBallast() }
 func (h *host) Failed()                       { h.n.replicaFailed(h.replica) }
 func (h *host) Room() group.FreeSpace         { return h.n.room() }
+func (h *host) Quota() uint64                 { return h.n.cluster.Quota(volume.ID(h.id)) }
 func (h *host) SlowLog() bool                 { return h.n.slowLog() }
 func (h *host) InTouch() []uint16             { return h.n.liveNodes() }
 func (h *host) KnowExact() bool               { return h.n.allSupport(volume.ID(h.id), featureExactOps) }

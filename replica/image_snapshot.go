@@ -246,7 +246,7 @@ func (n *Node) snapshotError(errno volume.Errno, path string) error {
 	case errno == volume.EFENCED:
 		err = fmt.Errorf("%w on another node (trinas image list says where): stop its guest first, or run trinas image deactivate there if it has none", ErrImageInUse)
 	case errno == volume.ENOSPC:
-		err = errors.New("the volume has no free space: delete something in it, or free space on the nodes that trinas status names")
+		err = errors.New("the volume has no free space: delete something in it, raise its quota, or free space on the nodes that trinas status names")
 	default:
 		err = fmt.Errorf("the volume refuses it: %w", syscall.Errno(errno))
 	}

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -64,6 +65,7 @@ type report struct {
 	WallClock       int64             `json:"wall_clock"`       // nanoseconds since 1970
 
 	// Versions up to daec1dc omit all of these.
+	Quotas   bool      `json:"quotas,omitempty"` // supports cluster.SetQuota
 	Waits    []Wait    `json:"waits,omitempty"`
 	Problems []Problem `json:"problems,omitempty"`
 	Impaired []uint64  `json:"impaired,omitempty"` // peers whose link is unusable for data
@@ -184,6 +186,9 @@ func (n *Node) ownReport() report {
 		stat := g.Volume.Stat()
 		vs := VolumeStatus{ID: volume.ID(g.ID), Name: g.Volume.Info().Name, Primary: n.identity.Name, primary: n.id,
 			Term: st.Term, Files: uint64(stat.Files), UsedBytes: stat.UsedBytes, FreeBytes: g.FreeBytesLeft(), Merges: g.Merges()}
+		if vs.QuotaBytes = n.cluster.Quota(vs.ID); vs.QuotaBytes > 0 {
+			vs.DiskFreeBytes = g.DiskBytesLeft()
+		}
 		vs.Full = vs.FreeBytes < volume.MaxIOBytes
 		if info := s.VolumeByID(vs.ID); info != nil {
 			vs.Verify = g.verify.VerifyStatus(n.opt.VerifyInterval, info.Created)
@@ -201,10 +206,11 @@ func (n *Node) ownReport() report {
 				r.State = Outdated
 			}
 			if pr.Synced < last {
-				r.LagEntries = last - pr.Synced
-			}
-			if r.State != UpToDate {
-				r.LagBytes = g.LagBytes(pr.Synced)
+				r.LagEntries, r.LagBytes = last-pr.Synced, pr.Lag.Bytes
+				r.LagSec, r.LagAtLeast = pr.Lag.Age.Round(time.Second).Seconds(), pr.Lag.AtLeast
+				if pr.Synced > 0 { // 0: not known to this primary
+					r.LagBytes = cmp.Or(g.LagBytes(pr.Synced), r.LagBytes)
+				}
 			}
 			if vs.Verify != nil {
 				r.Damaged = verify.DamagedOn(vs.Verify, r.Node)

@@ -236,6 +236,8 @@ func (st *Status) explainWait(id volume.ID, refused bool) (reason, next string) 
 	}
 	full := st.fullNodes(v)
 	switch primary := st.node(v.Primary); {
+	case refused && v.atQuota():
+		return "the volume has reached its quota", v.nextQuota()
 	case refused:
 		return "the volume is full", nextFreeSpace
 	case len(full) > len(v.Replicas)/2:

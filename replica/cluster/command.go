@@ -36,6 +36,9 @@ const (
 	Allow        = "allow"         // Volume (id), Rule: replaces the one for its client; ENOENT, EINVAL, ENOSPC
 	Deny         = "deny"          // Volume (id), Rule (client); ENOENT
 
+	// SetQuota has Volume (id, quota); ENOENT. It is proposed only if all members know it.
+	SetQuota = "set-quota"
+
 	PlaceVolume = "place-volume" // Volume (id, replicas), From; ENOENT, EINVAL, EEXIST: another change is under way
 	// As place-volume, of one for which a change is under way; EEXIST: none is. Those who were to leave and stay have all they had. Not
 	// proposed while a node is connected that does not know it (report.Redirects).
@@ -51,7 +54,7 @@ const (
 )
 
 // Encode gives a command as every version reads it. 3a326a4 refuses fields that it does not know, and would not go on; so what nodes and volumes have
-// got since then is never in a command, but follows from it. Member.Witness is, once all nodes know it.
+// got since then is never in a command, but follows from it. Member.Witness and the quota of SetQuota are, once all nodes know them.
 func (c Command) Encode() ([]byte, error) {
 	if c.Node != nil {
 		m := *c.Node
@@ -61,6 +64,9 @@ func (c Command) Encode() ([]byte, error) {
 	if c.Volume != nil {
 		v := *c.Volume
 		v.Grows, v.Bereft = false, false
+		if c.Do != SetQuota {
+			v.QuotaBytes = 0
+		}
 		c.Volume = &v
 	}
 	return json.Marshal(c)
@@ -107,6 +113,13 @@ func (s *State) apply(index uint64, c *Command) (known bool, errno volume.Errno)
 			return true, s.allow(&s.Volumes[i], *c.Rule)
 		}
 		return true, s.Volumes[i].deny(c.Rule.Client)
+	case c.Do == SetQuota && c.Volume != nil:
+		v := s.VolumeByID(c.Volume.ID)
+		if v == nil {
+			return true, volume.ENOENT
+		}
+		v.QuotaBytes, s.Format = c.Volume.QuotaBytes, max(s.Format, quotaFormat)
+		return true, volume.OK
 	case (c.Do == PlaceVolume || c.Do == RedirectVolume) && c.Volume != nil:
 		return true, s.placeVolume(c)
 	case c.Do == SettleVolume && c.Volume != nil:

@@ -25,9 +25,10 @@ type Machine struct {
 	index, term uint64
 	saved       uint64 // index that both files on disk have; 0: they are to be written
 
-	// rules are the volumes' allow lists, for requests to look at without a lock: as of the last
-	// command applied.
-	rules atomic.Pointer[map[volume.ID][]volume.Rule]
+	// The volumes' allow lists and quotas as of the last command applied. Requests read them
+	// without a lock.
+	rules  atomic.Pointer[map[volume.ID][]volume.Rule]
+	quotas atomic.Pointer[map[volume.ID]uint64]
 }
 
 // Open gives the cluster's state as a data directory of that node has it; index 0: there is none, as before a node that
@@ -42,18 +43,23 @@ func Open(fsys disk.FS, node string) (m *Machine, wrong []error, err error) {
 	if s.whole {
 		m.saved = s.Index
 	}
-	m.publishRules()
+	m.publish()
 	return m, s.wrong, nil
 }
 
-// publishRules makes the state's allow lists the ones that count. The lock is held, or nobody
+// publish puts the state's allow lists and quotas into effect. The lock is held, or nobody
 // else has the machine yet.
-func (m *Machine) publishRules() {
+func (m *Machine) publish() {
 	rules := make(map[volume.ID][]volume.Rule, len(m.state.Volumes))
+	quotas := map[volume.ID]uint64{}
 	for _, v := range m.state.Volumes {
 		rules[v.ID] = v.Clients
+		if v.QuotaBytes > 0 {
+			quotas[v.ID] = v.QuotaBytes
+		}
 	}
 	m.rules.Store(&rules)
+	m.quotas.Store(&quotas)
 }
 
 func (m *Machine) Checkpoint(context.Context) (uint64, error) {
@@ -127,7 +133,7 @@ func (m *Machine) Restore(data []byte, index, term uint64, conf []byte) error {
 	}
 	m.mu.Lock()
 	m.state, m.conf, m.index, m.term, m.saved = s, conf, index, term, index
-	m.publishRules()
+	m.publish()
 	m.mu.Unlock()
 	m.Changed()
 	return nil
@@ -166,7 +172,7 @@ func (m *Machine) Apply(index, term uint64, data []byte) (volume.Result, error) 
 		next := m.state.clone()
 		known, errno = next.apply(index, &c)
 		m.state = next
-		m.publishRules()
+		m.publish()
 	}
 	if known {
 		m.index, m.term = index, term // in one with the state: a checkpoint may be made at any moment
@@ -183,3 +189,6 @@ func (m *Machine) Apply(index, term uint64, data []byte) (volume.Result, error) 
 
 // Rules are the volumes' allow lists as of the last command applied; nobody changes them.
 func (m *Machine) Rules() map[volume.ID][]volume.Rule { return *m.rules.Load() }
+
+// Quota returns a volume's quota in bytes, or 0 if it has none. It takes no lock.
+func (m *Machine) Quota(id volume.ID) uint64 { return (*m.quotas.Load())[id] }

@@ -54,6 +54,9 @@ type Volume struct {
 	// Clients is the allow list, in the order of volume.WithRule; never changed in place.
 	Clients []volume.Rule `json:"clients,omitempty"`
 
+	// QuotaBytes limits the volume's used space; 0: no limit.
+	QuotaBytes uint64 `json:"quota_bytes,omitempty"`
+
 	// Founders are the nodes that the volume was made on, once it has moved: its group's configuration
 	// at index 1. Joined are those that came later, ever; a node's replica then begins empty, outside of the
 	// configuration. Leaving are those that have data still, although they are not wanted any more.
@@ -103,16 +106,21 @@ type State struct {
 func (s *State) IsAhead(node uint64) bool { return s.NextNode > 0 && node >= s.NextNode }
 
 // Formats of the state. It has rulesFormat from the first rule on, so that a version that knows no
-// rules refuses it instead of forgetting them; and witnessFormat from the first witness on.
+// rules refuses it instead of forgetting them; witnessFormat from the first witness on; and
+// quotaFormat from the first quota on.
 const (
 	FirstFormat   = 1
 	rulesFormat   = 2
 	witnessFormat = 3
-	newestFormat  = witnessFormat // the newest that this version knows
+	quotaFormat   = 4
+	newestFormat  = quotaFormat // the newest that this version knows
 	MaxTokens     = 64
 	MaxVolumes    = 1024
 	MaxNodes      = 64
 )
+
+// HadQuota reports whether a quota was ever set. Versions without quotas cannot take part since.
+func (s *State) HadQuota() bool { return s.Format >= quotaFormat }
 
 func (s State) clone() State {
 	s.Nodes = slices.Clone(s.Nodes)

@@ -31,5 +31,6 @@ func (s *State) Witness() *Member {
 	return nil
 }
 
-// HadWitness reports whether one was ever admitted: versions that know none cannot take part since.
+// HadWitness reports whether one was ever admitted, or the state has a later format. Versions that
+// know no witness cannot take part since.
 func (s *State) HadWitness() bool { return s.Format >= witnessFormat }

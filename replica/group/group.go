@@ -124,6 +124,7 @@ type Group struct {
 	bursts     bursts
 	senders    senders
 	marks      commitHistory
+	appended   appendHistory
 	reads      readQueue
 	// installing is set while a snapshot is being installed. Raft's appends wait in deferred
 	// meanwhile.
@@ -248,6 +249,8 @@ type Host interface {
 	Failed()
 	// Room returns the free space on this node's disk.
 	Room() FreeSpace
+	// Quota returns the limit of the volume's used space in bytes, or 0. It takes no lock.
+	Quota() uint64
 	// SlowLog reports whether this node should not lead, because its log is slow or out of space,
 	// or because other nodes cannot reach it.
 	SlowLog() bool

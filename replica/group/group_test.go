@@ -77,6 +77,7 @@ func (loneHost) LinkFaults() []LinkFault    { return nil }
 func (loneHost) SlowLog() bool              { return false }
 func (loneHost) Loss() uint64               { return 0 }
 func (loneHost) LeftOut() func(uint64) bool { return nil }
+func (loneHost) Quota() uint64              { return 0 }
 func (loneHost) Room() FreeSpace            { return 1 << 30 }
 func (loneHost) NameOf(uint64) string       { return "a" }
 

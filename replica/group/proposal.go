@@ -51,9 +51,10 @@ func (p *proposal) fail(err error) {
 // proposals tracks the entries that were appended during this leadership and are not applied yet.
 // It also bounds their total size.
 type proposals struct {
-	limitBytes int
-	diskTime   func(guests bool) time.Duration
-	waiting    atomic.Int64 // number of proposals that hold a reservation
+	limitBytes    int
+	diskTime      func(guests bool) time.Duration
+	waiting       atomic.Int64  // number of proposals that hold a reservation
+	acceptedBytes atomic.Uint64 // of all proposals that were ever appended
 
 	mu                 sync.Mutex
 	byIndex            map[uint64]*proposal
@@ -125,6 +126,7 @@ func (t *proposals) accept(ps []*proposal, ents []*raftpb.Entry) {
 			p.placed = time.Now()
 		}
 		t.byIndex[p.index] = p
+		t.acceptedBytes.Add(uint64(len(ents[i].GetData())))
 	}
 }
 

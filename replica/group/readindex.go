@@ -160,8 +160,7 @@ func (g *Group) queryLocal(ctx context.Context, op *volume.Op, res *volume.Resul
 	}
 	*res = r
 	if op.Kind == volume.FSStat && r.Err == volume.OK {
-		res.Space.FreeBytes = g.FreeBytesLeft()
-		res.Space.TotalBytes += res.Space.FreeBytes
+		g.addFreeSpace(&res.Space)
 	}
 	return nil
 }

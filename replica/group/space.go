@@ -105,10 +105,28 @@ func (g *Group) awaitWrites(ctx context.Context) error {
 // blockBytes is the smallest amount of disk space that an allocation takes.
 const blockBytes = 4096
 
-// FreeBytesLeft returns how many bytes can still be written to the volume: the free space beyond
-// the reserve that a majority of its replicas has. It returns 0 on a leader that is itself full and
-// has found no member to hand over to.
+// FreeBytesLeft returns how many bytes can still be written to the volume: DiskBytesLeft, limited
+// by its quota. Proposals in flight do not count as used yet, so the volume can exceed its quota by
+// their size.
 func (g *Group) FreeBytesLeft() uint64 {
+	if quota := g.host.Quota(); quota > 0 {
+		return min(g.DiskBytesLeft(), beyond(quota, g.Volume.UsedBytes()))
+	}
+	return g.DiskBytesLeft()
+}
+
+// addFreeSpace completes the result of FSStat, whose TotalBytes is the used space so far.
+func (g *Group) addFreeSpace(s *volume.Space) {
+	s.FreeBytes = g.DiskBytesLeft()
+	if quota := g.host.Quota(); quota > 0 {
+		s.FreeBytes = min(s.FreeBytes, beyond(quota, s.TotalBytes))
+	}
+	s.TotalBytes += s.FreeBytes
+}
+
+// DiskBytesLeft returns the free space beyond the reserve that a majority of the volume's replicas
+// has. It returns 0 on a leader that is itself full and has found no member to hand over to.
+func (g *Group) DiskBytesLeft() uint64 {
 	if own := g.host.Room(); own.Bytes() < g.opt.ReserveBytes/2 || (own|FreeSpace(g.majority.Load()))&NoWrites != 0 {
 		return 0
 	}

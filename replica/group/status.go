@@ -29,6 +29,7 @@ type Progress struct {
 	Synced   uint64 // the member has synced its log up to this index
 	UpToDate bool   // it is a voter and lacks only the entries in flight
 	Silent   bool   // it has not responded recently
+	Lag      Lag    // its Bytes may be too large by a second's worth of writes; see LagBytes
 }
 
 // Votes reports whether a member is a voter.
@@ -60,7 +61,7 @@ func (g *Group) status() Status {
 		Members: make(map[uint64]Progress, len(st.Progress))}
 	for id, pr := range st.Progress {
 		follows := pr.State == tracker.StateReplicate
-		p := Progress{Synced: pr.Match, Silent: !pr.RecentActive && !follows,
+		p := Progress{Synced: pr.Match, Silent: !pr.RecentActive && !follows, Lag: g.appended.lag(pr.Match, g.logNow(now)),
 			UpToDate: g.isCommittedVoter(id, pr.IsLearner) && g.readyForFailover(id, pr.Match, now)}
 		if g.host.IsWitness(id) {
 			p.Silent = !g.alive(id, now)

@@ -133,6 +133,7 @@ func (g *Group) tick(now time.Duration, beat bool) {
 		g.lease.renew(g.view.Load(), now)
 		g.dropRooms(now)
 		g.marks.note(g.earlyApply.committed)
+		g.appended.note(g.logNow(now))
 		g.resendSnapshots(now)
 		g.findExcluded(now)
 		g.updateWitnessPosition(now)
@@ -405,6 +406,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 		clear(g.snapshots)
 		clear(g.resyncing)
 		g.marks.begin(g.earlyApply.committed)
+		g.appended.begin(g.logNow(g.opt.Clock()))
 		g.updateQuorumSpace()
 		g.findExcluded(g.opt.Clock())
 	}

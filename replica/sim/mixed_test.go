@@ -24,7 +24,7 @@ const (
 // Goal: no wrong byte, wherever features meet recovery. This is the main simulation: whatever touches data belongs in it.
 //
 // Method: on three nodes, or two and a witness, a workload writes sectors and MiB, discards, resizes, snapshots, rolls back, clones and deletes
-// (mixedwork_test.go), and primaries merge behind it. Meanwhile nodes lose power, run out of space, need resyncs, apply slowly, get their links late, hand over and
+// (mixedwork_test.go), and primaries merge behind it. Meanwhile nodes lose power, run out of space or quota, need resyncs, apply slowly, get their links late, hand over and
 // are recovered by force (mixedfaults_test.go). A model of the bytes is compared with every read, with a rescue of every crashed disk and with what a
 // forced recovery serves (mixedrecovery_test.go). Replicas must have equal tables all the time, and equal objects in the end. The rare situations
 // that runs reach are counted (mixedwatch_test.go): a long run fails if one never occurs.
@@ -123,6 +123,9 @@ func (m *mixed) run(t *testing.T, seed uint64) {
 	m.guests = m.c.startGuests(m.vol, m.c.create(m.vol, "steady"), blockBytes, time.Second, []uint64{1, 2, 3}[:m.dataNodes]...)
 	defer m.guests.stop()
 	working.Go(func() { w.run(stop) })
+	if seed%4 == 0 {
+		working.Go(func() { m.changeQuota(ctx, rand.New(rand.NewPCG(seed, 21)), stop) })
+	}
 	m.halfBroken(1 + m.rng.Uint64N(3))
 	for range mixedFaults {
 		if time.Sleep(m.upTo(3 * time.Second)); m.survivor == 0 && !t.Failed() {

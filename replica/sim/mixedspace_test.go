@@ -1,8 +1,12 @@
 package sim
 
 import (
+	"context"
+	"math/rand/v2"
 	"strings"
 	"time"
+
+	"trinas/replica"
 )
 
 // fullDisks has one disk or all of them copy on write and lose their last byte, perhaps with a snapshot that keeps whatever is freed. One
@@ -38,5 +42,31 @@ func (m *mixed) fullDisks() {
 	}
 	if crash {
 		m.start(ids[0])
+	}
+}
+
+// changeQuota sets and removes a quota below the used space, beside all other faults, until stop
+// closes. It leaves the volume without one.
+func (m *mixed) changeQuota(ctx context.Context, rng *rand.Rand, stop <-chan struct{}) {
+	m.guests.wasFull.Store(true)
+	set := func(size uint64) bool {
+		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+		defer cancel()
+		n := m.c.Node(1 + rng.Uint64N(m.dataNodes))
+		return n != nil && n.SetQuota(ctx, "v", size, true) == nil
+	}
+	for ctx.Err() == nil {
+		select {
+		case <-stop:
+			return
+		case <-time.After(time.Duration(rng.IntN(20)) * time.Second):
+		}
+		if set(replica.MinQuotaBytes) {
+			m.watch.reached(quotaSet)
+		}
+		time.Sleep(time.Duration(rng.IntN(3000)) * time.Millisecond)
+		for !set(0) && ctx.Err() == nil {
+			time.Sleep(100 * time.Millisecond)
+		}
 	}
 }

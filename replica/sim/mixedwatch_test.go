@@ -34,6 +34,7 @@ const (
 	surviveLostWrites  situation = "a forced recovery lost acknowledged writes"
 	surviveAfterResync situation = "a forced recovery followed a resync at once"
 	overflowUsed       situation = "changes waited in memory for a full disk"
+	quotaSet           situation = "a small quota was set"
 	waitReported       situation = "a guest waited for long enough to be reported"
 )
 
@@ -41,7 +42,7 @@ func situations() []situation {
 	return []situation{
 		primaryWithBacklog, primaryAfterResync, partialWithBacklog, rollbackInBacklog, writeAfterRollback, mergeDuringResync,
 		resyncInterrupted, holeBesideDeposit, oneCopy, secondaryRead, rescueBeyondCommit, rescueUnfinished, rescueNamedLost,
-		surviveIncomplete, surviveLostWrites, surviveAfterResync, overflowUsed, waitReported, resyncFollows, resyncResumed,
+		surviveIncomplete, surviveLostWrites, surviveAfterResync, overflowUsed, waitReported, resyncFollows, resyncResumed, quotaSet,
 	}
 }
 

@@ -24,8 +24,8 @@ import (
 )
 
 // Stores are the data directories of three nodes, as releases have written them, with a list of what is in their volume: NAME.tar.gz and
-// NAME.txt in testdata, where NAME is the commit, with -witness if the third node is one, or -incremental for table
-// files. The binary of that commit makes them:
+// NAME.txt in testdata, where NAME is the commit, with -witness if the third node is one, -incremental for table
+// files, or -quota. The binary of that commit makes them:
 //
 //	RECORD=NAME BINARY=FILE go test ./test/lab -run TestRelease
 //
@@ -80,6 +80,9 @@ func TestRelease(t *testing.T) {
 			u.writeThroughAll()
 			if strings.Contains(string(want), heldClone) {
 				u.checkHeld()
+			}
+			if strings.Contains(archive, "-quota") {
+				u.comesToSay(l.Nodes[0], "(quota 1.0 GiB)")
 			}
 			out, err := l.Nodes[0].CLI(ctx, "verify", "v")
 			if err != nil || !strings.Contains(string(out), "All replicas are the same") {
@@ -208,6 +211,9 @@ func record(ctx context.Context, t *testing.T, name, binary string) {
 	u.must(l.CreateVolume(ctx, "v"))
 	_, err := l.Nodes[0].CLI(ctx, "volume", "allow", "v", "198.51.100.0/24", "--read-only")
 	u.must(err)
+	if strings.Contains(name, "-quota") {
+		u.says(l.Nodes[0], 0, "", "volume", "set", "v", "--quota", "1G")
+	}
 	c, err := l.Nodes[1].DialNFS(ctx)
 	u.must(err)
 	defer c.Close()

@@ -102,7 +102,7 @@ func (p *pass) repair(ctx context.Context, members []uint64, d *difference) (don
 // meanwhile, the entry changes nothing, and done is false.
 func (p *pass) repairExtent(ctx context.Context, d *difference) (done bool, err error) {
 	data, err := p.goodBytes(ctx, d)
-	if err != nil || data == nil || p.g.FreeBytesLeft() < volume.ExtentBytes {
+	if err != nil || data == nil || p.g.DiskBytesLeft() < volume.ExtentBytes {
 		return false, err
 	}
 	var nodes []uint16

@@ -1,0 +1,24 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"trinas/replica/volume"
+)
+
+// ErrNoReplica means that this node has no replica of a volume in service.
+var ErrNoReplica = errors.New("this node has no replica in service")
+
+// Usage divides the used space of this node's replica of a volume by file. listed selects the files
+// to list (volume.UsageOptions). current reports whether the replica had caught up with all
+// acknowledged writes before ctx ended. Errors: ErrNoReplica.
+func (n *Node) Usage(ctx context.Context, id volume.ID, listed func(dir, name string) bool) (u volume.Usage, current bool, err error) {
+	g := n.group(uint64(id))
+	if g == nil || g.Volume == nil {
+		return u, false, fmt.Errorf("volume %s: %w", n.volumeName(id), ErrNoReplica)
+	}
+	current = g.CatchUp(ctx) == nil
+	return g.Volume.Usage(volume.UsageOptions{Listed: listed, Views: snapshotDir}), current, nil
+}

@@ -1,0 +1,33 @@
+package lab
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// Goal: beside a node of the last release, df works and a quota is refused with that node's name.
+// Once all are upgraded the quota can be set, and such a node can no longer join.
+func TestQuota_OlderNode(t *testing.T) {
+	old, now := buildOld(t, lastRelease), build(t, "../..", filepath.Join(t.TempDir(), "trinas"))
+	u := newPlay(t, 3*time.Minute, Options{Binary: now, Nodes: 3, Name: "quota-"})
+	n1, n2, n3 := u.lab.Nodes[0], u.lab.Nodes[1], u.lab.Nodes[2]
+	n2.binary, n3.binary = old, old
+	u.startAll(n1, n2, n3)
+	u.says(n1, 0, "trinas join", "init", "--name", "lab", "--node", "n1")
+	u.must(n2.Join(u.ctx, n1))
+	u.says(n1, 0, "", "volume", "create", "v")
+	u.says(n1, 0, "v: 0 B used", "df")
+	u.says(n1, 1, "node n2 is of an older version", "volume", "set", "v", "--quota", "1G")
+
+	u.kill(n2)
+	n2.binary = now
+	u.must(n2.Start(u.ctx))
+	u.comesToSay(n1, "connected 2 of 2")
+	u.says(n1, 0, "may use up to 1.0 GiB", "volume", "set", "v", "--quota", "1G")
+	u.comesToSay(n2, "(quota 1.0 GiB)")
+	if err := n3.Join(u.ctx, n1); err == nil || !strings.Contains(err.Error(), "knows no quotas") {
+		t.Errorf("the older node joins: %v", err)
+	}
+}

@@ -40,6 +40,7 @@ type Cluster interface {
 	Transfer(ctx context.Context, volume, node string) error
 	MoveVolume(ctx context.Context, volume, from, to string) error
 	SetReplicas(ctx context.Context, volume string, count int) error
+	SetQuota(ctx context.Context, volume string, quotaBytes uint64, force bool) error
 	Verify(ctx context.Context, volume string, req replica.VerifyRequest) error
 	RetryReplica(ctx context.Context, volume string) error
 	RebuildReplica(ctx context.Context, volume string, discard bool) error
@@ -87,6 +88,8 @@ type Agent interface {
 	Load(history time.Duration) (Load, error)
 	// Top gathers the I/O of the guests and images on all nodes, or fails with replica.ErrNoIdentity.
 	Top(ctx context.Context, history time.Duration) (Top, error)
+	// Space returns the space of a volume, or of all volumes if name is "".
+	Space(ctx context.Context, name string, images bool) (Space, error)
 	// Join makes this node a member of the cluster that the node at address belongs to.
 	Join(ctx context.Context, node, address, token string, witness bool) error
 	// Disk tells how QEMU reaches an image over NBD. The error matches ErrNoDisks where it cannot.
@@ -106,7 +109,8 @@ type Agent interface {
 // deactivate, images. 3: the headers, provide, file, folders of images, how to mount, load, health in
 // service, ask, events, web. 4: snapshots and clones of images. 5: images over NBD, map.
 // 6: users of images, deferred deactivation, forced deletion of a volume. 7: health, waits and links in status, ok-to-stop.
-const Level = 7
+// 8: space, quotas, file transfers, guests' I/O, network measurements, choices of init and join.
+const Level = 8
 
 const (
 	oldestLevel = 3 // below it a program that says its level is too old for this agent

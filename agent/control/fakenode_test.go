@@ -290,3 +290,7 @@ func (f *fakeNode) ForceDeleteVolume(_ context.Context, name string) error {
 	f.note("force deletion of %s", name)
 	return f.err
 }
+
+func (f *fakeNode) Space(context.Context, string, bool) (Space, error) { return Space{}, nil }
+
+func (f *fakeNode) SetQuota(context.Context, string, uint64, bool) error { return nil }

@@ -14,6 +14,8 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("POST /v1/token", s.token)
 	mux.HandleFunc("GET /v1/load", s.load)
 	mux.HandleFunc("GET /v1/top", s.top)
+	mux.HandleFunc("GET /v1/space", s.space)
+	mux.HandleFunc("POST /v1/volumes/{name}/quota", s.setQuota)
 	mux.HandleFunc("GET /v1/probe", s.probe)
 	mux.HandleFunc("GET /v1/volumes", s.volumes)
 	mux.HandleFunc("POST /v1/volumes", s.createVolume)

@@ -76,6 +76,12 @@ func Stat(ctx context.Context, node Doer, vol volume.ID, file string) (image Ima
 	return image, true, err
 }
 
+// Describe is Stat for a file whose attributes are known.
+func Describe(ctx context.Context, node Doer, vol volume.ID, file string, attr volume.Attr) (Image, error) {
+	l := lister{ctx: ctx, node: node, vol: vol}
+	return l.describe(file, attr)
+}
+
 // Map gives the next ranges of a file that are no holes, from offset on; whole: there are no others. found and errors as of Stat.
 func Map(ctx context.Context, node Doer, vol volume.ID, file string, offset uint64) (runs []volume.Run, whole, found bool, err error) {
 	l := lister{ctx: ctx, node: node, vol: vol}

@@ -22,6 +22,11 @@ func volumeEvents() []Event {
 				"minute, for example after a guest has migrated. They now need no extra network hop.",
 		},
 		{
+			Name: "quota-changed", ID: "8703d8140bd34a5f8173aecba1dee215", Level: slog.LevelInfo,
+			Text:    "A volume's quota was changed",
+			Meaning: "An admin has run trinas volume set on this node. At its quota, a volume refuses new data.",
+		},
+		{
 			Name: "cluster-file-bad", ID: "4c184c7148754f579a44e1941d9f3784", Level: slog.LevelWarn,
 			Text: "A file with the cluster's state is damaged or lost",
 			Meaning: "cluster/state and cluster/state-2 in data_dir have the same content. The node has " +

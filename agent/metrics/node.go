@@ -101,7 +101,8 @@ func (e emitter) volumes(st *replica.Status) {
 		}
 		e.gauge("trinas_volume_missing_replicas", "Replicas that a volume lacks and that no node is known to rebuild.", float64(v.Missing), "volume", v.Name)
 		e.gauge("trinas_volume_may_fail_nodes", "How many more nodes a volume can do without.", float64(v.Margin.MayFail), "volume", v.Name)
-		e.gauge("trinas_volume_free_bytes", "What a majority of the replicas can still take.", float64(v.FreeBytes), "volume", v.Name)
+		e.gauge("trinas_volume_free_bytes", "What a majority of the replicas can still take, within the quota.", float64(v.FreeBytes), "volume", v.Name)
+		e.gauge("trinas_volume_quota_bytes", "The limit of a volume's used space; 0 without a quota.", float64(v.QuotaBytes), "volume", v.Name)
 		merges := cmp.Or(v.Merges, &replica.MergeStatus{})
 		e.gauge("trinas_volume_merge_backlog_layers", "Layers of deleted snapshots that have yet to be merged or removed.", float64(merges.Layers), "volume", v.Name)
 		e.gauge("trinas_volume_merge_backlog_bytes", "Data that merges of deleted snapshots have yet to move.", float64(merges.Bytes), "volume", v.Name)
@@ -112,6 +113,8 @@ func (e emitter) volumes(st *replica.Status) {
 			}
 			e.gauge("trinas_replica_lag_entries", "Entries of the primary's log that a replica is not known to have synced.",
 				float64(r.LagEntries), "volume", v.Name, "node", r.Node)
+			e.gauge("trinas_replica_lag_bytes", "The size of the writes that a replica lacks.", float64(r.LagBytes), "volume", v.Name, "node", r.Node)
+			e.gauge("trinas_replica_lag_seconds", "The age of the oldest write that a replica lacks.", r.LagSec, "volume", v.Name, "node", r.Node)
 			e.gauge("trinas_replica_damaged_ranges", "Ranges that the last verification found damaged and that are not repaired.",
 				float64(r.Damaged), "volume", v.Name, "node", r.Node)
 			left := 0.0

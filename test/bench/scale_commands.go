@@ -82,6 +82,7 @@ func (b *scaleBench) listImages(ctx context.Context, c *cluster) error {
 	with := fmt.Sprintf(", %d active images", total)
 	return errors.Join(
 		b.timeCommand(ctx, c, "status"+with, goal, 1, "status"),
+		b.timeCommand(ctx, c, "df"+with, time.Second, total, "df"),
 		b.timeCommand(ctx, c, "image list"+with, goal, total, "image", "list", volume))
 }
 

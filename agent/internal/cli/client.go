@@ -96,6 +96,7 @@ func volumeText(v replica.VolumeStatus) string {
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "VOLUME\tPRIMARY\tUSED\tREPLICA\tROLE\tSTATE\tLAG")
 	volumeLines(w, v)
+	freeSpaceLine(w, v)
 	fmt.Fprintln(w)
 	if len(v.Clients) == 0 {
 		fmt.Fprintf(w, "Only the nodes themselves may mount it. Let others: trinas volume allow %s CLIENT\n", v.Name)

@@ -61,6 +61,7 @@ There, a file name that is not UTF-8 is percent-encoded and marked with a double
 		c.haCommand(),
 		c.statusCommand(),
 		c.healthCommand(),
+		c.dfCommand(),
 		c.loadCommand(),
 		c.topCommand(),
 		c.eventsCommand(),

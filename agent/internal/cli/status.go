@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -54,6 +55,7 @@ func statusText(st control.Status) string {
 	for _, v := range st.Volumes {
 		volumeLines(w, v)
 	}
+	freeSpaceLine(w, st.Volumes...)
 	for _, v := range st.Volumes {
 		for _, r := range v.Replicas {
 			if r.Reason != "" {
@@ -142,10 +144,41 @@ func lagText(r replica.ReplicaStatus) string {
 	if s := r.Resync; s != nil && s.TotalBytes > 0 {
 		return resyncText(s)
 	}
-	if r.LagEntries == 0 {
+	lag := text.Bytes(r.LagBytes)
+	switch {
+	case r.LagEntries == 0, r.State == replica.UpToDate && r.LagBytes == 0:
 		return "0"
+	case r.LagBytes == 0 && r.LagSec == 0: // an older primary does not always report them
+		return "unknown"
+	case r.LagSec > 0:
+		lag += ", " + (time.Duration(min(r.LagSec, 1e9)) * time.Second).String()
 	}
-	return fmt.Sprintf("%d entries", r.LagEntries)
+	if r.LagAtLeast {
+		return "at least " + lag
+	}
+	return lag
+}
+
+// freeText is a volume's free space, which only its primary knows.
+func freeText(v replica.VolumeStatus) string {
+	if !v.FreeKnown() {
+		return "unknown"
+	}
+	if v.QuotaBytes > 0 {
+		return fmt.Sprintf("%s (quota %s)", text.Bytes(v.FreeBytes), text.Bytes(v.QuotaBytes))
+	}
+	return text.Bytes(v.FreeBytes)
+}
+
+// freeSpaceLine follows the table of replicas, whose columns are a released interface.
+func freeSpaceLine(w io.Writer, volumes ...replica.VolumeStatus) {
+	var parts []string
+	for _, v := range volumes {
+		parts = append(parts, v.Name+" "+freeText(v))
+	}
+	if len(parts) > 0 {
+		fmt.Fprintf(w, "\nfree space: %s\n", strings.Join(parts, ", "))
+	}
 }
 
 // resyncText says how far the copying of a replica is.

@@ -29,13 +29,13 @@ func fixedStatus() control.Status {
 					AddressRemedy: "see whether its agent runs; if it has another address now: trinas node address pve3 ADDRESS"},
 			},
 			Volumes: []replica.VolumeStatus{
-				{ID: 5, Name: "vmstore", Primary: "pve1", Term: 4, Files: 12, UsedBytes: 3435973836, Clients: []volume.Rule{
+				{ID: 5, Name: "vmstore", Primary: "pve1", Term: 4, Files: 12, UsedBytes: 3435973836, FreeBytes: 57 << 30, Clients: []volume.Rule{
 					{Client: netip.MustParsePrefix("10.0.0.9/32"), Squash: volume.SquashNone},
 					{Client: netip.MustParsePrefix("10.0.0.0/24"), ReadOnly: true, Squash: volume.SquashRoot},
 				}, Replicas: []replica.ReplicaStatus{
 					{Node: "pve1", Role: "primary", State: replica.UpToDate, Synced: 1000, Applied: 1000},
-					{Node: "pve2", Role: "secondary", State: replica.SyncTarget, Synced: 700, LagEntries: 300},
-					{Node: "pve3", Role: "secondary", State: replica.Outdated, Synced: 500, LagEntries: 500},
+					{Node: "pve2", Role: "secondary", State: replica.SyncTarget, Synced: 700, LagEntries: 300, LagBytes: 3 << 30, LagSec: 95},
+					{Node: "pve3", Role: "secondary", State: replica.Outdated, Synced: 500, LagEntries: 500, LagBytes: 5 << 30, LagSec: 4000, LagAtLeast: true},
 				}},
 				{ID: 8, Name: "iso", Missing: 1, Replicas: []replica.ReplicaStatus{
 					{Node: "pve1", Role: "secondary", State: replica.Failed, Reason: "write objects/01/0000000000000101: input/output error"},

@@ -24,7 +24,7 @@ func (c *cli) volumeCommand() *cobra.Command {
 		RunE: help,
 	}
 	cmd.AddCommand(c.volumeCreate(), c.volumeList(), c.volumeShow(), c.volumeDelete(), c.volumePrimary(), c.volumeMove(), c.volumeReplicas(), c.volumeRetry(), c.volumeRebuild(),
-		c.volumeAllow(), c.volumeDeny())
+		c.volumeSet(), c.volumeAllow(), c.volumeDeny())
 	return cmd
 }
 
@@ -92,10 +92,10 @@ func volumeTable(vs []replica.VolumeStatus) string {
 	}
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "VOLUME\tPRIMARY\tREPLICAS\tFILES\tUSED\tCLIENTS")
+	fmt.Fprintln(w, "VOLUME\tPRIMARY\tREPLICAS\tFILES\tUSED\tCLIENTS\tFREE")
 	for _, v := range vs {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\n", v.Name, orNone(v.Primary), replicaSummary(v.Replicas), v.Files,
-			text.Bytes(v.UsedBytes), clientSummary(v.Clients))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\n", v.Name, orNone(v.Primary), replicaSummary(v.Replicas), v.Files,
+			text.Bytes(v.UsedBytes), clientSummary(v.Clients), freeText(v))
 	}
 	w.Flush() // a strings.Builder takes everything
 	return b.String()

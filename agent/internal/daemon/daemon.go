@@ -8,12 +8,14 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"trinas/agent/config"
 	"trinas/agent/control"
 	"trinas/agent/datadir"
 	"trinas/agent/drill"
+	"trinas/agent/internal/space"
 	"trinas/agent/internal/usage"
 	"trinas/agent/journal"
 	"trinas/agent/notify"
@@ -70,6 +72,8 @@ type daemon struct {
 	// entering is held by Init and Join, so that only one of them makes the identity.
 	entering sync.Mutex
 	founded  bool // by Init; set before member has the node
+
+	growth atomic.Pointer[space.History] // set once the node serves guests
 
 	mu          sync.Mutex
 	state       string
@@ -171,6 +175,7 @@ func (d *daemon) serveGuests(beside context.Context, node *replica.Node) (failed
 	}
 	d.keepInvitations(beside, node)
 	d.watchHA(beside, node)
+	d.recordGrowth(beside, node)
 	if err := d.serveNFS(node); err != nil {
 		return nil, err
 	}

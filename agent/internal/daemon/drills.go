@@ -7,6 +7,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/drill"
+	"trinas/agent/internal/space"
 	"trinas/agent/internal/usage"
 	"trinas/agent/notify"
 	"trinas/nfsgw/nfs3"
@@ -30,6 +31,8 @@ func (d *daemon) answer(ctx context.Context, from, topic string, body []byte) ([
 		return d.answerUsage(topic, body)
 	case topTopic:
 		return d.answerTop()
+	case space.Topic:
+		return d.answerSpace(ctx, body)
 	case eventsTopic:
 		return d.answerEvents(body)
 	}

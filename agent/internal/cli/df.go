@@ -1,0 +1,180 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"trinas/agent/control"
+	"trinas/replica/text"
+)
+
+func (c *cli) dfCommand() *cobra.Command {
+	var summary bool
+	var guest string
+	cmd := &cobra.Command{
+		Use:   "df [VOLUME]",
+		Short: "Show the space of volumes, guests and images, and when a volume will be full",
+		Long: `Shows each volume's capacity, used and free space, and then what uses the space. All sizes are
+those of one replica. Volumes on the same nodes share their free space.
+
+PROVISIONED is the sum of the images' sizes, which may exceed the capacity. GROWTH is the trend of
+the last seven days, and appears after one day. FULL IN also counts the growth of the other volumes
+on the same nodes.
+
+For an image, SIZE is what the guest sees, and DATA is the part of it that is allocated. UNIQUE is
+the space that only the image and its snapshots use. SHARED is the space that it has in common with
+its ORIGIN or its clones, and counts once in the volume. "trinas image snapshots --held" shows the
+space of each snapshot.`,
+		Example: `  trinas df
+  trinas df --summary
+  trinas df vms --guest 100`,
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: c.completeVolume,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			client := c.client()
+			defer client.Close()
+			space, err := client.Space(cmd.Context(), strings.Join(args, ""), !summary)
+			if err != nil {
+				return err
+			}
+			if guest != "" && !keepGuest(&space, guest) {
+				return fmt.Errorf("guest %q has no images there: trinas df lists all guests", guest)
+			}
+			return c.print(show(space, func(s control.Space) string { return spaceText(s, !summary, guest == "") }))
+		},
+	}
+	cmd.Flags().BoolVarP(&summary, "summary", "s", false, "show only one line for each volume")
+	cmd.Flags().StringVar(&guest, "guest", "", "show only the images of the guest with this `number`")
+	cmd.MarkFlagsMutuallyExclusive("summary", "guest")
+	return cmd
+}
+
+// keepGuest removes all other guests and their volumes, and reports whether anything is left.
+func keepGuest(space *control.Space, guest string) bool {
+	for i := range space.Volumes {
+		v := &space.Volumes[i]
+		v.Guests = slices.DeleteFunc(v.Guests, func(g control.GuestSpace) bool { return g.Guest != guest })
+	}
+	space.Volumes = slices.DeleteFunc(space.Volumes, func(v control.VolumeSpace) bool { return len(v.Guests) == 0 && v.Error == "" })
+	return len(space.Volumes) > 0
+}
+
+// spaceText has a line for each volume, followed by its images and its other content if asked for.
+func spaceText(s control.Space, images, other bool) string {
+	if len(s.Volumes) == 0 {
+		return "No volumes. Create one: trinas volume create NAME\n"
+	}
+	var b strings.Builder
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "VOLUME\tCAPACITY\tUSED\tFREE\tUSE%\tPROVISIONED\tQUOTA\tGROWTH\tFULL IN")
+	for _, v := range s.Volumes {
+		capacityLine(w, v)
+	}
+	for _, v := range s.Volumes {
+		switch {
+		case v.Error != "":
+			fmt.Fprintf(w, "\nThe content of %s is unknown: %s\n", v.Volume, v.Error)
+		case v.Outdated:
+			fmt.Fprintf(w, "\nThe numbers of %s may be out of date, because its primary does not answer: see trinas status\n", v.Volume)
+		}
+		if !images || v.Error != "" {
+			continue
+		}
+		fmt.Fprintf(w, "\n%s\n", usedSum(v))
+		guestLines(w, v.Guests)
+		if other {
+			contentLines(w, v.Other)
+		}
+	}
+	w.Flush() // a strings.Builder takes everything
+	return b.String()
+}
+
+func capacityLine(w io.Writer, v control.VolumeSpace) {
+	capacity, free, use, provisioned, quota := "?", "?", "?", "?", "-"
+	if v.Error == "" {
+		provisioned = text.Bytes(v.ProvisionedBytes)
+	}
+	if v.Served {
+		percent := func(n uint64) float64 { return 100 * float64(n) / float64(max(v.CapacityBytes, 1)) }
+		capacity, free, use = text.Bytes(v.CapacityBytes), text.Bytes(v.FreeBytes), fmt.Sprintf("%.0f%%", percent(v.UsedBytes))
+		if v.ProvisionedBytes > v.CapacityBytes {
+			provisioned += fmt.Sprintf(" (%.0f%%)", percent(v.ProvisionedBytes))
+		}
+	}
+	if v.QuotaBytes > 0 {
+		quota = text.Bytes(v.QuotaBytes)
+	}
+	growth, full := growthText(v.Growth)
+	fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", v.Volume, capacity, text.Bytes(v.UsedBytes), free, use, provisioned, quota, growth, full)
+}
+
+func growthText(g *control.Growth) (growth, full string) {
+	if g == nil {
+		return "not known yet", "-"
+	}
+	if growth = text.Bytes(uint64(max(g.BytesPerDay, -g.BytesPerDay))) + "/day"; g.BytesPerDay < 0 {
+		growth = "-" + growth
+	}
+	switch days := g.DaysUntilFull; {
+	case days == nil:
+		return growth, "-"
+	case *days < 2:
+		return growth, fmt.Sprintf("%.0f hours", *days*24)
+	case *days > 365:
+		return growth, "over a year"
+	default:
+		return growth, fmt.Sprintf("%.0f days", *days)
+	}
+}
+
+// usedSum shows how a volume's used space adds up.
+func usedSum(v control.VolumeSpace) string {
+	sum := fmt.Sprintf("%s: %s used = %s unique + %s shared + %s other content", v.Volume,
+		text.Bytes(v.UsedBytes), text.Bytes(v.UniqueBytes), text.Bytes(v.SharedBytes), text.Bytes(v.OtherBytes))
+	if v.ReclaimingBytes > 0 {
+		sum += fmt.Sprintf(" + %s being reclaimed", text.Bytes(v.ReclaimingBytes))
+	}
+	return sum
+}
+
+// guestLines has a line for each image, and a total for each guest that has several.
+func guestLines(w io.Writer, guests []control.GuestSpace) {
+	if len(guests) > 0 {
+		fmt.Fprintln(w, "\nGUEST\tIMAGE\tSIZE\tDATA\tUNIQUE\tSHARED\tSNAPSHOTS\tORIGIN")
+	}
+	line := func(guest, name string, s control.ImageSizes, origin string) {
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%d\t%s\n", orNone(guest), name, text.Bytes(s.SizeBytes), text.Bytes(s.DataBytes),
+			text.Bytes(s.UniqueBytes), text.Bytes(s.SharedBytes), s.Snapshots, orNone(origin))
+	}
+	for _, g := range guests {
+		for _, im := range g.Images {
+			name, origin := string(im.Path), string(im.Origin)
+			if im.Removed {
+				name += " (removed)"
+			}
+			if im.OriginSnapshot != "" {
+				origin += "@" + im.OriginSnapshot
+			}
+			line(g.Guest, name, im.ImageSizes, origin)
+		}
+		if len(g.Images) > 1 {
+			line(g.Guest, "total", g.ImageSizes, "")
+		}
+	}
+}
+
+func contentLines(w io.Writer, content []control.ContentSpace) {
+	if len(content) > 0 {
+		fmt.Fprintln(w, "\nCONTENT\tDIRECTORY\tFILES\tUSED")
+	}
+	for _, c := range content {
+		fmt.Fprintf(w, "%s\t%s\t%d\t%s\n", c.Content, cmp.Or(c.Directory, "-"), c.Files, text.Bytes(c.UsedBytes))
+	}
+}

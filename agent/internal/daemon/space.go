@@ -1,0 +1,35 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+
+	"trinas/agent/control"
+	"trinas/agent/internal/space"
+	"trinas/replica"
+)
+
+// recordGrowth samples the volumes' used space for the forecast of trinas df.
+func (d *daemon) recordGrowth(ctx context.Context, node *replica.Node) {
+	history := space.OpenHistory(d.files, d.log)
+	d.growth.Store(history)
+	d.background.Go(func() {
+		history.Record(ctx, func() []replica.VolumeStatus { return node.Known().Volumes })
+	})
+}
+
+// Space returns the space of a volume, or of all volumes if name is "".
+func (d *daemon) Space(ctx context.Context, name string, images bool) (control.Space, error) {
+	if _, err := d.guardedNode(); err != nil {
+		return control.Space{}, err
+	}
+	return space.Report(ctx, d.currentNode(), cmp.Or(d.growth.Load(), &space.History{}), name, images)
+}
+
+// answerSpace answers another agent's question about a volume's content.
+func (d *daemon) answerSpace(ctx context.Context, body []byte) ([]byte, error) {
+	if _, err := d.guardedNode(); err != nil {
+		return nil, err
+	}
+	return space.Answer(ctx, d.currentNode(), body)
+}

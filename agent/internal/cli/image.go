@@ -38,8 +38,8 @@ func (c *cli) imageList() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list VOLUME",
 		Short: "List a volume's images, and the nodes where each is active",
-		Long: `Lists the images of VOLUME. USED includes the data that an image shares with others, and excludes its
-snapshots. "trinas df" shows how the images add up to the volume's used space.`,
+		Long: `Lists the images of VOLUME. USED includes the data that an image shares with others, and excludes
+its snapshots. "trinas df" shows how the images add up to the volume's used space.`,
 		Example: `  trinas image list vms
   trinas image list vms --guest 100`,
 		Args:              cobra.ExactArgs(1),

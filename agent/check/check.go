@@ -103,6 +103,7 @@ type probe struct {
 func probes() []probe {
 	return []probe{
 		{"agent", checkAgent},
+		{"configuration", checkConfiguration},
 		{"margin", checkMargin},
 		{"unit", checkUnit},
 		{"versions", checkVersions},

@@ -37,7 +37,7 @@ func checkLimits(_ context.Context, s Subject, h Host) []Finding {
 	if m.GroupMemory > 0 {
 		out = append(out, judgeGroupMemory(s, m))
 	}
-	return append(out, judgeResync(s), judgeVerify(s))
+	return withoutImplausible(append(out, judgeResync(s), judgeVerify(s)), s.Config)
 }
 
 // measure describes the machine. It fails if the data directory or the log is on a remote file

@@ -22,6 +22,7 @@ func (s Subject) isWitness() bool { return s.Member != nil && s.Member.Witness }
 func witnessProbes() []probe {
 	return []probe{
 		{"agent", checkAgent},
+		{"configuration", checkConfiguration},
 		{"margin", checkMargin},
 		{"unit", checkUnit},
 		{"versions", checkVersions},

@@ -3,7 +3,7 @@
 // It must never touch anything except the configuration file. Every value is validated before the
 // agent has any side effect.
 //
-// Floor 0.
+// Floor 1.
 package config
 
 import (
@@ -13,10 +13,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"strings"
 	"time"
-
-	"github.com/pelletier/go-toml/v2"
 )
 
 // Path is where the agent looks for its configuration when it is not told otherwise.
@@ -244,30 +241,4 @@ func Load(path string, optional bool) (Config, error) {
 		return c, fmt.Errorf("%s%w", path, err)
 	}
 	return c, nil
-}
-
-// parse decodes b over c. Its errors begin with ":line: key: " (or ": " when there is no place).
-func parse(b []byte, c *Config) error {
-	b, err := DecodeText(b)
-	if err != nil {
-		return err
-	}
-	if err = toml.NewDecoder(bytes.NewReader(b)).DisallowUnknownFields().Decode(c); err == nil {
-		return checkUnits(b)
-	}
-	if missing := (*toml.StrictMissingError)(nil); errors.As(err, &missing) && len(missing.Errors) > 0 {
-		first := missing.Errors[0]
-		line, _ := first.Position()
-		return fmt.Errorf(":%d: unknown key %q: correct it or remove the line (known keys: trinas agent --example)",
-			line, strings.Join(first.Key(), "."))
-	}
-	if at := (*toml.DecodeError)(nil); errors.As(err, &at) {
-		line, _ := at.Position()
-		text := strings.TrimPrefix(at.Error(), "toml: ")
-		if key := strings.Join(at.Key(), "."); key != "" {
-			return fmt.Errorf(":%d: %s: %s", line, key, text)
-		}
-		return fmt.Errorf(":%d: %s", line, text)
-	}
-	return fmt.Errorf(": %w", err)
 }

@@ -32,7 +32,7 @@ func TestLoad_Text(t *testing.T) {
 		"UTF-16 without a mark":   {inUTF16(binary.LittleEndian, clean)[2:], "save it as UTF-8"},
 		"half a character":        {inUTF16(binary.LittleEndian, clean) + "x", "save it as UTF-8"},
 		"Latin-1":                 {"data_dir = \"/srv/\xe4\"\n", "UTF-8"},
-		"no unit":                 {"[load]\ninterval = 60\n", `load.interval: 60 has no unit: write a number and ms, s, m or h in quotes, such as "60s"`},
+		"no unit":                 {"[load]\ninterval = 60\n", `load.interval: 60 has no unit: write a number and ms, s, m, h or d in quotes, such as "60s"`},
 		"no unit, in upper case":  {"[LOAD]\nINTERVAL = 60\n", `60 has no unit`},
 		"an interval of no time":  {clean + "[verify]\ninterval = 0\n", ""},
 		"a unit without a number": {"[load]\ninterval = \"s\"\n", "is not a duration"},

@@ -16,7 +16,8 @@ import (
 var nodeName = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9-]{0,61}[a-zA-Z0-9])?$`)
 
 // Validate reports the first key whose value cannot work, and fills in node.name from the host
-// where it is empty and memory.limit where it is 0 or Auto. It has no other effect.
+// where it is empty and memory.limit where it is 0 or Auto. It completes addresses to "IP:port"
+// (CompleteAddress), and has no other effect.
 func (c *Config) Validate() error {
 	c.Node.Given = c.Node.Given || c.Node.Name != ""
 	if c.Node.Name == "" {
@@ -33,6 +34,7 @@ func (c *Config) Validate() error {
 		}
 		c.Memory.Limit = memoryFor(machine)
 	}
+	c.completeAddresses()
 	checks := []error{
 		absolute("data_dir", c.DataDir),
 		oneOf("log_level", c.LogLevel, "debug", "info", "warn", "error"),
@@ -224,7 +226,7 @@ func socket(key, path string) error {
 
 func address(key, value string) error {
 	if _, err := netip.ParseAddrPort(value); err != nil {
-		return fmt.Errorf("%s = %q: must be an IP address and a port, such as \"127.0.0.1:2049\"", key, value)
+		return fmt.Errorf("%s = %q: must be \"IP:port\", or \":port\" for all addresses of this host, with a port up to 65535", key, value)
 	}
 	return nil
 }
@@ -240,10 +242,10 @@ func oneOf(key, value string, allowed ...string) error {
 
 // neverOr checks a time that is 0, for never, or in a range.
 func neverOr(key string, value, low, high Duration) error {
-	if value == 0 {
-		return nil
+	if err := inRange(key, value, low, high); err != nil && value != 0 {
+		return fmt.Errorf("%w, or \"0\" for never", err)
 	}
-	return inRange(key, value, low, high)
+	return nil
 }
 
 // autoOr checks a size that is Auto or in a range.
@@ -255,8 +257,14 @@ func autoOr(key string, value, low, high Size) error {
 }
 
 func inRange[T Size | Duration | int](key string, value, low, high T) error {
-	if value < low || value > high {
-		return fmt.Errorf("%s = %v: must be from %v to %v", key, value, low, high)
+	if value >= low && value <= high {
+		return nil
 	}
-	return nil
+	written := func(v any) any {
+		if d, ok := v.(Duration); ok {
+			return d.short()
+		}
+		return v
+	}
+	return fmt.Errorf("%s = %v: must be from %v to %v", key, written(value), written(low), written(high))
 }

@@ -1,14 +1,15 @@
 package config
 
 import (
-	"fmt"
 	"math"
 	"strconv"
 	"strings"
 	"time"
+
+	"trinas/replica/text"
 )
 
-// Size is a number of bytes, written as a whole number and a unit: "64MiB".
+// Size is a number of bytes, written as a number and a unit: "64MiB", "8G".
 type Size int64
 
 // The units that a Size may be written in.
@@ -28,24 +29,22 @@ var units = [...]struct {
 	bytes Size
 }{{"TiB", TiB}, {"GiB", GiB}, {"MiB", MiB}, {"KiB", KiB}}
 
-// UnmarshalText reads "64MiB", "2 GiB", "4096" or "auto".
+// perSecond may follow the size of a key that is a rate.
+const perSecond = "/s"
+
+// UnmarshalText reads "auto", or what text.ParseBytes reads: "8G", "64MiB", "4096". A rate may end
+// in "/s".
 func (s *Size) UnmarshalText(b []byte) error {
-	number, unit := strings.TrimSpace(string(b)), Size(1)
-	if number == Auto.String() {
+	value := strings.TrimSpace(string(b))
+	if value == Auto.String() {
 		*s = Auto
 		return nil
 	}
-	for _, u := range units {
-		if rest, ok := strings.CutSuffix(number, u.name); ok {
-			number, unit = strings.TrimSpace(rest), u.bytes
-			break
-		}
+	n, err := text.ParseBytes(strings.TrimSuffix(strings.TrimPrefix(value, "+"), perSecond))
+	if err != nil {
+		return err
 	}
-	n, err := strconv.ParseInt(number, 10, 64)
-	if err != nil || n < 0 || n > math.MaxInt64/int64(unit) {
-		return fmt.Errorf("%q is not a size: write a whole number and KiB, MiB, GiB or TiB, such as \"64MiB\"", b)
-	}
-	*s = Size(n) * unit
+	*s = Size(n)
 	return nil
 }
 
@@ -65,14 +64,14 @@ func (s Size) String() string {
 	return strconv.FormatInt(int64(s), 10)
 }
 
-// Duration is a time.Duration, written as Go writes it: "100ms", "1m30s".
+// Duration is a time.Duration, written with units: "100ms", "1m30s", "7d".
 type Duration time.Duration
 
-// UnmarshalText reads what time.ParseDuration reads.
+// UnmarshalText reads what text.ParseDuration reads.
 func (d *Duration) UnmarshalText(b []byte) error {
-	v, err := time.ParseDuration(strings.TrimSpace(string(b)))
+	v, err := text.ParseDuration(string(b))
 	if err != nil {
-		return fmt.Errorf("%q is not a duration: write a number and ms, s, m or h, such as \"100ms\"", b)
+		return err
 	}
 	*d = Duration(v)
 	return nil
@@ -84,13 +83,16 @@ func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil
 // String is the duration as Go writes it.
 func (d Duration) String() string { return time.Duration(d).String() }
 
+// short is the duration as an admin writes it.
+func (d Duration) short() string { return text.ExactDuration(time.Duration(d)) }
+
 // Addresses are addresses with ports, written as a list of strings or, where it is one, as a string.
 type Addresses []string
 
 // SplitAddresses reads addresses with commas between, as a flag has them.
-func SplitAddresses(text string) Addresses {
+func SplitAddresses(list string) Addresses {
 	var out Addresses
-	for part := range strings.SplitSeq(text, ",") {
+	for part := range strings.SplitSeq(list, ",") {
 		out = append(out, strings.TrimSpace(part))
 	}
 	return out

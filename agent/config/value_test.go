@@ -15,7 +15,9 @@ func TestSize_Text(t *testing.T) {
 		{"4097", 4097, "4097"}, {" 1TiB ", TiB, "1TiB"}, {"auto", Auto, "auto"},
 		// From 2^63 on: refused, not wrapped.
 		{"9000000TiB", 0, ""}, {"8388608TiB", 0, ""}, {"99999999999999999999", 0, ""},
-		{"", 0, ""}, {"MiB", 0, ""}, {"-1MiB", 0, ""}, {"1.5GiB", 0, ""}, {"64MB", 0, ""},
+		{"", 0, ""}, {"MiB", 0, ""}, {"-1MiB", 0, ""}, {"100Mb/s", 0, ""},
+		{"8G", 8 * GiB, "8GiB"}, {"1.5GiB", 1536 * MiB, "1536MiB"}, {"64MB", 64 * MiB, "64MiB"},
+		{"100M/s", 100 * MiB, "100MiB"}, {"+1KiB", KiB, "1KiB"},
 	}
 	for _, tt := range tests {
 		var s Size

@@ -23,6 +23,13 @@ func agentEvents() []Event {
 				"units that are ordered after it.",
 		},
 		{
+			Name: "config-implausible", ID: "2be3d9efe9074c72868a947924a6c3d1", Level: slog.LevelWarn,
+			Text: "A value in the configuration is probably a mistake",
+			Meaning: "The value is valid, and the agent uses it. A common cause is a missing unit: " +
+				"resync.rate = 100 means 100 bytes per second.",
+			Next: "Correct the key in /etc/trinas/trinas.toml, and restart the agent.",
+		},
+		{
 			Name: "agent-not-serving", ID: "48c39c9dd07444b5b669b8f07d3bf07f", Level: slog.LevelWarn,
 			Text: "The agent reports ready although it does not serve yet",
 			Meaning: "It has waited two minutes for the other nodes, for the reason given, and now lets the " +

@@ -110,6 +110,7 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 	beside, stop := context.WithCancel(ctx)
 	d.stopBesides = stop
 	d.background.Go(func() { keepTimersCoarse(beside, d.log) })
+	d.warnOfConfig()
 
 	if err := d.awaitDataDir(ctx); err != nil || ctx.Err() != nil {
 		return err

@@ -49,6 +49,13 @@ func Run(ctx context.Context, o Options) error {
 	return d.Run(ctx)
 }
 
+// warnOfConfig logs the values of the configuration that are probably mistakes.
+func (d *daemon) warnOfConfig() {
+	for _, w := range d.config.Warnings() {
+		d.log.Warn(w.Text+": "+w.Next, "event", "config-implausible", "key", w.Key)
+	}
+}
+
 // prepareProcess applies the process-wide settings. The agent also runs without them, so a failure
 // is only a warning.
 func prepareProcess(log *slog.Logger) {

@@ -4,7 +4,7 @@
 // It must never change anything, and never fail: a property that cannot be read gives the value
 // for a small machine.
 //
-// Floor 1.
+// Floor 2.
 package sizing
 
 import (

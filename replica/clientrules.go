@@ -27,6 +27,8 @@ func (n *Node) Allow(ctx context.Context, name string, r volume.Rule) error {
 	case errno != volume.OK:
 		return fmt.Errorf("volume %q: the cluster does not take the rule %s (error %d)", name, r, errno)
 	}
+	n.log.Info("access rule is set", "event", "access-rule-set", "volume", name,
+		"client", volume.ClientText(r.Client), "read_only", r.ReadOnly, "squash", string(r.Squash))
 	return nil
 }
 
@@ -36,6 +38,9 @@ func (n *Node) Deny(ctx context.Context, name string, client netip.Prefix) error
 	errno, err := n.changeRules(ctx, name, cluster.Deny, volume.Rule{Client: client})
 	if err == nil && errno == volume.ENOENT {
 		err = fmt.Errorf("volume %q has no rule for %s: trinas volume show %s lists those that it has", name, volume.ClientText(client), name)
+	}
+	if err == nil && errno == volume.OK {
+		n.log.Info("access rule is removed", "event", "access-rule-removed", "volume", name, "client", volume.ClientText(client))
 	}
 	return err
 }

@@ -77,6 +77,7 @@ func (n *Node) CreateVolume(ctx context.Context, name string, replicas int) (Vol
 	default:
 		return VolumeStatus{}, fmt.Errorf("create volume %q: the cluster has the maximum of %d volumes", name, cluster.MaxVolumes)
 	}
+	n.log.Info("volume is created", "event", "volume-created", "volume", name, "nodes", strings.Join(n.names(ids16(info.Replicas)), ","))
 	return n.awaitUpToDate(ctx, volume.ID(index), name)
 }
 
@@ -194,6 +195,7 @@ func (n *Node) DeleteVolume(ctx context.Context, name string) error {
 	if errno == volume.ENOENT {
 		return fmt.Errorf("volume %q: %w (deleted meanwhile)", name, ErrNoVolume)
 	}
+	n.log.Info("volume is deleted", "event", "volume-deleted", "volume", name)
 	return nil
 }
 

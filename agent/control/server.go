@@ -340,7 +340,7 @@ func (s *Server) web(w http.ResponseWriter, _ *http.Request) {
 func (s *Server) ask(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body) // bounded by maxRequestBytes
 	if err != nil {
-		refuse(w, http.StatusBadRequest, &Error{Text: fmt.Sprintf("the request's body cannot be read: %v", err)})
+		refuse(w, http.StatusBadRequest, bodyError(err))
 		return
 	}
 	s.withCluster(w, func(c Cluster) (any, error) {
@@ -370,7 +370,7 @@ func read(w http.ResponseWriter, r *http.Request, into any) bool {
 		}
 	}
 	if err != nil {
-		refuse(w, http.StatusBadRequest, &Error{Text: fmt.Sprintf("the request's body cannot be read: %v", err)})
+		refuse(w, http.StatusBadRequest, bodyError(err))
 		return false
 	}
 	return true

@@ -22,7 +22,8 @@ type cli struct {
 // New builds the command tree. Commands print results to out, and warnings and progress to errOut.
 // They report version as the version of this program.
 func New(version string, out, errOut io.Writer) *cobra.Command {
-	c := &cli{version: version, out: newScreen(out), errOut: newScreen(errOut)}
+	c := &cli{version: version, out: newScreen(out), errOut: newErrorScreen(errOut)}
+	var showVersion bool
 	root := &cobra.Command{
 		Use:   "trinas",
 		Short: "Replicated storage for small Proxmox VE clusters",
@@ -31,7 +32,7 @@ A write is acknowledged once a majority of the volume's nodes has it on disk.
 
 To set up a cluster, run "trinas init" on the first node, "trinas join" on the others, and then
 "trinas volume create". "trinas health" says whether all is well. The manual is in
-/usr/share/doc/trinas.
+/usr/share/doc/trinas, or below the PREFIX of "make install".
 
 Unprintable characters in names are shown as escapes, such as \x1b. JSON output has the exact text.
 There, a file name that is not UTF-8 is percent-encoded and marked with a double slash
@@ -42,12 +43,18 @@ There, a file name that is not UTF-8 is percent-encoded and marked with a double
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		Args:          cobra.NoArgs,
-		RunE:          help,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if showVersion {
+				return c.printVersion()
+			}
+			return cmd.Help()
+		},
 	}
 	root.SetOut(c.out)
 	root.SetErr(c.errOut)
 	root.PersistentFlags().StringVar(&c.socket, "socket", config.Socket, "control `socket` of the agent to ask")
 	root.PersistentFlags().BoolVar(&c.json, "json", false, "print JSON")
+	root.Flags().BoolVarP(&showVersion, "version", "V", false, "print the version of this program")
 	root.AddCommand(
 		c.agentCommand(),
 		c.initCommand(),
@@ -74,6 +81,7 @@ There, a file name that is not UTF-8 is percent-encoded and marked with a double
 		c.doorCommand(),
 		c.mountedCommand(),
 	)
+	c.applyConventions(root)
 	return root
 }
 
@@ -98,11 +106,13 @@ func (c *cli) versionCommand() *cobra.Command {
 		Short:   "Print the version of this program",
 		Example: `  trinas version`,
 		Args:    cobra.NoArgs,
-		RunE: func(*cobra.Command, []string) error {
-			v := c.version
-			return c.print(say(map[string]string{"version": v, "go": runtime.Version()}, "trinas %s (%s)\n", v, runtime.Version()))
-		},
+		RunE:    func(*cobra.Command, []string) error { return c.printVersion() },
 	}
+}
+
+func (c *cli) printVersion() error {
+	v := c.version
+	return c.print(say(map[string]string{"version": v, "go": runtime.Version()}, "trinas %s (%s)\n", v, runtime.Version()))
 }
 
 // timeText is how commands print a moment.

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/replica/text"
 )
 
 const (
@@ -29,7 +30,8 @@ func (c *cli) eventsCommand() *cobra.Command {
 		Use:   "events",
 		Short: "Show the cluster's recent events",
 		Long: `Shows the events of all nodes in one list, the newest last: new primaries, hand-overs, resyncs,
-failures, and nodes that leave or return. Where it applies, an event shows how long it lasted.
+failures, nodes that leave or return, and changes of volumes and access rules. Where it applies, an
+event shows how long it lasted.
 
 An event that several nodes report is shown once, with their names. Times come from each node's own
 clock. Nodes that do not answer are named. "man 7 trinas-events" explains each event.`,
@@ -59,19 +61,19 @@ clock. Nodes that do not answer are named. "man 7 trinas-events" explains each e
 		},
 	}
 	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "keep showing new events until interrupted; with --json, one per line")
-	cmd.Flags().StringVar(&since, "since", "24h", "show events since this `time`: an age (90s, 2h), or RFC 3339")
+	cmd.Flags().StringVar(&since, "since", "24h", "show events since this `time`: an age (90s, 2h, 7d), or RFC 3339")
 	return cmd
 }
 
 // sinceTime reads what --since says.
-func sinceTime(text string, now time.Time) (time.Time, error) {
-	if d, err := time.ParseDuration(text); err == nil && d >= 0 {
+func sinceTime(since string, now time.Time) (time.Time, error) {
+	if d, err := text.ParseDuration(since); err == nil && d >= 0 {
 		return now.Add(-d), nil
 	}
-	if t, err := time.Parse(time.RFC3339, text); err == nil {
+	if t, err := time.Parse(time.RFC3339, since); err == nil {
 		return t, nil
 	}
-	return time.Time{}, fmt.Errorf("--since %s: give a duration such as 90s or 2h, or a time such as %s", text, now.Format(time.RFC3339))
+	return time.Time{}, fmt.Errorf("--since %s: give a duration such as 90s, 2h or 7d, or a time such as %s", since, now.Format(time.RFC3339))
 }
 
 // followEvents shows what happens until ctx ends, which is no error. An agent that does not answer is

@@ -11,10 +11,12 @@ import (
 	"errors"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 	"time"
 
 	"trinas/agent/notify"
+	"trinas/replica/text"
 )
 
 // Main runs the command that os.Args names. It returns if the command succeeds, and otherwise exits
@@ -30,12 +32,22 @@ func Main(version string) {
 	}
 	status := exitStatus(1)
 	if !errors.As(err, &status) {
-		_ = newScreen(os.Stderr).say("trinas: %s\n", err) // there is nobody else to tell
+		printError(newErrorScreen(os.Stderr), err)
 	}
 	if notify.Awaited() {
 		pauseAfterFailure(ctx, began)
 	}
 	os.Exit(int(status))
+}
+
+// printError prints the error that ends a command in one line, and the usage line after a mistake
+// in the arguments. Errors of the printing itself have nobody to go to.
+func printError(s *screen, err error) {
+	plain := strings.NewReplacer(context.DeadlineExceeded.Error(), "timed out", context.Canceled.Error(), "interrupted")
+	_ = s.say("trinas: %s\n", plain.Replace(text.Message(err.Error())))
+	if mistake, ok := errors.AsType[usageError](err); ok {
+		_ = s.say("usage: %s\n", mistake.usage)
+	}
 }
 
 // failPause is how long a run that ends by an error lasts at least. systemd starts a failed agent again after 100 ms, or at once

@@ -156,8 +156,18 @@ func (p *progress) say(line string) {
 	case time.Since(p.said) >= moveLookPipe:
 		_ = p.out.say("%s\n", line)
 		p.said = time.Now()
+	default:
+		return // held back: it is printed later if it still holds
 	}
 	p.last = line
+}
+
+// note prints a line that stays, at once.
+func (p *progress) note(line string) {
+	if p.out != nil {
+		p.end()
+		_ = p.out.say("%s\n", line)
+	}
 }
 
 // end leaves the terminal as it was. May be called twice.

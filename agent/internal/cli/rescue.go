@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"trinas/agent/config"
 	"trinas/agent/rescue"
 	"trinas/replica/text"
 )
@@ -290,6 +292,9 @@ func (p *progressLine) end() {
 	}
 }
 
+// rescuePort is the default port of trinas rescue serve.
+const rescuePort = "20490"
+
 func (f *rescueFlags) serveCommand() *cobra.Command {
 	var listen string
 	var anyPort bool
@@ -305,9 +310,12 @@ func (f *rescueFlags) serveCommand() *cobra.Command {
 				return err
 			}
 			defer s.Close()
-			l, err := net.Listen("tcp", listen)
+			l, err := net.Listen("tcp", config.CompleteAddress(listen, rescuePort))
+			if cause, ok := errors.AsType[*net.OpError](err); ok {
+				err = cause.Err
+			}
 			if err != nil {
-				return fmt.Errorf("--listen: %w: set another address", err)
+				return fmt.Errorf("--listen %s: %w: give a free address as IP:port or :port", listen, err)
 			}
 			if err := f.print(show(served(s, l.Addr()), servedText)); err != nil {
 				return err
@@ -315,7 +323,7 @@ func (f *rescueFlags) serveCommand() *cobra.Command {
 			return s.Serve(cmd.Context(), l, rescue.ServeOptions{PrivilegedPorts: !anyPort})
 		},
 	}
-	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:20490", "`address` and port to listen on")
+	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:"+rescuePort, "`address` and port to listen on")
 	cmd.Flags().BoolVar(&anyPort, "any-port", false, "serve clients from source ports above 1023 too: any local user can then read everything")
 	return cmd
 }

@@ -19,16 +19,31 @@ import (
 type screen struct {
 	w        io.Writer
 	terminal bool
+
+	colour     bool        // the terminal is to show highlights
+	highlights []highlight // see colour.go
 }
 
 func newScreen(w io.Writer) *screen {
 	f, ok := w.(*os.File)
-	return &screen{w: w, terminal: ok && term.IsTerminal(int(f.Fd()))}
+	terminal := ok && term.IsTerminal(int(f.Fd()))
+	return &screen{w: w, terminal: terminal, colour: terminal && colourWanted()}
+}
+
+// newErrorScreen is newScreen for standard error.
+func newErrorScreen(w io.Writer) *screen {
+	s := newScreen(w)
+	s.highlights = errorHighlights()
+	return s
 }
 
 // Write takes whole characters.
 func (s *screen) Write(p []byte) (int, error) {
-	if _, err := io.WriteString(s.w, text.Lines(string(p))); err != nil {
+	safe := text.Lines(string(p))
+	if s.colour {
+		safe = colourize(safe, s.highlights)
+	}
+	if _, err := io.WriteString(s.w, safe); err != nil {
 		return 0, err
 	}
 	return len(p), nil

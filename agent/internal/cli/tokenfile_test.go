@@ -45,7 +45,7 @@ func TestJoin_TokenFile(t *testing.T) {
 	if err := join("", "--token", "SECRET"); err != nil || asked.Token != "SECRET" {
 		t.Errorf("--token: %q, %v", asked.Token, err)
 	}
-	for want, args := range map[string][]string{"no such file": {"--token-file", file + "x"}, "token-file": {}, "none of the others": {"--token", "A", "--token-file", "-"}} {
+	for want, args := range map[string][]string{"no such file": {"--token-file", file + "x"}, "token-file": {}, "cannot be used together": {"--token", "A", "--token-file", "-"}} {
 		if err := join("", args...); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("%v: %v, want one line with %q", args, err, want)
 		}

@@ -18,7 +18,7 @@ func (c *cli) verifyCommand() *cobra.Command {
 		Use:   "verify VOLUME",
 		Short: "Compare a volume's replicas byte for byte, and repair them",
 		Long: `Compares the data of all replicas of VOLUME while the volume is in use, and waits for the result.
-Other systems call this a scrub. It needs all replicas, and waits for unreachable ones.
+Other systems call this a scrub. It needs all replicas. If one is unreachable, it says so and waits.
 
 The data is read from disk, bypassing the page cache. That finds data that a disk has lost, and
 changes that another program has made in the data directory. Blocks that were never written are
@@ -65,17 +65,21 @@ func (c *cli) verify(ctx context.Context, name string, req replica.VerifyRequest
 	if err != nil {
 		return err
 	}
-	if err := client.Verify(ctx, name, req); err != nil {
+	line := newProgress(c.errOut, c.json)
+	defer line.end()
+	notice := &waitNotice{line: line}
+	if err := requestVerify(ctx, client, name, req, notice); err != nil {
 		return err
 	}
 	switch {
 	case req.Stop:
 		return c.print(say(map[string]bool{"stopped": true}, "The verification of %s is stopping.\n", name))
 	case !wait:
+		if absent := absentReplicas(before); absent != "" {
+			line.note(fmt.Sprintf("The verification of %s needs all replicas, and waits for %s.", name, absent))
+		}
 		return c.print(say(map[string]bool{"started": true}, "The verification has started; see trinas verify %s --status.\n", name))
 	}
-	line := newProgress(c.errOut, c.json)
-	defer line.end()
 	for {
 		v, err := volumeOf(ctx, client, name)
 		if err != nil {
@@ -84,7 +88,7 @@ func (c *cli) verify(ctx context.Context, name string, req replica.VerifyRequest
 		if s := v.Verify; s != nil && s.Ended != nil && s.Began != nil && !sameMoment(s, before.Verify) {
 			line.end()
 			return c.verified(v)
-		} else if s != nil {
+		} else if !notice.update(v) && s != nil {
 			line.say(verifyProgress(s))
 		}
 		select {

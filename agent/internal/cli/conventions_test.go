@@ -1,0 +1,123 @@
+package cli
+
+import (
+	"context"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"trinas/agent/control"
+	"trinas/agent/internal/agenttest"
+)
+
+// untilSaid runs a command until its standard error has a text, and then interrupts it.
+func untilSaid(t *testing.T, want string, args ...string) {
+	t.Helper()
+	ctx, interrupt := context.WithTimeout(t.Context(), time.Minute)
+	defer interrupt()
+	said := &watchedText{want: want, found: interrupt}
+	cmd := New(testVersion, io.Discard, said)
+	cmd.SetArgs(args)
+	if err := cmd.ExecuteContext(ctx); !strings.Contains(said.text, want) {
+		t.Errorf("trinas %s: %v, and %q lacks %q", strings.Join(args, " "), err, said.text, want)
+	}
+}
+
+type watchedText struct {
+	text, want string
+	found      func()
+}
+
+func (w *watchedText) Write(p []byte) (int, error) {
+	if w.text += string(p); strings.Contains(w.text, w.want) {
+		w.found()
+	}
+	return len(p), nil
+}
+
+// Goal: on real agents, changes of volumes and rules are one event each, also after a restart;
+// mistyped names get suggestions; and a verification says why it waits.
+func TestCommand_Conventions(t *testing.T) {
+	if testing.Short() {
+		t.Skip("three agents")
+	}
+	agents := agenttest.StartCluster(t, 3, runAgent())
+	on := func(node int, line string) []string {
+		return append(strings.Fields(line), "--socket", agents[node].Config.Control.Socket)
+	}
+	for i, line := range []string{"volume create old", "volume allow old 192.0.2.0/24", "volume deny old 192.0.2.0/24",
+		"volume rm old --yes", "volume create vms"} {
+		if _, err := runCLI(t, on(i%3, line)...); err != nil {
+			t.Fatalf("%s: %v", line, err)
+		}
+	}
+	for line, want := range map[string]string{
+		"volume show vsm": `did you mean "vms"?`, "image ls VMS": `did you mean "vms"?`, "node rm nn2": `did you mean "n2"?`,
+		"volume rm other --yes": "(see trinas volume list)", "volume deny vms 192.0.2.1": "that it has", "volume create vms": "volume list",
+	} {
+		if _, err := runCLI(t, on(0, line)...); err == nil || !strings.HasSuffix(err.Error(), want) {
+			t.Errorf("%s: %v, want %s", line, err, want)
+		}
+	}
+
+	if err := agents[0].Stop(); err != nil {
+		t.Fatal(err)
+	}
+	agents[0].Client, agents[0].Stop = startAgent(t, agents[0].Config)
+	agenttest.WaitFor(t, agents[0].Client, "the volume", func(st control.Status) bool {
+		return st.Status != nil && len(st.Volumes) == 1 && st.Volumes[0].Primary != "" && absentReplicas(st.Volumes[0]) == ""
+	})
+	var all control.Events
+	agenttest.WaitFor(t, agents[0].Client, "all nodes' events", func(st control.Status) bool {
+		var err error
+		all, err = agents[0].Events(t.Context(), time.Time{})
+		return err == nil && len(all.Missing) == 0 && st.Agent.State == control.Running
+	})
+	var got []string
+	for _, e := range all.Events {
+		if slices.Contains([]string{"volume-created", "volume-deleted", "access-rule-set", "access-rule-removed"}, e.Event) {
+			got = append(got, strings.TrimSpace(e.Event+" "+e.Volume+" "+e.Details["client"]))
+		}
+	}
+	want := []string{"volume-created old", "access-rule-set old 192.0.2.0/24", "access-rule-removed old 192.0.2.0/24",
+		"volume-deleted old", "volume-created vms"}
+	if !slices.Equal(got, want) {
+		t.Errorf("events %q, want %q", got, want)
+	}
+
+	_ = agents[2].Stop() // what counts is that it is down
+	untilSaid(t, "waits: node n3 is unreachable. It needs all replicas", on(0, "scrub vms")...)
+	_ = agents[1].Stop()
+	agenttest.WaitFor(t, agents[0].Client, "no primary", func(st control.Status) bool { return st.Volumes[0].Primary == "" })
+	untilSaid(t, "waits: the volume has no primary", on(0, "verify vms")...)
+}
+
+// Goal: a line of progress that is held back in a pipe is printed once its time has come.
+func TestProgress_HeldBack(t *testing.T) {
+	var out strings.Builder
+	p := newProgress(newScreen(&out), false)
+	p.say("one")
+	p.say("two")
+	p.said = p.said.Add(-moveLookPipe)
+	p.say("two")
+	if out.String() != "one\ntwo\n" {
+		t.Errorf("%q", out.String())
+	}
+}
+
+// Goal: an implausible value is an event at the start, and a warning of trinas check.
+func TestCommand_ImplausibleValue(t *testing.T) {
+	c := agenttest.Config(t)
+	c.Resync.Rate = 100
+	client, _ := startAgent(t, c)
+	agenttest.WaitFor(t, client, "waiting", agenttest.InState(control.Waiting))
+	const want = "resync.rate is 100 bytes per second"
+	if out, err := runCLI(t, "events", "--socket", c.Control.Socket); err != nil || !strings.Contains(out, "config-implausible  "+want) {
+		t.Errorf("events: %v\n%s", err, out)
+	}
+	if r := runCheck(t, c, "[resync]\nrate = 100\n"); !r.has("configuration", "warning", want) || r.has("limits", "ok", "resync.rate") {
+		t.Errorf("check: %+v", r)
+	}
+}

@@ -1,0 +1,148 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// eachCommand visits every command of a new tree.
+func eachCommand(visit func(*cobra.Command)) {
+	var walk func(*cobra.Command)
+	walk = func(cmd *cobra.Command) {
+		visit(cmd)
+		for _, sub := range cmd.Commands() {
+			walk(sub)
+		}
+	}
+	walk(New(testVersion, io.Discard, io.Discard))
+}
+
+// printed is what the program prints for an error.
+func printed(err error) string {
+	if err == nil {
+		return ""
+	}
+	var b bytes.Buffer
+	printError(newErrorScreen(&b), err)
+	return b.String()
+}
+
+// Goal: a mistake on the command line is named, with a suggestion or the usage line.
+func TestUsage_Mistakes(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "none.sock")
+	for line, want := range map[string]string{
+		"stauts":                         `unknown command "stauts" for "trinas": did you mean "trinas status"?`,
+		"volme create vms --replicas 3":  `unknown command "volme" for "trinas": did you mean "trinas volume"?`,
+		"volume craete vms":              `unknown command "craete" for "trinas volume": did you mean "trinas volume create"?`,
+		"volume destroy vms":             `unknown command "destroy" for "trinas volume": did you mean "trinas volume delete"?`,
+		"volume scrub vms":               `unknown command "scrub" for "trinas volume": did you mean "trinas verify"?`,
+		"rollback":                       `unknown command "rollback" for "trinas": did you mean "trinas image rollback"?`,
+		"pve-dor":                        `unknown command "pve-dor" for "trinas": see trinas --help`,
+		"status --wacth":                 `unknown flag --wacth: did you mean "--watch"?`,
+		"status -json":                   `unknown flag -json: did you mean "--json"?`,
+		"volume rm vms -y":               `unknown flag -y: did you mean "--yes"?`,
+		"status --nothing":               `unknown flag --nothing: see trinas status --help`,
+		"volume create":                  "missing argument NAME\nusage: trinas volume create NAME [flags]",
+		"volume create a b c":            "unexpected argument \"b\"\nusage: trinas volume create NAME [flags]",
+		"status vms":                     "unexpected argument \"vms\"\nusage: trinas status [flags]",
+		"volume move":                    "missing arguments VOLUME and FROM\nusage: trinas volume move VOLUME FROM [TO] [flags]",
+		"volume rm":                      "missing argument NAME\nusage: trinas volume delete NAME --yes [flags]",
+		"join":                           "missing argument ADDRESS\nusage: trinas join ADDRESS --token TOKEN [flags]",
+		"node survive":                   "missing flag --without\nusage: trinas node survive --without NODE,NODE [VOLUME...] [flags]",
+		"scrub vms --stop --repair":      "--repair and --stop cannot be used together\nusage: trinas verify VOLUME [flags]",
+		"volume create a --replicas=two": `--replicas: "two" is not a whole number`,
+		"status --watch=maybe":           `--watch: "maybe" is neither true nor false`,
+		"init --name":                    "--name needs a value: name of the cluster\nusage: trinas init [flags]",
+	} {
+		_, err := runCLI(t, append([]string{"--socket", socket}, strings.Fields(line)...)...)
+		if got := printed(err); got != "trinas: "+want+"\n" {
+			t.Errorf("trinas %s:\n%swant %s", line, got, want)
+		}
+	}
+	if got := printed(fmt.Errorf("a: %w", context.DeadlineExceeded)); got != "trinas: a: timed out\n" {
+		t.Errorf("a time-out: %s", got)
+	}
+}
+
+// Goal: every command names its missing and surplus arguments, so its usage line matches its check.
+func TestUsage_AllCommands(t *testing.T) {
+	eachCommand(func(cmd *cobra.Command) {
+		if cmd.HasSubCommands() {
+			return
+		}
+		names := requiredArgs(cmd)
+		for given, name := range names {
+			got := printed(cmd.ValidateArgs(slices.Repeat([]string{"x"}, given)))
+			first, usage, _ := strings.Cut(got, "\n")
+			if !strings.Contains(first, "missing argument") || !strings.Contains(first, name) || !strings.HasPrefix(usage, "usage: "+cmd.CommandPath()) {
+				t.Errorf("%s with %d arguments: %q", cmd.CommandPath(), given, got)
+			}
+		}
+		got := printed(cmd.ValidateArgs(slices.Repeat([]string{"x"}, 9)))
+		if !strings.Contains(cmd.Use, "...") && !strings.HasPrefix(got, "trinas: unexpected argument \"x\"\nusage: ") {
+			t.Errorf("%s with 9 arguments: %q", cmd.CommandPath(), got)
+		}
+	})
+}
+
+// Goal: no wrong value of any flag gives an error with a Go name, and durations may have days.
+func TestUsage_FlagValues(t *testing.T) {
+	jargon := regexp.MustCompile(`strconv|Parse|syntax|time:|netip|\b(u?int\d*|bool|column)\b`)
+	refused := 0
+	eachCommand(func(cmd *cobra.Command) {
+		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			for _, value := range []string{`x"y`, "1.5.", "99999999999999999999", ""} {
+				if err := cmd.ParseFlags([]string{"--" + f.Name + "=" + value}); err != nil {
+					refused++
+					if got := cmd.FlagErrorFunc()(cmd, err).Error(); jargon.MatchString(got) || !strings.HasPrefix(got, "--"+f.Name) {
+						t.Errorf("%s --%s=%s: %s", cmd.CommandPath(), f.Name, value, got)
+					}
+				}
+			}
+			if f.Value.Type() == "duration" {
+				if err := f.Value.Set("2d"); err != nil || f.Value.String() != "48h0m0s" {
+					t.Errorf("%s --%s=2d: %s, %v", cmd.CommandPath(), f.Name, f.Value, err)
+				}
+			}
+		})
+	})
+	if refused < 100 {
+		t.Errorf("only %d values were refused", refused)
+	}
+	now := time.Now()
+	if from, err := sinceTime("7d", now); err != nil || now.Sub(from) != 7*24*time.Hour {
+		t.Errorf("--since 7d: %v, %v", from, err)
+	}
+}
+
+func TestAliases(t *testing.T) {
+	for line, want := range map[string]string{
+		"volume ls": "volume list", "node ls": "node list", "image ls": "image list", "keys ls": "keys list", "rescue ls": "rescue list",
+		"volume rm": "volume delete", "volume remove": "volume delete", "node rm": "node remove", "scrub": "verify",
+	} {
+		cmd, _, err := New(testVersion, io.Discard, io.Discard).Find(strings.Fields(line))
+		if err != nil || cmd.CommandPath() != "trinas "+want {
+			t.Errorf("trinas %s is %s, %v", line, cmd.CommandPath(), err)
+		}
+	}
+}
+
+func TestVersionFlag(t *testing.T) {
+	for _, more := range []string{"--json=false", "--json"} {
+		want, _ := runCLI(t, "version", more)
+		if got, err := runCLI(t, "--version", more); err != nil || got != want || !strings.Contains(got, testVersion) {
+			t.Errorf("--version %s: %q, %v", more, got, err)
+		}
+	}
+}

@@ -1,0 +1,63 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"trinas/agent/control"
+	"trinas/replica"
+	"trinas/replica/text"
+)
+
+// waitNotice tells the admin why a verification waits, once for each reason. Unlike progress, the
+// notice stays on the screen, and is never held back in a pipe.
+type waitNotice struct {
+	line *progress
+	said string
+}
+
+// update reports whether the verification of v waits.
+func (n *waitNotice) update(v replica.VolumeStatus) (waits bool) {
+	why := ""
+	switch {
+	case v.Primary == "":
+		why = "the volume has no primary, which needs a majority of its nodes (see trinas status)"
+	case v.Verify != nil && v.Verify.State == replica.VerifyPaused:
+		why = fmt.Sprintf("%s. It needs all replicas, and continues automatically. To cancel it: trinas verify %s --stop",
+			v.Verify.Waiting, v.Name)
+	}
+	if why != "" && why != n.said {
+		n.line.note(fmt.Sprintf("The verification of %s waits: %s", v.Name, why))
+	}
+	n.said = why
+	return why != ""
+}
+
+// requestVerify sends the request, which blocks while the volume has no primary, and says so
+// meanwhile.
+func requestVerify(ctx context.Context, client *control.Client, name string, req replica.VerifyRequest, notice *waitNotice) error {
+	answered := make(chan error, 1)
+	go func() { answered <- client.Verify(ctx, name, req) }()
+	for {
+		select {
+		case err := <-answered:
+			return err
+		case <-time.After(moveLook):
+			if v, err := volumeOf(ctx, client, name); err == nil && v.Primary == "" {
+				notice.update(v)
+			}
+		}
+	}
+}
+
+// absentReplicas names the replicas that a new verification will wait for, or returns "".
+func absentReplicas(v replica.VolumeStatus) string {
+	var absent []string
+	for _, r := range v.Replicas {
+		if r.Role != replica.RoleWitness && r.State != replica.UpToDate {
+			absent = append(absent, fmt.Sprintf("%s (%s)", r.Node, r.State))
+		}
+	}
+	return text.List(absent, "and")
+}

@@ -43,7 +43,8 @@ func Main(version string) {
 // printError prints the error that ends a command in one line, and the usage line after a mistake
 // in the arguments. Errors of the printing itself have nobody to go to.
 func printError(s *screen, err error) {
-	plain := strings.NewReplacer(context.DeadlineExceeded.Error(), "timed out", context.Canceled.Error(), "interrupted")
+	plain := strings.NewReplacer(context.DeadlineExceeded.Error(), "timed out", context.Canceled.Error(), "interrupted",
+		" (Client.Timeout exceeded while awaiting headers)", "")
 	_ = s.say("trinas: %s\n", plain.Replace(text.Message(err.Error())))
 	if mistake, ok := errors.AsType[usageError](err); ok {
 		_ = s.say("usage: %s\n", mistake.usage)

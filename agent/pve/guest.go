@@ -126,24 +126,10 @@ func parseGuest(raw []byte, nameKey string) Guest {
 			first, _, _ := strings.Cut(value, ",")
 			first = strings.TrimPrefix(strings.TrimPrefix(first, "file="), "volume=")
 			if storage, name, ok := strings.Cut(first, ":"); ok {
-				g.Disks = append(g.Disks, Disk{storage, diskPath(name)})
+				file, _ := Layout{}.Path(name)
+				g.Disks = append(g.Disks, Disk{storage, file})
 			}
 		}
 	}
 	return g
-}
-
-// diskPath is where a volume's name lies on a storage of directories (PVE::Storage::Plugin, parse_volname and
-// get_subdir). A linked clone's has its base's name in front.
-func diskPath(name string) string {
-	switch first, rest, _ := strings.Cut(name, "/"); first {
-	case "iso":
-		return path.Join("template/iso", rest)
-	case "import":
-		return name
-	}
-	if parts := strings.Split(name, "/"); len(parts) > 2 {
-		name = path.Join(parts[len(parts)-2:]...)
-	}
-	return path.Join("images", name)
 }

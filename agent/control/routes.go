@@ -5,6 +5,19 @@ import (
 	"net/http"
 )
 
+// withStreams adds the routes of streams, which only the control socket serves.
+func (s *Server) withStreams(others http.Handler) http.Handler {
+	checked := func(h http.HandlerFunc) http.HandlerFunc {
+		return http.MaxBytesHandler(s.fit(h), maxRequestBytes).ServeHTTP
+	}
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST /v1/volumes/{name}/import", checked(s.importFile))
+	mux.HandleFunc("POST /v1/volumes/{name}/export", checked(s.exportFile))
+	mux.HandleFunc("POST /v1/volumes/{name}/scratch", checked(s.scratch))
+	mux.Handle("/", others)
+	return mux
+}
+
 // routes maps requests to their handlers.
 func (s *Server) routes() http.Handler {
 	mux := http.NewServeMux()
@@ -39,6 +52,10 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("GET /v1/volumes/{name}/service", s.service)
 	mux.HandleFunc("GET /v1/volumes/{name}/images", s.images)
 	mux.HandleFunc("GET /v1/volumes/{name}/file", s.file)
+	mux.HandleFunc("GET /v1/volumes/{name}/files", s.listFiles)
+	mux.HandleFunc("POST /v1/volumes/{name}/resize", s.resizeFile)
+	mux.HandleFunc("POST /v1/volumes/{name}/remove", s.removeFile)
+	mux.HandleFunc("GET /v1/storages", s.storages)
 	mux.HandleFunc("GET /v1/volumes/{name}/map", s.fileMap)
 	mux.HandleFunc("GET /v1/volumes/{name}/snapshots", s.snapshots)
 	mux.HandleFunc("POST /v1/volumes/{name}/snapshots", s.takeSnapshot)

@@ -24,6 +24,8 @@ type Server struct {
 	log   *slog.Logger
 	http  *http.Server
 	ended chan struct{}
+
+	streams *streams
 }
 
 // Serve answers requests that come to l until Shutdown, which also closes l.
@@ -32,9 +34,11 @@ func Serve(l net.Listener, agent Agent, log *slog.Logger) *Server {
 		agent: agent,
 		log:   log,
 		ended: make(chan struct{}),
+
+		streams: newStreams(),
 	}
 	s.http = &http.Server{
-		Handler:           s.Handler(maxRequests),
+		Handler:           s.withStreams(s.Handler(maxRequests)),
 		ReadHeaderTimeout: 5 * time.Second,
 		ReadTimeout:       10 * time.Second,
 		WriteTimeout:      requestTimeout + 10*time.Second,
@@ -59,6 +63,7 @@ func (s *Server) Handler(places int) http.Handler {
 
 // Shutdown takes no more requests and waits for those under way, at most until ctx ends.
 func (s *Server) Shutdown(ctx context.Context) error {
+	s.streams.close()
 	err := s.http.Shutdown(ctx)
 	if err != nil {
 		s.http.Close()

@@ -273,6 +273,26 @@ func volumeEvents() []Event {
 			Next:    "Stop the guest, or detach the disk from it.",
 		},
 		{
+			Name: "image-imported", ID: "04cecb7e941749feb534ec1e0b3b1a8f", Level: slog.LevelInfo,
+			Text:    "A file was imported",
+			Meaning: "trinas image import has created or replaced it. All of it is on the disks of a majority.",
+		},
+		{
+			Name: "image-resized", ID: "838f52a3c19a42798a88097b76693d07", Level: slog.LevelInfo,
+			Text:    "An image was resized",
+			Meaning: "trinas image resize has changed its size. If it has shrunk, the data beyond the new size is gone.",
+		},
+		{
+			Name: "image-removed", ID: "4dc0d9d963904d5a94d4bc366cebab12", Level: slog.LevelInfo,
+			Text:    "A file was removed",
+			Meaning: "trinas image rm has removed it. Snapshots that were kept can still be cloned or exported.",
+		},
+		{
+			Name: "leftover-removed", ID: "4d941fb6e6e84c00952ccbea2c3df2ec", Level: slog.LevelInfo,
+			Text:    "A leftover temporary file was removed",
+			Meaning: "An import, export or benchmark was interrupted, and its agent could not remove the file at that time.",
+		},
+		{
 			Name: "snapshot-made", ID: "eb283cc455434453a71280bf8784b6a1", Level: slog.LevelInfo,
 			Text:    "A snapshot of images was taken",
 			Meaning: "Their content at that moment is kept until the snapshot is deleted.",

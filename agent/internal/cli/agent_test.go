@@ -93,6 +93,9 @@ func rescued(t *testing.T, dir string) string {
 		t.Fatalf("rescue list: %v, %s", err, out)
 	}
 	dest := filepath.Join(t.TempDir(), "copy")
+	if out, err := runCLI(t, "rescue", "list", dir, "vm:"+entries[0].Name, "--scratch", t.TempDir()); err != nil || !strings.Contains(out, `fi\xffle`) {
+		t.Errorf("rescue list of a volume ID: %q, %v", out, err)
+	}
 	if _, err := runCLI(t, "rescue", "copy", dir, "vm/"+entries[0].Name, dest, "--scratch", t.TempDir()); err != nil {
 		t.Fatal(err)
 	}

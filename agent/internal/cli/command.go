@@ -65,6 +65,8 @@ There, a file name that is not UTF-8 is percent-encoded and marked with a double
 		c.volumeCommand(),
 		c.verifyCommand(),
 		c.imageCommand(),
+		c.lsCommand(),
+		c.benchCommand(),
 		c.haCommand(),
 		c.statusCommand(),
 		c.healthCommand(),

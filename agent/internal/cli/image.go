@@ -16,20 +16,35 @@ import (
 func (c *cli) imageCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "image",
-		Short: "Manage guests' disk images: snapshots, clones and activation",
+		Short: "Manage guests' disk images: import, export, snapshots and clones",
 		Long: `An image is a guest's disk: a file in a volume. PATH in these commands is relative to the root of
-the volume.
+the volume. A Proxmox volume ID, such as vms:100/vm-100-disk-0.raw or vms:iso/debian-13.iso, can
+replace VOLUME PATH. The part before the colon is a storage's ID, or else a volume's name.
 
 Once an image is activated, only the nodes where it is active may write it. The Proxmox plugin
 activates an image when its guest starts, and deactivates it when the guest stops. An activation
 fences the image's unreachable writers: whatever their guests still write is refused.`,
 		Example: `  trinas image list vms
-  trinas image snapshot vms before-upgrade images/100/vm-100-disk-0.raw`,
+  trinas image snapshot vms before-upgrade images/100/vm-100-disk-0.raw
+  trinas image export vms:100/vm-100-disk-0.raw disk.raw`,
 		Args: cobra.NoArgs,
 		RunE: help,
 	}
-	cmd.AddCommand(c.imageList(), c.imageSnapshot(), c.imageSnapshots(), c.imageRollback(), c.imageDeleteSnapshot(), c.imageClone(),
-		c.imageTrim(), c.imageActivate(), c.imageDeactivate())
+	cmd.AddCommand(
+		c.imageList(),
+		c.imageTrim(),
+		c.withPaths(onePath, c.imageImport()),
+		c.withPaths(onePath, c.imageExport()),
+		c.withPaths(onePath, c.imageResize()),
+		c.withPaths(onePath, c.imageRemove()),
+		c.withPaths(onePath, c.imageSnapshots()),
+		c.withPaths(pathsAfterName, c.imageSnapshot()),
+		c.withPaths(pathsAfterName, c.imageRollback()),
+		c.withPaths(pathsAfterName, c.imageDeleteSnapshot()),
+		c.withPaths(twoPaths, c.imageClone()),
+		c.withPaths(onePath, c.imageActivate()),
+		c.withPaths(onePath, c.imageDeactivate()),
+	)
 	return cmd
 }
 
@@ -85,9 +100,8 @@ list --json" shows it.
 Other nodes where the image is active keep it if their agents have answered the volume's primary
 within 10 seconds. All others are fenced until they activate it again. If a writer has only just
 become unreachable, the command may wait up to 10 seconds for it.`,
-		Example:           `  trinas image activate vms images/100/vm-100-disk-0.raw`,
-		Args:              cobra.ExactArgs(2),
-		ValidArgsFunction: c.completeVolume,
+		Example: `  trinas image activate vms images/100/vm-100-disk-0.raw`,
+		Args:    cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client := c.client()
 			defer client.Close()
@@ -108,9 +122,8 @@ func (c *cli) imageDeactivate() *cobra.Command {
 		Long: `Ends this node's right to write the image at PATH. If a local process has the image open for writing
 over NBD, the command names it and returns. The image is then deactivated when the last such process
 closes it.`,
-		Example:           `  trinas image deactivate vms images/100/vm-100-disk-0.raw`,
-		Args:              cobra.ExactArgs(2),
-		ValidArgsFunction: c.completeVolume,
+		Example: `  trinas image deactivate vms images/100/vm-100-disk-0.raw`,
+		Args:    cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client := c.client()
 			defer client.Close()

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/config"
+	"trinas/agent/pve"
 	"trinas/agent/rescue"
 	"trinas/replica/text"
 )
@@ -177,9 +178,14 @@ func listing(entries []rescue.Entry) string {
 	return b.String()
 }
 
-// locate finds VOLUME/PATH.
+// locate finds VOLUME/PATH, or a Proxmox volume ID whose storage is named like its volume. A rescue
+// does not depend on Proxmox's configuration.
 func locate(s *rescue.Store, arg string) (*rescue.Volume, string, error) {
 	name, path, _ := strings.Cut(strings.Trim(arg, "/"), "/")
+	if strings.Contains(name, ":") {
+		name, path, _ = strings.Cut(arg, ":")
+		path, _ = pve.Layout{}.Path(path)
+	}
 	v, err := s.Volume(name)
 	return v, string(text.ParseName(path)), err
 }

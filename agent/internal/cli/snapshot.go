@@ -28,8 +28,7 @@ listed as PATH#NUMBER. "trinas image clone" and "trinas image delete-snapshot" a
 NUMBER is the field "file" in JSON.`,
 		Example: `  trinas image snapshots vms
   trinas image snapshots vms images/100/vm-100-disk-0.raw --held`,
-		Args:              cobra.RangeArgs(1, 2),
-		ValidArgsFunction: c.completeImages(1),
+		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			path := ""
 			if len(args) == 2 {
@@ -79,16 +78,16 @@ that change later.
 
 The guest keeps running. The snapshot is crash-consistent, as after a power failure, unless you
 freeze the guest's file systems first (qm guest cmd ID fsfreeze-freeze).`,
-		Example:           `  trinas image snapshot vms before-upgrade images/100/vm-100-disk-{0,1}.raw`,
-		Args:              cobra.MinimumNArgs(3),
-		ValidArgsFunction: c.completeImages(2),
+		Example: `  trinas image snapshot vms before-upgrade images/100/vm-100-disk-{0,1}.raw
+  trinas image snapshot before-upgrade vms:100/vm-100-disk-{0,1}.raw`,
+		Args: cobra.MinimumNArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client := c.client()
 			defer client.Close()
 			if err := client.TakeSnapshot(cmd.Context(), args[0], args[1], args[2:]); err != nil {
 				return err
 			}
-			return c.print(say(map[string]any{"snapshot": args[1], "images": args[2:]}, "Snapshot %s is created.\n", args[1]))
+			return c.print(say(map[string]any{"snapshot": args[1], "images": exactNames(args[2:])}, "Snapshot %s is created.\n", args[1]))
 		},
 	}
 }
@@ -100,9 +99,8 @@ func (c *cli) imageRollback() *cobra.Command {
 		Short: "Roll images back to a snapshot",
 		Long: `Rolls the images back to the snapshot NAME. Everything written since is lost. The command is refused
 while one of the images is active: stop its guest first.`,
-		Example:           `  trinas image rollback vms before-upgrade images/100/vm-100-disk-0.raw --yes`,
-		Args:              cobra.MinimumNArgs(3),
-		ValidArgsFunction: c.completeImages(2),
+		Example: `  trinas image rollback vms before-upgrade images/100/vm-100-disk-0.raw --yes`,
+		Args:    cobra.MinimumNArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !yes {
 				return errors.New("what the images hold now would be lost: add --yes to proceed")
@@ -112,7 +110,7 @@ while one of the images is active: stop its guest first.`,
 			if err := client.Rollback(cmd.Context(), args[0], args[1], args[2:]); err != nil {
 				return err
 			}
-			return c.print(say(map[string]any{"rolled_back_to": args[1], "images": args[2:]}, "The images are rolled back to snapshot %s.\n", args[1]))
+			return c.print(say(map[string]any{"rolled_back_to": args[1], "images": exactNames(args[2:])}, "The images are rolled back to snapshot %s.\n", args[1]))
 		},
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
@@ -125,16 +123,15 @@ func (c *cli) imageDeleteSnapshot() *cobra.Command {
 		Short: "Delete a snapshot of images",
 		Long: `Deletes the snapshot NAME of these images, even if the images were removed. The space that only the
 snapshot used is reclaimed in the background.`,
-		Example:           `  trinas image delete-snapshot vms before-upgrade images/100/vm-100-disk-0.raw`,
-		Args:              cobra.MinimumNArgs(3),
-		ValidArgsFunction: c.completeImages(2),
+		Example: `  trinas image delete-snapshot vms before-upgrade images/100/vm-100-disk-0.raw`,
+		Args:    cobra.MinimumNArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client := c.client()
 			defer client.Close()
 			if err := client.DeleteSnapshot(cmd.Context(), args[0], args[1], args[2:]); err != nil {
 				return err
 			}
-			return c.print(say(map[string]any{"deleted": args[1], "images": args[2:]}, "Snapshot %s is deleted.\n", args[1]))
+			return c.print(say(map[string]any{"deleted": args[1], "images": exactNames(args[2:])}, "Snapshot %s is deleted.\n", args[1]))
 		},
 	}
 }
@@ -149,37 +146,24 @@ takes milliseconds at any size. The two images share unchanged blocks. Each can 
 removed without affecting the other.`,
 		Example: `  trinas image clone vms images/100/vm-100-disk-0.raw images/101/vm-101-disk-0.raw
   trinas image clone vms images/100/vm-100-disk-0.raw restored.raw --snapshot before-upgrade`,
-		Args:              cobra.ExactArgs(3),
-		ValidArgsFunction: c.completeImages(1),
+		Args: cobra.ExactArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client := c.client()
 			defer client.Close()
 			if err := client.CloneImage(cmd.Context(), args[0], args[1], snapshot, args[2]); err != nil {
 				return err
 			}
-			return c.print(say(map[string]any{"clone": args[2]}, "Image %s is created.\n", args[2]))
+			return c.print(say(map[string]any{"clone": text.Name(args[2])}, "Image %s is created.\n", args[2]))
 		},
 	}
 	cmd.Flags().StringVar(&snapshot, "snapshot", "", "clone the snapshot with this `name`")
 	return cmd
 }
 
-// completeImages completes a volume, and images from the argument number first on.
-func (c *cli) completeImages(first int) func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
-	return func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
-		if len(args) < first {
-			return c.completeVolume(cmd, args, prefix)
-		}
-		client := c.client()
-		defer client.Close()
-		images, err := client.Images(cmd.Context(), args[0], "")
-		if err != nil {
-			return nil, cobra.ShellCompDirectiveNoFileComp
-		}
-		var paths []string
-		for _, i := range images {
-			paths = append(paths, string(i.Path))
-		}
-		return paths, cobra.ShellCompDirectiveNoFileComp
+// exactNames keeps paths exact in JSON, even if they are not UTF-8.
+func exactNames(paths []string) (names []text.Name) {
+	for _, p := range paths {
+		names = append(names, text.Name(p))
 	}
+	return names
 }

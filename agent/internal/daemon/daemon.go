@@ -15,6 +15,7 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/datadir"
 	"trinas/agent/drill"
+	"trinas/agent/internal/files"
 	"trinas/agent/internal/space"
 	"trinas/agent/internal/usage"
 	"trinas/agent/journal"
@@ -81,13 +82,14 @@ type daemon struct {
 	removed     *replica.RemovedError // the directory is a former member's
 	limits      config.Limits         // those that node was opened with
 	node        *replica.Node
-	disks       *drive.Server // with node
-	servesDisks bool          // disks has a socket
-	guarded     *usage.Node   // with node
-	serving     *nfsgw.Server // gateway, while it serves
-	load        *loadMonitor  // once there is a node
-	drilled     *drill.Host   // drills, while they may be asked
-	page        *web.Server   // while it serves
+	disks       *drive.Server  // with node
+	servesDisks bool           // disks has a socket
+	guarded     *usage.Node    // with node
+	volumeFiles *files.Service // with node
+	serving     *nfsgw.Server  // gateway, while it serves
+	load        *loadMonitor   // once there is a node
+	drilled     *drill.Host    // drills, while they may be asked
+	page        *web.Server    // while it serves
 }
 
 func newDaemon(o Options) *daemon {
@@ -181,6 +183,7 @@ func (d *daemon) serveGuests(beside context.Context, node *replica.Node) (failed
 		return nil, err
 	}
 	d.serveNBD()
+	d.background.Go(func() { d.volumeFiles.Sweep(beside) })
 	d.takePartInDrills(node)
 	return d.gateway.Failed(), nil
 }

@@ -13,6 +13,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/control"
+	"trinas/agent/internal/files"
 	"trinas/agent/internal/sizing"
 	"trinas/agent/internal/usage"
 	"trinas/replica"
@@ -128,6 +129,7 @@ func (d *daemon) setNode(node *replica.Node) {
 	disks := d.newDisks(node)
 	d.mu.Lock()
 	d.node, d.disks, d.guarded = node, disks, usage.New(node, disks, d.log.With("node", node.Name()))
+	d.volumeFiles = files.New(node, d.guarded, d.proxmox(), d.log.With("node", node.Name()))
 	d.mu.Unlock()
 	d.member <- node
 }

@@ -1,0 +1,238 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"trinas/agent/control"
+	"trinas/agent/internal/localfile"
+	"trinas/replica/text"
+)
+
+func (c *cli) imageImport() *cobra.Command {
+	var req control.ImportRequest
+	var size string
+	cmd := &cobra.Command{
+		Use:   "import VOLUME PATH FILE",
+		Short: "Copy a file into a volume, without a mount",
+		Long: `Copies FILE to PATH in the volume, and creates missing directories. FILE is a file or a block device
+on this machine, or - for a pipe. Holes and blocks of zeros use no space in the volume.
+
+PATH appears only when all data is on the disks of a majority. A failed or interrupted import leaves
+nothing behind. A pipe cannot tell whether the program that writes it has failed: give --size to
+refuse data of another length.
+
+The data is not converted. Data in another format than PATH's ending .raw or .qcow2 is refused, and
+so is compressed data under these names.`,
+		Example: `  trinas image import vms images/100/vm-100-disk-0.raw disk.raw
+  trinas image import vms:iso/debian-13.iso debian-13.iso
+  zstdcat disk.raw.zst | trinas image import vms:100/vm-100-disk-1.raw - --size 32G`,
+		Args:              cobra.ExactArgs(3),
+		ValidArgsFunction: completeLocalFile,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			source, err := localfile.Open(cmd.Context(), args[2], cmd.InOrStdin())
+			if err != nil {
+				return err
+			}
+			defer source.Close()
+			if err := expectSize(source, size); err != nil {
+				return err
+			}
+			req.Path, req.Mode, req.DataBytes = text.Name(args[1]), source.Mode, source.DataBytes
+			return c.importFile(cmd.Context(), args[0], req, source)
+		},
+	}
+	cmd.Flags().BoolVar(&req.Replace, "replace", false, "replace an existing file that is not in use and has no snapshots")
+	cmd.Flags().BoolVar(&req.Raw, "raw", false, "accept a raw disk whose data looks like another format")
+	cmd.Flags().StringVar(&size, "size", "", "fail unless the data has exactly this `size`")
+	return cmd
+}
+
+// expectSize applies --size to a source.
+func expectSize(source *localfile.Source, flag string) error {
+	if flag == "" {
+		return nil
+	}
+	size, err := text.ParseBytes(flag)
+	if err != nil {
+		return fmt.Errorf("--size: %w", err)
+	}
+	if source.SizeBytes >= 0 && source.SizeBytes != int64(size) {
+		return fmt.Errorf("the file has %d bytes, not the expected %d: check --size", source.SizeBytes, size)
+	}
+	source.SizeBytes = int64(size)
+	return nil
+}
+
+func (c *cli) importFile(ctx context.Context, volume string, req control.ImportRequest, source *localfile.Source) error {
+	client := c.client()
+	defer client.Close()
+	m := c.newMeter(uint64(max(source.SizeBytes, 0)))
+	done, err := client.Import(ctx, volume, req, meteredSource{source, m})
+	m.end()
+	if errors.Is(err, context.Canceled) {
+		return fmt.Errorf("import %s: interrupted: nothing was imported", req.Path)
+	}
+	if err != nil {
+		return err
+	}
+	c.warnOfBacking(done)
+	return c.print(say(done, "Imported %s into volume %s: %s.\n", done.Path, done.Volume, m.summary(done)))
+}
+
+func (c *cli) warnOfBacking(done control.Copied) {
+	if done.Backing != "" {
+		_ = c.errOut.say("trinas: warning: %s needs its backing file %s, which was not copied\n", done.Path, done.Backing)
+	}
+}
+
+func (c *cli) imageExport() *cobra.Command {
+	var req control.ExportRequest
+	var replace bool
+	cmd := &cobra.Command{
+		Use:   "export VOLUME PATH FILE",
+		Short: "Copy a file or a snapshot out of a volume, without a mount",
+		Long: `Copies the file at PATH to FILE on this machine. FILE is a new file, a directory to put it in, a
+block device, or - for a pipe. The data is not converted. A file is sparse, and appears under its
+name only when it is complete and synced. With a pipe, check the exit status.
+
+The guest may keep running. The export reads a temporary clone, so it is crash-consistent as of its
+start, like a snapshot.
+
+A block device needs --replace, and must not be mounted. Holes become zeros on it, and the part
+beyond the image's size is not changed.`,
+		Example: `  trinas image export vms images/100/vm-100-disk-0.raw disk.raw
+  trinas image export vms:100/vm-100-disk-0.raw disk.raw --snapshot before-upgrade
+  trinas image export vms:100/vm-100-disk-0.raw - | zstd >disk.raw.zst`,
+		Args:              cobra.ExactArgs(3),
+		ValidArgsFunction: completeLocalFile,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req.Path = text.Name(args[1])
+			target, err := localfile.Create(cmd.Context(), args[2], path.Base(args[1]), c.out.w, replace)
+			if err != nil {
+				return err
+			}
+			defer target.Close()
+			from, to := path.Ext(args[1]), path.Ext(target.Name)
+			if from == ".qcow2" && (to == ".raw" || target.IsDevice) || from == ".raw" && (to == ".qcow2" || to == ".vmdk") {
+				return fmt.Errorf("export %s to %s: formats are not converted: export to a %s file, and use qemu-img convert", args[1], target.Name, from)
+			}
+			return c.exportFile(cmd.Context(), args[0], req, target)
+		},
+	}
+	cmd.Flags().StringVar(&req.Snapshot, "snapshot", "", "export the snapshot with this `name`")
+	cmd.Flags().BoolVar(&replace, "replace", false, "replace an existing file, or overwrite a block device")
+	return cmd
+}
+
+func (c *cli) exportFile(ctx context.Context, volume string, req control.ExportRequest, target *localfile.Target) error {
+	client := c.client()
+	defer client.Close()
+	sink := &meteredSink{target: target, meter: c.newMeter(0)}
+	done, err := client.Export(ctx, volume, req, sink)
+	if err == nil {
+		err = target.Commit()
+	}
+	sink.meter.end()
+	if errors.Is(err, context.Canceled) {
+		err = fmt.Errorf("export %s: interrupted", req.Path)
+	}
+	if err != nil && sink.begun && (target.IsDevice || target.IsStdout) {
+		return fmt.Errorf("%w; the data in %s is incomplete", err, target.Name)
+	}
+	if err != nil {
+		return err
+	}
+	c.warnOfBacking(done)
+	report := *c
+	if target.IsStdout {
+		if report.out = c.errOut; !c.json && !c.errOut.terminal {
+			return nil
+		}
+	}
+	return report.print(say(done, "Exported %s to %s: %s.\n", done.Path, target.Name, sink.meter.summary(done)))
+}
+
+// meterEvery is the shortest time between two updates of the progress line.
+const meterEvery = 200 * time.Millisecond
+
+// meter shows the progress of a transfer on a terminal.
+type meter struct {
+	began time.Time
+
+	mu        sync.Mutex // an import's source may outlive the import
+	line      *progress
+	sizeBytes uint64 // 0: unknown
+	dataBytes uint64
+	shown     time.Time
+}
+
+func (c *cli) newMeter(sizeBytes uint64) *meter {
+	return &meter{began: time.Now(), line: newProgress(c.errOut, c.json || !c.errOut.terminal), sizeBytes: sizeBytes}
+}
+
+func (m *meter) add(offset uint64, data []byte) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.dataBytes += uint64(len(data)); m.line == nil || time.Since(m.shown) < meterEvery {
+		return
+	}
+	m.shown = time.Now()
+	at := offset + uint64(len(data))
+	line := text.Bytes(at)
+	if m.sizeBytes > 0 {
+		line = fmt.Sprintf("%s of %s (%d %%)", line, text.Bytes(m.sizeBytes), at*100/m.sizeBytes)
+	}
+	if took := time.Since(m.began); took >= time.Second {
+		line += fmt.Sprintf(", %s/s", text.Bytes(uint64(float64(m.dataBytes)/took.Seconds())))
+	}
+	m.line.say(line)
+}
+
+func (m *meter) end() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.line.end()
+	m.line = nil
+}
+
+func (m *meter) summary(done control.Copied) string {
+	return fmt.Sprintf("%s with %s of data, in %.1f s", text.Bytes(done.SizeBytes), text.Bytes(done.DataBytes), time.Since(m.began).Seconds())
+}
+
+type meteredSource struct {
+	control.Source
+	meter *meter
+}
+
+func (s meteredSource) Next(buf []byte) (uint64, []byte, error) {
+	offset, data, err := s.Source.Next(buf)
+	if err == nil || err == io.EOF {
+		s.meter.add(offset, data)
+	}
+	return offset, data, err
+}
+
+type meteredSink struct {
+	target *localfile.Target
+	meter  *meter
+	begun  bool
+}
+
+func (s *meteredSink) Begin(file control.Exported) error {
+	err := s.target.Begin(file.SizeBytes)
+	s.meter.sizeBytes, s.begun = file.SizeBytes, err == nil
+	return err
+}
+
+func (s *meteredSink) Put(offset uint64, data []byte) error {
+	s.meter.add(offset, data)
+	return s.target.Put(offset, data)
+}

@@ -1,0 +1,19 @@
+package daemon
+
+import (
+	"trinas/agent/control"
+	"trinas/agent/pve"
+)
+
+var _ control.FileAgent = (*daemon)(nil)
+
+// Files returns the service for the files of volumes, or the same errors as Cluster.
+func (d *daemon) Files() (control.Files, error) {
+	if _, err := d.guardedNode(); err != nil {
+		return nil, err
+	}
+	return d.volumeFiles, nil // set together with the node
+}
+
+// Layouts describes Proxmox's storages.
+func (d *daemon) Layouts() ([]pve.Layout, error) { return d.proxmox().Layouts() }

@@ -1,0 +1,208 @@
+package lab
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"trinas/agent/control"
+	"trinas/agent/image"
+)
+
+// Goal: imports, exports and benchmarks survive a change of the primary, and leave nothing behind
+// when the command or its agent is killed, or when the volume is full. Method: real processes, and
+// agents with a small file system each.
+func TestFiles_Failures(t *testing.T) {
+	u := newPlay(t, 4*time.Minute, Options{Name: "files-", Config: "[log]\nlimit = \"256MiB\"\nsegment = \"16MiB\"\n"})
+	for _, n := range u.lab.Nodes {
+		if err := unix.Mount("tmpfs", n.DataDir(), "tmpfs", 0, "size=640m"); err != nil {
+			t.Skip(err)
+		}
+		defer func() { _ = unix.Unmount(n.DataDir(), unix.MNT_DETACH) }() // it goes with the last process
+	}
+	u.formWithVolume()
+	content := make([]byte, 16<<20)
+	rand.Read(content)
+	u.importThroughFailover(content)
+	u.killCommands(content)
+	u.killAgentOfCommands(content)
+	u.fillVolume(content)
+}
+
+// running is a command that was started against a node's agent.
+type running struct {
+	*exec.Cmd
+	in   io.WriteCloser
+	out  io.ReadCloser
+	said bytes.Buffer
+}
+
+func (u *play) begin(n *Node, args ...string) *running {
+	r := &running{Cmd: exec.CommandContext(u.ctx, n.binary, append(args, "--socket", n.Socket())...)}
+	var err error
+	r.Stderr = &r.said
+	r.in, err = r.StdinPipe()
+	u.must(err)
+	r.out, err = r.StdoutPipe()
+	u.must(err)
+	u.must(r.Start())
+	return r
+}
+
+// fails waits for a command, whose last line must contain words.
+func (u *play) fails(r *running, words string) {
+	u.t.Helper()
+	go io.Copy(io.Discard, r.out)
+	err := r.Wait()
+	lines := strings.Split(strings.TrimSpace(r.said.String()), "\n")
+	if err == nil || !strings.Contains(lines[len(lines)-1], words) {
+		u.t.Errorf("%q: %v: %s\nwant %q", r.Args[1:], err, &r.said, words)
+	}
+}
+
+// awaitTempFiles waits until volume v has so many temporary files, each with some data.
+func (u *play) awaitTempFiles(n *Node, count int) {
+	u.t.Helper()
+	u.must(n.Await(u.ctx, "the temporary files", func(ctx context.Context) (bool, error) {
+		var entries []image.Entry
+		out, err := n.CLI(ctx, "ls", "v", ".trinas-tmp", "--json")
+		if err == nil {
+			err = json.Unmarshal(out, &entries)
+		}
+		ready := err == nil && len(entries) == count
+		for _, e := range entries {
+			ready = ready && e.UsedBytes > 0
+		}
+		return ready, err
+	}))
+}
+
+func (u *play) exports(n *Node, path string, want []byte) {
+	u.t.Helper()
+	got, err := n.CLI(u.ctx, "image", "export", "v", path, "-")
+	if err != nil || !bytes.Equal(got, want) {
+		u.t.Errorf("%s exports %d other bytes for %s: %v", n.Name, len(got), path, err)
+	}
+}
+
+func (u *play) importThroughFailover(content []byte) {
+	n1, n2, n3 := u.lab.Nodes[0], u.lab.Nodes[1], u.lab.Nodes[2]
+	r := u.begin(n2, "image", "import", "v", "a.raw", "-")
+	_, err := r.in.Write(content[:8<<20])
+	u.must(err)
+	u.must(n1.Crash(u.ctx))
+	_, err = r.in.Write(content[8<<20:])
+	u.must(err)
+	u.must(r.in.Close())
+	if err := r.Wait(); err != nil {
+		u.t.Fatalf("import: %v: %s", err, &r.said)
+	}
+	u.must(n2.Crash(u.ctx)) // what was reported as imported must not depend on this node
+	u.must(n1.Start(u.ctx))
+	u.must(n3.AwaitUpToDate(u.ctx, "v", n1.Name))
+	u.exports(n3, "a.raw", content)
+	u.must(n2.Start(u.ctx))
+	u.allUpToDate()
+}
+
+// beginAll starts an import, an export and a benchmark, none of which can finish.
+func (u *play) beginAll(n *Node, content []byte) []*running {
+	u.awaitTempFiles(n, 0)
+	all := []*running{
+		u.begin(n, "image", "import", "v", "never/b.raw", "-"),
+		u.begin(n, "image", "export", "v", "a.raw", "-"),
+		u.begin(n, "bench", "v", "--size", "4M", "--duration", "10m"),
+	}
+	_, err := all[0].in.Write(content[:2<<20])
+	u.must(err)
+	u.awaitTempFiles(n, len(all))
+	return all
+}
+
+func (u *play) killCommands(content []byte) {
+	n := u.lab.Nodes[2]
+	for _, r := range u.beginAll(n, content) {
+		u.must(r.Process.Kill())
+		_ = r.Wait() // killed: an error
+	}
+	u.awaitTempFiles(n, 0)
+	u.says(n, 1, "no such file", "ls", "v", "never")
+}
+
+func (u *play) killAgentOfCommands(content []byte) {
+	n := u.lab.Nodes[2]
+	for _, end := range []func(context.Context) error{n.Shutdown, n.Crash} {
+		all := u.beginAll(n, content)
+		u.must(end(u.ctx))
+		for _, r := range all {
+			u.fails(r, "agent")
+		}
+		u.must(n.Start(u.ctx))
+		u.awaitTempFiles(n, 0)
+		u.says(n, 1, "no such file", "ls", "v", "never")
+		u.allUpToDate()
+	}
+	u.hasLogged(n, "leftover-removed")
+}
+
+// fillVolume leaves the volume full, and without the space for a temporary clone.
+func (u *play) fillVolume(content []byte) {
+	n := u.lab.Nodes[0]
+	r := u.begin(n, "image", "import", "v", "endless.raw", "-")
+	for err := error(nil); err == nil; {
+		_, err = r.in.Write(content)
+	}
+	u.fails(r, "the volume is full")
+	u.awaitTempFiles(n, 0)
+	u.says(n, 1, "no such file", "ls", "v", "endless.raw")
+
+	u.must(n.Await(u.ctx, "a full volume", func(ctx context.Context) (bool, error) {
+		for _, n := range u.lab.Nodes {
+			u.leaveFree(n.DataDir(), 64<<20) // again and again, while the import's space is reclaimed
+		}
+		v, err := n.Volume(ctx, "v")
+		return v.Full && v.UsedBytes == uint64(len(content)), err
+	}))
+	local := filepath.Join(u.t.TempDir(), "local")
+	u.must(os.WriteFile(local, content, 0o600))
+	u.says(n, 1, "the file occupies 16 MiB", "image", "import", "v", "c.raw", local)
+	u.says(n, 1, "more than half", "bench", "v")
+	u.exports(n, "a.raw", content)
+
+	guest := n.File("v", "a.raw", false)
+	defer guest.Close()
+	overwrite := overwritingSink(func() error { return guest.Write(u.ctx, []byte("changed"), 0) })
+	_, err := n.control.Export(u.ctx, "v", control.ExportRequest{Path: "a.raw"}, overwrite)
+	if err == nil || !strings.Contains(err.Error(), "changed during the export") {
+		u.t.Errorf("export of a changing image from a full volume: %v", err)
+	}
+	u.says(n, 0, "Removed", "image", "rm", "v", "a.raw")
+}
+
+// leaveFree fills the file system of dir, except for so many bytes.
+func (u *play) leaveFree(dir string, freeBytes int64) {
+	var fs unix.Statfs_t
+	u.must(unix.Statfs(dir, &fs))
+	if excess := int64(fs.Bavail)*fs.Bsize - freeBytes; excess > 0 {
+		f, err := os.CreateTemp(dir, "filler")
+		u.must(err)
+		defer f.Close()
+		u.must(unix.Fallocate(int(f.Fd()), 0, 0, excess))
+	}
+}
+
+// overwritingSink changes the image when its export has begun.
+type overwritingSink func() error
+
+func (s overwritingSink) Begin(control.Exported) error { return s() }
+func (overwritingSink) Put(uint64, []byte) error       { return nil }

@@ -23,7 +23,7 @@ func floors() map[string]int {
 		"agent/config": 1, "agent/internal/filesystem": 1, "agent/internal/sizing": 2,
 		"nfsgw/internal/inflight": 2, "replica/group": 2, "replica/cluster": 2, "agent/trim": 2,
 		"replica/internal/verify": 3, "replica": 3,
-		"nfsgw": 4, "nfsgw/drive": 4, "agent/image": 4, "agent/drill": 4,
+		"nfsgw": 4, "nfsgw/drive": 4, "agent/image": 4, "agent/drill": 4, "agent/internal/alert": 4,
 		"agent/check": 5, "agent/control": 5, "agent/ha": 5, "agent/internal/usage": 5, "agent/metrics": 5, "agent/rescue": 5, "agent/web": 5,
 		"agent/internal/agenttest": 6, "agent/internal/space": 6, "replica/sim": 6,
 		"agent/internal/localfile": 2, "agent/internal/bench": 2, "agent/internal/files": 6,

@@ -52,6 +52,7 @@ type Config struct {
 	PVE        PVE        `toml:"pve"`
 	Web        Web        `toml:"web"`
 	HA         HA         `toml:"ha"`
+	Alert      Alert      `toml:"alert"`
 }
 
 // Control is the table [control].
@@ -223,6 +224,7 @@ func Default() Config {
 		Web:    Web{Listen: "127.0.0.1:7372"},
 		HA: HA{EvacuateAfter: Duration(30 * time.Second), ReturnAfter: Duration(10 * time.Minute),
 			StuckAfter: Duration(time.Minute)},
+		Alert: Alert{Mail: "root", Delay: Duration(30 * time.Second), Interval: Duration(5 * time.Minute)},
 	}
 }
 

@@ -70,6 +70,7 @@ func (c *Config) Validate() error {
 		inRange("ha.evacuate_after", c.HA.EvacuateAfter, Duration(10*time.Second), Duration(time.Hour)),
 		inRange("ha.return_after", c.HA.ReturnAfter, Duration(10*time.Second), Duration(24*time.Hour)),
 		inRange("ha.stuck_after", c.HA.StuckAfter, Duration(20*time.Second), Duration(time.Hour)),
+		c.Alert.Validate(),
 	}
 	for _, err := range checks {
 		if err != nil {

@@ -35,7 +35,7 @@ func (t *trial) run(ctx context.Context) error {
 		name string
 		run  func(context.Context) error
 	}{
-		{"set-up", t.setUp}, {"journal", t.journal}, {"upgrade", t.upgrade}, {"stop", t.stop}, {"refused", t.refused}, {"remove", t.remove},
+		{"set-up", t.setUp}, {"journal", t.journal}, {"upgrade", t.upgrade}, {"stop", t.stop}, {"alerts", t.alerts}, {"refused", t.refused}, {"remove", t.remove},
 		{"hanging disk", t.hang}, {"hanging agent", t.standStill}, {"hanging /etc/pve", t.hangProxmox}, {"reboot", t.reboot}, {"data", t.data}, {"full disk", t.full},
 		{"HA", t.ha}, {"mount", t.mount}, {"shutdown", t.shutdown}, {"purge", t.purge}, {"join", t.join},
 	} {
@@ -339,7 +339,7 @@ func (t *trial) saveJournals() {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	for _, m := range t.machines.List {
-		out, err := m.Run(ctx, "journalctl", "--no-pager", "-o", "short-precise", "-u", "trinas.service", "-u", "trinas.socket")
+		out, err := m.Run(ctx, "journalctl", "--no-pager", "-o", "short-precise", "-u", "trinas.service", "-u", "trinas.socket", "-u", "trinas-alert.service")
 		if err == nil {
 			err = os.WriteFile(filepath.Join(t.machines.Dir, m.Name+".journal"), out, 0o644)
 		}

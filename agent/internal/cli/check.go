@@ -34,8 +34,8 @@ func (c *cli) checkCommand() *cobra.Command {
 		Use:   "check",
 		Short: "Check this node's set-up, and say how to fix it",
 		Long: `Checks the agent and its unit, versions, ports, file systems, ZFS properties, the disk, memory,
-clocks, the network to the other nodes in both directions, packet sizes, certificates and mount
-options. It prints one line for each, with the fix.
+clocks, the network to the other nodes in both directions, packet sizes, certificates, mount options
+and whether alerts can be sent. It prints one line for each, with the fix.
 
 It also prints the values of log.limit, memory.tables, resync.rate and verify.rate, which by default
 follow the machine and the data. It warns if one of them, or a memory limit of the agent's control
@@ -82,6 +82,8 @@ func (c *cli) findings(ctx context.Context, configPath string, optional bool) []
 		bad("configuration", err, "correct it; the agent does not start with it")
 		cfg = config.Default()
 	}
+	alerts := make(chan check.Finding, 1)
+	go func() { alerts <- c.alertFinding(ctx, cfg.Alert) }()
 	s := check.Subject{Config: cfg, Version: c.version}
 	if err := c.askAgent(ctx, &s); err != nil {
 		bad("agent", err, "systemctl status trinas; journalctl -u trinas")
@@ -102,7 +104,8 @@ func (c *cli) findings(ctx context.Context, configPath string, optional bool) []
 	if s.Peers == nil {
 		s.Peers = othersOf(member)
 	}
-	return append(found, check.Run(ctx, s, check.This())...)
+	found = append(found, check.Run(ctx, s, check.This())...)
+	return append(found, <-alerts)
 }
 
 // askAgent fills in what a running agent says; none is no error.

@@ -71,6 +71,7 @@ There, a file name that is not UTF-8 is percent-encoded and marked with a double
 		c.statusCommand(),
 		c.healthCommand(),
 		c.dfCommand(),
+		c.alertCommand(),
 		c.loadCommand(),
 		c.topCommand(),
 		c.eventsCommand(),

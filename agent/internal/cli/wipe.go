@@ -14,6 +14,7 @@ import (
 	"trinas/agent/config"
 	"trinas/agent/datadir"
 	"trinas/agent/drill"
+	"trinas/agent/internal/alert"
 	"trinas/agent/journal"
 	"trinas/replica"
 	"trinas/replica/disk"
@@ -97,7 +98,7 @@ func (f *wipeFlags) run() error {
 }
 
 // ownFiles are what the agent itself keeps in the data directory. debian/trinas.postrm has them too.
-func ownFiles() []string { return append(journal.KeptNames(), drill.StateName) }
+func ownFiles() []string { return append(journal.KeptNames(), drill.StateName, alert.StateName) }
 
 // loss is what a wipe would delete.
 type loss struct {

@@ -15,6 +15,7 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/datadir"
 	"trinas/agent/drill"
+	"trinas/agent/internal/alert"
 	"trinas/agent/internal/files"
 	"trinas/agent/internal/space"
 	"trinas/agent/internal/usage"
@@ -62,6 +63,8 @@ type daemon struct {
 	drills   *drill.Host
 	lease    time.Duration // of drills; tests shorten it
 	hung     bool          // the disk does not answer: nothing that needs it can be waited for
+
+	alerts atomic.Pointer[alert.Monitor] // once there is a node
 
 	// member has the node once the data directory has an identity, from the start or by Init or
 	// Join.
@@ -144,6 +147,7 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 	d.keepLinks(beside, node)
 	d.keepEvents(beside)
 	d.keepLoad(node)
+	d.watchHealth(beside, node)
 	gatewayFailed, err := d.serveGuests(beside, node)
 	if err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/drill"
+	"trinas/agent/internal/alert"
 	"trinas/agent/internal/space"
 	"trinas/agent/internal/usage"
 	"trinas/agent/notify"
@@ -33,6 +34,8 @@ func (d *daemon) answer(ctx context.Context, from, topic string, body []byte) ([
 		return d.answerTop()
 	case space.Topic:
 		return d.answerSpace(ctx, body)
+	case alert.ExchangeTopic, alert.CheckTopic, alert.TestTopic:
+		return d.answerAlert(ctx, from, topic, body)
 	case eventsTopic:
 		return d.answerEvents(body)
 	}

@@ -1,0 +1,116 @@
+package alert
+
+import (
+	"encoding/json"
+	"fmt"
+	"mime"
+	"slices"
+	"strings"
+	"time"
+
+	"trinas/replica"
+	"trinas/replica/text"
+)
+
+// These bounds keep every line of a mail below 998 bytes (RFC 5322 §2.1.1), even when encoded.
+const (
+	maxSubjectBytes = 200
+	maxLineBytes    = 800
+)
+
+// Message is one alert. A configured command gets it as JSON, so fields are never changed.
+type Message struct {
+	Cluster  string            `json:"cluster"`
+	Node     string            `json:"node"` // the sender
+	Time     time.Time         `json:"time"`
+	Verdict  replica.Verdict   `json:"verdict"`
+	Previous replica.Verdict   `json:"previous,omitempty"` // of the last message; "" in a test
+	Problems []replica.Problem `json:"problems"`           // the worst ones, worst first
+	More     int               `json:"more_problems"`      // how many are left out
+	Test     bool              `json:"test"`
+}
+
+// subject returns a summary in one line, without control characters.
+func (m Message) subject() string {
+	summary := fmt.Sprintf("%s: no problems", m.Verdict)
+	switch {
+	case m.Test:
+		summary = "test message from node " + m.Node
+	case len(m.Problems) > 0:
+		summary = fmt.Sprintf("%s: %s", m.Verdict, m.Problems[0].Text)
+		if more := len(m.Problems) - 1 + m.More; more > 0 {
+			summary += fmt.Sprintf(" (and %d more)", more)
+		}
+	}
+	return oneLine(fmt.Sprintf("[trinas %s] %s", m.Cluster, summary), maxSubjectBytes)
+}
+
+// body returns the text of the message.
+func (m Message) body() string {
+	var b strings.Builder
+	line := func(format string, args ...any) {
+		b.WriteString(oneLine(fmt.Sprintf(format, args...), maxLineBytes) + "\n")
+	}
+	switch {
+	case m.Test:
+		line("This is a test. The health of the trinas cluster %s is %s.", m.Cluster, m.Verdict)
+	case m.Previous.Code() == m.Verdict.Code():
+		line("The health of the trinas cluster %s is %s.", m.Cluster, m.Verdict)
+		line("This replaces the messages that nodes sent while they were cut off from each other.")
+	default:
+		line("The health of the trinas cluster %s has changed from %s to %s.", m.Cluster, m.Previous, m.Verdict)
+	}
+	line("")
+	for _, p := range m.Problems {
+		line("%-8s  %s", p.Severity, p.Text)
+		line("%8s  next: %s", "", p.Next)
+	}
+	if len(m.Problems) == 0 {
+		line("There are no problems.")
+	} else if m.More > 0 {
+		line("There are %d more problems.", m.More)
+	}
+	line("")
+	if slices.ContainsFunc(m.Problems, func(p replica.Problem) bool { return p.Check == "no-majority" }) {
+		line("If the other nodes are running and only cut off, they send their own message.")
+	}
+	line("Sent by node %s at %s.", m.Node, m.Time.Format("2006-01-02 15:04:05 -0700"))
+	line(`For the present state, run "trinas health". For the history, run "trinas events".`)
+	return b.String()
+}
+
+// mail returns the message as input for sendmail(1), which adds the sender and the message ID.
+func (m Message) mail(recipients []string) string {
+	return strings.Join([]string{
+		"To: " + strings.Join(recipients, ",\n "),
+		"Subject: " + mime.QEncoding.Encode("utf-8", m.subject()),
+		"Date: " + m.Time.Format(time.RFC1123Z),
+		"Auto-Submitted: auto-generated", // RFC 3834: no vacation replies
+		"MIME-Version: 1.0",
+		"Content-Type: text/plain; charset=utf-8",
+		"Content-Transfer-Encoding: 8bit",
+		"",
+		m.body(),
+	}, "\n")
+}
+
+// environment returns the variables for a configured command.
+func (m Message) environment() []string {
+	if m.Problems == nil {
+		m.Problems = []replica.Problem{}
+	}
+	raw, _ := json.Marshal(m) // no field can fail to be encoded
+	return []string{
+		"TRINAS_VERDICT=" + text.Line(string(m.Verdict)),
+		"TRINAS_SUBJECT=" + m.subject(),
+		"TRINAS_JSON=" + string(raw),
+	}
+}
+
+// oneLine escapes the control characters in s, and shortens it to about maxBytes.
+func oneLine(s string, maxBytes int) string {
+	if s = text.Line(s); len(s) > maxBytes {
+		return strings.ToValidUTF8(s[:maxBytes], "") + "..."
+	}
+	return s
+}

@@ -1,0 +1,60 @@
+package alert
+
+import (
+	"context"
+	"time"
+)
+
+// The topics under which the command line asks an agent (replica.Node.Ask). The reply is a Report.
+const (
+	CheckTopic = "alert-check"
+	TestTopic  = "alert-test"
+)
+
+// Report says whether a node can send messages.
+type Report struct {
+	Node string `json:"node"`
+	// Target says where messages go, such as "mail to root". It is "" if alerts are turned off.
+	Target string `json:"target,omitempty"`
+	// Error is the cause and the next step if the node cannot send.
+	Error string `json:"error,omitempty"`
+}
+
+// Check reports whether this node can send, without sending anything. A failed delivery counts
+// until a later message or a test succeeds.
+func (m *Monitor) Check(ctx context.Context) Report {
+	target, err := m.Channel.Check(ctx)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r := Report{Node: m.own.Name, Target: target}
+	if err != nil {
+		r.Error = err.Error()
+	} else if m.failure != nil && target != "" {
+		r.Error = "the last delivery failed: " + m.failure.Error()
+	}
+	return r
+}
+
+// Test sends a test message with the present verdict, the same way as a real one. It does not count
+// as a message about that verdict.
+func (m *Monitor) Test(ctx context.Context) Report {
+	st := m.Node.Known()
+	seen := newView(st, false)
+	message := Message{
+		Test: true, Cluster: st.Cluster.Name, Node: seen.Name, Time: time.Now(),
+		Verdict: seen.Verdict, Problems: seen.Problems, More: seen.More,
+	}
+	target, err := m.Channel.Check(ctx)
+	if err == nil {
+		target, err = m.Channel.Send(ctx, message)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.failure = err; err != nil {
+		return Report{Node: seen.Name, Target: target, Error: err.Error()}
+	}
+	if m.retry != 0 { // the admin has fixed the cause
+		m.retry, m.readyAt = 0, time.Now()
+	}
+	return Report{Node: seen.Name, Target: target}
+}

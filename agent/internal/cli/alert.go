@@ -1,0 +1,166 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"trinas/agent/check"
+	"trinas/agent/config"
+	"trinas/agent/internal/alert"
+	"trinas/agent/notify"
+)
+
+func (c *cli) alertCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "alert",
+		Short: "Test the messages about changes of the cluster's health",
+		Long: `When the verdict of "trinas health" changes, one node sends a mail to root with the problems and the
+next steps. Proxmox passes root's mail to its notification targets. The table [alert] in trinas.toml
+sets other recipients, or a command that is run instead.
+
+By default a verdict must last for 30 seconds. A worse verdict is then sent immediately, and a
+better one at the earliest 5 minutes after the last message. If the sender is down or its delivery
+fails, the next node takes over. Alerts need no majority: a node that is cut off sends its own.`,
+		Example: `  trinas alert test`,
+		Args:    cobra.NoArgs,
+		RunE:    help,
+	}
+	cmd.AddCommand(c.alertTestCommand(), c.alertServeCommand())
+	return cmd
+}
+
+func (c *cli) alertTestCommand() *cobra.Command {
+	var all bool
+	cmd := &cobra.Command{
+		Use:   "test",
+		Short: "Send a test message",
+		Long: `Has this node's agent send a test message the same way as a real alert. Any node may become the
+sender, so test all of them with --all.
+
+"sent" means that the local mail server has accepted the message, or that alert.command has
+succeeded. Check that it arrives. The exit status is 1 if a node could not send.`,
+		Example: `  trinas alert test
+  trinas alert test --all`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			reports, err := c.testAlerts(cmd.Context(), all)
+			if err != nil {
+				return err
+			}
+			if err := c.print(show(reports, alertTestText)); err != nil {
+				return err
+			}
+			for _, r := range reports {
+				if r.Error != "" {
+					return exitStatus(1)
+				}
+			}
+			return nil
+		},
+	}
+	cmd.Flags().BoolVar(&all, "all", false, "send one from every node")
+	return cmd
+}
+
+// testAlerts has this node or all nodes send a test message.
+func (c *cli) testAlerts(ctx context.Context, all bool) ([]alert.Report, error) {
+	client := c.client()
+	defer client.Close()
+	st, err := memberStatus(ctx, client)
+	if err != nil {
+		return nil, err
+	}
+	nodes := st.Nodes[:0:0]
+	for _, n := range st.Nodes {
+		if n.ID == st.Node.ID || all && !n.Joining && !n.Lost {
+			nodes = append(nodes, n)
+		}
+	}
+	reports := make([]alert.Report, len(nodes))
+	var asking sync.WaitGroup
+	for i, n := range nodes {
+		asking.Go(func() {
+			if err := askNode(ctx, client, st, n, alert.TestTopic, struct{}{}, &reports[i]); err != nil {
+				reports[i] = alert.Report{Node: n.Name, Error: err.Error()}
+			}
+		})
+	}
+	asking.Wait()
+	return reports, nil
+}
+
+func alertTestText(reports []alert.Report) string {
+	var b strings.Builder
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	for _, r := range reports {
+		if r.Error != "" {
+			fmt.Fprintf(w, "%s\tfailed\t%s\n", r.Node, r.Error)
+		} else {
+			fmt.Fprintf(w, "%s\tsent\t%s\n", r.Node, r.Target)
+		}
+	}
+	w.Flush() // a strings.Builder accepts everything
+	return b.String()
+}
+
+// alertServeCommand is what trinas-alert.service runs.
+func (c *cli) alertServeCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:    "serve",
+		Short:  "Deliver the agent's alerts, at a socket that systemd passes in",
+		Hidden: true,
+		Args:   cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			socket, err := notify.Listener("alert")
+			if err != nil {
+				return err
+			}
+			if socket == nil {
+				return errors.New("no socket named alert from systemd: trinas-alert.socket starts this command automatically")
+			}
+			return alert.Serve(cmd.Context(), socket, func() (alert.Channel, error) {
+				cfg, err := config.Load(config.Path, true)
+				if err == nil {
+					err = cfg.Alert.Validate()
+				}
+				return alert.Local{Config: cfg.Alert, Sendmail: alert.Sendmail}, err
+			})
+		},
+	}
+}
+
+// alertFinding is the line of trinas check about alerts. It asks the agent, which tries its real
+// path. Without an agent in a cluster, it judges the configuration and the mail server.
+func (c *cli) alertFinding(ctx context.Context, cfg config.Alert) check.Finding {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	client := c.client()
+	defer client.Close()
+	var r alert.Report
+	st, err := memberStatus(ctx, client)
+	if err == nil {
+		err = askNode(ctx, client, st, st.Node, alert.CheckTopic, struct{}{}, &r)
+	}
+	if err != nil && ctx.Err() == nil {
+		r.Target, err = alert.Local{Config: cfg, Sendmail: alert.Sendmail}.Check(ctx)
+	}
+	if err != nil {
+		r.Error = err.Error()
+	}
+	f := check.Finding{Check: "alerts", Text: "this node reports changes of the health verdict by " + r.Target}
+	if r.Error != "" {
+		f.Level, f.Text, f.Do = check.Warning, r.Error, "run trinas alert test"
+		if i := strings.LastIndex(r.Error, "; "); i >= 0 {
+			f.Text, f.Do = r.Error[:i], r.Error[i+2:]
+		}
+	} else if r.Target == "" {
+		f.Text = "turned off on this node: alert.mail and alert.command are empty"
+	}
+	return f
+}

@@ -85,11 +85,18 @@ func connectRemedy(err error, m replica.Member) string {
 
 func roundTrip(text string, took time.Duration, witness bool) Finding {
 	f := Finding{Check: "network", Text: fmt.Sprintf("%s; a round trip takes %s", text, took.Round(time.Microsecond))}
+	f.Level, f.Do = JudgeRoundTrip(took, witness)
+	return f
+}
+
+// JudgeRoundTrip rates the latency between two nodes, of which one may be a witness. do is the next
+// step, unless level is OK.
+func JudgeRoundTrip(took time.Duration, witness bool) (level Level, do string) {
 	switch {
 	case witness && took > witnessRoundTrip:
-		f.Level, f.Do = Warning, "a failover takes three round trips: give the witness a nearer or less busy network"
+		return Warning, "a failover takes three round trips: give the witness a nearer or less busy network"
 	case !witness && took > roundTripWarning:
-		f.Level, f.Do = Warning, "every write waits for a round trip: give the nodes a nearer or less busy network"
+		return Warning, "every write waits for a round trip: give the nodes a nearer or less busy network"
 	}
-	return f
+	return OK, ""
 }

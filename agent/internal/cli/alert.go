@@ -153,14 +153,11 @@ func (c *cli) alertFinding(ctx context.Context, cfg config.Alert) check.Finding 
 	if err != nil {
 		r.Error = err.Error()
 	}
-	f := check.Finding{Check: "alerts", Text: "this node reports changes of the health verdict by " + r.Target}
-	if r.Error != "" {
-		f.Level, f.Text, f.Do = check.Warning, r.Error, "run trinas alert test"
-		if i := strings.LastIndex(r.Error, "; "); i >= 0 {
-			f.Text, f.Do = r.Error[:i], r.Error[i+2:]
-		}
-	} else if r.Target == "" {
-		f.Text = "turned off on this node: alert.mail and alert.command are empty"
+	switch {
+	case r.Error != "":
+		return warning("alerts", r.Error, "run trinas alert test")
+	case r.Target == "":
+		return check.Finding{Check: "alerts", Text: "turned off on this node: alert.mail and alert.command are empty"}
 	}
-	return f
+	return check.Finding{Check: "alerts", Text: "this node reports changes of the health verdict by " + r.Target}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 
+	"trinas/agent/check"
 	"trinas/agent/control"
 	"trinas/replica"
 )
@@ -29,7 +30,7 @@ func memberStatus(ctx context.Context, client *control.Client) (control.Status, 
 func askNode(ctx context.Context, client *control.Client, st control.Status, n replica.NodeStatus, topic string, request, reply any) error {
 	switch {
 	case st.Node.Witness && n.ID != st.Node.ID:
-		return fmt.Errorf("a witness may not give orders to %s; run this command on a data node", n.Name)
+		return fmt.Errorf("a witness may not send requests to %s; run this command on a data node", n.Name)
 	case !n.Connected:
 		return fmt.Errorf("%s is unreachable; start it, or repair its network", n.Name)
 	}
@@ -47,4 +48,13 @@ func askNode(ctx context.Context, client *control.Client, st control.Status, n r
 		return fmt.Errorf("%s has not answered in time; see trinas status", n.Name)
 	}
 	return err
+}
+
+// warning makes a finding of a message that ends with a semicolon and the next step. do is the next
+// step for any other message.
+func warning(name, message, do string) check.Finding {
+	if i := strings.LastIndex(message, "; "); i >= 0 {
+		message, do = message[:i], message[i+2:]
+	}
+	return check.Finding{Check: name, Level: check.Warning, Text: message, Do: do}
 }

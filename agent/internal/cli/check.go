@@ -30,6 +30,7 @@ func (s exitStatus) Error() string { return fmt.Sprintf("exit status %d", int(s)
 
 func (c *cli) checkCommand() *cobra.Command {
 	var configPath string
+	var network bool
 	cmd := &cobra.Command{
 		Use:   "check",
 		Short: "Check this node's set-up, and say how to fix it",
@@ -44,11 +45,20 @@ group, is too small for the data on this node.
 It works with or without a running agent, also before "trinas init". It changes nothing and takes at
 most 10 seconds. The disk test makes up to 200 synced writes of 4 KiB.
 
+With --network it measures the links between all nodes instead: latency, bandwidth and path MTU, in
+each direction. This needs running agents. It loads one direction at a time for about 2 seconds,
+with less than 512 MiB, so guests may be slower meanwhile. Fallback links and links to a witness
+are not loaded. A node that is down or too old is named, and the others are measured.
+
 The exit status is 0 if all is well, 1 for warnings and 2 for errors.`,
 		Example: `  trinas check
-  trinas check --json`,
+  trinas check --json
+  trinas check --network`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if network {
+				return c.checkNetwork(cmd.Context())
+			}
 			found := c.findings(cmd.Context(), configPath, !cmd.Flags().Changed("config"))
 			worst := check.Worst(found)
 			report := struct {
@@ -65,6 +75,7 @@ The exit status is 0 if all is well, 1 for warnings and 2 for errors.`,
 		},
 	}
 	cmd.Flags().StringVar(&configPath, "config", config.Path, "configuration `file`")
+	cmd.Flags().BoolVar(&network, "network", false, "measure latency, bandwidth and MTU between all nodes; this loads the links")
 	return cmd
 }
 

@@ -17,6 +17,7 @@ import (
 	"trinas/agent/drill"
 	"trinas/agent/internal/alert"
 	"trinas/agent/internal/files"
+	"trinas/agent/internal/netcheck"
 	"trinas/agent/internal/space"
 	"trinas/agent/internal/usage"
 	"trinas/agent/journal"
@@ -65,6 +66,7 @@ type daemon struct {
 	hung     bool          // the disk does not answer: nothing that needs it can be waited for
 
 	alerts atomic.Pointer[alert.Monitor] // once there is a node
+	meter  netcheck.Meter
 
 	// member has the node once the data directory has an identity, from the start or by Init or
 	// Join.

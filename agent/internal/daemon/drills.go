@@ -8,6 +8,7 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/drill"
 	"trinas/agent/internal/alert"
+	"trinas/agent/internal/netcheck"
 	"trinas/agent/internal/space"
 	"trinas/agent/internal/usage"
 	"trinas/agent/notify"
@@ -36,6 +37,8 @@ func (d *daemon) answer(ctx context.Context, from, topic string, body []byte) ([
 		return d.answerSpace(ctx, body)
 	case alert.ExchangeTopic, alert.CheckTopic, alert.TestTopic:
 		return d.answerAlert(ctx, from, topic, body)
+	case netcheck.Topic:
+		return d.answerMeasure(ctx, body)
 	case eventsTopic:
 		return d.answerEvents(body)
 	}

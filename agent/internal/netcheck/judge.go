@@ -10,9 +10,9 @@ import (
 )
 
 // The bandwidths that the judgement tells apart, in bytes of data per second. 1 Gbit/s Ethernet
-// carries about 930 Mbit/s.
+// carries about 930 Mbit/s, and busy nodes measure less.
 const (
-	gigabitRate = 700e6 / 8
+	gigabitRate = 500e6 / 8
 	fastRate    = 4e9 / 8
 )
 

@@ -9,17 +9,23 @@ DEADCODE    ?= golang.org/x/tools/cmd/deadcode@v0.53.0
 APIDIFF     ?= golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
 GOVULNCHECK ?= golang.org/x/vuln/cmd/govulncheck@v1.10.0
 
+# The version of the program and the packages.
+VERSION := $(shell sed -n '1s/^[^(]*(\([^)]*\)).*/\1/p' debian/changelog)
+
+# Where make install puts trinas. packaging/install.sh and release.sh explain their variables.
+PREFIX ?= /usr/local
+
 # The newest release, whose exported Go names must keep working.
 RELEASE = daec1dc
 
 # Scripts that predate shellcheck and are not clean yet. Every other script is checked.
-UNCHECKED_SCRIPTS = packaging/aptrepo.sh test/bench/kernel.sh test/boot/mount/%.sh test/boot/proxmox/install.sh test/e2e/checks.sh \
+UNCHECKED_SCRIPTS = test/bench/kernel.sh test/boot/mount/%.sh test/boot/proxmox/install.sh test/e2e/checks.sh \
 	$(patsubst %,test/e2e/%/guest.sh,basic caches clock container crowd failover fence image loads nas nbd once outage posix pressure stress)
 SCRIPTS = $(filter-out $(UNCHECKED_SCRIPTS),$(shell find agent packaging plugin test -name '*.sh')) plugin/pct/fstrim .ci/run
 
 # Debian packages by target.
 LINT_PACKAGES  = shellcheck
-UNIT_PACKAGES  = systemd man-db qemu-utils libnbd-bin python3-libnbd iproute2 mount e2fsprogs xfsprogs btrfs-progs cpio chromium libjson-perl
+UNIT_PACKAGES  = git systemd man-db qemu-utils libnbd-bin python3-libnbd iproute2 mount e2fsprogs xfsprogs btrfs-progs cpio chromium libjson-perl
 RULES_PACKAGES = prometheus
 RACE_PACKAGES  = gcc libc6-dev
 DRILL_PACKAGES = iproute2
@@ -30,11 +36,11 @@ E2E_PACKAGES   = iproute2 procps util-linux user-mode-linux mount nfs-common nfs
 PLUGIN_PACKAGES = perl libjson-perl libperl-critic-perl qemu-system-x86 qemu-utils
 DEB_PACKAGES   = dpkg-dev debhelper fakeroot lintian man-db systemd
 ZFS_PACKAGES   = gcc make libc6-dev libelf-dev binutils kmod xz-utils debian-archive-keyring busybox-static fdisk iproute2 qemu-system-x86
-APT_PACKAGES   = apt-utils gpg gpg-agent gpgconf
+APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount user-mode-linux qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build check test lint apidiff vulncheck rules race sim plugin-test proxmox-test zfs-test demo drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test check test lint apidiff vulncheck rules race sim plugin-test proxmox-test zfs-test demo drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^[a-z][a-z0-9-]*:.*## / {printf "make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -43,7 +49,16 @@ build: build/trinas ## the one binary: build/trinas
 
 # The go command knows best what is up to date.
 build/trinas: FORCE
-	$(GO) build -o $@ ./agent
+	$(GO) build -ldflags '-X main.version=$(VERSION)' -o $@ ./agent
+
+install uninstall release: export VERSION := $(VERSION)
+install uninstall: export PREFIX := $(PREFIX)
+install: export GO := $(GO)
+install: ## trinas with its units, man pages and Proxmox plugin, below PREFIX=/usr/local (DESTDIR=...)
+	@packaging/install.sh install
+
+uninstall: ## remove what make install has installed, except the configuration
+	@packaging/install.sh uninstall
 
 build/demo build/drill build/bench build/e2e build/boot: build/%: FORCE
 	$(GO) build -o $@ ./test/$*
@@ -143,11 +158,18 @@ deb: ## the Debian package, checked by lintian, in build/deb (ARCH=arm64 for the
 reproduce: deb ## the same again in another folder: the same bytes
 	packaging/reproduce.sh $(ARCH)
 
+release: ## packages for amd64 and arm64, checksums and an apt repository in build/release (SIGN_KEY=... RELEASE_URL=...)
+	packaging/deps.sh $(DEB_PACKAGES) $(APT_PACKAGES)
+	@packaging/release.sh
+
+release-test: ## make release in a fresh clone; apt then fetches both packages over HTTP
+	packaging/deps.sh git $(DEB_PACKAGES) $(APT_PACKAGES)
+	RELEASE_TEST=1 $(GO) test -count 1 -timeout 30m ./test/install -run TestRelease
+
 apt-repo: deb ## a signed apt repository of that package in build/apt, with a key made for the test
 	packaging/deps.sh $(APT_PACKAGES)
 	packaging/aptrepo.sh build/apt build/deb/trinas_$(VERSION)_$(ARCH).deb
 
-VERSION = $(shell dpkg-parsechangelog -S Version)
 boot: build/boot deb ## apt install, set-up, upgrade, removal on three booted Debian systems (as root)
 	packaging/deps.sh $(BOOT_PACKAGES)
 	packaging/deb.sh $(filter-out $(ARCH),amd64 arm64) # the other machine's is built, and no more

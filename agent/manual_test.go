@@ -121,7 +121,7 @@ func checkManualCommand(line string, example bool) error {
 	if err != nil {
 		return err
 	}
-	if cmd.HasSubCommands() && (example || len(args) > 0) {
+	if cmd.HasSubCommands() && (example || len(args) > 0) && strings.TrimSpace(line) != "--version" {
 		return errors.New("no such command")
 	}
 	if err := cmd.ParseFlags(args); err != nil || !example {

@@ -4,8 +4,9 @@ import (
 	"runtime/debug"
 )
 
-// version is set by the linker for packages: -ldflags "-X main.version=1.2.3". It is the one
-// package variable, because the linker can set nothing else.
+// version is set by the linker (make build, make install and the packages):
+// -ldflags "-X main.version=1.2.3". It is the one package variable, because the linker can set
+// nothing else.
 var version string
 
 // versionText is the version that was built: the package's, else what Go noted of the sources.

@@ -1,29 +1,32 @@
 #!/bin/sh
-# aptrepo.sh OUT DEB...: makes an apt repository of these packages in the folder OUT, in place of
-# whatever is there: suite "stable", component "main", signed. OUT/trinas.sources is what a machine
-# that has the folder at the same path needs in /etc/apt/sources.list.d; OUT/trinas.gpg is the key.
+# aptrepo.sh OUT DEB...: replaces the contents of the directory OUT with a signed apt repository of
+# these packages: suite "stable", component "main". OUT/trinas.sources, which includes the public
+# key, is all that a machine needs in /etc/apt/sources.list.d. It points to REPOSITORY_URL, by
+# default to OUT itself. OUT/trinas.gpg is the same key as a keyring.
 #
-# The key is the first one in GNUPGHOME; a new one is made when there is none. Without GNUPGHOME the
-# key is for this run alone, which is right for tests only.
+# SIGN_KEY names the key that signs. Without it, that is the first key in GNUPGHOME, where one is
+# created if there is none. Without either, the key is thrown away after this run.
 set -eu
 out=$1
 shift
 
-if [ -z "${GNUPGHOME:-}" ]; then
+key=${SIGN_KEY:-}
+if [ -z "$key${GNUPGHOME:-}" ]; then
     GNUPGHOME=$(mktemp -d)
     export GNUPGHOME
     trap 'gpgconf --kill all; rm -rf "$GNUPGHOME"' EXIT
     trap 'exit 1' HUP INT TERM
 fi
-if [ -z "$(gpg --batch --list-secret-keys 2>/dev/null)" ]; then
+if [ -z "$key$(gpg --batch --list-secret-keys 2>/dev/null)" ]; then
     gpg --batch --quiet --pinentry-mode loopback --passphrase '' \
         --quick-generate-key 'trinas test repository <maintainers@trinas.invalid>' ed25519 sign never
 fi
+[ -n "$key" ] || key=$(gpg --batch --with-colons --list-secret-keys 2>/dev/null | awk -F : '$1 == "fpr" { print $10; exit }')
 
-# The folder itself stays: a machine may have it mounted.
+# The directory itself stays: a machine may have it mounted.
 mkdir -p "$out"
 out=$(cd "$out" && pwd)
-rm -rf "$out"/*
+rm -rf "${out:?}"/*
 mkdir "$out/pool"
 cp "$@" "$out/pool"
 cd "$out"
@@ -36,14 +39,15 @@ apt-ftparchive -o APT::FTPArchive::Release::Origin=trinas \
     -o APT::FTPArchive::Release::Architectures='amd64 arm64' \
     -o APT::FTPArchive::Release::Components=main release dists/stable >Release
 mv Release dists/stable/Release
-gpg --batch --quiet --yes --clearsign -o dists/stable/InRelease dists/stable/Release
-gpg --batch --quiet --yes --detach-sign --armor -o dists/stable/Release.gpg dists/stable/Release
-gpg --batch --quiet --export >trinas.gpg
+gpg --batch --quiet --yes --local-user "$key" --clearsign -o dists/stable/InRelease dists/stable/Release
+gpg --batch --quiet --yes --local-user "$key" --detach-sign --armor -o dists/stable/Release.gpg dists/stable/Release
+gpg --batch --quiet --export -- "$key" >trinas.gpg
 cat >trinas.sources <<EOF
 Types: deb
-URIs: file:$out
+URIs: ${REPOSITORY_URL:-file:$out}
 Suites: stable
 Components: main
-Signed-By: $out/trinas.gpg
+Signed-By:
+$(gpg --batch --quiet --export --armor -- "$key" | sed 's/^$/./; s/^/ /')
 EOF
 echo "repository: $out"

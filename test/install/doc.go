@@ -1,0 +1,3 @@
+// Package install tests make install and make release as an admin runs them: in a fresh clone,
+// outside this checkout. It has only tests, which never write outside their temporary directories.
+package install

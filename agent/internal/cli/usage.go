@@ -52,6 +52,9 @@ func wrongCount(cmd *cobra.Command, args []string, valid cobra.PositionalArgs) e
 		}
 	}
 	names := requiredArgs(cmd)
+	if len(args) > 0 && volumeID.MatchString(args[0]) {
+		names = slices.DeleteFunc(names, func(name string) bool { return name == "PATH" })
+	}
 	for n := len(names) - 1; n >= 0; n-- {
 		missing := names[n:]
 		if valid(cmd, slices.Concat(args, missing)) != nil {

@@ -58,6 +58,7 @@ func TestUsage_Mistakes(t *testing.T) {
 		"status vms":                     "unexpected argument \"vms\"\nusage: trinas status [flags]",
 		"volume move":                    "missing arguments VOLUME and FROM\nusage: trinas volume move VOLUME FROM [TO] [flags]",
 		"volume rm":                      "missing argument NAME\nusage: trinas volume delete NAME --yes [flags]",
+		"image snapshot vms:100/a.raw":   "missing argument NAME\nusage: trinas image snapshot VOLUME NAME PATH... [flags]",
 		"join":                           "missing argument ADDRESS\nusage: trinas join ADDRESS --token TOKEN [flags]",
 		"node survive":                   "missing flag --without\nusage: trinas node survive --without NODE,NODE [VOLUME...] [flags]",
 		"scrub vms --stop --repair":      "--repair and --stop cannot be used together\nusage: trinas verify VOLUME [flags]",

@@ -26,10 +26,13 @@ func (n *Node) admit(ctx context.Context, remote net.Addr, raw []byte) ([]byte, 
 	if err := json.Unmarshal(raw, &r); err != nil {
 		return nil, errors.New("the request cannot be decoded: install the same version of trinas on both nodes")
 	}
+	hash := cluster.HashSecret(r.Secret)
+	if r.Format == settingsFormat && !n.IsWitness() {
+		return n.answerSettings(ctx, hash, r.Name)
+	}
 	if err := n.checkJoin(r); err != nil {
 		return nil, err
 	}
-	hash := cluster.HashSecret(r.Secret)
 	if err := n.checkToken(ctx, hash, r.Name); err != nil {
 		return nil, err
 	}

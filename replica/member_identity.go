@@ -50,6 +50,8 @@ type identity struct {
 	Keys map[uint64]string `json:"keys,omitempty"`
 	// Former holds this node's certificates from earlier CAs (transport.Identity.Former).
 	Former []string `json:"former,omitempty"`
+	// Subnet is Options.Subnet as of Init or Join. Earlier versions ignore it.
+	Subnet string `json:"subnet,omitempty"`
 }
 
 // unfinishedFile exists in a data directory while Init, Join or Wipe is in progress. If the
@@ -92,6 +94,7 @@ func (id identity) transport() transport.Identity {
 // commit saves the identity and removes unfinishedFile, which assigns the data directory to this
 // node. prepare must have been called first.
 func (id identity) commit(opt Options) error {
+	id.Subnet = opt.Subnet
 	if err := id.save(opt.Disk); err != nil {
 		return err
 	}
@@ -223,7 +226,7 @@ func dataDirEntries() (names []string) {
 	for _, file := range []string{identityFile, incarnationsFile, addressesFile, removedFile, touchFile, surviveFile, group.VotesFile} {
 		names = append(names, file, file+".new")
 	}
-	return append(names, disk.BallastFile, volumesDir, rebuildsDir, cluster.Dir, logDir)
+	return append(names, retiredIdentityFile, disk.BallastFile, volumesDir, rebuildsDir, cluster.Dir, logDir)
 }
 
 // clearData removes everything that kept lists.

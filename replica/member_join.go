@@ -77,14 +77,14 @@ func Join(ctx context.Context, opt Options, nodeName, addr, token string) error 
 	if addr == opt.Advertise {
 		return fmt.Errorf("%s is this node's own address: name a node that is a member of the cluster", addr)
 	}
-	parts := strings.Split(strings.TrimSpace(token), ".")
-	if len(parts) != 3 || parts[0] != cluster.TokenPrefix {
-		return errors.New("the token is not one that trinas token prints: copy it whole")
+	secret, fingerprint, err := splitToken(token)
+	if err != nil {
+		return err
 	}
 	if err := prepare(opt); err != nil {
 		return undo(opt, err)
 	}
-	id, err := askToJoin(ctx, opt, nodeName, addr, parts[1], parts[2])
+	id, err := askToJoin(ctx, opt, nodeName, addr, secret, fingerprint)
 	if err != nil {
 		return undo(opt, fmt.Errorf("join through %s: %w", addr, err))
 	}
@@ -92,6 +92,15 @@ func Join(ctx context.Context, opt Options, nodeName, addr, token string) error 
 		return undo(opt, err)
 	}
 	return nil
+}
+
+// splitToken returns a token's secret, and the fingerprint of the cluster's CA.
+func splitToken(token string) (secret, fingerprint string, err error) {
+	parts := strings.Split(strings.TrimSpace(token), ".")
+	if len(parts) != 3 || parts[0] != cluster.TokenPrefix {
+		return "", "", errors.New("the token is not one that trinas token prints: copy it whole")
+	}
+	return parts[1], parts[2], nil
 }
 
 func askToJoin(ctx context.Context, opt Options, nodeName, addr, secret, fingerprint string) (identity, error) {

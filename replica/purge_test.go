@@ -41,3 +41,27 @@ func TestPurge(t *testing.T) {
 		t.Errorf("%v is left of a node with replicas; it says %q", left, said)
 	}
 }
+
+// Goal: a purge also finds a node in the directory that --data-dir has chosen, and removes the record of that choice.
+func TestPurge_ChosenDirectory(t *testing.T) {
+	root := t.TempDir()
+	identity, choice := filepath.Join(root, "srv/my disk", identityFile), filepath.Join(root, "etc/trinas/trinas.auto.toml")
+	for _, file := range []string{identity, choice} {
+		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(file, []byte("data_dir = '/srv/my disk'\ninstead_of = '/var/lib/trinas'\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	cmd := exec.Command("sh", "../debian/trinas.postrm", "purge")
+	cmd.Env = append(os.Environ(), "DPKG_ROOT="+root)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	for _, file := range []string{identity, choice} {
+		if _, err := os.Stat(file); err == nil {
+			t.Errorf("%s is left", file)
+		}
+	}
+}

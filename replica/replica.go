@@ -193,6 +193,12 @@ type Options struct {
 	// them. It is called every second while a node is unreachable.
 	Locate func(ctx context.Context) map[string]string
 
+	// Subnet is the storage network that was chosen for this node. Init and Join store it with the
+	// identity, and Node.Subnet returns it.
+	Subnet string
+	// Settings, if set, returns the settings that n offers to a joining node (AskSettings).
+	Settings func(n *Node) (JoinSettings, error)
+
 	// Listener, if set, is used instead of Listen. The node owns it once Open has succeeded.
 	Listener net.Listener
 

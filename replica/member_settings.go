@@ -1,0 +1,72 @@
+package replica
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+
+	"trinas/replica/transport"
+)
+
+// settingsFormat marks a joinRequest that only asks for JoinSettings. It changes nothing, and does
+// not use up the token.
+const settingsFormat = 3
+
+// unknownFormatText is part of the error with which every release refuses a joinRequest of an
+// unknown format.
+const unknownFormatText = "they cannot join with each other"
+
+// JoinSettings are the choices of a member that a joining node inherits. This package only carries
+// them. Empty fields mean that no choice was made.
+type JoinSettings struct {
+	Subnet  string `json:"subnet,omitempty"` // the storage network, in CIDR notation
+	DataDir string `json:"data_dir,omitempty"`
+	OwnDisk bool   `json:"own_disk,omitempty"` // DataDir is not on the member's root file system
+}
+
+// AskSettings asks the member at addr for its settings, before Join. It needs no disk. A member
+// whose version predates the request has none. Errors are those that Join would return.
+func AskSettings(ctx context.Context, opt Options, nodeName, addr, token string) (JoinSettings, error) {
+	opt = opt.withDefaults()
+	secret, fingerprint, err := splitToken(token)
+	if err != nil {
+		return JoinSettings{}, err
+	}
+	request, err := json.Marshal(joinRequest{Format: settingsFormat, Version: opt.Version, Secret: secret, Name: nodeName})
+	if err != nil {
+		return JoinSettings{}, err
+	}
+	raw, err := opt.RequestJoin(ctx, addr, fingerprint, request)
+	// Any other failure must stop the join, or the node would silently miss the settings.
+	if remote := (*transport.RemoteError)(nil); errors.As(err, &remote) && strings.Contains(remote.Text, unknownFormatText) {
+		return JoinSettings{}, nil
+	}
+	var s JoinSettings
+	if err == nil {
+		err = json.Unmarshal(raw, &s)
+	}
+	if err != nil {
+		return JoinSettings{}, fmt.Errorf("join through %s: %w", addr, err)
+	}
+	return s, nil
+}
+
+// answerSettings answers AskSettings for the holder of a valid token.
+func (n *Node) answerSettings(ctx context.Context, hash, name string) ([]byte, error) {
+	if err := n.checkToken(ctx, hash, name); err != nil {
+		return nil, err
+	}
+	if n.opt.Settings == nil {
+		return json.Marshal(JoinSettings{})
+	}
+	s, err := n.opt.Settings(n)
+	if err != nil {
+		return nil, fmt.Errorf("node %s cannot read its settings: %w", n.identity.Name, err)
+	}
+	return json.Marshal(s)
+}
+
+// Subnet returns the Options.Subnet with which this node was created.
+func (n *Node) Subnet() string { return n.identity.Subnet }

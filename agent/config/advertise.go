@@ -9,8 +9,9 @@ import (
 
 // AdvertiseAddress returns the address and port that other nodes reach this one at:
 // peer.advertise where it is set, else the address of peer.listen, else, when that is a wildcard,
-// the address that the host's name stands for (as Proxmox has it in /etc/hosts), else the one
-// global unicast address this host has. Only to be called after Validate.
+// this host's address in peer.network where that is set, else the address that the host's name
+// stands for (as Proxmox has it in /etc/hosts), else the one global unicast address this host has.
+// Only to be called after Validate.
 func (c *Config) AdvertiseAddress() (string, error) {
 	if c.Peer.Advertise != "" {
 		return c.Peer.Advertise, nil
@@ -22,9 +23,16 @@ func (c *Config) AdvertiseAddress() (string, error) {
 	if !listen.Addr().IsUnspecified() {
 		return listen.String(), nil
 	}
+	if network, err := netip.ParsePrefix(c.Peer.Network); err == nil {
+		addr, ok := AddressIn(network)
+		if !ok {
+			return "", fmt.Errorf("this host has no address in the storage network %s: give it one, or set peer.network to another network", network)
+		}
+		return netip.AddrPortFrom(addr, listen.Port()).String(), nil
+	}
 	candidates := append(named(c.Node.Name), assigned()...)
 	if len(candidates) == 0 {
-		return "", fmt.Errorf("no address of this host is known that other nodes could reach: set peer.advertise")
+		return "", fmt.Errorf("no address of this host is known that other nodes could reach: name the storage network with --network or peer.network, or set peer.advertise")
 	}
 	return netip.AddrPortFrom(candidates[0], listen.Port()).String(), nil
 }
@@ -34,6 +42,9 @@ func (c *Config) AdvertiseAddress() (string, error) {
 func (c *Config) CurrentAddress(known string) (string, error) {
 	listen, err := netip.ParseAddrPort(c.Peer.Listen)
 	at, err2 := netip.ParseAddrPort(known)
+	if network, err := netip.ParsePrefix(c.Peer.Network); err == nil && !network.Contains(at.Addr()) {
+		return c.AdvertiseAddress()
+	}
 	if err == nil && err2 == nil && c.Peer.Advertise == "" && listen.Addr().IsUnspecified() && at.Port() == listen.Port() && HasAddress(at.Addr()) {
 		return known, nil
 	}

@@ -1,7 +1,7 @@
 // Package config holds the agent's configuration keys, their defaults and their validation.
 //
-// It must never touch anything except the configuration file. Every value is validated before the
-// agent has any side effect.
+// It must never touch anything except the configuration file and the Choice beside it, and never
+// write the former. Every value is validated before the agent has any side effect.
 //
 // Floor 1.
 package config
@@ -71,6 +71,7 @@ type Node struct {
 type Peer struct {
 	Listen    string `toml:"listen"`
 	Advertise string `toml:"advertise"` // "": found out by AdvertiseAddress
+	Network   string `toml:"network"`   // in CIDR notation; "": none
 
 	// Fallback lists "IP:port" or FallbackCorosync. It is a pointer so that Peer stays comparable,
 	// as it was released.
@@ -229,8 +230,19 @@ func Default() Config {
 }
 
 // Load reads the file at path over the defaults. With optional, a file that is not there gives
-// the defaults. The caller overrides keys as it likes, then calls Validate.
+// the defaults. DataDir follows the Choice beside the file. The caller overrides keys as it likes,
+// then calls Validate.
 func Load(path string, optional bool) (Config, error) {
+	c, err := loadFile(path, optional)
+	if err != nil {
+		return c, err
+	}
+	choice, err := readChoice(path, c.DataDir)
+	c.DataDir = choice.DataDir
+	return c, err
+}
+
+func loadFile(path string, optional bool) (Config, error) {
 	c := Default()
 	b, err := os.ReadFile(path)
 	if err != nil {

@@ -42,6 +42,7 @@ func (c *Config) Validate() error {
 		ValidName("node.name", c.Node.Name),
 		address("peer.listen", c.Peer.Listen),
 		c.advertise(),
+		c.network(),
 		c.fallback(),
 		c.nfsListen(),
 		oneOf("nfs.portmap", c.NFS.Portmap, PortmapAuto, PortmapOff),

@@ -137,6 +137,9 @@ type About struct {
 	HeapBytes   uint64 `json:"heap_bytes"`
 	MemoryBytes uint64 `json:"memory_bytes"` // what the Go runtime has taken from the system
 
+	// JoinError is why the node, which is Waiting, could not accept its invitation from Proxmox.
+	JoinError string `json:"join_error,omitempty"`
+
 	// Limits and TableBytes are set once the node is open.
 	Limits     config.Limits `json:"limits,omitzero"`
 	TableBytes int64         `json:"table_bytes,omitempty"` // the memory of the replicas' tables
@@ -194,6 +197,7 @@ type MissingNode struct {
 type initRequest struct {
 	Cluster string `json:"cluster"`
 	Node    string `json:"node"`
+	SetupOptions
 }
 
 type joinRequest struct {
@@ -201,6 +205,7 @@ type joinRequest struct {
 	Address string `json:"address"`
 	Token   string `json:"token"`
 	Witness bool   `json:"witness,omitempty"`
+	SetupOptions
 }
 
 type volumeRequest struct {

@@ -140,23 +140,6 @@ func (s *Server) status(w http.ResponseWriter, r *http.Request) {
 	answer(w, out)
 }
 
-func (s *Server) init(w http.ResponseWriter, r *http.Request) {
-	var req initRequest
-	if !read(w, r, &req) {
-		return
-	}
-	inv, err := s.agent.Init(r.Context(), req.Cluster, req.Node)
-	finish(w, inv, err)
-}
-
-func (s *Server) join(w http.ResponseWriter, r *http.Request) {
-	var req joinRequest
-	if !read(w, r, &req) {
-		return
-	}
-	finish(w, struct{}{}, s.agent.Join(r.Context(), req.Node, req.Address, req.Token, req.Witness))
-}
-
 func (s *Server) token(w http.ResponseWriter, r *http.Request) {
 	s.withCluster(w, func(c Cluster) (any, error) {
 		token, err := c.NewToken(r.Context(), "")

@@ -58,7 +58,8 @@ func clusterEvents() []Event {
 			Text: "This node does not know which address to advertise",
 			Meaning: "This host no longer has the address that the other nodes know. A new one cannot be " +
 				"detected, for the reason given.",
-			Next: "Set peer.advertise in trinas.toml, then systemctl restart trinas.",
+			Next: "Bring the address back, or set peer.network or peer.advertise in trinas.toml, then " +
+				"systemctl restart trinas.",
 		},
 		{
 			Name: "node-twice", ID: "7509962a4d374552bf9879f64d7e4416", Level: slog.LevelError,

@@ -58,6 +58,19 @@ func agentEvents() []Event {
 			Meaning: "Its disk was mounted after the agent had started. The agent now uses it.",
 		},
 		{
+			Name: "node-set-up", ID: "ef5bcaafeb75469e87c6b2ba54abe09a", Level: slog.LevelInfo,
+			Text: "This node has chosen its disk and its network",
+			Meaning: "It has created or joined a cluster. The message names its data directory, the disk and " +
+				"its free space, and the address that the other nodes connect to.",
+		},
+		{
+			Name: "setup-warning", ID: "e44763e56f9b4a0db180c641202ee63b", Level: slog.LevelWarn,
+			Text: "This node's disk or network is a poor choice",
+			Meaning: "The node works, but its data is on the root file system, its traffic is on corosync's " +
+				"link, or its configuration differs from what was chosen. The message says which.",
+			Next: "Follow the message. trinas node move-data changes the disk, and peer.network the network.",
+		},
+		{
 			Name: "agent-stopping", ID: "a4ac62013a9c49619fb189e028295a78", Level: slog.LevelInfo,
 			Text: "The trinas agent was asked to stop",
 			Meaning: "It hands over its primaries, finishes the requests in flight and exits within 10 " +

@@ -117,7 +117,7 @@ func logged(ctx context.Context, m *lab.Machine, event string, times int) error 
 
 // evacuate has a node's replica fail: HA is told to move its guests away. It returns when that was.
 func (t *trial) evacuate(ctx context.Context, m *lab.Machine) (told time.Time, err error) {
-	out, err := m.Run(ctx, "sh", "-c", "cd /var/lib/trinas && echo volumes/*/objects")
+	out, err := m.Run(ctx, "sh", "-c", "cd /srv/trinas && echo volumes/*/objects")
 	if err != nil {
 		return told, err
 	}

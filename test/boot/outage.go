@@ -92,8 +92,8 @@ const (
 
 // fillDisk fills a machine's data disk to the last block that root can have. Of what is free ext4 keeps 16 MiB for itself.
 const fillDisk = `set -e
-fallocate -l $(($(stat -f -c '(%f - 8192) * %S' /var/lib/trinas))) /var/lib/trinas/filler
-! dd if=/dev/zero bs=1M >>/var/lib/trinas/filler`
+fallocate -l $(($(stat -f -c '(%f - 8192) * %S' /srv/trinas))) /srv/trinas/filler
+! dd if=/dev/zero bs=1M >>/srv/trinas/filler`
 
 // full fills one node's disk beside the data: reads and writes go on through every node, to old files and new ones, and status and journal
 // say which disk it is. With the space back its replica catches up by itself, and has everything.
@@ -147,7 +147,7 @@ func (t *trial) full(ctx context.Context) error {
 		return err
 	}
 	began = time.Now()
-	if _, err := m.Run(ctx, "rm", "/var/lib/trinas/filler"); err != nil {
+	if _, err := m.Run(ctx, "rm", "/srv/trinas/filler"); err != nil {
 		return err
 	}
 	if err := t.settled(ctx); err != nil {

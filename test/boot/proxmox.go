@@ -52,11 +52,15 @@ func (t *trial) installProxmox(ctx context.Context, machines ...*lab.Machine) er
 	return nil
 }
 
-// joinAgain makes a new node of a machine that had the package, and data of another cluster.
+// joinAgain makes a new node of a machine that had the package, and data of another cluster. Its
+// data disk is not mounted yet.
 const joinAgain = `set -e
 apt-get install -y -q trinas
 systemctl stop trinas.socket trinas.service
-trinas wipe --yes "$(hostname)" --force
+trinas wipe --yes "$(hostname)" --force --data-dir /srv/trinas
+mkdir /mnt/disk
+mount --bind --make-private /srv/trinas /mnt/disk
+umount /srv/trinas
 systemctl start trinas.socket trinas.service
 `
 
@@ -92,9 +96,20 @@ func (t *trial) join(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := awaitCommandOf(ctx, m, "a refusal for lack of the data disk", refusedWithoutDisk); err != nil {
+		return err
+	}
+	if _, err := m.Run(ctx, "mount", "--bind", "/mnt/disk", lab.MachineDataDir); err != nil {
+		return err
+	}
 	if err := logged(ctx, m, "pve-joined", 1); err != nil {
 		return err
 	}
+	if _, err := m.Run(ctx, "sh", "-c", usesDataDisk); err != nil {
+		return err
+	}
+	soon, cancel = context.WithTimeout(ctx, settleWithin)
+	defer cancel()
 	err = m.Await(soon, "the cluster to know it", func() error {
 		st, err := t.status(soon, m)
 		if err == nil && len(st.Nodes) != len(t.nodes)+1 {

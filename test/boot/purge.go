@@ -11,7 +11,7 @@ import (
 // listFiles lists a machine's files but for what changes by itself: logs, apt's and dpkg's own
 // records, what is in memory.
 const listFiles = `find / -xdev \( -path /proc -o -path /sys -o -path /run -o -path /tmp -o -path /var/tmp -o -path /var/log \
-    -o -path /var/cache -o -path /var/lib/apt -o -path '/var/lib/dpkg/*' \) -prune -o -print; find /var/lib/trinas -mindepth 1; find /var/lib/dpkg/info`
+    -o -path /var/cache -o -path /var/lib/apt -o -path '/var/lib/dpkg/*' \) -prune -o -print; find /srv/trinas -mindepth 1; find /var/lib/dpkg/info`
 
 // purge does what piuparts does, on a machine with no cluster: after install, upgrade, use, removal
 // and purge nothing is left but data.
@@ -27,7 +27,7 @@ func (t *trial) purge(ctx context.Context) error {
 	for _, command := range []string{
 		"apt-get update -q",
 		"apt-get install -y -q trinas=" + t.repo.older.version,
-		"trinas init --name alone && trinas volume create x --replicas 1",
+		"trinas init --name alone --data-dir /srv/trinas && trinas volume create x --replicas 1",
 		"test -e /etc/trinas/trinas.toml && test -e /usr/lib/systemd/catalog/trinas.catalog",
 		"apt-get install -y -q trinas=" + t.repo.newer.version,
 		"systemctl is-active -q trinas.service trinas.socket",
@@ -49,8 +49,8 @@ func (t *trial) purge(ctx context.Context) error {
 	data := 0
 	for _, path := range after {
 		switch {
-		case slices.Contains(before, path):
-		case strings.HasPrefix(path, "/var/lib/trinas/"):
+		case slices.Contains(before, path), path == "/var/lib/trinas": // systemd creates it, and it is empty
+		case strings.HasPrefix(path, "/srv/trinas/"):
 			data++
 		default:
 			errs = append(errs, fmt.Errorf("left behind: %s", path))

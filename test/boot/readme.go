@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"os"
 	"strings"
+
+	"trinas/test/lab"
 )
 
 // setupTitle is the section of README.md whose commands are run.
@@ -77,11 +79,12 @@ func clientScript(steps []step) string {
 	return script
 }
 
-// fill puts what trinas init or trinas token printed in the place of README's example of it.
+// fill puts what trinas init or trinas token printed in the place of README's example of it, and
+// the machines' network in the place of README's.
 func (s step) fill(printed string) (string, error) {
 	want := strings.Fields(s.command)
 	if len(want) < 2 || want[0] != "trinas" || want[1] != "join" {
-		return s.command, nil
+		return strings.ReplaceAll(s.command, "192.0.2.0/24", lab.Subnet), nil
 	}
 	for line := range strings.Lines(printed) {
 		got := strings.Fields(line)

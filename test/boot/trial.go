@@ -35,7 +35,8 @@ func (t *trial) run(ctx context.Context) error {
 		name string
 		run  func(context.Context) error
 	}{
-		{"set-up", t.setUp}, {"journal", t.journal}, {"upgrade", t.upgrade}, {"stop", t.stop}, {"alerts", t.alerts}, {"refused", t.refused}, {"remove", t.remove},
+		{"set-up", t.setUp}, {"data directory", t.dataDir},
+		{"journal", t.journal}, {"upgrade", t.upgrade}, {"stop", t.stop}, {"alerts", t.alerts}, {"refused", t.refused}, {"remove", t.remove},
 		{"hanging disk", t.hang}, {"hanging agent", t.standStill}, {"hanging /etc/pve", t.hangProxmox}, {"reboot", t.reboot}, {"data", t.data}, {"full disk", t.full},
 		{"HA", t.ha}, {"mount", t.mount}, {"shutdown", t.shutdown}, {"purge", t.purge}, {"join", t.join},
 	} {
@@ -249,7 +250,7 @@ func (t *trial) remove(ctx context.Context) error {
 	if _, err := m.Run(ctx, "apt-get", "remove", "-y", "-q", "trinas"); err != nil {
 		return err
 	}
-	if _, err := m.Run(ctx, "sh", "-c", "test ! -e /usr/bin/trinas && test -e /var/lib/trinas/node.json"); err != nil {
+	if _, err := m.Run(ctx, "sh", "-c", "test ! -e /usr/bin/trinas && test -e /srv/trinas/node.json"); err != nil {
 		return fmt.Errorf("after the removal: %w", err)
 	}
 	if err := daemonsRestarted(ctx, m); err != nil {

@@ -45,6 +45,9 @@ type Machine struct {
 	node   *Node
 }
 
+// MachineDataDir is where a machine's data disk is mounted, as in the README.
+const MachineDataDir = "/srv/trinas"
+
 // bootScript starts a machine in a mount namespace of its own, so that no mount outlives it. The
 // data directory is a file system of its own, which FreezeData can stop. Arguments: name, folder,
 // tree, network namespace, folder to show inside under the same path.
@@ -59,7 +62,7 @@ mount -o loop $dir/data.ext4 $dir/data
 exec systemd-nspawn --boot --quiet --register=no --keep-unit --console=pipe --machine=$name \
     --capability=CAP_SYS_RESOURCE \
     --directory=$dir/root --network-namespace-path=/run/netns/$net \
-    --bind=/dev/fuse --bind=$dir/data:/var/lib/trinas --bind-ro=$shown`
+    --bind=/dev/fuse --bind=$dir/data:` + MachineDataDir + ` --bind-ro=$shown`
 
 // OpenMachines boots machines of these names from the file tree, in which nothing is changed. dir is
 // as Options.Dir; the folder shown is seen, read-only, under the same path in every machine.

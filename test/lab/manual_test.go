@@ -84,6 +84,7 @@ func (r *manualReader) erase(nodes ...*Node) {
 	for _, n := range nodes {
 		r.must(os.RemoveAll(n.DataDir()))
 		r.must(os.Mkdir(n.DataDir(), 0o700))
+		r.must(os.RemoveAll(filepath.Join(n.Dir, "trinas.auto.toml"))) // from trinas node move-data
 	}
 }
 
@@ -92,8 +93,9 @@ func (r *manualReader) erase(nodes ...*Node) {
 func (r *manualReader) trinas(n *Node, command, want string) {
 	token := regexp.MustCompile(`trinas1\.\S+`)
 	command = strings.ReplaceAll(token.ReplaceAllString(command, r.token), "192.0.2.", "10.77.0.")
+	command = strings.NewReplacer("/srv/trinas", n.DataDir(), "/srv/nvme", filepath.Join(n.Dir, "nvme")).Replace(command)
 	args := strings.Fields(command)[1:]
-	if args[0] == "wipe" {
+	if args[0] == "wipe" || slices.Contains(args, "move-data") {
 		args = append(args, "--config", n.configFile())
 	}
 	// These exit with an error, as the page says: a bad verdict, and a question that is not answered.
@@ -142,7 +144,7 @@ func TestManual(t *testing.T) {
 	r.must(f.Write(r.ctx, r.content(0), 0))
 	f.Close()
 
-	for _, page := range []string{"reboot.md", "nodes.md", "replace-disk.md"} {
+	for _, page := range []string{"reboot.md", "nodes.md", "replace-disk.md", "move-data.md"} {
 		r.follow(readManual(t, page))
 	}
 	r.stopNodes(n2, n3)

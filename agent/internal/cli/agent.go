@@ -44,7 +44,7 @@ init" or "trinas join". "trinas status" shows what it is waiting for.`,
 			}
 			log := slog.New(journal.New(c.errOut, cfg.Level()))
 			err = daemon.Run(cmd.Context(), daemon.Options{
-				Config: cfg, Version: c.version, Log: log, Pprof: f.pprof, OwnsProcess: true,
+				Config: cfg, ConfigFile: f.dataDirSource(cmd), Version: c.version, Log: log, Pprof: f.pprof, OwnsProcess: true,
 			})
 			if err != nil && journal.Connected() {
 				log.Error(err.Error(), "event", "agent-failed")
@@ -82,6 +82,14 @@ func overrides() []override {
 		{"portmap", "auto or off (nfs.portmap)", func(c *config.Config, v string) { c.NFS.Portmap = v }},
 		{"log-level", "debug, info, warn or error (log_level)", func(c *config.Config, v string) { c.LogLevel = v }},
 	}
+}
+
+// dataDirSource returns the file that the data directory comes from, or "" if a flag sets it.
+func (f *agentFlags) dataDirSource(cmd *cobra.Command) string {
+	if cmd.Flags().Changed("data-dir") {
+		return ""
+	}
+	return f.configPath
 }
 
 // load reads the configuration file, puts the flags over it and checks the result. Only the file

@@ -16,6 +16,7 @@ import (
 	"trinas/agent/config"
 	"trinas/agent/control"
 	"trinas/agent/datadir"
+	"trinas/agent/internal/setup"
 	"trinas/replica"
 	"trinas/replica/disk"
 )
@@ -99,7 +100,7 @@ func (c *cli) findings(ctx context.Context, configPath string, optional bool) []
 	if err := c.askAgent(ctx, &s); err != nil {
 		bad("agent", err, "systemctl status trinas; journalctl -u trinas")
 	}
-	if missing := (*datadir.Missing)(nil); errors.As(datadir.Look(s.Config.DataDir, s.Config.DataDir == config.Default().DataDir), &missing) {
+	if missing := (*datadir.Missing)(nil); errors.As(setup.This(s.Config, configPath).Look(), &missing) {
 		found = append(found, check.Finding{Check: "data", Level: check.Error, Text: missing.Dir + ": " + missing.Cause, Do: missing.Do})
 	}
 	member, err := replica.Inspect(disk.OS(s.Config.DataDir))

@@ -4,33 +4,49 @@ import (
 	"errors"
 
 	"github.com/spf13/cobra"
+
+	"trinas/agent/control"
 )
 
 func (c *cli) initCommand() *cobra.Command {
 	var cluster, node string
+	var choices setupFlags
 	cmd := &cobra.Command{
 		Use:   "init",
 		Short: "Create a cluster with this node as its first member",
 		Long: `Creates a cluster with this node as its first member, and prints the command that joins the next
 node. The agent must be running, with an empty data directory.
 
+--data-dir puts the data on another disk than that of /var/lib/trinas. The directory is created if
+its parent exists. --network selects the storage network, in which this host needs an address. Nodes
+that join later inherit both. Without --network, traffic uses the address of the host name.
+
+The command prints the disk and the network. It warns if the data is on the root file system, or the
+traffic on corosync's link. It never edits trinas.toml: --data-dir overrides data_dir through
+trinas.auto.toml, and a --network that contradicts a key in [peer] is refused.
+
 On Proxmox the other nodes of the Proxmox cluster join automatically, seconds after their agents
 start. Their invitations are in /etc/pve/priv/trinas, which only root can read. See pve.dir in
 trinas.toml(5).`,
-		Example: `  trinas init --name office`,
+		Example: `  trinas init --name office --data-dir /srv/trinas --network 192.0.2.0/24`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			client := c.client()
-			defer client.Close()
-			inv, err := client.Init(cmd.Context(), cluster, node)
+			options, err := choices.options(cmd)
 			if err != nil {
 				return err
 			}
-			return c.print(say(inv, "Cluster %s is created. On another node, within an hour:\n\n    %s\n\n"+
+			client := c.client()
+			defer client.Close()
+			inv, err := client.InitWith(cmd.Context(), cluster, node, options)
+			if err != nil {
+				return err
+			}
+			return c.printSetup(say(inv, "Cluster %s is created. On another node, within an hour:\n\n    %s\n\n"+
 				"For one more node after that: trinas token\n"+
-				"You can create volumes now. No node may fail until there are three, or two and a witness (add --witness there).\n", cluster, inv.Command))
+				"You can create volumes now. No node may fail until there are three, or two and a witness (add --witness there).\n", cluster, inv.Command), inv.Setup)
 		},
 	}
+	choices.register(cmd)
 	cmd.Flags().StringVar(&cluster, "name", "trinas", "`name` of the cluster")
 	cmd.Flags().StringVar(&node, "node", "", "`name` of this node (default: node.name of the configuration)")
 	return cmd
@@ -39,12 +55,19 @@ trinas.toml(5).`,
 func (c *cli) joinCommand() *cobra.Command {
 	var token, tokenFile, node string
 	var witness bool
+	var choices setupFlags
 	cmd := &cobra.Command{
 		Use:   "join ADDRESS --token TOKEN",
 		Short: "Join this node to an existing cluster",
 		Long: `Joins this node to the cluster of the node at ADDRESS (host or host:port). Get the token from
 "trinas init" or "trinas token" on a member. The agent must be running, with an empty data
 directory.
+
+The node inherits the storage network and the data directory that were chosen on that member, unless
+--network, --data-dir or its own trinas.toml say otherwise. The join is refused if this host has no
+address in that network, or lacks a data disk at that directory. If there is no storage network, the
+node advertises the address from which it reaches ADDRESS. The command prints the disk and the
+network, with the same warnings as "trinas init".
 
 A join that fails or is interrupted leaves nothing behind. Fix the cause and run it again: the token
 stays valid for its hour, or until a node has joined with it.
@@ -56,11 +79,15 @@ token" prints.
 With --witness this machine only votes, so that either of two data nodes can continue without the
 other. It stores and serves no guest data. See trinas-witness(7).`,
 		Example: `  trinas join 192.0.2.1 --token-file -
+  trinas join 192.0.2.1 --token-file token.txt --data-dir /tank/trinas
   ssh root@192.0.2.1 trinas token | trinas join 192.0.2.1 --token-file -`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			options, err := choices.options(cmd)
+			if err != nil {
+				return err
+			}
 			if tokenFile != "" {
-				var err error
 				if token, err = c.readToken(cmd.InOrStdin(), tokenFile, witness); err != nil {
 					return err
 				}
@@ -70,16 +97,22 @@ other. It stores and serves no guest data. See trinas-witness(7).`,
 			}
 			client := c.client()
 			defer client.Close()
-			join, as := client.Join, ""
-			if witness {
-				join, as = client.JoinAsWitness, " as its witness"
-			}
-			if err := join(cmd.Context(), node, args[0], token); err != nil {
+			chosen, err := client.JoinWith(cmd.Context(), node, args[0], token, witness, options)
+			if err != nil {
 				return err
 			}
-			return c.print(say(map[string]string{"joined": args[0]}, "This node has joined the cluster of %s%s.\ntrinas status shows the redundancy, and the progress of copying the volumes.\n", args[0], as))
+			as := ""
+			if witness {
+				as = " as its witness"
+			}
+			result := struct {
+				Joined string        `json:"joined"`
+				Setup  control.Setup `json:"setup,omitzero"`
+			}{args[0], chosen}
+			return c.printSetup(say(result, "This node has joined the cluster of %s%s.\ntrinas status shows the redundancy, and the progress of copying the volumes.\n", args[0], as), chosen)
 		},
 	}
+	choices.register(cmd)
 	cmd.Flags().StringVar(&token, "token", "", "`token` from the cluster")
 	cmd.Flags().StringVar(&tokenFile, "token-file", "", "`file` with the token; -: standard input")
 	cmd.Flags().StringVar(&node, "node", "", "`name` of this node (default: node.name of the configuration)")

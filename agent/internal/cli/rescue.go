@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"path/filepath"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -14,13 +15,16 @@ import (
 	"trinas/agent/config"
 	"trinas/agent/pve"
 	"trinas/agent/rescue"
+	"trinas/replica"
+	"trinas/replica/disk"
 	"trinas/replica/text"
 )
 
 // rescueFlags are what all rescue commands take.
 type rescueFlags struct {
 	*cli
-	opt rescue.Options
+	opt        rescue.Options
+	configPath string
 }
 
 func (c *cli) rescueCommand() *cobra.Command {
@@ -32,7 +36,10 @@ func (c *cli) rescueCommand() *cobra.Command {
 be mounted read-only.
 
 You see the writes that the node knew to be committed, and later log entries that it may have
-applied. A node that was behind may have less than the cluster had.`,
+applied. A node that was behind may have less than the cluster had.
+
+DATADIR may be this host's data_dir, by default /var/lib/trinas, even if --data-dir or "trinas node
+move-data" has put the data elsewhere. The command then reads that directory, and says so.`,
 		Example: `  trinas rescue list /var/lib/trinas
   trinas rescue copy /var/lib/trinas vms/images/100 /mnt/backup`,
 		Args: cobra.NoArgs,
@@ -42,6 +49,7 @@ applied. A node that was behind may have less than the cluster had.`,
 	flags.BoolVar(&f.opt.Uncommitted, "uncommitted", false, "also replay log entries that are not known to be committed")
 	flags.BoolVar(&f.opt.WithoutLog, "without-log", false, "read the last checkpoints alone (for a damaged log)")
 	flags.StringVar(&f.opt.Scratch, "scratch", "", "`directory` for temporary data (default: $TMPDIR or /tmp)")
+	flags.StringVar(&f.configPath, "config", config.Path, "configuration `file`, which names this host's data directory")
 	cmd.MarkFlagsMutuallyExclusive("uncommitted", "without-log")
 	cmd.AddCommand(f.listCommand(), f.copyCommand(), f.serveCommand())
 	return cmd
@@ -50,7 +58,7 @@ applied. A node that was behind may have less than the cluster had.`,
 // open opens the data directory and warns of everything that is not shown.
 func (f *rescueFlags) open(dir string) (*rescue.Store, error) {
 	f.opt.Log = slog.New(slog.NewTextHandler(f.errOut, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	s, err := rescue.Open(dir, f.opt)
+	s, err := rescue.Open(f.follow(dir), f.opt)
 	if err != nil {
 		return nil, err
 	}
@@ -58,6 +66,20 @@ func (f *rescueFlags) open(dir string) (*rescue.Store, error) {
 		f.warn(v)
 	}
 	return s, nil
+}
+
+// follow returns this host's data directory if dir is the configured one that it replaces, and is
+// without data. Otherwise it returns dir: a rescue must not depend on the configuration.
+func (f *rescueFlags) follow(dir string) string {
+	choice, err := config.LoadChoice(f.configPath)
+	if err != nil || !choice.Redirects() || filepath.Clean(dir) != filepath.Clean(choice.InsteadOf) {
+		return dir
+	}
+	if _, err := replica.Inspect(disk.OS(dir)); !errors.Is(err, replica.ErrNoIdentity) {
+		return dir
+	}
+	_ = f.errOut.say("trinas: %s holds no node: reading this host's data directory, %s\n", dir, choice.DataDir)
+	return choice.DataDir
 }
 
 func (f *rescueFlags) warn(v *rescue.Volume) {

@@ -20,6 +20,9 @@ func statusText(st control.Status) string {
 	var b strings.Builder
 	if st.Status == nil {
 		fmt.Fprintf(&b, "agent %s: %s\n", st.Agent.Version, st.Agent.State)
+		if st.Agent.JoinError != "" {
+			fmt.Fprintf(&b, "\nThis node cannot join automatically: %s.\n", st.Agent.JoinError)
+		}
 		if st.Agent.Removed != "" {
 			fmt.Fprintf(&b, "\n%s.\n%s.\n", st.Agent.Removed, st.Agent.Next)
 		}

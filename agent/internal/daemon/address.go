@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"trinas/agent/internal/setup"
 	"trinas/agent/pve"
 	"trinas/replica"
 )
@@ -48,9 +49,10 @@ func (d *daemon) keepAddress(ctx context.Context, node *replica.Node) {
 	d.background.Go(func() {
 		tick := time.NewTicker(addressEvery)
 		defer tick.Stop()
+		cfg := setup.WithSubnet(d.config, node.Subnet())
 		said := ""
 		for {
-			address, err := d.config.CurrentAddress(node.Address())
+			address, err := cfg.CurrentAddress(node.Address())
 			if err == nil {
 				err = node.Advertise(address)
 			}

@@ -50,6 +50,10 @@ type daemon struct {
 	systemd *notify.Systemd
 	started time.Time
 
+	// A node without an identity may change config.DataDir and files, under entering and mu.
+	configFile string // Options.ConfigFile
+	defaultDir string // the data directory that counts as not chosen; tests change it
+
 	lock     *datadir.Lock
 	profiles *webServer
 	metrics  *webServer
@@ -84,6 +88,7 @@ type daemon struct {
 	mu          sync.Mutex
 	state       string
 	lacks       error                 // why there is no data directory yet
+	joinError   string                // why the last automatic join has failed
 	removed     *replica.RemovedError // the directory is a former member's
 	limits      config.Limits         // those that node was opened with
 	node        *replica.Node
@@ -104,6 +109,7 @@ func newDaemon(o Options) *daemon {
 	d := &daemon{
 		config: cfg, version: o.Version, pprof: o.Pprof, ring: ring, log: log,
 		systemd: notify.New(log), started: time.Now(),
+		configFile: o.ConfigFile, defaultDir: config.Default().DataDir,
 		member: make(chan *replica.Node, 1), state: "starting", lease: cmp.Or(o.DrillLease, drill.LeaseTime),
 	}
 	d.files = d.throttle.Over(disk.OS(cfg.DataDir), replica.LogDir)
@@ -123,6 +129,9 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 		return err
 	}
 	if err := d.lockDataDir(); err != nil {
+		return err
+	}
+	if err := d.checkNotMoved(); err != nil {
 		return err
 	}
 	if err := d.serveProfiles(); err != nil {

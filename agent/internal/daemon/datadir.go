@@ -7,7 +7,6 @@ import (
 	"os"
 	"time"
 
-	"trinas/agent/config"
 	"trinas/agent/datadir"
 	"trinas/replica/disk"
 )
@@ -55,7 +54,7 @@ func (d *daemon) lookForDataDir(ctx context.Context, looks chan<- error) {
 	tick := time.NewTicker(dataDirEvery)
 	defer tick.Stop()
 	for {
-		why := datadir.Look(d.config.DataDir, d.ownDataDir())
+		why := d.host().Look()
 		select {
 		case looks <- why:
 		case <-ctx.Done():
@@ -70,7 +69,7 @@ func (d *daemon) lookForDataDir(ctx context.Context, looks chan<- error) {
 }
 
 // ownDataDir reports whether nobody has chosen the directory: then the agent may make it.
-func (d *daemon) ownDataDir() bool { return d.config.DataDir == config.Default().DataDir }
+func (d *daemon) ownDataDir() bool { return d.config.DataDir == d.defaultDir }
 
 // lackDataDir tells why there is no data directory yet, once for each reason.
 func (d *daemon) lackDataDir(why error) error {
@@ -150,7 +149,7 @@ func (d *daemon) lockDataDir() error {
 	var err error
 	d.lock, err = datadir.Exclusive(d.config.DataDir)
 	if errors.Is(err, datadir.ErrInUse) {
-		return fmt.Errorf("%w: another agent or a trinas rescue has it: stop that first", err)
+		return fmt.Errorf("%w: another agent, a trinas rescue or a trinas node move-data has it: stop that first", err)
 	}
 	return err
 }

@@ -12,6 +12,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/control"
+	"trinas/agent/internal/setup"
 	"trinas/agent/internal/usage"
 	"trinas/replica"
 )
@@ -34,11 +35,12 @@ func (d *daemon) About() control.About {
 	}
 	var limits config.Limits
 	var tables int64
+	joinError := d.joinError
 	if d.node != nil {
-		limits, tables = d.limits, d.node.TableMemory()
+		limits, tables, joinError = d.limits, d.node.TableMemory(), ""
 	}
 	return control.About{
-		Removed: removed, Next: next, Limits: limits, TableBytes: tables,
+		Removed: removed, Next: next, Limits: limits, TableBytes: tables, JoinError: joinError,
 		Version: d.version, Level: control.Level, State: d.state, DataDir: d.config.DataDir, NFS: nfs,
 		PID: os.Getpid(), UptimeSec: int64(time.Since(d.started) / time.Second),
 		HeapBytes: memory[0].Value.Uint64(), MemoryBytes: memory[1].Value.Uint64(),
@@ -79,53 +81,82 @@ func (d *daemon) Load(history time.Duration) (control.Load, error) {
 	return keeper.load(history), nil
 }
 
-// Init makes this node the first of a new cluster.
+// Init is InitWith without options.
 func (d *daemon) Init(ctx context.Context, cluster, name string) (control.Invitation, error) {
+	created, err := d.InitWith(ctx, cluster, name, control.SetupOptions{})
+	return created.Invitation, err
+}
+
+// InitWith makes this node the first of a new cluster.
+func (d *daemon) InitWith(ctx context.Context, cluster, name string, o control.SetupOptions) (control.Created, error) {
 	if cluster == "" || len(cluster) > 63 {
-		return control.Invitation{}, fmt.Errorf("name of the cluster = %q: must be 1 to 63 bytes", cluster)
+		return control.Created{}, fmt.Errorf("name of the cluster = %q: must be 1 to 63 bytes", cluster)
 	}
 	var token string
-	node, err := d.enter(ctx, name, func(opt replica.Options, name string) (err error) {
+	chosen, err := d.enter(ctx, name, "", setup.Request{SetupOptions: o}, func(opt replica.Options, name string) (err error) {
 		token, err = replica.Init(opt, cluster, name)
 		d.founded = err == nil
 		return err
 	})
 	if err != nil {
-		return control.Invitation{}, err
+		return control.Created{}, err
 	}
-	return control.NewInvitation(node.Status(ctx), token), nil
+	return control.Created{Invitation: control.NewInvitation(d.currentNode().Status(ctx), token), Setup: chosen}, nil
 }
 
-// Join makes this node a member of the cluster that the node at address belongs to. Without a port
-// it is the one that agents listen on where nothing else is configured.
+// Join is JoinWith without options.
 func (d *daemon) Join(ctx context.Context, name, address, token string, witness bool) error {
-	if _, _, err := net.SplitHostPort(address); err != nil {
-		address = net.JoinHostPort(strings.Trim(address, "[]"), config.PeerPort)
-	}
-	_, err := d.enter(ctx, name, func(opt replica.Options, name string) error {
-		opt.Witness = witness
-		return replica.Join(ctx, opt, name, address, token)
-	})
+	_, err := d.JoinWith(ctx, name, address, token, witness, control.SetupOptions{})
 	return err
 }
 
-// enter gives the data directory an identity by makeIdentity, opens the node, and lets Run go on.
-// name "": as configured.
-func (d *daemon) enter(ctx context.Context, name string, makeIdentity func(replica.Options, string) error) (*replica.Node, error) {
+// JoinWith makes this node a member of the cluster that the node at address belongs to. Without a
+// port it is the one that agents listen on where nothing else is configured.
+func (d *daemon) JoinWith(ctx context.Context, name, address, token string, witness bool, o control.SetupOptions) (control.Setup, error) {
+	if _, _, err := net.SplitHostPort(address); err != nil {
+		address = net.JoinHostPort(strings.Trim(address, "[]"), config.PeerPort)
+	}
+	r := setup.Request{SetupOptions: o, Witness: witness, Member: address}
+	return d.enter(ctx, name, token, r, func(opt replica.Options, name string) error {
+		opt.Witness = witness
+		return replica.Join(ctx, opt, name, address, token)
+	})
+}
+
+// enter chooses a data directory and an address, gives the directory an identity by makeIdentity,
+// opens the node, and lets Run continue. name "": as configured.
+func (d *daemon) enter(ctx context.Context, name, token string, r setup.Request, makeIdentity func(replica.Options, string) error) (control.Setup, error) {
 	if name == "" {
 		name = d.config.Node.Name
 	}
 	if d.config.Node.Given && name != d.config.Node.Name {
-		return nil, fmt.Errorf("name of the node = %q: node.name is configured as %q; leave one of them out", name, d.config.Node.Name)
+		return control.Setup{}, fmt.Errorf("name of the node = %q: node.name is configured as %q; leave one of them out", name, d.config.Node.Name)
 	}
 	if err := config.ValidName("name of the node", name); err != nil {
-		return nil, err
+		return control.Setup{}, err
 	}
 	d.entering.Lock()
 	defer d.entering.Unlock()
+	if err := d.mayEnter(ctx); err != nil {
+		return control.Setup{}, err
+	}
+	plan, err := d.plan(ctx, name, token, r)
+	if err != nil {
+		return control.Setup{}, err
+	}
+	node, err := d.openNew(name, plan, makeIdentity)
+	if err != nil {
+		return control.Setup{}, err
+	}
+	d.setNode(node)
+	return d.report(name, plan), node.AwaitVoter(ctx)
+}
+
+// mayEnter returns why this node cannot get an identity.
+func (d *daemon) mayEnter(ctx context.Context) error {
 	if node := d.currentNode(); node != nil {
 		st := node.Status(ctx)
-		return nil, &control.Error{
+		return &control.Error{
 			Text: fmt.Sprintf("this node belongs to cluster %s already, as %s", st.Cluster.Name, st.Node.Name),
 			Hint: "another cluster needs an empty data directory: set data_dir, or see trinas wipe --help",
 		}
@@ -134,43 +165,35 @@ func (d *daemon) enter(ctx context.Context, name string, makeIdentity func(repli
 	lacks := d.lacks
 	d.mu.Unlock()
 	if lacks != nil {
-		return nil, fmt.Errorf("this node cannot be a cluster member yet: %w", lacks)
+		return fmt.Errorf("this node cannot be a cluster member yet: %w", lacks)
 	}
 	if removed := d.wasRemoved(); removed != nil {
-		return nil, removed
+		return removed
 	}
-	node, err := d.openNew(name, makeIdentity)
-	if err != nil {
-		return nil, err
-	}
-	d.setNode(node)
-	if err := node.AwaitVoter(ctx); err != nil {
-		return nil, err
-	}
-	return node, nil
+	return nil
 }
 
 // openNew makes the identity and opens the node. The port for the other nodes is taken before the
 // cluster hears of this node: one that is in use must not leave a member that cannot be reached,
 // and the cluster connects back before it admits a node.
-func (d *daemon) openNew(name string, makeIdentity func(replica.Options, string) error) (*replica.Node, error) {
-	address, err := d.config.AdvertiseAddress()
-	if err != nil {
-		return nil, err
-	}
-	opt := d.replicaOptions(d.deriveLimits(address))
-	opt.Advertise = address
-	opt.Listener, err = net.Listen("tcp", d.config.Peer.Listen)
+func (d *daemon) openNew(name string, plan setup.Plan, makeIdentity func(replica.Options, string) error) (*replica.Node, error) {
+	listener, err := net.Listen("tcp", d.config.Peer.Listen)
 	if err != nil {
 		return nil, fmt.Errorf("peer.listen: %w: stop what listens there (trinas check names it), or set another address", err)
 	}
-	if err := makeIdentity(opt, name); err != nil {
-		opt.Listener.Close()
+	var opt replica.Options
+	err = d.inDataDir(plan.DataDir, func() error {
+		opt = d.replicaOptions(d.deriveLimits(plan.Address))
+		opt.Advertise, opt.Subnet, opt.Listener = plan.Address, plan.Subnet, listener
+		return makeIdentity(opt, name)
+	})
+	if err != nil {
+		listener.Close()
 		return nil, err
 	}
 	node, err := replica.Open(opt)
 	if err != nil {
-		opt.Listener.Close()
+		listener.Close()
 		return nil, fmt.Errorf("this node is a member of the cluster now, but it cannot be opened: %w; fix that and restart the agent", err)
 	}
 	return node, nil

@@ -59,6 +59,7 @@ func (d *daemon) replicaOptions(limits config.Limits) replica.Options {
 		Log:                          d.log,
 		Version:                      d.version,
 		Level:                        control.Level,
+		Settings:                     d.joinSettings,
 		Answer:                       d.answer,
 		Locate:                       locateNodes(d.proxmox()),
 	}

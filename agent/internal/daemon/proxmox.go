@@ -26,6 +26,7 @@ const (
 	renewBefore  = 20 * time.Minute // an invitation's end at which it is made anew
 	lookEvery    = 2 * time.Second  // how often a waiting agent looks for its invitation
 	acceptAgain  = time.Minute      // after which an invitation that did not work is tried again
+	acceptSooner = 5 * time.Second  // the same if this host lacked the disk or the network
 	acceptWithin = time.Minute      // how long one try may take
 )
 
@@ -162,9 +163,10 @@ type invitee struct {
 	name string
 	join func(ctx context.Context, address, token string) error
 	log  *slog.Logger
+	show func(why string) // puts a failure into the status, or clears it; may be nil
 
 	tried string    // the token that was tried last
-	at    time.Time // when
+	again time.Time // when to try it again
 	said  string    // the last complaint
 }
 
@@ -189,18 +191,19 @@ func (v *invitee) accept(ctx context.Context, now time.Time) bool {
 	inv, err := v.dir.Invitation(v.name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
+		v.record("")
 		return false
 	case err != nil:
 		v.complain(ctx, err)
 		return false
-	case inv.Token == v.tried && now.Sub(v.at) < acceptAgain:
+	case inv.Token == v.tried && now.Before(v.again):
 		return false
 	case !inv.Expires.After(now):
 		v.complain(ctx, fmt.Errorf("the invitation of cluster %s ended at %s: a member creates a new one; if that time is "+
 			"in the future, correct this node's clock", inv.ClusterName, inv.Expires.Format(time.DateTime)))
 		return false
 	}
-	v.tried, v.at = inv.Token, now
+	v.tried, v.again = inv.Token, now.Add(acceptAgain)
 	ctx, cancel := context.WithTimeout(ctx, acceptWithin)
 	defer cancel()
 	var last error
@@ -213,6 +216,10 @@ func (v *invitee) accept(ctx context.Context, now time.Time) bool {
 		if e := (*control.Error)(nil); errors.As(last, &e) {
 			return true // it is a member already, by trinas init or trinas join
 		}
+		if errors.As(last, new(unsuitableError)) {
+			v.again = now.Add(acceptSooner)
+			break
+		}
 	}
 	v.complain(ctx, last)
 	return false
@@ -222,8 +229,16 @@ func (v *invitee) complain(ctx context.Context, err error) {
 	if err == nil || err.Error() == v.said || errors.Is(ctx.Err(), context.Canceled) {
 		return
 	}
-	v.said = err.Error()
+	v.record(err.Error())
 	v.log.Warn("this node cannot join by its invitation in Proxmox's cluster file system; retrying", "event", "pve-join-failed", "cause", err)
+}
+
+// record remembers the reason of the last failure, and shows it if it is new.
+func (v *invitee) record(why string) {
+	if why != v.said && v.show != nil {
+		v.show(why)
+	}
+	v.said = why
 }
 
 // proxmox is Proxmox's cluster file system, through the door where there is one. "": Proxmox is left alone.
@@ -241,7 +256,7 @@ func (d *daemon) awaitInvitation(ctx context.Context) {
 	if d.config.PVE.Dir == "" || d.currentNode() != nil || d.wasRemoved() != nil {
 		return
 	}
-	v := &invitee{dir: d.proxmox(), name: d.config.Node.Name, log: d.log,
+	v := &invitee{dir: d.proxmox(), name: d.config.Node.Name, log: d.log, show: d.setJoinError,
 		join: func(ctx context.Context, address, token string) error { return d.Join(ctx, "", address, token, false) }}
 	d.background.Go(func() { v.run(ctx) })
 }

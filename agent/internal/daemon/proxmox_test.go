@@ -171,7 +171,14 @@ func TestInvitee(t *testing.T) {
 	if !strings.Contains(v.said, "ended at") {
 		t.Errorf("said %q", v.said)
 	}
-	answer = nil
+	join := v.join
+	v.join = func(ctx context.Context, address, token string) error {
+		return unsuitableError{join(ctx, address, token)}
+	}
+	invite("no disk", time.Hour)
+	accept(0, false, "[a no disk]") // another member might admit it without the disk
+	accept(acceptSooner, false, "[a no disk]")
+	v.join, answer = join, nil
 	invite("three", time.Hour)
 	accept(0, true, "[a three b three]")
 	answer = &control.Error{Text: "belongs already"}

@@ -20,6 +20,9 @@ import (
 type Options struct {
 	// Config must have passed Validate.
 	Config config.Config
+	// ConfigFile is the file that Config.DataDir comes from, and may be missing. If it is empty,
+	// trinas init and trinas join cannot choose another data directory.
+	ConfigFile string
 	// Version is reported in the status, in the metrics and to other nodes.
 	Version string
 	// Log must not be nil.

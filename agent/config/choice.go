@@ -1,0 +1,123 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/pelletier/go-toml/v2"
+)
+
+// Choice is the data directory that a command has chosen in place of data_dir. It has a file of its
+// own, because the configuration file belongs to the admin and to dpkg. That file is not in a data
+// directory, so it outlives the disk that a node has left. debian/trinas.postrm reads it too.
+type Choice struct {
+	DataDir string `toml:"data_dir"`
+	// InsteadOf is the value of data_dir that DataDir replaces. The choice applies only while the
+	// configuration file has this value, so an edit there always takes effect.
+	InsteadOf string `toml:"instead_of"`
+
+	// These record a move of the data in progress: before the switch, and after it.
+	MovingTo  string `toml:"moving_to,omitempty"`
+	MovedFrom string `toml:"moved_from,omitempty"`
+
+	File string `toml:"-"`
+}
+
+const choiceHeader = `# Written by trinas init, trinas join and trinas node move-data. The node uses data_dir from this
+# file for as long as the configuration file beside it has the value of instead_of.
+`
+
+// LoadChoice returns the choice that applies to the configuration file at path, which may be
+// missing. If none applies, DataDir and InsteadOf are both that file's data_dir.
+func LoadChoice(path string) (Choice, error) {
+	c, err := loadFile(path, true)
+	if err != nil {
+		return Choice{}, err
+	}
+	return readChoice(path, c.DataDir)
+}
+
+func readChoice(path, configured string) (Choice, error) {
+	none := Choice{DataDir: configured, InsteadOf: configured, File: strings.TrimSuffix(path, ".toml") + ".auto.toml"}
+	b, err := os.ReadFile(none.File)
+	if errors.Is(err, fs.ErrNotExist) {
+		return none, nil
+	}
+	if err != nil {
+		return none, fmt.Errorf("read configuration: %w", err)
+	}
+	if b, err = DecodeText(b); err != nil {
+		return none, fmt.Errorf("%s%w", none.File, err)
+	}
+	c := Choice{File: none.File}
+	if toml.Unmarshal(b, &c) != nil || !filepath.IsAbs(c.DataDir) || !filepath.IsAbs(c.InsteadOf) {
+		return none, fmt.Errorf("%s is damaged: remove it, and set data_dir in %s to this node's data directory", none.File, path)
+	}
+	if filepath.Clean(c.InsteadOf) != filepath.Clean(configured) {
+		return none, nil
+	}
+	return c, nil
+}
+
+// Redirects reports whether the node uses another directory than the configuration file names.
+func (c Choice) Redirects() bool { return filepath.Clean(c.DataDir) != filepath.Clean(c.InsteadOf) }
+
+// Save replaces the choice's file atomically, or removes it if there is nothing to record. It
+// returns once that is durable.
+func (c Choice) Save() error {
+	dir := filepath.Dir(c.File)
+	err := os.MkdirAll(dir, 0o755)
+	switch {
+	case err != nil:
+	case c.Redirects() || c.MovingTo != "" || c.MovedFrom != "":
+		err = c.replaceFile()
+	default:
+		if err = os.Remove(c.File); errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+	}
+	if err == nil {
+		err = syncDir(dir)
+	}
+	if err != nil {
+		return fmt.Errorf("record the data directory: %w: make %s writable, and free some space there", err, dir)
+	}
+	return nil
+}
+
+func (c Choice) replaceFile() error {
+	b, err := toml.Marshal(c)
+	if err != nil {
+		return err
+	}
+	f, err := os.Create(c.File + ".new")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name())
+	defer f.Close()
+	if _, err := f.WriteString(choiceHeader + string(b)); err != nil {
+		return err
+	}
+	// Every command that reads the configuration needs this file, whatever the agent's umask is.
+	if err := f.Chmod(0o644); err != nil {
+		return err
+	}
+	if err := f.Sync(); err != nil {
+		return err
+	}
+	return os.Rename(f.Name(), c.File)
+}
+
+func syncDir(dir string) error {
+	f, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return f.Sync()
+}

@@ -1,0 +1,67 @@
+package cli
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"trinas/agent/config"
+	"trinas/agent/internal/setup"
+	"trinas/replica/text"
+)
+
+func (c *cli) nodeMoveData() *cobra.Command {
+	var configPath string
+	cmd := &cobra.Command{
+		Use:   "move-data DIR",
+		Short: "Move this node's data to another disk",
+		Long: `Copies this node's identity, log and replicas to DIR, makes DIR its data directory, and deletes the
+original. DIR must be empty, or missing from an existing directory. Sparse files stay sparse. The
+node keeps its identity, and afterwards only catches up on the writes that it has missed.
+
+The agent must be stopped for the whole copy, so migrate this node's guests away first. Move one
+node at a time.
+
+The command can be interrupted at any point, also by a power failure. Repeat it to complete the
+move. The old and the new directory are never both usable.
+
+The new directory is recorded in trinas.auto.toml, beside the configuration file.`,
+		Example: `  trinas node ok-to-stop --wait && systemctl stop trinas.socket trinas.service
+  trinas node move-data /srv/trinas && systemctl start trinas`,
+		Args: cobra.ExactArgs(1),
+		ValidArgsFunction: func(_ *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+			if len(args) > 0 {
+				return nil, cobra.ShellCompDirectiveNoFileComp
+			}
+			return nil, cobra.ShellCompDirectiveFilterDirs
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			to, err := absoluteDir("directory", args[0])
+			if err != nil {
+				return err
+			}
+			cfg, err := config.Load(configPath, !cmd.Flags().Changed("config"))
+			if err != nil {
+				return err
+			}
+			line := newProgress(c.errOut, c.json)
+			moved, err := setup.This(cfg, configPath).MoveData(cmd.Context(), setup.Move{
+				To: to, OwnFiles: ownFiles(),
+				Progress: func(done, total int64) {
+					line.say(fmt.Sprintf("copying %s: %d %%", text.Bytes(uint64(total)), 100*done/total))
+				},
+			})
+			line.end()
+			if err != nil {
+				return err
+			}
+			return c.printWarned(show(moved, movedText), moved.Warnings)
+		},
+	}
+	cmd.Flags().StringVar(&configPath, "config", config.Path, "configuration `file`, which names the data directory")
+	return cmd
+}
+
+func movedText(m setup.Moved) string {
+	return fmt.Sprintf("This node's data has moved from %s. Start the agent: systemctl start trinas\n\n%s", m.From, storageText(m.Storage))
+}

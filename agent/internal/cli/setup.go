@@ -1,0 +1,93 @@
+package cli
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"trinas/agent/config"
+	"trinas/agent/control"
+	"trinas/replica/text"
+)
+
+// setupFlags are the flags that trinas init and trinas join share.
+type setupFlags struct{ dataDir, network string }
+
+func (f *setupFlags) register(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.dataDir, "data-dir", "", "empty or new `directory` on the data disk")
+	cmd.Flags().StringVar(&f.network, "network", "", "storage network in `CIDR` notation, such as 192.0.2.0/24")
+	// Both flags were defined in the lines above.
+	_ = cmd.MarkFlagDirname("data-dir")
+	_ = cmd.RegisterFlagCompletionFunc("network", completeNetwork)
+}
+
+// options checks the flags. An empty value is refused: it is usually an unset shell variable, and
+// would silently select the default.
+func (f *setupFlags) options(cmd *cobra.Command) (o control.SetupOptions, err error) {
+	if cmd.Flags().Changed("network") {
+		if _, err := config.ParseNetwork("--network", f.network); err != nil {
+			return o, err
+		}
+		o.Network = f.network
+	}
+	if cmd.Flags().Changed("data-dir") {
+		o.DataDir, err = absoluteDir("--data-dir", f.dataDir)
+	}
+	return o, err
+}
+
+// absoluteDir resolves a directory argument, named what in the error, against the working directory.
+func absoluteDir(what, dir string) (string, error) {
+	if dir == "" || strings.ToValidUTF8(dir, "") != dir {
+		return "", fmt.Errorf("%s %q is empty or not UTF-8: name a directory on the data disk, such as /srv/trinas", what, dir)
+	}
+	return filepath.Abs(dir)
+}
+
+func completeNetwork(*cobra.Command, []string, string) (networks []string, _ cobra.ShellCompDirective) {
+	for _, i := range config.Interfaces() {
+		if i.Address.Addr().IsGlobalUnicast() {
+			networks = append(networks, cobra.CompletionWithDesc(i.Address.Masked().String(), i.Name))
+		}
+	}
+	return networks, cobra.ShellCompDirectiveNoFileComp
+}
+
+// printSetup prints the result of trinas init or trinas join, followed by the disk and the network.
+func (c *cli) printSetup(result shown, s control.Setup) error {
+	words := func() string { return result.words() + show(s, setupText).words() }
+	return c.printWarned(shown{result.value, words}, s.Warnings)
+}
+
+// printWarned prints a result, and then its warnings unless they are part of its JSON.
+func (c *cli) printWarned(result shown, warnings []string) error {
+	if err := c.print(result); err != nil || c.json {
+		return err
+	}
+	for _, w := range warnings {
+		_ = c.errOut.say("trinas: warning: %s\n", w) // there is nobody else to tell
+	}
+	return nil
+}
+
+// setupText is empty for an agent that reports no set-up.
+func setupText(s control.Setup) string {
+	if s.DataDir == "" {
+		return ""
+	}
+	network := "address " + s.Address
+	if s.Interface != "" {
+		network += " on " + s.Interface
+	}
+	if s.Network != "" {
+		network = s.Network + ", " + network
+	}
+	return "\n" + storageText(s.Storage) + "Network:  " + network + "\n"
+}
+
+func storageText(s control.Storage) string {
+	return fmt.Sprintf("Data:     %s, %s free of %s\nDisk:     %s (%s), mounted at %s\n",
+		s.DataDir, text.Bytes(s.FreeBytes), text.Bytes(s.TotalBytes), s.Device, s.FileSystem, s.Mount)
+}

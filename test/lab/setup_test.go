@@ -1,0 +1,101 @@
+package lab
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+)
+
+// newSetupPlay starts agents that have two networks, and no address in their configuration.
+// Corosync uses the second network.
+func newSetupPlay(t *testing.T, name string) *play {
+	u := newPlay(t, 2*time.Minute, Options{Name: name, SecondNetwork: true})
+	for _, n := range u.lab.Nodes {
+		text, err := os.ReadFile(n.configFile())
+		u.must(err)
+		u.must(os.WriteFile(n.configFile(), regexp.MustCompile(`advertise = .*\n`).ReplaceAll(text, nil), 0o644))
+	}
+	u.startAll(u.lab.Nodes...)
+	return u
+}
+
+// shows waits until the output of trinas status on a node has these words.
+func (u *play) shows(n *Node, words string) {
+	u.t.Helper()
+	u.must(n.Await(u.ctx, words, func(ctx context.Context) (bool, error) {
+		time.Sleep(10 * PollInterval) // each attempt starts a process
+		out, err := n.CLI(ctx, "status")
+		return strings.Contains(string(out), words), fmt.Errorf("%s%v", out, err)
+	}))
+}
+
+func (u *play) logged(n *Node, pattern string) {
+	u.t.Helper()
+	if log, err := os.ReadFile(n.LogFile()); err != nil || !regexp.MustCompile(pattern).Match(log) {
+		u.t.Errorf("the log of %s lacks %q (%v):\n%s", n.Name, pattern, err, log)
+	}
+}
+
+// Goal: later nodes use the network from trinas init, whichever address they join through, and pass
+// it on. An automatic join without an address there is refused visibly, until the address exists.
+func TestSetup_InheritedNetwork(t *testing.T) {
+	u := newSetupPlay(t, "inherit-")
+	n1, n2, n3 := u.lab.Nodes[0], u.lab.Nodes[1], u.lab.Nodes[2]
+	u.says(n1, 0, "Network:  10.78.0.0/24, address 10.78.0.1:7370 on eth1", "init", "--network", "10.78.0.0/24")
+	u.logged(n1, "shares eth1 with corosync's only link")
+	inv, err := n1.Invite(u.ctx)
+	u.must(err)
+	u.says(n2, 0, "address 10.78.0.2:7370 on eth1", "join", n1.Addr, "--token", inv.Token)
+
+	u.stopNodes(n2)
+	u.startAll(n2)
+	u.must(runAll(u.ctx, "ip -n "+n3.NS+" addr del 10.78.0.3/24 dev eth1", "ip -n "+n3.NS+" route add 10.78.0.0/24 dev eth0"))
+	inv, err = n2.Invite(u.ctx)
+	u.must(err)
+	const refusal = "this host has no address in the cluster's storage network 10.78.0.0/24"
+	u.says(n3, 1, refusal, "join", n2.Addr, "--token", inv.Token)
+	u.must(os.MkdirAll(filepath.Join(n3.proxmox, "priv"), 0o700))
+	u.must(os.MkdirAll(filepath.Join(n3.proxmox, "nodes", n3.Name), 0o755))
+	u.shows(n3, "This node cannot join automatically: "+refusal)
+	u.must(runAll(u.ctx, "ip -n "+n3.NS+" route del 10.78.0.0/24 dev eth0", "ip -n "+n3.NS+" addr add 10.78.0.3/24 dev eth1"))
+	u.shows(n3, "10.78.0.3:7370")
+	u.shows(n3, "nodes connected 3 of 3")
+	u.logged(n3, `node-set-up.*address=10\.78\.0\.3:7370`)
+}
+
+// Goal: in a cluster without a storage network, a node advertises the address from which it reaches
+// the member, and keeps it after a restart. peer.network then moves it.
+func TestSetup_Route(t *testing.T) {
+	u := newSetupPlay(t, "route-")
+	n1, n2 := u.lab.Nodes[0], u.lab.Nodes[1]
+	configure := func(n *Node, line string) {
+		u.stopNodes(n)
+		text, err := os.ReadFile(n.configFile())
+		u.must(err)
+		u.must(os.WriteFile(n.configFile(), []byte(strings.Replace(string(text), "[peer]\n", "[peer]\n"+line+"\n", 1)), 0o644))
+		u.startAll(n)
+	}
+	configure(n1, `advertise = "10.77.0.1:7370"`)
+	u.says(n1, 0, "address 10.77.0.1:7370 on eth0", "init")
+	if log, _ := os.ReadFile(n1.LogFile()); strings.Contains(string(log), "corosync's") {
+		t.Errorf("a warning about a link that corosync does not use:\n%s", log)
+	}
+	inv, err := n1.Invite(u.ctx)
+	u.must(err)
+	u.says(n2, 0, "address 10.78.0.2:7370 on eth1", "join", "10.78.0.1", "--token", inv.Token)
+	configure(n2, "")
+	u.shows(n2, "nodes connected 2 of 2")
+	if st, err := n2.Status(u.ctx); err != nil || st.Node.Address != "10.78.0.2:7370" {
+		t.Errorf("after a restart: %+v, %v", st.Status, err)
+	}
+	configure(n2, `network = "10.77.0.0/24"`)
+	u.must(n1.Await(u.ctx, "the new address", func(ctx context.Context) (bool, error) {
+		st, err := n1.Status(ctx)
+		return err == nil && st.Nodes[1].Address == "10.77.0.2:7370", err
+	}))
+}

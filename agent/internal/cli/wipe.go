@@ -15,6 +15,7 @@ import (
 	"trinas/agent/datadir"
 	"trinas/agent/drill"
 	"trinas/agent/internal/alert"
+	"trinas/agent/internal/space"
 	"trinas/agent/journal"
 	"trinas/replica"
 	"trinas/replica/disk"
@@ -98,7 +99,9 @@ func (f *wipeFlags) run() error {
 }
 
 // ownFiles are what the agent itself keeps in the data directory. debian/trinas.postrm has them too.
-func ownFiles() []string { return append(journal.KeptNames(), drill.StateName, alert.StateName) }
+func ownFiles() []string {
+	return append(journal.KeptNames(), drill.StateName, alert.StateName, space.HistoryFile)
+}
 
 // loss is what a wipe would delete.
 type loss struct {

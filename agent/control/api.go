@@ -186,6 +186,8 @@ type Event struct {
 	journal.Entry
 	Nodes []string `json:"nodes"` // that tell it
 	IDs   []string `json:"ids"`   // of their entries
+	// Sentence describes the event for people. Its wording may change.
+	Sentence string `json:"sentence"`
 }
 
 // MissingNode is a node that did not answer.

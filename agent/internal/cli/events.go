@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -153,27 +154,8 @@ func eventsText(all []control.Event) string {
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	for _, e := range all {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", e.Time.Local().Format("2006-01-02 15:04:05.000"), strings.Join(e.Nodes, ","),
-			e.Level, e.Event, eventLine(e))
+			e.Level, e.Event, cmp.Or(e.Sentence, e.Entry.Sentence())) // an older agent sends none
 	}
 	w.Flush() // a strings.Builder takes everything
 	return b.String()
-}
-
-// eventLine is the rest: what it is about, in words, and how long it took.
-func eventLine(e control.Event) string {
-	parts := []string{e.Text}
-	add := func(key, value string) {
-		if value != "" {
-			parts = append(parts, key+"="+value)
-		}
-	}
-	add("volume", e.Volume)
-	add("node", e.Peer)
-	for _, key := range slices.Sorted(maps.Keys(e.Details)) {
-		add(key, e.Details[key])
-	}
-	if e.Took > 0 {
-		add("took", e.Took.Round(time.Millisecond).String())
-	}
-	return strings.Join(parts, " ")
 }

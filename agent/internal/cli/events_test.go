@@ -27,7 +27,7 @@ func TestEvents_Follow(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for text, want := range map[string]int{"one": 1, "two": 1, "late": 1} {
+	for text, want := range map[string]int{"One.": 1, "Two.": 1, "Late.": 1} {
 		if got := strings.Count(out.String(), text); got != want {
 			t.Errorf("%q is shown %d times", text, got)
 		}
@@ -48,7 +48,7 @@ func TestEvents_Since(t *testing.T) {
 	}
 }
 
-// Goal: the line of an event shows its text, details, duration and peer.
+// Goal: the line of an event shows its nodes, level, name and sentence.
 func TestEvents_Text(t *testing.T) {
 	at := time.Unix(1000, 0)
 	merged := []control.Event{
@@ -56,7 +56,7 @@ func TestEvents_Text(t *testing.T) {
 			Took: 300 * time.Millisecond, Details: map[string]string{"primary": "n2", "term": "5"}}},
 		{Nodes: []string{"n2"}, Entry: journal.Entry{Time: at, Event: "peer-down", Level: "info", Text: "text", Peer: "n3"}},
 	}
-	if text := eventsText(merged); !strings.Contains(text, "text primary=n2 term=5 took=300ms") || !strings.Contains(text, "node=n3") {
+	if text := eventsText(merged); !strings.Contains(text, "n2,n1  info  primary    Node n2 became the primary of the cluster state after 300ms") || !strings.Contains(text, "The connection to n3 was lost.") {
 		t.Errorf("text:\n%s", text)
 	}
 }

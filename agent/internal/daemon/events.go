@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -40,7 +41,7 @@ func (d *daemon) answerEvents(body []byte) ([]byte, error) {
 func (d *daemon) Events(ctx context.Context, since time.Time) control.Events {
 	node := d.currentNode()
 	if node == nil {
-		return control.Events{Events: mergeEvents(d.ring.Since(since)), Missing: []control.MissingNode{}}
+		return control.Events{Events: describeEvents(mergeEvents(d.ring.Since(since)), nil), Missing: []control.MissingNode{}}
 	}
 	return gatherEvents(ctx, node, since)
 }
@@ -57,7 +58,8 @@ func gatherEvents(ctx context.Context, node *replica.Node, since time.Time) cont
 	var all []journal.Entry
 	missing := []control.MissingNode{}
 	var asking sync.WaitGroup
-	for _, m := range node.Known().Nodes {
+	members := node.Known().Nodes
+	for _, m := range members {
 		asking.Go(func() {
 			raw, err := node.Ask(ctx, m.Name, eventsTopic, body)
 			var told []journal.Entry
@@ -74,7 +76,25 @@ func gatherEvents(ctx context.Context, node *replica.Node, since time.Time) cont
 	}
 	asking.Wait()
 	slices.SortFunc(missing, func(a, b control.MissingNode) int { return strings.Compare(a.Node, b.Node) })
-	return control.Events{Events: mergeEvents(all), Missing: missing}
+	return control.Events{Events: describeEvents(mergeEvents(all), members), Missing: missing}
+}
+
+// describeEvents sets the events' sentences. The transport, and a node that is still joining, log
+// peers by number, so the sentence gets the member's name instead.
+func describeEvents(events []control.Event, members []replica.NodeStatus) []control.Event {
+	names := map[string]string{}
+	for _, m := range members {
+		names[fmt.Sprint(m.ID)], names[fmt.Sprint("node ", m.ID)] = m.Name, m.Name
+	}
+	for _, m := range members {
+		names[m.Name] = m.Name // a name may look like a number
+	}
+	for i := range events {
+		entry := events[i].Entry
+		entry.Peer = cmp.Or(names[entry.Peer], entry.Peer)
+		events[i].Sentence = entry.Sentence()
+	}
+	return events
 }
 
 // mergeEvents puts what nodes tell in order, and makes one of what several tell of the same thing: the

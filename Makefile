@@ -40,7 +40,7 @@ APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount user-mode-linux qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build install uninstall release release-test check test lint apidiff vulncheck rules race sim plugin-test proxmox-test zfs-test demo drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test check test lint apidiff vulncheck rules race sim plugin-test proxmox-test zfs-test demo screenshots drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^[a-z][a-z0-9-]*:.*## / {printf "make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -124,6 +124,12 @@ zfs-test: ## the conformance test on real ZFS in an emulated machine; the first 
 	test -d build/zfs || nice test/filesystems/zfs-build.sh build/zfs
 	CGO_ENABLED=0 $(GO) build -o build/trinas-static ./agent
 	GO=$(GO) test/filesystems/zfs-test.sh build/zfs build/trinas-static $(ZFS_FLAGS)
+
+screenshots: ## the web page in several states, in build/screenshots; renews docs/web-page.png
+	packaging/deps.sh chromium
+	mkdir -p build/screenshots
+	TRINAS_PICTURES=$(CURDIR)/build/screenshots $(GO) test -count=1 -timeout 10m ./agent/internal/cli -run TestWeb_Browser
+	cp build/screenshots/web-page.png docs/web-page.png
 
 demo: build/trinas build/demo ## three agents keep a disk image alive while their primary is killed
 	packaging/deps.sh $(DEMO_PACKAGES)

@@ -1,138 +1,128 @@
 package web
 
 import (
-	"encoding/json"
-	"fmt"
-	"math"
 	"math/rand/v2"
-	"net/http"
-	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 	"time"
 
-	"trinas/agent/web/browser"
+	"trinas/agent/internal/chromium"
 )
 
-// hour is an API of a cluster that has run for an hour: one node is being brought up to date, one has told
-// nothing for a while, and names hold what a page must not take for markup.
-func hour(w http.ResponseWriter, r *http.Request) {
-	now := time.Now()
-	var nodes, loads []map[string]any
-	for i, name := range []string{"n1", "n2", "n3"} {
-		nodes = append(nodes, map[string]any{"name": name, "address": "192.0.2.1:7370", "connected": true, "health": "Healthy"})
-		at, values := []int64{}, map[string][]any{}
-		for s := 3600; s > 0; s -= 3 {
-			if i == 2 && s < 900 {
-				break
-			}
-			at = append(at, now.Unix()-int64(s))
-			wave := 50 + 30*math.Sin(float64(s)/300+float64(i))
-			for column, v := range map[string]any{"cpu_percent": wave, "io_delay_percent": wave / 10, "load_average": wave / 20,
-				"memory_percent": 40 + 10*float64(i), "peer_out_bytes_per_sec": wave * 1e6, "log_write_p99_ms": wave / 8} {
-				if i == 0 && s > 1500 && s < 1800 {
-					v = nil
-				}
-				values[column] = append(values[column], v)
-			}
-		}
-		loads = append(loads, map[string]any{"node": name, "answers": i < 2, "age_sec": 900 * (i / 2), "history": map[string]any{"time": at, "values": values}})
+// Goal: the page shows a large cluster in trouble, and stays usable. Method: headless Chromium.
+func TestPage_LargeCluster(t *testing.T) {
+	tab, api, server := openPage(t, largeCluster())
+
+	tab.Expect("#health", "Critical", "No node may fail", "1 problem needs attention", "guests on n2 wait", "Next step: start n3", "1 of 3", "48,139")
+	tab.Expect("#volumes", "900 GiB of 1000 GiB used (90%)", "100 GiB free", "32× capacity", "+8.0 GiB/day", "Full in 12 days",
+		"Resync of n2 25% of 4.0 GiB, 90 s left", "3.0 GiB, 5 min behind", "Failed input/output error",
+		"2 layers and 64 MiB left", "The merge is waiting: the volume is out of space")
+	tab.Expect("#nodes", "90% of 1.3 TiB", "Preferred link 198.51.100.2:7370: down", "last reported 15 min ago", "n3 –")
+	tab.Expect("#guests", "n3 runs an older version", "1 to 8 of 300", "read 45,149 write 2,990")
+	// Three charts have two series and six have three. Each series has a gap.
+	expectValue(t, tab, `document.querySelectorAll("polyline").length`, "48")
+	expectValue(t, tab, `[...document.querySelectorAll("#volumes .meter div")].map((e) => e.style.width)`, "90%,25%,100%")
+	expectValue(t, tab, `getComputedStyle(document.querySelector("#verdict .loud")).backgroundColor`, "rgb(245, 179, 43)")
+
+	checkTables(tab)
+	expectValue(t, tab, `document.querySelectorAll("tbody tr").length < 40`, "true")
+	checkDevices(t, tab)
+	if n, most := api.count("/v1/space"), 1+api.count("/v1/status")/10; n > most {
+		t.Errorf("the images were fetched %d times, want at most %d", n, most)
 	}
-	nodes[1]["links"] = []any{map[string]any{"address": "198.51.100.2:7370", "state": "good", "in_use": true, "fallback": true}}
-	answers := map[string]any{
-		"/v1/status": map[string]any{"agent": map[string]any{"state": "running"}, "cluster": map[string]any{"name": "<b>office</b>"},
-			"health": map[string]any{"verdict": "CRITICAL", "problems": []any{map[string]any{"severity": "CRITICAL", "check": "guests-wait",
-				"text": "guests on n1 wait for volume vms: <i>why</i>", "next": "start n3"}}},
-			"node": nodes[0], "nodes": nodes, "volumes": []any{map[string]any{"name": "vms", "primary": "n1", "used_bytes": 5 << 30, "free_bytes": 7 << 30, "files": 12,
-				"replicas": []any{map[string]any{"node": "n1", "role": "primary", "state": "UpToDate"},
-					map[string]any{"node": "n2", "role": "secondary", "state": "SyncTarget",
-						"resync": map[string]any{"done_bytes": 1 << 30, "total_bytes": 4 << 30, "seconds_left": 90}},
-					map[string]any{"node": "n3", "role": "secondary", "state": "Failed", "reason": "input/output error"}}}}},
-		"/v1/load": map[string]any{"interval_sec": 3, "nodes": loads},
-		"/v1/events": map[string]any{"missing": []any{}, "events": []any{map[string]any{"ids": []string{"n1-1"}, "nodes": []string{"n1"},
-			"time": now.Format(time.RFC3339Nano), "level": "error", "event": "primary", "text": "<img src=x onerror=alert(1)>", "took_ns": 1500 * 1000 * 1000}}},
-	}
-	if err := json.NewEncoder(w).Encode(answers[r.URL.Path]); err != nil {
-		http.Error(w, fmt.Sprint(err), http.StatusInternalServerError)
+
+	top := api.set("/v1/top", nil)
+	tab.Expect("#guests", "Not updated since", "the agent is busy: try again")
+	tab.Expect("#totals", "IOPS –")
+	api.set("/v1/top", top)
+	tab.Expect("#totals", "48,139")
+	server.http.Close()
+	tab.Expect("#outage", "Not updated since", "the agent is unreachable")
+	tab.Expect("#verdict", "Unknown", "The last known verdict was CRITICAL.")
+}
+
+func expectValue(t *testing.T, tab *chromium.Tab, expression, want string) {
+	t.Helper()
+	if got := tab.Eval(expression); got != want {
+		t.Errorf("%s is %s, want %s", expression, got, want)
 	}
 }
 
-// Goal: the page draws an hour of load with its gaps, how far a resync is, and states in their words; what
-// an API says is text and never markup, and the policy lets everything of the page work. Method: headless
-// Chromium. TRINAS_PICTURES=DIR keeps the pictures.
-func TestPage_Hour(t *testing.T) {
-	browser.Need(t)
-	s, address, _ := serveAPI(t, http.HandlerFunc(hour))
-	link := func() string { return address + "/login#" + s.Token() }
-	dom := browser.DOM(t, link())
-	for _, want := range []string{"trinas: &lt;b&gt;office&lt;/b&gt;", "look at vms", `word wait">SyncTarget`, `word bad">Failed`, "input/output error",
-		"CRITICAL, seen from n1", "wait for volume vms: &lt;i&gt;why", "Next: start n3", "fallback link 198.51.100.2:7370: good, in use",
-		`value="25"`, "25.0 % of 4.0 GiB, 90 s left", "&lt;img src=x", "took 1.5 s", "n3 (figures are 15 min old)", "5.0 GiB used, 7.0 GiB free"} {
-		if !strings.Contains(dom, want) {
-			t.Errorf("the page does not show %q", want)
-		}
-	}
-	// Six charts, with a line for each node, and one more for the gap of the first.
-	if charts, lines := strings.Count(dom, "<figure>"), strings.Count(dom, "<polyline"); charts != 6 || lines != 24 {
-		t.Errorf("%d charts with %d lines", charts, lines)
-	}
-	dir := os.Getenv("TRINAS_PICTURES")
-	if dir == "" {
-		dir = t.TempDir()
-	}
-	browser.Picture(t, link(), filepath.Join(dir, "light.png"), browser.Desktop)
-	browser.Picture(t, link(), filepath.Join(dir, "dark.png"), browser.Desktop, browser.Dark)
-	browser.Picture(t, link(), filepath.Join(dir, "phone.png"), browser.Phone)
+// checkTables sorts, pages and filters. The stalled guest stays first in every order.
+func checkTables(tab *chromium.Tab) {
+	tab.Expect("#guests tbody tr:nth-child(1)", "399 stalled", "16 for 42 s")
+	tab.Expect("#guests tbody tr:nth-child(2)", "100 guest100")
+	tab.Click("#guests th:nth-child(8) button")
+	tab.Expect("#guests th[aria-sort=descending]", "Latency")
+	tab.Expect("#guests tbody tr:nth-child(1)", "399 stalled")
+	tab.Expect("#guests tbody tr:nth-child(2)", "398 guest398")
+
+	tab.Expect("#images", "1,000 images, 2,000 snapshots", "1 to 15 of 1,000")
+	tab.Click("#images .pager button:last-child")
+	tab.Expect("#images", "16 to 30 of 1,000")
+	tab.Type("#image-filter", "GUEST123 disk-1")
+	tab.Expect("#images", "1 of 1,000 images", "vm-123-disk-1.raw")
+	tab.Click("#images tbody button")
+	tab.Expect("#images .snapshots", "before-upgrade", "daily")
+
+	tab.Expect("#events tbody tr", "Event 0 happened.")
+	tab.Click("#event-filter")
+	tab.Expect("#events tbody tr", "error Event 200 happened.")
 }
 
-// Goal: whatever names, reasons and events hold, the page has it as text: no element or attribute comes of it, and nothing that hides or turns
-// text around. Method: by chance, from pieces of markup and control characters, for every text that the API gives.
+func checkDevices(t *testing.T, tab *chromium.Tab) {
+	t.Helper()
+	tab.Emulate(chromium.Phone)
+	expectValue(t, tab, `[document.documentElement, ...document.querySelectorAll(".scroll")].some((e) => e.scrollWidth > e.clientWidth)`, "false")
+	tab.Emulate(chromium.Dark)
+	expectValue(t, tab, `getComputedStyle(document.body).backgroundColor`, "rgb(15, 19, 25)")
+}
+
+// Goal: names, reasons and events are shown as text. They create no element or attribute, and
+// nothing that hides text or reverses it. Method: every text of the API is put together at random
+// from pieces of markup and control characters.
 func TestPage_Forged(t *testing.T) {
-	browser.Need(t)
 	rng := rand.New(rand.NewPCG(21, 7))
-	pieces := []string{"<forged>", "<img src=x onerror=forged()>", "<script>forged()</script>", `"`, "'", " forged=1 ", ">", "-->", "</td>", "</title>", "]]>", "&lt;", "&#60;forged>",
-		"\u202e", "\u0000", "\x1b[2J", "\u009b", "\u200b", "\n", "`${forged}`", "a"}
-	count := 0
-	odd := func() string {
-		count++
-		text := fmt.Sprintf("n%d-", count)
+	pieces := []string{"<forged>", "<img src=x onerror=forged()>", "<script>forged()</script>", `"`, "'", " forged=1 ", ">", "-->", "</td>",
+		"</title>", "]]>", "&lt;", "&#60;forged>", "\u202e", "\u0000", "\x1b[2J", "\u009b", "\u200b", "\n", "`${forged}`", "constructor"}
+	odd := func() (text string) {
 		for range 1 + rng.IntN(5) {
 			text += pieces[rng.IntN(len(pieces))]
 		}
 		return text + "-end"
 	}
-	var nodes, loads, volumes, replicas, events []any
-	for range 8 {
-		name := odd()
-		nodes = append(nodes, map[string]any{"name": name, "address": odd(), "connected": true, "health": odd(), "health_reason": odd()})
-		loads = append(loads, map[string]any{"node": name, "answers": true, "history": map[string]any{"time": []int64{time.Now().Unix()}, "values": map[string]any{"cpu_percent": []int{5}}}})
-		replicas = append(replicas, map[string]any{"node": name, "role": odd(), "state": odd(), "reason": odd()},
-			map[string]any{"node": name, "role": odd(), "state": odd(), "resync": map[string]any{"done_bytes": 1, "total_bytes": 2, "seconds_left": 3}})
-		volumes = append(volumes, map[string]any{"name": odd(), "primary": name, "missing": 1, "replicas": replicas})
-		events = append(events, map[string]any{"ids": []string{odd()}, "nodes": []string{name}, "time": time.Now().Format(time.RFC3339Nano), "level": odd(), "event": odd(), "text": odd(),
-			"volume": odd(), "peer": odd(), "details": map[string]any{odd(): odd()}})
+	var nodes, loads, volumes, problems, io, spaces, events []object
+	for n := range 8 {
+		node, volume := odd(), odd()
+		nodes = append(nodes, object{"name": node, "address": odd(), "connected": true, "health": odd(), "health_reason": odd(),
+			"links": []object{{"address": odd(), "state": odd()}}})
+		loads = append(loads, object{"node": node, "answers": true})
+		volumes = append(volumes, object{"name": volume, "primary": node, "used_bytes": 1, "missing": 1, "merges": object{"waiting": odd()},
+			"replicas": []object{{"node": node, "role": odd(), "state": odd(), "reason": odd(), "resync": object{"waiting": odd()}}}})
+		problems = append(problems, object{"severity": odd(), "text": odd(), "next": odd()})
+		io = append(io, guestIO(100+n, odd(), node, 1, 1, 0))
+		spaces = append(spaces, object{"volume": volume, "error": odd(), "guests": []object{{"guest": odd(),
+			"images": []object{{"path": odd(), "origin": odd(), "origin_snapshot": odd(), "snapshots": 1, "unique_bytes": 1}}}}})
+		events = append(events, object{"ids": []string{odd()}, "nodes": []string{node}, "time": time.Now(), "level": odd(), "sentence": odd()})
 	}
-	answers := map[string]any{
-		"/v1/status": map[string]any{"agent": map[string]any{"state": odd()}, "cluster": map[string]any{"name": odd()}, "node": nodes[0], "nodes": nodes, "volumes": volumes},
-		"/v1/load":   map[string]any{"nodes": loads},
-		"/v1/events": map[string]any{"missing": []any{map[string]any{"node": odd()}}, "events": events},
+	tab, _, _ := openPage(t, map[string]any{
+		"/v1/status": object{"agent": object{"state": odd()}, "cluster": object{"name": odd()}, "node": nodes[0], "nodes": nodes,
+			"volumes": volumes, "margin": object{"reason": odd()}, "health": object{"verdict": odd(), "problems": problems}},
+		"/v1/top":    object{"total": io[0], "guests": io, "incomplete": []object{{"reason": odd()}}, "history": hourOf(3590, "read_ms")},
+		"/v1/space":  object{"volumes": spaces},
+		"/v1/load":   object{"nodes": loads},
+		"/v1/events": object{"missing": []object{{"node": odd()}}, "events": events},
+	})
+	for _, part := range []string{"#problems", "#volume-list", "#guest-table", "#image-table", "#node-list", "#node-charts", "#event-table"} {
+		tab.Expect(part, "-end")
 	}
-	s, address, _ := serveAPI(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if err := json.NewEncoder(w).Encode(answers[r.URL.Path]); err != nil {
-			t.Error(err)
-		}
-	}))
-	dom := browser.DOM(t, address+"/login#"+s.Token())
-	if n := strings.Count(dom, "-end"); n < 100 || !strings.Contains(dom, "&lt;forged&gt;") {
-		t.Errorf("the page shows %d texts only", n)
+	dom := tab.Eval("document.documentElement.outerHTML")
+	if n := strings.Count(dom, "-end"); n < 200 || !strings.Contains(dom, "&lt;forged&gt;") {
+		t.Errorf("the page shows only %d texts", n)
 	}
 	if found := regexp.MustCompile(`[\p{Cf}\x00-\x09\x0b-\x1f\x7f-\x{9f}]`).FindStringIndex(dom); found != nil {
 		t.Errorf("the page has an unprintable character: %q", dom[max(0, found[0]-40):found[1]])
 	}
-	markup := regexp.MustCompile(`="[^"]*"`).ReplaceAllString(dom, "") // what stands in attributes is no markup
-	if found := regexp.MustCompile(`<[^>]*forged|<img|<script>`).FindString(markup); found != "" {
-		t.Errorf("text became markup: %s", found)
-	}
+	expectValue(t, tab, `document.querySelectorAll("forged, [forged], img, body script").length`, "0")
 }

@@ -1,6 +1,7 @@
 // Package web serves the agent's read-only web page, which shows the same information as trinas
-// status, load and events. Everything except the login requires a session. A session starts with a
-// token from the control socket (trinas web), so anyone who can open that socket can view the page.
+// status, df, top, load and events. Everything except the login requires a session. A session
+// starts with a token from the control socket (trinas web), so anyone who can open that socket can
+// view the page. The directory page holds plain JavaScript modules, and page.js is their entry point.
 //
 // It must never change anything. It must never answer a request that has no session with anything
 // except status 401 and the same page.
@@ -13,10 +14,10 @@ import (
 	"crypto/tls"
 	"embed"
 	"errors"
-	"io/fs"
 	"log/slog"
 	"net"
 	"net/http"
+	"path"
 	"time"
 )
 
@@ -38,8 +39,10 @@ type Options struct {
 	Log         *slog.Logger
 }
 
-// Readable are the paths of the control API that the page reads.
-func Readable() []string { return []string{"/v1/status", "/v1/load", "/v1/events"} }
+// Readable are the paths of the control API that the page reads, as patterns of http.ServeMux.
+func Readable() []string {
+	return []string{"/v1/status", "/v1/load", "/v1/events", "/v1/top", "/v1/space", "/v1/volumes/{name}/snapshots"}
+}
 
 // Server serves the page.
 type Server struct {
@@ -53,12 +56,12 @@ type Server struct {
 // Serve answers on l, by TLS 1.3, until Shutdown, which also closes l.
 func Serve(l net.Listener, opt Options) (*Server, error) {
 	s := &Server{log: opt.Log, authenticator: &authenticator{}, files: map[string][]byte{}, ended: make(chan struct{})}
-	page, err := fs.Sub(files, "page")
+	entries, err := files.ReadDir("page")
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range []string{"index.html", "login.html", "login.js", "page.css", "page.js"} {
-		if s.files[name], err = fs.ReadFile(page, name); err != nil {
+	for _, entry := range entries {
+		if s.files[entry.Name()], err = files.ReadFile("page/" + entry.Name()); err != nil {
 			return nil, err
 		}
 	}
@@ -101,23 +104,24 @@ func (s *Server) Token() string { return s.authenticator.token(time.Now()) }
 
 // routes asks for a session before it looks at what is wanted, but for what logs in.
 func (s *Server) routes(api http.Handler) http.Handler {
-	const html, script = "text/html; charset=utf-8", "text/javascript; charset=utf-8"
 	inside := http.NewServeMux()
-	file := func(pattern, name, kind string) {
-		inside.HandleFunc(pattern, func(w http.ResponseWriter, _ *http.Request) { s.send(w, http.StatusOK, name, kind) })
+	for name := range s.files {
+		pattern := "GET /" + name
+		if name == "index.html" {
+			pattern = "GET /{$}"
+		}
+		inside.HandleFunc(pattern, func(w http.ResponseWriter, _ *http.Request) { s.send(w, http.StatusOK, name) })
 	}
-	file("GET /{$}", "index.html", html)
-	file("GET /page.js", "page.js", script)
-	for _, path := range Readable() {
-		inside.Handle("GET "+path, api)
+	for _, pattern := range Readable() {
+		inside.Handle("GET "+pattern, api)
 	}
 	inside.HandleFunc("POST /logout", s.logout)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch asked := r.Method + " " + r.URL.Path; {
 		case asked == "GET /login.js":
-			s.send(w, http.StatusOK, "login.js", script)
+			s.send(w, http.StatusOK, "login.js")
 		case asked == "GET /page.css":
-			s.send(w, http.StatusOK, "page.css", "text/css; charset=utf-8")
+			s.send(w, http.StatusOK, "page.css")
 		case asked == "POST /login":
 			s.login(w, r)
 		case r.URL.Path == "/login":
@@ -158,15 +162,16 @@ func secure(next http.Handler) http.Handler {
 	})
 }
 
-func (s *Server) send(w http.ResponseWriter, code int, name, kind string) {
-	w.Header().Set("Content-Type", kind)
+func (s *Server) send(w http.ResponseWriter, code int, name string) {
+	kinds := map[string]string{".html": "text/html", ".css": "text/css", ".js": "text/javascript"}
+	w.Header().Set("Content-Type", kinds[path.Ext(name)]+"; charset=utf-8")
 	w.WriteHeader(code)
 	w.Write(s.files[name]) // the browser may be gone; there is nobody to tell
 }
 
 // refuse answers whoever has no session, whatever was asked for.
 func (s *Server) refuse(w http.ResponseWriter) {
-	s.send(w, http.StatusUnauthorized, "login.html", "text/html; charset=utf-8")
+	s.send(w, http.StatusUnauthorized, "login.html")
 }
 
 // login changes a token for a session.

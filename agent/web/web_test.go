@@ -90,7 +90,7 @@ func ask(t *testing.T, browser *http.Client, method, address string, form url.Va
 func TestServer_NothingWithoutSession(t *testing.T) {
 	s, address, browser := serve(t)
 	_, first := ask(t, browser, "GET", address+"/nothing", nil)
-	for _, path := range append(Readable(), "/", "/index.html", "/page.js", "/v1/volumes", "/v1/web", "/login", "/logout", "/../page.js") {
+	for _, path := range append(Readable(), "/", "/index.html", "/page.js", "/feed.js", "/dashboard.css", "/v1/volumes", "/v1/web", "/login", "/logout", "/../page.js") {
 		for _, method := range []string{"GET", "POST", "DELETE"} {
 			resp, body := ask(t, browser, method, address+path, nil)
 			if resp.StatusCode != http.StatusUnauthorized || body != first {
@@ -145,12 +145,14 @@ func TestServer_Session(t *testing.T) {
 		strings.Contains(csp, "unsafe") || resp.Header.Get("X-Content-Type-Options") != "nosniff" || resp.Header.Get("Cache-Control") != "no-store" {
 		t.Errorf("page: %s, %v", resp.Status, resp.Header)
 	}
-	for _, path := range Readable() {
+	for _, pattern := range Readable() {
+		path := strings.ReplaceAll(pattern, "{name}", "vm")
 		if resp, body := ask(t, browser, "GET", address+path+"?x=1", nil); resp.StatusCode != 200 || body != "secret GET "+path+"?x=1" {
 			t.Errorf("GET %s: %s, %q", path, resp.Status, body)
 		}
 	}
-	for _, change := range []string{"POST /v1/status", "DELETE /v1/volumes/vm", "POST /v1/token", "GET /v1/volumes", "POST /v1/web", "GET /v1/status/x"} {
+	for _, change := range []string{"POST /v1/status", "DELETE /v1/volumes/vm", "POST /v1/token", "GET /v1/volumes", "POST /v1/web", "GET /v1/status/x",
+		"POST /v1/volumes/vm/snapshots", "DELETE /v1/volumes/vm/snapshots"} {
 		method, path, _ := strings.Cut(change, " ")
 		if resp, body := ask(t, browser, method, address+path, nil); resp.StatusCode < 400 || strings.Contains(body, "secret") {
 			t.Errorf("%s: %s", change, resp.Status)
@@ -256,7 +258,12 @@ func TestServer_Turns(t *testing.T) {
 // Goal: pages obey the policy that they are sent with: no inline script, style or handler, nothing from
 // elsewhere.
 func TestPages_Policy(t *testing.T) {
-	for _, name := range []string{"index.html", "login.html", "page.js", "login.js", "page.css"} {
+	entries, err := files.ReadDir("page")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, entry := range entries {
+		name := entry.Name()
 		b, err := files.ReadFile("page/" + name)
 		if err != nil {
 			t.Fatal(err)

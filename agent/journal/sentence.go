@@ -95,10 +95,17 @@ func (e Entry) Sentence() string {
 		sentence = "volume " + e.Volume + ": " + sentence
 		delete(values, "volume")
 	}
-	if first, size := utf8.DecodeRuneInString(sentence); size > 0 {
-		sentence = string(unicode.ToUpper(first)) + sentence[size:]
+	return finishSentence(capitalize(sentence), values)
+}
+
+// capitalize leaves a sentence alone that begins with a configuration key, a path or a program.
+func capitalize(sentence string) string {
+	word, _, _ := strings.Cut(sentence, " ")
+	if word == "" || strings.ContainsAny(word, "._/") || slices.Contains([]string{"trinas", "systemd", "rpcbind"}, word) {
+		return sentence
 	}
-	return finishSentence(sentence, values)
+	first, size := utf8.DecodeRuneInString(sentence)
+	return string(unicode.ToUpper(first)) + sentence[size:]
 }
 
 // attributes returns the entry's attributes that have a value, formatted for people.

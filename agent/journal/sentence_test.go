@@ -21,7 +21,8 @@ func TestEntry_Sentence(t *testing.T) {
 			Details: details{"snapshot": "[{volume}]", "image": "a.raw", "left_out": "3"}},
 		"Volume vms: node n1 steps down (node n2, took 2s): no link.": {Event: "unknown", Node: "n1", Volume: "vms", Peer: "n2",
 			Took: 2 * time.Second, Text: "this node steps down", Details: details{"err": "no link"}},
-		"Connection lost.": {Event: "peer-down", Text: "connection lost"},
+		"log.limit is low.": {Event: "unknown", Text: "log.limit is low"},
+		"Connection lost.":  {Event: "peer-down", Text: "connection lost"},
 	} {
 		if got := e.Sentence(); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)

@@ -617,6 +617,24 @@ func TestLog_FullAndClosed(t *testing.T) {
 	}
 }
 
+// Goal: a caller that would write an entry itself is not the one that waits for free space.
+func TestLog_FullAndInline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		mem := disk.NewMem(1)
+		mem.SetSpace(3 * small)
+		l := open(t, mem.FS(), Options{SegmentBytes: small})
+		defer l.Close() // with an error: not everything is written
+		for i := uint64(1); !l.LacksRoom(); i++ {
+			var returned atomic.Bool
+			l.Append(Append{Group: l.Group(1), Entries: entries(i, i, 1, 10000), Lend: true, Done: func(error) {}})
+			go func() { l.WriteInline(); returned.Store(true) }()
+			if synctest.Wait(); !returned.Load() {
+				t.Fatalf("the caller of entry %d waits", i)
+			}
+		}
+	})
+}
+
 // An idle log does nothing at all.
 func TestLog_Idle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -57,10 +57,11 @@ func (l *Log) run() {
 
 // WriteInline writes what is queued in the caller's goroutine, if that is a single append, nobody writes, and
 // the disk is swift: on an idle log that saves waking the log's goroutine and waiting for it. Else it
-// wakes that. Whoever appends with Lend set calls it.
+// wakes that. A caller that appends with Lend set calls it. It never writes without a spare
+// segment: on a full disk the caller, which may be a connection's reader, would wait indefinitely.
 func (l *Log) WriteInline() {
 	l.mu.Lock()
-	if l.writing || len(l.queue) != 1 || l.LastWrite() >= swiftWrite {
+	if l.writing || len(l.queue) != 1 || l.LastWrite() >= swiftWrite || l.spares() == 0 {
 		if len(l.queue) > 0 {
 			l.work.Signal() // does nothing while somebody writes, who will look again
 		}

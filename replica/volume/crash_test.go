@@ -287,6 +287,12 @@ func snapshots(p *player, r *rig) (op Op, ok bool) {
 			op.Name = name
 		}
 		return op, true
+	case 6:
+		if op = in(p.dir(), Remove, p.name()); p.rng.IntN(2) == 0 {
+			op = in(p.dir(), Rename, p.name()).to(p.dir(), p.name())
+		}
+		op.Trash = "images/1/disk.raw"
+		return op, true
 	}
 	next, err := r.v.NextGCStep()
 	if err != nil {

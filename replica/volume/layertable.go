@@ -137,14 +137,20 @@ func (t *table) freeze(in *inode, id ObjectID, index uint64) *layer {
 	l := in.top
 	switch {
 	case l == nil:
-		l = &layer{id: in.id, ext: in.ext, reach: wholeReach, shown: in.ext.blocks}
-		in.ext = extents{}
-		t.addLayer(l)
+		l = t.firstLayer(in)
 	case l.below != nil && l.ext.empty() && l.zeros.empty() && l.reach == wholeReach:
 		l.below.shown = l.shown // which nobody had counted if the one below was cut for it (cutBelow)
 		return l.below
 	}
 	t.show(in, t.over(id, l, index))
+	return l
+}
+
+// firstLayer moves the blocks of a file without layers into a new layer.
+func (t *table) firstLayer(in *inode) *layer {
+	l := &layer{id: in.id, ext: in.ext, reach: wholeReach, shown: in.ext.blocks}
+	in.ext = extents{}
+	t.addLayer(l)
 	return l
 }
 

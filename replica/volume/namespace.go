@@ -239,6 +239,9 @@ func (v *Volume) unlink(op *Op, dir, child *inode) {
 	if child.nlink > 0 {
 		return
 	}
+	if op.Trash != "" && child.typ == Regular && child.size > 0 {
+		v.table.trash(child, op, v.applied+1)
+	}
 	v.table.remove(child)
 	if !child.ext.empty() {
 		v.after.remove = child.id

@@ -47,9 +47,9 @@ const (
 	MkDir   Kind = 35 // File (directory), Name, Set
 	Symlink Kind = 36 // File (directory), Name, Target, Set
 	MkNod   Kind = 37 // File (directory), Name, Type, Rdev, Set
-	Remove  Kind = 38 // File (directory), Name; never a directory
+	Remove  Kind = 38 // File (directory), Name, Trash; never a directory
 	RmDir   Kind = 39 // File (directory), Name
-	Rename  Kind = 40 // File (from directory), Name, File2 (to directory), Name2
+	Rename  Kind = 40 // File (from directory), Name, File2 (to directory), Name2, Trash
 	Link    Kind = 41 // File (the file), File2 (directory), Name2
 
 	// An image is written only from the nodes that have activated it (fence.go). The primary fills in
@@ -197,6 +197,11 @@ type Op struct {
 	Attached bool      // Write, Deallocate: ID is of an attachment's change (Sender)
 	Others   []uint64  // Attach: the node's other attachments to the file that live on
 	Files    []FileRef // Snapshot, Rollback, DeleteSnapshot
+
+	// Trash is the path of the name that a Remove removes or a Rename replaces. If it is set and that
+	// was a regular file's last name, the file's content stays as a snapshot (trash.go). The primary
+	// sets it.
+	Trash string
 
 	// Room, when set, is the memory that Data is the end of: Data is Room[len(Room)-len(Data):]
 	// and at least MaxHeaderBytes stand before it. Encode then writes the header there, and the

@@ -24,8 +24,11 @@ const (
 	// with LayersOp.
 	DisksOp = 4
 
+	// TrashOp is the version of a Remove or Rename with Trash.
+	TrashOp = 5
+
 	// NewestOp is the newest version that this node can apply.
-	NewestOp = DisksOp
+	NewestOp = TrashOp
 )
 
 // Limits of the codec.
@@ -88,6 +91,7 @@ const (
 //	Write                          offset 8, length 4, payload
 //	Lookup, Remove, RmDir          name
 //	Rename, Link                   file2 8, gen2 4, name, name2
+//	Remove, Rename of version 5    as above, then the path for the trash, like a name
 //	SetAttr, Create, MkDir,
 //	Symlink, MkNod                 mode 4, uid 4, gid 4, size 8, atime how 1, mtime how 1,
 //	                               atime 8, mtime 8, guard 8, verifier 8, rdev 4+4,
@@ -145,6 +149,8 @@ func (op *Op) validate() error {
 		return fmt.Errorf("operation %d: %d groups, at most %d", op.Kind, len(op.Cred.Groups), maxGroups)
 	case len(op.Name) > maxName || len(op.Name2) > maxName || len(op.Target) > maxName:
 		return fmt.Errorf("operation %d: a name is longer than %d bytes", op.Kind, maxName)
+	case op.Trash != "" && (op.Kind != Remove && op.Kind != Rename || len(op.Trash) > maxName):
+		return fmt.Errorf("operation %d: it cannot move a path of %d bytes to the trash", op.Kind, len(op.Trash))
 	case len(op.Nodes) > maxFenceNodes:
 		return fmt.Errorf("operation %d: %d nodes, at most %d", op.Kind, len(op.Nodes), maxFenceNodes)
 	case len(op.Files) > MaxTogether:
@@ -166,6 +172,8 @@ func (op *Op) validate() error {
 // version gives the oldest version that has the operation.
 func (op *Op) version() byte {
 	switch {
+	case op.Trash != "":
+		return TrashOp
 	case op.Attached:
 		return max(kinds[op.Kind].since, DisksOp)
 	case op.Fill != nil:
@@ -266,6 +274,9 @@ func (op *Op) append(b []byte) []byte {
 	default:
 		b = op.appendLater(b)
 	}
+	if op.Trash != "" {
+		b = appendStr16(b, op.Trash)
+	}
 	return b
 }
 
@@ -327,6 +338,9 @@ func (op *Op) Decode(b []byte) error {
 		op.Fill = &Fill{}
 	}
 	op.decodeBody(d, flags)
+	if b[0] == TrashOp {
+		op.Trash = d.str16()
+	}
 	if err := d.done("operation"); err != nil {
 		return err
 	}

@@ -74,6 +74,10 @@ func sampleOps() []Op {
 	add(ReadMap, func(op *Op) { op.exact, op.Offset, op.Count, op.ID.Sum = true, 1<<40, 3, 0 })
 	add(Attach, func(op *Op) { op.exact, op.Others = true, []uint64{1, 1 << 63} })
 	add(Attach, func(op *Op) { op.exact = true })
+	add(Remove, func(op *Op) { op.exact, op.Name, op.Trash = true, "a.raw", "images/1/a.raw" })
+	add(Rename, func(op *Op) {
+		op.exact, op.Name, op.File2, op.Gen2, op.Name2, op.Trash = true, "b", 20, 21, "a.raw", "images/1/a.raw"
+	})
 	for _, attached := range []bool{false, true} {
 		add(Deallocate, func(op *Op) { op.exact, op.Attached, op.Offset, op.Count = true, attached, 1<<30, MaxHoleBytes })
 	}
@@ -172,6 +176,8 @@ func TestOp_Versions(t *testing.T) {
 	for _, op := range sampleOps() {
 		want := byte(ExactOp)
 		switch {
+		case op.Trash != "":
+			want = TrashOp
 		case op.Kind >= Attach || op.Kind == ReadMap || op.Attached:
 			want = DisksOp
 		case op.Kind >= Snapshot || op.Fill != nil:
@@ -204,6 +210,7 @@ func TestOp_Limits(t *testing.T) {
 		"path":     {Kind: Snapshot, Files: []FileRef{{Path: strings.Repeat("x", maxName+1)}}},
 		"fill":     {Kind: Write, Fill: &Fill{Head: make([]byte, 4096)}},
 		"filled":   {Kind: Read, Fill: &Fill{}},
+		"trash":    {Kind: RmDir, Trash: "images/1"},
 		"others":   {Kind: Attach, Others: make([]uint64, MaxAttachments+1)},
 		"attached": {Kind: SetAttr, Attached: true},
 		"time":     {Kind: SetAttr, Set: SetAttrs{AtimeHow: 3}},

@@ -82,12 +82,16 @@ func (v *Volume) snapshot(index uint64, op *Op, r *Result) {
 		return e
 	}, func(nth int, f FileRef) {
 		in := t.inodes[f.File]
-		l := t.freeze(in, newObject(index, nth), index)
-		l.users++
-		t.snaps = append(t.snaps, &snapshot{
-			file: in.id, gen: in.gen, name: op.Name, path: f.Path, created: op.Time,
-			size: in.size, mode: in.mode, uid: in.uid, gid: in.gid, of: l,
-		})
+		t.addSnapshot(in, t.freeze(in, newObject(index, nth), index), op.Name, f.Path, op.Time)
+	})
+}
+
+// addSnapshot adds a snapshot of a file whose content is in the layer l.
+func (t *table) addSnapshot(in *inode, l *layer, name, path string, now int64) {
+	l.users++
+	t.snaps = append(t.snaps, &snapshot{
+		file: in.id, gen: in.gen, name: name, path: path, created: now,
+		size: in.size, mode: in.mode, uid: in.uid, gid: in.gid, of: l,
 	})
 }
 

@@ -16,6 +16,18 @@ type SnapshotInfo struct {
 	Created   int64  // nanoseconds since 1970
 	SizeBytes uint64
 	UsedBytes uint64 // of blocks that are no holes
+	// WrittenBytes is the data that was written since the file's previous snapshot or clone.
+	WrittenBytes uint64
+}
+
+// Depth returns the number of layers that a file lies in, which MaxLayers limits.
+func (v *Volume) Depth(id FileID) int {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	if in := v.table.inodes[id]; in != nil {
+		return max(in.top.depth(), 1)
+	}
+	return 0
 }
 
 // Layered reports whether a replica has to know snapshots and clones (LayersOp) to keep this volume.
@@ -29,6 +41,7 @@ func (v *Volume) Layered() bool {
 func (v *Volume) Snapshots(files ...FileID) []SnapshotInfo {
 	var out []SnapshotInfo
 	var there []FileID
+	previous := map[FileID]*layer{}
 	v.mu.RLock()
 	for _, s := range v.table.snaps {
 		if len(files) > 0 && !slices.Contains(files, s.file) {
@@ -38,9 +51,14 @@ func (v *Volume) Snapshots(files ...FileID) []SnapshotInfo {
 		if !removed {
 			there = append(there, s.file)
 		}
+		written := s.of.ext.blocks * disk.BlockBytes
+		if previous[s.file] == s.of {
+			written = 0
+		}
+		previous[s.file] = s.of
 		out = append(out, SnapshotInfo{
 			File: s.file, Gen: s.gen, Name: s.name, Path: s.path, Removed: removed, Created: s.created,
-			SizeBytes: s.size, UsedBytes: s.of.shown * disk.BlockBytes,
+			SizeBytes: s.size, UsedBytes: s.of.shown * disk.BlockBytes, WrittenBytes: written,
 		})
 	}
 	v.mu.RUnlock()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 
 	"trinas/replica/disk"
 )
@@ -26,9 +27,11 @@ type FileUsage struct {
 	Attr        Attr   // only File and Gen if the file was removed
 	Path        string // from the volume's root
 	Removed     bool   // only its snapshots are left
+	Trashed     bool   // it is in the trash, and has no snapshots that a user has taken
 	UniqueBytes uint64 // that no other file depends on
 	SharedBytes uint64 // that this file and others depend on
-	Snapshots   int
+	Snapshots   int    // that users have taken
+	Automatic   int    // restore points and trash
 
 	// Origin is the path of the file that this one was cloned from, and OriginSnapshot is that file's
 	// snapshot, if it still has one of that moment. Origin is "" if there is no such file any more.
@@ -85,6 +88,7 @@ func (v *Volume) Usage(opt UsageOptions) Usage {
 			o.sum.Bytes += o.UniqueBytes
 			continue
 		}
+		o.Trashed = o.Removed && o.Snapshots == 0 && strings.HasPrefix(o.snaps[len(o.snaps)-1].name, TrashPrefix)
 		o.Path = cmp.Or(paths[o.Attr.File], o.Path)
 		if o.origin != nil {
 			o.Origin = cmp.Or(paths[o.origin.Attr.File], o.origin.Path)
@@ -183,7 +187,11 @@ func (c *usageCount) addSnapshots(t *table) {
 			o = &owner{FileUsage: FileUsage{Attr: Attr{File: s.file, Gen: s.gen}, Path: s.path, Removed: t.inodes[s.file] == nil}}
 			c.owners[s.file] = o
 		}
-		o.snaps, o.Snapshots = append(o.snaps, s), o.Snapshots+1
+		if o.snaps = append(o.snaps, s); IsAutomatic(s.name) {
+			o.Automatic++
+		} else {
+			o.Snapshots++
+		}
 	}
 }
 

@@ -26,6 +26,7 @@ const (
 	featureWitnesses                     // also the report's Misses
 	featureIndirectWrites                // log entries without their data (volume/plan.go)
 	featureQuotas                        // cluster.SetQuota
+	featureProtection                    // cluster.ChangeSetting, and operations of volume.TrashOp
 	featureCount
 )
 
@@ -50,6 +51,8 @@ var features = [featureCount]struct {
 	featureIndirectWrites: {name: "indirect writes", inReport: func(_ uint64, r *report) bool { return r.Receipts }},
 	featureQuotas: {name: "quotas", inReport: func(_ uint64, r *report) bool { return r.Quotas },
 		inJoin: func(r *joinRequest) bool { return r.Quotas }},
+	featureProtection: {name: "trash or restore points", inReport: opsVersion(volume.TrashOp),
+		inJoin: func(r *joinRequest) bool { return r.Ops >= volume.TrashOp }},
 }
 
 func opsVersion(version int) func(uint64, *report) bool {

@@ -138,6 +138,8 @@ type VolumeStatus struct {
 	QuotaBytes uint64 `json:"quota_bytes,omitempty"`
 	// DiskFreeBytes is what FreeBytes would be without the quota. It is set only if there is one.
 	DiskFreeBytes uint64 `json:"disk_free_bytes,omitempty"`
+	// TrashSec is how long removed disks are kept; 0: the trash is off.
+	TrashSec int64 `json:"trash_sec,omitempty"`
 	// Full means that the primary refuses writes that need space.
 	Full     bool            `json:"full,omitempty"`
 	Replicas []ReplicaStatus `json:"replicas"`
@@ -298,7 +300,7 @@ func (n *Node) status(fresh map[uint64]report) Status {
 		} else {
 			vs = n.localVolumeStatus(&v)
 		}
-		vs.Clients, vs.Leaving = rulesOf(v), n.names(ids16(v.Leaving))
+		vs.Clients, vs.Leaving, vs.TrashSec = rulesOf(v), n.names(ids16(v.Leaving)), int64(n.TrashTime(v.ID).Seconds())
 		for i := range vs.Replicas {
 			r := &vs.Replicas[i]
 			if m := s.NodeNamed(r.Node); m != nil && m.Witness {

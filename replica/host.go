@@ -18,6 +18,7 @@ type replica struct {
 	verify     verify.Replica
 	writesBack atomic.Bool // a writeback of its files is running
 	gcRunning  atomic.Bool // garbage collection of snapshot space is running
+	release    release
 
 	// lastGC is when garbage collection last started, by the node's clock. Only maintain uses it.
 	lastGC time.Duration
@@ -76,6 +77,10 @@ func (h *host) LinkFaults() []group.LinkFault          { return h.n.linkFaults()
 func (h *host) OnFallback(node uint64) bool            { return h.n.links.monitor.InUse(node).Fallback }
 func (h *host) LinkVerified(node uint64) time.Duration { return h.n.linkVerified(node) }
 func (h *host) WinsSplit(node uint64) bool             { return h.n.splitWinner(h.n.id, node) == node }
+
+func (h *host) KeepsTrash() bool               { return h.n.TrashTime(volume.ID(h.id)) > 0 }
+func (h *host) TrashPath(op *volume.Op) string { return trashPath(h.replica.Volume, op) }
+func (h *host) MayRelease() bool               { return h.n.mayRelease(h.replica) }
 
 func (h *host) AwaitsFence() bool { return h.n.awaitsFence(h.id) }
 

@@ -43,6 +43,8 @@ type Snapshot struct {
 	SizeBytes uint64    `json:"size_bytes"`
 	// UsedBytes is the size of the allocated blocks, including shared ones.
 	UsedBytes uint64 `json:"used_bytes"`
+	// WrittenBytes is the data that was written since the image's previous snapshot or clone.
+	WrittenBytes uint64 `json:"written_bytes,omitempty"`
 	// HeldBytes is the space that deleting the snapshot would reclaim. It is nil unless requested.
 	HeldBytes *uint64       `json:"held_bytes,omitempty"`
 	File      volume.FileID `json:"file"`
@@ -285,7 +287,7 @@ func (n *Node) lookUp(ctx context.Context, v volume.ID, path string) (volume.Att
 			return at, err
 		}
 		if res.Err != volume.OK {
-			return at, fmt.Errorf("%w: %q is not there (errno %d)", ErrNoImage, name, res.Err)
+			return at, fmt.Errorf("%w: %q is not there (%v)", ErrNoImage, name, syscall.Errno(res.Err))
 		}
 		at = res.Obj.After
 	}
@@ -401,7 +403,7 @@ func (g *replica) snapshots(ctx context.Context, ask snapshotsAsked) ([]Snapshot
 			continue
 		}
 		one := Snapshot{Name: s.Name, Path: text.Name(s.Path), Removed: s.Removed, Created: time.Unix(0, s.Created).UTC(),
-			SizeBytes: s.SizeBytes, UsedBytes: s.UsedBytes, File: s.File, Gen: s.Gen}
+			SizeBytes: s.SizeBytes, UsedBytes: s.UsedBytes, WrittenBytes: s.WrittenBytes, File: s.File, Gen: s.Gen}
 		if ask.Held {
 			held := g.Volume.ExclusiveBytes(volume.FileRef{File: s.File, Gen: s.Gen}, s.Name)
 			one.HeldBytes = &held

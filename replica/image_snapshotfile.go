@@ -66,8 +66,8 @@ func (n *Node) openSnapshot(ctx context.Context, volumeName, name, path string) 
 	return opened, nil
 }
 
-// DeleteSnapshots deletes all snapshots of the image at path, in preparation for removing the
-// image. Errors: ErrNoVolume, ErrNoImage, or the context's error.
+// DeleteSnapshots deletes the snapshots that users took of the image at path, in preparation for
+// removing the image. Restore points stay. Errors: ErrNoVolume, ErrNoImage, or the context's error.
 func (n *Node) DeleteSnapshots(ctx context.Context, volumeName, path string) error {
 	fail := func(err error) error {
 		return fmt.Errorf("delete the snapshots of an image of volume %q: %w", volumeName, err)
@@ -82,8 +82,8 @@ func (n *Node) DeleteSnapshots(ctx context.Context, volumeName, path string) err
 	}
 	var deleted []string
 	for _, s := range all {
-		if s.File != files[0].File || s.Gen != files[0].Gen {
-			continue // belongs to an earlier image at this path
+		if s.File != files[0].File || s.Gen != files[0].Gen || volume.IsAutomatic(s.Name) {
+			continue // another file's belongs to an earlier image at this path
 		}
 		// A snapshot that was deleted concurrently is not an error.
 		if err := n.changeTogether(ctx, v, volume.DeleteSnapshot, s.Name, files); err != nil && !errors.Is(err, ErrNoSnapshot) {

@@ -33,6 +33,7 @@ func (n *Node) maintain() {
 		n.reconcileVolumes(ctx)
 		n.stepRebuilds(ctx)
 		n.writeBack()
+		n.releaseSnapshots(ctx)
 		n.collectGarbage(ctx)
 	}
 }
@@ -65,7 +66,8 @@ const gcInterval = 5 * time.Second
 func (n *Node) collectGarbage(ctx context.Context) {
 	now := n.opt.Clock()
 	for _, g := range n.groupList() {
-		if g.Volume == nil || !g.Volume.Layered() || !g.Leads() || now-g.lastGC < gcInterval || !g.gcRunning.CompareAndSwap(false, true) {
+		due := now-g.lastGC >= gcInterval || g.release.isRecent(now)
+		if g.Volume == nil || !g.Volume.Layered() || !g.Leads() || !due || !g.gcRunning.CompareAndSwap(false, true) {
 			continue
 		}
 		g.lastGC = now

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
+	"trinas/replica/volume"
 
 	"trinas/replica/transport"
 )
@@ -42,6 +43,7 @@ type joinRequest struct {
 	Witnesses bool `json:"witnesses"`         // the node supports witnesses
 	Witness   bool `json:"witness,omitempty"` // the node joins as a witness
 	Quotas    bool `json:"quotas,omitempty"`  // the node supports quotas
+	Ops       int  `json:"ops,omitempty"`     // its volume.NewestOp; not sent up to version daec1dc
 }
 
 type joinAnswer struct {
@@ -109,7 +111,7 @@ func askToJoin(ctx context.Context, opt Options, nodeName, addr, secret, fingerp
 		return identity{}, err
 	}
 	request, err := json.Marshal(joinRequest{Format: joinFormatOf(opt.Witness), Version: opt.Version, Secret: secret, Name: nodeName,
-		Address: opt.Advertise, CSR: string(csr), Time: time.Now().UnixNano(), Keys: true, Witnesses: true, Quotas: true, Witness: opt.Witness})
+		Address: opt.Advertise, CSR: string(csr), Time: time.Now().UnixNano(), Keys: true, Witnesses: true, Quotas: true, Ops: volume.NewestOp, Witness: opt.Witness})
 	if err != nil {
 		return identity{}, err
 	}

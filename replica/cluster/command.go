@@ -20,7 +20,8 @@ type Command struct {
 	Token  *Token   `json:"token,omitempty"`
 	From   []uint64 `json:"from,omitempty"` // place-volume, redirect-volume: the replicas that are to be changed; leave-node: who was asked
 
-	Rule *volume.Rule `json:"rule,omitempty"`
+	Rule    *volume.Rule `json:"rule,omitempty"`
+	Setting *Setting     `json:"setting,omitempty"`
 
 	Authority *Authority `json:"authority,omitempty"`
 }
@@ -38,6 +39,8 @@ const (
 
 	// SetQuota has Volume (id, quota); ENOENT. It is proposed only if all members know it.
 	SetQuota = "set-quota"
+	// ChangeSetting has Volume (id) and Setting; ENOENT, ENOSPC. It is proposed as SetQuota is.
+	ChangeSetting = "change-setting"
 
 	PlaceVolume = "place-volume" // Volume (id, replicas), From; ENOENT, EINVAL, EEXIST: another change is under way
 	// As place-volume, of one for which a change is under way; EEXIST: none is. Those who were to leave and stay have all they had. Not
@@ -63,7 +66,7 @@ func (c Command) Encode() ([]byte, error) {
 	}
 	if c.Volume != nil {
 		v := *c.Volume
-		v.Grows, v.Bereft = false, false
+		v.Grows, v.Bereft, v.Settings = false, false, nil
 		if c.Do != SetQuota {
 			v.QuotaBytes = 0
 		}
@@ -120,6 +123,8 @@ func (s *State) apply(index uint64, c *Command) (known bool, errno volume.Errno)
 		}
 		v.QuotaBytes, s.Format = c.Volume.QuotaBytes, max(s.Format, quotaFormat)
 		return true, volume.OK
+	case c.Do == ChangeSetting && c.Volume != nil && c.Setting != nil:
+		return true, s.changeSetting(c.Volume.ID, *c.Setting)
 	case (c.Do == PlaceVolume || c.Do == RedirectVolume) && c.Volume != nil:
 		return true, s.placeVolume(c)
 	case c.Do == SettleVolume && c.Volume != nil:

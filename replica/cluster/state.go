@@ -57,6 +57,10 @@ type Volume struct {
 	// QuotaBytes limits the volume's used space; 0: no limit.
 	QuotaBytes uint64 `json:"quota_bytes,omitempty"`
 
+	// Settings holds the volume's other settings, which have no meaning to this package. The map is
+	// replaced, never changed.
+	Settings map[string]string `json:"settings,omitempty"`
+
 	// Founders are the nodes that the volume was made on, once it has moved: its group's configuration
 	// at index 1. Joined are those that came later, ever; a node's replica then begins empty, outside of the
 	// configuration. Leaving are those that have data still, although they are not wanted any more.
@@ -106,17 +110,18 @@ type State struct {
 func (s *State) IsAhead(node uint64) bool { return s.NextNode > 0 && node >= s.NextNode }
 
 // Formats of the state. It has rulesFormat from the first rule on, so that a version that knows no
-// rules refuses it instead of forgetting them; witnessFormat from the first witness on; and
-// quotaFormat from the first quota on.
+// rules refuses it instead of forgetting them; witnessFormat from the first witness on;
+// quotaFormat from the first quota on; and settingsFormat from the first setting on.
 const (
-	FirstFormat   = 1
-	rulesFormat   = 2
-	witnessFormat = 3
-	quotaFormat   = 4
-	newestFormat  = quotaFormat // the newest that this version knows
-	MaxTokens     = 64
-	MaxVolumes    = 1024
-	MaxNodes      = 64
+	FirstFormat    = 1
+	rulesFormat    = 2
+	witnessFormat  = 3
+	quotaFormat    = 4
+	settingsFormat = 5
+	newestFormat   = settingsFormat // the newest that this version knows
+	MaxTokens      = 64
+	MaxVolumes     = 1024
+	MaxNodes       = 64
 )
 
 // HadQuota reports whether a quota was ever set. Versions without quotas cannot take part since.

@@ -251,6 +251,12 @@ type Host interface {
 	Room() FreeSpace
 	// Quota returns the limit of the volume's used space in bytes, or 0. It takes no lock.
 	Quota() uint64
+	// KeepsTrash reports whether the volume's trash is on. TrashPath then returns the value of
+	// Op.Trash for a Remove or Rename.
+	KeepsTrash() bool
+	TrashPath(op *volume.Op) string
+	// MayRelease reports whether the trash or restore points are about to give way to new data.
+	MayRelease() bool
 	// SlowLog reports whether this node should not lead, because its log is slow or out of space,
 	// or because other nodes cannot reach it.
 	SlowLog() bool

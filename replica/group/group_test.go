@@ -72,14 +72,17 @@ func (m slowMachine) Apply(uint64, uint64, []byte) (volume.Result, error) {
 // loneHost is a node that nothing troubles.
 type loneHost struct{ Host }
 
-func (loneHost) IsWitness(uint64) bool      { return false }
-func (loneHost) LinkFaults() []LinkFault    { return nil }
-func (loneHost) SlowLog() bool              { return false }
-func (loneHost) Loss() uint64               { return 0 }
-func (loneHost) LeftOut() func(uint64) bool { return nil }
-func (loneHost) Quota() uint64              { return 0 }
-func (loneHost) Room() FreeSpace            { return 1 << 30 }
-func (loneHost) NameOf(uint64) string       { return "a" }
+func (loneHost) IsWitness(uint64) bool       { return false }
+func (loneHost) LinkFaults() []LinkFault     { return nil }
+func (loneHost) SlowLog() bool               { return false }
+func (loneHost) Loss() uint64                { return 0 }
+func (loneHost) LeftOut() func(uint64) bool  { return nil }
+func (loneHost) Quota() uint64               { return 0 }
+func (loneHost) KeepsTrash() bool            { return false }
+func (loneHost) TrashPath(*volume.Op) string { return "" }
+func (loneHost) MayRelease() bool            { return false }
+func (loneHost) Room() FreeSpace             { return 1 << 30 }
+func (loneHost) NameOf(uint64) string        { return "a" }
 
 // nowhere is a network that loses everything.
 type nowhere struct{ Network }

@@ -51,7 +51,10 @@ func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volu
 	}
 	refused := g.Volume.Refuses(op)
 	if refused == volume.OK && !g.hasSpaceFor(op) {
-		refused = volume.ENOSPC
+		var err error
+		if refused, err = g.awaitRelease(ctx, op); err != nil {
+			return err
+		}
 	}
 	if refused != volume.OK {
 		if done, err := g.isDuplicate(op.ID); err != nil {
@@ -153,6 +156,11 @@ func (g *Group) complete(ctx context.Context, op *volume.Op, enc []byte) (entry 
 		op = &guarded
 	case op.Kind == volume.Write:
 		changed, err = g.fill(ctx, op)
+	case (op.Kind == volume.Remove || op.Kind == volume.Rename) && g.host.KeepsTrash():
+		err = g.awaitServing(ctx) // the directory may still be in the backlog
+		marked := *op
+		marked.Trash = g.host.TrashPath(op)
+		op, changed = &marked, marked.Trash != ""
 	default:
 		changed = false
 	}

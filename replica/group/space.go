@@ -102,6 +102,40 @@ func (g *Group) awaitWrites(ctx context.Context) error {
 	return nil
 }
 
+// releasePatience bounds how long one operation waits for the trash and restore points to give way.
+const releasePatience = time.Minute
+
+// awaitRelease waits for the space that op lacks, as long as the node may release some. It returns
+// ENOSPC if the space is still lacking, and ErrNotSent if the leadership or ctx ends first.
+func (g *Group) awaitRelease(ctx context.Context, op *volume.Op) (volume.Errno, error) {
+	for v, end := g.view.Load(), g.opt.Clock()+releasePatience; !g.hasSpaceFor(op); {
+		if g.SpareBytes() > volume.MaxIOBytes+2*blockBytes || g.opt.Clock() >= end || !g.host.MayRelease() {
+			if g.hasSpaceFor(op) { // it has been released since the check above
+				break
+			}
+			return volume.ENOSPC, nil
+		}
+		select {
+		case <-time.After(roomPoll):
+		case <-v.ended():
+			return 0, ErrNotSent
+		case <-ctx.Done():
+			return 0, ErrNotSent
+		}
+	}
+	return volume.OK, nil
+}
+
+// SpareBytes is like FreeBytesLeft, but ignores the shortages that deleting data would not end, such
+// as a full log or a full disk on this node alone. It is called on the leader.
+func (g *Group) SpareBytes() uint64 {
+	spare := beyond(FreeSpace(g.majority.Load()).Bytes(), g.opt.ReserveBytes)
+	if quota := g.host.Quota(); quota > 0 {
+		return min(spare, beyond(quota, g.Volume.UsedBytes()))
+	}
+	return spare
+}
+
 // blockBytes is the smallest amount of disk space that an allocation takes.
 const blockBytes = 4096
 

@@ -23,7 +23,8 @@ const (
 
 // Goal: no wrong byte, wherever features meet recovery. This is the main simulation: whatever touches data belongs in it.
 //
-// Method: on three nodes, or two and a witness, a workload writes sectors and MiB, discards, resizes, snapshots, rolls back, clones and deletes
+// Method: on three nodes, or two and a witness, a workload writes sectors and MiB, discards, resizes, snapshots, rolls back, clones, deletes
+// and restores from the trash
 // (mixedwork_test.go), and primaries merge behind it. Meanwhile nodes lose power, run out of space or quota, need resyncs, apply slowly, get their links late, hand over and
 // are recovered by force (mixedfaults_test.go). A model of the bytes is compared with every read, with a rescue of every crashed disk and with what a
 // forced recovery serves (mixedrecovery_test.go). Replicas must have equal tables all the time, and equal objects in the end. The rare situations
@@ -87,6 +88,7 @@ type mixed struct {
 
 	dataNodes uint64 // 2: node 3 is a witness
 	home      uint64 // the node on which the main image is active, and all work is done; 0: any
+	trash     bool   // removed clones go to the trash, and are restored
 	survivor  uint64 // after a forced recovery
 
 	model       byteModel
@@ -174,6 +176,9 @@ func (m *mixed) startCluster(seed uint64) {
 	}
 	m.watch.c = m.c
 	m.vol = m.c.Volume("v")
+	if m.trash = seed%3 != 0; m.trash {
+		m.c.must(m.c.Node(1).SetTrash(context.Background(), "v", time.Hour))
+	}
 	for _, node := range m.c.nodes {
 		node.trouble.set(func(t *trouble) {
 			t.sync, t.deposit = m.upTo(20*time.Millisecond), m.upTo(60*time.Millisecond)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"trinas/agent/rescue"
@@ -99,7 +100,10 @@ func (m *mixed) checkSurvivor(outcome replica.Outcome) {
 		return res
 	}
 	for _, path := range allowed.required() {
-		file := ask(volume.Op{Kind: volume.Lookup, File: volume.RootID, Gen: 1, Name: path}).Obj.After
+		file := volume.Attr{File: volume.RootID, Gen: 1}
+		for name := range strings.SplitSeq(path, "/") {
+			file = ask(volume.Op{Kind: volume.Lookup, File: file.File, Gen: file.Gen, Name: name}).Obj.After
+		}
 		for off := 0; off < mixedImageBytes; off += mib {
 			res := ask(readOp(file, uint64(off), mib))
 			if err := allowed.check(path, off, res.Data); err != nil || res.Err != volume.OK {

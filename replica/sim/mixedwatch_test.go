@@ -35,6 +35,7 @@ const (
 	surviveAfterResync situation = "a forced recovery followed a resync at once"
 	overflowUsed       situation = "changes waited in memory for a full disk"
 	quotaSet           situation = "a small quota was set"
+	trashRestored      situation = "a removed image was restored from the trash"
 	waitReported       situation = "a guest waited for long enough to be reported"
 )
 
@@ -42,7 +43,7 @@ func situations() []situation {
 	return []situation{
 		primaryWithBacklog, primaryAfterResync, partialWithBacklog, rollbackInBacklog, writeAfterRollback, mergeDuringResync,
 		resyncInterrupted, holeBesideDeposit, oneCopy, secondaryRead, rescueBeyondCommit, rescueUnfinished, rescueNamedLost,
-		surviveIncomplete, surviveLostWrites, surviveAfterResync, overflowUsed, waitReported, resyncFollows, resyncResumed, quotaSet,
+		surviveIncomplete, surviveLostWrites, surviveAfterResync, overflowUsed, waitReported, resyncFollows, resyncResumed, quotaSet, trashRestored,
 	}
 }
 

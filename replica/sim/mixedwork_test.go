@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,6 +32,9 @@ type workload struct {
 	serial  int // of the data and names made so far
 	handles map[string]volume.FileRef
 	snaps   []modelSnapshot
+
+	cloneDir  volume.Attr // the root, or images if the volume has a trash
+	mayBeGone bool        // the operation in flight is on a snapshot that may have given way
 }
 
 type modelSnapshot struct {
@@ -49,6 +53,9 @@ func (w *workload) run(stop <-chan struct{}) {
 		{6, w.snapshot}, {4, w.deleteSnapshot}, {2, w.rollback}, {1, w.cloneOrRemove},
 	} {
 		steps = append(steps, slices.Repeat([]func(){s.do}, s.weight)...)
+	}
+	if w.trash {
+		steps = append(steps, w.cloneOrRemove, w.cloneOrRemove, w.cloneOrRemove)
 	}
 	if w.rng.IntN(4) == 0 {
 		steps = append(steps, w.rollbackUnderWrite)
@@ -80,6 +87,8 @@ func (w *workload) try(op volume.Op) (volume.Result, bool) {
 		res, err := w.c.Do(node, w.vol, op, 5*time.Second)
 		switch {
 		case err == nil && res.Err == volume.ENOSPC && w.guests.wasFull.Load() && time.Since(began) < 5*time.Minute:
+		case err == nil && res.Err == volume.ENOENT && w.mayBeGone && w.guests.wasFull.Load():
+			return res, true
 		case err == nil && res.Err != volume.OK:
 			w.t.Errorf("operation %d through node %d: errno %d", op.Kind, node, res.Err)
 		case err == nil:
@@ -163,6 +172,9 @@ func (w *workload) write(path string, off int, data []byte) {
 func (w *workload) createMainImage() {
 	f := w.do(createOp(mainImage, volume.RequestID{})).Obj.After
 	w.handles[mainImage] = volume.FileRef{File: f.File, Gen: f.Gen, Path: mainImage}
+	if w.cloneDir = (volume.Attr{File: volume.RootID, Gen: 1}); w.trash {
+		w.cloneDir = w.do(volume.Op{Kind: volume.MkDir, File: volume.RootID, Gen: 1, Name: "images"}).Obj.After
+	}
 	w.setSize(mainImage, mixedImageBytes)
 	w.copyImage()
 }
@@ -317,21 +329,69 @@ func (w *workload) cloneOrRemove() {
 	w.clone(from)
 }
 
+// clone returns "" if the snapshot has given way.
 func (w *workload) clone(from modelSnapshot) (path string) {
-	path = w.name("clone")
+	name := w.name("clone") + ".raw"
+	if path = name; w.trash {
+		path = "images/" + name
+	}
+	res := w.do(volume.Op{Kind: volume.Clone, File: from.file.File, Gen: from.file.Gen, Name: from.name,
+		File2: w.cloneDir.File, Gen2: w.cloneDir.Gen, Name2: name})
+	if res.Err != volume.OK {
+		return ""
+	}
 	w.model.begin(path, &from.held)
-	f := w.do(volume.Op{Kind: volume.Clone, File: from.file.File, Gen: from.file.Gen, Name: from.name,
-		File2: volume.RootID, Gen2: 1, Name2: path}).Obj.After
-	w.handles[path] = volume.FileRef{File: f.File, Gen: f.Gen, Path: path}
+	w.handles[path] = volume.FileRef{File: res.Obj.After.File, Gen: res.Obj.After.Gen, Path: path}
 	w.acknowledge()
 	return path
 }
 
 func (w *workload) remove(path string) {
 	w.expectWhole(path)
+	removed := modelSnapshot{file: w.handles[path], held: w.model.images()[path]}
 	w.model.begin(path, nil)
-	w.do(volume.Op{Kind: volume.Remove, File: volume.RootID, Gen: 1, Name: path})
+	w.do(volume.Op{Kind: volume.Remove, File: w.cloneDir.File, Gen: w.cloneDir.Gen, Name: strings.TrimPrefix(path, "images/")})
 	w.acknowledge()
+	if w.trash {
+		time.Sleep(w.upTo(2 * time.Second))
+		w.restoreFromTrash(removed)
+	}
+}
+
+// restoreFromTrash expects a removed image in the trash, unless the volume has been short of space.
+func (w *workload) restoreFromTrash(removed modelSnapshot) {
+	for turn := uint64(0); ; turn++ {
+		if w.ctx.Err() != nil || w.t.Failed() {
+			runtime.Goexit()
+		}
+		time.Sleep(50 * time.Millisecond)
+		n := w.c.Node(1 + turn%w.dataNodes)
+		if n == nil {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(w.ctx, 5*time.Second)
+		list, err := n.Snapshots(ctx, "v", removed.file.Path, false)
+		if cancel(); err == nil {
+			for _, s := range list {
+				if s.File == removed.file.File && volume.IsAutomatic(s.Name) {
+					removed.name = s.Name
+				}
+			}
+			break
+		}
+	}
+	if removed.name == "" {
+		if !w.guests.wasFull.Load() {
+			w.t.Errorf("%s is not in the trash", removed.file.Path)
+		}
+		return
+	}
+	w.mayBeGone = true
+	path := w.clone(removed)
+	if w.mayBeGone = false; path != "" {
+		w.expectWhole(path)
+		w.watch.reached(trashRestored)
+	}
 }
 
 // rollbackUnderWrite goes from one branch of snapshots to another and deletes that one's snapshot, while a sector write waits for a slow read of

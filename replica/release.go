@@ -1,0 +1,233 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"trinas/replica/text"
+	"trinas/replica/volume"
+)
+
+// A volume's primary deletes the snapshots that trinas took automatically: the trash when it expires,
+// and first the trash and then restore points when the volume is short of space. A write that lacks
+// space waits for that (group/space.go). Snapshots that users took are never deleted.
+
+const (
+	// PointPrefix begins the name of a snapshot that is a restore point.
+	PointPrefix = "point="
+	// WhenFullSetting is the setting that, with the value KeepPoints, exempts restore points.
+	WhenFullSetting = "when-full"
+	KeepPoints      = "pause"
+
+	// lowSpacePercent is the share of free space below which a volume is short of space. It is large
+	// because the merges that follow the deletion of points free space slowly.
+	lowSpacePercent = 15
+	leastSpareBytes = 2 * volume.MaxIOBytes
+	// pointsShare is the fraction of all points, the oldest, that is deleted in one round.
+	pointsShare = 8
+
+	expireEvery = 30 * time.Second
+	// shortFor is how long a shortage must have lasted. A new primary knows the free space by then.
+	shortFor = time.Second
+	// releaseSettle is how long the space of a deletion may take to show up as free.
+	releaseSettle = 30 * time.Second
+	// blockedSettle replaces it for merges, once the volume has no free space at all.
+	blockedSettle = 5 * time.Second
+)
+
+// release is the state of these deletions for one volume. Times are on the node's clock.
+type release struct {
+	running atomic.Bool
+	last    atomic.Int64 // when something was last deleted for lack of space; 0: never
+	seen    atomic.Int64 // when a waiting write last saw something to delete; 0: never
+
+	// Only the holder of running uses these.
+	expiredAt  time.Duration
+	shortSince time.Duration // 0: not short
+	capacity   uint64        // used and spare bytes before the last deletion
+}
+
+func (r *release) isRecent(now time.Duration) bool {
+	last := r.last.Load()
+	return last != 0 && now-time.Duration(last) < releaseSettle
+}
+
+// releaseSnapshots starts a round for each volume that this node leads. maintain calls it.
+func (n *Node) releaseSnapshots(ctx context.Context) {
+	for _, g := range n.groupList() {
+		r := &g.release
+		if g.Volume == nil || !r.running.CompareAndSwap(false, true) {
+			continue
+		}
+		now := n.opt.Clock()
+		short := g.Leads() && g.Volume.Layered() && n.shortage(g) > 0
+		if r.shortSince = cmp.Or(r.shortSince, now); !short {
+			r.shortSince = 0
+		}
+		expire := g.Leads() && g.Volume.Layered() && now-r.expiredAt >= expireEvery
+		evict := short && now-r.shortSince >= shortFor && n.hasExpendable(g)
+		if !expire && !evict {
+			r.running.Store(false)
+			continue
+		}
+		n.running.Go(func() {
+			defer r.running.Store(false)
+			ctx, cancel := context.WithTimeout(ctx, releaseSettle)
+			defer cancel()
+			if g.CatchUp(ctx) != nil {
+				return
+			}
+			if expire {
+				r.expiredAt = now
+				n.expireTrash(ctx, g)
+			}
+			if evict {
+				r.shortSince = 0
+				n.evict(ctx, g)
+			}
+		})
+	}
+}
+
+// lacking returns how many bytes a volume must free to have lowSpacePercent free.
+func lacking(used, spare uint64) uint64 {
+	want := max((used+spare)/100*lowSpacePercent, leastSpareBytes)
+	return want - min(want, spare)
+}
+
+// shortage is lacking for a volume that this node leads. Space that was freed recently counts as
+// spare, even if the file systems have not reported it yet.
+func (n *Node) shortage(g *replica) uint64 {
+	used, spare := g.Volume.UsedBytes(), g.SpareBytes()
+	if r := &g.release; r.isRecent(n.opt.Clock()) && spare >= leastSpareBytes {
+		spare = max(spare, r.capacity-min(r.capacity, used))
+	}
+	return lacking(used, spare)
+}
+
+// RefusesPoints reports whether a volume that this node leads is so short of space that it would
+// delete a new restore point again.
+func (n *Node) RefusesPoints(id volume.ID) bool {
+	g := n.group(uint64(id))
+	return g != nil && g.Volume != nil && n.evictsPoints(id) && lacking(g.Volume.UsedBytes(), g.SpareBytes()) > 0
+}
+
+func (n *Node) evictsPoints(id volume.ID) bool { return n.Settings(id)[WhenFullSetting] != KeepPoints }
+
+func (n *Node) hasExpendable(g *replica) bool {
+	return g.Volume.HasSnapshot(volume.TrashPrefix) || n.evictsPoints(volume.ID(g.ID)) && g.Volume.HasSnapshot(PointPrefix)
+}
+
+// mayRelease reports whether a volume can expect free space. Unless its quota is the limit, that
+// includes the space of other volumes on this node, whose own primaries release it.
+func (n *Node) mayRelease(own *replica) bool {
+	now, quota := n.opt.Clock(), n.cluster.Quota(volume.ID(own.ID))
+	atQuota := quota > 0 && own.Volume.UsedBytes()+leastSpareBytes > quota
+	return slices.ContainsFunc(n.groupList(), func(g *replica) bool {
+		if g.Volume == nil || atQuota && g != own {
+			return false
+		}
+		if n.hasExpendable(g) {
+			g.release.seen.Store(int64(max(now, 1)))
+			return true
+		}
+		seen := time.Duration(max(g.release.seen.Load(), g.release.last.Load()))
+		return seen != 0 && now-seen < releaseSettle
+	})
+}
+
+// expireTrash deletes the trash that is older than the volume keeps it. A node whose clock differs
+// from the others' deletes none.
+func (n *Node) expireTrash(ctx context.Context, g *replica) {
+	if !g.Volume.HasSnapshot(volume.TrashPrefix) || n.clocksOff()[n.id] != 0 {
+		return
+	}
+	oldest := n.opt.WallClock().Add(-cmp.Or(n.TrashTime(volume.ID(g.ID)), DefaultTrashTime)).UnixNano()
+	expired := slices.DeleteFunc(snapshotsNamed(g, volume.TrashPrefix), func(s volume.SnapshotInfo) bool { return s.Created > oldest })
+	for _, s := range n.deleteAll(ctx, g, expired) {
+		n.log.Info("a disk has expired from the trash", "event", "trash-expired", "volume", g.Name, "image", s.Path)
+	}
+}
+
+// evict deletes the oldest trash that should end the shortage. Without trash, it deletes the oldest
+// restore points, unless the merges of the last ones are still running.
+func (n *Node) evict(ctx context.Context, g *replica) {
+	r, now := &g.release, n.opt.Clock()
+	lack, spare := n.shortage(g), g.SpareBytes()
+	victims, what := snapshotsNamed(g, volume.TrashPrefix), "trash"
+	for i, sum := 0, uint64(0); i < len(victims); i++ {
+		if sum += victims[i].UsedBytes; sum >= lack {
+			victims = victims[:i+1]
+		}
+	}
+	if len(victims) == 0 && n.evictsPoints(volume.ID(g.ID)) {
+		settle := releaseSettle
+		if spare < leastSpareBytes {
+			settle = blockedSettle
+		}
+		if backlog, _ := g.Volume.GCBacklog(); backlog > 0 && r.last.Load() != 0 && now-time.Duration(r.last.Load()) < settle {
+			return
+		}
+		victims, what = oldestPoints(snapshotsNamed(g, PointPrefix)), "restore points"
+	}
+	if lack == 0 || len(victims) == 0 {
+		return
+	}
+	r.capacity = g.Volume.UsedBytes() + spare
+	r.last.Store(int64(max(now, 1)))
+	if deleted := n.deleteAll(ctx, g, victims); len(deleted) > 0 {
+		n.log.Warn("old data was deleted because the volume is short of space", "event", "space-released", "volume", g.Name, "what", what,
+			"snapshots", len(deleted), "until", time.Unix(0, deleted[len(deleted)-1].Created).UTC().Format(time.RFC3339), "free", text.Bytes(spare))
+	}
+}
+
+// oldestPoints returns all snapshots of the oldest points.
+func oldestPoints(all []volume.SnapshotInfo) []volume.SnapshotInfo {
+	end := min(len(all), len(all)/pointsShare+1)
+	for end < len(all) && all[end].Name == all[end-1].Name { // one entry took them, so they are adjacent
+		end++
+	}
+	return all[:end]
+}
+
+func snapshotsNamed(g *replica, prefix string) []volume.SnapshotInfo {
+	return slices.DeleteFunc(g.Volume.Snapshots(), func(s volume.SnapshotInfo) bool { return !strings.HasPrefix(s.Name, prefix) })
+}
+
+// deleteAll deletes snapshots, adjacent ones of the same name in one entry. It returns those that it
+// has deleted, and leaves the rest to the next round.
+func (n *Node) deleteAll(ctx context.Context, g *replica, list []volume.SnapshotInfo) (deleted []volume.SnapshotInfo) {
+	for len(list) > 0 && g.Leads() {
+		var files []volume.FileRef
+		for _, s := range list {
+			if s.Name != list[0].Name || len(files) == volume.MaxTogether {
+				break
+			}
+			files = append(files, volume.FileRef{File: s.File, Gen: s.Gen})
+		}
+		err := n.changeTogether(ctx, volume.ID(g.ID), volume.DeleteSnapshot, list[0].Name, files)
+		if err == nil {
+			deleted = append(deleted, list[:len(files)]...)
+		} else if !errors.Is(err, ErrNoSnapshot) {
+			break
+		}
+		list = list[len(files):]
+	}
+	if len(deleted) > 0 {
+		n.closeSnapshots(ctx, g.Name, volume.ID(g.ID))
+	}
+	return deleted
+}
+
+// Depth returns the number of layers that a file lies in, according to the local replica, or 0.
+func (n *Node) Depth(id volume.ID, file volume.FileID) int {
+	if g := n.group(uint64(id)); g != nil && g.Volume != nil {
+		return g.Volume.Depth(file)
+	}
+	return 0
+}

@@ -96,9 +96,10 @@ func (r *request) allowed() bool {
 	}
 	switch r.Do {
 	case "read":
-		return matches("storage.cfg", "datacenter.cfg", ".members", "corosync.conf", "ha/*", "nodes/*/qemu-server/*.conf", "nodes/*/lxc/*.conf", ours+"/*")
+		return matches("storage.cfg", "datacenter.cfg", ".members", "corosync.conf", "ha/*", "nodes/*/qemu-server/*.conf", "nodes/*/lxc/*.conf",
+			"firewall/[0-9]*.fw", ours+"/*")
 	case "list":
-		return matches("nodes", "nodes/*/qemu-server", "nodes/*/lxc", ours)
+		return matches("nodes", "nodes/*/qemu-server", "nodes/*/lxc", "firewall", ours)
 	case "write", "remove":
 		return matches(ours + "/*")
 	case "run":

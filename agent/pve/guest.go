@@ -56,50 +56,56 @@ type guestKind struct{ folder, kind, name string }
 
 // Guests reads the configurations of all nodes' guests, by number. One that goes meanwhile is left out.
 func (d Dir) Guests() ([]Guest, error) {
-	nodes, err := d.Nodes()
-	if err != nil {
-		return nil, err
-	}
 	var out []Guest
-	for _, node := range nodes {
-		for _, k := range guestKinds {
-			guests, err := d.guests(node, k)
-			if err != nil {
-				return nil, err
-			}
-			out = append(out, guests...)
-		}
-	}
+	err := d.eachGuest(0, func(c GuestConfig) {
+		g := parseGuest(c.Text, c.kind().name)
+		g.SID, g.VMID, g.Node = c.Kind+":"+strconv.Itoa(c.VMID), c.VMID, c.Node
+		out = append(out, g)
+	})
 	slices.SortFunc(out, func(a, b Guest) int { return cmp.Compare(a.VMID, b.VMID) })
-	return out, nil
+	return out, err
 }
 
-// guests reads those of one kind on a node.
-func (d Dir) guests(node string, k guestKind) ([]Guest, error) {
-	folder := path.Join("nodes", node, k.folder)
-	names, err := d.files().list(folder)
+// eachGuest reads the configuration of the guest with the number only, or of all guests if that is 0.
+func (d Dir) eachGuest(only int, do func(GuestConfig)) error {
+	nodes, err := d.Nodes()
+	if err != nil {
+		return err
+	}
+	for _, node := range nodes {
+		for _, k := range guestKinds {
+			vmids, err := d.numbered(path.Join("nodes", node, k.folder), ".conf", only)
+			if err != nil {
+				return fmt.Errorf("list the guests of node %s: %w", node, err)
+			}
+			for _, vmid := range vmids {
+				c := GuestConfig{VMID: vmid, Kind: k.kind, Node: node}
+				if c.Text, err = d.read(c.file()); err != nil {
+					return err
+				}
+				if c.Text != nil {
+					do(c)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// numbered lists the files NUMBER+suffix of a directory, which may be missing. If only is not 0, it
+// lists no other number.
+func (d Dir) numbered(dir, suffix string, only int) (numbers []int, err error) {
+	names, err := d.files().list(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("list the guests of node %s: %w", node, err)
+		return nil, err
 	}
-	var out []Guest
 	for _, name := range names {
-		number, isConf := strings.CutSuffix(name, ".conf")
-		vmid, err := strconv.Atoi(number)
-		if !isConf || err != nil {
-			continue
+		digits, matches := strings.CutSuffix(name, suffix)
+		if n, err := strconv.Atoi(digits); matches && err == nil && (only == 0 || n == only) {
+			numbers = append(numbers, n)
 		}
-		raw, err := d.read(path.Join(folder, name))
-		if err != nil {
-			return nil, err
-		}
-		if raw == nil {
-			continue
-		}
-		g := parseGuest(raw, k.name)
-		g.SID, g.VMID, g.Node = k.kind+":"+number, vmid, node
-		out = append(out, g)
 	}
-	return out, nil
+	return numbers, nil
 }
 
 // diskKey is a key whose value names a disk: of a virtual machine, of a container. "unused0" is none that
@@ -108,27 +114,12 @@ var diskKey = regexp.MustCompile(`^(?:(?:ide|sata|scsi|virtio|efidisk|tpmstate|m
 
 // parseGuest reads a configuration up to its first snapshot: what follows is how the guest was.
 func parseGuest(raw []byte, nameKey string) Guest {
-	var g Guest
-	for line := range strings.Lines(string(raw)) {
-		line = strings.TrimSpace(line)
-		if strings.HasPrefix(line, "[") {
-			break
-		}
-		key, value, found := strings.Cut(line, ":")
-		if !found || strings.HasPrefix(key, "#") {
-			continue
-		}
-		value = strings.TrimSpace(value)
-		switch {
-		case key == nameKey:
-			g.Name = value
-		case diskKey.MatchString(key):
-			first, _, _ := strings.Cut(value, ",")
-			first = strings.TrimPrefix(strings.TrimPrefix(first, "file="), "volume=")
-			if storage, name, ok := strings.Cut(first, ":"); ok {
-				file, _ := Layout{}.Path(name)
-				g.Disks = append(g.Disks, Disk{storage, file})
-			}
+	c := GuestConfig{Text: raw}
+	g := Guest{Name: c.Value(nameKey)}
+	for _, d := range c.Disks() {
+		if d.Storage != "" && !d.Unused() {
+			file, _ := Layout{}.Path(d.Volname)
+			g.Disks = append(g.Disks, Disk{d.Storage, file})
 		}
 	}
 	return g

@@ -28,13 +28,14 @@ func floors() map[string]int {
 		"agent/check": 5, "agent/control": 5, "agent/ha": 5, "agent/internal/usage": 5, "agent/metrics": 5, "agent/rescue": 5, "agent/web": 5,
 		"agent/internal/agenttest": 6, "agent/internal/setup": 6, "agent/internal/netcheck": 6, "agent/internal/space": 6, "replica/sim": 6,
 		"agent/internal/localfile": 2, "agent/internal/bench": 2, "agent/internal/files": 6,
-		"agent/internal/daemon": 7,
-		"agent/internal/cli":    8,
-		"agent":                 9,
+		"agent/internal/protect": 7,
+		"agent/internal/daemon":  8,
+		"agent/internal/cli":     9,
+		"agent":                  10,
 	}
 }
 
-const toolsFloor = 10
+const toolsFloor = 11
 
 func floorOf(pkg string) (int, bool) {
 	if strings.HasPrefix(pkg, "packaging/") || strings.HasPrefix(pkg, "test/") {

@@ -14,6 +14,9 @@ import (
 // exampleCommand is a call of trinas in an example, up to the shell's next operator.
 var exampleCommand = regexp.MustCompile(`\btrinas ([^|&>\n]+)`)
 
+// shellWord matches one argument of an example, which may be in double quotes.
+var shellWord = regexp.MustCompile(`"[^"]*"|\S+`)
+
 // Goal: every command's help has an example and fits 100 columns, and each example is a valid command line.
 func TestHelp_Examples(t *testing.T) {
 	walk(cli.New(versionText(), nil, nil), func(cmd *cobra.Command) {
@@ -26,7 +29,7 @@ func TestHelp_Examples(t *testing.T) {
 			}
 		}
 		for _, m := range exampleCommand.FindAllStringSubmatch(cmd.Example, -1) {
-			called, args, err := cli.New(versionText(), nil, nil).Find(strings.Fields(m[1]))
+			called, args, err := cli.New(versionText(), nil, nil).Find(shellWord.FindAllString(m[1], -1))
 			if err == nil {
 				err = called.ParseFlags(args)
 			}

@@ -117,11 +117,12 @@ func manualCommands(page string) (examples, mentions []string) {
 // checkManualCommand reports whether a command exists and has these flags. An example must also
 // have valid arguments.
 func checkManualCommand(line string, example bool) error {
-	cmd, args, err := cli.New(versionText(), nil, nil).Find(strings.Fields(line))
+	cmd, args, err := cli.New(versionText(), nil, nil).Find(shellWord.FindAllString(line, -1))
 	if err != nil {
 		return err
 	}
-	if cmd.HasSubCommands() && (example || len(args) > 0) && strings.TrimSpace(line) != "--version" {
+	isGroup := cmd.HasSubCommands() && cmd.Use == cmd.Name() // it takes no arguments of its own
+	if isGroup && (example || len(args) > 0) && strings.TrimSpace(line) != "--version" {
 		return errors.New("no such command")
 	}
 	if err := cmd.ParseFlags(args); err != nil || !example {

@@ -41,6 +41,7 @@ type Cluster interface {
 	MoveVolume(ctx context.Context, volume, from, to string) error
 	SetReplicas(ctx context.Context, volume string, count int) error
 	SetQuota(ctx context.Context, volume string, quotaBytes uint64, force bool) error
+	SetTrash(ctx context.Context, volume string, keep time.Duration) error
 	Verify(ctx context.Context, volume string, req replica.VerifyRequest) error
 	RetryReplica(ctx context.Context, volume string) error
 	RebuildReplica(ctx context.Context, volume string, discard bool) error
@@ -110,7 +111,8 @@ type Agent interface {
 // service, ask, events, web. 4: snapshots and clones of images. 5: images over NBD, map.
 // 6: users of images, deferred deactivation, forced deletion of a volume. 7: health, waits and links in status, ok-to-stop.
 // 8: space, quotas, file transfers, guests' I/O, network measurements, choices of init and join.
-const Level = 8
+// 9: trash and restore points.
+const Level = 9
 
 const (
 	oldestLevel = 3 // below it a program that says its level is too old for this agent
@@ -213,6 +215,7 @@ type joinRequest struct {
 type volumeRequest struct {
 	Name     string `json:"name"`
 	Replicas int    `json:"replicas"` // 0: as many as is usual
+	NoTrash  bool   `json:"no_trash,omitempty"`
 }
 
 // RebuildTopic is what the agent of another node is asked by, with a RebuildRequest, to rebuild its replica.

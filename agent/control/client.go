@@ -88,6 +88,12 @@ func (c *Client) CreateVolume(ctx context.Context, name string, replicas int) (r
 	return out, c.do(ctx, http.MethodPost, "/v1/volumes", volumeRequest{Name: name, Replicas: replicas}, &out)
 }
 
+// CreateVolumeWithoutTrash is CreateVolume for a volume whose trash is off.
+func (c *Client) CreateVolumeWithoutTrash(ctx context.Context, name string, replicas int) (replica.VolumeStatus, error) {
+	var out replica.VolumeStatus
+	return out, c.do(ctx, http.MethodPost, "/v1/volumes", volumeRequest{Name: name, Replicas: replicas, NoTrash: true}, &out)
+}
+
 // DeleteVolume removes a volume and everything in it, on every node. It is refused while an image is active.
 func (c *Client) DeleteVolume(ctx context.Context, name string) error {
 	return c.do(ctx, http.MethodDelete, "/v1/volumes/"+url.PathEscape(name), nil, nil)

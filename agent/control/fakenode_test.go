@@ -294,3 +294,5 @@ func (f *fakeNode) ForceDeleteVolume(_ context.Context, name string) error {
 func (f *fakeNode) Space(context.Context, string, bool) (Space, error) { return Space{}, nil }
 
 func (f *fakeNode) SetQuota(context.Context, string, uint64, bool) error { return nil }
+
+func (f *fakeNode) SetTrash(context.Context, string, time.Duration) error { return nil }

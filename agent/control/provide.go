@@ -34,7 +34,7 @@ func (s *Server) provide(w http.ResponseWriter, r *http.Request) {
 		}
 		service, err := c.AwaitService(ctx, name)
 		if errors.Is(err, replica.ErrNoVolume) && req.Create {
-			if _, err := c.CreateVolume(ctx, name, 0); err != nil {
+			if _, err := s.createWithTrash(ctx, c, volumeRequest{Name: name}); err != nil {
 				return nil, err
 			}
 			service, err = c.AwaitService(ctx, name)

@@ -170,7 +170,7 @@ func (s *Server) createVolume(w http.ResponseWriter, r *http.Request) {
 	if !read(w, r, &req) {
 		return
 	}
-	s.withCluster(w, func(c Cluster) (any, error) { return c.CreateVolume(r.Context(), req.Name, req.Replicas) })
+	s.withCluster(w, func(c Cluster) (any, error) { return s.createWithTrash(r.Context(), c, req) })
 }
 
 func (s *Server) deleteVolume(w http.ResponseWriter, r *http.Request) {

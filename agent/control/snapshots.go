@@ -4,9 +4,11 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"slices"
 
 	"trinas/replica"
 	"trinas/replica/text"
+	"trinas/replica/volume"
 )
 
 // snapshotRequest takes a snapshot of images, or has them become what they were at it.
@@ -36,7 +38,9 @@ type Opened struct {
 func (s *Server) snapshots(w http.ResponseWriter, r *http.Request) {
 	s.withCluster(w, func(c Cluster) (any, error) {
 		query := r.URL.Query()
-		return c.Snapshots(r.Context(), r.PathValue("name"), string(text.ParseName(query.Get("path"))), query.Get("held") != "")
+		list, err := c.Snapshots(r.Context(), r.PathValue("name"), string(text.ParseName(query.Get("path"))), query.Get("held") != "")
+		// Restore points and the trash have their own requests, and must not show up in Proxmox.
+		return slices.DeleteFunc(list, func(s replica.Snapshot) bool { return volume.IsAutomatic(s.Name) }), err
 	})
 }
 
@@ -69,10 +73,14 @@ func (s *Server) deleteSnapshot(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// deleteSnapshots deletes all that the image at ?path= has.
+// deleteSnapshots deletes those of the image at ?path=. The storage plugin is about to remove it.
 func (s *Server) deleteSnapshots(w http.ResponseWriter, r *http.Request) {
 	s.withCluster(w, func(c Cluster) (any, error) {
-		return struct{}{}, c.DeleteSnapshots(r.Context(), r.PathValue("name"), string(text.ParseName(r.URL.Query().Get("path"))))
+		name, path := r.PathValue("name"), string(text.ParseName(r.URL.Query().Get("path")))
+		if p, err := s.protector(); err == nil {
+			p.BeforeRemoval(r.Context(), name, path)
+		}
+		return struct{}{}, c.DeleteSnapshots(r.Context(), name, path)
 	})
 }
 

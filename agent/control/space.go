@@ -17,7 +17,7 @@ type Space struct {
 // VolumeSpace is the space of one volume. All sizes are those of one replica.
 //
 //	CapacityBytes = UsedBytes + FreeBytes
-//	UsedBytes     = UniqueBytes + SharedBytes + OtherBytes + ReclaimingBytes
+//	UsedBytes     = UniqueBytes + SharedBytes + OtherBytes + TrashBytes + ReclaimingBytes
 type VolumeSpace struct {
 	Volume string `json:"volume"`
 	// Served is false while no primary reports. Capacity and free space are then unknown, and 0.
@@ -34,6 +34,7 @@ type VolumeSpace struct {
 	UniqueBytes     uint64 `json:"unique_bytes"`     // the sum over all images
 	SharedBytes     uint64 `json:"shared_bytes"`     // that several files depend on, counted once
 	OtherBytes      uint64 `json:"other_bytes"`      // the sum over Other
+	TrashBytes      uint64 `json:"trash_bytes"`      // that only disks in the trash use, with their restore points
 	ReclaimingBytes uint64 `json:"reclaiming_bytes"` // deleted, and about to be freed
 
 	Other  []ContentSpace `json:"other"`
@@ -73,6 +74,7 @@ type ImageSizes struct {
 	// includes blocks that the image has since overwritten, while others still need them.
 	SharedBytes uint64 `json:"shared_bytes"`
 	Snapshots   int    `json:"snapshots"`
+	Points      int    `json:"points"` // restore points
 }
 
 // GuestSpace is the space of one guest's images.

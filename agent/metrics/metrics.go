@@ -33,6 +33,7 @@ type Source struct {
 	Gateway func() *nfsgw.Server  // nil: does not serve
 	Disks   func() *drive.Figures // over NBD; nil: not served
 	Load    func() *load.Report   // nil: not measured yet
+	Points  func() []GuestPoints  // may be nil itself
 }
 
 // Node is what is asked of a node. *replica.Node is one.
@@ -86,6 +87,9 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	if report := c.source.Load(); report != nil {
 		e.machine(report)
 		e.guests(report)
+	}
+	if c.source.Points != nil {
+		e.points(c.source.Points())
 	}
 }
 

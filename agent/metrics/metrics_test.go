@@ -64,7 +64,10 @@ func fullSource(t *testing.T) Source {
 	t.Cleanup(func() { _ = gateway.Shutdown(context.Background()) })
 	return Source{Version: "1.2.3", Node: func() Node { return node }, Gateway: func() *nfsgw.Server { return gateway },
 		Disks: func() *drive.Figures { return &drive.Figures{ReadBytes: 12, Connections: 3} },
-		Load:  func() *load.Report { return report }}
+		Points: func() []GuestPoints {
+			return []GuestPoints{{Volume: "vms", Guest: "100", Newest: time.Unix(7, 0), Count: 2, Every: time.Hour}}
+		},
+		Load: func() *load.Report { return report }}
 }
 
 // noBackend has no volume.

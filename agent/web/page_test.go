@@ -18,6 +18,8 @@ func TestPage_LargeCluster(t *testing.T) {
 	tab.Expect("#volumes", "900 GiB of 1000 GiB used (90%)", "100 GiB free", "32× capacity", "+8.0 GiB/day", "Full in 12 days",
 		"Resync of n2 25% of 4.0 GiB, 90 s left", "3.0 GiB, 5 min behind", "Failed input/output error",
 		"2 layers and 64 MiB left", "The merge is waiting: the volume is out of space")
+	tab.Expect("#volumes", "7.0 GiB")
+	tab.Expect("#points", "100 db", "20 min ago", "Protected", "Unprotected", "its disk scsi1 is not in this volume")
 	tab.Expect("#nodes", "90% of 1.3 TiB", "Preferred link 198.51.100.2:7370: down", "last reported 15 min ago", "n3 –")
 	tab.Expect("#guests", "n3 runs an older version", "1 to 8 of 300", "read 45,149 write 2,990")
 	// Three charts have two series and six have three. Each series has a gap.
@@ -26,7 +28,7 @@ func TestPage_LargeCluster(t *testing.T) {
 	expectValue(t, tab, `getComputedStyle(document.querySelector("#verdict .loud")).backgroundColor`, "rgb(245, 179, 43)")
 
 	checkTables(tab)
-	expectValue(t, tab, `document.querySelectorAll("tbody tr").length < 40`, "true")
+	expectValue(t, tab, `document.querySelectorAll("tbody tr").length < 50`, "true")
 	checkDevices(t, tab)
 	if n, most := api.count("/v1/space"), 1+api.count("/v1/status")/10; n > most {
 		t.Errorf("the images were fetched %d times, want at most %d", n, most)
@@ -109,12 +111,14 @@ func TestPage_Forged(t *testing.T) {
 	tab, _, _ := openPage(t, map[string]any{
 		"/v1/status": object{"agent": object{"state": odd()}, "cluster": object{"name": odd()}, "node": nodes[0], "nodes": nodes,
 			"volumes": volumes, "margin": object{"reason": odd()}, "health": object{"verdict": odd(), "problems": problems}},
-		"/v1/top":    object{"total": io[0], "guests": io, "incomplete": []object{{"reason": odd()}}, "history": hourOf(3590, "read_ms")},
-		"/v1/space":  object{"volumes": spaces},
+		"/v1/top":   object{"total": io[0], "guests": io, "incomplete": []object{{"reason": odd()}}, "history": hourOf(3590, "read_ms")},
+		"/v1/space": object{"volumes": spaces},
+		"/v1/protection": object{"volumes": []object{{"volume": odd(), "error": odd(),
+			"guests": []object{{"guest": odd(), "name": odd(), "point_count": 1, "unprotected": odd(), "schedule": object{"every_sec": 60, "keep": odd()}}}}}},
 		"/v1/load":   object{"nodes": loads},
 		"/v1/events": object{"missing": []object{{"node": odd()}}, "events": events},
 	})
-	for _, part := range []string{"#problems", "#volume-list", "#guest-table", "#image-table", "#node-list", "#node-charts", "#event-table"} {
+	for _, part := range []string{"#problems", "#volume-list", "#guest-table", "#image-table", "#point-table", "#node-list", "#node-charts", "#event-table"} {
 		tab.Expect(part, "-end")
 	}
 	dom := tab.Eval("document.documentElement.outerHTML")

@@ -16,7 +16,8 @@ import (
 func (b *scaleBench) commands(ctx context.Context) error {
 	return errors.Join(
 		b.withCluster(ctx, 3, "", func(c *cluster) error { return b.listImages(ctx, c) }),
-		b.withCluster(ctx, 3, "", func(c *cluster) error { return b.listSnapshots(ctx, c) }))
+		b.withCluster(ctx, 3, "", func(c *cluster) error { return b.listSnapshots(ctx, c) }),
+		b.withCluster(ctx, 1, "", func(c *cluster) error { return b.restoreGuest(ctx, c) }))
 }
 
 // listSnapshots takes 30 snapshots of each of 30 thin images, with a few writes between them.
@@ -83,7 +84,42 @@ func (b *scaleBench) listImages(ctx context.Context, c *cluster) error {
 	return errors.Join(
 		b.timeCommand(ctx, c, "status"+with, goal, 1, "status"),
 		b.timeCommand(ctx, c, "df"+with, time.Second, total, "df"),
+		b.timeCommand(ctx, c, "points"+with, time.Second, total, "points"),
 		b.timeCommand(ctx, c, "image list"+with, goal, total, "image", "list", volume))
+}
+
+// restoreGuest restores a guest with four fully written disks of 2 TiB, in place and after its
+// disks were removed. The volume looks full, so it keeps no trash, and must be told to keep points.
+func (b *scaleBench) restoreGuest(ctx context.Context, c *cluster) error {
+	const goal = 2 * time.Second
+	shape := newShape(b.scaled(8<<40), 4)
+	shape.dirs = []string{"images", "100"}
+	if err := c.plant(ctx, shape); err != nil {
+		return err
+	}
+	if err := c.first.Start(ctx); err != nil {
+		return err
+	}
+	if _, err := c.first.CLI(ctx, "protect", volume, "--keep", "daily=7", "--when-full", "pause"); err != nil {
+		return err
+	}
+	err := c.first.Await(ctx, "a restore point", func(ctx context.Context) (bool, error) {
+		out, err := c.first.CLI(ctx, "points", "100")
+		return bytes.Contains(out, []byte("scheduled")), err
+	})
+	if err != nil {
+		return err
+	}
+	name := fmt.Sprintf("restore of a guest with %.3g TiB", gibibytes(shape.totalBytes())/1024)
+	if err := b.timeCommand(ctx, c, name+" in place", goal, shape.images, "restore", "100", "--yes"); err != nil {
+		return err
+	}
+	for _, image := range imageNames(shape.images) {
+		if _, err := c.first.CLI(ctx, "image", "rm", volume, "images/100/"+image); err != nil {
+			return err
+		}
+	}
+	return b.timeCommand(ctx, c, name+" after its removal", goal, shape.images, "restore", "100", "--at", "0s", "--yes")
 }
 
 // timeCommand notes the median time of -rounds runs of a command, which must print at least

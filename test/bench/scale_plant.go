@@ -21,9 +21,10 @@ const plantIndex = 1000
 // tableShape describes a volume of fully written images.
 type tableShape struct {
 	images     int
-	imageBytes int64 // whole extents
-	snapshots  int   // of each image; a tenth of its extents change after each
-	runs       int   // separate runs of changedRunBytes in each changed extent
+	imageBytes int64    // whole extents
+	snapshots  int      // of each image; a tenth of its extents change after each
+	runs       int      // separate runs of changedRunBytes in each changed extent
+	dirs       []string // the path of the images' directory; none: the root
 }
 
 // newShape divides a volume into images without snapshots.
@@ -98,9 +99,16 @@ func (p planter) build(ctx context.Context, shape tableShape) error {
 			return err
 		}
 	}
+	dir := vol.Attr{File: vol.RootID, Gen: 1}
+	for _, name := range shape.dirs {
+		var err error
+		if dir, err = p.do(vol.Op{Kind: vol.MkDir, File: dir.File, Gen: dir.Gen, Name: name}); err != nil {
+			return fmt.Errorf("directory %s: %w", name, err)
+		}
+	}
 	var files []vol.FileRef
 	for _, name := range imageNames(shape.images) {
-		file, err := p.createImage(name, uint64(shape.imageBytes))
+		file, err := p.createImage(dir, name, uint64(shape.imageBytes))
 		if err != nil {
 			return fmt.Errorf("image %s: %w", name, err)
 		}
@@ -122,10 +130,9 @@ func (p planter) build(ctx context.Context, shape tableShape) error {
 	return err
 }
 
-func (p planter) createImage(name string, sizeBytes uint64) (vol.FileRef, error) {
-	const rootGen = 1
+func (p planter) createImage(dir vol.Attr, name string, sizeBytes uint64) (vol.FileRef, error) {
 	mode := uint32(0o644)
-	attr, err := p.do(vol.Op{Kind: vol.Create, File: vol.RootID, Gen: rootGen, Name: name,
+	attr, err := p.do(vol.Op{Kind: vol.Create, File: dir.File, Gen: dir.Gen, Name: name,
 		Set: vol.SetAttrs{Mode: &mode, Size: &sizeBytes}})
 	if err == nil {
 		err = p.Plant(attr.File, slices.Values([]vol.Run{{End: sizeBytes}}))

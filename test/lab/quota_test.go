@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Goal: beside a node of the last release, df works and a quota is refused with that node's name.
-// Once all are upgraded the quota can be set, and such a node can no longer join.
+// Goal: beside a node of the last release, df works. A quota, the trash and restore points are
+// refused with that node's name. Once all are upgraded they can be set, and such a node can no longer join.
 func TestQuota_OlderNode(t *testing.T) {
 	old, now := buildOld(t, lastRelease), build(t, "../..", filepath.Join(t.TempDir(), "trinas"))
 	u := newPlay(t, 3*time.Minute, Options{Binary: now, Nodes: 3, Name: "quota-"})
@@ -20,6 +20,8 @@ func TestQuota_OlderNode(t *testing.T) {
 	u.says(n1, 0, "", "volume", "create", "v")
 	u.says(n1, 0, "v: 0 B used", "df")
 	u.says(n1, 1, "node n2 is of an older version", "volume", "set", "v", "--quota", "1G")
+	u.says(n1, 1, "node n2 is of an older version", "volume", "set", "v", "--trash", "3d")
+	u.says(n1, 1, "node n2 is of an older version", "protect", "v", "--keep", "daily=7")
 
 	u.kill(n2)
 	n2.binary = now
@@ -28,6 +30,10 @@ func TestQuota_OlderNode(t *testing.T) {
 	u.says(n1, 0, "may use up to 1.0 GiB", "volume", "set", "v", "--quota", "1G")
 	u.comesToSay(n2, "(quota 1.0 GiB)")
 	if err := n3.Join(u.ctx, n1); err == nil || !strings.Contains(err.Error(), "knows no quotas") {
+		t.Errorf("the older node joins: %v", err)
+	}
+	u.says(n1, 0, "keeps removed disks for 3d", "volume", "set", "v", "--trash", "3d")
+	if err := n3.Join(u.ctx, n1); err == nil || !strings.Contains(err.Error(), "knows no trash") {
 		t.Errorf("the older node joins: %v", err)
 	}
 }

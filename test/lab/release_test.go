@@ -25,7 +25,7 @@ import (
 
 // Stores are the data directories of three nodes, as releases have written them, with a list of what is in their volume: NAME.tar.gz and
 // NAME.txt in testdata, where NAME is the commit, with -witness if the third node is one, -incremental for table
-// files, or -quota. The binary of that commit makes them:
+// files, -quota or -trash. The binary of that commit makes them:
 //
 //	RECORD=NAME BINARY=FILE go test ./test/lab -run TestRelease
 //
@@ -84,6 +84,9 @@ func TestRelease(t *testing.T) {
 			if strings.Contains(archive, "-quota") {
 				u.comesToSay(l.Nodes[0], "(quota 1.0 GiB)")
 			}
+			if strings.Contains(archive, "-trash") { // it may have expired, so only the settings are certain
+				u.says(l.Nodes[0], 0, "keep daily=7  delete     3d", "protect", "v")
+			}
 			out, err := l.Nodes[0].CLI(ctx, "verify", "v")
 			if err != nil || !strings.Contains(string(out), "All replicas are the same") {
 				t.Errorf("verify: %v: %s", err, out)
@@ -136,6 +139,9 @@ const (
 	heldImage = "held.raw"
 	heldClone = "held as at one.raw"
 )
+
+// trashedDisk is what stores with a trash have in it.
+const trashedDisk = "trashed.raw"
 
 // guestDisk is what stores with disks over NBD have besides. A guest is connected to it, so to speak.
 const guestDisk = "guest.raw"
@@ -288,6 +294,11 @@ func record(ctx context.Context, t *testing.T, name, binary string) {
 	}
 	if disks {
 		guest("write -P 8 512k 64k", "discard 0 64k")
+	}
+	if strings.Contains(name, "-trash") { // the removal is in the log alone
+		u.says(l.Nodes[0], 0, "", "protect", "v", "--keep", "daily=7")
+		file(images, trashedDisk, 0, 1<<20)
+		u.must(c.Remove(ctx, images, trashedDisk))
 	}
 	u.restore(l.Nodes[0], "restored.raw")
 	file(root, "late", 0)

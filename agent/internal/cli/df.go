@@ -28,9 +28,9 @@ the last seven days, and appears after one day. FULL IN also counts the growth o
 on the same nodes.
 
 For an image, SIZE is what the guest sees, and DATA is the part of it that is allocated. UNIQUE is
-the space that only the image and its snapshots use. SHARED is the space that it has in common with
-its ORIGIN or its clones, and counts once in the volume. "trinas image snapshots --held" shows the
-space of each snapshot.`,
+the space that only the image, its snapshots and its restore points use. SHARED is the space that it
+has in common with its ORIGIN or its clones, and counts once in the volume. "trinas image snapshots
+--held" shows the space of each snapshot.`,
 		Example: `  trinas df
   trinas df --summary
   trinas df vms --guest 100`,
@@ -138,6 +138,9 @@ func growthText(g *control.Growth) (growth, full string) {
 func usedSum(v control.VolumeSpace) string {
 	sum := fmt.Sprintf("%s: %s used = %s unique + %s shared + %s other content", v.Volume,
 		text.Bytes(v.UsedBytes), text.Bytes(v.UniqueBytes), text.Bytes(v.SharedBytes), text.Bytes(v.OtherBytes))
+	if v.TrashBytes > 0 {
+		sum += fmt.Sprintf(" + %s trash", text.Bytes(v.TrashBytes))
+	}
 	if v.ReclaimingBytes > 0 {
 		sum += fmt.Sprintf(" + %s being reclaimed", text.Bytes(v.ReclaimingBytes))
 	}
@@ -147,11 +150,11 @@ func usedSum(v control.VolumeSpace) string {
 // guestLines has a line for each image, and a total for each guest that has several.
 func guestLines(w io.Writer, guests []control.GuestSpace) {
 	if len(guests) > 0 {
-		fmt.Fprintln(w, "\nGUEST\tIMAGE\tSIZE\tDATA\tUNIQUE\tSHARED\tSNAPSHOTS\tORIGIN")
+		fmt.Fprintln(w, "\nGUEST\tIMAGE\tSIZE\tDATA\tUNIQUE\tSHARED\tSNAPSHOTS\tPOINTS\tORIGIN")
 	}
 	line := func(guest, name string, s control.ImageSizes, origin string) {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%d\t%s\n", orNone(guest), name, text.Bytes(s.SizeBytes), text.Bytes(s.DataBytes),
-			text.Bytes(s.UniqueBytes), text.Bytes(s.SharedBytes), s.Snapshots, orNone(origin))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%d\t%d\t%s\n", orNone(guest), name, text.Bytes(s.SizeBytes), text.Bytes(s.DataBytes),
+			text.Bytes(s.UniqueBytes), text.Bytes(s.SharedBytes), s.Snapshots, s.Points, orNone(origin))
 	}
 	for _, g := range guests {
 		for _, im := range g.Images {

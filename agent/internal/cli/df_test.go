@@ -95,7 +95,7 @@ func TestDF(t *testing.T) {
 			t.Fatal(err)
 		}
 		v := s.Volumes[0]
-		if v.UsedBytes != v.UniqueBytes+v.SharedBytes+v.OtherBytes+v.ReclaimingBytes || v.UsedBytes+v.FreeBytes != 64<<20 ||
+		if v.UsedBytes != v.UniqueBytes+v.SharedBytes+v.OtherBytes+v.TrashBytes+v.ReclaimingBytes || v.UsedBytes+v.FreeBytes != 64<<20 ||
 			len(v.Guests) != 1 || len(v.Guests[0].Images) != 3 {
 			t.Errorf("on %s: %+v", a.Config.Node.Name, v)
 		}

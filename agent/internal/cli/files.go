@@ -113,7 +113,8 @@ func (c *cli) imageRemove() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rm VOLUME PATH",
 		Short: "Remove an image or another file",
-		Long: `Removes the file at PATH. On a terminal it asks first. Clones of the image are not affected.
+		Long: `Removes the file at PATH. On a terminal it asks first. Clones of the image are not affected. A
+guest's disk goes to the volume's trash, if that is on.
 
 If the image has snapshots, choose between --delete-snapshots and --keep-snapshots. Kept snapshots
 continue to use space, and can be cloned and exported.

@@ -2,11 +2,15 @@ package cli
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"strings"
 
+	"trinas/replica/text"
+
+	"github.com/spf13/cobra"
 	"golang.org/x/term"
 )
 
@@ -18,4 +22,19 @@ func answer(in io.Reader, out io.Writer, question string) (typed string, asked b
 	fmt.Fprint(out, question)
 	line, _ := bufio.NewReader(in).ReadString('\n') // an error: what came before it, which mostly is nothing
 	return strings.TrimSpace(line), true
+}
+
+// confirm returns nil if --yes was given, or if the user agrees to what would happen.
+func (c *cli) confirm(cmd *cobra.Command, yes bool, consequence string) error {
+	if yes {
+		return nil
+	}
+	typed, asked := answer(cmd.InOrStdin(), c.errOut, text.Line(consequence)+". Continue? [y/N] ")
+	switch {
+	case !asked:
+		return fmt.Errorf("%s: add --yes to proceed", consequence)
+	case !strings.EqualFold(typed, "y") && !strings.EqualFold(typed, "yes"):
+		return errors.New("nothing was changed: answer y, or add --yes")
+	}
+	return nil
 }

@@ -22,6 +22,7 @@ HELD is the space that deleting it would free.
 
 A snapshot survives the removal of its image, so an image that was removed by mistake can be cloned
 from it. Proxmox is the exception: when it removes a disk, it deletes all snapshots of that disk.
+Restore points and the trash are not listed here: see "trinas points" and "trinas trash list".
 
 If several images have had the same path and a snapshot of the same name, the earlier ones are
 listed as PATH#NUMBER. "trinas image clone" and "trinas image delete-snapshot" accept that as PATH.

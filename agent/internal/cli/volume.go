@@ -30,6 +30,7 @@ func (c *cli) volumeCommand() *cobra.Command {
 
 func (c *cli) volumeCreate() *cobra.Command {
 	var replicas int
+	var noTrash bool
 	cmd := &cobra.Command{
 		Use:   "create NAME",
 		Short: "Create an empty volume, exported as /NAME",
@@ -40,14 +41,22 @@ func (c *cli) volumeCreate() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client := c.client()
 			defer client.Close()
-			v, err := client.CreateVolume(cmd.Context(), args[0], replicas)
+			create := client.CreateVolume
+			if noTrash {
+				create = client.CreateVolumeWithoutTrash
+			}
+			v, err := create(cmd.Context(), args[0], replicas)
 			if err != nil {
 				return err
+			}
+			if v.TrashSec == 0 && !noTrash {
+				_ = c.errOut.say("Warning: %s has no trash, because a node is down or too old. Later, run trinas volume set %[1]s --trash 3d\n", v.Name)
 			}
 			return c.print(show(v, func(v replica.VolumeStatus) string { return createdText(v, replicas) }))
 		},
 	}
 	cmd.Flags().IntVar(&replicas, "replicas", 0, "`number` of replicas: 1, 3 or 5, or 2 with a witness (default: 3 or 2; in a smaller cluster 1, growing as nodes join)")
+	cmd.Flags().BoolVar(&noTrash, "no-trash", false, "do not keep removed disks for three days")
 	return cmd
 }
 

@@ -18,6 +18,7 @@ import (
 	"trinas/agent/internal/alert"
 	"trinas/agent/internal/files"
 	"trinas/agent/internal/netcheck"
+	"trinas/agent/internal/protect"
 	"trinas/agent/internal/space"
 	"trinas/agent/internal/usage"
 	"trinas/agent/journal"
@@ -92,14 +93,15 @@ type daemon struct {
 	removed     *replica.RemovedError // the directory is a former member's
 	limits      config.Limits         // those that node was opened with
 	node        *replica.Node
-	disks       *drive.Server  // with node
-	servesDisks bool           // disks has a socket
-	guarded     *usage.Node    // with node
-	volumeFiles *files.Service // with node
-	serving     *nfsgw.Server  // gateway, while it serves
-	load        *loadMonitor   // once there is a node
-	drilled     *drill.Host    // drills, while they may be asked
-	page        *web.Server    // while it serves
+	disks       *drive.Server    // with node
+	servesDisks bool             // disks has a socket
+	guarded     *usage.Node      // with node
+	volumeFiles *files.Service   // with node
+	protection  *protect.Service // with node
+	serving     *nfsgw.Server    // gateway, while it serves
+	load        *loadMonitor     // once there is a node
+	drilled     *drill.Host      // drills, while they may be asked
+	page        *web.Server      // while it serves
 }
 
 func newDaemon(o Options) *daemon {
@@ -199,6 +201,7 @@ func (d *daemon) serveGuests(beside context.Context, node *replica.Node) (failed
 	}
 	d.serveNBD()
 	d.background.Go(func() { d.volumeFiles.Sweep(beside) })
+	d.background.Go(func() { d.protection.Run(beside) })
 	d.takePartInDrills(node)
 	return d.gateway.Failed(), nil
 }

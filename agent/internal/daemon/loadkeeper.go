@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/protect"
 	"trinas/agent/load"
 	"trinas/replica"
 	"trinas/replica/latency"
@@ -24,12 +25,13 @@ type loadMonitor struct {
 	ioHistory load.IOHistory // of all nodes together
 
 	// The goroutine's own.
-	sampler  *load.Sampler
-	names    *imageNames
-	guests   *guestNames
-	problems *machineProblems
-	writes   latency.Counts // of the log, at the last look
-	looked   time.Time
+	sampler    *load.Sampler
+	names      *imageNames
+	guests     *guestNames
+	problems   *machineProblems
+	protection *protect.Service
+	writes     latency.Counts // of the log, at the last look
+	looked     time.Time
 
 	stopped context.CancelFunc
 	ended   chan struct{}
@@ -46,13 +48,14 @@ func (d *daemon) keepLoad(node *replica.Node) {
 	interval, dataDir := time.Duration(d.config.Load.Interval), d.config.DataDir
 	k := &loadMonitor{
 		interval: interval, node: node, activity: d.takeActivity, log: d.log,
-		ioHistory: load.NewIOHistory(interval),
-		sampler:   load.NewSampler(load.Options{DataDir: dataDir, Peers: node.PeerAddresses}),
-		names:     &imageNames{node: node, log: d.log},
-		guests:    &guestNames{dir: d.proxmox(), log: d.log},
-		problems:  newMachineProblems(node.Name(), dataDir),
-		looked:    time.Now(),
-		stopped:   cancel, ended: make(chan struct{}),
+		ioHistory:  load.NewIOHistory(interval),
+		sampler:    load.NewSampler(load.Options{DataDir: dataDir, Peers: node.PeerAddresses}),
+		names:      &imageNames{node: node, log: d.log},
+		guests:     &guestNames{dir: d.proxmox(), log: d.log},
+		problems:   newMachineProblems(node.Name(), dataDir),
+		protection: d.protection,
+		looked:     time.Now(),
+		stopped:    cancel, ended: make(chan struct{}),
 		histories: map[string]*load.History{}, newest: map[string]*load.Report{}, sample: ioSample{taken: time.Now()},
 	}
 	go k.run(ctx)
@@ -116,7 +119,8 @@ func (k *loadMonitor) look() {
 		k.log.Warn("cannot measure this machine's load", "event", "load-unknown", "err", err)
 		return
 	}
-	m := replica.Machine{Health: replica.Healthy, Reason: judged.Trouble, Busy: judged.Busy, Load: raw, Problems: k.problems.find(&r)}
+	m := replica.Machine{Health: replica.Healthy, Reason: judged.Trouble, Busy: judged.Busy, Load: raw,
+		Problems: append(k.problems.find(&r), k.protection.Problems()...)}
 	if judged.Trouble != "" {
 		m.Health = replica.Degraded
 	}

@@ -14,6 +14,7 @@ import (
 	"trinas/agent/config"
 	"trinas/agent/control"
 	"trinas/agent/internal/files"
+	"trinas/agent/internal/protect"
 	"trinas/agent/internal/sizing"
 	"trinas/agent/internal/usage"
 	"trinas/replica"
@@ -131,6 +132,7 @@ func (d *daemon) setNode(node *replica.Node) {
 	d.mu.Lock()
 	d.node, d.disks, d.guarded = node, disks, usage.New(node, disks, d.log.With("node", node.Name()))
 	d.volumeFiles = files.New(node, d.guarded, d.proxmox(), d.log.With("node", node.Name()))
+	d.protection = protect.New(node, d.proxmox(), d.log.With("node", node.Name()))
 	d.mu.Unlock()
 	d.member <- node
 }

@@ -4,7 +4,7 @@
 // It must never decide what replica or nfsgw decide, and it never parses flags or formats the
 // output of commands.
 //
-// Floor 7.
+// Floor 8.
 package daemon
 
 import (

@@ -11,6 +11,7 @@ import (
 	"trinas/agent/image"
 	"trinas/agent/pve"
 	"trinas/replica"
+	"trinas/replica/volume"
 )
 
 // checkUnused refuses a file that a guest may be using on any node, directly or as the backing file
@@ -92,10 +93,10 @@ func (s *Service) checkNotAttached(ctx context.Context, v replica.Service, file 
 	return nil
 }
 
-// countSnapshots counts a file's own snapshots, without those of earlier files at its path.
+// countSnapshots counts a file's own snapshots, without restore points and those of earlier files at its path.
 func (s *Service) countSnapshots(ctx context.Context, v replica.Service, e image.Entry) (int, error) {
 	all, err := s.node.Snapshots(ctx, v.Volume, "", false)
-	return len(slices.DeleteFunc(all, func(snap replica.Snapshot) bool { return snap.File != e.Attr.File })), err
+	return len(slices.DeleteFunc(all, func(snap replica.Snapshot) bool { return snap.File != e.Attr.File || volume.IsAutomatic(snap.Name) })), err
 }
 
 // checkContent refuses content that contradicts the format in a file's name. Proxmox trusts the

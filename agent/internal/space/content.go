@@ -50,6 +50,17 @@ func guestOf(file string) string {
 	return parts[1]
 }
 
+// takeTrash removes the files in the trash from usage, and returns their space.
+func takeTrash(usage *volume.Usage) (bytes uint64) {
+	usage.Files = slices.DeleteFunc(usage.Files, func(f volume.FileUsage) bool {
+		if f.Trashed {
+			bytes += f.UniqueBytes
+		}
+		return f.Trashed
+	})
+	return bytes
+}
+
 // imagesOf returns one image for each file. A qcow2 image has the size of its file so far.
 func imagesOf(files []volume.FileUsage) []control.ImageSpace {
 	images := make([]control.ImageSpace, len(files))
@@ -57,7 +68,7 @@ func imagesOf(files []volume.FileUsage) []control.ImageSpace {
 		images[i] = control.ImageSpace{
 			Path: text.Name(f.Path), Removed: f.Removed, Origin: text.Name(f.Origin), OriginSnapshot: f.OriginSnapshot,
 			ImageSizes: control.ImageSizes{SizeBytes: f.Attr.SizeBytes, DataBytes: f.Attr.UsedBytes,
-				UniqueBytes: f.UniqueBytes, SharedBytes: f.SharedBytes, Snapshots: f.Snapshots},
+				UniqueBytes: f.UniqueBytes, SharedBytes: f.SharedBytes, Snapshots: f.Snapshots, Points: f.Automatic},
 		}
 	}
 	return images
@@ -121,6 +132,7 @@ func byGuest(images []control.ImageSpace) (guests []control.GuestSpace) {
 		g.UniqueBytes += im.UniqueBytes
 		g.SharedBytes += im.SharedBytes
 		g.Snapshots += im.Snapshots
+		g.Points = max(g.Points, im.Points) // a point has all of them
 	}
 	slices.SortFunc(guests, func(a, b control.GuestSpace) int {
 		return cmp.Or(cmp.Compare(len(a.Guest), len(b.Guest)), cmp.Compare(a.Guest, b.Guest))

@@ -132,6 +132,7 @@ func examine(ctx context.Context, node *replica.Node, id volume.ID) (control.Vol
 	if err != nil {
 		return control.VolumeSpace{}, err
 	}
+	trashBytes := takeTrash(&usage)
 	images := imagesOf(usage.Files)
 	if current {
 		ctx, cancel := context.WithTimeout(ctx, primaryWait)
@@ -139,6 +140,6 @@ func examine(ctx context.Context, node *replica.Node, id volume.ID) (control.Vol
 		current = readHeaders(ctx, node, id, usage.Files, images) == nil
 	}
 	s := summarize(usage, images)
-	s.Outdated = !current
+	s.TrashBytes, s.Outdated = trashBytes, !current
 	return s, nil
 }

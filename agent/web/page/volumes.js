@@ -37,6 +37,7 @@ function facts(volume, space) {
   return html("dl", { class: "facts" },
     space.provisioned_bytes > 0 && fact("Provisioned", [bytes(space.provisioned_bytes), overcommitted && html("small", {}, ` ${decimal(space.provisioned_bytes / total)}× capacity`)]),
     space.other_bytes > 0 && fact("Backups, ISOs, other", bytes(space.other_bytes)),
+    space.trash_bytes > 0 && fact("Trash", bytes(space.trash_bytes)),
     volume.quota_bytes > 0 && fact("Quota", bytes(volume.quota_bytes)),
     space.growth && fact("Growth", `${perDay < 0 ? "−" : "+"}${bytes(Math.abs(perDay))}/day`),
     fact("Forecast", forecast(volume, space.growth)));

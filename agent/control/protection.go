@@ -1,0 +1,206 @@
+package control
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"time"
+
+	"trinas/agent/pve"
+	"trinas/replica/text"
+)
+
+// Protector serves the requests about the trash and restore points. A guest is named by its number.
+type Protector interface {
+	// Protection describes one volume or all, and one guest or all. points lists the points too.
+	Protection(ctx context.Context, volume, guest string, points bool) (Protection, error)
+	// Protect changes the schedule of a volume, or of one of its guests.
+	Protect(ctx context.Context, volume string, req ProtectRequest) error
+	// DeletePoints deletes one of a guest's points, or all of them if point is "".
+	DeletePoints(ctx context.Context, volume, guest, point string) (Deleted, error)
+	// Trash lists the trash of one volume or of all, the oldest first.
+	Trash(ctx context.Context, volume string) ([]TrashedDisk, error)
+	// EmptyTrash deletes the trash of one guest or of all.
+	EmptyTrash(ctx context.Context, volume, guest string) (Deleted, error)
+	// RestoreDisk copies a disk out of the trash.
+	RestoreDisk(ctx context.Context, volume string, req RestoreDiskRequest) (RestoredDisk, error)
+	// Restore restores a guest's disks, and returns the configuration that belongs to them.
+	Restore(ctx context.Context, req RestoreRequest) (Restored, error)
+	// BeforeRemoval saves the configuration of the guest that owns an image. It cannot fail.
+	BeforeRemoval(ctx context.Context, volume, path string)
+}
+
+// ProtectingAgent is an Agent that has a Protector.
+type ProtectingAgent interface {
+	// Protector returns the same errors as Agent.Cluster.
+	Protector() (Protector, error)
+}
+
+// Protection is the reply to GET /v1/protection?volume=&guest=&points=1.
+type Protection struct {
+	Volumes []VolumeProtection `json:"volumes"`
+}
+
+// VolumeProtection describes the restore points of a volume's guests.
+type VolumeProtection struct {
+	Volume   string            `json:"volume"`
+	TrashSec int64             `json:"trash_sec"` // 0: the trash is off
+	Schedule *Schedule         `json:"schedule,omitempty"`
+	WhenFull string            `json:"when_full"` // "delete" or "pause"
+	Guests   []GuestProtection `json:"guests"`
+	Error    string            `json:"error,omitempty"` // why the guests are unknown
+}
+
+// Schedule says when points are taken, and which are kept.
+type Schedule struct {
+	EverySec int64  `json:"every_sec"`
+	Keep     string `json:"keep"` // such as "hourly=24,daily=7"
+}
+
+// GuestProtection describes the restore points of one guest in one volume.
+type GuestProtection struct {
+	Guest    string    `json:"guest"`
+	Name     string    `json:"name,omitempty"`
+	Removed  bool      `json:"removed,omitempty"`  // it has no disks in the volume any more
+	Schedule *Schedule `json:"schedule,omitempty"` // absent if it gets no points
+	// Unprotected says why it gets no points in spite of its schedule.
+	Unprotected string    `json:"unprotected,omitempty"`
+	NewestPoint time.Time `json:"newest_point,omitzero"`
+	PointCount  int       `json:"point_count"`
+	Overdue     bool      `json:"overdue,omitempty"`
+	// Surge is the time of a point of the last day before which the guest rewrote unusually much.
+	Surge  time.Time `json:"surge,omitzero"`
+	Points []Point   `json:"points,omitempty"` // the oldest first
+}
+
+// Point is the state of all of a guest's disks at one moment.
+type Point struct {
+	ID           string    `json:"id"` // also the name of its snapshots
+	Time         time.Time `json:"time"`
+	Undo         bool      `json:"undo,omitempty"` // a restore has taken it of what it replaced
+	Disks        int       `json:"disks"`
+	DataBytes    uint64    `json:"data_bytes"`
+	WrittenBytes uint64    `json:"written_bytes"` // since the previous point or snapshot
+}
+
+// ProtectRequest is the body of POST /v1/volumes/NAME/protect. It sets one of Keep, Off and Inherit,
+// or only WhenFull.
+type ProtectRequest struct {
+	Guest    string `json:"guest,omitempty"` // "": all guests that have no schedule of their own
+	Keep     string `json:"keep,omitempty"`
+	EverySec int64  `json:"every_sec,omitempty"` // 0: the shortest period in Keep
+	Off      bool   `json:"off,omitempty"`
+	Inherit  bool   `json:"inherit,omitempty"` // Guest follows the volume's schedule again
+	WhenFull string `json:"when_full,omitempty"`
+}
+
+// TrashedDisk is a disk in the trash.
+type TrashedDisk struct {
+	Volume    string    `json:"volume"`
+	ID        string    `json:"id"` // also the name of its snapshot
+	Guest     string    `json:"guest,omitempty"`
+	Path      text.Name `json:"path"`
+	Removed   time.Time `json:"removed"`
+	Expires   time.Time `json:"expires"` // or earlier, if the volume runs short of space
+	SizeBytes uint64    `json:"size_bytes"`
+	DataBytes uint64    `json:"data_bytes"`
+}
+
+// Deleted counts what a request has deleted.
+type Deleted struct {
+	Disks  int `json:"disks"`
+	Points int `json:"points"`
+}
+
+// RestoreDiskRequest is the body of POST /v1/volumes/NAME/trash/restore.
+type RestoreDiskRequest struct {
+	Disk text.Name `json:"disk"`         // an ID, or a path for the newest disk that had it
+	To   text.Name `json:"to,omitempty"` // "": its former path
+}
+
+// RestoreRequest is the body of POST /v1/restore. Without From and At, it selects the newest point
+// or trash of the guest.
+type RestoreRequest struct {
+	Guest  string    `json:"guest"`
+	Volume string    `json:"volume,omitempty"` // "": any
+	From   string    `json:"from,omitempty"`   // the ID of a point or of a disk in the trash
+	At     time.Time `json:"at,omitzero"`      // the newest point that is not later
+	Trash  bool      `json:"trash,omitempty"`  // the newest trash, even if there is a newer point
+	As     string    `json:"as,omitempty"`     // another number, for a copy beside the original
+	DryRun bool      `json:"dry_run,omitempty"`
+}
+
+// Restored is what a restore has done, or would do.
+type Restored struct {
+	Guest  string         `json:"guest"` // the number that it has afterwards
+	Volume string         `json:"volume"`
+	From   string         `json:"from"`
+	Time   time.Time      `json:"time"`
+	Disks  []RestoredDisk `json:"disks"`
+	// Undo is the point with the state before the restore. There is none if nothing was replaced.
+	Undo  string   `json:"undo,omitempty"`
+	Notes []string `json:"notes,omitempty"`
+	// Config is for the caller to write. It is absent if none was saved.
+	Config *pve.GuestConfig `json:"config,omitempty"`
+}
+
+// PartlyRestored is in the text of an error after which a guest's disks may not belong together.
+const PartlyRestored = "its disks may be partly restored"
+
+// RestoredDisk is one disk of a restore.
+type RestoredDisk struct {
+	Path text.Name `json:"path"`
+	// Action is "create", "replace", "roll back", or "keep" for a disk that was never removed.
+	Action string `json:"action"`
+}
+
+type trashRequest struct {
+	KeepSec int64 `json:"keep_sec"` // 0: off
+}
+
+func volumePath(name, rest string) string { return "/v1/volumes/" + url.PathEscape(name) + "/" + rest }
+
+// Protection implements the request of Protector.Protection.
+func (c *Client) Protection(ctx context.Context, volume, guest string, points bool) (out Protection, err error) {
+	query := url.Values{"volume": {volume}, "guest": {guest}}
+	if points {
+		query.Set("points", "1")
+	}
+	return out, c.do(ctx, http.MethodGet, "/v1/protection?"+query.Encode(), nil, &out)
+}
+
+// Protect implements the request of Protector.Protect.
+func (c *Client) Protect(ctx context.Context, volume string, req ProtectRequest) error {
+	return c.do(ctx, http.MethodPost, volumePath(volume, "protect"), req, nil)
+}
+
+// DeletePoints implements the request of Protector.DeletePoints.
+func (c *Client) DeletePoints(ctx context.Context, volume, guest, point string) (out Deleted, err error) {
+	query := url.Values{"volume": {volume}, "guest": {guest}, "point": {point}}
+	return out, c.do(ctx, http.MethodDelete, "/v1/points?"+query.Encode(), nil, &out)
+}
+
+// SetTrash sets how long a volume keeps removed disks; 0 turns its trash off.
+func (c *Client) SetTrash(ctx context.Context, volume string, keep time.Duration) error {
+	return c.do(ctx, http.MethodPost, volumePath(volume, "trash"), trashRequest{int64((keep + time.Second - 1) / time.Second)}, nil)
+}
+
+// Trash implements the request of Protector.Trash.
+func (c *Client) Trash(ctx context.Context, volume string) (out []TrashedDisk, err error) {
+	return out, c.do(ctx, http.MethodGet, "/v1/trash?volume="+url.QueryEscape(volume), nil, &out)
+}
+
+// EmptyTrash implements the request of Protector.EmptyTrash.
+func (c *Client) EmptyTrash(ctx context.Context, volume, guest string) (out Deleted, err error) {
+	return out, c.do(ctx, http.MethodDelete, volumePath(volume, "trash?guest="+url.QueryEscape(guest)), nil, &out)
+}
+
+// RestoreDisk implements the request of Protector.RestoreDisk.
+func (c *Client) RestoreDisk(ctx context.Context, volume string, req RestoreDiskRequest) (out RestoredDisk, err error) {
+	return out, c.do(ctx, http.MethodPost, volumePath(volume, "trash/restore"), req, &out)
+}
+
+// Restore implements the request of Protector.Restore.
+func (c *Client) Restore(ctx context.Context, req RestoreRequest) (out Restored, err error) {
+	return out, c.do(ctx, http.MethodPost, "/v1/restore", req, &out)
+}

@@ -1,0 +1,277 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"trinas/agent/control"
+	"trinas/replica/text"
+)
+
+func (c *cli) protectCommand() *cobra.Command {
+	var req control.ProtectRequest
+	var every time.Duration
+	cmd := &cobra.Command{
+		Use:   "protect [VOLUME]",
+		Short: "Take restore points of a volume's guests on a schedule",
+		Long: `Sets the schedule of restore points for the guests in VOLUME. Without flags it shows the schedules.
+
+A restore point holds all disks of a guest at one moment, and its configuration. It is
+crash-consistent, as after a power failure. Taking one neither locks nor freezes the guest.
+
+--keep has the rules last, hourly, daily, weekly and monthly, for up to 40 points in all. They work
+as in Proxmox Backup Server, with days in UTC. Points are taken once in the shortest of those
+periods, and at least daily. For "last" that is every 15 minutes. --every sets another interval.
+
+Points use space for every block that a guest overwrites. When the volume has less than 15 % free
+space, the oldest are deleted. With "--when-full pause" they are kept, and guests pause when the
+volume is full. Root on any node can delete all points, so they do not replace backups.`,
+		Example: `  trinas protect vms --keep hourly=24,daily=7
+  trinas protect vms --guest 100 --keep last=12,daily=7 --every 5m
+  trinas protect vms --guest 101 --off`,
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: c.completeVolume,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			client, name := c.client(), strings.Join(args, "")
+			defer client.Close()
+			if req.EverySec = int64((every + time.Second - 1) / time.Second); req != (control.ProtectRequest{Guest: req.Guest}) {
+				if name == "" {
+					return errors.New("VOLUME is missing: name the volume to protect, as in trinas protect vms --keep hourly=24")
+				}
+				if err := client.Protect(cmd.Context(), name, req); err != nil {
+					return err
+				}
+			}
+			p, err := client.Protection(cmd.Context(), name, "", false)
+			if err != nil {
+				return err
+			}
+			return c.print(show(p, scheduleText))
+		},
+	}
+	cmd.Flags().StringVar(&req.Keep, "keep", "", "the `rules` for the points to keep, such as hourly=24,daily=7")
+	cmd.Flags().DurationVar(&every, "every", 0, "the interval between points (default: by --keep)")
+	cmd.Flags().StringVar(&req.Guest, "guest", "", "make an exception for the guest with this `number`")
+	cmd.Flags().BoolVar(&req.Off, "off", false, "take no more points; the existing ones stay")
+	cmd.Flags().BoolVar(&req.Inherit, "inherit", false, "end the exception for --guest")
+	cmd.Flags().StringVar(&req.WhenFull, "when-full", "", "what gives way in a full volume: delete (points) or pause (guests)")
+	// The flag was defined above.
+	_ = cmd.RegisterFlagCompletionFunc("when-full", cobra.FixedCompletions([]string{"delete", "pause"}, cobra.ShellCompDirectiveNoFileComp))
+	return cmd
+}
+
+func secondsText(sec int64) string { return text.ExactDuration(time.Duration(sec) * time.Second) }
+
+func trashTimeText(sec int64) string {
+	if sec == 0 {
+		return "off"
+	}
+	return secondsText(sec)
+}
+
+func scheduleWords(s *control.Schedule) string {
+	if s == nil {
+		return "off"
+	}
+	return fmt.Sprintf("every %s, keep %s", secondsText(s.EverySec), s.Keep)
+}
+
+// scheduleText has a line for each volume, and one for each guest with an exception.
+func scheduleText(p control.Protection) string {
+	if len(p.Volumes) == 0 {
+		return "No volumes. Create one: trinas volume create NAME\n"
+	}
+	var b strings.Builder
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "VOLUME\tGUESTS\tRESTORE POINTS\tWHEN FULL\tTRASH")
+	for _, v := range p.Volumes {
+		if v.Error == "" {
+			fmt.Fprintf(w, "%s\tall\t%s\t%s\t%s\n", v.Volume, scheduleWords(v.Schedule), v.WhenFull, trashTimeText(v.TrashSec))
+		}
+		for _, g := range v.Guests {
+			if words := scheduleWords(g.Schedule); !g.Removed && words != scheduleWords(v.Schedule) {
+				fmt.Fprintf(w, "\t%s\t%s\t\t\n", g.Guest, words)
+			}
+		}
+	}
+	w.Flush() // a strings.Builder takes everything
+	return trimLines(b.String()) + protectionNotes(p)
+}
+
+// trimLines removes the padding of empty columns at the end of each line.
+func trimLines(table string) string {
+	var b strings.Builder
+	for line := range strings.Lines(table) {
+		b.WriteString(strings.TrimRight(line, " \n") + "\n")
+	}
+	return b.String()
+}
+
+// protectionNotes names what is not protected as scheduled.
+func protectionNotes(p control.Protection) string {
+	var b strings.Builder
+	for _, v := range p.Volumes {
+		if v.Error != "" {
+			fmt.Fprintf(&b, "The guests in %s are unknown: %s\n", v.Volume, v.Error)
+		}
+		for _, g := range v.Guests {
+			if g.Unprotected != "" {
+				fmt.Fprintf(&b, "Guest %s gets no points in %s: %s\n", g.Guest, v.Volume, g.Unprotected)
+			}
+			if !g.Surge.IsZero() {
+				fmt.Fprintf(&b, "Guest %s rewrote much of its disks before the point of %s\n", g.Guest, timeText(g.Surge))
+			}
+		}
+	}
+	if b.Len() == 0 {
+		return ""
+	}
+	return "\n" + b.String()
+}
+
+func (c *cli) pointsCommand() *cobra.Command {
+	var volume string
+	cmd := &cobra.Command{
+		Use:   "points [GUEST]",
+		Short: "List a guest's restore points, or the newest point of each guest",
+		Long: `Lists the restore points of the guest with the number GUEST, the oldest first. Without GUEST it has
+one line for each guest.
+
+WRITTEN is the data that the guest wrote since the previous point. A sudden large value can be the
+work of ransomware. An undo point holds the state that "trinas restore" has replaced, and is kept
+for three days.`,
+		Example: `  trinas points
+  trinas points 100`,
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: c.completeGuest,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			client, guest := c.client(), strings.Join(args, "")
+			defer client.Close()
+			p, err := client.Protection(cmd.Context(), volume, guest, guest != "")
+			switch {
+			case err != nil:
+				return err
+			case guest == "":
+				return c.print(show(p, guestPointsText))
+			}
+			return c.print(show(p, pointsText))
+		},
+	}
+	cmd.PersistentFlags().StringVar(&volume, "volume", "", "only the points in the volume with this `name`")
+	cmd.AddCommand(c.pointsDelete(&volume))
+	return cmd
+}
+
+func guestPointsText(p control.Protection) string {
+	if !slices.ContainsFunc(p.Volumes, func(v control.VolumeProtection) bool { return len(v.Guests) > 0 }) {
+		return "No guests.\n" + protectionNotes(p)
+	}
+	var b strings.Builder
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "GUEST\tNAME\tVOLUME\tPOINTS\tNEWEST\tSCHEDULE")
+	for _, v := range p.Volumes {
+		for _, g := range v.Guests {
+			newest, schedule := "-", scheduleWords(g.Schedule)
+			if !g.NewestPoint.IsZero() {
+				newest = timeText(g.NewestPoint)
+			}
+			if g.Overdue {
+				newest += " (overdue)"
+			}
+			if g.Removed {
+				schedule = "the guest was removed"
+			}
+			fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\n", g.Guest, orNone(g.Name), v.Volume, g.PointCount, newest, schedule)
+		}
+	}
+	w.Flush() // a strings.Builder takes everything
+	return b.String() + protectionNotes(p)
+}
+
+func pointsText(p control.Protection) string {
+	var b strings.Builder
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "TIME\tKIND\tVOLUME\tDISKS\tDATA\tWRITTEN\tID")
+	found := false
+	for _, v := range p.Volumes {
+		for _, g := range v.Guests {
+			for _, point := range g.Points {
+				kind := "scheduled"
+				if found = true; point.Undo {
+					kind = "undo"
+				}
+				fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\n", timeText(point.Time), kind, v.Volume, point.Disks,
+					text.Bytes(point.DataBytes), text.Bytes(point.WrittenBytes), point.ID)
+			}
+		}
+	}
+	if !found {
+		return "No restore points. trinas protect shows the schedules.\n" + protectionNotes(p)
+	}
+	w.Flush() // a strings.Builder takes everything
+	return b.String() + protectionNotes(p)
+}
+
+func (c *cli) pointsDelete(volume *string) *cobra.Command {
+	var yes, all bool
+	cmd := &cobra.Command{
+		Use:   "delete GUEST [ID]",
+		Short: "Delete one of a guest's restore points, or all of them",
+		Example: `  trinas points delete 100 point=100-20261224T090002Z-5f3a9c1e
+  trinas points delete 100 --all --yes`,
+		Args:              cobra.RangeArgs(1, 2),
+		ValidArgsFunction: c.completeGuest,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			id := strings.Join(args[1:], "")
+			if all == (id != "") {
+				return fmt.Errorf("give either the ID of a point or --all: see trinas points %s", args[0])
+			}
+			if err := c.confirm(cmd, yes, fmt.Sprintf("%s of guest %s would be deleted permanently", cmp.Or(id, "all points"), args[0])); err != nil {
+				return err
+			}
+			client := c.client()
+			defer client.Close()
+			done, err := client.DeletePoints(cmd.Context(), *volume, args[0], id)
+			if err != nil {
+				return err
+			}
+			return c.print(say(done, "Deleted %s.\n", counted(done.Points, "restore point")))
+		},
+	}
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&all, "all", false, "delete all of the guest's points")
+	return cmd
+}
+
+// completeGuest offers the guests that have points or trash.
+func (c *cli) completeGuest(cmd *cobra.Command, args []string, _ string) (guests []string, _ cobra.ShellCompDirective) {
+	if len(args) > 0 {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), time.Second)
+	defer cancel()
+	client := c.client()
+	defer client.Close()
+	trash, _ := client.Trash(ctx, "") // a shell is not told why there is no completion
+	for _, d := range trash {
+		guests = append(guests, d.Guest)
+	}
+	p, _ := client.Protection(ctx, "", "", false)
+	for _, v := range p.Volumes {
+		for _, g := range v.Guests {
+			if g.PointCount > 0 {
+				guests = append(guests, g.Guest)
+			}
+		}
+	}
+	slices.Sort(guests)
+	return slices.DeleteFunc(slices.Compact(guests), func(g string) bool { return g == "" }), cobra.ShellCompDirectiveNoFileComp
+}

@@ -1,0 +1,190 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"trinas/agent/config"
+	"trinas/agent/control"
+	"trinas/agent/ha"
+	"trinas/agent/pve"
+	"trinas/replica/text"
+)
+
+func (c *cli) restoreCommand() *cobra.Command {
+	var req control.RestoreRequest
+	var at, configPath string
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "restore GUEST",
+		Short: "Restore a guest from a restore point or from the trash",
+		Long: `Restores the disks, the configuration and the firewall rules of the guest with the number GUEST. It
+copies no data, so it is quick at any size. Without --at it uses the guest's newest restore point,
+or its trash if that is newer.
+
+--at is a local time such as "2026-12-24 09:00", or an age such as 2h, and selects the newest point
+that is not later. It can also be an ID from "trinas points" or "trinas trash list".
+
+A guest must be stopped to be restored in place. Its present state is kept as an undo point for
+three days. Disks that it got later become unused disks.
+
+--as restores a copy under another number while the original runs. The copy has its network links
+down, and does not start at boot.`,
+		Example: `  trinas restore 100
+  trinas restore 100 --at "2026-12-24 09:00"
+  trinas restore 100 --at 2h --as 9100`,
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: c.completeGuest,
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			req.Guest = args[0]
+			if req.At, req.From, err = parseAt(at, time.Now()); err != nil {
+				return err
+			}
+			cfg, err := config.Load(configPath, !cmd.Flags().Changed("config"))
+			if err != nil {
+				return err
+			}
+			client, dryRun := c.client(), req.DryRun
+			defer client.Close()
+			req.DryRun = true
+			plan, err := client.Restore(cmd.Context(), req)
+			switch {
+			case err != nil:
+				return err
+			case dryRun:
+				return c.print(show(plan, func(r control.Restored) string { return restoredText(r, "would be") }))
+			}
+			if question := consequenceOf(plan); question != "" {
+				if err := c.confirm(cmd, yes, question); err != nil {
+					return err
+				}
+			}
+			req = control.RestoreRequest{Guest: req.Guest, As: req.As, Volume: plan.Volume, From: plan.From}
+			done, err := restoreGuest(cmd.Context(), client, pve.Dir(cfg.PVE.Dir), req, plan)
+			if err != nil {
+				return err
+			}
+			return c.print(show(done, func(r control.Restored) string { return restoredText(r, "is") }))
+		},
+	}
+	cmd.Flags().StringVar(&at, "at", "", "the `time`, age or ID to restore")
+	cmd.Flags().StringVar(&req.As, "as", "", "restore a copy with this `number`, beside the original")
+	cmd.Flags().BoolVar(&req.Trash, "trash", false, "restore from the trash even if there is a newer point")
+	cmd.Flags().StringVar(&req.Volume, "volume", "", "restore only from the volume with this `name`")
+	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "only show what would be restored")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	cmd.Flags().StringVar(&configPath, "config", config.Path, "configuration `file`")
+	cmd.MarkFlagsMutuallyExclusive("at", "trash")
+	return cmd
+}
+
+// parseAt returns either a time or an ID. A time includes its last unit: "09:00" selects the point
+// that was taken a few seconds after nine, and a date selects the last point of that day.
+func parseAt(at string, now time.Time) (t time.Time, id string, err error) {
+	if at == "" || strings.Contains(at, "=") {
+		return t, at, nil
+	}
+	if t, err := time.Parse(time.RFC3339, at); err == nil {
+		return t, "", nil
+	}
+	for layout, unit := range map[string]time.Duration{time.DateTime: time.Second, "2006-01-02 15:04": time.Minute, time.DateOnly: 24 * time.Hour} {
+		if t, err := time.ParseInLocation(layout, strings.Replace(at, "T", " ", 1), now.Location()); err == nil {
+			return t.Add(unit - time.Second), "", nil
+		}
+	}
+	if age, err := text.ParseDuration(at); err == nil && age >= 0 {
+		return now.Add(-age), "", nil
+	}
+	return t, "", fmt.Errorf(`cannot read --at %.80q: give a time such as "2026-12-24 09:00", an age such as 2h, or an ID from trinas points`, at)
+}
+
+// consequenceOf returns what needs confirmation, or "" if the restore replaces nothing.
+func consequenceOf(plan control.Restored) string {
+	replaces := slices.ContainsFunc(plan.Disks, func(d control.RestoredDisk) bool { return d.Action != "create" })
+	if !replaces && (plan.Config == nil || plan.Config.Node == "") {
+		return ""
+	}
+	return fmt.Sprintf("guest %s exists, and would go back to its state of %s", plan.Guest, timeText(plan.Time))
+}
+
+// restoreGuest has the agent restore the disks, and writes the configuration. Meanwhile the guest is
+// locked in Proxmox, so that nobody starts it or takes its number.
+func restoreGuest(ctx context.Context, client *control.Client, dir pve.Dir, req control.RestoreRequest, plan control.Restored) (control.Restored, error) {
+	if plan.Config == nil || !dir.Present() {
+		done, err := client.Restore(ctx, req)
+		if done.Config != nil {
+			done.Notes = append(done.Notes, "Proxmox is not running here, so the guest's configuration is not restored.")
+		} else if dir.Present() {
+			done.Notes = append(done.Notes, "No configuration was saved with these disks. qm disk rescan adds them to an existing guest.")
+		}
+		return done, err
+	}
+	before, locked, err := lockGuest(ctx, client, dir, *plan.Config)
+	if err != nil {
+		return plan, fmt.Errorf("restore guest %s: %w", req.Guest, err)
+	}
+	// An interrupt would leave it unknown what the agent has done.
+	done, err := client.Restore(context.WithoutCancel(ctx), req)
+	switch {
+	case isUnchanged(err):
+		return done, errors.Join(err, dir.WriteGuest(before))
+	case err == nil && done.Config != nil:
+		done.Config.Node = locked.Node
+		err = dir.WriteGuest(*done.Config)
+	}
+	if err != nil {
+		return done, fmt.Errorf("%w; guest %s stays locked: unlock it in Proxmox, and repeat the restore with --at %s", err, plan.Guest, plan.From)
+	}
+	return done, nil
+}
+
+// isUnchanged reports whether a restore has failed before it changed a disk.
+func isUnchanged(err error) bool {
+	refusal, answered := errors.AsType[*control.Error](err)
+	return answered && !strings.Contains(refusal.Text, control.PartlyRestored)
+}
+
+// lockGuest locks the guest that restored is to replace, or reserves its number on this node. The
+// configuration before has no Text in that case.
+func lockGuest(ctx context.Context, client *control.Client, dir pve.Dir, restored pve.GuestConfig) (before, locked pve.GuestConfig, err error) {
+	configs, err := dir.GuestConfigs(restored.VMID)
+	if err != nil {
+		return before, locked, err
+	}
+	before, exists := configs[restored.VMID]
+	if lock := before.Value("lock"); lock != "" {
+		return before, locked, fmt.Errorf("guest %d is locked in Proxmox (%s): wait for that task, or run qm unlock or pct unlock", restored.VMID, lock)
+	}
+	if locked = before.With("lock", "rollback"); !exists {
+		st, err := memberStatus(ctx, client)
+		if err != nil {
+			return before, locked, err
+		}
+		before = pve.GuestConfig{VMID: restored.VMID, Kind: restored.Kind, Node: ha.NodeName(dir, st.Node.Name)}
+		if locked = before.With("lock", "create"); before.Node == "" {
+			return before, locked, fmt.Errorf("this node, %s, is not one of Proxmox's nodes: run the command on one of those", st.Node.Name)
+		}
+	}
+	return before, locked, dir.WriteGuest(locked)
+}
+
+func restoredText(r control.Restored, verb string) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "Guest %s %s restored to its state of %s (%s).\n", r.Guest, verb, timeText(r.Time), r.From)
+	for _, d := range r.Disks {
+		fmt.Fprintf(&b, "  %-9s  %s\n", d.Action, d.Path)
+	}
+	for _, note := range r.Notes {
+		fmt.Fprintln(&b, note)
+	}
+	if r.Undo != "" {
+		fmt.Fprintf(&b, "To undo this within three days: trinas restore %s --at %s\n", r.Guest, r.Undo)
+	}
+	return b.String()
+}

@@ -1,0 +1,126 @@
+package cli
+
+import (
+	"fmt"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"trinas/agent/control"
+	"trinas/replica/text"
+)
+
+func (c *cli) trashCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "trash",
+		Short: "List, restore and delete the disks that were removed",
+		Long: `A disk below images/ that is removed or replaced stays in its volume's trash, by default for three
+days. That covers qm destroy, qmrestore --force and rm. "trinas restore GUEST" brings back the whole
+guest, with its configuration.
+
+The oldest trash is deleted early when the volume has less than 15 % free space. "trinas volume set
+--trash" sets the time, or turns the trash on for a volume that is older than this feature.`,
+		Example: `  trinas trash list
+  trinas restore 100`,
+		Args: cobra.NoArgs,
+		RunE: help,
+	}
+	cmd.AddCommand(c.trashList(), c.trashRestore(), c.trashEmpty())
+	return cmd
+}
+
+func (c *cli) trashList() *cobra.Command {
+	return &cobra.Command{
+		Use:               "list [VOLUME]",
+		Short:             "List the disks in the trash, the oldest first",
+		Example:           `  trinas trash list vms`,
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: c.completeVolume,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			client := c.client()
+			defer client.Close()
+			disks, err := client.Trash(cmd.Context(), strings.Join(args, ""))
+			if err != nil {
+				return err
+			}
+			return c.print(show(disks, trashTable))
+		},
+	}
+}
+
+func trashTable(disks []control.TrashedDisk) string {
+	if len(disks) == 0 {
+		return "The trash is empty.\n"
+	}
+	var b strings.Builder
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "VOLUME\tGUEST\tDISK\tSIZE\tDATA\tREMOVED\tEXPIRES\tID")
+	for _, d := range disks {
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", d.Volume, orNone(d.Guest), d.Path, text.Bytes(d.SizeBytes), text.Bytes(d.DataBytes),
+			timeText(d.Removed), timeText(d.Expires), d.ID)
+	}
+	w.Flush() // a strings.Builder takes everything
+	return b.String()
+}
+
+func (c *cli) trashRestore() *cobra.Command {
+	return c.withPaths(twoPaths, &cobra.Command{
+		Use:   "restore VOLUME PATH [NEW]",
+		Short: "Copy one disk out of the trash",
+		Long: `Restores the disk that was last removed from PATH, there or at NEW. PATH may also be an ID from
+"trinas trash list". The command replaces no file, and changes no configuration: "qm disk rescan"
+adds the disk to its guest as an unused disk. "trinas restore" restores a whole guest.`,
+		Example: `  trinas trash restore vms images/100/vm-100-disk-1.raw
+  trinas trash restore vms trash=4711 images/100/vm-100-disk-7.raw`,
+		Args:              cobra.RangeArgs(2, 3),
+		ValidArgsFunction: c.completeVolume,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			client := c.client()
+			defer client.Close()
+			done, err := client.RestoreDisk(cmd.Context(), args[0], control.RestoreDiskRequest{Disk: text.Name(args[1]), To: text.Name(strings.Join(args[2:], ""))})
+			if err != nil {
+				return err
+			}
+			return c.print(say(done, "Image %s is restored.\n", done.Path))
+		},
+	})
+}
+
+func (c *cli) trashEmpty() *cobra.Command {
+	var yes bool
+	var guest string
+	cmd := &cobra.Command{
+		Use:   "empty VOLUME",
+		Short: "Delete the disks in the trash permanently",
+		Long: `Deletes the disks in the trash of VOLUME, and the restore points of guests that have no disks any
+more. Their space is reclaimed in the background.`,
+		Example: `  trinas trash empty vms
+  trinas trash empty vms --guest 100 --yes`,
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: c.completeVolume,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := c.confirm(cmd, yes, fmt.Sprintf("the trash of %s would be deleted permanently, with the points of destroyed guests", args[0])); err != nil {
+				return err
+			}
+			client := c.client()
+			defer client.Close()
+			done, err := client.EmptyTrash(cmd.Context(), args[0], guest)
+			if err != nil {
+				return err
+			}
+			return c.print(say(done, "Deleted from the trash: %s and %s.\n", counted(done.Disks, "disk"), counted(done.Points, "restore point")))
+		},
+	}
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	cmd.Flags().StringVar(&guest, "guest", "", "delete only what belongs to the guest with this `number`")
+	return cmd
+}
+
+// counted returns "1 disk" or "2 disks".
+func counted(n int, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return fmt.Sprintf("%d %s", n, noun)
+}

@@ -1,0 +1,34 @@
+package daemon
+
+import (
+	"time"
+
+	"trinas/agent/control"
+	"trinas/agent/metrics"
+)
+
+var _ control.ProtectingAgent = (*daemon)(nil)
+
+// Protector returns the service for the trash and restore points, or the same errors as Cluster.
+func (d *daemon) Protector() (control.Protector, error) {
+	if _, err := d.guardedNode(); err != nil {
+		return nil, err
+	}
+	return d.protection, nil // set together with the node
+}
+
+// guestPoints describes the scheduled guests in the volumes that this node leads.
+func (d *daemon) guestPoints() (out []metrics.GuestPoints) {
+	if _, err := d.guardedNode(); err != nil {
+		return nil
+	}
+	for _, v := range d.protection.Led() {
+		for _, g := range v.Guests {
+			if g.Schedule != nil {
+				out = append(out, metrics.GuestPoints{Volume: v.Volume, Guest: g.Guest, Newest: g.NewestPoint, Count: g.PointCount,
+					Every: time.Duration(g.Schedule.EverySec) * time.Second})
+			}
+		}
+	}
+	return out
+}

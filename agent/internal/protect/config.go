@@ -1,0 +1,116 @@
+package protect
+
+import (
+	"crypto/rand"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"trinas/agent/pve"
+)
+
+// This file turns a saved configuration into the one of the restored guest.
+
+var networkKey = regexp.MustCompile(`^net[0-9]+$`)
+
+// restoredConfig returns nil if none was saved. current is the whole configuration that it replaces,
+// or nil. Its Node is "" if the guest does not exist now.
+func (r *restoration) restoredConfig(current *pve.GuestConfig) (_ *pve.GuestConfig, notes []string) {
+	if r.saved.Config == nil {
+		return nil, nil
+	}
+	var present []string // the disks that the guest has now, on any storage
+	if current != nil {
+		for _, d := range current.Disks() {
+			if !d.CDROM {
+				present = append(present, d.Source)
+			}
+		}
+	}
+	disks := map[string]pve.ConfigDisk{}
+	for _, d := range r.saved.Config.Disks() {
+		disks[d.Key] = d
+	}
+	var attached, unused []string
+	c := r.saved.Config.Edited(func(key, value string) string {
+		d, isDisk := disks[key]
+		if !isDisk {
+			return r.restoredValue(key, value)
+		}
+		source := r.restoredSource(d, present)
+		switch {
+		case source == "" && !d.Unused():
+			notes = append(notes, fmt.Sprintf("The restored guest lacks %s (%s).", key, d.Source))
+			return ""
+		case d.Unused():
+			unused = append(unused, source)
+			return ""
+		}
+		attached = append(attached, source)
+		return strings.Replace(value, d.Source, source, 1)
+	})
+	n := 0
+	for _, source := range slices.Concat(unused, present) {
+		if strings.Contains(source, ":") && !strings.HasPrefix(source, "/") && !slices.Contains(attached, source) {
+			c, attached, n = c.With("unused"+strconv.Itoa(n), source), append(attached, source), n+1
+		}
+	}
+	c.VMID, _ = strconv.Atoi(r.target)
+	if c.Node = ""; current == nil {
+		return &c, notes
+	}
+	c.Node = current.Node
+	// Proxmox's snapshots of a raw disk outlast a rollback. Those inside a qcow2 file do not.
+	if slices.ContainsFunc(r.steps, func(st step) bool {
+		return st.action != actionKeep && (st.action != actionRollback || path.Ext(st.to) != ".raw")
+	}) {
+		if current.Value("parent") != "" {
+			notes = append(notes, "The guest's snapshots in Proxmox do not fit the restored disks, and are removed from its configuration.")
+		}
+		return &c, notes
+	}
+	return new(c.WithSnapshotsOf(*current)), notes
+}
+
+// restoredSource returns what a disk is called in the restored guest, or "" if the guest cannot have
+// it. A copy must not share a disk or a directory of the host with its original.
+func (r *restoration) restoredSource(d pve.ConfigDisk, present []string) string {
+	restored := d.CloudInit() || slices.ContainsFunc(r.steps, func(st step) bool { return st.Source == d.Source })
+	switch {
+	case restored && r.isCopy():
+		base := path.Dir(path.Dir(d.Volname)) // of a linked clone; "." otherwise
+		if !strings.Contains(d.Volname, "/") {
+			return d.Storage + ":" + path.Base(r.renamed(d.Volname)) // a cloud-init drive on block storage
+		}
+		return d.Storage + ":" + path.Join(base, r.renamed(d.Volname))
+	case restored, d.CDROM, !r.isCopy() && (d.Storage == "" || slices.Contains(present, d.Source)):
+		return d.Source
+	}
+	return ""
+}
+
+// restoredValue returns the value of a key that is no disk, or "" to remove it.
+func (r *restoration) restoredValue(key, value string) string {
+	switch {
+	case key == "vmgenid" && value != "0": // a new one tells the guest that it went back in time
+		return newUUID()
+	case !r.isCopy():
+	case key == "onboot" || key == "protection":
+		return ""
+	case networkKey.MatchString(key): // the copy has the original's addresses
+		options := slices.DeleteFunc(strings.Split(value, ","), func(o string) bool { return strings.HasPrefix(o, "link_down=") })
+		return strings.Join(append(options, "link_down=1"), ",")
+	}
+	return value
+}
+
+// newUUID returns a random UUID (RFC 9562, version 4).
+func newUUID() string {
+	var b [16]byte
+	rand.Read(b[:]) // it cannot fail
+	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
+	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
+}

@@ -1,0 +1,188 @@
+package protect
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"trinas/agent/control"
+	"trinas/replica"
+	"trinas/replica/volume"
+)
+
+// pointName matches the ID of a point, which is the name of its snapshots: the guest, the time, a
+// random part, and a mark for an undo point.
+var pointName = regexp.MustCompile(`^` + replica.PointPrefix + `([0-9]+)-[0-9T]+Z-[0-9a-f]+(-undo)?$`)
+
+const (
+	// undoTime is how long an undo point is kept.
+	undoTime = 3 * day
+	// maxDepth is the number of layers from which a disk gets no scheduled point. The rest is left for
+	// restores and for Proxmox's snapshots.
+	maxDepth = volume.MaxLayers - 8
+)
+
+func randomName() string { return fmt.Sprintf("%08x", rand.Uint32()) }
+
+// point is one entry of the log that took a snapshot of all of a guest's disks.
+type point struct {
+	control.Point
+	disks []replica.Snapshot
+}
+
+// history holds a volume's automatic snapshots, each list the oldest first.
+type history struct {
+	points map[string][]point // by guest
+	trash  []replica.Snapshot
+}
+
+func (v store) history(ctx context.Context) (history, error) {
+	h := history{points: map[string][]point{}}
+	all, err := v.node.Snapshots(ctx, v.name, "", false)
+	for _, s := range all {
+		if strings.HasPrefix(s.Name, volume.TrashPrefix) {
+			h.trash = append(h.trash, s)
+		}
+		m := pointName.FindStringSubmatch(s.Name)
+		if m == nil {
+			continue
+		}
+		points := h.points[m[1]]
+		if len(points) == 0 || points[len(points)-1].ID != s.Name {
+			points = append(points, point{Point: control.Point{ID: s.Name, Time: s.Created, Undo: m[2] != ""}})
+		}
+		p := &points[len(points)-1]
+		p.disks, p.Disks, p.DataBytes, p.WrittenBytes = append(p.disks, s), p.Disks+1, p.DataBytes+s.UsedBytes, p.WrittenBytes+s.WrittenBytes
+		h.points[m[1]] = points
+	}
+	return h, err
+}
+
+// scheduled returns a guest's points without the undo points.
+func (h history) scheduled(guest string) []point {
+	return slices.DeleteFunc(slices.Clone(h.points[guest]), func(p point) bool { return p.Undo })
+}
+
+// trashed returns a file's snapshot in the trash, or nil.
+func (h history) trashed(file volume.FileID) *replica.Snapshot {
+	if at := slices.IndexFunc(h.trash, func(s replica.Snapshot) bool { return s.File == file }); at >= 0 {
+		return &h.trash[at]
+	}
+	return nil
+}
+
+// orphaned reports whether all disks in a guest's points have been removed.
+func (h history) orphaned(guest string) bool {
+	return !slices.ContainsFunc(h.points[guest], func(p point) bool {
+		return slices.ContainsFunc(p.disks, func(s replica.Snapshot) bool { return !s.Removed })
+	})
+}
+
+// takePoint writes the record first. The point exists once the snapshots do.
+func (v store) takePoint(ctx context.Context, g guest, undo bool) (id string, err error) {
+	id = replica.PointPrefix + g.ID + "-" + time.Now().UTC().Format("20060102T150405Z") + "-" + randomName()
+	if undo {
+		id += "-undo"
+	}
+	g.Disks = g.attached()
+	op := volume.Op{Kind: volume.Snapshot, Name: id}
+	for _, d := range g.Disks {
+		op.Files = append(op.Files, d.ref())
+	}
+	if err := v.writeRecord(ctx, id, g); err != nil {
+		return "", err
+	}
+	if res, err := v.do(ctx, op); err != nil {
+		if res.Err != volume.OK { // otherwise the snapshots may exist
+			_ = v.removeRecord(ctx, id) // or pruneRecords does
+		}
+		return "", err
+	}
+	return id, nil
+}
+
+// deleteSnapshots deletes snapshots of one name. It is no error if another node was quicker.
+func (v store) deleteSnapshots(ctx context.Context, list ...replica.Snapshot) error {
+	op := volume.Op{Kind: volume.DeleteSnapshot, Name: list[0].Name}
+	for _, s := range list {
+		op.Files = append(op.Files, volume.FileRef{File: s.File, Gen: s.Gen})
+	}
+	if _, err := v.do(ctx, op); err != nil && !errors.Is(err, syscall.ENOENT) {
+		return fmt.Errorf("delete %s in volume %s: %w", op.Name, v.name, err)
+	}
+	return nil
+}
+
+func (v store) deletePoints(ctx context.Context, points []point) error {
+	for _, p := range points {
+		if err := v.deleteSnapshots(ctx, p.disks...); err != nil {
+			return err
+		}
+		if err := v.removeRecord(ctx, p.ID); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// expiredPoints returns the points of a guest that are no longer kept. s may be nil.
+func (h history) expiredPoints(guest string, s *schedule, exists bool, now time.Time) (expired []point) {
+	for _, p := range h.points[guest] {
+		if p.Undo && now.Sub(p.Time) > undoTime {
+			expired = append(expired, p)
+		}
+	}
+	points := h.scheduled(guest)
+	if s == nil || len(points) == 0 {
+		return expired
+	}
+	// No new points push out those of a destroyed guest, so they expire together.
+	if !exists && h.orphaned(guest) && now.Sub(points[len(points)-1].Time) > max(s.span(), undoTime) {
+		return append(expired, points...)
+	}
+	var times []time.Time
+	for _, p := range points {
+		times = append(times, p.Time)
+	}
+	for _, i := range s.expired(times) {
+		expired = append(expired, points[i])
+	}
+	return expired
+}
+
+// DeletePoints implements control.Protector.
+func (s *Service) DeletePoints(ctx context.Context, name, guest, id string) (done control.Deleted, err error) {
+	if err := checkGuest(guest, false); err != nil {
+		return done, err
+	}
+	stores, err := s.openAll(ctx, name)
+	if err != nil {
+		return done, err
+	}
+	for _, v := range stores {
+		h, err := v.history(ctx)
+		points := slices.DeleteFunc(h.points[guest], func(p point) bool { return id != "" && p.ID != id })
+		if err == nil {
+			err = v.deletePoints(ctx, points)
+		}
+		if err != nil {
+			return done, err
+		}
+		if done.Points += len(points); len(points) > 0 {
+			s.log.Info("restore points were deleted", "event", "snapshot-deleted", "volume", v.name, "guest", guest, "snapshot", cmp.Or(id, "all points"))
+		}
+	}
+	if done.Points == 0 {
+		return done, fmt.Errorf("guest %s has %w: see trinas points %[1]s", guest, errNoPoint)
+	}
+	return done, nil
+}
+
+var errNoPoint = errors.New("no such restore point")

@@ -1,0 +1,274 @@
+package protect
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"trinas/agent/control"
+	"trinas/agent/image"
+	"trinas/replica"
+	"trinas/replica/text"
+	"trinas/replica/volume"
+)
+
+// The values of control.RestoredDisk.Action.
+const (
+	actionCreate   = "create"
+	actionReplace  = "replace"
+	actionRollback = "roll back"
+	actionKeep     = "keep"
+)
+
+// step is what a restore does for one disk.
+type step struct {
+	piece
+	action   string
+	to       string
+	occupant volume.Attr // the file that is at to now
+	temp     string      // the path of the clone that replaces it
+}
+
+// restoration is the plan of one restore.
+type restoration struct {
+	source
+	saved   guest
+	target  string // the guest's number afterwards
+	current guest  // that has this number now; it may have no disks and no configuration
+	steps   []step
+}
+
+// Restore implements control.Protector. Repeating a restore that has failed completes it.
+func (s *Service) Restore(ctx context.Context, req control.RestoreRequest) (control.Restored, error) {
+	if err := cmp.Or(checkGuest(req.Guest, false), checkGuest(req.As, true)); err != nil {
+		return control.Restored{}, err
+	}
+	r, out, err := s.plan(ctx, req)
+	if err == nil && !req.DryRun {
+		if out.Undo, err = r.run(ctx); err == nil {
+			s.log.Info("a guest was restored", "event", "guest-restored", "volume", out.Volume, "guest", req.Guest, "from", out.From, "as", out.Guest)
+		}
+	}
+	if err != nil {
+		return out, fmt.Errorf("restore guest %s: %w", req.Guest, err)
+	}
+	return out, nil
+}
+
+func (s *Service) plan(ctx context.Context, req control.RestoreRequest) (r restoration, out control.Restored, err error) {
+	if r.source, err = s.findSource(ctx, req); err != nil {
+		return r, out, err
+	}
+	r.target = cmp.Or(req.As, req.Guest)
+	out = control.Restored{Guest: r.target, Volume: r.name, From: r.source.id, Time: r.time}
+	var pieces []piece
+	if r.saved, pieces, out.Notes, err = r.load(ctx, req.Guest); err != nil {
+		return r, out, err
+	}
+	inv, err := s.readInventory(r.target)
+	if err != nil {
+		return r, out, err
+	}
+	guests, err := r.guests(ctx, inv)
+	if err != nil {
+		return r, out, err
+	}
+	r.current = guests[r.target]
+	r.current.ID = r.target
+	config := inv.config(r.target)
+	if config != nil && len(withoutState(*config).Text) == 0 {
+		config = nil // the caller has only reserved the number
+	}
+	switch {
+	case req.As != "" && (config != nil || len(r.current.Disks) > 0):
+		return r, out, fmt.Errorf("guest %s exists already: choose another number for --as", req.As)
+	case config != nil && r.saved.Config != nil && config.Kind != r.saved.Config.Kind:
+		return r, out, errors.New("its number now belongs to a guest of another type: restore it with --as NUMBER")
+	case config != nil:
+		r.current.Config = withoutState(*config)
+	}
+	for _, p := range pieces {
+		st, err := r.stepFor(ctx, p)
+		if err != nil {
+			return r, out, err
+		}
+		r.steps = append(r.steps, st)
+		out.Disks = append(out.Disks, control.RestoredDisk{Path: text.Name(st.to), Action: st.action})
+	}
+	var notes []string
+	out.Config, notes = r.restoredConfig(config)
+	out.Notes = append(out.Notes, notes...)
+	return r, out, r.checkStopped(ctx)
+}
+
+func (r *restoration) isCopy() bool { return r.target != r.saved.ID }
+
+// ownerInName matches the guest's number in the name that Proxmox gives a disk.
+var ownerInName = regexp.MustCompile(`^(vm|base|subvol)-[0-9]+-`)
+
+// renamed returns the last two parts of a disk's path or volume name, for the copy of a guest.
+func (r *restoration) renamed(file string) string {
+	return r.target + "/" + ownerInName.ReplaceAllString(path.Base(file), "${1}-"+r.target+"-")
+}
+
+func (r *restoration) stepFor(ctx context.Context, p piece) (st step, err error) {
+	st = step{piece: p, to: string(p.Path)}
+	if images := path.Dir(path.Dir(st.to)); r.isCopy() && p.Backing {
+		st.to = path.Join(images, r.target, path.Base(st.to))
+	} else if r.isCopy() {
+		st.to = path.Join(images, r.renamed(st.to))
+	}
+	if st.occupant, err = image.Find(ctx, r.node, r.store.id, st.to); err != nil {
+		return st, err
+	}
+	switch {
+	case r.isCopy() && slices.ContainsFunc(r.steps, func(other step) bool { return other.to == st.to }):
+		err = fmt.Errorf("two of its disks would both be named %s: restore it in place, or get them with trinas image clone --snapshot", st.to)
+	case st.occupant.File == 0:
+		st.action = actionCreate
+	case r.isCopy() || st.occupant.Type != volume.Regular:
+		err = fmt.Errorf("%s exists already: remove it, or choose another number for --as", st.to)
+	case st.occupant.File != p.File:
+		st.action = actionReplace
+	case p.from.Name == "":
+		st.action = actionKeep
+	default:
+		st.action = actionRollback
+	}
+	return st, err
+}
+
+// affected returns the guest as it is now, with all files that the restore changes or detaches.
+func (r *restoration) affected() guest {
+	g := guest{ID: r.target, Config: r.current.Config}
+	for _, d := range r.current.attached() {
+		g.add(d)
+	}
+	for _, st := range r.steps {
+		if st.occupant.File != 0 {
+			g.add(disk{Path: text.Name(st.to), File: st.occupant.File, Gen: st.occupant.Gen})
+		}
+	}
+	return g
+}
+
+// checkStopped refuses a guest that may be running. Proxmox activates its disks before it starts it.
+func (r *restoration) checkStopped(ctx context.Context) error {
+	for _, d := range r.affected().Disks {
+		state, err := r.node.ImageState(ctx, r.name, string(d.Path))
+		if err != nil {
+			return err
+		}
+		if len(state.Writers) > 0 {
+			return fmt.Errorf("%s: %w on %s: stop the guest, or restore beside it with --as NUMBER; if it is stopped, run trinas image deactivate there",
+				d.Path, replica.ErrImageInUse, strings.Join(state.Writers, " and "))
+		}
+	}
+	return nil
+}
+
+// run first does all that can lack space, without changing a disk. It returns the undo point.
+func (r *restoration) run(ctx context.Context) (undo string, err error) {
+	var clones []string
+	defer func() {
+		if err != nil {
+			r.removeAll(context.WithoutCancel(ctx), clones)
+		}
+	}()
+	var rolledBack []string
+	for i, st := range r.steps {
+		to := st.to
+		switch st.action {
+		case actionKeep:
+			continue
+		case actionRollback:
+			rolledBack = append(rolledBack, to)
+			continue
+		case actionReplace:
+			if _, err := r.makeRecordDir(ctx); err != nil {
+				return "", err
+			}
+			to = recordDir + "/" + clonePrefix + randomName()
+			r.steps[i].temp = to
+		}
+		if err := r.clone(ctx, st.from, to); err != nil {
+			return "", fmt.Errorf("%s: %w", st.to, err)
+		}
+		clones = append(clones, to)
+	}
+	if g := r.affected(); len(g.Disks) > 0 {
+		if undo, err = r.takePoint(ctx, g, true); err != nil {
+			return "", fmt.Errorf("keep its present state: %w", err)
+		}
+	}
+	if err := r.switchDisks(ctx, rolledBack); err != nil {
+		return undo, fmt.Errorf("%s: %w", control.PartlyRestored, err)
+	}
+	return undo, nil
+}
+
+// switchDisks changes the guest's existing disks.
+func (r *restoration) switchDisks(ctx context.Context, rolledBack []string) error {
+	if len(rolledBack) > 0 {
+		if err := r.node.Rollback(ctx, r.name, r.source.id, rolledBack, false); err != nil {
+			return err
+		}
+	}
+	for _, st := range r.steps {
+		if st.action == actionReplace {
+			if err := r.replace(ctx, st); err != nil {
+				return fmt.Errorf("replace %s: %w", st.to, err)
+			}
+		}
+	}
+	return nil
+}
+
+// replace gives a step's clone its name. A node that is fenced from the old file may not do that
+// until it has activated it.
+func (r *restoration) replace(ctx context.Context, st step) error {
+	from, err := image.Find(ctx, r.node, r.store.id, recordDir)
+	if err != nil {
+		return err
+	}
+	to, err := image.Find(ctx, r.node, r.store.id, path.Dir(st.to))
+	if err != nil {
+		return err
+	}
+	op := volume.Op{Kind: volume.Rename, File: from.File, Gen: from.Gen, Name: path.Base(st.temp), File2: to.File, Gen2: to.Gen, Name2: path.Base(st.to)}
+	res, err := r.do(ctx, op)
+	if res.Err == volume.EFENCED && r.checkStopped(ctx) == nil {
+		if _, err = r.node.Claim(ctx, r.name, st.to); err == nil {
+			err = r.node.Deactivate(ctx, r.name, st.to)
+		}
+		if err == nil {
+			_, err = r.do(ctx, op)
+		}
+	}
+	return err
+}
+
+// removeAll removes the clones of a restore that has failed. It renames them first,
+// so that they do not become the guest's newest trash.
+func (r *restoration) removeAll(ctx context.Context, files []string) {
+	ctx, cancel := context.WithTimeout(ctx, primaryWait)
+	defer cancel()
+	for _, file := range files {
+		dir, err := image.Find(ctx, r.node, r.store.id, path.Dir(file))
+		name := clonePrefix + randomName()
+		if err == nil {
+			_, err = r.do(ctx, volume.Op{Kind: volume.Rename, File: dir.File, Gen: dir.Gen, Name: path.Base(file), File2: dir.File, Gen2: dir.Gen, Name2: name})
+		}
+		if err == nil {
+			_, err = r.do(ctx, volume.Op{Kind: volume.Remove, File: dir.File, Gen: dir.Gen, Name: name})
+		}
+		if err != nil {
+			r.log.Debug("a clone of a failed restore is left", "volume", r.name, "path", file, "err", err)
+		}
+	}
+}

@@ -1,0 +1,77 @@
+package protect
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"trinas/agent/control"
+)
+
+// Goal: after months of hourly points, the kept ones are those that the rules ask for. A pause or a
+// jump of the clock expires only the points that a single new one pushes out.
+func TestSchedule_Retention(t *testing.T) {
+	s, err := parseSchedule("daily=3, hourly=4,weekly=2,monthly=1", 0)
+	if err != nil || s.every != time.Hour || s.keep() != "hourly=4,daily=3,weekly=2,monthly=1" {
+		t.Fatalf("%+v, %v", s, err)
+	}
+	var kept []time.Time
+	take := func(at time.Time) {
+		kept = append(kept, at)
+		for _, i := range slices.Backward(s.expired(kept)) {
+			kept = slices.Delete(kept, i, i+1)
+		}
+	}
+	end := time.Date(2026, 12, 24, 9, 0, 0, 0, time.UTC) // a Thursday
+	for at := end.Add(-120 * day); !at.After(end); at = at.Add(time.Hour) {
+		take(at)
+	}
+	var got []string
+	for _, at := range kept {
+		got = append(got, at.Format("Jan 2 15"))
+	}
+	if want := "Nov 29 23|Dec 13 23|Dec 20 23|Dec 21 23|Dec 22 23|Dec 23 23|Dec 24 06|Dec 24 07|Dec 24 08|Dec 24 09"; strings.Join(got, "|") != want {
+		t.Errorf("kept %q", got)
+	}
+	for _, jump := range []time.Duration{3650 * day, -3650 * day} {
+		before := len(kept)
+		if take(end.Add(jump)); len(kept) < before-1 || !kept[len(kept)-1].Equal(end.Add(jump)) {
+			t.Errorf("after a jump by %s: %v", jump, kept)
+		}
+	}
+}
+
+func TestSettingsFor_Refusals(t *testing.T) {
+	for words, req := range map[string]control.ProtectRequest{
+		`"yearly=1"`: {Keep: "yearly=1"}, `"daily=0"`: {Keep: "daily=0"}, `"daily=2"`: {Keep: "daily=1,daily=2"}, `""`: {Keep: "daily=1,"},
+		"more than 40": {Keep: "hourly=24,daily=9223372036854775807"}, "1m to 31d": {Keep: "last=1", EverySec: 5},
+		"add --keep": {EverySec: 60}, "add --guest": {Inherit: true}, "exclude each other": {Keep: "last=1", Off: true},
+		"not a guest's number": {Guest: "../1", Off: true}, "delete or pause": {WhenFull: "x"}, "whole volume": {Guest: "100", WhenFull: "pause"},
+	} {
+		if _, err := settingsFor(req); err == nil || !strings.Contains(err.Error(), words) {
+			t.Errorf("%+v: %v, want %s", req, err, words)
+		}
+	}
+}
+
+// Goal: one point with far more writes than usual is a surge, and a guest that always writes much has
+// none.
+func TestFindSurge(t *testing.T) {
+	s := &schedule{every: time.Hour}
+	points := func(writtenGiB ...uint64) (list []point) {
+		for i, w := range writtenGiB {
+			at := time.Now().Add(time.Duration(i-len(writtenGiB)) * time.Hour)
+			list = append(list, point{Point: control.Point{Time: at, DataBytes: 20 << 30, WrittenBytes: w << 30}})
+		}
+		return list
+	}
+	if p := points(20, 1, 0, 15, 1); !findSurge(p, s).Equal(p[3].Time) {
+		t.Error("15 of 20 GiB in one hour are no surge")
+	}
+	for _, p := range [][]point{points(20, 1, 0, 5), points(20, 15, 14, 16), slices.Delete(points(20, 1, 1, 1, 15), 3, 4), points(20)} {
+		if !findSurge(p, s).IsZero() {
+			t.Errorf("a surge in %+v", p)
+		}
+	}
+}

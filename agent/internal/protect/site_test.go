@@ -1,0 +1,159 @@
+package protect
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"path"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"trinas/agent/control"
+	"trinas/agent/image"
+	"trinas/agent/pve"
+	"trinas/replica/sim"
+	"trinas/replica/volume"
+)
+
+// site is a simulated cluster with the volume vms, whose nodes run a Service each. A directory stands
+// in for Proxmox's cluster file system.
+type site struct {
+	*sim.Cluster
+	t       *testing.T
+	vol     volume.ID
+	proxmox pve.Dir
+	xid     atomic.Uint32
+
+	mu       sync.Mutex
+	services [3]*Service
+	stops    [3]func()
+}
+
+func newSite(t *testing.T, seed uint64, proxmox bool) *site {
+	s := &site{Cluster: sim.New(t, seed, 3), t: t}
+	s.vol = s.Volume("vms")
+	s.must(s.Node(1).SetTrash(t.Context(), "vms", 3*day))
+	if proxmox {
+		s.proxmox = pve.Dir(t.TempDir())
+		s.writeProxmox("storage.cfg", "trinas: fast\n\ttrinas-volume vms\n\nlvmthin: local-lvm\n")
+		s.writeProxmox("nodes/node1/lxc/.keep", "")
+	}
+	for id := range uint64(3) {
+		s.startService(id + 1)
+		t.Cleanup(func() { s.stops[id]() })
+	}
+	return s
+}
+
+func (s *site) must(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func (s *site) startService(id uint64) {
+	ctx, cancel := context.WithCancel(context.Background())
+	service := New(s.Node(id), s.proxmox, slog.New(slog.DiscardHandler))
+	var running sync.WaitGroup
+	running.Go(func() { service.Run(ctx) })
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.services[id-1], s.stops[id-1] = service, func() { cancel(); running.Wait() }
+}
+
+func (s *site) service(id uint64) *Service {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.services[id-1]
+}
+
+func (s *site) writeProxmox(name, text string) {
+	file := filepath.Join(string(s.proxmox), name)
+	s.must(os.MkdirAll(filepath.Dir(file), 0o755))
+	s.must(os.WriteFile(file, []byte(text), 0o640))
+}
+
+// do repeats an operation through all nodes until it is answered.
+func (s *site) do(op volume.Op) volume.Result {
+	op.ID = volume.RequestID{Client: 1, XID: s.xid.Add(1)}
+	for node := uint64(0); node < 100; node++ {
+		if res, err := s.Do(node%3+1, s.vol, op, 5*time.Second); err == nil {
+			return res
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+	s.t.Errorf("operation %d has no answer", op.Kind)
+	return volume.Result{Err: volume.EIO}
+}
+
+func (s *site) find(file string) volume.Attr {
+	attr, err := image.Find(s.t.Context(), s.Node(1), s.vol, file)
+	s.must(err)
+	return attr
+}
+
+func block(text string) []byte { return append([]byte(text), make([]byte, 4096-len(text))...) }
+
+// write puts text at the start of a file, which it creates if necessary.
+func (s *site) write(file, text string) volume.Attr {
+	s.must(s.Node(1).MakeFolders(s.t.Context(), "vms", []string{path.Dir(file)}))
+	dir := s.find(path.Dir(file))
+	f := s.do(volume.Op{Kind: volume.Create, File: dir.File, Gen: dir.Gen, Name: path.Base(file)}).Obj.After
+	s.do(volume.Op{Kind: volume.Write, File: f.File, Gen: f.Gen, Data: block(text)})
+	return f
+}
+
+func (s *site) read(file string) string {
+	f := s.find(file)
+	return string(bytes.TrimRight(s.do(volume.Op{Kind: volume.Read, File: f.File, Gen: f.Gen, Count: 4096}).Data, "\x00"))
+}
+
+func (s *site) expect(file, want string) {
+	s.t.Helper()
+	if got := s.read(file); got != want {
+		s.t.Errorf("%s holds %q, want %q", file, got, want)
+	}
+}
+
+// free removes a disk as the storage plugin does.
+func (s *site) free(file string) {
+	s.service(2).BeforeRemoval(s.t.Context(), "vms", file)
+	s.must(s.Node(2).DeleteSnapshots(s.t.Context(), "vms", file))
+	dir := s.find(path.Dir(file))
+	s.do(volume.Op{Kind: volume.Remove, File: dir.File, Gen: dir.Gen, Name: path.Base(file)})
+}
+
+func (s *site) protect(req control.ProtectRequest) {
+	s.t.Helper()
+	s.must(s.service(2).Protect(s.t.Context(), "vms", req))
+}
+
+func (s *site) guest(id string) (g control.GuestProtection) {
+	s.t.Helper()
+	p, err := s.service(3).Protection(s.t.Context(), "", id, true)
+	if s.must(err); len(p.Volumes[0].Guests) > 0 {
+		g = p.Volumes[0].Guests[0]
+	}
+	return g
+}
+
+func (s *site) restore(req control.RestoreRequest) control.Restored {
+	s.t.Helper()
+	done, err := s.service(3).Restore(s.t.Context(), req)
+	s.must(err)
+	return done
+}
+
+func diskPath(guest, n int) string { return fmt.Sprintf("images/%d/vm-%[1]d-disk-%d.raw", guest, n) }
+
+func number(text string) int {
+	n, _ := strconv.Atoi(text)
+	return n
+}

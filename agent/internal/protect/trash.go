@@ -1,0 +1,128 @@
+package protect
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"syscall"
+
+	"trinas/agent/control"
+	"trinas/agent/image"
+	"trinas/replica"
+	"trinas/replica/text"
+	"trinas/replica/volume"
+)
+
+// Trash implements control.Protector.
+func (s *Service) Trash(ctx context.Context, name string) ([]control.TrashedDisk, error) {
+	stores, err := s.openAll(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	out := []control.TrashedDisk{}
+	for _, v := range stores {
+		h, err := v.history(ctx)
+		if err != nil {
+			return nil, err
+		}
+		keep := cmp.Or(s.node.TrashTime(v.id), replica.DefaultTrashTime)
+		for _, t := range h.trash {
+			out = append(out, control.TrashedDisk{Volume: v.name, ID: t.Name, Guest: guestOf(string(t.Path)), Path: t.Path,
+				Removed: t.Created, Expires: t.Created.Add(keep), SizeBytes: t.SizeBytes, DataBytes: t.UsedBytes})
+		}
+	}
+	return out, nil
+}
+
+// EmptyTrash implements control.Protector. It also deletes the points of destroyed guests, which
+// would keep the same data.
+func (s *Service) EmptyTrash(ctx context.Context, name, guest string) (done control.Deleted, err error) {
+	if err := checkGuest(guest, true); err != nil {
+		return done, err
+	}
+	v, err := s.open(ctx, name)
+	if err != nil {
+		return done, err
+	}
+	h, err := v.history(ctx)
+	if err != nil {
+		return done, err
+	}
+	inv, err := s.readInventory(guest)
+	if err != nil {
+		return done, err
+	}
+	guests, err := v.guests(ctx, inv)
+	if err != nil {
+		return done, err
+	}
+	for _, t := range h.trash {
+		if guest == "" || guestOf(string(t.Path)) == guest {
+			if err := v.deleteSnapshots(ctx, t); err != nil {
+				return done, err
+			}
+			done.Disks++
+		}
+	}
+	for id, points := range h.points {
+		if _, exists := guests[id]; !exists && h.orphaned(id) && (guest == "" || id == guest) {
+			if err := v.deletePoints(ctx, points); err != nil {
+				return done, err
+			}
+			done.Points += len(points)
+		}
+	}
+	s.log.Info("the trash was emptied", "event", "trash-emptied", "volume", name, "guest", cmp.Or(guest, "all"), "disks", done.Disks, "points", done.Points)
+	return done, nil
+}
+
+// RestoreDisk implements control.Protector.
+func (s *Service) RestoreDisk(ctx context.Context, name string, req control.RestoreDiskRequest) (done control.RestoredDisk, err error) {
+	v, err := s.open(ctx, name)
+	if err != nil {
+		return done, err
+	}
+	h, err := v.history(ctx)
+	if err != nil {
+		return done, err
+	}
+	for _, t := range slices.Backward(h.trash) {
+		if t.Name != string(req.Disk) && string(t.Path) != strings.TrimLeft(string(req.Disk), "/") {
+			continue
+		}
+		to := strings.TrimLeft(string(cmp.Or(req.To, t.Path)), "/")
+		if strings.HasPrefix(to, ".trinas-") {
+			return done, errors.New(`names that begin with ".trinas-" are reserved for trinas: choose another path`)
+		}
+		if err := v.clone(ctx, t, to); err != nil {
+			return done, fmt.Errorf("restore %s in volume %s: %w", to, name, err)
+		}
+		s.log.Info("a disk was restored from the trash", "event", "image-cloned", "volume", name, "image", string(t.Path), "snapshot", t.Name, "to", to)
+		return control.RestoredDisk{Path: text.Name(to), Action: actionCreate}, nil
+	}
+	return done, fmt.Errorf("%.300s is not in the trash of volume %s: see trinas trash list %[2]s", req.Disk, name)
+}
+
+// clone creates a file with the content of a snapshot, and its directory if necessary.
+func (v store) clone(ctx context.Context, from replica.Snapshot, to string) error {
+	parent, name := path.Split(to)
+	if err := v.node.MakeFolders(ctx, v.name, []string{parent}); err != nil {
+		return err
+	}
+	dir, err := image.Find(ctx, v.node, v.id, parent)
+	if err != nil {
+		return err
+	}
+	_, err = v.do(ctx, volume.Op{Kind: volume.Clone, File: from.File, Gen: from.Gen, Name: from.Name, File2: dir.File, Gen2: dir.Gen, Name2: name})
+	switch {
+	case errors.Is(err, syscall.EEXIST):
+		return fmt.Errorf("%w: choose another path, or remove that file first", replica.ErrImageExists)
+	case errors.Is(err, syscall.ENOENT):
+		return fmt.Errorf("%s has just expired, or given way to new data: choose another point", from.Name)
+	}
+	return err
+}

@@ -1,0 +1,57 @@
+package journal
+
+import (
+	"log/slog"
+	"time"
+)
+
+// protectionEvents are those of the trash and restore points.
+func protectionEvents() []Event {
+	return []Event{
+		{
+			Name: "protection-changed", ID: "bbe0e637d12041a8bc977db819a0f6f4", Level: slog.LevelInfo,
+			Text: "A volume's trash or restore points were configured",
+			Meaning: "An admin has run trinas volume set --trash or trinas protect on this node, or has " +
+				"created a volume.",
+		},
+		{
+			Name: "trash-off", ID: "3910a4e69a5c48919e68bf49265623e8", Level: slog.LevelWarn,
+			Text: "A new volume has no trash",
+			Meaning: "The cluster's first trash needs every node to be running and upgraded. Disks that are " +
+				"removed from this volume cannot be restored.",
+			Next: "When all nodes are, run trinas volume set VOLUME --trash 3d.",
+		},
+		{
+			Name: "trash-expired", ID: "4eb16c3f4a4a479b946a768e8e297fde", Level: slog.LevelInfo,
+			Text:    "A disk has expired from the trash",
+			Meaning: "It can no longer be restored, except from a restore point. Its space is being reclaimed.",
+		},
+		{
+			Name: "trash-emptied", ID: "7a99275299d74b4aa790eab6abbfff56", Level: slog.LevelInfo,
+			Text:    "A volume's trash was emptied",
+			Meaning: "An admin has run trinas trash empty on this node.",
+		},
+		{
+			Name: "space-released", ID: "f9816420a1b44582930993e80e44fff6", Level: slog.LevelWarn,
+			Text: "Trash or restore points were deleted for lack of space",
+			Meaning: "The volume had less than 15 % free space. The oldest trash is deleted first, and then " +
+				"the oldest restore points, so that guests can continue to write.",
+			Next: "See what uses the space with trinas df. trinas protect VOLUME --when-full pause keeps " +
+				"restore points, and lets guests pause instead.",
+		},
+		{
+			Name: "point-failed", ID: "2ed49846381a4755aec8991444e8c5e7", Level: slog.LevelWarn,
+			Text: "A restore point could not be taken",
+			Meaning: "The volume's primary tries again every minute. The guest's earlier points are not " +
+				"affected.",
+			Next:  "Fix the cause that the event names. trinas points shows each guest's newest point.",
+			Every: time.Hour,
+		},
+		{
+			Name: "guest-restored", ID: "1879db26d41948759ca66e89716ca000", Level: slog.LevelInfo,
+			Text: "A guest was restored",
+			Meaning: "An admin has run trinas restore on this node. If that replaced anything, an undo point " +
+				"keeps it for three days.",
+		},
+	}
+}

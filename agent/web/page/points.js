@@ -1,0 +1,38 @@
+// The newest restore point of each guest.
+
+import { byId, html, show } from "./dom.js";
+import { duration, integer, none } from "./format.js";
+import { Table } from "./table.js";
+import { notice, state } from "./widgets.js";
+
+const ageSec = (guest) => (guest.newest_point ? Math.max(0, (Date.now() - new Date(guest.newest_point)) / 1000) : Infinity);
+
+// trouble ranks the guests, so that those that need attention come first.
+const trouble = (guest) => (guest.unprotected || guest.overdue || guest.surge ? 0 : guest.schedule ? 1 : 2);
+
+function stateCell(guest) {
+  if (guest.unprotected) return [state("Unprotected", "warn"), html("small", {}, guest.unprotected)];
+  if (guest.overdue) return state("Overdue", "warn");
+  if (guest.surge) return [state("Write surge", "warn"), html("small", {}, "check it for ransomware")];
+  if (guest.schedule) return guest.newest_point ? state("Protected", "good") : "First point pending";
+  return guest.removed ? "Removed" : "No schedule";
+}
+
+const table = new Table(byId("point-table"), {
+  label: "Restore points", pageRows: 8, sortedBy: "State",
+  columns: [
+    { title: "Guest", key: (guest) => guest.guest.padStart(9), cell: (guest) => [html("strong", {}, guest.guest), " ", guest.name ?? ""] },
+    { title: "Volume", key: (guest) => guest.volume, cell: (guest) => guest.volume, kind: "optional" },
+    { title: "Schedule", cell: ({ schedule }) => (schedule ? `every ${duration(schedule.every_sec)}, ${schedule.keep}` : none), kind: "optional" },
+    { title: "Points", key: (guest) => guest.point_count, cell: (guest) => integer(guest.point_count), kind: "number optional" },
+    { title: "Newest", key: ageSec, cell: (guest) => (guest.newest_point ? `${duration(ageSec(guest))} ago` : none), kind: "number" },
+    { title: "State", key: trouble, cell: stateCell },
+  ],
+});
+
+export function drawPoints(protection) {
+  const guests = protection.volumes.flatMap(({ volume, guests: own }) => own.map((guest) => ({ ...guest, volume })));
+  const used = guests.some((guest) => guest.schedule || guest.point_count);
+  show(byId("point-gaps"), protection.volumes.map((v) => v.error && notice("warn", `The guests of ${v.volume} are missing: ${v.error}`)));
+  table.setRows(used ? guests : [], "No guest has restore points. Schedule them with: trinas protect VOLUME --keep hourly=24,daily=7");
+}

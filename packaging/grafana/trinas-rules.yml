@@ -119,6 +119,15 @@ groups:
           summary: Volume {{ $labels.volume }} can take only {{ $value | humanize1024 }}B more
           description: One of its nodes has little space left. Free some, or move its replica (trinas volume move).
 
+      - alert: TrinasPointOverdue
+        expr: time() - trinas_guest_point_timestamp_seconds > 2 * trinas_guest_point_interval_seconds + 300
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Guest {{ $labels.vmid }} has no recent restore point in volume {{ $labels.volume }}
+          description: It has missed a whole interval of its schedule. trinas points says why.
+
       - alert: TrinasCertificateEnds
         expr: trinas_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         labels:

@@ -2,8 +2,6 @@ package replica
 
 import (
 	"context"
-	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -324,91 +322,4 @@ func pathsText(files []volume.FileRef) string {
 		paths = append(paths, f.Path)
 	}
 	return strings.Join(paths, ", ")
-}
-
-// snapshotsAsked is the body of callSnapshots.
-type snapshotsAsked struct {
-	Path text.Name `json:"path"`
-	Held bool      `json:"held"`
-}
-
-// Snapshots lists the snapshots of a volume, oldest first. If path is not empty, it lists only
-// those of that image. If held is set, it also computes the space that deleting each snapshot would
-// reclaim, which takes about a millisecond per GiB. The list reflects everything that was
-// acknowledged before the call.
-func (n *Node) Snapshots(ctx context.Context, volumeName, path string, held bool) ([]Snapshot, error) {
-	v, err := n.findVolume(ctx, volumeName)
-	if err != nil {
-		return nil, err
-	}
-	if n.IsWitness() {
-		return nil, ErrWitness
-	}
-	ask := snapshotsAsked{Path: text.Name(strings.Join(slices.Collect(names(path)), "/")), Held: held}
-	if g := n.group(uint64(v.ID)); g != nil && g.Volume != nil {
-		return g.snapshots(ctx, ask)
-	}
-	body, err := json.Marshal(ask)
-	if err != nil {
-		return nil, err
-	}
-	for try := 0; ; try++ {
-		for _, id := range v.Replicas {
-			raw, err := n.net.Call(ctx, id, binary.LittleEndian.AppendUint64([]byte{callSnapshots}, uint64(v.ID)), body)
-			if err != nil {
-				continue
-			}
-			var out []Snapshot
-			if err := json.Unmarshal(raw, &out); err != nil {
-				return nil, fmt.Errorf("node %s sent an invalid list of snapshots: %w", n.nameOf(id), err)
-			}
-			return out, nil
-		}
-		if err := n.pause(ctx, nil, try); err != nil {
-			return nil, fmt.Errorf("no node with a replica of volume %q answers: %w", volumeName, err)
-		}
-	}
-}
-
-// answerSnapshots handles callSnapshots from another node.
-func (n *Node) answerSnapshots(ctx context.Context, req, reply []byte) ([]byte, error) {
-	if len(req) < 9 {
-		return nil, errors.New("call is too short")
-	}
-	g := n.group(binary.LittleEndian.Uint64(req[1:]))
-	if g == nil || g.Volume == nil {
-		return nil, fmt.Errorf("%w here", ErrNoVolume)
-	}
-	var ask snapshotsAsked
-	if err := json.Unmarshal(req[9:], &ask); err != nil {
-		return nil, err
-	}
-	list, err := g.snapshots(ctx, ask)
-	if err != nil {
-		return nil, err
-	}
-	raw, err := json.Marshal(list)
-	return append(reply, raw...), err
-}
-
-// snapshots lists this replica's snapshots, after waiting until it has applied everything that was
-// acknowledged.
-func (g *replica) snapshots(ctx context.Context, ask snapshotsAsked) ([]Snapshot, error) {
-	if err := g.CatchUp(ctx); err != nil {
-		return nil, err
-	}
-	out := []Snapshot{}
-	for _, s := range g.Volume.Snapshots() {
-		if ask.Path != "" && string(ask.Path) != s.Path {
-			continue
-		}
-		one := Snapshot{Name: s.Name, Path: text.Name(s.Path), Removed: s.Removed, Created: time.Unix(0, s.Created).UTC(),
-			SizeBytes: s.SizeBytes, UsedBytes: s.UsedBytes, WrittenBytes: s.WrittenBytes, File: s.File, Gen: s.Gen}
-		if ask.Held {
-			held := g.Volume.ExclusiveBytes(volume.FileRef{File: s.File, Gen: s.Gen}, s.Name)
-			one.HeldBytes = &held
-		}
-		out = append(out, one)
-	}
-	return out, nil
 }

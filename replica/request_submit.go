@@ -35,6 +35,7 @@ const (
 	callSnapshots = 15 // | kind 1 | volume 8 | JSON, snapshotsAsked | -> JSON, Snapshots
 	callState     = 17 // witness_peers.go
 	callCertify   = 18
+	callChanges   = 21 // like callSnapshots, with changesAsked and volume.Changes
 )
 
 // Do executes op on the volume's primary, on whichever node that is. A READ is served locally if
@@ -243,7 +244,9 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 	case callAsk:
 		return n.answerAsk(ctx, from, req, reply)
 	case callSnapshots:
-		return n.answerSnapshots(ctx, req, reply)
+		return answerQuery(ctx, n, (*replica).snapshots, req, reply)
+	case callChanges:
+		return answerQuery(ctx, n, (*replica).changes, req, reply)
 	}
 	return nil, fmt.Errorf(unknownCall+" %d: the sender runs a newer version; upgrade this node", req[0])
 }

@@ -58,6 +58,7 @@ type Cluster interface {
 	Deactivate(ctx context.Context, volume, path string) error
 	Images(volume string) ([]replica.Image, error)
 	Snapshots(ctx context.Context, volume, path string, held bool) ([]replica.Snapshot, error)
+	Changes(ctx context.Context, name, path, from, to string, offset uint64) (volume.Changes, error)
 	TakeSnapshot(ctx context.Context, volume, name string, paths []string) error
 	Rollback(ctx context.Context, volume, name string, paths []string, idle bool) error
 	DeleteSnapshot(ctx context.Context, volume, name string, paths []string) error
@@ -111,7 +112,7 @@ type Agent interface {
 // service, ask, events, web. 4: snapshots and clones of images. 5: images over NBD, map.
 // 6: users of images, deferred deactivation, forced deletion of a volume. 7: health, waits and links in status, ok-to-stop.
 // 8: space, quotas, file transfers, guests' I/O, network measurements, choices of init and join.
-// 9: trash and restore points.
+// 9: trash, restore points, changes between snapshots.
 const Level = 9
 
 const (

@@ -296,3 +296,7 @@ func (f *fakeNode) Space(context.Context, string, bool) (Space, error) { return 
 func (f *fakeNode) SetQuota(context.Context, string, uint64, bool) error { return nil }
 
 func (f *fakeNode) SetTrash(context.Context, string, time.Duration) error { return nil }
+
+func (f *fakeNode) Changes(context.Context, string, string, string, string, uint64) (volume.Changes, error) {
+	return volume.Changes{}, f.err
+}

@@ -70,6 +70,7 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("DELETE /v1/volumes/{name}/snapshots", s.deleteSnapshots)
 	mux.HandleFunc("DELETE /v1/volumes/{name}/snapshots/{snapshot}", s.deleteSnapshot)
 	mux.HandleFunc("POST /v1/volumes/{name}/snapshots/{snapshot}/open", s.openSnapshot)
+	mux.HandleFunc("GET /v1/volumes/{name}/changes", s.changes)
 	mux.HandleFunc("POST /v1/volumes/{name}/rollback", s.rollback)
 	mux.HandleFunc("POST /v1/volumes/{name}/clone", s.clone)
 	mux.HandleFunc("GET /v1/volumes/{name}/disk", s.disk)

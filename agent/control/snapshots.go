@@ -1,10 +1,13 @@
 package control
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
+	"strconv"
 
 	"trinas/replica"
 	"trinas/replica/text"
@@ -41,6 +44,19 @@ func (s *Server) snapshots(w http.ResponseWriter, r *http.Request) {
 		list, err := c.Snapshots(r.Context(), r.PathValue("name"), string(text.ParseName(query.Get("path"))), query.Get("held") != "")
 		// Restore points and the trash have their own requests, and must not show up in Proxmox.
 		return slices.DeleteFunc(list, func(s replica.Snapshot) bool { return volume.IsAutomatic(s.Name) }), err
+	})
+}
+
+// changes returns a part of the difference between two snapshots: ?path=&from=&to=&offset=.
+func (s *Server) changes(w http.ResponseWriter, r *http.Request) {
+	query := r.URL.Query()
+	offset, err := strconv.ParseUint(cmp.Or(query.Get("offset"), "0"), 10, 64)
+	if err != nil {
+		refuse(w, http.StatusBadRequest, &Error{Text: fmt.Sprintf("offset=%.40q is not a number", query.Get("offset")), Hint: "give it in bytes"})
+		return
+	}
+	s.withCluster(w, func(c Cluster) (any, error) {
+		return c.Changes(r.Context(), r.PathValue("name"), string(text.ParseName(query.Get("path"))), query.Get("from"), query.Get("to"), offset)
 	})
 }
 
@@ -138,6 +154,13 @@ func (c *Client) Snapshots(ctx context.Context, volume, path string, held bool) 
 	}
 	var out []replica.Snapshot
 	return out, c.do(ctx, http.MethodGet, "/v1/volumes/"+url.PathEscape(volume)+"/snapshots?"+query.Encode(), nil, &out)
+}
+
+// Changes returns the difference between two snapshots of the image at path, from offset on. A large
+// one comes in parts.
+func (c *Client) Changes(ctx context.Context, name, path, from, to string, offset uint64) (out volume.Changes, err error) {
+	query := url.Values{"path": {inQuery(path)}, "from": {from}, "to": {to}, "offset": {strconv.FormatUint(offset, 10)}}
+	return out, c.do(ctx, http.MethodGet, volumePath(name, "changes?"+query.Encode()), nil, &out)
 }
 
 // TakeSnapshot keeps what the images at these paths hold now, all as of the same moment, under a name.

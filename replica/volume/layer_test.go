@@ -229,6 +229,7 @@ func (m *model) check(what string) {
 			m.t.Fatalf("%s: snapshot %s of %d shows %d blocks, not %d", what, s.name, s.file, shown, s.of.shown)
 		}
 	}
+	m.checkChanges(what)
 	m.checkTable(what)
 }
 

@@ -33,6 +33,7 @@ fences the image's unreachable writers: whatever their guests still write is ref
 	cmd.AddCommand(
 		c.imageList(),
 		c.imageTrim(),
+		c.withPaths(onePath, c.imageDiff()),
 		c.withPaths(onePath, c.imageImport()),
 		c.withPaths(onePath, c.imageExport()),
 		c.withPaths(onePath, c.imageResize()),

@@ -1,0 +1,161 @@
+package replica
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"trinas/replica/cluster"
+	"trinas/replica/text"
+	"trinas/replica/volume"
+)
+
+// Any replica answers questions about snapshots, once it has applied everything that was
+// acknowledged. A node without a replica asks one that has it.
+
+// askReplica runs query on the local replica, or sends a call of that kind to another node.
+func askReplica[Q, A any](ctx context.Context, n *Node, v *cluster.Volume, kind byte, query func(*replica, Q) A, q Q) (out A, err error) {
+	if n.IsWitness() {
+		return out, ErrWitness
+	}
+	if g := n.group(uint64(v.ID)); g != nil && g.Volume != nil {
+		if err := g.CatchUp(ctx); err != nil {
+			return out, err
+		}
+		return query(g, q), nil
+	}
+	body, err := json.Marshal(q)
+	if err != nil {
+		return out, err
+	}
+	for try := 0; ; try++ {
+		var tooOld error
+		for _, id := range v.Replicas {
+			raw, err := n.net.Call(ctx, id, binary.LittleEndian.AppendUint64([]byte{kind}, uint64(v.ID)), body)
+			if isUnknownCall(err) {
+				tooOld = fmt.Errorf("node %s is of an older version, which cannot answer this: upgrade it first", n.nameOf(id))
+			}
+			if err != nil {
+				continue
+			}
+			if err := json.Unmarshal(raw, &out); err != nil {
+				return out, fmt.Errorf("node %s sent an invalid answer about snapshots: %w", n.nameOf(id), err)
+			}
+			return out, nil
+		}
+		if tooOld != nil {
+			return out, tooOld
+		}
+		if err := n.pause(ctx, nil, try); err != nil {
+			return out, fmt.Errorf("no node with a replica of volume %q answers: %w", v.Name, err)
+		}
+	}
+}
+
+// answerQuery handles askReplica's call from another node.
+func answerQuery[Q, A any](ctx context.Context, n *Node, query func(*replica, Q) A, req, reply []byte) ([]byte, error) {
+	if len(req) < 9 {
+		return nil, errors.New("call is too short")
+	}
+	g := n.group(binary.LittleEndian.Uint64(req[1:]))
+	if g == nil || g.Volume == nil {
+		return nil, fmt.Errorf("%w here", ErrNoVolume)
+	}
+	var q Q
+	if err := json.Unmarshal(req[9:], &q); err != nil {
+		return nil, err
+	}
+	if err := g.CatchUp(ctx); err != nil {
+		return nil, err
+	}
+	raw, err := json.Marshal(query(g, q))
+	return append(reply, raw...), err
+}
+
+// snapshotsAsked is the body of callSnapshots.
+type snapshotsAsked struct {
+	Path text.Name `json:"path"`
+	Held bool      `json:"held"`
+}
+
+// Snapshots lists the snapshots of a volume, oldest first. If path is not empty, it lists only
+// those of that image. If held is set, it also computes the space that deleting each snapshot would
+// reclaim, which takes about a millisecond per GiB. The list reflects everything that was
+// acknowledged before the call.
+func (n *Node) Snapshots(ctx context.Context, volumeName, path string, held bool) ([]Snapshot, error) {
+	v, err := n.findVolume(ctx, volumeName)
+	if err != nil {
+		return nil, err
+	}
+	q := snapshotsAsked{Path: text.Name(strings.Join(slices.Collect(names(path)), "/")), Held: held}
+	return askReplica(ctx, n, v, callSnapshots, (*replica).snapshots, q)
+}
+
+func (g *replica) snapshots(ask snapshotsAsked) []Snapshot {
+	out := []Snapshot{}
+	for _, s := range g.Volume.Snapshots() {
+		if ask.Path != "" && string(ask.Path) != s.Path {
+			continue
+		}
+		one := Snapshot{Name: s.Name, Path: text.Name(s.Path), Removed: s.Removed, Created: time.Unix(0, s.Created).UTC(),
+			SizeBytes: s.SizeBytes, UsedBytes: s.UsedBytes, WrittenBytes: s.WrittenBytes, File: s.File, Gen: s.Gen}
+		if ask.Held {
+			held := g.Volume.ExclusiveBytes(volume.FileRef{File: s.File, Gen: s.Gen}, s.Name)
+			one.HeldBytes = &held
+		}
+		out = append(out, one)
+	}
+	return out
+}
+
+// changesAsked is the body of callChanges.
+type changesAsked struct {
+	From, To volume.SnapshotRef
+	Offset   uint64
+}
+
+// Changes returns a part of the difference between two snapshots of the image at path
+// (volume.Volume.Changes). Errors: ErrNoVolume, ErrNoSnapshot, or the context's error.
+func (n *Node) Changes(ctx context.Context, volumeName, path, from, to string, offset uint64) (volume.Changes, error) {
+	v, err := n.findVolume(ctx, volumeName)
+	if err != nil {
+		return volume.Changes{}, err
+	}
+	path = strings.Join(slices.Collect(names(path)), "/")
+	all, err := n.Snapshots(ctx, volumeName, "", false)
+	if err != nil {
+		return volume.Changes{}, err
+	}
+	missing := func(name string) error {
+		return fmt.Errorf("image %s in volume %q: %w: %q (see trinas image snapshots and trinas points)", path, volumeName, ErrNoSnapshot, name)
+	}
+	var refs []volume.SnapshotRef
+	for _, name := range []string{from, to} {
+		s := findSnapshot(all, name, path)
+		if s == nil {
+			return volume.Changes{}, missing(name)
+		}
+		refs = append(refs, volume.SnapshotRef{File: s.File, Gen: s.Gen, Name: name})
+	}
+	changes, err := askReplica(ctx, n, v, callChanges, (*replica).changes, changesAsked{refs[0], refs[1], offset})
+	if err == nil && changes == nil {
+		err = missing(from + " or " + to)
+	}
+	if err != nil {
+		return volume.Changes{}, err
+	}
+	return *changes, nil
+}
+
+// changes returns nil if a snapshot is missing.
+func (g *replica) changes(ask changesAsked) *volume.Changes {
+	if changes, errno := g.Volume.Changes(ask.From, ask.To, ask.Offset); errno == volume.OK {
+		return &changes
+	}
+	return nil
+}

@@ -177,7 +177,7 @@ func TestKeys_Stolen(t *testing.T) {
 	all, thief := l.Nodes, l.Nodes[3]
 	l.Nodes = all[:3]
 	u.must(l.Form(ctx))
-	u.must(l.CreateVolume(ctx, "v"))
+	u.says(l.Nodes[0], 0, "is created", "volume", "create", "v", "--no-trash") // so that an older node may join
 	thief.binary = old
 	u.must(thief.Start(ctx))
 	inv, err := l.Nodes[0].Invite(ctx)

@@ -1,6 +1,7 @@
 package protect
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -71,7 +72,13 @@ func TestRestore_FromTrash(t *testing.T) {
 		time.Sleep(time.Minute) // the primary sees the guest without its first disk
 		s.free(diskPath(100, 1))
 		s.must(os.Remove(filepath.Join(string(s.proxmox), confFile)))
-		time.Sleep(abandonedAfter + idleRoundEvery) // unneeded records are removed
+		if !testing.Short() {
+			time.Sleep(abandonedAfter + idleRoundEvery)
+			records, err := store{s.service(1), s.vol, "vms"}.listRecords(t.Context())
+			if s.must(err); len(records) != 1 {
+				t.Errorf("%d records are left, want only the newest", len(records))
+			}
+		}
 
 		done := s.restore(control.RestoreRequest{Guest: "100"})
 		restored := edited(conf, "scsi2: local-lvm:vm-100-disk-9,backup=0\n", "", "vmgenid: old", "vmgenid: new")
@@ -209,7 +216,11 @@ func TestPoints_Expire(t *testing.T) {
 // Method: each guest counts up, on one disk after the other. SEEDS=n FIRST=x choose the runs.
 func TestPoints_UnderFaults(t *testing.T) {
 	t.Parallel()
-	for seed := range max(number(os.Getenv("SEEDS")), 2) {
+	seeds := cmp.Or(number(os.Getenv("SEEDS")), 2)
+	if testing.Short() {
+		seeds = 1
+	}
+	for seed := range seeds {
 		seed += number(os.Getenv("FIRST"))
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()

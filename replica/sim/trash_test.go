@@ -111,7 +111,11 @@ func TestTrash_KeepsDisks(t *testing.T) {
 // the disks are the limit, and also if another volume has the trash. The oldest trash goes first.
 func TestTrash_GivesWay(t *testing.T) {
 	t.Parallel()
-	for _, limit := range []string{"quota", "disks", "neighbour"} {
+	limits := []string{"quota", "disks", "neighbour"}
+	if testing.Short() {
+		limits = limits[:1] // each takes gigabytes under the race detector
+	}
+	for _, limit := range limits {
 		synctest.Test(t, func(t *testing.T) {
 			c := New(t, 3802, 3, largeEntries, func(o *replica.Options) { o.LogBytes, o.ReserveBytes = 16*mib, 8*mib })
 			g := c.guestDir("v")

@@ -138,7 +138,7 @@ func events(t *testing.T, a agenttest.Agent) {
 			}
 		}
 	}
-	if moves < 7 || moves > 14 || shared < 6 || !strings.Contains(out, "drill-strike") || !strings.Contains(out, "took=") {
+	if moves < 7 || moves > 14 || shared < 6 || !strings.Contains(out, "drill-strike") || !strings.Contains(out, "without one") {
 		t.Errorf("%d new primaries, %d of them told by all, in\n%s", moves, shared, out)
 	}
 }

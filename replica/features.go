@@ -51,7 +51,7 @@ var features = [featureCount]struct {
 	featureIndirectWrites: {name: "indirect writes", inReport: func(_ uint64, r *report) bool { return r.Receipts }},
 	featureQuotas: {name: "quotas", inReport: func(_ uint64, r *report) bool { return r.Quotas },
 		inJoin: func(r *joinRequest) bool { return r.Quotas }},
-	featureProtection: {name: "trash or restore points", inReport: opsVersion(volume.TrashOp),
+	featureProtection: {name: "trash, restore points or mirrors", inReport: opsVersion(volume.TrashOp),
 		inJoin: func(r *joinRequest) bool { return r.Ops >= volume.TrashOp }},
 }
 

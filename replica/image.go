@@ -68,16 +68,29 @@ func (n *Node) claim(ctx context.Context, volumeName, path string, keep []uint16
 	if why := n.unfitFor(volumeName); why != "" && !n.hasActive(volumeName, path) {
 		return false, fmt.Errorf("image %s: %w: %s", path, ErrUnfit, why)
 	}
+	err = n.UnlessCutOff(ctx, volumeName, func(ctx context.Context) (err error) {
+		already, err = n.changeImage(ctx, volume.Op{Kind: volume.Activate, Nodes: keep}, volumeName, path)
+		return err
+	})
+	if errors.Is(err, ErrCutOff) {
+		return false, fmt.Errorf("image %s: %w", path, err)
+	}
+	return already, err
+}
+
+// UnlessCutOff calls do with a context that ends when this node is cut off from a volume. If do then
+// fails, the error is ErrCutOff.
+func (n *Node) UnlessCutOff(ctx context.Context, volumeName string, do func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	defer cancel(nil)
 	watching.Go(func() { n.watchCutOff(ctx, volumeName, cancel) })
-	already, err = n.changeImage(ctx, volume.Op{Kind: volume.Activate, Nodes: keep}, volumeName, path)
+	err := do(ctx)
 	if cause := context.Cause(ctx); errors.Is(cause, ErrCutOff) && err != nil {
-		return false, fmt.Errorf("image %s: %w", path, cause)
+		return cause
 	}
-	return already, err
+	return err
 }
 
 // unfitFor returns the reason why this node is Unfit, provided that another data node of the volume

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -55,6 +56,16 @@ func askReplica[Q, A any](ctx context.Context, n *Node, v *cluster.Volume, kind 
 			return out, fmt.Errorf("no node with a replica of volume %q answers: %w", v.Name, err)
 		}
 	}
+}
+
+// askVolume is askReplica for a volume's ID.
+func askVolume[Q, A any](ctx context.Context, n *Node, id volume.ID, kind byte, query func(*replica, Q) A, q Q) (out A, err error) {
+	s := n.cluster.State()
+	v := s.VolumeByID(id)
+	if v == nil {
+		return out, ErrNoVolume
+	}
+	return askReplica(ctx, n, v, kind, query, q)
 }
 
 // answerQuery handles askReplica's call from another node.
@@ -142,12 +153,18 @@ func (n *Node) Changes(ctx context.Context, volumeName, path, from, to string, o
 		}
 		refs = append(refs, volume.SnapshotRef{File: s.File, Gen: s.Gen, Name: name})
 	}
-	changes, err := askReplica(ctx, n, v, callChanges, (*replica).changes, changesAsked{refs[0], refs[1], offset})
-	if err == nil && changes == nil {
+	changes, err := n.ChangesBetween(ctx, v.ID, refs[0], refs[1], offset)
+	if errors.Is(err, ErrNoSnapshot) {
 		err = missing(from + " or " + to)
 	}
-	if err != nil {
-		return volume.Changes{}, err
+	return changes, err
+}
+
+// ChangesBetween is Changes for snapshots of any two files. The zero from stands for an empty file.
+func (n *Node) ChangesBetween(ctx context.Context, id volume.ID, from, to volume.SnapshotRef, offset uint64) (volume.Changes, error) {
+	changes, err := askVolume(ctx, n, id, callChanges, (*replica).changes, changesAsked{from, to, offset})
+	if err != nil || changes == nil {
+		return volume.Changes{}, cmp.Or(err, ErrNoSnapshot)
 	}
 	return *changes, nil
 }
@@ -158,4 +175,28 @@ func (g *replica) changes(ask changesAsked) *volume.Changes {
 		return &changes
 	}
 	return nil
+}
+
+// SnapshotsNamed is volume.Volume.SnapshotsNamed, as of everything that was acknowledged before the call.
+func (n *Node) SnapshotsNamed(ctx context.Context, id volume.ID, prefix string) ([]volume.NamedSnapshot, error) {
+	return askVolume(ctx, n, id, callNamed, (*replica).snapshotsNamed, prefix)
+}
+
+func (g *replica) snapshotsNamed(prefix string) []volume.NamedSnapshot {
+	return g.Volume.SnapshotsNamed(prefix)
+}
+
+// closestAsked is the body of callClosest.
+type closestAsked struct {
+	To    volume.SnapshotRef
+	Names []string
+}
+
+// ClosestSnapshot is volume.Volume.Closest, as of everything that was acknowledged before the call.
+func (n *Node) ClosestSnapshot(ctx context.Context, id volume.ID, to volume.SnapshotRef, names []string) (*volume.NamedSnapshot, error) {
+	return askVolume(ctx, n, id, callClosest, (*replica).closest, closestAsked{to, names})
+}
+
+func (g *replica) closest(ask closestAsked) *volume.NamedSnapshot {
+	return g.Volume.Closest(ask.To, ask.Names)
 }

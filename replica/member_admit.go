@@ -135,7 +135,7 @@ func (n *Node) checkJoin(r joinRequest) error {
 		return fmt.Errorf("this node runs trinas %s, which cannot join a cluster whose keys were renewed: upgrade it, then join again", orUnknown(r.Version))
 	}
 	if s := n.cluster.State(); s.HadSetting() && !featureProtection.allowsJoin(&r) {
-		return fmt.Errorf("this node runs trinas %s, which knows no trash or restore points, and the cluster uses them: upgrade it, then join again", orUnknown(r.Version))
+		return fmt.Errorf("this node runs trinas %s, which knows no trash, restore points or mirrors, and the cluster uses them: upgrade it, then join again", orUnknown(r.Version))
 	}
 	if s := n.cluster.State(); s.HadQuota() && !featureQuotas.allowsJoin(&r) {
 		return fmt.Errorf("this node runs trinas %s, which knows no quotas, and the cluster has or had one: upgrade it, then join again", orUnknown(r.Version))

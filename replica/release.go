@@ -14,8 +14,9 @@ import (
 )
 
 // A volume's primary deletes the snapshots that trinas took automatically: the trash when it expires,
-// and first the trash and then restore points when the volume is short of space. A write that lacks
-// space waits for that (group/space.go). Snapshots that users took are never deleted.
+// and first the trash, then restore points and then a mirror's holds when the volume is short of space.
+// A write that lacks space waits for that (group/space.go). Snapshots that users took, and the copies
+// that a mirror has received, are never deleted.
 
 const (
 	// PointPrefix begins the name of a snapshot that is a restore point.
@@ -24,10 +25,13 @@ const (
 	WhenFullSetting = "when-full"
 	KeepPoints      = "pause"
 
-	// lowSpacePercent is the share of free space below which a volume is short of space. It is large
+	// LowSpacePercent is the share of free space below which a volume is short of space. It is large
 	// because the merges that follow the deletion of points free space slowly.
-	lowSpacePercent = 15
-	leastSpareBytes = 2 * volume.MaxIOBytes
+	LowSpacePercent = 15
+	// HoldSpacePercent replaces it for holds. Each keeps little, and losing one costs a comparison of
+	// the whole disk.
+	HoldSpacePercent = 5
+	leastSpareBytes  = 2 * volume.MaxIOBytes
 	// pointsShare is the fraction of all points, the oldest, that is deleted in one round.
 	pointsShare = 8
 
@@ -94,9 +98,9 @@ func (n *Node) releaseSnapshots(ctx context.Context) {
 	}
 }
 
-// lacking returns how many bytes a volume must free to have lowSpacePercent free.
+// lacking returns how many bytes a volume must free to have LowSpacePercent free.
 func lacking(used, spare uint64) uint64 {
-	want := max((used+spare)/100*lowSpacePercent, leastSpareBytes)
+	want := max((used+spare)/100*LowSpacePercent, leastSpareBytes)
 	return want - min(want, spare)
 }
 
@@ -120,7 +124,13 @@ func (n *Node) RefusesPoints(id volume.ID) bool {
 func (n *Node) evictsPoints(id volume.ID) bool { return n.Settings(id)[WhenFullSetting] != KeepPoints }
 
 func (n *Node) hasExpendable(g *replica) bool {
-	return g.Volume.HasSnapshot(volume.TrashPrefix) || n.evictsPoints(volume.ID(g.ID)) && g.Volume.HasSnapshot(PointPrefix)
+	return g.Volume.HasSnapshot(volume.TrashPrefix) || n.evictsPoints(volume.ID(g.ID)) && g.Volume.HasSnapshot(PointPrefix) ||
+		evictsHolds(g) && g.Volume.HasSnapshot(volume.HoldPrefix)
+}
+
+func evictsHolds(g *replica) bool {
+	spare := g.SpareBytes()
+	return spare < max((g.Volume.UsedBytes()+spare)/100*HoldSpacePercent, leastSpareBytes)
 }
 
 // mayRelease reports whether a volume can expect free space. Unless its quota is the limit, that
@@ -155,7 +165,7 @@ func (n *Node) expireTrash(ctx context.Context, g *replica) {
 }
 
 // evict deletes the oldest trash that should end the shortage. Without trash, it deletes the oldest
-// restore points, unless the merges of the last ones are still running.
+// restore points, or else holds, unless the merges of the last ones are still running.
 func (n *Node) evict(ctx context.Context, g *replica) {
 	r, now := &g.release, n.opt.Clock()
 	lack, spare := n.shortage(g), g.SpareBytes()
@@ -165,7 +175,7 @@ func (n *Node) evict(ctx context.Context, g *replica) {
 			victims = victims[:i+1]
 		}
 	}
-	if len(victims) == 0 && n.evictsPoints(volume.ID(g.ID)) {
+	if len(victims) == 0 {
 		settle := releaseSettle
 		if spare < leastSpareBytes {
 			settle = blockedSettle
@@ -173,7 +183,12 @@ func (n *Node) evict(ctx context.Context, g *replica) {
 		if backlog, _ := g.Volume.GCBacklog(); backlog > 0 && r.last.Load() != 0 && now-time.Duration(r.last.Load()) < settle {
 			return
 		}
-		victims, what = oldestPoints(snapshotsNamed(g, PointPrefix)), "restore points"
+		if n.evictsPoints(volume.ID(g.ID)) {
+			victims, what = oldestPoints(snapshotsNamed(g, PointPrefix)), "restore points"
+		}
+		if len(victims) == 0 && evictsHolds(g) {
+			victims, what = oldestPoints(snapshotsNamed(g, volume.HoldPrefix)), "a mirror's holds"
+		}
 	}
 	if lack == 0 || len(victims) == 0 {
 		return

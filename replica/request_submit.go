@@ -36,6 +36,8 @@ const (
 	callState     = 17 // witness_peers.go
 	callCertify   = 18
 	callChanges   = 21 // like callSnapshots, with changesAsked and volume.Changes
+	callNamed     = 22 // like callSnapshots, with a prefix and volume.NamedSnapshot
+	callClosest   = 23 // like callSnapshots, with closestAsked and volume.NamedSnapshot
 )
 
 // Do executes op on the volume's primary, on whichever node that is. A READ is served locally if
@@ -247,6 +249,10 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 		return answerQuery(ctx, n, (*replica).snapshots, req, reply)
 	case callChanges:
 		return answerQuery(ctx, n, (*replica).changes, req, reply)
+	case callNamed:
+		return answerQuery(ctx, n, (*replica).snapshotsNamed, req, reply)
+	case callClosest:
+		return answerQuery(ctx, n, (*replica).closest, req, reply)
 	}
 	return nil, fmt.Errorf(unknownCall+" %d: the sender runs a newer version; upgrade this node", req[0])
 }

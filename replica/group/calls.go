@@ -147,7 +147,7 @@ func (g *Group) answerDo(ctx context.Context, enc, reply []byte) ([]byte, error)
 	}
 	op.External = op.Time == externalTime
 	g.senders.note(uint64(op.Node), 1)
-	if op.Kind == volume.Read { // read directly into the reply, leaving space for the headers
+	if op.Kind.ReadsData() { // read directly into the reply, leaving space for the headers
 		count := int(min(op.Count, volume.MaxIOBytes))
 		reply = slices.Grow(reply, answerHeadBytes+volume.MaxResultHeadBytes+count)
 		at := len(reply) + answerHeadBytes + volume.MaxResultHeadBytes
@@ -219,7 +219,7 @@ func Forward(ctx context.Context, net Network, primary uint64, vol volume.ID, en
 	if err := res.Decode(answer[answerHeadBytes:]); err != nil {
 		return 0, fmt.Errorf("%w: %w: %w", ErrNotPrimary, ErrGarbled, err)
 	}
-	if op.Kind == volume.Read && cap(op.Data) >= len(res.Data) {
+	if op.Kind.ReadsData() && cap(op.Data) >= len(res.Data) {
 		res.Data = append(op.Data[:0], res.Data...)
 		net.Free(answer) // no other field of res refers to this memory
 	}

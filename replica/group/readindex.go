@@ -136,7 +136,7 @@ func badBlock(err error) *volume.BadBlock {
 // queryLocal runs a query against the local replica, without checking that the replica is current.
 // Damaged blocks are repaired first. If that is impossible, the leader answers EIO.
 func (g *Group) queryLocal(ctx context.Context, op *volume.Op, res *volume.Result) error {
-	if op.Kind == volume.Read {
+	if op.Kind.ReadsData() {
 		if !g.tryBeginObjectRead() {
 			return ErrNotPrimary
 		}

@@ -218,6 +218,15 @@ func (c *Cluster) Resume(id uint64) {
 	c.nodes[id-1].trouble.resume()
 }
 
+// SetDisksFull takes away the free space of all nodes' disks, or makes it unlimited again.
+func (c *Cluster) SetDisksFull(full bool) {
+	for _, m := range c.nodes {
+		if m.disk.SetSpace(0); full {
+			m.disk.FillUp()
+		}
+	}
+}
+
 // Close stops all nodes.
 func (c *Cluster) Close() {
 	for id := range uint64(len(c.nodes)) {

@@ -50,7 +50,7 @@ func (w *workload) run(stop <-chan struct{}) {
 		do     func()
 	}{
 		{12, w.smallWrites}, {4, w.copyImage}, {3, w.largeWrite}, {2, w.discard}, {1, w.resize}, {3, w.readSome},
-		{6, w.snapshot}, {4, w.deleteSnapshot}, {2, w.rollback}, {1, w.cloneOrRemove},
+		{6, w.snapshot}, {4, w.deleteSnapshot}, {2, w.rollback}, {3, w.copyChanges}, {1, w.cloneOrRemove},
 	} {
 		steps = append(steps, slices.Repeat([]func(){s.do}, s.weight)...)
 	}

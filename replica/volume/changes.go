@@ -37,20 +37,20 @@ const (
 
 // Changes returns the ranges from offset on in which the snapshot to may differ from the snapshot
 // from. Resizing a copy of from to the size of to, and then copying these ranges, makes it equal to
-// to. The snapshots may belong to different files. The error is ENOENT if one of them is missing.
+// to. The snapshots may belong to different files, and the zero from stands for an empty file. The
+// error is ENOENT if one of them is missing.
 func (v *Volume) Changes(from, to SnapshotRef, offset uint64) (Changes, Errno) {
 	v.mu.RLock()
 	defer v.mu.RUnlock()
-	var sides [2]*snapshot
-	for i, ref := range []SnapshotRef{from, to} {
-		at := v.table.snapshotOf(FileRef{File: ref.File, Gen: ref.Gen}, ref.Name)
-		if at < 0 {
-			return Changes{}, ENOENT
-		}
-		sides[i] = v.table.snaps[at]
+	was, is := &snapshot{}, v.table.findSnapshot(to)
+	if from != (SnapshotRef{}) {
+		was = v.table.findSnapshot(from)
 	}
-	d := newLayerDiff(sides[0].of, sides[1].of)
-	out := Changes{Ranges: []ChangedRange{}, SizeBytes: sides[1].size}
+	if was == nil || is == nil {
+		return Changes{}, ENOENT
+	}
+	d := newLayerDiff(was.of, is.of)
+	out := Changes{Ranges: []ChangedRange{}, SizeBytes: is.size}
 	for n := 0; ; n++ {
 		out.Next = min(d.nextCandidate(offset), out.SizeBytes)
 		if out.Next == out.SizeBytes || n == maxChangeExtents || len(out.Ranges) >= maxChangeRanges {
@@ -59,6 +59,49 @@ func (v *Volume) Changes(from, to SnapshotRef, offset uint64) (Changes, Errno) {
 		offset = min((out.Next/ExtentBytes+1)*ExtentBytes, out.SizeBytes)
 		out.Ranges = d.compare(out.Ranges, out.Next, offset)
 	}
+}
+
+func (t *table) findSnapshot(ref SnapshotRef) *snapshot {
+	if at := t.snapshotOf(FileRef{File: ref.File, Gen: ref.Gen}, ref.Name); at >= 0 {
+		return t.snaps[at]
+	}
+	return nil
+}
+
+// Closest returns, of the snapshots with one of the names, the one that differs least from to, as
+// far as the sizes of their layers tell. It returns nil if none shares a layer with to.
+func (v *Volume) Closest(to SnapshotRef, names []string) *NamedSnapshot {
+	wanted := map[string]bool{}
+	for _, name := range names {
+		wanted[name] = true
+	}
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	target := v.table.findSnapshot(to)
+	if target == nil {
+		return nil
+	}
+	above, sum := map[*layer]uint64{}, uint64(0) // for each of the target's layers, the blocks above it
+	for l := target.of; l != nil; l = l.below {
+		above[l], sum = sum, sum+l.ext.blocks+l.zeros.blocks
+	}
+	var best *snapshot
+	var least uint64
+	for _, s := range v.table.snaps {
+		for l, own := s.of, uint64(0); l != nil && wanted[s.name] && s != target; l = l.below {
+			if blocks, shared := above[l]; shared {
+				if best == nil || own+blocks <= least {
+					best, least = s, own+blocks
+				}
+				break
+			}
+			own += l.ext.blocks + l.zeros.blocks
+		}
+	}
+	if best == nil {
+		return nil
+	}
+	return new(v.table.describeSnapshot(best))
 }
 
 // layerDiff compares what two layers show.

@@ -13,6 +13,8 @@ var kinds = [256]kindInfo{
 	Commit:   {since: opVersion},
 	ReadMap:  {since: DisksOp},
 
+	ReadSnapshot: {since: TrashOp},
+
 	SetAttr:        {opVersion, OrderFile, needsNothing, touchesAllIfResizing},
 	Write:          {opVersion, OrderFile, needsNewBlocks, touchesRange},
 	Create:         {opVersion, OrderName, needsEntry, touchesAllIfResizing},

@@ -25,6 +25,8 @@ func (op *Op) appendLater(b []byte) []byte {
 		b = appendU32(appendU64(b, op.Offset), op.Count)
 	case ReadMap:
 		b = appendU64(b, op.Offset)
+	case ReadSnapshot:
+		b = appendStr16(appendU32(appendU64(b, op.Offset), op.Count), op.Name)
 	}
 	return b
 }
@@ -52,5 +54,7 @@ func (op *Op) decodeLater(d *decoder) {
 		op.Offset, op.Count = d.u64(), d.u32()
 	case ReadMap:
 		op.Offset, op.Count, op.ID.Sum = d.u64(), op.ID.Sum, 0
+	case ReadSnapshot:
+		op.Offset, op.Count, op.Name = d.u64(), d.u32(), d.str16()
 	}
 }

@@ -40,6 +40,8 @@ const (
 	Commit   Kind = 8 // File: attributes, for a caller who may write. There is nothing to wait for: every write that was answered is durable on a majority
 	ReadMap  Kind = 9 // File, Offset, Count (0: up to the file's end): which of these bytes are no holes; the result's Data is for DecodeMap. Not before every replica knows DisksOp
 
+	ReadSnapshot Kind = 10 // File (it may be gone), Name, Offset, Count: as Read, but without attributes. Only root may
+
 	// Mutations: one log entry each.
 	SetAttr Kind = 32 // File, Set, Guard
 	Write   Kind = 33 // File, Offset, Data
@@ -97,6 +99,9 @@ type Fill struct {
 
 // Mutates reports whether k goes through the log.
 func (k Kind) Mutates() bool { return k >= SetAttr }
+
+// ReadsData reports whether k is a query that reads a file's bytes from the disk.
+func (k Kind) ReadsData() bool { return k == Read || k == ReadSnapshot }
 
 // Limits. NameBytes and TargetBytes are Linux's (NAME_MAX, PATH_MAX less the NUL); MaxFileBytes is
 // ext4's with 4 KiB blocks (2^32-1 blocks), so that every replica's file system can hold every

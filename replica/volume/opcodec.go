@@ -24,7 +24,7 @@ const (
 	// with LayersOp.
 	DisksOp = 4
 
-	// TrashOp is the version of a Remove or Rename with Trash.
+	// TrashOp is the version of a Remove or Rename with Trash, and of ReadSnapshot.
 	TrashOp = 5
 
 	// NewestOp is the newest version that this node can apply.
@@ -110,6 +110,7 @@ const (
 //	Attach                         others 1, 8 each
 //	Deallocate                     offset 8, count 4
 //	ReadMap                        offset 8; its count stands in sum, which older versions ignore
+//	ReadSnapshot                   offset 8, count 4, name
 //	GetAttr, ReadLink,
 //	FSStat, Commit, Deactivate     nothing
 //
@@ -338,7 +339,7 @@ func (op *Op) Decode(b []byte) error {
 		op.Fill = &Fill{}
 	}
 	op.decodeBody(d, flags)
-	if b[0] == TrashOp {
+	if b[0] == TrashOp && op.Kind.Mutates() {
 		op.Trash = d.str16()
 	}
 	if err := d.done("operation"); err != nil {

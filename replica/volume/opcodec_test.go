@@ -3,6 +3,7 @@ package volume
 import (
 	"bytes"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -72,6 +73,7 @@ func sampleOps() []Op {
 		op.Fill = &Fill{At: 5, Head: make([]byte, 12), Tail: make([]byte, 4077)}
 	})
 	add(ReadMap, func(op *Op) { op.exact, op.Offset, op.Count, op.ID.Sum = true, 1<<40, 3, 0 })
+	add(ReadSnapshot, func(op *Op) { op.exact, op.Name, op.Offset, op.Count, op.ID.Sum = true, "hold=1", 1<<40, 3, 0 })
 	add(Attach, func(op *Op) { op.exact, op.Others = true, []uint64{1, 1 << 63} })
 	add(Attach, func(op *Op) { op.exact = true })
 	add(Remove, func(op *Op) { op.exact, op.Name, op.Trash = true, "a.raw", "images/1/a.raw" })
@@ -91,6 +93,11 @@ func sampleOps() []Op {
 
 // TestOp_RoundTrip: every kind comes back as it went, and no shorter, longer or newer one does.
 func TestOp_RoundTrip(t *testing.T) {
+	for kind := range kinds {
+		if k := Kind(kind); k.known() && !slices.ContainsFunc(sampleOps(), func(op Op) bool { return op.Kind == k }) {
+			t.Errorf("kind %d has no sample", k)
+		}
+	}
 	for _, op := range sampleOps() {
 		b, err := op.Encode([]byte("before"))
 		if err != nil {
@@ -176,7 +183,7 @@ func TestOp_Versions(t *testing.T) {
 	for _, op := range sampleOps() {
 		want := byte(ExactOp)
 		switch {
-		case op.Trash != "":
+		case op.Trash != "" || op.Kind == ReadSnapshot:
 			want = TrashOp
 		case op.Kind >= Attach || op.Kind == ReadMap || op.Attached:
 			want = DisksOp
@@ -201,7 +208,7 @@ func TestOp_Versions(t *testing.T) {
 
 func TestOp_Limits(t *testing.T) {
 	for name, op := range map[string]Op{
-		"kind":     {Kind: ReadMap + 1},
+		"kind":     {Kind: ReadSnapshot + 1},
 		"groups":   {Kind: GetAttr, Cred: Cred{Groups: make([]uint32, 17)}},
 		"name":     {Kind: Lookup, Name: strings.Repeat("x", maxName+1)},
 		"data":     {Kind: Write, Data: make([]byte, MaxIOBytes+1)},

@@ -24,7 +24,7 @@ const (
 // writes are durable, and the verifier, are the caller's part.
 func (v *Volume) Query(op *Op) (Result, error) {
 	var r Result
-	if op.Kind == Read {
+	if op.Kind.ReadsData() {
 		err := v.read(op, &r)
 		return r, err
 	}
@@ -211,6 +211,9 @@ func (v *Volume) read(op *Op, r *Result) error {
 }
 
 func (v *Volume) readOnce(op *Op, r *Result, keepLock bool) (again bool, err error) {
+	if op.Kind == ReadSnapshot {
+		return v.readSnapshot(op, r, keepLock)
+	}
 	v.mu.RLock()
 	in, want, err := v.startRead(op, r)
 	if want == 0 || err != nil {
@@ -218,7 +221,8 @@ func (v *Volume) readOnce(op *Op, r *Result, keepLock bool) (again bool, err err
 		return false, err
 	}
 	if in.top != nil {
-		return v.readLayers(in, op, r, want, keepLock)
+		shrinks := in.shrinks
+		return v.readLayers(in.top, op, r, want, keepLock, func() bool { return v.table.inodes[in.id] != in || in.shrinks != shrinks })
 	}
 	shrinks, check := in.shrinks, v.consistent()
 	var few [4]Run

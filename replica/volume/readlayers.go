@@ -8,13 +8,37 @@ import (
 	"trinas/replica/disk"
 )
 
-// readLayers is the rest of readOnce for a file whose bytes may lie in several objects. It is called with mu held for
-// reading, and gives it back. What was found in the table holds for what is read as long as no object of it has
-// lost blocks meanwhile: by a truncation, or a step of garbage collection.
-func (v *Volume) readLayers(in *inode, op *Op, r *Result, want int, keepLock bool) (again bool, err error) {
+// readSnapshot is readOnce for ReadSnapshot.
+func (v *Volume) readSnapshot(op *Op, r *Result, keepLock bool) (again bool, err error) {
+	v.mu.RLock()
+	*r = Result{}
+	at := v.table.snapshotOf(FileRef{File: op.File, Gen: op.Gen}, op.Name)
+	switch err = v.failure; {
+	case err != nil:
+	case op.Cred.UID != 0:
+		r.Err = EACCES
+	case at < 0:
+		r.Err = ENOENT
+	case op.Offset >= v.table.snaps[at].size:
+		r.EOF = true
+	default:
+		s := v.table.snaps[at]
+		want := min(uint64(op.Count), MaxIOBytes, s.size-op.Offset)
+		r.EOF = op.Offset+want == s.size
+		return v.readLayers(s.of, op, r, int(want), keepLock, func() bool { return !slices.Contains(v.table.snaps, s) })
+	}
+	v.mu.RUnlock()
+	return false, err
+}
+
+// readLayers is the rest of readOnce for bytes that may lie in several objects. It is called with mu held for
+// reading, and releases it. What was found in the table holds for what is read as long as no object of it has
+// lost blocks meanwhile: by a truncation, or a step of garbage collection. outdated reports, with mu held, whether the
+// file or snapshot itself has been removed or truncated.
+func (v *Volume) readLayers(top *layer, op *Op, r *Result, want int, keepLock bool, outdated func() bool) (again bool, err error) {
 	var few [8]part
-	parts := in.top.parts(few[:0], op.Offset, op.Offset+uint64(want))
-	shrinks, check := in.shrinks, v.consistent()
+	parts := top.parts(few[:0], op.Offset, op.Offset+uint64(want))
+	check := v.consistent()
 	if !keepLock {
 		v.mu.RUnlock()
 	}
@@ -23,7 +47,7 @@ func (v *Volume) readLayers(in *inode, op *Op, r *Result, want int, keepLock boo
 	if !keepLock {
 		v.mu.RLock()
 	}
-	again = v.table.inodes[in.id] != in || in.shrinks != shrinks || v.lostBlocks(parts) || lacks != nil && !keepLock
+	again = v.lostBlocks(parts) || outdated() || lacks != nil && !keepLock
 	v.mu.RUnlock()
 
 	switch {

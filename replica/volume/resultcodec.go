@@ -91,7 +91,7 @@ func AnswerBytes(op []byte) int {
 	switch Kind(op[offKind]) {
 	case ReadLink:
 		return MaxResultHeadBytes + maxName
-	case Read:
+	case Read, ReadSnapshot:
 		d.u64()
 		return MaxResultHeadBytes + int(min(d.u32(), MaxIOBytes))
 	case ReadDir:

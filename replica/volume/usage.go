@@ -53,6 +53,9 @@ type UsageOptions struct {
 	// Views is a directory whose clones only give access to snapshots. Data does not count as
 	// shared because of them.
 	Views string
+	// Copies is a top-level directory. The files below it and the snapshots with CopyPrefix count as one
+	// file of that directory, so that the data that they share is attributed to it.
+	Copies string
 }
 
 const (
@@ -146,6 +149,8 @@ func (c *usageCount) walk(t *table) {
 				stack = append(stack, below)
 			case in.typ != Regular, in.nlink > 1 && linked[in.id]:
 			case in.top != nil && in.nlink == 1 && at.depth > 0 && at.path == c.opt.Views && in.top.ext.empty():
+			case in.top != nil && c.opt.Copies != "" && strings.HasPrefix(at.path, c.opt.Copies+"/"):
+				c.addCopy(&snapshot{of: in.top})
 			default:
 				if in.nlink > 1 {
 					linked[in.id] = true
@@ -180,17 +185,30 @@ func (c *usageCount) addFile(in *inode, sum *DirectoryUsage, listed bool) {
 	c.owners[in.id] = &owner{FileUsage: FileUsage{Attr: in.attr(), UniqueBytes: unlayered}, sum: sum, top: in.top}
 }
 
+// addCopy adds layers to the owner of all copies, which has no file's ID.
+func (c *usageCount) addCopy(s *snapshot) {
+	if c.owners[0] == nil {
+		c.owners[0] = &owner{FileUsage: FileUsage{Path: c.opt.Copies, Removed: true}, sum: c.directory(c.opt.Copies)}
+		c.owners[0].sum.Files++
+	}
+	c.owners[0].snaps = append(c.owners[0].snaps, s)
+}
+
 func (c *usageCount) addSnapshots(t *table) {
 	for _, s := range t.snaps {
+		if c.opt.Copies != "" && strings.HasPrefix(s.name, CopyPrefix) {
+			c.addCopy(s)
+			continue
+		}
 		o := c.owners[s.file]
 		if o == nil {
 			o = &owner{FileUsage: FileUsage{Attr: Attr{File: s.file, Gen: s.gen}, Path: s.path, Removed: t.inodes[s.file] == nil}}
 			c.owners[s.file] = o
 		}
-		if o.snaps = append(o.snaps, s); IsAutomatic(s.name) {
-			o.Automatic++
-		} else {
+		if o.snaps = append(o.snaps, s); !IsAutomatic(s.name) {
 			o.Snapshots++
+		} else if !strings.HasPrefix(s.name, HoldPrefix) {
+			o.Automatic++
 		}
 	}
 }

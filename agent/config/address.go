@@ -55,6 +55,7 @@ func (c *Config) completeAddresses() {
 	c.NFS.Listen = completeAll(c.NFS.Listen, nfsPort)
 	c.Metrics.Listen = CompleteAddress(c.Metrics.Listen, metricsPort)
 	c.Web.Listen = CompleteAddress(c.Web.Listen, webPort)
+	c.Mirror.Listen = CompleteAddress(c.Mirror.Listen, MirrorPort)
 }
 
 func completeAll(addresses []string, defaultPort string) []string {

@@ -25,6 +25,9 @@ const Socket = "/run/trinas/control.sock"
 // PeerPort is the port of peer.listen where it is not configured.
 const PeerPort = "7370"
 
+// MirrorPort is the port of mirror.listen where it is not configured.
+const MirrorPort = "7374"
+
 //go:embed trinas.toml
 var example []byte
 
@@ -53,6 +56,7 @@ type Config struct {
 	Web        Web        `toml:"web"`
 	HA         HA         `toml:"ha"`
 	Alert      Alert      `toml:"alert"`
+	Mirror     Mirror     `toml:"mirror"`
 }
 
 // Control is the table [control].
@@ -178,6 +182,11 @@ type Web struct {
 	Listen string `toml:"listen"`
 }
 
+// Mirror is the table [mirror]. Listen "": this node serves no mirror.
+type Mirror struct {
+	Listen string `toml:"listen"`
+}
+
 // PVE is the table [pve]. Dir "": Proxmox is left alone.
 type PVE struct {
 	Dir string `toml:"dir"`
@@ -225,7 +234,8 @@ func Default() Config {
 		Web:    Web{Listen: "127.0.0.1:7372"},
 		HA: HA{EvacuateAfter: Duration(30 * time.Second), ReturnAfter: Duration(10 * time.Minute),
 			StuckAfter: Duration(time.Minute)},
-		Alert: Alert{Mail: "root", Delay: Duration(30 * time.Second), Interval: Duration(5 * time.Minute)},
+		Alert:  Alert{Mail: "root", Delay: Duration(30 * time.Second), Interval: Duration(5 * time.Minute)},
+		Mirror: Mirror{Listen: "0.0.0.0:" + MirrorPort},
 	}
 }
 

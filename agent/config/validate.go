@@ -65,9 +65,10 @@ func (c *Config) Validate() error {
 		inRange("load.interval", c.Load.Interval, Duration(time.Second), Duration(5*time.Second)),
 		inRange("memory.limit", c.Memory.Limit, 64*MiB, TiB),
 		autoOr("memory.tables", cmp.Or(c.Memory.Tables, Auto), 16*MiB, TiB),
-		c.metricsListen(),
+		optionalAddress("metrics.listen", c.Metrics.Listen),
 		c.pveDir(),
-		c.webListen(),
+		optionalAddress("web.listen", c.Web.Listen),
+		optionalAddress("mirror.listen", c.Mirror.Listen),
 		inRange("ha.evacuate_after", c.HA.EvacuateAfter, Duration(10*time.Second), Duration(time.Hour)),
 		inRange("ha.return_after", c.HA.ReturnAfter, Duration(10*time.Second), Duration(24*time.Hour)),
 		inRange("ha.stuck_after", c.HA.StuckAfter, Duration(20*time.Second), Duration(time.Hour)),
@@ -86,13 +87,6 @@ func (c *Config) nbdSocket() error {
 		return nil
 	}
 	return socket("nbd.socket", c.NBD.Socket)
-}
-
-func (c *Config) webListen() error {
-	if c.Web.Listen == "" {
-		return nil
-	}
-	return address("web.listen", c.Web.Listen)
 }
 
 // together checks keys whose values depend on each other.
@@ -149,13 +143,6 @@ func (c *Config) fallback() error {
 		}
 	}
 	return nil
-}
-
-func (c *Config) metricsListen() error {
-	if c.Metrics.Listen == "" {
-		return nil
-	}
-	return address("metrics.listen", c.Metrics.Listen)
 }
 
 func (c *Config) pveDir() error {
@@ -231,6 +218,13 @@ func address(key, value string) error {
 		return fmt.Errorf("%s = %q: must be \"IP:port\", or \":port\" for all addresses of this host, with a port up to 65535", key, value)
 	}
 	return nil
+}
+
+func optionalAddress(key, value string) error {
+	if value == "" {
+		return nil
+	}
+	return address(key, value)
 }
 
 func oneOf(key, value string, allowed ...string) error {

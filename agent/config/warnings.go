@@ -120,7 +120,7 @@ func (c *Config) networkWarnings() (all []Warning) {
 	}
 	for _, k := range [][2]string{
 		{"peer.listen", c.Peer.Listen}, {"nfs.listen", c.NFS.Listen.String()},
-		{"metrics.listen", c.Metrics.Listen}, {"web.listen", c.Web.Listen},
+		{"metrics.listen", c.Metrics.Listen}, {"web.listen", c.Web.Listen}, {"mirror.listen", c.Mirror.Listen},
 	} {
 		if strings.HasSuffix(k[1], ":0") {
 			all = append(all, Warning{k[0], fmt.Sprintf("%s is %s, so the port changes at every start", k[0], k[1]), "name a port"})

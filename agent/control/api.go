@@ -112,8 +112,8 @@ type Agent interface {
 // service, ask, events, web. 4: snapshots and clones of images. 5: images over NBD, map.
 // 6: users of images, deferred deactivation, forced deletion of a volume. 7: health, waits and links in status, ok-to-stop.
 // 8: space, quotas, file transfers, guests' I/O, network measurements, choices of init and join.
-// 9: trash, restore points, changes between snapshots.
-const Level = 9
+// 9: trash, restore points, changes between snapshots. 10: mirrors.
+const Level = 10
 
 const (
 	oldestLevel = 3 // below it a program that says its level is too old for this agent

@@ -128,6 +128,9 @@ func (s *Server) activate(w http.ResponseWriter, r *http.Request) {
 	s.changeImage(w, r, func(ctx context.Context, c Cluster, volume string, paths []string) (any, error) {
 		var out Activation
 		for i, path := range paths {
+			if err := s.checkActivation(ctx, volume, path); err != nil {
+				return nil, err
+			}
 			already, err := c.Claim(ctx, volume, path)
 			if err != nil {
 				return nil, err

@@ -128,6 +128,16 @@ type RestoreRequest struct {
 	Trash  bool      `json:"trash,omitempty"`  // the newest trash, even if there is a newer point
 	As     string    `json:"as,omitempty"`     // another number, for a copy beside the original
 	DryRun bool      `json:"dry_run,omitempty"`
+
+	// Mirror names the mirror whose copies are the source. It needs As or Takeover, and level 10.
+	Mirror   string `json:"mirror,omitempty"`
+	Takeover bool   `json:"takeover,omitempty"` // the guest is to run here instead of at the mirror's source
+	// Bridges maps the source's network bridges to those of this site.
+	Bridges map[string]string `json:"bridges,omitempty"`
+	// Privileged allows a privileged container, whose root is root on the host.
+	Privileged bool `json:"privileged,omitempty"`
+	// Stopped asserts that a guest which returns is not running here, even if its disks are active.
+	Stopped bool `json:"stopped,omitempty"`
 }
 
 // Restored is what a restore has done, or would do.
@@ -142,7 +152,12 @@ type Restored struct {
 	Notes []string `json:"notes,omitempty"`
 	// Config is for the caller to write. It is absent if none was saved.
 	Config *pve.GuestConfig `json:"config,omitempty"`
+	// LastRunning is the time of the newest copy, up to the restored one, in which a mirror's guest was running.
+	LastRunning time.Time `json:"last_running,omitzero"`
 }
+
+// ExistsAlready is in the text of an error that refuses a guest's number because it is in use.
+const ExistsAlready = "exists already"
 
 // PartlyRestored is in the text of an error after which a guest's disks may not belong together.
 const PartlyRestored = "its disks may be partly restored"

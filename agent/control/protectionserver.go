@@ -15,15 +15,15 @@ func (s *Server) protector() (Protector, error) {
 	return nil, &Error{Text: "this agent has no trash and no restore points", Hint: "upgrade trinas on this node"}
 }
 
-// protecting returns a handler that passes the Protector and the request's body, if it is a POST.
-func protecting[Body any](s *Server, do func(Protector, *http.Request, Body) (any, error)) http.HandlerFunc {
+// using returns a handler that passes one of the agent's services, and the request's body if it is a POST.
+func using[Service, Body any](service func() (Service, error), do func(Service, *http.Request, Body) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var body Body
 		if r.Method == http.MethodPost && !read(w, r, &body) {
 			return
 		}
 		var out any
-		p, err := s.protector()
+		p, err := service()
 		if err == nil {
 			out, err = do(p, r, body)
 		}
@@ -57,8 +57,15 @@ func restoreDisk(p Protector, r *http.Request, req RestoreDiskRequest) (any, err
 	return p.RestoreDisk(r.Context(), r.PathValue("name"), req)
 }
 
-func restore(p Protector, r *http.Request, req RestoreRequest) (any, error) {
-	return p.Restore(r.Context(), req)
+func (s *Server) restore(p Protector, r *http.Request, req RestoreRequest) (any, error) {
+	if req.Mirror == "" {
+		return p.Restore(r.Context(), req)
+	}
+	m, err := s.mirrorer()
+	if err != nil {
+		return nil, err
+	}
+	return m.RestoreCopy(r.Context(), req)
 }
 
 func (s *Server) setTrash(w http.ResponseWriter, r *http.Request) {

@@ -73,6 +73,12 @@ func wordings() []wording {
 		{"space-released", "Volume {volume} had only {free} free, so its {what} up to {until} had to go", []string{"snapshots"}},
 		{"point-failed", "Guest {guest} got no restore point in volume {volume}", nil},
 		{"guest-restored", "Guest {guest} was restored from {from} in volume {volume}, as guest {as}", nil},
+		{"mirror-changed", "Mirror {mirror} of volume {volume} {change}", nil},
+		{"mirror-unreachable", "Mirror {mirror} cannot reach its source", nil},
+		{"mirror-reachable", "Mirror {mirror} reaches its source again", nil},
+		{"copy-failed", "Guest {mirror}/{guest} could not be copied", nil},
+		{"copy-differs", "The copy of guest {mirror}/{guest} differs from its source in {size}", nil},
+		{"guest-taken-over", "Site {mirror} takes over guest {guest} of volume {volume}", nil},
 		{"web-login", "A user at {remote} logged in to the web page of {node}", nil},
 		{"web-login-refused", "A login from {remote} to the web page of {node} was refused", nil},
 	}
@@ -92,7 +98,8 @@ func (e Entry) Sentence() string {
 			continue
 		}
 		if sentence, ok := w.fill(values); ok {
-			return finishSentence(sentence, values)
+			// A node that has just joined knows the others only as "node 1".
+			return finishSentence(strings.Replace(sentence, "Node node ", "Node ", 1), values)
 		}
 	}
 	sentence := e.Text

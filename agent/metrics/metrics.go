@@ -34,6 +34,7 @@ type Source struct {
 	Disks   func() *drive.Figures // over NBD; nil: not served
 	Load    func() *load.Report   // nil: not measured yet
 	Points  func() []GuestPoints  // may be nil itself
+	Copies  func() []GuestCopy    // may be nil itself
 }
 
 // Node is what is asked of a node. *replica.Node is one.
@@ -90,6 +91,9 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	}
 	if c.source.Points != nil {
 		e.points(c.source.Points())
+	}
+	if c.source.Copies != nil {
+		e.copies(c.source.Copies())
 	}
 }
 

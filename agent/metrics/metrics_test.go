@@ -67,6 +67,9 @@ func fullSource(t *testing.T) Source {
 		Points: func() []GuestPoints {
 			return []GuestPoints{{Volume: "vms", Guest: "100", Newest: time.Unix(7, 0), Count: 2, Every: time.Hour}}
 		},
+		Copies: func() []GuestCopy {
+			return []GuestCopy{{Volume: "vms", Guest: "100", Pair: "0a1b", Peer: "far", Role: "source", AsOf: time.Unix(9, 0), Every: time.Minute}}
+		},
 		Load: func() *load.Report { return report }}
 }
 

@@ -97,8 +97,8 @@ func parseLine(line string) (key, value string) {
 	return key, strings.TrimSpace(value)
 }
 
-// entries yields the keys and values of the current configuration.
-func (c GuestConfig) entries() iter.Seq2[string, string] {
+// Entries yields the keys and values of the current configuration.
+func (c GuestConfig) Entries() iter.Seq2[string, string] {
 	return func(yield func(key, value string) bool) {
 		current, _ := c.split()
 		for line := range strings.Lines(current) {
@@ -111,7 +111,7 @@ func (c GuestConfig) entries() iter.Seq2[string, string] {
 
 // Value returns the value of a key in the current configuration, or "".
 func (c GuestConfig) Value(key string) string {
-	for k, value := range c.entries() {
+	for k, value := range c.Entries() {
 		if k == key {
 			return value
 		}
@@ -193,7 +193,7 @@ func (d ConfigDisk) CloudInit() bool { return strings.Contains(d.Volname, "-clou
 
 // Disks lists the disks of the current configuration, including unused ones.
 func (c GuestConfig) Disks() (disks []ConfigDisk) {
-	for key, value := range c.entries() {
+	for key, value := range c.Entries() {
 		d := ConfigDisk{Key: key}
 		if !diskKey.MatchString(key) && !d.Unused() {
 			continue

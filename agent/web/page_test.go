@@ -19,6 +19,7 @@ func TestPage_LargeCluster(t *testing.T) {
 		"Resync of n2 25% of 4.0 GiB, 90 s left", "3.0 GiB, 5 min behind", "Failed input/output error",
 		"2 layers and 64 MiB left", "The merge is waiting: the volume is out of space")
 	tab.Expect("#volumes", "7.0 GiB")
+	tab.Expect("#mirrors", "100 db", "at far", "3 min", "Current", "Overdue", "it is locked while its disks change")
 	tab.Expect("#points", "100 db", "20 min ago", "Protected", "Unprotected", "its disk scsi1 is not in this volume")
 	tab.Expect("#nodes", "90% of 1.3 TiB", "Preferred link 198.51.100.2:7370: down", "last reported 15 min ago", "n3 –")
 	tab.Expect("#guests", "n3 runs an older version", "1 to 8 of 300", "read 45,149 write 2,990")
@@ -115,10 +116,12 @@ func TestPage_Forged(t *testing.T) {
 		"/v1/space": object{"volumes": spaces},
 		"/v1/protection": object{"volumes": []object{{"volume": odd(), "error": odd(),
 			"guests": []object{{"guest": odd(), "name": odd(), "point_count": 1, "unprotected": odd(), "schedule": object{"every_sec": 60, "keep": odd()}}}}}},
+		"/v1/mirrors": object{"offers": []object{}, "mirrors": []object{{"name": odd(), "error": odd(),
+			"guests": []object{{"guest": odd(), "name": odd(), "state": odd(), "copies": 1, "error": odd()}}}}},
 		"/v1/load":   object{"nodes": loads},
 		"/v1/events": object{"missing": []object{{"node": odd()}}, "events": events},
 	})
-	for _, part := range []string{"#problems", "#volume-list", "#guest-table", "#image-table", "#point-table", "#node-list", "#node-charts", "#event-table"} {
+	for _, part := range []string{"#problems", "#volume-list", "#guest-table", "#image-table", "#point-table", "#mirror-table", "#node-list", "#node-charts", "#event-table"} {
 		tab.Expect(part, "-end")
 	}
 	dom := tab.Eval("document.documentElement.outerHTML")

@@ -19,6 +19,8 @@ import (
 	"net/http"
 	"path"
 	"time"
+
+	"trinas/agent/internal/crowd"
 )
 
 // Bounds.
@@ -41,7 +43,7 @@ type Options struct {
 
 // Readable are the paths of the control API that the page reads, as patterns of http.ServeMux.
 func Readable() []string {
-	return []string{"/v1/status", "/v1/load", "/v1/events", "/v1/top", "/v1/space", "/v1/protection", "/v1/volumes/{name}/snapshots"}
+	return []string{"/v1/status", "/v1/load", "/v1/events", "/v1/top", "/v1/space", "/v1/protection", "/v1/mirrors", "/v1/volumes/{name}/snapshots"}
 }
 
 // Server serves the page.
@@ -82,7 +84,7 @@ func Serve(l net.Listener, opt Options) (*Server, error) {
 	}
 	go func() {
 		defer close(s.ended)
-		if err := s.http.ServeTLS(Crowd(l, maxConns), "", ""); !errors.Is(err, http.ErrServerClosed) {
+		if err := s.http.ServeTLS(crowd.Limit(l, maxConns), "", ""); !errors.Is(err, http.ErrServerClosed) {
 			opt.Log.Warn("the web server has stopped: restart the agent", "event", "web-ended", "cause", err)
 		}
 	}()

@@ -45,6 +45,8 @@ tests:
       - {series: 'trinas_guest_point_timestamp_seconds{job="j", instance="n1", volume="vms", vmid="101"}', values: '0+60x22'}
       - {series: 'trinas_guest_point_interval_seconds{job="j", instance="n1", volume="vms", vmid="100"}', values: '60x22'}
       - {series: 'trinas_guest_point_interval_seconds{job="j", instance="n1", volume="vms", vmid="101"}', values: '60x22'}
+      - {series: 'trinas_guest_copy_overdue{job="j", instance="n1", volume="vms", vmid="100", peer="far"}', values: '1x22'}
+      - {series: 'trinas_guest_copy_overdue{job="j", instance="n1", volume="vms", vmid="101", peer="far"}', values: '0x22'}
     promql_expr_test:
       - {expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 1m, exp_samples: [
           {labels: '{alertname="TrinasCertificateEnds"}', value: 1},
@@ -65,6 +67,7 @@ tests:
           {labels: '{alertname="TrinasVolumeSpaceLow"}', value: 1},
           {labels: '{alertname="TrinasCertificateEnds"}', value: 1},
           {labels: '{alertname="TrinasPointOverdue"}', value: 1},
+          {labels: '{alertname="TrinasCopyOverdue"}', value: 1},
           {labels: '{alertname="TrinasVerifyDamage"}', value: 1},
           {labels: '{alertname="TrinasNodeUnfit"}', value: 1}]}
       - {expr: 'ALERTS{alertname="TrinasNoMajority", alertstate="firing"}', eval_time: 20m, exp_samples: [

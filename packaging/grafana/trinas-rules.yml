@@ -128,6 +128,15 @@ groups:
           summary: Guest {{ $labels.vmid }} has no recent restore point in volume {{ $labels.volume }}
           description: It has missed a whole interval of its schedule. trinas points says why.
 
+      - alert: TrinasCopyOverdue
+        expr: trinas_guest_copy_overdue == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Guest {{ $labels.vmid }} has no recent copy in the mirror with {{ $labels.peer }}
+          description: A takeover would lose its recent work. trinas mirror status says why.
+
       - alert: TrinasCertificateEnds
         expr: trinas_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         labels:

@@ -22,6 +22,7 @@ func TestQuota_OlderNode(t *testing.T) {
 	u.says(n1, 1, "node n2 is of an older version", "volume", "set", "v", "--quota", "1G")
 	u.says(n1, 1, "node n2 is of an older version", "volume", "set", "v", "--trash", "3d")
 	u.says(n1, 1, "node n2 is of an older version", "protect", "v", "--keep", "daily=7")
+	u.says(n1, 1, "node n2 is of an older version", "mirror", "offer", "v")
 
 	u.kill(n2)
 	n2.binary = now

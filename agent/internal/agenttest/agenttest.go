@@ -41,7 +41,7 @@ func Config(t *testing.T) config.Config {
 	c.NFS.Portmap = config.PortmapOff
 	c.NFS.PrivilegedPorts = false
 	c.Log.Segment = 16 * config.MiB
-	c.Web.Listen = ""
+	c.Web.Listen, c.Mirror.Listen = "", ""
 	c.PVE.Dir = "" // the tests' own where they have one
 	if err := c.Validate(); err != nil {
 		t.Fatal(err)

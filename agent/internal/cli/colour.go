@@ -50,6 +50,8 @@ func highlightsOf(commandPath string) []highlight {
 		return verdicts()
 	case "volume list", "volume show", "node list":
 		return states()
+	case "mirror status":
+		return levels(`  @(?:,|$)`, "current", "overdue|paused", "")
 	case "check":
 		return levels(`^@  `, "ok", "warning", "error")
 	case "events":

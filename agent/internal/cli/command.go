@@ -71,6 +71,7 @@ There, a file name that is not UTF-8 is percent-encoded and marked with a double
 		c.protectCommand(),
 		c.pointsCommand(),
 		c.restoreCommand(),
+		c.mirrorCommand(),
 		c.haCommand(),
 		c.statusCommand(),
 		c.healthCommand(),

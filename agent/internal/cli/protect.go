@@ -14,6 +14,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/replica/text"
+	"trinas/replica/volume"
 )
 
 func (c *cli) protectCommand() *cobra.Command {
@@ -140,22 +141,29 @@ func protectionNotes(p control.Protection) string {
 func (c *cli) pointsCommand() *cobra.Command {
 	var volume string
 	cmd := &cobra.Command{
-		Use:   "points [GUEST]",
+		Use:   "points [[MIRROR/]GUEST]",
 		Short: "List a guest's restore points, or the newest point of each guest",
 		Long: `Lists the restore points of the guest with the number GUEST, the oldest first. Without GUEST it has
-one line for each guest.
+one line for each guest. MIRROR/GUEST lists the copies of a guest of another site.
 
 WRITTEN is the data that the guest wrote since the previous point. A sudden large value can be the
 work of ransomware. An undo point holds the state that "trinas restore" has replaced, and is kept
 for three days.`,
 		Example: `  trinas points
-  trinas points 100`,
+  trinas points 100
+  trinas points office/100`,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: c.completeGuest,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client, guest := c.client(), strings.Join(args, "")
 			defer client.Close()
-			p, err := client.Protection(cmd.Context(), volume, guest, guest != "")
+			var p control.Protection
+			var err error
+			if mirror, number := splitGuest(guest); mirror != "" {
+				p, err = client.Copies(cmd.Context(), mirror, number)
+			} else {
+				p, err = client.Protection(cmd.Context(), volume, guest, guest != "")
+			}
 			switch {
 			case err != nil:
 				return err
@@ -207,6 +215,8 @@ func pointsText(p control.Protection) string {
 				kind := "scheduled"
 				if found = true; point.Undo {
 					kind = "undo"
+				} else if strings.HasPrefix(point.ID, volume.CopyPrefix) {
+					kind = "copy"
 				}
 				fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\n", timeText(point.Time), kind, v.Volume, point.Disks,
 					text.Bytes(point.DataBytes), text.Bytes(point.WrittenBytes), point.ID)
@@ -251,7 +261,7 @@ func (c *cli) pointsDelete(volume *string) *cobra.Command {
 	return cmd
 }
 
-// completeGuest offers the guests that have points or trash.
+// completeGuest offers the guests that have points, trash or copies.
 func (c *cli) completeGuest(cmd *cobra.Command, args []string, _ string) (guests []string, _ cobra.ShellCompDirective) {
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
@@ -270,6 +280,12 @@ func (c *cli) completeGuest(cmd *cobra.Command, args []string, _ string) (guests
 			if g.PointCount > 0 {
 				guests = append(guests, g.Guest)
 			}
+		}
+	}
+	all, _ := client.Mirrors(ctx)
+	for _, m := range all.Mirrors {
+		for _, g := range m.Guests {
+			guests = append(guests, m.Name+"/"+g.Guest)
 		}
 	}
 	slices.Sort(guests)

@@ -22,8 +22,8 @@ func (c *cli) restoreCommand() *cobra.Command {
 	var at, configPath string
 	var yes bool
 	cmd := &cobra.Command{
-		Use:   "restore GUEST",
-		Short: "Restore a guest from a restore point or from the trash",
+		Use:   "restore [MIRROR/]GUEST",
+		Short: "Restore a guest from a restore point, from the trash, or from a mirror",
 		Long: `Restores the disks, the configuration and the firewall rules of the guest with the number GUEST. It
 copies no data, so it is quick at any size. Without --at it uses the guest's newest restore point,
 or its trash if that is newer.
@@ -35,14 +35,17 @@ A guest must be stopped to be restored in place. Its present state is kept as an
 three days. Disks that it got later become unused disks.
 
 --as restores a copy under another number while the original runs. The copy has its network links
-down, and does not start at boot.`,
+down, and does not start at boot.
+
+MIRROR/GUEST with --as tests a guest of another site, while its mirror continues.`,
 		Example: `  trinas restore 100
   trinas restore 100 --at "2026-12-24 09:00"
-  trinas restore 100 --at 2h --as 9100`,
+  trinas restore 100 --at 2h --as 9100
+  trinas restore office/100 --as 9100`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeGuest,
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			req.Guest = args[0]
+			req.Mirror, req.Guest = splitGuest(args[0])
 			if req.At, req.From, err = parseAt(at, time.Now()); err != nil {
 				return err
 			}
@@ -65,7 +68,7 @@ down, and does not start at boot.`,
 					return err
 				}
 			}
-			req = control.RestoreRequest{Guest: req.Guest, As: req.As, Volume: plan.Volume, From: plan.From}
+			req.Volume, req.From, req.Trash, req.DryRun = plan.Volume, plan.From, false, false
 			done, err := restoreGuest(cmd.Context(), client, pve.Dir(cfg.PVE.Dir), req, plan)
 			if err != nil {
 				return err
@@ -80,8 +83,17 @@ down, and does not start at boot.`,
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "only show what would be restored")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	cmd.Flags().StringVar(&configPath, "config", config.Path, "configuration `file`")
+	copyFlags(cmd, &req)
 	cmd.MarkFlagsMutuallyExclusive("at", "trash")
 	return cmd
+}
+
+// splitGuest reads "100" or "office/100".
+func splitGuest(name string) (mirror, guest string) {
+	if mirror, guest, found := strings.Cut(name, "/"); found && mirror != "" {
+		return mirror, guest
+	}
+	return "", name
 }
 
 // parseAt returns either a time or an ID. A time includes its last unit: "09:00" selects the point

@@ -46,7 +46,7 @@ func TestUsage_Mistakes(t *testing.T) {
 		"volme create vms --replicas 3":  `unknown command "volme" for "trinas": did you mean "trinas volume"?`,
 		"volume craete vms":              `unknown command "craete" for "trinas volume": did you mean "trinas volume create"?`,
 		"volume destroy vms":             `unknown command "destroy" for "trinas volume": did you mean "trinas volume delete"?`,
-		"volume scrub vms":               `unknown command "scrub" for "trinas volume": did you mean "trinas verify"?`,
+		"volume scrub vms":               `unknown command "scrub" for "trinas volume": did you mean "trinas mirror verify" or "trinas verify"?`,
 		"rollback":                       `unknown command "rollback" for "trinas": did you mean "trinas image rollback"?`,
 		"pve-dor":                        `unknown command "pve-dor" for "trinas": see trinas --help`,
 		"status --wacth":                 `unknown flag --wacth: did you mean "--watch"?`,

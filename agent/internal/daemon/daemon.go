@@ -17,6 +17,7 @@ import (
 	"trinas/agent/drill"
 	"trinas/agent/internal/alert"
 	"trinas/agent/internal/files"
+	"trinas/agent/internal/mirror"
 	"trinas/agent/internal/netcheck"
 	"trinas/agent/internal/protect"
 	"trinas/agent/internal/space"
@@ -98,6 +99,7 @@ type daemon struct {
 	guarded     *usage.Node      // with node
 	volumeFiles *files.Service   // with node
 	protection  *protect.Service // with node
+	mirrors     *mirror.Service  // with node
 	serving     *nfsgw.Server    // gateway, while it serves
 	load        *loadMonitor     // once there is a node
 	drilled     *drill.Host      // drills, while they may be asked
@@ -202,6 +204,7 @@ func (d *daemon) serveGuests(beside context.Context, node *replica.Node) (failed
 	d.serveNBD()
 	d.background.Go(func() { d.volumeFiles.Sweep(beside) })
 	d.background.Go(func() { d.protection.Run(beside) })
+	d.background.Go(func() { d.mirrors.Run(beside) })
 	d.takePartInDrills(node)
 	return d.gateway.Failed(), nil
 }

@@ -8,6 +8,7 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/drill"
 	"trinas/agent/internal/alert"
+	"trinas/agent/internal/mirror"
 	"trinas/agent/internal/netcheck"
 	"trinas/agent/internal/space"
 	"trinas/agent/internal/usage"
@@ -39,6 +40,8 @@ func (d *daemon) answer(ctx context.Context, from, topic string, body []byte) ([
 		return d.answerAlert(ctx, from, topic, body)
 	case netcheck.Topic:
 		return d.answerMeasure(ctx, body)
+	case mirror.Topic:
+		return d.answerMirror(ctx, body)
 	case eventsTopic:
 		return d.answerEvents(body)
 	}

@@ -4,10 +4,12 @@ import (
 	"context"
 	"encoding/json"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/mirror"
 	"trinas/agent/internal/protect"
 	"trinas/agent/load"
 	"trinas/replica"
@@ -30,6 +32,7 @@ type loadMonitor struct {
 	guests     *guestNames
 	problems   *machineProblems
 	protection *protect.Service
+	mirrors    *mirror.Service
 	writes     latency.Counts // of the log, at the last look
 	looked     time.Time
 
@@ -53,9 +56,9 @@ func (d *daemon) keepLoad(node *replica.Node) {
 		names:      &imageNames{node: node, log: d.log},
 		guests:     &guestNames{dir: d.proxmox(), log: d.log},
 		problems:   newMachineProblems(node.Name(), dataDir),
-		protection: d.protection,
-		looked:     time.Now(),
-		stopped:    cancel, ended: make(chan struct{}),
+		protection: d.protection, mirrors: d.mirrors,
+		looked:  time.Now(),
+		stopped: cancel, ended: make(chan struct{}),
 		histories: map[string]*load.History{}, newest: map[string]*load.Report{}, sample: ioSample{taken: time.Now()},
 	}
 	go k.run(ctx)
@@ -120,7 +123,7 @@ func (k *loadMonitor) look() {
 		return
 	}
 	m := replica.Machine{Health: replica.Healthy, Reason: judged.Trouble, Busy: judged.Busy, Load: raw,
-		Problems: append(k.problems.find(&r), k.protection.Problems()...)}
+		Problems: slices.Concat(k.problems.find(&r), k.protection.Problems(), k.mirrors.Problems())}
 	if judged.Trouble != "" {
 		m.Health = replica.Degraded
 	}

@@ -133,6 +133,7 @@ func (d *daemon) setNode(node *replica.Node) {
 	d.node, d.disks, d.guarded = node, disks, usage.New(node, disks, d.log.With("node", node.Name()))
 	d.volumeFiles = files.New(node, d.guarded, d.proxmox(), d.log.With("node", node.Name()))
 	d.protection = protect.New(node, d.proxmox(), d.log.With("node", node.Name()))
+	d.mirrors = d.newMirrors(node)
 	d.mu.Unlock()
 	d.member <- node
 }

@@ -4,7 +4,7 @@
 // It must never decide what replica or nfsgw decide, and it never parses flags or formats the
 // output of commands.
 //
-// Floor 8.
+// Floor 9.
 package daemon
 
 import (

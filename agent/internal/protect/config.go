@@ -80,13 +80,13 @@ func (r *restoration) restoredConfig(current *pve.GuestConfig) (_ *pve.GuestConf
 func (r *restoration) restoredSource(d pve.ConfigDisk, present []string) string {
 	restored := d.CloudInit() || slices.ContainsFunc(r.steps, func(st step) bool { return st.Source == d.Source })
 	switch {
-	case restored && r.isCopy():
+	case restored && r.isCopy:
 		base := path.Dir(path.Dir(d.Volname)) // of a linked clone; "." otherwise
 		if !strings.Contains(d.Volname, "/") {
 			return d.Storage + ":" + path.Base(r.renamed(d.Volname)) // a cloud-init drive on block storage
 		}
 		return d.Storage + ":" + path.Join(base, r.renamed(d.Volname))
-	case restored, d.CDROM, !r.isCopy() && (d.Storage == "" || slices.Contains(present, d.Source)):
+	case restored, d.CDROM, !r.isCopy && (d.Storage == "" || slices.Contains(present, d.Source)):
 		return d.Source
 	}
 	return ""
@@ -97,7 +97,7 @@ func (r *restoration) restoredValue(key, value string) string {
 	switch {
 	case key == "vmgenid" && value != "0": // a new one tells the guest that it went back in time
 		return newUUID()
-	case !r.isCopy():
+	case !r.isCopy:
 	case key == "onboot" || key == "protection":
 		return ""
 	case networkKey.MatchString(key): // the copy has the original's addresses

@@ -16,20 +16,21 @@ import (
 	"trinas/replica/volume"
 )
 
-// guest is a guest's configuration and its disks in one volume, at one moment. It is stored as JSON
+// Guest is a guest's configuration and its disks in one volume, at one moment. It is stored as JSON
 // (record.go), so its fields are a format.
-type guest struct {
+type Guest struct {
 	ID     string           `json:"guest"`
 	Config *pve.GuestConfig `json:"config,omitempty"` // without snapshots; nil without Proxmox
-	Disks  []disk           `json:"disks"`
+	Disks  []Disk           `json:"disks"`
 
-	lock        string // Proxmox's
-	unprotected string // why a point would not hold the whole guest
-	incomplete  bool   // the configuration names a disk that the volume lacks
+	Unprotected string `json:"-"` // why a point would not hold the whole guest
+
+	lock       string // Proxmox's
+	incomplete bool   // the configuration names a disk that the volume lacks
 }
 
-// disk is one of a guest's files.
-type disk struct {
+// Disk is one of a guest's files.
+type Disk struct {
 	Path text.Name     `json:"path"`
 	File volume.FileID `json:"file"`
 	Gen  uint32        `json:"gen"`
@@ -39,35 +40,39 @@ type disk struct {
 	Backing bool   `json:"backing,omitempty"` // a qcow2 image refers to it by its name
 }
 
-func (d disk) ref() volume.FileRef {
+// Ref names the disk in an operation.
+func (d Disk) Ref() volume.FileRef {
 	return volume.FileRef{File: d.File, Gen: d.Gen, Path: string(d.Path)}
 }
 
 // attached returns the disks that a point holds.
-func (g guest) attached() []disk {
-	return slices.DeleteFunc(slices.Clone(g.Disks), func(d disk) bool { return d.Unused })
+func (g Guest) attached() []Disk {
+	return slices.DeleteFunc(slices.Clone(g.Disks), func(d Disk) bool { return d.Unused })
 }
 
-// changing reports whether Proxmox or a restore is exchanging the guest's disks.
-func (g guest) changing() bool {
+// Changing reports whether Proxmox or a restore is exchanging the guest's disks.
+func (g Guest) Changing() bool {
 	return g.lock == "create" || g.lock == "destroyed" || g.lock == "rollback" || g.lock == "clone"
 }
 
-// guestOf returns the number of the guest whose directory has file, or "".
-func guestOf(file string) string {
+// GuestOf returns the number of the guest whose directory has file, or "".
+func GuestOf(file string) string {
 	if id := path.Base(path.Dir(file)); guestNumber.MatchString(id) && strings.HasPrefix(file, image.Folder+"/") {
 		return id
 	}
 	return ""
 }
 
-func compareGuests(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }
+// CompareGuests orders guests' numbers.
+func CompareGuests(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }
 
 // inventory is what Proxmox knows. Without Proxmox it is empty.
 type inventory struct {
 	only    string // the one guest that was asked for; "": all
 	configs map[int]pve.GuestConfig
 	layouts []pve.Layout
+
+	templates bool // a guest's disks include the backing files that belong to templates
 }
 
 func (s *Service) readInventory(only string) (inv inventory, err error) {
@@ -93,33 +98,33 @@ func (inv inventory) config(guest string) *pve.GuestConfig {
 
 // finder finds the disks of a volume's guests.
 type finder struct {
-	store
+	guestVolume
 	inv   inventory
 	files map[string]volume.Attr // those below image.Folder
 }
 
 // guests returns the guests that have disks in the volume, by number. A directory in image.Folder
 // that no configuration belongs to is a guest of its own.
-func (v store) guests(ctx context.Context, inv inventory) (map[string]guest, error) {
-	f := finder{store: v, inv: inv, files: map[string]volume.Attr{}}
-	top, err := image.Find(ctx, v.node, v.id, image.Folder)
+func (v guestVolume) guests(ctx context.Context, inv inventory) (map[string]Guest, error) {
+	f := finder{guestVolume: v, inv: inv, files: map[string]volume.Attr{}}
+	top, err := v.Find(ctx, image.Folder)
 	var entries []image.Entry
 	if err == nil && top.Type == volume.Directory {
-		entries, err = image.Entries(ctx, v.node, v.id, image.NewEntry(image.Folder, top), func(e image.Entry) bool {
+		entries, err = image.Entries(ctx, v.node, v.ID, image.NewEntry(image.Folder, top), func(e image.Entry) bool {
 			return path.Dir(string(e.Path)) == image.Folder && (inv.only == "" || path.Base(string(e.Path)) == inv.only)
 		})
 	}
 	if err != nil {
 		return nil, err
 	}
-	out := map[string]guest{}
+	out := map[string]Guest{}
 	for _, e := range entries {
-		file, id := string(e.Path), guestOf(string(e.Path))
+		file, id := string(e.Path), GuestOf(string(e.Path))
 		f.files[file] = e.Attr
 		if id != "" && inv.config(id) == nil && e.Attr.Type == volume.Regular && slices.Contains([]string{".raw", ".qcow2", ".vmdk", ".img"}, path.Ext(file)) {
 			g := out[id]
 			g.ID = id
-			g.add(disk{Path: e.Path, File: e.Attr.File, Gen: e.Attr.Gen})
+			g.add(Disk{Path: e.Path, File: e.Attr.File, Gen: e.Attr.Gen})
 			out[id] = g
 		}
 	}
@@ -136,12 +141,12 @@ func (v store) guests(ctx context.Context, inv inventory) (map[string]guest, err
 }
 
 // add adds a disk, unless the guest has that file already.
-func (g *guest) add(d disk) (added bool) {
-	if slices.ContainsFunc(g.Disks, func(other disk) bool { return other.File == d.File }) {
+func (g *Guest) add(d Disk) (added bool) {
+	if slices.ContainsFunc(g.Disks, func(other Disk) bool { return other.File == d.File }) {
 		return false
 	}
 	if g.Disks = append(g.Disks, d); len(g.attached()) > volume.MaxTogether {
-		g.unprotected = fmt.Sprintf("it has more than %d disk files", volume.MaxTogether)
+		g.Unprotected = fmt.Sprintf("it has more than %d disk files", volume.MaxTogether)
 	}
 	return true
 }
@@ -157,24 +162,24 @@ func withoutState(c pve.GuestConfig) *pve.GuestConfig {
 }
 
 // configured finds the disks that a configuration names.
-func (f finder) configured(ctx context.Context, c pve.GuestConfig) (guest, error) {
-	g := guest{ID: strconv.Itoa(c.VMID), Config: withoutState(c), lock: c.Value("lock")}
+func (f finder) configured(ctx context.Context, c pve.GuestConfig) (Guest, error) {
+	g := Guest{ID: strconv.Itoa(c.VMID), Config: withoutState(c), lock: c.Value("lock")}
 	for _, cd := range c.Disks() {
-		at := slices.IndexFunc(f.inv.layouts, func(l pve.Layout) bool { return l.Storage == cd.Storage && l.Volume == f.name })
+		at := slices.IndexFunc(f.inv.layouts, func(l pve.Layout) bool { return l.Storage == cd.Storage && l.Volume == f.Name })
 		optional := cd.Unused() || cd.CDROM
 		if at < 0 || cd.CDROM && !cd.CloudInit() {
 			// Neither a bind mount nor a disk without backups is expected in a point.
 			if !optional && !cd.NoBackup && (cd.Storage != "" || c.Kind == "vm") {
-				g.unprotected = fmt.Sprintf("its disk %s (%s) is not in this volume: move it here, or exclude it from backups", cd.Key, cd.Source)
+				g.Unprotected = fmt.Sprintf("its disk %s (%s) is not in this volume: move it here, or exclude it from backups", cd.Key, cd.Source)
 			}
 			continue
 		}
 		file, _ := f.inv.layouts[at].Path(cd.Volname)
 		attr, err := f.find(ctx, file)
 		if err == nil && attr.Type == volume.Regular {
-			err = f.addChain(ctx, &g, disk{Path: text.Name(file), File: attr.File, Gen: attr.Gen, Source: cd.Source, Unused: cd.Unused()}, attr)
+			err = f.addChain(ctx, &g, Disk{Path: text.Name(file), File: attr.File, Gen: attr.Gen, Source: cd.Source, Unused: cd.Unused()}, attr)
 		} else if !optional {
-			g.incomplete, g.unprotected = true, fmt.Sprintf("its disk %s (%s) does not exist: restore it, or remove it from the guest", cd.Key, cd.Source)
+			g.incomplete, g.Unprotected = true, fmt.Sprintf("its disk %s (%s) does not exist: restore it, or remove it from the guest", cd.Key, cd.Source)
 		}
 		if err != nil {
 			return g, err
@@ -187,23 +192,23 @@ func (f finder) find(ctx context.Context, file string) (volume.Attr, error) {
 	if attr, listed := f.files[file]; listed {
 		return attr, nil
 	}
-	return image.Find(ctx, f.node, f.id, file)
+	return f.Find(ctx, file)
 }
 
 // addChain adds a disk and its backing files in the same directory. A backing file elsewhere is a
 // template's disk, which does not change, and which Proxmox does not remove while it has clones.
-func (f finder) addChain(ctx context.Context, g *guest, d disk, attr volume.Attr) error {
+func (f finder) addChain(ctx context.Context, g *Guest, d Disk, attr volume.Attr) error {
 	for g.add(d) {
-		header, err := image.Describe(ctx, f.node, f.id, string(d.Path), attr)
+		header, err := image.Describe(ctx, f.node, f.ID, string(d.Path), attr)
 		dir := path.Dir(string(d.Path))
 		backing := path.Join(dir, string(header.Parent))
-		if err != nil || header.Parent == "" || path.Dir(backing) != dir {
+		if err != nil || header.Parent == "" || path.Dir(backing) != dir && (!f.inv.templates || GuestOf(backing) == "") {
 			return err
 		}
 		if attr, err = f.find(ctx, backing); err != nil || attr.Type != volume.Regular {
 			return err
 		}
-		d = disk{Path: text.Name(backing), File: attr.File, Gen: attr.Gen, Unused: d.Unused, Backing: true}
+		d = Disk{Path: text.Name(backing), File: attr.File, Gen: attr.Gen, Unused: d.Unused, Backing: true}
 	}
 	return nil
 }

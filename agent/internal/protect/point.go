@@ -9,7 +9,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"trinas/agent/control"
@@ -25,7 +24,7 @@ const (
 	// undoTime is how long an undo point is kept.
 	undoTime = 3 * day
 	// maxDepth is the number of layers from which a disk gets no scheduled point. The rest is left for
-	// restores and for Proxmox's snapshots.
+	// revolumes and for Proxmox's snapshots.
 	maxDepth = volume.MaxLayers - 8
 )
 
@@ -43,9 +42,9 @@ type history struct {
 	trash  []replica.Snapshot
 }
 
-func (v store) history(ctx context.Context) (history, error) {
+func (v guestVolume) history(ctx context.Context) (history, error) {
 	h := history{points: map[string][]point{}}
-	all, err := v.node.Snapshots(ctx, v.name, "", false)
+	all, err := v.node.Snapshots(ctx, v.Name, "", false)
 	for _, s := range all {
 		if strings.HasPrefix(s.Name, volume.TrashPrefix) {
 			h.trash = append(h.trash, s)
@@ -86,7 +85,7 @@ func (h history) orphaned(guest string) bool {
 }
 
 // takePoint writes the record first. The point exists once the snapshots do.
-func (v store) takePoint(ctx context.Context, g guest, undo bool) (id string, err error) {
+func (v guestVolume) takePoint(ctx context.Context, g Guest, undo bool) (id string, err error) {
 	id = replica.PointPrefix + g.ID + "-" + time.Now().UTC().Format("20060102T150405Z") + "-" + randomName()
 	if undo {
 		id += "-undo"
@@ -94,12 +93,12 @@ func (v store) takePoint(ctx context.Context, g guest, undo bool) (id string, er
 	g.Disks = g.attached()
 	op := volume.Op{Kind: volume.Snapshot, Name: id}
 	for _, d := range g.Disks {
-		op.Files = append(op.Files, d.ref())
+		op.Files = append(op.Files, d.Ref())
 	}
 	if err := v.writeRecord(ctx, id, g); err != nil {
 		return "", err
 	}
-	if res, err := v.do(ctx, op); err != nil {
+	if res, err := v.Do(ctx, op); err != nil {
 		if res.Err != volume.OK { // otherwise the snapshots may exist
 			_ = v.removeRecord(ctx, id) // or pruneRecords does
 		}
@@ -108,19 +107,16 @@ func (v store) takePoint(ctx context.Context, g guest, undo bool) (id string, er
 	return id, nil
 }
 
-// deleteSnapshots deletes snapshots of one name. It is no error if another node was quicker.
-func (v store) deleteSnapshots(ctx context.Context, list ...replica.Snapshot) error {
-	op := volume.Op{Kind: volume.DeleteSnapshot, Name: list[0].Name}
+// deleteSnapshots deletes snapshots of one name.
+func (v guestVolume) deleteSnapshots(ctx context.Context, list ...replica.Snapshot) error {
+	var files []volume.FileRef
 	for _, s := range list {
-		op.Files = append(op.Files, volume.FileRef{File: s.File, Gen: s.Gen})
+		files = append(files, volume.FileRef{File: s.File, Gen: s.Gen})
 	}
-	if _, err := v.do(ctx, op); err != nil && !errors.Is(err, syscall.ENOENT) {
-		return fmt.Errorf("delete %s in volume %s: %w", op.Name, v.name, err)
-	}
-	return nil
+	return v.DeleteSnapshots(ctx, list[0].Name, files)
 }
 
-func (v store) deletePoints(ctx context.Context, points []point) error {
+func (v guestVolume) deletePoints(ctx context.Context, points []point) error {
 	for _, p := range points {
 		if err := v.deleteSnapshots(ctx, p.disks...); err != nil {
 			return err
@@ -159,14 +155,14 @@ func (h history) expiredPoints(guest string, s *schedule, exists bool, now time.
 
 // DeletePoints implements control.Protector.
 func (s *Service) DeletePoints(ctx context.Context, name, guest, id string) (done control.Deleted, err error) {
-	if err := checkGuest(guest, false); err != nil {
+	if err := CheckGuest(guest, false); err != nil {
 		return done, err
 	}
-	stores, err := s.openAll(ctx, name)
+	volumes, err := s.openAll(ctx, name)
 	if err != nil {
 		return done, err
 	}
-	for _, v := range stores {
+	for _, v := range volumes {
 		h, err := v.history(ctx)
 		points := slices.DeleteFunc(h.points[guest], func(p point) bool { return id != "" && p.ID != id })
 		if err == nil {
@@ -176,7 +172,7 @@ func (s *Service) DeletePoints(ctx context.Context, name, guest, id string) (don
 			return done, err
 		}
 		if done.Points += len(points); len(points) > 0 {
-			s.log.Info("restore points were deleted", "event", "snapshot-deleted", "volume", v.name, "guest", guest, "snapshot", cmp.Or(id, "all points"))
+			s.log.Info("restore points were deleted", "event", "snapshot-deleted", "volume", v.Name, "guest", guest, "snapshot", cmp.Or(id, "all points"))
 		}
 	}
 	if done.Points == 0 {

@@ -74,7 +74,7 @@ func TestRestore_FromTrash(t *testing.T) {
 		s.must(os.Remove(filepath.Join(string(s.proxmox), confFile)))
 		if !testing.Short() {
 			time.Sleep(abandonedAfter + idleRoundEvery)
-			records, err := store{s.service(1), s.vol, "vms"}.listRecords(t.Context())
+			records, err := s.service(1).client.Volumes()[0].List(t.Context(), recordDir)
 			if s.must(err); len(records) != 1 {
 				t.Errorf("%d records are left, want only the newest", len(records))
 			}

@@ -1,19 +1,16 @@
 package protect
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"path"
 	"reflect"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
 
-	"trinas/agent/image"
+	"trinas/agent/internal/store"
 	"trinas/replica/volume"
 )
 
@@ -37,98 +34,44 @@ const (
 	removalWait = 3 * time.Second
 )
 
-var errNoRecord = errors.New("its record is missing or damaged")
-
-// makeRecordDir returns recordDir, and creates it if necessary.
-func (v store) makeRecordDir(ctx context.Context) (volume.Attr, error) {
-	dir, err := image.Find(ctx, v.node, v.id, recordDir)
-	if err != nil || dir.File != 0 {
-		return dir, err
-	}
-	op := volume.Op{Kind: volume.MkDir, File: volume.RootID, Gen: 1, Name: recordDir, Set: volume.SetAttrs{Mode: new(uint32(0o700))}}
-	if _, err := v.do(ctx, op); err != nil && !errors.Is(err, syscall.EEXIST) {
-		return dir, err
-	}
-	return image.Find(ctx, v.node, v.id, recordDir)
-}
-
-// writeRecord writes a record in one operation, so a reader finds it either empty or complete.
-func (v store) writeRecord(ctx context.Context, name string, g guest) error {
-	raw, err := json.Marshal(g)
-	if err != nil {
-		return err
-	}
-	if len(raw) > volume.MaxIOBytes {
+func (v guestVolume) writeRecord(ctx context.Context, name string, g Guest) error {
+	err := v.Write(ctx, recordDir+"/"+name, g)
+	if errors.Is(err, store.ErrTooLarge) {
 		return errors.New("its configuration is too large: shorten its description or its firewall rules")
-	}
-	dir, err := v.makeRecordDir(ctx)
-	if err != nil {
-		return err
-	}
-	res, err := v.do(ctx, volume.Op{Kind: volume.Create, How: volume.Guarded, File: dir.File, Gen: dir.Gen, Name: name,
-		Set: volume.SetAttrs{Mode: new(uint32(0o600))}})
-	if err == nil {
-		_, err = v.do(ctx, volume.Op{Kind: volume.Write, File: res.Obj.After.File, Gen: res.Obj.After.Gen, Data: raw})
 	}
 	return err
 }
 
-// readRecord refuses a file that another user than root could have written, because a configuration
-// can run commands as root.
-func (v store) readRecord(ctx context.Context, file volume.Attr) (g guest, err error) {
-	if file.Type != volume.Regular || file.UID != 0 || file.Mode&0o022 != 0 {
-		return g, errNoRecord
-	}
-	res, err := v.do(ctx, volume.Op{Kind: volume.Read, File: file.File, Gen: file.Gen, Count: volume.MaxIOBytes})
-	if errors.Is(err, syscall.ESTALE) || err == nil && (json.Unmarshal(res.Data, &g) != nil || !guestNumber.MatchString(g.ID)) {
-		err = errNoRecord
+func (v guestVolume) readRecord(ctx context.Context, file volume.Attr) (g Guest, err error) {
+	if err = v.ReadFile(ctx, file, &g); err == nil && !guestNumber.MatchString(g.ID) {
+		err = store.ErrNoRecord
 	}
 	return g, err
 }
 
-// listRecords returns the files in recordDir, the oldest first.
-func (v store) listRecords(ctx context.Context) ([]image.Entry, error) {
-	dir, err := image.Find(ctx, v.node, v.id, recordDir)
-	if err != nil || dir.Type != volume.Directory {
-		return nil, err
-	}
-	entries, err := image.Entries(ctx, v.node, v.id, image.NewEntry(recordDir, dir), func(image.Entry) bool { return false })
-	slices.SortFunc(entries, func(a, b image.Entry) int { return cmp.Compare(a.Attr.File, b.Attr.File) })
-	return entries, err
-}
-
-func recordName(e image.Entry) string { return path.Base(string(e.Path)) }
-
-func (v store) removeRecord(ctx context.Context, name string) error {
-	dir, err := image.Find(ctx, v.node, v.id, recordDir)
-	if err == nil && dir.File != 0 {
-		_, err = v.do(ctx, volume.Op{Kind: volume.Remove, File: dir.File, Gen: dir.Gen, Name: name})
-	}
-	if errors.Is(err, syscall.ENOENT) {
-		return nil
-	}
-	return err
+func (v guestVolume) removeRecord(ctx context.Context, name string) error {
+	return v.Remove(ctx, recordDir+"/"+name)
 }
 
 // savedConfig is a record whose name begins with configPrefix.
 type savedConfig struct {
 	name  string
-	guest guest
+	guest Guest
 }
 
 // savedConfigs reads the saved configurations of one guest or of all, the oldest first.
-func (v store) savedConfigs(ctx context.Context, records []image.Entry, only string) (saved []savedConfig, err error) {
+func (v guestVolume) savedConfigs(ctx context.Context, records []store.File, only string) (saved []savedConfig, err error) {
 	prefix := configPrefix
 	if only != "" {
 		prefix += only + "-"
 	}
 	for _, e := range records {
-		if !strings.HasPrefix(recordName(e), prefix) {
+		if !strings.HasPrefix(e.Name, prefix) {
 			continue
 		}
 		if g, err := v.readRecord(ctx, e.Attr); err == nil {
-			saved = append(saved, savedConfig{recordName(e), g})
-		} else if !errors.Is(err, errNoRecord) {
+			saved = append(saved, savedConfig{e.Name, g})
+		} else if !errors.Is(err, store.ErrNoRecord) {
 			return nil, err
 		}
 	}
@@ -138,14 +81,14 @@ func (v store) savedConfigs(ctx context.Context, records []image.Entry, only str
 // saveConfigs writes a record for each guest that differs from its newest one, and returns all saved
 // configurations. It skips a guest that lacks a disk, so that the record of a guest that is being
 // destroyed keeps all of them.
-func (v store) saveConfigs(ctx context.Context, guests map[string]guest, saved []savedConfig) ([]savedConfig, error) {
-	newest := map[string]guest{}
+func (v guestVolume) saveConfigs(ctx context.Context, guests map[string]Guest, saved []savedConfig) ([]savedConfig, error) {
+	newest := map[string]Guest{}
 	for _, s := range saved {
 		newest[s.guest.ID] = s.guest
 	}
 	for id, g := range guests {
 		was := newest[id]
-		if g.Config == nil || g.incomplete || g.changing() || reflect.DeepEqual(g.Config, was.Config) && slices.Equal(g.Disks, was.Disks) {
+		if g.Config == nil || g.incomplete || g.Changing() || reflect.DeepEqual(g.Config, was.Config) && slices.Equal(g.Disks, was.Disks) {
 			continue
 		}
 		name := configPrefix + id + "-" + randomName()
@@ -161,9 +104,9 @@ func (v store) saveConfigs(ctx context.Context, guests map[string]guest, saved [
 func (s *Service) BeforeRemoval(ctx context.Context, name, file string) {
 	ctx, cancel := context.WithTimeout(ctx, removalWait)
 	defer cancel()
-	id := guestOf(file)
+	id := GuestOf(file)
 	v, err := s.open(ctx, name)
-	if err != nil || id == "" || s.node.TrashTime(v.id) == 0 {
+	if err != nil || id == "" || s.node.TrashTime(v.ID) == 0 {
 		return
 	}
 	if err := v.saveConfigOf(ctx, id); err != nil {
@@ -171,7 +114,7 @@ func (s *Service) BeforeRemoval(ctx context.Context, name, file string) {
 	}
 }
 
-func (v store) saveConfigOf(ctx context.Context, id string) error {
+func (v guestVolume) saveConfigOf(ctx context.Context, id string) error {
 	inv, err := v.readInventory(id)
 	if err != nil || inv.config(id) == nil {
 		return err
@@ -180,7 +123,7 @@ func (v store) saveConfigOf(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	records, err := v.listRecords(ctx)
+	records, err := v.List(ctx, recordDir)
 	if err != nil {
 		return err
 	}
@@ -193,7 +136,7 @@ func (v store) saveConfigOf(ctx context.Context, id string) error {
 
 // pruneRecords removes the files that nothing needs. A saved configuration is needed while it is the
 // newest one that names a disk which exists or is in the trash.
-func (v store) pruneRecords(ctx context.Context, records []image.Entry, saved []savedConfig, h history) error {
+func (v guestVolume) pruneRecords(ctx context.Context, records []store.File, saved []savedConfig, h history) error {
 	needed, claimed := map[string]bool{}, map[volume.FileID]bool{}
 	for _, points := range h.points {
 		for _, p := range points {
@@ -211,13 +154,13 @@ func (v store) pruneRecords(ctx context.Context, records []image.Entry, saved []
 			}
 			claimed[d.File] = true
 			// The trash was listed earlier, so a disk that is gone may have entered it since.
-			_, err := v.do(ctx, volume.Op{Kind: volume.GetAttr, File: d.File, Gen: d.Gen})
+			_, err := v.Do(ctx, volume.Op{Kind: volume.GetAttr, File: d.File, Gen: d.Gen})
 			needed[s.name] = needed[s.name] || kept[d.File] || !errors.Is(err, syscall.ESTALE) || v.inTrash(ctx, d)
 		}
 	}
 	for _, e := range records {
-		if !needed[recordName(e)] && time.Since(time.Unix(0, e.Attr.Ctime)) > abandonedAfter {
-			if err := v.removeRecord(ctx, recordName(e)); err != nil {
+		if !needed[e.Name] && e.Age() > abandonedAfter {
+			if err := v.removeRecord(ctx, e.Name); err != nil {
 				return err
 			}
 		}
@@ -226,7 +169,7 @@ func (v store) pruneRecords(ctx context.Context, records []image.Entry, saved []
 }
 
 // inTrash also returns true if that cannot be found out.
-func (v store) inTrash(ctx context.Context, d disk) bool {
+func (v guestVolume) inTrash(ctx context.Context, d Disk) bool {
 	h, err := v.history(ctx)
 	return err != nil || h.trashed(d.File) != nil
 }

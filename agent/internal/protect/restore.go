@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"trinas/agent/control"
-	"trinas/agent/image"
+	"trinas/agent/internal/store"
 	"trinas/replica"
 	"trinas/replica/text"
 	"trinas/replica/volume"
@@ -37,15 +37,16 @@ type step struct {
 // restoration is the plan of one restore.
 type restoration struct {
 	source
-	saved   guest
+	saved   Guest
 	target  string // the guest's number afterwards
-	current guest  // that has this number now; it may have no disks and no configuration
+	isCopy  bool   // it is restored beside its original
+	current Guest  // that has this number now; it may have no disks and no configuration
 	steps   []step
 }
 
 // Restore implements control.Protector. Repeating a restore that has failed completes it.
 func (s *Service) Restore(ctx context.Context, req control.RestoreRequest) (control.Restored, error) {
-	if err := cmp.Or(checkGuest(req.Guest, false), checkGuest(req.As, true)); err != nil {
+	if err := cmp.Or(CheckGuest(req.Guest, false), CheckGuest(req.As, true)); err != nil {
 		return control.Restored{}, err
 	}
 	r, out, err := s.plan(ctx, req)
@@ -64,19 +65,30 @@ func (s *Service) plan(ctx context.Context, req control.RestoreRequest) (r resto
 	if r.source, err = s.findSource(ctx, req); err != nil {
 		return r, out, err
 	}
-	r.target = cmp.Or(req.As, req.Guest)
-	out = control.Restored{Guest: r.target, Volume: r.name, From: r.source.id, Time: r.time}
-	var pieces []piece
-	if r.saved, pieces, out.Notes, err = r.load(ctx, req.Guest); err != nil {
-		return r, out, err
-	}
-	inv, err := s.readInventory(r.target)
+	saved, pieces, notes, err := r.load(ctx, req.Guest)
 	if err != nil {
 		return r, out, err
+	}
+	r.saved = saved
+	if out, err = r.plan(ctx, pieces, req.As, req.As == ""); err == nil {
+		err = r.checkStopped(ctx)
+	}
+	out.Notes = append(notes, out.Notes...)
+	return r, out, err
+}
+
+// plan finds the steps. as is the number of a copy, or "". Unless replace is set, the guest's number
+// must be unused.
+func (r *restoration) plan(ctx context.Context, pieces []piece, as string, replace bool) (out control.Restored, err error) {
+	r.target, r.isCopy = cmp.Or(as, r.saved.ID), as != ""
+	out = control.Restored{Guest: r.target, Volume: r.Name, From: r.id, Time: r.time}
+	inv, err := r.readInventory(r.target)
+	if err != nil {
+		return out, err
 	}
 	guests, err := r.guests(ctx, inv)
 	if err != nil {
-		return r, out, err
+		return out, err
 	}
 	r.current = guests[r.target]
 	r.current.ID = r.target
@@ -85,28 +97,24 @@ func (s *Service) plan(ctx context.Context, req control.RestoreRequest) (r resto
 		config = nil // the caller has only reserved the number
 	}
 	switch {
-	case req.As != "" && (config != nil || len(r.current.Disks) > 0):
-		return r, out, fmt.Errorf("guest %s exists already: choose another number for --as", req.As)
+	case !replace && (config != nil || len(r.current.Disks) > 0):
+		return out, fmt.Errorf("guest %s %s: remove it, or restore a copy with another number for --as", r.target, control.ExistsAlready)
 	case config != nil && r.saved.Config != nil && config.Kind != r.saved.Config.Kind:
-		return r, out, errors.New("its number now belongs to a guest of another type: restore it with --as NUMBER")
+		return out, errors.New("its number now belongs to a guest of another type: restore it with --as NUMBER")
 	case config != nil:
 		r.current.Config = withoutState(*config)
 	}
 	for _, p := range pieces {
 		st, err := r.stepFor(ctx, p)
 		if err != nil {
-			return r, out, err
+			return out, err
 		}
 		r.steps = append(r.steps, st)
 		out.Disks = append(out.Disks, control.RestoredDisk{Path: text.Name(st.to), Action: st.action})
 	}
-	var notes []string
-	out.Config, notes = r.restoredConfig(config)
-	out.Notes = append(out.Notes, notes...)
-	return r, out, r.checkStopped(ctx)
+	out.Config, out.Notes = r.restoredConfig(config)
+	return out, nil
 }
-
-func (r *restoration) isCopy() bool { return r.target != r.saved.ID }
 
 // ownerInName matches the guest's number in the name that Proxmox gives a disk.
 var ownerInName = regexp.MustCompile(`^(vm|base|subvol)-[0-9]+-`)
@@ -118,20 +126,20 @@ func (r *restoration) renamed(file string) string {
 
 func (r *restoration) stepFor(ctx context.Context, p piece) (st step, err error) {
 	st = step{piece: p, to: string(p.Path)}
-	if images := path.Dir(path.Dir(st.to)); r.isCopy() && p.Backing {
+	if images := path.Dir(path.Dir(st.to)); r.isCopy && p.Backing {
 		st.to = path.Join(images, r.target, path.Base(st.to))
-	} else if r.isCopy() {
+	} else if r.isCopy {
 		st.to = path.Join(images, r.renamed(st.to))
 	}
-	if st.occupant, err = image.Find(ctx, r.node, r.store.id, st.to); err != nil {
+	if st.occupant, err = r.Find(ctx, st.to); err != nil {
 		return st, err
 	}
 	switch {
-	case r.isCopy() && slices.ContainsFunc(r.steps, func(other step) bool { return other.to == st.to }):
+	case r.isCopy && slices.ContainsFunc(r.steps, func(other step) bool { return other.to == st.to }):
 		err = fmt.Errorf("two of its disks would both be named %s: restore it in place, or get them with trinas image clone --snapshot", st.to)
 	case st.occupant.File == 0:
 		st.action = actionCreate
-	case r.isCopy() || st.occupant.Type != volume.Regular:
+	case r.isCopy || st.occupant.Type != volume.Regular:
 		err = fmt.Errorf("%s exists already: remove it, or choose another number for --as", st.to)
 	case st.occupant.File != p.File:
 		st.action = actionReplace
@@ -144,14 +152,14 @@ func (r *restoration) stepFor(ctx context.Context, p piece) (st step, err error)
 }
 
 // affected returns the guest as it is now, with all files that the restore changes or detaches.
-func (r *restoration) affected() guest {
-	g := guest{ID: r.target, Config: r.current.Config}
+func (r *restoration) affected() Guest {
+	g := Guest{ID: r.target, Config: r.current.Config}
 	for _, d := range r.current.attached() {
 		g.add(d)
 	}
 	for _, st := range r.steps {
 		if st.occupant.File != 0 {
-			g.add(disk{Path: text.Name(st.to), File: st.occupant.File, Gen: st.occupant.Gen})
+			g.add(Disk{Path: text.Name(st.to), File: st.occupant.File, Gen: st.occupant.Gen})
 		}
 	}
 	return g
@@ -160,7 +168,7 @@ func (r *restoration) affected() guest {
 // checkStopped refuses a guest that may be running. Proxmox activates its disks before it starts it.
 func (r *restoration) checkStopped(ctx context.Context) error {
 	for _, d := range r.affected().Disks {
-		state, err := r.node.ImageState(ctx, r.name, string(d.Path))
+		state, err := r.node.ImageState(ctx, r.Name, string(d.Path))
 		if err != nil {
 			return err
 		}
@@ -190,7 +198,7 @@ func (r *restoration) run(ctx context.Context) (undo string, err error) {
 			rolledBack = append(rolledBack, to)
 			continue
 		case actionReplace:
-			if _, err := r.makeRecordDir(ctx); err != nil {
+			if _, err := r.MakeDir(ctx, recordDir); err != nil {
 				return "", err
 			}
 			to = recordDir + "/" + clonePrefix + randomName()
@@ -200,6 +208,9 @@ func (r *restoration) run(ctx context.Context) (undo string, err error) {
 			return "", fmt.Errorf("%s: %w", st.to, err)
 		}
 		clones = append(clones, to)
+		if err := r.patch(ctx, to, st.patches); err != nil {
+			return "", fmt.Errorf("%s: %w", st.to, err)
+		}
 	}
 	if g := r.affected(); len(g.Disks) > 0 {
 		if undo, err = r.takePoint(ctx, g, true); err != nil {
@@ -215,7 +226,7 @@ func (r *restoration) run(ctx context.Context) (undo string, err error) {
 // switchDisks changes the guest's existing disks.
 func (r *restoration) switchDisks(ctx context.Context, rolledBack []string) error {
 	if len(rolledBack) > 0 {
-		if err := r.node.Rollback(ctx, r.name, r.source.id, rolledBack, false); err != nil {
+		if err := r.node.Rollback(ctx, r.Name, r.source.id, rolledBack, false); err != nil {
 			return err
 		}
 	}
@@ -232,22 +243,22 @@ func (r *restoration) switchDisks(ctx context.Context, rolledBack []string) erro
 // replace gives a step's clone its name. A node that is fenced from the old file may not do that
 // until it has activated it.
 func (r *restoration) replace(ctx context.Context, st step) error {
-	from, err := image.Find(ctx, r.node, r.store.id, recordDir)
+	from, err := r.Find(ctx, recordDir)
 	if err != nil {
 		return err
 	}
-	to, err := image.Find(ctx, r.node, r.store.id, path.Dir(st.to))
+	to, err := r.Find(ctx, path.Dir(st.to))
 	if err != nil {
 		return err
 	}
 	op := volume.Op{Kind: volume.Rename, File: from.File, Gen: from.Gen, Name: path.Base(st.temp), File2: to.File, Gen2: to.Gen, Name2: path.Base(st.to)}
-	res, err := r.do(ctx, op)
+	res, err := r.Do(ctx, op)
 	if res.Err == volume.EFENCED && r.checkStopped(ctx) == nil {
-		if _, err = r.node.Claim(ctx, r.name, st.to); err == nil {
-			err = r.node.Deactivate(ctx, r.name, st.to)
+		if _, err = r.node.Claim(ctx, r.Name, st.to); err == nil {
+			err = r.node.Deactivate(ctx, r.Name, st.to)
 		}
 		if err == nil {
-			_, err = r.do(ctx, op)
+			_, err = r.Do(ctx, op)
 		}
 	}
 	return err
@@ -256,19 +267,19 @@ func (r *restoration) replace(ctx context.Context, st step) error {
 // removeAll removes the clones of a restore that has failed. It renames them first,
 // so that they do not become the guest's newest trash.
 func (r *restoration) removeAll(ctx context.Context, files []string) {
-	ctx, cancel := context.WithTimeout(ctx, primaryWait)
+	ctx, cancel := context.WithTimeout(ctx, store.PrimaryWait)
 	defer cancel()
 	for _, file := range files {
-		dir, err := image.Find(ctx, r.node, r.store.id, path.Dir(file))
+		dir, err := r.Find(ctx, path.Dir(file))
 		name := clonePrefix + randomName()
 		if err == nil {
-			_, err = r.do(ctx, volume.Op{Kind: volume.Rename, File: dir.File, Gen: dir.Gen, Name: path.Base(file), File2: dir.File, Gen2: dir.Gen, Name2: name})
+			_, err = r.Do(ctx, volume.Op{Kind: volume.Rename, File: dir.File, Gen: dir.Gen, Name: path.Base(file), File2: dir.File, Gen2: dir.Gen, Name2: name})
 		}
 		if err == nil {
-			_, err = r.do(ctx, volume.Op{Kind: volume.Remove, File: dir.File, Gen: dir.Gen, Name: name})
+			_, err = r.Do(ctx, volume.Op{Kind: volume.Remove, File: dir.File, Gen: dir.Gen, Name: name})
 		}
 		if err != nil {
-			r.log.Debug("a clone of a failed restore is left", "volume", r.name, "path", file, "err", err)
+			r.log.Debug("a clone of a failed restore is left", "volume", r.Name, "path", file, "err", err)
 		}
 	}
 }

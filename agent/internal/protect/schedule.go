@@ -174,6 +174,22 @@ func (s *schedule) expired(times []time.Time) (indexes []int) {
 	return indexes
 }
 
+// Retention says which points are kept, for those that a mirror receives.
+type Retention struct{ schedule *schedule }
+
+// ParseRetention reads rules such as "hourly=24,daily=7".
+func ParseRetention(keep string) (Retention, error) {
+	s, err := parseSchedule(keep, 0)
+	return Retention{s}, err
+}
+
+// String returns the rules in their usual order.
+func (r Retention) String() string { return r.schedule.keep() }
+
+// Expired returns the indexes of the points that no rule keeps, never the last one. times is in the
+// order in which the points were taken.
+func (r Retention) Expired(times []time.Time) []int { return r.schedule.expired(times) }
+
 // whenFullDelete is the default of replica.WhenFullSetting.
 const whenFullDelete = "delete"
 
@@ -196,7 +212,7 @@ type setting struct{ key, value string }
 
 // settingsFor checks a request, and returns the settings that it changes.
 func settingsFor(req control.ProtectRequest) (changes []setting, err error) {
-	if err := checkGuest(req.Guest, true); err != nil {
+	if err := CheckGuest(req.Guest, true); err != nil {
 		return nil, err
 	}
 	key, off := scheduleSetting, ""

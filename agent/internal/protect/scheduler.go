@@ -46,8 +46,8 @@ func (s *Service) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		stores := s.ledVolumes()
-		if len(stores) > 0 && time.Since(read) >= inventoryEvery {
+		volumes := s.ledVolumes()
+		if len(volumes) > 0 && time.Since(read) >= inventoryEvery {
 			if now, err := s.readInventory(""); err == nil { // otherwise the next round reports it
 				inv = now
 			}
@@ -55,15 +55,15 @@ func (s *Service) Run(ctx context.Context) {
 		}
 		last := rounds
 		rounds = map[volume.ID]progress{}
-		for _, v := range stores {
-			p := last[v.id]
-			if settings := s.node.Settings(v.id); p.due(settings, inv) {
+		for _, v := range volumes {
+			p := last[v.ID]
+			if settings := s.node.Settings(v.ID); p.due(settings, inv) {
 				p = progress{began: time.Now(), next: time.Now().Add(idleRoundEvery), settings: settings, inventory: inv}
 				if !v.runRound(ctx, settings) {
 					p.next = time.Now().Add(retryAfter)
 				}
 			}
-			rounds[v.id] = p
+			rounds[v.ID] = p
 		}
 		s.mu.Lock()
 		maps.DeleteFunc(s.led, func(id volume.ID, _ control.VolumeProtection) bool { return rounds[id].began.IsZero() })
@@ -72,13 +72,13 @@ func (s *Service) Run(ctx context.Context) {
 }
 
 // ledVolumes returns the volumes that this node leads, and that may have points or trash.
-func (s *Service) ledVolumes() (stores []store) {
-	for _, v := range s.node.Exports() {
-		if primary, _ := s.node.Primary(v.Name); primary == s.node.Name() && s.node.Settings(v.ID) != nil {
-			stores = append(stores, store{s, v.ID, v.Name})
+func (s *Service) ledVolumes() (volumes []guestVolume) {
+	for _, v := range s.client.Volumes() {
+		if v.Leads() && s.node.Settings(v.ID) != nil {
+			volumes = append(volumes, guestVolume{s, v})
 		}
 	}
-	return stores
+	return volumes
 }
 
 func (p progress) due(settings map[string]string, inv inventory) bool {
@@ -93,35 +93,35 @@ func (p progress) due(settings map[string]string, inv inventory) bool {
 
 // round is the state of one round of a volume.
 type round struct {
-	store
+	guestVolume
 	settings map[string]string
-	guests   map[string]guest
+	guests   map[string]Guest
 	failures map[string]string // by guest: why it got no point
 	repeat   bool              // something is to be tried again soon
 }
 
 // runRound reports whether it has done everything.
-func (v store) runRound(ctx context.Context, settings map[string]string) bool {
+func (v guestVolume) runRound(ctx context.Context, settings map[string]string) bool {
 	limited, cancel := context.WithTimeout(ctx, roundLimit)
 	defer cancel()
-	r := round{store: v, settings: settings, failures: map[string]string{}}
+	r := round{guestVolume: v, settings: settings, failures: map[string]string{}}
 	h, err := r.run(limited)
-	if primary, _ := v.node.Primary(v.name); ctx.Err() != nil || primary != v.node.Name() {
+	if ctx.Err() != nil || !v.Leads() {
 		return false
 	}
 	if err != nil {
-		v.log.Warn("the scheduled work for the trash and restore points has failed", "event", "point-failed", "volume", v.name, "cause", err)
+		v.log.Warn("the scheduled work for the trash and restore points has failed", "event", "point-failed", "volume", v.Name, "cause", err)
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	status := v.led[v.id]
+	status := v.led[v.ID]
 	if h.points != nil {
 		status = v.describe(settings, r.guests, h, r.failures, false)
 	}
-	if status.Volume, status.Error = v.name, ""; err != nil {
+	if status.Volume, status.Error = v.Name, ""; err != nil {
 		status.Error = err.Error()
 	}
-	v.led[v.id] = status
+	v.led[v.ID] = status
 	return err == nil && !r.repeat
 }
 
@@ -156,7 +156,7 @@ func (r *round) run(ctx context.Context) (h history, err error) {
 func (r *round) findGuests(ctx context.Context) error {
 	inv, err := r.readInventory("")
 	if err == nil {
-		r.guests, err = r.store.guests(ctx, inv)
+		r.guests, err = r.guestVolume.guests(ctx, inv)
 	}
 	return err
 }
@@ -165,13 +165,13 @@ func (r *round) findGuests(ctx context.Context) error {
 // guests, so it then discards the points of those whose disks have changed meanwhile.
 func (r *round) takeDuePoints(ctx context.Context, h history) error {
 	taken := map[string]point{}
-	for _, id := range slices.SortedFunc(maps.Keys(r.guests), compareGuests) {
+	for _, id := range slices.SortedFunc(maps.Keys(r.guests), CompareGuests) {
 		g, s, points := r.guests[id], scheduleOf(r.settings, id), h.scheduled(id)
 		if s == nil || len(g.attached()) == 0 || len(points) > 0 && s.slot(points[len(points)-1].Time) == s.slot(time.Now()) {
 			continue
 		}
-		if g.changing() || g.unprotected != "" {
-			r.repeat = r.repeat || g.changing()
+		if g.Changing() || g.Unprotected != "" {
+			r.repeat = r.repeat || g.Changing()
 			continue
 		}
 		p, err := r.takeScheduled(ctx, g)
@@ -180,7 +180,7 @@ func (r *round) takeDuePoints(ctx context.Context, h history) error {
 			return ctx.Err()
 		case err != nil:
 			r.failures[id], r.repeat = err.Error(), true
-			r.log.Warn("a restore point could not be taken", "event", "point-failed", "volume", r.name, "guest", id, "cause", err)
+			r.log.Warn("a restore point could not be taken", "event", "point-failed", "volume", r.Name, "guest", id, "cause", err)
 		default:
 			taken[id] = p
 		}
@@ -195,7 +195,7 @@ func (r *round) takeDuePoints(ctx context.Context, h history) error {
 	for id, p := range taken {
 		// A guest that was destroyed meanwhile keeps its point: each snapshot was of a file that existed.
 		now, exists := r.guests[id]
-		if exists && !now.incomplete && (now.changing() || now.unprotected != "" || !slices.Equal(now.attached(), before[id].attached())) {
+		if exists && !now.incomplete && (now.Changing() || now.Unprotected != "" || !slices.Equal(now.attached(), before[id].attached())) {
 			if err := r.deletePoints(ctx, []point{p}); err != nil {
 				return err
 			}
@@ -205,12 +205,12 @@ func (r *round) takeDuePoints(ctx context.Context, h history) error {
 	return nil
 }
 
-func (r *round) takeScheduled(ctx context.Context, g guest) (p point, err error) {
-	if r.node.RefusesPoints(r.id) {
+func (r *round) takeScheduled(ctx context.Context, g Guest) (p point, err error) {
+	if r.node.RefusesPoints(r.ID) {
 		return p, errors.New("the volume has less than 15 % free space")
 	}
 	for _, d := range g.attached() {
-		if r.node.Depth(r.id, d.File) >= maxDepth {
+		if r.node.Depth(r.ID, d.File) >= maxDepth {
 			return p, fmt.Errorf("%s has too many snapshots, or deleted ones that are still being merged", d.Path)
 		}
 	}
@@ -222,12 +222,12 @@ func (r *round) takeScheduled(ctx context.Context, g guest) (p point, err error)
 }
 
 func (r *round) updateRecords(ctx context.Context, h history) error {
-	records, err := r.listRecords(ctx)
+	records, err := r.List(ctx, recordDir)
 	if err != nil {
 		return err
 	}
 	saved, err := r.savedConfigs(ctx, records, "")
-	if err == nil && r.node.TrashTime(r.id) > 0 {
+	if err == nil && r.node.TrashTime(r.ID) > 0 {
 		saved, err = r.saveConfigs(ctx, r.guests, saved)
 	}
 	if err != nil {

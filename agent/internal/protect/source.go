@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"trinas/agent/control"
-	"trinas/agent/image"
+	"trinas/agent/internal/store"
 	"trinas/replica"
 )
 
@@ -21,7 +21,7 @@ const removedTogether = 5 * time.Minute
 
 // source is a point, or the removal of a disk.
 type source struct {
-	store
+	guestVolume
 	history history
 	id      string
 	time    time.Time
@@ -31,11 +31,11 @@ type source struct {
 
 // findSource returns the newest source that a request allows, from all volumes that it allows.
 func (s *Service) findSource(ctx context.Context, req control.RestoreRequest) (found source, err error) {
-	stores, err := s.openAll(ctx, req.Volume)
+	volumes, err := s.openAll(ctx, req.Volume)
 	if err != nil {
 		return found, err
 	}
-	for _, v := range stores {
+	for _, v := range volumes {
 		h, err := v.history(ctx)
 		if err != nil {
 			return found, err
@@ -60,16 +60,16 @@ func (s *Service) findSource(ctx context.Context, req control.RestoreRequest) (f
 }
 
 // candidates returns the newest point and the newest trash of the volume that a request allows.
-func (v store) candidates(h history, req control.RestoreRequest) (found []source) {
+func (v guestVolume) candidates(h history, req control.RestoreRequest) (found []source) {
 	for _, p := range slices.Backward(h.points[req.Guest]) {
 		if p.ID == req.From || req.From == "" && !req.Trash && !p.Undo && (req.At.IsZero() || !p.Time.Truncate(time.Second).After(req.At)) {
-			found = append(found, source{store: v, history: h, id: p.ID, time: p.Time, point: &p})
+			found = append(found, source{guestVolume: v, history: h, id: p.ID, time: p.Time, point: &p})
 			break
 		}
 	}
 	for _, t := range slices.Backward(h.trash) {
-		if guestOf(string(t.Path)) == req.Guest && (t.Name == req.From || req.From == "" && req.At.IsZero()) {
-			return append(found, source{store: v, history: h, id: t.Name, time: t.Created, removed: t})
+		if GuestOf(string(t.Path)) == req.Guest && (t.Name == req.From || req.From == "" && req.At.IsZero()) {
+			return append(found, source{guestVolume: v, history: h, id: t.Name, time: t.Created, removed: t})
 		}
 	}
 	return found
@@ -77,12 +77,14 @@ func (v store) candidates(h history, req control.RestoreRequest) (found []source
 
 // piece is a disk of the guest to restore, and where its content is.
 type piece struct {
-	disk
+	Disk
 	from replica.Snapshot // without a name if the disk still exists, and is not part of a point
+
+	patches []Patch
 }
 
 // load returns the guest as it was, and its disks. notes describe what cannot be restored.
-func (s source) load(ctx context.Context, id string) (g guest, pieces []piece, notes []string, err error) {
+func (s source) load(ctx context.Context, id string) (g Guest, pieces []piece, notes []string, err error) {
 	if s.point != nil {
 		g, pieces, err = s.loadPoint(ctx)
 		return g, pieces, nil, err
@@ -92,14 +94,14 @@ func (s source) load(ctx context.Context, id string) (g guest, pieces []piece, n
 	}
 	for _, d := range g.Disks {
 		if t := s.history.trashed(d.File); t != nil {
-			pieces = append(pieces, piece{d, *t})
+			pieces = append(pieces, piece{Disk: d, from: *t})
 			continue
 		}
-		switch attr, err := image.Find(ctx, s.node, s.store.id, string(d.Path)); {
+		switch attr, err := s.Find(ctx, string(d.Path)); {
 		case err != nil:
 			return g, nil, nil, err
 		case attr.File == d.File:
-			pieces = append(pieces, piece{d, replica.Snapshot{File: d.File, Gen: d.Gen}})
+			pieces = append(pieces, piece{Disk: d, from: replica.Snapshot{File: d.File, Gen: d.Gen}})
 		case !d.Unused && !strings.Contains(d.Source, "-cloudinit"):
 			notes = append(notes, fmt.Sprintf("The disk %s is not in the trash, and cannot be restored.", d.Path))
 		}
@@ -107,12 +109,12 @@ func (s source) load(ctx context.Context, id string) (g guest, pieces []piece, n
 	return g, pieces, notes, nil
 }
 
-func (s source) loadPoint(ctx context.Context) (g guest, pieces []piece, err error) {
-	attr, err := image.Find(ctx, s.node, s.store.id, recordDir+"/"+s.id)
+func (s source) loadPoint(ctx context.Context) (g Guest, pieces []piece, err error) {
+	attr, err := s.Find(ctx, recordDir+"/"+s.id)
 	if err == nil {
 		g, err = s.readRecord(ctx, attr)
 	}
-	if errors.Is(err, errNoRecord) {
+	if errors.Is(err, store.ErrNoRecord) {
 		return g, nil, fmt.Errorf("%s: %w: choose another point, or get its disks with trinas image clone --snapshot", s.id, err)
 	}
 	for _, d := range g.Disks {
@@ -120,37 +122,37 @@ func (s source) loadPoint(ctx context.Context) (g guest, pieces []piece, err err
 		if at < 0 {
 			return g, nil, fmt.Errorf("%s lacks the disk %s, whose snapshot was deleted: choose another point", s.id, d.Path)
 		}
-		pieces = append(pieces, piece{d, s.point.disks[at]})
+		pieces = append(pieces, piece{Disk: d, from: s.point.disks[at]})
 	}
 	return g, pieces, err
 }
 
 // guestInTrash returns the newest saved guest that has the removed disk. Without one, the guest
 // consists of the disks in its directory that were removed at about the same time.
-func (s source) guestInTrash(ctx context.Context, id string) (guest, error) {
-	records, err := s.listRecords(ctx)
+func (s source) guestInTrash(ctx context.Context, id string) (Guest, error) {
+	records, err := s.List(ctx, recordDir)
 	if err != nil {
-		return guest{}, err
+		return Guest{}, err
 	}
 	saved, err := s.savedConfigs(ctx, records, id)
 	if err != nil {
-		return guest{}, err
+		return Guest{}, err
 	}
 	together := slices.DeleteFunc(slices.Clone(s.history.trash), func(t replica.Snapshot) bool {
-		return guestOf(string(t.Path)) != id || t.Created.After(s.time) || s.time.Sub(t.Created) > removedTogether
+		return GuestOf(string(t.Path)) != id || t.Created.After(s.time) || s.time.Sub(t.Created) > removedTogether
 	})
 	// qm destroy can also remove disks that the configuration does not name, and those last.
 	for _, t := range slices.Backward(together) {
 		for _, c := range slices.Backward(saved) {
-			if slices.ContainsFunc(c.guest.Disks, func(d disk) bool { return d.File == t.File }) {
+			if slices.ContainsFunc(c.guest.Disks, func(d Disk) bool { return d.File == t.File }) {
 				return c.guest, nil
 			}
 		}
 	}
-	g := guest{ID: id}
+	g := Guest{ID: id}
 	for _, t := range slices.Backward(together) {
-		if !slices.ContainsFunc(g.Disks, func(d disk) bool { return d.Path == t.Path }) {
-			g.Disks = append(g.Disks, disk{Path: t.Path, File: t.File, Gen: t.Gen})
+		if !slices.ContainsFunc(g.Disks, func(d Disk) bool { return d.Path == t.Path }) {
+			g.Disks = append(g.Disks, Disk{Path: t.Path, File: t.File, Gen: t.Gen})
 		}
 	}
 	slices.Reverse(g.Disks)

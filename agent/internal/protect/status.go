@@ -30,7 +30,7 @@ const (
 // Protection implements control.Protector.
 func (s *Service) Protection(ctx context.Context, name, guest string, points bool) (control.Protection, error) {
 	out := control.Protection{Volumes: []control.VolumeProtection{}}
-	if err := checkGuest(guest, true); err != nil {
+	if err := CheckGuest(guest, true); err != nil {
 		return out, err
 	}
 	inv, err := s.readInventory(guest)
@@ -61,15 +61,15 @@ func (s *Service) protectionOf(ctx context.Context, name string, inv inventory, 
 	}
 	h, err := v.history(ctx)
 	maps.DeleteFunc(h.points, func(id string, _ []point) bool { return inv.only != "" && id != inv.only })
-	return v.describe(s.node.Settings(v.id), guests, h, nil, points), err
+	return v.describe(s.node.Settings(v.ID), guests, h, nil, points), err
 }
 
 // describe lists the guests that exist or have points. failures has the errors of the last round.
-func (v store) describe(settings map[string]string, guests map[string]guest, h history, failures map[string]string, points bool) control.VolumeProtection {
-	out := control.VolumeProtection{Volume: v.name, TrashSec: int64(v.node.TrashTime(v.id) / time.Second), Schedule: scheduleOf(settings, "").describe(),
+func (v guestVolume) describe(settings map[string]string, guests map[string]Guest, h history, failures map[string]string, points bool) control.VolumeProtection {
+	out := control.VolumeProtection{Volume: v.Name, TrashSec: int64(v.node.TrashTime(v.ID) / time.Second), Schedule: scheduleOf(settings, "").describe(),
 		WhenFull: cmp.Or(settings[replica.WhenFullSetting], whenFullDelete), Guests: []control.GuestProtection{}}
 	ids := slices.Concat(slices.Collect(maps.Keys(guests)), slices.Collect(maps.Keys(h.points)))
-	slices.SortFunc(ids, compareGuests)
+	slices.SortFunc(ids, CompareGuests)
 	for _, id := range slices.Compact(ids) {
 		g, s, scheduled := guests[id], scheduleOf(settings, id), h.scheduled(id)
 		status := control.GuestProtection{Guest: id, Removed: len(g.attached()) == 0, PointCount: len(h.points[id])}
@@ -84,8 +84,8 @@ func (v store) describe(settings map[string]string, guests map[string]guest, h h
 		}
 		if s != nil && !status.Removed {
 			status.Schedule, status.Surge = s.describe(), findSurge(scheduled, s)
-			if !g.changing() {
-				status.Unprotected = cmp.Or(g.unprotected, failures[id])
+			if !g.Changing() {
+				status.Unprotected = cmp.Or(g.Unprotected, failures[id])
 			}
 			status.Overdue = isOverdue(status)
 		}
@@ -138,7 +138,11 @@ func (s *Service) Problems() (problems []replica.Problem) {
 			if len(guests) == 0 {
 				return
 			}
-			if what = fmt.Sprintf("volume %s: %s: %s", v.Volume, what, nameGuests(guests)); check == "guest-unprotected" {
+			var ids []string
+			for _, g := range guests {
+				ids = append(ids, g.Guest)
+			}
+			if what = fmt.Sprintf("volume %s: %s: %s", v.Volume, what, NameGuests(ids)); check == "guest-unprotected" {
 				what += fmt.Sprintf(" (%s: %s)", guests[0].Guest, guests[0].Unprotected)
 			}
 			problems = append(problems, replica.Problem{Severity: replica.Warning, Check: check, Text: what, Next: next})
@@ -157,11 +161,9 @@ func (s *Service) Problems() (problems []replica.Problem) {
 	return problems
 }
 
-func nameGuests(guests []control.GuestProtection) string {
-	var ids []string
-	for _, g := range guests[:min(len(guests), maxNamed)] {
-		ids = append(ids, g.Guest)
-	}
+// NameGuests lists the first few of some guests' numbers.
+func NameGuests(guests []string) string {
+	ids := guests[:min(len(guests), maxNamed)]
 	if more := len(guests) - len(ids); more > 0 {
 		return fmt.Sprintf("%s and %d more", strings.Join(ids, ", "), more)
 	}

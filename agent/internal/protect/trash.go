@@ -11,7 +11,6 @@ import (
 	"syscall"
 
 	"trinas/agent/control"
-	"trinas/agent/image"
 	"trinas/replica"
 	"trinas/replica/text"
 	"trinas/replica/volume"
@@ -19,19 +18,19 @@ import (
 
 // Trash implements control.Protector.
 func (s *Service) Trash(ctx context.Context, name string) ([]control.TrashedDisk, error) {
-	stores, err := s.openAll(ctx, name)
+	volumes, err := s.openAll(ctx, name)
 	if err != nil {
 		return nil, err
 	}
 	out := []control.TrashedDisk{}
-	for _, v := range stores {
+	for _, v := range volumes {
 		h, err := v.history(ctx)
 		if err != nil {
 			return nil, err
 		}
-		keep := cmp.Or(s.node.TrashTime(v.id), replica.DefaultTrashTime)
+		keep := cmp.Or(s.node.TrashTime(v.ID), replica.DefaultTrashTime)
 		for _, t := range h.trash {
-			out = append(out, control.TrashedDisk{Volume: v.name, ID: t.Name, Guest: guestOf(string(t.Path)), Path: t.Path,
+			out = append(out, control.TrashedDisk{Volume: v.Name, ID: t.Name, Guest: GuestOf(string(t.Path)), Path: t.Path,
 				Removed: t.Created, Expires: t.Created.Add(keep), SizeBytes: t.SizeBytes, DataBytes: t.UsedBytes})
 		}
 	}
@@ -41,7 +40,7 @@ func (s *Service) Trash(ctx context.Context, name string) ([]control.TrashedDisk
 // EmptyTrash implements control.Protector. It also deletes the points of destroyed guests, which
 // would keep the same data.
 func (s *Service) EmptyTrash(ctx context.Context, name, guest string) (done control.Deleted, err error) {
-	if err := checkGuest(guest, true); err != nil {
+	if err := CheckGuest(guest, true); err != nil {
 		return done, err
 	}
 	v, err := s.open(ctx, name)
@@ -61,7 +60,7 @@ func (s *Service) EmptyTrash(ctx context.Context, name, guest string) (done cont
 		return done, err
 	}
 	for _, t := range h.trash {
-		if guest == "" || guestOf(string(t.Path)) == guest {
+		if guest == "" || GuestOf(string(t.Path)) == guest {
 			if err := v.deleteSnapshots(ctx, t); err != nil {
 				return done, err
 			}
@@ -108,16 +107,16 @@ func (s *Service) RestoreDisk(ctx context.Context, name string, req control.Rest
 }
 
 // clone creates a file with the content of a snapshot, and its directory if necessary.
-func (v store) clone(ctx context.Context, from replica.Snapshot, to string) error {
+func (v guestVolume) clone(ctx context.Context, from replica.Snapshot, to string) error {
 	parent, name := path.Split(to)
-	if err := v.node.MakeFolders(ctx, v.name, []string{parent}); err != nil {
+	if err := v.node.MakeFolders(ctx, v.Name, []string{parent}); err != nil {
 		return err
 	}
-	dir, err := image.Find(ctx, v.node, v.id, parent)
+	dir, err := v.Find(ctx, parent)
 	if err != nil {
 		return err
 	}
-	_, err = v.do(ctx, volume.Op{Kind: volume.Clone, File: from.File, Gen: from.Gen, Name: from.Name, File2: dir.File, Gen2: dir.Gen, Name2: name})
+	_, err = v.Do(ctx, volume.Op{Kind: volume.Clone, File: from.File, Gen: from.Gen, Name: from.Name, File2: dir.File, Gen2: dir.Gen, Name2: name})
 	switch {
 	case errors.Is(err, syscall.EEXIST):
 		return fmt.Errorf("%w: choose another path, or remove that file first", replica.ErrImageExists)

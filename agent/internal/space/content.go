@@ -9,6 +9,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/image"
+	"trinas/replica"
 	"trinas/replica/text"
 	"trinas/replica/volume"
 )
@@ -28,6 +29,8 @@ func contentIn(dir string) string {
 		return "snippets"
 	case "import":
 		return "imports"
+	case replica.MirrorDir:
+		return "mirror copies"
 	}
 	return ""
 }

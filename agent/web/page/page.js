@@ -8,6 +8,7 @@ import { drawGuests } from "./guests.js";
 import { drawProblems, drawTotals, drawVerdict } from "./health.js";
 import { drawImages, refreshSnapshots } from "./images.js";
 import { drawLoad, drawNodes } from "./nodes.js";
+import { drawMirrors } from "./mirrors.js";
 import { drawPoints } from "./points.js";
 import { drawVolumes } from "./volumes.js";
 
@@ -82,6 +83,7 @@ const feeds = {
   load: new Feed(15000, updateLoad, drawFreshness),
   space: new Feed(60000, updateSpace, drawFreshness), // examines every image
   points: new Feed(60000, async () => drawPoints(await get("/v1/protection")), drawFreshness),
+  mirrors: new Feed(10000, async () => drawMirrors(await get("/v1/mirrors")), drawFreshness),
 };
 for (const feed of Object.values(feeds)) feed.refresh();
 setInterval(drawFreshness, 1000);

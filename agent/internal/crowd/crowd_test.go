@@ -1,4 +1,4 @@
-package web
+package crowd
 
 import (
 	"errors"
@@ -78,7 +78,7 @@ func TestCrowd_Users(t *testing.T) {
 	}
 	server := &http.Server{Handler: http.NotFoundHandler()} // with no time-outs, which would make room after a while
 	served := make(chan error, 1)
-	go func() { served <- server.Serve(Crowd(l, testPlaces)) }()
+	go func() { served <- server.Serve(Limit(l, testPlaces)) }()
 	defer func() {
 		server.Close()
 		<-served

@@ -1,4 +1,9 @@
-package web
+// Package crowd limits a listener's connections, so that nobody can shut others out.
+//
+// It must never make a new connection wait.
+//
+// Floor 0.
+package crowd
 
 import (
 	"fmt"
@@ -19,6 +24,7 @@ type limitListener struct {
 
 	mu    sync.Mutex // guards below
 	conns []*place   // the oldest first
+	known []*place   // those that Admit has taken out of conns
 }
 
 // place is a connection in a crowd.
@@ -28,8 +34,8 @@ type place struct {
 	who           string // whose it is; "": was not asked yet
 }
 
-// Crowd bounds the connections that l accepts. Those of this machine are told apart by their users, others by their hosts.
-func Crowd(l net.Listener, most int) net.Listener {
+// Limit bounds the connections that l accepts. Those of this machine are told apart by their users, others by their hosts.
+func Limit(l net.Listener, most int) net.Listener {
 	return &limitListener{Listener: l, most: most, who: ownerOf}
 }
 
@@ -74,10 +80,27 @@ func (c *limitListener) drop(p *place) {
 	c.conns = slices.DeleteFunc(c.conns, func(other *place) bool { return other == p })
 }
 
+// Admit protects a connection that has authenticated itself from being closed for another one. As
+// many can be admitted as the listener has places.
+func Admit(conn net.Conn) {
+	p, ok := conn.(*place)
+	if !ok {
+		return
+	}
+	c := p.limitListener
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.known) < c.most && slices.Contains(c.conns, p) {
+		c.drop(p)
+		c.known = append(c.known, p)
+	}
+}
+
 // Close is net.Conn's.
 func (p *place) Close() error {
 	p.limitListener.mu.Lock()
 	p.limitListener.drop(p)
+	p.limitListener.known = slices.DeleteFunc(p.limitListener.known, func(other *place) bool { return other == p })
 	p.limitListener.mu.Unlock()
 	return p.Conn.Close()
 }

@@ -1,0 +1,230 @@
+package control
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"time"
+)
+
+// Mirrorer serves the requests about mirrors. A mirror pulls copies of guests from another cluster,
+// its source. An offer is the source's end of that pair.
+type Mirrorer interface {
+	// Mirrors describes this cluster's mirrors and offers.
+	Mirrors(ctx context.Context) (Mirrors, error)
+	// OfferMirror allows one other cluster to mirror a volume.
+	OfferMirror(ctx context.Context, req OfferRequest) (Offered, error)
+	// RevokeOffer ends an offer, which is named by its name or its ID.
+	RevokeOffer(ctx context.Context, name string) error
+	// AddMirror pairs this cluster with an offer.
+	AddMirror(ctx context.Context, req AddMirrorRequest) (Mirror, error)
+	// ChangeMirror changes a mirror's settings.
+	ChangeMirror(ctx context.Context, name string, req MirrorChange) (Mirror, error)
+	// RemoveMirror deletes a mirror with all its copies, or only the copies of one guest.
+	RemoveMirror(ctx context.Context, name, guest string) (Deleted, error)
+	// Copies lists the copies of a guest, the oldest first.
+	Copies(ctx context.Context, name, guest string) (Protection, error)
+	// VerifyMirror compares the newest copies with the source.
+	VerifyMirror(ctx context.Context, name string, job MirrorJob) (MirrorJobState, error)
+	// HandOver has the source block its stopped guests, and pulls their last changes.
+	HandOver(ctx context.Context, name string, job MirrorJob) (MirrorJobState, error)
+	// UndoTakeover forgets, in this cluster, the takeover of some guests or of all. It returns those.
+	UndoTakeover(ctx context.Context, name string, guests []string) ([]string, error)
+	// RestoreCopy is Protector.Restore for a request that names a mirror.
+	RestoreCopy(ctx context.Context, req RestoreRequest) (Restored, error)
+	// CheckActivation refuses an image whose guest another site has taken over.
+	CheckActivation(ctx context.Context, volume, path string) error
+}
+
+// MirroringAgent is an Agent that has a Mirrorer.
+type MirroringAgent interface {
+	// Mirrorer returns the same errors as Agent.Cluster.
+	Mirrorer() (Mirrorer, error)
+}
+
+// Mirrors is the reply to GET /v1/mirrors.
+type Mirrors struct {
+	Mirrors []Mirror `json:"mirrors"`
+	Offers  []Offer  `json:"offers"`
+}
+
+// Mirror describes the copies that this cluster pulls from another one.
+type Mirror struct {
+	Name               string   `json:"name"`
+	ID                 string   `json:"id"`
+	Volume             string   `json:"volume"`
+	Addresses          []string `json:"addresses"`
+	EverySec           int64    `json:"every_sec"`
+	RateBytesPerSecond uint64   `json:"rate_bytes_per_second"` // 0: no limit
+	Keep               string   `json:"keep"`
+	Paused             bool     `json:"paused,omitempty"`
+
+	LastContact time.Time       `json:"last_contact,omitzero"`
+	Error       string          `json:"error,omitempty"` // why the source does not answer, or the guests are unknown
+	Guests      []MirroredGuest `json:"guests"`
+
+	// These count since the volume's primary took its role.
+	ReceivedBytes uint64 `json:"received_bytes"` // on the network
+	DataBytes     uint64 `json:"data_bytes"`     // the same before compression, with the ranges' headers
+}
+
+// Offer describes the copies that another cluster may pull from this one.
+type Offer struct {
+	Name   string   `json:"name,omitempty"` // of the other cluster, once it has paired
+	ID     string   `json:"id"`
+	Volume string   `json:"volume"`
+	Only   []string `json:"only,omitempty"` // the guests that were named; otherwise all
+	Back   bool     `json:"back,omitempty"` // it covers the guests that were taken over, and those in Only
+	// TokenExpires is set until the other cluster has paired.
+	TokenExpires time.Time `json:"token_expires,omitzero"`
+
+	// The rest is what the other cluster has last reported.
+	EverySec    int64           `json:"every_sec,omitempty"`
+	LastContact time.Time       `json:"last_contact,omitzero"`
+	Error       string          `json:"error,omitempty"`
+	Guests      []MirroredGuest `json:"guests"`
+}
+
+// The values of MirroredGuest.State.
+const (
+	GuestCurrent   = "current"
+	GuestWaiting   = "waiting" // for its first copy
+	GuestCopying   = "copying"
+	GuestOverdue   = "overdue"
+	GuestPaused    = "paused"
+	GuestRemoved   = "removed" // the source no longer offers it
+	GuestTakenOver = "taken over"
+)
+
+// MirroredGuest describes the copies of one guest.
+type MirroredGuest struct {
+	Guest string `json:"guest"`
+	Name  string `json:"name,omitempty"`
+	State string `json:"state"`
+	// AsOf is when the newest copy was last known to equal the guest.
+	AsOf      time.Time `json:"as_of,omitzero"`
+	Copies    int       `json:"copies"`
+	DataBytes uint64    `json:"data_bytes,omitempty"` // of the newest copy
+	Percent   int       `json:"percent,omitempty"`    // of the transfer in progress
+	Error     string    `json:"error,omitempty"`      // of the last attempt
+	// Untold means that the source has not heard of the takeover yet.
+	Untold   bool      `json:"untold,omitempty"`
+	Verified time.Time `json:"verified,omitzero"`
+	// Differs means that a verification has failed, and that no copy has been corrected since.
+	Differs bool `json:"differs,omitempty"`
+}
+
+// OfferRequest is the body of POST /v1/offers.
+type OfferRequest struct {
+	Volume    string   `json:"volume"`
+	Guests    []string `json:"guests,omitempty"`
+	Back      string   `json:"back,omitempty"`      // the mirror whose source is to get its guests back
+	Addresses []string `json:"addresses,omitempty"` // at which the other cluster reaches this one; none: those of the nodes
+}
+
+// Offered is what the other cluster needs to pair.
+type Offered struct {
+	ID        string    `json:"id"`
+	Addresses []string  `json:"addresses"`
+	Token     string    `json:"token"`
+	Expires   time.Time `json:"expires"`
+}
+
+// MirrorChange is the body of POST /v1/mirrors/NAME. It changes the settings that it has.
+type MirrorChange struct {
+	Addresses          []string `json:"addresses,omitempty"`
+	EverySec           *int64   `json:"every_sec,omitempty"`
+	RateBytesPerSecond *uint64  `json:"rate_bytes_per_second,omitempty"`
+	Keep               *string  `json:"keep,omitempty"`
+	Paused             *bool    `json:"paused,omitempty"`
+}
+
+// AddMirrorRequest is the body of POST /v1/mirrors.
+type AddMirrorRequest struct {
+	MirrorChange
+	Token  string `json:"token"`
+	Name   string `json:"name,omitempty"`   // "": that of the source's cluster
+	Volume string `json:"volume,omitempty"` // "": the one named as at the source, the only one, or a new one
+	// Seed starts each first copy from the file that has the disk's path in the volume.
+	Seed bool `json:"seed,omitempty"`
+}
+
+// MirrorJob is the body of POST /v1/mirrors/NAME/verify and /handover. The caller repeats it with the
+// Since of the reply until no guest is pending.
+type MirrorJob struct {
+	Guests []string  `json:"guests,omitempty"` // none: all
+	Since  time.Time `json:"since,omitzero"`
+	NoPull bool      `json:"no_pull,omitempty"` // a handover only blocks the guests
+}
+
+// MirrorJobState is the reply to a MirrorJob.
+type MirrorJobState struct {
+	Since time.Time `json:"since"`
+	// Unreachable says why a handover's source does not answer. Nothing was done then.
+	Unreachable string           `json:"unreachable,omitempty"`
+	Guests      []MirrorJobGuest `json:"guests"`
+}
+
+// MirrorJobGuest is one guest of a MirrorJob.
+type MirrorJobGuest struct {
+	Guest          string `json:"guest"`
+	Pending        bool   `json:"pending,omitempty"`
+	Error          string `json:"error,omitempty"`
+	DifferingBytes uint64 `json:"differing_bytes,omitempty"` // found by a verification
+}
+
+type undoRequest struct {
+	Guests []string `json:"guests,omitempty"`
+}
+
+func mirrorPath(name, rest string) string { return "/v1/mirrors/" + url.PathEscape(name) + rest }
+
+// Mirrors implements the request of Mirrorer.Mirrors.
+func (c *Client) Mirrors(ctx context.Context) (out Mirrors, err error) {
+	return out, c.do(ctx, http.MethodGet, "/v1/mirrors", nil, &out)
+}
+
+// OfferMirror implements the request of Mirrorer.OfferMirror.
+func (c *Client) OfferMirror(ctx context.Context, req OfferRequest) (out Offered, err error) {
+	return out, c.do(ctx, http.MethodPost, "/v1/offers", req, &out)
+}
+
+// RevokeOffer implements the request of Mirrorer.RevokeOffer.
+func (c *Client) RevokeOffer(ctx context.Context, name string) error {
+	return c.do(ctx, http.MethodDelete, "/v1/offers/"+url.PathEscape(name), nil, nil)
+}
+
+// AddMirror implements the request of Mirrorer.AddMirror.
+func (c *Client) AddMirror(ctx context.Context, req AddMirrorRequest) (out Mirror, err error) {
+	return out, c.do(ctx, http.MethodPost, "/v1/mirrors", req, &out)
+}
+
+// ChangeMirror implements the request of Mirrorer.ChangeMirror.
+func (c *Client) ChangeMirror(ctx context.Context, name string, req MirrorChange) (out Mirror, err error) {
+	return out, c.do(ctx, http.MethodPost, mirrorPath(name, ""), req, &out)
+}
+
+// RemoveMirror implements the request of Mirrorer.RemoveMirror.
+func (c *Client) RemoveMirror(ctx context.Context, name, guest string) (out Deleted, err error) {
+	return out, c.do(ctx, http.MethodDelete, mirrorPath(name, "?guest="+url.QueryEscape(guest)), nil, &out)
+}
+
+// Copies implements the request of Mirrorer.Copies.
+func (c *Client) Copies(ctx context.Context, name, guest string) (out Protection, err error) {
+	return out, c.do(ctx, http.MethodGet, mirrorPath(name, "/copies?guest="+url.QueryEscape(guest)), nil, &out)
+}
+
+// VerifyMirror implements the request of Mirrorer.VerifyMirror.
+func (c *Client) VerifyMirror(ctx context.Context, name string, job MirrorJob) (out MirrorJobState, err error) {
+	return out, c.do(ctx, http.MethodPost, mirrorPath(name, "/verify"), job, &out)
+}
+
+// HandOver implements the request of Mirrorer.HandOver.
+func (c *Client) HandOver(ctx context.Context, name string, job MirrorJob) (out MirrorJobState, err error) {
+	return out, c.do(ctx, http.MethodPost, mirrorPath(name, "/handover"), job, &out)
+}
+
+// UndoTakeover implements the request of Mirrorer.UndoTakeover.
+func (c *Client) UndoTakeover(ctx context.Context, name string, guests []string) (out []string, err error) {
+	return out, c.do(ctx, http.MethodPost, mirrorPath(name, "/undo-takeover"), undoRequest{guests}, &out)
+}

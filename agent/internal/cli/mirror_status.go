@@ -1,0 +1,116 @@
+package cli
+
+import (
+	"fmt"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"trinas/agent/control"
+	"trinas/replica/text"
+)
+
+func (c *cli) mirrorStatus() *cobra.Command {
+	return &cobra.Command{
+		Use:   "status",
+		Short: "Show the age of each guest's newest copy",
+		Long: `Lists this cluster's mirrors, and its offers to other sites. AGE is how much of a guest's work a
+takeover would lose now. For an offer, it is as the other site last reported it.
+
+A copy is overdue five minutes after it has missed a whole interval. "trinas points MIRROR/GUEST"
+lists a guest's copies.`,
+		Example: `  trinas mirror status`,
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			client := c.client()
+			defer client.Close()
+			all, err := client.Mirrors(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return c.print(show(all, func(all control.Mirrors) string { return mirrorsText(all, time.Now()) }))
+		},
+	}
+}
+
+func mirrorHeading(m control.Mirror) string {
+	settings := "every " + secondsText(m.EverySec)
+	if m.Paused {
+		settings = "paused"
+	}
+	if m.RateBytesPerSecond > 0 {
+		settings += ", at most " + text.Bytes(m.RateBytesPerSecond) + "/s"
+	}
+	return fmt.Sprintf("Mirror %s, into volume %s: %s, keep %s\n", m.Name, m.Volume, settings, m.Keep)
+}
+
+func offerHeading(o control.Offer) string {
+	what := "volume " + o.Volume
+	if o.Back {
+		what = "the guests that were taken over in " + what
+	} else if len(o.Only) > 0 {
+		what = "guests " + strings.Join(o.Only, ", ") + " in " + what
+	}
+	if !o.TokenExpires.IsZero() {
+		return fmt.Sprintf("Offer %s of %s: its token is unused, and expires %s\n", o.ID, what, timeText(o.TokenExpires))
+	}
+	return fmt.Sprintf("Offer %s of %s, mirrored at %s\n", o.ID, what, o.Name)
+}
+
+func mirrorsText(all control.Mirrors, now time.Time) string {
+	var parts []string
+	for _, m := range all.Mirrors {
+		parts = append(parts, mirrorHeading(m)+copiesText(m.Guests, m.LastContact, m.Error, now))
+	}
+	for _, o := range all.Offers {
+		parts = append(parts, offerHeading(o)+copiesText(o.Guests, o.LastContact, o.Error, now))
+	}
+	if len(parts) == 0 {
+		return "No mirrors and no offers. Begin at the source: trinas mirror offer VOLUME\n"
+	}
+	return strings.Join(parts, "\n")
+}
+
+func copyAgeText(t, now time.Time) string {
+	age := max(0, now.Sub(t)).Round(time.Second)
+	switch {
+	case t.IsZero():
+		return "-"
+	case age >= 48*time.Hour:
+		age = age.Truncate(24 * time.Hour)
+	case age >= time.Hour:
+		age = age.Truncate(time.Minute)
+	}
+	return text.ExactDuration(age)
+}
+
+func copiesText(guests []control.MirroredGuest, contact time.Time, trouble string, now time.Time) string {
+	var table, notes strings.Builder
+	if trouble != "" || !contact.IsZero() && now.Sub(contact) > time.Minute {
+		fmt.Fprintf(&notes, "%s\n", strings.Trim(sinceText("No contact since ", contact)+": "+trouble, ": "))
+	}
+	w := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
+	for i, g := range guests {
+		if i == 0 {
+			fmt.Fprintln(w, "GUEST\tNAME\tAGE\tCOPIES\tSTATE")
+		}
+		state := g.State
+		if g.Percent > 0 && g.State != control.GuestCurrent {
+			state += fmt.Sprintf(", %d %% of a copy", g.Percent)
+		}
+		if g.Untold {
+			state += ", and the source does not know yet"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\n", g.Guest, orNone(g.Name), copyAgeText(g.AsOf, now), g.Copies, state)
+		if g.Error != "" && trouble == "" {
+			fmt.Fprintf(&notes, "Guest %s: %s\n", g.Guest, g.Error)
+		}
+		if g.Differs {
+			fmt.Fprintf(&notes, "Guest %s: its copy differed from the source at %s, and is not corrected yet\n", g.Guest, timeText(g.Verified))
+		}
+	}
+	w.Flush() // a strings.Builder takes everything
+	return table.String() + notes.String()
+}

@@ -1,0 +1,61 @@
+package daemon
+
+import (
+	"context"
+	"net"
+	"time"
+
+	"trinas/agent/control"
+	"trinas/agent/internal/mirror"
+	"trinas/agent/metrics"
+	"trinas/replica"
+)
+
+var _ control.MirroringAgent = (*daemon)(nil)
+
+func (d *daemon) newMirrors(node *replica.Node) *mirror.Service {
+	return mirror.New(mirror.Options{Node: node, Protect: d.protection, Proxmox: d.proxmox(), Log: d.log.With("node", node.Name()),
+		Address: d.config.Mirror.Listen,
+		Listen:  func(address string) (net.Listener, error) { return net.Listen("tcp", address) },
+		Dial: func(ctx context.Context, address string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", address)
+		}})
+}
+
+// Mirrorer returns the service for mirrors, or the same errors as Cluster.
+func (d *daemon) Mirrorer() (control.Mirrorer, error) {
+	if _, err := d.guardedNode(); err != nil {
+		return nil, err
+	}
+	return d.mirrors, nil // set together with the node
+}
+
+func (d *daemon) answerMirror(ctx context.Context, body []byte) ([]byte, error) {
+	if _, err := d.guardedNode(); err != nil {
+		return nil, err
+	}
+	return d.mirrors.Answer(ctx, body)
+}
+
+// guestCopies describes the guests that are to be copied, from or to the volumes that this node leads.
+func (d *daemon) guestCopies() (out []metrics.GuestCopy) {
+	if _, err := d.guardedNode(); err != nil {
+		return nil
+	}
+	add := func(pair metrics.GuestCopy, everySec int64, guests []control.MirroredGuest) {
+		for _, g := range guests {
+			if g.State != control.GuestRemoved && g.State != control.GuestTakenOver {
+				pair.Guest, pair.AsOf, pair.Every, pair.Overdue = g.Guest, g.AsOf, time.Duration(everySec)*time.Second, g.State == control.GuestOverdue
+				out = append(out, pair)
+			}
+		}
+	}
+	led := d.mirrors.Led()
+	for _, m := range led.Mirrors {
+		add(metrics.GuestCopy{Volume: m.Volume, Pair: m.ID, Peer: m.Name, Role: "mirror"}, m.EverySec, m.Guests)
+	}
+	for _, o := range led.Offers {
+		add(metrics.GuestCopy{Volume: o.Volume, Pair: o.ID, Peer: o.Name, Role: "source"}, o.EverySec, o.Guests)
+	}
+	return out
+}

@@ -1,0 +1,172 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strconv"
+	"time"
+
+	"trinas/agent/control"
+	"trinas/agent/image"
+	"trinas/agent/internal/protect"
+	"trinas/agent/internal/store"
+	"trinas/agent/pve"
+	"trinas/replica/text"
+	"trinas/replica/volume"
+)
+
+// RestoreCopy implements control.Mirrorer. The guest gets clones, so nothing that it writes changes a copy.
+func (s *Service) RestoreCopy(ctx context.Context, req control.RestoreRequest) (control.Restored, error) {
+	if err := cmp.Or(protect.CheckGuest(req.Guest, false), protect.CheckGuest(req.As, true), checkBridges(req.Bridges)); err != nil {
+		return control.Restored{}, err
+	}
+	if req.Takeover == (req.As != "") {
+		return control.Restored{}, fmt.Errorf("a mirror's guest is either tested or taken over: add --as NUMBER, or run trinas mirror takeover %.64s --guest %s", req.Mirror, req.Guest)
+	}
+	m, err := s.findMirror(ctx, req.Mirror)
+	if err != nil {
+		return control.Restored{}, err
+	}
+	out, err := s.restore(ctx, m, req)
+	if err != nil {
+		return out, fmt.Errorf("restore guest %s/%s: %w", m.settings.Name, req.Guest, err)
+	}
+	if !req.DryRun {
+		s.Log.Info("a guest was restored", "event", "guest-restored", "volume", m.Name, "guest", m.settings.Name+"/"+req.Guest, "from", out.From, "as", out.Guest)
+	}
+	return out, nil
+}
+
+func (s *Service) restore(ctx context.Context, m mirror, req control.RestoreRequest) (out control.Restored, err error) {
+	copies, err := m.copiesUntil(ctx, req)
+	if err != nil {
+		return out, err
+	}
+	c := protect.Copy{Volume: m.Volume, As: req.As, Stopped: req.Stopped}
+	if req.Takeover { // only a guest that returns replaces one
+		if c.Replace, err = m.isMarked(ctx, awayDir, req.Guest); err != nil {
+			return out, err
+		}
+	}
+	notes, err := s.localize(ctx, m, newest(copies), req, &c)
+	if err == nil {
+		out, err = s.Protect.RestoreCopy(ctx, c, true)
+	}
+	if err == nil && !req.DryRun && req.Takeover {
+		out, err = s.takeOver(ctx, m, c)
+	} else if err == nil && !req.DryRun {
+		out, err = s.Protect.RestoreCopy(ctx, c, false)
+	}
+	if err != nil {
+		return out, err
+	}
+	out.Notes, out.LastRunning = append(notes, out.Notes...), m.lastRunning(ctx, copies)
+	return out, nil
+}
+
+// takeOver records the takeover before the guest can run, so that the source will hear of it.
+func (s *Service) takeOver(ctx context.Context, m mirror, c protect.Copy) (out control.Restored, err error) {
+	if err = m.mark(ctx, takenDir, c.Guest.ID); err == nil {
+		err = m.mark(ctx, untoldDir, c.Guest.ID)
+	}
+	if err == nil {
+		out, err = s.Protect.RestoreCopy(ctx, c, false)
+	}
+	if err == nil {
+		if err = m.removeAll(ctx, path.Join(awayDir, c.Guest.ID)); err != nil {
+			err = fmt.Errorf("%s: %w", control.PartlyRestored, err)
+		}
+	}
+	return out, err
+}
+
+// copiesUntil returns a guest's copies up to the one that a request selects.
+func (p pair) copiesUntil(ctx context.Context, req control.RestoreRequest) ([]point, error) {
+	copies, err := p.points(ctx, volume.CopyPrefix, req.Guest)
+	if err != nil {
+		return nil, err
+	}
+	for i, c := range slices.Backward(copies) {
+		if c.name == req.From || req.From == "" && (req.At.IsZero() || !c.time.After(req.At)) {
+			return copies[:i+1], nil
+		}
+	}
+	if len(copies) == 0 {
+		return nil, errors.New("it has no copy: see trinas mirror status")
+	}
+	return nil, fmt.Errorf("it has no such copy, or none that old: see trinas points %s/%s", req.Mirror, req.Guest)
+}
+
+// lastRunning looks at the last copies only. A guest that is shut down gets one or two more.
+func (p pair) lastRunning(ctx context.Context, copies []point) time.Time {
+	for _, c := range slices.Backward(copies[max(0, len(copies)-3):]) {
+		var m manifest
+		if p.Read(ctx, p.path(copiesDir, c.guest, c.id), &m) == nil && m.Running {
+			return c.time
+		}
+	}
+	return time.Time{}
+}
+
+// localize describes a copy as a guest of this cluster, without anything that reaches beyond its own
+// disks. Of a disk's path it takes only the file name.
+func (s *Service) localize(ctx context.Context, m mirror, from point, req control.RestoreRequest, c *protect.Copy) (notes []string, err error) {
+	var saved manifest
+	if err = m.Read(ctx, m.path(copiesDir, from.guest, from.id), &saved); errors.Is(err, store.ErrNoRecord) {
+		return nil, fmt.Errorf("%s: %w: choose another copy", from.name, err)
+	}
+	if err = cmp.Or(err, saved.check()); err != nil {
+		return nil, err
+	}
+	layout, err := s.layoutOf(m.Name, saved.Config != nil)
+	if err != nil {
+		return nil, err
+	}
+	backing, err := m.checkImages(ctx, from, saved.Disks)
+	if err != nil {
+		return nil, err
+	}
+	c.Snapshot, c.Time, c.Guest.ID = from.name, from.time, from.guest
+	filter := configFilter{volumes: map[string]string{}, bridges: req.Bridges, privileged: req.Privileged}
+	for i, d := range saved.Disks {
+		name, snapshot := from.guest+"/"+path.Base(d.Path), from.disk(d.Path)
+		local := protect.Disk{Path: text.Name(cmp.Or(layout.Dir("images"), image.Folder) + "/" + name), File: snapshot.File, Gen: snapshot.Gen, Backing: backing[i].isBacking}
+		if d.Source != "" && !local.Backing {
+			local.Source = layout.Storage + ":" + name
+			filter.volumes[d.Source] = local.Source
+		}
+		c.Guest.Disks, c.Patches = append(c.Guest.Disks, local), append(c.Patches, backing[i].patches)
+	}
+	if saved.Config == nil || layout.Storage == "" {
+		return nil, nil
+	}
+	vmid, _ := strconv.Atoi(from.guest)
+	if c.Replace {
+		configs, err := s.Proxmox.GuestConfigs(vmid)
+		if filter.own = configs[vmid]; err != nil {
+			return nil, err
+		}
+	}
+	config, notes, err := filter.apply(*saved.Config)
+	config.VMID, c.Guest.Config = vmid, &config
+	return notes, err
+}
+
+// layoutOf returns the storage of Proxmox that a volume has. Without Proxmox there is none.
+func (s *Service) layoutOf(volumeName string, needed bool) (pve.Layout, error) {
+	if !s.Proxmox.Present() {
+		return pve.Layout{}, nil
+	}
+	layouts, err := s.Proxmox.Layouts()
+	if at := slices.IndexFunc(layouts, func(l pve.Layout) bool { return l.Volume == volumeName }); at >= 0 {
+		return layouts[at], nil
+	}
+	if err == nil && needed {
+		err = fmt.Errorf("volume %s is no storage of Proxmox: run pvesm add trinas %[1]s --content images,rootdir", volumeName)
+	}
+	return pve.Layout{}, err
+}

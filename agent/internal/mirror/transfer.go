@@ -1,0 +1,342 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"trinas/agent/internal/protect"
+	"trinas/agent/internal/store"
+	"trinas/replica"
+	"trinas/replica/volume"
+)
+
+// transfer makes one copy of one guest, or continues it. DESIGN.md has its crash table.
+type transfer struct {
+	*puller
+	guest  string
+	final  bool // it belongs to a handover
+	repair bool // the newest copy differs from its source, and must be no base
+
+	yield  func() // gives up the transfer's place among the short ones
+	copies []point
+}
+
+// plan is the file incomingDir/GUEST/POINT. Beside it are the disks, as POINT.N, and their progress.
+type plan struct {
+	Point    string        `json:"point"`
+	Manifest manifest      `json:"manifest"`
+	Disks    []plannedDisk `json:"disks"`
+	Repair   bool          `json:"repair,omitempty"`
+
+	time time.Time
+}
+
+type plannedDisk struct {
+	// From is the snapshot or file that the disk is cloned from; zero: it starts empty. Without a base
+	// in the manifest, it is a guess that has to be compared with the source.
+	From volume.SnapshotRef `json:"from,omitzero"`
+}
+
+// minFreePercent is above the share at which a volume deletes its trash and restore points. So a
+// source cannot push those out.
+const minFreePercent = replica.LowSpacePercent + 1
+
+func (t *transfer) checkSpace(ctx context.Context) error {
+	free, err := t.hasFree(ctx, minFreePercent, uint64(t.writing.Load()))
+	if err == nil && !free {
+		err = fmt.Errorf("volume %s has at most %d %% free space: add space, or keep fewer copies (trinas mirror set --keep)", t.Name, minFreePercent)
+	}
+	return err
+}
+
+func (t *transfer) incoming(names ...string) string {
+	return t.path(incomingDir, t.guest, path.Join(names...))
+}
+
+func (pl *plan) diskName(n int) string { return pl.Point + "." + strconv.Itoa(n) }
+
+func (t *transfer) run(ctx context.Context) (err error) {
+	if t.yield, err = acquire(ctx, t.short); err != nil {
+		return err
+	}
+	defer t.yield()
+	if taken, err := t.isMarked(ctx, takenDir, t.guest); err != nil || taken && !t.final {
+		t.update(t.guest, func(g *guestState) { g.taken = taken })
+		return err
+	}
+	if err := t.expire(ctx); err != nil { // which may free the space for this copy
+		return err
+	}
+	unfinished, err := t.loadPlan(ctx)
+	if err == nil && unfinished != nil {
+		if err = t.complete(ctx, unfinished); !errors.Is(err, errPointGone) {
+			return err
+		}
+	} else if err != nil {
+		return err
+	}
+	fresh, err := t.begin(ctx, unfinished)
+	if err != nil || fresh == nil {
+		return err
+	}
+	return t.complete(ctx, fresh)
+}
+
+// loadPlan returns the plan of an unfinished copy, or nil.
+func (t *transfer) loadPlan(ctx context.Context) (*plan, error) {
+	files, err := t.List(ctx, t.incoming())
+	for _, f := range slices.Backward(files) {
+		p, isPlan := parsePointID(f.Name)
+		if !isPlan {
+			continue
+		}
+		pl := &plan{time: p.time}
+		switch err := t.ReadFile(ctx, f.Attr, pl); {
+		case errors.Is(err, store.ErrNoRecord):
+			continue
+		case err != nil:
+			return nil, err
+		case pl.Point == p.id && len(pl.Disks) == len(pl.Manifest.Disks) && !hasPoint(t.copies, p.id):
+			return pl, nil
+		}
+		break
+	}
+	if err != nil || len(files) == 0 {
+		return nil, err
+	}
+	return nil, t.clearIncoming(ctx, "")
+}
+
+// clearIncoming removes all but the files of one point.
+func (t *transfer) clearIncoming(ctx context.Context, keep string) error {
+	files, err := t.List(ctx, t.incoming())
+	for _, f := range files { // the oldest first, so a plan goes before its disks
+		if err == nil && (keep == "" || !strings.HasPrefix(f.Name, keep)) {
+			err = t.Remove(ctx, t.incoming(f.Name))
+		}
+	}
+	return err
+}
+
+// begin has the source take a point, and stores the plan for it. It returns none if the guest has not
+// changed. abandoned is a plan whose point is gone, or nil.
+func (t *transfer) begin(ctx context.Context, abandoned *plan) (*plan, error) {
+	if err := errors.Join(t.checkSpace(ctx), newest(t.copies).checkLayers(t.final)); err != nil {
+		return nil, err
+	}
+	req, err := t.newRequest(ctx)
+	if err != nil {
+		return nil, err
+	}
+	pl := &plan{Point: req.Point, Repair: t.repair, time: time.Now()}
+	if err = t.client.call(ctx, routePoint, req, &pl.Manifest); errors.Is(err, errTooManyHolds) || err == nil && pl.Manifest.Unchanged && abandoned != nil {
+		err = errors.Join(err, t.releaseOthers(ctx, nil))
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case pl.Manifest.Unchanged && req.Digest != "":
+		t.update(t.guest, func(g *guestState) { g.AsOf = pl.time })
+		return nil, t.clearIncoming(ctx, "")
+	}
+	if err := pl.Manifest.check(); err != nil {
+		return nil, fmt.Errorf("the source's description is refused: %w", err)
+	}
+	for _, d := range pl.Manifest.Disks {
+		from, err := t.origin(ctx, d, req.Have, abandoned)
+		if err != nil {
+			return nil, err
+		}
+		pl.Disks = append(pl.Disks, plannedDisk{From: from})
+	}
+	return pl, t.Write(ctx, t.incoming(pl.Point), pl)
+}
+
+// newRequest names the points that may serve as bases: the guest's newest copy, the holds from the
+// time when it ran here, and for its first copy the other guests' newest ones.
+func (t *transfer) newRequest(ctx context.Context) (req pointRequest, err error) {
+	req = pointRequest{Point: newPointID(t.guest), Final: t.final}
+	if t.repair {
+		return req, nil
+	}
+	if last := newest(t.copies); last.id != "" {
+		var m manifest
+		if err := t.Read(ctx, t.path(copiesDir, t.guest, last.id), &m); err != nil && !errors.Is(err, store.ErrNoRecord) {
+			return req, err
+		}
+		req.Have, req.Digest = []string{last.id}, m.Digest
+	}
+	holds, err := t.points(ctx, volume.HoldPrefix, t.guest)
+	req.Have = append(req.Have, idsOf(holds[max(0, len(holds)-maxHolds):])...)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, g := range t.guests {
+		if len(t.copies) == 0 && g.copies > 0 && !g.check.Differs {
+			req.Have = append(req.Have, g.newest.id)
+		}
+	}
+	return req, err
+}
+
+// origin returns what a disk is cloned from: its base, or else what probably has much of its content.
+func (t *transfer) origin(ctx context.Context, d manifestDisk, have []string, abandoned *plan) (volume.SnapshotRef, error) {
+	if d.Base != nil {
+		if !slices.Contains(have, d.Base.Point) {
+			return volume.SnapshotRef{}, fmt.Errorf("the source has chosen a base for %s that was not offered to it", d.Path)
+		}
+		base, err := t.findDisk(ctx, *d.Base, volume.CopyPrefix, volume.HoldPrefix)
+		return base.SnapshotRef, err
+	}
+	if abandoned != nil {
+		if n := slices.IndexFunc(abandoned.Manifest.Disks, func(other manifestDisk) bool { return other.Path == d.Path }); n >= 0 {
+			if from, err := t.fileAt(ctx, t.incoming(abandoned.diskName(n))); err != nil || from.File != 0 {
+				return from, err
+			}
+		}
+	}
+	if last := newest(t.copies).disk(d.Path); last != nil {
+		return last.SnapshotRef, nil
+	}
+	away, err := t.isMarked(ctx, awayDir, t.guest)
+	if err != nil || !away && !t.currentSettings().Seed || protect.GuestOf(d.Path) != t.guest {
+		return volume.SnapshotRef{}, err
+	}
+	return t.fileAt(ctx, d.Path)
+}
+
+// fileAt returns zero if there is no regular file.
+func (t *transfer) fileAt(ctx context.Context, file string) (volume.SnapshotRef, error) {
+	attr, err := t.Find(ctx, file)
+	if attr.Type != volume.Regular {
+		return volume.SnapshotRef{}, err
+	}
+	return volume.SnapshotRef{File: attr.File, Gen: attr.Gen}, nil
+}
+
+// complete fetches what a plan's disks lack, and makes them a copy.
+func (t *transfer) complete(ctx context.Context, pl *plan) error {
+	var disks []*receiver
+	for n := range pl.Disks {
+		r, err := t.openDisk(ctx, pl, n)
+		if err != nil {
+			return fmt.Errorf("prepare %s: %w", pl.Manifest.Disks[n].Path, err)
+		}
+		disks = append(disks, r)
+	}
+	if err := t.clearIncoming(ctx, pl.Point); err != nil {
+		return err
+	}
+	snapshot := volume.Op{Kind: volume.Snapshot, Name: t.snapshotName(volume.CopyPrefix, pl.Point)}
+	for _, r := range disks {
+		if err := r.fetch(ctx); err != nil {
+			return fmt.Errorf("fetch %s: %w", r.disk.Path, err)
+		}
+		snapshot.Files = append(snapshot.Files, volume.FileRef{File: r.ref.File, Gen: r.ref.Gen, Path: r.disk.Path})
+	}
+	if err := t.Write(ctx, t.path(copiesDir, t.guest, pl.Point), pl.Manifest); err != nil {
+		return err
+	}
+	if _, err := t.Do(ctx, snapshot); err != nil {
+		return fmt.Errorf("take the copy's snapshot: %w", err)
+	}
+	return t.finish(ctx, pl)
+}
+
+// finish tidies up after a copy. The next transfer repeats what fails here.
+func (t *transfer) finish(ctx context.Context, pl *plan) error {
+	previous := idsOf(t.copies[max(0, len(t.copies)-1):])
+	if err := t.clearIncoming(ctx, ""); err != nil {
+		return err
+	}
+	if err := t.expire(ctx); err != nil {
+		return err
+	}
+	t.update(t.guest, func(g *guestState) { g.AsOf = pl.time })
+	if pl.Repair {
+		if err := t.noteRepaired(ctx, t.guest); err != nil {
+			return err
+		}
+	}
+	// The guest runs at the other site, and the new copy replaces its holds as the common point.
+	away, err := t.isMarked(ctx, awayDir, t.guest)
+	if away {
+		err = t.deleteHolds(ctx, t.guest)
+	}
+	return errors.Join(err, t.releaseOthers(ctx, previous))
+}
+
+// expire deletes the copies that are no longer kept, and reads the others.
+func (t *transfer) expire(ctx context.Context) (err error) {
+	all, err := t.points(ctx, volume.CopyPrefix, t.guest)
+	if err != nil {
+		return err
+	}
+	retention, err := protect.ParseRetention(t.currentSettings().Keep)
+	if err != nil {
+		return err
+	}
+	var times []time.Time
+	for _, c := range all {
+		times = append(times, c.time)
+	}
+	var expired []point
+	for _, i := range retention.Expired(times) {
+		if all[i].id != t.pinned() {
+			expired = append(expired, all[i])
+		}
+	}
+	if err := t.deletePoints(ctx, expired); err != nil {
+		return err
+	}
+	t.copies = slices.DeleteFunc(all, func(c point) bool { return hasPoint(expired, c.id) })
+	t.update(t.guest, func(g *guestState) {
+		if last := newest(t.copies); last.id != g.newest.id {
+			g.newest, g.AsOf = last, last.time
+		}
+		g.copies = len(t.copies)
+	})
+	records, err := t.List(ctx, t.path(copiesDir, t.guest))
+	for _, f := range records {
+		if err == nil && !hasPoint(t.copies, f.Name) && (hasPoint(expired, f.Name) || f.Age() > abandonedAfter) {
+			err = t.Remove(ctx, t.path(copiesDir, t.guest, f.Name))
+		}
+	}
+	return err
+}
+
+// abandonedAfter is the age from which a file or a hold that nothing refers to is removed. Until then,
+// the node that created it may still be at work.
+const abandonedAfter = time.Hour
+
+// pinned returns the copy that is being verified, or "".
+func (t *transfer) pinned() string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.guests[t.guest].check.pinned
+}
+
+// releaseOthers has the source delete all holds but that of the newest copy, beginning with those that
+// it probably has. It reads the copies after it has heard of the holds, so a former primary cannot
+// release its successor's base.
+func (t *transfer) releaseOthers(ctx context.Context, holds []string) error {
+	for try := 0; try < 2; try++ {
+		copies, err := t.points(ctx, volume.CopyPrefix, t.guest)
+		if err != nil {
+			return err
+		}
+		req := releaseRequest{Guest: t.guest, Points: slices.DeleteFunc(holds, func(id string) bool { return id == newest(copies).id || id == t.pinned() })}
+		if holds = nil; try > 0 && len(req.Points) == 0 {
+			break
+		}
+		if err := t.client.call(ctx, routeRelease, req, &holds); err != nil {
+			return err
+		}
+	}
+	return nil
+}

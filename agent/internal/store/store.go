@@ -1,0 +1,236 @@
+// Package store gives the agent's own services access to a volume: operations with errors that
+// people can read, and small JSON files in directories that only root can enter.
+//
+// It must never trust a file that another user than root could have written.
+//
+// Floor 5.
+package store
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"path"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"trinas/agent/image"
+	"trinas/replica"
+	"trinas/replica/volume"
+)
+
+// PrimaryWait is how long Open waits for a volume to have a primary.
+const PrimaryWait = 4 * time.Second
+
+var (
+	// ErrNoRecord means that a JSON file does not exist, is incomplete, or cannot be trusted.
+	ErrNoRecord = errors.New("its record is missing or damaged")
+	// ErrTooLarge means that a JSON file would exceed volume.MaxIOBytes.
+	ErrTooLarge = errors.New("its record is too large")
+)
+
+// Client numbers its changes, so that one that is resent to a new primary takes effect once.
+type Client struct {
+	Node *replica.Node
+	id   uint64
+	xid  atomic.Uint32
+}
+
+// NewClient returns a client of a node.
+func NewClient(node *replica.Node) *Client { return &Client{Node: node, id: rand.Uint64()} }
+
+// Volume is one volume, as a Client accesses it.
+type Volume struct {
+	*Client
+	ID   volume.ID
+	Name string
+}
+
+// Open returns a volume that the node can use now.
+func (c *Client) Open(ctx context.Context, name string) (Volume, error) {
+	if c.Node.IsWitness() {
+		return Volume{}, replica.ErrWitness
+	}
+	ctx, cancel := context.WithTimeout(ctx, PrimaryWait)
+	defer cancel()
+	v, err := c.Node.AwaitService(ctx, name)
+	if err == nil && !v.Serving {
+		err = fmt.Errorf("%s: see trinas status", v.Reason)
+	}
+	return Volume{c, v.ID, name}, err
+}
+
+// Volumes returns all volumes that the node knows. It never waits.
+func (c *Client) Volumes() (all []Volume) {
+	for _, v := range c.Node.Exports() {
+		all = append(all, Volume{c, v.ID, v.Name})
+	}
+	return all
+}
+
+// Leads reports whether the node considers itself the volume's primary.
+func (v Volume) Leads() bool {
+	primary, _ := v.Node.Primary(v.Name)
+	return primary == v.Node.Name()
+}
+
+// Do executes an operation. A refusal is an error that matches its syscall.Errno, or names its limit.
+func (v Volume) Do(ctx context.Context, op volume.Op) (res volume.Result, err error) {
+	if op.Kind.Mutates() {
+		op.ID = volume.RequestID{Client: v.id, XID: v.xid.Add(1)}
+	}
+	switch err := v.Node.Do(ctx, v.ID, &op, &res); {
+	case err != nil || res.Err == volume.OK:
+		return res, err
+	case res.Err.Limit() != "":
+		return res, errors.New(res.Err.Limit())
+	case res.Err == volume.EFENCED:
+		return res, fmt.Errorf("%w: stop its guest first", replica.ErrImageInUse)
+	case res.Err == volume.ENOSPC:
+		return res, fmt.Errorf("%w: delete something in the volume (see trinas df)", syscall.ENOSPC)
+	}
+	return res, syscall.Errno(res.Err)
+}
+
+// Find returns the zero Attr if there is no such file.
+func (v Volume) Find(ctx context.Context, file string) (volume.Attr, error) {
+	return image.Find(ctx, v.Node, v.ID, file)
+}
+
+// MakeDir returns a directory. It creates what is missing of its path, for root only.
+func (v Volume) MakeDir(ctx context.Context, dir string) (volume.Attr, error) {
+	attr, err := v.Find(ctx, dir)
+	if err != nil || attr.File != 0 {
+		return attr, err
+	}
+	above, name := path.Split(dir)
+	parent, err := v.MakeDir(ctx, strings.TrimSuffix(above, "/"))
+	if err != nil {
+		return attr, err
+	}
+	op := volume.Op{Kind: volume.MkDir, File: parent.File, Gen: parent.Gen, Name: name, Set: volume.SetAttrs{Mode: new(uint32(0o700))}}
+	if _, err := v.Do(ctx, op); err != nil && !errors.Is(err, syscall.EEXIST) {
+		return attr, err
+	}
+	return v.Find(ctx, dir)
+}
+
+// Write creates or overwrites a JSON file, and creates its directory. The content is written by one
+// operation, so a reader finds it either empty or complete.
+func (v Volume) Write(ctx context.Context, file string, value any) error {
+	raw, err := json.Marshal(value)
+	if err != nil {
+		return err
+	}
+	if len(raw) > volume.MaxIOBytes {
+		return ErrTooLarge
+	}
+	attr, err := v.Find(ctx, file)
+	if err == nil && attr.File == 0 {
+		attr, err = v.create(ctx, file)
+	}
+	if err == nil {
+		_, err = v.Do(ctx, volume.Op{Kind: volume.Write, File: attr.File, Gen: attr.Gen, Data: raw})
+	}
+	return err
+}
+
+func (v Volume) create(ctx context.Context, file string) (volume.Attr, error) {
+	dir, err := v.MakeDir(ctx, path.Dir(file))
+	if err != nil {
+		return dir, err
+	}
+	res, err := v.Do(ctx, volume.Op{Kind: volume.Create, File: dir.File, Gen: dir.Gen, Name: path.Base(file), Set: volume.SetAttrs{Mode: new(uint32(0o600))}})
+	return res.Obj.After, err
+}
+
+// Read decodes a JSON file. Its error is ErrNoRecord if that is impossible.
+func (v Volume) Read(ctx context.Context, file string, into any) error {
+	attr, err := v.Find(ctx, file)
+	if err != nil {
+		return err
+	}
+	return v.ReadFile(ctx, attr, into)
+}
+
+// ReadFile is Read for a file that was found. It ignores the rest of a longer content that Write has
+// overwritten.
+func (v Volume) ReadFile(ctx context.Context, file volume.Attr, into any) error {
+	if file.Type != volume.Regular || file.UID != 0 || file.Mode&0o022 != 0 {
+		return ErrNoRecord
+	}
+	res, err := v.Do(ctx, volume.Op{Kind: volume.Read, File: file.File, Gen: file.Gen, Count: volume.MaxIOBytes})
+	if errors.Is(err, syscall.ESTALE) || err == nil && json.NewDecoder(bytes.NewReader(res.Data)).Decode(into) != nil {
+		err = ErrNoRecord
+	}
+	return err
+}
+
+// File is an entry of a directory.
+type File struct {
+	Name string
+	volume.Attr
+}
+
+// Age returns the time since the file's last change.
+func (f File) Age() time.Duration { return time.Since(time.Unix(0, f.Ctime)) }
+
+// List returns the files in a directory, the oldest first. A missing directory has none.
+func (v Volume) List(ctx context.Context, dir string) (files []File, err error) {
+	attr, err := v.Find(ctx, dir)
+	if err != nil || attr.Type != volume.Directory {
+		return nil, err
+	}
+	entries, err := image.Entries(ctx, v.Node, v.ID, image.NewEntry(dir, attr), func(image.Entry) bool { return false })
+	for _, e := range entries {
+		files = append(files, File{path.Base(string(e.Path)), e.Attr})
+	}
+	slices.SortFunc(files, func(a, b File) int { return cmp.Compare(a.File, b.File) })
+	return files, err
+}
+
+// Remove removes a file, or a directory with its content. It is no error if there is none.
+func (v Volume) Remove(ctx context.Context, file string) error {
+	above, name := path.Split(file)
+	dir, err := v.Find(ctx, above)
+	if err != nil || dir.Type != volume.Directory {
+		return err
+	}
+	res, err := v.Do(ctx, volume.Op{Kind: volume.Lookup, File: dir.File, Gen: dir.Gen, Name: name})
+	op := volume.Op{Kind: volume.Remove, File: dir.File, Gen: dir.Gen, Name: name}
+	if err == nil && res.Obj.After.Type == volume.Directory {
+		op.Kind, err = volume.RmDir, v.empty(ctx, file)
+	}
+	if err == nil {
+		_, err = v.Do(ctx, op)
+	}
+	if errors.Is(err, syscall.ENOENT) || errors.Is(err, syscall.ESTALE) {
+		return nil
+	}
+	return err
+}
+
+func (v Volume) empty(ctx context.Context, dir string) error {
+	files, err := v.List(ctx, dir)
+	for _, f := range files {
+		if err == nil {
+			err = v.Remove(ctx, path.Join(dir, f.Name))
+		}
+	}
+	return err
+}
+
+// DeleteSnapshots deletes the files' snapshots of one name. It is no error if another node was quicker.
+func (v Volume) DeleteSnapshots(ctx context.Context, name string, files []volume.FileRef) error {
+	if _, err := v.Do(ctx, volume.Op{Kind: volume.DeleteSnapshot, Name: name, Files: files}); err != nil && !errors.Is(err, syscall.ENOENT) {
+		return fmt.Errorf("delete %s in volume %s: %w", name, v.Name, err)
+	}
+	return nil
+}

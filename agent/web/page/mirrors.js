@@ -1,0 +1,35 @@
+// The age of each guest's copy, for the mirrors here and at other sites.
+
+import { byId, html, show } from "./dom.js";
+import { duration, integer, none } from "./format.js";
+import { Table } from "./table.js";
+import { notice, state } from "./widgets.js";
+
+const ageSec = (guest) => (guest.as_of ? Math.max(0, (Date.now() - new Date(guest.as_of)) / 1000) : Infinity);
+
+const needsAttention = (guest) => guest.differs || guest.state === "overdue" || guest.state === "paused";
+
+function stateCell(guest) {
+  const word = guest.differs ? "Differs" : guest.state.charAt(0).toUpperCase() + guest.state.slice(1);
+  const shown = needsAttention(guest) ? state(word, "warn") : guest.state === "current" ? state(word, "good") : word;
+  const detail = guest.error ?? (guest.percent && guest.state !== "current" ? `${guest.percent} % of a copy` : "");
+  return [shown, detail && html("small", {}, detail)];
+}
+
+const table = new Table(byId("mirror-table"), {
+  label: "Mirrors", pageRows: 8, sortedBy: "State",
+  columns: [
+    { title: "Guest", key: (guest) => guest.guest.padStart(9), cell: (guest) => [html("strong", {}, guest.guest), " ", guest.name ?? ""] },
+    { title: "Copy", key: (guest) => guest.where, cell: (guest) => guest.where },
+    { title: "Copies", key: (guest) => guest.copies, cell: (guest) => integer(guest.copies), kind: "number optional" },
+    { title: "Age", key: ageSec, cell: (guest) => (guest.as_of ? duration(ageSec(guest)) : none), kind: "number" },
+    { title: "State", key: (guest) => (needsAttention(guest) ? 0 : 1), cell: stateCell },
+  ],
+});
+
+export function drawMirrors({ mirrors, offers }) {
+  const pairs = [...mirrors.map((m) => ({ ...m, where: `from ${m.name}` })), ...offers.map((o) => ({ ...o, where: `at ${o.name ?? o.id}` }))];
+  show(byId("mirror-gaps"), pairs.map((pair) => pair.error && notice("warn", `The copies ${pair.where}: ${pair.error}`)));
+  table.setRows(pairs.flatMap(({ where, guests }) => guests.map((guest) => ({ ...guest, where }))),
+    "No guest has a copy at another site. Begin with: trinas mirror offer VOLUME");
+}

@@ -30,6 +30,7 @@ RULES_PACKAGES = prometheus
 RACE_PACKAGES  = gcc libc6-dev
 DRILL_PACKAGES = iproute2
 DEMO_PACKAGES  = iproute2 qemu-utils qemu-block-extra e2fsprogs
+MIRROR_PACKAGES = iproute2 qemu-system-x86 kmod xz-utils
 BENCH_PACKAGES = iproute2 util-linux qemu-utils qemu-block-extra mount nfs-ganesha nfs-ganesha-vfs nfs-ganesha-gluster glusterfs-server rpcbind user-mode-linux fio e2fsprogs
 SCALE_PACKAGES = iproute2 qemu-utils
 E2E_PACKAGES   = iproute2 procps util-linux user-mode-linux mount nfs-common nfs-kernel-server rpcbind fio sqlite3 git python3 e2fsprogs qemu-utils qemu-block-extra qemu-system-x86 kmod xz-utils stress-ng dbench bonnie++ nbd-client libjson-perl
@@ -40,7 +41,7 @@ APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount user-mode-linux qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build install uninstall release release-test check test lint apidiff vulncheck rules race sim plugin-test proxmox-test zfs-test demo screenshots drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test check test lint apidiff vulncheck rules race sim plugin-test proxmox-test zfs-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^[a-z][a-z0-9-]*:.*## / {printf "make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -106,7 +107,7 @@ SEEDS ?= 100
 FIRST ?= 1
 sim: ## whole clusters in virtual time: SEEDS=n seeds from FIRST=x on
 	mkdir -p build
-	SEEDS=$(SEEDS) FIRST=$(FIRST) $(GO) test -count 1 -timeout 120m -v ./replica/sim -run 'TestMixed|TestSim' >build/sim.log; \
+	SEEDS=$(SEEDS) FIRST=$(FIRST) $(GO) test -count 1 -timeout 120m -v ./replica/sim ./agent/internal/protect ./agent/internal/mirror -run 'TestMixed|TestSim|_UnderFaults' >build/sim.log; \
 	status=$$?; grep -vE '^ *(=== |--- PASS)' build/sim.log; exit $$status
 
 # PVE_PERL=DIR:DIR... runs the tests over the real classes of Proxmox VE that are there.
@@ -134,6 +135,12 @@ screenshots: ## the web page in several states, in build/screenshots; renews doc
 demo: build/trinas build/demo ## three agents keep a disk image alive while their primary is killed
 	packaging/deps.sh $(DEMO_PACKAGES)
 	build/demo -binary build/trinas $(DEMO_FLAGS)
+
+demo-mirror: build/trinas ## a QEMU guest loses its site, runs at another one, and returns
+	packaging/deps.sh $(MIRROR_PACKAGES)
+	test -d build/kernel || test/kernel.sh build/kernel
+	CGO_ENABLED=0 $(GO) build -o build/demo-mirror ./test/demo-mirror
+	build/demo-mirror -binary build/trinas $(DEMO_FLAGS)
 
 drill-local: build/trinas build/drill ## trinas drill on three agents: what losing a node costs (DRILL_FLAGS="-kill 3")
 	packaging/deps.sh $(DRILL_PACKAGES)
@@ -188,7 +195,7 @@ copyright: ## debian/copyright, when other modules are linked than before
 	mv build/copyright debian/copyright
 
 deps: ## install the Debian packages that the targets above need
-	packaging/deps.sh $(sort $(LINT_PACKAGES) $(UNIT_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(SCALE_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(ZFS_PACKAGES) $(BOOT_PACKAGES))
+	packaging/deps.sh $(sort $(LINT_PACKAGES) $(UNIT_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(MIRROR_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(SCALE_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(ZFS_PACKAGES) $(BOOT_PACKAGES))
 
 tidy: ## go.mod, go.sum and the form of all Go files
 	$(GO) mod tidy

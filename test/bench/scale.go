@@ -52,6 +52,10 @@ func (b *scaleBench) rows() []scaleRow {
 		{name: "merge-busy", run: b.mergesUnderWrites},
 		{name: "fragments", run: b.fragments},
 		{name: "commands", run: b.commands},
+		{name: "mirror-first", run: b.mirrorFirstCopy},
+		{name: "mirror-break", run: b.mirrorBreak},
+		{name: "mirror-age", run: func(ctx context.Context) error { return b.mirrorAges(ctx, 256<<20) }},
+		{name: "mirror-wide", run: func(ctx context.Context) error { return b.mirrorAges(ctx, 4<<30) }},
 		{name: "reboot", run: b.reboot, optional: true},
 	}
 }

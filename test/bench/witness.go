@@ -16,7 +16,7 @@ func (b *longBench) witness(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, l.Close(), l.Remove()) }()
-	if err := l.MoveAway(ctx, l.Nodes[2]); err != nil {
+	if err := l.MoveAway(ctx, l.Nodes[2], lab.WitnessLink()); err != nil {
 		return err
 	}
 	pair, err := startCluster(ctx, l)

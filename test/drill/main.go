@@ -85,7 +85,7 @@ func fail(err error) int {
 // drills forms a cluster and runs all kinds.
 func drills(ctx context.Context, l *lab.Lab, n rounds, cableRounds, restartRounds int, asJSON bool) error {
 	if last := l.Nodes[2]; last.Witness {
-		if err := l.MoveAway(ctx, last); err != nil {
+		if err := l.MoveAway(ctx, last, lab.WitnessLink()); err != nil {
 			return err
 		}
 	}

@@ -11,17 +11,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// What a link to another site does, each way. Not every kernel has netem, so this process carries the frames:
+// Link is what a link to another site does, each way. Not every kernel has netem, so this process carries the frames:
 //
 //	the node's port -- bridge far -- tap outer ~~ carry ~~ tap inner -- br0
-const (
-	farDelay          = 25 * time.Millisecond
-	farBytesPerSecond = 1_000_000 / 8
-	farFrames         = 64 // under way; more are lost
-)
+type Link struct {
+	Delay          time.Duration
+	BytesPerSecond int
+	Frames         int // in flight; more are lost
+}
 
-// MoveAway puts a node behind a link of 1 Mbit/s, 50 ms there and back. One node of a lab can be.
-func (l *Lab) MoveAway(ctx context.Context, n *Node) error {
+// WitnessLink has 1 Mbit/s, and takes 50 ms there and back.
+func WitnessLink() Link { return Link{25 * time.Millisecond, 1_000_000 / 8, 64} }
+
+// MirrorLink has 100 Mbit/s, and takes 50 ms there and back. Its queue holds as much again.
+func MirrorLink() Link { return Link{25 * time.Millisecond, 100_000_000 / 8, 640} }
+
+// MoveAway puts a node behind a link. One node of a lab can be.
+func (l *Lab) MoveAway(ctx context.Context, n *Node, far Link) error {
 	w := l.net
 	inner, err := w.openTap("inner")
 	if err != nil {
@@ -31,8 +37,8 @@ func (l *Lab) MoveAway(ctx context.Context, n *Node) error {
 	if err != nil {
 		return err
 	}
-	go carry(inner, outer)
-	go carry(outer, inner)
+	go far.carry(inner, outer)
+	go far.carry(outer, inner)
 	link := "ip -n " + w.hub.NS + " link "
 	return runAll(ctx, link+"add far up type bridge", link+"set dev inner master br0 up", link+"set dev outer master far up",
 		link+fmt.Sprintf("set dev port%d master far", slices.Index(w.hosts, n.Host)+1))
@@ -59,12 +65,12 @@ func (w *network) openTap(name string) (*os.File, error) {
 }
 
 // carry passes frames on, late, until from is closed.
-func carry(from, to *os.File) {
+func (l Link) carry(from, to *os.File) {
 	type frame struct {
 		data []byte
 		due  time.Time
 	}
-	way := make(chan frame, farFrames)
+	way := make(chan frame, l.Frames)
 	defer close(way)
 	go func() {
 		for f := range way {
@@ -79,9 +85,9 @@ func carry(from, to *os.File) {
 		if err != nil {
 			return
 		}
-		left := time.Now().Add(max(0, time.Until(free)) + time.Duration(n)*time.Second/farBytesPerSecond)
+		left := time.Now().Add(max(0, time.Until(free)) + time.Duration(n)*time.Second/time.Duration(l.BytesPerSecond))
 		select {
-		case way <- frame{data[:n], left.Add(farDelay)}:
+		case way <- frame{data[:n], left.Add(l.Delay)}:
 			free = left
 		default:
 		}

@@ -9,6 +9,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,7 +23,7 @@ import (
 // retryPause is the wait before a write is repeated that the gateway has asked to send later.
 const retryPause = 20 * time.Millisecond
 
-// Images is a set of files in a volume's root directory, opened over one NFS connection. Unlike a
+// Images is a set of files in a volume, opened over one NFS connection. Unlike a
 // drill.File it takes concurrent writes, and does not survive a restart of its node's agent.
 type Images struct {
 	client  *nfs3.Client
@@ -40,13 +41,28 @@ func (n *Node) OpenImages(ctx context.Context, volume string, names ...string) (
 	m := &Images{client: client, names: names, handles: make([][]byte, len(names))}
 	m.root, err = client.Mnt(ctx, "/"+volume)
 	for i := 0; i < len(names) && err == nil; i++ {
-		m.handles[i], err = client.Create(ctx, m.root, names[i], 0o644)
+		m.handles[i], err = m.create(ctx, names[i])
 	}
 	if err != nil {
 		m.Close()
 		return nil, fmt.Errorf("node %s: open images in volume %s: %w", n.Name, volume, err)
 	}
 	return m, nil
+}
+
+// create opens a file, and creates what is missing of its path.
+func (m *Images) create(ctx context.Context, path string) ([]byte, error) {
+	dir, names := m.root, strings.Split(path, "/")
+	for _, name := range names[:len(names)-1] {
+		below, _, err := m.client.Lookup(ctx, dir, name)
+		if drill.IsStatus(err, nfs.NFSStatusNoEnt) {
+			below, err = m.client.MkDir(ctx, dir, name, 0o755)
+		}
+		if dir = below; err != nil {
+			return nil, err
+		}
+	}
+	return m.client.Create(ctx, dir, names[len(names)-1], 0o644)
 }
 
 // Close ends the connection.
@@ -68,7 +84,7 @@ func (m *Images) Truncate(ctx context.Context, sizeBytes int64) error {
 	return nil
 }
 
-// Remove removes every image.
+// Remove removes every image, all of which must be in the volume's root.
 func (m *Images) Remove(ctx context.Context) error {
 	for _, name := range m.names {
 		if err := m.client.Remove(ctx, m.root, name); err != nil {
@@ -84,6 +100,7 @@ type Workload struct {
 	Depth      int     // writes in flight
 	Count      int     // writes in total; 0: until stopped
 	PerSecond  float64 // the average rate over all images; 0: unthrottled
+	Random     bool    // the data cannot be compressed
 
 	// Offset returns the offset of an image's write number n, from 0. It is called concurrently.
 	Offset func(n int) int64
@@ -140,8 +157,12 @@ func (m *Images) run(ctx context.Context, w Workload, stopping <-chan struct{}) 
 	for i := range w.Depth {
 		workers.Go(func() {
 			data := bytes.Repeat([]byte{0xa5}, w.BlockBytes) // zeros would become holes
+			step := 4096
+			if w.Random {
+				step = 8
+			}
 			for errs[i] == nil {
-				for off := 0; off+8 <= len(data); off += 4096 { // a resync skips blocks that have not changed
+				for off := 0; off+8 <= len(data); off += step { // a resync skips blocks that have not changed
 					binary.LittleEndian.PutUint64(data[off:], rand.Uint64())
 				}
 				n := int(issued.Add(1) - 1)

@@ -148,14 +148,16 @@ func (l *Lab) Remove() error { return os.RemoveAll(l.Dir) }
 
 // Form starts all agents and makes them one cluster: trinas init on the first node, trinas token
 // and trinas join for each other one.
-func (l *Lab) Form(ctx context.Context) error {
+func (l *Lab) Form(ctx context.Context) error { return l.form(ctx, "lab") }
+
+func (l *Lab) form(ctx context.Context, cluster string) error {
 	for _, n := range l.Nodes {
 		if err := n.Start(ctx); err != nil {
 			return err
 		}
 	}
 	first := l.Nodes[0]
-	if _, err := first.CLI(ctx, "init", "--name", "lab", "--node", first.Name); err != nil {
+	if _, err := first.CLI(ctx, "init", "--name", cluster, "--node", first.Name); err != nil {
 		return err
 	}
 	for _, n := range l.Nodes[1:] {

@@ -34,7 +34,7 @@ func TestWitness(t *testing.T) {
 	ctx, l := u.ctx, u.lab
 	n1, n2, w := l.Nodes[0], l.Nodes[1], l.Nodes[2]
 	if _, err := os.Stat("/dev/net/tun"); err == nil && os.Geteuid() == 0 {
-		u.must(l.MoveAway(ctx, w))
+		u.must(l.MoveAway(ctx, w, WitnessLink()))
 	}
 	for _, n := range l.Nodes {
 		u.must(n.Start(ctx))

@@ -1,6 +1,6 @@
 // Command vm is what the host runs of scenario vm: a QEMU guest, whose disk lies on the volume by QEMU's own
 // NFS client, appends a numbered, durable record every 5 ms, and tells the host over its serial line which
-// were acknowledged. The same program is the guest's first process (inside.go).
+// were acknowledged. The same program is the guest's first process (test/lab/records).
 //
 //  1. It moves live from n1 to n2 to n3 to n1: no number is missing, the downtime is below 300 ms.
 //  2. Snapshots are taken of it while it writes: a clone of each has what was acknowledged, without a gap. In the end the disk is rolled back
@@ -25,6 +25,7 @@ import (
 	"trinas/agent/control"
 	"trinas/test/e2e/ask"
 	"trinas/test/lab"
+	"trinas/test/lab/records"
 	"trinas/test/lab/vm"
 )
 
@@ -51,7 +52,7 @@ type scenario struct {
 
 func main() {
 	if os.Getpid() == 1 {
-		inside()
+		records.Inside()
 	}
 	if err := run(); err != nil {
 		checks.Report("scenario", err)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"trinas/test/e2e/ask"
+	"trinas/test/lab/records"
 	"trinas/test/lab/vm"
 )
 
@@ -23,7 +24,7 @@ func (s *scenario) play() error {
 	if err := host.MakeDirs(s.ctx, "/"+s.volume, "images", "100"); err != nil {
 		return err
 	}
-	if _, err := host.Output(s.ctx, "qemu-img", "create", "-q", "-f", "raw", s.url(n1), strconv.Itoa(diskBytes)); err != nil {
+	if _, err := host.Output(s.ctx, "qemu-img", "create", "-q", "-f", "raw", s.url(n1), strconv.Itoa(records.DiskBytes)); err != nil {
 		return err
 	}
 	if err := s.activate(n1); err != nil {
@@ -48,15 +49,15 @@ func (s *scenario) play() error {
 	if err != nil {
 		return err
 	}
-	if err := s.bringBack(first, second.said().found); err != nil {
+	if err := s.bringBack(first, second.Said().Found); err != nil {
 		return err
 	}
 	checks.Report("the new guest goes on", s.goesOn(second))
-	second.machine().Kill()
-	first.machine().Kill()
+	second.Machine().Kill()
+	first.Machine().Kill()
 	checks.Report("the guest on n2 has ended", s.deactivate(n2))
-	end := second.said()
-	checks.Report("the new guest had no errors", end.fault())
+	end := second.Said()
+	checks.Report("the new guest had no errors", end.Fault())
 	if err := s.compare(told, end); err != nil {
 		return err
 	}
@@ -64,34 +65,34 @@ func (s *scenario) play() error {
 }
 
 // boot starts an incarnation and waits until it has looked at its disk.
-func (s *scenario) boot(n *node, run int) (*incarnation, error) {
+func (s *scenario) boot(n *node, run int) (*records.Incarnation, error) {
 	m, err := s.start(n, fmt.Sprintf("run%d", run), run, "")
 	if err != nil {
 		return nil, err
 	}
-	i := &incarnation{run: run, machines: []*vm.Machine{m}}
+	i := &records.Incarnation{Run: run, Machines: []*vm.Machine{m}}
 	return i, ask.Await(s.ctx, waitTimeout, fmt.Sprintf("the guest of run %d to boot", run), func() (bool, error) {
-		said := i.said()
+		said := i.Said()
 		select {
 		case <-m.Ended():
-			return false, fmt.Errorf("it has ended: %s", said.broken)
+			return false, fmt.Errorf("it has ended: %s", said.Broken)
 		default:
 		}
-		return said.started || said.broken != "", nil
+		return said.Started || said.Broken != "", nil
 	})
 }
 
 // goesOn waits for more records, and for no errors.
-func (s *scenario) goesOn(i *incarnation) error {
-	before := i.said().written
+func (s *scenario) goesOn(i *records.Incarnation) error {
+	before := i.Said().Written
 	return ask.Await(s.ctx, waitTimeout, "more records", func() (bool, error) {
-		now := i.said()
-		return now.written >= before+enough, now.fault()
+		now := i.Said()
+		return now.Written >= before+enough, now.Fault()
 	})
 }
 
 // travel moves the guest through all nodes and back to the first.
-func (s *scenario) travel(guest *incarnation) error {
+func (s *scenario) travel(guest *records.Incarnation) error {
 	var moves []move
 	for i, from := range s.nodes {
 		to := s.nodes[(i+1)%len(s.nodes)]
@@ -101,7 +102,7 @@ func (s *scenario) travel(guest *incarnation) error {
 			return fmt.Errorf("the guest is stuck on %s", from.Name)
 		}
 		checks.Report(name+": writes on", s.goesOn(guest))
-		m.gap = guest.said().longest
+		m.gap = guest.Said().Longest
 		var slow error
 		if m.Downtime >= downtimeGoal {
 			slow = fmt.Errorf("QEMU reports %v", m.Downtime)
@@ -109,54 +110,54 @@ func (s *scenario) travel(guest *incarnation) error {
 		checks.Report(name+": downtime under "+downtimeGoal.String(), slow)
 		moves = append(moves, m)
 	}
-	said := guest.said()
-	checks.Report("no record was lost by moving", said.fault())
+	said := guest.Said()
+	checks.Report("no record was lost by moving", said.Fault())
 	printTable(moves)
 	return nil
 }
 
 // move moves the guest live, as Proxmox does: the disk is activated where it goes to while it is active where
 // it is.
-func (s *scenario) move(guest *incarnation, from, to *node) (move, error) {
+func (s *scenario) move(guest *records.Incarnation, from, to *node) (move, error) {
 	if err := s.activate(to); err != nil {
 		return move{}, err
 	}
 	uri := "tcp:" + to.Address + ":" + migratePort
-	target, err := s.start(to, from.Name+"-"+to.Name, guest.run, uri)
+	target, err := s.start(to, from.Name+"-"+to.Name, guest.Run, uri)
 	if err != nil {
 		return move{}, err
 	}
-	source := guest.machine()
-	guest.since = guest.said().last
+	source := guest.Machine()
+	guest.Since = guest.Said().Last
 	result, err := source.Migrate(s.ctx, target, uri)
 	if err != nil {
 		return move{}, err
 	}
-	guest.machines = append(guest.machines, target)
+	guest.Machines = append(guest.Machines, target)
 	source.Kill()
 	return move{Migration: result}, s.deactivate(from)
 }
 
 // freeze pulls the cable of n1, where the guest is, and stops the guest's process. It returns what the
 // guest has said until then.
-func (s *scenario) freeze(guest *incarnation) (said, error) {
+func (s *scenario) freeze(guest *records.Incarnation) (records.Said, error) {
 	if _, err := s.runner.Ask("primary", "n1"); err != nil {
-		return said{}, err
+		return records.Said{}, err
 	}
 	if _, err := s.runner.Ask("cut", "n1"); checks.Report("n1 is cut off", err) != nil {
-		return said{}, err
+		return records.Said{}, err
 	}
 	// A node that is cut off acknowledges nothing: the guest falls silent with a write under way.
 	err := ask.Await(s.ctx, waitTimeout, "the guest to fall silent", func() (bool, error) {
-		now := guest.said()
-		return time.Since(now.at) > time.Second, now.fault()
+		now := guest.Said()
+		return time.Since(now.At) > time.Second, now.Fault()
 	})
 	checks.Report("its guest waits, and has no error", err)
-	return guest.said(), guest.machine().Freeze()
+	return guest.Said(), guest.Machine().Freeze()
 }
 
 // takeOver starts the guest anew, on n, as Proxmox HA does when it has declared the other node dead.
-func (s *scenario) takeOver(n *node, old said) (*incarnation, error) {
+func (s *scenario) takeOver(n *node, old records.Said) (*records.Incarnation, error) {
 	err := ask.Await(s.ctx, waitTimeout, "n1 to be shut out", func() (bool, error) {
 		if err := s.activate(n); err != nil {
 			return false, err
@@ -171,20 +172,20 @@ func (s *scenario) takeOver(n *node, old said) (*incarnation, error) {
 	if err != nil {
 		return nil, err
 	}
-	found := guest.said()
-	err = found.fault()
-	if err == nil && found.found < old.last {
-		err = fmt.Errorf("%d records of %d", found.found, old.last)
+	found := guest.Said()
+	err = found.Fault()
+	if err == nil && found.Found < old.Last {
+		err = fmt.Errorf("%d records of %d", found.Found, old.Last)
 	}
 	checks.Report("started on n2: every acknowledged record is there", err)
-	fmt.Printf("= records acknowledged before n1 was cut off: %d; there on n2: %d\n", old.last, found.found)
+	fmt.Printf("= records acknowledged before n1 was cut off: %d; there on n2: %d\n", old.Last, found.Found)
 	checks.Report("the new guest writes on n2", s.goesOn(guest))
 	return guest, nil
 }
 
 // bringBack puts n1's cable back and lets the old guest go on. Of the write that was under way it may be told
 // that it is done, if it was before the new guest has looked at the disk, at its first known records.
-func (s *scenario) bringBack(old *incarnation, known uint64) error {
+func (s *scenario) bringBack(old *records.Incarnation, known uint64) error {
 	before, err := s.timesFenced()
 	if err != nil {
 		return err
@@ -192,12 +193,12 @@ func (s *scenario) bringBack(old *incarnation, known uint64) error {
 	if _, err := s.runner.Ask("heal", "n1"); checks.Report("n1 is back", err) != nil {
 		return err
 	}
-	if err := old.machine().Thaw(); err != nil {
+	if err := old.Machine().Thaw(); err != nil {
 		return err
 	}
-	err = ask.Await(s.ctx, waitTimeout, "the old guest to be refused", func() (bool, error) { return len(old.said().refused) >= 3, nil })
-	if after := old.said(); err == nil && after.last > known {
-		err = fmt.Errorf("it was told that record %d is written", after.last)
+	err = ask.Await(s.ctx, waitTimeout, "the old guest to be refused", func() (bool, error) { return len(old.Said().Refused) >= 3, nil })
+	if after := old.Said(); err == nil && after.Last > known {
+		err = fmt.Errorf("it was told that record %d is written", after.Last)
 	}
 	checks.Report("the old guest is refused, again and again", err)
 	after, err := s.timesFenced()

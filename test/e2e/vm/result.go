@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"trinas/test/lab/records"
 	"trinas/test/lab/vm"
 )
 
@@ -39,7 +40,7 @@ func printTable(moves []move) {
 
 // compare reads the whole disk through n3 and looks for every record: those that the first guest was told of
 // are there; from where the second began all are its own; nothing else is there.
-func (s *scenario) compare(first, second said) error {
+func (s *scenario) compare(first, second records.Said) error {
 	n3, copied := s.nodes[2], filepath.Join(s.dir, "copy.raw")
 	if err := n3.host().Convert(s.ctx, s.url(n3), copied); err != nil {
 		return err
@@ -49,33 +50,33 @@ func (s *scenario) compare(first, second said) error {
 		return err
 	}
 	checks.Report("the disk, read through n3", check(disk, first, second))
-	fmt.Printf("= %d records by the first guest, %d by the second\n", second.found, second.written)
+	fmt.Printf("= %d records by the first guest, %d by the second\n", second.Found, second.Written)
 	return nil
 }
 
 // check compares a disk with what the guests have said.
-func check(disk []byte, first, second said) error {
-	if len(disk) != diskBytes {
-		return fmt.Errorf("%d bytes, not %d", len(disk), diskBytes)
+func check(disk []byte, first, second records.Said) error {
+	if len(disk) != records.DiskBytes {
+		return fmt.Errorf("%d bytes, not %d", len(disk), records.DiskBytes)
 	}
-	if second.found < first.last {
-		return fmt.Errorf("records %d to %d are lost", second.found+1, first.last)
+	if second.Found < first.Last {
+		return fmt.Errorf("records %d to %d are lost", second.Found+1, first.Last)
 	}
-	for i := range uint64(maxRecords) {
-		r, written, err := parse(disk[i*recordBytes:][:recordBytes])
-		want := record{number: i + 1, run: 1}
-		if want.number > second.found {
-			want.run = 2
+	for i := range uint64(records.Max) {
+		r, written, err := records.Parse(disk[i*records.Bytes:][:records.Bytes])
+		want := records.Record{Number: i + 1, Run: 1}
+		if want.Number > second.Found {
+			want.Run = 2
 		}
 		switch {
 		case err != nil:
-			return fmt.Errorf("record %d: %w", want.number, err)
-		case !written && want.number <= second.last:
-			return fmt.Errorf("record %d is lost; the last acknowledged is %d", want.number, second.last)
+			return fmt.Errorf("record %d: %w", want.Number, err)
+		case !written && want.Number <= second.Last:
+			return fmt.Errorf("record %d is lost; the last acknowledged is %d", want.Number, second.Last)
 		case written && r != want:
-			return fmt.Errorf("in place of record %d of guest %d is %d of guest %d", want.number, want.run, r.number, r.run)
-		case written && want.number > second.last+1:
-			return fmt.Errorf("record %d is there, and the guest was only at %d", want.number, second.last)
+			return fmt.Errorf("in place of record %d of guest %d is %d of guest %d", want.Number, want.Run, r.Number, r.Run)
+		case written && want.Number > second.Last+1:
+			return fmt.Errorf("record %d is there, and the guest was only at %d", want.Number, second.Last)
 		}
 	}
 	return nil

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+
+	"trinas/test/lab/records"
 )
 
 // liveSnapshots are taken of the guest's disk while it writes.
@@ -13,14 +15,14 @@ func snapshotName(i int) string { return fmt.Sprintf("live%d", i) }
 
 // snapshots takes snapshots of the guest that runs, through one node after the other. A clone of each has every record that was acknowledged
 // before, and those that follow without a gap: as after a power cut at that moment.
-func (s *scenario) snapshots(guest *incarnation) error {
+func (s *scenario) snapshots(guest *records.Incarnation) error {
 	var moments [liveSnapshots][2]uint64 // the last record before the snapshot, and behind it
 	for i := range moments {
-		before := guest.said().last
+		before := guest.Said().Last
 		if _, err := s.trinas(s.nodes[i%len(s.nodes)], "image", "snapshot", s.volume, snapshotName(i), diskName); err != nil {
 			return err
 		}
-		moments[i] = [2]uint64{before, guest.said().last}
+		moments[i] = [2]uint64{before, guest.Said().Last}
 		checks.Report(snapshotName(i)+": the guest goes on", s.goesOn(guest))
 	}
 	for i, m := range moments {
@@ -46,17 +48,17 @@ func (s *scenario) lastIn(n *node, snapshot, clone string) (last uint64, err err
 	if err != nil {
 		return 0, err
 	}
-	for at := 0; at < len(disk); at += recordBytes {
-		r, written, err := parse(disk[at:][:recordBytes])
+	for at := 0; at < len(disk); at += records.Bytes {
+		r, written, err := records.Parse(disk[at:][:records.Bytes])
 		switch {
 		case err != nil:
 			return last, fmt.Errorf("record %d: %w", last+1, err)
 		case !written && last == 0:
 			return 0, fmt.Errorf("it has no record")
-		case written && r.number != last+1, written && at/recordBytes != int(last):
-			return last, fmt.Errorf("record %d is in the place of %d", r.number, at/recordBytes+1)
+		case written && r.Number != last+1, written && at/records.Bytes != int(last):
+			return last, fmt.Errorf("record %d is in the place of %d", r.Number, at/records.Bytes+1)
 		case written:
-			last = r.number
+			last = r.Number
 		}
 	}
 	return last, os.Remove(copied)
@@ -78,20 +80,20 @@ func (s *scenario) rollback(n *node) error {
 	if err != nil {
 		return err
 	}
-	found := guest.said()
-	if err = found.fault(); err == nil && found.found != was {
-		err = fmt.Errorf("%d records, and %d in the snapshot", found.found, was)
+	found := guest.Said()
+	if err = found.Fault(); err == nil && found.Found != was {
+		err = fmt.Errorf("%d records, and %d in the snapshot", found.Found, was)
 	}
 	checks.Report("rolled back, the guest finds what it had at the snapshot", err)
 	checks.Report("and goes on from there", s.goesOn(guest))
 	_, err = s.trinas(s.nodes[0], "image", "rollback", s.volume, snapshotName(0), diskName, "--yes")
-	now := guest.said()
+	now := guest.Said()
 	if err == nil {
 		err = fmt.Errorf("nobody has refused it")
 	} else {
-		err = now.fault()
+		err = now.Fault()
 	}
 	checks.Report("a rollback under the running guest is refused", err)
-	guest.machine().Kill()
+	guest.Machine().Kill()
 	return s.deactivate(n)
 }

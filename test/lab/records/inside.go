@@ -1,4 +1,4 @@
-package main
+package records
 
 import (
 	"errors"
@@ -29,8 +29,8 @@ const (
 	readBytes  = 64 << 10
 )
 
-// inside never returns.
-func inside() {
+// Inside never returns.
+func Inside() {
 	err := work()
 	fmt.Println("broken", err)
 	for {
@@ -71,7 +71,7 @@ func work() error {
 		return err
 	}
 	fmt.Println("found", last)
-	return write(disk, buffer[:recordBytes], last, run)
+	return write(disk, buffer[:Bytes], last, run)
 }
 
 func load(path string) error {
@@ -102,14 +102,14 @@ func runNumber() (uint64, error) {
 
 // find gives the number of the last record.
 func find(disk int, buffer []byte) (last uint64, err error) {
-	for last < maxRecords {
-		if _, err := unix.Pread(disk, buffer, int64(last)*recordBytes); err != nil {
+	for last < Max {
+		if _, err := unix.Pread(disk, buffer, int64(last)*Bytes); err != nil {
 			return 0, fmt.Errorf("read from record %d on: %w", last+1, err)
 		}
-		for block := range slices.Chunk(buffer, recordBytes) {
-			r, written, err := parse(block)
-			if err == nil && written && r.number != last+1 {
-				err = fmt.Errorf("it says %d", r.number)
+		for block := range slices.Chunk(buffer, Bytes) {
+			r, written, err := Parse(block)
+			if err == nil && written && r.Number != last+1 {
+				err = fmt.Errorf("it says %d", r.Number)
 			}
 			if err != nil || !written {
 				return last, err
@@ -122,9 +122,9 @@ func find(disk int, buffer []byte) (last uint64, err error) {
 
 // write appends records until the disk is full.
 func write(disk int, block []byte, last, run uint64) error {
-	for number := last + 1; number <= maxRecords; {
-		record{number, run}.put(block)
-		if _, err := unix.Pwrite(disk, block, int64(number-1)*recordBytes); err != nil {
+	for number := last + 1; number <= Max; {
+		Record{number, run}.Put(block)
+		if _, err := unix.Pwrite(disk, block, int64(number-1)*Bytes); err != nil {
 			fmt.Println("refused", number, err)
 			time.Sleep(tryAgain)
 			continue

@@ -329,6 +329,7 @@ func (h *handle) WriteSync(p []byte, off int64) error {
 func (h *handle) ReadStored(p []byte, off int64) (int, error) { return h.ReadAt(p, off) }
 
 func (h *handle) StartWriteback(int64, int64) error { return nil }
+func (h *handle) AwaitWriteback(int64, int64, bool) {}
 func (h *handle) WriteDirect(p []byte, off int64) error {
 	_, err := h.WriteAt(p, off)
 	return err

@@ -83,6 +83,9 @@ type File interface {
 	// StartWriteback hints that [off, off+length) should go to the disk soon; it does not wait
 	// for the disk and makes nothing durable. Length 0: to the end.
 	StartWriteback(off, length int64) error
+	// AwaitWriteback waits for the write-back that has begun in [off, off+length), and then drops
+	// that range from memory if drop is set. It makes nothing durable. The next Sync reports its errors.
+	AwaitWriteback(off, length int64, drop bool)
 	// DropCached hints that the kernel need not keep in memory what it has of the file and is on the disk.
 	DropCached() error
 	// Sync returns once content and size are durable (fdatasync). After an error nothing is

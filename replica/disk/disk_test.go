@@ -152,6 +152,7 @@ func TestFile_ReadWrite(t *testing.T) {
 			t.Fatal("content differs after a hole")
 		}
 		check(t, f.StartWriteback(0, 0))
+		f.AwaitWriteback(0, 0, true)
 		check(t, f.Sync())
 
 		n, err := f.ReadAt(make([]byte, 10), 4*BlockBytes-4)
@@ -303,4 +304,12 @@ func TestFile_ReadStored(t *testing.T) {
 		_, err = f.ReadStored(p, 1)
 		want(t, err, fs.ErrInvalid)
 	})
+}
+
+// Goal: an error that AwaitWriteback has taken from the kernel is not lost. The next Sync returns it.
+func TestFile_AwaitWritebackError(t *testing.T) {
+	f := create(t, OS(t.TempDir()), "f")
+	f.AwaitWriteback(-BlockBytes, BlockBytes, false)
+	want(t, f.Sync(), syscall.EINVAL)
+	check(t, f.Sync())
 }

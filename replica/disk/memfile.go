@@ -188,6 +188,10 @@ func (f *memFile) StartWriteback(off, length int64) error {
 	return f.do("writeback", off, length, func() error { return nil })
 }
 
+func (f *memFile) AwaitWriteback(off, length int64, _ bool) {
+	_ = f.do("await writeback", off, length, func() error { return nil }) // for hooks that count or delay
+}
+
 func (f *memFile) WriteDirect(p []byte, off int64) error {
 	if err := checkAligned("writedirect", "mem:/"+f.name, p, off); err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -15,6 +16,9 @@ import (
 const zeroChunkBytes = 1 << 20 // what Preallocate writes at a time
 
 type osFile struct {
+	awaiting     sync.RWMutex          // shared by the calls of AwaitWriteback
+	writebackErr atomic.Pointer[error] // what one of them has found since the last Sync
+
 	f    *os.File
 	raw  syscall.RawConn // of f: keeps the descriptor open while a call uses it
 	kind func() kind     // of its file system, found when it is first needed
@@ -122,7 +126,29 @@ func (f *osFile) DropCached() error {
 	return f.call("drop from memory", func(fd int) error { return unix.Fadvise(fd, 0, 0, unix.FADV_DONTNEED) })
 }
 
-func (f *osFile) Sync() error { return f.call("fdatasync", unix.Fdatasync) }
+// AwaitWriteback keeps an error for Sync. Linux reports a failed write-back once per descriptor, to
+// whichever call waits first (file_fdatawait_range in mm/filemap.c).
+func (f *osFile) AwaitWriteback(off, length int64, drop bool) {
+	f.awaiting.RLock()
+	defer f.awaiting.RUnlock()
+	if err := f.call("write back", func(fd int) error {
+		return unix.SyncFileRange(fd, off, length, unix.SYNC_FILE_RANGE_WAIT_BEFORE)
+	}); err != nil {
+		f.writebackErr.Store(&err)
+	} else if drop {
+		_ = f.call("drop from memory", func(fd int) error { return unix.Fadvise(fd, off, length, unix.FADV_DONTNEED) }) // a hint
+	}
+}
+
+func (f *osFile) Sync() error {
+	err := f.call("fdatasync", unix.Fdatasync)
+	f.awaiting.Lock() // a call that has taken the error may not have stored it yet
+	defer f.awaiting.Unlock()
+	if earlier := f.writebackErr.Swap(nil); earlier != nil {
+		return *earlier
+	}
+	return err
+}
 
 func (f *osFile) WriteSync(p []byte, off int64) error {
 	if err := checkAligned("writesync", f.f.Name(), p, off); err != nil {

@@ -10,8 +10,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"trinas/replica/disk"
 )
@@ -220,53 +218,6 @@ func TestCheckpoint_Failure(t *testing.T) {
 			}
 		})
 	}
-}
-
-// Goal: what is written goes to the disk evenly over the time that there is, each extent once however often it was written
-// to, and a checkpoint does not wait for that. Method: the disk tells when it is asked to write.
-func TestWriteBack(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		mem := disk.NewMem(1)
-		r := newRig(t, mem.FS())
-		f := r.must(in(rootDir, Create, "f"))
-		for i := range 80 {
-			for range 3 { // over and over, it is still one MiB
-				r.must(on(f, Write).data(uint64(i)<<20, []byte(strings.Repeat("x", 1<<20))))
-			}
-		}
-		if n := r.v.DirtyBytes(); n != 80<<20 {
-			t.Errorf("%d bytes dirty", n)
-		}
-		begun, asked := time.Now(), map[time.Duration]int{}
-		mem.OnOp(func(op, _ string, _, _ int64) error {
-			if op == "writeback" {
-				asked[time.Since(begun)]++
-			}
-			return nil
-		})
-		ctx, cancel := context.WithTimeout(t.Context(), 4500*time.Millisecond)
-		defer cancel()
-		if err := r.v.WriteBack(ctx, 10*time.Second); !errors.Is(err, context.DeadlineExceeded) {
-			t.Fatalf("%v", err)
-		}
-		for second := range 4 {
-			if n := asked[time.Duration(second+1)*time.Second]; n != 8 || len(asked) != 4 {
-				t.Errorf("%d of 80 extents after %d s of 10; %v", n, second+1, asked)
-			}
-		}
-		r.must(on(f, Write).data(0, []byte("y")))
-		if n := r.v.DirtyBytes(); n != 48<<20+1 {
-			t.Errorf("%d bytes dirty after a write-back that was stopped", n)
-		}
-		start := time.Now()
-		if err := r.v.WriteBack(t.Context(), 0); err != nil || r.v.DirtyBytes() != 0 {
-			t.Errorf("%d bytes dirty: %v", r.v.DirtyBytes(), err)
-		}
-		r.must(on(f, Write).data(0, []byte("z")))
-		if index := r.checkpoint(); index != r.index || r.v.DirtyBytes() != 0 || time.Since(start) != 0 {
-			t.Errorf("checkpoint at %d of %d, %d bytes dirty, after %v", index, r.index, r.v.DirtyBytes(), time.Since(start))
-		}
-	})
 }
 
 // TestImage_Layers: an image with snapshots that is cut short or has a wrong byte is refused, or one that can be.

@@ -1,85 +1,20 @@
 package volume
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
-	"time"
 )
 
 // How what was written to objects gets to the disk:
 //
-//	writeBack   all the time, little by little, so that synced writes of the log do not have to wait
-//	            for thousands of others
+//	writeBack   all the time, little by little (writeback.go)
 //	capture     between two entries: what is dirty becomes what is to be flushed
 //	flush       a sync of every captured object, with little left to write; then of the directories
 //	            that got or lost objects
 //
 // Objects that are removed meanwhile need no sync. When ctx ends, what is left stays to be
 // flushed and the next capture adds to it.
-
-const (
-	writebackStep  = 10 * time.Millisecond // between two waits: sleeping for less costs more than it smooths
-	writebackBatch = 8                     // extents that go at once, at least: to wake for fewer does so, too
-)
-
-// writeBack has the disk write what is dirty now, extent by extent, evenly over a time; the last ones at its end.
-func (s *objects) writeBack(ctx context.Context, over time.Duration) error {
-	extents := s.dirtyExtents()
-	begun, steps := time.Now(), max(min(len(extents)/writebackBatch, int(over/writebackStep)), 1)
-	for step := 1; step <= steps; step++ {
-		select {
-		case <-time.After(over*time.Duration(step)/time.Duration(steps) - time.Since(begun)):
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-		for _, e := range extents[len(extents)*(step-1)/steps : len(extents)*step/steps] {
-			if err := s.startWriteback(e); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-type extentOf struct {
-	id  FileID
-	num uint32
-}
-
-func (s *objects) dirtyExtents() []extentOf {
-	var extents []extentOf
-	s.mu.Lock()
-	for e := s.dirty.Front(); e != nil; e = e.Next() {
-		o := e.Value.(*object)
-		for num := range o.dirty {
-			extents = append(extents, extentOf{o.id, num})
-		}
-	}
-	s.mu.Unlock()
-	slices.SortFunc(extents, func(a, b extentOf) int { return cmp.Or(cmp.Compare(a.id, b.id), cmp.Compare(a.num, b.num)) })
-	return extents
-}
-
-// startWriteback has the kernel begin to write an extent, unless somebody else has.
-func (s *objects) startWriteback(e extentOf) error {
-	s.mu.Lock()
-	o := s.open[e.id]
-	if o == nil || o.dirty[e.num] == 0 {
-		s.mu.Unlock()
-		return nil
-	}
-	s.dirtyBytes -= int64(o.dirty[e.num])
-	delete(o.dirty, e.num)
-	o.refs++
-	s.mu.Unlock()
-	defer s.release(o)
-	if err := o.file.StartWriteback(int64(e.num)*ExtentBytes, ExtentBytes); err != nil {
-		return fmt.Errorf("start write-back of object %s: %w", s.fs.Path(objectPath(e.id)), err)
-	}
-	return nil
-}
 
 // capture gives the objects to flush, sorted.
 func (s *objects) capture() []FileID {
@@ -103,6 +38,9 @@ func (s *objects) capture() []FileID {
 func (s *objects) flush(ctx context.Context, ids []FileID) error {
 	for _, id := range ids {
 		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if err := s.drain(ctx, id); err != nil {
 			return err
 		}
 		if err := s.syncObject(id); err != nil {

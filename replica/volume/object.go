@@ -38,6 +38,7 @@ type objects struct {
 	opened     *OpenObjectLimit
 	closer     sync.Mutex // held by closeIdle
 	freeing    freeingQueue
+	tooDirty   chan struct{} // wakes write-back (1 buffered)
 
 	mu          sync.Mutex // guards below; not held across I/O
 	open        map[FileID]*object
@@ -46,6 +47,7 @@ type objects struct {
 	changedDirs map[string]struct{} // had objects made or removed since the last capture
 	flushDirs   map[string]struct{} // before it, and not synced yet
 	dirtyBytes  int64
+	wholeDirty  int // extents that are dirty throughout
 	closed      bool
 	failure     error // of a sync by closeIdle: what it was to make durable may be lost
 }
@@ -78,6 +80,7 @@ func newObjects(fsys disk.FS, opt Options, sums *sums) (*objects, error) {
 		changedDirs: make(map[string]struct{}),
 		flushDirs:   make(map[string]struct{}),
 		freeing:     freeingQueue{due: make(chan struct{}, 1)},
+		tooDirty:    make(chan struct{}, 1),
 	}
 	dirs, err := fsys.List(objectsDir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -197,7 +200,7 @@ func (s *objects) forget(o *object) io.Closer {
 // takeDirty forgets what the disk is to write of an object: it is about to be synced, or is gone. Called with mu held.
 func (s *objects) takeDirty(o *object) {
 	for _, bytes := range o.dirty {
-		s.dirtyBytes -= int64(bytes)
+		s.countDirty(bytes, 0)
 	}
 	o.dirty = nil
 }
@@ -241,8 +244,11 @@ func (s *objects) wrote(o *object, off, n uint64) {
 		had := o.dirty[num]
 		has := min(had+uint32(stop-off), ExtentBytes)
 		o.dirty[num] = has
-		s.dirtyBytes += int64(has - had)
+		s.countDirty(had, has)
 		off = stop
+	}
+	if s.isTooDirty() {
+		wake(s.tooDirty)
 	}
 }
 

@@ -230,6 +230,12 @@ func (f *overflowFile) StartWriteback(off, length int64) error {
 	return f.file.StartWriteback(off, length)
 }
 
+func (f *overflowFile) AwaitWriteback(off, length int64, drop bool) {
+	if !f.overflows.Load() {
+		f.file.AwaitWriteback(off, length, drop)
+	}
+}
+
 func (f *overflowFile) DropCached() error {
 	if f.overflows.Load() {
 		return nil

@@ -20,6 +20,9 @@ import (
 const (
 	// maxPendingPunches bounds the pending punches of one object. Beyond it, Apply punches at once.
 	maxPendingPunches = 4096
+	// leastPunchCost is the size that PendingPunchBytes counts for a smaller range. So the leader slows
+	// small discards down before maxPendingPunches is reached, where they would delay every image.
+	leastPunchCost = 128 << 10
 	// maxFreeStep and minFreeStep bound the bytes that are freed at a time. A punch holds the
 	// object's lock in the kernel, for which Apply may have to wait.
 	maxFreeStep = 8 << 20
@@ -101,7 +104,7 @@ func (p *pendingPunches) bytes() (n uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, r := range p.runs {
-		n += r.End - r.Offset
+		n += max(r.End-r.Offset, leastPunchCost)
 	}
 	return n
 }
@@ -213,7 +216,7 @@ func (s *objects) deferPunch(f *summedFile, r Run) {
 }
 
 // PendingPunchBytes returns the size of the ranges of a file that were discarded, and that the file
-// system has yet to free.
+// system has yet to free. A small range counts as 128 KiB.
 func (v *Volume) PendingPunchBytes(id FileID, gen uint32) uint64 {
 	v.mu.RLock()
 	in, e := v.table.find(id, gen)

@@ -19,6 +19,7 @@ type conn struct {
 	lane     lane
 	addr     string   // that was dialled; "" for an accepted one
 	instance instance // of the other side
+	version  uint16   // of the protocol; 0 for an accepted one
 	wire     *wire
 	tls      *tls.Conn
 	in       *bufio.Reader
@@ -119,6 +120,7 @@ func (t *Transport) greet(ctx context.Context, c *conn, config *tls.Config) erro
 	if h.status != welcome || h.lane != c.lane {
 		return fmt.Errorf("answered hello for the %s lane with %s, status %d", c.lane, h.lane, h.status)
 	}
+	c.version = min(h.max, maxVersion)
 	if err := t.checkRun(c); err != nil {
 		return err
 	}

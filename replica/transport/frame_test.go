@@ -234,7 +234,7 @@ func TestHello_Versions(t *testing.T) {
 	for _, c := range []struct {
 		min, max uint16
 		ok       bool
-	}{{1, 1, true}, {1, 5, true}, {0, 1, true}, {2, 5, false}, {0, 0, false}, {5, 1, false}} {
+	}{{1, 1, true}, {1, 5, true}, {0, 1, true}, {2, 5, true}, {3, 5, false}, {0, 0, false}, {5, 1, false}} {
 		_, err := parseHello(hello{min: c.min, max: c.max, lane: beatLane, node: 1}.append(nil))
 		if (err == nil) != c.ok {
 			t.Errorf("versions %d to %d: %v", c.min, c.max, err)

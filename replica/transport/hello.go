@@ -16,7 +16,12 @@ const (
 
 	// firstProbeLane and the following ones carry the probes of one link each (probe.go). Versions up to daec1dc refuse them.
 	firstProbeLane lane = 4
+
+	// firstSpareLane and the following ones carry what the bulk lane does, for some groups (sparelane.go).
+	firstSpareLane lane = 32
 )
+
+const spareLanes = 3
 
 func (l lane) String() string {
 	switch l {
@@ -30,15 +35,21 @@ func (l lane) String() string {
 	if l.isProbe() {
 		return "probe"
 	}
+	if l.isSpare() {
+		return "spare"
+	}
 	return fmt.Sprintf("lane %d", uint8(l))
 }
 
 func (l lane) isProbe() bool { return l >= firstProbeLane && l < firstProbeLane+MaxLinks }
 
+func (l lane) isSpare() bool { return l >= firstSpareLane && l < firstSpareLane+spareLanes }
+
 // Versions of the protocol that this build speaks. Two nodes use the highest that both speak.
 const (
-	minVersion = 1
-	maxVersion = 1
+	minVersion       = 1
+	spareLaneVersion = 2
+	maxVersion       = spareLaneVersion
 )
 
 const (
@@ -94,7 +105,7 @@ func parseHello(b []byte) (h hello, err error) {
 			"upgrade the older one", h.min, h.max, minVersion, maxVersion)
 	}
 	h.lane, h.status = lane(b[12]), status(b[13])
-	if h.lane < beatLane || h.lane > callLane && !h.lane.isProbe() {
+	if h.lane < beatLane || h.lane > callLane && !h.lane.isProbe() && !h.lane.isSpare() {
 		return h, fmt.Errorf("hello for unknown %s", h.lane)
 	}
 	copy(h.cluster[:], b[16:])

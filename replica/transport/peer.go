@@ -17,6 +17,7 @@ type peer struct {
 	addressList addressList
 	log         *slog.Logger
 	queues      [2]*raftQueue // by lane-1: beat, bulk
+	spares      spares
 	calls       *caller
 	links       [lanes]*link
 	probes      [MaxLinks]prober
@@ -69,8 +70,12 @@ func (t *Transport) startPeer(id NodeID, addr string, after <-chan struct{}) *pe
 		ended: make(chan struct{}),
 		calls: newCaller(id, &t.pool),
 	}
-	p.queues[beatLane-1] = newRaftQueue(beatQueueBytes)
-	p.queues[bulkLane-1] = newRaftQueue(t.opt.QueueBytes)
+	bulk := &queueBudget{limitBytes: int64(t.opt.QueueBytes)}
+	p.queues[beatLane-1] = newRaftQueue(&queueBudget{limitBytes: beatQueueBytes})
+	p.queues[bulkLane-1] = newRaftQueue(bulk)
+	for i := range p.spares.lanes {
+		p.spares.lanes[i] = spareLane{lane: firstSpareLane + lane(i), queue: newRaftQueue(bulk), wanted: make(chan struct{}, 1)}
+	}
 	p.ctx, p.stop = context.WithCancel(t.ctx)
 	carried := [lanes]traffic{p.queues[0], p.queues[1], p.calls}
 	for i := range p.links {
@@ -88,6 +93,9 @@ func (p *peer) run(after <-chan struct{}) {
 	var all sync.WaitGroup
 	for _, l := range p.links {
 		all.Go(l.run)
+	}
+	for i := range p.spares.lanes {
+		all.Go(func() { p.runSpare(&p.spares.lanes[i]) })
 	}
 	all.Wait()
 	p.tellDown(false, errors.New("no longer a member at this address"))

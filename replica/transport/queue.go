@@ -2,6 +2,7 @@ package transport
 
 import (
 	"sync"
+	"sync/atomic"
 
 	"go.etcd.io/raft/v3/raftpb"
 )
@@ -20,9 +21,9 @@ const keepQueued = 4096
 // own, or whoever sends a prompt message while the connection is idle, as far as the socket takes it
 // at once. That saves waking the lane's goroutine.
 type raftQueue struct {
-	limitBytes int
-	wake       chan struct{} // has room for one: the lane's goroutine has something to write
-	buf        []byte        // of whoever writes
+	budget *queueBudget
+	wake   chan struct{} // has room for one: the lane's goroutine has something to write
+	buf    []byte        // of whoever writes
 
 	mu      sync.Mutex
 	c       *conn // nil: not open
@@ -31,6 +32,7 @@ type raftQueue struct {
 	waiting []queued
 	bytes   int // of waiting and of what is being written
 	spare   []queued
+	group   uint64 // of the last message
 }
 
 type queued struct {
@@ -38,13 +40,26 @@ type queued struct {
 	p plan
 }
 
-func newRaftQueue(limitBytes int) *raftQueue {
-	return &raftQueue{limitBytes: limitBytes, wake: make(chan struct{}, 1)}
+// queueBudget bounds the bytes in the queues that share it. Each may exceed it by one message.
+type queueBudget struct {
+	limitBytes int64
+	bytes      atomic.Int64
+}
+
+func newRaftQueue(budget *queueBudget) *raftQueue {
+	return &raftQueue{budget: budget, wake: make(chan struct{}, 1)}
+}
+
+// count changes the bytes that the queue holds. It needs mu.
+func (q *raftQueue) count(bytes int) {
+	q.bytes += bytes
+	q.budget.bytes.Add(int64(bytes))
 }
 
 // send sorts messages onto their lanes.
 func (p *peer) send(ms []Message) (dropped bool) {
-	var pushed, prompt [len(p.queues)]bool
+	var pushed [len(p.queues) + spareLanes]*raftQueue
+	var prompt [len(pushed)]bool
 	for _, m := range ms {
 		l, ok := laneOf(m.Raft.GetType())
 		if !ok {
@@ -60,14 +75,20 @@ func (p *peer) send(ms []Message) (dropped bool) {
 			dropped = true
 			continue
 		}
-		if p.queues[l-1].push(queued{m, plan}) {
-			pushed[l-1], prompt[l-1] = true, m.Prompt
+		i, q := int(l-1), p.queues[l-1]
+		if l == bulkLane {
+			if n := p.spares.choose(m.Group, q); n >= 0 {
+				i, q = len(p.queues)+n, p.spares.lanes[n].queue
+			}
+		}
+		if q.push(queued{m, plan}) {
+			pushed[i], prompt[i] = q, m.Prompt
 		} else {
 			dropped = true
 		}
 	}
-	for i, q := range p.queues {
-		if pushed[i] && !(prompt[i] && q.writeNow()) {
+	for i, q := range pushed {
+		if q != nil && !(prompt[i] && q.writeNow()) {
 			signal(q.wake)
 		}
 	}
@@ -84,10 +105,11 @@ func signal(wake chan struct{}) {
 func (q *raftQueue) push(one queued) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.c == nil || q.bytes > 0 && q.bytes+one.p.bytes > q.limitBytes {
+	if q.c == nil || q.bytes > 0 && q.budget.bytes.Load()+int64(one.p.bytes) > q.budget.limitBytes {
 		return false
 	}
-	q.bytes += one.p.bytes
+	q.count(one.p.bytes)
+	q.group = one.m.Group
 	q.waiting = append(q.waiting, one)
 	return true
 }
@@ -103,7 +125,7 @@ func (q *raftQueue) shut() {
 	defer q.mu.Unlock()
 	q.c = nil
 	q.waiting, q.spare = nil, nil
-	q.bytes = 0
+	q.count(-q.bytes)
 }
 
 func (q *raftQueue) read(c *conn) error { return c.watch() }
@@ -184,7 +206,7 @@ func (q *raftQueue) wrote(c *conn, batch []queued, rest bool) (more bool) {
 	q.writing = false
 	if q.c == c { // not opened anew meanwhile
 		for i := range batch {
-			q.bytes -= batch[i].p.bytes
+			q.count(-batch[i].p.bytes)
 		}
 		q.rest = rest
 	}

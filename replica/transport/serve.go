@@ -136,6 +136,7 @@ func (s *server) forget(r *request) {
 
 // serve answers r and then whatever waits.
 func (s *server) serve(r *request) {
+	growStack()
 	for r != nil {
 		reply := s.t.pool.get(r.answer)
 		body, err := s.t.opt.Handler.Call(r.ctx, s.c.node, r.body.b, append(reply.b, make([]byte, callHead)...))

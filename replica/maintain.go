@@ -32,6 +32,7 @@ func (n *Node) maintain() {
 		n.stepSurvival(ctx)
 		n.reconcileVolumes(ctx)
 		n.stepRebuilds(ctx)
+		n.spreadPrimaries()
 		n.writeBack()
 		n.releaseSnapshots(ctx)
 		n.collectGarbage(ctx)

@@ -99,6 +99,7 @@ type Node struct {
 	// missingReplicas holds the volumes that are missing a replica. Only maintain uses it.
 	missingReplicas  map[volume.ID]*missingReplica
 	oneWayLinks      oneWayLinks
+	spreader         spreader
 	unreached        atomic.Bool // a peer cannot reach this node, so it should not lead
 	lastLowSpaceText string      // lowSpaceText at the last check; only maintain uses it
 	ballast          atomic.Bool // creating the ballast was tried since space became free

@@ -22,6 +22,12 @@ func volumeEvents() []Event {
 				"minute, for example after a guest has migrated. They now need no extra network hop.",
 		},
 		{
+			Name: "primary-spread", ID: "5f30f5c2841e4e769e00cb389b312e6b", Level: slog.LevelInfo,
+			Text: "A volume's primary is moving to a node with less work",
+			Meaning: "This node is the primary of at least two busy volumes more than that node. Several nodes " +
+				"use the volume, so the move costs its guests nothing.",
+		},
+		{
 			Name: "quota-changed", ID: "8703d8140bd34a5f8173aecba1dee215", Level: slog.LevelInfo,
 			Text:    "A volume's quota was changed",
 			Meaning: "An admin has run trinas volume set on this node. At its quota, a volume refuses new data.",

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"runtime/debug"
+
+	"trinas/nfsgw/turn"
 )
 
 // request is one command on its way through the server; pooled.
@@ -131,6 +133,9 @@ func (r *request) free() {
 
 // serve carries a request out and sends its reply.
 func (r *request) serve() {
+	if r.kind != cmdRead {
+		turn.GrowStack()
+	}
 	r.execute()
 	r.conn.send(r)
 }

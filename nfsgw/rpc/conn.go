@@ -333,6 +333,7 @@ func (s *Server) choose(call *Call, reply *Reply) (*Program, AcceptStat) {
 
 // serve runs a request's handler and sends its reply.
 func (r *request) serve() {
+	turn.GrowStack()
 	r.prepare()
 	r.conn.send(r)
 }

@@ -10,7 +10,8 @@ import (
 // leader, each operation takes a network round trip, and the data of a read is copied and encrypted
 // once more (test/bench/README.md has the cost). A leadership transfer takes a few milliseconds. So
 // the leader transfers leadership to a node that has sent most of the operations for a while. If
-// several nodes use the volume about equally, the leader stays.
+// several nodes use the volume about equally, the leader stays, unless its node leads too many
+// volumes (replica/spread.go).
 
 const (
 	followWindow  = 10 * time.Second
@@ -27,6 +28,9 @@ const (
 type senders struct {
 	mu     sync.Mutex
 	counts map[uint64]uint64 // operations by node in the current window
+	// even is the number of consecutive windows in which the volume was used, and no node sent most
+	// of the operations.
+	even int
 
 	// Only the owner of the Raft loop may access these fields.
 	since time.Duration // when the window began, by the group's clock
@@ -52,10 +56,14 @@ func (c *senders) end(done uint64) (most uint64) {
 	defer c.mu.Unlock()
 	all := done - c.done
 	c.done = done
+	others := uint64(0)
 	for node, n := range c.counts {
-		if all >= followLeast && n >= all*3/4 {
+		if others += n; all >= followLeast && n >= all*3/4 {
 			most = node
 		}
+	}
+	if c.even++; all < followLeast || most != 0 || others <= all/4 {
+		c.even = 0
 	}
 	clear(c.counts)
 	return most
@@ -76,7 +84,7 @@ func (g *Group) moveLeaderToClient(now time.Duration) {
 		return
 	}
 	fit := func(node uint64) bool {
-		return node == c.most && g.Fast(node) && !g.worseLinked(node) && g.host.Burden(node) <= fitBurden
+		return node == c.most && g.leadsWell(node)
 	}
 	if to := g.chooseTransferTarget(fit); to != 0 {
 		g.stopped.Go(func() {
@@ -92,6 +100,28 @@ func (g *Group) moveLeaderToClient(now time.Duration) {
 	}
 }
 
+// leadsWell reports whether nothing speaks against a member as the leader. Raft loop owner only.
+func (g *Group) leadsWell(node uint64) bool {
+	return g.Fast(node) && !g.worseLinked(node) && g.host.Burden(node) <= fitBurden
+}
+
+// IsUsedEvenly reports whether this member leads, and no single node has sent most of the operations
+// for a while. The leader's place then matters little to the clients.
+func (g *Group) IsUsedEvenly() bool {
+	g.senders.mu.Lock()
+	defer g.senders.mu.Unlock()
+	return g.Leads() && g.senders.even >= followWindows
+}
+
+// Spread transfers leadership to a healthy member that fit accepts, if there is one.
+func (g *Group) Spread(fit func(node uint64) bool) {
+	g.post(event{call: func() {
+		if to := g.yield(func(node uint64) bool { return fit(node) && g.leadsWell(node) }); to != 0 {
+			g.Log.Info("handing over to a node with fewer busy volumes", "event", "primary-spread", "peer", g.host.NameOf(to))
+		}
+	}})
+}
+
 // operations returns the number of operations that this member has executed as leader, including
 // the reads that followers served under its read leases.
 func (g *Group) operations() uint64 {
@@ -103,4 +133,7 @@ func (g *Group) operations() uint64 {
 func (c *senders) lead(now time.Duration, done uint64) {
 	c.end(done)
 	c.since, c.most, c.times = now, 0, 0
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.even = 0
 }

@@ -122,6 +122,7 @@ type Group struct {
 	lease      leaseKeeper
 	earlyApply earlyApply
 	bursts     bursts
+	uncounted  uncounted
 	senders    senders
 	marks      commitHistory
 	appended   appendHistory
@@ -167,6 +168,7 @@ type Group struct {
 	ticks    atomic.Uint64 // ticks handled; see Steps
 	election time.Duration // Options.Election
 	proposed proposals
+	shares   fairShares
 	applied  watermark
 	queue    applyQueue
 	deposits indirectWriteQueue // appends that wait for indirect writes
@@ -332,6 +334,7 @@ func Open(c Config) (*Group, error) {
 	g.deposits.due = make(chan struct{}, 1)
 	g.unsettled = make(chan struct{}, 1)
 	g.proposed.init(int(opt.UnderWayBytes), g.diskTime)
+	g.shares.largeRoom = g.proposed.largeLimit
 	g.queue.init()
 	g.reads.init()
 	g.ctx, g.end = context.WithCancel(context.Background())

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"runtime"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -48,6 +49,9 @@ func (g *Group) post(es ...event) {
 func (g *Group) postInline(es ...event) {
 	if !g.push(es) {
 		return
+	}
+	if es[0].prop != nil && g.proposed.inFlight() > 2 {
+		runtime.Gosched() // requests that are ready to run join this round, and share its messages
 	}
 	appended, committed := g.run(true)
 	if appended {

@@ -3,6 +3,7 @@ package group
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,9 +27,8 @@ var ErrClosed = errors.New("the node is shutting down")
 // proposal is an operation that is being replicated through the log. The proposer waits on done,
 // and may then read index, term, result and err.
 type proposal struct {
-	data []byte // the entry; Raft copies it when it is stepped
-	kind raftpb.EntryType
-	only *View // the only leadership in which it may be appended; nil: any
+	data []byte // the entry; from admission on a copy, which may become part of the log
+	only *View  // the only leadership in which it may be appended; nil: any
 
 	index, term uint64    // index 0: it was never appended to the log
 	bytes       int       // its share of the in-flight budget
@@ -40,7 +40,7 @@ type proposal struct {
 }
 
 func newProposal(data []byte) *proposal {
-	return &proposal{data: data, bytes: len(data), kind: raftpb.EntryNormal, done: make(chan struct{})}
+	return &proposal{data: data, bytes: len(data), done: make(chan struct{})}
 }
 
 func (p *proposal) fail(err error) {
@@ -70,7 +70,7 @@ func (t *proposals) init(limitBytes int, diskTime func(guests bool) time.Duratio
 	t.largeWriteThrottle.room.L = &t.mu
 }
 
-// reserve waits until p fits into the in-flight budget and reserves its bytes. The reservation is
+// reserve waits until p fits into the in-flight budget, reserves its bytes and copies its data. The reservation is
 // released when p's entry is applied or abandoned, or by unreserve if p was never appended. The
 // wait lasts until other entries are committed or the leadership ends, which releases all of its
 // reservations.
@@ -87,6 +87,7 @@ func (t *proposals) reserve(p *proposal) {
 	t.bytes += p.bytes
 	t.mu.Unlock()
 	t.waiting.Add(1)
+	p.data = slices.Clone(p.data)
 }
 
 // inFlight returns the number of proposals in flight, that is, those that hold a reservation.
@@ -97,6 +98,13 @@ func (t *proposals) load() (inLog, bytes int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return len(t.byIndex), t.bytes
+}
+
+// largeLimit returns how many bytes of large proposals may be in flight now.
+func (t *proposals) largeLimit() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.largeWriteThrottle.limit
 }
 
 func (t *proposals) unreserve(p *proposal) {

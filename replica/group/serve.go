@@ -86,7 +86,7 @@ func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volu
 		g.Stamp(entry)
 		p := newProposal(entry)
 		p.only = only
-		if err := g.await(p); err != nil {
+		if err := g.awaitInTurn(op, p); err != nil {
 			return err
 		}
 		if p.result.Err == volume.EUNPREPARED {

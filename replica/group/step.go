@@ -153,43 +153,6 @@ func (g *Group) sendCommits() {
 	clear(g.commits)
 }
 
-// proposeBatch passes the batch to Raft as one message, which causes one append and one broadcast.
-func (g *Group) proposeBatch() {
-	g.batch = slices.DeleteFunc(g.batch, g.comesTooLate)
-	if len(g.batch) == 0 || g.Leads() && g.delaysBatch() {
-		return
-	}
-	ents := make([]*raftpb.Entry, len(g.batch))
-	for i, p := range g.batch {
-		ents[i] = &raftpb.Entry{Data: p.data, Type: p.kind.Enum()}
-	}
-	err := raft.ErrProposalDropped
-	if g.Leads() {
-		err = g.raft.Step(&raftpb.Message{Type: raftpb.MsgProp.Enum(), From: proto.Uint64(g.self), Entries: ents})
-	}
-	if err != nil {
-		for _, p := range g.batch {
-			p.fail(ErrNotPrimary)
-		}
-	} else {
-		g.accepted = append(g.accepted, g.batch...)
-	}
-	clear(g.batch)
-	g.batch = g.batch[:0]
-	// The accepted entries now have their indexes. Process them before another MsgProp, so that the
-	// last entries of the next Ready are exactly these proposals.
-	g.processReady()
-}
-
-// comesTooLate reports whether p is restricted to an earlier leadership, and fails it if so.
-func (g *Group) comesTooLate(p *proposal) bool {
-	late := p.only != nil && p.only != g.view.Load()
-	if late {
-		p.fail(ErrNotSent)
-	}
-	return late
-}
-
 // processReady drains Raft's Ready and dispatches the work to the log, the applier and the network.
 // None of them blocks.
 func (g *Group) processReady() {
@@ -197,6 +160,7 @@ func (g *Group) processReady() {
 		g.store.applies = true
 		rd := g.raft.Ready()
 		g.store.applies = false
+		g.restoreData(rd.Entries)
 		g.noteView(&rd)
 		g.earlyApply.noteCommit(&rd)
 		var appendMsg *raftpb.Message
@@ -405,6 +369,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 		clear(g.slow)
 		clear(g.snapshots)
 		clear(g.resyncing)
+		g.uncounted = uncounted{}
 		g.marks.begin(g.earlyApply.committed)
 		g.appended.begin(g.logNow(g.opt.Clock()))
 		g.updateQuorumSpace()

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -46,6 +47,46 @@ func TestCluster_PrimaryFollows(t *testing.T) {
 			if now := c.Primary(vol); now != node {
 				t.Errorf("the primary is node %d, and most operations come from node %d", now, node)
 			}
+		}
+	})
+}
+
+// Goal: the primaries of volumes that all nodes use spread over the nodes, and then stay. Idle volumes,
+// and those that only one node uses, do not move.
+func TestCluster_PrimariesSpread(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 15, 3)
+		names := []string{"a", "b", "local", "idle"}
+		var vols []volume.ID
+		var files []volume.Attr
+		for _, name := range names {
+			vol := c.Volume(name)
+			vols, files = append(vols, vol), append(files, c.create(vol, "f"))
+			if err := c.Node(1).Transfer(t.Context(), name, c.Node(1).Name()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		use := func() (primaries []uint64) {
+			for i, end := uint64(0), time.Now().Add(70*time.Second); time.Now().Before(end); i++ {
+				for v, node := range []uint64{i%3 + 1, i%3 + 1, 1} {
+					if res, err := c.Do(node, vols[v], writeOp(files[v], 0, []byte("x")), 2*time.Second); err != nil || res.Err != volume.OK {
+						t.Fatalf("%s through node %d: errno %d, %v", names[v], node, res.Err, err)
+					}
+				}
+				time.Sleep(30 * time.Millisecond)
+			}
+			for _, vol := range vols {
+				primaries = append(primaries, c.Primary(vol))
+			}
+			return primaries
+		}
+		spread := use()
+		if !slices.Equal(slices.Sorted(slices.Values(spread[:2])), []uint64{2, 3}) || spread[2] != 1 || spread[3] != 1 {
+			t.Errorf("the primaries of %v are %v", names, spread)
+		}
+		if later := use(); !slices.Equal(later, spread) {
+			t.Errorf("the primaries went on from %v to %v", spread, later)
 		}
 	})
 }

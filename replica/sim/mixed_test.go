@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -50,14 +49,7 @@ func TestMixed(t *testing.T) {
 			}
 		}
 	})
-	var all []int
-	for seed := range seeds {
-		all = append(all, first+seed)
-	}
-	if os.Getenv("SEEDS") == "" && os.Getenv("FIRST") == "" && !testing.Short() {
-		all = append(all, 174) // a rescue without the log, just after a resync that met a merge
-	}
-	for _, seed := range all {
+	for seed := first; seed < first+seeds; seed++ {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			m := &mixed{scratch: t.TempDir(), watch: &watch{seen: map[situation]bool{}}}

@@ -49,7 +49,7 @@ func (w *workload) run(stop <-chan struct{}) {
 		weight int
 		do     func()
 	}{
-		{12, w.smallWrites}, {4, w.copyImage}, {3, w.largeWrite}, {2, w.discard}, {1, w.resize}, {3, w.readSome},
+		{12, w.smallWrites}, {4, w.copyImage}, {3, w.largeWrite}, {2, w.deepWrites}, {2, w.discard}, {1, w.resize}, {3, w.readSome},
 		{6, w.snapshot}, {4, w.deleteSnapshot}, {2, w.rollback}, {3, w.copyChanges}, {1, w.cloneOrRemove},
 	} {
 		steps = append(steps, slices.Repeat([]func(){s.do}, s.weight)...)
@@ -112,16 +112,20 @@ func (w *workload) do(op volume.Op) volume.Result {
 
 // change carries out operations, three at a time, after which the image at path is next.
 func (w *workload) change(path string, next modelImage, ops ...volume.Op) {
+	w.changeAtDepth(3, time.Millisecond, path, next, ops)
+}
+
+func (w *workload) changeAtDepth(most int, pause time.Duration, path string, next modelImage, ops []volume.Op) {
 	w.model.begin(path, &next)
 	var running sync.WaitGroup
-	depth := make(chan struct{}, 3)
+	depth := make(chan struct{}, most)
 	for _, op := range ops {
 		depth <- struct{}{}
 		running.Go(func() {
 			w.try(w.on(path, op))
 			<-depth
 		})
-		time.Sleep(time.Millisecond)
+		time.Sleep(pause)
 	}
 	running.Wait()
 	w.acknowledge()
@@ -207,6 +211,18 @@ func (w *workload) largeWrite() {
 		clear(data[at:min(n, at+w.rng.IntN(200_000))])
 	}
 	w.write(path, off, data)
+}
+
+// deepWrites has more writes in flight than an image's share, beside the steady guests.
+func (w *workload) deepWrites() {
+	const blocks = 80
+	path, im := w.someImage()
+	off, data := w.rng.IntN(im.size/blockBytes-blocks)*blockBytes, w.data(blocks*blockBytes)
+	var ops []volume.Op
+	for _, i := range w.rng.Perm(blocks) {
+		ops = append(ops, volume.Op{Kind: volume.Write, Offset: uint64(off + i*blockBytes), Data: data[i*blockBytes:][:blockBytes]})
+	}
+	w.changeAtDepth(blocks, 0, path, im.written(off, data), ops)
 }
 
 func (w *workload) discard() {

@@ -1,0 +1,160 @@
+package group
+
+import (
+	"sync"
+	"time"
+
+	"trinas/replica/volume"
+)
+
+// This file keeps a busy image from delaying the others. A volume's writes share one log, so each
+// waits for all that were admitted before it. While several images are being written, each may
+// therefore have only a share in flight. Its further writes wait outside the log, where they delay
+// nobody else. An image that is alone has no limit for small writes.
+//
+// The share of small writes is estimated from their latency, as in largewrites.go: it is the number
+// in flight with which they take shareDelay times as long as on an idle volume. A slow network or
+// disk thus keeps its deep queue.
+
+const (
+	// companyTime is how long an image's write makes the other images keep to their shares.
+	companyTime = time.Second
+	shareDelay  = 6
+	// leastShare small writes of an image may always be in flight. With fewer it would lose more than
+	// a fifth of its speed, because fewer writes would share each sync and each message.
+	leastShare = 32
+	mostShare  = 1024
+	// forgetTime is how long the estimate of the idle latency takes to double, if no write confirms it.
+	forgetTime = time.Minute
+)
+
+// fairShares admits the writes and discards of a volume's images.
+type fairShares struct {
+	mu     sync.Mutex
+	queues map[queueKey]*imageQueue // those with writes in flight
+
+	latest  volume.FileID // the image of the latest write
+	at      time.Time     // when that write arrived
+	otherAt time.Time     // when the latest write of another image arrived
+
+	idle      time.Duration // the shortest recent latency; 0: unknown
+	idleAt    time.Time
+	small     float64    // the share of small writes, in operations
+	largeRoom func() int // the share of large writes, in bytes
+}
+
+type queueKey struct {
+	image volume.FileID
+	large bool
+}
+
+// imageQueue holds an image's small writes, or its large ones. They start in the order of their arrival.
+type imageQueue struct {
+	key           queueKey
+	number, bytes int // in flight
+	waiting       []waitingWrite
+}
+
+type waitingWrite struct {
+	bytes    int
+	admitted chan int // gets the number in flight
+}
+
+// admission is a write in flight.
+type admission struct {
+	queue         *imageQueue
+	number, bytes int // number: of the queue's writes in flight at the start, including this one
+}
+
+// enter waits until a write of that many bytes may start. The wait ends when the image's earlier
+// writes end, which they do at the latest with the leadership.
+func (s *fairShares) enter(image volume.FileID, bytes int) admission {
+	now := time.Now()
+	s.mu.Lock()
+	if image != s.latest {
+		s.latest, s.otherAt = image, s.at
+	}
+	s.at = now
+	key := queueKey{image, bytes >= largeBytes}
+	q := s.queues[key]
+	if q == nil {
+		if s.queues == nil {
+			s.queues = map[queueKey]*imageQueue{}
+		}
+		q = &imageQueue{key: key}
+		s.queues[key] = q
+	}
+	if len(q.waiting) == 0 && s.hasRoom(q, now) {
+		defer s.mu.Unlock()
+		return admission{q, q.start(bytes), bytes}
+	}
+	w := waitingWrite{bytes, make(chan int, 1)}
+	q.waiting = append(q.waiting, w)
+	s.mu.Unlock()
+	return admission{q, <-w.admitted, bytes}
+}
+
+func (q *imageQueue) start(bytes int) (number int) {
+	q.number, q.bytes = q.number+1, q.bytes+bytes
+	return q.number
+}
+
+func (s *fairShares) hasRoom(q *imageQueue, now time.Time) bool {
+	otherAt := s.at
+	if q.key.image == s.latest {
+		otherAt = s.otherAt
+	}
+	switch {
+	case q.key.large: // one more than largewrites.go admits, so this costs no speed
+		return q.number <= largeLeast || q.bytes <= s.largeRoom()
+	case now.Sub(otherAt) >= companyTime:
+		return true
+	}
+	return q.number < max(leastShare, int(s.small))
+}
+
+// leave ends a write. took is its latency since enter returned, or 0 if it has failed.
+func (s *fairShares) leave(a admission, took time.Duration) {
+	now, q := time.Now(), a.queue
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if took > 0 && !q.key.large {
+		s.learn(a.number, took, now)
+	}
+	q.number, q.bytes = q.number-1, q.bytes-a.bytes
+	for len(q.waiting) > 0 && s.hasRoom(q, now) {
+		w := q.waiting[0]
+		q.waiting = q.waiting[1:]
+		w.admitted <- q.start(w.bytes)
+	}
+	if q.number == 0 {
+		delete(s.queues, q.key)
+	}
+}
+
+func (s *fairShares) learn(number int, took time.Duration, now time.Time) {
+	s.idle += time.Duration(float64(s.idle) * min(1, now.Sub(s.idleAt).Seconds()/forgetTime.Seconds()))
+	if s.idleAt = now; s.idle == 0 || took < s.idle {
+		s.idle = took
+	}
+	if number >= leastShare { // a shallower queue says little about a deep one
+		fits := min(float64(number)*shareDelay*s.idle.Seconds()/took.Seconds(), mostShare)
+		s.small += (fits - s.small) / 64
+	}
+}
+
+// awaitInTurn is like await, and keeps the writes and discards of an image to its share.
+func (g *Group) awaitInTurn(op *volume.Op, p *proposal) error {
+	if op.Kind != volume.Write && op.Kind != volume.Deallocate {
+		return g.await(p)
+	}
+	admitted := g.shares.enter(op.File, p.bytes)
+	began := time.Now()
+	err := g.await(p)
+	took := time.Since(began)
+	if err != nil {
+		took = 0
+	}
+	g.shares.leave(admitted, took)
+	return err
+}

@@ -31,7 +31,7 @@ RACE_PACKAGES  = gcc libc6-dev
 DRILL_PACKAGES = iproute2
 DEMO_PACKAGES  = iproute2 qemu-utils qemu-block-extra e2fsprogs
 MIRROR_PACKAGES = iproute2 qemu-system-x86 kmod xz-utils
-BENCH_PACKAGES = iproute2 util-linux qemu-utils qemu-block-extra mount nfs-ganesha nfs-ganesha-vfs nfs-ganesha-gluster glusterfs-server rpcbind user-mode-linux fio e2fsprogs
+BENCH_PACKAGES = iproute2 util-linux qemu-utils qemu-block-extra mount nfs-ganesha nfs-ganesha-vfs nfs-ganesha-gluster glusterfs-server rpcbind user-mode-linux fio e2fsprogs ceph-mon ceph-osd ceph-common
 SCALE_PACKAGES = iproute2 qemu-utils
 E2E_PACKAGES   = iproute2 procps util-linux user-mode-linux mount nfs-common nfs-kernel-server rpcbind fio sqlite3 git python3 e2fsprogs qemu-utils qemu-block-extra qemu-system-x86 kmod xz-utils stress-ng dbench bonnie++ nbd-client libjson-perl
 PLUGIN_PACKAGES = perl libjson-perl libperl-critic-perl qemu-system-x86 qemu-utils
@@ -146,13 +146,14 @@ drill-local: build/trinas build/drill ## trinas drill on three agents: what losi
 	packaging/deps.sh $(DRILL_PACKAGES)
 	build/drill -binary build/trinas $(DRILL_FLAGS)
 
-bench: build/trinas build/bench ## speed beside nfs-ganesha's and GlusterFS' (as root; BENCH_FLAGS=-quick: a short run)
+bench: build/trinas build/bench ## speed beside Ceph, nfs-ganesha and GlusterFS (as root; BENCH_FLAGS=-quick: a short run)
 	packaging/deps.sh $(BENCH_PACKAGES)
 	build/bench -binary build/trinas $(BENCH_FLAGS)
 
 bench-quick: build/trinas build/bench ## the same in short, beside the ratios of this machine's first such run
 	packaging/deps.sh $(BENCH_PACKAGES)
 	build/bench -binary build/trinas -client qemu -gluster=false -seconds 1 -image 256 -guard build/bench-quick.json $(BENCH_FLAGS)
+	build/bench -binary build/trinas -client ceph -seconds 1 -image 256 -pattern '(depth 16?|blocks|overwrite)$$|fairness: 4' -guard build/bench-quick-ceph.json $(BENCH_FLAGS)
 
 bench-scale: build/trinas build/bench ## large volumes: resync, tables, merges (BENCH_FLAGS="-shrink 32 -pattern merge")
 	packaging/deps.sh $(SCALE_PACKAGES)

@@ -23,6 +23,10 @@ type figures struct {
 	Long       []trial     `json:"long"`
 	Shrink     int64       `json:"shrink,omitempty"` // the divisor of the scale part's sizes; 0 in the other parts
 	Memory     []memory    `json:"memory"`           // of each agent
+
+	Peers    []peerRow     `json:"peers,omitempty"` // beside Ceph
+	Fairness []fairnessRow `json:"fairness,omitempty"`
+	Limits   []trial       `json:"limits,omitempty"`
 }
 
 // row is one pattern: the median runs.
@@ -120,6 +124,7 @@ func (f *figures) print(out io.Writer) {
 	if len(f.Long) > 0 {
 		printTrials(out, f.Long)
 	}
+	f.printPeers(out)
 	fmt.Fprintln(out)
 	for i, m := range f.Memory {
 		fmt.Fprintf(out, "agent %d: %d MiB resident idle, %d MiB at most\n", i+1, m.IdleBytes>>20, m.PeakBytes>>20)

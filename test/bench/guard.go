@@ -56,26 +56,47 @@ func (f *figures) save(path string) error {
 	return nil
 }
 
+// guarded is a pair of ratios within one run, which must not become worse.
+type guarded struct {
+	name       string
+	speed, cpu float64 // cpu is 0 if it was not measured
+}
+
+func (f *figures) guarded() (all []guarded) {
+	for _, r := range f.Rows {
+		all = append(all, guarded{r.Pattern + ", over ganesha", r.ratio(), r.cpuRatio()})
+	}
+	for _, r := range f.Peers {
+		all = append(all, guarded{r.Pattern + ", over Ceph", r.ours().PerSecond / r.ceph().PerSecond, r.ours().CPUMicros / r.ceph().CPUMicros})
+	}
+	for _, r := range f.Fairness {
+		if r.System == ourName {
+			all = append(all, guarded{name: "a quiet guest beside " + r.Busy + ", over alone", speed: r.quietRatio()})
+		}
+	}
+	return all
+}
+
 // compareWith prints each pattern's ratios beside the saved ones.
 func (f *figures) compareWith(saved *figures, out io.Writer) error {
-	old := map[string]row{}
-	for _, r := range saved.Rows {
-		old[r.Pattern] = r
+	old := map[string]guarded{}
+	for _, r := range saved.guarded() {
+		old[r.name] = r
 	}
-	fmt.Fprintf(out, "\nbeside the run of %s: ours over ganesha's\n", saved.Date)
+	fmt.Fprintf(out, "\nbeside the run of %s\n", saved.Date)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(w, "pattern\tspeed\twas\tCPU per request\twas\t\t")
 	worse := false
-	for _, r := range f.Rows {
-		was, ok := old[r.Pattern]
+	for _, r := range f.guarded() {
+		was, ok := old[r.name]
 		if !ok {
 			continue
 		}
 		verdict := ""
-		if r.ratio() < worseSpeed*was.ratio() || r.cpuRatio() > worseCPU*was.cpuRatio() {
+		if r.speed < worseSpeed*was.speed || r.cpu > worseCPU*was.cpu {
 			verdict, worse = "worse", true
 		}
-		fmt.Fprintf(w, "%s\t%.2f\t%.2f\t%.2f\t%.2f\t%s\t\n", r.Pattern, r.ratio(), was.ratio(), r.cpuRatio(), was.cpuRatio(), verdict)
+		fmt.Fprintf(w, "%s\t%.2f\t%.2f\t%.2f\t%.2f\t%s\t\n", r.name, r.speed, was.speed, r.cpu, was.cpu, verdict)
 	}
 	if err := w.Flush(); err != nil {
 		return err

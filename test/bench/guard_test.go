@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"io"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -36,5 +37,20 @@ func TestGuard(t *testing.T) {
 	other.Machine = "another"
 	if err := other.guard(path, &out); err == nil || errors.Is(err, errWorse) {
 		t.Errorf("a run of another machine: %v", err)
+	}
+}
+
+// Goal: the ratios over Ceph, and a quiet guest's speed beside a busy one, are guarded too.
+func TestGuard_Peers(t *testing.T) {
+	run := func(speed, quiet float64) *figures {
+		return &figures{
+			Peers:    []peerRow{{Pattern: "write", Results: []peerResult{{PerSecond: speed, CPUMicros: 1}, {PerSecond: 100, CPUMicros: 1}}}},
+			Fairness: []fairnessRow{{Busy: "writes", System: ourName, QuietAlone: 1000, QuietBeside: quiet}},
+		}
+	}
+	for f, want := range map[*figures]error{run(900, 300): nil, run(500, 300): errWorse, run(900, 150): errWorse} {
+		if err := f.compareWith(run(900, 300), io.Discard); err != want {
+			t.Errorf("%+v: %v", f, err)
+		}
 	}
 }

@@ -3,6 +3,7 @@
 // of three copies. All do real syncs. One part has QEMU's
 // NFS client work on a disk image (qemu-img bench with cache none), another a Linux kernel's on a
 // source tree and a file. The long one has several guests write for a minute and more.
+// The ceph part compares trinas with Ceph RBD, and measures the fairness between guests.
 // The scale part measures large volumes, without the other servers.
 //
 // It must never compare runs of different conditions: all servers stay up, turns alternate, the
@@ -25,6 +26,7 @@ import (
 )
 
 const (
+	ourName   = "trinas"
 	volume    = "bench"
 	imageName = "disk.img"
 )
@@ -35,6 +37,7 @@ const (
 	clientQEMU   = "qemu"
 	clientKernel = "kernel"
 	clientLong   = "long"
+	clientCeph   = "ceph"
 	clientScale  = "scale" // not included in clientAll
 )
 
@@ -65,16 +68,16 @@ func run() int {
 	flag.StringVar(&s.binary, "binary", "build/trinas", "the trinas program")
 	flag.StringVar(&s.dir, "dir", "", "where data go: a folder on the disk to measure (default /var/tmp)")
 	flag.StringVar(&s.jsonFile, "json", "", "write the figures to this file, too")
-	flag.StringVar(&s.guardFile, "guard", "", "compare QEMU's patterns with the run in this file, which is made by the first run; fail when one is worse")
+	flag.StringVar(&s.guardFile, "guard", "", "compare the ratios with those of the run in this file, which is made by the first run; fail when one is worse")
 	flag.Float64Var(&s.seconds, "seconds", 4, "length of each run")
 	flag.IntVar(&s.rounds, "rounds", 3, "runs of each pattern and server, of which the median counts")
-	flag.StringVar(&s.client, "client", clientAll, "run only one part: qemu or kernel, by its client, or long, or scale (which all leaves out)")
+	flag.StringVar(&s.client, "client", clientAll, "run only one part: qemu or kernel, by its client, or long, ceph, or scale (which all leaves out)")
 	flag.BoolVar(&s.gluster, "gluster", true, "have GlusterFS (replica 3, behind nfs-ganesha) run QEMU's patterns too")
 	only := flag.String("pattern", "", "run only the patterns, works, long trials and scale rows whose name matches this regular expression")
 	mib := flag.Int64("image", 1024, "size of the image in MiB")
 	longMiB := flag.Int64("long-image", 8192, "size of the long part's image in MiB: of which seven copies are made, without GlusterFS four")
 	flag.DurationVar(&s.longTime, "long-time", time.Minute, "length of the sustained writes")
-	flag.StringVar(&s.against, "against", "", "take turns with other builds of trinas (paths, separated by commas), -rounds each, and measure nothing else")
+	flag.StringVar(&s.against, "against", "", "take turns with other builds of trinas (paths, separated by commas), -rounds each, and measure nothing else; with -client ceph they join that part")
 	flag.StringVar(&s.before, "before", "", "the build that the long part compares restores with (default: this one, with log.large_once off)")
 	flag.Int64Var(&s.shrink, "shrink", 1, "divide the sizes of the scale part by this, for a trial run (-quick: by 32)")
 	flag.BoolVar(&s.quick, "quick", false, "one round of 1 s each on 256 MiB and 500 files: to see that it works")
@@ -102,15 +105,20 @@ func run() int {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if s.against != "" {
+	if s.against != "" && s.client != clientCeph {
 		if err := takeTurns(ctx, s, os.Stdout); err != nil {
 			return fail(err)
 		}
 		return 0
 	}
 	part := measure
-	if s.client == clientScale {
+	switch s.client {
+	case clientScale:
 		part = measureScale
+	case clientCeph:
+		part = measurePeers
+	case clientAll:
+		part = measureAll
 	}
 	figures, failure := part(ctx, s)
 	if figures == nil {
@@ -139,8 +147,8 @@ func (s settings) check() error {
 		return errors.New("-image, -long-image: at least 64 MiB")
 	case s.seconds < 0.1 || s.seconds > 600:
 		return errors.New("-seconds: between 0.1 and 600")
-	case !slices.Contains([]string{clientAll, clientQEMU, clientKernel, clientLong, clientScale}, s.client):
-		return fmt.Errorf("-client is %q: must be all, qemu, kernel, long or scale", s.client)
+	case !slices.Contains([]string{clientAll, clientQEMU, clientKernel, clientLong, clientCeph, clientScale}, s.client):
+		return fmt.Errorf("-client is %q: must be all, qemu, kernel, long, ceph or scale", s.client)
 	case s.rounds < 1 || s.rounds > 100:
 		return errors.New("-rounds: between 1 and 100")
 	case s.shrink < 1 || s.shrink > 256:
@@ -149,6 +157,11 @@ func (s settings) check() error {
 		return errors.New("-guard and -against do not apply to -client scale")
 	case s.client == clientScale:
 		return lab.Need("ip", "qemu-io")
+	}
+	if s.client == clientCeph || s.client == clientAll {
+		if err := lab.Need("ip", "qemu-img", "fio", "ceph", "ceph-mon", "ceph-osd", "rbd"); err != nil || s.client == clientCeph {
+			return err
+		}
 	}
 	if s.withGluster() {
 		if err := lab.Need("glusterd", "gluster"); err != nil {
@@ -164,6 +177,19 @@ func (s settings) withGluster() bool { return s.gluster && s.client != clientKer
 func fail(err error) int {
 	fmt.Fprintln(os.Stderr, "bench:", err)
 	return 1
+}
+
+// measureAll runs the ceph part last, when the other servers have stopped.
+func measureAll(ctx context.Context, s settings) (*figures, error) {
+	all, err := measure(ctx, s)
+	if err != nil {
+		return all, err
+	}
+	peers, err := measurePeers(ctx, s)
+	if peers != nil {
+		all.Peers, all.Fairness, all.Limits = peers.Peers, peers.Fairness, peers.Limits
+	}
+	return all, err
 }
 
 // measure starts both servers, has both clients work on them and stops them. On failure the folder

@@ -56,7 +56,7 @@ func startCluster(ctx context.Context, l *lab.Lab) (*server, error) {
 		return all
 	}
 	n1 := l.Nodes[0]
-	return &server{name: "trinas", host: n1.Host, url: n1.URL("/"+volume, imageName), pids: pids, ready: ready,
+	return &server{name: ourName, host: n1.Host, url: n1.URL("/"+volume, imageName), pids: pids, ready: ready,
 		addr: n1.Addr, mountPort: 2049, export: "/" + volume}, nil
 }
 

@@ -24,7 +24,7 @@ type trouble struct {
 	hanging  bool          // it does
 	standing chan struct{} // everything waits; closed when it goes on
 
-	// Virtual time stops while a goroutine waits for a mutex, so these delays come where Apply's is free.
+	// These delays come where Apply's lock is free.
 	apply       time.Duration // after each entry that a replica has applied
 	partialRead time.Duration // of a read of an object that begins within a block
 

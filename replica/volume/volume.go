@@ -131,7 +131,7 @@ type Volume struct {
 
 	// applyMu is held while one entry is applied, its object I/O included, so that a checkpoint
 	// sees the volume between two entries. Its holder may read what mu guards without mu.
-	applyMu    sync.Mutex
+	applyMu    ticketLock
 	op         Op          // decoded here, to use its memory again
 	pieces     []piece     // of the current write
 	after      effects     // on objects: of the current entry, or what RemoveDeferred still has to do of the last one

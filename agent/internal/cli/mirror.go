@@ -40,7 +40,7 @@ func (c *cli) mirrorOffer() *cobra.Command {
 		Use:   "offer VOLUME",
 		Short: "Allow another site to mirror a volume's guests",
 		Long: `Prints the command that sets up the mirror at the other site. Its token works once, for a day.
-Keep it secret: whoever uses it can read the guests' disks, and can block their start by reporting
+Keep it secret: anyone with it can read the guests' disks, and can block their start by reporting
 a takeover.
 
 While there is an offer, every data node listens at mirror.listen, on TCP port 7374 by default. The

@@ -12,7 +12,7 @@ import (
 )
 
 // A guest's configuration can make Proxmox run commands as root (args, hookscript, lxc.*), and give
-// the guest the host's devices and directories. So a copy's configuration is built anew, from the
+// the guest the host's devices and directories. So a copy's configuration is rebuilt from the
 // entries that are known to affect only the guest. Proxmox then checks their values (qm.conf(5),
 // pct.conf(5)).
 var (

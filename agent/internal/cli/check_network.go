@@ -12,6 +12,7 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/internal/netcheck"
 	"trinas/replica"
+	"trinas/replica/transport"
 )
 
 // networkReport is the result of trinas check --network.
@@ -65,9 +66,17 @@ func (c *cli) measureFrom(ctx context.Context, client *control.Client, st contro
 			_ = c.errOut.say("%s to %s", from.Name, to.Name)
 		}
 		var links []netcheck.Link
-		asking, cancel := context.WithTimeout(ctx, netcheck.Timeout+askTimeout)
-		err := askNode(asking, client, st, from, netcheck.Topic, netcheck.Request{To: to.Name}, &links)
-		cancel()
+		measure := func() error {
+			asking, cancel := context.WithTimeout(ctx, netcheck.Timeout+askTimeout)
+			defer cancel()
+			return askNode(asking, client, st, from, netcheck.Topic, netcheck.Request{To: to.Name}, &links)
+		}
+		err := measure()
+		// A faulty link can break the connection, or make it move to a fallback link.
+		for try := 0; try < 2 && err != nil && strings.Contains(err.Error(), transport.ErrBroken.Error()); try++ {
+			time.Sleep(time.Second)
+			err = measure()
+		}
 		if err != nil {
 			return err
 		}

@@ -3,6 +3,8 @@ package sim
 import (
 	"bytes"
 	"context"
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -144,6 +146,14 @@ func TestRecovery_ResyncEndedByLog(t *testing.T) {
 		r.Crash(3)
 		r.writes(1, 5, 12, 1)
 		r.writes(1, 5, 12, 2)
+		// After a checkpoint the replica would resume the resync, and would not need the log.
+		third := r.nodes[2]
+		third.disk.OnOp(func(op, name string, _, _ int64) error {
+			if op == "create" && strings.HasSuffix(name, "/checkpoint.new") {
+				return syscall.ENOSPC
+			}
+			return nil
+		})
 		r.Start(3)
 		r.wait("the resync", func() bool { return r.Node(3).Summary().Resyncs != nil })
 		time.Sleep(100 * time.Millisecond)
@@ -151,6 +161,7 @@ func TestRecovery_ResyncEndedByLog(t *testing.T) {
 		if !r.resyncMarked(3, r.vol) {
 			t.Fatal("no resync was interrupted")
 		}
+		third.disk.OnOp(third.trouble.hook)
 		r.Transfer(r.vol, 2)
 		r.Start(3)
 		r.waitUpToDate(r.vol)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -82,7 +83,9 @@ func TestCommand_Rebuild(t *testing.T) {
 		start(node)
 		agenttest.WaitFor(t, agents[node], "failed replica", func(st control.Status) bool { return stateOn(st, node) == "Failed" })
 		agenttest.WaitFor(t, agents[node], "others", func(st control.Status) bool {
-			good := st.Agent.State == control.Running
+			// The others report at once, but the verdict is CRITICAL until they have connected back.
+			good := st.Agent.State == control.Running && st.Cluster.Primary != "" &&
+				!slices.ContainsFunc(st.Nodes, func(n replica.NodeStatus) bool { return !n.Connected }) && serves(st) == nil
 			for _, r := range st.Volumes[0].Replicas {
 				good = good && (r.Node == node || r.State == replica.UpToDate)
 			}

@@ -28,6 +28,12 @@ func volumeEvents() []Event {
 				"use the volume, so the move costs its guests nothing.",
 		},
 		{
+			Name: "primary-reelected", ID: "7ba9d5713dd24b1795b3443b5ce868b0", Level: slog.LevelInfo,
+			Text: "A primary stands for election again after a failed hand-over",
+			Meaning: "It gave up its lease for the hand-over, so each read has had to wait for the other nodes. The election " +
+				"restores the lease. Guests pause for milliseconds.",
+		},
+		{
 			Name: "quota-changed", ID: "8703d8140bd34a5f8173aecba1dee215", Level: slog.LevelInfo,
 			Text:    "A volume's quota was changed",
 			Meaning: "An admin has run trinas volume set on this node. At its quota, a volume refuses new data.",

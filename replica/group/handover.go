@@ -8,7 +8,10 @@ import (
 	"slices"
 	"time"
 
+	"go.etcd.io/raft/v3/quorum"
+	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
+	"google.golang.org/protobuf/proto"
 )
 
 var (
@@ -22,7 +25,7 @@ var (
 // HandOver transfers leadership to the member to. It returns once this member is no longer the
 // leader, or when ctx ends. The leader first gives up its lease for the rest of the term, because
 // from then on the target may win an election at any moment. If to is 0, HandOver chooses the
-// target (see furthest). A target that cannot take over immediately is refused with ErrRefused and
+// target (see chooseTransferTarget). A target that cannot take over immediately is refused with ErrRefused and
 // the reason.
 func (g *Group) HandOver(ctx context.Context, to uint64) error {
 	for {
@@ -72,7 +75,7 @@ func (g *Group) startHandOver(ctx context.Context, v *View, to uint64) error {
 			started <- fmt.Errorf("hand over %s: no other replica is in sync; wait until one is UpToDate", g.Name)
 			return
 		}
-		g.lease.giveUp(g.view.Load())
+		g.lease.giveUp(g.view.Load(), g.opt.Clock())
 		g.raft.TransferLeader(target)
 		started <- nil
 	}})
@@ -83,6 +86,42 @@ func (g *Group) startHandOver(ctx context.Context, v *View, to uint64) error {
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
+	}
+}
+
+// regainElections is how many election timeouts after a failed transfer the leader begins a new term.
+// Until then, whoever wanted the transfer may try again.
+const regainElections = 5
+
+// regainLease makes the leader stand for election again if a transfer has failed. It has no lease for the rest of
+// that term, so each read would need a round trip, possibly for months.
+func (g *Group) regainLease(now time.Duration) {
+	if !g.lease.gaveUp || now-g.lease.gaveUpAt < regainElections*g.election || g.host.SlowLog() {
+		return
+	}
+	ready := map[uint64]bool{}
+	for id := range g.lease.voters.IDs() {
+		ready[id] = id == g.self || g.alive(id, now) && !g.slow[id] && !g.linkFaulty(id)
+	}
+	if g.lease.voters.VoteResult(ready) == quorum.VoteWon {
+		g.Log.Info("a hand-over has failed, and this node stands for election again", "event", "primary-reelected")
+		g.endTerm(now)
+		g.campaign.eager = true
+		g.askForVotes()
+	}
+}
+
+// endTerm makes this leader step down.
+func (g *Group) endTerm(now time.Duration) {
+	g.lease.giveUp(g.view.Load(), now)
+	g.stepDown()
+	// Announce the new term. Entries that are still queued on a slow link would otherwise keep the
+	// followers from campaigning. Any message of the new term makes them stale.
+	for id := range g.lease.voters.IDs() {
+		if id != g.self {
+			g.send(&raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: proto.Uint64(g.self), To: proto.Uint64(id),
+				Term: proto.Uint64(g.raft.BasicStatus().GetTerm())})
+		}
 	}
 }
 
@@ -124,7 +163,7 @@ const closeEntries = 64
 // chooseTransferTarget chooses the target of a leadership transfer among the other voters that fit accepts. A
 // candidate must be connected and replicating, and must have synced nearly as much as the most
 // advanced candidate (closeEntries). Among those, the lowest load score wins, and then the highest
-// synced index. furthest returns 0 if there is no candidate. Only the owner of the Raft loop may
+// synced index. It returns 0 if there is no candidate. Only the owner of the Raft loop may
 // call it.
 func (g *Group) chooseTransferTarget(fit func(id uint64) bool) (best uint64) {
 	st := g.raft.Status()
@@ -181,7 +220,7 @@ func (g *Group) yield(fit func(node uint64) bool) (to uint64) {
 	if to == 0 || !g.upToDate(g.progress()[to].Match, g.earlyApply.committed) {
 		return 0
 	}
-	g.lease.giveUp(g.view.Load())
+	g.lease.giveUp(g.view.Load(), g.opt.Clock())
 	g.raft.TransferLeader(to)
 	return to
 }

@@ -25,7 +25,9 @@ type leaseKeeper struct {
 	lease  time.Duration
 	voters quorum.JointConfig
 	rounds map[uint64]int64 // as leader: the newest round that each node answered in this term
-	gaveUp bool
+
+	gaveUp   bool
+	gaveUpAt time.Duration // when it last did
 
 	promiseUntil  time.Duration
 	promiseLeader uint64
@@ -92,8 +94,8 @@ func (l *leaseKeeper) renew(v *View, now time.Duration) {
 }
 
 // giveUp ends the lease for the rest of the term.
-func (l *leaseKeeper) giveUp(v *View) {
-	l.gaveUp = true
+func (l *leaseKeeper) giveUp(v *View, now time.Duration) {
+	l.gaveUp, l.gaveUpAt = true, now
 	v.leaseUntil.Store(0)
 }
 

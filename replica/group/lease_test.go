@@ -53,7 +53,7 @@ func TestLease_GivenUp(t *testing.T) {
 	l, v := newKeeper(time.Second), newView(1, 5)
 	l.answered(2, int64(time.Second), time.Second)
 	l.renew(v, time.Second)
-	l.giveUp(v)
+	l.giveUp(v, 0)
 	l.setVoters(v, threeVoters())
 	l.answered(3, int64(time.Second), time.Second)
 	l.renew(v, time.Second)

@@ -181,16 +181,7 @@ func (g *Group) watchLinks(now time.Duration) {
 func (g *Group) stepAside(now time.Duration, reason string) {
 	g.Log.Warn("this node steps down as primary", "event", "primary-steps-down", "reason", reason)
 	g.abstain(now)
-	g.lease.giveUp(g.view.Load())
-	g.stepDown()
-	// Announce the new term. Entries that are still queued on a slow link would otherwise keep the
-	// followers from campaigning. Any message of the new term makes them stale.
-	for id := range g.lease.voters.IDs() {
-		if id != g.self {
-			g.send(&raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: proto.Uint64(g.self), To: proto.Uint64(id),
-				Term: proto.Uint64(g.raft.BasicStatus().GetTerm())})
-		}
-	}
+	g.endTerm(now)
 }
 
 func (g *Group) abstain(now time.Duration) {

@@ -170,7 +170,7 @@ func (g *Group) BeginTerm(ctx context.Context) {
 	g.post(event{call: func() {
 		now := g.opt.Clock()
 		if g.Leads() && slices.ContainsFunc(g.witnessTracker.witnesses, func(id uint64) bool { return g.alive(id, now) && !g.hasLostState(id) }) {
-			g.lease.giveUp(g.view.Load())
+			g.lease.giveUp(g.view.Load(), g.opt.Clock())
 			g.stepDown()
 			g.askForVotes()
 		}

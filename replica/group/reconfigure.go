@@ -65,7 +65,7 @@ func (g *Group) reconfigure(want []uint64) (waits uint64, done bool) {
 		// Transfer the leadership before this member is removed, to avoid an election timeout.
 		to := g.chooseTransferTarget(func(id uint64) bool { return slices.Contains(want, id) && !slices.Contains(missing, id) })
 		if to != 0 && st.LeadTransferee == 0 {
-			g.lease.giveUp(g.view.Load())
+			g.lease.giveUp(g.view.Load(), g.opt.Clock())
 			g.raft.TransferLeader(to)
 			return 0, false
 		}

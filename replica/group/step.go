@@ -141,6 +141,7 @@ func (g *Group) tick(now time.Duration, beat bool) {
 		g.moveLeaderToClient(now)
 		g.noteWaiting(now)
 		g.watchLinks(now)
+		g.regainLease(now)
 	}
 }
 

@@ -188,6 +188,50 @@ func TestCluster_HandOverLost(t *testing.T) {
 	})
 }
 
+// Goal: reads do not stay slow after a hand-over has failed, and a writer hardly notices the cure.
+func TestCluster_HandOverAbandoned(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 2, 3)
+		vol := c.Volume("v")
+		f := c.create(vol, "f")
+		from := c.Primary(vol)
+		c.Net.SetWeather(Weather{Lose: 1})
+		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Millisecond)
+		defer cancel()
+		if err := c.Node(from).Transfer(ctx, "v", fmt.Sprintf("node%d", from%3+1)); err == nil {
+			t.Fatal("the hand-over has succeeded without a network")
+		}
+		c.Net.SetWeather(Weather{})
+		time.Sleep(2 * time.Second)
+		slowReads := func() uint64 {
+			before := c.figures(from).LeaseMisses
+			for range 50 {
+				began := time.Now()
+				for _, op := range []volume.Op{writeOp(f, 0, make([]byte, 4096)), readOp(f, 0, 4096)} {
+					if res, err := c.Do(from, vol, op, 5*time.Second); err != nil || res.Err != volume.OK {
+						t.Fatalf("operation %d: errno %d, %v", op.Kind, res.Err, err)
+					}
+				}
+				if took := time.Since(began); took > 200*time.Millisecond {
+					t.Errorf("a write and a read took %s", took)
+				}
+				time.Sleep(20 * time.Millisecond)
+			}
+			return c.figures(from).LeaseMisses - before
+		}
+		if n := slowReads(); n != 50 {
+			t.Fatalf("%d of 50 reads went without the lease that was given up", n)
+		}
+		for range 4 {
+			slowReads()
+		}
+		if n := slowReads(); n != 0 || c.Primary(vol) != from {
+			t.Errorf("%d of 50 reads went without a lease; the primary is node %d, and was node %d", n, c.Primary(vol), from)
+		}
+	})
+}
+
 // Goal: a primary that is cut off never answers a read with what the others have changed since
 // (Raft thesis §6.4: reads need a lease or a round). Its connections look refused, so that the
 // others elect another as soon as their promise is over, long before it steps down by itself.

@@ -18,12 +18,12 @@ const promptBytes = 64 << 10
 const keepQueued = 4096
 
 // raftQueue is the sending half of a Raft lane. One goroutine at a time writes (writing): the lane's
-// own, or whoever sends a prompt message while the connection is idle, as far as the socket takes it
+// own, or the sender of a prompt message while the connection is idle, as far as the socket takes it
 // at once. That saves waking the lane's goroutine.
 type raftQueue struct {
 	budget *queueBudget
-	wake   chan struct{} // has room for one: the lane's goroutine has something to write
-	buf    []byte        // of whoever writes
+	wake   chan struct{} // capacity 1: the lane's goroutine has something to write
+	buf    []byte        // belongs to the goroutine that is writing
 
 	mu      sync.Mutex
 	c       *conn // nil: not open
@@ -159,7 +159,7 @@ func (q *raftQueue) write(c *conn) error {
 func (q *raftQueue) writeNow() bool {
 	q.mu.Lock()
 	if q.c == nil || q.writing || q.rest || q.bytes > promptBytes || len(q.waiting) == 0 {
-		busy := q.writing // whoever writes looks again when it is done
+		busy := q.writing // the writer checks the queue again when it is done
 		q.mu.Unlock()
 		return busy
 	}

@@ -144,7 +144,7 @@ expire. Pause it when the source has been attacked.`,
 		Example: `  trinas mirror set office --rate 5MiB
   trinas mirror set office --pause`,
 		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: c.completeMirror,
+		ValidArgsFunction: c.completeFirst(mirrorNames),
 	}
 	settings := mirrorFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -183,7 +183,7 @@ If a copy differs, the command fails, and the next copy is corrected. Older copi
 		Example: `  trinas mirror verify office
   trinas mirror verify office --guest 100`,
 		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: c.completeMirror,
+		ValidArgsFunction: c.completeFirst(mirrorNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client := c.client()
 			defer client.Close()
@@ -263,7 +263,7 @@ After removing a mirror, run "trinas mirror revoke" at its source.`,
 		Example: `  trinas mirror remove office --guest 100
   trinas mirror remove office --yes`,
 		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: c.completeMirror,
+		ValidArgsFunction: c.completeFirst(mirrorNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			what := fmt.Sprintf("mirror %s and all its copies", args[0])
 			if cmd.Flags().Changed("guest") {
@@ -298,7 +298,7 @@ keeps its copies. A new offer starts a new mirror, with a full copy. Guests that
 has taken over can start here again, unless they are being mirrored back.`,
 		Example:           `  trinas mirror revoke far`,
 		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: c.completeMirror,
+		ValidArgsFunction: c.completeFirst(mirrorNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := c.confirm(cmd, yes, fmt.Sprintf("the mirror at %s would get no more copies", args[0])); err != nil {
 				return err
@@ -315,16 +315,9 @@ has taken over can start here again, unless they are being mirrored back.`,
 	return cmd
 }
 
-// completeMirror offers the names of mirrors, or of offers where the command takes those.
-func (c *cli) completeMirror(cmd *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
-	if len(args) > 0 {
-		return nil, cobra.ShellCompDirectiveNoFileComp
-	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), time.Second)
-	defer cancel()
-	client := c.client()
-	defer client.Close()
-	all, _ := client.Mirrors(ctx) // a shell is not told why there is no completion
+// mirrorNames returns the names of mirrors, or of offers where the command takes those.
+func mirrorNames(ctx context.Context, client *control.Client, cmd *cobra.Command) (names []string) {
+	all, _ := client.Mirrors(ctx)
 	for _, m := range all.Mirrors {
 		if cmd.Name() != "revoke" {
 			names = append(names, m.Name)
@@ -335,5 +328,5 @@ func (c *cli) completeMirror(cmd *cobra.Command, args []string, _ string) (names
 			names = append(names, cmp.Or(o.Name, o.ID))
 		}
 	}
-	return names, cobra.ShellCompDirectiveNoFileComp
+	return names
 }

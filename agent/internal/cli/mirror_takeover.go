@@ -63,7 +63,7 @@ mounts, are left out. --start starts the guests that were running at the source.
 		Example: `  trinas mirror takeover office --bridge vmbr0=vmbr1 --start
   trinas mirror takeover office --guest 100 --at "2026-12-24 09:00" --force`,
 		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: c.completeMirror,
+		ValidArgsFunction: c.completeFirst(mirrorNames),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			ctx := cmd.Context()
 			if t.request.At, t.request.From, err = parseAt(at, time.Now()); err != nil {
@@ -300,7 +300,7 @@ To give up a takeover, stop the guests at the mirror's site, and run this there 
 source. To bring the guests back with their changes, see "trinas mirror offer --back" instead.`,
 		Example:           `  trinas mirror undo-takeover far --guest 100`,
 		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: c.completeMirror,
+		ValidArgsFunction: c.completeFirst(mirrorNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := c.confirm(cmd, yes, "the guests could then run at both sites at once"); err != nil {
 				return err

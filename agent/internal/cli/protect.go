@@ -153,7 +153,7 @@ for three days.`,
   trinas points 100
   trinas points office/100`,
 		Args:              cobra.MaximumNArgs(1),
-		ValidArgsFunction: c.completeGuest,
+		ValidArgsFunction: c.completeFirst(guestNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client, guest := c.client(), strings.Join(args, "")
 			defer client.Close()
@@ -238,7 +238,7 @@ func (c *cli) pointsDelete(volume *string) *cobra.Command {
 		Example: `  trinas points delete 100 point=100-20261224T090002Z-5f3a9c1e
   trinas points delete 100 --all --yes`,
 		Args:              cobra.RangeArgs(1, 2),
-		ValidArgsFunction: c.completeGuest,
+		ValidArgsFunction: c.completeFirst(guestNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id := strings.Join(args[1:], "")
 			if all == (id != "") {
@@ -261,16 +261,9 @@ func (c *cli) pointsDelete(volume *string) *cobra.Command {
 	return cmd
 }
 
-// completeGuest offers the guests that have points, trash or copies.
-func (c *cli) completeGuest(cmd *cobra.Command, args []string, _ string) (guests []string, _ cobra.ShellCompDirective) {
-	if len(args) > 0 {
-		return nil, cobra.ShellCompDirectiveNoFileComp
-	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), time.Second)
-	defer cancel()
-	client := c.client()
-	defer client.Close()
-	trash, _ := client.Trash(ctx, "") // a shell is not told why there is no completion
+// guestNames returns the guests that have points, trash or copies.
+func guestNames(ctx context.Context, client *control.Client, _ *cobra.Command) (guests []string) {
+	trash, _ := client.Trash(ctx, "")
 	for _, d := range trash {
 		guests = append(guests, d.Guest)
 	}
@@ -289,5 +282,5 @@ func (c *cli) completeGuest(cmd *cobra.Command, args []string, _ string) (guests
 		}
 	}
 	slices.Sort(guests)
-	return slices.DeleteFunc(slices.Compact(guests), func(g string) bool { return g == "" }), cobra.ShellCompDirectiveNoFileComp
+	return slices.DeleteFunc(slices.Compact(guests), func(g string) bool { return g == "" })
 }

@@ -43,7 +43,7 @@ MIRROR/GUEST with --as tests a guest of another site, while its mirror continues
   trinas restore 100 --at 2h --as 9100
   trinas restore office/100 --as 9100`,
 		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: c.completeGuest,
+		ValidArgsFunction: c.completeFirst(guestNames),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			req.Mirror, req.Guest = splitGuest(args[0])
 			if req.At, req.From, err = parseAt(at, time.Now()); err != nil {

@@ -302,6 +302,21 @@ func (c *cli) nodeNames(cmd *cobra.Command) (names []string) {
 	return names
 }
 
+// completeFirst completes a command's first argument with the names that list gets from the agent. A
+// shell must not hang, and is not told why there are no names.
+func (c *cli) completeFirst(list func(context.Context, *control.Client, *cobra.Command) []string) cobra.CompletionFunc {
+	return func(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+		if len(args) > 0 {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		ctx, cancel := context.WithTimeout(cmd.Context(), time.Second)
+		defer cancel()
+		client := c.client()
+		defer client.Close()
+		return list(ctx, client, cmd), cobra.ShellCompDirectiveNoFileComp
+	}
+}
+
 // statusForCompletion is the node's status, or an empty one: a shell that waits for a completion
 // is not to hang, nor to be told why there is none.
 func (c *cli) statusForCompletion(cmd *cobra.Command) replica.Status {

@@ -48,7 +48,7 @@ func (i *Incarnation) Said() Said {
 				part, err := in.ReadBytes('\n')
 				line = append(line, part...)
 				if err != nil {
-					break // the line goes on in the next chunk
+					break // the line continues in the next chunk
 				}
 				s.hear(strings.TrimRight(string(line), "\r\n"), c.At)
 				line = line[:0]
@@ -73,7 +73,7 @@ func (s *Said) hear(line string, at time.Time) {
 		}
 		s.Last, s.At = number, at
 		s.Written, s.Times = s.Written+1, append(s.Times, at)
-	case !s.Started && word != "broken": // whoever came before the program
+	case !s.Started && word != "broken": // output from before the program started
 	case word == "refused":
 		s.Refused = append(s.Refused, line)
 	default:

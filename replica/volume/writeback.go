@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"trinas/replica/disk"
 )
 
 // This file writes dirty data back to the objects' files. The log usually shares their disk, and each
@@ -20,6 +22,8 @@ const (
 	// writebackWindowBytes bounds the write-back in flight, as long as that keeps up. It equals a frame
 	// of the log, so that both get a similar share of a saturated disk.
 	writebackWindowBytes = 1 << 20
+	// requestCostBytes is how much more of a large write costs an SSD as much as another request.
+	requestCostBytes = 32 << 10
 	// drainPasses bounds the passes before a sync. Each has twice the window of the one before.
 	drainPasses = 4
 	// Write-back does not pause while more than this is dirty. Waiting saves the disk work only if
@@ -126,80 +130,107 @@ func (s *objects) dirtyExtentsOf(id FileID) (extents []extentOf, bytes int64) {
 // window is the write-back that one goroutine has started and has not waited for.
 type window struct {
 	objects *objects
-	started []startedExtent // the oldest first
-	bytes   int64
+	started []writebackRange // the oldest first
+	cost    int64
 
 	doublings int // of its usual size
 }
 
-// isFull reports whether the window is full. It grows with the dirty data beyond the limits.
-func (w *window) isFull() bool {
+// size returns what the window's write-back may cost. It grows with the dirty data beyond the limits.
+func (w *window) size() int64 {
 	s := w.objects
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return w.bytes >= writebackWindowBytes*max(1<<w.doublings, s.dirtyBytes/maxDirtyBytes, int64(s.wholeDirty/maxWholeDirtyExtents))
+	return writebackWindowBytes * max(1<<w.doublings, s.dirtyBytes/maxDirtyBytes, int64(s.wholeDirty/maxWholeDirtyExtents))
 }
 
-type startedExtent struct {
+// writebackRange is an extent, or a part of one.
+type writebackRange struct {
 	extentOf
-	bytes uint32
+	offset, length int64 // in the object
+	cost           int64
+	whole          bool // all of the extent was dirty
 }
 
-// write starts the write-back of extents, and waits whenever the window is full.
+// writebackCost estimates the disk's work for an extent with that many dirty bytes, in bytes of one
+// large write. It assumes that the dirty blocks are scattered.
+func writebackCost(dirtyBytes int64) int64 {
+	gaps := dirtyBytes * (ExtentBytes - dirtyBytes) / ExtentBytes
+	return dirtyBytes + (gaps+disk.BlockBytes-1)/disk.BlockBytes*requestCostBytes
+}
+
+// write starts the write-back of extents, and waits whenever the window is full. An extent that
+// does not fit into the window is written in parts.
 func (w *window) write(ctx context.Context, extents []extentOf) error {
 	for _, e := range extents {
-		for w.isFull() {
-			w.objects.awaitWriteback(w.started[0])
-			w.bytes, w.started = w.bytes-int64(w.started[0].bytes), w.started[1:]
+		bytes := w.objects.takeDirtyExtent(e)
+		if bytes == 0 {
+			continue
 		}
-		if err := ctx.Err(); err != nil {
-			return err
+		size := w.size()
+		r := writebackRange{extentOf: e, length: ExtentBytes, cost: writebackCost(bytes), whole: bytes == ExtentBytes}
+		for r.cost > size {
+			r.length, r.cost = r.length/2, r.cost/2
 		}
-		bytes, err := w.objects.startWriteback(e)
-		if err != nil {
-			return err
-		}
-		if bytes > 0 {
-			w.bytes, w.started = w.bytes+int64(bytes), append(w.started, startedExtent{e, bytes})
+		for r.offset = int64(e.num) * ExtentBytes; r.offset < int64(e.num+1)*ExtentBytes; r.offset += r.length {
+			for len(w.started) > 0 && w.cost+r.cost > size {
+				w.objects.awaitWriteback(w.started[0])
+				w.cost, w.started = w.cost-w.started[0].cost, w.started[1:]
+			}
+			if err := cmp.Or(ctx.Err(), w.objects.startWriteback(r)); err != nil {
+				return err
+			}
+			w.cost, w.started = w.cost+r.cost, append(w.started, r)
 		}
 	}
 	return nil
 }
 
-// startWriteback has the kernel begin to write an extent, unless somebody else has. It returns the
-// bytes that were dirty.
-func (s *objects) startWriteback(e extentOf) (bytes uint32, err error) {
+// takeDirtyExtent returns an extent's dirty bytes, which no longer count as dirty.
+func (s *objects) takeDirtyExtent(e extentOf) int64 {
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	o := s.open[e.id]
-	if o == nil || o.dirty[e.num] == 0 {
-		s.mu.Unlock()
-		return 0, nil
+	if o == nil {
+		return 0
 	}
-	bytes = o.dirty[e.num]
+	bytes := o.dirty[e.num]
 	s.countDirty(bytes, 0)
 	delete(o.dirty, e.num)
-	o.refs++
-	s.mu.Unlock()
-	defer s.release(o)
-	if err := o.file.StartWriteback(int64(e.num)*ExtentBytes, ExtentBytes); err != nil {
-		return 0, fmt.Errorf("start write-back of object %s: %w", s.fs.Path(objectPath(e.id)), err)
-	}
-	return bytes, nil
+	return int64(bytes)
 }
 
-// awaitWriteback waits for an extent. Only a dirty object needs that, and it stays open until a Sync
-// has reported any error.
-func (s *objects) awaitWriteback(e startedExtent) {
+// holdDirty returns an object that has yet to be synced, or nil. Only such an object needs write-back,
+// and it stays open until a Sync has reported any error. The caller releases it.
+func (s *objects) holdDirty(e extentOf) (o *object, dirtyAgain bool) {
 	s.mu.Lock()
-	o := s.open[e.id]
-	if o == nil || !o.isDirty() {
-		s.mu.Unlock()
-		return
+	defer s.mu.Unlock()
+	if o = s.open[e.id]; o == nil || !o.isDirty() {
+		return nil, false
 	}
 	o.refs++
-	// The next large write can then reuse the memory. For a few blocks that is not worth its cost.
-	drop := e.bytes == ExtentBytes && o.dirty[e.num] == 0
-	s.mu.Unlock()
+	return o, o.dirty[e.num] != 0
+}
+
+// startWriteback has the kernel begin to write a range.
+func (s *objects) startWriteback(r writebackRange) error {
+	o, _ := s.holdDirty(r.extentOf)
+	if o == nil {
+		return nil
+	}
 	defer s.release(o)
-	o.file.AwaitWriteback(int64(e.num)*ExtentBytes, ExtentBytes, drop && s.dropSynced())
+	if err := o.file.StartWriteback(r.offset, r.length); err != nil {
+		return fmt.Errorf("start write-back of object %s: %w", s.fs.Path(objectPath(r.id)), err)
+	}
+	return nil
+}
+
+func (s *objects) awaitWriteback(r writebackRange) {
+	o, dirtyAgain := s.holdDirty(r.extentOf)
+	if o == nil {
+		return
+	}
+	defer s.release(o)
+	// The next large write can reuse the memory of a dropped range. For a few blocks that is not worth its cost.
+	o.file.AwaitWriteback(r.offset, r.length, r.whole && !dirtyAgain && s.dropSynced())
 }

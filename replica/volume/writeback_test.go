@@ -107,3 +107,34 @@ func TestWriteBack_Bounds(t *testing.T) {
 		}
 	})
 }
+
+// Goal: each scattered block is a request to the disk, so write-back queues few of them at a time. It still writes all.
+func TestWriteBack_Scattered(t *testing.T) {
+	mem := disk.NewMem(1)
+	r := newRig(t, mem.FS())
+	f := r.must(in(rootDir, Create, "f"))
+	const extents, every = 4, 2 * disk.BlockBytes
+	for at := uint64(0); at < extents*ExtentBytes; at += every {
+		r.must(on(f, Write).data(at, []byte(strings.Repeat("x", disk.BlockBytes))))
+	}
+	var queued, most, next int64
+	mem.OnOp(func(op, _ string, off, n int64) error {
+		switch op {
+		case "writeback":
+			if off != next {
+				t.Errorf("write-back continues at %d, want %d", off, next)
+			}
+			next, queued = off+n, queued+n/every
+			most = max(most, queued)
+		case "await writeback":
+			queued -= n / every
+		}
+		return nil
+	})
+	if err := r.v.WriteBack(t.Context(), 0); err != nil || next != extents*ExtentBytes {
+		t.Errorf("%d bytes were written back: %v", next, err)
+	}
+	if most > writebackWindowBytes/requestCostBytes {
+		t.Errorf("%d blocks were queued at once", most)
+	}
+}

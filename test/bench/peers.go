@@ -40,37 +40,51 @@ type peerBench struct {
 	systems []*system
 	images  map[*system][]string // each system's main image, which is fully written
 	created int                  // other images so far
+	second  *system              // another cluster of trinas, or nil
 }
 
 // measurePeers runs the part "ceph". On failure the labs' folders stay.
 func measurePeers(ctx context.Context, s settings) (f *figures, err error) {
 	b := &peerBench{bench: bench{settings: s, started: time.Now()}, images: map[*system][]string{}}
-	binaries := append([]string{s.binary}, strings.FieldsFunc(s.against, func(r rune) bool { return r == ',' })...)
-	for i, binary := range binaries {
-		l, failure := lab.Open(ctx, lab.Options{Binary: binary, Dir: s.dir, Nodes: 3, Name: fmt.Sprint("p", i)})
-		if failure != nil {
-			return nil, failure
-		}
-		defer func() {
+	var labs []*lab.Lab
+	defer func() {
+		for _, l := range labs {
 			if err = errors.Join(err, l.Close()); err != nil {
 				err = fmt.Errorf("%w\nlogs are in %s", err, l.Dir)
 			} else {
 				err = l.Remove()
 			}
-		}()
-		ours, failure := startTrinas(ctx, l, binary)
-		if failure != nil {
-			return nil, failure
 		}
-		b.systems = append(b.systems, ours)
-		if i == 0 {
-			ours.name, b.scratch = ourName, l.Dir
-			b.say("start Ceph")
-			ceph, err := startCeph(ctx, l, 2*s.imageBytes+1<<30)
-			if err != nil {
-				return nil, err
-			}
-			b.systems = append(b.systems, ceph)
+	}()
+	start := func(binary string) (*system, error) {
+		l, err := lab.Open(ctx, lab.Options{Binary: binary, Dir: s.dir, Nodes: 3, Name: fmt.Sprint("p", len(labs))})
+		if err != nil {
+			return nil, err
+		}
+		labs = append(labs, l)
+		return startTrinas(ctx, l, binary)
+	}
+	ours, err := start(s.binary)
+	if err != nil {
+		return nil, err
+	}
+	ours.name, b.scratch = ourName, labs[0].Dir
+	b.say("start Ceph")
+	ceph, err := startCeph(ctx, labs[0], 2*s.imageBytes+1<<30)
+	if err != nil {
+		return nil, err
+	}
+	b.systems = []*system{ours, ceph}
+	for binary := range strings.FieldsFuncSeq(s.against, func(r rune) bool { return r == ',' }) {
+		other, err := start(binary)
+		if err != nil {
+			return nil, err
+		}
+		b.systems = append(b.systems, other)
+	}
+	if b.pattern.MatchString("fairness: " + apartName) {
+		if b.second, err = start(s.binary); err != nil {
+			return nil, err
 		}
 	}
 	return b.run(ctx)

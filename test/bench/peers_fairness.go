@@ -2,10 +2,13 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 )
 
-// fairnessRow shows what a quiet guest and a busy guest cost each other on one system.
+// fairnessRow shows what a quiet guest and a busy guest cost each other on one system. Each
+// guest's figures are from the run in which its ratio was the median.
 type fairnessRow struct {
 	Busy   string `json:"busy"`
 	System string `json:"system"`
@@ -35,15 +38,42 @@ func busyGuests() []peerPattern {
 	}
 }
 
+const apartName = "two clusters"
+
+// apart returns a system whose quiet guest has the second cluster to itself. The guests then share
+// only the machine, so no scheduler in trinas could keep them further apart.
+func (b *peerBench) apart(ctx context.Context) (*system, error) {
+	ours := b.systems[0]
+	s := *ours
+	s.name = apartName
+	s.prepare = func(ctx context.Context, cold bool) error {
+		return errors.Join(ours.prepare(ctx, cold), b.second.prepare(ctx, cold))
+	}
+	image, err := b.second.create(ctx, imageName, b.imageBytes)
+	if err != nil {
+		return nil, err
+	}
+	b.images[&s] = image
+	return &s, b.pass(ctx, b.second, "write", image, b.imageBytes)
+}
+
 // fairness runs a guest that writes 4 KiB at depth 1 beside each kind of busy guest.
 func (b *peerBench) fairness(ctx context.Context) (rows []fairnessRow, err error) {
+	systems := slices.Clip(b.systems)
+	if b.second != nil {
+		s, err := b.apart(ctx)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", apartName, err)
+		}
+		systems = append(systems, s)
+	}
 	for _, busy := range busyGuests() {
 		if !b.pattern.MatchString("fairness: " + busy.name) {
 			continue
 		}
-		runs := make([][]fairnessRow, len(b.systems))
+		runs := make([][]fairnessRow, len(systems))
 		for range b.rounds {
-			for i, s := range b.systems {
+			for i, s := range systems {
 				row := fairnessRow{Busy: busy.name, System: s.name}
 				if err := b.besideBusy(ctx, s, busy.job, &row); err != nil {
 					return nil, fmt.Errorf("%s: %w", busy.name, err)
@@ -53,7 +83,9 @@ func (b *peerBench) fairness(ctx context.Context) (rows []fairnessRow, err error
 			}
 		}
 		for _, r := range runs {
-			rows = append(rows, medianBy(r, fairnessRow.p99Ratio))
+			row, ofBusy := medianBy(r, fairnessRow.p99Ratio), medianBy(r, fairnessRow.busyRatio)
+			row.BusyAlone, row.BusyBeside = ofBusy.BusyAlone, ofBusy.BusyBeside
+			rows = append(rows, row)
 		}
 	}
 	return rows, nil

@@ -133,6 +133,13 @@ func (n *Node) do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 	}
 }
 
+// HasSmallWrites reports whether a volume has had a small write among its latest large ones. A node
+// without a replica cannot know, and assumes so.
+func (n *Node) HasSmallWrites(vol volume.ID) bool {
+	g := n.group(uint64(vol))
+	return g == nil || g.HasSmallWrites()
+}
+
 // target is the destination of an operation.
 type target struct {
 	vol  volume.ID

@@ -75,13 +75,17 @@ func (d *disk) Read(ctx context.Context, offset int64, p []byte) error {
 }
 
 // Write writes the file. It returns once a majority has synced it, whatever the client asks for.
-func (d *disk) Write(ctx context.Context, offset int64, p, room []byte, _ nbd.Flags) error {
+func (d *disk) Write(ctx context.Context, offset int64, p, room []byte, _ nbd.Flags) (err error) {
 	began := time.Now()
-	if err := d.write(ctx, offset, p, room); err != nil {
-		return err
+	if d.splits(offset, len(p)) {
+		err = d.writeInPieces(ctx, offset, p)
+	} else {
+		err = d.write(ctx, offset, p, room)
 	}
-	d.count(writes, int64(len(p)), began)
-	return nil
+	if err == nil {
+		d.count(writes, int64(len(p)), began)
+	}
+	return err
 }
 
 func (d *disk) write(ctx context.Context, offset int64, p, room []byte) error {

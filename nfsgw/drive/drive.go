@@ -48,6 +48,10 @@ type Options struct {
 	// Count, when set, is told of each read and write of an image.
 	Count func(vol volume.ID, file volume.FileID, write bool, bytes int, took time.Duration)
 
+	// HasSmallWrites, when set, reports whether a volume gets small writes. Large ones are then split,
+	// so that they delay those less.
+	HasSmallWrites func(vol volume.ID) bool
+
 	// HoldersFile keeps the holders of images across a restart; "": they are forgotten. It belongs on a tmpfs.
 	HoldersFile string
 

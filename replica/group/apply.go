@@ -235,6 +235,7 @@ func (g *Group) applyEntry(e *raftpb.Entry) error {
 		return fmt.Errorf("apply entry %d of %s: %w", index, g.Name, err)
 	}
 	g.applied.set(index)
+	g.noteApplied(len(e.GetData()))
 	g.proposed.finish(index, term, &res)
 	if g.Volume == nil {
 		return nil

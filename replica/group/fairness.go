@@ -2,6 +2,7 @@ package group
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"trinas/replica/volume"
@@ -37,7 +38,7 @@ type fairShares struct {
 	at      time.Time     // when that write arrived
 	otherAt time.Time     // when the latest write of another image arrived
 
-	idle      time.Duration // the shortest recent latency; 0: unknown
+	idle      atomic.Int64 // the shortest recent latency of a small write to an idle volume; 0: unknown
 	idleAt    time.Time
 	small     float64    // the share of small writes, in operations
 	largeRoom func() int // the share of large writes, in bytes
@@ -57,13 +58,14 @@ type imageQueue struct {
 
 type waitingWrite struct {
 	bytes    int
-	admitted chan int // gets the number in flight
+	admitted chan int // gets how much is in flight with it
 }
 
 // admission is a write in flight.
 type admission struct {
 	queue         *imageQueue
-	number, bytes int // number: of the queue's writes in flight at the start, including this one
+	number, bytes int  // number: of the queue's writes in flight at the start, including this one
+	alone         bool // no other write was in flight
 }
 
 // enter waits until a write of that many bytes may start. The wait ends when the image's earlier
@@ -76,7 +78,7 @@ func (s *fairShares) enter(image volume.FileID, bytes int) admission {
 	}
 	s.at = now
 	key := queueKey{image, bytes >= largeBytes}
-	q := s.queues[key]
+	q, alone := s.queues[key], len(s.queues) == 0
 	if q == nil {
 		if s.queues == nil {
 			s.queues = map[queueKey]*imageQueue{}
@@ -86,12 +88,12 @@ func (s *fairShares) enter(image volume.FileID, bytes int) admission {
 	}
 	if len(q.waiting) == 0 && s.hasRoom(q, now) {
 		defer s.mu.Unlock()
-		return admission{q, q.start(bytes), bytes}
+		return admission{q, q.start(bytes), bytes, alone}
 	}
 	w := waitingWrite{bytes, make(chan int, 1)}
 	q.waiting = append(q.waiting, w)
 	s.mu.Unlock()
-	return admission{q, <-w.admitted, bytes}
+	return admission{q, <-w.admitted, bytes, false}
 }
 
 func (q *imageQueue) start(bytes int) (number int) {
@@ -100,17 +102,23 @@ func (q *imageQueue) start(bytes int) (number int) {
 }
 
 func (s *fairShares) hasRoom(q *imageQueue, now time.Time) bool {
-	otherAt := s.at
-	if q.key.image == s.latest {
+	if q.key.large { // one more than largewrites.go admits, so this costs no speed
+		return q.number <= largeLeast || q.bytes <= s.largeRoom()
+	}
+	return q.number < max(leastShare, int(s.small)) || !s.hasCompany(q.key.image, now)
+}
+
+// hasCompany reports whether another image is being written, or was a moment ago. image must have
+// a queue of small writes.
+func (s *fairShares) hasCompany(image volume.FileID, now time.Time) bool {
+	otherAt, ownQueues := s.at, 1
+	if image == s.latest {
 		otherAt = s.otherAt
 	}
-	switch {
-	case q.key.large: // one more than largewrites.go admits, so this costs no speed
-		return q.number <= largeLeast || q.bytes <= s.largeRoom()
-	case now.Sub(otherAt) >= companyTime:
-		return true
+	if s.queues[queueKey{image, true}] != nil {
+		ownQueues++
 	}
-	return q.number < max(leastShare, int(s.small))
+	return now.Sub(otherAt) < companyTime || len(s.queues) > ownQueues
 }
 
 // leave ends a write. took is its latency since enter returned, or 0 if it has failed.
@@ -119,7 +127,7 @@ func (s *fairShares) leave(a admission, took time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if took > 0 && !q.key.large {
-		s.learn(a.number, took, now)
+		s.learn(a, took, now)
 	}
 	q.number, q.bytes = q.number-1, q.bytes-a.bytes
 	for len(q.waiting) > 0 && s.hasRoom(q, now) {
@@ -132,13 +140,22 @@ func (s *fairShares) leave(a admission, took time.Duration) {
 	}
 }
 
-func (s *fairShares) learn(number int, took time.Duration, now time.Time) {
-	s.idle += time.Duration(float64(s.idle) * min(1, now.Sub(s.idleAt).Seconds()/forgetTime.Seconds()))
-	if s.idleAt = now; s.idle == 0 || took < s.idle {
-		s.idle = took
-	}
-	if number >= leastShare { // a shallower queue says little about a deep one
-		fits := min(float64(number)*shareDelay*s.idle.Seconds()/took.Seconds(), mostShare)
+// idleLatency needs no lock.
+func (s *fairShares) idleLatency() time.Duration { return time.Duration(s.idle.Load()) }
+
+// learn takes the idle latency only from a write that was alone. Under constant load it would otherwise
+// rise with the shares, and raise them in turn.
+func (s *fairShares) learn(a admission, took time.Duration, now time.Time) {
+	idle := s.idleLatency()
+	switch {
+	case a.alone:
+		idle += time.Duration(float64(idle) * min(1, now.Sub(s.idleAt).Seconds()/forgetTime.Seconds()))
+		if s.idleAt = now; idle == 0 || took < idle {
+			idle = took
+		}
+		s.idle.Store(int64(idle))
+	case a.number >= leastShare: // a shallower queue says little about a deep one
+		fits := min(float64(a.number)*shareDelay*idle.Seconds()/took.Seconds(), mostShare)
 		s.small += (fits - s.small) / 64
 	}
 }

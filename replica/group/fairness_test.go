@@ -117,3 +117,13 @@ func TestFairShares_Order(t *testing.T) {
 		}
 	})
 }
+
+// Goal: the share does not grow under a load that never pauses.
+func TestFairShares_ConstantLoad(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newFakeLog(0, 25*time.Millisecond) // so that the run lasts for minutes
+		if _, latency := l.run(4096, true); latency > (leastShare+2)*l.serial {
+			t.Errorf("the quiet image has waited for %d writes", latency/l.serial)
+		}
+	})
+}

@@ -173,6 +173,8 @@ type Group struct {
 	queue    applyQueue
 	deposits indirectWriteQueue // appends that wait for indirect writes
 	majority atomic.Uint64      // as leader: the free space that a majority has
+	// largeInARow counts the large entries that were applied since the last small one.
+	largeInARow atomic.Int64
 	// noWritesSince is the time, by the group's clock, at which a write first found no space even
 	// for overwrites. It is 0 while there is space.
 	noWritesSince  atomic.Int64
@@ -333,7 +335,7 @@ func Open(c Config) (*Group, error) {
 	g.store = &storage{Group: log.Group(id), sm: sm, redeem: g.resolveIndirectEntries}
 	g.deposits.due = make(chan struct{}, 1)
 	g.unsettled = make(chan struct{}, 1)
-	g.proposed.init(int(opt.UnderWayBytes), g.diskTime)
+	g.proposed.init(int(opt.UnderWayBytes), g.largeTarget)
 	g.shares.largeRoom = g.proposed.largeLimit
 	g.queue.init()
 	g.reads.init()

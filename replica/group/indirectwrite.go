@@ -193,15 +193,3 @@ func (q *indirectWriteQueue) stuck(now time.Duration) bool {
 	since := time.Duration(q.since.Load())
 	return since != 0 && now-since >= applyPatience
 }
-
-// diskTime estimates how long this node's disk takes to make a large entry durable.
-// largeWriteThrottle.learn allows for twice that time, so that batches grow to their full size. If
-// guests is set, guests' small writes are waiting behind the batches, and only half of a batch's
-// time is counted, so that batches stay small.
-func (g *Group) diskTime(guests bool) time.Duration {
-	took := time.Duration(g.deposits.took.Load())
-	if guests {
-		took /= 2
-	}
-	return g.wal.LastWrite() + took
-}

@@ -19,7 +19,7 @@ func TestProposals_Large(t *testing.T) {
 		const size = 256 << 10
 		var table proposals
 		disk := time.Duration(0)
-		table.init(32<<20, func(bool) time.Duration { return disk })
+		table.init(32<<20, func() time.Duration { return largeTime + 2*disk })
 		perSecond := 0
 		var mu sync.Mutex // guards below
 		var next uint64
@@ -82,4 +82,29 @@ func TestProposals_Large(t *testing.T) {
 			t.Errorf("when all is done %d large ones of %d bytes and %d bytes in all are under way", l.number, l.bytes, table.bytes)
 		}
 	})
+}
+
+// Goal: no large proposal is overtaken while it waits, not even by one that arrives just as there is room.
+func TestProposals_LargeInOrder(t *testing.T) {
+	var l largeWriteThrottle
+	l.limit = 2 * largeBytes
+	sizes := []int{largeBytes, largeBytes, 2 * largeBytes, largeBytes}
+	var admitted []<-chan int
+	for _, n := range sizes {
+		admitted = append(admitted, l.enter(n))
+	}
+	expect := func(want ...int) {
+		t.Helper()
+		for i, c := range admitted {
+			if len(c) != want[i] {
+				t.Errorf("proposal %d: %d admissions, want %d", i, len(c), want[i])
+			}
+		}
+	}
+	expect(1, 1, 0, 0)
+	l.leave(sizes[0])
+	admitted = append(admitted, l.enter(largeBytes))
+	expect(1, 1, 1, 0, 0)
+	l.leave(sizes[2])
+	expect(1, 1, 1, 1, 0)
 }

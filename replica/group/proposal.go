@@ -52,9 +52,9 @@ func (p *proposal) fail(err error) {
 // It also bounds their total size.
 type proposals struct {
 	limitBytes    int
-	diskTime      func(guests bool) time.Duration
-	waiting       atomic.Int64  // number of proposals that hold a reservation
-	acceptedBytes atomic.Uint64 // of all proposals that were ever appended
+	largeTarget   func() time.Duration // Group.largeTarget
+	waiting       atomic.Int64         // number of proposals that hold a reservation
+	acceptedBytes atomic.Uint64        // of all proposals that were ever appended
 
 	mu                 sync.Mutex
 	byIndex            map[uint64]*proposal
@@ -63,11 +63,10 @@ type proposals struct {
 	room               sync.Cond          // signalled when bytes decreases
 }
 
-func (t *proposals) init(limitBytes int, diskTime func(guests bool) time.Duration) {
-	t.limitBytes, t.diskTime = limitBytes, diskTime
+func (t *proposals) init(limitBytes int, largeTarget func() time.Duration) {
+	t.limitBytes, t.largeTarget = limitBytes, largeTarget
 	t.byIndex = map[uint64]*proposal{}
 	t.room.L = &t.mu
-	t.largeWriteThrottle.room.L = &t.mu
 }
 
 // reserve waits until p fits into the in-flight budget, reserves its bytes and copies its data. The reservation is
@@ -77,9 +76,10 @@ func (t *proposals) init(limitBytes int, diskTime func(guests bool) time.Duratio
 func (t *proposals) reserve(p *proposal) {
 	t.mu.Lock()
 	if p.bytes >= largeBytes {
-		p.large = t.largeWriteThrottle.enter(p.bytes)
-	} else {
-		t.largeWriteThrottle.unmixed = 0
+		admitted := t.largeWriteThrottle.enter(p.bytes)
+		t.mu.Unlock()
+		p.large = <-admitted
+		t.mu.Lock()
 	}
 	for t.bytes > 0 && t.bytes+p.bytes > t.limitBytes {
 		t.room.Wait()
@@ -146,7 +146,7 @@ func (t *proposals) finish(index, term uint64, res *volume.Result) {
 	if p != nil {
 		delete(t.byIndex, index)
 		if p.large > 0 {
-			t.largeWriteThrottle.learn(p.large, t.limitBytes, time.Since(p.placed), t.diskTime(t.largeWriteThrottle.unmixed < largeAlone))
+			t.largeWriteThrottle.learn(p.large, t.limitBytes, time.Since(p.placed), t.largeTarget())
 		}
 		t.release(p.bytes)
 	}

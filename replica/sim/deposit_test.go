@@ -233,3 +233,27 @@ func TestDeposit_TableRepaired(t *testing.T) {
 		r.whole(3)
 	})
 }
+
+// Goal: every node knows whether a volume gets small writes, so that it splits large ones only then.
+func TestCluster_HasSmallWrites(t *testing.T) {
+	t.Parallel()
+	withRestored(t, func(t *testing.T, r restored) {
+		write := func(bytes, times int, want bool) {
+			t.Helper()
+			for range times {
+				if res, err := r.Do(1, r.vol, writeOp(r.f, 0, mibOf(1)[:bytes]), 5*time.Second); err != nil || res.Err != volume.OK {
+					t.Fatalf("write: errno %d, %v", res.Err, err)
+				}
+			}
+			time.Sleep(time.Second)
+			for node := uint64(1); node <= 3; node++ {
+				if got := r.Node(node).HasSmallWrites(r.vol); got != want {
+					t.Errorf("after %d writes of %d bytes, node %d says %t", times, bytes, node, got)
+				}
+			}
+		}
+		write(64<<10, 70, false)
+		write(4096, 1, true)
+		write(64<<10, 10, true)
+	})
+}

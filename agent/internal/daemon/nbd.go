@@ -40,6 +40,7 @@ func (d *daemon) listenNBD() {
 // newDisks makes the NBD server, which serveNBD starts. What is read and written counts as if it came by NFS.
 func (d *daemon) newDisks(node *replica.Node) *drive.Server {
 	return drive.New(node, drive.Options{
+		HasSmallWrites: node.HasSmallWrites,
 		NBD: nbd.Options{
 			MaxTotalBytes: d.config.Memory.Share(8, 128*config.MiB), MaxBytes: d.config.Memory.Share(16, 32*config.MiB),
 		},

@@ -16,6 +16,7 @@ import (
 type machineUse struct {
 	cpu          time.Duration
 	writtenBytes int64 // to the disk that holds the benchmark's data
+	changedBytes int64 // written or discarded there
 }
 
 // readMachineUse reads the counters of the processors, and of the disk that holds dir.
@@ -24,14 +25,19 @@ func readMachineUse(dir string) (use machineUse, err error) {
 	if err := unix.Stat(dir, &st); err != nil {
 		return use, fmt.Errorf("disk of %s: %w", dir, err)
 	}
-	// Documentation/block/stat.rst: the seventh field counts written sectors of 512 bytes.
-	sectors, err := sumFields(fmt.Sprintf("/sys/dev/block/%d:%d/stat", unix.Major(st.Dev), unix.Minor(st.Dev)), 6)
+	// Documentation/block/stat.rst: these fields count written and discarded sectors of 512 bytes.
+	stat := fmt.Sprintf("/sys/dev/block/%d:%d/stat", unix.Major(st.Dev), unix.Minor(st.Dev))
+	written, err := sumFields(stat, 6)
 	if err != nil {
 		return use, fmt.Errorf("%w; use -dir to choose a directory on ext4 or XFS", err)
 	}
+	discarded, err := sumFields(stat, 13)
+	if err != nil {
+		return use, err
+	}
 	// proc_stat(5): user, nice, system, irq and softirq, in hundredths of a second.
 	ticks, err := sumFields("/proc/stat", 1, 2, 3, 6, 7)
-	return machineUse{cpu: time.Duration(ticks) * 10 * time.Millisecond, writtenBytes: sectors * 512}, err
+	return machineUse{cpu: time.Duration(ticks) * 10 * time.Millisecond, writtenBytes: written * 512, changedBytes: (written + discarded) * 512}, err
 }
 
 // sumFields adds up some of the numbers in a file. Fields are counted from 0.
@@ -54,7 +60,7 @@ func sumFields(path string, indexes ...int) (sum int64, err error) {
 	return sum, nil
 }
 
-// A disk counts as idle when it has written less than idleBytes in each of idleSteps steps.
+// A disk counts as idle when it has written or discarded less than idleBytes in each of idleSteps steps.
 const (
 	idleStep  = 100 * time.Millisecond
 	idleSteps = 3
@@ -74,7 +80,7 @@ func finishBackgroundWrites(ctx context.Context, dir string) (busy time.Duration
 		}
 		var now machineUse
 		now, err = readMachineUse(dir)
-		if idle++; now.writtenBytes-last.writtenBytes >= idleBytes {
+		if idle++; now.changedBytes-last.changedBytes >= idleBytes {
 			idle, busy, use = 0, time.Since(began), now
 		}
 		if last = now; busy > readyTimeout {

@@ -39,7 +39,7 @@ type peerBench struct {
 	bench
 	systems []*system
 	images  map[*system][]string // each system's main image, which is fully written
-	created int                  // other images so far
+	created int                  // new images so far
 	second  *system              // another cluster of trinas, or nil
 }
 
@@ -131,17 +131,6 @@ func (b *peerBench) pass(ctx context.Context, s *system, mode string, image []st
 
 func (b *peerBench) length() time.Duration { return time.Duration(b.seconds * float64(time.Second)) }
 
-// withImage calls do with a new image, and removes the image afterwards.
-func (b *peerBench) withImage(ctx context.Context, s *system, sizeBytes int64, do func(image []string) error) error {
-	b.created++
-	name := fmt.Sprintf("other%d.img", b.created)
-	image, err := s.create(ctx, name, sizeBytes)
-	if err != nil {
-		return err
-	}
-	return errors.Join(do(image), s.remove(ctx, name))
-}
-
 // compare returns each system's median run of a pattern.
 func (b *peerBench) compare(ctx context.Context, p peerPattern) (peerRow, error) {
 	row := peerRow{Pattern: p.name, RequestBytes: p.size, Goal: p.goal}
@@ -166,12 +155,13 @@ func (b *peerBench) turn(ctx context.Context, s *system, p peerPattern) (r peerR
 	run := guestRun{p.job, b.images[s], b.imageBytes, p.cold}
 	if p.newBlocks {
 		run.imageBytes, run.once = b.imageBytes/2, true
-		err = b.withImage(ctx, s, run.imageBytes, func(image []string) error {
-			run.image = image
-			r, err = b.measure(ctx, s, run, false)
-			return err
-		})
-		return r, err
+		b.created++
+		name := fmt.Sprintf("new%d.img", b.created)
+		if run.image, err = s.create(ctx, name, run.imageBytes); err != nil {
+			return r, err
+		}
+		r, err = b.measure(ctx, s, run, false)
+		return r, errors.Join(err, s.remove(ctx, name))
 	}
 	if !p.cold && p.mode == "randread" {
 		if err := errors.Join(s.prepare(ctx, false), b.pass(ctx, s, "read", run.image, run.imageBytes)); err != nil {

@@ -1,14 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 )
 
-// fairnessRow shows what a quiet guest and a busy guest cost each other on one system. Each
-// guest's figures are from the run in which its ratio was the median.
+// fairnessRow shows what a quiet guest and a busy guest cost each other on one system.
 type fairnessRow struct {
 	Busy   string `json:"busy"`
 	System string `json:"system"`
@@ -40,50 +40,69 @@ func busyGuests() []peerPattern {
 
 const apartName = "two clusters"
 
-// apart returns a system whose quiet guest has the second cluster to itself. The guests then share
-// only the machine, so no scheduler in trinas could keep them further apart.
-func (b *peerBench) apart(ctx context.Context) (*system, error) {
-	ours := b.systems[0]
-	s := *ours
-	s.name = apartName
-	s.prepare = func(ctx context.Context, cold bool) error {
-		return errors.Join(ours.prepare(ctx, cold), b.second.prepare(ctx, cold))
-	}
-	image, err := b.second.create(ctx, imageName, b.imageBytes)
-	if err != nil {
-		return nil, err
-	}
-	b.images[&s] = image
-	return &s, b.pass(ctx, b.second, "write", image, b.imageBytes)
+// fairnessSetup is a system with the images of both guests. They stay for all runs, because the
+// removal of an image would disturb the next one.
+type fairnessSetup struct {
+	*system
+	quiet, busy []string
 }
+
+// fairnessSetups returns each system's setup, and perhaps one whose quiet guest has the second cluster
+// to itself. Its guests share only the machine, so no scheduler in trinas could keep them further apart.
+func (b *peerBench) fairnessSetups(ctx context.Context) (setups []fairnessSetup, err error) {
+	filled := func(s *system, name string, sizeBytes int64) (image []string) {
+		if err == nil {
+			image, err = s.create(ctx, name, sizeBytes)
+		}
+		if err == nil {
+			err = b.pass(ctx, s, "write", image, sizeBytes)
+		}
+		return image
+	}
+	for _, s := range b.systems {
+		setups = append(setups, fairnessSetup{s, b.images[s], filled(s, "busy.img", b.busyBytes())})
+	}
+	if b.second != nil {
+		ours := setups[0]
+		apart := *ours.system
+		apart.name = apartName
+		apart.prepare = func(ctx context.Context, cold bool) error {
+			return errors.Join(ours.prepare(ctx, cold), b.second.prepare(ctx, cold))
+		}
+		setups = append(setups, fairnessSetup{&apart, filled(b.second, imageName, b.imageBytes), ours.busy})
+	}
+	return setups, err
+}
+
+func (b *peerBench) busyBytes() int64 { return b.imageBytes / 4 }
 
 // fairness runs a guest that writes 4 KiB at depth 1 beside each kind of busy guest.
 func (b *peerBench) fairness(ctx context.Context) (rows []fairnessRow, err error) {
-	systems := slices.Clip(b.systems)
-	if b.second != nil {
-		s, err := b.apart(ctx)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", apartName, err)
-		}
-		systems = append(systems, s)
+	guests := slices.DeleteFunc(busyGuests(), func(busy peerPattern) bool { return !b.pattern.MatchString("fairness: " + busy.name) })
+	if len(guests) == 0 {
+		return nil, nil
 	}
-	for _, busy := range busyGuests() {
-		if !b.pattern.MatchString("fairness: " + busy.name) {
-			continue
-		}
-		runs := make([][]fairnessRow, len(systems))
+	setups, err := b.fairnessSetups(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("fairness: %w", err)
+	}
+	for _, busy := range guests {
+		runs := make([][]fairnessRow, len(setups))
 		for range b.rounds {
-			for i, s := range systems {
+			for i, s := range setups {
 				row := fairnessRow{Busy: busy.name, System: s.name}
 				if err := b.besideBusy(ctx, s, busy.job, &row); err != nil {
 					return nil, fmt.Errorf("%s: %w", busy.name, err)
 				}
 				runs[i] = append(runs[i], row)
-				b.say("%-36s %-8s p99 %.1f times, the busy guest %.2f", busy.name, s.name, row.p99Ratio(), row.busyRatio())
+				b.say("%-36s %-12s p99 %.1f ms and %.1f times that, the busy guest %.2f", busy.name, s.name, row.QuietP99Alone, row.p99Ratio(), row.busyRatio())
 			}
 		}
 		for _, r := range runs {
-			row, ofBusy := medianBy(r, fairnessRow.p99Ratio), medianBy(r, fairnessRow.busyRatio)
+			// A disturbed run of the quiet guest alone would flatter the ratio, so the best one counts.
+			row, ofBusy := medianBy(r, func(r fairnessRow) float64 { return r.QuietP99Beside }), medianBy(r, fairnessRow.busyRatio)
+			alone := slices.MinFunc(r, func(a, b fairnessRow) int { return cmp.Compare(a.QuietP99Alone, b.QuietP99Alone) })
+			row.QuietP99Alone, row.QuietAlone = alone.QuietP99Alone, alone.QuietAlone
 			row.BusyAlone, row.BusyBeside = ofBusy.BusyAlone, ofBusy.BusyBeside
 			rows = append(rows, row)
 		}
@@ -92,30 +111,27 @@ func (b *peerBench) fairness(ctx context.Context) (rows []fairnessRow, err error
 }
 
 // besideBusy runs the quiet guest, the busy guest, and then both.
-func (b *peerBench) besideBusy(ctx context.Context, s *system, load job, row *fairnessRow) error {
-	quiet := guestRun{job: job{"randwrite", 4096, 1}, image: b.images[s], imageBytes: b.imageBytes}
-	busy := guestRun{job: load, imageBytes: b.imageBytes / 4, once: load.mode == "randtrim"}
-	return b.withImage(ctx, s, busy.imageBytes, func(image []string) error {
-		busy.image = image
-		var done []jobResult
-		for i, runs := range [][]guestRun{{quiet}, {busy}, {quiet, busy}} {
-			if i == 1 || i == 2 && busy.once { // discards need data
-				if err := b.pass(ctx, s, "write", image, busy.imageBytes); err != nil {
-					return err
-				}
-			}
-			if err := b.settle(ctx, s, false); err != nil {
+func (b *peerBench) besideBusy(ctx context.Context, s fairnessSetup, load job, row *fairnessRow) error {
+	quiet := guestRun{job{"randwrite", 4096, 1}, s.quiet, b.imageBytes, false}
+	busy := guestRun{load, s.busy, b.busyBytes(), load.mode == "randtrim"}
+	var done []jobResult
+	for i, runs := range [][]guestRun{{quiet}, {busy}, {quiet, busy}} {
+		if i > 0 && busy.once { // discards need data
+			if err := b.pass(ctx, s.system, "write", busy.image, busy.imageBytes); err != nil {
 				return err
 			}
-			results, err := s.fio(ctx, b.length(), runs...)
-			if err != nil {
-				return err
-			}
-			done = append(done, results...)
 		}
-		row.QuietP99Alone, row.QuietP99Beside = done[0].p99.Seconds()*1000, done[2].p99.Seconds()*1000
-		row.QuietAlone, row.QuietBeside = done[0].perSecond(), done[2].perSecond()
-		row.BusyAlone, row.BusyBeside = done[1].perSecond(), done[3].perSecond()
-		return nil
-	})
+		if err := b.settle(ctx, s.system, false); err != nil {
+			return err
+		}
+		results, err := s.fio(ctx, b.length(), runs...)
+		if err != nil {
+			return err
+		}
+		done = append(done, results...)
+	}
+	row.QuietP99Alone, row.QuietP99Beside = done[0].p99.Seconds()*1000, done[2].p99.Seconds()*1000
+	row.QuietAlone, row.QuietBeside = done[0].perSecond(), done[2].perSecond()
+	row.BusyAlone, row.BusyBeside = done[1].perSecond(), done[3].perSecond()
+	return nil
 }

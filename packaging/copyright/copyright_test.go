@@ -25,6 +25,9 @@ func TestCopyright_Current(t *testing.T) {
 			t.Errorf("%s is missing", name)
 		}
 	}
+	if strings.Contains(want, "APPENDIX: How to apply the Apache License") {
+		t.Error("the whole Apache licence is quoted, which lintian refuses")
+	}
 	// Every licence that has no words of its own in the file must be one that Debian has.
 	for paragraph := range strings.SplitSeq(want, "\n\n") {
 		_, license, ok := strings.Cut(paragraph, "\nLicense: ")

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -42,6 +43,12 @@ License: MPL-2.0
  /usr/share/common-licenses/MPL-2.0.
 `,
 }
+
+// apacheText is the whole Apache licence within a file of several licences. Debian Policy 12.5 asks
+// for a reference in its place.
+var apacheText = regexp.MustCompile(`(?s)Apache License\s+Version 2\.0, January 2004.*?limitations under the License\.`)
+
+const apacheReference = "The Apache License, version 2.0: see the end of this file."
 
 // debianCopyright is the whole file, for the module at dir.
 func debianCopyright(dir string) (string, error) {
@@ -82,8 +89,9 @@ func (m linked) write(b *strings.Builder) error {
 			}
 		}
 		claims = append(claims, l.text)
-		if common[l.name] == "" && !slices.Contains(texts, l.text) {
-			texts = append(texts, l.text)
+		text := apacheText.ReplaceAllString(l.text, apacheReference)
+		if common[l.name] == "" && !slices.Contains(texts, text) {
+			texts = append(texts, text)
 		}
 	}
 	holders, err := m.holders(append(claims, notices...)...)

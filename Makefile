@@ -152,7 +152,7 @@ bench: build/trinas build/bench ## speed beside Ceph, nfs-ganesha and GlusterFS 
 
 bench-quick: build/trinas build/bench ## the same in short, beside the ratios of this machine's first such run
 	packaging/deps.sh $(BENCH_PACKAGES)
-	build/bench -binary build/trinas -client qemu -gluster=false -seconds 1 -image 256 -guard build/bench-quick.json $(BENCH_FLAGS)
+	build/bench -binary build/trinas -client qemu -gluster=false -seconds 1 -rounds 5 -image 256 -guard build/bench-quick.json $(BENCH_FLAGS)
 	build/bench -binary build/trinas -client ceph -seconds 1 -image 256 -pattern '(depth 16?|blocks|overwrite)$$|fairness: 4' -guard build/bench-quick-ceph.json $(BENCH_FLAGS)
 
 bench-scale: build/trinas build/bench ## large volumes: resync, tables, merges (BENCH_FLAGS="-shrink 32 -pattern merge")

@@ -7,6 +7,8 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
+	"strings"
 	"text/tabwriter"
 )
 
@@ -17,8 +19,31 @@ const (
 	worseCPU   = 1.3 // times the saved ratio of processor times
 )
 
-// errWorse says that a ratio has become worse than the saved one.
-var errWorse = errors.New("a pattern has become worse than in the saved run")
+// worseError names the patterns whose ratios have become worse than the saved ones.
+type worseError []string
+
+func (e worseError) Error() string { return "worse than in the saved run: " + strings.Join(e, "; ") }
+
+// guardTwice is guard, but fails only for patterns that are worse in a second run too. One of so many
+// short measurements is often disturbed.
+func (f *figures) guardTwice(path string, out io.Writer, again func() (*figures, error)) error {
+	var first, second worseError
+	if err := f.guard(path, out); !errors.As(err, &first) {
+		return err
+	}
+	fmt.Fprintln(out, "\nmeasuring again")
+	f, err := again()
+	if err != nil {
+		return err
+	}
+	if err := f.guard(path, out); !errors.As(err, &second) {
+		return err
+	}
+	if both := slices.DeleteFunc(second, func(name string) bool { return !slices.Contains(first, name) }); len(both) > 0 {
+		return both
+	}
+	return nil
+}
 
 // guard compares a run with the one saved in path, and saves it there when there is none. Only runs
 // of the same machine and length can be compared.
@@ -86,7 +111,7 @@ func (f *figures) compareWith(saved *figures, out io.Writer) error {
 	fmt.Fprintf(out, "\nbeside the run of %s\n", saved.Date)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(w, "pattern\tspeed\twas\tCPU per request\twas\t\t")
-	worse := false
+	var worse worseError
 	for _, r := range f.guarded() {
 		was, ok := old[r.name]
 		if !ok {
@@ -94,15 +119,15 @@ func (f *figures) compareWith(saved *figures, out io.Writer) error {
 		}
 		verdict := ""
 		if r.speed < worseSpeed*was.speed || r.cpu > worseCPU*was.cpu {
-			verdict, worse = "worse", true
+			verdict, worse = "worse", append(worse, r.name)
 		}
 		fmt.Fprintf(w, "%s\t%.2f\t%.2f\t%.2f\t%.2f\t%s\t\n", r.name, r.speed, was.speed, r.cpu, was.cpu, verdict)
 	}
 	if err := w.Flush(); err != nil {
 		return err
 	}
-	if worse {
-		return errWorse
+	if worse != nil {
+		return worse
 	}
 	return nil
 }

@@ -26,7 +26,7 @@ func TestGuard(t *testing.T) {
 		worse      bool
 	}{{500, 3, false}, {360, 3.8, false}, {340, 3, true}, {500, 4, true}, {900, 1, false}} {
 		out.Reset()
-		if err := run(c.speed, c.cpu).guard(path, &out); errors.Is(err, errWorse) != c.worse || !c.worse && err != nil {
+		if err := run(c.speed, c.cpu).guard(path, &out); errors.As(err, new(worseError)) != c.worse || !c.worse && err != nil {
 			t.Errorf("%g/s, %g s of CPU: %v", c.speed, c.cpu, err)
 		}
 		if strings.Contains(out.String(), "worse") != c.worse {
@@ -35,7 +35,7 @@ func TestGuard(t *testing.T) {
 	}
 	other := run(500, 3)
 	other.Machine = "another"
-	if err := other.guard(path, &out); err == nil || errors.Is(err, errWorse) {
+	if err := other.guard(path, &out); err == nil || errors.As(err, new(worseError)) {
 		t.Errorf("a run of another machine: %v", err)
 	}
 }
@@ -48,9 +48,41 @@ func TestGuard_Peers(t *testing.T) {
 			Fairness: []fairnessRow{{Busy: "writes", System: ourName, QuietAlone: 1000, QuietBeside: quiet}},
 		}
 	}
-	for f, want := range map[*figures]error{run(900, 300): nil, run(500, 300): errWorse, run(900, 150): errWorse} {
-		if err := f.compareWith(run(900, 300), io.Discard); err != want {
+	for f, worse := range map[*figures]bool{run(900, 300): false, run(500, 300): true, run(900, 150): true} {
+		if err := f.compareWith(run(900, 300), io.Discard); errors.As(err, new(worseError)) != worse {
 			t.Errorf("%+v: %v", f, err)
+		}
+	}
+}
+
+// Goal: the guard fails only if the same pattern is worse in two runs.
+func TestGuard_Twice(t *testing.T) {
+	run := func(slow string) *figures {
+		f := &figures{}
+		for _, name := range []string{"read", "write"} {
+			r := row{Pattern: name, Ours: result{PerSecond: 1000, CPUPer1000Ops: 1}, Ganesha: result{PerSecond: 1000, CPUPer1000Ops: 1}}
+			if name == slow {
+				r.Ours.PerSecond /= 2
+			}
+			f.Rows = append(f.Rows, r)
+		}
+		return f
+	}
+	path := filepath.Join(t.TempDir(), "saved.json")
+	if err := run("").save(path); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		first, second string
+		fails         bool
+	}{{"", "read", false}, {"read", "", false}, {"read", "write", false}, {"read", "read", true}} {
+		repeated := false
+		err := run(c.first).guardTwice(path, io.Discard, func() (*figures, error) {
+			repeated = true
+			return run(c.second), nil
+		})
+		if (err != nil) != c.fails || repeated != (c.first != "") {
+			t.Errorf("%+v: %v; measured again: %t", c, err, repeated)
 		}
 	}
 }

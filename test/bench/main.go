@@ -68,7 +68,7 @@ func run() int {
 	flag.StringVar(&s.binary, "binary", "build/trinas", "the trinas program")
 	flag.StringVar(&s.dir, "dir", "", "where data go: a folder on the disk to measure (default /var/tmp)")
 	flag.StringVar(&s.jsonFile, "json", "", "write the figures to this file, too")
-	flag.StringVar(&s.guardFile, "guard", "", "compare the ratios with those of the run in this file, which is made by the first run; fail when one is worse")
+	flag.StringVar(&s.guardFile, "guard", "", "compare the ratios with those of the run in this file, which is made by the first run; fail when one is worse twice")
 	flag.Float64Var(&s.seconds, "seconds", 4, "length of each run")
 	flag.IntVar(&s.rounds, "rounds", 3, "runs of each pattern and server, of which the median counts")
 	flag.StringVar(&s.client, "client", clientAll, "run only one part: qemu or kernel, by its client, or long, ceph, or scale (which all leaves out)")
@@ -120,13 +120,13 @@ func run() int {
 	case clientAll:
 		part = measureAll
 	}
-	figures, failure := part(ctx, s)
-	if figures == nil {
+	result, failure := part(ctx, s)
+	if result == nil {
 		return fail(failure)
 	}
-	figures.print(os.Stdout)
+	result.print(os.Stdout)
 	if s.jsonFile != "" {
-		if err := figures.save(s.jsonFile); err != nil {
+		if err := result.save(s.jsonFile); err != nil {
 			return fail(err)
 		}
 	}
@@ -134,7 +134,7 @@ func run() int {
 		return fail(failure)
 	}
 	if s.guardFile != "" {
-		if err := figures.guard(s.guardFile, os.Stdout); err != nil {
+		if err := result.guardTwice(s.guardFile, os.Stdout, func() (*figures, error) { return part(ctx, s) }); err != nil {
 			return fail(err)
 		}
 	}

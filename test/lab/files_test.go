@@ -166,12 +166,11 @@ func (u *play) fillVolume(content []byte) {
 	u.awaitTempFiles(n, 0)
 	u.says(n, 1, "no such file", "ls", "v", "endless.raw")
 
-	u.must(n.Await(u.ctx, "a full volume", func(ctx context.Context) (bool, error) {
-		for _, n := range u.lab.Nodes {
-			u.leaveFree(n.DataDir(), 64<<20) // again and again, while the import's space is reclaimed
-		}
+	// The import's space returns in the background. A quota keeps the volume full regardless.
+	u.says(n, 0, "may use up to 16 MiB", "volume", "set", "v", "--quota", "16M", "--force")
+	u.must(n.Await(u.ctx, "a volume at its quota", func(ctx context.Context) (bool, error) {
 		v, err := n.Volume(ctx, "v")
-		return v.Full && v.UsedBytes == uint64(len(content)), err
+		return v.Full && v.QuotaBytes > 0 && v.UsedBytes == uint64(len(content)), err
 	}))
 	local := filepath.Join(u.t.TempDir(), "local")
 	u.must(os.WriteFile(local, content, 0o600))
@@ -187,18 +186,6 @@ func (u *play) fillVolume(content []byte) {
 		u.t.Errorf("export of a changing image from a full volume: %v", err)
 	}
 	u.says(n, 0, "Removed", "image", "rm", "v", "a.raw")
-}
-
-// leaveFree fills the file system of dir, except for so many bytes.
-func (u *play) leaveFree(dir string, freeBytes int64) {
-	var fs unix.Statfs_t
-	u.must(unix.Statfs(dir, &fs))
-	if excess := int64(fs.Bavail)*fs.Bsize - freeBytes; excess > 0 {
-		f, err := os.CreateTemp(dir, "filler")
-		u.must(err)
-		defer f.Close()
-		u.must(unix.Fallocate(int(f.Fd()), 0, 0, excess))
-	}
 }
 
 // overwritingSink changes the image when its export has begun.

@@ -16,8 +16,10 @@ func TestQuota_OlderNode(t *testing.T) {
 	n2.binary, n3.binary = old, old
 	u.startAll(n1, n2, n3)
 	u.says(n1, 0, "trinas join", "init", "--name", "lab", "--node", "n1")
+	// The older node could not report the content of a volume that only it keeps.
+	u.says(n1, 0, "Only n1 keeps it", "volume", "create", "v", "--no-trash")
 	u.must(n2.Join(u.ctx, n1))
-	u.says(n1, 0, "", "volume", "create", "v")
+	u.says(n1, 0, "", "volume", "create", "later")
 	u.says(n1, 0, "v: 0 B used", "df")
 	u.says(n1, 1, "node n2 is of an older version", "volume", "set", "v", "--quota", "1G")
 	u.says(n1, 1, "node n2 is of an older version", "volume", "set", "v", "--trash", "3d")

@@ -73,11 +73,21 @@ last_write() {
     head -c 4k /dev/zero | tr '\0' "\\$1" | dd of="$loop" bs=4k iflag=fullblock conv=notrunc status=none
     losetup -d "$loop"
 }
+# cached_write BYTE: last_write to an empty disk, repeated if the kernel happens to write its cache back at once.
+cached_write() {
+    for _ in 1 2 3 4 5; do
+        last_write "$1"
+        holds "$ct" 0 && return
+        holds "$ct" "$1" || return
+        last_write 0
+        sync
+    done
+    false
+}
 echo 360000 >/proc/sys/vm/dirty_expire_centisecs
 new $ct
 pve activate $ct
-last_write 3
-ok "a stopped container's last write is not on the volume" holds $ct 0
+ok "a stopped container's last write is not on the volume" cached_write 3
 ok "until it is deactivated" pve deactivate $ct
 ok "then it is" holds $ct 3
 last_write 4

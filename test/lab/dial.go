@@ -18,12 +18,14 @@ func inNamespace(ns string, f func()) error {
 		return fmt.Errorf("namespace %s: %w", ns, err)
 	}
 	defer target.Close()
-	home, err := os.Open("/proc/self/ns/net") // the main thread's; only threads in here ever differ
+	runtime.LockOSThread()
+	// Not /proc/self: that is the main thread, which another goroutine may have taken into a namespace.
+	home, err := os.Open("/proc/thread-self/ns/net")
 	if err != nil {
+		runtime.UnlockOSThread()
 		return fmt.Errorf("own namespace: %w", err)
 	}
 	defer home.Close()
-	runtime.LockOSThread()
 	if err := unix.Setns(int(target.Fd()), unix.CLONE_NEWNET); err != nil {
 		runtime.UnlockOSThread()
 		return fmt.Errorf("enter namespace %s: %w", ns, err)

@@ -18,6 +18,7 @@ import (
 	"trinas/agent/control"
 	"trinas/replica/disk"
 	"trinas/test/lab"
+	"trinas/test/lab/guest"
 	"trinas/test/need"
 )
 
@@ -50,8 +51,8 @@ func trinasProgram(t *testing.T) string {
 		return path
 	}
 	path := filepath.Join(t.TempDir(), "trinas")
-	if out, err := exec.Command("go", "build", "-trimpath", "-o", path, "trinas/agent").CombinedOutput(); err != nil {
-		t.Fatalf("build trinas: %v: %s", err, out)
+	if err := guest.Build(t.Context(), "trinas/agent", path); err != nil {
+		t.Fatal(err)
 	}
 	return path
 }

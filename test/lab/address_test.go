@@ -62,7 +62,8 @@ func (u *play) connected() {
 // they find each other by themselves, else one command is enough for each that is missing. Status and check say so in between, and nothing
 // that was acknowledged is lost. Method: real agents.
 func TestReaddressed(t *testing.T) {
-	u := newPlay(t, 4*time.Minute, Options{Name: "address-"})
+	t.Parallel()
+	u := newPlay(t, 4*time.Minute, Options{})
 	ctx, l := u.ctx, u.lab
 	u.must(l.Form(ctx))
 	u.must(l.CreateVolume(ctx, "v"))
@@ -133,7 +134,8 @@ func TestReaddressed(t *testing.T) {
 // Goal: a host whose address changes while its agent runs is followed, without a word in trinas.toml. Method: real agents, of which one finds its
 // address out.
 func TestReaddressed_Running(t *testing.T) {
-	u := newPlay(t, 3*time.Minute, Options{Name: "running-"})
+	t.Parallel()
+	u := newPlay(t, 3*time.Minute, Options{})
 	ctx, l := u.ctx, u.lab
 	n3 := l.Nodes[2]
 	config, err := os.ReadFile(n3.configFile())
@@ -155,7 +157,8 @@ func TestReaddressed_Running(t *testing.T) {
 // Goal: a machine that is a copy of a running node disturbs nobody: its agent stops, says why and what to do, and is not started again; the
 // others name both addresses, once. Method: real agents; guests write through the node that was copied and through another one.
 func TestCloned(t *testing.T) {
-	u := newPlay(t, 3*time.Minute, Options{Name: "clone-"})
+	t.Parallel()
+	u := newPlay(t, 3*time.Minute, Options{})
 	ctx, l := u.ctx, u.lab
 	u.must(l.Form(ctx))
 	u.must(l.CreateVolume(ctx, "v"))

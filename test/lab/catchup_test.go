@@ -3,7 +3,6 @@ package lab
 import (
 	"fmt"
 	"math"
-	"path/filepath"
 	"testing"
 	"time"
 )
@@ -13,10 +12,10 @@ const unlimitedVerify = "[verify]\nrate = \"0\"\n"
 
 // absentPlay has a volume whose third node has missed the writing of a whole image. That is more
 // than the log holds. The node is still stopped.
-func absentPlay(t *testing.T, name string, imageBytes, resyncRateBytes int64) (*play, *Images) {
+func absentPlay(t *testing.T, imageBytes, resyncRateBytes int64) (*play, *Images) {
 	t.Helper()
 	config := fmt.Sprintf("%s[resync]\nrate = \"%d\"\n", SmallLogConfig, resyncRateBytes)
-	u := newPlay(t, 3*time.Minute, Options{Name: name, Config: config + unlimitedVerify})
+	u := newPlay(t, 3*time.Minute, Options{Config: config + unlimitedVerify})
 	u.must(u.lab.Form(u.ctx))
 	u.must(u.lab.CreateVolume(u.ctx, "v"))
 	u.must(u.lab.SetPrimary(u.ctx, "v", u.lab.Nodes[0]))
@@ -47,8 +46,9 @@ func (u *play) requireResync(n *Node) {
 // Goal: one resync is enough beside a guest that scatters writes at half of resync.rate. Method:
 // during one pass over the image, the guest writes as much as the log holds.
 func TestResync_ConvergesUnderWrites(t *testing.T) {
+	t.Parallel()
 	const imageBytes, rateBytes, blockBytes = 512 << 20, 80 << 20, 64 << 10
-	u, image := absentPlay(t, "converge-", imageBytes, rateBytes)
+	u, image := absentPlay(t, imageBytes, rateBytes)
 	n1, n3 := u.lab.Nodes[0], u.lab.Nodes[2]
 	guest := Scattered(blockBytes, 8, imageBytes)
 	guest.PerSecond = rateBytes / 2 / blockBytes
@@ -66,8 +66,9 @@ func TestResync_ConvergesUnderWrites(t *testing.T) {
 // Goal: a resync continues where it was after a restart of the replica's agent. Method: the kernel
 // counts the bytes that the node receives.
 func TestResync_ContinuesAfterRestart(t *testing.T) {
+	t.Parallel()
 	const imageBytes, maxRefetchedBytes = SmallLogOverflowBytes, 64 << 20
-	u, _ := absentPlay(t, "continue-", imageBytes, 96<<20)
+	u, _ := absentPlay(t, imageBytes, 96<<20)
 	n1, n3 := u.lab.Nodes[0], u.lab.Nodes[2]
 	before, err := n3.ReceivedBytes()
 	u.must(err)
@@ -90,8 +91,9 @@ func TestResync_ContinuesAfterRestart(t *testing.T) {
 // Goal: when a snapshot of two images is deleted, all its space is reclaimed although a guest keeps
 // writing to the first of them.
 func TestMerge_FinishesUnderWrites(t *testing.T) {
+	t.Parallel()
 	const busyBytes, idleBytes = 64 << 20, 30 << 20
-	u := newPlay(t, 2*time.Minute, Options{Name: "merge-", Config: unlimitedVerify})
+	u := newPlay(t, 2*time.Minute, Options{Config: unlimitedVerify})
 	n1 := u.lab.Nodes[0]
 	u.must(u.lab.Form(u.ctx))
 	u.must(u.lab.CreateVolume(u.ctx, "v"))
@@ -120,8 +122,9 @@ func TestMerge_FinishesUnderWrites(t *testing.T) {
 // Goal: during an upgrade, a replica of this version resyncs from a primary of the last release, and
 // the reverse. The older replicas also apply this version's batches of merges.
 func TestResync_WithLastRelease(t *testing.T) {
-	old, now := buildOld(t, lastRelease), build(t, "../..", filepath.Join(t.TempDir(), "trinas"))
-	u := newPlay(t, 4*time.Minute, Options{Binary: old, Name: "mixed-", Config: SmallLogConfig + unlimitedVerify})
+	t.Parallel()
+	old, now := programAt(t, lastRelease), currentProgram(t)
+	u := newPlay(t, 4*time.Minute, Options{Binary: old, Config: SmallLogConfig + unlimitedVerify})
 	ctx, l := u.ctx, u.lab
 	n1, n2, n3 := l.Nodes[0], l.Nodes[1], l.Nodes[2]
 	u.must(l.Form(ctx))

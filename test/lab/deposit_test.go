@@ -36,9 +36,10 @@ func (u *play) hasReceipts(n *Node) bool {
 // Goal: nobody deposits while an upgrade may be undone. A node of the first release that is there later gets whole entries, also of receipts, and
 // that release refuses a directory that has some. Rescue reads it. Method: real agents; n3 logs all, and so can go back.
 func TestDeposits_OlderNode(t *testing.T) {
-	old := buildOld(t, firstRelease)
-	now := build(t, "../..", filepath.Join(t.TempDir(), "trinas"))
-	u := newPlay(t, 3*time.Minute, Options{Binary: old, Name: "deposit-"})
+	t.Parallel()
+	old := programAt(t, firstRelease)
+	now := currentProgram(t)
+	u := newPlay(t, 3*time.Minute, Options{Binary: old})
 	ctx, l := u.ctx, u.lab
 	n1, n2, n3 := l.Nodes[0], l.Nodes[1], l.Nodes[2]
 	restart := func(n *Node, binary, config string) {

@@ -101,12 +101,13 @@ func (q *qemuIO) end() {
 // neither the end of the node's agent nor that of the primary is an error, or brings old bytes back. An image that is not active can only be read.
 // Method: real agents, killed while writes are under way.
 func TestDisks(t *testing.T) {
+	t.Parallel()
 	for _, program := range []string{"qemu-io", "qemu-img", "nbdinfo", "nbdcopy"} {
 		if _, err := exec.LookPath(program); err != nil {
 			need.Missing(t, err)
 		}
 	}
-	u := newPlay(t, 2*time.Minute, Options{Name: "disks-"})
+	u := newPlay(t, 2*time.Minute, Options{})
 	ctx, l := u.ctx, u.lab
 	n1, n2 := l.Nodes[0], l.Nodes[1]
 	u.must(l.Form(ctx))

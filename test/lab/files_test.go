@@ -23,7 +23,8 @@ import (
 // when the command or its agent is killed, or when the volume is full. Method: real processes, and
 // agents with a small file system each.
 func TestFiles_Failures(t *testing.T) {
-	u := newPlay(t, 4*time.Minute, Options{Name: "files-", Config: "[log]\nlimit = \"256MiB\"\nsegment = \"16MiB\"\n"})
+	t.Parallel()
+	u := newPlay(t, 4*time.Minute, Options{Config: "[log]\nlimit = \"256MiB\"\nsegment = \"16MiB\"\n"})
 	for _, n := range u.lab.Nodes {
 		if err := unix.Mount("tmpfs", n.DataDir(), "tmpfs", 0, "size=640m"); err != nil {
 			t.Skip(err)

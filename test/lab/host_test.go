@@ -2,10 +2,12 @@ package lab
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -21,7 +23,7 @@ func needNamespaces(t *testing.T) context.Context {
 	if err := Need("ip"); err != nil {
 		need.Missing(t, err)
 	}
-	host, err := OpenHost(t.Context(), "try")
+	host, err := OpenHost(t.Context(), fmt.Sprint("try", labsOpened.Add(1)))
 	if err != nil {
 		t.Skip(err)
 	}
@@ -134,4 +136,33 @@ func TestMakeDir_Memory(t *testing.T) {
 	if _, err := makeDir("/dev/shm"); err == nil || !strings.Contains(err.Error(), "in memory") {
 		t.Errorf("a folder in memory: %v", err)
 	}
+}
+
+// Goal: threads return to their own namespace, also while other threads are in a host's.
+func TestInNamespace_Concurrent(t *testing.T) {
+	host, err := OpenHost(needNamespaces(t), "threads")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer host.Close()
+	home, err := os.Readlink("/proc/thread-self/ns/net")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var visitors sync.WaitGroup
+	for range 16 {
+		visitors.Go(func() {
+			for range 100 {
+				if err := inNamespace(host.NS, func() { time.Sleep(100 * time.Microsecond) }); err != nil {
+					t.Error(err)
+					return
+				}
+				if now, err := os.Readlink("/proc/thread-self/ns/net"); err != nil || now != home {
+					t.Errorf("a thread is in namespace %s, want %s (%v)", now, home, err)
+					return
+				}
+			}
+		})
+	}
+	visitors.Wait()
 }

@@ -138,8 +138,9 @@ func (u *play) logs(n *Node) string {
 // Goal: a cluster of the first release that was made while all clocks were 30 days ahead starts after their correction, and one whose certificates have
 // ended starts and renews them. Method: real agents. The first release's, which refuse, show that the dates are what they seem.
 func TestKeys_WrongDates(t *testing.T) {
-	old, now := buildOld(t, firstRelease), build(t, "../..", filepath.Join(t.TempDir(), "trinas"))
-	u := newPlay(t, 5*time.Minute, Options{Binary: old, Name: "dates-"})
+	t.Parallel()
+	old, now := programAt(t, firstRelease), currentProgram(t)
+	u := newPlay(t, 5*time.Minute, Options{Binary: old})
 	ctx, l := u.ctx, u.lab
 	u.must(l.Form(ctx))
 	u.must(l.CreateVolume(ctx, "v"))
@@ -171,8 +172,9 @@ func TestKeys_WrongDates(t *testing.T) {
 // Goal: the cluster's keys are renewed while it is used and one node is off, which comes back by itself; who has a node that was removed, with its copy of the
 // former keys, is let in neither as that node nor as another one; a node of the first release puts it off, and is named. Method: real agents.
 func TestKeys_Stolen(t *testing.T) {
-	old, now := buildOld(t, firstRelease), build(t, "../..", filepath.Join(t.TempDir(), "trinas"))
-	u := newPlay(t, 5*time.Minute, Options{Binary: now, Nodes: 4, Name: "stolen-"})
+	t.Parallel()
+	old, now := programAt(t, firstRelease), currentProgram(t)
+	u := newPlay(t, 5*time.Minute, Options{Nodes: 4})
 	ctx, l := u.ctx, u.lab
 	all, thief := l.Nodes, l.Nodes[3]
 	l.Nodes = all[:3]

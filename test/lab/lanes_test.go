@@ -2,7 +2,6 @@ package lab
 
 import (
 	"context"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -12,8 +11,9 @@ import (
 // last release, which is not asked for more. All replicas end up equal. Method: a slow network makes
 // the volumes wait for each other.
 func TestLanes_TwoVolumes(t *testing.T) {
-	old, now := buildOld(t, lastRelease), build(t, "../..", filepath.Join(t.TempDir(), "trinas"))
-	u := newPlay(t, 3*time.Minute, Options{Binary: now, Nodes: 3, Name: "lanes-", Config: unlimitedVerify})
+	t.Parallel()
+	old := programAt(t, lastRelease)
+	u := newPlay(t, 3*time.Minute, Options{Nodes: 3, Config: unlimitedVerify})
 	n1, n2, n3 := u.lab.Nodes[0], u.lab.Nodes[1], u.lab.Nodes[2]
 	n3.binary = old
 	u.must(u.lab.Form(u.ctx))

@@ -60,7 +60,8 @@ func (u *play) hasLogged(n *Node, words string) {
 // Goal: when the primary's switch port loses jumbo frames, the guests of the other nodes continue, the node's own are reported as waiting, and
 // no other node may stop. A stop all the same logs what it blocks.
 func TestLinks_SmallMTU(t *testing.T) {
-	u := newPlay(t, 3*time.Minute, Options{Name: "mtu-"})
+	t.Parallel()
+	u := newPlay(t, 3*time.Minute, Options{})
 	n1, n2, n3 := u.lab.Nodes[0], u.lab.Nodes[1], u.lab.Nodes[2]
 	u.must(u.lab.UseJumboFrames(u.ctx))
 	u.formWithVolume()
@@ -91,7 +92,8 @@ func TestLinks_SmallMTU(t *testing.T) {
 // Goal: the cluster network of corosync.conf is used without any setting. When the primary's storage cable is pulled, the guests of all nodes
 // continue, status shows the link in use, and traffic moves back afterwards.
 func TestLinks_Fallback(t *testing.T) {
-	u := newPlay(t, 3*time.Minute, Options{Name: "fallback-", SecondNetwork: true})
+	t.Parallel()
+	u := newPlay(t, 3*time.Minute, Options{SecondNetwork: true})
 	n1, n2 := u.lab.Nodes[0], u.lab.Nodes[1]
 	u.formWithVolume()
 	// inUse waits until n1's traffic for both other nodes takes that link, and its other link has the state.
@@ -132,7 +134,8 @@ func TestLinks_Fallback(t *testing.T) {
 // Goal: when two nodes with a witness lose each other on all links, both volumes go to the node that corosync's QDevice keeps, and it serves
 // them when the other one is fenced.
 func TestLinks_Split(t *testing.T) {
-	u := newPlay(t, 3*time.Minute, Options{Name: "split-", SecondNetwork: true, Witness: true})
+	t.Parallel()
+	u := newPlay(t, 3*time.Minute, Options{SecondNetwork: true, Witness: true})
 	n1, n2 := u.lab.Nodes[0], u.lab.Nodes[1]
 	u.formWithVolume()
 	u.must(u.lab.CreateVolume(u.ctx, "w"))

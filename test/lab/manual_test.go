@@ -131,7 +131,8 @@ func (r *manualReader) trinas(n *Node, command, want string) {
 // Goal: an admin who types the commands of the installation and maintenance pages gets the output
 // that they show, and keeps the data. Method: real agents. One cluster goes through all pages.
 func TestManual(t *testing.T) {
-	r := &manualReader{play: newPlay(t, 3*time.Minute, Options{Nodes: 4, Name: "manual-"})}
+	t.Parallel()
+	r := &manualReader{play: newPlay(t, 3*time.Minute, Options{Nodes: 4})}
 	n1, n2, n3 := r.lab.Nodes[0], r.lab.Nodes[1], r.lab.Nodes[2]
 	install := readManual(t, "installation.md")
 	witness := slices.IndexFunc(install, func(s manualStep) bool { return s.heading == "Two nodes and a witness" })

@@ -3,7 +3,6 @@ package lab
 import (
 	"encoding/json"
 	"fmt"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -46,10 +45,11 @@ func (u *play) measureNetwork(n *Node) (links []measuredLink, notes string) {
 // Goal: every link is measured in both directions, a smaller MTU and a limited rate are found, and
 // the fallback links are not loaded. Method: no figure is checked that a busy machine could lower.
 func TestCheckNetwork(t *testing.T) {
+	t.Parallel()
 	if err := Need("tc"); err != nil {
 		need.Missing(t, err)
 	}
-	u := newPlay(t, 3*time.Minute, Options{Name: "measure-", SecondNetwork: true})
+	u := newPlay(t, 3*time.Minute, Options{SecondNetwork: true})
 	n1, n2, n3 := u.lab.Nodes[0], u.lab.Nodes[1], u.lab.Nodes[2]
 	u.must(runAll(u.ctx, "ip -n "+n3.NS+" link set eth0 mtu 1400"))
 	u.must(u.lab.SetRate(u.ctx, "100mbit"))
@@ -82,8 +82,9 @@ func TestCheckNetwork(t *testing.T) {
 // Goal: an agent of the last release is measured and named, a witness is not loaded, and a node
 // that is down is named.
 func TestCheckNetwork_OlderAndWitness(t *testing.T) {
-	old, now := buildOld(t, lastRelease), build(t, "../..", filepath.Join(t.TempDir(), "trinas"))
-	u := newPlay(t, 3*time.Minute, Options{Binary: now, Name: "measure-old-", Witness: true})
+	t.Parallel()
+	old := programAt(t, lastRelease)
+	u := newPlay(t, 3*time.Minute, Options{Witness: true})
 	n1, n2, w := u.lab.Nodes[0], u.lab.Nodes[1], u.lab.Nodes[2]
 	n2.binary = old
 	u.must(u.lab.Form(u.ctx))

@@ -3,7 +3,6 @@ package lab
 import (
 	"context"
 	"fmt"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -13,8 +12,9 @@ import (
 // Goal: a node is given another address while one of three is not upgraded yet. That one goes on, and so do guests on every node; status says
 // whom to upgrade, and then all is as it should be. Method: real agents, of the version that upgrades are tried from.
 func TestReaddressed_OlderNode(t *testing.T) {
-	old, now := buildOld(t, firstRelease), build(t, "../..", filepath.Join(t.TempDir(), "trinas"))
-	u := newPlay(t, 4*time.Minute, Options{Binary: old, Name: "older-"})
+	t.Parallel()
+	old, now := programAt(t, firstRelease), currentProgram(t)
+	u := newPlay(t, 4*time.Minute, Options{Binary: old})
 	ctx, l := u.ctx, u.lab
 	u.must(l.Form(ctx))
 	u.must(l.CreateVolume(ctx, "v"))

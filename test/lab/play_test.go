@@ -7,12 +7,10 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
-
-	"trinas/test/need"
 )
 
 // play is one with real agents, and files that were written in it.
@@ -23,6 +21,9 @@ type play struct {
 	files int
 }
 
+// labsOpened numbers the labs, so that parallel tests use different namespaces.
+var labsOpened atomic.Int32
+
 // newPlay makes a lab of three nodes, which run today's version unless opt says otherwise. It goes with the test.
 func newPlay(t *testing.T, limit time.Duration, opt Options) *play {
 	t.Helper()
@@ -31,17 +32,14 @@ func newPlay(t *testing.T, limit time.Duration, opt Options) *play {
 	}
 	ctx := needNamespaces(t)
 	if opt.Binary == "" { // before the clock runs: a first build takes minutes on a busy machine
-		opt.Binary = build(t, "../..", filepath.Join(t.TempDir(), "trinas"))
+		opt.Binary = currentProgram(t)
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	t.Cleanup(cancel)
-	opt.Nodes = max(opt.Nodes, 3)
-	if err := Need("ip"); err != nil {
-		need.Missing(t, err)
-	}
+	opt.Nodes, opt.Name = max(opt.Nodes, 3), fmt.Sprintf("lab%d-", labsOpened.Add(1))
 	l, err := Open(ctx, opt)
 	if err != nil {
-		t.Skip(err)
+		t.Fatal(err)
 	}
 	t.Cleanup(func() {
 		if err := l.Close(); err != nil {
@@ -127,38 +125,4 @@ func (u *play) allUpToDate() {
 			u.must(watcher.AwaitUpToDate(u.ctx, "v", n.Name))
 		}
 	}
-}
-
-// buildOld builds trinas as it was at a commit.
-func buildOld(t *testing.T, commit string) string {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("builds two versions")
-	}
-	git := func(args ...string) {
-		if out, err := exec.Command("git", append([]string{"-C", "../.."}, args...)...).CombinedOutput(); err != nil {
-			need.Missing(t, fmt.Errorf("get an older version, which needs the full git history: git %s: %w: %s", strings.Join(args, " "), err, out))
-		}
-	}
-	dir := t.TempDir()
-	archive := filepath.Join(dir, "old.tar")
-	git("archive", "-o", archive, commit)
-	tree := filepath.Join(dir, "tree")
-	if err := os.Mkdir(tree, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if out, err := exec.Command("tar", "-C", tree, "-xf", archive).CombinedOutput(); err != nil {
-		t.Fatalf("unpack %s: %v: %s", commit, err, out)
-	}
-	return build(t, tree, filepath.Join(dir, "trinas-old"))
-}
-
-func build(t *testing.T, tree, binary string) string {
-	t.Helper()
-	cmd := exec.Command("go", "build", "-trimpath", "-o", binary, "./agent") // trimpath: compiled once for all tests
-	cmd.Dir = tree
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("build %s: %v: %s", tree, err, out)
-	}
-	return binary
 }

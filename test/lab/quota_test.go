@@ -1,7 +1,6 @@
 package lab
 
 import (
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -10,8 +9,9 @@ import (
 // Goal: beside a node of the last release, df works. A quota, the trash and restore points are
 // refused with that node's name. Once all are upgraded they can be set, and such a node can no longer join.
 func TestQuota_OlderNode(t *testing.T) {
-	old, now := buildOld(t, lastRelease), build(t, "../..", filepath.Join(t.TempDir(), "trinas"))
-	u := newPlay(t, 3*time.Minute, Options{Binary: now, Nodes: 3, Name: "quota-"})
+	t.Parallel()
+	old, now := programAt(t, lastRelease), currentProgram(t)
+	u := newPlay(t, 3*time.Minute, Options{Nodes: 3})
 	n1, n2, n3 := u.lab.Nodes[0], u.lab.Nodes[1], u.lab.Nodes[2]
 	n2.binary, n3.binary = old, old
 	u.startAll(n1, n2, n3)

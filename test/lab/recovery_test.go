@@ -22,7 +22,8 @@ import (
 // Goal: nothing that waited on a frozen agent lands on newer data: not the write of a guest that was restarted elsewhere, and not that of another
 // host which has moved to another node, under another port. Method: real agents and SIGSTOP, which leaves their connections open.
 func TestFrozenAgent(t *testing.T) {
-	u := newPlay(t, 3*time.Minute, Options{Name: "frozen-", OpenNFS: true})
+	t.Parallel()
+	u := newPlay(t, 3*time.Minute, Options{OpenNFS: true})
 	ctx, l := u.ctx, u.lab
 	n1, n2, n3 := l.Nodes[0], l.Nodes[1], l.Nodes[2]
 	u.must(l.Form(ctx))
@@ -81,7 +82,8 @@ func TestFrozenAgent(t *testing.T) {
 // Goal: after a crash of all nodes during a merge, a rescue gives every byte. Without the log it names the bytes that it lacks, and fails.
 // Method: real agents, killed as soon as the merge has reclaimed some space.
 func TestRescue_DuringMerge(t *testing.T) {
-	u := newPlay(t, 3*time.Minute, Options{Name: "merge-", Config: "[checkpoint]\ninterval = \"3s\"\n"})
+	t.Parallel()
+	u := newPlay(t, 3*time.Minute, Options{Config: "[checkpoint]\ninterval = \"3s\"\n"})
 	ctx, l := u.ctx, u.lab
 	n1 := l.Nodes[0]
 	u.must(l.Form(ctx))
@@ -135,10 +137,11 @@ func TestRescue_DuringMerge(t *testing.T) {
 // Goal: with only the link between the data nodes cut, status says so and a forced recovery is refused. Once the other node is really lost it is
 // accepted, names the image of a running guest, and that guest gets an error. Method: real agents, a witness and qemu-io.
 func TestSurvive_UnderGuest(t *testing.T) {
+	t.Parallel()
 	if err := Need("qemu-io"); err != nil {
 		need.Missing(t, err)
 	}
-	u := newPlay(t, 3*time.Minute, Options{Name: "guest-", Witness: true})
+	u := newPlay(t, 3*time.Minute, Options{Witness: true})
 	ctx, l := u.ctx, u.lab
 	n1, n2 := l.Nodes[0], l.Nodes[1]
 	u.must(l.Form(ctx))

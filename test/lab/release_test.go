@@ -20,7 +20,6 @@ import (
 	"github.com/willscott/go-nfs"
 
 	"trinas/nfsgw/nfs3"
-	"trinas/test/need"
 )
 
 // Stores are the data directories of three nodes, as releases have written them, with a list of what is in their volume: NAME.tar.gz and
@@ -39,27 +38,25 @@ const (
 // Goal: what a release has stored opens whole: its files read by trinas rescue from each node's disk, and served by a cluster that starts from it, writes
 // on, and finds its replicas the same. Method: real agents.
 func TestRelease(t *testing.T) {
-	if testing.Short() {
-		t.Skip("runs three agents")
-	}
-	ctx, cancel := context.WithTimeout(needNamespaces(t), 3*time.Minute)
-	defer cancel()
+	t.Parallel()
 	if name := os.Getenv("RECORD"); name != "" {
-		record(ctx, t, name, os.Getenv("BINARY"))
+		record(t, name, os.Getenv("BINARY"))
 		return
 	}
 	found, err := filepath.Glob(stores + "/*.tar.gz")
 	if err != nil || len(found) == 0 {
 		t.Fatalf("no stores in %s: %v", stores, err)
 	}
-	binary := build(t, "../..", filepath.Join(t.TempDir(), "trinas"))
+	binary := currentProgram(t)
 	for _, archive := range found {
 		t.Run(filepath.Base(archive), func(t *testing.T) {
+			t.Parallel()
 			want, err := os.ReadFile(strings.TrimSuffix(archive, ".tar.gz") + ".txt")
 			if err != nil {
 				t.Fatal(err)
 			}
-			l, u := openStores(ctx, t, binary, archive)
+			u := openStores(t, binary, archive)
+			l, ctx := u.lab, u.ctx
 			if out, err := exec.Command("tar", "-xzf", archive, "-C", l.Dir).CombinedOutput(); err != nil {
 				t.Fatalf("unpack: %v: %s", err, out)
 			}
@@ -102,27 +99,14 @@ func TestRelease(t *testing.T) {
 	}
 }
 
-func openStores(ctx context.Context, t *testing.T, binary, name string) (*Lab, *play) {
+func openStores(t *testing.T, binary, name string) *play {
 	t.Helper()
 	// The stores are old: a verification by schedule would be due at once, and in the way of the test's own.
-	if err := Need("ip"); err != nil {
-		need.Missing(t, err)
-	}
 	config := "[verify]\ninterval = \"0s\"\n[log]\nlimit = \"256MiB\"\nsegment = \"16MiB\"\n[checkpoint]\ninterval = \"10s\"\n"
 	if strings.Contains(name, "-incremental") {
 		config += "incremental_above = \"1\"\n"
 	}
-	l, err := Open(ctx, Options{Binary: binary, Nodes: 3, Name: "store-", Witness: strings.Contains(name, "-witness"), Config: config})
-	if err != nil {
-		t.Skip(err)
-	}
-	t.Cleanup(func() {
-		if err := l.Close(); err != nil {
-			t.Error(err)
-		}
-		l.Remove()
-	})
-	return l, &play{t: t, ctx: ctx, lab: l}
+	return newPlay(t, 3*time.Minute, Options{Binary: binary, Witness: strings.Contains(name, "-witness"), Config: config})
 }
 
 func stopAll(ctx context.Context, l *Lab, sig syscall.Signal) {
@@ -211,8 +195,9 @@ func inventory(ctx context.Context, t *testing.T, binary string, n *Node) string
 }
 
 // record makes a store: with files of all kinds, some of them in the last checkpoint and some in the log alone, of agents that were killed.
-func record(ctx context.Context, t *testing.T, name, binary string) {
-	l, u := openStores(ctx, t, binary, name)
+func record(t *testing.T, name, binary string) {
+	u := openStores(t, binary, name)
+	l, ctx := u.lab, u.ctx
 	u.must(l.Form(ctx))
 	u.must(l.CreateVolume(ctx, "v"))
 	_, err := l.Nodes[0].CLI(ctx, "volume", "allow", "v", "198.51.100.0/24", "--read-only")

@@ -16,7 +16,8 @@ import (
 // itself. Method: real agents. n1 is backed up; n2 is off while files are written; all are killed; n1 gets its backup and starts with n2, then n3, which
 // alone has everything.
 func TestRestored(t *testing.T) {
-	u := newPlay(t, 3*time.Minute, Options{Name: "restored-"})
+	t.Parallel()
+	u := newPlay(t, 3*time.Minute, Options{})
 	ctx, l := u.ctx, u.lab
 	stop := func(n *Node, sig syscall.Signal) {
 		n.Kill(sig)

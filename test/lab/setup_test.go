@@ -13,8 +13,8 @@ import (
 
 // newSetupPlay starts agents that have two networks, and no address in their configuration.
 // Corosync uses the second network.
-func newSetupPlay(t *testing.T, name string) *play {
-	u := newPlay(t, 2*time.Minute, Options{Name: name, SecondNetwork: true})
+func newSetupPlay(t *testing.T) *play {
+	u := newPlay(t, 2*time.Minute, Options{SecondNetwork: true})
 	for _, n := range u.lab.Nodes {
 		text, err := os.ReadFile(n.configFile())
 		u.must(err)
@@ -44,7 +44,8 @@ func (u *play) logged(n *Node, pattern string) {
 // Goal: later nodes use the network from trinas init, whichever address they join through, and pass
 // it on. An automatic join without an address there is refused visibly, until the address exists.
 func TestSetup_InheritedNetwork(t *testing.T) {
-	u := newSetupPlay(t, "inherit-")
+	t.Parallel()
+	u := newSetupPlay(t)
 	n1, n2, n3 := u.lab.Nodes[0], u.lab.Nodes[1], u.lab.Nodes[2]
 	u.says(n1, 0, "Network:  10.78.0.0/24, address 10.78.0.1:7370 on eth1", "init", "--network", "10.78.0.0/24")
 	u.logged(n1, "shares eth1 with corosync's only link")
@@ -71,7 +72,8 @@ func TestSetup_InheritedNetwork(t *testing.T) {
 // Goal: in a cluster without a storage network, a node advertises the address from which it reaches
 // the member, and keeps it after a restart. peer.network then moves it.
 func TestSetup_Route(t *testing.T) {
-	u := newSetupPlay(t, "route-")
+	t.Parallel()
+	u := newSetupPlay(t)
 	n1, n2 := u.lab.Nodes[0], u.lab.Nodes[1]
 	configure := func(n *Node, line string) {
 		u.stopNodes(n)

@@ -21,7 +21,8 @@ import (
 // Goal: a volume that was made on the only node gets its copies when others join. One node's full disk holds up nobody: the node says so, and catches up
 // when there is room. Who uses up the inodes hears "no space left", and the volume goes on. Method: real agents, each with a small file system of its own.
 func TestShortages(t *testing.T) {
-	u := newPlay(t, 4*time.Minute, Options{Name: "short-", Config: "[log]\nlimit = \"256MiB\"\nsegment = \"16MiB\"\n"})
+	t.Parallel()
+	u := newPlay(t, 4*time.Minute, Options{Config: "[log]\nlimit = \"256MiB\"\nsegment = \"16MiB\"\n"})
 	ctx, l := u.ctx, u.lab
 	for _, n := range l.Nodes {
 		if err := unix.Mount("tmpfs", n.DataDir(), "tmpfs", 0, "size=1g,nr_inodes=20000"); err != nil {

@@ -16,8 +16,9 @@ import (
 // Goal: snapshots of images are refused while a node is of the first release, which is named; from then on images, snapshots and clones hold what
 // they shall through every node, when nodes are lost and all start again, and on the disk of a stopped node. Method: real agents.
 func TestSnapshots(t *testing.T) {
-	old, now := buildOld(t, firstRelease), build(t, "../..", filepath.Join(t.TempDir(), "trinas"))
-	u := newPlay(t, 3*time.Minute, Options{Binary: old, Name: "snapshots-"})
+	t.Parallel()
+	old, now := programAt(t, firstRelease), currentProgram(t)
+	u := newPlay(t, 3*time.Minute, Options{Binary: old})
 	ctx, l := u.ctx, u.lab
 	n1, n2, n3 := l.Nodes[0], l.Nodes[1], l.Nodes[2]
 	u.must(l.Form(ctx))

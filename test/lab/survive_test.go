@@ -12,7 +12,8 @@ import (
 // Goal: an admin who has lost two of three nodes goes on with the third one, gets back to three copies, and is not served what the lost ones
 // had when they come back. Method: real agents and the command line, as typed.
 func TestSurvive(t *testing.T) {
-	u := newPlay(t, 4*time.Minute, Options{Name: "survive-"})
+	t.Parallel()
+	u := newPlay(t, 4*time.Minute, Options{})
 	ctx, l := u.ctx, u.lab
 	n1, lost := l.Nodes[0], l.Nodes[1:]
 	without := lost[0].Name + "," + lost[1].Name
@@ -73,7 +74,8 @@ func TestSurvive(t *testing.T) {
 // Goal: where the two others were not lost, and only a cable was out, both sides go on with what they have, and say that there are two clusters.
 // Method: real agents; the cable comes back, and then a node of the majority is killed and started again.
 func TestSurvive_OnlyACable(t *testing.T) {
-	u := newPlay(t, 4*time.Minute, Options{Name: "cable-"})
+	t.Parallel()
+	u := newPlay(t, 4*time.Minute, Options{})
 	ctx, l := u.ctx, u.lab
 	n1, n2, n3 := l.Nodes[0], l.Nodes[1], l.Nodes[2]
 	u.must(l.Form(ctx))

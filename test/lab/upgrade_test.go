@@ -2,7 +2,6 @@ package lab
 
 import (
 	"context"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -15,9 +14,10 @@ import (
 // Goal: a cluster is upgraded node by node while it is used. The first release and today's version speak to each other in every mixture and with
 // either as primary; nothing that was written is lost. Method: real agents.
 func TestUpgrade_Rolling(t *testing.T) {
-	old := buildOld(t, firstRelease)
-	now := build(t, "../..", filepath.Join(t.TempDir(), "trinas"))
-	u := newPlay(t, 3*time.Minute, Options{Binary: old, Name: "upgrade-"})
+	t.Parallel()
+	old := programAt(t, firstRelease)
+	now := currentProgram(t)
+	u := newPlay(t, 3*time.Minute, Options{Binary: old})
 	ctx, l := u.ctx, u.lab
 	u.must(l.Form(ctx))
 	u.must(l.CreateVolume(ctx, "v"))

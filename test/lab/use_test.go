@@ -24,7 +24,7 @@ func usePlay(t *testing.T, size int64) (*play, control.Disk) {
 	if err := Need("qemu-io"); err != nil {
 		need.Missing(t, err)
 	}
-	u := newPlay(t, 5*time.Minute, Options{Name: "use-"})
+	u := newPlay(t, 5*time.Minute, Options{})
 	n := u.lab.Nodes[0]
 	u.must(u.lab.Form(u.ctx))
 	u.must(u.lab.CreateVolume(u.ctx, "v"))
@@ -65,6 +65,7 @@ func (u *play) qemuIO(at control.Disk, flags string, commands ...string) {
 // Goal: an image that QEMU has open is not deactivated, rolled back or deleted under it, from any node, also after a restart of
 // the agent that QEMU has not noticed yet. A deactivation happens when QEMU has closed it.
 func TestImageInUse(t *testing.T) {
+	t.Parallel()
 	u, disk := usePlay(t, diskBytes)
 	n1, n2 := u.lab.Nodes[0], u.lab.Nodes[1]
 	u.says(n2, 0, "Snapshot s is created", "image", "snapshot", "v", "s", usedImage)
@@ -112,6 +113,7 @@ func TestImageInUse(t *testing.T) {
 // Goal: QEMU can write the last sector of an image that ends within it, gets no fast zeros where they are written, and discards
 // an empty disk of 8 TiB without log entries. The time is only logged.
 func TestDisk_Edges(t *testing.T) {
+	t.Parallel()
 	const tib = 1 << 40
 	u, disk := usePlay(t, 8*tib-100)
 	u.qemuIO(disk, "-f", fmt.Sprintf("write -q -P 9 %d 512", 8*tib-512), fmt.Sprintf("read -q -P 9 %d 512", 8*tib-512))

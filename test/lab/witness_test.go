@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -30,7 +29,8 @@ func (u *play) kill(n *Node) {
 // Goal: one node becomes two and a witness at another site while a guest writes; then any of them may fail, the witness stays small, and every
 // command knows what it is. Its machine becomes a third node with data. Method: real agents and the command line, as typed.
 func TestWitness(t *testing.T) {
-	u := newPlay(t, 5*time.Minute, Options{Name: "witness-", Witness: true})
+	t.Parallel()
+	u := newPlay(t, 5*time.Minute, Options{Witness: true})
 	ctx, l := u.ctx, u.lab
 	n1, n2, w := l.Nodes[0], l.Nodes[1], l.Nodes[2]
 	if _, err := os.Stat("/dev/net/tun"); err == nil && os.Geteuid() == 0 {
@@ -107,7 +107,8 @@ func TestWitness(t *testing.T) {
 
 // Goal: when the node is lost that alone was up to date, the other one serves nothing, says why, and goes on when it is told to.
 func TestWitness_Forced(t *testing.T) {
-	u := newPlay(t, 4*time.Minute, Options{Name: "forced-", Witness: true})
+	t.Parallel()
+	u := newPlay(t, 4*time.Minute, Options{Witness: true})
 	ctx, l := u.ctx, u.lab
 	n1, n2 := l.Nodes[0], l.Nodes[1]
 	u.must(l.Form(ctx))
@@ -130,8 +131,9 @@ func TestWitness_Forced(t *testing.T) {
 // Goal: no witness joins while a node is of the first release, neither through that one nor through another; after the upgrade it does, and
 // a volume that the first release has made gets it by one command.
 func TestWitness_OlderNode(t *testing.T) {
-	old, now := buildOld(t, firstRelease), build(t, "../..", filepath.Join(t.TempDir(), "trinas"))
-	u := newPlay(t, 4*time.Minute, Options{Binary: now, Name: "before-", Witness: true})
+	t.Parallel()
+	old, now := programAt(t, firstRelease), currentProgram(t)
+	u := newPlay(t, 4*time.Minute, Options{Witness: true})
 	ctx, l := u.ctx, u.lab
 	n1, n2, w := l.Nodes[0], l.Nodes[1], l.Nodes[2]
 	n1.binary = old

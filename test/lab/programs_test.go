@@ -1,0 +1,76 @@
+package lab
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"sync"
+	"testing"
+
+	"trinas/test/need"
+)
+
+// programs are the versions of trinas that the tests run. Each is built once.
+var programs struct {
+	dir string
+
+	mu    sync.Mutex
+	paths map[string]string // by commit; "" is the working tree
+}
+
+func TestMain(m *testing.M) {
+	dir, err := os.MkdirTemp("", "trinas-programs-")
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "create a directory for the programs under test:", err)
+		os.Exit(1)
+	}
+	defer os.RemoveAll(dir)
+	programs.dir, programs.paths = dir, map[string]string{}
+	m.Run()
+}
+
+// currentProgram returns the path of trinas, built from the working tree.
+func currentProgram(t *testing.T) string {
+	t.Helper()
+	return programAt(t, "")
+}
+
+// programAt returns the path of trinas as it was at a commit.
+func programAt(t *testing.T, commit string) string {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("builds trinas")
+	}
+	programs.mu.Lock()
+	defer programs.mu.Unlock()
+	if path, ok := programs.paths[commit]; ok {
+		return path
+	}
+	path := filepath.Join(programs.dir, "trinas"+commit)
+	// These are the package's settings, so the builds share Go's cache with make deb and make install.
+	cmd := exec.Command("go", "build", "-trimpath", "-o", path, "./agent")
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+	cmd.Dir = "../.."
+	if commit != "" {
+		cmd.Dir = checkOut(t, commit)
+	}
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("build %s: %v: %s", path, err, out)
+	}
+	programs.paths[commit] = path
+	return path
+}
+
+// checkOut returns a temporary directory with the sources of a commit.
+func checkOut(t *testing.T, commit string) string {
+	t.Helper()
+	archive, tree := filepath.Join(t.TempDir(), "sources.tar"), t.TempDir()
+	if out, err := exec.Command("git", "-C", "../..", "archive", "-o", archive, commit).CombinedOutput(); err != nil {
+		need.Missing(t, fmt.Errorf("get commit %s, which needs the full git history: %w: %s", commit, err, out))
+	}
+	if out, err := exec.Command("tar", "-C", tree, "-xf", archive).CombinedOutput(); err != nil {
+		t.Fatalf("unpack %s: %v: %s", commit, err, out)
+	}
+	return tree
+}

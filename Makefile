@@ -70,7 +70,7 @@ check: lint ## the linters and the fast tests, for everyday work
 
 test: lint apidiff plugin-test ## the linters and all tests; as root also the quick scenarios of e2e
 	packaging/deps.sh $(UNIT_PACKAGES)
-	$(GO) test -timeout 25m ./...
+	$(GO) test -vet=off -timeout 25m ./...
 	@if [ "$$(id -u)" = 0 ] || command -v promtool >/dev/null; then $(MAKE) --no-print-directory rules; \
 	else echo "left out: the alert rules, which need promtool (make rules)"; fi
 	@if [ "$$(id -u)" = 0 ] && [ -c /dev/net/tun ]; then $(MAKE) --no-print-directory e2e E2E_FLAGS=-quick; \
@@ -99,9 +99,9 @@ rules: ## the alert rules for Prometheus, by promtool
 	promtool check rules packaging/grafana/trinas-rules.yml
 	promtool test rules packaging/grafana/trinas-rules-test.yml
 
-race: ## all tests with the race detector
+race: ## the short tests with the race detector
 	packaging/deps.sh $(RACE_PACKAGES)
-	CGO_ENABLED=1 $(GO) test -race -short -timeout 40m ./...
+	CGO_ENABLED=1 $(GO) test -race -short -vet=off -timeout 15m ./...
 
 SEEDS ?= 100
 FIRST ?= 1

@@ -17,6 +17,7 @@ import (
 func TestProposals_Large(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 256 << 10
+		data := make([]byte, size)
 		var table proposals
 		disk := time.Duration(0)
 		table.init(32<<20, func() time.Duration { return largeTime + 2*disk })
@@ -25,7 +26,7 @@ func TestProposals_Large(t *testing.T) {
 		var next uint64
 		var busy time.Time // the way has something to carry until then
 		run := func() {
-			p := newProposal(make([]byte, size))
+			p := newProposal(data)
 			table.reserve(p)
 			mu.Lock()
 			next++

@@ -16,6 +16,7 @@ import (
 
 	"trinas/nfsgw/rpc"
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 // kernel is Linux' NFS client with one connection, and any number of requests under way.
@@ -46,10 +47,8 @@ func (k *kernel) do(op volume.Op) volume.Result {
 // 200 WRITEs wait at a node without a replica, more than there is room for; each is followed by newer data as soon as it is answered.
 // The primary is back when those come again that were told to: 60 s, 5 s and 5 s after the first time.
 func TestCluster_OutageOverAMinute(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes a minute with the race detector")
-	}
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

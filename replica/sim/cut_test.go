@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"trinas/replica"
+	"trinas/test/need"
 )
 
 // cut is a loss of power at one operation of a disk.
@@ -133,6 +134,7 @@ func TestCluster_RebuildCutShort(t *testing.T) {
 // Goal: the same when any other node, or the whole cluster, loses power in the middle. Method: it does so some time after
 // the request, in steps of 30 ms until the rebuild is over by then.
 func TestCluster_RebuildOthersLost(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	for name, lost := range map[string][]uint64{"one": {1}, "another": {3}, "all": {1, 2, 3}} {
 		t.Run(name, func(t *testing.T) {

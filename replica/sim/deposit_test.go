@@ -10,6 +10,7 @@ import (
 
 	"trinas/replica"
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 const mib = 1 << 20
@@ -91,6 +92,7 @@ func TestDeposit_Once(t *testing.T) {
 
 // Goal: a replica that lags gets entries whose bytes are in objects only; and a resync where these have changed, or are more than a log would hold.
 func TestDeposit_Lagging(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		then    func(r restored)

@@ -7,11 +7,13 @@ import (
 	"time"
 
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 // Goal: a volume's primary is soon where most of its operations come from, and stays where it is while two nodes use the volume alike, or
 // hardly anybody does.
 func TestCluster_PrimaryFollows(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 14, 3)
@@ -54,6 +56,7 @@ func TestCluster_PrimaryFollows(t *testing.T) {
 // Goal: the primaries of volumes that all nodes use spread over the nodes, and then stay. Idle volumes,
 // and those that only one node uses, do not move.
 func TestCluster_PrimariesSpread(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 15, 3)

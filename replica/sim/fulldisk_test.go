@@ -16,6 +16,7 @@ import (
 	"trinas/replica"
 	"trinas/replica/disk"
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 // Sizes of these tests, which fill real bytes into small disks.
@@ -250,6 +251,7 @@ func TestFullDisk_FilledByOthers(t *testing.T) {
 // Goal: a replica that the volume has outgrown catches up after a discard or a deletion, although that is behind entries for which it has
 // no space. Method: one disk is smaller. The primary's log still has those entries, or it takes a resync.
 func TestFullDisk_SmallerReplica(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	for _, pieces := range []int{12, 80} {
 		t.Run(fmt.Sprint(pieces, " pieces behind"), func(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 
 	"trinas/replica"
 	"trinas/replica/disk"
+	"trinas/test/need"
 )
 
 // candidate is a node that is not a member yet.
@@ -165,6 +166,7 @@ func TestInit_CutShort(t *testing.T) {
 // Goal: each bad join is refused with a line that says what is wrong and what to do, and leaves
 // nothing behind, neither in the cluster nor in the directory; a good one then works there.
 func TestJoin_Bad(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		reached := "" // what a member has connected to, for a request
@@ -303,6 +305,7 @@ func TestJoin_Reinstalled(t *testing.T) {
 // Goal: a node that was admitted and never came back is dropped after the token's life, its name
 // is free again, and it never got a vote or a replica.
 func TestJoin_NeverArrives(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 24, 2)

@@ -13,6 +13,7 @@ import (
 	"trinas/replica"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 // gather has all nodes that are up ask each other, as their agents do every few seconds, and note what they hear.
@@ -164,6 +165,7 @@ func TestCluster_KeysRenewed(t *testing.T) {
 // Goal: whatever breaks down while the authority is renewed, all come back, and to one authority. Method: the k-th disk operation of a node from
 // the renewal's beginning on crashes it; every third time all others are killed then too.
 func TestCluster_KeysRenewedCrash(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	for victim := uint64(1); victim <= 2; victim++ {
 		synctest.Test(t, func(t *testing.T) {

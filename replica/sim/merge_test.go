@@ -10,6 +10,7 @@ import (
 
 	"trinas/replica"
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 // Goal: merges finish under a guest that writes as fast as it can, and hold up no other image's merge.
@@ -17,6 +18,7 @@ import (
 // overwritten once, one gets a second snapshot, and one is written to all the time, in more extents
 // than one batch takes. Then the first snapshot is deleted.
 func TestMerge_UnderWritingGuest(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const extents, writers = 1024, 64

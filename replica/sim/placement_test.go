@@ -14,6 +14,7 @@ import (
 	"trinas/replica"
 	"trinas/replica/disk"
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 // move moves a volume's replica and fails the test unless it has moved within a minute.
@@ -78,6 +79,7 @@ func (c *Cluster) hasData(node uint64, vol volume.ID) bool {
 // for long, the old node has no data left and goes on serving through the others; and it can
 // come back to a node where it was, from the log or without it.
 func TestCluster_MoveVolume(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	for name, adjust := range map[string][]func(*replica.Options){"long log": nil, "short log": {shortLog}} {
 		t.Run(name, func(t *testing.T) {

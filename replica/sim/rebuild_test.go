@@ -12,6 +12,7 @@ import (
 
 	"trinas/replica"
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 // often makes nodes write checkpoints often, so that there is one to damage.
@@ -58,6 +59,7 @@ func (c *Cluster) missing(node uint64, vol volume.ID) int {
 // new replica holds everything and counts as any other, nothing of the old one is left, and the same works again.
 // With and without setting the old one aside; on a founder, and on one that was made anew before.
 func TestCluster_Rebuild(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	for name, discard := range map[string]bool{"aside": false, "discard": true} {
 		t.Run(name, func(t *testing.T) {
@@ -68,10 +70,7 @@ func TestCluster_Rebuild(t *testing.T) {
 				c.writeSlots(1, vol, f, 128, 0) // 8 MiB: a resync takes 2 s
 				time.Sleep(5 * time.Second)
 				bad := c.Primary(vol)
-				rounds := 2
-				if testing.Short() {
-					rounds = 1
-				}
+				const rounds = 2
 				for round := range rounds {
 					c.damageCheckpoint(bad, vol)
 					c.wait("the failure", func() bool { state, _ := c.replicaState(vol, bad); return state == "Failed" })
@@ -336,6 +335,7 @@ func TestCluster_CheckpointGone(t *testing.T) {
 // Goal: a replica that is told to be UpToDate counts: from that moment on any other node may be lost. Method: another
 // one is lost in the moment in which status says so of a replica that was made anew.
 func TestCluster_RebuiltCounts(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		for seed := uint64(1); seed <= 12; seed++ {

@@ -12,6 +12,7 @@ import (
 
 	"trinas/replica"
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 // shortLog makes nodes keep so little log that a replica which was away needs a resync.
@@ -130,6 +131,7 @@ func TestCluster_ResyncInterrupted(t *testing.T) {
 // primary is lost at several moments after the resync began, amid writes, so that the new primary
 // may not have heard how much was committed; everything is answered, and is there.
 func TestCluster_ResyncWithoutThird(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	for _, after := range []time.Duration{0, time.Millisecond, 20 * time.Millisecond, 300 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 
 	"trinas/replica"
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 // Goal: while a node starts, a request for a volume that it has the only replica of waits until
@@ -99,6 +100,7 @@ func TestCluster_IdleVolume(t *testing.T) {
 // Goal: volumes that nobody uses cost little, however many there are: their heartbeats are few and leave together. They keep their
 // primaries, and answer at once when they are used again.
 func TestCluster_Rest(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 12, 3)

@@ -12,6 +12,7 @@ import (
 
 	"trinas/replica"
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 // slowDisk makes every sync of a node's log take as long as given; 0: as fast as before.
@@ -45,6 +46,7 @@ func (c *Cluster) longestWrite(node uint64, vol volume.ID, f volume.Attr, total 
 // Goal: a node with a slow log does not become primary while it is still writing down its vote for the other one. Method: a write
 // of its log takes as long as an election, and the primary is lost again and again.
 func TestCluster_SlowVote(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 87, 3)
@@ -87,6 +89,7 @@ func TestCluster_SlowVoter(t *testing.T) {
 // primary while others can be, not even when the other one is lost for a moment, and may when its
 // disk is well again. See replica/DESIGN.md, Trouble with a disk.
 func TestCluster_SlowLog(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 41, 3)
@@ -146,6 +149,7 @@ func TestCluster_AllLogsSlow(t *testing.T) {
 // serving through the others, the volume goes on; when the disk is good again it comes back, by hand at once
 // or by itself, without a restart, and holds the same.
 func TestCluster_ReplicaFailed(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	for _, byHand := range []bool{true, false} {
 		t.Run(fmt.Sprint("by hand ", byHand), func(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"trinas/replica"
 	"trinas/replica/disk"
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 // survive has a node go on without others, and fails the test when that is refused.
@@ -104,6 +105,7 @@ func TestSurvive(t *testing.T) {
 // Goal: a node that goes on without others does so wherever its power fails: either nothing was decided, or all of it comes to pass by itself, and
 // nothing that it had acknowledged is lost. Method: the disk ends at each operation of the decision in turn.
 func TestSurvive_Crash(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	const writes = 8
 	for stop, ended := 0, false; !ended; stop++ {

@@ -12,6 +12,7 @@ import (
 
 	"trinas/replica"
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 // guestDir is the directory images/100 of a volume whose trash is on.
@@ -81,6 +82,7 @@ func (g guestDir) expect(want ...string) {
 // Goal: guests' disks go to the trash and other files do not. The trash outlives a change of primary,
 // and expires.
 func TestTrash_KeepsDisks(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3801, 3, largeEntries)
@@ -110,12 +112,9 @@ func TestTrash_KeepsDisks(t *testing.T) {
 // Goal: a guest that keeps writing hears no ENOSPC while any trash exists, whether a quota or
 // the disks are the limit, and also if another volume has the trash. The oldest trash goes first.
 func TestTrash_GivesWay(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
-	limits := []string{"quota", "disks", "neighbour"}
-	if testing.Short() {
-		limits = limits[:1] // each takes gigabytes under the race detector
-	}
-	for _, limit := range limits {
+	for _, limit := range []string{"quota", "disks", "neighbour"} {
 		synctest.Test(t, func(t *testing.T) {
 			c := New(t, 3802, 3, largeEntries, func(o *replica.Options) { o.LogBytes, o.ReserveBytes = 16*mib, 8*mib })
 			g := c.guestDir("v")
@@ -160,6 +159,7 @@ func TestTrash_GivesWay(t *testing.T) {
 // Goal: restore points give way after the trash, the oldest first, unless the admin prefers a paused
 // guest. A user's snapshot never does. One node's full disk costs nothing.
 func TestPoints_GiveWay(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	for _, pause := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

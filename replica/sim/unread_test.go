@@ -9,6 +9,7 @@ import (
 
 	"trinas/replica"
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 // smallCache makes nodes read back from disk what is not among the last entries of the log.
@@ -56,6 +57,7 @@ func TestCluster_LogUnreadForSecondary(t *testing.T) {
 // Goal: a replica whose log cannot be read after a start stays out of service; its node serves through the others,
 // and knows the cluster. Method: a node stops with more in its log than its checkpoints cover.
 func TestCluster_LogUnreadAtStart(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 62, 3, smallCache)

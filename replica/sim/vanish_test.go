@@ -5,18 +5,17 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"trinas/test/need"
 )
 
 // Goal: where the primary's host vanishes without a word, somebody else leads soon, also when both others campaign at the same
 // moment. Method: it is cut off again and again; an election time-out takes 1 to 1.7 s.
 func TestCluster_HostVanishes(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	var pauses []time.Duration
-	seeds := uint64(10)
-	if testing.Short() {
-		seeds = 2
-	}
-	for seed := range seeds {
+	for seed := range uint64(10) {
 		synctest.Test(t, func(t *testing.T) {
 			c := New(t, 301+seed, 3)
 			vol := c.Volume("v")

@@ -12,6 +12,7 @@ import (
 	"trinas/replica"
 	"trinas/replica/disk"
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 // wideLog makes room in the log for an entry with a whole extent.
@@ -220,6 +221,7 @@ func TestVerify_PassedOn(t *testing.T) {
 // Goal: a verification goes on at another primary, over a crash, while clients write, and while a replica is away it
 // waits and says so; a replica that replays its log after a crash is not taken for damaged.
 func TestVerify_GoesOn(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 83, 3, wideLog, func(o *replica.Options) { o.VerifyBytesPerSecond = 1 << 20 })
@@ -281,6 +283,7 @@ func TestVerify_GoesOn(t *testing.T) {
 // Goal: volumes are verified by schedule, in turns, and repaired where that is wanted; 0 is never. What
 // was verified when is known after all nodes were lost at once.
 func TestVerify_Schedule(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 84, 3, wideLog, func(o *replica.Options) { o.VerifyInterval, o.VerifyRepair = 10*time.Minute, true })
@@ -355,6 +358,7 @@ func TestVerify_Stop(t *testing.T) {
 // Goal: an object without checksums that lost bytes is never read as zeros: the primary that meets it leaves service, says
 // which file and what to do, others answer; and that way it is whole again.
 func TestVerify_ReadOfDamage(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 86, 3, wideLog, func(o *replica.Options) { o.CheckpointInterval = 2 * time.Second })

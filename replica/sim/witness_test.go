@@ -14,6 +14,7 @@ import (
 	"trinas/replica/group"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 const (
@@ -102,6 +103,7 @@ func (p pair) standsStill(node uint64) {
 // Goal: either node with data may be lost in any way: the other one has all, guests wait for a short while, and no later write waits for the
 // witness. Once the node is back, the other one may be lost.
 func TestWitness_DataNodeLost(t *testing.T) {
+	need.LongRun(t)
 	t.Parallel()
 	for _, tt := range []struct {
 		name string

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/test/need"
 )
 
 // player makes random operations that mostly succeed.
@@ -114,7 +115,7 @@ func (p *player) saw(op Op, r Result) {
 // byte of it; and no entry is needed that a checkpoint said is not. Checksums that are known are their blocks'.
 // Every second seed has incremental checkpoints, and leaves the freeing of blocks to background steps.
 func TestCrash(t *testing.T) {
-	skipUnderRace(t)
+	need.LongRun(t)
 	known := 0
 	for seed := range uint64(16) {
 		if !t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { known += crashRun(t, seed, nil) }) {
@@ -306,7 +307,7 @@ func snapshots(p *player, r *rig) (op Op, ok bool) {
 
 // TestCrash_Layers is TestCrash of snapshots, clones and what gives their room back.
 func TestCrash_Layers(t *testing.T) {
-	skipUnderRace(t)
+	need.LongRun(t)
 	done := map[Kind]int{}
 	for seed := range seeds(10) {
 		if !t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { crashRun(t, 100+seed, done) }) {

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/test/need"
 )
 
 const (
@@ -214,7 +215,7 @@ func (d *depositor) crashAndCheck() {
 // TestCrash_Deposits is TestCrash of entries that are logged long before they are applied, or are replaced, on a disk that is full at times.
 // No read shows what is not applied, and no byte is left in a hole.
 func TestCrash_Deposits(t *testing.T) {
-	skipUnderRace(t)
+	need.LongRun(t)
 	receipts := 0
 	for seed := range seeds(8) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

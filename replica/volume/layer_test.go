@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/test/need"
 )
 
 // prepared is do of what a primary has prepared at once.
@@ -288,7 +289,7 @@ func (m *model) checkTable(what string) {
 // before it is applied. Files and snapshots hold what a plain copy of each does; in the end, without snapshots, nothing of them is
 // left.
 func TestLayers(t *testing.T) {
-	skipUnderRace(t)
+	need.LongRun(t)
 	again, moved, holes := 0, 0, 0
 	for seed := range seeds(10) {
 		fsys := disk.NewMem(seed).FS()
@@ -370,13 +371,4 @@ func seeds(usual uint64) uint64 {
 		return n
 	}
 	return usual
-}
-
-// skipUnderRace leaves a long seeded test out of the short mode, in which make race runs. Such a test takes one step after the other, so it
-// has no race to find.
-func skipUnderRace(t *testing.T) {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("make test runs it")
-	}
 }

@@ -8,12 +8,13 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/test/need"
 )
 
 // TestRestore_Layers: a replica that was away gets snapshots and clones, and what was freed and moved meanwhile, from one that goes on
 // changing them; a crash before any operation on its disk has it begin again. It then holds the same, and nothing else.
 func TestRestore_Layers(t *testing.T) {
-	skipUnderRace(t)
+	need.LongRun(t)
 	restored, crashes, fetched, used := 0, 0, uint64(0), uint64(0)
 	for seed := range seeds(10) {
 		good, play := newRig(t, disk.NewMem(seed).FS()), newPlayer(seed)

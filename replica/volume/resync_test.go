@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/test/need"
 )
 
 // resyncRig plays both sides of a resync that follows the log. The source keeps changing.
@@ -137,7 +138,7 @@ func (r *resyncRig) resync(newTable bool) bool {
 // the source writes, truncates, snapshots and merges all the time. Method: a crash before any disk
 // operation, after which the replica continues from its checkpoint, with the log or a newer table.
 func TestResync_FollowsWithCrashes(t *testing.T) {
-	skipUnderRace(t)
+	need.LongRun(t)
 	resumed, finished := 0, 0
 	for seed := range seeds(12) {
 		r := newResyncRig(t, seed)

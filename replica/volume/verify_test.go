@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 
 	"trinas/replica/disk"
+	"trinas/test/need"
 )
 
 // compared applies one entry that compares and gives what it found.
@@ -67,7 +68,7 @@ func (r *rig) follow(other *rig) {
 // Goal: two replicas that have applied the same entries digest the same, at every step of any
 // history; each extent comes once, within the bounds of an entry.
 func TestVerify_Same(t *testing.T) {
-	skipUnderRace(t)
+	need.LongRun(t)
 	for seed := range uint64(6) {
 		a, b := newRig(t, disk.NewMem(seed).FS()), newRig(t, disk.OS(t.TempDir()))
 		a.v.MarkConsistent(0)

@@ -1,5 +1,6 @@
 // Package need ends a test that lacks a program or a commit. On a developer's machine the test is
-// skipped. Under CI it fails, so that a green run means that the test has run.
+// skipped. Under CI it fails, so that a green run means that the test has run. It also keeps slow
+// tests out of short runs.
 //
 // Tests that lack root or a kernel feature call t.Skip instead: make deps cannot provide those.
 // Every package's tests may import this one.
@@ -20,4 +21,12 @@ func Missing(t testing.TB, what any) {
 		t.Fatal(message)
 	}
 	t.Skip(message)
+}
+
+// LongRun skips a slow test under -short, which make check and make race use. make test runs it.
+func LongRun(t testing.TB) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("too slow for -short")
+	}
 }

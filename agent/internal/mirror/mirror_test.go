@@ -11,6 +11,7 @@ import (
 	"trinas/agent/control"
 	"trinas/replica"
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 const fastLink = 100_000_000 / 8
@@ -18,6 +19,7 @@ const fastLink = 100_000_000 / 8
 // Goal: a mirror sends only what has changed, compressed, keeps its history whatever the source does,
 // and says when it is overdue. A test of a guest changes no copy.
 func TestMirror_Copies(t *testing.T) {
+	need.LongRun(t)
 	simulate(t, layout{seed: 1, officeNodes: 3, farNodes: 1, bytesPerSecond: fastLink}, func(w *world) {
 		office, far, disk := w.office, w.far, rawDisk("100", 0)
 		office.write(disk, 0, noise(1, 4*mib))
@@ -300,6 +302,7 @@ func TestMirror_Seed(t *testing.T) {
 // Goal: a mirror that lacks space stops, and deletes neither copies nor its site's trash. At a source
 // that lacks space, the guest's writes come before the holds.
 func TestMirror_FullVolumes(t *testing.T) {
+	need.LongRun(t)
 	simulate(t, layout{seed: 6, officeNodes: 1, farNodes: 1, bytesPerSecond: 4 * mib}, func(w *world) {
 		office, far, disk, ctx := w.office, w.far, rawDisk("100", 0), w.t.Context()
 		office.write(disk, 0, noise(1, 24*mib))

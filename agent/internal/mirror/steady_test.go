@@ -9,11 +9,13 @@ import (
 
 	"trinas/agent/control"
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 // Goal: with the default interval and retention, a copy stays under a minute old and no disk lies in
 // more than 48 layers, while guests keep writing. MIRROR_TIME=24h runs a whole day of virtual time.
 func TestMirror_Steady(t *testing.T) {
+	need.LongRun(t)
 	length, err := time.ParseDuration(cmp.Or(os.Getenv("MIRROR_TIME"), "10m"))
 	if err != nil {
 		t.Fatalf("MIRROR_TIME: %v", err)

@@ -10,14 +10,15 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 // Goal: as much is under way of large proposals as the way takes in largeTime, be that a lot or little, and two at least; small ones
 // pass them. Method: each takes as long as all that is under way with it.
 func TestProposals_Large(t *testing.T) {
+	need.LongRun(t)
 	synctest.Test(t, func(t *testing.T) {
 		const size = 256 << 10
-		data := make([]byte, size)
 		var table proposals
 		disk := time.Duration(0)
 		table.init(32<<20, func() time.Duration { return largeTime + 2*disk })
@@ -26,7 +27,7 @@ func TestProposals_Large(t *testing.T) {
 		var next uint64
 		var busy time.Time // the way has something to carry until then
 		run := func() {
-			p := newProposal(data)
+			p := newProposal(make([]byte, size))
 			table.reserve(p)
 			mu.Lock()
 			next++

@@ -398,6 +398,7 @@ func TestGroup_EntriesDamaged(t *testing.T) {
 	d := disk.NewMem(1).FS()
 	l := open(t, d, Options{SegmentBytes: small, CacheBytes: 1})
 	must(t, do(l, Append{Group: l.Group(1), Entries: entries(1, 3, 1, 3000)}))
+	must(t, do(l, Append{Group: l.Group(1)})) // the cache is trimmed after the first append is acknowledged
 	f, err := d.Open(segmentName(1), disk.ReadWrite)
 	must(t, err)
 	_, err = f.WriteAt([]byte("bad"), disk.BlockBytes+5000) // in entry 2

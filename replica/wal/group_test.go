@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"trinas/replica/disk"
 
@@ -175,21 +176,28 @@ func TestGroup_ResetAndRemove(t *testing.T) {
 // A reader whose segment is compacted, used again and overwritten meanwhile hears that, and not
 // that the log is damaged.
 func TestGroup_EntriesRecycledMeanwhile(t *testing.T) {
-	mem := disk.NewMem(1)
-	l := open(t, mem.FS(), Options{SegmentBytes: small, CacheBytes: 1})
-	g := l.Group(1)
-	must(t, do(l, Append{Group: g, Entries: entries(1, 1, 1, 20000)}))
-	once := false
-	mem.OnOp(func(op, name string, off, n int64) error {
-		if op == "read" && !once {
-			once = true
-			for i := uint64(2); i < 40; i++ {
-				must(t, do(l, Append{Group: g, Entries: entries(i, i, 1, 20000)}))
-				g.Compact(i)
+	synctest.Test(t, func(t *testing.T) {
+		mem := disk.NewMem(1)
+		l := open(t, mem.FS(), Options{SegmentBytes: small, CacheBytes: 1})
+		g := l.Group(1)
+		must(t, do(l, Append{Group: g, Entries: entries(1, 1, 1, 20000)}))
+		synctest.Wait() // the cache is trimmed after the append is acknowledged
+		once := false
+		mem.OnOp(func(op, name string, off, n int64) error {
+			if op == "read" && !once {
+				once = true
+				for i := uint64(2); i < 40; i++ {
+					must(t, do(l, Append{Group: g, Entries: entries(i, i, 1, 20000)}))
+					g.Compact(i)
+					synctest.Wait() // segments are recycled in the background
+				}
 			}
+			return nil
+		})
+		_, err := g.Entries(1, 2, 1)
+		if !once {
+			t.Fatal("the entry was not read from the disk")
 		}
-		return nil
+		want(t, err, raft.ErrCompacted)
 	})
-	_, err := g.Entries(1, 2, 1)
-	want(t, err, raft.ErrCompacted)
 }

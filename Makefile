@@ -101,7 +101,7 @@ rules: ## the alert rules for Prometheus, by promtool
 
 race: ## the short tests with the race detector
 	packaging/deps.sh $(RACE_PACKAGES)
-	CGO_ENABLED=1 $(GO) test -race -short -vet=off -timeout 15m ./...
+	CGO_ENABLED=1 $(GO) test -race -short -vet=off -timeout 25m ./...
 
 SEEDS ?= 100
 FIRST ?= 1

@@ -157,6 +157,22 @@ func (c *smallCluster) crashAll() {
 	}
 }
 
+// withoutMeasuring delays the nodes' periodic measurements of their free space until do returns.
+func (c *smallCluster) withoutMeasuring(do func()) {
+	done := make(chan struct{})
+	defer close(done)
+	for _, m := range c.nodes {
+		m.disk.OnOp(func(op, name string, off, n int64) error {
+			if op == "space" && name == "." {
+				<-done
+			}
+			return m.trouble.hook(op, name, off, n)
+		})
+	}
+	synctest.Wait() // for a measurement that has already begun
+	do()
+}
+
 // Goal: a volume that a guest has filled refuses writes, serves all that it has acknowledged, also after all nodes have lost power, and
 // recovers when a file is deleted. Method: the guest writes slowly, or so fast that the disks are full before any node has measured them.
 func TestFullDisk_DeletingRecovers(t *testing.T) {
@@ -232,12 +248,12 @@ func TestFullDisk_FilledByOthers(t *testing.T) {
 			time.Sleep(20 * time.Millisecond)
 		}
 		time.Sleep(time.Second)
-		for _, m := range c.nodes {
-			m.disk.FillUp()
-		}
-		if !c.write(fresh, 0, 5) {
-			t.Fatal("the write was refused before a node could know")
-		}
+		c.withoutMeasuring(func() {
+			c.SetDisksFull(true)
+			if !c.write(fresh, 0, 5) {
+				t.Fatal("the write was refused before a node could know")
+			}
+		})
 		c.expectPiece(fresh, 0, 5)
 		for n := 1; c.write(fresh, n, 5); n++ { // the log may have freed some space
 			time.Sleep(20 * time.Millisecond)

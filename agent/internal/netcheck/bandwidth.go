@@ -30,9 +30,19 @@ const (
 	runBytes      = 128 << 20
 )
 
+// quietTime precedes each measurement. The link monitor sends a large probe every 0.8 s by default,
+// and moves the traffic to a fallback link after five slow ones in a row. Successive measurements
+// often share a node's port, so without a pause they could cause that on a healthy link.
+const quietTime = time.Second
+
 // bandwidth returns the bytes per second that ping can send. idle is the round trip without load.
 // All tries and runs together send less than 512 MiB.
 func bandwidth(ctx context.Context, ping pingFunc, idle time.Duration) (best int64, err error) {
+	select {
+	case <-time.After(quietTime):
+	case <-ctx.Done():
+		return 0, ctx.Err()
+	}
 	window := firstWindowBytes
 	for ; window < lastWindowBytes; window *= 2 {
 		if fits, err := carries(ctx, ping, window, 2*idle+queueDelay); err != nil {

@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"trinas/agent/check"
+	"trinas/agent/config"
 	"trinas/replica"
+	"trinas/replica/group"
 )
 
 // wire is a link with one queue and a fixed rate, in virtual time.
@@ -49,11 +51,40 @@ func TestBandwidth(t *testing.T) {
 			if share := 8 * float64(rate) / tt.bitsPerSecond; err != nil || idle != tt.roundTrip || share < 0.9 || share > 1 {
 				t.Errorf("%v: %s and %.2f of the rate: %v", tt, idle, share, err)
 			}
-			if w.longestQueue > tt.maxQueue || w.bytes > 512<<20 || time.Since(began) > 2*time.Second+250*tt.roundTrip {
+			if w.longestQueue > tt.maxQueue || w.bytes > 512<<20 || time.Since(began) > quietTime+2*time.Second+250*tt.roundTrip {
 				t.Errorf("%v: a queue of %s, %d bytes, %s", tt, w.longestQueue, w.bytes, time.Since(began))
 			}
 		})
 	}
+}
+
+// Goal: measurements in a row do not make the link monitor move the traffic to a fallback link.
+// Method: look at the queue as often as the monitor sends a large probe. It needs five slow ones.
+func TestBandwidth_InARow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &wire{bitsPerSecond: 100e6, roundTrip: 200 * time.Microsecond}
+		failures := make(chan error, 1)
+		go func() {
+			var err error
+			for i := 0; i < 20 && err == nil; i++ {
+				_, err = bandwidth(t.Context(), w.ping, w.roundTrip)
+			}
+			failures <- err
+		}()
+		delayed, most := 0, 0
+		for len(failures) == 0 {
+			time.Sleep(2 * group.RestBeat * time.Duration(config.Default().Raft.Heartbeat))
+			w.mu.Lock()
+			if delayed++; time.Until(w.idleAt) <= 0 {
+				delayed = 0
+			}
+			w.mu.Unlock()
+			most = max(most, delayed)
+		}
+		if err := <-failures; err != nil || most == 0 || most > 2 {
+			t.Errorf("%d probes in a row were delayed: %v", most, err)
+		}
+	})
 }
 
 // Goal: delays that come from a busy machine are not taken for a saturated link.

@@ -224,8 +224,11 @@ func TestTwice_Clone(t *testing.T) {
 					t.Fatal(err)
 				}
 				for range 20 {
-					if done := c.fill(2, vol, f, 20, 1); done != 20 {
-						t.Errorf("%d writes of 20 while the copy runs", done)
+					for _, node := range []uint64{1, 2} {
+						began := time.Now()
+						if done := c.fill(node, vol, f, 20, 1); done != 20 || time.Since(began) > time.Second {
+							t.Errorf("%d writes of 20 through node %d in %s, while the copy runs", done, node, time.Since(began))
+						}
 					}
 					time.Sleep(time.Second)
 				}

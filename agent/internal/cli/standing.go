@@ -69,6 +69,7 @@ func lostLine(st replica.Status) string {
 				names = append(names, l.Node)
 			}
 		}
+		slices.Sort(names) // the nodes are removed in any order
 		return fmt.Sprintf("Node %s was forced to continue without %s at %s: writes that only they had are lost",
 			last.By, strings.Join(names, ", "), timeText(last.At))
 	}

@@ -39,6 +39,10 @@ func TestStatusText_LostNodes(t *testing.T) {
 	if line := lostLine(*removing.Status); !strings.Contains(line, "was forced to continue without pve2") {
 		t.Errorf("while the lost node is being removed, status says %q", line)
 	}
+	removing.Cluster.Lost = []replica.LostNode{survived.Cluster.Lost[2], survived.Cluster.Lost[1]}
+	if line := lostLine(*removing.Status); !strings.Contains(line, "without pve2, pve3 at") {
+		t.Errorf("when pve3 is removed before pve2, status says %q", line)
+	}
 	split := fixedStatus()
 	split.Volumes = split.Volumes[:1]
 	split.Cluster.Split = &replica.Split{Nodes: []string{"pve2", "pve3"}, Since: at}

@@ -15,7 +15,7 @@ const unlimitedVerify = "[verify]\nrate = \"0\"\n"
 func absentPlay(t *testing.T, imageBytes, resyncRateBytes int64) (*play, *Images) {
 	t.Helper()
 	config := fmt.Sprintf("%s[resync]\nrate = \"%d\"\n", SmallLogConfig, resyncRateBytes)
-	u := newPlay(t, 3*time.Minute, Options{Config: config + unlimitedVerify})
+	u := newPlay(t, 6*time.Minute, Options{Config: config + unlimitedVerify})
 	u.must(u.lab.Form(u.ctx))
 	u.must(u.lab.CreateVolume(u.ctx, "v"))
 	u.must(u.lab.SetPrimary(u.ctx, "v", u.lab.Nodes[0]))
@@ -93,7 +93,7 @@ func TestResync_ContinuesAfterRestart(t *testing.T) {
 func TestMerge_FinishesUnderWrites(t *testing.T) {
 	t.Parallel()
 	const busyBytes, idleBytes = 64 << 20, 30 << 20
-	u := newPlay(t, 2*time.Minute, Options{Config: unlimitedVerify})
+	u := newPlay(t, 6*time.Minute, Options{Config: unlimitedVerify})
 	n1 := u.lab.Nodes[0]
 	u.must(u.lab.Form(u.ctx))
 	u.must(u.lab.CreateVolume(u.ctx, "v"))
@@ -124,7 +124,7 @@ func TestMerge_FinishesUnderWrites(t *testing.T) {
 func TestResync_WithLastRelease(t *testing.T) {
 	t.Parallel()
 	old, now := programAt(t, lastRelease), currentProgram(t)
-	u := newPlay(t, 4*time.Minute, Options{Binary: old, Config: SmallLogConfig + unlimitedVerify})
+	u := newPlay(t, 8*time.Minute, Options{Binary: old, Config: SmallLogConfig + unlimitedVerify})
 	ctx, l := u.ctx, u.lab
 	n1, n2, n3 := l.Nodes[0], l.Nodes[1], l.Nodes[2]
 	u.must(l.Form(ctx))

@@ -27,6 +27,7 @@ type Info struct {
 	SizeBytes      int64
 	AllocatedBytes int64 // bytes that take room on the disk; holes count nothing
 	Dir            bool
+	Inode          uint64 // tells apart files that exist at the same time; 0: unknown
 }
 
 // Space describes the file system under an FS.

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"math"
 	"path"
+	"reflect"
 	"slices"
 	"syscall"
 )
@@ -140,7 +141,8 @@ func (d *memFS) Stat(name string) (Info, error) {
 }
 
 func (n *node) info() Info {
-	return Info{SizeBytes: n.size, AllocatedBytes: int64(len(n.blocks)) * BlockBytes, Dir: n.dir}
+	return Info{SizeBytes: n.size, AllocatedBytes: int64(len(n.blocks)) * BlockBytes, Dir: n.dir,
+		Inode: uint64(reflect.ValueOf(n).Pointer())}
 }
 
 func (d *memFS) List(dir string) ([]string, error) {

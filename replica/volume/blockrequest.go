@@ -1,12 +1,12 @@
 package volume
 
 import (
-	"bytes"
 	"crypto/aes"
 	"crypto/cipher"
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"slices"
 
 	"trinas/replica/disk"
 )
@@ -15,11 +15,14 @@ import (
 // it has, it sends hashes, and the source returns only the blocks that differ. Little endian:
 //
 //	request:  key 16, extents, each: object 8, number 4, wanted 32, offered 32, a hash 16 for each offered
-//	answer:   extents, each: sent 32, the sent blocks
+//	answer:   extents, each: sent 32, failing 32, a checksum 4 for each wanted, the sent blocks
 //
-// wanted, offered and sent are bitmaps of blocks. The hash is GMAC with a random key. The stored
-// CRC-32C would save reading the data, but is not good enough: all blocks that end in their own
-// CRC-32C have the same one.
+// wanted, offered, sent and failing are bitmaps of blocks. The checksums are those that the source
+// has stored, and the replica stores them in turn. An answer from or to a replica up to commit
+// 7c4ed1d has neither them nor failing.
+//
+// The hash is GMAC with a random key. The stored CRC-32C would save reading the data, but is not
+// good enough: all blocks that end in their own CRC-32C have the same one.
 const (
 	hashKeyBytes = 16
 	hashBytes    = 16
@@ -27,6 +30,8 @@ const (
 	maxRequestExtents = 64
 	// MaxBlocksAnswerBytes bounds what AnswerBlocks appends.
 	MaxBlocksAnswerBytes = ExtentBytes + maxRequestExtents*bitmapBytes
+	// MaxCheckedAnswerBytes bounds what AnswerCheckedBlocks appends.
+	MaxCheckedAnswerBytes = MaxBlocksAnswerBytes + maxRequestExtents*bitmapBytes + pageBytes
 
 	// leastExtentCost is the least that an extent counts in PlanFetch, in bytes. Even an empty one
 	// costs a read of the local object.
@@ -117,9 +122,7 @@ func (r *BlockRequest) readLocal(p *requestPart, buf []byte) {
 			p.local.add(n)
 		}
 	}
-	for i := range p.offered {
-		p.offered[i] = p.local[i] & p.extent.bits[i]
-	}
+	p.offered = p.local.intersect(p.extent.bits)
 }
 
 func blockOf(extent []byte, n uint) []byte { return extent[n*disk.BlockBytes:][:disk.BlockBytes] }
@@ -132,53 +135,23 @@ func newBlockHash(key []byte) func(b, block []byte) []byte {
 	return func(b, block []byte) []byte { return gcm.Seal(b, nonce, nil, block) }
 }
 
-// AnswerBlocks appends the answer to an encoded BlockRequest to reply. Errors as with ReadObject.
-func (v *Volume) AnswerBlocks(request, reply []byte) ([]byte, error) {
-	d := decoder{b: request}
-	key := d.bytes(hashKeyBytes)
-	if d.short {
-		return nil, d.done("request for blocks")
-	}
-	hash, start := newBlockHash(key), len(reply)
-	buf := directBuffers.Get().(*[]byte)
-	defer directBuffers.Put(buf)
-	var sum []byte
-	for d.left() > 0 {
-		id, off := ObjectID(d.u64()), uint64(d.u32())*ExtentBytes
-		wanted, offered := d.bitmap(), d.bitmap()
-		hashes := d.bytes(offered.count() * hashBytes)
-		if d.short || len(reply)-start+bitmapBytes+wanted.count()*disk.BlockBytes > MaxBlocksAnswerBytes {
-			return nil, errors.New("a request for blocks is cut short, or asks for too many")
-		}
-		if err := wanted.runs(func(from, n uint64, member bool) error {
-			if !member {
-				return nil
-			}
-			return v.ReadObject(id, off+from, (*buf)[from:from+n])
-		}); err != nil {
-			return nil, err
-		}
-		sent := wanted
-		for n := offered.seek(0, true); n < extentBlocks; n, hashes = offered.seek(n+1, true), hashes[hashBytes:] {
-			if sum = hash(sum[:0], blockOf(*buf, n)); bytes.Equal(sum, hashes[:hashBytes]) {
-				sent.assign(n, n+1, false)
-			}
-		}
-		reply = sent.append(reply)
-		for n := sent.seek(0, true); n < extentBlocks; n = sent.seek(n+1, true) {
-			reply = append(reply, blockOf(*buf, n)...)
-		}
-	}
-	return reply, nil
-}
-
-// ErrBadAnswer means that the answer to a BlockRequest does not fit it. The replica is not broken.
+// ErrBadAnswer means that the answer to a BlockRequest does not fit it, or fails its checksums. The
+// replica is not broken.
 var ErrBadAnswer = errors.New("the answer does not fit the request for blocks")
 
-// Store writes the answer to the objects. The extents are then no longer missing, which the next
-// checkpoint makes durable. It returns the bytes that they hold, and how many of those the answer
-// had. Any error other than ErrBadAnswer is final.
+// StoreChecked writes the answer of AnswerCheckedBlocks to the objects. The extents are then no
+// longer missing, which the next checkpoint makes durable. It returns the bytes that they hold, and
+// how many of those the answer had. Any error other than ErrBadAnswer is final.
+func (r *BlockRequest) StoreChecked(answer []byte) (doneBytes, receivedBytes uint64, err error) {
+	return r.store(answer, true)
+}
+
+// Store is StoreChecked for the answer of AnswerBlocks.
 func (r *BlockRequest) Store(answer []byte) (doneBytes, receivedBytes uint64, err error) {
+	return r.store(answer, false)
+}
+
+func (r *BlockRequest) store(answer []byte, withSums bool) (doneBytes, receivedBytes uint64, err error) {
 	v, d := r.volume, decoder{b: answer}
 	defer directBuffers.Put(r.data)
 	v.applyMu.Lock()
@@ -186,26 +159,71 @@ func (r *BlockRequest) Store(answer []byte) (doneBytes, receivedBytes uint64, er
 	data := *r.data
 	for i := range r.parts {
 		p := &r.parts[i]
-		sent := d.bitmap()
-		blocks := d.bytes(sent.count() * disk.BlockBytes)
-		if d.short || !p.accepts(&sent) {
-			return doneBytes, receivedBytes, ErrBadAnswer
+		sent, sums, err := p.receive(&d, data[:p.extent.bytes()], withSums)
+		if err != nil {
+			return doneBytes, receivedBytes, err
 		}
-		receivedBytes += uint64(len(blocks))
-		for n := sent.seek(0, true); n < extentBlocks; n = sent.seek(n+1, true) {
-			blocks = blocks[copy(blockOf(data, uint(p.extent.bits.rank(n))), blocks):]
-		}
-		if err := v.objects.change(p.id, p.extent.offset(), uint64(sent.count())*disk.BlockBytes, p.extent.blocks > 0, func(f *summedFile) error {
-			return p.store(f, data, &sent)
+		sentBytes := uint64(sent.count()) * disk.BlockBytes
+		if err := v.objects.change(p.id, p.extent.offset(), sentBytes, p.extent.blocks > 0, func(f *summedFile) error {
+			return p.store(f, data, &sent, sums)
 		}); err != nil {
 			return doneBytes, receivedBytes, v.fail(fmt.Errorf("resync object %s: %w", v.fs.Path(objectPath(p.id)), err))
 		}
-		data, doneBytes = data[p.extent.bytes():], doneBytes+p.extent.bytes()
+		data, doneBytes, receivedBytes = data[p.extent.bytes():], doneBytes+p.extent.bytes(), receivedBytes+sentBytes
 		v.mu.Lock()
 		v.missing.remove(p.id, p.extent.num, p.extent.bytes())
 		v.mu.Unlock()
 	}
 	return doneBytes, receivedBytes, nil
+}
+
+// receive decodes the answer for one extent into data, which has the extent's allocated blocks. It
+// returns the blocks that have to be written, and a checksum for each block of data.
+func (p *requestPart) receive(d *decoder, data []byte, withSums bool) (sent bitmap, sums []uint32, err error) {
+	sent, sums = d.bitmap(), make([]uint32, p.extent.blocks)
+	var failing bitmap
+	if withSums {
+		failing = d.bitmap()
+		for i := range sums {
+			sums[i] = d.u32()
+		}
+	}
+	blocks := d.bytes(sent.count() * disk.BlockBytes)
+	if d.short || !p.accepts(&sent) {
+		return sent, nil, ErrBadAnswer
+	}
+	wanted := &p.extent.bits
+	for i, n := uint(0), wanted.seek(0, true); n < extentBlocks; i, n = i+1, wanted.seek(n+1, true) {
+		block := blockOf(data, i)
+		if sent.has(n) {
+			if failing.has(n) && p.offered.has(n) && sums[i] == sumOf(block) {
+				sent.assign(n, n+1, false) // this replica has the good copy
+			} else {
+				copy(block, blocks)
+			}
+			blocks = blocks[disk.BlockBytes:]
+		}
+		if sums[i] != 0 && !failing.has(n) && sums[i] != sumOf(block) {
+			return sent, nil, fmt.Errorf("%w: object %d fails its checksum at byte %d", ErrBadAnswer, p.id, p.extent.offset()+uint64(n)*disk.BlockBytes)
+		}
+	}
+	if !withSums {
+		sums = assumedSums(data)
+	}
+	return sent, sums, nil
+}
+
+// assumedSums returns checksums for blocks that came without any. Their source has checked them, but
+// one up to commit 7c4ed1d sends zeros for data that it has lost. So zeros stay unverified.
+func assumedSums(blocks []byte) (sums []uint32) {
+	for block := range slices.Chunk(blocks, disk.BlockBytes) {
+		if zero(block) {
+			sums = append(sums, 0)
+		} else {
+			sums = append(sums, sumOf(block))
+		}
+	}
+	return sums
 }
 
 // accepts reports whether the sent blocks are all wanted, and include those that were not offered.
@@ -218,9 +236,9 @@ func (p *requestPart) accepts(sent *bitmap) bool {
 	return true
 }
 
-// store brings an extent into its object. data has its allocated blocks. Those that were not sent
-// are in the object already, but their checksums may be stale.
-func (p *requestPart) store(f *summedFile, data []byte, sent *bitmap) error {
+// store brings an extent into its object. data has its allocated blocks, and sums their checksums.
+// Blocks that were not sent are in the object already.
+func (p *requestPart) store(f *summedFile, data []byte, sent *bitmap, sums []uint32) error {
 	start := int64(p.extent.offset())
 	for n := uint(0); n < extentBlocks; {
 		end, allocated := p.extent.run(n, extentBlocks)
@@ -234,17 +252,26 @@ func (p *requestPart) store(f *summedFile, data []byte, sent *bitmap) error {
 			err = f.clearSums(off, off+length)
 		case !sent.has(n):
 			err = f.write(data[:length], off, func() error { return nil })
-		case length >= directBytes:
-			err = f.WriteDirect(data[:length], off) // nobody reads this replica now
 		default:
-			_, err = f.WriteAt(data[:length], off)
+			err = f.writeFetched(data[:length], off)
 		}
 		if err != nil {
 			return err
 		}
-		if n = end; allocated {
-			data = data[length:]
+		if allocated {
+			f.setSums(p.extent.num, n, sums[:end-n])
+			data, sums = data[length:], sums[end-n:]
 		}
+		n = end
 	}
 	return nil
+}
+
+// writeFetched writes whole blocks that a resync has fetched. p is aligned.
+func (f *summedFile) writeFetched(p []byte, off int64) error {
+	if len(p) >= directBytes {
+		return f.WriteDirect(p, off) // nobody reads this replica now
+	}
+	_, err := f.WriteAt(p, off)
+	return err
 }

@@ -174,7 +174,8 @@ func (v *Volume) replaceCheckpoint(ctx context.Context, table *FrozenTable) erro
 	sums, last := v.objects.sums, v.saved
 	whole := len(table.missing) == 0 && !table.isLargerThan(v.opt.WholeTableBytes)
 	v.mapMemoryBytes.Store(table.mapMemoryBytes())
-	if err := sums.accompany(ctx, last.index, table.index, whole); err != nil {
+	small := sums.encodeSmall(table.index) // before accompany syncs the names of the files that it lists
+	if err := sums.accompany(ctx, last.index, table.index, small, whole); err != nil {
 		return v.giveUp(table.index, fmt.Errorf("checksums of checkpoint %d: %w", table.index, err))
 	}
 	next, version, content := savedCheckpoint{}, table.version, []byte(nil)
@@ -182,7 +183,7 @@ func (v *Volume) replaceCheckpoint(ctx context.Context, table *FrozenTable) erro
 		content = table.encode()
 	} else {
 		var err error
-		if next, err = v.writeRecord(ctx, table); err != nil {
+		if next, err = v.writeRecord(ctx, table, small); err != nil {
 			return v.giveUp(table.index, err)
 		}
 		version, content = checkpointIncremental, next.file.encode()
@@ -212,12 +213,12 @@ func (v *Volume) replaceCheckpoint(ctx context.Context, table *FrozenTable) erro
 
 // writeRecord makes a table durable in a table file, either as a record of changes or as the first
 // record of a new file.
-func (v *Volume) writeRecord(ctx context.Context, table *FrozenTable) (next savedCheckpoint, err error) {
+func (v *Volume) writeRecord(ctx context.Context, table *FrozenTable, smallSums []byte) (next savedCheckpoint, err error) {
 	from := v.saved
 	if v.needsRewrite() {
 		from = savedCheckpoint{file: tableFile{generation: from.file.generation + 1}, table: &savedTable{}}
 	}
-	next.table = &savedTable{metadata: table.metadata, smallSums: v.objects.sums.encodeSmall(), maps: table.mapsByKey()}
+	next.table = &savedTable{metadata: table.metadata, smallSums: smallSums, maps: table.mapsByKey()}
 	next.file, err = from.file.appendRecord(ctx, v.fs, func(w *recordWriter) { writeChanges(w, from.table, next.table) })
 	next.baseBytes, next.records = cmp.Or(from.baseBytes, next.file.length), from.records+1
 	v.checkpointBytes.Add(uint64(next.file.length - from.file.length))

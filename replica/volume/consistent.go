@@ -27,10 +27,10 @@ import (
 //	Prepare, GCSteps                  ErrUnsettled
 //	reads of primary and secondaries  wait, or go to the primary (replica/group, enterObjects)
 //	verification                      its digest is Unsettled, and is not compared
-//	Mend                              ErrUnsettled
+//	RepairBlock, Confirm              change nothing
 //	Plan                              nothing is deposited
-//	ReadObject, for a resync          answers without checksums: the target is not consistent either
-//	                                  until it has applied all that this replica's objects hold
+//	readForPeer, for a resync         answers, and passes on which blocks fail: the target is not
+//	                                  consistent until it has applied all that these objects hold
 //	ReadExtent, for a repair          answers: the bytes count only if they match a digest or checksum
 //	Redeem                            answers only bytes that match the checksums in the receipt
 

@@ -2,6 +2,7 @@ package volume
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"hash"
 
@@ -37,8 +38,8 @@ func (v *Volume) Digest(objects bool) (sum [32]byte, err error) {
 func (v *Volume) digestObject(h hash.Hash, id ObjectID, x *extents, buf []byte) error {
 	for e := range x.from(0) {
 		off, p := e.offset(), buf
-		got, missing, err := v.objects.readAt(id, p, int64(off), v.Consistent())
-		if err != nil {
+		got, missing, err := v.objects.readAt(id, p, int64(off), v.Consistent(), x.holes(nil, off, off+ExtentBytes))
+		if bad, is := errors.AsType[*BadBlock](err); err != nil && !(is && bad.Unverified()) {
 			return err
 		}
 		if missing && x.blocks > 0 ||

@@ -26,6 +26,13 @@ func (b *bitmap) count() int {
 	return bits.OnesCount64(b[0]) + bits.OnesCount64(b[1]) + bits.OnesCount64(b[2]) + bits.OnesCount64(b[3])
 }
 
+func (b bitmap) intersect(other bitmap) bitmap {
+	for i := range b {
+		b[i] &= other[i]
+	}
+	return b
+}
+
 // rank returns the number of members below n.
 func (b *bitmap) rank(n uint) int {
 	rank := bits.OnesCount64(b[n/64] & (1<<(n%64) - 1))

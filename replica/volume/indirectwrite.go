@@ -66,10 +66,13 @@ func (v *Volume) storeIn(id ObjectID, all []*IndirectWrite, buf []byte) error {
 		return err
 	}
 	defer file.Close()
+	if short, err := v.endsTooEarly(id, file, all[len(all)-1].end); err != nil || short {
+		return err // the writes go through the log, and Apply records the loss
+	}
 	w := &runWriter{file: file, buf: buf[:0]}
 	receipts := make([]indirectRecord, len(all))
 	for i, d := range all {
-		// A verification gives holes the checksum of zeros. Other bytes there would be taken for damage, and mended.
+		// Up to commit 7c4ed1d, a verification gives holes the checksum of zeros, and takes other bytes there for damage.
 		summed, err := v.objects.anySummed(id, d.off, d.end)
 		if err == nil && !summed {
 			if err = v.claim(d); err == nil {
@@ -87,6 +90,15 @@ func (v *Volume) storeIn(id ObjectID, all []*IndirectWrite, buf []byte) error {
 		d.indirectRecord, d.entry = receipts[i], nil
 	}
 	return nil
+}
+
+// endsTooEarly reports whether an object's file lacks blocks before byte end that the table has.
+// It may also say so if Apply has just extended the object.
+func (v *Volume) endsTooEarly(id ObjectID, file disk.File, end uint64) (bool, error) {
+	info, err := file.Stat()
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	return err == nil && v.holdsData(id, uint64(info.SizeBytes), end), err
 }
 
 // writeTo goes through the bytes once: a block is summed while the processor has it at hand.

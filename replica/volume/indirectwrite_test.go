@@ -302,9 +302,12 @@ func TestPlan(t *testing.T) {
 			done(d, Op{Kind: Repair, File: d.file().File, Offset: at * quarter, Verifier: d.next()})
 			op.Offset += quarter
 		}, 0},
-		"verified": {func(d *depositor, op *Op) {
-			done(d, d.write(at, 1), d.write(at+8, 1), on(d.file(), VerifyRange).read(at*quarter, 1))
-			d.v.comparison.wait()
+		"verified": {func(d *depositor, op *Op) { // by a version that gives holes a checksum
+			done(d, d.write(at, 1), d.write(at+8, 1))
+			must(d.t, d.v.objects.change(d.file().File, 0, 0, false, func(f *summedFile) error {
+				f.setSums(at*quarter/ExtentBytes, (at+1)*quarter%ExtentBytes/disk.BlockBytes, []uint32{sumOf(nil)})
+				return nil
+			}))
 			op.Offset += quarter
 		}, 0},
 		"refused": {func(d *depositor, op *Op) { // as a repetition

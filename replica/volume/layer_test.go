@@ -263,7 +263,7 @@ func (m *model) checkTable(what string) {
 		}
 		blocks += x.blocks
 		got := make([]byte, modelBytes)
-		if _, _, err := m.v.objects.readAt(row.id, got, modelFrom, true); err != nil {
+		if _, _, err := m.v.objects.readAt(row.id, got, modelFrom, true, nil); err != nil {
 			m.t.Fatalf("%s: object %d: %v", what, row.id, err)
 		}
 		for b := range uint64(modelBytes / disk.BlockBytes) {

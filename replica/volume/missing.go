@@ -174,6 +174,9 @@ func (v *Volume) coverAllocated(id ObjectID) error {
 		if n, err := f.ReadAt(make([]byte, 1), int64(end-1)); n > 0 || !errors.Is(err, io.EOF) {
 			return err
 		}
+		if err := f.beforeGrowth(int64(end)); err != nil {
+			return err
+		}
 		return f.overflowFile.Truncate(int64(end))
 	})
 }

@@ -233,7 +233,7 @@ func (v *Volume) moveStep(id ObjectID, num uint32) (op *Op, err error) {
 		return op, nil
 	}
 	if known, err := v.objects.known(id, e.num, e.bits); err != nil {
-		return nil, v.failRead(err, "")
+		return nil, v.failRead(err)
 	} else if !known {
 		return nil, ErrUnverified
 	}

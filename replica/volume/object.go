@@ -283,9 +283,9 @@ func (s *objects) settle() error {
 }
 
 // readAt fills p from the object; what it has not is zeros. got counts the bytes it had;
-// missing says that there is no object. With check the error is a BadBlock where a checksum is wrong, which counts only
-// if the object was not changed meanwhile.
-func (s *objects) readAt(id FileID, p []byte, off int64, check bool) (got int, missing bool, err error) {
+// missing says that there is no object. With check, the bytes outside holes are compared with their
+// checksums (summedFile.check). A BadBlock counts only if the object was not changed meanwhile.
+func (s *objects) readAt(id FileID, p []byte, off int64, check bool, holes []Run) (got int, missing bool, err error) {
 	o, err := s.acquire(id, false)
 	if errors.Is(err, fs.ErrNotExist) {
 		clear(p)
@@ -303,11 +303,7 @@ func (s *objects) readAt(id FileID, p []byte, off int64, check bool) (got int, m
 	if !check {
 		return got, false, nil
 	}
-	bad, err := o.file.wrong(p, off)
-	if err == nil && bad >= 0 {
-		err = &BadBlock{File: id, Offset: uint64(bad), object: s.fs.Path(objectPath(id))}
-	}
-	return got, false, err
+	return got, false, o.file.check(p, off, holes)
 }
 
 // truncate cuts the object, if there is one. freed is the number of blocks that this frees. Called
@@ -368,15 +364,22 @@ func (s *objects) change(id FileID, off, n uint64, create bool, do func(*summedF
 // reopenLost closes an object that is open and has lost its name, by somebody else's hand: what is
 // written to it would be gone at its close.
 func (s *objects) reopenLost(id FileID) error {
-	if _, err := s.fs.Stat(objectPath(id)); !errors.Is(err, fs.ErrNotExist) {
+	o := s.acquireOpen(id)
+	if o == nil {
+		return nil
+	}
+	defer s.release(o)
+	o.file.leastBytes = 0 // it may have been cut short as well
+	if lost, err := o.file.hasLostName(); err != nil || !lost {
 		return err
 	}
-	s.mu.Lock()
-	o := s.open[id]
-	s.mu.Unlock()
-	if o == nil || !o.file.overflows.Load() { // else it may not have been created yet
-		s.drop(id)
+	if err := o.file.Sync(); err != nil { // the checksums tell what the object has lost
+		if errors.Is(err, errOverflow) {
+			return nil
+		}
+		return err
 	}
+	s.drop(id)
 	return nil
 }
 

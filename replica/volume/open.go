@@ -43,7 +43,11 @@ func Open(fsys disk.FS, opt Options) (*Volume, error) {
 	v.claims = claims{gate: make(chan struct{}, 1), until: map[writeIntent]uint64{}}
 	v.overflow = overflow{fs: fsys, limit: opt.OverflowBytes, files: map[*overflowFile]struct{}{}}
 	v.readNote()
-	if v.objects, err = newObjects(fsys, opt, openSums(v)); err != nil {
+	lost, err := openLosses(fsys)
+	if err == nil {
+		v.objects, err = newObjects(fsys, opt, openSums(v, lost))
+	}
+	if err != nil {
 		return nil, fmt.Errorf("open volume: list objects below %s: %w", fsys.Path("."), err)
 	}
 	return v, nil
@@ -86,7 +90,7 @@ func Make(fsys disk.FS, info Info, conf []byte) error {
 // What a removal that a crash cut short has left of an earlier replica is removed (Forget).
 func MakeEmpty(fsys disk.FS, info Info) error {
 	if _, err := fsys.Stat(checkpointFile); errors.Is(err, fs.ErrNotExist) {
-		if err := errors.Join(fsys.RemoveAll(objectsDir), fsys.RemoveAll(sumsDir), fsys.RemoveAll(claimsDir)); err != nil {
+		if err := errors.Join(fsys.RemoveAll(objectsDir), fsys.RemoveAll(sumsDir), fsys.RemoveAll(claimsDir), fsys.RemoveAll(lostDir)); err != nil {
 			return fmt.Errorf("make volume %q: %w", info.Name, err)
 		}
 	}

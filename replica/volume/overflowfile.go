@@ -3,6 +3,7 @@ package volume
 import (
 	"errors"
 	"io"
+	"io/fs"
 	"math"
 	"sync/atomic"
 
@@ -115,6 +116,38 @@ func (f *overflowFile) read(p []byte, off int64) (n int, err error) {
 		return n, io.EOF
 	}
 	return n, nil
+}
+
+// size returns the file's length, with the changes that wait in memory.
+func (f *overflowFile) size() (size int64, err error) {
+	defer f.lock()()
+	if f.file != nil {
+		info, err := f.file.Stat()
+		if err != nil {
+			return 0, err
+		}
+		size = info.SizeBytes
+	}
+	if f.overflows.Load() {
+		size = max(min(size, f.cut), f.sizeBytes)
+	}
+	return size, nil
+}
+
+// hasLostName reports whether somebody has removed the file, or put another one in its place.
+func (f *overflowFile) hasLostName() (bool, error) {
+	if f.overflows.Load() {
+		return false, nil // it may not have been created yet
+	}
+	named, err := f.of.fs.Stat(f.name)
+	if err != nil {
+		if errors.Is(err, fs.ErrNotExist) {
+			return true, nil
+		}
+		return false, err
+	}
+	open, err := f.file.Stat()
+	return err == nil && open.Inode != named.Inode, err
 }
 
 func (f *overflowFile) WriteAt(p []byte, off int64) (int, error) {

@@ -136,11 +136,11 @@ func (v *Volume) lookOnce(find func() []part, read func([]part, bool) (*part, er
 	}
 	switch {
 	case err != nil && !isBad(err):
-		return false, v.failRead(err, "")
+		return false, v.failRead(err)
 	case again:
 		return true, nil
 	case lacks != nil:
-		return false, v.lacking(lacks.id, lacks.off)
+		return false, v.lacking(lacks)
 	}
 	return false, err
 }

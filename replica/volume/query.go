@@ -201,7 +201,7 @@ func (v *Volume) read(op *Op, r *Result) error {
 		again, err := v.readOnce(op, r, try >= readTries)
 		if isBad(err) { // a write may have come between the bytes and their checksum
 			v.applyMu.Lock()
-			again, err = v.readOnce(op, r, false)
+			again, err = v.readOnce(op, r, true)
 			v.applyMu.Unlock()
 		}
 		if !again {
@@ -231,7 +231,7 @@ func (v *Volume) readOnce(op *Op, r *Result, keepLock bool) (again bool, err err
 		v.mu.RUnlock()
 	}
 	buf := slices.Grow(op.Data[:0], want)[:want]
-	got, missing, err := v.objects.readAt(in.id, buf, int64(op.Offset), check)
+	got, missing, err := v.objects.readAt(in.id, buf, int64(op.Offset), check, holes)
 	var suspect *BadBlock // which is given out all the same
 	if v.opt.Rescue != nil {
 		if suspect, _ = errors.AsType[*BadBlock](err); suspect != nil {
@@ -242,7 +242,7 @@ func (v *Volume) readOnce(op *Op, r *Result, keepLock bool) (again bool, err err
 	if begin := op.Offset - op.Offset%disk.BlockBytes; got == 0 && !missing && err == nil && begin < from {
 		// The object may end in the block that the read begins in, or before it.
 		var n int
-		if n, missing, err = v.objects.readAt(in.id, make([]byte, 1), int64(begin), false); n == 0 {
+		if n, missing, err = v.objects.readAt(in.id, make([]byte, 1), int64(begin), false, nil); n == 0 {
 			from = begin
 		}
 	}
@@ -252,15 +252,18 @@ func (v *Volume) readOnce(op *Op, r *Result, keepLock bool) (again bool, err err
 	now := v.table.inodes[in.id]
 	removed := v.table.object(in.id) == nil // a snapshot may still have the object of a removed file
 	gone := now != in                       // removed; or there, in the table of a resync
-	damaged := missing && in.ext.blocks > 0 ||
-		in.ext.anyAllocated(from, op.Offset+uint64(want))
+	if missing {
+		from -= from % disk.BlockBytes
+	}
+	first, end := in.ext.nextBefore(blocksOf(from), blocksOf(op.Offset+uint64(want)))
+	damaged := first < end
 	// What seems to be lacking may have been written just now; with the lock kept it was not.
 	again = gone || in.shrinks != shrinks || damaged && !keepLock
 	v.mu.RUnlock()
 
 	switch {
 	case err != nil && !isBad(err):
-		return false, v.failRead(fmt.Errorf("read object %s at %d: %w", v.fs.Path(objectPath(in.id)), op.Offset, err), "")
+		return false, v.failRead(fmt.Errorf("read object %s at %d: %w", v.fs.Path(objectPath(in.id)), op.Offset, err))
 	case gone:
 		if removed {
 			v.objects.drop(in.id) // we may have opened it again
@@ -271,7 +274,7 @@ func (v *Volume) readOnce(op *Op, r *Result, keepLock bool) (again bool, err err
 	case again:
 		return true, nil
 	case damaged:
-		return false, v.lacking(in.id, from)
+		return false, v.objects.sums.badBlock(in.id, int64(first*disk.BlockBytes), lostData)
 	}
 	if suspect != nil {
 		v.opt.Rescue(suspect)
@@ -283,20 +286,10 @@ func (v *Volume) readOnce(op *Op, r *Result, keepLock bool) (again bool, err err
 	return false, nil
 }
 
-// lacking ends a read that has found less than the table promises.
-func (v *Volume) lacking(id ObjectID, from uint64) error {
-	return v.failRead(fmt.Errorf("object %s is missing or lacks bytes after %d that were written; "+
-		"somebody changed the volume's directory, or its disk lost data", v.fs.Path(objectPath(id)), from),
-		"trinas verify "+v.info.Name+" --repair copies it from the other replicas once this one is back in service")
-}
-
-// failRead is fail, with the next step, unless this replica is only read from.
-func (v *Volume) failRead(err error, next string) error {
-	switch {
-	case v.opt.Rescue != nil:
+// failRead is fail, unless this replica is only read from.
+func (v *Volume) failRead(err error) error {
+	if v.opt.Rescue != nil {
 		return err
-	case next != "":
-		err = fmt.Errorf("%w; %s", err, next)
 	}
 	return v.fail(err)
 }

@@ -103,7 +103,7 @@ func TestRead_BesideResync(t *testing.T) {
 }
 
 // TestRead_Damage: an object that lost what the table says it has is an error, not zeros, wherever in a block the
-// read begins, and the replica leaves service; one that is only read from for a rescue goes on with the rest.
+// read begins. The replica stays in service, and serves the rest.
 func TestRead_Damage(t *testing.T) {
 	cut := func(fsys disk.FS, path string) error {
 		f, err := fsys.Open(path, disk.ReadWrite)
@@ -141,15 +141,14 @@ func TestRead_Damage(t *testing.T) {
 			t.Fatal(err)
 		}
 		op := on(f, Read).read(c.off, c.count)
-		if _, err := r.v.Query(&op); err == nil || !strings.Contains(err.Error(), objectPath(f.File)) ||
-			strings.Contains(err.Error(), "trinas verify") == c.rescue || !strings.Contains(err.Error(), "after") {
+		if _, err := r.v.Query(&op); !isBad(err) || !strings.Contains(err.Error(), objectPath(f.File)) || !strings.Contains(err.Error(), "lacks bytes") {
 			t.Errorf("%s: %v", c.name, err)
 		}
-		if _, err := r.v.Apply(r.index+1, 1, nil); (err == nil) != c.rescue {
-			t.Errorf("%s: in service %t, want %t", c.name, err == nil, c.rescue)
+		if _, err := r.v.Apply(r.index+1, 1, nil); err != nil {
+			t.Errorf("%s: out of service: %v", c.name, err)
 		}
 		whole := on(f, Read).read(0, 4096)
-		if res, err := r.v.Query(&whole); c.rescue && (err != nil || len(res.Data) != 4096) {
+		if res, err := r.v.Query(&whole); c.name != "missing" && (err != nil || len(res.Data) != 4096) {
 			t.Errorf("%s: what is not damaged: %v, %d bytes", c.name, err, len(res.Data))
 		}
 	}

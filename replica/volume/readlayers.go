@@ -52,13 +52,13 @@ func (v *Volume) readLayers(top *layer, op *Op, r *Result, want int, keepLock bo
 
 	switch {
 	case err != nil && !isBad(err):
-		return false, v.failRead(err, "")
+		return false, v.failRead(err)
 	case isBad(err):
 		return false, err
 	case again:
 		return true, nil
 	case lacks != nil:
-		return false, v.lacking(lacks.id, lacks.off)
+		return false, v.lacking(lacks)
 	}
 	r.Data, r.Count = buf, uint32(want)
 	return false, nil
@@ -75,7 +75,7 @@ func (v *Volume) readParts(parts []part, p []byte, check bool) (lacks *part, err
 			p = p[n:]
 			continue
 		}
-		got, _, err := v.objects.readAt(part.id, p[:n], int64(part.off), check)
+		got, _, err := v.objects.readAt(part.id, p[:n], int64(part.off), check, nil)
 		if bad, is := errors.AsType[*BadBlock](err); is && v.opt.Rescue != nil {
 			v.opt.Rescue(bad) // it is given out all the same
 			err = nil
@@ -91,13 +91,18 @@ func (v *Volume) readParts(parts []part, p []byte, check bool) (lacks *part, err
 		if end := part.off + uint64(got); end <= last {
 			lacks = part
 		} else if got == 0 {
-			if n, _, err := v.objects.readAt(part.id, make([]byte, 1), int64(last), false); err != nil || n == 0 {
+			if n, _, err := v.objects.readAt(part.id, make([]byte, 1), int64(last), false, nil); err != nil || n == 0 {
 				return part, err
 			}
 		}
 		p = p[n:]
 	}
 	return lacks, nil
+}
+
+// lacking returns the error for a part that its object does not reach to the end of.
+func (v *Volume) lacking(p *part) error {
+	return v.objects.sums.badBlock(p.id, int64(p.end-1), lostData)
 }
 
 // lostBlocks reports whether one of the parts' objects has lost some since the parts were found. Called with mu held.

@@ -3,22 +3,43 @@ package volume
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 
 	"trinas/replica/disk"
 )
 
-// BadBlock is the error of a read that met a block whose checksum is wrong. The replica is not broken by it; nothing of
-// what was read is given out. RepairBlock brings the right bytes.
+// BadBlock is the error of a read that met a block which this replica cannot vouch for. The replica is not broken by it;
+// nothing of what was read is given out. RepairBlock or a Repair entry brings the right bytes.
 type BadBlock struct {
 	File   FileID
 	Offset uint64 // bytes, a multiple of the block size
 	object string
+	cause  blockFault
+}
+
+type blockFault uint8
+
+const (
+	wrongChecksum blockFault = iota
+	lostData                 // the object is missing, or ends before the block
+	lostChecksum             // the block has none, and its object is suspect (lost.go)
+	noChecksum
+)
+
+func (s *sums) badBlock(id ObjectID, off int64, cause blockFault) *BadBlock {
+	return &BadBlock{File: id, Offset: uint64(off - off%disk.BlockBytes), object: s.fs.Path(objectPath(id)), cause: cause}
 }
 
 func (b *BadBlock) Error() string {
-	return fmt.Sprintf("object %s at byte %d is not what was written there: its checksum is wrong", b.object, b.Offset)
+	return fmt.Sprintf("object %s at byte %d %s", b.object, b.Offset, [...]string{
+		wrongChecksum: "is not what was written there: its checksum is wrong",
+		lostData:      "is missing or lacks bytes that were written: somebody changed the volume's directory, or its disk lost data",
+		lostChecksum:  "cannot be checked: the object or its checksum file was removed, cut short or replaced by an older copy",
+		noChecksum:    "has no checksum, and no other replica has confirmed it",
+	}[b.cause])
 }
+
+// Unverified reports that the block only lacks a checksum, and that nothing is known to be damaged.
+func (b *BadBlock) Unverified() bool { return b.cause == noChecksum }
 
 func isBad(err error) bool {
 	_, bad := errors.AsType[*BadBlock](err)
@@ -37,46 +58,110 @@ func (v *Volume) RepairBlock(id FileID, off uint64, extent []byte) (left int, er
 	if !v.Consistent() {
 		return 0, ErrUnsettled // a resync has begun since the read, and may be writing the same block
 	}
-	o, err := v.objects.acquire(id, false)
-	if errors.Is(err, fs.ErrNotExist) {
-		return 0, nil // removed meanwhile; else the next read says so
+	x := v.table.object(id)
+	if x == nil || off%ExtentBytes != 0 || off >= MaxFileBytes {
+		return 0, nil // removed meanwhile
 	}
-	if err == nil {
-		defer v.objects.release(o)
-		v.comparison.leave(id, off, off+ExtentBytes)
-		left, err = v.mend(o, off, extent)
-	}
-	if err != nil {
+	v.comparison.leave(id, off, off+ExtentBytes)
+	if left, err = v.repairByChecksum(id, x.find(uint32(off/ExtentBytes)), extent); err != nil {
 		return 0, v.fail(fmt.Errorf("repair object %s: %w", v.fs.Path(objectPath(id)), err))
 	}
 	return left, nil
 }
 
-func (v *Volume) mend(o *object, off uint64, extent []byte) (left int, err error) {
-	own := make([]byte, disk.BlockBytes)
-	for ; len(extent) >= disk.BlockBytes; off, extent = off+disk.BlockBytes, extent[disk.BlockBytes:] {
-		if err := o.file.block((*[disk.BlockBytes]byte)(own), int64(off)); err != nil {
-			return 0, err
-		}
-		at, err := o.file.wrong(own, int64(off))
-		if err != nil {
-			return 0, err
-		}
-		if at < 0 {
-			continue
-		}
-		good := extent[:disk.BlockBytes]
-		if at, err = o.file.wrong(good, int64(off)); err != nil {
-			return 0, err
-		}
-		if at >= 0 {
+func (v *Volume) repairByChecksum(id ObjectID, e extent, other []byte) (left int, err error) {
+	if e.blocks == 0 {
+		return 0, nil
+	}
+	if err := errors.Join(v.objects.reopenLost(id), v.noteLoss(id)); err != nil {
+		return 0, err
+	}
+	o, err := v.objects.acquire(id, true)
+	if err != nil {
+		return 0, err
+	}
+	defer v.objects.release(o)
+	own := directBuffers.Get().(*[]byte)
+	defer directBuffers.Put(own)
+	got, _, err := v.objects.readAt(id, (*own)[:ExtentBytes], int64(e.offset()), false, nil)
+	if err != nil {
+		return 0, err
+	}
+	c, err := v.objects.checkExtent(id, e.num, *own, e.bits, reaches(got))
+	if err != nil {
+		return 0, err
+	}
+	if c.suspect {
+		left = c.unverified.count()
+	}
+	for n := c.failed.seek(0, true); n < extentBlocks; n = c.failed.seek(n+1, true) {
+		if len(other) < int(n+1)*disk.BlockBytes || c.sums[n] != sumOf(blockOf(other, n)) {
 			left++
 			continue
 		}
-		if _, err := o.file.overflowFile.WriteAt(good, int64(off)); err != nil { // its checksum is there
+		off := e.offset() + uint64(n)*disk.BlockBytes
+		if _, err := o.file.WriteAt(blockOf(other, n), int64(off)); err != nil {
 			return 0, err
 		}
 		v.objects.wrote(o, off, disk.BlockBytes)
 	}
 	return left, v.objects.settle()
+}
+
+// reaches returns a function that reports whether a read of an extent, which gave got bytes, has
+// reached a block.
+func reaches(got int) func(n uint) bool {
+	return func(n uint) bool { return int(n)*disk.BlockBytes < got }
+}
+
+// Confirm gives checksums to the unverified blocks of an extent, as the digest of the entry at index
+// has read them. The caller has found that digest to be right. It returns false if the extent has
+// changed since. An error means that this replica is broken.
+func (v *Volume) Confirm(index uint64, id ObjectID, off uint64) (bool, error) {
+	v.applyMu.Lock()
+	defer v.applyMu.Unlock()
+	if err := v.broken(); err != nil {
+		return false, err
+	}
+	c, x := v.comparisonAt(index), v.table.object(id)
+	if c == nil || c.runs() || x == nil || !v.Consistent() {
+		return false, nil
+	}
+	e, read := x.find(uint32(min(off/ExtentBytes, maxExtents))), c.unverified[blockAt{id, off}]
+	if read == nil || e.changed > index {
+		return false, nil
+	}
+	v.comparison.leave(id, off, off+ExtentBytes)
+	err := v.objects.change(id, off, 0, false, func(f *summedFile) error {
+		if off+uint64(lastBlock(e.bits))*disk.BlockBytes > smallBytes && !f.own.Load() {
+			if err := f.outgrow(); err != nil {
+				return err
+			}
+		}
+		return errors.Join(f.use(e.num, func(sums *[extentBlocks]uint32) bool {
+			for n := range sums {
+				if sums[n] == 0 && e.bits.has(uint(n)) {
+					sums[n] = read[n]
+				}
+			}
+			return true
+		}), f.of.bound())
+	})
+	if err != nil {
+		return false, v.fail(fmt.Errorf("note checksums of object %s: %w", v.fs.Path(objectPath(id)), err))
+	}
+	return true, nil
+}
+
+// ImageOf returns the file whose writes go to an object, or 0 if there is none.
+func (v *Volume) ImageOf(id ObjectID) FileID {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	switch l := v.table.layers[id]; {
+	case l == nil:
+		return id
+	case l.file != nil:
+		return l.file.id
+	}
+	return 0
 }

@@ -73,7 +73,7 @@ func (v *Volume) holdsWrite(op *Op, found disk.FS) (bool, error) {
 // Inspection lists the ranges of a file that no checksum confirms and that are suspect. Holes and
 // other bytes without a checksum are in none of them.
 type Inspection struct {
-	Changed      []Run // bytes that do not match their checksums
+	Changed      []Run // bytes that do not match their checksums, or have lost them
 	Erased       []Run // zeros that do not
 	UnknownZeros []Run // zeros without a checksum: freed by a later entry, or written by the first release
 }
@@ -120,9 +120,10 @@ func (v *Volume) inspect(p part, found *Inspection) error {
 			return err
 		}
 		run := Run{max(at, p.off), min(at+disk.BlockBytes, p.end)}
+		unknown := sum == 0 && !v.objects.sums.lost.suspects(p.id, int64(at))
 		switch {
-		case sum == sumOf(block), sum == 0 && !zero(block):
-		case sum == 0:
+		case sum == sumOf(block), unknown && !zero(block):
+		case unknown:
 			found.UnknownZeros = appendRun(found.UnknownZeros, run)
 		case zero(block):
 			found.Erased = appendRun(found.Erased, run)

@@ -107,11 +107,11 @@ func (r *restoring) run(ctx context.Context, id ObjectID, off, n uint64) error {
 		return err
 	}
 	if err := r.change(id, off, n, true, func(f *summedFile) error {
-		if n >= directBytes {
-			return f.WriteDirect(p, int64(off)) // nobody reads this replica now
+		if err := f.writeFetched(p, int64(off)); err != nil {
+			return err
 		}
-		_, err := f.WriteAt(p, int64(off))
-		return err
+		f.setSums(uint32(off/ExtentBytes), uint(off%ExtentBytes/disk.BlockBytes), assumedSums(p))
+		return nil
 	}); err != nil {
 		return err
 	}

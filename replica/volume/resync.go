@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"time"
 )
 
@@ -169,25 +168,4 @@ func (v *Volume) Position() (index, term uint64, conf []byte) {
 	v.mu.RLock()
 	defer v.mu.RUnlock()
 	return v.applied, v.term, v.conf
-}
-
-// ReadObject fills p with a file's bytes from off on as they are on this replica's disk, whatever
-// the table says. What is not there, a whole object included, is zeros. A *BadBlock: bytes that must not be copied.
-func (v *Volume) ReadObject(id FileID, off uint64, p []byte) error {
-	if err := v.broken(); err != nil {
-		return err
-	}
-	if off > math.MaxInt64-uint64(len(p)) {
-		return fmt.Errorf("read object %d: offset %d is past every end", id, off)
-	}
-	_, _, err := v.objects.readAt(id, p, int64(off), v.Consistent())
-	if isBad(err) {
-		v.applyMu.Lock()
-		_, _, err = v.objects.readAt(id, p, int64(off), v.Consistent())
-		v.applyMu.Unlock()
-	}
-	if err != nil && !isBad(err) {
-		return v.fail(fmt.Errorf("read object %d: %w", id, err))
-	}
-	return err
 }

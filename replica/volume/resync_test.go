@@ -95,10 +95,10 @@ func (r *resyncRig) fetch(limitBytes uint64, meanwhile func()) bool {
 	for _, request := range r.away.PlanFetch(limitBytes) {
 		encoded := request.Encode(nil)
 		meanwhile()
-		answer, err := r.source.v.AnswerBlocks(encoded, nil)
+		answer, err := r.source.v.AnswerCheckedBlocks(encoded, nil)
 		must(r.t, err)
 		meanwhile()
-		_, received, err := request.Store(answer)
+		_, received, err := request.StoreChecked(answer)
 		if r.received += received; !r.ok(err) {
 			return false
 		}

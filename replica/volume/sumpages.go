@@ -98,14 +98,26 @@ func (f *summedFile) useBlocks(off, end int64, do func(at int64, sums []uint32) 
 // load brings an extent's checksums into memory.
 func (f *summedFile) load(num uint32) error {
 	f.io.RLock() // a page that is not in memory is as its file has it
-	defer f.io.RUnlock()
+	err := f.loadLocked(num)
+	f.io.RUnlock()
+	if !errors.Is(err, errSumsShort) {
+		return err
+	}
+	f.io.Lock()
+	defer f.io.Unlock()
+	if err := f.discardIfShort(); err != nil {
+		return err
+	}
 	return f.loadLocked(num)
 }
 
-// loadLocked is load with io held.
+// loadLocked is load with io held. It returns errSumsShort if the file has to be discarded first.
 func (f *summedFile) loadLocked(num uint32) error {
 	raw := make([]byte, pageBytes)
-	if _, err := f.file.ReadAt(raw, int64(num)*pageBytes); err != nil && !errors.Is(err, io.EOF) {
+	if _, err := f.file.Load().ReadAt(raw, int64(num)*pageBytes); err != nil && !errors.Is(err, io.EOF) {
+		return err
+	}
+	if err := f.checkLength(); err != nil {
 		return err
 	}
 	s := f.of
@@ -195,21 +207,27 @@ func (f *summedFile) save() error {
 func (f *summedFile) saveAll(nums []uint32) error {
 	for {
 		n := min(len(nums), savePages)
-		if err := f.savePages(nums[:n]); err != nil || n == len(nums) {
+		if err := f.savePages(nums[:n], n == len(nums)); err != nil || n == len(nums) {
 			return err
 		}
 		nums = nums[n:]
 	}
 }
 
-// savePages saves those of the pages that are still dirty. It writes neighbours together.
-func (f *summedFile) savePages(nums []uint32) error {
+// savePages saves those of the pages that are still dirty. It writes neighbours together. last
+// says that no more pages follow.
+func (f *summedFile) savePages(nums []uint32, last bool) error {
 	f.io.Lock()
 	defer f.io.Unlock()
+	if f.closed {
+		return f.saveErr
+	}
+	f.saveErr = cmp.Or(f.saveErr, f.discardIfShort())
 	raw, first := make([]byte, 0, len(nums)*pageBytes), uint32(0)
 	write := func() (err error) {
 		if len(raw) > 0 {
-			_, err = f.file.WriteAt(raw, int64(first)*pageBytes)
+			f.sumsChanged = true
+			_, err = f.file.Load().WriteAt(raw, int64(first)*pageBytes)
 		}
 		raw = raw[:0]
 		return err
@@ -234,7 +252,9 @@ func (f *summedFile) savePages(nums []uint32) error {
 		}
 		s.mu.Unlock()
 	}
-	f.saveErr = cmp.Or(f.saveErr, write())
+	if f.saveErr = cmp.Or(f.saveErr, write()); f.saveErr == nil && last {
+		f.saveErr = f.grow()
+	}
 	return f.saveErr
 }
 

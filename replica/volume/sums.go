@@ -23,8 +23,7 @@ import (
 //	| CRC-32C of the block, zeros where the object has ended; 1 for a CRC of 0; 0, or a hole: not known
 //	+-+-+-+-+
 //
-// Not known are holes, and what a version without checksums has written. A verification takes what it reads there for right;
-// if it was damaged before, the comparison of replicas finds that as ever, and the Repair makes the checksums anew.
+// blockcheck.go says what becomes of a block whose checksum is not known.
 //
 // A write of whole blocks notes checksums in memory, and reads nothing. They go to their file when too many are
 // dirty (sumpages.go), and before a sync of the object counts: as the object's bytes, they are durable with the checkpoint, or done again
@@ -39,17 +38,23 @@ const (
 // sums is what the objects of a volume share for their checksums.
 type sums struct {
 	fs         disk.FS
-	overflow   *overflow     // opens objects and their files of checksums
-	epoch      uint64        // of the files of checksums that count (sumsmark.go)
-	most       int           // pages in memory, about; half of them may be dirty
-	consistent func() bool   // Volume.Consistent
-	any        atomic.Bool   // an object has a file of checksums, or had: a volume of small files is spared looking for them
-	crowded    chan struct{} // wakes the background goroutine that saves pages (1 buffered)
-	swept      bool          // what earlier runs have left over is gone; guarded by Volume.gate
+	overflow   *overflow // opens objects and their files of checksums
+	lost       *losses
+	tolerated  toleratedExtents
+	holdsData  func(id ObjectID, from, to uint64) bool // Volume.holdsData
+	blocksOf   func(ObjectID) *extents                 // table.object
+	hasPeers   func() bool                             // Options.HasPeers
+	epoch      uint64                                  // of the files of checksums that count (sumsmark.go)
+	most       int                                     // pages in memory, about; half of them may be dirty
+	consistent func() bool                             // Volume.Consistent
+	any        atomic.Bool                             // an object has a file of checksums, or had: a volume of small files is spared looking for them
+	crowded    chan struct{}                           // wakes the background goroutine that saves pages (1 buffered)
+	swept      bool                                    // what earlier runs have left over is gone; guarded by Volume.gate
 
 	mu           sync.Mutex // guards below, and the pages of all objects; not held across I/O
 	clean, dirty list.List  // of *sumPage, most recently used first
 	small        map[FileID][]uint32
+	lengths      map[FileID]int64     // the durable length of each checksum file that is known or open; 0: none yet
 	page         [extentBlocks]uint32 // to work on a small object's
 }
 
@@ -65,11 +70,20 @@ type summedFile struct {
 	id  FileID
 	own atomic.Bool // its checksums have a file
 
-	io   sync.RWMutex  // held while the checksums' file is changed, shared while it is read
-	file *overflowFile // theirs, once own
-	// saveErr is the first error of saving pages. It is kept so that no later Sync succeeds. Guarded by io.
-	saveErr error
-	pages   map[uint32]*sumPage
+	// leastBytes is a length that the object is known to have reached, or beyond which it lacks
+	// nothing. Only the goroutine that changes the object uses it.
+	leastBytes int64
+
+	file atomic.Pointer[overflowFile] // of the checksums, once own; changed with io held
+
+	io          sync.RWMutex    // held while the checksums' file is changed, shared while it is read; guards below
+	sumsBytes   int64           // the least length of that file (sumsfile.go)
+	sumsChanged bool            // it has changed since it has grown
+	replaced    []*overflowFile // earlier ones, which stay open until Close
+	closed      bool
+	saveErr     error // the first error of saving pages. It is kept so that no later Sync succeeds.
+
+	pages map[uint32]*sumPage // guarded by sums.mu
 
 	punches pendingPunches
 }
@@ -80,14 +94,23 @@ func (s *sums) open(id FileID, object *overflowFile) (*summedFile, error) {
 	if !s.any.Load() || s.isSmall(id) {
 		return f, nil
 	}
+	s.mu.Lock()
+	f.sumsBytes = s.lengths[id]
+	s.mu.Unlock()
 	file, err := s.overflow.open(s.path(id))
 	if errors.Is(err, fs.ErrNotExist) {
-		return f, nil
+		if f.sumsBytes == 0 {
+			return f, nil
+		}
+		file, _, err = s.overflow.create(s.path(id)) // its first use finds it too short
 	}
 	if err != nil {
 		return nil, errors.Join(err, object.Close())
 	}
-	f.file = file
+	s.mu.Lock()
+	s.lengths[id] = max(s.lengths[id], f.sumsBytes)
+	s.mu.Unlock()
+	f.file.Store(file)
 	f.own.Store(true)
 	return f, nil
 }
@@ -96,9 +119,10 @@ func (s *sums) open(id FileID, object *overflowFile) (*summedFile, error) {
 func (s *sums) remove(id FileID) error {
 	s.mu.Lock()
 	delete(s.small, id)
+	delete(s.lengths, id)
 	s.mu.Unlock()
-	if !s.any.Load() {
-		return nil
+	if err := s.lost.forget(id, 0); err != nil || !s.any.Load() {
+		return err
 	}
 	if err := s.fs.Remove(s.path(id)); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -128,7 +152,8 @@ func (f *summedFile) outgrow() error {
 	copy(p.sums[:], s.small[f.id])
 	delete(s.small, f.id)
 	s.put(p)
-	f.file = file
+	s.lengths[f.id] = 0
+	f.file.Store(file)
 	f.own.Store(true)
 	return nil
 }
@@ -152,6 +177,9 @@ func (f *summedFile) WriteDirect(p []byte, off int64) error {
 func (f *summedFile) write(p []byte, off int64, do func() error) error {
 	end := off + int64(len(p))
 	if err := f.finishPunches(uint64(off), uint64(end)); err != nil {
+		return err
+	}
+	if err := f.beforeGrowth(end); err != nil {
 		return err
 	}
 	if end > smallBytes && !f.own.Load() {
@@ -194,31 +222,6 @@ func (f *summedFile) write(p []byte, off int64, do func() error) error {
 	return f.of.bound()
 }
 
-// learn notes what an extent holds, where that is not known, and tells of the rest; b may end early.
-func (f *summedFile) learn(num uint32, b []byte) (SumsState, error) {
-	if int64(num)*ExtentBytes+int64(len(b)) > smallBytes && !f.own.Load() {
-		if err := f.outgrow(); err != nil {
-			return "", err
-		}
-	}
-	var now [extentBlocks]uint32
-	for i := 0; i*disk.BlockBytes < len(b); i++ {
-		now[i] = sumOf(b[i*disk.BlockBytes : min(len(b), (i+1)*disk.BlockBytes)])
-	}
-	state := SumsRight
-	err := f.use(num, func(sums *[extentBlocks]uint32) (changed bool) {
-		for i, sum := range now {
-			if sums[i] == 0 && sum != 0 {
-				sums[i], changed = sum, true
-			} else if sum != 0 && sum != sums[i] {
-				state = SumsWrong
-			}
-		}
-		return changed
-	})
-	return state, err
-}
-
 var blockBuffers = sync.Pool{New: func() any { return new([disk.BlockBytes]byte) }}
 
 // block reads the block that off is in.
@@ -231,25 +234,44 @@ func (f *summedFile) block(b *[disk.BlockBytes]byte, off int64) error {
 	return nil
 }
 
-// partly gives the checksum that a block has once p, which lies in it, is written at off. A block that is damaged
-// stays so: it gets one that it does not have.
+// partly returns the checksum that a block has once p, which lies in it, is written at off. A block
+// that fails its checksum continues to fail, and an unverified one stays unverified.
 func (f *summedFile) partly(p []byte, off int64) (uint32, error) {
 	b := blockBuffers.Get().(*[disk.BlockBytes]byte)
 	defer blockBuffers.Put(b)
 	if err := f.block(b, off); err != nil {
 		return 0, err
 	}
+	s, start := f.of, off-off%disk.BlockBytes
+	if x := s.blocksOf(f.id); x == nil || !x.allocated(uint64(off)/disk.BlockBytes) {
+		// The rest of a new block is zeros, whatever an older copy of the object has there.
+		if !zero(b[:]) {
+			clear(b[:])
+			if _, err := f.overflowFile.WriteAt(b[:], start); err != nil {
+				return 0, err
+			}
+		}
+		copy(b[off-start:], p)
+		return sumOf(b[:]), nil
+	}
 	had, err := f.sum(off)
 	if err != nil {
 		return 0, err
 	}
-	damaged := had != 0 && had != sumOf(b[:]) && f.of.consistent()
-	copy(b[off%disk.BlockBytes:], p)
-	sum := sumOf(b[:])
-	if damaged {
-		sum = max(sum^1<<31, 1)
+	passed, wasZero := had == sumOf(b[:]), zero(b[:])
+	copy(b[off-start:], p)
+	if passed {
+		return sumOf(b[:]), nil
 	}
-	return sum, nil
+	// Until the replica is consistent, a crash may explain a mismatch: it can keep a block and lose
+	// its checksum, or the reverse.
+	switch suspect := s.lost.suspects(f.id, off); {
+	case had != 0 && (suspect || s.consistent()), suspect && wasZero:
+		return failingSum(b[:]), nil
+	case suspect || s.hasPeers():
+		return 0, nil
+	}
+	return sumOf(b[:]), nil // nobody will ever know better
 }
 
 // sum gives the checksum of the block that off is in.
@@ -287,20 +309,21 @@ func (f *summedFile) clearSumsUnread(off, end int64) error {
 }
 
 func (f *summedFile) Truncate(size int64) error {
-	var tail uint32 // of the block that size is in, if it is known
-	var err error
-	if in := size % disk.BlockBytes; in > 0 {
-		if tail, err = f.sum(size); err == nil && tail != 0 {
+	var had, tail uint32 // of the block that size is in
+	err := f.beforeGrowth(size)
+	if in := size % disk.BlockBytes; in > 0 && err == nil {
+		if had, err = f.sum(size); err == nil && had != 0 {
 			tail, err = f.partly(make([]byte, disk.BlockBytes-in), size)
 		}
 	}
 	if err == nil {
+		f.leastBytes = size
 		err = f.overflowFile.Truncate(size)
 	}
 	if err == nil {
 		err = f.forget(int64(blocksOf(uint64(size))))
 	}
-	if err != nil || tail == 0 {
+	if err != nil || had == 0 {
 		return err
 	}
 	return f.use(uint32(size/ExtentBytes), func(sums *[extentBlocks]uint32) bool {
@@ -309,77 +332,41 @@ func (f *summedFile) Truncate(size int64) error {
 	})
 }
 
-// forget drops the checksums from a block on.
+// forget drops the checksums from a block on. Their file keeps its length (sumsfile.go).
 func (f *summedFile) forget(block int64) error {
+	if err := f.of.lost.forget(f.id, uint64(block)); err != nil {
+		return err
+	}
 	if !f.own.Load() {
 		return f.use(0, func(sums *[extentBlocks]uint32) bool {
 			clear(sums[min(block, extentBlocks):])
 			return true
 		})
 	}
+	// Whole blocks of the file are punched. The checksums before them are cleared in memory.
+	punchFrom := int64(blocksOf(uint64(block*sumBytes))) * disk.BlockBytes
+	if err := f.clearSumsUnread(block*disk.BlockBytes, punchFrom/sumBytes*disk.BlockBytes); err != nil {
+		return err
+	}
 	f.io.Lock()
 	defer f.io.Unlock()
-	s := f.of
+	if err := f.discardIfShort(); err != nil {
+		return err
+	}
+	s, file := f.of, f.file.Load()
 	s.mu.Lock()
-	last := uint32(block / extentBlocks)
 	for num, p := range f.pages {
-		if num > last {
+		if int64(num)*pageBytes >= punchFrom {
 			s.drop(p)
-		} else if num == last {
-			clear(p.sums[block%extentBlocks:])
-			s.touch(p, true)
 		}
 	}
 	s.mu.Unlock()
-	return f.file.Truncate(block * sumBytes)
-}
-
-// wrong gives the offset of the first block of p, which was read from off on, that is not what was written; -1 for
-// none. A block that p has a part of is read again, whole, and p gets its part from there.
-func (f *summedFile) wrong(p []byte, off int64) (at int64, err error) {
-	bad := int64(-1)
-	err = eachExtent(off, off+int64(len(p)), func(num uint32, at, stop int64) error {
-		var want [extentBlocks]uint32
-		from, to := at%ExtentBytes/disk.BlockBytes, (stop-1)%ExtentBytes/disk.BlockBytes+1
-		if err := f.use(num, func(sums *[extentBlocks]uint32) bool {
-			copy(want[:], sums[from:to])
-			return false
-		}); err != nil {
-			return err
-		}
-		for i := 0; at < stop && bad < 0; i++ {
-			next := min(stop, (at/disk.BlockBytes+1)*disk.BlockBytes)
-			if want[i] != 0 {
-				good, err := f.isRead(p[at-off:next-off], at, want[i])
-				if err != nil {
-					return err
-				}
-				if !good {
-					bad = at - at%disk.BlockBytes
-				}
-			}
-			at = next
-		}
-		return nil
-	})
-	return bad, err
-}
-
-// isRead reports whether the block that p, read at off, is or has a part of, has that checksum.
-func (f *summedFile) isRead(p []byte, off int64, sum uint32) (bool, error) {
-	if off%disk.BlockBytes == 0 && sumOf(p) == sum { // of a file's last block p is mostly all there is
-		return true, nil
+	size, err := file.size()
+	if err != nil || size <= punchFrom {
+		return err
 	}
-	if len(p) == disk.BlockBytes {
-		return false, nil
-	}
-	b := blockBuffers.Get().(*[disk.BlockBytes]byte)
-	defer blockBuffers.Put(b)
-	if err := f.block(b, off); err != nil {
-		return false, err
-	}
-	copy(p, b[off%disk.BlockBytes:])
-	return sumOf(b[:]) == sum, nil
+	f.sumsChanged = true
+	return file.PunchHole(punchFrom, int64(blocksOf(uint64(size)))*disk.BlockBytes-punchFrom)
 }
 
 // Sync returns once the object and its checksums are durable.
@@ -388,10 +375,7 @@ func (f *summedFile) Sync() error {
 		return err
 	}
 	if f.own.Load() {
-		if err := f.loadAndSave(); err != nil {
-			return err
-		}
-		if err := f.file.Sync(); err != nil {
+		if err := f.syncSums(); err != nil {
 			return err
 		}
 	}
@@ -402,7 +386,7 @@ func (f *summedFile) Sync() error {
 func (f *summedFile) discard() {
 	f.overflowFile.discard()
 	if f.own.Load() {
-		f.file.discard()
+		f.file.Load().discard()
 	}
 }
 
@@ -416,9 +400,12 @@ func (f *summedFile) Close() error {
 	}
 	f.of.mu.Unlock()
 	err := f.overflowFile.Close()
-	if f.file != nil {
-		err = errors.Join(err, f.file.Close())
+	for _, file := range append(f.replaced, f.file.Load()) {
+		if file != nil {
+			err = errors.Join(err, file.Close())
+		}
 	}
+	f.closed = true
 	return err
 }
 

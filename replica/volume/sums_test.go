@@ -227,6 +227,10 @@ func TestSums_Older(t *testing.T) {
 				t.Errorf("%d checksums of %d count, want %d", known, all, want)
 			}
 			r.verifyAll()
+			if known := checkSums(t, r.v); known != want {
+				t.Errorf("%d checksums after a comparison that nobody has confirmed", known)
+			}
+			r.confirmAll()
 			if known := checkSums(t, r.v); known != all {
 				t.Errorf("%d checksums after a verification", known)
 			}

@@ -12,6 +12,7 @@ import (
 // A version that knows no checksums changes objects and leaves those behind that they had. So checksums belong to
 // checkpoints: the file sums/valid names the last one and the one that is about to replace it, and is durable before that
 // is. After another checkpoint than these two all checksums are of a new epoch, whose folder is empty.
+// A checkpoint of this version also names its epoch itself (sumssmall.go), so it does not depend on the file.
 //
 //	 0       4               12              20              28
 //	+-------+---------------+---------------+---------------+
@@ -23,25 +24,28 @@ const (
 )
 
 // openSums finds the checksums that go with the checkpoint that v was read from.
-func openSums(v *Volume) *sums {
-	s := &sums{fs: v.fs, overflow: &v.overflow, epoch: v.applied, most: v.opt.SummedExtents, consistent: v.Consistent,
-		crowded: make(chan struct{}, 1)}
-	s.loadSmall(&v.saved, &v.table)
-	// A mark that is lost makes all unknown, and no more.
+func openSums(v *Volume, lost *losses) *sums {
+	s := &sums{fs: v.fs, overflow: &v.overflow, lost: lost, epoch: v.applied, most: v.opt.SummedExtents,
+		consistent: v.Consistent, holdsData: v.holdsData, blocksOf: v.table.object, hasPeers: v.opt.HasPeers, crowded: make(chan struct{}, 1)}
 	if b, err := disk.ReadFile(s.fs, sumsMark); err == nil && len(b) == sumsMarkBytes && crcOf(0, b[4:]) == binary.LittleEndian.Uint32(b) {
 		if word := binary.LittleEndian.Uint64; word(b[12:]) == v.applied || word(b[20:]) == v.applied {
 			s.epoch = word(b[4:])
 		}
 	}
+	s.loadSmall(&v.saved, &v.table)
 	_, err := s.fs.Stat(s.dir())
-	s.any.Store(!errors.Is(err, fs.ErrNotExist))
+	s.any.Store(!errors.Is(err, fs.ErrNotExist) || len(s.lengths) > 0)
 	return s
 }
 
 // accompany has the checksums go with the checkpoint at index next as well, which is about to replace the one at index
-// last. Those that have files of their own are durable. saveSmall says that those of small objects
-// need their file, because the checkpoint has no table file to hold them.
-func (s *sums) accompany(ctx context.Context, last, next uint64, saveSmall bool) error {
+// last. Those that have files of their own are durable. small is the result of encodeSmall. saveSmall
+// says that it needs its own file, because the checkpoint has no table file to hold it.
+func (s *sums) accompany(ctx context.Context, last, next uint64, small []byte, saveSmall bool) error {
+	s.tolerated.clear()
+	if err := s.lost.saveAll(); err != nil {
+		return err
+	}
 	if !s.any.Load() && s.noSmall() {
 		return nil
 	}
@@ -50,7 +54,7 @@ func (s *sums) accompany(ctx context.Context, last, next uint64, saveSmall bool)
 		err = s.sweep(last)
 	}
 	if s.swept = s.swept || err == nil; err == nil && saveSmall {
-		err = writeImage(ctx, s.fs, smallPath(next), checkpointVersion, s.encodeSmall())
+		err = writeImage(ctx, s.fs, smallPath(next), checkpointVersion, small)
 	}
 	if err == nil && s.any.Load() {
 		err = s.mark(last, next)

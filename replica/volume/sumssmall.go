@@ -14,6 +14,10 @@ import (
 // file for each checkpoint: sums/small-<its index, 16 hex>, in chunks as the checkpoint itself:
 //
 //	objects 4, each: id 8, blocks 1, checksums 4 each
+//	the checkpoint's index 8, epoch 8, checksum files 4, each: id 8, length 8
+//
+// The second line describes the checksum files of the other objects (sumsfile.go). Versions up to commit 7c4ed1d neither write
+// nor read it.
 //
 // A checkpoint with a table file keeps them there instead. One with neither, as an older version makes it, leaves them unknown.
 const (
@@ -55,10 +59,11 @@ func (s *sums) useSmall(id FileID, num uint32, do func(*[extentBlocks]uint32) (c
 	s.small[id] = append(s.small[id][:0], s.page[:n]...)
 }
 
-// encodeSmall encodes the checksums of small objects. They are sorted by object, so that a patch
-// between two encodings is small.
-func (s *sums) encodeSmall() []byte {
+// encodeSmall encodes the checksums of small objects, and the lengths of the checksum files, for the
+// checkpoint at index. They are sorted by object, so that a patch between two encodings is small.
+func (s *sums) encodeSmall(index uint64) []byte {
 	s.mu.Lock()
+	lengths := maps.Clone(s.lengths)
 	ids := slices.AppendSeq(make([]FileID, 0, len(s.small)), maps.Keys(s.small))
 	s.mu.Unlock()
 	slices.Sort(ids)
@@ -76,13 +81,18 @@ func (s *sums) encodeSmall() []byte {
 		s.mu.Unlock()
 	}
 	binary.LittleEndian.PutUint32(b, count)
+	maps.DeleteFunc(lengths, func(_ FileID, length int64) bool { return length == 0 })
+	b = appendU32(appendU64(appendU64(b, index), s.epoch), uint32(len(lengths)))
+	for _, id := range sortedKeys(lengths) {
+		b = appendU64(appendU64(b, uint64(id)), uint64(lengths[id]))
+	}
 	return b
 }
 
-// loadSmall reads the checksums of small objects that belong to a checkpoint, whose table is t. If
-// they cannot be read, they are unknown.
+// loadSmall reads what encodeSmall has stored for a checkpoint, whose table is t. If it cannot be
+// read, the checksums of small objects are unknown.
 func (s *sums) loadSmall(checkpoint *savedCheckpoint, t *table) {
-	s.small = make(map[FileID][]uint32)
+	s.small, s.lengths = map[FileID][]uint32{}, map[FileID]int64{}
 	var b []byte
 	if checkpoint.table != nil {
 		b = checkpoint.table.smallSums
@@ -97,6 +107,20 @@ func (s *sums) loadSmall(checkpoint *savedCheckpoint, t *table) {
 		}
 		if t.object(id) != nil && !d.short { // a resync that a crash has ended may have left others
 			s.small[id] = sums
+		}
+	}
+	index, epoch := d.u64(), d.u64()
+	if d.short {
+		return
+	}
+	if checkpoint.table == nil && index != checkpoint.index {
+		clear(s.small) // it is the file of another checkpoint
+		return
+	}
+	s.epoch = epoch
+	for n := d.u32(); n > 0 && !d.short; n-- {
+		if id, length := FileID(d.u64()), d.i64(); t.object(id) != nil && !d.short {
+			s.lengths[id] = length
 		}
 	}
 }

@@ -54,9 +54,16 @@ type Part struct {
 	Detail string    `json:"detail,omitempty"` // of PartMissing and PartUnreadable
 
 	Checksums SumsState `json:"checksums,omitempty"`
+
+	// Versions up to commit 7c4ed1d send none of the following. The sets of blocks have one bit for
+	// each block of the extent, lowest bit first, and are nil if they are empty (blockcheck.go).
+	Failed     []byte `json:"failed,omitempty"` // also holes that are not zeros
+	Unverified []byte `json:"unverified,omitempty"`
+	Suspect    bool   `json:"suspect,omitempty"`   // the unverified blocks may have been lost
+	Rewritten  bool   `json:"rewritten,omitempty"` // the checksums on the disk were damaged, and were written again from memory
 }
 
-// SumsState says whether an extent's blocks go with their checksums; "": not known, as of older versions.
+// SumsState says whether an extent's blocks go with their checksums; "": none fails, but some have no checksum.
 type SumsState string
 
 const (
@@ -83,6 +90,9 @@ type comparison struct {
 	digest Digest
 	bits   []bitmap      // allocated blocks, by part
 	done   chan struct{} // closed when digest is whole
+
+	// unverified has the checksums that Confirm would give to blocks, by extent.
+	unverified map[blockAt]*[extentBlocks]uint32
 }
 
 func (c *comparison) wait() {
@@ -116,20 +126,26 @@ func (c *comparison) leave(id FileID, from, to uint64) {
 
 // Compared waits for the digest of the entry at index, which has been applied. ErrNoDigest.
 func (v *Volume) Compared(ctx context.Context, index uint64) (Digest, error) {
-	v.mu.RLock()
-	i := slices.IndexFunc(v.digests, func(c *comparison) bool { return c.digest.Index == index })
-	if i < 0 {
-		v.mu.RUnlock()
+	c := v.comparisonAt(index)
+	if c == nil {
 		return Digest{}, ErrNoDigest
 	}
-	c := v.digests[i]
-	v.mu.RUnlock()
 	select {
 	case <-c.done:
 		return c.digest, nil
 	case <-ctx.Done():
 		return Digest{}, ctx.Err()
 	}
+}
+
+// comparisonAt returns the comparison of the entry at index, or nil.
+func (v *Volume) comparisonAt(index uint64) *comparison {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	if i := slices.IndexFunc(v.digests, func(c *comparison) bool { return c.digest.Index == index }); i >= 0 {
+		return v.digests[i]
+	}
+	return nil
 }
 
 // verify applies the entries of this file.
@@ -167,7 +183,7 @@ func (v *Volume) remembered(c *comparison) {
 }
 
 func (v *Volume) verifyRange(index uint64, op *Op) {
-	c := &comparison{done: make(chan struct{})}
+	c := &comparison{done: make(chan struct{}), unverified: map[blockAt]*[extentBlocks]uint32{}}
 	c.digest.Index = index
 	c.digest.Unsettled = !v.Consistent() || v.Overflow() > 0 // digests are of what the disk holds
 	v.choose(c, op)
@@ -225,7 +241,11 @@ func (v *Volume) digestParts(c *comparison) {
 			p.State, p.Detail = PartUnreadable, err.Error()
 			continue
 		}
-		p.Checksums = v.learn(p.File, p.Offset, buf[:got])
+		if err := v.checkPart(c, i, buf, got); err != nil {
+			err = v.fail(fmt.Errorf("read the checksums of object %s: %w", v.fs.Path(objectPath(p.File)), err)) // the next Apply gives it
+			p.State, p.Detail = PartUnreadable, err.Error()
+			continue
+		}
 		sum := sha256.Sum256(buf)
 		p.State, p.Sum = PartRead, sum[:]
 		if end := lastBlock(c.bits[i]); end > 0 && got <= (end-1)*disk.BlockBytes {
@@ -234,23 +254,35 @@ func (v *Volume) digestParts(c *comparison) {
 	}
 }
 
-// learn gives the blocks of b, an extent that nobody changes now, checksums where they have none. If b is damaged they are
-// wrong, as long as it is: a Repair makes them anew.
-func (v *Volume) learn(id FileID, off uint64, b []byte) (state SumsState) {
-	o, err := v.objects.acquire(id, false)
-	if errors.Is(err, fs.ErrNotExist) {
-		return ""
+// checkPart compares part i of a digest with its checksums. data has the extent, which nobody changes
+// now, and got is where the object ends in it.
+func (v *Volume) checkPart(c *comparison, i int, data []byte, got int) (err error) {
+	p, num := &c.digest.Parts[i], uint32(c.digest.Parts[i].Offset/ExtentBytes)
+	if p.Rewritten, err = v.objects.readBackSums(p.File, num); err != nil {
+		return err
 	}
-	if err == nil {
-		defer v.objects.release(o)
-		state, err = o.file.learn(uint32(off/ExtentBytes), b)
-		err = errors.Join(err, o.file.save())
-	}
+	found, err := v.objects.checkExtent(p.File, num, data, c.bits[i], reaches(got))
 	if err != nil {
-		_ = v.fail(fmt.Errorf("note checksums of object %s: %w", v.fs.Path(objectPath(id)), err)) // the next Apply gives it
-		return ""
+		return err
 	}
-	return state
+	for n := c.bits[i].seek(0, false); n < extentBlocks; n = c.bits[i].seek(n+1, false) {
+		if !zero(blockOf(data, n)) {
+			found.failed.add(n)
+		}
+	}
+	p.Checksums, p.Suspect = SumsRight, found.suspect
+	if found.unverified.count() > 0 {
+		p.Checksums, p.Unverified = "", found.unverified.append(nil)
+		read := new([extentBlocks]uint32)
+		for n := found.unverified.seek(0, true); n < extentBlocks; n = found.unverified.seek(n+1, true) {
+			read[n] = sumOf(blockOf(data, n))
+		}
+		c.unverified[blockAt{p.File, p.Offset}] = read
+	}
+	if found.failed.count() > 0 {
+		p.Checksums, p.Failed = SumsWrong, found.failed.append(nil)
+	}
+	return nil
 }
 
 // lastBlock gives the number of blocks up to the last one that is allocated.

@@ -68,6 +68,9 @@ type Options struct {
 	// Node is the node that this replica is on: a Repair for others changes nothing here. 0: every
 	// Repair is carried out.
 	Node uint16
+	// HasPeers reports whether the volume has other replicas. If so, a read of a block without a
+	// checksum fails with a BadBlock until Confirm or Tolerate. nil: never.
+	HasPeers func() bool
 	// Rescue, if there is one, is told of blocks whose checksum is wrong, and they are given out all the same. A read that
 	// fails is then an error of that read, and not the end of this replica. For who reads what is left, and serves nobody.
 	Rescue func(*BadBlock)
@@ -80,6 +83,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.TablesFull == nil {
 		o.TablesFull = never
+	}
+	if o.HasPeers == nil {
+		o.HasPeers = never
 	}
 	if o.WholeTableBytes <= 0 {
 		o.WholeTableBytes = 512 << 10

@@ -1,0 +1,160 @@
+package volume
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"math"
+
+	"trinas/replica/disk"
+)
+
+// This file is the source's side of a resync: it reads blocks for another replica. blockrequest.go
+// has the encoding.
+
+// AnswerCheckedBlocks appends the answer to an encoded BlockRequest to reply, with the blocks'
+// checksums. Errors as with ReadObject.
+func (v *Volume) AnswerCheckedBlocks(request, reply []byte) ([]byte, error) {
+	return v.answerBlocks(request, reply, true)
+}
+
+// AnswerBlocks is AnswerCheckedBlocks for a replica up to commit 7c4ed1d, which takes no checksums.
+func (v *Volume) AnswerBlocks(request, reply []byte) ([]byte, error) {
+	return v.answerBlocks(request, reply, false)
+}
+
+func (v *Volume) answerBlocks(request, reply []byte, withSums bool) ([]byte, error) {
+	d := decoder{b: request}
+	key := d.bytes(hashKeyBytes)
+	if d.short {
+		return nil, d.done("request for blocks")
+	}
+	hash := newBlockHash(key)
+	buf := directBuffers.Get().(*[]byte)
+	defer directBuffers.Put(buf)
+	var sum []byte
+	for extents, blocks := 1, 0; d.left() > 0; extents++ {
+		id, num := ObjectID(d.u64()), d.u32()
+		wanted, offered := d.bitmap(), d.bitmap()
+		hashes := d.bytes(offered.count() * hashBytes)
+		if blocks += wanted.count(); d.short || extents > maxRequestExtents || blocks > extentBlocks {
+			return nil, errors.New("a request for blocks is cut short, or asks for too many")
+		}
+		c, err := v.readForPeer(id, num, wanted, *buf)
+		if err != nil {
+			return nil, err
+		}
+		sent := wanted
+		for n := offered.seek(0, true); n < extentBlocks; n, hashes = offered.seek(n+1, true), hashes[hashBytes:] {
+			if sum = hash(sum[:0], blockOf(*buf, n)); bytes.Equal(sum, hashes[:hashBytes]) {
+				sent.assign(n, n+1, false)
+			}
+		}
+		if reply = sent.append(reply); withSums {
+			reply = c.failed.append(reply)
+			for n := wanted.seek(0, true); n < extentBlocks; n = wanted.seek(n+1, true) {
+				reply = appendU32(reply, c.sums[n])
+			}
+		}
+		for n := sent.seek(0, true); n < extentBlocks; n = sent.seek(n+1, true) {
+			reply = append(reply, blockOf(*buf, n)...)
+		}
+	}
+	return reply, nil
+}
+
+// ReadObject fills p with an object's bytes from off on, for another replica. What the table does
+// not have is zeros. A *BadBlock means that the bytes must not be copied. Any other error means that
+// the range is invalid, or that this replica is broken.
+func (v *Volume) ReadObject(id FileID, off uint64, p []byte) error {
+	if err := v.broken(); err != nil {
+		return err
+	}
+	if off > math.MaxInt64-uint64(len(p)) {
+		return fmt.Errorf("read object %d: offset %d is past every end", id, off)
+	}
+	buf := directBuffers.Get().(*[]byte)
+	defer directBuffers.Put(buf)
+	clear(p)
+	return eachExtent(int64(off), int64(min(off+uint64(len(p)), MaxFileBytes)), func(num uint32, at, stop int64) error {
+		var wanted bitmap
+		from, to := at%ExtentBytes, at%ExtentBytes+stop-at
+		wanted.assign(uint(from/disk.BlockBytes), uint(blocksOf(uint64(to))), true)
+		_, err := v.readForPeer(id, num, wanted, *buf)
+		copy(p[at-int64(off):], (*buf)[from:to])
+		return err
+	})
+}
+
+// readForPeer reads the wanted blocks of an extent into their places in buf, and returns their
+// checksums. Blocks that the table does not have are zeros: an entry that the peer has yet to apply
+// has freed them.
+//
+// A consistent replica returns a *BadBlock where a client would get one. One that is not consistent
+// cannot tell damage from the work of an entry that it has yet to apply again. It returns the failing
+// blocks with checksums that they do not have, so that they fail on the peer too, unless that entry
+// replaces them.
+func (v *Volume) readForPeer(id ObjectID, num uint32, wanted bitmap, buf []byte) (extentCheck, error) {
+	c, err := v.readForPeerOnce(id, num, wanted, buf)
+	if isBad(err) || c.failed.count() > 0 { // an entry may have come between the table, the bytes and their checksums
+		v.applyMu.Lock()
+		defer v.applyMu.Unlock()
+		c, err = v.readForPeerOnce(id, num, wanted, buf)
+	}
+	if err != nil && !isBad(err) {
+		return c, v.fail(fmt.Errorf("read object %s: %w", v.fs.Path(objectPath(id)), err))
+	}
+	return c, err
+}
+
+func (v *Volume) readForPeerOnce(id ObjectID, num uint32, wanted bitmap, buf []byte) (c extentCheck, err error) {
+	var allocated, present bitmap
+	v.mu.RLock()
+	if x := v.table.object(id); x != nil {
+		allocated = x.find(num).bits.intersect(wanted)
+	}
+	consistent, failure := v.consistent(), v.failure
+	v.mu.RUnlock()
+	if failure != nil {
+		return c, failure
+	}
+	start := int64(num) * ExtentBytes
+	if err := allocated.runs(func(from, n uint64, member bool) error {
+		if !member {
+			return nil
+		}
+		got, _, err := v.objects.readAt(id, buf[from:from+n], start+int64(from), false, nil)
+		present.assign(uint(from/disk.BlockBytes), uint(blocksOf(from+uint64(got))), true)
+		return err
+	}); err != nil {
+		return c, err
+	}
+	if allocated.count() > 0 {
+		if c, err = v.objects.checkExtent(id, num, buf, allocated, present.has); err != nil {
+			return c, err
+		}
+	}
+	sums := v.objects.sums
+	for n := wanted.seek(0, true); n < extentBlocks; n = wanted.seek(n+1, true) {
+		block, at := blockOf(buf, n), start+int64(n)*disk.BlockBytes
+		untrusted := c.failed.has(n) || c.unverified.has(n) && c.suspect
+		switch {
+		case !allocated.has(n):
+			clear(block)
+			c.sums[n] = sumOf(block)
+		case untrusted && !consistent:
+			if c.failed.add(n); c.sums[n] == 0 {
+				c.sums[n] = failingSum(block)
+			}
+		case untrusted && !present.has(n):
+			return c, sums.badBlock(id, at, lostData)
+		case untrusted && c.sums[n] == 0:
+			return c, sums.badBlock(id, at, lostChecksum)
+		case untrusted:
+			return c, sums.badBlock(id, at, wrongChecksum)
+		case c.unverified.has(n) && consistent && sums.needsConfirming(id, num):
+			return c, sums.badBlock(id, at, noChecksum)
+		}
+	}
+	return c, nil
+}

@@ -1,0 +1,246 @@
+package volume
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"sync"
+
+	"trinas/replica/disk"
+)
+
+// An object that was removed or cut short reads as zeros once a write has created or extended it
+// again. Its checksums reveal that, unless they are gone too. So a loss is recorded before anything
+// can hide it, as an empty file:
+//
+//	lost/<object, 16 hex>-<first block>
+//
+// From that block on, the object is suspect: a block without a checksum is served only after
+// another replica has confirmed it. The record also tells the node that the object needs a repair.
+//
+// Replay finds objects short or missing too, because a later entry has truncated or removed them.
+// That entry removes the record again.
+const (
+	lostDir  = "lost"
+	lostName = "%016x-%d"
+)
+
+// losses are the suspect objects of a volume.
+type losses struct {
+	fs   disk.FS
+	gate chan struct{} // holds one element while the records are changed, I/O and all
+
+	mu      sync.Mutex // guards below; not held across I/O
+	objects map[ObjectID]loss
+}
+
+type loss struct {
+	first uint64 // block
+	saved bool   // false while the disk has no space for the record
+}
+
+func openLosses(fsys disk.FS) (*losses, error) {
+	l := &losses{fs: fsys, gate: make(chan struct{}, 1), objects: map[ObjectID]loss{}}
+	err := l.eachRecord(func(_ string, id ObjectID, first uint64) error {
+		if known, is := l.objects[id]; !is || first < known.first {
+			l.objects[id] = loss{first, true}
+		}
+		return nil
+	})
+	return l, err
+}
+
+func (l *losses) eachRecord(do func(path string, id ObjectID, first uint64) error) error {
+	names, err := l.fs.List(lostDir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	for _, name := range names {
+		var id ObjectID
+		var first uint64
+		if _, other := fmt.Sscanf(name, lostName, &id, &first); other == nil && err == nil {
+			err = do(lostDir+"/"+name, id, first)
+		}
+	}
+	return err
+}
+
+func (l *losses) find(id ObjectID) (found loss, is bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	found, is = l.objects[id]
+	return found, is
+}
+
+// suspects reports whether the block at byte off of an object may have been lost.
+func (l *losses) suspects(id ObjectID, off int64) bool {
+	found, is := l.find(id)
+	return is && uint64(off)/disk.BlockBytes >= found.first
+}
+
+// record makes an object suspect from a block on, and returns once that is durable. On a full disk
+// it is left to the next checkpoint.
+func (l *losses) record(id ObjectID, first uint64) error {
+	l.gate <- struct{}{}
+	defer func() { <-l.gate }()
+	if known, is := l.find(id); is && known.first <= first {
+		return nil
+	}
+	if err := l.save(id, first); !disk.IsNoSpace(err) {
+		return err
+	}
+	return nil
+}
+
+// save is called with the gate held.
+func (l *losses) save(id ObjectID, first uint64) error {
+	file, err := createFile(l.fs, lostDir+"/"+fmt.Sprintf(lostName, uint64(id), first))
+	if err == nil {
+		err = errors.Join(file.Close(), l.fs.SyncDir(lostDir), l.fs.SyncDir("."))
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.objects[id] = loss{first, err == nil}
+	return err
+}
+
+// saveAll writes the records that a full disk did not take.
+func (l *losses) saveAll() error {
+	l.gate <- struct{}{}
+	defer func() { <-l.gate }()
+	for id, found := range l.all() {
+		if found.saved {
+			continue
+		}
+		if err := l.save(id, found.first); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (l *losses) all() map[ObjectID]loss {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return maps.Clone(l.objects)
+}
+
+// forget durably removes an object's record if it concerns only blocks from first on.
+func (l *losses) forget(id ObjectID, first uint64) error {
+	if known, is := l.find(id); !is || known.first < first {
+		return nil
+	}
+	l.gate <- struct{}{}
+	defer func() { <-l.gate }()
+	if known, _ := l.find(id); known.first < first {
+		return nil // more was lost meanwhile
+	}
+	l.mu.Lock()
+	delete(l.objects, id)
+	l.mu.Unlock()
+	return l.eachRecord(func(path string, other ObjectID, _ uint64) error {
+		if other != id {
+			return nil
+		}
+		return errors.Join(l.fs.Remove(path), l.fs.SyncDir(lostDir))
+	})
+}
+
+// beforeGrowth is called before a change makes the object at least end bytes long. It records a
+// loss if the object ends before blocks that the table has there.
+func (f *summedFile) beforeGrowth(end int64) error {
+	if end <= f.leastBytes {
+		return nil
+	}
+	if f.of.holdsData(f.id, uint64(f.leastBytes), uint64(end)) {
+		size, err := f.size()
+		if err == nil && f.of.holdsData(f.id, uint64(size), uint64(end)) {
+			err = f.of.lost.record(f.id, blocksOf(uint64(size)))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	f.leastBytes = end
+	return nil
+}
+
+// holdsData reports whether an object must have a block that starts in bytes [from, to). It need
+// not have those that a resync has yet to fetch. Called with applyMu or mu held.
+func (v *Volume) holdsData(id ObjectID, from, to uint64) bool {
+	x := v.table.object(id)
+	for block := blocksOf(from); x != nil; {
+		first, end := x.nextBefore(block, blocksOf(to))
+		if first == end {
+			break
+		}
+		if !v.missing.has(id, uint32(first/extentBlocks)) {
+			return true
+		}
+		block = (first/extentBlocks + 1) * extentBlocks
+	}
+	return false
+}
+
+// NoteLoss records that an object is lost or cut short, if it is. It is for the caller of a read
+// that has failed with a BadBlock. An error means that this replica is broken.
+func (v *Volume) NoteLoss(id ObjectID) error {
+	v.applyMu.Lock()
+	defer v.applyMu.Unlock()
+	if err := v.broken(); err != nil || !v.Consistent() {
+		return err
+	}
+	if err := v.noteLoss(id); err != nil {
+		return v.fail(fmt.Errorf("check the length of object %s: %w", v.fs.Path(objectPath(id)), err))
+	}
+	return nil
+}
+
+// noteLoss is NoteLoss with applyMu held.
+func (v *Volume) noteLoss(id ObjectID) error {
+	size := int64(0)
+	o, err := v.objects.acquire(id, false)
+	if err == nil {
+		size, err = o.file.size()
+		v.objects.release(o)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if !v.holdsData(id, uint64(size), MaxFileBytes) {
+		return nil
+	}
+	return v.objects.sums.lost.record(id, blocksOf(uint64(size)))
+}
+
+// LostObject is an object that has lost data or checksums on this replica, and needs a repair.
+type LostObject struct {
+	ID     ObjectID
+	Offset uint64 // bytes; nothing before it is known to be lost
+}
+
+// LostObjects returns the objects that need a repair, sorted by ID. It returns none while the
+// replica is not consistent, because a later entry may yet explain what seems to be lost.
+func (v *Volume) LostObjects() (lost []LostObject) {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	for id, found := range v.objects.sums.lost.all() {
+		if v.consistent() && v.table.object(id) != nil {
+			lost = append(lost, LostObject{id, found.first * disk.BlockBytes})
+		}
+	}
+	slices.SortFunc(lost, func(a, b LostObject) int { return cmp.Compare(a.ID, b.ID) })
+	return lost
+}
+
+// ForgetLoss removes an object from LostObjects, after all its extents from the offset on were
+// repaired or confirmed. An error means that this replica is broken.
+func (v *Volume) ForgetLoss(o LostObject) error {
+	if err := v.objects.sums.lost.forget(o.ID, o.Offset/disk.BlockBytes); err != nil {
+		return v.fail(fmt.Errorf("remove the record of object %d from %s: %w", o.ID, v.fs.Path(lostDir), err))
+	}
+	return nil
+}

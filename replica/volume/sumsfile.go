@@ -1,0 +1,189 @@
+package volume
+
+import (
+	"encoding/binary"
+	"errors"
+	"io"
+	"io/fs"
+
+	"trinas/replica/disk"
+)
+
+// This file detects damage to a checksum file as a whole.
+//
+// An older copy of an object passes the older copy of its checksums. To reveal that, a checksum
+// file never shrinks, and grows by one byte whenever it has changed. The additional bytes are a
+// hole. Each checkpoint records the lengths of the files (sumssmall.go). A file that is shorter than
+// it was has been removed, cut short or replaced by an older copy. None of its checksums count then.
+
+// errSumsShort means that a checksum file is shorter than it was, and has to be discarded.
+var errSumsShort = errors.New("the checksum file is shorter than it was")
+
+// checkLength returns errSumsShort, or an error of the disk. Called with io held.
+func (f *summedFile) checkLength() error {
+	file := f.file.Load()
+	if file.overflows.Load() {
+		return nil // the length on the disk is behind
+	}
+	size, err := file.size()
+	if err == nil && size < f.sumsBytes {
+		return errSumsShort
+	}
+	return err
+}
+
+// discardIfShort empties the checksum file if it is shorter than it was, and makes the object
+// suspect. Checksums that have not been saved yet stay. Called with io held for writing.
+func (f *summedFile) discardIfShort() error {
+	if err := f.checkLength(); !errors.Is(err, errSumsShort) {
+		return err
+	}
+	s, file := f.of, f.file.Load()
+	if err := s.lost.record(f.id, 0); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	for _, p := range f.pages {
+		if !p.dirty {
+			s.drop(p)
+		}
+	}
+	s.mu.Unlock()
+	// The old content must be gone before the length can vouch for it.
+	if err := file.Truncate(0); err != nil {
+		return err
+	}
+	if err := file.Sync(); err != nil && !errors.Is(err, errOverflow) {
+		return err
+	}
+	return file.Truncate(f.sumsBytes)
+}
+
+// grow lengthens the checksum file if it has changed. Called with io held for writing.
+func (f *summedFile) grow() error {
+	if !f.sumsChanged {
+		return nil
+	}
+	file := f.file.Load()
+	size, err := file.size()
+	if err != nil {
+		return err
+	}
+	f.sumsBytes, f.sumsChanged = max(size, f.sumsBytes)+1, false
+	return file.Truncate(f.sumsBytes)
+}
+
+// syncSums makes the checksums durable, and notes their file's length for the next checkpoint.
+func (f *summedFile) syncSums() error {
+	if err := f.loadAndSave(); err != nil {
+		return err
+	}
+	f.io.RLock()
+	file, length := f.file.Load(), f.sumsBytes
+	f.io.RUnlock()
+	if err := file.Sync(); err != nil {
+		return err
+	}
+	s := f.of
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if known, exists := s.lengths[f.id]; exists { // else the object has been removed
+		s.lengths[f.id] = max(known, length)
+	}
+	return nil
+}
+
+// readBackSums is summedFile.readBack for an object that need not exist.
+func (s *objects) readBackSums(id ObjectID, num uint32) (rewritten bool, err error) {
+	o, err := s.acquire(id, false)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	defer s.release(o)
+	if rewritten, err = o.file.readBack(num); rewritten {
+		s.wrote(o, 0, 0)
+	}
+	return rewritten, err
+}
+
+// readBack compares an extent's checksums on the disk with those that this run uses, and rewrites
+// them if the next start would find others. It reports whether it did.
+func (f *summedFile) readBack(num uint32) (rewritten bool, err error) {
+	if !f.own.Load() {
+		return false, nil
+	}
+	f.io.Lock()
+	if !f.file.Load().overflows.Load() {
+		if rewritten, err = f.restoreName(); err == nil {
+			err = f.discardIfShort()
+		}
+		rewritten = err == nil && f.markIfNotStored(num) || rewritten
+	}
+	f.io.Unlock()
+	if err != nil || !rewritten {
+		return false, err
+	}
+	return true, f.saveAll([]uint32{num})
+}
+
+// markIfNotStored makes a clean page dirty if the disk has other checksums, or cannot read them.
+// Called with io held for writing.
+func (f *summedFile) markIfNotStored(num uint32) bool {
+	if f.loadLocked(num) != nil {
+		return false // the next use of the page reports the error
+	}
+	at := int64(num) * pageBytes
+	raw := disk.AlignedBytes(disk.BlockBytes)
+	_, err := f.file.Load().file.ReadStored(raw, at-at%disk.BlockBytes)
+	differs := err != nil && !errors.Is(err, io.EOF)
+	f.of.mu.Lock()
+	defer f.of.mu.Unlock()
+	p := f.pages[num]
+	if p == nil || p.dirty {
+		return false
+	}
+	for i, sum := range p.sums {
+		differs = differs || sum != binary.LittleEndian.Uint32(raw[at%disk.BlockBytes+int64(i)*sumBytes:])
+	}
+	f.of.touch(p, differs)
+	return differs
+}
+
+// restoreName copies the open checksum file back to its name, if it has been removed or replaced.
+// Called with io held for writing.
+func (f *summedFile) restoreName() (restored bool, err error) {
+	s, open := f.of, f.file.Load()
+	if lost, err := open.hasLostName(); err != nil || !lost {
+		return false, err
+	}
+	if err := f.discardIfShort(); err != nil {
+		return false, err
+	}
+	if err := s.fs.Remove(open.name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return false, err
+	}
+	next, _, err := s.overflow.create(open.name)
+	if err != nil {
+		return false, err
+	}
+	f.file.Store(next)
+	f.replaced = append(f.replaced, open) // a sync may be using it
+	f.sumsChanged = true
+	buf := make([]byte, savePages*pageBytes)
+	for off := int64(0); ; off += int64(len(buf)) {
+		n, err := open.ReadAt(buf, off)
+		if n > 0 && !zero(buf[:n]) {
+			if _, err := next.WriteAt(buf[:n], off); err != nil {
+				return false, err
+			}
+		}
+		if errors.Is(err, io.EOF) {
+			return true, f.grow()
+		} else if err != nil {
+			return false, err
+		}
+	}
+}

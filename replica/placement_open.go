@@ -127,6 +127,7 @@ func (n *Node) openVolume(info cluster.Volume) error {
 	vol, err := volume.Open(fsys, volume.Options{
 		Log: n.log, Node: uint16(n.id),
 		DropSynced:      func() bool { return !n.leads(uint64(info.ID)) },
+		HasPeers:        func() bool { return n.hasPeers(info.ID) },
 		Opened:          n.opened,
 		TablesFull:      func() bool { return n.freeSpace().tablesFull },
 		WholeTableBytes: n.opt.WholeTableBytes,
@@ -150,6 +151,13 @@ func (n *Node) openVolume(info cluster.Volume) error {
 		g.CampaignNow() // a new volume need not wait for an election time-out
 	}
 	return nil
+}
+
+// hasPeers reports whether another node has a replica of a volume, with data.
+func (n *Node) hasPeers(id volume.ID) bool {
+	s := n.cluster.State()
+	v := s.VolumeByID(id)
+	return v != nil && slices.ContainsFunc(slices.Concat(v.Replicas, v.Leaving), func(node uint64) bool { return node != n.id && !n.isWitness(node) })
 }
 
 // summedShare limits the checksums in memory to half of Options.UnderWayBytes, the budget for

@@ -38,6 +38,7 @@ const (
 // Values of VerifyFinding.What, besides volume.PartMissing and volume.PartUnreadable.
 const (
 	FoundDiffers    = verify.FoundDiffers
+	FoundChecksums  = verify.FoundChecksums
 	FoundTable      = verify.FoundTable
 	FoundNoMajority = verify.FoundNoMajority
 )

@@ -22,7 +22,8 @@ import (
 //	table    | kind 1 | group 8 | least 8 | index 8 | offset 8 |  ->  | index 8 | length 8 | chunk ... |
 //	object   | kind 1 | group 8 | file 8 | offset 8 | length 4 |  ->  bytes
 //	entries  | kind 1 | group 8 | least 8 | index 8 | term 8 |   ->  see answerEntries
-//	blocks   | kind 1 | group 8 | least 8 | volume.BlockRequest ... |  ->  its answer
+//	blocks   | kind 1 | group 8 | least 8 | volume.BlockRequest ... |  ->  its answer, without checksums
+//	checked  the same                                             ->  its answer, with checksums
 //	grant    | kind 1 | group 8 | reads 8 |         ->  | status 1 | primary 8 | index 8 |
 //
 // The leader stamps an operation with the time. In a forwarded operation, the time field carries
@@ -37,6 +38,7 @@ const (
 	callGrant    = 16 // kinds 8 to 15 are calls to the node
 	callEntries  = 19 // so are 17 and 18
 	callBlocks   = 20
+	callChecked  = 24 // 21 to 23 are calls to the node
 
 	CallHeadBytes   = 9
 	answerHeadBytes = 9
@@ -60,7 +62,7 @@ var ErrNoGroup = errors.New("the volume has no replica in service here")
 // IsCall reports whether calls of this kind are addressed to a group and handled by Answer.
 func IsCall(kind byte) bool {
 	switch kind {
-	case callDo, callPropose, callTransfer, callIndex, callTable, callObject, callGrant, callEntries, callBlocks:
+	case callDo, callPropose, callTransfer, callIndex, callTable, callObject, callGrant, callEntries, callBlocks, callChecked:
 		return true
 	}
 	return false
@@ -106,7 +108,9 @@ func Answer(ctx context.Context, find func(group uint64) *Group, from uint64, re
 	case req[0] == callEntries && len(body) == 24:
 		return g.answerEntries(from, word(body), word(body[8:]), word(body[16:]), reply)
 	case req[0] == callBlocks && len(body) >= 8:
-		return g.answerBlocks(ctx, from, word(body), body[8:], reply)
+		return g.answerBlocks(ctx, g.Volume.AnswerBlocks, from, word(body), body[8:], reply)
+	case req[0] == callChecked && len(body) >= 8:
+		return g.answerBlocks(ctx, g.Volume.AnswerCheckedBlocks, from, word(body), body[8:], reply)
 	case req[0] == callGrant && len(body) == 8:
 		return g.answerGrant(from, word(body), reply), nil
 	}
@@ -126,8 +130,8 @@ func AnswerBytes(req []byte) int {
 		return 16 + tableChunkBytes
 	case callEntries:
 		return entriesChunkBytes + volume.MaxIOBytes
-	case callBlocks:
-		return volume.MaxBlocksAnswerBytes
+	case callBlocks, callChecked:
+		return volume.MaxCheckedAnswerBytes
 	case callObject:
 		if len(body) == 20 {
 			return int(min(binary.LittleEndian.Uint32(body[16:]), volume.ExtentBytes))

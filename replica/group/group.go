@@ -181,6 +181,7 @@ type Group struct {
 	freeAheadState freeAheadState
 	source         tableSource
 	throttle       writeThrottle
+	paused         writePause
 	gcObstacle     atomic.Pointer[string] // why a merge cannot proceed
 	resync         resyncState
 	readers        objectReaders

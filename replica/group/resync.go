@@ -345,12 +345,17 @@ func (r *resyncer) fetchBatch() error {
 }
 
 func (r *resyncer) fetchBlocks(request *volume.BlockRequest) (doneBytes, receivedBytes uint64, err error) {
-	answer, err := r.callLeader(r.ctx, request.Encode(r.newCall(callBlocks, r.applied.get())))
+	call, store := request.Encode(r.newCall(callChecked, r.applied.get())), request.StoreChecked
+	answer, err := r.callLeader(r.ctx, call)
+	if isUnknownCall(err) { // the leader is of commit 7c4ed1d or older
+		call[0], store = callBlocks, request.Store
+		answer, err = r.callLeader(r.ctx, call)
+	}
 	if err != nil {
 		return 0, 0, err
 	}
 	defer r.net.Free(answer)
-	if doneBytes, receivedBytes, err = request.Store(answer); errors.Is(err, volume.ErrBadAnswer) {
+	if doneBytes, receivedBytes, err = store(answer); errors.Is(err, volume.ErrBadAnswer) {
 		err = fmt.Errorf("%w: %w", errSource, err)
 	}
 	return doneBytes, receivedBytes, err

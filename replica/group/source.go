@@ -138,12 +138,14 @@ func (g *Group) appendFetched(reply []byte, entries []*raftpb.Entry) []byte {
 }
 
 // answerBlocks answers a volume.BlockRequest with data that is at least as new as the entry least.
-func (g *Group) answerBlocks(ctx context.Context, from, least uint64, request, reply []byte) (answer []byte, err error) {
+// encode is the volume's method for the kind of answer that the requester takes.
+func (g *Group) answerBlocks(ctx context.Context, encode func(request, reply []byte) ([]byte, error), from, least uint64,
+	request, reply []byte) (answer []byte, err error) {
 	if _, err := g.beginAnswer(from, least); err != nil {
 		return nil, err
 	}
 	err = g.readRepaired(ctx, func() error {
-		answer, err = g.Volume.AnswerBlocks(request, reply)
+		answer, err = encode(request, reply)
 		return err
 	})
 	return answer, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"trinas/replica/volume"
 )
@@ -18,6 +19,9 @@ const pendingPunchLimit = 256 << 20
 
 // awaitReclaiming returns when op may be proposed, or ErrNotSent.
 func (g *Group) awaitReclaiming(ctx context.Context, op *volume.Op) error {
+	if err := g.paused.admit(ctx, op.File, 0); err != nil {
+		return err
+	}
 	switch op.Kind {
 	case volume.Write:
 		return g.throttle.admit(ctx, op.File, int64(len(op.Data))+blockBytes)
@@ -75,3 +79,28 @@ func (t *writeThrottle) allow(image volume.FileID, bytes int64) {
 	}
 	t.changed = make(chan struct{})
 }
+
+// longestPause bounds PauseWrites. It is many times what the repair of an extent takes.
+const longestPause = 500 * time.Millisecond
+
+// writePause holds back the changes of one image, so that an extent stays the same from its
+// comparison to its repair.
+type writePause struct {
+	writeThrottle
+	end atomic.Pointer[time.Timer]
+}
+
+// PauseWrites holds back further changes of an image on this leader, until ResumeWrites, the next
+// PauseWrites, or for half a second. An image of 0 holds back none.
+func (g *Group) PauseWrites(image volume.FileID) {
+	var end *time.Timer
+	if g.paused.allow(image, 0); image != 0 {
+		end = time.AfterFunc(longestPause, g.ResumeWrites)
+	}
+	if before := g.paused.end.Swap(end); before != nil {
+		before.Stop()
+	}
+}
+
+// ResumeWrites ends PauseWrites.
+func (g *Group) ResumeWrites() { g.PauseWrites(0) }

@@ -171,7 +171,8 @@ func (c *Cluster) sameEverywhere(vol volume.ID) {
 	}
 }
 
-// Goal: where no majority agrees nothing is guessed: it is told, and stays as it is.
+// Goal: where no copy of a block passes its checksum nothing is guessed, even if two of them are equal: it is reported,
+// and stays as it is.
 func TestVerify_NoMajority(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -182,16 +183,17 @@ func TestVerify_NoMajority(t *testing.T) {
 			t.Fatal(err, res.Err)
 		}
 		time.Sleep(time.Second) // all have it
-		c.damage(1, vol, f, 10, "one")
-		c.damage(2, vol, f, 10, "two")
+		damage := map[uint64]string{1: "one", 2: "two", 3: "two"}
+		for node, text := range damage {
+			c.damage(node, vol, f, 10, text)
+		}
 		st := c.verify(1, vol, true)
 		if len(st.Findings) != 1 || st.Findings[0].What != replica.FoundNoMajority || st.Findings[0].Repaired || len(st.Findings[0].Nodes) != 3 {
 			t.Errorf("%+v", st.Findings)
 		}
-		for node, want := range map[uint64]string{1: "one", 2: "two"} {
-			b := make([]byte, 3)
-			if _, err := c.objectFile(node, vol, f).ReadAt(b, 10); err != nil || string(b) != want {
-				t.Errorf("node %d: %q, %v", node, b, err)
+		for node, want := range damage {
+			if got := c.stored(node, vol, f, 10, 3); string(got) != want {
+				t.Errorf("node %d: %q", node, got)
 			}
 		}
 	})
@@ -355,8 +357,8 @@ func TestVerify_Stop(t *testing.T) {
 	})
 }
 
-// Goal: an object without checksums that lost bytes is never read as zeros: the primary that meets it leaves service, says
-// which file and what to do, others answer; and that way it is whole again.
+// Goal: an object without checksums that lost bytes is never read as zeros: the primary that meets it takes the
+// bytes from the others, and repairs the rest of the object without being asked.
 func TestVerify_ReadOfDamage(t *testing.T) {
 	need.LongRun(t)
 	t.Parallel()
@@ -364,12 +366,8 @@ func TestVerify_ReadOfDamage(t *testing.T) {
 		c := New(t, 86, 3, wideLog, func(o *replica.Options) { o.CheckpointInterval = 2 * time.Second })
 		vol := c.Volume("v")
 		f := c.create(vol, "f")
-		for slot := range uint64(12) {
-			if res, err := c.Do(1, vol, writeOp(f, slot*65536, pattern(int(slot))), time.Second); err != nil || res.Err != 0 {
-				t.Fatal(err, res.Err)
-			}
-		}
-		time.Sleep(6 * time.Second) // a replay does not write it anew
+		c.writeSlots(1, vol, f, 40, 0)
+		time.Sleep(6 * time.Second) // a replay does not write it again
 		for node := uint64(1); node <= 3; node++ {
 			c.Crash(node)
 			if err := c.nodes[node-1].disk.FS().RemoveAll(replica.VolumeDir(vol) + "/sums"); err != nil {
@@ -387,11 +385,11 @@ func TestVerify_ReadOfDamage(t *testing.T) {
 				t.Fatalf("slot %d: %v, errno %d, not what was written", slot, err, res.Err)
 			}
 		}
-		state, reason := c.replicaState(vol, bad)
-		if state != "Failed" || !strings.Contains(reason, "objects/") || !strings.Contains(reason, "trinas verify v --repair") {
-			t.Errorf("%s: %s", state, reason)
+		time.Sleep(5 * time.Second)
+		if state, reason := c.replicaState(vol, bad); state != "UpToDate" || !bytes.Equal(c.stored(bad, vol, f, 39*65536, 65536), pattern(39)) {
+			t.Errorf("the end of the object is not repaired; the replica is %s: %s", state, reason)
 		}
-		if st := c.verify(bad%3+1, vol, true); len(st.Findings) != 1 || st.Damaged() != 0 {
+		if st := c.verify(bad%3+1, vol, true); len(st.Findings) != 0 {
 			t.Errorf("%+v", st)
 		}
 		c.sameEverywhere(vol)

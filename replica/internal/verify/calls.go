@@ -21,6 +21,9 @@ const (
 	callBytes  = 2 // file 8, offset 8 -> the extent
 	callStart  = 3 // Request, in JSON -> empty
 	callTable  = 4 // -> empty; the callee fetches the leader's table
+
+	callConfirm = 6 // file 8, offset 8, index 8 -> confirmed 1; see volume.Confirm
+	callRepair  = 7 // file 8, offset 8, node 8 -> next offset 8, repaired 1; see askRepair
 )
 
 const callHeadBytes = group.CallHeadBytes + 1
@@ -60,6 +63,10 @@ func (vf *Verifier) Answer(ctx context.Context, req, reply []byte) ([]byte, erro
 		return reply, g.Request(r)
 	case what == callTable:
 		return reply, g.RenewTable(ctx)
+	case what == callConfirm && len(body) == 24:
+		return appendBool(reply, g.confirm(word(body[16:]), volume.FileID(word(body)), word(body[8:]))), nil
+	case what == callRepair && len(body) == 24:
+		return vf.answerRepair(ctx, g, body, reply)
 	default:
 		return nil, fmt.Errorf("unknown part %d of a verification: the sender runs a newer version; upgrade this node", what)
 	}

@@ -1,13 +1,13 @@
 package verify
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -93,94 +93,94 @@ func sameExtents(a, b volume.Digest) bool {
 	})
 }
 
-// difference is an extent, or a part of the table, that is not the same on all replicas.
+// difference is the result for an extent, or for a part of the table.
 type difference struct {
 	part  volume.Part
 	index uint64
-	nodes []uint64 // the nodes that differ from the majority, ascending; all if there is none
-	good  []uint64 // the nodes that form the majority
-	sum   []byte   // the majority's digest; nil if there is no majority
+	nodes []uint64 // the nodes that lack the correct content, ascending; all if it is unknown
+	good  []uint64 // the nodes that have it
+	sum   []byte   // its digest; nil if it is unknown
 	what  string
 	note  string
+
+	// For an extent:
+	copies  []*extentCopy
+	correct []byte // valid if nodes is not empty; nil if it is unknown
 }
 
-// judge compares part i of all digests. It returns nil if all are readable and equal.
-func (c *comparison) judge(i int) *difference {
+// agreeOn reports whether all replicas have the same part i, and none knows it to be damaged.
+func (c *comparison) agreeOn(i int) bool {
 	right := c.layout()
-	by := map[string][]uint64{}
+	for _, d := range c.by {
+		if !sameExtents(right, d) || isDamaged(&d.Parts[i]) || !bytes.Equal(d.Parts[i].Sum, right.Parts[i].Sum) {
+			return false
+		}
+	}
+	return true
+}
+
+// isIntact reports whether all replicas agree on the extent that is part i, and have its checksums.
+func (c *comparison) isIntact(i int) bool {
+	return c.agreeOn(i) && !slices.ContainsFunc(slices.Collect(maps.Values(c.by)), func(d volume.Digest) bool {
+		return d.Parts[i].Unverified != nil
+	})
+}
+
+// judgeLayout returns nil if all tables list the same extents.
+func (c *comparison) judgeLayout(i int) *difference {
+	right := c.layout()
+	return c.majority(i, func(d volume.Digest) bool { return sameExtents(right, d) })
+}
+
+// judgeTable compares the digests of a VerifyTable entry. It returns nil if they are equal.
+func (c *comparison) judgeTable() (best *difference) {
 	for _, id := range slices.Sorted(maps.Keys(c.by)) {
-		if d := c.by[id]; sameExtents(right, d) && d.Parts[i].State == volume.PartRead {
-			by[string(d.Parts[i].Sum)] = append(by[string(d.Parts[i].Sum)], id)
+		one := c.by[id]
+		best = c.majority(0, func(d volume.Digest) bool {
+			return sameExtents(one, d) && bytes.Equal(d.Parts[0].Sum, one.Parts[0].Sum)
+		})
+		if best == nil || best.sum != nil {
+			break
 		}
 	}
-	out := &difference{part: right.Parts[i], index: c.index}
-	for sum, ids := range by {
-		if 2*len(ids) > len(c.by) {
-			out.sum, out.good = []byte(sum), ids
+	return best
+}
+
+// majority returns the difference between the tables that are right and the others, or nil if all
+// are right. No table counts as right unless more than half are.
+func (c *comparison) majority(i int, isRight func(volume.Digest) bool) *difference {
+	d, all := &difference{part: c.layout().Parts[i], index: c.index, what: FoundTable}, slices.Sorted(maps.Keys(c.by))
+	for _, id := range all {
+		if isRight(c.by[id]) {
+			d.good = append(d.good, id)
+		} else {
+			d.nodes = append(d.nodes, id)
 		}
 	}
-	if id := c.intactOfTwo(i); out.sum == nil && id != 0 {
-		out.sum, out.good = c.by[id].Parts[i].Sum, []uint64{id}
-	}
-	if len(out.good) == len(c.by) {
+	switch {
+	case len(d.nodes) == 0:
 		return nil
+	case len(d.good) > len(d.nodes):
+		d.sum = append([]byte{}, c.by[d.good[0]].Parts[i].Sum...)
+	default:
+		d.nodes, d.good = all, nil
 	}
-	var notes []string
-	for _, id := range slices.Sorted(maps.Keys(c.by)) {
-		if slices.Contains(out.good, id) {
-			continue
-		}
-		out.nodes = append(out.nodes, id)
-		switch d := c.by[id]; {
-		case !sameExtents(right, d):
-			out.what = FoundTable
-		case d.Parts[i].State != volume.PartRead:
-			out.what = string(d.Parts[i].State)
-			notes = append(notes, d.Parts[i].Detail)
-		case out.what == "":
-			out.what = FoundDiffers
-		}
-	}
-	if out.sum == nil {
-		out.what = FoundNoMajority
-	}
-	out.note = strings.Join(notes, "; ")
-	return out
+	return d
 }
 
-// intactOfTwo decides between two replicas. It returns the one whose part i matches its checksums,
-// if the other is unreadable or fails its checksums. Otherwise it returns 0.
-func (c *comparison) intactOfTwo(i int) uint64 {
-	ids := slices.Collect(maps.Keys(c.by))
-	if len(ids) != 2 || !sameExtents(c.by[ids[0]], c.by[ids[1]]) {
-		return 0
-	}
-	for at, id := range ids {
-		one, other := c.by[id].Parts[i], c.by[ids[1-at]].Parts[i]
-		if one.State == volume.PartRead && one.Checksums == volume.SumsRight && (other.State != volume.PartRead || other.Checksums == volume.SumsWrong) {
-			return id
-		}
-	}
-	return 0
-}
-
-// compareAgain repeats the comparison that found d, at a new entry.
-func (p *pass) compareAgain(ctx context.Context, members []uint64, d *difference) (*difference, error) {
-	op := &volume.Op{Kind: volume.VerifyRange, File: d.part.File, Offset: d.part.Offset, Count: 1}
+// compareAgain repeats the comparison of a part at a new entry. It returns nil if all replicas have
+// the correct content.
+func (p *pass) compareAgain(ctx context.Context, members []uint64, part volume.Part) (*difference, error) {
 	if p.Table {
-		op = &volume.Op{Kind: volume.VerifyTable, File: p.File, Count: volume.MaxVerifyInodes}
+		c, err := p.compare(ctx, members, &volume.Op{Kind: volume.VerifyTable, File: p.File, Count: volume.MaxVerifyInodes})
+		if err != nil {
+			return nil, err
+		}
+		return c.judgeTable(), nil
 	}
-	c, err := p.compare(ctx, members, op)
-	if err != nil {
+	d, err := p.examine(ctx, members, part.File, part.Offset)
+	if err != nil || d == nil || d.part.Offset != part.Offset || len(d.nodes) == 0 {
 		return nil, err
 	}
-	right := c.layout()
-	if !p.Table && (len(right.Parts) == 0 || right.Parts[0].File != d.part.File || right.Parts[0].Offset != d.part.Offset) {
-		return nil, nil // the file was removed or truncated
-	}
-	next := c.judge(0)
-	if next != nil && p.Table {
-		next.what = d.what
-	}
-	return next, nil
+	return d, nil
 }

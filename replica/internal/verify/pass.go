@@ -46,6 +46,7 @@ func (vf *Verifier) Run(ctx context.Context) {
 			if g.Volume == nil {
 				continue
 			}
+			vf.startLostRepair(ctx, g)
 			if p := vf.nextPass(ctx, g, busy); p != nil {
 				busy = true
 				vf.Host.Go(func() { vf.runPass(ctx, g, p) })
@@ -387,12 +388,10 @@ func (p *pass) step(ctx context.Context, members []uint64) (more bool, err error
 	}
 	right := c.layout()
 	bytes := uint64(0)
-	for i, part := range right.Parts {
-		if bad := c.judge(i); bad != nil && (i == 0 || bad.what != FoundTable) {
-			if err := p.found(ctx, members, bad); err != nil {
-				return false, err
-			}
-		}
+	if err := p.check(ctx, members, c); err != nil {
+		return false, err
+	}
+	for _, part := range right.Parts {
 		bytes += part.Bytes
 	}
 	p.Done = min(p.Done+bytes, p.Total)
@@ -410,9 +409,8 @@ func (p *pass) stepTable(ctx context.Context, members []uint64) error {
 	if err != nil {
 		return err
 	}
-	if bad := c.judge(0); bad != nil {
-		bad.what = FoundTable
-		if err := p.found(ctx, members, bad); err != nil {
+	if bad := c.judgeTable(); bad != nil {
+		if err := p.found(ctx, members, bad.part); err != nil {
 			return err
 		}
 	}

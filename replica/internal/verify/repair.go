@@ -3,9 +3,9 @@ package verify
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -14,33 +14,85 @@ import (
 	"trinas/replica/volume"
 )
 
-// found confirms a difference by a second comparison, reports it, and repairs it if requested.
-func (p *pass) found(ctx context.Context, members []uint64, d *difference) error {
-	d, err := p.compareAgain(ctx, members, d)
-	if err != nil || d == nil {
-		return err
+var (
+	errChanged       = errors.New("the extent has changed since it was compared")
+	errKeepsChanging = fmt.Errorf("%w: an extent changes while it is compared", errReplicaUnavailable)
+	errCannotRepair  = errors.New("it is not repaired")
+)
+
+// check looks at the extents of a comparison, reports the damaged ones, and repairs them if requested.
+func (p *pass) check(ctx context.Context, members []uint64, c *comparison) error {
+	for i, part := range c.layout().Parts {
+		if c.judgeLayout(i) != nil {
+			return p.found(ctx, members, part)
+		}
+		if p.noteRewritten(c, i); c.isIntact(i) {
+			continue
+		}
+		if c.agreeOn(i) { // some blocks only lack checksums
+			if d, err := p.decide(ctx, c, i); err == nil && d != nil && len(d.nodes) == 0 {
+				continue
+			}
+		}
+		if err := p.found(ctx, members, part); err != nil {
+			return err
+		}
 	}
+	return nil
+}
+
+// noteRewritten reports the replicas that have written the checksums of part i again.
+func (p *pass) noteRewritten(c *comparison, i int) {
+	var nodes []uint64
+	for _, id := range slices.Sorted(maps.Keys(c.by)) {
+		if c.by[id].Parts[i].Rewritten {
+			nodes = append(nodes, id)
+		}
+	}
+	if len(nodes) == 0 {
+		return
+	}
+	f := p.report(&difference{part: c.layout().Parts[i], index: c.index, nodes: nodes, what: FoundChecksums,
+		note: "the checksum file was damaged, and was written again from memory"}, true)
+	if f.Repaired = true; p.progress != nil {
+		p.keep(f)
+	}
+}
+
+// report writes a difference to the journal, and returns it as a finding.
+func (p *pass) report(d *difference, repair bool) Finding {
 	f := Finding{File: d.part.File, Offset: d.part.Offset, Bytes: d.part.Bytes, What: d.what, Detail: d.note, Index: d.index,
 		Nodes: p.vf.names(d.nodes), Time: time.Now().UTC()}
-	if !p.Table {
+	if p.progress == nil || !p.Table {
 		f.Path = text.Name(p.g.Volume.Path(d.part.File))
 	}
 	p.g.Log.Error("replicas differ", "event", "verify-damage", "path", f.Path, "offset", f.Offset, "bytes", f.Bytes,
-		"what", f.What, "detail", f.Detail, "peer", strings.Join(f.Nodes, ","), "repair", p.Repair && d.sum != nil)
+		"what", f.What, "detail", f.Detail, "peer", strings.Join(f.Nodes, ","), "repair", repair)
+	return f
+}
+
+// found confirms a difference by a second comparison, reports it, and repairs it if requested.
+func (p *pass) found(ctx context.Context, members []uint64, part volume.Part) error {
+	defer p.g.ResumeWrites()
+	d, err := p.compareAgain(ctx, members, part)
+	if err != nil || d == nil {
+		return err
+	}
+	f := p.report(d, p.Repair && d.sum != nil)
 	if p.Repair && d.sum != nil {
-		if f.Repaired, err = p.repair(ctx, members, d); err != nil {
+		if err = p.repair(ctx, members, d, &f); err != nil {
 			return err
 		}
 	}
 	if f.Repaired {
 		p.g.Log.Info("replica is repaired", "event", "verify-repaired", "path", f.Path, "offset", f.Offset, "bytes", f.Bytes,
-			"peer", strings.Join(f.Nodes, ","))
+			"detail", f.Detail, "peer", strings.Join(f.Nodes, ","))
 	}
 	p.keep(f)
 	if err := p.note(); err != nil {
 		return err
 	}
-	if !f.Repaired && d.sum != nil && slices.Contains(d.nodes, p.vf.Self) {
+	if !f.Repaired && len(d.good) > 0 && slices.Contains(d.nodes, p.vf.Self) {
 		return p.handOver(ctx, d.good)
 	}
 	return nil
@@ -77,63 +129,66 @@ func (p *pass) handOver(ctx context.Context, good []uint64) error {
 	return errNotLeader
 }
 
-// repair copies the majority's content to the other replicas, and compares again.
-func (p *pass) repair(ctx context.Context, members []uint64, d *difference) (done bool, err error) {
+// repair copies the correct content to the other replicas, compares again, and notes the outcome in f.
+func (p *pass) repair(ctx context.Context, members []uint64, d *difference, f *Finding) (err error) {
 	for range repairTries {
 		if d.what == FoundTable {
 			err = p.repairTable(ctx, d)
 		} else {
-			_, err = p.repairExtent(ctx, d)
+			err = p.repairExtent(ctx, d)
+			f.Detail = d.note
 		}
-		if err != nil {
-			return false, err
+		switch {
+		case errors.Is(err, errChanged):
+			p.g.PauseWrites(p.g.Volume.ImageOf(d.part.File))
+		case errors.Is(err, errCannotRepair):
+			f.Detail = joinNotes(d.note, err.Error())
+			return nil
+		case err != nil:
+			return err
 		}
-		if d, err = p.compareAgain(ctx, members, d); err != nil || d == nil {
-			return err == nil, err
-		}
-		if d.sum == nil {
-			break
+		if d, err = p.compareAgain(ctx, members, d.part); err != nil || d == nil || d.sum == nil {
+			f.Repaired = err == nil && d == nil
+			return err
 		}
 	}
-	return false, nil
+	return nil
 }
 
-// repairExtent proposes the correct bytes for the damaged replicas. If the extent was written to
-// meanwhile, the entry changes nothing, and done is false.
-func (p *pass) repairExtent(ctx context.Context, d *difference) (done bool, err error) {
-	data, err := p.goodBytes(ctx, d)
-	if err != nil || data == nil || p.g.DiskBytesLeft() < volume.ExtentBytes {
-		return false, err
+// repairExtent proposes the correct bytes for the damaged ones among d.copies, after it has kept
+// those that could be right. It returns errChanged if the extent was written to meanwhile.
+func (p *pass) repairExtent(ctx context.Context, d *difference) error {
+	if p.g.DiskBytesLeft() < volume.ExtentBytes {
+		return fmt.Errorf("%w: the primary's disk is full: free some space, and verify again", errCannotRepair)
+	}
+	kept, err := p.keepReplaced(ctx, d)
+	if errors.Is(err, errNotLeader) {
+		return errNotLeader
+	} else if err != nil {
+		return fmt.Errorf("%w: %w", errCannotRepair, err)
+	}
+	if d.note = joinNotes(d.note, kept); kept != "" && p.progress == nil { // a verification reports it as a finding
+		p.report(d, true)
 	}
 	var nodes []uint16
-	for _, id := range d.nodes {
-		nodes = append(nodes, uint16(id))
+	for _, c := range d.copies {
+		if slices.Contains(d.nodes, c.node) {
+			nodes = append(nodes, uint16(c.node))
+		}
 	}
 	_, e, err := p.propose(&volume.Op{Kind: volume.Repair, File: d.part.File, Offset: d.part.Offset, Verifier: d.index,
-		Nodes: nodes, Data: bytes.TrimRight(data, "\x00")})
-	return err == nil && e == volume.OK, err
+		Nodes: nodes, Data: bytes.TrimRight(d.correct, "\x00")})
+	if err == nil && e != volume.OK {
+		return errChanged
+	}
+	return err
 }
 
-// goodBytes fetches the extent from a replica of the majority. It returns nil if none still has the
-// bytes that were compared.
-func (p *pass) goodBytes(ctx context.Context, d *difference) ([]byte, error) {
-	place := binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, uint64(d.part.File)), d.part.Offset)
-	for _, id := range d.good {
-		var data []byte
-		var err error
-		if id == p.vf.Self {
-			data, err = p.g.Volume.ReadExtent(d.part.File, d.part.Offset)
-		} else {
-			data, err = p.vf.Net.Call(ctx, id, newCall(p.g.ID, callBytes), place)
-		}
-		if ctx.Err() != nil {
-			return nil, errNotLeader
-		}
-		if sum := sha256.Sum256(data); err == nil && bytes.Equal(sum[:], d.sum) {
-			return data, nil
-		}
+func joinNotes(a, b string) string {
+	if a == "" || b == "" {
+		return a + b
 	}
-	return nil, nil
+	return a + "; " + b
 }
 
 // repairTable makes the replicas with a different table fetch the leader's. If the leader's own

@@ -51,7 +51,8 @@ func (v *Status) Damaged() (n int) {
 
 // Values of Finding.What, besides volume.PartMissing and volume.PartUnreadable.
 const (
-	FoundDiffers    = "differs"            // the bytes differ from the majority's
+	FoundDiffers    = "differs"            // the bytes differ from the correct ones
+	FoundChecksums  = "checksums damaged"  // the bytes are right
 	FoundTable      = "table differs"      // names, owners, sizes or block positions
 	FoundNoMajority = "no majority agrees" // the correct content is unknown
 )

@@ -2,15 +2,18 @@
 // call this scrubbing. It also repairs a block whose checksum fails during a read.
 //
 // The leader proposes an entry that names some extents. Every replica computes their digests as of
-// that entry, and the leader collects them. The majority's content is correct, and a Repair entry
-// carries it to the others. The progress is in the log too, so that a new leader continues there.
+// that entry, and the leader collects them. A vote decides which content is correct, and a Repair
+// entry carries it to the others. The progress is in the log too, so that a new leader continues there.
 //
-// The package never changes a replica unless a majority or a checksum shows the correct content.
+// The package never changes a replica unless a checksum or another replica shows the correct content.
+// It never destroys bytes that could be correct.
 // Floor 3.
 package verify
 
 import (
 	"context"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"trinas/replica/cluster"
@@ -62,7 +65,12 @@ type Verifier struct {
 // Replica is a group together with its verification state.
 type Replica struct {
 	*group.Group
-	state replicaState
+	state       replicaState
+	alone       alonePeriod
+	repairsLost atomic.Bool // repairLost is running
+
+	turnOnce sync.Once
+	turn     chan struct{} // holds one element while repairFor runs
 }
 
 func (vf *Verifier) names(nodes []uint64) []string {

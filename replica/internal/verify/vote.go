@@ -14,7 +14,8 @@ import (
 // whole extent:
 //
 //  1. A copy that fails its checksum has no vote.
-//  2. Copies without a checksum vote only if no copy passes.
+//  2. Copies without a checksum vote only if no copy passes. One whose replica has lost files of the
+//     object (volume.Part.Suspect) cannot vote against one whose replica has not.
 //  3. Zeros have no vote against data, if their replica has zeros in place of a whole block of the
 //     other's data. Versions up to commit 7c4ed1d gave valid checksums to the zeros of a lost file.
 //  4. More than half of the remaining votes decide. One copy that passes is enough. Copies without a
@@ -87,7 +88,10 @@ func voteOnBlock(copies []*extentCopy, n int, complete bool) []byte {
 	}
 	candidates := filter(copies, func(c *extentCopy) bool { return c.state(n) == best })
 	voters := filter(candidates, func(c *extentCopy) bool {
-		return !slices.ContainsFunc(candidates, func(other *extentCopy) bool { return c.isErasedFrom(other, n) })
+		return !slices.ContainsFunc(candidates, func(other *extentCopy) bool {
+			outranked := best == unverified && c.part.Suspect && !other.part.Suspect
+			return outranked && !bytes.Equal(c.block(n), other.block(n)) || c.isErasedFrom(other, n)
+		})
 	})
 	for _, c := range voters {
 		same := filter(voters, func(other *extentCopy) bool { return bytes.Equal(c.block(n), other.block(n)) })

@@ -18,9 +18,9 @@ import (
 // around the product (packaging/..., test/...) stand above everything.
 func floors() map[string]int {
 	return map[string]int{
-		"replica/disk": 0, "replica/latency": 0, "replica/text": 0, "replica/internal/link": 0, "nfsgw/turn": 0, "agent/mounts": 0, "agent/internal/pathmtu": 0, "agent/pve": 0, "agent/web/browser": 0,
+		"replica/disk": 0, "replica/latency": 0, "replica/text": 0, "replica/internal/link": 0, "replica/internal/readback": 0, "nfsgw/turn": 0, "agent/mounts": 0, "agent/internal/pathmtu": 0, "agent/pve": 0, "agent/web/browser": 0,
 		"agent/internal/chromium": 0, "agent/internal/crowd": 0,
-		"replica/wal": 1, "replica/volume": 1, "replica/transport": 1, "nfsgw/rpc": 1, "nfsgw/nbd": 1, "nfsgw/nfs3": 2, "agent/datadir": 1, "agent/journal": 1, "agent/load": 1, "agent/notify": 1,
+		"replica/internal/damagetest": 1, "replica/wal": 1, "replica/volume": 1, "replica/transport": 1, "nfsgw/rpc": 1, "nfsgw/nbd": 1, "nfsgw/nfs3": 2, "agent/datadir": 1, "agent/journal": 1, "agent/load": 1, "agent/notify": 1,
 		"agent/config": 1, "agent/internal/filesystem": 1, "agent/internal/sizing": 2,
 		"nfsgw/internal/inflight": 2, "replica/group": 2, "replica/cluster": 2, "agent/trim": 2,
 		"replica/internal/verify": 3, "replica": 3,
@@ -111,6 +111,12 @@ func checkImports(t *testing.T, pkg string, floor int, imports []string) {
 		}
 		if pkg == "replica" && imported == "replica/internal/verify" {
 			continue // both are on floor 3, and verify is the lower: it must not import replica
+		}
+		if imported == "replica/internal/damagetest" {
+			continue // only tests import it
+		}
+		if pkg == "replica/internal/readback" && imported == "replica/disk" {
+			continue // both are on floor 0, and disk is the lower
 		}
 		below, known := floorOf(imported)
 		if known && (below < floor || below == toolsFloor && floor == toolsFloor) {

@@ -9,8 +9,17 @@ import (
 // maxSmallFileBytes bounds the files that are read whole (identity, cluster state).
 const maxSmallFileBytes = 16 << 20
 
+// smallFileFS is an FS that implements ReadFile and ReplaceFile itself, to keep track of the files.
+type smallFileFS interface {
+	ReadFile(name string) ([]byte, error)
+	ReplaceFile(name string, content []byte) error
+}
+
 // ReadFile reads a small file whole.
 func ReadFile(fsys FS, name string) ([]byte, error) {
+	if own, ok := fsys.(smallFileFS); ok {
+		return own.ReadFile(name)
+	}
 	f, err := fsys.Open(name, ReadOnly)
 	if err != nil {
 		return nil, err
@@ -36,6 +45,9 @@ const ballastTries = 2
 // ReplaceFile makes content the durable content of name: after a crash the file holds the old
 // content or the new, whole. On a full disk the ballast makes room for it; fsys is the data directory.
 func ReplaceFile(fsys FS, name string, content []byte) error {
+	if own, ok := fsys.(smallFileFS); ok {
+		return own.ReplaceFile(name, content)
+	}
 	err := replaceOnce(fsys, name, content)
 	for try := 0; try < ballastTries && IsNoSpace(err) && ShrinkBallast(fsys); try++ {
 		err = replaceOnce(fsys, name, content)

@@ -137,6 +137,7 @@ func (v *Volume) stopped(ctx context.Context, what string, err error) error {
 type savedCheckpoint struct {
 	index uint64
 	swept bool // table files that an earlier run has left behind are gone
+	files checkpointFiles
 
 	// The remaining fields are zero unless the checkpoint refers to a table file.
 	file      tableFile
@@ -158,7 +159,7 @@ const rewriteReserveBytes = 512 << 20
 // disk, it keeps appending instead.
 func (v *Volume) needsRewrite() bool {
 	s := &v.saved
-	if s.table == nil {
+	if s.table == nil || !v.canAppendToTable() {
 		return true
 	}
 	patched := int64(s.records) * int64(len(s.table.metadata)+len(s.table.smallSums))
@@ -200,6 +201,7 @@ func (v *Volume) replaceCheckpoint(ctx context.Context, table *FrozenTable) erro
 	v.checkpointBytes.Add(uint64(len(content)))
 	next.index, next.swept = table.index, true
 	v.saved = next
+	v.noteCheckpointFiles(sums, content)
 	if !last.swept || last.file.generation != next.file.generation {
 		if err := next.file.removeOthers(v.fs); err != nil {
 			return err

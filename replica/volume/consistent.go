@@ -105,11 +105,15 @@ func (v *Volume) beginResync() error {
 	v.consistency.resyncing++
 	v.mu.Unlock()
 	v.applyMu.Unlock()
+	return v.writeResyncMark()
+}
 
+func (v *Volume) writeResyncMark() error {
 	file, err := v.fs.Open(resyncMark, disk.Create)
 	if err != nil {
 		return err
 	}
+	v.resyncMarked.Store(true)
 	return errors.Join(file.Sync(), file.Close(), v.fs.SyncDir("."))
 }
 
@@ -125,7 +129,7 @@ func (v *Volume) endResync() {
 func (v *Volume) Unfinished() (bool, error) {
 	_, err := v.fs.Stat(resyncMark)
 	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
+		return v.resyncMarked.Load(), nil
 	}
 	return err == nil, err
 }
@@ -145,6 +149,7 @@ func (v *Volume) FinishResync(ctx context.Context) error {
 	}
 	err := v.fs.Remove(resyncMark)
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
+		v.resyncMarked.Store(false)
 		err = v.fs.SyncDir(".")
 	}
 	if err != nil {

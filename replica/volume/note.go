@@ -44,7 +44,7 @@ func (v *Volume) readNote() {
 			"volume", v.info.Name, "path", v.fs.Path(noteFile), "err", err)
 		return
 	}
-	v.note.data = b[4:]
+	v.note.data, v.noteOnDisk = b[4:], b
 }
 
 // saveNote writes a note that is newer than the file. The caller holds the gate, and the checkpoint
@@ -60,7 +60,8 @@ func (v *Volume) saveNote() error {
 	if err != nil {
 		return err
 	}
-	_, err = file.WriteAt(append(appendU32(nil, crcOf(0, n.data)), n.data...), 0)
+	content := append(appendU32(nil, crcOf(0, n.data)), n.data...)
+	_, err = file.WriteAt(content, 0)
 	if err == nil {
 		err = file.Truncate(int64(4 + len(n.data)))
 	}
@@ -70,6 +71,7 @@ func (v *Volume) saveNote() error {
 	if err := v.fs.Rename(noteNew, noteFile); err != nil {
 		return err
 	}
+	v.noteOnDisk = content
 	v.mu.Lock()
 	v.note.saved = n.index
 	v.mu.Unlock()

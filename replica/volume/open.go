@@ -50,6 +50,9 @@ func Open(fsys disk.FS, opt Options) (*Volume, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open volume: list objects below %s: %w", fsys.Path("."), err)
 	}
+	v.noteCheckpointFiles(v.objects.sums, image)
+	unfinished, _ := v.Unfinished() // whoever depends on the answer asks again
+	v.resyncMarked.Store(unfinished)
 	return v, nil
 }
 

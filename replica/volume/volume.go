@@ -125,6 +125,7 @@ type Volume struct {
 
 	gate       chan struct{}   // holds one element while a checkpoint is taken or the table replaced, I/O and all
 	saved      savedCheckpoint // guarded by gate
+	noteOnDisk []byte          // the content of noteFile, or nil; guarded by gate
 	hashing    sync.WaitGroup  // digests of the table
 	gc         gcProgress
 	prefetches chan blockAt
@@ -132,6 +133,7 @@ type Volume struct {
 	metadataBytes   atomic.Int64  // of the last frozen table
 	mapMemoryBytes  atomic.Int64  // of the last checkpoint's block maps
 	resyncBlocks    atomic.Uint64 // that the table of the last RestoreTable uses
+	resyncMarked    atomic.Bool   // resyncMark must exist; changed under gate
 	checkpointBytes atomic.Uint64 // written since Open
 	checkpointStall atomic.Int64  // the longest since Open, in ns
 
@@ -246,6 +248,9 @@ func (v *Volume) fail(err error) error {
 	}
 	return v.failure
 }
+
+// Failure returns the reason why this replica is broken, ErrClosed, or nil.
+func (v *Volume) Failure() error { return v.broken() }
 
 func (v *Volume) broken() error {
 	v.mu.RLock()

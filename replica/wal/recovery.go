@@ -28,6 +28,9 @@ func Open(files disk.FS, opt Options, logger *slog.Logger) (*Log, error) {
 	if err := l.recover(); err != nil {
 		return nil, errors.Join(fmt.Errorf("open write-ahead log %s: %w", files.Path("."), err), l.closeFiles())
 	}
+	for _, s := range l.segments {
+		s.durable.Store(s.end)
+	}
 	go l.run()
 	go l.runPreparer()
 	return l, nil

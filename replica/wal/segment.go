@@ -8,6 +8,7 @@ import (
 	"math"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 
 	"trinas/replica/disk"
@@ -30,6 +31,15 @@ type segment struct {
 	file disk.File
 	size int64
 	end  int64 // where the next frame goes; the writer's
+
+	// durable is the end of the durable frames. It is 0 for a spare, and for an older segment that
+	// Open knows only from the file index.
+	durable atomic.Int64
+
+	// Guarded by Log.mu.
+	taken   bool // the writer has chosen this spare as its next tail
+	retired bool // it is damaged, and is removed as soon as possible (retire.go)
+	leaving bool // the preparer has begun to rename or remove the file
 }
 
 // segmentName has ten digits, so that names sort as their numbers do.
@@ -57,6 +67,10 @@ func (l *Log) runPreparer() {
 			l.pausePreparer()
 		case l.unfinished != nil:
 			l.background(l.finishStep)
+		case l.hasRetiredSpare():
+			l.dropLastSpare()
+		case l.hasRetiredFreed():
+			l.background(l.removeFreed)
 		case spares < l.opt.SpareSegments && freed > 0 && l.segments[0].size == l.opt.SegmentBytes:
 			l.background(l.recycle)
 		case freed > maxFreed || freed > 0 && (l.removesFreed || l.segments[0].size != l.opt.SegmentBytes):
@@ -163,6 +177,9 @@ func (l *Log) recycle() error {
 		return err
 	}
 	old := l.oldestFreed()
+	if l.isLost(old) {
+		return l.removeFreed()
+	}
 	if err := l.fs.Rename(segmentName(old.num), segmentName(num)); err != nil {
 		return fmt.Errorf("recycle log segment %d as %d: %w", old.num, num, err)
 	}
@@ -177,7 +194,7 @@ func (l *Log) recycle() error {
 // removeFreed removes the oldest segment, which is freed.
 func (l *Log) removeFreed() error {
 	old := l.oldestFreed()
-	if err := l.fs.Remove(segmentName(old.num)); err != nil {
+	if err := l.removeSegmentFile(old.num); err != nil {
 		return fmt.Errorf("remove log segment %d: %w", old.num, err)
 	}
 	l.unfinished = func() error {
@@ -198,9 +215,11 @@ func (l *Log) finishStep() error {
 	return note()
 }
 
+// oldestFreed returns the segment that is to be recycled or removed next, and marks it as leaving.
 func (l *Log) oldestFreed() *segment {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.segments[0].leaving = true
 	return l.segments[0]
 }
 
@@ -219,7 +238,9 @@ func (l *Log) nextSegment() (*segment, error) {
 		case l.err != nil:
 			return nil, l.err
 		case l.spares() > 0:
-			return l.segments[l.freed()+int(l.tail+1-l.oldest)], nil
+			next := l.segments[l.freed()+int(l.tail+1-l.oldest)]
+			next.taken = true
+			return next, nil
 		case l.full != nil:
 			if retried && !l.awaitRoom() { // the first time at once: there may be room by now
 				return nil, fmt.Errorf("the write-ahead log is full and has no space for another segment: free space under %s: %w",

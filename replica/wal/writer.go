@@ -281,7 +281,7 @@ func (l *Log) flush() error {
 func (l *Log) writeRecords() error {
 	w := &l.w
 	n := int64(frameBytes(w.payload))
-	if w.tail == nil || w.tail.end+n+l.sealRoom(w.recs) > w.tail.size {
+	if w.tail == nil || w.tail.end+n+l.sealRoom(w.recs) > w.tail.size || l.leavesTail() {
 		if err := l.roll(n); err != nil {
 			return l.fail(err)
 		}
@@ -316,6 +316,7 @@ func (l *Log) writeFrame(recs []record, n, served int) error {
 	w.frame++
 	w.last = w.tail.end
 	w.tail.end += int64(n)
+	w.tail.durable.Store(w.tail.end)
 	l.steps.Add(1)
 	took := time.Since(l.opened) - from
 	l.lastWrite.Store(int64(took))

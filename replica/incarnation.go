@@ -155,6 +155,7 @@ func (k *incarnationStore) open(fsys disk.FS) error {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		return fmt.Errorf("read this node's incarnations: %w", err)
+	case hasWrongChecksum(raw):
 	case json.Unmarshal(raw, &k.incarnationFile) != nil || k.incarnationFile.First == 0:
 		k.incarnationFile = none
 	case k.incarnationFile.Format != incarnationsFormat:
@@ -179,7 +180,7 @@ func (k *incarnationStore) change(do func(*incarnationFile)) error {
 	do(&next)
 	raw, err := json.Marshal(next)
 	if err == nil {
-		err = disk.ReplaceFile(k.disk, incarnationsFile, append(raw, '\n'))
+		err = disk.ReplaceFile(k.disk, incarnationsFile, addChecksum(append(raw, '\n')))
 	}
 	if err != nil {
 		return fmt.Errorf("write %s: %w", k.disk.Path(incarnationsFile), err)

@@ -69,14 +69,18 @@ func readIdentity(fsys disk.FS) (identity, error) {
 	}
 	path := fsys.Path(identityFile)
 	var id identity
+	const next = "bring the file back from a backup, or join again with an empty data directory"
 	if err := json.Unmarshal(raw, &id); err != nil {
-		return identity{}, fmt.Errorf("decode %s: %w; bring the file back from a backup, or join again with an empty data directory", path, err)
+		return identity{}, fmt.Errorf("decode %s: %w; %s", path, err, next)
+	}
+	if hasWrongChecksum(raw) {
+		return identity{}, fmt.Errorf("%s is damaged: its checksum does not match; %s", path, next)
 	}
 	if id.Format != identityFormatOf(id.Witness) && (id.Witness || id.Format != indirectEntriesFormat) {
 		return identity{}, fmt.Errorf("%s has format %d, this version knows up to %d: install the trinas version that wrote it", path, id.Format, indirectEntriesFormat)
 	}
 	if err := id.transport().Validate(); err != nil {
-		return identity{}, fmt.Errorf("%s: %w", path, err)
+		return identity{}, fmt.Errorf("%s: %w; %s", path, err, next)
 	}
 	return id, nil
 }
@@ -105,7 +109,7 @@ func (id identity) commit(opt Options) error {
 func (id identity) save(fsys disk.FS) error {
 	raw, err := json.MarshalIndent(id, "", " ")
 	if err == nil {
-		err = disk.ReplaceFile(fsys, identityFile, append(raw, '\n'))
+		err = disk.ReplaceFile(fsys, identityFile, addChecksum(append(raw, '\n')))
 	}
 	if err != nil {
 		return fmt.Errorf("write the node's identity: %w", err)

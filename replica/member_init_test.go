@@ -43,7 +43,7 @@ func TestOpen_RefusesWrongDirectories(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := disk.ReplaceFile(opt.Disk, identityFile, []byte(strings.Replace(string(raw), `"format": 1`, `"format": 2`, 1))); err != nil {
+	if err := disk.ReplaceFile(opt.Disk, identityFile, addChecksum([]byte(`{"format": 2}`))); err != nil {
 		t.Fatal(err)
 	}
 	refused("newer format", opt, "format 2", "install")

@@ -50,6 +50,9 @@ func (n *Node) openSurvival() error {
 		return nil
 	}
 	s := &survival{}
+	if err == nil && hasWrongChecksum(raw) {
+		err = errors.New("its checksum does not match; keep this node stopped, and copy its volumes with trinas rescue")
+	}
 	if err == nil {
 		err = json.Unmarshal(raw, s)
 	}
@@ -95,7 +98,7 @@ func (n *Node) leftOut(group uint64) func(id uint64) bool {
 func (n *Node) saveSurvival(s *survival) error {
 	raw, err := json.Marshal(s)
 	if err == nil {
-		err = disk.ReplaceFile(n.opt.Disk, surviveFile, raw)
+		err = disk.ReplaceFile(n.opt.Disk, surviveFile, addChecksum(raw))
 	}
 	if err != nil {
 		return fmt.Errorf("write %s: %w", n.opt.Disk.Path(surviveFile), err)

@@ -69,6 +69,7 @@ func (l *problemList) addAll(problems ...Problem) {
 // among them, because a busy node is not a broken one.
 func (n *Node) ownProblems() (l problemList) {
 	name := n.identity.Name
+	l.addAll(n.damageProblems()...)
 	if n.speed.isSlow() {
 		l.add(Warning, "log-slow", "check the disk under its data directory (trinas load, smartctl)", "the disk of the log on %s is slow", name)
 	}

@@ -95,6 +95,10 @@ type NodeStatus struct {
 	Health       Health `json:"health,omitempty"`
 	HealthReason string `json:"health_reason,omitempty"` // why it is not Healthy
 
+	// Damage is set while the node is known to have damaged files that it needs at its next start.
+	// It is a clause such as "the file /var/lib/trinas/node.json is damaged".
+	Damage string `json:"damage,omitempty"`
+
 	// ClockAhead is how far the node's wall clock is ahead of that of most nodes. It is 0 if the
 	// offset is unknown or at most 5 s.
 	ClockAhead time.Duration `json:"clock_ahead_ns,omitempty"`
@@ -285,6 +289,7 @@ func (n *Node) status(fresh map[uint64]report) Status {
 		ns.AddressTrouble, ns.AddressRemedy = n.addressTrouble(*m)
 		ns.Health, ns.HealthReason = n.healthOf(m)
 		ns.ClockAhead = clocks[m.ID]
+		ns.Damage = n.damageOf(m.ID)
 		if links := n.links.monitor.Links(m.ID); len(links) > 0 {
 			ns.Links = &links
 		}

@@ -87,6 +87,7 @@ type Node struct {
 	buffer            group.Buffer
 	peerReports       peerReports
 	counters          counters
+	files             fileChecks
 	requests          requestNumbers
 
 	// clusterLed is when the cluster group was last seen to have a leader, on the node's clock.
@@ -176,7 +177,9 @@ func openNode(opt Options) (*Node, error) {
 	n.own.Store(&id)
 	n.identity.CA, n.identity.Cert, n.identity.Key = "", "", ""
 	n.opt.Log = n.log
-	n.opt.Disk = disk.RetryOnEMFILE(opt.Disk, n.closeIdle, n.closing)
+	if err := n.openDisk(); err != nil {
+		return nil, err
+	}
 	n.opened = volume.NewOpened(int64(opt.OpenObjects))
 	open := n.open
 	if id.Witness {

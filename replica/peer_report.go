@@ -71,6 +71,9 @@ type report struct {
 	Impaired []uint64  `json:"impaired,omitempty"` // peers whose link is unusable for data
 	Forgot   bool      `json:"forgot,omitempty"`   // restored from a backup; no vote in some group
 
+	// Damage is the sender's NodeStatus.Damage. Versions up to 7c4ed1d omit it.
+	Damage string `json:"damage,omitempty"`
+
 	ahead      time.Duration // the sender's wall clock minus this node's
 	connection uint64        // the connection that carried the request (sessions.connection)
 }
@@ -153,6 +156,7 @@ func (n *Node) ownReport() report {
 	out.RoomBytes, out.Lack = max(room, 1), n.lowSpaceText()
 	out.Majority, out.Misses, out.Silent = n.rawQuorumContactAt(cluster.Group), n.misses(&s), n.longSilent()
 	out.Waits, out.Problems, out.Impaired, out.Forgot = n.delays.now(), n.ownProblems(), n.impaired(), n.hasLostState()
+	out.Damage = n.damageText()
 	if n.IsWitness() {
 		out.Marks = n.witness.Marks()
 	} else {

@@ -30,6 +30,7 @@
 //	peer_         addresses, links, probes and reports of the other nodes
 //	incarnation_  detection of restored or duplicated nodes, and recovery from a restore
 //	health_       status, problems, free space, slow disks and clocks
+//	verify_       reading back the files that the next start needs
 //	witness_      the witness, a node that votes but stores no data
 //
 // The package must never acknowledge a write that a majority has not synced. It must never answer a

@@ -6,8 +6,24 @@ import (
 	"fmt"
 
 	"trinas/replica/cluster"
+	"trinas/replica/disk"
+	"trinas/replica/internal/readback"
 	"trinas/replica/transport"
 )
+
+// openDisk wraps the data directory, so that the node waits for file descriptors and remembers its
+// small files.
+func (n *Node) openDisk() error {
+	n.files.small = readback.NewSmallFiles(disk.RetryOnEMFILE(n.opt.Disk, n.closeIdle, n.closing), volumesDir)
+	n.files.requests = make(chan func(context.Context))
+	n.opt.Disk = n.files.small
+	// These two files were read before the node existed. Reading them again records them.
+	id, err := readIdentity(n.opt.Disk)
+	if err != nil {
+		return err
+	}
+	return wasRemoved(n.opt.Disk, id)
+}
 
 // checkCluster verifies that the cluster state read from disk is consistent with the log, and makes
 // it durable, before anything relies on it. wrong holds the errors of the state files that were
@@ -94,4 +110,5 @@ func (n *Node) connectPeers(first *startupVoteHold) {
 	n.running.Go(n.followAddresses)
 	n.running.Go(n.keysLoop)
 	n.running.Go(n.regainLoop)
+	n.running.Go(n.fileCheckLoop)
 }

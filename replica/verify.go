@@ -41,6 +41,7 @@ const (
 	FoundChecksums  = verify.FoundChecksums
 	FoundTable      = verify.FoundTable
 	FoundNoMajority = verify.FoundNoMajority
+	FoundFile       = verify.FoundFile
 )
 
 // Verify starts or stops the verification of a volume. It returns once the leader has accepted the

@@ -31,12 +31,14 @@ func (n *Node) IsWitness() bool { return n.identity.Witness }
 // openWitness starts the components of a witness in boot order. stop undoes it.
 func (n *Node) openWitness() (err error) {
 	n.opt.ReserveBytes = witnessReserveBytes
-	// If one of the two state files is damaged, it is rewritten when the next state arrives.
 	if n.cluster, _, err = cluster.Open(n.opt.Disk, n.identity.Name); err != nil {
 		return err
 	}
 	if err := clearUnfinished(n.opt.Disk); err != nil {
 		return err
+	}
+	if err := n.saveCluster(); err != nil { // rewrites a state file that is damaged
+		n.log.Debug("cannot write the cluster's state; it is written when the next one arrives", "err", err)
 	}
 	n.measureFreeSpace()
 	first, err := n.openNetwork()

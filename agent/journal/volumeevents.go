@@ -126,6 +126,21 @@ func volumeEvents() []Event {
 				"have the data that matches the range's checksums.",
 		},
 		{
+			Name: "file-damaged", ID: "ed281d0e3d7a4b9ca54c00ab752b8562", Level: slog.LevelError,
+			Text: "A file that this node needs at its next start is damaged",
+			Meaning: "The file on the disk is missing, unreadable, or not what the agent has written. The running " +
+				"agent has the right content in memory. After a restart, the node or one of its replicas " +
+				"may fail.",
+			Next: "Unless file-repaired follows, run trinas verify VOLUME --repair before this node restarts. " +
+				"Check the kernel log for disk errors, and look for other programs that write to the data " +
+				"directory.",
+		},
+		{
+			Name: "file-repaired", ID: "dddab743cd2e4c3691b968d38d7678a7", Level: slog.LevelInfo,
+			Text:    "A damaged file is repaired",
+			Meaning: "The file was rewritten from memory, or the node no longer needs it.",
+		},
+		{
 			Name: "read-refused", ID: "03eb72d8a05d4d10b28d6a180ebac222", Level: slog.LevelError,
 			Text: "A read was refused because the data is damaged",
 			Meaning: "A block of the file has a wrong checksum on the volume's primary, and no other replica " +

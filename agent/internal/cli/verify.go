@@ -24,6 +24,10 @@ The data is read from disk, bypassing the page cache. That finds data that a dis
 changes that another program has made in the data directory. Blocks that were never written are
 skipped.
 
+First, each node reads back the files that it needs at its next start: the volume's checkpoint and
+table, the log, the cluster state, and its identity and keys. With --repair, a node replaces its
+damaged files with what it has in memory. An unreachable witness is skipped.
+
 What most replicas have counts as right. Without --repair, differences are only reported, and a
 primary with a damaged copy hands over. Data on which no majority agrees is left as it is.
 
@@ -49,7 +53,7 @@ if damage remains.`,
 		},
 	}
 	f := cmd.Flags()
-	f.BoolVar(&repair, "repair", false, "overwrite damaged data with what most replicas have")
+	f.BoolVar(&repair, "repair", false, "overwrite damaged data with what most replicas have, and rewrite damaged files")
 	f.BoolVar(&status, "status", false, "only show the last or the running verification")
 	f.BoolVar(&stop, "stop", false, "stop the running verification")
 	f.BoolVar(&wait, "wait", true, "wait for the end, and show progress")
@@ -172,12 +176,15 @@ func verifyText(name string, s *replica.VerifyStatus) string {
 func nextSteps(name string, s *replica.VerifyStatus) string {
 	var repair, lost bool
 	for _, f := range s.Findings {
-		repair = repair || !f.Repaired && f.What != replica.FoundNoMajority
+		repair = repair || !f.Repaired && f.What != replica.FoundNoMajority && f.What != replica.FoundFile
 		lost = lost || f.What == replica.FoundNoMajority
 	}
 	text := ""
 	if repair && s.Ended != nil {
 		text += fmt.Sprintf("To copy the majority's data to the others: trinas verify %s --repair\n", name)
+	}
+	if damagedFiles(s) > 0 && s.Ended != nil {
+		text += fmt.Sprintf("Do not restart a node with a damaged file. To rewrite the files: trinas verify %s --repair\n", name)
 	}
 	if lost {
 		text += "Where no majority agrees, the correct copy is unknown: restore the file from a backup.\n"
@@ -185,10 +192,23 @@ func nextSteps(name string, s *replica.VerifyStatus) string {
 	return text
 }
 
+// damagedFiles counts the files in the nodes' data directories that were not repaired.
+func damagedFiles(s *replica.VerifyStatus) (n int) {
+	for _, f := range s.Findings {
+		if f.What == replica.FoundFile && !f.Repaired {
+			n++
+		}
+	}
+	return n
+}
+
 func findingText(f replica.VerifyFinding) string {
-	where := "the volume's table"
-	if f.What != replica.FoundTable {
-		where = fmt.Sprintf("%s, 1 MiB at byte %d", f.Path, f.Offset)
+	where := fmt.Sprintf("%s, 1 MiB at byte %d", f.Path, f.Offset)
+	switch f.What {
+	case replica.FoundTable:
+		where = "the volume's table"
+	case replica.FoundFile:
+		where = fmt.Sprint(f.Path)
 	}
 	end := "not repaired"
 	if f.Repaired {
@@ -209,8 +229,8 @@ func verifyLine(v replica.VolumeStatus) string {
 		return ""
 	case s.State == replica.VerifyRunning || s.State == replica.VerifyPaused:
 		return fmt.Sprintf("%s is being verified: %s", v.Name, verifyProgress(s))
-	case s.Damaged() > 0:
-		return fmt.Sprintf("%s has %d ranges that differ between replicas: trinas verify %s --status", v.Name, s.Damaged(), v.Name)
+	case s.Damaged() > damagedFiles(s): // damaged files are health problems of their nodes
+		return fmt.Sprintf("%s has %d ranges that differ between replicas: trinas verify %s --status", v.Name, s.Damaged()-damagedFiles(s), v.Name)
 	}
 	return ""
 }

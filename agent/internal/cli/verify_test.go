@@ -46,6 +46,9 @@ func TestVerifyText(t *testing.T) {
 	whole := fixedVerify(replica.VerifyDone)
 	whole.Findings = nil
 	b.WriteString(verifyText("vmstore", whole))
+	files := fixedVerify(replica.VerifyDone)
+	files.Findings = []replica.VerifyFinding{{Path: "/var/lib/trinas/node.json", Nodes: []string{"pve2"}, What: replica.FoundFile, Detail: "it is missing"}}
+	b.WriteString("\n" + verifyText("vmstore", files) + verifyLine(replica.VolumeStatus{Name: "vmstore", Verify: files}))
 	golden(t, "verify", b.String())
 
 	var out bytes.Buffer

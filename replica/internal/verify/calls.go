@@ -21,6 +21,7 @@ const (
 	callBytes  = 2 // file 8, offset 8 -> the extent
 	callStart  = 3 // Request, in JSON -> empty
 	callTable  = 4 // -> empty; the callee fetches the leader's table
+	callFiles  = 5 // FileRequest, in JSON -> the damaged files, in JSON
 
 	callConfirm = 6 // file 8, offset 8, index 8 -> confirmed 1; see volume.Confirm
 	callRepair  = 7 // file 8, offset 8, node 8 -> next offset 8, repaired 1; see askRepair
@@ -36,6 +37,9 @@ func newCall(group uint64, what byte) []byte {
 func (vf *Verifier) Answer(ctx context.Context, req, reply []byte) ([]byte, error) {
 	if len(req) < callHeadBytes {
 		return nil, errors.New("call is too short")
+	}
+	if req[group.CallHeadBytes] == callFiles { // a node without a replica answers too
+		return vf.answerFiles(ctx, volume.ID(binary.LittleEndian.Uint64(req[1:])), req[callHeadBytes:], reply)
 	}
 	g := vf.Host.Replica(binary.LittleEndian.Uint64(req[1:]))
 	if g == nil || g.Volume == nil {

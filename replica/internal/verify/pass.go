@@ -84,7 +84,7 @@ func (vf *Verifier) nextPass(ctx context.Context, g *Replica, busy bool) *pass {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now().UnixNano()
-	p := &progress{ID: now, State: Running, Table: true, File: volume.RootID, Total: g.Volume.Stat().UsedBytes}
+	p := &progress{ID: now, State: Running, Files: true, Table: true, File: volume.RootID, Total: g.Volume.Stat().UsedBytes}
 	due := dueAt(g.ID, vf.Interval, info.Created, s.pass)
 	switch {
 	case s.pass != nil && s.pass.State == Running:
@@ -107,6 +107,7 @@ func (vf *Verifier) nextPass(ctx context.Context, g *Replica, busy bool) *pass {
 func (p *progress) clone() *progress {
 	c := *p
 	c.Findings = slices.Clone(p.Findings)
+	c.FilesDone = slices.Clone(p.FilesDone)
 	return &c
 }
 
@@ -206,7 +207,7 @@ func (vf *Verifier) runPass(ctx context.Context, g *Replica, p *pass) {
 		"took", time.Since(time.Unix(0, p.ID)).Round(time.Second), "found", len(p.Findings)+p.More, "damaged", damaged+p.More)
 }
 
-// run compares the inodes, the reply cache and then every extent.
+// run has the nodes check their files. It then compares the inodes, the reply cache and then every extent.
 func (p *pass) run(ctx context.Context) error {
 	for p.State == Running {
 		more, err := p.turn(ctx)
@@ -379,6 +380,9 @@ func (p *pass) wait(ctx context.Context, why string) error {
 // step compares the range that one entry names, and repairs it if requested. more reports that
 // ranges remain. An entry takes about 100 bytes of the log, and covers 1 MiB or 64 small files.
 func (p *pass) step(ctx context.Context, members []uint64) (more bool, err error) {
+	if p.Files {
+		return true, p.stepFiles(ctx, members)
+	}
 	if p.Table {
 		return true, p.stepTable(ctx, members)
 	}

@@ -17,14 +17,18 @@ func RateFor(dataBytes uint64, interval time.Duration) int64 {
 // bytesPerSecond returns the current rate limit, or 0 for none. A verification can take days, so
 // the limit follows the data while it runs.
 func (p *pass) bytesPerSecond() int64 {
-	vf := p.vf
+	if time.Since(p.rated) >= notePeriod {
+		p.rate, p.rated = p.vf.Rate(), time.Now()
+	}
+	return p.rate
+}
+
+// Rate returns the bytes per second that a verification may read on this node, or 0 for no limit.
+func (vf *Verifier) Rate() int64 {
 	if !vf.FollowsData || vf.BytesPerSecond == 0 {
 		return vf.BytesPerSecond
 	}
-	if time.Since(p.rated) >= notePeriod {
-		p.rate, p.rated = max(vf.BytesPerSecond, RateFor(vf.dataBytes(), vf.Interval)), time.Now()
-	}
-	return p.rate
+	return max(vf.BytesPerSecond, RateFor(vf.dataBytes(), vf.Interval))
 }
 
 // dataBytes returns the allocated bytes of all replicas on this node. They all count, because the

@@ -55,9 +55,11 @@ const (
 	FoundChecksums  = "checksums damaged"  // the bytes are right
 	FoundTable      = "table differs"      // names, owners, sizes or block positions
 	FoundNoMajority = "no majority agrees" // the correct content is unknown
+	FoundFile       = "damaged file"       // a file that a node needs at its next start
 )
 
-// Finding is one range of a file that is not the same on all replicas.
+// Finding is one range of a file that is not the same on all replicas. If What is FoundFile, it
+// is a file in a node's data directory instead: Path is its full path, and Detail is the cause.
 type Finding struct {
 	Path     text.Name     `json:"path"` // from the volume's root; "" for the table
 	File     volume.FileID `json:"file"`
@@ -82,9 +84,11 @@ type progress struct {
 	State     State         `json:"state"` // Running, Done or Stopped
 	Repair    bool          `json:"repair"`
 	Scheduled bool          `json:"scheduled"`
-	Ended     int64         `json:"ended"` // nanoseconds since 1970
-	Table     bool          `json:"table"` // the inodes are still being compared
-	File      volume.FileID `json:"file"`  // where to continue
+	Ended     int64         `json:"ended"`                // nanoseconds since 1970
+	Files     bool          `json:"files,omitempty"`      // the nodes are still checking their files
+	FilesDone []uint64      `json:"files_done,omitempty"` // the nodes that have finished that
+	Table     bool          `json:"table"`                // the inodes are still being compared
+	File      volume.FileID `json:"file"`                 // where to continue
 	Offset    uint64        `json:"offset"`
 	Done      uint64        `json:"done"` // bytes
 	Total     uint64        `json:"total"`
@@ -193,10 +197,10 @@ func dueAt(id uint64, interval time.Duration, created int64, last *progress) int
 	return created + every/1000*int64(h.Sum32()%1000)
 }
 
-// DamagedOn counts the unrepaired findings on a node.
+// DamagedOn counts the unrepaired ranges on a node. Damaged files are reported by the node itself.
 func DamagedOn(v *Status, node string) (n int) {
 	for _, f := range v.Findings {
-		if !f.Repaired && slices.Contains(f.Nodes, node) {
+		if !f.Repaired && f.What != FoundFile && slices.Contains(f.Nodes, node) {
 			n++
 		}
 	}

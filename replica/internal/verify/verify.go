@@ -1,6 +1,8 @@
 // Package verify compares the replicas of a volume, and repairs those that differ. Other systems
 // call this scrubbing. It also repairs a block whose checksum fails during a read.
 //
+// First every node reads back the files that it needs at its next start (files.go).
+//
 // The leader proposes an entry that names some extents. Every replica computes their digests as of
 // that entry, and the leader collects them. A vote decides which content is correct, and a Repair
 // entry carries it to the others. The progress is in the log too, so that a new leader continues there.
@@ -18,6 +20,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
+	"trinas/replica/internal/readback"
 	"trinas/replica/volume"
 )
 
@@ -35,6 +38,11 @@ type Host interface {
 	Connection(node uint64) uint64
 	// Verify passes a request to the volume's leader, wherever that is.
 	Verify(ctx context.Context, name string, req Request) error
+	// CheckFiles reads back the files that this node needs at its next start: its own, and those of
+	// its replica of a volume, if it has one. It returns those that are or were damaged.
+	CheckFiles(ctx context.Context, id volume.ID, req FileRequest) ([]readback.Damage, error)
+	// DamagedNodes returns the nodes that are known to have damaged files.
+	DamagedNodes() []uint64
 	// Backoff waits before a retry. It fails if ctx ends or the node closes.
 	Backoff(ctx context.Context, try int) error
 	// Go runs f in a goroutine that the node waits for when it closes.

@@ -2,8 +2,10 @@ package sim
 
 import (
 	"bytes"
+	"context"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -184,4 +186,49 @@ func TestStart_IdentityFlipped(t *testing.T) {
 			t.Errorf("the start gives %v", err)
 		}
 	})
+}
+
+// Goal: writes, checkpoints, recycled segments, restarts, power cuts and full disks are not taken
+// for damage.
+func TestVerify_FilesNoFalseAlarm(t *testing.T) {
+	t.Parallel()
+	for _, wholeTableBytes := range []int64{0, 1} {
+		synctest.Test(t, func(t *testing.T) {
+			c := New(t, 467, 3, func(o *replica.Options) {
+				o.WholeTableBytes, o.CheckpointInterval, o.LogBytes = wholeTableBytes, 300*time.Millisecond, 4<<20
+			})
+			vol := c.Volume("v")
+			f := c.create(vol, "f")
+			ctx, stop := context.WithCancel(t.Context())
+			var writer sync.WaitGroup
+			defer writer.Wait()
+			defer stop()
+			writer.Go(func() {
+				for n := uint64(0); ctx.Err() == nil; n++ {
+					_, _ = c.Do(1, vol, writeOp(f, n%32*65536, pattern(int(n))), time.Second) // it may find no primary
+					time.Sleep(50 * time.Millisecond)
+				}
+			})
+			for round := range uint64(8) {
+				switch node := 2 + round/4; round % 4 {
+				case 0:
+					c.Crash(node)
+					c.Start(node)
+				case 1:
+					c.Kill(node)
+					c.Start(node)
+				case 2:
+					c.Restart(node)
+				case 3:
+					c.SetDisksFull(true)
+					time.Sleep(3 * time.Second)
+					c.SetDisksFull(false)
+				}
+				c.waitUpToDate(vol)
+				if st := c.verify(c.Primary(vol), vol, false); len(st.Findings) != 0 {
+					t.Errorf("round %d: %+v", round, st.Findings)
+				}
+			}
+		})
+	}
 }

@@ -99,7 +99,7 @@ func (v *Volume) ReadBack(ctx context.Context, repair bool, pace readback.Pace) 
 	var markers []readback.Damage
 	err = v.withGate(ctx, func() {
 		found = append(found, v.checkCheckpointFiles(repair)...)
-		markers = slices.Concat(v.checkNote(repair), v.checkResyncMark(repair), v.checkClaims(repair))
+		markers = slices.Concat(v.checkNote(repair), v.checkResyncMark(repair), v.checkClaims(repair), v.checkLosses(repair))
 	})
 	if err != nil {
 		return nil, err
@@ -265,6 +265,22 @@ func (v *Volume) checkClaims(repair bool) (found []readback.Damage) {
 		if _, there := slices.BinarySearch(names, path.Base(c.path())); !there {
 			found = append(found, v.checked(c.path(), fs.ErrNotExist, repair, func() error { return v.writeClaim(c) })...)
 		}
+	}
+	return found
+}
+
+// checkLosses checks that every suspect object still has its record (losses).
+func (v *Volume) checkLosses(repair bool) (found []readback.Damage) {
+	l := v.objects.sums.lost
+	l.gate <- struct{}{}
+	defer func() { <-l.gate }()
+	for id, known := range l.all() {
+		if !known.saved {
+			continue // the next checkpoint writes it
+		}
+		name := lostDir + "/" + fmt.Sprintf(lostName, uint64(id), known.first)
+		_, err := v.fs.Stat(name)
+		found = append(found, v.checked(name, err, repair, func() error { return l.save(id, known.first) })...)
 	}
 	return found
 }

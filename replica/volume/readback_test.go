@@ -152,13 +152,15 @@ func TestReadBack_UnreadableAndFull(t *testing.T) {
 	r.crashAndCompare()
 }
 
-// Goal: a lost write intent and a lost resync marker are restored.
+// Goal: a write intent, the resync marker and the record of a loss are restored if removed.
 func TestReadBack_Markers(t *testing.T) {
 	r := newReadBackRig(t, false)
 	end, err := r.v.BeginResync(t.Context())
 	defer end()
 	must(t, errors.Join(err, r.v.claim(&IndirectWrite{object: r.large.File, footprint: footprint{end: 1, index: r.index + 1}})))
-	for _, name := range []string{resyncMark, writeIntent{object: r.large.File}.path()} {
+	must(t, r.v.objects.sums.lost.record(r.large.File, 3))
+	loss := lostDir + "/" + fmt.Sprintf(lostName, uint64(r.large.File), 3)
+	for _, name := range []string{resyncMark, loss, writeIntent{object: r.large.File}.path()} {
 		r.mustBeIntact()
 		damagetest.Remove.Apply(t, r.mem.FS(), name, nil)
 		r.mustFind(name, false)

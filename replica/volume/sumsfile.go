@@ -61,10 +61,10 @@ func (f *summedFile) discardIfShort() error {
 
 // grow lengthens the checksum file if it has changed. Called with io held for writing.
 func (f *summedFile) grow() error {
-	if !f.sumsChanged {
+	file := f.file.Load()
+	if !f.sumsChanged || file.overflows.Load() { // such a file cannot be synced, and is saved again
 		return nil
 	}
-	file := f.file.Load()
 	size, err := file.size()
 	if err != nil {
 		return err

@@ -28,6 +28,10 @@ const (
 	lostName = "%016x-%d"
 )
 
+func lostPath(id ObjectID, first uint64) string {
+	return fmt.Sprintf(lostDir+"/"+lostName, uint64(id), first)
+}
+
 // losses are the suspect objects of a volume.
 type losses struct {
 	fs   disk.FS
@@ -97,7 +101,7 @@ func (l *losses) record(id ObjectID, first uint64) error {
 
 // save is called with the gate held.
 func (l *losses) save(id ObjectID, first uint64) error {
-	file, err := createFile(l.fs, lostDir+"/"+fmt.Sprintf(lostName, uint64(id), first))
+	file, err := createFile(l.fs, lostPath(id, first))
 	if err == nil {
 		err = errors.Join(file.Close(), l.fs.SyncDir(lostDir), l.fs.SyncDir("."))
 	}

@@ -2,7 +2,6 @@ package volume
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -76,9 +75,8 @@ func (v *Volume) noteCheckpointFiles(s *sums, image []byte) {
 
 // markCovers reports whether b, the content of sumsMark, assigns an epoch to the checkpoint at index.
 func markCovers(b []byte, epoch, index uint64) bool {
-	le := binary.LittleEndian
-	return len(b) == sumsMarkBytes && crcOf(0, b[4:]) == le.Uint32(b) && le.Uint64(b[4:]) == epoch &&
-		(le.Uint64(b[12:]) == index || le.Uint64(b[20:]) == index)
+	stored, named := decodeMark(b, index)
+	return named && stored == epoch
 }
 
 // canAppendToTable reports whether the table file is complete, as far as is known without reading it.
@@ -278,7 +276,7 @@ func (v *Volume) checkLosses(repair bool) (found []readback.Damage) {
 		if !known.saved {
 			continue // the next checkpoint writes it
 		}
-		name := lostDir + "/" + fmt.Sprintf(lostName, uint64(id), known.first)
+		name := lostPath(id, known.first)
 		_, err := v.fs.Stat(name)
 		found = append(found, v.checked(name, err, repair, func() error { return l.save(id, known.first) })...)
 	}

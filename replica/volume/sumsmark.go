@@ -27,15 +27,24 @@ const (
 func openSums(v *Volume, lost *losses) *sums {
 	s := &sums{fs: v.fs, overflow: &v.overflow, lost: lost, epoch: v.applied, most: v.opt.SummedExtents,
 		consistent: v.Consistent, holdsData: v.holdsData, blocksOf: v.table.object, hasPeers: v.opt.HasPeers, crowded: make(chan struct{}, 1)}
-	if b, err := disk.ReadFile(s.fs, sumsMark); err == nil && len(b) == sumsMarkBytes && crcOf(0, b[4:]) == binary.LittleEndian.Uint32(b) {
-		if word := binary.LittleEndian.Uint64; word(b[12:]) == v.applied || word(b[20:]) == v.applied {
-			s.epoch = word(b[4:])
+	if b, err := disk.ReadFile(s.fs, sumsMark); err == nil {
+		if epoch, named := decodeMark(b, v.applied); named {
+			s.epoch = epoch
 		}
 	}
 	s.loadSmall(&v.saved, &v.table)
 	_, err := s.fs.Stat(s.dir())
 	s.any.Store(!errors.Is(err, fs.ErrNotExist) || len(s.lengths) > 0)
 	return s
+}
+
+// decodeMark returns the epoch in b, the content of sumsMark, if that names the checkpoint at index.
+func decodeMark(b []byte, index uint64) (epoch uint64, named bool) {
+	le := binary.LittleEndian
+	if len(b) != sumsMarkBytes || crcOf(0, b[4:]) != le.Uint32(b) {
+		return 0, false
+	}
+	return le.Uint64(b[4:]), le.Uint64(b[12:]) == index || le.Uint64(b[20:]) == index
 }
 
 // accompany has the checksums go with the checkpoint at index next as well, which is about to replace the one at index

@@ -7,7 +7,6 @@ import (
 	"io"
 	"slices"
 
-	"trinas/replica/disk"
 	"trinas/replica/internal/readback"
 )
 
@@ -83,7 +82,7 @@ func (c *segmentCheck) check(ctx context.Context, s *segment, pace readback.Pace
 	switch {
 	case file.SizeBytes < s.size:
 		return file.CheckSize(s.size)
-	case disk.Distinct(s.file, file.File):
+	case file.Replaces(s.file):
 		return errors.New("another file has replaced it")
 	}
 	stored := &segment{num: s.num, file: file, size: s.size}

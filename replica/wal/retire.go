@@ -7,7 +7,6 @@ import (
 	"slices"
 	"sort"
 
-	"trinas/replica/disk"
 	"trinas/replica/internal/readback"
 )
 
@@ -103,5 +102,5 @@ func (l *Log) isLost(s *segment) bool {
 		return errors.Is(err, fs.ErrNotExist)
 	}
 	defer file.Close()
-	return file.SizeBytes < s.size || disk.Distinct(s.file, file.File)
+	return file.SizeBytes < s.size || file.Replaces(s.file)
 }

@@ -57,6 +57,7 @@ const windowBytes = 1 << 20
 type File struct {
 	disk.File
 	SizeBytes int64 // at the time of Open
+	inode     uint64
 
 	// BeforeRead, if set, is called before n bytes are read from the disk. Its error ends the read.
 	BeforeRead func(n int) error
@@ -76,7 +77,14 @@ func Open(fsys disk.FS, name string) (*File, error) {
 	if err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
-	return &File{File: file, SizeBytes: info.SizeBytes}, nil
+	return &File{File: file, SizeBytes: info.SizeBytes, inode: info.Inode}, nil
+}
+
+// Replaces reports whether f is known to be another file than one that was opened earlier by the
+// same name.
+func (f *File) Replaces(earlier disk.File) bool {
+	info, err := earlier.Stat()
+	return err == nil && info.Inode != f.inode
 }
 
 // ReadAt implements io.ReaderAt.

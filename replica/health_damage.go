@@ -6,9 +6,12 @@ import (
 	"slices"
 
 	"trinas/replica/internal/readback"
+	"trinas/replica/text"
+	"trinas/replica/volume"
 )
 
-// This file reports the files that are known to be damaged (verify_files.go).
+// This file reports the files that are known to be damaged: those that a start needs
+// (verify_files.go), and the objects that replicas have lost.
 
 // maxDamageProblems bounds the damaged files that a node reports as problems.
 const maxDamageProblems = 8
@@ -41,10 +44,25 @@ func (n *Node) knownDamage() []knownDamage {
 	return nil
 }
 
+// lostObjects yields the replicas that have lost objects, with those objects.
+func (n *Node) lostObjects(yield func(*replica, []volume.LostObject) bool) {
+	for _, g := range n.groupList() {
+		if g.Volume == nil {
+			continue
+		}
+		if lost := g.Volume.LostObjects(); len(lost) > 0 && !yield(g, lost) {
+			return
+		}
+	}
+}
+
 // damageText returns this node's NodeStatus.Damage.
 func (n *Node) damageText() string {
 	switch all := n.knownDamage(); len(all) {
 	case 0:
+		for g := range n.lostObjects {
+			return fmt.Sprintf("its replica of volume %s has lost files", g.Name)
+		}
 		return ""
 	case 1:
 		return fmt.Sprintf("the file %s is damaged", all[0].Path)
@@ -84,6 +102,17 @@ func (n *Node) damageProblems() (l problemList) {
 		l.add(Warning, "file-damaged",
 			fmt.Sprintf("run trinas verify %s --repair before that node restarts, and check its disk", cmp.Or(d.volume, anyVolume)),
 			"%s needs the file %s at its next start, and it is damaged: %s", n.identity.Name, d.Path, d.Cause)
+	}
+	for g, lost := range n.lostObjects {
+		severity, next := Warning, "check that node's disk; the other replicas supply the data automatically, and trinas verify "+g.Name+" lists what they cannot"
+		if !n.hasPeers(volume.ID(g.ID)) {
+			severity, next = Critical, "there is no other replica: trinas verify "+g.Name+" lists the files; restore them from a backup, or copy what is left with trinas rescue"
+		}
+		what := fmt.Sprint(text.Name(g.Volume.Path(lost[0].ID)))
+		if len(lost) > 1 {
+			what += fmt.Sprintf(" and %d more", len(lost)-1)
+		}
+		l.add(severity, "data-lost", next, "the replica of volume %s on %s has lost data or checksums of %s", g.Name, n.identity.Name, what)
 	}
 	return l
 }

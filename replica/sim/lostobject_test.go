@@ -110,6 +110,7 @@ func TestLostObject_OnlyReplica(t *testing.T) {
 		if res, err := c.Do(1, vol, writeOp(f, (lostSlots-1)*65536, pattern(1)), 10*time.Second); err != nil || res.Err != volume.OK {
 			t.Fatal(err, res.Err)
 		}
+		c.mustReport(1, replica.Critical, "data-lost", "has lost data or checksums of f")
 		if st := c.verify(1, vol, true); st.Damaged() != 3 {
 			t.Errorf("a verification finds %+v", st.Findings)
 		}

@@ -110,11 +110,11 @@ func volumeEvents() []Event {
 		{
 			Name: "verify-damage", ID: "115302559b394556bab1f98759b1b5a7", Level: slog.LevelError,
 			Text: "Replicas of a volume differ",
-			Meaning: "On the named nodes a range of the file differs from most replicas, is missing, is " +
-				"unreadable or has a wrong checksum. A primary never serves data with a wrong checksum: " +
-				"it fetches the right data from the others at once. Data without a checksum in that range " +
-				"could be read wrong from such a replica until it is repaired, so a primary with such " +
-				"damage hands over. If no majority agrees, all replicas stay as they are.",
+			Meaning: "On the named nodes a range of the file differs from the right copy, is missing, is " +
+				"unreadable or has a wrong checksum. A primary never serves data that is missing or has a " +
+				"wrong checksum: it fetches the right data from the others at once. A primary that " +
+				"differs in another way hands over. If no copy is known to be right (no majority agrees), " +
+				"all replicas stay as they are.",
 			Next: "Unless a repair has started (REPAIR), run trinas verify VOLUME --repair. On the named " +
 				"node, check the kernel log for disk errors, and look for other programs that write to " +
 				"the data directory. If no majority agrees, restore the file from a backup.",
@@ -122,8 +122,8 @@ func volumeEvents() []Event {
 		{
 			Name: "verify-repaired", ID: "b22845b62f8b42ad832fbf6efdf61b98", Level: slog.LevelInfo,
 			Text: "A damaged range is repaired",
-			Meaning: "The named nodes now have the data of most replicas, and it was compared again. Or they " +
-				"have the data that matches the range's checksums.",
+			Meaning: "The named nodes now have the right data. If the bytes that were replaced could have " +
+				"been the right ones, they are kept in the volume's directory .trinas-replaced.",
 		},
 		{
 			Name: "file-damaged", ID: "ed281d0e3d7a4b9ca54c00ab752b8562", Level: slog.LevelError,
@@ -143,7 +143,7 @@ func volumeEvents() []Event {
 		{
 			Name: "read-refused", ID: "03eb72d8a05d4d10b28d6a180ebac222", Level: slog.LevelError,
 			Text: "A read was refused because the data is damaged",
-			Meaning: "A block of the file has a wrong checksum on the volume's primary, and no other replica " +
+			Meaning: "A block of the file is lost or has a wrong checksum on the volume's primary, and no other replica " +
 				"has supplied the right data within 3 seconds. The reader got an I/O error. The rest of " +
 				"the file can be read. A resync waits at this block.",
 			Next: "Check that the other nodes are up: trinas status. Each read tries again. If all replicas " +

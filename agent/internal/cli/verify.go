@@ -28,8 +28,11 @@ First, each node reads back the files that it needs at its next start: the volum
 table, the log, the cluster state, and its identity and keys. With --repair, a node replaces its
 damaged files with what it has in memory. An unreachable witness is skipped.
 
-What most replicas have counts as right. Without --repair, differences are only reported, and a
-primary with a damaged copy hands over. Data on which no majority agrees is left as it is.
+Each block is decided on its own. A copy that fails its checksum has no vote, and one that passes
+is enough. Among copies that pass, data wins against zeros, and otherwise the majority wins. A
+repair keeps the bytes that it replaces in the volume's directory .trinas-replaced, unless they are
+zeros or fail their checksum. Without --repair, differences are only reported, and a primary with a
+damaged copy hands over. Data of which no copy is known to be right is left as it is.
 
 The verification continues if this command is interrupted or the primary changes; --stop ends it.
 Volumes are also verified on a schedule: see verify.interval in trinas.toml(5). The exit status is 2
@@ -53,7 +56,7 @@ if damage remains.`,
 		},
 	}
 	f := cmd.Flags()
-	f.BoolVar(&repair, "repair", false, "overwrite damaged data with what most replicas have, and rewrite damaged files")
+	f.BoolVar(&repair, "repair", false, "overwrite damaged data with the right copy, and rewrite damaged files")
 	f.BoolVar(&status, "status", false, "only show the last or the running verification")
 	f.BoolVar(&stop, "stop", false, "stop the running verification")
 	f.BoolVar(&wait, "wait", true, "wait for the end, and show progress")

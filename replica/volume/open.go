@@ -36,6 +36,13 @@ func Open(fsys disk.FS, opt Options) (*Volume, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open volume: checkpoint %s: %w", path, err)
 	}
+	return v.finishOpen(image)
+}
+
+// finishOpen sets up the rest of a volume whose table is loaded. image is the content of the
+// checkpoint file.
+func (v *Volume) finishOpen(image []byte) (_ *Volume, err error) {
+	fsys, opt := v.fs, v.opt
 	v.saved.index = v.applied
 	v.mapMemoryBytes.Store(v.freeze(nil).mapMemoryBytes())
 	v.prefetches = make(chan blockAt, maxPrefetches)

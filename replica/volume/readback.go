@@ -75,8 +75,8 @@ func (v *Volume) noteCheckpointFiles(s *sums, image []byte) {
 
 // markCovers reports whether b, the content of sumsMark, assigns an epoch to the checkpoint at index.
 func markCovers(b []byte, epoch, index uint64) bool {
-	stored, named := decodeMark(b, index)
-	return named && stored == epoch
+	mark := decodeCheckpointMark(b)
+	return mark.names(index) && mark.epoch == epoch
 }
 
 // canAppendToTable reports whether the table file is complete, as far as is known without reading it.

@@ -27,10 +27,8 @@ const (
 func openSums(v *Volume, lost *losses) *sums {
 	s := &sums{fs: v.fs, overflow: &v.overflow, lost: lost, epoch: v.applied, most: v.opt.SummedExtents,
 		consistent: v.Consistent, holdsData: v.holdsData, blocksOf: v.table.object, hasPeers: v.opt.HasPeers, crowded: make(chan struct{}, 1)}
-	if b, err := disk.ReadFile(s.fs, sumsMark); err == nil {
-		if epoch, named := decodeMark(b, v.applied); named {
-			s.epoch = epoch
-		}
+	if mark := readCheckpointMark(s.fs); mark.names(v.applied) {
+		s.epoch = mark.epoch
 	}
 	s.loadSmall(&v.saved, &v.table)
 	_, err := s.fs.Stat(s.dir())
@@ -38,13 +36,25 @@ func openSums(v *Volume, lost *losses) *sums {
 	return s
 }
 
-// decodeMark returns the epoch in b, the content of sumsMark, if that names the checkpoint at index.
-func decodeMark(b []byte, index uint64) (epoch uint64, named bool) {
-	le := binary.LittleEndian
-	if len(b) != sumsMarkBytes || crcOf(0, b[4:]) != le.Uint32(b) {
-		return 0, false
+// checkpointMark is the content of sumsMark. It is zero if that is damaged or cannot be read.
+type checkpointMark struct{ epoch, last, next uint64 }
+
+func readCheckpointMark(fsys disk.FS) checkpointMark {
+	b, _ := disk.ReadFile(fsys, sumsMark)
+	return decodeCheckpointMark(b)
+}
+
+func decodeCheckpointMark(b []byte) checkpointMark {
+	if len(b) != sumsMarkBytes || crcOf(0, b[4:]) != binary.LittleEndian.Uint32(b) {
+		return checkpointMark{}
 	}
-	return le.Uint64(b[4:]), le.Uint64(b[12:]) == index || le.Uint64(b[20:]) == index
+	d := decoder{b: b[4:]}
+	return checkpointMark{epoch: d.u64(), last: d.u64(), next: d.u64()}
+}
+
+// names reports whether the mark assigns its epoch to the checkpoint at index.
+func (m checkpointMark) names(index uint64) bool {
+	return m != checkpointMark{} && (m.last == index || m.next == index)
 }
 
 // accompany has the checksums go with the checkpoint at index next as well, which is about to replace the one at index

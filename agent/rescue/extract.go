@@ -92,7 +92,8 @@ func (v *Volume) Extract(ctx context.Context, file volume.Attr, name string, out
 			progress(off)
 		}
 	}
-	if v.Unfinished && file.SizeBytes > 0 { // checksums match whatever a resync has copied
+	// Checksums match whatever a resync has copied, and say nothing about a file's name or size.
+	if (v.Unfinished || v.Incomplete()) && file.SizeBytes > 0 {
 		x.doubts.Unverified = Ranges{{0, file.SizeBytes}}
 	}
 	return x.doubts, nil

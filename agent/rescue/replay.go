@@ -31,12 +31,22 @@ func (v *Volume) replay(g *wal.Group, found disk.FS, uncommitted bool) error {
 	}
 	v.Last = max(last, v.Checkpoint)
 	v.Committed = max(min(g.HardState().GetCommit(), last), v.Checkpoint)
+	apply := v.apply
+	if v.Salvage != nil {
+		v.Committed = max(v.Committed, v.Salvage.knownApplied)
+		apply = func(e volume.Entry, term uint64) error {
+			if err := v.replica.RestoreIndirect(e, found); err != nil {
+				return err
+			}
+			return v.apply(e, term)
+		}
+	}
 	end := v.Committed
 	if uncommitted {
 		end = v.Last
 	}
 	for { // each round may give files other objects, in which later entries have left traces
-		if err := v.eachEntry(g, end, v.apply); err != nil {
+		if err := v.eachEntry(g, end, apply); err != nil {
 			return err
 		}
 		v.mayLackBlocks = false

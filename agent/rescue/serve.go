@@ -75,17 +75,21 @@ func (b backend) Do(_ context.Context, id volume.ID, op *volume.Op, res *volume.
 
 func (b backend) byID(id volume.ID) *Volume {
 	for _, v := range b.volumes {
-		if v.Err == nil && v.replica.Info().ID == id {
+		if v.Servable() && v.replica.Info().ID == id {
 			return v
 		}
 	}
 	return nil
 }
 
-// Exports are the volumes that can be read.
+// Servable reports whether Serve exports the volume. NFS cannot mark data as unverified, so an
+// incomplete salvage can only be copied.
+func (v *Volume) Servable() bool { return v.Err == nil && !v.Incomplete() }
+
+// Exports are the volumes that can be served.
 func (b backend) Exports() (out []nfsgw.Export) {
 	for _, v := range b.volumes {
-		if v.Err == nil {
+		if v.Servable() {
 			out = append(out, nfsgw.Export{ID: v.replica.Info().ID, Name: v.Name})
 		}
 	}

@@ -51,7 +51,7 @@ type Store struct {
 // Volume is one replica of a data directory.
 type Volume struct {
 	Dir  string // its directory's name: the volume's id in hexadecimal
-	Name string // "" when it could not be read
+	Name string // "" when it could not be read; Dir when a salvage has not found it
 	// Err says why the volume cannot be read; everything below is then zero.
 	Err error
 
@@ -62,6 +62,8 @@ type Volume struct {
 	Files      uint64
 	UsedBytes  uint64
 	Unfinished bool // a resync of this replica stopped half-way, or before the log behind it had arrived
+	// Salvage is nil unless the checkpoint or the table file is damaged.
+	Salvage *Salvage
 
 	mayLackBlocks bool // entries that are not shown may have freed blocks of the files that are
 	replica       *volume.Volume
@@ -141,7 +143,11 @@ func (v *Volume) open(s *Store, base disk.FS, opt Options) error {
 	if err != nil || path.Base(dir) != v.Dir {
 		return fmt.Errorf("%q is not a volume's id in 16 hexadecimal digits", v.Dir)
 	}
-	v.replica, err = volume.Open(s.overlay.Sub(dir), volume.Options{Rescue: v.suspect(opt.Log), Log: opt.Log})
+	var log *wal.Group
+	if s.log != nil {
+		log = s.log.Group(n)
+	}
+	err = v.openReplica(id, s.overlay.Sub(dir), base.Sub(dir), log, volume.Options{Rescue: v.suspect(opt.Log), Log: opt.Log})
 	if err != nil {
 		return err
 	}
@@ -149,14 +155,15 @@ func (v *Volume) open(s *Store, base disk.FS, opt Options) error {
 	if info.ID != id {
 		return fmt.Errorf("%s holds volume %016x: it was moved here by hand", s.overlay.Path(dir), uint64(info.ID))
 	}
-	v.Name = info.Name
+	v.Name = cmp.Or(info.Name, v.Dir)
 	if v.Unfinished, err = v.replica.Unfinished(); err != nil {
 		return err
 	}
 	v.Checkpoint, _ = v.replica.Applied()
 	v.Committed, v.Last, v.Applied = v.Checkpoint, v.Checkpoint, v.Checkpoint
-	if v.mayLackBlocks = true; s.log != nil {
-		if err := v.replay(s.log.Group(n), base.Sub(dir), opt.Uncommitted); err != nil {
+	// An incomplete table takes its blocks from the objects, so their zeros are no sign of a loss.
+	if v.mayLackBlocks = !v.Incomplete(); log != nil && !v.Incomplete() {
+		if err := v.replay(log, base.Sub(dir), opt.Uncommitted); err != nil {
 			return fmt.Errorf("volume %q: %w", v.Name, err)
 		}
 		v.replica.MarkConsistent(0) // checksums count from now on
@@ -180,16 +187,23 @@ func (v *Volume) suspect(log *slog.Logger) func(*volume.BadBlock) {
 // Volumes lists the replicas, by name; those that cannot be read come first.
 func (s *Store) Volumes() []*Volume { return s.volumes }
 
-// Volume finds a readable volume by its name.
+// Volume finds a readable volume by its name, or a salvaged one by its directory's name too.
 func (s *Store) Volume(name string) (*Volume, error) {
 	var unread error
+	var salvaged *Volume // its name may be damaged, and must not hide an intact volume
 	for _, v := range s.volumes {
-		if v.Err == nil && v.Name == name {
+		if v.Err == nil && v.Salvage == nil && v.Name == name {
 			return v, nil
+		}
+		if v.Err == nil && v.Salvage != nil && (v.Name == name || v.Dir == name) {
+			salvaged = v
 		}
 		if v.Err != nil && (v.Name == name || v.Dir == name) {
 			unread = v.Err
 		}
+	}
+	if salvaged != nil {
+		return salvaged, nil
 	}
 	if unread != nil {
 		return nil, unread

@@ -82,6 +82,7 @@ func TestDaemon_Life(t *testing.T) {
 	if err := stop(); err != nil {
 		t.Errorf("second stop: %v", err)
 	}
+	checkSalvage(t, c.DataDir)
 }
 
 // rescued is what agenttest.WriteFile has written, by the name that the command line's JSON has for it.

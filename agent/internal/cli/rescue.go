@@ -38,6 +38,11 @@ be mounted read-only.
 You see the writes that the node knew to be committed, and later log entries that it may have
 applied. A node that was behind may have less than the cluster had.
 
+A volume whose checkpoint or table file is damaged is salvaged. If an intact older table and the log
+restore everything, there is only a warning. Otherwise you get the names that can be recovered, and
+the data without a name in the directory lost+found. Nothing in such a volume is verified: listing
+or copying its files ends with an exit status that is not 0, and it is not served.
+
 DATADIR may be this host's data_dir, by default /var/lib/trinas, even if --data-dir or "trinas node
 move-data" has put the data elsewhere. The command then reads that directory, and says so.`,
 		Example: `  trinas rescue list /var/lib/trinas
@@ -87,9 +92,13 @@ func (f *rescueFlags) warn(v *rescue.Volume) {
 		_ = f.errOut.say("trinas: volume %s: this node stopped in the middle of a resync: its files mix "+
 			"bytes of different times; use another node's directory if there is one\n", v.Name)
 	}
+	if v.Err == nil && v.Salvage != nil {
+		f.warnSalvaged(v)
+	}
 	switch {
 	case v.Err != nil:
 		_ = f.errOut.say("trinas: volume directory %s cannot be read: %v; use another node's directory if there is one\n", v.Dir, v.Err)
+	case v.Incomplete(): // the log was not replayed
 	case f.opt.WithoutLog:
 		_ = f.errOut.say("trinas: volume %s is shown as of its checkpoint at entry %d, without the log: "+
 			"later writes are missing, or are in files whose sizes and names are older\n", v.Name, v.Checkpoint)
@@ -138,7 +147,10 @@ func (f *rescueFlags) listCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return f.print(show(entries, listing))
+			if err := f.print(show(entries, listing)); err != nil {
+				return err
+			}
+			return incompleteError(v)
 		},
 	}
 }
@@ -154,13 +166,15 @@ type rescuedVolume struct {
 	Committed  uint64 `json:"committed"`
 	Last       uint64 `json:"last"`
 	Shown      uint64 `json:"shown"`
+
+	Salvage *rescue.Salvage `json:"salvage,omitempty"`
 }
 
 func rescuedVolumes(s *rescue.Store) []rescuedVolume {
 	out := []rescuedVolume{}
 	for _, v := range s.Volumes() {
 		r := rescuedVolume{Name: v.Name, Dir: v.Dir, Files: v.Files, UsedBytes: v.UsedBytes,
-			Checkpoint: v.Checkpoint, Committed: v.Committed, Last: v.Last, Shown: v.Applied}
+			Checkpoint: v.Checkpoint, Committed: v.Committed, Last: v.Last, Shown: v.Applied, Salvage: v.Salvage}
 		if v.Err != nil {
 			r.Error = v.Err.Error()
 		}
@@ -176,6 +190,10 @@ func rescueTable(volumes []rescuedVolume) string {
 	for _, v := range volumes {
 		if v.Error != "" {
 			fmt.Fprintf(w, "%s\tcannot be read\n", v.Dir)
+			continue
+		}
+		if v.Salvage != nil && !v.Salvage.Complete {
+			fmt.Fprintf(w, "%s\t%d\t%s\tsalvaged in part\n", v.Name, v.Files, text.Bytes(v.UsedBytes))
 			continue
 		}
 		fmt.Fprintf(w, "%s\t%d\t%s\t%d\t%d\t%d\t%d\n", v.Name, v.Files, text.Bytes(v.UsedBytes),
@@ -223,8 +241,8 @@ brought one that a user of the volume chose.
 
 A damaged file does not stop the copy. If only part of it can be read, that part is saved under a
 name that ends in .damaged, with zeros for the rest. Data with a wrong checksum, and the files of a
-replica with an unfinished resync, are copied as they are. In all these cases the command lists the
-files and byte ranges, and the exit status is not 0.`,
+replica with an unfinished resync or a partly salvaged table, are copied as they are. In all these
+cases the command lists the files and byte ranges, and the exit status is not 0.`,
 		Example: `  trinas rescue copy /var/lib/trinas vms/images/100/vm-100-disk-0.raw /mnt/backup`,
 		Args:    cobra.ExactArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -262,6 +280,9 @@ func (f *rescueFlags) reportCopy(cp *rescue.Copier, took time.Duration) error {
 	if cp.Volume.Unfinished {
 		why = "the replica's resync is unfinished"
 	}
+	if cp.Volume.Incomplete() {
+		why = "the volume's table is damaged"
+	}
 	for _, d := range cp.Doubtful {
 		if len(d.Unverified) > 0 {
 			_ = f.errOut.say("trinas: %s: %s may be wrong: %s\n", d.Path, d.Unverified, why)
@@ -273,6 +294,9 @@ func (f *rescueFlags) reportCopy(cp *rescue.Copier, took time.Duration) error {
 	}
 	result := map[string]any{"files": cp.Files, "bytes": cp.DataBytes, "skipped": cp.SkippedFiles, "damaged": cp.DamagedFiles,
 		"doubtful": append([]rescue.DoubtfulFile{}, cp.Doubtful...)}
+	if cp.Volume.Salvage != nil {
+		result["salvage"] = cp.Volume.Salvage
+	}
 	if err := f.print(shown{result, func() string { return words }}); err != nil {
 		return err
 	}
@@ -284,6 +308,8 @@ func (f *rescueFlags) reportCopy(cp *rescue.Copier, took time.Duration) error {
 	case cp.DamagedFiles > 0:
 		return fmt.Errorf("%d files cannot be read whole: the readable parts are saved under their names plus %s, with zeros for the rest; %s",
 			cp.DamagedFiles, rescue.DamagedSuffix, next)
+	case cp.Volume.Incomplete():
+		return incompleteError(cp.Volume)
 	case len(cp.Doubtful) > 0:
 		return fmt.Errorf("%d files were copied with bytes that may be wrong; %s", len(cp.Doubtful), next)
 	}
@@ -366,7 +392,7 @@ func served(s *rescue.Store, addr net.Addr) servedVolumes {
 	host, port, _ := net.SplitHostPort(addr.String()) // a TCP listener's address has both
 	out := servedVolumes{Address: addr.String(), Mount: []string{}}
 	for _, v := range s.Volumes() {
-		if v.Err == nil {
+		if v.Servable() {
 			out.Mount = append(out.Mount, fmt.Sprintf("mount -t nfs -o ro,vers=3,proto=tcp,mountproto=tcp,nolock,port=%s,mountport=%s %s:/%s /mnt",
 				port, port, host, v.Name))
 		}

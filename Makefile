@@ -107,7 +107,7 @@ SEEDS ?= 100
 FIRST ?= 1
 sim: ## whole clusters in virtual time: SEEDS=n seeds from FIRST=x on
 	mkdir -p build
-	SEEDS=$(SEEDS) FIRST=$(FIRST) $(GO) test -count 1 -timeout 120m -v ./replica/sim ./agent/internal/protect ./agent/internal/mirror -run 'TestMixed|TestSim|_UnderFaults' >build/sim.log; \
+	SEEDS=$(SEEDS) FIRST=$(FIRST) $(GO) test -count 1 -timeout 120m -v ./replica/sim ./agent/internal/protect ./agent/internal/mirror -run 'TestMixed|TestSim|TestDamageMatrix|_UnderFaults' >build/sim.log; \
 	status=$$?; grep -vE '^ *(=== |--- PASS)' build/sim.log; exit $$status
 
 # PVE_PERL=DIR:DIR... runs the tests over the real classes of Proxmox VE that are there.

@@ -1,0 +1,151 @@
+package sim
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"trinas/replica"
+	"trinas/replica/disk"
+)
+
+// This file has the functions that the table of file kinds refers to. They make the victim of a
+// cell create or change a file, and they choose the file and the byte to damage.
+
+// restartCleanly keeps a copy of the files while the victim is stopped.
+func (r *damageRun) restartCleanly() {
+	r.stop(r.victim, agentStopped)
+	r.keepCopy()
+	r.start(r.victim)
+	r.awaitRepair()
+}
+
+func (r *damageRun) verifyTwice() {
+	r.verifyAndRepair()
+	time.Sleep(time.Second)
+	r.keepCopy()
+	r.verifyAndRepair()
+}
+
+func (r *damageRun) renewKeys() {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	r.c.must(r.c.Node(r.healthy[0]).RenewKeys(ctx))
+	r.c.awaitRenewed()
+}
+
+// changeAddresses has the healthy nodes announce fallback addresses, one after the other.
+func (r *damageRun) changeAddresses() {
+	for _, id := range r.healthy {
+		r.c.must(r.c.Node(id).AdvertiseFallbacks([]string{fmt.Sprintf("%snode%d:7370", fallbackPrefix, id)}))
+		time.Sleep(2 * time.Second)
+		r.keepCopy()
+	}
+}
+
+// sealSegment writes until the victim's log continues in a new segment.
+func (r *damageRun) sealSegment() {
+	tail := func() string {
+		return segmentFromEnd(0)(r, r.pathsOf(fileKindNamed("segment")))
+	}
+	for first := tail(); tail() == first; {
+		r.fillLog()
+		time.Sleep(5 * time.Millisecond)
+	}
+}
+
+// writeIndirectly writes into a hole of an object that is large enough for indirect writes.
+func (r *damageRun) writeIndirectly() {
+	const leastMiB = 4
+	r.c.gather() // the nodes learn that all of them support indirect writes
+	r.files[largeImage] = r.createFile(largeImage)
+	for at := range leastMiB + 1 {
+		if at == leastMiB {
+			time.Sleep(damageCheckpoint + 500*time.Millisecond)
+		}
+		r.write(largeImage, at*mib, mib)
+	}
+}
+
+// beginResync returns while the victim is the target of a resync.
+func (r *damageRun) beginResync() {
+	r.stop(r.victim, agentCrashed)
+	r.touchExtents()
+	r.outrunLog()
+	r.start(r.victim)
+	r.c.wait("the start of the resync", func() bool { return r.c.resyncMarked(r.victim, r.vol) })
+}
+
+// beginRebuild returns while the victim's replica is rebuilt, and its old copy is set aside.
+func (r *damageRun) beginRebuild() {
+	r.stop(r.victim, agentCrashed)
+	r.c.must(flipFileByte(r.disk(), replica.VolumeDir(r.vol)+"/checkpoint", 100))
+	r.start(r.victim)
+	r.c.wait("the start of the rebuild", func() bool { return r.c.tryRebuild(r.victim, "v", false) == nil })
+	r.keepCopy()
+	r.c.wait("the start of the resync", func() bool { return r.c.resyncMarked(r.victim, r.vol) })
+}
+
+func firstPath(_ *damageRun, paths []string) string { return paths[0] }
+
+func pathEndingIn(paths []string, id string) string {
+	if i := slices.IndexFunc(paths, func(name string) bool { return path.Base(name) == id }); i >= 0 {
+		return paths[i]
+	}
+	return ""
+}
+
+// objectOf picks the first object of a file in the volume, or that object's checksum file.
+func objectOf(name string) func(*damageRun, []string) string {
+	return func(r *damageRun, paths []string) string {
+		return pathEndingIn(paths, fmt.Sprintf("%016x", uint64(r.files[name].File)))
+	}
+}
+
+func (r *damageRun) topLayer(paths []string) string { return pathEndingIn(paths, r.topID) }
+
+// segmentFromEnd picks the log segment that is so many before the one that is being written. If
+// there is none, it picks the oldest.
+func segmentFromEnd(count int) func(*damageRun, []string) string {
+	return func(r *damageRun, paths []string) string {
+		spares := slices.IndexFunc(paths, func(name string) bool { return len(r.frames(name, 1)) == 0 })
+		if spares < 0 {
+			spares = len(paths)
+		}
+		return paths[max(0, spares-1-count)]
+	}
+}
+
+// frames returns the offsets of the frames in a segment's first blocks (replica/wal/format.go). It
+// skips those that a recycled segment held before.
+func (r *damageRun) frames(segment string, blocks int64) (offsets []int64) {
+	file, err := r.disk().Open(segment, disk.ReadOnly)
+	if err != nil {
+		return nil
+	}
+	defer file.Close()
+	header := make([]byte, 32)
+	for at := int64(0); at < blocks*blockBytes; at += blockBytes {
+		if _, err := file.ReadAt(header, at); err != nil {
+			break
+		}
+		own := fmt.Sprintf("%010d.wal", binary.LittleEndian.Uint64(header[24:]))
+		if string(header[:8]) == "trinaWAL" && strings.HasSuffix(segment, own) {
+			offsets = append(offsets, at)
+		}
+	}
+	return offsets
+}
+
+// lateFrame aims at the header or first record of one of a segment's last frames, which no
+// checkpoint covers yet.
+func (r *damageRun) lateFrame(segment string) int64 {
+	const lastFrames, headerAndSlotBytes = 4, 48 + 40
+	offsets := r.frames(segment, r.c.nodes[0].opt.SegmentBytes/blockBytes)
+	offsets = offsets[max(0, len(offsets)-lastFrames):]
+	return offsets[r.rng.IntN(len(offsets))] + r.rng.Int64N(headerAndSlotBytes)
+}

@@ -138,11 +138,12 @@ func openNode(opt Options) (*Node, error) {
 	id, err := readIdentity(opt.Disk)
 	if errors.Is(err, ErrNoIdentity) {
 		if err := noOrphan(opt.Disk); err != nil {
-			return nil, err
+			return nil, withReplaceAdvice(err, "NAME")
 		}
+		return nil, err
 	}
 	if err != nil {
-		return nil, err
+		return nil, withReplaceAdvice(err, "NAME")
 	}
 	if opt.Name != "" && opt.Name != id.Name {
 		return nil, fmt.Errorf("data directory %s belongs to node %q of cluster %q, and this node is to be %q (node.name): set node.name to %q, or use another data directory",
@@ -196,8 +197,8 @@ func openNode(opt Options) (*Node, error) {
 func (n *Node) open() error {
 	there, err := wal.Exists(n.opt.Disk.Sub(logDir))
 	if err != nil || !there {
-		return fmt.Errorf("the log %s is missing (%v): without it this node could lose acknowledged writes; "+
-			"mount its file system, or move it back", n.opt.Disk.Path(logDir), cmp.Or(err, errors.New("no segment is there")))
+		return withReplaceAdvice(fmt.Errorf("the log %s is missing (%v): without it this node could lose acknowledged writes; "+
+			"mount its file system, or move it back", n.opt.Disk.Path(logDir), cmp.Or(err, errors.New("no segment is there"))), n.identity.Name)
 	}
 	var wrong []error
 	if n.cluster, wrong, err = cluster.Open(n.opt.Disk, n.identity.Name); err != nil {
@@ -213,6 +214,9 @@ func (n *Node) open() error {
 			n.counters.synced(took, bytes)
 		},
 	}, n.log)
+	if errors.Is(err, wal.ErrNewerFormat) { // no checksum covers a frame's format, so this may be damage
+		err = withReplaceAdvice(err, n.identity.Name)
+	}
 	if err != nil {
 		return fmt.Errorf("open the log: %w", err)
 	}

@@ -112,7 +112,9 @@ func (n *Node) openVolume(info cluster.Volume) error {
 			err = volume.MakeEmpty(fsys, made)
 		}
 	} else if !exists() {
-		err = volume.Make(fsys, made, group.Configuration(founders...))
+		if err = n.checkLogIsComplete(info.ID); err == nil {
+			err = volume.Make(fsys, made, group.Configuration(founders...))
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("make the replica: %w", err)
@@ -158,6 +160,19 @@ func (n *Node) hasPeers(id volume.ID) bool {
 	s := n.cluster.State()
 	v := s.VolumeByID(id)
 	return v != nil && slices.ContainsFunc(slices.Concat(v.Replicas, v.Leaving), func(node uint64) bool { return node != n.id && !n.isWitness(node) })
+}
+
+// checkLogIsComplete returns an error unless the log can restore a replica that has no checkpoint.
+// A new, empty checkpoint would otherwise take the place of the lost one, and make the volume look
+// empty to trinas rescue.
+func (n *Node) checkLogIsComplete(id volume.ID) error {
+	const firstEntry = 2 // volume.Make writes a checkpoint at index 1
+	first, err := n.wal.Group(uint64(id)).FirstIndex()
+	if err != nil || first <= firstEntry {
+		return err
+	}
+	return fmt.Errorf("%w: the checkpoint %s is missing, and the log begins at entry %d",
+		volume.ErrDamaged, n.opt.Disk.Sub(VolumeDir(id)).Path(volume.CheckpointFile), first)
 }
 
 // summedShare limits the checksums in memory to half of Options.UnderWayBytes, the budget for

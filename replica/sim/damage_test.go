@@ -105,3 +105,33 @@ func TestCluster_CheckpointDamaged(t *testing.T) {
 		}
 	})
 }
+
+// Goal: a replica whose checkpoint is lost gets no empty one in its place, even if it has no objects.
+// Method: the volume's only file has no data, the log is compacted, and the checkpoint is removed
+// while the node is down.
+func TestCluster_CheckpointLostWithoutObjects(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 68, 3, func(o *replica.Options) { o.LogBytes, o.CheckpointInterval = mib, time.Second })
+		vol := c.Volume("v")
+		f := c.create(vol, "f")
+		for range 40 {
+			_, err := c.Do(1, vol, writeOp(f, 0, make([]byte, 65536)), time.Second)
+			c.must(err)
+		}
+		time.Sleep(3 * time.Second)
+		c.create(vol, "g") // the next frame of the log records the compaction
+		time.Sleep(time.Second)
+		c.Crash(2)
+		fsys := c.nodes[1].disk.FS().Sub(replica.VolumeDir(vol))
+		c.must(errors.Join(fsys.RemoveAll("objects"), removeFile(fsys, volume.CheckpointFile)))
+		c.Start(2)
+		state, reason := c.replicaState(vol, 2)
+		if state != "Failed" || !strings.Contains(reason, "checkpoint is missing") || !strings.Contains(reason, "trinas volume rebuild v") {
+			t.Errorf("the replica is %s: %s", state, reason)
+		}
+		if _, err := fsys.Stat(volume.CheckpointFile); err == nil {
+			t.Error("the start has created a checkpoint")
+		}
+	})
+}

@@ -16,17 +16,20 @@ import (
 // This file has the functions that the table of file kinds refers to. They make the victim of a
 // cell create or change a file, and they choose the file and the byte to damage.
 
-// restartCleanly keeps a copy of the files while the victim is stopped.
-func (r *damageRun) restartCleanly() {
-	r.stop(r.victim, agentStopped)
-	r.keepCopy()
-	r.start(r.victim)
-	r.awaitRepair()
+// restartTwice keeps a copy of the files while the victim is stopped.
+func (r *damageRun) restartTwice() {
+	for range 2 {
+		r.stop(r.victim, agentStopped)
+		r.keepCopy()
+		r.start(r.victim)
+		r.awaitRepair()
+		time.Sleep(time.Second)
+	}
 }
 
 func (r *damageRun) verifyTwice() {
 	r.verifyAndRepair()
-	time.Sleep(time.Second)
+	time.Sleep(damageCheckpoint + 500*time.Millisecond) // a checkpoint writes the file
 	r.keepCopy()
 	r.verifyAndRepair()
 }
@@ -69,6 +72,17 @@ func (r *damageRun) writeIndirectly() {
 		}
 		r.write(largeImage, at*mib, mib)
 	}
+}
+
+// interruptIndirectWrite leaves what a power loss does between an indirect write and its log entry:
+// data in a hole, which only the write intent tells the next start to clear.
+func (r *damageRun) interruptIndirectWrite() {
+	r.tell("node %d has lost power during an indirect write", r.victim)
+	object := objectOf(largeImage)(r, r.pathsOf(fileKindNamed("object")))
+	r.c.must(changeFile(r.disk(), object, disk.ReadWrite, func(file disk.File) error {
+		_, err := file.WriteAt(pattern(0), int64(len(r.model[largeImage])))
+		return err
+	}))
 }
 
 // beginResync returns while the victim is the target of a resync.

@@ -32,6 +32,8 @@ type fileKind struct {
 	change func(*damageRun)
 	// create makes the agent create a short-lived file, just before the damage.
 	create func(*damageRun)
+	// crash adds what a power loss at the worst moment leaves on the disk.
+	crash func(*damageRun)
 	// pick chooses among the matching paths, which are sorted. nil: the last.
 	pick func(r *damageRun, paths []string) string
 	// aim chooses the byte to hit. nil: usedOffset.
@@ -62,7 +64,8 @@ func volumeFileKinds() []fileKind {
 		{name: "table-reference", pattern: `VOL/checkpoint`, options: tableFile},
 		{name: "table", pattern: `VOL/table\.ID`, describedBy: "table-reference", options: tableFile},
 		{name: "verified", pattern: `VOL/verified`, change: (*damageRun).verifyTwice},
-		{name: "write-intent", pattern: `VOL/claims/ID-\d+`, injuries: marker, create: (*damageRun).writeIndirectly},
+		{name: "write-intent", pattern: `VOL/claims/ID-\d+`, injuries: marker,
+			create: (*damageRun).writeIndirectly, crash: (*damageRun).interruptIndirectWrite},
 		{name: "resyncing", pattern: `VOL/resyncing`, injuries: marker, roles: secondary, options: slow,
 			create: (*damageRun).beginResync},
 		{name: "lost-block", pattern: `VOL/lost/ID-\d+`, untested: "no node creates it yet"},
@@ -79,7 +82,7 @@ func nodeFileKinds() []fileKind {
 	zeros := []injury{fileRemoved, fileTruncated, byteFlipped} // the file holds zeros, and never changes
 	start := func(*damageRun, string) int64 { return 0 }
 	witness := []damageRole{onWitness}
-	restart := (*damageRun).restartCleanly
+	restart := (*damageRun).restartTwice
 	return []fileKind{
 		{name: "segment", pattern: segment, describedBy: "log-index", pick: segmentFromEnd(0), aim: (*damageRun).lateFrame},
 		{name: "sealed-segment", pattern: segment, describedBy: "log-index", pick: segmentFromEnd(1), aim: (*damageRun).lateFrame,
@@ -91,7 +94,7 @@ func nodeFileKinds() []fileKind {
 		{name: "cluster-state-2", pattern: `cluster/state-2`},
 		{name: "incarnations", pattern: `lives\.json`, change: restart},
 		{name: "addresses", pattern: `addresses\.json`, change: (*damageRun).changeAddresses},
-		{name: "last-contact", pattern: `touched\.json`, change: func(r *damageRun) { restart(r); restart(r) }},
+		{name: "last-contact", pattern: `touched\.json`, change: restart},
 		{name: "ballast", pattern: `(log/)?ballast`, injuries: zeros, pick: firstPath, aim: start},
 		{name: "votes", pattern: `votes`, roles: witness},
 		{name: "witness-identity", pattern: `node\.json`, roles: witness, change: (*damageRun).renewKeys},

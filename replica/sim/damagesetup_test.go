@@ -163,6 +163,11 @@ func (r *damageRun) populate() {
 	if r.cell.kind.change != nil {
 		r.cell.kind.change(r)
 	}
+	if r.cell.scope == bothFiles {
+		if describer := fileKindNamed(r.cell.kind.describedBy); describer.change != nil {
+			describer.change(r)
+		}
+	}
 	if r.cell.role == onSource {
 		r.lagging = r.healthy[1]
 		r.stop(r.lagging, agentCrashed)
@@ -278,6 +283,9 @@ func (r *damageRun) damage() {
 		r.outliveMarker()
 	}
 	r.stop(r.victim, cell.agent)
+	if cell.agent == agentCrashed && cell.kind.crash != nil {
+		cell.kind.crash(r)
+	}
 	file, describer := r.locate()
 	var older olderFiles
 	var offset int64

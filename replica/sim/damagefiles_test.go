@@ -64,7 +64,6 @@ func (r *damageRun) sealSegment() {
 // writeIndirectly writes into a hole of an object that is large enough for indirect writes.
 func (r *damageRun) writeIndirectly() {
 	const leastMiB = 4
-	r.c.gather() // the nodes learn that all of them support indirect writes
 	r.files[largeImage] = r.createFile(largeImage)
 	for at := range leastMiB + 1 {
 		if at == leastMiB {

@@ -91,6 +91,7 @@ func (r *damageRun) startCluster() {
 	}
 	r.keepCopy()
 	r.vol = r.c.Volume("v")
+	r.c.gather() // the nodes learn which features all of them support
 }
 
 func (r *damageRun) members() []uint64 { return append([]uint64{r.victim}, r.healthy...) }

@@ -346,6 +346,20 @@ func TestOpen_ShortSegment(t *testing.T) {
 	want(t, err, ErrDamaged)
 }
 
+// Goal: a spare that was truncated to nothing does no harm, and the same fate of the tail is
+// reported as damage.
+func TestOpen_EmptySegment(t *testing.T) {
+	img, tail, _ := longLog(t)
+	num, _ := segmentNumber(tail)
+	img[segmentName(num+1)] = nil
+	if last, err := holds(t, img.load(t)); err != nil || last != 40 {
+		t.Errorf("with an empty spare: %d entries, %v", last, err)
+	}
+	img[tail] = nil
+	_, err := holds(t, img.load(t))
+	want(t, err, ErrDamaged)
+}
+
 func TestOpen_NewerFormat(t *testing.T) {
 	img, tail, _ := longLog(t)
 	binary.LittleEndian.PutUint32(img[tail][8:], version+1)

@@ -75,6 +75,9 @@ var errUnstarted = errors.New("no first frame")
 // segment replays one segment up to its first invalid frame.
 func (r *replay) segment(s *segment) error {
 	l := r.log
+	if s.size == 0 { // a truncated file must not become the tail, because it has no last frame
+		return fmt.Errorf("%w: the file is empty", errUnstarted)
+	}
 	off := int64(0)
 	for off < s.size {
 		h, b, bad, err := l.readFrame(s, off, r.buf)

@@ -84,6 +84,22 @@ func (r *damageRun) interruptIndirectWrite() {
 	}))
 }
 
+// loseObject truncates an object while the victim is stopped. The next write to it makes the victim
+// record the loss.
+func (r *damageRun) loseObject() {
+	object := objectOf(plainImage)(r, r.pathsOf(fileKindNamed("object")))
+	r.stop(r.victim, agentStopped)
+	r.tell("node %d loses the end of %s", r.victim, object)
+	r.c.must(truncateFile(r.disk(), object, 32<<10))
+	r.start(r.victim)
+	started := time.Now()
+	if r.cell.role != onSecondary {
+		r.mustLead(r.victim)
+	}
+	// Continue just after the victim's periodic check, so that the record outlasts the next writes.
+	time.Sleep(2*time.Second - time.Since(started)%time.Second + 10*time.Millisecond)
+}
+
 // beginResync returns while the victim is the target of a resync.
 func (r *damageRun) beginResync() {
 	r.stop(r.victim, agentCrashed)

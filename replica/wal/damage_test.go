@@ -346,6 +346,15 @@ func TestOpen_ShortSegment(t *testing.T) {
 	want(t, err, ErrDamaged)
 }
 
+// Goal: a log that has lost its only segment with frames does not pass for a new one.
+func TestOpen_OnlySparesLeft(t *testing.T) {
+	spare := make([]byte, small)
+	for _, img := range []image{{segmentName(2): spare}, {segmentName(1): nil, segmentName(2): spare}} {
+		_, err := holds(t, img.load(t))
+		want(t, err, ErrDamaged)
+	}
+}
+
 // Goal: a spare that was truncated to nothing does no harm, and the same fate of the tail is
 // reported as damage.
 func TestOpen_EmptySegment(t *testing.T) {

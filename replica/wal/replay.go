@@ -141,6 +141,10 @@ func (r *replay) unstarted(spares []*segment, cause error) error {
 			return l.damage(tail, tail.end, fmt.Errorf("no valid frame, but there is one at %d", at))
 		}
 	} else if len(spares) > 0 {
+		// A log without frames is new, so it begins with segment 1, which was created at its full size.
+		if first := spares[0]; first.num > 1 || first.size == 0 {
+			return l.damage(first, 0, errors.New("the log has no frames: its newest segment was removed or emptied"))
+		}
 		l.oldest, l.tail = spares[0].num, spares[0].num-1
 	} else {
 		l.oldest = 1

@@ -67,10 +67,22 @@ func (r *damageRun) writeIndirectly() {
 	r.files[largeImage] = r.createFile(largeImage)
 	for at := range leastMiB + 1 {
 		if at == leastMiB {
-			time.Sleep(damageCheckpoint + 500*time.Millisecond)
+			r.awaitCheckpoint() // the next one, which removes the write intent, is then far away
 		}
 		r.write(largeImage, at*mib, mib)
 	}
+}
+
+// awaitCheckpoint returns just after the victim's next periodic checkpoint.
+func (r *damageRun) awaitCheckpoint() {
+	time.Sleep(time.Second) // a full log forces one earlier
+	name := replica.VolumeDir(r.vol) + "/checkpoint"
+	before, _ := content(r.disk(), name)
+	r.write(smallImage, 0, blockBytes)
+	r.c.wait("a checkpoint", func() bool {
+		now, _ := content(r.disk(), name)
+		return !slices.Equal(now, before)
+	})
 }
 
 // interruptIndirectWrite leaves what a power loss does between an indirect write and its log entry:

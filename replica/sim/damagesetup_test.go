@@ -190,7 +190,7 @@ func (r *damageRun) populate() {
 		r.cell.kind.create(r)
 	}
 	r.touchExtents()
-	time.Sleep(20 * time.Millisecond) // until the secondaries have applied it
+	time.Sleep(20 * time.Millisecond) // until the secondaries have logged the writes
 }
 
 func (r *damageRun) writeGeneration(runBytes int) {
@@ -208,7 +208,7 @@ func (r *damageRun) takeSnapshot() {
 	r.c.must(r.c.Node(r.healthy[0]).TakeSnapshot(ctx, "v", damageSnapshot, []string{layeredImage}))
 	r.snapshot = slices.Clone(r.model[layeredImage])
 	objects := func() []string {
-		time.Sleep(20 * time.Millisecond)
+		time.Sleep(250 * time.Millisecond) // a secondary may learn of the commit only from a heartbeat
 		return filesBelow(r.c.nodes[r.healthy[0]-1].disk.FS(), replica.VolumeDir(r.vol)+"/objects")
 	}
 	before := objects()

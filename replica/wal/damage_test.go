@@ -346,6 +346,22 @@ func TestOpen_ShortSegment(t *testing.T) {
 	want(t, err, ErrDamaged)
 }
 
+// Goal: a tail that has lost acknowledged frames with its end does not pass for one that a crash has
+// torn. One that has lost only unused space opens.
+func TestOpen_ShortTail(t *testing.T) {
+	img, tail, lastFrame := longLog(t)
+	whole := img[tail]
+	for _, size := range []int64{lastFrame, lastFrame + 100, lastFrame + disk.BlockBytes} {
+		img[tail] = whole[:size]
+		_, err := holds(t, img.load(t))
+		want(t, err, ErrDamaged)
+	}
+	img[tail] = whole[:lastFrame+3*disk.BlockBytes]
+	if last, err := holds(t, img.load(t)); err != nil || last != 40 {
+		t.Errorf("with all frames: %d entries, %v", last, err)
+	}
+}
+
 // Goal: a log that has lost its only segment with frames does not pass for a new one.
 func TestOpen_OnlySparesLeft(t *testing.T) {
 	spare := make([]byte, small)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 
 	"trinas/replica/disk"
 )
@@ -66,7 +67,25 @@ func (r *replay) ended() error {
 	if frame, _, _, err := r.readSeal(l.w.tail); err == nil && frame == r.last.frame {
 		return l.damage(&segment{num: l.tail + 1}, 0, fmt.Errorf("frame %d, with which the segment began, is not there", frame+1))
 	}
+	if r.isTailTruncated() {
+		return l.damage(l.w.tail, l.w.tail.end, errors.New("the file was cut short"))
+	}
 	return nil
+}
+
+// isTailTruncated reports whether the tail's file ends within or right behind its frames. A crash cannot
+// cause that: a segment has its full size before it is used, and keeps space for its index.
+func (r *replay) isTailTruncated() bool {
+	l, tail := r.log, r.log.w.tail
+	if tail.size-tail.end < disk.BlockBytes {
+		return tail.size != l.opt.SegmentBytes // a version without indexes may fill a segment
+	}
+	b := make([]byte, disk.BlockBytes)
+	if readFull(tail.file, b, tail.end) != nil {
+		return false // the replay has just read this block
+	}
+	h, bad := decodeHeader(b, math.MaxInt64)
+	return bad == nil && h.logID == l.id && h.frame == r.last.frame+1 && tail.end+int64(frameBytes(int(h.payload))) > tail.size
 }
 
 // errUnstarted says that a segment holds nothing of its own at its start.

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,7 +26,7 @@ const (
 // Method: on three nodes, or two and a witness, a workload writes sectors and MiB, discards, resizes, snapshots, rolls back, clones, deletes
 // and restores from the trash
 // (mixedwork_test.go), and primaries merge behind it. Meanwhile nodes lose power, run out of space or quota, need resyncs, apply slowly, get their links late, hand over and
-// are recovered by force (mixedfaults_test.go). A model of the bytes is compared with every read, with a rescue of every crashed disk and with what a
+// are recovered by force (mixedfaults_test.go), and their files are damaged (mixeddamage_test.go). A model of the bytes is compared with every read, with a rescue of every crashed disk and with what a
 // forced recovery serves (mixedrecovery_test.go). Replicas must have equal tables all the time, and equal objects in the end. The rare situations
 // that runs reach are counted (mixedwatch_test.go): a long run fails if one never occurs.
 //
@@ -83,6 +84,8 @@ type mixed struct {
 	trash     bool   // removed clones go to the trash, and are restored
 	survivor  uint64 // after a forced recovery
 
+	damaged atomic.Bool // files are damaged and not repaired yet
+
 	model       byteModel
 	watch       *watch
 	guests      *steadyGuests
@@ -121,8 +124,13 @@ func (m *mixed) run(t *testing.T, seed uint64) {
 		working.Go(func() { m.changeQuota(ctx, rand.New(rand.NewPCG(seed, 21)), stop) })
 	}
 	m.halfBroken(1 + m.rng.Uint64N(3))
-	for range mixedFaults {
-		if time.Sleep(m.upTo(3 * time.Second)); m.survivor == 0 && !t.Failed() {
+	damageAt := m.rng.IntN(mixedFaults)
+	for fault := range mixedFaults {
+		switch time.Sleep(m.upTo(3 * time.Second)); {
+		case m.survivor != 0 || t.Failed():
+		case fault == damageAt:
+			m.damageFiles()
+		default:
 			m.injectFault()
 		}
 	}
@@ -160,7 +168,7 @@ func (m *mixed) startCluster(seed uint64) {
 		o.ResyncBytesPerSecond = int64(2+rng.IntN(8)) * mib
 		o.WholeTableBytes = int64(rng.IntN(2)) // 1: all checkpoints are incremental
 		if o.Log == nil {
-			o.Log = slog.New(noDamage{m.history})
+			o.Log = slog.New(falseAlarms{m})
 		}
 	}, m.tables.watch(), m.watch.options())
 	if m.dataNodes == 2 {

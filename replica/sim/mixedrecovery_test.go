@@ -19,7 +19,7 @@ type memoryFile []byte
 func (f memoryFile) WriteAt(p []byte, off int64) (int, error) { return copy(f[off:], p), nil }
 
 // rescue reads a stopped node's disk in one of the three ways. No byte that it vouches for may be older than the entry that it shows, or one that
-// the image never had. With the log, and without an unfinished resync, that holds for all bytes.
+// the image never had. With the log, and without an unfinished resync or damaged files, that holds for all bytes.
 func (m *mixed) rescue(id uint64) {
 	opt := []rescue.Options{{}, {}, {Uncommitted: true}, {WithoutLog: true}}[m.rng.IntN(4)]
 	m.tell("node %d is rescued: %+v", id, opt)
@@ -43,7 +43,7 @@ func (m *mixed) rescue(id uint64) {
 		doubts, err := v.Extract(context.Background(), file, path, got, nil)
 		m.c.must(err)
 		var named []rescue.Range
-		if opt.WithoutLog || v.Unfinished {
+		if opt.WithoutLog || v.Unfinished || m.damaged.Load() {
 			named = slices.Concat(doubts.Lost, doubts.Unverified)
 		}
 		if !v.Unfinished && opt.WithoutLog && len(doubts.Lost) > 0 {

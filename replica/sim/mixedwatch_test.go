@@ -36,6 +36,9 @@ const (
 	overflowUsed       situation = "changes waited in memory for a full disk"
 	quotaSet           situation = "a small quota was set"
 	trashRestored      situation = "a removed image was restored from the trash"
+	damageOnSeveral    situation = "different blocks were damaged on several replicas"
+	outageBesideDamage situation = "a node was down while files were damaged"
+	damageRepaired     situation = "a verification found damaged files"
 	waitReported       situation = "a guest waited for long enough to be reported"
 )
 
@@ -44,6 +47,7 @@ func situations() []situation {
 		primaryWithBacklog, primaryAfterResync, partialWithBacklog, rollbackInBacklog, writeAfterRollback, mergeDuringResync,
 		resyncInterrupted, holeBesideDeposit, oneCopy, secondaryRead, rescueBeyondCommit, rescueUnfinished, rescueNamedLost,
 		surviveIncomplete, surviveLostWrites, surviveAfterResync, overflowUsed, waitReported, resyncFollows, resyncResumed, quotaSet, trashRestored,
+		damageOnSeveral, outageBesideDamage, damageRepaired,
 	}
 }
 

@@ -87,6 +87,7 @@ func (w *workload) try(op volume.Op) (volume.Result, bool) {
 		res, err := w.c.Do(node, w.vol, op, 5*time.Second)
 		switch {
 		case err == nil && res.Err == volume.ENOSPC && w.guests.wasFull.Load() && time.Since(began) < 5*time.Minute:
+		case err == nil && res.Err == volume.EIO && w.damaged.Load() && time.Since(began) < time.Minute: // the good copy's node may be down
 		case err == nil && res.Err == volume.ENOENT && w.mayBeGone && w.guests.wasFull.Load():
 			return res, true
 		case err == nil && res.Err != volume.OK:

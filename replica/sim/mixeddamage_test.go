@@ -1,0 +1,159 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"trinas/replica"
+	"trinas/replica/disk"
+)
+
+// damageFiles damages files behind the agents, so that a good copy of every block is left. It lets another fault meet the
+// damage, and returns once verifications have repaired everything. Until then a read may fail, but never return wrong bytes.
+func (m *mixed) damageFiles() {
+	m.c.wait("replicas to damage", func() bool { return strings.Count(m.c.replicas(m.vol), "UpToDate") == 3 })
+	m.damaged.Store(true)
+	defer m.damaged.Store(false)
+	id := m.dataNode()
+	switch m.rng.IntN(4) {
+	case 0:
+		m.damageDifferentBlocks()
+	case 1:
+		m.damageStartFile(id)
+		m.repairDamage()
+		m.outage(m.upTo(time.Second), id)
+	default:
+		m.damageObjects(id)
+	}
+	time.Sleep(m.upTo(3 * time.Second))
+	switch other := m.dataNode(); {
+	case m.dataNodes == 2 || m.rng.IntN(4) == 0: // beside a witness, the only good copy must not miss writes
+		m.handOverWithBacklog(other)
+	case m.rng.IntN(3) == 0:
+		m.outage(m.upTo(2*time.Second), 1, 2, 3)
+	default:
+		m.watch.reached(outageBesideDamage)
+		m.outage(4*time.Second+m.upTo(6*time.Second), other)
+	}
+	m.repairDamage()
+}
+
+// volumeFiles returns the files of a node's replica whose paths within it begin with one of the prefixes.
+func (m *mixed) volumeFiles(id uint64, prefixes ...string) []string {
+	dir := replica.VolumeDir(m.vol)
+	return slices.DeleteFunc(filesBelow(m.c.nodes[id-1].disk.FS(), dir), func(name string) bool {
+		return strings.HasSuffix(name, ".new") ||
+			!slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(name, dir+"/"+prefix) })
+	})
+}
+
+// damageObjects gives one injury to some objects of a running or stopped node, to their checksum files, or to both.
+func (m *mixed) damageObjects(id uint64) {
+	dirs := [][]string{{"objects/"}, {"sums/0"}, {"objects/", "sums/0"}, {"objects/", "sums/0"}}[m.rng.IntN(4)]
+	objects := m.volumeFiles(id, "objects/")
+	objects = slices.DeleteFunc(slices.Clone(objects), func(string) bool { return m.rng.IntN(2) == 0 })
+	names := slices.DeleteFunc(m.volumeFiles(id, dirs...), func(name string) bool {
+		return !slices.ContainsFunc(objects, func(object string) bool { return path.Base(object) == path.Base(name) })
+	})
+	m.injure(id, names, m.rng.IntN(2) == 0)
+}
+
+// damageStartFile damages a file of a running node that only its next start would read.
+func (m *mixed) damageStartFile(id uint64) {
+	names := append(m.volumeFiles(id, "checkpoint", "table.", "sums/valid", "sums/small-"), "node.json", "cluster/state")
+	m.injure(id, []string{names[m.rng.IntN(len(names))]}, false)
+}
+
+// injure gives the same injury to files of a node. It skips those that the agent has removed meanwhile.
+func (m *mixed) injure(id uint64, names []string, stopped bool) {
+	injury, older := injuries()[m.rng.IntN(len(injuries()))], map[string][]byte{}
+	if injury == olderCopy {
+		for _, name := range names {
+			older[name], _ = content(m.c.nodes[id-1].disk.FS(), name)
+		}
+		time.Sleep(m.upTo(6 * time.Second))
+	}
+	if stopped {
+		m.stop(id)
+		defer m.start(id)
+	}
+	fsys := m.c.nodes[id-1].disk.FS()
+	for _, name := range names {
+		offset, err := usedOffset(fsys, name, m.rng)
+		if err != nil || injury == olderCopy && older[name] == nil {
+			continue
+		}
+		m.tell("%s on node %d is %s at byte %d", name, id, injury, offset)
+		if err := injury.inflict(fsys, name, offset, older[name]); !errors.Is(err, fs.ErrNotExist) {
+			m.c.must(err)
+		}
+	}
+}
+
+// damageDifferentBlocks flips bytes in the objects of all replicas, on each in other blocks.
+func (m *mixed) damageDifferentBlocks() {
+	for id := uint64(1); id <= m.dataNodes; id++ {
+		fsys := m.c.nodes[id-1].disk.FS()
+		for _, name := range m.volumeFiles(id, "objects/") {
+			for range 4 {
+				if offset, err := usedOffset(fsys, name, m.rng); err == nil && uint64(offset/disk.BlockBytes)%m.dataNodes == id-1 {
+					m.tell("%s on node %d is flipped at byte %d", name, id, offset)
+					m.c.must(flipFileByte(fsys, name, offset))
+					m.watch.reached(damageOnSeveral)
+				}
+			}
+		}
+	}
+}
+
+// repairDamage verifies the volume until no damage is left. Data that moves during a verification may take its damage past it.
+func (m *mixed) repairDamage() {
+	for try := 1; ; try++ {
+		m.tell("a verification with repair")
+		asked := time.Now().Add(-1)
+		m.c.wait("the start of a verification", func() bool {
+			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+			defer cancel()
+			return m.c.Node(m.dataNode()).Verify(ctx, "v", replica.VerifyRequest{Repair: true}) == nil // another one may be running
+		})
+		st := m.c.verified(m.vol, replica.VerifyStatus{Began: &asked})
+		if len(st.Findings) == 0 {
+			for id := range m.dataNodes {
+				m.c.wait("the repair of lost objects", func() bool { return m.c.status(id+1).Node.Damage == "" })
+			}
+			return
+		}
+		m.tell("it finds %+v", st.Findings)
+		if m.watch.reached(damageRepaired); try == 4 {
+			m.t.Fatalf("damage is left after %d verifications: %+v", try, st.Findings)
+		}
+	}
+}
+
+// falseAlarms fails the test if a node reports damage while there is none.
+type falseAlarms struct{ m *mixed }
+
+func (l falseAlarms) Enabled(_ context.Context, level slog.Level) bool {
+	return level >= slog.LevelError
+}
+func (l falseAlarms) WithAttrs([]slog.Attr) slog.Handler { return l }
+func (l falseAlarms) WithGroup(string) slog.Handler      { return l }
+
+func (l falseAlarms) Handle(_ context.Context, r slog.Record) error {
+	var attrs []string
+	r.Attrs(func(a slog.Attr) bool {
+		attrs = append(attrs, a.String())
+		return true
+	})
+	if slices.Contains(attrs, "event=verify-damage") && !l.m.damaged.Load() {
+		l.m.history.fault("%s", fmt.Sprint(r.Message, attrs, ", and nobody has damaged anything"))
+	}
+	return nil
+}

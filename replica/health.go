@@ -192,7 +192,9 @@ func (n *Node) ownHealth() (Health, string) {
 			j.add(Unfit, "it cannot store its votes: "+err.Error())
 		}
 	}
-	n.judgeReach(&j)
+	if r := n.reachOf(cluster.Group); r.cutOff {
+		j.add(Unfit, fmt.Sprintf("it reaches %d of %d nodes that vote", len(r.reached), len(r.voters)))
+	}
 	if n.hasLostState() {
 		j.add(Degraded, "it has lost data that it had acknowledged, and has no vote until the others have brought it up to date")
 	}
@@ -222,26 +224,6 @@ func (n *Node) ownHealth() (Health, string) {
 
 func (n *Node) hasLostState() bool {
 	return withIncarnations(&n.incarnations, func(l *incarnationFile) bool { return len(l.Lost) > 0 })
-}
-
-// judgeReach marks this node Unfit if at least half of the nodes have been unreachable for
-// cutOffTime.
-func (n *Node) judgeReach(j *judgement) {
-	s := n.cluster.State()
-	now := n.opt.Clock()
-	seated := s.Seated()
-	reached, away := 0, 0
-	for _, m := range seated {
-		switch {
-		case m.ID == n.id || n.net.Connected(m.ID):
-			reached++
-		case n.sessions.age(m.ID, now) >= cutOffTime:
-			away++
-		}
-	}
-	if 2*away >= len(seated) && away > 0 {
-		j.add(Unfit, fmt.Sprintf("it reaches %d of %d nodes", reached, len(seated)))
-	}
 }
 
 // judgement collects the reasons why a node is not Healthy, and the worst Health among them.

@@ -4,10 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"trinas/replica/cluster"
-	"trinas/replica/text"
+	"trinas/replica/internal/quorum"
 )
 
 // Margin is the remaining fault tolerance. Any MayFail more nodes can fail, and guests continue
@@ -35,10 +34,6 @@ func (m Margin) String() string {
 // Known reports whether the margin is set. It is not set in the status of an older agent.
 func (m Margin) Known() bool { return m != Margin{} }
 
-// brokenLink is a pair of nodes in which the first cannot reach the second. Both may reach a third node,
-// but they could not continue without it.
-type brokenLink [2]string
-
 // connectedWith reports whether messages pass in both directions between this node and another.
 func (n *Node) connectedWith(node uint64) bool {
 	return node == n.id || n.net.Connected(node) && n.net.Reached(node)
@@ -54,11 +49,11 @@ func (n *Node) misses(s *cluster.State) (nodes []uint64) {
 }
 
 // gaps returns the gaps between other nodes, according to their reports.
-func (n *Node) gaps(s *cluster.State) (gaps []brokenLink) {
+func (n *Node) gaps(s *cluster.State) (gaps []quorum.BrokenLink) {
 	for _, m := range s.Nodes {
 		r, _ := n.recent(m.ID)
 		for _, id := range without(r.Misses, n.id) {
-			gaps = append(gaps, brokenLink{m.Name, n.nameOf(id)})
+			gaps = append(gaps, quorum.BrokenLink{m.ID, id})
 		}
 	}
 	return gaps
@@ -66,14 +61,14 @@ func (n *Node) gaps(s *cluster.State) (gaps []brokenLink) {
 
 // faultyLinks returns the links that carry only small messages, including this node's own. They
 // count as gaps, because the two nodes could not replicate to each other.
-func (n *Node) faultyLinks(s *cluster.State) (gaps []brokenLink) {
+func (n *Node) faultyLinks(s *cluster.State) (gaps []quorum.BrokenLink) {
 	for _, m := range s.Nodes {
 		r, _ := n.recent(m.ID)
 		if m.ID == n.id {
 			r.Impaired = n.impaired()
 		}
 		for _, id := range r.Impaired {
-			gaps = append(gaps, brokenLink{m.Name, n.nameOf(id)})
+			gaps = append(gaps, quorum.BrokenLink{m.ID, id})
 		}
 	}
 	return gaps
@@ -101,57 +96,19 @@ func (n *Node) reachedBy(s *cluster.State, node uint64) (names []string) {
 	return names
 }
 
-// apart removes nodes from good until the remaining ones all reach each other. It returns one
-// reason for each removed node.
-func apart(good map[string]bool, gaps []brokenLink) (why []string) {
-	for _, g := range gaps {
-		if good[g[0]] && good[g[1]] {
-			good[g[1]] = false
-			why = append(why, g[0]+" does not reach "+g[1])
-		}
-	}
-	return why
-}
-
 // findMargins computes how many more nodes may fail: for each volume, and for the cluster, which
-// gets the minimum over the volumes and the cluster group. gaps lists the pairs of nodes in which
-// one does not reach the other.
-func (st *Status) findMargins(gaps []brokenLink) {
-	st.Margin = st.ownMargin(gaps)
+// gets the minimum over the volumes and the cluster group. Without the cluster group no guest disk
+// can be created, and an agent that starts cannot serve.
+func (st *Status) findMargins() {
+	t := st.tally(nil, 0)
+	st.Margin = Margin{MayFail: max(0, t.spare), Reason: cmp.Or(t.briefly(), st.tooFew())}
 	for i := range slices.Backward(st.Volumes) { // backward, so that the first volume wins a tie
 		v := &st.Volumes[i]
-		v.Margin = st.marginOf(v, gaps)
+		v.Margin = st.marginOf(v)
 		if m := v.Margin; m.MayFail < st.Margin.MayFail || m.MayFail == st.Margin.MayFail && m.Reason != "" {
 			st.Margin = m
 		}
 	}
-}
-
-// spare returns how many of the good voters can fail while a majority of all voters remains.
-func spare(good, voters int) int { return max(0, good-(voters/2+1)) }
-
-// clusterVoters returns the voters of the cluster group.
-func (st *Status) clusterVoters() []NodeStatus {
-	voters := slices.DeleteFunc(slices.Clone(st.Nodes), func(n NodeStatus) bool { return n.Joining || n.Lost })
-	if keepers := slices.DeleteFunc(slices.Clone(voters), func(n NodeStatus) bool { return n.Witness }); len(keepers)%2 == 1 {
-		return keepers
-	}
-	return voters
-}
-
-// ownMargin returns the margin of the cluster group. Without that group no guest disk can be
-// created, and an agent that starts cannot serve.
-func (st *Status) ownMargin(gaps []brokenLink) Margin {
-	voters := st.clusterVoters()
-	var why []string
-	good := map[string]bool{}
-	for _, n := range voters {
-		if good[n.Name] = n.Connected; !n.Connected {
-			why = append(why, n.Name+" is not connected")
-		}
-	}
-	why = append(why, apart(good, gaps)...)
-	return Margin{MayFail: spare(len(voters)-len(why), len(voters)), Reason: cmp.Or(strings.Join(why, ", "), st.tooFew())}
 }
 
 // tooFew describes the nodes that must join before the cluster can tolerate a failure. It returns
@@ -178,7 +135,7 @@ func (st *Status) tooFew() string {
 	return ""
 }
 
-func (st *Status) marginOf(v *VolumeStatus, gaps []brokenLink) Margin {
+func (st *Status) marginOf(v *VolumeStatus) Margin {
 	switch {
 	case v.Newest != "":
 		return Margin{Reason: fmt.Sprintf("volume %s waits for %s, which alone has its newest writes", v.Name, v.Newest)}
@@ -187,41 +144,10 @@ func (st *Status) marginOf(v *VolumeStatus, gaps []brokenLink) Margin {
 	case len(v.Replicas) == 1:
 		return Margin{Reason: fmt.Sprintf("volume %s is on %s alone; %s", v.Name, v.Primary, cmp.Or(st.tooFew(), "see trinas volume replicas"))}
 	}
-	// While a volume moves, all replicas count as voters, although some have no vote yet. The
-	// margin is thus never overstated.
-	var why []string
-	good := map[string]bool{}
-	for _, r := range v.Replicas {
-		trouble := st.troubleOf(v, r)
-		if good[r.Node] = trouble == ""; trouble != "" {
-			why = append(why, r.Node+" "+trouble)
-		}
-	}
-	why = append(why, apart(good, gaps)...)
-	m := Margin{MayFail: spare(len(v.Replicas)-len(why), len(v.Replicas)), Reason: strings.Join(why, ", ")}
+	t := st.tally(v, 0)
+	m := Margin{MayFail: max(0, t.spare), Reason: t.briefly()}
 	if m.Reason == "" && m.MayFail == 0 {
 		m.Reason = fmt.Sprintf("volume %s lacks a replica; %s", v.Name, cmp.Or(st.tooFew(), "see trinas volume rebuild"))
 	}
 	return m
-}
-
-// troubleOf returns the reason why a volume cannot rely on a replica, or "" if it can.
-func (st *Status) troubleOf(v *VolumeStatus, r ReplicaStatus) string {
-	behind := r.LagBytes
-	if r.Resync != nil {
-		behind = r.Resync.TotalBytes - min(r.Resync.DoneBytes, r.Resync.TotalBytes)
-	}
-	switch {
-	case !slices.ContainsFunc(st.Nodes, func(n NodeStatus) bool { return n.Name == r.Node && n.Connected }):
-		return "is not connected"
-	case r.State == UpToDate:
-		return ""
-	case r.State == Failed:
-		return "has a failed replica of " + v.Name
-	case r.Role == RoleWitness:
-		return "does not vote for " + v.Name
-	case behind > 0:
-		return "is behind by " + text.Bytes(behind)
-	}
-	return "is not known to have all of " + v.Name
 }

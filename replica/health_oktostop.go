@@ -1,10 +1,12 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strings"
+
+	"trinas/replica/internal/quorum"
 )
 
 // Blocker is a volume, or the cluster state, that would be unavailable if a node stopped now.
@@ -43,60 +45,27 @@ func (n *Node) StopBlockers(ctx context.Context, name string) ([]Blocker, error)
 		_, answered := fresh[st.Nodes[i].ID]
 		st.Nodes[i].Connected = st.Nodes[i].Connected && (answered || st.Nodes[i].ID == n.id)
 	}
-	gaps := append(n.gaps(&s), n.faultyLinks(&s)...)
-	forgetful := func(node string) bool {
-		id := st.node(node).ID
-		return fresh[id].Forgot || id == n.id && n.hasLostState()
-	}
-	return st.stopBlockers(name, gaps, forgetful), nil
+	return st.stopBlockers(st.node(name).ID), nil
 }
 
-func (st *Status) stopBlockers(stopping string, gaps []brokenLink, forgetful func(node string) bool) []Blocker {
+// stopBlockers lists the groups in which a node votes, and which have no majority without it.
+func (st *Status) stopBlockers(stopping uint64) []Blocker {
 	blockers := []Blocker{}
-	// check adds a blocker if a group would lose its majority. troubles holds the reason for each
-	// voter that cannot be relied on.
-	check := func(volume string, voters []string, troubles map[string]string) {
-		if !slices.Contains(voters, stopping) {
-			return
-		}
-		var why []string
-		good := map[string]bool{}
-		for _, node := range voters {
-			switch {
-			case node == stopping:
-			case !st.node(node).Connected:
-				why = append(why, node+" is unreachable")
-			case troubles[node] != "":
-				why = append(why, troubles[node])
-			case forgetful(node):
-				why = append(why, node+" was restored from a backup and has no vote yet")
-			default:
-				good[node] = true
-			}
-		}
-		why = append(why, apart(good, gaps)...)
-		switch majority := len(voters)/2 + 1; {
-		case len(voters)-1 < majority:
-			blockers = append(blockers, Blocker{Volume: volume, Reason: "it needs all of its nodes: " + strings.Join(voters, ", "), Permanent: true})
-		case len(voters)-1-len(why) < majority:
-			blockers = append(blockers, Blocker{Volume: volume, Reason: strings.Join(why, ", and ")})
+	check := func(name string, t tally) {
+		switch {
+		case t.spare >= 0 || !t.voters.Contains(stopping):
+		// There would be no majority even if all other members were well and had their votes.
+		case !quorum.Of(t.members).HasMajority(without(t.members, stopping)):
+			blockers = append(blockers, Blocker{Volume: name, Reason: "it needs all of its nodes: " + strings.Join(st.namesOf(t.members), ", "), Permanent: true})
+		default:
+			blockers = append(blockers, Blocker{Volume: name, Reason: cmp.Or(t.explain(), "its voters are changing")})
 		}
 	}
 	for i := range st.Volumes {
-		v := &st.Volumes[i]
-		var voters []string
-		troubles := map[string]string{}
-		for _, r := range v.Replicas {
-			voters, troubles[r.Node] = append(voters, r.Node), st.replicaTrouble(v, r)
-		}
-		check(v.Name, voters, troubles)
+		check(st.Volumes[i].Name, st.tally(&st.Volumes[i], stopping))
 	}
-	var voters []string
-	for _, n := range st.clusterVoters() {
-		voters = append(voters, n.Name)
-	}
-	if len(voters) > 1 { // in a single-node cluster no other node is affected
-		check("", voters, nil)
+	if t := st.tally(nil, stopping); len(t.members) > 1 { // in a single-node cluster no other node is affected
+		check("", t)
 	}
 	return blockers
 }

@@ -9,6 +9,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/link"
+	"trinas/replica/internal/quorum"
 	"trinas/replica/text"
 )
 
@@ -44,6 +45,8 @@ const (
 	nextFreeSpace = "delete images or snapshots, discard unused blocks, or enlarge the file systems; then resume paused guests"
 
 	checkNodeFull = "node-full" // its text begins with the node's name
+
+	checkWitnessFailed = "witness-failed"
 
 	// slowWitness is the latency of a synced write at which a witness is reported as slow. A
 	// failover needs several such writes in a row.
@@ -85,7 +88,7 @@ func (n *Node) ownProblems() (l problemList) {
 	}
 	if n.IsWitness() {
 		if err := n.witness.Failure(); err != nil {
-			l.add(Warning, "witness-failed", "repair its disk", "the witness %s cannot store its votes: %v", name, err)
+			l.add(Warning, checkWitnessFailed, "repair its disk", "the witness %s cannot store its votes: %v", name, err)
 		} else if took := n.witness.SaveTime(); took >= slowWitness {
 			l.add(Warning, "witness-slow", "move its data directory to a faster disk",
 				"the witness %s takes %s for a synced write, and a failover takes several times as long", name, took.Round(100*time.Millisecond))
@@ -155,7 +158,7 @@ func (st *Status) node(name string) *NodeStatus {
 
 // judge sets st.Health from the rest of st and from the problems that the nodes have reported.
 // leaderless is how long this node has known no primary of the cluster group.
-func (st *Status) judge(reported []Problem, gaps []brokenLink, leaderless time.Duration) {
+func (st *Status) judge(reported []Problem, gaps []quorum.BrokenLink, leaderless time.Duration) {
 	l := problemList{}
 	for _, w := range st.Waits {
 		if w.Refused {
@@ -173,8 +176,8 @@ func (st *Status) judge(reported []Problem, gaps []brokenLink, leaderless time.D
 		l.addNode(st, &st.Nodes[i])
 	}
 	for _, g := range gaps {
-		if st.node(g[0]).Connected && st.node(g[1]).Connected {
-			l.addCut(g[0], g[1])
+		if a, b := st.nodeByID(g[0]), st.nodeByID(g[1]); a.Connected && b.Connected {
+			l.addCut(a.Name, b.Name)
 		}
 	}
 	l.addAll(reported...)
@@ -182,7 +185,11 @@ func (st *Status) judge(reported []Problem, gaps []brokenLink, leaderless time.D
 		l.addVolume(st, &st.Volumes[i])
 	}
 	if st.Margin.MayFail == 0 && len(l) == 0 {
-		l.add(Warning, "no-redundancy", "add nodes or replicas (trinas token, trinas volume replicas), or wait for a move to finish", "%s", st.Margin)
+		next := "add nodes or replicas (trinas token, trinas volume replicas), or wait for a move to finish"
+		if len(st.tally(nil, 0).faults) > 0 {
+			next = "stop no other node; if it lasts, see trinas node list, and the journal of that node"
+		}
+		l.add(Warning, "no-redundancy", next, "%s", st.Margin)
 	}
 	slices.SortStableFunc(l, func(a, b Problem) int { return cmp.Compare(b.Severity.Code(), a.Severity.Code()) })
 	if st.Health = (ClusterHealth{Verdict: OK, Problems: l}); len(l) > 0 {
@@ -193,12 +200,19 @@ func (st *Status) judge(reported []Problem, gaps []brokenLink, leaderless time.D
 // addClusterState reports a cluster group without a primary. It ignores an election and this node's
 // startup, because neither delays anything for long.
 func (l *problemList) addClusterState(st *Status, leaderless time.Duration) {
-	voters := st.clusterVoters()
-	connected := len(slices.DeleteFunc(slices.Clone(voters), func(n NodeStatus) bool { return !n.Connected }))
-	hearsPrimary := !st.Node.Witness || slices.ContainsFunc(voters, func(n NodeStatus) bool { return n.Witness })
-	if st.Cluster.Primary == "" && (connected <= len(voters)/2 || hearsPrimary && leaderless >= WaitLimit) {
-		l.add(Critical, "no-majority", "start the nodes that are down, or repair the network; see trinas status if they are lost permanently",
-			"the cluster's state has no primary, so volumes and nodes cannot be changed")
+	const next = "start the nodes that are down, or repair the network; see trinas status if they are lost permanently"
+	voters := st.cluster.Voters
+	majority := voters.HasMajority(slices.DeleteFunc(voters.All(), func(id uint64) bool {
+		n := st.nodeByID(id)
+		return !n.Connected || n.clusterFailed
+	}))
+	hearsPrimary := !st.Node.Witness || voters.Contains(st.Node.ID)
+	switch {
+	case st.Cluster.Primary == "" && (!majority || hearsPrimary && leaderless >= WaitLimit):
+		l.add(Critical, "no-majority", next, "the cluster's state has no primary, so volumes and nodes cannot be changed")
+	// A primary does not step down while a witness answers, even if that witness cannot store its votes.
+	case st.Cluster.Primary == st.Node.Name && !majority:
+		l.add(Critical, "no-majority", next, "the cluster's state has no majority, so volumes and nodes cannot be changed: %s", st.tally(nil, 0).explain())
 	}
 }
 
@@ -250,33 +264,13 @@ func (l *problemList) addVolume(st *Status, v *VolumeStatus) {
 			l.add(Warning, "replica-failed", fmt.Sprintf("fix that cause; then trinas volume retry %s, or trinas volume rebuild %[1]s, on %s", v.Name, r.Node),
 				"the replica of volume %s on %s has failed: %s", v.Name, r.Node, r.Reason)
 		case v.Primary != "" && r.State != UpToDate && st.node(r.Node).Connected:
-			l.add(Warning, "replica-behind", "stop no other node until trinas status shows it UpToDate", "%s", st.replicaTrouble(v, r))
+			l.add(Warning, "replica-behind", "stop no other node until trinas status shows it UpToDate", "%s", st.faultOf(v, st.node(r.Node)).sentence)
 		}
 		if r.Damaged > 0 {
 			l.add(Warning, "replica-damaged", fmt.Sprintf("check that disk, then trinas verify %s --repair", v.Name),
 				"the replica of volume %s on %s has %d damaged ranges", v.Name, r.Node, r.Damaged)
 		}
 	}
-}
-
-// replicaTrouble returns a sentence that explains why a replica cannot store a write now, or "" if
-// it can.
-func (st *Status) replicaTrouble(v *VolumeStatus, r ReplicaStatus) string {
-	switch s := r.Resync; {
-	case r.State == UpToDate && r.Reason == "":
-		return ""
-	case !st.node(r.Node).Connected:
-		return r.Node + " is unreachable"
-	case r.Role == RoleWitness:
-		return fmt.Sprintf("the witness %s does not vote for volume %s", r.Node, v.Name)
-	case r.State == Failed:
-		return fmt.Sprintf("the replica of volume %s on %s has failed", v.Name, r.Node)
-	case r.Reason != "":
-		return r.Node + " is out of space"
-	case s != nil:
-		return fmt.Sprintf("the replica of volume %s on %s is resyncing, with %s left", v.Name, r.Node, text.Bytes(s.TotalBytes-min(s.DoneBytes, s.TotalBytes)))
-	}
-	return fmt.Sprintf("the replica of volume %s on %s is not up to date", v.Name, r.Node)
 }
 
 func (st *Status) explainNoPrimary(v *VolumeStatus) (reason, next string) {

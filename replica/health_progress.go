@@ -4,6 +4,8 @@ import (
 	"maps"
 	"math"
 	"slices"
+
+	"trinas/replica/cluster"
 )
 
 // LoopProgress is the progress of one of the node's essential loops. A loop hangs if it stays Busy
@@ -53,6 +55,7 @@ type Summary struct {
 	Failed             []string // volumes whose local replica is out of service
 	Resyncs            []Resync // local replicas that are resyncing
 	Connected, Nodes   int      // reachable nodes, including this one, and all nodes
+	Minority           bool     // the reachable nodes are no majority of the cluster group's voters
 	LogSlow            bool     // the log's disk is slow
 	Witness            bool     // this node is a witness
 }
@@ -65,7 +68,7 @@ type Resync struct {
 
 // Summary returns the state of this node. It never waits for another node.
 func (n *Node) Summary() Summary {
-	out := Summary{Connected: 1, Nodes: 1, LogSlow: n.speed.isSlow(), Witness: n.IsWitness()}
+	out := Summary{Connected: 1, Nodes: 1, Minority: !n.reachOf(cluster.Group).majority, LogSlow: n.speed.isSlow(), Witness: n.IsWitness()}
 	for _, w := range n.delays.now() {
 		out.Waiting = append(out.Waiting, w.Volume)
 	}

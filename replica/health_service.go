@@ -11,6 +11,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
+	"trinas/replica/internal/quorum"
 
 	"trinas/replica/volume"
 )
@@ -141,8 +142,7 @@ func (n *Node) Unprotected(ctx context.Context) (reasons []string) {
 
 // checkService fills in whether this node can serve a volume.
 func (n *Node) checkService(s *Service, v *cluster.Volume) {
-	majority := len(v.Replicas)/2 + 1
-	reached, since := n.reach(v, majority)
+	r := n.reachOf(uint64(v.ID))
 	g := n.group(uint64(v.ID))
 	if g != nil && g.Volume != nil {
 		if leader := g.Leader(); leader != 0 && (leader == n.id || n.net.Connected(leader)) {
@@ -152,10 +152,10 @@ func (n *Node) checkService(s *Service, v *cluster.Volume) {
 	switch {
 	case n.IsWitness():
 		s.CutOff, s.Reason = true, ErrWitness.Error()
-	case len(reached) < majority:
-		s.CutOff = since >= cutOffTime
+	case !r.majority:
+		s.CutOff = r.cutOff
 		s.Reason = fmt.Sprintf("this node reaches %s of the %d nodes that keep volume %q (%s), and %d are needed",
-			orNobody(n.names(reached)), len(v.Replicas), v.Name, strings.Join(n.names(ids16(v.Replicas)), ", "), majority)
+			orNobody(n.names(ids16(r.reached))), len(r.voters), v.Name, strings.Join(n.names(ids16(r.voters)), ", "), quorum.Majority(len(r.voters)))
 	// Without a local replica, the other nodes know the leader.
 	case s.Primary != "" || g == nil || g.Volume == nil:
 		s.Serving = true
@@ -165,34 +165,6 @@ func (n *Node) checkService(s *Service, v *cluster.Volume) {
 			s.CutOff, s.Reason = n.sessions.age(id, n.opt.Clock()) >= cutOffTime, n.newestText(v.Name, id)
 		}
 	}
-}
-
-// reach returns the reachable nodes that have a replica of v, including this node if its replica is
-// in service. since is how long there have been fewer than majority of them.
-func (n *Node) reach(v *cluster.Volume, majority int) (nodes []uint16, since time.Duration) {
-	now := n.opt.Clock()
-	var ages []time.Duration
-	for _, id := range v.Replicas {
-		age := time.Duration(0)
-		if id == n.id {
-			if g := n.group(uint64(v.ID)); g == nil || g.Volume == nil {
-				continue // out of service
-			}
-		} else if !n.net.Connected(id) {
-			if age = n.sessions.age(id, now); age == 0 {
-				age = 1 // nonzero, because the node is not connected now
-			}
-		}
-		if age == 0 {
-			nodes = append(nodes, uint16(id))
-		}
-		ages = append(ages, age)
-	}
-	slices.Sort(ages)
-	if len(ages) < majority {
-		return nodes, cutOffTime
-	}
-	return nodes, ages[majority-1]
 }
 
 func ids16(ids []uint64) []uint16 {

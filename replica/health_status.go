@@ -7,6 +7,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
+	"trinas/replica/internal/quorum"
 
 	"trinas/replica/volume"
 )
@@ -23,6 +24,11 @@ type Status struct {
 
 	Health ClusterHealth `json:"health,omitzero"`
 	Waits  []Wait        `json:"waits,omitempty"` // from all nodes that answer
+
+	// The input of tally. It is not part of the JSON, so clients use Margin and Health.
+	cluster        groupReport
+	clusterMembers []uint64 // see expectedVoters
+	brokenLinks    []quorum.BrokenLink
 }
 
 // ClusterStatus identifies the cluster. Primary is the leader of the cluster group, or "" while
@@ -102,6 +108,9 @@ type NodeStatus struct {
 	// ClockAhead is how far the node's wall clock is ahead of that of most nodes. It is 0 if the
 	// offset is unknown or at most 5 s.
 	ClockAhead time.Duration `json:"clock_ahead_ns,omitempty"`
+
+	restored      bool // it was restored from a backup, and has no vote in some group
+	clusterFailed bool // see report.clusterFailed
 }
 
 // ReachedByList returns the content of ReachedBy, or nil.
@@ -167,6 +176,7 @@ type VolumeStatus struct {
 	Margin Margin `json:"margin,omitzero"`
 
 	primary uint64
+	voters  quorum.Voters
 }
 
 // FreeKnown reports whether FreeBytes is known. It is not until the primary has reported.
@@ -277,6 +287,12 @@ func (n *Node) status(fresh map[uint64]report) Status {
 	own := n.ownReport()
 	known, failed := n.mergeVolumeReports(own, fresh)
 	clocks := n.clocksOff()
+	var led bool
+	if out.cluster, led = own.Groups[cluster.Group]; !led {
+		out.cluster = n.reportOnGroup(&s, cluster.Group)
+	}
+	out.clusterMembers = expectedVoters(&s, cluster.Group)
+	var problems []Problem
 	for i := range s.Nodes {
 		m := &s.Nodes[i]
 		ns := NodeStatus{ID: m.ID, Name: m.Name, Address: n.addressOf(*m), Twice: n.duplicates.of(m.ID), Witness: m.Witness,
@@ -293,6 +309,14 @@ func (n *Node) status(fresh map[uint64]report) Status {
 		if links := n.links.monitor.Links(m.ID); len(links) > 0 {
 			ns.Links = &links
 		}
+		r := own
+		if m.ID != n.id {
+			r, _ = n.recent(m.ID)
+		}
+		if m.ID == n.id || n.net.Connected(m.ID) {
+			out.Waits, problems = append(out.Waits, r.Waits...), append(problems, r.Problems...)
+			ns.restored, ns.clusterFailed = r.Forgot, r.clusterFailed()
+		}
 		if m.ID == n.id {
 			out.Node = ns
 		}
@@ -306,6 +330,7 @@ func (n *Node) status(fresh map[uint64]report) Status {
 			vs = n.localVolumeStatus(&v)
 		}
 		vs.Clients, vs.Leaving, vs.TrashSec = rulesOf(v), n.names(ids16(v.Leaving)), int64(n.TrashTime(v.ID).Seconds())
+		vs.voters = n.reportOnGroup(&s, uint64(v.ID)).Voters
 		for i := range vs.Replicas {
 			r := &vs.Replicas[i]
 			if m := s.NodeNamed(r.Node); m != nil && m.Witness {
@@ -329,19 +354,10 @@ func (n *Node) status(fresh map[uint64]report) Status {
 	}
 	slices.SortFunc(out.Volumes, func(a, b VolumeStatus) int { return int(a.ID) - int(b.ID) })
 	gaps := n.gaps(&s)
-	out.findMargins(append(n.faultyLinks(&s), gaps...))
+	out.brokenLinks = append(n.faultyLinks(&s), gaps...)
+	out.findMargins()
 	if keepers := slices.DeleteFunc(s.Seated(), func(m cluster.Member) bool { return m.Witness }); len(keepers) == 2 && s.Witness() != nil {
 		out.Cluster.SplitWinner = name(n.splitWinner(keepers[0].ID, keepers[1].ID))
-	}
-	var problems []Problem
-	for _, m := range s.Nodes {
-		r := own
-		if m.ID != n.id {
-			r, _ = n.recent(m.ID)
-		}
-		if m.ID == n.id || n.net.Connected(m.ID) {
-			out.Waits, problems = append(out.Waits, r.Waits...), append(problems, r.Problems...)
-		}
 	}
 	out.judge(problems, gaps, n.opt.Clock()-max(n.links.opened, time.Duration(n.clusterLed.Load())))
 	return out

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"trinas/replica/cluster"
+	"trinas/replica/internal/quorum"
 
 	"trinas/replica/disk"
 	"trinas/replica/volume"
@@ -247,7 +248,7 @@ func (s *survival) remainingReplicas(v *cluster.Volume, forced bool, self uint64
 		return []uint64{self}
 	}
 	left := slices.DeleteFunc(slices.Clone(v.Replicas), func(id uint64) bool { return slices.Contains(s.Lost, id) })
-	if 2*len(left) <= len(v.Replicas) {
+	if !quorum.Of(v.Replicas).HasMajority(left) {
 		return nil
 	}
 	return left

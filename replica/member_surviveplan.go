@@ -10,6 +10,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
+	"trinas/replica/internal/quorum"
 	"trinas/replica/volume"
 )
 
@@ -273,7 +274,7 @@ func (n *Node) majorityWithout(group uint64, members, lost []uint64) bool {
 		}
 	}
 	left := slices.DeleteFunc(slices.Clone(members), func(id uint64) bool { return slices.Contains(lost, id) })
-	return 2*len(left) > len(members)
+	return quorum.Of(members).HasMajority(left)
 }
 
 // moment converts nanoseconds since 1970 to a time. It returns the zero time for 0.

@@ -8,6 +8,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
+	"trinas/replica/internal/quorum"
 )
 
 // admitMembers performs at most one membership step, and only on the leader of the cluster group.
@@ -85,8 +86,9 @@ const (
 func nextStep(s cluster.State, st *group.Status, now time.Time, connected func(uint64) bool) (memberStep, cluster.Member) {
 	for _, id := range slices.Sorted(maps.Keys(st.Members)) { // voters and learners
 		// A leaving witness stays in the group as long as there is no majority without it.
-		away := slices.DeleteFunc(slices.Clone(st.Voters), connected)
-		needed := s.IsWitness(id) && st.Votes(id) && connected(id) && 2*len(away) >= len(st.Voters)-1
+		others := without(st.Voters, id)
+		up := slices.DeleteFunc(slices.Clone(others), func(id uint64) bool { return !connected(id) })
+		needed := s.IsWitness(id) && st.Votes(id) && connected(id) && !quorum.Of(others).HasMajority(up)
 		if m := s.Node(id); m == nil || m.Lost != 0 || s.Emptied(id) && !needed {
 			return stepForget, cluster.Member{ID: id}
 		}

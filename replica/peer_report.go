@@ -74,8 +74,17 @@ type report struct {
 	// Damage is the sender's NodeStatus.Damage. Versions up to 7c4ed1d omit it.
 	Damage string `json:"damage,omitempty"`
 
+	// Groups describes the groups that the sender leads, by ID. Versions up to 7c4ed1d omit it.
+	Groups map[uint64]groupReport `json:"groups,omitempty"`
+
 	ahead      time.Duration // the sender's wall clock minus this node's
 	connection uint64        // the connection that carried the request (sessions.connection)
+}
+
+// clusterFailed reports whether the sender's disk keeps it from voting in the cluster group.
+func (r *report) clusterFailed() bool {
+	_, failed := r.Failed[cluster.Group]
+	return failed || slices.ContainsFunc(r.Problems, func(p Problem) bool { return p.Check == checkWitnessFailed })
 }
 
 // Gather fetches the other nodes' reports, so that Status and HostReports have them when they are
@@ -149,7 +158,7 @@ func (n *Node) answerStatus(from uint64, reply []byte) ([]byte, error) {
 func (n *Node) ownReport() report {
 	s := n.cluster.State()
 	out := report{Overlooked: n.oneWayLinks.told.Load(), Members: s.Nodes, Leads: []VolumeStatus{}, Resyncs: map[volume.ID]group.ResyncStatus{},
-		Failed: map[volume.ID]string{}}
+		Failed: map[volume.ID]string{}, Groups: map[uint64]groupReport{}}
 	out.announceFeatures()
 	n.reportKeys(&out)
 	room, _ := n.freeSpaceOn(n.id)
@@ -180,11 +189,14 @@ func (n *Node) ownReport() report {
 		if r := g.Resyncs(); r != nil {
 			out.Resyncs[volume.ID(g.ID)] = *r
 		}
-		if g.Volume == nil || g.Leader() != n.id {
+		if g.Leader() != n.id {
 			continue
 		}
 		st, _ := g.Status()
 		if !st.Leads {
+			continue
+		}
+		if out.Groups[g.ID] = n.reportGroup(g, &st); g.Volume == nil {
 			continue
 		}
 		stat := g.Volume.Stat()

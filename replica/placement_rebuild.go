@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
+	"trinas/replica/internal/quorum"
 
 	"trinas/replica/disk"
 	"trinas/replica/volume"
@@ -209,23 +210,20 @@ func (n *Node) RebuildReplica(ctx context.Context, name string, discard bool) er
 
 // mayRebuild returns an error if a rebuild would lose the last good copy, or is impossible.
 func (n *Node) mayRebuild(ctx context.Context, v *cluster.Volume, failed, discard bool) error {
-	here, majority := slices.Contains(v.Replicas, n.id), len(v.Replicas)/2+1
+	here := slices.Contains(v.Replicas, n.id)
 	st := n.status(n.gatherReports(ctx, leaderWait, leaderWait))
 	i := slices.IndexFunc(st.Volumes, func(s VolumeStatus) bool { return s.ID == v.ID })
 	if i < 0 {
 		return fmt.Errorf("volume %q: %w (see trinas volume list)", v.Name, ErrNoVolume)
 	}
 	vs := st.Volumes[i]
-	var good, other []string
+	var other []string
 	for _, r := range vs.Replicas {
-		switch m := n.memberNamed(r.Node); {
-		case r.Node == n.identity.Name:
-		case m == nil || !slices.Contains(v.Replicas, m.ID):
+		if m := n.memberNamed(r.Node); r.Node != n.identity.Name && (m == nil || !slices.Contains(v.Replicas, m.ID)) {
 			other = append(other, r.Node) // being rebuilt on that node
-		case r.State == UpToDate:
-			good = append(good, r.Node)
 		}
 	}
+	t := st.tally(&vs, n.id)
 	switch {
 	case here && !failed:
 		return fmt.Errorf("the replica of volume %q on node %s is not out of service: trinas verify finds what is damaged in it, and repairs it", v.Name, n.identity.Name)
@@ -239,9 +237,9 @@ func (n *Node) mayRebuild(ctx context.Context, v *cluster.Volume, failed, discar
 		return fmt.Errorf("volume %q lacks a replica: rebuild that one first (trinas volume rebuild, on its node)", v.Name)
 	case !here && !v.UnderReplicated():
 		return fmt.Errorf("node %q has no replica of volume %q, which lacks none (see trinas status)", n.identity.Name, v.Name)
-	case here && len(good) < majority:
+	case here && !t.voters.HasMajority(t.current):
 		return fmt.Errorf("volume %q would be left without a majority that has everything: %d of its other replicas are UpToDate (%s), and %d are needed; "+
-			"bring the others up first (trinas status)", v.Name, len(good), orNobody(good), majority)
+			"bring the others up first (trinas status)", v.Name, len(t.current), orNobody(st.namesOf(t.current)), quorum.Majority(len(t.voters.All())))
 	}
 	room, _ := n.freeSpaceOn(n.id)
 	if !discard && room < vs.UsedBytes {

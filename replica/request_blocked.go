@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"trinas/replica/internal/quorum"
 	"trinas/replica/volume"
 )
 
@@ -89,11 +90,22 @@ func (w *blockedRequests) files(vol volume.ID, now time.Duration) []volume.FileI
 type Stuck struct {
 	Volume   string
 	Reason   string
-	Replicas []string // the nodes that store the volume; a majority of them could serve it
+	Replicas []string // the volume's voters; a majority of them could serve it
 	// Paths are the files that requests wait for, relative to the volume's root. For a request that
 	// names a file in a directory, the path is that of the directory, and "" for the root. Paths is
 	// nil if this node has no replica in which to look them up.
 	Paths []string
+}
+
+// CouldServe reports whether the nodes for which up returns true are a majority of Replicas.
+func (s Stuck) CouldServe(up func(node string) bool) bool {
+	count := 0
+	for _, node := range s.Replicas {
+		if up(node) {
+			count++
+		}
+	}
+	return count >= quorum.Majority(len(s.Replicas))
 }
 
 // Stuck returns the volumes that are stuck on this node, sorted by name. It never blocks.
@@ -110,7 +122,7 @@ func (n *Node) Stuck() []Stuck {
 		if n.checkService(&s, v); !s.CutOff {
 			continue
 		}
-		stuck := Stuck{Volume: v.Name, Reason: s.Reason, Replicas: n.names(ids16(v.Replicas))}
+		stuck := Stuck{Volume: v.Name, Reason: s.Reason, Replicas: n.names(ids16(n.reachOf(uint64(v.ID)).voters))}
 		if g := n.group(uint64(v.ID)); g != nil && g.Volume != nil {
 			paths := g.Volume.Paths(files...)
 			stuck.Paths = []string{}

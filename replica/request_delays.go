@@ -228,29 +228,24 @@ func (st *Status) volume(id volume.ID) *VolumeStatus {
 // and the next step for the admin.
 func (st *Status) explainWait(id volume.ID, refused bool) (reason, next string) {
 	v := st.volume(id)
-	var troubles []string
-	for _, r := range v.Replicas {
-		if trouble := st.replicaTrouble(v, r); trouble != "" {
-			troubles = append(troubles, trouble)
-		}
-	}
-	full := st.fullNodes(v)
+	t, fullIDs := st.tally(v, 0), st.fullNodes(v)
+	full := st.namesOf(fullIDs)
 	switch primary := st.node(v.Primary); {
 	case refused && v.atQuota():
 		return "the volume has reached its quota", v.nextQuota()
 	case refused:
 		return "the volume is full", nextFreeSpace
-	case len(full) > len(v.Replicas)/2:
+	case t.voters.HasMajority(fullIDs):
 		return "no space is left on " + strings.Join(full, ", "), nextFreeSpace
 	case v.Primary == "":
 		return st.explainNoPrimary(v)
 	case linkInUse(primary).State.Faulty():
 		return fmt.Sprintf("the link to the primary, %s, %s", v.Primary, linkText(linkInUse(primary).State)), nextNetwork
-	case len(v.Replicas)-len(troubles) <= len(v.Replicas)/2 && len(full) > 0:
-		return "a majority of the replicas has to store each write, and " + strings.Join(troubles, ", and "),
+	case t.spare < 0 && len(full) > 0:
+		return "a majority of the replicas has to store each write, and " + t.explain(),
 			"free some space on " + strings.Join(full, ", ") + ", and start the nodes that are down"
-	case len(v.Replicas)-len(troubles) <= len(v.Replicas)/2:
-		return "a majority of the replicas has to store each write, and " + strings.Join(troubles, ", and "),
+	case t.spare < 0:
+		return "a majority of the replicas has to store each write, and " + t.explain(),
 			"start the nodes that are down, and let a resync finish: trinas status shows its progress"
 	case primary.HealthReason != "":
 		return fmt.Sprintf("the primary, %s, does not answer in time: %s", v.Primary, primary.HealthReason), "see trinas load, and the journal on " + v.Primary
@@ -260,11 +255,11 @@ func (st *Status) explainWait(id volume.ID, refused bool) (reason, next string) 
 }
 
 // fullNodes returns the nodes of a volume that report that they accept no new data.
-func (st *Status) fullNodes(v *VolumeStatus) (names []string) {
+func (st *Status) fullNodes(v *VolumeStatus) (ids []uint64) {
 	for _, r := range v.Replicas {
 		if slices.ContainsFunc(st.Health.Problems, func(p Problem) bool { return p.Check == checkNodeFull && strings.HasPrefix(p.Text, r.Node+" ") }) {
-			names = append(names, r.Node)
+			ids = append(ids, st.node(r.Node).ID)
 		}
 	}
-	return names
+	return ids
 }

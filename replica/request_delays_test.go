@@ -3,6 +3,8 @@ package replica
 import (
 	"strings"
 	"testing"
+
+	"trinas/replica/internal/quorum"
 )
 
 // Goal: when writes wait because nodes are out of space, the advice is to free space, and names those nodes.
@@ -16,8 +18,8 @@ func TestExplainWait_FullNodes(t *testing.T) {
 		{[]string{"n1", "n10", "n2"}, "no space is left on n1, n10, n2", "delete images or snapshots"},
 	} {
 		st := Status{
-			Nodes: []NodeStatus{{Name: "n1", Connected: true}, {Name: "n10", Connected: true}, {Name: "n2"}},
-			Volumes: []VolumeStatus{{ID: 7, Primary: "n1", Replicas: []ReplicaStatus{
+			Nodes: []NodeStatus{{ID: 1, Name: "n1", Connected: true}, {ID: 2, Name: "n10", Connected: true}, {ID: 3, Name: "n2"}},
+			Volumes: []VolumeStatus{{ID: 7, Primary: "n1", voters: quorum.Of([]uint64{1, 2, 3}), Replicas: []ReplicaStatus{
 				{Node: "n1", State: UpToDate}, {Node: "n10", State: Outdated}, {Node: "n2", State: Outdated}}}},
 		}
 		for _, name := range c.full {

@@ -88,7 +88,7 @@ func (r *report) forWitness() {
 // dropUntrustedFields removes the fields that a witness is not trusted with from a report that it has sent.
 // By reporting members and their keys, a witness could otherwise get any node admitted.
 func (r *report) dropUntrustedFields(id uint64) {
-	r.Leads, r.Waits, r.Members, r.Keys = nil, nil, nil, map[uint64]string{id: r.Keys[id]}
+	r.Leads, r.Groups, r.Waits, r.Members, r.Keys = nil, nil, nil, nil, map[uint64]string{id: r.Keys[id]}
 }
 
 func (n *Node) answerState(ctx context.Context, req, reply []byte) ([]byte, error) {

@@ -273,6 +273,7 @@ func (g *Group) changeConf(e *raftpb.Entry) (*raftpb.ConfState, error) {
 		before := g.raft.Status().Config.Voters.IDs()
 		cs := g.raft.ApplyConfChange(cc)
 		g.noteEntered(before, e.GetIndex())
+		g.publishVoters()
 		// Heartbeat responses from the old majority no longer count toward the lease.
 		g.lease.setVoters(g.view.Load(), g.raft.Status().Config.Voters)
 		changed <- cs

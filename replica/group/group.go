@@ -28,6 +28,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"trinas/replica/internal/quorum"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
 	"trinas/replica/wal"
@@ -165,8 +166,9 @@ type Group struct {
 
 	view     atomic.Pointer[View]
 	entered  atomic.Pointer[promotedVoters]
-	ticks    atomic.Uint64 // ticks handled; see Steps
-	election time.Duration // Options.Election
+	voters   atomic.Pointer[quorum.Voters] // see Voters
+	ticks    atomic.Uint64                 // ticks handled; see Steps
+	election time.Duration                 // Options.Election
 	proposed proposals
 	shares   fairShares
 	applied  watermark
@@ -424,6 +426,7 @@ func Open(c Config) (*Group, error) {
 		return nil, fmt.Errorf("start raft of %s: %w", name, err)
 	}
 	g.raft = rn
+	g.publishVoters()
 	hs := g.store.HardState()
 	g.term, g.vote = hs.GetTerm(), hs.GetVote()
 	if much := opt.LogBytes / 4; hs.GetCommit() > index && g.store.BytesAfter(index, much) == much {

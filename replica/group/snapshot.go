@@ -96,6 +96,7 @@ func (g *Group) restore(m *raftpb.Message) error {
 	g.applied.set(at)
 	own := g.ownSnapshot()
 	g.post(event{call: func() {
+		g.publishVoters()
 		g.lease.setVoters(g.view.Load(), g.raft.Status().Config.Voters)
 		g.store.Reset(index, term, nil)
 		g.durable = 0

@@ -6,8 +6,9 @@ import (
 	"slices"
 
 	"go.etcd.io/raft/v3"
-	"go.etcd.io/raft/v3/quorum"
 	"go.etcd.io/raft/v3/tracker"
+
+	"trinas/replica/internal/quorum"
 )
 
 // Status is the state of a group as seen by one member.
@@ -21,7 +22,7 @@ type Status struct {
 	Moving  bool                // the configuration is joint, or has a learner
 	Members map[uint64]Progress // as leader: all voters and learners
 
-	voters quorum.JointConfig
+	voters quorum.Voters
 }
 
 // Progress is a member's replication progress as seen by the leader.
@@ -37,11 +38,23 @@ func (s *Status) Votes(id uint64) bool { return slices.Contains(s.Voters, id) }
 
 // MajorityWithout reports whether the voters that are not in lost form a majority.
 func (s *Status) MajorityWithout(lost []uint64) bool {
-	votes := map[uint64]bool{}
-	for _, id := range s.Voters {
-		votes[id] = !slices.Contains(lost, id)
+	return s.voters.HasMajority(slices.DeleteFunc(s.voters.All(), func(id uint64) bool { return slices.Contains(lost, id) }))
+}
+
+// Voters returns the configuration that this member has applied. It is empty for an unconfigured
+// member. Unlike Status, it does not wait for the Raft loop. The caller must not modify the result.
+func (g *Group) Voters() quorum.Voters {
+	if v := g.voters.Load(); v != nil {
+		return *v
 	}
-	return s.voters.VoteResult(votes) == quorum.VoteWon
+	return quorum.Voters{}
+}
+
+// publishVoters updates the result of Voters. Raft loop owner only.
+func (g *Group) publishVoters() { g.voters.Store(new(votersOf(g.raft.Status()))) }
+
+func votersOf(st raft.Status) quorum.Voters {
+	return quorum.Voters{Incoming: st.Config.Voters[0].Slice(), Outgoing: st.Config.Voters[1].Slice()}
 }
 
 // Status returns the group's status; ok is false if the group is closed. It waits for the owner of
@@ -56,7 +69,7 @@ func (g *Group) Status() (s Status, ok bool) {
 func (g *Group) status() Status {
 	st, now := g.raft.Status(), g.opt.Clock()
 	v := st.Config.Voters
-	s := Status{Leads: st.RaftState == raft.StateLeader, Term: st.GetTerm(), Commit: st.GetCommit(), voters: v,
+	s := Status{Leads: st.RaftState == raft.StateLeader, Term: st.GetTerm(), Commit: st.GetCommit(), voters: votersOf(st),
 		Voters: slices.Sorted(maps.Keys(v.IDs())), Joint: len(v[1]) > 0, Moving: len(v[1])+len(st.Config.Learners) > 0,
 		Members: make(map[uint64]Progress, len(st.Progress))}
 	for id, pr := range st.Progress {

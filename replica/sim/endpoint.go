@@ -280,6 +280,7 @@ func (e *endpoint) Call(ctx context.Context, to uint64, parts ...[]byte) ([]byte
 			if e.net.isOlder(to) { // it does not know redirect-volume and exact times, and so does not say it
 				b = bytes.Replace(b, fmt.Appendf(nil, `"redirects":true,"addresses":true,"ops":%d,"grants":true,"witnesses":true,"receipts":true,`, volume.NewestOp), nil, 1)
 				b = bytes.Replace(b, []byte(`"keys":`), []byte(`"unknown":`), 1)
+				b = bytes.Replace(b, []byte(`"groups":`), []byte(`"unknown":`), 1)
 			}
 		}
 		if err != nil {

@@ -50,7 +50,7 @@ func TestCluster_Vitals(t *testing.T) {
 		c.Crash(primary)
 		c.Crash(others[1])
 		time.Sleep(10 * time.Second)
-		want = replica.Summary{Alone: []string{"v"}, Connected: 1, Nodes: 3}
+		want = replica.Summary{Alone: []string{"v"}, Connected: 1, Nodes: 3, Minority: true}
 		if got := c.Node(others[0]).Summary(); fmt.Sprint(got) != fmt.Sprint(want) {
 			t.Errorf("summary of a node alone %+v, want %+v", got, want)
 		}

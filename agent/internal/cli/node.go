@@ -35,7 +35,7 @@ func (c *cli) nodeList() *cobra.Command {
 - Healthy: nothing is wrong.
 - Degraded: the node serves, but a replica has failed or is resyncing, or the machine is overloaded.
 - Unfit: the node should get no new work. Its log has failed or is slow, its data directory is full,
-  or it is unreachable.`,
+  it is unreachable, or it has reached no majority of the voting nodes for 10 seconds.`,
 		Example: `  trinas node list`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -21,9 +21,10 @@ func (c *cli) nodeOKToStop() *cobra.Command {
 		Use:   "ok-to-stop [NODE]",
 		Short: "Say whether a node can stop now without blocking a volume",
 		Long: `Says whether NODE, by default this one, can stop now. It can if each of its volumes, and the
-cluster's state, keeps a majority of nodes that answer, are UpToDate and reach each other. The
-node's own guests are not considered: migrate them first. The answer holds for this moment and for
-one node, so stop one at a time.
+cluster's state, keeps a majority of nodes that answer, are UpToDate and reach each other. A
+volume's nodes must also have free space. The second line of "trinas status" uses the same count.
+The node's own guests are not considered: migrate them first. The answer holds for this moment and
+for one node, so stop one at a time.
 
 The exit status is 0 if the node can stop, 2 if it cannot, and 1 if the agent does not answer.
 --wait gives up only if waiting cannot help, as for a volume with one replica.`,

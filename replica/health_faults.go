@@ -1,0 +1,157 @@
+package replica
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"trinas/replica/internal/quorum"
+	"trinas/replica/text"
+)
+
+// This file decides which members of a group count towards its majority. In its functions, a nil
+// *VolumeStatus stands for the cluster group.
+
+// fault says why a group cannot rely on a member. The zero value means that it can.
+type fault struct {
+	brief    string // for the margin's line
+	sentence string // for ok-to-stop and for health
+	// onlyFull means that the member has every write and votes, but cannot store new data.
+	onlyFull bool
+}
+
+// faultOf returns the reason why a member does not count towards the majority that has to store the
+// next write. It is the only place that decides this. Every answer about failures or stops follows
+// from it, through tally.
+func (st *Status) faultOf(v *VolumeStatus, n *NodeStatus) fault {
+	is := func(state string) fault { return fault{brief: n.Name + " " + state, sentence: n.Name + " " + state} }
+	switch {
+	case !n.Connected:
+		return fault{brief: n.Name + " is not connected", sentence: n.Name + " is unreachable"}
+	case n.restored:
+		return is("was restored from a backup and has no vote yet")
+	case v == nil && n.clusterFailed && n.Witness:
+		return is("cannot store its votes")
+	case v == nil && n.clusterFailed:
+		return is("has a failed copy of the cluster's state")
+	case v == nil && !st.cluster.Voters.Contains(n.ID):
+		return is("has no vote yet")
+	case v == nil && slices.Contains(st.cluster.Lagging, n.ID):
+		return is("is not up to date with the cluster's state")
+	case v == nil:
+		return fault{}
+	}
+	r := v.replicaOn(n.Name)
+	current := r.State == UpToDate && v.voters.Contains(n.ID)
+	subject := fmt.Sprintf("the replica of volume %s on %s", v.Name, n.Name)
+	switch {
+	case current && (r.Reason == "" || n.Witness): // a witness needs no space for a write
+		return fault{}
+	case n.Witness:
+		return fault{brief: n.Name + " does not vote for " + v.Name, sentence: fmt.Sprintf("the witness %s does not vote for volume %s", n.Name, v.Name)}
+	case r.State == Failed:
+		return fault{brief: n.Name + " has a failed replica of " + v.Name, sentence: subject + " has failed"}
+	case r.Reason != "":
+		f := is("is out of space")
+		f.onlyFull = current
+		return f
+	case r.Resync != nil:
+		left := text.Bytes(r.Resync.TotalBytes - min(r.Resync.DoneBytes, r.Resync.TotalBytes))
+		return fault{brief: n.Name + " is behind by " + left, sentence: subject + " is resyncing, with " + left + " left"}
+	case r.LagBytes > 0:
+		return fault{brief: n.Name + " is behind by " + text.Bytes(r.LagBytes), sentence: subject + " is not up to date"}
+	}
+	return fault{brief: n.Name + " is not known to have all of " + v.Name, sentence: subject + " is not up to date"}
+}
+
+// replicaOn returns the replica on a node. Its state is Unknown if the volume lists none there.
+func (v *VolumeStatus) replicaOn(node string) ReplicaStatus {
+	if i := slices.IndexFunc(v.Replicas, func(r ReplicaStatus) bool { return r.Node == node }); i >= 0 {
+		return v.Replicas[i]
+	}
+	return ReplicaStatus{Node: node, State: Unknown}
+}
+
+// tally is the result of counting a group's members.
+type tally struct {
+	voters  quorum.Voters
+	members []uint64 // the voters, and the nodes that are to become voters
+	current []uint64 // the counted voters that have every write; some may be out of space
+	spare   int      // how many more may fail; negative if no majority can store a write
+	faults  []fault  // why spare is not higher
+}
+
+// tally counts the members of a group as if the node absent had stopped. 0 stands for no node.
+func (st *Status) tally(v *VolumeStatus, absent uint64) tally {
+	t := tally{voters: st.cluster.Voters, members: st.clusterMembers}
+	if v != nil {
+		t.voters, t.members = v.voters, nil
+		for _, r := range v.Replicas {
+			if id := st.node(r.Node).ID; id != 0 {
+				t.members = append(t.members, id)
+			}
+		}
+	}
+	t.members = quorum.Of(slices.Concat(t.members, t.voters.All())).All()
+	var writable []uint64
+	var ofVoters []fault
+	for _, id := range without(t.members, absent) {
+		f := st.faultOf(v, st.nodeByID(id))
+		if f == (fault{}) || f.onlyFull {
+			t.current = append(t.current, id)
+		}
+		if f == (fault{}) {
+			writable = append(writable, id)
+			continue
+		}
+		if t.faults = append(t.faults, f); t.voters.Contains(id) {
+			ofVoters = append(ofVoters, f)
+		}
+	}
+	t.spare = t.voters.Spare(writable, st.brokenLinks)
+	if t.spare > 0 && v != nil && len(v.Leaving) > 0 {
+		t.faults = ofVoters // the target of a move is not missed while its source still votes
+	}
+	for i, l := range st.brokenLinks {
+		if earlier := st.brokenLinks[:i]; l.Within(writable) && !slices.Contains(earlier, l) && !slices.Contains(earlier, quorum.BrokenLink{l[1], l[0]}) {
+			why := st.nodeByID(l[0]).Name + " does not reach " + st.nodeByID(l[1]).Name
+			t.faults = append(t.faults, fault{brief: why, sentence: why})
+		}
+	}
+	return t
+}
+
+// briefly lists the faults in the wording of the margin's line.
+func (t tally) briefly() string {
+	var parts []string
+	for _, f := range t.faults {
+		parts = append(parts, f.brief)
+	}
+	return strings.Join(parts, ", ")
+}
+
+// explain lists the faults in the wording of ok-to-stop and health.
+func (t tally) explain() string {
+	var parts []string
+	for _, f := range t.faults {
+		parts = append(parts, f.sentence)
+	}
+	return strings.Join(parts, ", and ")
+}
+
+// nodeByID returns a node's status. A node that has left the cluster may still be a voter for a
+// moment, and is then reported as not connected.
+func (st *Status) nodeByID(id uint64) *NodeStatus {
+	if i := slices.IndexFunc(st.Nodes, func(n NodeStatus) bool { return n.ID == id }); i >= 0 {
+		return &st.Nodes[i]
+	}
+	return &NodeStatus{ID: id, Name: fmt.Sprintf("node %d", id)}
+}
+
+// namesOf returns the names of nodes.
+func (st *Status) namesOf(ids []uint64) (names []string) {
+	for _, id := range ids {
+		names = append(names, st.nodeByID(id).Name)
+	}
+	return names
+}

@@ -1,0 +1,106 @@
+package replica
+
+import (
+	"maps"
+	"slices"
+
+	"trinas/replica/cluster"
+	"trinas/replica/group"
+	"trinas/replica/internal/quorum"
+	"trinas/replica/volume"
+)
+
+// groupReport is a leader's report on the configuration of its group.
+type groupReport struct {
+	Term   uint64        `json:"term"`
+	Voters quorum.Voters `json:"voters"`
+	// Lagging lists the members that are not UpToDate. It is set only for the cluster group, because
+	// report.Leads has the state of a volume's replicas.
+	Lagging []uint64 `json:"lagging,omitempty"`
+}
+
+// reportGroup describes a group that this node leads.
+func (n *Node) reportGroup(g *replica, st *group.Status) groupReport {
+	r := groupReport{Term: st.Term, Voters: g.Voters()}
+	for _, id := range slices.Sorted(maps.Keys(st.Members)) {
+		if g.ID == cluster.Group && id != n.id && stateOf(st.Members[id]) != UpToDate {
+			r.Lagging = append(r.Lagging, id)
+		}
+	}
+	return r
+}
+
+// reportOnGroup returns the best knowledge of a group's configuration. It never blocks. The sources
+// are, in this order:
+//
+//  1. The recent report of a connected leader, unless this node knows a later term.
+//  2. The local member's configuration, which is outdated while that member catches up.
+//  3. The cluster state. Only a witness or a node without a replica needs it, and only while the
+//     leader is unreachable or runs a release that reports no voters.
+func (n *Node) reportOnGroup(s *cluster.State, id uint64) (best groupReport) {
+	if g := n.group(id); g != nil {
+		if best = (groupReport{Term: g.Term(), Voters: g.Voters()}); g.Leader() == n.id {
+			return best
+		}
+	}
+	for _, m := range s.Nodes {
+		r, _ := n.recent(m.ID)
+		if led, ok := r.Groups[id]; ok && led.Term >= best.Term && n.net.Connected(m.ID) {
+			best = led
+		}
+	}
+	if len(best.Voters.Incoming) == 0 {
+		best.Voters = quorum.Of(expectedVoters(s, id))
+	}
+	return best
+}
+
+// expectedVoters returns the nodes that vote in a group, or will once they have caught up, according
+// to the cluster state. For the cluster group it predicts the result of nextStep.
+func expectedVoters(s *cluster.State, id uint64) (nodes []uint64) {
+	if v := s.VolumeByID(volume.ID(id)); v != nil {
+		return quorum.Voters{Incoming: v.Replicas, Outgoing: v.Leaving}.All()
+	}
+	var witness []uint64
+	for _, m := range s.Seated() {
+		switch {
+		case m.Lost != 0 || s.Emptied(m.ID):
+		case m.Witness:
+			witness = []uint64{m.ID}
+		default:
+			nodes = append(nodes, m.ID)
+		}
+	}
+	if len(nodes)%2 == 0 {
+		nodes = append(nodes, witness...)
+	}
+	return nodes
+}
+
+// reach describes which voters of a group this node is connected to.
+type reach struct {
+	voters, reached []uint64
+	majority        bool // reached is a majority
+	cutOff          bool // reached has been no majority for cutOffTime
+}
+
+// reachOf returns this node's reach in a group. The node itself counts unless its replica of the
+// volume is out of service. It never blocks.
+func (n *Node) reachOf(id uint64) reach {
+	s, now := n.cluster.State(), n.opt.Clock()
+	voters := n.reportOnGroup(&s, id).Voters
+	r := reach{voters: voters.All()}
+	var recently []uint64 // not connected, but for less than cutOffTime
+	for _, node := range r.voters {
+		switch {
+		case node == n.id && id != cluster.Group && n.group(id) == nil:
+		case node == n.id || n.net.Connected(node):
+			r.reached = append(r.reached, node)
+		case n.sessions.age(node, now) < cutOffTime:
+			recently = append(recently, node)
+		}
+	}
+	r.majority = voters.HasMajority(r.reached)
+	r.cutOff = len(r.voters) > 0 && !voters.HasMajority(append(recently, r.reached...))
+	return r
+}

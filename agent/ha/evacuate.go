@@ -73,7 +73,7 @@ func (e *Evacuator) step(ctx context.Context, now time.Time) error {
 	since(&e.bad, len(reasons) > 0, now)
 	since(&e.well, len(reasons) == 0 && len(s.Resyncs) == 0 && len(s.Alone) == 0, now)
 	// A node that reaches no majority is not degraded but cut off, and has nobody to serve its guests.
-	away := !e.bad.IsZero() && now.Sub(e.bad) >= e.After && 2*s.Connected > s.Nodes && len(s.Alone) == 0
+	away := !e.bad.IsZero() && now.Sub(e.bad) >= e.After && !s.Minority && len(s.Alone) == 0
 	back := !e.well.IsZero() && now.Sub(e.well) >= e.Return
 	note, err := e.follow()
 	if err != nil {

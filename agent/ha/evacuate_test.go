@@ -178,7 +178,7 @@ func TestEvacuator(t *testing.T) {
 func TestEvacuator_LeavesAlone(t *testing.T) {
 	for name, change := range map[string]func(r *rig){
 		"an admin's":     func(r *rig) { r.admin("enable"); r.pass(time.Minute) },
-		"cut off":        func(r *rig) { r.summary.Connected = 1 },
+		"cut off":        func(r *rig) { r.summary.Connected, r.summary.Minority = 1, true },
 		"HA is not used": func(r *rig) { r.crm = nil; r.manage() },
 		"disarmed":       func(r *rig) { r.crm.Disarm = map[string]string{"mode": "freeze", "state": "disarmed"}; r.manage() },
 		"an admin's that waits": func(r *rig) {

@@ -115,13 +115,9 @@ func (k *Killer) step() error {
 // others reports whether corosync sees a majority of the volume's nodes besides this one. A witness that is no node of
 // Proxmox never counts: nothing tells whether it is there.
 func (k *Killer) others(s replica.Stuck, q pve.Quorum) bool {
-	seen := 0
-	for _, node := range s.Replicas {
-		if !strings.EqualFold(node, k.Node) && slices.ContainsFunc(q.Online, func(n string) bool { return strings.EqualFold(n, node) }) {
-			seen++
-		}
-	}
-	return seen >= len(s.Replicas)/2+1
+	return s.CouldServe(func(node string) bool {
+		return !strings.EqualFold(node, k.Node) && slices.ContainsFunc(q.Online, func(n string) bool { return strings.EqualFold(n, node) })
+	})
 }
 
 // waits reports whether a guest is a virtual machine that HA is to keep running and has on this node, and one of its

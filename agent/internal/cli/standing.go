@@ -57,7 +57,7 @@ func lostLine(st replica.Status) string {
 	case len(out) > 0 && len(waiting) > 0 && len(away) == 0:
 		return fmt.Sprintf("No complete replica is left of %s: trinas node survive --without %s, on each node, shows whether a partial one can be used; "+
 			"trinas volume delete removes a volume", strings.Join(waiting, ", "), strings.Join(out, ","))
-	case len(away) > 0 && (len(waiting) > 0 || st.Cluster.Primary == "") && 2*len(away) >= len(st.Nodes):
+	case len(away) > 0 && lacksMajority(st):
 		names := strings.Join(away, ", ")
 		return fmt.Sprintf("No majority of the nodes is reachable, and requests wait: start %s. If they are lost permanently, trinas node survive --without %s "+
 			"shows what continuing without them would lose", names, strings.Join(away, ","))
@@ -74,6 +74,16 @@ func lostLine(st replica.Status) string {
 			last.By, strings.Join(names, ", "), timeText(last.At))
 	}
 	return ""
+}
+
+// lacksMajority reports whether the agent has found that the cluster's state has no majority. An agent
+// that gives no verdict is taken to have none if neither that state nor any volume has a primary.
+func lacksMajority(st replica.Status) bool {
+	if st.Health.Verdict == "" {
+		served := slices.ContainsFunc(st.Volumes, func(v replica.VolumeStatus) bool { return v.Primary != "" })
+		return st.Cluster.Primary == "" && len(st.Volumes) > 0 && !served
+	}
+	return slices.ContainsFunc(st.Health.Problems, func(p replica.Problem) bool { return p.Check == "no-majority" })
 }
 
 // cutLinkLines names the nodes that are running although this one does not reach them. They are not lost, so no forced recovery is offered.

@@ -10,6 +10,24 @@ import (
 	"trinas/replica"
 )
 
+// Goal: status offers a forced recovery only if the agent finds no majority. Half of the nodes may be
+// down without that, because a witness beside three data nodes has no vote.
+func TestLostLine_FollowsHealth(t *testing.T) {
+	st := replica.Status{
+		Nodes:   []replica.NodeStatus{{Name: "n1", Connected: true}, {Name: "n2", Connected: true}, {Name: "n3"}, {Name: "w", Witness: true}},
+		Volumes: []replica.VolumeStatus{{Name: "v"}},
+		Health:  replica.ClusterHealth{Verdict: replica.Critical, Problems: []replica.Problem{{Check: "no-primary"}}},
+	}
+	if line := lostLine(st); line != "" {
+		t.Errorf("during an election: %q", line)
+	}
+	st.Nodes[1].Connected = false
+	st.Health.Problems = append(st.Health.Problems, replica.Problem{Check: "no-majority"})
+	if line := lostLine(st); !strings.Contains(line, "No majority of the nodes is reachable") {
+		t.Errorf("without a majority: %q", line)
+	}
+}
+
 // Goal: an admin reads what is lost, since when, and what to type next, in each state that lost nodes lead to; scripts get it as an exit status.
 func TestStatusText_LostNodes(t *testing.T) {
 	at := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)

@@ -56,13 +56,18 @@ func (n *Node) lostObjects(yield func(*replica, []volume.LostObject) bool) {
 	}
 }
 
+// volumesWithLoss returns the volumes whose replica on this node has lost objects.
+func (n *Node) volumesWithLoss() (ids []volume.ID) {
+	for g := range n.lostObjects {
+		ids = append(ids, volume.ID(g.ID))
+	}
+	return ids
+}
+
 // damageText returns this node's NodeStatus.Damage.
 func (n *Node) damageText() string {
 	switch all := n.knownDamage(); len(all) {
 	case 0:
-		for g := range n.lostObjects {
-			return fmt.Sprintf("its replica of volume %s has lost files", g.Name)
-		}
 		return ""
 	case 1:
 		return fmt.Sprintf("the file %s is damaged", all[0].Path)

@@ -6,7 +6,9 @@ import (
 	"strings"
 
 	"trinas/replica/internal/quorum"
+	"trinas/replica/internal/verify"
 	"trinas/replica/text"
+	"trinas/replica/volume"
 )
 
 // This file decides which members of a group count towards its majority. In its functions, a nil
@@ -64,6 +66,25 @@ func (st *Status) faultOf(v *VolumeStatus, n *NodeStatus) fault {
 	return fault{brief: n.Name + " is not known to have all of " + v.Name, sentence: subject + " is not up to date"}
 }
 
+// replicaAt names a volume's replica on one node.
+type replicaAt struct {
+	volume volume.ID
+	node   uint64
+}
+
+// damageOf returns the known damage that makes it unsafe to rely on a member, or "". Such a member still
+// stores writes. But it may not come back after a restart, or it lacks data that others have.
+func (st *Status) damageOf(v *VolumeStatus, n *NodeStatus) string {
+	switch {
+	case n.Damage != "":
+		return fmt.Sprintf("%s may not start again, because %s", n.Name, n.Damage)
+	case v == nil:
+	case slices.Contains(st.lostData, replicaAt{v.ID, n.ID}), v.Verify != nil && verify.LacksGoodCopy(v.Verify, n.Name):
+		return fmt.Sprintf("%s has damaged data of %s", n.Name, v.Name)
+	}
+	return ""
+}
+
 // replicaOn returns the replica on a node. Its state is Unknown if the volume lists none there.
 func (v *VolumeStatus) replicaOn(node string) ReplicaStatus {
 	if i := slices.IndexFunc(v.Replicas, func(r ReplicaStatus) bool { return r.Node == node }); i >= 0 {
@@ -79,6 +100,8 @@ type tally struct {
 	current []uint64 // the counted voters that have every write; some may be out of space
 	spare   int      // how many more may fail; negative if no majority can store a write
 	faults  []fault  // why spare is not higher
+	safe    int      // like spare, without the members that have known damage
+	damage  []string // why safe is less than spare
 }
 
 // tally counts the members of a group as if the node absent had stopped. 0 stands for no node.
@@ -93,7 +116,7 @@ func (st *Status) tally(v *VolumeStatus, absent uint64) tally {
 		}
 	}
 	t.members = quorum.Of(slices.Concat(t.members, t.voters.All())).All()
-	var writable []uint64
+	var writable, intact []uint64
 	var ofVoters []fault
 	for _, id := range without(t.members, absent) {
 		f := st.faultOf(v, st.nodeByID(id))
@@ -102,13 +125,18 @@ func (st *Status) tally(v *VolumeStatus, absent uint64) tally {
 		}
 		if f == (fault{}) {
 			writable = append(writable, id)
+			if damage := st.damageOf(v, st.nodeByID(id)); damage != "" {
+				t.damage = append(t.damage, damage)
+			} else {
+				intact = append(intact, id)
+			}
 			continue
 		}
 		if t.faults = append(t.faults, f); t.voters.Contains(id) {
 			ofVoters = append(ofVoters, f)
 		}
 	}
-	t.spare = t.voters.Spare(writable, st.brokenLinks)
+	t.spare, t.safe = t.voters.Spare(writable, st.brokenLinks), t.voters.Spare(intact, st.brokenLinks)
 	if t.spare > 0 && v != nil && len(v.Leaving) > 0 {
 		t.faults = ofVoters // the target of a move is not missed while its source still votes
 	}
@@ -121,13 +149,13 @@ func (st *Status) tally(v *VolumeStatus, absent uint64) tally {
 	return t
 }
 
-// briefly lists the faults in the wording of the margin's line.
+// briefly lists the faults and the damage in the wording of the margin's line.
 func (t tally) briefly() string {
 	var parts []string
 	for _, f := range t.faults {
 		parts = append(parts, f.brief)
 	}
-	return strings.Join(parts, ", ")
+	return strings.Join(append(parts, t.damage...), ", ")
 }
 
 // explain lists the faults in the wording of ok-to-stop and health.

@@ -101,7 +101,7 @@ func (n *Node) reachedBy(s *cluster.State, node uint64) (names []string) {
 // can be created, and an agent that starts cannot serve.
 func (st *Status) findMargins() {
 	t := st.tally(nil, 0)
-	st.Margin = Margin{MayFail: max(0, t.spare), Reason: cmp.Or(t.briefly(), st.tooFew())}
+	st.Margin = Margin{MayFail: max(0, t.safe), Reason: cmp.Or(t.briefly(), st.tooFew())}
 	for i := range slices.Backward(st.Volumes) { // backward, so that the first volume wins a tie
 		v := &st.Volumes[i]
 		v.Margin = st.marginOf(v)
@@ -145,7 +145,7 @@ func (st *Status) marginOf(v *VolumeStatus) Margin {
 		return Margin{Reason: fmt.Sprintf("volume %s is on %s alone; %s", v.Name, v.Primary, cmp.Or(st.tooFew(), "see trinas volume replicas"))}
 	}
 	t := st.tally(v, 0)
-	m := Margin{MayFail: max(0, t.spare), Reason: t.briefly()}
+	m := Margin{MayFail: max(0, t.safe), Reason: t.briefly()}
 	if m.Reason == "" && m.MayFail == 0 {
 		m.Reason = fmt.Sprintf("volume %s lacks a replica; %s", v.Name, cmp.Or(st.tooFew(), "see trinas volume rebuild"))
 	}

@@ -16,11 +16,18 @@ type Blocker struct {
 	Reason string `json:"reason"`
 	// Permanent means that waiting does not help, because there are too few replicas or nodes.
 	Permanent bool `json:"permanent,omitempty"`
+	// AtRisk means that a majority would remain, but that it relies on files that are known to be damaged.
+	AtRisk bool `json:"at_risk,omitempty"`
 }
 
 // String describes the blocker in one sentence.
 func (b Blocker) String() string {
-	if b.Volume == "" {
+	switch {
+	case b.AtRisk && b.Volume == "":
+		return "the cluster would be at risk: " + b.Reason
+	case b.AtRisk:
+		return fmt.Sprintf("volume %s would be at risk: %s", b.Volume, b.Reason)
+	case b.Volume == "":
 		return "the cluster's state would have no majority: " + b.Reason
 	}
 	return fmt.Sprintf("volume %s would be blocked: %s", b.Volume, b.Reason)
@@ -48,12 +55,18 @@ func (n *Node) StopBlockers(ctx context.Context, name string) ([]Blocker, error)
 	return st.stopBlockers(st.node(name).ID), nil
 }
 
-// stopBlockers lists the groups in which a node votes, and which have no majority without it.
+// stopBlockers lists the groups in which a node votes, and which have no intact majority
+// without it. A node with damaged files must not stop either, because only its memory has their content.
 func (st *Status) stopBlockers(stopping uint64) []Blocker {
 	blockers := []Blocker{}
+	if damage := st.damageOf(nil, st.nodeByID(stopping)); damage != "" {
+		blockers = append(blockers, Blocker{Reason: damage, AtRisk: true})
+	}
 	check := func(name string, t tally) {
 		switch {
-		case t.spare >= 0 || !t.voters.Contains(stopping):
+		case t.safe >= 0 || !t.voters.Contains(stopping):
+		case t.spare >= 0:
+			blockers = append(blockers, Blocker{Volume: name, Reason: strings.Join(t.damage, ", and "), AtRisk: true})
 		// There would be no majority even if all other members were well and had their votes.
 		case !quorum.Of(t.members).HasMajority(without(t.members, stopping)):
 			blockers = append(blockers, Blocker{Volume: name, Reason: "it needs all of its nodes: " + strings.Join(st.namesOf(t.members), ", "), Permanent: true})

@@ -27,7 +27,8 @@ type Status struct {
 
 	// The input of tally. It is not part of the JSON, so clients use Margin and Health.
 	cluster        groupReport
-	clusterMembers []uint64 // see expectedVoters
+	clusterMembers []uint64    // see expectedVoters
+	lostData       []replicaAt // the replicas that have lost objects
 	brokenLinks    []quorum.BrokenLink
 }
 
@@ -316,6 +317,9 @@ func (n *Node) status(fresh map[uint64]report) Status {
 		if m.ID == n.id || n.net.Connected(m.ID) {
 			out.Waits, problems = append(out.Waits, r.Waits...), append(problems, r.Problems...)
 			ns.restored, ns.clusterFailed = r.Forgot, r.clusterFailed()
+			for _, id := range r.LostData {
+				out.lostData = append(out.lostData, replicaAt{id, m.ID})
+			}
 		}
 		if m.ID == n.id {
 			out.Node = ns

@@ -71,8 +71,10 @@ type report struct {
 	Impaired []uint64  `json:"impaired,omitempty"` // peers whose link is unusable for data
 	Forgot   bool      `json:"forgot,omitempty"`   // restored from a backup; no vote in some group
 
-	// Damage is the sender's NodeStatus.Damage. Versions up to 7c4ed1d omit it.
-	Damage string `json:"damage,omitempty"`
+	// Damage is the sender's NodeStatus.Damage. LostData lists the volumes whose replica there has
+	// lost objects. Versions up to 7c4ed1d omit both.
+	Damage   string      `json:"damage,omitempty"`
+	LostData []volume.ID `json:"lost_data,omitempty"`
 
 	// Groups describes the groups that the sender leads, by ID. Versions up to 7c4ed1d omit it.
 	Groups map[uint64]groupReport `json:"groups,omitempty"`
@@ -165,7 +167,7 @@ func (n *Node) ownReport() report {
 	out.RoomBytes, out.Lack = max(room, 1), n.lowSpaceText()
 	out.Majority, out.Misses, out.Silent = n.rawQuorumContactAt(cluster.Group), n.misses(&s), n.longSilent()
 	out.Waits, out.Problems, out.Impaired, out.Forgot = n.delays.now(), n.ownProblems(), n.impaired(), n.hasLostState()
-	out.Damage = n.damageText()
+	out.Damage, out.LostData = n.damageText(), n.volumesWithLoss()
 	if n.IsWitness() {
 		out.Marks = n.witness.Marks()
 	} else {

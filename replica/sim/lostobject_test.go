@@ -227,3 +227,55 @@ func TestUnverified_ServedAlone(t *testing.T) {
 		}
 	})
 }
+
+// Goal: ok-to-stop and the margin do not rely on a node with known damage, until it is repaired. A node that needs a damaged
+// file at its start must not stop either.
+func TestDamage_BlocksStops(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		damage     func(c *Cluster, vol volume.ID, f volume.Attr)
+		reason     string
+		itselfStop bool
+	}{
+		"a start file": {func(c *Cluster, vol volume.ID, _ volume.Attr) {
+			c.must(flipFileByte(c.nodes[2].disk.FS(), "node.json", 40))
+			c.verify(1, vol, false)
+		}, "node3 may not start again, because the file", false},
+		"a block": {func(c *Cluster, vol volume.ID, f volume.Attr) {
+			c.damage(3, vol, f, 9, "!")
+			c.verify(1, vol, false)
+		}, "node3 has damaged data of v", true},
+		"a lost object": {func(c *Cluster, vol volume.ID, f volume.Attr) {
+			c.nodes[2].opt.VerifyBytesPerSecond = 64 << 10
+			c.loseObject(3, vol, f)
+			c.writeSlots(1, vol, f, 1, 0)
+			c.awaitUpToDate(vol)
+		}, "node3 has damaged data of v", true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, vol, f := lostObjectCluster(t, 3)
+				blockers := func(node string) string {
+					found, err := c.Node(1).StopBlockers(context.Background(), node)
+					c.must(err)
+					return fmt.Sprint(found)
+				}
+				tt.damage(c, vol, f)
+				if got := blockers("node2"); !strings.Contains(got, "volume v would be at risk: "+tt.reason) {
+					t.Errorf("stopping node2: %s", got)
+				}
+				if got := blockers("node3"); (got == "[]") != tt.itselfStop {
+					t.Errorf("stopping node3: %s", got)
+				}
+				if st := c.status(1); st.Margin.MayFail != 0 || !strings.Contains(st.Margin.Reason, tt.reason) || st.Health.Verdict != replica.Warning {
+					t.Errorf("the margin is %+v, and health %+v", st.Margin, st.Health)
+				}
+				c.verify(1, vol, true)
+				time.Sleep(time.Minute)
+				if got := blockers("node2") + blockers("node3"); got != "[][]" || c.status(1).Margin.MayFail != 1 {
+					t.Errorf("after the repair: %s", got)
+				}
+			})
+		})
+	}
+}

@@ -126,7 +126,9 @@ func (m *mixed) repairDamage() {
 		st := m.c.verified(m.vol, replica.VerifyStatus{Began: &asked})
 		if len(st.Findings) == 0 {
 			for id := range m.dataNodes {
-				m.c.wait("the repair of lost objects", func() bool { return m.c.status(id+1).Node.Damage == "" })
+				m.c.wait("the repair of lost objects", func() bool {
+					return !slices.ContainsFunc(m.c.status(id+1).Health.Problems, func(p replica.Problem) bool { return p.Check == "data-lost" })
+				})
 			}
 			return
 		}

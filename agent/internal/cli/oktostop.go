@@ -23,6 +23,8 @@ func (c *cli) nodeOKToStop() *cobra.Command {
 		Long: `Says whether NODE, by default this one, can stop now. It can if each of its volumes, and the
 cluster's state, keeps a majority of nodes that answer, are UpToDate and reach each other. A
 volume's nodes must also have free space. The second line of "trinas status" uses the same count.
+A node with known, unrepaired damage does not count, and must not stop while a file that it needs
+at its start is damaged.
 The node's own guests are not considered: migrate them first. The answer holds for this moment and
 for one node, so stop one at a time.
 

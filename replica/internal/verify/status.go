@@ -206,3 +206,10 @@ func DamagedOn(v *Status, node string) (n int) {
 	}
 	return n
 }
+
+// LacksGoodCopy reports whether a node has unrepaired damage in a range that another node has intact.
+func LacksGoodCopy(v *Status, node string) bool {
+	return slices.ContainsFunc(v.Findings, func(f Finding) bool {
+		return !f.Repaired && f.What != FoundNoMajority && f.What != FoundFile && slices.Contains(f.Nodes, node)
+	})
+}

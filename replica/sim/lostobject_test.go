@@ -142,6 +142,17 @@ func TestRepair_GoodCopyWins(t *testing.T) {
 			c.forgeBlock(1, vol, f, 0, zeroBlock[:])
 			c.forgeBlock(3, vol, f, 0, zeroBlock[:])
 		},
+		"a block reads differently each time": func(c *Cluster, vol volume.ID, f volume.Attr) {
+			object, reads, repaired := c.objectFile(3, vol, f), 0, false
+			c.nodes[2].disk.OnOp(func(op, name string, off, n int64) (err error) {
+				isObject := strings.Contains(name, "/objects/") && off == 0
+				if repaired = repaired || isObject && op == "write" && n > blockBytes; isObject && op == "read" && !repaired {
+					reads++
+					_, err = object.WriteAt(fmt.Append(nil, "read ", reads), 0)
+				}
+				return err
+			})
+		},
 		"only a checksum is damaged": func(c *Cluster, vol volume.ID, f volume.Attr) {
 			c.Crash(2)
 			c.must(c.flipSum(2, vol, f, 0))
@@ -191,7 +202,7 @@ func TestRepair_KeepsReplacedBytes(t *testing.T) {
 	})
 }
 
-// Goal: data without checksums, as the first release wrote it, is served while the other replica is down, and gets no
+// Goal: data without checksums is served while the other replica is down, and gets no
 // checksums until that replica has confirmed it.
 func TestUnverified_ServedAlone(t *testing.T) {
 	t.Parallel()

@@ -17,7 +17,7 @@ import (
 // examine compares the first extent of an object from byte off on. It returns nil if there is none.
 // If the extent changes while its copies are collected, it tries again with the image's writes paused.
 func (p *pass) examine(ctx context.Context, members []uint64, file volume.FileID, off uint64) (*difference, error) {
-	for range repairTries {
+	for try := range repairTries {
 		c, err := p.compare(ctx, members, &volume.Op{Kind: volume.VerifyRange, File: file, Offset: off, Count: 1})
 		if err != nil {
 			return nil, err
@@ -30,7 +30,7 @@ func (p *pass) examine(ctx context.Context, members []uint64, file volume.FileID
 			return d, nil
 		}
 		p.noteRewritten(c, 0)
-		if d, err := p.decide(ctx, c, 0); d != nil || err != nil {
+		if d, err := p.decide(ctx, c, 0, try >= repairTries/2); d != nil || err != nil {
 			return d, err
 		}
 		p.g.PauseWrites(p.g.Volume.ImageOf(file))
@@ -40,7 +40,8 @@ func (p *pass) examine(ctx context.Context, members []uint64, file volume.FileID
 
 // decide finds the correct content of part i, and the replicas that lack it. It gives checksums to
 // the unverified blocks of the others. It returns nil if the extent has changed since the comparison.
-func (p *pass) decide(ctx context.Context, c *comparison, i int) (*difference, error) {
+// With skipUnstable, a damaged copy that reads differently each time has no vote instead.
+func (p *pass) decide(ctx context.Context, c *comparison, i int, skipUnstable bool) (*difference, error) {
 	d := &difference{part: c.layout().Parts[i], index: c.index}
 	for _, id := range slices.Sorted(maps.Keys(c.by)) {
 		d.copies = append(d.copies, &extentCopy{node: id, part: c.by[id].Parts[i]})
@@ -51,7 +52,7 @@ func (p *pass) decide(ctx context.Context, c *comparison, i int) (*difference, e
 		for _, one := range d.copies {
 			one.data = same
 		}
-	} else if fetched, err := p.fetchCopies(ctx, d); !fetched {
+	} else if fetched, err := p.fetchCopies(ctx, d, skipUnstable); !fetched {
 		return nil, err
 	}
 	st, _ := p.g.Status()
@@ -88,7 +89,7 @@ func (p *pass) decide(ctx context.Context, c *comparison, i int) (*difference, e
 
 // fetchCopies fetches the bytes of each readable copy, once for all copies that are equal. It returns
 // false if a replica no longer has the bytes that were compared.
-func (p *pass) fetchCopies(ctx context.Context, d *difference) (bool, error) {
+func (p *pass) fetchCopies(ctx context.Context, d *difference, skipUnstable bool) (bool, error) {
 	bySum := map[string][]byte{}
 	for _, c := range d.copies {
 		if c.part.Sum == nil {
@@ -107,7 +108,10 @@ func (p *pass) fetchCopies(ctx context.Context, d *difference) (bool, error) {
 			return false, errNotLeader
 		}
 		if sum := sha256.Sum256(c.data); err != nil || len(c.data) != volume.ExtentBytes || !bytes.Equal(sum[:], c.part.Sum) {
-			return false, nil
+			if !skipUnstable || !isDamaged(&c.part) {
+				return false, nil
+			}
+			c.data = nil
 		}
 		bySum[string(c.part.Sum)] = c.data
 	}

@@ -30,7 +30,7 @@ func (p *pass) check(ctx context.Context, members []uint64, c *comparison) error
 			continue
 		}
 		if c.agreeOn(i) { // some blocks only lack checksums
-			if d, err := p.decide(ctx, c, i); err == nil && d != nil && len(d.nodes) == 0 {
+			if d, err := p.decide(ctx, c, i, false); err == nil && d != nil && len(d.nodes) == 0 {
 				continue
 			}
 		}

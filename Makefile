@@ -41,7 +41,7 @@ APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount user-mode-linux qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build install uninstall release release-test check test lint apidiff vulncheck rules race sim plugin-test proxmox-test zfs-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test check test lint apidiff vulncheck rules race sim damage-matrix plugin-test proxmox-test zfs-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^[a-z][a-z0-9-]*:.*## / {printf "make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -107,8 +107,11 @@ SEEDS ?= 100
 FIRST ?= 1
 sim: ## whole clusters in virtual time: SEEDS=n seeds from FIRST=x on
 	mkdir -p build
-	SEEDS=$(SEEDS) FIRST=$(FIRST) $(GO) test -count 1 -timeout 120m -v ./replica/sim ./agent/internal/protect ./agent/internal/mirror -run 'TestMixed|TestSim|TestDamageMatrix|_UnderFaults' >build/sim.log; \
+	SEEDS=$(SEEDS) FIRST=$(FIRST) $(GO) test -count 1 -timeout 120m -v ./replica/sim ./agent/internal/protect ./agent/internal/mirror -run 'TestMixed|TestSim|_UnderFaults' >build/sim.log; \
 	status=$$?; grep -vE '^ *(=== |--- PASS)' build/sim.log; exit $$status
+
+damage-matrix: ## every kind of damage to every kind of file, in the order of steps that FIRST=x chooses
+	SEEDS=1 FIRST=$(FIRST) $(GO) test -count 1 -timeout 60m ./replica/sim -run TestDamageMatrix
 
 # PVE_PERL=DIR:DIR... runs the tests over the real classes of Proxmox VE that are there.
 plugin-test: ## the Proxmox storage plugin: perl -Tc, perlcritic, its tests (plugin/README.md)

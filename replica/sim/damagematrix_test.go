@@ -55,15 +55,15 @@ func (c damageCell) String() string {
 // names the command that does. Method: each cell damages one kind of file in one way, and then reads,
 // writes, resyncs, merges, verifies, exports and restarts in a seeded order (damagesteps_test.go).
 //
-// By default one cell runs for each kind and injury. With SEEDS=n, every cell runs once for
-// each 100 seeds, in orders that depend on FIRST:
+// By default one cell runs for each kind and injury. With SEEDS=n, every cell runs n times, in
+// orders that depend on FIRST:
 //
-//	make sim SEEDS=n FIRST=x
+//	make damage-matrix FIRST=x
 //	SEEDS=1 go test ./replica/sim -run 'TestDamageMatrix$/^object,.*,stopped,'
 func TestDamageMatrix(t *testing.T) {
 	t.Parallel()
-	const seedsPerRound, shortEvery = 100, 23
-	first, rounds := envInt("FIRST", 1), (envInt("SEEDS", 1)+seedsPerRound-1)/seedsPerRound
+	const shortEvery = 23
+	first, rounds := envInt("FIRST", 1), envInt("SEEDS", 1)
 	var cells []damageCell
 	for i, row := range damageRows() {
 		switch {

@@ -150,14 +150,18 @@ func (g *Group) watchLinks(now time.Duration) {
 		better = g.betterLinked(now - g.election)
 	}
 	split := g.losesSplit(now)
+	settle := settleElections * g.election
 	if len(better) == 0 && !split {
-		l.worseSince = 0
+		// The reports cross the faulty links. A gap between two must not restart the wait.
+		if l.worseSince != 0 && len(g.betterLinked(now-settle)) == 0 {
+			l.worseSince = 0
+		}
 		return
 	}
 	if l.worseSince == 0 {
 		l.worseSince = now
 	}
-	lasted, settle := now-l.worseSince, settleElections*g.election
+	lasted := now - l.worseSince
 	switch {
 	case split:
 		if lasted >= settle/2 {

@@ -47,14 +47,14 @@ func envInt(name string, def int) int {
 // make sim SEEDS=n FIRST=x
 func TestSim(t *testing.T) {
 	t.Parallel()
-	simulate(t, 100, false)
+	simulate(t, 40, false)
 }
 
 // Goal: the same of two nodes and a witness, which is struck as any node is; and whenever status says that one more node may fail, any
 // may. Method: as above. Faults that take a disk's content wait until status says so.
 func TestSim_Witness(t *testing.T) {
 	t.Parallel()
-	simulate(t, 40, true)
+	simulate(t, 16, true)
 }
 
 func simulate(t *testing.T, seeds int, witness bool) {

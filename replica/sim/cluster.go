@@ -24,6 +24,7 @@ type Cluster struct {
 	start  time.Time
 	adjust []func(*replica.Options)
 	copies uint64 // of disks (copyDisk)
+	digest diskDigest
 
 	// changed, when set, is told of every node that has started, and, with nil, of every one that ends. It does not wait.
 	changed func(id uint64, n *replica.Node)
@@ -77,7 +78,10 @@ func New(t testing.TB, seed uint64, size int, adjust ...func(*replica.Options)) 
 		}
 		c.Start(1)
 	}
-	t.Cleanup(c.Close)
+	t.Cleanup(func() {
+		c.Close()
+		t.Log(&c.digest)
+	})
 	time.Sleep(3 * time.Second) // until all are voters of the cluster group
 	return c
 }
@@ -89,7 +93,11 @@ func (c *Cluster) machine() *machine {
 		log = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	}
 	m := &machine{disk: disk.NewMem(c.seed<<8 + uint64(len(c.nodes)))}
-	m.disk.OnOp(m.trouble.hook)
+	number := len(c.nodes)
+	m.disk.OnOp(func(op, name string, off, n int64) error {
+		c.digest.add(number, time.Since(c.start), op, name, off, n)
+		return m.trouble.hook(op, name, off, n)
+	})
 	address := fmt.Sprintf("node%d:7370", len(c.nodes)+1)
 	m.opt = replica.Options{
 		Disk: m.disk.FS(), Advertise: address, SegmentBytes: 1 << 20, Log: log,

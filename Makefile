@@ -41,7 +41,7 @@ APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount user-mode-linux qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build install uninstall release release-test check test lint apidiff vulncheck rules race sim damage-matrix plugin-test proxmox-test zfs-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test check test lint apidiff vulncheck rules race sim sim-unseeded damage-matrix plugin-test proxmox-test zfs-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^[a-z][a-z0-9-]*:.*## / {printf "make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -105,7 +105,12 @@ race: ## the short tests with the race detector
 
 SEEDS ?= 100
 FIRST ?= 1
-sim: ## whole clusters in virtual time: SEEDS=n seeds from FIRST=x on
+TIMES ?= 1
+sim: ## whole clusters in virtual time, repeatably: SEEDS=n seeds from FIRST=x on (SIM=TestMixed; TIMES=2 compares runs)
+	mkdir -p build
+	$(GO) run ./test/seeded -seeds $(SEEDS) -first $(FIRST) -times $(TIMES) -sim '$(SIM)' -log build/sim.log
+
+sim-unseeded: ## the same with real parallelism, so that a run does not repeat
 	mkdir -p build
 	SEEDS=$(SEEDS) FIRST=$(FIRST) $(GO) test -count 1 -timeout 120m -v ./replica/sim ./agent/internal/protect ./agent/internal/mirror -run 'TestMixed|TestSim|_UnderFaults' >build/sim.log; \
 	status=$$?; grep -vE '^ *(=== |--- PASS)' build/sim.log; exit $$status

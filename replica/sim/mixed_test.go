@@ -56,7 +56,7 @@ func TestMixed(t *testing.T) {
 			m := &mixed{scratch: t.TempDir(), watch: &watch{seen: map[situation]bool{}}}
 			defer func() { // also when the bubble has failed, which ends this goroutine
 				if t.Failed() {
-					t.Logf("%s\nseed %d at commit %s; repeat: make sim FIRST=%[2]d SEEDS=1", strings.Join(m.story, "\n"), seed, commit())
+					t.Logf("%s\nseed %d at commit %s; repeat: make sim SIM=TestMixed FIRST=%[2]d SEEDS=1", strings.Join(m.story, "\n"), seed, commit())
 				}
 			}()
 			synctest.Test(t, func(t *testing.T) { m.run(t, uint64(seed)) })

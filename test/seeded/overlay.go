@@ -1,0 +1,121 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// This file writes a build overlay for Go's standard library, under which a synctest bubble runs the
+// same way each time. The process must have GOMAXPROCS=1 and GOGC=off, and run one bubble at a time.
+
+// edit replaces the only occurrence of some text in a file below GOROOT/src.
+type edit struct {
+	purpose  string
+	file     string
+	old, new string
+}
+
+func insertAfter(purpose, file, anchor, text string) edit {
+	return edit{purpose, file, anchor, anchor + text}
+}
+
+// notATest is the message with which any program other than a test ends under the overlay.
+const notATest = "this program was built with the seeded runtime, whose random numbers are predictable: only tests may use it"
+
+// edits are written for Go 1.26.
+func edits() []edit {
+	return []edit{
+		insertAfter("refuse to run any program that go test has not built", "runtime/proc.go",
+			"doInit(runtime_inittasks) // Must be before defer.\n",
+			fmt.Sprintf("if seededTestBinary != \"1\" { fatal(%q) }\n", notATest)),
+		{"let the runtime see whether go test has built it", "runtime/proc.go", "// The main goroutine.\n",
+			"//go:linkname seededTestBinary testing.testBinary\nvar seededTestBinary string\n\n// The main goroutine.\n"},
+		{"let the package testing share that", "testing/testing.go", "var testBinary =", "//go:linkname testBinary\nvar testBinary ="},
+
+		// One stream of random numbers for each bubble decides the order of maps, of select and of timers
+		// that are due together. It also feeds math/rand and crypto/rand, and so Raft's timeouts.
+		insertAfter("keep a bubble's random state", "runtime/synctest.go", "type synctestBubble struct {\n", "draws uint64\n"),
+		insertAfter("draw from the bubble's stream", "runtime/rand.go", "func rand() uint64 {\n", `if b := getg().bubble; b != nil {
+			b.draws += 0x9e3779b97f4a7c15
+			x := (b.draws ^ b.draws>>32) * 0xd6e8feb86659fd93
+			x = (x ^ x>>32) * 0xd6e8feb86659fd93
+			return x ^ x>>32
+		}
+		`),
+		{"fix the keys of the maps' hash function", "runtime/rand.go", "globalRand.state.Init(*seed)", "globalRand.state.Init([32]byte{1})"},
+		{"order select by that stream", "runtime/select.go", "cheaprandn(uint32(norder + 1))", "randn(uint32(norder + 1))"},
+		{"order timers by that stream", "runtime/time.go", "t.rand = cheaprand()", "t.rand = rand32()"},
+		{"feed crypto/rand from that stream", "crypto/internal/sysrand/rand.go", "func Read(b []byte) {\n", `func Read(b []byte) {
+			for i := range b { b[i] = byte(draw()) }
+		}
+
+		//go:linkname draw runtime.rand
+		func draw() uint64
+
+		func readFromKernel(b []byte) {
+		`},
+
+		// The real clock must not decide anything.
+		insertAfter("never preempt, and never hand over during a system call", "runtime/proc.go",
+			"func retake(now int64) uint32 {\n", "if gomaxprocs == 1 { return 0 }\n"),
+		insertAfter("keep mutexes out of starvation mode", "runtime/sema.go",
+			"func internal_sync_nanotime() int64 {\n", "if getg().bubble != nil { return 1 }\n"),
+		insertAfter("never wake the scavenger", "runtime/mgcscavenge.go",
+			"func (s *scavengerState) wake() {\n", "if gomaxprocs == 1 { s.sysmonWake.Store(0); return }\n"),
+
+		// The runtime's own goroutines must not change the order of the bubble's.
+		{"do not poll the global run queue by turns", "runtime/proc.go", "if pp.schedtick%61 == 0 &&", "if gomaxprocs > 1 && pp.schedtick%61 == 0 &&"},
+		insertAfter("let only the bubble's goroutines run next", "runtime/proc.go",
+			"func runqput(pp *p, gp *g, next bool) {\n", "next = next && gp.bubble != nil\n"),
+
+		// The garbage collector must not change it either.
+		{"leave each sync.Pool as it is", "runtime/mgc.go", "if poolcleanup != nil {", "if poolcleanup != nil && gomaxprocs > 1 {"},
+		insertAfter("collect garbage only while the whole bubble sleeps", "runtime/synctest.go",
+			"\tfor {\n\t\tunlock(&bubble.mu)\n", `if gcController.heapLive.Load() > 2*gcController.heapMarked+64<<20 {
+			gp.bubble = nil
+			GC()
+			gp.bubble = bubble
+		}
+		`),
+	}
+}
+
+// errOtherGo means that the installed Go has changed where the overlay edits it.
+var errOtherGo = errors.New("this version of Go needs new edits in test/seeded/overlay.go")
+
+// writeOverlay writes the edited files of the library in src to dir. It returns the file to pass to
+// go test -overlay.
+func writeOverlay(src, dir string) (string, error) {
+	texts := map[string]string{}
+	for _, e := range edits() {
+		path := filepath.Join(src, e.file)
+		if _, read := texts[path]; !read {
+			b, err := os.ReadFile(path)
+			if err != nil {
+				return "", fmt.Errorf("%w: to %s: %w", errOtherGo, e.purpose, err)
+			}
+			texts[path] = string(b)
+		}
+		if n := strings.Count(texts[path], e.old); n != 1 {
+			return "", fmt.Errorf("%w: to %s, %s must contain %q once, and contains it %d times", errOtherGo, e.purpose, path, e.old, n)
+		}
+		texts[path] = strings.Replace(texts[path], e.old, e.new, 1)
+	}
+	replace := map[string]string{}
+	for path, text := range texts {
+		replace[path] = filepath.Join(dir, strings.ReplaceAll(strings.TrimPrefix(path, src), "/", "_")+".txt")
+		if err := os.WriteFile(replace[path], []byte(text), 0o644); err != nil {
+			return "", err
+		}
+	}
+	index, err := json.Marshal(map[string]any{"Replace": replace})
+	if err != nil {
+		return "", err
+	}
+	name := filepath.Join(dir, "overlay.json")
+	return name, os.WriteFile(name, index, 0o644)
+}

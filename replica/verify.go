@@ -44,6 +44,9 @@ const (
 	FoundFile       = verify.FoundFile
 )
 
+// ReplacedDir is the directory of a volume in which a repair keeps the bytes that it replaces.
+const ReplacedDir = verify.ReplacedDir
+
 // Verify starts or stops the verification of a volume. It returns once the leader has accepted the
 // request. VolumeStatus.Verify shows the progress.
 func (n *Node) Verify(ctx context.Context, name string, req VerifyRequest) error {

@@ -19,6 +19,7 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/image"
 	"trinas/agent/internal/agenttest"
+	"trinas/replica"
 	"trinas/test/need"
 )
 
@@ -252,6 +253,11 @@ func testRemove(f fileCluster) {
 	f.refused("protected backup", "image", "import", "fast:backup/b.vma", f.local(content), "--replace")
 	f.refused("attached to guest 300", "image", "rm", "vm", "template/iso/used.iso")
 	f.refused("not a regular file", "image", "rm", "vm", "archive")
+
+	const replaced = replica.ReplacedDir + "/2-0-n3-00000000"
+	f.here.Mount(f.T, "vm").CreateFile(f.T, replaced, 4096)
+	f.holds(append(make([]byte, 4095), 1), "vm", replaced)
+	f.ok("image", "rm", "vm", replaced)
 }
 
 func testVolumeIDs(f fileCluster) {

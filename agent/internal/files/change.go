@@ -117,8 +117,8 @@ func (s *Service) Remove(ctx context.Context, v replica.Service, req control.Rem
 }
 
 func (s *Service) checkRemovable(ctx context.Context, v replica.Service, file string) error {
-	// An admin may remove the temporary files of a node that stays down.
-	if err := checkNotReserved(file); err != nil && !strings.HasPrefix(file, tempDir+"/") {
+	// An admin may remove the temporary files of a node that stays down, and what a repair has kept.
+	if err := checkNotReserved(file); err != nil && !strings.HasPrefix(file, tempDir+"/") && path.Dir(file) != replica.ReplacedDir {
 		return err
 	}
 	if err := s.checkUnused(ctx, v, file, "stop the guest first"); err != nil {

@@ -266,7 +266,8 @@ func (g *guest) hangUps(stop <-chan struct{}) {
 // SEEDS=n FIRST=x go test ./replica/sim -run TestSim_Guests
 func TestSim_Guests(t *testing.T) {
 	t.Parallel()
-	seeds, first := envInt("SEEDS", 12), envInt("FIRST", 1)
+	const enoughSeeds = 12 // for every kind of event to occur
+	seeds, first := envInt("SEEDS", enoughSeeds), envInt("FIRST", 1)
 	if testing.Short() {
 		seeds = min(seeds, 1)
 	}
@@ -288,7 +289,7 @@ func TestSim_Guests(t *testing.T) {
 		}
 	})
 	t.Logf("%d changes, %d requests sent again, %d changes of ended connections refused", moves.Load(), again.Load(), ended.Load())
-	if n := int64(seeds); !testing.Short() && (moves.Load() < 1000*n || again.Load() < 10*n || ended.Load() == 0) {
+	if n := int64(seeds); seeds >= enoughSeeds && (moves.Load() < 1000*n || again.Load() < 10*n || ended.Load() == 0) {
 		t.Errorf("too little of it happened")
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -215,13 +216,18 @@ func (s *simulation) run(seed uint64) {
 		s.readAll()
 		if s.states.rotten {
 			s.repairAll()
-		} else if found := s.c.verifyStatus(s.vol).Findings; len(found) > 0 {
+		} else if found := slices.DeleteFunc(s.c.verifyStatus(s.vol).Findings, isUnreadableLog); len(found) > 0 {
 			t.Errorf("a verification has found what nobody has damaged: %+v", found)
 		}
 		s.c.equalDigests(s.vol)
 	}
 	close(stop)
 	sampler.Wait()
+}
+
+// isUnreadableLog reports whether a verification has met the fault "log unread", the only one that fails reads.
+func isUnreadableLog(f replica.VerifyFinding) bool {
+	return f.What == replica.FoundFile && strings.HasPrefix(string(f.Path), "mem:/log/") && strings.HasSuffix(strings.Split(f.Detail, ";")[0], syscall.EIO.Error())
 }
 
 // repairAll verifies and repairs the volume.

@@ -101,6 +101,28 @@ func TestLostObject_RepairedUnderWrites(t *testing.T) {
 	}
 }
 
+// Goal: a replica whose table differs does not keep another one from repairing a lost object.
+func TestLostObject_BesideWrongTable(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 98, 3, wideLog)
+		vol := c.Volume("v")
+		f := c.create(vol, "f")
+		c.Transfer(vol, 1)
+		c.Crash(3)
+		c.forge(3, vol, f, "") // the creation fails there
+		c.Start(3)
+		c.writeSlots(1, vol, f, lostSlots, 0)
+		time.Sleep(2 * time.Minute) // for a checkpoint
+		c.loseObject(1, vol, f)
+		c.writeSlots(1, vol, f, 1, 0)
+		c.awaitUpToDate(vol)
+		if got := c.stored(1, vol, f, (lostSlots-1)*65536, 65536); !bytes.Equal(got, pattern(lostSlots-1)) {
+			t.Error("the object is not repaired")
+		}
+	})
+}
+
 // Goal: a volume's only replica refuses what it has lost, also after a write has created the object again, and after a repair.
 func TestLostObject_OnlyReplica(t *testing.T) {
 	t.Parallel()

@@ -70,14 +70,18 @@ func (p *pass) repairFor(ctx context.Context, node uint64, file volume.FileID, o
 	members := slices.DeleteFunc(slices.Clone(st.Keepers), func(id uint64) bool {
 		return id != vf.Self && (!st.Members[id].UpToDate || st.Members[id].Silent || p.whyUnavailable(ctx, id) != "")
 	})
-	if !slices.Contains(members, node) || len(members) < min(2, len(st.Keepers)) {
-		return 0, false, fmt.Errorf("%w: too few are up to date", errReplicaUnavailable)
-	}
 	defer g.ResumeWrites()
 	for range repairTries {
+		if !slices.Contains(members, node) || len(members) < min(2, len(st.Keepers)) {
+			return 0, false, fmt.Errorf("%w: too few are up to date", errReplicaUnavailable)
+		}
 		d, err := p.examine(ctx, members, file, off)
 		if err != nil || d == nil {
 			return 0, err == nil, err
+		}
+		if d.what == FoundTable { // that is for a verification to repair
+			members = d.good
+			continue
 		}
 		next = d.part.Offset + volume.ExtentBytes
 		if isRight := !slices.Contains(d.nodes, node); isRight || d.correct == nil {

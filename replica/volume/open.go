@@ -58,7 +58,7 @@ func (v *Volume) finishOpen(image []byte) (_ *Volume, err error) {
 		return nil, fmt.Errorf("open volume: list objects below %s: %w", fsys.Path("."), err)
 	}
 	v.noteCheckpointFiles(v.objects.sums, image)
-	unfinished, _ := v.Unfinished() // whoever depends on the answer asks again
+	unfinished, _ := v.Unfinished() // callers that need the answer check again, and get the error
 	v.resyncMarked.Store(unfinished)
 	return v, nil
 }

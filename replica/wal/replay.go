@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -244,10 +245,23 @@ func (r *replay) rewriteLast() error {
 	if err := readFull(s.file, buf, r.last.off); err != nil {
 		return fmt.Errorf("segment %s: %w", segmentName(s.num), err)
 	}
-	if err := s.file.WriteSync(buf, r.last.off); err != nil {
+	// A full copy-on-write disk has no space for the rewrite. The node must start all the same if it
+	// can, because it is needed to delete something.
+	err := s.file.WriteSync(buf, r.last.off)
+	if err != nil && (!disk.IsNoSpace(err) || !isStored(s.file, buf, r.last.off)) {
 		return fmt.Errorf("segment %s: %w", segmentName(s.num), err)
 	}
 	return nil
+}
+
+// isStored reports whether the disk itself, and not only the page cache, holds want at off.
+func isStored(f disk.File, want []byte, off int64) bool {
+	if f.Sync() != nil {
+		return false
+	}
+	got := disk.AlignedBytes(len(want))
+	n, _ := f.ReadStored(got, off) // it may report the file's end with the last byte
+	return bytes.Equal(got[:n], want)
 }
 
 // findLogID takes the log's id from the first segment that begins with a frame.

@@ -69,3 +69,28 @@ func TestLog_Ballast(t *testing.T) {
 		})
 	}
 }
+
+// Goal: after a crash, a log opens on a copy-on-write disk that has no space to write its last frame
+// again. It does so only if that frame is durable.
+func TestOpen_FullAfterCrash(t *testing.T) {
+	mem := disk.NewMem(1)
+	mem.SetCopyOnWrite(true)
+	l := open(t, mem.FS(), Options{SegmentBytes: small})
+	must(t, do(l, Append{Group: l.Group(1), Entries: entries(1, 3, 1, 100)}))
+	mem.Kill()
+	mem.FillUp()
+
+	mem.OnOp(func(op, _ string, _, _ int64) error {
+		if op == "sync" {
+			return syscall.EIO
+		}
+		return nil
+	})
+	_, err := Open(mem.FS(), Options{SegmentBytes: small}, nil)
+	want(t, err, syscall.ENOSPC)
+
+	mem.OnOp(nil)
+	if last, _ := open(t, mem.FS(), Options{SegmentBytes: small}).Group(1).LastIndex(); last != 3 {
+		t.Errorf("the log ends at entry %d, want 3", last)
+	}
+}

@@ -19,6 +19,7 @@ import (
 	"trinas/replica"
 	"trinas/replica/volume"
 	"trinas/test/need"
+	"trinas/test/seeds"
 )
 
 // Goal: reads, writes, zeros and discards of all sizes leave what a disk would hold, also in a file that ends within a sector, and whole blocks that were
@@ -32,9 +33,7 @@ func TestDisk_Random(t *testing.T) {
 	if info.MinBlock != 1 || info.Size != 1<<20 {
 		t.Fatalf("info: %+v", info)
 	}
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
-	r := rand.New(rand.NewPCG(seed, 0))
+	r := rand.New(rand.NewPCG(seeds.First(t), 0))
 	want := make([]byte, size)
 	for range 2000 {
 		offset := r.IntN(size)

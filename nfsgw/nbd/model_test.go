@@ -4,11 +4,10 @@ import (
 	"bytes"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"strconv"
 	"sync"
 	"testing"
-	"time"
+
+	"trinas/test/seeds"
 )
 
 // region is a part of the disk that one request at a time may touch, so that what it must find is
@@ -16,12 +15,9 @@ import (
 const regionBytes = 64 << 10
 
 // TestModel: random requests, many under way and answered in any order, leave and find what plain
-// bytes would hold. SEED repeats a run.
+// bytes would hold. FIRST=x chooses other requests.
 func TestModel(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
-	if s, err := strconv.ParseUint(os.Getenv("SEED"), 10, 64); err == nil {
-		seed = s
-	}
+	seed := seeds.First(t)
 	requests := 6000
 	if testing.Short() {
 		requests = 1500

@@ -8,6 +8,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/test/need"
+	"trinas/test/seeds"
 )
 
 // player makes random operations that mostly succeed.
@@ -309,7 +310,7 @@ func snapshots(p *player, r *rig) (op Op, ok bool) {
 func TestCrash_Layers(t *testing.T) {
 	need.LongRun(t)
 	done := map[Kind]int{}
-	for seed := range seeds(10) {
+	for _, seed := range seeds.List(t, 1, 10) {
 		if !t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { crashRun(t, 100+seed, done) }) {
 			return
 		}

@@ -12,6 +12,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/test/need"
+	"trinas/test/seeds"
 )
 
 const (
@@ -217,7 +218,7 @@ func (d *depositor) crashAndCheck() {
 func TestCrash_Deposits(t *testing.T) {
 	need.LongRun(t)
 	receipts := 0
-	for seed := range seeds(8) {
+	for _, seed := range seeds.List(t, 1, 8) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			d, until := newDepositor(t, seed), 0
 			d.mem.OnOp(func(op, name string, _, _ int64) error {

@@ -5,13 +5,12 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
 	"testing"
 
 	"trinas/replica/disk"
 	"trinas/test/need"
+	"trinas/test/seeds"
 )
 
 // prepared is do of what a primary has prepared at once.
@@ -291,7 +290,7 @@ func (m *model) checkTable(what string) {
 func TestLayers(t *testing.T) {
 	need.LongRun(t)
 	again, moved, holes := 0, 0, 0
-	for seed := range seeds(10) {
+	for _, seed := range seeds.List(t, 1, 10) {
 		fsys := disk.NewMem(seed).FS()
 		m := &model{
 			rig: newRig(t, fsys), rng: rand.New(rand.NewPCG(seed, 3)),
@@ -363,12 +362,4 @@ func TestLayers(t *testing.T) {
 	if again < 10 || moved < 30 || holes < 30 {
 		t.Errorf("%d writes were prepared again, %d steps merged layers, %d holes were made", again, moved, holes)
 	}
-}
-
-// seeds is how many a random test takes: SEEDS=1000 go test ./replica/volume -run TestLayers.
-func seeds(usual uint64) uint64 {
-	if n, err := strconv.ParseUint(os.Getenv("SEEDS"), 10, 32); err == nil {
-		return n
-	}
-	return usual
 }

@@ -9,6 +9,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/test/need"
+	"trinas/test/seeds"
 )
 
 // TestRestore_Layers: a replica that was away gets snapshots and clones, and what was freed and moved meanwhile, from one that goes on
@@ -16,7 +17,7 @@ import (
 func TestRestore_Layers(t *testing.T) {
 	need.LongRun(t)
 	restored, crashes, fetched, used := 0, 0, uint64(0), uint64(0)
-	for seed := range seeds(10) {
+	for _, seed := range seeds.List(t, 1, 10) {
 		good, play := newRig(t, disk.NewMem(seed).FS()), newPlayer(seed)
 		good.v.MarkConsistent(0)
 		play.more = func() (Op, bool) { return snapshots(play, good) }

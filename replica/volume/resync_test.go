@@ -10,6 +10,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/test/need"
+	"trinas/test/seeds"
 )
 
 // resyncRig plays both sides of a resync that follows the log. The source keeps changing.
@@ -140,7 +141,7 @@ func (r *resyncRig) resync(newTable bool) bool {
 func TestResync_FollowsWithCrashes(t *testing.T) {
 	need.LongRun(t)
 	resumed, finished := 0, 0
-	for seed := range seeds(12) {
+	for _, seed := range seeds.List(t, 1, 12) {
 		r := newResyncRig(t, seed)
 		for range 5 {
 			r.guestsWork(40 + r.rng.IntN(80))

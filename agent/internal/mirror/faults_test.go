@@ -1,41 +1,32 @@
 package mirror
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"hash/maphash"
 	"math/rand/v2"
-	"os"
 	"path"
 	"slices"
-	"strconv"
 	"sync"
 	"testing"
 	"time"
 
 	"trinas/agent/control"
 	"trinas/replica/volume"
+	"trinas/test/seeds"
 )
-
-func fromEnv(name string) uint64 {
-	n, _ := strconv.ParseUint(os.Getenv(name), 10, 64) // 0 if it is not set
-	return n
-}
 
 // Goal: every copy that is listed equals, byte for byte, a state that its guest had at or after the
 // copy's time, and the status never claims a newer one. Method: guests write, discard, resize, roll
 // back and replace their disks, while both clusters suffer crashes, cut links, changes of primary and
-// full disks. Then the guests move to the far site, and the same happens on the way back. SEEDS and
-// FIRST choose the seeds.
+// full disks. Then the guests move to the far site, and the same happens on the way back.
 func TestMirror_UnderFaults(t *testing.T) {
 	t.Parallel()
-	seeds, faults := cmp.Or(fromEnv("SEEDS"), 1), 10
+	faults := 10
 	if testing.Short() {
-		seeds, faults = 1, 3
+		faults = 3
 	}
-	for seed := range seeds {
-		seed += fromEnv("FIRST")
+	for _, seed := range seeds.List(t, 1, 1) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			simulate(t, layout{seed: seed, officeNodes: 3, farNodes: 3, bytesPerSecond: mib / 2}, func(w *world) { w.runFaults(seed, faults) })
 		})

@@ -1,9 +1,7 @@
 package protect
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -19,6 +17,7 @@ import (
 	"trinas/agent/control"
 	"trinas/replica"
 	"trinas/replica/volume"
+	"trinas/test/seeds"
 )
 
 const (
@@ -213,20 +212,12 @@ func TestPoints_Expire(t *testing.T) {
 
 // Goal: while nodes crash and links are cut, points are taken and pruned on time, and each listed one
 // is a state that its guest's disks had together, between the writes acknowledged around its time.
-// Method: each guest counts up, on one disk after the other. SEEDS=n FIRST=x choose the runs.
+// Method: each guest counts up, on one disk after the other.
 func TestPoints_UnderFaults(t *testing.T) {
 	t.Parallel()
-	seeds := cmp.Or(number(os.Getenv("SEEDS")), 2)
-	if testing.Short() {
-		seeds = 1
-	}
-	for seed := range seeds {
-		seed += number(os.Getenv("FIRST"))
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { runFaults(t, uint64(seed)) })
-		})
-	}
+	seeds.Each(t, 1, 2, func(t *testing.T, seed uint64) {
+		synctest.Test(t, func(t *testing.T) { runFaults(t, seed) })
+	})
 }
 
 // counter is a guest that writes a growing number to its disks in turn.

@@ -14,6 +14,7 @@ import (
 	"trinas/agent/internal/agenttest"
 	"trinas/agent/internal/alert"
 	"trinas/replica"
+	"trinas/test/need"
 )
 
 // recordedAlerts reads the messages that the test's command has appended to a file.
@@ -28,12 +29,16 @@ func recordedAlerts(file string) (messages []alert.Message) {
 	return messages
 }
 
+func mentions(problems []replica.Problem, text string) bool {
+	raw, _ := json.Marshal(problems)
+	return strings.Contains(string(raw), text)
+}
+
 // Goal: real agents report the loss of the sender, the loss of the majority and the recovery, each
-// once. Method: a command that records its messages. A busy machine may cause further changes.
+// once. Method: a command that records its messages. A busy machine may cause further changes, such as
+// a warning about a slow disk. Only a change of the verdict is sent, so that warning can be the last.
 func TestAlerts(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for the alerts of real agents")
-	}
+	need.LongRun(t) // waits for the alerts of real agents
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "alerts")
 	run := func(ctx context.Context, c config.Config) error {
@@ -43,13 +48,18 @@ func TestAlerts(t *testing.T) {
 	}
 	agents := agenttest.StartCluster(t, 3, run)
 	n3 := agents[2]
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("the messages: %+v", recordedAlerts(file))
+		}
+	})
+	var noticed time.Time // an earlier message need not name the problem
 	await := func(verdict replica.Verdict, sender, problem string) {
 		t.Helper()
 		agenttest.WaitFor(t, n3.Client, "message "+string(verdict), func(control.Status) bool {
 			all := append([]alert.Message{{}}, recordedAlerts(file)...)
 			last := all[len(all)-1]
-			raw, _ := json.Marshal(last.Problems)
-			return last.Verdict == verdict && strings.HasPrefix(last.Node, sender) && strings.Contains(string(raw), problem)
+			return last.Verdict == verdict && strings.HasPrefix(last.Node, sender) && (mentions(last.Problems, problem) || last.Time.Before(noticed))
 		})
 	}
 	stop := func(a agenttest.Agent) {
@@ -67,7 +77,12 @@ func TestAlerts(t *testing.T) {
 	}
 
 	stop(agents[0])
-	await(replica.Warning, "n", "node n1 is unreachable")
+	const n1Lost = "node n1 is unreachable"
+	for _, a := range agents[1:] {
+		agenttest.WaitFor(t, a.Client, "loss of n1", func(st control.Status) bool { return mentions(st.Health.Problems, n1Lost) })
+	}
+	noticed = time.Now()
+	await(replica.Warning, "n", n1Lost)
 	out, err := runCLI(t, "alert", "test", "--all", "--socket", n3.Config.Control.Socket)
 	want := "n1  failed  n1 is unreachable; start it, or repair its network\nn2  sent    alert.command\nn3  sent    alert.command\n"
 	if raw, _ := os.ReadFile(file); err != exitStatus(1) || out != want || strings.Count(string(raw), `"test":true`) != 2 {

@@ -203,9 +203,12 @@ func (n *Node) DeleteVolume(ctx context.Context, name string) error {
 // repaired link needs to count as good.
 const transferPatience = link.StableAfter + 5*time.Second
 
+// resyncPatience is longer than the primary needs to learn that a replica has finished its resync.
+const resyncPatience = time.Second
+
 // Transfer makes node the primary of a volume. If node is "", the primary chooses the most
-// up-to-date replica. Transfer returns once the primary has changed. It fails at once if the target
-// is resyncing, and after transferPatience if the target cannot take over for another reason.
+// up-to-date replica. Transfer returns once the primary has changed. It fails after resyncPatience
+// if the target is resyncing, and after transferPatience if it cannot take over for another reason.
 // Writes continue during the transfer.
 func (n *Node) Transfer(ctx context.Context, name, node string) error {
 	v, err := n.findVolume(ctx, name)
@@ -252,7 +255,11 @@ func (n *Node) Transfer(ctx context.Context, name, node string) error {
 		if err == nil && to == 0 {
 			return nil
 		}
-		if reason := refusalIn(err); reason == group.ErrResyncing.Error() || reason != "" && time.Since(began) >= transferPatience {
+		reason, patience := refusalIn(err), transferPatience
+		if reason == group.ErrResyncing.Error() {
+			patience = resyncPatience
+		}
+		if reason != "" && time.Since(began) >= patience {
 			return fmt.Errorf("node %q cannot become the primary of volume %q: %s; try again when trinas health reports no problem with it",
 				node, name, reason)
 		}

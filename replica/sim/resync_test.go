@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"trinas/replica"
-	"trinas/replica/group"
 	"trinas/replica/volume"
 	"trinas/test/need"
 )
@@ -318,20 +317,13 @@ func (w logWatch) Handle(_ context.Context, r slog.Record) error {
 	return w.Handler.Handle(context.Background(), r)
 }
 
-// Transfer makes node the primary. If the node has just finished a resync, the old primary may need
-// a moment to learn that.
+// Transfer makes node the primary.
 func (c *Cluster) Transfer(_ volume.ID, node uint64) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	for began := time.Now(); ; time.Sleep(time.Millisecond) {
-		err := c.Node(node).Transfer(ctx, "v", fmt.Sprintf("node%d", node))
-		if err == nil {
-			return
-		}
-		if !strings.Contains(err.Error(), group.ErrResyncing.Error()) || time.Since(began) > time.Second {
-			c.t.Fatal(err)
-		}
+	if err := c.Node(node).Transfer(ctx, "v", fmt.Sprintf("node%d", node)); err != nil {
+		c.t.Fatal(err)
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+
+	"trinas/test/seeds"
 )
 
 // agentState is the state of the damaged node at the time of the damage.
@@ -63,7 +65,6 @@ func (c damageCell) String() string {
 func TestDamageMatrix(t *testing.T) {
 	t.Parallel()
 	const shortEvery = 23
-	first, rounds := envInt("FIRST", 1), envInt("SEEDS", 1)
 	var cells []damageCell
 	for i, row := range damageRows() {
 		switch {
@@ -73,11 +74,11 @@ func TestDamageMatrix(t *testing.T) {
 			cells = append(cells, row[hashOf(row[0].String())%uint64(len(row))])
 		}
 	}
-	for seed := first; seed < first+rounds; seed++ {
+	for _, seed := range seeds.List(t, 1, 1) {
 		for _, cell := range cells {
 			t.Run(fmt.Sprintf("%s,seed=%d", cell, seed), func(t *testing.T) {
 				t.Parallel()
-				synctest.Test(t, func(t *testing.T) { runDamageCell(t, cell, uint64(seed)) })
+				synctest.Test(t, func(t *testing.T) { runDamageCell(t, cell, seed) })
 			})
 		}
 	}

@@ -19,6 +19,7 @@ import (
 
 	"trinas/replica/transport"
 	"trinas/replica/volume"
+	"trinas/test/seeds"
 )
 
 // digestsFile has one line for each of the seeds 1 to 20.
@@ -36,14 +37,13 @@ const digestsFile = "testdata/digests"
 // failed campaigns. With the faults of TestSim the entries vary too, because Raft draws its timeouts
 // from the system's random numbers, and clients work concurrently.
 func TestDigest(t *testing.T) {
-	seeds, first := envInt("SEEDS", 2), envInt("FIRST", 1)
 	raw, err := os.ReadFile(digestsFile)
 	if err != nil {
 		t.Fatal(err)
 	}
 	stored := strings.Split(strings.TrimSpace(string(raw)), "\n")
 	update := flag.Lookup("update").Value.String() == "true"
-	for seed := uint64(first); seed < uint64(first+seeds); seed++ {
+	for _, seed := range seeds.List(t, 2, 2) {
 		synctest.Test(t, func(t *testing.T) {
 			d := decisions{lines: map[string]bool{}}
 			d.run(t, seed)

@@ -13,6 +13,7 @@ import (
 
 	"trinas/replica"
 	"trinas/replica/volume"
+	"trinas/test/seeds"
 )
 
 // guest is a virtual machine whose disk is an image without NFS, as QEMU has it over NBD: many requests at a time; when the connection breaks,
@@ -262,36 +263,24 @@ func (g *guest) hangUps(stop <-chan struct{}) {
 // Goal: a disk without NFS holds what its guest was told, and no more: nothing that was sent twice, or by a guest that is gone, lands on top of
 // something newer. Method: a guest that sends all again whenever its connection breaks, while agents end, hosts crash and lose each other; it moves to
 // another node, or is killed and started again. Old requests stay under way for up to 3 s.
-//
-// SEEDS=n FIRST=x go test ./replica/sim -run TestSim_Guests
 func TestSim_Guests(t *testing.T) {
 	t.Parallel()
 	const enoughSeeds = 12 // for every kind of event to occur
-	seeds, first := envInt("SEEDS", enoughSeeds), envInt("FIRST", 1)
-	if testing.Short() {
-		seeds = min(seeds, 1)
-	}
 	var moves, again, ended atomic.Int64
-	t.Run("seeds", func(t *testing.T) {
-		for seed := first; seed < first+seeds; seed++ {
-			t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-				t.Parallel()
-				synctest.Test(t, func(t *testing.T) {
-					d := guestRun(t, uint64(seed))
-					moves.Add(d.moves.Load())
-					again.Add(d.again.Load())
-					ended.Add(d.ended.Load())
-				})
-				if t.Failed() {
-					t.Logf("repeat: FIRST=%d SEEDS=1 go test ./replica/sim -run TestSim_Guests", seed)
-				}
-			})
+	runs := int64(seeds.Each(t, 1, enoughSeeds, func(t *testing.T, seed uint64) {
+		synctest.Test(t, func(t *testing.T) {
+			d := guestRun(t, seed)
+			moves.Add(d.moves.Load())
+			again.Add(d.again.Load())
+			ended.Add(d.ended.Load())
+		})
+	}))
+	t.Cleanup(func() {
+		t.Logf("%d changes, %d requests sent again, %d changes of ended connections refused", moves.Load(), again.Load(), ended.Load())
+		if runs >= enoughSeeds && (moves.Load() < 1000*runs || again.Load() < 10*runs || ended.Load() == 0) {
+			t.Errorf("too little of it happened")
 		}
 	})
-	t.Logf("%d changes, %d requests sent again, %d changes of ended connections refused", moves.Load(), again.Load(), ended.Load())
-	if n := int64(seeds); seeds >= enoughSeeds && (moves.Load() < 1000*n || again.Load() < 10*n || ended.Load() == 0) {
-		t.Errorf("too little of it happened")
-	}
 }
 
 func guestRun(t *testing.T, seed uint64) *guestDisk {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -14,6 +13,7 @@ import (
 
 	"trinas/replica"
 	"trinas/replica/volume"
+	"trinas/test/seeds"
 )
 
 const (
@@ -33,58 +33,60 @@ const (
 // A steady guest on each node checks all the time that long waits are reported. Each run has a half-broken node at least once, and the
 // guests of the others must continue within 10 s (waits_test.go).
 //
-// make sim SEEDS=n FIRST=x
+// Each fault and operation is a step of a scenario (scenario_test.go), which make shrink reduces if the run fails.
 func TestMixed(t *testing.T) {
 	t.Parallel()
-	seeds, first := envInt("SEEDS", 20), envInt("FIRST", 1)
-	if testing.Short() {
-		seeds = 2
-	}
 	var mu sync.Mutex
 	reached := map[situation]int{}
-	t.Cleanup(func() { // after the parallel subtests
+	runs := seeds.Each(t, 2, 20, func(t *testing.T, seed uint64) {
+		seen := runMixed(t, &scenario{seed: seed})
+		mu.Lock()
+		defer mu.Unlock()
+		for s := range seen {
+			if seen[s] {
+				reached[s]++
+			}
+		}
+	})
+	t.Cleanup(func() {
 		for _, s := range situations() {
-			t.Logf("%4d of %d runs: %s", reached[s], seeds, s)
-			if reached[s] == 0 && seeds >= longRun && !t.Failed() {
+			t.Logf("%4d of %d runs: %s", reached[s], runs, s)
+			if reached[s] == 0 && runs >= longRun && !t.Failed() {
 				t.Errorf("no run reached this: %s", s)
 			}
 		}
 	})
-	for seed := first; seed < first+seeds; seed++ {
-		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-			t.Parallel()
-			m := &mixed{scratch: t.TempDir(), watch: &watch{seen: map[situation]bool{}}}
-			defer func() { // also when the bubble has failed, which ends this goroutine
-				if t.Failed() {
-					t.Logf("%s\nseed %d at commit %s; repeat: make sim SIM=TestMixed FIRST=%[2]d SEEDS=1", strings.Join(m.story, "\n"), seed, commit())
-				}
-			}()
-			synctest.Test(t, func(t *testing.T) { m.run(t, uint64(seed)) })
-			mu.Lock()
-			defer mu.Unlock()
-			for s, seen := range m.watch.seen {
-				if seen {
-					reached[s]++
-				}
-			}
-		})
-	}
+}
+
+// runMixed runs a scenario, and returns the situations that it has reached.
+func runMixed(t *testing.T, s *scenario) map[situation]bool {
+	m := &mixed{scenario: s, scratch: t.TempDir(), watch: &watch{seen: map[situation]bool{}}}
+	s.openRecord(t)
+	defer func() { // also when the bubble has failed, which ends this goroutine
+		if t.Failed() {
+			t.Log(strings.Join(m.story, "\n"))
+		}
+	}()
+	synctest.Test(t, func(t *testing.T) { m.run(t) })
+	return m.watch.seen
 }
 
 // mixed is one run of it.
 type mixed struct {
-	t       *testing.T
-	c       *Cluster
-	rng     *rand.Rand // of the faults
-	vol     volume.ID
-	scratch string // for rescues
+	t        testing.TB
+	c        *Cluster
+	scenario *scenario
+	fault    *step // the one in progress
+	vol      volume.ID
+	scratch  string // for rescues
 
 	dataNodes uint64 // 2: node 3 is a witness
 	home      uint64 // the node on which the main image is active, and all work is done; 0: any
 	trash     bool   // removed clones go to the trash, and are restored
 	survivor  uint64 // after a forced recovery
 
-	damaged atomic.Bool // files are damaged and not repaired yet
+	damaged    atomic.Bool // files are damaged and not repaired yet
+	faultsDone atomic.Bool
 
 	model       byteModel
 	watch       *watch
@@ -99,9 +101,9 @@ func (m *mixed) tell(format string, args ...any) {
 	m.story = append(m.story, fmt.Sprintf("%9.3f s, entry %4d: ", time.Since(m.history.start).Seconds(), m.watch.highestIndex())+fmt.Sprintf(format, args...))
 }
 
-func (m *mixed) run(t *testing.T, seed uint64) {
-	m.t, m.rng, m.history = t, rand.New(rand.NewPCG(seed, 19)), &history{start: time.Now()}
-	m.startCluster(seed)
+func (m *mixed) run(t *testing.T) {
+	m.t, m.history = m.scenario.begin(t), &history{start: time.Now()}
+	m.startCluster(m.scenario.setup("cluster"))
 	ctx, cancel := context.WithCancel(context.Background())
 	var running, working sync.WaitGroup
 	defer running.Wait()
@@ -110,31 +112,17 @@ func (m *mixed) run(t *testing.T, seed uint64) {
 	running.Go(func() { m.gatherReports(ctx) })
 
 	m.model.versions = []modelVersion{{images: map[string]modelImage{}}}
-	w := &workload{mixed: m, rng: rand.New(rand.NewPCG(seed, 20)), ctx: ctx, handles: map[string]volume.FileRef{}}
+	w := &workload{mixed: m, step: m.scenario.setup("main-image"), ctx: ctx, names: map[string]bool{}, handles: map[string]volume.FileRef{}}
 	working.Go(w.createMainImage)
 	working.Wait()
 	if m.home != 0 {
 		m.c.must(m.c.activate(m.home, mainImage, time.Minute))
 	}
-	stop := make(chan struct{})
 	m.guests = m.c.startGuests(m.vol, m.c.create(m.vol, "steady"), blockBytes, time.Second, []uint64{1, 2, 3}[:m.dataNodes]...)
 	defer m.guests.stop()
-	working.Go(func() { w.run(stop) })
-	if seed%4 == 0 {
-		working.Go(func() { m.changeQuota(ctx, rand.New(rand.NewPCG(seed, 21)), stop) })
-	}
-	m.halfBroken(1 + m.rng.Uint64N(3))
-	damageAt := m.rng.IntN(mixedFaults)
-	for fault := range mixedFaults {
-		switch time.Sleep(m.upTo(3 * time.Second)); {
-		case m.survivor != 0 || t.Failed():
-		case fault == damageAt:
-			m.damageFiles()
-		default:
-			m.injectFault()
-		}
-	}
-	close(stop)
+	working.Go(w.run)
+	working.Go(func() { m.changeQuotas(ctx) })
+	m.injectFaults(ctx)
 	working.Wait()
 	if m.guests.stop(); m.guests.reported {
 		m.watch.reached(waitReported)
@@ -147,26 +135,25 @@ func (m *mixed) run(t *testing.T, seed uint64) {
 	m.history.mu.Lock()
 	defer m.history.mu.Unlock()
 	for _, wrong := range m.history.wrong {
-		t.Error(wrong)
+		m.t.Error(wrong)
 	}
 }
 
-func (m *mixed) startCluster(seed uint64) {
-	rng := m.rng
-	if m.dataNodes = 3; rng.IntN(4) == 0 {
-		m.dataNodes = 2
-	}
-	if rng.IntN(4) == 0 {
-		m.home = m.dataNode()
+func (m *mixed) startCluster(s *step) {
+	m.dataNodes = pick[uint64](s, "data-nodes", 3, 3, 3, 2)
+	if s.oneIn("fenced", 4) {
+		m.home = s.node("guest-node", m.dataNodes)
 	}
 	m.tables = newStates(m.history)
 	m.tables.rotten = true // objects are too large to be digested all the time
-	m.c = New(m.t, seed, int(m.dataNodes), largeEntries, func(o *replica.Options) {
+	m.c = New(m.t, m.scenario.seed, int(m.dataNodes), largeEntries, func(o *replica.Options) {
 		o.LogBytes, o.ReserveBytes = 20*mib, 2*mib
-		o.LogCacheBytes = int64(1 + rng.IntN(2)*2*mib)
-		o.CheckpointInterval = []time.Duration{1, 2, 5, 60}[rng.IntN(4)] * time.Second
-		o.ResyncBytesPerSecond = int64(2+rng.IntN(8)) * mib
-		o.WholeTableBytes = int64(rng.IntN(2)) // 1: all checkpoints are incremental
+		o.LogCacheBytes = pick[int64](s, "log-cache", 1, 2*mib)
+		o.CheckpointInterval = pick(s, "checkpoint-every", time.Second, 2*time.Second, 5*time.Second, time.Minute)
+		o.ResyncBytesPerSecond = int64(s.number("resync-mib-per-second", 2, 9)) * mib
+		if s.oneIn("incremental-checkpoints", 2) {
+			o.WholeTableBytes = 1
+		}
 		if o.Log == nil {
 			o.Log = slog.New(falseAlarms{m})
 		}
@@ -176,12 +163,12 @@ func (m *mixed) startCluster(seed uint64) {
 	}
 	m.watch.c = m.c
 	m.vol = m.c.Volume("v")
-	if m.trash = seed%3 != 0; m.trash {
+	if m.trash = pick(s, "trash", true, true, false); m.trash {
 		m.c.must(m.c.Node(1).SetTrash(context.Background(), "v", time.Hour))
 	}
 	for _, node := range m.c.nodes {
 		node.trouble.set(func(t *trouble) {
-			t.sync, t.deposit = m.upTo(20*time.Millisecond), m.upTo(60*time.Millisecond)
+			t.sync, t.deposit = s.duration("sync", 0, 20*time.Millisecond), s.duration("indirect-write", 0, 60*time.Millisecond)
 		})
 	}
 	m.tell("%d nodes with data; the guest's node: %d", m.dataNodes, m.home)

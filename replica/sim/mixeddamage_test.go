@@ -21,26 +21,30 @@ func (m *mixed) damageFiles() {
 	m.c.wait("replicas to damage", func() bool { return strings.Count(m.c.replicas(m.vol), "UpToDate") == 3 })
 	m.damaged.Store(true)
 	defer m.damaged.Store(false)
-	id := m.dataNode()
-	switch m.rng.IntN(4) {
-	case 0:
+	switch pick(m.fault, "what", "blocks-everywhere", "start-file", "objects", "objects") {
+	case "blocks-everywhere":
 		m.damageDifferentBlocks()
-	case 1:
+	case "start-file":
+		id := m.dataNode("node")
 		m.damageStartFile(id)
 		m.repairDamage()
-		m.outage(m.upTo(time.Second), id)
+		m.outage(m.fault.duration("off", 0, time.Second), id)
 	default:
-		m.damageObjects(id)
+		m.damageObjects(m.dataNode("node"))
 	}
-	time.Sleep(m.upTo(3 * time.Second))
-	switch other := m.dataNode(); {
-	case m.dataNodes == 2 || m.rng.IntN(4) == 0: // beside a witness, the only good copy must not miss writes
-		m.handOverWithBacklog(other)
-	case m.rng.IntN(3) == 0:
-		m.outage(m.upTo(2*time.Second), 1, 2, 3)
+	m.pause("then-after", 3*time.Second)
+	next := []string{"hand-over", "outage-of-all", "long-outage", "long-outage"}
+	if m.dataNodes == 2 { // beside a witness, the only good copy must not miss writes
+		next = next[:1]
+	}
+	switch pick(m.fault, "then", next...) {
+	case "hand-over":
+		m.handOverWithBacklog(m.dataNode("to"))
+	case "outage-of-all":
+		m.outage(m.fault.duration("off", 0, 2*time.Second), 1, 2, 3)
 	default:
 		m.watch.reached(outageBesideDamage)
-		m.outage(4*time.Second+m.upTo(6*time.Second), other)
+		m.outage(m.fault.duration("off", 4*time.Second, 10*time.Second), m.dataNode("other"))
 	}
 	m.repairDamage()
 }
@@ -56,29 +60,35 @@ func (m *mixed) volumeFiles(id uint64, prefixes ...string) []string {
 
 // damageObjects gives one injury to some objects of a running or stopped node, to their checksum files, or to both.
 func (m *mixed) damageObjects(id uint64) {
-	dirs := [][]string{{"objects/"}, {"sums/0"}, {"objects/", "sums/0"}, {"objects/", "sums/0"}}[m.rng.IntN(4)]
-	objects := m.volumeFiles(id, "objects/")
-	objects = slices.DeleteFunc(slices.Clone(objects), func(string) bool { return m.rng.IntN(2) == 0 })
+	dirs := []string{"objects/", "sums/0"}
+	switch pick(m.fault, "files", "data", "checksums", "both", "both") {
+	case "data":
+		dirs = dirs[:1]
+	case "checksums":
+		dirs = dirs[1:]
+	}
+	rng := m.fault.random("selection")
+	objects := slices.DeleteFunc(m.volumeFiles(id, "objects/"), func(string) bool { return rng.IntN(2) == 0 })
 	names := slices.DeleteFunc(m.volumeFiles(id, dirs...), func(name string) bool {
 		return !slices.ContainsFunc(objects, func(object string) bool { return path.Base(object) == path.Base(name) })
 	})
-	m.injure(id, names, m.rng.IntN(2) == 0)
+	m.injure(id, names, m.fault.oneIn("stopped", 2))
 }
 
 // damageStartFile damages a file of a running node that only its next start would read.
 func (m *mixed) damageStartFile(id uint64) {
 	names := append(m.volumeFiles(id, "checkpoint", "table.", "sums/valid", "sums/small-"), "node.json", "cluster/state")
-	m.injure(id, []string{names[m.rng.IntN(len(names))]}, false)
+	m.injure(id, []string{pick(m.fault, "file", names...)}, false)
 }
 
 // injure gives the same injury to files of a node. It skips those that the agent has removed meanwhile.
 func (m *mixed) injure(id uint64, names []string, stopped bool) {
-	injury, older := injuries()[m.rng.IntN(len(injuries()))], map[string][]byte{}
+	injury, rng, older := pick(m.fault, "injury", injuries()...), m.fault.random("offsets"), map[string][]byte{}
 	if injury == olderCopy {
 		for _, name := range names {
 			older[name], _ = content(m.c.nodes[id-1].disk.FS(), name)
 		}
-		time.Sleep(m.upTo(6 * time.Second))
+		m.pause("older-by", 6*time.Second)
 	}
 	if stopped {
 		m.stop(id)
@@ -86,7 +96,7 @@ func (m *mixed) injure(id uint64, names []string, stopped bool) {
 	}
 	fsys := m.c.nodes[id-1].disk.FS()
 	for _, name := range names {
-		offset, err := usedOffset(fsys, name, m.rng)
+		offset, err := usedOffset(fsys, name, rng)
 		if err != nil || injury == olderCopy && older[name] == nil {
 			continue
 		}
@@ -99,11 +109,12 @@ func (m *mixed) injure(id uint64, names []string, stopped bool) {
 
 // damageDifferentBlocks flips bytes in the objects of all replicas, on each in other blocks.
 func (m *mixed) damageDifferentBlocks() {
+	rng := m.fault.random("offsets")
 	for id := uint64(1); id <= m.dataNodes; id++ {
 		fsys := m.c.nodes[id-1].disk.FS()
 		for _, name := range m.volumeFiles(id, "objects/") {
 			for range 4 {
-				if offset, err := usedOffset(fsys, name, m.rng); err == nil && uint64(offset/disk.BlockBytes)%m.dataNodes == id-1 {
+				if offset, err := usedOffset(fsys, name, rng); err == nil && uint64(offset/disk.BlockBytes)%m.dataNodes == id-1 {
 					m.tell("%s on node %d is flipped at byte %d", name, id, offset)
 					m.c.must(flipFileByte(fsys, name, offset))
 					m.watch.reached(damageOnSeveral)
@@ -118,10 +129,11 @@ func (m *mixed) repairDamage() {
 	for try := 1; ; try++ {
 		m.tell("a verification with repair")
 		asked := time.Now().Add(-1)
+		id := m.dataNode("verify-through")
 		m.c.wait("the start of a verification", func() bool {
 			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 			defer cancel()
-			return m.c.Node(m.dataNode()).Verify(ctx, "v", replica.VerifyRequest{Repair: true}) == nil // another one may be running
+			return m.c.Node(id).Verify(ctx, "v", replica.VerifyRequest{Repair: true}) == nil // another one may be running
 		})
 		st := m.c.verified(m.vol, replica.VerifyStatus{Began: &asked})
 		if len(st.Findings) == 0 {

@@ -8,41 +8,57 @@ import (
 	"trinas/replica"
 )
 
-// injectFault does one thing to the cluster. All nodes run and reach each other again when it returns, unless one has survived alone.
-func (m *mixed) injectFault() {
-	id := 1 + m.rng.Uint64N(3)
-	switch dice := m.rng.IntN(22); {
-	case dice >= 20:
-		m.fullDisks()
-	case dice < 3:
-		m.outage(m.upTo(2*time.Second), id)
-	case dice < 4:
-		m.outage(m.upTo(2*time.Second), id, id%3+1)
-	case dice < 6:
-		m.awaitMerge()
-		m.outage(m.upTo(2*time.Second), 1, 2, 3)
-	case dice < 7:
-		m.halfBroken(id)
-	case dice < 8:
-		m.badNetwork(id)
-	case dice < 11:
-		m.handOverWithBacklog(m.dataNode())
-	case dice < 12:
-		m.tell("a verification with repair")
-		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		_ = m.c.Node(m.dataNode()).Verify(ctx, "v", replica.VerifyRequest{Repair: true}) // one may be running
-		cancel()
-	case dice < 13:
-		m.loseOthersWhileBehind(m.dataNode())
-	default:
-		m.longOutage(m.dataNode())
+// faults returns all kinds. After each one all nodes run and reach each other again, unless one has survived alone.
+func (m *mixed) faults() []action {
+	shortOutage := func(ids ...uint64) { m.outage(m.fault.duration("off", 0, 2*time.Second), ids...) }
+	return []action{
+		{"half-broken", 1, func() { m.halfBroken(m.anyNode()) }},
+		{"damage", 0, m.damageFiles},
+		{"full-disks", 2, m.fullDisks},
+		{"outage", 3, func() { shortOutage(m.anyNode()) }},
+		{"outage-of-two", 1, func() { shortOutage(othersThan(m.fault.node("except", 3))...) }},
+		{"outage-of-all", 2, func() { m.awaitMerge(); shortOutage(1, 2, 3) }},
+		{"long-outage", 7, func() { m.longOutage(m.dataNode("node")) }},
+		{"bad-network", 1, func() { m.badNetwork(m.anyNode()) }},
+		{"hand-over-with-backlog", 3, func() { m.handOverWithBacklog(m.dataNode("to")) }},
+		{"verify", 1, m.startVerification},
+		{"lose-others-while-behind", 1, func() { m.loseOthersWhileBehind(m.dataNode("node")) }},
 	}
 }
 
-func (m *mixed) dataNode() uint64 { return 1 + m.rng.Uint64N(m.dataNodes) }
+// injectFaults begins with a half-broken node. One of the mixedFaults after that is damage.
+func (m *mixed) injectFaults(ctx context.Context) {
+	defer m.faultsDone.Store(true)
+	rng, count := m.scenario.random("faults"), 0
+	damageAt := 1 + rng.IntN(mixedFaults)
+	m.scenario.play(ctx, &m.fault, rng, m.faults(), func() (name string, pause time.Duration) {
+		defer func() { count++ }()
+		switch pause = upTo(rng, 3*time.Second); {
+		case count == 0:
+			return "half-broken", 0
+		case count == damageAt:
+			return "damage", pause
+		case count <= mixedFaults:
+			return byWeight(rng, m.faults()), pause
+		}
+		return "", 0
+	})
+}
 
-func (m *mixed) upTo(most time.Duration) time.Duration {
-	return time.Duration(m.rng.Int64N(int64(most)))
+func (m *mixed) anyNode() uint64 { return m.fault.node("node", 3) }
+
+func (m *mixed) dataNode(key string) uint64 { return m.fault.node(key, m.dataNodes) }
+
+func othersThan(id uint64) []uint64 { return []uint64{id%3 + 1, (id+1)%3 + 1} }
+
+// pause lets the fault in progress wait for a time up to most.
+func (m *mixed) pause(key string, most time.Duration) { time.Sleep(m.fault.duration(key, 0, most)) }
+
+func (m *mixed) startVerification() {
+	m.tell("a verification with repair")
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	_ = m.c.Node(m.dataNode("node")).Verify(ctx, "v", replica.VerifyRequest{Repair: true}) // one may be running
 }
 
 // await waits for something, but not for longer than most.
@@ -64,7 +80,7 @@ func (m *mixed) awaitMerge() {
 // stop cuts the power of nodes or kills them, and rescues their disks.
 func (m *mixed) stop(ids ...uint64) {
 	for _, id := range ids {
-		if m.rng.IntN(3) == 0 {
+		if pick(m.fault, "stop", "kill", "power-cut", "power-cut") == "kill" {
 			m.tell("node %d is killed", id)
 			m.c.Kill(id)
 		} else {
@@ -82,7 +98,7 @@ func (m *mixed) stop(ids ...uint64) {
 
 // start starts nodes. Their links may come up after their agents.
 func (m *mixed) start(ids ...uint64) {
-	late := m.rng.IntN(2) == 0
+	late := m.fault.oneIn("late-links", 2)
 	m.tell("nodes %d start; late links: %t", ids, late)
 	for _, id := range ids {
 		if late {
@@ -92,7 +108,7 @@ func (m *mixed) start(ids ...uint64) {
 	}
 	for _, id := range ids {
 		if late {
-			time.Sleep(m.upTo(2 * time.Second))
+			m.pause("links-after", 2*time.Second)
 			m.c.Net.Rejoin(id)
 		}
 	}
@@ -105,26 +121,26 @@ func (m *mixed) outage(length time.Duration, ids ...uint64) {
 }
 
 func (m *mixed) badNetwork(id uint64) {
-	switch m.rng.IntN(3) {
-	case 0:
+	switch pick(m.fault, "how", "unreachable", "one-way", "unreliable") {
+	case "unreachable":
 		m.tell("node %d is unreachable", id)
 		m.c.Net.Isolate(id)
-	case 1:
+	case "one-way":
 		m.tell("nothing gets from node %d to node %d", id, id%3+1)
 		m.c.Net.Cut(id, id%3+1)
 	default:
 		m.tell("messages are lost, late and repeated")
 		m.c.Net.SetWeather(Weather{Lose: 0.05, Duplicate: 0.05, Delay: 0.1, MaxDelay: 200 * time.Millisecond})
 	}
-	time.Sleep(m.upTo(4 * time.Second))
+	m.pause("for", 4*time.Second)
 	m.c.Net.Rejoin(id)
 	m.c.Net.SetWeather(Weather{})
 }
 
 // halfBroken gives one node of a healthy cluster a fault of its network, and expects the guests of the others to continue.
 func (m *mixed) halfBroken(id uint64) {
-	fault := halfFaults()[m.rng.IntN(len(halfFaults()))]
-	served := []uint64{id%3 + 1, (id+1)%3 + 1}
+	fault := pickBy(m.fault, "how", halfFaults(), func(f halfFault) string { return f.name })
+	served := othersThan(id)
 	if m.dataNodes == 2 {
 		served = servedBesideWitness(fault, id)
 	}
@@ -154,7 +170,7 @@ func (m *mixed) awaitHealthy(node uint64) {
 
 // slowDown makes a node apply slowly until the returned function is called.
 func (m *mixed) slowDown(id uint64) (undo func()) {
-	d := 20*time.Millisecond + m.upTo(400*time.Millisecond)
+	d := m.fault.duration("apply-takes", 20*time.Millisecond, 420*time.Millisecond)
 	m.tell("node %d takes %s to apply an entry", id, d)
 	m.c.slowApply(id, d)
 	return func() { m.c.slowApply(id, 0) }
@@ -165,12 +181,12 @@ func (m *mixed) handOver(id uint64) {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
 	_ = m.c.Node(id).Transfer(ctx, "v", fmt.Sprint("node", id)) // it may be too far behind
-	time.Sleep(m.upTo(2 * time.Second))
+	m.pause("after-hand-over", 2*time.Second)
 }
 
 func (m *mixed) handOverWithBacklog(id uint64) {
 	defer m.slowDown(id)()
-	time.Sleep(m.upTo(8 * time.Second))
+	m.pause("backlog-for", 8*time.Second)
 	m.handOver(id)
 }
 
@@ -178,22 +194,22 @@ func (m *mixed) handOverWithBacklog(id uint64) {
 func (m *mixed) loseOthersWhileBehind(id uint64) {
 	m.tell("node %d is unreachable, and then the network is slow", id)
 	m.c.Net.Isolate(id)
-	time.Sleep(m.upTo(15 * time.Second))
+	m.pause("unreachable-for", 15*time.Second)
 	m.c.Net.SetRate(64 << 10)
 	m.c.Net.Rejoin(id)
-	time.Sleep(m.upTo(time.Second))
+	m.pause("slow-for", time.Second)
 	m.c.Net.SetRate(0)
-	m.loseOthers(id, 100)
+	m.loseOthers(id, true)
 }
 
 // longOutage keeps a node off until it probably needs a resync, and injects the next fault during that or right behind it.
 func (m *mixed) longOutage(id uint64) {
 	before := m.watch.node(id).resyncs
-	m.outage(4*time.Second+m.upTo(6*time.Second), id)
+	m.outage(m.fault.duration("off", 4*time.Second, 10*time.Second), id)
 	if !m.await(3*time.Second, func() bool { return m.watch.node(id).resyncing }) {
 		return
 	}
-	if m.rng.IntN(2) == 0 {
+	if m.fault.oneIn("interrupt-resync", 2) {
 		m.interruptResync(id)
 		return
 	}
@@ -201,13 +217,13 @@ func (m *mixed) longOutage(id uint64) {
 	if !m.await(30*time.Second, func() bool { return m.watch.node(id).resyncs > before }) {
 		return
 	}
-	time.Sleep(m.upTo(30 * time.Millisecond))
-	switch m.rng.IntN(4) {
-	case 0:
-		m.outage(m.upTo(time.Second), id)
-	case 1:
+	m.pause("after-resync", 30*time.Millisecond)
+	switch pick(m.fault, "then", "outage", "lose-others", "hand-over", "hand-over") {
+	case "outage":
+		m.outage(m.fault.duration("off", 0, time.Second), id)
+	case "lose-others":
 		m.watch.reached(surviveAfterResync)
-		m.loseOthers(id, 50)
+		m.loseOthers(id, m.fault.oneIn("force", 2))
 	default:
 		m.handOver(id)
 	}
@@ -215,15 +231,15 @@ func (m *mixed) longOutage(id uint64) {
 
 // interruptResync stops the resyncing node or another one, or changes the source, one to three times.
 func (m *mixed) interruptResync(id uint64) {
-	for range 1 + m.rng.IntN(3) {
-		time.Sleep(m.upTo(time.Second))
-		switch m.rng.IntN(4) {
-		case 0:
-			m.handOver(m.dataNode())
-		case 1:
-			m.outage(m.upTo(time.Second), m.dataNode())
+	for range m.fault.number("interruptions", 1, 3) {
+		m.pause("interrupt-after", time.Second)
+		switch pick(m.fault, "by", "hand-over", "outage-of-any", "outage", "outage") {
+		case "hand-over":
+			m.handOver(m.dataNode("to"))
+		case "outage-of-any":
+			m.outage(m.fault.duration("off", 0, time.Second), m.dataNode("other"))
 		default:
-			m.outage(m.upTo(6*time.Second), id)
+			m.outage(m.fault.duration("off", 0, 6*time.Second), id)
 		}
 	}
 }

@@ -20,9 +20,9 @@ func (w *workload) copyChanges() {
 	if len(w.snaps) == 0 {
 		return
 	}
-	to, from := w.snaps[w.rng.IntN(len(w.snaps))], modelSnapshot{}
-	if w.rng.IntN(4) > 0 {
-		from = w.snaps[w.rng.IntN(len(w.snaps))]
+	to, from := w.someSnapshot("to"), modelSnapshot{}
+	if !w.step.oneIn("whole", 4) {
+		from = w.someSnapshot("from")
 	}
 	got := from.held.resized(to.held.size)
 	for offset := uint64(0); offset < uint64(to.held.size); {
@@ -51,7 +51,7 @@ func (w *workload) copyChanges() {
 
 // changes asks any data node once.
 func (w *workload) changes(from, to modelSnapshot, offset uint64) (volume.Changes, bool) {
-	n := w.c.Node(1 + w.rng.Uint64N(w.dataNodes))
+	n := w.c.Node(w.step.node("node", w.dataNodes))
 	if n == nil {
 		return volume.Changes{}, false
 	}

@@ -21,8 +21,9 @@ func (f memoryFile) WriteAt(p []byte, off int64) (int, error) { return copy(f[of
 // rescue reads a stopped node's disk in one of the three ways. No byte that it vouches for may be older than the entry that it shows, or one that
 // the image never had. With the log, and without an unfinished resync or damaged files, that holds for all bytes.
 func (m *mixed) rescue(id uint64) {
-	opt := []rescue.Options{{}, {}, {Uncommitted: true}, {WithoutLog: true}}[m.rng.IntN(4)]
-	m.tell("node %d is rescued: %+v", id, opt)
+	how := pick(m.fault, "rescue", "plain", "plain", "uncommitted", "without-log")
+	opt := rescue.Options{Uncommitted: how == "uncommitted", WithoutLog: how == "without-log"}
+	m.tell("node %d is rescued: %s", id, how)
 	opt.Scratch, opt.Log = m.scratch, slog.New(slog.DiscardHandler)
 	store, err := rescue.OpenFS(m.c.nodes[id-1].disk.FS(), opt)
 	m.c.must(err)
@@ -62,10 +63,10 @@ func (m *mixed) rescue(id uint64) {
 	}
 }
 
-// loseOthers stops all nodes but one, and asks what a forced recovery would do. If it would force the volume it is carried out, with a
-// chance of percent, which ends the run. Else the others return.
-func (m *mixed) loseOthers(id uint64, percent int) {
-	others := []uint64{id%3 + 1, (id+1)%3 + 1}
+// loseOthers stops all nodes but one, and asks what a forced recovery would do. If it would force the volume and force is set, it is
+// carried out, which ends the run. Else the others return.
+func (m *mixed) loseOthers(id uint64, force bool) {
+	others := othersThan(id)
 	m.stop(others...)
 	time.Sleep(3 * time.Second)
 	lost := []string{fmt.Sprint("node", others[0]), fmt.Sprint("node", others[1])}
@@ -75,7 +76,7 @@ func (m *mixed) loseOthers(id uint64, percent int) {
 	if plan.Volumes[0].Fate == replica.Incomplete {
 		m.watch.reached(surviveIncomplete)
 	}
-	if plan.Volumes[0].Fate != replica.Forced || m.rng.IntN(100) >= percent {
+	if plan.Volumes[0].Fate != replica.Forced || !force {
 		m.start(others...)
 		return
 	}

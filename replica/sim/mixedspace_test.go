@@ -2,7 +2,6 @@ package sim
 
 import (
 	"context"
-	"math/rand/v2"
 	"strings"
 	"time"
 
@@ -12,11 +11,11 @@ import (
 // fullDisks has one disk or all of them copy on write and lose their last byte, perhaps with a snapshot that keeps whatever is freed. One
 // of them may lose power in that state.
 func (m *mixed) fullDisks() {
-	ids := []uint64{m.dataNode()}
-	if m.rng.IntN(2) == 0 {
-		ids = []uint64{1, 2, 3}[:m.dataNodes]
+	ids := []uint64{1, 2, 3}[:m.dataNodes]
+	if !m.fault.oneIn("all", 2) {
+		ids = []uint64{m.dataNode("node")}
 	}
-	snapshot := m.rng.IntN(3) == 0
+	snapshot := m.fault.oneIn("with-snapshot", 3)
 	m.tell("the disks of nodes %d are full; with a snapshot: %t", ids, snapshot)
 	m.guests.wasFull.Store(true)
 	for _, id := range ids {
@@ -26,11 +25,11 @@ func (m *mixed) fullDisks() {
 		}
 		d.FillUp()
 	}
-	time.Sleep(m.upTo(15 * time.Second))
+	m.pause("for", 15*time.Second)
 	if _, reason := m.c.healthOf(ids[0], ids[0]); strings.Contains(reason, "wait for free space") {
 		m.watch.reached(overflowUsed)
 	}
-	crash := m.rng.IntN(2) == 0
+	crash := m.fault.oneIn("outage", 2)
 	if crash {
 		m.stop(ids[0])
 	}
@@ -45,28 +44,35 @@ func (m *mixed) fullDisks() {
 	}
 }
 
-// changeQuota sets and removes a quota below the used space, beside all other faults, until stop
-// closes. It leaves the volume without one.
-func (m *mixed) changeQuota(ctx context.Context, rng *rand.Rand, stop <-chan struct{}) {
+// changeQuotas sets and removes a quota below the used space, beside all other faults. It does so
+// for every fourth seed.
+func (m *mixed) changeQuotas(ctx context.Context) {
+	var current *step
+	rng := m.scenario.random("quotas")
+	m.scenario.play(ctx, &current, rng, []action{{"quota", 1, func() { m.imposeQuota(ctx, current) }}}, func() (string, time.Duration) {
+		if m.scenario.seed%4 != 0 || m.faultsDone.Load() {
+			return "", 0
+		}
+		return "quota", upTo(rng, 20*time.Second)
+	})
+}
+
+// imposeQuota leaves the volume without one.
+func (m *mixed) imposeQuota(ctx context.Context, s *step) {
 	m.guests.wasFull.Store(true)
+	turn := s.node("node", m.dataNodes) - 1
 	set := func(size uint64) bool {
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 		defer cancel()
-		n := m.c.Node(1 + rng.Uint64N(m.dataNodes))
+		n := m.c.Node(1 + turn%m.dataNodes)
+		turn++
 		return n != nil && n.SetQuota(ctx, "v", size, true) == nil
 	}
-	for ctx.Err() == nil {
-		select {
-		case <-stop:
-			return
-		case <-time.After(time.Duration(rng.IntN(20)) * time.Second):
-		}
-		if set(replica.MinQuotaBytes) {
-			m.watch.reached(quotaSet)
-		}
-		time.Sleep(time.Duration(rng.IntN(3000)) * time.Millisecond)
-		for !set(0) && ctx.Err() == nil {
-			time.Sleep(100 * time.Millisecond)
-		}
+	if set(replica.MinQuotaBytes) {
+		m.watch.reached(quotaSet)
+	}
+	time.Sleep(s.duration("for", 0, 3*time.Second))
+	for !set(0) && ctx.Err() == nil {
+		time.Sleep(100 * time.Millisecond)
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"runtime"
 	"slices"
 	"strings"
@@ -26,12 +25,15 @@ const (
 // workload is the guests and the admin of the mixed simulation: one step after the other, each recorded in the model.
 type workload struct {
 	*mixed
-	rng     *rand.Rand
+	step    *step           // the one in progress; nil during the final check
 	ctx     context.Context // ends when the step in flight is given up
 	xid     atomic.Uint32
-	serial  int // of the data and names made so far
+	serial  int             // of the data and names made so far
+	names   map[string]bool // that have been used
 	handles map[string]volume.FileRef
 	snaps   []modelSnapshot
+
+	slowRollbacks int // the weight of rollbackUnderWrite, which takes long
 
 	cloneDir  volume.Attr // the root, or images if the volume has a trash
 	mayBeGone bool        // the operation in flight is on a snapshot that may have given way
@@ -43,35 +45,41 @@ type modelSnapshot struct {
 	held modelImage
 }
 
-func (w *workload) run(stop <-chan struct{}) {
-	var steps []func()
-	for _, s := range []struct {
-		weight int
-		do     func()
-	}{
-		{12, w.smallWrites}, {4, w.copyImage}, {3, w.largeWrite}, {2, w.deepWrites}, {2, w.discard}, {1, w.resize}, {3, w.readSome},
-		{6, w.snapshot}, {4, w.deleteSnapshot}, {2, w.rollback}, {3, w.copyChanges}, {1, w.cloneOrRemove},
-	} {
-		steps = append(steps, slices.Repeat([]func(){s.do}, s.weight)...)
+// operations returns all kinds, with the weights that they have now.
+func (w *workload) operations() []action {
+	snapshot, deleteSnapshot := 6, 4
+	if len(w.snaps) >= maxMixedSnaps {
+		snapshot, deleteSnapshot = 0, 10
 	}
+	clone, removeClone := 1, 0
 	if w.trash {
-		steps = append(steps, w.cloneOrRemove, w.cloneOrRemove, w.cloneOrRemove)
+		clone = 4
 	}
-	if w.rng.IntN(4) == 0 {
-		steps = append(steps, w.rollbackUnderWrite)
+	if len(w.model.images()) > 1 { // one clone at most
+		clone, removeClone = 0, clone
 	}
-	for !w.t.Failed() {
-		select {
-		case <-stop:
-			return
-		case <-time.After(w.upTo(200 * time.Millisecond)):
-			steps[w.rng.IntN(len(steps))]()
-		}
+	return []action{
+		{"small-writes", 12, w.smallWrites}, {"large-write", 3, w.largeWrite}, {"deep-writes", 2, w.deepWrites},
+		{"copy-image", 4, w.copyImage}, {"discard", 2, w.discard}, {"resize", 1, w.resize}, {"read", 3, w.readSome},
+		{"snapshot", snapshot, w.snapshot}, {"delete-snapshot", deleteSnapshot, w.deleteSnapshot},
+		{"rollback", 2, w.rollback}, {"copy-changes", 3, w.copyChanges},
+		{"clone", clone, w.cloneSome}, {"remove-clone", removeClone, w.removeClone},
+		{"rollback-under-write", w.slowRollbacks, w.rollbackUnderWrite},
 	}
 }
 
-func (w *workload) upTo(most time.Duration) time.Duration {
-	return time.Duration(w.rng.Int64N(int64(most)))
+// run works until the faults are over.
+func (w *workload) run() {
+	rng := w.scenario.random("operations")
+	if rng.IntN(4) == 0 {
+		w.slowRollbacks = 1
+	}
+	w.scenario.play(w.ctx, &w.step, rng, w.operations(), func() (string, time.Duration) {
+		if w.faultsDone.Load() {
+			return "", 0
+		}
+		return byWeight(rng, w.operations()), upTo(rng, 200*time.Millisecond)
+	})
 }
 
 // try repeats an operation until it is answered, which has it take effect once. False: the workload has ended.
@@ -147,12 +155,15 @@ func (w *workload) on(path string, op volume.Op) volume.Op {
 
 // someImage is mostly the main one.
 func (w *workload) someImage() (string, modelImage) {
-	images, path := w.model.images(), mainImage
-	if w.rng.IntN(3) == 0 {
-		paths := slices.Sorted(maps.Keys(images))
-		path = paths[w.rng.IntN(len(paths))]
-	}
+	images := w.model.images()
+	paths := slices.Sorted(maps.Keys(images))
+	path := pick(w.step, "image", append(paths, mainImage, mainImage, mainImage, mainImage)...)
 	return path, images[path]
+}
+
+// someSnapshot needs at least one.
+func (w *workload) someSnapshot(key string) modelSnapshot {
+	return pickBy(w.step, key, w.snaps, func(s modelSnapshot) string { return s.name })
 }
 
 // data gives bytes that no other write has, and that differ from block to block.
@@ -165,9 +176,18 @@ func (w *workload) data(n int) []byte {
 	return b[:n]
 }
 
+// name returns one that is new. A scenario keeps it, so that later steps can refer to it.
 func (w *workload) name(prefix string) string {
-	w.serial++
-	return fmt.Sprint(prefix, w.serial)
+	fresh := prefix
+	for fresh == prefix || w.names[fresh] {
+		w.serial++
+		fresh = fmt.Sprint(prefix, w.serial)
+	}
+	if w.step != nil {
+		fresh = w.step.choose("name", fresh, func(given string) bool { return !w.names[given] })
+	}
+	w.names[fresh] = true
+	return fresh
 }
 
 func (w *workload) write(path string, off int, data []byte) {
@@ -187,29 +207,30 @@ func (w *workload) createMainImage() {
 // smallWrites writes sectors, and now and then bytes anywhere.
 func (w *workload) smallWrites() {
 	path, im := w.someImage()
-	for range 1 + w.rng.IntN(8) {
-		off, n := w.rng.IntN(im.size/sectorBytes)*sectorBytes, sectorBytes
-		if w.rng.IntN(4) == 0 {
-			n = 1 + w.rng.IntN(3*blockBytes)
-			off = w.rng.IntN(im.size - n)
+	for range w.step.number("count", 1, 8) {
+		n, unit := sectorBytes, sectorBytes
+		if w.step.oneIn("unaligned", 4) {
+			n, unit = w.step.number("bytes", 1, 3*blockBytes), 1
 		}
+		off := w.step.multiple("offset", unit, 0, im.size-n)
 		w.watch.writesPartly(func() { w.write(path, off, w.data(n)) })
-		time.Sleep(w.upTo(150 * time.Millisecond))
+		time.Sleep(w.step.duration("pause", 0, 150*time.Millisecond))
 	}
 }
 
 // blockRange gives some whole blocks of an image.
 func (w *workload) blockRange(im modelImage, most int) (off, n int) {
-	n = (1 + w.rng.IntN(most/blockBytes)) * blockBytes
-	return w.rng.IntN((im.size-n)/blockBytes) * blockBytes, n
+	n = w.step.multiple("bytes", blockBytes, blockBytes, most)
+	return w.step.multiple("offset", blockBytes, 0, im.size-n), n
 }
 
 func (w *workload) largeWrite() {
 	path, im := w.someImage()
 	off, n := w.blockRange(im, mib)
 	data := w.data(n)
-	if at := w.rng.IntN(n); w.rng.IntN(3) == 0 {
-		clear(data[at:min(n, at+w.rng.IntN(200_000))])
+	if w.step.oneIn("with-zeros", 3) {
+		at := w.step.number("zeros-at", 0, n-1)
+		clear(data[at:min(n, at+w.step.number("zeros", 0, 200_000))])
 	}
 	w.write(path, off, data)
 }
@@ -218,9 +239,9 @@ func (w *workload) largeWrite() {
 func (w *workload) deepWrites() {
 	const blocks = 80
 	path, im := w.someImage()
-	off, data := w.rng.IntN(im.size/blockBytes-blocks)*blockBytes, w.data(blocks*blockBytes)
+	off, data := w.step.multiple("offset", blockBytes, 0, im.size-blocks*blockBytes), w.data(blocks*blockBytes)
 	var ops []volume.Op
-	for _, i := range w.rng.Perm(blocks) {
+	for _, i := range w.step.random("order").Perm(blocks) {
 		ops = append(ops, volume.Op{Kind: volume.Write, Offset: uint64(off + i*blockBytes), Data: data[i*blockBytes:][:blockBytes]})
 	}
 	w.changeAtDepth(blocks, 0, path, im.written(off, data), ops)
@@ -235,12 +256,16 @@ func (w *workload) discard() {
 // copyImage writes an image from its start, as a restore does, with some runs of zeros in its second half.
 func (w *workload) copyImage() {
 	path, im := w.someImage()
-	all := w.data((4 + w.rng.IntN(mixedImageBytes/mib-3)) * mib)
+	all := w.data(w.step.number("mib", 4, mixedImageBytes/mib) * mib)
 	var ops []volume.Op
 	for off := 0; off < len(all); off += mib {
 		op := volume.Op{Kind: volume.Write, Offset: uint64(off), Data: all[off : off+mib]}
-		if off >= 4*mib && w.rng.IntN(3) == 0 {
-			if clear(op.Data); w.rng.IntN(2) == 0 {
+		if off >= 4*mib {
+			switch pick(w.step, "from-4-mib", "data", "data", "data", "data", "zeros", "discard") {
+			case "zeros":
+				clear(op.Data)
+			case "discard":
+				clear(op.Data)
 				op = volume.Op{Kind: volume.Deallocate, Offset: op.Offset, Count: mib}
 			}
 		}
@@ -256,7 +281,7 @@ func (w *workload) setSize(path string, size int) {
 // resize cuts an image anywhere, and lets it grow again.
 func (w *workload) resize() {
 	path, _ := w.someImage()
-	w.setSize(path, w.rng.IntN(mixedImageBytes))
+	w.setSize(path, w.step.number("down-to", 0, mixedImageBytes-1))
 	w.setSize(path, mixedImageBytes)
 }
 
@@ -284,15 +309,11 @@ func (w *workload) readSome() {
 	for range 8 {
 		off, n := w.blockRange(im, 256<<10)
 		w.expect(path, off, n)
-		time.Sleep(w.upTo(100 * time.Millisecond))
+		time.Sleep(w.step.duration("pause", 0, 100*time.Millisecond))
 	}
 }
 
 func (w *workload) snapshot() {
-	if len(w.snaps) >= maxMixedSnaps {
-		w.deleteSnapshot()
-		return
-	}
 	path, _ := w.someImage()
 	w.snapshotOf(path)
 }
@@ -306,7 +327,7 @@ func (w *workload) snapshotOf(path string) modelSnapshot {
 
 func (w *workload) deleteSnapshot() {
 	if len(w.snaps) > 0 {
-		w.delete(w.snaps[w.rng.IntN(len(w.snaps))])
+		w.delete(w.someSnapshot("snapshot"))
 	}
 }
 
@@ -320,7 +341,7 @@ func (w *workload) rollback() {
 	if len(w.snaps) == 0 {
 		return
 	}
-	s := w.snaps[w.rng.IntN(len(w.snaps))]
+	s := w.someSnapshot("snapshot")
 	if _, there := w.model.images()[s.file.Path]; there {
 		w.expectWhole(s.file.Path)
 		w.rollbackTo(s)
@@ -331,17 +352,20 @@ func (w *workload) rollbackTo(s modelSnapshot) {
 	w.change(s.file.Path, s.held, volume.Op{Kind: volume.Rollback, Name: s.name})
 }
 
-// cloneOrRemove keeps one clone at most: of the main image, or of any snapshot.
-func (w *workload) cloneOrRemove() {
-	for path := range w.model.images() {
+func (w *workload) removeClone() {
+	for _, path := range slices.Sorted(maps.Keys(w.model.images())) {
 		if path != mainImage {
 			w.remove(path)
 			return
 		}
 	}
+}
+
+// cloneSome clones the main image, or any snapshot.
+func (w *workload) cloneSome() {
 	from := modelSnapshot{file: w.handles[mainImage], held: w.model.images()[mainImage]}
-	if len(w.snaps) > 0 && w.rng.IntN(3) > 0 {
-		from = w.snaps[w.rng.IntN(len(w.snaps))]
+	if len(w.snaps) > 0 && !w.step.oneIn("live", 3) {
+		from = w.someSnapshot("snapshot")
 	}
 	w.clone(from)
 }
@@ -370,7 +394,7 @@ func (w *workload) remove(path string) {
 	w.do(volume.Op{Kind: volume.Remove, File: w.cloneDir.File, Gen: w.cloneDir.Gen, Name: strings.TrimPrefix(path, "images/")})
 	w.acknowledge()
 	if w.trash {
-		time.Sleep(w.upTo(2 * time.Second))
+		time.Sleep(w.step.duration("restore-after", 0, 2*time.Second))
 		w.restoreFromTrash(removed)
 	}
 }
@@ -414,7 +438,7 @@ func (w *workload) restoreFromTrash(removed modelSnapshot) {
 // rollbackUnderWrite goes from one branch of snapshots to another and deletes that one's snapshot, while a sector write waits for a slow read of
 // its block. The write may come before the rollback or after it.
 func (w *workload) rollbackUnderWrite() {
-	off := w.rng.IntN(mixedImageBytes/blockBytes) * blockBytes
+	off := w.step.multiple("offset", blockBytes, 0, mixedImageBytes-blockBytes)
 	base := w.snapshotOf(mainImage)
 	w.write(mainImage, (off+mib)%mixedImageBytes, w.data(blockBytes))
 	target := w.snapshotOf(mainImage)
@@ -455,6 +479,7 @@ func (w *workload) slowPartialReads(d time.Duration) {
 
 // expectAll reads every image and every snapshot.
 func (w *workload) expectAll() {
+	w.step = nil
 	for path := range w.model.images() {
 		w.expectWhole(path)
 	}

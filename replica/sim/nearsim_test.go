@@ -14,6 +14,7 @@ import (
 
 	"trinas/replica"
 	"trinas/replica/volume"
+	"trinas/test/seeds"
 )
 
 // Goal: also when secondaries answer reads, each answer is one that a single copy could have given, whatever goes wrong while guests move.
@@ -21,33 +22,25 @@ import (
 // others read them through all nodes. Meanwhile it moves from node to node, as in live migrations, while nodes are lost, cut off, suspended,
 // slow to apply, and hand over to each other. Checked is the linearizability of each block (history_test.go); and that enough reads were
 // answered by secondaries to tell.
-//
-//	NEAR_SEEDS=n FIRST=x go test ./replica/sim -run TestSim_NearReads
 func TestSim_NearReads(t *testing.T) {
 	t.Parallel()
-	seeds, first := envInt("NEAR_SEEDS", 20), envInt("FIRST", 1)
-	if testing.Short() {
-		seeds = min(seeds, 2)
-	}
+	const enoughSeeds = 20 // for their average to count
 	var near atomic.Uint64
-	t.Run("seeds", func(t *testing.T) {
-		for seed := first; seed < first+seeds; seed++ {
-			t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-				t.Parallel()
-				s := &moving{history: &history{start: time.Now()}}
-				defer func() { // also when the bubble has failed, which ends this goroutine
-					s.history.check(t)
-					if near.Add(s.near); t.Failed() {
-						t.Logf("%s\nseed %d; repeat: FIRST=%d NEAR_SEEDS=1 go test ./replica/sim -run TestSim_NearReads", strings.Join(s.story, "\n"), seed, seed)
-					}
-				}()
-				synctest.Test(t, func(t *testing.T) { s.run(t, uint64(seed)) })
-			})
+	runs := uint64(seeds.Each(t, 2, enoughSeeds, func(t *testing.T, seed uint64) {
+		s := &moving{history: &history{start: time.Now()}}
+		defer func() { // also when the bubble has failed, which ends this goroutine
+			s.history.check(t)
+			if near.Add(s.near); t.Failed() {
+				t.Log(strings.Join(s.story, "\n"))
+			}
+		}()
+		synctest.Test(t, func(t *testing.T) { s.run(t, seed) })
+	}))
+	t.Cleanup(func() {
+		if runs >= enoughSeeds && near.Load() < 100*runs {
+			t.Errorf("%d reads of each seed were answered by secondaries: too few", near.Load()/runs)
 		}
 	})
-	if each := near.Load() / uint64(seeds); each < 100 && !testing.Short() {
-		t.Errorf("%d reads of each seed were answered by secondaries: too few", each)
-	}
 }
 
 // moving is a guest that moves.

@@ -5,10 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"os"
-	"os/exec"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -20,14 +17,8 @@ import (
 	"trinas/replica"
 	"trinas/replica/disk"
 	"trinas/replica/volume"
+	"trinas/test/seeds"
 )
-
-func envInt(name string, def int) int {
-	if v, err := strconv.Atoi(os.Getenv(name)); err == nil {
-		return v
-	}
-	return def
-}
 
 // Goal: whatever goes wrong, every answer is one that a single copy on a disk that never fails could
 // have given, each operation takes effect once, and it goes on where a majority is well. Method: each
@@ -44,8 +35,6 @@ func envInt(name string, def int) int {
 //   - with one node out and the others well, a request is answered within progressBound;
 //   - in the end every request is answered within progressBound, all replicas come to be UpToDate, and
 //     are equal, bytes of files included.
-//
-// make sim SEEDS=n FIRST=x
 func TestSim(t *testing.T) {
 	t.Parallel()
 	simulate(t, 40, false)
@@ -58,41 +47,25 @@ func TestSim_Witness(t *testing.T) {
 	simulate(t, 16, true)
 }
 
-func simulate(t *testing.T, seeds int, witness bool) {
-	seeds, first := envInt("SEEDS", seeds), envInt("FIRST", 1)
-	if testing.Short() {
-		seeds = min(seeds, 2)
-	}
-	for seed := first; seed < first+seeds; seed++ {
-		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-			t.Parallel()
-			var s *simulation
-			defer func() { // also when the bubble has failed, which ends this goroutine
-				if s != nil {
-					s.history.check(t)
-				}
-				if t.Failed() {
-					t.Logf("%s\nseed %d at commit %s; repeat: make sim FIRST=%d SEEDS=1", s.told(), seed, commit(), seed)
-				}
-			}()
-			synctest.Test(t, func(t *testing.T) {
-				s = newSimulation(t, uint64(seed))
-				if witness {
-					s.witness = theWitness
-				}
-				s.run(uint64(seed))
-			})
+func simulate(t *testing.T, runs int, witness bool) {
+	seeds.Each(t, 2, runs, func(t *testing.T, seed uint64) {
+		var s *simulation
+		defer func() { // also when the bubble has failed, which ends this goroutine
+			if s != nil {
+				s.history.check(t)
+			}
+			if t.Failed() {
+				t.Log(s.told())
+			}
+		}()
+		synctest.Test(t, func(t *testing.T) {
+			s = newSimulation(t, seed)
+			if witness {
+				s.witness = theWitness
+			}
+			s.run(seed)
 		})
-	}
-}
-
-// commit names the tree that is tested.
-func commit() string {
-	out, err := exec.Command("git", "describe", "--always", "--dirty").Output()
-	if err != nil {
-		return "unknown"
-	}
-	return strings.TrimSpace(string(out))
+	})
 }
 
 const (

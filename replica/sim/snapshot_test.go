@@ -14,6 +14,7 @@ import (
 
 	"trinas/replica"
 	"trinas/replica/volume"
+	"trinas/test/seeds"
 )
 
 // images is one who works with images of a volume, one step after the other, and knows what each has to hold.
@@ -255,63 +256,51 @@ func (m *images) trouble(rng *rand.Rand, stop <-chan struct{}) {
 
 // Goal: images, their snapshots and clones hold what a plain copy of each would, while nodes crash, end and lose each other, whichever node
 // leads, is asked, or has to be brought up to date; and all replicas hold the same.
-//
-// SEEDS=n FIRST=x go test ./replica/sim -run TestSim_Snapshots
 func TestSim_Snapshots(t *testing.T) {
 	t.Parallel()
-	seeds, first := envInt("SEEDS", 12), envInt("FIRST", 1)
-	if testing.Short() {
-		seeds = min(seeds, 2)
-	}
-	for seed := first; seed < first+seeds; seed++ {
-		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				rng := rand.New(rand.NewPCG(uint64(seed), 7))
-				h := &history{start: time.Now()}
-				adjust := []func(*replica.Options){newStates(h).watch()}
-				if seed%2 == 0 {
-					adjust = append(adjust, shortLog)
+	seeds.Each(t, 2, 12, func(t *testing.T, seed uint64) {
+		synctest.Test(t, func(t *testing.T) {
+			rng := rand.New(rand.NewPCG(seed, 7))
+			h := &history{start: time.Now()}
+			adjust := []func(*replica.Options){newStates(h).watch()}
+			if seed%2 == 0 {
+				adjust = append(adjust, shortLog)
+			}
+			c := New(t, seed, 3, append(adjust, mergeEntries)...)
+			m := &images{c: c, t: t, rng: rng, vol: c.Volume("v"), files: map[string][]byte{"a": nil, "b": nil}, snaps: map[string]map[string][]byte{}}
+			for path := range m.files {
+				c.create(m.vol, path)
+			}
+			stop, ended := make(chan struct{}), make(chan struct{})
+			go func() { m.trouble(rand.New(rand.NewPCG(seed, 8)), stop); close(ended) }()
+			steps := []func(){m.write, m.write, m.write, m.write, m.truncate, m.snapshot, m.snapshot, m.rollback, m.clone, m.remove, m.open,
+				func() { m.read(m.some(m.files)) }, func() { time.Sleep(200 * time.Millisecond) }}
+			for range 120 {
+				steps[rng.IntN(len(steps))]()
+			}
+			close(stop)
+			<-ended
+			for path := range m.files {
+				m.read(path)
+			}
+			for len(m.snaps) > 0 {
+				m.remove()
+			}
+			if left := m.op(".", volume.Op{Kind: volume.ReadDir, Count: 100, Size: 1 << 16}); slices.ContainsFunc(left.Entries, func(e volume.DirEntry) bool { return e.Name == ".trinas-snapshots" }) {
+				if left = m.op(".trinas-snapshots", volume.Op{Kind: volume.ReadDir, Count: 100, Size: 1 << 16}); len(left.Entries) > 2 {
+					t.Errorf("files of deleted snapshots are left: %+v", left.Entries)
 				}
-				c := New(t, uint64(seed), 3, append(adjust, mergeEntries)...)
-				m := &images{c: c, t: t, rng: rng, vol: c.Volume("v"), files: map[string][]byte{"a": nil, "b": nil}, snaps: map[string]map[string][]byte{}}
-				for path := range m.files {
-					c.create(m.vol, path)
-				}
-				stop, ended := make(chan struct{}), make(chan struct{})
-				go func() { m.trouble(rand.New(rand.NewPCG(uint64(seed), 8)), stop); close(ended) }()
-				steps := []func(){m.write, m.write, m.write, m.write, m.truncate, m.snapshot, m.snapshot, m.rollback, m.clone, m.remove, m.open,
-					func() { m.read(m.some(m.files)) }, func() { time.Sleep(200 * time.Millisecond) }}
-				for range 120 {
-					steps[rng.IntN(len(steps))]()
-				}
-				close(stop)
-				<-ended
-				for path := range m.files {
-					m.read(path)
-				}
-				for len(m.snaps) > 0 {
-					m.remove()
-				}
-				if left := m.op(".", volume.Op{Kind: volume.ReadDir, Count: 100, Size: 1 << 16}); slices.ContainsFunc(left.Entries, func(e volume.DirEntry) bool { return e.Name == ".trinas-snapshots" }) {
-					if left = m.op(".trinas-snapshots", volume.Op{Kind: volume.ReadDir, Count: 100, Size: 1 << 16}); len(left.Entries) > 2 {
-						t.Errorf("files of deleted snapshots are left: %+v", left.Entries)
-					}
-				}
-				c.waitUpToDate(m.vol)
-				c.equalDigests(m.vol)
-				for path := range m.files {
-					m.read(path)
-				}
-				for _, wrong := range h.wrong {
-					t.Error(wrong)
-				}
-			})
-			if t.Failed() {
-				t.Logf("repeat: FIRST=%d SEEDS=1 go test ./replica/sim -run TestSim_Snapshots", seed)
+			}
+			c.waitUpToDate(m.vol)
+			c.equalDigests(m.vol)
+			for path := range m.files {
+				m.read(path)
+			}
+			for _, wrong := range h.wrong {
+				t.Error(wrong)
 			}
 		})
-	}
+	})
 }
 
 // Goal: who asks for what cannot be gets one line that says what is in the way, and nothing is changed.

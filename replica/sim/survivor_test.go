@@ -10,6 +10,7 @@ import (
 
 	"trinas/replica"
 	"trinas/replica/volume"
+	"trinas/test/seeds"
 )
 
 // counters are blocks that are written with ever higher numbers, one after the other.
@@ -47,16 +48,9 @@ func (n *counters) check(node uint64, block int, least uint64) error {
 // a network that loses and delays, restarts and hand-overs before and after.
 func TestSurvive_Seeds(t *testing.T) {
 	t.Parallel()
-	seeds := envInt("SEEDS", 30)
-	if testing.Short() {
-		seeds = min(seeds, 5)
-	}
-	for seed := range uint64(seeds) {
-		seed += uint64(envInt("FIRST", 1))
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { surviveSeed(t, seed) })
-		})
-	}
+	seeds.Each(t, 5, 30, func(t *testing.T, seed uint64) {
+		synctest.Test(t, func(t *testing.T) { surviveSeed(t, seed) })
+	})
 }
 
 func surviveSeed(t *testing.T, seed uint64) {

@@ -79,13 +79,13 @@ type trace struct {
 
 	mu    sync.Mutex
 	start time.Time // zero: nothing is noted
-	steps []step
+	steps []traceLine
 	has   map[uint64]uint64 // by node: the last entry that it has said it has
 	text  strings.Builder
 }
 
-// step is one line. Those of one moment are sorted by node, for nothing gets from one to another in no time, and by order.
-type step struct {
+// traceLine is one line. Those of one moment are sorted by node, for nothing gets from one to another in no time, and by order.
+type traceLine struct {
 	at    time.Duration
 	node  uint64
 	order int
@@ -164,7 +164,7 @@ func (tr *trace) end() {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	tr.start = time.Time{}
-	slices.SortStableFunc(tr.steps, func(a, b step) int {
+	slices.SortStableFunc(tr.steps, func(a, b traceLine) int {
 		return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.node, b.node), cmp.Compare(a.order, b.order), cmp.Compare(a.text, b.text))
 	})
 	if tr.text.Len() > 0 {
@@ -213,7 +213,7 @@ func (tr *trace) add(node uint64, order int, text string) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	if !tr.start.IsZero() {
-		tr.steps = append(tr.steps, step{time.Since(tr.start), node, order, text})
+		tr.steps = append(tr.steps, traceLine{time.Since(tr.start), node, order, text})
 	}
 }
 

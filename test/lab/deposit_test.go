@@ -71,6 +71,7 @@ func TestDeposits_OlderNode(t *testing.T) {
 	restart(n2, now, "")
 	restart(n3, old, "")
 	u.allUpToDate()
+	u.allCaughtUp()
 	stopAll(ctx, l, syscall.SIGKILL)
 	for _, n := range l.Nodes {
 		dir := filepath.Join(t.TempDir(), "copy")

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -35,6 +36,7 @@ func TestFiles_Failures(t *testing.T) {
 	content := make([]byte, 16<<20)
 	rand.Read(content)
 	u.importThroughFailover(content)
+	u.fillDisks(content) // before an aborted import leaves space to reclaim
 	u.killCommands(content)
 	u.killAgentOfCommands(content)
 	u.fillVolume(content)
@@ -156,7 +158,29 @@ func (u *play) killAgentOfCommands(content []byte) {
 	u.hasLogged(n, "leftover-removed")
 }
 
-// fillVolume leaves the volume full, and without the space for a temporary clone.
+// fillDisks has other files take the volume's space for a while.
+func (u *play) fillDisks(content []byte) {
+	n := u.lab.Nodes[0]
+	awaitFull := func(full bool) {
+		u.must(n.Await(u.ctx, fmt.Sprint("a volume with Full=", full), func(ctx context.Context) (bool, error) {
+			v, err := n.Volume(ctx, "v")
+			return v.FreeKnown() && v.Full == full, err
+		}))
+	}
+	for _, n := range u.lab.Nodes {
+		var fs unix.Statfs_t
+		u.must(unix.Statfs(n.DataDir(), &fs))
+		u.must(os.WriteFile(filepath.Join(n.DataDir(), "filler"), make([]byte, int64(fs.Bavail)*fs.Bsize-64<<20), 0o600))
+	}
+	awaitFull(true)
+	u.expectFull(content)
+	for _, n := range u.lab.Nodes {
+		u.must(os.Remove(filepath.Join(n.DataDir(), "filler")))
+	}
+	awaitFull(false)
+}
+
+// fillVolume fills the volume with an import, and then keeps it at its quota.
 func (u *play) fillVolume(content []byte) {
 	n := u.lab.Nodes[0]
 	r := u.begin(n, "image", "import", "v", "endless.raw", "-")
@@ -173,6 +197,13 @@ func (u *play) fillVolume(content []byte) {
 		v, err := n.Volume(ctx, "v")
 		return v.Full && v.QuotaBytes > 0 && v.UsedBytes == uint64(len(content)), err
 	}))
+	u.expectFull(content)
+	u.says(n, 0, "Removed", "image", "rm", "v", "a.raw")
+}
+
+// expectFull checks the commands on a volume that has no space for a temporary clone.
+func (u *play) expectFull(content []byte) {
+	n := u.lab.Nodes[0]
 	local := filepath.Join(u.t.TempDir(), "local")
 	u.must(os.WriteFile(local, content, 0o600))
 	u.says(n, 1, "the file occupies 16 MiB", "image", "import", "v", "c.raw", local)
@@ -186,7 +217,7 @@ func (u *play) fillVolume(content []byte) {
 	if err == nil || !strings.Contains(err.Error(), "changed during the export") {
 		u.t.Errorf("export of a changing image from a full volume: %v", err)
 	}
-	u.says(n, 0, "Removed", "image", "rm", "v", "a.raw")
+	u.must(guest.Write(u.ctx, content[:len("changed")], 0))
 }
 
 // overwritingSink changes the image when its export has begun.

@@ -7,10 +7,14 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"trinas/replica"
+	"trinas/test/need"
 )
 
 // play is one with real agents, and files that were written in it.
@@ -27,9 +31,7 @@ var labsOpened atomic.Int32
 // newPlay makes a lab of three nodes, which run today's version unless opt says otherwise. It goes with the test.
 func newPlay(t *testing.T, limit time.Duration, opt Options) *play {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("runs real agents")
-	}
+	need.LongRun(t) // runs real agents
 	ctx := needNamespaces(t)
 	if opt.Binary == "" { // before the clock runs: a first build takes minutes on a busy machine
 		opt.Binary = currentProgram(t)
@@ -42,6 +44,11 @@ func newPlay(t *testing.T, limit time.Duration, opt Options) *play {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
+		for _, n := range l.Nodes {
+			if b, err := os.ReadFile(n.LogFile()); err == nil && t.Failed() {
+				t.Logf("%s: %s", n.Name, b[max(0, len(b)-4000):])
+			}
+		}
 		if err := l.Close(); err != nil {
 			t.Error(err)
 		}
@@ -53,11 +60,6 @@ func newPlay(t *testing.T, limit time.Duration, opt Options) *play {
 func (u *play) must(err error) {
 	u.t.Helper()
 	if err != nil {
-		for _, n := range u.lab.Nodes {
-			if b, err := os.ReadFile(n.LogFile()); err == nil {
-				u.t.Logf("%s: %s", n.Name, b[max(0, len(b)-2000):])
-			}
-		}
 		u.t.Fatal(err)
 	}
 }
@@ -115,6 +117,18 @@ func (u *play) readThroughAll() {
 		for number := range u.files {
 			u.read(n, number)
 		}
+	}
+}
+
+// allCaughtUp waits until each replica has every entry on its disk. A write is acknowledged once a
+// majority has it, and a replica that is a few entries behind is still UpToDate.
+func (u *play) allCaughtUp() {
+	u.t.Helper()
+	for _, n := range u.lab.Servers() { // the primary is among them, and has the newest figures
+		u.must(n.Await(u.ctx, "no replica of volume v behind", func(ctx context.Context) (bool, error) {
+			v, err := n.Volume(ctx, "v")
+			return err == nil && !slices.ContainsFunc(v.Replicas, func(r replica.ReplicaStatus) bool { return r.LagEntries > 0 }), err
+		}))
 	}
 }
 

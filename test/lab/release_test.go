@@ -93,6 +93,7 @@ func TestRelease(t *testing.T) {
 				u.must(f.Remove(ctx))
 				f.Close()
 			}
+			u.allCaughtUp()
 			stopAll(ctx, l, syscall.SIGTERM)
 			same("after")
 		})

@@ -90,6 +90,7 @@ func TestSnapshots(t *testing.T) {
 		}
 	}
 	same()
+	u.allCaughtUp()
 	stopAll(ctx, l, syscall.SIGKILL)
 	for _, n := range l.Nodes {
 		dir := filepath.Join(t.TempDir(), n.Name)

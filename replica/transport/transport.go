@@ -207,6 +207,7 @@ func Listen(opt Options) (*Transport, error) {
 			return nil, fmt.Errorf("listen for other nodes on %s: %w", opt.Listen, err)
 		}
 	}
+	tuneListener(listener)
 	t := &Transport{
 		opt:      opt,
 		log:      opt.Log,

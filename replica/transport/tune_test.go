@@ -7,34 +7,49 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Goal: no connection between nodes is paced by BBR. Method: one that has it is tuned.
-func TestTune_Congestion(t *testing.T) {
+func congestionControl(t *testing.T, c net.Conn) (name string) {
+	t.Helper()
+	socket, err := c.(*net.TCPConn).SyscallConn()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var get error
+	err = socket.Control(func(fd uintptr) { name, get = unix.GetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION) })
+	if err != nil || get != nil {
+		t.Fatal(err, get)
+	}
+	return name
+}
+
+// Goal: neither end of a connection between nodes begins with BBR, because the kernel would pace it for
+// ever. Method: the listener has BBR. The dialling end has it only where it is the system's default.
+func TestConnection_BeginsWithoutBBR(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer listener.Close()
-	c, err := net.Dial("tcp", listener.Addr().String())
+	socket, err := listener.(*net.TCPListener).SyscallConn()
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer c.Close()
-	raw, err := c.(*net.TCPConn).SyscallConn()
-	if err != nil {
-		t.Fatal(err)
-	}
-	raw.Control(func(fd uintptr) {
+	socket.Control(func(fd uintptr) {
 		if err := unix.SetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION, "bbr"); err != nil {
 			t.Skip("this kernel has no BBR:", err)
 		}
 	})
-	if err := tune(c); err != nil {
+	tuneListener(listener)
+	dialled, err := dialTCP(t.Context(), listener.Addr().String())
+	if err != nil {
 		t.Fatal(err)
 	}
-	raw.Control(func(fd uintptr) {
-		got, err := unix.GetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION)
-		if err != nil || got != "reno" {
-			t.Errorf("congestion control %q, %v, want reno", got, err)
-		}
-	})
+	defer dialled.Close()
+	accepted, err := listener.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer accepted.Close()
+	if near, far := congestionControl(t, dialled), congestionControl(t, accepted); near == "bbr" || far != "reno" {
+		t.Errorf("the dialling end begins with %s, and the accepting end with %s", near, far)
+	}
 }

@@ -162,15 +162,35 @@ func (w *wire) flushLocked() error {
 
 // dialTCP is the real network.
 func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
-	var dialer net.Dialer
+	dialer := net.Dialer{Control: func(_, _ string, socket syscall.RawConn) error { return avoidBBR(socket) }}
 	return dialer.DialContext(ctx, "tcp", addr)
+}
+
+// avoidBBR chooses Reno, which every user may choose, where the system's congestion control is BBR.
+// BBR spreads packets over a round trip, which delays a local network's traffic. The socket must not be
+// connected yet, because the kernel keeps pacing a connection that has begun with BBR. Accepted
+// connections inherit the choice of their listener.
+func avoidBBR(socket syscall.RawConn) error {
+	return socket.Control(func(fd uintptr) {
+		if name, _ := unix.GetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION); name == "bbr" {
+			_ = unix.SetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION, "reno") // BBR works too
+		}
+	})
+}
+
+// tuneListener prepares the connections that l will accept.
+func tuneListener(l net.Listener) {
+	if tcp, ok := l.(*net.TCPListener); ok {
+		if socket, err := tcp.SyscallConn(); err == nil {
+			_ = avoidBBR(socket) // fails only for a closed listener, which Accept reports
+		}
+	}
 }
 
 // tune sets what a TCP connection between nodes needs: small frames leave at once (Go's default
 // as well), and a peer that went away without a word is noticed after unackedTimeout, be there
 // bytes on their way (TCP_USER_TIMEOUT, tcp(7)) or not (keepalive). That is short, since a connection that outlives an
-// interruption stands still for up to as long again: TCP doubles its wait before each repetition. Where the system's congestion control is BBR, which
-// paces by a timer what it sends, which is for far networks, Reno takes its place: everybody may choose that.
+// interruption stands still for up to as long again: TCP doubles its wait before each repetition.
 func tune(raw net.Conn) error {
 	tcp, ok := raw.(*net.TCPConn)
 	if !ok {
@@ -188,9 +208,6 @@ func tune(raw net.Conn) error {
 	err = sys.Control(func(fd uintptr) {
 		ms := int(unackedTimeout.Milliseconds())
 		set = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, ms)
-		if control, _ := unix.GetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION); control == "bbr" {
-			_ = unix.SetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION, "reno")
-		}
 	})
 	if err = errors.Join(err, os.NewSyscallError("setsockopt TCP_USER_TIMEOUT", set)); err != nil {
 		return fmt.Errorf("set TCP options: %w", err)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -251,31 +252,30 @@ func TestTransport_NewAddress(t *testing.T) {
 	one.seen.awaitEvents(t, "up 2", "down 2 refused", "up 2")
 }
 
-// Goal: Close returns while the other end is silent in the middle of a handshake, and a dial
-// that nobody answers does not hold it up either.
+// Goal: Close returns at once while the other end is silent in the middle of a handshake, whichever end
+// has dialled. Method: virtual time.
 func TestTransport_CloseWhileDialling(t *testing.T) {
-	mute, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer mute.Close()
-	ca := newAuthority(t, 1)
-	one := startNode(t, ca.identity(1))
-	one.SetPeers(map[NodeID]string{2: mute.Addr().String()})
-	raw, err := mute.Accept() // the handshake has begun
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer raw.Close()
-	stranger := rawTCP(t, one.addr()) // and one the other way round
-	began := time.Now()
-	one.Close()
-	if took := time.Since(began); took > greetTimeout/2 {
-		t.Errorf("Close took %v", took)
-	}
-	if _, err := stranger.Read(make([]byte, 1)); err == nil {
-		t.Error("the stranger got bytes")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		toOne, mute := newPipes(), newPipes()
+		one := startNode(t, newAuthority(t, 1).identity(1), func(o *Options) { o.Listener, o.Dial = toOne, mute.dial })
+		one.SetPeers(map[NodeID]string{2: "mute"})
+		stranger, err := toOne.dial(t.Context(), "one")
+		if err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		if len(mute.dialled) == 0 || len(toOne.dialled) != 0 {
+			t.Fatal("the handshakes have not begun")
+		}
+		began := time.Now()
+		one.Close()
+		if took := time.Since(began); took > 0 {
+			t.Errorf("Close took %v", took)
+		}
+		if _, err := stranger.Read(make([]byte, 1)); err == nil {
+			t.Error("the stranger got bytes")
+		}
+	})
 }
 
 // Goal: no address in Options, another node's identity and no handler are errors, not panics.

@@ -39,6 +39,8 @@ func edits() []edit {
 		// One stream of random numbers for each bubble decides the order of maps, of select and of timers
 		// that are due together. It also feeds math/rand and crypto/rand, and so Raft's timeouts.
 		insertAfter("keep a bubble's random state", "runtime/synctest.go", "type synctestBubble struct {\n", "draws uint64\n"),
+		insertAfter("let the variable SCHEDULE choose the stream", "runtime/synctest.go", "\tconst synctestBaseTime = 946684800000000000",
+			"\nfor _, c := range gogetenv(\"SCHEDULE\") { bubble.draws = (bubble.draws + uint64(c)) * 0xd6e8feb86659fd93 }"),
 		insertAfter("draw from the bubble's stream", "runtime/rand.go", "func rand() uint64 {\n", `if b := getg().bubble; b != nil {
 			b.draws += 0x9e3779b97f4a7c15
 			x := (b.draws ^ b.draws>>32) * 0xd6e8feb86659fd93
@@ -87,27 +89,34 @@ func edits() []edit {
 // errOtherGo means that the installed Go has changed where the overlay edits it.
 var errOtherGo = errors.New("this version of Go needs new edits in test/seeded/overlay.go")
 
-// writeOverlay writes the edited files of the library in src to dir. It returns the file to pass to
-// go test -overlay.
-func writeOverlay(src, dir string) (string, error) {
-	texts := map[string]string{}
+// overlay holds the texts that replace files in a build, by the files' absolute paths.
+type overlay map[string]string
+
+// seededLibrary returns the edited files of the library in src.
+func seededLibrary(src string) (overlay, error) {
+	texts := overlay{}
 	for _, e := range edits() {
 		path := filepath.Join(src, e.file)
 		if _, read := texts[path]; !read {
 			b, err := os.ReadFile(path)
 			if err != nil {
-				return "", fmt.Errorf("%w: to %s: %w", errOtherGo, e.purpose, err)
+				return nil, fmt.Errorf("%w: to %s: %w", errOtherGo, e.purpose, err)
 			}
 			texts[path] = string(b)
 		}
 		if n := strings.Count(texts[path], e.old); n != 1 {
-			return "", fmt.Errorf("%w: to %s, %s must contain %q once, and contains it %d times", errOtherGo, e.purpose, path, e.old, n)
+			return nil, fmt.Errorf("%w: to %s, %s must contain %q once, and contains it %d times", errOtherGo, e.purpose, path, e.old, n)
 		}
 		texts[path] = strings.Replace(texts[path], e.old, e.new, 1)
 	}
+	return texts, nil
+}
+
+// write stores the overlay in dir. It returns the file to pass to go test -overlay.
+func (o overlay) write(dir string) (string, error) {
 	replace := map[string]string{}
-	for path, text := range texts {
-		replace[path] = filepath.Join(dir, strings.ReplaceAll(strings.TrimPrefix(path, src), "/", "_")+".txt")
+	for path, text := range o {
+		replace[path] = filepath.Join(dir, fmt.Sprintf("overlay-%d.txt", len(replace)))
 		if err := os.WriteFile(replace[path], []byte(text), 0o644); err != nil {
 			return "", err
 		}

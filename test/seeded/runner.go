@@ -2,115 +2,168 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
+	"time"
 )
 
-// runner builds test programs, and runs one seed in each process.
+// runner builds test programs, and runs one test with one seed in each process.
 type runner struct {
+	ctx     context.Context
 	root    string // the directory of the module
 	dir     string // for the overlay, the programs and their temporary files
-	overlay string // "": the runs are not seeded
+	out     io.Writer
+	library overlay // nil: the runs are not seeded
+	short   bool
+	limit   time.Duration // of one run
 }
 
 // newRunner prepares the overlay for the installed Go. If that has changed too much, it says so on
-// warnings, and returns a runner whose runs do not repeat.
-func newRunner(root, dir string, warnings io.Writer) (*runner, error) {
-	r := &runner{root: root, dir: dir}
-	goRoot, err := r.goCommand("env", "GOROOT")
+// out, and returns a runner whose runs do not repeat.
+func newRunner(ctx context.Context, root, dir string, out io.Writer) (*runner, error) {
+	root, err := filepath.Abs(root)
 	if err != nil {
 		return nil, err
 	}
-	return r, r.seed(filepath.Join(strings.TrimSpace(goRoot), "src"), warnings)
+	r := &runner{ctx: ctx, root: root, dir: dir, out: out, limit: 10 * time.Minute}
+	goRoot, err := r.goCommand(nil, "env", "GOROOT")
+	if err != nil {
+		return nil, err
+	}
+	return r, r.seed(filepath.Join(strings.TrimSpace(goRoot), "src"))
 }
 
 // seed makes the runner use an overlay for the library in src, if the edits fit it and compile.
-func (r *runner) seed(src string, warnings io.Writer) (err error) {
-	if r.overlay, err = writeOverlay(src, r.dir); err == nil {
-		if _, err = r.goCommand("build", "-overlay", r.overlay, "runtime", "crypto/rand", "testing"); err != nil {
+func (r *runner) seed(src string) (err error) {
+	if r.library, err = seededLibrary(src); err == nil {
+		if _, err = r.goCommand(r.library, "build", "runtime", "crypto/rand", "testing"); err != nil && r.ctx.Err() == nil {
 			err = fmt.Errorf("%w: %w", errOtherGo, err)
 		}
 	}
 	if !errors.Is(err, errOtherGo) {
 		return err
 	}
-	r.overlay = ""
-	_, err = fmt.Fprintf(warnings, "warning: %v\nThe tests run unseeded, so a seed does not repeat its run.\n", err)
+	r.library = nil
+	_, err = fmt.Fprintf(r.out, "warning: %v\nThe tests run unseeded, so a seed does not repeat its run.\n", err)
 	return err
 }
 
-func (r *runner) goCommand(args ...string) (string, error) {
-	cmd := exec.Command("go", args...)
+func (r *runner) goCommand(o overlay, verb string, args ...string) (string, error) {
+	if len(o) > 0 {
+		index, err := o.write(r.dir)
+		if err != nil {
+			return "", err
+		}
+		args = append([]string{"-overlay", index}, args...)
+	}
+	cmd := exec.CommandContext(r.ctx, "go", append([]string{verb}, args...)...)
 	cmd.Dir, cmd.Env = r.root, append(os.Environ(), "CGO_ENABLED=0")
 	out, err := cmd.CombinedOutput()
 	if err != nil {
-		return "", fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, out)
+		return "", fmt.Errorf("%s: %w\n%s", cmd, err, out)
 	}
 	return string(out), nil
 }
 
 func (r *runner) program(pkg string) string { return filepath.Join(r.dir, filepath.Base(pkg)+".test") }
 
-// build builds the tests of a package.
-func (r *runner) build(pkg string) error {
-	_, err := r.goCommand("test", "-c", "-vet=off", "-overlay="+r.overlay, "-o", r.program(pkg), "./"+pkg)
+// build builds the tests of packages, with changes to the module's files.
+func (r *runner) build(changes overlay, pkgs ...string) error {
+	all := overlay{}
+	maps.Copy(all, r.library)
+	maps.Copy(all, changes)
+	args := []string{"-c", "-vet=off", "-ldflags=-w", "-o", r.dir + "/"}
+	for _, pkg := range pkgs {
+		args = append(args, "./"+pkg)
+	}
+	_, err := r.goCommand(all, "test", args...)
 	return err
 }
 
-// result is the outcome of one process.
-type result struct {
-	passed bool
-	trace  []byte // its output, without what depends on the machine
+// job is one run of a test.
+type job struct {
+	test
+	seed int
+	env  []string // further variables
+}
+
+// outcome is the result of a job.
+type outcome struct {
+	job
+	failure string // "" if it has passed
+	skipped bool
+	trace   []byte // the output, without what depends on the machine
+	took    time.Duration
+	err     error // the job could not be run
 }
 
 // realDuration matches the time that the testing package prints for a test.
 var realDuration = regexp.MustCompile(`(?m)^(\s*--- \w+: \S+) \(\d+\.\d+s\)$`)
 
-// run runs one seed of a simulation.
-func (r *runner) run(s simulation, seed int) (result, error) {
+func (r *runner) run(j job) outcome {
 	// Processes that draw the same random names must not compete for them.
 	tmp, err := os.MkdirTemp(r.dir, "tmp")
 	if err != nil {
-		return result{}, err
+		return outcome{err: err}
 	}
 	defer os.RemoveAll(tmp)
-	cmd := exec.Command(r.program(s.pkg), "-test.v", "-test.timeout=20m", "-test.run=^"+s.test+"$")
-	cmd.Dir = filepath.Join(r.root, s.pkg)
-	cmd.Env = append(os.Environ(), "SEEDS=1", fmt.Sprint("FIRST=", seed), "TMPDIR="+tmp)
-	if r.overlay != "" {
+	// The limit of the testing package would not work, because the changed runtime preempts nothing.
+	ctx, cancel := context.WithTimeout(r.ctx, r.limit)
+	defer cancel()
+	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(j.name), "/", "$/^") + "$"
+	cmd := exec.CommandContext(ctx, r.program(j.pkg), "-test.v", fmt.Sprint("-test.short=", r.short), "-test.run="+pattern)
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) }
+	cmd.WaitDelay = 10 * time.Second
+	cmd.Dir = filepath.Join(r.root, j.pkg)
+	cmd.Env = append(append(os.Environ(), "TMPDIR="+tmp, "SEEDS=", "SCHEDULE=", fmt.Sprint("FIRST=", j.seed)), j.env...)
+	if j.isSimulation() {
+		cmd.Env = append(cmd.Env, "SEEDS=1")
+	} else if j.seed != 1 {
+		cmd.Env = append(cmd.Env, fmt.Sprint("SCHEDULE=", j.seed))
+	}
+	if r.library != nil {
 		cmd.Env = append(cmd.Env, "GOMAXPROCS=1", "GOGC=off", "GOMEMLIMIT=off")
 	}
+	began := time.Now()
 	out, err := cmd.CombinedOutput()
-	if err != nil && !errors.As(err, new(*exec.ExitError)) {
-		return result{}, fmt.Errorf("run %s: %w", s.test, err)
+	o := outcome{job: j, took: time.Since(began)}
+	o.trace = realDuration.ReplaceAll(bytes.ReplaceAll(out, []byte(tmp), []byte("TMPDIR")), []byte("$1"))
+	o.skipped = bytes.Contains(o.trace, []byte("--- SKIP: "+j.name+"\n"))
+	switch {
+	case r.ctx.Err() != nil:
+		o.err = context.Cause(r.ctx)
+	case err != nil && ctx.Err() != nil:
+		o.failure = fmt.Sprint("it has not ended after ", r.limit)
+	case err != nil && !errors.As(err, new(*exec.ExitError)):
+		o.err = fmt.Errorf("run %s: %w", j.name, err)
+	case err != nil || !o.skipped && !bytes.Contains(o.trace, []byte("--- PASS: "+j.name+"\n")):
+		o.failure = "it fails"
 	}
-	out = realDuration.ReplaceAll(bytes.ReplaceAll(out, []byte(tmp), []byte("TMPDIR")), []byte("$1"))
-	return result{passed: err == nil && bytes.Contains(out, []byte("--- PASS: "+s.test+"\n")), trace: out}, nil
+	return o
 }
 
-// check runs a seed the given number of times. It returns the first run's trace, and the reason why
-// the seed has failed, or "".
-func (r *runner) check(s simulation, seed, times int) (trace []byte, failure string, err error) {
-	first, err := r.run(s, seed)
-	if err != nil || !first.passed {
-		return first.trace, "it fails", err
-	}
-	for run := 2; run <= times; run++ {
-		next, err := r.run(s, seed)
-		if err != nil || !next.passed {
-			return next.trace, fmt.Sprintf("run %d fails", run), err
-		}
-		if r.overlay != "" && !bytes.Equal(first.trace, next.trace) {
-			return first.trace, fmt.Sprintf("run %d differs from the first %s", run, firstDifference(first.trace, next.trace)), nil
+// repeat runs a job the given number of times, and fails it if the traces differ.
+func (r *runner) repeat(j job, times int) outcome {
+	first := r.run(j)
+	for run := 2; run <= times && first.err == nil && first.failure == ""; run++ {
+		switch next := r.run(j); {
+		case next.err != nil || next.failure != "":
+			next.failure = fmt.Sprintf("in run %d, %s", run, next.failure)
+			return next
+		case r.library != nil && !bytes.Equal(first.trace, next.trace):
+			first.failure = fmt.Sprintf("run %d differs from the first %s", run, firstDifference(first.trace, next.trace))
 		}
 	}
-	return first.trace, "", nil
+	return first
 }
 
 func firstDifference(a, b []byte) string {

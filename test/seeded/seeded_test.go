@@ -2,8 +2,11 @@ package main
 
 import (
 	"io"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -12,68 +15,87 @@ import (
 
 const bubble = "test/seeded/testdata/bubble"
 
-// seededRunner returns a runner with the overlay. It skips the test under a Go that needs new edits.
-func seededRunner(t *testing.T) *runner {
+// seededRunner returns a runner with the overlay, and what it reports. It skips the test under a Go
+// that needs new edits.
+func seededRunner(t *testing.T, pkgs ...string) (*runner, *strings.Builder) {
 	need.LongRun(t) // the first one compiles the standard library
-	var warnings strings.Builder
-	r, err := newRunner("../..", t.TempDir(), &warnings)
+	var report strings.Builder
+	r, err := newRunner(t.Context(), "../..", t.TempDir(), &report)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r.overlay == "" {
-		need.Missing(t, warnings.String())
+	if r.library == nil {
+		t.Skip(report.String())
 	}
-	return r
+	if len(pkgs) > 0 {
+		if err := r.build(nil, pkgs...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return r, &report
 }
 
-// execution returns what a plan reports, and its error as a text.
-func execution(r *runner, p plan) string {
-	var out strings.Builder
-	if err := r.execute(p, &out, io.Discard); err != nil {
-		out.WriteString("error: " + err.Error())
-	}
-	return out.String()
-}
-
-// Goal: maps, select, timers and crypto/rand repeat. A seed that fails, or whose runs differ, is reported with the command
-// that repeats it.
+// Goal: maps, select, timers and crypto/rand repeat. A run that fails, or differs from the one
+// before, is reported with the command that repeats it.
 func TestRunner_Reports(t *testing.T) {
-	r := seededRunner(t)
-	got := execution(r, plan{simulations: []simulation{{bubble, "TestOrder"}, {bubble, "TestRealClock"}, {bubble, "TestGone"}}, first: 12, seeds: 3, times: 5})
+	r, report := seededRunner(t, bubble)
+	jobs := settings{first: 12, seeds: 3}.jobs([]test{{bubble, "TestOrder"}, {bubble, "TestRealClock"}, {bubble, "TestGone"}})
+	totals, err := r.execute(jobs, 5, io.Discard)
+	if err == nil || !strings.Contains(err.Error(), "7 runs have failed") || totals["TestOrder"].passed != 2 {
+		t.Errorf("the totals are %+v, and the error is: %v", totals, err)
+	}
 	for _, want := range []string{
-		"unlucky", "TestOrder: 2 of 3 seeds pass", "repeat: make sim SIM=TestOrder FIRST=13 SEEDS=1\n",
-		"FAIL TestRealClock, seed 14: run 2 differs from the first in line 2", "TestGone: 0 of 3 seeds pass", "error: 7 seeds have failed",
+		"unlucky", "repeat: make sim SIM=TestOrder FIRST=13 SEEDS=1\n",
+		"FAIL TestRealClock, seed 14: run 2 differs from the first in line 2", "FAIL TestGone, seed 12",
 	} {
-		if !strings.Contains(got, want) {
-			t.Errorf("the report lacks %q:\n%s", want, got)
+		if !strings.Contains(report.String(), want) {
+			t.Errorf("the report lacks %q:\n%s", want, report)
 		}
+	}
+	if one, other := r.run(job{test: test{bubble, "TestOrder"}, seed: 1}), r.run(job{test: test{bubble, "TestOrder"}, seed: 2}); string(one.trace) == string(other.trace) {
+		t.Error("two seeds give the same schedule")
 	}
 }
 
-// Goal: a seed of the mixed simulation, and of those of restore points and the mirror, repeats its run. The trace has a digest
-// of all disk operations and their virtual times.
+// traceDigest matches the digest of a cluster's disk operations and their virtual times.
+var traceDigest = regexp.MustCompile(`\d+ disk operations, digest \w+`)
+
+// Goal: a seed of the mixed simulation, and of those of restore points and the mirror, repeats its run.
 func TestSimulations_Repeat(t *testing.T) {
-	r := seededRunner(t)
+	r, report := seededRunner(t, packages()...)
+	r.short = true
 	var log strings.Builder
-	p := plan{first: 1, seeds: 1, times: 2}
-	for _, s := range simulations() {
-		if s.test == "TestMixed" || strings.HasSuffix(s.test, "_UnderFaults") {
-			p.simulations = append(p.simulations, s)
-		}
+	tests := []test{{"agent/internal/mirror", "TestMirror_UnderFaults"}, {"agent/internal/protect", "TestPoints_UnderFaults"}, {simPackage, mixedTest}}
+	if _, err := r.execute(settings{first: 1, seeds: 1}.jobs(tests), 2, &log); err != nil {
+		t.Fatal(err, report)
 	}
-	if err := r.execute(p, t.Output(), &log); err != nil {
+	if digests := traceDigest.FindAllString(log.String(), -1); len(digests) < len(tests) {
+		t.Errorf("the traces have too few digests: %q", digests)
+	}
+}
+
+// Goal: the scenario that a seed has recorded gives the seed's run, so shrinking begins with its failure.
+func TestScenario_RepeatsItsSeed(t *testing.T) {
+	r, _ := seededRunner(t, simPackage)
+	recorded, err := r.record(job{test: test{simPackage, mixedTest}, seed: 2})
+	if err != nil {
 		t.Fatal(err)
 	}
-	if digests := strings.Count(log.String(), "disk operations, digest"); digests < 3*p.seeds {
-		t.Errorf("the traces have %d digests", digests)
+	replayed, err := r.replay(recorded)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := traceDigest.Find(recorded.trace)
+	if got := traceDigest.Find(replayed.trace); want == nil || string(got) != string(want) || replayed.String() != recorded.String() {
+		t.Errorf("the seed gives %s:\n%s\nIts scenario gives %s:\n%s", want, recorded, got, replayed)
 	}
 }
 
 // Goal: the predictable crypto/rand cannot reach a released program, even one that links the package testing.
 func TestOverlay_OnlyInTests(t *testing.T) {
-	r := seededRunner(t)
+	r, _ := seededRunner(t)
 	program := filepath.Join(r.dir, "program")
-	if _, err := r.goCommand("build", "-overlay", r.overlay, "-o", program, "./test/seeded/testdata/program"); err != nil {
+	if _, err := r.goCommand(r.library, "build", "-o", program, "./test/seeded/testdata/program"); err != nil {
 		t.Fatal(err)
 	}
 	if out, err := exec.Command(program).CombinedOutput(); err == nil || !strings.Contains(string(out), notATest) || strings.Contains(string(out), "secret") {
@@ -83,13 +105,76 @@ func TestOverlay_OnlyInTests(t *testing.T) {
 
 // Goal: under a Go that the edits do not fit, the tests still run, and a warning says what to do.
 func TestRunner_OtherGo(t *testing.T) {
-	need.LongRun(t)
-	r := &runner{root: "../..", dir: t.TempDir()}
-	var warnings strings.Builder
-	if err := r.seed(t.TempDir(), &warnings); err != nil || !strings.Contains(warnings.String(), "needs new edits in test/seeded/overlay.go") {
-		t.Fatalf("%v, and the warning is %q", err, warnings.String())
+	r, report := seededRunner(t)
+	if err := r.seed(t.TempDir()); err != nil || !strings.Contains(report.String(), "needs new edits in test/seeded/overlay.go") {
+		t.Fatalf("%v, and the warning is %q", err, report)
 	}
-	if got := execution(r, plan{simulations: []simulation{{bubble, "TestOrder"}}, first: 1, seeds: 1, times: 2}); !strings.HasPrefix(got, "TestOrder: 1 of 1 seeds pass") {
-		t.Errorf("the report is %s", got)
+	if err := r.build(nil, bubble); err != nil {
+		t.Fatal(err)
+	}
+	if o := r.repeat(job{test: test{bubble, "TestOrder"}, seed: 1}, 2); o.err != nil || o.failure != "" || o.skipped {
+		t.Errorf("the unseeded run ends with %q, %v:\n%s", o.failure, o.err, o.trace)
+	}
+}
+
+// Goal: no package runs twice in make test, and none is left out.
+func TestPackages_MatchMakefile(t *testing.T) {
+	text, err := os.ReadFile("../../Makefile")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want := "\nVIRTUAL_TIME = " + strings.Join(packages(), " ") + "\n"; !strings.Contains(string(text), want) {
+		t.Errorf("the Makefile lacks the line %q", want)
+	}
+}
+
+// Goal: a change of the code that a mutant patches is noticed at once, and not by the next make mutants.
+func TestMutants_Apply(t *testing.T) {
+	if _, err := exec.LookPath("git"); err != nil {
+		need.Missing(t, err)
+	}
+	root, err := filepath.Abs("../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := &runner{ctx: t.Context(), root: root, dir: t.TempDir()}
+	all, err := r.mutants(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range all {
+		changes, err := r.apply(m)
+		if err != nil || len(changes) == 0 {
+			t.Errorf("mutant %s changes %d files: %v", m.name, len(changes), err)
+		}
+		for path, text := range changes {
+			if before, err := os.ReadFile(path); err != nil || string(before) == text {
+				t.Errorf("mutant %s leaves %s as it is: %v", m.name, path, err)
+			}
+		}
+	}
+}
+
+// Goal: shrinking ends with the steps that the failure needs, and does not drift to another failure.
+// Method: the bug needs three of 40 steps. Without a fourth, a run with two of those fails in another way.
+func TestShrink(t *testing.T) {
+	replay := func(s scenario) (scenario, error) {
+		has := func(steps ...string) bool {
+			return !slices.ContainsFunc(steps, func(step string) bool { return !slices.Contains(s.steps, step) })
+		}
+		switch {
+		case has("write", "snapshot", "outage"):
+			s.failure = strings.Repeat("7", len(s.steps)) + " wrong bytes in the image"
+		case has("write") && !has("resize"):
+			s.failure = "the volume is unavailable"
+		}
+		return s, nil
+	}
+	steps := slices.Repeat([]string{"read"}, 40)
+	steps[3], steps[17], steps[18], steps[39] = "write", "snapshot", "resize", "outage"
+	whole, _ := replay(scenario{steps: steps})
+	got, err := shrink(whole, replay, func(scenario) {})
+	if want := []string{"write", "snapshot", "outage"}; err != nil || !slices.Equal(got.steps, want) {
+		t.Errorf("got %q, %v, want %q", got.steps, err, want)
 	}
 }

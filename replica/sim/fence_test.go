@@ -14,6 +14,7 @@ import (
 
 	"trinas/replica"
 	"trinas/replica/volume"
+	"trinas/test/seeds"
 )
 
 func (c *Cluster) activate(node uint64, path string, wait time.Duration) error {
@@ -104,18 +105,13 @@ func TestCluster_Fence(t *testing.T) {
 // image once a new one was started in its place. Method: a guest is started on one node after the
 // other, each time after the node before was cut off for longer than a session; every incarnation
 // goes on writing its number as long as it is told OK, also the old ones. The newest reads the block all
-// the while: nothing but its own number may be there once it has written it.
+// the while: nothing but its own number may be there once it has written it. Now and then it
+// deactivates the image for a while, as a guest that is shut down does.
 func TestSim_Fence(t *testing.T) {
 	t.Parallel()
-	seeds := 6
-	if testing.Short() {
-		seeds = 1
-	}
-	for seed := range seeds {
-		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { simulateFence(t, uint64(seed)) })
-		})
-	}
+	seeds.Each(t, 1, 6, func(t *testing.T, seed uint64) {
+		synctest.Test(t, func(t *testing.T) { simulateFence(t, seed) })
+	})
 }
 
 func simulateFence(t *testing.T, seed uint64) {
@@ -126,7 +122,7 @@ func simulateFence(t *testing.T, seed uint64) {
 	stop := make(chan struct{})
 	var guests sync.WaitGroup
 	number := func(n int) []byte { return bytes.Repeat([]byte{byte(n)}, 512) }
-	var refused atomic.Int32
+	var refused, newest atomic.Int32
 	for incarnation := 1; incarnation <= 8; incarnation++ {
 		node := uint64(incarnation%3 + 1)
 		if err := c.activate(node, "disk", time.Minute); err != nil {
@@ -135,6 +131,7 @@ func simulateFence(t *testing.T, seed uint64) {
 		if res, err := c.Do(node, vol, writeOp(f, 0, number(incarnation)), time.Minute); err != nil || res.Err != volume.OK {
 			t.Fatalf("incarnation %d cannot write: %v, errno %d", incarnation, err, res.Err)
 		}
+		newest.Store(int32(incarnation))
 		pauses := rand.New(rand.NewPCG(seed, uint64(incarnation)))
 		guests.Go(func() { // its kernel: writes until it is refused
 			for {
@@ -147,7 +144,12 @@ func simulateFence(t *testing.T, seed uint64) {
 					time.Sleep(10 * time.Millisecond)
 					continue
 				}
+				replaced := int(newest.Load()) > incarnation
 				res, err := c.Do(node, vol, writeOp(f, 0, number(incarnation)), time.Second)
+				if err == nil && res.Err == volume.OK && replaced {
+					t.Errorf("seed %d: incarnation %d writes after a newer one", seed, incarnation)
+					return
+				}
 				if err == nil && res.Err == volume.EFENCED {
 					refused.Add(1)
 					return
@@ -170,6 +172,11 @@ func simulateFence(t *testing.T, seed uint64) {
 					time.Sleep(time.Second)
 					c.Start(other)
 				}
+			case 2:
+				c.must(c.Node(node).Deactivate(t.Context(), "v", "disk"))
+				c.Net.Rejoin((node+1)%3 + 1)
+				time.Sleep(3 * time.Second)
+				c.must(c.activate(node, "disk", time.Minute))
 			}
 			time.Sleep(time.Duration(rng.IntN(300)) * time.Millisecond)
 		}

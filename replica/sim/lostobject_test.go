@@ -149,7 +149,11 @@ func TestLostObject_OnlyReplica(t *testing.T) {
 func TestRepair_GoodCopyWins(t *testing.T) {
 	t.Parallel()
 	for name, damage := range map[string]func(c *Cluster, vol volume.ID, f volume.Attr){
-		"two copies fail alike": func(c *Cluster, vol volume.ID, f volume.Attr) {
+		"two copies have the same wrong bytes": func(c *Cluster, vol volume.ID, f volume.Attr) {
+			c.damage(1, vol, f, 999, "wrong")
+			c.damage(3, vol, f, 999, "wrong")
+		},
+		"two copies have turned into zeros": func(c *Cluster, vol volume.ID, f volume.Attr) {
 			c.damage(1, vol, f, 0, string(zeroBlock[:]))
 			c.damage(3, vol, f, 0, string(zeroBlock[:]))
 		},

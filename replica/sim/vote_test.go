@@ -1,7 +1,9 @@
 package sim
 
 import (
+	"bytes"
 	"context"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -30,6 +32,69 @@ func TestCluster_VoteDurable(t *testing.T) {
 		}
 		c.slowDisk(to, 0)
 		c.create(vol, "g")
+	})
+}
+
+// Goal: a vote is sent only once it is durable. Method: the primary hands over to the only other node
+// that runs, so its vote is needed, and its log takes 600 ms for a sync.
+func TestCluster_VoteForOtherDurable(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 65, 3)
+		vol := c.Volume("v")
+		c.create(vol, "f")
+		c.waitUpToDate(vol)
+		voter := c.Primary(vol)
+		candidate := voter%3 + 1
+		c.Crash(candidate%3 + 1)
+		c.slowDisk(voter, 600*time.Millisecond)
+		began := time.Now()
+		go func() { _ = c.Node(voter).Transfer(context.Background(), "v", c.Node(candidate).Name()) }()
+		for c.Primary(vol) != candidate && time.Since(began) < 5*time.Second {
+			time.Sleep(10 * time.Millisecond)
+		}
+		if took := time.Since(began); took < 600*time.Millisecond || c.Primary(vol) != candidate {
+			t.Errorf("node %d is primary after %s, want node %d once the vote for it is durable", c.Primary(vol), took, candidate)
+		}
+		c.slowDisk(voter, 0)
+		c.create(vol, "g")
+	})
+}
+
+// Goal: a new primary answers no read before it has applied what the old one acknowledged. Method: the
+// other nodes apply slowly, so the new primary has a lease long before it has applied the last write.
+func TestCluster_NewPrimaryReadsLastWrite(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 66, 3)
+		vol := c.Volume("v")
+		f := c.create(vol, "f")
+		c.waitUpToDate(vol)
+		old := c.Primary(vol)
+		others := []uint64{old%3 + 1, (old+1)%3 + 1}
+		for _, node := range others {
+			c.nodes[node-1].trouble.set(func(t *trouble) { t.apply = time.Second })
+		}
+		var want []byte
+		for n := range byte(20) {
+			want = bytes.Repeat([]byte{n}, 4096)
+			if res, err := c.Do(old, vol, writeOp(f, 0, want), 5*time.Second); err != nil || res.Err != 0 {
+				t.Fatal(err, res.Err)
+			}
+		}
+		c.Crash(old)
+		var readers sync.WaitGroup
+		for _, node := range others {
+			readers.Go(func() {
+				if res, err := c.Do(node, vol, readOp(f, 0, 4096), time.Minute); err != nil || !bytes.Equal(res.Data, want) {
+					t.Errorf("node %d reads %d bytes that are not the last write: %v, errno %d", node, len(res.Data), err, res.Err)
+				}
+			})
+		}
+		readers.Wait()
+		for _, node := range others {
+			c.nodes[node-1].trouble.clear()
+		}
 	})
 }
 

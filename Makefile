@@ -23,6 +23,13 @@ UNCHECKED_SCRIPTS = test/bench/kernel.sh test/boot/mount/%.sh test/boot/proxmox/
 	$(patsubst %,test/e2e/%/guest.sh,basic caches clock container crowd failover fence image loads nas nbd once outage posix pressure stress)
 SCRIPTS = $(filter-out $(UNCHECKED_SCRIPTS),$(shell find agent packaging plugin test -name '*.sh')) plugin/pct/fstrim .ci/run
 
+# Go packages by how their tests run: whole clusters in virtual time under test/seeded, agents as
+# processes, and the rest.
+VIRTUAL_TIME = replica/sim agent/internal/protect agent/internal/mirror
+WITH_AGENTS  = test/lab test/filesystems test/install
+PLAIN        = $(filter-out $(addprefix trinas/,$(VIRTUAL_TIME) $(WITH_AGENTS)),$(shell $(GO) list ./...))
+GO_TEST      = $(GO) test -count 1 -vet=off -timeout 25m
+
 # Debian packages by target.
 LINT_PACKAGES  = shellcheck
 UNIT_PACKAGES  = git systemd man-db qemu-utils libnbd-bin python3-libnbd iproute2 mount e2fsprogs xfsprogs btrfs-progs cpio chromium libjson-perl
@@ -41,10 +48,10 @@ APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount user-mode-linux qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build install uninstall release release-test check test lint apidiff vulncheck rules race sim sim-unseeded damage-matrix plugin-test proxmox-test zfs-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-long test-long-sim test-agents lint apidiff vulncheck rules race race-sim sim shrink mutants sim-unseeded damage-matrix plugin-test proxmox-test zfs-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
 
 help:
-	@awk -F ':.*## ' '/^[a-z][a-z0-9-]*:.*## / {printf "make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z][a-z0-9-]*:.*## / {printf "make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 build: build/trinas ## the one binary: build/trinas
 
@@ -61,18 +68,39 @@ install: ## trinas with its units, man pages and Proxmox plugin, below PREFIX=/u
 uninstall: ## remove what make install has installed, except the configuration
 	@packaging/install.sh uninstall
 
-build/demo build/drill build/bench build/e2e build/boot: build/%: FORCE
+build/demo build/drill build/bench build/e2e build/boot build/seeded: build/%: FORCE
 	$(GO) build -o $@ ./test/$*
 
-check: lint ## the linters and the fast tests, for everyday work
-	$(GO) test -short $$($(GO) list ./... | grep -v '/replica/sim$$')
-	$(GO) test -short ./replica/sim -run 'TestDigest|TestTrace|TestCluster_'
+# The tests in virtual time do not mind waiting for a processor, so they yield to the others.
+test: ## the linters, the short tests with fixed seeds, and the demo
+	@$(MAKE) -s -j 2 -O test-packages build/trinas
+	@$(MAKE) -s -j 3 -O test-short test-short-sim lint plugin-test apidiff
+	@$(MAKE) -s demo
 
-test: lint apidiff plugin-test ## the linters and all tests; as root also the quick scenarios of e2e
-	packaging/deps.sh $(UNIT_PACKAGES)
-	$(GO) test -vet=off -timeout 25m ./...
-	@if [ "$$(id -u)" = 0 ] || command -v promtool >/dev/null; then $(MAKE) --no-print-directory rules; \
-	else echo "left out: the alert rules, which need promtool (make rules)"; fi
+test-packages:
+	packaging/deps.sh $(sort $(LINT_PACKAGES) $(UNIT_PACKAGES) $(PLUGIN_PACKAGES) $(DEMO_PACKAGES))
+
+test-short:
+	$(GO_TEST) -short $(PLAIN) $(WITH_AGENTS:%=./%)
+
+test-short-sim: build/seeded
+	nice build/seeded test -short -seeds 2
+
+# One after the other, so that the tests in real time have the machine to themselves.
+test-all: ## make test, and all slower tests
+	$(MAKE) -j 1 test test-agents test-long rules deb race race-sim
+	$(MAKE) -j 1 test-long-sim SEEDS=10
+	$(MAKE) -j 1 sim-unseeded FIRST=1 SEEDS=2
+	$(MAKE) -j 1 mutants
+
+test-long: test-packages ## the Go tests in real time, with the slow ones
+	$(GO_TEST) $(PLAIN)
+
+test-long-sim: build/seeded ## the tests in virtual time, with the slow ones (SEEDS=n: n fixed seeds)
+	build/seeded test -seeds $(or $(SEEDS),2)
+
+test-agents: test-packages ## the tests with agents as processes; as root also the quick scenarios of e2e
+	$(GO_TEST) -p 1 $(WITH_AGENTS:%=./%)
 	@if [ "$$(id -u)" = 0 ] && [ -c /dev/net/tun ]; then $(MAKE) --no-print-directory e2e E2E_FLAGS=-quick; \
 	else echo "left out: the scenarios with a Linux NFS client, which need root and /dev/net/tun (make e2e)"; fi
 
@@ -99,20 +127,29 @@ rules: ## the alert rules for Prometheus, by promtool
 	promtool check rules packaging/grafana/trinas-rules.yml
 	promtool test rules packaging/grafana/trinas-rules-test.yml
 
-race: ## the short tests with the race detector
+race: ## the short tests in real time and the mixed simulation, with the race detector
 	packaging/deps.sh $(RACE_PACKAGES)
-	CGO_ENABLED=1 $(GO) test -race -short -vet=off -timeout 25m ./...
+	CGO_ENABLED=1 $(GO_TEST) -race -short $(PLAIN)
+	CGO_ENABLED=1 $(GO_TEST) -race -short ./replica/sim -run '^TestMixed$$'
 
-SEEDS ?= 100
-FIRST ?= 1
-TIMES ?= 1
-sim: ## whole clusters in virtual time, repeatably: SEEDS=n seeds from FIRST=x on (SIM=TestMixed; TIMES=2 compares runs)
-	mkdir -p build
-	$(GO) run ./test/seeded -seeds $(SEEDS) -first $(FIRST) -times $(TIMES) -sim '$(SIM)' -log build/sim.log
+race-sim: ## all short tests in virtual time, unseeded and with the race detector
+	packaging/deps.sh $(RACE_PACKAGES)
+	CGO_ENABLED=1 $(GO_TEST) -race -short $(VIRTUAL_TIME:%=./%)
 
-sim-unseeded: ## the same with real parallelism, so that a run does not repeat
+# docs/contributing.md explains the variables of these targets.
+sim: build/seeded ## the simulations with fresh seeds, repeatably (SIM=TestMixed FIRST=7 SEEDS=1, MINUTES=60)
+	build/seeded sim -only '$(SIM)' -first $(or $(FIRST),0) -seeds $(or $(SEEDS),10) -minutes $(or $(MINUTES),0) \
+		-times $(or $(TIMES),1) $(if $(SHORT),-short) -o build/sim.log
+
+shrink: build/seeded ## a short scenario that fails as the seed FIRST=x of TestMixed does, in build/scenario
+	build/seeded shrink -first $(or $(FIRST),0) -only '$(MUTANT)' -o build/scenario
+
+mutants: build/seeded ## which test catches each deliberate bug in test/mutants, and how soon (MUTANT=name)
+	build/seeded mutants -only '$(MUTANT)' -seeds $(or $(SEEDS),30)
+
+sim-unseeded: ## the simulations with real parallelism, so that a run does not repeat (SEEDS=n FIRST=x)
 	mkdir -p build
-	SEEDS=$(SEEDS) FIRST=$(FIRST) $(GO) test -count 1 -timeout 120m -v ./replica/sim ./agent/internal/protect ./agent/internal/mirror -run 'TestMixed|TestSim|_UnderFaults' >build/sim.log; \
+	SEEDS=$(or $(SEEDS),10) FIRST=$(FIRST) $(GO_TEST) -timeout 120m -v $(VIRTUAL_TIME:%=./%) -run 'TestMixed|TestSim|_UnderFaults' >build/sim.log; \
 	status=$$?; grep -vE '^ *(=== |--- PASS)' build/sim.log; exit $$status
 
 damage-matrix: ## every kind of damage to every kind of file, in the order of steps that FIRST=x chooses

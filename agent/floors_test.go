@@ -106,7 +106,7 @@ func checkImports(t *testing.T, pkg string, floor int, imports []string) {
 	t.Helper()
 	for _, path := range imports {
 		imported, ours := strings.CutPrefix(path, "trinas/")
-		if !ours || imported == pkg || imported == "test/need" { // an external test imports its own package
+		if !ours || imported == pkg || imported == "test/need" || imported == "test/seeds" { // an external test imports its own package
 			continue
 		}
 		if pkg == "replica" && imported == "replica/internal/verify" {

@@ -41,9 +41,7 @@ type cluster struct {
 // trinasProgram builds the program, unless TRINAS_BINARY names one.
 func trinasProgram(t *testing.T) string {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("runs real agents")
-	}
+	need.LongRun(t) // runs real agents
 	if os.Geteuid() != 0 {
 		t.Skip("mounts and network namespaces need root")
 	}

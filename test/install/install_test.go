@@ -10,14 +10,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"trinas/test/need"
 )
 
 // Goal: make install with a PREFIX gives a trinas that knows its version and runs a volume, and
 // units that systemd accepts. The clone stays clean, and make uninstall removes every file.
 func TestInstall_Prefix(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds trinas")
-	}
+	need.LongRun(t) // builds trinas
 	s, version := clone(t)
 	prefix := t.TempDir()
 	s.run("make", "install", "PREFIX="+prefix+"/")
@@ -104,9 +104,7 @@ func freeAddress(t *testing.T) string {
 // Goal: from a tree without .git, DESTDIR gets the system's layout and appears in no file. An
 // upgrade keeps the configuration and drops obsolete files. Bad settings install nothing.
 func TestInstall_Destdir(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds trinas")
-	}
+	need.LongRun(t) // builds trinas
 	s, version := clone(t)
 	if err := os.RemoveAll(s.dir + "/.git"); err != nil {
 		t.Fatal(err)

@@ -39,9 +39,7 @@ func currentProgram(t *testing.T) string {
 // programAt returns the path of trinas as it was at a commit.
 func programAt(t *testing.T, commit string) string {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("builds trinas")
-	}
+	need.LongRun(t) // builds trinas
 	programs.mu.Lock()
 	defer programs.mu.Unlock()
 	if path, ok := programs.paths[commit]; ok {

@@ -23,7 +23,7 @@ func Missing(t testing.TB, what any) {
 	t.Skip(message)
 }
 
-// LongRun skips a slow test under -short, which make check and make race use. make test runs it.
+// LongRun skips a slow test under -short, which make test and make race use. make test-all runs it.
 func LongRun(t testing.TB) {
 	t.Helper()
 	if testing.Short() {

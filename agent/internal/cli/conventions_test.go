@@ -10,6 +10,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/agenttest"
+	"trinas/test/need"
 )
 
 // untilSaid runs a command until its standard error has a text, and then interrupts it.
@@ -40,9 +41,7 @@ func (w *watchedText) Write(p []byte) (int, error) {
 // Goal: on real agents, changes of volumes and rules are one event each, also after a restart;
 // mistyped names get suggestions; and a verification says why it waits.
 func TestCommand_Conventions(t *testing.T) {
-	if testing.Short() {
-		t.Skip("three agents")
-	}
+	need.LongRun(t) // three agents
 	agents := agenttest.StartCluster(t, 3, runAgent())
 	on := func(node int, line string) []string {
 		return append(strings.Fields(line), "--socket", agents[node].Config.Control.Socket)

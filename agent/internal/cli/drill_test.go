@@ -14,6 +14,7 @@ import (
 	"trinas/agent/internal/agenttest"
 	"trinas/agent/internal/daemon"
 	"trinas/nfsgw/nfs3"
+	"trinas/test/need"
 )
 
 // left is what there is of drills: files in the volume and in data directories.
@@ -44,9 +45,7 @@ func left(t *testing.T, agents []agenttest.Agent) (found []string) {
 // gone, kills no agent that nobody starts again, and refuses while a node is missing. Method: three
 // whole agents, the command line.
 func TestDrill(t *testing.T) {
-	if testing.Short() {
-		t.Skip("three agents")
-	}
+	need.LongRun(t) // three agents
 	agents := agenttest.StartCluster(t, 3, runAgent(func(o *daemon.Options) { o.DrillLease = 7 * time.Second }))
 	if _, err := agents[0].CreateVolume(t.Context(), "vm", 3); err != nil {
 		t.Fatal(err)

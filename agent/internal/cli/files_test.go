@@ -129,9 +129,12 @@ func (f fileCluster) await(what string, holds func() bool) {
 
 func (f fileCluster) tempFiles() []image.Entry { return f.list("vm", ".trinas-tmp") }
 
+// randomSource gives other bytes with each call of randomBytes, and the same ones in each run.
+var randomSource = rand.NewChaCha8([32]byte{})
+
 func randomBytes(n int) []byte {
 	b := make([]byte, n)
-	rand.NewChaCha8([32]byte{byte(n), byte(rand.Uint32()), byte(rand.Uint32())}).Read(b)
+	randomSource.Read(b)
 	return b
 }
 

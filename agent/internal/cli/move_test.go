@@ -11,14 +11,13 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/internal/agenttest"
 	"trinas/replica"
+	"trinas/test/need"
 )
 
 // Goal: with real agents, an admin changes the number of replicas, moves one, replaces a node that is dead by a new one with its
 // name, and removes a node, by the command line; each command ends when it is done and says so.
 func TestCommand_Move(t *testing.T) {
-	if testing.Short() {
-		t.Skip("six agents")
-	}
+	need.LongRun(t) // six agents
 	ctx := t.Context()
 	agents := map[string]*control.Client{}
 	sockets, dirs := map[string]string{}, map[string]string{}

@@ -12,15 +12,14 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/internal/agenttest"
 	"trinas/replica"
+	"trinas/test/need"
 )
 
 // Goal: with real agents, an admin is told by trinas status which file is damaged and which command mends it, and that command
 // does, on its node and from another one; where it would make no sense it is refused in one line. Method: a byte of a
 // checkpoint is changed while the agent is stopped.
 func TestCommand_Rebuild(t *testing.T) {
-	if testing.Short() {
-		t.Skip("three agents")
-	}
+	need.LongRun(t) // three agents
 	ctx := t.Context()
 	configs := map[string]config.Config{}
 	agents, stops := map[string]*control.Client{}, map[string]func() error{}

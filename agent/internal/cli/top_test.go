@@ -116,9 +116,7 @@ func writeOverNBD(t *testing.T, a agenttest.Agent, volume, path string) {
 // Method: three agents, QEMU and NFS clients. Two agents then stop, and only a volume with a single
 // replica continues.
 func TestTop_Cluster(t *testing.T) {
-	if testing.Short() {
-		t.Skip("three agents and QEMU")
-	}
+	need.LongRun(t) // three agents and QEMU
 	agents := agenttest.StartCluster(t, 3, runAgent(sampleEverySecond(t, map[int]string{100: "db", 101: "web"})))
 	local, err := agents[0].CreateVolume(t.Context(), "local", 1)
 	if err == nil {
@@ -192,9 +190,7 @@ func TestTop_Cluster(t *testing.T) {
 // Goal: 1,000 busy images of 300 guests on another node are all listed. The log has the time that
 // the command takes.
 func TestTop_ManyImages(t *testing.T) {
-	if testing.Short() {
-		t.Skip("creates 1,000 images")
-	}
+	need.LongRun(t) // creates 1,000 images
 	agents := agenttest.StartCluster(t, 2, runAgent(sampleEverySecond(t, nil)))
 	if _, err := agents[0].CreateVolume(t.Context(), "vms", 1); err != nil {
 		t.Fatal(err)

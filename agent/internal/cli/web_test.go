@@ -21,6 +21,7 @@ import (
 	"trinas/nfsgw/nfs3"
 	"trinas/replica"
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 // office is a cluster with guests, and a browser that shows the page of its first node.
@@ -36,9 +37,7 @@ type office struct {
 // Method: three agents, NFS clients and headless Chromium. With TRINAS_PICTURES=DIR (make
 // screenshots), the guests run for longer, and each state is saved as screenshots.
 func TestWeb_Browser(t *testing.T) {
-	if testing.Short() {
-		t.Skip("three agents and a browser")
-	}
+	need.LongRun(t) // three agents and a browser
 	o := &office{T: t, tab: chromium.Start(t), pictures: os.Getenv("TRINAS_PICTURES")}
 	names := map[int]string{100: "postgres", 101: "web", 102: "mail", 103: "gitlab", 104: "monitoring"}
 	run := runAgent(sampleEverySecond(t, names), func(d *daemon.Options) {

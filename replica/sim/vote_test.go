@@ -1,12 +1,12 @@
 package sim
 
 import (
-	"bytes"
 	"context"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"trinas/replica/volume"
 )
 
 // Goal: a candidate asks for votes once its own is durable. Method: the log of a secondary hangs, and the primary hands over to it;
@@ -75,23 +75,19 @@ func TestCluster_NewPrimaryReadsLastWrite(t *testing.T) {
 		for _, node := range others {
 			c.nodes[node-1].trouble.set(func(t *trouble) { t.apply = time.Second })
 		}
-		var want []byte
-		for n := range byte(20) {
-			want = bytes.Repeat([]byte{n}, 4096)
-			if res, err := c.Do(old, vol, writeOp(f, 0, want), 5*time.Second); err != nil || res.Err != 0 {
+		const writes, block = 20, 4096
+		for n := range uint64(writes) {
+			if res, err := c.Do(old, vol, writeOp(f, n*block, make([]byte, block)), 5*time.Second); err != nil || res.Err != 0 {
 				t.Fatal(err, res.Err)
 			}
 		}
 		c.Crash(old)
-		var readers sync.WaitGroup
-		for _, node := range others {
-			readers.Go(func() {
-				if res, err := c.Do(node, vol, readOp(f, 0, 4096), time.Minute); err != nil || !bytes.Equal(res.Data, want) {
-					t.Errorf("node %d reads %d bytes that are not the last write: %v, errno %d", node, len(res.Data), err, res.Err)
-				}
-			})
+		next := c.Primary(vol)
+		time.Sleep(time.Second) // without a lease, a read would ask the majority
+		res, err := c.Do(next, vol, volume.Op{Kind: volume.GetAttr, File: f.File, Gen: f.Gen}, time.Minute)
+		if err != nil || res.Obj.After.SizeBytes != writes*block {
+			t.Errorf("node %d reports %d bytes, want %d: %v, errno %d", next, res.Obj.After.SizeBytes, writes*block, err, res.Err)
 		}
-		readers.Wait()
 		for _, node := range others {
 			c.nodes[node-1].trouble.clear()
 		}

@@ -86,11 +86,12 @@ test-short:
 test-short-sim: build/seeded
 	nice build/seeded test -short -seeds 2
 
-# One after the other, so that the tests in real time have the machine to themselves.
+# One after the other, so that the tests in real time have the machine to themselves. With twelve
+# seeds in one process, TestSim_Guests also checks that every kind of event occurs.
 test-all: ## make test, and all slower tests
 	$(MAKE) -j 1 test test-agents test-long rules deb race race-sim
 	$(MAKE) -j 1 test-long-sim SEEDS=10
-	$(MAKE) -j 1 sim-unseeded FIRST=1 SEEDS=2
+	$(MAKE) -j 1 sim-unseeded FIRST=1 SEEDS=12
 	$(MAKE) -j 1 mutants
 
 test-long: test-packages ## the Go tests in real time, with the slow ones

@@ -48,7 +48,7 @@ APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount user-mode-linux qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-long test-long-sim test-agents lint apidiff vulncheck rules race race-sim sim shrink mutants sim-unseeded damage-matrix plugin-test proxmox-test zfs-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix plugin-test proxmox-test zfs-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^[a-z][a-z0-9-]*:.*## / {printf "make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -128,9 +128,11 @@ rules: ## the alert rules for Prometheus, by promtool
 	promtool check rules packaging/grafana/trinas-rules.yml
 	promtool test rules packaging/grafana/trinas-rules-test.yml
 
-race: ## the short tests in real time and the mixed simulation, with the race detector
-	packaging/deps.sh $(RACE_PACKAGES)
+race: race-mixed ## the short tests in real time and the mixed simulation, with the race detector
 	CGO_ENABLED=1 $(GO_TEST) -race -short $(PLAIN)
+
+race-mixed: ## only the mixed simulation, with the race detector
+	packaging/deps.sh $(RACE_PACKAGES)
 	CGO_ENABLED=1 $(GO_TEST) -race -short ./replica/sim -run '^TestMixed$$'
 
 race-sim: ## all short tests in virtual time, unseeded and with the race detector

@@ -112,6 +112,16 @@ func TestDF(t *testing.T) {
 	if out := run(a, "volume", "set", "vm", "--quota", "none"); out != "Volume vm has no quota.\n" {
 		t.Errorf("removing the quota: %q", out)
 	}
+	if err := agents[1].Stop(); err != nil {
+		t.Fatal(err)
+	}
+	agenttest.WaitFor(t, a.Client, "a refusal for lack of a majority", func(control.Status) bool {
+		out, err := runCLI(t, "--socket", a.Config.Control.Socket, "df", "nothing")
+		if err == nil {
+			t.Fatalf("trinas df nothing, without a majority: %q", out)
+		}
+		return strings.Contains(err.Error(), "no majority")
+	})
 }
 
 // Goal: df shows a forecast, and says what it does not know instead of showing zeros.

@@ -39,7 +39,7 @@ func Report(ctx context.Context, node *replica.Node, history *History, name stri
 		return control.Space{}, replica.ErrWitness
 	}
 	if name != "" {
-		if _, err := node.Service(ctx, name); errors.Is(err, replica.ErrNoVolume) {
+		if err := checkExists(ctx, node, name); err != nil {
 			return control.Space{}, err
 		}
 	}
@@ -63,6 +63,17 @@ func Report(ctx context.Context, node *replica.Node, history *History, name stri
 	}
 	examining.Wait()
 	return out, nil
+}
+
+// checkExists fails if there is no such volume, or if no majority answers whether there is one.
+func checkExists(ctx context.Context, node *replica.Node, name string) error {
+	_, err := node.Service(ctx, name)
+	if err != nil && !errors.Is(err, replica.ErrNoVolume) { // Service gives busy nodes little time
+		ctx, cancel := context.WithTimeout(ctx, primaryWait)
+		defer cancel()
+		_, err = node.AwaitService(ctx, name)
+	}
+	return err
 }
 
 // diskFree returns a volume's free space without regard to its quota.

@@ -187,10 +187,10 @@ func tuneListener(l net.Listener) {
 	}
 }
 
-// tune sets what a TCP connection between nodes needs: small frames leave at once (Go's default
-// as well), and a peer that went away without a word is noticed after unackedTimeout, be there
-// bytes on their way (TCP_USER_TIMEOUT, tcp(7)) or not (keepalive). That is short, since a connection that outlives an
-// interruption stands still for up to as long again: TCP doubles its wait before each repetition.
+// tune sets the options of a TCP connection between nodes. Small frames are sent at once. An unreachable
+// peer is noticed after unackedTimeout, with data in flight (TCP_USER_TIMEOUT, tcp(7)) or without
+// (keepalive). That timeout is short because TCP doubles its wait before each retransmission, so a
+// connection that survives an outage can stall for as long again.
 func tune(raw net.Conn) error {
 	tcp, ok := raw.(*net.TCPConn)
 	if !ok {

@@ -23,8 +23,8 @@ func floors() map[string]int {
 		"replica/internal/damagetest": 1, "replica/wal": 1, "replica/volume": 1, "replica/transport": 1, "nfsgw/rpc": 1, "nfsgw/nbd": 1, "nfsgw/nfs3": 2, "agent/datadir": 1, "agent/journal": 1, "agent/load": 1, "agent/notify": 1,
 		"agent/config": 1, "agent/internal/filesystem": 1, "agent/internal/sizing": 2,
 		"nfsgw/internal/inflight": 2, "replica/group": 2, "replica/cluster": 2, "agent/trim": 2,
-		"replica/internal/verify": 3, "replica": 3,
-		"nfsgw": 4, "nfsgw/drive": 4, "agent/image": 4, "agent/drill": 4, "agent/internal/alert": 4,
+		"replica": partsFloor,
+		"nfsgw":   4, "nfsgw/drive": 4, "agent/image": 4, "agent/drill": 4, "agent/internal/alert": 4,
 		"agent/check": 5, "agent/control": 5, "agent/ha": 5, "agent/internal/usage": 5, "agent/metrics": 5, "agent/rescue": 5, "agent/web": 5, "agent/internal/store": 5,
 		"agent/internal/agenttest": 6, "agent/internal/setup": 6, "agent/internal/netcheck": 6, "agent/internal/space": 6, "replica/sim": 6,
 		"agent/internal/localfile": 2, "agent/internal/bench": 2, "agent/internal/files": 6,
@@ -36,11 +36,39 @@ func floors() map[string]int {
 	}
 }
 
-const toolsFloor = 12
+const (
+	partsFloor = 3
+	toolsFloor = 12
+)
+
+// partLayers orders the parts of a node, which are below replica/internal and share replica's floor.
+// A part imports only parts of earlier layers, and never replica.
+func partLayers() [][]string {
+	return [][]string{
+		{"env", "verify", "catalog", "datadir", "slowlog"},
+		{"call", "status", "lastquorum"},
+		{"peers", "local", "request"},
+		{"parttest"}, // only tests import it
+		{"addresses", "diskspace", "filecheck", "incarnation", "keys", "eviction", "images", "expiry", "placement", "survive"},
+		{"checkpoints", "membership"},
+	}
+}
+
+// layerOf returns the layer of a part, or -1. The package replica is above all parts.
+func layerOf(pkg string) int {
+	if pkg == "replica" {
+		return len(partLayers())
+	}
+	name, ok := strings.CutPrefix(pkg, "replica/internal/")
+	return slices.IndexFunc(partLayers(), func(layer []string) bool { return ok && slices.Contains(layer, name) })
+}
 
 func floorOf(pkg string) (int, bool) {
 	if strings.HasPrefix(pkg, "packaging/") || strings.HasPrefix(pkg, "test/") {
 		return toolsFloor, true
+	}
+	if layerOf(pkg) >= 0 {
+		return partsFloor, true
 	}
 	floor, known := floors()[pkg]
 	return floor, known
@@ -109,8 +137,8 @@ func checkImports(t *testing.T, pkg string, floor int, imports []string) {
 		if !ours || imported == pkg || imported == "test/need" || imported == "test/seeds" { // an external test imports its own package
 			continue
 		}
-		if pkg == "replica" && imported == "replica/internal/verify" {
-			continue // both are on floor 3, and verify is the lower: it must not import replica
+		if layer := layerOf(imported); layer >= 0 && layer < layerOf(pkg) {
+			continue
 		}
 		if imported == "replica/internal/damagetest" {
 			continue // only tests import it

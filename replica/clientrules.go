@@ -4,11 +4,8 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
-	"sync/atomic"
 
 	"trinas/replica/cluster"
-	"trinas/replica/group"
-
 	"trinas/replica/volume"
 )
 
@@ -47,21 +44,15 @@ func (n *Node) Deny(ctx context.Context, name string, client netip.Prefix) error
 
 // changeRules proposes a command that changes a volume's rules to the cluster log.
 func (n *Node) changeRules(ctx context.Context, name, command string, r volume.Rule) (volume.Errno, error) {
-	_, v, err := n.currentVolume(ctx, name)
+	_, v, err := n.cluster.CurrentVolume(ctx, name)
 	if err != nil {
 		return 0, err
 	}
-	_, errno, err := n.command(ctx, cluster.Command{Do: command, Volume: &cluster.Volume{ID: v.ID}, Rule: &r})
+	_, errno, err := n.cluster.Propose(ctx, cluster.Command{Do: command, Volume: &cluster.Volume{ID: v.ID}, Rule: &r})
 	if err != nil {
 		return 0, fmt.Errorf("change the rules of volume %q: %w", name, err)
 	}
 	return errno, nil
-}
-
-// catchUpState records whether this node has caught up with the cluster since it started.
-type catchUpState struct {
-	reached atomic.Bool
-	asking  chan struct{} // semaphore, held by the goroutine that is catching up
 }
 
 // Rule returns the rule that applies to a client of a volume. If there is none, ok is false and the
@@ -71,34 +62,11 @@ type catchUpState struct {
 // node has heard from a majority. From then on Rule takes no lock and does not allocate. It fails
 // only when ctx ends or the node shuts down.
 func (n *Node) Rule(ctx context.Context, vol volume.ID, client netip.Addr) (rule volume.Rule, ok bool, err error) {
-	if !n.current.reached.Load() {
-		if err := n.becomeCurrent(ctx); err != nil {
-			return volume.Rule{}, false, err
-		}
+	if err := n.cluster.CatchUpOnce(ctx); err != nil {
+		return volume.Rule{}, false, err
 	}
 	rule, ok = volume.FindRule(n.cluster.Rules()[vol], client)
 	return rule, ok, nil
-}
-
-// becomeCurrent waits until this node has caught up with the cluster once since it started. One
-// caller runs catchUp, and concurrent callers wait for it.
-func (n *Node) becomeCurrent(ctx context.Context) error {
-	select {
-	case n.current.asking <- struct{}{}:
-		defer func() { <-n.current.asking }()
-	case <-n.closing:
-		return group.ErrClosed
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	if n.current.reached.Load() {
-		return nil
-	}
-	if err := n.catchUp(ctx); err != nil {
-		return err
-	}
-	n.current.reached.Store(true)
-	return nil
 }
 
 // rulesOf returns a copy of a volume's rules for a status. The result is never nil, which JSON

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"trinas/replica/volume"
 )
@@ -106,7 +105,7 @@ func (n *Node) requireSupport(ctx context.Context, id volume.ID, f feature) erro
 	reports := n.gatherReports(ctx, leaderWait, leaderWait)
 	for _, node := range s.DataNodes(slices.Concat(v.Replicas, v.Leaving)) {
 		if r, answers := reports[node]; answers && !f.shownBy(node, r) {
-			return f.missingOn(n.nameOf(node))
+			return f.missingOn(n.cluster.NodeName(node))
 		}
 	}
 	return nil
@@ -143,13 +142,4 @@ func (n *Node) connectedWithout(f feature, reports map[uint64]report) (ids []uin
 // missingOn is the error for a node that lacks the feature.
 func (f feature) missingOn(node string) error {
 	return fmt.Errorf("node %s is of an older version, which knows no %s: upgrade it first", node, features[f].name)
-}
-
-// unknownCall begins the reply to a call that a node does not know. Every release uses these words,
-// and a newer node recognizes an older one by them: never change them.
-const unknownCall = "unknown call"
-
-// isUnknownCall reports whether a call failed because the other node runs an older version.
-func isUnknownCall(err error) bool {
-	return isRemote(err) && strings.Contains(err.Error(), unknownCall)
 }

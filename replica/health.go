@@ -208,10 +208,10 @@ func (n *Node) ownHealth() (Health, string) {
 			continue
 		}
 		if anew[id] != nil {
-			j.add(Degraded, fmt.Sprintf("its replica of volume %s is being rebuilt", n.volumeName(id)))
+			j.add(Degraded, fmt.Sprintf("its replica of volume %s is being rebuilt", n.cluster.VolumeName(id)))
 			continue
 		}
-		j.add(Degraded, fmt.Sprintf("its replica of volume %s has failed", n.volumeName(id)))
+		j.add(Degraded, fmt.Sprintf("its replica of volume %s has failed", n.cluster.VolumeName(id)))
 	}
 	for _, g := range n.groupList() {
 		if r := g.Resyncs(); r != nil && g.Volume != nil {
@@ -283,7 +283,7 @@ func (n *Node) mergeVolumeReports(own report, fresh map[uint64]report) (all []Vo
 				continue
 			}
 		}
-		resyncs[n.nameOf(id)], failed[n.nameOf(id)] = r.Resyncs, r.Failed
+		resyncs[n.cluster.NodeName(id)], failed[n.cluster.NodeName(id)] = r.Resyncs, r.Failed
 		for _, v := range r.Leads {
 			if g := n.group(uint64(v.ID)); !now && g != nil && g.Term() > v.Term {
 				continue

@@ -118,7 +118,7 @@ func (st *Status) tally(v *VolumeStatus, absent uint64) tally {
 	t.members = quorum.Of(slices.Concat(t.members, t.voters.All())).All()
 	var writable, intact []uint64
 	var ofVoters []fault
-	for _, id := range without(t.members, absent) {
+	for _, id := range quorum.Without(t.members, absent) {
 		f := st.faultOf(v, st.nodeByID(id))
 		if f == (fault{}) || f.onlyFull {
 			t.current = append(t.current, id)

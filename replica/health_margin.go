@@ -52,7 +52,7 @@ func (n *Node) misses(s *cluster.State) (nodes []uint64) {
 func (n *Node) gaps(s *cluster.State) (gaps []quorum.BrokenLink) {
 	for _, m := range s.Nodes {
 		r, _ := n.recent(m.ID)
-		for _, id := range without(r.Misses, n.id) {
+		for _, id := range quorum.Without(r.Misses, n.id) {
 			gaps = append(gaps, quorum.BrokenLink{m.ID, id})
 		}
 	}

@@ -68,7 +68,7 @@ func (st *Status) stopBlockers(stopping uint64) []Blocker {
 		case t.spare >= 0:
 			blockers = append(blockers, Blocker{Volume: name, Reason: strings.Join(t.damage, ", and "), AtRisk: true})
 		// There would be no majority even if all other members were well and had their votes.
-		case !quorum.Of(t.members).HasMajority(without(t.members, stopping)):
+		case !quorum.Of(t.members).HasMajority(quorum.Without(t.members, stopping)):
 			blockers = append(blockers, Blocker{Volume: name, Reason: "it needs all of its nodes: " + strings.Join(st.namesOf(t.members), ", "), Permanent: true})
 		default:
 			blockers = append(blockers, Blocker{Volume: name, Reason: cmp.Or(t.explain(), "its voters are changing")})

@@ -101,7 +101,7 @@ func (n *Node) ownProblems() (l problemList) {
 		}
 	}
 	for _, id := range *n.links.peers.Load() {
-		l.addLinks(name, n.nameOf(id), n.links.monitor.Links(id))
+		l.addLinks(name, n.cluster.NodeName(id), n.links.monitor.Links(id))
 	}
 	n.peerReports.mu.Lock()
 	defer n.peerReports.mu.Unlock()

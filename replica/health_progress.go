@@ -99,7 +99,7 @@ func (n *Node) Summary() Summary {
 	broken := slices.Sorted(maps.Keys(n.broken))
 	n.mu.RUnlock()
 	for _, id := range broken {
-		out.Failed = append(out.Failed, n.volumeName(id))
+		out.Failed = append(out.Failed, n.cluster.VolumeName(id))
 	}
 	return out
 }

@@ -62,7 +62,7 @@ type knownSpace struct {
 func (n *Node) Service(ctx context.Context, name string) (Service, error) {
 	ctx, cancel := context.WithTimeout(ctx, serviceWait)
 	defer cancel()
-	v, err := n.findVolume(ctx, name)
+	v, err := n.cluster.FindVolume(ctx, name)
 	if err != nil {
 		return Service{}, err
 	}
@@ -146,7 +146,7 @@ func (n *Node) checkService(s *Service, v *cluster.Volume) {
 	g := n.group(uint64(v.ID))
 	if g != nil && g.Volume != nil {
 		if leader := g.Leader(); leader != 0 && (leader == n.id || n.net.Connected(leader)) {
-			s.Primary = n.nameOf(leader)
+			s.Primary = n.cluster.NodeName(leader)
 		}
 	}
 	switch {
@@ -155,7 +155,7 @@ func (n *Node) checkService(s *Service, v *cluster.Volume) {
 	case !r.majority:
 		s.CutOff = r.cutOff
 		s.Reason = fmt.Sprintf("this node reaches %s of the %d nodes that keep volume %q (%s), and %d are needed",
-			orNobody(n.names(ids16(r.reached))), len(r.voters), v.Name, strings.Join(n.names(ids16(r.voters)), ", "), quorum.Majority(len(r.voters)))
+			orNobody(n.cluster.NodeNames(r.reached)), len(r.voters), v.Name, strings.Join(n.cluster.NodeNames(r.voters), ", "), quorum.Majority(len(r.voters)))
 	// Without a local replica, the other nodes know the leader.
 	case s.Primary != "" || g == nil || g.Volume == nil:
 		s.Serving = true
@@ -165,14 +165,6 @@ func (n *Node) checkService(s *Service, v *cluster.Volume) {
 			s.CutOff, s.Reason = n.sessions.age(id, n.opt.Clock()) >= cutOffTime, n.newestText(v.Name, id)
 		}
 	}
-}
-
-func ids16(ids []uint64) []uint16 {
-	out := make([]uint16, len(ids))
-	for i, id := range ids {
-		out[i] = uint16(id)
-	}
-	return out
 }
 
 func orNobody(names []string) string {

@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
-	"trinas/replica/group"
-	"trinas/replica/volume"
-
 	"trinas/replica/disk"
+	"trinas/replica/group"
+	"trinas/replica/internal/env"
+	"trinas/replica/volume"
 )
 
 // A volume can accept as much data as a majority of its replicas has free space for. A node with a
@@ -105,21 +105,6 @@ func (n *Node) spaceOf(dir disk.FS) disk.Space {
 // than half of the reserve.
 const measureEvery = 50 * time.Millisecond
 
-// measureLoop measures the free space periodically. It has its own goroutine so that it runs even
-// while maintain is busy.
-func (n *Node) measureLoop() {
-	t := time.NewTicker(measureEvery)
-	defer t.Stop()
-	for {
-		select {
-		case <-t.C:
-			n.measureFreeSpace()
-		case <-n.closing:
-			return
-		}
-	}
-}
-
 // freeSpace returns the last measurement.
 func (n *Node) freeSpace() *freeSpace {
 	if s := n.measured.Load(); s != nil {
@@ -198,12 +183,12 @@ const marginShare = 32
 // the log's spare space. It is separate from maintain, because writes are refused until the
 // overflow is drained.
 func (n *Node) drainLoop() {
-	t := time.NewTicker(maintainEvery)
+	t := time.NewTicker(env.MaintainEvery)
 	defer t.Stop()
 	for ballast := false; ; {
 		select {
 		case <-t.C:
-		case <-n.closing:
+		case <-n.env.Closing():
 			return
 		}
 		s := n.freeSpace()

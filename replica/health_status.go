@@ -333,7 +333,7 @@ func (n *Node) status(fresh map[uint64]report) Status {
 		} else {
 			vs = n.localVolumeStatus(&v)
 		}
-		vs.Clients, vs.Leaving, vs.TrashSec = rulesOf(v), n.names(ids16(v.Leaving)), int64(n.TrashTime(v.ID).Seconds())
+		vs.Clients, vs.Leaving, vs.TrashSec = rulesOf(v), n.cluster.NodeNames(v.Leaving), int64(n.TrashTime(v.ID).Seconds())
 		vs.voters = n.reportOnGroup(&s, uint64(v.ID)).Voters
 		for i := range vs.Replicas {
 			r := &vs.Replicas[i]
@@ -376,17 +376,17 @@ func (n *Node) localVolumeStatus(v *cluster.Volume) VolumeStatus {
 		out.Files, out.UsedBytes = uint64(stat.Files), stat.UsedBytes
 		if view := g.View(); view.Leader != n.id && n.net.Connected(view.Leader) {
 			leader = view.Leader
-			out.Primary, out.primary, out.Term = n.nameOf(leader), leader, view.Term
+			out.Primary, out.primary, out.Term = n.cluster.NodeName(leader), leader, view.Term
 		}
 	}
 	if leader == 0 {
 		out.Heard = moment(n.quorumContactAt(uint64(v.ID)))
 		if id := n.soleUpToDateNode(v); id != 0 {
-			out.Newest = n.nameOf(id)
+			out.Newest = n.cluster.NodeName(id)
 		}
 	}
 	for _, id := range v.Replicas {
-		r := ReplicaStatus{Node: n.nameOf(id), Role: "secondary", State: Unknown}
+		r := ReplicaStatus{Node: n.cluster.NodeName(id), Role: "secondary", State: Unknown}
 		if id == leader {
 			r.Role = "primary"
 		}

@@ -65,12 +65,12 @@ func (n *Node) watchClocks() {
 	n.peerReports.mu.Unlock()
 	for id, d := range off {
 		if before[id] == 0 {
-			n.log.Warn("the clock of a node is wrong", "event", "clock-wrong", "peer", n.nameOf(id), "off", ClockText(d))
+			n.log.Warn("the clock of a node is wrong", "event", "clock-wrong", "peer", n.cluster.NodeName(id), "off", ClockText(d))
 		}
 	}
 	for id := range before {
 		if off[id] == 0 {
-			n.log.Info("the clock of a node is correct again", "event", "clock-right", "peer", n.nameOf(id))
+			n.log.Info("the clock of a node is correct again", "event", "clock-right", "peer", n.cluster.NodeName(id))
 		}
 	}
 }

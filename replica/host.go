@@ -42,7 +42,7 @@ func (n *Node) groupOptions() group.Options {
 		LogBytes: o.LogBytes, UnderWayBytes: o.UnderWayBytes, ReserveBytes: o.ReserveBytes, ResyncBytesPerSecond: o.ResyncBytesPerSecond,
 		TableBytes:             o.TableBytes,
 		FallbackBytesPerSecond: o.FallbackResyncBytesPerSecond, FallbackPace: &n.links.pace,
-		Changes: n.changes, Buffer: n.buffer, Log: o.Log, Applied: o.Applied, Closing: n.closing,
+		Changes: n.changes, Buffer: n.buffer, Log: o.Log, Applied: o.Applied, Closing: n.env.Closing(),
 	}
 }
 
@@ -64,7 +64,7 @@ func (h *host) SlowLog() bool                 { return h.n.slowLog() }
 func (h *host) InTouch() []uint16             { return h.n.liveNodes() }
 func (h *host) KnowExact() bool               { return h.n.allSupport(volume.ID(h.id), featureExactOps) }
 func (h *host) KnowGrants() bool              { return h.n.allSupport(volume.ID(h.id), featureReadLeases) }
-func (h *host) NameOf(node uint64) string     { return h.n.nameOf(node) }
+func (h *host) NameOf(node uint64) string     { return h.n.cluster.NodeName(node) }
 func (h *host) IsWitness(node uint64) bool    { return h.n.isWitness(node) }
 func (h *host) Burden(node uint64) int        { return h.n.loadScore(node) }
 func (h *host) Loss() uint64                  { return h.n.lossOf(h.id) }

@@ -155,7 +155,7 @@ func (n *Node) changeImage(ctx context.Context, op volume.Op, volumeName, path s
 	fail := func(err error) (bool, error) {
 		return false, fmt.Errorf("image %s of volume %q: %w", path, volumeName, err)
 	}
-	v, err := n.findVolume(ctx, volumeName)
+	v, err := n.cluster.FindVolume(ctx, volumeName)
 	if err != nil {
 		return fail(err)
 	}
@@ -202,7 +202,7 @@ func (n *Node) Images(volumeName string) ([]Image, error) {
 	}
 	images := []Image{}
 	for _, i := range g.Volume.Images() {
-		images = append(images, Image{Path: i.Path, Writers: n.names(i.Writers), Barred: n.names(i.Barred)})
+		images = append(images, Image{Path: i.Path, Writers: n.cluster.WriterNames(i.Writers), Barred: n.cluster.WriterNames(i.Barred)})
 	}
 	return images, nil
 }
@@ -239,17 +239,9 @@ func (n *Node) ImageState(ctx context.Context, volumeName, path string) (ImageSt
 		return id == n.Node() || slices.Contains(n.sessions.members(), uint64(id)) && !n.isLongSilent(uint64(id))
 	})
 	return ImageState{
-		Image:  Image{Path: f.Path, Writers: n.names(writers), Barred: n.names(barred)},
-		Volume: v, File: f.File, Silent: n.names(silent), Stale: !known,
+		Image:  Image{Path: f.Path, Writers: n.cluster.WriterNames(writers), Barred: n.cluster.WriterNames(barred)},
+		Volume: v, File: f.File, Silent: n.cluster.WriterNames(silent), Stale: !known,
 	}, nil
-}
-
-func (n *Node) names(ids []uint16) []string {
-	names := []string{}
-	for _, id := range ids {
-		names = append(names, n.nameOf(uint64(id)))
-	}
-	return names
 }
 
 // maxFencedNotes bounds the number of images in fencedNotes.

@@ -21,7 +21,7 @@ func (n *Node) MakeFolders(ctx context.Context, volumeName string, paths []strin
 	fail := func(path, why string, a ...any) error {
 		return fmt.Errorf("directory %s of volume %q: "+why, append([]any{path, volumeName}, a...)...)
 	}
-	v, err := n.findVolume(ctx, volumeName)
+	v, err := n.cluster.FindVolume(ctx, volumeName)
 	if err != nil {
 		return err
 	}

@@ -294,7 +294,7 @@ func (n *Node) lookUp(ctx context.Context, v volume.ID, path string) (volume.Att
 
 // filesAt finds images by their paths.
 func (n *Node) filesAt(ctx context.Context, volumeName string, paths []string) (volume.ID, []volume.FileRef, error) {
-	v, err := n.findVolume(ctx, volumeName)
+	v, err := n.cluster.FindVolume(ctx, volumeName)
 	if err != nil {
 		return 0, nil, err
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
+	"trinas/replica/internal/call"
 	"trinas/replica/text"
 	"trinas/replica/volume"
 )
@@ -38,21 +39,21 @@ func askReplica[Q, A any](ctx context.Context, n *Node, v *cluster.Volume, kind 
 		var tooOld error
 		for _, id := range v.Replicas {
 			raw, err := n.net.Call(ctx, id, binary.LittleEndian.AppendUint64([]byte{kind}, uint64(v.ID)), body)
-			if isUnknownCall(err) {
-				tooOld = fmt.Errorf("node %s is of an older version, which cannot answer this: upgrade it first", n.nameOf(id))
+			if call.IsUnknown(err) {
+				tooOld = fmt.Errorf("node %s is of an older version, which cannot answer this: upgrade it first", n.cluster.NodeName(id))
 			}
 			if err != nil {
 				continue
 			}
 			if err := json.Unmarshal(raw, &out); err != nil {
-				return out, fmt.Errorf("node %s sent an invalid answer about snapshots: %w", n.nameOf(id), err)
+				return out, fmt.Errorf("node %s sent an invalid answer about snapshots: %w", n.cluster.NodeName(id), err)
 			}
 			return out, nil
 		}
 		if tooOld != nil {
 			return out, tooOld
 		}
-		if err := n.pause(ctx, nil, try); err != nil {
+		if err := n.env.Pause(ctx, try); err != nil {
 			return out, fmt.Errorf("no node with a replica of volume %q answers: %w", v.Name, err)
 		}
 	}
@@ -88,7 +89,7 @@ func answerQuery[Q, A any](ctx context.Context, n *Node, query func(*replica, Q)
 	return append(reply, raw...), err
 }
 
-// snapshotsAsked is the body of callSnapshots.
+// snapshotsAsked is the body of call.Snapshots.
 type snapshotsAsked struct {
 	Path text.Name `json:"path"`
 	Held bool      `json:"held"`
@@ -99,12 +100,12 @@ type snapshotsAsked struct {
 // reclaim, which takes about a millisecond per GiB. The list reflects everything that was
 // acknowledged before the call.
 func (n *Node) Snapshots(ctx context.Context, volumeName, path string, held bool) ([]Snapshot, error) {
-	v, err := n.findVolume(ctx, volumeName)
+	v, err := n.cluster.FindVolume(ctx, volumeName)
 	if err != nil {
 		return nil, err
 	}
 	q := snapshotsAsked{Path: text.Name(strings.Join(slices.Collect(names(path)), "/")), Held: held}
-	return askReplica(ctx, n, v, callSnapshots, (*replica).snapshots, q)
+	return askReplica(ctx, n, v, call.Snapshots, (*replica).snapshots, q)
 }
 
 func (g *replica) snapshots(ask snapshotsAsked) []Snapshot {
@@ -124,7 +125,7 @@ func (g *replica) snapshots(ask snapshotsAsked) []Snapshot {
 	return out
 }
 
-// changesAsked is the body of callChanges.
+// changesAsked is the body of call.Changes.
 type changesAsked struct {
 	From, To volume.SnapshotRef
 	Offset   uint64
@@ -133,7 +134,7 @@ type changesAsked struct {
 // Changes returns a part of the difference between two snapshots of the image at path
 // (volume.Volume.Changes). Errors: ErrNoVolume, ErrNoSnapshot, or the context's error.
 func (n *Node) Changes(ctx context.Context, volumeName, path, from, to string, offset uint64) (volume.Changes, error) {
-	v, err := n.findVolume(ctx, volumeName)
+	v, err := n.cluster.FindVolume(ctx, volumeName)
 	if err != nil {
 		return volume.Changes{}, err
 	}
@@ -162,7 +163,7 @@ func (n *Node) Changes(ctx context.Context, volumeName, path, from, to string, o
 
 // ChangesBetween is Changes for snapshots of any two files. The zero from stands for an empty file.
 func (n *Node) ChangesBetween(ctx context.Context, id volume.ID, from, to volume.SnapshotRef, offset uint64) (volume.Changes, error) {
-	changes, err := askVolume(ctx, n, id, callChanges, (*replica).changes, changesAsked{from, to, offset})
+	changes, err := askVolume(ctx, n, id, call.Changes, (*replica).changes, changesAsked{from, to, offset})
 	if err != nil || changes == nil {
 		return volume.Changes{}, cmp.Or(err, ErrNoSnapshot)
 	}
@@ -179,14 +180,14 @@ func (g *replica) changes(ask changesAsked) *volume.Changes {
 
 // SnapshotsNamed is volume.Volume.SnapshotsNamed, as of everything that was acknowledged before the call.
 func (n *Node) SnapshotsNamed(ctx context.Context, id volume.ID, prefix string) ([]volume.NamedSnapshot, error) {
-	return askVolume(ctx, n, id, callNamed, (*replica).snapshotsNamed, prefix)
+	return askVolume(ctx, n, id, call.Named, (*replica).snapshotsNamed, prefix)
 }
 
 func (g *replica) snapshotsNamed(prefix string) []volume.NamedSnapshot {
 	return g.Volume.SnapshotsNamed(prefix)
 }
 
-// closestAsked is the body of callClosest.
+// closestAsked is the body of call.Closest.
 type closestAsked struct {
 	To    volume.SnapshotRef
 	Names []string
@@ -194,7 +195,7 @@ type closestAsked struct {
 
 // ClosestSnapshot is volume.Volume.Closest, as of everything that was acknowledged before the call.
 func (n *Node) ClosestSnapshot(ctx context.Context, id volume.ID, to volume.SnapshotRef, names []string) (*volume.NamedSnapshot, error) {
-	return askVolume(ctx, n, id, callClosest, (*replica).closest, closestAsked{to, names})
+	return askVolume(ctx, n, id, call.Closest, (*replica).closest, closestAsked{to, names})
 }
 
 func (g *replica) closest(ask closestAsked) *volume.NamedSnapshot {

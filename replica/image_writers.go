@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"trinas/replica/internal/call"
 )
 
 // When an image is activated, the primary decides which of its other writers keep it. The source of
@@ -61,7 +63,7 @@ func (n *Node) callNoting(ctx context.Context, node uint64, req []byte) ([]byte,
 	answer, err := n.net.Call(ctx, node, req)
 	now := n.opt.Clock()
 	n.contacts.update(node, func(k *contact) {
-		if err == nil || isRemote(err) {
+		if err == nil || call.IsRemote(err) {
 			k.answered, k.failed = max(k.answered, asked), 0
 		} else if k.failed == 0 && k.answered < asked {
 			k.failed = now
@@ -78,11 +80,11 @@ func (n *Node) pingIdle(ctx context.Context) {
 		if n.isWitness(id) || now-n.contacts.get(id).asked < pingAfter || !n.net.Connected(id) {
 			continue
 		}
-		n.running.Go(func() {
+		n.env.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, gatherWait)
 			defer cancel()
 			// This is the cheapest call. Only the fact that it is answered matters.
-			_, _ = n.callNoting(ctx, id, []byte{callRecall})
+			_, _ = n.callNoting(ctx, id, []byte{call.Recall})
 		})
 	}
 }
@@ -107,7 +109,10 @@ func (n *Node) longSilent() []uint64 {
 // liveNodes returns the nodes that may remain writers of an image when another node activates it. The
 // caller must first call awaitContact for the image's current writers.
 func (n *Node) liveNodes() []uint16 {
-	live := append(ids16(slices.DeleteFunc(n.sessions.members(), n.isLongSilent)), uint16(n.id))
+	live := []uint16{uint16(n.id)}
+	for _, id := range slices.DeleteFunc(n.sessions.members(), n.isLongSilent) {
+		live = append(live, uint16(id))
+	}
 	slices.Sort(live)
 	return live
 }
@@ -128,7 +133,7 @@ func (n *Node) awaitContact(ctx context.Context, writers []uint16) error {
 			return n.answersLately(id) || n.isLongSilent(id) || !slices.Contains(n.sessions.members(), id)
 		})
 		if len(doubtful) > 0 {
-			if err := n.pause(ctx, nil, try); err != nil {
+			if err := n.env.Pause(ctx, try); err != nil {
 				return err
 			}
 		}

@@ -52,7 +52,7 @@ func (n *Node) Twice(node uint64, older, younger string) {
 	if node != n.id {
 		n.duplicates.note(node, Twice{Older: older, Younger: younger, Seen: time.Now()})
 		n.log.Error("a node runs on two machines: the one that was started last is refused", "event", "node-twice",
-			"peer", n.nameOf(node), "address", older, "younger", younger)
+			"peer", n.cluster.NodeName(node), "address", older, "younger", younger)
 		return
 	}
 	n.doneOnce.Do(func() {

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"trinas/replica/internal/call"
 	"trinas/replica/transport"
 )
 
@@ -20,10 +21,10 @@ import (
 //
 // The handshake is skipped for peers whose version does not support incarnations.
 //
-//	callRecall | kind 1 |                    ->  | number 8 | id 8 |
-//	callIncarnation   | kind 1 | number 8 | id 8 |  ->  empty, once the incarnation is durable
+//	call.Recall | kind 1 |                    ->  | number 8 | id 8 |
+//	call.Incarnation   | kind 1 | number 8 | id 8 |  ->  empty, once the incarnation is durable
 //
-// The response to callRecall is the incarnation on record for the caller, or zeros if there is
+// The response to call.Recall is the incarnation on record for the caller, or zeros if there is
 // none.
 
 // incarnationHandshake wraps a Network and holds back the messages to a peer until the handshake on
@@ -141,10 +142,10 @@ func (i *incarnationHandshake) stop() {
 func (n *Node) introduce(ctx context.Context, node uint64) bool {
 	for {
 		err := n.exchangeIncarnations(ctx, node)
-		if err == nil || isUnknownCall(err) {
+		if err == nil || call.IsUnknown(err) {
 			return true
 		}
-		n.log.Debug("another node does not take this one's life yet; retrying", "peer", n.nameOf(node), "err", err)
+		n.log.Debug("another node does not take this one's life yet; retrying", "peer", n.cluster.NodeName(node), "err", err)
 		select {
 		case <-time.After(introduceAgain):
 		case <-ctx.Done():
@@ -154,7 +155,7 @@ func (n *Node) introduce(ctx context.Context, node uint64) bool {
 }
 
 func (n *Node) exchangeIncarnations(ctx context.Context, node uint64) error {
-	answer, err := n.net.Call(ctx, node, []byte{callRecall})
+	answer, err := n.net.Call(ctx, node, []byte{call.Recall})
 	if err != nil {
 		return err
 	}
@@ -167,7 +168,7 @@ func (n *Node) exchangeIncarnations(ctx context.Context, node uint64) error {
 			return err
 		}
 	}
-	_, err = n.net.Call(ctx, node, withIncarnations(&n.incarnations, (*incarnationFile).now).append([]byte{callIncarnation}))
+	_, err = n.net.Call(ctx, node, withIncarnations(&n.incarnations, (*incarnationFile).now).append([]byte{call.Incarnation}))
 	return err
 }
 
@@ -182,7 +183,7 @@ func decodeIncarnation(b []byte) (incarnation, error) {
 	return incarnation{Number: binary.LittleEndian.Uint64(b), ID: binary.LittleEndian.Uint64(b[8:])}, nil
 }
 
-// answerIncarnation handles callIncarnation by durably recording the caller's current incarnation.
+// answerIncarnation handles call.Incarnation by durably recording the caller's current incarnation.
 func (n *Node) answerIncarnation(from uint64, req, reply []byte) ([]byte, error) {
 	now, err := decodeIncarnation(req[1:])
 	if err != nil {

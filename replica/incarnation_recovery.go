@@ -9,13 +9,15 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
+	"trinas/replica/internal/call"
+	"trinas/replica/internal/env"
 )
 
 // This file handles the discovery that this node has lost acknowledged state, and makes its members
 // rejoin their groups (group/loststate.go). Recovery needs no admin as long as a majority formed of
 // the other nodes is available.
 //
-//	callLoss | kind 1 | ( group 8 | loss 8 ) ... |  ->  ( term 8 | needed 1 ) ...
+//	call.Loss | kind 1 | ( group 8 | loss 8 ) ... |  ->  ( term 8 | needed 1 ) ...
 //
 // The response holds the result of group.Group.PeerLostState for each group in the request.
 
@@ -47,7 +49,7 @@ func (n *Node) onRestoreDetected(by uint64, met incarnation) error {
 	}
 	n.incarnations.lossOfThisRun.Store(loss)
 	n.log.Warn("the data directory lacks data that this node has acknowledged: it has no vote until the others have brought it up to date",
-		"event", "node-set-back", "path", n.opt.Disk.Path("."), "peer", n.nameOf(by))
+		"event", "node-set-back", "path", n.opt.Disk.Path("."), "peer", n.cluster.NodeName(by))
 	n.wakeRegain()
 	return nil
 }
@@ -64,7 +66,7 @@ func (n *Node) onLogTailLost(group uint64) {
 }
 
 func (n *Node) wakeRegain() {
-	signal(n.stateLost)
+	env.Signal(n.stateLost)
 }
 
 // lossOf returns the ID of the state loss of this node's member of a group, or 0 if there is none.
@@ -83,8 +85,7 @@ func (n *Node) regained(group uint64) {
 // regainLoop drives the recovery of this node's members that have lost state. It is idle while
 // there are none.
 func (n *Node) regainLoop() {
-	ctx, cancel := n.whileOpen()
-	defer cancel()
+	ctx := n.env.Context()
 	for {
 		for withIncarnations(&n.incarnations, func(l *incarnationFile) bool { return len(l.Lost) > 0 }) {
 			n.askForTerms(ctx)
@@ -93,13 +94,13 @@ func (n *Node) regainLoop() {
 			}
 			select {
 			case <-time.After(regainLook):
-			case <-n.closing:
+			case <-n.env.Closing():
 				return
 			}
 		}
 		select {
 		case <-n.stateLost:
-		case <-n.closing:
+		case <-n.env.Closing():
 			return
 		}
 	}
@@ -112,7 +113,7 @@ func (n *Node) askForTerms(ctx context.Context) {
 	// The reports reveal cluster members that are missing from this node's restored state.
 	n.gatherReports(ctx, leaderWait, leaderWait)
 	var groups []func(term uint64, needed bool) // SetRejoinTerm of each group in req
-	req := []byte{callLoss}
+	req := []byte{call.Loss}
 	askFor := func(id uint64, mayHear func(uint64, bool)) {
 		if loss := n.lossOf(id); loss != 0 {
 			groups = append(groups, mayHear)
@@ -145,7 +146,7 @@ func (n *Node) askForTerms(ctx context.Context) {
 	asking.Wait()
 }
 
-// answerRejoinTerms handles callLoss. For each group in which the caller has lost state, it returns the
+// answerRejoinTerms handles call.Loss. For each group in which the caller has lost state, it returns the
 // term from which the caller's member may rejoin.
 func (n *Node) answerRejoinTerms(ctx context.Context, from uint64, req, reply []byte) ([]byte, error) {
 	const each = 16
@@ -207,7 +208,7 @@ func (n *Node) noteRegained(ctx context.Context) error {
 	// bounded: if another restore is detected meanwhile, regainLoop must ask for terms again.
 	ctx, cancel := context.WithTimeout(ctx, regainWait)
 	defer cancel()
-	if err := n.catchUp(ctx); err != nil {
+	if err := n.cluster.CatchUp(ctx); err != nil {
 		return err
 	}
 	all := true

@@ -21,7 +21,7 @@ func (n *Node) enableIndirectFormat() error {
 	select {
 	case n.identityLock <- struct{}{}:
 		defer func() { <-n.identityLock }()
-	case <-n.closing:
+	case <-n.env.Closing():
 		return ErrClosed
 	}
 	next := *n.own.Load()

@@ -3,22 +3,20 @@ package replica
 import (
 	"context"
 	"time"
-)
 
-// maintainEvery is how often a node checks its log, its free space and the cluster membership.
-const maintainEvery = 250 * time.Millisecond
+	"trinas/replica/internal/env"
+)
 
 // maintain runs the node's periodic housekeeping.
 func (n *Node) maintain() {
-	ctx, cancel := n.whileOpen()
-	defer cancel()
-	t := time.NewTicker(maintainEvery)
+	ctx := n.env.Context()
+	t := time.NewTicker(env.MaintainEvery)
 	defer t.Stop()
 	swept := false
 	for {
 		select {
 		case <-t.C:
-		case <-n.closing:
+		case <-n.env.Closing():
 			return
 		}
 		n.watchFreeSpace()
@@ -51,7 +49,7 @@ func (n *Node) writeBack() {
 		if g.Volume == nil || g.Volume.DirtyBytes() == 0 || !g.writesBack.CompareAndSwap(false, true) {
 			continue
 		}
-		n.running.Go(func() {
+		n.env.Go(func() {
 			defer g.writesBack.Store(false)
 			g.WriteBack(writebackTime)
 		})
@@ -72,7 +70,7 @@ func (n *Node) collectGarbage(ctx context.Context) {
 			continue
 		}
 		g.lastGC = now
-		n.running.Go(func() {
+		n.env.Go(func() {
 			defer g.gcRunning.Store(false)
 			g.CollectGarbage(ctx)
 		})

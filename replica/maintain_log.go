@@ -6,20 +6,20 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
+	"trinas/replica/internal/env"
 )
 
 // maintainLog takes checkpoints and compacts the log. It is a single goroutine, so that checkpoints
 // run one at a time. It is separate from maintain, because a checkpoint may take many seconds.
 func (n *Node) maintainLog() {
-	ctx, cancel := n.whileOpen()
-	defer cancel()
+	ctx := n.env.Context()
 	last := map[uint64]time.Time{}
-	t := time.NewTicker(maintainEvery)
+	t := time.NewTicker(env.MaintainEvery)
 	defer t.Stop()
 	for {
 		select {
 		case <-t.C:
-		case <-n.closing:
+		case <-n.env.Closing():
 			return
 		}
 		n.checkpoint(ctx, last)

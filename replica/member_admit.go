@@ -54,7 +54,7 @@ func (n *Node) admit(ctx context.Context, remote net.Addr, raw []byte) ([]byte, 
 		return nil, fmt.Errorf("node %q cannot connect back to %s: %w: open the port in the firewall, or set peer.advertise "+
 			"to an address that the other nodes reach", n.identity.Name, r.Address, err)
 	}
-	_, errno, err := n.command(ctx, cluster.Command{Do: cluster.AddNode,
+	_, errno, err := n.cluster.Propose(ctx, cluster.Command{Do: cluster.AddNode,
 		Node: &cluster.Member{Name: r.Name, Address: r.Address, Witness: r.Witness}, Token: &cluster.Token{Hash: hash}})
 	if err != nil {
 		return nil, err
@@ -96,7 +96,7 @@ func (n *Node) checkToken(ctx context.Context, hash, name string) error {
 		case t != nil || asked:
 			return s.Refusal(hash, name, time.Now())
 		}
-		if err := n.catchUp(ctx); err != nil {
+		if err := n.cluster.CatchUp(ctx); err != nil {
 			return err
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
-
+	"trinas/replica/internal/catalog"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
 )
@@ -16,7 +16,7 @@ import (
 // key, of which every data node has a copy. Running members get certificates from the new CA within
 // seconds, and the others when they return. Keys reports the progress.
 func (n *Node) RenewKeys(ctx context.Context) error {
-	if err := n.catchUp(ctx); err != nil {
+	if err := n.cluster.CatchUp(ctx); err != nil {
 		return fmt.Errorf("renew the cluster's keys: %w", err)
 	}
 	keys, err := n.allKeys(ctx)
@@ -27,7 +27,7 @@ func (n *Node) RenewKeys(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, errno, err := n.command(ctx, cluster.Command{Do: cluster.RenewAuthority, Authority: &cluster.Authority{CA: string(ca), CAKey: string(caKey), Keys: keys}})
+	_, errno, err := n.cluster.Propose(ctx, cluster.Command{Do: cluster.RenewAuthority, Authority: &cluster.Authority{CA: string(ca), CAKey: string(caKey), Keys: keys}})
 	if err == nil && errno != volume.OK {
 		err = errors.New("a node has joined meanwhile: try again")
 	}
@@ -74,7 +74,7 @@ func (n *Node) renewInTime() error {
 		n.clocksOff()[n.id] != 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), catalog.Timeout)
 	defer cancel()
 	return n.RenewKeys(ctx)
 }

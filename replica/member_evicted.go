@@ -125,7 +125,7 @@ func (n *Node) Dismissed(by uint64, raw []byte) {
 		return
 	}
 	if n.hadMajoritySinceEviction(by, e.Fork) {
-		n.split.meet(n, n.nameOf(by), e.Fork, false)
+		n.split.meet(n, n.cluster.NodeName(by), e.Fork, false)
 		return
 	}
 	n.dismissal.Do(func() { n.dismiss(e) })
@@ -156,7 +156,7 @@ func (n *Node) hadMajoritySinceEviction(teller uint64, fork int64) bool {
 		for id := range n.peers() {
 			all = all && (id == teller || n.net.Connected(id) || n.net.Tried(id))
 		}
-		if all || n.pause(ctx, nil, try) != nil {
+		if all || n.env.Pause(ctx, try) != nil {
 			break
 		}
 	}

@@ -151,7 +151,7 @@ func (n *Node) AwaitVoter(ctx context.Context) error {
 		if s := n.cluster.State(); s.IsWitness(n.id) && s.Node(n.id).Pending == 0 {
 			return nil
 		}
-		if err := n.pause(ctx, nil, 4); err != nil {
+		if err := n.env.Pause(ctx, 4); err != nil {
 			return fmt.Errorf("node %s was admitted, but has not caught up with the cluster: %w; see trinas status here and on another node, and whether %s can be reached from there",
 				n.identity.Name, err, n.opt.Advertise)
 		}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
-
+	"trinas/replica/internal/env"
 	"trinas/replica/transport"
 )
 
@@ -52,7 +52,7 @@ func (n *Node) keysLoop() {
 		select {
 		case <-n.keysDue:
 		case <-time.After(look):
-		case <-n.closing:
+		case <-n.env.Closing():
 			return
 		}
 	}
@@ -60,7 +60,7 @@ func (n *Node) keysLoop() {
 
 // lookAfterKeys wakes keysLoop.
 func (n *Node) lookAfterKeys() {
-	signal(n.keysDue)
+	env.Signal(n.keysDue)
 }
 
 // updateIdentity updates node.json, and the certificates and keys that the transport presents and trusts,
@@ -70,7 +70,7 @@ func (n *Node) updateIdentity() error {
 	select {
 	case n.identityLock <- struct{}{}:
 		defer func() { <-n.identityLock }()
-	case <-n.closing:
+	case <-n.env.Closing():
 		return nil
 	}
 	own, s, now := n.own.Load(), n.cluster.State(), n.opt.WallClock()
@@ -93,7 +93,7 @@ func (n *Node) updateIdentity() error {
 	if s.CA != own.CA {
 		// Save the cluster state first. A restart with an older state would revert to the previous
 		// CA.
-		if err := n.saveCluster(); err != nil {
+		if err := n.cluster.Save(); err != nil {
 			return err
 		}
 	}

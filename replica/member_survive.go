@@ -9,9 +9,9 @@ import (
 	"slices"
 
 	"trinas/replica/cluster"
-	"trinas/replica/internal/quorum"
-
 	"trinas/replica/disk"
+	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/quorum"
 	"trinas/replica/volume"
 	"trinas/replica/wal"
 )
@@ -157,14 +157,14 @@ func (n *Node) stepSurvival(ctx context.Context) {
 	if s = n.survival.Load(); len(s.Unfenced) > 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	ctx, cancel := context.WithTimeout(ctx, catalog.Timeout)
 	defer cancel()
 	g := n.group(cluster.Group)
 	if g == nil || g.CatchUp(ctx) != nil {
 		return
 	}
 	do := func(c cluster.Command) bool {
-		_, errno, err := n.command(ctx, c)
+		_, errno, err := n.cluster.Propose(ctx, c)
 		if err != nil || errno != volume.OK {
 			n.log.Debug("cannot go on yet without the nodes that are lost", "do", c.Do, "errno", errno, "err", err)
 		}
@@ -206,7 +206,7 @@ func (n *Node) stepSurvival(ctx context.Context) {
 	select {
 	case n.reopening <- func() { n.endSurvival(state, s); close(ended) }: // serialized with beginSurvival
 		<-ended
-	case <-n.closing:
+	case <-n.env.Closing():
 	}
 }
 
@@ -224,7 +224,7 @@ func (n *Node) endSurvival(state cluster.State, s *survival) {
 	}
 	n.survival.Store(nil)
 	n.cluster.Changed() // replicas retained during the recovery may now be removed
-	n.log.Warn("this node continues without the lost nodes", "event", "survived", "peers", n.namesOf(state, s.Lost))
+	n.log.Warn("this node continues without the lost nodes", "event", "survived", "peers", n.cluster.NodeNames(s.Lost))
 }
 
 // isWithout reports whether a group is open with no lost node among its voters, or its volume no
@@ -252,15 +252,4 @@ func (s *survival) remainingReplicas(v *cluster.Volume, forced bool, self uint64
 		return nil
 	}
 	return left
-}
-
-func (n *Node) namesOf(s cluster.State, ids []uint64) (names []string) {
-	for _, id := range ids {
-		if m := s.Node(id); m != nil {
-			names = append(names, m.Name)
-		} else {
-			names = append(names, fmt.Sprintf("node %d", id))
-		}
-	}
-	return names
 }

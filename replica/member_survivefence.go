@@ -90,7 +90,7 @@ func (n *Node) imagesToRestart(s cluster.State, vol volume.ID, lost []uint64) (i
 			return m == nil || m.Lost != 0 || slices.Contains(lost, m.ID)
 		})
 		if len(nodes) > 0 {
-			images = append(images, ActiveImage{Path: text.Name(i.Path), Nodes: n.names(nodes)})
+			images = append(images, ActiveImage{Path: text.Name(i.Path), Nodes: n.cluster.WriterNames(nodes)})
 		}
 	}
 	return images
@@ -136,7 +136,7 @@ func (n *Node) fenceForced(s *survival) {
 		if err := <-saved; err != nil {
 			n.log.Debug("cannot record that images are fenced", "err", err)
 		}
-	case <-n.closing:
+	case <-n.env.Closing():
 	}
 }
 

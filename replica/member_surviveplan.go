@@ -82,7 +82,7 @@ func (n *Node) Survive(ctx context.Context, without, volumes []string, do bool) 
 	began := make(chan error, 1)
 	select {
 	case n.reopening <- func() { began <- n.beginSurvival(out.force) }:
-	case <-n.closing:
+	case <-n.env.Closing():
 		return out, group.ErrClosed
 	case <-ctx.Done():
 		return out, ctx.Err()
@@ -91,7 +91,7 @@ func (n *Node) Survive(ctx context.Context, without, volumes []string, do bool) 
 		return out, fmt.Errorf("continue without %s: %w", strings.Join(without, ", "), err)
 	}
 	for try := 0; n.survival.Load() != nil; try++ {
-		if err := n.pause(ctx, nil, try); err != nil {
+		if err := n.env.Pause(ctx, try); err != nil {
 			return out, fmt.Errorf("the decision to continue without %s is stored, and the recovery continues in the background; see trinas status: %w", strings.Join(without, ", "), err)
 		}
 	}
@@ -135,7 +135,7 @@ func (n *Node) planSurvival(ctx context.Context, without, named []string) (Survi
 	for _, id := range force.Lost {
 		if others := strings.Join(n.reachedBy(&s, id), ", "); others != "" {
 			return out, fmt.Errorf("node %q is not lost: %s can reach it, and it may be acknowledging writes. Repair the link between %s and %[1]s; "+
-				"to give up its data instead, stop its agent first (there: systemctl stop trinas.socket trinas.service)", n.nameOf(id), others, n.identity.Name)
+				"to give up its data instead, stop its agent first (there: systemctl stop trinas.socket trinas.service)", n.cluster.NodeName(id), others, n.identity.Name)
 		}
 	}
 	if out.Forced = !n.majorityWithout(cluster.Group, all, force.Lost); out.Forced {
@@ -143,7 +143,7 @@ func (n *Node) planSurvival(ctx context.Context, without, named []string) (Survi
 		own := n.ownReport()
 		for id, r := range reports {
 			if r.ClusterTerm > own.ClusterTerm || r.ClusterTerm == own.ClusterTerm && r.ClusterLast > own.ClusterLast {
-				return out, fmt.Errorf("node %q knows more of the cluster than this one: run the same command there first", n.nameOf(id))
+				return out, fmt.Errorf("node %q knows more of the cluster than this one: run the same command there first", n.cluster.NodeName(id))
 			}
 		}
 	}
@@ -194,10 +194,10 @@ func (n *Node) outcomeOf(s cluster.State, v *cluster.Volume, lost []uint64, name
 	case n.majorityWithout(uint64(v.ID), v.Replicas, lost):
 		return o, nil
 	case len(left) == 0:
-		o.Fate, o.Nodes = Gone, n.namesOf(s, s.DataNodes(v.Replicas))
+		o.Fate, o.Nodes = Gone, n.cluster.NodeNames(s.DataNodes(v.Replicas))
 		return o, nil
 	case !slices.Contains(left, n.id):
-		o.Fate, o.Nodes = Elsewhere, n.namesOf(s, left)
+		o.Fate, o.Nodes = Elsewhere, n.cluster.NodeNames(left)
 		return o, nil
 	}
 	reason, usable := n.incomplete(v)

@@ -21,7 +21,7 @@ func (n *Node) NewToken(ctx context.Context, node string) (string, error) {
 func (n *Node) makeToken(ctx context.Context, node string, replaces uint64) (string, error) {
 	text, tok := cluster.NewToken([]byte(n.own.Load().CA), time.Now())
 	tok.For, tok.Replaces = node, replaces
-	_, errno, err := n.command(ctx, cluster.Command{Do: cluster.AddToken, Token: &tok})
+	_, errno, err := n.cluster.Propose(ctx, cluster.Command{Do: cluster.AddToken, Token: &tok})
 	if err != nil {
 		return "", fmt.Errorf("make a token: %w", err)
 	}

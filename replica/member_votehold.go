@@ -88,7 +88,7 @@ func (n *Node) releaseVotesAfterDial(t *startupVoteHold) {
 		}
 		select {
 		case <-look.C:
-		case <-n.closing:
+		case <-n.env.Closing():
 			return
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
+	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/quorum"
 )
 
@@ -33,7 +34,7 @@ func (n *Node) admitMembers(ctx context.Context) {
 		err = g.ChangeMember(group.AddVoter, m.ID)
 	case stepForget:
 		if m.ID == n.id {
-			ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+			ctx, cancel := context.WithTimeout(ctx, catalog.Timeout)
 			defer cancel()
 			_ = g.HandOver(ctx, 0) // the next leader removes this node
 			return
@@ -49,16 +50,12 @@ func (n *Node) admitMembers(ctx context.Context) {
 	}
 }
 
-// commandTimeout bounds how long background maintenance waits for a cluster command, such as the
-// one that records an arrival.
-const commandTimeout = 2 * time.Second
-
 // noteArrival proposes the command do, which records either that a pending node has arrived or that
 // it has not arrived in time. After a failure, a later call of admitMembers retries.
 func (n *Node) noteArrival(ctx context.Context, do string, m cluster.Member) {
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	ctx, cancel := context.WithTimeout(ctx, catalog.Timeout)
 	defer cancel()
-	if _, _, err := n.command(ctx, cluster.Command{Do: do, Node: &m}); err != nil {
+	if _, _, err := n.cluster.Propose(ctx, cluster.Command{Do: do, Node: &m}); err != nil {
 		n.log.Debug("cannot note a node's arrival; retrying", "name", m.Name, "err", err)
 		return
 	}
@@ -86,7 +83,7 @@ const (
 func nextStep(s cluster.State, st *group.Status, now time.Time, connected func(uint64) bool) (memberStep, cluster.Member) {
 	for _, id := range slices.Sorted(maps.Keys(st.Members)) { // voters and learners
 		// A leaving witness stays in the group as long as there is no majority without it.
-		others := without(st.Voters, id)
+		others := quorum.Without(st.Voters, id)
 		up := slices.DeleteFunc(slices.Clone(others), func(id uint64) bool { return !connected(id) })
 		needed := s.IsWitness(id) && st.Votes(id) && connected(id) && !quorum.Of(others).HasMajority(up)
 		if m := s.Node(id); m == nil || m.Lost != 0 || s.Emptied(id) && !needed {

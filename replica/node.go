@@ -12,9 +12,10 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
-	"trinas/replica/group"
-
 	"trinas/replica/disk"
+	"trinas/replica/group"
+	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/env"
 	"trinas/replica/volume"
 	"trinas/replica/wal"
 )
@@ -36,6 +37,7 @@ const LogDir = logDir
 // HandOver transfers its leaderships to other nodes, and Close stops it.
 type Node struct {
 	id       uint64
+	env      *env.Env
 	opt      Options
 	log      *slog.Logger
 	identity identity                 // as of startup, without keys and certificates
@@ -48,7 +50,7 @@ type Node struct {
 	handshake    *incarnationHandshake // the same value as net, with its concrete type
 	wal          *wal.Log              // nil on a witness
 	witness      *group.Witness        // on a witness only
-	cluster      *cluster.Machine
+	cluster      *catalog.Catalog
 
 	mu     sync.RWMutex
 	groups map[uint64]*replica
@@ -73,7 +75,6 @@ type Node struct {
 	activations       activations
 	space             knownSpace
 	speed             slowLog
-	current           catchUpState // whether this node has caught up with the cluster state
 	outages           outages
 	incarnations      incarnationStore
 	duplicates        duplicateNodes
@@ -111,14 +112,11 @@ type Node struct {
 	failed           chan *replica
 	reopening        chan func() // work for followCluster
 	dismissal        sync.Once
-	judging          sync.Mutex  // held while deciding whether to accept an eviction
-	dismissed        atomic.Bool // this node is no longer a member
-	closing          chan struct{}
-	closeOnce        sync.Once
+	judging          sync.Mutex    // held while deciding whether to accept an eviction
+	dismissed        atomic.Bool   // this node is no longer a member
 	done             chan struct{} // closed when the node has stopped on its own
 	doneOnce         sync.Once
 	err              error
-	running          sync.WaitGroup
 }
 
 // Open starts the node in a data directory that init or join has created. It returns as soon as the
@@ -166,21 +164,21 @@ func openNode(opt Options) (*Node, error) {
 		failed:        make(chan *replica, cluster.MaxVolumes),
 
 		reopening:    make(chan func()),
-		closing:      make(chan struct{}),
 		done:         make(chan struct{}),
-		current:      catchUpState{asking: make(chan struct{}, 1)},
 		peerReports:  peerReports{by: map[uint64]report{}, when: map[uint64]time.Duration{}, silent: map[uint64]bool{}},
 		speed:        slowLog{every: opt.Heartbeat},
 		identityLock: make(chan struct{}, 1),
 		changes:      group.NewChanges(opt.Clock()),
 		buffer:       group.NewBuffer(),
 	}
+	n.env = env.New(env.Env{Self: id.Node, Name: id.Name, ClusterName: id.ClusterName, Witness: id.Witness, Log: n.log, Clock: opt.Clock, WallClock: opt.WallClock})
 	n.own.Store(&id)
 	n.identity.CA, n.identity.Cert, n.identity.Key = "", "", ""
 	n.opt.Log = n.log
 	if err := n.openDisk(); err != nil {
 		return nil, err
 	}
+	n.env.Disk = n.opt.Disk
 	n.opened = volume.NewOpened(int64(opt.OpenObjects))
 	open := n.open
 	if id.Witness {
@@ -200,11 +198,8 @@ func (n *Node) open() error {
 		return withReplaceAdvice(fmt.Errorf("the log %s is missing (%v): without it this node could lose acknowledged writes; "+
 			"mount its file system, or move it back", n.opt.Disk.Path(logDir), cmp.Or(err, errors.New("no segment is there"))), n.identity.Name)
 	}
-	var wrong []error
-	if n.cluster, wrong, err = cluster.Open(n.opt.Disk, n.identity.Name); err != nil {
-		return err
-	}
-	if err := clearUnfinished(n.opt.Disk); err != nil {
+	wrong, err := n.openCatalog()
+	if err != nil {
 		return err
 	}
 	n.wal, err = wal.Open(n.opt.Disk.Sub(logDir), wal.Options{
@@ -232,7 +227,7 @@ func (n *Node) open() error {
 	if err := n.openSurvival(); err != nil {
 		return err
 	}
-	g, err := n.openReplica(cluster.Group, "cluster", n.cluster)
+	g, err := n.openReplica(cluster.Group, "cluster", n.cluster.Machine)
 	if err != nil {
 		return err
 	}
@@ -243,24 +238,25 @@ func (n *Node) open() error {
 	n.openVolumes()
 
 	n.connectPeers(first)
-	n.running.Go(n.tickLoop)
-	n.running.Go(n.measureLoop)
-	n.running.Go(n.drainLoop)
-	n.running.Go(n.maintain)
-	n.running.Go(n.maintainLog)
-	n.running.Go(n.verifyLoop)
-	n.running.Go(n.watchDelays)
+	ticks := 0
+	n.env.Every(n.opt.Heartbeat, func(context.Context) { n.tick(ticks); ticks++ })
+	n.env.Every(measureEvery, func(context.Context) { n.measureFreeSpace() })
+	n.env.Go(n.drainLoop)
+	n.env.Go(n.maintain)
+	n.env.Go(n.maintainLog)
+	n.env.Go(n.verifyLoop)
+	n.env.Every(delayLook, n.lookAtDelays)
 	return nil
 }
 
 // stop undoes open, in reverse order.
 func (n *Node) stop() {
-	n.closeOnce.Do(func() { close(n.closing) })
+	n.env.Cancel()
 	for _, g := range n.groupList() {
 		// Ticks have stopped, so nothing else would end requests that wait for an absent majority.
 		g.Resign()
 	}
-	n.running.Wait()
+	n.env.Wait()
 	if n.handshake != nil {
 		n.links.monitor.Close()
 		n.handshake.stop()
@@ -287,19 +283,6 @@ func (n *Node) stop() {
 			n.log.Error("close the log", "event", "log-not-closed", "err", err)
 		}
 	}
-}
-
-// whileOpen returns a context that is cancelled when the node closes.
-func (n *Node) whileOpen() (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancel(context.Background())
-	n.running.Go(func() {
-		select {
-		case <-n.closing:
-		case <-ctx.Done():
-		}
-		cancel()
-	})
-	return ctx, cancel
 }
 
 // HandOver transfers every leadership that this node holds. It returns when other nodes lead or ctx
@@ -343,7 +326,7 @@ func (n *Node) Err() error {
 // afterwards.
 func (n *Node) logFailed(err error) {
 	select {
-	case <-n.closing:
+	case <-n.env.Closing():
 		return // this node closed the log itself
 	default:
 	}
@@ -383,43 +366,16 @@ func (n *Node) Certificate() (tls.Certificate, error) {
 // Node returns the node's number in the form that operations carry.
 func (n *Node) Node() uint16 { return uint16(n.id) }
 
-func (n *Node) nameOf(id uint64) string {
-	s := n.cluster.State()
-	if m := s.Node(id); m != nil {
-		return m.Name
-	}
-	return fmt.Sprintf("node %d", id)
-}
-
-// volumeName returns a volume's name for use in messages.
-func (n *Node) volumeName(id volume.ID) string {
-	for _, v := range n.cluster.State().Volumes {
-		if v.ID == id {
-			return v.Name
-		}
-	}
-	return fmt.Sprintf("volume %d", id)
-}
-
-// tickLoop drives the Raft clock of all groups. The messages that one round produces for one node
-// are sent together.
-func (n *Node) tickLoop() {
-	t := time.NewTicker(n.opt.Heartbeat)
-	defer t.Stop()
-	for ticks := 0; ; ticks++ {
-		select {
-		case <-t.C:
-		case <-n.closing:
-			return
-		}
-		n.watchLog()
-		now := n.opt.Clock()
-		n.sessions.touch(n.net.Connected, now)
-		n.findLinkFaults()
-		n.noteClusterPrimary(now)
-		for _, g := range n.groupList() {
-			g.Tick(now, ticks)
-		}
+// tick drives the Raft clock of all groups. The messages that one round produces for one node are
+// sent together.
+func (n *Node) tick(ticks int) {
+	n.watchLog()
+	now := n.opt.Clock()
+	n.sessions.touch(n.net.Connected, now)
+	n.findLinkFaults()
+	n.noteClusterPrimary(now)
+	for _, g := range n.groupList() {
+		g.Tick(now, ticks)
 	}
 }
 
@@ -431,13 +387,5 @@ func (n *Node) closeIdle() {
 		if g.Volume != nil {
 			g.Volume.CloseIdle()
 		}
-	}
-}
-
-// signal wakes the receiver of a channel with capacity 1. It never blocks.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }

@@ -8,7 +8,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
-
+	"trinas/replica/internal/quorum"
 	"trinas/replica/volume"
 )
 
@@ -79,19 +79,19 @@ func (n *Node) route(ctx context.Context, vol volume.ID) (*replica, []uint64, er
 	}
 	for asked := false; ; asked = true {
 		select {
-		case <-n.closing:
+		case <-n.env.Closing():
 			return nil, nil, group.ErrClosed
 		default:
 		}
 		s := n.cluster.State()
 		i := slices.IndexFunc(s.Volumes, func(v cluster.Volume) bool { return v.ID == vol })
 		if i >= 0 {
-			return nil, without(s.DataNodes(s.Volumes[i].Replicas), n.id), nil
+			return nil, quorum.Without(s.DataNodes(s.Volumes[i].Replicas), n.id), nil
 		}
 		if asked {
 			return nil, nil, ErrNoVolume
 		}
-		if err := n.catchUp(ctx); err != nil {
+		if err := n.cluster.CatchUp(ctx); err != nil {
 			return nil, nil, err
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
-
 	"trinas/replica/disk"
+	"trinas/replica/internal/env"
 )
 
 const (
@@ -110,8 +110,8 @@ func (a *addressBook) hint(node uint64, addr string) {
 	known = slices.DeleteFunc(slices.Clone(known), func(other string) bool { return other == addr })
 	a.saved.Hints[node] = append([]string{addr}, known[:min(len(known), maxHints-1)]...)
 	a.dirty = true
-	signal(a.moved)
-	signal(a.wake)
+	env.Signal(a.moved)
+	env.Signal(a.wake)
 }
 
 // noteLinks records whether a node answers probes, and its fallback addresses. The caller holds mu.
@@ -124,8 +124,8 @@ func (a *addressBook) noteLinks(node uint64, probed bool, fallbacks []string) {
 	if len(fallbacks) == 0 {
 		delete(a.saved.Fallbacks, node)
 	}
-	signal(a.moved)
-	signal(a.wake)
+	env.Signal(a.moved)
+	env.Signal(a.wake)
 }
 
 // where returns a member's address, and other addresses at which it may be found.

@@ -10,6 +10,9 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"trinas/replica/internal/call"
+	"trinas/replica/internal/env"
 )
 
 // This file discovers the addresses of other nodes. A node may have a different address at each
@@ -17,7 +20,7 @@ import (
 // must present a certificate of the cluster. This node therefore accepts hints from any source, and
 // tries them while it cannot reach the node in question. There are three sources:
 //   - Each node sends its peers its own address and the addresses that other nodes have announced
-//     to it (callAddress).
+//     to it (call.Address).
 //   - An admin can supply an address (SetAddress), and so can the embedding program
 //     (Options.Locate).
 //   - If this node has moved to another network, the others may have moved with it and kept the
@@ -46,15 +49,14 @@ type addressMessage struct {
 
 // followAddresses sends known addresses to the other nodes, and searches for unreachable nodes.
 func (n *Node) followAddresses() {
-	ctx, cancel := n.whileOpen()
-	defer cancel()
+	ctx := n.env.Context()
 	tick := time.NewTicker(addressesEvery)
 	defer tick.Stop()
 	for {
 		select {
 		case <-tick.C:
 		case <-n.addresses.wake:
-		case <-n.closing:
+		case <-n.env.Closing():
 			return
 		}
 		n.tellAddresses(ctx)
@@ -73,7 +75,7 @@ func (n *Node) scheduleAddressUpdate(nodes ...uint64) {
 		n.addresses.untold[id] = true
 	}
 	n.addresses.mu.Unlock()
-	signal(n.addresses.wake)
+	env.Signal(n.addresses.wake)
 }
 
 func (n *Node) tellAddresses(ctx context.Context) {
@@ -90,13 +92,13 @@ func (n *Node) tellAddresses(ctx context.Context) {
 		telling.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, gatherWait)
 			defer cancel()
-			answer, err := n.net.Call(ctx, id, n.knownAddresses([]byte{callAddress}))
+			answer, err := n.net.Call(ctx, id, n.knownAddresses([]byte{call.Address}))
 			if err == nil {
 				err = n.hearAddresses(id, answer)
 			}
 			a.mu.Lock()
 			defer a.mu.Unlock()
-			if isRemote(err) { // older versions do not know the call
+			if call.IsRemote(err) { // older versions do not know the call
 				a.noteLinks(id, false, nil)
 			} else if err != nil {
 				a.untold[id] = true
@@ -145,7 +147,7 @@ func (n *Node) hearAddresses(from uint64, raw []byte) error {
 	if good(heard.Own) && a.told[from] != heard.Own {
 		a.told[from] = heard.Own
 		delete(a.refused, from)
-		signal(a.wake)
+		env.Signal(a.wake)
 	}
 	for id, addr := range heard.Others {
 		if at, member := peers[id]; member && good(addr) && at != addr && a.told[id] != addr {
@@ -187,7 +189,7 @@ func (n *Node) adoptAnnouncedAddresses(ctx context.Context) {
 		a.mu.Unlock()
 		n.log.Info("a node has another address now", "event", "node-moved", "peer", m.Name, "address", told, "before", addr)
 		n.scheduleAddressUpdate(slices.Collect(maps.Keys(n.peers()))...)
-		signal(a.moved)
+		env.Signal(a.moved)
 	}
 }
 
@@ -215,6 +217,6 @@ func (n *Node) locate(ctx context.Context) {
 	defer n.addresses.mu.Unlock()
 	if !maps.Equal(located, n.addresses.located) {
 		n.addresses.located = located
-		signal(n.addresses.moved)
+		env.Signal(n.addresses.moved)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"trinas/replica/internal/call"
 	"trinas/replica/transport"
 )
 
@@ -26,7 +27,7 @@ func (n *Node) Ask(ctx context.Context, node, topic string, body []byte) ([]byte
 		if m.Name != node {
 			continue
 		}
-		head := append([]byte{callAsk, byte(len(topic))}, topic...)
+		head := append([]byte{call.Ask, byte(len(topic))}, topic...)
 		answer, err := n.net.Call(ctx, m.ID, head, body)
 		if err != nil {
 			if remote := (*transport.RemoteError)(nil); errors.As(err, &remote) {
@@ -61,7 +62,7 @@ func (n *Node) answerHere(ctx context.Context, from uint64, topic string, body [
 	if n.opt.Answer == nil {
 		return nil, errors.New("the agent is not ready to answer yet")
 	}
-	return n.opt.Answer(ctx, n.nameOf(from), topic, body)
+	return n.opt.Answer(ctx, n.cluster.NodeName(from), topic, body)
 }
 
 // Primary returns the name of a volume's primary according to the local replica, or "" if that
@@ -81,5 +82,5 @@ func (n *Node) Primary(name string) (primary string, ok bool) {
 	if leader == 0 {
 		return "", true
 	}
-	return n.nameOf(leader), true
+	return n.cluster.NodeName(leader), true
 }

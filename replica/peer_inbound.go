@@ -48,7 +48,7 @@ func (n *Node) Raft(from uint64, ms []transport.Message) {
 func (n *Node) PeerUp(node uint64) {
 	n.sessions.connected(node)
 	n.scheduleAddressUpdate(node)
-	n.log.Info("connected", "event", "peer-up", "peer", n.nameOf(node))
+	n.log.Info("connected", "event", "peer-up", "peer", n.cluster.NodeName(node))
 	n.handshake.begin(node, func(ctx context.Context) bool {
 		if !n.introduce(ctx, node) {
 			return false
@@ -64,7 +64,7 @@ func (n *Node) PeerUp(node uint64) {
 // (transport.Handler). refused means that the node's process is probably gone.
 func (n *Node) PeerDown(node uint64, refused bool) {
 	n.handshake.end(node)
-	n.log.Warn("connection lost", "event", "peer-down", "peer", n.nameOf(node), "refused", refused)
+	n.log.Warn("connection lost", "event", "peer-down", "peer", n.cluster.NodeName(node), "refused", refused)
 	for _, g := range n.groupList() {
 		g.PeerLost(node, refused)
 	}

@@ -86,7 +86,7 @@ func (n *Node) AdvertiseFallbacks(addrs []string) error {
 // linkChanged logs a change of the link to a node. A node that does not answer at all is logged
 // through separate events.
 func (n *Node) linkChanged(node uint64, before, now link.Status) {
-	log := n.log.With("peer", n.nameOf(node), "address", now.Address)
+	log := n.log.With("peer", n.cluster.NodeName(node), "address", now.Address)
 	switch {
 	case now.Address != before.Address && now.Fallback:
 		log.Warn("traffic has moved to a fallback link", "event", "link-fallback", "before", before.Address, "reason", string(before.State))
@@ -160,7 +160,7 @@ func (n *Node) splitWinner(a, b uint64) uint64 {
 		return min(a, b)
 	}
 	rank := func(id uint64) int {
-		name := n.nameOf(id)
+		name := n.cluster.NodeName(id)
 		if i := slices.IndexFunc(*order, func(other string) bool { return strings.EqualFold(other, name) }); i >= 0 {
 			return i
 		}

@@ -85,7 +85,7 @@ func (n *Node) askToYield(ctx context.Context, g *replica, nodes []uint64, fit f
 		}
 		for _, id := range nodes {
 			if _, err := n.net.Call(ctx, id, group.TransferCall(g.ID, to)); err != nil {
-				n.log.Debug("a node that does not find this one has not handed over", "peer", n.nameOf(id), "err", err)
+				n.log.Debug("a node that does not find this one has not handed over", "peer", n.cluster.NodeName(id), "err", err)
 			}
 		}
 		return

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
+
+	"trinas/replica/internal/call"
 )
 
 // MaxPingBytes is the most padding that Ping sends.
@@ -17,10 +19,10 @@ func (n *Node) Ping(ctx context.Context, node uint64, address string, padding []
 	i := slices.IndexFunc(links, func(l LinkStatus) bool { return l.Address == address })
 	switch {
 	case len(links) == 0 || i >= 0 && links[i].InUse:
-		_, err := n.net.Call(ctx, node, []byte{callProbe, probeTime}, padding)
+		_, err := n.net.Call(ctx, node, []byte{call.Probe, probeTime}, padding)
 		return err
 	case i < 0 || len(padding) > 0:
-		return fmt.Errorf("the traffic to node %s does not use %s", n.nameOf(node), address)
+		return fmt.Errorf("the traffic to node %s does not use %s", n.cluster.NodeName(node), address)
 	}
 	// The link monitor shares this connection, and would take a cancelled probe for a fault.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.opt.Election)

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
-
 	"trinas/replica/disk"
+	"trinas/replica/internal/call"
 )
 
 // Probe is the result of an on-demand check of a node's connections to the other nodes.
@@ -130,7 +130,7 @@ func (n *Node) probe(ctx context.Context, id uint64, p *PeerProbe) error {
 }
 
 func (n *Node) callProbe(ctx context.Context, id uint64, what []byte) (a probeAnswer, err error) {
-	raw, err := n.net.Call(ctx, id, []byte{callProbe}, what)
+	raw, err := n.net.Call(ctx, id, []byte{call.Probe}, what)
 	if err != nil {
 		return a, err
 	}

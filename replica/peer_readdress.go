@@ -7,7 +7,8 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
-
+	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/env"
 	"trinas/replica/volume"
 )
 
@@ -52,7 +53,7 @@ func (n *Node) Advertise(addr string) error {
 	for id := range n.peers() {
 		n.scheduleAddressUpdate(id)
 	}
-	signal(a.moved)
+	env.Signal(a.moved)
 	return nil
 }
 
@@ -75,9 +76,9 @@ func (n *Node) noteAddresses(ctx context.Context) {
 		if len(n.connectedWithout(featureAddressLog, n.gatherReports(ctx, leaderWait, leaderWait))) > 0 {
 			return
 		}
-		ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+		ctx, cancel := context.WithTimeout(ctx, catalog.Timeout)
 		defer cancel()
-		_, errno, err := n.command(ctx, cluster.Command{Do: cluster.AddressNode, Node: &cluster.Member{ID: m.ID, Address: addr}})
+		_, errno, err := n.cluster.Propose(ctx, cluster.Command{Do: cluster.AddressNode, Node: &cluster.Member{ID: m.ID, Address: addr}})
 		if err != nil || errno != volume.OK {
 			n.log.Debug("cannot note a node's address; retrying", "peer", m.Name, "err", err)
 			return
@@ -138,7 +139,7 @@ func (n *Node) SetAddress(ctx context.Context, name, addr string) error {
 	waiting, cancel := context.WithTimeout(ctx, foundTimeout)
 	defer cancel()
 	for try := 0; !n.net.Connected(m.ID); try++ {
-		if n.pause(waiting, nil, try) == nil {
+		if n.env.Pause(waiting, try) == nil {
 			continue
 		}
 		if err := n.answersAt(ctx, addr); err != nil {
@@ -196,7 +197,7 @@ func (n *Node) notNoted(now, before string) (what, do string) {
 		}
 	}
 	if len(old) > 0 {
-		return what, "upgrade " + strings.Join(n.names(ids16(old)), ", ") + ", whose version cannot record address changes"
+		return what, "upgrade " + strings.Join(n.cluster.NodeNames(old), ", ") + ", whose version cannot record address changes"
 	}
 	return what, "this resolves automatically in a few seconds"
 }

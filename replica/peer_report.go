@@ -13,11 +13,12 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
 	"trinas/replica/group"
+	"trinas/replica/internal/call"
 	"trinas/replica/internal/verify"
 	"trinas/replica/volume"
 )
 
-// report is the status that a node sends to another node (callStatus). Older nodes omit Machine.
+// report is the status that a node sends to another node (call.Status). Older nodes omit Machine.
 type report struct {
 	// Leads describes the volumes that the sender leads.
 	Leads []VolumeStatus `json:"leads"`
@@ -120,7 +121,7 @@ func (n *Node) gatherReports(ctx context.Context, wait, silent time.Duration) ma
 			defer cancel()
 			r := report{connection: n.sessions.connection(id)}
 			sent := n.opt.WallClock()
-			raw, err := n.callNoting(ctx, id, []byte{callStatus})
+			raw, err := n.callNoting(ctx, id, []byte{call.Status})
 			if err != nil {
 				n.noteSilent(id)
 				return // the node shows as not connected, or with its last report

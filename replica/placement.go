@@ -9,7 +9,8 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
-
+	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/quorum"
 	"trinas/replica/volume"
 )
 
@@ -122,19 +123,19 @@ func (n *Node) mustEvacuate(s cluster.State, id uint64) (away time.Duration, gon
 
 // finishMove records in the cluster log that the departing replicas have left the volume's group.
 func (n *Node) finishMove(ctx context.Context, v *cluster.Volume) {
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	ctx, cancel := context.WithTimeout(ctx, catalog.Timeout)
 	defer cancel()
-	_, errno, err := n.command(ctx, cluster.Command{Do: cluster.SettleVolume, Volume: &cluster.Volume{ID: v.ID, Replicas: v.Replicas}})
+	_, errno, err := n.cluster.Propose(ctx, cluster.Command{Do: cluster.SettleVolume, Volume: &cluster.Volume{ID: v.ID, Replicas: v.Replicas}})
 	// A replica that left for a rebuild has not moved: it will rejoin (placement_rebuild.go).
 	if err == nil && errno == volume.OK && !v.IsRebuilding() {
 		n.log.Info("volume has moved", "event", "volume-moved", "volume", v.Name,
-			"from", strings.Join(n.names(ids16(v.Leaving)), ","), "to", strings.Join(n.names(ids16(v.Replicas)), ","))
+			"from", strings.Join(n.cluster.NodeNames(v.Leaving), ","), "to", strings.Join(n.cluster.NodeNames(v.Replicas), ","))
 	}
 }
 
 // relocate assigns each replica in due to another node, if a suitable one exists.
 func (n *Node) relocate(ctx context.Context, s cluster.State, due []pendingMove) {
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	ctx, cancel := context.WithTimeout(ctx, catalog.Timeout)
 	defer cancel()
 	reports := n.reports(ctx)
 	for _, d := range due {
@@ -144,13 +145,13 @@ func (n *Node) relocate(ctx context.Context, s cluster.State, due []pendingMove)
 			// obstacle, but a node may have gone down since then.
 			continue
 		}
-		_, errno, err := n.command(ctx, placeCommand(d.volume, d.from, to))
+		_, errno, err := n.cluster.Propose(ctx, placeCommand(d.volume, d.from, to))
 		if err != nil {
 			return
 		}
 		if errno == volume.OK && d.away > 0 {
 			n.log.Warn("a replica is being rebuilt on another node", "event", "replica-replaced", "volume", d.volume.Name,
-				"from", n.nameOf(d.from), "to", n.nameOf(to), "away", d.away.Round(time.Second))
+				"from", n.cluster.NodeName(d.from), "to", n.cluster.NodeName(to), "away", d.away.Round(time.Second))
 		}
 	}
 }
@@ -160,7 +161,7 @@ func (n *Node) relocate(ctx context.Context, s cluster.State, due []pendingMove)
 // connected to a removed node, and while another node is down the rest may need the leaving node's
 // vote to commit the change that takes this vote away.
 func (n *Node) removeEmptied(ctx context.Context, s cluster.State) {
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	ctx, cancel := context.WithTimeout(ctx, catalog.Timeout)
 	defer cancel()
 	for _, m := range s.Nodes {
 		if !s.Emptied(m.ID) {
@@ -170,7 +171,7 @@ func (n *Node) removeEmptied(ctx context.Context, s cluster.State) {
 		if _, there := st.Members[m.ID]; !ok || there {
 			continue
 		}
-		_, errno, err := n.command(ctx, cluster.Command{Do: cluster.RemoveNode, Node: &cluster.Member{ID: m.ID}})
+		_, errno, err := n.cluster.Propose(ctx, cluster.Command{Do: cluster.RemoveNode, Node: &cluster.Member{ID: m.ID}})
 		if err != nil {
 			return
 		}
@@ -224,7 +225,7 @@ func (n *Node) cleared(id uint64, v volume.ID, reports map[uint64]report) bool {
 // is leaving the volume is a candidate too: it would keep its own replica.
 func (n *Node) placementCandidates(s cluster.State, v *cluster.Volume, from uint64) []uint64 {
 	ids := n.rank(s, n.usedBytes(v.ID))
-	if w := s.Witness(); w != nil && s.TakesWitness(without(v.Replicas, from)) {
+	if w := s.Witness(); w != nil && s.TakesWitness(quorum.Without(v.Replicas, from)) {
 		ids = append(ids, w.ID)
 	}
 	return slices.DeleteFunc(ids, func(id uint64) bool {
@@ -248,7 +249,7 @@ func (n *Node) usedBytes(id volume.ID) uint64 {
 // in progress until the new replica is UpToDate and the old one has left the volume's group. An
 // error explains what prevents the move.
 func (n *Node) MoveVolume(ctx context.Context, name, from, to string) error {
-	s, v, err := n.currentVolume(ctx, name)
+	s, v, err := n.cluster.CurrentVolume(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -263,10 +264,10 @@ func (n *Node) MoveVolume(ctx context.Context, name, from, to string) error {
 		return fmt.Errorf("volume %q lacks a replica, which is being rebuilt: wait until trinas status shows it UpToDate", name)
 	case len(v.Leaving) > 0 && n.isUpToDate(v.ID, from, reports()):
 		return fmt.Errorf("volume %q is moving already, away from %s: wait until trinas status shows it UpToDate, or move the replica that is still to come",
-			name, strings.Join(n.names(ids16(v.Leaving)), ", "))
+			name, strings.Join(n.cluster.NodeNames(v.Leaving), ", "))
 	case len(v.Leaving) > 0 && len(n.connectedWithout(featureRedirects, reports())) > 0:
 		return fmt.Errorf("volume %q is moving already, away from %s, and can go elsewhere only when all nodes support that: upgrade %s",
-			name, strings.Join(n.names(ids16(v.Leaving)), ", "), strings.Join(n.names(ids16(n.connectedWithout(featureRedirects, reports()))), ", "))
+			name, strings.Join(n.cluster.NodeNames(v.Leaving), ", "), strings.Join(n.cluster.NodeNames(n.connectedWithout(featureRedirects, reports())), ", "))
 	case to != "" && target == nil:
 		return fmt.Errorf("no node is named %q (see trinas node list)", to)
 	case to == "":
@@ -277,14 +278,14 @@ func (n *Node) MoveVolume(ctx context.Context, name, from, to string) error {
 		target = s.Node(id)
 	case slices.Contains(v.Replicas, target.ID):
 		return fmt.Errorf("node %q has a replica of volume %q already", to, name)
-	case target.Witness && !s.TakesWitness(without(v.Replicas, source.ID)):
+	case target.Witness && !s.TakesWitness(quorum.Without(v.Replicas, source.ID)):
 		return fmt.Errorf("node %q is a witness, which needs exactly two replicas with data, and volume %q would not have these: name another node", to, name)
 	case target.ID != n.id && !n.net.Connected(target.ID):
 		return fmt.Errorf("node %q cannot be reached: start its agent first", to)
 	case !n.cleared(target.ID, v.ID, reports()):
 		return fmt.Errorf("node %q has not yet removed its old replica of volume %q: try again in a few seconds, or see its journal", to, name)
 	}
-	_, errno, err := n.command(ctx, placeCommand(v, source.ID, target.ID))
+	_, errno, err := n.cluster.Propose(ctx, placeCommand(v, source.ID, target.ID))
 	if err != nil {
 		return fmt.Errorf("move volume %q: %w", name, err)
 	}
@@ -308,7 +309,7 @@ func (n *Node) isUpToDate(id volume.ID, node string, reports map[uint64]report) 
 // cluster log. The removal continues until the node's replicas have moved. The node may be dead:
 // its replicas are then rebuilt from the other replicas.
 func (n *Node) RemoveNode(ctx context.Context, name string) error {
-	s, m, err := n.currentNode(ctx, name)
+	s, m, err := n.cluster.CurrentNode(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -325,7 +326,7 @@ func (n *Node) RemoveNode(ctx context.Context, name string) error {
 		return fmt.Errorf("node %q keeps replicas that no other node could take, of volume %s: let another node join first "+
 			"(trinas token), or put a new one in its place (trinas node replace %s)", name, strings.Join(stuck, ", "), name)
 	}
-	_, errno, err := n.command(ctx, cluster.Command{Do: cluster.LeaveNode, Node: &cluster.Member{ID: m.ID}, From: []uint64{n.id}})
+	_, errno, err := n.cluster.Propose(ctx, cluster.Command{Do: cluster.LeaveNode, Node: &cluster.Member{ID: m.ID}, From: []uint64{n.id}})
 	if err != nil {
 		return fmt.Errorf("remove node %q: %w", name, err)
 	}
@@ -339,7 +340,7 @@ func (n *Node) RemoveNode(ctx context.Context, name string) error {
 // the named node. The new node takes over the old node's replicas, and its name if it asks for it.
 // The old node leaves the cluster.
 func (n *Node) ReplaceToken(ctx context.Context, name string) (string, error) {
-	_, m, err := n.currentNode(ctx, name)
+	_, m, err := n.cluster.CurrentNode(ctx, name)
 	if err != nil {
 		return "", err
 	}

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"trinas/replica/cluster"
-
+	"trinas/replica/internal/catalog"
 	"trinas/replica/volume"
 )
 
@@ -40,7 +40,7 @@ func (n *Node) SetReplicas(ctx context.Context, name string, count int) error {
 	if count == 0 {
 		count = cluster.ReplicasPerVolume
 	}
-	s, v, err := n.currentVolume(ctx, name)
+	s, v, err := n.cluster.CurrentVolume(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func (n *Node) SetReplicas(ctx context.Context, name string, count int) error {
 	replicas := s.DataNodes(v.Replicas)
 	switch reports := n.gatherReports(ctx, leaderWait, leaderWait); {
 	case len(v.Leaving) > 0:
-		return fmt.Errorf("volume %q is moving, away from %s: wait until trinas status shows it UpToDate", name, strings.Join(n.names(ids16(v.Leaving)), ", "))
+		return fmt.Errorf("volume %q is moving, away from %s: wait until trinas status shows it UpToDate", name, strings.Join(n.cluster.NodeNames(v.Leaving), ", "))
 	case v.IsRebuilding():
 		return fmt.Errorf("volume %q lacks a replica, which is being rebuilt: wait until trinas status shows it UpToDate", name)
 	case count > len(replicas):
@@ -85,7 +85,7 @@ func (n *Node) resize(ctx context.Context, v *cluster.Volume, replicas []uint64)
 	if slices.Equal(replicas, v.Replicas) && !v.Bereft {
 		return volume.OK, nil
 	}
-	_, errno, err := n.command(ctx, cluster.Command{Do: cluster.PlaceVolume, Volume: &cluster.Volume{ID: v.ID, Replicas: replicas}, From: v.Replicas})
+	_, errno, err := n.cluster.Propose(ctx, cluster.Command{Do: cluster.PlaceVolume, Volume: &cluster.Volume{ID: v.ID, Replicas: replicas}, From: v.Replicas})
 	return errno, err
 }
 
@@ -102,7 +102,7 @@ func (n *Node) upToDate(v *cluster.Volume, reports map[uint64]report) (ids []uin
 			continue
 		}
 		for _, id := range v.Replicas {
-			switch name := n.nameOf(id); {
+			switch name := n.cluster.NodeName(id); {
 			case name == vs.Primary:
 				ids = slices.Insert(ids, 0, id)
 			case slices.ContainsFunc(vs.Replicas, func(r ReplicaStatus) bool { return r.Node == name && r.State == UpToDate }):
@@ -116,7 +116,7 @@ func (n *Node) upToDate(v *cluster.Volume, reports map[uint64]report) (ids []uin
 // replicateSingleCopyVolumes adds replicas to the volumes that have only one because the cluster had too few
 // nodes. It runs on the cluster leader. Only maintain may call it.
 func (n *Node) replicateSingleCopyVolumes(ctx context.Context, s cluster.State) {
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	ctx, cancel := context.WithTimeout(ctx, catalog.Timeout)
 	defer cancel()
 	reports := n.reports(ctx)
 	var last []uint64 // the witness, in case there is no third data node
@@ -137,6 +137,6 @@ func (n *Node) replicateSingleCopyVolumes(ctx context.Context, s cluster.State) 
 			n.log.Debug("cannot give a volume more replicas; retrying", "volume", v.Name, "errno", errno, "err", err)
 			return
 		}
-		n.log.Info("a volume gets more replicas", "event", "volume-grows", "volume", v.Name, "to", strings.Join(n.names(ids16(replicas)), ","))
+		n.log.Info("a volume gets more replicas", "event", "volume-grows", "volume", v.Name, "to", strings.Join(n.cluster.NodeNames(replicas), ","))
 	}
 }

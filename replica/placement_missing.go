@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
-
+	"trinas/replica/internal/catalog"
 	"trinas/replica/volume"
 )
 
@@ -75,7 +75,7 @@ func (n *Node) repairUnderReplicatedVolume(ctx context.Context, s cluster.State,
 	}
 	for _, id := range away {
 		if since, noted := n.away[id]; !noted || n.opt.ReplaceAfter <= 0 || now-since < n.opt.ReplaceAfter {
-			n.logMissingReplica(v, l, "start node "+strings.Join(n.names(ids16(away)), ", ")+
+			n.logMissingReplica(v, l, "start node "+strings.Join(n.cluster.NodeNames(away), ", ")+
 				", which is unreachable and may be rebuilding it, or rebuild it on another node: trinas volume rebuild "+v.Name+" NODE")
 			return
 		}
@@ -85,14 +85,14 @@ func (n *Node) repairUnderReplicatedVolume(ctx context.Context, s cluster.State,
 		n.logMissingReplica(v, l, "join another node, which then gets it (trinas token): every healthy node with enough space already has a replica")
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	ctx, cancel := context.WithTimeout(ctx, catalog.Timeout)
 	defer cancel()
 	errno, err := n.resize(ctx, v, append(slices.Clone(v.Replicas), fit[0]))
 	if err != nil || errno != volume.OK {
 		n.log.Debug("cannot give a volume the replica that it lacks; retrying", "volume", v.Name, "errno", errno, "err", err)
 		return
 	}
-	n.log.Info("a missing replica is being created on another node", "event", "replica-added", "volume", v.Name, "to", n.nameOf(fit[0]))
+	n.log.Info("a missing replica is being created on another node", "event", "replica-added", "volume", v.Name, "to", n.cluster.NodeName(fit[0]))
 }
 
 // rebuildActivity checks whether a rebuild of the missing replica of v may be in progress. busy is true if a
@@ -140,5 +140,5 @@ func (n *Node) logMissingReplica(v *cluster.Volume, l *missingReplica, next stri
 	}
 	l.told = next
 	n.log.Warn("a volume lacks a replica", "event", "replica-missing", "volume", v.Name,
-		"replicas", strings.Join(n.names(ids16(v.Replicas)), ","), "next", next)
+		"replicas", strings.Join(n.cluster.NodeNames(v.Replicas), ","), "next", next)
 }

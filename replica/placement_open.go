@@ -34,7 +34,7 @@ func (n *Node) followCluster() {
 			n.dropFailed(g)
 		case do := <-n.reopening:
 			do()
-		case <-n.closing:
+		case <-n.env.Closing():
 			return
 		}
 	}
@@ -82,7 +82,7 @@ func (n *Node) openVolumes() {
 		n.mu.Lock()
 		delete(n.broken, id)
 		n.mu.Unlock()
-		n.removeData(id, n.volumeName(id))
+		n.removeData(id, n.cluster.VolumeName(id))
 	}
 }
 

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
-	"trinas/replica/internal/quorum"
-
 	"trinas/replica/disk"
+	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/quorum"
 	"trinas/replica/volume"
 )
 
@@ -69,7 +69,7 @@ func (n *Node) loadRebuilds() error {
 			// An earlier version may have left the old copy behind after a power failure.
 			if old := rebuildDir(volume.ID(id)) + "/" + rebuildOld; n.fileExists(old) {
 				n.log.Warn("an old copy of a replica is left over, and nothing needs it: remove it by hand", "event", "rebuild-left",
-					"volume", n.volumeName(volume.ID(id)), "path", n.opt.Disk.Path(old))
+					"volume", n.cluster.VolumeName(volume.ID(id)), "path", n.opt.Disk.Path(old))
 			}
 			continue
 		}
@@ -82,7 +82,7 @@ func (n *Node) loadRebuilds() error {
 		}
 		if err != nil {
 			n.log.Warn("the progress of an interrupted rebuild is unknown: start it again with trinas volume rebuild", "event", "rebuild-held",
-				"volume", n.volumeName(volume.ID(id)), "path", n.opt.Disk.Path(path), "err", err)
+				"volume", n.cluster.VolumeName(volume.ID(id)), "path", n.opt.Disk.Path(path), "err", err)
 			continue
 		}
 		n.rebuilds[volume.ID(id)] = r
@@ -162,7 +162,7 @@ func (n *Node) RebuildReplica(ctx context.Context, name string, discard bool) er
 	if n.IsWitness() {
 		return ErrWitness
 	}
-	_, v, err := n.currentVolume(ctx, name)
+	_, v, err := n.cluster.CurrentVolume(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -217,9 +217,10 @@ func (n *Node) mayRebuild(ctx context.Context, v *cluster.Volume, failed, discar
 		return fmt.Errorf("volume %q: %w (see trinas volume list)", v.Name, ErrNoVolume)
 	}
 	vs := st.Volumes[i]
+	s := n.cluster.State()
 	var other []string
 	for _, r := range vs.Replicas {
-		if m := n.memberNamed(r.Node); r.Node != n.identity.Name && (m == nil || !slices.Contains(v.Replicas, m.ID)) {
+		if m := s.NodeNamed(r.Node); r.Node != n.identity.Name && (m == nil || !slices.Contains(v.Replicas, m.ID)) {
 			other = append(other, r.Node) // being rebuilt on that node
 		}
 	}
@@ -228,7 +229,7 @@ func (n *Node) mayRebuild(ctx context.Context, v *cluster.Volume, failed, discar
 	case here && !failed:
 		return fmt.Errorf("the replica of volume %q on node %s is not out of service: trinas verify finds what is damaged in it, and repairs it", v.Name, n.identity.Name)
 	case len(v.Leaving) > 0:
-		return fmt.Errorf("volume %q is moving, away from %s: wait until trinas status shows it UpToDate", v.Name, strings.Join(n.names(ids16(v.Leaving)), ", "))
+		return fmt.Errorf("volume %q is moving, away from %s: wait until trinas status shows it UpToDate", v.Name, strings.Join(n.cluster.NodeNames(v.Leaving), ", "))
 	case len(v.Replicas) == 1:
 		return fmt.Errorf("volume %q has no other replica to copy from: restore it from a backup", v.Name)
 	case len(other) > 0:
@@ -247,11 +248,6 @@ func (n *Node) mayRebuild(ctx context.Context, v *cluster.Volume, failed, discar
 			room, n.opt.Disk.Path("."), v.Name, vs.UsedBytes)
 	}
 	return nil
-}
-
-func (n *Node) memberNamed(name string) *cluster.Member {
-	s := n.cluster.State()
-	return s.NodeNamed(name)
 }
 
 // rebuildIDs returns the volumes whose local replica is being rebuilt.
@@ -310,7 +306,7 @@ func (n *Node) setAside(id volume.ID, discard bool) error {
 		return err
 	}
 	// After a crash, the stored cluster state must not ask for the old replica.
-	if err := n.saveCluster(); err != nil {
+	if err := n.cluster.Save(); err != nil {
 		return err
 	}
 	if err := n.opt.Disk.Rename(VolumeDir(id), old); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -334,7 +330,7 @@ func (n *Node) stepRebuilds(ctx context.Context) {
 		case !ok || r.ending:
 			continue
 		case v == nil:
-			n.endRebuild(id, r, n.volumeName(id), false) // the volume was deleted
+			n.endRebuild(id, r, n.cluster.VolumeName(id), false) // the volume was deleted
 			continue
 		case len(v.Leaving) > 0:
 			continue // one change at a time
@@ -343,7 +339,7 @@ func (n *Node) stepRebuilds(ctx context.Context) {
 		self := s.Node(n.id)
 		switch {
 		case r.Stage == stageLeave && here && !short:
-			n.placeOn(ctx, v, without(v.Replicas, n.id))
+			n.placeOn(ctx, v, quorum.Without(v.Replicas, n.id))
 		case r.Stage == stageReturn && here && n.votes(id):
 			n.endRebuild(id, r, v.Name, true)
 		case r.Stage == stageReturn && !here && !short:
@@ -357,9 +353,9 @@ func (n *Node) stepRebuilds(ctx context.Context) {
 // placeOn proposes a new set of replicas for a volume. The cluster state shows whether the proposal
 // took effect.
 func (n *Node) placeOn(ctx context.Context, v *cluster.Volume, replicas []uint64) {
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	ctx, cancel := context.WithTimeout(ctx, catalog.Timeout)
 	defer cancel()
-	_, errno, err := n.command(ctx, cluster.Command{Do: cluster.PlaceVolume, Volume: &cluster.Volume{ID: v.ID, Replicas: replicas}, From: v.Replicas})
+	_, errno, err := n.cluster.Propose(ctx, cluster.Command{Do: cluster.PlaceVolume, Volume: &cluster.Volume{ID: v.ID, Replicas: replicas}, From: v.Replicas})
 	if err != nil || errno != volume.OK {
 		n.log.Debug("cannot change yet who keeps a volume", "volume", v.Name, "errno", errno, "err", err)
 	}
@@ -387,7 +383,7 @@ func (n *Node) endRebuild(id volume.ID, r rebuild, name string, done bool) {
 	}
 	p.ending = true
 	n.mu.Unlock()
-	n.running.Go(func() {
+	n.env.Go(func() {
 		err := n.removeRebuild(id)
 		n.mu.Lock()
 		defer n.mu.Unlock()

@@ -9,8 +9,8 @@ import (
 	"strconv"
 
 	"trinas/replica/cluster"
-
 	"trinas/replica/disk"
+	"trinas/replica/internal/catalog"
 	"trinas/replica/volume"
 )
 
@@ -51,7 +51,7 @@ func (n *Node) removeData(id volume.ID, name string) {
 // Until the log is gone, leavingFile distinguishes such remains from a replica that has lost its
 // checkpoint.
 func (n *Node) removeReplica(id volume.ID) error {
-	if err := n.saveCluster(); err != nil {
+	if err := n.cluster.Save(); err != nil {
 		return err
 	}
 	dir := VolumeDir(id)
@@ -129,7 +129,7 @@ func (n *Node) sweep(ctx context.Context) (done bool) {
 	}
 	delete(left, cluster.Group)
 	// Catch up only after listing, so that the state includes every replica that was listed.
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	ctx, cancel := context.WithTimeout(ctx, catalog.Timeout)
 	defer cancel()
 	if err := g.CatchUp(ctx); err != nil {
 		return false

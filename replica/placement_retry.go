@@ -132,7 +132,7 @@ func (n *Node) reopen(id volume.ID) {
 
 // reopenCluster reopens this node's member of the cluster group with its existing state.
 func (n *Node) reopenCluster() {
-	g, err := n.openReplica(cluster.Group, "cluster", n.cluster)
+	g, err := n.openReplica(cluster.Group, "cluster", n.cluster.Machine)
 	if err != nil {
 		n.setBroken(cluster.Group, err)
 		return
@@ -178,7 +178,7 @@ func (n *Node) probeDisk(dir string) (err error) {
 // RetryReplica immediately tries to reopen this node's replica of a volume, which must be out of
 // service. If the replica stays out of service, it returns the reason.
 func (n *Node) RetryReplica(ctx context.Context, name string) error {
-	v, err := n.findVolume(ctx, name)
+	v, err := n.cluster.FindVolume(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -205,7 +205,7 @@ func (n *Node) RetryReplica(ctx context.Context, name string) error {
 		case out && tried:
 			return fmt.Errorf("the replica of volume %q stays out of service: %w", name, reason)
 		}
-		if err := n.pause(ctx, nil, try); err != nil {
+		if err := n.env.Pause(ctx, try); err != nil {
 			return err
 		}
 	}

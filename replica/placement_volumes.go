@@ -41,7 +41,7 @@ func (n *Node) CreateVolume(ctx context.Context, name string, replicas int) (Vol
 	if err := checkName("volume", name); err != nil {
 		return VolumeStatus{}, err
 	}
-	s, err := n.currentState(ctx)
+	s, err := n.cluster.Current(ctx)
 	if err != nil {
 		return VolumeStatus{}, fmt.Errorf("create volume %q: %w", name, err)
 	}
@@ -66,7 +66,7 @@ func (n *Node) CreateVolume(ctx context.Context, name string, replicas int) (Vol
 	} else if len(info.Replicas) < count {
 		return VolumeStatus{}, fmt.Errorf("volume %q needs %d nodes and the cluster has %d with data: let the others join first (trinas token, then trinas join there)", name, count, len(info.Replicas))
 	}
-	index, errno, err := n.command(ctx, add)
+	index, errno, err := n.cluster.Propose(ctx, add)
 	if err != nil {
 		return VolumeStatus{}, fmt.Errorf("create volume %q: %w", name, err)
 	}
@@ -77,7 +77,7 @@ func (n *Node) CreateVolume(ctx context.Context, name string, replicas int) (Vol
 	default:
 		return VolumeStatus{}, fmt.Errorf("create volume %q: the cluster has the maximum of %d volumes", name, cluster.MaxVolumes)
 	}
-	n.log.Info("volume is created", "event", "volume-created", "volume", name, "nodes", strings.Join(n.names(ids16(info.Replicas)), ","))
+	n.log.Info("volume is created", "event", "volume-created", "volume", name, "nodes", strings.Join(n.cluster.NodeNames(info.Replicas), ","))
 	return n.awaitUpToDate(ctx, volume.ID(index), name)
 }
 
@@ -98,7 +98,7 @@ func (n *Node) awaitUpToDate(ctx context.Context, id volume.ID, name string) (Vo
 				return status.Volumes[i], nil
 			}
 		}
-		if err := n.pause(ctx, nil, 4); err != nil {
+		if err := n.env.Pause(ctx, 4); err != nil {
 			return VolumeStatus{}, fmt.Errorf("volume %q was created, but these replicas are not UpToDate yet: %s (see trinas status): %w",
 				name, strings.Join(missing, ", "), err)
 		}
@@ -184,11 +184,11 @@ func (n *Node) freeSpaceOn(id uint64) (bytes uint64, known bool) {
 
 // DeleteVolume permanently removes a volume and every copy of its data.
 func (n *Node) DeleteVolume(ctx context.Context, name string) error {
-	_, v, err := n.currentVolume(ctx, name)
+	_, v, err := n.cluster.CurrentVolume(ctx, name)
 	if err != nil {
 		return err
 	}
-	_, errno, err := n.command(ctx, cluster.Command{Do: cluster.DeleteVolume, Volume: &cluster.Volume{ID: v.ID}})
+	_, errno, err := n.cluster.Propose(ctx, cluster.Command{Do: cluster.DeleteVolume, Volume: &cluster.Volume{ID: v.ID}})
 	if err != nil {
 		return fmt.Errorf("delete volume %q: %w", name, err)
 	}
@@ -211,7 +211,7 @@ const resyncPatience = time.Second
 // if the target is resyncing, and after transferPatience if it cannot take over for another reason.
 // Writes continue during the transfer.
 func (n *Node) Transfer(ctx context.Context, name, node string) error {
-	v, err := n.findVolume(ctx, name)
+	v, err := n.cluster.FindVolume(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -222,8 +222,8 @@ func (n *Node) Transfer(ctx context.Context, name, node string) error {
 	var to uint64
 	if node != "" {
 		// Only a refusal needs the current state, and so a majority of the cluster.
-		if !slices.Contains(n.names(ids16(v.Replicas)), node) {
-			if s, v, err = n.currentVolume(ctx, name); err != nil {
+		if !slices.Contains(n.cluster.NodeNames(v.Replicas), node) {
+			if s, v, err = n.cluster.CurrentVolume(ctx, name); err != nil {
 				return err
 			}
 		}
@@ -263,7 +263,7 @@ func (n *Node) Transfer(ctx context.Context, name, node string) error {
 			return fmt.Errorf("node %q cannot become the primary of volume %q: %s; try again when trinas health reports no problem with it",
 				node, name, reason)
 		}
-		if err := n.pause(ctx, nil, try); err != nil {
+		if err := n.env.Pause(ctx, try); err != nil {
 			return fmt.Errorf("make %q the primary of volume %q: %w", node, name, err)
 		}
 	}
@@ -292,26 +292,6 @@ func (n *Node) primaryOf(ctx context.Context, v *cluster.Volume) uint64 {
 		}
 	}
 	return 0
-}
-
-// command proposes c to the cluster log, and returns once this node has applied it.
-func (n *Node) command(ctx context.Context, c cluster.Command) (index uint64, errno volume.Errno, err error) {
-	if n.IsWitness() {
-		return 0, 0, ErrWitness
-	}
-	c.Time = time.Now().UnixNano()
-	entry, err := c.Encode()
-	if err != nil {
-		return 0, 0, err
-	}
-	g := n.group(cluster.Group)
-	if g == nil { // the node is stopping
-		return 0, 0, group.ErrClosed
-	}
-	if index, errno, err = g.Propose(ctx, entry); err == nil {
-		err = g.AwaitApplied(ctx, index)
-	}
-	return index, errno, err
 }
 
 // checkName validates a volume or node name. It accepts only names that are safe in a path, a URL

@@ -6,6 +6,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
+	"trinas/replica/internal/catalog"
 	"trinas/replica/text"
 	"trinas/replica/volume"
 )
@@ -24,7 +25,7 @@ const (
 // limit. Unless force is set, it refuses a quota that the volume has already reached. The quota is
 // in effect once the primary has applied it, which can be a moment after SetQuota returns.
 func (n *Node) SetQuota(ctx context.Context, name string, quotaBytes uint64, force bool) error {
-	s, v, err := n.currentVolume(ctx, name)
+	s, v, err := n.cluster.CurrentVolume(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -43,13 +44,13 @@ func (n *Node) SetQuota(ctx context.Context, name string, quotaBytes uint64, for
 	}
 	errno := volume.OK
 	if err == nil {
-		_, errno, err = n.command(ctx, cluster.Command{Do: cluster.SetQuota, Volume: &cluster.Volume{ID: v.ID, QuotaBytes: quotaBytes}})
+		_, errno, err = n.cluster.Propose(ctx, cluster.Command{Do: cluster.SetQuota, Volume: &cluster.Volume{ID: v.ID, QuotaBytes: quotaBytes}})
 	}
 	switch {
 	case err != nil:
 		return fmt.Errorf("set the quota of volume %q: %w", name, err)
 	case errno != volume.OK:
-		return noVolume(name)
+		return catalog.NoVolume(name)
 	}
 	quota := "none"
 	if quotaBytes > 0 {

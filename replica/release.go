@@ -79,7 +79,7 @@ func (n *Node) releaseSnapshots(ctx context.Context) {
 			r.running.Store(false)
 			continue
 		}
-		n.running.Go(func() {
+		n.env.Go(func() {
 			defer r.running.Store(false)
 			ctx, cancel := context.WithTimeout(ctx, releaseSettle)
 			defer cancel()

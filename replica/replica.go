@@ -50,6 +50,7 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
 	"trinas/replica/group"
+	"trinas/replica/internal/catalog"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
 )
@@ -57,7 +58,7 @@ import (
 // Errors that callers can test for.
 var (
 	ErrNoIdentity = errors.New("this node belongs to no cluster yet: run trinas init or trinas join")
-	ErrNoVolume   = errors.New("no such volume")
+	ErrNoVolume   = catalog.ErrNoVolume
 	ErrNoPrimary  = errors.New("the volume has no primary")
 )
 

@@ -122,7 +122,7 @@ func (n *Node) Stuck() []Stuck {
 		if n.checkService(&s, v); !s.CutOff {
 			continue
 		}
-		stuck := Stuck{Volume: v.Name, Reason: s.Reason, Replicas: n.names(ids16(n.reachOf(uint64(v.ID)).voters))}
+		stuck := Stuck{Volume: v.Name, Reason: s.Reason, Replicas: n.cluster.NodeNames(n.reachOf(uint64(v.ID)).voters)}
 		if g := n.group(uint64(v.ID)); g != nil && g.Volume != nil {
 			paths := g.Volume.Paths(files...)
 			stuck.Paths = []string{}

@@ -148,23 +148,6 @@ func (r *requests) look(now time.Duration) (since time.Duration, count int) {
 	return since, count
 }
 
-// watchDelays keeps n.delays.waits up to date until the node stops. It never blocks on anything
-// that guests may be waiting for.
-func (n *Node) watchDelays() {
-	ctx, cancel := n.whileOpen()
-	defer cancel()
-	tick := time.NewTicker(delayLook)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-			n.lookAtDelays(ctx)
-		case <-n.closing:
-			return
-		}
-	}
-}
-
 func (n *Node) lookAtDelays(ctx context.Context) {
 	var waits []Wait
 	status := sync.OnceValue(func() *Status { return new(n.Status(ctx)) })
@@ -201,7 +184,7 @@ func (n *Node) lookAtVolume(id volume.ID, r *requests, status func() *Status) {
 		n.log.Info("requests are served again", "event", "guests-continue", "volume", r.wait.Volume, "took", (now - r.since).Round(time.Second))
 		r.since = 0
 	case began:
-		r.since, r.wait = since, Wait{Node: n.identity.Name, Volume: n.volumeName(id), Since: n.opt.WallClock().Add(since - now)}
+		r.since, r.wait = since, Wait{Node: n.identity.Name, Volume: n.cluster.VolumeName(id), Since: n.opt.WallClock().Add(since - now)}
 	}
 	if r.since == 0 {
 		return

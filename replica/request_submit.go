@@ -9,35 +9,9 @@ import (
 	"time"
 
 	"trinas/replica/group"
+	"trinas/replica/internal/call"
 	"trinas/replica/internal/verify"
-	"trinas/replica/transport"
-
 	"trinas/replica/volume"
-)
-
-// The first byte of a call between nodes is its kind. Package group answers the calls for a group
-// (group/calls.go: kinds 1, 2, 4 to 7, and 16). Sizes are in bytes.
-//
-//	status  | kind 1 |                                    -> JSON, report
-//	verify  | kind 1 | group 8 | part 1 | ... |           -> depends on part (internal/verify)
-//	probe   | kind 1 | what 1 | padding ... |             -> JSON, probeAnswer, and padding
-//	ask     | kind 1 | topic length 1 | topic | body ... | -> the agent's reply
-const (
-	callStatus      = 3
-	callProbe       = 8
-	callAsk         = 9
-	callVerify      = verify.CallKind // 10
-	callRecall      = 11              // incarnation_handshake.go
-	callIncarnation = 12
-	callLoss        = 13 // incarnation_recovery.go
-	callAddress     = 14 // peer_addresses.go
-
-	callSnapshots = 15 // | kind 1 | volume 8 | JSON, snapshotsAsked | -> JSON, Snapshots
-	callState     = 17 // witness_peers.go
-	callCertify   = 18
-	callChanges   = 21 // like callSnapshots, with changesAsked and volume.Changes
-	callNamed     = 22 // like callSnapshots, with a prefix and volume.NamedSnapshot
-	callClosest   = 23 // like callSnapshots, with closestAsked and volume.NamedSnapshot
 )
 
 // Do executes op on the volume's primary, on whichever node that is. A READ is served locally if
@@ -127,7 +101,7 @@ func (n *Node) do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 		if op.OnHold != nil && try >= holdTries && lasted >= outageAfter && !op.OnHold(sent) && !sent {
 			return ErrNoPrimary
 		}
-		if err := n.pause(ctx, again, try); err != nil {
+		if err := group.Backoff(ctx, n.env.Closing(), again, try); err != nil {
 			return err
 		}
 	}
@@ -207,17 +181,12 @@ func (n *Node) someReplica(replicas []uint64, try int) uint64 {
 func (n *Node) forward(ctx context.Context, primary uint64, vol volume.ID, enc []byte, op *volume.Op, res *volume.Result) (hint uint64, err error) {
 	hint, err = group.Forward(ctx, n.net, primary, vol, enc, op, res)
 	switch {
-	case isRemote(err):
-		n.log.Warn("a node could not carry out an operation", "event", "operation-refused", "peer", n.nameOf(primary), "volume", n.volumeName(vol), "err", err)
+	case call.IsRemote(err):
+		n.log.Warn("a node could not carry out an operation", "event", "operation-refused", "peer", n.cluster.NodeName(primary), "volume", n.cluster.VolumeName(vol), "err", err)
 	case errors.Is(err, group.ErrGarbled):
-		n.log.Error("a node's answer cannot be decoded", "event", "answer-garbled", "peer", n.nameOf(primary), "volume", n.volumeName(vol), "err", err)
+		n.log.Error("a node's answer cannot be decoded", "event", "answer-garbled", "peer", n.cluster.NodeName(primary), "volume", n.cluster.VolumeName(vol), "err", err)
 	}
 	return hint, err
-}
-
-// pause waits before a retry, until again is closed or a delay has passed that grows with try.
-func (n *Node) pause(ctx context.Context, again <-chan struct{}, try int) error {
-	return group.Backoff(ctx, n.closing, again, try)
 }
 
 // Call handles a call from another node (transport.Handler).
@@ -232,36 +201,36 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 		return group.Answer(ctx, n.groupOf, from, req, reply)
 	}
 	switch req[0] {
-	case callVerify:
+	case call.Verify:
 		return n.verifier().Answer(ctx, req, reply)
-	case callRecall:
+	case call.Recall:
 		return withIncarnations(&n.incarnations, func(l *incarnationFile) incarnation { return l.Met[from] }).append(reply), nil
-	case callIncarnation:
+	case call.Incarnation:
 		return n.answerIncarnation(from, req, reply)
-	case callLoss:
+	case call.Loss:
 		return n.answerRejoinTerms(ctx, from, req, reply)
-	case callAddress:
+	case call.Address:
 		return n.answerAddress(from, req, reply)
-	case callStatus:
+	case call.Status:
 		return n.answerStatus(from, reply)
-	case callState:
+	case call.State:
 		return n.answerState(ctx, req, reply)
-	case callCertify:
+	case call.Certify:
 		return n.answerCertify(from, req, reply)
-	case callProbe:
+	case call.Probe:
 		return n.answerProbe(ctx, from, req, reply)
-	case callAsk:
+	case call.Ask:
 		return n.answerAsk(ctx, from, req, reply)
-	case callSnapshots:
+	case call.Snapshots:
 		return answerQuery(ctx, n, (*replica).snapshots, req, reply)
-	case callChanges:
+	case call.Changes:
 		return answerQuery(ctx, n, (*replica).changes, req, reply)
-	case callNamed:
+	case call.Named:
 		return answerQuery(ctx, n, (*replica).snapshotsNamed, req, reply)
-	case callClosest:
+	case call.Closest:
 		return answerQuery(ctx, n, (*replica).closest, req, reply)
 	}
-	return nil, fmt.Errorf(unknownCall+" %d: the sender runs a newer version; upgrade this node", req[0])
+	return nil, fmt.Errorf(call.UnknownText+" %d: the sender runs a newer version; upgrade this node", req[0])
 }
 
 // groupOf returns this node's member of a group, or nil if it has none in service.
@@ -278,14 +247,8 @@ func (n *Node) AnswerBytes(req []byte) int {
 	switch {
 	case verify.AsksForExtent(req):
 		return volume.ExtentBytes
-	case len(req) > 0 && req[0] == callProbe:
+	case len(req) > 0 && req[0] == call.Probe:
 		return usual + len(req)
 	}
 	return cmp.Or(group.AnswerBytes(req), usual)
-}
-
-// isRemote reports whether err is the other node's reply to a call, and not a network failure.
-func isRemote(err error) bool {
-	var remote *transport.RemoteError
-	return errors.As(err, &remote)
 }

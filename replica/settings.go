@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"trinas/replica/cluster"
+	"trinas/replica/internal/catalog"
 	"trinas/replica/volume"
 )
 
@@ -20,7 +21,7 @@ func (n *Node) Settings(id volume.ID) map[string]string {
 // ChangeSetting sets one of a volume's settings, or removes it if value is "". The cluster's first
 // setting needs every member to answer and to support settings.
 func (n *Node) ChangeSetting(ctx context.Context, name, key, value string) error {
-	s, v, err := n.currentVolume(ctx, name)
+	s, v, err := n.cluster.CurrentVolume(ctx, name)
 	if err != nil || v.Settings[key] == value {
 		return err
 	}
@@ -29,7 +30,7 @@ func (n *Node) ChangeSetting(ctx context.Context, name, key, value string) error
 	}
 	errno := volume.OK
 	if err == nil {
-		_, errno, err = n.command(ctx, cluster.Command{Do: cluster.ChangeSetting, Volume: &cluster.Volume{ID: v.ID},
+		_, errno, err = n.cluster.Propose(ctx, cluster.Command{Do: cluster.ChangeSetting, Volume: &cluster.Volume{ID: v.ID},
 			Setting: &cluster.Setting{Key: key, Value: value}})
 	}
 	switch {
@@ -38,7 +39,7 @@ func (n *Node) ChangeSetting(ctx context.Context, name, key, value string) error
 	case errno == volume.ENOSPC:
 		return fmt.Errorf("volume %q has the maximum of %d settings: remove some of its guests' exceptions", name, cluster.MaxSettings)
 	case errno != volume.OK:
-		return noVolume(name)
+		return catalog.NoVolume(name)
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
+	"trinas/replica/internal/env"
 	"trinas/replica/internal/readback"
 	"trinas/replica/transport"
 )
@@ -14,7 +15,7 @@ import (
 // openDisk wraps the data directory, so that the node waits for file descriptors and remembers its
 // small files.
 func (n *Node) openDisk() error {
-	n.files.small = readback.NewSmallFiles(disk.RetryOnEMFILE(n.opt.Disk, n.closeIdle, n.closing), volumesDir)
+	n.files.small = readback.NewSmallFiles(disk.RetryOnEMFILE(n.opt.Disk, n.closeIdle, n.env.Closing()), volumesDir)
 	n.files.requests = make(chan func(context.Context))
 	n.opt.Disk = n.files.small
 	// These two files were read before the node existed. Reading them again records them.
@@ -54,23 +55,17 @@ func (n *Node) checkCluster(wrong []error) error {
 	for _, err := range wrong {
 		n.log.Warn("one of the two files with the cluster's state is damaged or lost: it is rewritten from the other", "event", "cluster-file-bad", "err", err)
 	}
-	if err := n.saveCluster(); err != nil {
+	if err := n.cluster.Save(); err != nil {
 		n.log.Debug("cannot write the cluster's state; maintain tries on", "err", err)
 	}
 	return nil
-}
-
-// saveCluster makes this node's copy of the cluster state durable.
-func (n *Node) saveCluster() error {
-	_, err := n.cluster.Checkpoint(context.Background())
-	return err
 }
 
 // openNetwork begins a new incarnation and starts listening for peers. No peer is accepted before
 // connectPeers.
 func (n *Node) openNetwork() (*startupVoteHold, error) {
 	n.cluster.Changed = func() {
-		signal(n.changed)
+		env.Signal(n.changed)
 		n.lookAfterKeys()
 	}
 	if err := n.incarnations.open(n.opt.Disk); err != nil {
@@ -105,10 +100,10 @@ func (n *Node) connect() (Network, error) {
 // open, so that the peers' first messages, which announce the leaders, are not missed.
 func (n *Node) connectPeers(first *startupVoteHold) {
 	n.followPeers()
-	n.running.Go(func() { n.releaseVotesAfterDial(first) })
-	n.running.Go(n.followCluster)
-	n.running.Go(n.followAddresses)
-	n.running.Go(n.keysLoop)
-	n.running.Go(n.regainLoop)
-	n.running.Go(n.fileCheckLoop)
+	n.env.Go(func() { n.releaseVotesAfterDial(first) })
+	n.env.Go(n.followCluster)
+	n.env.Go(n.followAddresses)
+	n.env.Go(n.keysLoop)
+	n.env.Go(n.regainLoop)
+	n.env.Go(n.fileCheckLoop)
 }

@@ -66,7 +66,7 @@ func (n *Node) FileNames(vol volume.ID, files ...volume.FileID) (volumeName stri
 	if g := n.group(uint64(vol)); g != nil && g.Volume != nil {
 		paths = g.Volume.Paths(files...)
 	}
-	return n.volumeName(vol), paths
+	return n.cluster.VolumeName(vol), paths
 }
 
 // UnknownName returns the display name of a file whose path is unknown.
@@ -94,7 +94,7 @@ func (n *Node) Figures() Stats {
 	broken := slices.Sorted(maps.Keys(n.broken))
 	n.mu.RUnlock()
 	for _, id := range broken {
-		out.Failed = append(out.Failed, n.volumeName(id))
+		out.Failed = append(out.Failed, n.cluster.VolumeName(id))
 	}
 	return out
 }

@@ -20,7 +20,7 @@ const MirrorDir = ".trinas-mirror"
 func (n *Node) Usage(ctx context.Context, id volume.ID, listed func(dir, name string) bool) (u volume.Usage, current bool, err error) {
 	g := n.group(uint64(id))
 	if g == nil || g.Volume == nil {
-		return u, false, fmt.Errorf("volume %s: %w", n.volumeName(id), ErrNoReplica)
+		return u, false, fmt.Errorf("volume %s: %w", n.cluster.VolumeName(id), ErrNoReplica)
 	}
 	current = g.CatchUp(ctx) == nil
 	return g.Volume.Usage(volume.UsageOptions{Listed: listed, Views: snapshotDir, Copies: MirrorDir}), current, nil

@@ -9,6 +9,8 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
+	"trinas/replica/internal/call"
+	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/verify"
 	"trinas/replica/volume"
 )
@@ -50,7 +52,7 @@ const ReplacedDir = verify.ReplacedDir
 // Verify starts or stops the verification of a volume. It returns once the leader has accepted the
 // request. VolumeStatus.Verify shows the progress.
 func (n *Node) Verify(ctx context.Context, name string, req VerifyRequest) error {
-	v, err := n.findVolume(ctx, name)
+	v, err := n.cluster.FindVolume(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -71,10 +73,10 @@ func (n *Node) Verify(ctx context.Context, name string, req VerifyRequest) error
 		if err == nil {
 			return nil
 		}
-		if isRemote(err) || !errors.Is(err, group.ErrNotPrimary) && primary == n.id {
+		if call.IsRemote(err) || !errors.Is(err, group.ErrNotPrimary) && primary == n.id {
 			return fmt.Errorf("verify volume %q: %w", name, err)
 		}
-		if err := n.pause(ctx, nil, try); err != nil {
+		if err := n.env.Pause(ctx, try); err != nil {
 			return fmt.Errorf("verify volume %q: it has no primary: %w", name, err)
 		}
 	}
@@ -91,13 +93,12 @@ func (n *Node) verifier() *verify.Verifier {
 	return &verify.Verifier{
 		Self: n.id, Host: verifyHost{n}, Net: n.net,
 		Interval: n.opt.VerifyInterval, BytesPerSecond: n.opt.VerifyBytesPerSecond, Repair: n.opt.VerifyRepair,
-		FollowsData: n.opt.VerifyRateFollowsData, CallTimeout: commandTimeout, ErrNoReplica: fmt.Errorf("%w here", ErrNoVolume),
+		FollowsData: n.opt.VerifyRateFollowsData, CallTimeout: catalog.Timeout, ErrNoReplica: fmt.Errorf("%w here", ErrNoVolume),
 	}
 }
 
 func (n *Node) verifyLoop() {
-	ctx, cancel := n.whileOpen()
-	defer cancel()
+	ctx := n.env.Context()
 	n.verifier().Run(ctx)
 }
 
@@ -123,8 +124,8 @@ func (h verifyHost) Volume(id volume.ID) *cluster.Volume {
 	return s.VolumeByID(id)
 }
 
-func (h verifyHost) NodeName(node uint64) string   { return h.nameOf(node) }
+func (h verifyHost) NodeName(node uint64) string   { return h.cluster.NodeName(node) }
 func (h verifyHost) Connection(node uint64) uint64 { return h.sessions.connection(node) }
-func (h verifyHost) Go(f func())                   { h.running.Go(f) }
+func (h verifyHost) Go(f func())                   { h.env.Go(f) }
 
-func (h verifyHost) Backoff(ctx context.Context, try int) error { return h.pause(ctx, nil, try) }
+func (h verifyHost) Backoff(ctx context.Context, try int) error { return h.env.Pause(ctx, try) }

@@ -61,8 +61,7 @@ func (c fileCheck) needsRecheck(now time.Duration) bool {
 // fileCheckLoop runs the checks that verifications request. It also checks the node's own files
 // once per VerifyInterval, because a node without replicas takes part in no verification.
 func (n *Node) fileCheckLoop() {
-	ctx, cancel := n.whileOpen()
-	defer cancel()
+	ctx := n.env.Context()
 	n.files.replicas = map[*replica]fileCheck{}
 	opened := n.opt.Clock()
 	t := time.NewTicker(fileCheckPoll)
@@ -115,7 +114,7 @@ func (h verifyHost) CheckFiles(ctx context.Context, id volume.ID, req verify.Fil
 	case h.files.requests <- run:
 	case <-ctx.Done():
 		return nil, ctx.Err()
-	case <-h.closing:
+	case <-h.env.Closing():
 		return nil, ErrClosed
 	}
 	err := <-done

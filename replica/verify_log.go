@@ -62,7 +62,7 @@ func (n *Node) retireSegment(ctx context.Context, s wal.DamagedSegment) error {
 	for _, id := range slices.Sorted(maps.Keys(compactTo)) {
 		name := "the cluster's state"
 		if id != cluster.Group {
-			name = "volume " + n.volumeName(volume.ID(id))
+			name = "volume " + n.cluster.VolumeName(volume.ID(id))
 		}
 		g := n.group(id)
 		if g == nil {

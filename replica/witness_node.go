@@ -10,6 +10,9 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
+	"trinas/replica/internal/call"
+	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/env"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
 )
@@ -19,7 +22,7 @@ import (
 // secrets, which it requests from the data nodes. The data nodes' side is in witness_peers.go.
 
 // ErrWitness means that the operation needs a data node, and this node is a witness.
-var ErrWitness = errors.New("this node is a witness, which only votes: do that on a node with data")
+var ErrWitness = env.ErrWitness
 
 // witnessReserveBytes is Options.ReserveBytes on a witness. It is small because a witness only
 // replaces small files.
@@ -31,13 +34,10 @@ func (n *Node) IsWitness() bool { return n.identity.Witness }
 // openWitness starts the components of a witness in boot order. stop undoes it.
 func (n *Node) openWitness() (err error) {
 	n.opt.ReserveBytes = witnessReserveBytes
-	if n.cluster, _, err = cluster.Open(n.opt.Disk, n.identity.Name); err != nil {
+	if _, err := n.openCatalog(); err != nil {
 		return err
 	}
-	if err := clearUnfinished(n.opt.Disk); err != nil {
-		return err
-	}
-	if err := n.saveCluster(); err != nil { // rewrites a state file that is damaged
+	if err := n.cluster.Save(); err != nil { // rewrites a state file that is damaged
 		n.log.Debug("cannot write the cluster's state; it is written when the next one arrives", "err", err)
 	}
 	n.measureFreeSpace()
@@ -53,22 +53,21 @@ func (n *Node) openWitness() (err error) {
 			"prints the line with which it joins again", err, n.identity.Name)
 	}
 	n.connectPeers(first)
-	n.running.Go(n.witness.Run)
-	n.running.Go(n.mirrorLoop)
+	n.env.Go(n.witness.Run)
+	n.env.Go(n.mirrorLoop)
 	return nil
 }
 
 // mirrorLoop runs a witness's periodic maintenance, which includes refreshing its copy of the
 // cluster state.
 func (n *Node) mirrorLoop() {
-	ctx, cancel := n.whileOpen()
-	defer cancel()
-	t := time.NewTicker(maintainEvery)
+	ctx := n.env.Context()
+	t := time.NewTicker(env.MaintainEvery)
 	defer t.Stop()
 	for {
 		select {
 		case <-t.C:
-		case <-n.closing:
+		case <-n.env.Closing():
 			return
 		}
 		n.measureFreeSpace()
@@ -105,7 +104,7 @@ func (n *Node) mirror(ctx context.Context, current bool) error {
 	ids := n.informants()
 	for _, id := range ids {
 		if err := n.mirrorFrom(ctx, id, current); err != nil {
-			errs = append(errs, fmt.Errorf("node %s: %w", n.nameOf(id), err))
+			errs = append(errs, fmt.Errorf("node %s: %w", n.cluster.NodeName(id), err))
 		}
 	}
 	if len(errs) <= len(ids) {
@@ -121,7 +120,7 @@ func (n *Node) mirrorFrom(ctx context.Context, node uint64, current bool) error 
 	if err != nil {
 		return err
 	}
-	raw, err := n.net.Call(ctx, node, []byte{callState}, req)
+	raw, err := n.net.Call(ctx, node, []byte{call.State}, req)
 	if err != nil || len(raw) == 0 {
 		return err
 	}
@@ -161,13 +160,11 @@ func (n *Node) certified(own transport.Identity, ca []byte) (transport.Identity,
 	if len(ids) == 0 {
 		return own, errNoInformant
 	}
-	ctx, cancel := n.whileOpen()
+	ctx, cancel := context.WithTimeout(n.env.Context(), catalog.Timeout)
 	defer cancel()
-	ctx, cancel = context.WithTimeout(ctx, commandTimeout)
-	defer cancel()
-	cert, err := n.net.Call(ctx, ids[0], []byte{callCertify}, own.Cert)
+	cert, err := n.net.Call(ctx, ids[0], []byte{call.Certify}, own.Cert)
 	if err != nil {
-		return own, fmt.Errorf("ask node %s for a certificate: %w", n.nameOf(ids[0]), err)
+		return own, fmt.Errorf("ask node %s for a certificate: %w", n.cluster.NodeName(ids[0]), err)
 	}
 	return own.With(ca, cert)
 }

@@ -8,6 +8,8 @@ import (
 	"slices"
 
 	"trinas/replica/cluster"
+	"trinas/replica/internal/call"
+	"trinas/replica/internal/quorum"
 	"trinas/replica/transport"
 )
 
@@ -15,8 +17,8 @@ import (
 // location, so it gets only the information and trust that voting requires. It receives no file
 // data, no file names and no CA key, and it makes no decisions.
 //
-//	callState   | kind 1 | JSON, stateAsked |  ->  JSON, stateTold; empty if no state is newer
-//	callCertify | kind 1 | certificate |       ->  certificate for that key from the current CA
+//	call.State   | kind 1 | JSON, stateAsked |  ->  JSON, stateTold; empty if no state is newer
+//	call.Certify | kind 1 | certificate |       ->  certificate for that key from the current CA
 
 // stateVersion identifies a version of the cluster state by the last log entry applied to it.
 type stateVersion struct {
@@ -35,7 +37,7 @@ func (n *Node) stateVersion() (p stateVersion) {
 	return p
 }
 
-// stateAsked is the request of callState, and stateTold is the response.
+// stateAsked is the request of call.State, and stateTold is the response.
 type stateAsked struct {
 	Has     stateVersion `json:"has"`
 	Current bool         `json:"current,omitempty"` // include all that was committed before the call
@@ -71,7 +73,7 @@ func (n *Node) noteWitnesses(members []cluster.Member) {
 // witnessMay reports whether a witness is allowed to make a call of the given kind.
 func witnessMay(kind byte) bool {
 	switch kind {
-	case callStatus, callProbe, callRecall, callIncarnation, callLoss, callAddress, callState, callCertify:
+	case call.Status, call.Probe, call.Recall, call.Incarnation, call.Loss, call.Address, call.State, call.Certify:
 		return true
 	}
 	return false
@@ -97,7 +99,7 @@ func (n *Node) answerState(ctx context.Context, req, reply []byte) ([]byte, erro
 		return nil, fmt.Errorf("decode the question for the cluster's state: %w", err)
 	}
 	if asked.Current {
-		if err := n.catchUp(ctx); err != nil {
+		if err := n.cluster.CatchUp(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -132,9 +134,9 @@ func (n *Node) checkWitness(ctx context.Context, hash string) error {
 		return fmt.Errorf("the cluster has a witness, %s, and a second one adds nothing: to take its place, join by the line that trinas node replace %s prints", w.Name, w.Name)
 	}
 	for i := range s.Volumes {
-		if v := &s.Volumes[i]; slices.Contains(v.Replicas, replaces) && !s.IsWitness(replaces) && !s.TakesWitness(without(v.Replicas, replaces)) {
+		if v := &s.Volumes[i]; slices.Contains(v.Replicas, replaces) && !s.IsWitness(replaces) && !s.TakesWitness(quorum.Without(v.Replicas, replaces)) {
 			return fmt.Errorf("a witness cannot take the place of node %s in volume %q, because a witness needs exactly two nodes with data: join without --witness",
-				n.nameOf(replaces), v.Name)
+				n.cluster.NodeName(replaces), v.Name)
 		}
 	}
 	if s.HadWitness() {
@@ -171,15 +173,10 @@ func (n *Node) soleUpToDateNode(v *cluster.Volume) uint64 {
 
 // newestText returns a message that explains why a volume is waiting for the node id.
 func (n *Node) newestText(volume string, id uint64) string {
-	s, node := n.cluster.State(), n.nameOf(id)
+	s, node := n.cluster.State(), n.cluster.NodeName(id)
 	next := "start " + node
 	if len(n.reachedBy(&s, id)) > 0 {
 		next = fmt.Sprintf("%s is running, so repair the link between it and %s", node, n.identity.Name)
 	}
 	return fmt.Sprintf("node %s alone has the newest writes of volume %q, and the witness elects no other: %s", node, volume, next)
-}
-
-// without returns a copy of ids with id removed.
-func without(ids []uint64, id uint64) []uint64 {
-	return slices.DeleteFunc(slices.Clone(ids), func(other uint64) bool { return other == id })
 }

@@ -95,3 +95,8 @@ func (v Voters) Spare(nodes []uint64, broken []BrokenLink) int {
 	search(nodes)
 	return best
 }
+
+// Without returns a copy of ids with id removed.
+func Without(ids []uint64, id uint64) []uint64 {
+	return slices.DeleteFunc(slices.Clone(ids), func(other uint64) bool { return other == id })
+}

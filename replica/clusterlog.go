@@ -1,0 +1,49 @@
+package replica
+
+import (
+	"context"
+
+	"trinas/replica/cluster"
+	"trinas/replica/group"
+	"trinas/replica/internal/catalog"
+	"trinas/replica/volume"
+)
+
+// clusterLog is the node as a catalog.Log. A witness has no log, and asks the data nodes instead.
+type clusterLog struct{ n *Node }
+
+func (l clusterLog) CatchUp(ctx context.Context) error {
+	if l.n.IsWitness() {
+		return l.n.mirror(ctx, true)
+	}
+	g := l.n.group(cluster.Group)
+	if g == nil { // the node is starting or stopping
+		return group.ErrClosed
+	}
+	return g.CatchUp(ctx)
+}
+
+func (l clusterLog) Commit(ctx context.Context, entry []byte) (index uint64, errno volume.Errno, err error) {
+	if l.n.IsWitness() {
+		return 0, 0, ErrWitness
+	}
+	g := l.n.group(cluster.Group)
+	if g == nil {
+		return 0, 0, group.ErrClosed
+	}
+	if index, errno, err = g.Propose(ctx, entry); err == nil {
+		err = g.AwaitApplied(ctx, index)
+	}
+	return index, errno, err
+}
+
+// openCatalog reads the cluster state from the disk. wrong holds the errors of the state files that
+// are damaged or missing.
+func (n *Node) openCatalog() (wrong []error, err error) {
+	m, wrong, err := cluster.Open(n.opt.Disk, n.identity.Name)
+	if err != nil {
+		return nil, err
+	}
+	n.cluster = catalog.New(m, clusterLog{n}, n.env.Closing())
+	return wrong, clearUnfinished(n.opt.Disk)
+}

@@ -1,0 +1,46 @@
+// Package call numbers the calls between nodes, so that the parts of a node cannot choose the same
+// number.
+//
+// It must never send or answer a call. Floor 3.
+package call
+
+import (
+	"errors"
+	"strings"
+
+	"trinas/replica/internal/verify"
+	"trinas/replica/transport"
+)
+
+// The first byte of a call is its kind. Never reuse a number. Package group has the kinds 1, 2, 4 to
+// 7, 16, 19, 20 and 24 (group/calls.go). The package that answers a call describes its format.
+const (
+	Status      = 3               // peers
+	Probe       = 8               // replica/peer_probe.go
+	Ask         = 9               // replica/peer_ask.go
+	Verify      = verify.CallKind // 10
+	Recall      = 11              // incarnation
+	Incarnation = 12              // incarnation
+	Loss        = 13              // incarnation
+	Address     = 14              // addresses
+	Snapshots   = 15              // images
+	State       = 17              // replica/witness_peers.go
+	Certify     = 18              // keys
+	Changes     = 21              // images
+	Named       = 22              // images
+	Closest     = 23              // images
+)
+
+// IsRemote reports whether err is the other node's reply to a call, and not a network failure.
+func IsRemote(err error) bool {
+	return errors.As(err, new(*transport.RemoteError))
+}
+
+// UnknownText begins the reply to a call that a node does not know. Every release uses these words,
+// and a newer node recognizes an older one by them: never change them.
+const UnknownText = "unknown call"
+
+// IsUnknown reports whether a call failed because the other node runs an older version.
+func IsUnknown(err error) bool {
+	return IsRemote(err) && strings.Contains(err.Error(), UnknownText)
+}

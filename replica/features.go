@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"trinas/replica/internal/status"
 	"trinas/replica/volume"
 )
 
@@ -33,39 +34,39 @@ const (
 // "not supported". The fields are part of the wire format, so each stays as long as a release
 // reads it.
 var features = [featureCount]struct {
-	name     string                            // for messages
-	inReport func(node uint64, r *report) bool // of a member
-	inJoin   func(r *joinRequest) bool         // nil: a node may join without the feature
+	name     string                                   // for messages
+	inReport func(node uint64, r *status.Report) bool // of a member
+	inJoin   func(r *joinRequest) bool                // nil: a node may join without the feature
 }{
-	featureRedirects:  {name: "changes to a move", inReport: func(_ uint64, r *report) bool { return r.Redirects }},
-	featureAddressLog: {name: "address changes", inReport: func(_ uint64, r *report) bool { return r.Addresses }},
-	featureKeyRenewal: {name: "key renewal", inReport: func(node uint64, r *report) bool { return r.Keys[node] != "" },
+	featureRedirects:  {name: "changes to a move", inReport: func(_ uint64, r *status.Report) bool { return r.Redirects }},
+	featureAddressLog: {name: "address changes", inReport: func(_ uint64, r *status.Report) bool { return r.Addresses }},
+	featureKeyRenewal: {name: "key renewal", inReport: func(node uint64, r *status.Report) bool { return r.Keys[node] != "" },
 		inJoin: func(r *joinRequest) bool { return r.Keys }},
 	featureSnapshots:  {name: "snapshots", inReport: opsVersion(volume.LayersOp)},
 	featureDisks:      {name: "disks over NBD", inReport: opsVersion(volume.DisksOp)},
 	featureExactOps:   {name: "exact operations", inReport: opsVersion(volume.ExactOp)},
-	featureReadLeases: {name: "read leases", inReport: func(_ uint64, r *report) bool { return r.Grants }},
-	featureWitnesses: {name: "witness", inReport: func(_ uint64, r *report) bool { return r.Witnesses },
+	featureReadLeases: {name: "read leases", inReport: func(_ uint64, r *status.Report) bool { return r.Grants }},
+	featureWitnesses: {name: "witness", inReport: func(_ uint64, r *status.Report) bool { return r.Witnesses },
 		inJoin: func(r *joinRequest) bool { return r.Witnesses }},
-	featureIndirectWrites: {name: "indirect writes", inReport: func(_ uint64, r *report) bool { return r.Receipts }},
-	featureQuotas: {name: "quotas", inReport: func(_ uint64, r *report) bool { return r.Quotas },
+	featureIndirectWrites: {name: "indirect writes", inReport: func(_ uint64, r *status.Report) bool { return r.Receipts }},
+	featureQuotas: {name: "quotas", inReport: func(_ uint64, r *status.Report) bool { return r.Quotas },
 		inJoin: func(r *joinRequest) bool { return r.Quotas }},
 	featureProtection: {name: "trash, restore points or mirrors", inReport: opsVersion(volume.TrashOp),
 		inJoin: func(r *joinRequest) bool { return r.Ops >= volume.TrashOp }},
 }
 
-func opsVersion(version int) func(uint64, *report) bool {
-	return func(_ uint64, r *report) bool { return r.Ops >= version }
+func opsVersion(version int) func(uint64, *status.Report) bool {
+	return func(_ uint64, r *status.Report) bool { return r.Ops >= version }
 }
 
 // announceFeatures sets the flags by which this node shows its features. reportKeys adds the keys.
-func (r *report) announceFeatures() {
+func announceFeatures(r *status.Report) {
 	r.Redirects, r.Addresses, r.Grants, r.Witnesses, r.Receipts = true, true, true, true, true
 	r.Quotas, r.Ops = true, volume.NewestOp
 }
 
 // shownBy reports whether a node's report shows the feature. An empty report shows none.
-func (f feature) shownBy(node uint64, r report) bool { return features[f].inReport(node, &r) }
+func (f feature) shownBy(node uint64, r status.Report) bool { return features[f].inReport(node, &r) }
 
 // allowsJoin reports whether a joining node has the feature, or need not have it.
 func (f feature) allowsJoin(r *joinRequest) bool {
@@ -87,7 +88,7 @@ func (n *Node) allSupport(id volume.ID, f feature) bool {
 	defer n.peerReports.mu.Unlock()
 	return !slices.ContainsFunc(s.DataNodes(slices.Concat(v.Replicas, v.Leaving)), func(node uint64) bool {
 		r := n.peerReports.by[node]
-		return node != n.id && (!f.shownBy(node, r) || r.connection != n.sessions.connection(node))
+		return node != n.id && (!f.shownBy(node, r) || n.peerReports.via[node].connection != n.sessions.connection(node))
 	})
 }
 
@@ -130,7 +131,7 @@ func (n *Node) requireEverywhere(ctx context.Context, f feature) error {
 
 // connectedWithout returns the connected nodes that lack a feature, or have no report in reports.
 // A node that is down does not block the feature.
-func (n *Node) connectedWithout(f feature, reports map[uint64]report) (ids []uint64) {
+func (n *Node) connectedWithout(f feature, reports map[uint64]status.Report) (ids []uint64) {
 	for id := range n.peers() {
 		if n.net.Connected(id) && !f.shownBy(id, reports[id]) {
 			ids = append(ids, id)

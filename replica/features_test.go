@@ -3,18 +3,20 @@ package replica
 import (
 	"encoding/json"
 	"testing"
+
+	"trinas/replica/internal/status"
 )
 
 // Goal: this version shows every feature, also after the trip over the wire, and a node that reports
 // nothing shows none.
 func TestFeatures(t *testing.T) {
-	own := report{Keys: map[uint64]string{7: "key"}}
-	own.announceFeatures()
+	own := status.Report{Keys: map[uint64]string{7: "key"}}
+	announceFeatures(&own)
 	raw, err := json.Marshal(own)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var received report
+	var received status.Report
 	if err := json.Unmarshal(raw, &received); err != nil {
 		t.Fatal(err)
 	}
@@ -25,7 +27,7 @@ func TestFeatures(t *testing.T) {
 		if !f.shownBy(7, received) {
 			t.Errorf("this version does not announce %s", features[f].name)
 		}
-		if f.shownBy(7, report{}) {
+		if f.shownBy(7, status.Report{}) {
 			t.Errorf("an empty report shows %s", features[f].name)
 		}
 	}

@@ -2,50 +2,17 @@ package replica
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
-
+	"trinas/replica/internal/status"
 	"trinas/replica/volume"
 )
-
-// Health summarizes how fit a node is to serve. It is "" if unknown, for example when the node's
-// agent is too old to report it.
-type Health string
-
-// The values of Health, from best to worst.
-const (
-	Healthy  Health = "Healthy"
-	Degraded Health = "Degraded" // the node serves, but is impaired
-	Unfit    Health = "Unfit"    // the node should lead no group and get no new work
-)
-
-// rank orders Health values, with 0 for the best. An unknown value counts as Healthy.
-func (h Health) rank() int {
-	return max(0, slices.Index([]Health{Healthy, Degraded, Unfit}, h))
-}
-
-// Machine is the host report: the state of the machine, which the surrounding program passes to
-// this node and through it to the others (Node.SetHostReport).
-type Machine struct {
-	Health Health  `json:"health"` // of the machine alone
-	Reason string  `json:"reason,omitempty"`
-	Busy   float64 `json:"busy"` // from 0 (idle) to 1 (CPUs or disks saturated)
-
-	// Problems are the machine's contribution to the cluster's verdict. They are sent together with
-	// the node's own problems.
-	Problems []Problem `json:"-"`
-
-	// Load holds the data for trinas load. The node forwards it without interpreting it.
-	Load json.RawMessage `json:"load,omitempty"`
-}
 
 // maxLoadBytes bounds Machine.Load.
 const maxLoadBytes = 1 << 20
@@ -53,11 +20,18 @@ const maxLoadBytes = 1 << 20
 // reportTTL is how long the last report of a connected but silent node stays valid.
 const reportTTL = 10 * time.Second
 
+// arrival describes how a report has reached this node.
+type arrival struct {
+	ahead      time.Duration // the sender's wall clock minus this node's
+	connection uint64        // the connection that carried the request (sessions.connection)
+}
+
 // peerReports holds the latest report of each node.
 type peerReports struct {
 	mu   sync.Mutex
 	own  Machine
-	by   map[uint64]report
+	by   map[uint64]status.Report
+	via  map[uint64]arrival
 	when map[uint64]time.Duration // arrival of each report, on the node's clock
 
 	silent map[uint64]bool          // nodes that timed out since their last report
@@ -107,7 +81,7 @@ func (n *Node) HostReports() []Told {
 }
 
 // storeReport stores a node's report, and drops the reports of nodes that are no longer members.
-func (n *Node) storeReport(node uint64, r report) {
+func (n *Node) storeReport(node uint64, r status.Report, via arrival) {
 	if len(r.Machine.Load) > maxLoadBytes {
 		r.Machine.Load = nil
 	}
@@ -118,11 +92,13 @@ func (n *Node) storeReport(node uint64, r report) {
 	n.peerReports.mu.Lock()
 	defer n.peerReports.mu.Unlock()
 	n.peerReports.by[node], n.peerReports.when[node] = r, n.opt.Clock()
+	n.peerReports.via[node] = via
 	delete(n.peerReports.silent, node)
 	for id := range n.peerReports.by {
 		if s.Node(id) == nil {
 			delete(n.peerReports.by, id)
 			delete(n.peerReports.when, id)
+			delete(n.peerReports.via, id)
 			delete(n.peerReports.silent, id)
 		}
 	}
@@ -142,12 +118,12 @@ func (n *Node) isSilent(node uint64) bool {
 }
 
 // recent returns a node's latest report if it is no older than reportTTL.
-func (n *Node) recent(node uint64) (r report, ok bool) {
+func (n *Node) recent(node uint64) (r status.Report, ok bool) {
 	n.peerReports.mu.Lock()
 	defer n.peerReports.mu.Unlock()
 	when, ok := n.peerReports.when[node]
 	if !ok || n.opt.Clock()-when > reportTTL {
-		return report{}, false
+		return status.Report{}, false
 	}
 	return n.peerReports.by[node], true
 }
@@ -166,7 +142,7 @@ func (n *Node) loadScore(node uint64) int {
 		r, _ := n.recent(node)
 		m = r.Machine
 	}
-	return 16*m.Health.rank() + int(8*min(max(m.Busy, 0), 1))
+	return 16*status.Rank(m.Health) + int(8*min(max(m.Busy, 0), 1))
 }
 
 // ownHealth returns this node's health and the reasons for it, based on the node's own state and on
@@ -175,28 +151,28 @@ func (n *Node) ownHealth() (Health, string) {
 	n.peerReports.mu.Lock()
 	machine := n.peerReports.own
 	n.peerReports.mu.Unlock()
-	j := judgement{health: Healthy}
+	j := status.Judgement{Health: Healthy}
 	if n.dismissed.Load() {
-		j.add(Unfit, "it was removed from the cluster")
+		j.Add(Unfit, "it was removed from the cluster")
 	} else if n.Err() != nil {
-		j.add(Unfit, "its log has failed")
+		j.Add(Unfit, "its log has failed")
 	}
 	if n.speed.isSlow() {
-		j.add(Unfit, "the disk of its log is slow")
+		j.Add(Unfit, "the disk of its log is slow")
 	}
 	if lack := n.lowSpaceText(); lack != "" {
-		j.add(Unfit, lack)
+		j.Add(Unfit, lack)
 	}
 	if n.IsWitness() {
 		if err := n.witness.Failure(); err != nil {
-			j.add(Unfit, "it cannot store its votes: "+err.Error())
+			j.Add(Unfit, "it cannot store its votes: "+err.Error())
 		}
 	}
 	if r := n.reachOf(cluster.Group); r.cutOff {
-		j.add(Unfit, fmt.Sprintf("it reaches %d of %d nodes that vote", len(r.reached), len(r.voters)))
+		j.Add(Unfit, fmt.Sprintf("it reaches %d of %d nodes that vote", len(r.reached), len(r.voters)))
 	}
 	if n.hasLostState() {
-		j.add(Degraded, "it has lost data that it had acknowledged, and has no vote until the others have brought it up to date")
+		j.Add(Degraded, "it has lost data that it had acknowledged, and has no vote until the others have brought it up to date")
 	}
 	n.mu.RLock()
 	broken := slices.Sorted(maps.Keys(n.broken))
@@ -204,42 +180,26 @@ func (n *Node) ownHealth() (Health, string) {
 	n.mu.RUnlock()
 	for _, id := range broken {
 		if id == cluster.Group {
-			j.add(Degraded, "its copy of the cluster's state has failed")
+			j.Add(Degraded, "its copy of the cluster's state has failed")
 			continue
 		}
 		if anew[id] != nil {
-			j.add(Degraded, fmt.Sprintf("its replica of volume %s is being rebuilt", n.cluster.VolumeName(id)))
+			j.Add(Degraded, fmt.Sprintf("its replica of volume %s is being rebuilt", n.cluster.VolumeName(id)))
 			continue
 		}
-		j.add(Degraded, fmt.Sprintf("its replica of volume %s has failed", n.cluster.VolumeName(id)))
+		j.Add(Degraded, fmt.Sprintf("its replica of volume %s has failed", n.cluster.VolumeName(id)))
 	}
 	for _, g := range n.groupList() {
 		if r := g.Resyncs(); r != nil && g.Volume != nil {
-			j.add(Degraded, fmt.Sprintf("its replica of volume %s is being brought up to date", g.Name))
+			j.Add(Degraded, fmt.Sprintf("its replica of volume %s is being brought up to date", g.Name))
 		}
 	}
-	j.add(machine.Health, machine.Reason)
-	return j.health, strings.Join(j.reasons, "; ")
+	j.Add(machine.Health, machine.Reason)
+	return j.Health, j.Reason()
 }
 
 func (n *Node) hasLostState() bool {
 	return withIncarnations(&n.incarnations, func(l *incarnationFile) bool { return len(l.Lost) > 0 })
-}
-
-// judgement collects the reasons why a node is not Healthy, and the worst Health among them.
-type judgement struct {
-	health  Health
-	reasons []string
-}
-
-func (j *judgement) add(h Health, reason string) {
-	if h.rank() == 0 {
-		return
-	}
-	if h.rank() > j.health.rank() {
-		j.health = h
-	}
-	j.reasons = append(j.reasons, cmp.Or(reason, "not told why"))
 }
 
 // healthOf returns a member's health and the reason for it, as far as this node knows.
@@ -267,12 +227,20 @@ func (n *Node) healthOf(m *cluster.Member) (Health, string) {
 	return r.Machine.Health, r.Machine.Reason
 }
 
+// ledVolume is a volume as its primary has reported it.
+type ledVolume struct {
+	VolumeStatus
+	primary uint64
+}
+
 // mergeVolumeReports merges the nodes' reports on the volumes that they lead. It uses the fresh reports
 // first. For the other connected nodes it uses reports no older than reportTTL, unless this node
 // knows a later term. It also returns, by node, the replicas that are out of service and the
 // reasons.
-func (n *Node) mergeVolumeReports(own report, fresh map[uint64]report) (all []VolumeStatus, failed map[string]map[volume.ID]string) {
-	all = slices.Clone(own.Leads)
+func (n *Node) mergeVolumeReports(own status.Report, fresh map[uint64]status.Report) (all []ledVolume, failed map[string]map[volume.ID]string) {
+	for _, v := range own.Leads {
+		all = append(all, ledVolume{v, n.id})
+	}
 	failed = map[string]map[volume.ID]string{n.identity.Name: own.Failed}
 	resyncs := map[string]map[volume.ID]group.ResyncStatus{n.identity.Name: own.Resyncs} // by node
 	for id := range n.peers() {
@@ -289,15 +257,14 @@ func (n *Node) mergeVolumeReports(own report, fresh map[uint64]report) (all []Vo
 				continue
 			}
 			v.Replicas = slices.Clone(v.Replicas) // do not modify the stored report
-			v.primary = id
-			all = append(all, v)
+			all = append(all, ledVolume{v, id})
 		}
 	}
 	// Two nodes may briefly both believe that they lead. The higher term wins.
-	slices.SortFunc(all, func(a, b VolumeStatus) int {
+	slices.SortFunc(all, func(a, b ledVolume) int {
 		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(b.Term, a.Term))
 	})
-	all = slices.CompactFunc(all, func(a, b VolumeStatus) bool { return a.ID == b.ID })
+	all = slices.CompactFunc(all, func(a, b ledVolume) bool { return a.ID == b.ID })
 	for _, v := range all {
 		for i := range v.Replicas {
 			if r, ok := resyncs[v.Replicas[i].Node][v.ID]; ok && v.Replicas[i].State == SyncTarget {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"trinas/replica/internal/readback"
+	"trinas/replica/internal/status"
 	"trinas/replica/text"
 	"trinas/replica/volume"
 )
@@ -97,14 +98,14 @@ func (h verifyHost) DamagedNodes() (nodes []uint64) {
 
 // damageProblems returns a problem for each damaged file. The verification of any volume repairs a
 // file that all volumes share.
-func (n *Node) damageProblems() (l problemList) {
+func (n *Node) damageProblems() (l status.Problems) {
 	all := n.knownDamage()
 	for _, d := range all[:min(len(all), maxDamageProblems)] {
 		anyVolume := "VOLUME"
 		if volumes := n.cluster.State().Volumes; len(volumes) > 0 {
 			anyVolume = volumes[0].Name
 		}
-		l.add(Warning, "file-damaged",
+		l.Add(Warning, "file-damaged",
 			fmt.Sprintf("run trinas verify %s --repair before that node restarts, and check its disk", cmp.Or(d.volume, anyVolume)),
 			"%s needs the file %s at its next start, and it is damaged: %s", n.identity.Name, d.Path, d.Cause)
 	}
@@ -117,7 +118,7 @@ func (n *Node) damageProblems() (l problemList) {
 		if len(lost) > 1 {
 			what += fmt.Sprintf(" and %d more", len(lost)-1)
 		}
-		l.add(severity, "data-lost", next, "the replica of volume %s on %s has lost data or checksums of %s", g.Name, n.identity.Name, what)
+		l.Add(severity, "data-lost", next, "the replica of volume %s on %s has lost data or checksums of %s", g.Name, n.identity.Name, what)
 	}
 	return l
 }

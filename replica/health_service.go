@@ -16,33 +16,6 @@ import (
 	"trinas/replica/volume"
 )
 
-// Service describes whether a volume can be used through this node. Clients check it before they
-// use the volume.
-type Service struct {
-	Cluster string    `json:"cluster"` // the cluster's id
-	ID      volume.ID `json:"id"`
-	Volume  string    `json:"volume"`
-	Primary string    `json:"primary"` // "" while this node knows no primary
-
-	// Serving is true if operations through this node are executed. Otherwise Reason explains why
-	// not. CutOff is true if waiting is pointless: this node has reached no majority of the
-	// volume's replicas for cutOffTime, and other nodes may well be serving the volume.
-	Serving bool   `json:"serving"`
-	CutOff  bool   `json:"cut_off"`
-	Reason  string `json:"reason,omitempty"`
-
-	// Health is this node's health. HealthReason explains why it is not Healthy.
-	Health       Health `json:"health"`
-	HealthReason string `json:"health_reason,omitempty"`
-
-	// Wait is set if this node's requests for the volume are not served. Serving may still be true.
-	Wait *Wait `json:"wait,omitempty"`
-
-	// Space is the volume's last known used and free space. It is zero until this node has learned
-	// it.
-	Space volume.Space `json:"space"`
-}
-
 // cutOffTime is how long a node may be without a majority before it reports that it is cut off. An
 // election, a peer's restart and the start of a whole cluster take less time.
 const cutOffTime = 10 * time.Second

@@ -5,7 +5,6 @@ import (
 	"strings"
 	"time"
 
-	"trinas/replica/cluster"
 	"trinas/replica/disk"
 	"trinas/replica/group"
 	"trinas/replica/internal/env"
@@ -238,26 +237,4 @@ func (n *Node) lowSpaceText() string {
 			n.opt.Disk.Path(".")))
 	}
 	return strings.Join(lacks, "; ")
-}
-
-// markOutOfSpace sets the Reason of each replica whose node is out of space, which explains why the
-// replica lags. Such a replica is shown as Outdated instead of SyncTarget.
-func (n *Node) markOutOfSpace(vs *VolumeStatus, s cluster.State) {
-	for i := range s.Nodes {
-		m := &s.Nodes[i]
-		lack := ""
-		if m.ID == n.id {
-			lack = n.lowSpaceText()
-		} else if r, ok := n.recent(m.ID); ok && n.net.Connected(m.ID) {
-			lack = r.Lack
-		}
-		for j := range vs.Replicas {
-			if r := &vs.Replicas[j]; lack != "" && r.Node == m.Name && r.State != Failed {
-				r.Reason = lack
-				if r.State == SyncTarget {
-					r.State = Outdated
-				}
-			}
-		}
-	}
 }

@@ -7,23 +7,14 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/group"
 	"trinas/replica/internal/quorum"
-	"trinas/replica/volume"
+	"trinas/replica/internal/status"
 )
 
-// groupReport is a leader's report on the configuration of its group.
-type groupReport struct {
-	Term   uint64        `json:"term"`
-	Voters quorum.Voters `json:"voters"`
-	// Lagging lists the members that are not UpToDate. It is set only for the cluster group, because
-	// report.Leads has the state of a volume's replicas.
-	Lagging []uint64 `json:"lagging,omitempty"`
-}
-
 // reportGroup describes a group that this node leads.
-func (n *Node) reportGroup(g *replica, st *group.Status) groupReport {
-	r := groupReport{Term: st.Term, Voters: g.Voters()}
+func (n *Node) reportGroup(g *replica, st *group.Status) status.GroupReport {
+	r := status.GroupReport{Term: st.Term, Voters: g.Voters()}
 	for _, id := range slices.Sorted(maps.Keys(st.Members)) {
-		if g.ID == cluster.Group && id != n.id && stateOf(st.Members[id]) != UpToDate {
+		if g.ID == cluster.Group && id != n.id && status.StateOf(st.Members[id]) != UpToDate {
 			r.Lagging = append(r.Lagging, id)
 		}
 	}
@@ -37,9 +28,9 @@ func (n *Node) reportGroup(g *replica, st *group.Status) groupReport {
 //  2. The local member's configuration, which is outdated while that member catches up.
 //  3. The cluster state. Only a witness or a node without a replica needs it, and only while the
 //     leader is unreachable or runs a release that reports no voters.
-func (n *Node) reportOnGroup(s *cluster.State, id uint64) (best groupReport) {
+func (n *Node) reportOnGroup(s *cluster.State, id uint64) (best status.GroupReport) {
 	if g := n.group(id); g != nil {
-		if best = (groupReport{Term: g.Term(), Voters: g.Voters()}); g.Leader() == n.id {
+		if best = (status.GroupReport{Term: g.Term(), Voters: g.Voters()}); g.Leader() == n.id {
 			return best
 		}
 	}
@@ -50,31 +41,9 @@ func (n *Node) reportOnGroup(s *cluster.State, id uint64) (best groupReport) {
 		}
 	}
 	if len(best.Voters.Incoming) == 0 {
-		best.Voters = quorum.Of(expectedVoters(s, id))
+		best.Voters = quorum.Of(status.ExpectedVoters(s, id))
 	}
 	return best
-}
-
-// expectedVoters returns the nodes that vote in a group, or will once they have caught up, according
-// to the cluster state. For the cluster group it predicts the result of nextStep.
-func expectedVoters(s *cluster.State, id uint64) (nodes []uint64) {
-	if v := s.VolumeByID(volume.ID(id)); v != nil {
-		return quorum.Voters{Incoming: v.Replicas, Outgoing: v.Leaving}.All()
-	}
-	var witness []uint64
-	for _, m := range s.Seated() {
-		switch {
-		case m.Lost != 0 || s.Emptied(m.ID):
-		case m.Witness:
-			witness = []uint64{m.ID}
-		default:
-			nodes = append(nodes, m.ID)
-		}
-	}
-	if len(nodes)%2 == 0 {
-		nodes = append(nodes, witness...)
-	}
-	return nodes
 }
 
 // reach describes which voters of a group this node is connected to.

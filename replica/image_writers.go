@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"trinas/replica/internal/call"
+	"trinas/replica/internal/status"
 )
 
 // When an image is activated, the primary decides which of its other writers keep it. The source of
@@ -143,7 +144,7 @@ func (n *Node) awaitContact(ctx context.Context, writers []uint16) error {
 
 // adoptSilence marks a node as long silent if another data node reports it as such. This applies
 // only if this node has tried to reach it and has never had an answer.
-func (n *Node) adoptSilence(node uint64, reports map[uint64]report) {
+func (n *Node) adoptSilence(node uint64, reports map[uint64]status.Report) {
 	for from, r := range reports {
 		if n.isWitness(from) || !slices.Contains(r.Silent, node) || !n.net.Tried(node) {
 			continue

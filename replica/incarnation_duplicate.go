@@ -10,14 +10,6 @@ import (
 // ErrTwice means that another machine runs as this node and has been running for longer.
 var ErrTwice = errors.New("another machine runs as this same node")
 
-// Twice describes a node that runs on two machines, for example after a machine was cloned with its
-// data directory.
-type Twice struct {
-	Older   string    `json:"older"`   // the host that continues as the node
-	Younger string    `json:"younger"` // the host that was rejected and has stopped
-	Seen    time.Time `json:"seen"`
-}
-
 // twiceShown is how long the status reports a duplicate. The report expires by time because the
 // rejected instance stops and is not heard from again.
 const twiceShown = time.Hour

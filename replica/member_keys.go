@@ -10,6 +10,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/env"
+	"trinas/replica/internal/status"
 	"trinas/replica/transport"
 )
 
@@ -120,7 +121,7 @@ func (n *Node) renewed(own transport.Identity, s *cluster.State) (transport.Iden
 
 // reportKeys adds the known keys, the CA's fingerprint, the expiry of this node's certificate and
 // the wall-clock time to a report.
-func (n *Node) reportKeys(r *report) {
+func (n *Node) reportKeys(r *status.Report) {
 	own := n.own.Load()
 	r.Keys, r.Authority, r.CertificateEnds = own.Keys, n.authority.facts(own.CA).fingerprint, n.ownCertificate.facts(own.Cert).ends
 	r.WallClock = n.opt.WallClock().UnixNano()

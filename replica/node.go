@@ -16,6 +16,7 @@ import (
 	"trinas/replica/group"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/env"
+	"trinas/replica/internal/status"
 	"trinas/replica/volume"
 	"trinas/replica/wal"
 )
@@ -165,7 +166,7 @@ func openNode(opt Options) (*Node, error) {
 
 		reopening:    make(chan func()),
 		done:         make(chan struct{}),
-		peerReports:  peerReports{by: map[uint64]report{}, when: map[uint64]time.Duration{}, silent: map[uint64]bool{}},
+		peerReports:  peerReports{via: map[uint64]arrival{}, by: map[uint64]status.Report{}, when: map[uint64]time.Duration{}, silent: map[uint64]bool{}},
 		speed:        slowLog{every: opt.Heartbeat},
 		identityLock: make(chan struct{}, 1),
 		changes:      group.NewChanges(opt.Clock()),

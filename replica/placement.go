@@ -11,6 +11,7 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/quorum"
+	"trinas/replica/internal/status"
 	"trinas/replica/volume"
 )
 
@@ -194,12 +195,12 @@ func placeCommand(v *cluster.Volume, from, to uint64) cluster.Command {
 
 // reports returns a function that gathers the other nodes' reports on its first call and caches
 // them.
-func (n *Node) reports(ctx context.Context) func() map[uint64]report {
-	return sync.OnceValue(func() map[uint64]report { return n.gatherReports(ctx, leaderWait, leaderWait) })
+func (n *Node) reports(ctx context.Context) func() map[uint64]status.Report {
+	return sync.OnceValue(func() map[uint64]status.Report { return n.gatherReports(ctx, leaderWait, leaderWait) })
 }
 
 // choose returns the best node to take over the replica of v on node from, or 0 if there is none.
-func (n *Node) choose(s cluster.State, v *cluster.Volume, from uint64, reports func() map[uint64]report) uint64 {
+func (n *Node) choose(s cluster.State, v *cluster.Volume, from uint64, reports func() map[uint64]status.Report) uint64 {
 	for _, id := range n.placementCandidates(s, v, from) {
 		if n.cleared(id, v.ID, reports()) {
 			return id
@@ -211,7 +212,7 @@ func (n *Node) choose(s cluster.State, v *cluster.Volume, from uint64, reports f
 // cleared reports whether a node that is not a replica of a volume has removed the remains of any
 // failed replica of it. A node with such remains could not distinguish a new assignment from its
 // old one, and the move to that node would never finish.
-func (n *Node) cleared(id uint64, v volume.ID, reports map[uint64]report) bool {
+func (n *Node) cleared(id uint64, v volume.ID, reports map[uint64]status.Report) bool {
 	r, answered := reports[id]
 	if id == n.id {
 		r, answered = n.ownReport(), true
@@ -296,7 +297,7 @@ func (n *Node) MoveVolume(ctx context.Context, name, from, to string) error {
 }
 
 // isUpToDate reports whether a node's replica of a volume is UpToDate.
-func (n *Node) isUpToDate(id volume.ID, node string, reports map[uint64]report) bool {
+func (n *Node) isUpToDate(id volume.ID, node string, reports map[uint64]status.Report) bool {
 	for _, v := range n.status(reports).Volumes {
 		if v.ID == id {
 			return slices.ContainsFunc(v.Replicas, func(r ReplicaStatus) bool { return r.Node == node && r.State == UpToDate })

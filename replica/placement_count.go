@@ -8,6 +8,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/status"
 	"trinas/replica/volume"
 )
 
@@ -91,12 +92,12 @@ func (n *Node) resize(ctx context.Context, v *cluster.Volume, replicas []uint64)
 
 // newcomers returns the nodes that are fit to hold an additional replica of v and have no remains
 // of an earlier one, best first.
-func (n *Node) newcomers(s cluster.State, v *cluster.Volume, reports map[uint64]report) []uint64 {
+func (n *Node) newcomers(s cluster.State, v *cluster.Volume, reports map[uint64]status.Report) []uint64 {
 	return slices.DeleteFunc(n.eligibleNodes(s, v), func(id uint64) bool { return !n.cleared(id, v.ID, reports) })
 }
 
 // upToDate returns the nodes whose replica of v is UpToDate, with the leader first.
-func (n *Node) upToDate(v *cluster.Volume, reports map[uint64]report) (ids []uint64) {
+func (n *Node) upToDate(v *cluster.Volume, reports map[uint64]status.Report) (ids []uint64) {
 	for _, vs := range n.status(reports).Volumes {
 		if vs.ID != v.ID {
 			continue

@@ -8,6 +8,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/status"
 	"trinas/replica/volume"
 )
 
@@ -63,7 +64,7 @@ func (n *Node) repairUnderReplicatedVolumes(ctx context.Context, s cluster.State
 	}
 }
 
-func (n *Node) repairUnderReplicatedVolume(ctx context.Context, s cluster.State, v *cluster.Volume, fresh map[uint64]report) {
+func (n *Node) repairUnderReplicatedVolume(ctx context.Context, s cluster.State, v *cluster.Volume, fresh map[uint64]status.Report) {
 	l, now := n.missingReplicas[v.ID], n.opt.Clock()
 	busy, away := n.rebuildActivity(s, v, fresh)
 	if busy {
@@ -98,7 +99,7 @@ func (n *Node) repairUnderReplicatedVolume(ctx context.Context, s cluster.State,
 // rebuildActivity checks whether a rebuild of the missing replica of v may be in progress. busy is true if a
 // member is rebuilding it, or is connected but has not answered and so may be. away lists the
 // unreachable members that once held a replica of v.
-func (n *Node) rebuildActivity(s cluster.State, v *cluster.Volume, fresh map[uint64]report) (busy bool, away []uint64) {
+func (n *Node) rebuildActivity(s cluster.State, v *cluster.Volume, fresh map[uint64]status.Report) (busy bool, away []uint64) {
 	for _, m := range s.Seated() {
 		if slices.Contains(v.Replicas, m.ID) || m.Witness {
 			continue

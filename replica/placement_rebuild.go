@@ -16,6 +16,7 @@ import (
 	"trinas/replica/disk"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/quorum"
+	"trinas/replica/internal/status"
 	"trinas/replica/volume"
 )
 
@@ -224,7 +225,6 @@ func (n *Node) mayRebuild(ctx context.Context, v *cluster.Volume, failed, discar
 			other = append(other, r.Node) // being rebuilt on that node
 		}
 	}
-	t := st.tally(&vs, n.id)
 	switch {
 	case here && !failed:
 		return fmt.Errorf("the replica of volume %q on node %s is not out of service: trinas verify finds what is damaged in it, and repairs it", v.Name, n.identity.Name)
@@ -238,9 +238,10 @@ func (n *Node) mayRebuild(ctx context.Context, v *cluster.Volume, failed, discar
 		return fmt.Errorf("volume %q lacks a replica: rebuild that one first (trinas volume rebuild, on its node)", v.Name)
 	case !here && !v.UnderReplicated():
 		return fmt.Errorf("node %q has no replica of volume %q, which lacks none (see trinas status)", n.identity.Name, v.Name)
-	case here && !t.voters.HasMajority(t.current):
-		return fmt.Errorf("volume %q would be left without a majority that has everything: %d of its other replicas are UpToDate (%s), and %d are needed; "+
-			"bring the others up first (trinas status)", v.Name, len(t.current), orNobody(st.namesOf(t.current)), quorum.Majority(len(t.voters.All())))
+	case here:
+		if err := status.CheckRebuild(&st, &vs, n.id); err != nil {
+			return err
+		}
 	}
 	room, _ := n.freeSpaceOn(n.id)
 	if !discard && room < vs.UsedBytes {

@@ -14,12 +14,8 @@ import (
 // A quota is part of the cluster's state. The primary enforces it where it checks for free space
 // (group/space.go), so Apply does not depend on it, and clients see a volume that is full.
 
-const (
-	// MinQuotaBytes is the smallest quota. A smaller one is most likely a size without its unit.
-	MinQuotaBytes = 4 << 20
-	// nearQuotaPercent is where health warns, as it does for a node's file system.
-	nearQuotaPercent = 85
-)
+// MinQuotaBytes is the smallest quota. A smaller one is most likely a size without its unit.
+const MinQuotaBytes = 4 << 20
 
 // SetQuota limits a volume's used space to quotaBytes, rounded down to whole blocks. 0 removes the
 // limit. Unless force is set, it refuses a quota that the volume has already reached. The quota is
@@ -71,26 +67,4 @@ func (n *Node) checkBelowQuota(ctx context.Context, id volume.ID, quotaBytes uin
 			text.Bytes(used), text.Bytes(quotaBytes))
 	}
 	return nil
-}
-
-// atQuota reports whether the volume is full because of its quota.
-func (v *VolumeStatus) atQuota() bool {
-	return v.Full && v.QuotaBytes > 0 && v.UsedBytes+volume.MaxIOBytes > v.QuotaBytes
-}
-
-// nextQuota is the next step for a volume that is at or near its quota.
-func (v *VolumeStatus) nextQuota() string {
-	return fmt.Sprintf("delete files or snapshots (trinas df %s), or raise the quota (trinas volume set %[1]s --quota SIZE)", v.Name)
-}
-
-// addSpace reports a volume that is full or near its quota.
-func (l *problemList) addSpace(v *VolumeStatus) {
-	switch {
-	case v.atQuota():
-		l.add(Critical, "volume-full", v.nextQuota(), "volume %s has reached its quota of %s", v.Name, text.Bytes(v.QuotaBytes))
-	case v.Full:
-		l.add(Critical, "volume-full", nextFreeSpace, "volume %s is full", v.Name)
-	case v.QuotaBytes > 0 && v.UsedBytes >= v.QuotaBytes/100*nearQuotaPercent:
-		l.add(Warning, "volume-near-quota", v.nextQuota(), "volume %s uses more than %d %% of its quota of %s", v.Name, nearQuotaPercent, text.Bytes(v.QuotaBytes))
-	}
 }

@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"trinas/replica/internal/status"
 	"trinas/replica/volume"
 )
 
@@ -21,25 +21,9 @@ import (
 // time.
 
 const (
-	// WaitLimit is how long a request may take before it is reported. A failover takes less.
-	WaitLimit = 5 * time.Second
-
 	delayLook   = 500 * time.Millisecond
 	reasonEvery = 2 * time.Second
 )
-
-// Wait reports that one node's requests for one volume are unanswered or are being refused.
-type Wait struct {
-	Node   string    `json:"node"`
-	Volume string    `json:"volume"`
-	Since  time.Time `json:"since"`
-	// Requests counts the requests unanswered for WaitLimit or longer. Clients that were told to
-	// retry are not counted.
-	Requests int    `json:"requests"`
-	Refused  bool   `json:"refused,omitempty"` // writes get ENOSPC
-	Reason   string `json:"reason"`
-	Next     string `json:"next"`
-}
 
 // delays tracks how long this node's requests wait.
 type delays struct {
@@ -150,10 +134,10 @@ func (r *requests) look(now time.Duration) (since time.Duration, count int) {
 
 func (n *Node) lookAtDelays(ctx context.Context) {
 	var waits []Wait
-	status := sync.OnceValue(func() *Status { return new(n.Status(ctx)) })
+	current := sync.OnceValue(func() *Status { return new(n.Status(ctx)) })
 	n.delays.volumes.Range(func(id, value any) bool {
 		r := value.(*requests)
-		if n.lookAtVolume(id.(volume.ID), r, status); r.since != 0 {
+		if n.lookAtVolume(id.(volume.ID), r, current); r.since != 0 {
 			waits = append(waits, r.wait)
 		}
 		return true
@@ -162,7 +146,7 @@ func (n *Node) lookAtDelays(ctx context.Context) {
 	n.delays.waits.Store(&waits)
 }
 
-func (n *Node) lookAtVolume(id volume.ID, r *requests, status func() *Status) {
+func (n *Node) lookAtVolume(id volume.ID, r *requests, current func() *Status) {
 	now, state := n.opt.Clock(), n.cluster.State()
 	since, count := r.look(now)
 	if state.VolumeByID(id) == nil && len(r.closed) == 0 && r.since == 0 {
@@ -171,7 +155,7 @@ func (n *Node) lookAtVolume(id volume.ID, r *requests, status func() *Status) {
 	}
 	// QEMU pauses a guest on ENOSPC and sends no further requests. A refusal therefore counts for
 	// as long as the volume stays full.
-	if r.refused.first != 0 && now-r.refused.last > waitingKept && now-r.explained >= reasonEvery && !status().volume(id).Full {
+	if r.refused.first != 0 && now-r.refused.last > waitingKept && now-r.explained >= reasonEvery && !status.IsFull(current(), id) {
 		r.refused.first = 0
 	}
 	refused := since == 0 && r.refused.first != 0
@@ -190,59 +174,11 @@ func (n *Node) lookAtVolume(id volume.ID, r *requests, status func() *Status) {
 		return
 	}
 	if began || refused != r.wait.Refused || now-r.explained >= reasonEvery {
-		r.wait.Reason, r.wait.Next = status().explainWait(id, refused)
+		r.wait.Reason, r.wait.Next = status.ExplainWait(current(), id, refused)
 		r.explained = now
 	}
 	r.wait.Requests, r.wait.Refused = count, refused
 	if began {
 		n.log.Error("requests are not served", "event", "guests-wait", "volume", r.wait.Volume, "reason", r.wait.Reason, "next", r.wait.Next)
 	}
-}
-
-// volume returns a volume's status, or an empty status if there is no such volume.
-func (st *Status) volume(id volume.ID) *VolumeStatus {
-	if i := slices.IndexFunc(st.Volumes, func(v VolumeStatus) bool { return v.ID == id }); i >= 0 {
-		return &st.Volumes[i]
-	}
-	return &VolumeStatus{}
-}
-
-// explainWait returns the most likely reason why this node's requests for a volume are not served,
-// and the next step for the admin.
-func (st *Status) explainWait(id volume.ID, refused bool) (reason, next string) {
-	v := st.volume(id)
-	t, fullIDs := st.tally(v, 0), st.fullNodes(v)
-	full := st.namesOf(fullIDs)
-	switch primary := st.node(v.Primary); {
-	case refused && v.atQuota():
-		return "the volume has reached its quota", v.nextQuota()
-	case refused:
-		return "the volume is full", nextFreeSpace
-	case t.voters.HasMajority(fullIDs):
-		return "no space is left on " + strings.Join(full, ", "), nextFreeSpace
-	case v.Primary == "":
-		return st.explainNoPrimary(v)
-	case linkInUse(primary).State.Faulty():
-		return fmt.Sprintf("the link to the primary, %s, %s", v.Primary, linkText(linkInUse(primary).State)), nextNetwork
-	case t.spare < 0 && len(full) > 0:
-		return "a majority of the replicas has to store each write, and " + t.explain(),
-			"free some space on " + strings.Join(full, ", ") + ", and start the nodes that are down"
-	case t.spare < 0:
-		return "a majority of the replicas has to store each write, and " + t.explain(),
-			"start the nodes that are down, and let a resync finish: trinas status shows its progress"
-	case primary.HealthReason != "":
-		return fmt.Sprintf("the primary, %s, does not answer in time: %s", v.Primary, primary.HealthReason), "see trinas load, and the journal on " + v.Primary
-	}
-	return fmt.Sprintf("the primary, %s, does not answer in time, and no fault is known", v.Primary),
-		"look for a slow disk or network with trinas load, and see the journal on " + v.Primary
-}
-
-// fullNodes returns the nodes of a volume that report that they accept no new data.
-func (st *Status) fullNodes(v *VolumeStatus) (ids []uint64) {
-	for _, r := range v.Replicas {
-		if slices.ContainsFunc(st.Health.Problems, func(p Problem) bool { return p.Check == checkNodeFull && strings.HasPrefix(p.Text, r.Node+" ") }) {
-			ids = append(ids, st.node(r.Node).ID)
-		}
-	}
-	return ids
 }

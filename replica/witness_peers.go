@@ -79,20 +79,6 @@ func witnessMay(kind byte) bool {
 	return false
 }
 
-// forWitness removes the names of guests and files from a report that is sent to a witness.
-func (r *report) forWitness() {
-	r.Machine.Load = nil
-	for i := range r.Leads {
-		r.Leads[i].Verify = nil
-	}
-}
-
-// dropUntrustedFields removes the fields that a witness is not trusted with from a report that it has sent.
-// By reporting members and their keys, a witness could otherwise get any node admitted.
-func (r *report) dropUntrustedFields(id uint64) {
-	r.Leads, r.Groups, r.Waits, r.Members, r.Keys = nil, nil, nil, nil, map[uint64]string{id: r.Keys[id]}
-}
-
 func (n *Node) answerState(ctx context.Context, req, reply []byte) ([]byte, error) {
 	var asked stateAsked
 	if err := json.Unmarshal(req[1:], &asked); err != nil {

@@ -1,4 +1,4 @@
-package replica
+package status
 
 import (
 	"fmt"
@@ -41,7 +41,7 @@ func statusOf(nodes string) *Status {
 			v.voters.Incoming = append(v.voters.Incoming, id)
 		}
 	}
-	st.clusterMembers = expectedVoters(&s, cluster.Group)
+	st.clusterMembers = ExpectedVoters(&s, cluster.Group)
 	st.cluster.Voters = quorum.Of(st.clusterMembers)
 	return st
 }
@@ -72,7 +72,7 @@ func TestMargin(t *testing.T) {
 		if st.findMargins(); st.Margin.String() != want {
 			t.Errorf("%s: %q, want %q", nodes, st.Margin, want)
 		}
-		refused := slices.ContainsFunc(st.Nodes, func(n NodeStatus) bool { return len(st.stopBlockers(n.ID)) > 0 })
+		refused := slices.ContainsFunc(st.Nodes, func(n NodeStatus) bool { return len(StopBlockers(st, n.ID)) > 0 })
 		if refused != (st.Margin.MayFail == 0) {
 			t.Errorf("%s: %q, but ok-to-stop refuses a node: %t", nodes, st.Margin, refused)
 		}
@@ -100,7 +100,7 @@ func TestStopBlockers_Permanent(t *testing.T) {
 		"UUL": {Volume: "v", Reason: "the replica of volume v on n3 is not up to date"},
 		"UUS": {Volume: "v", Reason: "n3 is out of space"},
 	} {
-		if got := statusOf(nodes).stopBlockers(1); !slices.Equal(got, []Blocker{want}) {
+		if got := StopBlockers(statusOf(nodes), 1); !slices.Equal(got, []Blocker{want}) {
 			t.Errorf("%s: %#v, want %#v", nodes, got, want)
 		}
 	}

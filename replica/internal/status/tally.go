@@ -1,6 +1,7 @@
-package replica
+package status
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -85,14 +86,6 @@ func (st *Status) damageOf(v *VolumeStatus, n *NodeStatus) string {
 	return ""
 }
 
-// replicaOn returns the replica on a node. Its state is Unknown if the volume lists none there.
-func (v *VolumeStatus) replicaOn(node string) ReplicaStatus {
-	if i := slices.IndexFunc(v.Replicas, func(r ReplicaStatus) bool { return r.Node == node }); i >= 0 {
-		return v.Replicas[i]
-	}
-	return ReplicaStatus{Node: node, State: Unknown}
-}
-
 // tally is the result of counting a group's members.
 type tally struct {
 	voters  quorum.Voters
@@ -167,19 +160,13 @@ func (t tally) explain() string {
 	return strings.Join(parts, ", and ")
 }
 
-// nodeByID returns a node's status. A node that has left the cluster may still be a voter for a
-// moment, and is then reported as not connected.
-func (st *Status) nodeByID(id uint64) *NodeStatus {
-	if i := slices.IndexFunc(st.Nodes, func(n NodeStatus) bool { return n.ID == id }); i >= 0 {
-		return &st.Nodes[i]
+// CheckRebuild returns an error unless a majority of a volume's voters has every write without the
+// replica on node.
+func CheckRebuild(st *Status, v *VolumeStatus, node uint64) error {
+	t := st.tally(v, node)
+	if t.voters.HasMajority(t.current) {
+		return nil
 	}
-	return &NodeStatus{ID: id, Name: fmt.Sprintf("node %d", id)}
-}
-
-// namesOf returns the names of nodes.
-func (st *Status) namesOf(ids []uint64) (names []string) {
-	for _, id := range ids {
-		names = append(names, st.nodeByID(id).Name)
-	}
-	return names
+	return fmt.Errorf("volume %q would be left without a majority that has everything: %d of its other replicas are UpToDate (%s), and %d are needed; "+
+		"bring the others up first (trinas status)", v.Name, len(t.current), cmp.Or(strings.Join(st.namesOf(t.current), ", "), "none"), quorum.Majority(len(t.voters.All())))
 }

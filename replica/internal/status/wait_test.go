@@ -1,4 +1,4 @@
-package replica
+package status
 
 import (
 	"strings"
@@ -23,9 +23,9 @@ func TestExplainWait_FullNodes(t *testing.T) {
 				{Node: "n1", State: UpToDate}, {Node: "n10", State: Outdated}, {Node: "n2", State: Outdated}}}},
 		}
 		for _, name := range c.full {
-			st.Health.Problems = append(st.Health.Problems, Problem{Check: checkNodeFull, Text: name + " accepts no new data: its disk is full"})
+			st.node(name).full = true
 		}
-		if reason, next := st.explainWait(7, false); !strings.Contains(reason, c.reason) || !strings.Contains(next, c.next) {
+		if reason, next := ExplainWait(&st, 7, false); !strings.Contains(reason, c.reason) || !strings.Contains(next, c.next) {
 			t.Errorf("with %v full: %q; next: %q", c.full, reason, next)
 		}
 	}

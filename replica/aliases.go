@@ -1,0 +1,62 @@
+package replica
+
+import (
+	"time"
+
+	"trinas/replica/internal/status"
+)
+
+// The types of the status are defined in internal/status.
+type (
+	Status        = status.Status
+	ClusterStatus = status.ClusterStatus
+	NodeStatus    = status.NodeStatus
+	LogStatus     = status.LogStatus
+	VolumeStatus  = status.VolumeStatus
+	ReplicaStatus = status.ReplicaStatus
+	ReplicaState  = status.ReplicaState
+	LostNode      = status.LostNode
+	Split         = status.Split
+	Twice         = status.Twice
+	Margin        = status.Margin
+	Blocker       = status.Blocker
+	ClusterHealth = status.ClusterHealth
+	Verdict       = status.Verdict
+	Problem       = status.Problem
+	Health        = status.Health
+	Machine       = status.Machine
+	Service       = status.Service
+	Wait          = status.Wait
+)
+
+// The values of Health, from best to worst.
+const (
+	Healthy  = status.Healthy
+	Degraded = status.Degraded
+	Unfit    = status.Unfit
+)
+
+// The values of Verdict, from best to worst.
+const (
+	OK       = status.OK
+	Warning  = status.Warning
+	Critical = status.Critical
+)
+
+// The values of ReplicaState.
+const (
+	UpToDate   = status.UpToDate
+	SyncTarget = status.SyncTarget
+	Outdated   = status.Outdated
+	Failed     = status.Failed
+	Unknown    = status.Unknown
+)
+
+// RoleWitness is the role of a replica without data.
+const RoleWitness = status.RoleWitness
+
+// WaitLimit is how long a request may take before it is reported.
+const WaitLimit = status.WaitLimit
+
+// ClockText formats a clock's offset from the time that most nodes show.
+func ClockText(off time.Duration) string { return status.ClockText(off) }

@@ -6,6 +6,7 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/group"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/datadir"
 	"trinas/replica/volume"
 )
 
@@ -45,5 +46,5 @@ func (n *Node) openCatalog() (wrong []error, err error) {
 		return nil, err
 	}
 	n.cluster = catalog.New(m, clusterLog{n}, n.env.Closing())
-	return wrong, clearUnfinished(n.opt.Disk)
+	return wrong, datadir.ClearUnfinished(n.opt.Disk)
 }

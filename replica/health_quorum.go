@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
-	"trinas/replica/group"
-
 	"trinas/replica/disk"
+	"trinas/replica/group"
+	"trinas/replica/internal/datadir"
 	"trinas/replica/volume"
 )
 
@@ -18,7 +18,6 @@ import (
 // lost, so it must survive a restart. It is saved when a primary is lost, and periodically. The
 // saved time can be too early by up to touchEvery.
 const (
-	touchFile  = "touched.json"
 	touchEvery = 10 * time.Minute
 )
 
@@ -36,7 +35,7 @@ type lastQuorumContact struct {
 // unknown.
 func (n *Node) openTouched() {
 	at := map[uint64]int64{}
-	if raw, err := disk.ReadFile(n.opt.Disk, touchFile); err == nil && json.Unmarshal(raw, &at) != nil {
+	if raw, err := disk.ReadFile(n.opt.Disk, datadir.LastQuorumFile); err == nil && json.Unmarshal(raw, &at) != nil {
 		at = map[uint64]int64{}
 	}
 	n.lastQuorumContact.at, n.lastQuorumContact.saved, n.lastQuorumContact.kept = at, time.Now(), at[cluster.Group]
@@ -80,7 +79,7 @@ func (n *Node) saveTouched() {
 	t.saved, t.kept = time.Now(), t.at[cluster.Group]
 	t.mu.Unlock()
 	if err == nil {
-		err = disk.ReplaceFile(n.opt.Disk, touchFile, raw)
+		err = disk.ReplaceFile(n.opt.Disk, datadir.LastQuorumFile, raw)
 	}
 	if err != nil {
 		n.log.Debug("cannot note when a majority was last in touch", "err", err)

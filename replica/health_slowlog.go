@@ -3,6 +3,8 @@ package replica
 import (
 	"sync"
 	"time"
+
+	"trinas/replica/internal/datadir"
 )
 
 // A node whose log disk is slow must not lead, because every write to its volumes would wait for
@@ -102,9 +104,9 @@ func (n *Node) watchLog() {
 	case changed && slow:
 		n.log.Warn("the log's disk is slow: this node hands over its primaries and takes no new ones; "+
 			"check the disk that holds the data directory", "event", "log-slow",
-			"path", n.opt.Disk.Path(logDir), "slower_than", slowSync)
+			"path", n.opt.Disk.Path(datadir.LogDir), "slower_than", slowSync)
 	case changed:
-		n.log.Info("the log's disk is fast again", "event", "log-fast", "path", n.opt.Disk.Path(logDir))
+		n.log.Info("the log's disk is fast again", "event", "log-fast", "path", n.opt.Disk.Path(datadir.LogDir))
 	}
 	if !slow {
 		return

@@ -7,6 +7,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/group"
+	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
 	"trinas/replica/volume"
 )
@@ -74,7 +75,7 @@ func (n *Node) measureFreeSpace() {
 // measureLog fills in the log's fields of s. A log device may be much smaller than the data device,
 // so it does not limit the reported free space as long as the log can continue.
 func (n *Node) measureLog(s *freeSpace) {
-	s.log = n.spaceOf(n.opt.Disk.Sub(logDir))
+	s.log = n.spaceOf(n.opt.Disk.Sub(datadir.LogDir))
 	s.logBytes, s.logFull = s.log.FreeBytes, n.wal.Cramped()
 	switch {
 	case s.log.CopyOnWrite: // an existing segment reserves no space for overwrites
@@ -223,7 +224,7 @@ func (n *Node) lowSpaceText() string {
 	}
 	if s.logFull && (s.separateLog() || len(lacks) == 0) {
 		lacks = append(lacks, fmt.Sprintf("the disk of its log is full: %d MiB are free below %s; free %d MiB there",
-			s.log.FreeBytes>>20, n.opt.Disk.Path(logDir), max(n.opt.ReserveBytes, 3*uint64(n.opt.SegmentBytes))>>20))
+			s.log.FreeBytes>>20, n.opt.Disk.Path(datadir.LogDir), max(n.opt.ReserveBytes, 3*uint64(n.opt.SegmentBytes))>>20))
 	}
 	if s.overflowBytes > 0 {
 		lacks = append(lacks, fmt.Sprintf("%d MiB of changes are in the log and wait for free space below %s",

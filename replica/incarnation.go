@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 
 	"trinas/replica/disk"
+	"trinas/replica/internal/datadir"
 )
 
 // This file detects a data directory that was restored from a backup or from a disk snapshot.
@@ -28,8 +29,6 @@ import (
 // log's last index would not be enough either, because the restored log grows past it.
 
 const (
-	// incarnationsFile stores the incarnationFile.
-	incarnationsFile   = "lives.json"
 	incarnationsFormat = 1
 	// maxIncarnations is the number of incarnations whose IDs are kept. Older incarnations are assumed to
 	// be this directory's.
@@ -46,7 +45,7 @@ type incarnation struct {
 	ID     uint64 `json:"id"`
 }
 
-// incarnationFile is the content of incarnationsFile.
+// incarnationFile is the content of datadir.IncarnationsFile.
 type incarnationFile struct {
 	Format int    `json:"format"`
 	First  uint64 `json:"first"` // sequence number of IDs[0]
@@ -150,16 +149,16 @@ func (k *incarnationStore) open(fsys disk.FS) error {
 	k.disk, k.saving = fsys, make(chan struct{}, 1)
 	none := incarnationFile{Format: incarnationsFormat, First: 1}
 	k.incarnationFile = none
-	raw, err := disk.ReadFile(fsys, incarnationsFile)
+	raw, err := disk.ReadFile(fsys, datadir.IncarnationsFile)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		return fmt.Errorf("read this node's incarnations: %w", err)
-	case hasWrongChecksum(raw):
+	case datadir.HasWrongChecksum(raw):
 	case json.Unmarshal(raw, &k.incarnationFile) != nil || k.incarnationFile.First == 0:
 		k.incarnationFile = none
 	case k.incarnationFile.Format != incarnationsFormat:
-		return fmt.Errorf("%s has format %d, this version knows %d: install the trinas version that wrote it", fsys.Path(incarnationsFile), k.incarnationFile.Format, incarnationsFormat)
+		return fmt.Errorf("%s has format %d, this version knows %d: install the trinas version that wrote it", fsys.Path(datadir.IncarnationsFile), k.incarnationFile.Format, incarnationsFormat)
 	}
 	return k.change(func(l *incarnationFile) { l.begin() })
 }
@@ -180,10 +179,10 @@ func (k *incarnationStore) change(do func(*incarnationFile)) error {
 	do(&next)
 	raw, err := json.Marshal(next)
 	if err == nil {
-		err = disk.ReplaceFile(k.disk, incarnationsFile, addChecksum(append(raw, '\n')))
+		err = disk.ReplaceFile(k.disk, datadir.IncarnationsFile, datadir.AddChecksum(append(raw, '\n')))
 	}
 	if err != nil {
-		return fmt.Errorf("write %s: %w", k.disk.Path(incarnationsFile), err)
+		return fmt.Errorf("write %s: %w", k.disk.Path(datadir.IncarnationsFile), err)
 	}
 	k.mu.Lock()
 	k.incarnationFile = next

@@ -9,11 +9,11 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"trinas/replica/cluster"
-
 	"go.etcd.io/raft/v3/raftpb"
 
+	"trinas/replica/cluster"
 	"trinas/replica/disk"
+	"trinas/replica/internal/datadir"
 	"trinas/replica/transport"
 )
 
@@ -87,7 +87,7 @@ func TestLives_OnDisk(t *testing.T) {
 		return nil
 	})
 	for range 2 {
-		if err := k.meet(3, incarnation{5, 55}, nil); !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), incarnationsFile) {
+		if err := k.meet(3, incarnation{5, 55}, nil); !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), datadir.IncarnationsFile) {
 			t.Errorf("a full disk: %v", err)
 		}
 	}
@@ -98,7 +98,7 @@ func TestLives_OnDisk(t *testing.T) {
 		t.Errorf("after a loss of power: %+v", again.incarnationFile)
 	}
 	for text, want := range map[string]string{"{": "", "": "", `{"format":9,"first":1,"ids":[1]}`: "format 9"} {
-		if err := disk.ReplaceFile(mem.FS(), incarnationsFile, []byte(text)); err != nil {
+		if err := disk.ReplaceFile(mem.FS(), datadir.IncarnationsFile, []byte(text)); err != nil {
 			t.Fatal(err)
 		}
 		k := &incarnationStore{}

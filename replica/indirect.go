@@ -1,6 +1,9 @@
 package replica
 
-import "trinas/replica/volume"
+import (
+	"trinas/replica/internal/datadir"
+	"trinas/replica/volume"
+)
 
 // A version without indirect writes (volume/plan.go) cannot read a log that contains indirect
 // entries. A node therefore writes none while an upgrade may still be rolled back, and marks its
@@ -9,13 +12,13 @@ import "trinas/replica/volume"
 // allowsIndirectWrites reports whether this node's replica may use indirect writes, which store large data once
 // instead of in both the log and the volume.
 func (n *Node) allowsIndirectWrites(id volume.ID) bool {
-	return !n.opt.LogAll && (n.own.Load().Format == indirectEntriesFormat || n.allSupport(id, featureIndirectWrites))
+	return !n.opt.LogAll && (n.own.Load().Format == datadir.IndirectEntriesFormat || n.allSupport(id, featureIndirectWrites))
 }
 
 // enableIndirectFormat prepares the data directory for indirect entries. It returns once the directory has
 // a format that older versions refuse to open.
 func (n *Node) enableIndirectFormat() error {
-	if n.own.Load().Format == indirectEntriesFormat {
+	if n.own.Load().Format == datadir.IndirectEntriesFormat {
 		return nil
 	}
 	select {
@@ -25,8 +28,8 @@ func (n *Node) enableIndirectFormat() error {
 		return ErrClosed
 	}
 	next := *n.own.Load()
-	next.Format = indirectEntriesFormat
-	if err := next.save(n.opt.Disk); err != nil {
+	next.Format = datadir.IndirectEntriesFormat
+	if err := next.Save(n.opt.Disk); err != nil {
 		return err
 	}
 	n.own.Store(&next)

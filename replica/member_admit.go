@@ -44,7 +44,7 @@ func (n *Node) admit(ctx context.Context, remote net.Addr, raw []byte) ([]byte, 
 	before := n.cluster.State()
 	// Sign once as a trial, with the ID that the node would get, so that a key that cannot be
 	// signed does not use up the token.
-	if _, err := transport.SignNode([]byte(before.CA), []byte(before.CAKey), []byte(r.CSR), before.NextNode, n.identity.transport().Cluster, n.opt.WallClock()); err != nil {
+	if _, err := transport.SignNode([]byte(before.CA), []byte(before.CAKey), []byte(r.CSR), before.NextNode, n.identity.Transport().Cluster, n.opt.WallClock()); err != nil {
 		return nil, fmt.Errorf("sign the node's key: %w", err)
 	}
 	reach, cancel := context.WithTimeout(ctx, reachTimeout)
@@ -73,7 +73,7 @@ func (n *Node) admit(ctx context.Context, remote net.Addr, raw []byte) ([]byte, 
 	if t == nil || s.Node(t.Node) == nil {
 		return nil, fmt.Errorf("node %q was removed meanwhile: try again", r.Name)
 	}
-	cert, err := transport.SignNode([]byte(s.CA), []byte(s.CAKey), []byte(r.CSR), t.Node, n.identity.transport().Cluster, n.opt.WallClock())
+	cert, err := transport.SignNode([]byte(s.CA), []byte(s.CAKey), []byte(r.CSR), t.Node, n.identity.Transport().Cluster, n.opt.WallClock())
 	if err != nil {
 		return nil, fmt.Errorf("sign the node's key: %w", err)
 	}

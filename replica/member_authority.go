@@ -23,7 +23,7 @@ func (n *Node) RenewKeys(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("the cluster's keys cannot be renewed yet: %w", err)
 	}
-	ca, caKey, err := transport.NewCA(n.identity.transport().Cluster, n.identity.ClusterName, n.opt.WallClock())
+	ca, caKey, err := transport.NewCA(n.identity.Transport().Cluster, n.identity.ClusterName, n.opt.WallClock())
 	if err != nil {
 		return err
 	}

@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
-
 	"trinas/replica/disk"
+	"trinas/replica/internal/datadir"
 	"trinas/replica/transport"
 )
 
-// removedFile records that this node was removed from its cluster.
+// datadir.RemovedFile records that this node was removed from its cluster.
 //
 // A node that was removed while it was down does not know of its removal. Two such nodes could form
 // the old cluster again and serve its data. So any member that a removed node reaches notifies it
@@ -27,7 +27,6 @@ import (
 // evicted as lost (member_survive.go) may only have been unreachable. If they have formed a
 // majority since their eviction, they keep running. Both sides have then acknowledged writes, and
 // an admin must choose between them.
-const removedFile = "removed.json"
 
 // farewell is the removal notice that is sent to a former member.
 type farewell struct {
@@ -82,8 +81,8 @@ func (e *RemovedError) Next() string {
 }
 
 // wasRemoved returns a *RemovedError if the data directory records that its node was removed.
-func wasRemoved(fsys disk.FS, id identity) error {
-	raw, err := disk.ReadFile(fsys, removedFile)
+func wasRemoved(fsys disk.FS, id datadir.Identity) error {
+	raw, err := disk.ReadFile(fsys, datadir.RemovedFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -92,7 +91,7 @@ func wasRemoved(fsys disk.FS, id identity) error {
 		err = json.Unmarshal(raw, &e.farewell)
 	}
 	if err != nil {
-		return fmt.Errorf("read %s, which says that this node was removed from its cluster: %w", fsys.Path(removedFile), err)
+		return fmt.Errorf("read %s, which says that this node was removed from its cluster: %w", fsys.Path(datadir.RemovedFile), err)
 	}
 	return e
 }
@@ -169,7 +168,7 @@ func (n *Node) hadMajoritySinceEviction(teller uint64, fork int64) bool {
 	return false
 }
 
-// dismiss withdraws this node from all its groups, then records the removal in removedFile, and
+// dismiss withdraws this node from all its groups, then records the removal in datadir.RemovedFile, and
 // makes the process exit.
 func (n *Node) dismiss(e *RemovedError) {
 	n.dismissed.Store(true)
@@ -179,7 +178,7 @@ func (n *Node) dismiss(e *RemovedError) {
 	}
 	raw, err := json.Marshal(e.farewell)
 	if err == nil {
-		err = disk.ReplaceFile(n.opt.Disk, removedFile, raw)
+		err = disk.ReplaceFile(n.opt.Disk, datadir.RemovedFile, raw)
 	}
 	if err != nil {
 		n.log.Debug("cannot note that this node was removed; it will be told again", "err", err)

@@ -8,7 +8,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
-
+	"trinas/replica/internal/datadir"
 	"trinas/replica/transport"
 )
 
@@ -19,17 +19,17 @@ func Init(opt Options, clusterName, nodeName string) (token string, err error) {
 	if err := errors.Join(checkName("cluster", clusterName), checkName("node", nodeName)); err != nil {
 		return "", err
 	}
-	if err := unused(opt); err != nil {
+	if err := datadir.CheckUnused(opt.Disk); err != nil {
 		return "", err
 	}
 	if err := checkAdvertise(opt.Advertise); err != nil {
 		return "", err
 	}
-	if err := prepare(opt); err != nil {
-		return "", undo(opt, err)
+	if err := datadir.Prepare(opt.Disk, opt.Witness, opt.SegmentBytes, opt.Log); err != nil {
+		return "", datadir.Undo(opt.Disk, err)
 	}
 	if token, err = makeCluster(opt, clusterName, nodeName); err != nil {
-		return "", undo(opt, err)
+		return "", datadir.Undo(opt.Disk, err)
 	}
 	return token, nil
 }
@@ -58,7 +58,7 @@ func makeCluster(opt Options, clusterName, nodeName string) (token string, err e
 	}}); err != nil {
 		return "", fmt.Errorf("write the cluster's state: %w", err)
 	}
-	err = identity{Format: identityFormat, Cluster: id.String(), ClusterName: clusterName, Node: cluster.FirstNode,
-		Name: nodeName, CA: string(ca), Cert: string(cert), Key: string(key)}.commit(opt)
+	err = datadir.Identity{Format: datadir.FormatOf(false), Subnet: opt.Subnet, Cluster: id.String(), ClusterName: clusterName, Node: cluster.FirstNode,
+		Name: nodeName, CA: string(ca), Cert: string(cert), Key: string(key)}.Commit(opt.Disk)
 	return text, err
 }

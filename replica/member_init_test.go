@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/replica/internal/datadir"
 )
 
 // Goal: an empty data directory, one of another node, one of a newer format and one without its log
@@ -39,18 +40,18 @@ func TestOpen_RefusesWrongDirectories(t *testing.T) {
 	other.Name = "b"
 	refused("another node's", other, `"a"`, `"b"`, "node.name")
 
-	raw, err := disk.ReadFile(opt.Disk, identityFile)
+	raw, err := disk.ReadFile(opt.Disk, datadir.IdentityFile)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := disk.ReplaceFile(opt.Disk, identityFile, addChecksum([]byte(`{"format": 2}`))); err != nil {
+	if err := disk.ReplaceFile(opt.Disk, datadir.IdentityFile, datadir.AddChecksum([]byte(`{"format": 2}`))); err != nil {
 		t.Fatal(err)
 	}
 	refused("newer format", opt, "format 2", "install")
-	if err := disk.ReplaceFile(opt.Disk, identityFile, raw); err != nil {
+	if err := disk.ReplaceFile(opt.Disk, datadir.IdentityFile, raw); err != nil {
 		t.Fatal(err)
 	}
-	if err := opt.Disk.RemoveAll(logDir); err != nil {
+	if err := opt.Disk.RemoveAll(datadir.LogDir); err != nil {
 		t.Fatal(err)
 	}
 	refused("no log", opt, "log", "missing")
@@ -63,13 +64,13 @@ func TestOpen_Orphan(t *testing.T) {
 	if _, err := Init(opt, "office", "a"); err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(opt.Disk.MkdirAll("lost+found"), opt.Disk.Remove(identityFile)); err != nil {
+	if err := errors.Join(opt.Disk.MkdirAll("lost+found"), opt.Disk.Remove(datadir.IdentityFile)); err != nil {
 		t.Fatal(err)
 	}
 	_, openErr := Open(opt)
 	_, initErr := Init(opt, "office", "a")
 	for what, err := range map[string]error{"open": openErr, "init": initErr} {
-		if err == nil || errors.Is(err, ErrNoIdentity) || !strings.Contains(err.Error(), "trinas rescue") || !strings.Contains(err.Error(), identityFile) {
+		if err == nil || errors.Is(err, ErrNoIdentity) || !strings.Contains(err.Error(), "trinas rescue") || !strings.Contains(err.Error(), datadir.IdentityFile) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}

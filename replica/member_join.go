@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
-	"trinas/replica/volume"
-
+	"trinas/replica/internal/datadir"
 	"trinas/replica/transport"
+	"trinas/replica/volume"
 )
 
 // joinFormat is the version of joinRequest and joinAnswer. Both sides of a join must use the same
@@ -70,7 +70,7 @@ func Join(ctx context.Context, opt Options, nodeName, addr, token string) error 
 	if err := checkName("node", nodeName); err != nil {
 		return err
 	}
-	if err := unused(opt); err != nil {
+	if err := datadir.CheckUnused(opt.Disk); err != nil {
 		return err
 	}
 	if err := checkAdvertise(opt.Advertise); err != nil {
@@ -83,15 +83,15 @@ func Join(ctx context.Context, opt Options, nodeName, addr, token string) error 
 	if err != nil {
 		return err
 	}
-	if err := prepare(opt); err != nil {
-		return undo(opt, err)
+	if err := datadir.Prepare(opt.Disk, opt.Witness, opt.SegmentBytes, opt.Log); err != nil {
+		return datadir.Undo(opt.Disk, err)
 	}
 	id, err := askToJoin(ctx, opt, nodeName, addr, secret, fingerprint)
 	if err != nil {
-		return undo(opt, fmt.Errorf("join through %s: %w", addr, err))
+		return datadir.Undo(opt.Disk, fmt.Errorf("join through %s: %w", addr, err))
 	}
-	if err := id.commit(opt); err != nil {
-		return undo(opt, err)
+	if err := id.Commit(opt.Disk); err != nil {
+		return datadir.Undo(opt.Disk, err)
 	}
 	return nil
 }
@@ -105,28 +105,28 @@ func splitToken(token string) (secret, fingerprint string, err error) {
 	return parts[1], parts[2], nil
 }
 
-func askToJoin(ctx context.Context, opt Options, nodeName, addr, secret, fingerprint string) (identity, error) {
+func askToJoin(ctx context.Context, opt Options, nodeName, addr, secret, fingerprint string) (datadir.Identity, error) {
 	key, csr, err := transport.NewKey()
 	if err != nil {
-		return identity{}, err
+		return datadir.Identity{}, err
 	}
 	request, err := json.Marshal(joinRequest{Format: joinFormatOf(opt.Witness), Version: opt.Version, Secret: secret, Name: nodeName,
 		Address: opt.Advertise, CSR: string(csr), Time: time.Now().UnixNano(), Keys: true, Witnesses: true, Quotas: true, Ops: volume.NewestOp, Witness: opt.Witness})
 	if err != nil {
-		return identity{}, err
+		return datadir.Identity{}, err
 	}
 	raw, err := opt.RequestJoin(ctx, addr, fingerprint, request)
 	if err != nil {
-		return identity{}, err
+		return datadir.Identity{}, err
 	}
 	var a joinAnswer
 	if err := json.Unmarshal(raw, &a); err != nil {
-		return identity{}, fmt.Errorf("decode its answer: %w: install the same version of trinas on both nodes", err)
+		return datadir.Identity{}, fmt.Errorf("decode its answer: %w: install the same version of trinas on both nodes", err)
 	}
-	id := identity{Format: identityFormatOf(opt.Witness), Witness: opt.Witness, Cluster: a.Cluster, ClusterName: a.ClusterName, Node: a.Node,
+	id := datadir.Identity{Format: datadir.FormatOf(opt.Witness), Witness: opt.Witness, Subnet: opt.Subnet, Cluster: a.Cluster, ClusterName: a.ClusterName, Node: a.Node,
 		Name: nodeName, CA: a.CA, Cert: a.Cert, Key: string(key), Peers: a.Peers, Keys: a.Keys}
-	if err := id.transport().Validate(); err != nil {
-		return identity{}, fmt.Errorf("its answer is inconsistent: %w", err)
+	if err := id.Transport().Validate(); err != nil {
+		return datadir.Identity{}, fmt.Errorf("its answer is inconsistent: %w", err)
 	}
 	return id, nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
+	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/status"
 	"trinas/replica/transport"
@@ -79,7 +80,7 @@ func (n *Node) updateIdentity() error {
 	next.Keys = n.keysKnown(own, &s)
 	renew := s.CA != "" && (s.CA != own.CA || n.ownCertificate.facts(own.Cert).ends.Sub(now) < transport.NodeLife/2)
 	if renew {
-		id, err := n.renewed(own.transport(), &s)
+		id, err := n.renewed(own.Transport(), &s)
 		if err != nil {
 			return err
 		}
@@ -98,10 +99,10 @@ func (n *Node) updateIdentity() error {
 			return err
 		}
 	}
-	if err := next.save(n.opt.Disk); err != nil {
+	if err := next.Save(n.opt.Disk); err != nil {
 		return err
 	}
-	if err := n.net.SetIdentity(next.transport()); err != nil {
+	if err := n.net.SetIdentity(next.Transport()); err != nil {
 		return fmt.Errorf("use the node's new certificate: %w", err)
 	}
 	n.own.Store(&next)
@@ -130,7 +131,7 @@ func (n *Node) reportKeys(r *status.Report) {
 // keysKnown returns the key fingerprints of all nodes known to this node. A recorded key is never
 // replaced. The keys of former members are kept too, up to maxKeys keys in total, so that a former
 // member that returns can be notified of its removal.
-func (n *Node) keysKnown(own *identity, s *cluster.State) map[uint64]string {
+func (n *Node) keysKnown(own *datadir.Identity, s *cluster.State) map[uint64]string {
 	keys := map[uint64]string{}
 	maps.Copy(keys, s.Keys)
 	maps.Copy(keys, own.Keys)

@@ -10,9 +10,10 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/replica/internal/datadir"
 )
 
-const movedObject = volumesDir + "/7/objects/0/1"
+const movedObject = datadir.VolumesDir + "/7/objects/0/1"
 
 func noProgress(int64, int64) {}
 
@@ -30,7 +31,7 @@ func nodeToMove(t *testing.T, fsys disk.FS, content []byte, off int64) {
 		t.Fatal(err)
 	}
 	_, err = f.WriteAt(content, off)
-	for _, dir := range []string{volumesDir + "/7", volumesDir, "."} {
+	for _, dir := range []string{datadir.VolumesDir + "/7", datadir.VolumesDir, "."} {
 		err = errors.Join(err, fsys.SyncDir(dir))
 	}
 	if err := errors.Join(err, f.Truncate(2*off+int64(len(content))), f.Sync(), f.Close()); err != nil {
@@ -53,7 +54,7 @@ func TestMove_CutShort(t *testing.T) {
 	content := bytes.Repeat([]byte("guest"), 2000)
 	usable := func(fsys disk.FS) bool {
 		t.Helper()
-		if _, err := readIdentity(fsys); errors.Is(err, ErrNoIdentity) {
+		if _, err := datadir.ReadIdentity(fsys); errors.Is(err, ErrNoIdentity) {
 			return false
 		}
 		got, err := disk.ReadFile(fsys, movedObject)
@@ -99,7 +100,7 @@ func TestMove_CutShort(t *testing.T) {
 func TestMove_Sparse(t *testing.T) {
 	from, to := disk.OS(t.TempDir()), disk.OS(t.TempDir())
 	const off = 64 << 20
-	content := bytes.Repeat([]byte{7}, copyBufferBytes+5)
+	content := bytes.Repeat([]byte{7}, 1<<20+5)
 	nodeToMove(t, from, content, off)
 	if err := moveNode(from, to); err != nil {
 		t.Fatal(err)

@@ -11,19 +11,20 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/volume"
 	"trinas/replica/wal"
 )
 
-// surviveFile records a forced recovery that is in progress.
+// datadir.SurviveFile records a forced recovery that is in progress.
 //
 // A forced recovery lets one node continue without the others, when most nodes are permanently lost
 // or hold data that the admin wants to discard. The admin must request it (Survive), because no
 // node can distinguish a lost peer from an unreachable one. Data that only the lost nodes had is
 // lost. The steps are:
 //
-//  1. The decision is written to surviveFile. From then on it is carried out, despite any crash.
+//  1. The decision is written to datadir.SurviveFile. From then on it is carried out, despite any crash.
 //  2. Each group that has lost its majority is reopened without the lost members
 //     (group/forceconfig.go). A volume's active images are fenced before it accepts changes
 //     (member_survivefence.go).
@@ -34,9 +35,8 @@ import (
 //
 // The cluster state marks the nodes as lost (cluster.Member.Lost, cluster.State.Removed). If such a
 // node returns, every member notifies it of its eviction (member_evicted.go).
-const surviveFile = "survive.json"
 
-// survival is the content of surviveFile.
+// survival is the content of datadir.SurviveFile.
 type survival struct {
 	Lost   []uint64 `json:"lost"`   // IDs of the lost nodes
 	Groups []uint64 `json:"groups"` // groups that are forced to continue without them
@@ -46,19 +46,19 @@ type survival struct {
 
 // openSurvival loads the forced recovery that the previous run left unfinished, if there is one.
 func (n *Node) openSurvival() error {
-	raw, err := disk.ReadFile(n.opt.Disk, surviveFile)
+	raw, err := disk.ReadFile(n.opt.Disk, datadir.SurviveFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	s := &survival{}
-	if err == nil && hasWrongChecksum(raw) {
+	if err == nil && datadir.HasWrongChecksum(raw) {
 		err = errors.New("its checksum does not match; keep this node stopped, and copy its volumes with trinas rescue")
 	}
 	if err == nil {
 		err = json.Unmarshal(raw, s)
 	}
 	if err != nil {
-		return fmt.Errorf("read %s, which lists the lost nodes: %w", n.opt.Disk.Path(surviveFile), err)
+		return fmt.Errorf("read %s, which lists the lost nodes: %w", n.opt.Disk.Path(datadir.SurviveFile), err)
 	}
 	n.survival.Store(s)
 	return n.clearForcedLosses(s)
@@ -99,10 +99,10 @@ func (n *Node) leftOut(group uint64) func(id uint64) bool {
 func (n *Node) saveSurvival(s *survival) error {
 	raw, err := json.Marshal(s)
 	if err == nil {
-		err = disk.ReplaceFile(n.opt.Disk, surviveFile, addChecksum(raw))
+		err = disk.ReplaceFile(n.opt.Disk, datadir.SurviveFile, datadir.AddChecksum(raw))
 	}
 	if err != nil {
-		return fmt.Errorf("write %s: %w", n.opt.Disk.Path(surviveFile), err)
+		return fmt.Errorf("write %s: %w", n.opt.Disk.Path(datadir.SurviveFile), err)
 	}
 	n.survival.Store(s)
 	return nil
@@ -215,7 +215,7 @@ func (n *Node) endSurvival(state cluster.State, s *survival) {
 	if n.survival.Load() != s {
 		return
 	}
-	if err := n.opt.Disk.Remove(surviveFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := n.opt.Disk.Remove(datadir.SurviveFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		n.log.Debug("cannot record that the lost nodes are removed; retrying", "err", err)
 		return
 	}

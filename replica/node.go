@@ -15,24 +15,12 @@ import (
 	"trinas/replica/disk"
 	"trinas/replica/group"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/status"
 	"trinas/replica/volume"
 	"trinas/replica/wal"
 )
-
-// Directories and files in a data directory, in addition to the file of replica/cluster.
-const (
-	logDir       = "log"     // replica/wal
-	volumesDir   = "volumes" // replica/volume: one directory per volume ID, in 16 hex digits
-	identityFile = "node.json"
-)
-
-// VolumeDir returns the path of a volume's directory within a data directory.
-func VolumeDir(id volume.ID) string { return fmt.Sprintf("%s/%016x", volumesDir, uint64(id)) }
-
-// LogDir is the path of the log's directory within a data directory.
-const LogDir = logDir
 
 // Node is this machine's part of the cluster: its log, replicas and connections. Open starts it,
 // HandOver transfers its leaderships to other nodes, and Close stops it.
@@ -41,8 +29,8 @@ type Node struct {
 	env      *env.Env
 	opt      Options
 	log      *slog.Logger
-	identity identity                 // as of startup, without keys and certificates
-	own      atomic.Pointer[identity] // with the current keys and certificates (updateIdentity)
+	identity datadir.Identity                 // as of startup, without keys and certificates
+	own      atomic.Pointer[datadir.Identity] // with the current keys and certificates (updateIdentity)
 	// identityLock is held while node.json is changed or a witness stores a cluster state. It is a
 	// channel and not a mutex because the disk may block.
 	identityLock chan struct{}
@@ -127,16 +115,16 @@ type Node struct {
 func Open(opt Options) (*Node, error) {
 	opt = opt.withDefaults()
 	n, err := openNode(opt)
-	if disk.IsNoSpace(err) && disk.DropBallast(opt.Disk.Sub(logDir)) {
+	if disk.IsNoSpace(err) && disk.DropBallast(opt.Disk.Sub(datadir.LogDir)) {
 		return openNode(opt)
 	}
 	return n, err
 }
 
 func openNode(opt Options) (*Node, error) {
-	id, err := readIdentity(opt.Disk)
+	id, err := datadir.ReadIdentity(opt.Disk)
 	if errors.Is(err, ErrNoIdentity) {
-		if err := noOrphan(opt.Disk); err != nil {
+		if err := datadir.CheckNoOrphan(opt.Disk); err != nil {
 			return nil, withReplaceAdvice(err, "NAME")
 		}
 		return nil, err
@@ -194,16 +182,16 @@ func openNode(opt Options) (*Node, error) {
 
 // open starts the node's components in boot order. stop undoes it.
 func (n *Node) open() error {
-	there, err := wal.Exists(n.opt.Disk.Sub(logDir))
+	there, err := wal.Exists(n.opt.Disk.Sub(datadir.LogDir))
 	if err != nil || !there {
 		return withReplaceAdvice(fmt.Errorf("the log %s is missing (%v): without it this node could lose acknowledged writes; "+
-			"mount its file system, or move it back", n.opt.Disk.Path(logDir), cmp.Or(err, errors.New("no segment is there"))), n.identity.Name)
+			"mount its file system, or move it back", n.opt.Disk.Path(datadir.LogDir), cmp.Or(err, errors.New("no segment is there"))), n.identity.Name)
 	}
 	wrong, err := n.openCatalog()
 	if err != nil {
 		return err
 	}
-	n.wal, err = wal.Open(n.opt.Disk.Sub(logDir), wal.Options{
+	n.wal, err = wal.Open(n.opt.Disk.Sub(datadir.LogDir), wal.Options{
 		SegmentBytes: n.opt.SegmentBytes, CacheBytes: n.opt.LogCacheBytes, QueueBytes: n.opt.ReceivedBytes,
 		OnSync: func(took time.Duration, bytes, _ int) {
 			n.speed.synced(took, n.opt.Clock())

@@ -12,16 +12,16 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
+	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
 )
 
 const (
-	addressesFile   = "addresses.json"
 	addressesFormat = 1
 	maxHints        = 4 // per node
 )
 
-// savedAddresses is the content of addressesFile. If the file is lost, the hints must be learned
+// savedAddresses is the content of datadir.AddressesFile. If the file is lost, the hints must be learned
 // again; nothing else depends on it.
 type savedAddresses struct {
 	Format int                 `json:"format"`
@@ -62,7 +62,7 @@ type foundAt struct{ at, instead string }
 func (a *addressBook) open(fsys disk.FS) {
 	a.disk, a.wake, a.moved = fsys, make(chan struct{}, 1), make(chan struct{}, 1)
 	a.told, a.found, a.refused, a.untold = map[uint64]string{}, map[uint64]foundAt{}, map[uint64]time.Time{}, map[uint64]bool{}
-	if raw, err := disk.ReadFile(fsys, addressesFile); err != nil || json.Unmarshal(raw, &a.saved) != nil || a.saved.Format != addressesFormat {
+	if raw, err := disk.ReadFile(fsys, datadir.AddressesFile); err != nil || json.Unmarshal(raw, &a.saved) != nil || a.saved.Format != addressesFormat {
 		a.saved = savedAddresses{Format: addressesFormat}
 	}
 	if a.saved.Hints == nil {
@@ -90,13 +90,13 @@ func (a *addressBook) save() error {
 		return nil
 	}
 	if err == nil {
-		err = disk.ReplaceFile(a.disk, addressesFile, append(raw, '\n'))
+		err = disk.ReplaceFile(a.disk, datadir.AddressesFile, append(raw, '\n'))
 	}
 	if err != nil {
 		a.mu.Lock()
 		a.dirty = true
 		a.mu.Unlock()
-		return fmt.Errorf("write %s: %w", a.disk.Path(addressesFile), err)
+		return fmt.Errorf("write %s: %w", a.disk.Path(datadir.AddressesFile), err)
 	}
 	return nil
 }

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
-	"trinas/replica/disk"
 	"trinas/replica/internal/call"
 )
 
@@ -188,44 +187,4 @@ func certificateExpiry(text string) time.Time {
 		return time.Time{}
 	}
 	return cert.NotAfter
-}
-
-// Membership describes a node as recorded in its data directory, whether or not its agent is
-// running. Members and Volumes are as of the last local checkpoint of the cluster state, or as of
-// the time the node joined.
-type Membership struct {
-	Cluster         string // name
-	Node            string // name
-	ID              uint64
-	Witness         bool
-	CertificateEnds time.Time
-	Members         []cluster.Member // includes this node once it has heard from the cluster
-	Volumes         []cluster.Volume
-	Removed         *RemovedError // set if the node has learned that it was removed
-}
-
-// Inspect reads a data directory without opening the node. It returns ErrNoIdentity if the
-// directory belongs to no node.
-func Inspect(fsys disk.FS) (Membership, error) {
-	id, err := readIdentity(fsys)
-	if errors.Is(err, ErrNoIdentity) {
-		if err := noOrphan(fsys); err != nil {
-			return Membership{}, err
-		}
-	}
-	if err != nil {
-		return Membership{}, err
-	}
-	out := Membership{Cluster: id.ClusterName, Node: id.Name, ID: id.Node, Witness: id.Witness, CertificateEnds: certificateExpiry(id.Cert), Members: id.Peers}
-	if err := wasRemoved(fsys, id); err != nil && !errors.As(err, &out.Removed) {
-		return out, err
-	}
-	m, _, err := cluster.Open(fsys, id.Name)
-	if err != nil {
-		return out, err
-	}
-	if s := m.State(); len(s.Nodes) > 0 {
-		out.Members, out.Volumes = s.Nodes, s.Volumes
-	}
-	return out, nil
 }

@@ -9,7 +9,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
-
+	"trinas/replica/internal/datadir"
 	"trinas/replica/volume"
 )
 
@@ -121,7 +121,7 @@ func (n *Node) openVolume(info cluster.Volume) error {
 	}
 	// Sync VolumeDir too. The previous process may have stopped between renaming a checkpoint and
 	// syncing the directory, and the log is truncated based on that checkpoint.
-	for _, dir := range []string{VolumeDir(info.ID), volumesDir, "."} {
+	for _, dir := range []string{VolumeDir(info.ID), datadir.VolumesDir, "."} {
 		if err := n.opt.Disk.SyncDir(dir); err != nil {
 			return fmt.Errorf("make the replica: %w", err)
 		}

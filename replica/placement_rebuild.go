@@ -15,6 +15,7 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/internal/status"
 	"trinas/replica/volume"
@@ -27,7 +28,6 @@ import (
 // drives the whole procedure. It stores its progress on disk (rebuildFile), so that the rebuild
 // resumes after a crash.
 const (
-	rebuildsDir = "rebuild" // one subdirectory per rebuild, named as in volumesDir
 	rebuildFile = "stage"
 	rebuildOld  = "old" // the old replica's files, kept until the new one is complete
 	stageLeave  = "leave"
@@ -49,12 +49,12 @@ type rebuild struct {
 	ending bool // the old copy is being removed
 }
 
-func rebuildDir(id volume.ID) string { return fmt.Sprintf("%s/%016x", rebuildsDir, uint64(id)) }
+func rebuildDir(id volume.ID) string { return fmt.Sprintf("%s/%016x", datadir.RebuildsDir, uint64(id)) }
 
 // loadRebuilds loads the rebuilds that were in progress when the node last stopped. It must run
 // before openVolumes.
 func (n *Node) loadRebuilds() error {
-	names, err := n.opt.Disk.List(rebuildsDir)
+	names, err := n.opt.Disk.List(datadir.RebuildsDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("look for replicas that are being rebuilt: %w", err)
 	}
@@ -313,7 +313,7 @@ func (n *Node) setAside(id volume.ID, discard bool) error {
 	if err := n.opt.Disk.Rename(VolumeDir(id), old); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	for _, dir := range []string{rebuildDir(id), volumesDir} {
+	for _, dir := range []string{rebuildDir(id), datadir.VolumesDir} {
 		if err := n.opt.Disk.SyncDir(dir); err != nil {
 			return err
 		}
@@ -410,7 +410,7 @@ func (n *Node) endRebuild(id volume.ID, r rebuild, name string, done bool) {
 func (n *Node) removeRebuild(id volume.ID) error {
 	dir := rebuildDir(id)
 	if _, err := n.opt.Disk.Stat(dir); errors.Is(err, fs.ErrNotExist) {
-		return n.opt.Disk.SyncDir(rebuildsDir)
+		return n.opt.Disk.SyncDir(datadir.RebuildsDir)
 	}
 	if err := n.opt.Disk.RemoveAll(dir + "/" + rebuildOld); err != nil {
 		return err
@@ -430,5 +430,5 @@ func (n *Node) removeRebuild(id volume.ID) error {
 	if err := n.opt.Disk.Remove(dir); err != nil {
 		return err
 	}
-	return n.opt.Disk.SyncDir(rebuildsDir)
+	return n.opt.Disk.SyncDir(datadir.RebuildsDir)
 }

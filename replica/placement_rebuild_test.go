@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/replica/internal/datadir"
 	"trinas/replica/volume"
 )
 
@@ -32,7 +33,7 @@ func TestRemoveRebuild_CutShort(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			for _, name := range []string{dir + "/" + rebuildOld, dir, rebuildsDir, "."} {
+			for _, name := range []string{dir + "/" + rebuildOld, dir, datadir.RebuildsDir, "."} {
 				if err := n.opt.Disk.SyncDir(name); err != nil {
 					t.Fatal(err)
 				}

@@ -11,6 +11,7 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/datadir"
 	"trinas/replica/volume"
 )
 
@@ -69,7 +70,7 @@ func (n *Node) removeReplica(id volume.ID) error {
 	if err := n.opt.Disk.RemoveAll(dir); err != nil {
 		return err
 	}
-	return n.opt.Disk.SyncDir(volumesDir)
+	return n.opt.Disk.SyncDir(datadir.VolumesDir)
 }
 
 // endRemoval finishes a removal that a crash interrupted, before a new replica is created in the
@@ -114,13 +115,13 @@ func (n *Node) sweep(ctx context.Context) (done bool) {
 		return false
 	}
 	left := map[volume.ID]bool{}
-	names, err := n.opt.Disk.List(volumesDir)
+	names, err := n.opt.Disk.List(datadir.VolumesDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		n.log.Error("cannot look for what is left of former replicas", "event", "replica-not-removed", "path", n.opt.Disk.Path(volumesDir), "err", err)
+		n.log.Error("cannot look for what is left of former replicas", "event", "replica-not-removed", "path", n.opt.Disk.Path(datadir.VolumesDir), "err", err)
 		return true
 	}
 	for _, name := range names {
-		if id, err := strconv.ParseUint(name, 16, 64); err == nil && VolumeDir(volume.ID(id)) == volumesDir+"/"+name {
+		if id, err := strconv.ParseUint(name, 16, 64); err == nil && VolumeDir(volume.ID(id)) == datadir.VolumesDir+"/"+name {
 			left[volume.ID(id)] = true
 		}
 	}

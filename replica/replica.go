@@ -51,13 +51,14 @@ import (
 	"trinas/replica/disk"
 	"trinas/replica/group"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/datadir"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
 )
 
 // Errors that callers can test for.
 var (
-	ErrNoIdentity = errors.New("this node belongs to no cluster yet: run trinas init or trinas join")
+	ErrNoIdentity = datadir.ErrNoIdentity
 	ErrNoVolume   = catalog.ErrNoVolume
 	ErrNoPrimary  = errors.New("the volume has no primary")
 )

@@ -7,6 +7,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
+	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/readback"
 	"trinas/replica/transport"
@@ -15,11 +16,11 @@ import (
 // openDisk wraps the data directory, so that the node waits for file descriptors and remembers its
 // small files.
 func (n *Node) openDisk() error {
-	n.files.small = readback.NewSmallFiles(disk.RetryOnEMFILE(n.opt.Disk, n.closeIdle, n.env.Closing()), volumesDir)
+	n.files.small = readback.NewSmallFiles(disk.RetryOnEMFILE(n.opt.Disk, n.closeIdle, n.env.Closing()), datadir.VolumesDir)
 	n.files.requests = make(chan func(context.Context))
 	n.opt.Disk = n.files.small
 	// These two files were read before the node existed. Reading them again records them.
-	id, err := readIdentity(n.opt.Disk)
+	id, err := datadir.ReadIdentity(n.opt.Disk)
 	if err != nil {
 		return err
 	}
@@ -87,12 +88,12 @@ func (n *Node) connect() (Network, error) {
 	if n.opt.Network != nil {
 		net, err := n.opt.Network(n.id, n, n.admit)
 		if err == nil {
-			err = net.SetIdentity(n.own.Load().transport())
+			err = net.SetIdentity(n.own.Load().Transport())
 		}
 		return net, err
 	}
 	return transport.Listen(transport.Options{Listen: n.opt.Listen, Listener: n.opt.Listener, Self: n.id,
-		Identity: n.own.Load().transport(), Handler: n, Log: n.log, Join: n.admit,
+		Identity: n.own.Load().Transport(), Handler: n, Log: n.log, Join: n.admit,
 		QueueBytes: int(n.opt.QueueBytes), AnsweringBytes: int(n.opt.AnsweringBytes)})
 }
 

@@ -104,7 +104,7 @@ func (n *Node) answerCertify(from uint64, req, reply []byte) ([]byte, error) {
 	if key := n.keysKnown(n.own.Load(), &s)[from]; key == "" || key != transport.KeyFingerprint(old) {
 		return nil, errors.New("that is not the key that this node has recorded for the caller")
 	}
-	cert, err := transport.SignAgain([]byte(s.CA), []byte(s.CAKey), old, from, n.identity.transport().Cluster, n.opt.WallClock())
+	cert, err := transport.SignAgain([]byte(s.CA), []byte(s.CAKey), old, from, n.identity.Transport().Cluster, n.opt.WallClock())
 	return append(reply, cert...), err
 }
 

@@ -1,4 +1,4 @@
-package replica
+package datadir
 
 import (
 	"os"
@@ -13,17 +13,17 @@ func TestPurge(t *testing.T) {
 	purge := func(replicas bool) (left []os.DirEntry, said string) {
 		root := t.TempDir()
 		dir := filepath.Join(root, "var/lib/trinas")
-		for _, name := range append(dataDirEntries(), unfinishedFile) {
+		for _, name := range append(Entries(), UnfinishedFile) {
 			if err := os.MkdirAll(filepath.Join(dir, name), 0o700); err != nil { // a directory does for a file
 				t.Fatal(err)
 			}
 		}
 		if replicas {
-			if err := os.Mkdir(filepath.Join(dir, volumesDir, "0000000000000007"), 0o700); err != nil {
+			if err := os.Mkdir(filepath.Join(dir, VolumesDir, "0000000000000007"), 0o700); err != nil {
 				t.Fatal(err)
 			}
 		}
-		cmd := exec.Command("sh", "../debian/trinas.postrm", "purge")
+		cmd := exec.Command("sh", "../../../debian/trinas.postrm", "purge")
 		cmd.Env = append(os.Environ(), "DPKG_ROOT="+root)
 		out, err := cmd.CombinedOutput()
 		if err != nil {
@@ -37,7 +37,7 @@ func TestPurge(t *testing.T) {
 	if left, said := purge(false); len(left) != 0 || said != "" {
 		t.Errorf("%v is left; it says %q", left, said)
 	}
-	if left, said := purge(true); len(left) != len(dataDirEntries())+1 || !strings.Contains(said, "trinas node remove") {
+	if left, said := purge(true); len(left) != len(Entries())+1 || !strings.Contains(said, "trinas node remove") {
 		t.Errorf("%v is left of a node with replicas; it says %q", left, said)
 	}
 }
@@ -45,8 +45,8 @@ func TestPurge(t *testing.T) {
 // Goal: a purge also finds a node in the directory that --data-dir has chosen, and removes the record of that choice.
 func TestPurge_ChosenDirectory(t *testing.T) {
 	root := t.TempDir()
-	identity, choice := filepath.Join(root, "srv/my disk", identityFile), filepath.Join(root, "etc/trinas/trinas.auto.toml")
-	for _, file := range []string{identity, choice} {
+	Identity, choice := filepath.Join(root, "srv/my disk", IdentityFile), filepath.Join(root, "etc/trinas/trinas.auto.toml")
+	for _, file := range []string{Identity, choice} {
 		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 			t.Fatal(err)
 		}
@@ -54,12 +54,12 @@ func TestPurge_ChosenDirectory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	cmd := exec.Command("sh", "../debian/trinas.postrm", "purge")
+	cmd := exec.Command("sh", "../../../debian/trinas.postrm", "purge")
 	cmd.Env = append(os.Environ(), "DPKG_ROOT="+root)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	for _, file := range []string{identity, choice} {
+	for _, file := range []string{Identity, choice} {
 		if _, err := os.Stat(file); err == nil {
 			t.Errorf("%s is left", file)
 		}

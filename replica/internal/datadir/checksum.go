@@ -1,4 +1,4 @@
-package replica
+package datadir
 
 import (
 	"bytes"
@@ -12,17 +12,17 @@ import (
 //	| {"checksum":" | CRC-32 of the rest: 8 hex digits | ", | rest: the object without its "{" |
 const checksumPrefix = `{"checksum":"`
 
-// addChecksum returns the content of a file for a JSON object that has at least one field.
-func addChecksum(object []byte) []byte {
+// AddChecksum returns the content of a file for a JSON object that has at least one field.
+func AddChecksum(object []byte) []byte {
 	rest := object[1:]
 	return fmt.Appendf(nil, `%s%08x",%s`, checksumPrefix, crc32.ChecksumIEEE(rest), rest)
 }
 
-// hasWrongChecksum reports whether a file has a checksum that does not match.
-func hasWrongChecksum(content []byte) bool {
+// HasWrongChecksum reports whether a file has a checksum that does not match.
+func HasWrongChecksum(content []byte) bool {
 	if !bytes.HasPrefix(content, []byte(checksumPrefix)) {
 		return false
 	}
 	_, rest, _ := bytes.Cut(content, []byte(","))
-	return !bytes.Equal(content, addChecksum(append([]byte("{"), rest...)))
+	return !bytes.Equal(content, AddChecksum(append([]byte("{"), rest...)))
 }

@@ -1,4 +1,4 @@
-package replica
+package datadir
 
 import (
 	"context"
@@ -15,7 +15,7 @@ import (
 )
 
 // This file moves a stopped node to another data directory. At most one of the two directories has
-// an identityFile at any time, so a crash never leaves two copies that can start:
+// an IdentityFile at any time, so a crash never leaves two copies that can start:
 //
 //	after            old directory     new directory
 //	CopyNode         node.json         unfinished, node.json.new
@@ -26,8 +26,8 @@ import (
 // The copy includes the incarnations, so the other nodes see an ordinary restart.
 
 const (
-	stagedIdentityFile  = identityFile + ".new"
-	retiredIdentityFile = identityFile + ".moved"
+	stagedIdentityFile  = IdentityFile + ".new"
+	retiredIdentityFile = IdentityFile + ".moved"
 
 	copyBufferBytes = 1 << 20
 	copySyncBytes   = 256 << 20 // bounds the dirty page cache of a copy
@@ -47,14 +47,14 @@ type nodeCopy struct {
 // named in extra. Holes are kept. It returns once the copy is durable. The copy cannot start before
 // SwitchNode, and is removed after an error. Nothing else may use either directory until then.
 func CopyNode(ctx context.Context, from, to disk.FS, extra []string, progress func(doneBytes, totalBytes int64)) error {
-	if _, err := readIdentity(from); err != nil {
+	if _, err := ReadIdentity(from); err != nil {
 		return err
 	}
-	if err := unused(Options{Disk: to}); err != nil {
+	if err := CheckUnused(to); err != nil {
 		return err
 	}
 	c := &nodeCopy{from: from, to: to, progress: progress, buffer: make([]byte, copyBufferBytes)}
-	for _, name := range slices.Concat(dataDirEntries(), extra) {
+	for _, name := range slices.Concat(Entries(), extra) {
 		if err := c.list(name); err != nil && !c.absent(name) {
 			return err
 		}
@@ -64,7 +64,7 @@ func CopyNode(ctx context.Context, from, to disk.FS, extra []string, progress fu
 		err = c.run(ctx)
 	}
 	if err != nil && c.clear(extra) == nil {
-		_ = clearUnfinished(to) // otherwise the next attempt, or Wipe, clears the directory
+		_ = ClearUnfinished(to) // otherwise the next attempt, or Wipe, clears the directory
 	}
 	return err
 }
@@ -77,7 +77,7 @@ func (c *nodeCopy) absent(name string) bool {
 // list adds name, and everything below it, to what is copied.
 func (c *nodeCopy) list(name string) error {
 	// The node creates its ballast again, in the way that the new file system needs.
-	if base := path.Base(name); strings.HasPrefix(name, identityFile) || base == disk.BallastFile || base == lostAndFound {
+	if base := path.Base(name); strings.HasPrefix(name, IdentityFile) || base == disk.BallastFile || base == lostAndFound {
 		return nil
 	}
 	info, err := c.from.Stat(name)
@@ -108,7 +108,7 @@ func (c *nodeCopy) list(name string) error {
 
 // inLog reports whether a file belongs to the log. Such files are copied without holes, because the
 // log relies on its segments being allocated.
-func inLog(name string) bool { return strings.HasPrefix(name, logDir+"/") }
+func inLog(name string) bool { return strings.HasPrefix(name, LogDir+"/") }
 
 // clear marks the new directory as invalid, and removes what an earlier copy left there.
 func (c *nodeCopy) clear(extra []string) error {
@@ -147,7 +147,7 @@ func (c *nodeCopy) run(ctx context.Context) error {
 		}
 	}
 	// The staged identity comes last, so it proves that the copy is complete.
-	raw, err := disk.ReadFile(c.from, identityFile)
+	raw, err := disk.ReadFile(c.from, IdentityFile)
 	if err != nil {
 		return err
 	}
@@ -233,26 +233,26 @@ func (c *nodeCopy) copyRange(ctx context.Context, dst, src disk.File, off, end i
 // It returns once that is durable. After an error or a crash, call it again if from is Retired, and
 // otherwise start again with CopyNode. Wipe then deletes the retired directory.
 func SwitchNode(from, to disk.FS) error {
-	_, err := to.Stat(identityFile)
+	_, err := to.Stat(IdentityFile)
 	active := err == nil
-	old, copied := identityFile, stagedIdentityFile
+	old, copied := IdentityFile, stagedIdentityFile
 	if Retired(from) {
 		old = retiredIdentityFile
 		if active {
-			copied = identityFile
+			copied = IdentityFile
 		}
 	}
 	if err := sameNode(from, old, to, copied); err != nil {
 		return fmt.Errorf("%s has no complete copy of this node (%w): mount its disk; only if that is lost, rename %s to %s",
-			to.Path("."), err, from.Path(retiredIdentityFile), identityFile)
+			to.Path("."), err, from.Path(retiredIdentityFile), IdentityFile)
 	}
 	if err := renameSynced(from, old, retiredIdentityFile); err != nil {
 		return err
 	}
-	if err := renameSynced(to, copied, identityFile); err != nil {
+	if err := renameSynced(to, copied, IdentityFile); err != nil {
 		return err
 	}
-	return clearUnfinished(to)
+	return ClearUnfinished(to)
 }
 
 // renameSynced also syncs when there is nothing to rename: an earlier run may have ended between
@@ -268,7 +268,7 @@ func renameSynced(fsys disk.FS, from, to string) error {
 
 // sameNode returns an error unless two identity files belong to the same node.
 func sameNode(a disk.FS, nameA string, b disk.FS, nameB string) error {
-	var ids [2]identity
+	var ids [2]Identity
 	for i, file := range []struct {
 		fsys disk.FS
 		name string
@@ -290,6 +290,6 @@ func sameNode(a disk.FS, nameA string, b disk.FS, nameB string) error {
 // Retired reports whether SwitchNode has taken the identity away from this directory.
 func Retired(fsys disk.FS) bool {
 	_, retired := fsys.Stat(retiredIdentityFile)
-	_, active := fsys.Stat(identityFile)
+	_, active := fsys.Stat(IdentityFile)
 	return retired == nil && errors.Is(active, fs.ErrNotExist)
 }

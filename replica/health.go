@@ -157,7 +157,7 @@ func (n *Node) ownHealth() (Health, string) {
 	} else if n.Err() != nil {
 		j.Add(Unfit, "its log has failed")
 	}
-	if n.speed.isSlow() {
+	if n.speed.IsSlow() {
 		j.Add(Unfit, "the disk of its log is slow")
 	}
 	if lack := n.lowSpaceText(); lack != "" {

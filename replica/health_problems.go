@@ -17,7 +17,7 @@ const slowWitness = 500 * time.Millisecond
 func (n *Node) ownProblems() (l status.Problems) {
 	name := n.identity.Name
 	l.AddAll(n.damageProblems()...)
-	if n.speed.isSlow() {
+	if n.speed.IsSlow() {
 		l.Add(Warning, "log-slow", "check the disk under its data directory (trinas load, smartctl)", "the disk of the log on %s is slow", name)
 	}
 	if lack := n.lowSpaceText(); lack != "" {

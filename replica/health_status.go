@@ -43,7 +43,7 @@ func (n *Node) status(fresh map[uint64]status.Report) Status {
 		Nodes:   make([]NodeStatus, 0, len(s.Nodes)),
 	}
 	if !n.IsWitness() {
-		out.Log = LogStatus{Bytes: n.wal.Bytes(), LimitBytes: n.opt.LogBytes, Slow: n.speed.isSlow()}
+		out.Log = LogStatus{Bytes: n.wal.Bytes(), LimitBytes: n.opt.LogBytes, Slow: n.speed.IsSlow()}
 	}
 	out.Cluster.Primary = name(n.leaderOf(cluster.Group))
 	out.Cluster.Lost = lostNodes(&s)

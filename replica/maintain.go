@@ -4,7 +4,9 @@ import (
 	"context"
 	"time"
 
+	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
+	"trinas/replica/internal/slowlog"
 )
 
 // maintain runs the node's periodic housekeeping.
@@ -74,5 +76,28 @@ func (n *Node) collectGarbage(ctx context.Context) {
 			defer g.gcRunning.Store(false)
 			g.CollectGarbage(ctx)
 		})
+	}
+}
+
+// watchLog checks the speed of the log, and transfers this node's leaderships while it is slow.
+func (n *Node) watchLog() {
+	now := n.opt.Clock()
+	for _, g := range n.groupList() {
+		g.ProbeApply(now)
+	}
+	slow, changed := n.speed.Check(n.wal.InFlight(), now)
+	switch {
+	case changed && slow:
+		n.log.Warn("the log's disk is slow: this node hands over its primaries and takes no new ones; "+
+			"check the disk that holds the data directory", "event", "log-slow",
+			"path", n.opt.Disk.Path(datadir.LogDir), "slower_than", slowlog.Threshold)
+	case changed:
+		n.log.Info("the log's disk is fast again", "event", "log-fast", "path", n.opt.Disk.Path(datadir.LogDir))
+	}
+	if !slow {
+		return
+	}
+	for _, g := range n.groupList() {
+		g.Yield(g.Fast)
 	}
 }

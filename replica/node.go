@@ -17,6 +17,7 @@ import (
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
+	"trinas/replica/internal/slowlog"
 	"trinas/replica/internal/status"
 	"trinas/replica/volume"
 	"trinas/replica/wal"
@@ -63,7 +64,7 @@ type Node struct {
 	contacts          contacts
 	activations       activations
 	space             knownSpace
-	speed             slowLog
+	speed             slowlog.Detector
 	outages           outages
 	incarnations      incarnationStore
 	duplicates        duplicateNodes
@@ -155,7 +156,7 @@ func openNode(opt Options) (*Node, error) {
 		reopening:    make(chan func()),
 		done:         make(chan struct{}),
 		peerReports:  peerReports{via: map[uint64]arrival{}, by: map[uint64]status.Report{}, when: map[uint64]time.Duration{}, silent: map[uint64]bool{}},
-		speed:        slowLog{every: opt.Heartbeat},
+		speed:        slowlog.Detector{Every: opt.Heartbeat},
 		identityLock: make(chan struct{}, 1),
 		changes:      group.NewChanges(opt.Clock()),
 		buffer:       group.NewBuffer(),
@@ -194,7 +195,7 @@ func (n *Node) open() error {
 	n.wal, err = wal.Open(n.opt.Disk.Sub(datadir.LogDir), wal.Options{
 		SegmentBytes: n.opt.SegmentBytes, CacheBytes: n.opt.LogCacheBytes, QueueBytes: n.opt.ReceivedBytes,
 		OnSync: func(took time.Duration, bytes, _ int) {
-			n.speed.synced(took, n.opt.Clock())
+			n.speed.Synced(took, n.opt.Clock())
 			n.counters.synced(took, bytes)
 		},
 	}, n.log)
@@ -334,7 +335,7 @@ func (n *Node) replicaFailed(g *replica) {
 	}
 }
 
-func (n *Node) slowLog() bool { return n.speed.isSlow() || n.wal.LacksRoom() || n.unreached.Load() }
+func (n *Node) slowLog() bool { return n.speed.IsSlow() || n.wal.LacksRoom() || n.unreached.Load() }
 
 // ID returns the node's number in the cluster.
 func (n *Node) ID() uint64 { return n.id }

@@ -1,4 +1,4 @@
-package replica
+package slowlog
 
 import (
 	"testing"
@@ -10,31 +10,31 @@ import (
 func TestSlowLog_Stopped(t *testing.T) {
 	const tick = 100 * time.Millisecond
 	for _, ended := range []bool{true, false} {
-		s := slowLog{every: tick}
+		s := Detector{Every: tick}
 		now := time.Hour
-		s.look(0, now)
+		s.Check(0, now)
 		now += 4 * time.Second // stopped
 		if ended {
-			s.synced(4*time.Second, now)
+			s.Synced(4*time.Second, now)
 		}
 		inFlight := 4 * time.Second
 		if ended {
 			inFlight = 0
 		}
-		if slow, _ := s.look(inFlight, now); slow {
+		if slow, _ := s.Check(inFlight, now); slow {
 			t.Errorf("write ended %t: a stopped process has a slow log", ended)
 		}
 		if !ended {
-			s.synced(4*time.Second, now)
+			s.Synced(4*time.Second, now)
 		}
 		for range 3 { // writes of 300 ms, looked at all the while
 			for taken := tick; taken <= 3*tick; taken += tick {
 				now += tick
-				s.look(taken, now)
+				s.Check(taken, now)
 			}
-			s.synced(3*tick, now)
+			s.Synced(3*tick, now)
 		}
-		if slow, _ := s.look(0, now); !slow {
+		if slow, _ := s.Check(0, now); !slow {
 			t.Errorf("write ended %t: three writes of 300 ms after it were not noticed", ended)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
+	"trinas/replica/internal/lastquorum"
 	"trinas/replica/internal/status"
 )
 
@@ -116,7 +117,7 @@ func (n *Node) localVolumeStatus(v *cluster.Volume) VolumeStatus {
 		}
 	}
 	if leader == 0 {
-		out.Heard = moment(n.quorumContactAt(uint64(v.ID)))
+		out.Heard = lastquorum.Time(n.lastQuorum.AtLeast(uint64(v.ID)))
 		if id := n.soleUpToDateNode(v); id != 0 {
 			out.Newest = n.cluster.NodeName(id)
 		}

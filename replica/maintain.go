@@ -101,3 +101,16 @@ func (n *Node) watchLog() {
 		g.Yield(g.Fast)
 	}
 }
+
+// noteQuorumContact records which groups have a primary.
+func (n *Node) noteQuorumContact() {
+	var led, lost []uint64
+	for _, g := range n.groupList() {
+		if g.Leader() != 0 {
+			led = append(led, g.ID)
+		} else {
+			lost = append(lost, g.ID)
+		}
+	}
+	n.lastQuorum.Note(led, lost)
+}

@@ -13,6 +13,7 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/lastquorum"
 	"trinas/replica/transport"
 )
 
@@ -45,7 +46,7 @@ func lostNodes(s *cluster.State) (out []LostNode) {
 	}
 	for _, r := range all {
 		if r.Lost {
-			out = append(out, LostNode{Node: r.Name, At: moment(r.At), By: r.By})
+			out = append(out, LostNode{Node: r.Name, At: lastquorum.Time(r.At), By: r.By})
 		}
 	}
 	return out
@@ -145,7 +146,7 @@ func (n *Node) hadMajoritySinceEviction(teller uint64, fork int64) bool {
 	}
 	n.judging.Lock() // called concurrently, because each lane of a connection is rejected
 	defer n.judging.Unlock()
-	if n.dismissed.Load() || n.wasMajority(fork) {
+	if n.dismissed.Load() || n.lastQuorum.HadMajorityAfter(fork) {
 		return !n.dismissed.Load()
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), forkWait)
@@ -161,7 +162,7 @@ func (n *Node) hadMajoritySinceEviction(teller uint64, fork int64) bool {
 	}
 	for _, r := range n.gatherReports(context.Background(), leaderWait, leaderWait) {
 		if r.Majority > fork {
-			n.touch(r.Majority)
+			n.lastQuorum.Adopt(r.Majority)
 			return true
 		}
 	}
@@ -242,7 +243,7 @@ func (s *splitNotes) now(clock time.Duration) (nodes []string, since time.Time) 
 	defer s.mu.Unlock()
 	for name, note := range s.by {
 		if note.told && clock-note.last <= splitAfter {
-			nodes, since = append(nodes, name), moment(note.since)
+			nodes, since = append(nodes, name), lastquorum.Time(note.since)
 		}
 	}
 	slices.Sort(nodes)

@@ -10,6 +10,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
+	"trinas/replica/internal/lastquorum"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/volume"
 )
@@ -100,7 +101,7 @@ func (n *Node) Survive(ctx context.Context, without, volumes []string, do bool) 
 }
 
 func (n *Node) planSurvival(ctx context.Context, without, named []string) (Survival, error) {
-	out := Survival{Node: n.identity.Name, Without: without, Since: moment(n.quorumContactAt(cluster.Group))}
+	out := Survival{Node: n.identity.Name, Without: without, Since: lastquorum.Time(n.lastQuorum.AtLeast(cluster.Group))}
 	s := n.cluster.State()
 	if n.IsWitness() {
 		return out, ErrWitness
@@ -275,12 +276,4 @@ func (n *Node) majorityWithout(group uint64, members, lost []uint64) bool {
 	}
 	left := slices.DeleteFunc(slices.Clone(members), func(id uint64) bool { return slices.Contains(lost, id) })
 	return quorum.Of(members).HasMajority(left)
-}
-
-// moment converts nanoseconds since 1970 to a time. It returns the zero time for 0.
-func moment(nanoseconds int64) (t time.Time) {
-	if nanoseconds != 0 {
-		t = time.Unix(0, nanoseconds)
-	}
-	return t
 }

@@ -17,6 +17,7 @@ import (
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
+	"trinas/replica/internal/lastquorum"
 	"trinas/replica/internal/slowlog"
 	"trinas/replica/internal/status"
 	"trinas/replica/volume"
@@ -56,30 +57,30 @@ type Node struct {
 	// rebuilds holds the volumes whose local replica is being rebuilt.
 	rebuilds map[volume.ID]*rebuild
 
-	sessions          sessions
-	addresses         addressBook
-	links             links
-	delays            delays
-	fenced            fencedNotes
-	contacts          contacts
-	activations       activations
-	space             knownSpace
-	speed             slowlog.Detector
-	outages           outages
-	incarnations      incarnationStore
-	duplicates        duplicateNodes
-	lastQuorumContact lastQuorumContact
-	split             splitNotes
-	survival          atomic.Pointer[survival] // set while preparing to continue without lost nodes
-	witnesses         atomic.Pointer[[]uint64] // the peers that are witnesses
-	blockedRequests   blockedRequests
-	orderQueue        orderQueue
-	changes           *group.RecentWrites
-	buffer            group.Buffer
-	peerReports       peerReports
-	counters          counters
-	files             fileChecks
-	requests          requestNumbers
+	sessions        sessions
+	addresses       addressBook
+	links           links
+	delays          delays
+	fenced          fencedNotes
+	contacts        contacts
+	activations     activations
+	space           knownSpace
+	speed           slowlog.Detector
+	outages         outages
+	incarnations    incarnationStore
+	duplicates      duplicateNodes
+	lastQuorum      *lastquorum.Times
+	split           splitNotes
+	survival        atomic.Pointer[survival] // set while preparing to continue without lost nodes
+	witnesses       atomic.Pointer[[]uint64] // the peers that are witnesses
+	blockedRequests blockedRequests
+	orderQueue      orderQueue
+	changes         *group.RecentWrites
+	buffer          group.Buffer
+	peerReports     peerReports
+	counters        counters
+	files           fileChecks
+	requests        requestNumbers
 
 	// clusterLed is when the cluster group was last seen to have a leader, on the node's clock.
 	clusterLed atomic.Int64
@@ -213,7 +214,6 @@ func (n *Node) open() error {
 	if err != nil {
 		return err
 	}
-	n.openTouched()
 	if err := n.openSurvival(); err != nil {
 		return err
 	}
@@ -265,8 +265,8 @@ func (n *Node) stop() {
 			n.log.Debug("close the transport", "err", err)
 		}
 	}
-	if n.lastQuorumContact.at != nil {
-		n.saveTouched()
+	if n.lastQuorum != nil {
+		n.lastQuorum.Save()
 	}
 	if n.wal != nil {
 		if err := n.wal.Close(); err != nil {

@@ -9,6 +9,7 @@ import (
 	"trinas/replica/disk"
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
+	"trinas/replica/internal/lastquorum"
 	"trinas/replica/internal/readback"
 	"trinas/replica/transport"
 )
@@ -73,6 +74,7 @@ func (n *Node) openNetwork() (*startupVoteHold, error) {
 		return nil, err
 	}
 	n.addresses.open(n.opt.Disk)
+	n.lastQuorum = lastquorum.Open(n.env, n.cluster, n.opt.Election)
 	net, err := n.connect()
 	if err != nil {
 		return nil, err

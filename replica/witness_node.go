@@ -45,7 +45,6 @@ func (n *Node) openWitness() (err error) {
 	if err != nil {
 		return err
 	}
-	n.openTouched()
 	n.witness, err = group.OpenWitness(group.WitnessConfig{Self: n.id, Options: n.groupOptions(), Net: n.net, Disk: n.opt.Disk,
 		Loss: n.lossOf, Regained: n.regained, Reaches: n.reachedNow})
 	if err != nil {

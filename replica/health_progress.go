@@ -69,7 +69,7 @@ type Resync struct {
 // Summary returns the state of this node. It never waits for another node.
 func (n *Node) Summary() Summary {
 	out := Summary{Connected: 1, Nodes: 1, Minority: !n.reachOf(cluster.Group).majority, LogSlow: n.speed.IsSlow(), Witness: n.IsWitness()}
-	for _, w := range n.delays.now() {
+	for _, w := range n.delays.Waits() {
 		out.Waiting = append(out.Waiting, w.Volume)
 	}
 	for id := range n.peers() {

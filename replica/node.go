@@ -18,6 +18,7 @@ import (
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/lastquorum"
+	"trinas/replica/internal/request"
 	"trinas/replica/internal/slowlog"
 	"trinas/replica/internal/status"
 	"trinas/replica/volume"
@@ -57,30 +58,30 @@ type Node struct {
 	// rebuilds holds the volumes whose local replica is being rebuilt.
 	rebuilds map[volume.ID]*rebuild
 
-	sessions        sessions
-	addresses       addressBook
-	links           links
-	delays          delays
-	fenced          fencedNotes
-	contacts        contacts
-	activations     activations
-	space           knownSpace
-	speed           slowlog.Detector
-	outages         outages
-	incarnations    incarnationStore
-	duplicates      duplicateNodes
-	lastQuorum      *lastquorum.Times
-	split           splitNotes
-	survival        atomic.Pointer[survival] // set while preparing to continue without lost nodes
-	witnesses       atomic.Pointer[[]uint64] // the peers that are witnesses
-	blockedRequests blockedRequests
-	orderQueue      orderQueue
-	changes         *group.RecentWrites
-	buffer          group.Buffer
-	peerReports     peerReports
-	counters        counters
-	files           fileChecks
-	requests        requestNumbers
+	sessions     sessions
+	addresses    addressBook
+	links        links
+	delays       *request.Delays
+	fenced       fencedNotes
+	contacts     contacts
+	activations  activations
+	space        knownSpace
+	speed        slowlog.Detector
+	outages      request.Outages
+	incarnations incarnationStore
+	duplicates   duplicateNodes
+	lastQuorum   *lastquorum.Times
+	split        splitNotes
+	survival     atomic.Pointer[survival] // set while preparing to continue without lost nodes
+	witnesses    atomic.Pointer[[]uint64] // the peers that are witnesses
+	blocked      request.Blocked
+	order        request.Order
+	changes      *group.RecentWrites
+	buffer       group.Buffer
+	peerReports  peerReports
+	counters     counters
+	files        fileChecks
+	requests     requestNumbers
 
 	// clusterLed is when the cluster group was last seen to have a leader, on the node's clock.
 	clusterLed atomic.Int64
@@ -235,7 +236,7 @@ func (n *Node) open() error {
 	n.env.Go(n.maintain)
 	n.env.Go(n.maintainLog)
 	n.env.Go(n.verifyLoop)
-	n.env.Every(delayLook, n.lookAtDelays)
+	n.delays.Start()
 	return nil
 }
 

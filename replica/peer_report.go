@@ -96,7 +96,7 @@ func (n *Node) ownReport() status.Report {
 	room, _ := n.freeSpaceOn(n.id)
 	out.RoomBytes, out.Lack = max(room, 1), n.lowSpaceText()
 	out.Majority, out.Misses, out.Silent = n.lastQuorum.Noted(cluster.Group), n.misses(&s), n.longSilent()
-	out.Waits, out.Problems, out.Impaired, out.Forgot = n.delays.now(), n.ownProblems(), n.impaired(), n.hasLostState()
+	out.Waits, out.Problems, out.Impaired, out.Forgot = n.delays.Waits(), n.ownProblems(), n.impaired(), n.hasLostState()
 	out.Damage, out.LostData = n.damageText(), n.volumesWithLoss()
 	if n.IsWitness() {
 		out.Marks = n.witness.Marks()

@@ -42,7 +42,6 @@ package replica
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"net"
 	"time"
@@ -52,6 +51,7 @@ import (
 	"trinas/replica/group"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/request"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
 )
@@ -60,7 +60,7 @@ import (
 var (
 	ErrNoIdentity = datadir.ErrNoIdentity
 	ErrNoVolume   = catalog.ErrNoVolume
-	ErrNoPrimary  = errors.New("the volume has no primary")
+	ErrNoPrimary  = request.ErrNoPrimary
 )
 
 // ErrClosed means that the node is shutting down.

@@ -10,6 +10,7 @@ import (
 
 	"trinas/replica/group"
 	"trinas/replica/internal/call"
+	"trinas/replica/internal/request"
 	"trinas/replica/internal/verify"
 	"trinas/replica/volume"
 )
@@ -31,10 +32,9 @@ import (
 // op.Room and op.Data may be reused after Do returns. A Read stores its bytes in op.Data if that
 // has enough capacity.
 func (n *Node) Do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume.Result) error {
-	requests := n.delays.of(vol)
-	batch := requests.enter()
+	ticket := n.delays.Enter(vol)
 	err := n.do(ctx, vol, op, res)
-	requests.leave(batch, op, res, err)
+	ticket.Leave(op, res, err)
 	return err
 }
 
@@ -48,18 +48,18 @@ func (n *Node) do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 		if enc, err = op.Encode(nil); err != nil {
 			return fmt.Errorf("encode operation %d: %w", op.Kind, err)
 		}
-		arrival = n.orderQueue.arrivals.Add(1)
+		arrival = n.order.Arrive()
 		change := n.changes.Begin(vol, op)
 		defer func() { change.End(sent) }()
 	}
-	waits, carriedOut := false, false // waits: op is in n.blockedRequests
-	var at *queuedOp                  // set while a mutation waits
+	waits, executed := false, false // waits: op is in n.blocked
+	var at *request.Queued          // set while a mutation waits
 	defer func() {
 		if waits {
-			n.blockedRequests.leave(vol, op.File, carriedOut, n.opt.Clock())
+			n.blocked.Leave(vol, op.File, executed, n.opt.Clock())
 		}
 		if at != nil {
-			n.orderQueue.leave(vol, at)
+			n.order.Leave(vol, at)
 		}
 	}()
 	to := target{vol: vol}
@@ -69,14 +69,14 @@ func (n *Node) do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 		}
 		var lasted time.Duration  // duration of the outage
 		var again <-chan struct{} // closed when a retry is worthwhile
-		if older := n.orderQueue.older(vol, op, arrival); older != nil {
-			lasted, again = n.outages.lasted(vol, n.opt.Clock()), older.left
+		if older := n.order.Older(vol, op, arrival); older != nil {
+			lasted, again = n.outages.Lasted(vol, n.opt.Clock()), older.Left
 		} else {
 			err := n.send(ctx, &to, try, op, &enc, res)
 			if err == nil {
-				carriedOut = true
+				executed = true
 				if try > 0 {
-					n.outages.end(vol)
+					n.outages.End(vol)
 				}
 				// A reader's Attach and a Rollback can get EFENCED even though no fenced guest is
 				// still running here.
@@ -89,16 +89,16 @@ func (n *Node) do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 				return err
 			}
 			sent = sent || op.Kind.Mutates() && !errors.Is(err, group.ErrNotSent)
-			lasted, again = n.outages.observe(vol, n.opt.Clock()), to.view.Changes()
+			lasted, again = n.outages.Observe(vol, n.opt.Clock()), to.view.Changes()
 		}
 		if !waits {
 			waits = true
-			n.blockedRequests.enter(vol, op.File)
+			n.blocked.Enter(vol, op.File)
 			if op.Kind.Mutates() {
-				at = n.orderQueue.enter(vol, op, arrival)
+				at = n.order.Enter(vol, op, arrival)
 			}
 		}
-		if op.OnHold != nil && try >= holdTries && lasted >= outageAfter && !op.OnHold(sent) && !sent {
+		if op.OnHold != nil && try >= request.HoldTries && lasted >= request.OutageAfter && !op.OnHold(sent) && !sent {
 			return ErrNoPrimary
 		}
 		if err := group.Backoff(ctx, n.env.Closing(), again, try); err != nil {

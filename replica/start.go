@@ -11,6 +11,7 @@ import (
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/lastquorum"
 	"trinas/replica/internal/readback"
+	"trinas/replica/internal/request"
 	"trinas/replica/transport"
 )
 
@@ -74,6 +75,7 @@ func (n *Node) openNetwork() (*startupVoteHold, error) {
 		return nil, err
 	}
 	n.addresses.open(n.opt.Disk)
+	n.delays = &request.Delays{Env: n.env, Cluster: n.cluster, Status: n.Status}
 	n.lastQuorum = lastquorum.Open(n.env, n.cluster, n.opt.Election)
 	net, err := n.connect()
 	if err != nil {

@@ -1,30 +1,29 @@
-package replica
+package request
 
 import (
 	"sync"
 	"time"
 
 	"trinas/replica/cluster"
-
 	"trinas/replica/volume"
 )
 
-// A request that finds no primary waits. Once a volume has had no primary for outageAfter, the
+// A request that finds no primary waits. Once a volume has had no primary for OutageAfter, the
 // caller is asked whether to keep waiting (volume.Op.OnHold). A failover takes far less time. For a
-// request that arrives later in the outage, the caller is asked after the first holdTries attempts,
+// request that arrives later in the outage, the caller is asked after the first HoldTries attempts,
 // which take about 15 ms.
 const (
-	outageAfter = 2 * time.Second
-	holdTries   = 3
+	OutageAfter = 2 * time.Second
+	HoldTries   = 3
 	// outageGap ends an outage that no request has observed for this long, because the volume's
 	// state is then unknown. Waiting requests retry at least every retryMost (group/calls.go).
 	outageGap = time.Second
 )
 
-// outages records since when each volume has had no primary, as observed by this node's requests.
+// Outages records since when each volume has had no primary, as observed by this node's requests.
 // This works on nodes with and without a replica, and for any cause that keeps requests from the
 // primary.
-type outages struct {
+type Outages struct {
 	mu       sync.Mutex
 	byVolume map[volume.ID]primaryOutage
 }
@@ -33,8 +32,8 @@ type outages struct {
 // that found no primary.
 type primaryOutage struct{ since, last time.Duration }
 
-// observe records that a request has just found no primary, and returns the duration of the outage.
-func (o *outages) observe(vol volume.ID, now time.Duration) time.Duration {
+// Observe records that a request has just found no primary, and returns the duration of the outage.
+func (o *Outages) Observe(vol volume.ID, now time.Duration) time.Duration {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	was, known := o.byVolume[vol]
@@ -48,8 +47,8 @@ func (o *outages) observe(vol volume.ID, now time.Duration) time.Duration {
 	return now - was.since
 }
 
-// lasted returns the duration of the outage that other requests have observed, or 0.
-func (o *outages) lasted(vol volume.ID, now time.Duration) time.Duration {
+// Lasted returns the duration of the outage that other requests have observed, or 0.
+func (o *Outages) Lasted(vol volume.ID, now time.Duration) time.Duration {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if was, known := o.byVolume[vol]; known && now-was.last <= outageGap {
@@ -58,8 +57,8 @@ func (o *outages) lasted(vol volume.ID, now time.Duration) time.Duration {
 	return 0
 }
 
-// end clears a volume's outage after a request was answered.
-func (o *outages) end(vol volume.ID) {
+// End clears a volume's outage after a request was answered.
+func (o *Outages) End(vol volume.ID) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	delete(o.byVolume, vol)

@@ -1,4 +1,8 @@
-package replica
+// Package request keeps track of the clients' requests that wait on this node: their order, the files
+// that they wait for, and how long they have waited.
+//
+// It must never execute a request, or block on anything that a request may be waiting for. Floor 3.
+package request
 
 import (
 	"slices"
@@ -8,18 +12,21 @@ import (
 	"trinas/replica/volume"
 )
 
-// orderQueue keeps mutations that wait for a primary in order with later mutations. A client may
+// Order keeps mutations that wait for a primary in order with later mutations. A client may
 // have abandoned a request that still waits here: it has retried over another connection or under
 // another identity, received a reply, and continued. If the old request ran after the client's
 // later ones, it would undo them. A mutation therefore does not start while an older mutation of
 // the same bytes or the same name is waiting.
-type orderQueue struct {
+type Order struct {
 	arrivals atomic.Uint64 // counts all mutations, waiting or not
-	length   atomic.Int64  // number of waiting mutations; if 0, older skips the lookup
+	length   atomic.Int64  // number of waiting mutations; if 0, Older skips the lookup
 
 	mu    sync.Mutex
-	byKey map[orderKey][]*queuedOp
+	byKey map[orderKey][]*Queued
 }
+
+// Arrive returns the sequence number of a new mutation.
+func (l *Order) Arrive() uint64 { return l.arrivals.Add(1) }
 
 // orderKey identifies an item whose mutations must stay in order: a file's content and attributes,
 // or a name in a directory.
@@ -29,11 +36,11 @@ type orderKey struct {
 	name string // "": the file itself
 }
 
-// queuedOp is a waiting mutation.
-type queuedOp struct {
+// Queued is a waiting mutation.
+type Queued struct {
 	arrival uint64
 	op      *volume.Op
-	left    chan struct{} // closed when it stops waiting, whatever the outcome
+	Left    chan struct{} // closed when it stops waiting, whatever the outcome
 }
 
 // orderKeys returns the files and names that op changes or depends on.
@@ -57,13 +64,13 @@ func orderKeys(vol volume.ID, op *volume.Op) []orderKey {
 	return keys
 }
 
-// enter records a mutation as waiting. arrival is its sequence number from arrivals.
-func (l *orderQueue) enter(vol volume.ID, op *volume.Op, arrival uint64) *queuedOp {
-	p := &queuedOp{arrival: arrival, op: op, left: make(chan struct{})}
+// Enter records a mutation as waiting. arrival is its sequence number from Arrive.
+func (l *Order) Enter(vol volume.ID, op *volume.Op, arrival uint64) *Queued {
+	p := &Queued{arrival: arrival, op: op, Left: make(chan struct{})}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.byKey == nil {
-		l.byKey = map[orderKey][]*queuedOp{}
+		l.byKey = map[orderKey][]*Queued{}
 	}
 	for _, at := range orderKeys(vol, op) {
 		l.byKey[at] = append(l.byKey[at], p)
@@ -72,23 +79,23 @@ func (l *orderQueue) enter(vol volume.ID, op *volume.Op, arrival uint64) *queued
 	return p
 }
 
-// leave undoes enter, and wakes the mutations that wait for p.
-func (l *orderQueue) leave(vol volume.ID, p *queuedOp) {
+// Leave undoes Enter, and wakes the mutations that wait for p.
+func (l *Order) Leave(vol volume.ID, p *Queued) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, at := range orderKeys(vol, p.op) {
-		l.byKey[at] = slices.DeleteFunc(l.byKey[at], func(o *queuedOp) bool { return o == p })
+		l.byKey[at] = slices.DeleteFunc(l.byKey[at], func(o *Queued) bool { return o == p })
 		if len(l.byKey[at]) == 0 {
 			delete(l.byKey, at)
 		}
 	}
 	l.length.Add(-1)
-	close(p.left)
+	close(p.Left)
 }
 
-// older returns an earlier waiting mutation that op must wait for, or nil. arrival is the sequence
+// Older returns an earlier waiting mutation that op must wait for, or nil. arrival is the sequence
 // number of op.
-func (l *orderQueue) older(vol volume.ID, op *volume.Op, arrival uint64) *queuedOp {
+func (l *Order) Older(vol volume.ID, op *volume.Op, arrival uint64) *Queued {
 	if l.length.Load() == 0 {
 		return nil
 	}

@@ -1,4 +1,4 @@
-package replica
+package request
 
 import (
 	"testing"
@@ -8,7 +8,7 @@ import (
 
 // Goal: a change waits for an older one where the order of the two matters, and only there; never for a younger one, and not when
 // that has left.
-func TestLine(t *testing.T) {
+func TestOrder(t *testing.T) {
 	const vol = 9
 	write := func(file volume.FileID, offset uint64, n int) *volume.Op {
 		return &volume.Op{Kind: volume.Write, File: file, Offset: offset, Data: make([]byte, n)}
@@ -43,19 +43,19 @@ func TestLine(t *testing.T) {
 		{"a query", write(5, 0, 100), &volume.Op{Kind: volume.Read, File: 5, Count: 100}, false},
 	} {
 		for _, ops := range [][2]*volume.Op{{tc.a, tc.b}, {tc.b, tc.a}} {
-			var l orderQueue
-			first := l.enter(vol, ops[0], 7)
-			if got := l.older(vol, ops[1], 8) == first; got != tc.want {
+			var l Order
+			first := l.Enter(vol, ops[0], 7)
+			if got := l.Older(vol, ops[1], 8) == first; got != tc.want {
 				t.Errorf("%s: waits is %t", tc.what, got)
 			}
-			if l.older(vol, ops[1], 6) != nil {
+			if l.Older(vol, ops[1], 6) != nil {
 				t.Errorf("%s: waits for a younger one", tc.what)
 			}
-			if l.older(vol+1, ops[1], 8) != nil {
+			if l.Older(vol+1, ops[1], 8) != nil {
 				t.Errorf("%s: waits for another volume's", tc.what)
 			}
-			l.leave(vol, first)
-			if l.older(vol, ops[1], 8) != nil || len(l.byKey) > 0 {
+			l.Leave(vol, first)
+			if l.Older(vol, ops[1], 8) != nil || len(l.byKey) > 0 {
 				t.Errorf("%s: waits for one that has left", tc.what)
 			}
 		}

@@ -1,4 +1,4 @@
-package replica
+package request
 
 import (
 	"cmp"
@@ -10,25 +10,44 @@ import (
 	"sync/atomic"
 	"time"
 
+	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/env"
 	"trinas/replica/internal/status"
 	"trinas/replica/volume"
 )
 
 // This file detects that guests are waiting. It measures their requests instead of inferring delays
 // from the cluster's state, so that a delay with an unknown cause shows too. A request costs two
-// atomic additions and reads no clock. It joins the volume's current batch, and watchDelays starts
-// a new batch every delayLook. The age of the oldest batch with unfinished requests is the waiting
+// atomic additions and reads no clock. It joins the volume's current batch, and check starts
+// a new batch every checkEvery. The age of the oldest batch with unfinished requests is the waiting
 // time.
 
 const (
-	delayLook   = 500 * time.Millisecond
+	checkEvery  = 500 * time.Millisecond
 	reasonEvery = 2 * time.Second
 )
 
-// delays tracks how long this node's requests wait.
-type delays struct {
-	volumes sync.Map               // volume.ID to *requests
-	waits   atomic.Pointer[[]Wait] // as of the last check
+// ErrNoPrimary means that a request has stopped waiting for a primary, and was not executed.
+var ErrNoPrimary = errors.New("the volume has no primary")
+
+// Delays tracks how long this node's requests wait.
+type Delays struct {
+	*env.Env
+	Cluster *catalog.Catalog
+	// Status returns the cluster's status, which explains a wait.
+	Status func(context.Context) status.Status
+
+	volumes sync.Map                      // volume.ID to *requests
+	waits   atomic.Pointer[[]status.Wait] // as of the last check
+}
+
+// Start begins to check the waiting times, until the node closes.
+func (d *Delays) Start() { d.Every(checkEvery, d.check) }
+
+// Ticket stands for one request, from Enter to Leave.
+type Ticket struct {
+	volume *requests
+	batch  *batch
 }
 
 // requests tracks the requests for one volume.
@@ -39,11 +58,11 @@ type requests struct {
 	// reset by the next answered request of its kind.
 	readsSentAway, writesSentAway atomic.Uint64
 
-	// Only watchDelays uses the remaining fields. Times are on the node's clock, and 0 means unset.
+	// Only check uses the remaining fields. Times are on the node's clock, and 0 means unset.
 	closed            []*batch // batches with unfinished requests, oldest first
 	refused, sentAway streak
 	since             time.Duration // start of the reported Wait
-	wait              Wait
+	wait              status.Wait
 	explained         time.Duration
 }
 
@@ -66,7 +85,7 @@ func (s *streak) look(count uint64, now time.Duration) {
 	s.count = count
 }
 
-func (d *delays) of(vol volume.ID) *requests {
+func (d *Delays) of(vol volume.ID) *requests {
 	if r, known := d.volumes.Load(vol); known {
 		return r.(*requests)
 	}
@@ -76,21 +95,26 @@ func (d *delays) of(vol volume.ID) *requests {
 	return r.(*requests)
 }
 
-func (d *delays) now() []Wait {
+// Waits returns the volumes whose requests were waiting at the last check, sorted by name.
+func (d *Delays) Waits() []status.Wait {
 	if waits := d.waits.Load(); waits != nil {
 		return *waits
 	}
 	return nil
 }
 
-func (r *requests) enter() *batch {
+// Enter counts a new request for a volume.
+func (d *Delays) Enter(vol volume.ID) Ticket {
+	r := d.of(vol)
 	b := r.current.Load()
 	b.unfinished.Add(1)
-	return b
+	return Ticket{r, b}
 }
 
-func (r *requests) leave(b *batch, op *volume.Op, res *volume.Result, err error) {
-	b.unfinished.Add(-1)
+// Leave records the outcome of the request.
+func (t Ticket) Leave(op *volume.Op, res *volume.Result, err error) {
+	r := t.volume
+	t.batch.unfinished.Add(-1)
 	sentAway := &r.readsSentAway
 	if op.Kind.Mutates() {
 		sentAway = &r.writesSentAway
@@ -117,7 +141,7 @@ func (r *requests) look(now time.Duration) (since time.Duration, count int) {
 	}
 	r.closed = slices.DeleteFunc(r.closed, func(b *batch) bool { return b.unfinished.Load() == 0 })
 	for _, b := range r.closed {
-		if now-b.closedAt >= WaitLimit {
+		if now-b.closedAt >= status.WaitLimit {
 			since, count = cmp.Or(since, b.closedAt), count+int(b.unfinished.Load())
 		}
 	}
@@ -126,31 +150,31 @@ func (r *requests) look(now time.Duration) (since time.Duration, count int) {
 	if away.look(r.readsSentAway.Load()+r.writesSentAway.Load(), now); away.count == 0 || now-away.last > waitingKept {
 		away.first = 0
 	}
-	if began := away.first - outageAfter; away.first != 0 && now-began >= WaitLimit && (since == 0 || began < since) {
+	if began := away.first - OutageAfter; away.first != 0 && now-began >= status.WaitLimit && (since == 0 || began < since) {
 		since = began
 	}
 	return since, count
 }
 
-func (n *Node) lookAtDelays(ctx context.Context) {
-	var waits []Wait
-	current := sync.OnceValue(func() *Status { return new(n.Status(ctx)) })
-	n.delays.volumes.Range(func(id, value any) bool {
+func (d *Delays) check(ctx context.Context) {
+	var waits []status.Wait
+	current := sync.OnceValue(func() *status.Status { return new(d.Status(ctx)) })
+	d.volumes.Range(func(id, value any) bool {
 		r := value.(*requests)
-		if n.lookAtVolume(id.(volume.ID), r, current); r.since != 0 {
+		if d.checkVolume(id.(volume.ID), r, current); r.since != 0 {
 			waits = append(waits, r.wait)
 		}
 		return true
 	})
-	slices.SortFunc(waits, func(a, b Wait) int { return strings.Compare(a.Volume, b.Volume) })
-	n.delays.waits.Store(&waits)
+	slices.SortFunc(waits, func(a, b status.Wait) int { return strings.Compare(a.Volume, b.Volume) })
+	d.waits.Store(&waits)
 }
 
-func (n *Node) lookAtVolume(id volume.ID, r *requests, current func() *Status) {
-	now, state := n.opt.Clock(), n.cluster.State()
+func (d *Delays) checkVolume(id volume.ID, r *requests, current func() *status.Status) {
+	now, state := d.Clock(), d.Cluster.State()
 	since, count := r.look(now)
 	if state.VolumeByID(id) == nil && len(r.closed) == 0 && r.since == 0 {
-		n.delays.volumes.Delete(id)
+		d.volumes.Delete(id)
 		return
 	}
 	// QEMU pauses a guest on ENOSPC and sends no further requests. A refusal therefore counts for
@@ -165,10 +189,10 @@ func (n *Node) lookAtVolume(id volume.ID, r *requests, current func() *Status) {
 	began := since != 0 && r.since == 0
 	switch {
 	case since == 0 && r.since != 0:
-		n.log.Info("requests are served again", "event", "guests-continue", "volume", r.wait.Volume, "took", (now - r.since).Round(time.Second))
+		d.Log.Info("requests are served again", "event", "guests-continue", "volume", r.wait.Volume, "took", (now - r.since).Round(time.Second))
 		r.since = 0
 	case began:
-		r.since, r.wait = since, Wait{Node: n.identity.Name, Volume: n.cluster.VolumeName(id), Since: n.opt.WallClock().Add(since - now)}
+		r.since, r.wait = since, status.Wait{Node: d.Name, Volume: d.Cluster.VolumeName(id), Since: d.WallClock().Add(since - now)}
 	}
 	if r.since == 0 {
 		return
@@ -179,6 +203,6 @@ func (n *Node) lookAtVolume(id volume.ID, r *requests, current func() *Status) {
 	}
 	r.wait.Requests, r.wait.Refused = count, refused
 	if began {
-		n.log.Error("requests are not served", "event", "guests-wait", "volume", r.wait.Volume, "reason", r.wait.Reason, "next", r.wait.Next)
+		d.Log.Error("requests are not served", "event", "guests-wait", "volume", r.wait.Volume, "reason", r.wait.Reason, "next", r.wait.Next)
 	}
 }

@@ -5,47 +5,21 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
+	"trinas/replica/internal/peers"
 	"trinas/replica/internal/status"
 	"trinas/replica/volume"
 )
 
-// maxLoadBytes bounds Machine.Load.
-const maxLoadBytes = 1 << 20
-
-// reportTTL is how long the last report of a connected but silent node stays valid.
-const reportTTL = 10 * time.Second
-
-// arrival describes how a report has reached this node.
-type arrival struct {
-	ahead      time.Duration // the sender's wall clock minus this node's
-	connection uint64        // the connection that carried the request (sessions.connection)
-}
-
-// peerReports holds the latest report of each node.
-type peerReports struct {
-	mu   sync.Mutex
-	own  Machine
-	by   map[uint64]status.Report
-	via  map[uint64]arrival
-	when map[uint64]time.Duration // arrival of each report, on the node's clock
-
-	silent map[uint64]bool          // nodes that timed out since their last report
-	clocks map[uint64]time.Duration // offsets of wrong clocks at the last check (watchClocks)
-}
-
 // SetHostReport sets the host report that this node sends to the others, until the next call.
 func (n *Node) SetHostReport(m Machine) {
-	if len(m.Load) > maxLoadBytes {
+	if len(m.Load) > peers.MaxLoadBytes {
 		m.Load = nil // readers then see no load, as with an older agent
 	}
-	n.peerReports.mu.Lock()
-	defer n.peerReports.mu.Unlock()
-	n.peerReports.own = m
+	n.hostReport.Store(&m)
 }
 
 // Told is a node's latest host report, as returned by HostReports.
@@ -67,65 +41,15 @@ func (n *Node) HostReports() []Told {
 	for i := range s.Nodes {
 		m := &s.Nodes[i]
 		t := Told{Node: m.Name, Self: m.ID == n.id, Connected: m.ID == n.id || n.net.Connected(m.ID)}
-		n.peerReports.mu.Lock()
 		if t.Self {
-			t.Machine, t.Ever = n.peerReports.own, true
-		} else if when, ok := n.peerReports.when[m.ID]; ok {
-			t.Machine, t.Ever, t.Age = n.peerReports.by[m.ID].Machine, true, n.opt.Clock()-when
+			t.Machine, t.Ever = *n.hostReport.Load(), true
+		} else if r, age, ok := n.peers.Latest(m.ID); ok {
+			t.Machine, t.Ever, t.Age = r.Machine, true, age
 		}
-		n.peerReports.mu.Unlock()
 		t.Health, t.Reason = n.healthOf(m)
 		out = append(out, t)
 	}
 	return out
-}
-
-// storeReport stores a node's report, and drops the reports of nodes that are no longer members.
-func (n *Node) storeReport(node uint64, r status.Report, via arrival) {
-	if len(r.Machine.Load) > maxLoadBytes {
-		r.Machine.Load = nil
-	}
-	s := n.cluster.State()
-	if slices.ContainsFunc(r.Members, func(m cluster.Member) bool { return s.IsAhead(m.ID) }) {
-		defer n.cluster.Changed()
-	}
-	n.peerReports.mu.Lock()
-	defer n.peerReports.mu.Unlock()
-	n.peerReports.by[node], n.peerReports.when[node] = r, n.opt.Clock()
-	n.peerReports.via[node] = via
-	delete(n.peerReports.silent, node)
-	for id := range n.peerReports.by {
-		if s.Node(id) == nil {
-			delete(n.peerReports.by, id)
-			delete(n.peerReports.when, id)
-			delete(n.peerReports.via, id)
-			delete(n.peerReports.silent, id)
-		}
-	}
-}
-
-// noteSilent records that a node has not answered in time.
-func (n *Node) noteSilent(node uint64) {
-	n.peerReports.mu.Lock()
-	defer n.peerReports.mu.Unlock()
-	n.peerReports.silent[node] = true
-}
-
-func (n *Node) isSilent(node uint64) bool {
-	n.peerReports.mu.Lock()
-	defer n.peerReports.mu.Unlock()
-	return n.peerReports.silent[node]
-}
-
-// recent returns a node's latest report if it is no older than reportTTL.
-func (n *Node) recent(node uint64) (r status.Report, ok bool) {
-	n.peerReports.mu.Lock()
-	defer n.peerReports.mu.Unlock()
-	when, ok := n.peerReports.when[node]
-	if !ok || n.opt.Clock()-when > reportTTL {
-		return status.Report{}, false
-	}
-	return n.peerReports.by[node], true
 }
 
 // loadScore rates a node for new work; lower is better. A Healthy node scores 0 to 8, rising with
@@ -134,12 +58,10 @@ func (n *Node) recent(node uint64) (r status.Report, ok bool) {
 func (n *Node) loadScore(node uint64) int {
 	var m Machine
 	if node == n.id {
-		n.peerReports.mu.Lock()
-		m = n.peerReports.own
-		n.peerReports.mu.Unlock()
+		m = *n.hostReport.Load()
 		m.Health, _ = n.ownHealth()
 	} else {
-		r, _ := n.recent(node)
+		r, _ := n.peers.Recent(node)
 		m = r.Machine
 	}
 	return 16*status.Rank(m.Health) + int(8*min(max(m.Busy, 0), 1))
@@ -148,9 +70,7 @@ func (n *Node) loadScore(node uint64) int {
 // ownHealth returns this node's health and the reasons for it, based on the node's own state and on
 // the host report (SetHostReport).
 func (n *Node) ownHealth() (Health, string) {
-	n.peerReports.mu.Lock()
-	machine := n.peerReports.own
-	n.peerReports.mu.Unlock()
+	machine := *n.hostReport.Load()
 	j := status.Judgement{Health: Healthy}
 	if n.dismissed.Load() {
 		j.Add(Unfit, "it was removed from the cluster")
@@ -202,31 +122,6 @@ func (n *Node) hasLostState() bool {
 	return withIncarnations(&n.incarnations, func(l *incarnationFile) bool { return len(l.Lost) > 0 })
 }
 
-// healthOf returns a member's health and the reason for it, as far as this node knows.
-func (n *Node) healthOf(m *cluster.Member) (Health, string) {
-	now := n.opt.Clock()
-	switch {
-	case m.ID == n.id:
-		return n.ownHealth()
-	case m.Pending != 0:
-		return Unfit, "it has not finished joining"
-	case !n.net.Connected(m.ID):
-		away := n.sessions.age(m.ID, now).Round(time.Second)
-		return Unfit, fmt.Sprintf("not connected for %s", away)
-	}
-	n.peerReports.mu.Lock()
-	when, ever := n.peerReports.when[m.ID]
-	r := n.peerReports.by[m.ID]
-	n.peerReports.mu.Unlock()
-	switch age := now - when; {
-	case !ever:
-		return "", ""
-	case age > reportTTL:
-		return Unfit, fmt.Sprintf("connected, but does not answer for %s", age.Round(time.Second))
-	}
-	return r.Machine.Health, r.Machine.Reason
-}
-
 // ledVolume is a volume as its primary has reported it.
 type ledVolume struct {
 	VolumeStatus
@@ -234,7 +129,7 @@ type ledVolume struct {
 }
 
 // mergeVolumeReports merges the nodes' reports on the volumes that they lead. It uses the fresh reports
-// first. For the other connected nodes it uses reports no older than reportTTL, unless this node
+// first. For the other connected nodes it uses reports no older than peers.ReportTTL, unless this node
 // knows a later term. It also returns, by node, the replicas that are out of service and the
 // reasons.
 func (n *Node) mergeVolumeReports(own status.Report, fresh map[uint64]status.Report) (all []ledVolume, failed map[string]map[volume.ID]string) {
@@ -243,11 +138,11 @@ func (n *Node) mergeVolumeReports(own status.Report, fresh map[uint64]status.Rep
 	}
 	failed = map[string]map[volume.ID]string{n.identity.Name: own.Failed}
 	resyncs := map[string]map[volume.ID]group.ResyncStatus{n.identity.Name: own.Resyncs} // by node
-	for id := range n.peers() {
+	for _, id := range n.peers.IDs() {
 		r, now := fresh[id]
 		if !now {
 			var ok bool
-			if r, ok = n.recent(id); !ok || !n.net.Connected(id) {
+			if r, ok = n.peers.Recent(id); !ok || !n.net.Connected(id) {
 				continue
 			}
 		}
@@ -273,4 +168,12 @@ func (n *Node) mergeVolumeReports(own status.Report, fresh map[uint64]status.Rep
 		}
 	}
 	return all, failed
+}
+
+// healthOf returns a member's health and the reason for it, as far as this node knows.
+func (n *Node) healthOf(m *cluster.Member) (Health, string) {
+	if m.ID == n.id {
+		return n.ownHealth()
+	}
+	return n.peers.Health(m)
 }

@@ -82,7 +82,7 @@ func (n *Node) damageOf(node uint64) string {
 	if node == n.id {
 		return n.damageText()
 	}
-	r, _ := n.recent(node)
+	r, _ := n.peers.Recent(node)
 	return r.Damage
 }
 

@@ -23,7 +23,7 @@ func (n *Node) StopBlockers(ctx context.Context, name string) ([]Blocker, error)
 	if len(s.Nodes) == 0 {
 		return []Blocker{{Reason: "this node has not heard from the cluster yet"}}, nil
 	}
-	fresh := n.gatherReports(ctx, gatherWait, gatherWait)
+	fresh := n.peers.GatherPatiently(ctx)
 	st := n.status(fresh)
 	for i := range st.Nodes {
 		_, answered := fresh[st.Nodes[i].ID]

@@ -47,9 +47,7 @@ func (n *Node) ownProblems() (l status.Problems) {
 	for _, id := range *n.links.peers.Load() {
 		l.AddLinks(name, n.cluster.NodeName(id), n.links.monitor.Links(id))
 	}
-	n.peerReports.mu.Lock()
-	defer n.peerReports.mu.Unlock()
-	l.AddAll(n.peerReports.own.Problems...)
+	l.AddAll(n.hostReport.Load().Problems...)
 	return l
 }
 

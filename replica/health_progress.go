@@ -72,7 +72,7 @@ func (n *Node) Summary() Summary {
 	for _, w := range n.delays.Waits() {
 		out.Waiting = append(out.Waiting, w.Volume)
 	}
-	for id := range n.peers() {
+	for _, id := range n.peers.IDs() {
 		out.Nodes++
 		if n.net.Connected(id) {
 			out.Connected++

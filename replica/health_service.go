@@ -104,7 +104,7 @@ func (n *Node) Unserved() (reasons []string) {
 // up. This node could not continue to serve such a volume if the other data node stopped now.
 // Unprotected asks the volumes' primaries.
 func (n *Node) Unprotected(ctx context.Context) (reasons []string) {
-	s, reports := n.cluster.State(), n.reports(ctx)
+	s, reports := n.cluster.State(), n.peers.GatherOnce(ctx)
 	for _, v := range s.Volumes {
 		if n.group(uint64(v.ID)) != nil && slices.ContainsFunc(v.Replicas, s.IsWitness) && !n.isUpToDate(v.ID, n.identity.Name, reports()) {
 			reasons = append(reasons, fmt.Sprintf("the replica of volume %q is not UpToDate yet", v.Name))
@@ -135,7 +135,7 @@ func (n *Node) checkService(s *Service, v *cluster.Volume) {
 	default:
 		s.Reason = fmt.Sprintf("volume %q has no primary yet", v.Name)
 		if id := n.soleUpToDateNode(v); id != 0 && !n.net.Connected(id) {
-			s.CutOff, s.Reason = n.sessions.age(id, n.opt.Clock()) >= cutOffTime, n.newestText(v.Name, id)
+			s.CutOff, s.Reason = n.peers.Absence(id) >= cutOffTime, n.newestText(v.Name, id)
 		}
 	}
 }

@@ -10,20 +10,10 @@ import (
 	"trinas/replica/internal/status"
 )
 
-const (
-	// statusWait bounds how long Status waits for the other nodes. For slower nodes it uses their
-	// previous reports (Gather).
-	statusWait = 25 * time.Millisecond
-	// silentWait replaces statusWait for nodes that did not answer the last time.
-	silentWait = 5 * time.Millisecond
-	// leaderWait replaces statusWait for callers that need current reports.
-	leaderWait = 300 * time.Millisecond
-)
-
-// Status gathers the cluster's state. It returns within statusWait, even if other nodes do not
-// answer. Such a node is shown with its last report, for up to reportTTL.
+// Status gathers the cluster's state. It returns within 25 ms, even if other nodes do not
+// answer. Such a node is shown with its last report, for up to peers.ReportTTL.
 func (n *Node) Status(ctx context.Context) Status {
-	return n.status(n.gatherReports(ctx, statusWait, silentWait))
+	return n.status(n.peers.GatherQuickly(ctx))
 }
 
 // Known is like Status, but uses only cached reports and asks no other node.
@@ -53,7 +43,7 @@ func (n *Node) status(fresh map[uint64]status.Report) Status {
 	}
 	own := n.ownReport()
 	known, failed := n.mergeVolumeReports(own, fresh)
-	clocks := n.clocksOff()
+	clocks := n.peers.ClocksOff()
 	view := status.View{State: &s, Reports: map[uint64]status.Report{n.id: own}, Connected: []uint64{n.id}, Failed: failed,
 		Groups: map[uint64]status.GroupReport{}, Leaderless: n.opt.Clock() - max(n.links.opened, time.Duration(n.clusterLed.Load()))}
 	var led bool
@@ -63,7 +53,7 @@ func (n *Node) status(fresh map[uint64]status.Report) Status {
 	for i := range s.Nodes {
 		m := &s.Nodes[i]
 		out.Nodes = append(out.Nodes, n.nodeStatus(&s, m, clocks[m.ID]))
-		if r, ok := n.recent(m.ID); ok {
+		if r, ok := n.peers.Recent(m.ID); ok {
 			view.Reports[m.ID] = r
 		}
 		if n.net.Connected(m.ID) {
@@ -90,9 +80,9 @@ func (n *Node) status(fresh map[uint64]status.Report) Status {
 // nodeStatus describes a member as this node sees it.
 func (n *Node) nodeStatus(s *cluster.State, m *cluster.Member, clockAhead time.Duration) NodeStatus {
 	ns := NodeStatus{ID: m.ID, Name: m.Name, Address: n.addressOf(*m), Twice: n.duplicates.of(m.ID), Witness: m.Witness,
-		Connected: n.connectedWith(m.ID), Joining: m.Pending != 0, Leaving: m.Leaving, Lost: m.Lost != 0, ClockAhead: clockAhead}
+		Connected: n.peers.ConnectedWith(m.ID), Joining: m.Pending != 0, Leaving: m.Leaving, Lost: m.Lost != 0, ClockAhead: clockAhead}
 	if !ns.Connected && !ns.Joining && !ns.Lost {
-		if by := n.reachedBy(s, m.ID); len(by) > 0 {
+		if by := n.peers.ReachedBy(s, m.ID); len(by) > 0 {
 			ns.ReachedBy = &by
 		}
 	}

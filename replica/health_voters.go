@@ -35,7 +35,7 @@ func (n *Node) reportOnGroup(s *cluster.State, id uint64) (best status.GroupRepo
 		}
 	}
 	for _, m := range s.Nodes {
-		r, _ := n.recent(m.ID)
+		r, _ := n.peers.Recent(m.ID)
 		if led, ok := r.Groups[id]; ok && led.Term >= best.Term && n.net.Connected(m.ID) {
 			best = led
 		}
@@ -56,7 +56,7 @@ type reach struct {
 // reachOf returns this node's reach in a group. The node itself counts unless its replica of the
 // volume is out of service. It never blocks.
 func (n *Node) reachOf(id uint64) reach {
-	s, now := n.cluster.State(), n.opt.Clock()
+	s := n.cluster.State()
 	voters := n.reportOnGroup(&s, id).Voters
 	r := reach{voters: voters.All()}
 	var recently []uint64 // not connected, but for less than cutOffTime
@@ -65,7 +65,7 @@ func (n *Node) reachOf(id uint64) reach {
 		case node == n.id && id != cluster.Group && n.group(id) == nil:
 		case node == n.id || n.net.Connected(node):
 			r.reached = append(r.reached, node)
-		case n.sessions.age(node, now) < cutOffTime:
+		case n.peers.Absence(node) < cutOffTime:
 			recently = append(recently, node)
 		}
 	}

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"trinas/replica/group"
+	"trinas/replica/internal/peers"
 	"trinas/replica/internal/verify"
-
 	"trinas/replica/volume"
 )
 
@@ -61,11 +61,11 @@ func (h *host) Failed()                       { h.n.replicaFailed(h.replica) }
 func (h *host) Room() group.FreeSpace         { return h.n.room() }
 func (h *host) Quota() uint64                 { return h.n.cluster.Quota(volume.ID(h.id)) }
 func (h *host) SlowLog() bool                 { return h.n.slowLog() }
-func (h *host) InTouch() []uint16             { return h.n.liveNodes() }
-func (h *host) KnowExact() bool               { return h.n.allSupport(volume.ID(h.id), featureExactOps) }
-func (h *host) KnowGrants() bool              { return h.n.allSupport(volume.ID(h.id), featureReadLeases) }
+func (h *host) InTouch() []uint16             { return h.n.peers.LiveNodes() }
+func (h *host) KnowExact() bool               { return h.n.peers.AllSupport(volume.ID(h.id), peers.ExactOps) }
+func (h *host) KnowGrants() bool              { return h.n.peers.AllSupport(volume.ID(h.id), peers.ReadLeases) }
 func (h *host) NameOf(node uint64) string     { return h.n.cluster.NodeName(node) }
-func (h *host) IsWitness(node uint64) bool    { return h.n.isWitness(node) }
+func (h *host) IsWitness(node uint64) bool    { return h.n.peers.IsWitness(node) }
 func (h *host) Burden(node uint64) int        { return h.n.loadScore(node) }
 func (h *host) Loss() uint64                  { return h.n.lossOf(h.id) }
 func (h *host) Deposits() bool                { return h.n.allowsIndirectWrites(volume.ID(h.id)) }
@@ -85,7 +85,7 @@ func (h *host) MayRelease() bool               { return h.n.mayRelease(h.replica
 func (h *host) AwaitsFence() bool { return h.n.awaitsFence(h.id) }
 
 func (h *host) AwaitContact(ctx context.Context, writers []uint16) error {
-	return h.n.awaitContact(ctx, writers)
+	return h.n.peers.AwaitContact(ctx, writers)
 }
 
 func (h *host) Mend(ctx context.Context, bad *volume.BadBlock) error {

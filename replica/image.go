@@ -236,7 +236,7 @@ func (n *Node) ImageState(ctx context.Context, volumeName, path string) (ImageSt
 		writers = g.Volume.Writers(f.File, f.Gen)
 	}
 	silent := slices.DeleteFunc(slices.Clone(writers), func(id uint16) bool {
-		return id == n.Node() || slices.Contains(n.sessions.members(), uint64(id)) && !n.isLongSilent(uint64(id))
+		return !n.peers.MayHaveStopped(uint64(id))
 	})
 	return ImageState{
 		Image:  Image{Path: f.Path, Writers: n.cluster.WriterNames(writers), Barred: n.cluster.WriterNames(barred)},

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"syscall"
 
+	"trinas/replica/internal/peers"
 	"trinas/replica/volume"
 )
 
@@ -20,7 +21,7 @@ var ErrShutOut = errors.New("the image was activated elsewhere while this node w
 // KnowDisks returns an error if a data node of the volume does not support guests' disks over NBD.
 // The error names the node.
 func (n *Node) KnowDisks(ctx context.Context, id volume.ID) error {
-	return n.requireSupport(ctx, id, featureDisks)
+	return n.peers.RequireSupport(ctx, id, peers.Disks)
 }
 
 // Attach assigns a number to a new connection to an image. The connection's mutations carry this

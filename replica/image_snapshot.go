@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"trinas/replica/internal/peers"
 	"trinas/replica/text"
 	"trinas/replica/volume"
 )
@@ -270,7 +271,7 @@ func checkSnapshotName(name string) error {
 
 // knowSnapshots returns an error if a data node of the volume does not support snapshots.
 func (n *Node) knowSnapshots(ctx context.Context, id volume.ID) error {
-	return n.requireSupport(ctx, id, featureSnapshots)
+	return n.peers.RequireSupport(ctx, id, peers.Snapshots)
 }
 
 // lookUp finds a file by its path from the volume's root.

@@ -192,12 +192,12 @@ func (k *incarnationStore) change(do func(*incarnationFile)) error {
 
 // meet records a peer's current incarnation, which is durable when meet returns nil. It also drops
 // the records of nodes that are no longer members.
-func (k *incarnationStore) meet(node uint64, now incarnation, members map[uint64]string) error {
+func (k *incarnationStore) meet(node uint64, now incarnation, members []uint64) error {
 	if withIncarnations(k, func(l *incarnationFile) incarnation { return l.Met[node] }) == now {
 		return nil
 	}
 	return k.change(func(l *incarnationFile) {
-		maps.DeleteFunc(l.Met, func(id uint64, _ incarnation) bool { return members[id] == "" })
+		maps.DeleteFunc(l.Met, func(id uint64, _ incarnation) bool { return !slices.Contains(members, id) })
 		l.Met[node] = now
 	})
 }

@@ -189,5 +189,5 @@ func (n *Node) answerIncarnation(from uint64, req, reply []byte) ([]byte, error)
 	if err != nil {
 		return nil, err
 	}
-	return reply, n.incarnations.meet(from, now, n.peers())
+	return reply, n.incarnations.meet(from, now, n.peers.IDs())
 }

@@ -111,7 +111,7 @@ func (n *Node) askForTerms(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, regainWait)
 	defer cancel()
 	// The reports reveal cluster members that are missing from this node's restored state.
-	n.gatherReports(ctx, leaderWait, leaderWait)
+	n.peers.Gather(ctx)
 	var groups []func(term uint64, needed bool) // SetRejoinTerm of each group in req
 	req := []byte{call.Loss}
 	askFor := func(id uint64, mayHear func(uint64, bool)) {
@@ -129,7 +129,7 @@ func (n *Node) askForTerms(ctx context.Context) {
 		}
 	}
 	var asking sync.WaitGroup
-	for id := range n.peers() {
+	for _, id := range n.peers.IDs() {
 		if len(groups) == 0 || !n.net.Connected(id) {
 			continue
 		}

@@ -77,7 +77,7 @@ func TestLives_OnDisk(t *testing.T) {
 	mem := disk.NewMem(1)
 	k := openLives(t, mem.FS())
 	now := incarnation{4, 44}
-	if err := k.meet(2, now, map[uint64]string{2: "b:1"}); err != nil {
+	if err := k.meet(2, now, []uint64{2}); err != nil {
 		t.Fatal(err)
 	}
 	mem.OnOp(func(op, _ string, _, _ int64) error {

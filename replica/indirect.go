@@ -2,6 +2,7 @@ package replica
 
 import (
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/peers"
 	"trinas/replica/volume"
 )
 
@@ -12,7 +13,7 @@ import (
 // allowsIndirectWrites reports whether this node's replica may use indirect writes, which store large data once
 // instead of in both the log and the volume.
 func (n *Node) allowsIndirectWrites(id volume.ID) bool {
-	return !n.opt.LogAll && (n.own.Load().Format == datadir.IndirectEntriesFormat || n.allSupport(id, featureIndirectWrites))
+	return !n.opt.LogAll && (n.own.Load().Format == datadir.IndirectEntriesFormat || n.peers.AllSupport(id, peers.IndirectWrites))
 }
 
 // enableIndirectFormat prepares the data directory for indirect entries. It returns once the directory has

@@ -27,7 +27,7 @@ func (n *Node) maintain() {
 		n.noteAddresses(ctx)
 		n.checkOneWayLinks(ctx)
 		n.noteAway()
-		n.pingIdle(ctx)
+		n.peers.PingIdle(ctx)
 		n.noteQuorumContact()
 		n.stepSurvival(ctx)
 		n.reconcileVolumes(ctx)

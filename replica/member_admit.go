@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
-
+	"trinas/replica/internal/peers"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
 )
@@ -129,18 +129,18 @@ func (n *Node) checkJoin(r joinRequest) error {
 		return fmt.Errorf("this node runs trinas %s, which refuses the certificate of node %s for its dates: upgrade this node, then join again",
 			orUnknown(r.Version), n.identity.Name)
 	}
-	if !featureKeyRenewal.allowsJoin(&r) && n.cluster.State().Keys != nil {
+	if !peers.KeyRenewal.AllowsJoin(&r.Offer) && n.cluster.State().Keys != nil {
 		// The node could not authenticate members that were down during the renewal and have
 		// returned, and it would block the next renewal.
 		return fmt.Errorf("this node runs trinas %s, which cannot join a cluster whose keys were renewed: upgrade it, then join again", orUnknown(r.Version))
 	}
-	if s := n.cluster.State(); s.HadSetting() && !featureProtection.allowsJoin(&r) {
+	if s := n.cluster.State(); s.HadSetting() && !peers.Protection.AllowsJoin(&r.Offer) {
 		return fmt.Errorf("this node runs trinas %s, which knows no trash, restore points or mirrors, and the cluster uses them: upgrade it, then join again", orUnknown(r.Version))
 	}
-	if s := n.cluster.State(); s.HadQuota() && !featureQuotas.allowsJoin(&r) {
+	if s := n.cluster.State(); s.HadQuota() && !peers.Quotas.AllowsJoin(&r.Offer) {
 		return fmt.Errorf("this node runs trinas %s, which knows no quotas, and the cluster has or had one: upgrade it, then join again", orUnknown(r.Version))
 	}
-	if s := n.cluster.State(); s.HadWitness() && !featureWitnesses.allowsJoin(&r) {
+	if s := n.cluster.State(); s.HadWitness() && !peers.Witnesses.AllowsJoin(&r.Offer) {
 		return fmt.Errorf("this node runs trinas %s, which knows no witness, and the cluster has or had one: upgrade it, then join again", orUnknown(r.Version))
 	}
 	if err := checkName("node", r.Name); err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/peers"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
 )
@@ -45,15 +46,15 @@ func (n *Node) RenewKeys(ctx context.Context) error {
 // change of CA. A node that has reported its key runs a version that supports it. A node that is
 // down is assumed to run the first release unless some node has learned its key.
 func (n *Node) allKeys(ctx context.Context) (map[uint64]string, error) {
-	reports := n.gatherReports(ctx, leaderWait, leaderWait)
+	reports := n.peers.Gather(ctx)
 	s, own := n.cluster.State(), n.own.Load()
 	keys := n.keysKnown(own, &s)
 	for _, m := range s.Nodes {
 		r, answers := reports[m.ID]
 		switch {
 		case m.ID == n.id:
-		case answers && !featureKeyRenewal.shownBy(m.ID, r):
-			return nil, featureKeyRenewal.missingOn(m.Name)
+		case answers && !peers.KeyRenewal.ShownBy(m.ID, r):
+			return nil, peers.KeyRenewal.MissingOn(m.Name)
 		case !answers && n.net.Connected(m.ID):
 			return nil, fmt.Errorf("node %s does not answer: try again, or see trinas status", m.Name)
 		case keys[m.ID] == "" && m.Pending != 0:
@@ -71,7 +72,7 @@ func (n *Node) allKeys(ctx context.Context) (map[uint64]string, error) {
 func (n *Node) renewInTime() error {
 	s := n.cluster.State()
 	if !n.leads(cluster.Group) || s.CA == "" || n.authority.facts(s.CA).ends.Sub(n.opt.WallClock()) > transport.CALife/2 ||
-		n.clocksOff()[n.id] != 0 {
+		n.peers.ClocksOff()[n.id] != 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), catalog.Timeout)
@@ -97,7 +98,7 @@ type NodeKeys struct {
 
 // Keys queries the other nodes and returns the certificate status of every member.
 func (n *Node) Keys(ctx context.Context) Keys {
-	reports := n.gatherReports(ctx, leaderWait, leaderWait)
+	reports := n.peers.Gather(ctx)
 	reports[n.id] = n.ownReport()
 	s := n.cluster.State()
 	out := Keys{Authority: transport.Fingerprint([]byte(s.CA)), Ends: certificateExpiry(s.CA), Nodes: []NodeKeys{}}

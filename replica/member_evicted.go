@@ -153,14 +153,14 @@ func (n *Node) hadMajoritySinceEviction(teller uint64, fork int64) bool {
 	defer cancel()
 	for try := 0; ctx.Err() == nil; try++ {
 		all := true
-		for id := range n.peers() {
+		for _, id := range n.peers.IDs() {
 			all = all && (id == teller || n.net.Connected(id) || n.net.Tried(id))
 		}
 		if all || n.env.Pause(ctx, try) != nil {
 			break
 		}
 	}
-	for _, r := range n.gatherReports(context.Background(), leaderWait, leaderWait) {
+	for _, r := range n.peers.Gather(context.Background()) {
 		if r.Majority > fork {
 			n.lastQuorum.Adopt(r.Majority)
 			return true

@@ -11,8 +11,8 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/peers"
 	"trinas/replica/transport"
-	"trinas/replica/volume"
 )
 
 // joinFormat is the version of joinRequest and joinAnswer. Both sides of a join must use the same
@@ -38,12 +38,8 @@ type joinRequest struct {
 	Address string `json:"address"`
 	CSR     string `json:"csr"`
 	Time    int64  `json:"time"` // nanoseconds since 1970
-	Keys    bool   `json:"keys"` // supports a change of CA; not sent by the first release
-
-	Witnesses bool `json:"witnesses"`         // the node supports witnesses
-	Witness   bool `json:"witness,omitempty"` // the node joins as a witness
-	Quotas    bool `json:"quotas,omitempty"`  // the node supports quotas
-	Ops       int  `json:"ops,omitempty"`     // its volume.NewestOp; not sent up to version daec1dc
+	peers.Offer
+	Witness bool `json:"witness,omitempty"` // the node joins as a witness
 }
 
 type joinAnswer struct {
@@ -111,7 +107,7 @@ func askToJoin(ctx context.Context, opt Options, nodeName, addr, secret, fingerp
 		return datadir.Identity{}, err
 	}
 	request, err := json.Marshal(joinRequest{Format: joinFormatOf(opt.Witness), Version: opt.Version, Secret: secret, Name: nodeName,
-		Address: opt.Advertise, CSR: string(csr), Time: time.Now().UnixNano(), Keys: true, Witnesses: true, Quotas: true, Ops: volume.NewestOp, Witness: opt.Witness})
+		Address: opt.Advertise, CSR: string(csr), Time: time.Now().UnixNano(), Offer: peers.OwnOffer(), Witness: opt.Witness})
 	if err != nil {
 		return datadir.Identity{}, err
 	}

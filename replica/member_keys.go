@@ -136,21 +136,15 @@ func (n *Node) keysKnown(own *datadir.Identity, s *cluster.State) map[uint64]str
 	maps.Copy(keys, s.Keys)
 	maps.Copy(keys, own.Keys)
 	keys[n.id] = n.ownCertificate.facts(own.Cert).key
-	peers := n.peers()
-	for id := range peers {
-		key := keys[id]
-		n.peerReports.mu.Lock()
-		key = cmp.Or(key, n.peerReports.by[id].Keys[id])
-		for _, r := range n.peerReports.by {
-			key = cmp.Or(key, r.Keys[id])
-		}
-		n.peerReports.mu.Unlock()
+	members := n.peers.IDs()
+	for _, id := range members {
+		key := cmp.Or(keys[id], n.peers.Key(id))
 		if key != "" {
 			keys[id] = key
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(keys)) {
-		if _, peer := peers[id]; len(keys) > maxKeys && !peer && id != n.id {
+		if len(keys) > maxKeys && !slices.Contains(members, id) && id != n.id {
 			delete(keys, id) // drop the former members with the lowest IDs first
 		}
 	}

@@ -123,7 +123,7 @@ func (n *Node) planSurvival(ctx context.Context, without, named []string) (Survi
 	if len(force.Lost) == 0 {
 		return out, errors.New("name the nodes that are lost: --without NODE,NODE")
 	}
-	reports := n.gatherReports(ctx, gatherWait, gatherWait)
+	reports := n.peers.GatherPatiently(ctx)
 	var all []uint64
 	for _, m := range s.Seated() {
 		if m.Lost == 0 {
@@ -134,7 +134,7 @@ func (n *Node) planSurvival(ctx context.Context, without, named []string) (Survi
 		}
 	}
 	for _, id := range force.Lost {
-		if others := strings.Join(n.reachedBy(&s, id), ", "); others != "" {
+		if others := strings.Join(n.peers.ReachedBy(&s, id), ", "); others != "" {
 			return out, fmt.Errorf("node %q is not lost: %s can reach it, and it may be acknowledging writes. Repair the link between %s and %[1]s; "+
 				"to give up its data instead, stop its agent first (there: systemctl stop trinas.socket trinas.service)", n.cluster.NodeName(id), others, n.identity.Name)
 		}
@@ -269,7 +269,7 @@ func (n *Node) majorityWithout(group uint64, members, lost []uint64) bool {
 			// Without a live leader, count the witnesses as lost too. A witness that was able to
 			// help would already have elected a leader.
 			if leader := g.Leader(); leader == 0 || slices.Contains(lost, leader) {
-				lost = append(slices.DeleteFunc(slices.Clone(st.Voters), func(id uint64) bool { return !n.isWitness(id) }), lost...)
+				lost = append(slices.DeleteFunc(slices.Clone(st.Voters), func(id uint64) bool { return !n.peers.IsWitness(id) }), lost...)
 			}
 			return st.MajorityWithout(lost)
 		}

@@ -80,7 +80,7 @@ func (n *Node) releaseVotesAfterDial(t *startupVoteHold) {
 	defer look.Stop()
 	for began := n.opt.Clock(); n.opt.Clock()-began < maxVoteHold; {
 		all := true
-		for id := range n.peers() {
+		for _, id := range n.peers.IDs() {
 			all = all && t.Tried(id)
 		}
 		if all {

@@ -119,8 +119,7 @@ func nextStep(s cluster.State, st *group.Status, now time.Time, connected func(u
 
 // followPeers updates the connections and sessions to match the cluster state.
 func (n *Node) followPeers() {
-	members := n.otherMembers()
-	n.noteWitnesses(members)
+	members := n.peers.Follow()
 	peers := map[uint64]string{}
 	for _, m := range members {
 		peers[m.ID], _ = n.addresses.where(m)
@@ -130,40 +129,17 @@ func (n *Node) followPeers() {
 		_, more := n.addresses.where(m)
 		n.net.AlsoAt(m.ID, more)
 	}
-	n.sessions.follow(peers, n.opt.Clock())
 	n.followLinks(peers)
 }
 
 // PeerAddresses returns the other nodes' addresses as "host:port".
-func (n *Node) PeerAddresses() []string { return slices.Collect(maps.Values(n.peers())) }
+func (n *Node) PeerAddresses() []string { return slices.Collect(maps.Values(n.peerAddresses())) }
 
-// peers returns the other nodes' addresses by node ID.
-func (n *Node) peers() map[uint64]string {
+// peerAddresses returns the other nodes' addresses by node ID.
+func (n *Node) peerAddresses() map[uint64]string {
 	out := map[uint64]string{}
-	for _, m := range n.otherMembers() {
+	for _, m := range n.peers.Members() {
 		out[m.ID], _ = n.addresses.where(m)
 	}
 	return out
-}
-
-// otherMembers returns the other nodes in the cluster state, except lost ones. Until this node has
-// received that state, it uses the member list from its join. It also includes nodes that joined
-// later and are known only from peers' reports. One of those may be the leader, and only the leader
-// would send this node the entries that it lacks.
-func (n *Node) otherMembers() []cluster.Member {
-	s := n.cluster.State()
-	members := s.Nodes
-	if len(members) == 0 {
-		members = n.identity.Peers
-	}
-	n.peerReports.mu.Lock()
-	for _, r := range n.peerReports.by {
-		for _, m := range r.Members {
-			if s.IsAhead(m.ID) {
-				members = append(slices.Clone(members), m)
-			}
-		}
-	}
-	n.peerReports.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(members), func(m cluster.Member) bool { return m.ID == n.id || m.Lost != 0 })
 }

@@ -18,9 +18,9 @@ import (
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/lastquorum"
+	"trinas/replica/internal/peers"
 	"trinas/replica/internal/request"
 	"trinas/replica/internal/slowlog"
-	"trinas/replica/internal/status"
 	"trinas/replica/volume"
 	"trinas/replica/wal"
 )
@@ -58,12 +58,12 @@ type Node struct {
 	// rebuilds holds the volumes whose local replica is being rebuilt.
 	rebuilds map[volume.ID]*rebuild
 
-	sessions     sessions
+	peers        *peers.Table
+	hostReport   atomic.Pointer[Machine]
 	addresses    addressBook
 	links        links
 	delays       *request.Delays
 	fenced       fencedNotes
-	contacts     contacts
 	activations  activations
 	space        knownSpace
 	speed        slowlog.Detector
@@ -73,12 +73,10 @@ type Node struct {
 	lastQuorum   *lastquorum.Times
 	split        splitNotes
 	survival     atomic.Pointer[survival] // set while preparing to continue without lost nodes
-	witnesses    atomic.Pointer[[]uint64] // the peers that are witnesses
 	blocked      request.Blocked
 	order        request.Order
 	changes      *group.RecentWrites
 	buffer       group.Buffer
-	peerReports  peerReports
 	counters     counters
 	files        fileChecks
 	requests     requestNumbers
@@ -157,7 +155,6 @@ func openNode(opt Options) (*Node, error) {
 
 		reopening:    make(chan func()),
 		done:         make(chan struct{}),
-		peerReports:  peerReports{via: map[uint64]arrival{}, by: map[uint64]status.Report{}, when: map[uint64]time.Duration{}, silent: map[uint64]bool{}},
 		speed:        slowlog.Detector{Every: opt.Heartbeat},
 		identityLock: make(chan struct{}, 1),
 		changes:      group.NewChanges(opt.Clock()),
@@ -165,6 +162,7 @@ func openNode(opt Options) (*Node, error) {
 	}
 	n.env = env.New(env.Env{Self: id.Node, Name: id.Name, ClusterName: id.ClusterName, Witness: id.Witness, Log: n.log, Clock: opt.Clock, WallClock: opt.WallClock})
 	n.own.Store(&id)
+	n.hostReport.Store(&Machine{})
 	n.identity.CA, n.identity.Cert, n.identity.Key = "", "", ""
 	n.opt.Log = n.log
 	if err := n.openDisk(); err != nil {
@@ -362,7 +360,7 @@ func (n *Node) Node() uint16 { return uint16(n.id) }
 func (n *Node) tick(ticks int) {
 	n.watchLog()
 	now := n.opt.Clock()
-	n.sessions.touch(n.net.Connected, now)
+	n.peers.NoteConnected()
 	n.findLinkFaults()
 	n.noteClusterPrimary(now)
 	for _, g := range n.groupList() {

@@ -13,6 +13,7 @@ import (
 
 	"trinas/replica/internal/call"
 	"trinas/replica/internal/env"
+	"trinas/replica/internal/peers"
 )
 
 // This file discovers the addresses of other nodes. A node may have a different address at each
@@ -90,7 +91,7 @@ func (n *Node) tellAddresses(ctx context.Context) {
 			continue // PeerUp schedules it again
 		}
 		telling.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, gatherWait)
+			ctx, cancel := context.WithTimeout(ctx, peers.PatientWait)
 			defer cancel()
 			answer, err := n.net.Call(ctx, id, n.knownAddresses([]byte{call.Address}))
 			if err == nil {
@@ -138,7 +139,7 @@ func (n *Node) hearAddresses(from uint64, raw []byte) error {
 		return fmt.Errorf("decode addresses: %w", err)
 	}
 	good := func(addr string) bool { return checkAdvertise(addr) == nil }
-	peers := n.peers()
+	peers := n.peerAddresses()
 	a := &n.addresses
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -162,7 +163,7 @@ func (n *Node) hearAddresses(from uint64, raw []byte) error {
 func (n *Node) adoptAnnouncedAddresses(ctx context.Context) {
 	a := &n.addresses
 	s := n.cluster.State()
-	for id, addr := range n.peers() {
+	for id, addr := range n.peerAddresses() {
 		a.mu.Lock()
 		told, refused := a.told[id], a.refused[id]
 		a.mu.Unlock()
@@ -188,7 +189,7 @@ func (n *Node) adoptAnnouncedAddresses(ctx context.Context) {
 		a.hint(id, told) // for the next start
 		a.mu.Unlock()
 		n.log.Info("a node has another address now", "event", "node-moved", "peer", m.Name, "address", told, "before", addr)
-		n.scheduleAddressUpdate(slices.Collect(maps.Keys(n.peers()))...)
+		n.scheduleAddressUpdate(n.peers.IDs()...)
 		env.Signal(a.moved)
 	}
 }
@@ -202,9 +203,8 @@ func (n *Node) answersAt(ctx context.Context, addr string) error {
 
 // locate asks the embedding program (Options.Locate) for the hosts of unreachable nodes.
 func (n *Node) locate(ctx context.Context) {
-	now := n.opt.Clock()
-	missing := func(id uint64) bool { return !n.net.Connected(id) && n.sessions.age(id, now) >= locateAfter }
-	if n.opt.Locate == nil || !slices.ContainsFunc(slices.Collect(maps.Keys(n.peers())), missing) {
+	missing := func(id uint64) bool { return !n.net.Connected(id) && n.peers.Absence(id) >= locateAfter }
+	if n.opt.Locate == nil || !slices.ContainsFunc(n.peers.IDs(), missing) {
 		return
 	}
 	located := map[string]string{}

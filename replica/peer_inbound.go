@@ -24,7 +24,7 @@ func (n *Node) Raft(from uint64, ms []transport.Message) {
 			n.witness.Deliver(from, ms)
 		}
 		return
-	case n.isWitness(from):
+	case n.peers.IsWitness(from):
 		ms = slices.DeleteFunc(ms, func(m transport.Message) bool { return !group.FromWitness(m.Raft) })
 	}
 	if slices.ContainsFunc(ms, func(m transport.Message) bool { return len(m.Raft.GetEntries()) > 0 }) {
@@ -46,7 +46,7 @@ func (n *Node) Raft(from uint64, ms []transport.Message) {
 
 // PeerUp is called when a node becomes reachable (transport.Handler).
 func (n *Node) PeerUp(node uint64) {
-	n.sessions.connected(node)
+	n.peers.NoteConnection(node)
 	n.scheduleAddressUpdate(node)
 	n.log.Info("connected", "event", "peer-up", "peer", n.cluster.NodeName(node))
 	n.handshake.begin(node, func(ctx context.Context) bool {

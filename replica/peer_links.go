@@ -53,7 +53,7 @@ func (n *Node) followLinks(peers map[uint64]string) {
 		if ids = append(ids, id); n.addresses.probed[id] {
 			fallbacks := slices.DeleteFunc(slices.Clone(n.addresses.saved.Fallbacks[id]), func(other string) bool { return other == addr })
 			probed[id] = link.Peer{Addresses: append([]string{addr}, fallbacks[:min(len(fallbacks), MaxFallbacks)]...),
-				SmallOnly: n.IsWitness() || n.isWitness(id)}
+				SmallOnly: n.IsWitness() || n.peers.IsWitness(id)}
 		}
 	}
 	n.addresses.mu.Unlock()
@@ -127,8 +127,7 @@ func (n *Node) impaired() []uint64 {
 func (n *Node) linkVerified(node uint64) time.Duration {
 	probed := n.links.monitor.Links(node)
 	if len(probed) == 0 {
-		now := n.opt.Clock()
-		return now - n.sessions.age(node, now)
+		return n.opt.Clock() - n.peers.Absence(node)
 	}
 	at := n.links.opened
 	for _, l := range probed {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"trinas/replica/group"
+	"trinas/replica/internal/peers"
 )
 
 // This file handles one-way links. A node of an older version does not learn addresses. It cannot
@@ -36,7 +37,7 @@ type oneWayLinks struct {
 // peer that cannot reach it.
 func (n *Node) checkOneWayLinks(ctx context.Context) {
 	var blind []uint64
-	for id := range n.peers() {
+	for _, id := range n.peers.IDs() {
 		if n.net.Connected(id) && !n.net.Reached(id) {
 			blind = append(blind, id)
 		}
@@ -56,9 +57,9 @@ func (n *Node) checkOneWayLinks(ctx context.Context) {
 	n.oneWayLinks.asked = time.Now()
 	ctx, cancel := context.WithTimeout(ctx, yieldAgain)
 	defer cancel()
-	reports := n.gatherReports(ctx, leaderWait, leaderWait)
+	reports := n.peers.Gather(ctx)
 	fit := func(id uint64) bool {
-		return featureAddressLog.shownBy(id, reports[id]) && !reports[id].Overlooked && n.net.Reached(id)
+		return peers.AddressLog.ShownBy(id, reports[id]) && !reports[id].Overlooked && n.net.Reached(id)
 	}
 	better := slices.ContainsFunc(slices.Collect(maps.Keys(reports)), fit)
 	n.unreached.Store(better) // if every node has a one-way link, one must still lead

@@ -9,6 +9,7 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/env"
+	"trinas/replica/internal/peers"
 	"trinas/replica/volume"
 )
 
@@ -50,7 +51,7 @@ func (n *Node) Advertise(addr string) error {
 		return nil
 	}
 	n.log.Info("this node has another address now, and tells the others", "event", "address-changed", "address", addr, "before", before)
-	for id := range n.peers() {
+	for _, id := range n.peers.IDs() {
 		n.scheduleAddressUpdate(id)
 	}
 	env.Signal(a.moved)
@@ -73,7 +74,7 @@ func (n *Node) noteAddresses(ctx context.Context) {
 			continue
 		}
 		n.addresses.noted = time.Now()
-		if len(n.connectedWithout(featureAddressLog, n.gatherReports(ctx, leaderWait, leaderWait))) > 0 {
+		if len(n.peers.ConnectedWithout(peers.AddressLog, n.peers.Gather(ctx))) > 0 {
 			return
 		}
 		ctx, cancel := context.WithTimeout(ctx, catalog.Timeout)
@@ -191,8 +192,8 @@ func (n *Node) notNoted(now, before string) (what, do string) {
 		return what, "this resolves automatically when a majority of the nodes is connected"
 	}
 	var old []uint64
-	for id := range n.peers() {
-		if r, ok := n.recent(id); ok && n.net.Connected(id) && !featureAddressLog.shownBy(id, r) {
+	for _, id := range n.peers.IDs() {
+		if r, ok := n.peers.Recent(id); ok && n.net.Connected(id) && !peers.AddressLog.ShownBy(id, r) {
 			old = append(old, id)
 		}
 	}

@@ -7,76 +7,24 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
 	"trinas/replica/group"
-	"trinas/replica/internal/call"
+	"trinas/replica/internal/peers"
 	"trinas/replica/internal/status"
 	"trinas/replica/internal/verify"
 	"trinas/replica/volume"
 )
 
 // Gather fetches the other nodes' reports, so that Status and HostReports have them when they are
-// called. It waits for all connected nodes, until ctx ends or for at most gatherWait.
-func (n *Node) Gather(ctx context.Context) { n.gatherReports(ctx, gatherWait, gatherWait) }
-
-// gatherWait bounds Gather.
-const gatherWait = 2 * time.Second
-
-// gatherReports asks the connected nodes for their reports, and returns those that arrive within
-// wait. For a node that did not answer the previous request, the limit is silent instead.
-func (n *Node) gatherReports(ctx context.Context, wait, silent time.Duration) map[uint64]status.Report {
-	var mu sync.Mutex
-	fresh := map[uint64]status.Report{}
-	var asking sync.WaitGroup
-	for id := range n.peers() {
-		if !n.net.Connected(id) {
-			continue
-		}
-		patience := wait
-		if n.isSilent(id) {
-			patience = silent
-		}
-		if patience < wait && (n.IsWitness() || n.isWitness(id)) {
-			// The link to a witness may be slow, and a polling caller would fill it with reports
-			// that arrive too late. Gather does wait for these reports.
-			continue
-		}
-		asking.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, patience)
-			defer cancel()
-			r, via := status.Report{}, arrival{connection: n.sessions.connection(id)}
-			sent := n.opt.WallClock()
-			raw, err := n.callNoting(ctx, id, []byte{call.Status})
-			if err != nil {
-				n.noteSilent(id)
-				return // the node shows as not connected, or with its last report
-			}
-			if json.Unmarshal(raw, &r) != nil {
-				return
-			}
-			if n.isWitness(id) {
-				r.DropUntrustedFields(id)
-			}
-			via.ahead = clockAhead(r.WallClock, sent, n.opt.WallClock())
-			n.storeReport(id, r, via)
-			mu.Lock()
-			fresh[id] = r
-			mu.Unlock()
-		})
-	}
-	asking.Wait()
-	n.watchClocks()
-	n.lookAfterKeys()
-	return fresh
-}
+// called. It waits for all connected nodes, until ctx ends or for at most 2 s.
+func (n *Node) Gather(ctx context.Context) { n.peers.GatherPatiently(ctx) }
 
 func (n *Node) answerStatus(from uint64, reply []byte) ([]byte, error) {
 	r := n.ownReport()
-	if n.isWitness(from) {
+	if n.peers.IsWitness(from) {
 		r.ForWitness()
 	}
 	raw, err := json.Marshal(r)
@@ -91,11 +39,11 @@ func (n *Node) ownReport() status.Report {
 	s := n.cluster.State()
 	out := status.Report{Overlooked: n.oneWayLinks.told.Load(), Members: s.Nodes, Leads: []VolumeStatus{}, Resyncs: map[volume.ID]group.ResyncStatus{},
 		Failed: map[volume.ID]string{}, Groups: map[uint64]status.GroupReport{}}
-	announceFeatures(&out)
+	peers.AnnounceFeatures(&out)
 	n.reportKeys(&out)
 	room, _ := n.freeSpaceOn(n.id)
 	out.RoomBytes, out.Lack = max(room, 1), n.lowSpaceText()
-	out.Majority, out.Misses, out.Silent = n.lastQuorum.Noted(cluster.Group), n.misses(&s), n.longSilent()
+	out.Majority, out.Misses, out.Silent = n.lastQuorum.Noted(cluster.Group), n.peers.Misses(&s), n.peers.LongSilent()
 	out.Waits, out.Problems, out.Impaired, out.Forgot = n.delays.Waits(), n.ownProblems(), n.impaired(), n.hasLostState()
 	out.Damage, out.LostData = n.damageText(), n.volumesWithLoss()
 	if n.IsWitness() {
@@ -113,9 +61,7 @@ func (n *Node) ownReport() status.Report {
 		}
 	}
 	n.mu.RUnlock()
-	n.peerReports.mu.Lock()
-	out.Machine = n.peerReports.own
-	n.peerReports.mu.Unlock()
+	out.Machine = *n.hostReport.Load()
 	out.Machine.Health, out.Machine.Reason = n.ownHealth()
 	for _, g := range n.groupList() {
 		if r := g.Resyncs(); r != nil {

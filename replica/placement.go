@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/peers"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/internal/status"
 	"trinas/replica/volume"
@@ -56,7 +56,7 @@ func (n *Node) reconcileVolumes(ctx context.Context) {
 
 // failedOn reports whether a node has recently reported its replica of a volume as out of service.
 func (n *Node) failedOn(node uint64, id volume.ID) bool {
-	r, known := n.recent(node)
+	r, known := n.peers.Recent(node)
 	_, failed := r.Failed[id]
 	return known && failed
 }
@@ -138,10 +138,10 @@ func (n *Node) finishMove(ctx context.Context, v *cluster.Volume) {
 func (n *Node) relocate(ctx context.Context, s cluster.State, due []pendingMove) {
 	ctx, cancel := context.WithTimeout(ctx, catalog.Timeout)
 	defer cancel()
-	reports := n.reports(ctx)
+	reports := n.peers.GatherOnce(ctx)
 	for _, d := range due {
 		to := n.choose(s, d.volume, d.from, reports)
-		if to == 0 || len(d.volume.Leaving) > 0 && len(n.connectedWithout(featureRedirects, reports())) > 0 {
+		if to == 0 || len(d.volume.Leaving) > 0 && len(n.peers.ConnectedWithout(peers.Redirects, reports())) > 0 {
 			// The next round retries. An admin who requested the move has already been told of any
 			// obstacle, but a node may have gone down since then.
 			continue
@@ -191,12 +191,6 @@ func placeCommand(v *cluster.Volume, from, to uint64) cluster.Command {
 	}
 	replicas[slices.Index(replicas, from)] = to
 	return cluster.Command{Do: do, Volume: &cluster.Volume{ID: v.ID, Replicas: replicas}, From: v.Replicas}
-}
-
-// reports returns a function that gathers the other nodes' reports on its first call and caches
-// them.
-func (n *Node) reports(ctx context.Context) func() map[uint64]status.Report {
-	return sync.OnceValue(func() map[uint64]status.Report { return n.gatherReports(ctx, leaderWait, leaderWait) })
 }
 
 // choose returns the best node to take over the replica of v on node from, or 0 if there is none.
@@ -254,7 +248,7 @@ func (n *Node) MoveVolume(ctx context.Context, name, from, to string) error {
 	if err != nil {
 		return err
 	}
-	reports := n.reports(ctx)
+	reports := n.peers.GatherOnce(ctx)
 	source, target := s.NodeNamed(from), s.NodeNamed(to)
 	switch {
 	case source == nil:
@@ -266,9 +260,9 @@ func (n *Node) MoveVolume(ctx context.Context, name, from, to string) error {
 	case len(v.Leaving) > 0 && n.isUpToDate(v.ID, from, reports()):
 		return fmt.Errorf("volume %q is moving already, away from %s: wait until trinas status shows it UpToDate, or move the replica that is still to come",
 			name, strings.Join(n.cluster.NodeNames(v.Leaving), ", "))
-	case len(v.Leaving) > 0 && len(n.connectedWithout(featureRedirects, reports())) > 0:
+	case len(v.Leaving) > 0 && len(n.peers.ConnectedWithout(peers.Redirects, reports())) > 0:
 		return fmt.Errorf("volume %q is moving already, away from %s, and can go elsewhere only when all nodes support that: upgrade %s",
-			name, strings.Join(n.cluster.NodeNames(v.Leaving), ", "), strings.Join(n.cluster.NodeNames(n.connectedWithout(featureRedirects, reports())), ", "))
+			name, strings.Join(n.cluster.NodeNames(v.Leaving), ", "), strings.Join(n.cluster.NodeNames(n.peers.ConnectedWithout(peers.Redirects, reports())), ", "))
 	case to != "" && target == nil:
 		return fmt.Errorf("no node is named %q (see trinas node list)", to)
 	case to == "":

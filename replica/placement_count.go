@@ -49,7 +49,7 @@ func (n *Node) SetReplicas(ctx context.Context, name string, count int) error {
 		return err
 	}
 	replicas := s.DataNodes(v.Replicas)
-	switch reports := n.gatherReports(ctx, leaderWait, leaderWait); {
+	switch reports := n.peers.Gather(ctx); {
 	case len(v.Leaving) > 0:
 		return fmt.Errorf("volume %q is moving, away from %s: wait until trinas status shows it UpToDate", name, strings.Join(n.cluster.NodeNames(v.Leaving), ", "))
 	case v.IsRebuilding():
@@ -119,7 +119,7 @@ func (n *Node) upToDate(v *cluster.Volume, reports map[uint64]status.Report) (id
 func (n *Node) replicateSingleCopyVolumes(ctx context.Context, s cluster.State) {
 	ctx, cancel := context.WithTimeout(ctx, catalog.Timeout)
 	defer cancel()
-	reports := n.reports(ctx)
+	reports := n.peers.GatherOnce(ctx)
 	var last []uint64 // the witness, in case there is no third data node
 	if w := s.Witness(); w != nil && n.net.Connected(w.ID) {
 		last = append(last, w.ID)

@@ -58,7 +58,7 @@ func (n *Node) repairUnderReplicatedVolumes(ctx context.Context, s cluster.State
 	if len(due) == 0 {
 		return
 	}
-	fresh := n.gatherReports(ctx, leaderWait, leaderWait)
+	fresh := n.peers.Gather(ctx)
 	for _, v := range due {
 		n.repairUnderReplicatedVolume(ctx, s, v, fresh)
 	}

@@ -159,7 +159,7 @@ func (n *Node) openVolume(info cluster.Volume) error {
 func (n *Node) hasPeers(id volume.ID) bool {
 	s := n.cluster.State()
 	v := s.VolumeByID(id)
-	return v != nil && slices.ContainsFunc(slices.Concat(v.Replicas, v.Leaving), func(node uint64) bool { return node != n.id && !n.isWitness(node) })
+	return v != nil && slices.ContainsFunc(slices.Concat(v.Replicas, v.Leaving), func(node uint64) bool { return node != n.id && !n.peers.IsWitness(node) })
 }
 
 // checkLogIsComplete returns an error unless the log can restore a replica that has no checkpoint.

@@ -212,7 +212,7 @@ func (n *Node) RebuildReplica(ctx context.Context, name string, discard bool) er
 // mayRebuild returns an error if a rebuild would lose the last good copy, or is impossible.
 func (n *Node) mayRebuild(ctx context.Context, v *cluster.Volume, failed, discard bool) error {
 	here := slices.Contains(v.Replicas, n.id)
-	st := n.status(n.gatherReports(ctx, leaderWait, leaderWait))
+	st := n.status(n.peers.Gather(ctx))
 	i := slices.IndexFunc(st.Volumes, func(s VolumeStatus) bool { return s.ID == v.ID })
 	if i < 0 {
 		return fmt.Errorf("volume %q: %w (see trinas volume list)", v.Name, ErrNoVolume)

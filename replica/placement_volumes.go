@@ -55,7 +55,7 @@ func (n *Node) CreateVolume(ctx context.Context, name string, replicas int) (Vol
 	if err := checkReplicas(&s, name, count); err != nil {
 		return VolumeStatus{}, err
 	}
-	n.gatherReports(ctx, leaderWait, leaderWait) // to learn the nodes' free space
+	n.peers.Gather(ctx) // to learn the nodes' free space
 	info := &cluster.Volume{Name: name, Replicas: n.place(s, count)}
 	add := cluster.Command{Do: cluster.AddVolume, Volume: info}
 	if w := s.Witness(); w != nil && replicas < cluster.ReplicasPerVolume && s.TakesWitness(info.Replicas) {
@@ -85,7 +85,7 @@ func (n *Node) CreateVolume(ctx context.Context, name string, replicas int) (Vol
 // loss of a node from the start.
 func (n *Node) awaitUpToDate(ctx context.Context, id volume.ID, name string) (VolumeStatus, error) {
 	for {
-		status := n.status(n.gatherReports(ctx, leaderWait, leaderWait))
+		status := n.status(n.peers.Gather(ctx))
 		i := slices.IndexFunc(status.Volumes, func(v VolumeStatus) bool { return v.ID == id })
 		var missing []string
 		if i >= 0 && status.Volumes[i].Primary != "" {
@@ -178,7 +178,7 @@ func (n *Node) freeSpaceOn(id uint64) (bytes uint64, known bool) {
 		free := n.freeBytes()
 		return free - min(free, n.opt.ReserveBytes), true
 	}
-	r, ok := n.recent(id)
+	r, ok := n.peers.Recent(id)
 	return r.RoomBytes, ok && r.RoomBytes > 0
 }
 
@@ -285,7 +285,7 @@ func (n *Node) primaryOf(ctx context.Context, v *cluster.Volume) uint64 {
 	if g := n.group(uint64(v.ID)); g != nil {
 		return g.Leader()
 	}
-	known, _ := n.mergeVolumeReports(n.ownReport(), n.gatherReports(ctx, leaderWait, leaderWait))
+	known, _ := n.mergeVolumeReports(n.ownReport(), n.peers.Gather(ctx))
 	for _, s := range known {
 		if s.ID == v.ID {
 			return s.primary

@@ -7,6 +7,7 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/peers"
 	"trinas/replica/text"
 	"trinas/replica/volume"
 )
@@ -33,7 +34,7 @@ func (n *Node) SetQuota(ctx context.Context, name string, quotaBytes uint64, for
 		return nil
 	}
 	if !s.HadQuota() {
-		err = n.requireEverywhere(ctx, featureQuotas)
+		err = n.peers.RequireEverywhere(ctx, peers.Quotas)
 	}
 	if err == nil && quotaBytes > 0 && !force {
 		err = n.checkBelowQuota(ctx, v.ID, quotaBytes)

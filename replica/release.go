@@ -154,7 +154,7 @@ func (n *Node) mayRelease(own *replica) bool {
 // expireTrash deletes the trash that is older than the volume keeps it. A node whose clock differs
 // from the others' deletes none.
 func (n *Node) expireTrash(ctx context.Context, g *replica) {
-	if !g.Volume.HasSnapshot(volume.TrashPrefix) || n.clocksOff()[n.id] != 0 {
+	if !g.Volume.HasSnapshot(volume.TrashPrefix) || n.peers.ClocksOff()[n.id] != 0 {
 		return
 	}
 	oldest := n.opt.WallClock().Add(-cmp.Or(n.TrashTime(volume.ID(g.ID)), DefaultTrashTime)).UnixNano()

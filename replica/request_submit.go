@@ -194,7 +194,7 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 	if len(req) < 1 {
 		return nil, errors.New("empty call")
 	}
-	if n.isWitness(from) && !witnessMay(req[0]) {
+	if n.peers.IsWitness(from) && !witnessMay(req[0]) {
 		return nil, ErrWitness
 	}
 	if group.IsCall(req[0]) {

@@ -6,6 +6,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/peers"
 	"trinas/replica/volume"
 )
 
@@ -26,7 +27,7 @@ func (n *Node) ChangeSetting(ctx context.Context, name, key, value string) error
 		return err
 	}
 	if !s.HadSetting() {
-		err = n.requireEverywhere(ctx, featureProtection)
+		err = n.peers.RequireEverywhere(ctx, peers.Protection)
 	}
 	errno := volume.OK
 	if err == nil {

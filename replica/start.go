@@ -10,6 +10,7 @@ import (
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/lastquorum"
+	"trinas/replica/internal/peers"
 	"trinas/replica/internal/readback"
 	"trinas/replica/internal/request"
 	"trinas/replica/transport"
@@ -84,6 +85,7 @@ func (n *Node) openNetwork() (*startupVoteHold, error) {
 	first := &startupVoteHold{Network: net}
 	n.handshake = newIncarnationHandshake(first)
 	n.net = n.handshake
+	n.peers = peers.New(peers.Config{Env: n.env, Cluster: n.cluster, Net: n.net, Joined: n.identity.Peers, Gathered: n.lookAfterKeys})
 	n.openLinks()
 	return first, nil
 }

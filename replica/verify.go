@@ -125,7 +125,7 @@ func (h verifyHost) Volume(id volume.ID) *cluster.Volume {
 }
 
 func (h verifyHost) NodeName(node uint64) string   { return h.cluster.NodeName(node) }
-func (h verifyHost) Connection(node uint64) uint64 { return h.sessions.connection(node) }
+func (h verifyHost) Connection(node uint64) uint64 { return h.peers.Connection(node) }
 func (h verifyHost) Go(f func())                   { h.env.Go(f) }
 
 func (h verifyHost) Backoff(ctx context.Context, try int) error { return h.env.Pause(ctx, try) }

@@ -71,7 +71,7 @@ func (n *Node) mirrorLoop() {
 		}
 		n.measureFreeSpace()
 		n.watchFreeSpace()
-		n.sessions.touch(n.net.Connected, n.opt.Clock())
+		n.peers.NoteConnected()
 		n.noteClusterPrimary(n.opt.Clock())
 		if err := n.mirror(ctx, false); err != nil {
 			n.log.Debug("this witness has not got the cluster's state; retrying", "err", err)
@@ -85,7 +85,7 @@ func (n *Node) informants() (ids []uint64) {
 	if leader := n.witness.Leader(cluster.Group); leader != 0 && n.net.Connected(leader) {
 		return []uint64{leader}
 	}
-	for _, m := range n.otherMembers() {
+	for _, m := range n.peers.Members() {
 		if !m.Witness && n.net.Connected(m.ID) {
 			ids = append(ids, m.ID)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/call"
+	"trinas/replica/internal/peers"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/transport"
 )
@@ -46,28 +47,6 @@ type stateAsked struct {
 type stateTold struct {
 	At    stateVersion    `json:"at"`
 	State json.RawMessage `json:"state"`
-}
-
-// isWitness reports whether a peer is a witness, or was one while it was a member. It takes no
-// lock.
-func (n *Node) isWitness(id uint64) bool {
-	known := n.witnesses.Load()
-	return known != nil && slices.Contains(*known, id)
-}
-
-// noteWitnesses records which members are witnesses, before they are connected. Only followPeers
-// may call it.
-func (n *Node) noteWitnesses(members []cluster.Member) {
-	var known []uint64
-	if before := n.witnesses.Load(); before != nil {
-		known = slices.Clone(*before)
-	}
-	for _, m := range members {
-		if m.Witness && !slices.Contains(known, m.ID) {
-			known = append(known, m.ID)
-		}
-	}
-	n.witnesses.Store(&known)
 }
 
 // witnessMay reports whether a witness is allowed to make a call of the given kind.
@@ -128,11 +107,11 @@ func (n *Node) checkWitness(ctx context.Context, hash string) error {
 	if s.HadWitness() {
 		return nil
 	}
-	reports := n.gatherReports(ctx, leaderWait, leaderWait)
+	reports := n.peers.Gather(ctx)
 	for _, m := range s.Seated() {
 		switch r, answers := reports[m.ID]; {
-		case answers && !featureWitnesses.shownBy(m.ID, r):
-			return featureWitnesses.missingOn(m.Name)
+		case answers && !peers.Witnesses.ShownBy(m.ID, r):
+			return peers.Witnesses.MissingOn(m.Name)
 		case !answers && m.ID != n.id && m.ID != replaces && m.Lost == 0:
 			return fmt.Errorf("node %s does not answer, and may be of a version that knows no witness: start it, or have the witness take its place "+
 				"(trinas node replace %s)", m.Name, m.Name)
@@ -146,7 +125,7 @@ func (n *Node) checkWitness(ctx context.Context, hash string) error {
 func (n *Node) soleUpToDateNode(v *cluster.Volume) uint64 {
 	g := n.group(uint64(v.ID))
 	for _, id := range v.Replicas {
-		r, _ := n.recent(id)
+		r, _ := n.peers.Recent(id)
 		if id == n.id && n.IsWitness() {
 			r.Marks = n.witness.Marks()
 		}
@@ -161,7 +140,7 @@ func (n *Node) soleUpToDateNode(v *cluster.Volume) uint64 {
 func (n *Node) newestText(volume string, id uint64) string {
 	s, node := n.cluster.State(), n.cluster.NodeName(id)
 	next := "start " + node
-	if len(n.reachedBy(&s, id)) > 0 {
+	if len(n.peers.ReachedBy(&s, id)) > 0 {
 		next = fmt.Sprintf("%s is running, so repair the link between it and %s", node, n.identity.Name)
 	}
 	return fmt.Sprintf("node %s alone has the newest writes of volume %q, and the witness elects no other: %s", node, volume, next)

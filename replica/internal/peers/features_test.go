@@ -1,4 +1,4 @@
-package replica
+package peers
 
 import (
 	"encoding/json"
@@ -11,7 +11,7 @@ import (
 // nothing shows none.
 func TestFeatures(t *testing.T) {
 	own := status.Report{Keys: map[uint64]string{7: "key"}}
-	announceFeatures(&own)
+	AnnounceFeatures(&own)
 	raw, err := json.Marshal(own)
 	if err != nil {
 		t.Fatal(err)
@@ -24,10 +24,10 @@ func TestFeatures(t *testing.T) {
 		if features[f].name == "" || features[f].inReport == nil {
 			t.Fatalf("feature %d has no row in the table", f)
 		}
-		if !f.shownBy(7, received) {
+		if !f.ShownBy(7, received) {
 			t.Errorf("this version does not announce %s", features[f].name)
 		}
-		if f.shownBy(7, status.Report{}) {
+		if f.ShownBy(7, status.Report{}) {
 			t.Errorf("an empty report shows %s", features[f].name)
 		}
 	}

@@ -1,4 +1,4 @@
-package replica
+package peers
 
 import (
 	"time"
@@ -16,35 +16,35 @@ func clockAhead(reading int64, sent, now time.Time) time.Duration {
 	return 0
 }
 
-// clocksOff returns the nodes, possibly including this one, whose wall clocks differ from the
+// ClocksOff returns the nodes, possibly including this one, whose wall clocks differ from the
 // median by more than clockTolerance, with their offsets. It uses the latest reports.
-func (n *Node) clocksOff() map[uint64]time.Duration {
+func (t *Table) ClocksOff() map[uint64]time.Duration {
 	ahead := map[uint64]time.Duration{}
-	for id := range n.peers() {
-		if r, ok := n.recent(id); ok && r.WallClock != 0 {
-			n.peerReports.mu.Lock()
-			ahead[id] = n.peerReports.via[id].ahead
-			n.peerReports.mu.Unlock()
+	for _, id := range t.IDs() {
+		if r, ok := t.Recent(id); ok && r.WallClock != 0 {
+			t.cache.mu.Lock()
+			ahead[id] = t.cache.via[id].ahead
+			t.cache.mu.Unlock()
 		}
 	}
-	return status.WrongClocks(ahead, n.id)
+	return status.WrongClocks(ahead, t.Self)
 }
 
 // watchClocks logs when a node's clock becomes wrong, and when it is correct again.
-func (n *Node) watchClocks() {
-	off := n.clocksOff()
-	n.peerReports.mu.Lock()
-	before := n.peerReports.clocks
-	n.peerReports.clocks = off
-	n.peerReports.mu.Unlock()
+func (t *Table) watchClocks() {
+	off := t.ClocksOff()
+	t.cache.mu.Lock()
+	before := t.cache.clocks
+	t.cache.clocks = off
+	t.cache.mu.Unlock()
 	for id, d := range off {
 		if before[id] == 0 {
-			n.log.Warn("the clock of a node is wrong", "event", "clock-wrong", "peer", n.cluster.NodeName(id), "off", ClockText(d))
+			t.Log.Warn("the clock of a node is wrong", "event", "clock-wrong", "peer", t.Cluster.NodeName(id), "off", status.ClockText(d))
 		}
 	}
 	for id := range before {
 		if off[id] == 0 {
-			n.log.Info("the clock of a node is correct again", "event", "clock-right", "peer", n.cluster.NodeName(id))
+			t.Log.Info("the clock of a node is correct again", "event", "clock-right", "peer", t.Cluster.NodeName(id))
 		}
 	}
 }

@@ -1,17 +1,19 @@
-package replica
+package peers
 
 import (
 	"maps"
 	"slices"
 	"sync"
 	"time"
+
+	"trinas/replica/cluster"
 )
 
-// sessionTime is how long a node may be unreachable before it is fenced from an image that another
+// SessionTime is how long a node may be unreachable before it is fenced from an image that another
 // node activates. It is shorter than any mechanism takes to restart a lost node's guests elsewhere
 // (Proxmox HA takes at least a minute). It is longer than the restart of an agent during a live
 // migration.
-const sessionTime = 10 * time.Second
+const SessionTime = 10 * time.Second
 
 // sessions records when this node was last connected to each peer.
 type sessions struct {
@@ -39,14 +41,14 @@ func (s *sessions) connection(node uint64) uint64 {
 }
 
 // follow updates the set of members. The age of a new member counts from now.
-func (s *sessions) follow(peers map[uint64]string, now time.Duration) {
+func (s *sessions) follow(members []cluster.Member, now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	seen := make(map[uint64]time.Duration, len(peers))
-	for id := range peers {
-		seen[id] = now
-		if before, known := s.seen[id]; known {
-			seen[id] = before
+	seen := make(map[uint64]time.Duration, len(members))
+	for _, m := range members {
+		seen[m.ID] = now
+		if before, known := s.seen[m.ID]; known {
+			seen[m.ID] = before
 		}
 	}
 	s.seen = seen
@@ -80,3 +82,15 @@ func (s *sessions) members() []uint64 {
 	defer s.mu.Unlock()
 	return slices.Sorted(maps.Keys(s.seen))
 }
+
+// NoteConnection records that a node has opened a new connection to this one.
+func (t *Table) NoteConnection(node uint64) { t.sessions.connected(node) }
+
+// Connection returns a number that changes whenever a node reconnects. It may then run another version.
+func (t *Table) Connection(node uint64) uint64 { return t.sessions.connection(node) }
+
+// NoteConnected records which members are connected now. Call it several times a second.
+func (t *Table) NoteConnected() { t.sessions.touch(t.Net.Connected, t.Clock()) }
+
+// Absence returns the time since a member was last connected, or 0 for an unknown node.
+func (t *Table) Absence(node uint64) time.Duration { return t.sessions.age(node, t.Clock()) }

@@ -1,0 +1,158 @@
+package peers
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/status"
+	"trinas/replica/volume"
+)
+
+// This file tracks which features the other nodes support. During an upgrade a node must not use a
+// feature that another one lacks: a node stops at a log entry that it does not know.
+
+// Feature is something that an earlier release lacks.
+type Feature int
+
+const (
+	Redirects      Feature = iota // cluster.RedirectVolume
+	AddressLog                    // cluster.AddressNode
+	KeyRenewal                    // changing over to a new certificate authority
+	Snapshots                     // operations of volume.LayersOp
+	Disks                         // operations of volume.DisksOp
+	ExactOps                      // operations of volume.ExactOp
+	ReadLeases                    // group/readlease.go; every replica may become the leader
+	Witnesses                     // also the report's Misses
+	IndirectWrites                // log entries without their data (volume/plan.go)
+	Quotas                        // cluster.SetQuota
+	Protection                    // cluster.ChangeSetting, and operations of volume.TrashOp
+	featureCount
+)
+
+// features says how a node shows each feature. An older node leaves the field out, which reads as
+// "not supported". The fields are part of the wire format, so each stays as long as a release
+// reads it.
+var features = [featureCount]struct {
+	name     string                                   // for messages
+	inReport func(node uint64, r *status.Report) bool // of a member
+	inJoin   func(r *Offer) bool                      // nil: a node may join without the feature
+}{
+	Redirects:  {name: "changes to a move", inReport: func(_ uint64, r *status.Report) bool { return r.Redirects }},
+	AddressLog: {name: "address changes", inReport: func(_ uint64, r *status.Report) bool { return r.Addresses }},
+	KeyRenewal: {name: "key renewal", inReport: func(node uint64, r *status.Report) bool { return r.Keys[node] != "" },
+		inJoin: func(r *Offer) bool { return r.Keys }},
+	Snapshots:  {name: "snapshots", inReport: opsVersion(volume.LayersOp)},
+	Disks:      {name: "disks over NBD", inReport: opsVersion(volume.DisksOp)},
+	ExactOps:   {name: "exact operations", inReport: opsVersion(volume.ExactOp)},
+	ReadLeases: {name: "read leases", inReport: func(_ uint64, r *status.Report) bool { return r.Grants }},
+	Witnesses: {name: "witness", inReport: func(_ uint64, r *status.Report) bool { return r.Witnesses },
+		inJoin: func(r *Offer) bool { return r.Witnesses }},
+	IndirectWrites: {name: "indirect writes", inReport: func(_ uint64, r *status.Report) bool { return r.Receipts }},
+	Quotas: {name: "quotas", inReport: func(_ uint64, r *status.Report) bool { return r.Quotas },
+		inJoin: func(r *Offer) bool { return r.Quotas }},
+	Protection: {name: "trash, restore points or mirrors", inReport: opsVersion(volume.TrashOp),
+		inJoin: func(r *Offer) bool { return r.Ops >= volume.TrashOp }},
+}
+
+func opsVersion(version int) func(uint64, *status.Report) bool {
+	return func(_ uint64, r *status.Report) bool { return r.Ops >= version }
+}
+
+// AnnounceFeatures sets the flags by which this node shows its features. Package keys adds the keys.
+func AnnounceFeatures(r *status.Report) {
+	r.Redirects, r.Addresses, r.Grants, r.Witnesses, r.Receipts = true, true, true, true, true
+	r.Quotas, r.Ops = true, volume.NewestOp
+}
+
+// ShownBy reports whether a node's report shows the feature. An empty report shows none.
+func (f Feature) ShownBy(node uint64, r status.Report) bool { return features[f].inReport(node, &r) }
+
+// AllowsJoin reports whether a joining node has the feature, or need not have it.
+func (f Feature) AllowsJoin(r *Offer) bool {
+	return features[f].inJoin == nil || features[f].inJoin(r)
+}
+
+// The four functions below differ in how they treat a node that has not answered.
+
+// AllSupport reports whether all data nodes of a volume support a feature, including those that are
+// about to get or lose a replica. It does not wait. A node that has not reported since it last
+// connected blocks the feature, because it may now run an older version.
+func (t *Table) AllSupport(id volume.ID, f Feature) bool {
+	s := t.Cluster.State()
+	v := s.VolumeByID(id)
+	if v == nil {
+		return false
+	}
+	t.cache.mu.Lock()
+	defer t.cache.mu.Unlock()
+	return !slices.ContainsFunc(s.DataNodes(slices.Concat(v.Replicas, v.Leaving)), func(node uint64) bool {
+		r := t.cache.by[node]
+		return node != t.Self && (!f.ShownBy(node, r) || t.cache.via[node].connection != t.Connection(node))
+	})
+}
+
+// RequireSupport fails if a data node of the volume answers, and lacks the feature. A node that is
+// down does not block it: that node catches up once it is upgraded.
+func (t *Table) RequireSupport(ctx context.Context, id volume.ID, f Feature) error {
+	s := t.Cluster.State()
+	v := s.VolumeByID(id)
+	switch {
+	case v == nil:
+		return catalog.ErrNoVolume
+	case t.AllSupport(id, f):
+		return nil
+	}
+	reports := t.Gather(ctx)
+	for _, node := range s.DataNodes(slices.Concat(v.Replicas, v.Leaving)) {
+		if r, answers := reports[node]; answers && !f.ShownBy(node, r) {
+			return f.MissingOn(t.Cluster.NodeName(node))
+		}
+	}
+	return nil
+}
+
+// RequireEverywhere fails unless every member answers and supports the feature. A member that is
+// down blocks it, because it would stop at a command of the cluster's log that it does not know.
+func (t *Table) RequireEverywhere(ctx context.Context, f Feature) error {
+	reports := t.GatherPatiently(ctx)
+	for _, m := range t.Cluster.State().Nodes {
+		switch r, answers := reports[m.ID]; {
+		case m.ID == t.Self || m.Lost != 0:
+		case !answers:
+			return fmt.Errorf("node %s does not answer, and may run a version without %s: start it, or remove it (trinas node remove %[1]s)",
+				m.Name, features[f].name)
+		case !f.ShownBy(m.ID, r):
+			return f.MissingOn(m.Name)
+		}
+	}
+	return nil
+}
+
+// ConnectedWithout returns the connected nodes that lack a feature, or have no report in reports.
+// A node that is down does not block the feature.
+func (t *Table) ConnectedWithout(f Feature, reports map[uint64]status.Report) (ids []uint64) {
+	for _, id := range t.IDs() {
+		if t.Net.Connected(id) && !f.ShownBy(id, reports[id]) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// MissingOn is the error for a node that lacks the feature.
+func (f Feature) MissingOn(node string) error {
+	return fmt.Errorf("node %s is of an older version, which knows no %s: upgrade it first", node, features[f].name)
+}
+
+// Offer is the part of a join request that shows the joining node's features.
+type Offer struct {
+	Keys      bool `json:"keys"` // supports a change of CA; not sent by the first release
+	Witnesses bool `json:"witnesses"`
+	Quotas    bool `json:"quotas,omitempty"`
+	Ops       int  `json:"ops,omitempty"` // its volume.NewestOp; not sent up to version daec1dc
+}
+
+// OwnOffer returns the features of this version.
+func OwnOffer() Offer { return Offer{Keys: true, Witnesses: true, Quotas: true, Ops: volume.NewestOp} }

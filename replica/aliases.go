@@ -3,6 +3,8 @@ package replica
 import (
 	"time"
 
+	"trinas/replica/internal/addresses"
+	"trinas/replica/internal/link"
 	"trinas/replica/internal/status"
 )
 
@@ -60,3 +62,10 @@ const WaitLimit = status.WaitLimit
 
 // ClockText formats a clock's offset from the time that most nodes show.
 func ClockText(off time.Duration) string { return status.ClockText(off) }
+
+// LinkStatus describes one network link to another node. Its State is "good", "unstable", "slow",
+// "loses large packets", "down", "refused" or "unknown".
+type LinkStatus = link.Status
+
+// MaxFallbacks is how many addresses a node may advertise in addition to its preferred one.
+const MaxFallbacks = addresses.MaxFallbacks

@@ -44,8 +44,8 @@ func (n *Node) ownProblems() (l status.Problems) {
 				"the resync of volume %s on %s is stuck: %s", g.Name, name, why)
 		}
 	}
-	for _, id := range *n.links.peers.Load() {
-		l.AddLinks(name, n.cluster.NodeName(id), n.links.monitor.Links(id))
+	for _, id := range n.peers.IDs() {
+		l.AddLinks(name, n.cluster.NodeName(id), n.links.Links(id))
 	}
 	l.AddAll(n.hostReport.Load().Problems...)
 	return l

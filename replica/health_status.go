@@ -45,7 +45,7 @@ func (n *Node) status(fresh map[uint64]status.Report) Status {
 	known, failed := n.mergeVolumeReports(own, fresh)
 	clocks := n.peers.ClocksOff()
 	view := status.View{State: &s, Reports: map[uint64]status.Report{n.id: own}, Connected: []uint64{n.id}, Failed: failed,
-		Groups: map[uint64]status.GroupReport{}, Leaderless: n.opt.Clock() - max(n.links.opened, time.Duration(n.clusterLed.Load()))}
+		Groups: map[uint64]status.GroupReport{}, Leaderless: n.opt.Clock() - max(n.links.Opened, time.Duration(n.clusterLed.Load()))}
 	var led bool
 	if view.Groups[cluster.Group], led = own.Groups[cluster.Group]; !led {
 		view.Groups[cluster.Group] = n.reportOnGroup(&s, cluster.Group)
@@ -71,7 +71,7 @@ func (n *Node) status(fresh map[uint64]status.Report) Status {
 		out.Volumes, view.Groups[uint64(v.ID)] = append(out.Volumes, vs), n.reportOnGroup(&s, uint64(v.ID))
 	}
 	if keepers := slices.DeleteFunc(s.Seated(), func(m cluster.Member) bool { return m.Witness }); len(keepers) == 2 && s.Witness() != nil {
-		out.Cluster.SplitWinner = name(n.splitWinner(keepers[0].ID, keepers[1].ID))
+		out.Cluster.SplitWinner = name(n.links.SplitWinner(keepers[0].ID, keepers[1].ID))
 	}
 	status.Judge(&out, &view)
 	return out
@@ -79,16 +79,16 @@ func (n *Node) status(fresh map[uint64]status.Report) Status {
 
 // nodeStatus describes a member as this node sees it.
 func (n *Node) nodeStatus(s *cluster.State, m *cluster.Member, clockAhead time.Duration) NodeStatus {
-	ns := NodeStatus{ID: m.ID, Name: m.Name, Address: n.addressOf(*m), Twice: n.duplicates.of(m.ID), Witness: m.Witness,
+	ns := NodeStatus{ID: m.ID, Name: m.Name, Address: n.addresses.Of(*m), Twice: n.duplicates.of(m.ID), Witness: m.Witness,
 		Connected: n.peers.ConnectedWith(m.ID), Joining: m.Pending != 0, Leaving: m.Leaving, Lost: m.Lost != 0, ClockAhead: clockAhead}
 	if !ns.Connected && !ns.Joining && !ns.Lost {
 		if by := n.peers.ReachedBy(s, m.ID); len(by) > 0 {
 			ns.ReachedBy = &by
 		}
 	}
-	ns.AddressTrouble, ns.AddressRemedy = n.addressTrouble(*m)
+	ns.AddressTrouble, ns.AddressRemedy = n.addresses.Trouble(*m)
 	ns.Health, ns.HealthReason = n.healthOf(m)
-	if links := n.links.monitor.Links(m.ID); len(links) > 0 {
+	if links := n.links.Links(m.ID); len(links) > 0 {
 		ns.Links = &links
 	}
 	return ns

@@ -41,7 +41,7 @@ func (n *Node) groupOptions() group.Options {
 		Heartbeat: o.Heartbeat, Election: o.Election, Lease: o.Lease, ConfirmReads: o.ConfirmReads, Clock: o.Clock, WallClock: o.WallClock,
 		LogBytes: o.LogBytes, UnderWayBytes: o.UnderWayBytes, ReserveBytes: o.ReserveBytes, ResyncBytesPerSecond: o.ResyncBytesPerSecond,
 		TableBytes:             o.TableBytes,
-		FallbackBytesPerSecond: o.FallbackResyncBytesPerSecond, FallbackPace: &n.links.pace,
+		FallbackBytesPerSecond: o.FallbackResyncBytesPerSecond, FallbackPace: &n.links.Pace,
 		Changes: n.changes, Buffer: n.buffer, Log: o.Log, Applied: o.Applied, Closing: n.env.Closing(),
 	}
 }
@@ -73,10 +73,10 @@ func (h *host) KeepReceipts() error           { return h.n.enableIndirectFormat(
 func (h *host) Regained()                     { h.n.regained(h.id) }
 func (h *host) LeftOut() func(id uint64) bool { return h.n.leftOut(h.id) }
 
-func (h *host) LinkFaults() []group.LinkFault          { return h.n.linkFaults() }
-func (h *host) OnFallback(node uint64) bool            { return h.n.links.monitor.InUse(node).Fallback }
-func (h *host) LinkVerified(node uint64) time.Duration { return h.n.linkVerified(node) }
-func (h *host) WinsSplit(node uint64) bool             { return h.n.splitWinner(h.n.id, node) == node }
+func (h *host) LinkFaults() []group.LinkFault          { return h.n.links.Faults() }
+func (h *host) OnFallback(node uint64) bool            { return h.n.links.InUse(node).Fallback }
+func (h *host) LinkVerified(node uint64) time.Duration { return h.n.links.Verified(node) }
+func (h *host) WinsSplit(node uint64) bool             { return h.n.links.SplitWinner(h.n.id, node) == node }
 
 func (h *host) KeepsTrash() bool               { return h.n.TrashTime(volume.ID(h.id)) > 0 }
 func (h *host) TrashPath(op *volume.Op) string { return trashPath(h.replica.Volume, op) }

@@ -24,7 +24,7 @@ func (n *Node) maintain() {
 		n.watchFreeSpace()
 		swept = swept || n.sweep(ctx)
 		n.admitMembers(ctx)
-		n.noteAddresses(ctx)
+		n.addresses.Propose(ctx)
 		n.checkOneWayLinks(ctx)
 		n.noteAway()
 		n.peers.PingIdle(ctx)

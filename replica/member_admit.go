@@ -10,14 +10,11 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
+	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/peers"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
 )
-
-// reachTimeout bounds how long a member tries to connect back to a joining node. This attempt and
-// the command that admits the node must together fit into the transport's timeout for a join.
-const reachTimeout = 3 * time.Second
 
 // admit handles a join request (transport.Options.Join). It runs all checks before it proposes the
 // new member to the cluster, so a refusal changes nothing.
@@ -47,7 +44,7 @@ func (n *Node) admit(ctx context.Context, remote net.Addr, raw []byte) ([]byte, 
 	if _, err := transport.SignNode([]byte(before.CA), []byte(before.CAKey), []byte(r.CSR), before.NextNode, n.identity.Transport().Cluster, n.opt.WallClock()); err != nil {
 		return nil, fmt.Errorf("sign the node's key: %w", err)
 	}
-	reach, cancel := context.WithTimeout(ctx, reachTimeout)
+	reach, cancel := context.WithTimeout(ctx, addresses.ReachTimeout)
 	err := n.opt.Reach(reach, r.Address)
 	cancel()
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
+	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/datadir"
 	"trinas/replica/transport"
 )
@@ -22,7 +23,7 @@ func Init(opt Options, clusterName, nodeName string) (token string, err error) {
 	if err := datadir.CheckUnused(opt.Disk); err != nil {
 		return "", err
 	}
-	if err := checkAdvertise(opt.Advertise); err != nil {
+	if err := addresses.Check(opt.Advertise); err != nil {
 		return "", err
 	}
 	if err := datadir.Prepare(opt.Disk, opt.Witness, opt.SegmentBytes, opt.Log); err != nil {

@@ -5,11 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
 	"strings"
 	"time"
 
 	"trinas/replica/cluster"
+	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/peers"
 	"trinas/replica/transport"
@@ -69,7 +69,7 @@ func Join(ctx context.Context, opt Options, nodeName, addr, token string) error 
 	if err := datadir.CheckUnused(opt.Disk); err != nil {
 		return err
 	}
-	if err := checkAdvertise(opt.Advertise); err != nil {
+	if err := addresses.Check(opt.Advertise); err != nil {
 		return err
 	}
 	if addr == opt.Advertise {
@@ -125,13 +125,6 @@ func askToJoin(ctx context.Context, opt Options, nodeName, addr, secret, fingerp
 		return datadir.Identity{}, fmt.Errorf("its answer is inconsistent: %w", err)
 	}
 	return id, nil
-}
-
-func checkAdvertise(addr string) error {
-	if _, _, err := net.SplitHostPort(addr); err != nil {
-		return fmt.Errorf("address for the other nodes %q: %w; set peer.advertise to host:port", addr, err)
-	}
-	return nil
 }
 
 // AwaitVoter returns once this node has the cluster state and is a voter in the cluster group,

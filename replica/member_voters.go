@@ -116,30 +116,3 @@ func nextStep(s cluster.State, st *group.Status, now time.Time, connected func(u
 	}
 	return stepNone, cluster.Member{}
 }
-
-// followPeers updates the connections and sessions to match the cluster state.
-func (n *Node) followPeers() {
-	members := n.peers.Follow()
-	peers := map[uint64]string{}
-	for _, m := range members {
-		peers[m.ID], _ = n.addresses.where(m)
-	}
-	n.net.SetPeers(peers)
-	for _, m := range members {
-		_, more := n.addresses.where(m)
-		n.net.AlsoAt(m.ID, more)
-	}
-	n.followLinks(peers)
-}
-
-// PeerAddresses returns the other nodes' addresses as "host:port".
-func (n *Node) PeerAddresses() []string { return slices.Collect(maps.Values(n.peerAddresses())) }
-
-// peerAddresses returns the other nodes' addresses by node ID.
-func (n *Node) peerAddresses() map[uint64]string {
-	out := map[uint64]string{}
-	for _, m := range n.peers.Members() {
-		out[m.ID], _ = n.addresses.where(m)
-	}
-	return out
-}

@@ -14,6 +14,7 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
 	"trinas/replica/group"
+	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
@@ -60,8 +61,8 @@ type Node struct {
 
 	peers        *peers.Table
 	hostReport   atomic.Pointer[Machine]
-	addresses    addressBook
-	links        links
+	addresses    *addresses.Book
+	links        *peers.Links
 	delays       *request.Delays
 	fenced       fencedNotes
 	activations  activations
@@ -247,7 +248,7 @@ func (n *Node) stop() {
 	}
 	n.env.Wait()
 	if n.handshake != nil {
-		n.links.monitor.Close()
+		n.links.Close()
 		n.handshake.stop()
 	}
 	n.mu.Lock()
@@ -361,7 +362,7 @@ func (n *Node) tick(ticks int) {
 	n.watchLog()
 	now := n.opt.Clock()
 	n.peers.NoteConnected()
-	n.findLinkFaults()
+	n.links.FindFaults()
 	n.noteClusterPrimary(now)
 	for _, g := range n.groupList() {
 		g.Tick(now, ticks)

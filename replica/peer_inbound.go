@@ -47,7 +47,7 @@ func (n *Node) Raft(from uint64, ms []transport.Message) {
 // PeerUp is called when a node becomes reachable (transport.Handler).
 func (n *Node) PeerUp(node uint64) {
 	n.peers.NoteConnection(node)
-	n.scheduleAddressUpdate(node)
+	n.addresses.Announce(node)
 	n.log.Info("connected", "event", "peer-up", "peer", n.cluster.NodeName(node))
 	n.handshake.begin(node, func(ctx context.Context) bool {
 		if !n.introduce(ctx, node) {

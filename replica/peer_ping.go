@@ -15,7 +15,7 @@ const MaxPingBytes = probeLargeBytes - 1
 // short reply. All releases answer it. Padding travels on the agents' own connection, and so only
 // over the link in use. Ping refuses it for another link, for example after traffic has moved.
 func (n *Node) Ping(ctx context.Context, node uint64, address string, padding []byte) error {
-	links := n.links.monitor.Links(node)
+	links := n.links.Links(node)
 	i := slices.IndexFunc(links, func(l LinkStatus) bool { return l.Address == address })
 	switch {
 	case len(links) == 0 || i >= 0 && links[i].InUse:

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
+	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/call"
 )
 
@@ -167,7 +168,7 @@ func (n *Node) reachBack(ctx context.Context, node uint64) string {
 	if m == nil {
 		return "this node is not a member"
 	}
-	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
+	ctx, cancel := context.WithTimeout(ctx, addresses.ReachTimeout)
 	defer cancel()
 	if err := n.opt.Reach(ctx, m.Address); err != nil {
 		return err.Error()

@@ -28,8 +28,6 @@ func (n *Node) followCluster() {
 			n.followPeers()
 			n.leaveRebuilds()
 			n.openVolumes()
-		case <-n.addresses.moved:
-			n.followPeers()
 		case g := <-n.failed:
 			n.dropFailed(g)
 		case do := <-n.reopening:

@@ -159,7 +159,7 @@ func (n *Node) send(ctx context.Context, to *target, try int, op *volume.Op, enc
 		ctx, cancel = context.WithCancel(ctx)
 		defer cancel()
 		// Without a replica this node does not learn of elections.
-		defer context.AfterFunc(n.links.monitor.Responds(primary), cancel)()
+		defer context.AfterFunc(n.links.Responds(primary), cancel)()
 	}
 	to.hint, err = n.forward(ctx, primary, to.vol, *enc, op, res)
 	return err
@@ -169,7 +169,7 @@ func (n *Node) send(ctx context.Context, to *target, try int, op *volume.Op, enc
 // resort, because a call to them may hang.
 func (n *Node) someReplica(replicas []uint64, try int) uint64 {
 	good := slices.DeleteFunc(slices.Clone(replicas), func(id uint64) bool {
-		return slices.Contains(n.linkFaults(), group.LinkFault{Node: id})
+		return slices.Contains(n.links.Faults(), group.LinkFault{Node: id})
 	})
 	if len(good) == 0 {
 		good = replicas
@@ -210,7 +210,7 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 	case call.Loss:
 		return n.answerRejoinTerms(ctx, from, req, reply)
 	case call.Address:
-		return n.answerAddress(from, req, reply)
+		return n.addresses.Answer(from, req, reply)
 	case call.Status:
 		return n.answerStatus(from, reply)
 	case call.State:

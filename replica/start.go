@@ -7,6 +7,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
+	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/lastquorum"
@@ -75,7 +76,6 @@ func (n *Node) openNetwork() (*startupVoteHold, error) {
 	if err := n.incarnations.open(n.opt.Disk); err != nil {
 		return nil, err
 	}
-	n.addresses.open(n.opt.Disk)
 	n.delays = &request.Delays{Env: n.env, Cluster: n.cluster, Status: n.Status}
 	n.lastQuorum = lastquorum.Open(n.env, n.cluster, n.opt.Election)
 	net, err := n.connect()
@@ -86,7 +86,9 @@ func (n *Node) openNetwork() (*startupVoteHold, error) {
 	n.handshake = newIncarnationHandshake(first)
 	n.net = n.handshake
 	n.peers = peers.New(peers.Config{Env: n.env, Cluster: n.cluster, Net: n.net, Joined: n.identity.Peers, Gathered: n.lookAfterKeys})
-	n.openLinks()
+	n.addresses = addresses.Open(addresses.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Net: n.net, Reach: n.opt.Reach, Locate: n.opt.Locate,
+		ClusterLeader: func() uint64 { return n.leaderOf(cluster.Group) }, Moved: func() { env.Signal(n.changed) }})
+	n.links = peers.NewLinks(n.peers, n.net, n.opt.Heartbeat, n.opt.Election)
 	return first, nil
 }
 
@@ -109,8 +111,11 @@ func (n *Node) connectPeers(first *startupVoteHold) {
 	n.followPeers()
 	n.env.Go(func() { n.releaseVotesAfterDial(first) })
 	n.env.Go(n.followCluster)
-	n.env.Go(n.followAddresses)
+	n.env.Go(n.addresses.Run)
 	n.env.Go(n.keysLoop)
 	n.env.Go(n.regainLoop)
 	n.env.Go(n.fileCheckLoop)
 }
+
+// followPeers updates the connections and the link probes to match the cluster state.
+func (n *Node) followPeers() { n.links.Follow(n.addresses.Dial(n.peers.Follow())) }

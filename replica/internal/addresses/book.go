@@ -1,6 +1,26 @@
-package replica
+// Package addresses discovers where the other nodes are.
+//
+// A node may have a different address at each
+// start, and all nodes may change theirs at once. An address is only a hint, because the peer there
+// must present a certificate of the cluster. This node therefore accepts hints from any source, and
+// tries them while it cannot reach the node in question. There are three sources:
+//   - Each node sends its peers its own address and the addresses that other nodes have announced
+//     to it (call.Address).
+//   - An admin can supply an address (Search), and so can the embedding program
+//     (Options.Locate).
+//   - If this node has moved to another network, the others may have moved with it and kept the
+//     last bytes of their addresses (guessMovedAddress).
+//
+// Once a node is reached at the address that it announced, that address is recorded in the cluster
+// log (change.go).
+//
+//	address | kind 1 | JSON, addressMessage |  ->  JSON, addressMessage
+//
+// The package must never give up a working connection for an unreachable address. Floor 3.
+package addresses
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net"
@@ -12,9 +32,37 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
+	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
+	"trinas/replica/internal/peers"
 )
+
+// Network is the part of the transport that a Book uses.
+type Network interface {
+	SetPeers(map[uint64]string)
+	AlsoAt(node uint64, addrs []string)
+	Address(node uint64) string
+	Connected(to uint64) bool
+	Reached(by uint64) bool
+	Call(ctx context.Context, to uint64, parts ...[]byte) ([]byte, error)
+}
+
+// Config holds what a Book needs from the node.
+type Config struct {
+	*env.Env
+	Cluster *catalog.Catalog
+	Peers   *peers.Table
+	Net     Network
+	// Reach returns an error unless something listens at addr.
+	Reach func(ctx context.Context, addr string) error
+	// Locate, if set, returns the hosts of the nodes by their names.
+	Locate func(ctx context.Context) map[string]string
+	// ClusterLeader returns the leader of the cluster group, or 0.
+	ClusterLeader func() uint64
+	// Moved asks the node to call Dial again. It must not block.
+	Moved func()
+}
 
 const (
 	addressesFormat = 1
@@ -33,12 +81,11 @@ type savedAddresses struct {
 	Fallbacks map[uint64][]string `json:"fallbacks,omitempty"`
 }
 
-// addressBook holds the node addresses that are known in addition to those in the cluster log.
-type addressBook struct {
-	disk   disk.FS
+// Book holds the node addresses that are known in addition to those in the cluster log.
+type Book struct {
+	Config
 	saving sync.Mutex    // held while writing the file; only for callers that may block on the disk
-	wake   chan struct{} // wakes followAddresses
-	moved  chan struct{} // tells followCluster to dial new addresses (buffer of 1, like wake)
+	wake   chan struct{} // wakes Run (capacity 1)
 
 	mu      sync.Mutex
 	saved   savedAddresses
@@ -49,7 +96,7 @@ type addressBook struct {
 	refused map[uint64]time.Time // when an announced address was last tried and unreachable
 	untold  map[uint64]bool      // connected nodes that need the latest addresses
 	located map[string]string    // hosts from Options.Locate, by lower-case node name
-	noted   time.Time            // last attempt to update the cluster log (noteAddresses)
+	noted   time.Time            // last attempt to update the cluster log (Propose)
 
 	fallbacks []string        // this node's fallback addresses
 	probed    map[uint64]bool // nodes that have announced that they answer link probes
@@ -59,10 +106,11 @@ type addressBook struct {
 // instead.
 type foundAt struct{ at, instead string }
 
-func (a *addressBook) open(fsys disk.FS) {
-	a.disk, a.wake, a.moved = fsys, make(chan struct{}, 1), make(chan struct{}, 1)
+// Open reads the addresses that earlier runs have learned.
+func Open(c Config) *Book {
+	a := &Book{Config: c, wake: make(chan struct{}, 1)}
 	a.told, a.found, a.refused, a.untold = map[uint64]string{}, map[uint64]foundAt{}, map[uint64]time.Time{}, map[uint64]bool{}
-	if raw, err := disk.ReadFile(fsys, datadir.AddressesFile); err != nil || json.Unmarshal(raw, &a.saved) != nil || a.saved.Format != addressesFormat {
+	if raw, err := disk.ReadFile(a.Disk, datadir.AddressesFile); err != nil || json.Unmarshal(raw, &a.saved) != nil || a.saved.Format != addressesFormat {
 		a.saved = savedAddresses{Format: addressesFormat}
 	}
 	if a.saved.Hints == nil {
@@ -75,10 +123,11 @@ func (a *addressBook) open(fsys disk.FS) {
 	for id := range a.saved.Fallbacks {
 		a.probed[id] = true
 	}
+	return a
 }
 
 // save makes any unsaved changes durable.
-func (a *addressBook) save() error {
+func (a *Book) save() error {
 	a.saving.Lock()
 	defer a.saving.Unlock()
 	a.mu.Lock()
@@ -90,19 +139,19 @@ func (a *addressBook) save() error {
 		return nil
 	}
 	if err == nil {
-		err = disk.ReplaceFile(a.disk, datadir.AddressesFile, append(raw, '\n'))
+		err = disk.ReplaceFile(a.Disk, datadir.AddressesFile, append(raw, '\n'))
 	}
 	if err != nil {
 		a.mu.Lock()
 		a.dirty = true
 		a.mu.Unlock()
-		return fmt.Errorf("write %s: %w", a.disk.Path(datadir.AddressesFile), err)
+		return fmt.Errorf("write %s: %w", a.Disk.Path(datadir.AddressesFile), err)
 	}
 	return nil
 }
 
 // hint records that a node may be at addr. The caller holds mu.
-func (a *addressBook) hint(node uint64, addr string) {
+func (a *Book) hint(node uint64, addr string) {
 	known := a.saved.Hints[node]
 	if len(known) > 0 && known[0] == addr {
 		return
@@ -110,12 +159,12 @@ func (a *addressBook) hint(node uint64, addr string) {
 	known = slices.DeleteFunc(slices.Clone(known), func(other string) bool { return other == addr })
 	a.saved.Hints[node] = append([]string{addr}, known[:min(len(known), maxHints-1)]...)
 	a.dirty = true
-	env.Signal(a.moved)
+	a.Moved()
 	env.Signal(a.wake)
 }
 
 // noteLinks records whether a node answers probes, and its fallback addresses. The caller holds mu.
-func (a *addressBook) noteLinks(node uint64, probed bool, fallbacks []string) {
+func (a *Book) noteLinks(node uint64, probed bool, fallbacks []string) {
 	if probed == a.probed[node] && slices.Equal(fallbacks, a.saved.Fallbacks[node]) {
 		return
 	}
@@ -124,12 +173,12 @@ func (a *addressBook) noteLinks(node uint64, probed bool, fallbacks []string) {
 	if len(fallbacks) == 0 {
 		delete(a.saved.Fallbacks, node)
 	}
-	env.Signal(a.moved)
+	a.Moved()
 	env.Signal(a.wake)
 }
 
 // where returns a member's address, and other addresses at which it may be found.
-func (a *addressBook) where(m cluster.Member) (addr string, more []string) {
+func (a *Book) where(m cluster.Member) (addr string, more []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	// A found address applies only until the member's address in the cluster log changes.
@@ -168,4 +217,44 @@ func guessMovedAddress(was, is, other string) string {
 	copy(c, b[:network])
 	addr, _ := netip.AddrFromSlice(c)
 	return netip.AddrPortFrom(addr, peer.Port()).String()
+}
+
+// Dial tells the transport where to find the members. It returns the addresses of those that answer
+// link probes, with the preferred one first.
+func (a *Book) Dial(members []cluster.Member) (probed map[uint64][]string) {
+	preferred := a.preferred(members)
+	a.Net.SetPeers(preferred)
+	for _, m := range members {
+		_, more := a.where(m)
+		a.Net.AlsoAt(m.ID, more)
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	probed = map[uint64][]string{}
+	for id, addr := range preferred {
+		if a.probed[id] {
+			fallbacks := slices.DeleteFunc(slices.Clone(a.saved.Fallbacks[id]), func(other string) bool { return other == addr })
+			probed[id] = append([]string{addr}, fallbacks[:min(len(fallbacks), MaxFallbacks)]...)
+		}
+	}
+	return probed
+}
+
+// OfPeers returns the other nodes' addresses by node ID.
+func (a *Book) OfPeers() map[uint64]string { return a.preferred(a.Peers.Members()) }
+
+func (a *Book) preferred(members []cluster.Member) map[uint64]string {
+	out := map[uint64]string{}
+	for _, m := range members {
+		out[m.ID], _ = a.where(m)
+	}
+	return out
+}
+
+// Check returns an error unless addr has the form host:port.
+func Check(addr string) error {
+	if _, _, err := net.SplitHostPort(addr); err != nil {
+		return fmt.Errorf("address for the other nodes %q: %w; set peer.advertise to host:port", addr, err)
+	}
+	return nil
 }

@@ -18,13 +18,8 @@ type replica struct {
 	verify     verify.Replica
 	writesBack atomic.Bool // a writeback of its files is running
 	gcRunning  atomic.Bool // garbage collection of snapshot space is running
-	release    release
-
 	// lastGC is when garbage collection last started, by the node's clock. Only maintain uses it.
 	lastGC time.Duration
-	// restUntil is the earliest time for the next checkpoint that compactLog takes on a full disk,
-	// by the node's clock. Only maintain uses it.
-	restUntil time.Duration
 }
 
 // openReplica opens this node's member of a group.

@@ -21,7 +21,7 @@ import (
 // acknowledged. A node without a replica asks one that has it.
 
 // askReplica runs query on the local replica, or sends a call of that kind to another node.
-func askReplica[Q, A any](ctx context.Context, n *Node, v *cluster.Volume, kind byte, query func(*replica, Q) A, q Q) (out A, err error) {
+func askReplica[Q, A any](ctx context.Context, n *Node, v *cluster.Volume, kind byte, query func(*volume.Volume, Q) A, q Q) (out A, err error) {
 	if n.IsWitness() {
 		return out, ErrWitness
 	}
@@ -29,7 +29,7 @@ func askReplica[Q, A any](ctx context.Context, n *Node, v *cluster.Volume, kind 
 		if err := g.CatchUp(ctx); err != nil {
 			return out, err
 		}
-		return query(g, q), nil
+		return query(g.Volume, q), nil
 	}
 	body, err := json.Marshal(q)
 	if err != nil {
@@ -60,7 +60,7 @@ func askReplica[Q, A any](ctx context.Context, n *Node, v *cluster.Volume, kind 
 }
 
 // askVolume is askReplica for a volume's ID.
-func askVolume[Q, A any](ctx context.Context, n *Node, id volume.ID, kind byte, query func(*replica, Q) A, q Q) (out A, err error) {
+func askVolume[Q, A any](ctx context.Context, n *Node, id volume.ID, kind byte, query func(*volume.Volume, Q) A, q Q) (out A, err error) {
 	s := n.cluster.State()
 	v := s.VolumeByID(id)
 	if v == nil {
@@ -70,7 +70,7 @@ func askVolume[Q, A any](ctx context.Context, n *Node, id volume.ID, kind byte, 
 }
 
 // answerQuery handles askReplica's call from another node.
-func answerQuery[Q, A any](ctx context.Context, n *Node, query func(*replica, Q) A, req, reply []byte) ([]byte, error) {
+func answerQuery[Q, A any](ctx context.Context, n *Node, query func(*volume.Volume, Q) A, req, reply []byte) ([]byte, error) {
 	if len(req) < 9 {
 		return nil, errors.New("call is too short")
 	}
@@ -85,7 +85,7 @@ func answerQuery[Q, A any](ctx context.Context, n *Node, query func(*replica, Q)
 	if err := g.CatchUp(ctx); err != nil {
 		return nil, err
 	}
-	raw, err := json.Marshal(query(g, q))
+	raw, err := json.Marshal(query(g.Volume, q))
 	return append(reply, raw...), err
 }
 
@@ -105,19 +105,19 @@ func (n *Node) Snapshots(ctx context.Context, volumeName, path string, held bool
 		return nil, err
 	}
 	q := snapshotsAsked{Path: text.Name(strings.Join(slices.Collect(names(path)), "/")), Held: held}
-	return askReplica(ctx, n, v, call.Snapshots, (*replica).snapshots, q)
+	return askReplica(ctx, n, v, call.Snapshots, querySnapshots, q)
 }
 
-func (g *replica) snapshots(ask snapshotsAsked) []Snapshot {
+func querySnapshots(v *volume.Volume, ask snapshotsAsked) []Snapshot {
 	out := []Snapshot{}
-	for _, s := range g.Volume.Snapshots() {
+	for _, s := range v.Snapshots() {
 		if ask.Path != "" && string(ask.Path) != s.Path {
 			continue
 		}
 		one := Snapshot{Name: s.Name, Path: text.Name(s.Path), Removed: s.Removed, Created: time.Unix(0, s.Created).UTC(),
 			SizeBytes: s.SizeBytes, UsedBytes: s.UsedBytes, WrittenBytes: s.WrittenBytes, File: s.File, Gen: s.Gen}
 		if ask.Held {
-			held := g.Volume.ExclusiveBytes(volume.FileRef{File: s.File, Gen: s.Gen}, s.Name)
+			held := v.ExclusiveBytes(volume.FileRef{File: s.File, Gen: s.Gen}, s.Name)
 			one.HeldBytes = &held
 		}
 		out = append(out, one)
@@ -163,16 +163,16 @@ func (n *Node) Changes(ctx context.Context, volumeName, path, from, to string, o
 
 // ChangesBetween is Changes for snapshots of any two files. The zero from stands for an empty file.
 func (n *Node) ChangesBetween(ctx context.Context, id volume.ID, from, to volume.SnapshotRef, offset uint64) (volume.Changes, error) {
-	changes, err := askVolume(ctx, n, id, call.Changes, (*replica).changes, changesAsked{from, to, offset})
+	changes, err := askVolume(ctx, n, id, call.Changes, queryChanges, changesAsked{from, to, offset})
 	if err != nil || changes == nil {
 		return volume.Changes{}, cmp.Or(err, ErrNoSnapshot)
 	}
 	return *changes, nil
 }
 
-// changes returns nil if a snapshot is missing.
-func (g *replica) changes(ask changesAsked) *volume.Changes {
-	if changes, errno := g.Volume.Changes(ask.From, ask.To, ask.Offset); errno == volume.OK {
+// queryChanges returns nil if a snapshot is missing.
+func queryChanges(v *volume.Volume, ask changesAsked) *volume.Changes {
+	if changes, errno := v.Changes(ask.From, ask.To, ask.Offset); errno == volume.OK {
 		return &changes
 	}
 	return nil
@@ -180,11 +180,11 @@ func (g *replica) changes(ask changesAsked) *volume.Changes {
 
 // SnapshotsNamed is volume.Volume.SnapshotsNamed, as of everything that was acknowledged before the call.
 func (n *Node) SnapshotsNamed(ctx context.Context, id volume.ID, prefix string) ([]volume.NamedSnapshot, error) {
-	return askVolume(ctx, n, id, call.Named, (*replica).snapshotsNamed, prefix)
+	return askVolume(ctx, n, id, call.Named, querySnapshotsNamed, prefix)
 }
 
-func (g *replica) snapshotsNamed(prefix string) []volume.NamedSnapshot {
-	return g.Volume.SnapshotsNamed(prefix)
+func querySnapshotsNamed(v *volume.Volume, prefix string) []volume.NamedSnapshot {
+	return v.SnapshotsNamed(prefix)
 }
 
 // closestAsked is the body of call.Closest.
@@ -195,9 +195,9 @@ type closestAsked struct {
 
 // ClosestSnapshot is volume.Volume.Closest, as of everything that was acknowledged before the call.
 func (n *Node) ClosestSnapshot(ctx context.Context, id volume.ID, to volume.SnapshotRef, names []string) (*volume.NamedSnapshot, error) {
-	return askVolume(ctx, n, id, call.Closest, (*replica).closest, closestAsked{to, names})
+	return askVolume(ctx, n, id, call.Closest, queryClosest, closestAsked{to, names})
 }
 
-func (g *replica) closest(ask closestAsked) *volume.NamedSnapshot {
-	return g.Volume.Closest(ask.To, ask.Names)
+func queryClosest(v *volume.Volume, ask closestAsked) *volume.NamedSnapshot {
+	return v.Closest(ask.To, ask.Names)
 }

@@ -67,7 +67,7 @@ const gcInterval = 5 * time.Second
 func (n *Node) collectGarbage(ctx context.Context) {
 	now := n.opt.Clock()
 	for _, g := range n.groupList() {
-		due := now-g.lastGC >= gcInterval || g.release.isRecent(now)
+		due := now-g.lastGC >= gcInterval || n.releases.of(g).isRecent(now)
 		if g.Volume == nil || !g.Volume.Layered() || !g.Leads() || !due || !g.gcRunning.CompareAndSwap(false, true) {
 			continue
 		}

@@ -13,7 +13,7 @@ import (
 // run one at a time. It is separate from maintain, because a checkpoint may take many seconds.
 func (n *Node) maintainLog() {
 	ctx := n.env.Context()
-	last := map[uint64]time.Time{}
+	last := &checkpointTimes{at: map[uint64]time.Time{}, restUntil: map[uint64]time.Duration{}}
 	t := time.NewTicker(env.MaintainEvery)
 	defer t.Stop()
 	for {
@@ -30,12 +30,12 @@ func (n *Node) maintainLog() {
 // checkpoint writes a checkpoint for every group whose checkpoint is due. The cluster state is
 // small and seldom changes, so it is written without delay. Inspect therefore finds the current
 // members.
-func (n *Node) checkpoint(ctx context.Context, last map[uint64]time.Time) {
+func (n *Node) checkpoint(ctx context.Context, last *checkpointTimes) {
 	for _, g := range n.groupList() {
-		if at, ok := last[g.ID]; !ok {
-			last[g.ID] = time.Now()
+		if at, ok := last.at[g.ID]; !ok {
+			last.at[g.ID] = time.Now()
 		} else if g.ID == cluster.Group || time.Since(at) >= n.opt.CheckpointInterval || g.ReplayedMuch() {
-			last[g.ID] = time.Now()
+			last.at[g.ID] = time.Now()
 			g.Checkpoint(ctx)
 		} else {
 			g.Flush(ctx)
@@ -59,7 +59,7 @@ const idleLogBytes = 1 << 30
 //
 // A group whose checkpoint is too old writes a new one first. On a full disk the log retains as
 // little as possible, so that it continues within the space that it already has.
-func (n *Node) compactLog(ctx context.Context, last map[uint64]time.Time) {
+func (n *Node) compactLog(ctx context.Context, last *checkpointTimes) {
 	size, limit := n.wal.Bytes(), n.opt.LogBytes
 	if index := n.wal.IndexBytes(); index > 0 { // small entries reach the index's limit first
 		limit = min(limit, int64(float64(size)*float64(n.opt.LogIndexBytes)/float64(index)))
@@ -92,12 +92,12 @@ func (n *Node) compactLog(ctx context.Context, last map[uint64]time.Time) {
 }
 
 // checkpointForLog takes a checkpoint so that the log can be compacted.
-func (n *Node) checkpointForLog(ctx context.Context, g *replica, last map[uint64]time.Time) {
-	if began := n.opt.Clock(); n.room().Bytes() >= n.opt.ReserveBytes || began >= g.restUntil {
-		last[g.ID] = time.Now()
+func (n *Node) checkpointForLog(ctx context.Context, g *replica, last *checkpointTimes) {
+	if began := n.opt.Clock(); n.room().Bytes() >= n.opt.ReserveBytes || began >= last.restUntil[g.ID] {
+		last.at[g.ID] = time.Now()
 		g.Checkpoint(ctx)
 		now := n.opt.Clock()
-		g.restUntil = now + max(fullCheckpoints, fullCheckpointShare*(now-began))
+		last.restUntil[g.ID] = now + max(fullCheckpoints, fullCheckpointShare*(now-began))
 	}
 }
 
@@ -109,3 +109,9 @@ const (
 	fullCheckpoints     = time.Second
 	fullCheckpointShare = 4
 )
+
+// checkpointTimes holds times by group.
+type checkpointTimes struct {
+	at        map[uint64]time.Time     // of the last checkpoint
+	restUntil map[uint64]time.Duration // earliest time for the next one on a full disk
+}

@@ -79,6 +79,7 @@ type Node struct {
 	changes      *group.RecentWrites
 	buffer       group.Buffer
 	counters     counters
+	releases     releases
 	files        fileChecks
 	requests     requestNumbers
 
@@ -147,6 +148,7 @@ func openNode(opt Options) (*Node, error) {
 		broken:        map[volume.ID]*outOfService{},
 		reopenBackoff: map[volume.ID]*outOfService{},
 		rebuilds:      map[volume.ID]*rebuild{},
+		releases:      releases{by: map[*replica]*release{}},
 		away:          map[uint64]time.Duration{},
 		space:         knownSpace{by: map[volume.ID]volume.Space{}},
 		changed:       make(chan struct{}, 1),

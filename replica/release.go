@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -56,6 +58,28 @@ type release struct {
 	capacity   uint64        // used and spare bytes before the last deletion
 }
 
+// releases holds the release of each open replica.
+type releases struct {
+	mu sync.Mutex
+	by map[*replica]*release
+}
+
+func (all *releases) of(g *replica) *release {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if all.by[g] == nil {
+		all.by[g] = &release{}
+	}
+	return all.by[g]
+}
+
+// keepOnly forgets the replicas that have been closed.
+func (all *releases) keepOnly(isOpen func(*replica) bool) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	maps.DeleteFunc(all.by, func(g *replica, _ *release) bool { return !isOpen(g) })
+}
+
 func (r *release) isRecent(now time.Duration) bool {
 	last := r.last.Load()
 	return last != 0 && now-time.Duration(last) < releaseSettle
@@ -63,8 +87,9 @@ func (r *release) isRecent(now time.Duration) bool {
 
 // releaseSnapshots starts a round for each volume that this node leads. maintain calls it.
 func (n *Node) releaseSnapshots(ctx context.Context) {
+	n.releases.keepOnly(func(g *replica) bool { return n.group(g.ID) == g })
 	for _, g := range n.groupList() {
-		r := &g.release
+		r := n.releases.of(g)
 		if g.Volume == nil || !r.running.CompareAndSwap(false, true) {
 			continue
 		}
@@ -108,7 +133,7 @@ func lacking(used, spare uint64) uint64 {
 // spare, even if the file systems have not reported it yet.
 func (n *Node) shortage(g *replica) uint64 {
 	used, spare := g.Volume.UsedBytes(), g.SpareBytes()
-	if r := &g.release; r.isRecent(n.opt.Clock()) && spare >= leastSpareBytes {
+	if r := n.releases.of(g); r.isRecent(n.opt.Clock()) && spare >= leastSpareBytes {
 		spare = max(spare, r.capacity-min(r.capacity, used))
 	}
 	return lacking(used, spare)
@@ -143,10 +168,10 @@ func (n *Node) mayRelease(own *replica) bool {
 			return false
 		}
 		if n.hasExpendable(g) {
-			g.release.seen.Store(int64(max(now, 1)))
+			n.releases.of(g).seen.Store(int64(max(now, 1)))
 			return true
 		}
-		seen := time.Duration(max(g.release.seen.Load(), g.release.last.Load()))
+		seen := time.Duration(max(n.releases.of(g).seen.Load(), n.releases.of(g).last.Load()))
 		return seen != 0 && now-seen < releaseSettle
 	})
 }
@@ -167,7 +192,7 @@ func (n *Node) expireTrash(ctx context.Context, g *replica) {
 // evict deletes the oldest trash that should end the shortage. Without trash, it deletes the oldest
 // restore points, or else holds, unless the merges of the last ones are still running.
 func (n *Node) evict(ctx context.Context, g *replica) {
-	r, now := &g.release, n.opt.Clock()
+	r, now := n.releases.of(g), n.opt.Clock()
 	lack, spare := n.shortage(g), g.SpareBytes()
 	victims, what := snapshotsNamed(g, volume.TrashPrefix), "trash"
 	for i, sum := 0, uint64(0); i < len(victims); i++ {

@@ -222,13 +222,13 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 	case call.Ask:
 		return n.answerAsk(ctx, from, req, reply)
 	case call.Snapshots:
-		return answerQuery(ctx, n, (*replica).snapshots, req, reply)
+		return answerQuery(ctx, n, querySnapshots, req, reply)
 	case call.Changes:
-		return answerQuery(ctx, n, (*replica).changes, req, reply)
+		return answerQuery(ctx, n, queryChanges, req, reply)
 	case call.Named:
-		return answerQuery(ctx, n, (*replica).snapshotsNamed, req, reply)
+		return answerQuery(ctx, n, querySnapshotsNamed, req, reply)
 	case call.Closest:
-		return answerQuery(ctx, n, (*replica).closest, req, reply)
+		return answerQuery(ctx, n, queryClosest, req, reply)
 	}
 	return nil, fmt.Errorf(call.UnknownText+" %d: the sender runs a newer version; upgrade this node", req[0])
 }

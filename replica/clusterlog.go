@@ -17,7 +17,7 @@ func (l clusterLog) CatchUp(ctx context.Context) error {
 	if l.n.IsWitness() {
 		return l.n.mirror(ctx, true)
 	}
-	g := l.n.group(cluster.Group)
+	g := l.n.replicas.Get(cluster.Group)
 	if g == nil { // the node is starting or stopping
 		return group.ErrClosed
 	}
@@ -28,7 +28,7 @@ func (l clusterLog) Commit(ctx context.Context, entry []byte) (index uint64, err
 	if l.n.IsWitness() {
 		return 0, 0, ErrWitness
 	}
-	g := l.n.group(cluster.Group)
+	g := l.n.replicas.Get(cluster.Group)
 	if g == nil {
 		return 0, 0, group.ErrClosed
 	}

@@ -3,7 +3,6 @@ package replica
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -94,22 +93,17 @@ func (n *Node) ownHealth() (Health, string) {
 	if n.hasLostState() {
 		j.Add(Degraded, "it has lost data that it had acknowledged, and has no vote until the others have brought it up to date")
 	}
-	n.mu.RLock()
-	broken := slices.Sorted(maps.Keys(n.broken))
-	anew := maps.Clone(n.rebuilds)
-	n.mu.RUnlock()
-	for _, id := range broken {
-		if id == cluster.Group {
+	for _, f := range n.supervisor.Failures() {
+		switch {
+		case f.ID == cluster.Group:
 			j.Add(Degraded, "its copy of the cluster's state has failed")
-			continue
+		case f.Rebuilding:
+			j.Add(Degraded, fmt.Sprintf("its replica of volume %s is being rebuilt", n.cluster.VolumeName(f.ID)))
+		default:
+			j.Add(Degraded, fmt.Sprintf("its replica of volume %s has failed", n.cluster.VolumeName(f.ID)))
 		}
-		if anew[id] != nil {
-			j.Add(Degraded, fmt.Sprintf("its replica of volume %s is being rebuilt", n.cluster.VolumeName(id)))
-			continue
-		}
-		j.Add(Degraded, fmt.Sprintf("its replica of volume %s has failed", n.cluster.VolumeName(id)))
 	}
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		if r := g.Resyncs(); r != nil && g.Volume != nil {
 			j.Add(Degraded, fmt.Sprintf("its replica of volume %s is being brought up to date", g.Name))
 		}
@@ -148,7 +142,7 @@ func (n *Node) mergeVolumeReports(own status.Report, fresh map[uint64]status.Rep
 		}
 		resyncs[n.cluster.NodeName(id)], failed[n.cluster.NodeName(id)] = r.Resyncs, r.Failed
 		for _, v := range r.Leads {
-			if g := n.group(uint64(v.ID)); !now && g != nil && g.Term() > v.Term {
+			if g := n.replicas.Get(uint64(v.ID)); !now && g != nil && g.Term() > v.Term {
 				continue
 			}
 			v.Replicas = slices.Clone(v.Replicas) // do not modify the stored report

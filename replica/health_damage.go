@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"trinas/replica/internal/local"
 	"trinas/replica/internal/readback"
 	"trinas/replica/internal/status"
 	"trinas/replica/text"
@@ -46,8 +47,8 @@ func (n *Node) knownDamage() []knownDamage {
 }
 
 // lostObjects yields the replicas that have lost objects, with those objects.
-func (n *Node) lostObjects(yield func(*replica, []volume.LostObject) bool) {
-	for _, g := range n.groupList() {
+func (n *Node) lostObjects(yield func(*local.Replica, []volume.LostObject) bool) {
+	for _, g := range n.replicas.List() {
 		if g.Volume == nil {
 			continue
 		}

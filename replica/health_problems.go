@@ -38,7 +38,7 @@ func (n *Node) ownProblems() (l status.Problems) {
 				"the witness %s takes %s for a synced write, and a failover takes several times as long", name, took.Round(100*time.Millisecond))
 		}
 	}
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		if why := g.ResyncStuck(); why != "" {
 			l.Add(Warning, "resync-stuck", "check the network, the disk and the free space on that node; raise log.limit",
 				"the resync of volume %s on %s is stuck: %s", g.Name, name, why)

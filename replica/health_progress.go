@@ -1,9 +1,7 @@
 package replica
 
 import (
-	"maps"
 	"math"
-	"slices"
 
 	"trinas/replica/cluster"
 )
@@ -28,7 +26,7 @@ func (n *Node) Vitals() []LoopProgress {
 	}
 	steps, busy := n.wal.Progress()
 	out := []LoopProgress{{Name: LogVital, Steps: steps, Busy: busy}}
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		name := g.Name
 		if g.Volume != nil {
 			name = "volume " + g.Name
@@ -78,7 +76,7 @@ func (n *Node) Summary() Summary {
 			out.Connected++
 		}
 	}
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		if g.Volume == nil {
 			continue
 		}
@@ -95,11 +93,8 @@ func (n *Node) Summary() Summary {
 			out.Resyncs = append(out.Resyncs, Resync{Volume: g.Name, Percent: int(percent)})
 		}
 	}
-	n.mu.RLock()
-	broken := slices.Sorted(maps.Keys(n.broken))
-	n.mu.RUnlock()
-	for _, id := range broken {
-		out.Failed = append(out.Failed, n.cluster.VolumeName(id))
+	for _, f := range n.supervisor.Failures() {
+		out.Failed = append(out.Failed, n.cluster.VolumeName(f.ID))
 	}
 	return out
 }

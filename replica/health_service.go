@@ -106,7 +106,7 @@ func (n *Node) Unserved() (reasons []string) {
 func (n *Node) Unprotected(ctx context.Context) (reasons []string) {
 	s, reports := n.cluster.State(), n.peers.GatherOnce(ctx)
 	for _, v := range s.Volumes {
-		if n.group(uint64(v.ID)) != nil && slices.ContainsFunc(v.Replicas, s.IsWitness) && !n.isUpToDate(v.ID, n.identity.Name, reports()) {
+		if n.replicas.Get(uint64(v.ID)) != nil && slices.ContainsFunc(v.Replicas, s.IsWitness) && !n.isUpToDate(v.ID, n.identity.Name, reports()) {
 			reasons = append(reasons, fmt.Sprintf("the replica of volume %q is not UpToDate yet", v.Name))
 		}
 	}
@@ -116,7 +116,7 @@ func (n *Node) Unprotected(ctx context.Context) (reasons []string) {
 // checkService fills in whether this node can serve a volume.
 func (n *Node) checkService(s *Service, v *cluster.Volume) {
 	r := n.reachOf(uint64(v.ID))
-	g := n.group(uint64(v.ID))
+	g := n.replicas.Get(uint64(v.ID))
 	if g != nil && g.Volume != nil {
 		if leader := g.Leader(); leader != 0 && (leader == n.id || n.net.Connected(leader)) {
 			s.Primary = n.cluster.NodeName(leader)

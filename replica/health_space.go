@@ -47,7 +47,7 @@ func (n *Node) measureFreeSpace() {
 		n.measureLog(s)
 	}
 	files := 0
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		if g.Volume != nil {
 			s.overflowBytes += uint64(g.Volume.Overflow())
 			files += g.Volume.Files()
@@ -119,7 +119,7 @@ func (n *Node) freeBytes() uint64 { return n.room().Bytes() }
 
 // TableMemory estimates the memory that the tables of this node's replicas take, in bytes.
 func (n *Node) TableMemory() (bytes int64) {
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		if g.Volume != nil {
 			bytes += g.Volume.TableMemory()
 		}
@@ -148,7 +148,7 @@ func (n *Node) watchFreeSpace() {
 		return
 	}
 	n.ballast.Store(false) // the ballast may get used up, so create it again later
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		if g.Volume == nil {
 			continue
 		}
@@ -192,7 +192,7 @@ func (n *Node) drainLoop() {
 			return
 		}
 		s := n.freeSpace()
-		for _, g := range n.groupList() {
+		for _, g := range n.replicas.List() {
 			if g.Volume == nil || g.Volume.Overflow() == 0 {
 				continue
 			}

@@ -98,7 +98,7 @@ func (n *Node) nodeStatus(s *cluster.State, m *cluster.Member, clockAhead time.D
 func (n *Node) localVolumeStatus(v *cluster.Volume) VolumeStatus {
 	out := VolumeStatus{ID: v.ID, Name: v.Name, QuotaBytes: v.QuotaBytes}
 	leader := uint64(0)
-	if g := n.group(uint64(v.ID)); g != nil && g.Volume != nil {
+	if g := n.replicas.OfVolume(v.ID); g != nil {
 		stat := g.Volume.Stat()
 		out.Files, out.UsedBytes = uint64(stat.Files), stat.UsedBytes
 		if view := g.View(); view.Leader != n.id && n.net.Connected(view.Leader) {

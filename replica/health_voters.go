@@ -6,12 +6,13 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
+	"trinas/replica/internal/local"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/internal/status"
 )
 
 // reportGroup describes a group that this node leads.
-func (n *Node) reportGroup(g *replica, st *group.Status) status.GroupReport {
+func (n *Node) reportGroup(g *local.Replica, st *group.Status) status.GroupReport {
 	r := status.GroupReport{Term: st.Term, Voters: g.Voters()}
 	for _, id := range slices.Sorted(maps.Keys(st.Members)) {
 		if g.ID == cluster.Group && id != n.id && status.StateOf(st.Members[id]) != UpToDate {
@@ -29,7 +30,7 @@ func (n *Node) reportGroup(g *replica, st *group.Status) status.GroupReport {
 //  3. The cluster state. Only a witness or a node without a replica needs it, and only while the
 //     leader is unreachable or runs a release that reports no voters.
 func (n *Node) reportOnGroup(s *cluster.State, id uint64) (best status.GroupReport) {
-	if g := n.group(id); g != nil {
+	if g := n.replicas.Get(id); g != nil {
 		if best = (status.GroupReport{Term: g.Term(), Voters: g.Voters()}); g.Leader() == n.id {
 			return best
 		}
@@ -62,7 +63,7 @@ func (n *Node) reachOf(id uint64) reach {
 	var recently []uint64 // not connected, but for less than cutOffTime
 	for _, node := range r.voters {
 		switch {
-		case node == n.id && id != cluster.Group && n.group(id) == nil:
+		case node == n.id && id != cluster.Group && n.replicas.Get(id) == nil:
 		case node == n.id || n.net.Connected(node):
 			r.reached = append(r.reached, node)
 		case n.peers.Absence(node) < cutOffTime:

@@ -2,33 +2,14 @@ package replica
 
 import (
 	"context"
-	"sync/atomic"
+	"slices"
 	"time"
 
 	"trinas/replica/group"
+	"trinas/replica/internal/local"
 	"trinas/replica/internal/peers"
-	"trinas/replica/internal/verify"
 	"trinas/replica/volume"
 )
-
-// replica is this node's member of a Raft group, together with the node's own state for it. The
-// group is either a volume's group or the cluster group.
-type replica struct {
-	*group.Group
-	verify     verify.Replica
-	writesBack atomic.Bool // a writeback of its files is running
-	gcRunning  atomic.Bool // garbage collection of snapshot space is running
-	// lastGC is when garbage collection last started, by the node's clock. Only maintain uses it.
-	lastGC time.Duration
-}
-
-// openReplica opens this node's member of a group.
-func (n *Node) openReplica(id uint64, name string, sm group.StateMachine) (*replica, error) {
-	r := &replica{}
-	g, err := group.Open(group.Config{ID: id, Name: name, Self: n.id, Options: n.groupOptions(), Net: n.net, Log: n.wal, Machine: sm, Host: &host{n, r, id}})
-	r.Group, r.verify.Group = g, g
-	return r, err
-}
 
 func (n *Node) groupOptions() group.Options {
 	o := &n.opt
@@ -44,7 +25,7 @@ func (n *Node) groupOptions() group.Options {
 // host implements group.Host: it supplies node state to a group and handles its failures.
 type host struct {
 	n       *Node
-	replica *replica
+	replica *local.Replica
 	id      uint64
 }
 
@@ -52,7 +33,7 @@ var _ group.Host = (*host)(nil)
 
 func (h *host) LogFailed(err error)           { h.n.logFailed(err) }
 func (h *host) ReleaseBallast()               { h.n.releaseBallast() }
-func (h *host) Failed()                       { h.n.replicaFailed(h.replica) }
+func (h *host) Failed()                       { h.n.supervisor.ReportFailure(h.replica) }
 func (h *host) Room() group.FreeSpace         { return h.n.room() }
 func (h *host) Quota() uint64                 { return h.n.cluster.Quota(volume.ID(h.id)) }
 func (h *host) SlowLog() bool                 { return h.n.slowLog() }
@@ -84,5 +65,35 @@ func (h *host) AwaitContact(ctx context.Context, writers []uint16) error {
 }
 
 func (h *host) Mend(ctx context.Context, bad *volume.BadBlock) error {
-	return h.n.verifier().RepairBlock(ctx, &h.replica.verify, bad)
+	return h.n.verifier().RepairBlock(ctx, &h.replica.Verify, bad)
+}
+
+// volumeOptions returns the options for this node's replica of a volume.
+func (n *Node) volumeOptions(id volume.ID) volume.Options {
+	return volume.Options{
+		Log: n.log, Node: uint16(n.id),
+		DropSynced:      func() bool { return !n.replicas.Leads(uint64(id)) },
+		HasPeers:        func() bool { return n.hasPeers(id) },
+		Opened:          n.opened,
+		TablesFull:      func() bool { return n.freeSpace().tablesFull },
+		WholeTableBytes: n.opt.WholeTableBytes,
+		SummedExtents:   int(n.opt.UnderWayBytes / summedShare),
+		OverflowBytes:   2 * n.opt.UnderWayBytes,
+	}
+}
+
+// hasPeers reports whether another node has a replica of a volume, with data.
+func (n *Node) hasPeers(id volume.ID) bool {
+	s := n.cluster.State()
+	v := s.VolumeByID(id)
+	return v != nil && slices.ContainsFunc(slices.Concat(v.Replicas, v.Leaving), func(node uint64) bool { return node != n.id && !n.peers.IsWitness(node) })
+}
+
+// summedShare limits the checksums in memory to half of Options.UnderWayBytes, the budget for
+// operations in flight. The checksums of one extent take 1 KiB.
+const summedShare = 2 << 10
+
+// openGroup opens this node's member of a group.
+func (n *Node) openGroup(r *local.Replica, id uint64, name string, sm group.StateMachine) (*group.Group, error) {
+	return group.Open(group.Config{ID: id, Name: name, Self: n.id, Options: n.groupOptions(), Net: n.net, Log: n.wal, Machine: sm, Host: &host{n, r, id}})
 }

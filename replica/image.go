@@ -196,8 +196,8 @@ func (n *Node) Images(volumeName string) ([]Image, error) {
 	if v == nil {
 		return nil, fmt.Errorf("volume %q: %w (see trinas volume list)", volumeName, ErrNoVolume)
 	}
-	g := n.group(uint64(v.ID))
-	if g == nil || g.Volume == nil {
+	g := n.replicas.OfVolume(v.ID)
+	if g == nil {
 		return nil, fmt.Errorf("volume %q has no replica in service on this node: ask another node", volumeName)
 	}
 	images := []Image{}
@@ -232,7 +232,7 @@ func (n *Node) ImageState(ctx context.Context, volumeName, path string) (ImageSt
 		return ImageState{}, fmt.Errorf("image %s: %w: it has just been removed", f.Path, ErrNoImage)
 	}
 	writers, barred, known := volume.DecodeFence(res.Data)
-	if g := n.group(uint64(v)); !known && g != nil && g.Volume != nil {
+	if g := n.replicas.Get(uint64(v)); !known && g != nil && g.Volume != nil {
 		writers = g.Volume.Writers(f.File, f.Gen)
 	}
 	silent := slices.DeleteFunc(slices.Clone(writers), func(id uint16) bool {

@@ -25,7 +25,7 @@ func askReplica[Q, A any](ctx context.Context, n *Node, v *cluster.Volume, kind 
 	if n.IsWitness() {
 		return out, ErrWitness
 	}
-	if g := n.group(uint64(v.ID)); g != nil && g.Volume != nil {
+	if g := n.replicas.OfVolume(v.ID); g != nil {
 		if err := g.CatchUp(ctx); err != nil {
 			return out, err
 		}
@@ -74,7 +74,7 @@ func answerQuery[Q, A any](ctx context.Context, n *Node, query func(*volume.Volu
 	if len(req) < 9 {
 		return nil, errors.New("call is too short")
 	}
-	g := n.group(binary.LittleEndian.Uint64(req[1:]))
+	g := n.replicas.Get(binary.LittleEndian.Uint64(req[1:]))
 	if g == nil || g.Volume == nil {
 		return nil, fmt.Errorf("%w here", ErrNoVolume)
 	}

@@ -38,7 +38,7 @@ func (n *Node) onRestoreDetected(by uint64, met incarnation) error {
 		return nil
 	}
 	loss := randomNumber()
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		g.MarkStateLost(loss)
 	}
 	n.mu.Lock()
@@ -120,7 +120,7 @@ func (n *Node) askForTerms(ctx context.Context) {
 			req = binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(req, id), loss)
 		}
 	}
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		askFor(g.ID, g.SetRejoinTerm)
 	}
 	if n.IsWitness() {
@@ -157,7 +157,7 @@ func (n *Node) answerRejoinTerms(ctx context.Context, from uint64, req, reply []
 	answers := make([][9]byte, len(req)/each)
 	var asking sync.WaitGroup
 	for i := range answers {
-		g := n.group(binary.LittleEndian.Uint64(req[each*i:]))
+		g := n.replicas.Get(binary.LittleEndian.Uint64(req[each*i:]))
 		if g == nil {
 			continue
 		}
@@ -217,7 +217,7 @@ func (n *Node) noteRegained(ctx context.Context) error {
 			continue
 		}
 		all = false
-		if g := n.group(uint64(v.ID)); g != nil && len(v.Replicas) == 1 && len(v.Leaving) == 0 {
+		if g := n.replicas.Get(uint64(v.ID)); g != nil && len(v.Replicas) == 1 && len(v.Leaving) == 0 {
 			g.CountAlone()
 		}
 	}

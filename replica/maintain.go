@@ -1,11 +1,11 @@
 package replica
 
 import (
-	"context"
 	"time"
 
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
+	"trinas/replica/internal/local"
 	"trinas/replica/internal/slowlog"
 )
 
@@ -22,7 +22,7 @@ func (n *Node) maintain() {
 			return
 		}
 		n.watchFreeSpace()
-		swept = swept || n.sweep(ctx)
+		swept = swept || n.supervisor.Sweep(ctx)
 		n.admitMembers(ctx)
 		n.addresses.Propose(ctx)
 		n.checkOneWayLinks(ctx)
@@ -31,58 +31,18 @@ func (n *Node) maintain() {
 		n.noteQuorumContact()
 		n.stepSurvival(ctx)
 		n.reconcileVolumes(ctx)
-		n.stepRebuilds(ctx)
+		n.supervisor.StepRebuilds(ctx)
 		n.spreadPrimaries()
-		n.writeBack()
+		n.supervisor.WriteBack()
 		n.releaseSnapshots(ctx)
-		n.collectGarbage(ctx)
-	}
-}
-
-// writebackTime is roughly how long a guest's writes stay in memory before they are written back. A
-// block that is overwritten repeatedly is written to the disk once in that time.
-const writebackTime = 10 * time.Second
-
-// writeBack starts the writeback of each volume that has dirty data and no writeback running. The
-// writeback is paced, because a disk that receives thousands of blocks at once takes twice as long
-// for each synced log write in the meantime.
-func (n *Node) writeBack() {
-	for _, g := range n.groupList() {
-		if g.Volume == nil || g.Volume.DirtyBytes() == 0 || !g.writesBack.CompareAndSwap(false, true) {
-			continue
-		}
-		n.env.Go(func() {
-			defer g.writesBack.Store(false)
-			g.WriteBack(writebackTime)
-		})
-	}
-}
-
-// gcInterval is how often a leader checks for space to reclaim from snapshots. An obstacle, such
-// as blocks that have not been compared yet, may persist for a long time.
-const gcInterval = 5 * time.Second
-
-// collectGarbage starts garbage collection, which reclaims that space, on each volume that this node
-// leads.
-func (n *Node) collectGarbage(ctx context.Context) {
-	now := n.opt.Clock()
-	for _, g := range n.groupList() {
-		due := now-g.lastGC >= gcInterval || n.releases.of(g).isRecent(now)
-		if g.Volume == nil || !g.Volume.Layered() || !g.Leads() || !due || !g.gcRunning.CompareAndSwap(false, true) {
-			continue
-		}
-		g.lastGC = now
-		n.env.Go(func() {
-			defer g.gcRunning.Store(false)
-			g.CollectGarbage(ctx)
-		})
+		n.supervisor.CollectGarbage(ctx, func(g *local.Replica) bool { return n.releases.of(g).isRecent(n.opt.Clock()) })
 	}
 }
 
 // watchLog checks the speed of the log, and transfers this node's leaderships while it is slow.
 func (n *Node) watchLog() {
 	now := n.opt.Clock()
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		g.ProbeApply(now)
 	}
 	slow, changed := n.speed.Check(n.wal.InFlight(), now)
@@ -97,7 +57,7 @@ func (n *Node) watchLog() {
 	if !slow {
 		return
 	}
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		g.Yield(g.Fast)
 	}
 }
@@ -105,7 +65,7 @@ func (n *Node) watchLog() {
 // noteQuorumContact records which groups have a primary.
 func (n *Node) noteQuorumContact() {
 	var led, lost []uint64
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		if g.Leader() != 0 {
 			led = append(led, g.ID)
 		} else {

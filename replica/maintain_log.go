@@ -7,6 +7,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/env"
+	"trinas/replica/internal/local"
 )
 
 // maintainLog takes checkpoints and compacts the log. It is a single goroutine, so that checkpoints
@@ -31,7 +32,7 @@ func (n *Node) maintainLog() {
 // small and seldom changes, so it is written without delay. Inspect therefore finds the current
 // members.
 func (n *Node) checkpoint(ctx context.Context, last *checkpointTimes) {
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		if at, ok := last.at[g.ID]; !ok {
 			last.at[g.ID] = time.Now()
 		} else if g.ID == cluster.Group || time.Since(at) >= n.opt.CheckpointInterval || g.ReplayedMuch() {
@@ -70,7 +71,7 @@ func (n *Node) compactLog(ctx context.Context, last *checkpointTimes) {
 		return
 	}
 	// Groups that are out of service are not listed. Their log stays until they are repaired or removed.
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		index := g.LastOutside(min(idleLogBytes, limit/2))
 		switch {
 		case index == 0 && !tight:
@@ -92,7 +93,7 @@ func (n *Node) compactLog(ctx context.Context, last *checkpointTimes) {
 }
 
 // checkpointForLog takes a checkpoint so that the log can be compacted.
-func (n *Node) checkpointForLog(ctx context.Context, g *replica, last *checkpointTimes) {
+func (n *Node) checkpointForLog(ctx context.Context, g *local.Replica, last *checkpointTimes) {
 	if began := n.opt.Clock(); n.room().Bytes() >= n.opt.ReserveBytes || began >= last.restUntil[g.ID] {
 		last.at[g.ID] = time.Now()
 		g.Checkpoint(ctx)

@@ -71,7 +71,7 @@ func (n *Node) allKeys(ctx context.Context) (map[uint64]string, error) {
 // the cluster group does so. That leaves 15 years for any obstacle to the renewal to go away.
 func (n *Node) renewInTime() error {
 	s := n.cluster.State()
-	if !n.leads(cluster.Group) || s.CA == "" || n.authority.facts(s.CA).ends.Sub(n.opt.WallClock()) > transport.CALife/2 ||
+	if !n.replicas.Leads(cluster.Group) || s.CA == "" || n.authority.facts(s.CA).ends.Sub(n.opt.WallClock()) > transport.CALife/2 ||
 		n.peers.ClocksOff()[n.id] != 0 {
 		return nil
 	}

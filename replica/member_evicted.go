@@ -173,7 +173,7 @@ func (n *Node) hadMajoritySinceEviction(teller uint64, fork int64) bool {
 // makes the process exit.
 func (n *Node) dismiss(e *RemovedError) {
 	n.dismissed.Store(true)
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		g.Resign()
 		g.Status() // returns once the member has resigned
 	}

@@ -132,7 +132,7 @@ func askToJoin(ctx context.Context, opt Options, nodeName, addr, secret, fingerp
 // tolerance. A witness only waits until it is no longer pending.
 func (n *Node) AwaitVoter(ctx context.Context) error {
 	for {
-		if g := n.group(cluster.Group); g != nil {
+		if g := n.replicas.Get(cluster.Group); g != nil {
 			if st, _ := g.Status(); st.Votes(n.id) {
 				return nil
 			}

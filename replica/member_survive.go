@@ -14,7 +14,6 @@ import (
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/volume"
-	"trinas/replica/wal"
 )
 
 // datadir.SurviveFile records a forced recovery that is in progress.
@@ -117,33 +116,7 @@ func (n *Node) beginSurvival(s *survival) error {
 	if err := n.clearForcedLosses(s); err != nil {
 		return err
 	}
-	for _, id := range s.Groups {
-		if g := n.group(id); g != nil {
-			if id != cluster.Group { // other code expects the cluster group to exist
-				n.mu.Lock()
-				n.forgetGroup(id)
-				n.mu.Unlock()
-			}
-			if err := g.Close(); err != nil {
-				n.log.Error("close a replica", "event", "replica-not-closed", "volume", g.Name, "err", err)
-			}
-		}
-		n.mu.Lock()
-		delete(n.broken, volume.ID(id))
-		n.mu.Unlock()
-		// Wait for the queued log writes, so that the reopened group reads them
-		// (placement_retry.go).
-		quiet := make(chan error, 1)
-		n.wal.Append(wal.Append{Group: n.wal.Group(id), Sync: true, Done: func(err error) { quiet <- err }})
-		if err := <-quiet; err != nil {
-			return err
-		}
-		if id == cluster.Group {
-			n.reopenCluster()
-		}
-	}
-	n.openVolumes()
-	return nil
+	return n.supervisor.Reopen(s.Groups)
 }
 
 // stepSurvival proposes the cluster commands that follow from the decision, and then ends the
@@ -159,7 +132,7 @@ func (n *Node) stepSurvival(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, catalog.Timeout)
 	defer cancel()
-	g := n.group(cluster.Group)
+	g := n.replicas.Get(cluster.Group)
 	if g == nil || g.CatchUp(ctx) != nil {
 		return
 	}
@@ -202,12 +175,8 @@ func (n *Node) stepSurvival(ctx context.Context) {
 	if moving {
 		return
 	}
-	ended := make(chan struct{})
-	select {
-	case n.reopening <- func() { n.endSurvival(state, s); close(ended) }: // serialized with beginSurvival
-		<-ended
-	case <-n.env.Closing():
-	}
+	// It fails only if the node closes.
+	_ = n.supervisor.Exclusive(n.env.Context(), func() error { n.endSurvival(state, s); return nil })
 }
 
 // endSurvival removes the completed decision s, unless a later one has replaced it meanwhile.
@@ -233,7 +202,7 @@ func (n *Node) isWithout(state cluster.State, group uint64, lost []uint64) bool 
 	if group != cluster.Group && state.VolumeByID(volume.ID(group)) == nil {
 		return true
 	}
-	g := n.group(group)
+	g := n.replicas.Get(group)
 	if g == nil {
 		return false
 	}

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"trinas/replica/cluster"
+	"trinas/replica/internal/local"
 	"trinas/replica/text"
 	"trinas/replica/volume"
 )
@@ -67,7 +68,7 @@ func (a *activations) of(vol volume.ID) (files []volume.FileRef) {
 // known to the local replica, if that is open, with those that this node has activated.
 func (n *Node) activeImages(vol volume.ID) []volume.Image {
 	images := map[volume.FileID]volume.Image{}
-	if g := n.group(uint64(vol)); g != nil {
+	if g := n.replicas.Get(uint64(vol)); g != nil {
 		for _, i := range g.Volume.Images() {
 			if len(i.Writers) > 0 {
 				images[i.File] = i
@@ -111,7 +112,7 @@ func (n *Node) fenceForced(s *survival) {
 		if !n.isWithout(state, id, s.Lost) {
 			continue
 		}
-		if g := n.group(id); g != nil {
+		if g := n.replicas.Get(id); g != nil {
 			if !g.Serves(g.View()) {
 				continue
 			}
@@ -125,24 +126,19 @@ func (n *Node) fenceForced(s *survival) {
 	if len(fenced) == 0 {
 		return
 	}
-	saved := make(chan error, 1)
-	save := func() {
+	err := n.supervisor.Exclusive(n.env.Context(), func() error {
 		next := *n.survival.Load()
 		next.Unfenced = slices.DeleteFunc(slices.Clone(next.Unfenced), func(id uint64) bool { return slices.Contains(fenced, id) })
-		saved <- n.saveSurvival(&next)
-	}
-	select {
-	case n.reopening <- save: // serialized with beginSurvival
-		if err := <-saved; err != nil {
-			n.log.Debug("cannot record that images are fenced", "err", err)
-		}
-	case <-n.env.Closing():
+		return n.saveSurvival(&next)
+	})
+	if err != nil {
+		n.log.Debug("cannot record that images are fenced", "err", err)
 	}
 }
 
 // fenceImages fences all active images of a volume that this node leads, and logs those whose
 // guests must be restarted.
-func (n *Node) fenceImages(g *replica, s cluster.State, lost []uint64) error {
+func (n *Node) fenceImages(g *local.Replica, s cluster.State, lost []uint64) error {
 	vol := volume.ID(g.ID)
 	images, restart := n.activeImages(vol), n.imagesToRestart(s, vol, lost)
 	errs := make([]error, len(images))
@@ -167,7 +163,7 @@ const nobody = 0
 // fenceImage fences all writers of an image. It uses only operations that every version supports:
 // an activation fences the writers that it does not list. If this node is a writer, it is activated
 // first, in case the replica has missed that activation.
-func (n *Node) fenceImage(g *replica, image volume.Image) error {
+func (n *Node) fenceImage(g *local.Replica, image volume.Image) error {
 	ops := []volume.Op{{Kind: volume.Activate, Node: nobody}, {Kind: volume.Deactivate, Node: nobody}}
 	if slices.Contains(image.Writers, n.Node()) {
 		ops = slices.Insert(ops, 0, volume.Op{Kind: volume.Activate, Node: n.Node()})

@@ -80,15 +80,7 @@ func (n *Node) Survive(ctx context.Context, without, volumes []string, do bool) 
 	if err != nil || !do {
 		return out, err
 	}
-	began := make(chan error, 1)
-	select {
-	case n.reopening <- func() { began <- n.beginSurvival(out.force) }:
-	case <-n.env.Closing():
-		return out, group.ErrClosed
-	case <-ctx.Done():
-		return out, ctx.Err()
-	}
-	if err := <-began; err != nil {
+	if err := n.supervisor.Exclusive(ctx, func() error { return n.beginSurvival(out.force) }); err != nil {
 		return out, fmt.Errorf("continue without %s: %w", strings.Join(without, ", "), err)
 	}
 	for try := 0; n.survival.Load() != nil; try++ {
@@ -217,7 +209,7 @@ func (n *Node) outcomeOf(s cluster.State, v *cluster.Volume, lost []uint64, name
 // zero if that is unknown. It uses the time of the last applied change. Contact with a leader
 // proves nothing, because a replica that has a leader may lag by any amount.
 func (n *Node) completeUntil(id volume.ID) time.Time {
-	g := n.group(uint64(id))
+	g := n.replicas.Get(uint64(id))
 	if g == nil {
 		return time.Time{}
 	}
@@ -232,18 +224,16 @@ func (n *Node) completeUntil(id volume.ID) time.Time {
 // replica anyway. Its files may then mix data from different times, and blocks with wrong checksums
 // cannot be read.
 func (n *Node) incomplete(v *cluster.Volume) (reason string, usable bool) {
-	if _, anew := n.rebuildOf(v.ID); anew && !n.votes(v.ID) {
+	if n.supervisor.IsRebuilding(v.ID) && !n.supervisor.Votes(v.ID) {
 		return "it was being rebuilt from the others", false
 	}
-	n.mu.RLock()
-	b := n.broken[v.ID]
-	n.mu.RUnlock()
-	if b != nil && !errors.Is(b.err, group.ErrOtherHistory) {
-		return "it is out of service: " + b.err.Error(), false
+	failure := n.supervisor.FailureOf(v.ID)
+	if failure != nil && !errors.Is(failure, group.ErrOtherHistory) {
+		return "it is out of service: " + failure.Error(), false
 	}
-	g := n.group(uint64(v.ID))
+	g := n.replicas.Get(uint64(v.ID))
 	if g == nil {
-		if b == nil {
+		if failure == nil {
 			return "it is not there yet", false
 		}
 		return "", true // the replica has diverged from the others, but is complete
@@ -264,7 +254,7 @@ func (n *Node) incomplete(v *cluster.Volume) (reason string, usable bool) {
 // majorityWithout reports whether a group's members that are not lost form a majority. members is
 // used if this node is not part of the group and so does not know its configuration.
 func (n *Node) majorityWithout(group uint64, members, lost []uint64) bool {
-	if g := n.group(group); g != nil {
+	if g := n.replicas.Get(group); g != nil {
 		if st, _ := g.Status(); len(st.Voters) > 0 {
 			// Without a live leader, count the witnesses as lost too. A witness that was able to
 			// help would already have elected a leader.

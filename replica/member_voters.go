@@ -17,7 +17,7 @@ import (
 // longer pending) and is promoted to voter. A node that does not arrive in time is dropped. Nodes
 // that are no longer cluster members are removed from the group.
 func (n *Node) admitMembers(ctx context.Context) {
-	g := n.group(cluster.Group)
+	g := n.replicas.Get(cluster.Group)
 	if g == nil || !g.Leads() {
 		return
 	}

@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"trinas/replica/cluster"
 	"trinas/replica/disk"
 	"trinas/replica/group"
 	"trinas/replica/internal/addresses"
@@ -19,6 +18,7 @@ import (
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/lastquorum"
+	"trinas/replica/internal/local"
 	"trinas/replica/internal/peers"
 	"trinas/replica/internal/request"
 	"trinas/replica/internal/slowlog"
@@ -45,19 +45,13 @@ type Node struct {
 	witness      *group.Witness        // on a witness only
 	cluster      *catalog.Catalog
 
-	mu     sync.RWMutex
-	groups map[uint64]*replica
-	// ordered caches groups sorted by ID. If it is nil, groupList rebuilds it.
-	ordered []*replica
-	// broken holds the volumes whose local replica has failed or could not be opened.
-	broken map[volume.ID]*outOfService
-	// reopenBackoff is like broken, but also keeps the replicas that have since been reopened.
-	reopenBackoff map[volume.ID]*outOfService
+	replicas   *local.Table
+	supervisor *local.Supervisor
+
+	mu sync.Mutex
 	// rejoinedGroups lists the groups whose local member participates again after losing its state. That has
 	// yet to be recorded in lives.
 	rejoinedGroups []uint64
-	// rebuilds holds the volumes whose local replica is being rebuilt.
-	rebuilds map[volume.ID]*rebuild
 
 	peers        *peers.Table
 	hostReport   atomic.Pointer[Machine]
@@ -100,9 +94,6 @@ type Node struct {
 	measured         atomic.Pointer[freeSpace]
 	opened           *volume.OpenObjectLimit
 	stateLost        chan struct{} // signals that lives.Lost is not empty (capacity 1)
-	changed          chan struct{} // signals a change of the cluster state (capacity 1)
-	failed           chan *replica
-	reopening        chan func() // work for followCluster
 	dismissal        sync.Once
 	judging          sync.Mutex    // held while deciding whether to accept an eviction
 	dismissed        atomic.Bool   // this node is no longer a member
@@ -144,19 +135,13 @@ func openNode(opt Options) (*Node, error) {
 	}
 	n := &Node{
 		id: id.Node, identity: id, opt: opt, log: opt.Log.With("node", id.Name),
-		groups:        map[uint64]*replica{},
-		broken:        map[volume.ID]*outOfService{},
-		reopenBackoff: map[volume.ID]*outOfService{},
-		rebuilds:      map[volume.ID]*rebuild{},
-		releases:      releases{by: map[*replica]*release{}},
-		away:          map[uint64]time.Duration{},
-		space:         knownSpace{by: map[volume.ID]volume.Space{}},
-		changed:       make(chan struct{}, 1),
-		keysDue:       make(chan struct{}, 1),
-		stateLost:     make(chan struct{}, 1),
-		failed:        make(chan *replica, cluster.MaxVolumes),
+		replicas:  &local.Table{},
+		releases:  releases{by: map[*local.Replica]*release{}},
+		away:      map[uint64]time.Duration{},
+		space:     knownSpace{by: map[volume.ID]volume.Space{}},
+		keysDue:   make(chan struct{}, 1),
+		stateLost: make(chan struct{}, 1),
 
-		reopening:    make(chan func()),
 		done:         make(chan struct{}),
 		speed:        slowlog.Detector{Every: opt.Heartbeat},
 		identityLock: make(chan struct{}, 1),
@@ -219,15 +204,9 @@ func (n *Node) open() error {
 	if err := n.openSurvival(); err != nil {
 		return err
 	}
-	g, err := n.openReplica(cluster.Group, "cluster", n.cluster.Machine)
-	if err != nil {
+	if err := n.supervisor.Open(); err != nil {
 		return err
 	}
-	n.setGroup(g)
-	if err := n.loadRebuilds(); err != nil {
-		return err
-	}
-	n.openVolumes()
 
 	n.connectPeers(first)
 	ticks := 0
@@ -244,7 +223,7 @@ func (n *Node) open() error {
 // stop undoes open, in reverse order.
 func (n *Node) stop() {
 	n.env.Cancel()
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		// Ticks have stopped, so nothing else would end requests that wait for an absent majority.
 		g.Resign()
 	}
@@ -253,14 +232,8 @@ func (n *Node) stop() {
 		n.links.Close()
 		n.handshake.stop()
 	}
-	n.mu.Lock()
-	groups := n.groups
-	n.groups, n.ordered = map[uint64]*replica{}, nil
-	n.mu.Unlock()
-	for _, g := range groups {
-		if err := g.Close(); err != nil {
-			n.log.Error("close a replica", "event", "replica-not-closed", "volume", g.Name, "err", err)
-		}
+	if n.supervisor != nil {
+		n.supervisor.Close()
 	}
 	if n.net != nil {
 		if err := n.net.Close(); err != nil {
@@ -283,7 +256,7 @@ func (n *Node) HandOver(ctx context.Context) error {
 	var all sync.WaitGroup
 	var mu sync.Mutex
 	var joined error
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		all.Go(func() {
 			if err := g.HandOver(ctx, 0); err != nil {
 				mu.Lock()
@@ -329,14 +302,6 @@ func (n *Node) logFailed(err error) {
 	})
 }
 
-// replicaFailed takes a group out of service.
-func (n *Node) replicaFailed(g *replica) {
-	select {
-	case n.failed <- g:
-	default: // the channel holds all groups, and each fails only once
-	}
-}
-
 func (n *Node) slowLog() bool { return n.speed.IsSlow() || n.wal.LacksRoom() || n.unreached.Load() }
 
 // ID returns the node's number in the cluster.
@@ -366,7 +331,7 @@ func (n *Node) tick(ticks int) {
 	n.peers.NoteConnected()
 	n.links.FindFaults()
 	n.noteClusterPrimary(now)
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		g.Tick(now, ticks)
 	}
 }
@@ -375,7 +340,7 @@ func (n *Node) tick(ticks int) {
 // of file descriptors.
 func (n *Node) closeIdle() {
 	n.log.Warn("no file descriptor is left: idle files of volumes are closed, and requests that need a descriptor wait", "event", "no-descriptor")
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		if g.Volume != nil {
 			g.Volume.CloseIdle()
 		}

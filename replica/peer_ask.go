@@ -74,7 +74,7 @@ func (n *Node) Primary(name string) (primary string, ok bool) {
 	if v == nil {
 		return "", false
 	}
-	g := n.group(uint64(v.ID))
+	g := n.replicas.Get(uint64(v.ID))
 	if g == nil {
 		return "", false
 	}

@@ -38,7 +38,7 @@ func (n *Node) Raft(from uint64, ms []transport.Message) {
 				at = n.opt.Clock()
 			}
 		}
-		if g := n.group(id); g != nil {
+		if g := n.replicas.Get(id); g != nil {
 			g.Deliver(from, ms[first:i], at)
 		}
 	}
@@ -53,7 +53,7 @@ func (n *Node) PeerUp(node uint64) {
 		if !n.introduce(ctx, node) {
 			return false
 		}
-		for _, g := range n.groupList() {
+		for _, g := range n.replicas.List() {
 			g.Announce(node)
 		}
 		return true
@@ -65,7 +65,7 @@ func (n *Node) PeerUp(node uint64) {
 func (n *Node) PeerDown(node uint64, refused bool) {
 	n.handshake.end(node)
 	n.log.Warn("connection lost", "event", "peer-down", "peer", n.cluster.NodeName(node), "refused", refused)
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		g.PeerLost(node, refused)
 	}
 	if refused && n.IsWitness() {

@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"trinas/replica/internal/local"
 	"trinas/replica/internal/peers"
 	"trinas/replica/transport"
 )
@@ -15,7 +16,7 @@ import (
 func TestNode_ReadsClockOnce(t *testing.T) {
 	for kind, want := range map[raftpb.MessageType]int{raftpb.MsgHeartbeat: 1, raftpb.MsgHeartbeatResp: 1, raftpb.MsgVote: 0, raftpb.MsgAppResp: 0} {
 		reads := 0
-		n := &Node{id: 1, peers: peers.New(peers.Config{}), opt: Options{Clock: func() time.Duration { reads++; return time.Hour }}}
+		n := &Node{id: 1, replicas: &local.Table{}, peers: peers.New(peers.Config{}), opt: Options{Clock: func() time.Duration { reads++; return time.Hour }}}
 		var ms []transport.Message
 		for i := range uint64(100) {
 			ms = append(ms, transport.Message{Group: i, Raft: &raftpb.Message{Type: kind.Enum(), From: proto.Uint64(2), To: proto.Uint64(1)}})

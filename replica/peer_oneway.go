@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"trinas/replica/group"
+	"trinas/replica/internal/local"
 	"trinas/replica/internal/peers"
 )
 
@@ -66,7 +67,7 @@ func (n *Node) checkOneWayLinks(ctx context.Context) {
 	if !better {
 		return
 	}
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		switch leader := g.Leader(); {
 		case leader == n.id:
 			g.Yield(func(id uint64) bool { return g.Fast(id) && fit(id) })
@@ -78,7 +79,7 @@ func (n *Node) checkOneWayLinks(ctx context.Context) {
 
 // askToYield asks each of nodes to transfer the leadership of a group to a voter that fit accepts.
 // A node that is not the leader does nothing.
-func (n *Node) askToYield(ctx context.Context, g *replica, nodes []uint64, fit func(uint64) bool) {
+func (n *Node) askToYield(ctx context.Context, g *local.Replica, nodes []uint64, fit func(uint64) bool) {
 	st, _ := g.Status()
 	for _, to := range st.Keepers {
 		if to == n.id || !fit(to) {

@@ -53,17 +53,15 @@ func (n *Node) ownReport() status.Report {
 		out.ClusterLast, _ = log.LastIndex()
 		out.ClusterTerm, _ = log.Term(out.ClusterLast)
 	}
-	n.mu.RLock()
-	for id, b := range n.broken {
-		out.Failed[id] = b.err.Error()
-		if disk.IsNoSpace(b.err) && out.Lack != "" {
-			out.Failed[id] = out.Lack + "; it then recovers automatically: " + out.Failed[id]
+	for _, f := range n.supervisor.Failures() {
+		out.Failed[f.ID] = f.Err.Error()
+		if disk.IsNoSpace(f.Err) && out.Lack != "" {
+			out.Failed[f.ID] = out.Lack + "; it then recovers automatically: " + out.Failed[f.ID]
 		}
 	}
-	n.mu.RUnlock()
 	out.Machine = *n.hostReport.Load()
 	out.Machine.Health, out.Machine.Reason = n.ownHealth()
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		if r := g.Resyncs(); r != nil {
 			out.Resyncs[volume.ID(g.ID)] = *r
 		}
@@ -85,7 +83,7 @@ func (n *Node) ownReport() status.Report {
 		}
 		vs.Full = vs.FreeBytes < volume.MaxIOBytes
 		if info := s.VolumeByID(vs.ID); info != nil {
-			vs.Verify = g.verify.VerifyStatus(n.opt.VerifyInterval, info.Created)
+			vs.Verify = g.Verify.VerifyStatus(n.opt.VerifyInterval, info.Created)
 		}
 		last := st.Members[n.id].Synced
 		for _, id := range slices.Sorted(maps.Keys(st.Members)) {

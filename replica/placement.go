@@ -28,7 +28,7 @@ import (
 func (n *Node) reconcileVolumes(ctx context.Context) {
 	s := n.cluster.State()
 	var due []pendingMove
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		info := s.VolumeByID(volume.ID(g.ID))
 		if g.Volume == nil || info == nil || g.Leader() != n.id {
 			continue
@@ -43,7 +43,7 @@ func (n *Node) reconcileVolumes(ctx context.Context) {
 			due = append(due, pendingMove{info, waits, away})
 		}
 	}
-	if g := n.group(cluster.Group); g != nil && g.Leader() == n.id {
+	if g := n.replicas.Get(cluster.Group); g != nil && g.Leader() == n.id {
 		n.relocate(ctx, s, append(due, n.departures(s)...))
 		n.removeEmptied(ctx, s)
 		n.repairUnderReplicatedVolumes(ctx, s)
@@ -168,7 +168,7 @@ func (n *Node) removeEmptied(ctx context.Context, s cluster.State) {
 		if !s.Emptied(m.ID) {
 			continue
 		}
-		st, ok := n.group(cluster.Group).Status()
+		st, ok := n.replicas.Get(cluster.Group).Status()
 		if _, there := st.Members[m.ID]; !ok || there {
 			continue
 		}

@@ -105,8 +105,7 @@ func (n *Node) rebuildActivity(s cluster.State, v *cluster.Volume, fresh map[uin
 			continue
 		}
 		if m.ID == n.id {
-			_, anew := n.rebuildOf(v.ID)
-			busy = busy || anew
+			busy = busy || n.supervisor.IsRebuilding(v.ID)
 			continue
 		}
 		r, answered := fresh[m.ID]

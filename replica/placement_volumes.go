@@ -246,7 +246,7 @@ func (n *Node) Transfer(ctx context.Context, name, node string) error {
 		case to != 0 && primary == to:
 			return nil
 		case primary == n.id:
-			err = n.group(uint64(v.ID)).HandOver(ctx, to)
+			err = n.replicas.Get(uint64(v.ID)).HandOver(ctx, to)
 		case primary != 0:
 			_, err = n.net.Call(ctx, primary, group.TransferCall(uint64(v.ID), to))
 		default:
@@ -282,7 +282,7 @@ func refusalIn(err error) string {
 // primaryOf returns the leader of a volume according to the local replica or, without one, the
 // other nodes' reports. It returns 0 if no leader is known.
 func (n *Node) primaryOf(ctx context.Context, v *cluster.Volume) uint64 {
-	if g := n.group(uint64(v.ID)); g != nil {
+	if g := n.replicas.Get(uint64(v.ID)); g != nil {
 		return g.Leader()
 	}
 	known, _ := n.mergeVolumeReports(n.ownReport(), n.peers.Gather(ctx))
@@ -315,8 +315,8 @@ type Position struct{ Term, Applied uint64 }
 // replica of it in service. It is meant for tests: neither value decreases while the node runs, and
 // the term does not decrease across a restart either.
 func (n *Node) Position(vol volume.ID) (p Position, ok bool) {
-	g := n.group(uint64(vol))
-	if g == nil || g.Volume == nil {
+	g := n.replicas.OfVolume(vol)
+	if g == nil {
 		return p, false
 	}
 	return Position{Term: g.Term(), Applied: g.Applied()}, true
@@ -326,8 +326,8 @@ func (n *Node) Position(vol volume.ID) (p Position, ok bool) {
 // data. has is false if the node has no replica of it in service. It is meant for tests: the
 // replica applies no entries during the call.
 func (n *Node) Digest(vol volume.ID) (sum [32]byte, has bool, err error) {
-	g := n.group(uint64(vol))
-	if g == nil || g.Volume == nil {
+	g := n.replicas.OfVolume(vol)
+	if g == nil {
 		return sum, false, nil
 	}
 	sum, err = g.Volume.Digest(true)

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"trinas/replica/internal/local"
 	"trinas/replica/text"
 	"trinas/replica/volume"
 )
@@ -61,10 +62,10 @@ type release struct {
 // releases holds the release of each open replica.
 type releases struct {
 	mu sync.Mutex
-	by map[*replica]*release
+	by map[*local.Replica]*release
 }
 
-func (all *releases) of(g *replica) *release {
+func (all *releases) of(g *local.Replica) *release {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	if all.by[g] == nil {
@@ -74,10 +75,10 @@ func (all *releases) of(g *replica) *release {
 }
 
 // keepOnly forgets the replicas that have been closed.
-func (all *releases) keepOnly(isOpen func(*replica) bool) {
+func (all *releases) keepOnly(isOpen func(*local.Replica) bool) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	maps.DeleteFunc(all.by, func(g *replica, _ *release) bool { return !isOpen(g) })
+	maps.DeleteFunc(all.by, func(g *local.Replica, _ *release) bool { return !isOpen(g) })
 }
 
 func (r *release) isRecent(now time.Duration) bool {
@@ -87,8 +88,8 @@ func (r *release) isRecent(now time.Duration) bool {
 
 // releaseSnapshots starts a round for each volume that this node leads. maintain calls it.
 func (n *Node) releaseSnapshots(ctx context.Context) {
-	n.releases.keepOnly(func(g *replica) bool { return n.group(g.ID) == g })
-	for _, g := range n.groupList() {
+	n.releases.keepOnly(func(g *local.Replica) bool { return n.replicas.Get(g.ID) == g })
+	for _, g := range n.replicas.List() {
 		r := n.releases.of(g)
 		if g.Volume == nil || !r.running.CompareAndSwap(false, true) {
 			continue
@@ -131,7 +132,7 @@ func lacking(used, spare uint64) uint64 {
 
 // shortage is lacking for a volume that this node leads. Space that was freed recently counts as
 // spare, even if the file systems have not reported it yet.
-func (n *Node) shortage(g *replica) uint64 {
+func (n *Node) shortage(g *local.Replica) uint64 {
 	used, spare := g.Volume.UsedBytes(), g.SpareBytes()
 	if r := n.releases.of(g); r.isRecent(n.opt.Clock()) && spare >= leastSpareBytes {
 		spare = max(spare, r.capacity-min(r.capacity, used))
@@ -142,28 +143,28 @@ func (n *Node) shortage(g *replica) uint64 {
 // RefusesPoints reports whether a volume that this node leads is so short of space that it would
 // delete a new restore point again.
 func (n *Node) RefusesPoints(id volume.ID) bool {
-	g := n.group(uint64(id))
+	g := n.replicas.Get(uint64(id))
 	return g != nil && g.Volume != nil && n.evictsPoints(id) && lacking(g.Volume.UsedBytes(), g.SpareBytes()) > 0
 }
 
 func (n *Node) evictsPoints(id volume.ID) bool { return n.Settings(id)[WhenFullSetting] != KeepPoints }
 
-func (n *Node) hasExpendable(g *replica) bool {
+func (n *Node) hasExpendable(g *local.Replica) bool {
 	return g.Volume.HasSnapshot(volume.TrashPrefix) || n.evictsPoints(volume.ID(g.ID)) && g.Volume.HasSnapshot(PointPrefix) ||
 		evictsHolds(g) && g.Volume.HasSnapshot(volume.HoldPrefix)
 }
 
-func evictsHolds(g *replica) bool {
+func evictsHolds(g *local.Replica) bool {
 	spare := g.SpareBytes()
 	return spare < max((g.Volume.UsedBytes()+spare)/100*HoldSpacePercent, leastSpareBytes)
 }
 
 // mayRelease reports whether a volume can expect free space. Unless its quota is the limit, that
 // includes the space of other volumes on this node, whose own primaries release it.
-func (n *Node) mayRelease(own *replica) bool {
+func (n *Node) mayRelease(own *local.Replica) bool {
 	now, quota := n.opt.Clock(), n.cluster.Quota(volume.ID(own.ID))
 	atQuota := quota > 0 && own.Volume.UsedBytes()+leastSpareBytes > quota
-	return slices.ContainsFunc(n.groupList(), func(g *replica) bool {
+	return slices.ContainsFunc(n.replicas.List(), func(g *local.Replica) bool {
 		if g.Volume == nil || atQuota && g != own {
 			return false
 		}
@@ -178,7 +179,7 @@ func (n *Node) mayRelease(own *replica) bool {
 
 // expireTrash deletes the trash that is older than the volume keeps it. A node whose clock differs
 // from the others' deletes none.
-func (n *Node) expireTrash(ctx context.Context, g *replica) {
+func (n *Node) expireTrash(ctx context.Context, g *local.Replica) {
 	if !g.Volume.HasSnapshot(volume.TrashPrefix) || n.peers.ClocksOff()[n.id] != 0 {
 		return
 	}
@@ -191,7 +192,7 @@ func (n *Node) expireTrash(ctx context.Context, g *replica) {
 
 // evict deletes the oldest trash that should end the shortage. Without trash, it deletes the oldest
 // restore points, or else holds, unless the merges of the last ones are still running.
-func (n *Node) evict(ctx context.Context, g *replica) {
+func (n *Node) evict(ctx context.Context, g *local.Replica) {
 	r, now := n.releases.of(g), n.opt.Clock()
 	lack, spare := n.shortage(g), g.SpareBytes()
 	victims, what := snapshotsNamed(g, volume.TrashPrefix), "trash"
@@ -235,13 +236,13 @@ func oldestPoints(all []volume.SnapshotInfo) []volume.SnapshotInfo {
 	return all[:end]
 }
 
-func snapshotsNamed(g *replica, prefix string) []volume.SnapshotInfo {
+func snapshotsNamed(g *local.Replica, prefix string) []volume.SnapshotInfo {
 	return slices.DeleteFunc(g.Volume.Snapshots(), func(s volume.SnapshotInfo) bool { return !strings.HasPrefix(s.Name, prefix) })
 }
 
 // deleteAll deletes snapshots, adjacent ones of the same name in one entry. It returns those that it
 // has deleted, and leaves the rest to the next round.
-func (n *Node) deleteAll(ctx context.Context, g *replica, list []volume.SnapshotInfo) (deleted []volume.SnapshotInfo) {
+func (n *Node) deleteAll(ctx context.Context, g *local.Replica, list []volume.SnapshotInfo) (deleted []volume.SnapshotInfo) {
 	for len(list) > 0 && g.Leads() {
 		var files []volume.FileRef
 		for _, s := range list {
@@ -266,7 +267,7 @@ func (n *Node) deleteAll(ctx context.Context, g *replica, list []volume.Snapshot
 
 // Depth returns the number of layers that a file lies in, according to the local replica, or 0.
 func (n *Node) Depth(id volume.ID, file volume.FileID) int {
-	if g := n.group(uint64(id)); g != nil && g.Volume != nil {
+	if g := n.replicas.OfVolume(id); g != nil {
 		return g.Volume.Depth(file)
 	}
 	return 0

@@ -45,7 +45,7 @@ func (n *Node) Stuck() []Stuck {
 			continue
 		}
 		stuck := Stuck{Volume: v.Name, Reason: s.Reason, Replicas: n.cluster.NodeNames(n.reachOf(uint64(v.ID)).voters)}
-		if g := n.group(uint64(v.ID)); g != nil && g.Volume != nil {
+		if g := n.replicas.OfVolume(v.ID); g != nil {
 			paths := g.Volume.Paths(files...)
 			stuck.Paths = []string{}
 			for _, id := range files {

@@ -110,7 +110,7 @@ func (n *Node) do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 // HasSmallWrites reports whether a volume has had a small write among its latest large ones. A node
 // without a replica cannot know, and assumes so.
 func (n *Node) HasSmallWrites(vol volume.ID) bool {
-	g := n.group(uint64(vol))
+	g := n.replicas.Get(uint64(vol))
 	return g == nil || g.HasSmallWrites()
 }
 
@@ -235,7 +235,7 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 
 // groupOf returns this node's member of a group, or nil if it has none in service.
 func (n *Node) groupOf(id uint64) *group.Group {
-	if r := n.group(id); r != nil {
+	if r := n.replicas.Get(id); r != nil {
 		return r.Group
 	}
 	return nil

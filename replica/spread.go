@@ -2,6 +2,8 @@ package replica
 
 import (
 	"time"
+
+	"trinas/replica/internal/local"
 )
 
 // A primary does more work than a secondary, and sends each write twice. After a reboot, one node may
@@ -28,9 +30,9 @@ func (n *Node) spreadPrimaries() {
 		return
 	}
 	applied, led := map[uint64]uint64{}, map[uint64]int{}
-	var movable []*replica
+	var movable []*local.Replica
 	for _, v := range n.cluster.State().Volumes {
-		g := n.group(uint64(v.ID))
+		g := n.replicas.Get(uint64(v.ID))
 		if g == nil { // it may be busy, and any of its replicas may lead it
 			for _, node := range v.Replicas {
 				if node != n.id {

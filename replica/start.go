@@ -9,8 +9,8 @@ import (
 	"trinas/replica/disk"
 	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/datadir"
-	"trinas/replica/internal/env"
 	"trinas/replica/internal/lastquorum"
+	"trinas/replica/internal/local"
 	"trinas/replica/internal/peers"
 	"trinas/replica/internal/readback"
 	"trinas/replica/internal/request"
@@ -69,8 +69,11 @@ func (n *Node) checkCluster(wrong []error) error {
 // openNetwork begins a new incarnation and starts listening for peers. No peer is accepted before
 // connectPeers.
 func (n *Node) openNetwork() (*startupVoteHold, error) {
+	n.supervisor = local.New(local.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, WAL: n.wal,
+		OpenGroup: n.openGroup, VolumeOptions: n.volumeOptions, FollowPeers: n.followPeers, ReleaseBallast: n.releaseBallast,
+		LogTailLost: n.onLogTailLost, CheckRebuild: n.mayRebuild, Evicted: n.dismissed.Load, Recovering: func() bool { return n.survival.Load() != nil }})
 	n.cluster.Changed = func() {
-		env.Signal(n.changed)
+		n.supervisor.Wake()
 		n.lookAfterKeys()
 	}
 	if err := n.incarnations.open(n.opt.Disk); err != nil {
@@ -87,7 +90,7 @@ func (n *Node) openNetwork() (*startupVoteHold, error) {
 	n.net = n.handshake
 	n.peers = peers.New(peers.Config{Env: n.env, Cluster: n.cluster, Net: n.net, Joined: n.identity.Peers, Gathered: n.lookAfterKeys})
 	n.addresses = addresses.Open(addresses.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Net: n.net, Reach: n.opt.Reach, Locate: n.opt.Locate,
-		ClusterLeader: func() uint64 { return n.leaderOf(cluster.Group) }, Moved: func() { env.Signal(n.changed) }})
+		ClusterLeader: func() uint64 { return n.leaderOf(cluster.Group) }, Moved: n.supervisor.Wake})
 	n.links = peers.NewLinks(n.peers, n.net, n.opt.Heartbeat, n.opt.Election)
 	return first, nil
 }
@@ -110,7 +113,7 @@ func (n *Node) connect() (Network, error) {
 func (n *Node) connectPeers(first *startupVoteHold) {
 	n.followPeers()
 	n.env.Go(func() { n.releaseVotesAfterDial(first) })
-	n.env.Go(n.followCluster)
+	n.env.Go(n.supervisor.Run)
 	n.env.Go(n.addresses.Run)
 	n.env.Go(n.keysLoop)
 	n.env.Go(n.regainLoop)

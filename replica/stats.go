@@ -2,8 +2,6 @@ package replica
 
 import (
 	"fmt"
-	"maps"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -63,7 +61,7 @@ func (c *counters) synced(took time.Duration, bytes int) {
 // FileNames returns display names for files of a volume: the volume's name, and the path from its
 // root for each file that the local replica knows. paths is nil if this node has no replica.
 func (n *Node) FileNames(vol volume.ID, files ...volume.FileID) (volumeName string, paths map[volume.FileID]string) {
-	if g := n.group(uint64(vol)); g != nil && g.Volume != nil {
+	if g := n.replicas.OfVolume(vol); g != nil {
 		paths = g.Volume.Paths(files...)
 	}
 	return n.cluster.VolumeName(vol), paths
@@ -76,7 +74,7 @@ func UnknownName(file volume.FileID) string { return fmt.Sprintf("file %d", file
 func (n *Node) Figures() Stats {
 	out := Stats{LogWrites: n.counters.writes.Counts(), LogBytesWritten: n.counters.logBytes.Load(),
 		FreeBytes: n.freeBytes(), CertificateEnds: certificateExpiry(n.own.Load().Cert)}
-	for _, g := range n.groupList() {
+	for _, g := range n.replicas.List() {
 		if g.Volume == nil {
 			continue
 		}
@@ -90,11 +88,8 @@ func (n *Node) Figures() Stats {
 			MergedBytes: count.MergedBytes, TableBytes: g.Volume.TableMemory(), CheckpointBytes: written, CheckpointStall: stall,
 		})
 	}
-	n.mu.RLock()
-	broken := slices.Sorted(maps.Keys(n.broken))
-	n.mu.RUnlock()
-	for _, id := range broken {
-		out.Failed = append(out.Failed, n.cluster.VolumeName(id))
+	for _, f := range n.supervisor.Failures() {
+		out.Failed = append(out.Failed, n.cluster.VolumeName(f.ID))
 	}
 	return out
 }

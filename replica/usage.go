@@ -18,8 +18,8 @@ const MirrorDir = ".trinas-mirror"
 // to list (volume.UsageOptions). current reports whether the replica had caught up with all
 // acknowledged writes before ctx ended. Errors: ErrNoReplica.
 func (n *Node) Usage(ctx context.Context, id volume.ID, listed func(dir, name string) bool) (u volume.Usage, current bool, err error) {
-	g := n.group(uint64(id))
-	if g == nil || g.Volume == nil {
+	g := n.replicas.OfVolume(id)
+	if g == nil {
 		return u, false, fmt.Errorf("volume %s: %w", n.cluster.VolumeName(id), ErrNoReplica)
 	}
 	current = g.CatchUp(ctx) == nil

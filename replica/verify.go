@@ -64,7 +64,7 @@ func (n *Node) Verify(ctx context.Context, name string, req VerifyRequest) error
 		primary := n.primaryOf(ctx, v)
 		switch {
 		case primary == n.id:
-			err = n.group(uint64(v.ID)).verify.Request(req)
+			err = n.replicas.Get(uint64(v.ID)).Verify.Request(req)
 		case primary != 0:
 			_, err = n.net.Call(ctx, primary, verify.StartCall(v.ID), body)
 		default:
@@ -106,15 +106,15 @@ func (n *Node) verifyLoop() {
 type verifyHost struct{ *Node }
 
 func (h verifyHost) Replicas() (all []*verify.Replica) {
-	for _, g := range h.groupList() {
-		all = append(all, &g.verify)
+	for _, g := range h.replicas.List() {
+		all = append(all, &g.Verify)
 	}
 	return all
 }
 
 func (h verifyHost) Replica(id uint64) *verify.Replica {
-	if g := h.group(id); g != nil {
-		return &g.verify
+	if g := h.replicas.Get(id); g != nil {
+		return &g.Verify
 	}
 	return nil
 }

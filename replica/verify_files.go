@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"trinas/replica/group"
+	"trinas/replica/internal/local"
 	"trinas/replica/internal/readback"
 	"trinas/replica/internal/verify"
 	"trinas/replica/volume"
@@ -38,7 +39,7 @@ type fileChecks struct {
 
 	// Only fileCheckLoop uses these.
 	own      fileCheck
-	replicas map[*replica]fileCheck // only those with damage
+	replicas map[*local.Replica]fileCheck // only those with damage
 	pace     group.RateLimiter
 }
 
@@ -62,7 +63,7 @@ func (c fileCheck) needsRecheck(now time.Duration) bool {
 // once per VerifyInterval, because a node without replicas takes part in no verification.
 func (n *Node) fileCheckLoop() {
 	ctx := n.env.Context()
-	n.files.replicas = map[*replica]fileCheck{}
+	n.files.replicas = map[*local.Replica]fileCheck{}
 	opened := n.opt.Clock()
 	t := time.NewTicker(fileCheckPoll)
 	defer t.Stop()
@@ -87,7 +88,7 @@ func (n *Node) runDueFileChecks(ctx context.Context, opened time.Duration) {
 		_ = n.checkOwnFiles(ctx, own.repair)
 	}
 	for g, last := range n.files.replicas {
-		if n.group(g.ID) != g { // removed, or out of service and reported as such
+		if n.replicas.Get(g.ID) != g { // removed, or out of service and reported as such
 			delete(n.files.replicas, g)
 			n.publishDamage()
 		} else if last.needsRecheck(now) {
@@ -124,7 +125,7 @@ func (h verifyHost) CheckFiles(ctx context.Context, id volume.ID, req verify.Fil
 // checkFiles answers a request that arrived at the time asked. The replica comes first, because the
 // repair of the log relies on its checkpoint.
 func (n *Node) checkFiles(ctx context.Context, id volume.ID, req verify.FileRequest, asked time.Duration) (found []readback.Damage, err error) {
-	if g := n.group(uint64(id)); g != nil && g.Volume != nil {
+	if g := n.replicas.OfVolume(id); g != nil {
 		if found, err = n.checkReplicaFiles(ctx, g, req.Repair); err != nil {
 			return nil, err
 		}
@@ -160,7 +161,7 @@ func (n *Node) checkOwnFiles(ctx context.Context, repair bool) error {
 }
 
 // checkReplicaFiles checks the files of one replica, except for its objects.
-func (n *Node) checkReplicaFiles(ctx context.Context, g *replica, repair bool) (_ []readback.Damage, err error) {
+func (n *Node) checkReplicaFiles(ctx context.Context, g *local.Replica, repair bool) (_ []readback.Damage, err error) {
 	c := fileCheck{began: n.opt.Clock(), repair: repair}
 	if c.found, err = g.Volume.ReadBack(ctx, repair, n.paceFileCheck()); err != nil {
 		return nil, err

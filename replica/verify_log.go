@@ -64,7 +64,7 @@ func (n *Node) retireSegment(ctx context.Context, s wal.DamagedSegment) error {
 		if id != cluster.Group {
 			name = "volume " + n.cluster.VolumeName(volume.ID(id))
 		}
-		g := n.group(id)
+		g := n.replicas.Get(id)
 		if g == nil {
 			return fmt.Errorf("it holds entries of %s, whose replica is out of service; rebuild that replica first", name)
 		}

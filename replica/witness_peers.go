@@ -123,7 +123,7 @@ func (n *Node) checkWitness(ctx context.Context, hash string) error {
 // soleUpToDateNode returns the other node that, according to the witness position, is the only one with a
 // volume's newest writes. It returns 0 if no such node is known.
 func (n *Node) soleUpToDateNode(v *cluster.Volume) uint64 {
-	g := n.group(uint64(v.ID))
+	g := n.replicas.Get(uint64(v.ID))
 	for _, id := range v.Replicas {
 		r, _ := n.peers.Recent(id)
 		if id == n.id && n.IsWitness() {

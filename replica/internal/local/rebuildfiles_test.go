@@ -1,14 +1,14 @@
-package replica
+package local
 
 import (
 	"errors"
 	"io/fs"
-	"log/slog"
 	"syscall"
 	"testing"
 
 	"trinas/replica/disk"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/env"
 	"trinas/replica/volume"
 )
 
@@ -27,14 +27,14 @@ func TestRemoveRebuild_CutShort(t *testing.T) {
 	for seed := uint64(0); seed < 20; seed++ {
 		for k := 1; ; k++ {
 			mem := disk.NewMem(seed)
-			n := &Node{opt: Options{Disk: mem.FS()}, log: slog.New(slog.DiscardHandler)}
+			sv := New(Config{Env: &env.Env{Disk: mem.FS()}})
 			for _, name := range files {
-				if err := disk.ReplaceFile(n.opt.Disk, name, []byte("x")); err != nil {
+				if err := disk.ReplaceFile(sv.Disk, name, []byte("x")); err != nil {
 					t.Fatal(err)
 				}
 			}
 			for _, name := range []string{dir + "/" + rebuildOld, dir, datadir.RebuildsDir, "."} {
-				if err := n.opt.Disk.SyncDir(name); err != nil {
+				if err := sv.Disk.SyncDir(name); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -48,29 +48,29 @@ func TestRemoveRebuild_CutShort(t *testing.T) {
 				}
 				return nil
 			})
-			err := n.removeRebuild(vol)
+			err := sv.removeRebuild(vol)
 			mem.OnOp(nil)
 			if done := ops < k; done != (err == nil) {
 				t.Fatalf("seed %d, cut at operation %d of %d: %v", seed, k, ops, err)
 			}
 			mem.Crash()
-			n.opt.Disk = mem.FS()
+			sv.Disk = mem.FS()
 			if ops < k {
-				if there(n.opt.Disk, dir) {
+				if there(sv.Disk, dir) {
 					t.Fatalf("seed %d: removed, and it is there", seed)
 				}
 				break
 			}
 			cuts++
-			if there(n.opt.Disk, dir+"/"+rebuildOld) && !there(n.opt.Disk, files[0]) {
+			if there(sv.Disk, dir+"/"+rebuildOld) && !there(sv.Disk, files[0]) {
 				t.Fatalf("seed %d, cut at operation %d: the old copy is there without the note", seed, k)
 			}
-			if !there(n.opt.Disk, files[0]) {
-				n.clearRebuild(vol) // as loadRebuilds does
-			} else if err := n.removeRebuild(vol); err != nil {
+			if !there(sv.Disk, files[0]) {
+				sv.clearRebuild(vol) // as loadRebuilds does
+			} else if err := sv.removeRebuild(vol); err != nil {
 				t.Fatalf("seed %d, cut at operation %d: the next run: %v", seed, k, err)
 			}
-			if there(n.opt.Disk, dir) {
+			if there(sv.Disk, dir) {
 				t.Fatalf("seed %d, cut at operation %d: something is left after the next run", seed, k)
 			}
 		}
@@ -85,9 +85,9 @@ func TestRemoveRebuild_Again(t *testing.T) {
 	const vol = volume.ID(7)
 	for k := 1; ; k++ {
 		mem := disk.NewMem(1)
-		n := &Node{opt: Options{Disk: mem.FS()}}
+		sv := New(Config{Env: &env.Env{Disk: mem.FS()}})
 		for _, name := range []string{rebuildFile, rebuildFile + ".new", rebuildOld + "/checkpoint"} {
-			if err := disk.ReplaceFile(n.opt.Disk, rebuildDir(vol)+"/"+name, []byte("x")); err != nil {
+			if err := disk.ReplaceFile(sv.Disk, rebuildDir(vol)+"/"+name, []byte("x")); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -98,11 +98,11 @@ func TestRemoveRebuild_Again(t *testing.T) {
 			}
 			return nil
 		})
-		failed := n.removeRebuild(vol)
+		failed := sv.removeRebuild(vol)
 		if failed == nil {
 			return
 		}
-		if err := n.removeRebuild(vol); err != nil || n.fileExists(rebuildDir(vol)) {
+		if err := sv.removeRebuild(vol); err != nil || sv.fileExists(rebuildDir(vol)) {
 			t.Fatalf("after a failure at operation %d (%v): %v", k, failed, err)
 		}
 	}

@@ -1,4 +1,4 @@
-package replica
+package local
 
 import (
 	"context"
@@ -20,25 +20,20 @@ const leavingFile = "leaving"
 
 // removeVolume closes and removes this node's replica of a volume that was deleted or has moved
 // away.
-func (n *Node) removeVolume(g *replica) {
-	n.mu.Lock()
-	n.forgetGroup(g.ID)
-	n.mu.Unlock()
-	if err := g.Close(); err != nil {
-		n.log.Error("close a deleted volume", "event", "replica-not-closed", "volume", g.Name, "err", err)
-	}
-	n.removeData(volume.ID(g.ID), g.Name)
+func (sv *Supervisor) removeVolume(g *Replica) {
+	sv.withdraw(g)
+	sv.removeData(volume.ID(g.ID), g.Name)
 }
 
 // removeData removes the local data of a volume that is no longer assigned to this node, and logs
 // the result.
-func (n *Node) removeData(id volume.ID, name string) {
-	if err := n.removeReplica(id); err != nil {
-		n.log.Error("cannot remove the data of a volume that is not kept here any more; they take space until the "+
+func (sv *Supervisor) removeData(id volume.ID, name string) {
+	if err := sv.removeReplica(id); err != nil {
+		sv.Log.Error("cannot remove the data of a volume that is not kept here any more; they take space until the "+
 			"agent is started again", "event", "replica-not-removed", "volume", name, "err", err)
 		return
 	}
-	n.log.Info("volume is not kept on this node any more", "event", "replica-removed", "volume", name)
+	sv.Log.Info("volume is not kept on this node any more", "event", "replica-removed", "volume", name)
 }
 
 // removeReplica removes the local data of a volume, in this order:
@@ -51,32 +46,32 @@ func (n *Node) removeData(id volume.ID, name string) {
 //
 // Until the log is gone, leavingFile distinguishes such remains from a replica that has lost its
 // checkpoint.
-func (n *Node) removeReplica(id volume.ID) error {
-	if err := n.cluster.Save(); err != nil {
+func (sv *Supervisor) removeReplica(id volume.ID) error {
+	if err := sv.Cluster.Save(); err != nil {
 		return err
 	}
-	dir := VolumeDir(id)
-	if _, err := n.opt.Disk.Stat(dir); err == nil {
-		if err := disk.ReplaceFile(n.opt.Disk, dir+"/"+leavingFile, nil); err != nil {
+	dir := datadir.VolumeDir(id)
+	if _, err := sv.Disk.Stat(dir); err == nil {
+		if err := disk.ReplaceFile(sv.Disk, dir+"/"+leavingFile, nil); err != nil {
 			return err
 		}
 	}
-	if err := volume.Forget(n.opt.Disk.Sub(dir)); err != nil {
+	if err := volume.Forget(sv.Disk.Sub(dir)); err != nil {
 		return err
 	}
-	if err := n.forgetLog(id); err != nil {
+	if err := sv.forgetLog(id); err != nil {
 		return err
 	}
-	if err := n.opt.Disk.RemoveAll(dir); err != nil {
+	if err := sv.Disk.RemoveAll(dir); err != nil {
 		return err
 	}
-	return n.opt.Disk.SyncDir(datadir.VolumesDir)
+	return sv.Disk.SyncDir(datadir.VolumesDir)
 }
 
 // endRemoval finishes a removal that a crash interrupted, before a new replica is created in the
 // same directory. Without leavingFile, a log without a checkpoint is reported as damage, because a
 // member that started from scratch would have forgotten its vote.
-func (n *Node) endRemoval(id volume.ID, fsys disk.FS) error {
+func (sv *Supervisor) endRemoval(id volume.ID, fsys disk.FS) error {
 	there := func(name string) bool {
 		_, err := fsys.Stat(name)
 		return !errors.Is(err, fs.ErrNotExist)
@@ -90,9 +85,9 @@ func (n *Node) endRemoval(id volume.ID, fsys disk.FS) error {
 	case there(volume.CheckpointFile):
 		return nil
 	case there(leavingFile):
-		return n.removeReplica(id)
+		return sv.removeReplica(id)
 	}
-	g := n.wal.Group(uint64(id))
+	g := sv.WAL.Group(uint64(id))
 	if last, err := g.LastIndex(); err != nil || last > 0 || g.HardState() != nil {
 		return errors.Join(err, fmt.Errorf("%w: there is no checkpoint %s, but the log has entries of this replica", volume.ErrDamaged, fsys.Path(volume.CheckpointFile)))
 	}
@@ -100,32 +95,32 @@ func (n *Node) endRemoval(id volume.ID, fsys disk.FS) error {
 }
 
 // forgetLog removes a volume's state from the log, and returns once the removal is durable.
-func (n *Node) forgetLog(id volume.ID) error {
+func (sv *Supervisor) forgetLog(id volume.ID) error {
 	gone := make(chan error, 1)
-	n.wal.Group(uint64(id)).Remove(func(err error) { gone <- err })
+	sv.WAL.Group(uint64(id)).Remove(func(err error) { gone <- err })
 	return <-gone
 }
 
-// sweep removes the remains that a crash has left of replicas no longer assigned to this node. It
+// Sweep removes the remains that a crash has left of replicas no longer assigned to this node. It
 // needs the current cluster state, because a volume that is absent from a stale state may be a new
 // one.
-func (n *Node) sweep(ctx context.Context) (done bool) {
-	g := n.group(cluster.Group)
-	if g == nil || n.survival.Load() != nil {
+func (sv *Supervisor) Sweep(ctx context.Context) (done bool) {
+	g := sv.Replicas.Get(cluster.Group)
+	if g == nil || sv.Recovering() {
 		return false
 	}
 	left := map[volume.ID]bool{}
-	names, err := n.opt.Disk.List(datadir.VolumesDir)
+	names, err := sv.Disk.List(datadir.VolumesDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		n.log.Error("cannot look for what is left of former replicas", "event", "replica-not-removed", "path", n.opt.Disk.Path(datadir.VolumesDir), "err", err)
+		sv.Log.Error("cannot look for what is left of former replicas", "event", "replica-not-removed", "path", sv.Disk.Path(datadir.VolumesDir), "err", err)
 		return true
 	}
 	for _, name := range names {
-		if id, err := strconv.ParseUint(name, 16, 64); err == nil && VolumeDir(volume.ID(id)) == datadir.VolumesDir+"/"+name {
+		if id, err := strconv.ParseUint(name, 16, 64); err == nil && datadir.VolumeDir(volume.ID(id)) == datadir.VolumesDir+"/"+name {
 			left[volume.ID(id)] = true
 		}
 	}
-	for _, id := range n.wal.Groups() {
+	for _, id := range sv.WAL.Groups() {
 		left[volume.ID(id)] = true
 	}
 	delete(left, cluster.Group)
@@ -135,17 +130,17 @@ func (n *Node) sweep(ctx context.Context) (done bool) {
 	if err := g.CatchUp(ctx); err != nil {
 		return false
 	}
-	s := n.cluster.State()
+	s := sv.Cluster.State()
 	for id := range left {
-		if v := s.VolumeByID(id); v != nil && (slices.Contains(v.Replicas, n.id) || slices.Contains(v.Leaving, n.id)) ||
-			n.group(uint64(id)) != nil {
+		if v := s.VolumeByID(id); v != nil && (slices.Contains(v.Replicas, sv.Self) || slices.Contains(v.Leaving, sv.Self)) ||
+			sv.Replicas.Get(uint64(id)) != nil {
 			continue
 		}
-		if _, anew := n.rebuildOf(id); anew {
+		if sv.IsRebuilding(id) {
 			continue // leaveRebuilds handles it
 		}
-		if err := n.removeReplica(id); err != nil {
-			n.log.Error("cannot remove what is left of a former replica", "event", "replica-not-removed", "path", n.opt.Disk.Path(VolumeDir(id)), "err", err)
+		if err := sv.removeReplica(id); err != nil {
+			sv.Log.Error("cannot remove what is left of a former replica", "event", "replica-not-removed", "path", sv.Disk.Path(datadir.VolumeDir(id)), "err", err)
 		}
 	}
 	return true

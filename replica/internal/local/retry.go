@@ -1,0 +1,194 @@
+package local
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"trinas/replica/cluster"
+	"trinas/replica/disk"
+	"trinas/replica/group"
+	"trinas/replica/internal/datadir"
+	"trinas/replica/volume"
+)
+
+// A failed replica is reopened once its disk responds, in the same way as after a restart of the
+// agent. It starts from its last checkpoint. The log keeps all entries since that checkpoint while
+// the replica is out of service (package checkpoints), so replaying them rewrites any data that a failed
+// sync may have lost. If the disk fails again, the retries back off exponentially.
+const (
+	retryReplicaFirst = time.Minute
+	retryReplicaMost  = time.Hour
+	retryFullMost     = 8 * time.Second // limit after a full disk, which can clear at any time
+	retryLook         = time.Second     // how often a node checks for retries that are due
+	healthyAfter      = time.Hour       // this long in service resets the backoff
+	probeBytes        = 1 << 20
+	probeFile         = "probe"
+)
+
+// outOfService describes a local replica that could not be opened or has failed.
+type outOfService struct {
+	err   error
+	tries int           // consecutive failures
+	since time.Duration // when it was last opened, by the node's clock
+	next  time.Duration // time of the next retry
+}
+
+// setFailed records that a replica is out of service, and schedules the next retry.
+func (sv *Supervisor) setFailed(id volume.ID, err error) {
+	sv.mu.Lock()
+	defer sv.mu.Unlock()
+	now := sv.Clock()
+	b := sv.reopenBackoff[id]
+	if b == nil || b.tries > 0 && sv.failed[id] == nil && now-b.since > healthyAfter {
+		b = &outOfService{}
+		sv.reopenBackoff[id] = b
+	}
+	b.err = err
+	b.next = now + min(retryReplicaFirst<<min(b.tries, 10), retryReplicaMost)
+	switch {
+	case errors.Is(err, group.ErrLostEnd):
+		// Retry at once. The other replicas have the missing entries, and the loss is on record
+		// (dropFailed).
+		b.next = now
+	case errors.Is(err, group.ErrOtherHistory) && id != cluster.Group:
+		b.next = math.MaxInt64 // never automatically: an admin must choose the valid history
+	case disk.IsNoSpace(err):
+		b.next = now + min(retryLook<<min(b.tries, 10), retryFullMost)
+	}
+	b.tries++
+	sv.failed[id] = b
+}
+
+// retryFailed reopens the failed replicas whose retry is due and whose disk responds. Run
+// calls it.
+func (sv *Supervisor) retryFailed() {
+	if sv.Evicted() {
+		return
+	}
+	now := sv.Clock()
+	var due []volume.ID
+	sv.mu.RLock()
+	for id, b := range sv.failed {
+		if now >= b.next && !sv.heldForRebuild(id) {
+			due = append(due, id)
+		}
+	}
+	sv.mu.RUnlock()
+	for _, id := range due {
+		sv.reopen(id)
+	}
+}
+
+// reopen makes one attempt to reopen a replica. failed shows the outcome.
+func (sv *Supervisor) reopen(id volume.ID) {
+	s := sv.Cluster.State()
+	dir, name := cluster.Dir, "cluster"
+	if id != cluster.Group {
+		v := s.VolumeByID(id)
+		if v == nil {
+			return // deleted: openVolumes removes its remains
+		}
+		dir, name = datadir.VolumeDir(id), v.Name
+	}
+	err := sv.probeDisk(dir)
+	// Try twice, because the probe needs slightly more space than one release frees.
+	for try := 0; try < 2 && disk.IsNoSpace(err); try++ {
+		sv.ReleaseBallast()
+		err = sv.probeDisk(dir)
+	}
+	if err != nil {
+		sv.Log.Debug("the disk of a failed replica does not answer yet", "volume", name, "err", err)
+		sv.setFailed(id, cmp.Or(sv.FailureOf(id), err)) // the original error says more than the probe's
+		return
+	}
+	if err := sv.awaitLogWrites(uint64(id)); err != nil {
+		return // the node is stopping
+	}
+	sv.mu.Lock()
+	if sv.heldForRebuild(id) { // a rebuild has begun since the probe
+		sv.mu.Unlock()
+		return
+	}
+	sv.reopenBackoff[id].since = sv.Clock()
+	delete(sv.failed, id)
+	sv.mu.Unlock()
+	if id == cluster.Group {
+		sv.reopenCluster()
+	} else {
+		sv.openVolumes()
+	}
+	if g := sv.Replicas.Get(uint64(id)); g != nil && g.Failure() == nil {
+		sv.Log.Info("replica is back in service", "event", "replica-back", "volume", name)
+	}
+}
+
+// reopenCluster reopens this node's member of the cluster group with its existing state.
+func (sv *Supervisor) reopenCluster() {
+	if err := sv.openGroup(cluster.Group, "cluster", sv.Cluster.Machine); err != nil {
+		sv.setFailed(cluster.Group, err)
+	}
+}
+
+// probeDisk writes, syncs and reads back 1 MiB in a replica's directory.
+func (sv *Supervisor) probeDisk(dir string) (err error) {
+	fsys := sv.Disk.Sub(dir)
+	if err := fsys.MkdirAll("."); err != nil {
+		return err
+	}
+	file, err := fsys.Open(probeFile, disk.Create)
+	if err != nil {
+		return err
+	}
+	b := disk.AlignedBytes(probeBytes)
+	for i := range b {
+		b[i] = byte(i)
+	}
+	_, err = file.WriteAt(b, 0)
+	if err == nil {
+		err = file.Sync()
+	}
+	if err == nil {
+		_, err = file.ReadStored(b, 0)
+	}
+	return errors.Join(err, file.Close(), fsys.Remove(probeFile))
+}
+
+// Retry immediately tries to reopen this node's replica of a volume, which must be out of service.
+// See replica.Node.RetryReplica.
+func (sv *Supervisor) Retry(ctx context.Context, name string) error {
+	v, err := sv.Cluster.FindVolume(ctx, name)
+	if err != nil {
+		return err
+	}
+	sv.mu.Lock()
+	b, rebuilding := sv.failed[v.ID], sv.heldForRebuild(v.ID)
+	if b != nil {
+		b.next = 0
+	}
+	sv.mu.Unlock()
+	switch {
+	case rebuilding:
+		return fmt.Errorf("the replica of volume %q on node %s is being rebuilt from the others (see trinas status)", name, sv.Name)
+	case b == nil:
+		return fmt.Errorf("the replica of volume %q on node %s is not out of service (see trinas status)", name, sv.Name)
+	}
+	for try := 0; ; try++ {
+		sv.mu.RLock()
+		_, out := sv.failed[v.ID]
+		tried, reason := b.next != 0, b.err
+		sv.mu.RUnlock()
+		switch {
+		case !out && sv.Replicas.Get(uint64(v.ID)) != nil:
+			return nil
+		case out && tried:
+			return fmt.Errorf("the replica of volume %q stays out of service: %w", name, reason)
+		}
+		if err := sv.Pause(ctx, try); err != nil {
+			return err
+		}
+	}
+}

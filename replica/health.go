@@ -79,7 +79,7 @@ func (n *Node) ownHealth() (Health, string) {
 	if n.speed.IsSlow() {
 		j.Add(Unfit, "the disk of its log is slow")
 	}
-	if lack := n.lowSpaceText(); lack != "" {
+	if lack := n.space.Shortage(); lack != "" {
 		j.Add(Unfit, lack)
 	}
 	if n.IsWitness() {

@@ -20,10 +20,10 @@ func (n *Node) ownProblems() (l status.Problems) {
 	if n.speed.IsSlow() {
 		l.Add(Warning, "log-slow", "check the disk under its data directory (trinas load, smartctl)", "the disk of the log on %s is slow", name)
 	}
-	if lack := n.lowSpaceText(); lack != "" {
+	if lack := n.space.Shortage(); lack != "" {
 		l.Add(Warning, "node-full", "free space on that node", "%s accepts no new data: %s", name, lack)
 	}
-	if n.freeSpace().tablesFull {
+	if n.space.TablesAreFull() {
 		l.Add(Warning, "metadata-full", "delete snapshots, or raise memory.tables on that node",
 			"the volumes' metadata on %s has reached its memory limit of %s, so it refuses snapshots and clones", name, text.Bytes(uint64(n.opt.TableBytes)))
 	}

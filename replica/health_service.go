@@ -51,14 +51,14 @@ func (n *Node) Service(ctx context.Context, name string) (Service, error) {
 		op := volume.Op{Kind: volume.FSStat, File: volume.RootID, Gen: 1}
 		var res volume.Result
 		if err := n.Do(ctx, v.ID, &op, &res); err == nil && res.Err == volume.OK {
-			n.space.mu.Lock()
-			n.space.by[v.ID] = res.Space
-			n.space.mu.Unlock()
+			n.volumeSpace.mu.Lock()
+			n.volumeSpace.by[v.ID] = res.Space
+			n.volumeSpace.mu.Unlock()
 		}
 	}
-	n.space.mu.Lock()
-	s.Space = n.space.by[v.ID]
-	n.space.mu.Unlock()
+	n.volumeSpace.mu.Lock()
+	s.Space = n.volumeSpace.by[v.ID]
+	n.volumeSpace.mu.Unlock()
 	return s, nil
 }
 

@@ -32,9 +32,9 @@ type host struct {
 var _ group.Host = (*host)(nil)
 
 func (h *host) LogFailed(err error)           { h.n.logFailed(err) }
-func (h *host) ReleaseBallast()               { h.n.releaseBallast() }
+func (h *host) ReleaseBallast()               { h.n.space.ReleaseBallast() }
 func (h *host) Failed()                       { h.n.supervisor.ReportFailure(h.replica) }
-func (h *host) Room() group.FreeSpace         { return h.n.room() }
+func (h *host) Room() group.FreeSpace         { return h.n.space.Free() }
 func (h *host) Quota() uint64                 { return h.n.cluster.Quota(volume.ID(h.id)) }
 func (h *host) SlowLog() bool                 { return h.n.slowLog() }
 func (h *host) InTouch() []uint16             { return h.n.peers.LiveNodes() }
@@ -75,7 +75,7 @@ func (n *Node) volumeOptions(id volume.ID) volume.Options {
 		DropSynced:      func() bool { return !n.replicas.Leads(uint64(id)) },
 		HasPeers:        func() bool { return n.hasPeers(id) },
 		Opened:          n.opened,
-		TablesFull:      func() bool { return n.freeSpace().tablesFull },
+		TablesFull:      func() bool { return n.space.TablesAreFull() },
 		WholeTableBytes: n.opt.WholeTableBytes,
 		SummedExtents:   int(n.opt.UnderWayBytes / summedShare),
 		OverflowBytes:   2 * n.opt.UnderWayBytes,

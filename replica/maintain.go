@@ -21,7 +21,7 @@ func (n *Node) maintain() {
 		case <-n.env.Closing():
 			return
 		}
-		n.watchFreeSpace()
+		n.space.Watch()
 		swept = swept || n.supervisor.Sweep(ctx)
 		n.admitMembers(ctx)
 		n.addresses.Propose(ctx)

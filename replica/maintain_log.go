@@ -65,8 +65,8 @@ func (n *Node) compactLog(ctx context.Context, last *checkpointTimes) {
 	if index := n.wal.IndexBytes(); index > 0 { // small entries reach the index's limit first
 		limit = min(limit, int64(float64(size)*float64(n.opt.LogIndexBytes)/float64(index)))
 	}
-	full := n.freeSpace().logFull
-	tight := full || n.logIsTight() && size > 2*n.opt.SegmentBytes
+	full := n.space.LogIsFull()
+	tight := full || n.space.LogIsTight() && size > 2*n.opt.SegmentBytes
 	if !tight && size <= min(idleLogBytes, limit/2) {
 		return
 	}
@@ -94,7 +94,7 @@ func (n *Node) compactLog(ctx context.Context, last *checkpointTimes) {
 
 // checkpointForLog takes a checkpoint so that the log can be compacted.
 func (n *Node) checkpointForLog(ctx context.Context, g *local.Replica, last *checkpointTimes) {
-	if began := n.opt.Clock(); n.room().Bytes() >= n.opt.ReserveBytes || began >= last.restUntil[g.ID] {
+	if began := n.opt.Clock(); n.space.Free().Bytes() >= n.opt.ReserveBytes || began >= last.restUntil[g.ID] {
 		last.at[g.ID] = time.Now()
 		g.Checkpoint(ctx)
 		now := n.opt.Clock()

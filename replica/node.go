@@ -16,6 +16,7 @@ import (
 	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/diskspace"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/lastquorum"
 	"trinas/replica/internal/local"
@@ -60,7 +61,7 @@ type Node struct {
 	delays       *request.Delays
 	fenced       fencedNotes
 	activations  activations
-	space        knownSpace
+	volumeSpace  knownSpace
 	speed        slowlog.Detector
 	outages      request.Outages
 	incarnations incarnationStore
@@ -85,21 +86,19 @@ type Node struct {
 	// away records since when each node has been unreachable. Only maintain uses it.
 	away map[uint64]time.Duration
 	// missingReplicas holds the volumes that are missing a replica. Only maintain uses it.
-	missingReplicas  map[volume.ID]*missingReplica
-	oneWayLinks      oneWayLinks
-	spreader         spreader
-	unreached        atomic.Bool // a peer cannot reach this node, so it should not lead
-	lastLowSpaceText string      // lowSpaceText at the last check; only maintain uses it
-	ballast          atomic.Bool // creating the ballast was tried since space became free
-	measured         atomic.Pointer[freeSpace]
-	opened           *volume.OpenObjectLimit
-	stateLost        chan struct{} // signals that lives.Lost is not empty (capacity 1)
-	dismissal        sync.Once
-	judging          sync.Mutex    // held while deciding whether to accept an eviction
-	dismissed        atomic.Bool   // this node is no longer a member
-	done             chan struct{} // closed when the node has stopped on its own
-	doneOnce         sync.Once
-	err              error
+	missingReplicas map[volume.ID]*missingReplica
+	oneWayLinks     oneWayLinks
+	spreader        spreader
+	unreached       atomic.Bool // a peer cannot reach this node, so it should not lead
+	space           *diskspace.Monitor
+	opened          *volume.OpenObjectLimit
+	stateLost       chan struct{} // signals that lives.Lost is not empty (capacity 1)
+	dismissal       sync.Once
+	judging         sync.Mutex    // held while deciding whether to accept an eviction
+	dismissed       atomic.Bool   // this node is no longer a member
+	done            chan struct{} // closed when the node has stopped on its own
+	doneOnce        sync.Once
+	err             error
 }
 
 // Open starts the node in a data directory that init or join has created. It returns as soon as the
@@ -135,12 +134,12 @@ func openNode(opt Options) (*Node, error) {
 	}
 	n := &Node{
 		id: id.Node, identity: id, opt: opt, log: opt.Log.With("node", id.Name),
-		replicas:  &local.Table{},
-		releases:  releases{by: map[*local.Replica]*release{}},
-		away:      map[uint64]time.Duration{},
-		space:     knownSpace{by: map[volume.ID]volume.Space{}},
-		keysDue:   make(chan struct{}, 1),
-		stateLost: make(chan struct{}, 1),
+		replicas:    &local.Table{},
+		releases:    releases{by: map[*local.Replica]*release{}},
+		away:        map[uint64]time.Duration{},
+		volumeSpace: knownSpace{by: map[volume.ID]volume.Space{}},
+		keysDue:     make(chan struct{}, 1),
+		stateLost:   make(chan struct{}, 1),
 
 		done:         make(chan struct{}),
 		speed:        slowlog.Detector{Every: opt.Heartbeat},
@@ -193,7 +192,6 @@ func (n *Node) open() error {
 	if err != nil {
 		return fmt.Errorf("open the log: %w", err)
 	}
-	n.measureFreeSpace()
 	if err := n.checkCluster(wrong); err != nil {
 		return err
 	}
@@ -211,8 +209,7 @@ func (n *Node) open() error {
 	n.connectPeers(first)
 	ticks := 0
 	n.env.Every(n.opt.Heartbeat, func(context.Context) { n.tick(ticks); ticks++ })
-	n.env.Every(measureEvery, func(context.Context) { n.measureFreeSpace() })
-	n.env.Go(n.drainLoop)
+	n.space.Start()
 	n.env.Go(n.maintain)
 	n.env.Go(n.maintainLog)
 	n.env.Go(n.verifyLoop)

@@ -175,8 +175,7 @@ func (n *Node) rank(s cluster.State, need uint64) []uint64 {
 // reported it.
 func (n *Node) freeSpaceOn(id uint64) (bytes uint64, known bool) {
 	if id == n.id {
-		free := n.freeBytes()
-		return free - min(free, n.opt.ReserveBytes), true
+		return n.space.AboveReserve(), true
 	}
 	r, ok := n.peers.Recent(id)
 	return r.RoomBytes, ok && r.RoomBytes > 0

@@ -9,6 +9,7 @@ import (
 	"trinas/replica/disk"
 	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/diskspace"
 	"trinas/replica/internal/lastquorum"
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/peers"
@@ -69,8 +70,10 @@ func (n *Node) checkCluster(wrong []error) error {
 // openNetwork begins a new incarnation and starts listening for peers. No peer is accepted before
 // connectPeers.
 func (n *Node) openNetwork() (*startupVoteHold, error) {
+	n.space = diskspace.New(diskspace.Config{Env: n.env, Replicas: n.replicas, WAL: n.wal,
+		ReserveBytes: n.opt.ReserveBytes, SegmentBytes: n.opt.SegmentBytes, TableBytes: n.opt.TableBytes})
 	n.supervisor = local.New(local.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, WAL: n.wal,
-		OpenGroup: n.openGroup, VolumeOptions: n.volumeOptions, FollowPeers: n.followPeers, ReleaseBallast: n.releaseBallast,
+		OpenGroup: n.openGroup, VolumeOptions: n.volumeOptions, FollowPeers: n.followPeers, ReleaseBallast: n.space.ReleaseBallast,
 		LogTailLost: n.onLogTailLost, CheckRebuild: n.mayRebuild, Evicted: n.dismissed.Load, Recovering: func() bool { return n.survival.Load() != nil }})
 	n.cluster.Changed = func() {
 		n.supervisor.Wake()

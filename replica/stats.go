@@ -73,7 +73,7 @@ func UnknownName(file volume.FileID) string { return fmt.Sprintf("file %d", file
 // Figures returns the node's statistics. It never waits for the disk or the network.
 func (n *Node) Figures() Stats {
 	out := Stats{LogWrites: n.counters.writes.Counts(), LogBytesWritten: n.counters.logBytes.Load(),
-		FreeBytes: n.freeBytes(), CertificateEnds: certificateExpiry(n.own.Load().Cert)}
+		FreeBytes: n.space.FreeBytes(), CertificateEnds: certificateExpiry(n.own.Load().Cert)}
 	for _, g := range n.replicas.List() {
 		if g.Volume == nil {
 			continue
@@ -93,3 +93,6 @@ func (n *Node) Figures() Stats {
 	}
 	return out
 }
+
+// TableMemory estimates the memory that the tables of this node's replicas take, in bytes.
+func (n *Node) TableMemory() (bytes int64) { return n.space.TableMemory() }

@@ -40,7 +40,6 @@ func (n *Node) openWitness() (err error) {
 	if err := n.cluster.Save(); err != nil { // rewrites a state file that is damaged
 		n.log.Debug("cannot write the cluster's state; it is written when the next one arrives", "err", err)
 	}
-	n.measureFreeSpace()
 	first, err := n.openNetwork()
 	if err != nil {
 		return err
@@ -69,8 +68,8 @@ func (n *Node) mirrorLoop() {
 		case <-n.env.Closing():
 			return
 		}
-		n.measureFreeSpace()
-		n.watchFreeSpace()
+		n.space.Measure()
+		n.space.Watch()
 		n.peers.NoteConnected()
 		n.noteClusterPrimary(n.opt.Clock())
 		if err := n.mirror(ctx, false); err != nil {

@@ -15,6 +15,7 @@ import (
 	"trinas/replica/group"
 	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/checkpoints"
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/diskspace"
 	"trinas/replica/internal/env"
@@ -211,7 +212,8 @@ func (n *Node) open() error {
 	n.env.Every(n.opt.Heartbeat, func(context.Context) { n.tick(ticks); ticks++ })
 	n.space.Start()
 	n.env.Go(n.maintain)
-	n.env.Go(n.maintainLog)
+	checkpoints.Start(checkpoints.Config{Env: n.env, Replicas: n.replicas, WAL: n.wal, Space: n.space, Opened: n.opened, Interval: n.opt.CheckpointInterval,
+		LogBytes: n.opt.LogBytes, LogIndexBytes: n.opt.LogIndexBytes, SegmentBytes: n.opt.SegmentBytes, ReserveBytes: n.opt.ReserveBytes})
 	n.env.Go(n.verifyLoop)
 	n.delays.Start()
 	return nil

@@ -1,0 +1,138 @@
+// Package checkpoints decides when each group takes a checkpoint, and how much of the log is retained.
+//
+// It must never drop entries of a group that is out of service. Floor 3.
+package checkpoints
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"trinas/replica/cluster"
+	"trinas/replica/internal/env"
+	"trinas/replica/internal/local"
+	"trinas/replica/volume"
+	"trinas/replica/wal"
+)
+
+// Space is what the schedule needs to know about free space.
+type Space interface {
+	LogIsFull() bool
+	LogIsTight() bool
+	FreeBytes() uint64
+}
+
+// Config holds what the schedule needs from the node.
+type Config struct {
+	*env.Env
+	Replicas *local.Table
+	WAL      *wal.Log
+	Space    Space
+	Opened   *volume.OpenObjectLimit
+
+	Interval      time.Duration // between two checkpoints of a volume
+	LogBytes      int64         // the most log that is retained
+	LogIndexBytes int64         // the most memory for its index
+	SegmentBytes  int64
+	ReserveBytes  uint64
+}
+
+// scheduler belongs to one goroutine, so that checkpoints run one at a time.
+type scheduler struct {
+	Config
+	last      map[uint64]time.Time     // of each group's last checkpoint
+	restUntil map[uint64]time.Duration // the earliest time for its next one on a full disk
+}
+
+// Start takes checkpoints and compacts the log until the node closes. It uses a goroutine of its own,
+// because a checkpoint may take many seconds.
+func Start(c Config) {
+	s := &scheduler{Config: c, last: map[uint64]time.Time{}, restUntil: map[uint64]time.Duration{}}
+	c.Every(env.MaintainEvery, func(ctx context.Context) {
+		s.checkpoint(ctx)
+		s.compactLog(ctx)
+	})
+}
+
+// checkpoint writes a checkpoint for every group whose checkpoint is due. The cluster state is
+// small and seldom changes, so it is written without delay. Inspect therefore finds the current
+// members.
+func (s *scheduler) checkpoint(ctx context.Context) {
+	for _, g := range s.Replicas.List() {
+		if at, ok := s.last[g.ID]; !ok {
+			s.last[g.ID] = time.Now()
+		} else if g.ID == cluster.Group || time.Since(at) >= s.Interval || g.ReplayedMuch() {
+			s.last[g.ID] = time.Now()
+			g.Checkpoint(ctx)
+		} else {
+			g.Flush(ctx)
+		}
+		if g.Volume != nil && s.Opened.Crowded() {
+			g.Volume.CloseClean()
+		}
+	}
+}
+
+// idleLogBytes is how much log is retained while no replica is known to need it. A new primary can
+// then still serve a replica that was slightly behind.
+const idleLogBytes = 1 << 30
+
+// compactLog keeps the log within its limits. It drops only the oldest entries, so that the log
+// always reaches back equally far:
+//
+//	all members of a group are up to date   idleLogBytes, but at most half of the limit
+//	a member is behind or disconnected      half of the limit
+//	a member is resyncing from this node    the whole limit
+//
+// A group whose checkpoint is too old writes a new one first. On a full disk the log retains as
+// little as possible, so that it continues within the space that it already has.
+func (s *scheduler) compactLog(ctx context.Context) {
+	size, limit := s.WAL.Bytes(), s.LogBytes
+	if index := s.WAL.IndexBytes(); index > 0 { // small entries reach the index's limit first
+		limit = min(limit, int64(float64(size)*float64(s.LogIndexBytes)/float64(index)))
+	}
+	full := s.Space.LogIsFull()
+	tight := full || s.Space.LogIsTight() && size > 2*s.SegmentBytes
+	if !tight && size <= min(idleLogBytes, limit/2) {
+		return
+	}
+	// Groups that are out of service are not listed. Their log stays until they are repaired or removed.
+	for _, g := range s.Replicas.List() {
+		index := g.LastOutside(min(idleLogBytes, limit/2))
+		switch {
+		case index == 0 && !tight:
+			continue
+		case !full && g.IsResyncSource():
+			index = g.LastOutside(limit)
+		case tight && slices.Contains(s.WAL.Oldest(), g.ID):
+			if !g.Compact() {
+				s.checkpointForLog(ctx, g)
+			}
+			continue
+		case index != 0 && g.MayBeNeeded(index):
+			index = g.LastOutside(limit / 2)
+		}
+		if index != 0 && !g.CompactTo(index) {
+			s.checkpointForLog(ctx, g)
+		}
+	}
+}
+
+// checkpointForLog takes a checkpoint so that the log can be compacted.
+func (s *scheduler) checkpointForLog(ctx context.Context, g *local.Replica) {
+	if began := s.Clock(); s.Space.FreeBytes() >= s.ReserveBytes || began >= s.restUntil[g.ID] {
+		s.last[g.ID] = time.Now()
+		g.Checkpoint(ctx)
+		now := s.Clock()
+		s.restUntil[g.ID] = now + max(fullCheckpoints, fullCheckpointShare*(now-began))
+	}
+}
+
+// On a full disk, compactLog pauses after a checkpoint, which may have failed for lack of space.
+// The pause is fullCheckpointShare times the duration of the checkpoint, and at least
+// fullCheckpoints. That minimum is only a second, because writes may be waiting for the next
+// checkpoint.
+const (
+	fullCheckpoints     = time.Second
+	fullCheckpointShare = 4
+)

@@ -3,48 +3,18 @@ package replica
 import (
 	"cmp"
 	"fmt"
-	"slices"
 
 	"trinas/replica/internal/local"
-	"trinas/replica/internal/readback"
 	"trinas/replica/internal/status"
 	"trinas/replica/text"
 	"trinas/replica/volume"
 )
 
 // This file reports the files that are known to be damaged: those that a start needs
-// (verify_files.go), and the objects that replicas have lost.
+// (internal/filecheck), and the objects that replicas have lost.
 
 // maxDamageProblems bounds the damaged files that a node reports as problems.
 const maxDamageProblems = 8
-
-// knownDamage is a damaged file that is not repaired.
-type knownDamage struct {
-	readback.Damage
-	volume string // "" for a file that all volumes of the node share
-}
-
-// publishDamage makes the results of the checks visible. Only fileCheckLoop calls it.
-func (n *Node) publishDamage() {
-	var all []knownDamage
-	for _, d := range n.files.own.unrepaired() {
-		all = append(all, knownDamage{Damage: d})
-	}
-	for g, c := range n.files.replicas {
-		for _, d := range c.unrepaired() {
-			all = append(all, knownDamage{d, g.Name})
-		}
-	}
-	slices.SortFunc(all, func(a, b knownDamage) int { return cmp.Compare(a.Path, b.Path) })
-	n.files.damage.Store(&all)
-}
-
-func (n *Node) knownDamage() []knownDamage {
-	if all := n.files.damage.Load(); all != nil {
-		return *all
-	}
-	return nil
-}
 
 // lostObjects yields the replicas that have lost objects, with those objects.
 func (n *Node) lostObjects(yield func(*local.Replica, []volume.LostObject) bool) {
@@ -66,22 +36,10 @@ func (n *Node) volumesWithLoss() (ids []volume.ID) {
 	return ids
 }
 
-// damageText returns this node's NodeStatus.Damage.
-func (n *Node) damageText() string {
-	switch all := n.knownDamage(); len(all) {
-	case 0:
-		return ""
-	case 1:
-		return fmt.Sprintf("the file %s is damaged", all[0].Path)
-	default:
-		return fmt.Sprintf("%d files are damaged, among them %s", len(all), all[0].Path)
-	}
-}
-
 // damageOf returns the NodeStatus.Damage of any node, according to its last report.
 func (n *Node) damageOf(node uint64) string {
 	if node == n.id {
-		return n.damageText()
+		return n.files.Summary()
 	}
 	r, _ := n.peers.Recent(node)
 	return r.Damage
@@ -100,14 +58,14 @@ func (h verifyHost) DamagedNodes() (nodes []uint64) {
 // damageProblems returns a problem for each damaged file. The verification of any volume repairs a
 // file that all volumes share.
 func (n *Node) damageProblems() (l status.Problems) {
-	all := n.knownDamage()
+	all := n.files.Known()
 	for _, d := range all[:min(len(all), maxDamageProblems)] {
 		anyVolume := "VOLUME"
 		if volumes := n.cluster.State().Volumes; len(volumes) > 0 {
 			anyVolume = volumes[0].Name
 		}
 		l.Add(Warning, "file-damaged",
-			fmt.Sprintf("run trinas verify %s --repair before that node restarts, and check its disk", cmp.Or(d.volume, anyVolume)),
+			fmt.Sprintf("run trinas verify %s --repair before that node restarts, and check its disk", cmp.Or(d.Volume, anyVolume)),
 			"%s needs the file %s at its next start, and it is damaged: %s", n.identity.Name, d.Path, d.Cause)
 	}
 	for g, lost := range n.lostObjects {

@@ -19,9 +19,11 @@ import (
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/diskspace"
 	"trinas/replica/internal/env"
+	"trinas/replica/internal/filecheck"
 	"trinas/replica/internal/lastquorum"
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/peers"
+	"trinas/replica/internal/readback"
 	"trinas/replica/internal/request"
 	"trinas/replica/internal/slowlog"
 	"trinas/replica/volume"
@@ -76,7 +78,8 @@ type Node struct {
 	buffer       group.Buffer
 	counters     counters
 	releases     releases
-	files        fileChecks
+	smallFiles   *readback.SmallFiles
+	files        *filecheck.Checker
 	requests     requestNumbers
 
 	// clusterLed is when the cluster group was last seen to have a leader, on the node's clock.

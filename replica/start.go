@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"context"
 	"errors"
 	"fmt"
 
@@ -10,6 +9,7 @@ import (
 	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/diskspace"
+	"trinas/replica/internal/filecheck"
 	"trinas/replica/internal/lastquorum"
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/peers"
@@ -21,9 +21,8 @@ import (
 // openDisk wraps the data directory, so that the node waits for file descriptors and remembers its
 // small files.
 func (n *Node) openDisk() error {
-	n.files.small = readback.NewSmallFiles(disk.RetryOnEMFILE(n.opt.Disk, n.closeIdle, n.env.Closing()), datadir.VolumesDir)
-	n.files.requests = make(chan func(context.Context))
-	n.opt.Disk = n.files.small
+	n.smallFiles = readback.NewSmallFiles(disk.RetryOnEMFILE(n.opt.Disk, n.closeIdle, n.env.Closing()), datadir.VolumesDir)
+	n.opt.Disk = n.smallFiles
 	// These two files were read before the node existed. Reading them again records them.
 	id, err := datadir.ReadIdentity(n.opt.Disk)
 	if err != nil {
@@ -82,6 +81,8 @@ func (n *Node) openNetwork() (*startupVoteHold, error) {
 	if err := n.incarnations.open(n.opt.Disk); err != nil {
 		return nil, err
 	}
+	n.files = filecheck.New(filecheck.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, WAL: n.wal, Small: n.smallFiles,
+		Interval: n.opt.VerifyInterval, Repair: n.opt.VerifyRepair, Rate: func() int64 { return n.verifier().Rate() }})
 	n.delays = &request.Delays{Env: n.env, Cluster: n.cluster, Status: n.Status}
 	n.lastQuorum = lastquorum.Open(n.env, n.cluster, n.opt.Election)
 	net, err := n.connect()
@@ -120,7 +121,7 @@ func (n *Node) connectPeers(first *startupVoteHold) {
 	n.env.Go(n.addresses.Run)
 	n.env.Go(n.keysLoop)
 	n.env.Go(n.regainLoop)
-	n.env.Go(n.fileCheckLoop)
+	n.env.Go(n.files.Run)
 }
 
 // followPeers updates the connections and the link probes to match the cluster state.

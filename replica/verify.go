@@ -11,6 +11,7 @@ import (
 	"trinas/replica/group"
 	"trinas/replica/internal/call"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/readback"
 	"trinas/replica/internal/verify"
 	"trinas/replica/volume"
 )
@@ -129,3 +130,7 @@ func (h verifyHost) Connection(node uint64) uint64 { return h.peers.Connection(n
 func (h verifyHost) Go(f func())                   { h.env.Go(f) }
 
 func (h verifyHost) Backoff(ctx context.Context, try int) error { return h.env.Pause(ctx, try) }
+
+func (h verifyHost) CheckFiles(ctx context.Context, id volume.ID, req verify.FileRequest) ([]readback.Damage, error) {
+	return h.files.Check(ctx, id, req)
+}

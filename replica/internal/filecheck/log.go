@@ -1,4 +1,4 @@
-package replica
+package filecheck
 
 import (
 	"context"
@@ -22,15 +22,15 @@ const (
 )
 
 // checkLog reads the log back. If repair is set, it disposes of the damaged segments.
-func (n *Node) checkLog(ctx context.Context, repair bool) (found []readback.Damage, err error) {
-	segments, err := n.wal.ReadBack(ctx, n.paceFileCheck())
+func (fc *Checker) checkLog(ctx context.Context, repair bool) (found []readback.Damage, err error) {
+	segments, err := fc.WAL.ReadBack(ctx, fc.paceFileCheck())
 	if err != nil {
 		return nil, err
 	}
 	results := make([]error, len(segments))
 	for try := 0; repair && try < retireTries; try++ {
 		for i, s := range segments {
-			results[i] = n.retireSegment(ctx, s)
+			results[i] = fc.retireSegment(ctx, s)
 		}
 		if errors.Join(results...) == nil {
 			break
@@ -53,8 +53,8 @@ func (n *Node) checkLog(ctx context.Context, repair bool) (found []readback.Dama
 // retireSegment returns nil if a damaged segment is gone. Otherwise it checkpoints and compacts the
 // groups that have entries in it, and returns the reason why it is still there. A replica that lags
 // behind those entries then needs a resync.
-func (n *Node) retireSegment(ctx context.Context, s wal.DamagedSegment) error {
-	gone, compactTo, err := n.wal.Retire(s)
+func (fc *Checker) retireSegment(ctx context.Context, s wal.DamagedSegment) error {
+	gone, compactTo, err := fc.WAL.Retire(s)
 	if gone || err != nil {
 		return err
 	}
@@ -62,9 +62,9 @@ func (n *Node) retireSegment(ctx context.Context, s wal.DamagedSegment) error {
 	for _, id := range slices.Sorted(maps.Keys(compactTo)) {
 		name := "the cluster's state"
 		if id != cluster.Group {
-			name = "volume " + n.cluster.VolumeName(volume.ID(id))
+			name = "volume " + fc.Cluster.VolumeName(volume.ID(id))
 		}
-		g := n.replicas.Get(id)
+		g := fc.Replicas.Get(id)
 		if g == nil {
 			return fmt.Errorf("it holds entries of %s, whose replica is out of service; rebuild that replica first", name)
 		}

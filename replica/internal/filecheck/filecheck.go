@@ -1,0 +1,236 @@
+// Package filecheck reads back the files that a node needs at its next start, and keeps track of those
+// that remain damaged. There are two scopes: the node's own files (the small files and the log), and
+// the files of one replica.
+//
+// It must never forget damage that it has not seen repaired. Floor 3.
+package filecheck
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"trinas/replica/group"
+	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/env"
+	"trinas/replica/internal/local"
+	"trinas/replica/internal/readback"
+	"trinas/replica/internal/verify"
+	"trinas/replica/volume"
+	"trinas/replica/wal"
+)
+
+const (
+	// fileCheckPoll is how often the node looks for a check that is due.
+	fileCheckPoll = 5 * time.Second
+	// A scope with damaged files is checked again after recheckShare times the duration of its last
+	// check, and at least after recheckAfter. The repair may work by then, or a regular write may
+	// have replaced the file.
+	recheckAfter = 30 * time.Second
+	recheckShare = 10
+	// minFileCheckRate, in bytes per second, overrides a lower limit of the verification. The check
+	// starts over when the primary changes, so it must end within minutes even for a full log.
+	minFileCheckRate = 32 << 20
+)
+
+// Config holds what a Checker needs from the node.
+type Config struct {
+	*env.Env
+	Cluster  *catalog.Catalog
+	Replicas *local.Table
+	WAL      *wal.Log // nil on a witness
+	Small    *readback.SmallFiles
+
+	Interval time.Duration // between scheduled checks; 0: none
+	Repair   bool          // scheduled checks repair what they find
+	// Rate returns the bytes per second that a verification may read, or 0 for no limit.
+	Rate func() int64
+}
+
+// Checker runs the checks one at a time, in Run.
+type Checker struct {
+	Config
+	requests chan func(ctx context.Context)
+	damage   atomic.Pointer[[]Damage]
+
+	// Only Run uses these.
+	own     fileCheck
+	damaged map[*local.Replica]fileCheck // only the replicas with damage
+	pace    group.RateLimiter
+}
+
+// New returns a checker that knows of no damage.
+func New(c Config) *Checker {
+	return &Checker{Config: c, requests: make(chan func(context.Context)), damaged: map[*local.Replica]fileCheck{}}
+}
+
+// fileCheck is the last check of one scope. Times are on the node's clock.
+type fileCheck struct {
+	began, ended time.Duration
+	repair       bool
+	found        []readback.Damage
+}
+
+// unrepaired returns the files that are still damaged.
+func (c fileCheck) unrepaired() []readback.Damage {
+	return slices.DeleteFunc(slices.Clone(c.found), func(d readback.Damage) bool { return d.Repaired })
+}
+
+func (c fileCheck) needsRecheck(now time.Duration) bool {
+	return len(c.unrepaired()) > 0 && now-c.ended >= max(recheckAfter, recheckShare*(c.ended-c.began))
+}
+
+// Run runs the checks that verifications request. It also checks the node's own files
+// once per Interval, because a node without replicas takes part in no verification.
+func (fc *Checker) Run() {
+	ctx := fc.Context()
+	opened := fc.Clock()
+	t := time.NewTicker(fileCheckPoll)
+	defer t.Stop()
+	for {
+		select {
+		case run := <-fc.requests:
+			run(ctx)
+		case <-t.C:
+			fc.runDueFileChecks(ctx, opened)
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// runDueFileChecks ignores errors, because a check that has not finished stays due.
+func (fc *Checker) runDueFileChecks(ctx context.Context, opened time.Duration) {
+	now, own := fc.Clock(), fc.own
+	if every := fc.Interval; every > 0 && now-max(opened, own.began) >= every {
+		_ = fc.checkOwnFiles(ctx, fc.Repair)
+	} else if own.needsRecheck(now) {
+		_ = fc.checkOwnFiles(ctx, own.repair)
+	}
+	for g, last := range fc.damaged {
+		if fc.Replicas.Get(g.ID) != g { // removed, or out of service and reported as such
+			delete(fc.damaged, g)
+			fc.publishDamage()
+		} else if last.needsRecheck(now) {
+			_, _ = fc.checkReplicaFiles(ctx, g, last.repair)
+		}
+	}
+}
+
+// Check runs the check that a verification of a volume requests. It returns the files that are or
+// were damaged.
+func (fc *Checker) Check(ctx context.Context, id volume.ID, req verify.FileRequest) ([]readback.Damage, error) {
+	var found []readback.Damage
+	asked, done := fc.Clock(), make(chan error, 1)
+	run := func(open context.Context) {
+		// The caller's deadline must become a cancellation. Any other error of a checkpoint takes
+		// its replica out of service.
+		running, cancel := context.WithCancel(open)
+		defer cancel()
+		defer context.AfterFunc(ctx, cancel)()
+		var err error
+		found, err = fc.checkFiles(running, id, req, asked)
+		done <- err
+	}
+	select {
+	case fc.requests <- run:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	case <-fc.Closing():
+		return nil, group.ErrClosed
+	}
+	err := <-done
+	return found, err
+}
+
+// checkFiles answers a request that arrived at the time asked. The replica comes first, because the
+// repair of the log relies on its checkpoint.
+func (fc *Checker) checkFiles(ctx context.Context, id volume.ID, req verify.FileRequest, asked time.Duration) (found []readback.Damage, err error) {
+	if g := fc.Replicas.OfVolume(id); g != nil {
+		if found, err = fc.checkReplicaFiles(ctx, g, req.Repair); err != nil {
+			return nil, err
+		}
+	}
+	last := fc.own
+	recent := last.began > asked || req.Scheduled && last.ended != 0 && asked-last.began < fc.Interval/2
+	if recent && len(last.unrepaired()) == 0 {
+		return found, nil
+	}
+	if err := fc.checkOwnFiles(ctx, req.Repair); err != nil {
+		return nil, err
+	}
+	return append(found, fc.own.found...), nil
+}
+
+// checkOwnFiles checks the files that all volumes of this node share.
+func (fc *Checker) checkOwnFiles(ctx context.Context, repair bool) error {
+	c := fileCheck{began: fc.Clock(), repair: repair}
+	c.found = fc.Small.Check(repair)
+	if !fc.Witness {
+		segments, err := fc.checkLog(ctx, repair)
+		if err != nil {
+			fc.logFileCheck(fileCheck{}, c) // the next check would not find the repaired files again
+			return err
+		}
+		c.found = append(c.found, segments...)
+	}
+	c.ended = fc.Clock()
+	fc.logFileCheck(fc.own, c)
+	fc.own = c
+	fc.publishDamage()
+	return nil
+}
+
+// checkReplicaFiles checks the files of one replica, except for its objects.
+func (fc *Checker) checkReplicaFiles(ctx context.Context, g *local.Replica, repair bool) (_ []readback.Damage, err error) {
+	c := fileCheck{began: fc.Clock(), repair: repair}
+	if c.found, err = g.Volume.ReadBack(ctx, repair, fc.paceFileCheck()); err != nil {
+		return nil, err
+	}
+	c.ended = fc.Clock()
+	fc.logFileCheck(fc.damaged[g], c, "volume", g.Name)
+	if fc.damaged[g] = c; len(c.unrepaired()) == 0 {
+		delete(fc.damaged, g)
+	}
+	fc.publishDamage()
+	// A checkpoint that fails breaks the volume, and an idle group would not notice.
+	if err := g.Volume.Failure(); err != nil && !errors.Is(err, volume.ErrClosed) && g.Failure() == nil {
+		g.Fail(err)
+	}
+	return c.found, nil
+}
+
+func (fc *Checker) paceFileCheck() readback.Pace {
+	rate := fc.Rate()
+	if rate != 0 {
+		rate = max(rate, minFileCheckRate)
+	}
+	return func(ctx context.Context, bytes int) error {
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		return fc.pace.Wait(ctx, bytes, rate)
+	}
+}
+
+// logFileCheck logs what has changed between two checks of a scope.
+func (fc *Checker) logFileCheck(last, now fileCheck, scope ...any) {
+	log, before := fc.Log.With(scope...), last.unrepaired()
+	has := func(list []readback.Damage, path string) bool {
+		return slices.ContainsFunc(list, func(d readback.Damage) bool { return d.Path == path })
+	}
+	for _, d := range now.found {
+		if !has(before, d.Path) {
+			log.Error("a file that this node needs at its next start is damaged", "event", "file-damaged",
+				"path", d.Path, "reason", d.Cause, "repair", now.repair)
+			before = append(before, d)
+		}
+	}
+	for _, d := range before {
+		if !has(now.unrepaired(), d.Path) {
+			log.Info("a damaged file is repaired", "event", "file-repaired", "path", d.Path)
+		}
+	}
+}

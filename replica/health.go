@@ -90,7 +90,7 @@ func (n *Node) ownHealth() (Health, string) {
 	if r := n.reachOf(cluster.Group); r.cutOff {
 		j.Add(Unfit, fmt.Sprintf("it reaches %d of %d nodes that vote", len(r.reached), len(r.voters)))
 	}
-	if n.hasLostState() {
+	if n.incarnations.HasLoss() {
 		j.Add(Degraded, "it has lost data that it had acknowledged, and has no vote until the others have brought it up to date")
 	}
 	for _, f := range n.supervisor.Failures() {
@@ -110,10 +110,6 @@ func (n *Node) ownHealth() (Health, string) {
 	}
 	j.Add(machine.Health, machine.Reason)
 	return j.Health, j.Reason()
-}
-
-func (n *Node) hasLostState() bool {
-	return withIncarnations(&n.incarnations, func(l *incarnationFile) bool { return len(l.Lost) > 0 })
 }
 
 // ledVolume is a volume as its primary has reported it.

@@ -27,7 +27,7 @@ func (n *Node) ownProblems() (l status.Problems) {
 		l.Add(Warning, "metadata-full", "delete snapshots, or raise memory.tables on that node",
 			"the volumes' metadata on %s has reached its memory limit of %s, so it refuses snapshots and clones", name, text.Bytes(uint64(n.opt.TableBytes)))
 	}
-	if n.hasLostState() {
+	if n.incarnations.HasLoss() {
 		l.Add(Warning, "node-restored", "keep the other nodes running until it has caught up", "%s was restored from a backup and has no vote yet", name)
 	}
 	if n.IsWitness() {

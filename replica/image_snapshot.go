@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"trinas/replica/internal/env"
 	"trinas/replica/internal/peers"
 	"trinas/replica/text"
 	"trinas/replica/volume"
@@ -59,7 +60,7 @@ type requestNumbers struct {
 }
 
 func (r *requestNumbers) next() volume.RequestID {
-	r.once.Do(func() { r.client = randomNumber() })
+	r.once.Do(func() { r.client = env.RandomID() })
 	return volume.RequestID{Client: r.client, XID: r.last.Add(1)}
 }
 

@@ -60,23 +60,7 @@ func (n *Node) openSurvival() error {
 		return fmt.Errorf("read %s, which lists the lost nodes: %w", n.opt.Disk.Path(datadir.SurviveFile), err)
 	}
 	n.survival.Store(s)
-	return n.clearForcedLosses(s)
-}
-
-// clearForcedLosses clears any recorded state loss for the forced groups, so that their local members count
-// towards a quorum. They may have lost acknowledged state, but no member with better state is left.
-func (n *Node) clearForcedLosses(s *survival) error {
-	if withIncarnations(&n.incarnations, func(l *incarnationFile) bool { return len(l.Lost) == 0 }) {
-		return nil
-	}
-	return n.incarnations.change(func(l *incarnationFile) {
-		for _, id := range s.Groups {
-			delete(l.Lost, id)
-			if l.Lost[allGroups] != 0 && !slices.Contains(l.Regained, id) {
-				l.Regained = append(l.Regained, id)
-			}
-		}
-	})
+	return n.incarnations.ClearLosses(s.Groups)
 }
 
 // leftOut returns a predicate for the members that a forced group must drop, or nil if the group is
@@ -113,7 +97,7 @@ func (n *Node) beginSurvival(s *survival) error {
 	if err := n.saveSurvival(s); err != nil {
 		return err
 	}
-	if err := n.clearForcedLosses(s); err != nil {
+	if err := n.incarnations.ClearLosses(s.Groups); err != nil {
 		return err
 	}
 	return n.supervisor.Reopen(s.Groups)

@@ -20,6 +20,7 @@ import (
 	"trinas/replica/internal/diskspace"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/filecheck"
+	"trinas/replica/internal/incarnation"
 	"trinas/replica/internal/lastquorum"
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/peers"
@@ -43,19 +44,13 @@ type Node struct {
 	// channel and not a mutex because the disk may block.
 	identityLock chan struct{}
 	keysDue      chan struct{} // wakes keysLoop (capacity 1)
-	net          Network
-	handshake    *incarnationHandshake // the same value as net, with its concrete type
-	wal          *wal.Log              // nil on a witness
-	witness      *group.Witness        // on a witness only
+	net          *network
+	wal          *wal.Log       // nil on a witness
+	witness      *group.Witness // on a witness only
 	cluster      *catalog.Catalog
 
 	replicas   *local.Table
 	supervisor *local.Supervisor
-
-	mu sync.Mutex
-	// rejoinedGroups lists the groups whose local member participates again after losing its state. That has
-	// yet to be recorded in lives.
-	rejoinedGroups []uint64
 
 	peers        *peers.Table
 	hostReport   atomic.Pointer[Machine]
@@ -67,7 +62,7 @@ type Node struct {
 	volumeSpace  knownSpace
 	speed        slowlog.Detector
 	outages      request.Outages
-	incarnations incarnationStore
+	incarnations *incarnation.Tracker
 	duplicates   duplicateNodes
 	lastQuorum   *lastquorum.Times
 	split        splitNotes
@@ -96,7 +91,6 @@ type Node struct {
 	unreached       atomic.Bool // a peer cannot reach this node, so it should not lead
 	space           *diskspace.Monitor
 	opened          *volume.OpenObjectLimit
-	stateLost       chan struct{} // signals that lives.Lost is not empty (capacity 1)
 	dismissal       sync.Once
 	judging         sync.Mutex    // held while deciding whether to accept an eviction
 	dismissed       atomic.Bool   // this node is no longer a member
@@ -143,7 +137,6 @@ func openNode(opt Options) (*Node, error) {
 		away:        map[uint64]time.Duration{},
 		volumeSpace: knownSpace{by: map[volume.ID]volume.Space{}},
 		keysDue:     make(chan struct{}, 1),
-		stateLost:   make(chan struct{}, 1),
 
 		done:         make(chan struct{}),
 		speed:        slowlog.Detector{Every: opt.Heartbeat},
@@ -230,14 +223,14 @@ func (n *Node) stop() {
 		g.Resign()
 	}
 	n.env.Wait()
-	if n.handshake != nil {
+	if n.incarnations != nil {
 		n.links.Close()
-		n.handshake.stop()
+		n.incarnations.Close()
 	}
 	if n.supervisor != nil {
 		n.supervisor.Close()
 	}
-	if n.net != nil {
+	if n.net != nil && n.net.Network != nil {
 		if err := n.net.Close(); err != nil {
 			n.log.Debug("close the transport", "err", err)
 		}

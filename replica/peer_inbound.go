@@ -1,12 +1,10 @@
 package replica
 
 import (
-	"context"
 	"slices"
 	"time"
 
 	"trinas/replica/group"
-
 	"trinas/replica/transport"
 )
 
@@ -49,21 +47,13 @@ func (n *Node) PeerUp(node uint64) {
 	n.peers.NoteConnection(node)
 	n.addresses.Announce(node)
 	n.log.Info("connected", "event", "peer-up", "peer", n.cluster.NodeName(node))
-	n.handshake.begin(node, func(ctx context.Context) bool {
-		if !n.introduce(ctx, node) {
-			return false
-		}
-		for _, g := range n.replicas.List() {
-			g.Announce(node)
-		}
-		return true
-	})
+	n.incarnations.PeerUp(node)
 }
 
 // PeerDown ends the handshake with a node that has become unreachable, and notifies every group
 // (transport.Handler). refused means that the node's process is probably gone.
 func (n *Node) PeerDown(node uint64, refused bool) {
-	n.handshake.end(node)
+	n.incarnations.PeerDown(node)
 	n.log.Warn("connection lost", "event", "peer-down", "peer", n.cluster.NodeName(node), "refused", refused)
 	for _, g := range n.replicas.List() {
 		g.PeerLost(node, refused)

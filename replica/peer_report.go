@@ -44,7 +44,7 @@ func (n *Node) ownReport() status.Report {
 	room, _ := n.freeSpaceOn(n.id)
 	out.RoomBytes, out.Lack = max(room, 1), n.space.Shortage()
 	out.Majority, out.Misses, out.Silent = n.lastQuorum.Noted(cluster.Group), n.peers.Misses(&s), n.peers.LongSilent()
-	out.Waits, out.Problems, out.Impaired, out.Forgot = n.delays.Waits(), n.ownProblems(), n.links.Impaired(), n.hasLostState()
+	out.Waits, out.Problems, out.Impaired, out.Forgot = n.delays.Waits(), n.ownProblems(), n.links.Impaired(), n.incarnations.HasLoss()
 	out.Damage, out.LostData = n.files.Summary(), n.volumesWithLoss()
 	if n.IsWitness() {
 		out.Marks = n.witness.Marks()

@@ -204,11 +204,11 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 	case call.Verify:
 		return n.verifier().Answer(ctx, req, reply)
 	case call.Recall:
-		return withIncarnations(&n.incarnations, func(l *incarnationFile) incarnation { return l.Met[from] }).append(reply), nil
+		return n.incarnations.AnswerRecall(from, reply), nil
 	case call.Incarnation:
-		return n.answerIncarnation(from, req, reply)
+		return n.incarnations.AnswerIncarnation(from, req, reply)
 	case call.Loss:
-		return n.answerRejoinTerms(ctx, from, req, reply)
+		return n.incarnations.AnswerLoss(ctx, from, req, reply)
 	case call.Address:
 		return n.addresses.Answer(from, req, reply)
 	case call.Status:

@@ -10,6 +10,7 @@ import (
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/diskspace"
 	"trinas/replica/internal/filecheck"
+	"trinas/replica/internal/incarnation"
 	"trinas/replica/internal/lastquorum"
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/peers"
@@ -73,29 +74,33 @@ func (n *Node) openNetwork() (*startupVoteHold, error) {
 		ReserveBytes: n.opt.ReserveBytes, SegmentBytes: n.opt.SegmentBytes, TableBytes: n.opt.TableBytes})
 	n.supervisor = local.New(local.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, WAL: n.wal,
 		OpenGroup: n.openGroup, VolumeOptions: n.volumeOptions, FollowPeers: n.followPeers, ReleaseBallast: n.space.ReleaseBallast,
-		LogTailLost: n.onLogTailLost, CheckRebuild: n.mayRebuild, Evicted: n.dismissed.Load, Recovering: func() bool { return n.survival.Load() != nil }})
+		LogTailLost: func(group uint64) { n.incarnations.LogTailLost(group) }, CheckRebuild: n.mayRebuild, Evicted: n.dismissed.Load, Recovering: func() bool { return n.survival.Load() != nil }})
 	n.cluster.Changed = func() {
 		n.supervisor.Wake()
 		n.lookAfterKeys()
 	}
-	if err := n.incarnations.open(n.opt.Disk); err != nil {
-		return nil, err
-	}
+	n.net = &network{}
 	n.files = filecheck.New(filecheck.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, WAL: n.wal, Small: n.smallFiles,
 		Interval: n.opt.VerifyInterval, Repair: n.opt.VerifyRepair, Rate: func() int64 { return n.verifier().Rate() }})
 	n.delays = &request.Delays{Env: n.env, Cluster: n.cluster, Status: n.Status}
 	n.lastQuorum = lastquorum.Open(n.env, n.cluster, n.opt.Election)
-	net, err := n.connect()
-	if err != nil {
-		return nil, err
-	}
-	first := &startupVoteHold{Network: net}
-	n.handshake = newIncarnationHandshake(first)
-	n.net = n.handshake
 	n.peers = peers.New(peers.Config{Env: n.env, Cluster: n.cluster, Net: n.net, Joined: n.identity.Peers, Gathered: n.lookAfterKeys})
 	n.addresses = addresses.Open(addresses.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Net: n.net, Reach: n.opt.Reach, Locate: n.opt.Locate,
 		ClusterLeader: func() uint64 { return n.leaderOf(cluster.Group) }, Moved: n.supervisor.Wake})
 	n.links = peers.NewLinks(n.peers, n.net, n.opt.Heartbeat, n.opt.Election)
+	first := &startupVoteHold{}
+	var err error
+	n.incarnations, err = incarnation.Open(incarnation.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
+		Next: first.Send, Fail: n.logFailed, WitnessGroups: n.witnessGroups,
+		WitnessMayRejoin: func(group, term uint64, needed bool) { n.witness.MayHear(group, term, needed) }})
+	if err != nil {
+		return nil, err
+	}
+	net, err := n.connect()
+	if err != nil {
+		return nil, err
+	}
+	first.Network, n.net.Network, n.net.incarnations = net, net, n.incarnations
 	return first, nil
 }
 
@@ -120,9 +125,20 @@ func (n *Node) connectPeers(first *startupVoteHold) {
 	n.env.Go(n.supervisor.Run)
 	n.env.Go(n.addresses.Run)
 	n.env.Go(n.keysLoop)
-	n.env.Go(n.regainLoop)
+	n.env.Go(n.incarnations.Run)
 	n.env.Go(n.files.Run)
 }
 
 // followPeers updates the connections and the link probes to match the cluster state.
 func (n *Node) followPeers() { n.links.Follow(n.addresses.Dial(n.peers.Follow())) }
+
+// network is the transport as the parts of the node use it. Its Raft messages pass the incarnation
+// handshake and the hold on votes first.
+type network struct {
+	Network      // nil until the node listens
+	incarnations *incarnation.Tracker
+}
+
+func (net *network) Send(to uint64, ms []transport.Message) (dropped bool) {
+	return net.incarnations.Send(to, ms)
+}

@@ -45,7 +45,7 @@ func (n *Node) openWitness() (err error) {
 		return err
 	}
 	n.witness, err = group.OpenWitness(group.WitnessConfig{Self: n.id, Options: n.groupOptions(), Net: n.net, Disk: n.opt.Disk,
-		Loss: n.lossOf, Regained: n.regained, Reaches: n.links.ReachedNow})
+		Loss: n.incarnations.LossOf, Regained: n.incarnations.Regained, Reaches: n.links.ReachedNow})
 	if err != nil {
 		return fmt.Errorf("this witness has lost its votes: %w; trinas wipe here, then trinas node replace %s on another node "+
 			"prints the line with which it joins again", err, n.identity.Name)

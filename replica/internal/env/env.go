@@ -6,6 +6,8 @@ package env
 
 import (
 	"context"
+	"crypto/rand"
+	"encoding/binary"
 	"errors"
 	"log/slog"
 	"sync"
@@ -88,4 +90,11 @@ func Signal(c chan struct{}) {
 	case c <- struct{}{}:
 	default:
 	}
+}
+
+// RandomID returns a random number that is not 0.
+func RandomID() uint64 {
+	var b [8]byte
+	rand.Read(b[:])
+	return max(1, binary.LittleEndian.Uint64(b[:]))
 }

@@ -1,4 +1,4 @@
-package replica
+package incarnation
 
 import (
 	"context"
@@ -27,10 +27,10 @@ import (
 // The response to call.Recall is the incarnation on record for the caller, or zeros if there is
 // none.
 
-// incarnationHandshake wraps a Network and holds back the messages to a peer until the handshake on
+// handshake holds back the messages to a peer until the handshake on
 // the current connection is complete.
-type incarnationHandshake struct {
-	Network
+type handshake struct {
+	next Sender
 
 	mu sync.RWMutex
 	// known has an entry for each connected peer: the function that cancels its handshake, or nil
@@ -48,13 +48,13 @@ const maxHeld = 256
 // introduceAgain is the delay before a failed handshake is retried.
 const introduceAgain = 100 * time.Millisecond
 
-func newIncarnationHandshake(net Network) *incarnationHandshake {
-	return &incarnationHandshake{Network: net, known: map[uint64]context.CancelFunc{}, held: map[uint64][]transport.Message{}}
+func newHandshake(next Sender) *handshake {
+	return &handshake{next: next, known: map[uint64]context.CancelFunc{}, held: map[uint64][]transport.Message{}}
 }
 
-// Send implements Network. While the handshake with a peer is in progress, Send holds the messages
+// Send sends Raft messages. While the handshake with a peer is in progress, Send holds the messages
 // to that peer. It drops those that carry log entries, because there may be many of them.
-func (i *incarnationHandshake) Send(to uint64, ms []transport.Message) (dropped bool) {
+func (i *handshake) Send(to uint64, ms []transport.Message) (dropped bool) {
 	i.mu.RLock()
 	pending, connected := i.known[to]
 	i.mu.RUnlock()
@@ -62,7 +62,7 @@ func (i *incarnationHandshake) Send(to uint64, ms []transport.Message) (dropped 
 	case !connected:
 		return len(ms) > 0
 	case pending == nil:
-		return i.Network.Send(to, ms)
+		return i.next(to, ms)
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -70,7 +70,7 @@ func (i *incarnationHandshake) Send(to uint64, ms []transport.Message) (dropped 
 	case !connected:
 		return len(ms) > 0
 	case pending == nil:
-		return i.Network.Send(to, ms)
+		return i.next(to, ms)
 	}
 	for _, m := range ms {
 		if len(m.Raft.GetEntries()) > 0 || len(i.held[to]) == maxHeld {
@@ -84,7 +84,7 @@ func (i *incarnationHandshake) Send(to uint64, ms []transport.Message) (dropped 
 
 // begin starts the handshake with a newly connected peer. It runs introduce with a context that
 // ends with the connection, and sends the held messages if introduce returns true.
-func (i *incarnationHandshake) begin(node uint64, introduce func(context.Context) bool) {
+func (i *handshake) begin(node uint64, introduce func(context.Context) bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if i.closed {
@@ -105,21 +105,21 @@ func (i *incarnationHandshake) begin(node uint64, introduce func(context.Context
 		}
 		i.known[node] = nil
 		if ms := i.held[node]; len(ms) > 0 {
-			i.Network.Send(node, ms)
+			i.next(node, ms)
 		}
 		delete(i.held, node)
 	})
 }
 
 // end cancels the handshake with a peer that has disconnected, and drops its held messages.
-func (i *incarnationHandshake) end(node uint64) {
+func (i *handshake) end(node uint64) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.forget(node)
 	delete(i.held, node)
 }
 
-func (i *incarnationHandshake) forget(node uint64) {
+func (i *handshake) forget(node uint64) {
 	if cancel := i.known[node]; cancel != nil {
 		cancel()
 	}
@@ -127,7 +127,7 @@ func (i *incarnationHandshake) forget(node uint64) {
 }
 
 // stop cancels all handshakes and waits for them to end.
-func (i *incarnationHandshake) stop() {
+func (i *handshake) stop() {
 	i.mu.Lock()
 	i.closed = true
 	for node := range i.known {
@@ -139,13 +139,13 @@ func (i *incarnationHandshake) stop() {
 
 // introduce runs the handshake with a peer: it checks the incarnation that the peer has on record,
 // and then sends the current one. It retries until ctx ends, and returns false in that case.
-func (n *Node) introduce(ctx context.Context, node uint64) bool {
+func (t *Tracker) introduce(ctx context.Context, node uint64) bool {
 	for {
-		err := n.exchangeIncarnations(ctx, node)
+		err := t.exchangeIncarnations(ctx, node)
 		if err == nil || call.IsUnknown(err) {
 			return true
 		}
-		n.log.Debug("another node does not take this one's life yet; retrying", "peer", n.cluster.NodeName(node), "err", err)
+		t.Log.Debug("another node has not recorded this one's incarnation yet; retrying", "peer", t.Cluster.NodeName(node), "err", err)
 		select {
 		case <-time.After(introduceAgain):
 		case <-ctx.Done():
@@ -154,8 +154,8 @@ func (n *Node) introduce(ctx context.Context, node uint64) bool {
 	}
 }
 
-func (n *Node) exchangeIncarnations(ctx context.Context, node uint64) error {
-	answer, err := n.net.Call(ctx, node, []byte{call.Recall})
+func (t *Tracker) exchangeIncarnations(ctx context.Context, node uint64) error {
+	answer, err := t.Net.Call(ctx, node, []byte{call.Recall})
 	if err != nil {
 		return err
 	}
@@ -163,12 +163,12 @@ func (n *Node) exchangeIncarnations(ctx context.Context, node uint64) error {
 	if err != nil {
 		return err
 	}
-	if !withIncarnations(&n.incarnations, func(l *incarnationFile) bool { return l.had(met) }) {
-		if err := n.onRestoreDetected(node, met); err != nil {
+	if !read(&t.store, func(l *incarnationFile) bool { return l.had(met) }) {
+		if err := t.onRestoreDetected(node, met); err != nil {
 			return err
 		}
 	}
-	_, err = n.net.Call(ctx, node, withIncarnations(&n.incarnations, (*incarnationFile).now).append([]byte{call.Incarnation}))
+	_, err = t.Net.Call(ctx, node, read(&t.store, (*incarnationFile).now).append([]byte{call.Incarnation}))
 	return err
 }
 
@@ -183,11 +183,11 @@ func decodeIncarnation(b []byte) (incarnation, error) {
 	return incarnation{Number: binary.LittleEndian.Uint64(b), ID: binary.LittleEndian.Uint64(b[8:])}, nil
 }
 
-// answerIncarnation handles call.Incarnation by durably recording the caller's current incarnation.
-func (n *Node) answerIncarnation(from uint64, req, reply []byte) ([]byte, error) {
+// AnswerIncarnation handles call.Incarnation by durably recording the caller's current incarnation.
+func (t *Tracker) AnswerIncarnation(from uint64, req, reply []byte) ([]byte, error) {
 	now, err := decodeIncarnation(req[1:])
 	if err != nil {
 		return nil, err
 	}
-	return reply, n.incarnations.meet(from, now, n.peers.IDs())
+	return reply, t.store.meet(from, now, t.Peers.IDs())
 }

@@ -1,8 +1,6 @@
-package replica
+package incarnation
 
 import (
-	"crypto/rand"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,19 +12,8 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/env"
 )
-
-// This file detects a data directory that was restored from a backup or from a disk snapshot.
-//
-// Such a directory lacks the state that the node has acknowledged since: its votes, and entries
-// that were committed because this node had stored them. Seen alone, it looks like a directory that
-// merely lags. So each start of a node is an incarnation with a random ID, which is appended to a
-// list in the data directory. The other nodes record the newest incarnation that they have seen
-// (incarnation_handshake.go). If a peer has recorded an incarnation that is missing from the list,
-// the directory was restored.
-//
-// A start counter would not be enough, because the first start after a restore reuses a number. The
-// log's last index would not be enough either, because the restored log grows past it.
 
 const (
 	incarnationsFormat = 1
@@ -107,7 +94,7 @@ func (l *incarnationFile) lose(met incarnation, loss uint64) {
 // begin appends a random ID for this run of the node, and drops the oldest ones beyond
 // maxIncarnations.
 func (l *incarnationFile) begin() {
-	l.IDs = append(l.IDs, randomNumber())
+	l.IDs = append(l.IDs, env.RandomID())
 	if more := len(l.IDs) - maxIncarnations; more > 0 {
 		l.IDs = slices.Delete(l.IDs, 0, more)
 		l.First += uint64(more)
@@ -122,15 +109,9 @@ func (l *incarnationFile) lossOf(group uint64) uint64 {
 	return l.Lost[allGroups]
 }
 
-func randomNumber() uint64 {
-	var b [8]byte
-	rand.Read(b[:])
-	return max(1, binary.LittleEndian.Uint64(b[:]))
-}
-
-// incarnationStore keeps the incarnationFile in memory and on disk. The copy in memory is updated
+// store keeps the incarnationFile in memory and on disk. The copy in memory is updated
 // only after a change is durable.
-type incarnationStore struct {
+type store struct {
 	disk disk.FS
 	// saving is held while the file is written. It is not a mutex, because disk I/O may block
 	// indefinitely.
@@ -145,7 +126,7 @@ type incarnationStore struct {
 // open reads the file and begins a new incarnation, which is durable when open returns. If the file
 // is corrupt or missing, as after an upgrade from a version without incarnations, the history
 // starts empty. A peer that has recorded an earlier incarnation reports it in the handshake.
-func (k *incarnationStore) open(fsys disk.FS) error {
+func (k *store) open(fsys disk.FS) error {
 	k.disk, k.saving = fsys, make(chan struct{}, 1)
 	none := incarnationFile{Format: incarnationsFormat, First: 1}
 	k.incarnationFile = none
@@ -163,8 +144,8 @@ func (k *incarnationStore) open(fsys disk.FS) error {
 	return k.change(func(l *incarnationFile) { l.begin() })
 }
 
-// withIncarnations calls get with the store's lock held and returns its result.
-func withIncarnations[T any](k *incarnationStore, get func(*incarnationFile) T) T {
+// read calls get with the store's lock held and returns its result.
+func read[T any](k *store, get func(*incarnationFile) T) T {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return get(&k.incarnationFile)
@@ -172,10 +153,10 @@ func withIncarnations[T any](k *incarnationStore, get func(*incarnationFile) T) 
 
 // change applies do to the incarnationFile. The change is durable when change returns. After an
 // error nothing has changed.
-func (k *incarnationStore) change(do func(*incarnationFile)) error {
+func (k *store) change(do func(*incarnationFile)) error {
 	k.saving <- struct{}{}
 	defer func() { <-k.saving }()
-	next := withIncarnations(k, func(l *incarnationFile) incarnationFile { return l.clone() })
+	next := read(k, func(l *incarnationFile) incarnationFile { return l.clone() })
 	do(&next)
 	raw, err := json.Marshal(next)
 	if err == nil {
@@ -192,8 +173,8 @@ func (k *incarnationStore) change(do func(*incarnationFile)) error {
 
 // meet records a peer's current incarnation, which is durable when meet returns nil. It also drops
 // the records of nodes that are no longer members.
-func (k *incarnationStore) meet(node uint64, now incarnation, members []uint64) error {
-	if withIncarnations(k, func(l *incarnationFile) incarnation { return l.Met[node] }) == now {
+func (k *store) meet(node uint64, now incarnation, members []uint64) error {
+	if read(k, func(l *incarnationFile) incarnation { return l.Met[node] }) == now {
 		return nil
 	}
 	return k.change(func(l *incarnationFile) {

@@ -1,4 +1,4 @@
-package replica
+package incarnation
 
 import (
 	"context"
@@ -17,19 +17,19 @@ import (
 	"trinas/replica/transport"
 )
 
-// openLives is a start of a node on a disk.
-func openLives(t *testing.T, fsys disk.FS) *incarnationStore {
+// openStore is a start of a node on a disk.
+func openStore(t *testing.T, fsys disk.FS) *store {
 	t.Helper()
-	k := &incarnationStore{}
+	k := &store{}
 	if err := k.open(fsys); err != nil {
 		t.Fatal(err)
 	}
 	return k
 }
 
-// Goal: a directory knows its own lives, those before it was backed up, and after a loss whatever was lost; it does not know one that began
+// Goal: a directory knows its own incarnations, those before it was backed up, and after a loss whatever was lost; it does not know one that began
 // after the backup it comes from, however often it was started since.
-func TestLives(t *testing.T) {
+func TestFile(t *testing.T) {
 	var l incarnationFile
 	l.First = 1
 	for range 3 {
@@ -41,13 +41,13 @@ func TestLives(t *testing.T) {
 	later := l.now()
 	for _, met := range []incarnation{{}, first, last, later} {
 		if !l.had(met) {
-			t.Errorf("life %d is not known", met.Number)
+			t.Errorf("incarnation %d is not known", met.Number)
 		}
 	}
 	for range 3 {
 		old.begin()
 		if old.had(later) || !old.had(last) {
-			t.Fatalf("restored, at life %d: the lost one known %t, the one before the backup %t", old.now().Number, old.had(later), old.had(last))
+			t.Fatalf("restored, at incarnation %d: the lost one known %t, the one before the backup %t", old.now().Number, old.had(later), old.had(last))
 		}
 	}
 	far := incarnation{old.now().Number + 5, 7}
@@ -66,16 +66,16 @@ func TestLives(t *testing.T) {
 			next.begin()
 		}
 		if len(next.IDs) > maxIncarnations || !next.had(next.now()) || !next.had(first) || next.had(incarnation{next.now().Number + 1, 5}) {
-			t.Errorf("a gap of %d: %d lives are kept, from %d on", gap, len(next.IDs), next.First)
+			t.Errorf("a gap of %d: %d incarnations are kept, from %d on", gap, len(next.IDs), next.First)
 		}
 	}
 }
 
 // Goal: what was noted is there after a loss of power; what could not be written does not count as noted; a damaged file is that of a node without a past, one of a newer
 // version is refused.
-func TestLives_OnDisk(t *testing.T) {
+func TestFile_OnDisk(t *testing.T) {
 	mem := disk.NewMem(1)
-	k := openLives(t, mem.FS())
+	k := openStore(t, mem.FS())
 	now := incarnation{4, 44}
 	if err := k.meet(2, now, []uint64{2}); err != nil {
 		t.Fatal(err)
@@ -93,7 +93,7 @@ func TestLives_OnDisk(t *testing.T) {
 	}
 	mem.OnOp(nil)
 	mem.Crash()
-	again := openLives(t, mem.FS())
+	again := openStore(t, mem.FS())
 	if again.incarnationFile.Met[2] != now || again.incarnationFile.Met[3] != (incarnation{}) || again.incarnationFile.now().Number != 2 || !again.incarnationFile.had(k.incarnationFile.now()) {
 		t.Errorf("after a loss of power: %+v", again.incarnationFile)
 	}
@@ -101,7 +101,7 @@ func TestLives_OnDisk(t *testing.T) {
 		if err := disk.ReplaceFile(mem.FS(), datadir.IncarnationsFile, []byte(text)); err != nil {
 			t.Fatal(err)
 		}
-		k := &incarnationStore{}
+		k := &store{}
 		err := k.open(mem.FS())
 		if want == "" && (err != nil || k.incarnationFile.now().Number != 1) || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("%q: %v, %+v", text, err, k.incarnationFile)
@@ -109,25 +109,24 @@ func TestLives_OnDisk(t *testing.T) {
 	}
 }
 
-// heardBy is a network that keeps what is sent.
-type heardBy struct {
-	Network
+// recorder is a network that keeps what is sent.
+type recorder struct {
 	types []raftpb.MessageType
 }
 
-func (h *heardBy) Send(_ uint64, ms []transport.Message) bool {
+func (h *recorder) Send(_ uint64, ms []transport.Message) bool {
 	for _, m := range ms {
 		h.types = append(h.types, m.Raft.GetType())
 	}
 	return false
 }
 
-// Goal: nothing of Raft's goes to a node that is not connected or has not been told this one's life; what waits leaves then, in its order, but for
-// entries. A new connection begins anew.
-func TestIntroductions(t *testing.T) {
+// Goal: nothing of Raft's goes to a node that is not connected or has not been told this one's incarnation; what waits leaves then, in its order, but for
+// entries. A new connection starts over.
+func TestHandshake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := &heardBy{}
-		i := newIncarnationHandshake(net)
+		net := &recorder{}
+		i := newHandshake(net.Send)
 		defer i.stop()
 		send := func(kind raftpb.MessageType, entries ...*raftpb.Entry) bool {
 			return i.Send(2, []transport.Message{{Raft: &raftpb.Message{Type: kind.Enum(), Entries: entries}}})

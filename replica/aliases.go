@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"trinas/replica/internal/addresses"
+	"trinas/replica/internal/keys"
 	"trinas/replica/internal/link"
 	"trinas/replica/internal/status"
 )
@@ -69,3 +70,9 @@ type LinkStatus = link.Status
 
 // MaxFallbacks is how many addresses a node may advertise in addition to its preferred one.
 const MaxFallbacks = addresses.MaxFallbacks
+
+// The types of Node.Keys are defined in internal/keys.
+type (
+	Keys     = keys.Keys
+	NodeKeys = keys.NodeKeys
+)

@@ -29,7 +29,7 @@ func (n *Node) status(fresh map[uint64]status.Report) Status {
 		return ""
 	}
 	out := Status{
-		Cluster: ClusterStatus{ID: n.identity.Cluster, Name: n.identity.ClusterName, Authority: n.authority.facts(n.own.Load().CA).fingerprint},
+		Cluster: ClusterStatus{ID: n.identity.Cluster, Name: n.identity.ClusterName, Authority: n.keys.Authority()},
 		Node:    NodeStatus{ID: n.id, Name: n.identity.Name, Connected: true, Witness: n.IsWitness()},
 		Nodes:   make([]NodeStatus, 0, len(s.Nodes)),
 	}

@@ -45,7 +45,7 @@ func (h *host) IsWitness(node uint64) bool    { return h.n.peers.IsWitness(node)
 func (h *host) Burden(node uint64) int        { return h.n.loadScore(node) }
 func (h *host) Loss() uint64                  { return h.n.incarnations.LossOf(h.id) }
 func (h *host) Deposits() bool                { return h.n.allowsIndirectWrites(volume.ID(h.id)) }
-func (h *host) KeepReceipts() error           { return h.n.enableIndirectFormat() }
+func (h *host) KeepReceipts() error           { return h.n.keys.EnableIndirectFormat() }
 func (h *host) Regained()                     { h.n.incarnations.Regained(h.id) }
 func (h *host) LeftOut() func(id uint64) bool { return h.n.leftOut(h.id) }
 

@@ -76,7 +76,7 @@ func (n *Node) admit(ctx context.Context, remote net.Addr, raw []byte) ([]byte, 
 	}
 	n.log.Info("node admitted", "event", "node-joined", "name", r.Name, "address", r.Address, "from", remote.String())
 	return json.Marshal(joinAnswer{Cluster: s.Cluster, ClusterName: s.Name, Node: t.Node, CA: s.CA,
-		Cert: string(cert), Peers: s.Nodes, Keys: n.own.Load().Keys})
+		Cert: string(cert), Peers: s.Nodes, Keys: n.keys.Identity().Keys})
 }
 
 // checkToken refuses a request with an invalid token before any work is done for it. Otherwise

@@ -19,7 +19,7 @@ func (n *Node) NewToken(ctx context.Context, node string) (string, error) {
 // makeToken creates a token for the named node, or for any node if the name is empty. replaces is
 // the ID of the member that the joining node replaces, or 0 for none.
 func (n *Node) makeToken(ctx context.Context, node string, replaces uint64) (string, error) {
-	text, tok := cluster.NewToken([]byte(n.own.Load().CA), time.Now())
+	text, tok := cluster.NewToken([]byte(n.keys.Identity().CA), time.Now())
 	tok.For, tok.Replaces = node, replaces
 	_, errno, err := n.cluster.Propose(ctx, cluster.Command{Do: cluster.AddToken, Token: &tok})
 	if err != nil {

@@ -21,6 +21,7 @@ import (
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/filecheck"
 	"trinas/replica/internal/incarnation"
+	"trinas/replica/internal/keys"
 	"trinas/replica/internal/lastquorum"
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/peers"
@@ -38,16 +39,12 @@ type Node struct {
 	env      *env.Env
 	opt      Options
 	log      *slog.Logger
-	identity datadir.Identity                 // as of startup, without keys and certificates
-	own      atomic.Pointer[datadir.Identity] // with the current keys and certificates (updateIdentity)
-	// identityLock is held while node.json is changed or a witness stores a cluster state. It is a
-	// channel and not a mutex because the disk may block.
-	identityLock chan struct{}
-	keysDue      chan struct{} // wakes keysLoop (capacity 1)
-	net          *network
-	wal          *wal.Log       // nil on a witness
-	witness      *group.Witness // on a witness only
-	cluster      *catalog.Catalog
+	identity datadir.Identity // as of the start; keys has the current certificates
+	keys     *keys.Store
+	net      *network
+	wal      *wal.Log       // nil on a witness
+	witness  *group.Witness // on a witness only
+	cluster  *catalog.Catalog
 
 	replicas   *local.Table
 	supervisor *local.Supervisor
@@ -79,8 +76,6 @@ type Node struct {
 
 	// clusterLed is when the cluster group was last seen to have a leader, on the node's clock.
 	clusterLed atomic.Int64
-
-	ownCertificate, authority certificateCache
 
 	// away records since when each node has been unreachable. Only maintain uses it.
 	away map[uint64]time.Duration
@@ -136,18 +131,14 @@ func openNode(opt Options) (*Node, error) {
 		releases:    releases{by: map[*local.Replica]*release{}},
 		away:        map[uint64]time.Duration{},
 		volumeSpace: knownSpace{by: map[volume.ID]volume.Space{}},
-		keysDue:     make(chan struct{}, 1),
 
-		done:         make(chan struct{}),
-		speed:        slowlog.Detector{Every: opt.Heartbeat},
-		identityLock: make(chan struct{}, 1),
-		changes:      group.NewChanges(opt.Clock()),
-		buffer:       group.NewBuffer(),
+		done:    make(chan struct{}),
+		speed:   slowlog.Detector{Every: opt.Heartbeat},
+		changes: group.NewChanges(opt.Clock()),
+		buffer:  group.NewBuffer(),
 	}
 	n.env = env.New(env.Env{Self: id.Node, Name: id.Name, ClusterName: id.ClusterName, Witness: id.Witness, Log: n.log, Clock: opt.Clock, WallClock: opt.WallClock})
-	n.own.Store(&id)
 	n.hostReport.Store(&Machine{})
-	n.identity.CA, n.identity.Cert, n.identity.Key = "", "", ""
 	n.opt.Log = n.log
 	if err := n.openDisk(); err != nil {
 		return nil, err
@@ -311,7 +302,7 @@ func (n *Node) ClusterID() string { return n.identity.Cluster }
 // Certificate returns the certificate that the node presents on incoming connections, with its
 // private key.
 func (n *Node) Certificate() (tls.Certificate, error) {
-	own := n.own.Load()
+	own := n.keys.Identity()
 	return tls.X509KeyPair([]byte(own.Cert), []byte(own.Key))
 }
 

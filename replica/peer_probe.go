@@ -3,9 +3,7 @@ package replica
 import (
 	"bytes"
 	"context"
-	"crypto/x509"
 	"encoding/json"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"slices"
@@ -67,7 +65,7 @@ type probeAnswer struct {
 // Probe asks every other node for its clock and its version, and whether it can connect back to
 // this node. It takes at most probeTimeout.
 func (n *Node) Probe(ctx context.Context) Probe {
-	return Probe{CertificateEnds: certificateExpiry(n.own.Load().Cert), Peers: n.askPeers(ctx, probeTimeout, n.probe)}
+	return Probe{CertificateEnds: n.keys.CertificateEnds(), Peers: n.askPeers(ctx, probeTimeout, n.probe)}
 }
 
 // Present pings every other member, including joining ones. It fills in each member's Version and
@@ -146,7 +144,7 @@ func (n *Node) answerProbe(ctx context.Context, from uint64, req, reply []byte) 
 	if len(req) < 2 || len(req) > 1+probeLargeBytes {
 		return nil, errors.New("call has the wrong length")
 	}
-	a := probeAnswer{Version: n.opt.Version, Level: n.opt.Level, CertificateEnds: certificateExpiry(n.own.Load().Cert)}
+	a := probeAnswer{Version: n.opt.Version, Level: n.opt.Level, CertificateEnds: n.keys.CertificateEnds()}
 	if req[1] == probeBack {
 		a.BackError = n.reachBack(ctx, from)
 	}
@@ -174,18 +172,4 @@ func (n *Node) reachBack(ctx context.Context, node uint64) string {
 		return err.Error()
 	}
 	return ""
-}
-
-// certificateExpiry returns the expiry time of a PEM certificate, or zero if text is not a
-// certificate.
-func certificateExpiry(text string) time.Time {
-	block, _ := pem.Decode([]byte(text))
-	if block == nil {
-		return time.Time{}
-	}
-	cert, err := x509.ParseCertificate(block.Bytes)
-	if err != nil {
-		return time.Time{}
-	}
-	return cert.NotAfter
 }

@@ -40,7 +40,7 @@ func (n *Node) ownReport() status.Report {
 	out := status.Report{Overlooked: n.oneWayLinks.told.Load(), Members: s.Nodes, Leads: []VolumeStatus{}, Resyncs: map[volume.ID]group.ResyncStatus{},
 		Failed: map[volume.ID]string{}, Groups: map[uint64]status.GroupReport{}}
 	peers.AnnounceFeatures(&out)
-	n.reportKeys(&out)
+	n.keys.Report(&out)
 	room, _ := n.freeSpaceOn(n.id)
 	out.RoomBytes, out.Lack = max(room, 1), n.space.Shortage()
 	out.Majority, out.Misses, out.Silent = n.lastQuorum.Noted(cluster.Group), n.peers.Misses(&s), n.peers.LongSilent()

@@ -216,7 +216,7 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 	case call.State:
 		return n.answerState(ctx, req, reply)
 	case call.Certify:
-		return n.answerCertify(from, req, reply)
+		return n.keys.AnswerCertify(from, req, reply)
 	case call.Probe:
 		return n.answerProbe(ctx, from, req, reply)
 	case call.Ask:

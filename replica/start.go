@@ -11,6 +11,7 @@ import (
 	"trinas/replica/internal/diskspace"
 	"trinas/replica/internal/filecheck"
 	"trinas/replica/internal/incarnation"
+	"trinas/replica/internal/keys"
 	"trinas/replica/internal/lastquorum"
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/peers"
@@ -77,14 +78,16 @@ func (n *Node) openNetwork() (*startupVoteHold, error) {
 		LogTailLost: func(group uint64) { n.incarnations.LogTailLost(group) }, CheckRebuild: n.mayRebuild, Evicted: n.dismissed.Load, Recovering: func() bool { return n.survival.Load() != nil }})
 	n.cluster.Changed = func() {
 		n.supervisor.Wake()
-		n.lookAfterKeys()
+		n.keys.Wake()
 	}
 	n.net = &network{}
 	n.files = filecheck.New(filecheck.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, WAL: n.wal, Small: n.smallFiles,
 		Interval: n.opt.VerifyInterval, Repair: n.opt.VerifyRepair, Rate: func() int64 { return n.verifier().Rate() }})
 	n.delays = &request.Delays{Env: n.env, Cluster: n.cluster, Status: n.Status}
 	n.lastQuorum = lastquorum.Open(n.env, n.cluster, n.opt.Election)
-	n.peers = peers.New(peers.Config{Env: n.env, Cluster: n.cluster, Net: n.net, Joined: n.identity.Peers, Gathered: n.lookAfterKeys})
+	n.peers = peers.New(peers.Config{Env: n.env, Cluster: n.cluster, Net: n.net, Joined: n.identity.Peers, Gathered: func() { n.keys.Wake() }})
+	n.keys = keys.New(keys.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Certify: n.certified,
+		Use: func(id transport.Identity) error { return n.net.SetIdentity(id) }, LeadsCluster: func() bool { return n.replicas.Leads(cluster.Group) }}, n.identity)
 	n.addresses = addresses.Open(addresses.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Net: n.net, Reach: n.opt.Reach, Locate: n.opt.Locate,
 		ClusterLeader: func() uint64 { return n.leaderOf(cluster.Group) }, Moved: n.supervisor.Wake})
 	n.links = peers.NewLinks(n.peers, n.net, n.opt.Heartbeat, n.opt.Election)
@@ -108,12 +111,12 @@ func (n *Node) connect() (Network, error) {
 	if n.opt.Network != nil {
 		net, err := n.opt.Network(n.id, n, n.admit)
 		if err == nil {
-			err = net.SetIdentity(n.own.Load().Transport())
+			err = net.SetIdentity(n.keys.Identity().Transport())
 		}
 		return net, err
 	}
 	return transport.Listen(transport.Options{Listen: n.opt.Listen, Listener: n.opt.Listener, Self: n.id,
-		Identity: n.own.Load().Transport(), Handler: n, Log: n.log, Join: n.admit,
+		Identity: n.keys.Identity().Transport(), Handler: n, Log: n.log, Join: n.admit,
 		QueueBytes: int(n.opt.QueueBytes), AnsweringBytes: int(n.opt.AnsweringBytes)})
 }
 
@@ -124,7 +127,7 @@ func (n *Node) connectPeers(first *startupVoteHold) {
 	n.env.Go(func() { n.releaseVotesAfterDial(first) })
 	n.env.Go(n.supervisor.Run)
 	n.env.Go(n.addresses.Run)
-	n.env.Go(n.keysLoop)
+	n.env.Go(n.keys.Run)
 	n.env.Go(n.incarnations.Run)
 	n.env.Go(n.files.Run)
 }

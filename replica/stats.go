@@ -73,7 +73,7 @@ func UnknownName(file volume.FileID) string { return fmt.Sprintf("file %d", file
 // Figures returns the node's statistics. It never waits for the disk or the network.
 func (n *Node) Figures() Stats {
 	out := Stats{LogWrites: n.counters.writes.Counts(), LogBytesWritten: n.counters.logBytes.Load(),
-		FreeBytes: n.space.FreeBytes(), CertificateEnds: certificateExpiry(n.own.Load().Cert)}
+		FreeBytes: n.space.FreeBytes(), CertificateEnds: n.keys.CertificateEnds()}
 	for _, g := range n.replicas.List() {
 		if g.Volume == nil {
 			continue

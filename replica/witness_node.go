@@ -126,12 +126,11 @@ func (n *Node) mirrorFrom(ctx context.Context, node uint64, current bool) error 
 	if err := json.Unmarshal(raw, &told); err != nil {
 		return fmt.Errorf("decode the cluster's state: %w", err)
 	}
-	select {
-	case n.identityLock <- struct{}{}:
-		defer func() { <-n.identityLock }()
-	case <-ctx.Done():
-		return ctx.Err()
+	unlock, err := n.keys.Lock(ctx) // the stored state and the identity must have the same CA
+	if err != nil {
+		return err
 	}
+	defer unlock()
 	if !told.At.after(n.stateVersion()) {
 		return nil
 	}

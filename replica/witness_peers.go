@@ -3,7 +3,6 @@ package replica
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -11,7 +10,6 @@ import (
 	"trinas/replica/internal/call"
 	"trinas/replica/internal/peers"
 	"trinas/replica/internal/quorum"
-	"trinas/replica/transport"
 )
 
 // This file implements how data nodes deal with a witness. A witness may run in a less secure
@@ -19,7 +17,6 @@ import (
 // data, no file names and no CA key, and it makes no decisions.
 //
 //	call.State   | kind 1 | JSON, stateAsked |  ->  JSON, stateTold; empty if no state is newer
-//	call.Certify | kind 1 | certificate |       ->  certificate for that key from the current CA
 
 // stateVersion identifies a version of the cluster state by the last log entry applied to it.
 type stateVersion struct {
@@ -76,15 +73,6 @@ func (n *Node) answerState(ctx context.Context, req, reply []byte) ([]byte, erro
 		data, err = json.Marshal(stateTold{At: stateVersion{term, index}, State: data})
 	}
 	return append(reply, data...), err
-}
-
-func (n *Node) answerCertify(from uint64, req, reply []byte) ([]byte, error) {
-	s, old := n.cluster.State(), req[1:]
-	if key := n.keysKnown(n.own.Load(), &s)[from]; key == "" || key != transport.KeyFingerprint(old) {
-		return nil, errors.New("that is not the key that this node has recorded for the caller")
-	}
-	cert, err := transport.SignAgain([]byte(s.CA), []byte(s.CAKey), old, from, n.identity.Transport().Cluster, n.opt.WallClock())
-	return append(reply, cert...), err
 }
 
 // checkWitness refuses a witness's join request if the witness would be harmful or useless. hash

@@ -1,4 +1,4 @@
-package replica
+package keys
 
 import (
 	"context"
@@ -9,35 +9,34 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/peers"
+	"trinas/replica/internal/status"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
 )
 
-// RenewKeys replaces the cluster's certificate authority (CA). This invalidates the previous CA
-// key, of which every data node has a copy. Running members get certificates from the new CA within
-// seconds, and the others when they return. Keys reports the progress.
-func (n *Node) RenewKeys(ctx context.Context) error {
-	if err := n.cluster.CatchUp(ctx); err != nil {
+// Renew replaces the cluster's certificate authority (CA). See replica.Node.RenewKeys.
+func (k *Store) Renew(ctx context.Context) error {
+	if err := k.Cluster.CatchUp(ctx); err != nil {
 		return fmt.Errorf("renew the cluster's keys: %w", err)
 	}
-	keys, err := n.allKeys(ctx)
+	keys, err := k.allKeys(ctx)
 	if err != nil {
 		return fmt.Errorf("the cluster's keys cannot be renewed yet: %w", err)
 	}
-	ca, caKey, err := transport.NewCA(n.identity.Transport().Cluster, n.identity.ClusterName, n.opt.WallClock())
+	ca, caKey, err := transport.NewCA(k.own.Load().Transport().Cluster, k.ClusterName, k.WallClock())
 	if err != nil {
 		return err
 	}
-	_, errno, err := n.cluster.Propose(ctx, cluster.Command{Do: cluster.RenewAuthority, Authority: &cluster.Authority{CA: string(ca), CAKey: string(caKey), Keys: keys}})
+	_, errno, err := k.Cluster.Propose(ctx, cluster.Command{Do: cluster.RenewAuthority, Authority: &cluster.Authority{CA: string(ca), CAKey: string(caKey), Keys: keys}})
 	if err == nil && errno != volume.OK {
 		err = errors.New("a node has joined meanwhile: try again")
 	}
 	if err != nil {
 		return fmt.Errorf("renew the cluster's keys: %w", err)
 	}
-	n.log.Info("the cluster has new keys: copies of the previous ones are no longer valid", "event", "keys-renewed", "authority", transport.Fingerprint(ca))
-	if err := n.updateIdentity(); err != nil {
-		n.log.Debug("this node has no certificate by the new keys yet; keysLoop tries on", "err", err)
+	k.Log.Info("the cluster has new keys: copies of the previous ones are no longer valid", "event", "keys-renewed", "authority", transport.Fingerprint(ca))
+	if err := k.update(); err != nil {
+		k.Log.Debug("this node has no certificate from the new CA yet; retrying", "err", err)
 	}
 	return nil
 }
@@ -45,17 +44,17 @@ func (n *Node) RenewKeys(ctx context.Context) error {
 // allKeys returns the key fingerprints of all members, or an error if a member might not support a
 // change of CA. A node that has reported its key runs a version that supports it. A node that is
 // down is assumed to run the first release unless some node has learned its key.
-func (n *Node) allKeys(ctx context.Context) (map[uint64]string, error) {
-	reports := n.peers.Gather(ctx)
-	s, own := n.cluster.State(), n.own.Load()
-	keys := n.keysKnown(own, &s)
+func (k *Store) allKeys(ctx context.Context) (map[uint64]string, error) {
+	reports := k.Peers.Gather(ctx)
+	s, own := k.Cluster.State(), k.own.Load()
+	keys := k.known(own, &s)
 	for _, m := range s.Nodes {
 		r, answers := reports[m.ID]
 		switch {
-		case m.ID == n.id:
+		case m.ID == k.Self:
 		case answers && !peers.KeyRenewal.ShownBy(m.ID, r):
 			return nil, peers.KeyRenewal.MissingOn(m.Name)
-		case !answers && n.net.Connected(m.ID):
+		case !answers && k.Peers.Net.Connected(m.ID):
 			return nil, fmt.Errorf("node %s does not answer: try again, or see trinas status", m.Name)
 		case keys[m.ID] == "" && m.Pending != 0:
 			return nil, fmt.Errorf("node %s is joining: wait until it has joined (trinas status)", m.Name)
@@ -69,15 +68,15 @@ func (n *Node) allKeys(ctx context.Context) (map[uint64]string, error) {
 
 // renewInTime renews the CA once half of its certificate's lifetime has passed. Only the leader of
 // the cluster group does so. That leaves 15 years for any obstacle to the renewal to go away.
-func (n *Node) renewInTime() error {
-	s := n.cluster.State()
-	if !n.replicas.Leads(cluster.Group) || s.CA == "" || n.authority.facts(s.CA).ends.Sub(n.opt.WallClock()) > transport.CALife/2 ||
-		n.peers.ClocksOff()[n.id] != 0 {
+func (k *Store) renewInTime() error {
+	s := k.Cluster.State()
+	if !k.LeadsCluster() || s.CA == "" || k.authority.facts(s.CA).ends.Sub(k.WallClock()) > transport.CALife/2 ||
+		k.Peers.ClocksOff()[k.Self] != 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), catalog.Timeout)
 	defer cancel()
-	return n.RenewKeys(ctx)
+	return k.Renew(ctx)
 }
 
 // Keys reports which nodes have a certificate from the cluster's current CA.
@@ -96,12 +95,14 @@ type NodeKeys struct {
 	CertificateEnds time.Time `json:"certificate_ends"`
 }
 
-// Keys queries the other nodes and returns the certificate status of every member.
-func (n *Node) Keys(ctx context.Context) Keys {
-	reports := n.peers.Gather(ctx)
-	reports[n.id] = n.ownReport()
-	s := n.cluster.State()
-	out := Keys{Authority: transport.Fingerprint([]byte(s.CA)), Ends: certificateExpiry(s.CA), Nodes: []NodeKeys{}}
+// Progress queries the other nodes and returns the certificate status of every member.
+func (k *Store) Progress(ctx context.Context) Keys {
+	reports := k.Peers.Gather(ctx)
+	var own status.Report
+	k.Report(&own)
+	reports[k.Self] = own
+	s := k.Cluster.State()
+	out := Keys{Authority: transport.Fingerprint([]byte(s.CA)), Ends: Expiry(s.CA), Nodes: []NodeKeys{}}
 	for _, m := range s.Nodes {
 		r, answers := reports[m.ID]
 		out.Nodes = append(out.Nodes, NodeKeys{Node: m.Name, Answers: answers, Renewed: answers && r.Authority == out.Authority, CertificateEnds: r.CertificateEnds})

@@ -1,0 +1,14 @@
+package replica
+
+import "context"
+
+// This file has the exported methods about members and their keys. internal/membership, internal/keys,
+// internal/eviction and internal/survive implement them.
+
+// RenewKeys replaces the cluster's certificate authority (CA). This invalidates the previous CA
+// key, of which every data node has a copy. Running members get certificates from the new CA within
+// seconds, and the others when they return. Keys reports the progress.
+func (n *Node) RenewKeys(ctx context.Context) error { return n.keys.Renew(ctx) }
+
+// Keys queries the other nodes and returns the certificate status of every member.
+func (n *Node) Keys(ctx context.Context) Keys { return n.keys.Progress(ctx) }

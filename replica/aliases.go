@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"trinas/replica/internal/addresses"
+	"trinas/replica/internal/eviction"
 	"trinas/replica/internal/keys"
 	"trinas/replica/internal/link"
 	"trinas/replica/internal/status"
@@ -76,3 +77,6 @@ type (
 	Keys     = keys.Keys
 	NodeKeys = keys.NodeKeys
 )
+
+// RemovedError reports that this node is no longer a member of its cluster.
+type RemovedError = eviction.RemovedError

@@ -1,6 +1,10 @@
 package replica
 
-import "context"
+import (
+	"context"
+
+	"trinas/replica/transport"
+)
 
 // This file has the exported methods about members and their keys. internal/membership, internal/keys,
 // internal/eviction and internal/survive implement them.
@@ -12,3 +16,13 @@ func (n *Node) RenewKeys(ctx context.Context) error { return n.keys.Renew(ctx) }
 
 // Keys queries the other nodes and returns the certificate status of every member.
 func (n *Node) Keys(ctx context.Context) Keys { return n.keys.Progress(ctx) }
+
+var _ transport.RemovalHandler = (*Node)(nil)
+
+// Farewell returns the removal notice for a node that is not a peer, or nil if the node is not a
+// former member (transport.RemovalHandler).
+func (n *Node) Farewell(node uint64) []byte { return n.eviction.Farewell(node) }
+
+// Dismissed handles a peer's notice that this node is no longer a member
+// (transport.RemovalHandler).
+func (n *Node) Dismissed(by uint64, raw []byte) { n.eviction.Dismissed(by, raw) }

@@ -10,6 +10,7 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/eviction"
 	"trinas/replica/internal/keys"
 	"trinas/replica/volume"
 )
@@ -66,7 +67,7 @@ func Inspect(fsys disk.FS) (Membership, error) {
 		return Membership{}, err
 	}
 	out := Membership{Cluster: id.ClusterName, Node: id.Name, ID: id.Node, Witness: id.Witness, CertificateEnds: keys.Expiry(id.Cert), Members: id.Peers}
-	if err := wasRemoved(fsys, id); err != nil && !errors.As(err, &out.Removed) {
+	if err := eviction.Check(fsys, id); err != nil && !errors.As(err, &out.Removed) {
 		return out, err
 	}
 	m, _, err := cluster.Open(fsys, id.Name)

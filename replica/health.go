@@ -71,7 +71,7 @@ func (n *Node) loadScore(node uint64) int {
 func (n *Node) ownHealth() (Health, string) {
 	machine := *n.hostReport.Load()
 	j := status.Judgement{Health: Healthy}
-	if n.dismissed.Load() {
+	if n.eviction.Evicted() {
 		j.Add(Unfit, "it was removed from the cluster")
 	} else if n.Err() != nil {
 		j.Add(Unfit, "its log has failed")

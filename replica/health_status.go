@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
+	"trinas/replica/internal/eviction"
 	"trinas/replica/internal/lastquorum"
 	"trinas/replica/internal/status"
 )
@@ -37,10 +38,8 @@ func (n *Node) status(fresh map[uint64]status.Report) Status {
 		out.Log = LogStatus{Bytes: n.wal.Bytes(), LimitBytes: n.opt.LogBytes, Slow: n.speed.IsSlow()}
 	}
 	out.Cluster.Primary = name(n.leaderOf(cluster.Group))
-	out.Cluster.Lost = lostNodes(&s)
-	if nodes, since := n.split.now(n.opt.Clock()); len(nodes) > 0 {
-		out.Cluster.Split = &Split{Nodes: nodes, Since: since}
-	}
+	out.Cluster.Lost = eviction.LostNodes(&s)
+	out.Cluster.Split = n.eviction.Split()
 	own := n.ownReport()
 	known, failed := n.mergeVolumeReports(own, fresh)
 	clocks := n.peers.ClocksOff()

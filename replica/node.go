@@ -19,6 +19,7 @@ import (
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/diskspace"
 	"trinas/replica/internal/env"
+	"trinas/replica/internal/eviction"
 	"trinas/replica/internal/filecheck"
 	"trinas/replica/internal/incarnation"
 	"trinas/replica/internal/keys"
@@ -62,7 +63,7 @@ type Node struct {
 	incarnations *incarnation.Tracker
 	duplicates   duplicateNodes
 	lastQuorum   *lastquorum.Times
-	split        splitNotes
+	eviction     *eviction.Guard
 	survival     atomic.Pointer[survival] // set while preparing to continue without lost nodes
 	blocked      request.Blocked
 	order        request.Order
@@ -86,9 +87,6 @@ type Node struct {
 	unreached       atomic.Bool // a peer cannot reach this node, so it should not lead
 	space           *diskspace.Monitor
 	opened          *volume.OpenObjectLimit
-	dismissal       sync.Once
-	judging         sync.Mutex    // held while deciding whether to accept an eviction
-	dismissed       atomic.Bool   // this node is no longer a member
 	done            chan struct{} // closed when the node has stopped on its own
 	doneOnce        sync.Once
 	err             error
@@ -122,7 +120,7 @@ func openNode(opt Options) (*Node, error) {
 		return nil, fmt.Errorf("data directory %s belongs to node %q of cluster %q, and this node is to be %q (node.name): set node.name to %q, or use another data directory",
 			opt.Disk.Path("."), id.Name, id.ClusterName, opt.Name, id.Name)
 	}
-	if err := wasRemoved(opt.Disk, id); err != nil {
+	if err := eviction.Check(opt.Disk, id); err != nil {
 		return nil, err
 	}
 	n := &Node{
@@ -183,8 +181,7 @@ func (n *Node) open() error {
 	if err := n.checkCluster(wrong); err != nil {
 		return err
 	}
-	first, err := n.openNetwork()
-	if err != nil {
+	if err := n.openNetwork(); err != nil {
 		return err
 	}
 	if err := n.openSurvival(); err != nil {
@@ -194,7 +191,7 @@ func (n *Node) open() error {
 		return err
 	}
 
-	n.connectPeers(first)
+	n.connectPeers()
 	ticks := 0
 	n.env.Every(n.opt.Heartbeat, func(context.Context) { n.tick(ticks); ticks++ })
 	n.space.Start()
@@ -281,9 +278,15 @@ func (n *Node) logFailed(err error) {
 		return // this node closed the log itself
 	default:
 	}
+	n.halt(fmt.Errorf("the log of this node has failed: %w; repair the disk, then start the agent again", err),
+		func() { n.log.Error("log failed", "event", "log-failed", "err", err) })
+}
+
+// halt makes Done and Err report a failure, unless they already do. It calls report first.
+func (n *Node) halt(err error, report func()) {
 	n.doneOnce.Do(func() {
-		n.err = fmt.Errorf("the log of this node has failed: %w; repair the disk, then start the agent again", err)
-		n.log.Error("log failed", "event", "log-failed", "err", err)
+		n.err = err
+		report()
 		close(n.done)
 	})
 }

@@ -18,7 +18,7 @@ var _ transport.Handler = (*Node)(nil)
 func (n *Node) Raft(from uint64, ms []transport.Message) {
 	switch {
 	case n.IsWitness():
-		if !n.dismissed.Load() {
+		if !n.eviction.Evicted() {
 			n.witness.Deliver(from, ms)
 		}
 		return

@@ -9,6 +9,7 @@ import (
 	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/diskspace"
+	"trinas/replica/internal/eviction"
 	"trinas/replica/internal/filecheck"
 	"trinas/replica/internal/incarnation"
 	"trinas/replica/internal/keys"
@@ -30,7 +31,7 @@ func (n *Node) openDisk() error {
 	if err != nil {
 		return err
 	}
-	return wasRemoved(n.opt.Disk, id)
+	return eviction.Check(n.opt.Disk, id)
 }
 
 // checkCluster verifies that the cluster state read from disk is consistent with the log, and makes
@@ -70,12 +71,12 @@ func (n *Node) checkCluster(wrong []error) error {
 
 // openNetwork begins a new incarnation and starts listening for peers. No peer is accepted before
 // connectPeers.
-func (n *Node) openNetwork() (*startupVoteHold, error) {
+func (n *Node) openNetwork() error {
 	n.space = diskspace.New(diskspace.Config{Env: n.env, Replicas: n.replicas, WAL: n.wal,
 		ReserveBytes: n.opt.ReserveBytes, SegmentBytes: n.opt.SegmentBytes, TableBytes: n.opt.TableBytes})
 	n.supervisor = local.New(local.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, WAL: n.wal,
 		OpenGroup: n.openGroup, VolumeOptions: n.volumeOptions, FollowPeers: n.followPeers, ReleaseBallast: n.space.ReleaseBallast,
-		LogTailLost: func(group uint64) { n.incarnations.LogTailLost(group) }, CheckRebuild: n.mayRebuild, Evicted: n.dismissed.Load, Recovering: func() bool { return n.survival.Load() != nil }})
+		LogTailLost: func(group uint64) { n.incarnations.LogTailLost(group) }, CheckRebuild: n.mayRebuild, Evicted: func() bool { return n.eviction.Evicted() }, Recovering: func() bool { return n.survival.Load() != nil }})
 	n.cluster.Changed = func() {
 		n.supervisor.Wake()
 		n.keys.Wake()
@@ -91,20 +92,21 @@ func (n *Node) openNetwork() (*startupVoteHold, error) {
 	n.addresses = addresses.Open(addresses.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Net: n.net, Reach: n.opt.Reach, Locate: n.opt.Locate,
 		ClusterLeader: func() uint64 { return n.leaderOf(cluster.Group) }, Moved: n.supervisor.Wake})
 	n.links = peers.NewLinks(n.peers, n.net, n.opt.Heartbeat, n.opt.Election)
-	first := &startupVoteHold{}
+	n.eviction = eviction.New(eviction.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, LastQuorum: n.lastQuorum, Net: n.net,
+		Next: func(to uint64, ms []transport.Message) bool { return n.net.Network.Send(to, ms) }, Stop: func(err error) { n.halt(err, func() {}) }})
 	var err error
 	n.incarnations, err = incarnation.Open(incarnation.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
-		Next: first.Send, Fail: n.logFailed, WitnessGroups: n.witnessGroups,
+		Next: n.eviction.Send, Fail: n.logFailed, WitnessGroups: n.witnessGroups,
 		WitnessMayRejoin: func(group, term uint64, needed bool) { n.witness.MayHear(group, term, needed) }})
 	if err != nil {
-		return nil, err
+		return err
 	}
 	net, err := n.connect()
 	if err != nil {
-		return nil, err
+		return err
 	}
-	first.Network, n.net.Network, n.net.incarnations = net, net, n.incarnations
-	return first, nil
+	n.net.Network, n.net.incarnations = net, n.incarnations
+	return nil
 }
 
 func (n *Node) connect() (Network, error) {
@@ -122,9 +124,9 @@ func (n *Node) connect() (Network, error) {
 
 // connectPeers connects to the peers and starts the background loops. It is called once everything is
 // open, so that the peers' first messages, which announce the leaders, are not missed.
-func (n *Node) connectPeers(first *startupVoteHold) {
+func (n *Node) connectPeers() {
 	n.followPeers()
-	n.env.Go(func() { n.releaseVotesAfterDial(first) })
+	n.env.Go(n.eviction.ReleaseVotes)
 	n.env.Go(n.supervisor.Run)
 	n.env.Go(n.addresses.Run)
 	n.env.Go(n.keys.Run)

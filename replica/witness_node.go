@@ -40,8 +40,7 @@ func (n *Node) openWitness() (err error) {
 	if err := n.cluster.Save(); err != nil { // rewrites a state file that is damaged
 		n.log.Debug("cannot write the cluster's state; it is written when the next one arrives", "err", err)
 	}
-	first, err := n.openNetwork()
-	if err != nil {
+	if err := n.openNetwork(); err != nil {
 		return err
 	}
 	n.witness, err = group.OpenWitness(group.WitnessConfig{Self: n.id, Options: n.groupOptions(), Net: n.net, Disk: n.opt.Disk,
@@ -50,7 +49,7 @@ func (n *Node) openWitness() (err error) {
 		return fmt.Errorf("this witness has lost its votes: %w; trinas wipe here, then trinas node replace %s on another node "+
 			"prints the line with which it joins again", err, n.identity.Name)
 	}
-	n.connectPeers(first)
+	n.connectPeers()
 	n.env.Go(n.witness.Run)
 	n.env.Go(n.mirrorLoop)
 	return nil

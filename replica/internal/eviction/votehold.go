@@ -1,4 +1,4 @@
-package replica
+package eviction
 
 import (
 	"slices"
@@ -7,21 +7,18 @@ import (
 	"time"
 
 	"trinas/replica/group"
-
 	"trinas/replica/transport"
 )
-
-// A node that has just started neither grants nor requests votes until it has tried once to reach
-// every peer. One of the peers may notify it that it is no longer a member (member_evicted.go).
-// Without this delay, two removed nodes could elect each other.
 
 // maxVoteHold bounds how long votes are held. After that the node stops waiting for hosts that do
 // not respond.
 const maxVoteHold = 5 * time.Second
 
-// startupVoteHold wraps a Network and holds back vote messages after a start.
-type startupVoteHold struct {
-	Network
+// voteHold holds back vote messages after a start, until this node has tried once to reach every peer.
+// One of the peers may notify it that it is no longer a member. Without this delay, two removed nodes
+// could elect each other.
+type voteHold struct {
+	next func(to uint64, ms []transport.Message) (dropped bool)
 
 	over atomic.Bool // written with mu held
 
@@ -36,10 +33,10 @@ type heldVote struct {
 	m  transport.Message
 }
 
-// Send implements Network. It holds vote messages until end is called.
-func (t *startupVoteHold) Send(to uint64, ms []transport.Message) (dropped bool) {
+// Send holds vote messages until end is called.
+func (t *voteHold) Send(to uint64, ms []transport.Message) (dropped bool) {
 	if t.over.Load() {
-		return t.Network.Send(to, ms)
+		return t.next(to, ms)
 	}
 	t.mu.Lock()
 	if !t.over.Load() {
@@ -58,41 +55,44 @@ func (t *startupVoteHold) Send(to uint64, ms []transport.Message) (dropped bool)
 	if len(ms) == 0 {
 		return false
 	}
-	return t.Network.Send(to, ms)
+	return t.next(to, ms)
 }
 
 // end stops holding votes and sends the held ones.
-func (t *startupVoteHold) end() {
+func (t *voteHold) end() {
 	t.mu.Lock()
 	t.over.Store(true)
 	held := t.held
 	t.held = nil
 	t.mu.Unlock()
 	for _, h := range held {
-		t.Network.Send(h.to, []transport.Message{h.m})
+		t.next(h.to, []transport.Message{h.m})
 	}
 }
 
-// releaseVotesAfterDial ends the hold once every peer has been dialed, successfully or not, or after
+// ReleaseVotes ends the hold once every peer has been dialed, successfully or not, or after
 // maxVoteHold. If this node was notified of its removal, the votes are never sent.
-func (n *Node) releaseVotesAfterDial(t *startupVoteHold) {
+func (gd *Guard) ReleaseVotes() {
 	look := time.NewTicker(10 * time.Millisecond)
 	defer look.Stop()
-	for began := n.opt.Clock(); n.opt.Clock()-began < maxVoteHold; {
+	for began := gd.Clock(); gd.Clock()-began < maxVoteHold; {
 		all := true
-		for _, id := range n.peers.IDs() {
-			all = all && t.Tried(id)
+		for _, id := range gd.Peers.IDs() {
+			all = all && gd.Net.Tried(id)
 		}
 		if all {
 			break
 		}
 		select {
 		case <-look.C:
-		case <-n.env.Closing():
+		case <-gd.Closing():
 			return
 		}
 	}
-	if !n.dismissed.Load() {
-		t.end()
+	if !gd.dismissed.Load() {
+		gd.hold.end()
 	}
 }
+
+// Send passes Raft messages to Config.Next. It holds votes back until ReleaseVotes has returned.
+func (gd *Guard) Send(to uint64, ms []transport.Message) (dropped bool) { return gd.hold.Send(to, ms) }

@@ -5,6 +5,7 @@ import (
 
 	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/eviction"
+	"trinas/replica/internal/images"
 	"trinas/replica/internal/keys"
 	"trinas/replica/internal/link"
 	"trinas/replica/internal/status"
@@ -80,3 +81,23 @@ type (
 
 // RemovedError reports that this node is no longer a member of its cluster.
 type RemovedError = eviction.RemovedError
+
+// The types of images and snapshots are defined in internal/images.
+type (
+	Image      = images.Image
+	ImageState = images.ImageState
+	Snapshot   = images.Snapshot
+)
+
+// The errors of the methods about images. internal/images describes them.
+var (
+	ErrNoImage        = images.ErrNoImage
+	ErrImageExists    = images.ErrImageExists
+	ErrImageInUse     = images.ErrImageInUse
+	ErrNoSnapshot     = images.ErrNoSnapshot
+	ErrSnapshotExists = images.ErrSnapshotExists
+	ErrNotActive      = images.ErrNotActive
+	ErrShutOut        = images.ErrShutOut
+	ErrCutOff         = images.ErrCutOff
+	ErrUnfit          = images.ErrUnfit
+)

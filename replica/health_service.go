@@ -146,3 +146,59 @@ func orNobody(names []string) string {
 	}
 	return strings.Join(names, ", ")
 }
+
+// UnlessCutOff calls do with a context that ends when this node is cut off from a volume. If do then
+// fails, the error is ErrCutOff.
+func (n *Node) UnlessCutOff(ctx context.Context, volumeName string, do func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer cancel(nil)
+	watching.Go(func() { n.watchCutOff(ctx, volumeName, cancel) })
+	err := do(ctx)
+	if cause := context.Cause(ctx); errors.Is(cause, ErrCutOff) && err != nil {
+		return cause
+	}
+	return err
+}
+
+// unfitFor returns the reason why this node is Unfit, provided that another data node of the volume
+// is not. It returns "" if this node may take new guests.
+func (n *Node) unfitFor(volumeName string) string {
+	health, why := n.ownHealth()
+	state := n.cluster.State()
+	v := state.Volume(volumeName)
+	if health != Unfit || v == nil {
+		return ""
+	}
+	for _, id := range state.DataNodes(v.Replicas) {
+		if m := state.Node(id); m != nil && id != n.id {
+			if other, _ := n.healthOf(m); other != Unfit {
+				return why
+			}
+		}
+	}
+	return ""
+}
+
+// watchCutOff calls cancel when this node is cut off from the volume. It also returns when ctx
+// ends.
+func (n *Node) watchCutOff(ctx context.Context, volumeName string, cancel context.CancelCauseFunc) {
+	tick := time.NewTicker(n.opt.Heartbeat)
+	defer tick.Stop()
+	for {
+		state := n.cluster.State()
+		if v := state.Volume(volumeName); v != nil {
+			var s Service
+			if n.checkService(&s, v); s.CutOff {
+				cancel(fmt.Errorf("%w: %s", ErrCutOff, s.Reason))
+				return
+			}
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+}

@@ -1,10 +1,8 @@
 package replica
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 
@@ -25,67 +23,9 @@ type ActiveImage struct {
 	Nodes []string  `json:"nodes"` // the remaining nodes on which it is active
 }
 
-// activations records the images that were activated through this node since it started. A lagging
-// replica may not know of them.
-type activations struct {
-	mu     sync.Mutex
-	images map[imageID]volume.FileRef
-}
-
-// maxActivations bounds activations. The bound is needed because an image that is removed while it
-// is active stays listed.
-const maxActivations = 1 << 16
-
-func (a *activations) add(vol volume.ID, f volume.FileRef) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.images == nil {
-		a.images = map[imageID]volume.FileRef{}
-	}
-	if len(a.images) < maxActivations {
-		a.images[imageID{vol, f.File}] = f
-	}
-}
-
-func (a *activations) remove(vol volume.ID, file volume.FileID) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	delete(a.images, imageID{vol, file})
-}
-
-func (a *activations) of(vol volume.ID) (files []volume.FileRef) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for id, f := range a.images {
-		if id.vol == vol {
-			files = append(files, f)
-		}
-	}
-	return files
-}
-
-// activeImages lists a volume's images that have writers, sorted by path. It combines the images
-// known to the local replica, if that is open, with those that this node has activated.
-func (n *Node) activeImages(vol volume.ID) []volume.Image {
-	images := map[volume.FileID]volume.Image{}
-	if g := n.replicas.Get(uint64(vol)); g != nil {
-		for _, i := range g.Volume.Images() {
-			if len(i.Writers) > 0 {
-				images[i.File] = i
-			}
-		}
-	}
-	for _, f := range n.activations.of(vol) {
-		if known := images[f.File].Writers; !slices.Contains(known, n.Node()) {
-			images[f.File] = volume.Image{File: f.File, Gen: f.Gen, Path: f.Path, Writers: append(slices.Clone(known), n.Node())}
-		}
-	}
-	return slices.SortedFunc(maps.Values(images), func(a, b volume.Image) int { return cmp.Compare(a.Path, b.Path) })
-}
-
 // imagesToRestart lists the images of a volume that are active on nodes which are not lost.
 func (n *Node) imagesToRestart(s cluster.State, vol volume.ID, lost []uint64) (images []ActiveImage) {
-	for _, i := range n.activeImages(vol) {
+	for _, i := range n.images.Active(vol) {
 		nodes := slices.DeleteFunc(slices.Clone(i.Writers), func(id uint16) bool {
 			m := s.Node(uint64(id))
 			return m == nil || m.Lost != 0 || slices.Contains(lost, m.ID)
@@ -140,7 +80,7 @@ func (n *Node) fenceForced(s *survival) {
 // guests must be restarted.
 func (n *Node) fenceImages(g *local.Replica, s cluster.State, lost []uint64) error {
 	vol := volume.ID(g.ID)
-	images, restart := n.activeImages(vol), n.imagesToRestart(s, vol, lost)
+	images, restart := n.images.Active(vol), n.imagesToRestart(s, vol, lost)
 	errs := make([]error, len(images))
 	var fencing sync.WaitGroup
 	for at, image := range images {
@@ -180,6 +120,6 @@ func (n *Node) fenceImage(g *local.Replica, image volume.Image) error {
 			return fmt.Errorf("fence image %s: %w", image.Path, err)
 		}
 	}
-	n.activations.remove(volume.ID(g.ID), image.File)
+	n.images.ForgetActivation(volume.ID(g.ID), image.File)
 	return nil
 }

@@ -21,6 +21,7 @@ import (
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/eviction"
 	"trinas/replica/internal/filecheck"
+	"trinas/replica/internal/images"
 	"trinas/replica/internal/incarnation"
 	"trinas/replica/internal/keys"
 	"trinas/replica/internal/lastquorum"
@@ -55,8 +56,6 @@ type Node struct {
 	addresses    *addresses.Book
 	links        *peers.Links
 	delays       *request.Delays
-	fenced       fencedNotes
-	activations  activations
 	volumeSpace  knownSpace
 	speed        slowlog.Detector
 	outages      request.Outages
@@ -73,7 +72,7 @@ type Node struct {
 	releases     releases
 	smallFiles   *readback.SmallFiles
 	files        *filecheck.Checker
-	requests     requestNumbers
+	images       *images.Service
 
 	// clusterLed is when the cluster group was last seen to have a leader, on the node's clock.
 	clusterLed atomic.Int64

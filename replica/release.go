@@ -251,7 +251,7 @@ func (n *Node) deleteAll(ctx context.Context, g *local.Replica, list []volume.Sn
 			}
 			files = append(files, volume.FileRef{File: s.File, Gen: s.Gen})
 		}
-		err := n.changeTogether(ctx, volume.ID(g.ID), volume.DeleteSnapshot, list[0].Name, files)
+		err := n.images.ChangeTogether(ctx, volume.ID(g.ID), volume.DeleteSnapshot, list[0].Name, files)
 		if err == nil {
 			deleted = append(deleted, list[:len(files)]...)
 		} else if !errors.Is(err, ErrNoSnapshot) {
@@ -260,7 +260,7 @@ func (n *Node) deleteAll(ctx context.Context, g *local.Replica, list []volume.Sn
 		list = list[len(files):]
 	}
 	if len(deleted) > 0 {
-		n.closeSnapshots(ctx, g.Name, volume.ID(g.ID))
+		n.images.CloseSnapshots(ctx, g.Name, volume.ID(g.ID))
 	}
 	return deleted
 }

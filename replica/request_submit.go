@@ -81,7 +81,7 @@ func (n *Node) do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 				// A reader's Attach and a Rollback can get EFENCED even though no fenced guest is
 				// still running here.
 				if res.Err == volume.EFENCED && op.Kind != volume.Attach && op.Kind != volume.Rollback {
-					n.noteFenced(vol, res.Obj.After.File)
+					n.images.NoteFenced(vol, res.Obj.After.File)
 				}
 				return nil
 			}
@@ -221,14 +221,8 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 		return n.answerProbe(ctx, from, req, reply)
 	case call.Ask:
 		return n.answerAsk(ctx, from, req, reply)
-	case call.Snapshots:
-		return answerQuery(ctx, n, querySnapshots, req, reply)
-	case call.Changes:
-		return answerQuery(ctx, n, queryChanges, req, reply)
-	case call.Named:
-		return answerQuery(ctx, n, querySnapshotsNamed, req, reply)
-	case call.Closest:
-		return answerQuery(ctx, n, queryClosest, req, reply)
+	case call.Snapshots, call.Changes, call.Named, call.Closest:
+		return n.images.Answer(ctx, req, reply)
 	}
 	return nil, fmt.Errorf(call.UnknownText+" %d: the sender runs a newer version; upgrade this node", req[0])
 }

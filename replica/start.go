@@ -11,6 +11,7 @@ import (
 	"trinas/replica/internal/diskspace"
 	"trinas/replica/internal/eviction"
 	"trinas/replica/internal/filecheck"
+	"trinas/replica/internal/images"
 	"trinas/replica/internal/incarnation"
 	"trinas/replica/internal/keys"
 	"trinas/replica/internal/lastquorum"
@@ -91,6 +92,8 @@ func (n *Node) openNetwork() error {
 		Use: func(id transport.Identity) error { return n.net.SetIdentity(id) }, LeadsCluster: func() bool { return n.replicas.Leads(cluster.Group) }}, n.identity)
 	n.addresses = addresses.Open(addresses.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Net: n.net, Reach: n.opt.Reach, Locate: n.opt.Locate,
 		ClusterLeader: func() uint64 { return n.leaderOf(cluster.Group) }, Moved: n.supervisor.Wake})
+	n.images = images.New(images.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
+		Do: n.Do, UnfitFor: n.unfitFor, UnlessCutOff: n.UnlessCutOff})
 	n.links = peers.NewLinks(n.peers, n.net, n.opt.Heartbeat, n.opt.Election)
 	n.eviction = eviction.New(eviction.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, LastQuorum: n.lastQuorum, Net: n.net,
 		Next: func(to uint64, ms []transport.Message) bool { return n.net.Network.Send(to, ms) }, Stop: func(err error) { n.halt(err, func() {}) }})

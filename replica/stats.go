@@ -1,10 +1,10 @@
 package replica
 
 import (
-	"fmt"
 	"sync/atomic"
 	"time"
 
+	"trinas/replica/internal/images"
 	"trinas/replica/latency"
 	"trinas/replica/volume"
 )
@@ -67,9 +67,6 @@ func (n *Node) FileNames(vol volume.ID, files ...volume.FileID) (volumeName stri
 	return n.cluster.VolumeName(vol), paths
 }
 
-// UnknownName returns the display name of a file whose path is unknown.
-func UnknownName(file volume.FileID) string { return fmt.Sprintf("file %d", file) }
-
 // Figures returns the node's statistics. It never waits for the disk or the network.
 func (n *Node) Figures() Stats {
 	out := Stats{LogWrites: n.counters.writes.Counts(), LogBytesWritten: n.counters.logBytes.Load(),
@@ -96,3 +93,6 @@ func (n *Node) Figures() Stats {
 
 // TableMemory estimates the memory that the tables of this node's replicas take, in bytes.
 func (n *Node) TableMemory() (bytes int64) { return n.space.TableMemory() }
+
+// UnknownName returns the display name of a file whose path is unknown.
+func UnknownName(file volume.FileID) string { return images.UnknownName(file) }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"trinas/replica/internal/images"
 	"trinas/replica/volume"
 )
 
@@ -23,5 +24,5 @@ func (n *Node) Usage(ctx context.Context, id volume.ID, listed func(dir, name st
 		return u, false, fmt.Errorf("volume %s: %w", n.cluster.VolumeName(id), ErrNoReplica)
 	}
 	current = g.CatchUp(ctx) == nil
-	return g.Volume.Usage(volume.UsageOptions{Listed: listed, Views: snapshotDir, Copies: MirrorDir}), current, nil
+	return g.Volume.Usage(volume.UsageOptions{Listed: listed, Views: images.SnapshotDir, Copies: MirrorDir}), current, nil
 }

@@ -1,4 +1,4 @@
-package replica
+package images
 
 import (
 	"context"
@@ -64,44 +64,40 @@ func (r *requestNumbers) next() volume.RequestID {
 	return volume.RequestID{Client: r.client, XID: r.last.Add(1)}
 }
 
-// TakeSnapshot creates a named snapshot of the given images, all at the same point in time. Paths
-// are relative to the volume's root. It returns once a majority has synced the snapshot. Errors:
-// ErrNoVolume, ErrNoImage, ErrSnapshotExists, or the context's error. Exceeded limits and nodes of
-// an older version are reported only in the error text.
-func (n *Node) TakeSnapshot(ctx context.Context, volumeName, name string, paths []string) error {
-	v, files, err := n.filesAt(ctx, volumeName, paths)
+// TakeSnapshot creates a named snapshot of the given images, all at the same point in time. See
+// replica.Node.TakeSnapshot.
+func (im *Service) TakeSnapshot(ctx context.Context, volumeName, name string, paths []string) error {
+	v, files, err := im.filesAt(ctx, volumeName, paths)
 	if err == nil {
 		err = checkSnapshotName(name)
 	}
 	if err == nil {
-		err = n.knowSnapshots(ctx, v)
+		err = im.Peers.RequireSupport(ctx, v, peers.Snapshots)
 	}
 	if err == nil {
-		err = n.changeTogether(ctx, v, volume.Snapshot, name, files)
+		err = im.ChangeTogether(ctx, v, volume.Snapshot, name, files)
 	}
 	if err != nil {
 		return fmt.Errorf("snapshot %q in volume %q: %w", name, volumeName, err)
 	}
-	n.log.Info("snapshot was made", "event", "snapshot-made", "volume", volumeName, "snapshot", name, "image", pathsText(files))
+	im.Log.Info("snapshot was made", "event", "snapshot-made", "volume", volumeName, "snapshot", name, "image", pathsText(files))
 	return nil
 }
 
-// Rollback rolls images back to a snapshot. Their current content is lost. If idle is set, the
-// caller asserts that no guest on this node writes to the images, although they may be active here.
-// Errors: those of TakeSnapshot, ErrNoSnapshot and ErrImageInUse.
-func (n *Node) Rollback(ctx context.Context, volumeName, name string, paths []string, idle bool) error {
-	v, files, err := n.filesAt(ctx, volumeName, paths)
+// Rollback rolls images back to a snapshot. See replica.Node.Rollback.
+func (im *Service) Rollback(ctx context.Context, volumeName, name string, paths []string, idle bool) error {
+	v, files, err := im.filesAt(ctx, volumeName, paths)
 	if err == nil {
 		var release func()
-		if release, err = n.claimAll(ctx, volumeName, files, idle); err == nil {
-			err = n.changeTogether(ctx, v, volume.Rollback, name, files)
+		if release, err = im.claimAll(ctx, volumeName, files, idle); err == nil {
+			err = im.ChangeTogether(ctx, v, volume.Rollback, name, files)
 			release()
 		}
 	}
 	if err != nil {
 		return fmt.Errorf("roll back to snapshot %q in volume %q: %w", name, volumeName, err)
 	}
-	n.log.Info("image was rolled back to a snapshot", "event", "snapshot-rollback", "volume", volumeName, "snapshot", name, "image", pathsText(files))
+	im.Log.Info("image was rolled back to a snapshot", "event", "snapshot-rollback", "volume", volumeName, "snapshot", name, "image", pathsText(files))
 	return nil
 }
 
@@ -110,7 +106,7 @@ const releaseWait = 5 * time.Second
 
 // claimAll claims images for a rollback, which requires that no other node may write to them.
 // release deactivates those that were not active here before.
-func (n *Node) claimAll(ctx context.Context, volumeName string, files []volume.FileRef, idle bool) (release func(), err error) {
+func (im *Service) claimAll(ctx context.Context, volumeName string, files []volume.FileRef, idle bool) (release func(), err error) {
 	var claimed []string
 	release = func() {
 		// Release even if the caller has given up. Otherwise the image would stay active here and
@@ -118,8 +114,8 @@ func (n *Node) claimAll(ctx context.Context, volumeName string, files []volume.F
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseWait)
 		defer cancel()
 		for _, path := range claimed {
-			if err := n.Deactivate(ctx, volumeName, path); err != nil {
-				n.log.Debug("an image stays active after a rollback", "image", path, "err", err)
+			if err := im.Deactivate(ctx, volumeName, path); err != nil {
+				im.Log.Debug("an image stays active after a rollback", "image", path, "err", err)
 			}
 		}
 	}
@@ -127,12 +123,12 @@ func (n *Node) claimAll(ctx context.Context, volumeName string, files []volume.F
 		// An image without writers needs no claim, because the rollback is refused at apply if
 		// another writer exists by then. Without a claim, a crash leaves no stale activation
 		// behind.
-		if s, err := n.ImageState(ctx, volumeName, f.Path); err == nil && !s.Stale && len(s.Writers) == 0 && !slices.Contains(s.Barred, n.Name()) {
+		if s, err := im.State(ctx, volumeName, f.Path); err == nil && !s.Stale && len(s.Writers) == 0 && !slices.Contains(s.Barred, im.Name) {
 			continue
 		}
-		already, err := n.Claim(ctx, volumeName, f.Path)
+		already, err := im.Claim(ctx, volumeName, f.Path)
 		if err == nil && already && !idle {
-			err = fmt.Errorf("image %s: %w on this node, %s: stop its guest first, or run trinas image deactivate if it has none", f.Path, ErrImageInUse, n.identity.Name)
+			err = fmt.Errorf("image %s: %w on this node, %s: stop its guest first, or run trinas image deactivate if it has none", f.Path, ErrImageInUse, im.Name)
 		}
 		if err != nil {
 			release()
@@ -145,15 +141,15 @@ func (n *Node) claimAll(ctx context.Context, volumeName string, files []volume.F
 	return release, nil
 }
 
-// DeleteSnapshot deletes a snapshot of the given images, which may have been removed. The space is
-// reclaimed gradually. It returns the same errors as Rollback.
-func (n *Node) DeleteSnapshot(ctx context.Context, volumeName, name string, paths []string) error {
-	err := n.withSnapshot(ctx, volumeName, name, paths, func(v volume.ID, files []volume.FileRef) error {
-		if err := n.changeTogether(ctx, v, volume.DeleteSnapshot, name, files); err != nil {
+// DeleteSnapshot deletes a snapshot of the given images, which may have been removed. See
+// replica.Node.DeleteSnapshot.
+func (im *Service) DeleteSnapshot(ctx context.Context, volumeName, name string, paths []string) error {
+	err := im.withSnapshot(ctx, volumeName, name, paths, func(v volume.ID, files []volume.FileRef) error {
+		if err := im.ChangeTogether(ctx, v, volume.DeleteSnapshot, name, files); err != nil {
 			return err
 		}
-		n.closeSnapshots(ctx, volumeName, v)
-		n.log.Info("snapshot was deleted", "event", "snapshot-deleted", "volume", volumeName, "snapshot", name, "image", pathsText(files))
+		im.CloseSnapshots(ctx, volumeName, v)
+		im.Log.Info("snapshot was deleted", "event", "snapshot-deleted", "volume", volumeName, "snapshot", name, "image", pathsText(files))
 		return nil
 	})
 	if err != nil {
@@ -162,52 +158,50 @@ func (n *Node) DeleteSnapshot(ctx context.Context, volumeName, name string, path
 	return nil
 }
 
-// CloneImage creates a new image at the path to, with the content that the image at path had at a
-// snapshot. If snapshot is "", it clones the current content. The two images share the blocks that
-// neither has changed. If a snapshot is given, the source image may have been removed. CloneImage
-// returns the same errors as Rollback.
-func (n *Node) CloneImage(ctx context.Context, volumeName, path, snapshot, to string) error {
-	err := n.withSnapshot(ctx, volumeName, snapshot, []string{path}, func(v volume.ID, files []volume.FileRef) error {
-		return n.cloneImage(ctx, v, files[0], snapshot, to)
+// Clone creates a new image at the path to, with the content that the image at path had at a
+// snapshot. See replica.Node.CloneImage.
+func (im *Service) Clone(ctx context.Context, volumeName, path, snapshot, to string) error {
+	err := im.withSnapshot(ctx, volumeName, snapshot, []string{path}, func(v volume.ID, files []volume.FileRef) error {
+		return im.cloneImage(ctx, v, files[0], snapshot, to)
 	})
 	if err != nil {
 		return fmt.Errorf("clone image %s of volume %q to %s: %w", path, volumeName, to, err)
 	}
-	n.log.Info("image was cloned", "event", "image-cloned", "volume", volumeName, "image", path, "snapshot", snapshot, "to", to)
+	im.Log.Info("image was cloned", "event", "image-cloned", "volume", volumeName, "image", path, "snapshot", snapshot, "to", to)
 	return nil
 }
 
-func (n *Node) cloneImage(ctx context.Context, v volume.ID, f volume.FileRef, snapshot, to string) error {
-	if err := n.knowSnapshots(ctx, v); err != nil {
+func (im *Service) cloneImage(ctx context.Context, v volume.ID, f volume.FileRef, snapshot, to string) error {
+	if err := im.Peers.RequireSupport(ctx, v, peers.Snapshots); err != nil {
 		return err
 	}
-	a, err := n.cloneTo(ctx, v, f, snapshot, to)
+	a, err := im.cloneTo(ctx, v, f, snapshot, to)
 	if err != nil || a.Mode&0o200 != 0 {
 		return err
 	}
 	// The source is a write-protected template, so make the clone writable.
 	mode := a.Mode&0o440 | 0o200
-	op, res := volume.Op{Kind: volume.SetAttr, ID: n.requests.next(), File: a.File, Gen: a.Gen, Set: volume.SetAttrs{Mode: &mode}}, volume.Result{}
-	if err := n.Do(ctx, v, &op, &res); err != nil || res.Err == volume.OK {
+	op, res := volume.Op{Kind: volume.SetAttr, ID: im.requests.next(), File: a.File, Gen: a.Gen, Set: volume.SetAttrs{Mode: &mode}}, volume.Result{}
+	if err := im.Do(ctx, v, &op, &res); err != nil || res.Err == volume.OK {
 		return err
 	}
 	return fmt.Errorf("the clone exists, but is still read-only (errno %d): make it writable with chmod u+w", res.Err)
 }
 
 // cloneTo clones f to the path to, as of a snapshot, or with its current content if snapshot is "".
-func (n *Node) cloneTo(ctx context.Context, v volume.ID, f volume.FileRef, snapshot, to string) (volume.Attr, error) {
+func (im *Service) cloneTo(ctx context.Context, v volume.ID, f volume.FileRef, snapshot, to string) (volume.Attr, error) {
 	parts := slices.Collect(names(to))
 	if len(parts) == 0 {
 		return volume.Attr{}, errors.New("name the new image, by its path from the volume's root")
 	}
-	dir, err := n.lookUp(ctx, v, strings.Join(parts[:len(parts)-1], "/"))
+	dir, err := im.lookUp(ctx, v, strings.Join(parts[:len(parts)-1], "/"))
 	if err != nil {
 		return volume.Attr{}, fmt.Errorf("its directory: %w", err)
 	}
-	op := volume.Op{Kind: volume.Clone, ID: n.requests.next(), File: f.File, Gen: f.Gen, Name: snapshot,
+	op := volume.Op{Kind: volume.Clone, ID: im.requests.next(), File: f.File, Gen: f.Gen, Name: snapshot,
 		File2: dir.File, Gen2: dir.Gen, Name2: parts[len(parts)-1]}
 	var res volume.Result
-	if err := n.Do(ctx, v, &op, &res); err != nil {
+	if err := im.Do(ctx, v, &op, &res); err != nil {
 		return volume.Attr{}, err
 	}
 	switch res.Err {
@@ -218,25 +212,25 @@ func (n *Node) cloneTo(ctx context.Context, v volume.ID, f volume.FileRef, snaps
 	case volume.ENOENT:
 		return volume.Attr{}, fmt.Errorf("%w: the image has none of the name %q (see trinas image snapshots)", ErrNoSnapshot, snapshot)
 	}
-	return volume.Attr{}, n.snapshotError(res.Err, f.Path)
+	return volume.Attr{}, im.snapshotError(res.Err, f.Path)
 }
 
-// changeTogether applies one operation atomically to all files.
-func (n *Node) changeTogether(ctx context.Context, v volume.ID, kind volume.Kind, name string, files []volume.FileRef) error {
-	op := volume.Op{Kind: kind, ID: n.requests.next(), Name: name, Files: files}
+// ChangeTogether applies one operation atomically to all files.
+func (im *Service) ChangeTogether(ctx context.Context, v volume.ID, kind volume.Kind, name string, files []volume.FileRef) error {
+	op := volume.Op{Kind: kind, ID: im.requests.next(), Name: name, Files: files}
 	var res volume.Result
-	if err := n.Do(ctx, v, &op, &res); err != nil {
+	if err := im.Do(ctx, v, &op, &res); err != nil {
 		return err
 	}
 	if res.Err == volume.OK {
 		return nil
 	}
 	at := max(0, slices.IndexFunc(files, func(f volume.FileRef) bool { return res.Obj.Known && f.File == res.Obj.After.File }))
-	return n.snapshotError(res.Err, files[at].Path)
+	return im.snapshotError(res.Err, files[at].Path)
 }
 
 // snapshotError converts the errno of a snapshot operation into an error that explains the cause.
-func (n *Node) snapshotError(errno volume.Errno, path string) error {
+func (im *Service) snapshotError(errno volume.Errno, path string) error {
 	var err error
 	switch limit := errno.Limit(); {
 	case limit != "":
@@ -268,60 +262,4 @@ func checkSnapshotName(name string) error {
 		return fmt.Errorf("a snapshot's name has 1 to %d letters, digits, '-', '_', '.', ':', '@' and '+', and does not begin with '-'", maxSnapshotName)
 	}
 	return nil
-}
-
-// knowSnapshots returns an error if a data node of the volume does not support snapshots.
-func (n *Node) knowSnapshots(ctx context.Context, id volume.ID) error {
-	return n.peers.RequireSupport(ctx, id, peers.Snapshots)
-}
-
-// lookUp finds a file by its path from the volume's root.
-func (n *Node) lookUp(ctx context.Context, v volume.ID, path string) (volume.Attr, error) {
-	at := volume.Attr{File: volume.RootID, Gen: 1, Type: volume.Directory}
-	for name := range names(path) {
-		if name == "." || name == ".." {
-			return at, fmt.Errorf("%w: give its path from the volume's root", ErrNoImage)
-		}
-		op, res := volume.Op{Kind: volume.Lookup, File: at.File, Gen: at.Gen, Name: name}, volume.Result{}
-		if err := n.Do(ctx, v, &op, &res); err != nil {
-			return at, err
-		}
-		if res.Err != volume.OK {
-			return at, fmt.Errorf("%w: %q is not there (%v)", ErrNoImage, name, syscall.Errno(res.Err))
-		}
-		at = res.Obj.After
-	}
-	return at, nil
-}
-
-// filesAt finds images by their paths.
-func (n *Node) filesAt(ctx context.Context, volumeName string, paths []string) (volume.ID, []volume.FileRef, error) {
-	v, err := n.cluster.FindVolume(ctx, volumeName)
-	if err != nil {
-		return 0, nil, err
-	}
-	if len(paths) == 0 || len(paths) > volume.MaxTogether {
-		return 0, nil, fmt.Errorf("name 1 to %d images", volume.MaxTogether)
-	}
-	files := make([]volume.FileRef, 0, len(paths))
-	for _, path := range paths {
-		path = strings.Join(slices.Collect(names(path)), "/")
-		a, err := n.lookUp(ctx, v.ID, path)
-		if err == nil && a.Type != volume.Regular {
-			err = fmt.Errorf("%w: it is not a regular file", ErrNoImage)
-		}
-		if err != nil {
-			return v.ID, nil, fmt.Errorf("image %s: %w", path, err)
-		}
-		files = append(files, volume.FileRef{File: a.File, Gen: a.Gen, Path: path})
-	}
-	return v.ID, files, nil
-}
-
-func pathsText(files []volume.FileRef) string {
-	var paths []string
-	for _, f := range files {
-		paths = append(paths, f.Path)
-	}
-	return strings.Join(paths, ", ")
 }

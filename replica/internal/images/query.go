@@ -1,4 +1,4 @@
-package replica
+package images
 
 import (
 	"cmp"
@@ -7,25 +7,27 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/call"
+	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/env"
 	"trinas/replica/text"
 	"trinas/replica/volume"
 )
 
 // Any replica answers questions about snapshots, once it has applied everything that was
 // acknowledged. A node without a replica asks one that has it.
+//
+//	| kind 1 | volume 8 | JSON, the question |  ->  JSON, the answer
 
 // askReplica runs query on the local replica, or sends a call of that kind to another node.
-func askReplica[Q, A any](ctx context.Context, n *Node, v *cluster.Volume, kind byte, query func(*volume.Volume, Q) A, q Q) (out A, err error) {
-	if n.IsWitness() {
-		return out, ErrWitness
+func askReplica[Q, A any](ctx context.Context, im *Service, v *cluster.Volume, kind byte, query func(*volume.Volume, Q) A, q Q) (out A, err error) {
+	if im.Witness {
+		return out, env.ErrWitness
 	}
-	if g := n.replicas.OfVolume(v.ID); g != nil {
+	if g := im.Replicas.OfVolume(v.ID); g != nil {
 		if err := g.CatchUp(ctx); err != nil {
 			return out, err
 		}
@@ -38,45 +40,45 @@ func askReplica[Q, A any](ctx context.Context, n *Node, v *cluster.Volume, kind 
 	for try := 0; ; try++ {
 		var tooOld error
 		for _, id := range v.Replicas {
-			raw, err := n.net.Call(ctx, id, binary.LittleEndian.AppendUint64([]byte{kind}, uint64(v.ID)), body)
+			raw, err := im.Net.Call(ctx, id, binary.LittleEndian.AppendUint64([]byte{kind}, uint64(v.ID)), body)
 			if call.IsUnknown(err) {
-				tooOld = fmt.Errorf("node %s is of an older version, which cannot answer this: upgrade it first", n.cluster.NodeName(id))
+				tooOld = fmt.Errorf("node %s is of an older version, which cannot answer this: upgrade it first", im.Cluster.NodeName(id))
 			}
 			if err != nil {
 				continue
 			}
 			if err := json.Unmarshal(raw, &out); err != nil {
-				return out, fmt.Errorf("node %s sent an invalid answer about snapshots: %w", n.cluster.NodeName(id), err)
+				return out, fmt.Errorf("node %s sent an invalid answer about snapshots: %w", im.Cluster.NodeName(id), err)
 			}
 			return out, nil
 		}
 		if tooOld != nil {
 			return out, tooOld
 		}
-		if err := n.env.Pause(ctx, try); err != nil {
+		if err := im.Pause(ctx, try); err != nil {
 			return out, fmt.Errorf("no node with a replica of volume %q answers: %w", v.Name, err)
 		}
 	}
 }
 
 // askVolume is askReplica for a volume's ID.
-func askVolume[Q, A any](ctx context.Context, n *Node, id volume.ID, kind byte, query func(*volume.Volume, Q) A, q Q) (out A, err error) {
-	s := n.cluster.State()
+func askVolume[Q, A any](ctx context.Context, im *Service, id volume.ID, kind byte, query func(*volume.Volume, Q) A, q Q) (out A, err error) {
+	s := im.Cluster.State()
 	v := s.VolumeByID(id)
 	if v == nil {
-		return out, ErrNoVolume
+		return out, catalog.ErrNoVolume
 	}
-	return askReplica(ctx, n, v, kind, query, q)
+	return askReplica(ctx, im, v, kind, query, q)
 }
 
 // answerQuery handles askReplica's call from another node.
-func answerQuery[Q, A any](ctx context.Context, n *Node, query func(*volume.Volume, Q) A, req, reply []byte) ([]byte, error) {
+func answerQuery[Q, A any](ctx context.Context, im *Service, query func(*volume.Volume, Q) A, req, reply []byte) ([]byte, error) {
 	if len(req) < 9 {
 		return nil, errors.New("call is too short")
 	}
-	g := n.replicas.Get(binary.LittleEndian.Uint64(req[1:]))
+	g := im.Replicas.Get(binary.LittleEndian.Uint64(req[1:]))
 	if g == nil || g.Volume == nil {
-		return nil, fmt.Errorf("%w here", ErrNoVolume)
+		return nil, fmt.Errorf("%w here", catalog.ErrNoVolume)
 	}
 	var q Q
 	if err := json.Unmarshal(req[9:], &q); err != nil {
@@ -95,17 +97,14 @@ type snapshotsAsked struct {
 	Held bool      `json:"held"`
 }
 
-// Snapshots lists the snapshots of a volume, oldest first. If path is not empty, it lists only
-// those of that image. If held is set, it also computes the space that deleting each snapshot would
-// reclaim, which takes about a millisecond per GiB. The list reflects everything that was
-// acknowledged before the call.
-func (n *Node) Snapshots(ctx context.Context, volumeName, path string, held bool) ([]Snapshot, error) {
-	v, err := n.cluster.FindVolume(ctx, volumeName)
+// Snapshots lists the snapshots of a volume, oldest first. See replica.Node.Snapshots.
+func (im *Service) Snapshots(ctx context.Context, volumeName, path string, held bool) ([]Snapshot, error) {
+	v, err := im.Cluster.FindVolume(ctx, volumeName)
 	if err != nil {
 		return nil, err
 	}
-	q := snapshotsAsked{Path: text.Name(strings.Join(slices.Collect(names(path)), "/")), Held: held}
-	return askReplica(ctx, n, v, call.Snapshots, querySnapshots, q)
+	q := snapshotsAsked{Path: text.Name(clean(path)), Held: held}
+	return askReplica(ctx, im, v, call.Snapshots, querySnapshots, q)
 }
 
 func querySnapshots(v *volume.Volume, ask snapshotsAsked) []Snapshot {
@@ -132,14 +131,14 @@ type changesAsked struct {
 }
 
 // Changes returns a part of the difference between two snapshots of the image at path
-// (volume.Volume.Changes). Errors: ErrNoVolume, ErrNoSnapshot, or the context's error.
-func (n *Node) Changes(ctx context.Context, volumeName, path, from, to string, offset uint64) (volume.Changes, error) {
-	v, err := n.cluster.FindVolume(ctx, volumeName)
+// (volume.Volume.Changes). See replica.Node.Changes.
+func (im *Service) Changes(ctx context.Context, volumeName, path, from, to string, offset uint64) (volume.Changes, error) {
+	v, err := im.Cluster.FindVolume(ctx, volumeName)
 	if err != nil {
 		return volume.Changes{}, err
 	}
-	path = strings.Join(slices.Collect(names(path)), "/")
-	all, err := n.Snapshots(ctx, volumeName, "", false)
+	path = clean(path)
+	all, err := im.Snapshots(ctx, volumeName, "", false)
 	if err != nil {
 		return volume.Changes{}, err
 	}
@@ -154,16 +153,16 @@ func (n *Node) Changes(ctx context.Context, volumeName, path, from, to string, o
 		}
 		refs = append(refs, volume.SnapshotRef{File: s.File, Gen: s.Gen, Name: name})
 	}
-	changes, err := n.ChangesBetween(ctx, v.ID, refs[0], refs[1], offset)
+	changes, err := im.ChangesBetween(ctx, v.ID, refs[0], refs[1], offset)
 	if errors.Is(err, ErrNoSnapshot) {
 		err = missing(from + " or " + to)
 	}
 	return changes, err
 }
 
-// ChangesBetween is Changes for snapshots of any two files. The zero from stands for an empty file.
-func (n *Node) ChangesBetween(ctx context.Context, id volume.ID, from, to volume.SnapshotRef, offset uint64) (volume.Changes, error) {
-	changes, err := askVolume(ctx, n, id, call.Changes, queryChanges, changesAsked{from, to, offset})
+// ChangesBetween is Changes for snapshots of any two files. See replica.Node.ChangesBetween.
+func (im *Service) ChangesBetween(ctx context.Context, id volume.ID, from, to volume.SnapshotRef, offset uint64) (volume.Changes, error) {
+	changes, err := askVolume(ctx, im, id, call.Changes, queryChanges, changesAsked{from, to, offset})
 	if err != nil || changes == nil {
 		return volume.Changes{}, cmp.Or(err, ErrNoSnapshot)
 	}
@@ -178,9 +177,10 @@ func queryChanges(v *volume.Volume, ask changesAsked) *volume.Changes {
 	return nil
 }
 
-// SnapshotsNamed is volume.Volume.SnapshotsNamed, as of everything that was acknowledged before the call.
-func (n *Node) SnapshotsNamed(ctx context.Context, id volume.ID, prefix string) ([]volume.NamedSnapshot, error) {
-	return askVolume(ctx, n, id, call.Named, querySnapshotsNamed, prefix)
+// SnapshotsNamed is volume.Volume.SnapshotsNamed, as of everything that was acknowledged before the
+// call.
+func (im *Service) SnapshotsNamed(ctx context.Context, id volume.ID, prefix string) ([]volume.NamedSnapshot, error) {
+	return askVolume(ctx, im, id, call.Named, querySnapshotsNamed, prefix)
 }
 
 func querySnapshotsNamed(v *volume.Volume, prefix string) []volume.NamedSnapshot {
@@ -194,10 +194,23 @@ type closestAsked struct {
 }
 
 // ClosestSnapshot is volume.Volume.Closest, as of everything that was acknowledged before the call.
-func (n *Node) ClosestSnapshot(ctx context.Context, id volume.ID, to volume.SnapshotRef, names []string) (*volume.NamedSnapshot, error) {
-	return askVolume(ctx, n, id, call.Closest, queryClosest, closestAsked{to, names})
+func (im *Service) ClosestSnapshot(ctx context.Context, id volume.ID, to volume.SnapshotRef, names []string) (*volume.NamedSnapshot, error) {
+	return askVolume(ctx, im, id, call.Closest, queryClosest, closestAsked{to, names})
 }
 
 func queryClosest(v *volume.Volume, ask closestAsked) *volume.NamedSnapshot {
 	return v.Closest(ask.To, ask.Names)
+}
+
+// Answer handles the calls of askReplica.
+func (im *Service) Answer(ctx context.Context, req, reply []byte) ([]byte, error) {
+	switch req[0] {
+	case call.Snapshots:
+		return answerQuery(ctx, im, querySnapshots, req, reply)
+	case call.Changes:
+		return answerQuery(ctx, im, queryChanges, req, reply)
+	case call.Named:
+		return answerQuery(ctx, im, querySnapshotsNamed, req, reply)
+	}
+	return answerQuery(ctx, im, queryClosest, req, reply)
 }

@@ -1,10 +1,9 @@
-package replica
+package images
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"trinas/replica/volume"
@@ -44,21 +43,21 @@ func findSnapshot(all []Snapshot, name, path string) (found *Snapshot) {
 
 // withSnapshot calls do with the images at paths. If an image was removed or lacks the snapshot, it
 // calls do with the images that findSnapshot selects for the name and the paths.
-func (n *Node) withSnapshot(ctx context.Context, volumeName, name string, paths []string, do func(volume.ID, []volume.FileRef) error) error {
-	v, files, failure := n.filesAt(ctx, volumeName, paths)
+func (im *Service) withSnapshot(ctx context.Context, volumeName, name string, paths []string, do func(volume.ID, []volume.FileRef) error) error {
+	v, files, failure := im.filesAt(ctx, volumeName, paths)
 	if failure == nil {
 		failure = do(v, files)
 	}
 	if name == "" || !errors.Is(failure, ErrNoImage) && !errors.Is(failure, ErrNoSnapshot) {
 		return failure
 	}
-	all, err := n.Snapshots(ctx, volumeName, "", false)
+	all, err := im.Snapshots(ctx, volumeName, "", false)
 	if err != nil {
 		return err
 	}
 	files = nil
 	for _, path := range paths {
-		s := findSnapshot(all, name, strings.Join(slices.Collect(names(path)), "/"))
+		s := findSnapshot(all, name, clean(path))
 		if s == nil {
 			return failure
 		}

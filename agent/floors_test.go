@@ -49,8 +49,8 @@ func partLayers() [][]string {
 		{"call", "status", "lastquorum"},
 		{"peers", "local", "request"},
 		{"parttest"}, // only tests import it
-		{"addresses", "diskspace", "filecheck", "incarnation", "keys", "eviction", "images", "expiry", "placement", "survive"},
-		{"checkpoints", "membership"},
+		{"addresses", "diskspace", "filecheck", "incarnation", "keys", "eviction", "images", "placement", "survive"},
+		{"checkpoints", "expiry", "membership"},
 	}
 }
 

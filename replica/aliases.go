@@ -5,6 +5,7 @@ import (
 
 	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/eviction"
+	"trinas/replica/internal/expiry"
 	"trinas/replica/internal/images"
 	"trinas/replica/internal/keys"
 	"trinas/replica/internal/link"
@@ -100,4 +101,14 @@ var (
 	ErrShutOut        = images.ErrShutOut
 	ErrCutOff         = images.ErrCutOff
 	ErrUnfit          = images.ErrUnfit
+)
+
+// The names and limits of automatic snapshots. internal/expiry describes them.
+const (
+	DefaultTrashTime = expiry.DefaultTrashTime
+	PointPrefix      = expiry.PointPrefix
+	WhenFullSetting  = expiry.WhenFullSetting
+	KeepPoints       = expiry.KeepPoints
+	LowSpacePercent  = expiry.LowSpacePercent
+	HoldSpacePercent = expiry.HoldSpacePercent
 )

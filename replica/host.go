@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"trinas/replica/group"
+	"trinas/replica/internal/expiry"
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/peers"
 	"trinas/replica/volume"
@@ -55,8 +56,8 @@ func (h *host) LinkVerified(node uint64) time.Duration { return h.n.links.Verifi
 func (h *host) WinsSplit(node uint64) bool             { return h.n.links.SplitWinner(h.n.id, node) == node }
 
 func (h *host) KeepsTrash() bool               { return h.n.TrashTime(volume.ID(h.id)) > 0 }
-func (h *host) TrashPath(op *volume.Op) string { return trashPath(h.replica.Volume, op) }
-func (h *host) MayRelease() bool               { return h.n.mayRelease(h.replica) }
+func (h *host) TrashPath(op *volume.Op) string { return expiry.TrashPath(h.replica.Volume, op) }
+func (h *host) MayRelease() bool               { return h.n.expiry.MayRelease(h.replica) }
 
 func (h *host) AwaitsFence() bool { return h.n.awaitsFence(h.id) }
 

@@ -5,7 +5,6 @@ import (
 
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
-	"trinas/replica/internal/local"
 	"trinas/replica/internal/slowlog"
 )
 
@@ -34,8 +33,8 @@ func (n *Node) maintain() {
 		n.supervisor.StepRebuilds(ctx)
 		n.spreadPrimaries()
 		n.supervisor.WriteBack()
-		n.releaseSnapshots(ctx)
-		n.supervisor.CollectGarbage(ctx, func(g *local.Replica) bool { return n.releases.of(g).isRecent(n.opt.Clock()) })
+		n.expiry.Step(ctx)
+		n.supervisor.CollectGarbage(ctx, n.expiry.DeletedRecently)
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"trinas/replica/internal/diskspace"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/eviction"
+	"trinas/replica/internal/expiry"
 	"trinas/replica/internal/filecheck"
 	"trinas/replica/internal/images"
 	"trinas/replica/internal/incarnation"
@@ -69,7 +70,7 @@ type Node struct {
 	changes      *group.RecentWrites
 	buffer       group.Buffer
 	counters     counters
-	releases     releases
+	expiry       *expiry.Expirer
 	smallFiles   *readback.SmallFiles
 	files        *filecheck.Checker
 	images       *images.Service
@@ -125,7 +126,6 @@ func openNode(opt Options) (*Node, error) {
 	n := &Node{
 		id: id.Node, identity: id, opt: opt, log: opt.Log.With("node", id.Name),
 		replicas:    &local.Table{},
-		releases:    releases{by: map[*local.Replica]*release{}},
 		away:        map[uint64]time.Duration{},
 		volumeSpace: knownSpace{by: map[volume.ID]volume.Space{}},
 

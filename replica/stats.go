@@ -96,3 +96,11 @@ func (n *Node) TableMemory() (bytes int64) { return n.space.TableMemory() }
 
 // UnknownName returns the display name of a file whose path is unknown.
 func UnknownName(file volume.FileID) string { return images.UnknownName(file) }
+
+// Depth returns the number of layers that a file lies in, according to the local replica, or 0.
+func (n *Node) Depth(id volume.ID, file volume.FileID) int {
+	if g := n.replicas.OfVolume(id); g != nil {
+		return g.Volume.Depth(file)
+	}
+	return 0
+}

@@ -51,3 +51,11 @@ func nodeNames[ID uint16 | uint64](c *Catalog, ids []ID) []string {
 	}
 	return names
 }
+
+// Settings returns a volume's settings. The caller must not modify them.
+func (c *Catalog) Settings(id volume.ID) map[string]string {
+	if v := c.Volume(id); v != nil {
+		return v.Settings
+	}
+	return nil
+}

@@ -1,4 +1,10 @@
-package replica
+// Package expiry deletes the snapshots that trinas took automatically. A volume's primary deletes the
+// trash when it expires. When the volume is short of space, it deletes first the trash, then restore
+// points, and then a mirror's holds. A write that lacks space waits for that (group/space.go).
+//
+// The package must never delete a snapshot that a user took, or a copy that a mirror has received.
+// Floor 3.
+package expiry
 
 import (
 	"cmp"
@@ -11,15 +17,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/env"
+	"trinas/replica/internal/images"
 	"trinas/replica/internal/local"
 	"trinas/replica/text"
 	"trinas/replica/volume"
 )
-
-// A volume's primary deletes the snapshots that trinas took automatically: the trash when it expires,
-// and first the trash, then restore points and then a mirror's holds when the volume is short of space.
-// A write that lacks space waits for that (group/space.go). Snapshots that users took, and the copies
-// that a mirror has received, are never deleted.
 
 const (
 	// PointPrefix begins the name of a snapshot that is a restore point.
@@ -59,6 +63,36 @@ type release struct {
 	capacity   uint64        // used and spare bytes before the last deletion
 }
 
+// Images deletes snapshots through the volume's log.
+type Images interface {
+	ChangeTogether(ctx context.Context, v volume.ID, kind volume.Kind, name string, files []volume.FileRef) error
+	CloseSnapshots(ctx context.Context, volumeName string, v volume.ID)
+}
+
+// Config holds what an Expirer needs from the node.
+type Config struct {
+	*env.Env
+	Cluster  *catalog.Catalog
+	Replicas *local.Table
+	Images   Images
+	// ClockIsWrong reports whether this node's wall clock differs from the others'.
+	ClockIsWrong func() bool
+}
+
+// Expirer deletes automatic snapshots of the volumes that this node leads.
+type Expirer struct {
+	Config
+	releases releases
+}
+
+// New returns an expirer that has deleted nothing yet.
+func New(c Config) *Expirer {
+	return &Expirer{Config: c, releases: releases{by: map[*local.Replica]*release{}}}
+}
+
+// DeletedRecently reports whether snapshots of a volume were recently deleted for lack of space.
+func (x *Expirer) DeletedRecently(g *local.Replica) bool { return x.releases.of(g).isRecent(x.Clock()) }
+
 // releases holds the release of each open replica.
 type releases struct {
 	mu sync.Mutex
@@ -86,26 +120,26 @@ func (r *release) isRecent(now time.Duration) bool {
 	return last != 0 && now-time.Duration(last) < releaseSettle
 }
 
-// releaseSnapshots starts a round for each volume that this node leads. maintain calls it.
-func (n *Node) releaseSnapshots(ctx context.Context) {
-	n.releases.keepOnly(func(g *local.Replica) bool { return n.replicas.Get(g.ID) == g })
-	for _, g := range n.replicas.List() {
-		r := n.releases.of(g)
+// Step starts a round for each volume that this node leads. Call it periodically.
+func (x *Expirer) Step(ctx context.Context) {
+	x.releases.keepOnly(func(g *local.Replica) bool { return x.Replicas.Get(g.ID) == g })
+	for _, g := range x.Replicas.List() {
+		r := x.releases.of(g)
 		if g.Volume == nil || !r.running.CompareAndSwap(false, true) {
 			continue
 		}
-		now := n.opt.Clock()
-		short := g.Leads() && g.Volume.Layered() && n.shortage(g) > 0
+		now := x.Clock()
+		short := g.Leads() && g.Volume.Layered() && x.shortage(g) > 0
 		if r.shortSince = cmp.Or(r.shortSince, now); !short {
 			r.shortSince = 0
 		}
 		expire := g.Leads() && g.Volume.Layered() && now-r.expiredAt >= expireEvery
-		evict := short && now-r.shortSince >= shortFor && n.hasExpendable(g)
+		evict := short && now-r.shortSince >= shortFor && x.hasExpendable(g)
 		if !expire && !evict {
 			r.running.Store(false)
 			continue
 		}
-		n.env.Go(func() {
+		x.Go(func() {
 			defer r.running.Store(false)
 			ctx, cancel := context.WithTimeout(ctx, releaseSettle)
 			defer cancel()
@@ -114,11 +148,11 @@ func (n *Node) releaseSnapshots(ctx context.Context) {
 			}
 			if expire {
 				r.expiredAt = now
-				n.expireTrash(ctx, g)
+				x.expireTrash(ctx, g)
 			}
 			if evict {
 				r.shortSince = 0
-				n.evict(ctx, g)
+				x.evict(ctx, g)
 			}
 		})
 	}
@@ -132,9 +166,9 @@ func lacking(used, spare uint64) uint64 {
 
 // shortage is lacking for a volume that this node leads. Space that was freed recently counts as
 // spare, even if the file systems have not reported it yet.
-func (n *Node) shortage(g *local.Replica) uint64 {
+func (x *Expirer) shortage(g *local.Replica) uint64 {
 	used, spare := g.Volume.UsedBytes(), g.SpareBytes()
-	if r := n.releases.of(g); r.isRecent(n.opt.Clock()) && spare >= leastSpareBytes {
+	if r := x.releases.of(g); r.isRecent(x.Clock()) && spare >= leastSpareBytes {
 		spare = max(spare, r.capacity-min(r.capacity, used))
 	}
 	return lacking(used, spare)
@@ -142,15 +176,17 @@ func (n *Node) shortage(g *local.Replica) uint64 {
 
 // RefusesPoints reports whether a volume that this node leads is so short of space that it would
 // delete a new restore point again.
-func (n *Node) RefusesPoints(id volume.ID) bool {
-	g := n.replicas.Get(uint64(id))
-	return g != nil && g.Volume != nil && n.evictsPoints(id) && lacking(g.Volume.UsedBytes(), g.SpareBytes()) > 0
+func (x *Expirer) RefusesPoints(id volume.ID) bool {
+	g := x.Replicas.Get(uint64(id))
+	return g != nil && g.Volume != nil && x.evictsPoints(id) && lacking(g.Volume.UsedBytes(), g.SpareBytes()) > 0
 }
 
-func (n *Node) evictsPoints(id volume.ID) bool { return n.Settings(id)[WhenFullSetting] != KeepPoints }
+func (x *Expirer) evictsPoints(id volume.ID) bool {
+	return x.Cluster.Settings(id)[WhenFullSetting] != KeepPoints
+}
 
-func (n *Node) hasExpendable(g *local.Replica) bool {
-	return g.Volume.HasSnapshot(volume.TrashPrefix) || n.evictsPoints(volume.ID(g.ID)) && g.Volume.HasSnapshot(PointPrefix) ||
+func (x *Expirer) hasExpendable(g *local.Replica) bool {
+	return g.Volume.HasSnapshot(volume.TrashPrefix) || x.evictsPoints(volume.ID(g.ID)) && g.Volume.HasSnapshot(PointPrefix) ||
 		evictsHolds(g) && g.Volume.HasSnapshot(volume.HoldPrefix)
 }
 
@@ -159,42 +195,42 @@ func evictsHolds(g *local.Replica) bool {
 	return spare < max((g.Volume.UsedBytes()+spare)/100*HoldSpacePercent, leastSpareBytes)
 }
 
-// mayRelease reports whether a volume can expect free space. Unless its quota is the limit, that
+// MayRelease reports whether a volume can expect free space. Unless its quota is the limit, that
 // includes the space of other volumes on this node, whose own primaries release it.
-func (n *Node) mayRelease(own *local.Replica) bool {
-	now, quota := n.opt.Clock(), n.cluster.Quota(volume.ID(own.ID))
+func (x *Expirer) MayRelease(own *local.Replica) bool {
+	now, quota := x.Clock(), x.Cluster.Quota(volume.ID(own.ID))
 	atQuota := quota > 0 && own.Volume.UsedBytes()+leastSpareBytes > quota
-	return slices.ContainsFunc(n.replicas.List(), func(g *local.Replica) bool {
+	return slices.ContainsFunc(x.Replicas.List(), func(g *local.Replica) bool {
 		if g.Volume == nil || atQuota && g != own {
 			return false
 		}
-		if n.hasExpendable(g) {
-			n.releases.of(g).seen.Store(int64(max(now, 1)))
+		if x.hasExpendable(g) {
+			x.releases.of(g).seen.Store(int64(max(now, 1)))
 			return true
 		}
-		seen := time.Duration(max(n.releases.of(g).seen.Load(), n.releases.of(g).last.Load()))
+		seen := time.Duration(max(x.releases.of(g).seen.Load(), x.releases.of(g).last.Load()))
 		return seen != 0 && now-seen < releaseSettle
 	})
 }
 
 // expireTrash deletes the trash that is older than the volume keeps it. A node whose clock differs
 // from the others' deletes none.
-func (n *Node) expireTrash(ctx context.Context, g *local.Replica) {
-	if !g.Volume.HasSnapshot(volume.TrashPrefix) || n.peers.ClocksOff()[n.id] != 0 {
+func (x *Expirer) expireTrash(ctx context.Context, g *local.Replica) {
+	if !g.Volume.HasSnapshot(volume.TrashPrefix) || x.ClockIsWrong() {
 		return
 	}
-	oldest := n.opt.WallClock().Add(-cmp.Or(n.TrashTime(volume.ID(g.ID)), DefaultTrashTime)).UnixNano()
+	oldest := x.WallClock().Add(-cmp.Or(x.TrashTime(volume.ID(g.ID)), DefaultTrashTime)).UnixNano()
 	expired := slices.DeleteFunc(snapshotsNamed(g, volume.TrashPrefix), func(s volume.SnapshotInfo) bool { return s.Created > oldest })
-	for _, s := range n.deleteAll(ctx, g, expired) {
-		n.log.Info("a disk has expired from the trash", "event", "trash-expired", "volume", g.Name, "image", s.Path)
+	for _, s := range x.deleteAll(ctx, g, expired) {
+		x.Log.Info("a disk has expired from the trash", "event", "trash-expired", "volume", g.Name, "image", s.Path)
 	}
 }
 
 // evict deletes the oldest trash that should end the shortage. Without trash, it deletes the oldest
 // restore points, or else holds, unless the merges of the last ones are still running.
-func (n *Node) evict(ctx context.Context, g *local.Replica) {
-	r, now := n.releases.of(g), n.opt.Clock()
-	lack, spare := n.shortage(g), g.SpareBytes()
+func (x *Expirer) evict(ctx context.Context, g *local.Replica) {
+	r, now := x.releases.of(g), x.Clock()
+	lack, spare := x.shortage(g), g.SpareBytes()
 	victims, what := snapshotsNamed(g, volume.TrashPrefix), "trash"
 	for i, sum := 0, uint64(0); i < len(victims); i++ {
 		if sum += victims[i].UsedBytes; sum >= lack {
@@ -209,7 +245,7 @@ func (n *Node) evict(ctx context.Context, g *local.Replica) {
 		if backlog, _ := g.Volume.GCBacklog(); backlog > 0 && r.last.Load() != 0 && now-time.Duration(r.last.Load()) < settle {
 			return
 		}
-		if n.evictsPoints(volume.ID(g.ID)) {
+		if x.evictsPoints(volume.ID(g.ID)) {
 			victims, what = oldestPoints(snapshotsNamed(g, PointPrefix)), "restore points"
 		}
 		if len(victims) == 0 && evictsHolds(g) {
@@ -221,8 +257,8 @@ func (n *Node) evict(ctx context.Context, g *local.Replica) {
 	}
 	r.capacity = g.Volume.UsedBytes() + spare
 	r.last.Store(int64(max(now, 1)))
-	if deleted := n.deleteAll(ctx, g, victims); len(deleted) > 0 {
-		n.log.Warn("old data was deleted because the volume is short of space", "event", "space-released", "volume", g.Name, "what", what,
+	if deleted := x.deleteAll(ctx, g, victims); len(deleted) > 0 {
+		x.Log.Warn("old data was deleted because the volume is short of space", "event", "space-released", "volume", g.Name, "what", what,
 			"snapshots", len(deleted), "until", time.Unix(0, deleted[len(deleted)-1].Created).UTC().Format(time.RFC3339), "free", text.Bytes(spare))
 	}
 }
@@ -242,7 +278,7 @@ func snapshotsNamed(g *local.Replica, prefix string) []volume.SnapshotInfo {
 
 // deleteAll deletes snapshots, adjacent ones of the same name in one entry. It returns those that it
 // has deleted, and leaves the rest to the next round.
-func (n *Node) deleteAll(ctx context.Context, g *local.Replica, list []volume.SnapshotInfo) (deleted []volume.SnapshotInfo) {
+func (x *Expirer) deleteAll(ctx context.Context, g *local.Replica, list []volume.SnapshotInfo) (deleted []volume.SnapshotInfo) {
 	for len(list) > 0 && g.Leads() {
 		var files []volume.FileRef
 		for _, s := range list {
@@ -251,24 +287,16 @@ func (n *Node) deleteAll(ctx context.Context, g *local.Replica, list []volume.Sn
 			}
 			files = append(files, volume.FileRef{File: s.File, Gen: s.Gen})
 		}
-		err := n.images.ChangeTogether(ctx, volume.ID(g.ID), volume.DeleteSnapshot, list[0].Name, files)
+		err := x.Images.ChangeTogether(ctx, volume.ID(g.ID), volume.DeleteSnapshot, list[0].Name, files)
 		if err == nil {
 			deleted = append(deleted, list[:len(files)]...)
-		} else if !errors.Is(err, ErrNoSnapshot) {
+		} else if !errors.Is(err, images.ErrNoSnapshot) {
 			break
 		}
 		list = list[len(files):]
 	}
 	if len(deleted) > 0 {
-		n.images.CloseSnapshots(ctx, g.Name, volume.ID(g.ID))
+		x.Images.CloseSnapshots(ctx, g.Name, volume.ID(g.ID))
 	}
 	return deleted
-}
-
-// Depth returns the number of layers that a file lies in, according to the local replica, or 0.
-func (n *Node) Depth(id volume.ID, file volume.FileID) int {
-	if g := n.replicas.OfVolume(id); g != nil {
-		return g.Volume.Depth(file)
-	}
-	return 0
 }

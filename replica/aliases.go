@@ -10,6 +10,7 @@ import (
 	"trinas/replica/internal/keys"
 	"trinas/replica/internal/link"
 	"trinas/replica/internal/status"
+	"trinas/replica/internal/survive"
 )
 
 // The types of the status are defined in internal/status.
@@ -111,4 +112,21 @@ const (
 	KeepPoints       = expiry.KeepPoints
 	LowSpacePercent  = expiry.LowSpacePercent
 	HoldSpacePercent = expiry.HoldSpacePercent
+)
+
+// The types of Node.Survive are defined in internal/survive.
+type (
+	Survival    = survive.Survival
+	Outcome     = survive.Outcome
+	Fate        = survive.Fate
+	ActiveImage = survive.ActiveImage
+)
+
+// The values of Fate.
+const (
+	Unhurt     = survive.Unhurt
+	Forced     = survive.Forced
+	Incomplete = survive.Incomplete
+	Elsewhere  = survive.Elsewhere
+	Gone       = survive.Gone
 )

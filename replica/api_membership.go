@@ -26,3 +26,17 @@ func (n *Node) Farewell(node uint64) []byte { return n.eviction.Farewell(node) }
 // Dismissed handles a peer's notice that this node is no longer a member
 // (transport.RemovalHandler).
 func (n *Node) Dismissed(by uint64, raw []byte) { n.eviction.Dismissed(by, raw) }
+
+// Survive makes this node continue without the nodes named in without, which are permanently lost
+// or hold data that is to be discarded. It forces each volume that has a replica on this node and
+// no remaining majority, and fences that volume's active images. Data that only the named nodes had
+// is lost, and they can never be members again.
+//
+// volumes names the volumes to force even though the local replica is incomplete. If do is false,
+// Survive is a dry run that only reports the outcome for each volume.
+//
+// Survive is refused if this node, or any node that it reaches, can reach one of the named nodes.
+// It is also refused if no group needs to be forced.
+func (n *Node) Survive(ctx context.Context, without, volumes []string, do bool) (Survival, error) {
+	return n.recovery.Survive(ctx, without, volumes, do)
+}

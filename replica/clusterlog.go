@@ -48,3 +48,11 @@ func (n *Node) openCatalog() (wrong []error, err error) {
 	n.cluster = catalog.New(m, clusterLog{n}, n.env.Closing())
 	return wrong, datadir.ClearUnfinished(n.opt.Disk)
 }
+
+// clusterLogEnd returns the last entry of this data node's log of the cluster group.
+func (n *Node) clusterLogEnd() (term, index uint64) {
+	log := n.wal.Group(cluster.Group)
+	index, _ = log.LastIndex()
+	term, _ = log.Term(index)
+	return term, index
+}

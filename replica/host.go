@@ -48,7 +48,7 @@ func (h *host) Loss() uint64                  { return h.n.incarnations.LossOf(h
 func (h *host) Deposits() bool                { return h.n.allowsIndirectWrites(volume.ID(h.id)) }
 func (h *host) KeepReceipts() error           { return h.n.keys.EnableIndirectFormat() }
 func (h *host) Regained()                     { h.n.incarnations.Regained(h.id) }
-func (h *host) LeftOut() func(id uint64) bool { return h.n.leftOut(h.id) }
+func (h *host) LeftOut() func(id uint64) bool { return h.n.recovery.LeftOut(h.id) }
 
 func (h *host) LinkFaults() []group.LinkFault          { return h.n.links.Faults() }
 func (h *host) OnFallback(node uint64) bool            { return h.n.links.InUse(node).Fallback }
@@ -59,7 +59,7 @@ func (h *host) KeepsTrash() bool               { return h.n.TrashTime(volume.ID(
 func (h *host) TrashPath(op *volume.Op) string { return expiry.TrashPath(h.replica.Volume, op) }
 func (h *host) MayRelease() bool               { return h.n.expiry.MayRelease(h.replica) }
 
-func (h *host) AwaitsFence() bool { return h.n.awaitsFence(h.id) }
+func (h *host) AwaitsFence() bool { return h.n.recovery.AwaitsFence(h.id) }
 
 func (h *host) AwaitContact(ctx context.Context, writers []uint16) error {
 	return h.n.peers.AwaitContact(ctx, writers)

@@ -28,7 +28,7 @@ func (n *Node) maintain() {
 		n.noteAway()
 		n.peers.PingIdle(ctx)
 		n.noteQuorumContact()
-		n.stepSurvival(ctx)
+		n.recovery.Step(ctx)
 		n.reconcileVolumes(ctx)
 		n.supervisor.StepRebuilds(ctx)
 		n.spreadPrimaries()

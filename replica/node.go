@@ -31,6 +31,7 @@ import (
 	"trinas/replica/internal/readback"
 	"trinas/replica/internal/request"
 	"trinas/replica/internal/slowlog"
+	"trinas/replica/internal/survive"
 	"trinas/replica/volume"
 	"trinas/replica/wal"
 )
@@ -64,7 +65,7 @@ type Node struct {
 	duplicates   duplicateNodes
 	lastQuorum   *lastquorum.Times
 	eviction     *eviction.Guard
-	survival     atomic.Pointer[survival] // set while preparing to continue without lost nodes
+	recovery     *survive.Recovery
 	blocked      request.Blocked
 	order        request.Order
 	changes      *group.RecentWrites
@@ -183,7 +184,7 @@ func (n *Node) open() error {
 	if err := n.openNetwork(); err != nil {
 		return err
 	}
-	if err := n.openSurvival(); err != nil {
+	if err := n.recovery.Load(); err != nil {
 		return err
 	}
 	if err := n.supervisor.Open(); err != nil {

@@ -49,9 +49,7 @@ func (n *Node) ownReport() status.Report {
 	if n.IsWitness() {
 		out.Marks = n.witness.Marks()
 	} else {
-		log := n.wal.Group(cluster.Group)
-		out.ClusterLast, _ = log.LastIndex()
-		out.ClusterTerm, _ = log.Term(out.ClusterLast)
+		out.ClusterTerm, out.ClusterLast = n.clusterLogEnd()
 	}
 	for _, f := range n.supervisor.Failures() {
 		out.Failed[f.ID] = f.Err.Error()

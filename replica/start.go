@@ -20,6 +20,7 @@ import (
 	"trinas/replica/internal/peers"
 	"trinas/replica/internal/readback"
 	"trinas/replica/internal/request"
+	"trinas/replica/internal/survive"
 	"trinas/replica/transport"
 )
 
@@ -78,7 +79,7 @@ func (n *Node) openNetwork() error {
 		ReserveBytes: n.opt.ReserveBytes, SegmentBytes: n.opt.SegmentBytes, TableBytes: n.opt.TableBytes})
 	n.supervisor = local.New(local.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, WAL: n.wal,
 		OpenGroup: n.openGroup, VolumeOptions: n.volumeOptions, FollowPeers: n.followPeers, ReleaseBallast: n.space.ReleaseBallast,
-		LogTailLost: func(group uint64) { n.incarnations.LogTailLost(group) }, CheckRebuild: n.mayRebuild, Evicted: func() bool { return n.eviction.Evicted() }, Recovering: func() bool { return n.survival.Load() != nil }})
+		LogTailLost: func(group uint64) { n.incarnations.LogTailLost(group) }, CheckRebuild: n.mayRebuild, Evicted: func() bool { return n.eviction.Evicted() }, Recovering: func() bool { return n.recovery.InProgress() }})
 	n.cluster.Changed = func() {
 		n.supervisor.Wake()
 		n.keys.Wake()
@@ -107,6 +108,8 @@ func (n *Node) openNetwork() error {
 	if err != nil {
 		return err
 	}
+	n.recovery = &survive.Recovery{Config: survive.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, LastQuorum: n.lastQuorum, Net: n.net,
+		Supervisor: n.supervisor, Images: n.images, ClearLosses: n.incarnations.ClearLosses, ClusterLogEnd: n.clusterLogEnd}}
 	net, err := n.connect()
 	if err != nil {
 		return err

@@ -1,4 +1,4 @@
-package replica
+package survive
 
 import (
 	"errors"
@@ -24,39 +24,39 @@ type ActiveImage struct {
 }
 
 // imagesToRestart lists the images of a volume that are active on nodes which are not lost.
-func (n *Node) imagesToRestart(s cluster.State, vol volume.ID, lost []uint64) (images []ActiveImage) {
-	for _, i := range n.images.Active(vol) {
+func (rc *Recovery) imagesToRestart(s cluster.State, vol volume.ID, lost []uint64) (images []ActiveImage) {
+	for _, i := range rc.Images.Active(vol) {
 		nodes := slices.DeleteFunc(slices.Clone(i.Writers), func(id uint16) bool {
 			m := s.Node(uint64(id))
 			return m == nil || m.Lost != 0 || slices.Contains(lost, m.ID)
 		})
 		if len(nodes) > 0 {
-			images = append(images, ActiveImage{Path: text.Name(i.Path), Nodes: n.cluster.WriterNames(nodes)})
+			images = append(images, ActiveImage{Path: text.Name(i.Path), Nodes: rc.Cluster.WriterNames(nodes)})
 		}
 	}
 	return images
 }
 
-// awaitsFence reports whether a volume is forced and its images are not fenced yet.
-func (n *Node) awaitsFence(group uint64) bool {
-	s := n.survival.Load()
+// AwaitsFence reports whether a volume is forced and its images are not fenced yet.
+func (rc *Recovery) AwaitsFence(group uint64) bool {
+	s := rc.decision.Load()
 	return s != nil && slices.Contains(s.Unfenced, group)
 }
 
 // fenceForced fences the images of the forced volumes that are serving again, and then lets those
-// volumes accept changes. It is repeated after a crash. It is called by maintain.
-func (n *Node) fenceForced(s *survival) {
-	state := n.cluster.State()
+// volumes accept changes. It is repeated after a crash.
+func (rc *Recovery) fenceForced(s *decision) {
+	state := rc.Cluster.State()
 	var fenced []uint64
 	for _, id := range s.Unfenced {
-		if !n.isWithout(state, id, s.Lost) {
+		if !rc.isWithout(state, id, s.Lost) {
 			continue
 		}
-		if g := n.replicas.Get(id); g != nil {
+		if g := rc.Replicas.Get(id); g != nil {
 			if !g.Serves(g.View()) {
 				continue
 			}
-			if err := n.fenceImages(g, state, s.Lost); err != nil {
+			if err := rc.fenceImages(g, state, s.Lost); err != nil {
 				g.Log.Debug("cannot fence the images of a forced volume yet", "err", err)
 				continue
 			}
@@ -66,25 +66,25 @@ func (n *Node) fenceForced(s *survival) {
 	if len(fenced) == 0 {
 		return
 	}
-	err := n.supervisor.Exclusive(n.env.Context(), func() error {
-		next := *n.survival.Load()
+	err := rc.Supervisor.Exclusive(rc.Context(), func() error {
+		next := *rc.decision.Load()
 		next.Unfenced = slices.DeleteFunc(slices.Clone(next.Unfenced), func(id uint64) bool { return slices.Contains(fenced, id) })
-		return n.saveSurvival(&next)
+		return rc.save(&next)
 	})
 	if err != nil {
-		n.log.Debug("cannot record that images are fenced", "err", err)
+		rc.Log.Debug("cannot record that images are fenced", "err", err)
 	}
 }
 
 // fenceImages fences all active images of a volume that this node leads, and logs those whose
 // guests must be restarted.
-func (n *Node) fenceImages(g *local.Replica, s cluster.State, lost []uint64) error {
+func (rc *Recovery) fenceImages(g *local.Replica, s cluster.State, lost []uint64) error {
 	vol := volume.ID(g.ID)
-	images, restart := n.images.Active(vol), n.imagesToRestart(s, vol, lost)
+	images, restart := rc.Images.Active(vol), rc.imagesToRestart(s, vol, lost)
 	errs := make([]error, len(images))
 	var fencing sync.WaitGroup
 	for at, image := range images {
-		fencing.Go(func() { errs[at] = n.fenceImage(g, image) })
+		fencing.Go(func() { errs[at] = rc.fenceImage(g, image) })
 	}
 	fencing.Wait()
 	if err := errors.Join(errs...); err != nil {
@@ -103,10 +103,10 @@ const nobody = 0
 // fenceImage fences all writers of an image. It uses only operations that every version supports:
 // an activation fences the writers that it does not list. If this node is a writer, it is activated
 // first, in case the replica has missed that activation.
-func (n *Node) fenceImage(g *local.Replica, image volume.Image) error {
+func (rc *Recovery) fenceImage(g *local.Replica, image volume.Image) error {
 	ops := []volume.Op{{Kind: volume.Activate, Node: nobody}, {Kind: volume.Deactivate, Node: nobody}}
-	if slices.Contains(image.Writers, n.Node()) {
-		ops = slices.Insert(ops, 0, volume.Op{Kind: volume.Activate, Node: n.Node()})
+	if slices.Contains(image.Writers, uint16(rc.Self)) {
+		ops = slices.Insert(ops, 0, volume.Op{Kind: volume.Activate, Node: uint16(rc.Self)})
 	}
 	for _, op := range ops {
 		op.File, op.Gen = image.File, image.Gen
@@ -120,6 +120,6 @@ func (n *Node) fenceImage(g *local.Replica, image volume.Image) error {
 			return fmt.Errorf("fence image %s: %w", image.Path, err)
 		}
 	}
-	n.images.ForgetActivation(volume.ID(g.ID), image.File)
+	rc.Images.ForgetActivation(volume.ID(g.ID), image.File)
 	return nil
 }

@@ -1,4 +1,4 @@
-package replica
+package survive
 
 import (
 	"context"
@@ -10,6 +10,8 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
+	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/env"
 	"trinas/replica/internal/lastquorum"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/volume"
@@ -26,7 +28,7 @@ type Survival struct {
 	Since   time.Time `json:"since,omitzero"`
 	Volumes []Outcome `json:"volumes"` // sorted by name
 	Done    bool      `json:"done"`    // the recovery is complete
-	force   *survival // the plan to carry out
+	force   *decision // the plan to carry out
 }
 
 // Outcome describes the effect of a forced recovery on one volume.
@@ -66,25 +68,17 @@ const (
 )
 
 // Survive makes this node continue without the nodes named in without, which are permanently lost
-// or hold data that is to be discarded. It forces each volume that has a replica on this node and
-// no remaining majority, and fences that volume's active images. Data that only the named nodes had
-// is lost, and they can never be members again.
-//
-// volumes names the volumes to force even though the local replica is incomplete. If do is false,
-// Survive is a dry run that only reports the outcome for each volume.
-//
-// Survive is refused if this node, or any node that it reaches, can reach one of the named nodes.
-// It is also refused if no group needs to be forced.
-func (n *Node) Survive(ctx context.Context, without, volumes []string, do bool) (Survival, error) {
-	out, err := n.planSurvival(ctx, without, volumes)
+// or hold data that is to be discarded. See replica.Node.Survive.
+func (rc *Recovery) Survive(ctx context.Context, without, volumes []string, do bool) (Survival, error) {
+	out, err := rc.plan(ctx, without, volumes)
 	if err != nil || !do {
 		return out, err
 	}
-	if err := n.supervisor.Exclusive(ctx, func() error { return n.beginSurvival(out.force) }); err != nil {
+	if err := rc.Supervisor.Exclusive(ctx, func() error { return rc.begin(out.force) }); err != nil {
 		return out, fmt.Errorf("continue without %s: %w", strings.Join(without, ", "), err)
 	}
-	for try := 0; n.survival.Load() != nil; try++ {
-		if err := n.env.Pause(ctx, try); err != nil {
+	for try := 0; rc.decision.Load() != nil; try++ {
+		if err := rc.Pause(ctx, try); err != nil {
 			return out, fmt.Errorf("the decision to continue without %s is stored, and the recovery continues in the background; see trinas status: %w", strings.Join(without, ", "), err)
 		}
 	}
@@ -92,21 +86,21 @@ func (n *Node) Survive(ctx context.Context, without, volumes []string, do bool) 
 	return out, nil
 }
 
-func (n *Node) planSurvival(ctx context.Context, without, named []string) (Survival, error) {
-	out := Survival{Node: n.identity.Name, Without: without, Since: lastquorum.Time(n.lastQuorum.AtLeast(cluster.Group))}
-	s := n.cluster.State()
-	if n.IsWitness() {
-		return out, ErrWitness
+func (rc *Recovery) plan(ctx context.Context, without, named []string) (Survival, error) {
+	out := Survival{Node: rc.Name, Without: without, Since: lastquorum.Time(rc.LastQuorum.AtLeast(cluster.Group))}
+	s := rc.Cluster.State()
+	if rc.Witness {
+		return out, env.ErrWitness
 	}
-	force := &survival{}
+	force := &decision{}
 	for _, name := range without {
 		m := s.NodeNamed(name)
 		switch {
 		case m == nil:
 			return out, fmt.Errorf("no node is named %q (see trinas node list)", name)
-		case m.ID == n.id:
+		case m.ID == rc.Self:
 			return out, fmt.Errorf("node %q is this node, which is to continue: name the lost nodes", name)
-		case n.net.Connected(m.ID) || n.net.Reached(m.ID):
+		case rc.Net.Connected(m.ID) || rc.Net.Reached(m.ID):
 			return out, fmt.Errorf("node %q answers, so it is not lost: trinas node remove %s removes it safely; to discard its data, as "+
 				"after a restore from an old backup, stop its agent first (there: systemctl stop trinas.socket trinas.service)", name, name)
 		}
@@ -115,34 +109,34 @@ func (n *Node) planSurvival(ctx context.Context, without, named []string) (Survi
 	if len(force.Lost) == 0 {
 		return out, errors.New("name the nodes that are lost: --without NODE,NODE")
 	}
-	reports := n.peers.GatherPatiently(ctx)
+	reports := rc.Peers.GatherPatiently(ctx)
 	var all []uint64
 	for _, m := range s.Seated() {
 		if m.Lost == 0 {
 			all = append(all, m.ID)
 		}
-		if _, answers := reports[m.ID]; m.ID != n.id && m.Lost == 0 && !slices.Contains(force.Lost, m.ID) && !answers {
+		if _, answers := reports[m.ID]; m.ID != rc.Self && m.Lost == 0 && !slices.Contains(force.Lost, m.ID) && !answers {
 			return out, fmt.Errorf("node %q does not answer either: start its agent, or stop it and name it too if it is lost", m.Name)
 		}
 	}
 	for _, id := range force.Lost {
-		if others := strings.Join(n.peers.ReachedBy(&s, id), ", "); others != "" {
+		if others := strings.Join(rc.Peers.ReachedBy(&s, id), ", "); others != "" {
 			return out, fmt.Errorf("node %q is not lost: %s can reach it, and it may be acknowledging writes. Repair the link between %s and %[1]s; "+
-				"to give up its data instead, stop its agent first (there: systemctl stop trinas.socket trinas.service)", n.cluster.NodeName(id), others, n.identity.Name)
+				"to give up its data instead, stop its agent first (there: systemctl stop trinas.socket trinas.service)", rc.Cluster.NodeName(id), others, rc.Name)
 		}
 	}
-	if out.Forced = !n.majorityWithout(cluster.Group, all, force.Lost); out.Forced {
+	if out.Forced = !rc.majorityWithout(cluster.Group, all, force.Lost); out.Forced {
 		force.Groups = append(force.Groups, cluster.Group)
-		own := n.ownReport()
+		term, last := rc.ClusterLogEnd()
 		for id, r := range reports {
-			if r.ClusterTerm > own.ClusterTerm || r.ClusterTerm == own.ClusterTerm && r.ClusterLast > own.ClusterLast {
-				return out, fmt.Errorf("node %q knows more of the cluster than this one: run the same command there first", n.cluster.NodeName(id))
+			if r.ClusterTerm > term || r.ClusterTerm == term && r.ClusterLast > last {
+				return out, fmt.Errorf("node %q knows more of the cluster than this one: run the same command there first", rc.Cluster.NodeName(id))
 			}
 		}
 	}
 	for i := range s.Volumes {
 		v := &s.Volumes[i]
-		o, err := n.outcomeOf(s, v, force.Lost, slices.Contains(named, v.Name))
+		o, err := rc.outcomeOf(s, v, force.Lost, slices.Contains(named, v.Name))
 		if err != nil {
 			return out, err
 		}
@@ -153,7 +147,7 @@ func (n *Node) planSurvival(ctx context.Context, without, named []string) (Survi
 	}
 	for _, name := range named {
 		if s.Volume(name) == nil {
-			return out, fmt.Errorf("volume %q: %w (see trinas volume list)", name, ErrNoVolume)
+			return out, fmt.Errorf("volume %q: %w (see trinas volume list)", name, catalog.ErrNoVolume)
 		}
 	}
 	if len(force.Groups) == 0 {
@@ -161,7 +155,7 @@ func (n *Node) planSurvival(ctx context.Context, without, named []string) (Survi
 			strings.Join(without, ", "))
 	}
 	slices.SortFunc(out.Volumes, func(a, b Outcome) int { return strings.Compare(a.Volume, b.Volume) })
-	if last := n.survival.Load(); last != nil { // an earlier recovery is still in progress
+	if last := rc.decision.Load(); last != nil { // an earlier recovery is still in progress
 		force.Lost, force.Groups = union(last.Lost, force.Lost), union(last.Groups, force.Groups)
 		force.Unfenced = union(last.Unfenced, force.Unfenced)
 	}
@@ -177,28 +171,28 @@ func union(a, b []uint64) []uint64 {
 
 // outcomeOf determines the outcome for a volume without the lost nodes. named is true if the admin
 // asked to force the volume even with an incomplete replica.
-func (n *Node) outcomeOf(s cluster.State, v *cluster.Volume, lost []uint64, named bool) (Outcome, error) {
+func (rc *Recovery) outcomeOf(s cluster.State, v *cluster.Volume, lost []uint64, named bool) (Outcome, error) {
 	o := Outcome{Volume: v.Name, Fate: Unhurt}
 	left := slices.DeleteFunc(slices.Concat(v.Replicas, v.Leaving), func(id uint64) bool {
 		m := s.Node(id)
 		return slices.Contains(lost, id) || m == nil || m.Lost != 0 || m.Witness
 	})
 	switch {
-	case n.majorityWithout(uint64(v.ID), v.Replicas, lost):
+	case rc.majorityWithout(uint64(v.ID), v.Replicas, lost):
 		return o, nil
 	case len(left) == 0:
-		o.Fate, o.Nodes = Gone, n.cluster.NodeNames(s.DataNodes(v.Replicas))
+		o.Fate, o.Nodes = Gone, rc.Cluster.NodeNames(s.DataNodes(v.Replicas))
 		return o, nil
-	case !slices.Contains(left, n.id):
-		o.Fate, o.Nodes = Elsewhere, n.cluster.NodeNames(left)
+	case !slices.Contains(left, rc.Self):
+		o.Fate, o.Nodes = Elsewhere, rc.Cluster.NodeNames(left)
 		return o, nil
 	}
-	reason, usable := n.incomplete(v)
+	reason, usable := rc.incomplete(v)
 	switch {
 	case reason == "" || named && usable:
-		o.Fate, o.Since, o.Restart = Forced, n.completeUntil(v.ID), n.imagesToRestart(s, v.ID, lost)
+		o.Fate, o.Since, o.Restart = Forced, rc.completeUntil(v.ID), rc.imagesToRestart(s, v.ID, lost)
 	case named:
-		return o, fmt.Errorf("volume %q cannot continue with the replica of node %s: %s; trinas rescue reads what is there, on the stopped node", v.Name, n.identity.Name, reason)
+		return o, fmt.Errorf("volume %q cannot continue with the replica of node %s: %s; trinas rescue reads what is there, on the stopped node", v.Name, rc.Name, reason)
 	default:
 		o.Fate, o.Reason = Incomplete, reason
 	}
@@ -208,12 +202,12 @@ func (n *Node) outcomeOf(s cluster.State, v *cluster.Volume, lost []uint64, name
 // completeUntil returns the time up to which this node's replica has all acknowledged changes, or
 // zero if that is unknown. It uses the time of the last applied change. Contact with a leader
 // proves nothing, because a replica that has a leader may lag by any amount.
-func (n *Node) completeUntil(id volume.ID) time.Time {
-	g := n.replicas.Get(uint64(id))
+func (rc *Recovery) completeUntil(id volume.ID) time.Time {
+	g := rc.Replicas.Get(uint64(id))
 	if g == nil {
 		return time.Time{}
 	}
-	if at := g.Volume.ChangedAt(); !at.After(n.opt.WallClock()) { // otherwise a clock was ahead
+	if at := g.Volume.ChangedAt(); !at.After(rc.WallClock()) { // otherwise a clock was ahead
 		return at
 	}
 	return time.Time{}
@@ -223,15 +217,15 @@ func (n *Node) completeUntil(id volume.ID) time.Time {
 // some point in time, or "" if it is one. usable reports whether the volume can be forced from the
 // replica anyway. Its files may then mix data from different times, and blocks with wrong checksums
 // cannot be read.
-func (n *Node) incomplete(v *cluster.Volume) (reason string, usable bool) {
-	if n.supervisor.IsRebuilding(v.ID) && !n.supervisor.Votes(v.ID) {
+func (rc *Recovery) incomplete(v *cluster.Volume) (reason string, usable bool) {
+	if rc.Supervisor.IsRebuilding(v.ID) && !rc.Supervisor.Votes(v.ID) {
 		return "it was being rebuilt from the others", false
 	}
-	failure := n.supervisor.FailureOf(v.ID)
+	failure := rc.Supervisor.FailureOf(v.ID)
 	if failure != nil && !errors.Is(failure, group.ErrOtherHistory) {
 		return "it is out of service: " + failure.Error(), false
 	}
-	g := n.replicas.Get(uint64(v.ID))
+	g := rc.Replicas.Get(uint64(v.ID))
 	if g == nil {
 		if failure == nil {
 			return "it is not there yet", false
@@ -245,7 +239,7 @@ func (n *Node) incomplete(v *cluster.Volume) (reason string, usable bool) {
 	if half, err := g.Volume.Unfinished(); half || err != nil {
 		return "it was resyncing, and its files mix old and new data", true
 	}
-	if !st.Votes(n.id) {
+	if !st.Votes(rc.Self) {
 		return "it had no vote yet, and may lack what was written long ago", true
 	}
 	return "", true
@@ -253,13 +247,13 @@ func (n *Node) incomplete(v *cluster.Volume) (reason string, usable bool) {
 
 // majorityWithout reports whether a group's members that are not lost form a majority. members is
 // used if this node is not part of the group and so does not know its configuration.
-func (n *Node) majorityWithout(group uint64, members, lost []uint64) bool {
-	if g := n.replicas.Get(group); g != nil {
+func (rc *Recovery) majorityWithout(group uint64, members, lost []uint64) bool {
+	if g := rc.Replicas.Get(group); g != nil {
 		if st, _ := g.Status(); len(st.Voters) > 0 {
 			// Without a live leader, count the witnesses as lost too. A witness that was able to
 			// help would already have elected a leader.
 			if leader := g.Leader(); leader == 0 || slices.Contains(lost, leader) {
-				lost = append(slices.DeleteFunc(slices.Clone(st.Voters), func(id uint64) bool { return !n.peers.IsWitness(id) }), lost...)
+				lost = append(slices.DeleteFunc(slices.Clone(st.Voters), func(id uint64) bool { return !rc.Peers.IsWitness(id) }), lost...)
 			}
 			return st.MajorityWithout(lost)
 		}

@@ -4,10 +4,30 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
+	"strings"
 
 	"trinas/replica/cluster"
 	"trinas/replica/volume"
 )
+
+// Export is a volume as the gateway offers it. It is an alias, so that the gateway can declare
+// the same type without importing this package.
+type Export = struct {
+	ID    volume.ID
+	Name  string
+	Rules []volume.Rule // must not be modified
+}
+
+// Exports lists the cluster's volumes by name.
+func (n *Node) Exports() []Export {
+	var out []Export
+	for _, v := range n.cluster.State().Volumes {
+		out = append(out, Export{ID: v.ID, Name: v.Name, Rules: v.Clients})
+	}
+	slices.SortFunc(out, func(a, b Export) int { return strings.Compare(a.Name, b.Name) })
+	return out
+}
 
 // Allow adds a rule to a volume's allow list, replacing any rule for the same client. The rule is
 // in effect on this node when Allow returns, and on the other nodes as soon as they apply it.

@@ -12,7 +12,7 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/group"
 	"trinas/replica/internal/quorum"
-
+	"trinas/replica/internal/status"
 	"trinas/replica/volume"
 )
 
@@ -106,7 +106,7 @@ func (n *Node) Unserved() (reasons []string) {
 func (n *Node) Unprotected(ctx context.Context) (reasons []string) {
 	s, reports := n.cluster.State(), n.peers.GatherOnce(ctx)
 	for _, v := range s.Volumes {
-		if n.replicas.Get(uint64(v.ID)) != nil && slices.ContainsFunc(v.Replicas, s.IsWitness) && !n.isUpToDate(v.ID, n.identity.Name, reports()) {
+		if n.replicas.Get(uint64(v.ID)) != nil && slices.ContainsFunc(v.Replicas, s.IsWitness) && !status.IsUpToDate(n.status(reports()), v.ID, n.identity.Name) {
 			reasons = append(reasons, fmt.Sprintf("the replica of volume %q is not UpToDate yet", v.Name))
 		}
 	}

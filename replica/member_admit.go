@@ -11,6 +11,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/addresses"
+	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/peers"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
@@ -140,7 +141,7 @@ func (n *Node) checkJoin(r joinRequest) error {
 	if s := n.cluster.State(); s.HadWitness() && !peers.Witnesses.AllowsJoin(&r.Offer) {
 		return fmt.Errorf("this node runs trinas %s, which knows no witness, and the cluster has or had one: upgrade it, then join again", orUnknown(r.Version))
 	}
-	if err := checkName("node", r.Name); err != nil {
+	if err := catalog.CheckName("node", r.Name); err != nil {
 		return err
 	}
 	if _, _, err := net.SplitHostPort(r.Address); err != nil {

@@ -9,6 +9,7 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/group"
 	"trinas/replica/internal/addresses"
+	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/datadir"
 	"trinas/replica/transport"
 )
@@ -17,7 +18,7 @@ import (
 // returns a token with which another node can join (see NewToken).
 func Init(opt Options, clusterName, nodeName string) (token string, err error) {
 	opt = opt.withDefaults()
-	if err := errors.Join(checkName("cluster", clusterName), checkName("node", nodeName)); err != nil {
+	if err := errors.Join(catalog.CheckName("cluster", clusterName), catalog.CheckName("node", nodeName)); err != nil {
 		return "", err
 	}
 	if err := datadir.CheckUnused(opt.Disk); err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/addresses"
+	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/peers"
 	"trinas/replica/transport"
@@ -63,7 +64,7 @@ const maxClockSkew = time.Minute
 // address until the node has caught up with the cluster.
 func Join(ctx context.Context, opt Options, nodeName, addr, token string) error {
 	opt = opt.withDefaults()
-	if err := checkName("node", nodeName); err != nil {
+	if err := catalog.CheckName("node", nodeName); err != nil {
 		return err
 	}
 	if err := datadir.CheckUnused(opt.Disk); err != nil {

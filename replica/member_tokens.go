@@ -30,3 +30,17 @@ func (n *Node) makeToken(ctx context.Context, node string, replaces uint64) (str
 	}
 	return text, nil
 }
+
+// ReplaceToken creates a token that lets one new node join within an hour as the replacement for
+// the named node. The new node takes over the old node's replicas, and its name if it asks for it.
+// The old node leaves the cluster.
+func (n *Node) ReplaceToken(ctx context.Context, name string) (string, error) {
+	_, m, err := n.cluster.CurrentNode(ctx, name)
+	if err != nil {
+		return "", err
+	}
+	if m.ID == n.id {
+		return "", fmt.Errorf("node %q is this one: ask another node to replace it", name)
+	}
+	return n.makeToken(ctx, "", m.ID)
+}

@@ -28,6 +28,7 @@ import (
 	"trinas/replica/internal/lastquorum"
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/peers"
+	"trinas/replica/internal/placement"
 	"trinas/replica/internal/readback"
 	"trinas/replica/internal/request"
 	"trinas/replica/internal/slowlog"
@@ -79,18 +80,14 @@ type Node struct {
 	// clusterLed is when the cluster group was last seen to have a leader, on the node's clock.
 	clusterLed atomic.Int64
 
-	// away records since when each node has been unreachable. Only maintain uses it.
-	away map[uint64]time.Duration
-	// missingReplicas holds the volumes that are missing a replica. Only maintain uses it.
-	missingReplicas map[volume.ID]*missingReplica
-	oneWayLinks     oneWayLinks
-	spreader        spreader
-	unreached       atomic.Bool // a peer cannot reach this node, so it should not lead
-	space           *diskspace.Monitor
-	opened          *volume.OpenObjectLimit
-	done            chan struct{} // closed when the node has stopped on its own
-	doneOnce        sync.Once
-	err             error
+	placement   *placement.Planner
+	oneWayLinks oneWayLinks
+	unreached   atomic.Bool // a peer cannot reach this node, so it should not lead
+	space       *diskspace.Monitor
+	opened      *volume.OpenObjectLimit
+	done        chan struct{} // closed when the node has stopped on its own
+	doneOnce    sync.Once
+	err         error
 }
 
 // Open starts the node in a data directory that init or join has created. It returns as soon as the
@@ -127,7 +124,6 @@ func openNode(opt Options) (*Node, error) {
 	n := &Node{
 		id: id.Node, identity: id, opt: opt, log: opt.Log.With("node", id.Name),
 		replicas:    &local.Table{},
-		away:        map[uint64]time.Duration{},
 		volumeSpace: knownSpace{by: map[volume.ID]volume.Space{}},
 
 		done:    make(chan struct{}),

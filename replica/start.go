@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
@@ -18,6 +19,7 @@ import (
 	"trinas/replica/internal/lastquorum"
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/peers"
+	"trinas/replica/internal/placement"
 	"trinas/replica/internal/readback"
 	"trinas/replica/internal/request"
 	"trinas/replica/internal/survive"
@@ -79,7 +81,11 @@ func (n *Node) openNetwork() error {
 		ReserveBytes: n.opt.ReserveBytes, SegmentBytes: n.opt.SegmentBytes, TableBytes: n.opt.TableBytes})
 	n.supervisor = local.New(local.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, WAL: n.wal,
 		OpenGroup: n.openGroup, VolumeOptions: n.volumeOptions, FollowPeers: n.followPeers, ReleaseBallast: n.space.ReleaseBallast,
-		LogTailLost: func(group uint64) { n.incarnations.LogTailLost(group) }, CheckRebuild: n.mayRebuild, Evicted: func() bool { return n.eviction.Evicted() }, Recovering: func() bool { return n.recovery.InProgress() }})
+		LogTailLost: func(group uint64) { n.incarnations.LogTailLost(group) },
+		CheckRebuild: func(ctx context.Context, v *cluster.Volume, failed, discard bool) error {
+			return n.placement.CheckRebuild(ctx, v, failed, discard)
+		},
+		Evicted: func() bool { return n.eviction.Evicted() }, Recovering: func() bool { return n.recovery.InProgress() }})
 	n.cluster.Changed = func() {
 		n.supervisor.Wake()
 		n.keys.Wake()
@@ -98,6 +104,8 @@ func (n *Node) openNetwork() error {
 		Do: n.Do, UnfitFor: n.unfitFor, UnlessCutOff: n.UnlessCutOff})
 	n.expiry = expiry.New(expiry.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, Images: n.images,
 		ClockIsWrong: func() bool { return n.peers.ClocksOff()[n.id] != 0 }})
+	n.placement = placement.New(placement.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net, Supervisor: n.supervisor,
+		ReplaceAfter: n.opt.ReplaceAfter, Status: n.status, Health: n.healthOf, LoadScore: n.loadScore, FreeBytes: n.space.AboveReserve})
 	n.links = peers.NewLinks(n.peers, n.net, n.opt.Heartbeat, n.opt.Election)
 	n.eviction = eviction.New(eviction.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, LastQuorum: n.lastQuorum, Net: n.net,
 		Next: func(to uint64, ms []transport.Message) bool { return n.net.Network.Send(to, ms) }, Stop: func(err error) { n.halt(err, func() {}) }})

@@ -104,3 +104,29 @@ func (n *Node) Depth(id volume.ID, file volume.FileID) int {
 	}
 	return 0
 }
+
+// Position is the Raft term and the applied index of a replica.
+type Position struct{ Term, Applied uint64 }
+
+// Position returns the position of this node's replica of a volume. ok is false if the node has no
+// replica of it in service. It is meant for tests: neither value decreases while the node runs, and
+// the term does not decrease across a restart either.
+func (n *Node) Position(vol volume.ID) (p Position, ok bool) {
+	g := n.replicas.OfVolume(vol)
+	if g == nil {
+		return p, false
+	}
+	return Position{Term: g.Term(), Applied: g.Applied()}, true
+}
+
+// Digest returns a checksum of the contents of this node's replica of a volume, including file
+// data. has is false if the node has no replica of it in service. It is meant for tests: the
+// replica applies no entries during the call.
+func (n *Node) Digest(vol volume.ID) (sum [32]byte, has bool, err error) {
+	g := n.replicas.OfVolume(vol)
+	if g == nil {
+		return sum, false, nil
+	}
+	sum, err = g.Volume.Digest(true)
+	return sum, true, err
+}

@@ -146,3 +146,17 @@ func (c *Catalog) Save() error {
 	_, err := c.Checkpoint(context.Background())
 	return err
 }
+
+// CheckName validates a volume or node name. It accepts only names that are safe in a path, a URL
+// and PVE's configuration.
+func CheckName(what, name string) error {
+	ok := len(name) > 0 && len(name) <= 63
+	for i, r := range name {
+		letter := r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9'
+		ok = ok && (letter || i > 0 && (r == '-' || r == '_' || r == '.'))
+	}
+	if !ok {
+		return fmt.Errorf("%s name %q: use 1 to 63 letters, digits, '-', '_' and '.', beginning with a letter or digit", what, name)
+	}
+	return nil
+}

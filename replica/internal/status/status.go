@@ -187,3 +187,8 @@ func (st *Status) namesOf(ids []uint64) (names []string) {
 	}
 	return names
 }
+
+// IsUpToDate reports whether a node's replica of a volume is UpToDate.
+func IsUpToDate(st Status, id volume.ID, node string) bool {
+	return st.volume(id).replicaOn(node).State == UpToDate
+}

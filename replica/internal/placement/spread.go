@@ -1,4 +1,4 @@
-package replica
+package placement
 
 import (
 	"time"
@@ -16,7 +16,7 @@ const (
 	busyEntries = 200
 )
 
-// spreader is used only by maintain.
+// spreader holds the previous measurement.
 type spreader struct {
 	at      time.Duration     // by the node's clock
 	applied map[uint64]uint64 // by group, at that time
@@ -24,18 +24,18 @@ type spreader struct {
 
 // spreadPrimaries hands one volume over to a node that leads at least two busy volumes fewer than this
 // one. Each such move makes the numbers more even, so the moves end.
-func (n *Node) spreadPrimaries() {
-	s, now := &n.spreader, n.opt.Clock()
+func (p *Planner) spreadPrimaries() {
+	s, now := &p.spreader, p.Clock()
 	if now-s.at < spreadEvery {
 		return
 	}
 	applied, led := map[uint64]uint64{}, map[uint64]int{}
 	var movable []*local.Replica
-	for _, v := range n.cluster.State().Volumes {
-		g := n.replicas.Get(uint64(v.ID))
+	for _, v := range p.Cluster.State().Volumes {
+		g := p.Replicas.Get(uint64(v.ID))
 		if g == nil { // it may be busy, and any of its replicas may lead it
 			for _, node := range v.Replicas {
-				if node != n.id {
+				if node != p.Self {
 					led[node]++
 				}
 			}
@@ -52,6 +52,6 @@ func (n *Node) spreadPrimaries() {
 	s.at, s.applied = now, applied
 	if len(movable) > 0 {
 		// The choice varies, because the other nodes may have no replica of some volumes.
-		movable[int(now/spreadEvery)%len(movable)].Spread(func(node uint64) bool { return led[node]+2 <= led[n.id] })
+		movable[int(now/spreadEvery)%len(movable)].Spread(func(node uint64) bool { return led[node]+2 <= led[p.Self] })
 	}
 }

@@ -1,4 +1,4 @@
-package replica
+package placement
 
 import (
 	"context"
@@ -12,18 +12,18 @@ import (
 	"trinas/replica/volume"
 )
 
-// A volume is missing a replica if one left the group to be rebuilt (placement_rebuild.go) and its
+// A volume is missing a replica if one left the group to be rebuilt (local/rebuild.go) and its
 // node was lost before it rejoined. The cluster leader then adds a replica on a healthy node that
 // has none. It does so promptly if no member can still be rebuilding the replica, and after
-// Options.ReplaceAfter if a member that may be rebuilding it is unreachable. A node that returns
+// Config.ReplaceAfter if a member that may be rebuilding it is unreachable. A node that returns
 // too late finds that it was replaced, and removes its data. A wrong decision costs at most an
 // unnecessary copy, because a volume that has its full number of replicas again gets no more.
 const (
-	// lackEvery is how often the nodes are asked whether they are rebuilding the replica.
-	lackEvery = time.Second
-	// lackGrace is how long no node must have been rebuilding it. A node that has just started does
+	// askEvery is how often the nodes are asked whether they are rebuilding the replica.
+	askEvery = time.Second
+	// rebuildGrace is how long no node must have been rebuilding it. A node that has just started does
 	// not know of its own rebuild yet.
-	lackGrace = 5 * time.Second
+	rebuildGrace = 5 * time.Second
 )
 
 // missingReplica is the cluster leader's state for a volume that is missing a replica.
@@ -34,9 +34,8 @@ type missingReplica struct {
 }
 
 // repairUnderReplicatedVolumes restores the replica count of under-replicated volumes. It runs on the cluster leader.
-// Only maintain may call it.
-func (n *Node) repairUnderReplicatedVolumes(ctx context.Context, s cluster.State) {
-	now := n.opt.Clock()
+func (p *Planner) repairUnderReplicatedVolumes(ctx context.Context, s cluster.State) {
+	now := p.Clock()
 	lacking := map[volume.ID]*missingReplica{}
 	var due []*cluster.Volume
 	for i := range s.Volumes {
@@ -44,74 +43,74 @@ func (n *Node) repairUnderReplicatedVolumes(ctx context.Context, s cluster.State
 		if !v.UnderReplicated() || len(v.Leaving) > 0 {
 			continue
 		}
-		l := n.missingReplicas[v.ID]
+		l := p.missingReplicas[v.ID]
 		if l == nil {
-			l = &missingReplica{looked: now - lackEvery, since: now}
+			l = &missingReplica{looked: now - askEvery, since: now}
 		}
 		lacking[v.ID] = l
-		if now-l.looked >= lackEvery {
+		if now-l.looked >= askEvery {
 			l.looked = now
 			due = append(due, v)
 		}
 	}
-	n.missingReplicas = lacking
+	p.missingReplicas = lacking
 	if len(due) == 0 {
 		return
 	}
-	fresh := n.peers.Gather(ctx)
+	fresh := p.Peers.Gather(ctx)
 	for _, v := range due {
-		n.repairUnderReplicatedVolume(ctx, s, v, fresh)
+		p.repairUnderReplicatedVolume(ctx, s, v, fresh)
 	}
 }
 
-func (n *Node) repairUnderReplicatedVolume(ctx context.Context, s cluster.State, v *cluster.Volume, fresh map[uint64]status.Report) {
-	l, now := n.missingReplicas[v.ID], n.opt.Clock()
-	busy, away := n.rebuildActivity(s, v, fresh)
+func (p *Planner) repairUnderReplicatedVolume(ctx context.Context, s cluster.State, v *cluster.Volume, fresh map[uint64]status.Report) {
+	l, now := p.missingReplicas[v.ID], p.Clock()
+	busy, away := p.rebuildActivity(s, v, fresh)
 	if busy {
 		l.since, l.told = now, ""
 		return
 	}
-	if now-l.since < lackGrace {
+	if now-l.since < rebuildGrace {
 		return
 	}
 	for _, id := range away {
-		if since, noted := n.away[id]; !noted || n.opt.ReplaceAfter <= 0 || now-since < n.opt.ReplaceAfter {
-			n.logMissingReplica(v, l, "start node "+strings.Join(n.cluster.NodeNames(away), ", ")+
+		if since, noted := p.away[id]; !noted || p.ReplaceAfter <= 0 || now-since < p.ReplaceAfter {
+			p.logMissingReplica(v, l, "start node "+strings.Join(p.Cluster.NodeNames(away), ", ")+
 				", which is unreachable and may be rebuilding it, or rebuild it on another node: trinas volume rebuild "+v.Name+" NODE")
 			return
 		}
 	}
-	fit := n.eligibleNodes(s, v)
+	fit := p.eligibleNodes(s, v)
 	if len(fit) == 0 {
-		n.logMissingReplica(v, l, "join another node, which then gets it (trinas token): every healthy node with enough space already has a replica")
+		p.logMissingReplica(v, l, "join another node, which then gets it (trinas token): every healthy node with enough space already has a replica")
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, catalog.Timeout)
 	defer cancel()
-	errno, err := n.resize(ctx, v, append(slices.Clone(v.Replicas), fit[0]))
+	errno, err := p.resize(ctx, v, append(slices.Clone(v.Replicas), fit[0]))
 	if err != nil || errno != volume.OK {
-		n.log.Debug("cannot give a volume the replica that it lacks; retrying", "volume", v.Name, "errno", errno, "err", err)
+		p.Log.Debug("cannot give a volume the replica that it lacks; retrying", "volume", v.Name, "errno", errno, "err", err)
 		return
 	}
-	n.log.Info("a missing replica is being created on another node", "event", "replica-added", "volume", v.Name, "to", n.cluster.NodeName(fit[0]))
+	p.Log.Info("a missing replica is being created on another node", "event", "replica-added", "volume", v.Name, "to", p.Cluster.NodeName(fit[0]))
 }
 
 // rebuildActivity checks whether a rebuild of the missing replica of v may be in progress. busy is true if a
 // member is rebuilding it, or is connected but has not answered and so may be. away lists the
 // unreachable members that once held a replica of v.
-func (n *Node) rebuildActivity(s cluster.State, v *cluster.Volume, fresh map[uint64]status.Report) (busy bool, away []uint64) {
+func (p *Planner) rebuildActivity(s cluster.State, v *cluster.Volume, fresh map[uint64]status.Report) (busy bool, away []uint64) {
 	for _, m := range s.Seated() {
 		if slices.Contains(v.Replicas, m.ID) || m.Witness {
 			continue
 		}
-		if m.ID == n.id {
-			busy = busy || n.supervisor.IsRebuilding(v.ID)
+		if m.ID == p.Self {
+			busy = busy || p.Supervisor.IsRebuilding(v.ID)
 			continue
 		}
 		r, answered := fresh[m.ID]
 		_, failed := r.Failed[v.ID]
 		switch kept := slices.Contains(v.Founders, m.ID) || slices.Contains(v.Joined, m.ID); {
-		case failed || n.net.Connected(m.ID) && !answered:
+		case failed || p.Net.Connected(m.ID) && !answered:
 			busy = true
 		case !answered && kept:
 			away = append(away, m.ID)
@@ -122,23 +121,23 @@ func (n *Node) rebuildActivity(s cluster.State, v *cluster.Volume, fresh map[uin
 
 // eligibleNodes returns the nodes that are healthy enough for an additional replica of v and have free space
 // for it, best first.
-func (n *Node) eligibleNodes(s cluster.State, v *cluster.Volume) []uint64 {
-	need := n.usedBytes(v.ID)
-	return slices.DeleteFunc(n.placementCandidates(s, v, 0), func(id uint64) bool {
-		room, known := n.freeSpaceOn(id)
-		health, _ := n.healthOf(s.Node(id))
-		return health == Unfit || known && room <= need && !s.IsWitness(id)
+func (p *Planner) eligibleNodes(s cluster.State, v *cluster.Volume) []uint64 {
+	need := p.usedBytes(v.ID)
+	return slices.DeleteFunc(p.candidates(s, v, 0), func(id uint64) bool {
+		free, known := p.freeSpaceOn(id)
+		health, _ := p.Health(s.Node(id))
+		return health == status.Unfit || known && free <= need && !s.IsWitness(id)
 	})
 }
 
 // logMissingReplica logs that a volume is missing a replica, once each time the advice in next changes. If
 // ReplaceAfter is 0, nothing happens automatically while a node that may be rebuilding the replica
 // is unreachable. The log line (replica-missing) then gives the command to run.
-func (n *Node) logMissingReplica(v *cluster.Volume, l *missingReplica, next string) {
+func (p *Planner) logMissingReplica(v *cluster.Volume, l *missingReplica, next string) {
 	if l.told == next {
 		return
 	}
 	l.told = next
-	n.log.Warn("a volume lacks a replica", "event", "replica-missing", "volume", v.Name,
-		"replicas", strings.Join(n.cluster.NodeNames(v.Replicas), ","), "next", next)
+	p.Log.Warn("a volume lacks a replica", "event", "replica-missing", "volume", v.Name,
+		"replicas", strings.Join(p.Cluster.NodeNames(v.Replicas), ","), "next", next)
 }

@@ -1,4 +1,4 @@
-package replica
+package placement
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/env"
 	"trinas/replica/internal/status"
 	"trinas/replica/volume"
 )
@@ -30,18 +31,15 @@ func checkReplicas(s *cluster.State, name string, count int) error {
 	return nil
 }
 
-// SetReplicas changes a volume to count data replicas. A count of 2 means two data replicas and the
-// witness. It returns once the change is committed to the cluster log. The change is complete when
-// VolumeStatus shows that many UpToDate replicas and no leaving node. An error explains what
-// prevents the change.
-func (n *Node) SetReplicas(ctx context.Context, name string, count int) error {
-	if n.IsWitness() {
-		return ErrWitness
+// SetReplicas changes a volume to count data replicas. See replica.Node.SetReplicas.
+func (p *Planner) SetReplicas(ctx context.Context, name string, count int) error {
+	if p.Witness {
+		return env.ErrWitness
 	}
 	if count == 0 {
 		count = cluster.ReplicasPerVolume
 	}
-	s, v, err := n.cluster.CurrentVolume(ctx, name)
+	s, v, err := p.Cluster.CurrentVolume(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -49,30 +47,30 @@ func (n *Node) SetReplicas(ctx context.Context, name string, count int) error {
 		return err
 	}
 	replicas := s.DataNodes(v.Replicas)
-	switch reports := n.peers.Gather(ctx); {
+	switch reports := p.Peers.Gather(ctx); {
 	case len(v.Leaving) > 0:
-		return fmt.Errorf("volume %q is moving, away from %s: wait until trinas status shows it UpToDate", name, strings.Join(n.cluster.NodeNames(v.Leaving), ", "))
+		return fmt.Errorf("volume %q is moving, away from %s: wait until trinas status shows it UpToDate", name, strings.Join(p.Cluster.NodeNames(v.Leaving), ", "))
 	case v.IsRebuilding():
 		return fmt.Errorf("volume %q lacks a replica, which is being rebuilt: wait until trinas status shows it UpToDate", name)
 	case count > len(replicas):
-		replicas = append(replicas, n.newcomers(s, v, reports)...)
+		replicas = append(replicas, p.newcomers(s, v, reports)...)
 		if len(replicas) < count {
 			return fmt.Errorf("volume %q needs %d more nodes that are healthy and have space for it: join more nodes (trinas token), or repair the existing ones (trinas status)",
 				name, count-len(replicas))
 		}
 	case count < len(replicas):
-		if replicas = s.DataNodes(n.upToDate(v, reports)); len(replicas) < count {
+		if replicas = s.DataNodes(p.upToDate(v, reports)); len(replicas) < count {
 			return fmt.Errorf("volume %q has %d replicas that are UpToDate, and %d are to stay: bring the others up first (trinas status)", name, len(replicas), count)
 		}
 	}
 	if replicas = replicas[:count]; count == witnessed {
 		w := s.Witness()
-		if !n.net.Connected(w.ID) {
+		if !p.Net.Connected(w.ID) {
 			return fmt.Errorf("volume %q needs the witness, %s, which is not connected: start it first", name, w.Name)
 		}
 		replicas = append(replicas, w.ID)
 	}
-	errno, err := n.resize(ctx, v, replicas)
+	errno, err := p.resize(ctx, v, replicas)
 	if err != nil {
 		return fmt.Errorf("change the replicas of volume %q: %w", name, err)
 	}
@@ -82,31 +80,31 @@ func (n *Node) SetReplicas(ctx context.Context, name string, count int) error {
 	return nil
 }
 
-func (n *Node) resize(ctx context.Context, v *cluster.Volume, replicas []uint64) (volume.Errno, error) {
+func (p *Planner) resize(ctx context.Context, v *cluster.Volume, replicas []uint64) (volume.Errno, error) {
 	if slices.Equal(replicas, v.Replicas) && !v.Bereft {
 		return volume.OK, nil
 	}
-	_, errno, err := n.cluster.Propose(ctx, cluster.Command{Do: cluster.PlaceVolume, Volume: &cluster.Volume{ID: v.ID, Replicas: replicas}, From: v.Replicas})
+	_, errno, err := p.Cluster.Propose(ctx, cluster.Command{Do: cluster.PlaceVolume, Volume: &cluster.Volume{ID: v.ID, Replicas: replicas}, From: v.Replicas})
 	return errno, err
 }
 
 // newcomers returns the nodes that are fit to hold an additional replica of v and have no remains
 // of an earlier one, best first.
-func (n *Node) newcomers(s cluster.State, v *cluster.Volume, reports map[uint64]status.Report) []uint64 {
-	return slices.DeleteFunc(n.eligibleNodes(s, v), func(id uint64) bool { return !n.cleared(id, v.ID, reports) })
+func (p *Planner) newcomers(s cluster.State, v *cluster.Volume, reports map[uint64]status.Report) []uint64 {
+	return slices.DeleteFunc(p.eligibleNodes(s, v), func(id uint64) bool { return !p.cleared(id, v.ID, reports) })
 }
 
 // upToDate returns the nodes whose replica of v is UpToDate, with the leader first.
-func (n *Node) upToDate(v *cluster.Volume, reports map[uint64]status.Report) (ids []uint64) {
-	for _, vs := range n.status(reports).Volumes {
+func (p *Planner) upToDate(v *cluster.Volume, reports map[uint64]status.Report) (ids []uint64) {
+	for _, vs := range p.Status(reports).Volumes {
 		if vs.ID != v.ID {
 			continue
 		}
 		for _, id := range v.Replicas {
-			switch name := n.cluster.NodeName(id); {
+			switch name := p.Cluster.NodeName(id); {
 			case name == vs.Primary:
 				ids = slices.Insert(ids, 0, id)
-			case slices.ContainsFunc(vs.Replicas, func(r ReplicaStatus) bool { return r.Node == name && r.State == UpToDate }):
+			case slices.ContainsFunc(vs.Replicas, func(r status.ReplicaStatus) bool { return r.Node == name && r.State == status.UpToDate }):
 				ids = append(ids, id)
 			}
 		}
@@ -115,29 +113,29 @@ func (n *Node) upToDate(v *cluster.Volume, reports map[uint64]status.Report) (id
 }
 
 // replicateSingleCopyVolumes adds replicas to the volumes that have only one because the cluster had too few
-// nodes. It runs on the cluster leader. Only maintain may call it.
-func (n *Node) replicateSingleCopyVolumes(ctx context.Context, s cluster.State) {
+// nodes. It runs on the cluster leader.
+func (p *Planner) replicateSingleCopyVolumes(ctx context.Context, s cluster.State) {
 	ctx, cancel := context.WithTimeout(ctx, catalog.Timeout)
 	defer cancel()
-	reports := n.peers.GatherOnce(ctx)
+	reports := p.Peers.GatherOnce(ctx)
 	var last []uint64 // the witness, in case there is no third data node
-	if w := s.Witness(); w != nil && n.net.Connected(w.ID) {
+	if w := s.Witness(); w != nil && p.Net.Connected(w.ID) {
 		last = append(last, w.ID)
 	}
 	for i := range s.Volumes {
 		v := &s.Volumes[i]
-		if !v.Grows || len(v.Replicas) > 1 || len(v.Leaving) > 0 || len(n.eligibleNodes(s, v))+len(last) < cluster.ReplicasPerVolume-1 {
+		if !v.Grows || len(v.Replicas) > 1 || len(v.Leaving) > 0 || len(p.eligibleNodes(s, v))+len(last) < cluster.ReplicasPerVolume-1 {
 			continue
 		}
-		replicas := slices.Concat(v.Replicas, n.newcomers(s, v, reports()), last)
+		replicas := slices.Concat(v.Replicas, p.newcomers(s, v, reports()), last)
 		if len(replicas) < cluster.ReplicasPerVolume {
 			continue
 		}
 		replicas = replicas[:cluster.ReplicasPerVolume]
-		if errno, err := n.resize(ctx, v, replicas); err != nil || errno != volume.OK {
-			n.log.Debug("cannot give a volume more replicas; retrying", "volume", v.Name, "errno", errno, "err", err)
+		if errno, err := p.resize(ctx, v, replicas); err != nil || errno != volume.OK {
+			p.Log.Debug("cannot give a volume more replicas; retrying", "volume", v.Name, "errno", errno, "err", err)
 			return
 		}
-		n.log.Info("a volume gets more replicas", "event", "volume-grows", "volume", v.Name, "to", strings.Join(n.cluster.NodeNames(replicas), ","))
+		p.Log.Info("a volume gets more replicas", "event", "volume-grows", "volume", v.Name, "to", strings.Join(p.Cluster.NodeNames(replicas), ","))
 	}
 }

@@ -1,0 +1,128 @@
+package placement
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"trinas/replica/cluster"
+	"trinas/replica/internal/quorum"
+	"trinas/replica/internal/status"
+	"trinas/replica/volume"
+)
+
+// choose returns the best node to take over the replica of v on node from, or 0 if there is none.
+func (p *Planner) choose(s cluster.State, v *cluster.Volume, from uint64, reports func() map[uint64]status.Report) uint64 {
+	for _, id := range p.candidates(s, v, from) {
+		if p.cleared(id, v.ID, reports()) {
+			return id
+		}
+	}
+	return 0
+}
+
+// cleared reports whether a node that is not a replica of a volume has removed the remains of any
+// failed replica of it. A node with such remains could not distinguish a new assignment from its
+// old one, and the move to that node would never finish.
+func (p *Planner) cleared(id uint64, v volume.ID, reports map[uint64]status.Report) bool {
+	if id == p.Self {
+		return p.Supervisor.FailureOf(v) == nil
+	}
+	r, answered := reports[id]
+	_, failed := r.Failed[v]
+	return answered && !failed
+}
+
+// candidates returns the nodes that could take over the replica of v on node from, or hold
+// an additional replica if from is 0. The best node comes first and the witness last. A node that
+// is leaving the volume is a candidate too: it would keep its own replica.
+func (p *Planner) candidates(s cluster.State, v *cluster.Volume, from uint64) []uint64 {
+	ids := p.rank(s, p.usedBytes(v.ID))
+	if w := s.Witness(); w != nil && s.TakesWitness(quorum.Without(v.Replicas, from)) {
+		ids = append(ids, w.ID)
+	}
+	return slices.DeleteFunc(ids, func(id uint64) bool {
+		m := s.Node(id)
+		return m.Leaving || m.Pending != 0 || slices.Contains(v.Replicas, id) ||
+			id != p.Self && !p.Net.Connected(id)
+	})
+}
+
+// usedBytes returns the space that a volume uses, according to this node's cached status.
+func (p *Planner) usedBytes(id volume.ID) uint64 {
+	known := p.Status(nil).Volumes
+	if i := slices.IndexFunc(known, func(k status.VolumeStatus) bool { return k.ID == id }); i >= 0 {
+		return known[i].UsedBytes
+	}
+	return 0
+}
+
+// freeSpaceSteps is the granularity at which free space is compared: eighths of the largest free space
+// of any node. Nodes with about the same free space are ranked by their load.
+const freeSpaceSteps = 8
+
+// rank orders the data nodes by preference for a new replica of need bytes. The criteria are, in
+// this order:
+//   - enough free space for the replica;
+//   - more free space, in eighths (freeSpaceSteps);
+//   - fewer replicas;
+//   - a lower loadScore, which reflects health and activity;
+//   - this node, because the admin is working on it, and then connected nodes.
+//
+// A node that has not reported its free space, such as one of an older version, is assumed to have
+// the most.
+func (p *Planner) rank(s cluster.State, need uint64) []uint64 {
+	load := map[uint64]int{}
+	for _, v := range s.Volumes {
+		for _, id := range v.Replicas {
+			load[id]++
+		}
+	}
+	away := func(id uint64) int {
+		switch {
+		case id == p.Self:
+			return 0
+		case p.Net.Connected(id):
+			return 1
+		}
+		return 2
+	}
+	ids := make([]uint64, 0, len(s.Nodes))
+	free, most := map[uint64]uint64{}, uint64(1)
+	for _, m := range s.Seated() {
+		if m.Witness {
+			continue
+		}
+		ids = append(ids, m.ID)
+		var known bool
+		if free[m.ID], known = p.freeSpaceOn(m.ID); known {
+			most = max(most, free[m.ID])
+		} else {
+			free[m.ID] = math.MaxUint64
+		}
+	}
+	full := func(id uint64) int {
+		switch f := free[id]; {
+		case f <= need:
+			return 2 * freeSpaceSteps
+		case f >= most:
+			return 0
+		default:
+			return freeSpaceSteps - int(f/(most/freeSpaceSteps+1))
+		}
+	}
+	slices.SortStableFunc(ids, func(a, b uint64) int {
+		return cmp.Or(full(a)-full(b), load[a]-load[b], p.LoadScore(a)-p.LoadScore(b), away(a)-away(b))
+	})
+	return ids
+}
+
+// freeSpaceOn returns the free space of a node's data directory beyond its reserve, as the node last
+// reported it.
+func (p *Planner) freeSpaceOn(id uint64) (bytes uint64, known bool) {
+	if id == p.Self {
+		return p.FreeBytes(), true
+	}
+	r, ok := p.Peers.Recent(id)
+	return r.RoomBytes, ok && r.RoomBytes > 0
+}

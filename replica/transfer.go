@@ -1,0 +1,108 @@
+package replica
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"trinas/replica/cluster"
+	"trinas/replica/group"
+	"trinas/replica/internal/link"
+)
+
+// transferPatience is longer than a replica needs to catch up after a restart, and longer than a
+// repaired link needs to count as good.
+const transferPatience = link.StableAfter + 5*time.Second
+
+// resyncPatience is longer than the primary needs to learn that a replica has finished its resync.
+const resyncPatience = time.Second
+
+// Transfer makes node the primary of a volume. If node is "", the primary chooses the most
+// up-to-date replica. Transfer returns once the primary has changed. It fails after resyncPatience
+// if the target is resyncing, and after transferPatience if it cannot take over for another reason.
+// Writes continue during the transfer.
+func (n *Node) Transfer(ctx context.Context, name, node string) error {
+	v, err := n.cluster.FindVolume(ctx, name)
+	if err != nil {
+		return err
+	}
+	s := n.cluster.State()
+	if n.IsWitness() {
+		return ErrWitness
+	}
+	var to uint64
+	if node != "" {
+		// Only a refusal needs the current state, and so a majority of the cluster.
+		if !slices.Contains(n.cluster.NodeNames(v.Replicas), node) {
+			if s, v, err = n.cluster.CurrentVolume(ctx, name); err != nil {
+				return err
+			}
+		}
+		i := slices.IndexFunc(s.Nodes, func(m cluster.Member) bool { return m.Name == node })
+		if i < 0 {
+			return fmt.Errorf("no node is named %q (see trinas status)", node)
+		}
+		to = s.Nodes[i].ID
+		if !slices.Contains(v.Replicas, to) {
+			return fmt.Errorf("node %q has no replica of volume %q", node, name)
+		}
+		if s.IsWitness(to) {
+			return fmt.Errorf("node %q is a witness, which has no data and cannot be a primary: name another one", node)
+		}
+	}
+	for try, began := 0, time.Now(); ; try++ {
+		primary := n.primaryOf(ctx, v)
+		var err error
+		switch {
+		case to != 0 && primary == to:
+			return nil
+		case primary == n.id:
+			err = n.replicas.Get(uint64(v.ID)).HandOver(ctx, to)
+		case primary != 0:
+			_, err = n.net.Call(ctx, primary, group.TransferCall(uint64(v.ID), to))
+		default:
+			err = group.ErrNotPrimary
+		}
+		if err == nil && to == 0 {
+			return nil
+		}
+		reason, patience := refusalIn(err), transferPatience
+		if reason == group.ErrResyncing.Error() {
+			patience = resyncPatience
+		}
+		if reason != "" && time.Since(began) >= patience {
+			return fmt.Errorf("node %q cannot become the primary of volume %q: %s; try again when trinas health reports no problem with it",
+				node, name, reason)
+		}
+		if err := n.env.Pause(ctx, try); err != nil {
+			return fmt.Errorf("make %q the primary of volume %q: %w", node, name, err)
+		}
+	}
+}
+
+// refusalIn returns the reason why a leader refused a leadership transfer, or "" if err is not a
+// refusal. It matches on the message, because errors from other nodes arrive only as text.
+func refusalIn(err error) string {
+	if err == nil {
+		return ""
+	}
+	_, reason, _ := strings.Cut(err.Error(), group.ErrRefused.Error()+": ")
+	return reason
+}
+
+// primaryOf returns the leader of a volume according to the local replica or, without one, the
+// other nodes' reports. It returns 0 if no leader is known.
+func (n *Node) primaryOf(ctx context.Context, v *cluster.Volume) uint64 {
+	if g := n.replicas.Get(uint64(v.ID)); g != nil {
+		return g.Leader()
+	}
+	known, _ := n.mergeVolumeReports(n.ownReport(), n.peers.Gather(ctx))
+	for _, s := range known {
+		if s.ID == v.ID {
+			return s.primary
+		}
+	}
+	return 0
+}

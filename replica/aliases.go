@@ -9,6 +9,7 @@ import (
 	"trinas/replica/internal/images"
 	"trinas/replica/internal/keys"
 	"trinas/replica/internal/link"
+	"trinas/replica/internal/membership"
 	"trinas/replica/internal/status"
 	"trinas/replica/internal/survive"
 )
@@ -130,3 +131,6 @@ const (
 	Elsewhere  = survive.Elsewhere
 	Gone       = survive.Gone
 )
+
+// JoinSettings are the choices of a member that a joining node inherits.
+type JoinSettings = membership.JoinSettings

@@ -22,7 +22,7 @@ func (n *Node) maintain() {
 		}
 		n.space.Watch()
 		swept = swept || n.supervisor.Sweep(ctx)
-		n.admitMembers(ctx)
+		n.membership.Step(ctx)
 		n.addresses.Propose(ctx)
 		n.checkOneWayLinks(ctx)
 		n.peers.PingIdle(ctx)

@@ -27,6 +27,7 @@ import (
 	"trinas/replica/internal/keys"
 	"trinas/replica/internal/lastquorum"
 	"trinas/replica/internal/local"
+	"trinas/replica/internal/membership"
 	"trinas/replica/internal/peers"
 	"trinas/replica/internal/placement"
 	"trinas/replica/internal/readback"
@@ -81,6 +82,7 @@ type Node struct {
 	clusterLed atomic.Int64
 
 	placement   *placement.Planner
+	membership  *membership.Registry
 	oneWayLinks oneWayLinks
 	unreached   atomic.Bool // a peer cannot reach this node, so it should not lead
 	space       *diskspace.Monitor

@@ -258,6 +258,9 @@ func (o Options) withDefaults() Options {
 	if o.RequestJoin == nil {
 		o.RequestJoin = transport.RequestJoin
 	}
+	if o.Settings == nil {
+		o.Settings = func(*Node) (JoinSettings, error) { return JoinSettings{}, nil }
+	}
 	if o.Reach == nil {
 		o.Reach = dialOnce
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
@@ -18,6 +19,7 @@ import (
 	"trinas/replica/internal/keys"
 	"trinas/replica/internal/lastquorum"
 	"trinas/replica/internal/local"
+	"trinas/replica/internal/membership"
 	"trinas/replica/internal/peers"
 	"trinas/replica/internal/placement"
 	"trinas/replica/internal/readback"
@@ -106,6 +108,8 @@ func (n *Node) openNetwork() error {
 		ClockIsWrong: func() bool { return n.peers.ClocksOff()[n.id] != 0 }})
 	n.placement = placement.New(placement.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net, Supervisor: n.supervisor,
 		ReplaceAfter: n.opt.ReplaceAfter, Status: n.status, Health: n.healthOf, LoadScore: n.loadScore, FreeBytes: n.space.AboveReserve})
+	n.membership = &membership.Registry{Config: membership.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
+		Version: n.opt.Version, Identity: n.keys.Identity, Reach: n.opt.Reach, Settings: func() (JoinSettings, error) { return n.opt.Settings(n) }}}
 	n.links = peers.NewLinks(n.peers, n.net, n.opt.Heartbeat, n.opt.Election)
 	n.eviction = eviction.New(eviction.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, LastQuorum: n.lastQuorum, Net: n.net,
 		Next: func(to uint64, ms []transport.Message) bool { return n.net.Network.Send(to, ms) }, Stop: func(err error) { n.halt(err, func() {}) }})
@@ -128,14 +132,14 @@ func (n *Node) openNetwork() error {
 
 func (n *Node) connect() (Network, error) {
 	if n.opt.Network != nil {
-		net, err := n.opt.Network(n.id, n, n.admit)
+		net, err := n.opt.Network(n.id, n, n.membership.Admit)
 		if err == nil {
 			err = net.SetIdentity(n.keys.Identity().Transport())
 		}
 		return net, err
 	}
 	return transport.Listen(transport.Options{Listen: n.opt.Listen, Listener: n.opt.Listener, Self: n.id,
-		Identity: n.keys.Identity().Transport(), Handler: n, Log: n.log, Join: n.admit,
+		Identity: n.keys.Identity().Transport(), Handler: n, Log: n.log, Join: n.membership.Admit,
 		QueueBytes: int(n.opt.QueueBytes), AnsweringBytes: int(n.opt.AnsweringBytes)})
 }
 
@@ -163,4 +167,14 @@ type network struct {
 
 func (net *network) Send(to uint64, ms []transport.Message) (dropped bool) {
 	return net.incarnations.Send(to, ms)
+}
+
+// dialOnce checks that a joining node is reachable by opening and closing a TCP connection.
+func dialOnce(ctx context.Context, addr string) error {
+	var dialer net.Dialer
+	c, err := dialer.DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return err
+	}
+	return c.Close()
 }

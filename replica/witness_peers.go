@@ -4,12 +4,9 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"slices"
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/call"
-	"trinas/replica/internal/peers"
-	"trinas/replica/internal/quorum"
 )
 
 // This file implements how data nodes deal with a witness. A witness may run in a less secure
@@ -73,39 +70,6 @@ func (n *Node) answerState(ctx context.Context, req, reply []byte) ([]byte, erro
 		data, err = json.Marshal(stateTold{At: stateVersion{term, index}, State: data})
 	}
 	return append(reply, data...), err
-}
-
-// checkWitness refuses a witness's join request if the witness would be harmful or useless. hash
-// identifies the join token.
-func (n *Node) checkWitness(ctx context.Context, hash string) error {
-	s := n.cluster.State()
-	var replaces uint64
-	if t := s.Token(hash); t != nil {
-		replaces = t.Replaces
-	}
-	if w := s.Witness(); w != nil && w.ID != replaces {
-		return fmt.Errorf("the cluster has a witness, %s, and a second one adds nothing: to take its place, join by the line that trinas node replace %s prints", w.Name, w.Name)
-	}
-	for i := range s.Volumes {
-		if v := &s.Volumes[i]; slices.Contains(v.Replicas, replaces) && !s.IsWitness(replaces) && !s.TakesWitness(quorum.Without(v.Replicas, replaces)) {
-			return fmt.Errorf("a witness cannot take the place of node %s in volume %q, because a witness needs exactly two nodes with data: join without --witness",
-				n.cluster.NodeName(replaces), v.Name)
-		}
-	}
-	if s.HadWitness() {
-		return nil
-	}
-	reports := n.peers.Gather(ctx)
-	for _, m := range s.Seated() {
-		switch r, answers := reports[m.ID]; {
-		case answers && !peers.Witnesses.ShownBy(m.ID, r):
-			return peers.Witnesses.MissingOn(m.Name)
-		case !answers && m.ID != n.id && m.ID != replaces && m.Lost == 0:
-			return fmt.Errorf("node %s does not answer, and may be of a version that knows no witness: start it, or have the witness take its place "+
-				"(trinas node replace %s)", m.Name, m.Name)
-		}
-	}
-	return nil
 }
 
 // soleUpToDateNode returns the other node that, according to the witness position, is the only one with a

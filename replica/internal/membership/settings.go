@@ -1,4 +1,4 @@
-package replica
+package membership
 
 import (
 	"context"
@@ -26,10 +26,8 @@ type JoinSettings struct {
 	OwnDisk bool   `json:"own_disk,omitempty"` // DataDir is not on the member's root file system
 }
 
-// AskSettings asks the member at addr for its settings, before Join. It needs no disk. A member
-// whose version predates the request has none. Errors are those that Join would return.
-func AskSettings(ctx context.Context, opt Options, nodeName, addr, token string) (JoinSettings, error) {
-	opt = opt.withDefaults()
+// AskSettings asks the member at addr for its settings, before Join. See replica.AskSettings.
+func AskSettings(ctx context.Context, opt Setup, nodeName, addr, token string) (JoinSettings, error) {
 	secret, fingerprint, err := splitToken(token)
 	if err != nil {
 		return JoinSettings{}, err
@@ -54,19 +52,13 @@ func AskSettings(ctx context.Context, opt Options, nodeName, addr, token string)
 }
 
 // answerSettings answers AskSettings for the holder of a valid token.
-func (n *Node) answerSettings(ctx context.Context, hash, name string) ([]byte, error) {
-	if err := n.checkToken(ctx, hash, name); err != nil {
+func (rg *Registry) answerSettings(ctx context.Context, hash, name string) ([]byte, error) {
+	if err := rg.checkToken(ctx, hash, name); err != nil {
 		return nil, err
 	}
-	if n.opt.Settings == nil {
-		return json.Marshal(JoinSettings{})
-	}
-	s, err := n.opt.Settings(n)
+	s, err := rg.Settings()
 	if err != nil {
-		return nil, fmt.Errorf("node %s cannot read its settings: %w", n.identity.Name, err)
+		return nil, fmt.Errorf("node %s cannot read its settings: %w", rg.Name, err)
 	}
 	return json.Marshal(s)
 }
-
-// Subnet returns the Options.Subnet with which this node was created.
-func (n *Node) Subnet() string { return n.identity.Subnet }

@@ -1,4 +1,4 @@
-package replica
+package membership
 
 import (
 	"context"
@@ -12,12 +12,12 @@ import (
 	"trinas/replica/internal/quorum"
 )
 
-// admitMembers performs at most one membership step, and only on the leader of the cluster group.
+// Step performs at most one membership step, and only on the leader of the cluster group.
 // An admitted node first becomes a learner. Once it has caught up, it is recorded as arrived (no
 // longer pending) and is promoted to voter. A node that does not arrive in time is dropped. Nodes
 // that are no longer cluster members are removed from the group.
-func (n *Node) admitMembers(ctx context.Context) {
-	g := n.replicas.Get(cluster.Group)
+func (rg *Registry) Step(ctx context.Context) {
+	g := rg.Replicas.Get(cluster.Group)
 	if g == nil || !g.Leads() {
 		return
 	}
@@ -25,7 +25,7 @@ func (n *Node) admitMembers(ctx context.Context) {
 	if !st.Leads {
 		return
 	}
-	step, m := nextStep(n.cluster.State(), &st, time.Now(), func(id uint64) bool { return id == n.id || n.net.Connected(id) })
+	step, m := nextStep(rg.Cluster.State(), &st, time.Now(), func(id uint64) bool { return id == rg.Self || rg.Net.Connected(id) })
 	var err error
 	switch step {
 	case stepLearn:
@@ -33,38 +33,38 @@ func (n *Node) admitMembers(ctx context.Context) {
 	case stepVote:
 		err = g.ChangeMember(group.AddVoter, m.ID)
 	case stepForget:
-		if m.ID == n.id {
+		if m.ID == rg.Self {
 			ctx, cancel := context.WithTimeout(ctx, catalog.Timeout)
 			defer cancel()
 			_ = g.HandOver(ctx, 0) // the next leader removes this node
 			return
 		}
 		err = g.ChangeMember(group.RemoveMember, m.ID)
-	case stepSeat:
-		n.noteArrival(ctx, cluster.SeatNode, m)
+	case stepArrive:
+		rg.noteArrival(ctx, cluster.SeatNode, m)
 	case stepDrop:
-		n.noteArrival(ctx, cluster.DropNode, m)
+		rg.noteArrival(ctx, cluster.DropNode, m)
 	}
 	if err != nil {
-		n.log.Warn("cannot change the cluster's membership", "event", "membership-refused", "peer", m.Name, "err", err)
+		rg.Log.Warn("cannot change the cluster's membership", "event", "membership-refused", "peer", m.Name, "err", err)
 	}
 }
 
 // noteArrival proposes the command do, which records either that a pending node has arrived or that
-// it has not arrived in time. After a failure, a later call of admitMembers retries.
-func (n *Node) noteArrival(ctx context.Context, do string, m cluster.Member) {
+// it has not arrived in time. After a failure, a later call of Step retries.
+func (rg *Registry) noteArrival(ctx context.Context, do string, m cluster.Member) {
 	ctx, cancel := context.WithTimeout(ctx, catalog.Timeout)
 	defer cancel()
-	if _, _, err := n.cluster.Propose(ctx, cluster.Command{Do: do, Node: &m}); err != nil {
-		n.log.Debug("cannot note a node's arrival; retrying", "name", m.Name, "err", err)
+	if _, _, err := rg.Cluster.Propose(ctx, cluster.Command{Do: do, Node: &m}); err != nil {
+		rg.Log.Debug("cannot note a node's arrival; retrying", "name", m.Name, "err", err)
 		return
 	}
 	if do == cluster.DropNode {
-		n.log.Warn("a node that was admitted has not finished joining in time: it has to join again, with a new token",
+		rg.Log.Warn("a node that was admitted has not finished joining in time: it has to join again, with a new token",
 			"event", "node-late", "peer", m.Name, "address", m.Address)
 		return
 	}
-	n.log.Info("node joined", "event", "node-joined", "peer", m.Name, "address", m.Address)
+	rg.Log.Info("node joined", "event", "node-joined", "peer", m.Name, "address", m.Address)
 }
 
 // memberStep is the leader's next action on the cluster's membership.
@@ -74,7 +74,7 @@ const (
 	stepNone   memberStep = iota
 	stepForget            // remove a former member from the group
 	stepLearn             // make a node a learner
-	stepSeat              // record that a pending node has arrived
+	stepArrive            // record that a pending node has arrived
 	stepVote              // make a node a voter
 	stepDrop              // drop a node that has not arrived in time
 )
@@ -102,7 +102,7 @@ func nextStep(s cluster.State, st *group.Status, now time.Time, connected func(u
 			return stepLearn, m
 		case pr.Synced < st.Commit: // still catching up, or down: try the next node
 		case m.Pending != 0:
-			return stepSeat, m
+			return stepArrive, m
 		case !m.Witness || len(st.Keepers)%2 == 0 && !m.Leaving && !pr.Silent:
 			return stepVote, m
 		}

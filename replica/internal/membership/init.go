@@ -1,12 +1,15 @@
-package replica
+package membership
 
 import (
+	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"trinas/replica/cluster"
+	"trinas/replica/disk"
 	"trinas/replica/group"
 	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/catalog"
@@ -14,10 +17,22 @@ import (
 	"trinas/replica/transport"
 )
 
-// Init creates a new cluster in an unused data directory, with this node as its first member. It
-// returns a token with which another node can join (see NewToken).
-func Init(opt Options, clusterName, nodeName string) (token string, err error) {
-	opt = opt.withDefaults()
+// Setup describes a node that is to create or join a cluster. replica.Options explains the fields.
+type Setup struct {
+	Disk         disk.FS
+	Advertise    string
+	Subnet       string
+	Witness      bool
+	SegmentBytes int64
+	Version      string
+	Log          *slog.Logger
+	WallClock    func() time.Time
+	RequestJoin  func(ctx context.Context, addr, caFingerprint string, request []byte) ([]byte, error)
+}
+
+// Init creates a new cluster in an unused data directory, with this node as its first member. See
+// replica.Init.
+func Init(opt Setup, clusterName, nodeName string) (token string, err error) {
 	if err := errors.Join(catalog.CheckName("cluster", clusterName), catalog.CheckName("node", nodeName)); err != nil {
 		return "", err
 	}
@@ -37,7 +52,7 @@ func Init(opt Options, clusterName, nodeName string) (token string, err error) {
 }
 
 // makeCluster creates the cluster's CA, the initial cluster state and the first node's identity.
-func makeCluster(opt Options, clusterName, nodeName string) (token string, err error) {
+func makeCluster(opt Setup, clusterName, nodeName string) (token string, err error) {
 	var id transport.ClusterID
 	rand.Read(id[:])
 	ca, caKey, err := transport.NewCA(id, clusterName, opt.WallClock())

@@ -1,4 +1,4 @@
-package replica
+package membership
 
 import (
 	"context"
@@ -13,7 +13,7 @@ func TestAskSettings_OlderMember(t *testing.T) {
 		"this node runs trinas 0.2.0, node n1 runs 0.1.0, and they cannot join with each other: upgrade node n1": true,
 		"other nodes are joining right now: try again in a few seconds":                                          false,
 	} {
-		opt := Options{RequestJoin: func(context.Context, string, string, []byte) ([]byte, error) {
+		opt := Setup{RequestJoin: func(context.Context, string, string, []byte) ([]byte, error) {
 			return nil, &transport.RemoteError{Text: refusal}
 		}}
 		if s, err := AskSettings(t.Context(), opt, "n2", "127.0.0.1:1", "trinas1.00.00"); (err == nil) != older || s != (JoinSettings{}) {

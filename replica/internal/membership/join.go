@@ -1,4 +1,4 @@
-package replica
+package membership
 
 import (
 	"context"
@@ -58,12 +58,9 @@ type joinAnswer struct {
 // whichever node is the leader, so the clocks must roughly agree.
 const maxClockSkew = time.Minute
 
-// Join makes this node a member of the cluster that the node at addr (host:port) belongs to. After
-// an error, Join leaves nothing in the data directory. If an attempt is interrupted, the next one
-// cleans up its leftovers, both here and in the cluster. The token stays valid for the same name or
-// address until the node has caught up with the cluster.
-func Join(ctx context.Context, opt Options, nodeName, addr, token string) error {
-	opt = opt.withDefaults()
+// Join makes this node a member of the cluster that the node at addr (host:port) belongs to. See
+// replica.Join.
+func Join(ctx context.Context, opt Setup, nodeName, addr, token string) error {
 	if err := catalog.CheckName("node", nodeName); err != nil {
 		return err
 	}
@@ -102,7 +99,7 @@ func splitToken(token string) (secret, fingerprint string, err error) {
 	return parts[1], parts[2], nil
 }
 
-func askToJoin(ctx context.Context, opt Options, nodeName, addr, secret, fingerprint string) (datadir.Identity, error) {
+func askToJoin(ctx context.Context, opt Setup, nodeName, addr, secret, fingerprint string) (datadir.Identity, error) {
 	key, csr, err := transport.NewKey()
 	if err != nil {
 		return datadir.Identity{}, err
@@ -126,24 +123,4 @@ func askToJoin(ctx context.Context, opt Options, nodeName, addr, secret, fingerp
 		return datadir.Identity{}, fmt.Errorf("its answer is inconsistent: %w", err)
 	}
 	return id, nil
-}
-
-// AwaitVoter returns once this node has the cluster state and is a voter in the cluster group,
-// which takes a few seconds after Join. Until then the node adds nothing to the cluster's fault
-// tolerance. A witness only waits until it is no longer pending.
-func (n *Node) AwaitVoter(ctx context.Context) error {
-	for {
-		if g := n.replicas.Get(cluster.Group); g != nil {
-			if st, _ := g.Status(); st.Votes(n.id) {
-				return nil
-			}
-		}
-		if s := n.cluster.State(); s.IsWitness(n.id) && s.Node(n.id).Pending == 0 {
-			return nil
-		}
-		if err := n.env.Pause(ctx, 4); err != nil {
-			return fmt.Errorf("node %s was admitted, but has not caught up with the cluster: %w; see trinas status here and on another node, and whether %s can be reached from there",
-				n.identity.Name, err, n.opt.Advertise)
-		}
-	}
 }

@@ -15,7 +15,7 @@ type clusterLog struct{ n *Node }
 
 func (l clusterLog) CatchUp(ctx context.Context) error {
 	if l.n.IsWitness() {
-		return l.n.mirror(ctx, true)
+		return l.n.fetchState(ctx, true)
 	}
 	g := l.n.replicas.Get(cluster.Group)
 	if g == nil { // the node is starting or stopping

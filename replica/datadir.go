@@ -3,8 +3,6 @@ package replica
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io/fs"
 	"time"
 
 	"trinas/replica/cluster"
@@ -78,14 +76,4 @@ func Inspect(fsys disk.FS) (Membership, error) {
 		out.Members, out.Volumes = s.Nodes, s.Volumes
 	}
 	return out, nil
-}
-
-// withReplaceAdvice adds the last resort to an error that keeps a node from starting. It leaves an
-// error of the file system as it is, because the file may be intact.
-func withReplaceAdvice(err error, node string) error {
-	if errors.As(err, new(*fs.PathError)) {
-		return err
-	}
-	return fmt.Errorf("%w; if that does not help, replace this node: run trinas node replace %s on another node, "+
-		"then trinas wipe and the printed join command on this one", err, node)
 }

@@ -67,7 +67,7 @@ type Resync struct {
 // Summary returns the state of this node. It never waits for another node.
 func (n *Node) Summary() Summary {
 	out := Summary{Connected: 1, Nodes: 1, Minority: !n.reachOf(cluster.Group).majority, LogSlow: n.speed.IsSlow(), Witness: n.IsWitness()}
-	for _, w := range n.delays.Waits() {
+	for _, w := range n.requests.Waits() {
 		out.Waiting = append(out.Waiting, w.Volume)
 	}
 	for _, id := range n.peers.IDs() {

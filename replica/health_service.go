@@ -42,7 +42,7 @@ func (n *Node) Service(ctx context.Context, name string) (Service, error) {
 	s := Service{Cluster: n.identity.Cluster, ID: v.ID, Volume: name}
 	n.checkService(&s, v)
 	s.Health, s.HealthReason = n.ownHealth()
-	for _, w := range n.delays.Waits() {
+	for _, w := range n.requests.Waits() {
 		if w.Volume == name {
 			s.Wait = &w
 		}

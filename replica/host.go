@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"trinas/replica/group"
+	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/expiry"
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/peers"
@@ -97,4 +98,14 @@ const summedShare = 2 << 10
 // openGroup opens this node's member of a group.
 func (n *Node) openGroup(r *local.Replica, id uint64, name string, sm group.StateMachine) (*group.Group, error) {
 	return group.Open(group.Config{ID: id, Name: name, Self: n.id, Options: n.groupOptions(), Net: n.net, Log: n.wal, Machine: sm, Host: &host{n, r, id}})
+}
+
+// A version without indirect writes (volume/plan.go) cannot read a log that contains indirect
+// entries. A node therefore writes none while an upgrade may still be rolled back, and marks its
+// data directory with a new format before it writes the first.
+
+// allowsIndirectWrites reports whether this node's replica may use indirect writes, which store large data once
+// instead of in both the log and the volume.
+func (n *Node) allowsIndirectWrites(id volume.ID) bool {
+	return !n.opt.LogAll && (n.keys.Identity().Format == datadir.IndirectEntriesFormat || n.peers.AllSupport(id, peers.IndirectWrites))
 }

@@ -1,25 +1,20 @@
 package replica
 
 import (
-	"time"
+	"context"
 
+	"trinas/replica/internal/checkpoints"
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/slowlog"
 )
 
-// maintain runs the node's periodic housekeeping.
-func (n *Node) maintain() {
-	ctx := n.env.Context()
-	t := time.NewTicker(env.MaintainEvery)
-	defer t.Stop()
+// startMaintenance starts the periodic work of a data node.
+func (n *Node) startMaintenance() {
+	ticks := 0
+	n.env.Every(n.opt.Heartbeat, func(context.Context) { n.tick(ticks); ticks++ })
 	swept := false
-	for {
-		select {
-		case <-t.C:
-		case <-n.env.Closing():
-			return
-		}
+	n.env.Every(env.MaintainEvery, func(ctx context.Context) {
 		n.space.Watch()
 		swept = swept || n.supervisor.Sweep(ctx)
 		n.membership.Step(ctx)
@@ -33,6 +28,22 @@ func (n *Node) maintain() {
 		n.supervisor.WriteBack()
 		n.expiry.Step(ctx)
 		n.supervisor.CollectGarbage(ctx, n.expiry.DeletedRecently)
+	})
+	checkpoints.Start(checkpoints.Config{Env: n.env, Replicas: n.replicas, WAL: n.wal, Space: n.space, Opened: n.opened,
+		Interval: n.opt.CheckpointInterval, LogBytes: n.opt.LogBytes, LogIndexBytes: n.opt.LogIndexBytes,
+		SegmentBytes: n.opt.SegmentBytes, ReserveBytes: n.opt.ReserveBytes})
+}
+
+// tick drives the Raft clock of all groups. The messages that one round produces for one node are
+// sent together.
+func (n *Node) tick(ticks int) {
+	n.watchLog()
+	now := n.opt.Clock()
+	n.peers.NoteConnected()
+	n.links.FindFaults()
+	n.noteClusterPrimary(now)
+	for _, g := range n.replicas.List() {
+		g.Tick(now, ticks)
 	}
 }
 

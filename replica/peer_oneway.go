@@ -29,9 +29,10 @@ const (
 // oneWayLinks tracks the peers that this node can reach but that cannot reach it. Only maintain
 // updates it.
 type oneWayLinks struct {
-	missed int         // consecutive rounds that found such a peer
-	told   atomic.Bool // sent as report.Overlooked
-	asked  time.Time   // when those peers were last asked to transfer leadership
+	missed    int         // consecutive rounds that found such a peer
+	told      atomic.Bool // sent as report.Overlooked
+	unreached atomic.Bool // a peer cannot reach this node, and a better leader exists
+	asked     time.Time   // when those peers were last asked to transfer leadership
 }
 
 // checkOneWayLinks moves leadership away from both ends of a one-way link: from this node, and from any
@@ -49,7 +50,7 @@ func (n *Node) checkOneWayLinks(ctx context.Context) {
 	missed := n.oneWayLinks.missed >= unreachedLooks
 	n.oneWayLinks.told.Store(missed)
 	if !missed {
-		n.unreached.Store(false)
+		n.oneWayLinks.unreached.Store(false)
 		return
 	}
 	if time.Since(n.oneWayLinks.asked) < yieldAgain {
@@ -63,7 +64,7 @@ func (n *Node) checkOneWayLinks(ctx context.Context) {
 		return peers.AddressLog.ShownBy(id, reports[id]) && !reports[id].Overlooked && n.net.Reached(id)
 	}
 	better := slices.ContainsFunc(slices.Collect(maps.Keys(reports)), fit)
-	n.unreached.Store(better) // if every node has a one-way link, one must still lead
+	n.oneWayLinks.unreached.Store(better) // if every node has a one-way link, one must still lead
 	if !better {
 		return
 	}

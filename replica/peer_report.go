@@ -43,7 +43,7 @@ func (n *Node) ownReport() status.Report {
 	n.keys.Report(&out)
 	out.RoomBytes, out.Lack = max(n.space.AboveReserve(), 1), n.space.Shortage()
 	out.Majority, out.Misses, out.Silent = n.lastQuorum.Noted(cluster.Group), n.peers.Misses(&s), n.peers.LongSilent()
-	out.Waits, out.Problems, out.Impaired, out.Forgot = n.delays.Waits(), n.ownProblems(), n.links.Impaired(), n.incarnations.HasLoss()
+	out.Waits, out.Problems, out.Impaired, out.Forgot = n.requests.Waits(), n.ownProblems(), n.links.Impaired(), n.incarnations.HasLoss()
 	out.Damage, out.LostData = n.files.Summary(), n.volumesWithLoss()
 	if n.IsWitness() {
 		out.Marks = n.witness.Marks()

@@ -76,34 +76,6 @@ type (
 // TokenLife is how long a join token is valid.
 const TokenLife = cluster.TokenLife
 
-// Network carries messages and calls between nodes. transport.Transport is the real one; the
-// simulation has its own.
-type Network interface {
-	SetPeers(map[uint64]string)
-	SetIdentity(transport.Identity) error
-	Send(to uint64, ms []transport.Message) (dropped bool)
-	Call(ctx context.Context, to uint64, parts ...[]byte) ([]byte, error)
-	// Free releases the buffer of a reply from Call for reuse. Calling it is optional.
-	Free(answer []byte)
-	// AlsoAt sets additional addresses at which a node may be reachable.
-	AlsoAt(node uint64, addrs []string)
-	// Address returns the address at which a node is being dialled or is connected.
-	Address(node uint64) string
-	// Connected reports whether this node can send to the other node.
-	Connected(to uint64) bool
-	// Reached reports whether the other node can send to this node.
-	Reached(by uint64) bool
-	// Tried reports whether an attempt to connect to the node has succeeded or failed since the
-	// node became a peer.
-	Tried(to uint64) bool
-	Close() error
-
-	// Probe tests one link to a node.
-	Probe(ctx context.Context, node uint64, link int, addr string, padBytes int) error
-	// Use moves the traffic for a node to addr.
-	Use(node uint64, addr string)
-}
-
 // Clock returns the time since a fixed moment, including time spent suspended (CLOCK_BOOTTIME).
 // Leases are measured with it.
 type Clock func() time.Duration

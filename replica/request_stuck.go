@@ -36,7 +36,7 @@ func (n *Node) Stuck() []Stuck {
 	var out []Stuck
 	for i := range state.Volumes {
 		v := &state.Volumes[i]
-		files := n.blocked.Files(v.ID, n.opt.Clock())
+		files := n.requests.Blocked.Files(v.ID, n.opt.Clock())
 		if len(files) == 0 {
 			continue
 		}

@@ -1,17 +1,18 @@
 package replica
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"trinas/replica/cluster"
 	"trinas/replica/group"
 	"trinas/replica/internal/call"
+	"trinas/replica/internal/local"
+	"trinas/replica/internal/quorum"
 	"trinas/replica/internal/request"
-	"trinas/replica/internal/verify"
 	"trinas/replica/volume"
 )
 
@@ -32,7 +33,7 @@ import (
 // op.Room and op.Data may be reused after Do returns. A Read stores its bytes in op.Data if that
 // has enough capacity.
 func (n *Node) Do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume.Result) error {
-	ticket := n.delays.Enter(vol)
+	ticket := n.requests.Enter(vol)
 	err := n.do(ctx, vol, op, res)
 	ticket.Leave(op, res, err)
 	return err
@@ -48,18 +49,18 @@ func (n *Node) do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 		if enc, err = op.Encode(nil); err != nil {
 			return fmt.Errorf("encode operation %d: %w", op.Kind, err)
 		}
-		arrival = n.order.Arrive()
+		arrival = n.requests.Order.Arrive()
 		change := n.changes.Begin(vol, op)
 		defer func() { change.End(sent) }()
 	}
-	waits, executed := false, false // waits: op is in n.blocked
+	waits, executed := false, false // waits: op is in n.requests.Blocked
 	var at *request.Queued          // set while a mutation waits
 	defer func() {
 		if waits {
-			n.blocked.Leave(vol, op.File, executed, n.opt.Clock())
+			n.requests.Blocked.Leave(vol, op.File, executed, n.opt.Clock())
 		}
 		if at != nil {
-			n.order.Leave(vol, at)
+			n.requests.Order.Leave(vol, at)
 		}
 	}()
 	to := target{vol: vol}
@@ -69,14 +70,14 @@ func (n *Node) do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 		}
 		var lasted time.Duration  // duration of the outage
 		var again <-chan struct{} // closed when a retry is worthwhile
-		if older := n.order.Older(vol, op, arrival); older != nil {
-			lasted, again = n.outages.Lasted(vol, n.opt.Clock()), older.Left
+		if older := n.requests.Order.Older(vol, op, arrival); older != nil {
+			lasted, again = n.requests.Outages.Lasted(vol, n.opt.Clock()), older.Left
 		} else {
 			err := n.send(ctx, &to, try, op, &enc, res)
 			if err == nil {
 				executed = true
 				if try > 0 {
-					n.outages.End(vol)
+					n.requests.Outages.End(vol)
 				}
 				// A reader's Attach and a Rollback can get EFENCED even though no fenced guest is
 				// still running here.
@@ -89,13 +90,13 @@ func (n *Node) do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 				return err
 			}
 			sent = sent || op.Kind.Mutates() && !errors.Is(err, group.ErrNotSent)
-			lasted, again = n.outages.Observe(vol, n.opt.Clock()), to.view.Changes()
+			lasted, again = n.requests.Outages.Observe(vol, n.opt.Clock()), to.view.Changes()
 		}
 		if !waits {
 			waits = true
-			n.blocked.Enter(vol, op.File)
+			n.requests.Blocked.Enter(vol, op.File)
 			if op.Kind.Mutates() {
-				at = n.order.Enter(vol, op, arrival)
+				at = n.requests.Order.Enter(vol, op, arrival)
 			}
 		}
 		if op.OnHold != nil && try >= request.HoldTries && lasted >= request.OutageAfter && !op.OnHold(sent) && !sent {
@@ -165,6 +166,37 @@ func (n *Node) send(ctx context.Context, to *target, try int, op *volume.Op, enc
 	return err
 }
 
+// route returns this node's replica of a volume if that is in service, and otherwise the other data
+// nodes that have one. The list is empty if the only replica is local and is not yet open or is out
+// of service; the request then waits. route returns ErrNoVolume only after this node has caught up
+// with the cluster state, because a node that has just started may not know the volume yet.
+func (n *Node) route(ctx context.Context, vol volume.ID) (*local.Replica, []uint64, error) {
+	if g := n.replicas.OfVolume(vol); g != nil {
+		return g, nil, nil
+	}
+	if n.IsWitness() {
+		return nil, nil, ErrWitness
+	}
+	for asked := false; ; asked = true {
+		select {
+		case <-n.env.Closing():
+			return nil, nil, group.ErrClosed
+		default:
+		}
+		s := n.cluster.State()
+		i := slices.IndexFunc(s.Volumes, func(v cluster.Volume) bool { return v.ID == vol })
+		if i >= 0 {
+			return nil, quorum.Without(s.DataNodes(s.Volumes[i].Replicas), n.id), nil
+		}
+		if asked {
+			return nil, nil, ErrNoVolume
+		}
+		if err := n.cluster.CatchUp(ctx); err != nil {
+			return nil, nil, err
+		}
+	}
+}
+
 // someReplica picks a node to ask for a volume's primary. Nodes with a faulty link are the last
 // resort, because a call to them may hang.
 func (n *Node) someReplica(replicas []uint64, try int) uint64 {
@@ -187,62 +219,4 @@ func (n *Node) forward(ctx context.Context, primary uint64, vol volume.ID, enc [
 		n.log.Error("a node's answer cannot be decoded", "event", "answer-garbled", "peer", n.cluster.NodeName(primary), "volume", n.cluster.VolumeName(vol), "err", err)
 	}
 	return hint, err
-}
-
-// Call handles a call from another node (transport.Handler).
-func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte, error) {
-	if len(req) < 1 {
-		return nil, errors.New("empty call")
-	}
-	if n.peers.IsWitness(from) && !witnessMay(req[0]) {
-		return nil, ErrWitness
-	}
-	if group.IsCall(req[0]) {
-		return group.Answer(ctx, n.groupOf, from, req, reply)
-	}
-	switch req[0] {
-	case call.Verify:
-		return n.verifier().Answer(ctx, req, reply)
-	case call.Recall:
-		return n.incarnations.AnswerRecall(from, reply), nil
-	case call.Incarnation:
-		return n.incarnations.AnswerIncarnation(from, req, reply)
-	case call.Loss:
-		return n.incarnations.AnswerLoss(ctx, from, req, reply)
-	case call.Address:
-		return n.addresses.Answer(from, req, reply)
-	case call.Status:
-		return n.answerStatus(from, reply)
-	case call.State:
-		return n.answerState(ctx, req, reply)
-	case call.Certify:
-		return n.keys.AnswerCertify(from, req, reply)
-	case call.Probe:
-		return n.answerProbe(ctx, from, req, reply)
-	case call.Ask:
-		return n.answerAsk(ctx, from, req, reply)
-	case call.Snapshots, call.Changes, call.Named, call.Closest:
-		return n.images.Answer(ctx, req, reply)
-	}
-	return nil, fmt.Errorf(call.UnknownText+" %d: the sender runs a newer version; upgrade this node", req[0])
-}
-
-// groupOf returns this node's member of a group, or nil if it has none in service.
-func (n *Node) groupOf(id uint64) *group.Group {
-	if r := n.replicas.Get(id); r != nil {
-		return r.Group
-	}
-	return nil
-}
-
-// AnswerBytes estimates the maximum size of the reply that Call appends (transport.Handler).
-func (n *Node) AnswerBytes(req []byte) int {
-	const usual = 1 << 10
-	switch {
-	case verify.AsksForExtent(req):
-		return volume.ExtentBytes
-	case len(req) > 0 && req[0] == call.Probe:
-		return usual + len(req)
-	}
-	return cmp.Or(group.AnswerBytes(req), usual)
 }

@@ -98,11 +98,6 @@ func (n *Node) verifier() *verify.Verifier {
 	}
 }
 
-func (n *Node) verifyLoop() {
-	ctx := n.env.Context()
-	n.verifier().Run(ctx)
-}
-
 // verifyHost is the node as a verify.Host.
 type verifyHost struct{ *Node }
 

@@ -51,29 +51,19 @@ func (n *Node) openWitness() (err error) {
 	}
 	n.connectPeers()
 	n.env.Go(n.witness.Run)
-	n.env.Go(n.mirrorLoop)
+	n.env.Every(env.MaintainEvery, n.maintainWitness)
 	return nil
 }
 
-// mirrorLoop runs a witness's periodic maintenance, which includes refreshing its copy of the
-// cluster state.
-func (n *Node) mirrorLoop() {
-	ctx := n.env.Context()
-	t := time.NewTicker(env.MaintainEvery)
-	defer t.Stop()
-	for {
-		select {
-		case <-t.C:
-		case <-n.env.Closing():
-			return
-		}
-		n.space.Measure()
-		n.space.Watch()
-		n.peers.NoteConnected()
-		n.noteClusterPrimary(n.opt.Clock())
-		if err := n.mirror(ctx, false); err != nil {
-			n.log.Debug("this witness has not got the cluster's state; retrying", "err", err)
-		}
+// maintainWitness does a witness's periodic work, which includes refreshing its copy of the cluster
+// state.
+func (n *Node) maintainWitness(ctx context.Context) {
+	n.space.Measure()
+	n.space.Watch()
+	n.peers.NoteConnected()
+	n.noteClusterPrimary(n.opt.Clock())
+	if err := n.fetchState(ctx, false); err != nil {
+		n.log.Debug("this witness has not got the cluster's state; retrying", "err", err)
 	}
 }
 
@@ -93,14 +83,14 @@ func (n *Node) informants() (ids []uint64) {
 
 var errNoInformant = fmt.Errorf("%w: no node with data answers", transport.ErrNotConnected)
 
-// mirror fetches the cluster state from the informants that have a newer one. It succeeds if at
+// fetchState fetches the cluster state from the informants that have a newer one. It succeeds if at
 // least one of them responds. If current is true, the state includes everything that was committed
 // before the call.
-func (n *Node) mirror(ctx context.Context, current bool) error {
+func (n *Node) fetchState(ctx context.Context, current bool) error {
 	errs := []error{errNoInformant}
 	ids := n.informants()
 	for _, id := range ids {
-		if err := n.mirrorFrom(ctx, id, current); err != nil {
+		if err := n.fetchStateFrom(ctx, id, current); err != nil {
 			errs = append(errs, fmt.Errorf("node %s: %w", n.cluster.NodeName(id), err))
 		}
 	}
@@ -110,8 +100,8 @@ func (n *Node) mirror(ctx context.Context, current bool) error {
 	return errors.Join(errs...)
 }
 
-func (n *Node) mirrorFrom(ctx context.Context, node uint64, current bool) error {
-	ctx, cancel := context.WithTimeout(ctx, mirrorWait)
+func (n *Node) fetchStateFrom(ctx context.Context, node uint64, current bool) error {
+	ctx, cancel := context.WithTimeout(ctx, fetchWait)
 	defer cancel()
 	req, err := json.Marshal(stateAsked{Has: n.stateVersion(), Current: current})
 	if err != nil {
@@ -145,9 +135,9 @@ func (n *Node) mirrorFrom(ctx context.Context, node uint64, current bool) error 
 	return nil
 }
 
-// mirrorWait bounds one request for the cluster state. The state of a thousand volumes takes a
+// fetchWait bounds one request for the cluster state. The state of a thousand volumes takes a
 // second to transfer at 1 Mbit/s.
-const mirrorWait = 5 * time.Second
+const fetchWait = 5 * time.Second
 
 // certified returns the witness's identity with a new certificate from the CA ca. A data node signs
 // the certificate, because a witness does not have the CA's key.

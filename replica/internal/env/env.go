@@ -32,6 +32,8 @@ type Env struct {
 	closing context.Context
 	cancel  context.CancelFunc
 	running *sync.WaitGroup
+	halted  context.Context
+	halt    context.CancelCauseFunc
 }
 
 // ErrWitness means that the operation needs a data node, and this node is a witness.
@@ -43,6 +45,7 @@ const MaintainEvery = 250 * time.Millisecond
 // New returns a running environment with the exported fields of e.
 func New(e Env) *Env {
 	e.closing, e.cancel = context.WithCancel(context.Background())
+	e.halted, e.halt = context.WithCancelCause(context.Background())
 	e.running = &sync.WaitGroup{}
 	return &e
 }
@@ -83,6 +86,16 @@ func (e *Env) Cancel() { e.cancel() }
 
 // Wait returns once the goroutines of Go and Every have ended.
 func (e *Env) Wait() { e.running.Wait() }
+
+// Halt declares that the node cannot continue, and that the process must exit. Only the first cause
+// is kept.
+func (e *Env) Halt(cause error) { e.halt(cause) }
+
+// Halted returns a channel that Halt closes.
+func (e *Env) Halted() <-chan struct{} { return e.halted.Done() }
+
+// Err returns the cause that was given to Halt, or nil.
+func (e *Env) Err() error { return context.Cause(e.halted) }
 
 // Signal wakes the receiver of a channel with capacity 1. It never blocks.
 func Signal(c chan struct{}) {

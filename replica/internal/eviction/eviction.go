@@ -52,8 +52,6 @@ type Config struct {
 	Net        Network
 	// Next gets the messages that Send lets through.
 	Next func(to uint64, ms []transport.Message) (dropped bool)
-	// Stop makes the process exit with a *RemovedError.
-	Stop func(error)
 }
 
 // Guard sends and obeys removal notices.
@@ -226,5 +224,5 @@ func (gd *Guard) dismiss(e *RemovedError) {
 		gd.Log.Debug("cannot record that this node was removed; it will be told again", "err", err)
 	}
 	gd.Log.Error("this node was removed from its cluster and serves nothing any more", "event", "node-dismissed", "peer", e.Teller, "err", e)
-	gd.Stop(e)
+	gd.Halt(e)
 }

@@ -30,19 +30,23 @@ const (
 // ErrNoPrimary means that a request has stopped waiting for a primary, and was not executed.
 var ErrNoPrimary = errors.New("the volume has no primary")
 
-// Delays tracks how long this node's requests wait.
-type Delays struct {
+// Tracker follows this node's requests.
+type Tracker struct {
 	*env.Env
 	Cluster *catalog.Catalog
 	// Status returns the cluster's status, which explains a wait.
 	Status func(context.Context) status.Status
+
+	Order   Order
+	Blocked Blocked
+	Outages Outages
 
 	volumes sync.Map                      // volume.ID to *requests
 	waits   atomic.Pointer[[]status.Wait] // as of the last check
 }
 
 // Start begins to check the waiting times, until the node closes.
-func (d *Delays) Start() { d.Every(checkEvery, d.check) }
+func (d *Tracker) Start() { d.Every(checkEvery, d.check) }
 
 // Ticket stands for one request, from Enter to Leave.
 type Ticket struct {
@@ -85,7 +89,7 @@ func (s *streak) look(count uint64, now time.Duration) {
 	s.count = count
 }
 
-func (d *Delays) of(vol volume.ID) *requests {
+func (d *Tracker) of(vol volume.ID) *requests {
 	if r, known := d.volumes.Load(vol); known {
 		return r.(*requests)
 	}
@@ -96,7 +100,7 @@ func (d *Delays) of(vol volume.ID) *requests {
 }
 
 // Waits returns the volumes whose requests were waiting at the last check, sorted by name.
-func (d *Delays) Waits() []status.Wait {
+func (d *Tracker) Waits() []status.Wait {
 	if waits := d.waits.Load(); waits != nil {
 		return *waits
 	}
@@ -104,7 +108,7 @@ func (d *Delays) Waits() []status.Wait {
 }
 
 // Enter counts a new request for a volume.
-func (d *Delays) Enter(vol volume.ID) Ticket {
+func (d *Tracker) Enter(vol volume.ID) Ticket {
 	r := d.of(vol)
 	b := r.current.Load()
 	b.unfinished.Add(1)
@@ -156,7 +160,7 @@ func (r *requests) look(now time.Duration) (since time.Duration, count int) {
 	return since, count
 }
 
-func (d *Delays) check(ctx context.Context) {
+func (d *Tracker) check(ctx context.Context) {
 	var waits []status.Wait
 	current := sync.OnceValue(func() *status.Status { return new(d.Status(ctx)) })
 	d.volumes.Range(func(id, value any) bool {
@@ -170,7 +174,7 @@ func (d *Delays) check(ctx context.Context) {
 	d.waits.Store(&waits)
 }
 
-func (d *Delays) checkVolume(id volume.ID, r *requests, current func() *status.Status) {
+func (d *Tracker) checkVolume(id volume.ID, r *requests, current func() *status.Status) {
 	now, state := d.Clock(), d.Cluster.State()
 	since, count := r.look(now)
 	if state.VolumeByID(id) == nil && len(r.closed) == 0 && r.since == 0 {

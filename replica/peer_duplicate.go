@@ -47,11 +47,11 @@ func (n *Node) Twice(node uint64, older, younger string) {
 			"peer", n.cluster.NodeName(node), "address", older, "younger", younger)
 		return
 	}
-	n.doneOnce.Do(func() {
-		n.err = fmt.Errorf("%w, %s of cluster %s, and has for longer: at %s. This machine, or its data directory, is a copy of that one. "+
-			"To make it a node of its own: systemctl stop trinas.socket trinas.service, trinas wipe, then trinas join. If this is the right one: stop the agent there, then systemctl restart trinas here",
-			ErrTwice, n.identity.Name, n.identity.ClusterName, older)
-		n.log.Error("this node stops: another machine runs as the same node", "event", "twice-stopped", "address", older)
-		close(n.done)
-	})
+	if n.Err() != nil {
+		return
+	}
+	n.log.Error("this node stops: another machine runs as the same node", "event", "twice-stopped", "address", older)
+	n.env.Halt(fmt.Errorf("%w, %s of cluster %s, and has for longer: at %s. This machine, or its data directory, is a copy of that one. "+
+		"To make it a node of its own: systemctl stop trinas.socket trinas.service, trinas wipe, then trinas join. If this is the right one: stop the agent there, then systemctl restart trinas here",
+		ErrTwice, n.identity.Name, n.identity.ClusterName, older))
 }

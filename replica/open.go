@@ -1,0 +1,221 @@
+package replica
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"time"
+
+	"trinas/replica/cluster"
+	"trinas/replica/disk"
+	"trinas/replica/group"
+	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/env"
+	"trinas/replica/internal/eviction"
+	"trinas/replica/internal/local"
+	"trinas/replica/internal/readback"
+	"trinas/replica/internal/slowlog"
+	"trinas/replica/volume"
+	"trinas/replica/wal"
+)
+
+// Open starts the node in a data directory that init or join has created. It returns as soon as the
+// replicas are open; they serve requests once their groups have a primary. It returns ErrNoIdentity
+// if the data directory is empty. After an error that satisfies disk.IsNoSpace, Open may be called
+// again.
+func Open(opt Options) (*Node, error) {
+	opt = opt.withDefaults()
+	n, err := openNode(opt)
+	if disk.IsNoSpace(err) && disk.DropBallast(opt.Disk.Sub(datadir.LogDir)) {
+		return openNode(opt)
+	}
+	return n, err
+}
+
+func openNode(opt Options) (*Node, error) {
+	id, err := datadir.ReadIdentity(opt.Disk)
+	if errors.Is(err, ErrNoIdentity) {
+		if err := datadir.CheckNoOrphan(opt.Disk); err != nil {
+			return nil, withReplaceAdvice(err, "NAME")
+		}
+		return nil, err
+	}
+	if err != nil {
+		return nil, withReplaceAdvice(err, "NAME")
+	}
+	if opt.Name != "" && opt.Name != id.Name {
+		return nil, fmt.Errorf("data directory %s belongs to node %q of cluster %q, and this node is to be %q (node.name): set node.name to %q, or use another data directory",
+			opt.Disk.Path("."), id.Name, id.ClusterName, opt.Name, id.Name)
+	}
+	if err := eviction.Check(opt.Disk, id); err != nil {
+		return nil, err
+	}
+	n := &Node{
+		id: id.Node, identity: id, opt: opt, log: opt.Log.With("node", id.Name),
+		replicas:    &local.Table{},
+		volumeSpace: knownSpace{by: map[volume.ID]volume.Space{}},
+		speed:       slowlog.Detector{Every: opt.Heartbeat},
+		changes:     group.NewChanges(opt.Clock()),
+		buffer:      group.NewBuffer(),
+	}
+	n.env = env.New(env.Env{Self: id.Node, Name: id.Name, ClusterName: id.ClusterName, Witness: id.Witness, Log: n.log, Clock: opt.Clock, WallClock: opt.WallClock})
+	n.hostReport.Store(&Machine{})
+	n.opt.Log = n.log
+	if err := n.openDisk(); err != nil {
+		return nil, err
+	}
+	n.env.Disk = n.opt.Disk
+	n.opened = volume.NewOpened(int64(opt.OpenObjects))
+	open := n.open
+	if id.Witness {
+		open = n.openWitness
+	}
+	if err := open(); err != nil {
+		n.stop()
+		return nil, err
+	}
+	return n, nil
+}
+
+// open starts the node's components in boot order. stop undoes it.
+func (n *Node) open() error {
+	there, err := wal.Exists(n.opt.Disk.Sub(datadir.LogDir))
+	if err != nil || !there {
+		return withReplaceAdvice(fmt.Errorf("the log %s is missing (%v): without it this node could lose acknowledged writes; "+
+			"mount its file system, or move it back", n.opt.Disk.Path(datadir.LogDir), cmp.Or(err, errors.New("no segment is there"))), n.identity.Name)
+	}
+	wrong, err := n.openCatalog()
+	if err != nil {
+		return err
+	}
+	n.wal, err = wal.Open(n.opt.Disk.Sub(datadir.LogDir), wal.Options{
+		SegmentBytes: n.opt.SegmentBytes, CacheBytes: n.opt.LogCacheBytes, QueueBytes: n.opt.ReceivedBytes,
+		OnSync: func(took time.Duration, bytes, _ int) {
+			n.speed.Synced(took, n.opt.Clock())
+			n.counters.synced(took, bytes)
+		},
+	}, n.log)
+	if errors.Is(err, wal.ErrNewerFormat) { // no checksum covers a frame's format, so this may be damage
+		err = withReplaceAdvice(err, n.identity.Name)
+	}
+	if err != nil {
+		return fmt.Errorf("open the log: %w", err)
+	}
+	if err := n.checkCluster(wrong); err != nil {
+		return err
+	}
+	if err := n.openNetwork(); err != nil {
+		return err
+	}
+	if err := n.recovery.Load(); err != nil {
+		return err
+	}
+	if err := n.supervisor.Open(); err != nil {
+		return err
+	}
+
+	n.connectPeers()
+	n.space.Start()
+	n.startMaintenance()
+	n.env.Go(func() { n.verifier().Run(n.env.Context()) })
+	n.requests.Start()
+	return nil
+}
+
+// stop undoes open, in reverse order.
+func (n *Node) stop() {
+	n.env.Cancel()
+	for _, g := range n.replicas.List() {
+		// Ticks have stopped, so nothing else would end requests that wait for an absent majority.
+		g.Resign()
+	}
+	n.env.Wait()
+	if n.incarnations != nil {
+		n.links.Close()
+		n.incarnations.Close()
+	}
+	if n.supervisor != nil {
+		n.supervisor.Close()
+	}
+	if n.net != nil && n.net.Network != nil {
+		if err := n.net.Close(); err != nil {
+			n.log.Debug("close the transport", "err", err)
+		}
+		n.lastQuorum.Save()
+	}
+	if n.wal != nil {
+		if err := n.wal.Close(); err != nil {
+			n.log.Error("close the log", "event", "log-not-closed", "err", err)
+		}
+	}
+}
+
+// openDisk wraps the data directory, so that the node waits for file descriptors and remembers its
+// small files.
+func (n *Node) openDisk() error {
+	n.smallFiles = readback.NewSmallFiles(disk.RetryOnEMFILE(n.opt.Disk, n.closeIdle, n.env.Closing()), datadir.VolumesDir)
+	n.opt.Disk = n.smallFiles
+	// These two files were read before the node existed. Reading them again records them.
+	id, err := datadir.ReadIdentity(n.opt.Disk)
+	if err != nil {
+		return err
+	}
+	return eviction.Check(n.opt.Disk, id)
+}
+
+// checkCluster verifies that the cluster state read from disk is consistent with the log, and makes
+// it durable, before anything relies on it. wrong holds the errors of the state files that were
+// damaged or missing.
+func (n *Node) checkCluster(wrong []error) error {
+	index, _ := n.cluster.Applied()
+	first, err := n.wal.Group(cluster.Group).FirstIndex()
+	last, err2 := n.wal.Group(cluster.Group).LastIndex()
+	switch {
+	case err != nil || err2 != nil:
+		return fmt.Errorf("read the log of the cluster: %w", errors.Join(err, err2))
+	case index == 0 && (last > 0 || n.id == cluster.FirstNode):
+		// The state must exist here: it is made durable before the log gets any entry of the
+		// cluster group, and the node that created the cluster has it from the start.
+		return cluster.LostError(n.identity.Name, fmt.Errorf("%s and %s are missing, and the log goes to entry %d of it",
+			n.opt.Disk.Path(cluster.Files[0]), n.opt.Disk.Path(cluster.Files[1]), last))
+	case index == 0:
+		return nil // this node has joined, but has not received the cluster state yet
+	case first > index+1:
+		return cluster.LostError(n.identity.Name, append(wrong, fmt.Errorf("what is left of it is of entry %d, and the log begins at entry %d", index, first))...)
+	}
+	// The previous run may have ended between a rename and the sync of its directory.
+	for _, dir := range []string{cluster.Dir, "."} {
+		if err := n.opt.Disk.SyncDir(dir); err != nil {
+			return fmt.Errorf("open the cluster's state: %w", err)
+		}
+	}
+	for _, err := range wrong {
+		n.log.Warn("one of the two files with the cluster's state is damaged or lost: it is rewritten from the other", "event", "cluster-file-bad", "err", err)
+	}
+	if err := n.cluster.Save(); err != nil {
+		n.log.Debug("cannot write the cluster's state; maintain tries on", "err", err)
+	}
+	return nil
+}
+
+// closeIdle makes all replicas close their unused files. It is called when the process has run out
+// of file descriptors.
+func (n *Node) closeIdle() {
+	n.log.Warn("no file descriptor is left: idle files of volumes are closed, and requests that need a descriptor wait", "event", "no-descriptor")
+	for _, g := range n.replicas.List() {
+		if g.Volume != nil {
+			g.Volume.CloseIdle()
+		}
+	}
+}
+
+// withReplaceAdvice adds the last resort to an error that keeps a node from starting. It leaves an
+// error of the file system as it is, because the file may be intact.
+func withReplaceAdvice(err error, node string) error {
+	if errors.As(err, new(*fs.PathError)) {
+		return err
+	}
+	return fmt.Errorf("%w; if that does not help, replace this node: run trinas node replace %s on another node, "+
+		"then trinas wipe and the printed join command on this one", err, node)
+}

@@ -1,0 +1,135 @@
+package replica
+
+import (
+	"context"
+
+	"trinas/replica/cluster"
+	"trinas/replica/internal/addresses"
+	"trinas/replica/internal/diskspace"
+	"trinas/replica/internal/eviction"
+	"trinas/replica/internal/expiry"
+	"trinas/replica/internal/filecheck"
+	"trinas/replica/internal/images"
+	"trinas/replica/internal/incarnation"
+	"trinas/replica/internal/keys"
+	"trinas/replica/internal/lastquorum"
+	"trinas/replica/internal/local"
+	"trinas/replica/internal/membership"
+	"trinas/replica/internal/peers"
+	"trinas/replica/internal/placement"
+	"trinas/replica/internal/request"
+	"trinas/replica/internal/survive"
+	"trinas/replica/transport"
+)
+
+// This file creates the parts of a node, and gives each what it needs from the others. Where two parts
+// need each other, the earlier one gets a function that finds the later one when it is called.
+
+// openNetwork creates the parts, begins a new incarnation and starts listening. No peer is accepted
+// before connectPeers.
+func (n *Node) openNetwork() error {
+	n.net = &network{}
+	n.createReplicaParts()
+	n.createPeerParts()
+	n.createVolumeParts()
+	n.cluster.Changed = func() {
+		n.supervisor.Wake()
+		n.keys.Wake()
+	}
+	if err := n.beginIncarnation(); err != nil {
+		return err
+	}
+	net, err := n.connect()
+	if err != nil {
+		return err
+	}
+	n.net.Network = net
+	return nil
+}
+
+// createReplicaParts creates the parts that look after this node's disk and replicas.
+func (n *Node) createReplicaParts() {
+	n.space = diskspace.New(diskspace.Config{Env: n.env, Replicas: n.replicas, WAL: n.wal,
+		ReserveBytes: n.opt.ReserveBytes, SegmentBytes: n.opt.SegmentBytes, TableBytes: n.opt.TableBytes})
+	n.supervisor = local.New(local.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, WAL: n.wal,
+		OpenGroup:      n.openGroup,
+		VolumeOptions:  n.volumeOptions,
+		FollowPeers:    n.followPeers,
+		ReleaseBallast: n.space.ReleaseBallast,
+		LogTailLost:    func(group uint64) { n.incarnations.LogTailLost(group) },
+		Evicted:        func() bool { return n.eviction.Evicted() },
+		Recovering:     func() bool { return n.recovery.InProgress() },
+		CheckRebuild: func(ctx context.Context, v *cluster.Volume, failed, discard bool) error {
+			return n.placement.CheckRebuild(ctx, v, failed, discard)
+		},
+	})
+	n.files = filecheck.New(filecheck.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, WAL: n.wal, Small: n.smallFiles,
+		Interval: n.opt.VerifyInterval, Repair: n.opt.VerifyRepair, Rate: func() int64 { return n.verifier().Rate() }})
+}
+
+// createPeerParts creates the parts that deal with the other nodes.
+func (n *Node) createPeerParts() {
+	n.peers = peers.New(peers.Config{Env: n.env, Cluster: n.cluster, Net: n.net, Joined: n.identity.Peers, Gathered: func() { n.keys.Wake() }})
+	n.addresses = addresses.Open(addresses.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Net: n.net,
+		Reach:         n.opt.Reach,
+		Locate:        n.opt.Locate,
+		ClusterLeader: func() uint64 { return n.leaderOf(cluster.Group) },
+		Moved:         n.supervisor.Wake,
+	})
+	n.links = peers.NewLinks(n.peers, n.net, n.opt.Heartbeat, n.opt.Election)
+	n.keys = keys.New(keys.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers,
+		Use:          func(id transport.Identity) error { return n.net.SetIdentity(id) },
+		Certify:      n.certified,
+		LeadsCluster: func() bool { return n.replicas.Leads(cluster.Group) },
+	}, n.identity)
+	n.lastQuorum = lastquorum.Open(n.env, n.cluster, n.opt.Election)
+	n.eviction = eviction.New(eviction.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
+		LastQuorum: n.lastQuorum, Next: n.net.sendNow})
+	n.membership = &membership.Registry{Config: membership.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
+		Version:  n.opt.Version,
+		Identity: n.keys.Identity,
+		Reach:    n.opt.Reach,
+		Settings: func() (JoinSettings, error) { return n.opt.Settings(n) },
+	}}
+}
+
+// createVolumeParts creates the parts that act on volumes, wherever their replicas are.
+func (n *Node) createVolumeParts() {
+	n.requests = &request.Tracker{Env: n.env, Cluster: n.cluster, Status: n.Status}
+	n.images = images.New(images.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
+		Do: n.Do, UnfitFor: n.unfitFor, UnlessCutOff: n.UnlessCutOff})
+	n.expiry = expiry.New(expiry.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, Images: n.images,
+		ClockIsWrong: func() bool { return n.peers.ClocksOff()[n.id] != 0 }})
+	n.placement = placement.New(placement.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
+		Supervisor: n.supervisor, ReplaceAfter: n.opt.ReplaceAfter,
+		Status: n.status, Health: n.healthOf, LoadScore: n.loadScore, FreeBytes: n.space.AboveReserve})
+	n.recovery = &survive.Recovery{Config: survive.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
+		LastQuorum: n.lastQuorum, Supervisor: n.supervisor, Images: n.images, ClusterLogEnd: n.clusterLogEnd,
+		ClearLosses: func(groups []uint64) error { return n.incarnations.ClearLosses(groups) }}}
+}
+
+func (n *Node) beginIncarnation() (err error) {
+	n.incarnations, err = incarnation.Open(incarnation.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
+		Next:             n.eviction.Send,
+		Fail:             n.logFailed,
+		WitnessGroups:    n.witnessGroups,
+		WitnessMayRejoin: func(group, term uint64, needed bool) { n.witness.MayHear(group, term, needed) },
+	})
+	n.net.incarnations = n.incarnations
+	return err
+}
+
+// connectPeers connects to the peers and starts the background loops. It is called once everything is
+// open, so that the peers' first messages, which announce the leaders, are not missed.
+func (n *Node) connectPeers() {
+	n.followPeers()
+	n.env.Go(n.eviction.ReleaseVotes)
+	n.env.Go(n.supervisor.Run)
+	n.env.Go(n.addresses.Run)
+	n.env.Go(n.keys.Run)
+	n.env.Go(n.incarnations.Run)
+	n.env.Go(n.files.Run)
+}
+
+// followPeers updates the connections and the link probes to match the cluster state.
+func (n *Node) followPeers() { n.links.Follow(n.addresses.Dial(n.peers.Follow())) }

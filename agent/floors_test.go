@@ -54,6 +54,11 @@ func partLayers() [][]string {
 	}
 }
 
+// volumeLayerOf is like layerOf for replica/volume and its parts, which share its floor.
+func volumeLayerOf(pkg string) int {
+	return slices.Index([]string{"/internal/wire", "/internal/extent", "/internal/overflow", "/internal/object", ""}, strings.TrimPrefix(pkg, "replica/volume"))
+}
+
 // layerOf returns the layer of a part, or -1. The package replica is above all parts.
 func layerOf(pkg string) int {
 	if pkg == "replica" {
@@ -69,6 +74,9 @@ func floorOf(pkg string) (int, bool) {
 	}
 	if layerOf(pkg) >= 0 {
 		return partsFloor, true
+	}
+	if volumeLayerOf(pkg) >= 0 {
+		pkg = "replica/volume"
 	}
 	floor, known := floors()[pkg]
 	return floor, known
@@ -138,6 +146,9 @@ func checkImports(t *testing.T, pkg string, floor int, imports []string) {
 			continue
 		}
 		if layer := layerOf(imported); layer >= 0 && layer < layerOf(pkg) {
+			continue
+		}
+		if layer := volumeLayerOf(imported); layer >= 0 && layer < volumeLayerOf(pkg) {
 			continue
 		}
 		if imported == "replica/internal/damagetest" {

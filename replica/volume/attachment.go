@@ -3,6 +3,8 @@ package volume
 import (
 	"cmp"
 	"slices"
+
+	"trinas/replica/volume/internal/wire"
 )
 
 // attachment is a connection over which a guest has an image as its disk without NFS. Such a client sends what got no answer again over
@@ -121,15 +123,15 @@ func (f *fence) appendAttached(b []byte) []byte {
 	}
 	b = append(b, byte(len(f.attached)))
 	for _, a := range f.attached {
-		b = appendU32(appendU16(appendU64(b, a.number), a.node), a.oldest)
+		b = wire.AppendU32(wire.AppendU16(wire.AppendU64(b, a.number), a.node), a.oldest)
 	}
 	return b
 }
 
 // decodeAttached reads what appendAttached wrote.
 func (d *tableDecoder) decodeAttached(in *inode) {
-	for n := d.u8(); n > 0 && !d.short; n-- {
-		in.fence.attached = append(in.fence.attached, attachment{number: d.u64(), node: d.u16(), oldest: d.u32()})
+	for n := d.U8(); n > 0 && !d.Short; n-- {
+		in.fence.attached = append(in.fence.attached, attachment{number: d.U64(), node: d.U16(), oldest: d.U32()})
 	}
 	ordered := slices.IsSortedFunc(in.fence.attached, func(a, b attachment) int { return cmp.Compare(a.number, b.number) })
 	if len(in.fence.attached) == 0 || !ordered || len(in.fence.attachedOf(in.fence.writers)) != len(in.fence.attached) {

@@ -7,6 +7,7 @@ import (
 	"math"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/wire"
 )
 
 // This file is the source's side of a resync: it reads blocks for another replica. blockrequest.go
@@ -24,20 +25,20 @@ func (v *Volume) AnswerBlocks(request, reply []byte) ([]byte, error) {
 }
 
 func (v *Volume) answerBlocks(request, reply []byte, withSums bool) ([]byte, error) {
-	d := decoder{b: request}
-	key := d.bytes(hashKeyBytes)
-	if d.short {
-		return nil, d.done("request for blocks")
+	d := wire.Decoder{Data: request}
+	key := d.Bytes(hashKeyBytes)
+	if d.Short {
+		return nil, d.Done("request for blocks")
 	}
 	hash := newBlockHash(key)
 	buf := directBuffers.Get().(*[]byte)
 	defer directBuffers.Put(buf)
 	var sum []byte
-	for extents, blocks := 1, 0; d.left() > 0; extents++ {
-		id, num := ObjectID(d.u64()), d.u32()
-		wanted, offered := d.bitmap(), d.bitmap()
-		hashes := d.bytes(offered.count() * hashBytes)
-		if blocks += wanted.count(); d.short || extents > maxRequestExtents || blocks > extentBlocks {
+	for extents, blocks := 1, 0; d.Left() > 0; extents++ {
+		id, num := ObjectID(d.U64()), d.U32()
+		wanted, offered := readBitmap(&d), readBitmap(&d)
+		hashes := d.Bytes(offered.count() * hashBytes)
+		if blocks += wanted.count(); d.Short || extents > maxRequestExtents || blocks > extentBlocks {
 			return nil, errors.New("a request for blocks is cut short, or asks for too many")
 		}
 		c, err := v.readForPeer(id, num, wanted, *buf)
@@ -53,7 +54,7 @@ func (v *Volume) answerBlocks(request, reply []byte, withSums bool) ([]byte, err
 		if reply = sent.append(reply); withSums {
 			reply = c.failed.append(reply)
 			for n := wanted.seek(0, true); n < extentBlocks; n = wanted.seek(n+1, true) {
-				reply = appendU32(reply, c.sums[n])
+				reply = wire.AppendU32(reply, c.sums[n])
 			}
 		}
 		for n := sent.seek(0, true); n < extentBlocks; n = sent.seek(n+1, true) {

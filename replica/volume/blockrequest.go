@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/wire"
 )
 
 // A resync knows which extents have changed, but not which of their blocks. So for the blocks that
@@ -96,7 +97,7 @@ func (r *BlockRequest) Encode(b []byte) []byte {
 	for i := range r.parts {
 		p := &r.parts[i]
 		r.readLocal(p, *buf)
-		b = p.offered.append(p.extent.bits.append(appendU32(appendU64(b, uint64(p.id)), p.extent.num)))
+		b = p.offered.append(p.extent.bits.append(wire.AppendU32(wire.AppendU64(b, uint64(p.id)), p.extent.num)))
 		for n := p.extent.bits.seek(0, true); n < extentBlocks; n = p.extent.bits.seek(n+1, true) {
 			if p.offered.has(n) {
 				copy(data, blockOf(*buf, n))
@@ -152,7 +153,7 @@ func (r *BlockRequest) Store(answer []byte) (doneBytes, receivedBytes uint64, er
 }
 
 func (r *BlockRequest) store(answer []byte, withSums bool) (doneBytes, receivedBytes uint64, err error) {
-	v, d := r.volume, decoder{b: answer}
+	v, d := r.volume, wire.Decoder{Data: answer}
 	defer directBuffers.Put(r.data)
 	v.applyMu.Lock()
 	defer v.applyMu.Unlock()
@@ -179,17 +180,17 @@ func (r *BlockRequest) store(answer []byte, withSums bool) (doneBytes, receivedB
 
 // receive decodes the answer for one extent into data, which has the extent's allocated blocks. It
 // returns the blocks that have to be written, and a checksum for each block of data.
-func (p *requestPart) receive(d *decoder, data []byte, withSums bool) (sent bitmap, sums []uint32, err error) {
-	sent, sums = d.bitmap(), make([]uint32, p.extent.blocks)
+func (p *requestPart) receive(d *wire.Decoder, data []byte, withSums bool) (sent bitmap, sums []uint32, err error) {
+	sent, sums = readBitmap(d), make([]uint32, p.extent.blocks)
 	var failing bitmap
 	if withSums {
-		failing = d.bitmap()
+		failing = readBitmap(d)
 		for i := range sums {
-			sums[i] = d.u32()
+			sums[i] = d.U32()
 		}
 	}
-	blocks := d.bytes(sent.count() * disk.BlockBytes)
-	if d.short || !p.accepts(&sent) {
+	blocks := d.Bytes(sent.count() * disk.BlockBytes)
+	if d.Short || !p.accepts(&sent) {
 		return sent, nil, ErrBadAnswer
 	}
 	wanted := &p.extent.bits

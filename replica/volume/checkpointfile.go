@@ -9,6 +9,7 @@ import (
 	"io"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/wire"
 )
 
 // CheckpointFile is the name of the checkpoint in a volume's folder.
@@ -86,7 +87,7 @@ func writeChunks(ctx context.Context, file disk.File, version uint32, image []by
 		for len(image) > 0 && len(buf) < writeBytes {
 			n := min(len(image), chunkBytes)
 			crc = crcOf(crc, image[:n])
-			buf = appendU32(append(buf, image[:n]...), crc)
+			buf = wire.AppendU32(append(buf, image[:n]...), crc)
 			image = image[n:]
 		}
 		if _, err := file.WriteAt(buf, off); err != nil {
@@ -101,12 +102,12 @@ func writeChunks(ctx context.Context, file disk.File, version uint32, image []by
 
 func appendHead(b []byte, version uint32, imageLen int) ([]byte, uint32) {
 	b = append(b, checkpointMagic...)
-	b = appendU32(b, version)
-	b = appendU32(b, chunkBytes)
-	b = appendU64(b, uint64(imageLen))
-	b = appendU32(b, 0)
+	b = wire.AppendU32(b, version)
+	b = wire.AppendU32(b, chunkBytes)
+	b = wire.AppendU64(b, uint64(imageLen))
+	b = wire.AppendU32(b, 0)
 	crc := crcOf(0, b)
-	return appendU32(b, crc), crc
+	return wire.AppendU32(b, crc), crc
 }
 
 func crcOf(crc uint32, p []byte) uint32 {

@@ -7,6 +7,7 @@ import (
 	"hash"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/wire"
 )
 
 // Digest is a checksum of the volume's state, without the Raft configuration: equal on replicas
@@ -50,7 +51,7 @@ func (v *Volume) digestObject(h hash.Hash, id ObjectID, x *extents, buf []byte) 
 		for len(p) > 0 {
 			n := min(len(p), disk.BlockBytes)
 			if !zero(p[:n]) {
-				h.Write(appendU64(appendU64(nil, uint64(id)), off))
+				h.Write(wire.AppendU64(wire.AppendU64(nil, uint64(id)), off))
 				h.Write(p[:n])
 			}
 			p, off = p[n:], off+uint64(n)

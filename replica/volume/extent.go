@@ -5,6 +5,7 @@ import (
 	"math/bits"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/wire"
 )
 
 // ExtentBytes is the unit in which a file remembers when it last changed.
@@ -86,13 +87,14 @@ func (b *bitmap) runs(do func(from, n uint64, member bool) error) error {
 
 func (b *bitmap) append(to []byte) []byte {
 	for _, word := range b {
-		to = appendU64(to, word)
+		to = wire.AppendU64(to, word)
 	}
 	return to
 }
 
-func (d *decoder) bitmap() (b bitmap) {
-	if p := d.bytes(bitmapBytes); p != nil {
+// readBitmap decodes what bitmap.append has appended.
+func readBitmap(d *wire.Decoder) (b bitmap) {
+	if p := d.Bytes(bitmapBytes); p != nil {
 		word := binary.LittleEndian.Uint64
 		b = bitmap{word(p), word(p[8:]), word(p[16:]), word(p[24:])}
 	}

@@ -3,6 +3,8 @@ package volume
 import (
 	"slices"
 	"strings"
+
+	"trinas/replica/volume/internal/wire"
 )
 
 // fence says which nodes may change an image. A file that was never activated has none: every
@@ -101,9 +103,9 @@ func (f *fence) encode() []byte {
 
 // DecodeFence reads the answer to a query with AccessFence. known is false if the primary has ignored the bit.
 func DecodeFence(data []byte) (writers, barred []uint16, known bool) {
-	d := &decoder{b: data}
-	writers, barred = d.nodes(), d.nodes()
-	return writers, barred, d.done("fence") == nil
+	d := &wire.Decoder{Data: data}
+	writers, barred = readNodes(d), readNodes(d)
+	return writers, barred, d.Done("fence") == nil
 }
 
 // ascending reports whether the list is as with makes it.

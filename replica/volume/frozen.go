@@ -1,6 +1,10 @@
 package volume
 
-import "sync"
+import (
+	"sync"
+
+	"trinas/replica/volume/internal/wire"
+)
 
 // FrozenTable is a volume's table as of one log index. It never changes, and may be read while
 // entries are applied. Freezing takes time in proportion to the number of files, snapshots and
@@ -132,7 +136,7 @@ func (f *FrozenTable) AppendRange(b []byte, off, n int64) []byte {
 			pos += f.mapBytes[i]
 			continue
 		}
-		emit(appendU32(scratch[:0], uint32(m.x.count())))
+		emit(wire.AppendU32(scratch[:0], uint32(m.x.count())))
 		for j := 0; j < len(m.x.leaves) && pos < end; j++ {
 			if size := m.x.leaves[j].encodedBytes(); pos+size <= off {
 				pos += size

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/wire"
 )
 
 // end gives where a Write or Deallocate ends.
@@ -86,7 +87,7 @@ func (in *inode) readMap(op *Op, r *Result) {
 	}
 	r.Data = make([]byte, 0, 16*len(runs))
 	for _, run := range runs {
-		r.Data = appendU64(appendU64(r.Data, run.Offset), run.End)
+		r.Data = wire.AppendU64(wire.AppendU64(r.Data, run.Offset), run.End)
 	}
 }
 

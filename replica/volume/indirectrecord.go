@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/wire"
 )
 
 // indirectRecord is what a replica's log holds of a write whose bytes are deposited. It never leaves the node. Little endian:
@@ -30,8 +31,8 @@ func IsReceipt(entry []byte) bool { return len(entry) > 0 && entry[0] == receipt
 func newReceipt(object ObjectID, head []byte, bytes int) indirectRecord {
 	blocks := bytes / disk.BlockBytes
 	b := make([]byte, 0, receiptHeadBytes+blocks*sumBytes+len(head))
-	b = appendU64(appendU16(append(b, receiptVersion, byte(Write)), uint16(blocks)), uint64(object))
-	return appendU32(append(b[:len(b)+blocks*sumBytes], head[:len(head)-4]...), 0)
+	b = wire.AppendU64(wire.AppendU16(append(b, receiptVersion, byte(Write)), uint16(blocks)), uint64(object))
+	return wire.AppendU32(append(b[:len(b)+blocks*sumBytes], head[:len(head)-4]...), 0)
 }
 
 func (r indirectRecord) blocks() uint64   { return uint64(binary.LittleEndian.Uint16(r[2:])) }

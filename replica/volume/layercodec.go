@@ -1,60 +1,62 @@
 package volume
 
+import "trinas/replica/volume/internal/wire"
+
 // appendLater appends what stands behind the groups of operations that came after the first release, as Encode says.
 func (op *Op) appendLater(b []byte) []byte {
 	switch op.Kind {
 	case Snapshot, Rollback, DeleteSnapshot:
-		b = append(appendStr16(b, op.Name), byte(len(op.Files)))
+		b = append(wire.AppendStr16(b, op.Name), byte(len(op.Files)))
 		for _, f := range op.Files {
-			b = appendStr16(appendU32(appendU64(b, uint64(f.File)), f.Gen), f.Path)
+			b = wire.AppendStr16(wire.AppendU32(wire.AppendU64(b, uint64(f.File)), f.Gen), f.Path)
 		}
 	case Clone:
-		b = appendU32(appendU64(b, uint64(op.File2)), op.Gen2)
-		b = appendStr16(appendStr16(b, op.Name), op.Name2)
+		b = wire.AppendU32(wire.AppendU64(b, uint64(op.File2)), op.Gen2)
+		b = wire.AppendStr16(wire.AppendStr16(b, op.Name), op.Name2)
 	case FreeLayer:
-		b = appendU64(b, op.Offset)
+		b = wire.AppendU64(b, op.Offset)
 	case Merge:
-		b = appendU64(appendU64(b, op.Offset), op.Verifier)
-		b = append(appendU32(b, uint32(len(op.Data))), op.Data...)
+		b = wire.AppendU64(wire.AppendU64(b, op.Offset), op.Verifier)
+		b = append(wire.AppendU32(b, uint32(len(op.Data))), op.Data...)
 	case Attach:
 		b = append(b, byte(len(op.Others)))
 		for _, a := range op.Others {
-			b = appendU64(b, a)
+			b = wire.AppendU64(b, a)
 		}
 	case Deallocate:
-		b = appendU32(appendU64(b, op.Offset), op.Count)
+		b = wire.AppendU32(wire.AppendU64(b, op.Offset), op.Count)
 	case ReadMap:
-		b = appendU64(b, op.Offset)
+		b = wire.AppendU64(b, op.Offset)
 	case ReadSnapshot:
-		b = appendStr16(appendU32(appendU64(b, op.Offset), op.Count), op.Name)
+		b = wire.AppendStr16(wire.AppendU32(wire.AppendU64(b, op.Offset), op.Count), op.Name)
 	}
 	return b
 }
 
-func (op *Op) decodeLater(d *decoder) {
+func (op *Op) decodeLater(d *wire.Decoder) {
 	switch op.Kind {
 	case Snapshot, Rollback, DeleteSnapshot:
-		op.Name = d.str16()
-		for n := d.u8(); n > 0 && !d.short; n-- {
-			op.Files = append(op.Files, FileRef{FileID(d.u64()), d.u32(), d.str16()})
+		op.Name = d.Str16()
+		for n := d.U8(); n > 0 && !d.Short; n-- {
+			op.Files = append(op.Files, FileRef{FileID(d.U64()), d.U32(), d.Str16()})
 		}
 	case Clone:
-		op.File2, op.Gen2 = FileID(d.u64()), d.u32()
-		op.Name, op.Name2 = d.str16(), d.str16()
+		op.File2, op.Gen2 = FileID(d.U64()), d.U32()
+		op.Name, op.Name2 = d.Str16(), d.Str16()
 	case FreeLayer:
-		op.Offset = d.u64()
+		op.Offset = d.U64()
 	case Merge:
-		op.Offset, op.Verifier = d.u64(), d.u64()
-		op.Data = d.bytes(int(d.u32()))
+		op.Offset, op.Verifier = d.U64(), d.U64()
+		op.Data = d.Bytes(int(d.U32()))
 	case Attach:
-		for n := d.u8(); n > 0 && !d.short; n-- {
-			op.Others = append(op.Others, d.u64())
+		for n := d.U8(); n > 0 && !d.Short; n-- {
+			op.Others = append(op.Others, d.U64())
 		}
 	case Deallocate:
-		op.Offset, op.Count = d.u64(), d.u32()
+		op.Offset, op.Count = d.U64(), d.U32()
 	case ReadMap:
-		op.Offset, op.Count, op.ID.Sum = d.u64(), op.ID.Sum, 0
+		op.Offset, op.Count, op.ID.Sum = d.U64(), op.ID.Sum, 0
 	case ReadSnapshot:
-		op.Offset, op.Count, op.Name = d.u64(), d.u32(), d.str16()
+		op.Offset, op.Count, op.Name = d.U64(), d.U32(), d.Str16()
 	}
 }

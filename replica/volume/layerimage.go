@@ -1,6 +1,10 @@
 package volume
 
-import "fmt"
+import (
+	"fmt"
+
+	"trinas/replica/volume/internal/wire"
+)
 
 // layered reports whether the table has anything that a version without snapshots does not know.
 func (t *table) layered() bool { return len(t.layers)+len(t.snaps) > 0 }
@@ -17,7 +21,7 @@ func (t *table) appendLayers(b []byte, f *FrozenTable) []byte {
 	if !t.layered() {
 		return b
 	}
-	b = appendU32(b, uint32(len(t.order)))
+	b = wire.AppendU32(b, uint32(len(t.order)))
 	for _, l := range t.order {
 		b = l.append(b, f)
 	}
@@ -30,31 +34,31 @@ func (l *layer) append(b []byte, f *FrozenTable) []byte {
 		below = l.below.id
 	}
 	for _, n := range [...]uint64{uint64(l.id), uint64(below), l.reach, l.shown, l.moved} {
-		b = appendU64(b, n)
+		b = wire.AppendU64(b, n)
 	}
 	return f.appendMap(f.appendMap(b, mapKey{l.id, dataMap}, &l.ext), mapKey{l.id, zerosMap}, &l.zeros)
 }
 
 func (t *table) appendSnapshots(b []byte) []byte {
-	b = appendU32(b, uint32(len(t.snaps)))
+	b = wire.AppendU32(b, uint32(len(t.snaps)))
 	for _, s := range t.snaps {
-		b = appendU32(appendU64(b, uint64(s.file)), s.gen)
-		b = appendStr16(appendStr16(b, s.name), s.path)
-		b = appendU64(appendU64(b, uint64(s.created)), s.size)
-		b = appendU32(appendU32(appendU16(b, s.mode), s.uid), s.gid)
-		b = appendU64(b, uint64(s.of.id))
+		b = wire.AppendU32(wire.AppendU64(b, uint64(s.file)), s.gen)
+		b = wire.AppendStr16(wire.AppendStr16(b, s.name), s.path)
+		b = wire.AppendU64(wire.AppendU64(b, uint64(s.created)), s.size)
+		b = wire.AppendU32(wire.AppendU32(wire.AppendU16(b, s.mode), s.uid), s.gid)
+		b = wire.AppendU64(b, uint64(s.of.id))
 	}
 	return b
 }
 
 // decodeLayers reads what appendLayers wrote, and gives files their tops.
 func (d *tableDecoder) decodeLayers(t *table) {
-	if d.ok() && d.left() > 0 {
+	if d.ok() && d.Left() > 0 {
 		below := make(map[*layer]ObjectID)
-		for n := d.count(uint64(d.u32()), 40, "layers"); n > 0 && d.ok(); n-- {
-			l := &layer{id: ObjectID(d.u64())}
-			below[l] = ObjectID(d.u64())
-			l.reach, l.shown, l.moved = d.u64(), d.u64(), d.u64()
+		for n := d.count(uint64(d.U32()), 40, "layers"); n > 0 && d.ok(); n-- {
+			l := &layer{id: ObjectID(d.U64())}
+			below[l] = ObjectID(d.U64())
+			l.reach, l.shown, l.moved = d.U64(), d.U64(), d.U64()
 			l.ext = d.decodeExtents(mapKey{l.id, dataMap})
 			l.zeros = d.decodeExtents(mapKey{l.id, zerosMap})
 			if n := len(t.order); l.id == 0 || n > 0 && t.order[n-1].id >= l.id {
@@ -113,12 +117,12 @@ func (d *tableDecoder) use(t *table, id ObjectID) *layer {
 }
 
 func (d *tableDecoder) decodeSnapshots(t *table) {
-	for n := d.count(uint64(d.u32()), 50, "snapshots"); n > 0 && d.ok(); n-- {
+	for n := d.count(uint64(d.U32()), 50, "snapshots"); n > 0 && d.ok(); n-- {
 		s := &snapshot{
-			file: FileID(d.u64()), gen: d.u32(), name: d.str16(), path: d.str16(), created: d.i64(), size: d.u64(),
-			mode: d.u16(), uid: d.u32(), gid: d.u32(),
+			file: FileID(d.U64()), gen: d.U32(), name: d.Str16(), path: d.Str16(), created: d.I64(), size: d.U64(),
+			mode: d.U16(), uid: d.U32(), gid: d.U32(),
 		}
-		s.of = d.use(t, ObjectID(d.u64()))
+		s.of = d.use(t, ObjectID(d.U64()))
 		if s.size > MaxFileBytes {
 			d.wrong("snapshot %q of file %d has %d bytes", s.name, s.file, s.size)
 		}

@@ -6,6 +6,7 @@ import (
 	"maps"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/wire"
 )
 
 // This file plans garbage collection on the primary. garbage.go applies its steps.
@@ -271,8 +272,8 @@ const bitmapBytes = extentBlocks / 8
 
 // splitMerge gives the blocks that a Merge has, and their bytes.
 func splitMerge(b []byte) (which bitmap, blocks []byte, ok bool) {
-	d := decoder{b: b}
-	which = d.bitmap()
-	blocks = d.bytes(which.count() * disk.BlockBytes)
-	return which, blocks, d.done("") == nil
+	d := wire.Decoder{Data: b}
+	which = readBitmap(&d)
+	blocks = d.Bytes(which.count() * disk.BlockBytes)
+	return which, blocks, d.Done("") == nil
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/wire"
 )
 
 // noteFile keeps the last VerifyNote as of the checkpoint: its CRC-32C, then its bytes. It is no part
@@ -60,7 +61,7 @@ func (v *Volume) saveNote() error {
 	if err != nil {
 		return err
 	}
-	content := append(appendU32(nil, crcOf(0, n.data)), n.data...)
+	content := append(wire.AppendU32(nil, crcOf(0, n.data)), n.data...)
 	_, err = file.WriteAt(content, 0)
 	if err == nil {
 		err = file.Truncate(int64(4 + len(n.data)))

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/wire"
 )
 
 // Versions of an encoded Op. A node that meets a newer one stops at that entry and says so; fields are only
@@ -199,29 +200,29 @@ func (op *Op) header(b []byte) []byte {
 	set(op.Attached, flagAttached)
 	set(op.Attached && op.Fill != nil, flagFill)
 	b = append(b, op.version(), byte(op.Kind), byte(op.How), byte(op.Type), flags, 0)
-	b = appendU16(b, op.Node)
-	b = appendU64(b, uint64(op.Time))
-	b = appendU64(b, op.ID.Client)
-	b = appendU32(b, op.ID.XID)
+	b = wire.AppendU16(b, op.Node)
+	b = wire.AppendU64(b, uint64(op.Time))
+	b = wire.AppendU64(b, op.ID.Client)
+	b = wire.AppendU32(b, op.ID.XID)
 	if op.Kind == ReadMap {
-		b = appendU32(b, op.Count)
+		b = wire.AppendU32(b, op.Count)
 	} else {
-		b = appendU32(b, op.ID.Sum)
+		b = wire.AppendU32(b, op.ID.Sum)
 	}
-	b = appendU32(b, op.Cred.UID)
-	b = appendU32(b, op.Cred.GID)
-	b = appendU64(b, uint64(op.File))
-	b = appendU32(b, op.Gen)
+	b = wire.AppendU32(b, op.Cred.UID)
+	b = wire.AppendU32(b, op.Cred.GID)
+	b = wire.AppendU64(b, uint64(op.File))
+	b = wire.AppendU32(b, op.Gen)
 	b = append(b, byte(len(op.Cred.Groups)), 0, 0, 0)
 	for _, g := range op.Cred.Groups {
-		b = appendU32(b, g)
+		b = wire.AppendU32(b, g)
 	}
 	if op.Kind == Write {
-		b = appendU64(b, op.Offset)
+		b = wire.AppendU64(b, op.Offset)
 		if f := op.Fill; f != nil {
-			b = appendStr16(appendStr16(appendU64(b, f.At), string(f.Head)), string(f.Tail))
+			b = wire.AppendStr16(wire.AppendStr16(wire.AppendU64(b, f.At), string(f.Head)), string(f.Tail))
 		}
-		b = appendU32(b, uint32(len(op.Data)))
+		b = wire.AppendU32(b, uint32(len(op.Data)))
 	}
 	return b
 }
@@ -230,53 +231,53 @@ func (op *Op) append(b []byte) []byte {
 	b = op.header(b)
 	switch op.Kind {
 	case Access:
-		b = appendU32(b, op.Count)
+		b = wire.AppendU32(b, op.Count)
 	case Read:
-		b = appendU64(b, op.Offset)
-		b = appendU32(b, op.Count)
+		b = wire.AppendU64(b, op.Offset)
+		b = wire.AppendU32(b, op.Count)
 	case ReadDir:
-		b = appendU64(b, op.Offset)
-		b = appendU32(b, op.Count)
-		b = appendU32(b, op.Size)
+		b = wire.AppendU64(b, op.Offset)
+		b = wire.AppendU32(b, op.Count)
+		b = wire.AppendU32(b, op.Size)
 	case Write:
 		b = append(b, op.Data...)
 	case Lookup, Remove, RmDir:
-		b = appendStr16(b, op.Name)
+		b = wire.AppendStr16(b, op.Name)
 	case Rename, Link:
-		b = appendU64(b, uint64(op.File2))
-		b = appendU32(b, op.Gen2)
-		b = appendStr16(b, op.Name)
-		b = appendStr16(b, op.Name2)
+		b = wire.AppendU64(b, uint64(op.File2))
+		b = wire.AppendU32(b, op.Gen2)
+		b = wire.AppendStr16(b, op.Name)
+		b = wire.AppendStr16(b, op.Name2)
 	case SetAttr, Create, MkDir, Symlink, MkNod:
-		b = appendU32(b, value(op.Set.Mode))
-		b = appendU32(b, value(op.Set.UID))
-		b = appendU32(b, value(op.Set.GID))
-		b = appendU64(b, value(op.Set.Size))
+		b = wire.AppendU32(b, value(op.Set.Mode))
+		b = wire.AppendU32(b, value(op.Set.UID))
+		b = wire.AppendU32(b, value(op.Set.GID))
+		b = wire.AppendU64(b, value(op.Set.Size))
 		b = append(b, byte(op.Set.AtimeHow), byte(op.Set.MtimeHow))
-		b = appendU64(b, uint64(op.Set.Atime))
-		b = appendU64(b, uint64(op.Set.Mtime))
-		b = appendU64(b, uint64(value(op.Guard)))
-		b = appendU64(b, op.Verifier)
-		b = appendU32(b, op.Rdev[0])
-		b = appendU32(b, op.Rdev[1])
-		b = appendStr16(b, op.Name)
-		b = appendStr16(b, op.Target)
+		b = wire.AppendU64(b, uint64(op.Set.Atime))
+		b = wire.AppendU64(b, uint64(op.Set.Mtime))
+		b = wire.AppendU64(b, uint64(value(op.Guard)))
+		b = wire.AppendU64(b, op.Verifier)
+		b = wire.AppendU32(b, op.Rdev[0])
+		b = wire.AppendU32(b, op.Rdev[1])
+		b = wire.AppendStr16(b, op.Name)
+		b = wire.AppendStr16(b, op.Target)
 	case Activate:
 		b = appendNodes(b, op.Nodes)
 	case VerifyRange:
-		b = appendU32(appendU64(b, op.Offset), op.Count)
+		b = wire.AppendU32(wire.AppendU64(b, op.Offset), op.Count)
 	case VerifyTable:
-		b = appendU32(b, op.Count)
+		b = wire.AppendU32(b, op.Count)
 	case VerifyNote:
-		b = append(appendU32(b, uint32(len(op.Data))), op.Data...)
+		b = append(wire.AppendU32(b, uint32(len(op.Data))), op.Data...)
 	case Repair:
-		b = appendNodes(appendU64(appendU64(b, op.Offset), op.Verifier), op.Nodes)
-		b = append(appendU32(b, uint32(len(op.Data))), op.Data...)
+		b = appendNodes(wire.AppendU64(wire.AppendU64(b, op.Offset), op.Verifier), op.Nodes)
+		b = append(wire.AppendU32(b, uint32(len(op.Data))), op.Data...)
 	default:
 		b = op.appendLater(b)
 	}
 	if op.Trash != "" {
-		b = appendStr16(b, op.Trash)
+		b = wire.AppendStr16(b, op.Trash)
 	}
 	return b
 }
@@ -285,15 +286,15 @@ func (op *Op) append(b []byte) []byte {
 func appendNodes(b []byte, nodes []uint16) []byte {
 	b = append(b, byte(len(nodes)))
 	for _, n := range nodes {
-		b = appendU16(b, n)
+		b = wire.AppendU16(b, n)
 	}
 	return b
 }
 
 // nodes reads what appendNodes wrote.
-func (d *decoder) nodes() (nodes []uint16) {
-	for n := d.u8(); n > 0 && !d.short; n-- {
-		nodes = append(nodes, d.u16())
+func readNodes(d *wire.Decoder) (nodes []uint16) {
+	for n := d.U8(); n > 0 && !d.Short; n-- {
+		nodes = append(nodes, d.U16())
 	}
 	return nodes
 }
@@ -317,32 +318,32 @@ func (op *Op) Decode(b []byte) error {
 			b[0], NewestOp)
 	}
 	op.exact = b[0] >= ExactOp
-	d := &decoder{b: b, off: offKind}
-	op.Kind, op.How, op.Type = Kind(d.u8()), How(d.u8()), FileType(d.u8())
-	flags, zero := d.u8(), d.u8()
-	op.Node = d.u16()
-	op.Time = d.i64()
-	op.ID = RequestID{Client: d.u64(), XID: d.u32(), Sum: d.u32()}
-	op.Cred.UID, op.Cred.GID = d.u32(), d.u32()
-	op.File, op.Gen = FileID(d.u64()), d.u32()
-	groups := int(d.u8())
-	spare := d.bytes(3)
+	d := &wire.Decoder{Data: b, Offset: offKind}
+	op.Kind, op.How, op.Type = Kind(d.U8()), How(d.U8()), FileType(d.U8())
+	flags, zero := d.U8(), d.U8()
+	op.Node = d.U16()
+	op.Time = d.I64()
+	op.ID = RequestID{Client: d.U64(), XID: d.U32(), Sum: d.U32()}
+	op.Cred.UID, op.Cred.GID = d.U32(), d.U32()
+	op.File, op.Gen = FileID(d.U64()), d.U32()
+	groups := int(d.U8())
+	spare := d.Bytes(3)
 	op.Attached = flags&flagAttached != 0
 	if flags>>7 != 0 || flags&flagFill != 0 && !op.Attached || groups > maxGroups || zero|spare[0]|spare[1]|spare[2] != 0 {
 		return fmt.Errorf("operation %d: reserved bits are set or it has %d groups", op.Kind, groups)
 	}
 	op.Cred.Groups = slices.Grow(op.Cred.Groups, groups)
 	for range groups {
-		op.Cred.Groups = append(op.Cred.Groups, d.u32())
+		op.Cred.Groups = append(op.Cred.Groups, d.U32())
 	}
 	if op.Kind == Write && (b[0] == LayersOp || flags&flagFill != 0) {
 		op.Fill = &Fill{}
 	}
 	op.decodeBody(d, flags)
 	if b[0] == TrashOp && op.Kind.Mutates() {
-		op.Trash = d.str16()
+		op.Trash = d.Str16()
 	}
-	if err := d.done("operation"); err != nil {
+	if err := d.Done("operation"); err != nil {
 		return err
 	}
 	if v := op.version(); max(v, b[0]) >= LayersOp && v != b[0] {
@@ -351,49 +352,49 @@ func (op *Op) Decode(b []byte) error {
 	return op.validate()
 }
 
-func (op *Op) decodeBody(d *decoder, flags uint8) {
+func (op *Op) decodeBody(d *wire.Decoder, flags uint8) {
 	switch op.Kind {
 	case Access:
-		op.Count = d.u32()
+		op.Count = d.U32()
 	case Read:
-		op.Offset, op.Count = d.u64(), d.u32()
+		op.Offset, op.Count = d.U64(), d.U32()
 	case ReadDir:
-		op.Offset, op.Count, op.Size = d.u64(), d.u32(), d.u32()
+		op.Offset, op.Count, op.Size = d.U64(), d.U32(), d.U32()
 	case Write:
-		op.Offset = d.u64()
+		op.Offset = d.U64()
 		if f := op.Fill; f != nil {
-			f.At, f.Head, f.Tail = d.u64(), d.bytes(int(d.u16())), d.bytes(int(d.u16()))
+			f.At, f.Head, f.Tail = d.U64(), d.Bytes(int(d.U16())), d.Bytes(int(d.U16()))
 		}
-		op.Data = d.bytes(int(d.u32()))
+		op.Data = d.Bytes(int(d.U32()))
 	case Lookup, Remove, RmDir:
-		op.Name = d.str16()
+		op.Name = d.Str16()
 	case Rename, Link:
-		op.File2, op.Gen2 = FileID(d.u64()), d.u32()
-		op.Name, op.Name2 = d.str16(), d.str16()
+		op.File2, op.Gen2 = FileID(d.U64()), d.U32()
+		op.Name, op.Name2 = d.Str16(), d.Str16()
 	case SetAttr, Create, MkDir, Symlink, MkNod:
-		mode, uid, gid, size := d.u32(), d.u32(), d.u32(), d.u64()
+		mode, uid, gid, size := d.U32(), d.U32(), d.U32(), d.U64()
 		op.Set.Mode = present(flags&flagMode, mode)
 		op.Set.UID = present(flags&flagUID, uid)
 		op.Set.GID = present(flags&flagGID, gid)
 		op.Set.Size = present(flags&flagSize, size)
-		op.Set.AtimeHow, op.Set.MtimeHow = TimeHow(d.u8()), TimeHow(d.u8())
-		op.Set.Atime, op.Set.Mtime = d.i64(), d.i64()
-		op.Guard = present(flags&flagGuard, d.i64())
-		op.Verifier = d.u64()
-		op.Rdev = [2]uint32{d.u32(), d.u32()}
-		op.Name, op.Target = d.str16(), d.str16()
+		op.Set.AtimeHow, op.Set.MtimeHow = TimeHow(d.U8()), TimeHow(d.U8())
+		op.Set.Atime, op.Set.Mtime = d.I64(), d.I64()
+		op.Guard = present(flags&flagGuard, d.I64())
+		op.Verifier = d.U64()
+		op.Rdev = [2]uint32{d.U32(), d.U32()}
+		op.Name, op.Target = d.Str16(), d.Str16()
 	case Activate:
-		op.Nodes = d.nodes()
+		op.Nodes = readNodes(d)
 	case VerifyRange:
-		op.Offset, op.Count = d.u64(), d.u32()
+		op.Offset, op.Count = d.U64(), d.U32()
 	case VerifyTable:
-		op.Count = d.u32()
+		op.Count = d.U32()
 	case VerifyNote:
-		op.Data = d.bytes(int(d.u32()))
+		op.Data = d.Bytes(int(d.U32()))
 	case Repair:
-		op.Offset, op.Verifier = d.u64(), d.u64()
-		op.Nodes = d.nodes()
-		op.Data = d.bytes(int(d.u32()))
+		op.Offset, op.Verifier = d.U64(), d.U64()
+		op.Nodes = readNodes(d)
+		op.Data = d.Bytes(int(d.U32()))
 	default:
 		op.decodeLater(d)
 	}

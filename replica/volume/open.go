@@ -7,6 +7,7 @@ import (
 	"io/fs"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/wire"
 )
 
 // Open loads a volume's checkpoint. It changes nothing on the disk. The caller has synced the folder before, as an
@@ -72,7 +73,7 @@ func (v *Volume) loadIncremental(reference []byte) (err error) {
 	if s.table, s.baseBytes, s.records, err = loadTableFile(v.fs, s.file); err != nil {
 		return err
 	}
-	d := &tableDecoder{decoder: decoder{b: s.table.metadata}, maps: s.table.maps}
+	d := &tableDecoder{Decoder: wire.Decoder{Data: s.table.metadata}, maps: s.table.maps}
 	if err := d.decodeImage(v); err != nil {
 		return &damage{file: s.file.name(), offset: s.file.length, reason: err.Error()}
 	}

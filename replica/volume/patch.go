@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"math/bits"
+
+	"trinas/replica/volume/internal/wire"
 )
 
 // A patch turns one byte string into another. Checkpoints use patches to store only the changes of
@@ -75,11 +77,11 @@ var errBadPatch = errors.New("a change of the metadata does not fit the previous
 // applyPatch appends the result of a patch to out, which must not overlap old. It refuses a result
 // of more than limit bytes.
 func applyPatch(out, old, patch []byte, limit uint64) ([]byte, error) {
-	d := decoder{b: patch}
-	for d.left() > 0 {
-		literal := d.bytes(int(min(d.uvarint(), uint64(len(patch)))))
-		n, from := d.uvarint(), d.uvarint()
-		if d.short || n > uint64(len(old)) || from > uint64(len(old))-n || uint64(len(out)+len(literal))+n > limit {
+	d := wire.Decoder{Data: patch}
+	for d.Left() > 0 {
+		literal := d.Bytes(int(min(d.Uvarint(), uint64(len(patch)))))
+		n, from := d.Uvarint(), d.Uvarint()
+		if d.Short || n > uint64(len(old)) || from > uint64(len(old))-n || uint64(len(out)+len(literal))+n > limit {
 			return nil, errBadPatch
 		}
 		out = append(append(out, literal...), old[from:from+n]...)

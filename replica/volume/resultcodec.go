@@ -1,6 +1,10 @@
 package volume
 
-import "fmt"
+import (
+	"fmt"
+
+	"trinas/replica/volume/internal/wire"
+)
 
 const (
 	resultVersion  = 1
@@ -56,25 +60,25 @@ func (r *Result) Encode(buf []byte) []byte {
 	set(r.Space != Space{}, flagSpace)
 
 	b := append(buf, resultVersion, flags)
-	b = appendU16(b, uint16(r.Err))
-	b = appendU32(b, r.Access)
-	b = appendU32(b, r.Count)
-	b = appendU64(b, r.Verifier)
+	b = wire.AppendU16(b, uint16(r.Err))
+	b = wire.AppendU32(b, r.Access)
+	b = wire.AppendU32(b, r.Count)
+	b = wire.AppendU64(b, r.Verifier)
 	b = r.Obj.append(b)
 	b = r.Dir.append(b)
 	b = r.Dir2.append(b)
 	if flags&flagSpace != 0 {
-		b = appendU64(b, r.Space.TotalBytes)
-		b = appendU64(b, r.Space.FreeBytes)
-		b = appendU64(b, r.Space.Files)
+		b = wire.AppendU64(b, r.Space.TotalBytes)
+		b = wire.AppendU64(b, r.Space.FreeBytes)
+		b = wire.AppendU64(b, r.Space.Files)
 	}
-	b = appendU32(b, uint32(len(r.Entries)))
+	b = wire.AppendU32(b, uint32(len(r.Entries)))
 	for i := range r.Entries {
-		b = appendU64(b, r.Entries[i].Cookie)
-		b = appendStr16(b, r.Entries[i].Name)
+		b = wire.AppendU64(b, r.Entries[i].Cookie)
+		b = wire.AppendStr16(b, r.Entries[i].Name)
 		b = r.Entries[i].Attr.append(b)
 	}
-	b = appendU32(b, uint32(len(r.Data)))
+	b = wire.AppendU32(b, uint32(len(r.Data)))
 	return append(b, r.Data...)
 }
 
@@ -87,17 +91,17 @@ func AnswerBytes(op []byte) int {
 	if len(op) < opFixedBytes {
 		return MaxResultHeadBytes
 	}
-	d := decoder{b: op, off: opFixedBytes + 4*int(op[offGroups])}
+	d := wire.Decoder{Data: op, Offset: opFixedBytes + 4*int(op[offGroups])}
 	switch Kind(op[offKind]) {
 	case ReadLink:
 		return MaxResultHeadBytes + maxName
 	case Read, ReadSnapshot:
-		d.u64()
-		return MaxResultHeadBytes + int(min(d.u32(), MaxIOBytes))
+		d.U64()
+		return MaxResultHeadBytes + int(min(d.U32(), MaxIOBytes))
 	case ReadDir:
-		d.u64()
-		d.u32()
-		return MaxResultHeadBytes + int(min(d.u32(), MaxIOBytes)) // each entry counts as more than it takes
+		d.U64()
+		d.U32()
+		return MaxResultHeadBytes + int(min(d.U32(), MaxIOBytes)) // each entry counts as more than it takes
 	}
 	return MaxResultHeadBytes
 }
@@ -105,36 +109,36 @@ func AnswerBytes(op []byte) int {
 // Decode reads what Encode wrote; Data aliases b.
 func (r *Result) Decode(b []byte) error {
 	*r = Result{}
-	d := &decoder{b: b}
-	if v := d.u8(); v != resultVersion {
+	d := &wire.Decoder{Data: b}
+	if v := d.U8(); v != resultVersion {
 		return fmt.Errorf("result of format %d: this node knows up to %d; upgrade trinas on this node",
 			v, resultVersion)
 	}
-	flags := d.u8()
+	flags := d.U8()
 	r.EOF = flags&flagEOF != 0
-	r.Err = Errno(d.u16())
-	r.Access, r.Count, r.Verifier = d.u32(), d.u32(), d.u64()
+	r.Err = Errno(d.U16())
+	r.Access, r.Count, r.Verifier = d.U32(), d.U32(), d.U64()
 	r.Obj.decode(d, flags&flagObj, flags&flagObjBefore)
 	r.Dir.decode(d, flags&flagDir, flags&flagDirBefore)
 	r.Dir2.decode(d, flags&flagDir2, flags&flagDir2Before)
 	if flags&flagSpace != 0 {
-		r.Space = Space{TotalBytes: d.u64(), FreeBytes: d.u64(), Files: d.u64()}
+		r.Space = Space{TotalBytes: d.U64(), FreeBytes: d.U64(), Files: d.U64()}
 	}
-	if n := int(d.u32()); n > 0 {
-		if n > maxResultNames || n*minEntryBytes > d.left() {
-			return fmt.Errorf("result claims %d directory entries in %d bytes", n, d.left())
+	if n := int(d.U32()); n > 0 {
+		if n > maxResultNames || n*minEntryBytes > d.Left() {
+			return fmt.Errorf("result claims %d directory entries in %d bytes", n, d.Left())
 		}
 		r.Entries = make([]DirEntry, n)
 		for i := range r.Entries {
-			r.Entries[i].Cookie = d.u64()
-			r.Entries[i].Name = d.str16()
+			r.Entries[i].Cookie = d.U64()
+			r.Entries[i].Name = d.Str16()
 			r.Entries[i].Attr.decode(d)
 		}
 	}
-	if n := int(d.u32()); n > 0 {
-		r.Data = d.bytes(n)
+	if n := int(d.U32()); n > 0 {
+		r.Data = d.Bytes(n)
 	}
-	return d.done("result")
+	return d.Done("result")
 }
 
 func (c *WCC) append(b []byte) []byte {
@@ -142,49 +146,49 @@ func (c *WCC) append(b []byte) []byte {
 		return b
 	}
 	if c.HasBefore {
-		b = appendU64(b, c.BeforeSize)
-		b = appendU64(b, uint64(c.BeforeMtime))
-		b = appendU64(b, uint64(c.BeforeCtime))
+		b = wire.AppendU64(b, c.BeforeSize)
+		b = wire.AppendU64(b, uint64(c.BeforeMtime))
+		b = wire.AppendU64(b, uint64(c.BeforeCtime))
 	}
 	return c.After.append(b)
 }
 
-func (c *WCC) decode(d *decoder, known, before uint8) {
+func (c *WCC) decode(d *wire.Decoder, known, before uint8) {
 	if known == 0 {
 		return
 	}
 	c.Known = true
 	if before != 0 {
 		c.HasBefore = true
-		c.BeforeSize, c.BeforeMtime, c.BeforeCtime = d.u64(), d.i64(), d.i64()
+		c.BeforeSize, c.BeforeMtime, c.BeforeCtime = d.U64(), d.I64(), d.I64()
 	}
 	c.After.decode(d)
 }
 
 func (a *Attr) append(b []byte) []byte {
-	b = appendU64(b, uint64(a.File))
-	b = appendU32(b, a.Gen)
+	b = wire.AppendU64(b, uint64(a.File))
+	b = wire.AppendU32(b, a.Gen)
 	b = append(b, byte(a.Type), 0)
-	b = appendU16(b, uint16(a.Mode))
-	b = appendU32(b, a.Nlink)
-	b = appendU32(b, a.UID)
-	b = appendU32(b, a.GID)
-	b = appendU64(b, a.SizeBytes)
-	b = appendU64(b, a.UsedBytes)
-	b = appendU32(b, a.Rdev[0])
-	b = appendU32(b, a.Rdev[1])
-	b = appendU64(b, uint64(a.Atime))
-	b = appendU64(b, uint64(a.Mtime))
-	return appendU64(b, uint64(a.Ctime))
+	b = wire.AppendU16(b, uint16(a.Mode))
+	b = wire.AppendU32(b, a.Nlink)
+	b = wire.AppendU32(b, a.UID)
+	b = wire.AppendU32(b, a.GID)
+	b = wire.AppendU64(b, a.SizeBytes)
+	b = wire.AppendU64(b, a.UsedBytes)
+	b = wire.AppendU32(b, a.Rdev[0])
+	b = wire.AppendU32(b, a.Rdev[1])
+	b = wire.AppendU64(b, uint64(a.Atime))
+	b = wire.AppendU64(b, uint64(a.Mtime))
+	return wire.AppendU64(b, uint64(a.Ctime))
 }
 
-func (a *Attr) decode(d *decoder) {
-	a.File, a.Gen = FileID(d.u64()), d.u32()
-	a.Type = FileType(d.u8())
-	d.u8()
-	a.Mode = uint32(d.u16())
-	a.Nlink, a.UID, a.GID = d.u32(), d.u32(), d.u32()
-	a.SizeBytes, a.UsedBytes = d.u64(), d.u64()
-	a.Rdev = [2]uint32{d.u32(), d.u32()}
-	a.Atime, a.Mtime, a.Ctime = d.i64(), d.i64(), d.i64()
+func (a *Attr) decode(d *wire.Decoder) {
+	a.File, a.Gen = FileID(d.U64()), d.U32()
+	a.Type = FileType(d.U8())
+	d.U8()
+	a.Mode = uint32(d.U16())
+	a.Nlink, a.UID, a.GID = d.U32(), d.U32(), d.U32()
+	a.SizeBytes, a.UsedBytes = d.U64(), d.U64()
+	a.Rdev = [2]uint32{d.U32(), d.U32()}
+	a.Atime, a.Mtime, a.Ctime = d.I64(), d.I64(), d.I64()
 }

@@ -38,7 +38,7 @@ func (v *Volume) ReceiveTable(stream io.Reader, size int64) (*ReceivedTable, err
 	case d.readErr != nil:
 		return nil, d.readErr
 	case err != nil:
-		return nil, fmt.Errorf("table of volume %q from another node: at byte %d: %w", v.info.Name, d.passed+int64(d.off), err)
+		return nil, fmt.Errorf("table of volume %q from another node: at byte %d: %w", v.info.Name, d.passed+int64(d.Offset), err)
 	case next.info.ID != v.info.ID || next.applied < own.index:
 		return nil, fmt.Errorf("table of volume %d at index %d: this is volume %d at index %d", next.info.ID, next.applied, v.info.ID, own.index)
 	}

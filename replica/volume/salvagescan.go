@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/wire"
 )
 
 // This file decodes a table whose checksums are wrong. It looks for an inode or a name at every
@@ -90,17 +91,17 @@ func uncheckedFirstRecord(b []byte) []byte {
 // splitFirstRecord returns the metadata of a first record, whose patch is a single literal, and the
 // block maps that can be decoded. If the lengths are damaged, all of the record counts as metadata.
 func splitFirstRecord(record []byte) (metadata []byte, maps map[mapKey]*extents) {
-	d := &tableDecoder{decoder: decoder{b: record}}
-	length, patchBytes := d.uvarint(), d.uvarint()
-	patchStart := d.off
-	if d.uvarint() != length || d.short || length == 0 || length > patchBytes {
+	d := &tableDecoder{Decoder: wire.Decoder{Data: record}}
+	length, patchBytes := d.Uvarint(), d.Uvarint()
+	patchStart := d.Offset
+	if d.Uvarint() != length || d.Short || length == 0 || length > patchBytes {
 		return record, nil
 	}
-	metadata = record[d.off:][:min(length, uint64(d.left()))]
-	d.off = patchStart
-	d.bytes(int(patchBytes))
-	d.uvarint() // the checksums of small objects follow
-	d.bytes(int(d.uvarint()))
+	metadata = record[d.Offset:][:min(length, uint64(d.Left()))]
+	d.Offset = patchStart
+	d.Bytes(int(patchBytes))
+	d.Uvarint() // the checksums of small objects follow
+	d.Bytes(int(d.Uvarint()))
 	maps = map[mapKey]*extents{}
 	d.decodeMapChanges(maps)
 	return metadata, maps
@@ -109,8 +110,8 @@ func splitFirstRecord(record []byte) (metadata []byte, maps map[mapKey]*extents)
 // scanTable scans an image (tablecodec.go). maps has the block maps that were left out of it.
 func scanTable(id ID, image []byte, maps map[mapKey]*extents) *tableScan {
 	s := &tableScan{inodes: map[FileID]*inode{}, names: map[FileID][]entry{}, tops: map[FileID]ObjectID{}, layers: newTable()}
-	if d := (decoder{b: image}); ID(d.u64()) == id {
-		if name := d.str16(); goodName(name) {
+	if d := (wire.Decoder{Data: image}); ID(d.U64()) == id {
+		if name := d.Str16(); goodName(name) {
 			s.name = name
 		}
 	}
@@ -146,9 +147,9 @@ func (s *tableScan) scanName(b []byte, dir *scannedDirectory) int {
 	if dir.namesLeft == 0 {
 		return 0
 	}
-	d := decoder{b: b}
-	e := entry{cookie: d.u64(), file: FileID(d.u64())}
-	name := d.bytes(int(d.u16()))
+	d := wire.Decoder{Data: b}
+	e := entry{cookie: d.U64(), file: FileID(d.U64())}
+	name := d.Bytes(int(d.U16()))
 	if e.cookie <= cookieDotDot || e.cookie > dir.lastCookie || e.file <= RootID || e.file > maxScannedID || len(name) > NameBytes {
 		return 0
 	}
@@ -157,21 +158,21 @@ func (s *tableScan) scanName(b []byte, dir *scannedDirectory) int {
 	}
 	s.names[dir.id] = append(s.names[dir.id], e)
 	dir.namesLeft--
-	return d.off
+	return d.Offset
 }
 
 // scanInode notes the inode that b starts with, and returns its length in b without names and block
 // maps; 0 if there is none.
 func (s *tableScan) scanInode(b []byte, dir *scannedDirectory) int {
-	d := decoder{b: b}
-	id, gen, typ, flags, mode, nlink := FileID(d.u64()), d.u32(), FileType(d.u8()), d.u8(), d.u16(), d.u32()
+	d := wire.Decoder{Data: b}
+	id, gen, typ, flags, mode, nlink := FileID(d.U64()), d.U32(), FileType(d.U8()), d.U8(), d.U16(), d.U32()
 	if id == 0 || id > maxScannedID || gen == 0 || typ < Regular || typ > FIFO || flags >= 2*inodeAttached ||
 		mode&^modeAll != 0 || nlink == 0 || id == RootID && typ != Directory {
 		return 0
 	}
-	in := &inode{id: id, gen: gen, typ: typ, mode: mode, uid: d.u32(), gid: d.u32(), rdev: [2]uint32{d.u32(), d.u32()},
-		atime: d.i64(), mtime: d.i64(), ctime: d.i64()}
-	verifier := d.u64()
+	in := &inode{id: id, gen: gen, typ: typ, mode: mode, uid: d.U32(), gid: d.U32(), rdev: [2]uint32{d.U32(), d.U32()},
+		atime: d.I64(), mtime: d.I64(), ctime: d.I64()}
+	verifier := d.U64()
 	if typ != Block && typ != Char && in.rdev != [2]uint32{} || flags&inodeExclusive == 0 && verifier != 0 ||
 		in.ctime <= 0 && id != RootID {
 		return 0
@@ -179,30 +180,30 @@ func (s *tableScan) scanInode(b []byte, dir *scannedDirectory) int {
 	next, top := scannedDirectory{}, ObjectID(0)
 	switch typ {
 	case Regular:
-		if in.size = d.u64(); in.size > MaxFileBytes {
+		if in.size = d.U64(); in.size > MaxFileBytes {
 			in.size = 0 // the object's length takes its place
 		}
 		if flags&inodeLayered != 0 {
-			top = ObjectID(d.u64())
+			top = ObjectID(d.U64())
 		}
 	case Directory:
-		d.u64() // its parent follows from the names
-		next = scannedDirectory{id: id, lastCookie: d.u64(), namesLeft: d.u32()}
+		d.U64() // its parent follows from the names
+		next = scannedDirectory{id: id, lastCookie: d.U64(), namesLeft: d.U32()}
 		if next.lastCookie == 0 { // zeros begin within this inode
 			next.lastCookie, next.namesLeft = 1<<24, 1<<24
 		}
 	case SymLink:
-		if in.target = new(d.str16()); *in.target == "" || strings.Contains(*in.target, "\x00") {
+		if in.target = new(d.Str16()); *in.target == "" || strings.Contains(*in.target, "\x00") {
 			return 0
 		}
 	}
-	if d.short || s.inodes[id] != nil {
+	if d.Short || s.inodes[id] != nil {
 		return 0
 	}
 	if s.inodes[id], *dir = in, next; top != 0 {
 		s.tops[id] = top
 	}
-	return d.off
+	return d.Offset
 }
 
 // scanLayers looks for the section with the layers, which follows a mark, in what follows the inodes.
@@ -212,7 +213,7 @@ func (s *tableScan) scanLayers(b []byte, maps map[mapKey]*extents) {
 			continue
 		}
 		t := newTable()
-		d := &tableDecoder{decoder: decoder{b: b[off:]}, maps: maps}
+		d := &tableDecoder{Decoder: wire.Decoder{Data: b[off:]}, maps: maps}
 		if d.decodeLayers(&t); d.ok() && len(t.layers) > 0 {
 			s.layers = t
 			return
@@ -225,10 +226,10 @@ func (s *tableScan) scanLayers(b []byte, maps map[mapKey]*extents) {
 // layer by its reach, and so misses those of files that were truncated.
 func (s *tableScan) scanLayerOrder(b []byte) {
 	s.below = map[ObjectID]ObjectID{}
-	for before := range bytes.SplitSeq(b, appendU64(nil, wholeReach)) {
+	for before := range bytes.SplitSeq(b, wire.AppendU64(nil, wholeReach)) {
 		if len(before) >= 16 {
-			d := decoder{b: before[len(before)-16:]}
-			id, below := ObjectID(d.u64()), ObjectID(d.u64())
+			d := wire.Decoder{Data: before[len(before)-16:]}
+			id, below := ObjectID(d.U64()), ObjectID(d.U64())
 			s.below[id] = below
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/wire"
 )
 
 // A version that knows no checksums changes objects and leaves those behind that they had. So checksums belong to
@@ -48,8 +49,8 @@ func decodeCheckpointMark(b []byte) checkpointMark {
 	if len(b) != sumsMarkBytes || crcOf(0, b[4:]) != binary.LittleEndian.Uint32(b) {
 		return checkpointMark{}
 	}
-	d := decoder{b: b[4:]}
-	return checkpointMark{epoch: d.u64(), last: d.u64(), next: d.u64()}
+	d := wire.Decoder{Data: b[4:]}
+	return checkpointMark{epoch: d.U64(), last: d.U64(), next: d.U64()}
 }
 
 // names reports whether the mark assigns its epoch to the checkpoint at index.
@@ -100,8 +101,8 @@ func (s *sums) mark(last, next uint64) error {
 	if err != nil {
 		return err
 	}
-	b := appendU64(appendU64(appendU64(nil, s.epoch), last), next)
-	_, err = file.WriteAt(append(appendU32(nil, crcOf(0, b)), b...), 0)
+	b := wire.AppendU64(wire.AppendU64(wire.AppendU64(nil, s.epoch), last), next)
+	_, err = file.WriteAt(append(wire.AppendU32(nil, crcOf(0, b)), b...), 0)
 	return errors.Join(err, file.Sync(), file.Close(), s.fs.SyncDir(s.dir()))
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/wire"
 )
 
 // smallBytes is up to where an object may have reached whose checksums have no file of their own, which would have to be
@@ -72,9 +73,9 @@ func (s *sums) encodeSmall(index uint64) []byte {
 		s.mu.Lock()
 		for _, id := range some {
 			if sums := s.small[id]; sums != nil {
-				b, count = append(appendU64(b, uint64(id)), byte(len(sums))), count+1
+				b, count = append(wire.AppendU64(b, uint64(id)), byte(len(sums))), count+1
 				for _, sum := range sums {
-					b = appendU32(b, sum)
+					b = wire.AppendU32(b, sum)
 				}
 			}
 		}
@@ -82,9 +83,9 @@ func (s *sums) encodeSmall(index uint64) []byte {
 	}
 	binary.LittleEndian.PutUint32(b, count)
 	maps.DeleteFunc(lengths, func(_ FileID, length int64) bool { return length == 0 })
-	b = appendU32(appendU64(appendU64(b, index), s.epoch), uint32(len(lengths)))
+	b = wire.AppendU32(wire.AppendU64(wire.AppendU64(b, index), s.epoch), uint32(len(lengths)))
 	for _, id := range sortedKeys(lengths) {
-		b = appendU64(appendU64(b, uint64(id)), uint64(lengths[id]))
+		b = wire.AppendU64(wire.AppendU64(b, uint64(id)), uint64(lengths[id]))
 	}
 	return b
 }
@@ -99,18 +100,18 @@ func (s *sums) loadSmall(checkpoint *savedCheckpoint, t *table) {
 	} else {
 		b, _, _ = readImage(s.fs, smallPath(checkpoint.index))
 	}
-	d := decoder{b: b}
-	for n := d.u32(); n > 0 && !d.short; n-- {
-		id, sums := FileID(d.u64()), make([]uint32, d.u8())
+	d := wire.Decoder{Data: b}
+	for n := d.U32(); n > 0 && !d.Short; n-- {
+		id, sums := FileID(d.U64()), make([]uint32, d.U8())
 		for i := range sums {
-			sums[i] = d.u32()
+			sums[i] = d.U32()
 		}
-		if t.object(id) != nil && !d.short { // a resync that a crash has ended may have left others
+		if t.object(id) != nil && !d.Short { // a resync that a crash has ended may have left others
 			s.small[id] = sums
 		}
 	}
-	index, epoch := d.u64(), d.u64()
-	if d.short {
+	index, epoch := d.U64(), d.U64()
+	if d.Short {
 		return
 	}
 	if checkpoint.table == nil && index != checkpoint.index {
@@ -118,8 +119,8 @@ func (s *sums) loadSmall(checkpoint *savedCheckpoint, t *table) {
 		return
 	}
 	s.epoch = epoch
-	for n := d.u32(); n > 0 && !d.short; n-- {
-		if id, length := FileID(d.u64()), d.i64(); t.object(id) != nil && !d.short {
+	for n := d.U32(); n > 0 && !d.Short; n-- {
+		if id, length := FileID(d.U64()), d.I64(); t.object(id) != nil && !d.Short {
 			s.lengths[id] = length
 		}
 	}

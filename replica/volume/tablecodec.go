@@ -1,5 +1,7 @@
 package volume
 
+import "trinas/replica/volume/internal/wire"
+
 // imageMark is the first byte after each section of an image, to tell a codec that has lost its
 // way from one that has not.
 const imageMark = 0xa5
@@ -36,19 +38,19 @@ const (
 //
 // If f is not nil, large block maps are frozen into it and left out.
 func (v *Volume) appendImage(b []byte, f *FrozenTable) []byte {
-	b = appendU64(b, uint64(v.info.ID))
-	b = appendStr16(b, v.info.Name)
-	b = appendU64(b, uint64(v.info.Created))
-	b = appendU32(b, uint32(len(v.conf)))
+	b = wire.AppendU64(b, uint64(v.info.ID))
+	b = wire.AppendStr16(b, v.info.Name)
+	b = wire.AppendU64(b, uint64(v.info.Created))
+	b = wire.AppendU32(b, uint32(len(v.conf)))
 	b = append(b, v.conf...)
 	return v.appendState(b, f)
 }
 
 // appendState appends the part that is the same on all replicas.
 func (v *Volume) appendState(b []byte, f *FrozenTable) []byte {
-	b = appendU64(b, v.applied)
-	b = appendU64(b, v.term)
-	b = appendU64(b, uint64(len(v.table.inodes)))
+	b = wire.AppendU64(b, v.applied)
+	b = wire.AppendU64(b, v.term)
+	b = wire.AppendU64(b, uint64(len(v.table.inodes)))
 	for in := v.table.first; in != nil; in = in.next {
 		b = in.append(b, f)
 	}
@@ -58,18 +60,18 @@ func (v *Volume) appendState(b []byte, f *FrozenTable) []byte {
 
 func (v *Volume) appendReplies(b []byte) []byte {
 	ids := v.replyCache.byAge()
-	b = appendU32(b, uint32(len(ids)))
+	b = wire.AppendU32(b, uint32(len(ids)))
 	for _, id := range ids {
 		c := v.replyCache.clients[id]
-		b = appendU64(b, id)
-		b = appendU64(b, c.last)
-		b = appendU32(b, uint32(len(c.replies)))
+		b = wire.AppendU64(b, id)
+		b = wire.AppendU64(b, c.last)
+		b = wire.AppendU32(b, uint32(len(c.replies)))
 		c.inOrder(func(p *reply) {
-			b = appendU32(b, p.xid)
-			b = appendU32(b, p.sum)
-			b = appendU16(b, uint16(p.err))
-			b = appendU64(b, uint64(p.file))
-			b = appendU32(b, p.gen)
+			b = wire.AppendU32(b, p.xid)
+			b = wire.AppendU32(b, p.sum)
+			b = wire.AppendU16(b, uint16(p.err))
+			b = wire.AppendU64(b, uint64(p.file))
+			b = wire.AppendU32(b, p.gen)
 		})
 	}
 	return b
@@ -89,31 +91,31 @@ func (in *inode) append(b []byte, f *FrozenTable) []byte {
 	if in.top != nil {
 		flags |= inodeLayered
 	}
-	b = appendU64(b, uint64(in.id))
-	b = appendU32(b, in.gen)
+	b = wire.AppendU64(b, uint64(in.id))
+	b = wire.AppendU32(b, in.gen)
 	b = append(b, byte(in.typ), flags)
-	b = appendU16(b, in.mode)
-	b = appendU32(b, in.nlink)
-	b = appendU32(b, in.uid)
-	b = appendU32(b, in.gid)
-	b = appendU32(b, in.rdev[0])
-	b = appendU32(b, in.rdev[1])
-	b = appendU64(b, uint64(in.atime))
-	b = appendU64(b, uint64(in.mtime))
-	b = appendU64(b, uint64(in.ctime))
-	b = appendU64(b, in.verifier)
+	b = wire.AppendU16(b, in.mode)
+	b = wire.AppendU32(b, in.nlink)
+	b = wire.AppendU32(b, in.uid)
+	b = wire.AppendU32(b, in.gid)
+	b = wire.AppendU32(b, in.rdev[0])
+	b = wire.AppendU32(b, in.rdev[1])
+	b = wire.AppendU64(b, uint64(in.atime))
+	b = wire.AppendU64(b, uint64(in.mtime))
+	b = wire.AppendU64(b, uint64(in.ctime))
+	b = wire.AppendU64(b, in.verifier)
 	switch in.typ {
 	case Regular:
-		b = appendU64(b, in.size)
+		b = wire.AppendU64(b, in.size)
 		if in.top != nil {
-			b = appendU64(b, uint64(in.top.id))
+			b = wire.AppendU64(b, uint64(in.top.id))
 		} else {
 			b = f.appendMap(b, mapKey{in.id, dataMap}, &in.ext)
 		}
 	case Directory:
 		b = in.dir.append(b)
 	case SymLink:
-		b = appendStr16(b, *in.target)
+		b = wire.AppendStr16(b, *in.target)
 	}
 	if in.fence != nil {
 		b = appendNodes(appendNodes(b, in.fence.writers), in.fence.barred)
@@ -123,7 +125,7 @@ func (in *inode) append(b []byte, f *FrozenTable) []byte {
 }
 
 func (x *extents) append(b []byte) []byte {
-	b = appendU32(b, uint32(x.count()))
+	b = wire.AppendU32(b, uint32(x.count()))
 	for i := range x.leaves {
 		b = x.leaves[i].append(b)
 	}
@@ -136,7 +138,7 @@ const encodedExtentBytes = 14
 func (l *leaf) append(b []byte) []byte {
 	for slot := l.present().seek(0, true); slot < leafExtents; slot = l.present().seek(slot+1, true) {
 		e := l.get(slot)
-		b = appendU16(appendU64(appendU32(b, e.num), e.changed), e.blocks)
+		b = wire.AppendU16(wire.AppendU64(wire.AppendU32(b, e.num), e.changed), e.blocks)
 		if e.blocks != 0 && e.blocks != extentBlocks {
 			b = e.bits.append(b)
 		}
@@ -156,14 +158,14 @@ func (l *leaf) encodedBytes() (n int64) {
 }
 
 func (d *directory) append(b []byte) []byte {
-	b = appendU64(b, uint64(d.parent))
-	b = appendU64(b, d.cookie)
-	b = appendU32(b, uint32(len(d.names)))
+	b = wire.AppendU64(b, uint64(d.parent))
+	b = wire.AppendU64(b, d.cookie)
+	b = wire.AppendU32(b, uint32(len(d.names)))
 	for _, e := range d.entries {
 		if e.file != 0 {
-			b = appendU64(b, e.cookie)
-			b = appendU64(b, uint64(e.file))
-			b = appendStr16(b, e.name)
+			b = wire.AppendU64(b, e.cookie)
+			b = wire.AppendU64(b, uint64(e.file))
+			b = wire.AppendStr16(b, e.name)
 		}
 	}
 	return b

@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"io"
 	"strings"
+
+	"trinas/replica/volume/internal/wire"
 )
 
 // tableDecoder reads an image, or the records of a table file. The first thing wrong with the input
 // is the error, and the decoder's offset is then close to it.
 type tableDecoder struct {
-	decoder
+	wire.Decoder
 	err     error
 	tops    map[*inode]ObjectID
 	builder extentsBuilder
@@ -37,19 +39,19 @@ const (
 
 // readFrom makes a stream of at most size bytes the input.
 func (d *tableDecoder) readFrom(stream io.Reader, size int64) {
-	if want := int(min(size+1, windowBytes)); cap(d.b) < want {
-		d.b = make([]byte, 0, want)
+	if want := int(min(size+1, windowBytes)); cap(d.Data) < want {
+		d.Data = make([]byte, 0, want)
 	}
-	d.b, d.off, d.stream, d.passed, d.unread = d.b[:0], 0, stream, 0, size
+	d.Data, d.Offset, d.stream, d.passed, d.unread = d.Data[:0], 0, stream, 0, size
 	d.refill()
 }
 
 func (d *tableDecoder) refill() {
-	d.passed += int64(d.off)
-	d.b, d.off = d.b[:copy(d.b, d.b[d.off:])], 0
-	for len(d.b) < cap(d.b) && d.stream != nil {
-		n, err := d.stream.Read(d.b[len(d.b):cap(d.b)])
-		d.b, d.unread = d.b[:len(d.b)+n], d.unread-int64(n)
+	d.passed += int64(d.Offset)
+	d.Data, d.Offset = d.Data[:copy(d.Data, d.Data[d.Offset:])], 0
+	for len(d.Data) < cap(d.Data) && d.stream != nil {
+		n, err := d.stream.Read(d.Data[len(d.Data):cap(d.Data)])
+		d.Data, d.unread = d.Data[:len(d.Data)+n], d.unread-int64(n)
 		if err != nil {
 			d.stream, d.unread = nil, 0
 			if !errors.Is(err, io.EOF) {
@@ -66,9 +68,9 @@ func (d *tableDecoder) wrong(format string, args ...any) {
 }
 
 func (d *tableDecoder) ok() bool {
-	if d.short {
+	if d.Short {
 		d.wrong("it ends too early")
-	} else if d.stream != nil && d.left() < minWindowBytes {
+	} else if d.stream != nil && d.Left() < minWindowBytes {
 		d.refill()
 	}
 	return d.err == nil
@@ -76,7 +78,7 @@ func (d *tableDecoder) ok() bool {
 
 // count reads a number of things that take at least minBytes each.
 func (d *tableDecoder) count(n uint64, minBytes int, what string) int {
-	if left := int64(d.left()) + d.unread; n > uint64(left/int64(minBytes)) {
+	if left := int64(d.Left()) + d.unread; n > uint64(left/int64(minBytes)) {
 		d.wrong("it claims %d %s in %d bytes", n, what, left)
 		return 0
 	}
@@ -86,37 +88,37 @@ func (d *tableDecoder) count(n uint64, minBytes int, what string) int {
 // longBytes returns a copy of the next n bytes, which may be more than the window holds.
 func (d *tableDecoder) longBytes(n int) (b []byte) {
 	for len(b) < n && d.ok() {
-		b = append(b, d.bytes(min(n-len(b), max(d.left(), 1)))...)
+		b = append(b, d.Bytes(min(n-len(b), max(d.Left(), 1)))...)
 	}
 	d.ok()
 	return b
 }
 
 func (d *tableDecoder) mark() {
-	if d.ok() && d.u8() != imageMark {
+	if d.ok() && d.U8() != imageMark {
 		d.wrong("a section does not end where it should")
 	}
 }
 
 // decodeImage reads an image into v, which is new. The offset is where decoding stopped.
 func decodeImage(v *Volume, b []byte) (offset int, err error) {
-	d := &tableDecoder{decoder: decoder{b: b}}
+	d := &tableDecoder{Decoder: wire.Decoder{Data: b}}
 	err = d.decodeImage(v)
-	return d.off, err
+	return d.Offset, err
 }
 
 func (d *tableDecoder) decodeImage(v *Volume) error {
-	v.info = Info{ID: ID(d.u64()), Name: d.str16(), Created: d.i64()}
-	v.conf = d.longBytes(d.count(uint64(d.u32()), 1, "bytes of configuration"))
-	v.applied, v.term = d.u64(), d.u64()
+	v.info = Info{ID: ID(d.U64()), Name: d.Str16(), Created: d.I64()}
+	v.conf = d.longBytes(d.count(uint64(d.U32()), 1, "bytes of configuration"))
+	v.applied, v.term = d.U64(), d.U64()
 	v.table, v.replyCache = newTable(), newReplies()
 	d.decodeTable(&v.table, v.applied)
 	d.mark()
 	d.decodeReplies(&v.replyCache)
 	d.mark()
 	d.decodeLayers(&v.table)
-	if d.ok() && d.left() != 0 {
-		d.wrong("%d bytes are left over", d.left())
+	if d.ok() && d.Left() != 0 {
+		d.wrong("%d bytes are left over", d.Left())
 	}
 	if d.ok() && (v.applied > 0 || len(v.table.inodes) > 0) { // else it was made empty
 		d.err = v.table.check()
@@ -128,7 +130,7 @@ func (d *tableDecoder) decodeImage(v *Volume) error {
 }
 
 func (d *tableDecoder) decodeTable(t *table, applied uint64) {
-	for n := d.count(d.u64(), 72, "files"); n > 0 && d.ok(); n-- {
+	for n := d.count(d.U64(), 72, "files"); n > 0 && d.ok(); n-- {
 		in := d.decodeInode()
 		if !d.ok() {
 			return
@@ -142,26 +144,26 @@ func (d *tableDecoder) decodeTable(t *table, applied uint64) {
 }
 
 func (d *tableDecoder) decodeInode() *inode {
-	in := &inode{id: FileID(d.u64()), gen: d.u32(), typ: FileType(d.u8())}
-	flags := d.u8()
+	in := &inode{id: FileID(d.U64()), gen: d.U32(), typ: FileType(d.U8())}
+	flags := d.U8()
 	in.exclusive = flags&inodeExclusive != 0
-	in.mode = d.u16()
-	in.nlink, in.uid, in.gid = d.u32(), d.u32(), d.u32()
-	in.rdev = [2]uint32{d.u32(), d.u32()}
-	in.atime, in.mtime, in.ctime = d.i64(), d.i64(), d.i64()
-	in.verifier = d.u64()
+	in.mode = d.U16()
+	in.nlink, in.uid, in.gid = d.U32(), d.U32(), d.U32()
+	in.rdev = [2]uint32{d.U32(), d.U32()}
+	in.atime, in.mtime, in.ctime = d.I64(), d.I64(), d.I64()
+	in.verifier = d.U64()
 	switch {
 	case in.typ < Regular || in.typ > FIFO || flags&^(inodeExclusive|inodeFenced|inodeLayered|inodeAttached) != 0 || flags&(inodeFenced|inodeAttached) == inodeAttached || flags&inodeLayered != 0 && in.typ != Regular || in.mode&^modeAll != 0:
 		d.wrong("file %d has type %d, flags %#x and mode %#o", in.id, in.typ, flags, in.mode)
 	case in.typ == Regular:
-		if in.size = d.u64(); in.size > MaxFileBytes {
+		if in.size = d.U64(); in.size > MaxFileBytes {
 			d.wrong("file %d has a size of %d bytes", in.id, in.size)
 		}
 		if flags&inodeLayered != 0 {
 			if d.tops == nil {
 				d.tops = make(map[*inode]ObjectID)
 			}
-			d.tops[in] = ObjectID(d.u64())
+			d.tops[in] = ObjectID(d.U64())
 			break
 		}
 		in.ext = d.decodeExtents(mapKey{in.id, dataMap})
@@ -171,10 +173,10 @@ func (d *tableDecoder) decodeInode() *inode {
 	case in.typ == Directory:
 		d.decodeDirectory(in)
 	case in.typ == SymLink:
-		in.target = new(d.str16())
+		in.target = new(d.Str16())
 	}
 	if flags&inodeFenced != 0 {
-		in.fence = &fence{writers: d.nodes(), barred: d.nodes()}
+		in.fence = &fence{writers: readNodes(&d.Decoder), barred: readNodes(&d.Decoder)}
 		if !ascending(in.fence.writers) || !ascending(in.fence.barred) || in.typ != Regular {
 			d.wrong("file %d has an invalid fence", in.id)
 		}
@@ -194,12 +196,12 @@ func (d *tableDecoder) decodeExtents(key mapKey) extents {
 	}
 	var e extent
 	next := uint32(0)
-	for n := d.count(uint64(d.u32()), encodedExtentBytes, "extents"); n > 0 && d.ok(); n-- {
-		e = extent{num: d.u32(), changed: d.u64(), blocks: d.u16()}
+	for n := d.count(uint64(d.U32()), encodedExtentBytes, "extents"); n > 0 && d.ok(); n-- {
+		e = extent{num: d.U32(), changed: d.U64(), blocks: d.U16()}
 		if e.blocks == extentBlocks {
 			e.bits.assign(0, extentBlocks, true)
 		} else if e.blocks != 0 {
-			e.bits = d.bitmap()
+			e.bits = readBitmap(&d.Decoder)
 		}
 		switch {
 		case e.num < next || e.num >= maxExtents || e.changed > maxChanged:
@@ -215,11 +217,11 @@ func (d *tableDecoder) decodeExtents(key mapKey) extents {
 }
 
 func (d *tableDecoder) decodeDirectory(in *inode) {
-	in.dir = newDirectory(FileID(d.u64()))
-	in.dir.cookie = d.u64()
+	in.dir = newDirectory(FileID(d.U64()))
+	in.dir.cookie = d.U64()
 	before := uint64(cookieDotDot)
-	for n := d.count(uint64(d.u32()), 18, "names"); n > 0 && d.ok(); n-- {
-		e := entry{cookie: d.u64(), file: FileID(d.u64()), name: d.str16()}
+	for n := d.count(uint64(d.U32()), 18, "names"); n > 0 && d.ok(); n-- {
+		e := entry{cookie: d.U64(), file: FileID(d.U64()), name: d.Str16()}
 		if _, twice := in.dir.names[e.name]; twice || e.file == 0 || !goodName(e.name) {
 			d.wrong("directory %d has a bad name %q", in.id, e.name)
 			return
@@ -238,14 +240,14 @@ func goodName(name string) bool {
 }
 
 func (d *tableDecoder) decodeReplies(r *replyCache) {
-	n := d.count(uint64(d.u32()), 20, "clients")
+	n := d.count(uint64(d.U32()), 20, "clients")
 	if n > maxClients {
 		d.wrong("it has %d clients, at most %d", n, maxClients)
 	}
 	last := uint64(0)
 	for ; n > 0 && d.ok(); n-- {
-		id, c := d.u64(), &client{last: d.u64()}
-		replies := d.count(uint64(d.u32()), 22, "replies")
+		id, c := d.U64(), &client{last: d.U64()}
+		replies := d.count(uint64(d.U32()), 22, "replies")
 		if r.clients[id] != nil || c.last <= last || replies > maxReplies {
 			d.wrong("client %#x is out of order or has %d replies", id, replies)
 			return
@@ -255,8 +257,8 @@ func (d *tableDecoder) decodeReplies(r *replyCache) {
 		c.replies = make([]reply, replies)
 		for i := range c.replies {
 			p := &c.replies[i]
-			p.xid, p.sum, p.err = d.u32(), d.u32(), Errno(d.u16())
-			p.file, p.gen = FileID(d.u64()), d.u32()
+			p.xid, p.sum, p.err = d.U32(), d.U32(), Errno(d.U16())
+			p.file, p.gen = FileID(d.U64()), d.U32()
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/wire"
 )
 
 // A large table is not written as a whole at every checkpoint. It is stored in a table file, which
@@ -49,13 +50,13 @@ type tableFile struct {
 func (t tableFile) name() string { return fmt.Sprintf("%s%016x", tableFilePrefix, t.generation) }
 
 func (t tableFile) encode() []byte {
-	return appendU32(appendU64(appendU64(nil, t.generation), uint64(t.length)), t.crc)
+	return wire.AppendU32(wire.AppendU64(wire.AppendU64(nil, t.generation), uint64(t.length)), t.crc)
 }
 
 func decodeTableFile(b []byte) (tableFile, error) {
-	d := decoder{b: b}
-	t := tableFile{generation: d.u64(), length: d.i64(), crc: d.u32()}
-	if d.done("") != nil || t.generation == 0 || t.length <= 0 || t.length%disk.BlockBytes != 0 {
+	d := wire.Decoder{Data: b}
+	t := tableFile{generation: d.U64(), length: d.I64(), crc: d.U32()}
+	if d.Done("") != nil || t.generation == 0 || t.length <= 0 || t.length%disk.BlockBytes != 0 {
 		return t, &damage{offset: headBytes, reason: "its reference to the table file is invalid"}
 	}
 	return t, nil
@@ -131,9 +132,9 @@ func (w *recordWriter) frameAll() {
 
 func (w *recordWriter) frame(p []byte) {
 	start := len(w.frames)
-	w.frames = append(appendU32(w.frames, uint32(len(p))), p...)
+	w.frames = append(wire.AppendU32(w.frames, uint32(len(p))), p...)
 	w.end.crc = crcOf(w.end.crc, w.frames[start:])
-	w.frames = appendU32(w.frames, w.end.crc)
+	w.frames = wire.AppendU32(w.frames, w.end.crc)
 }
 
 func (w *recordWriter) write() {

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/wire"
 )
 
 // savedTable is the state that a table file holds.
@@ -71,7 +72,7 @@ func writeMapChanges(w *recordWriter, key mapKey, old, now *extents) bool {
 			w.b, begun = key.append(w.b, updateMap), true
 		}
 		run := runOf(&e)
-		w.b = appendU16(binary.AppendUvarint(binary.AppendUvarint(w.b, uint64(1+e.num-next)), e.changed), run)
+		w.b = wire.AppendU16(binary.AppendUvarint(binary.AppendUvarint(w.b, uint64(1+e.num-next)), e.changed), run)
 		if run == manyRuns {
 			w.b = e.bits.append(w.b)
 		}
@@ -107,7 +108,7 @@ func losesExtents(old, now *extents) bool {
 }
 
 func (k mapKey) append(b []byte, action byte) []byte {
-	return appendU64(append(b, action, byte(k.kind)), uint64(k.id))
+	return wire.AppendU64(append(b, action, byte(k.kind)), uint64(k.id))
 }
 
 func sortedMapKeys(m map[mapKey]*extents) []mapKey {
@@ -130,7 +131,7 @@ func loadTableFile(fsys disk.FS, t tableFile) (s *savedTable, baseBytes int64, r
 		s.metadata, spare.metadata = d.decodePatch(spare.metadata[:0], s.metadata, t.length), s.metadata
 		s.smallSums, spare.smallSums = d.decodePatch(spare.smallSums[:0], s.smallSums, t.length), s.smallSums
 		d.decodeMapChanges(s.maps)
-		if d.ok() && d.left() > 0 {
+		if d.ok() && d.Left() > 0 {
 			d.wrong("a record has bytes left over")
 		}
 		if d.readErr != nil {
@@ -153,8 +154,8 @@ func (d *tableDecoder) decodePatch(out, old []byte, fileBytes int64) []byte {
 	if !d.ok() {
 		return nil
 	}
-	length := d.uvarint()
-	patch := d.longBytes(d.count(d.uvarint(), 1, "bytes of a patch"))
+	length := d.Uvarint()
+	patch := d.longBytes(d.count(d.Uvarint(), 1, "bytes of a patch"))
 	if !d.ok() {
 		return nil
 	}
@@ -167,11 +168,11 @@ func (d *tableDecoder) decodePatch(out, old []byte, fileBytes int64) []byte {
 
 func (d *tableDecoder) decodeMapChanges(maps map[mapKey]*extents) {
 	for d.ok() {
-		action := d.u8()
+		action := d.U8()
 		if action == endOfMaps {
 			return
 		}
-		key := mapKey{kind: mapKind(d.u8()), id: ObjectID(d.u64())}
+		key := mapKey{kind: mapKind(d.U8()), id: ObjectID(d.U64())}
 		switch x := maps[key]; {
 		case key.kind > missingMap || action > deleteMap:
 			d.wrong("object %d has a change %d of kind %d", key.id, action, key.kind)
@@ -191,19 +192,19 @@ func (d *tableDecoder) decodeMapChanges(maps map[mapKey]*extents) {
 func (d *tableDecoder) decodeChangedExtents(id ObjectID, x *extents) {
 	var e extent
 	for next := uint64(0); d.ok(); next = uint64(e.num) + 1 {
-		distance := d.uvarint()
+		distance := d.Uvarint()
 		if distance == 0 {
 			return
 		}
-		e.num, e.changed = uint32(next+distance-1), d.uvarint()
-		run := d.u16()
+		e.num, e.changed = uint32(next+distance-1), d.Uvarint()
+		run := d.U16()
 		first, last := run>>8, run&0xff
 		valid := distance <= maxExtents-next && e.changed <= maxChanged
 		switch {
 		case first <= last:
 			e.blocks = last + 1 - first
 		case run == manyRuns:
-			e.bits = d.bitmap()
+			e.bits = readBitmap(&d.Decoder)
 			e.blocks = uint16(e.bits.count())
 			valid = valid && e.blocks > 0 && e.blocks < extentBlocks
 		default:

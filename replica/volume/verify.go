@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/wire"
 )
 
 // Replicas are compared by entries of the log: each digests the same extents, or inodes, as they are
@@ -370,7 +371,7 @@ func (v *Volume) verifyTable(index uint64, op *Op) {
 			}
 			n++
 		}
-		b = appendU64(appendU64(b, uint64(len(v.table.inodes))), v.table.blocks)
+		b = wire.AppendU64(wire.AppendU64(b, uint64(len(v.table.inodes))), v.table.blocks)
 	}
 	f.metadata = b
 	v.remembered(c)

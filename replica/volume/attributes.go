@@ -130,16 +130,16 @@ func (in *inode) loseSetID(c *Cred) {
 // resize sets a regular file's size. What is cut off is freed; growth is a hole, and needs no
 // object: bytes past an object's end are zeros.
 func (v *Volume) resize(index uint64, in *inode, size uint64) {
-	if x := in.blocks(); size < in.size && (in.top != nil || !x.empty()) {
-		was := x.blocks
+	if x := in.blocks(); size < in.size && (in.top != nil || !x.Empty()) {
+		was := x.Blocks
 		if in.top != nil {
 			in.top.cut(size, in.size, index)
 		} else {
-			x.cut(size, index)
+			x.Cut(size, index)
 		}
-		v.table.blocks -= was - x.blocks
+		v.table.blocks -= was - x.Blocks
 		in.shrinks++
-		v.after.cut, v.after.size, v.after.freed = in.object(), size, was-x.blocks
+		v.after.cut, v.after.size, v.after.freed = in.object(), size, was-x.Blocks
 	}
 	in.size = size
 }

@@ -106,7 +106,7 @@ func (v *Volume) prefetchEdges(op *Op) {
 	for i, at := range [...]uint64{op.Offset, op.end()} {
 		block := at / disk.BlockBytes
 		if at%disk.BlockBytes == 0 || i == 1 && op.Offset > block*disk.BlockBytes ||
-			!in.blocks().allocated(block) || v.objects.wasRecentlyUsed(in.object(), at) {
+			!in.blocks().Allocated(block) || v.objects.wasRecentlyUsed(in.object(), at) {
 			continue
 		}
 		select {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // slowDisk makes some operations of a Mem disk take a second, in virtual time.
@@ -128,7 +129,7 @@ func TestBackground_ColdChecksums(t *testing.T) {
 		mem.OnOp(nil)
 		again := &rig{t: t, term: 1, log: r.log}
 		again.open(mem.FS(), Options{})
-		if known := checkSums(t, again.v); known != 2*extentBlocks {
+		if known := checkSums(t, again.v); known != 2*extent.Blocks {
 			t.Errorf("%d checksums of two extents are known", known)
 		}
 	})

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 func benchFile(b *testing.B, sizeBytes int) (*rig, Attr) {
@@ -93,7 +94,7 @@ func BenchmarkCheckpoint_Pause(b *testing.B) {
 	r := newRig(b, disk.OS(b.TempDir()))
 	for i := range 100_000 {
 		f := r.must(in(rootDir, Create, fmt.Sprintf("file%d", i)))
-		r.v.table.inodes[f.File].ext.set(0, 1, true, r.index)
+		r.v.table.inodes[f.File].ext.Set(0, 1, true, r.index)
 	}
 	var image []byte
 	b.ReportAllocs()
@@ -171,7 +172,7 @@ func BenchmarkApply_Snapshot(b *testing.B) {
 		b.Run(fmt.Sprint(gib, " GiB"), func(b *testing.B) {
 			r := newRig(b, disk.NewMem(1).FS())
 			f := r.must(in(rootDir, Create, "f"))
-			r.v.table.inodes[f.File].ext.set(0, uint64(gib*1024)*extentBlocks, true, r.index)
+			r.v.table.inodes[f.File].ext.Set(0, uint64(gib*1024)*extent.Blocks, true, r.index)
 			for b.Loop() {
 				r.must(snap(Snapshot, "s", f))
 				r.must(snap(DeleteSnapshot, "s", f))

@@ -7,6 +7,7 @@ import (
 	"math"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -36,9 +37,9 @@ func (v *Volume) answerBlocks(request, reply []byte, withSums bool) ([]byte, err
 	var sum []byte
 	for extents, blocks := 1, 0; d.Left() > 0; extents++ {
 		id, num := ObjectID(d.U64()), d.U32()
-		wanted, offered := readBitmap(&d), readBitmap(&d)
-		hashes := d.Bytes(offered.count() * hashBytes)
-		if blocks += wanted.count(); d.Short || extents > maxRequestExtents || blocks > extentBlocks {
+		wanted, offered := extent.ReadBitmap(&d), extent.ReadBitmap(&d)
+		hashes := d.Bytes(offered.Count() * hashBytes)
+		if blocks += wanted.Count(); d.Short || extents > maxRequestExtents || blocks > extent.Blocks {
 			return nil, errors.New("a request for blocks is cut short, or asks for too many")
 		}
 		c, err := v.readForPeer(id, num, wanted, *buf)
@@ -46,18 +47,18 @@ func (v *Volume) answerBlocks(request, reply []byte, withSums bool) ([]byte, err
 			return nil, err
 		}
 		sent := wanted
-		for n := offered.seek(0, true); n < extentBlocks; n, hashes = offered.seek(n+1, true), hashes[hashBytes:] {
+		for n := offered.Seek(0, true); n < extent.Blocks; n, hashes = offered.Seek(n+1, true), hashes[hashBytes:] {
 			if sum = hash(sum[:0], blockOf(*buf, n)); bytes.Equal(sum, hashes[:hashBytes]) {
-				sent.assign(n, n+1, false)
+				sent.Assign(n, n+1, false)
 			}
 		}
-		if reply = sent.append(reply); withSums {
-			reply = c.failed.append(reply)
-			for n := wanted.seek(0, true); n < extentBlocks; n = wanted.seek(n+1, true) {
+		if reply = sent.Append(reply); withSums {
+			reply = c.failed.Append(reply)
+			for n := wanted.Seek(0, true); n < extent.Blocks; n = wanted.Seek(n+1, true) {
 				reply = wire.AppendU32(reply, c.sums[n])
 			}
 		}
-		for n := sent.seek(0, true); n < extentBlocks; n = sent.seek(n+1, true) {
+		for n := sent.Seek(0, true); n < extent.Blocks; n = sent.Seek(n+1, true) {
 			reply = append(reply, blockOf(*buf, n)...)
 		}
 	}
@@ -78,9 +79,9 @@ func (v *Volume) ReadObject(id FileID, off uint64, p []byte) error {
 	defer directBuffers.Put(buf)
 	clear(p)
 	return eachExtent(int64(off), int64(min(off+uint64(len(p)), MaxFileBytes)), func(num uint32, at, stop int64) error {
-		var wanted bitmap
+		var wanted extent.Bitmap
 		from, to := at%ExtentBytes, at%ExtentBytes+stop-at
-		wanted.assign(uint(from/disk.BlockBytes), uint(blocksOf(uint64(to))), true)
+		wanted.Assign(uint(from/disk.BlockBytes), uint(extent.BlocksOf(uint64(to))), true)
 		_, err := v.readForPeer(id, num, wanted, *buf)
 		copy(p[at-int64(off):], (*buf)[from:to])
 		return err
@@ -95,9 +96,9 @@ func (v *Volume) ReadObject(id FileID, off uint64, p []byte) error {
 // cannot tell damage from the work of an entry that it has yet to apply again. It returns the failing
 // blocks with checksums that they do not have, so that they fail on the peer too, unless that entry
 // replaces them.
-func (v *Volume) readForPeer(id ObjectID, num uint32, wanted bitmap, buf []byte) (extentCheck, error) {
+func (v *Volume) readForPeer(id ObjectID, num uint32, wanted extent.Bitmap, buf []byte) (extentCheck, error) {
 	c, err := v.readForPeerOnce(id, num, wanted, buf)
-	if isBad(err) || c.failed.count() > 0 { // an entry may have come between the table, the bytes and their checksums
+	if isBad(err) || c.failed.Count() > 0 { // an entry may have come between the table, the bytes and their checksums
 		v.applyMu.Lock()
 		defer v.applyMu.Unlock()
 		c, err = v.readForPeerOnce(id, num, wanted, buf)
@@ -108,11 +109,11 @@ func (v *Volume) readForPeer(id ObjectID, num uint32, wanted bitmap, buf []byte)
 	return c, err
 }
 
-func (v *Volume) readForPeerOnce(id ObjectID, num uint32, wanted bitmap, buf []byte) (c extentCheck, err error) {
-	var allocated, present bitmap
+func (v *Volume) readForPeerOnce(id ObjectID, num uint32, wanted extent.Bitmap, buf []byte) (c extentCheck, err error) {
+	var allocated, present extent.Bitmap
 	v.mu.RLock()
 	if x := v.table.object(id); x != nil {
-		allocated = x.find(num).bits.intersect(wanted)
+		allocated = x.Find(num).Bits.Intersect(wanted)
 	}
 	consistent, failure := v.consistent(), v.failure
 	v.mu.RUnlock()
@@ -120,40 +121,40 @@ func (v *Volume) readForPeerOnce(id ObjectID, num uint32, wanted bitmap, buf []b
 		return c, failure
 	}
 	start := int64(num) * ExtentBytes
-	if err := allocated.runs(func(from, n uint64, member bool) error {
+	if err := allocated.Runs(func(from, n uint64, member bool) error {
 		if !member {
 			return nil
 		}
 		got, _, err := v.objects.readAt(id, buf[from:from+n], start+int64(from), false, nil)
-		present.assign(uint(from/disk.BlockBytes), uint(blocksOf(from+uint64(got))), true)
+		present.Assign(uint(from/disk.BlockBytes), uint(extent.BlocksOf(from+uint64(got))), true)
 		return err
 	}); err != nil {
 		return c, err
 	}
-	if allocated.count() > 0 {
-		if c, err = v.objects.checkExtent(id, num, buf, allocated, present.has); err != nil {
+	if allocated.Count() > 0 {
+		if c, err = v.objects.checkExtent(id, num, buf, allocated, present.Has); err != nil {
 			return c, err
 		}
 	}
 	sums := v.objects.sums
-	for n := wanted.seek(0, true); n < extentBlocks; n = wanted.seek(n+1, true) {
+	for n := wanted.Seek(0, true); n < extent.Blocks; n = wanted.Seek(n+1, true) {
 		block, at := blockOf(buf, n), start+int64(n)*disk.BlockBytes
-		untrusted := c.failed.has(n) || c.unverified.has(n) && c.suspect
+		untrusted := c.failed.Has(n) || c.unverified.Has(n) && c.suspect
 		switch {
-		case !allocated.has(n):
+		case !allocated.Has(n):
 			clear(block)
 			c.sums[n] = sumOf(block)
 		case untrusted && !consistent:
-			if c.failed.add(n); c.sums[n] == 0 {
+			if c.failed.Add(n); c.sums[n] == 0 {
 				c.sums[n] = failingSum(block)
 			}
-		case untrusted && !present.has(n):
+		case untrusted && !present.Has(n):
 			return c, sums.badBlock(id, at, lostData)
 		case untrusted && c.sums[n] == 0:
 			return c, sums.badBlock(id, at, lostChecksum)
 		case untrusted:
 			return c, sums.badBlock(id, at, wrongChecksum)
-		case c.unverified.has(n) && consistent && sums.needsConfirming(id, num):
+		case c.unverified.Has(n) && consistent && sums.needsConfirming(id, num):
 			return c, sums.badBlock(id, at, noChecksum)
 		}
 	}

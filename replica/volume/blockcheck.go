@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // This file compares blocks with their checksums. Only blocks that the table has are compared, and
@@ -26,9 +27,9 @@ import (
 func (f *summedFile) check(p []byte, off int64, holes []Run) error {
 	var unverified error
 	err := eachExtent(off, off+int64(len(p)), func(num uint32, at, stop int64) error {
-		var want [extentBlocks]uint32
+		var want [extent.Blocks]uint32
 		from, to := at%ExtentBytes/disk.BlockBytes, (stop-1)%ExtentBytes/disk.BlockBytes+1
-		if err := f.use(num, func(sums *[extentBlocks]uint32) bool {
+		if err := f.use(num, func(sums *[extent.Blocks]uint32) bool {
 			copy(want[:], sums[from:to])
 			return false
 		}); err != nil {
@@ -80,14 +81,14 @@ func (f *summedFile) isRead(p []byte, off int64, sum uint32) (bool, error) {
 
 // extentCheck is the state of some blocks of one extent.
 type extentCheck struct {
-	sums               [extentBlocks]uint32 // as stored; 0: none
-	failed, unverified bitmap
+	sums               [extent.Blocks]uint32 // as stored; 0: none
+	failed, unverified extent.Bitmap
 	suspect            bool // the object is suspect at one of the unverified blocks
 }
 
 // checkExtent classifies the given blocks of an extent. data has the extent, with zeros where the
 // object has none. isPresent reports whether the object reaches a block.
-func (s *objects) checkExtent(id ObjectID, num uint32, data []byte, blocks bitmap, isPresent func(n uint) bool) (c extentCheck, err error) {
+func (s *objects) checkExtent(id ObjectID, num uint32, data []byte, blocks extent.Bitmap, isPresent func(n uint) bool) (c extentCheck, err error) {
 	o, err := s.acquire(id, false)
 	if errors.Is(err, fs.ErrNotExist) {
 		return extentCheck{failed: blocks}, nil
@@ -96,18 +97,18 @@ func (s *objects) checkExtent(id ObjectID, num uint32, data []byte, blocks bitma
 		return c, err
 	}
 	defer s.release(o)
-	err = o.file.use(num, func(sums *[extentBlocks]uint32) bool {
+	err = o.file.use(num, func(sums *[extent.Blocks]uint32) bool {
 		c.sums = *sums
 		return false
 	})
-	for n := blocks.seek(0, true); n < extentBlocks && err == nil; n = blocks.seek(n+1, true) {
+	for n := blocks.Seek(0, true); n < extent.Blocks && err == nil; n = blocks.Seek(n+1, true) {
 		block := blockOf(data, n)
 		suspect := c.sums[n] == 0 && s.sums.lost.suspects(id, int64(num)*ExtentBytes+int64(n)*disk.BlockBytes)
 		switch {
 		case !isPresent(n), c.sums[n] != 0 && c.sums[n] != sumOf(block), suspect && zero(block):
-			c.failed.add(n)
+			c.failed.Add(n)
 		case c.sums[n] == 0:
-			c.unverified.add(n)
+			c.unverified.Add(n)
 			c.suspect = c.suspect || suspect
 		}
 	}

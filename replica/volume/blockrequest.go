@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -30,9 +31,9 @@ const (
 
 	maxRequestExtents = 64
 	// MaxBlocksAnswerBytes bounds what AnswerBlocks appends.
-	MaxBlocksAnswerBytes = ExtentBytes + maxRequestExtents*bitmapBytes
+	MaxBlocksAnswerBytes = ExtentBytes + maxRequestExtents*extent.BitmapBytes
 	// MaxCheckedAnswerBytes bounds what AnswerCheckedBlocks appends.
-	MaxCheckedAnswerBytes = MaxBlocksAnswerBytes + maxRequestExtents*bitmapBytes + pageBytes
+	MaxCheckedAnswerBytes = MaxBlocksAnswerBytes + maxRequestExtents*extent.BitmapBytes + pageBytes
 
 	// leastExtentCost is the least that an extent counts in PlanFetch, in bytes. Even an empty one
 	// costs a read of the local object.
@@ -48,9 +49,9 @@ type BlockRequest struct {
 
 type requestPart struct {
 	id      ObjectID
-	extent  extent
-	local   bitmap // the blocks of the local object that are not zeros
-	offered bitmap // those of them that are allocated
+	extent  extent.Extent
+	local   extent.Bitmap // the blocks of the local object that are not zeros
+	offered extent.Bitmap // those of them that are allocated
 }
 
 // PlanFetch returns requests for the next missing extents, about limitBytes of them. No entry may be
@@ -68,8 +69,8 @@ func (v *Volume) PlanFetch(limitBytes uint64) (requests []*BlockRequest) {
 		}
 		planned[id] = true // an object that became missing again is in the order twice
 		for num := range o.numbers {
-			e := x.find(num)
-			cost := max(e.bytes(), leastExtentCost)
+			e := x.Find(num)
+			cost := max(e.Bytes(), leastExtentCost)
 			if total > 0 && total+cost > limitBytes {
 				return requests
 			}
@@ -97,9 +98,9 @@ func (r *BlockRequest) Encode(b []byte) []byte {
 	for i := range r.parts {
 		p := &r.parts[i]
 		r.readLocal(p, *buf)
-		b = p.offered.append(p.extent.bits.append(wire.AppendU32(wire.AppendU64(b, uint64(p.id)), p.extent.num)))
-		for n := p.extent.bits.seek(0, true); n < extentBlocks; n = p.extent.bits.seek(n+1, true) {
-			if p.offered.has(n) {
+		b = p.offered.Append(p.extent.Bits.Append(wire.AppendU32(wire.AppendU64(b, uint64(p.id)), p.extent.Num)))
+		for n := p.extent.Bits.Seek(0, true); n < extent.Blocks; n = p.extent.Bits.Seek(n+1, true) {
+			if p.offered.Has(n) {
 				copy(data, blockOf(*buf, n))
 				b = hash(b, data[:disk.BlockBytes])
 			}
@@ -113,17 +114,17 @@ func (r *BlockRequest) Encode(b []byte) []byte {
 // If the disk cannot tell what the extent holds, all of it is replaced.
 func (r *BlockRequest) readLocal(p *requestPart, buf []byte) {
 	overflows := r.volume.Overflow() > 0
-	got, err := r.volume.readStored(p.id, p.extent.offset(), buf)
+	got, err := r.volume.readStored(p.id, p.extent.Offset(), buf)
 	if overflows || err != nil {
-		p.local.assign(0, extentBlocks, true)
+		p.local.Assign(0, extent.Blocks, true)
 		return
 	}
-	for n := range uint(blocksOf(uint64(got))) {
+	for n := range uint(extent.BlocksOf(uint64(got))) {
 		if !zero(blockOf(buf, n)) {
-			p.local.add(n)
+			p.local.Add(n)
 		}
 	}
-	p.offered = p.local.intersect(p.extent.bits)
+	p.offered = p.local.Intersect(p.extent.Bits)
 }
 
 func blockOf(extent []byte, n uint) []byte { return extent[n*disk.BlockBytes:][:disk.BlockBytes] }
@@ -160,19 +161,19 @@ func (r *BlockRequest) store(answer []byte, withSums bool) (doneBytes, receivedB
 	data := *r.data
 	for i := range r.parts {
 		p := &r.parts[i]
-		sent, sums, err := p.receive(&d, data[:p.extent.bytes()], withSums)
+		sent, sums, err := p.receive(&d, data[:p.extent.Bytes()], withSums)
 		if err != nil {
 			return doneBytes, receivedBytes, err
 		}
-		sentBytes := uint64(sent.count()) * disk.BlockBytes
-		if err := v.objects.change(p.id, p.extent.offset(), sentBytes, p.extent.blocks > 0, func(f *summedFile) error {
+		sentBytes := uint64(sent.Count()) * disk.BlockBytes
+		if err := v.objects.change(p.id, p.extent.Offset(), sentBytes, p.extent.Blocks > 0, func(f *summedFile) error {
 			return p.store(f, data, &sent, sums)
 		}); err != nil {
 			return doneBytes, receivedBytes, v.fail(fmt.Errorf("resync object %s: %w", v.fs.Path(objectPath(p.id)), err))
 		}
-		data, doneBytes, receivedBytes = data[p.extent.bytes():], doneBytes+p.extent.bytes(), receivedBytes+sentBytes
+		data, doneBytes, receivedBytes = data[p.extent.Bytes():], doneBytes+p.extent.Bytes(), receivedBytes+sentBytes
 		v.mu.Lock()
-		v.missing.remove(p.id, p.extent.num, p.extent.bytes())
+		v.missing.remove(p.id, p.extent.Num, p.extent.Bytes())
 		v.mu.Unlock()
 	}
 	return doneBytes, receivedBytes, nil
@@ -180,32 +181,32 @@ func (r *BlockRequest) store(answer []byte, withSums bool) (doneBytes, receivedB
 
 // receive decodes the answer for one extent into data, which has the extent's allocated blocks. It
 // returns the blocks that have to be written, and a checksum for each block of data.
-func (p *requestPart) receive(d *wire.Decoder, data []byte, withSums bool) (sent bitmap, sums []uint32, err error) {
-	sent, sums = readBitmap(d), make([]uint32, p.extent.blocks)
-	var failing bitmap
+func (p *requestPart) receive(d *wire.Decoder, data []byte, withSums bool) (sent extent.Bitmap, sums []uint32, err error) {
+	sent, sums = extent.ReadBitmap(d), make([]uint32, p.extent.Blocks)
+	var failing extent.Bitmap
 	if withSums {
-		failing = readBitmap(d)
+		failing = extent.ReadBitmap(d)
 		for i := range sums {
 			sums[i] = d.U32()
 		}
 	}
-	blocks := d.Bytes(sent.count() * disk.BlockBytes)
+	blocks := d.Bytes(sent.Count() * disk.BlockBytes)
 	if d.Short || !p.accepts(&sent) {
 		return sent, nil, ErrBadAnswer
 	}
-	wanted := &p.extent.bits
-	for i, n := uint(0), wanted.seek(0, true); n < extentBlocks; i, n = i+1, wanted.seek(n+1, true) {
+	wanted := &p.extent.Bits
+	for i, n := uint(0), wanted.Seek(0, true); n < extent.Blocks; i, n = i+1, wanted.Seek(n+1, true) {
 		block := blockOf(data, i)
-		if sent.has(n) {
-			if failing.has(n) && p.offered.has(n) && sums[i] == sumOf(block) {
-				sent.assign(n, n+1, false) // this replica has the good copy
+		if sent.Has(n) {
+			if failing.Has(n) && p.offered.Has(n) && sums[i] == sumOf(block) {
+				sent.Assign(n, n+1, false) // this replica has the good copy
 			} else {
 				copy(block, blocks)
 			}
 			blocks = blocks[disk.BlockBytes:]
 		}
-		if sums[i] != 0 && !failing.has(n) && sums[i] != sumOf(block) {
-			return sent, nil, fmt.Errorf("%w: object %d fails its checksum at byte %d", ErrBadAnswer, p.id, p.extent.offset()+uint64(n)*disk.BlockBytes)
+		if sums[i] != 0 && !failing.Has(n) && sums[i] != sumOf(block) {
+			return sent, nil, fmt.Errorf("%w: object %d fails its checksum at byte %d", ErrBadAnswer, p.id, p.extent.Offset()+uint64(n)*disk.BlockBytes)
 		}
 	}
 	if !withSums {
@@ -228,8 +229,8 @@ func assumedSums(blocks []byte) (sums []uint32) {
 }
 
 // accepts reports whether the sent blocks are all wanted, and include those that were not offered.
-func (p *requestPart) accepts(sent *bitmap) bool {
-	for i, wanted := range p.extent.bits {
+func (p *requestPart) accepts(sent *extent.Bitmap) bool {
+	for i, wanted := range p.extent.Bits {
 		if sent[i]|p.offered[i] != wanted {
 			return false
 		}
@@ -239,19 +240,19 @@ func (p *requestPart) accepts(sent *bitmap) bool {
 
 // store brings an extent into its object. data has its allocated blocks, and sums their checksums.
 // Blocks that were not sent are in the object already.
-func (p *requestPart) store(f *summedFile, data []byte, sent *bitmap, sums []uint32) error {
-	start := int64(p.extent.offset())
-	for n := uint(0); n < extentBlocks; {
-		end, allocated := p.extent.run(n, extentBlocks)
-		end = min(end, sent.seek(n, !sent.has(n)))
+func (p *requestPart) store(f *summedFile, data []byte, sent *extent.Bitmap, sums []uint32) error {
+	start := int64(p.extent.Offset())
+	for n := uint(0); n < extent.Blocks; {
+		end, allocated := p.extent.Run(n, extent.Blocks)
+		end = min(end, sent.Seek(n, !sent.Has(n)))
 		off, length := start+int64(n)*disk.BlockBytes, int64(end-n)*disk.BlockBytes
 		var err error
 		switch {
-		case !allocated && p.local.seek(n, true) < end:
+		case !allocated && p.local.Seek(n, true) < end:
 			err = f.PunchHole(off, length)
 		case !allocated:
 			err = f.clearSums(off, off+length)
-		case !sent.has(n):
+		case !sent.Has(n):
 			err = f.write(data[:length], off, func() error { return nil })
 		default:
 			err = f.writeFetched(data[:length], off)
@@ -260,7 +261,7 @@ func (p *requestPart) store(f *summedFile, data []byte, sent *bitmap, sums []uin
 			return err
 		}
 		if allocated {
-			f.setSums(p.extent.num, n, sums[:end-n])
+			f.setSums(p.extent.Num, n, sums[:end-n])
 			data, sums = data[length:], sums[end-n:]
 		}
 		n = end

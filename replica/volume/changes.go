@@ -1,6 +1,10 @@
 package volume
 
-import "slices"
+import (
+	"slices"
+
+	"trinas/replica/volume/internal/extent"
+)
 
 // Two snapshots can differ only where they take a byte from different layers. So their difference
 // follows from the table, and only the layers that they do not share need to be searched. The
@@ -83,7 +87,7 @@ func (v *Volume) Closest(to SnapshotRef, names []string) *NamedSnapshot {
 	}
 	above, sum := map[*layer]uint64{}, uint64(0) // for each of the target's layers, the blocks above it
 	for l := target.of; l != nil; l = l.below {
-		above[l], sum = sum, sum+l.ext.blocks+l.zeros.blocks
+		above[l], sum = sum, sum+l.ext.Blocks+l.zeros.Blocks
 	}
 	var best *snapshot
 	var least uint64
@@ -95,7 +99,7 @@ func (v *Volume) Closest(to SnapshotRef, names []string) *NamedSnapshot {
 				}
 				break
 			}
-			own += l.ext.blocks + l.zeros.blocks
+			own += l.ext.Blocks + l.zeros.Blocks
 		}
 	}
 	if best == nil {
@@ -131,11 +135,11 @@ func newLayerDiff(from, to *layer) layerDiff {
 
 // nextCandidate returns the first offset from offset on whose extent may have a difference.
 func (d *layerDiff) nextCandidate(offset uint64) uint64 {
-	next := uint32(maxExtents)
+	next := uint32(extent.MaxCount)
 	search := func(layers []*layer, from uint64) {
 		for _, l := range layers {
-			num := uint32(min(from/ExtentBytes, maxExtents))
-			next = min(next, l.ext.first(num), l.zeros.first(num))
+			num := uint32(min(from/ExtentBytes, extent.MaxCount))
+			next = min(next, l.ext.First(num), l.zeros.First(num))
 		}
 	}
 	search(d.own, offset)

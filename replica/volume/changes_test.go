@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 func (r *rig) allChanges(from, to SnapshotRef) (all []ChangedRange, calls int) {
@@ -58,7 +59,7 @@ func TestChanges(t *testing.T) {
 	empty := take("empty")
 	must(t, r.v.Plant(f.File, slices.Values([]Run{{End: 10 << 30}})))
 	before := take("before")
-	r.fillBlocks(f, extentBlocks-1, 2)
+	r.fillBlocks(f, extent.Blocks-1, 2)
 	r.fillBlocks(f, size/block-1, 1)
 	r.must(Op{Kind: Deallocate, File: f.File, Gen: f.Gen, Offset: 1 << 30, Count: block})
 	after := take("after")

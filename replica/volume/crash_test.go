@@ -351,9 +351,9 @@ func sameObjects(t *testing.T, fsys disk.FS, v *Volume) {
 				continue
 			}
 			info, err := fsys.Stat(objectPath(id))
-			if err != nil || info.AllocatedBytes > int64(x.blocks*disk.BlockBytes) {
+			if err != nil || info.AllocatedBytes > int64(x.Blocks*disk.BlockBytes) {
 				t.Errorf("object %s takes %d bytes, the table says %d: %v",
-					name, info.AllocatedBytes, x.blocks*disk.BlockBytes, err)
+					name, info.AllocatedBytes, x.Blocks*disk.BlockBytes, err)
 			}
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // This file is what becomes of a deposit: its entry is applied, or its bytes are withdrawn.
@@ -80,7 +81,7 @@ func (v *Volume) withdrawAll() error {
 }
 
 func (v *Volume) abortIndirect(d *IndirectWrite) error {
-	return v.clearHoles(d.object, d.off, d.end, &extents{})
+	return v.clearHoles(d.object, d.off, d.end, &extent.Map{})
 }
 
 // takeDeposit gives the deposit of the entry that Apply has decoded, if there is one and the write happens; other bytes it withdraws.

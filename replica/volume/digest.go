@@ -7,6 +7,7 @@ import (
 	"hash"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -36,15 +37,15 @@ func (v *Volume) Digest(objects bool) (sum [32]byte, err error) {
 }
 
 // digestObject adds the object's blocks that are not all zeros.
-func (v *Volume) digestObject(h hash.Hash, id ObjectID, x *extents, buf []byte) error {
-	for e := range x.from(0) {
-		off, p := e.offset(), buf
-		got, missing, err := v.objects.readAt(id, p, int64(off), v.Consistent(), x.holes(nil, off, off+ExtentBytes))
+func (v *Volume) digestObject(h hash.Hash, id ObjectID, x *extent.Map, buf []byte) error {
+	for e := range x.From(0) {
+		off, p := e.Offset(), buf
+		got, missing, err := v.objects.readAt(id, p, int64(off), v.Consistent(), x.Holes(nil, off, off+ExtentBytes))
 		if bad, is := errors.AsType[*BadBlock](err); err != nil && !(is && bad.Unverified()) {
 			return err
 		}
-		if missing && x.blocks > 0 ||
-			x.anyAllocated(off+uint64(got), off+uint64(len(p))) {
+		if missing && x.Blocks > 0 ||
+			x.AnyAllocated(off+uint64(got), off+uint64(len(p))) {
 			return fmt.Errorf("bytes are missing after %d", off+uint64(got))
 		}
 		v.indirectWrites.hide(id, p, off)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // A replica that is behind because its disk is full would never reach the deletion that frees space. So it frees ahead of its log what a
@@ -50,7 +51,7 @@ func (v *Volume) findFreed(next *table) (freedData, error) {
 			info, _ := v.fs.Stat(objectPath(id)) // only for the sum
 			freed.objects, freed.bytes = append(freed.objects, id), freed.bytes+uint64(info.AllocatedBytes)
 		case newer != nil && own != nil:
-			for before, after := range differences(own, newer) {
+			for before, after := range extent.Differences(own, newer) {
 				freed.addHoles(id, &before, &after)
 			}
 		}
@@ -59,16 +60,16 @@ func (v *Volume) findFreed(next *table) (freedData, error) {
 }
 
 // addHoles adds each run of holes in after where before had data.
-func (f *freedData) addHoles(id ObjectID, before, after *extent) {
-	lost := before.bits
-	for i, word := range after.bits {
+func (f *freedData) addHoles(id ObjectID, before, after *extent.Extent) {
+	lost := before.Bits
+	for i, word := range after.Bits {
 		lost[i] &^= word
 	}
-	f.bytes += uint64(lost.count()) * disk.BlockBytes
-	for first := lost.seek(0, true); first < extentBlocks; {
-		end := after.bits.seek(first, true)
-		f.holes[id] = appendRun(f.holes[id], Run{after.offset() + uint64(first)*disk.BlockBytes, after.offset() + uint64(end)*disk.BlockBytes})
-		first = lost.seek(end, true)
+	f.bytes += uint64(lost.Count()) * disk.BlockBytes
+	for first := lost.Seek(0, true); first < extent.Blocks; {
+		end := after.Bits.Seek(first, true)
+		f.holes[id] = extent.AppendRun(f.holes[id], Run{after.Offset() + uint64(first)*disk.BlockBytes, after.Offset() + uint64(end)*disk.BlockBytes})
+		first = lost.Seek(end, true)
 	}
 }
 

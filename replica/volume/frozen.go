@@ -3,6 +3,7 @@ package volume
 import (
 	"sync"
 
+	"trinas/replica/volume/internal/extent"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -27,7 +28,7 @@ type FrozenTable struct {
 type frozenMap struct {
 	key mapKey
 	at  int // its position in metadata
-	x   extents
+	x   extent.Map
 }
 
 // mapKey identifies a block map. A snapshot or a merge hands maps from a file to a layer and back,
@@ -51,11 +52,11 @@ const inlineExtents = 4
 
 // appendMap appends a block map to an encoding. If f is not nil and the map is large, it freezes the
 // map into f instead.
-func (f *FrozenTable) appendMap(b []byte, key mapKey, x *extents) []byte {
-	if f == nil || len(x.leaves) <= 1 && x.count() <= inlineExtents {
-		return x.append(b)
+func (f *FrozenTable) appendMap(b []byte, key mapKey, x *extent.Map) []byte {
+	if f == nil || len(x.Leaves) <= 1 && x.Count() <= inlineExtents {
+		return x.Append(b)
 	}
-	f.maps = append(f.maps, frozenMap{key, len(b), x.freeze()})
+	f.maps = append(f.maps, frozenMap{key, len(b), x.Freeze()})
 	return b
 }
 
@@ -99,8 +100,8 @@ func (f *FrozenTable) EncodedBytes() int64 {
 		f.totalBytes = int64(len(f.metadata))
 		for i := range f.maps {
 			n := int64(4)
-			for j := range f.maps[i].x.leaves {
-				n += f.maps[i].x.leaves[j].encodedBytes()
+			for j := range f.maps[i].x.Leaves {
+				n += f.maps[i].x.Leaves[j].EncodedBytes()
 			}
 			f.mapBytes, f.totalBytes = append(f.mapBytes, n), f.totalBytes+n
 		}
@@ -112,7 +113,7 @@ func (f *FrozenTable) EncodedBytes() int64 {
 func (f *FrozenTable) isLargerThan(limit int64) bool {
 	least := int64(len(f.metadata))
 	for i := range f.maps {
-		least += int64(len(f.maps[i].x.leaves)) * encodedExtentBytes
+		least += int64(len(f.maps[i].x.Leaves)) * extent.EncodedExtentBytes
 	}
 	return least > limit || f.EncodedBytes() > limit
 }
@@ -136,13 +137,13 @@ func (f *FrozenTable) AppendRange(b []byte, off, n int64) []byte {
 			pos += f.mapBytes[i]
 			continue
 		}
-		emit(wire.AppendU32(scratch[:0], uint32(m.x.count())))
-		for j := 0; j < len(m.x.leaves) && pos < end; j++ {
-			if size := m.x.leaves[j].encodedBytes(); pos+size <= off {
+		emit(wire.AppendU32(scratch[:0], uint32(m.x.Count())))
+		for j := 0; j < len(m.x.Leaves) && pos < end; j++ {
+			if size := m.x.Leaves[j].EncodedBytes(); pos+size <= off {
 				pos += size
 				continue
 			}
-			scratch = m.x.leaves[j].append(scratch[:0])
+			scratch = m.x.Leaves[j].Append(scratch[:0])
 			emit(scratch)
 		}
 	}
@@ -156,8 +157,8 @@ func (f *FrozenTable) encode() []byte {
 }
 
 // mapsByKey returns all block maps, including those of missing extents.
-func (f *FrozenTable) mapsByKey() map[mapKey]*extents {
-	byKey := make(map[mapKey]*extents, len(f.maps)+len(f.missing))
+func (f *FrozenTable) mapsByKey() map[mapKey]*extent.Map {
+	byKey := make(map[mapKey]*extent.Map, len(f.maps)+len(f.missing))
 	for _, maps := range [][]frozenMap{f.maps, f.missing} {
 		for i := range maps {
 			byKey[maps[i].key] = &maps[i].x
@@ -173,7 +174,7 @@ const FileMemoryBytes = 600
 // mapMemoryBytes returns the memory that the large block maps take.
 func (f *FrozenTable) mapMemoryBytes() (n int64) {
 	for i := range f.maps {
-		n += f.maps[i].x.memoryBytes()
+		n += f.maps[i].x.MemoryBytes()
 	}
 	return n
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // How the room of snapshots comes back, in steps that no guest feels. A layer that nothing uses is removed. One that only the layer above
@@ -45,7 +46,7 @@ func (v *Volume) discard(l *layer) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.table.dropLayer(l.id)
-	v.table.blocks -= l.ext.blocks
+	v.table.blocks -= l.ext.Blocks
 	if l.below != nil {
 		v.table.release(l.below)
 	}
@@ -66,7 +67,7 @@ func (v *Volume) trim(index uint64, l *layer, op *Op, r *Result) error {
 	r.Count = uint32(len(runs))
 	v.mu.Lock()
 	for _, s := range runs {
-		l.ext.free(s.first, s.end)
+		l.ext.Free(s.first, s.end)
 		v.table.blocks -= s.end - s.first
 	}
 	l.moved = index
@@ -78,13 +79,13 @@ func (v *Volume) trim(index uint64, l *layer, op *Op, r *Result) error {
 // unseen gives the first runs of the layer's blocks that no file and no snapshot shows, of trimExtents from block from on; next is where to
 // go on, 0 at the end.
 func unseen(l *layer, from uint64, most int) (runs []span, next uint64) {
-	last, looked := uint64(maxExtents), 0
+	last, looked := uint64(extent.MaxCount), 0
 	for len(runs) < most {
-		first, end := l.ext.next(from)
+		first, end := l.ext.Next(from)
 		if first == end {
 			return runs, 0
 		}
-		if num := first / extentBlocks; num != last {
+		if num := first / extent.Blocks; num != last {
 			last = num
 			if looked++; looked > trimExtents {
 				return runs, first
@@ -118,7 +119,7 @@ func (v *Volume) merge(index uint64, up *layer, op *Op, r *Result) error {
 		return nil
 	case up.reach < wholeReach:
 		return v.cutBelow(index, up)
-	case up.ext.blocks == 0 && up.zeros.blocks == 0:
+	case up.ext.Blocks == 0 && up.zeros.Blocks == 0:
 		v.unite(up)
 		return nil
 	}
@@ -129,9 +130,9 @@ func (v *Volume) merge(index uint64, up *layer, op *Op, r *Result) error {
 func (v *Volume) cutBelow(index uint64, up *layer) error {
 	low, size := up.below, up.reach
 	v.mu.Lock()
-	was := low.ext.blocks
+	was := low.ext.Blocks
 	low.limit(size, index)
-	freed := was - low.ext.blocks
+	freed := was - low.ext.Blocks
 	v.table.blocks -= freed
 	up.reach = wholeReach
 	v.mu.Unlock()
@@ -142,16 +143,16 @@ func (v *Volume) cutBelow(index uint64, up *layer) error {
 
 // moveDown moves an extent's blocks: their bytes first, into blocks that nobody sees yet, then the table, then what they have left.
 func (v *Volume) moveDown(index uint64, up *layer, op *Op, r *Result) error {
-	num := uint32(min(op.Offset/ExtentBytes, maxExtents))
+	num := uint32(min(op.Offset/ExtentBytes, extent.MaxCount))
 	moved, blocks, ok := splitMerge(op.Data)
-	e := up.ext.find(num)
-	if !ok || !e.exists || e.changed > op.Verifier {
+	e := up.ext.Find(num)
+	if !ok || !e.Exists || e.Changed > op.Verifier {
 		r.Err = ENOTSYNC
 		return nil
 	}
-	low, start := up.below, uint64(num)*extentBlocks
+	low, start := up.below, uint64(num)*extent.Blocks
 	var full, holes []span
-	for block, end := start, start+extentBlocks; block < end; {
+	for block, end := start, start+extent.Blocks; block < end; {
 		stop, state := up.run(block, end)
 		switch state {
 		case blockData:
@@ -161,7 +162,7 @@ func (v *Volume) moveDown(index uint64, up *layer, op *Op, r *Result) error {
 		}
 		block = stop
 	}
-	if e.bits != moved { // a FreeLayer came between
+	if e.Bits != moved { // a FreeLayer came between
 		r.Err = ENOTSYNC
 		return nil
 	}
@@ -177,25 +178,25 @@ func (v *Volume) moveDown(index uint64, up *layer, op *Op, r *Result) error {
 		blocks = blocks[n:]
 	}
 	for i, s := range holes {
-		if low.ext.anyAllocated(s.first*disk.BlockBytes, s.end*disk.BlockBytes) {
+		if low.ext.AnyAllocated(s.first*disk.BlockBytes, s.end*disk.BlockBytes) {
 			if err := v.punch(low.id, holes[i:i+1]); err != nil {
 				return err
 			}
 		}
 	}
 	v.mu.Lock()
-	was := up.ext.blocks + low.ext.blocks
+	was := up.ext.Blocks + low.ext.Blocks
 	for _, s := range full {
 		low.set(s.first, s.end, false, index)
 	}
 	for _, s := range holes {
 		low.set(s.first, s.end, true, index)
 	}
-	up.ext.free(start, start+extentBlocks)
-	up.zeros.free(start, start+extentBlocks)
+	up.ext.Free(start, start+extent.Blocks)
+	up.zeros.Free(start, start+extent.Blocks)
 	up.moved = index
 	up.frees++
-	v.table.blocks -= was - up.ext.blocks - low.ext.blocks
+	v.table.blocks -= was - up.ext.Blocks - low.ext.Blocks
 	v.mu.Unlock()
 	if len(full) > 0 { // what lies between them is a hole already, and each hole costs a file system as much as a large one
 		full = []span{{full[0].first, full[len(full)-1].end}}
@@ -219,7 +220,7 @@ func (v *Volume) unite(up *layer) {
 		t.hide(in)
 		t.dropLayer(up.id)
 		in.ext = up.ext
-		in.ext.noteFreed(up.moved)
+		in.ext.NoteFreed(up.moved)
 		in.shrinks++
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -23,7 +24,7 @@ func (op *Op) Overlaps(other *Op) bool { return op.Offset < other.end() && other
 func (in *inode) checkHole(op *Op) Errno {
 	end := op.end()
 	switch {
-	case op.Count > MaxHoleBytes, op.Offset > in.size, end > blocksOf(in.size)*disk.BlockBytes,
+	case op.Count > MaxHoleBytes, op.Offset > in.size, end > extent.BlocksOf(in.size)*disk.BlockBytes,
 		op.Offset%disk.BlockBytes != 0, end%disk.BlockBytes != 0 && end != in.size:
 		return EINVAL
 	}
@@ -33,7 +34,7 @@ func (in *inode) checkHole(op *Op) Errno {
 // held appends the parts of bytes [off, end) that are no holes already, as pieces to punch. They are as coarse as extents: a hole costs a
 // file system no less for being small.
 func (in *inode) held(pieces []piece, off, end uint64) []piece {
-	end = blocksOf(end) * disk.BlockBytes
+	end = extent.BlocksOf(end) * disk.BlockBytes
 	for off < end {
 		stop := min(end, (off/ExtentBytes+1)*ExtentBytes)
 		if in.holds(off, stop) {
@@ -47,9 +48,6 @@ func (in *inode) held(pieces []piece, off, end uint64) []piece {
 	}
 	return pieces
 }
-
-// Run is a range of a file's bytes.
-type Run struct{ Offset, End uint64 }
 
 // Bounds of a ReadMap, which holds the table's lock.
 const (
@@ -103,3 +101,9 @@ func DecodeMap(data []byte) ([]Run, error) {
 	}
 	return runs, nil
 }
+
+// Run is a range of a file's bytes.
+type Run = extent.Run
+
+// ExtentBytes is the unit in which a file remembers when it last changed.
+const ExtentBytes = extent.Bytes

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -52,7 +53,7 @@ var absent [MaxIOBytes]byte
 
 // decode checks the receipt, and gives its write. Of Data only the length counts.
 func (r indirectRecord) decode(op *Op) error {
-	if !IsReceipt(r) || len(r) < receiptHeadBytes || r.blocks() > extentBlocks || uint64(len(r)) < receiptHeadBytes+r.blocks()*sumBytes {
+	if !IsReceipt(r) || len(r) < receiptHeadBytes || r.blocks() > extent.Blocks || uint64(len(r)) < receiptHeadBytes+r.blocks()*sumBytes {
 		return fmt.Errorf("these %d bytes are no receipt", len(r))
 	}
 	if err := op.Decode(r.write()); err != nil {

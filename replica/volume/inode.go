@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // inode is one file of the volume. Only Apply changes it, under Volume.mu; but for named, which Paths may mend.
@@ -25,11 +26,11 @@ type inode struct {
 	verifier   uint64  // kept as long as the file
 	target     *string // SymLink; few are, and all others are 8 bytes smaller
 	dir        *directory
-	ext        extents // Regular, without top
-	top        *layer  // Regular, once there was a snapshot or clone of it: has ext's place
-	fence      *fence  // of an image that was activated, else nil; replaced, never changed
-	prev, next *inode  // by id; see table
-	named      place   // one of its names, as a hint; not saved
+	ext        extent.Map // Regular, without top
+	top        *layer     // Regular, once there was a snapshot or clone of it: has ext's place
+	fence      *fence     // of an image that was activated, else nil; replaced, never changed
+	prev, next *inode     // by id; see table
+	named      place      // one of its names, as a hint; not saved
 }
 
 // dirBytes is the size that every directory shows, as a small one does on ext4.
@@ -124,7 +125,7 @@ func (t *table) add(in *inode) {
 		t.first = in
 	}
 	t.last = in
-	t.blocks += in.ext.blocks
+	t.blocks += in.ext.Blocks
 	t.attachments += in.fence.attachments()
 	t.newest = max(t.newest, in.ctime)
 }
@@ -151,7 +152,7 @@ func (t *table) remove(in *inode) {
 		t.last = in.prev
 	}
 	in.prev, in.next = nil, nil
-	t.blocks -= in.ext.blocks
+	t.blocks -= in.ext.Blocks
 	t.setFence(in, nil)
 	t.hide(in)
 	// A map never shrinks: one that is made anew gives the room for removed files back. It costs one

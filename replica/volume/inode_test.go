@@ -20,7 +20,7 @@ func TestTable_GivesBack(t *testing.T) {
 	table, dir := newTable(), newDirectory(RootID)
 	for i := range FileID(files) {
 		in := &inode{id: i + 2, typ: Regular, nlink: 1, size: 4096}
-		in.ext.set(0, 1, true, 1)
+		in.ext.Set(0, 1, true, 1)
 		table.add(in)
 		dir.insert(fmt.Sprintf("file%06d", i), in.id)
 	}

@@ -7,6 +7,7 @@ import (
 	"maps"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // A crash between a deposit and its receipt leaves bytes in a hole, of which nothing knows. So a part of an object is claimed before anything is
@@ -89,7 +90,7 @@ func (v *Volume) release(index uint64) error {
 func (v *Volume) RecoverIntents(receipts []Entry, last uint64) error {
 	s := &v.indirectWrites
 	s.barrier, s.last = last, last
-	kept := map[ObjectID]extents{}
+	kept := map[ObjectID]extent.Map{}
 	for _, e := range receipts {
 		d, err := depositOf(e)
 		if err != nil {
@@ -97,7 +98,7 @@ func (v *Volume) RecoverIntents(receipts []Entry, last uint64) error {
 		}
 		x := kept[d.object]
 		for _, p := range d.pieces {
-			x.set(p.off/disk.BlockBytes, p.end/disk.BlockBytes, true, 0)
+			x.Set(p.off/disk.BlockBytes, p.end/disk.BlockBytes, true, 0)
 		}
 		s.waiting, kept[d.object] = append(s.waiting, d), x
 	}
@@ -123,14 +124,14 @@ func (v *Volume) RecoverIntents(receipts []Entry, last uint64) error {
 }
 
 // clearHoles punches the blocks in bytes [off, end) of an object that neither the table has nor kept.
-func (v *Volume) clearHoles(id ObjectID, off, end uint64, kept *extents) error {
+func (v *Volume) clearHoles(id ObjectID, off, end uint64, kept *extent.Map) error {
 	x := v.table.object(id)
 	if x == nil {
-		x = &extents{}
+		x = &extent.Map{}
 	}
 	err := v.objects.change(id, off, 0, false, func(f *summedFile) error {
-		for _, hole := range x.holes(nil, off, end) {
-			for _, p := range kept.holes(nil, hole.Offset, hole.End) {
+		for _, hole := range x.Holes(nil, off, end) {
+			for _, p := range kept.Holes(nil, hole.Offset, hole.End) {
 				if err := f.PunchHole(int64(p.Offset), int64(p.End-p.Offset)); err != nil {
 					return err
 				}

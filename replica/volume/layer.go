@@ -1,6 +1,9 @@
 package volume
 
-import "trinas/replica/disk"
+import (
+	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
+)
 
 // ObjectID names an object: the file on the disk that holds bytes of the volume's files. A file has one with its own
 // id. Once there is a snapshot or a clone of it, it goes on in another one, whose id never was a file's (newObject).
@@ -18,12 +21,12 @@ func objectIndex(id ObjectID) uint64 { return uint64(id) & (1<<48 - 1) }
 // in all blocks that are not data, as every object does (DESIGN.md, Invariants).
 type layer struct {
 	id    ObjectID
-	ext   extents // blocks that are data
-	zeros extents // blocks that are zeros; those that nothing lies below are absent instead
-	below *layer  // nil: nothing, zeros
-	reach uint64  // bytes of below that show: a file that was cut and has grown again does not get back what it had
-	shown uint64  // blocks that are data here, or in what shows from below; counted while a file or a snapshot has it
-	moved uint64  // index of the last entry that has freed blocks and noted no change of theirs, or changed what shows from below
+	ext   extent.Map // blocks that are data
+	zeros extent.Map // blocks that are zeros; those that nothing lies below are absent instead
+	below *layer     // nil: nothing, zeros
+	reach uint64     // bytes of below that show: a file that was cut and has grown again does not get back what it had
+	shown uint64     // blocks that are data here, or in what shows from below; counted while a file or a snapshot has it
+	moved uint64     // index of the last entry that has freed blocks and noted no change of theirs, or changed what shows from below
 
 	// Not saved.
 	above []*layer // those that have it right below them, by id
@@ -46,18 +49,18 @@ const (
 
 // run gives the state of the block, and up to where, at most to end, those behind it have the same: a part of them at least.
 func (l *layer) run(block, end uint64) (stop uint64, state blockState) {
-	num := uint32(block / extentBlocks)
-	e, z := l.ext.find(num), l.zeros.find(num)
-	if !e.exists && !z.exists {
-		return min(end, uint64(min(l.ext.first(num), l.zeros.first(num)))*extentBlocks), blockAbsent
+	num := uint32(block / extent.Blocks)
+	e, z := l.ext.Find(num), l.zeros.Find(num)
+	if !e.Exists && !z.Exists {
+		return min(end, uint64(min(l.ext.First(num), l.zeros.First(num)))*extent.Blocks), blockAbsent
 	}
-	start := uint64(num) * extentBlocks
+	start := uint64(num) * extent.Blocks
 	from := uint(block - start)
-	to, has := e.run(from, uint(min(end-start, extentBlocks)))
+	to, has := e.Run(from, uint(min(end-start, extent.Blocks)))
 	if has {
 		return start + uint64(to), blockData
 	}
-	if to, has = z.run(from, to); has {
+	if to, has = z.Run(from, to); has {
 		return start + uint64(to), blockZeros
 	}
 	return start + uint64(to), blockAbsent
@@ -74,7 +77,7 @@ type part struct {
 // parts appends where the bytes [off, end) are, in order. A nil layer is all zeros.
 func (l *layer) parts(to []part, off, end uint64) []part {
 	for off < end && l != nil {
-		stop, state := l.run(off/disk.BlockBytes, blocksOf(end))
+		stop, state := l.run(off/disk.BlockBytes, extent.BlocksOf(end))
 		stop = min(stop*disk.BlockBytes, end)
 		switch state {
 		case blockData:
@@ -106,7 +109,7 @@ func join(to []part, p part) []part {
 // count gives how many of the blocks that start in bytes [off, end) are no holes; off is a multiple of the block size.
 func (l *layer) count(off, end uint64) (blocks uint64) {
 	for off < end && l != nil {
-		stop, state := l.run(off/disk.BlockBytes, blocksOf(end))
+		stop, state := l.run(off/disk.BlockBytes, extent.BlocksOf(end))
 		switch state {
 		case blockData:
 			blocks += stop - off/disk.BlockBytes
@@ -129,24 +132,24 @@ func (l *layer) put(first, end uint64, hole bool, index uint64) {
 
 // set is put of a layer of which nobody asks how much it shows.
 func (l *layer) set(first, end uint64, hole bool, index uint64) {
-	l.ext.set(first, end, !hole, index)
+	l.ext.Set(first, end, !hole, index)
 	if hole && l.below != nil {
-		l.zeros.set(first, min(end, blocksOf(l.reach)), true, index)
+		l.zeros.Set(first, min(end, extent.BlocksOf(l.reach)), true, index)
 	} else {
-		l.zeros.free(first, end)
+		l.zeros.Free(first, end)
 	}
 }
 
 // cut frees everything from byte size on, of what was size was; what is below shows no further than to there from now on.
 func (l *layer) cut(size, was, index uint64) {
-	l.shown -= l.count(blocksOf(size)*disk.BlockBytes, was)
+	l.shown -= l.count(extent.BlocksOf(size)*disk.BlockBytes, was)
 	l.limit(size, index)
 }
 
 // limit is cut of a layer of which nobody asks how much it shows.
 func (l *layer) limit(size, index uint64) {
-	l.ext.cut(size, index)
-	l.zeros.cut(size, index)
+	l.ext.Cut(size, index)
+	l.zeros.Cut(size, index)
 	if size < l.reach {
 		l.reach, l.moved = size, index
 	}
@@ -162,7 +165,7 @@ func (in *inode) object() ObjectID {
 }
 
 // blocks gives what that object has.
-func (in *inode) blocks() *extents {
+func (in *inode) blocks() *extent.Map {
 	if in.top != nil {
 		return &in.top.ext
 	}
@@ -175,16 +178,16 @@ func (in *inode) used() uint64 {
 	if in.top != nil {
 		return in.top.shown
 	}
-	return in.ext.blocks
+	return in.ext.Blocks
 }
 
 // holds reports whether one of the file's blocks that start in bytes [from, to) is no hole.
 func (in *inode) holds(from, to uint64) bool {
 	if in.top != nil {
-		from = blocksOf(from) * disk.BlockBytes
+		from = extent.BlocksOf(from) * disk.BlockBytes
 		return in.top.count(from, to) > 0
 	}
-	return in.ext.anyAllocated(from, to)
+	return in.ext.AnyAllocated(from, to)
 }
 
 // next gives the first run of blocks at or after block from that are no holes, within one extent; first is end when there is none.
@@ -193,17 +196,17 @@ func (l *layer) next(from, limit uint64) (first, end uint64) {
 	for {
 		near := limit
 		for below := l; below != nil; below = below.below {
-			if first, end := below.ext.nextBefore(from, near); first < end {
+			if first, end := below.ext.NextBefore(from, near); first < end {
 				near = first
 			}
 		}
 		if near == limit {
 			return 0, 0
 		}
-		from = (near/extentBlocks + 1) * extentBlocks
+		from = (near/extent.Blocks + 1) * extent.Blocks
 		for _, p := range l.parts(nil, near*disk.BlockBytes, from*disk.BlockBytes) {
 			if p.of != nil {
-				return p.off / disk.BlockBytes, blocksOf(p.end)
+				return p.off / disk.BlockBytes, extent.BlocksOf(p.end)
 			}
 		}
 	}

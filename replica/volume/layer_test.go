@@ -260,13 +260,13 @@ func (m *model) checkTable(what string) {
 		if row.l != nil {
 			users[row.l.below]++
 		}
-		blocks += x.blocks
+		blocks += x.Blocks
 		got := make([]byte, modelBytes)
 		if _, _, err := m.v.objects.readAt(row.id, got, modelFrom, true, nil); err != nil {
 			m.t.Fatalf("%s: object %d: %v", what, row.id, err)
 		}
 		for b := range uint64(modelBytes / disk.BlockBytes) {
-			if p := got[b*disk.BlockBytes:][:disk.BlockBytes]; !zero(p) && !x.allocated(b+modelFrom/disk.BlockBytes) {
+			if p := got[b*disk.BlockBytes:][:disk.BlockBytes]; !zero(p) && !x.Allocated(b+modelFrom/disk.BlockBytes) {
 				m.t.Fatalf("%s: object %d has bytes in block %d, which it has not", what, row.id, b)
 			}
 		}

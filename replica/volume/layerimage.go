@@ -66,7 +66,7 @@ func (d *tableDecoder) decodeLayers(t *table) {
 				return
 			}
 			t.addLayer(l)
-			t.blocks += l.ext.blocks
+			t.blocks += l.ext.Blocks
 		}
 		for _, l := range t.order {
 			if id := below[l]; id != 0 {

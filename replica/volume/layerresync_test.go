@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 	"trinas/test/need"
 	"trinas/test/seeds"
 )
@@ -113,7 +114,7 @@ func TestRestore_Freed(t *testing.T) {
 					r.t.Fatal(res.Err)
 				}
 			}
-			if l := r.v.table.inodes[f.File].top; l == nil || l.ext.blocks != extentBlocks {
+			if l := r.v.table.inodes[f.File].top; l == nil || l.ext.Blocks != extent.Blocks {
 				r.t.Fatal("it is not half merged")
 			}
 		},

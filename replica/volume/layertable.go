@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"iter"
 	"slices"
+
+	"trinas/replica/volume/internal/extent"
 )
 
 // addLayer puts a layer into the table.
@@ -49,7 +51,7 @@ func (t *table) layerAt(id ObjectID) (at int, found bool) {
 }
 
 // object gives what an object has by the table, nil if there is none.
-func (t *table) object(id ObjectID) *extents {
+func (t *table) object(id ObjectID) *extent.Map {
 	if l := t.layers[id]; l != nil {
 		return &l.ext
 	}
@@ -67,7 +69,7 @@ type row struct {
 }
 
 // ext gives what the row's object has: nil for none.
-func (r row) ext() *extents {
+func (r row) ext() *extent.Map {
 	switch {
 	case r.l != nil:
 		return &r.l.ext
@@ -138,7 +140,7 @@ func (t *table) freeze(in *inode, id ObjectID, index uint64) *layer {
 	switch {
 	case l == nil:
 		l = t.firstLayer(in)
-	case l.below != nil && l.ext.empty() && l.zeros.empty() && l.reach == wholeReach:
+	case l.below != nil && l.ext.Empty() && l.zeros.Empty() && l.reach == wholeReach:
 		l.below.shown = l.shown // which nobody had counted if the one below was cut for it (cutBelow)
 		return l.below
 	}
@@ -148,8 +150,8 @@ func (t *table) freeze(in *inode, id ObjectID, index uint64) *layer {
 
 // firstLayer moves the blocks of a file without layers into a new layer.
 func (t *table) firstLayer(in *inode) *layer {
-	l := &layer{id: in.id, ext: in.ext, reach: wholeReach, shown: in.ext.blocks}
-	in.ext = extents{}
+	l := &layer{id: in.id, ext: in.ext, reach: wholeReach, shown: in.ext.Blocks}
+	in.ext = extent.Map{}
 	t.addLayer(l)
 	return l
 }

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // An object that was removed or cut short reads as zeros once a write has created or extended it
@@ -162,7 +163,7 @@ func (f *summedFile) beforeGrowth(end int64) error {
 	if f.of.holdsData(f.id, uint64(f.leastBytes), uint64(end)) {
 		size, err := f.size()
 		if err == nil && f.of.holdsData(f.id, uint64(size), uint64(end)) {
-			err = f.of.lost.record(f.id, blocksOf(uint64(size)))
+			err = f.of.lost.record(f.id, extent.BlocksOf(uint64(size)))
 		}
 		if err != nil {
 			return err
@@ -176,15 +177,15 @@ func (f *summedFile) beforeGrowth(end int64) error {
 // not have those that a resync has yet to fetch. Called with applyMu or mu held.
 func (v *Volume) holdsData(id ObjectID, from, to uint64) bool {
 	x := v.table.object(id)
-	for block := blocksOf(from); x != nil; {
-		first, end := x.nextBefore(block, blocksOf(to))
+	for block := extent.BlocksOf(from); x != nil; {
+		first, end := x.NextBefore(block, extent.BlocksOf(to))
 		if first == end {
 			break
 		}
-		if !v.missing.has(id, uint32(first/extentBlocks)) {
+		if !v.missing.has(id, uint32(first/extent.Blocks)) {
 			return true
 		}
-		block = (first/extentBlocks + 1) * extentBlocks
+		block = (first/extent.Blocks + 1) * extent.Blocks
 	}
 	return false
 }
@@ -217,7 +218,7 @@ func (v *Volume) noteLoss(id ObjectID) error {
 	if !v.holdsData(id, uint64(size), MaxFileBytes) {
 		return nil
 	}
-	return v.objects.sums.lost.record(id, blocksOf(uint64(size)))
+	return v.objects.sums.lost.record(id, extent.BlocksOf(uint64(size)))
 }
 
 // LostObject is an object that has lost data or checksums on this replica, and needs a repair.

@@ -7,6 +7,7 @@ import (
 	"io"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // missingExtents is the set of extents whose data a resync has yet to fetch. Their objects may hold
@@ -20,7 +21,7 @@ type missingExtents struct {
 
 type missingObject struct {
 	// extents is used as a plain set of numbers: its "block" n stands for extent n of the object.
-	extents extents
+	extents extent.Map
 	bytes   uint64 // allocated in those extents; an estimate, because entries change them
 }
 
@@ -28,7 +29,7 @@ func (m *missingExtents) empty() bool { return len(m.objects) == 0 }
 
 func (m *missingExtents) has(id ObjectID, num uint32) bool {
 	o := m.objects[id]
-	return o != nil && o.extents.allocated(uint64(num))
+	return o != nil && o.extents.Allocated(uint64(num))
 }
 
 func (m *missingExtents) object(id ObjectID) *missingObject {
@@ -43,17 +44,17 @@ func (m *missingExtents) object(id ObjectID) *missingObject {
 
 func (m *missingExtents) add(id ObjectID, num uint32, bytes uint64) {
 	o := m.object(id)
-	o.extents.set(uint64(num), uint64(num)+1, true, 0)
+	o.extents.Set(uint64(num), uint64(num)+1, true, 0)
 	o.bytes += bytes
 	m.bytes += bytes
 }
 
 func (m *missingExtents) remove(id ObjectID, num uint32, bytes uint64) {
 	o := m.objects[id]
-	o.extents.free(uint64(num), uint64(num)+1)
+	o.extents.Free(uint64(num), uint64(num)+1)
 	bytes = min(bytes, o.bytes)
 	o.bytes -= bytes
-	if m.bytes -= bytes; o.extents.blocks == 0 {
+	if m.bytes -= bytes; o.extents.Blocks == 0 {
 		m.removeObject(id)
 	}
 }
@@ -67,7 +68,7 @@ func (m *missingExtents) removeObject(id ObjectID) {
 
 // numbers iterates over the numbers of the missing extents, in ascending order.
 func (o *missingObject) numbers(yield func(uint32) bool) {
-	for first, end := o.extents.next(0); first < end; first, end = o.extents.next(end) {
+	for first, end := o.extents.Next(0); first < end; first, end = o.extents.Next(end) {
 		for num := first; num < end; num++ {
 			if !yield(uint32(num)) {
 				return
@@ -78,19 +79,19 @@ func (o *missingObject) numbers(yield func(uint32) bool) {
 
 func (m *missingExtents) freeze() (maps []frozenMap) {
 	for id, o := range m.objects {
-		maps = append(maps, frozenMap{key: mapKey{id, missingMap}, x: o.extents.freeze()})
+		maps = append(maps, frozenMap{key: mapKey{id, missingMap}, x: o.extents.Freeze()})
 	}
 	return maps
 }
 
 // load restores the set from the maps of a checkpoint, whose table is t.
-func (m *missingExtents) load(maps map[mapKey]*extents, t *table) {
+func (m *missingExtents) load(maps map[mapKey]*extent.Map, t *table) {
 	for _, key := range sortedMapKeys(maps) {
-		if x := t.object(key.id); key.kind == missingMap && x != nil && maps[key].blocks > 0 {
+		if x := t.object(key.id); key.kind == missingMap && x != nil && maps[key].Blocks > 0 {
 			o := m.object(key.id)
-			o.extents = maps[key].freeze()
+			o.extents = maps[key].Freeze()
 			for num := range o.numbers {
-				o.bytes += uint64(x.find(num).blocks) * disk.BlockBytes
+				o.bytes += uint64(x.Find(num).Blocks) * disk.BlockBytes
 			}
 			m.bytes += o.bytes
 		}
@@ -162,12 +163,12 @@ func (v *Volume) forgetMissing() error {
 // for truncated. Called with applyMu held.
 func (v *Volume) coverAllocated(id ObjectID) error {
 	x, end := v.table.object(id), uint64(0)
-	if x == nil || x.blocks == 0 {
+	if x == nil || x.Blocks == 0 {
 		return nil
 	}
-	for i := len(x.leaves) - 1; end == 0; i-- {
-		for e := range x.inUse(x.leaves[i].key*leafExtents, maxExtents) {
-			end = e.offset() + uint64(lastBlock(e.bits))*disk.BlockBytes
+	for i := len(x.Leaves) - 1; end == 0; i-- {
+		for e := range x.InUse(x.Leaves[i].Key*extent.LeafExtents, extent.MaxCount) {
+			end = e.Offset() + uint64(lastBlock(e.Bits))*disk.BlockBytes
 		}
 	}
 	return v.objects.change(id, 0, 0, true, func(f *summedFile) error {

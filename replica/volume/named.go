@@ -41,7 +41,7 @@ func (v *Volume) SnapshotsNamed(prefix string) (out []NamedSnapshot) {
 
 func (t *table) describeSnapshot(s *snapshot) NamedSnapshot {
 	out := NamedSnapshot{SnapshotRef: SnapshotRef{s.file, s.gen, s.name}, Path: []byte(s.path), Removed: t.inodes[s.file] == nil, Created: s.created,
-		SizeBytes: s.size, UsedBytes: s.of.shown * disk.BlockBytes, WrittenBytes: s.of.ext.blocks * disk.BlockBytes}
+		SizeBytes: s.size, UsedBytes: s.of.shown * disk.BlockBytes, WrittenBytes: s.of.ext.Blocks * disk.BlockBytes}
 	for l := s.of; l != nil; l = l.below {
 		if out.Layers++; l.below != nil && l.below.users == 1 {
 			out.Unmerged++

@@ -243,7 +243,7 @@ func (v *Volume) unlink(op *Op, dir, child *inode) {
 		v.table.trash(child, op, v.applied+1)
 	}
 	v.table.remove(child)
-	if !child.ext.empty() {
+	if !child.ext.Empty() {
 		v.after.remove = child.id
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"maps"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -73,9 +74,9 @@ func (v *Volume) GCTasks() (tasks []GCTask) {
 }
 
 func (l *layer) mergeTask() GCTask {
-	task := GCTask{Layer: l.id, kind: gcMerge, Bytes: l.ext.blocks * disk.BlockBytes}
+	task := GCTask{Layer: l.id, kind: gcMerge, Bytes: l.ext.Blocks * disk.BlockBytes}
 	if l.file != nil { // only then is the exact number needed
-		task.Image, task.Extents = l.file.id, max(l.ext.countInUse(), l.zeros.countInUse())
+		task.Image, task.Extents = l.file.id, max(l.ext.CountInUse(), l.zeros.CountInUse())
 	}
 	return task
 }
@@ -87,7 +88,7 @@ func (v *Volume) GCBacklog() (layers int, bytes uint64) {
 	defer v.mu.RUnlock()
 	for _, l := range v.table.order {
 		if l.canMerge() {
-			layers, bytes = layers+1, bytes+l.ext.blocks*disk.BlockBytes
+			layers, bytes = layers+1, bytes+l.ext.Blocks*disk.BlockBytes
 		} else if l.users == 0 {
 			layers++
 		}
@@ -176,16 +177,16 @@ func (v *Volume) mergeSteps(id ObjectID, most int, maxBytes uint64) (ops []*Op, 
 	// raises it first, and does so on replicas of every version alike.
 	raise := up.file != nil && up.below.below != nil
 	first := up.firstToMove(v.gc.merges[id])
-	if first == maxExtents {
+	if first == extent.MaxCount {
 		first = up.firstToMove(0)
 	}
-	onlyTable := first == maxExtents || up.reach < wholeReach
-	if raise && (most > 1 || first == maxExtents && up.below.moved < up.moved) {
+	onlyTable := first == extent.MaxCount || up.reach < wholeReach
+	if raise && (most > 1 || first == extent.MaxCount && up.below.moved < up.moved) {
 		ops = append(ops, &Op{Kind: FreeLayer, File: up.below.id, Offset: MaxFileBytes})
 	}
 	v.mu.RUnlock()
 	if onlyTable {
-		return append(ops, &Op{Kind: Merge, File: id, Data: make([]byte, bitmapBytes)}), nil
+		return append(ops, &Op{Kind: Merge, File: id, Data: make([]byte, extent.BitmapBytes)}), nil
 	}
 
 	moves, bytes := 0, uint64(0)
@@ -205,19 +206,19 @@ func (v *Volume) mergeSteps(id ObjectID, most int, maxBytes uint64) (ops []*Op, 
 
 // moveStep returns the Merge for the first extent from num on that a layer has anything of, or nil.
 func (v *Volume) moveStep(id ObjectID, num uint32) (op *Op, err error) {
-	var e extent
+	var e extent.Extent
 	err = v.look(func() (parts []part) {
 		up := v.table.layers[id]
 		if op = nil; up == nil {
 			return nil
 		}
-		if e = up.ext.find(up.firstToMove(num)); !e.exists {
+		if e = up.ext.Find(up.firstToMove(num)); !e.Exists {
 			return nil
 		}
-		v.gc.merges = setKey(v.gc.merges, id, e.num+1)
-		op = &Op{Kind: Merge, File: id, Offset: e.offset(), Verifier: v.applied}
-		op.Data = e.bits.append(make([]byte, 0, bitmapBytes+e.bytes()))[:bitmapBytes+e.bytes()]
-		_ = e.bits.runs(func(from, n uint64, allocated bool) error {
+		v.gc.merges = setKey(v.gc.merges, id, e.Num+1)
+		op = &Op{Kind: Merge, File: id, Offset: e.Offset(), Verifier: v.applied}
+		op.Data = e.Bits.Append(make([]byte, 0, extent.BitmapBytes+e.Bytes()))[:extent.BitmapBytes+e.Bytes()]
+		_ = e.Bits.Runs(func(from, n uint64, allocated bool) error {
 			if allocated {
 				parts = append(parts, part{op.Offset + from, op.Offset + from + n, up, up.id, up.frees})
 			}
@@ -225,15 +226,15 @@ func (v *Volume) moveStep(id ObjectID, num uint32) (op *Op, err error) {
 		})
 		return parts
 	}, func(parts []part, check bool) (*part, error) {
-		return v.readParts(parts, op.Data[bitmapBytes:], check)
+		return v.readParts(parts, op.Data[extent.BitmapBytes:], check)
 	})
 	if err != nil {
 		return nil, err
 	}
-	if op == nil || e.blocks == 0 {
+	if op == nil || e.Blocks == 0 {
 		return op, nil
 	}
-	if known, err := v.objects.known(id, e.num, e.bits); err != nil {
+	if known, err := v.objects.known(id, e.Num, e.Bits); err != nil {
 		return nil, v.failRead(err)
 	} else if !known {
 		return nil, ErrUnverified
@@ -244,11 +245,11 @@ func (v *Volume) moveStep(id ObjectID, num uint32) (op *Op, err error) {
 // firstToMove returns the first extent from num on in which the layer has data or zeros. An extent
 // with zeros also exists in ext.
 func (l *layer) firstToMove(num uint32) uint32 {
-	return min(l.ext.firstInUse(num), l.zeros.firstInUse(num))
+	return min(l.ext.FirstInUse(num), l.zeros.FirstInUse(num))
 }
 
 // known reports whether these blocks of an extent have a checksum.
-func (s *objects) known(id ObjectID, num uint32, which bitmap) (known bool, err error) {
+func (s *objects) known(id ObjectID, num uint32, which extent.Bitmap) (known bool, err error) {
 	o, err := s.acquire(id, false)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil // removed meanwhile
@@ -258,22 +259,19 @@ func (s *objects) known(id ObjectID, num uint32, which bitmap) (known bool, err 
 	}
 	defer s.release(o)
 	known = true
-	err = o.file.use(num, func(sums *[extentBlocks]uint32) bool {
+	err = o.file.use(num, func(sums *[extent.Blocks]uint32) bool {
 		for i, sum := range sums {
-			known = known && (sum != 0 || !which.has(uint(i)))
+			known = known && (sum != 0 || !which.Has(uint(i)))
 		}
 		return false
 	})
 	return known, err
 }
 
-// bitmapBytes are at the head of a Merge's Data: which blocks of the extent follow, a bit each.
-const bitmapBytes = extentBlocks / 8
-
 // splitMerge gives the blocks that a Merge has, and their bytes.
-func splitMerge(b []byte) (which bitmap, blocks []byte, ok bool) {
+func splitMerge(b []byte) (which extent.Bitmap, blocks []byte, ok bool) {
 	d := wire.Decoder{Data: b}
-	which = readBitmap(&d)
-	blocks = d.Bytes(which.count() * disk.BlockBytes)
+	which = extent.ReadBitmap(&d)
+	blocks = d.Bytes(which.Count() * disk.BlockBytes)
 	return which, blocks, d.Done("") == nil
 }

@@ -64,7 +64,7 @@ type object struct {
 	place *list.Element
 	// Whether something that may not be durable was written to it since the last capture, and before that. Neither: clean.
 	since, captured bool
-	// Bytes by extent, at most ExtentBytes each, that nobody has had the disk write yet.
+	// Bytes by extent, at most Bytes each, that nobody has had the disk write yet.
 	dirty map[uint32]uint32
 }
 

@@ -3,6 +3,8 @@ package volume
 import (
 	"errors"
 	"fmt"
+
+	"trinas/replica/volume/internal/extent"
 )
 
 // ID names a volume: the index, in the cluster group's log, of the entry that created it.
@@ -109,7 +111,7 @@ func (k Kind) ReadsData() bool { return k == Read || k == ReadSnapshot }
 const (
 	NameBytes    = 255
 	TargetBytes  = 4095
-	MaxFileBytes = 16<<40 - 4096
+	MaxFileBytes = extent.MaxObjectBytes
 	MaxIOBytes   = 1 << 20 // most bytes of one Read or Write
 	MaxHoleBytes = 1 << 27 // most bytes of one Deallocate: the file system frees some 1,000 pieces a millisecond, and all others wait
 	MaxLinks     = 65000   // of a file: ext4's EXT4_LINK_MAX; subdirectories are not bounded, as with its dir_nlink

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -165,7 +166,7 @@ func (op *Op) validate() error {
 		return fmt.Errorf("operation %d: it cannot come through an attachment", op.Kind)
 	case len(op.Others) > MaxAttachments:
 		return fmt.Errorf("operation %d: %d attachments, at most %d", op.Kind, len(op.Others), MaxAttachments)
-	case len(op.Data) > MaxIOBytes && (op.Kind != Merge || len(op.Data) > MaxIOBytes+bitmapBytes):
+	case len(op.Data) > MaxIOBytes && (op.Kind != Merge || len(op.Data) > MaxIOBytes+extent.BitmapBytes):
 		return fmt.Errorf("operation %d: %d bytes of payload, at most %d", op.Kind, len(op.Data), MaxIOBytes)
 	}
 	return nil

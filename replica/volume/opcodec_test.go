@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"trinas/replica/volume/internal/extent"
 )
 
 // sampleOps has one operation of each kind, with every field set that counts.
@@ -66,7 +68,7 @@ func sampleOps() []Op {
 	add(Clone, func(op *Op) { op.exact, op.Name, op.File2, op.Gen2, op.Name2 = true, "s", 20, 21, "copy" })
 	add(FreeLayer, func(op *Op) { op.exact, op.Offset = true, 1<<30 })
 	add(Merge, func(op *Op) {
-		op.exact, op.Offset, op.Verifier, op.Data = true, 1<<30, 76, make([]byte, MaxIOBytes+bitmapBytes)
+		op.exact, op.Offset, op.Verifier, op.Data = true, 1<<30, 76, make([]byte, MaxIOBytes+extent.BitmapBytes)
 	})
 	add(Write, func(op *Op) {
 		op.exact, op.Offset, op.Data = true, 12, []byte("payload")

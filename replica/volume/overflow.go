@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // A committed entry cannot be refused, and the deletion that would free space comes behind it in the log. So what a full disk does not take
@@ -86,7 +87,7 @@ func (v *Volume) Drain(mayWrite bool) error {
 }
 
 // drainBlocks is how many blocks are written at a time. Reads of the file wait for that.
-const drainBlocks = extentBlocks
+const drainBlocks = extent.Blocks
 
 // drainSome does one step of Drain. On the disk a truncation comes first, then the holes, then the blocks, which are newer than both.
 func (f *overflowFile) drainSome(mayWrite bool) (more bool, err error) {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // Goal: whichever of a file's changes the disk refuses, reads see all of them, a sync succeeds only when the disk has them all, and the
@@ -42,7 +43,7 @@ func TestOverflow_Model(t *testing.T) {
 			end := off + 1 + rng.IntN(size-off)
 			switch rng.IntN(6) {
 			case 0:
-				off, end = off&^(disk.BlockBytes-1), int(blocksOf(uint64(end)))*disk.BlockBytes
+				off, end = off&^(disk.BlockBytes-1), int(extent.BlocksOf(uint64(end)))*disk.BlockBytes
 				clear(model[off:end])
 				err = f.PunchHole(int64(off), int64(end-off))
 			case 1:

@@ -155,7 +155,7 @@ func (v *Volume) planWrite(e Entry, r footprint) *IndirectWrite {
 		return nil
 	}
 	id, x := in.object(), in.blocks()
-	if x.blocks*disk.BlockBytes < claimedBytes || x.anyAllocated(r.off, r.end) || s.freed[id] != 0 ||
+	if x.Blocks*disk.BlockBytes < claimedBytes || x.AnyAllocated(r.off, r.end) || s.freed[id] != 0 ||
 		slices.ContainsFunc(v.digests, (*comparison).runs) {
 		return nil
 	}
@@ -196,7 +196,7 @@ func (v *Volume) PauseDeposits() (last uint64, resume func()) {
 	}
 }
 
-// noteFreed is told by Apply that its entry punches or cuts an object, or would if that were there.
+// NoteFreed is told by Apply that its entry punches or cuts an object, or would if that were there.
 func (s *indirectWrites) noteFreed(id ObjectID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -5,6 +5,7 @@ import (
 	"iter"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // Plant marks byte ranges of a file as written, without writing them. They read as zeros. It lets
@@ -32,16 +33,16 @@ func (v *Volume) plantRuns(in *inode, runs iter.Seq[Run]) error {
 		if r.End > in.size || (r.Offset|r.End)%disk.BlockBytes != 0 {
 			return fmt.Errorf("plant blocks: bytes %d to %d are not whole blocks of file %d", r.Offset, r.End, in.id)
 		}
-		was, first, end := x.blocks, r.Offset/disk.BlockBytes, r.End/disk.BlockBytes
+		was, first, end := x.Blocks, r.Offset/disk.BlockBytes, r.End/disk.BlockBytes
 		switch top := in.top; {
 		case top == nil:
-			x.set(first, end, true, v.applied)
-		case top.shown == blocksOf(in.size): // no holes to count, which takes long with many layers
+			x.Set(first, end, true, v.applied)
+		case top.shown == extent.BlocksOf(in.size): // no holes to count, which takes long with many layers
 			top.set(first, end, false, v.applied)
 		default:
 			top.put(first, end, false, v.applied)
 		}
-		v.table.blocks += x.blocks - was
+		v.table.blocks += x.Blocks - was
 	}
 	return nil
 }

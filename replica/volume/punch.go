@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // A file system needs up to 0.1 ms to free one fragment, and an image may have millions. So Apply
@@ -153,7 +154,7 @@ func (f *summedFile) finishAllPunches() (err error) {
 // finishPunches carries out the pending punches in the blocks that bytes [off, end) touch.
 func (f *summedFile) finishPunches(off, end uint64) error {
 	p := &f.punches
-	off, end = off-off%disk.BlockBytes, blocksOf(end)*disk.BlockBytes
+	off, end = off-off%disk.BlockBytes, extent.BlocksOf(end)*disk.BlockBytes
 	if p.overlapping(off, end) == nil {
 		return nil
 	}
@@ -180,7 +181,7 @@ func (s *objects) finishPunches(id ObjectID, off, end uint64) error {
 
 // punchSoon is PunchHole of bytes [off, end), but leaves the work to the background goroutine if
 // there is one. The caller must mark the object as dirty, which keeps it open. It must also call
-// indirectWrites.noteFreed, because indirect writes do not look for pending punches.
+// indirectWrites.NoteFreed, because indirect writes do not look for pending punches.
 func (s *objects) punchSoon(f *summedFile, off, end uint64) error {
 	if !s.mayDefer(f) {
 		return f.PunchHole(int64(off), int64(end-off))
@@ -199,7 +200,7 @@ func (s *objects) truncateSoon(f *summedFile, size, freed uint64) error {
 	if err != nil {
 		return err
 	}
-	if end := blocksOf(uint64(info.SizeBytes)) * disk.BlockBytes; size < end {
+	if end := extent.BlocksOf(uint64(info.SizeBytes)) * disk.BlockBytes; size < end {
 		s.deferPunch(f, Run{size, end})
 	}
 	return f.forget(int64(size / disk.BlockBytes))

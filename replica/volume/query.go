@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 const (
@@ -99,9 +100,9 @@ func (in *inode) nextData(off, limit uint64) (start, end uint64) {
 	}
 	var first, stop uint64
 	if in.top != nil {
-		first, stop = in.top.next(off/disk.BlockBytes, blocksOf(limit))
+		first, stop = in.top.next(off/disk.BlockBytes, extent.BlocksOf(limit))
 	} else {
-		first, stop = in.ext.nextBefore(off/disk.BlockBytes, blocksOf(limit))
+		first, stop = in.ext.NextBefore(off/disk.BlockBytes, extent.BlocksOf(limit))
 	}
 	if first == stop || first*disk.BlockBytes >= limit {
 		return 0, 0
@@ -226,7 +227,7 @@ func (v *Volume) readOnce(op *Op, r *Result, keepLock bool) (again bool, err err
 	}
 	shrinks, check := in.shrinks, v.consistent()
 	var few [4]Run
-	holes := in.ext.holes(few[:0], op.Offset, op.Offset+uint64(want))
+	holes := in.ext.Holes(few[:0], op.Offset, op.Offset+uint64(want))
 	if !keepLock {
 		v.mu.RUnlock()
 	}
@@ -255,7 +256,7 @@ func (v *Volume) readOnce(op *Op, r *Result, keepLock bool) (again bool, err err
 	if missing {
 		from -= from % disk.BlockBytes
 	}
-	first, end := in.ext.nextBefore(blocksOf(from), blocksOf(op.Offset+uint64(want)))
+	first, end := in.ext.NextBefore(extent.BlocksOf(from), extent.BlocksOf(op.Offset+uint64(want)))
 	damaged := first < end
 	// What seems to be lacking may have been written just now; with the lock kept it was not.
 	again = gone || in.shrinks != shrinks || damaged && !keepLock

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // BadBlock is the error of a read that met a block which this replica cannot vouch for. The replica is not broken by it;
@@ -63,14 +64,14 @@ func (v *Volume) RepairBlock(id FileID, off uint64, extent []byte) (left int, er
 		return 0, nil // removed meanwhile
 	}
 	v.comparison.leave(id, off, off+ExtentBytes)
-	if left, err = v.repairByChecksum(id, x.find(uint32(off/ExtentBytes)), extent); err != nil {
+	if left, err = v.repairByChecksum(id, x.Find(uint32(off/ExtentBytes)), extent); err != nil {
 		return 0, v.fail(fmt.Errorf("repair object %s: %w", v.fs.Path(objectPath(id)), err))
 	}
 	return left, nil
 }
 
-func (v *Volume) repairByChecksum(id ObjectID, e extent, other []byte) (left int, err error) {
-	if e.blocks == 0 {
+func (v *Volume) repairByChecksum(id ObjectID, e extent.Extent, other []byte) (left int, err error) {
+	if e.Blocks == 0 {
 		return 0, nil
 	}
 	if err := errors.Join(v.objects.reopenLost(id), v.noteLoss(id)); err != nil {
@@ -83,23 +84,23 @@ func (v *Volume) repairByChecksum(id ObjectID, e extent, other []byte) (left int
 	defer v.objects.release(o)
 	own := directBuffers.Get().(*[]byte)
 	defer directBuffers.Put(own)
-	got, _, err := v.objects.readAt(id, (*own)[:ExtentBytes], int64(e.offset()), false, nil)
+	got, _, err := v.objects.readAt(id, (*own)[:ExtentBytes], int64(e.Offset()), false, nil)
 	if err != nil {
 		return 0, err
 	}
-	c, err := v.objects.checkExtent(id, e.num, *own, e.bits, reaches(got))
+	c, err := v.objects.checkExtent(id, e.Num, *own, e.Bits, reaches(got))
 	if err != nil {
 		return 0, err
 	}
 	if c.suspect {
-		left = c.unverified.count()
+		left = c.unverified.Count()
 	}
-	for n := c.failed.seek(0, true); n < extentBlocks; n = c.failed.seek(n+1, true) {
+	for n := c.failed.Seek(0, true); n < extent.Blocks; n = c.failed.Seek(n+1, true) {
 		if len(other) < int(n+1)*disk.BlockBytes || c.sums[n] != sumOf(blockOf(other, n)) {
 			left++
 			continue
 		}
-		off := e.offset() + uint64(n)*disk.BlockBytes
+		off := e.Offset() + uint64(n)*disk.BlockBytes
 		if _, err := o.file.WriteAt(blockOf(other, n), int64(off)); err != nil {
 			return 0, err
 		}
@@ -127,20 +128,20 @@ func (v *Volume) Confirm(index uint64, id ObjectID, off uint64) (bool, error) {
 	if c == nil || c.runs() || x == nil || !v.Consistent() {
 		return false, nil
 	}
-	e, read := x.find(uint32(min(off/ExtentBytes, maxExtents))), c.unverified[blockAt{id, off}]
-	if read == nil || e.changed > index {
+	e, read := x.Find(uint32(min(off/ExtentBytes, extent.MaxCount))), c.unverified[blockAt{id, off}]
+	if read == nil || e.Changed > index {
 		return false, nil
 	}
 	v.comparison.leave(id, off, off+ExtentBytes)
 	err := v.objects.change(id, off, 0, false, func(f *summedFile) error {
-		if off+uint64(lastBlock(e.bits))*disk.BlockBytes > smallBytes && !f.own.Load() {
+		if off+uint64(lastBlock(e.Bits))*disk.BlockBytes > smallBytes && !f.own.Load() {
 			if err := f.outgrow(); err != nil {
 				return err
 			}
 		}
-		return errors.Join(f.use(e.num, func(sums *[extentBlocks]uint32) bool {
+		return errors.Join(f.use(e.Num, func(sums *[extent.Blocks]uint32) bool {
 			for n := range sums {
-				if sums[n] == 0 && e.bits.has(uint(n)) {
+				if sums[n] == 0 && e.Bits.Has(uint(n)) {
 					sums[n] = read[n]
 				}
 			}

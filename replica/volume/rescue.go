@@ -8,6 +8,7 @@ import (
 	"io/fs"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // This file serves a reader of a stopped node, which has no primary to say how far the objects are
@@ -62,7 +63,7 @@ func (v *Volume) holdsWrite(op *Op, found disk.FS) (bool, error) {
 		block := at / disk.BlockBytes
 		stop := min(op.end(), (block+1)*disk.BlockBytes)
 		written := op.Data[at-op.Offset : stop-op.Offset]
-		if bytes.Equal(written, stored[at-op.Offset:stop-op.Offset]) && (!zero(written) || in.blocks().allocated(block)) {
+		if bytes.Equal(written, stored[at-op.Offset:stop-op.Offset]) && (!zero(written) || in.blocks().Allocated(block)) {
 			return true, nil
 		}
 		at = stop
@@ -109,7 +110,7 @@ func (v *Volume) inspect(p part, found *Inspection) error {
 	}
 	defer v.objects.release(o)
 	first := p.off - p.off%disk.BlockBytes
-	blocks := make([]byte, blocksOf(p.end)*disk.BlockBytes-first)
+	blocks := make([]byte, extent.BlocksOf(p.end)*disk.BlockBytes-first)
 	if _, err := o.file.ReadAt(blocks, int64(first)); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
@@ -124,21 +125,12 @@ func (v *Volume) inspect(p part, found *Inspection) error {
 		switch {
 		case sum == sumOf(block), unknown && !zero(block):
 		case unknown:
-			found.UnknownZeros = appendRun(found.UnknownZeros, run)
+			found.UnknownZeros = extent.AppendRun(found.UnknownZeros, run)
 		case zero(block):
-			found.Erased = appendRun(found.Erased, run)
+			found.Erased = extent.AppendRun(found.Erased, run)
 		default:
-			found.Changed = appendRun(found.Changed, run)
+			found.Changed = extent.AppendRun(found.Changed, run)
 		}
 	}
 	return nil
-}
-
-// appendRun appends a run, or extends the last one if they touch.
-func appendRun(runs []Run, r Run) []Run {
-	if n := len(runs); n > 0 && runs[n-1].End == r.Offset {
-		runs[n-1].End = r.End
-		return runs
-	}
-	return append(runs, r)
 }

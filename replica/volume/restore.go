@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // Fetch fills p with another replica's ReadObject. Its error stops RestoreTable and is returned as
@@ -52,29 +53,29 @@ type restoring struct {
 
 // extents brings every extent that changed into its object.
 func (r *restoring) extents(ctx context.Context) error {
-	_ = r.each(func(_ ObjectID, e *extent, fetch bool) error {
+	_ = r.each(func(_ ObjectID, e *extent.Extent, fetch bool) error {
 		if fetch {
-			r.total += uint64(e.blocks) * disk.BlockBytes
+			r.total += uint64(e.Blocks) * disk.BlockBytes
 		}
 		return nil
 	})
 	r.buf = disk.AlignedBytes(ExtentBytes)
 	r.progress(0, r.total)
-	return r.each(func(id ObjectID, e *extent, fetch bool) error { return r.extent(ctx, id, e, fetch) })
+	return r.each(func(id ObjectID, e *extent.Extent, fetch bool) error { return r.extent(ctx, id, e, fetch) })
 }
 
 // each calls do for every extent that changed after since; and for those that have only lost blocks, from which there is nothing to
 // fetch.
-func (r *restoring) each(do func(id ObjectID, e *extent, fetch bool) error) error {
+func (r *restoring) each(do func(id ObjectID, e *extent.Extent, fetch bool) error) error {
 	for row := range r.next.table.rows(0) {
 		x := row.ext()
 		if x == nil {
 			continue
 		}
 		freed := row.l != nil && row.l.moved > r.since
-		for e := range x.from(0) {
-			changed := e.changed > r.since || r.v.missing.has(row.id, e.num)
-			if changed || freed && e.blocks < extentBlocks {
+		for e := range x.From(0) {
+			changed := e.Changed > r.since || r.v.missing.has(row.id, e.Num)
+			if changed || freed && e.Blocks < extent.Blocks {
 				if err := do(row.id, &e, changed); err != nil {
 					return err
 				}
@@ -85,9 +86,9 @@ func (r *restoring) each(do func(id ObjectID, e *extent, fetch bool) error) erro
 }
 
 // extent fetches the runs of allocated blocks and makes holes of the others.
-func (r *restoring) extent(ctx context.Context, id ObjectID, e *extent, fetch bool) error {
-	start := uint64(e.num) * ExtentBytes
-	if err := e.bits.runs(func(from, n uint64, allocated bool) error {
+func (r *restoring) extent(ctx context.Context, id ObjectID, e *extent.Extent, fetch bool) error {
+	start := uint64(e.Num) * ExtentBytes
+	if err := e.Bits.Runs(func(from, n uint64, allocated bool) error {
 		switch {
 		case !allocated:
 			return r.hole(id, start+from, n)

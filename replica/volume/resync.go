@@ -64,9 +64,9 @@ func (v *Volume) Adopt(ctx context.Context, t *ReceivedTable) error {
 	}
 	for row := range next.table.rows(0) {
 		if x := row.ext(); x != nil {
-			for e := range x.from(0) {
-				if e.changed > v.applied || v.missing.has(row.id, e.num) {
-					next.missing.add(row.id, e.num, e.bytes())
+			for e := range x.From(0) {
+				if e.Changed > v.applied || v.missing.has(row.id, e.Num) {
+					next.missing.add(row.id, e.Num, e.Bytes())
 				}
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 	"trinas/test/need"
 	"trinas/test/seeds"
 )
@@ -236,7 +237,7 @@ func TestResync_EntryWithoutData(t *testing.T) {
 	r.source.must(op)
 	entry := r.source.log[r.source.index-2]
 	record := newReceipt(f.File, entry[:len(entry)-ExtentBytes], ExtentBytes)
-	for block := range uint64(extentBlocks) {
+	for block := range uint64(extent.Blocks) {
 		record.setSum(block, sumOf(op.Data[:disk.BlockBytes]))
 	}
 	must(t, r.away.ApplyFetched(r.source.index, 1, record))
@@ -266,7 +267,7 @@ func TestResync_Abandoned(t *testing.T) {
 // Goal: neither side trusts the other's bytes.
 func FuzzBlockRequest(f *testing.F) {
 	f.Add([]byte{}, []byte{})
-	f.Add(make([]byte, hashKeyBytes+12+2*bitmapBytes), make([]byte, bitmapBytes))
+	f.Add(make([]byte, hashKeyBytes+12+2*extent.BitmapBytes), make([]byte, extent.BitmapBytes))
 	f.Add(bytes.Repeat([]byte{0xff}, 5000), bytes.Repeat([]byte{0xff}, 5000))
 	f.Fuzz(func(t *testing.T, request, answer []byte) {
 		r, _ := scatteredRig(t)

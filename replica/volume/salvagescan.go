@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -90,7 +91,7 @@ func uncheckedFirstRecord(b []byte) []byte {
 
 // splitFirstRecord returns the metadata of a first record, whose patch is a single literal, and the
 // block maps that can be decoded. If the lengths are damaged, all of the record counts as metadata.
-func splitFirstRecord(record []byte) (metadata []byte, maps map[mapKey]*extents) {
+func splitFirstRecord(record []byte) (metadata []byte, maps map[mapKey]*extent.Map) {
 	d := &tableDecoder{Decoder: wire.Decoder{Data: record}}
 	length, patchBytes := d.Uvarint(), d.Uvarint()
 	patchStart := d.Offset
@@ -102,13 +103,13 @@ func splitFirstRecord(record []byte) (metadata []byte, maps map[mapKey]*extents)
 	d.Bytes(int(patchBytes))
 	d.Uvarint() // the checksums of small objects follow
 	d.Bytes(int(d.Uvarint()))
-	maps = map[mapKey]*extents{}
+	maps = map[mapKey]*extent.Map{}
 	d.decodeMapChanges(maps)
 	return metadata, maps
 }
 
 // scanTable scans an image (tablecodec.go). maps has the block maps that were left out of it.
-func scanTable(id ID, image []byte, maps map[mapKey]*extents) *tableScan {
+func scanTable(id ID, image []byte, maps map[mapKey]*extent.Map) *tableScan {
 	s := &tableScan{inodes: map[FileID]*inode{}, names: map[FileID][]entry{}, tops: map[FileID]ObjectID{}, layers: newTable()}
 	if d := (wire.Decoder{Data: image}); ID(d.U64()) == id {
 		if name := d.Str16(); goodName(name) {
@@ -207,7 +208,7 @@ func (s *tableScan) scanInode(b []byte, dir *scannedDirectory) int {
 }
 
 // scanLayers looks for the section with the layers, which follows a mark, in what follows the inodes.
-func (s *tableScan) scanLayers(b []byte, maps map[mapKey]*extents) {
+func (s *tableScan) scanLayers(b []byte, maps map[mapKey]*extent.Map) {
 	for off := 1; off < len(b) && len(s.tops) > 0; off++ {
 		if b[off-1] != imageMark {
 			continue

@@ -10,6 +10,7 @@ import (
 	"strconv"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // This file joins a table that is outdated or incomplete with the objects on the disk. The result
@@ -235,11 +236,11 @@ func (b *salvagedTree) addStoredBlocks(in *inode) {
 		return
 	}
 	in.size = max(in.size, length)
-	before := in.blocks().blocks
+	before := in.blocks().Blocks
 	if err := b.scanObject(in, length); err != nil {
 		b.report.Missing = append(b.report.Missing, b.found.Path(objectPath(in.object())))
 	}
-	b.table.blocks += in.blocks().blocks - before
+	b.table.blocks += in.blocks().Blocks - before
 }
 
 // scanObject asks the file system where an object has data, which takes two calls per run of data.
@@ -254,10 +255,10 @@ func (b *salvagedTree) scanObject(in *inode, length uint64) error {
 		if err != nil || start >= end {
 			return err
 		}
-		first, stop := uint64(start)/disk.BlockBytes, blocksOf(min(uint64(end), length))
+		first, stop := uint64(start)/disk.BlockBytes, extent.BlocksOf(min(uint64(end), length))
 		switch {
 		case in.top == nil:
-			in.ext.set(first, stop, true, 0)
+			in.ext.Set(first, stop, true, 0)
 		case in.top.below == nil:
 			in.top.put(first, stop, false, 0)
 		default:
@@ -273,7 +274,7 @@ func (b *salvagedTree) scanObject(in *inode, length uint64) error {
 // that the layer lacks are read. One that cannot be read is added, so that a copy reports it.
 func addWrittenBlocks(l *layer, file disk.File, first, end uint64) {
 	block := make([]byte, disk.BlockBytes)
-	for _, hole := range l.ext.holes(nil, first*disk.BlockBytes, end*disk.BlockBytes) {
+	for _, hole := range l.ext.Holes(nil, first*disk.BlockBytes, end*disk.BlockBytes) {
 		for off := hole.Offset; off < hole.End; off += disk.BlockBytes {
 			if n, _ := file.ReadAt(block, int64(off)); n == 0 || !zero(block[:n]) {
 				l.put(off/disk.BlockBytes, off/disk.BlockBytes+1, false, 0)

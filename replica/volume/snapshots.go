@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // SnapshotInfo is what a replica knows of a snapshot.
@@ -51,7 +52,7 @@ func (v *Volume) Snapshots(files ...FileID) []SnapshotInfo {
 		if !removed {
 			there = append(there, s.file)
 		}
-		written := s.of.ext.blocks * disk.BlockBytes
+		written := s.of.ext.Blocks * disk.BlockBytes
 		if previous[s.file] == s.of {
 			written = 0
 		}
@@ -101,8 +102,8 @@ func (l *layer) exclusiveBlocks(off, end uint64) (blocks uint64) {
 	}
 	count := func(first, end uint64) { blocks += end - first }
 	if l.below == nil || l.below.isVisible() { // only its own blocks can be exclusive
-		limit := blocksOf(end)
-		for first, stop := l.ext.nextBefore(blocksOf(off), limit); first < stop; first, stop = l.ext.nextBefore(stop, limit) {
+		limit := extent.BlocksOf(end)
+		for first, stop := l.ext.NextBefore(extent.BlocksOf(off), limit); first < stop; first, stop = l.ext.NextBefore(stop, limit) {
 			eachHidden(others, first, stop, count)
 		}
 		return blocks
@@ -118,7 +119,7 @@ func (l *layer) exclusiveBlocks(off, end uint64) (blocks uint64) {
 	}
 	for _, p := range l.parts(nil, off, end) {
 		if others, ok := seenBy[p.of]; ok {
-			eachHidden(others, p.off/disk.BlockBytes, blocksOf(p.end), count)
+			eachHidden(others, p.off/disk.BlockBytes, extent.BlocksOf(p.end), count)
 		}
 	}
 	return blocks
@@ -136,7 +137,7 @@ func eachHidden(layers []*layer, first, end uint64, do func(first, end uint64)) 
 	for l := layers[0]; first < end; {
 		stop, state := l.run(first, end)
 		if state == blockAbsent {
-			hidden := min(max(first, blocksOf(l.reach)), stop)
+			hidden := min(max(first, extent.BlocksOf(l.reach)), stop)
 			if first < hidden && !l.isVisible() {
 				eachHidden(slices.Concat(l.above, layers[1:]), first, hidden, do)
 			}

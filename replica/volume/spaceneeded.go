@@ -1,6 +1,9 @@
 package volume
 
-import "trinas/replica/disk"
+import (
+	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
+)
 
 // SpaceNeeded tells what an operation would take of a replica's disk: bytes for blocks that hold nothing yet, and whether it makes a
 // file there. A write over blocks that hold something takes nothing. It is an estimate, by the volume as it is now and without a look
@@ -23,8 +26,8 @@ func (v *Volume) SpaceNeeded(op *Op) (bytes uint64, file bool) {
 		return 0, false
 	}
 	for _, p := range cut(nil, in, op.Offset, op.Data) {
-		for block := p.off / disk.BlockBytes; !p.hole && block < blocksOf(p.end); block++ {
-			if !in.blocks().allocated(block) {
+		for block := p.off / disk.BlockBytes; !p.hole && block < extent.BlocksOf(p.end); block++ {
+			if !in.blocks().Allocated(block) {
 				bytes += disk.BlockBytes
 			}
 		}
@@ -33,9 +36,9 @@ func (v *Volume) SpaceNeeded(op *Op) (bytes uint64, file bool) {
 	if in.top == nil {
 		outgrows = outgrows && in.size <= smallBytes
 	} else {
-		outgrows = outgrows && !in.top.ext.anyAllocated(smallBytes, MaxFileBytes)
+		outgrows = outgrows && !in.top.ext.AnyAllocated(smallBytes, MaxFileBytes)
 	}
-	return bytes, bytes > 0 && (outgrows || in.blocks().blocks == 0 && !v.objects.isOpen(in.object()))
+	return bytes, bytes > 0 && (outgrows || in.blocks().Blocks == 0 && !v.objects.isOpen(in.object()))
 }
 
 // exists reports whether the name that op is to create is there.

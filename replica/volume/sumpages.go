@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // sumPage has the checksums of one extent.
@@ -20,13 +21,13 @@ type sumPage struct {
 	// loaded is false while the page has not been read from its file. Only the checksums of the
 	// blocks in set are valid then, and the page is dirty.
 	loaded bool
-	set    bitmap
+	set    extent.Bitmap
 	place  *list.Element
-	sums   [extentBlocks]uint32
+	sums   [extent.Blocks]uint32
 }
 
 // use calls do with an extent's checksums, while nobody else has them.
-func (f *summedFile) use(num uint32, do func(*[extentBlocks]uint32) (changed bool)) error {
+func (f *summedFile) use(num uint32, do func(*[extent.Blocks]uint32) (changed bool)) error {
 	for {
 		f.of.mu.Lock()
 		p, small := f.pages[num], !f.own.Load()
@@ -53,7 +54,7 @@ func (f *summedFile) setSums(num uint32, first uint, sums []uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !f.own.Load() {
-		s.useSmall(f.id, num, func(page *[extentBlocks]uint32) bool { return copy(page[first:], sums) > 0 })
+		s.useSmall(f.id, num, func(page *[extent.Blocks]uint32) bool { return copy(page[first:], sums) > 0 })
 		return
 	}
 	p := f.pages[num]
@@ -63,9 +64,9 @@ func (f *summedFile) setSums(num uint32, first uint, sums []uint32) {
 	}
 	copy(p.sums[first:], sums)
 	if !p.loaded {
-		p.set.assign(first, first+uint(len(sums)), true)
+		p.set.Assign(first, first+uint(len(sums)), true)
 		// Zeros are compared with the file first, which probably has a hole there.
-		p.loaded = len(sums) == extentBlocks && sums[0] != 0
+		p.loaded = len(sums) == extent.Blocks && sums[0] != 0
 	}
 	s.touch(p, true)
 }
@@ -89,7 +90,7 @@ func (f *summedFile) needsLoad(num uint32) bool {
 // useBlocks is use of those of bytes [off, end), which are whole blocks, an extent's at a time; at is where these begin.
 func (f *summedFile) useBlocks(off, end int64, do func(at int64, sums []uint32) (changed bool)) error {
 	return eachExtent(off, end, func(num uint32, at, stop int64) error {
-		return f.use(num, func(sums *[extentBlocks]uint32) bool {
+		return f.use(num, func(sums *[extent.Blocks]uint32) bool {
 			return do(at, sums[at%ExtentBytes/disk.BlockBytes:][:(stop-at)/disk.BlockBytes])
 		})
 	})
@@ -132,8 +133,8 @@ func (f *summedFile) loadLocked(num uint32) error {
 		return nil // another goroutine was quicker
 	}
 	changed := false
-	for i := range uint(extentBlocks) {
-		if stored := binary.LittleEndian.Uint32(raw[i*sumBytes:]); !p.set.has(i) {
+	for i := range uint(extent.Blocks) {
+		if stored := binary.LittleEndian.Uint32(raw[i*sumBytes:]); !p.set.Has(i) {
 			p.sums[i] = stored
 		} else if p.sums[i] != stored {
 			changed = true

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // Each block of an object has a checksum, so that bytes which its disk has changed are never answered (DESIGN.md,
@@ -32,7 +33,7 @@ import (
 const (
 	sumsDir   = "sums"
 	sumBytes  = 4
-	pageBytes = extentBlocks * sumBytes // of one extent's checksums
+	pageBytes = extent.Blocks * sumBytes // of one extent's checksums
 )
 
 // sums is what the objects of a volume share for their checksums.
@@ -42,7 +43,7 @@ type sums struct {
 	lost       *losses
 	tolerated  toleratedExtents
 	holdsData  func(id ObjectID, from, to uint64) bool // Volume.holdsData
-	blocksOf   func(ObjectID) *extents                 // table.object
+	blocksOf   func(ObjectID) *extent.Map              // table.object
 	hasPeers   func() bool                             // Options.HasPeers
 	epoch      uint64                                  // of the files of checksums that count (sumsmark.go)
 	most       int                                     // pages in memory, about; half of them may be dirty
@@ -54,8 +55,8 @@ type sums struct {
 	mu           sync.Mutex // guards below, and the pages of all objects; not held across I/O
 	clean, dirty list.List  // of *sumPage, most recently used first
 	small        map[FileID][]uint32
-	lengths      map[FileID]int64     // the durable length of each checksum file that is known or open; 0: none yet
-	page         [extentBlocks]uint32 // to work on a small object's
+	lengths      map[FileID]int64      // the durable length of each checksum file that is known or open; 0: none yet
+	page         [extent.Blocks]uint32 // to work on a small object's
 }
 
 func (s *sums) dir() string { return fmt.Sprintf("%s/%016x", sumsDir, s.epoch) }
@@ -202,7 +203,7 @@ func (f *summedFile) write(p []byte, off int64, do func() error) error {
 		return err
 	}
 	_ = eachExtent(off, end, func(num uint32, at, stop int64) error {
-		var now [extentBlocks]uint32
+		var now [extent.Blocks]uint32
 		from, n := at%ExtentBytes/disk.BlockBytes, 0
 		for ; at < stop; n++ {
 			next := min(stop, (at/disk.BlockBytes+1)*disk.BlockBytes)
@@ -243,7 +244,7 @@ func (f *summedFile) partly(p []byte, off int64) (uint32, error) {
 		return 0, err
 	}
 	s, start := f.of, off-off%disk.BlockBytes
-	if x := s.blocksOf(f.id); x == nil || !x.allocated(uint64(off)/disk.BlockBytes) {
+	if x := s.blocksOf(f.id); x == nil || !x.Allocated(uint64(off)/disk.BlockBytes) {
 		// The rest of a new block is zeros, whatever an older copy of the object has there.
 		if !zero(b[:]) {
 			clear(b[:])
@@ -276,7 +277,7 @@ func (f *summedFile) partly(p []byte, off int64) (uint32, error) {
 
 // sum gives the checksum of the block that off is in.
 func (f *summedFile) sum(off int64) (sum uint32, err error) {
-	err = f.use(uint32(off/ExtentBytes), func(sums *[extentBlocks]uint32) bool {
+	err = f.use(uint32(off/ExtentBytes), func(sums *[extent.Blocks]uint32) bool {
 		sum = sums[off%ExtentBytes/disk.BlockBytes]
 		return false
 	})
@@ -301,7 +302,7 @@ func (f *summedFile) clearSums(off, end int64) error {
 
 // clearSumsUnread is like clearSums, but does not wait for the old checksums to be read.
 func (f *summedFile) clearSumsUnread(off, end int64) error {
-	var none [extentBlocks]uint32
+	var none [extent.Blocks]uint32
 	return eachExtent(off, end, func(num uint32, at, stop int64) error {
 		f.setSums(num, uint(at%ExtentBytes/disk.BlockBytes), none[:(stop-at)/disk.BlockBytes])
 		return f.of.bound()
@@ -321,12 +322,12 @@ func (f *summedFile) Truncate(size int64) error {
 		err = f.overflowFile.Truncate(size)
 	}
 	if err == nil {
-		err = f.forget(int64(blocksOf(uint64(size))))
+		err = f.forget(int64(extent.BlocksOf(uint64(size))))
 	}
 	if err != nil || had == 0 {
 		return err
 	}
-	return f.use(uint32(size/ExtentBytes), func(sums *[extentBlocks]uint32) bool {
+	return f.use(uint32(size/ExtentBytes), func(sums *[extent.Blocks]uint32) bool {
 		sums[size%ExtentBytes/disk.BlockBytes] = tail
 		return true
 	})
@@ -338,13 +339,13 @@ func (f *summedFile) forget(block int64) error {
 		return err
 	}
 	if !f.own.Load() {
-		return f.use(0, func(sums *[extentBlocks]uint32) bool {
-			clear(sums[min(block, extentBlocks):])
+		return f.use(0, func(sums *[extent.Blocks]uint32) bool {
+			clear(sums[min(block, extent.Blocks):])
 			return true
 		})
 	}
 	// Whole blocks of the file are punched. The checksums before them are cleared in memory.
-	punchFrom := int64(blocksOf(uint64(block*sumBytes))) * disk.BlockBytes
+	punchFrom := int64(extent.BlocksOf(uint64(block*sumBytes))) * disk.BlockBytes
 	if err := f.clearSumsUnread(block*disk.BlockBytes, punchFrom/sumBytes*disk.BlockBytes); err != nil {
 		return err
 	}
@@ -366,7 +367,7 @@ func (f *summedFile) forget(block int64) error {
 		return err
 	}
 	f.sumsChanged = true
-	return file.PunchHole(punchFrom, int64(blocksOf(uint64(size)))*disk.BlockBytes-punchFrom)
+	return file.PunchHole(punchFrom, int64(extent.BlocksOf(uint64(size)))*disk.BlockBytes-punchFrom)
 }
 
 // Sync returns once the object and its checksums are durable.

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // checkSums fails the test unless each checksum that the volume knows is its block's; known counts them.
@@ -17,7 +18,7 @@ func checkSums(t *testing.T, v *Volume) (known int) {
 	defer v.applyMu.Unlock()
 	for row := range v.table.rows(0) {
 		x := row.ext()
-		if x == nil || x.empty() {
+		if x == nil || x.Empty() {
 			continue
 		}
 		o, err := v.objects.acquire(row.id, false)
@@ -136,8 +137,8 @@ func (r *rig) flipEach(fsys disk.FS, rng *rand.Rand, f Attr) {
 	info, err := fsys.Stat(objectPath(f.File))
 	must(r.t, err)
 	end, x := min(uint64(info.SizeBytes), r.attr(f).SizeBytes), &r.v.table.inodes[f.File].ext
-	for b := uint64(0); b < blocksOf(end); b++ {
-		if !x.allocated(b) {
+	for b := uint64(0); b < extent.BlocksOf(end); b++ {
+		if !x.Allocated(b) {
 			continue
 		}
 		at := int64(b*disk.BlockBytes + rng.Uint64N(min(disk.BlockBytes, end-b*disk.BlockBytes)))

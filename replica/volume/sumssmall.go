@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -41,7 +42,7 @@ func (s *sums) noSmall() bool {
 }
 
 // useSmall is use for an object whose checksums have no file. Called with mu held.
-func (s *sums) useSmall(id FileID, num uint32, do func(*[extentBlocks]uint32) (changed bool)) {
+func (s *sums) useSmall(id FileID, num uint32, do func(*[extent.Blocks]uint32) (changed bool)) {
 	clear(s.page[:])
 	if num == 0 {
 		copy(s.page[:], s.small[id])

@@ -124,39 +124,6 @@ func (in *inode) append(b []byte, f *FrozenTable) []byte {
 	return b
 }
 
-func (x *extents) append(b []byte) []byte {
-	b = wire.AppendU32(b, uint32(x.count()))
-	for i := range x.leaves {
-		b = x.leaves[i].append(b)
-	}
-	return b
-}
-
-// encodedExtentBytes is the size of an extent in an image, without a bitmap.
-const encodedExtentBytes = 14
-
-func (l *leaf) append(b []byte) []byte {
-	for slot := l.present().seek(0, true); slot < leafExtents; slot = l.present().seek(slot+1, true) {
-		e := l.get(slot)
-		b = wire.AppendU16(wire.AppendU64(wire.AppendU32(b, e.num), e.changed), e.blocks)
-		if e.blocks != 0 && e.blocks != extentBlocks {
-			b = e.bits.append(b)
-		}
-	}
-	return b
-}
-
-// encodedBytes returns the number of bytes that append appends.
-func (l *leaf) encodedBytes() (n int64) {
-	const wholeRun = extentBlocks - 1
-	for _, head := range l.heads() {
-		if n += encodedExtentBytes; uint16(head) != noRun && uint16(head) != wholeRun {
-			n += bitmapBytes
-		}
-	}
-	return n
-}
-
 func (d *directory) append(b []byte) []byte {
 	b = wire.AppendU64(b, uint64(d.parent))
 	b = wire.AppendU64(b, d.cookie)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"strings"
 
+	"trinas/replica/volume/internal/extent"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -16,12 +17,12 @@ type tableDecoder struct {
 	wire.Decoder
 	err     error
 	tops    map[*inode]ObjectID
-	builder extentsBuilder
+	builder extent.Builder
 
 	// maps has the block maps that were left out of the image (FrozenTable).
-	maps map[mapKey]*extents
+	maps map[mapKey]*extent.Map
 	// similar has frozen block maps whose leaves are shared where they are equal.
-	similar map[mapKey]*extents
+	similar map[mapKey]*extent.Map
 
 	// If the input is a stream, the embedded decoder has only a window of it, which ok refills.
 	stream  io.Reader // nil once it has ended
@@ -167,7 +168,7 @@ func (d *tableDecoder) decodeInode() *inode {
 			break
 		}
 		in.ext = d.decodeExtents(mapKey{in.id, dataMap})
-		if d.ok() && in.ext.anyAllocated(in.size, MaxFileBytes) {
+		if d.ok() && in.ext.AnyAllocated(in.size, MaxFileBytes) {
 			d.wrong("file %d has blocks past its end", in.id)
 		}
 	case in.typ == Directory:
@@ -187,33 +188,33 @@ func (d *tableDecoder) decodeInode() *inode {
 	return in
 }
 
-func (d *tableDecoder) decodeExtents(key mapKey) extents {
+func (d *tableDecoder) decodeExtents(key mapKey) extent.Map {
 	if x := d.maps[key]; x != nil {
-		return x.freeze()
+		return x.Freeze()
 	}
 	if x := d.similar[key]; x != nil {
-		d.builder.similar = *x
+		d.builder.Similar = *x
 	}
-	var e extent
+	var e extent.Extent
 	next := uint32(0)
-	for n := d.count(uint64(d.U32()), encodedExtentBytes, "extents"); n > 0 && d.ok(); n-- {
-		e = extent{num: d.U32(), changed: d.U64(), blocks: d.U16()}
-		if e.blocks == extentBlocks {
-			e.bits.assign(0, extentBlocks, true)
-		} else if e.blocks != 0 {
-			e.bits = readBitmap(&d.Decoder)
+	for n := d.count(uint64(d.U32()), extent.EncodedExtentBytes, "extents"); n > 0 && d.ok(); n-- {
+		e = extent.Extent{Num: d.U32(), Changed: d.U64(), Blocks: d.U16()}
+		if e.Blocks == extent.Blocks {
+			e.Bits.Assign(0, extent.Blocks, true)
+		} else if e.Blocks != 0 {
+			e.Bits = extent.ReadBitmap(&d.Decoder)
 		}
 		switch {
-		case e.num < next || e.num >= maxExtents || e.changed > maxChanged:
-			d.wrong("object %d has extent %d, changed at %d, after extent %d", key.id, e.num, e.changed, next)
-		case e.bits.count() != int(e.blocks):
-			d.wrong("object %d, extent %d: %d blocks, not %d", key.id, e.num, e.bits.count(), e.blocks)
+		case e.Num < next || e.Num >= extent.MaxCount || e.Changed > extent.MaxChanged:
+			d.wrong("object %d has extent %d, changed at %d, after extent %d", key.id, e.Num, e.Changed, next)
+		case e.Bits.Count() != int(e.Blocks):
+			d.wrong("object %d, extent %d: %d blocks, not %d", key.id, e.Num, e.Bits.Count(), e.Blocks)
 		default:
-			d.builder.add(&e, runOf(&e))
+			d.builder.Add(&e, extent.RunOf(&e))
 		}
-		next = e.num + 1
+		next = e.Num + 1
 	}
-	return d.builder.finish()
+	return d.builder.Finish()
 }
 
 func (d *tableDecoder) decodeDirectory(in *inode) {

@@ -148,7 +148,7 @@ func TestFrozenTable(t *testing.T) {
 	received, err := r.v.ReceiveTable(iotest.HalfReader(bytes.NewReader(want)), int64(len(want)))
 	must(t, err)
 	own, other := r.v.table.object(files[0].File), received.state.table.object(files[0].File)
-	if !bytes.Equal(received.state.appendImage(nil, nil), want) || !own.leaves[7].sameMemory(&other.leaves[7]) {
+	if !bytes.Equal(received.state.appendImage(nil, nil), want) || !own.Leaves[7].SameMemory(&other.Leaves[7]) {
 		t.Error("the received table differs, or shares no memory")
 	}
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -14,7 +15,7 @@ import (
 type savedTable struct {
 	metadata  []byte // FrozenTable.metadata
 	smallSums []byte // the checksums of small objects (sumssmall.go)
-	maps      map[mapKey]*extents
+	maps      map[mapKey]*extent.Map
 }
 
 // A record holds the difference between two savedTables. The first record of a file starts from an
@@ -26,7 +27,7 @@ type savedTable struct {
 //	    action 1 (1: update or create, 2: delete), kind 1, object 8
 //	    update: extents, each:
 //	                1 + the distance from the previous extent's end, changed, run 2 (leaf.go),
-//	                and if that is manyRuns: bitmap 4 x 8
+//	                and if that is ManyRuns: bitmap 4 x 8
 //	            0
 //	0 (1 byte)
 const (
@@ -59,24 +60,24 @@ func writePatch(w *recordWriter, old, now []byte) {
 }
 
 // writeMapChanges writes nothing if the map is unchanged. It returns false after an error.
-func writeMapChanges(w *recordWriter, key mapKey, old, now *extents) bool {
-	if old != nil && losesExtents(old, now) {
+func writeMapChanges(w *recordWriter, key mapKey, old, now *extent.Map) bool {
+	if old != nil && extent.LosesExtents(old, now) {
 		w.b, old = key.append(w.b, deleteMap), nil
 	}
 	begun, next := false, uint32(0)
 	if old == nil {
-		w.b, begun, old = key.append(w.b, updateMap), true, &extents{}
+		w.b, begun, old = key.append(w.b, updateMap), true, &extent.Map{}
 	}
-	for _, e := range differences(old, now) {
+	for _, e := range extent.Differences(old, now) {
 		if !begun {
 			w.b, begun = key.append(w.b, updateMap), true
 		}
-		run := runOf(&e)
-		w.b = wire.AppendU16(binary.AppendUvarint(binary.AppendUvarint(w.b, uint64(1+e.num-next)), e.changed), run)
-		if run == manyRuns {
-			w.b = e.bits.append(w.b)
+		run := extent.RunOf(&e)
+		w.b = wire.AppendU16(binary.AppendUvarint(binary.AppendUvarint(w.b, uint64(1+e.Num-next)), e.Changed), run)
+		if run == extent.ManyRuns {
+			w.b = e.Bits.Append(w.b)
 		}
-		if next = e.num + 1; !w.spill() {
+		if next = e.Num + 1; !w.spill() {
 			return false
 		}
 	}
@@ -86,32 +87,11 @@ func writeMapChanges(w *recordWriter, key mapKey, old, now *extents) bool {
 	return true
 }
 
-// losesExtents reports whether old has an extent that now lacks. Apply never removes one, but a
-// resync replaces whole maps.
-func losesExtents(old, now *extents) bool {
-	if len(old.leaves) == 0 || len(old.leaves) == len(now.leaves) && &old.leaves[0] == &now.leaves[0] {
-		return false
-	}
-	for i := range old.leaves {
-		a := &old.leaves[i]
-		b := now.leaf(a.key)
-		if b == nil {
-			return true
-		}
-		for w := 0; w < bitmapWords && !a.sameMemory(b); w++ {
-			if a.present()[w]&^b.present()[w] != 0 {
-				return true
-			}
-		}
-	}
-	return false
-}
-
 func (k mapKey) append(b []byte, action byte) []byte {
 	return wire.AppendU64(append(b, action, byte(k.kind)), uint64(k.id))
 }
 
-func sortedMapKeys(m map[mapKey]*extents) []mapKey {
+func sortedMapKeys(m map[mapKey]*extent.Map) []mapKey {
 	return slices.SortedFunc(maps.Keys(m), func(a, b mapKey) int { return cmp.Or(cmp.Compare(a.id, b.id), cmp.Compare(a.kind, b.kind)) })
 }
 
@@ -123,7 +103,7 @@ func loadTableFile(fsys disk.FS, t tableFile) (s *savedTable, baseBytes int64, r
 		return nil, 0, 0, err
 	}
 	defer r.file.Close()
-	s = &savedTable{maps: map[mapKey]*extents{}}
+	s = &savedTable{maps: map[mapKey]*extent.Map{}}
 	d := &tableDecoder{}
 	var spare savedTable // memory for the next version of the byte strings
 	for ; r.off < t.length; records++ {
@@ -166,7 +146,7 @@ func (d *tableDecoder) decodePatch(out, old []byte, fileBytes int64) []byte {
 	return out
 }
 
-func (d *tableDecoder) decodeMapChanges(maps map[mapKey]*extents) {
+func (d *tableDecoder) decodeMapChanges(maps map[mapKey]*extent.Map) {
 	for d.ok() {
 		action := d.U8()
 		if action == endOfMaps {
@@ -180,7 +160,7 @@ func (d *tableDecoder) decodeMapChanges(maps map[mapKey]*extents) {
 			delete(maps, key)
 		case x == nil:
 			d.decodeChangedExtents(key.id, nil)
-			maps[key] = new(d.builder.finish())
+			maps[key] = new(d.builder.Finish())
 		default:
 			d.decodeChangedExtents(key.id, x)
 		}
@@ -189,38 +169,38 @@ func (d *tableDecoder) decodeMapChanges(maps map[mapKey]*extents) {
 
 // decodeChangedExtents stores extents in x, or in the builder if x is nil. A start spends most of its
 // time here.
-func (d *tableDecoder) decodeChangedExtents(id ObjectID, x *extents) {
-	var e extent
-	for next := uint64(0); d.ok(); next = uint64(e.num) + 1 {
+func (d *tableDecoder) decodeChangedExtents(id ObjectID, x *extent.Map) {
+	var e extent.Extent
+	for next := uint64(0); d.ok(); next = uint64(e.Num) + 1 {
 		distance := d.Uvarint()
 		if distance == 0 {
 			return
 		}
-		e.num, e.changed = uint32(next+distance-1), d.Uvarint()
+		e.Num, e.Changed = uint32(next+distance-1), d.Uvarint()
 		run := d.U16()
 		first, last := run>>8, run&0xff
-		valid := distance <= maxExtents-next && e.changed <= maxChanged
+		valid := distance <= extent.MaxCount-next && e.Changed <= extent.MaxChanged
 		switch {
 		case first <= last:
-			e.blocks = last + 1 - first
-		case run == manyRuns:
-			e.bits = readBitmap(&d.Decoder)
-			e.blocks = uint16(e.bits.count())
-			valid = valid && e.blocks > 0 && e.blocks < extentBlocks
+			e.Blocks = last + 1 - first
+		case run == extent.ManyRuns:
+			e.Bits = extent.ReadBitmap(&d.Decoder)
+			e.Blocks = uint16(e.Bits.Count())
+			valid = valid && e.Blocks > 0 && e.Blocks < extent.Blocks
 		default:
-			e.blocks, valid = 0, valid && run == noRun
+			e.Blocks, valid = 0, valid && run == extent.NoRun
 		}
 		switch {
 		case !valid:
 			d.wrong("object %d has an invalid extent after extent %d", id, next)
 		case x == nil:
-			d.builder.add(&e, run)
+			d.builder.Add(&e, run)
 		default:
-			if run != manyRuns {
-				e.bits = bitmap{}
-				e.setRun(run)
+			if run != extent.ManyRuns {
+				e.Bits = extent.Bitmap{}
+				e.SetRun(run)
 			}
-			x.put(&e, x.find(e.num).blocks)
+			x.Put(&e, x.Find(e.Num).Blocks)
 		}
 	}
 }

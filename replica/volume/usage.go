@@ -148,7 +148,7 @@ func (c *usageCount) walk(t *table) {
 				}
 				stack = append(stack, below)
 			case in.typ != Regular, in.nlink > 1 && linked[in.id]:
-			case in.top != nil && in.nlink == 1 && at.depth > 0 && at.path == c.opt.Views && in.top.ext.empty():
+			case in.top != nil && in.nlink == 1 && at.depth > 0 && at.path == c.opt.Views && in.top.ext.Empty():
 			case in.top != nil && c.opt.Copies != "" && strings.HasPrefix(at.path, c.opt.Copies+"/"):
 				c.addCopy(&snapshot{of: in.top})
 			default:
@@ -172,7 +172,7 @@ func (c *usageCount) directory(path string) *DirectoryUsage {
 }
 
 func (c *usageCount) addFile(in *inode, sum *DirectoryUsage, listed bool) {
-	unlayered := in.ext.blocks * disk.BlockBytes
+	unlayered := in.ext.Blocks * disk.BlockBytes
 	if listed {
 		c.listed, sum = c.listed+1, nil
 	} else {
@@ -229,10 +229,10 @@ func divideLayers(t *table, owners []*owner) Usage {
 		for _, l := range o.layers {
 			use := uses[l]
 			if use.oldest == use.youngest {
-				o.UniqueBytes += l.ext.blocks * disk.BlockBytes
+				o.UniqueBytes += l.ext.Blocks * disk.BlockBytes
 				continue
 			}
-			o.SharedBytes += l.ext.blocks * disk.BlockBytes
+			o.SharedBytes += l.ext.Blocks * disk.BlockBytes
 			if o.origin == nil && use.oldest != o {
 				o.origin, o.OriginSnapshot = use.oldest.asOriginOf(l)
 			}
@@ -242,9 +242,9 @@ func divideLayers(t *table, owners []*owner) Usage {
 	for _, l := range t.order {
 		switch use := uses[l]; {
 		case use.oldest == nil:
-			u.GarbageBytes += l.ext.blocks * disk.BlockBytes
+			u.GarbageBytes += l.ext.Blocks * disk.BlockBytes
 		case use.oldest != use.youngest:
-			u.SharedBytes += l.ext.blocks * disk.BlockBytes
+			u.SharedBytes += l.ext.Blocks * disk.BlockBytes
 		}
 	}
 	return u

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -48,7 +49,7 @@ const (
 // none. A part of VerifyTable has no place.
 type Part struct {
 	File   FileID    `json:"file"`
-	Offset uint64    `json:"offset"` // bytes, a multiple of ExtentBytes
+	Offset uint64    `json:"offset"` // bytes, a multiple of Bytes
 	Bytes  uint64    `json:"bytes"`  // allocated, as the table says
 	State  PartState `json:"state"`
 	Sum    []byte    `json:"sum,omitempty"`
@@ -89,11 +90,11 @@ var ErrNoDigest = errors.New("there is no digest of that entry")
 // comparison is one entry's digest, maybe still being made. A nil one is done.
 type comparison struct {
 	digest Digest
-	bits   []bitmap      // allocated blocks, by part
-	done   chan struct{} // closed when digest is whole
+	bits   []extent.Bitmap // allocated blocks, by part
+	done   chan struct{}   // closed when digest is whole
 
 	// unverified has the checksums that Confirm would give to blocks, by extent.
-	unverified map[blockAt]*[extentBlocks]uint32
+	unverified map[blockAt]*[extent.Blocks]uint32
 }
 
 func (c *comparison) wait() {
@@ -184,7 +185,7 @@ func (v *Volume) remembered(c *comparison) {
 }
 
 func (v *Volume) verifyRange(index uint64, op *Op) {
-	c := &comparison{done: make(chan struct{}), unverified: map[blockAt]*[extentBlocks]uint32{}}
+	c := &comparison{done: make(chan struct{}), unverified: map[blockAt]*[extent.Blocks]uint32{}}
 	c.digest.Index = index
 	c.digest.Unsettled = !v.Consistent() || v.Overflow() > 0 // digests are of what the disk holds
 	v.choose(c, op)
@@ -201,21 +202,21 @@ func (v *Volume) verifyRange(index uint64, op *Op) {
 // choose puts the extents to be read into c, and where the next begin.
 func (v *Volume) choose(c *comparison, op *Op) {
 	d, left := &c.digest, uint64(op.Count)
-	next := uint32(min(op.Offset/ExtentBytes, maxExtents))
+	next := uint32(min(op.Offset/ExtentBytes, extent.MaxCount))
 	for row := range v.table.rows(op.File) {
 		first, x := next, row.ext()
 		next = 0
 		if x == nil {
 			continue
 		}
-		for e := range x.from(first) {
-			if n := len(d.Parts); n > 0 && (e.bytes() > left || n == maxVerifyParts) {
-				d.Next, d.NextOffset = row.id, e.offset()
+		for e := range x.From(first) {
+			if n := len(d.Parts); n > 0 && (e.Bytes() > left || n == maxVerifyParts) {
+				d.Next, d.NextOffset = row.id, e.Offset()
 				return
 			}
-			left -= min(left, e.bytes())
-			d.Parts = append(d.Parts, Part{File: row.id, Offset: e.offset(), Bytes: e.bytes()})
-			c.bits = append(c.bits, e.bits)
+			left -= min(left, e.Bytes())
+			d.Parts = append(d.Parts, Part{File: row.id, Offset: e.Offset(), Bytes: e.Bytes()})
+			c.bits = append(c.bits, e.Bits)
 		}
 	}
 }
@@ -266,30 +267,30 @@ func (v *Volume) checkPart(c *comparison, i int, data []byte, got int) (err erro
 	if err != nil {
 		return err
 	}
-	for n := c.bits[i].seek(0, false); n < extentBlocks; n = c.bits[i].seek(n+1, false) {
+	for n := c.bits[i].Seek(0, false); n < extent.Blocks; n = c.bits[i].Seek(n+1, false) {
 		if !zero(blockOf(data, n)) {
-			found.failed.add(n)
+			found.failed.Add(n)
 		}
 	}
 	p.Checksums, p.Suspect = SumsRight, found.suspect
-	if found.unverified.count() > 0 {
-		p.Checksums, p.Unverified = "", found.unverified.append(nil)
-		read := new([extentBlocks]uint32)
-		for n := found.unverified.seek(0, true); n < extentBlocks; n = found.unverified.seek(n+1, true) {
+	if found.unverified.Count() > 0 {
+		p.Checksums, p.Unverified = "", found.unverified.Append(nil)
+		read := new([extent.Blocks]uint32)
+		for n := found.unverified.Seek(0, true); n < extent.Blocks; n = found.unverified.Seek(n+1, true) {
 			read[n] = sumOf(blockOf(data, n))
 		}
 		c.unverified[blockAt{p.File, p.Offset}] = read
 	}
-	if found.failed.count() > 0 {
-		p.Checksums, p.Failed = SumsWrong, found.failed.append(nil)
+	if found.failed.Count() > 0 {
+		p.Checksums, p.Failed = SumsWrong, found.failed.Append(nil)
 	}
 	return nil
 }
 
 // lastBlock gives the number of blocks up to the last one that is allocated.
-func lastBlock(bits bitmap) int {
-	for block := extentBlocks - 1; block >= 0; block-- {
-		if bits.has(uint(block)) {
+func lastBlock(bits extent.Bitmap) int {
+	for block := extent.Blocks - 1; block >= 0; block-- {
+		if bits.Has(uint(block)) {
 			return block + 1
 		}
 	}
@@ -403,8 +404,8 @@ func (v *Volume) repair(op *Op, r *Result) error {
 		r.Err = ESTALE
 		return nil
 	}
-	e := x.find(uint32(min(op.Offset/ExtentBytes, maxExtents)))
-	if !e.exists || e.changed > op.Verifier || op.Offset%ExtentBytes != 0 || len(op.Data) > ExtentBytes {
+	e := x.Find(uint32(min(op.Offset/ExtentBytes, extent.MaxCount)))
+	if !e.Exists || e.Changed > op.Verifier || op.Offset%ExtentBytes != 0 || len(op.Data) > ExtentBytes {
 		r.Err = ENOTSYNC
 		return nil
 	}
@@ -418,7 +419,7 @@ func (v *Volume) repair(op *Op, r *Result) error {
 	if err := v.objects.reopenLost(op.File); err != nil {
 		return fmt.Errorf("repair object %s: %w", v.fs.Path(objectPath(op.File)), err)
 	}
-	return e.bits.runs(func(from, n uint64, allocated bool) error {
+	return e.Bits.Runs(func(from, n uint64, allocated bool) error {
 		off := op.Offset + from
 		err := v.objects.change(op.File, off, n, allocated, func(f *summedFile) error {
 			if !allocated {

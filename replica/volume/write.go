@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // PunchBytes is the shortest run of zero blocks that is worth a hole where blocks are allocated:
@@ -157,8 +158,8 @@ var directBuffers = sync.Pool{New: func() any {
 }}
 
 // writePiece writes p into an object at off; x are the file's blocks before.
-func writePiece(file *summedFile, x *extents, p []byte, off uint64) error {
-	if len(p) < directBytes || len(p) > MaxIOBytes || off%disk.BlockBytes != 0 || len(p)%disk.BlockBytes != 0 || x.anyAllocated(off, off+uint64(len(p))) {
+func writePiece(file *summedFile, x *extent.Map, p []byte, off uint64) error {
+	if len(p) < directBytes || len(p) > MaxIOBytes || off%disk.BlockBytes != 0 || len(p)%disk.BlockBytes != 0 || x.AnyAllocated(off, off+uint64(len(p))) {
 		_, err := file.WriteAt(p, int64(off))
 		return err
 	}
@@ -170,18 +171,18 @@ func writePiece(file *summedFile, x *extents, p []byte, off uint64) error {
 // written notes in the table what writeObject did.
 func (v *Volume) written(index uint64, in *inode, op *Op) {
 	x := in.blocks()
-	was := x.blocks
+	was := x.Blocks
 	for _, p := range v.pieces {
-		if first, end := p.off/disk.BlockBytes, blocksOf(p.end); in.top != nil {
+		if first, end := p.off/disk.BlockBytes, extent.BlocksOf(p.end); in.top != nil {
 			in.top.put(first, end, p.hole, index)
 		} else {
-			x.set(first, end, !p.hole, index)
+			x.Set(first, end, !p.hole, index)
 		}
 		if p.hole {
 			in.shrinks++ // the blocks may get a deposit before a read of them is over
 		}
 	}
-	v.table.blocks += x.blocks - was
+	v.table.blocks += x.Blocks - was
 	if op.Kind == Write {
 		in.size = max(in.size, op.end())
 	}
@@ -213,7 +214,7 @@ func cut(pieces []piece, in *inode, off uint64, data []byte) []piece {
 
 // cutZeros appends what to do for zeros from at to end.
 func cutZeros(pieces []piece, in *inode, at, end uint64) []piece {
-	from, to := blocksOf(at)*disk.BlockBytes, end/disk.BlockBytes*disk.BlockBytes
+	from, to := extent.BlocksOf(at)*disk.BlockBytes, end/disk.BlockBytes*disk.BlockBytes
 	if to < from+PunchBytes {
 		return zeroBlocks(pieces, in, at, end)
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // TestWrite_Model: random writes with runs of zeros, and changes of size, against a byte slice.
@@ -49,9 +50,9 @@ func TestWrite_Model(t *testing.T) {
 		}
 		a := r.attr(f)
 		x := &r.v.table.inodes[f.File].ext
-		for b := uint64(0); b < blocksOf(uint64(len(want))); b++ {
+		for b := uint64(0); b < extent.BlocksOf(uint64(len(want))); b++ {
 			block := want[b*disk.BlockBytes : min(uint64(len(want)), (b+1)*disk.BlockBytes)]
-			if !zero(block) && !x.allocated(b) {
+			if !zero(block) && !x.Allocated(b) {
 				t.Fatalf("seed %d: block %d has bytes and is not allocated", seed, b)
 			}
 		}

@@ -1,4 +1,4 @@
-package volume
+package extent
 
 import (
 	"math/rand/v2"
@@ -11,7 +11,7 @@ import (
 func TestExtents_Model(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 0))
-		var x extents
+		var x Map
 		blocks, changed := map[uint64]bool{}, map[uint32]uint64{}
 		bases := []uint64{0, 250, 256 * 255, 1 << 31}
 		for index := uint64(1); index < 300; index++ {
@@ -22,40 +22,40 @@ func TestExtents_Model(t *testing.T) {
 				size := first*disk.BlockBytes + rng.Uint64N(disk.BlockBytes)
 				for b := range blocks {
 					if b >= size/disk.BlockBytes {
-						changed[uint32(b/extentBlocks)] = index
+						changed[uint32(b/Blocks)] = index
 					}
-					if b >= blocksOf(size) {
+					if b >= BlocksOf(size) {
 						delete(blocks, b)
 					}
 				}
-				was := x.blocks
-				x.cut(size, index)
-				if was < x.blocks {
+				was := x.Blocks
+				x.Cut(size, index)
+				if was < x.Blocks {
 					t.Fatal("a cut added blocks")
 				}
 			case 1, 2, 3:
-				x.set(first, end, false, index)
+				x.Set(first, end, false, index)
 				for b := first; b < end; b++ {
 					delete(blocks, b)
-					changed[uint32(b/extentBlocks)] = index
+					changed[uint32(b/Blocks)] = index
 				}
 			default:
-				x.set(first, end, true, index)
+				x.Set(first, end, true, index)
 				for b := first; b < end; b++ {
 					blocks[b] = true
-					changed[uint32(b/extentBlocks)] = index
+					changed[uint32(b/Blocks)] = index
 				}
 			}
-			if x.blocks != uint64(len(blocks)) {
-				t.Fatalf("seed %d, index %d: %d blocks, want %d", seed, index, x.blocks, len(blocks))
+			if x.Blocks != uint64(len(blocks)) {
+				t.Fatalf("seed %d, index %d: %d blocks, want %d", seed, index, x.Blocks, len(blocks))
 			}
 		}
 		found := 0
-		for first, end := x.next(0); first < end; first, end = x.next(end) {
+		for first, end := x.Next(0); first < end; first, end = x.Next(end) {
 			for b := first; b < end && blocks[b]; b++ {
 				found++
 			}
-			if first > 0 && first%extentBlocks != 0 && blocks[first-1] {
+			if first > 0 && first%Blocks != 0 && blocks[first-1] {
 				t.Fatalf("seed %d: a run begins at %d, behind an allocated block", seed, first)
 			}
 		}
@@ -65,27 +65,27 @@ func TestExtents_Model(t *testing.T) {
 		for _, base := range bases {
 			any := false
 			for b := base; b < base+1000; b++ {
-				if x.allocated(b) != blocks[b] {
+				if x.Allocated(b) != blocks[b] {
 					t.Fatalf("seed %d: block %d", seed, b)
 				}
 				any = any || blocks[b]
 			}
-			if x.anyAllocated(base*disk.BlockBytes, (base+1000)*disk.BlockBytes) != any {
+			if x.AnyAllocated(base*disk.BlockBytes, (base+1000)*disk.BlockBytes) != any {
 				t.Fatalf("seed %d: anyAllocated", seed)
 			}
 		}
 		for num, index := range changed {
 			// A cut marks an extent that it only touches; nothing is marked too rarely.
-			if e := x.find(num); !e.exists || e.changed < index {
+			if e := x.Find(num); !e.Exists || e.Changed < index {
 				t.Fatalf("seed %d: extent %d changed at %d: %+v", seed, num, index, e)
 			}
 		}
 		inUse := 0
-		for range x.inUse(0, maxExtents) {
+		for range x.InUse(0, MaxCount) {
 			inUse++
 		}
-		if inUse != x.countInUse() {
-			t.Fatalf("seed %d: %d extents have blocks, and the leaves count %d", seed, inUse, x.countInUse())
+		if inUse != x.CountInUse() {
+			t.Fatalf("seed %d: %d extents have blocks, and the leaves count %d", seed, inUse, x.CountInUse())
 		}
 	}
 }

@@ -149,3 +149,18 @@ func (v *Volume) prefetch(at blockAt) {
 	_ = o.file.block(b, int64(at.off))
 	_, _ = o.file.sum(int64(at.off))
 }
+
+// Overflow returns how many bytes of changes wait in memory, because the disk had no space for them.
+func (v *Volume) Overflow() int64 { return v.overflow.Bytes() }
+
+// OverflowFull reports whether Options.OverflowBytes are reached. The caller of Apply then has to wait, and to call Drain meanwhile.
+func (v *Volume) OverflowFull() bool { return v.overflow.IsFull() }
+
+// Drain writes the overflow to the disk as far as it fits, and forgets changes that the disk already holds, as after a restart. Without
+// mayWrite it uses no space. It may run concurrently with everything else. An error means that this replica is broken.
+func (v *Volume) Drain(mayWrite bool) error {
+	if err := v.overflow.Drain(mayWrite); err != nil {
+		return v.fail(err)
+	}
+	return nil
+}

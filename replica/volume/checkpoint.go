@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/overflow"
 )
 
 // Checkpoint makes everything applied so far durable without the log: entries up to the index
@@ -24,7 +25,7 @@ func (v *Volume) Checkpoint(ctx context.Context) (index uint64, err error) {
 	}
 	defer v.end()
 	if v.Overflow() > 0 {
-		return 0, errOverflow // before the table is encoded in vain
+		return 0, overflow.ErrPending // before the table is encoded in vain
 	}
 	buf := v.metadataBuffer()
 	v.applyMu.Lock()

@@ -34,7 +34,7 @@ func (s *objects) capture() []FileID {
 	return ids
 }
 
-// flush makes the captured objects and directories durable. An error other than ctx's or errOverflow is final.
+// flush makes the captured objects and directories durable. An error other than ctx's or ErrPending is final.
 func (s *objects) flush(ctx context.Context, ids []FileID) error {
 	for _, id := range ids {
 		if err := ctx.Err(); err != nil {

@@ -11,6 +11,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/overflow"
 )
 
 // An object that was removed or cut short reads as zeros once a write has created or extended it
@@ -102,7 +103,7 @@ func (l *losses) record(id ObjectID, first uint64) error {
 
 // save is called with the gate held.
 func (l *losses) save(id ObjectID, first uint64) error {
-	file, err := createFile(l.fs, lostPath(id, first))
+	file, err := overflow.CreateFile(l.fs, lostPath(id, first))
 	if err == nil {
 		err = errors.Join(file.Close(), l.fs.SyncDir(lostDir), l.fs.SyncDir("."))
 	}
@@ -161,7 +162,7 @@ func (f *summedFile) beforeGrowth(end int64) error {
 		return nil
 	}
 	if f.of.holdsData(f.id, uint64(f.leastBytes), uint64(end)) {
-		size, err := f.size()
+		size, err := f.Size()
 		if err == nil && f.of.holdsData(f.id, uint64(size), uint64(end)) {
 			err = f.of.lost.record(f.id, extent.BlocksOf(uint64(size)))
 		}
@@ -209,7 +210,7 @@ func (v *Volume) noteLoss(id ObjectID) error {
 	size := int64(0)
 	o, err := v.objects.acquire(id, false)
 	if err == nil {
-		size, err = o.file.size()
+		size, err = o.file.Size()
 		v.objects.release(o)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

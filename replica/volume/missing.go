@@ -178,6 +178,6 @@ func (v *Volume) coverAllocated(id ObjectID) error {
 		if err := f.beforeGrowth(int64(end)); err != nil {
 			return err
 		}
-		return f.overflowFile.Truncate(int64(end))
+		return f.File.Truncate(int64(end))
 	})
 }

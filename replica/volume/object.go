@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/overflow"
 )
 
 const objectsDir = "objects"
@@ -148,14 +149,14 @@ func (s *objects) use(id FileID) *object {
 
 func (s *objects) openFile(id FileID, create bool) (*summedFile, error) {
 	path := objectPath(id)
-	file, err := s.sums.overflow.open(path)
+	file, err := s.sums.overflow.Open(path)
 	if err == nil {
 		return s.sums.open(id, file)
 	}
 	if !create || !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	file, onDisk, err := s.sums.overflow.create(path)
+	file, onDisk, err := s.sums.overflow.Create(path)
 	if err != nil {
 		return nil, err
 	}
@@ -264,7 +265,7 @@ func (s *objects) settle() error {
 		err := o.file.Sync()
 		s.mu.Lock()
 		o.refs--
-		if errors.Is(err, errOverflow) {
+		if errors.Is(err, overflow.ErrPending) {
 			break // it has to stay open; the overflow's limit bounds such objects
 		}
 		if err != nil {
@@ -370,11 +371,11 @@ func (s *objects) reopenLost(id FileID) error {
 	}
 	defer s.release(o)
 	o.file.leastBytes = 0 // it may have been cut short as well
-	if lost, err := o.file.hasLostName(); err != nil || !lost {
+	if lost, err := o.file.HasLostName(); err != nil || !lost {
 		return err
 	}
 	if err := o.file.Sync(); err != nil { // the checksums tell what the object has lost
-		if errors.Is(err, errOverflow) {
+		if errors.Is(err, overflow.ErrPending) {
 			return nil
 		}
 		return err

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/overflow"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -49,7 +50,7 @@ func (v *Volume) finishOpen(image []byte) (_ *Volume, err error) {
 	v.prefetches = make(chan blockAt, maxPrefetches)
 	v.indirectWrites.passed, v.indirectWrites.freed = v.applied, map[ObjectID]uint64{}
 	v.claims = claims{gate: make(chan struct{}, 1), until: map[writeIntent]uint64{}}
-	v.overflow = overflow{fs: fsys, limit: opt.OverflowBytes, files: map[*overflowFile]struct{}{}}
+	v.overflow = overflow.New(fsys, opt.OverflowBytes)
 	v.readNote()
 	lost, err := openLosses(fsys)
 	if err == nil {

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"sync/atomic"
+
+	"trinas/replica/volume/internal/overflow"
 )
 
 // OpenObjectLimit counts the objects that the volumes of a node have open. Each takes up to three descriptors, of which a process has
@@ -83,7 +85,7 @@ func (s *objects) closeSynced(o *object) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
-	case errors.Is(err, errOverflow): // it stays open
+	case errors.Is(err, overflow.ErrPending): // it stays open
 	case err != nil && s.failure == nil:
 		s.failure = fmt.Errorf("sync object %s: %w", s.fs.Path(objectPath(o.id)), err)
 	case err == nil && !o.gone && o.refs == 1 && o.wrote == wrote: // who writes notes it before the release

@@ -113,7 +113,7 @@ func (p *pendingPunches) bytes() (n uint64) {
 // ReadAt reads the object, with zeros in place of pending punches.
 func (f *summedFile) ReadAt(p []byte, off int64) (int, error) {
 	pending := f.punches.overlapping(uint64(off), uint64(off)+uint64(len(p))) // before they can be carried out
-	n, err := f.overflowFile.ReadAt(p, off)
+	n, err := f.File.ReadAt(p, off)
 	for _, r := range pending {
 		clear(p[r.Offset-uint64(off) : r.End-uint64(off)])
 	}
@@ -135,7 +135,7 @@ func (f *summedFile) punchStep(stepBytes, upTo uint64) (bool, error) {
 
 // punchPending is called with the gate of the pending punches held.
 func (f *summedFile) punchPending(r Run, number uint64) error {
-	err := f.overflowFile.PunchHole(int64(r.Offset), int64(r.End-r.Offset))
+	err := f.File.PunchHole(int64(r.Offset), int64(r.End-r.Offset))
 	if err == nil {
 		f.punches.remove(r, number)
 	}
@@ -196,7 +196,7 @@ func (s *objects) truncateSoon(f *summedFile, size, freed uint64) error {
 	if !s.mayDefer(f) || size%disk.BlockBytes != 0 || freed*disk.BlockBytes <= minFreeStep {
 		return f.Truncate(int64(size))
 	}
-	info, err := f.overflowFile.file.Stat()
+	info, err := f.File.OnDisk().Stat()
 	if err != nil {
 		return err
 	}
@@ -208,7 +208,7 @@ func (s *objects) truncateSoon(f *summedFile, size, freed uint64) error {
 
 // mayDefer reports whether a punch may be left pending. On a full disk the space is needed at once.
 func (s *objects) mayDefer(f *summedFile) bool {
-	return s.freeing.running.Load() && f.punches.count.Load() < maxPendingPunches && s.sums.overflow.bytes.Load() == 0
+	return s.freeing.running.Load() && f.punches.count.Load() < maxPendingPunches && s.sums.overflow.Bytes() == 0
 }
 
 func (s *objects) deferPunch(f *summedFile, r Run) {

@@ -12,6 +12,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/overflow"
 )
 
 // Each block of an object has a checksum, so that bytes which its disk has changed are never answered (DESIGN.md,
@@ -39,7 +40,7 @@ const (
 // sums is what the objects of a volume share for their checksums.
 type sums struct {
 	fs         disk.FS
-	overflow   *overflow // opens objects and their files of checksums
+	overflow   *overflow.Buffer // opens objects and their files of checksums
 	lost       *losses
 	tolerated  toleratedExtents
 	holdsData  func(id ObjectID, from, to uint64) bool // Volume.holdsData
@@ -66,7 +67,7 @@ func (s *sums) path(id FileID) string { return fmt.Sprintf("%s/%016x", s.dir(), 
 // summedFile is an object's file with its checksums. One goroutine at a time changes it; others read meanwhile, and may
 // find a block without its new checksum.
 type summedFile struct {
-	*overflowFile
+	*overflow.File
 	of  *sums
 	id  FileID
 	own atomic.Bool // its checksums have a file
@@ -75,12 +76,12 @@ type summedFile struct {
 	// nothing. Only the goroutine that changes the object uses it.
 	leastBytes int64
 
-	file atomic.Pointer[overflowFile] // of the checksums, once own; changed with io held
+	file atomic.Pointer[overflow.File] // of the checksums, once own; changed with io held
 
-	io          sync.RWMutex    // held while the checksums' file is changed, shared while it is read; guards below
-	sumsBytes   int64           // the least length of that file (sumsfile.go)
-	sumsChanged bool            // it has changed since it has grown
-	replaced    []*overflowFile // earlier ones, which stay open until Close
+	io          sync.RWMutex     // held while the checksums' file is changed, shared while it is read; guards below
+	sumsBytes   int64            // the least length of that file (sumsfile.go)
+	sumsChanged bool             // it has changed since it has grown
+	replaced    []*overflow.File // earlier ones, which stay open until Close
 	closed      bool
 	saveErr     error // the first error of saving pages. It is kept so that no later Sync succeeds.
 
@@ -90,20 +91,20 @@ type summedFile struct {
 }
 
 // open gives an object's file its checksums.
-func (s *sums) open(id FileID, object *overflowFile) (*summedFile, error) {
-	f := &summedFile{overflowFile: object, of: s, id: id, punches: pendingPunches{gate: make(chan struct{}, 1)}}
+func (s *sums) open(id FileID, object *overflow.File) (*summedFile, error) {
+	f := &summedFile{File: object, of: s, id: id, punches: pendingPunches{gate: make(chan struct{}, 1)}}
 	if !s.any.Load() || s.isSmall(id) {
 		return f, nil
 	}
 	s.mu.Lock()
 	f.sumsBytes = s.lengths[id]
 	s.mu.Unlock()
-	file, err := s.overflow.open(s.path(id))
+	file, err := s.overflow.Open(s.path(id))
 	if errors.Is(err, fs.ErrNotExist) {
 		if f.sumsBytes == 0 {
 			return f, nil
 		}
-		file, _, err = s.overflow.create(s.path(id)) // its first use finds it too short
+		file, _, err = s.overflow.Create(s.path(id)) // its first use finds it too short
 	}
 	if err != nil {
 		return nil, errors.Join(err, object.Close())
@@ -139,7 +140,7 @@ func (f *summedFile) outgrow() error {
 		return nil // a verification was quicker
 	}
 	s := f.of
-	file, _, err := s.overflow.create(s.path(f.id))
+	file, _, err := s.overflow.Create(s.path(f.id))
 	if err != nil {
 		return err
 	}
@@ -161,7 +162,7 @@ func (f *summedFile) outgrow() error {
 
 func (f *summedFile) WriteAt(p []byte, off int64) (int, error) {
 	err := f.write(p, off, func() error {
-		_, err := f.overflowFile.WriteAt(p, off)
+		_, err := f.File.WriteAt(p, off)
 		return err
 	})
 	if err != nil {
@@ -171,7 +172,7 @@ func (f *summedFile) WriteAt(p []byte, off int64) (int, error) {
 }
 
 func (f *summedFile) WriteDirect(p []byte, off int64) error {
-	return f.write(p, off, func() error { return f.overflowFile.WriteDirect(p, off) })
+	return f.write(p, off, func() error { return f.File.WriteDirect(p, off) })
 }
 
 // write has do write p at off, and notes the checksums.
@@ -248,7 +249,7 @@ func (f *summedFile) partly(p []byte, off int64) (uint32, error) {
 		// The rest of a new block is zeros, whatever an older copy of the object has there.
 		if !zero(b[:]) {
 			clear(b[:])
-			if _, err := f.overflowFile.WriteAt(b[:], start); err != nil {
+			if _, err := f.File.WriteAt(b[:], start); err != nil {
 				return 0, err
 			}
 		}
@@ -285,7 +286,7 @@ func (f *summedFile) sum(off int64) (sum uint32, err error) {
 }
 
 func (f *summedFile) PunchHole(off, length int64) error {
-	if err := f.overflowFile.PunchHole(off, length); err != nil {
+	if err := f.File.PunchHole(off, length); err != nil {
 		return err
 	}
 	return f.clearSums(off, off+length)
@@ -319,7 +320,7 @@ func (f *summedFile) Truncate(size int64) error {
 	}
 	if err == nil {
 		f.leastBytes = size
-		err = f.overflowFile.Truncate(size)
+		err = f.File.Truncate(size)
 	}
 	if err == nil {
 		err = f.forget(int64(extent.BlocksOf(uint64(size))))
@@ -362,7 +363,7 @@ func (f *summedFile) forget(block int64) error {
 		}
 	}
 	s.mu.Unlock()
-	size, err := file.size()
+	size, err := file.Size()
 	if err != nil || size <= punchFrom {
 		return err
 	}
@@ -380,14 +381,14 @@ func (f *summedFile) Sync() error {
 			return err
 		}
 	}
-	return f.overflowFile.Sync()
+	return f.File.Sync()
 }
 
 // discard forgets the overflow of an object that is removed.
 func (f *summedFile) discard() {
-	f.overflowFile.discard()
+	f.File.Discard()
 	if f.own.Load() {
-		f.file.Load().discard()
+		f.file.Load().Discard()
 	}
 }
 
@@ -400,7 +401,7 @@ func (f *summedFile) Close() error {
 		f.of.drop(p)
 	}
 	f.of.mu.Unlock()
-	err := f.overflowFile.Close()
+	err := f.File.Close()
 	for _, file := range append(f.replaced, f.file.Load()) {
 		if file != nil {
 			err = errors.Join(err, file.Close())

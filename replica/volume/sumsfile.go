@@ -7,6 +7,7 @@ import (
 	"io/fs"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/overflow"
 )
 
 // This file detects damage to a checksum file as a whole.
@@ -22,10 +23,10 @@ var errSumsShort = errors.New("the checksum file is shorter than it was")
 // checkLength returns errSumsShort, or an error of the disk. Called with io held.
 func (f *summedFile) checkLength() error {
 	file := f.file.Load()
-	if file.overflows.Load() {
+	if file.HasOverflow() {
 		return nil // the length on the disk is behind
 	}
-	size, err := file.size()
+	size, err := file.Size()
 	if err == nil && size < f.sumsBytes {
 		return errSumsShort
 	}
@@ -53,7 +54,7 @@ func (f *summedFile) discardIfShort() error {
 	if err := file.Truncate(0); err != nil {
 		return err
 	}
-	if err := file.Sync(); err != nil && !errors.Is(err, errOverflow) {
+	if err := file.Sync(); err != nil && !errors.Is(err, overflow.ErrPending) {
 		return err
 	}
 	return file.Truncate(f.sumsBytes)
@@ -62,10 +63,10 @@ func (f *summedFile) discardIfShort() error {
 // grow lengthens the checksum file if it has changed. Called with io held for writing.
 func (f *summedFile) grow() error {
 	file := f.file.Load()
-	if !f.sumsChanged || file.overflows.Load() { // such a file cannot be synced, and is saved again
+	if !f.sumsChanged || file.HasOverflow() { // such a file cannot be synced, and is saved again
 		return nil
 	}
-	size, err := file.size()
+	size, err := file.Size()
 	if err != nil {
 		return err
 	}
@@ -116,7 +117,7 @@ func (f *summedFile) readBack(num uint32) (rewritten bool, err error) {
 		return false, nil
 	}
 	f.io.Lock()
-	if !f.file.Load().overflows.Load() {
+	if !f.file.Load().HasOverflow() {
 		if rewritten, err = f.restoreName(); err == nil {
 			err = f.discardIfShort()
 		}
@@ -137,7 +138,7 @@ func (f *summedFile) markIfNotStored(num uint32) bool {
 	}
 	at := int64(num) * pageBytes
 	raw := disk.AlignedBytes(disk.BlockBytes)
-	_, err := f.file.Load().file.ReadStored(raw, at-at%disk.BlockBytes)
+	_, err := f.file.Load().OnDisk().ReadStored(raw, at-at%disk.BlockBytes)
 	differs := err != nil && !errors.Is(err, io.EOF)
 	f.of.mu.Lock()
 	defer f.of.mu.Unlock()
@@ -156,16 +157,16 @@ func (f *summedFile) markIfNotStored(num uint32) bool {
 // Called with io held for writing.
 func (f *summedFile) restoreName() (restored bool, err error) {
 	s, open := f.of, f.file.Load()
-	if lost, err := open.hasLostName(); err != nil || !lost {
+	if lost, err := open.HasLostName(); err != nil || !lost {
 		return false, err
 	}
 	if err := f.discardIfShort(); err != nil {
 		return false, err
 	}
-	if err := s.fs.Remove(open.name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := s.fs.Remove(open.Name()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return false, err
 	}
-	next, _, err := s.overflow.create(open.name)
+	next, _, err := s.overflow.Create(open.Name())
 	if err != nil {
 		return false, err
 	}

@@ -26,7 +26,7 @@ const (
 
 // openSums finds the checksums that go with the checkpoint that v was read from.
 func openSums(v *Volume, lost *losses) *sums {
-	s := &sums{fs: v.fs, overflow: &v.overflow, lost: lost, epoch: v.applied, most: v.opt.SummedExtents,
+	s := &sums{fs: v.fs, overflow: v.overflow, lost: lost, epoch: v.applied, most: v.opt.SummedExtents,
 		consistent: v.Consistent, holdsData: v.holdsData, blocksOf: v.table.object, hasPeers: v.opt.HasPeers, crowded: make(chan struct{}, 1)}
 	if mark := readCheckpointMark(s.fs); mark.names(v.applied) {
 		s.epoch = mark.epoch

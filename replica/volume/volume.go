@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/overflow"
 )
 
 var (
@@ -32,8 +33,8 @@ var (
 	ErrDamaged = errors.New("the replica's files are damaged")
 	// ErrBusy: a checkpoint, flush or resync is in progress.
 	ErrBusy = errors.New("a checkpoint, flush or resync is in progress")
-	// ErrNoRoom: there is no room for another checkpoint. The last one stands, and the volume goes on.
-	ErrNoRoom = errors.New("no free space for a checkpoint")
+	// ErrNoRoom: there is no free space for another checkpoint. The last one stays valid, and the volume continues.
+	ErrNoRoom = overflow.ErrNoSpace
 )
 
 // Info is what a volume was made with.
@@ -118,7 +119,7 @@ type Volume struct {
 	opt      Options
 	info     Info
 	objects  *objects
-	overflow overflow
+	overflow *overflow.Buffer
 
 	indirectWrites indirectWrites
 	claims         claims

@@ -1,4 +1,4 @@
-package volume
+package overflow
 
 import (
 	"bytes"
@@ -26,9 +26,8 @@ func TestOverflow_Model(t *testing.T) {
 			}
 			return nil
 		})
-		v := &Volume{fs: mem.FS(), opt: Options{}.withDefaults()}
-		v.overflow = overflow{fs: v.fs, limit: size, files: map[*overflowFile]struct{}{}}
-		f, _, err := v.overflow.create("objects/00/file")
+		o := New(mem.FS(), size)
+		f, _, err := o.Create("objects/00/file")
 		model := make([]byte, size)
 		expect := func(r io.ReaderAt, off, end int) {
 			t.Helper()
@@ -50,7 +49,7 @@ func TestOverflow_Model(t *testing.T) {
 				clear(model[off:])
 				err = f.Truncate(int64(off))
 			case 2:
-				err = v.Drain(rng.IntN(2) == 0)
+				err = o.Drain(rng.IntN(2) == 0)
 			default:
 				p := bytes.Repeat([]byte{byte(1 + rng.IntN(2))}, end-off)
 				copy(model[off:], p)
@@ -60,13 +59,13 @@ func TestOverflow_Model(t *testing.T) {
 			expect(f, 0, size)
 			if synced := f.Sync(); synced == nil {
 				expect(f.file, 0, size)
-			} else if !errors.Is(synced, ErrNoRoom) || v.Overflow() == 0 {
-				t.Fatalf("seed %d: sync with %d bytes of overflow: %v", seed, v.Overflow(), synced)
+			} else if !errors.Is(synced, ErrNoSpace) || o.Bytes() == 0 {
+				t.Fatalf("seed %d: sync with %d bytes of overflow: %v", seed, o.Bytes(), synced)
 			}
 		}
 		refusals = 0
-		if err := errors.Join(err, v.Drain(true), f.Sync()); err != nil || v.Overflow() != 0 {
-			t.Fatalf("seed %d: with space again %d bytes of overflow are left: %v", seed, v.Overflow(), err)
+		if err := errors.Join(err, o.Drain(true), f.Sync()); err != nil || o.Bytes() != 0 {
+			t.Fatalf("seed %d: with space again %d bytes of overflow are left: %v", seed, o.Bytes(), err)
 		}
 		expect(f.file, 0, size)
 	}
@@ -76,20 +75,19 @@ func TestOverflow_Model(t *testing.T) {
 func TestOverflow_ReplayNeedsNoSpace(t *testing.T) {
 	mem := disk.NewMem(1)
 	mem.SetCopyOnWrite(true)
-	v := &Volume{fs: mem.FS(), opt: Options{}.withDefaults()}
-	v.overflow = overflow{fs: v.fs, limit: 1, files: map[*overflowFile]struct{}{}}
-	f, _, err := v.overflow.create("file")
+	o := New(mem.FS(), 1)
+	f, _, err := o.Create("file")
 	if err != nil {
 		t.Fatal(err)
 	}
-	data := bytes.Repeat([]byte{7}, 2*ExtentBytes)
+	data := bytes.Repeat([]byte{7}, 2*extent.Bytes)
 	_, first := f.WriteAt(data, 0)
 	mem.FillUp()
 	_, again := f.WriteAt(data, 0)
-	if err := errors.Join(first, again); err != nil || !v.OverflowFull() {
-		t.Fatalf("%d bytes of overflow: %v", v.Overflow(), err)
+	if err := errors.Join(first, again); err != nil || !o.IsFull() {
+		t.Fatalf("%d bytes of overflow: %v", o.Bytes(), err)
 	}
-	if err := errors.Join(v.Drain(true), f.Sync()); err != nil || v.Overflow() != 0 {
-		t.Errorf("%d bytes of overflow are left: %v", v.Overflow(), err)
+	if err := errors.Join(o.Drain(true), f.Sync()); err != nil || o.Bytes() != 0 {
+		t.Errorf("%d bytes of overflow are left: %v", o.Bytes(), err)
 	}
 }

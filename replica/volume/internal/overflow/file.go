@@ -1,4 +1,4 @@
-package volume
+package overflow
 
 import (
 	"errors"
@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 const (
@@ -16,17 +17,17 @@ const (
 	fileCostBytes = disk.BlockBytes // and a file
 )
 
-// overflowFile is an open object or file of checksums, with the changes that its disk had no space for. Once there are some, all writes
+// File is an open object or file of checksums, with the changes that its disk had no space for. Once there are some, all writes
 // join them, which keeps their order. They are lost when it is closed, so an object stays open until it has been synced.
-type overflowFile struct {
-	of        *overflow
+type File struct {
+	of        *Buffer
 	name      string
 	overflows atomic.Bool // false: file is all there is, and may be used without the gate
 
 	gate      chan struct{} // holds one element while the fields below are used, I/O and all
 	file      disk.File     // nil: not created yet
 	cut       int64         // the size that file is to be truncated to; noCut: none
-	holes     []Run         // to be punched into it
+	holes     []extent.Run  // to be punched into it
 	blocks    map[int64]*overflowBlock
 	sizeBytes int64 // the file is at least this long
 	discarded bool
@@ -37,17 +38,26 @@ type overflowBlock struct {
 	differs bool // it was compared with the disk, and has not changed since
 }
 
-func (o *overflow) newFile(name string, file disk.File) *overflowFile {
-	return &overflowFile{of: o, name: name, gate: make(chan struct{}, 1), file: file, cut: noCut}
+func (o *Buffer) newFile(name string, file disk.File) *File {
+	return &File{of: o, name: name, gate: make(chan struct{}, 1), file: file, cut: noCut}
 }
 
-func (f *overflowFile) lock() (unlock func()) {
+// Name returns the file's path within the volume.
+func (f *File) Name() string { return f.name }
+
+// HasOverflow reports whether changes of the file wait in memory.
+func (f *File) HasOverflow() bool { return f.overflows.Load() }
+
+// OnDisk returns the underlying file, which lacks the overflow. It is nil only while there is some.
+func (f *File) OnDisk() disk.File { return f.file }
+
+func (f *File) lock() (unlock func()) {
 	f.gate <- struct{}{}
 	return func() { <-f.gate }
 }
 
-// begin has the file overflow, unless it does; end is for when nothing is left.
-func (f *overflowFile) begin() {
+// begin makes the file overflow, unless it already does. end undoes that when nothing is left.
+func (f *File) begin() {
 	if f.overflows.Load() {
 		return
 	}
@@ -59,7 +69,7 @@ func (f *overflowFile) begin() {
 	f.overflows.Store(true)
 }
 
-func (f *overflowFile) end() {
+func (f *File) end() {
 	f.of.mu.Lock()
 	delete(f.of.files, f)
 	f.of.mu.Unlock()
@@ -68,8 +78,8 @@ func (f *overflowFile) end() {
 	f.overflows.Store(f.discarded)
 }
 
-// discard forgets the overflow of a file that is removed or closed. Drain does not create it afterwards.
-func (f *overflowFile) discard() {
+// Discard forgets the overflow of a file that is removed or closed. Drain does not create it afterwards.
+func (f *File) Discard() {
 	if !f.overflows.Load() {
 		return
 	}
@@ -80,12 +90,12 @@ func (f *overflowFile) discard() {
 	}
 }
 
-func (f *overflowFile) dropBlock(num int64) {
+func (f *File) dropBlock(num int64) {
 	delete(f.blocks, num)
 	f.of.bytes.Add(-disk.BlockBytes)
 }
 
-func (f *overflowFile) ReadAt(p []byte, off int64) (int, error) {
+func (f *File) ReadAt(p []byte, off int64) (int, error) {
 	if !f.overflows.Load() {
 		return f.file.ReadAt(p, off)
 	}
@@ -94,7 +104,7 @@ func (f *overflowFile) ReadAt(p []byte, off int64) (int, error) {
 }
 
 // read is ReadAt with the gate held.
-func (f *overflowFile) read(p []byte, off int64) (n int, err error) {
+func (f *File) read(p []byte, off int64) (n int, err error) {
 	end := off + int64(len(p))
 	if f.file != nil && off < f.cut {
 		if n, err = f.file.ReadAt(p[:min(end, f.cut)-off], off); err != nil && !errors.Is(err, io.EOF) {
@@ -118,8 +128,8 @@ func (f *overflowFile) read(p []byte, off int64) (n int, err error) {
 	return n, nil
 }
 
-// size returns the file's length, with the changes that wait in memory.
-func (f *overflowFile) size() (size int64, err error) {
+// Size returns the file's length, with the changes that wait in memory.
+func (f *File) Size() (size int64, err error) {
 	defer f.lock()()
 	if f.file != nil {
 		info, err := f.file.Stat()
@@ -134,8 +144,8 @@ func (f *overflowFile) size() (size int64, err error) {
 	return size, nil
 }
 
-// hasLostName reports whether somebody has removed the file, or put another one in its place.
-func (f *overflowFile) hasLostName() (bool, error) {
+// HasLostName reports whether the file was removed or replaced by another program.
+func (f *File) HasLostName() (bool, error) {
 	if f.overflows.Load() {
 		return false, nil // it may not have been created yet
 	}
@@ -150,7 +160,7 @@ func (f *overflowFile) hasLostName() (bool, error) {
 	return err == nil && open.Inode != named.Inode, err
 }
 
-func (f *overflowFile) WriteAt(p []byte, off int64) (int, error) {
+func (f *File) WriteAt(p []byte, off int64) (int, error) {
 	if !f.overflows.Load() {
 		if n, err := f.file.WriteAt(p, off); !f.of.takes(err) {
 			return n, err
@@ -159,7 +169,7 @@ func (f *overflowFile) WriteAt(p []byte, off int64) (int, error) {
 	return len(p), f.keep(p, off)
 }
 
-func (f *overflowFile) WriteDirect(p []byte, off int64) error {
+func (f *File) WriteDirect(p []byte, off int64) error {
 	if !f.overflows.Load() {
 		if err := f.file.WriteDirect(p, off); !f.of.takes(err) {
 			return err
@@ -169,7 +179,7 @@ func (f *overflowFile) WriteDirect(p []byte, off int64) error {
 }
 
 // keep writes to the overflow, in whole blocks: an object's length means nothing.
-func (f *overflowFile) keep(p []byte, off int64) error {
+func (f *File) keep(p []byte, off int64) error {
 	defer f.lock()()
 	if f.discarded {
 		return nil
@@ -196,9 +206,9 @@ func (f *overflowFile) keep(p []byte, off int64) error {
 }
 
 // PunchHole, of whole blocks, goes to the disk at once if it can, since it frees space.
-func (f *overflowFile) PunchHole(off, length int64) error {
+func (f *File) PunchHole(off, length int64) error {
 	defer f.lock()()
-	hole := Run{uint64(off), uint64(off + length)}
+	hole := extent.Run{uint64(off), uint64(off + length)}
 	for num := range f.blocks {
 		if at := num * disk.BlockBytes; at >= off && at < off+length {
 			f.dropBlock(num)
@@ -216,9 +226,9 @@ func (f *overflowFile) PunchHole(off, length int64) error {
 	return nil
 }
 
-// punchBeforeEnd never punches at or past the object's end, which a deposit may be moving meanwhile (disk.File.PunchHole). Only the caller
+// punchBeforeEnd never punches at or past the object's end, which an indirect write may be moving meanwhile (disk.File.PunchHole). Only the caller
 // makes objects shorter, so a punch that begins before the end still does when the file system looks.
-func punchBeforeEnd(file disk.File, hole Run) error {
+func punchBeforeEnd(file disk.File, hole extent.Run) error {
 	info, err := file.Stat()
 	if err != nil || int64(hole.Offset) >= info.SizeBytes {
 		return err
@@ -227,7 +237,7 @@ func punchBeforeEnd(file disk.File, hole Run) error {
 }
 
 // Truncate goes to the disk at once if it can, too.
-func (f *overflowFile) Truncate(sizeBytes int64) error {
+func (f *File) Truncate(sizeBytes int64) error {
 	defer f.lock()()
 	for num, b := range f.blocks {
 		if in := sizeBytes - num*disk.BlockBytes; in <= 0 {
@@ -249,35 +259,35 @@ func (f *overflowFile) Truncate(sizeBytes int64) error {
 	return nil
 }
 
-func (f *overflowFile) Sync() error {
+func (f *File) Sync() error {
 	if f.overflows.Load() {
-		return errOverflow
+		return ErrPending
 	}
 	return f.file.Sync()
 }
 
-func (f *overflowFile) StartWriteback(off, length int64) error {
+func (f *File) StartWriteback(off, length int64) error {
 	if f.overflows.Load() {
 		return nil
 	}
 	return f.file.StartWriteback(off, length)
 }
 
-func (f *overflowFile) AwaitWriteback(off, length int64, drop bool) {
+func (f *File) AwaitWriteback(off, length int64, drop bool) {
 	if !f.overflows.Load() {
 		f.file.AwaitWriteback(off, length, drop)
 	}
 }
 
-func (f *overflowFile) DropCached() error {
+func (f *File) DropCached() error {
 	if f.overflows.Load() {
 		return nil
 	}
 	return f.file.DropCached()
 }
 
-func (f *overflowFile) Close() error {
-	f.discard()
+func (f *File) Close() error {
+	f.Discard()
 	if f.file == nil {
 		return nil
 	}

@@ -67,7 +67,7 @@ func (v *Volume) tidy() error {
 	if err := v.broken(); err != nil {
 		return err
 	}
-	v.objects.layers.Store(int64(len(v.table.order)))
+	v.objects.setLayers(len(v.table.order))
 	id := v.after.remove
 	if id == 0 {
 		return nil

@@ -2,7 +2,6 @@ package volume
 
 import (
 	"context"
-	"fmt"
 	"sync"
 
 	"trinas/replica/disk"
@@ -10,8 +9,8 @@ import (
 
 // RunBackground does the disk work that Apply would otherwise wait for, until ctx ends:
 //
-//   - It frees the blocks of removed objects and of pending punches (freeing.go, punch.go).
-//   - It saves dirty checksums (sumpages.go).
+//   - It frees the blocks of removed objects and of pending punches (object/freeing.go, object/punch.go).
+//   - It saves dirty checksums (object/sumpages.go).
 //   - It reads the blocks that a logged entry is going to change in part.
 //
 // While it is not running, Apply does all of that itself. An error makes the volume broken, and
@@ -26,58 +25,16 @@ func (v *Volume) RunBackground(ctx context.Context) error {
 			}
 		})
 	}
-	v.objects.freeing.running.Store(true)
+	v.objects.setBackground(true)
 	start(v.objects.freeLoop)
 	start(v.objects.saveSumsLoop)
 	for range prefetchers {
 		start(v.prefetchLoop)
 	}
 	workers.Wait()
-	v.objects.freeing.running.Store(false)
+	v.objects.setBackground(false)
 	cancel(nil)
 	return v.broken()
-}
-
-// wake signals a channel with capacity 1. It never blocks.
-func wake(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
-func (s *objects) saveSumsLoop(ctx context.Context) error {
-	for {
-		select {
-		case <-s.sums.crowded:
-		case <-ctx.Done():
-			return nil
-		}
-		if err := s.saveOldestSums(ctx); err != nil {
-			return err
-		}
-	}
-}
-
-func (s *objects) saveOldestSums(ctx context.Context) error {
-	for ctx.Err() == nil {
-		f := s.sums.oldestDirty(s.sums.backgroundLimit())
-		if f == nil {
-			break
-		}
-		o := s.acquireOpen(f.id)
-		if o == nil {
-			break // it is being closed, which drops its pages
-		}
-		err := o.file.loadAndSave()
-		if s.release(o); err != nil {
-			return fmt.Errorf("save checksums %s: %w", s.fs.Path(s.sums.path(f.id)), err)
-		}
-		if o.file != f {
-			break
-		}
-	}
-	return nil
 }
 
 const (
@@ -94,7 +51,7 @@ type blockAt struct {
 // prefetchEdges has the blocks that a write covers in part read into memory, with their checksums.
 // Apply needs both to compute the new checksum. It never blocks.
 func (v *Volume) prefetchEdges(op *Op) {
-	if !v.objects.freeing.running.Load() {
+	if !v.objects.hasBackground() {
 		return
 	}
 	v.mu.RLock()
@@ -116,38 +73,15 @@ func (v *Volume) prefetchEdges(op *Op) {
 	}
 }
 
-// wasRecentlyUsed reports whether the checksums of the extent at off are in memory. Its data then
-// probably is, too.
-func (s *objects) wasRecentlyUsed(id ObjectID, off uint64) bool {
-	s.mu.Lock()
-	o := s.open[id]
-	s.mu.Unlock()
-	return o != nil && o.file.isLoaded(uint32(off/ExtentBytes))
-}
-
 func (v *Volume) prefetchLoop(ctx context.Context) error {
 	for {
 		select {
 		case b := <-v.prefetches:
-			v.prefetch(b)
+			v.objects.prefetch(b.id, b.off)
 		case <-ctx.Done():
 			return nil
 		}
 	}
-}
-
-// prefetch ignores errors, because Apply repeats the reads. It does not open an object, which
-// could race with the object's removal.
-func (v *Volume) prefetch(at blockAt) {
-	o := v.objects.acquireOpen(at.id)
-	if o == nil {
-		return
-	}
-	defer v.objects.release(o)
-	b := blockBuffers.Get().(*[disk.BlockBytes]byte)
-	defer blockBuffers.Put(b)
-	_ = o.file.block(b, int64(at.off))
-	_, _ = o.file.sum(int64(at.off))
 }
 
 // Overflow returns how many bytes of changes wait in memory, because the disk had no space for them.
@@ -163,4 +97,23 @@ func (v *Volume) Drain(mayWrite bool) error {
 		return v.fail(err)
 	}
 	return nil
+}
+
+// CloseClean closes all objects that nobody uses and that have nothing to sync.
+func (v *Volume) CloseClean() { v.objects.closeClean() }
+
+// CloseIdle closes all objects that nobody uses, and syncs the dirty ones first. It is for a process
+// without free descriptors. Any goroutine may call it, even one that waits for a descriptor in Apply.
+func (v *Volume) CloseIdle() { v.objects.closeIdle() }
+
+// PendingPunchBytes returns the size of the ranges of a file that were discarded, and that the file
+// system has yet to free. A small range counts as 128 KiB.
+func (v *Volume) PendingPunchBytes(id FileID, gen uint32) uint64 {
+	v.mu.RLock()
+	in, e := v.table.find(id, gen)
+	if e == OK {
+		id = in.object()
+	}
+	v.mu.RUnlock()
+	return v.objects.pendingPunchBytes(id)
 }

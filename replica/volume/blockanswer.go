@@ -136,7 +136,6 @@ func (v *Volume) readForPeerOnce(id ObjectID, num uint32, wanted extent.Bitmap, 
 			return c, err
 		}
 	}
-	sums := v.objects.sums
 	for n := wanted.Seek(0, true); n < extent.Blocks; n = wanted.Seek(n+1, true) {
 		block, at := blockOf(buf, n), start+int64(n)*disk.BlockBytes
 		untrusted := c.failed.Has(n) || c.unverified.Has(n) && c.suspect
@@ -149,13 +148,13 @@ func (v *Volume) readForPeerOnce(id ObjectID, num uint32, wanted extent.Bitmap, 
 				c.sums[n] = failingSum(block)
 			}
 		case untrusted && !present.Has(n):
-			return c, sums.badBlock(id, at, lostData)
+			return c, v.objects.badBlock(id, at, lostData)
 		case untrusted && c.sums[n] == 0:
-			return c, sums.badBlock(id, at, lostChecksum)
+			return c, v.objects.badBlock(id, at, lostChecksum)
 		case untrusted:
-			return c, sums.badBlock(id, at, wrongChecksum)
-		case c.unverified.Has(n) && consistent && sums.needsConfirming(id, num):
-			return c, sums.badBlock(id, at, noChecksum)
+			return c, v.objects.badBlock(id, at, wrongChecksum)
+		case c.unverified.Has(n) && consistent && v.objects.needsConfirming(id, num):
+			return c, v.objects.badBlock(id, at, noChecksum)
 		}
 	}
 	return c, nil

@@ -1,8 +1,11 @@
 package volume
 
 import (
+	"bytes"
 	"errors"
+	"fmt"
 	"io/fs"
+	"slices"
 	"sync"
 
 	"trinas/replica/disk"
@@ -124,7 +127,7 @@ const maxTolerated = 4096
 // toleratedExtents are those whose unverified blocks are served, until the next checkpoint.
 type toleratedExtents struct {
 	mu  sync.Mutex
-	set map[blockAt]struct{}
+	set map[extentOf]struct{}
 }
 
 func (t *toleratedExtents) clear() {
@@ -137,20 +140,105 @@ func (t *toleratedExtents) clear() {
 // replica before they are served.
 func (s *sums) needsConfirming(id ObjectID, num uint32) bool {
 	s.tolerated.mu.Lock()
-	_, tolerated := s.tolerated.set[blockAt{id, uint64(num) * ExtentBytes}]
+	_, tolerated := s.tolerated.set[extentOf{id, num}]
 	s.tolerated.mu.Unlock()
 	return !tolerated && s.hasPeers()
 }
 
-// Tolerate lets reads return the unverified blocks of the extent at byte off for a while, because
-// no other replica is available to confirm them. The blocks get no checksums. Those of a suspect
-// object are still refused.
-func (v *Volume) Tolerate(id ObjectID, off uint64) {
-	t := &v.objects.sums.tolerated
+// tolerate lets reads return the unverified blocks of the extent at byte off, until the next checkpoint.
+func (s *objects) tolerate(id ObjectID, off uint64) {
+	t := &s.sums.tolerated
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.set == nil || len(t.set) == maxTolerated {
-		t.set = map[blockAt]struct{}{}
+		t.set = map[extentOf]struct{}{}
 	}
-	t.set[blockAt{id, off - off%ExtentBytes}] = struct{}{}
+	t.set[extentOf{id, uint32(off / ExtentBytes)}] = struct{}{}
+}
+
+// needsConfirming reports whether an extent's unverified blocks must be confirmed before they are served.
+func (s *objects) needsConfirming(id ObjectID, num uint32) bool {
+	return s.sums.needsConfirming(id, num)
+}
+
+// badBlock returns the error for the block at byte off of an object.
+func (s *objects) badBlock(id ObjectID, off int64, cause blockFault) *BadBlock {
+	return s.sums.badBlock(id, off, cause)
+}
+
+// BadBlock is the error of a read that met a block which this replica cannot vouch for. The replica is not broken by it;
+// nothing of what was read is given out. RepairBlock or a Repair entry brings the right bytes.
+type BadBlock struct {
+	File   FileID
+	Offset uint64 // bytes, a multiple of the block size
+	object string
+	cause  blockFault
+}
+
+// blockFault says why a block is bad.
+type blockFault uint8
+
+const (
+	wrongChecksum blockFault = iota
+	lostData                 // the object is missing, or ends before the block
+	lostChecksum             // the block has none, and its object is suspect (lost.go)
+	noChecksum
+)
+
+func (s *sums) badBlock(id ObjectID, off int64, cause blockFault) *BadBlock {
+	return &BadBlock{File: id, Offset: uint64(off - off%disk.BlockBytes), object: s.fs.Path(objectPath(id)), cause: cause}
+}
+
+func (b *BadBlock) Error() string {
+	return fmt.Sprintf("object %s at byte %d %s", b.object, b.Offset, [...]string{
+		wrongChecksum: "is not what was written there: its checksum is wrong",
+		lostData:      "is missing or lacks bytes that were written: somebody changed the volume's directory, or its disk lost data",
+		lostChecksum:  "cannot be checked: the object or its checksum file was removed, cut short or replaced by an older copy",
+		noChecksum:    "has no checksum, and no other replica has confirmed it",
+	}[b.cause])
+}
+
+// Unverified reports that the block only lacks a checksum, and that nothing is known to be damaged.
+func (b *BadBlock) Unverified() bool { return b.cause == noChecksum }
+
+// anySummed reports whether a block in bytes [off, end) of an object has a checksum.
+func (s *objects) anySummed(id ObjectID, off, end uint64) (summed bool, err error) {
+	o, err := s.acquire(id, false)
+	if err != nil {
+		return false, err
+	}
+	defer s.release(o)
+	err = o.file.useBlocks(int64(off), int64(end), func(_ int64, sums []uint32) bool {
+		summed = summed || slices.Max(sums) != 0
+		return false
+	})
+	return summed, err
+}
+
+// allSummed reports whether these blocks of an extent have a checksum.
+func (s *objects) allSummed(id ObjectID, num uint32, which extent.Bitmap) (known bool, err error) {
+	o, err := s.acquire(id, false)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil // removed meanwhile
+	}
+	if err != nil {
+		return false, err
+	}
+	defer s.release(o)
+	known = true
+	err = o.file.use(num, func(sums *[extent.Blocks]uint32) bool {
+		for i, sum := range sums {
+			known = known && (sum != 0 || !which.Has(uint(i)))
+		}
+		return false
+	})
+	return known, err
+}
+
+// blockOf returns block n of an extent's data.
+func blockOf(data []byte, n uint) []byte { return data[n*disk.BlockBytes:][:disk.BlockBytes] }
+
+// zero reports whether p is all zeros. Ordinary data ends it within a few bytes.
+func zero(p []byte) bool {
+	return p[0] == 0 && p[len(p)-1] == 0 && bytes.Equal(p[:len(p)-1], p[1:])
 }

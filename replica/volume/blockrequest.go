@@ -127,8 +127,6 @@ func (r *BlockRequest) readLocal(p *requestPart, buf []byte) {
 	p.offered = p.local.Intersect(p.extent.Bits)
 }
 
-func blockOf(extent []byte, n uint) []byte { return extent[n*disk.BlockBytes:][:disk.BlockBytes] }
-
 // newBlockHash returns a function that appends the hash of a block to b.
 func newBlockHash(key []byte) func(b, block []byte) []byte {
 	c, _ := aes.NewCipher(key) // cannot fail for a key of this length
@@ -253,9 +251,9 @@ func (p *requestPart) store(f *summedFile, data []byte, sent *extent.Bitmap, sum
 		case !allocated:
 			err = f.clearSums(off, off+length)
 		case !sent.Has(n):
-			err = f.write(data[:length], off, func() error { return nil })
+			err = f.keep(data[:length], off)
 		default:
-			err = f.writeFetched(data[:length], off)
+			err = writeFetched(f, data[:length], off)
 		}
 		if err != nil {
 			return err
@@ -270,9 +268,9 @@ func (p *requestPart) store(f *summedFile, data []byte, sent *extent.Bitmap, sum
 }
 
 // writeFetched writes whole blocks that a resync has fetched. p is aligned.
-func (f *summedFile) writeFetched(p []byte, off int64) error {
+func writeFetched(f *summedFile, p []byte, off int64) error {
 	if len(p) >= directBytes {
-		return f.WriteDirect(p, off) // nobody reads this replica now
+		return f.WriteDirect(p, off) // no client reads this replica now
 	}
 	_, err := f.WriteAt(p, off)
 	return err

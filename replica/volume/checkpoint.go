@@ -173,11 +173,15 @@ func (v *Volume) needsRewrite() bool {
 
 // replaceCheckpoint makes a table the checkpoint. The objects must be durable as of its index.
 func (v *Volume) replaceCheckpoint(ctx context.Context, table *FrozenTable) error {
-	sums, last := v.objects.sums, v.saved
+	last := v.saved
 	whole := len(table.missing) == 0 && !table.isLargerThan(v.opt.WholeTableBytes)
 	v.mapMemoryBytes.Store(table.mapMemoryBytes())
-	small := sums.encodeSmall(table.index) // before accompany syncs the names of the files that it lists
-	if err := sums.accompany(ctx, last.index, table.index, small, whole); err != nil {
+	small := v.objects.encodeSmall(table.index) // before beforeCheckpoint syncs the names of the files that it lists
+	var saveSmall func() error
+	if whole { // otherwise the table file holds them
+		saveSmall = func() error { return writeImage(ctx, v.fs, smallPath(table.index), checkpointVersion, small) }
+	}
+	if err := v.objects.beforeCheckpoint(last.index, table.index, saveSmall); err != nil {
 		return v.giveUp(table.index, fmt.Errorf("checksums of checkpoint %d: %w", table.index, err))
 	}
 	next, version, content := savedCheckpoint{}, table.version, []byte(nil)
@@ -202,7 +206,7 @@ func (v *Volume) replaceCheckpoint(ctx context.Context, table *FrozenTable) erro
 	v.checkpointBytes.Add(uint64(len(content)))
 	next.index, next.swept = table.index, true
 	v.saved = next
-	v.noteCheckpointFiles(sums, content)
+	v.noteCheckpointFiles(content)
 	if !last.swept || last.file.generation != next.file.generation {
 		if err := next.file.removeOthers(v.fs); err != nil {
 			return err
@@ -211,7 +215,7 @@ func (v *Volume) replaceCheckpoint(ctx context.Context, table *FrozenTable) erro
 	if table.index == last.index && whole {
 		return nil
 	}
-	return sums.replaced(last.index)
+	return v.objects.afterCheckpoint(last.index)
 }
 
 // writeRecord makes a table durable in a table file, either as a record of changes or as the first

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 
 	"trinas/replica/disk"
@@ -86,7 +85,7 @@ func writeChunks(ctx context.Context, file disk.File, version uint32, image []by
 	for off := int64(0); ; buf = buf[:0] {
 		for len(image) > 0 && len(buf) < writeBytes {
 			n := min(len(image), chunkBytes)
-			crc = crcOf(crc, image[:n])
+			crc = wire.CRC(crc, image[:n])
 			buf = wire.AppendU32(append(buf, image[:n]...), crc)
 			image = image[n:]
 		}
@@ -106,15 +105,9 @@ func appendHead(b []byte, version uint32, imageLen int) ([]byte, uint32) {
 	b = wire.AppendU32(b, chunkBytes)
 	b = wire.AppendU64(b, uint64(imageLen))
 	b = wire.AppendU32(b, 0)
-	crc := crcOf(0, b)
+	crc := wire.CRC(0, b)
 	return wire.AppendU32(b, crc), crc
 }
-
-func crcOf(crc uint32, p []byte) uint32 {
-	return crc32.Update(crc, castagnoli, p)
-}
-
-var castagnoli = crc32.MakeTable(crc32.Castagnoli) // a table, never written to
 
 // damage says what is wrong with a checkpoint file, and where.
 type damage struct {
@@ -159,7 +152,7 @@ func joinChunks(b []byte) ([]byte, error) {
 	if len(b) < headBytes || string(b[:8]) != checkpointMagic {
 		return nil, &damage{offset: 0, reason: "this is not a checkpoint, or it is truncated"}
 	}
-	if binary.LittleEndian.Uint32(b[headBytes-4:]) != crcOf(0, b[:headBytes-4]) {
+	if binary.LittleEndian.Uint32(b[headBytes-4:]) != wire.CRC(0, b[:headBytes-4]) {
 		return nil, &damage{offset: 0, reason: "the header's checksum is wrong"}
 	}
 	version := binary.LittleEndian.Uint32(b[8:])
@@ -179,7 +172,7 @@ func joinChunks(b []byte) ([]byte, error) {
 		if len(rest) < n+4 {
 			return nil, &damage{offset: off, reason: "it is cut short"}
 		}
-		if crc = crcOf(crc, rest[:n]); crc != binary.LittleEndian.Uint32(rest[n:]) {
+		if crc = wire.CRC(crc, rest[:n]); crc != binary.LittleEndian.Uint32(rest[n:]) {
 			return nil, &damage{offset: off, reason: fmt.Sprintf("the checksum of the next %d bytes is wrong", n)}
 		}
 		image = append(image, rest[:n]...) // moves left, over checksums that are done with

@@ -201,7 +201,7 @@ func crashRun(t *testing.T, seed uint64, layers map[Kind]int) (known int) {
 			}
 			continue
 		}
-		v.objects.freeing.running.Store(play.spread)
+		v.objects.setBackground(play.spread)
 		index, _ := v.Applied()
 		if index < saved {
 			t.Fatalf("opened at %d, though entries up to %d were said to be saved", index, saved)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
 )
 
@@ -115,24 +114,7 @@ func (v *Volume) takeDeposit(e Entry, op *Op) (*IndirectWrite, error) {
 
 // sumDeposit is writeObject of bytes that are there. It does not look at them: at a replay they may be newer, or gone.
 func (v *Volume) sumDeposit(d *IndirectWrite) error {
-	o, err := v.objects.acquire(d.object, true)
-	if err != nil {
-		return err
-	}
-	defer v.objects.release(o)
-	if !o.file.own.Load() {
-		if err := o.file.outgrow(); err != nil {
-			return err
-		}
-	}
-	err = o.file.useBlocks(int64(d.off), int64(d.end), func(at int64, sums []uint32) bool {
-		for i := range sums {
-			sums[i] = d.indirectRecord.sum((uint64(at)-d.off)/disk.BlockBytes + uint64(i))
-		}
-		return true
-	})
-	v.objects.wrote(o, d.off, 0)
-	return errors.Join(err, v.objects.sums.bound(), v.objects.settle())
+	return v.objects.adoptSums(d.object, d.off, d.end, func(block uint64) uint32 { return d.indirectRecord.sum(block) })
 }
 
 // hide takes out of p, which was read from an object at off while Apply was kept out, what is deposited and not applied.

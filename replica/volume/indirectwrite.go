@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/wire"
 )
 
 // IndirectWrite is a write whose bytes go to their object before its entry goes to the log (plan.go).
@@ -106,22 +107,22 @@ func (d *IndirectWrite) writeTo(w *runWriter) (indirectRecord, error) {
 	at := len(d.entry) - int(d.Bytes())
 	head, data := d.entry[:at], d.entry[at:]
 	r := newReceipt(d.object, head, len(data))
-	crc, done := crcOf(0, head), uint64(0)
+	crc, done := wire.CRC(0, head), uint64(0)
 	for _, p := range d.pieces {
 		to, err := w.room(p)
 		if err != nil {
 			return nil, err
 		}
-		crc = crcOf(crc, data[done:p.off-d.off])
+		crc = wire.CRC(crc, data[done:p.off-d.off])
 		for done = p.off - d.off; len(to) > 0; done, to = done+disk.BlockBytes, to[disk.BlockBytes:] {
 			block := data[done:][:disk.BlockBytes]
 			copy(to, block)
-			sum := crcOf(0, block)
+			sum := wire.CRC(0, block)
 			r.setSum(done/disk.BlockBytes, max(sum, 1))
 			crc = crcJoin(crc, sum)
 		}
 	}
-	d.crc = crcOf(crc, data[done:])
+	d.crc = wire.CRC(crc, data[done:])
 	return r, nil
 }
 
@@ -136,7 +137,7 @@ func crcJoin(before, block uint32) uint32 {
 // blockShift is what a block makes of each bit of the CRC before it.
 var blockShift = sync.OnceValue(func() (shift [32]uint32) {
 	for bit := range shift {
-		shift[bit] = crcOf(1<<bit, zeroBlock[:]) ^ crcOf(0, zeroBlock[:])
+		shift[bit] = wire.CRC(1<<bit, zeroBlock[:]) ^ wire.CRC(0, zeroBlock[:])
 	}
 	return shift
 })
@@ -167,18 +168,4 @@ func (w *runWriter) flush() (err error) {
 	}
 	w.buf = w.buf[:0]
 	return err
-}
-
-// anySummed reports whether a block in bytes [off, end) of an object has a checksum.
-func (s *objects) anySummed(id ObjectID, off, end uint64) (summed bool, err error) {
-	o, err := s.acquire(id, false)
-	if err != nil {
-		return false, err
-	}
-	defer s.release(o)
-	err = o.file.useBlocks(int64(off), int64(end), func(_ int64, sums []uint32) bool {
-		summed = summed || slices.Max(sums) != 0
-		return false
-	})
-	return summed, err
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/wire"
 	"trinas/test/need"
 	"trinas/test/seeds"
 )
@@ -98,7 +99,7 @@ func (d *depositor) log(from uint64, ops ...Op) (receipts int) {
 	}
 	for _, p := range planned {
 		if r, crc := p.Receipt(); r != nil {
-			if crc != crcOf(0, d.whole[p.Index()]) {
+			if crc != wire.CRC(0, d.whole[p.Index()]) {
 				d.t.Fatalf("the checksum of entry %d is wrong", p.Index())
 			}
 			d.logged[p.Index()] = r

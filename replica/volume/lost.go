@@ -1,12 +1,10 @@
 package volume
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
-	"slices"
 	"sync"
 
 	"trinas/replica/disk"
@@ -174,79 +172,53 @@ func (f *summedFile) beforeGrowth(end int64) error {
 	return nil
 }
 
-// holdsData reports whether an object must have a block that starts in bytes [from, to). It need
-// not have those that a resync has yet to fetch. Called with applyMu or mu held.
-func (v *Volume) holdsData(id ObjectID, from, to uint64) bool {
-	x := v.table.object(id)
-	for block := extent.BlocksOf(from); x != nil; {
-		first, end := x.NextBefore(block, extent.BlocksOf(to))
-		if first == end {
-			break
-		}
-		if !v.missing.has(id, uint32(first/extent.Blocks)) {
-			return true
-		}
-		block = (first/extent.Blocks + 1) * extent.Blocks
-	}
-	return false
-}
-
-// NoteLoss records that an object is lost or cut short, if it is. It is for the caller of a read
-// that has failed with a BadBlock. An error means that this replica is broken.
-func (v *Volume) NoteLoss(id ObjectID) error {
-	v.applyMu.Lock()
-	defer v.applyMu.Unlock()
-	if err := v.broken(); err != nil || !v.Consistent() {
-		return err
-	}
-	if err := v.noteLoss(id); err != nil {
-		return v.fail(fmt.Errorf("check the length of object %s: %w", v.fs.Path(objectPath(id)), err))
-	}
-	return nil
-}
-
-// noteLoss is NoteLoss with applyMu held.
-func (v *Volume) noteLoss(id ObjectID) error {
+// noteLoss records a loss if an object is missing, or ends before blocks that the table has. The caller
+// must keep changes out.
+func (s *objects) noteLoss(id ObjectID) error {
 	size := int64(0)
-	o, err := v.objects.acquire(id, false)
+	o, err := s.acquire(id, false)
 	if err == nil {
 		size, err = o.file.Size()
-		v.objects.release(o)
+		s.release(o)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if !v.holdsData(id, uint64(size), MaxFileBytes) {
+	if !s.sums.holdsData(id, uint64(size), extent.MaxObjectBytes) {
 		return nil
 	}
-	return v.objects.sums.lost.record(id, extent.BlocksOf(uint64(size)))
+	return s.recordLoss(id, extent.BlocksOf(uint64(size)))
 }
 
-// LostObject is an object that has lost data or checksums on this replica, and needs a repair.
-type LostObject struct {
-	ID     ObjectID
-	Offset uint64 // bytes; nothing before it is known to be lost
+// recordLoss makes an object suspect from a block on.
+func (s *objects) recordLoss(id ObjectID, first uint64) error { return s.sums.lost.record(id, first) }
+
+// suspects reports whether the block at byte off of an object may have been lost.
+func (s *objects) suspects(id ObjectID, off int64) bool { return s.sums.lost.suspects(id, off) }
+
+// suspectOffsets returns the byte from which each suspect object is suspect.
+func (s *objects) suspectOffsets() map[ObjectID]uint64 {
+	offsets := map[ObjectID]uint64{}
+	for id, found := range s.sums.lost.all() {
+		offsets[id] = found.first * disk.BlockBytes
+	}
+	return offsets
 }
 
-// LostObjects returns the objects that need a repair, sorted by ID. It returns none while the
-// replica is not consistent, because a later entry may yet explain what seems to be lost.
-func (v *Volume) LostObjects() (lost []LostObject) {
-	v.mu.RLock()
-	defer v.mu.RUnlock()
-	for id, found := range v.objects.sums.lost.all() {
-		if v.consistent() && v.table.object(id) != nil {
-			lost = append(lost, LostObject{id, found.first * disk.BlockBytes})
+// forgetLoss durably removes an object's record if it concerns only bytes from off on.
+func (s *objects) forgetLoss(id ObjectID, off uint64) error {
+	return s.sums.lost.forget(id, off/disk.BlockBytes)
+}
+
+// eachLossRecord calls check with the path of each record that should exist, and a function that writes
+// it again.
+func (s *objects) eachLossRecord(check func(path string, rewrite func() error)) {
+	l := s.sums.lost
+	l.gate <- struct{}{}
+	defer func() { <-l.gate }()
+	for id, known := range l.all() {
+		if known.saved { // otherwise the next checkpoint writes it
+			check(lostPath(id, known.first), func() error { return l.save(id, known.first) })
 		}
 	}
-	slices.SortFunc(lost, func(a, b LostObject) int { return cmp.Compare(a.ID, b.ID) })
-	return lost
-}
-
-// ForgetLoss removes an object from LostObjects, after all its extents from the offset on were
-// repaired or confirmed. An error means that this replica is broken.
-func (v *Volume) ForgetLoss(o LostObject) error {
-	if err := v.objects.sums.lost.forget(o.ID, o.Offset/disk.BlockBytes); err != nil {
-		return v.fail(fmt.Errorf("remove the record of object %d from %s: %w", o.ID, v.fs.Path(lostDir), err))
-	}
-	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"testing"
 
 	"trinas/replica/disk"
@@ -57,7 +58,7 @@ func (r *lossRig) restart() {
 }
 
 func (r *lossRig) paths() (object, sums string) {
-	return objectPath(r.file.File), r.v.objects.sums.path(r.file.File)
+	return objectPath(r.file.File), r.v.objects.sumsPath(r.file.File)
 }
 
 // replace durably gives a file other content, behind the volume. nil removes it.
@@ -65,7 +66,7 @@ func (r *lossRig) replace(path string, content []byte) {
 	r.t.Helper()
 	fsys := r.mem.FS()
 	if content == nil {
-		must(r.t, errors.Join(fsys.Remove(path), fsys.SyncDir(objectDir(r.file.File)), fsys.SyncDir(r.v.objects.sums.dir())))
+		must(r.t, errors.Join(fsys.Remove(path), fsys.SyncDir(objectDir(r.file.File)), fsys.SyncDir(filepath.Dir(r.v.objects.sumsPath(r.file.File)))))
 		return
 	}
 	file, err := fsys.Open(path, disk.ReadWrite)

@@ -2,9 +2,7 @@ package volume
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
@@ -162,22 +160,9 @@ func (v *Volume) forgetMissing() error {
 // coverAllocated makes an object reach past its last allocated block, so that reads do not take it
 // for truncated. Called with applyMu held.
 func (v *Volume) coverAllocated(id ObjectID) error {
-	x, end := v.table.object(id), uint64(0)
+	x := v.table.object(id)
 	if x == nil || x.Blocks == 0 {
 		return nil
 	}
-	for i := len(x.Leaves) - 1; end == 0; i-- {
-		for e := range x.InUse(x.Leaves[i].Key*extent.LeafExtents, extent.MaxCount) {
-			end = e.Offset() + uint64(lastBlock(e.Bits))*disk.BlockBytes
-		}
-	}
-	return v.objects.change(id, 0, 0, true, func(f *summedFile) error {
-		if n, err := f.ReadAt(make([]byte, 1), int64(end-1)); n > 0 || !errors.Is(err, io.EOF) {
-			return err
-		}
-		if err := f.beforeGrowth(int64(end)); err != nil {
-			return err
-		}
-		return f.File.Truncate(int64(end))
-	})
+	return v.objects.change(id, 0, 0, true, func(f *summedFile) error { return f.cover(int64(x.End())) })
 }

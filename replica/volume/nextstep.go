@@ -2,7 +2,6 @@ package volume
 
 import (
 	"errors"
-	"io/fs"
 	"maps"
 
 	"trinas/replica/disk"
@@ -234,7 +233,7 @@ func (v *Volume) moveStep(id ObjectID, num uint32) (op *Op, err error) {
 	if op == nil || e.Blocks == 0 {
 		return op, nil
 	}
-	if known, err := v.objects.known(id, e.Num, e.Bits); err != nil {
+	if known, err := v.objects.allSummed(id, e.Num, e.Bits); err != nil {
 		return nil, v.failRead(err)
 	} else if !known {
 		return nil, ErrUnverified
@@ -246,26 +245,6 @@ func (v *Volume) moveStep(id ObjectID, num uint32) (op *Op, err error) {
 // with zeros also exists in ext.
 func (l *layer) firstToMove(num uint32) uint32 {
 	return min(l.ext.FirstInUse(num), l.zeros.FirstInUse(num))
-}
-
-// known reports whether these blocks of an extent have a checksum.
-func (s *objects) known(id ObjectID, num uint32, which extent.Bitmap) (known bool, err error) {
-	o, err := s.acquire(id, false)
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil // removed meanwhile
-	}
-	if err != nil {
-		return false, err
-	}
-	defer s.release(o)
-	known = true
-	err = o.file.use(num, func(sums *[extent.Blocks]uint32) bool {
-		for i, sum := range sums {
-			known = known && (sum != 0 || !which.Has(uint(i)))
-		}
-		return false
-	})
-	return known, err
 }
 
 // splitMerge gives the blocks that a Merge has, and their bytes.

@@ -37,7 +37,7 @@ func (v *Volume) readNote() {
 	if errors.Is(err, fs.ErrNotExist) {
 		return
 	}
-	if err == nil && (len(b) < 4 || crcOf(0, b[4:]) != binary.LittleEndian.Uint32(b)) {
+	if err == nil && (len(b) < 4 || wire.CRC(0, b[4:]) != binary.LittleEndian.Uint32(b)) {
 		err = &damage{reason: "its checksum is wrong"}
 	}
 	if err != nil {
@@ -61,7 +61,7 @@ func (v *Volume) saveNote() error {
 	if err != nil {
 		return err
 	}
-	content := append(wire.AppendU32(nil, crcOf(0, n.data)), n.data...)
+	content := append(wire.AppendU32(nil, wire.CRC(0, n.data)), n.data...)
 	_, err = file.WriteAt(content, 0)
 	if err == nil {
 		err = file.Truncate(int64(4 + len(n.data)))

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 	"trinas/replica/volume/internal/overflow"
 )
 
@@ -71,12 +72,42 @@ type object struct {
 
 func (o *object) isDirty() bool { return o.since || o.captured }
 
-// newObjects takes the objects as an earlier run has left them. It may have been killed after it had made or removed
-// some, without a crash of the machine: the names are there, and not known to be durable. So the first capture takes
-// all directories.
-func newObjects(fsys disk.FS, opt Options, sums *sums) (*objects, error) {
+// objectsConfig holds what a store needs from its volume.
+type objectsConfig struct {
+	FS       disk.FS // the volume's directory
+	Overflow *overflow.Buffer
+	Opened   *OpenObjectLimit // shared by all volumes of the node
+
+	MaxClean, MaxDirty int // open objects
+	SumPages           int // extents whose checksums are kept in memory
+
+	DropSynced func() bool // whether synced data may leave the page cache
+	HasPeers   func() bool // whether another replica could confirm a block
+	Consistent func() bool // false while objects may be newer than their checksums
+	// BlocksOf returns the block map of an object, or nil if the table has no such object.
+	BlocksOf func(ObjectID) *extent.Map
+	// HoldsData reports whether an object must have a block that starts in bytes [from, to).
+	HoldsData func(id ObjectID, from, to uint64) bool
+}
+
+// savedSums describes the checkpoint that a volume was read from.
+type savedSums struct {
+	Index       uint64
+	Small       []byte // the result of encodeSmall, or nil if it is lost
+	InTableFile bool   // Small was read from the table file, and so belongs to this checkpoint
+}
+
+// openObjects opens the objects as an earlier run has left them. That run may have been killed after
+// it created or removed some. Their names are then visible, but not known to be durable, so the first
+// capture takes all directories.
+func openObjects(c objectsConfig, saved savedSums) (*objects, error) {
+	fsys := c.FS
+	lost, err := openLosses(fsys)
+	if err != nil {
+		return nil, err
+	}
 	s := &objects{
-		fs: fsys, sums: sums, maxClean: opt.OpenObjects, maxDirty: opt.DirtyObjects, dropSynced: opt.DropSynced, opened: opt.Opened,
+		fs: fsys, sums: openSums(c, saved, lost), maxClean: c.MaxClean, maxDirty: c.MaxDirty, dropSynced: c.DropSynced, opened: c.Opened,
 		open:        make(map[FileID]*object),
 		changedDirs: make(map[string]struct{}),
 		flushDirs:   make(map[string]struct{}),
@@ -462,3 +493,13 @@ func sortedKeys[K cmp.Ordered, V any](m map[K]V) []K {
 	slices.Sort(keys)
 	return keys
 }
+
+// isOpen reports whether an object is open, as one is that was just cut: then it is there.
+func (s *objects) isOpen(id FileID) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.open[id] != nil
+}
+
+// setLayers sets the number of layers in the volume. As many more clean objects stay open.
+func (s *objects) setLayers(n int) { s.layers.Store(int64(n)) }

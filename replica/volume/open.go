@@ -52,14 +52,19 @@ func (v *Volume) finishOpen(image []byte) (_ *Volume, err error) {
 	v.claims = claims{gate: make(chan struct{}, 1), until: map[writeIntent]uint64{}}
 	v.overflow = overflow.New(fsys, opt.OverflowBytes)
 	v.readNote()
-	lost, err := openLosses(fsys)
-	if err == nil {
-		v.objects, err = newObjects(fsys, opt, openSums(v, lost))
+	saved := savedSums{Index: v.applied, InTableFile: v.saved.table != nil}
+	if saved.InTableFile {
+		saved.Small = v.saved.table.smallSums
+	} else {
+		saved.Small, _, _ = readImage(fsys, smallPath(v.applied)) // without it, those checksums are unknown
 	}
+	v.objects, err = openObjects(objectsConfig{FS: fsys, Overflow: v.overflow, Opened: opt.Opened,
+		MaxClean: opt.OpenObjects, MaxDirty: opt.DirtyObjects, SumPages: opt.SummedExtents,
+		DropSynced: opt.DropSynced, HasPeers: opt.HasPeers, Consistent: v.Consistent, BlocksOf: v.table.object, HoldsData: v.holdsData}, saved)
 	if err != nil {
 		return nil, fmt.Errorf("open volume: list objects below %s: %w", fsys.Path("."), err)
 	}
-	v.noteCheckpointFiles(v.objects.sums, image)
+	v.noteCheckpointFiles(image)
 	unfinished, _ := v.Unfinished() // callers that need the answer check again, and get the error
 	v.resyncMarked.Store(unfinished)
 	return v, nil

@@ -25,13 +25,6 @@ func (o *OpenObjectLimit) tooMany() bool { return o.now.Load() > o.most }
 // Crowded reports whether there are half as many as may be: time to close those of volumes at rest (CloseClean).
 func (o *OpenObjectLimit) Crowded() bool { return o.now.Load() > o.most/2 }
 
-// CloseClean closes all objects that nobody uses and that have nothing to sync.
-func (v *Volume) CloseClean() { v.objects.closeClean() }
-
-// CloseIdle closes all objects that nobody uses, after a sync of those that are dirty. For when there is no descriptor left: from any
-// goroutine, also one that waits for a descriptor in the middle of an Apply.
-func (v *Volume) CloseIdle() { v.objects.closeIdle() }
-
 func (s *objects) closeClean() {
 	s.mu.Lock()
 	var idle []io.Closer
@@ -92,3 +85,6 @@ func (s *objects) closeSynced(o *object) {
 		s.forget(o)
 	}
 }
+
+// count returns the number of open objects.
+func (o *OpenObjectLimit) count() int64 { return o.now.Load() }

@@ -216,19 +216,12 @@ func (s *objects) deferPunch(f *summedFile, r Run) {
 	s.freeing.addObject(f.id)
 }
 
-// PendingPunchBytes returns the size of the ranges of a file that were discarded, and that the file
-// system has yet to free. A small range counts as 128 KiB.
-func (v *Volume) PendingPunchBytes(id FileID, gen uint32) uint64 {
-	v.mu.RLock()
-	in, e := v.table.find(id, gen)
-	if e == OK {
-		id = in.object()
-	}
-	v.mu.RUnlock()
-	o := v.objects.acquireOpen(id)
+// pendingPunchBytes returns the size of an object's pending punches.
+func (s *objects) pendingPunchBytes(id ObjectID) uint64 {
+	o := s.acquireOpen(id)
 	if o == nil {
 		return 0
 	}
-	defer v.objects.release(o)
+	defer s.release(o)
 	return o.file.punches.bytes()
 }

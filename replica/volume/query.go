@@ -275,7 +275,7 @@ func (v *Volume) readOnce(op *Op, r *Result, keepLock bool) (again bool, err err
 	case again:
 		return true, nil
 	case damaged:
-		return false, v.objects.sums.badBlock(in.id, int64(first*disk.BlockBytes), lostData)
+		return false, v.objects.badBlock(in.id, int64(first*disk.BlockBytes), lostData)
 	}
 	if suspect != nil {
 		v.opt.Rescue(suspect)

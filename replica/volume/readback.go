@@ -12,6 +12,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/internal/readback"
+	"trinas/replica/volume/internal/wire"
 )
 
 // This file reads back the files that Open needs, and rewrites damaged ones from memory. Objects
@@ -32,7 +33,7 @@ type imageSum struct {
 
 func sumOfImage(image []byte) imageSum {
 	chunks := (len(image) + chunkBytes - 1) / chunkBytes
-	return imageSum{fileBytes: int64(headBytes + len(image) + 4*chunks), crc: crcOf(0, image)}
+	return imageSum{fileBytes: int64(headBytes + len(image) + 4*chunks), crc: wire.CRC(0, image)}
 }
 
 func (s imageSum) compare(fsys disk.FS, name string) error {
@@ -59,24 +60,18 @@ type checkpointFiles struct {
 
 // noteCheckpointFiles records the files of v.saved, just after they were written or loaded. image
 // is the content of the checkpoint file. A checksum file that cannot be read now is not recorded.
-func (v *Volume) noteCheckpointFiles(s *sums, image []byte) {
+func (v *Volume) noteCheckpointFiles(image []byte) {
 	files := checkpointFiles{checkpoint: sumOfImage(image)}
 	if v.saved.table == nil {
 		if b, _, err := readImage(v.fs, smallPath(v.saved.index)); err == nil {
 			files.smallSums = sumOfImage(b)
 		}
 	}
-	if s.any.Load() {
+	if v.objects.hasSumFiles() {
 		b, err := disk.ReadFile(v.fs, sumsMark)
-		files.hasSumsMark = err == nil && markCovers(b, s.epoch, v.saved.index)
+		files.hasSumsMark = err == nil && v.objects.markCovers(b, v.saved.index)
 	}
 	v.saved.files = files
-}
-
-// markCovers reports whether b, the content of sumsMark, assigns an epoch to the checkpoint at index.
-func markCovers(b []byte, epoch, index uint64) bool {
-	mark := decodeCheckpointMark(b)
-	return mark.names(index) && mark.epoch == epoch
 }
 
 // canAppendToTable reports whether the table file is complete, as far as is known without reading it.
@@ -209,7 +204,7 @@ func (v *Volume) checkCheckpointFiles(repair bool) (found []readback.Damage) {
 	check(smallPath(v.saved.index), files.smallSums.compare(v.fs, smallPath(v.saved.index)))
 	if files.hasSumsMark {
 		b, err := readback.ReadFile(v.fs, sumsMark, sumsMarkBytes)
-		if err == nil && !markCovers(b, v.objects.sums.epoch, v.saved.index) {
+		if err == nil && !v.objects.markCovers(b, v.saved.index) {
 			err = readback.ErrDiffers
 		}
 		check(sumsMark, err)
@@ -269,16 +264,9 @@ func (v *Volume) checkClaims(repair bool) (found []readback.Damage) {
 
 // checkLosses checks that every suspect object still has its record (losses).
 func (v *Volume) checkLosses(repair bool) (found []readback.Damage) {
-	l := v.objects.sums.lost
-	l.gate <- struct{}{}
-	defer func() { <-l.gate }()
-	for id, known := range l.all() {
-		if !known.saved {
-			continue // the next checkpoint writes it
-		}
-		name := lostPath(id, known.first)
+	v.objects.eachLossRecord(func(name string, rewrite func() error) {
 		_, err := v.fs.Stat(name)
-		found = append(found, v.checked(name, err, repair, func() error { return l.save(id, known.first) })...)
-	}
+		found = append(found, v.checked(name, err, repair, rewrite)...)
+	})
 	return found
 }

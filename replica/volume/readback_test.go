@@ -158,8 +158,8 @@ func TestReadBack_Markers(t *testing.T) {
 	end, err := r.v.BeginResync(t.Context())
 	defer end()
 	must(t, errors.Join(err, r.v.claim(&IndirectWrite{object: r.large.File, footprint: footprint{end: 1, index: r.index + 1}})))
-	must(t, r.v.objects.sums.lost.record(r.large.File, 3))
-	loss := lostDir + "/" + fmt.Sprintf(lostName, uint64(r.large.File), 3)
+	must(t, r.v.objects.recordLoss(r.large.File, 3))
+	loss := lostPath(r.large.File, 3)
 	for _, name := range []string{resyncMark, loss, writeIntent{object: r.large.File}.path()} {
 		r.mustBeIntact()
 		damagetest.Remove.Apply(t, r.mem.FS(), name, nil)

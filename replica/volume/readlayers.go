@@ -102,7 +102,7 @@ func (v *Volume) readParts(parts []part, p []byte, check bool) (lacks *part, err
 
 // lacking returns the error for a part that its object does not reach to the end of.
 func (v *Volume) lacking(p *part) error {
-	return v.objects.sums.badBlock(p.id, int64(p.end-1), lostData)
+	return v.objects.badBlock(p.id, int64(p.end-1), lostData)
 }
 
 // lostBlocks reports whether one of the parts' objects has lost some since the parts were found. Called with mu held.

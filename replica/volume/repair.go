@@ -8,40 +8,6 @@ import (
 	"trinas/replica/volume/internal/extent"
 )
 
-// BadBlock is the error of a read that met a block which this replica cannot vouch for. The replica is not broken by it;
-// nothing of what was read is given out. RepairBlock or a Repair entry brings the right bytes.
-type BadBlock struct {
-	File   FileID
-	Offset uint64 // bytes, a multiple of the block size
-	object string
-	cause  blockFault
-}
-
-type blockFault uint8
-
-const (
-	wrongChecksum blockFault = iota
-	lostData                 // the object is missing, or ends before the block
-	lostChecksum             // the block has none, and its object is suspect (lost.go)
-	noChecksum
-)
-
-func (s *sums) badBlock(id ObjectID, off int64, cause blockFault) *BadBlock {
-	return &BadBlock{File: id, Offset: uint64(off - off%disk.BlockBytes), object: s.fs.Path(objectPath(id)), cause: cause}
-}
-
-func (b *BadBlock) Error() string {
-	return fmt.Sprintf("object %s at byte %d %s", b.object, b.Offset, [...]string{
-		wrongChecksum: "is not what was written there: its checksum is wrong",
-		lostData:      "is missing or lacks bytes that were written: somebody changed the volume's directory, or its disk lost data",
-		lostChecksum:  "cannot be checked: the object or its checksum file was removed, cut short or replaced by an older copy",
-		noChecksum:    "has no checksum, and no other replica has confirmed it",
-	}[b.cause])
-}
-
-// Unverified reports that the block only lacks a checksum, and that nothing is known to be damaged.
-func (b *BadBlock) Unverified() bool { return b.cause == noChecksum }
-
 func isBad(err error) bool {
 	_, bad := errors.AsType[*BadBlock](err)
 	return bad
@@ -74,7 +40,7 @@ func (v *Volume) repairByChecksum(id ObjectID, e extent.Extent, other []byte) (l
 	if e.Blocks == 0 {
 		return 0, nil
 	}
-	if err := errors.Join(v.objects.reopenLost(id), v.noteLoss(id)); err != nil {
+	if err := errors.Join(v.objects.reopenLost(id), v.objects.noteLoss(id)); err != nil {
 		return 0, err
 	}
 	o, err := v.objects.acquire(id, true)
@@ -133,21 +99,7 @@ func (v *Volume) Confirm(index uint64, id ObjectID, off uint64) (bool, error) {
 		return false, nil
 	}
 	v.comparison.leave(id, off, off+ExtentBytes)
-	err := v.objects.change(id, off, 0, false, func(f *summedFile) error {
-		if off+uint64(lastBlock(e.Bits))*disk.BlockBytes > smallBytes && !f.own.Load() {
-			if err := f.outgrow(); err != nil {
-				return err
-			}
-		}
-		return errors.Join(f.use(e.Num, func(sums *[extent.Blocks]uint32) bool {
-			for n := range sums {
-				if sums[n] == 0 && e.Bits.Has(uint(n)) {
-					sums[n] = read[n]
-				}
-			}
-			return true
-		}), f.of.bound())
-	})
+	err := v.objects.change(id, off, 0, false, func(f *summedFile) error { return f.confirm(&e, read) })
 	if err != nil {
 		return false, v.fail(fmt.Errorf("note checksums of object %s: %w", v.fs.Path(objectPath(id)), err))
 	}

@@ -121,7 +121,7 @@ func (v *Volume) inspect(p part, found *Inspection) error {
 			return err
 		}
 		run := Run{max(at, p.off), min(at+disk.BlockBytes, p.end)}
-		unknown := sum == 0 && !v.objects.sums.lost.suspects(p.id, int64(at))
+		unknown := sum == 0 && !v.objects.suspects(p.id, int64(at))
 		switch {
 		case sum == sumOf(block), unknown && !zero(block):
 		case unknown:

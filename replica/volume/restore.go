@@ -108,7 +108,7 @@ func (r *restoring) run(ctx context.Context, id ObjectID, off, n uint64) error {
 		return err
 	}
 	if err := r.change(id, off, n, true, func(f *summedFile) error {
-		if err := f.writeFetched(p, int64(off)); err != nil {
+		if err := writeFetched(f, p, int64(off)); err != nil {
 			return err
 		}
 		f.setSums(uint32(off/ExtentBytes), uint(off%ExtentBytes/disk.BlockBytes), assumedSums(p))

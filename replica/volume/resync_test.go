@@ -55,7 +55,7 @@ func (r *resyncRig) reopen() {
 	must(r.t, r.mem.FS().SyncDir("."))
 	v, err := Open(r.mem.FS(), Options{OpenObjects: 3, DirtyObjects: 3, SummedExtents: 4})
 	must(r.t, err)
-	v.objects.freeing.running.Store(true)
+	v.objects.setBackground(true)
 	r.away = v
 }
 

@@ -161,7 +161,7 @@ func TestOpened(t *testing.T) {
 	for i := range 20 {
 		for _, r := range rigs {
 			r.write(r.file(fmt.Sprint(i)), 0, []byte{1})
-			if n := opened.now.Load(); n > 10+int64(len(rigs)) {
+			if n := opened.count(); n > 10+int64(len(rigs)) {
 				t.Fatalf("%d objects are open", n)
 			}
 		}
@@ -172,7 +172,7 @@ func TestOpened(t *testing.T) {
 	for _, r := range rigs {
 		r.v.CloseIdle()
 	}
-	if n := opened.now.Load(); n != 0 || opened.Crowded() {
+	if n := opened.count(); n != 0 || opened.Crowded() {
 		t.Errorf("%d objects are open, and nobody uses any", n)
 	}
 }

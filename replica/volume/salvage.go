@@ -54,8 +54,7 @@ type SalvageReport struct {
 //	no intact table                                     the names that can be decoded, likewise
 func Salvage(fsys disk.FS, opt SalvageOptions) (*Volume, *SalvageReport, error) {
 	s := &salvager{fs: fsys, opt: opt}
-	mark := readCheckpointMark(fsys)
-	s.report.KnownApplied = mark.next
+	s.report.KnownApplied = newestCheckpoint(fsys)
 	v, err := s.recoverTable()
 	if err == nil {
 		v, err = v.finishOpen(nil)
@@ -63,10 +62,7 @@ func Salvage(fsys disk.FS, opt SalvageOptions) (*Volume, *SalvageReport, error) 
 	if err != nil {
 		return nil, nil, fmt.Errorf("salvage %s: %w", fsys.Path("."), err)
 	}
-	if mark.next != 0 { // the checksums describe the objects, however old the table is
-		v.objects.sums.epoch = mark.epoch
-		v.objects.sums.any.Store(true)
-	}
+	v.objects.useNewestSums()
 	return v, &s.report, nil
 }
 

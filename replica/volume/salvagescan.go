@@ -76,7 +76,7 @@ func uncheckedFirstRecord(b []byte) []byte {
 	record, crc := b[:0], uint32(0)
 	for len(b) >= 8 {
 		n := binary.LittleEndian.Uint32(b)
-		if n == 0 && crcOf(crc, b[:4]) == binary.LittleEndian.Uint32(b[4:]) {
+		if n == 0 && wire.CRC(crc, b[:4]) == binary.LittleEndian.Uint32(b[4:]) {
 			break
 		}
 		if n == 0 || n > frameBytes {

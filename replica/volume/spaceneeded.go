@@ -48,10 +48,3 @@ func (v *Volume) exists(op *Op) bool {
 	dir, e := v.table.find(op.File, op.Gen)
 	return e == OK && dir.typ == Directory && dir.dir.lookup(op.Name) != 0
 }
-
-// isOpen reports whether an object is open, as one is that was just cut: then it is there.
-func (s *objects) isOpen(id FileID) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.open[id] != nil
-}

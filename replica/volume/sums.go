@@ -13,6 +13,7 @@ import (
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
 	"trinas/replica/volume/internal/overflow"
+	"trinas/replica/volume/internal/wire"
 )
 
 // Each block of an object has a checksum, so that bytes which its disk has changed are never answered (DESIGN.md,
@@ -415,9 +416,9 @@ var zeroBlock [disk.BlockBytes]byte
 
 // sumOf is a block's checksum; one that ends early has zeros behind it.
 func sumOf(block []byte) uint32 {
-	crc := crcOf(0, block)
+	crc := wire.CRC(0, block)
 	if len(block) < disk.BlockBytes {
-		crc = crcOf(crc, zeroBlock[len(block):])
+		crc = wire.CRC(crc, zeroBlock[len(block):])
 	}
 	return max(crc, 1)
 }
@@ -433,4 +434,14 @@ func eachExtent(off, end int64, do func(num uint32, at, stop int64) error) error
 		off = stop
 	}
 	return nil
+}
+
+// sumsPath returns the path of an object's checksum file, which need not exist.
+func (s *objects) sumsPath(id ObjectID) string { return s.sums.path(id) }
+
+// pagesInMemory returns the number of extents whose checksums are in memory.
+func (s *objects) pagesInMemory() int {
+	s.sums.mu.Lock()
+	defer s.sums.mu.Unlock()
+	return s.sums.clean.Len() + s.sums.dirty.Len()
 }

@@ -112,12 +112,12 @@ func TestSums_Operations(t *testing.T) {
 		}
 		for range 2 {
 			checkSums(t, r.v)
-			s := r.v.objects.sums
-			if s.clean.Len()+s.dirty.Len() > opt.SummedExtents+2 {
-				t.Errorf("the checksums of %d extents are in memory", s.clean.Len()+s.dirty.Len())
+			s := r.v.objects
+			if s.pagesInMemory() > opt.SummedExtents+2 {
+				t.Errorf("the checksums of %d extents are in memory", s.pagesInMemory())
 			}
 			for i, f := range files {
-				if _, err := fsys.Stat(s.path(f.File)); (err != nil) != (i == 0) {
+				if _, err := fsys.Stat(s.sumsPath(f.File)); (err != nil) != (i == 0) {
 					t.Errorf("seed %d: the checksums of a file of %d bytes at most have a file of their own: %t", seed, reach[i], err == nil)
 				}
 				r.flipEach(fsys, rng, f)

@@ -1,7 +1,6 @@
 package volume
 
 import (
-	"context"
 	"encoding/binary"
 	"errors"
 	"io/fs"
@@ -12,7 +11,7 @@ import (
 
 // A version that knows no checksums changes objects and leaves those behind that they had. So checksums belong to
 // checkpoints: the file sums/valid names the last one and the one that is about to replace it, and is durable before that
-// is. After another checkpoint than these two all checksums are of a new epoch, whose folder is empty.
+// is. After another checkpoint than these two all checksums are of a new epoch, whose directory is empty.
 // A checkpoint of this version also names its epoch itself (sumssmall.go), so it does not depend on the file.
 //
 //	 0       4               12              20              28
@@ -24,14 +23,14 @@ const (
 	sumsMarkBytes = 28 // in one block: a crash leaves the old ones or the new ones
 )
 
-// openSums finds the checksums that go with the checkpoint that v was read from.
-func openSums(v *Volume, lost *losses) *sums {
-	s := &sums{fs: v.fs, overflow: v.overflow, lost: lost, epoch: v.applied, most: v.opt.SummedExtents,
-		consistent: v.Consistent, holdsData: v.holdsData, blocksOf: v.table.object, hasPeers: v.opt.HasPeers, crowded: make(chan struct{}, 1)}
-	if mark := readCheckpointMark(s.fs); mark.names(v.applied) {
+// openSums finds the checksums that belong to a checkpoint.
+func openSums(c objectsConfig, saved savedSums, lost *losses) *sums {
+	s := &sums{fs: c.FS, overflow: c.Overflow, lost: lost, epoch: saved.Index, most: c.SumPages,
+		consistent: c.Consistent, holdsData: c.HoldsData, blocksOf: c.BlocksOf, hasPeers: c.HasPeers, crowded: make(chan struct{}, 1)}
+	if mark := readCheckpointMark(s.fs); mark.names(saved.Index) {
 		s.epoch = mark.epoch
 	}
-	s.loadSmall(&v.saved, &v.table)
+	s.loadSmall(saved)
 	_, err := s.fs.Stat(s.dir())
 	s.any.Store(!errors.Is(err, fs.ErrNotExist) || len(s.lengths) > 0)
 	return s
@@ -46,7 +45,7 @@ func readCheckpointMark(fsys disk.FS) checkpointMark {
 }
 
 func decodeCheckpointMark(b []byte) checkpointMark {
-	if len(b) != sumsMarkBytes || crcOf(0, b[4:]) != binary.LittleEndian.Uint32(b) {
+	if len(b) != sumsMarkBytes || wire.CRC(0, b[4:]) != binary.LittleEndian.Uint32(b) {
 		return checkpointMark{}
 	}
 	d := wire.Decoder{Data: b[4:]}
@@ -58,26 +57,48 @@ func (m checkpointMark) names(index uint64) bool {
 	return m != checkpointMark{} && (m.last == index || m.next == index)
 }
 
-// accompany has the checksums go with the checkpoint at index next as well, which is about to replace the one at index
-// last. Those that have files of their own are durable. small is the result of encodeSmall. saveSmall
-// says that it needs its own file, because the checkpoint has no table file to hold it.
-func (s *sums) accompany(ctx context.Context, last, next uint64, small []byte, saveSmall bool) error {
-	s.tolerated.clear()
-	if err := s.lost.saveAll(); err != nil {
+// markCovers reports whether b, the content of sumsMark, assigns the checksums in use to a checkpoint.
+func (s *objects) markCovers(b []byte, index uint64) bool {
+	mark := decodeCheckpointMark(b)
+	return mark.names(index) && mark.epoch == s.sums.epoch
+}
+
+// hasSumFiles reports whether any object has or had a checksum file of its own.
+func (s *objects) hasSumFiles() bool { return s.sums.any.Load() }
+
+// newestCheckpoint returns the index of the newest checkpoint that was begun in a volume's directory, or
+// 0 if that is unknown.
+func newestCheckpoint(fsys disk.FS) uint64 { return readCheckpointMark(fsys).next }
+
+// useNewestSums makes a salvaged volume use the newest checksums. They describe the objects, however
+// old its table is.
+func (s *objects) useNewestSums() {
+	if mark := readCheckpointMark(s.fs); mark.next != 0 {
+		s.sums.epoch = mark.epoch
+		s.sums.any.Store(true)
+	}
+}
+
+// beforeCheckpoint assigns the checksums to the checkpoint at index next as well, which is about to
+// replace the one at index last. The objects must have been flushed. saveSmall, unless it is nil, writes
+// the result of encodeSmall to smallPath.
+func (s *objects) beforeCheckpoint(last, next uint64, saveSmall func() error) error {
+	s.sums.tolerated.clear()
+	if err := s.sums.lost.saveAll(); err != nil {
 		return err
 	}
-	if !s.any.Load() && s.noSmall() {
+	if !s.sums.any.Load() && s.sums.noSmall() {
 		return nil
 	}
 	err := s.fs.MkdirAll(sumsDir)
-	if err == nil && !s.swept {
-		err = s.sweep(last)
+	if err == nil && !s.sums.swept {
+		err = s.sums.sweep(last)
 	}
-	if s.swept = s.swept || err == nil; err == nil && saveSmall {
-		err = writeImage(ctx, s.fs, smallPath(next), checkpointVersion, small)
+	if s.sums.swept = s.sums.swept || err == nil; err == nil && saveSmall != nil {
+		err = saveSmall()
 	}
-	if err == nil && s.any.Load() {
-		err = s.mark(last, next)
+	if err == nil && s.sums.any.Load() {
+		err = s.sums.mark(last, next)
 	}
 	if err != nil {
 		return err
@@ -85,8 +106,8 @@ func (s *sums) accompany(ctx context.Context, last, next uint64, small []byte, s
 	return s.fs.SyncDir(sumsDir)
 }
 
-// replaced removes what went with the checkpoint at index last, which another has replaced.
-func (s *sums) replaced(last uint64) error {
+// afterCheckpoint removes the files of the checkpoint at index last, which another has replaced.
+func (s *objects) afterCheckpoint(last uint64) error {
 	if err := s.fs.Remove(smallPath(last)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -102,7 +123,7 @@ func (s *sums) mark(last, next uint64) error {
 		return err
 	}
 	b := wire.AppendU64(wire.AppendU64(wire.AppendU64(nil, s.epoch), last), next)
-	_, err = file.WriteAt(append(wire.AppendU32(nil, crcOf(0, b)), b...), 0)
+	_, err = file.WriteAt(append(wire.AppendU32(nil, wire.CRC(0, b)), b...), 0)
 	return errors.Join(err, file.Sync(), file.Close(), s.fs.SyncDir(s.dir()))
 }
 

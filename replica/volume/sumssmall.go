@@ -27,6 +27,7 @@ const (
 	smallBlocks = smallBytes / disk.BlockBytes
 )
 
+// smallPath returns the file with the checksums of small objects for a checkpoint.
 func smallPath(checkpoint uint64) string { return fmt.Sprintf("%s/small-%016x", sumsDir, checkpoint) }
 
 func (s *sums) isSmall(id FileID) bool {
@@ -63,7 +64,9 @@ func (s *sums) useSmall(id FileID, num uint32, do func(*[extent.Blocks]uint32) (
 
 // encodeSmall encodes the checksums of small objects, and the lengths of the checksum files, for the
 // checkpoint at index. They are sorted by object, so that a patch between two encodings is small.
-func (s *sums) encodeSmall(index uint64) []byte {
+func (s *objects) encodeSmall(index uint64) []byte { return s.sums.encode(index) }
+
+func (s *sums) encode(index uint64) []byte {
 	s.mu.Lock()
 	lengths := maps.Clone(s.lengths)
 	ids := slices.AppendSeq(make([]FileID, 0, len(s.small)), maps.Keys(s.small))
@@ -91,23 +94,17 @@ func (s *sums) encodeSmall(index uint64) []byte {
 	return b
 }
 
-// loadSmall reads what encodeSmall has stored for a checkpoint, whose table is t. If it cannot be
-// read, the checksums of small objects are unknown.
-func (s *sums) loadSmall(checkpoint *savedCheckpoint, t *table) {
+// loadSmall reads what encodeSmall has stored for a checkpoint. If it cannot be read, the checksums of
+// small objects are unknown.
+func (s *sums) loadSmall(checkpoint savedSums) {
 	s.small, s.lengths = map[FileID][]uint32{}, map[FileID]int64{}
-	var b []byte
-	if checkpoint.table != nil {
-		b = checkpoint.table.smallSums
-	} else {
-		b, _, _ = readImage(s.fs, smallPath(checkpoint.index))
-	}
-	d := wire.Decoder{Data: b}
+	d := wire.Decoder{Data: checkpoint.Small}
 	for n := d.U32(); n > 0 && !d.Short; n-- {
 		id, sums := FileID(d.U64()), make([]uint32, d.U8())
 		for i := range sums {
 			sums[i] = d.U32()
 		}
-		if t.object(id) != nil && !d.Short { // a resync that a crash has ended may have left others
+		if s.blocksOf(id) != nil && !d.Short { // a resync that a crash has ended may have left others
 			s.small[id] = sums
 		}
 	}
@@ -115,13 +112,13 @@ func (s *sums) loadSmall(checkpoint *savedCheckpoint, t *table) {
 	if d.Short {
 		return
 	}
-	if checkpoint.table == nil && index != checkpoint.index {
+	if !checkpoint.InTableFile && index != checkpoint.Index {
 		clear(s.small) // it is the file of another checkpoint
 		return
 	}
 	s.epoch = epoch
 	for n := d.U32(); n > 0 && !d.Short; n-- {
-		if id, length := FileID(d.U64()), d.I64(); t.object(id) != nil && !d.Short {
+		if id, length := FileID(d.U64()), d.I64(); s.blocksOf(id) != nil && !d.Short {
 			s.lengths[id] = length
 		}
 	}

@@ -133,7 +133,7 @@ func (w *recordWriter) frameAll() {
 func (w *recordWriter) frame(p []byte) {
 	start := len(w.frames)
 	w.frames = append(wire.AppendU32(w.frames, uint32(len(p))), p...)
-	w.end.crc = crcOf(w.end.crc, w.frames[start:])
+	w.end.crc = wire.CRC(w.end.crc, w.frames[start:])
 	w.frames = wire.AppendU32(w.frames, w.end.crc)
 }
 
@@ -216,7 +216,7 @@ func (r *recordReader) readFrame() error {
 	if err := r.readAt(r.buf[4:n+8], r.off+4); err != nil {
 		return err
 	}
-	if r.crc = crcOf(r.crc, r.buf[:4+n]); r.crc != binary.LittleEndian.Uint32(r.buf[4+n:]) {
+	if r.crc = wire.CRC(r.crc, r.buf[:4+n]); r.crc != binary.LittleEndian.Uint32(r.buf[4+n:]) {
 		return r.damage(fmt.Sprintf("the checksum of the next %d bytes is wrong", n))
 	}
 	if r.off, r.rest = r.off+n+8, r.buf[4:4+n]; n > 0 {

@@ -1,7 +1,6 @@
 package volume
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -244,9 +243,4 @@ func extend(pieces []piece, at, end uint64) []piece {
 		return pieces
 	}
 	return append(pieces, piece{off: at, end: end})
-}
-
-// zero reports whether p is all zeros. Ordinary data ends it within a few bytes.
-func zero(p []byte) bool {
-	return p[0] == 0 && p[len(p)-1] == 0 && bytes.Equal(p[:len(p)-1], p[1:])
 }

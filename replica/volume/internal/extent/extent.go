@@ -154,3 +154,12 @@ func AppendRun(runs []Run, r Run) []Run {
 	}
 	return append(runs, r)
 }
+
+// End returns the position in the object after the extent's last allocated block, in bytes.
+func (e *Extent) End() uint64 {
+	blocks := uint(Blocks)
+	for blocks > 0 && !e.Bits.Has(blocks-1) {
+		blocks--
+	}
+	return e.Offset() + uint64(blocks)*disk.BlockBytes
+}

@@ -289,3 +289,13 @@ func (x *Map) MemoryBytes() int64 {
 	}
 	return int64(n)
 }
+
+// End returns the position after the last allocated block, in bytes. It is 0 if there is none.
+func (x *Map) End() (end uint64) {
+	for i := len(x.Leaves) - 1; i >= 0 && end == 0; i-- {
+		for e := range x.InUse(x.Leaves[i].Key*LeafExtents, MaxCount) {
+			end = e.End()
+		}
+	}
+	return end
+}

@@ -6,6 +6,7 @@ package wire
 import (
 	"encoding/binary"
 	"fmt"
+	"hash/crc32"
 )
 
 // Decoder reads little-endian fields off a byte slice. Reading past the end sets Short and returns
@@ -91,3 +92,10 @@ func AppendU64(b []byte, v uint64) []byte { return binary.LittleEndian.AppendUin
 func AppendStr16(b []byte, s string) []byte {
 	return append(AppendU16(b, uint16(len(s))), s...)
 }
+
+// CRC continues the CRC-32C crc over p. It starts from 0.
+func CRC(crc uint32, p []byte) uint32 {
+	return crc32.Update(crc, castagnoli, p)
+}
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli) // a table, never written to

@@ -1,6 +1,10 @@
 package volume
 
-import "fmt"
+import (
+	"fmt"
+
+	"trinas/replica/volume/internal/object"
+)
 
 // effects is what an entry does to objects besides writing: it happens after the table has
 // changed, so that nobody can read, by what the table said before, what is cut off.
@@ -67,15 +71,15 @@ func (v *Volume) tidy() error {
 	if err := v.broken(); err != nil {
 		return err
 	}
-	v.objects.setLayers(len(v.table.order))
+	v.objects.SetLayers(len(v.table.order))
 	id := v.after.remove
 	if id == 0 {
 		return nil
 	}
 	v.after.remove = 0
 	v.comparison.leave(id, 0, MaxFileBytes)
-	if err := v.objects.remove(id); err != nil {
-		return v.fail(fmt.Errorf("remove object %s: %w", v.fs.Path(objectPath(id)), err))
+	if err := v.objects.Remove(id); err != nil {
+		return v.fail(fmt.Errorf("remove object %s: %w", v.fs.Path(object.Path(id)), err))
 	}
 	return nil
 }
@@ -141,7 +145,7 @@ func (v *Volume) applyOp(index, term uint64, op *Op, d *IndirectWrite, r *Result
 	if v.after.cut != 0 {
 		v.indirectWrites.noteFreed(v.after.cut)
 		v.comparison.leave(v.after.cut, v.after.size, MaxFileBytes)
-		return v.objects.truncate(v.after.cut, v.after.size, v.after.freed)
+		return v.objects.Truncate(v.after.cut, v.after.size, v.after.freed)
 	}
 	return nil
 }

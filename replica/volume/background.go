@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/object"
 )
 
 // RunBackground does the disk work that Apply would otherwise wait for, until ctx ends:
@@ -25,14 +26,14 @@ func (v *Volume) RunBackground(ctx context.Context) error {
 			}
 		})
 	}
-	v.objects.setBackground(true)
-	start(v.objects.freeLoop)
-	start(v.objects.saveSumsLoop)
+	v.objects.SetBackground(true)
+	start(v.objects.FreeLoop)
+	start(v.objects.SaveSumsLoop)
 	for range prefetchers {
 		start(v.prefetchLoop)
 	}
 	workers.Wait()
-	v.objects.setBackground(false)
+	v.objects.SetBackground(false)
 	cancel(nil)
 	return v.broken()
 }
@@ -51,7 +52,7 @@ type blockAt struct {
 // prefetchEdges has the blocks that a write covers in part read into memory, with their checksums.
 // Apply needs both to compute the new checksum. It never blocks.
 func (v *Volume) prefetchEdges(op *Op) {
-	if !v.objects.hasBackground() {
+	if !v.objects.HasBackground() {
 		return
 	}
 	v.mu.RLock()
@@ -63,7 +64,7 @@ func (v *Volume) prefetchEdges(op *Op) {
 	for i, at := range [...]uint64{op.Offset, op.end()} {
 		block := at / disk.BlockBytes
 		if at%disk.BlockBytes == 0 || i == 1 && op.Offset > block*disk.BlockBytes ||
-			!in.blocks().Allocated(block) || v.objects.wasRecentlyUsed(in.object(), at) {
+			!in.blocks().Allocated(block) || v.objects.WasRecentlyUsed(in.object(), at) {
 			continue
 		}
 		select {
@@ -77,7 +78,7 @@ func (v *Volume) prefetchLoop(ctx context.Context) error {
 	for {
 		select {
 		case b := <-v.prefetches:
-			v.objects.prefetch(b.id, b.off)
+			v.objects.Prefetch(b.id, b.off)
 		case <-ctx.Done():
 			return nil
 		}
@@ -100,11 +101,11 @@ func (v *Volume) Drain(mayWrite bool) error {
 }
 
 // CloseClean closes all objects that nobody uses and that have nothing to sync.
-func (v *Volume) CloseClean() { v.objects.closeClean() }
+func (v *Volume) CloseClean() { v.objects.CloseClean() }
 
 // CloseIdle closes all objects that nobody uses, and syncs the dirty ones first. It is for a process
 // without free descriptors. Any goroutine may call it, even one that waits for a descriptor in Apply.
-func (v *Volume) CloseIdle() { v.objects.closeIdle() }
+func (v *Volume) CloseIdle() { v.objects.CloseIdle() }
 
 // PendingPunchBytes returns the size of the ranges of a file that were discarded, and that the file
 // system has yet to free. A small range counts as 128 KiB.
@@ -115,5 +116,11 @@ func (v *Volume) PendingPunchBytes(id FileID, gen uint32) uint64 {
 		id = in.object()
 	}
 	v.mu.RUnlock()
-	return v.objects.pendingPunchBytes(id)
+	return v.objects.PendingPunchBytes(id)
 }
+
+// OpenObjectLimit bounds the number of objects that the volumes of a node keep open.
+type OpenObjectLimit = object.Limit
+
+// NewOpened returns a limit of most objects.
+func NewOpened(most int64) *OpenObjectLimit { return object.NewLimit(most) }

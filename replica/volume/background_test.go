@@ -11,6 +11,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 )
 
 // slowDisk makes some operations of a Mem disk take a second, in virtual time.
@@ -66,7 +67,7 @@ func TestBackground_Frees(t *testing.T) {
 				r, mem, f := backgroundRig(t)
 				before, began := freeBytes(t, mem), time.Now()
 				steps := slowDisk(mem, func(op, name string) bool {
-					return (op == "punch" || op == "truncate") && strings.HasPrefix(name, objectsDir)
+					return (op == "punch" || op == "truncate") && strings.HasPrefix(name, object.TopDir)
 				})
 				for _, op := range free(f) {
 					r.do(op)
@@ -107,7 +108,7 @@ func TestBackground_WriteIntoPendingPunch(t *testing.T) {
 func TestBackground_ColdChecksums(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, mem, f := backgroundRig(t)
-		reads := slowDisk(mem, func(op, name string) bool { return op == "read" && strings.HasPrefix(name, sumsDir) })
+		reads := slowDisk(mem, func(op, name string) bool { return op == "read" && strings.HasPrefix(name, object.SumsDir) })
 		for num := range uint64(8) {
 			r.must(on(f, Write).data(num*ExtentBytes+disk.BlockBytes, bytes.Repeat([]byte{1}, disk.BlockBytes)))
 		}

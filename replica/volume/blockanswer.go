@@ -8,6 +8,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -48,18 +49,18 @@ func (v *Volume) answerBlocks(request, reply []byte, withSums bool) ([]byte, err
 		}
 		sent := wanted
 		for n := offered.Seek(0, true); n < extent.Blocks; n, hashes = offered.Seek(n+1, true), hashes[hashBytes:] {
-			if sum = hash(sum[:0], blockOf(*buf, n)); bytes.Equal(sum, hashes[:hashBytes]) {
+			if sum = hash(sum[:0], object.BlockOf(*buf, n)); bytes.Equal(sum, hashes[:hashBytes]) {
 				sent.Assign(n, n+1, false)
 			}
 		}
 		if reply = sent.Append(reply); withSums {
-			reply = c.failed.Append(reply)
+			reply = c.Failed.Append(reply)
 			for n := wanted.Seek(0, true); n < extent.Blocks; n = wanted.Seek(n+1, true) {
-				reply = wire.AppendU32(reply, c.sums[n])
+				reply = wire.AppendU32(reply, c.Sums[n])
 			}
 		}
 		for n := sent.Seek(0, true); n < extent.Blocks; n = sent.Seek(n+1, true) {
-			reply = append(reply, blockOf(*buf, n)...)
+			reply = append(reply, object.BlockOf(*buf, n)...)
 		}
 	}
 	return reply, nil
@@ -78,7 +79,7 @@ func (v *Volume) ReadObject(id FileID, off uint64, p []byte) error {
 	buf := directBuffers.Get().(*[]byte)
 	defer directBuffers.Put(buf)
 	clear(p)
-	return eachExtent(int64(off), int64(min(off+uint64(len(p)), MaxFileBytes)), func(num uint32, at, stop int64) error {
+	return object.EachExtent(int64(off), int64(min(off+uint64(len(p)), MaxFileBytes)), func(num uint32, at, stop int64) error {
 		var wanted extent.Bitmap
 		from, to := at%ExtentBytes, at%ExtentBytes+stop-at
 		wanted.Assign(uint(from/disk.BlockBytes), uint(extent.BlocksOf(uint64(to))), true)
@@ -96,20 +97,20 @@ func (v *Volume) ReadObject(id FileID, off uint64, p []byte) error {
 // cannot tell damage from the work of an entry that it has yet to apply again. It returns the failing
 // blocks with checksums that they do not have, so that they fail on the peer too, unless that entry
 // replaces them.
-func (v *Volume) readForPeer(id ObjectID, num uint32, wanted extent.Bitmap, buf []byte) (extentCheck, error) {
+func (v *Volume) readForPeer(id ObjectID, num uint32, wanted extent.Bitmap, buf []byte) (object.ExtentCheck, error) {
 	c, err := v.readForPeerOnce(id, num, wanted, buf)
-	if isBad(err) || c.failed.Count() > 0 { // an entry may have come between the table, the bytes and their checksums
+	if isBad(err) || c.Failed.Count() > 0 { // an entry may have come between the table, the bytes and their checksums
 		v.applyMu.Lock()
 		defer v.applyMu.Unlock()
 		c, err = v.readForPeerOnce(id, num, wanted, buf)
 	}
 	if err != nil && !isBad(err) {
-		return c, v.fail(fmt.Errorf("read object %s: %w", v.fs.Path(objectPath(id)), err))
+		return c, v.fail(fmt.Errorf("read object %s: %w", v.fs.Path(object.Path(id)), err))
 	}
 	return c, err
 }
 
-func (v *Volume) readForPeerOnce(id ObjectID, num uint32, wanted extent.Bitmap, buf []byte) (c extentCheck, err error) {
+func (v *Volume) readForPeerOnce(id ObjectID, num uint32, wanted extent.Bitmap, buf []byte) (c object.ExtentCheck, err error) {
 	var allocated, present extent.Bitmap
 	v.mu.RLock()
 	if x := v.table.object(id); x != nil {
@@ -125,36 +126,36 @@ func (v *Volume) readForPeerOnce(id ObjectID, num uint32, wanted extent.Bitmap, 
 		if !member {
 			return nil
 		}
-		got, _, err := v.objects.readAt(id, buf[from:from+n], start+int64(from), false, nil)
+		got, _, err := v.objects.ReadAt(id, buf[from:from+n], start+int64(from), false, nil)
 		present.Assign(uint(from/disk.BlockBytes), uint(extent.BlocksOf(from+uint64(got))), true)
 		return err
 	}); err != nil {
 		return c, err
 	}
 	if allocated.Count() > 0 {
-		if c, err = v.objects.checkExtent(id, num, buf, allocated, present.Has); err != nil {
+		if c, err = v.objects.CheckExtent(id, num, buf, allocated, present.Has); err != nil {
 			return c, err
 		}
 	}
 	for n := wanted.Seek(0, true); n < extent.Blocks; n = wanted.Seek(n+1, true) {
-		block, at := blockOf(buf, n), start+int64(n)*disk.BlockBytes
-		untrusted := c.failed.Has(n) || c.unverified.Has(n) && c.suspect
+		block, at := object.BlockOf(buf, n), start+int64(n)*disk.BlockBytes
+		untrusted := c.Failed.Has(n) || c.Unverified.Has(n) && c.Suspect
 		switch {
 		case !allocated.Has(n):
 			clear(block)
-			c.sums[n] = sumOf(block)
+			c.Sums[n] = object.SumOf(block)
 		case untrusted && !consistent:
-			if c.failed.Add(n); c.sums[n] == 0 {
-				c.sums[n] = failingSum(block)
+			if c.Failed.Add(n); c.Sums[n] == 0 {
+				c.Sums[n] = object.FailingSum(block)
 			}
 		case untrusted && !present.Has(n):
-			return c, v.objects.badBlock(id, at, lostData)
-		case untrusted && c.sums[n] == 0:
-			return c, v.objects.badBlock(id, at, lostChecksum)
+			return c, v.objects.BadBlock(id, at, object.LostData)
+		case untrusted && c.Sums[n] == 0:
+			return c, v.objects.BadBlock(id, at, object.LostChecksum)
 		case untrusted:
-			return c, v.objects.badBlock(id, at, wrongChecksum)
-		case c.unverified.Has(n) && consistent && v.objects.needsConfirming(id, num):
-			return c, v.objects.badBlock(id, at, noChecksum)
+			return c, v.objects.BadBlock(id, at, object.WrongChecksum)
+		case c.Unverified.Has(n) && consistent && v.objects.NeedsConfirming(id, num):
+			return c, v.objects.BadBlock(id, at, object.NoChecksum)
 		}
 	}
 	return c, nil

@@ -10,6 +10,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -33,7 +34,7 @@ const (
 	// MaxBlocksAnswerBytes bounds what AnswerBlocks appends.
 	MaxBlocksAnswerBytes = ExtentBytes + maxRequestExtents*extent.BitmapBytes
 	// MaxCheckedAnswerBytes bounds what AnswerCheckedBlocks appends.
-	MaxCheckedAnswerBytes = MaxBlocksAnswerBytes + maxRequestExtents*extent.BitmapBytes + pageBytes
+	MaxCheckedAnswerBytes = MaxBlocksAnswerBytes + maxRequestExtents*extent.BitmapBytes + object.PageBytes
 
 	// leastExtentCost is the least that an extent counts in PlanFetch, in bytes. Even an empty one
 	// costs a read of the local object.
@@ -101,7 +102,7 @@ func (r *BlockRequest) Encode(b []byte) []byte {
 		b = p.offered.Append(p.extent.Bits.Append(wire.AppendU32(wire.AppendU64(b, uint64(p.id)), p.extent.Num)))
 		for n := p.extent.Bits.Seek(0, true); n < extent.Blocks; n = p.extent.Bits.Seek(n+1, true) {
 			if p.offered.Has(n) {
-				copy(data, blockOf(*buf, n))
+				copy(data, object.BlockOf(*buf, n))
 				b = hash(b, data[:disk.BlockBytes])
 			}
 			data = data[disk.BlockBytes:]
@@ -120,7 +121,7 @@ func (r *BlockRequest) readLocal(p *requestPart, buf []byte) {
 		return
 	}
 	for n := range uint(extent.BlocksOf(uint64(got))) {
-		if !zero(blockOf(buf, n)) {
+		if !object.IsZero(object.BlockOf(buf, n)) {
 			p.local.Add(n)
 		}
 	}
@@ -164,10 +165,10 @@ func (r *BlockRequest) store(answer []byte, withSums bool) (doneBytes, receivedB
 			return doneBytes, receivedBytes, err
 		}
 		sentBytes := uint64(sent.Count()) * disk.BlockBytes
-		if err := v.objects.change(p.id, p.extent.Offset(), sentBytes, p.extent.Blocks > 0, func(f *summedFile) error {
+		if err := v.objects.Change(p.id, p.extent.Offset(), sentBytes, p.extent.Blocks > 0, func(f *object.File) error {
 			return p.store(f, data, &sent, sums)
 		}); err != nil {
-			return doneBytes, receivedBytes, v.fail(fmt.Errorf("resync object %s: %w", v.fs.Path(objectPath(p.id)), err))
+			return doneBytes, receivedBytes, v.fail(fmt.Errorf("resync object %s: %w", v.fs.Path(object.Path(p.id)), err))
 		}
 		data, doneBytes, receivedBytes = data[p.extent.Bytes():], doneBytes+p.extent.Bytes(), receivedBytes+sentBytes
 		v.mu.Lock()
@@ -194,16 +195,16 @@ func (p *requestPart) receive(d *wire.Decoder, data []byte, withSums bool) (sent
 	}
 	wanted := &p.extent.Bits
 	for i, n := uint(0), wanted.Seek(0, true); n < extent.Blocks; i, n = i+1, wanted.Seek(n+1, true) {
-		block := blockOf(data, i)
+		block := object.BlockOf(data, i)
 		if sent.Has(n) {
-			if failing.Has(n) && p.offered.Has(n) && sums[i] == sumOf(block) {
+			if failing.Has(n) && p.offered.Has(n) && sums[i] == object.SumOf(block) {
 				sent.Assign(n, n+1, false) // this replica has the good copy
 			} else {
 				copy(block, blocks)
 			}
 			blocks = blocks[disk.BlockBytes:]
 		}
-		if sums[i] != 0 && !failing.Has(n) && sums[i] != sumOf(block) {
+		if sums[i] != 0 && !failing.Has(n) && sums[i] != object.SumOf(block) {
 			return sent, nil, fmt.Errorf("%w: object %d fails its checksum at byte %d", ErrBadAnswer, p.id, p.extent.Offset()+uint64(n)*disk.BlockBytes)
 		}
 	}
@@ -217,10 +218,10 @@ func (p *requestPart) receive(d *wire.Decoder, data []byte, withSums bool) (sent
 // one up to commit 7c4ed1d sends zeros for data that it has lost. So zeros stay unverified.
 func assumedSums(blocks []byte) (sums []uint32) {
 	for block := range slices.Chunk(blocks, disk.BlockBytes) {
-		if zero(block) {
+		if object.IsZero(block) {
 			sums = append(sums, 0)
 		} else {
-			sums = append(sums, sumOf(block))
+			sums = append(sums, object.SumOf(block))
 		}
 	}
 	return sums
@@ -238,7 +239,7 @@ func (p *requestPart) accepts(sent *extent.Bitmap) bool {
 
 // store brings an extent into its object. data has its allocated blocks, and sums their checksums.
 // Blocks that were not sent are in the object already.
-func (p *requestPart) store(f *summedFile, data []byte, sent *extent.Bitmap, sums []uint32) error {
+func (p *requestPart) store(f *object.File, data []byte, sent *extent.Bitmap, sums []uint32) error {
 	start := int64(p.extent.Offset())
 	for n := uint(0); n < extent.Blocks; {
 		end, allocated := p.extent.Run(n, extent.Blocks)
@@ -249,9 +250,9 @@ func (p *requestPart) store(f *summedFile, data []byte, sent *extent.Bitmap, sum
 		case !allocated && p.local.Seek(n, true) < end:
 			err = f.PunchHole(off, length)
 		case !allocated:
-			err = f.clearSums(off, off+length)
+			err = f.ClearSums(off, off+length)
 		case !sent.Has(n):
-			err = f.keep(data[:length], off)
+			err = f.Keep(data[:length], off)
 		default:
 			err = writeFetched(f, data[:length], off)
 		}
@@ -259,7 +260,7 @@ func (p *requestPart) store(f *summedFile, data []byte, sent *extent.Bitmap, sum
 			return err
 		}
 		if allocated {
-			f.setSums(p.extent.Num, n, sums[:end-n])
+			f.SetSums(p.extent.Num, n, sums[:end-n])
 			data, sums = data[length:], sums[end-n:]
 		}
 		n = end
@@ -268,7 +269,7 @@ func (p *requestPart) store(f *summedFile, data []byte, sent *extent.Bitmap, sum
 }
 
 // writeFetched writes whole blocks that a resync has fetched. p is aligned.
-func writeFetched(f *summedFile, p []byte, off int64) error {
+func writeFetched(f *object.File, p []byte, off int64) error {
 	if len(p) >= directBytes {
 		return f.WriteDirect(p, off) // no client reads this replica now
 	}

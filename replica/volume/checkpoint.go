@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/object"
 	"trinas/replica/volume/internal/overflow"
 )
 
@@ -35,12 +36,12 @@ func (v *Volume) Checkpoint(ctx context.Context) (index uint64, err error) {
 		return 0, err
 	}
 	table := v.freeze(buf)
-	dirty := v.objects.capture()
+	dirty := v.objects.Capture()
 	v.checkpointStall.Store(max(v.checkpointStall.Load(), int64(time.Since(began))))
 	v.applyMu.Unlock()
 
 	index = table.index
-	err = v.objects.flush(ctx, dirty)
+	err = v.objects.Flush(ctx, dirty)
 	if err == nil {
 		err = v.broken() // by a WriteBack beside this
 	}
@@ -71,12 +72,12 @@ func (v *Volume) Flush(ctx context.Context) error {
 	defer v.end()
 	v.applyMu.Lock()
 	err := v.broken()
-	dirty := v.objects.capture()
+	dirty := v.objects.Capture()
 	v.applyMu.Unlock()
 	if err != nil {
 		return err
 	}
-	if err := v.objects.flush(ctx, dirty); err != nil {
+	if err := v.objects.Flush(ctx, dirty); err != nil {
 		return v.stopped(ctx, "flush", err)
 	}
 	return nil
@@ -85,7 +86,7 @@ func (v *Volume) Flush(ctx context.Context) error {
 // WriteBack has the disk write what is dirty now of the files' bytes, evenly over a time. It makes nothing durable: the next
 // checkpoint has less to do. An error other than ctx's is final.
 func (v *Volume) WriteBack(ctx context.Context, over time.Duration) error {
-	if err := v.objects.writeBack(ctx, over); err != nil {
+	if err := v.objects.WriteBack(ctx, over); err != nil {
 		return v.stopped(ctx, "write-back", err)
 	}
 	return nil
@@ -93,7 +94,7 @@ func (v *Volume) WriteBack(ctx context.Context, over time.Duration) error {
 
 // WantsFlush reports whether half as many objects are dirty as may be, or half as many open on the node.
 func (v *Volume) WantsFlush() bool {
-	_, dirty, _ := v.objects.stats()
+	_, dirty, _ := v.objects.Stats()
 	return dirty >= (v.opt.DirtyObjects+1)/2 || dirty > 0 && v.opt.Opened.Crowded()
 }
 
@@ -176,12 +177,12 @@ func (v *Volume) replaceCheckpoint(ctx context.Context, table *FrozenTable) erro
 	last := v.saved
 	whole := len(table.missing) == 0 && !table.isLargerThan(v.opt.WholeTableBytes)
 	v.mapMemoryBytes.Store(table.mapMemoryBytes())
-	small := v.objects.encodeSmall(table.index) // before beforeCheckpoint syncs the names of the files that it lists
+	small := v.objects.EncodeSmall(table.index) // before BeforeCheckpoint syncs the names of the files that it lists
 	var saveSmall func() error
 	if whole { // otherwise the table file holds them
-		saveSmall = func() error { return writeImage(ctx, v.fs, smallPath(table.index), checkpointVersion, small) }
+		saveSmall = func() error { return writeImage(ctx, v.fs, object.SmallPath(table.index), checkpointVersion, small) }
 	}
-	if err := v.objects.beforeCheckpoint(last.index, table.index, saveSmall); err != nil {
+	if err := v.objects.BeforeCheckpoint(last.index, table.index, saveSmall); err != nil {
 		return v.giveUp(table.index, fmt.Errorf("checksums of checkpoint %d: %w", table.index, err))
 	}
 	next, version, content := savedCheckpoint{}, table.version, []byte(nil)
@@ -215,7 +216,7 @@ func (v *Volume) replaceCheckpoint(ctx context.Context, table *FrozenTable) erro
 	if table.index == last.index && whole {
 		return nil
 	}
-	return v.objects.afterCheckpoint(last.index)
+	return v.objects.AfterCheckpoint(last.index)
 }
 
 // writeRecord makes a table durable in a table file, either as a record of changes or as the first
@@ -240,7 +241,7 @@ func (v *Volume) giveUp(index uint64, err error) error {
 	}
 	names := []string{checkpointNew}
 	if index != v.saved.index {
-		names = append(names, smallPath(index))
+		names = append(names, object.SmallPath(index))
 	}
 	for _, name := range names {
 		if err := v.fs.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {

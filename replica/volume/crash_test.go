@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/object"
 	"trinas/test/need"
 	"trinas/test/seeds"
 )
@@ -181,7 +182,7 @@ func crashRun(t *testing.T, seed uint64, layers map[Kind]int) (known int) {
 			return nil // the dead file system says so itself
 		}
 		// Apply is locked out during RemoveDeferred, and may have to wait for a punch, or while checksums are saved.
-		locked := op == "remove" || strings.HasPrefix(name, sumsDir) && op != "sync" || strings.HasPrefix(name, objectsDir) && op != "sync" && op != "writeback"
+		locked := op == "remove" || strings.HasPrefix(name, object.SumsDir) && op != "sync" || strings.HasPrefix(name, object.TopDir) && op != "sync" && op != "writeback"
 		if within && !locked && !crashed && rng.IntN(3) == 0 {
 			within = false // not again from the operations that it makes itself
 			apply()
@@ -201,7 +202,7 @@ func crashRun(t *testing.T, seed uint64, layers map[Kind]int) (known int) {
 			}
 			continue
 		}
-		v.objects.setBackground(play.spread)
+		v.objects.SetBackground(play.spread)
 		index, _ := v.Applied()
 		if index < saved {
 			t.Fatalf("opened at %d, though entries up to %d were said to be saved", index, saved)
@@ -222,7 +223,7 @@ func crashRun(t *testing.T, seed uint64, layers map[Kind]int) (known int) {
 		for !crashed {
 			apply()
 			if play.spread && !crashed && rng.IntN(4) == 0 {
-				if _, err := v.objects.freeStep(64 << 10); err != nil && !crashed {
+				if _, err := v.objects.FreeStep(64 << 10); err != nil && !crashed {
 					t.Fatal(err)
 				}
 			}
@@ -336,9 +337,9 @@ func compare(t *testing.T, v *Volume, good *rig) {
 // sameObjects: no object is left over, and unallocated blocks take no room.
 func sameObjects(t *testing.T, fsys disk.FS, v *Volume) {
 	t.Helper()
-	dirs, _ := fsys.List(objectsDir)
+	dirs, _ := fsys.List(object.TopDir)
 	for _, dir := range dirs {
-		names, err := fsys.List(objectsDir + "/" + dir)
+		names, err := fsys.List(object.TopDir + "/" + dir)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -350,7 +351,7 @@ func sameObjects(t *testing.T, fsys disk.FS, v *Volume) {
 				t.Errorf("object %s belongs to no file", name)
 				continue
 			}
-			info, err := fsys.Stat(objectPath(id))
+			info, err := fsys.Stat(object.Path(id))
 			if err != nil || info.AllocatedBytes > int64(x.Blocks*disk.BlockBytes) {
 				t.Errorf("object %s takes %d bytes, the table says %d: %v",
 					name, info.AllocatedBytes, x.Blocks*disk.BlockBytes, err)

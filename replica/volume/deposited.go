@@ -114,7 +114,7 @@ func (v *Volume) takeDeposit(e Entry, op *Op) (*IndirectWrite, error) {
 
 // sumDeposit is writeObject of bytes that are there. It does not look at them: at a replay they may be newer, or gone.
 func (v *Volume) sumDeposit(d *IndirectWrite) error {
-	return v.objects.adoptSums(d.object, d.off, d.end, func(block uint64) uint32 { return d.indirectRecord.sum(block) })
+	return v.objects.AdoptSums(d.object, d.off, d.end, func(block uint64) uint32 { return d.indirectRecord.sum(block) })
 }
 
 // hide takes out of p, which was read from an object at off while Apply was kept out, what is deposited and not applied.

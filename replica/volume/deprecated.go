@@ -55,7 +55,7 @@ func (v *Volume) HeldAlone(f FileRef, name string) (bytes uint64) { return v.Exc
 // Deprecated: Use FreezeTable.
 func (v *Volume) Image() (image []byte, index uint64, err error) { return v.EncodeTable() }
 
-// Deprecated: Use OpenObjectLimit.
+// Deprecated: Use Limit.
 type Opened = OpenObjectLimit
 
 // Deprecated: Use WCC.

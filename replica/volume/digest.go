@@ -8,6 +8,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -28,7 +29,7 @@ func (v *Volume) Digest(objects bool) (sum [32]byte, err error) {
 		for row := range v.table.rows(0) {
 			if x := row.ext(); x != nil {
 				if err := v.digestObject(h, row.id, x, buf); err != nil {
-					return sum, fmt.Errorf("digest object %s: %w", v.fs.Path(objectPath(row.id)), err)
+					return sum, fmt.Errorf("digest object %s: %w", v.fs.Path(object.Path(row.id)), err)
 				}
 			}
 		}
@@ -40,7 +41,7 @@ func (v *Volume) Digest(objects bool) (sum [32]byte, err error) {
 func (v *Volume) digestObject(h hash.Hash, id ObjectID, x *extent.Map, buf []byte) error {
 	for e := range x.From(0) {
 		off, p := e.Offset(), buf
-		got, missing, err := v.objects.readAt(id, p, int64(off), v.Consistent(), x.Holes(nil, off, off+ExtentBytes))
+		got, missing, err := v.objects.ReadAt(id, p, int64(off), v.Consistent(), x.Holes(nil, off, off+ExtentBytes))
 		if bad, is := errors.AsType[*BadBlock](err); err != nil && !(is && bad.Unverified()) {
 			return err
 		}
@@ -51,7 +52,7 @@ func (v *Volume) digestObject(h hash.Hash, id ObjectID, x *extent.Map, buf []byt
 		v.indirectWrites.hide(id, p, off)
 		for len(p) > 0 {
 			n := min(len(p), disk.BlockBytes)
-			if !zero(p[:n]) {
+			if !object.IsZero(p[:n]) {
 				h.Write(wire.AppendU64(wire.AppendU64(nil, uint64(id)), off))
 				h.Write(p[:n])
 			}

@@ -3,10 +3,12 @@ package volume
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 )
 
 // A replica that is behind because its disk is full would never reach the deletion that frees space. So it frees ahead of its log what a
@@ -42,13 +44,13 @@ type freedData struct {
 // findFreed compares this replica with a newer table. Objects with indirect writes that are not
 // applied yet stay, because they may hold the only copy of that data.
 func (v *Volume) findFreed(next *table) (freedData, error) {
-	stored, err := v.objects.list() // with those that an interrupted resync has fetched
+	stored, err := v.objects.List() // with those that an interrupted resync has fetched
 	freed := freedData{holes: map[ObjectID][]Run{}}
 	for _, id := range stored {
 		own, newer := v.table.object(id), next.object(id)
 		switch {
 		case newer == nil && !v.indirectWrites.waitIn(id):
-			info, _ := v.fs.Stat(objectPath(id)) // only for the sum
+			info, _ := v.fs.Stat(object.Path(id)) // only for the sum
 			freed.objects, freed.bytes = append(freed.objects, id), freed.bytes+uint64(info.AllocatedBytes)
 		case newer != nil && own != nil:
 			for before, after := range extent.Differences(own, newer) {
@@ -75,15 +77,15 @@ func (f *freedData) addHoles(id ObjectID, before, after *extent.Extent) {
 
 func (v *Volume) free(freed freedData) error {
 	for _, id := range freed.objects {
-		if err := v.objects.remove(id); err != nil {
-			return v.fail(fmt.Errorf("remove object %s: %w", v.fs.Path(objectPath(id)), err))
+		if err := v.objects.Remove(id); err != nil {
+			return v.fail(fmt.Errorf("remove object %s: %w", v.fs.Path(object.Path(id)), err))
 		}
 	}
-	for _, id := range sortedKeys(freed.holes) {
+	for _, id := range slices.Sorted(maps.Keys(freed.holes)) {
 		for _, h := range freed.holes[id] {
 			n := h.End - h.Offset
-			if err := v.objects.change(id, h.Offset, 0, false, func(f *summedFile) error { return f.PunchHole(int64(h.Offset), int64(n)) }); err != nil {
-				return v.fail(fmt.Errorf("free blocks of object %s: %w", v.fs.Path(objectPath(id)), err))
+			if err := v.objects.Change(id, h.Offset, 0, false, func(f *object.File) error { return f.PunchHole(int64(h.Offset), int64(n)) }); err != nil {
+				return v.fail(fmt.Errorf("free blocks of object %s: %w", v.fs.Path(object.Path(id)), err))
 			}
 		}
 	}

@@ -5,6 +5,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 )
 
 // How the room of snapshots comes back, in steps that no guest feels. A layer that nothing uses is removed. One that only the layer above
@@ -33,7 +34,7 @@ func (v *Volume) upkeep(index, term uint64, op *Op, r *Result) (err error) {
 		err = v.trim(index, l, op, r)
 	}
 	if err != nil {
-		return fmt.Errorf("object %s: %w", v.fs.Path(objectPath(op.File)), err)
+		return fmt.Errorf("object %s: %w", v.fs.Path(object.Path(op.File)), err)
 	}
 	v.mu.Lock()
 	v.applied, v.term = index, term
@@ -103,7 +104,7 @@ func (v *Volume) punch(id ObjectID, runs []span) error {
 	for _, s := range runs {
 		off, n := s.first*disk.BlockBytes, (s.end-s.first)*disk.BlockBytes
 		v.comparison.leave(id, off, off+n)
-		if err := v.objects.change(id, off, n, false, func(f *summedFile) error { return v.objects.punchSoon(f, off, off+n) }); err != nil {
+		if err := v.objects.Change(id, off, n, false, func(f *object.File) error { return v.objects.PunchSoon(f, off, off+n) }); err != nil {
 			return err
 		}
 	}
@@ -138,7 +139,7 @@ func (v *Volume) cutBelow(index uint64, up *layer) error {
 	v.mu.Unlock()
 	v.indirectWrites.noteFreed(low.id)
 	v.comparison.leave(low.id, size, MaxFileBytes)
-	return v.objects.truncate(low.id, size, freed)
+	return v.objects.Truncate(low.id, size, freed)
 }
 
 // moveDown moves an extent's blocks: their bytes first, into blocks that nobody sees yet, then the table, then what they have left.
@@ -169,7 +170,7 @@ func (v *Volume) moveDown(index uint64, up *layer, op *Op, r *Result) error {
 	for _, s := range full {
 		off, n := s.first*disk.BlockBytes, (s.end-s.first)*disk.BlockBytes
 		v.comparison.leave(low.id, off, off+n)
-		if err := v.objects.change(low.id, off, n, true, func(f *summedFile) error {
+		if err := v.objects.Change(low.id, off, n, true, func(f *object.File) error {
 			_, err := f.WriteAt(blocks[:n], int64(off))
 			return err
 		}); err != nil {

@@ -7,6 +7,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -29,23 +30,23 @@ const (
 func IsReceipt(entry []byte) bool { return len(entry) > 0 && entry[0] == receiptVersion }
 
 // newReceipt is that of a write whose entry has head before so many bytes.
-func newReceipt(object ObjectID, head []byte, bytes int) indirectRecord {
+func newReceipt(id ObjectID, head []byte, bytes int) indirectRecord {
 	blocks := bytes / disk.BlockBytes
-	b := make([]byte, 0, receiptHeadBytes+blocks*sumBytes+len(head))
-	b = wire.AppendU64(wire.AppendU16(append(b, receiptVersion, byte(Write)), uint16(blocks)), uint64(object))
-	return wire.AppendU32(append(b[:len(b)+blocks*sumBytes], head[:len(head)-4]...), 0)
+	b := make([]byte, 0, receiptHeadBytes+blocks*object.SumBytes+len(head))
+	b = wire.AppendU64(wire.AppendU16(append(b, receiptVersion, byte(Write)), uint16(blocks)), uint64(id))
+	return wire.AppendU32(append(b[:len(b)+blocks*object.SumBytes], head[:len(head)-4]...), 0)
 }
 
 func (r indirectRecord) blocks() uint64   { return uint64(binary.LittleEndian.Uint16(r[2:])) }
 func (r indirectRecord) object() ObjectID { return ObjectID(binary.LittleEndian.Uint64(r[4:])) }
-func (r indirectRecord) write() []byte    { return r[receiptHeadBytes+r.blocks()*sumBytes:] }
+func (r indirectRecord) write() []byte    { return r[receiptHeadBytes+r.blocks()*object.SumBytes:] }
 
 func (r indirectRecord) sum(block uint64) uint32 {
-	return binary.LittleEndian.Uint32(r[receiptHeadBytes+block*sumBytes:])
+	return binary.LittleEndian.Uint32(r[receiptHeadBytes+block*object.SumBytes:])
 }
 
 func (r indirectRecord) setSum(block uint64, sum uint32) {
-	binary.LittleEndian.PutUint32(r[receiptHeadBytes+block*sumBytes:], sum)
+	binary.LittleEndian.PutUint32(r[receiptHeadBytes+block*object.SumBytes:], sum)
 }
 
 // absent stands for the data of a write of which there is only a receipt. Nobody reads or writes it, so it takes no memory.
@@ -53,7 +54,7 @@ var absent [MaxIOBytes]byte
 
 // decode checks the receipt, and gives its write. Of Data only the length counts.
 func (r indirectRecord) decode(op *Op) error {
-	if !IsReceipt(r) || len(r) < receiptHeadBytes || r.blocks() > extent.Blocks || uint64(len(r)) < receiptHeadBytes+r.blocks()*sumBytes {
+	if !IsReceipt(r) || len(r) < receiptHeadBytes || r.blocks() > extent.Blocks || uint64(len(r)) < receiptHeadBytes+r.blocks()*object.SumBytes {
 		return fmt.Errorf("these %d bytes are no receipt", len(r))
 	}
 	if err := op.Decode(r.write()); err != nil {
@@ -105,12 +106,12 @@ func (v *Volume) ResolveEntry(e Entry) ([]byte, error) {
 	for i := uint64(0); i < d.indirectRecord.blocks() && err == nil; i++ {
 		if block, sum := data[i*disk.BlockBytes:][:disk.BlockBytes], d.indirectRecord.sum(i); sum == 0 {
 			clear(block)
-		} else if sum != sumOf(block) {
+		} else if sum != object.SumOf(block) {
 			err = ErrSpent
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("entry %d, in object %s at byte %d: %w", e.Index, v.fs.Path(objectPath(d.object)), d.off, err)
+		return nil, fmt.Errorf("entry %d, in object %s at byte %d: %w", e.Index, v.fs.Path(object.Path(d.object)), d.off, err)
 	}
 	entry := room[disk.BlockBytes-len(head):]
 	binary.LittleEndian.PutUint32(entry[copy(entry, head)-4:], uint32(len(data)))

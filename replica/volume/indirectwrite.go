@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/object"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -53,7 +54,7 @@ func (v *Volume) Store(all []*IndirectWrite, buf []byte) error {
 		}
 		// An object that somebody has removed is for reads and verifications to find.
 		if err := v.storeIn(id, all[:n], buf); err != nil && !disk.IsNoSpace(err) && !errors.Is(err, fs.ErrNotExist) {
-			return v.fail(fmt.Errorf("write object %s: %w", v.fs.Path(objectPath(id)), err))
+			return v.fail(fmt.Errorf("write object %s: %w", v.fs.Path(object.Path(id)), err))
 		}
 		all = all[n:]
 	}
@@ -62,7 +63,7 @@ func (v *Volume) Store(all []*IndirectWrite, buf []byte) error {
 
 // storeIn writes through a descriptor of its own, and syncs what it has written only: all else that is dirty of a guest's image may take seconds.
 func (v *Volume) storeIn(id ObjectID, all []*IndirectWrite, buf []byte) error {
-	file, err := v.fs.Open(objectPath(id), disk.ReadWrite)
+	file, err := v.fs.Open(object.Path(id), disk.ReadWrite)
 	if err != nil {
 		return err
 	}
@@ -74,7 +75,7 @@ func (v *Volume) storeIn(id ObjectID, all []*IndirectWrite, buf []byte) error {
 	receipts := make([]indirectRecord, len(all))
 	for i, d := range all {
 		// Up to commit 7c4ed1d, a verification gives holes the checksum of zeros, and takes other bytes there for damage.
-		summed, err := v.objects.anySummed(id, d.off, d.end)
+		summed, err := v.objects.AnySummed(id, d.off, d.end)
 		if err == nil && !summed {
 			if err = v.claim(d); err == nil {
 				receipts[i], err = d.writeTo(w)
@@ -137,7 +138,7 @@ func crcJoin(before, block uint32) uint32 {
 // blockShift is what a block makes of each bit of the CRC before it.
 var blockShift = sync.OnceValue(func() (shift [32]uint32) {
 	for bit := range shift {
-		shift[bit] = wire.CRC(1<<bit, zeroBlock[:]) ^ wire.CRC(0, zeroBlock[:])
+		shift[bit] = wire.CRC(1<<bit, object.ZeroBlock[:]) ^ wire.CRC(0, object.ZeroBlock[:])
 	}
 	return shift
 })

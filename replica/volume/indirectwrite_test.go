@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/object"
 	"trinas/replica/volume/internal/wire"
 	"trinas/test/need"
 	"trinas/test/seeds"
@@ -306,8 +307,8 @@ func TestPlan(t *testing.T) {
 		}, 0},
 		"verified": {func(d *depositor, op *Op) { // by a version that gives holes a checksum
 			done(d, d.write(at, 1), d.write(at+8, 1))
-			must(d.t, d.v.objects.change(d.file().File, 0, 0, false, func(f *summedFile) error {
-				f.setSums(at*quarter/ExtentBytes, (at+1)*quarter%ExtentBytes/disk.BlockBytes, []uint32{sumOf(nil)})
+			must(d.t, d.v.objects.Change(d.file().File, 0, 0, false, func(f *object.File) error {
+				f.SetSums(at*quarter/ExtentBytes, (at+1)*quarter%ExtentBytes/disk.BlockBytes, []uint32{object.SumOf(nil)})
 				return nil
 			}))
 			op.Offset += quarter

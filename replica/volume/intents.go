@@ -8,6 +8,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 )
 
 // A crash between a deposit and its receipt leaves bytes in a hole, of which nothing knows. So a part of an object is claimed before anything is
@@ -53,7 +54,7 @@ func (v *Volume) writeClaim(c writeIntent) error {
 	if err := v.fs.MkdirAll(claimsDir); err != nil {
 		return err
 	}
-	for _, dir := range []string{objectDir(c.object), objectsDir, "."} {
+	for _, dir := range []string{object.Dir(c.object), object.TopDir, "."} {
 		if err := v.fs.SyncDir(dir); err != nil {
 			return err
 		}
@@ -129,7 +130,7 @@ func (v *Volume) clearHoles(id ObjectID, off, end uint64, kept *extent.Map) erro
 	if x == nil {
 		x = &extent.Map{}
 	}
-	err := v.objects.change(id, off, 0, false, func(f *summedFile) error {
+	err := v.objects.Change(id, off, 0, false, func(f *object.File) error {
 		for _, hole := range x.Holes(nil, off, end) {
 			for _, p := range kept.Holes(nil, hole.Offset, hole.End) {
 				if err := f.PunchHole(int64(p.Offset), int64(p.End-p.Offset)); err != nil {
@@ -140,7 +141,7 @@ func (v *Volume) clearHoles(id ObjectID, off, end uint64, kept *extent.Map) erro
 		return nil
 	})
 	if err != nil {
-		return fmt.Errorf("clear the holes of object %s: %w", v.fs.Path(objectPath(id)), err)
+		return fmt.Errorf("clear the holes of object %s: %w", v.fs.Path(object.Path(id)), err)
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/object"
 	"trinas/test/need"
 	"trinas/test/seeds"
 )
@@ -262,11 +263,11 @@ func (m *model) checkTable(what string) {
 		}
 		blocks += x.Blocks
 		got := make([]byte, modelBytes)
-		if _, _, err := m.v.objects.readAt(row.id, got, modelFrom, true, nil); err != nil {
+		if _, _, err := m.v.objects.ReadAt(row.id, got, modelFrom, true, nil); err != nil {
 			m.t.Fatalf("%s: object %d: %v", what, row.id, err)
 		}
 		for b := range uint64(modelBytes / disk.BlockBytes) {
-			if p := got[b*disk.BlockBytes:][:disk.BlockBytes]; !zero(p) && !x.Allocated(b+modelFrom/disk.BlockBytes) {
+			if p := got[b*disk.BlockBytes:][:disk.BlockBytes]; !object.IsZero(p) && !x.Allocated(b+modelFrom/disk.BlockBytes) {
 				m.t.Fatalf("%s: object %d has bytes in block %d, which it has not", what, row.id, b)
 			}
 		}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/object"
 )
 
 // TestLayers_Damage: a damaged block that lies below is given to no read, no write of a part of it and no merge before it is mended with
@@ -88,7 +89,7 @@ func TestLayers_Lost(t *testing.T) {
 		r, f := layered(t)
 		r.checkpoint()
 		r.v.CloseClean()
-		must(t, lose(r.v.fs, objectPath(f.File)))
+		must(t, lose(r.v.fs, object.Path(f.File)))
 		read := on(f, Read).read(disk.BlockBytes+10, 20)
 		if res, err := r.v.Query(&read); err == nil {
 			t.Errorf("%s: read %q, %v", name, res.Data, err)

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/object"
 )
 
 // confirmAll compares every extent, and confirms it as a verification does when the replicas agree.
@@ -57,8 +58,8 @@ func (r *lossRig) restart() {
 	r.v.MarkConsistent(0)
 }
 
-func (r *lossRig) paths() (object, sums string) {
-	return objectPath(r.file.File), r.v.objects.sumsPath(r.file.File)
+func (r *lossRig) paths() (data, sums string) {
+	return object.Path(r.file.File), r.v.objects.SumsPath(r.file.File)
 }
 
 // replace durably gives a file other content, behind the volume. nil removes it.
@@ -66,7 +67,7 @@ func (r *lossRig) replace(path string, content []byte) {
 	r.t.Helper()
 	fsys := r.mem.FS()
 	if content == nil {
-		must(r.t, errors.Join(fsys.Remove(path), fsys.SyncDir(objectDir(r.file.File)), fsys.SyncDir(filepath.Dir(r.v.objects.sumsPath(r.file.File)))))
+		must(r.t, errors.Join(fsys.Remove(path), fsys.SyncDir(object.Dir(r.file.File)), fsys.SyncDir(filepath.Dir(r.v.objects.SumsPath(r.file.File)))))
 		return
 	}
 	file, err := fsys.Open(path, disk.ReadWrite)
@@ -108,9 +109,9 @@ func TestLost_NoWriterHidesIt(t *testing.T) {
 			r.replace(object, r.content(object)[:5000])
 			r.replace(sums, r.content(sums)[:8])
 		},
-		"removed with all checksums": func(r *lossRig, object, _ string) {
-			r.replace(object, nil)
-			must(r.t, errors.Join(r.mem.FS().RemoveAll(sumsDir), r.mem.FS().SyncDir(".")))
+		"removed with all checksums": func(r *lossRig, data, _ string) {
+			r.replace(data, nil)
+			must(r.t, errors.Join(r.mem.FS().RemoveAll(object.SumsDir), r.mem.FS().SyncDir(".")))
 		},
 	}
 	writers := map[string]func(r *lossRig){
@@ -197,7 +198,7 @@ func TestLost_NotInReplay(t *testing.T) {
 		must(t, errors.Join(r.v.RemoveDeferred(), r.v.Flush(t.Context())))
 		r.restart()
 		must(t, r.v.RemoveDeferred())
-		if names, _ := r.mem.FS().List(lostDir); len(names) > 0 || len(r.v.LostObjects()) > 0 {
+		if names, _ := r.mem.FS().List(object.LostDir); len(names) > 0 || len(r.v.LostObjects()) > 0 {
 			t.Errorf("%s: %v are lost, and %v recorded", name, r.v.LostObjects(), names)
 		}
 	}
@@ -232,7 +233,7 @@ func TestLost_UnverifiedAfterReplay(t *testing.T) {
 func TestLost_ChecksumsRewritten(t *testing.T) {
 	for name, damage := range map[string]func([]byte) []byte{
 		"removed": func([]byte) []byte { return nil },
-		"flipped": func(b []byte) []byte { b[pageBytes]++; return b },
+		"flipped": func(b []byte) []byte { b[object.PageBytes]++; return b },
 	} {
 		r := newLossRig(t, true)
 		_, sums := r.paths()

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 )
 
 // This file has the methods about objects that have lost data or checksums (internal/object/lost.go).
@@ -35,8 +36,8 @@ func (v *Volume) NoteLoss(id ObjectID) error {
 	if err := v.broken(); err != nil || !v.Consistent() {
 		return err
 	}
-	if err := v.objects.noteLoss(id); err != nil {
-		return v.fail(fmt.Errorf("check the length of object %s: %w", v.fs.Path(objectPath(id)), err))
+	if err := v.objects.NoteLoss(id); err != nil {
+		return v.fail(fmt.Errorf("check the length of object %s: %w", v.fs.Path(object.Path(id)), err))
 	}
 	return nil
 }
@@ -52,7 +53,7 @@ type LostObject struct {
 func (v *Volume) LostObjects() (lost []LostObject) {
 	v.mu.RLock()
 	defer v.mu.RUnlock()
-	for id, offset := range v.objects.suspectOffsets() {
+	for id, offset := range v.objects.SuspectOffsets() {
 		if v.consistent() && v.table.object(id) != nil {
 			lost = append(lost, LostObject{id, offset})
 		}
@@ -64,8 +65,8 @@ func (v *Volume) LostObjects() (lost []LostObject) {
 // ForgetLoss removes an object from LostObjects, after all its extents from the offset on were
 // repaired or confirmed. An error means that this replica is broken.
 func (v *Volume) ForgetLoss(o LostObject) error {
-	if err := v.objects.forgetLoss(o.ID, o.Offset); err != nil {
-		return v.fail(fmt.Errorf("remove the record of object %d from %s: %w", o.ID, v.fs.Path(lostDir), err))
+	if err := v.objects.ForgetLoss(o.ID, o.Offset); err != nil {
+		return v.fail(fmt.Errorf("remove the record of object %d from %s: %w", o.ID, v.fs.Path(object.LostDir), err))
 	}
 	return nil
 }
@@ -73,4 +74,4 @@ func (v *Volume) ForgetLoss(o LostObject) error {
 // Tolerate lets reads return the unverified blocks of the extent at byte off for a while, because
 // no other replica is available to confirm them. The blocks get no checksums. Those of a suspect
 // object are still refused.
-func (v *Volume) Tolerate(id ObjectID, off uint64) { v.objects.tolerate(id, off) }
+func (v *Volume) Tolerate(id ObjectID, off uint64) { v.objects.Tolerate(id, off) }

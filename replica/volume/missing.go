@@ -6,6 +6,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 )
 
 // missingExtents is the set of extents whose data a resync has yet to fetch. Their objects may hold
@@ -101,7 +102,7 @@ func (v *Volume) noteMissing(id ObjectID, pieces []piece) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, p := range pieces {
-		_ = eachExtent(int64(p.off), int64(p.end), func(num uint32, at, stop int64) error {
+		_ = object.EachExtent(int64(p.off), int64(p.end), func(num uint32, at, stop int64) error {
 			v.missing.add(id, num, uint64(stop-at))
 			return nil
 		})
@@ -164,5 +165,5 @@ func (v *Volume) coverAllocated(id ObjectID) error {
 	if x == nil || x.Blocks == 0 {
 		return nil
 	}
-	return v.objects.change(id, 0, 0, true, func(f *summedFile) error { return f.cover(int64(x.End())) })
+	return v.objects.Change(id, 0, 0, true, func(f *object.File) error { return f.Cover(int64(x.End())) })
 }

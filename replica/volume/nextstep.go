@@ -233,7 +233,7 @@ func (v *Volume) moveStep(id ObjectID, num uint32) (op *Op, err error) {
 	if op == nil || e.Blocks == 0 {
 		return op, nil
 	}
-	if known, err := v.objects.allSummed(id, e.Num, e.Bits); err != nil {
+	if known, err := v.objects.AllSummed(id, e.Num, e.Bits); err != nil {
 		return nil, v.failRead(err)
 	} else if !known {
 		return nil, ErrUnverified

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 )
 
 // ID names a volume: the index, in the cluster group's log, of the entry that created it.
@@ -13,7 +14,7 @@ type ID uint64
 
 // FileID names a file of a volume: the index, in the volume's log, of the entry that created it.
 // Never used again within a volume. RootID is the volume's root directory.
-type FileID uint64
+type FileID = object.ID
 
 // RootID is the root directory of every volume, made by the volume's first checkpoint (index 1).
 const RootID FileID = 1

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/object"
 	"trinas/replica/volume/internal/overflow"
 	"trinas/replica/volume/internal/wire"
 )
@@ -52,13 +53,13 @@ func (v *Volume) finishOpen(image []byte) (_ *Volume, err error) {
 	v.claims = claims{gate: make(chan struct{}, 1), until: map[writeIntent]uint64{}}
 	v.overflow = overflow.New(fsys, opt.OverflowBytes)
 	v.readNote()
-	saved := savedSums{Index: v.applied, InTableFile: v.saved.table != nil}
+	saved := object.SavedSums{Index: v.applied, InTableFile: v.saved.table != nil}
 	if saved.InTableFile {
 		saved.Small = v.saved.table.smallSums
 	} else {
-		saved.Small, _, _ = readImage(fsys, smallPath(v.applied)) // without it, those checksums are unknown
+		saved.Small, _, _ = readImage(fsys, object.SmallPath(v.applied)) // without it, those checksums are unknown
 	}
-	v.objects, err = openObjects(objectsConfig{FS: fsys, Overflow: v.overflow, Opened: opt.Opened,
+	v.objects, err = object.Open(object.Config{FS: fsys, Overflow: v.overflow, Opened: opt.Opened,
 		MaxClean: opt.OpenObjects, MaxDirty: opt.DirtyObjects, SumPages: opt.SummedExtents,
 		DropSynced: opt.DropSynced, HasPeers: opt.HasPeers, Consistent: v.Consistent, BlocksOf: v.table.object, HoldsData: v.holdsData}, saved)
 	if err != nil {
@@ -107,7 +108,7 @@ func Make(fsys disk.FS, info Info, conf []byte) error {
 // What a removal that a crash cut short has left of an earlier replica is removed (Forget).
 func MakeEmpty(fsys disk.FS, info Info) error {
 	if _, err := fsys.Stat(checkpointFile); errors.Is(err, fs.ErrNotExist) {
-		if err := errors.Join(fsys.RemoveAll(objectsDir), fsys.RemoveAll(sumsDir), fsys.RemoveAll(claimsDir), fsys.RemoveAll(lostDir)); err != nil {
+		if err := errors.Join(fsys.RemoveAll(object.TopDir), fsys.RemoveAll(object.SumsDir), fsys.RemoveAll(claimsDir), fsys.RemoveAll(object.LostDir)); err != nil {
 			return fmt.Errorf("make volume %q: %w", info.Name, err)
 		}
 	}
@@ -147,7 +148,7 @@ func (v *Volume) make(fsys disk.FS) error {
 	if err := checkEmpty(fsys); err != nil {
 		return fmt.Errorf("make volume %q: %w", info.Name, err)
 	}
-	if err := fsys.MkdirAll(objectsDir); err != nil {
+	if err := fsys.MkdirAll(object.TopDir); err != nil {
 		return fmt.Errorf("make volume %q: %w", info.Name, err)
 	}
 	if err := writeCheckpoint(context.Background(), fsys, v.appendImage(nil, nil)); err != nil {
@@ -159,12 +160,12 @@ func (v *Volume) make(fsys disk.FS) error {
 // checkEmpty refuses a folder that has objects but no checkpoint: they are somebody's data, and
 // would show through in the new volume's files.
 func checkEmpty(fsys disk.FS) error {
-	names, err := fsys.List(objectsDir)
+	names, err := fsys.List(object.TopDir)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && len(names) == 0 {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	return fmt.Errorf("%w: %s holds objects, and there is no checkpoint", ErrDamaged, fsys.Path(objectsDir))
+	return fmt.Errorf("%w: %s holds objects, and there is no checkpoint", ErrDamaged, fsys.Path(object.TopDir))
 }

@@ -7,6 +7,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 )
 
 const (
@@ -232,7 +233,7 @@ func (v *Volume) readOnce(op *Op, r *Result, keepLock bool) (again bool, err err
 		v.mu.RUnlock()
 	}
 	buf := slices.Grow(op.Data[:0], want)[:want]
-	got, missing, err := v.objects.readAt(in.id, buf, int64(op.Offset), check, holes)
+	got, missing, err := v.objects.ReadAt(in.id, buf, int64(op.Offset), check, holes)
 	var suspect *BadBlock // which is given out all the same
 	if v.opt.Rescue != nil {
 		if suspect, _ = errors.AsType[*BadBlock](err); suspect != nil {
@@ -243,7 +244,7 @@ func (v *Volume) readOnce(op *Op, r *Result, keepLock bool) (again bool, err err
 	if begin := op.Offset - op.Offset%disk.BlockBytes; got == 0 && !missing && err == nil && begin < from {
 		// The object may end in the block that the read begins in, or before it.
 		var n int
-		if n, missing, err = v.objects.readAt(in.id, make([]byte, 1), int64(begin), false, nil); n == 0 {
+		if n, missing, err = v.objects.ReadAt(in.id, make([]byte, 1), int64(begin), false, nil); n == 0 {
 			from = begin
 		}
 	}
@@ -264,10 +265,10 @@ func (v *Volume) readOnce(op *Op, r *Result, keepLock bool) (again bool, err err
 
 	switch {
 	case err != nil && !isBad(err):
-		return false, v.failRead(fmt.Errorf("read object %s at %d: %w", v.fs.Path(objectPath(in.id)), op.Offset, err))
+		return false, v.failRead(fmt.Errorf("read object %s at %d: %w", v.fs.Path(object.Path(in.id)), op.Offset, err))
 	case gone:
 		if removed {
-			v.objects.drop(in.id) // we may have opened it again
+			v.objects.Drop(in.id) // we may have opened it again
 		}
 		return true, nil
 	case isBad(err):
@@ -275,7 +276,7 @@ func (v *Volume) readOnce(op *Op, r *Result, keepLock bool) (again bool, err err
 	case again:
 		return true, nil
 	case damaged:
-		return false, v.objects.badBlock(in.id, int64(first*disk.BlockBytes), lostData)
+		return false, v.objects.BadBlock(in.id, int64(first*disk.BlockBytes), object.LostData)
 	}
 	if suspect != nil {
 		v.opt.Rescue(suspect)

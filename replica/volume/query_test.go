@@ -11,13 +11,14 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/object"
 )
 
 // onRead runs f, once, as the disk is about to read from an object.
 func onRead(mem *disk.Mem, f func()) {
 	done := false
 	mem.OnOp(func(op, name string, _, _ int64) error {
-		if op == "read" && strings.HasPrefix(name, objectsDir) && !done {
+		if op == "read" && strings.HasPrefix(name, object.TopDir) && !done {
 			done = true
 			f()
 		}
@@ -137,11 +138,11 @@ func TestRead_Damage(t *testing.T) {
 			opt.Rescue = func(*BadBlock) {}
 		}
 		r.open(fsys, opt)
-		if err := c.damage(fsys, objectPath(f.File)); err != nil {
+		if err := c.damage(fsys, object.Path(f.File)); err != nil {
 			t.Fatal(err)
 		}
 		op := on(f, Read).read(c.off, c.count)
-		if _, err := r.v.Query(&op); !isBad(err) || !strings.Contains(err.Error(), objectPath(f.File)) || !strings.Contains(err.Error(), "lacks bytes") {
+		if _, err := r.v.Query(&op); !isBad(err) || !strings.Contains(err.Error(), object.Path(f.File)) || !strings.Contains(err.Error(), "lacks bytes") {
 			t.Errorf("%s: %v", c.name, err)
 		}
 		if _, err := r.v.Apply(r.index+1, 1, nil); err != nil {

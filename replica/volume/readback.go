@@ -12,6 +12,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/internal/readback"
+	"trinas/replica/volume/internal/object"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -63,13 +64,13 @@ type checkpointFiles struct {
 func (v *Volume) noteCheckpointFiles(image []byte) {
 	files := checkpointFiles{checkpoint: sumOfImage(image)}
 	if v.saved.table == nil {
-		if b, _, err := readImage(v.fs, smallPath(v.saved.index)); err == nil {
+		if b, _, err := readImage(v.fs, object.SmallPath(v.saved.index)); err == nil {
 			files.smallSums = sumOfImage(b)
 		}
 	}
-	if v.objects.hasSumFiles() {
-		b, err := disk.ReadFile(v.fs, sumsMark)
-		files.hasSumsMark = err == nil && v.objects.markCovers(b, v.saved.index)
+	if v.objects.HasSumFiles() {
+		b, err := disk.ReadFile(v.fs, object.SumsMark)
+		files.hasSumsMark = err == nil && v.objects.MarkCovers(b, v.saved.index)
 	}
 	v.saved.files = files
 }
@@ -201,13 +202,13 @@ func (v *Volume) checkCheckpointFiles(repair bool) (found []readback.Damage) {
 		}
 	}
 	check(checkpointFile, files.checkpoint.compare(v.fs, checkpointFile))
-	check(smallPath(v.saved.index), files.smallSums.compare(v.fs, smallPath(v.saved.index)))
+	check(object.SmallPath(v.saved.index), files.smallSums.compare(v.fs, object.SmallPath(v.saved.index)))
 	if files.hasSumsMark {
-		b, err := readback.ReadFile(v.fs, sumsMark, sumsMarkBytes)
-		if err == nil && !v.objects.markCovers(b, v.saved.index) {
+		b, err := readback.ReadFile(v.fs, object.SumsMark, object.SumsMarkBytes)
+		if err == nil && !v.objects.MarkCovers(b, v.saved.index) {
 			err = readback.ErrDiffers
 		}
-		check(sumsMark, err)
+		check(object.SumsMark, err)
 	}
 	return found
 }
@@ -264,7 +265,7 @@ func (v *Volume) checkClaims(repair bool) (found []readback.Damage) {
 
 // checkLosses checks that every suspect object still has its record (losses).
 func (v *Volume) checkLosses(repair bool) (found []readback.Damage) {
-	v.objects.eachLossRecord(func(name string, rewrite func() error) {
+	v.objects.EachLossRecord(func(name string, rewrite func() error) {
 		_, err := v.fs.Stat(name)
 		found = append(found, v.checked(name, err, repair, rewrite)...)
 	})

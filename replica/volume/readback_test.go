@@ -12,6 +12,7 @@ import (
 	"trinas/replica/disk"
 	"trinas/replica/internal/damagetest"
 	"trinas/replica/internal/readback"
+	"trinas/replica/volume/internal/object"
 )
 
 // readBackRig is a volume with a small and a large file. With tableFile it has a table file.
@@ -39,7 +40,7 @@ func newReadBackRig(t *testing.T, tableFile bool) readBackRig {
 // change changes all files that a checkpoint writes, and takes one.
 func (r readBackRig) change() {
 	r.write(r.small, 0, bytes.Repeat([]byte{byte(r.index)}, disk.BlockBytes))
-	r.write(r.large, 0, bytes.Repeat([]byte{byte(r.index)}, 2*smallBytes))
+	r.write(r.large, 0, bytes.Repeat([]byte{byte(r.index)}, 2*object.SmallBytes))
 	r.do(Op{Kind: VerifyNote, Data: fmt.Append(nil, "note ", r.index)})
 	r.checkpoint()
 }
@@ -86,8 +87,8 @@ func TestReadBack_Damage(t *testing.T) {
 		"checkpoint": func(*Volume) string { return checkpointFile },
 		"reference":  func(*Volume) string { return checkpointFile },
 		"table":      func(v *Volume) string { return v.saved.file.name() },
-		"mark":       func(*Volume) string { return sumsMark },
-		"small":      func(v *Volume) string { return smallPath(v.saved.index) },
+		"mark":       func(*Volume) string { return object.SumsMark },
+		"small":      func(v *Volume) string { return object.SmallPath(v.saved.index) },
 		"note":       func(*Volume) string { return noteFile },
 	} {
 		for _, kind := range damagetest.Kinds() {
@@ -158,8 +159,8 @@ func TestReadBack_Markers(t *testing.T) {
 	end, err := r.v.BeginResync(t.Context())
 	defer end()
 	must(t, errors.Join(err, r.v.claim(&IndirectWrite{object: r.large.File, footprint: footprint{end: 1, index: r.index + 1}})))
-	must(t, r.v.objects.recordLoss(r.large.File, 3))
-	loss := lostPath(r.large.File, 3)
+	must(t, r.v.objects.RecordLoss(r.large.File, 3))
+	loss := object.LostPath(r.large.File, 3)
 	for _, name := range []string{resyncMark, loss, writeIntent{object: r.large.File}.path()} {
 		r.mustBeIntact()
 		damagetest.Remove.Apply(t, r.mem.FS(), name, nil)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/object"
 )
 
 // readSnapshot is readOnce for ReadSnapshot.
@@ -75,14 +76,14 @@ func (v *Volume) readParts(parts []part, p []byte, check bool) (lacks *part, err
 			p = p[n:]
 			continue
 		}
-		got, _, err := v.objects.readAt(part.id, p[:n], int64(part.off), check, nil)
+		got, _, err := v.objects.ReadAt(part.id, p[:n], int64(part.off), check, nil)
 		if bad, is := errors.AsType[*BadBlock](err); is && v.opt.Rescue != nil {
 			v.opt.Rescue(bad) // it is given out all the same
 			err = nil
 		}
 		if err != nil {
 			if !isBad(err) {
-				err = fmt.Errorf("read object %s at %d: %w", v.fs.Path(objectPath(part.id)), part.off, err)
+				err = fmt.Errorf("read object %s at %d: %w", v.fs.Path(object.Path(part.id)), part.off, err)
 			}
 			return nil, err
 		}
@@ -91,7 +92,7 @@ func (v *Volume) readParts(parts []part, p []byte, check bool) (lacks *part, err
 		if end := part.off + uint64(got); end <= last {
 			lacks = part
 		} else if got == 0 {
-			if n, _, err := v.objects.readAt(part.id, make([]byte, 1), int64(last), false, nil); err != nil || n == 0 {
+			if n, _, err := v.objects.ReadAt(part.id, make([]byte, 1), int64(last), false, nil); err != nil || n == 0 {
 				return part, err
 			}
 		}
@@ -102,7 +103,7 @@ func (v *Volume) readParts(parts []part, p []byte, check bool) (lacks *part, err
 
 // lacking returns the error for a part that its object does not reach to the end of.
 func (v *Volume) lacking(p *part) error {
-	return v.objects.badBlock(p.id, int64(p.end-1), lostData)
+	return v.objects.BadBlock(p.id, int64(p.end-1), object.LostData)
 }
 
 // lostBlocks reports whether one of the parts' objects has lost some since the parts were found. Called with mu held.
@@ -111,7 +112,7 @@ func (v *Volume) lostBlocks(parts []part) (lost bool) {
 		if p.of != nil && p.of.frees != p.frees {
 			lost = true
 			if v.table.object(p.id) == nil { // after a merge it may be the file's own
-				v.objects.drop(p.id) // removed, and we may have opened it again
+				v.objects.Drop(p.id) // removed, and we may have opened it again
 			}
 		}
 	}

@@ -6,7 +6,12 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 )
+
+// BadBlock is the error of a read that met a block which this replica cannot vouch for. The replica is
+// not broken by it. RepairBlock or a Repair entry brings the right bytes.
+type BadBlock = object.BadBlock
 
 func isBad(err error) bool {
 	_, bad := errors.AsType[*BadBlock](err)
@@ -31,7 +36,7 @@ func (v *Volume) RepairBlock(id FileID, off uint64, extent []byte) (left int, er
 	}
 	v.comparison.leave(id, off, off+ExtentBytes)
 	if left, err = v.repairByChecksum(id, x.Find(uint32(off/ExtentBytes)), extent); err != nil {
-		return 0, v.fail(fmt.Errorf("repair object %s: %w", v.fs.Path(objectPath(id)), err))
+		return 0, v.fail(fmt.Errorf("repair object %s: %w", v.fs.Path(object.Path(id)), err))
 	}
 	return left, nil
 }
@@ -40,39 +45,39 @@ func (v *Volume) repairByChecksum(id ObjectID, e extent.Extent, other []byte) (l
 	if e.Blocks == 0 {
 		return 0, nil
 	}
-	if err := errors.Join(v.objects.reopenLost(id), v.objects.noteLoss(id)); err != nil {
+	if err := errors.Join(v.objects.ReopenLost(id), v.objects.NoteLoss(id)); err != nil {
 		return 0, err
 	}
-	o, err := v.objects.acquire(id, true)
+	o, err := v.objects.Acquire(id, true)
 	if err != nil {
 		return 0, err
 	}
-	defer v.objects.release(o)
+	defer v.objects.Release(o)
 	own := directBuffers.Get().(*[]byte)
 	defer directBuffers.Put(own)
-	got, _, err := v.objects.readAt(id, (*own)[:ExtentBytes], int64(e.Offset()), false, nil)
+	got, _, err := v.objects.ReadAt(id, (*own)[:ExtentBytes], int64(e.Offset()), false, nil)
 	if err != nil {
 		return 0, err
 	}
-	c, err := v.objects.checkExtent(id, e.Num, *own, e.Bits, reaches(got))
+	c, err := v.objects.CheckExtent(id, e.Num, *own, e.Bits, reaches(got))
 	if err != nil {
 		return 0, err
 	}
-	if c.suspect {
-		left = c.unverified.Count()
+	if c.Suspect {
+		left = c.Unverified.Count()
 	}
-	for n := c.failed.Seek(0, true); n < extent.Blocks; n = c.failed.Seek(n+1, true) {
-		if len(other) < int(n+1)*disk.BlockBytes || c.sums[n] != sumOf(blockOf(other, n)) {
+	for n := c.Failed.Seek(0, true); n < extent.Blocks; n = c.Failed.Seek(n+1, true) {
+		if len(other) < int(n+1)*disk.BlockBytes || c.Sums[n] != object.SumOf(object.BlockOf(other, n)) {
 			left++
 			continue
 		}
 		off := e.Offset() + uint64(n)*disk.BlockBytes
-		if _, err := o.file.WriteAt(blockOf(other, n), int64(off)); err != nil {
+		if _, err := o.File.WriteAt(object.BlockOf(other, n), int64(off)); err != nil {
 			return 0, err
 		}
-		v.objects.wrote(o, off, disk.BlockBytes)
+		v.objects.Wrote(o, off, disk.BlockBytes)
 	}
-	return left, v.objects.settle()
+	return left, v.objects.Settle()
 }
 
 // reaches returns a function that reports whether a read of an extent, which gave got bytes, has
@@ -99,9 +104,9 @@ func (v *Volume) Confirm(index uint64, id ObjectID, off uint64) (bool, error) {
 		return false, nil
 	}
 	v.comparison.leave(id, off, off+ExtentBytes)
-	err := v.objects.change(id, off, 0, false, func(f *summedFile) error { return f.confirm(&e, read) })
+	err := v.objects.Change(id, off, 0, false, func(f *object.File) error { return f.Confirm(&e, read) })
 	if err != nil {
-		return false, v.fail(fmt.Errorf("note checksums of object %s: %w", v.fs.Path(objectPath(id)), err))
+		return false, v.fail(fmt.Errorf("note checksums of object %s: %w", v.fs.Path(object.Path(id)), err))
 	}
 	return true, nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 )
 
 // This file serves a reader of a stopped node, which has no primary to say how far the objects are
@@ -47,7 +48,7 @@ func (v *Volume) holdsWrite(op *Op, found disk.FS) (bool, error) {
 	if e != OK || in.checkWrite(op) != OK {
 		return false, nil
 	}
-	file, err := found.Open(objectPath(in.object()), disk.ReadOnly)
+	file, err := found.Open(object.Path(in.object()), disk.ReadOnly)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
@@ -63,7 +64,7 @@ func (v *Volume) holdsWrite(op *Op, found disk.FS) (bool, error) {
 		block := at / disk.BlockBytes
 		stop := min(op.end(), (block+1)*disk.BlockBytes)
 		written := op.Data[at-op.Offset : stop-op.Offset]
-		if bytes.Equal(written, stored[at-op.Offset:stop-op.Offset]) && (!zero(written) || in.blocks().Allocated(block)) {
+		if bytes.Equal(written, stored[at-op.Offset:stop-op.Offset]) && (!object.IsZero(written) || in.blocks().Allocated(block)) {
 			return true, nil
 		}
 		at = stop
@@ -97,36 +98,36 @@ func (v *Volume) Inspect(id FileID, gen uint32, off, end uint64) (found Inspecti
 			continue
 		}
 		if err := v.inspect(p, &found); err != nil {
-			return found, fmt.Errorf("read object %s: %w", v.fs.Path(objectPath(p.id)), err)
+			return found, fmt.Errorf("read object %s: %w", v.fs.Path(object.Path(p.id)), err)
 		}
 	}
 	return found, nil
 }
 
 func (v *Volume) inspect(p part, found *Inspection) error {
-	o, err := v.objects.acquire(p.id, false)
+	o, err := v.objects.Acquire(p.id, false)
 	if err != nil {
 		return err
 	}
-	defer v.objects.release(o)
+	defer v.objects.Release(o)
 	first := p.off - p.off%disk.BlockBytes
 	blocks := make([]byte, extent.BlocksOf(p.end)*disk.BlockBytes-first)
-	if _, err := o.file.ReadAt(blocks, int64(first)); err != nil && !errors.Is(err, io.EOF) {
+	if _, err := o.File.ReadAt(blocks, int64(first)); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
 	for at := first; at < p.end; at += disk.BlockBytes {
 		block := blocks[at-first:][:disk.BlockBytes]
-		sum, err := o.file.sum(int64(at))
+		sum, err := o.File.Sum(int64(at))
 		if err != nil {
 			return err
 		}
 		run := Run{max(at, p.off), min(at+disk.BlockBytes, p.end)}
-		unknown := sum == 0 && !v.objects.suspects(p.id, int64(at))
+		unknown := sum == 0 && !v.objects.Suspects(p.id, int64(at))
 		switch {
-		case sum == sumOf(block), unknown && !zero(block):
+		case sum == object.SumOf(block), unknown && !object.IsZero(block):
 		case unknown:
 			found.UnknownZeros = extent.AppendRun(found.UnknownZeros, run)
-		case zero(block):
+		case object.IsZero(block):
 			found.Erased = extent.AppendRun(found.Erased, run)
 		default:
 			found.Changed = extent.AppendRun(found.Changed, run)

@@ -6,6 +6,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 )
 
 // Fetch fills p with another replica's ReadObject. Its error stops RestoreTable and is returned as
@@ -107,11 +108,11 @@ func (r *restoring) run(ctx context.Context, id ObjectID, off, n uint64) error {
 	if err := r.fetch(ctx, id, off, p); err != nil {
 		return err
 	}
-	if err := r.change(id, off, n, true, func(f *summedFile) error {
+	if err := r.change(id, off, n, true, func(f *object.File) error {
 		if err := writeFetched(f, p, int64(off)); err != nil {
 			return err
 		}
-		f.setSums(uint32(off/ExtentBytes), uint(off%ExtentBytes/disk.BlockBytes), assumedSums(p))
+		f.SetSums(uint32(off/ExtentBytes), uint(off%ExtentBytes/disk.BlockBytes), assumedSums(p))
 		return nil
 	}); err != nil {
 		return err
@@ -122,11 +123,11 @@ func (r *restoring) run(ctx context.Context, id ObjectID, off, n uint64) error {
 }
 
 func (r *restoring) hole(id ObjectID, off, n uint64) error {
-	return r.change(id, off, n, false, func(f *summedFile) error { return f.PunchHole(int64(off), int64(n)) })
+	return r.change(id, off, n, false, func(f *object.File) error { return f.PunchHole(int64(off), int64(n)) })
 }
 
-func (r *restoring) change(id FileID, off, n uint64, create bool, do func(*summedFile) error) error {
-	if err := r.v.objects.change(id, off, n, create, do); err != nil {
+func (r *restoring) change(id FileID, off, n uint64, create bool, do func(*object.File) error) error {
+	if err := r.v.objects.Change(id, off, n, create, do); err != nil {
 		return r.v.fail(fmt.Errorf("resync object %d: %w", id, err))
 	}
 	return nil

@@ -100,7 +100,7 @@ func (v *Volume) replaceTable(ctx context.Context, next *Volume) error {
 
 // flushResynced makes the objects durable. The caller holds the gate.
 func (v *Volume) flushResynced(ctx context.Context) error {
-	if err := untilItFits(ctx, func() error { return v.objects.flush(ctx, v.objects.capture()) }); err != nil {
+	if err := untilItFits(ctx, func() error { return v.objects.Flush(ctx, v.objects.Capture()) }); err != nil {
 		return v.stopped(ctx, "resync", err)
 	}
 	return nil
@@ -126,10 +126,10 @@ func untilItFits(ctx context.Context, do func() error) error {
 // removeUnknownObjects removes the objects that the table does not have. One that reappears after a
 // crash belongs to no file.
 func (v *Volume) removeUnknownObjects() error {
-	ids, err := v.objects.list()
+	ids, err := v.objects.List()
 	for _, id := range ids {
 		if err == nil && v.table.object(id) == nil {
-			err = v.objects.remove(id)
+			err = v.objects.Remove(id)
 		}
 	}
 	return err

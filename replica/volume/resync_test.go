@@ -10,6 +10,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 	"trinas/test/need"
 	"trinas/test/seeds"
 )
@@ -55,7 +56,7 @@ func (r *resyncRig) reopen() {
 	must(r.t, r.mem.FS().SyncDir("."))
 	v, err := Open(r.mem.FS(), Options{OpenObjects: 3, DirtyObjects: 3, SummedExtents: 4})
 	must(r.t, err)
-	v.objects.setBackground(true)
+	v.objects.SetBackground(true)
 	r.away = v
 }
 
@@ -238,7 +239,7 @@ func TestResync_EntryWithoutData(t *testing.T) {
 	entry := r.source.log[r.source.index-2]
 	record := newReceipt(f.File, entry[:len(entry)-ExtentBytes], ExtentBytes)
 	for block := range uint64(extent.Blocks) {
-		record.setSum(block, sumOf(op.Data[:disk.BlockBytes]))
+		record.setSum(block, object.SumOf(op.Data[:disk.BlockBytes]))
 	}
 	must(t, r.away.ApplyFetched(r.source.index, 1, record))
 	if left, _ := r.away.Missing(); left != ExtentBytes {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/object"
 )
 
 // file makes a file and gives it; write writes to it.
@@ -136,7 +137,7 @@ func TestVolume_CloseIdle(t *testing.T) {
 
 	r.write(files[3], 0, []byte("x"))
 	mem.OnOp(func(op, name string, _, _ int64) error {
-		if op == "sync" && strings.Contains(name, objectsDir) {
+		if op == "sync" && strings.Contains(name, object.TopDir) {
 			return syscall.EIO
 		}
 		return nil
@@ -150,7 +151,7 @@ func TestVolume_CloseIdle(t *testing.T) {
 
 // Goal: the volumes of a node keep no more objects open together than they may, however many there are.
 func TestOpened(t *testing.T) {
-	opened := NewOpened(10)
+	opened := object.NewLimit(10)
 	var rigs []*rig
 	for range 4 {
 		fs := disk.NewMem(5).FS()
@@ -161,7 +162,7 @@ func TestOpened(t *testing.T) {
 	for i := range 20 {
 		for _, r := range rigs {
 			r.write(r.file(fmt.Sprint(i)), 0, []byte{1})
-			if n := opened.count(); n > 10+int64(len(rigs)) {
+			if n := opened.Count(); n > 10+int64(len(rigs)) {
 				t.Fatalf("%d objects are open", n)
 			}
 		}
@@ -172,7 +173,7 @@ func TestOpened(t *testing.T) {
 	for _, r := range rigs {
 		r.v.CloseIdle()
 	}
-	if n := opened.count(); n != 0 || opened.Crowded() {
+	if n := opened.Count(); n != 0 || opened.Crowded() {
 		t.Errorf("%d objects are open, and nobody uses any", n)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/object"
 )
 
 // SalvageOptions describe the replica that Salvage reads.
@@ -54,7 +55,7 @@ type SalvageReport struct {
 //	no intact table                                     the names that can be decoded, likewise
 func Salvage(fsys disk.FS, opt SalvageOptions) (*Volume, *SalvageReport, error) {
 	s := &salvager{fs: fsys, opt: opt}
-	s.report.KnownApplied = newestCheckpoint(fsys)
+	s.report.KnownApplied = object.NewestCheckpoint(fsys)
 	v, err := s.recoverTable()
 	if err == nil {
 		v, err = v.finishOpen(nil)
@@ -62,7 +63,7 @@ func Salvage(fsys disk.FS, opt SalvageOptions) (*Volume, *SalvageReport, error) 
 	if err != nil {
 		return nil, nil, fmt.Errorf("salvage %s: %w", fsys.Path("."), err)
 	}
-	v.objects.useNewestSums()
+	v.objects.UseNewestSums()
 	return v, &s.report, nil
 }
 
@@ -162,8 +163,8 @@ func intactRecords(fsys disk.FS, t tableFile) tableFile {
 // CheckpointSuperseded reports whether the replica's checksums prove that it once had a newer
 // checkpoint than the one that Open has loaded. It must be called before the first Apply.
 func (v *Volume) CheckpointSuperseded() bool {
-	mark := readCheckpointMark(v.fs)
-	return v.saved.index < min(mark.last, mark.next)
+	mark := object.ReadCheckpointMark(v.fs)
+	return v.saved.index < min(mark.Last, mark.Next)
 }
 
 // RestoreIndirect prepares the replay of an entry over a salvaged table. The data of an indirect
@@ -178,7 +179,7 @@ func (v *Volume) RestoreIndirect(e Entry, found disk.FS) error {
 	if err != nil {
 		return err
 	}
-	file, err := found.Open(objectPath(d.object), disk.ReadOnly)
+	file, err := found.Open(object.Path(d.object), disk.ReadOnly)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // a later entry has removed it, or a read reports the loss
 	}
@@ -191,15 +192,15 @@ func (v *Volume) RestoreIndirect(e Entry, found disk.FS) error {
 	for _, p := range d.pieces {
 		stored, now := make([]byte, p.end-p.off), make([]byte, p.end-p.off)
 		n, _ := file.ReadAt(stored, int64(p.off)) // what cannot be read fails the entry's checksums
-		if _, _, err := v.objects.readAt(d.object, now, int64(p.off), false, nil); err == nil && bytes.Equal(stored[:n], now[:n]) {
+		if _, _, err := v.objects.ReadAt(d.object, now, int64(p.off), false, nil); err == nil && bytes.Equal(stored[:n], now[:n]) {
 			continue
 		}
-		err := v.objects.change(d.object, p.off, uint64(n), true, func(f *summedFile) error {
+		err := v.objects.Change(d.object, p.off, uint64(n), true, func(f *object.File) error {
 			_, err := f.WriteAt(stored[:n], int64(p.off))
 			return err
 		})
 		if err != nil {
-			return fmt.Errorf("restore an indirect write to object %s: %w", v.fs.Path(objectPath(d.object)), err)
+			return fmt.Errorf("restore an indirect write to object %s: %w", v.fs.Path(object.Path(d.object)), err)
 		}
 	}
 	return nil

@@ -11,6 +11,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 )
 
 // This file joins a table that is outdated or incomplete with the objects on the disk. The result
@@ -69,19 +70,19 @@ func (s *salvager) adoptObjects(t *table, scan *tableScan) error {
 
 func (b *salvagedTree) listObjects() error {
 	b.lengths = map[ObjectID]uint64{}
-	dirs, err := b.found.List(objectsDir)
+	dirs, err := b.found.List(object.TopDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	for _, dir := range dirs {
-		dir = path.Join(objectsDir, dir)
+		dir = path.Join(object.TopDir, dir)
 		names, err := b.found.List(dir)
 		if err != nil {
 			b.report.Missing = append(b.report.Missing, b.found.Path(dir))
 		}
 		for _, name := range names {
 			id, _ := strconv.ParseUint(name, 16, 64)
-			if name = path.Join(dir, name); name != objectPath(ObjectID(id)) {
+			if name = path.Join(dir, name); name != object.Path(ObjectID(id)) {
 				continue // not an object
 			}
 			if info, err := b.found.Stat(name); err != nil {
@@ -238,14 +239,14 @@ func (b *salvagedTree) addStoredBlocks(in *inode) {
 	in.size = max(in.size, length)
 	before := in.blocks().Blocks
 	if err := b.scanObject(in, length); err != nil {
-		b.report.Missing = append(b.report.Missing, b.found.Path(objectPath(in.object())))
+		b.report.Missing = append(b.report.Missing, b.found.Path(object.Path(in.object())))
 	}
 	b.table.blocks += in.blocks().Blocks - before
 }
 
 // scanObject asks the file system where an object has data, which takes two calls per run of data.
 func (b *salvagedTree) scanObject(in *inode, length uint64) error {
-	file, err := b.found.Open(objectPath(in.object()), disk.ReadOnly)
+	file, err := b.found.Open(object.Path(in.object()), disk.ReadOnly)
 	if err != nil {
 		return err
 	}
@@ -276,7 +277,7 @@ func addWrittenBlocks(l *layer, file disk.File, first, end uint64) {
 	block := make([]byte, disk.BlockBytes)
 	for _, hole := range l.ext.Holes(nil, first*disk.BlockBytes, end*disk.BlockBytes) {
 		for off := hole.Offset; off < hole.End; off += disk.BlockBytes {
-			if n, _ := file.ReadAt(block, int64(off)); n == 0 || !zero(block[:n]) {
+			if n, _ := file.ReadAt(block, int64(off)); n == 0 || !object.IsZero(block[:n]) {
 				l.put(off/disk.BlockBytes, off/disk.BlockBytes+1, false, 0)
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/object"
 )
 
 // world is the tree that the semantics tests start from. Alice (1000, groups 1000 and 50) and
@@ -421,7 +422,7 @@ func TestLinks(t *testing.T) {
 	if err := w.v.RemoveDeferred(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.v.fs.Stat(objectPath(w.file.File)); err == nil {
+	if _, err := w.v.fs.Stat(object.Path(w.file.File)); err == nil {
 		t.Error("the object of a removed file is still there")
 	}
 

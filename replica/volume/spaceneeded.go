@@ -3,6 +3,7 @@ package volume
 import (
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 )
 
 // SpaceNeeded tells what an operation would take of a replica's disk: bytes for blocks that hold nothing yet, and whether it makes a
@@ -32,13 +33,13 @@ func (v *Volume) SpaceNeeded(op *Op) (bytes uint64, file bool) {
 			}
 		}
 	}
-	outgrows := op.Offset+uint64(len(op.Data)) > smallBytes // its checksums get a file
+	outgrows := op.Offset+uint64(len(op.Data)) > object.SmallBytes // its checksums get a file
 	if in.top == nil {
-		outgrows = outgrows && in.size <= smallBytes
+		outgrows = outgrows && in.size <= object.SmallBytes
 	} else {
-		outgrows = outgrows && !in.top.ext.AnyAllocated(smallBytes, MaxFileBytes)
+		outgrows = outgrows && !in.top.ext.AnyAllocated(object.SmallBytes, MaxFileBytes)
 	}
-	return bytes, bytes > 0 && (outgrows || in.blocks().Blocks == 0 && !v.objects.isOpen(in.object()))
+	return bytes, bytes > 0 && (outgrows || in.blocks().Blocks == 0 && !v.objects.IsOpen(in.object()))
 }
 
 // exists reports whether the name that op is to create is there.

@@ -9,6 +9,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 )
 
 // checkSums fails the test unless each checksum that the volume knows is its block's; known counts them.
@@ -21,25 +22,25 @@ func checkSums(t *testing.T, v *Volume) (known int) {
 		if x == nil || x.Empty() {
 			continue
 		}
-		o, err := v.objects.acquire(row.id, false)
+		o, err := v.objects.Acquire(row.id, false)
 		if err != nil {
 			continue // it holds nothing
 		}
 		for off := int64(0); off < 2*ExtentBytes; off += disk.BlockBytes {
 			var b [disk.BlockBytes]byte
-			sum, err := o.file.sum(off)
+			sum, err := o.File.Sum(off)
 			if err == nil && sum != 0 {
 				known++
-				err = o.file.block(&b, off)
+				err = o.File.Block(&b, off)
 			}
 			if err != nil {
 				t.Fatal(err)
 			}
-			if sum != 0 && sum != sumOf(b[:]) {
-				t.Fatalf("object %d at %d: the checksum is %#x, the block's is %#x", row.id, off, sum, sumOf(b[:]))
+			if sum != 0 && sum != object.SumOf(b[:]) {
+				t.Fatalf("object %d at %d: the checksum is %#x, the block's is %#x", row.id, off, sum, object.SumOf(b[:]))
 			}
 		}
-		v.objects.release(o)
+		v.objects.Release(o)
 	}
 	return known
 }
@@ -47,7 +48,7 @@ func checkSums(t *testing.T, v *Volume) (known int) {
 // flip changes one byte of an object behind the volume.
 func flip(t testing.TB, fsys disk.FS, id FileID, off int64) {
 	t.Helper()
-	file, err := fsys.Open(objectPath(id), disk.ReadWrite)
+	file, err := fsys.Open(object.Path(id), disk.ReadWrite)
 	must(t, err)
 	b := make([]byte, 1)
 	_, err = file.ReadAt(b, off)
@@ -85,7 +86,7 @@ func TestSums_Operations(t *testing.T) {
 		r.open(fsys, opt)
 		r.v.MarkConsistent(0)
 		var files []Attr
-		reach := []uint64{smallBytes, 2 * smallBytes, 4 << 20} // one stays small, one grows out of that, one is large at once
+		reach := []uint64{object.SmallBytes, 2 * object.SmallBytes, 4 << 20} // one stays small, one grows out of that, one is large at once
 		for i, most := range reach {
 			f := r.must(in(rootDir, Create, fmt.Sprint(i)))
 			files = append(files, f)
@@ -113,11 +114,11 @@ func TestSums_Operations(t *testing.T) {
 		for range 2 {
 			checkSums(t, r.v)
 			s := r.v.objects
-			if s.pagesInMemory() > opt.SummedExtents+2 {
-				t.Errorf("the checksums of %d extents are in memory", s.pagesInMemory())
+			if s.PagesInMemory() > opt.SummedExtents+2 {
+				t.Errorf("the checksums of %d extents are in memory", s.PagesInMemory())
 			}
 			for i, f := range files {
-				if _, err := fsys.Stat(s.sumsPath(f.File)); (err != nil) != (i == 0) {
+				if _, err := fsys.Stat(s.SumsPath(f.File)); (err != nil) != (i == 0) {
 					t.Errorf("seed %d: the checksums of a file of %d bytes at most have a file of their own: %t", seed, reach[i], err == nil)
 				}
 				r.flipEach(fsys, rng, f)
@@ -134,7 +135,7 @@ func TestSums_Operations(t *testing.T) {
 // flipEach changes a byte of each block of a file that holds something, and back, and has the file read meanwhile.
 func (r *rig) flipEach(fsys disk.FS, rng *rand.Rand, f Attr) {
 	r.t.Helper()
-	info, err := fsys.Stat(objectPath(f.File))
+	info, err := fsys.Stat(object.Path(f.File))
 	must(r.t, err)
 	end, x := min(uint64(info.SizeBytes), r.attr(f).SizeBytes), &r.v.table.inodes[f.File].ext
 	for b := uint64(0); b < extent.BlocksOf(end); b++ {
@@ -208,7 +209,7 @@ func TestSums_Older(t *testing.T) {
 			r.checkpoint()
 			all := checkSums(t, r.v)
 			_ = r.v.Close()
-			must(t, fsys.Rename(sumsDir, "away"))
+			must(t, fsys.Rename(object.SumsDir, "away"))
 			r.open(fsys, Options{})
 			r.must(on(f, Write).data(8192, bytes.Repeat([]byte("b"), 8192)))
 			r.must(on(small, Write).data(1, []byte("b")))
@@ -216,8 +217,8 @@ func TestSums_Older(t *testing.T) {
 				r.checkpoint()
 			}
 			_ = r.v.Close()
-			must(t, fsys.RemoveAll(sumsDir))
-			must(t, fsys.Rename("away", sumsDir))
+			must(t, fsys.RemoveAll(object.SumsDir))
+			must(t, fsys.Rename("away", object.SumsDir))
 			r.open(fsys, Options{})
 			r.v.MarkConsistent(0)
 			want := all
@@ -237,7 +238,7 @@ func TestSums_Older(t *testing.T) {
 			}
 			r.must(on(f, Write).data(0, []byte("c")))
 			r.checkpoint()
-			if names, err := fsys.List(sumsDir); err != nil || len(names) != 3 {
+			if names, err := fsys.List(object.SumsDir); err != nil || len(names) != 3 {
 				t.Errorf("%q, %v", names, err)
 			}
 		})

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/object"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -155,7 +156,7 @@ func (w *recordWriter) write() {
 func (w *recordWriter) finish() {
 	w.frameAll()
 	w.frame(nil)
-	w.frames = append(w.frames, zeroBlock[:paddingAt(w.end.length+int64(len(w.frames)))]...)
+	w.frames = append(w.frames, object.ZeroBlock[:paddingAt(w.end.length+int64(len(w.frames)))]...)
 	w.write()
 }
 

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/object"
 )
 
 // fixture is the folder of a volume as release 3a326a4 left it, after a checkpoint: images/vm-100-disk-0.raw, 1 MiB with "boot" at its
@@ -60,11 +61,11 @@ func TestUpgrade_Writes(t *testing.T) {
 		must(t, err)
 		got, err := os.ReadFile(filepath.Join(dir, name))
 		switch {
-		case strings.HasPrefix(name, sumsDir+"/small-"):
+		case strings.HasPrefix(name, object.SumsDir+"/small-"):
 			got, _, err = readImage(disk.OS(dir), name)
 			want, _, _ = readImage(disk.OS(fixture), name)
 			got = got[:min(len(got), len(want))]
-		case strings.HasPrefix(name, sumsDir+"/0"):
+		case strings.HasPrefix(name, object.SumsDir+"/0"):
 			got, want = bytes.TrimRight(got, "\x00"), bytes.TrimRight(want, "\x00")
 		}
 		if err != nil || len(want) == 0 || !bytes.Equal(got, want) {

@@ -11,6 +11,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -244,14 +245,14 @@ func (v *Volume) digestParts(c *comparison) {
 			continue
 		}
 		if err := v.checkPart(c, i, buf, got); err != nil {
-			err = v.fail(fmt.Errorf("read the checksums of object %s: %w", v.fs.Path(objectPath(p.File)), err)) // the next Apply gives it
+			err = v.fail(fmt.Errorf("read the checksums of object %s: %w", v.fs.Path(object.Path(p.File)), err)) // the next Apply gives it
 			p.State, p.Detail = PartUnreadable, err.Error()
 			continue
 		}
 		sum := sha256.Sum256(buf)
 		p.State, p.Sum = PartRead, sum[:]
 		if end := lastBlock(c.bits[i]); end > 0 && got <= (end-1)*disk.BlockBytes {
-			p.State, p.Detail = PartMissing, fmt.Sprintf("%s ends at byte %d", v.fs.Path(objectPath(p.File)), p.Offset+uint64(got))
+			p.State, p.Detail = PartMissing, fmt.Sprintf("%s ends at byte %d", v.fs.Path(object.Path(p.File)), p.Offset+uint64(got))
 		}
 	}
 }
@@ -260,29 +261,29 @@ func (v *Volume) digestParts(c *comparison) {
 // now, and got is where the object ends in it.
 func (v *Volume) checkPart(c *comparison, i int, data []byte, got int) (err error) {
 	p, num := &c.digest.Parts[i], uint32(c.digest.Parts[i].Offset/ExtentBytes)
-	if p.Rewritten, err = v.objects.readBackSums(p.File, num); err != nil {
+	if p.Rewritten, err = v.objects.ReadBackSums(p.File, num); err != nil {
 		return err
 	}
-	found, err := v.objects.checkExtent(p.File, num, data, c.bits[i], reaches(got))
+	found, err := v.objects.CheckExtent(p.File, num, data, c.bits[i], reaches(got))
 	if err != nil {
 		return err
 	}
 	for n := c.bits[i].Seek(0, false); n < extent.Blocks; n = c.bits[i].Seek(n+1, false) {
-		if !zero(blockOf(data, n)) {
-			found.failed.Add(n)
+		if !object.IsZero(object.BlockOf(data, n)) {
+			found.Failed.Add(n)
 		}
 	}
-	p.Checksums, p.Suspect = SumsRight, found.suspect
-	if found.unverified.Count() > 0 {
-		p.Checksums, p.Unverified = "", found.unverified.Append(nil)
+	p.Checksums, p.Suspect = SumsRight, found.Suspect
+	if found.Unverified.Count() > 0 {
+		p.Checksums, p.Unverified = "", found.Unverified.Append(nil)
 		read := new([extent.Blocks]uint32)
-		for n := found.unverified.Seek(0, true); n < extent.Blocks; n = found.unverified.Seek(n+1, true) {
-			read[n] = sumOf(blockOf(data, n))
+		for n := found.Unverified.Seek(0, true); n < extent.Blocks; n = found.Unverified.Seek(n+1, true) {
+			read[n] = object.SumOf(object.BlockOf(data, n))
 		}
 		c.unverified[blockAt{p.File, p.Offset}] = read
 	}
-	if found.failed.Count() > 0 {
-		p.Checksums, p.Failed = SumsWrong, found.failed.Append(nil)
+	if found.Failed.Count() > 0 {
+		p.Checksums, p.Failed = SumsWrong, found.Failed.Append(nil)
 	}
 	return nil
 }
@@ -299,8 +300,8 @@ func lastBlock(bits extent.Bitmap) int {
 
 // readStored is readFromDisk after the range's deferred punches have been done.
 func (v *Volume) readStored(id FileID, off uint64, p []byte) (got int, err error) {
-	if err := v.objects.finishPunches(id, off, off+uint64(len(p))); err != nil {
-		return 0, v.fail(fmt.Errorf("free blocks of object %s: %w", v.fs.Path(objectPath(id)), err))
+	if err := v.objects.FinishPunches(id, off, off+uint64(len(p))); err != nil {
+		return 0, v.fail(fmt.Errorf("free blocks of object %s: %w", v.fs.Path(object.Path(id)), err))
 	}
 	return readFromDisk(v.fs, id, off, p)
 }
@@ -310,7 +311,7 @@ func (v *Volume) readStored(id FileID, off uint64, p []byte) (got int, err error
 // open may have lost its name. p is aligned.
 func readFromDisk(fsys disk.FS, id FileID, off uint64, p []byte) (got int, err error) {
 	clear(p)
-	file, err := fsys.Open(objectPath(id), disk.ReadOnly)
+	file, err := fsys.Open(object.Path(id), disk.ReadOnly)
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil
 	}
@@ -416,12 +417,12 @@ func (v *Volume) repair(op *Op, r *Result) error {
 	v.comparison.leave(op.File, op.Offset, op.Offset+ExtentBytes)
 	data := make([]byte, ExtentBytes)
 	copy(data, op.Data)
-	if err := v.objects.reopenLost(op.File); err != nil {
-		return fmt.Errorf("repair object %s: %w", v.fs.Path(objectPath(op.File)), err)
+	if err := v.objects.ReopenLost(op.File); err != nil {
+		return fmt.Errorf("repair object %s: %w", v.fs.Path(object.Path(op.File)), err)
 	}
 	return e.Bits.Runs(func(from, n uint64, allocated bool) error {
 		off := op.Offset + from
-		err := v.objects.change(op.File, off, n, allocated, func(f *summedFile) error {
+		err := v.objects.Change(op.File, off, n, allocated, func(f *object.File) error {
 			if !allocated {
 				return f.PunchHole(int64(off), int64(n))
 			}
@@ -429,7 +430,7 @@ func (v *Volume) repair(op *Op, r *Result) error {
 			return err
 		})
 		if err != nil {
-			return fmt.Errorf("repair object %s: %w", v.fs.Path(objectPath(op.File)), err)
+			return fmt.Errorf("repair object %s: %w", v.fs.Path(object.Path(op.File)), err)
 		}
 		return nil
 	})

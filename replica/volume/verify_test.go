@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/object"
 	"trinas/test/need"
 )
 
@@ -159,7 +160,7 @@ func TestVerify_DamageAndRepair(t *testing.T) {
 			bad.follow(good)
 			good.v.MarkConsistent(0)
 			bad.v.MarkConsistent(0)
-			path := filepath.Join(dir, objectPath(f.File))
+			path := filepath.Join(dir, object.Path(f.File))
 			damage(t, path)
 
 			want := good.verifyAll()
@@ -184,7 +185,7 @@ func TestVerify_DamageAndRepair(t *testing.T) {
 				t.Errorf("after the repair these differ: %+v", differing(want, again))
 			}
 			bad.checkpoint()
-			info, err := bad.v.fs.Stat(objectPath(f.File))
+			info, err := bad.v.fs.Stat(object.Path(f.File))
 			if err != nil || info.AllocatedBytes > 416<<10 {
 				t.Errorf("holes: %+v, %v", info, err)
 			}
@@ -262,7 +263,7 @@ func TestVerify_AtOnePlace(t *testing.T) {
 			want := r.digestParts(t)
 			hold := make(chan struct{})
 			mem.OnOp(func(op, name string, _, n int64) error {
-				if op == "read" && strings.HasPrefix(name, objectsDir) && n == readPieceBytes { // not a write's, for checksums
+				if op == "read" && strings.HasPrefix(name, object.TopDir) && n == readPieceBytes { // not a write's, for checksums
 					<-hold
 				}
 				return nil
@@ -305,15 +306,15 @@ func TestVerify_Unreadable(t *testing.T) {
 	must(t, err)
 	bad := true
 	mem.OnOp(func(op, name string, _, _ int64) error {
-		if strings.HasPrefix(name, objectsDir) && op == "write" {
+		if strings.HasPrefix(name, object.TopDir) && op == "write" {
 			bad = false
 		}
-		if strings.HasPrefix(name, objectsDir) && op == "read" && bad {
+		if strings.HasPrefix(name, object.TopDir) && op == "read" && bad {
 			return syscall.EIO
 		}
 		return nil
 	})
-	if parts := r.verifyAll(); parts[0].State != PartUnreadable || !strings.Contains(parts[0].Detail, objectPath(f.File)) {
+	if parts := r.verifyAll(); parts[0].State != PartUnreadable || !strings.Contains(parts[0].Detail, object.Path(f.File)) {
 		t.Errorf("%+v", parts)
 	}
 	if res := r.do(Op{Kind: Repair, File: f.File, Verifier: r.index, Data: good[:5]}); res.Err != OK {

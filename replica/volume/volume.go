@@ -23,12 +23,13 @@ import (
 	"time"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/object"
 	"trinas/replica/volume/internal/overflow"
 )
 
 var (
 	// ErrClosed is the error of a volume that was closed.
-	ErrClosed = errors.New("volume is closed")
+	ErrClosed = object.ErrClosed
 	// ErrDamaged: what is on the disk is not what was written there. The text says where.
 	ErrDamaged = errors.New("the replica's files are damaged")
 	// ErrBusy: a checkpoint, flush or resync is in progress.
@@ -98,7 +99,7 @@ func (o Options) withDefaults() Options {
 		o.DirtyObjects = 2048
 	}
 	if o.Opened == nil {
-		o.Opened = NewOpened(math.MaxInt64)
+		o.Opened = object.NewLimit(math.MaxInt64)
 	}
 	if o.SummedExtents <= 0 {
 		o.SummedExtents = 16384
@@ -118,7 +119,7 @@ type Volume struct {
 	fs       disk.FS
 	opt      Options
 	info     Info
-	objects  *objects
+	objects  *object.Store
 	overflow *overflow.Buffer
 
 	indirectWrites indirectWrites
@@ -196,7 +197,7 @@ func (v *Volume) Conf() []byte {
 
 // DirtyBytes gives about how many bytes of objects nobody has had the disk write yet.
 func (v *Volume) DirtyBytes() int64 {
-	_, _, n := v.objects.stats()
+	_, _, n := v.objects.Stats()
 	return n
 }
 
@@ -229,7 +230,7 @@ type Stats struct {
 // Stat gives the volume's figures.
 func (v *Volume) Stat() Stats {
 	var s Stats
-	s.OpenObjects, s.DirtyObjects, s.DirtyBytes = v.objects.stats()
+	s.OpenObjects, s.DirtyObjects, s.DirtyBytes = v.objects.Stats()
 	v.mu.RLock()
 	defer v.mu.RUnlock()
 	s.Files, s.Snapshots = len(v.table.inodes), len(v.table.snaps)
@@ -273,7 +274,7 @@ func (v *Volume) Close() error {
 	}
 	v.mu.Unlock()
 	v.hashing.Wait()
-	return v.objects.close()
+	return v.objects.Close()
 }
 
 // CheckpointStats returns the bytes that checkpoints have written since Open, and the longest time

@@ -8,6 +8,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 )
 
 // PunchBytes is the shortest run of zero blocks that is worth a hole where blocks are allocated:
@@ -53,7 +54,7 @@ func (v *Volume) write(index, term uint64, op *Op, d *IndirectWrite, r *Result) 
 			err = v.writeObject(in, off, data)
 		}
 		if err != nil {
-			return fmt.Errorf("write object %s: %w", v.fs.Path(objectPath(in.object())), err)
+			return fmt.Errorf("write object %s: %w", v.fs.Path(object.Path(in.object())), err)
 		}
 	}
 	v.mu.Lock()
@@ -122,26 +123,26 @@ func (v *Volume) writeObject(in *inode, off uint64, data []byte) error {
 			create = true
 		}
 	}
-	o, err := v.objects.acquire(id, create)
+	o, err := v.objects.Acquire(id, create)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // replay of holes in an object that a later entry has removed
 	}
 	if err != nil {
 		return err
 	}
-	defer v.objects.release(o)
+	defer v.objects.Release(o)
 	for _, p := range v.pieces {
 		if p.hole {
-			err = v.objects.punchSoon(o.file, p.off, p.end)
+			err = v.objects.PunchSoon(o.File, p.off, p.end)
 		} else {
-			err = writePiece(o.file, in.blocks(), data[p.off-off:p.end-off], p.off)
+			err = writePiece(o.File, in.blocks(), data[p.off-off:p.end-off], p.off)
 		}
 		if err != nil {
 			return err
 		}
-		v.objects.wrote(o, p.off, p.end-p.off)
+		v.objects.Wrote(o, p.off, p.end-p.off)
 	}
-	return v.objects.settle()
+	return v.objects.Settle()
 }
 
 // directBytes is from where on bytes for blocks that held nothing are written past the kernel's memory: an image that
@@ -157,7 +158,7 @@ var directBuffers = sync.Pool{New: func() any {
 }}
 
 // writePiece writes p into an object at off; x are the file's blocks before.
-func writePiece(file *summedFile, x *extent.Map, p []byte, off uint64) error {
+func writePiece(file *object.File, x *extent.Map, p []byte, off uint64) error {
 	if len(p) < directBytes || len(p) > MaxIOBytes || off%disk.BlockBytes != 0 || len(p)%disk.BlockBytes != 0 || x.AnyAllocated(off, off+uint64(len(p))) {
 		_, err := file.WriteAt(p, int64(off))
 		return err
@@ -196,13 +197,13 @@ func cut(pieces []piece, in *inode, off uint64, data []byte) []piece {
 	end := off + uint64(len(data))
 	for at := off; at < end; {
 		stop := min(end, (at/disk.BlockBytes+1)*disk.BlockBytes)
-		if !zero(data[at-off : stop-off]) {
+		if !object.IsZero(data[at-off : stop-off]) {
 			pieces = extend(pieces, at, stop)
 			at = stop
 			continue
 		}
 		// A run of zero blocks, the first and last maybe in part.
-		for stop < end && zero(data[stop-off:min(end, stop+disk.BlockBytes)-off]) {
+		for stop < end && object.IsZero(data[stop-off:min(end, stop+disk.BlockBytes)-off]) {
 			stop = min(end, stop+disk.BlockBytes)
 		}
 		pieces = cutZeros(pieces, in, at, stop)

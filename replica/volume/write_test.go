@@ -10,6 +10,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 )
 
 // TestWrite_Model: random writes with runs of zeros, and changes of size, against a byte slice.
@@ -52,11 +53,11 @@ func TestWrite_Model(t *testing.T) {
 		x := &r.v.table.inodes[f.File].ext
 		for b := uint64(0); b < extent.BlocksOf(uint64(len(want))); b++ {
 			block := want[b*disk.BlockBytes : min(uint64(len(want)), (b+1)*disk.BlockBytes)]
-			if !zero(block) && !x.Allocated(b) {
+			if !object.IsZero(block) && !x.Allocated(b) {
 				t.Fatalf("seed %d: block %d has bytes and is not allocated", seed, b)
 			}
 		}
-		info, err := fs.Stat(objectPath(f.File))
+		info, err := fs.Stat(object.Path(f.File))
 		if err != nil || a.SizeBytes != uint64(len(want)) || info.AllocatedBytes > int64(a.UsedBytes) {
 			t.Fatalf("seed %d: size %d used %d, want %d; object %+v, %v", seed, a.SizeBytes, a.UsedBytes, len(want), info, err)
 		}
@@ -224,7 +225,7 @@ func TestWrite_Zeros(t *testing.T) {
 	}
 	r.must(on(f, Write).data(1<<20, make([]byte, 1<<20)))
 	used(0)
-	if _, err := fs.Stat(objectPath(f.File)); err == nil {
+	if _, err := fs.Stat(object.Path(f.File)); err == nil {
 		t.Error("zeros made an object")
 	}
 	if res := r.ask(on(f, Read).read(2<<20-10, 100)); !bytes.Equal(res.Data, make([]byte, 10)) || !res.EOF {
@@ -236,7 +237,7 @@ func TestWrite_Zeros(t *testing.T) {
 	used(1 << 20)
 	r.must(on(f, Write).data(1<<20+100, make([]byte, 128<<10))) // 31 whole blocks
 	used(1<<20 - 31*4096)
-	if info, err := fs.Stat(objectPath(f.File)); err != nil || info.AllocatedBytes != 1<<20-31*4096 {
+	if info, err := fs.Stat(object.Path(f.File)); err != nil || info.AllocatedBytes != 1<<20-31*4096 {
 		t.Errorf("object: %+v, %v", info, err)
 	}
 	r.must(on(f, SetAttr).set(SetAttrs{Size: p(uint64(1<<20 + 200<<10 + 1))}))
@@ -299,13 +300,13 @@ func TestTidy(t *testing.T) {
 			if res := r.ask(on(f, Read).read(0, 10)); res.Err != ESTALE {
 				t.Errorf("read of a removed file: errno %d", res.Err)
 			}
-			if _, err := fs.Stat(objectPath(f.File)); err != nil {
+			if _, err := fs.Stat(object.Path(f.File)); err != nil {
 				t.Errorf("the answer has waited for the object's removal: %v", err)
 			}
 			if err := next(r); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := fs.Stat(objectPath(f.File)); err == nil {
+			if _, err := fs.Stat(object.Path(f.File)); err == nil {
 				t.Error("the object of a removed file is still there")
 			}
 		})

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/object"
 )
 
 // Goal: what is written goes to the disk evenly over the time that there is, each extent once however often it was written
@@ -75,13 +76,13 @@ func TestWriteBack_Bounds(t *testing.T) {
 		var queued, most, written atomic.Int64 // extents
 		mem.OnOp(func(op, name string, _, _ int64) error {
 			switch {
-			case !strings.Contains(name, objectsDir+"/"):
+			case !strings.Contains(name, object.TopDir+"/"):
 			case op == "writeback":
 				written.Add(1)
 				most.Store(max(most.Load(), queued.Add(1)))
 			case op == "await writeback":
 				queued.Add(-1)
-			case op == "sync" && written.Load() != maxWholeDirtyExtents+1:
+			case op == "sync" && written.Load() != object.MaxWholeDirtyExtents+1:
 				t.Errorf("a sync after the write-back of %d extents", written.Load())
 			}
 			return nil
@@ -91,18 +92,18 @@ func TestWriteBack_Bounds(t *testing.T) {
 		var background sync.WaitGroup
 		background.Go(func() { _ = r.v.WriteBack(ctx, time.Hour) }) // until cancel
 		synctest.Wait()
-		overwrite(20, maxWholeDirtyExtents)
+		overwrite(20, object.MaxWholeDirtyExtents)
 		if synctest.Wait(); written.Load() != 0 {
 			t.Errorf("%d extents were written before their time", written.Load())
 		}
-		overwrite(maxWholeDirtyExtents, maxWholeDirtyExtents+1)
-		if synctest.Wait(); r.v.DirtyBytes() != maxWholeDirtyExtents<<20 {
+		overwrite(object.MaxWholeDirtyExtents, object.MaxWholeDirtyExtents+1)
+		if synctest.Wait(); r.v.DirtyBytes() != object.MaxWholeDirtyExtents<<20 {
 			t.Errorf("%d MiB are dirty", r.v.DirtyBytes()>>20)
 		}
 		cancel()
 		background.Wait()
 		queued.Store(0)
-		if r.checkpoint(); most.Load() != writebackWindowBytes/ExtentBytes {
+		if r.checkpoint(); most.Load() != object.WritebackWindowBytes/ExtentBytes {
 			t.Errorf("%d extents were queued at once", most.Load())
 		}
 	})
@@ -134,7 +135,7 @@ func TestWriteBack_Scattered(t *testing.T) {
 	if err := r.v.WriteBack(t.Context(), 0); err != nil || next != extents*ExtentBytes {
 		t.Errorf("%d bytes were written back: %v", next, err)
 	}
-	if most > writebackWindowBytes/requestCostBytes {
+	if most > object.WritebackWindowBytes/object.RequestCostBytes {
 		t.Errorf("%d blocks were queued at once", most)
 	}
 }

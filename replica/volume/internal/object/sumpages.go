@@ -1,4 +1,4 @@
-package volume
+package object
 
 import (
 	"cmp"
@@ -15,7 +15,7 @@ import (
 
 // sumPage has the checksums of one extent.
 type sumPage struct {
-	of    *summedFile
+	of    *File
 	num   uint32
 	dirty bool // they are newer than their file
 	// loaded is false while the page has not been read from its file. Only the checksums of the
@@ -27,7 +27,7 @@ type sumPage struct {
 }
 
 // use calls do with an extent's checksums, while nobody else has them.
-func (f *summedFile) use(num uint32, do func(*[extent.Blocks]uint32) (changed bool)) error {
+func (f *File) use(num uint32, do func(*[extent.Blocks]uint32) (changed bool)) error {
 	for {
 		f.of.mu.Lock()
 		p, small := f.pages[num], !f.own.Load()
@@ -48,8 +48,8 @@ func (f *summedFile) use(num uint32, do func(*[extent.Blocks]uint32) (changed bo
 	}
 }
 
-// setSums sets the checksums of an extent's blocks from block first on. It never reads the file.
-func (f *summedFile) setSums(num uint32, first uint, sums []uint32) {
+// SetSums sets the checksums of an extent's blocks from block first on. It never reads the file.
+func (f *File) SetSums(num uint32, first uint, sums []uint32) {
 	s := f.of
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -72,7 +72,7 @@ func (f *summedFile) setSums(num uint32, first uint, sums []uint32) {
 }
 
 // isLoaded reports whether an extent's checksums are in memory.
-func (f *summedFile) isLoaded(num uint32) bool {
+func (f *File) isLoaded(num uint32) bool {
 	f.of.mu.Lock()
 	defer f.of.mu.Unlock()
 	p := f.pages[num]
@@ -80,7 +80,7 @@ func (f *summedFile) isLoaded(num uint32) bool {
 }
 
 // needsLoad reports whether an extent has a page that is not loaded.
-func (f *summedFile) needsLoad(num uint32) bool {
+func (f *File) needsLoad(num uint32) bool {
 	f.of.mu.Lock()
 	defer f.of.mu.Unlock()
 	p := f.pages[num]
@@ -88,16 +88,16 @@ func (f *summedFile) needsLoad(num uint32) bool {
 }
 
 // useBlocks is use of those of bytes [off, end), which are whole blocks, an extent's at a time; at is where these begin.
-func (f *summedFile) useBlocks(off, end int64, do func(at int64, sums []uint32) (changed bool)) error {
-	return eachExtent(off, end, func(num uint32, at, stop int64) error {
+func (f *File) useBlocks(off, end int64, do func(at int64, sums []uint32) (changed bool)) error {
+	return EachExtent(off, end, func(num uint32, at, stop int64) error {
 		return f.use(num, func(sums *[extent.Blocks]uint32) bool {
-			return do(at, sums[at%ExtentBytes/disk.BlockBytes:][:(stop-at)/disk.BlockBytes])
+			return do(at, sums[at%extent.Bytes/disk.BlockBytes:][:(stop-at)/disk.BlockBytes])
 		})
 	})
 }
 
 // load brings an extent's checksums into memory.
-func (f *summedFile) load(num uint32) error {
+func (f *File) load(num uint32) error {
 	f.io.RLock() // a page that is not in memory is as its file has it
 	err := f.loadLocked(num)
 	f.io.RUnlock()
@@ -113,9 +113,9 @@ func (f *summedFile) load(num uint32) error {
 }
 
 // loadLocked is load with io held. It returns errSumsShort if the file has to be discarded first.
-func (f *summedFile) loadLocked(num uint32) error {
-	raw := make([]byte, pageBytes)
-	if _, err := f.file.Load().ReadAt(raw, int64(num)*pageBytes); err != nil && !errors.Is(err, io.EOF) {
+func (f *File) loadLocked(num uint32) error {
+	raw := make([]byte, PageBytes)
+	if _, err := f.file.Load().ReadAt(raw, int64(num)*PageBytes); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
 	if err := f.checkLength(); err != nil {
@@ -134,7 +134,7 @@ func (f *summedFile) loadLocked(num uint32) error {
 	}
 	changed := false
 	for i := range uint(extent.Blocks) {
-		if stored := binary.LittleEndian.Uint32(raw[i*sumBytes:]); !p.set.Has(i) {
+		if stored := binary.LittleEndian.Uint32(raw[i*SumBytes:]); !p.set.Has(i) {
 			p.sums[i] = stored
 		} else if p.sums[i] != stored {
 			changed = true
@@ -162,7 +162,7 @@ const savePages = 64
 
 // dirtyPages returns the extent numbers of the dirty pages, and of those among them that are not
 // loaded. Both are sorted.
-func (f *summedFile) dirtyPages() (dirty, unloaded []uint32) {
+func (f *File) dirtyPages() (dirty, unloaded []uint32) {
 	f.of.mu.Lock()
 	for num, p := range f.pages {
 		if p.dirty {
@@ -180,7 +180,7 @@ func (f *summedFile) dirtyPages() (dirty, unloaded []uint32) {
 
 // loadAndSave first reads the pages that were never loaded, in parallel, and then saves. The caller
 // must have acquired the object.
-func (f *summedFile) loadAndSave() error {
+func (f *File) loadAndSave() error {
 	const readers, leastEach = 8, 32
 	dirty, unloaded := f.dirtyPages()
 	if len(unloaded) >= 2*leastEach {
@@ -198,14 +198,14 @@ func (f *summedFile) loadAndSave() error {
 }
 
 // save writes the changed checksums to their file.
-func (f *summedFile) save() error {
+func (f *File) save() error {
 	dirty, _ := f.dirtyPages()
 	return f.saveAll(dirty)
 }
 
 // saveAll saves pages. It also waits for any that another goroutine is saving, which are no longer
 // marked as dirty.
-func (f *summedFile) saveAll(nums []uint32) error {
+func (f *File) saveAll(nums []uint32) error {
 	for {
 		n := min(len(nums), savePages)
 		if err := f.savePages(nums[:n], n == len(nums)); err != nil || n == len(nums) {
@@ -217,18 +217,18 @@ func (f *summedFile) saveAll(nums []uint32) error {
 
 // savePages saves those of the pages that are still dirty. It writes neighbours together. last
 // says that no more pages follow.
-func (f *summedFile) savePages(nums []uint32, last bool) error {
+func (f *File) savePages(nums []uint32, last bool) error {
 	f.io.Lock()
 	defer f.io.Unlock()
 	if f.closed {
 		return f.saveErr
 	}
 	f.saveErr = cmp.Or(f.saveErr, f.discardIfShort())
-	raw, first := make([]byte, 0, len(nums)*pageBytes), uint32(0)
+	raw, first := make([]byte, 0, len(nums)*PageBytes), uint32(0)
 	write := func() (err error) {
 		if len(raw) > 0 {
 			f.sumsChanged = true
-			_, err = f.file.Load().WriteAt(raw, int64(first)*pageBytes)
+			_, err = f.file.Load().WriteAt(raw, int64(first)*PageBytes)
 		}
 		raw = raw[:0]
 		return err
@@ -238,7 +238,7 @@ func (f *summedFile) savePages(nums []uint32, last bool) error {
 		if f.needsLoad(num) {
 			f.saveErr = cmp.Or(f.saveErr, f.loadLocked(num))
 		}
-		if num != first+uint32(len(raw)/pageBytes) {
+		if num != first+uint32(len(raw)/PageBytes) {
 			f.saveErr, first = cmp.Or(f.saveErr, write()), num
 		}
 		if f.saveErr != nil {
@@ -260,7 +260,7 @@ func (f *summedFile) savePages(nums []uint32, last bool) error {
 }
 
 // oldestDirty returns the file whose page has been dirty for longest, if more than limit are dirty.
-func (s *sums) oldestDirty(limit int) *summedFile {
+func (s *sums) oldestDirty(limit int) *File {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.dirty.Len() <= limit {

@@ -1,4 +1,4 @@
-package volume
+package object
 
 import (
 	"errors"
@@ -24,12 +24,12 @@ import (
 // Replay finds objects short or missing too, because a later entry has truncated or removed them.
 // That entry removes the record again.
 const (
-	lostDir  = "lost"
+	LostDir  = "lost"
 	lostName = "%016x-%d"
 )
 
-func lostPath(id ObjectID, first uint64) string {
-	return fmt.Sprintf(lostDir+"/"+lostName, uint64(id), first)
+func LostPath(id ID, first uint64) string {
+	return fmt.Sprintf(LostDir+"/"+lostName, uint64(id), first)
 }
 
 // losses are the suspect objects of a volume.
@@ -38,7 +38,7 @@ type losses struct {
 	gate chan struct{} // holds one element while the records are changed, I/O and all
 
 	mu      sync.Mutex // guards below; not held across I/O
-	objects map[ObjectID]loss
+	objects map[ID]loss
 }
 
 type loss struct {
@@ -47,8 +47,8 @@ type loss struct {
 }
 
 func openLosses(fsys disk.FS) (*losses, error) {
-	l := &losses{fs: fsys, gate: make(chan struct{}, 1), objects: map[ObjectID]loss{}}
-	err := l.eachRecord(func(_ string, id ObjectID, first uint64) error {
+	l := &losses{fs: fsys, gate: make(chan struct{}, 1), objects: map[ID]loss{}}
+	err := l.eachRecord(func(_ string, id ID, first uint64) error {
 		if known, is := l.objects[id]; !is || first < known.first {
 			l.objects[id] = loss{first, true}
 		}
@@ -57,22 +57,22 @@ func openLosses(fsys disk.FS) (*losses, error) {
 	return l, err
 }
 
-func (l *losses) eachRecord(do func(path string, id ObjectID, first uint64) error) error {
-	names, err := l.fs.List(lostDir)
+func (l *losses) eachRecord(do func(path string, id ID, first uint64) error) error {
+	names, err := l.fs.List(LostDir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	for _, name := range names {
-		var id ObjectID
+		var id ID
 		var first uint64
 		if _, other := fmt.Sscanf(name, lostName, &id, &first); other == nil && err == nil {
-			err = do(lostDir+"/"+name, id, first)
+			err = do(LostDir+"/"+name, id, first)
 		}
 	}
 	return err
 }
 
-func (l *losses) find(id ObjectID) (found loss, is bool) {
+func (l *losses) find(id ID) (found loss, is bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	found, is = l.objects[id]
@@ -80,14 +80,14 @@ func (l *losses) find(id ObjectID) (found loss, is bool) {
 }
 
 // suspects reports whether the block at byte off of an object may have been lost.
-func (l *losses) suspects(id ObjectID, off int64) bool {
+func (l *losses) suspects(id ID, off int64) bool {
 	found, is := l.find(id)
 	return is && uint64(off)/disk.BlockBytes >= found.first
 }
 
 // record makes an object suspect from a block on, and returns once that is durable. On a full disk
 // it is left to the next checkpoint.
-func (l *losses) record(id ObjectID, first uint64) error {
+func (l *losses) record(id ID, first uint64) error {
 	l.gate <- struct{}{}
 	defer func() { <-l.gate }()
 	if known, is := l.find(id); is && known.first <= first {
@@ -100,10 +100,10 @@ func (l *losses) record(id ObjectID, first uint64) error {
 }
 
 // save is called with the gate held.
-func (l *losses) save(id ObjectID, first uint64) error {
-	file, err := overflow.CreateFile(l.fs, lostPath(id, first))
+func (l *losses) save(id ID, first uint64) error {
+	file, err := overflow.CreateFile(l.fs, LostPath(id, first))
 	if err == nil {
-		err = errors.Join(file.Close(), l.fs.SyncDir(lostDir), l.fs.SyncDir("."))
+		err = errors.Join(file.Close(), l.fs.SyncDir(LostDir), l.fs.SyncDir("."))
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -126,14 +126,14 @@ func (l *losses) saveAll() error {
 	return nil
 }
 
-func (l *losses) all() map[ObjectID]loss {
+func (l *losses) all() map[ID]loss {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return maps.Clone(l.objects)
 }
 
 // forget durably removes an object's record if it concerns only blocks from first on.
-func (l *losses) forget(id ObjectID, first uint64) error {
+func (l *losses) forget(id ID, first uint64) error {
 	if known, is := l.find(id); !is || known.first < first {
 		return nil
 	}
@@ -145,17 +145,17 @@ func (l *losses) forget(id ObjectID, first uint64) error {
 	l.mu.Lock()
 	delete(l.objects, id)
 	l.mu.Unlock()
-	return l.eachRecord(func(path string, other ObjectID, _ uint64) error {
+	return l.eachRecord(func(path string, other ID, _ uint64) error {
 		if other != id {
 			return nil
 		}
-		return errors.Join(l.fs.Remove(path), l.fs.SyncDir(lostDir))
+		return errors.Join(l.fs.Remove(path), l.fs.SyncDir(LostDir))
 	})
 }
 
 // beforeGrowth is called before a change makes the object at least end bytes long. It records a
 // loss if the object ends before blocks that the table has there.
-func (f *summedFile) beforeGrowth(end int64) error {
+func (f *File) beforeGrowth(end int64) error {
 	if end <= f.leastBytes {
 		return nil
 	}
@@ -172,14 +172,14 @@ func (f *summedFile) beforeGrowth(end int64) error {
 	return nil
 }
 
-// noteLoss records a loss if an object is missing, or ends before blocks that the table has. The caller
+// NoteLoss records a loss if an object is missing, or ends before blocks that the table has. The caller
 // must keep changes out.
-func (s *objects) noteLoss(id ObjectID) error {
+func (s *Store) NoteLoss(id ID) error {
 	size := int64(0)
-	o, err := s.acquire(id, false)
+	o, err := s.Acquire(id, false)
 	if err == nil {
-		size, err = o.file.Size()
-		s.release(o)
+		size, err = o.File.Size()
+		s.Release(o)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -187,38 +187,38 @@ func (s *objects) noteLoss(id ObjectID) error {
 	if !s.sums.holdsData(id, uint64(size), extent.MaxObjectBytes) {
 		return nil
 	}
-	return s.recordLoss(id, extent.BlocksOf(uint64(size)))
+	return s.RecordLoss(id, extent.BlocksOf(uint64(size)))
 }
 
-// recordLoss makes an object suspect from a block on.
-func (s *objects) recordLoss(id ObjectID, first uint64) error { return s.sums.lost.record(id, first) }
+// RecordLoss makes an object suspect from a block on.
+func (s *Store) RecordLoss(id ID, first uint64) error { return s.sums.lost.record(id, first) }
 
-// suspects reports whether the block at byte off of an object may have been lost.
-func (s *objects) suspects(id ObjectID, off int64) bool { return s.sums.lost.suspects(id, off) }
+// Suspects reports whether the block at byte off of an object may have been lost.
+func (s *Store) Suspects(id ID, off int64) bool { return s.sums.lost.suspects(id, off) }
 
-// suspectOffsets returns the byte from which each suspect object is suspect.
-func (s *objects) suspectOffsets() map[ObjectID]uint64 {
-	offsets := map[ObjectID]uint64{}
+// SuspectOffsets returns the byte from which each suspect object is suspect.
+func (s *Store) SuspectOffsets() map[ID]uint64 {
+	offsets := map[ID]uint64{}
 	for id, found := range s.sums.lost.all() {
 		offsets[id] = found.first * disk.BlockBytes
 	}
 	return offsets
 }
 
-// forgetLoss durably removes an object's record if it concerns only bytes from off on.
-func (s *objects) forgetLoss(id ObjectID, off uint64) error {
+// ForgetLoss durably removes an object's record if it concerns only bytes from off on.
+func (s *Store) ForgetLoss(id ID, off uint64) error {
 	return s.sums.lost.forget(id, off/disk.BlockBytes)
 }
 
-// eachLossRecord calls check with the path of each record that should exist, and a function that writes
+// EachLossRecord calls check with the path of each record that should exist, and a function that writes
 // it again.
-func (s *objects) eachLossRecord(check func(path string, rewrite func() error)) {
+func (s *Store) EachLossRecord(check func(path string, rewrite func() error)) {
 	l := s.sums.lost
 	l.gate <- struct{}{}
 	defer func() { <-l.gate }()
 	for id, known := range l.all() {
 		if known.saved { // otherwise the next checkpoint writes it
-			check(lostPath(id, known.first), func() error { return l.save(id, known.first) })
+			check(LostPath(id, known.first), func() error { return l.save(id, known.first) })
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package volume
+package object
 
 import (
 	"context"
@@ -20,13 +20,13 @@ import (
 // maxRemoved bounds the unlinked files that are kept open. Beyond it, Apply waits for the file system.
 const maxRemoved = 1024
 
-// freeingQueue is the work of freeLoop.
+// freeingQueue is the work of FreeLoop.
 type freeingQueue struct {
 	running atomic.Bool   // RunBackground is
 	due     chan struct{} // 1 buffered
 
 	mu      sync.Mutex // guards below; not held across I/O
-	objects []ObjectID // with pending punches
+	objects []ID       // with pending punches
 	removed []removedFile
 }
 
@@ -35,7 +35,7 @@ type removedFile struct {
 	sizeBytes int64
 }
 
-func (q *freeingQueue) addObject(id ObjectID) {
+func (q *freeingQueue) addObject(id ID) {
 	q.mu.Lock()
 	if !slices.Contains(q.objects, id) {
 		q.objects = append(q.objects, id)
@@ -56,7 +56,7 @@ func (q *freeingQueue) takeRemoved() (files []io.Closer) {
 
 // holdLarge opens an object that is about to be removed, and its file of checksums, if they are
 // large enough to take long to free. It ignores errors, which the removal will meet too.
-func (s *objects) holdLarge(id ObjectID) (held []removedFile) {
+func (s *Store) holdLarge(id ID) (held []removedFile) {
 	q := &s.freeing
 	q.mu.Lock()
 	full := len(q.removed) >= maxRemoved
@@ -64,7 +64,7 @@ func (s *objects) holdLarge(id ObjectID) (held []removedFile) {
 	if full || !q.running.Load() {
 		return nil
 	}
-	for _, path := range []string{objectPath(id), s.sums.path(id)} {
+	for _, path := range []string{Path(id), s.sums.path(id)} {
 		info, err := s.fs.Stat(path)
 		if err != nil || info.AllocatedBytes <= minFreeStep {
 			break
@@ -76,8 +76,8 @@ func (s *objects) holdLarge(id ObjectID) (held []removedFile) {
 	return held
 }
 
-// freeSoon passes the result of holdLarge to freeLoop if the files were unlinked, and else closes them.
-func (s *objects) freeSoon(held []removedFile, unlinked bool) {
+// freeSoon passes the result of holdLarge to FreeLoop if the files were unlinked, and else closes them.
+func (s *Store) freeSoon(held []removedFile, unlinked bool) {
 	if !unlinked || len(held) == 0 {
 		for _, r := range held {
 			_ = r.file.Close() // nothing was written to it
@@ -91,14 +91,14 @@ func (s *objects) freeSoon(held []removedFile, unlinked bool) {
 	wake(q.due)
 }
 
-// freeLoop frees blocks until ctx ends. It adapts the size of its steps so that each takes a few
+// FreeLoop frees blocks until ctx ends. It adapts the size of its steps so that each takes a few
 // milliseconds, and leaves the disk alone for half of the time.
-func (s *objects) freeLoop(ctx context.Context) error {
+func (s *Store) FreeLoop(ctx context.Context) error {
 	const stepTime = 4 * time.Millisecond
 	step, busy := uint64(minFreeStep), time.Duration(0)
 	for {
 		began := time.Now()
-		more, err := s.freeStep(step)
+		more, err := s.FreeStep(step)
 		if err != nil {
 			return err
 		}
@@ -127,12 +127,12 @@ func (s *objects) freeLoop(ctx context.Context) error {
 	}
 }
 
-// freeStep frees up to stepBytes of one removed file, and as much of one object's pending punches.
+// FreeStep frees up to stepBytes of one removed file, and as much of one object's pending punches.
 // It reports whether there was any work.
-func (s *objects) freeStep(stepBytes uint64) (worked bool, err error) {
+func (s *Store) FreeStep(stepBytes uint64) (worked bool, err error) {
 	q := &s.freeing
 	q.mu.Lock()
-	var id ObjectID
+	var id ID
 	var removed *removedFile
 	if len(q.objects) > 0 {
 		id, q.objects = q.objects[0], q.objects[1:]
@@ -145,11 +145,11 @@ func (s *objects) freeStep(stepBytes uint64) (worked bool, err error) {
 		s.shrinkRemoved(removed, stepBytes)
 	}
 	if o := s.acquireOpen(id); o != nil {
-		defer s.release(o)
-		if _, err := o.file.punchStep(stepBytes, math.MaxUint64); err != nil {
-			return true, fmt.Errorf("free blocks of object %s: %w", s.fs.Path(objectPath(id)), err)
+		defer s.Release(o)
+		if _, err := o.File.punchStep(stepBytes, math.MaxUint64); err != nil {
+			return true, fmt.Errorf("free blocks of object %s: %w", s.fs.Path(Path(id)), err)
 		}
-		if o.file.punches.count.Load() > 0 {
+		if o.File.punches.count.Load() > 0 {
 			q.addObject(id)
 		}
 	}
@@ -157,7 +157,7 @@ func (s *objects) freeStep(stepBytes uint64) (worked bool, err error) {
 }
 
 // shrinkRemoved truncates the first removed file by one step, and closes it once it is small.
-func (s *objects) shrinkRemoved(r *removedFile, stepBytes uint64) {
+func (s *Store) shrinkRemoved(r *removedFile, stepBytes uint64) {
 	r.sizeBytes -= int64(stepBytes)
 	done := r.sizeBytes <= 0 || r.file.Truncate(r.sizeBytes) != nil // closing frees the rest
 	q := &s.freeing

@@ -1,4 +1,4 @@
-package volume
+package object
 
 import (
 	"errors"
@@ -10,38 +10,38 @@ import (
 
 // This file sets checksums for bytes that did not arrive through a write.
 
-// adoptSums sets the checksums of bytes [off, end), which an indirect write has put into an object.
+// AdoptSums sets the checksums of bytes [off, end), which an indirect write has put into an object.
 // sum returns the checksum of the nth of those blocks. The bytes are not read, because in a replay they
 // may be newer, or gone.
-func (s *objects) adoptSums(id ObjectID, off, end uint64, sum func(n uint64) uint32) error {
-	o, err := s.acquire(id, true)
+func (s *Store) AdoptSums(id ID, off, end uint64, sum func(n uint64) uint32) error {
+	o, err := s.Acquire(id, true)
 	if err != nil {
 		return err
 	}
-	defer s.release(o)
-	if !o.file.own.Load() {
-		if err := o.file.outgrow(); err != nil {
+	defer s.Release(o)
+	if !o.File.own.Load() {
+		if err := o.File.outgrow(); err != nil {
 			return err
 		}
 	}
-	err = o.file.useBlocks(int64(off), int64(end), func(at int64, sums []uint32) bool {
+	err = o.File.useBlocks(int64(off), int64(end), func(at int64, sums []uint32) bool {
 		for i := range sums {
 			sums[i] = sum((uint64(at)-off)/disk.BlockBytes + uint64(i))
 		}
 		return true
 	})
-	s.wrote(o, off, 0)
-	return errors.Join(err, s.sums.bound(), s.settle())
+	s.Wrote(o, off, 0)
+	return errors.Join(err, s.sums.bound(), s.Settle())
 }
 
-// keep is like WriteAt for bytes that the object already holds: it only sets their checksums.
-func (f *summedFile) keep(p []byte, off int64) error {
+// Keep is like WriteAt for bytes that the object already holds: it only sets their checksums.
+func (f *File) Keep(p []byte, off int64) error {
 	return f.write(p, off, func() error { return nil })
 }
 
-// confirm gives the allocated blocks of an extent that have no checksum the one in read.
-func (f *summedFile) confirm(e *extent.Extent, read *[extent.Blocks]uint32) error {
-	if e.End() > smallBytes && !f.own.Load() {
+// Confirm gives the allocated blocks of an extent that have no checksum the one in read.
+func (f *File) Confirm(e *extent.Extent, read *[extent.Blocks]uint32) error {
+	if e.End() > SmallBytes && !f.own.Load() {
 		if err := f.outgrow(); err != nil {
 			return err
 		}
@@ -56,8 +56,8 @@ func (f *summedFile) confirm(e *extent.Extent, read *[extent.Blocks]uint32) erro
 	}), f.of.bound())
 }
 
-// cover makes the object at least end bytes long, without changing a checksum.
-func (f *summedFile) cover(end int64) error {
+// Cover makes the object at least end bytes long, without changing a checksum.
+func (f *File) Cover(end int64) error {
 	if n, err := f.ReadAt(make([]byte, 1), end-1); n > 0 || !errors.Is(err, io.EOF) {
 		return err
 	}

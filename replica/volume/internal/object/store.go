@@ -1,13 +1,16 @@
-package volume
+// Package object keeps the files that hold a volume's bytes, together with their checksums. It knows
+// which of them are open and dirty, writes them back, and frees their blocks in the background.
+//
+// It must never return a block that fails its checksum as if it were good, and must never close a dirty
+// file before it has been synced. Floor 1.
+package object
 
 import (
-	"cmp"
 	"container/list"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -17,33 +20,40 @@ import (
 	"trinas/replica/volume/internal/overflow"
 )
 
-const objectsDir = "objects"
+// ID names an object. A file's first object has the ID of the file.
+type ID uint64
 
-// objectPath is where a file's bytes are: objects/<2 hex>/<16 hex>, by the id's low byte.
-func objectPath(id FileID) string { return fmt.Sprintf("%s/%016x", objectDir(id), uint64(id)) }
+// ErrClosed is the error of a store, and so of a volume, that was closed.
+var ErrClosed = errors.New("volume is closed")
 
-func objectDir(id FileID) string { return fmt.Sprintf("%s/%02x", objectsDir, uint8(id)) }
+// TopDir holds all objects of a volume.
+const TopDir = "objects"
 
-// objects keeps the objects' files: which are open, and what of them is not known to be durable.
+// Path is where a file's bytes are: objects/<2 hex>/<16 hex>, by the id's low byte.
+func Path(id ID) string { return fmt.Sprintf("%s/%016x", Dir(id), uint64(id)) }
+
+func Dir(id ID) string { return fmt.Sprintf("%s/%02x", TopDir, uint8(id)) }
+
+// Store keeps the objects' files: which are open, and what of them is not known to be durable.
 // Only Apply changes objects; Query reads them; Checkpoint syncs them.
 //
 // An object that is dirty stays open until it has been synced, through the very descriptor that
 // was written to: after a failed write-back the kernel may forget error and pages alike once the
 // last descriptor is closed.
-type objects struct {
+type Store struct {
 	fs         disk.FS
 	sums       *sums
 	maxClean   int          // open objects with nothing to sync; more are closed, the least recently used first
 	layers     atomic.Int64 // and one for each layer: a read may need 64
 	maxDirty   int          // dirty objects; one more has the least recently used synced at once
 	dropSynced func() bool  // Options.DropSynced
-	opened     *OpenObjectLimit
-	closer     sync.Mutex // held by closeIdle
+	opened     *Limit
+	closer     sync.Mutex // held by CloseIdle
 	freeing    freeingQueue
 	tooDirty   chan struct{} // wakes write-back (1 buffered)
 
 	mu          sync.Mutex // guards below; not held across I/O
-	open        map[FileID]*object
+	open        map[ID]*Handle
 	clean       list.List // of *object, most recently used first
 	dirty       list.List
 	changedDirs map[string]struct{} // had objects made or removed since the last capture
@@ -51,13 +61,13 @@ type objects struct {
 	dirtyBytes  int64
 	wholeDirty  int // extents that are dirty throughout
 	closed      bool
-	failure     error // of a sync by closeIdle: what it was to make durable may be lost
+	failure     error // of a sync by CloseIdle: what it was to make durable may be lost
 }
 
-// object is one open object.
-type object struct {
-	id   FileID
-	file *summedFile
+// Handle is one open object.
+type Handle struct {
+	id   ID
+	File *File
 
 	// Guarded by objects.mu.
 	refs  int
@@ -70,13 +80,13 @@ type object struct {
 	dirty map[uint32]uint32
 }
 
-func (o *object) isDirty() bool { return o.since || o.captured }
+func (o *Handle) isDirty() bool { return o.since || o.captured }
 
-// objectsConfig holds what a store needs from its volume.
-type objectsConfig struct {
+// Config holds what a store needs from its volume.
+type Config struct {
 	FS       disk.FS // the volume's directory
 	Overflow *overflow.Buffer
-	Opened   *OpenObjectLimit // shared by all volumes of the node
+	Opened   *Limit // shared by all volumes of the node
 
 	MaxClean, MaxDirty int // open objects
 	SumPages           int // extents whose checksums are kept in memory
@@ -85,51 +95,51 @@ type objectsConfig struct {
 	HasPeers   func() bool // whether another replica could confirm a block
 	Consistent func() bool // false while objects may be newer than their checksums
 	// BlocksOf returns the block map of an object, or nil if the table has no such object.
-	BlocksOf func(ObjectID) *extent.Map
+	BlocksOf func(ID) *extent.Map
 	// HoldsData reports whether an object must have a block that starts in bytes [from, to).
-	HoldsData func(id ObjectID, from, to uint64) bool
+	HoldsData func(id ID, from, to uint64) bool
 }
 
-// savedSums describes the checkpoint that a volume was read from.
-type savedSums struct {
+// SavedSums describes the checkpoint that a volume was read from.
+type SavedSums struct {
 	Index       uint64
-	Small       []byte // the result of encodeSmall, or nil if it is lost
+	Small       []byte // the result of EncodeSmall, or nil if it is lost
 	InTableFile bool   // Small was read from the table file, and so belongs to this checkpoint
 }
 
-// openObjects opens the objects as an earlier run has left them. That run may have been killed after
+// Open opens the objects as an earlier run has left them. That run may have been killed after
 // it created or removed some. Their names are then visible, but not known to be durable, so the first
 // capture takes all directories.
-func openObjects(c objectsConfig, saved savedSums) (*objects, error) {
+func Open(c Config, saved SavedSums) (*Store, error) {
 	fsys := c.FS
 	lost, err := openLosses(fsys)
 	if err != nil {
 		return nil, err
 	}
-	s := &objects{
+	s := &Store{
 		fs: fsys, sums: openSums(c, saved, lost), maxClean: c.MaxClean, maxDirty: c.MaxDirty, dropSynced: c.DropSynced, opened: c.Opened,
-		open:        make(map[FileID]*object),
+		open:        make(map[ID]*Handle),
 		changedDirs: make(map[string]struct{}),
 		flushDirs:   make(map[string]struct{}),
 		freeing:     freeingQueue{due: make(chan struct{}, 1)},
 		tooDirty:    make(chan struct{}, 1),
 	}
-	dirs, err := fsys.List(objectsDir)
+	dirs, err := fsys.List(TopDir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return s, nil
 	}
-	s.changedDirs[objectsDir] = struct{}{}
+	s.changedDirs[TopDir] = struct{}{}
 	for _, dir := range dirs {
-		if id, err := strconv.ParseUint(dir, 16, 8); err == nil && objectDir(FileID(id)) == objectsDir+"/"+dir {
-			s.changedDirs[objectsDir+"/"+dir] = struct{}{}
+		if id, err := strconv.ParseUint(dir, 16, 8); err == nil && Dir(ID(id)) == TopDir+"/"+dir {
+			s.changedDirs[TopDir+"/"+dir] = struct{}{}
 		}
 	}
 	return s, err
 }
 
-// acquire opens an object, or gives the open one; release gives it back. One that does not exist
+// Acquire opens an object, or gives the open one; release gives it back. One that does not exist
 // is made if create is set, else the error is fs.ErrNotExist.
-func (s *objects) acquire(id FileID, create bool) (*object, error) {
+func (s *Store) Acquire(id ID, create bool) (*Handle, error) {
 	s.mu.Lock()
 	if o := s.use(id); o != nil {
 		s.mu.Unlock()
@@ -151,7 +161,7 @@ func (s *objects) acquire(id FileID, create bool) (*object, error) {
 		_ = file.Close() // nothing was written to it
 		return nil, ErrClosed
 	}
-	o := &object{id: id, file: file, refs: 1}
+	o := &Handle{id: id, File: file, refs: 1}
 	s.open[id] = o
 	s.opened.now.Add(1)
 	o.place = s.clean.PushFront(o)
@@ -162,14 +172,14 @@ func (s *objects) acquire(id FileID, create bool) (*object, error) {
 }
 
 // acquireOpen is like acquire, but returns nil if the object is not open.
-func (s *objects) acquireOpen(id FileID) *object {
+func (s *Store) acquireOpen(id ID) *Handle {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.use(id)
 }
 
 // use gives an object that is open. Called with mu held.
-func (s *objects) use(id FileID) *object {
+func (s *Store) use(id ID) *Handle {
 	o := s.open[id]
 	if o != nil {
 		o.refs++
@@ -178,8 +188,8 @@ func (s *objects) use(id FileID) *object {
 	return o
 }
 
-func (s *objects) openFile(id FileID, create bool) (*summedFile, error) {
-	path := objectPath(id)
+func (s *Store) openFile(id ID, create bool) (*File, error) {
+	path := Path(id)
 	file, err := s.sums.overflow.Open(path)
 	if err == nil {
 		return s.sums.open(id, file)
@@ -197,17 +207,17 @@ func (s *objects) openFile(id FileID, create bool) (*summedFile, error) {
 	return s.sums.open(id, file)
 }
 
-func (s *objects) dirChanged(id FileID) {
+func (s *Store) dirChanged(id ID) {
 	s.mu.Lock()
-	s.changedDirs[objectDir(id)] = struct{}{}
-	s.changedDirs[objectsDir] = struct{}{}
+	s.changedDirs[Dir(id)] = struct{}{}
+	s.changedDirs[TopDir] = struct{}{}
 	s.mu.Unlock()
 }
 
 // evictClean takes clean objects beyond the bound out; the caller closes them without mu.
-func (s *objects) evictClean() (idle []io.Closer) {
+func (s *Store) evictClean() (idle []io.Closer) {
 	for e := s.clean.Back(); e != nil && (s.clean.Len() > s.maxClean+int(s.layers.Load()) || s.opened.tooMany()); {
-		o, next := e.Value.(*object), e.Prev()
+		o, next := e.Value.(*Handle), e.Prev()
 		if o.refs == 0 {
 			idle = append(idle, s.forget(o))
 		}
@@ -217,45 +227,45 @@ func (s *objects) evictClean() (idle []io.Closer) {
 }
 
 // forget takes an object out of the lists and gives its file, to be closed, if nobody uses it.
-func (s *objects) forget(o *object) io.Closer {
+func (s *Store) forget(o *Handle) io.Closer {
 	s.listOf(o).Remove(o.place)
 	delete(s.open, o.id)
 	s.opened.now.Add(-1)
 	s.takeDirty(o)
 	o.since, o.captured, o.gone = false, false, true
 	if o.refs == 0 {
-		return o.file
+		return o.File
 	}
 	return nil
 }
 
 // takeDirty forgets what the disk is to write of an object: it is about to be synced, or is gone. Called with mu held.
-func (s *objects) takeDirty(o *object) {
+func (s *Store) takeDirty(o *Handle) {
 	for _, bytes := range o.dirty {
 		s.countDirty(bytes, 0)
 	}
 	o.dirty = nil
 }
 
-func (s *objects) listOf(o *object) *list.List {
+func (s *Store) listOf(o *Handle) *list.List {
 	if o.isDirty() {
 		return &s.dirty
 	}
 	return &s.clean
 }
 
-func (s *objects) release(o *object) {
+func (s *Store) Release(o *Handle) {
 	s.mu.Lock()
 	o.refs--
 	last := o.gone && o.refs == 0
 	s.mu.Unlock()
 	if last {
-		_ = o.file.Close() // removed or synced: nothing can get lost
+		_ = o.File.Close() // removed or synced: nothing can get lost
 	}
 }
 
-// wrote notes that n bytes from off on have changed, which lie in one object of Apply's.
-func (s *objects) wrote(o *object, off, n uint64) {
+// Wrote notes that n bytes from off on have changed, which lie in one object of Apply's.
+func (s *Store) Wrote(o *Handle, off, n uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if o.gone {
@@ -271,10 +281,10 @@ func (s *objects) wrote(o *object, off, n uint64) {
 		o.dirty = make(map[uint32]uint32)
 	}
 	for end := off + n; off < end; {
-		num := uint32(off / ExtentBytes)
-		stop := min(end, (uint64(num)+1)*ExtentBytes)
+		num := uint32(off / extent.Bytes)
+		stop := min(end, (uint64(num)+1)*extent.Bytes)
 		had := o.dirty[num]
-		has := min(had+uint32(stop-off), ExtentBytes)
+		has := min(had+uint32(stop-off), extent.Bytes)
 		o.dirty[num] = has
 		s.countDirty(had, has)
 		off = stop
@@ -284,23 +294,23 @@ func (s *objects) wrote(o *object, off, n uint64) {
 	}
 }
 
-// settle syncs and closes the least recently used dirty objects beyond the bound. Apply calls it
+// Settle syncs and closes the least recently used dirty objects beyond the bound. Apply calls it
 // after a change, being the only one that makes objects dirty.
-func (s *objects) settle() error {
+func (s *Store) Settle() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for e := s.dirty.Back(); e != nil && (s.dirty.Len() > s.maxDirty || s.dirty.Len() > 1 && s.opened.tooMany()); e = s.dirty.Back() {
-		o := e.Value.(*object)
+		o := e.Value.(*Handle)
 		o.refs++
 		s.mu.Unlock()
-		err := o.file.Sync()
+		err := o.File.Sync()
 		s.mu.Lock()
 		o.refs--
 		if errors.Is(err, overflow.ErrPending) {
 			break // it has to stay open; the overflow's limit bounds such objects
 		}
 		if err != nil {
-			return fmt.Errorf("sync object %s: %w", s.fs.Path(objectPath(o.id)), err)
+			return fmt.Errorf("sync object %s: %w", s.fs.Path(Path(o.id)), err)
 		}
 		if o.gone {
 			continue
@@ -314,11 +324,11 @@ func (s *objects) settle() error {
 	return s.failure
 }
 
-// readAt fills p from the object; what it has not is zeros. got counts the bytes it had;
+// ReadAt fills p from the object; what it has not is zeros. got counts the bytes it had;
 // missing says that there is no object. With check, the bytes outside holes are compared with their
-// checksums (summedFile.check). A BadBlock counts only if the object was not changed meanwhile.
-func (s *objects) readAt(id FileID, p []byte, off int64, check bool, holes []Run) (got int, missing bool, err error) {
-	o, err := s.acquire(id, false)
+// checksums (File.check). A BadBlock counts only if the object was not changed meanwhile.
+func (s *Store) ReadAt(id ID, p []byte, off int64, check bool, holes []extent.Run) (got int, missing bool, err error) {
+	o, err := s.Acquire(id, false)
 	if errors.Is(err, fs.ErrNotExist) {
 		clear(p)
 		return 0, true, nil
@@ -326,8 +336,8 @@ func (s *objects) readAt(id FileID, p []byte, off int64, check bool, holes []Run
 	if err != nil {
 		return 0, false, err
 	}
-	defer s.release(o)
-	got, err = o.file.ReadAt(p, off)
+	defer s.Release(o)
+	got, err = o.File.ReadAt(p, off)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return got, false, err
 	}
@@ -335,36 +345,36 @@ func (s *objects) readAt(id FileID, p []byte, off int64, check bool, holes []Run
 	if !check {
 		return got, false, nil
 	}
-	return got, false, o.file.check(p, off, holes)
+	return got, false, o.File.check(p, off, holes)
 }
 
-// truncate cuts the object, if there is one. freed is the number of blocks that this frees. Called
+// Truncate cuts the object, if there is one. freed is the number of blocks that this frees. Called
 // by Apply.
-func (s *objects) truncate(id FileID, size, freed uint64) error {
-	o, err := s.acquire(id, false)
+func (s *Store) Truncate(id ID, size, freed uint64) error {
+	o, err := s.Acquire(id, false)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // replay: a later entry has removed it already
 	}
 	if err != nil {
 		return err
 	}
-	defer s.release(o)
-	if err := s.truncateSoon(o.file, size, freed); err != nil {
+	defer s.Release(o)
+	if err := s.truncateSoon(o.File, size, freed); err != nil {
 		return err
 	}
-	s.wrote(o, size, 0)
-	return s.settle()
+	s.Wrote(o, size, 0)
+	return s.Settle()
 }
 
-// remove takes the object away, if there is one. Called by Apply.
-func (s *objects) remove(id FileID) (err error) {
+// Remove takes the object away, if there is one. Called by Apply.
+func (s *Store) Remove(id ID) (err error) {
 	held := s.holdLarge(id)
 	defer func() { s.freeSoon(held, err == nil) }()
-	s.drop(id)
+	s.Drop(id)
 	if err := s.sums.remove(id); err != nil {
 		return err
 	}
-	if err := s.fs.Remove(objectPath(id)); err != nil {
+	if err := s.fs.Remove(Path(id)); err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil // replay
 		}
@@ -374,49 +384,49 @@ func (s *objects) remove(id FileID) (err error) {
 	return nil
 }
 
-// change does something to bytes [off, off+n) of an object, which is then dirty. Without create an object that is
+// Change does something to bytes [off, off+n) of an object, which is then dirty. Without create an object that is
 // not there stays so. Called by Apply and by a resync.
-func (s *objects) change(id FileID, off, n uint64, create bool, do func(*summedFile) error) error {
-	o, err := s.acquire(id, create)
+func (s *Store) Change(id ID, off, n uint64, create bool, do func(*File) error) error {
+	o, err := s.Acquire(id, create)
 	if errors.Is(err, fs.ErrNotExist) && !create {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	err = do(o.file)
-	s.wrote(o, off, n)
-	s.release(o)
+	err = do(o.File)
+	s.Wrote(o, off, n)
+	s.Release(o)
 	if err != nil {
 		return err
 	}
-	return s.settle()
+	return s.Settle()
 }
 
-// reopenLost closes an object that is open and has lost its name, by somebody else's hand: what is
+// ReopenLost closes an object that is open and has lost its name, by somebody else's hand: what is
 // written to it would be gone at its close.
-func (s *objects) reopenLost(id FileID) error {
+func (s *Store) ReopenLost(id ID) error {
 	o := s.acquireOpen(id)
 	if o == nil {
 		return nil
 	}
-	defer s.release(o)
-	o.file.leastBytes = 0 // it may have been cut short as well
-	if lost, err := o.file.HasLostName(); err != nil || !lost {
+	defer s.Release(o)
+	o.File.leastBytes = 0 // it may have been cut short as well
+	if lost, err := o.File.HasLostName(); err != nil || !lost {
 		return err
 	}
-	if err := o.file.Sync(); err != nil { // the checksums tell what the object has lost
+	if err := o.File.Sync(); err != nil { // the checksums tell what the object has lost
 		if errors.Is(err, overflow.ErrPending) {
 			return nil
 		}
 		return err
 	}
-	s.drop(id)
+	s.Drop(id)
 	return nil
 }
 
-// drop closes an object whose file is gone.
-func (s *objects) drop(id FileID) {
+// Drop closes an object whose file is gone.
+func (s *Store) Drop(id ID) {
 	s.mu.Lock()
 	var file io.Closer
 	o := s.open[id]
@@ -425,34 +435,34 @@ func (s *objects) drop(id FileID) {
 	}
 	s.mu.Unlock()
 	if o != nil {
-		o.file.discard()
+		o.File.discard()
 	}
 	if file != nil {
 		_ = file.Close() // the file is removed
 	}
 }
 
-// list gives the objects that are on the disk.
-func (s *objects) list() (ids []ObjectID, err error) {
-	dirs, err := s.fs.List(objectsDir)
+// List gives the objects that are on the disk.
+func (s *Store) List() (ids []ID, err error) {
+	dirs, err := s.fs.List(TopDir)
 	if err != nil {
 		return nil, err
 	}
 	for _, dir := range dirs {
-		names, err := s.fs.List(objectsDir + "/" + dir)
+		names, err := s.fs.List(TopDir + "/" + dir)
 		if err != nil {
 			return nil, err
 		}
 		for _, name := range names {
 			if id, err := strconv.ParseUint(name, 16, 64); err == nil { // else not ours
-				ids = append(ids, ObjectID(id))
+				ids = append(ids, ID(id))
 			}
 		}
 	}
 	return ids, nil
 }
 
-func (s *objects) close() error {
+func (s *Store) Close() error {
 	s.mu.Lock()
 	s.closed = true
 	files := s.freeing.takeRemoved()
@@ -478,28 +488,19 @@ func closeAll(files []io.Closer) {
 	}
 }
 
-// stats gives the numbers of open and dirty objects and the dirty bytes.
-func (s *objects) stats() (open, dirty int, dirtyBytes int64) {
+// Stats gives the numbers of open and dirty objects and the dirty bytes.
+func (s *Store) Stats() (open, dirty int, dirtyBytes int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.open), s.dirty.Len(), s.dirtyBytes
 }
 
-func sortedKeys[K cmp.Ordered, V any](m map[K]V) []K {
-	keys := make([]K, 0, len(m))
-	for k := range m {
-		keys = append(keys, k)
-	}
-	slices.Sort(keys)
-	return keys
-}
-
-// isOpen reports whether an object is open, as one is that was just cut: then it is there.
-func (s *objects) isOpen(id FileID) bool {
+// IsOpen reports whether an object is open, as one is that was just cut: then it is there.
+func (s *Store) IsOpen(id ID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.open[id] != nil
 }
 
-// setLayers sets the number of layers in the volume. As many more clean objects stay open.
-func (s *objects) setLayers(n int) { s.layers.Store(int64(n)) }
+// SetLayers sets the number of layers in the volume. As many more clean objects stay open.
+func (s *Store) SetLayers(n int) { s.layers.Store(int64(n)) }

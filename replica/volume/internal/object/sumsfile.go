@@ -1,4 +1,4 @@
-package volume
+package object
 
 import (
 	"encoding/binary"
@@ -21,7 +21,7 @@ import (
 var errSumsShort = errors.New("the checksum file is shorter than it was")
 
 // checkLength returns errSumsShort, or an error of the disk. Called with io held.
-func (f *summedFile) checkLength() error {
+func (f *File) checkLength() error {
 	file := f.file.Load()
 	if file.HasOverflow() {
 		return nil // the length on the disk is behind
@@ -35,7 +35,7 @@ func (f *summedFile) checkLength() error {
 
 // discardIfShort empties the checksum file if it is shorter than it was, and makes the object
 // suspect. Checksums that have not been saved yet stay. Called with io held for writing.
-func (f *summedFile) discardIfShort() error {
+func (f *File) discardIfShort() error {
 	if err := f.checkLength(); !errors.Is(err, errSumsShort) {
 		return err
 	}
@@ -61,7 +61,7 @@ func (f *summedFile) discardIfShort() error {
 }
 
 // grow lengthens the checksum file if it has changed. Called with io held for writing.
-func (f *summedFile) grow() error {
+func (f *File) grow() error {
 	file := f.file.Load()
 	if !f.sumsChanged || file.HasOverflow() { // such a file cannot be synced, and is saved again
 		return nil
@@ -75,7 +75,7 @@ func (f *summedFile) grow() error {
 }
 
 // syncSums makes the checksums durable, and notes their file's length for the next checkpoint.
-func (f *summedFile) syncSums() error {
+func (f *File) syncSums() error {
 	if err := f.loadAndSave(); err != nil {
 		return err
 	}
@@ -94,25 +94,25 @@ func (f *summedFile) syncSums() error {
 	return nil
 }
 
-// readBackSums is summedFile.readBack for an object that need not exist.
-func (s *objects) readBackSums(id ObjectID, num uint32) (rewritten bool, err error) {
-	o, err := s.acquire(id, false)
+// ReadBackSums is File.readBack for an object that need not exist.
+func (s *Store) ReadBackSums(id ID, num uint32) (rewritten bool, err error) {
+	o, err := s.Acquire(id, false)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
 	if err != nil {
 		return false, err
 	}
-	defer s.release(o)
-	if rewritten, err = o.file.readBack(num); rewritten {
-		s.wrote(o, 0, 0)
+	defer s.Release(o)
+	if rewritten, err = o.File.readBack(num); rewritten {
+		s.Wrote(o, 0, 0)
 	}
 	return rewritten, err
 }
 
 // readBack compares an extent's checksums on the disk with those that this run uses, and rewrites
 // them if the next start would find others. It reports whether it did.
-func (f *summedFile) readBack(num uint32) (rewritten bool, err error) {
+func (f *File) readBack(num uint32) (rewritten bool, err error) {
 	if !f.own.Load() {
 		return false, nil
 	}
@@ -132,11 +132,11 @@ func (f *summedFile) readBack(num uint32) (rewritten bool, err error) {
 
 // markIfNotStored makes a clean page dirty if the disk has other checksums, or cannot read them.
 // Called with io held for writing.
-func (f *summedFile) markIfNotStored(num uint32) bool {
+func (f *File) markIfNotStored(num uint32) bool {
 	if f.loadLocked(num) != nil {
 		return false // the next use of the page reports the error
 	}
-	at := int64(num) * pageBytes
+	at := int64(num) * PageBytes
 	raw := disk.AlignedBytes(disk.BlockBytes)
 	_, err := f.file.Load().OnDisk().ReadStored(raw, at-at%disk.BlockBytes)
 	differs := err != nil && !errors.Is(err, io.EOF)
@@ -147,7 +147,7 @@ func (f *summedFile) markIfNotStored(num uint32) bool {
 		return false
 	}
 	for i, sum := range p.sums {
-		differs = differs || sum != binary.LittleEndian.Uint32(raw[at%disk.BlockBytes+int64(i)*sumBytes:])
+		differs = differs || sum != binary.LittleEndian.Uint32(raw[at%disk.BlockBytes+int64(i)*SumBytes:])
 	}
 	f.of.touch(p, differs)
 	return differs
@@ -155,7 +155,7 @@ func (f *summedFile) markIfNotStored(num uint32) bool {
 
 // restoreName copies the open checksum file back to its name, if it has been removed or replaced.
 // Called with io held for writing.
-func (f *summedFile) restoreName() (restored bool, err error) {
+func (f *File) restoreName() (restored bool, err error) {
 	s, open := f.of, f.file.Load()
 	if lost, err := open.HasLostName(); err != nil || !lost {
 		return false, err
@@ -173,10 +173,10 @@ func (f *summedFile) restoreName() (restored bool, err error) {
 	f.file.Store(next)
 	f.replaced = append(f.replaced, open) // a sync may be using it
 	f.sumsChanged = true
-	buf := make([]byte, savePages*pageBytes)
+	buf := make([]byte, savePages*PageBytes)
 	for off := int64(0); ; off += int64(len(buf)) {
 		n, err := open.ReadAt(buf, off)
-		if n > 0 && !zero(buf[:n]) {
+		if n > 0 && !IsZero(buf[:n]) {
 			if _, err := next.WriteAt(buf[:n], off); err != nil {
 				return false, err
 			}

@@ -1,4 +1,4 @@
-package volume
+package object
 
 import (
 	"slices"
@@ -41,12 +41,12 @@ type pendingPunches struct {
 }
 
 type pendingPunch struct {
-	Run
+	extent.Run
 	number uint64 // counts up
 }
 
 // overlapping returns the pending parts of bytes [off, end).
-func (p *pendingPunches) overlapping(off, end uint64) (parts []Run) {
+func (p *pendingPunches) overlapping(off, end uint64) (parts []extent.Run) {
 	if p.count.Load() == 0 {
 		return nil
 	}
@@ -54,13 +54,13 @@ func (p *pendingPunches) overlapping(off, end uint64) (parts []Run) {
 	defer p.mu.Unlock()
 	for _, r := range p.runs {
 		if from, to := max(off, r.Offset), min(end, r.End); from < to {
-			parts = append(parts, Run{from, to})
+			parts = append(parts, extent.Run{from, to})
 		}
 	}
 	return parts
 }
 
-func (p *pendingPunches) add(r Run) {
+func (p *pendingPunches) add(r extent.Run) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.added++
@@ -69,7 +69,7 @@ func (p *pendingPunches) add(r Run) {
 }
 
 // remove takes a range that was punched out of the pending punches up to number.
-func (p *pendingPunches) remove(done Run, number uint64) {
+func (p *pendingPunches) remove(done extent.Run, number uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i := 0; i < len(p.runs) && p.runs[i].number <= number; {
@@ -80,10 +80,10 @@ func (p *pendingPunches) remove(done Run, number uint64) {
 		}
 		var left []pendingPunch
 		if r.Offset < done.Offset {
-			left = append(left, pendingPunch{Run{r.Offset, done.Offset}, r.number})
+			left = append(left, pendingPunch{extent.Run{r.Offset, done.Offset}, r.number})
 		}
 		if done.End < r.End {
-			left = append(left, pendingPunch{Run{done.End, r.End}, r.number})
+			left = append(left, pendingPunch{extent.Run{done.End, r.End}, r.number})
 		}
 		p.runs = slices.Replace(p.runs, i, i+1, left...)
 		i += len(left)
@@ -111,7 +111,7 @@ func (p *pendingPunches) bytes() (n uint64) {
 }
 
 // ReadAt reads the object, with zeros in place of pending punches.
-func (f *summedFile) ReadAt(p []byte, off int64) (int, error) {
+func (f *File) ReadAt(p []byte, off int64) (int, error) {
 	pending := f.punches.overlapping(uint64(off), uint64(off)+uint64(len(p))) // before they can be carried out
 	n, err := f.File.ReadAt(p, off)
 	for _, r := range pending {
@@ -122,7 +122,7 @@ func (f *summedFile) ReadAt(p []byte, off int64) (int, error) {
 
 // punchStep carries out up to stepBytes of the oldest pending punch, if its number is at most
 // upTo. It reports whether it did.
-func (f *summedFile) punchStep(stepBytes, upTo uint64) (bool, error) {
+func (f *File) punchStep(stepBytes, upTo uint64) (bool, error) {
 	p := &f.punches
 	p.gate <- struct{}{}
 	defer func() { <-p.gate }()
@@ -130,11 +130,11 @@ func (f *summedFile) punchStep(stepBytes, upTo uint64) (bool, error) {
 	if !ok || oldest.number > upTo {
 		return false, nil
 	}
-	return true, f.punchPending(Run{oldest.Offset, min(oldest.End, oldest.Offset+stepBytes)}, oldest.number)
+	return true, f.punchPending(extent.Run{oldest.Offset, min(oldest.End, oldest.Offset+stepBytes)}, oldest.number)
 }
 
 // punchPending is called with the gate of the pending punches held.
-func (f *summedFile) punchPending(r Run, number uint64) error {
+func (f *File) punchPending(r extent.Run, number uint64) error {
 	err := f.File.PunchHole(int64(r.Offset), int64(r.End-r.Offset))
 	if err == nil {
 		f.punches.remove(r, number)
@@ -143,7 +143,7 @@ func (f *summedFile) punchPending(r Run, number uint64) error {
 }
 
 // finishAllPunches carries out the punches that are pending now.
-func (f *summedFile) finishAllPunches() (err error) {
+func (f *File) finishAllPunches() (err error) {
 	_, newest, more := f.punches.oldest()
 	for more && err == nil {
 		more, err = f.punchStep(maxFreeStep, newest)
@@ -151,8 +151,8 @@ func (f *summedFile) finishAllPunches() (err error) {
 	return err
 }
 
-// finishPunches carries out the pending punches in the blocks that bytes [off, end) touch.
-func (f *summedFile) finishPunches(off, end uint64) error {
+// FinishPunches carries out the pending punches in the blocks that bytes [off, end) touch.
+func (f *File) finishPunches(off, end uint64) error {
 	p := &f.punches
 	off, end = off-off%disk.BlockBytes, extent.BlocksOf(end)*disk.BlockBytes
 	if p.overlapping(off, end) == nil {
@@ -169,30 +169,30 @@ func (f *summedFile) finishPunches(off, end uint64) error {
 	return nil
 }
 
-// finishPunches carries out the pending punches in bytes [off, end) of an object.
-func (s *objects) finishPunches(id ObjectID, off, end uint64) error {
+// FinishPunches carries out the pending punches in bytes [off, end) of an object.
+func (s *Store) FinishPunches(id ID, off, end uint64) error {
 	o := s.acquireOpen(id)
 	if o == nil {
 		return nil
 	}
-	defer s.release(o)
-	return o.file.finishPunches(off, end)
+	defer s.Release(o)
+	return o.File.finishPunches(off, end)
 }
 
-// punchSoon is PunchHole of bytes [off, end), but leaves the work to the background goroutine if
+// PunchSoon is PunchHole of bytes [off, end), but leaves the work to the background goroutine if
 // there is one. The caller must mark the object as dirty, which keeps it open. It must also call
 // indirectWrites.NoteFreed, because indirect writes do not look for pending punches.
-func (s *objects) punchSoon(f *summedFile, off, end uint64) error {
+func (s *Store) PunchSoon(f *File, off, end uint64) error {
 	if !s.mayDefer(f) {
 		return f.PunchHole(int64(off), int64(end-off))
 	}
-	s.deferPunch(f, Run{off, end})
+	s.deferPunch(f, extent.Run{off, end})
 	return f.clearSumsUnread(int64(off), int64(end))
 }
 
-// truncateSoon is to Truncate what punchSoon is to PunchHole. freed is the number of blocks that the
+// truncateSoon is to Truncate what PunchSoon is to PunchHole. freed is the number of blocks that the
 // truncation frees. If they are many, the object keeps its length, which has no meaning.
-func (s *objects) truncateSoon(f *summedFile, size, freed uint64) error {
+func (s *Store) truncateSoon(f *File, size, freed uint64) error {
 	if !s.mayDefer(f) || size%disk.BlockBytes != 0 || freed*disk.BlockBytes <= minFreeStep {
 		return f.Truncate(int64(size))
 	}
@@ -201,27 +201,27 @@ func (s *objects) truncateSoon(f *summedFile, size, freed uint64) error {
 		return err
 	}
 	if end := extent.BlocksOf(uint64(info.SizeBytes)) * disk.BlockBytes; size < end {
-		s.deferPunch(f, Run{size, end})
+		s.deferPunch(f, extent.Run{size, end})
 	}
 	return f.forget(int64(size / disk.BlockBytes))
 }
 
 // mayDefer reports whether a punch may be left pending. On a full disk the space is needed at once.
-func (s *objects) mayDefer(f *summedFile) bool {
+func (s *Store) mayDefer(f *File) bool {
 	return s.freeing.running.Load() && f.punches.count.Load() < maxPendingPunches && s.sums.overflow.Bytes() == 0
 }
 
-func (s *objects) deferPunch(f *summedFile, r Run) {
+func (s *Store) deferPunch(f *File, r extent.Run) {
 	f.punches.add(r)
 	s.freeing.addObject(f.id)
 }
 
-// pendingPunchBytes returns the size of an object's pending punches.
-func (s *objects) pendingPunchBytes(id ObjectID) uint64 {
+// PendingPunchBytes returns the size of an object's pending punches.
+func (s *Store) PendingPunchBytes(id ID) uint64 {
 	o := s.acquireOpen(id)
 	if o == nil {
 		return 0
 	}
-	defer s.release(o)
-	return o.file.punches.bytes()
+	defer s.Release(o)
+	return o.File.punches.bytes()
 }

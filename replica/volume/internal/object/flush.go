@@ -1,14 +1,15 @@
-package volume
+package object
 
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 )
 
 // How what was written to objects gets to the disk:
 //
-//	writeBack   all the time, little by little (writeback.go)
+//	WriteBack   all the time, little by little (writeback.go)
 //	capture     between two entries: what is dirty becomes what is to be flushed
 //	flush       a sync of every captured object, with little left to write; then of the directories
 //	            that got or lost objects
@@ -16,13 +17,13 @@ import (
 // Objects that are removed meanwhile need no sync. When ctx ends, what is left stays to be
 // flushed and the next capture adds to it.
 
-// capture gives the objects to flush, sorted.
-func (s *objects) capture() []FileID {
+// Capture gives the objects to flush, sorted.
+func (s *Store) Capture() []ID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	ids := make([]FileID, 0, s.dirty.Len())
+	ids := make([]ID, 0, s.dirty.Len())
 	for e := s.dirty.Front(); e != nil; e = e.Next() {
-		o := e.Value.(*object)
+		o := e.Value.(*Handle)
 		ids = append(ids, o.id)
 		o.since, o.captured = false, true
 	}
@@ -34,8 +35,8 @@ func (s *objects) capture() []FileID {
 	return ids
 }
 
-// flush makes the captured objects and directories durable. An error other than ctx's or ErrPending is final.
-func (s *objects) flush(ctx context.Context, ids []FileID) error {
+// Flush makes the captured objects and directories durable. An error other than ctx's or ErrPending is final.
+func (s *Store) Flush(ctx context.Context, ids []ID) error {
 	for _, id := range ids {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -53,7 +54,7 @@ func (s *objects) flush(ctx context.Context, ids []FileID) error {
 	return s.syncDirs()
 }
 
-func (s *objects) syncObject(id FileID) error {
+func (s *Store) syncObject(id ID) error {
 	s.mu.Lock()
 	o := s.open[id]
 	if o == nil || !o.captured {
@@ -63,12 +64,12 @@ func (s *objects) syncObject(id FileID) error {
 	o.refs++
 	s.takeDirty(o)
 	s.mu.Unlock()
-	defer s.release(o)
-	if err := o.file.Sync(); err != nil {
-		return fmt.Errorf("sync object %s: %w", s.fs.Path(objectPath(id)), err)
+	defer s.Release(o)
+	if err := o.File.Sync(); err != nil {
+		return fmt.Errorf("sync object %s: %w", s.fs.Path(Path(id)), err)
 	}
 	if s.dropSynced() {
-		_ = o.file.DropCached() // no more than a hint
+		_ = o.File.DropCached() // no more than a hint
 	}
 	s.mu.Lock()
 	if !o.gone {
@@ -83,9 +84,9 @@ func (s *objects) syncObject(id FileID) error {
 	return nil
 }
 
-func (s *objects) syncDirs() error {
+func (s *Store) syncDirs() error {
 	s.mu.Lock()
-	dirs := sortedKeys(s.flushDirs)
+	dirs := slices.Sorted(maps.Keys(s.flushDirs))
 	s.mu.Unlock()
 	for _, dir := range dirs {
 		if err := s.fs.SyncDir(dir); err != nil {

@@ -1,4 +1,4 @@
-package volume
+package object
 
 import (
 	"container/list"
@@ -33,9 +33,9 @@ import (
 // by the log. Reads take no lock that keeps writes out, so a write may come between bytes and checksum: only what is wrong again
 // with Apply kept out counts. Until the replica is consistent nothing is checked: objects may be newer than their checksums.
 const (
-	sumsDir   = "sums"
-	sumBytes  = 4
-	pageBytes = extent.Blocks * sumBytes // of one extent's checksums
+	SumsDir   = "sums"
+	SumBytes  = 4
+	PageBytes = extent.Blocks * SumBytes // of one extent's checksums
 )
 
 // sums is what the objects of a volume share for their checksums.
@@ -44,33 +44,33 @@ type sums struct {
 	overflow   *overflow.Buffer // opens objects and their files of checksums
 	lost       *losses
 	tolerated  toleratedExtents
-	holdsData  func(id ObjectID, from, to uint64) bool // Volume.holdsData
-	blocksOf   func(ObjectID) *extent.Map              // table.object
-	hasPeers   func() bool                             // Options.HasPeers
-	epoch      uint64                                  // of the files of checksums that count (sumsmark.go)
-	most       int                                     // pages in memory, about; half of them may be dirty
-	consistent func() bool                             // Volume.Consistent
-	any        atomic.Bool                             // an object has a file of checksums, or had: a volume of small files is spared looking for them
-	crowded    chan struct{}                           // wakes the background goroutine that saves pages (1 buffered)
-	swept      bool                                    // what earlier runs have left over is gone; guarded by Volume.gate
+	holdsData  func(id ID, from, to uint64) bool // Volume.holdsData
+	blocksOf   func(ID) *extent.Map              // table.object
+	hasPeers   func() bool                       // Options.HasPeers
+	epoch      uint64                            // of the files of checksums that count (sumsmark.go)
+	most       int                               // pages in memory, about; half of them may be dirty
+	consistent func() bool                       // Volume.Consistent
+	any        atomic.Bool                       // an object has a file of checksums, or had: a volume of small files is spared looking for them
+	crowded    chan struct{}                     // wakes the background goroutine that saves pages (1 buffered)
+	swept      bool                              // what earlier runs have left over is gone; guarded by Volume.gate
 
 	mu           sync.Mutex // guards below, and the pages of all objects; not held across I/O
 	clean, dirty list.List  // of *sumPage, most recently used first
-	small        map[FileID][]uint32
-	lengths      map[FileID]int64      // the durable length of each checksum file that is known or open; 0: none yet
+	small        map[ID][]uint32
+	lengths      map[ID]int64          // the durable length of each checksum file that is known or open; 0: none yet
 	page         [extent.Blocks]uint32 // to work on a small object's
 }
 
-func (s *sums) dir() string { return fmt.Sprintf("%s/%016x", sumsDir, s.epoch) }
+func (s *sums) dir() string { return fmt.Sprintf("%s/%016x", SumsDir, s.epoch) }
 
-func (s *sums) path(id FileID) string { return fmt.Sprintf("%s/%016x", s.dir(), uint64(id)) }
+func (s *sums) path(id ID) string { return fmt.Sprintf("%s/%016x", s.dir(), uint64(id)) }
 
-// summedFile is an object's file with its checksums. One goroutine at a time changes it; others read meanwhile, and may
+// File is an object's file with its checksums. One goroutine at a time changes it; others read meanwhile, and may
 // find a block without its new checksum.
-type summedFile struct {
+type File struct {
 	*overflow.File
 	of  *sums
-	id  FileID
+	id  ID
 	own atomic.Bool // its checksums have a file
 
 	// leastBytes is a length that the object is known to have reached, or beyond which it lacks
@@ -92,8 +92,8 @@ type summedFile struct {
 }
 
 // open gives an object's file its checksums.
-func (s *sums) open(id FileID, object *overflow.File) (*summedFile, error) {
-	f := &summedFile{File: object, of: s, id: id, punches: pendingPunches{gate: make(chan struct{}, 1)}}
+func (s *sums) open(id ID, object *overflow.File) (*File, error) {
+	f := &File{File: object, of: s, id: id, punches: pendingPunches{gate: make(chan struct{}, 1)}}
 	if !s.any.Load() || s.isSmall(id) {
 		return f, nil
 	}
@@ -119,7 +119,7 @@ func (s *sums) open(id FileID, object *overflow.File) (*summedFile, error) {
 }
 
 // remove takes an object's checksums away. What a crash brings back belongs to no file.
-func (s *sums) remove(id FileID) error {
+func (s *sums) remove(id ID) error {
 	s.mu.Lock()
 	delete(s.small, id)
 	delete(s.lengths, id)
@@ -134,7 +134,7 @@ func (s *sums) remove(id FileID) error {
 }
 
 // outgrow gives the object, which is not small any more, a file for its checksums.
-func (f *summedFile) outgrow() error {
+func (f *File) outgrow() error {
 	f.io.Lock()
 	defer f.io.Unlock()
 	if f.own.Load() {
@@ -161,7 +161,7 @@ func (f *summedFile) outgrow() error {
 	return nil
 }
 
-func (f *summedFile) WriteAt(p []byte, off int64) (int, error) {
+func (f *File) WriteAt(p []byte, off int64) (int, error) {
 	err := f.write(p, off, func() error {
 		_, err := f.File.WriteAt(p, off)
 		return err
@@ -172,12 +172,12 @@ func (f *summedFile) WriteAt(p []byte, off int64) (int, error) {
 	return len(p), nil
 }
 
-func (f *summedFile) WriteDirect(p []byte, off int64) error {
+func (f *File) WriteDirect(p []byte, off int64) error {
 	return f.write(p, off, func() error { return f.File.WriteDirect(p, off) })
 }
 
 // write has do write p at off, and notes the checksums.
-func (f *summedFile) write(p []byte, off int64, do func() error) error {
+func (f *File) write(p []byte, off int64, do func() error) error {
 	end := off + int64(len(p))
 	if err := f.finishPunches(uint64(off), uint64(end)); err != nil {
 		return err
@@ -185,7 +185,7 @@ func (f *summedFile) write(p []byte, off int64, do func() error) error {
 	if err := f.beforeGrowth(end); err != nil {
 		return err
 	}
-	if end > smallBytes && !f.own.Load() {
+	if end > SmallBytes && !f.own.Load() {
 		if err := f.outgrow(); err != nil {
 			return err
 		}
@@ -204,14 +204,14 @@ func (f *summedFile) write(p []byte, off int64, do func() error) error {
 	if err != nil {
 		return err
 	}
-	_ = eachExtent(off, end, func(num uint32, at, stop int64) error {
+	_ = EachExtent(off, end, func(num uint32, at, stop int64) error {
 		var now [extent.Blocks]uint32
-		from, n := at%ExtentBytes/disk.BlockBytes, 0
+		from, n := at%extent.Bytes/disk.BlockBytes, 0
 		for ; at < stop; n++ {
 			next := min(stop, (at/disk.BlockBytes+1)*disk.BlockBytes)
 			switch {
 			case next-at == disk.BlockBytes:
-				now[n] = sumOf(p[at-off : next-off])
+				now[n] = SumOf(p[at-off : next-off])
 			case at == off:
 				now[n] = head
 			default:
@@ -219,7 +219,7 @@ func (f *summedFile) write(p []byte, off int64, do func() error) error {
 			}
 			at = next
 		}
-		f.setSums(num, uint(from), now[:n])
+		f.SetSums(num, uint(from), now[:n])
 		return nil
 	})
 	return f.of.bound()
@@ -227,8 +227,8 @@ func (f *summedFile) write(p []byte, off int64, do func() error) error {
 
 var blockBuffers = sync.Pool{New: func() any { return new([disk.BlockBytes]byte) }}
 
-// block reads the block that off is in.
-func (f *summedFile) block(b *[disk.BlockBytes]byte, off int64) error {
+// Block reads the block that off is in.
+func (f *File) Block(b *[disk.BlockBytes]byte, off int64) error {
 	n, err := f.ReadAt(b[:], off-off%disk.BlockBytes)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
@@ -239,62 +239,62 @@ func (f *summedFile) block(b *[disk.BlockBytes]byte, off int64) error {
 
 // partly returns the checksum that a block has once p, which lies in it, is written at off. A block
 // that fails its checksum continues to fail, and an unverified one stays unverified.
-func (f *summedFile) partly(p []byte, off int64) (uint32, error) {
+func (f *File) partly(p []byte, off int64) (uint32, error) {
 	b := blockBuffers.Get().(*[disk.BlockBytes]byte)
 	defer blockBuffers.Put(b)
-	if err := f.block(b, off); err != nil {
+	if err := f.Block(b, off); err != nil {
 		return 0, err
 	}
 	s, start := f.of, off-off%disk.BlockBytes
 	if x := s.blocksOf(f.id); x == nil || !x.Allocated(uint64(off)/disk.BlockBytes) {
 		// The rest of a new block is zeros, whatever an older copy of the object has there.
-		if !zero(b[:]) {
+		if !IsZero(b[:]) {
 			clear(b[:])
 			if _, err := f.File.WriteAt(b[:], start); err != nil {
 				return 0, err
 			}
 		}
 		copy(b[off-start:], p)
-		return sumOf(b[:]), nil
+		return SumOf(b[:]), nil
 	}
-	had, err := f.sum(off)
+	had, err := f.Sum(off)
 	if err != nil {
 		return 0, err
 	}
-	passed, wasZero := had == sumOf(b[:]), zero(b[:])
+	passed, wasZero := had == SumOf(b[:]), IsZero(b[:])
 	copy(b[off-start:], p)
 	if passed {
-		return sumOf(b[:]), nil
+		return SumOf(b[:]), nil
 	}
 	// Until the replica is consistent, a crash may explain a mismatch: it can keep a block and lose
 	// its checksum, or the reverse.
 	switch suspect := s.lost.suspects(f.id, off); {
 	case had != 0 && (suspect || s.consistent()), suspect && wasZero:
-		return failingSum(b[:]), nil
+		return FailingSum(b[:]), nil
 	case suspect || s.hasPeers():
 		return 0, nil
 	}
-	return sumOf(b[:]), nil // nobody will ever know better
+	return SumOf(b[:]), nil // nobody will ever know better
 }
 
-// sum gives the checksum of the block that off is in.
-func (f *summedFile) sum(off int64) (sum uint32, err error) {
-	err = f.use(uint32(off/ExtentBytes), func(sums *[extent.Blocks]uint32) bool {
-		sum = sums[off%ExtentBytes/disk.BlockBytes]
+// Sum gives the checksum of the block that off is in.
+func (f *File) Sum(off int64) (sum uint32, err error) {
+	err = f.use(uint32(off/extent.Bytes), func(sums *[extent.Blocks]uint32) bool {
+		sum = sums[off%extent.Bytes/disk.BlockBytes]
 		return false
 	})
 	return sum, err
 }
 
-func (f *summedFile) PunchHole(off, length int64) error {
+func (f *File) PunchHole(off, length int64) error {
 	if err := f.File.PunchHole(off, length); err != nil {
 		return err
 	}
-	return f.clearSums(off, off+length)
+	return f.ClearSums(off, off+length)
 }
 
-// clearSums makes the checksums of bytes [off, end), which are whole blocks, unknown.
-func (f *summedFile) clearSums(off, end int64) error {
+// ClearSums makes the checksums of bytes [off, end), which are whole blocks, unknown.
+func (f *File) ClearSums(off, end int64) error {
 	return f.useBlocks(off, end, func(_ int64, sums []uint32) bool {
 		known := slices.Max(sums) != 0
 		clear(sums)
@@ -302,20 +302,20 @@ func (f *summedFile) clearSums(off, end int64) error {
 	})
 }
 
-// clearSumsUnread is like clearSums, but does not wait for the old checksums to be read.
-func (f *summedFile) clearSumsUnread(off, end int64) error {
+// clearSumsUnread is like ClearSums, but does not wait for the old checksums to be read.
+func (f *File) clearSumsUnread(off, end int64) error {
 	var none [extent.Blocks]uint32
-	return eachExtent(off, end, func(num uint32, at, stop int64) error {
-		f.setSums(num, uint(at%ExtentBytes/disk.BlockBytes), none[:(stop-at)/disk.BlockBytes])
+	return EachExtent(off, end, func(num uint32, at, stop int64) error {
+		f.SetSums(num, uint(at%extent.Bytes/disk.BlockBytes), none[:(stop-at)/disk.BlockBytes])
 		return f.of.bound()
 	})
 }
 
-func (f *summedFile) Truncate(size int64) error {
+func (f *File) Truncate(size int64) error {
 	var had, tail uint32 // of the block that size is in
 	err := f.beforeGrowth(size)
 	if in := size % disk.BlockBytes; in > 0 && err == nil {
-		if had, err = f.sum(size); err == nil && had != 0 {
+		if had, err = f.Sum(size); err == nil && had != 0 {
 			tail, err = f.partly(make([]byte, disk.BlockBytes-in), size)
 		}
 	}
@@ -329,14 +329,14 @@ func (f *summedFile) Truncate(size int64) error {
 	if err != nil || had == 0 {
 		return err
 	}
-	return f.use(uint32(size/ExtentBytes), func(sums *[extent.Blocks]uint32) bool {
-		sums[size%ExtentBytes/disk.BlockBytes] = tail
+	return f.use(uint32(size/extent.Bytes), func(sums *[extent.Blocks]uint32) bool {
+		sums[size%extent.Bytes/disk.BlockBytes] = tail
 		return true
 	})
 }
 
 // forget drops the checksums from a block on. Their file keeps its length (sumsfile.go).
-func (f *summedFile) forget(block int64) error {
+func (f *File) forget(block int64) error {
 	if err := f.of.lost.forget(f.id, uint64(block)); err != nil {
 		return err
 	}
@@ -347,8 +347,8 @@ func (f *summedFile) forget(block int64) error {
 		})
 	}
 	// Whole blocks of the file are punched. The checksums before them are cleared in memory.
-	punchFrom := int64(extent.BlocksOf(uint64(block*sumBytes))) * disk.BlockBytes
-	if err := f.clearSumsUnread(block*disk.BlockBytes, punchFrom/sumBytes*disk.BlockBytes); err != nil {
+	punchFrom := int64(extent.BlocksOf(uint64(block*SumBytes))) * disk.BlockBytes
+	if err := f.clearSumsUnread(block*disk.BlockBytes, punchFrom/SumBytes*disk.BlockBytes); err != nil {
 		return err
 	}
 	f.io.Lock()
@@ -359,7 +359,7 @@ func (f *summedFile) forget(block int64) error {
 	s, file := f.of, f.file.Load()
 	s.mu.Lock()
 	for num, p := range f.pages {
-		if int64(num)*pageBytes >= punchFrom {
+		if int64(num)*PageBytes >= punchFrom {
 			s.drop(p)
 		}
 	}
@@ -373,7 +373,7 @@ func (f *summedFile) forget(block int64) error {
 }
 
 // Sync returns once the object and its checksums are durable.
-func (f *summedFile) Sync() error {
+func (f *File) Sync() error {
 	if err := f.finishAllPunches(); err != nil {
 		return err
 	}
@@ -386,7 +386,7 @@ func (f *summedFile) Sync() error {
 }
 
 // discard forgets the overflow of an object that is removed.
-func (f *summedFile) discard() {
+func (f *File) discard() {
 	f.File.Discard()
 	if f.own.Load() {
 		f.file.Load().Discard()
@@ -394,7 +394,7 @@ func (f *summedFile) discard() {
 }
 
 // Close drops checksums that were not saved: the log has what they are of.
-func (f *summedFile) Close() error {
+func (f *File) Close() error {
 	f.io.Lock()
 	defer f.io.Unlock()
 	f.of.mu.Lock()
@@ -412,22 +412,22 @@ func (f *summedFile) Close() error {
 	return err
 }
 
-var zeroBlock [disk.BlockBytes]byte
+var ZeroBlock [disk.BlockBytes]byte
 
-// sumOf is a block's checksum; one that ends early has zeros behind it.
-func sumOf(block []byte) uint32 {
+// SumOf is a block's checksum; one that ends early has zeros behind it.
+func SumOf(block []byte) uint32 {
 	crc := wire.CRC(0, block)
 	if len(block) < disk.BlockBytes {
-		crc = wire.CRC(crc, zeroBlock[len(block):])
+		crc = wire.CRC(crc, ZeroBlock[len(block):])
 	}
 	return max(crc, 1)
 }
 
-// eachExtent calls do for the part of bytes [off, end) in each extent.
-func eachExtent(off, end int64, do func(num uint32, at, stop int64) error) error {
+// EachExtent calls do for the part of bytes [off, end) in each extent.
+func EachExtent(off, end int64, do func(num uint32, at, stop int64) error) error {
 	for off < end {
-		num := off / ExtentBytes
-		stop := min(end, (num+1)*ExtentBytes)
+		num := off / extent.Bytes
+		stop := min(end, (num+1)*extent.Bytes)
 		if err := do(uint32(num), off, stop); err != nil {
 			return err
 		}
@@ -436,11 +436,11 @@ func eachExtent(off, end int64, do func(num uint32, at, stop int64) error) error
 	return nil
 }
 
-// sumsPath returns the path of an object's checksum file, which need not exist.
-func (s *objects) sumsPath(id ObjectID) string { return s.sums.path(id) }
+// SumsPath returns the path of an object's checksum file, which need not exist.
+func (s *Store) SumsPath(id ID) string { return s.sums.path(id) }
 
-// pagesInMemory returns the number of extents whose checksums are in memory.
-func (s *objects) pagesInMemory() int {
+// PagesInMemory returns the number of extents whose checksums are in memory.
+func (s *Store) PagesInMemory() int {
 	s.sums.mu.Lock()
 	defer s.sums.mu.Unlock()
 	return s.sums.clean.Len() + s.sums.dirty.Len()

@@ -1,4 +1,4 @@
-package volume
+package object
 
 import (
 	"encoding/binary"
@@ -19,15 +19,15 @@ import (
 //	|  crc  |     epoch     |     index     |   next index  |
 //	+-------+---------------+---------------+---------------+
 const (
-	sumsMark      = sumsDir + "/valid"
-	sumsMarkBytes = 28 // in one block: a crash leaves the old ones or the new ones
+	SumsMark      = SumsDir + "/valid"
+	SumsMarkBytes = 28 // in one block: a crash leaves the old ones or the new ones
 )
 
 // openSums finds the checksums that belong to a checkpoint.
-func openSums(c objectsConfig, saved savedSums, lost *losses) *sums {
+func openSums(c Config, saved SavedSums, lost *losses) *sums {
 	s := &sums{fs: c.FS, overflow: c.Overflow, lost: lost, epoch: saved.Index, most: c.SumPages,
 		consistent: c.Consistent, holdsData: c.HoldsData, blocksOf: c.BlocksOf, hasPeers: c.HasPeers, crowded: make(chan struct{}, 1)}
-	if mark := readCheckpointMark(s.fs); mark.names(saved.Index) {
+	if mark := ReadCheckpointMark(s.fs); mark.names(saved.Index) {
 		s.epoch = mark.epoch
 	}
 	s.loadSmall(saved)
@@ -36,53 +36,53 @@ func openSums(c objectsConfig, saved savedSums, lost *losses) *sums {
 	return s
 }
 
-// checkpointMark is the content of sumsMark. It is zero if that is damaged or cannot be read.
-type checkpointMark struct{ epoch, last, next uint64 }
+// checkpointMark is the content of SumsMark. It is zero if that is damaged or cannot be read.
+type checkpointMark struct{ epoch, Last, Next uint64 }
 
-func readCheckpointMark(fsys disk.FS) checkpointMark {
-	b, _ := disk.ReadFile(fsys, sumsMark)
+func ReadCheckpointMark(fsys disk.FS) checkpointMark {
+	b, _ := disk.ReadFile(fsys, SumsMark)
 	return decodeCheckpointMark(b)
 }
 
 func decodeCheckpointMark(b []byte) checkpointMark {
-	if len(b) != sumsMarkBytes || wire.CRC(0, b[4:]) != binary.LittleEndian.Uint32(b) {
+	if len(b) != SumsMarkBytes || wire.CRC(0, b[4:]) != binary.LittleEndian.Uint32(b) {
 		return checkpointMark{}
 	}
 	d := wire.Decoder{Data: b[4:]}
-	return checkpointMark{epoch: d.U64(), last: d.U64(), next: d.U64()}
+	return checkpointMark{epoch: d.U64(), Last: d.U64(), Next: d.U64()}
 }
 
 // names reports whether the mark assigns its epoch to the checkpoint at index.
 func (m checkpointMark) names(index uint64) bool {
-	return m != checkpointMark{} && (m.last == index || m.next == index)
+	return m != checkpointMark{} && (m.Last == index || m.Next == index)
 }
 
-// markCovers reports whether b, the content of sumsMark, assigns the checksums in use to a checkpoint.
-func (s *objects) markCovers(b []byte, index uint64) bool {
+// MarkCovers reports whether b, the content of SumsMark, assigns the checksums in use to a checkpoint.
+func (s *Store) MarkCovers(b []byte, index uint64) bool {
 	mark := decodeCheckpointMark(b)
 	return mark.names(index) && mark.epoch == s.sums.epoch
 }
 
-// hasSumFiles reports whether any object has or had a checksum file of its own.
-func (s *objects) hasSumFiles() bool { return s.sums.any.Load() }
+// HasSumFiles reports whether any object has or had a checksum file of its own.
+func (s *Store) HasSumFiles() bool { return s.sums.any.Load() }
 
-// newestCheckpoint returns the index of the newest checkpoint that was begun in a volume's directory, or
+// NewestCheckpoint returns the index of the newest checkpoint that was begun in a volume's directory, or
 // 0 if that is unknown.
-func newestCheckpoint(fsys disk.FS) uint64 { return readCheckpointMark(fsys).next }
+func NewestCheckpoint(fsys disk.FS) uint64 { return ReadCheckpointMark(fsys).Next }
 
-// useNewestSums makes a salvaged volume use the newest checksums. They describe the objects, however
+// UseNewestSums makes a salvaged volume use the newest checksums. They describe the objects, however
 // old its table is.
-func (s *objects) useNewestSums() {
-	if mark := readCheckpointMark(s.fs); mark.next != 0 {
+func (s *Store) UseNewestSums() {
+	if mark := ReadCheckpointMark(s.fs); mark.Next != 0 {
 		s.sums.epoch = mark.epoch
 		s.sums.any.Store(true)
 	}
 }
 
-// beforeCheckpoint assigns the checksums to the checkpoint at index next as well, which is about to
+// BeforeCheckpoint assigns the checksums to the checkpoint at index next as well, which is about to
 // replace the one at index last. The objects must have been flushed. saveSmall, unless it is nil, writes
-// the result of encodeSmall to smallPath.
-func (s *objects) beforeCheckpoint(last, next uint64, saveSmall func() error) error {
+// the result of EncodeSmall to SmallPath.
+func (s *Store) BeforeCheckpoint(last, next uint64, saveSmall func() error) error {
 	s.sums.tolerated.clear()
 	if err := s.sums.lost.saveAll(); err != nil {
 		return err
@@ -90,7 +90,7 @@ func (s *objects) beforeCheckpoint(last, next uint64, saveSmall func() error) er
 	if !s.sums.any.Load() && s.sums.noSmall() {
 		return nil
 	}
-	err := s.fs.MkdirAll(sumsDir)
+	err := s.fs.MkdirAll(SumsDir)
 	if err == nil && !s.sums.swept {
 		err = s.sums.sweep(last)
 	}
@@ -103,12 +103,12 @@ func (s *objects) beforeCheckpoint(last, next uint64, saveSmall func() error) er
 	if err != nil {
 		return err
 	}
-	return s.fs.SyncDir(sumsDir)
+	return s.fs.SyncDir(SumsDir)
 }
 
-// afterCheckpoint removes the files of the checkpoint at index last, which another has replaced.
-func (s *objects) afterCheckpoint(last uint64) error {
-	if err := s.fs.Remove(smallPath(last)); !errors.Is(err, fs.ErrNotExist) {
+// AfterCheckpoint removes the files of the checkpoint at index last, which another has replaced.
+func (s *Store) AfterCheckpoint(last uint64) error {
+	if err := s.fs.Remove(SmallPath(last)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil
@@ -118,7 +118,7 @@ func (s *sums) mark(last, next uint64) error {
 	if err := s.fs.MkdirAll(s.dir()); err != nil {
 		return err
 	}
-	file, err := s.fs.Open(sumsMark, disk.Create)
+	file, err := s.fs.Open(SumsMark, disk.Create)
 	if err != nil {
 		return err
 	}
@@ -129,10 +129,10 @@ func (s *sums) mark(last, next uint64) error {
 
 // sweep removes what goes with neither the checkpoint at index last nor the next one.
 func (s *sums) sweep(last uint64) error {
-	names, err := s.fs.List(sumsDir)
+	names, err := s.fs.List(SumsDir)
 	for _, name := range names {
-		path := sumsDir + "/" + name
-		if path != s.dir() && path != sumsMark && path != smallPath(last) && err == nil {
+		path := SumsDir + "/" + name
+		if path != s.dir() && path != SumsMark && path != SmallPath(last) && err == nil {
 			err = s.fs.RemoveAll(path)
 		}
 	}

@@ -1,4 +1,4 @@
-package volume
+package object
 
 import (
 	"cmp"
@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 )
 
 // This file writes dirty data back to the objects' files. The log usually shares their disk, and each
@@ -19,23 +20,23 @@ const (
 	// A step has at least this much on average: waking for less does so too.
 	writebackStepBytes = 32 << 10
 
-	// writebackWindowBytes bounds the write-back in flight, as long as that keeps up. It equals a frame
+	// WritebackWindowBytes bounds the write-back in flight, as long as that keeps up. It equals a frame
 	// of the log, so that both get a similar share of a saturated disk.
-	writebackWindowBytes = 1 << 20
-	// requestCostBytes is how much more of a large write costs an SSD as much as another request.
-	requestCostBytes = 32 << 10
+	WritebackWindowBytes = 1 << 20
+	// RequestCostBytes is how much more of a large write costs an SSD as much as another request.
+	RequestCostBytes = 32 << 10
 	// drainPasses bounds the passes before a sync. Each has twice the window of the one before.
 	drainPasses = 4
 	// Write-back does not pause while more than this is dirty. Waiting saves the disk work only if
 	// blocks are overwritten meanwhile, which is typical of small writes and not of whole extents.
 	maxDirtyBytes        = 256 << 20
-	maxWholeDirtyExtents = 64
+	MaxWholeDirtyExtents = 64
 )
 
-// writeBack writes back what is dirty now, evenly over a time, or faster while too much is dirty.
-func (s *objects) writeBack(ctx context.Context, over time.Duration) error {
+// WriteBack writes back what is dirty now, evenly over a time, or faster while too much is dirty.
+func (s *Store) WriteBack(ctx context.Context, over time.Duration) error {
 	extents, w := s.dirtyExtents(), window{objects: s}
-	_, _, bytes := s.stats()
+	_, _, bytes := s.Stats()
 	begun, steps := time.Now(), max(min(len(extents), int(bytes/writebackStepBytes), int(over/writebackStep)), 1)
 	for step := 1; step <= steps; step++ {
 		if err := s.awaitStep(ctx, begun.Add(over*time.Duration(step)/time.Duration(steps))); err != nil {
@@ -49,18 +50,18 @@ func (s *objects) writeBack(ctx context.Context, over time.Duration) error {
 }
 
 // isTooDirty needs mu.
-func (s *objects) isTooDirty() bool {
-	return s.dirtyBytes > maxDirtyBytes || s.wholeDirty > maxWholeDirtyExtents
+func (s *Store) isTooDirty() bool {
+	return s.dirtyBytes > maxDirtyBytes || s.wholeDirty > MaxWholeDirtyExtents
 }
 
 // countDirty records that the dirty bytes of one extent have changed. It needs mu.
-func (s *objects) countDirty(had, has uint32) {
+func (s *Store) countDirty(had, has uint32) {
 	s.dirtyBytes += int64(has) - int64(had)
-	s.wholeDirty += int(has/ExtentBytes) - int(had/ExtentBytes)
+	s.wholeDirty += int(has/extent.Bytes) - int(had/extent.Bytes)
 }
 
 // awaitStep returns at the time due, or once too much is dirty.
-func (s *objects) awaitStep(ctx context.Context, due time.Time) error {
+func (s *Store) awaitStep(ctx context.Context, due time.Time) error {
 	for timer := time.After(time.Until(due)); ctx.Err() == nil; {
 		s.mu.Lock()
 		hurry := s.isTooDirty()
@@ -79,11 +80,11 @@ func (s *objects) awaitStep(ctx context.Context, due time.Time) error {
 }
 
 // drain writes an object back until a sync has little to do, unless guests keep making it dirty.
-func (s *objects) drain(ctx context.Context, id FileID) error {
+func (s *Store) drain(ctx context.Context, id ID) error {
 	w := window{objects: s}
 	for ; w.doublings < drainPasses; w.doublings++ {
 		extents, bytes := s.dirtyExtentsOf(id)
-		if bytes <= 4*writebackWindowBytes {
+		if bytes <= 4*WritebackWindowBytes {
 			break
 		}
 		if err := w.write(ctx, extents); err != nil {
@@ -94,7 +95,7 @@ func (s *objects) drain(ctx context.Context, id FileID) error {
 }
 
 type extentOf struct {
-	id  FileID
+	id  ID
 	num uint32
 }
 
@@ -103,11 +104,11 @@ func sortExtents(extents []extentOf) []extentOf {
 	return extents
 }
 
-func (s *objects) dirtyExtents() []extentOf {
+func (s *Store) dirtyExtents() []extentOf {
 	var extents []extentOf
 	s.mu.Lock()
 	for e := s.dirty.Front(); e != nil; e = e.Next() {
-		o := e.Value.(*object)
+		o := e.Value.(*Handle)
 		for num := range o.dirty {
 			extents = append(extents, extentOf{o.id, num})
 		}
@@ -116,7 +117,7 @@ func (s *objects) dirtyExtents() []extentOf {
 	return sortExtents(extents)
 }
 
-func (s *objects) dirtyExtentsOf(id FileID) (extents []extentOf, bytes int64) {
+func (s *Store) dirtyExtentsOf(id ID) (extents []extentOf, bytes int64) {
 	s.mu.Lock()
 	if o := s.open[id]; o != nil {
 		for num, n := range o.dirty {
@@ -129,7 +130,7 @@ func (s *objects) dirtyExtentsOf(id FileID) (extents []extentOf, bytes int64) {
 
 // window is the write-back that one goroutine has started and has not waited for.
 type window struct {
-	objects *objects
+	objects *Store
 	started []writebackRange // the oldest first
 	cost    int64
 
@@ -141,7 +142,7 @@ func (w *window) size() int64 {
 	s := w.objects
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return writebackWindowBytes * max(1<<w.doublings, s.dirtyBytes/maxDirtyBytes, int64(s.wholeDirty/maxWholeDirtyExtents))
+	return WritebackWindowBytes * max(1<<w.doublings, s.dirtyBytes/maxDirtyBytes, int64(s.wholeDirty/MaxWholeDirtyExtents))
 }
 
 // writebackRange is an extent, or a part of one.
@@ -155,8 +156,8 @@ type writebackRange struct {
 // writebackCost estimates the disk's work for an extent with that many dirty bytes, in bytes of one
 // large write. It assumes that the dirty blocks are scattered.
 func writebackCost(dirtyBytes int64) int64 {
-	gaps := dirtyBytes * (ExtentBytes - dirtyBytes) / ExtentBytes
-	return dirtyBytes + (gaps+disk.BlockBytes-1)/disk.BlockBytes*requestCostBytes
+	gaps := dirtyBytes * (extent.Bytes - dirtyBytes) / extent.Bytes
+	return dirtyBytes + (gaps+disk.BlockBytes-1)/disk.BlockBytes*RequestCostBytes
 }
 
 // write starts the write-back of extents, and waits whenever the window is full. An extent that
@@ -168,11 +169,11 @@ func (w *window) write(ctx context.Context, extents []extentOf) error {
 			continue
 		}
 		size := w.size()
-		r := writebackRange{extentOf: e, length: ExtentBytes, cost: writebackCost(bytes), whole: bytes == ExtentBytes}
+		r := writebackRange{extentOf: e, length: extent.Bytes, cost: writebackCost(bytes), whole: bytes == extent.Bytes}
 		for r.cost > size {
 			r.length, r.cost = r.length/2, r.cost/2
 		}
-		for r.offset = int64(e.num) * ExtentBytes; r.offset < int64(e.num+1)*ExtentBytes; r.offset += r.length {
+		for r.offset = int64(e.num) * extent.Bytes; r.offset < int64(e.num+1)*extent.Bytes; r.offset += r.length {
 			for len(w.started) > 0 && w.cost+r.cost > size {
 				w.objects.awaitWriteback(w.started[0])
 				w.cost, w.started = w.cost-w.started[0].cost, w.started[1:]
@@ -187,7 +188,7 @@ func (w *window) write(ctx context.Context, extents []extentOf) error {
 }
 
 // takeDirtyExtent returns an extent's dirty bytes, which no longer count as dirty.
-func (s *objects) takeDirtyExtent(e extentOf) int64 {
+func (s *Store) takeDirtyExtent(e extentOf) int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	o := s.open[e.id]
@@ -202,7 +203,7 @@ func (s *objects) takeDirtyExtent(e extentOf) int64 {
 
 // holdDirty returns an object that has yet to be synced, or nil. Only such an object needs write-back,
 // and it stays open until a Sync has reported any error. The caller releases it.
-func (s *objects) holdDirty(e extentOf) (o *object, dirtyAgain bool) {
+func (s *Store) holdDirty(e extentOf) (o *Handle, dirtyAgain bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if o = s.open[e.id]; o == nil || !o.isDirty() {
@@ -213,24 +214,24 @@ func (s *objects) holdDirty(e extentOf) (o *object, dirtyAgain bool) {
 }
 
 // startWriteback has the kernel begin to write a range.
-func (s *objects) startWriteback(r writebackRange) error {
+func (s *Store) startWriteback(r writebackRange) error {
 	o, _ := s.holdDirty(r.extentOf)
 	if o == nil {
 		return nil
 	}
-	defer s.release(o)
-	if err := o.file.StartWriteback(r.offset, r.length); err != nil {
-		return fmt.Errorf("start write-back of object %s: %w", s.fs.Path(objectPath(r.id)), err)
+	defer s.Release(o)
+	if err := o.File.StartWriteback(r.offset, r.length); err != nil {
+		return fmt.Errorf("start write-back of object %s: %w", s.fs.Path(Path(r.id)), err)
 	}
 	return nil
 }
 
-func (s *objects) awaitWriteback(r writebackRange) {
+func (s *Store) awaitWriteback(r writebackRange) {
 	o, dirtyAgain := s.holdDirty(r.extentOf)
 	if o == nil {
 		return
 	}
-	defer s.release(o)
+	defer s.Release(o)
 	// The next large write can reuse the memory of a dropped range. For a few blocks that is not worth its cost.
-	o.file.AwaitWriteback(r.offset, r.length, r.whole && !dirtyAgain && s.dropSynced())
+	o.File.AwaitWriteback(r.offset, r.length, r.whole && !dirtyAgain && s.dropSynced())
 }

@@ -1,4 +1,4 @@
-package volume
+package object
 
 import (
 	"encoding/binary"
@@ -11,7 +11,7 @@ import (
 	"trinas/replica/volume/internal/wire"
 )
 
-// smallBytes is up to where an object may have reached whose checksums have no file of their own, which would have to be
+// SmallBytes is up to where an object may have reached whose checksums have no file of their own, which would have to be
 // made and synced with each. They are all in memory, 64 bytes and some room for each object at most, and together in one
 // file for each checkpoint: sums/small-<its index, 16 hex>, in chunks as the checkpoint itself:
 //
@@ -23,14 +23,14 @@ import (
 //
 // A checkpoint with a table file keeps them there instead. One with neither, as an older version makes it, leaves them unknown.
 const (
-	smallBytes  = 64 << 10
-	smallBlocks = smallBytes / disk.BlockBytes
+	SmallBytes  = 64 << 10
+	smallBlocks = SmallBytes / disk.BlockBytes
 )
 
-// smallPath returns the file with the checksums of small objects for a checkpoint.
-func smallPath(checkpoint uint64) string { return fmt.Sprintf("%s/small-%016x", sumsDir, checkpoint) }
+// SmallPath returns the file with the checksums of small objects for a checkpoint.
+func SmallPath(checkpoint uint64) string { return fmt.Sprintf("%s/small-%016x", SumsDir, checkpoint) }
 
-func (s *sums) isSmall(id FileID) bool {
+func (s *sums) isSmall(id ID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.small[id] != nil
@@ -43,7 +43,7 @@ func (s *sums) noSmall() bool {
 }
 
 // useSmall is use for an object whose checksums have no file. Called with mu held.
-func (s *sums) useSmall(id FileID, num uint32, do func(*[extent.Blocks]uint32) (changed bool)) {
+func (s *sums) useSmall(id ID, num uint32, do func(*[extent.Blocks]uint32) (changed bool)) {
 	clear(s.page[:])
 	if num == 0 {
 		copy(s.page[:], s.small[id])
@@ -62,14 +62,14 @@ func (s *sums) useSmall(id FileID, num uint32, do func(*[extent.Blocks]uint32) (
 	s.small[id] = append(s.small[id][:0], s.page[:n]...)
 }
 
-// encodeSmall encodes the checksums of small objects, and the lengths of the checksum files, for the
+// EncodeSmall encodes the checksums of small objects, and the lengths of the checksum files, for the
 // checkpoint at index. They are sorted by object, so that a patch between two encodings is small.
-func (s *objects) encodeSmall(index uint64) []byte { return s.sums.encode(index) }
+func (s *Store) EncodeSmall(index uint64) []byte { return s.sums.encode(index) }
 
 func (s *sums) encode(index uint64) []byte {
 	s.mu.Lock()
 	lengths := maps.Clone(s.lengths)
-	ids := slices.AppendSeq(make([]FileID, 0, len(s.small)), maps.Keys(s.small))
+	ids := slices.AppendSeq(make([]ID, 0, len(s.small)), maps.Keys(s.small))
 	s.mu.Unlock()
 	slices.Sort(ids)
 	b, count := make([]byte, 4, 4+len(ids)*16), uint32(0)
@@ -86,21 +86,21 @@ func (s *sums) encode(index uint64) []byte {
 		s.mu.Unlock()
 	}
 	binary.LittleEndian.PutUint32(b, count)
-	maps.DeleteFunc(lengths, func(_ FileID, length int64) bool { return length == 0 })
+	maps.DeleteFunc(lengths, func(_ ID, length int64) bool { return length == 0 })
 	b = wire.AppendU32(wire.AppendU64(wire.AppendU64(b, index), s.epoch), uint32(len(lengths)))
-	for _, id := range sortedKeys(lengths) {
+	for _, id := range slices.Sorted(maps.Keys(lengths)) {
 		b = wire.AppendU64(wire.AppendU64(b, uint64(id)), uint64(lengths[id]))
 	}
 	return b
 }
 
-// loadSmall reads what encodeSmall has stored for a checkpoint. If it cannot be read, the checksums of
+// loadSmall reads what EncodeSmall has stored for a checkpoint. If it cannot be read, the checksums of
 // small objects are unknown.
-func (s *sums) loadSmall(checkpoint savedSums) {
-	s.small, s.lengths = map[FileID][]uint32{}, map[FileID]int64{}
+func (s *sums) loadSmall(checkpoint SavedSums) {
+	s.small, s.lengths = map[ID][]uint32{}, map[ID]int64{}
 	d := wire.Decoder{Data: checkpoint.Small}
 	for n := d.U32(); n > 0 && !d.Short; n-- {
-		id, sums := FileID(d.U64()), make([]uint32, d.U8())
+		id, sums := ID(d.U64()), make([]uint32, d.U8())
 		for i := range sums {
 			sums[i] = d.U32()
 		}
@@ -118,7 +118,7 @@ func (s *sums) loadSmall(checkpoint savedSums) {
 	}
 	s.epoch = epoch
 	for n := d.U32(); n > 0 && !d.Short; n-- {
-		if id, length := FileID(d.U64()), d.I64(); s.blocksOf(id) != nil && !d.Short {
+		if id, length := ID(d.U64()), d.I64(); s.blocksOf(id) != nil && !d.Short {
 			s.lengths[id] = length
 		}
 	}

@@ -15,8 +15,8 @@ func TestGroup_Gathers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pause := time.Duration(0) // between two operations
 		g := &Group{closed: true} // so that the timer's event finds nobody
-		g.proposed.init(1<<30, nil)
-		g.proposed.largeWriteThrottle.limit = 1 << 30
+		g.proposed.init(1<<30, func() time.Duration { return time.Hour })
+		g.proposed.budget.Learn(1<<30, 0) // so that large proposals never wait
 		// burst tells how many of size operations the first write of the log has, and how long they waited.
 		burst := func(size, bytes int) (together int, waited time.Duration) {
 			var all []*proposal

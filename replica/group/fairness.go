@@ -38,10 +38,10 @@ type fairShares struct {
 	at      time.Time     // when that write arrived
 	otherAt time.Time     // when the latest write of another image arrived
 
-	idle      atomic.Int64 // the shortest recent latency of a small write to an idle volume; 0: unknown
-	idleAt    time.Time
-	small     float64    // the share of small writes, in operations
-	largeRoom func() int // the share of large writes, in bytes
+	idle       atomic.Int64 // the shortest recent latency of a small write to an idle volume; 0: unknown
+	idleAt     time.Time
+	small      float64    // the share of small writes, in operations
+	LargeShare func() int // the share of large writes, in bytes
 }
 
 type queueKey struct {
@@ -86,7 +86,7 @@ func (s *fairShares) enter(image volume.FileID, bytes int) admission {
 		q = &imageQueue{key: key}
 		s.queues[key] = q
 	}
-	if len(q.waiting) == 0 && s.hasRoom(q, now) {
+	if len(q.waiting) == 0 && s.fits(q, now) {
 		defer s.mu.Unlock()
 		return admission{q, q.start(bytes), bytes, alone}
 	}
@@ -101,9 +101,9 @@ func (q *imageQueue) start(bytes int) (number int) {
 	return q.number
 }
 
-func (s *fairShares) hasRoom(q *imageQueue, now time.Time) bool {
+func (s *fairShares) fits(q *imageQueue, now time.Time) bool {
 	if q.key.large { // one more than largewrites.go admits, so this costs no speed
-		return q.number <= largeLeast || q.bytes <= s.largeRoom()
+		return q.number <= largeLeast || q.bytes <= s.LargeShare()
 	}
 	return q.number < max(leastShare, int(s.small)) || !s.hasCompany(q.key.image, now)
 }
@@ -130,7 +130,7 @@ func (s *fairShares) leave(a admission, took time.Duration) {
 		s.learn(a, took, now)
 	}
 	q.number, q.bytes = q.number-1, q.bytes-a.bytes
-	for len(q.waiting) > 0 && s.hasRoom(q, now) {
+	for len(q.waiting) > 0 && s.fits(q, now) {
 		w := q.waiting[0]
 		q.waiting = q.waiting[1:]
 		w.admitted <- q.start(w.bytes)
@@ -158,20 +158,4 @@ func (s *fairShares) learn(a admission, took time.Duration, now time.Time) {
 		fits := min(float64(a.number)*shareDelay*idle.Seconds()/took.Seconds(), mostShare)
 		s.small += (fits - s.small) / 64
 	}
-}
-
-// awaitInTurn is like await, and keeps the writes and discards of an image to its share.
-func (g *Group) awaitInTurn(op *volume.Op, p *proposal) error {
-	if op.Kind != volume.Write && op.Kind != volume.Deallocate {
-		return g.await(p)
-	}
-	admitted := g.shares.enter(op.File, p.bytes)
-	began := time.Now()
-	err := g.await(p)
-	took := time.Since(began)
-	if err != nil {
-		took = 0
-	}
-	g.shares.leave(admitted, took)
-	return err
 }

@@ -18,7 +18,7 @@ type fakeLog struct {
 }
 
 func newFakeLog(fixed, serial time.Duration) *fakeLog {
-	return &fakeLog{shares: fairShares{largeRoom: func() int { return 0 }}, fixed: fixed, serial: serial, turn: make(chan struct{}, 1)}
+	return &fakeLog{shares: fairShares{LargeShare: func() int { return 0 }}, fixed: fixed, serial: serial, turn: make(chan struct{}, 1)}
 }
 
 func (l *fakeLog) write(image volume.FileID, bytes int) {

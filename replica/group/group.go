@@ -339,7 +339,7 @@ func Open(c Config) (*Group, error) {
 	g.deposits.due = make(chan struct{}, 1)
 	g.unsettled = make(chan struct{}, 1)
 	g.proposed.init(int(opt.UnderWayBytes), g.largeTarget)
-	g.shares.largeRoom = g.proposed.largeLimit
+	g.shares.LargeShare = g.proposed.budget.LargeLimit
 	g.queue.init()
 	g.reads.init()
 	g.ctx, g.end = context.WithCancel(context.Background())

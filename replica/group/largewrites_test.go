@@ -6,33 +6,24 @@ import (
 	"testing/synctest"
 	"time"
 
-	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
-
-	"trinas/replica/volume"
 	"trinas/test/need"
 )
 
-// Goal: as much is under way of large proposals as the way takes in largeTime, be that a lot or little, and two at least; small ones
-// pass them. Method: each takes as long as all that is under way with it.
-func TestProposals_Large(t *testing.T) {
+// Goal: as many large proposals are in flight as the link carries in the target time, and at least two.
+// Small ones pass them. Method: each takes as long as everything that is in flight with it.
+func TestBudget_Large(t *testing.T) {
 	need.LongRun(t)
 	synctest.Test(t, func(t *testing.T) {
 		const size = 256 << 10
-		var table proposals
+		var budget Budget
 		disk := time.Duration(0)
-		table.init(32<<20, func() time.Duration { return largeTime + 2*disk })
+		budget.Init(32<<20, func() time.Duration { return 5*time.Millisecond + 2*disk })
 		perSecond := 0
-		var mu sync.Mutex // guards below
-		var next uint64
-		var busy time.Time // the way has something to carry until then
+		var mu sync.Mutex  // guards below
+		var busy time.Time // the link has something to carry until then
 		run := func() {
-			p := newProposal(make([]byte, size))
-			table.reserve(p)
+			large := budget.Reserve(size)
 			mu.Lock()
-			next++
-			index := next
-			table.accept([]*proposal{p}, []*raftpb.Entry{{Index: proto.Uint64(index)}})
 			if busy.Before(time.Now()) {
 				busy = time.Now()
 			}
@@ -40,13 +31,14 @@ func TestProposals_Large(t *testing.T) {
 			wait := time.Until(busy) + 2*disk
 			mu.Unlock()
 			time.Sleep(wait)
-			table.finish(index, 0, &volume.Result{})
+			budget.Learn(large, wait)
+			budget.Release(size)
 		}
 		for _, c := range []struct {
 			what        string
 			perSecond   int
 			disk        time.Duration
-			least, most int // under way
+			least, most int // in flight
 		}{
 			{"10 Gbit/s", 1250e6, 0, 20, 30},
 			{"1 Gbit/s", 125e6, 0, 2, 4},
@@ -65,29 +57,28 @@ func TestProposals_Large(t *testing.T) {
 				})
 			}
 			time.Sleep(4 * time.Second)
-			table.mu.Lock()
-			number := table.largeWriteThrottle.number
-			table.mu.Unlock()
+			budget.mu.Lock()
+			number := budget.large.number
+			budget.mu.Unlock()
 			if number < c.least || number > c.most {
-				t.Errorf("%s: %d are under way, want %d to %d", c.what, number, c.least, c.most)
+				t.Errorf("%s: %d are in flight, want %d to %d", c.what, number, c.least, c.most)
 			}
 			began := time.Now()
-			small := newProposal(make([]byte, 4096))
-			table.reserve(small)
-			table.unreserve(small)
+			budget.Reserve(4096)
+			budget.Release(4096)
 			if waited := time.Since(began); waited != 0 {
 				t.Errorf("%s: a small proposal waited for %v", c.what, waited)
 			}
 			running.Wait()
 		}
-		if l := &table.largeWriteThrottle; l.number != 0 || l.bytes != 0 || table.bytes != 0 {
-			t.Errorf("when all is done %d large ones of %d bytes and %d bytes in all are under way", l.number, l.bytes, table.bytes)
+		if l := &budget.large; l.number != 0 || l.bytes != 0 || budget.bytes != 0 {
+			t.Errorf("when all is done %d large ones of %d bytes and %d bytes in all are in flight", l.number, l.bytes, budget.bytes)
 		}
 	})
 }
 
-// Goal: no large proposal is overtaken while it waits, not even by one that arrives just as there is room.
-func TestProposals_LargeInOrder(t *testing.T) {
+// Goal: no large proposal is overtaken while it waits, not even by one that arrives just as it would fit.
+func TestBudget_LargeInOrder(t *testing.T) {
 	var l largeWriteThrottle
 	l.limit = 2 * largeBytes
 	sizes := []int{largeBytes, largeBytes, 2 * largeBytes, largeBytes}

@@ -51,77 +51,36 @@ func (p *proposal) fail(err error) {
 // proposals tracks the entries that were appended during this leadership and are not applied yet.
 // It also bounds their total size.
 type proposals struct {
-	limitBytes    int
-	largeTarget   func() time.Duration // Group.largeTarget
-	waiting       atomic.Int64         // number of proposals that hold a reservation
-	acceptedBytes atomic.Uint64        // of all proposals that were ever appended
+	budget        Budget
+	acceptedBytes atomic.Uint64 // of all proposals that were ever appended
 
-	mu                 sync.Mutex
-	byIndex            map[uint64]*proposal
-	bytes              int
-	largeWriteThrottle largeWriteThrottle // the part of bytes that large proposals hold
-	room               sync.Cond          // signalled when bytes decreases
+	mu      sync.Mutex // taken before the budget's lock
+	byIndex map[uint64]*proposal
 }
 
 func (t *proposals) init(limitBytes int, largeTarget func() time.Duration) {
-	t.limitBytes, t.largeTarget = limitBytes, largeTarget
+	t.budget.Init(limitBytes, largeTarget)
 	t.byIndex = map[uint64]*proposal{}
-	t.room.L = &t.mu
 }
 
-// reserve waits until p fits into the in-flight budget, reserves its bytes and copies its data. The reservation is
-// released when p's entry is applied or abandoned, or by unreserve if p was never appended. The
-// wait lasts until other entries are committed or the leadership ends, which releases all of its
-// reservations.
+// reserve waits until p fits into the budget, and copies its data. The reservation is released when p's
+// entry is applied or abandoned, or by unreserve if p was never appended.
 func (t *proposals) reserve(p *proposal) {
-	t.mu.Lock()
-	if p.bytes >= largeBytes {
-		admitted := t.largeWriteThrottle.enter(p.bytes)
-		t.mu.Unlock()
-		p.large = <-admitted
-		t.mu.Lock()
-	}
-	for t.bytes > 0 && t.bytes+p.bytes > t.limitBytes {
-		t.room.Wait()
-	}
-	t.bytes += p.bytes
-	t.mu.Unlock()
-	t.waiting.Add(1)
+	p.large = t.budget.Reserve(p.bytes)
 	p.data = slices.Clone(p.data)
 }
 
 // inFlight returns the number of proposals in flight, that is, those that hold a reservation.
-func (t *proposals) inFlight() int64 { return t.waiting.Load() }
+func (t *proposals) inFlight() int64 { return t.budget.Count() }
 
 // load returns the number of pending proposals that are in the log, and the total bytes reserved.
 func (t *proposals) load() (inLog, bytes int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return len(t.byIndex), t.bytes
+	return len(t.byIndex), t.budget.Bytes()
 }
 
-// largeLimit returns how many bytes of large proposals may be in flight now.
-func (t *proposals) largeLimit() int {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.largeWriteThrottle.limit
-}
-
-func (t *proposals) unreserve(p *proposal) {
-	t.mu.Lock()
-	t.release(p.bytes)
-	t.mu.Unlock()
-}
-
-// release releases one reservation of the given size. The caller holds mu.
-func (t *proposals) release(bytes int) {
-	t.bytes -= bytes
-	if bytes >= largeBytes {
-		t.largeWriteThrottle.leave(bytes)
-	}
-	t.waiting.Add(-1)
-	t.room.Broadcast()
-}
+func (t *proposals) unreserve(p *proposal) { t.budget.Release(p.bytes) }
 
 // accept records the index and term of each proposal in ps. ents are the entries that Raft created
 // for them, in the same order.
@@ -146,9 +105,9 @@ func (t *proposals) finish(index, term uint64, res *volume.Result) {
 	if p != nil {
 		delete(t.byIndex, index)
 		if p.large > 0 {
-			t.largeWriteThrottle.learn(p.large, t.limitBytes, time.Since(p.placed), t.largeTarget())
+			t.budget.Learn(p.large, time.Since(p.placed))
 		}
-		t.release(p.bytes)
+		t.budget.Release(p.bytes)
 	}
 	t.mu.Unlock()
 	switch {
@@ -167,7 +126,7 @@ func (t *proposals) abandon() {
 	ps := t.byIndex
 	t.byIndex = map[uint64]*proposal{}
 	for _, p := range ps {
-		t.release(p.bytes)
+		t.budget.Release(p.bytes)
 	}
 	t.mu.Unlock()
 	for _, p := range ps {

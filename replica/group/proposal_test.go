@@ -7,7 +7,7 @@ import (
 	"trinas/replica/volume"
 )
 
-// Goal: no more bytes are under way than the bound says, but one proposal always may be.
+// Goal: no more bytes are in flight than the bound says, but one proposal always may be.
 func TestProposals_Bound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var table proposals
@@ -28,14 +28,14 @@ func TestProposals_Bound(t *testing.T) {
 		table.unreserve(large)
 		synctest.Wait()
 		if !let {
-			t.Error("60 bytes wait though none are under way")
+			t.Error("60 bytes wait though none are in flight")
 		}
 		second.index = 7
 		table.byIndex[7] = second
 		var res volume.Result
 		table.finish(7, 0, &res)
-		if table.bytes != 0 {
-			t.Errorf("%d bytes are left when nothing is under way", table.bytes)
+		if table.budget.Bytes() != 0 {
+			t.Errorf("%d bytes are left when nothing is in flight", table.budget.Bytes())
 		}
 	})
 }

@@ -12,31 +12,7 @@ import (
 // This file holds the leader's back-pressure on the writes of a single image. It lets the work that
 // reclaims space keep up with that image, and leaves all other images alone.
 
-// pendingPunchLimit is how much of an image may wait to be freed by the file system before further
-// discards of that image wait too. Otherwise checkpoints would fall behind, and in the end Apply
-// would have to do the work.
-const pendingPunchLimit = 256 << 20
-
-// awaitReclaiming returns when op may be proposed, or ErrNotSent.
-func (g *Group) awaitReclaiming(ctx context.Context, op *volume.Op) error {
-	if err := g.paused.admit(ctx, op.File, 0); err != nil {
-		return err
-	}
-	switch op.Kind {
-	case volume.Write:
-		return g.throttle.admit(ctx, op.File, int64(len(op.Data))+blockBytes)
-	case volume.Deallocate:
-		for try := 0; g.Volume.PendingPunchBytes(op.File, op.Gen) > pendingPunchLimit; try++ {
-			if Backoff(ctx, g.ctx.Done(), nil, min(try, 2)) != nil {
-				return ErrNotSent
-			}
-		}
-		return g.throttle.admit(ctx, op.File, int64(op.Count/volume.ExtentBytes+1)*blockBytes)
-	}
-	return nil
-}
-
-// writeThrottle limits the writes to the image whose merge is being finished (garbage.go).
+// writeThrottle limits the writes to the image whose merge is being finished (package merge).
 type writeThrottle struct {
 	image atomic.Uint64 // 0: none
 
@@ -45,7 +21,8 @@ type writeThrottle struct {
 	changed chan struct{} // closed when the credit has grown or the throttle has ended
 }
 
-func (t *writeThrottle) admit(ctx context.Context, file volume.FileID, bytes int64) error {
+// admit returns true when a write of that many bytes may start, or false when ctx ends.
+func (t *writeThrottle) admit(ctx context.Context, file volume.FileID, bytes int64) bool {
 	for file != 0 && t.image.Load() == uint64(file) {
 		t.mu.Lock()
 		changed, admitted := t.changed, t.image.Load() != uint64(file) || t.credit > 0
@@ -59,10 +36,10 @@ func (t *writeThrottle) admit(ctx context.Context, file volume.FileID, bytes int
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return ErrNotSent
+			return false
 		}
 	}
-	return nil
+	return true
 }
 
 // allow throttles an image, and lets it write so many more bytes. Unused credit expires, and an
@@ -80,27 +57,28 @@ func (t *writeThrottle) allow(image volume.FileID, bytes int64) {
 	t.changed = make(chan struct{})
 }
 
-// longestPause bounds PauseWrites. It is many times what the repair of an extent takes.
+// longestPause bounds a pause. It is many times what the repair of an extent takes.
 const longestPause = 500 * time.Millisecond
 
 // writePause holds back the changes of one image, so that an extent stays the same from its
 // comparison to its repair.
 type writePause struct {
-	writeThrottle
-	end atomic.Pointer[time.Timer]
+	throttle writeThrottle
+	end      atomic.Pointer[time.Timer]
 }
 
-// PauseWrites holds back further changes of an image on this leader, until ResumeWrites, the next
-// PauseWrites, or for half a second. An image of 0 holds back none.
-func (g *Group) PauseWrites(image volume.FileID) {
+// hold holds back the writes of an image, until the next call or for longestPause. 0 holds back none.
+func (p *writePause) hold(image volume.FileID) {
 	var end *time.Timer
-	if g.paused.allow(image, 0); image != 0 {
-		end = time.AfterFunc(longestPause, g.ResumeWrites)
+	if p.throttle.allow(image, 0); image != 0 {
+		end = time.AfterFunc(longestPause, func() { p.hold(0) })
 	}
-	if before := g.paused.end.Swap(end); before != nil {
+	if before := p.end.Swap(end); before != nil {
 		before.Stop()
 	}
 }
 
-// ResumeWrites ends PauseWrites.
-func (g *Group) ResumeWrites() { g.PauseWrites(0) }
+// admit returns true when a change of file may start, or false when ctx ends.
+func (p *writePause) admit(ctx context.Context, file volume.FileID) bool {
+	return p.throttle.admit(ctx, file, 0)
+}

@@ -54,9 +54,23 @@ func partLayers() [][]string {
 	}
 }
 
-// volumeLayerOf is like layerOf for replica/volume and its parts, which share its floor.
-func volumeLayerOf(pkg string) int {
-	return slices.Index([]string{"/internal/wire", "/internal/extent", "/internal/overflow", "/internal/object", ""}, strings.TrimPrefix(pkg, "replica/volume"))
+// ownParts lists the parts of the packages that have a directory internal of their own. They share
+// their package's floor. A part imports only earlier ones.
+func ownParts() map[string][]string {
+	return map[string][]string{
+		"replica/volume": {"wire", "extent", "overflow", "object"},
+		"replica/group":  {"admit", "merge"},
+	}
+}
+
+// ownerOf returns the package that pkg is a part of, and its place in ownParts. Any other package is its
+// own owner, and comes after all its parts.
+func ownerOf(pkg string) (owner string, place int) {
+	owner, name, _ := strings.Cut(pkg, "/internal/")
+	if place = slices.Index(ownParts()[owner], name); place >= 0 {
+		return owner, place
+	}
+	return pkg, len(ownParts()[pkg])
 }
 
 // layerOf returns the layer of a part, or -1. The package replica is above all parts.
@@ -75,9 +89,7 @@ func floorOf(pkg string) (int, bool) {
 	if layerOf(pkg) >= 0 {
 		return partsFloor, true
 	}
-	if volumeLayerOf(pkg) >= 0 {
-		pkg = "replica/volume"
-	}
+	pkg, _ = ownerOf(pkg)
 	floor, known := floors()[pkg]
 	return floor, known
 }
@@ -148,7 +160,8 @@ func checkImports(t *testing.T, pkg string, floor int, imports []string) {
 		if layer := layerOf(imported); layer >= 0 && layer < layerOf(pkg) {
 			continue
 		}
-		if layer := volumeLayerOf(imported); layer >= 0 && layer < volumeLayerOf(pkg) {
+		owner, place := ownerOf(pkg)
+		if other, before := ownerOf(imported); other == owner && before < place {
 			continue
 		}
 		if imported == "replica/internal/damagetest" {

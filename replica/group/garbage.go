@@ -82,11 +82,11 @@ func backlogOf(task volume.GCTask) uint64 { return task.Bytes + uint64(task.Exte
 func (g *Group) CollectGarbage(ctx context.Context) {
 	c := &collector{Group: g, ctx: ctx, leadership: g.view.Load(), postponed: map[volume.ObjectID]time.Duration{},
 		guestOps: g.operations(), activeAt: g.opt.Clock()}
-	defer g.throttle.allow(0, 0)
+	defer g.throttle.Allow(0, 0)
 	for g.Serves(c.leadership) {
 		top, other := c.chooseTasks()
 		if top == nil {
-			g.throttle.allow(0, 0)
+			g.throttle.Allow(0, 0)
 		}
 		if top == nil && other == nil {
 			if len(c.postponed) == 0 {
@@ -143,11 +143,11 @@ func (c *collector) mergeTop(task volume.GCTask) bool {
 		return c.finishTop(task)
 	}
 	if m.stalls < gcThrottleAfter {
-		c.throttle.allow(0, 0)
+		c.throttle.Allow(0, 0)
 	}
 	return c.runBatch(task, gcPaceFor(m.stalls >= gcFastAfter || c.isIdle()), func(moved uint64) {
 		if m.moved += moved; m.stalls >= gcThrottleAfter {
-			c.throttle.allow(task.Image, int64(moved/2))
+			c.throttle.Allow(task.Image, int64(moved/2))
 		}
 	})
 }
@@ -173,12 +173,12 @@ func (m *topMerge) judge(task volume.GCTask, now time.Duration) {
 // already in flight need another round.
 func (c *collector) finishTop(task volume.GCTask) bool {
 	began := c.opt.Clock()
-	c.throttle.allow(task.Image, 0)
+	c.throttle.Allow(task.Image, 0)
 	steps, ok := 1, true
 	for round := 0; round < gcFinishRounds && steps > 0 && ok; round++ {
 		steps, _, ok = c.propose(task, gcPaceFor(true))
 	}
-	c.throttle.allow(0, 0)
+	c.throttle.Allow(0, 0)
 	return ok && c.pause(gcPaceFor(false).pauseFactor*(c.opt.Clock()-began))
 }
 
@@ -244,7 +244,7 @@ func (c *collector) plan(task volume.GCTask, pace gcPace) (ops []*volume.Op, ok 
 	obstacle := ""
 	switch bad := badBlock(err); {
 	case bad != nil:
-		c.throttle.allow(0, 0) // the repair may take seconds
+		c.throttle.Allow(0, 0) // the repair may take seconds
 		if c.host.Mend(c.ctx, bad) != nil {
 			obstacle = "a block is damaged on every reachable replica: run trinas verify --repair"
 		}

@@ -28,6 +28,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"trinas/replica/group/internal/admit"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
@@ -170,7 +171,7 @@ type Group struct {
 	ticks    atomic.Uint64                 // ticks handled; see Steps
 	election time.Duration                 // Options.Election
 	proposed proposals
-	shares   fairShares
+	shares   admit.Shares
 	applied  watermark
 	queue    applyQueue
 	deposits indirectWriteQueue // appends that wait for indirect writes
@@ -182,8 +183,8 @@ type Group struct {
 	noWritesSince  atomic.Int64
 	freeAheadState freeAheadState
 	source         tableSource
-	throttle       writeThrottle
-	paused         writePause
+	throttle       admit.Throttle
+	paused         admit.Pause
 	gcObstacle     atomic.Pointer[string] // why a merge cannot proceed
 	resync         resyncState
 	readers        objectReaders

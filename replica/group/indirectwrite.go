@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"trinas/replica/disk"
+	"trinas/replica/group/internal/admit"
 	"trinas/replica/volume"
 	"trinas/replica/wal"
 )
@@ -78,7 +79,7 @@ func (g *Group) plan(entries []*raftpb.Entry) []*volume.IndirectWrite {
 	clear(q.entries)
 	if n := len(deposits); n > 0 {
 		g.earlyApply.await(deposits[n-1].Index())
-	} else if len(entries[0].GetData()) >= largeBytes {
+	} else if len(entries[0].GetData()) >= admit.LargeBytes {
 		q.took.Store(0)
 	}
 	return deposits

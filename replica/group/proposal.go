@@ -10,6 +10,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"trinas/replica/group/internal/admit"
 	"trinas/replica/volume"
 )
 
@@ -51,7 +52,7 @@ func (p *proposal) fail(err error) {
 // proposals tracks the entries that were appended during this leadership and are not applied yet.
 // It also bounds their total size.
 type proposals struct {
-	budget        Budget
+	budget        admit.Budget
 	acceptedBytes atomic.Uint64 // of all proposals that were ever appended
 
 	mu      sync.Mutex // taken before the budget's lock

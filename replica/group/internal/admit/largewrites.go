@@ -1,4 +1,4 @@
-package group
+package admit
 
 import (
 	"time"
@@ -12,8 +12,8 @@ import (
 // outside the log, where they delay nothing. The byte limit that meets a target latency is estimated
 // from the latency of each operation, as in TCP Vegas (Brakmo and Peterson, 1995).
 const (
-	// largeBytes is the size from which an operation is large.
-	largeBytes = 64 << 10
+	// LargeBytes is the size from which an operation is large.
+	LargeBytes = 64 << 10
 	// largeLeast is the number of large operations that may always be in flight: one on the network
 	// while another is being synced. Sending a WRITE of 1 MiB to two followers takes 17 ms at 1
 	// Gbit/s, so Linux clients are asked to write 256 KiB at a time (wtpref in nfsgw's FSINFO), and

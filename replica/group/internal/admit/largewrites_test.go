@@ -1,4 +1,4 @@
-package group
+package admit
 
 import (
 	"sync"
@@ -80,8 +80,8 @@ func TestBudget_Large(t *testing.T) {
 // Goal: no large proposal is overtaken while it waits, not even by one that arrives just as it would fit.
 func TestBudget_LargeInOrder(t *testing.T) {
 	var l largeWriteThrottle
-	l.limit = 2 * largeBytes
-	sizes := []int{largeBytes, largeBytes, 2 * largeBytes, largeBytes}
+	l.limit = 2 * LargeBytes
+	sizes := []int{LargeBytes, LargeBytes, 2 * LargeBytes, LargeBytes}
 	var admitted []<-chan int
 	for _, n := range sizes {
 		admitted = append(admitted, l.enter(n))
@@ -96,7 +96,7 @@ func TestBudget_LargeInOrder(t *testing.T) {
 	}
 	expect(1, 1, 0, 0)
 	l.leave(sizes[0])
-	admitted = append(admitted, l.enter(largeBytes))
+	admitted = append(admitted, l.enter(LargeBytes))
 	expect(1, 1, 1, 0, 0)
 	l.leave(sizes[2])
 	expect(1, 1, 1, 1, 0)

@@ -1,4 +1,4 @@
-package group
+package admit
 
 import (
 	"sync"
@@ -12,23 +12,23 @@ import (
 
 // fakeLog takes a fixed time for each write, and a serial one on top.
 type fakeLog struct {
-	shares        fairShares
+	shares        Shares
 	fixed, serial time.Duration
 	turn          chan struct{}
 }
 
 func newFakeLog(fixed, serial time.Duration) *fakeLog {
-	return &fakeLog{shares: fairShares{LargeShare: func() int { return 0 }}, fixed: fixed, serial: serial, turn: make(chan struct{}, 1)}
+	return &fakeLog{shares: Shares{LargeShare: func() int { return 0 }}, fixed: fixed, serial: serial, turn: make(chan struct{}, 1)}
 }
 
 func (l *fakeLog) write(image volume.FileID, bytes int) {
-	a := l.shares.enter(image, bytes)
+	a := l.shares.Enter(image, bytes)
 	began := time.Now()
 	l.turn <- struct{}{}
 	time.Sleep(l.serial)
 	<-l.turn
 	time.Sleep(l.fixed)
-	l.shares.leave(a, time.Since(began))
+	l.shares.Leave(a, time.Since(began))
 }
 
 // run has image 1 write at a depth of 128, and image 2 at depth 1 if quiet is set. It returns the
@@ -89,22 +89,22 @@ func TestFairShares(t *testing.T) {
 // Goal: an image's writes start in the order of their arrival, and an image that is alone never waits.
 func TestFairShares_Order(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var s fairShares
-		var inFlight []admission
+		var s Shares
+		var inFlight []Ticket
 		for range 2 * leastShare {
-			inFlight = append(inFlight, s.enter(1, 4096))
+			inFlight = append(inFlight, s.Enter(1, 4096))
 		}
-		s.leave(s.enter(2, 4096), 0)
+		s.Leave(s.Enter(2, 4096), 0)
 		started := make(chan int, 3)
 		for i := range cap(started) {
 			go func() {
-				s.enter(1, 4096)
+				s.Enter(1, 4096)
 				started <- i
 			}()
 			synctest.Wait()
 		}
 		for n, a := range inFlight {
-			s.leave(a, 0)
+			s.Leave(a, 0)
 			synctest.Wait()
 			if want := min(max(n+1-leastShare, 0), cap(started)); len(started) != want {
 				t.Fatalf("%d have started after %d have ended, want %d", len(started), n+1, want)

@@ -1,4 +1,4 @@
-package group
+package admit
 
 import (
 	"sync"
@@ -29,8 +29,8 @@ const (
 	forgetTime = time.Minute
 )
 
-// fairShares admits the writes and discards of a volume's images.
-type fairShares struct {
+// Shares admits the writes and discards of a volume's images.
+type Shares struct {
 	mu     sync.Mutex
 	queues map[queueKey]*imageQueue // those with writes in flight
 
@@ -61,23 +61,23 @@ type waitingWrite struct {
 	admitted chan int // gets how much is in flight with it
 }
 
-// admission is a write in flight.
-type admission struct {
+// Ticket is a write in flight.
+type Ticket struct {
 	queue         *imageQueue
 	number, bytes int  // number: of the queue's writes in flight at the start, including this one
 	alone         bool // no other write was in flight
 }
 
-// enter waits until a write of that many bytes may start. The wait ends when the image's earlier
+// Enter waits until a write of that many bytes may start. The wait ends when the image's earlier
 // writes end, which they do at the latest with the leadership.
-func (s *fairShares) enter(image volume.FileID, bytes int) admission {
+func (s *Shares) Enter(image volume.FileID, bytes int) Ticket {
 	now := time.Now()
 	s.mu.Lock()
 	if image != s.latest {
 		s.latest, s.otherAt = image, s.at
 	}
 	s.at = now
-	key := queueKey{image, bytes >= largeBytes}
+	key := queueKey{image, bytes >= LargeBytes}
 	q, alone := s.queues[key], len(s.queues) == 0
 	if q == nil {
 		if s.queues == nil {
@@ -88,12 +88,12 @@ func (s *fairShares) enter(image volume.FileID, bytes int) admission {
 	}
 	if len(q.waiting) == 0 && s.fits(q, now) {
 		defer s.mu.Unlock()
-		return admission{q, q.start(bytes), bytes, alone}
+		return Ticket{q, q.start(bytes), bytes, alone}
 	}
 	w := waitingWrite{bytes, make(chan int, 1)}
 	q.waiting = append(q.waiting, w)
 	s.mu.Unlock()
-	return admission{q, <-w.admitted, bytes, false}
+	return Ticket{q, <-w.admitted, bytes, false}
 }
 
 func (q *imageQueue) start(bytes int) (number int) {
@@ -101,7 +101,7 @@ func (q *imageQueue) start(bytes int) (number int) {
 	return q.number
 }
 
-func (s *fairShares) fits(q *imageQueue, now time.Time) bool {
+func (s *Shares) fits(q *imageQueue, now time.Time) bool {
 	if q.key.large { // one more than largewrites.go admits, so this costs no speed
 		return q.number <= largeLeast || q.bytes <= s.LargeShare()
 	}
@@ -110,7 +110,7 @@ func (s *fairShares) fits(q *imageQueue, now time.Time) bool {
 
 // hasCompany reports whether another image is being written, or was a moment ago. image must have
 // a queue of small writes.
-func (s *fairShares) hasCompany(image volume.FileID, now time.Time) bool {
+func (s *Shares) hasCompany(image volume.FileID, now time.Time) bool {
 	otherAt, ownQueues := s.at, 1
 	if image == s.latest {
 		otherAt = s.otherAt
@@ -121,8 +121,8 @@ func (s *fairShares) hasCompany(image volume.FileID, now time.Time) bool {
 	return now.Sub(otherAt) < companyTime || len(s.queues) > ownQueues
 }
 
-// leave ends a write. took is its latency since enter returned, or 0 if it has failed.
-func (s *fairShares) leave(a admission, took time.Duration) {
+// Leave ends a write. took is its latency since enter returned, or 0 if it has failed.
+func (s *Shares) Leave(a Ticket, took time.Duration) {
 	now, q := time.Now(), a.queue
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -140,13 +140,13 @@ func (s *fairShares) leave(a admission, took time.Duration) {
 	}
 }
 
-// idleLatency needs no lock.
-func (s *fairShares) idleLatency() time.Duration { return time.Duration(s.idle.Load()) }
+// IdleLatency needs no lock.
+func (s *Shares) IdleLatency() time.Duration { return time.Duration(s.idle.Load()) }
 
 // learn takes the idle latency only from a write that was alone. Under constant load it would otherwise
 // rise with the shares, and raise them in turn.
-func (s *fairShares) learn(a admission, took time.Duration, now time.Time) {
-	idle := s.idleLatency()
+func (s *Shares) learn(a Ticket, took time.Duration, now time.Time) {
+	idle := s.IdleLatency()
 	switch {
 	case a.alone:
 		idle += time.Duration(float64(idle) * min(1, now.Sub(s.idleAt).Seconds()/forgetTime.Seconds()))

@@ -1,4 +1,8 @@
-package group
+// Package admit decides when a write may enter a volume's log. It bounds the bytes in flight, keeps
+// large writes and busy images from delaying the others, and lets merges and repairs hold an image back.
+//
+// It must never fail a write or change the order of those that wait. Floor 2.
+package admit
 
 import (
 	"sync"
@@ -29,7 +33,7 @@ func (b *Budget) Init(limitBytes int, largeTarget func() time.Duration) {
 // ones in flight, and otherwise 0.
 func (b *Budget) Reserve(bytes int) (large int) {
 	b.mu.Lock()
-	if bytes >= largeBytes {
+	if bytes >= LargeBytes {
 		admitted := b.large.enter(bytes)
 		b.mu.Unlock()
 		large = <-admitted
@@ -57,7 +61,7 @@ func (b *Budget) Release(bytes int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.bytes -= bytes
-	if bytes >= largeBytes {
+	if bytes >= LargeBytes {
 		b.large.leave(bytes)
 	}
 	b.count.Add(-1)

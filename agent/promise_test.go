@@ -80,7 +80,7 @@ func offered(t *testing.T) (all []string) {
 		}
 	}
 	for _, s := range []struct{ kind, files, pattern string }{
-		{"route", "control/routes.go", `HandleFunc\("([A-Z]+ /v1/[^"]+)"`},
+		{"route", "control/routes.go", `= "([A-Z]+ /v1/[^"]+)"`},
 		{"metric", "metrics/*.go", `"(trinas_[a-z0-9_]+)"`},
 	} {
 		for _, pattern := range strings.Fields(s.files) {

@@ -73,36 +73,45 @@ type Cluster interface {
 	Ask(ctx context.Context, node, topic string, body []byte) ([]byte, error)
 }
 
-// Agent is what the server asks of the daemon around the node.
-type Agent interface {
+// BasicAgent is the least that the server needs of the daemon around the node. It has the methods that
+// Agent had in release 0.2.0. The server finds all later ones by type assertion, and refuses the
+// requests that need a missing one.
+//
+// A released interface never grows. New requests get a new interface, like FileAgent.
+type BasicAgent interface {
 	// About describes the daemon.
 	About() About
 	// Cluster returns the node, or replica.ErrNoIdentity until Init or Join has succeeded.
 	Cluster() (Cluster, error)
-	// Web makes a token for the agent's web page.
+	// Web creates a token for the agent's web page.
 	Web() (WebLogin, error)
-	// Events is what has happened on all nodes after since.
+	// Events returns the events of all nodes after since.
 	Events(ctx context.Context, since time.Time) Events
-	// Init makes this node the first of a new cluster. node "": as configured.
+	// Init makes this node the first of a new cluster. If node is "", the configured name is used.
 	Init(ctx context.Context, cluster, node string) (Invitation, error)
-	// Load gives what is known of all nodes' load, with so much of its history, or
+	// Load returns the known load of all nodes, with the given length of history, or
 	// replica.ErrNoIdentity. It never waits.
 	Load(history time.Duration) (Load, error)
+	// Join makes this node a member of the cluster that the node at address belongs to.
+	Join(ctx context.Context, node, address, token string, witness bool) error
+	// Disk returns where QEMU reaches an image over NBD. The error matches ErrNoDisks if it cannot.
+	Disk(ctx context.Context, volume, path string) (Disk, error)
+	// Reopen closes this node's connections to an image, and returns once they have ended.
+	Reopen(ctx context.Context, volume, path string) (Reopened, error)
+}
+
+// Agent is a BasicAgent with the methods that release 0.3.0 has added.
+type Agent interface {
+	BasicAgent
 	// Top gathers the I/O of the guests and images on all nodes, or fails with replica.ErrNoIdentity.
 	Top(ctx context.Context, history time.Duration) (Top, error)
 	// Space returns the space of a volume, or of all volumes if name is "".
 	Space(ctx context.Context, name string, images bool) (Space, error)
-	// Join makes this node a member of the cluster that the node at address belongs to.
-	Join(ctx context.Context, node, address, token string, witness bool) error
-	// Disk tells how QEMU reaches an image over NBD. The error matches ErrNoDisks where it cannot.
-	Disk(ctx context.Context, volume, path string) (Disk, error)
-	// Reopen closes this node's connections to an image, and returns once they have ended.
-	Reopen(ctx context.Context, volume, path string) (Reopened, error)
-	// ImageUse tells who uses an image, on all nodes.
+	// ImageUse lists the users of an image on all nodes.
 	ImageUse(ctx context.Context, volume, path string) (image.Use, error)
-	// ForgetUser is told that a user on this node, which has no connection, has closed an image.
+	// ForgetUser records that a user on this node, which has no connection, has closed an image.
 	ForgetUser(ctx context.Context, volume, path string, pid int) error
-	// ForceDeleteVolume is Cluster.DeleteVolume, also while images are active.
+	// ForceDeleteVolume is Cluster.DeleteVolume, even while images are active.
 	ForceDeleteVolume(ctx context.Context, name string) error
 }
 
@@ -222,7 +231,7 @@ type volumeRequest struct {
 // RebuildTopic is what the agent of another node is asked by, with a RebuildRequest, to rebuild its replica.
 const RebuildTopic = "rebuild"
 
-// RebuildRequest asks for a replica to be made anew from the others.
+// RebuildRequest asks for a replica to be rebuilt from the others.
 type RebuildRequest struct {
 	Volume  string `json:"volume,omitempty"` // with RebuildTopic only; else the path names it
 	Node    string `json:"node,omitempty"`   // "": the node of the agent that is asked
@@ -298,17 +307,16 @@ type primaryRequest struct {
 	Node string `json:"node"`
 }
 
-// Error is a failed request: what went wrong, and what to do next where that is known. It is an
-// answer's body when the HTTP status is not 200.
-type Error struct {
-	Text string `json:"error"`
-	Hint string `json:"hint,omitempty"`
+// OKToStop is the answer to GET /v1/ok-to-stop?node=NAME. Without a name it is about the agent's own node.
+type OKToStop struct {
+	OK       bool              `json:"ok"`
+	Blockers []replica.Blocker `json:"blockers"`
 }
 
-// Error is one line: the cause, then the next step.
-func (e *Error) Error() string {
-	if e.Hint == "" {
-		return e.Text
-	}
-	return e.Text + ": " + e.Hint
+// SurvivalRequest makes the agent's node continue without others (replica.Node.Survive). Without Do, it is
+// a dry run.
+type SurvivalRequest struct {
+	Without []string `json:"without"`
+	Volumes []string `json:"volumes,omitempty"` // that continue although the local replica is incomplete
+	Do      bool     `json:"do"`
 }

@@ -1,7 +1,6 @@
 package control
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -43,210 +42,185 @@ func (c *Client) Close() { c.http.CloseIdleConnections() }
 
 // Status asks for the state of the agent, the node and every volume.
 func (c *Client) Status(ctx context.Context) (Status, error) {
-	var out Status
-	return out, c.do(ctx, http.MethodGet, "/v1/status", nil, &out)
+	return getStatus.ask(ctx, c, nil)
 }
 
-// Init makes the agent's node the first of a new cluster. node "": as configured.
+// Init makes the agent's node the first of a new cluster. If node is "", the configured name is
+// used.
 func (c *Client) Init(ctx context.Context, cluster, node string) (Invitation, error) {
-	var out Invitation
-	return out, c.do(ctx, http.MethodPost, "/v1/init", initRequest{Cluster: cluster, Node: node}, &out)
+	created, err := c.InitWith(ctx, cluster, node, SetupOptions{})
+	return created.Invitation, err
 }
 
 // Join makes the agent's node a member of the cluster of the node at address ("host:port").
 func (c *Client) Join(ctx context.Context, node, address, token string) error {
-	return c.do(ctx, http.MethodPost, "/v1/join", joinRequest{Node: node, Address: address, Token: token}, nil)
+	return errorOf(c.JoinWith(ctx, node, address, token, false, SetupOptions{}))
 }
 
-// JoinAsWitness is Join of a node that only votes.
+// JoinAsWitness is Join for a node that only votes.
 func (c *Client) JoinAsWitness(ctx context.Context, node, address, token string) error {
-	return c.do(ctx, http.MethodPost, "/v1/join", joinRequest{Node: node, Address: address, Token: token, Witness: true}, nil)
+	return errorOf(c.JoinWith(ctx, node, address, token, true, SetupOptions{}))
 }
 
 // Token asks for a token that lets one more node join, once, within an hour.
 func (c *Client) Token(ctx context.Context) (Invitation, error) {
-	var out Invitation
-	return out, c.do(ctx, http.MethodPost, "/v1/token", nil, &out)
+	return postToken.ask(ctx, c, nil)
 }
 
-// Probe has the agent look at its connections to the other nodes. It takes some seconds.
+// Probe makes the agent check its connections to the other nodes. It takes a few seconds.
 func (c *Client) Probe(ctx context.Context) (replica.Probe, error) {
-	var out replica.Probe
-	return out, c.do(ctx, http.MethodGet, "/v1/probe", nil, &out)
+	return getProbe.ask(ctx, c, nil)
 }
 
 // Volumes lists the volumes.
 func (c *Client) Volumes(ctx context.Context) ([]replica.VolumeStatus, error) {
-	var out []replica.VolumeStatus
-	return out, c.do(ctx, http.MethodGet, "/v1/volumes", nil, &out)
+	return getVolumes.ask(ctx, c, nil)
 }
 
-// CreateVolume makes a volume on replicas nodes (0: as many as is usual); it returns once the volume
-// has a primary.
+// CreateVolume creates a volume on that many nodes, or on the default number for 0. It returns once
+// the volume has a primary.
 func (c *Client) CreateVolume(ctx context.Context, name string, replicas int) (replica.VolumeStatus, error) {
-	var out replica.VolumeStatus
-	return out, c.do(ctx, http.MethodPost, "/v1/volumes", volumeRequest{Name: name, Replicas: replicas}, &out)
+	return postVolume.call(ctx, c, volumeRequest{Name: name, Replicas: replicas})
 }
 
 // CreateVolumeWithoutTrash is CreateVolume for a volume whose trash is off.
 func (c *Client) CreateVolumeWithoutTrash(ctx context.Context, name string, replicas int) (replica.VolumeStatus, error) {
-	var out replica.VolumeStatus
-	return out, c.do(ctx, http.MethodPost, "/v1/volumes", volumeRequest{Name: name, Replicas: replicas, NoTrash: true}, &out)
+	return postVolume.call(ctx, c, volumeRequest{Name: name, Replicas: replicas, NoTrash: true})
 }
 
 // DeleteVolume removes a volume and everything in it, on every node. It is refused while an image is active.
 func (c *Client) DeleteVolume(ctx context.Context, name string) error {
-	return c.do(ctx, http.MethodDelete, "/v1/volumes/"+url.PathEscape(name), nil, nil)
+	return errorOf(deleteVolume.ask(ctx, c, nil, name))
 }
 
 // ForceDeleteVolume is DeleteVolume, also while images of the volume are active.
 func (c *Client) ForceDeleteVolume(ctx context.Context, name string) error {
-	return c.do(ctx, http.MethodDelete, "/v1/volumes/"+url.PathEscape(name)+"?force=1", nil, nil)
+	return errorOf(deleteVolume.ask(ctx, c, url.Values{"force": {"1"}}, name))
 }
 
-// SetPrimary hands the volume's primary over to node; "": to any other.
+// SetPrimary makes node the volume's primary, or any other node if node is "".
 func (c *Client) SetPrimary(ctx context.Context, volume, node string) error {
-	path := "/v1/volumes/" + url.PathEscape(volume) + "/primary"
-	return c.do(ctx, http.MethodPost, path, primaryRequest{Node: node}, nil)
+	return errorOf(postPrimary.call(ctx, c, primaryRequest{Node: node}, volume))
 }
 
-// MoveVolume begins to move a volume's replica between nodes; to "": which one is chosen.
+// MoveVolume begins to move a volume's replica between nodes. If to is "", the agent chooses the
+// target.
 func (c *Client) MoveVolume(ctx context.Context, volume, from, to string) error {
-	path := "/v1/volumes/" + url.PathEscape(volume) + "/move"
-	return c.do(ctx, http.MethodPost, path, moveRequest{From: from, To: to}, nil)
+	return errorOf(postMove.call(ctx, c, moveRequest{From: from, To: to}, volume))
 }
 
-// SetReplicas begins to give a volume so many replicas.
+// SetReplicas begins to change the number of a volume's replicas.
 func (c *Client) SetReplicas(ctx context.Context, volume string, count int) error {
-	return c.do(ctx, http.MethodPost, "/v1/volumes/"+url.PathEscape(volume)+"/replicas", replicasRequest{Replicas: count}, nil)
+	return errorOf(postReplicas.call(ctx, c, replicasRequest{Replicas: count}, volume))
 }
 
-// Verify begins to verify a volume, or stops it; VolumeStatus.Verify tells how far it is.
+// Verify starts or stops the verification of a volume. VolumeStatus.Verify shows the progress.
 func (c *Client) Verify(ctx context.Context, volume string, req replica.VerifyRequest) error {
-	return c.do(ctx, http.MethodPost, "/v1/volumes/"+url.PathEscape(volume)+"/verify", req, nil)
+	return errorOf(postVerify.call(ctx, c, req, volume))
 }
 
 // RetryReplica brings the agent's own replica of a volume, which is Failed, back into service.
 func (c *Client) RetryReplica(ctx context.Context, volume string) error {
-	return c.do(ctx, http.MethodPost, "/v1/volumes/"+url.PathEscape(volume)+"/retry", nil, nil)
+	return errorOf(postRetry.ask(ctx, c, nil, volume))
 }
 
-// RebuildReplica begins to make a node's replica of a volume, which is Failed, anew from the others; node "": the agent's own.
+// RebuildReplica begins to rebuild a Failed replica from the others. If node is "", it is the
+// agent's own.
 func (c *Client) RebuildReplica(ctx context.Context, volume, node string, discard bool) error {
-	return c.do(ctx, http.MethodPost, "/v1/volumes/"+url.PathEscape(volume)+"/rebuild", RebuildRequest{Node: node, Discard: discard}, nil)
+	return errorOf(postRebuild.call(ctx, c, RebuildRequest{Node: node, Discard: discard}, volume))
 }
 
 // RemoveNode begins to empty a node and to take it out of the cluster.
 func (c *Client) RemoveNode(ctx context.Context, node string) error {
-	return c.do(ctx, http.MethodDelete, "/v1/nodes/"+url.PathEscape(node), nil, nil)
+	return errorOf(deleteNode.ask(ctx, c, nil, node))
 }
 
-// SetAddress has the agent look for another node at an address, "host:port", and waits some seconds for it.
+// SetAddress makes the agent search for another node at an address ("host:port"), and waits a few
+// seconds for it.
 func (c *Client) SetAddress(ctx context.Context, node, address string) error {
-	return c.do(ctx, http.MethodPost, "/v1/nodes/"+url.PathEscape(node)+"/address", addressRequest{Address: address}, nil)
+	return errorOf(postAddress.call(ctx, c, addressRequest{Address: address}, node))
 }
 
-// Keys asks who has a certificate by the cluster's present keys.
+// Keys reports which nodes have a certificate from the cluster's current CA.
 func (c *Client) Keys(ctx context.Context) (replica.Keys, error) {
-	var out replica.Keys
-	return out, c.do(ctx, http.MethodGet, "/v1/keys", nil, &out)
+	return getKeys.ask(ctx, c, nil)
 }
 
-// RenewKeys gives the cluster new keys; Keys tells which nodes have changed over.
+// RenewKeys replaces the cluster's CA. Keys reports the progress.
 func (c *Client) RenewKeys(ctx context.Context) error {
-	return c.do(ctx, http.MethodPost, "/v1/keys/renew", nil, nil)
+	return errorOf(postRenewKeys.ask(ctx, c, nil))
 }
 
 // ReplaceNode asks for a token that lets one new node join in the place of another, within an hour.
 func (c *Client) ReplaceNode(ctx context.Context, node string) (Invitation, error) {
-	var out Invitation
-	return out, c.do(ctx, http.MethodPost, "/v1/nodes/"+url.PathEscape(node)+"/replace", nil, &out)
+	return postReplace.ask(ctx, c, nil, node)
 }
 
-// Events asks for what has happened on all nodes after since.
+// Events returns the events of all nodes after since.
 func (c *Client) Events(ctx context.Context, since time.Time) (Events, error) {
-	var out Events
-	return out, c.do(ctx, http.MethodGet, "/v1/events?since="+url.QueryEscape(since.Format(time.RFC3339Nano)), nil, &out)
+	return getEvents.ask(ctx, c, url.Values{"since": {since.Format(time.RFC3339Nano)}})
 }
 
-// Web asks for a way into the agent's web page, good once.
+// Web returns a login for the agent's web page, which is valid once.
 func (c *Client) Web(ctx context.Context) (WebLogin, error) {
-	var out WebLogin
-	return out, c.do(ctx, http.MethodPost, "/v1/web", nil, &out)
+	return postWeb.ask(ctx, c, nil)
 }
 
-// Ask has the agent bring a request, JSON, to the agent of a node (which may be itself), and its
-// answer, JSON, back.
+// Ask passes a JSON request to the agent of a node, which may be this agent, and returns its JSON
+// answer.
 func (c *Client) Ask(ctx context.Context, node, topic string, body []byte) ([]byte, error) {
-	var out json.RawMessage
-	path := "/v1/nodes/" + url.PathEscape(node) + "/ask/" + url.PathEscape(topic)
-	return out, c.do(ctx, http.MethodPost, path, json.RawMessage(body), &out)
+	return postAsk.call(ctx, c, body, node, topic)
 }
 
-// Service asks what a user of the volume through the agent's node needs to know.
+// Service reports whether a volume can be used through the agent's node, and how to mount it.
 func (c *Client) Service(ctx context.Context, volume string) (Service, error) {
-	var out Service
-	return out, c.do(ctx, http.MethodGet, "/v1/volumes/"+url.PathEscape(volume)+"/service", nil, &out)
+	return getService.ask(ctx, c, nil, volume)
 }
 
-// Images lists the images of one guest, or of all (vmid ""), in the folder image.Folder.
+// Images lists the images in image.Folder: those of one guest, or all if vmid is "".
 func (c *Client) Images(ctx context.Context, volume, vmid string) ([]Image, error) {
-	var out []Image
-	path := "/v1/volumes/" + url.PathEscape(volume) + "/images?vmid=" + url.QueryEscape(vmid)
-	return out, c.do(ctx, http.MethodGet, path, nil, &out)
+	return getImages.ask(ctx, c, url.Values{"vmid": {vmid}}, volume)
 }
 
 // Activate lets the agent's node write the image at path, from the volume's root. It waits for a
 // primary, at most wait (0: a minute), in whole seconds.
 func (c *Client) Activate(ctx context.Context, volume, path string, wait time.Duration) error {
-	return c.changeImage(ctx, "activate", volume, path, wait, nil)
+	return errorOf(postActivate.call(ctx, c, imageRequest{Path: text.Name(path), WaitSec: int(wait / time.Second)}, volume))
 }
 
-// Deactivate ends what Activate began: at once, or when the image's last user on the node has closed it.
+// Deactivate undoes Activate: at once, or when the image's last user on the node has closed it.
 func (c *Client) Deactivate(ctx context.Context, volume, path string, wait time.Duration) error {
-	_, err := c.Release(ctx, volume, path, wait)
-	return err
+	return errorOf(c.Release(ctx, volume, path, wait))
 }
 
-// Release is Deactivate, and tells which of the two it is.
+// Release is Deactivate, and also reports whether that was deferred.
 func (c *Client) Release(ctx context.Context, volume, path string, wait time.Duration) (Deactivation, error) {
-	var out Deactivation
-	return out, c.changeImage(ctx, "deactivate", volume, path, wait, &out)
+	return postDeactivate.call(ctx, c, imageRequest{Path: text.Name(path), WaitSec: int(wait / time.Second)}, volume)
 }
 
-func (c *Client) changeImage(ctx context.Context, what, volume, path string, wait time.Duration, out any) error {
-	req := imageRequest{Path: text.Name(path), WaitSec: int(wait / time.Second)}
-	return c.do(ctx, http.MethodPost, "/v1/volumes/"+url.PathEscape(volume)+"/"+what, req, out)
-}
-
-// Allow puts a rule for client, an address or a network, into the volume's allow list, in place of
-// the one that it has for the same client.
+// Allow adds a rule for client, an address or a network, to the volume's allow list. It replaces
+// any rule for the same client.
 func (c *Client) Allow(ctx context.Context, name, client string, readOnly bool, squash volume.Squash) (volume.Rule, error) {
-	var out volume.Rule
-	path := "/v1/volumes/" + url.PathEscape(name) + "/clients"
-	return out, c.do(ctx, http.MethodPost, path, clientRequest{Client: client, ReadOnly: readOnly, Squash: squash}, &out)
+	return postClient.call(ctx, c, clientRequest{Client: client, ReadOnly: readOnly, Squash: squash}, name)
 }
 
 // Deny takes the rule for client out of the volume's allow list.
 func (c *Client) Deny(ctx context.Context, name, client string) error {
-	path := "/v1/volumes/" + url.PathEscape(name) + "/clients/" + url.PathEscape(client)
-	return c.do(ctx, http.MethodDelete, path, nil, nil)
+	return errorOf(deleteClient.ask(ctx, c, nil, name, client))
 }
 
-// do sends in (nil: no body) and decodes the answer into out (nil: ignored).
-func (c *Client) do(ctx context.Context, method, path string, in, out any) error {
-	var body io.Reader = http.NoBody
-	if in != nil {
-		b, err := json.Marshal(in)
-		if err != nil {
-			return fmt.Errorf("encode request: %w", err)
-		}
-		body = bytes.NewReader(b)
-	}
-	req, err := http.NewRequestWithContext(ctx, method, "http://agent"+path, body)
-	if err != nil {
-		return fmt.Errorf("request: %w", err)
-	}
+// OKToStop asks whether a node can stop without blocking anything; "" is the agent's own.
+func (c *Client) OKToStop(ctx context.Context, node string) (OKToStop, error) {
+	return getOKToStop.ask(ctx, c, url.Values{"node": {node}})
+}
+
+// Survive makes the agent's node continue without others, or reports what that would mean.
+func (c *Client) Survive(ctx context.Context, req SurvivalRequest) (replica.Survival, error) {
+	return postSurvive.call(ctx, c, req)
+}
+
+// do sends a request, and decodes the answer into out.
+func (c *Client) do(req *http.Request, out any) error {
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return c.unreachable(err)
@@ -260,14 +234,7 @@ func (c *Client) do(ctx context.Context, method, path string, in, out any) error
 		return fmt.Errorf("the agent's answer is longer than %d bytes", maxAnswerBytes)
 	}
 	if resp.StatusCode != http.StatusOK {
-		e := &Error{}
-		if json.Unmarshal(b, e) != nil || e.Text == "" {
-			e.Text = "the agent answered " + resp.Status
-		}
-		return e
-	}
-	if out == nil {
-		return nil
+		return decodeError(b, "the agent answered "+resp.Status)
 	}
 	if err := json.Unmarshal(b, out); err != nil {
 		return fmt.Errorf("the agent's answer cannot be read: %w: command line and agent are of different versions", err)

@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -134,12 +135,10 @@ func TestControl_Requests(t *testing.T) {
 	if list, err := c.Snapshots(ctx, "vm", disks[0], true); err != nil || len(list) != 1 || list[0].Name != "one" {
 		t.Errorf("snapshots: %+v, %v", list, err)
 	}
-	var opened Opened
-	const snapshots = "/v1/volumes/vm/snapshots"
-	if err := c.do(ctx, http.MethodPost, snapshots+"/one/open", openRequest{Path: "images/100/x.raw"}, &opened); err != nil || opened.Path != "opened/one" {
+	if opened, err := postOpenSnapshot.call(ctx, c, openRequest{Path: "images/100/x.raw"}, "vm", "one"); err != nil || opened.Path != "opened/one" {
 		t.Errorf("open: %+v, %v", opened, err)
 	}
-	if err := c.do(ctx, http.MethodDelete, snapshots+"?path=images/100/x.raw", nil, nil); err != nil {
+	if _, err := deleteSnapshots.ask(ctx, c, url.Values{"path": {"images/100/x.raw"}}, "vm"); err != nil {
 		t.Error(err)
 	}
 	if disk, err := c.Disk(ctx, "vm", "images/100/\xff.raw"); err != nil || disk.Socket != "/run/s" || !strings.HasPrefix(disk.Export, "vm/images/100/") {

@@ -75,13 +75,18 @@ type RemovedFile struct {
 	DeletedSnapshots int       `json:"deleted_snapshots"`
 }
 
-var errNoFiles = &Error{Text: "this agent serves no requests about files", Hint: "use a mount of the volume"}
+func (s *Server) fileAgent() (FileAgent, error) {
+	if agent, ok := s.agent.(FileAgent); ok {
+		return agent, nil
+	}
+	return nil, &Error{Text: "this agent serves no requests about files", Hint: "use a mount of the volume"}
+}
 
 // filesOf returns the agent's Files, once the request's volume can be used through this node.
 func (s *Server) filesOf(ctx context.Context, volume string) (Files, replica.Service, error) {
-	agent, ok := s.agent.(FileAgent)
-	if !ok {
-		return nil, replica.Service{}, errNoFiles
+	agent, err := s.fileAgent()
+	if err != nil {
+		return nil, replica.Service{}, err
 	}
 	c, err := s.agent.Cluster()
 	if err != nil {
@@ -95,72 +100,50 @@ func (s *Server) filesOf(ctx context.Context, volume string) (Files, replica.Ser
 	return files, v, err
 }
 
-func (s *Server) withFiles(w http.ResponseWriter, r *http.Request, do func(Files, replica.Service) (any, error)) {
-	var out any
-	files, v, err := s.filesOf(r.Context(), r.PathValue("name"))
-	if err == nil {
-		out, err = do(files, v)
-	}
-	finish(w, out, err)
-}
-
-func (s *Server) storages(w http.ResponseWriter, _ *http.Request) {
-	agent, ok := s.agent.(FileAgent)
-	if !ok {
-		finish(w, nil, errNoFiles)
-		return
-	}
-	layouts, err := agent.Layouts()
-	finish(w, layouts, err)
-}
-
-func (s *Server) listFiles(w http.ResponseWriter, r *http.Request) {
-	query := r.URL.Query()
-	req := ListRequest{Path: text.ParseName(query.Get("path")), Recursive: query.Get("recursive") == "1", All: query.Get("all") == "1"}
-	s.withFiles(w, r, func(f Files, v replica.Service) (any, error) { return f.List(r.Context(), v, req) })
-}
-
-func (s *Server) resizeFile(w http.ResponseWriter, r *http.Request) {
-	var req ResizeRequest
-	if read(w, r, &req) {
-		s.withFiles(w, r, func(f Files, v replica.Service) (any, error) { return f.Resize(r.Context(), v, req) })
-	}
-}
-
-func (s *Server) removeFile(w http.ResponseWriter, r *http.Request) {
-	var req RemoveRequest
-	if read(w, r, &req) {
-		s.withFiles(w, r, func(f Files, v replica.Service) (any, error) { return f.Remove(r.Context(), v, req) })
-	}
+func (s *Server) fileRoutes(mux *http.ServeMux) {
+	serve(mux, getStorages, s.fileAgent, func(a FileAgent, _ request, _ none) ([]pve.Layout, error) {
+		return a.Layouts()
+	})
+	serve(mux, getFiles, s.fileAgent, func(_ FileAgent, r request, _ none) ([]image.Entry, error) {
+		f, v, err := s.filesOf(r.ctx, r.name)
+		if err != nil {
+			return nil, err
+		}
+		return f.List(r.ctx, v, ListRequest{Path: text.Name(r.path()), Recursive: r.query.Get("recursive") == "1", All: r.query.Get("all") == "1"})
+	})
+	serve(mux, postResize, s.fileAgent, func(_ FileAgent, r request, in ResizeRequest) (Resized, error) {
+		f, v, err := s.filesOf(r.ctx, r.name)
+		if err != nil {
+			return Resized{}, err
+		}
+		return f.Resize(r.ctx, v, in)
+	})
+	serve(mux, postRemove, s.fileAgent, func(_ FileAgent, r request, in RemoveRequest) (RemovedFile, error) {
+		f, v, err := s.filesOf(r.ctx, r.name)
+		if err != nil {
+			return RemovedFile{}, err
+		}
+		return f.Remove(r.ctx, v, in)
+	})
 }
 
 // Storages describes Proxmox's storages, as the agent's node knows them.
 func (c *Client) Storages(ctx context.Context) ([]pve.Layout, error) {
-	var out []pve.Layout
-	return out, c.do(ctx, http.MethodGet, "/v1/storages", nil, &out)
+	return getStorages.ask(ctx, c, nil)
 }
 
 // ListFiles returns the entries of a directory, or the one entry of another file.
 func (c *Client) ListFiles(ctx context.Context, volume string, req ListRequest) ([]image.Entry, error) {
 	query := url.Values{"path": {inQuery(string(req.Path))}}
-	if req.Recursive {
-		query.Set("recursive", "1")
-	}
-	if req.All {
-		query.Set("all", "1")
-	}
-	var out []image.Entry
-	return out, c.do(ctx, http.MethodGet, "/v1/volumes/"+url.PathEscape(volume)+"/files?"+query.Encode(), nil, &out)
+	return getFiles.ask(ctx, c, withFlag(withFlag(query, "recursive", req.Recursive), "all", req.All), volume)
 }
 
 // ResizeImage changes the size of a raw image that is not in use.
 func (c *Client) ResizeImage(ctx context.Context, volume string, req ResizeRequest) (Resized, error) {
-	var out Resized
-	return out, c.do(ctx, http.MethodPost, "/v1/volumes/"+url.PathEscape(volume)+"/resize", req, &out)
+	return postResize.call(ctx, c, req, volume)
 }
 
 // RemoveFile removes a file that is not in use.
 func (c *Client) RemoveFile(ctx context.Context, volume string, req RemoveRequest) (RemovedFile, error) {
-	var out RemovedFile
-	return out, c.do(ctx, http.MethodPost, "/v1/volumes/"+url.PathEscape(volume)+"/remove", req, &out)
+	return postRemove.call(ctx, c, req, volume)
 }

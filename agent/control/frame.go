@@ -82,11 +82,7 @@ func (s stream) receive(buf []byte) (frame, error) {
 	if f.kind != frameFailure {
 		return f, nil
 	}
-	failure := &Error{}
-	if err := json.Unmarshal(f.payload, failure); err != nil {
-		return frame{}, err
-	}
-	return frame{}, failure
+	return frame{}, decodeError(f.payload, "the agent has failed, and its reason cannot be read")
 }
 
 // receiveReply reads a reply frame into out.

@@ -2,8 +2,6 @@ package control
 
 import (
 	"context"
-	"fmt"
-	"net/http"
 	"net/url"
 	"time"
 
@@ -41,35 +39,7 @@ type VolumeLoad struct {
 	FreeBytes uint64 `json:"free_bytes"` // 0 while there is no primary to tell
 }
 
-// Load asks for the load of all nodes, with so much of their history (0: none).
+// Load returns the load of all nodes, with the given length of history.
 func (c *Client) Load(ctx context.Context, history time.Duration) (Load, error) {
-	var out Load
-	path := "/v1/load"
-	if history > 0 {
-		path += "?history=" + url.QueryEscape(history.String())
-	}
-	return out, c.do(ctx, http.MethodGet, path, nil, &out)
-}
-
-func (s *Server) load(w http.ResponseWriter, r *http.Request) {
-	if history, ok := readHistory(w, r); ok {
-		out, err := s.agent.Load(history)
-		finish(w, out, err)
-	}
-}
-
-// readHistory returns the parameter "history". If that is malformed, it refuses the request.
-func readHistory(w http.ResponseWriter, r *http.Request) (history time.Duration, ok bool) {
-	text := r.URL.Query().Get("history")
-	if text == "" {
-		return 0, true
-	}
-	history, err := time.ParseDuration(text)
-	if err != nil || history < 0 {
-		refuse(w, http.StatusBadRequest, &Error{
-			Text: fmt.Sprintf("history=%q is not a duration", text), Hint: "write a number and s, m or h, such as 10m",
-		})
-		return 0, false
-	}
-	return min(history, load.Keep), true
+	return getLoad.ask(ctx, c, url.Values{"history": {max(history, 0).String()}})
 }

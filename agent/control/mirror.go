@@ -2,7 +2,6 @@ package control
 
 import (
 	"context"
-	"net/http"
 	"net/url"
 	"time"
 )
@@ -177,54 +176,52 @@ type undoRequest struct {
 	Guests []string `json:"guests,omitempty"`
 }
 
-func mirrorPath(name, rest string) string { return "/v1/mirrors/" + url.PathEscape(name) + rest }
-
 // Mirrors implements the request of Mirrorer.Mirrors.
-func (c *Client) Mirrors(ctx context.Context) (out Mirrors, err error) {
-	return out, c.do(ctx, http.MethodGet, "/v1/mirrors", nil, &out)
+func (c *Client) Mirrors(ctx context.Context) (Mirrors, error) {
+	return getMirrors.ask(ctx, c, nil)
 }
 
 // OfferMirror implements the request of Mirrorer.OfferMirror.
-func (c *Client) OfferMirror(ctx context.Context, req OfferRequest) (out Offered, err error) {
-	return out, c.do(ctx, http.MethodPost, "/v1/offers", req, &out)
+func (c *Client) OfferMirror(ctx context.Context, req OfferRequest) (Offered, error) {
+	return postOffer.call(ctx, c, req)
 }
 
 // RevokeOffer implements the request of Mirrorer.RevokeOffer.
 func (c *Client) RevokeOffer(ctx context.Context, name string) error {
-	return c.do(ctx, http.MethodDelete, "/v1/offers/"+url.PathEscape(name), nil, nil)
+	return errorOf(deleteOffer.ask(ctx, c, nil, name))
 }
 
 // AddMirror implements the request of Mirrorer.AddMirror.
-func (c *Client) AddMirror(ctx context.Context, req AddMirrorRequest) (out Mirror, err error) {
-	return out, c.do(ctx, http.MethodPost, "/v1/mirrors", req, &out)
+func (c *Client) AddMirror(ctx context.Context, req AddMirrorRequest) (Mirror, error) {
+	return postMirror.call(ctx, c, req)
 }
 
 // ChangeMirror implements the request of Mirrorer.ChangeMirror.
-func (c *Client) ChangeMirror(ctx context.Context, name string, req MirrorChange) (out Mirror, err error) {
-	return out, c.do(ctx, http.MethodPost, mirrorPath(name, ""), req, &out)
+func (c *Client) ChangeMirror(ctx context.Context, name string, req MirrorChange) (Mirror, error) {
+	return postMirrorChange.call(ctx, c, req, name)
 }
 
 // RemoveMirror implements the request of Mirrorer.RemoveMirror.
-func (c *Client) RemoveMirror(ctx context.Context, name, guest string) (out Deleted, err error) {
-	return out, c.do(ctx, http.MethodDelete, mirrorPath(name, "?guest="+url.QueryEscape(guest)), nil, &out)
+func (c *Client) RemoveMirror(ctx context.Context, name, guest string) (Deleted, error) {
+	return deleteMirror.ask(ctx, c, url.Values{"guest": {guest}}, name)
 }
 
 // Copies implements the request of Mirrorer.Copies.
-func (c *Client) Copies(ctx context.Context, name, guest string) (out Protection, err error) {
-	return out, c.do(ctx, http.MethodGet, mirrorPath(name, "/copies?guest="+url.QueryEscape(guest)), nil, &out)
+func (c *Client) Copies(ctx context.Context, name, guest string) (Protection, error) {
+	return getCopies.ask(ctx, c, url.Values{"guest": {guest}}, name)
 }
 
 // VerifyMirror implements the request of Mirrorer.VerifyMirror.
-func (c *Client) VerifyMirror(ctx context.Context, name string, job MirrorJob) (out MirrorJobState, err error) {
-	return out, c.do(ctx, http.MethodPost, mirrorPath(name, "/verify"), job, &out)
+func (c *Client) VerifyMirror(ctx context.Context, name string, job MirrorJob) (MirrorJobState, error) {
+	return postVerifyMirror.call(ctx, c, job, name)
 }
 
 // HandOver implements the request of Mirrorer.HandOver.
-func (c *Client) HandOver(ctx context.Context, name string, job MirrorJob) (out MirrorJobState, err error) {
-	return out, c.do(ctx, http.MethodPost, mirrorPath(name, "/handover"), job, &out)
+func (c *Client) HandOver(ctx context.Context, name string, job MirrorJob) (MirrorJobState, error) {
+	return postHandOver.call(ctx, c, job, name)
 }
 
 // UndoTakeover implements the request of Mirrorer.UndoTakeover.
-func (c *Client) UndoTakeover(ctx context.Context, name string, guests []string) (out []string, err error) {
-	return out, c.do(ctx, http.MethodPost, mirrorPath(name, "/undo-takeover"), undoRequest{guests}, &out)
+func (c *Client) UndoTakeover(ctx context.Context, name string, guests []string) ([]string, error) {
+	return postUndoTakeover.call(ctx, c, undoRequest{guests}, name)
 }

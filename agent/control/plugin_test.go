@@ -85,8 +85,7 @@ func TestControl_Provide(t *testing.T) {
 	f := &fakeNode{member: true}
 	c, _ := start(t, f)
 	provide := func(volume string, req provideRequest) (Service, error) {
-		var out Service
-		return out, c.do(t.Context(), http.MethodPost, "/v1/volumes/"+volume+"/provide", req, &out)
+		return postProvide.call(t.Context(), c, req, volume)
 	}
 	f.peers = []replica.PeerProbe{{Node: "n2", Level: pluginLevel}}
 	s, err := provide("none", provideRequest{Nodes: []string{"N1", "n2"}, Create: true, Folders: []string{"images", "template/iso"}})

@@ -2,7 +2,6 @@ package control
 
 import (
 	"context"
-	"net/http"
 	"net/url"
 	"time"
 
@@ -156,12 +155,6 @@ type Restored struct {
 	LastRunning time.Time `json:"last_running,omitzero"`
 }
 
-// ExistsAlready is in the text of an error that refuses a guest's number because it is in use.
-const ExistsAlready = "exists already"
-
-// PartlyRestored is in the text of an error after which a guest's disks may not belong together.
-const PartlyRestored = "its disks may be partly restored"
-
 // RestoredDisk is one disk of a restore.
 type RestoredDisk struct {
 	Path text.Name `json:"path"`
@@ -173,49 +166,42 @@ type trashRequest struct {
 	KeepSec int64 `json:"keep_sec"` // 0: off
 }
 
-func volumePath(name, rest string) string { return "/v1/volumes/" + url.PathEscape(name) + "/" + rest }
-
 // Protection implements the request of Protector.Protection.
-func (c *Client) Protection(ctx context.Context, volume, guest string, points bool) (out Protection, err error) {
-	query := url.Values{"volume": {volume}, "guest": {guest}}
-	if points {
-		query.Set("points", "1")
-	}
-	return out, c.do(ctx, http.MethodGet, "/v1/protection?"+query.Encode(), nil, &out)
+func (c *Client) Protection(ctx context.Context, volume, guest string, points bool) (Protection, error) {
+	return getProtection.ask(ctx, c, withFlag(url.Values{"volume": {volume}, "guest": {guest}}, "points", points))
 }
 
 // Protect implements the request of Protector.Protect.
 func (c *Client) Protect(ctx context.Context, volume string, req ProtectRequest) error {
-	return c.do(ctx, http.MethodPost, volumePath(volume, "protect"), req, nil)
+	return errorOf(postProtect.call(ctx, c, req, volume))
 }
 
 // DeletePoints implements the request of Protector.DeletePoints.
-func (c *Client) DeletePoints(ctx context.Context, volume, guest, point string) (out Deleted, err error) {
-	query := url.Values{"volume": {volume}, "guest": {guest}, "point": {point}}
-	return out, c.do(ctx, http.MethodDelete, "/v1/points?"+query.Encode(), nil, &out)
+func (c *Client) DeletePoints(ctx context.Context, volume, guest, point string) (Deleted, error) {
+	return deletePoints.ask(ctx, c, url.Values{"volume": {volume}, "guest": {guest}, "point": {point}})
 }
 
 // SetTrash sets how long a volume keeps removed disks; 0 turns its trash off.
 func (c *Client) SetTrash(ctx context.Context, volume string, keep time.Duration) error {
-	return c.do(ctx, http.MethodPost, volumePath(volume, "trash"), trashRequest{int64((keep + time.Second - 1) / time.Second)}, nil)
+	return errorOf(postTrash.call(ctx, c, trashRequest{int64((keep + time.Second - 1) / time.Second)}, volume))
 }
 
 // Trash implements the request of Protector.Trash.
-func (c *Client) Trash(ctx context.Context, volume string) (out []TrashedDisk, err error) {
-	return out, c.do(ctx, http.MethodGet, "/v1/trash?volume="+url.QueryEscape(volume), nil, &out)
+func (c *Client) Trash(ctx context.Context, volume string) ([]TrashedDisk, error) {
+	return getTrash.ask(ctx, c, url.Values{"volume": {volume}})
 }
 
 // EmptyTrash implements the request of Protector.EmptyTrash.
-func (c *Client) EmptyTrash(ctx context.Context, volume, guest string) (out Deleted, err error) {
-	return out, c.do(ctx, http.MethodDelete, volumePath(volume, "trash?guest="+url.QueryEscape(guest)), nil, &out)
+func (c *Client) EmptyTrash(ctx context.Context, volume, guest string) (Deleted, error) {
+	return deleteTrash.ask(ctx, c, url.Values{"guest": {guest}}, volume)
 }
 
 // RestoreDisk implements the request of Protector.RestoreDisk.
-func (c *Client) RestoreDisk(ctx context.Context, volume string, req RestoreDiskRequest) (out RestoredDisk, err error) {
-	return out, c.do(ctx, http.MethodPost, volumePath(volume, "trash/restore"), req, &out)
+func (c *Client) RestoreDisk(ctx context.Context, volume string, req RestoreDiskRequest) (RestoredDisk, error) {
+	return postRestoreDisk.call(ctx, c, req, volume)
 }
 
 // Restore implements the request of Protector.Restore.
-func (c *Client) Restore(ctx context.Context, req RestoreRequest) (out Restored, err error) {
-	return out, c.do(ctx, http.MethodPost, "/v1/restore", req, &out)
+func (c *Client) Restore(ctx context.Context, req RestoreRequest) (Restored, error) {
+	return postRestore.call(ctx, c, req)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -12,41 +11,33 @@ import (
 	"trinas/replica"
 )
 
-// Bounds of a request to provide a volume: whoever asks holds the lock of Proxmox's storage.cfg.
+// Limits of a request to provide a volume. They are tight, because the caller holds the lock of Proxmox's storage.cfg.
 const (
 	provideTimeout = 20 * time.Second
 	maxNodes       = 256
 )
 
-// provide makes sure that a volume can be a storage of a Proxmox cluster: every node of it has an agent
-// that answers and is new enough, the volume is there, and so are its folders.
-func (s *Server) provide(w http.ResponseWriter, r *http.Request) {
-	var req provideRequest
-	if !read(w, r, &req) {
-		return
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), provideTimeout)
+// provide makes sure that a volume can be a storage of a Proxmox cluster: every node has an agent that
+// answers and is new enough, and the volume and its directories exist.
+func (s *Server) provide(c Cluster, r request, in provideRequest) (Service, error) {
+	ctx, cancel := context.WithTimeout(r.ctx, provideTimeout)
 	defer cancel()
-	s.withCluster(w, func(c Cluster) (any, error) {
-		name := r.PathValue("name")
-		if err := everyNode(ctx, c, req.Nodes); err != nil {
-			return nil, err
+	if err := everyNode(ctx, c, in.Nodes); err != nil {
+		return Service{}, err
+	}
+	service, err := c.AwaitService(ctx, r.name)
+	if errors.Is(err, replica.ErrNoVolume) && in.Create {
+		if _, err = s.createWithTrash(ctx, c, volumeRequest{Name: r.name}); err == nil {
+			service, err = c.AwaitService(ctx, r.name)
 		}
-		service, err := c.AwaitService(ctx, name)
-		if errors.Is(err, replica.ErrNoVolume) && req.Create {
-			if _, err := s.createWithTrash(ctx, c, volumeRequest{Name: name}); err != nil {
-				return nil, err
-			}
-			service, err = c.AwaitService(ctx, name)
-		}
-		switch {
-		case err != nil:
-			return nil, err
-		case !service.Serving:
-			return nil, &Error{Text: service.Reason, Hint: "see trinas status"}
-		}
-		return s.withMount(service), c.MakeFolders(ctx, name, req.Folders)
-	})
+	}
+	switch {
+	case err != nil:
+		return Service{}, err
+	case !service.Serving:
+		return Service{}, &Error{Text: service.Reason, Hint: "see trinas status"}
+	}
+	return s.withMount(service), c.MakeFolders(ctx, r.name, in.Folders)
 }
 
 // everyNode says which of Proxmox's nodes lack what the storage plugin needs.

@@ -1,93 +1,119 @@
 package control
 
 import (
-	"fmt"
-	"net/http"
+	"encoding/json"
+
+	"trinas/agent/image"
+	"trinas/agent/pve"
+	"trinas/replica"
+	"trinas/replica/volume"
 )
 
-// withStreams adds the routes of streams, which only the control socket serves.
-func (s *Server) withStreams(others http.Handler) http.Handler {
-	checked := func(h http.HandlerFunc) http.HandlerFunc {
-		return http.MaxBytesHandler(s.fit(h), maxRequestBytes).ServeHTTP
-	}
-	mux := http.NewServeMux()
-	mux.HandleFunc("POST /v1/volumes/{name}/import", checked(s.importFile))
-	mux.HandleFunc("POST /v1/volumes/{name}/export", checked(s.exportFile))
-	mux.HandleFunc("POST /v1/volumes/{name}/scratch", checked(s.scratch))
-	mux.Handle("/", others)
-	return mux
-}
+// This file declares every request of the API once, for the server and the client: its method, its path,
+// and the types of its body and its answer. A comment lists its query parameters.
 
-// routes maps requests to their handlers.
-func (s *Server) routes() http.Handler {
-	mux := http.NewServeMux()
-	mux.HandleFunc("GET /v1/status", s.status)
-	mux.HandleFunc("POST /v1/init", s.init)
-	mux.HandleFunc("POST /v1/join", s.join)
-	mux.HandleFunc("POST /v1/token", s.token)
-	mux.HandleFunc("GET /v1/load", s.load)
-	mux.HandleFunc("GET /v1/top", s.top)
-	mux.HandleFunc("GET /v1/space", s.space)
-	mux.HandleFunc("POST /v1/volumes/{name}/quota", s.setQuota)
-	mux.HandleFunc("GET /v1/protection", using(s.protector, getProtection))
-	mux.HandleFunc("POST /v1/volumes/{name}/protect", using(s.protector, protect))
-	mux.HandleFunc("DELETE /v1/points", using(s.protector, deletePoints))
-	mux.HandleFunc("POST /v1/restore", using(s.protector, s.restore))
-	mux.HandleFunc("GET /v1/trash", using(s.protector, getTrash))
-	mux.HandleFunc("POST /v1/volumes/{name}/trash", s.setTrash)
-	mux.HandleFunc("DELETE /v1/volumes/{name}/trash", using(s.protector, emptyTrash))
-	mux.HandleFunc("POST /v1/volumes/{name}/trash/restore", using(s.protector, restoreDisk))
-	s.mirrorRoutes(mux)
-	mux.HandleFunc("GET /v1/probe", s.probe)
-	mux.HandleFunc("GET /v1/volumes", s.volumes)
-	mux.HandleFunc("POST /v1/volumes", s.createVolume)
-	mux.HandleFunc("DELETE /v1/volumes/{name}", s.deleteVolume)
-	mux.HandleFunc("POST /v1/volumes/{name}/primary", s.setPrimary)
-	mux.HandleFunc("POST /v1/volumes/{name}/move", s.moveVolume)
-	mux.HandleFunc("POST /v1/volumes/{name}/replicas", s.setReplicas)
-	mux.HandleFunc("POST /v1/volumes/{name}/verify", s.verify)
-	mux.HandleFunc("POST /v1/volumes/{name}/retry", s.retryReplica)
-	mux.HandleFunc("POST /v1/volumes/{name}/rebuild", s.rebuildReplica)
-	mux.HandleFunc("GET /v1/keys", s.keys)
-	mux.HandleFunc("POST /v1/keys/renew", s.renewKeys)
-	mux.HandleFunc("DELETE /v1/nodes/{name}", s.removeNode)
-	mux.HandleFunc("POST /v1/nodes/{name}/replace", s.replaceNode)
-	mux.HandleFunc("POST /v1/nodes/{name}/address", s.setAddress)
-	mux.HandleFunc("GET /v1/ok-to-stop", s.okToStop)
-	mux.HandleFunc("POST /v1/survive", s.survive)
-	mux.HandleFunc("GET /v1/events", s.events)
-	mux.HandleFunc("POST /v1/web", s.web)
-	mux.HandleFunc("POST /v1/nodes/{name}/ask/{topic}", s.ask)
-	mux.HandleFunc("GET /v1/volumes/{name}/service", s.service)
-	mux.HandleFunc("GET /v1/volumes/{name}/images", s.images)
-	mux.HandleFunc("GET /v1/volumes/{name}/file", s.file)
-	mux.HandleFunc("GET /v1/volumes/{name}/files", s.listFiles)
-	mux.HandleFunc("POST /v1/volumes/{name}/resize", s.resizeFile)
-	mux.HandleFunc("POST /v1/volumes/{name}/remove", s.removeFile)
-	mux.HandleFunc("GET /v1/storages", s.storages)
-	mux.HandleFunc("GET /v1/volumes/{name}/map", s.fileMap)
-	mux.HandleFunc("GET /v1/volumes/{name}/snapshots", s.snapshots)
-	mux.HandleFunc("POST /v1/volumes/{name}/snapshots", s.takeSnapshot)
-	mux.HandleFunc("DELETE /v1/volumes/{name}/snapshots", s.deleteSnapshots)
-	mux.HandleFunc("DELETE /v1/volumes/{name}/snapshots/{snapshot}", s.deleteSnapshot)
-	mux.HandleFunc("POST /v1/volumes/{name}/snapshots/{snapshot}/open", s.openSnapshot)
-	mux.HandleFunc("GET /v1/volumes/{name}/changes", s.changes)
-	mux.HandleFunc("POST /v1/volumes/{name}/rollback", s.rollback)
-	mux.HandleFunc("POST /v1/volumes/{name}/clone", s.clone)
-	mux.HandleFunc("GET /v1/volumes/{name}/disk", s.disk)
-	mux.HandleFunc("POST /v1/volumes/{name}/disk/reopen", s.reopen)
-	mux.HandleFunc("GET /v1/volumes/{name}/users", s.imageUse)
-	mux.HandleFunc("DELETE /v1/volumes/{name}/users/{pid}", s.forgetUser)
-	mux.HandleFunc("POST /v1/volumes/{name}/provide", s.provide)
-	mux.HandleFunc("POST /v1/volumes/{name}/activate", s.activate)
-	mux.HandleFunc("POST /v1/volumes/{name}/deactivate", s.deactivate)
-	mux.HandleFunc("POST /v1/volumes/{name}/clients", s.allow)
-	mux.HandleFunc("DELETE /v1/volumes/{name}/clients/{client...}", s.deny)
-	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		refuse(w, http.StatusNotFound, &Error{
-			Text: fmt.Sprintf("the agent does not know the request %s %s", r.Method, r.URL.Path),
-			Hint: "command line and agent are of different versions; restart the agent",
-		})
-	})
-	return mux
-}
+// The agent and its cluster.
+const (
+	getStatus     route[none, Status]                      = "GET /v1/status"
+	postInit      route[initRequest, Created]              = "POST /v1/init"
+	postJoin      route[joinRequest, joinAnswer]           = "POST /v1/join"
+	postToken     route[none, Invitation]                  = "POST /v1/token"
+	getProbe      route[none, replica.Probe]               = "GET /v1/probe"
+	getEvents     route[none, Events]                      = "GET /v1/events" // ?since=TIME
+	getLoad       route[none, Load]                        = "GET /v1/load"   // ?history=DURATION
+	getTop        route[none, Top]                         = "GET /v1/top"    // ?history=DURATION&images=1
+	postWeb       route[none, WebLogin]                    = "POST /v1/web"
+	getKeys       route[none, replica.Keys]                = "GET /v1/keys"
+	postRenewKeys route[none, none]                        = "POST /v1/keys/renew"
+	postSurvive   route[SurvivalRequest, replica.Survival] = "POST /v1/survive"
+)
+
+// Nodes.
+const (
+	getOKToStop route[none, OKToStop]                   = "GET /v1/ok-to-stop" // ?node=
+	deleteNode  route[none, none]                       = "DELETE /v1/nodes/{name}"
+	postReplace route[none, Invitation]                 = "POST /v1/nodes/{name}/replace"
+	postAddress route[addressRequest, none]             = "POST /v1/nodes/{name}/address"
+	postAsk     route[json.RawMessage, json.RawMessage] = "POST /v1/nodes/{name}/ask/{topic}"
+)
+
+// Volumes.
+const (
+	getVolumes   route[none, []replica.VolumeStatus]        = "GET /v1/volumes"
+	postVolume   route[volumeRequest, replica.VolumeStatus] = "POST /v1/volumes"
+	deleteVolume route[none, none]                          = "DELETE /v1/volumes/{name}" // ?force=1
+	postPrimary  route[primaryRequest, none]                = "POST /v1/volumes/{name}/primary"
+	postMove     route[moveRequest, none]                   = "POST /v1/volumes/{name}/move"
+	postReplicas route[replicasRequest, none]               = "POST /v1/volumes/{name}/replicas"
+	postVerify   route[replica.VerifyRequest, none]         = "POST /v1/volumes/{name}/verify"
+	postRetry    route[none, none]                          = "POST /v1/volumes/{name}/retry"
+	postRebuild  route[RebuildRequest, none]                = "POST /v1/volumes/{name}/rebuild"
+	postClient   route[clientRequest, volume.Rule]          = "POST /v1/volumes/{name}/clients"
+	deleteClient route[none, none]                          = "DELETE /v1/volumes/{name}/clients/{client...}"
+	postQuota    route[quotaRequest, none]                  = "POST /v1/volumes/{name}/quota"
+	getSpace     route[none, Space]                         = "GET /v1/space" // ?volume=&images=1
+)
+
+// Images, as the storage plugin uses them.
+const (
+	getService     route[none, Service]              = "GET /v1/volumes/{name}/service" // ?wait_sec=
+	postProvide    route[provideRequest, Service]    = "POST /v1/volumes/{name}/provide"
+	getImages      route[none, []Image]              = "GET /v1/volumes/{name}/images" // ?vmid=&folder=
+	getFile        route[none, image.Image]          = "GET /v1/volumes/{name}/file"   // ?path=
+	getMap         route[none, fileMap]              = "GET /v1/volumes/{name}/map"    // ?path=&offset=
+	postActivate   route[imageRequest, Activation]   = "POST /v1/volumes/{name}/activate"
+	postDeactivate route[imageRequest, Deactivation] = "POST /v1/volumes/{name}/deactivate"
+	getDisk        route[none, Disk]                 = "GET /v1/volumes/{name}/disk" // ?path=
+	postReopen     route[reopenRequest, Reopened]    = "POST /v1/volumes/{name}/disk/reopen"
+	getUsers       route[none, image.Use]            = "GET /v1/volumes/{name}/users"          // ?path=
+	deleteUser     route[none, none]                 = "DELETE /v1/volumes/{name}/users/{pid}" // ?path=
+)
+
+// Snapshots.
+const (
+	getSnapshots     route[none, []replica.Snapshot] = "GET /v1/volumes/{name}/snapshots" // ?path=&held=1
+	postSnapshot     route[snapshotRequest, none]    = "POST /v1/volumes/{name}/snapshots"
+	deleteSnapshots  route[none, none]               = "DELETE /v1/volumes/{name}/snapshots"            // ?path=
+	deleteSnapshot   route[none, none]               = "DELETE /v1/volumes/{name}/snapshots/{snapshot}" // ?path=&path=...
+	postOpenSnapshot route[openRequest, Opened]      = "POST /v1/volumes/{name}/snapshots/{snapshot}/open"
+	getChanges       route[none, volume.Changes]     = "GET /v1/volumes/{name}/changes" // ?path=&from=&to=&offset=
+	postRollback     route[snapshotRequest, none]    = "POST /v1/volumes/{name}/rollback"
+	postClone        route[cloneRequest, none]       = "POST /v1/volumes/{name}/clone"
+)
+
+// Files. The last three are streams (frame.go).
+const (
+	getStorages route[none, []pve.Layout]         = "GET /v1/storages"
+	getFiles    route[none, []image.Entry]        = "GET /v1/volumes/{name}/files" // ?path=&recursive=1&all=1
+	postResize  route[ResizeRequest, Resized]     = "POST /v1/volumes/{name}/resize"
+	postRemove  route[RemoveRequest, RemovedFile] = "POST /v1/volumes/{name}/remove"
+	postImport  route[ImportRequest, stream]      = "POST /v1/volumes/{name}/import"
+	postExport  route[ExportRequest, stream]      = "POST /v1/volumes/{name}/export"
+	postScratch route[scratchRequest, stream]     = "POST /v1/volumes/{name}/scratch"
+)
+
+// The trash and restore points.
+const (
+	getProtection   route[none, Protection]                 = "GET /v1/protection" // ?volume=&guest=&points=1
+	postProtect     route[ProtectRequest, none]             = "POST /v1/volumes/{name}/protect"
+	deletePoints    route[none, Deleted]                    = "DELETE /v1/points" // ?volume=&guest=&point=
+	postRestore     route[RestoreRequest, Restored]         = "POST /v1/restore"
+	getTrash        route[none, []TrashedDisk]              = "GET /v1/trash" // ?volume=
+	postTrash       route[trashRequest, none]               = "POST /v1/volumes/{name}/trash"
+	deleteTrash     route[none, Deleted]                    = "DELETE /v1/volumes/{name}/trash" // ?guest=
+	postRestoreDisk route[RestoreDiskRequest, RestoredDisk] = "POST /v1/volumes/{name}/trash/restore"
+)
+
+// Mirrors.
+const (
+	getMirrors       route[none, Mirrors]             = "GET /v1/mirrors"
+	postOffer        route[OfferRequest, Offered]     = "POST /v1/offers"
+	deleteOffer      route[none, none]                = "DELETE /v1/offers/{name}"
+	postMirror       route[AddMirrorRequest, Mirror]  = "POST /v1/mirrors"
+	postMirrorChange route[MirrorChange, Mirror]      = "POST /v1/mirrors/{name}"
+	deleteMirror     route[none, Deleted]             = "DELETE /v1/mirrors/{name}"     // ?guest=
+	getCopies        route[none, Protection]          = "GET /v1/mirrors/{name}/copies" // ?guest=
+	postVerifyMirror route[MirrorJob, MirrorJobState] = "POST /v1/mirrors/{name}/verify"
+	postHandOver     route[MirrorJob, MirrorJobState] = "POST /v1/mirrors/{name}/handover"
+	postUndoTakeover route[undoRequest, []string]     = "POST /v1/mirrors/{name}/undo-takeover"
+)

@@ -1,9 +1,6 @@
 package control
 
-import (
-	"context"
-	"net/http"
-)
+import "context"
 
 // SetupOptions are the admin's choices for a node that creates or joins a cluster (level 8). An
 // empty field leaves the choice to the configuration, and then to the member that admits the node.
@@ -53,49 +50,11 @@ type SetupAgent interface {
 
 // InitWith is Init with options. An agent below level 8 refuses any option, and reports no Setup.
 func (c *Client) InitWith(ctx context.Context, cluster, node string, o SetupOptions) (Created, error) {
-	var out Created
-	err := c.do(ctx, http.MethodPost, "/v1/init", initRequest{Cluster: cluster, Node: node, SetupOptions: o}, &out)
-	return out, err
+	return postInit.call(ctx, c, initRequest{Cluster: cluster, Node: node, SetupOptions: o})
 }
 
 // JoinWith is Join with options. An agent below level 8 refuses any option, and reports no Setup.
 func (c *Client) JoinWith(ctx context.Context, node, address, token string, witness bool, o SetupOptions) (Setup, error) {
-	var out joinAnswer
-	err := c.do(ctx, http.MethodPost, "/v1/join", joinRequest{Node: node, Address: address, Token: token, Witness: witness, SetupOptions: o}, &out)
+	out, err := postJoin.call(ctx, c, joinRequest{Node: node, Address: address, Token: token, Witness: witness, SetupOptions: o})
 	return out.Setup, err
-}
-
-func (s *Server) init(w http.ResponseWriter, r *http.Request) {
-	var req initRequest
-	if !read(w, r, &req) {
-		return
-	}
-	if agent, ok := s.agent.(SetupAgent); ok {
-		created, err := agent.InitWith(r.Context(), req.Cluster, req.Node, req.SetupOptions)
-		finish(w, created, err)
-	} else if noOptions(w, req.SetupOptions) {
-		inv, err := s.agent.Init(r.Context(), req.Cluster, req.Node)
-		finish(w, inv, err)
-	}
-}
-
-func (s *Server) join(w http.ResponseWriter, r *http.Request) {
-	var req joinRequest
-	if !read(w, r, &req) {
-		return
-	}
-	if agent, ok := s.agent.(SetupAgent); ok {
-		setup, err := agent.JoinWith(r.Context(), req.Node, req.Address, req.Token, req.Witness, req.SetupOptions)
-		finish(w, joinAnswer{setup}, err)
-	} else if noOptions(w, req.SetupOptions) {
-		finish(w, struct{}{}, s.agent.Join(r.Context(), req.Node, req.Address, req.Token, req.Witness))
-	}
-}
-
-// noOptions refuses options on behalf of an agent that would ignore them.
-func noOptions(w http.ResponseWriter, o SetupOptions) bool {
-	if o != (SetupOptions{}) {
-		refuse(w, http.StatusNotImplemented, &Error{Text: "this agent takes no data directory or network", Hint: "set them in its configuration"})
-	}
-	return o == SetupOptions{}
 }

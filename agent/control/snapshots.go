@@ -3,7 +3,6 @@ package control
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
@@ -14,7 +13,7 @@ import (
 	"trinas/replica/volume"
 )
 
-// snapshotRequest takes a snapshot of images, or has them become what they were at it.
+// snapshotRequest takes a snapshot of images, or rolls them back to one.
 type snapshotRequest struct {
 	Name  string      `json:"name"`
 	Paths []text.Name `json:"paths"` // from the volume's root
@@ -22,7 +21,7 @@ type snapshotRequest struct {
 	Idle bool `json:"idle,omitempty"`
 }
 
-// cloneRequest makes a new image, at To, of what the one at Path holds, or did at a snapshot ("": now).
+// cloneRequest creates the image To with the content of Path: at Snapshot, or now if that is "".
 type cloneRequest struct {
 	Path     text.Name `json:"path"`
 	Snapshot string    `json:"snapshot,omitempty"`
@@ -33,91 +32,50 @@ type openRequest struct {
 	Path text.Name `json:"path"`
 }
 
-// Opened is a file that holds what an image did at a snapshot. It lasts as long as the snapshot.
+// Opened is a file with the content that an image had at a snapshot. It lasts as long as the snapshot.
 type Opened struct {
 	Path text.Name `json:"path"` // from the volume's root
 }
 
-func (s *Server) snapshots(w http.ResponseWriter, r *http.Request) {
-	s.withCluster(w, func(c Cluster) (any, error) {
-		query := r.URL.Query()
-		list, err := c.Snapshots(r.Context(), r.PathValue("name"), string(text.ParseName(query.Get("path"))), query.Get("held") != "")
+func (s *Server) snapshotRoutes(mux *http.ServeMux) {
+	serve(mux, getSnapshots, s.agent.Cluster, func(c Cluster, r request, _ none) ([]replica.Snapshot, error) {
+		list, err := c.Snapshots(r.ctx, r.name, r.path(), r.query.Get("held") != "")
 		// Restore points and the trash have their own requests, and must not show up in Proxmox.
 		return slices.DeleteFunc(list, func(s replica.Snapshot) bool { return volume.IsAutomatic(s.Name) }), err
 	})
-}
-
-// changes returns a part of the difference between two snapshots: ?path=&from=&to=&offset=.
-func (s *Server) changes(w http.ResponseWriter, r *http.Request) {
-	query := r.URL.Query()
-	offset, err := strconv.ParseUint(cmp.Or(query.Get("offset"), "0"), 10, 64)
-	if err != nil {
-		refuse(w, http.StatusBadRequest, &Error{Text: fmt.Sprintf("offset=%.40q is not a number", query.Get("offset")), Hint: "give it in bytes"})
-		return
-	}
-	s.withCluster(w, func(c Cluster) (any, error) {
-		return c.Changes(r.Context(), r.PathValue("name"), string(text.ParseName(query.Get("path"))), query.Get("from"), query.Get("to"), offset)
+	serve(mux, postSnapshot, s.agent.Cluster, func(c Cluster, r request, in snapshotRequest) (none, error) {
+		return none{}, c.TakeSnapshot(r.ctx, r.name, in.Name, plain(in.Paths))
 	})
-}
-
-func (s *Server) takeSnapshot(w http.ResponseWriter, r *http.Request) {
-	s.changeSnapshot(w, r, func(ctx context.Context, c Cluster, volume string, req snapshotRequest) error {
-		return c.TakeSnapshot(ctx, volume, req.Name, plain(req.Paths))
+	serve(mux, postRollback, s.agent.Cluster, func(c Cluster, r request, in snapshotRequest) (none, error) {
+		return none{}, c.Rollback(r.ctx, r.name, in.Name, plain(in.Paths), in.Idle)
 	})
-}
-
-func (s *Server) rollback(w http.ResponseWriter, r *http.Request) {
-	s.changeSnapshot(w, r, func(ctx context.Context, c Cluster, volume string, req snapshotRequest) error {
-		return c.Rollback(ctx, volume, req.Name, plain(req.Paths), req.Idle)
+	serve(mux, deleteSnapshots, s.agent.Cluster, func(c Cluster, r request, _ none) (none, error) {
+		if p, err := s.protector(); err == nil { // the storage plugin is about to remove the image
+			p.BeforeRemoval(r.ctx, r.name, r.path())
+		}
+		return none{}, c.DeleteSnapshots(r.ctx, r.name, r.path())
 	})
-}
-
-func (s *Server) changeSnapshot(w http.ResponseWriter, r *http.Request, change func(context.Context, Cluster, string, snapshotRequest) error) {
-	var req snapshotRequest
-	if read(w, r, &req) {
-		s.withCluster(w, func(c Cluster) (any, error) { return struct{}{}, change(r.Context(), c, r.PathValue("name"), req) })
-	}
-}
-
-func (s *Server) deleteSnapshot(w http.ResponseWriter, r *http.Request) {
-	s.withCluster(w, func(c Cluster) (any, error) {
+	serve(mux, deleteSnapshot, s.agent.Cluster, func(c Cluster, r request, _ none) (none, error) {
 		var paths []string
-		for _, path := range r.URL.Query()["path"] {
+		for _, path := range r.query["path"] {
 			paths = append(paths, string(text.ParseName(path)))
 		}
-		return struct{}{}, c.DeleteSnapshot(r.Context(), r.PathValue("name"), r.PathValue("snapshot"), paths)
+		return none{}, c.DeleteSnapshot(r.ctx, r.name, r.PathValue("snapshot"), paths)
 	})
-}
-
-// deleteSnapshots deletes those of the image at ?path=. The storage plugin is about to remove it.
-func (s *Server) deleteSnapshots(w http.ResponseWriter, r *http.Request) {
-	s.withCluster(w, func(c Cluster) (any, error) {
-		name, path := r.PathValue("name"), string(text.ParseName(r.URL.Query().Get("path")))
-		if p, err := s.protector(); err == nil {
-			p.BeforeRemoval(r.Context(), name, path)
+	serve(mux, postOpenSnapshot, s.agent.Cluster, func(c Cluster, r request, in openRequest) (Opened, error) {
+		file, err := c.OpenSnapshot(r.ctx, r.name, r.PathValue("snapshot"), string(in.Path))
+		return Opened{Path: text.Name(file)}, err
+	})
+	serve(mux, getChanges, s.agent.Cluster, func(c Cluster, r request, _ none) (volume.Changes, error) {
+		offset, err := strconv.ParseUint(cmp.Or(r.query.Get("offset"), "0"), 10, 64)
+		if err != nil {
+			return volume.Changes{}, badRequest("give it in bytes", "offset=%.40q is not a number", r.query.Get("offset"))
 		}
-		return struct{}{}, c.DeleteSnapshots(r.Context(), name, path)
+		return c.Changes(r.ctx, r.name, r.path(), r.query.Get("from"), r.query.Get("to"), offset)
 	})
-}
-
-// openSnapshot makes a snapshot of the image at Path readable as a file; asked again it answers the same.
-func (s *Server) openSnapshot(w http.ResponseWriter, r *http.Request) {
-	var req openRequest
-	if read(w, r, &req) {
-		s.withCluster(w, func(c Cluster) (any, error) {
-			file, err := c.OpenSnapshot(r.Context(), r.PathValue("name"), r.PathValue("snapshot"), string(req.Path))
-			return Opened{Path: text.Name(file)}, err
-		})
-	}
-}
-
-func (s *Server) clone(w http.ResponseWriter, r *http.Request) {
-	var req cloneRequest
-	if read(w, r, &req) {
-		s.withCluster(w, func(c Cluster) (any, error) {
-			return struct{}{}, c.CloneImage(r.Context(), r.PathValue("name"), string(req.Path), req.Snapshot, string(req.To))
-		})
-	}
+	serve(mux, postClone, s.agent.Cluster, func(c Cluster, r request, in cloneRequest) (none, error) {
+		return none{}, c.CloneImage(r.ctx, r.name, string(in.Path), in.Snapshot, string(in.To))
+	})
 }
 
 func plain(names []text.Name) (paths []string) {
@@ -143,34 +101,26 @@ func inQuery(path string) string {
 	return string(b)
 }
 
-// Snapshots lists the snapshots of a volume, or of the image at path, the oldest first. held: with what the deletion of each would give back.
+// Snapshots lists the snapshots of a volume, or of the image at path, the oldest first. held adds
+// the space that deleting each would reclaim.
 func (c *Client) Snapshots(ctx context.Context, volume, path string, held bool) ([]replica.Snapshot, error) {
-	query := url.Values{}
-	if path != "" {
-		query.Set("path", inQuery(path))
-	}
-	if held {
-		query.Set("held", "1")
-	}
-	var out []replica.Snapshot
-	return out, c.do(ctx, http.MethodGet, "/v1/volumes/"+url.PathEscape(volume)+"/snapshots?"+query.Encode(), nil, &out)
+	return getSnapshots.ask(ctx, c, withFlag(url.Values{"path": {inQuery(path)}}, "held", held), volume)
 }
 
 // Changes returns the difference between two snapshots of the image at path, from offset on. A large
 // one comes in parts.
-func (c *Client) Changes(ctx context.Context, name, path, from, to string, offset uint64) (out volume.Changes, err error) {
-	query := url.Values{"path": {inQuery(path)}, "from": {from}, "to": {to}, "offset": {strconv.FormatUint(offset, 10)}}
-	return out, c.do(ctx, http.MethodGet, volumePath(name, "changes?"+query.Encode()), nil, &out)
+func (c *Client) Changes(ctx context.Context, name, path, from, to string, offset uint64) (volume.Changes, error) {
+	return getChanges.ask(ctx, c, url.Values{"path": {inQuery(path)}, "from": {from}, "to": {to}, "offset": {strconv.FormatUint(offset, 10)}}, name)
 }
 
-// TakeSnapshot keeps what the images at these paths hold now, all as of the same moment, under a name.
+// TakeSnapshot takes a named snapshot of images, all at the same point in time.
 func (c *Client) TakeSnapshot(ctx context.Context, volume, name string, paths []string) error {
-	return c.do(ctx, http.MethodPost, "/v1/volumes/"+url.PathEscape(volume)+"/snapshots", snapshotRequest{Name: name, Paths: named(paths)}, nil)
+	return errorOf(postSnapshot.call(ctx, c, snapshotRequest{Name: name, Paths: named(paths)}, volume))
 }
 
-// Rollback has images become what they were at a snapshot.
+// Rollback rolls images back to a snapshot.
 func (c *Client) Rollback(ctx context.Context, volume, name string, paths []string) error {
-	return c.do(ctx, http.MethodPost, "/v1/volumes/"+url.PathEscape(volume)+"/rollback", snapshotRequest{Name: name, Paths: named(paths)}, nil)
+	return errorOf(postRollback.call(ctx, c, snapshotRequest{Name: name, Paths: named(paths)}, volume))
 }
 
 // DeleteSnapshot deletes a snapshot of these images.
@@ -179,11 +129,11 @@ func (c *Client) DeleteSnapshot(ctx context.Context, volume, name string, paths 
 	for _, p := range paths {
 		query.Add("path", inQuery(p))
 	}
-	return c.do(ctx, http.MethodDelete, "/v1/volumes/"+url.PathEscape(volume)+"/snapshots/"+url.PathEscape(name)+"?"+query.Encode(), nil, nil)
+	return errorOf(deleteSnapshot.ask(ctx, c, query, volume, name))
 }
 
-// CloneImage makes a new image of what another one holds, or did at a snapshot ("": now).
+// CloneImage creates an image with the content of another one at a snapshot, or its current content
+// if snapshot is "".
 func (c *Client) CloneImage(ctx context.Context, volume, path, snapshot, to string) error {
-	return c.do(ctx, http.MethodPost, "/v1/volumes/"+url.PathEscape(volume)+"/clone",
-		cloneRequest{Path: text.Name(path), Snapshot: snapshot, To: text.Name(to)}, nil)
+	return errorOf(postClone.call(ctx, c, cloneRequest{Path: text.Name(path), Snapshot: snapshot, To: text.Name(to)}, volume))
 }

@@ -2,7 +2,6 @@ package control
 
 import (
 	"context"
-	"net/http"
 	"net/url"
 
 	"trinas/replica/text"
@@ -102,31 +101,11 @@ type quotaRequest struct {
 // Space returns the space of a volume, or of all volumes if name is "". images adds guests and
 // images.
 func (c *Client) Space(ctx context.Context, name string, images bool) (Space, error) {
-	query := url.Values{"volume": {name}}
-	if images {
-		query.Set("images", "1")
-	}
-	var out Space
-	return out, c.do(ctx, http.MethodGet, "/v1/space?"+query.Encode(), nil, &out)
+	return getSpace.ask(ctx, c, withFlag(url.Values{"volume": {name}}, "images", images))
 }
 
 // SetQuota limits a volume's used space; 0 removes the limit. force allows a quota that the volume
 // has already reached.
 func (c *Client) SetQuota(ctx context.Context, name string, quotaBytes uint64, force bool) error {
-	return c.do(ctx, http.MethodPost, "/v1/volumes/"+url.PathEscape(name)+"/quota", quotaRequest{quotaBytes, force}, nil)
-}
-
-func (s *Server) space(w http.ResponseWriter, r *http.Request) {
-	query := r.URL.Query()
-	out, err := s.agent.Space(r.Context(), query.Get("volume"), query.Get("images") == "1")
-	finish(w, out, err)
-}
-
-func (s *Server) setQuota(w http.ResponseWriter, r *http.Request) {
-	var req quotaRequest
-	if read(w, r, &req) {
-		s.withCluster(w, func(c Cluster) (any, error) {
-			return struct{}{}, c.SetQuota(r.Context(), r.PathValue("name"), req.QuotaBytes, req.Force)
-		})
-	}
+	return errorOf(postQuota.call(ctx, c, quotaRequest{quotaBytes, force}, name))
 }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"trinas/replica"
-	"trinas/replica/text"
 )
 
 // Streams last as long as their work does, so they have limits of their own and take none of the
@@ -35,7 +34,7 @@ func newStreams() *streams {
 	return s
 }
 
-var errAgentStopping = &Error{Text: "the agent is stopping", Hint: "run the command again when it is back"}
+var errAgentStopping = &Error{status: http.StatusServiceUnavailable, Code: otherCode, Text: "the agent is stopping", Hint: "run the command again when it is back"}
 
 func (s *streams) enter() *Error {
 	s.mu.Lock()
@@ -45,8 +44,9 @@ func (s *streams) enter() *Error {
 		return errAgentStopping
 	case s.count == maxStreams:
 		return &Error{
-			Text: fmt.Sprintf("the agent is busy with %d imports, exports or benchmarks", maxStreams),
-			Hint: "wait for one of them, or use another node",
+			status: http.StatusServiceUnavailable,
+			Text:   fmt.Sprintf("the agent is busy with %d imports, exports or benchmarks", maxStreams),
+			Hint:   "wait for one of them, or use another node",
 		}
 	}
 	s.count++
@@ -80,24 +80,33 @@ func (s *streams) close() {
 // streamFunc does the work of a stream, and sends its last frame unless it fails.
 type streamFunc func(ctx context.Context, f Files, v replica.Service, st stream) error
 
-// serveStream decodes a request into req, upgrades its connection and runs work.
-func (s *Server) serveStream(w http.ResponseWriter, r *http.Request, req any, work streamFunc) {
-	if !read(w, r, req) {
-		return
-	}
+// serveStream registers the handler of a stream.
+func serveStream[In any](s *Server, mux *http.ServeMux, rt route[In, stream], work func(context.Context, Files, replica.Service, In, stream) error) {
+	mux.Handle(string(rt), http.MaxBytesHandler(s.fit(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		in, err := readBody[In](r)
+		if err != nil {
+			refuse(w, err)
+			return
+		}
+		s.runStream(w, r, func(ctx context.Context, f Files, v replica.Service, st stream) error { return work(ctx, f, v, in, st) })
+	})), maxRequestBytes))
+}
+
+// runStream upgrades the connection of a request, and runs work.
+func (s *Server) runStream(w http.ResponseWriter, r *http.Request, work streamFunc) {
 	files, v, err := s.filesOf(r.Context(), r.PathValue("name"))
 	if err != nil {
-		finish(w, nil, err)
+		refuse(w, err)
 		return
 	}
 	if busy := s.streams.enter(); busy != nil {
-		refuse(w, http.StatusServiceUnavailable, busy)
+		refuse(w, busy)
 		return
 	}
 	defer s.streams.leave()
 	conn, buffered, err := http.NewResponseController(w).Hijack()
 	if err != nil {
-		finish(w, nil, err)
+		refuse(w, err)
 		return
 	}
 	defer conn.Close()
@@ -119,48 +128,45 @@ func (s *Server) serveStream(w http.ResponseWriter, r *http.Request, req any, wo
 		if stopping.Err() != nil {
 			e = errAgentStopping
 		}
-		_ = st.sendJSON(frameFailure, &Error{Text: text.Message(e.Text), Hint: text.Line(e.Hint)}) // the client may be gone
+		_ = st.sendJSON(frameFailure, e) // the client may be gone
 	}
 }
 
-func (s *Server) importFile(w http.ResponseWriter, r *http.Request) {
-	var req ImportRequest
-	s.serveStream(w, r, &req, func(ctx context.Context, f Files, v replica.Service, st stream) error {
-		done, err := f.Import(ctx, v, req, st)
+// withStreams adds the routes of streams, which only the control socket serves.
+func (s *Server) withStreams(others http.Handler) http.Handler {
+	mux := http.NewServeMux()
+	serveStream(s, mux, postImport, func(ctx context.Context, f Files, v replica.Service, in ImportRequest, st stream) error {
+		done, err := f.Import(ctx, v, in, st)
 		if err != nil {
 			return err
 		}
 		return st.sendJSON(frameReply, done)
 	})
-}
-
-func (s *Server) exportFile(w http.ResponseWriter, r *http.Request) {
-	var req ExportRequest
-	s.serveStream(w, r, &req, func(ctx context.Context, f Files, v replica.Service, st stream) error {
-		if err := f.Export(ctx, v, req, st); err != nil {
+	serveStream(s, mux, postExport, func(ctx context.Context, f Files, v replica.Service, in ExportRequest, st stream) error {
+		if err := f.Export(ctx, v, in, st); err != nil {
 			return err
 		}
 		return st.send(frame{kind: frameEnd})
 	})
+	serveStream(s, mux, postScratch, s.scratch)
+	mux.Handle("/", others)
+	return mux
 }
 
 // scratch keeps a scratch image until the client sends a frame or disconnects.
-func (s *Server) scratch(w http.ResponseWriter, r *http.Request) {
-	var req scratchRequest
-	s.serveStream(w, r, &req, func(ctx context.Context, f Files, v replica.Service, st stream) error {
-		err := f.WithScratch(ctx, v, req.SizeBytes, func(path string) error {
-			disk, err := s.agent.Disk(ctx, v.Volume, path)
-			if err != nil {
-				return &Error{Text: err.Error(), Hint: "a scratch image is served over NBD only: see nbd.socket in trinas.toml(5)"}
-			}
-			if err = st.sendJSON(frameReply, disk); err == nil {
-				_, err = st.receive(nil)
-			}
-			return err
-		})
+func (s *Server) scratch(ctx context.Context, f Files, v replica.Service, in scratchRequest, st stream) error {
+	err := f.WithScratch(ctx, v, in.SizeBytes, func(path string) error {
+		disk, err := s.agent.Disk(ctx, v.Volume, path)
 		if err != nil {
-			return err
+			return &Error{Text: err.Error(), Hint: "a scratch image is served over NBD only: see nbd.socket in trinas.toml(5)"}
 		}
-		return st.sendJSON(frameReply, struct{}{})
+		if err = st.sendJSON(frameReply, disk); err == nil {
+			_, err = st.receive(nil)
+		}
+		return err
 	})
+	if err != nil {
+		return err
+	}
+	return st.sendJSON(frameReply, none{})
 }

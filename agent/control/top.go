@@ -2,7 +2,6 @@ package control
 
 import (
 	"context"
-	"net/http"
 	"net/url"
 	"time"
 
@@ -49,22 +48,5 @@ type TopNode struct {
 // Top asks for the I/O of all guests, with that of each image if images is set, and with the given
 // length of history.
 func (c *Client) Top(ctx context.Context, images bool, history time.Duration) (Top, error) {
-	query := url.Values{"history": {history.String()}}
-	if images {
-		query.Set("images", "1")
-	}
-	var out Top
-	return out, c.do(ctx, http.MethodGet, "/v1/top?"+query.Encode(), nil, &out)
-}
-
-func (s *Server) top(w http.ResponseWriter, r *http.Request) {
-	history, ok := readHistory(w, r)
-	if !ok {
-		return
-	}
-	out, err := s.agent.Top(r.Context(), history)
-	if r.URL.Query().Get("images") != "1" {
-		out.Images = nil
-	}
-	finish(w, out, err)
+	return getTop.ask(ctx, c, withFlag(url.Values{"history": {history.String()}}, "images", images))
 }

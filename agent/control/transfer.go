@@ -1,14 +1,11 @@
 package control
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"sync/atomic"
 
 	"trinas/replica/text"
@@ -64,15 +61,10 @@ type scratchRequest struct {
 }
 
 // openStream makes a request that upgrades its connection. The caller closes that connection.
-func (c *Client) openStream(ctx context.Context, volume, action string, in any) (stream, io.Closer, error) {
-	body, err := json.Marshal(in)
+func openStream[In any](ctx context.Context, c *Client, rt route[In, stream], volume string, in In) (stream, io.Closer, error) {
+	req, err := rt.newRequest(ctx, in, nil, []string{volume})
 	if err != nil {
-		return stream{}, nil, fmt.Errorf("encode request: %w", err)
-	}
-	address := "http://agent/v1/volumes/" + url.PathEscape(volume) + "/" + action
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, address, bytes.NewReader(body))
-	if err != nil {
-		return stream{}, nil, fmt.Errorf("request: %w", err)
+		return stream{}, nil, err
 	}
 	req.Header.Set("Connection", "Upgrade")
 	req.Header.Set("Upgrade", streamProtocol)
@@ -84,11 +76,8 @@ func (c *Client) openStream(ctx context.Context, volume, action string, in any) 
 		return stream{r: conn, w: conn}, conn, nil
 	}
 	defer resp.Body.Close()
-	e := &Error{}
-	if json.NewDecoder(io.LimitReader(resp.Body, maxAnswerBytes)).Decode(e) != nil || e.Text == "" {
-		e.Text = "the agent answered " + resp.Status
-	}
-	return stream{}, nil, e
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxAnswerBytes)) // the status says enough
+	return stream{}, nil, decodeError(body, "the agent answered "+resp.Status)
 }
 
 // streamError explains an error that the end of ctx, or of the agent, has caused.
@@ -112,7 +101,7 @@ const (
 // Import creates a file with the content of from. It returns nil once a majority has synced the
 // whole file. If it fails, a call of from.Next may still be running.
 func (c *Client) Import(ctx context.Context, volume string, req ImportRequest, from Source) (Copied, error) {
-	st, conn, err := c.openStream(ctx, volume, "import", req)
+	st, conn, err := openStream(ctx, c, postImport, volume, req)
 	if err != nil {
 		return Copied{}, err
 	}
@@ -168,7 +157,7 @@ func sendAll(st stream, from Source) (size uint64, err error) {
 // Export passes the content of a file, as of one moment, to a Sink. That content is complete only
 // if Export returns nil.
 func (c *Client) Export(ctx context.Context, volume string, req ExportRequest, to Sink) (Copied, error) {
-	st, conn, err := c.openStream(ctx, volume, "export", req)
+	st, conn, err := openStream(ctx, c, postExport, volume, req)
 	if err != nil {
 		return Copied{}, err
 	}
@@ -195,7 +184,7 @@ func (c *Client) Export(ctx context.Context, volume string, req ExportRequest, t
 // WithScratch calls use with an empty image that is active on the agent's node. The agent removes
 // the image afterwards, and also if this process dies.
 func (c *Client) WithScratch(ctx context.Context, volume string, sizeBytes uint64, use func(Disk) error) error {
-	st, conn, err := c.openStream(ctx, volume, "scratch", scratchRequest{SizeBytes: sizeBytes})
+	st, conn, err := openStream(ctx, c, postScratch, volume, scratchRequest{SizeBytes: sizeBytes})
 	if err != nil {
 		return err
 	}

@@ -12,9 +12,6 @@ import (
 	"trinas/replica"
 )
 
-// unknownTopic is part of the error with which every released agent refuses a topic that it lacks.
-const unknownTopic = "the agent does not know what"
-
 // memberStatus returns the status of an agent that is a member of a cluster.
 func memberStatus(ctx context.Context, client *control.Client) (control.Status, error) {
 	st, err := client.Status(ctx)
@@ -42,7 +39,7 @@ func askNode(ctx context.Context, client *control.Client, st control.Status, n r
 	switch {
 	case err == nil:
 		return json.Unmarshal(raw, reply)
-	case strings.Contains(err.Error(), unknownTopic):
+	case errors.Is(err, control.ErrUnknownTopic):
 		return fmt.Errorf("the agent on %s is too old for this; upgrade trinas there", n.Name)
 	case errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("%s has not answered in time; see trinas status", n.Name)

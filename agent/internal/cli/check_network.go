@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -73,7 +74,7 @@ func (c *cli) measureFrom(ctx context.Context, client *control.Client, st contro
 		}
 		err := measure()
 		// A faulty link can break the connection, or make it move to a fallback link.
-		for try := 0; try < 2 && err != nil && strings.Contains(err.Error(), transport.ErrBroken.Error()); try++ {
+		for try := 0; try < 2 && errors.Is(err, transport.ErrBroken); try++ {
 			time.Sleep(time.Second)
 			err = measure()
 		}

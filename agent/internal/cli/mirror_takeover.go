@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -146,7 +147,7 @@ func (t *takeover) plan(ctx context.Context, names []string, newest bool) error 
 		if each.Guest = g.Guest; newest {
 			each.AsOf = g.AsOf
 		}
-		if err != nil && g.State == control.GuestTakenOver && strings.Contains(err.Error(), control.ExistsAlready) {
+		if g.State == control.GuestTakenOver && errors.Is(err, control.ErrGuestExists) {
 			t.result.Notes = append(t.result.Notes, fmt.Sprintf("Guest %s was taken over before.", g.Guest))
 			continue
 		} else if err != nil {

@@ -159,7 +159,7 @@ func restoreGuest(ctx context.Context, client *control.Client, dir pve.Dir, req 
 // isUnchanged reports whether a restore has failed before it changed a disk.
 func isUnchanged(err error) bool {
 	refusal, answered := errors.AsType[*control.Error](err)
-	return answered && !strings.Contains(refusal.Text, control.PartlyRestored)
+	return answered && !errors.Is(refusal, control.ErrPartlyRestored)
 }
 
 // lockGuest locks the guest that restored is to replace, or reserves its number on this node. The

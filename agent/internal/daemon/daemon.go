@@ -106,6 +106,15 @@ type daemon struct {
 	page        *web.Server      // while it serves
 }
 
+// The control server finds these by type assertion, so a changed method would disable requests silently.
+var _ interface {
+	control.Agent
+	control.SetupAgent
+	control.FileAgent
+	control.ProtectingAgent
+	control.MirroringAgent
+} = (*daemon)(nil)
+
 func newDaemon(o Options) *daemon {
 	cfg := o.Config
 	ring := journal.NewRing(cfg.Node.Name)

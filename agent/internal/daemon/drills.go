@@ -45,7 +45,7 @@ func (d *daemon) answer(ctx context.Context, from, topic string, body []byte) ([
 	case eventsTopic:
 		return d.answerEvents(body)
 	}
-	return nil, fmt.Errorf("the agent does not know what %q is: install the same version of trinas on all nodes", topic)
+	return nil, fmt.Errorf("%w %q is: install the same version of trinas on all nodes", control.ErrUnknownTopic, topic)
 }
 
 // answerRebuild has this node's replica of a volume made anew.

@@ -5,8 +5,6 @@ import (
 	"trinas/agent/pve"
 )
 
-var _ control.FileAgent = (*daemon)(nil)
-
 // Files returns the service for the files of volumes, or the same errors as Cluster.
 func (d *daemon) Files() (control.Files, error) {
 	if _, err := d.guardedNode(); err != nil {

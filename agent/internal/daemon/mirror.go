@@ -11,8 +11,6 @@ import (
 	"trinas/replica"
 )
 
-var _ control.MirroringAgent = (*daemon)(nil)
-
 func (d *daemon) newMirrors(node *replica.Node) *mirror.Service {
 	return mirror.New(mirror.Options{Node: node, Protect: d.protection, Proxmox: d.proxmox(), Log: d.log.With("node", node.Name()),
 		Address: d.config.Mirror.Listen,

@@ -7,8 +7,6 @@ import (
 	"trinas/agent/metrics"
 )
 
-var _ control.ProtectingAgent = (*daemon)(nil)
-
 // Protector returns the service for the trash and restore points, or the same errors as Cluster.
 func (d *daemon) Protector() (control.Protector, error) {
 	if _, err := d.guardedNode(); err != nil {

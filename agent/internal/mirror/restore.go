@@ -78,7 +78,7 @@ func (s *Service) takeOver(ctx context.Context, m mirror, c protect.Copy) (out c
 	}
 	if err == nil {
 		if err = m.removeAll(ctx, path.Join(awayDir, c.Guest.ID)); err != nil {
-			err = fmt.Errorf("%s: %w", control.PartlyRestored, err)
+			err = fmt.Errorf("%w: %w", control.ErrPartlyRestored, err)
 		}
 	}
 	return out, err

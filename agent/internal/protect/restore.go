@@ -98,7 +98,7 @@ func (r *restoration) plan(ctx context.Context, pieces []piece, as string, repla
 	}
 	switch {
 	case !replace && (config != nil || len(r.current.Disks) > 0):
-		return out, fmt.Errorf("guest %s %s: remove it, or restore a copy with another number for --as", r.target, control.ExistsAlready)
+		return out, fmt.Errorf("guest %s %w: remove it, or restore a copy with another number for --as", r.target, control.ErrGuestExists)
 	case config != nil && r.saved.Config != nil && config.Kind != r.saved.Config.Kind:
 		return out, errors.New("its number now belongs to a guest of another type: restore it with --as NUMBER")
 	case config != nil:
@@ -218,7 +218,7 @@ func (r *restoration) run(ctx context.Context) (undo string, err error) {
 		}
 	}
 	if err := r.switchDisks(ctx, rolledBack); err != nil {
-		return undo, fmt.Errorf("%s: %w", control.PartlyRestored, err)
+		return undo, fmt.Errorf("%w: %w", control.ErrPartlyRestored, err)
 	}
 	return undo, nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"trinas/replica/group"
 	"trinas/replica/internal/call"
+	"trinas/replica/internal/remote"
 	"trinas/replica/internal/verify"
 	"trinas/replica/volume"
 )
@@ -47,7 +48,7 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 	case call.Snapshots, call.Changes, call.Named, call.Closest:
 		return n.images.Answer(ctx, req, reply)
 	}
-	return nil, fmt.Errorf(call.UnknownText+" %d: the sender runs a newer version; upgrade this node", req[0])
+	return nil, fmt.Errorf("%w %d: the sender runs a newer version; upgrade this node", remote.ErrUnknownCall, req[0])
 }
 
 // groupOf returns this node's member of a group, or nil if it has none in service.

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -68,11 +69,12 @@ func (n *Node) Transfer(ctx context.Context, name, node string) error {
 		if err == nil && to == 0 {
 			return nil
 		}
-		reason, patience := refusalIn(err), transferPatience
-		if reason == group.ErrResyncing.Error() {
+		patience := transferPatience
+		if errors.Is(err, group.ErrResyncing) {
 			patience = resyncPatience
 		}
-		if reason != "" && time.Since(began) >= patience {
+		if errors.Is(err, group.ErrRefused) && time.Since(began) >= patience {
+			_, reason, _ := strings.Cut(err.Error(), group.ErrRefused.Error()+": ")
 			return fmt.Errorf("node %q cannot become the primary of volume %q: %s; try again when trinas health reports no problem with it",
 				node, name, reason)
 		}
@@ -80,16 +82,6 @@ func (n *Node) Transfer(ctx context.Context, name, node string) error {
 			return fmt.Errorf("make %q the primary of volume %q: %w", node, name, err)
 		}
 	}
-}
-
-// refusalIn returns the reason why a leader refused a leadership transfer, or "" if err is not a
-// refusal. It matches on the message, because errors from other nodes arrive only as text.
-func refusalIn(err error) string {
-	if err == nil {
-		return ""
-	}
-	_, reason, _ := strings.Cut(err.Error(), group.ErrRefused.Error()+": ")
-	return reason
 }
 
 // primaryOf returns the leader of a volume according to the local replica or, without one, the

@@ -12,14 +12,16 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 	"google.golang.org/protobuf/proto"
+
+	"trinas/replica/internal/remote"
 )
 
 var (
 	// ErrRefused means that a leadership transfer was not started. In the returned error, its text
 	// is followed by a colon and the reason.
-	ErrRefused = errors.New("the hand-over is refused")
+	ErrRefused = remote.ErrRefused
 	// ErrResyncing is the reason for ErrRefused when the target's replica is resyncing.
-	ErrResyncing = errors.New("its replica is resyncing")
+	ErrResyncing = remote.ErrResyncing
 )
 
 // HandOver transfers leadership to the member to. It returns once this member is no longer the

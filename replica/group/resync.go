@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"trinas/replica/internal/remote"
 	"trinas/replica/text"
 	"trinas/replica/volume"
 )
@@ -138,7 +139,7 @@ func (r *resyncer) isComplete() bool {
 // round catches up with the leader's log, or adopts its table, and then fetches one batch of extents.
 func (r *resyncer) round() error {
 	err := r.catchUp()
-	if isUnknownCall(err) {
+	if errors.Is(err, remote.ErrUnknownCall) {
 		return r.restoreWhole(max(r.least, r.applied.get()))
 	}
 	if err != nil || r.isComplete() {
@@ -347,7 +348,7 @@ func (r *resyncer) fetchBatch() error {
 func (r *resyncer) fetchBlocks(request *volume.BlockRequest) (doneBytes, receivedBytes uint64, err error) {
 	call, store := request.Encode(r.newCall(callChecked, r.applied.get())), request.StoreChecked
 	answer, err := r.callLeader(r.ctx, call)
-	if isUnknownCall(err) { // the leader is of commit 7c4ed1d or older
+	if errors.Is(err, remote.ErrUnknownCall) { // the leader is of commit 7c4ed1d or older
 		call[0], store = callBlocks, request.Store
 		answer, err = r.callLeader(r.ctx, call)
 	}

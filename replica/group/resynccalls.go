@@ -7,10 +7,9 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"strings"
 	"time"
 
-	"trinas/replica/transport"
+	"trinas/replica/internal/remote"
 	"trinas/replica/volume"
 )
 
@@ -43,15 +42,6 @@ func (g *Group) callLeader(ctx context.Context, req []byte) ([]byte, error) {
 		return nil, fmt.Errorf("%w: node %d: %w", errSource, leader, err)
 	}
 	return b, nil
-}
-
-// isUnknownCall reports whether a call failed because the leader runs a release that lacks it. Every
-// release uses these words.
-func isUnknownCall(err error) bool { return hasRemoteText(err, "unknown call") }
-
-func hasRemoteText(err error, text string) bool {
-	remote, ok := errors.AsType[*transport.RemoteError](err)
-	return ok && strings.Contains(remote.Error(), text)
 }
 
 // fetchTable fetches and decodes the leader's table, at index least or later.
@@ -93,7 +83,7 @@ func (d *tableDownload) fetchNextChunk() error {
 	for deadline := g.opt.Clock() + tableKeep; ; {
 		err := d.fetchChunk()
 		leader := g.view.Load().Leader
-		if err == nil || hasRemoteText(err, "begin again") || leader != 0 && leader != d.leader || g.opt.Clock() > deadline {
+		if err == nil || errors.Is(err, remote.ErrTableGone) || leader != 0 && leader != d.leader || g.opt.Clock() > deadline {
 			return err
 		}
 		if g.resync.interrupted(err); !g.sleep(retryMost) {

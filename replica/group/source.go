@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
+	"trinas/replica/internal/remote"
 	"trinas/replica/volume"
 )
 
@@ -61,17 +62,13 @@ func (g *Group) answerTable(from, least, index, off uint64, reply []byte) ([]byt
 		}
 	}
 	if table == nil || index != 0 && index != table.Index() || off > uint64(table.EncodedBytes()) {
-		return nil, errors.New(tableGone)
+		return nil, fmt.Errorf("that table is no longer available: %w", remote.ErrTableGone)
 	}
 	g.source.keep(from, table, v)
 	reply = binary.LittleEndian.AppendUint64(reply, table.Index())
 	reply = binary.LittleEndian.AppendUint64(reply, uint64(table.EncodedBytes()))
 	return table.AppendRange(reply, int64(off), tableChunkBytes), nil
 }
-
-// tableGone ends the reply to a request for a table that the source no longer has. Every release
-// uses its last two words.
-const tableGone = "that table is no longer available: begin again"
 
 // The first byte of the answer to callEntries.
 const (

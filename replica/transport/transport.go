@@ -24,6 +24,8 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
+
+	"trinas/replica/internal/remote"
 )
 
 // NodeID names a node of the cluster; the same number is its Raft id in every group. 0 is no node.
@@ -140,6 +142,9 @@ type RemoteError struct {
 	Node NodeID // 0: the answer to a join
 	Text string
 }
+
+// Is lets errors.Is recognize the errors that keep their identity between nodes.
+func (e *RemoteError) Is(target error) bool { return remote.Matches(e.Text, target) }
 
 func (e *RemoteError) Error() string {
 	if e.Node == 0 {

@@ -6,7 +6,6 @@ package call
 
 import (
 	"errors"
-	"strings"
 
 	"trinas/replica/internal/verify"
 	"trinas/replica/transport"
@@ -34,13 +33,4 @@ const (
 // IsRemote reports whether err is the other node's reply to a call, and not a network failure.
 func IsRemote(err error) bool {
 	return errors.As(err, new(*transport.RemoteError))
-}
-
-// UnknownText begins the reply to a call that a node does not know. Every release uses these words,
-// and a newer node recognizes an older one by them: never change them.
-const UnknownText = "unknown call"
-
-// IsUnknown reports whether a call failed because the other node runs an older version.
-func IsUnknown(err error) bool {
-	return IsRemote(err) && strings.Contains(err.Error(), UnknownText)
 }

@@ -13,6 +13,7 @@ import (
 	"trinas/replica/internal/call"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/env"
+	"trinas/replica/internal/remote"
 	"trinas/replica/text"
 	"trinas/replica/volume"
 )
@@ -41,7 +42,7 @@ func askReplica[Q, A any](ctx context.Context, im *Service, v *cluster.Volume, k
 		var tooOld error
 		for _, id := range v.Replicas {
 			raw, err := im.Net.Call(ctx, id, binary.LittleEndian.AppendUint64([]byte{kind}, uint64(v.ID)), body)
-			if call.IsUnknown(err) {
+			if errors.Is(err, remote.ErrUnknownCall) {
 				tooOld = fmt.Errorf("node %s is of an older version, which cannot answer this: upgrade it first", im.Cluster.NodeName(id))
 			}
 			if err != nil {

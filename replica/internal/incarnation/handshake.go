@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"trinas/replica/internal/call"
+	"trinas/replica/internal/remote"
 	"trinas/replica/transport"
 )
 
@@ -142,7 +143,7 @@ func (i *handshake) stop() {
 func (t *Tracker) introduce(ctx context.Context, node uint64) bool {
 	for {
 		err := t.exchangeIncarnations(ctx, node)
-		if err == nil || call.IsUnknown(err) {
+		if err == nil || errors.Is(err, remote.ErrUnknownCall) {
 			return true
 		}
 		t.Log.Debug("another node has not recorded this one's incarnation yet; retrying", "peer", t.Cluster.NodeName(node), "err", err)

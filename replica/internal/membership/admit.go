@@ -15,6 +15,7 @@ import (
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/peers"
 	"trinas/replica/internal/quorum"
+	"trinas/replica/internal/remote"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
 )
@@ -113,8 +114,8 @@ func (rg *Registry) checkJoin(r joinRequest) error {
 		if r.Format > joinFormat {
 			older = "node " + rg.Name
 		}
-		return fmt.Errorf("this node runs trinas %s, node %s runs %s, and they cannot join with each other: upgrade %s",
-			orUnknown(r.Version), rg.Name, orUnknown(rg.Version), older)
+		return fmt.Errorf("this node runs trinas %s, node %s runs %s, and %w: upgrade %s",
+			orUnknown(r.Version), rg.Name, orUnknown(rg.Version), remote.ErrJoinFormat, older)
 	}
 	if d := time.Until(time.Unix(0, r.Time)); d.Abs() > maxClockSkew {
 		way := "ahead of"

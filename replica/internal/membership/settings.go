@@ -5,18 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
 
-	"trinas/replica/transport"
+	"trinas/replica/internal/remote"
 )
 
 // settingsFormat marks a joinRequest that only asks for JoinSettings. It changes nothing, and does
 // not use up the token.
 const settingsFormat = 3
-
-// unknownFormatText is part of the error with which every release refuses a joinRequest of an
-// unknown format.
-const unknownFormatText = "they cannot join with each other"
 
 // JoinSettings are the choices of a member that a joining node inherits. This package only carries
 // them. Empty fields mean that no choice was made.
@@ -38,7 +33,7 @@ func AskSettings(ctx context.Context, opt Setup, nodeName, addr, token string) (
 	}
 	raw, err := opt.RequestJoin(ctx, addr, fingerprint, request)
 	// Any other failure must stop the join, or the node would silently miss the settings.
-	if remote := (*transport.RemoteError)(nil); errors.As(err, &remote) && strings.Contains(remote.Text, unknownFormatText) {
+	if errors.Is(err, remote.ErrJoinFormat) {
 		return JoinSettings{}, nil
 	}
 	var s JoinSettings

@@ -8,6 +8,7 @@ import (
 	"fmt"
 
 	"trinas/replica/group"
+	"trinas/replica/internal/remote"
 	"trinas/replica/volume"
 )
 
@@ -72,7 +73,7 @@ func (vf *Verifier) Answer(ctx context.Context, req, reply []byte) ([]byte, erro
 	case what == callRepair && len(body) == 24:
 		return vf.answerRepair(ctx, g, body, reply)
 	default:
-		return nil, fmt.Errorf("unknown part %d of a verification: the sender runs a newer version; upgrade this node", what)
+		return nil, fmt.Errorf("%w %d of a verification: the sender runs a newer version; upgrade this node", remote.ErrUnknownPart, what)
 	}
 }
 

@@ -6,10 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"trinas/replica/internal/readback"
+	"trinas/replica/internal/remote"
 	"trinas/replica/text"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
@@ -115,7 +115,7 @@ func (p *pass) askForFiles(ctx context.Context, node uint64, req FileRequest, re
 		return nil, err
 	}
 	raw, err := p.vf.Net.Call(ctx, node, newCall(p.g.ID, callFiles), body)
-	if remote := (*transport.RemoteError)(nil); errors.As(err, &remote) && strings.Contains(remote.Text, "unknown part") {
+	if errors.Is(err, remote.ErrUnknownPart) {
 		return nil, nil
 	}
 	if err != nil {

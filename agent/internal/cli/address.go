@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/config"
+	"trinas/agent/internal/term"
 	"trinas/replica"
 )
 
@@ -38,7 +39,7 @@ To change a node's own address, set peer.advertise in its trinas.toml.`,
 			if err := client.SetAddress(cmd.Context(), args[0], address); err != nil {
 				return err
 			}
-			return c.print(say(map[string]string{"node": args[0], "address": address}, "Node %s is connected.\n", args[0]))
+			return c.print(term.Say(map[string]string{"node": args[0], "address": address}, "Node %s is connected.\n", args[0]))
 		},
 	}
 }

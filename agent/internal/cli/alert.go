@@ -13,6 +13,7 @@ import (
 	"trinas/agent/check"
 	"trinas/agent/config"
 	"trinas/agent/internal/alert"
+	"trinas/agent/internal/term"
 	"trinas/agent/notify"
 )
 
@@ -53,7 +54,7 @@ succeeded. Check that it arrives. The exit status is 1 if a node could not send.
 			if err != nil {
 				return err
 			}
-			if err := c.print(show(reports, alertTestText)); err != nil {
+			if err := c.print(term.Show(reports, alertTestText)); err != nil {
 				return err
 			}
 			for _, r := range reports {

@@ -12,6 +12,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/bench"
+	"trinas/agent/internal/term"
 	"trinas/replica"
 	"trinas/replica/text"
 )
@@ -66,7 +67,7 @@ command is killed.`,
 			if err != nil {
 				return err
 			}
-			return c.print(show(report, benchText))
+			return c.print(term.Show(report, benchText))
 		},
 	}
 	cmd.Flags().StringVar(&size, "size", "1G", "`size` of the scratch image")
@@ -104,9 +105,9 @@ func (c *cli) bench(ctx context.Context, volume string, o bench.Options) (benchR
 		if o.FillAll {
 			filling = ", plus the time to fill it"
 		}
-		_ = c.errOut.say("Measuring volume %s on a scratch image of %s for about %v%s. Guests will be slower meanwhile.\n",
+		_ = c.errOut.Printf("Measuring volume %s on a scratch image of %s for about %v%s. Guests will be slower meanwhile.\n",
 			volume, text.Bytes(o.SizeBytes), o.Duration, filling)
-		line := newProgress(c.errOut, c.json || !c.errOut.terminal)
+		line := newProgress(c.errOut, c.json || !c.errOut.IsTerminal)
 		defer line.end()
 		o.Socket, o.Export = disk.Socket, disk.Export
 		o.Starting = func(p bench.Pattern) { line.say(fmt.Sprintf("%s, depth %d", p.Name(), p.Depth)) }

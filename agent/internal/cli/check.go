@@ -17,6 +17,7 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/datadir"
 	"trinas/agent/internal/setup"
+	"trinas/agent/internal/term"
 	"trinas/replica"
 	"trinas/replica/disk"
 )
@@ -66,7 +67,7 @@ The exit status is 0 if all is well, 1 for warnings and 2 for errors.`,
 				Status check.Level     `json:"status"`
 				Checks []check.Finding `json:"checks"`
 			}{worst, found}
-			if err := c.print(shown{report, show(found, findingsText).words}); err != nil {
+			if err := c.print(term.Result{report, term.Show(found, findingsText).Text}); err != nil {
 				return err
 			}
 			if worst == check.OK {

@@ -12,6 +12,7 @@ import (
 	"trinas/agent/check"
 	"trinas/agent/control"
 	"trinas/agent/internal/netcheck"
+	"trinas/agent/internal/term"
 	"trinas/replica"
 	"trinas/replica/transport"
 )
@@ -36,7 +37,7 @@ func (c *cli) checkNetwork(ctx context.Context) error {
 		return fmt.Errorf("cluster %s has only one node, so there is no link to measure: add one with trinas token and trinas join", st.Cluster.Name)
 	}
 	if !c.json {
-		_ = c.errOut.say("Measuring %d directions in turn. This loads each storage link for about 2 seconds.\n", len(nodes)*(len(nodes)-1))
+		_ = c.errOut.Printf("Measuring %d directions in turn. This loads each storage link for about 2 seconds.\n", len(nodes)*(len(nodes)-1))
 	}
 	report := networkReport{Links: []netcheck.Judged{}, Checks: []check.Finding{}}
 	for _, from := range nodes {
@@ -50,7 +51,7 @@ func (c *cli) checkNetwork(ctx context.Context) error {
 	for _, l := range report.Links {
 		report.Status = max(report.Status, l.Level)
 	}
-	if err := c.print(show(report, networkText)); err != nil || report.Status == check.OK {
+	if err := c.print(term.Show(report, networkText)); err != nil || report.Status == check.OK {
 		return err
 	}
 	return exitStatus(report.Status)
@@ -58,13 +59,13 @@ func (c *cli) checkNetwork(ctx context.Context) error {
 
 // measureFrom adds the links of one node to the report. It stops if that node cannot be asked.
 func (c *cli) measureFrom(ctx context.Context, client *control.Client, st control.Status, from replica.NodeStatus, nodes []replica.NodeStatus, report *networkReport) error {
-	defer c.errOut.steer(clearLine)
+	defer c.errOut.Control(term.ClearLine)
 	for _, to := range nodes {
 		if to.ID == from.ID {
 			continue
 		}
-		if c.errOut.steer(clearLine); c.errOut.terminal {
-			_ = c.errOut.say("%s to %s", from.Name, to.Name)
+		if c.errOut.Control(term.ClearLine); c.errOut.IsTerminal {
+			_ = c.errOut.Printf("%s to %s", from.Name, to.Name)
 		}
 		var links []netcheck.Link
 		measure := func() error {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"trinas/agent/internal/term"
 	"trinas/replica"
 	"trinas/replica/volume"
 )
@@ -39,7 +40,7 @@ none, because it creates its directories as root.`,
 			if err != nil {
 				return err
 			}
-			return c.print(say(rule, "Volume %s may be mounted by %s.\n", args[0], rule))
+			return c.print(term.Say(rule, "Volume %s may be mounted by %s.\n", args[0], rule))
 		},
 	}
 	cmd.Flags().BoolVar(&readOnly, "read-only", false, "allow reading only")
@@ -66,7 +67,7 @@ rule for a larger network matches them. Their cached writes are lost, so unmount
 			if err := client.Deny(cmd.Context(), args[0], args[1]); err != nil {
 				return err
 			}
-			return c.print(say(map[string]string{"volume": args[0], "denied": args[1]}, "Volume %s has no rule for %s any more.\n", args[0], args[1]))
+			return c.print(term.Say(map[string]string{"volume": args[0], "denied": args[1]}, "Volume %s has no rule for %s any more.\n", args[0], args[1]))
 		},
 	}
 }
@@ -85,7 +86,7 @@ func (c *cli) volumeShow() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.print(show(v, volumeText))
+			return c.print(term.Show(v, volumeText))
 		},
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 )
 
 func (c *cli) initCommand() *cobra.Command {
@@ -41,7 +42,7 @@ trinas.toml(5).`,
 			if err != nil {
 				return err
 			}
-			return c.printSetup(say(inv, "Cluster %s is created. On another node, within an hour:\n\n    %s\n\n"+
+			return c.printSetup(term.Say(inv, "Cluster %s is created. On another node, within an hour:\n\n    %s\n\n"+
 				"For one more node after that: trinas token\n"+
 				"You can create volumes now. No node may fail until there are three, or two and a witness (add --witness there).\n", cluster, inv.Command), inv.Setup)
 		},
@@ -109,7 +110,7 @@ other. It stores and serves no guest data. See trinas-witness(7).`,
 				Joined string        `json:"joined"`
 				Setup  control.Setup `json:"setup,omitzero"`
 			}{args[0], chosen}
-			return c.printSetup(say(result, "This node has joined the cluster of %s%s.\ntrinas status shows the redundancy, and the progress of copying the volumes.\n", args[0], as), chosen)
+			return c.printSetup(term.Say(result, "This node has joined the cluster of %s%s.\ntrinas status shows the redundancy, and the progress of copying the volumes.\n", args[0], as), chosen)
 		},
 	}
 	choices.register(cmd)
@@ -136,7 +137,7 @@ that node.`,
 			if err != nil {
 				return err
 			}
-			return c.print(say(inv, "%s\n", inv.Command))
+			return c.print(term.Say(inv, "%s\n", inv.Command))
 		},
 	}
 }

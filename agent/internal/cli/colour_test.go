@@ -15,6 +15,7 @@ import (
 
 	"trinas/agent/check"
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/replica"
 )
 
@@ -55,14 +56,14 @@ func TestColour_Commands(t *testing.T) {
 		}
 		_ = json.NewEncoder(w).Encode(answer) // the command reports a broken reply
 	})
-	states := []string{green + "UpToDate", yellow + "Outdated", red + "Failed"}
+	states := []string{term.Green + "UpToDate", term.Yellow + "Outdated", term.Red + "Failed"}
 	colours := regexp.MustCompile("\x1b\\[(32|33|1;31|)m")
 	for _, tt := range []struct {
 		line, noColor, term string
 		want                []string
 	}{
-		{"status", "", "xterm", append(states, "health "+yellow+"WARNING")}, {"volume ls", "", "xterm", states},
-		{"health", "", "xterm", []string{yellow + "WARNING"}},
+		{"status", "", "xterm", append(states, "health "+term.Yellow+"WARNING")}, {"volume ls", "", "xterm", states},
+		{"health", "", "xterm", []string{term.Yellow + "WARNING"}},
 		{"status --json", "", "xterm", nil}, {"status", "1", "xterm", nil}, {"status", "", "dumb", nil},
 	} {
 		t.Setenv("NO_COLOR", tt.noColor)
@@ -78,7 +79,7 @@ func TestColour_Commands(t *testing.T) {
 			t.Errorf("%+v:\n%q\nin a pipe:\n%q", tt, got, piped)
 		}
 		for _, want := range tt.want {
-			if !strings.Contains(got, want+noColour) {
+			if !strings.Contains(got, want+term.NoColour) {
 				t.Errorf("%s lacks %q: %q", tt.line, want, got)
 			}
 		}
@@ -93,14 +94,14 @@ func TestColour_Levels(t *testing.T) {
 		"trinas check":  findingsText([]check.Finding{{Check: "disk", Level: check.Error, Text: "error  ok  x"}}),
 		"trinas events": eventsText([]control.Event{event}),
 	} {
-		if got := colourize(lines, highlightsOf(path)); got != strings.Replace(lines, "error", red+"error"+noColour, 1) {
+		if got := term.Colourize(lines, highlightsOf(path)); got != strings.Replace(lines, "error", term.Red+"error"+term.NoColour, 1) {
 			t.Errorf("%s: %q", path, got)
 		}
 	}
 	t.Setenv("NO_COLOR", "")
 	t.Setenv("TERM", "xterm")
-	got := onTerminal(t, func(w io.Writer) { printError(newErrorScreen(w), errors.New("a\x1b[31m")) })
-	if got != red+"trinas:"+noColour+` a\x1b[31m`+"\n" {
+	got := onTerminal(t, func(w io.Writer) { printError(term.NewErrorScreen(w), errors.New("a\x1b[31m")) })
+	if got != term.Red+"trinas:"+term.NoColour+` a\x1b[31m`+"\n" {
 		t.Errorf("an error: %q", got)
 	}
 }

@@ -1,20 +1,25 @@
 package cli
 
 import (
+	"errors"
+	"fmt"
 	"io"
 	"runtime"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"trinas/agent/config"
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
+	"trinas/replica/text"
 )
 
 // cli is what all commands share.
 type cli struct {
 	version     string
-	out, errOut *screen
+	out, errOut *term.Screen
 	socket      string
 	json        bool
 }
@@ -22,7 +27,7 @@ type cli struct {
 // New builds the command tree. Commands print results to out, and warnings and progress to errOut.
 // They report version as the version of this program.
 func New(version string, out, errOut io.Writer) *cobra.Command {
-	c := &cli{version: version, out: newScreen(out), errOut: newErrorScreen(errOut)}
+	c := &cli{version: version, out: term.NewScreen(out), errOut: term.NewErrorScreen(errOut)}
 	var showVersion bool
 	root := &cobra.Command{
 		Use:   "trinas",
@@ -100,11 +105,11 @@ func help(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 func (c *cli) client() *control.Client { return control.NewClient(c.socket) }
 
 // print writes a value when --json was given, else words about it: show, say.
-func (c *cli) print(what shown) error {
+func (c *cli) print(what term.Result) error {
 	if c.json {
-		return c.out.json(what.value, true)
+		return c.out.JSON(what.Value, true)
 	}
-	_, err := io.WriteString(c.out, what.words())
+	_, err := io.WriteString(c.out, what.Text())
 	return err
 }
 
@@ -120,8 +125,23 @@ func (c *cli) versionCommand() *cobra.Command {
 
 func (c *cli) printVersion() error {
 	v := c.version
-	return c.print(say(map[string]string{"version": v, "go": runtime.Version()}, "trinas %s (%s)\n", v, runtime.Version()))
+	return c.print(term.Say(map[string]string{"version": v, "go": runtime.Version()}, "trinas %s (%s)\n", v, runtime.Version()))
 }
 
 // timeText is how commands print a moment.
 func timeText(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05") }
+
+// confirm returns nil if --yes was given, or if the user agrees to what would happen.
+func (c *cli) confirm(cmd *cobra.Command, yes bool, consequence string) error {
+	if yes {
+		return nil
+	}
+	typed, asked := term.Ask(cmd.InOrStdin(), c.errOut, text.Line(consequence)+". Continue? [y/N] ")
+	switch {
+	case !asked:
+		return fmt.Errorf("%s: add --yes to proceed", consequence)
+	case !strings.EqualFold(typed, "y") && !strings.EqualFold(typed, "yes"):
+		return errors.New("nothing was changed: answer y, or add --yes")
+	}
+	return nil
+}

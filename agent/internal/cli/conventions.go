@@ -25,7 +25,7 @@ func (c *cli) applyConventions(cmd *cobra.Command) {
 	if run := cmd.RunE; run != nil {
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
 			if !c.json {
-				c.out.highlights = highlightsOf(cmd.CommandPath())
+				c.out.Highlights = highlightsOf(cmd.CommandPath())
 			}
 			return c.suggestName(cmd, run(cmd, args))
 		}

@@ -10,6 +10,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/agenttest"
+	"trinas/agent/internal/term"
 	"trinas/test/need"
 )
 
@@ -96,7 +97,7 @@ func TestCommand_Conventions(t *testing.T) {
 // Goal: a line of progress that is held back in a pipe is printed once its time has come.
 func TestProgress_HeldBack(t *testing.T) {
 	var out strings.Builder
-	p := newProgress(newScreen(&out), false)
+	p := newProgress(term.NewScreen(&out), false)
 	p.say("one")
 	p.say("two")
 	p.said = p.said.Add(-moveLookPipe)

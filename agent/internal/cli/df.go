@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/replica/text"
 )
 
@@ -46,7 +47,7 @@ has in common with its ORIGIN or its clones, and counts once in the volume. "tri
 			if guest != "" && !keepGuest(&space, guest) {
 				return fmt.Errorf("guest %q has no images there: trinas df lists all guests", guest)
 			}
-			return c.print(show(space, func(s control.Space) string { return spaceText(s, !summary, guest == "") }))
+			return c.print(term.Show(space, func(s control.Space) string { return spaceText(s, !summary, guest == "") }))
 		},
 	}
 	cmd.Flags().BoolVarP(&summary, "summary", "s", false, "show only one line for each volume")

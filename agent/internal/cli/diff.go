@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/replica/text"
 	"trinas/replica/volume"
 )
@@ -43,7 +44,7 @@ data, and clear those of the type zero.`,
 			if err != nil {
 				return err
 			}
-			return c.print(shown{diff, diff.text}) // it has only numbers
+			return c.print(term.Result{diff, diff.text}) // it has only numbers
 		},
 	}
 	cmd.Flags().BoolVarP(&summary, "summary", "s", false, "show only the totals")

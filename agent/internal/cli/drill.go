@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/drill"
+	"trinas/agent/internal/term"
 	"trinas/replica"
 )
 
@@ -106,7 +107,7 @@ func (f *drillFlags) run(ctx context.Context, plan drill.Plan) error {
 	if f.markdown {
 		words = (*drill.Report).Markdown
 	}
-	if err := errors.Join(err, f.print(show(report, words)), report.Verdict()); err != nil {
+	if err := errors.Join(err, f.print(term.Show(report, words)), report.Verdict()); err != nil {
 		return errors.New(strings.ReplaceAll(err.Error(), "\n", "; ")) // one line, as all errors
 	}
 	return nil
@@ -143,8 +144,8 @@ func (f *drillFlags) consent(ctx context.Context, plan drill.Plan, status func(c
 	if err := drill.Ready(st, plan.Volume); err != nil {
 		return err
 	}
-	fmt.Fprint(f.errOut, drill.Describe(clean(plan), clean(st)))
-	switch typed, asked := answer(os.Stdin, f.errOut, "Go on? [y/N] "); {
+	fmt.Fprint(f.errOut, drill.Describe(term.Clean(plan), term.Clean(st)))
+	switch typed, asked := term.Ask(os.Stdin, f.errOut, "Go on? [y/N] "); {
 	case !asked:
 		return errors.New("nothing was done: to proceed, add --yes")
 	case !strings.EqualFold(typed, "y") && !strings.EqualFold(typed, "yes"):

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/replica/text"
 )
 
@@ -54,7 +55,7 @@ clock. Nodes that do not answer are named. "man 7 trinas-events" explains each e
 			if err != nil {
 				return err
 			}
-			if err := c.print(show(all, func(all control.Events) string { return eventsText(all.Events) })); err != nil {
+			if err := c.print(term.Show(all, func(all control.Events) string { return eventsText(all.Events) })); err != nil {
 				return err
 			}
 			c.sayMissing(all.Missing, nil)
@@ -93,7 +94,7 @@ func (c *cli) followEvents(ctx context.Context, client *control.Client, from tim
 		case err != nil && len(shown) == 0 && errors.Is(err, control.ErrNoAgent):
 			return err
 		case err != nil && !silent:
-			_ = c.errOut.say("trinas: %s\n", err)
+			_ = c.errOut.Printf("trinas: %s\n", err)
 		case err == nil:
 			if err := c.showNew(all.Events, shown); err != nil {
 				return err
@@ -125,11 +126,11 @@ func (c *cli) showNew(all []control.Event, shown map[string]time.Time) error {
 		}
 	}
 	if !c.json {
-		_, err := io.WriteString(c.out, eventsText(clean(fresh)))
+		_, err := io.WriteString(c.out, eventsText(term.Clean(fresh)))
 		return err
 	}
 	for _, e := range fresh {
-		if err := c.out.json(e, false); err != nil {
+		if err := c.out.JSON(e, false); err != nil {
 			return err
 		}
 	}
@@ -142,7 +143,7 @@ func (c *cli) sayMissing(nodes []control.MissingNode, said map[string]bool) map[
 	for _, m := range nodes {
 		missing[m.Node] = true
 		if !said[m.Node] && !c.json {
-			_ = c.errOut.say("no answer from %s, whose own events are missing: %s\n", m.Node, m.Error)
+			_ = c.errOut.Printf("no answer from %s, whose own events are missing: %s\n", m.Node, m.Error)
 		}
 	}
 	return missing

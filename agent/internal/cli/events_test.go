@@ -7,13 +7,14 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/agent/journal"
 )
 
 // Goal: --follow shows each event once, also when another node tells it later, or its entry comes late.
 func TestEvents_Follow(t *testing.T) {
 	var out bytes.Buffer
-	c := &cli{out: newScreen(&out)}
+	c := &cli{out: term.NewScreen(&out)}
 	event := func(text string, ids ...string) control.Event {
 		return control.Event{Entry: journal.Entry{Time: time.Unix(1000, 0), Text: text}, IDs: ids}
 	}

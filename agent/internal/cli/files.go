@@ -10,6 +10,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/image"
+	"trinas/agent/internal/term"
 	"trinas/replica/text"
 )
 
@@ -41,7 +42,7 @@ clones. "trinas image list" shows the size that a guest sees, and where each ima
 			if err != nil {
 				return err
 			}
-			return c.print(show(entries, fileTable))
+			return c.print(term.Show(entries, fileTable))
 		},
 	}
 	cmd.Flags().BoolVarP(&req.Recursive, "recursive", "R", false, "also list all subdirectories")
@@ -99,7 +100,7 @@ a Proxmox guest use "qm disk resize" or "pct resize", which also work while the 
 			if err != nil {
 				return err
 			}
-			return c.print(say(done, "Image %s has a size of %s (before: %s).\n", done.Path, text.Bytes(done.SizeBytes), text.Bytes(done.OldSizeBytes)))
+			return c.print(term.Say(done, "Image %s has a size of %s (before: %s).\n", done.Path, text.Bytes(done.SizeBytes), text.Bytes(done.OldSizeBytes)))
 		},
 	}
 	cmd.Flags().BoolVar(&req.Shrink, "shrink", false, "allow a smaller size, which discards data")
@@ -127,7 +128,7 @@ qcow2 image, for a disk or ISO that is attached to a Proxmox guest, and for a pr
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !yes {
 				question := fmt.Sprintf("Remove %s from volume %s? [y/N] ", text.Line(args[1]), text.Line(args[0]))
-				typed, asked := answer(cmd.InOrStdin(), c.errOut, question)
+				typed, asked := term.Ask(cmd.InOrStdin(), c.errOut, question)
 				if asked && !strings.EqualFold(typed, "y") && !strings.EqualFold(typed, "yes") {
 					return errors.New("nothing was removed: answer y, or add --yes")
 				}
@@ -139,7 +140,7 @@ qcow2 image, for a disk or ISO that is attached to a Proxmox guest, and for a pr
 			if err != nil {
 				return err
 			}
-			return c.print(show(done, removedText))
+			return c.print(term.Show(done, removedText))
 		},
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")

@@ -13,6 +13,7 @@ import (
 	"trinas/agent/check"
 	"trinas/agent/config"
 	"trinas/agent/ha"
+	"trinas/agent/internal/term"
 	"trinas/agent/pve"
 	"trinas/replica"
 )
@@ -84,7 +85,7 @@ limited to some nodes, or the state of their agents. The first line says if HA i
 				return err
 			}
 			guests := ha.Status(cluster, st)
-			return c.print(show(guests, haTable))
+			return c.print(term.Show(guests, haTable))
 		},
 	}
 }
@@ -167,7 +168,7 @@ nothing. The exit status is 0 if all is well, and 1 if a setting should be chang
 				}
 				found = append(found, f)
 			}
-			if err := c.print(shown{advice, show(found, findingsText).words}); err != nil {
+			if err := c.print(term.Result{advice, term.Show(found, findingsText).Text}); err != nil {
 				return err
 			}
 			if worst := check.Worst(found); worst != check.OK {

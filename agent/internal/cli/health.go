@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/replica"
 )
 
@@ -39,7 +40,7 @@ in the field "check".`,
 			client := c.client()
 			defer client.Close()
 			h := healthOf(client.Status(cmd.Context()))
-			if err := c.print(show(h, healthReport)); err != nil || h.Verdict == replica.OK {
+			if err := c.print(term.Show(h, healthReport)); err != nil || h.Verdict == replica.OK {
 				return err
 			}
 			return exitStatus(h.Verdict.Code())

@@ -10,6 +10,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/image"
+	"trinas/agent/internal/term"
 	"trinas/replica/text"
 )
 
@@ -67,7 +68,7 @@ its snapshots. "trinas df" shows how the images add up to the volume's used spac
 			if err != nil {
 				return err
 			}
-			return c.print(show(images, imageTable))
+			return c.print(term.Show(images, imageTable))
 		},
 	}
 	cmd.Flags().StringVar(&vmid, "guest", "", "only the images of the guest with this `number`")
@@ -109,7 +110,7 @@ become unreachable, the command may wait up to 10 seconds for it.`,
 			if err := client.Activate(cmd.Context(), args[0], args[1], wait); err != nil {
 				return err
 			}
-			return c.print(say(map[string]text.Name{"active": text.Name(args[1])}, "Image %s is active on this node.\n", args[1]))
+			return c.print(term.Say(map[string]text.Name{"active": text.Name(args[1])}, "Image %s is active on this node.\n", args[1]))
 		},
 	}
 	cmd.Flags().DurationVar(&wait, "wait", 40*time.Second, "how long to wait for the volume's primary")
@@ -133,10 +134,10 @@ closes it.`,
 				return err
 			}
 			if users := done.DeferredFor; len(users) > 0 {
-				return c.print(say(map[string]any{"deferred": text.Name(args[1]), "deferred_for": users},
+				return c.print(term.Say(map[string]any{"deferred": text.Name(args[1]), "deferred_for": users},
 					"Image %s stays active until it is closed by %s.\n", args[1], image.UsersText(users)))
 			}
-			return c.print(say(map[string]text.Name{"inactive": text.Name(args[1])}, "Image %s is no longer active on this node.\n", args[1]))
+			return c.print(term.Say(map[string]text.Name{"inactive": text.Name(args[1])}, "Image %s is no longer active on this node.\n", args[1]))
 		},
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/replica"
 )
 
@@ -42,7 +43,7 @@ than that can still return.`,
 			if err != nil {
 				return err
 			}
-			return c.print(show(keys, keysTable))
+			return c.print(term.Show(keys, keysTable))
 		},
 	}
 }
@@ -87,7 +88,7 @@ invalid. All nodes must run a version that has this command.`,
 			if err != nil {
 				return err
 			}
-			return c.print(show(keys, func(keys replica.Keys) string { return "The cluster has new keys.\n" + awayText(keys) }))
+			return c.print(term.Show(keys, func(keys replica.Keys) string { return "The cluster has new keys.\n" + awayText(keys) }))
 		},
 	}
 }
@@ -144,10 +145,10 @@ func (c *cli) renewAfterRemoval(ctx context.Context, node string) {
 	client := c.client()
 	defer client.Close()
 	if _, err := c.renewKeys(ctx, client); err != nil {
-		_ = c.errOut.say("%s has a copy of the cluster's keys, which are still valid: %v. If it leaves your hands: trinas keys renew\n", node, err)
+		_ = c.errOut.Printf("%s has a copy of the cluster's keys, which are still valid: %v. If it leaves your hands: trinas keys renew\n", node, err)
 		return
 	}
 	if !c.json {
-		_ = c.out.say("The cluster has new keys: the copy on %s is no longer valid.\n", node)
+		_ = c.out.Printf("The cluster has new keys: the copy on %s is no longer valid.\n", node)
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"trinas/agent/internal/term"
 )
 
 // sparkOver is how much of the past a sparkline shows.
@@ -36,19 +38,19 @@ as the guest sees it, and the I/O on each image. Images with waiting requests co
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client := c.client()
 			defer client.Close()
-			look := func(ctx context.Context) (shown, error) {
+			look := func(ctx context.Context) (term.Result, error) {
 				span := history
 				if watch && !guests && !c.json {
 					span = max(span, sparkOver)
 				}
 				l, err := client.Load(ctx, span)
 				if err != nil {
-					return shown{}, err
+					return term.Result{}, err
 				}
 				if guests {
-					return show(l, guestText), nil
+					return term.Show(l, guestText), nil
 				}
-				return show(l, loadText), nil
+				return term.Show(l, loadText), nil
 			}
 			if watch {
 				return c.watch(cmd.Context(), time.NewTicker(time.Second), look)

@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"trinas/agent/internal/term"
 	"trinas/agent/notify"
 	"trinas/replica/text"
 )
@@ -32,7 +33,7 @@ func Main(version string) {
 	}
 	status := exitStatus(1)
 	if !errors.As(err, &status) {
-		printError(newErrorScreen(os.Stderr), err)
+		printError(term.NewErrorScreen(os.Stderr), err)
 	}
 	if notify.Awaited() {
 		pauseAfterFailure(ctx, began)
@@ -42,12 +43,12 @@ func Main(version string) {
 
 // printError prints the error that ends a command in one line, and the usage line after a mistake
 // in the arguments. Errors of the printing itself have nobody to go to.
-func printError(s *screen, err error) {
+func printError(s *term.Screen, err error) {
 	plain := strings.NewReplacer(context.DeadlineExceeded.Error(), "timed out", context.Canceled.Error(), "interrupted",
 		" (Client.Timeout exceeded while awaiting headers)", "")
-	_ = s.say("trinas: %s\n", plain.Replace(text.Message(err.Error())))
+	_ = s.Printf("trinas: %s\n", plain.Replace(text.Message(err.Error())))
 	if mistake, ok := errors.AsType[usageError](err); ok {
-		_ = s.say("usage: %s\n", mistake.usage)
+		_ = s.Printf("usage: %s\n", mistake.usage)
 	}
 }
 

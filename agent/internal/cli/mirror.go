@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/replica/text"
 )
 
@@ -65,7 +66,7 @@ former site, which then pulls only what they have written since.`,
 			if strings.Contains(addresses, "[") {
 				addresses = "'" + addresses + "'"
 			}
-			return c.print(say(o, "Run this at the other site, before %s:\n\n  trinas mirror add %s --token %s\n", timeText(o.Expires), addresses, o.Token))
+			return c.print(term.Say(o, "Run this at the other site, before %s:\n\n  trinas mirror add %s --token %s\n", timeText(o.Expires), addresses, o.Token))
 		},
 	}
 	cmd.Flags().StringSliceVar(&req.Guests, "guest", nil, "offer only the guests with these `numbers`; with --back, these too")
@@ -123,7 +124,7 @@ disks at the same paths, restored from a backup: the first copies then fetch onl
 		if err != nil {
 			return err
 		}
-		return c.print(show(m, func(m control.Mirror) string { return mirrorHeading(m) + "trinas mirror status shows the progress.\n" }))
+		return c.print(term.Show(m, func(m control.Mirror) string { return mirrorHeading(m) + "trinas mirror status shows the progress.\n" }))
 	}
 	cmd.Flags().StringVar(&req.Token, "token", "", "the offer's `token`")
 	cmd.Flags().StringVar(&req.Name, "name", "", "the mirror's `name` (default: that of the source's cluster)")
@@ -161,7 +162,7 @@ expire. Pause it when the source has been attacked.`,
 		if err != nil {
 			return err
 		}
-		return c.print(show(m, mirrorHeading))
+		return c.print(term.Show(m, mirrorHeading))
 	}
 	cmd.Flags().StringSliceVar(&addresses, "address", nil, "the `addresses` of the source's nodes")
 	cmd.Flags().BoolVar(&pause, "pause", false, "make no new copies")
@@ -191,7 +192,7 @@ If a copy differs, the command fails, and the next copy is corrected. Older copi
 				return client.VerifyMirror(ctx, args[0], job)
 			})
 			if err == nil {
-				err = c.print(show(state, verifiedCopiesText))
+				err = c.print(term.Show(state, verifiedCopiesText))
 			}
 			for _, g := range state.Guests {
 				if err == nil && (g.Error != "" || g.DifferingBytes > 0) {
@@ -208,7 +209,7 @@ If a copy differs, the command fails, and the next copy is corrected. Older copi
 // awaitJob repeats a job's request until no guest is pending. A terminal shows the progress.
 func (c *cli) awaitJob(ctx context.Context, verb string, job control.MirrorJob,
 	ask func(context.Context, control.MirrorJob) (control.MirrorJobState, error)) (control.MirrorJobState, error) {
-	defer c.errOut.steer(clearLine)
+	defer c.errOut.Control(term.ClearLine)
 	for pause := 50 * time.Millisecond; ; pause = min(2*pause, time.Second) {
 		state, err := ask(ctx, job)
 		done := 0
@@ -220,9 +221,9 @@ func (c *cli) awaitJob(ctx context.Context, verb string, job control.MirrorJob,
 		if err != nil || done == len(state.Guests) {
 			return state, err
 		}
-		if job.Since = state.Since; c.errOut.terminal {
-			c.errOut.steer(clearLine)
-			_ = c.errOut.say("%d of %d guests %s", done, len(state.Guests), verb)
+		if job.Since = state.Since; c.errOut.IsTerminal {
+			c.errOut.Control(term.ClearLine)
+			_ = c.errOut.Printf("%d of %d guests %s", done, len(state.Guests), verb)
 		}
 		select {
 		case <-time.After(pause):
@@ -280,7 +281,7 @@ After removing a mirror, run "trinas mirror revoke" at its source.`,
 			if err != nil {
 				return err
 			}
-			return c.print(say(done, "Deleted %s.\n", what))
+			return c.print(term.Say(done, "Deleted %s.\n", what))
 		},
 	}
 	cmd.Flags().StringVar(&guest, "guest", "", "delete only the copies of the guest with this `number`")
@@ -308,7 +309,7 @@ has taken over can start here again, unless they are being mirrored back.`,
 			if err := client.RevokeOffer(cmd.Context(), args[0]); err != nil {
 				return err
 			}
-			return c.print(say(map[string]string{"offer": args[0]}, "The offer %s is revoked.\n", args[0]))
+			return c.print(term.Say(map[string]string{"offer": args[0]}, "The offer %s is revoked.\n", args[0]))
 		},
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/replica/text"
 )
 
@@ -30,7 +31,7 @@ lists a guest's copies.`,
 			if err != nil {
 				return err
 			}
-			return c.print(show(all, func(all control.Mirrors) string { return mirrorsText(all, time.Now()) }))
+			return c.print(term.Show(all, func(all control.Mirrors) string { return mirrorsText(all, time.Now()) }))
 		},
 	}
 }

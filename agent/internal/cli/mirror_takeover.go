@@ -14,6 +14,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/agent/pve"
 )
 
@@ -248,7 +249,7 @@ func (t *takeover) start(ctx context.Context) {
 
 // report fails if any guest has.
 func (t *takeover) report(verb string) error {
-	if err := t.print(show(t.result, func(r takeoverResult) string { return takeoverText(r, verb) })); err != nil {
+	if err := t.print(term.Show(t.result, func(r takeoverResult) string { return takeoverText(r, verb) })); err != nil {
 		return err
 	}
 	if failed := len(t.result.Guests) - len(t.ready()); failed > 0 {
@@ -312,7 +313,7 @@ source. To bring the guests back with their changes, see "trinas mirror offer --
 			if err != nil {
 				return err
 			}
-			return c.print(say(map[string][]string{"guests": undone}, "This site has forgotten the takeover of %s.\n", strings.Join(undone, ", ")))
+			return c.print(term.Say(map[string][]string{"guests": undone}, "This site has forgotten the takeover of %s.\n", strings.Join(undone, ", ")))
 		},
 	}
 	cmd.Flags().StringSliceVar(&guests, "guest", nil, "only for the guests with these `numbers`")

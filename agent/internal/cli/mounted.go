@@ -4,6 +4,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/config"
+	"trinas/agent/internal/term"
 	"trinas/agent/mounts"
 	"trinas/replica/text"
 )
@@ -24,7 +25,7 @@ func (c *cli) mountedCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.print(show(ownMounts(all, cfg.NFS.Listen), mountedText))
+			return c.print(term.Show(ownMounts(all, cfg.NFS.Listen), mountedText))
 		},
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/replica"
 )
 
@@ -34,7 +35,7 @@ with much free space. The new replica is synchronized first, and the volume stay
 			if len(args) == 3 {
 				to = args[2]
 			}
-			return c.move(cmd.Context(), wait, say(doneAnswer{true}, "The replica of %s has left %s.\n", args[0], args[1]),
+			return c.move(cmd.Context(), wait, term.Say(doneAnswer{true}, "The replica of %s has left %s.\n", args[0], args[1]),
 				func(ctx context.Context, client *control.Client) error {
 					return client.MoveVolume(ctx, args[0], args[1], to)
 				},
@@ -77,7 +78,7 @@ type doneAnswer struct {
 
 // move starts a move and, if wanted, waits until done says that it is over, showing meanwhile what
 // done tells, and at the end what end says. On a terminal that is one line. Over with something to tell is an error.
-func (c *cli) move(ctx context.Context, wait bool, end shown, start func(context.Context, *control.Client) error,
+func (c *cli) move(ctx context.Context, wait bool, end term.Result, start func(context.Context, *control.Client) error,
 	done func(replica.Status) (bool, string)) error {
 	client := c.client()
 	defer client.Close()
@@ -85,7 +86,7 @@ func (c *cli) move(ctx context.Context, wait bool, end shown, start func(context
 		return err
 	}
 	if !wait {
-		return c.print(say(map[string]bool{"started": true}, "It has started; see trinas status.\n"))
+		return c.print(term.Say(map[string]bool{"started": true}, "It has started; see trinas status.\n"))
 	}
 	line := newProgress(c.errOut, c.json)
 	defer line.end()
@@ -133,12 +134,12 @@ func movesOf(st replica.Status) string {
 
 // progress shows one changing line on a terminal, and a line now and then elsewhere.
 type progress struct {
-	out  *screen // nil: nothing is shown
+	out  *term.Screen // nil: nothing is shown
 	last string
 	said time.Time
 }
 
-func newProgress(out *screen, quiet bool) *progress {
+func newProgress(out *term.Screen, quiet bool) *progress {
 	if quiet {
 		out = nil
 	}
@@ -150,11 +151,11 @@ func (p *progress) say(line string) {
 		return
 	}
 	switch {
-	case p.out.terminal:
-		p.out.steer(clearLine)
-		_ = p.out.say("%s", line)
+	case p.out.IsTerminal:
+		p.out.Control(term.ClearLine)
+		_ = p.out.Printf("%s", line)
 	case time.Since(p.said) >= moveLookPipe:
-		_ = p.out.say("%s\n", line)
+		_ = p.out.Printf("%s\n", line)
 		p.said = time.Now()
 	default:
 		return // held back: it is printed later if it still holds
@@ -166,14 +167,14 @@ func (p *progress) say(line string) {
 func (p *progress) note(line string) {
 	if p.out != nil {
 		p.end()
-		_ = p.out.say("%s\n", line)
+		_ = p.out.Printf("%s\n", line)
 	}
 }
 
 // end leaves the terminal as it was. May be called twice.
 func (p *progress) end() {
 	if p.out != nil && p.last != "" {
-		p.out.steer(clearLine)
+		p.out.Control(term.ClearLine)
 		p.last = ""
 	}
 }

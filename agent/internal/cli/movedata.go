@@ -7,6 +7,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/internal/setup"
+	"trinas/agent/internal/term"
 	"trinas/replica/text"
 )
 
@@ -55,7 +56,7 @@ The new directory is recorded in trinas.auto.toml, beside the configuration file
 			if err != nil {
 				return err
 			}
-			return c.printWarned(show(moved, movedText), moved.Warnings)
+			return c.printWarned(term.Show(moved, movedText), moved.Warnings)
 		},
 	}
 	cmd.Flags().StringVar(&configPath, "config", config.Path, "configuration `file`, which names the data directory")

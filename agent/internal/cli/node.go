@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/replica"
 )
 
@@ -48,7 +49,7 @@ func (c *cli) nodeList() *cobra.Command {
 			if st.Status == nil {
 				return replica.ErrNoIdentity
 			}
-			return c.print(shown{st.Nodes, show(*st.Status, nodeTable).words})
+			return c.print(term.Result{st.Nodes, term.Show(*st.Status, nodeTable).Text})
 		},
 	}
 }
@@ -115,7 +116,7 @@ NODE keeps its data directory. Run "trinas wipe" there to delete it.`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			err := c.move(cmd.Context(), wait, say(doneAnswer{true}, "Node %s is not in the cluster any more.\n", args[0]),
+			err := c.move(cmd.Context(), wait, term.Say(doneAnswer{true}, "Node %s is not in the cluster any more.\n", args[0]),
 				func(ctx context.Context, client *control.Client) error { return client.RemoveNode(ctx, args[0]) },
 				func(st replica.Status) (bool, string) {
 					for _, n := range st.Nodes {
@@ -165,7 +166,7 @@ data, whatever NODE did.`,
 				inv.Command += " --witness"
 				format += "\nWithout --witness the new node gets a third copy of the volumes.\n"
 			}
-			return c.print(say(inv, format, inv.Command))
+			return c.print(term.Say(inv, format, inv.Command))
 		},
 	}
 }

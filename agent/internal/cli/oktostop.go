@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/replica"
 )
 
@@ -44,13 +45,13 @@ The exit status is 0 if the node can stop, 2 if it cannot, and 1 if the agent do
 					return err
 				}
 				if answer.OK || !wait || slices.ContainsFunc(answer.Blockers, func(b replica.Blocker) bool { return b.Permanent }) {
-					if err := c.print(show(answer, words)); err != nil || answer.OK {
+					if err := c.print(term.Show(answer, words)); err != nil || answer.OK {
 						return err
 					}
 					return notOKToStop
 				}
 				if !told {
-					_ = c.errOut.say("Waiting, because %s.\n", answer.Blockers[0].String()) // progress only
+					_ = c.errOut.Printf("Waiting, because %s.\n", answer.Blockers[0].String()) // progress only
 				}
 				select {
 				case <-time.After(time.Second):

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/replica/text"
 	"trinas/replica/volume"
 )
@@ -55,7 +56,7 @@ volume is full. Root on any node can delete all points, so they do not replace b
 			if err != nil {
 				return err
 			}
-			return c.print(show(p, scheduleText))
+			return c.print(term.Show(p, scheduleText))
 		},
 	}
 	cmd.Flags().StringVar(&req.Keep, "keep", "", "the `rules` for the points to keep, such as hourly=24,daily=7")
@@ -168,9 +169,9 @@ for three days.`,
 			case err != nil:
 				return err
 			case guest == "":
-				return c.print(show(p, guestPointsText))
+				return c.print(term.Show(p, guestPointsText))
 			}
-			return c.print(show(p, pointsText))
+			return c.print(term.Show(p, pointsText))
 		},
 	}
 	cmd.PersistentFlags().StringVar(&volume, "volume", "", "only the points in the volume with this `name`")
@@ -253,7 +254,7 @@ func (c *cli) pointsDelete(volume *string) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.print(say(done, "Deleted %s.\n", counted(done.Points, "restore point")))
+			return c.print(term.Say(done, "Deleted %s.\n", counted(done.Points, "restore point")))
 		},
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/replica"
 )
 
@@ -38,7 +39,7 @@ replicas automatically when nodes join.`,
 			if err != nil || count == 0 {
 				return fmt.Errorf("number of replicas %q: use 3 (or 1 or 5, or 2 with a witness)", args[1])
 			}
-			return c.move(cmd.Context(), wait, say(doneAnswer{true}, "Volume %s now has the requested number of replicas: %d.\n", args[0], count),
+			return c.move(cmd.Context(), wait, term.Say(doneAnswer{true}, "Volume %s now has the requested number of replicas: %d.\n", args[0], count),
 				func(ctx context.Context, client *control.Client) error {
 					return client.SetReplicas(ctx, args[0], count)
 				},

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/config"
+	"trinas/agent/internal/term"
 	"trinas/agent/pve"
 	"trinas/agent/rescue"
 	"trinas/replica"
@@ -83,13 +84,13 @@ func (f *rescueFlags) follow(dir string) string {
 	if _, err := replica.Inspect(disk.OS(dir)); !errors.Is(err, replica.ErrNoIdentity) {
 		return dir
 	}
-	_ = f.errOut.say("trinas: %s holds no node: reading this host's data directory, %s\n", dir, choice.DataDir)
+	_ = f.errOut.Printf("trinas: %s holds no node: reading this host's data directory, %s\n", dir, choice.DataDir)
 	return choice.DataDir
 }
 
 func (f *rescueFlags) warn(v *rescue.Volume) {
 	if v.Unfinished {
-		_ = f.errOut.say("trinas: volume %s: this node stopped in the middle of a resync: its files mix "+
+		_ = f.errOut.Printf("trinas: volume %s: this node stopped in the middle of a resync: its files mix "+
 			"bytes of different times; use another node's directory if there is one\n", v.Name)
 	}
 	if v.Err == nil && v.Salvage != nil {
@@ -97,10 +98,10 @@ func (f *rescueFlags) warn(v *rescue.Volume) {
 	}
 	switch {
 	case v.Err != nil:
-		_ = f.errOut.say("trinas: volume directory %s cannot be read: %v; use another node's directory if there is one\n", v.Dir, v.Err)
+		_ = f.errOut.Printf("trinas: volume directory %s cannot be read: %v; use another node's directory if there is one\n", v.Dir, v.Err)
 	case v.Incomplete(): // the log was not replayed
 	case f.opt.WithoutLog:
-		_ = f.errOut.say("trinas: volume %s is shown as of its checkpoint at entry %d, without the log: "+
+		_ = f.errOut.Printf("trinas: volume %s is shown as of its checkpoint at entry %d, without the log: "+
 			"later writes are missing, or are in files whose sizes and names are older\n", v.Name, v.Checkpoint)
 	default:
 		f.warnUncommitted(v)
@@ -111,14 +112,14 @@ func (f *rescueFlags) warnUncommitted(v *rescue.Volume) {
 	switch shown := v.Applied - v.Committed; {
 	case shown == 0:
 	case f.opt.Uncommitted:
-		_ = f.errOut.say("trinas: volume %s is shown with the log's last %d entries, which this node did not know to "+
+		_ = f.errOut.Printf("trinas: volume %s is shown with the log's last %d entries, which this node did not know to "+
 			"be committed: the cluster may have dropped or replaced them\n", v.Name, shown)
 	default:
-		_ = f.errOut.say("trinas: volume %s is shown with %d entries that the log does not record as committed, because "+
+		_ = f.errOut.Printf("trinas: volume %s is shown with %d entries that the log does not record as committed, because "+
 			"this node may have applied them to its files already\n", v.Name, shown)
 	}
 	if hidden := v.Last - v.Applied; hidden > 0 {
-		_ = f.errOut.say("trinas: volume %s: the log's last %d entries are not shown, since this node did not know "+
+		_ = f.errOut.Printf("trinas: volume %s: the log's last %d entries are not shown, since this node did not know "+
 			"them to be committed. They may have been acknowledged: look at the other nodes' directories too, or add --uncommitted\n", v.Name, hidden)
 	}
 }
@@ -137,7 +138,7 @@ func (f *rescueFlags) listCommand() *cobra.Command {
 			}
 			defer s.Close()
 			if len(args) == 1 {
-				return f.print(show(rescuedVolumes(s), rescueTable))
+				return f.print(term.Show(rescuedVolumes(s), rescueTable))
 			}
 			v, path, err := locate(s, args[1])
 			if err != nil {
@@ -147,7 +148,7 @@ func (f *rescueFlags) listCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := f.print(show(entries, listing)); err != nil {
+			if err := f.print(term.Show(entries, listing)); err != nil {
 				return err
 			}
 			return incompleteError(v)
@@ -259,10 +260,10 @@ cases the command lists the files and byte ranges, and the exit status is not 0.
 			progress := f.progress()
 			cp := &rescue.Copier{Volume: v, Progress: progress.show, Skipped: func(name, reason string) {
 				progress.end()
-				_ = f.errOut.say("trinas: %s is left out: %s\n", name, reason)
+				_ = f.errOut.Printf("trinas: %s is left out: %s\n", name, reason)
 			}, Damaged: func(name, reason string) {
 				progress.end()
-				_ = f.errOut.say("trinas: %s cannot be read whole: %s\n", name, reason)
+				_ = f.errOut.Printf("trinas: %s cannot be read whole: %s\n", name, reason)
 			}}
 			err = cp.Copy(cmd.Context(), path, args[2])
 			progress.end()
@@ -285,7 +286,7 @@ func (f *rescueFlags) reportCopy(cp *rescue.Copier, took time.Duration) error {
 	}
 	for _, d := range cp.Doubtful {
 		if len(d.Unverified) > 0 {
-			_ = f.errOut.say("trinas: %s: %s may be wrong: %s\n", d.Path, d.Unverified, why)
+			_ = f.errOut.Printf("trinas: %s: %s may be wrong: %s\n", d.Path, d.Unverified, why)
 		}
 	}
 	words := fmt.Sprintf("Copied %d files, %s, in %s.\n", cp.Files, text.Bytes(cp.DataBytes), took.Round(time.Millisecond))
@@ -297,7 +298,7 @@ func (f *rescueFlags) reportCopy(cp *rescue.Copier, took time.Duration) error {
 	if cp.Volume.Salvage != nil {
 		result["salvage"] = cp.Volume.Salvage
 	}
-	if err := f.print(shown{result, func() string { return words }}); err != nil {
+	if err := f.print(term.Result{result, func() string { return words }}); err != nil {
 		return err
 	}
 	next := "use another node's directory if there is one"
@@ -318,13 +319,13 @@ func (f *rescueFlags) reportCopy(cp *rescue.Copier, took time.Duration) error {
 
 // progressLine is one line on a terminal that is written over and over; elsewhere nothing.
 type progressLine struct {
-	out   *screen // nil: nowhere
+	out   *term.Screen // nil: nowhere
 	last  time.Time
 	shown bool
 }
 
 func (f *rescueFlags) progress() *progressLine {
-	if f.json || !f.errOut.terminal {
+	if f.json || !f.errOut.IsTerminal {
 		return &progressLine{}
 	}
 	return &progressLine{out: f.errOut}
@@ -335,13 +336,13 @@ func (p *progressLine) show(name string, done, size uint64) {
 		return
 	}
 	p.last, p.shown = time.Now(), true
-	p.out.steer(clearLine)
-	_ = p.out.say("%3.0f %%  %s of %s  %s", percent(done, size), text.Bytes(done), text.Bytes(size), name)
+	p.out.Control(term.ClearLine)
+	_ = p.out.Printf("%3.0f %%  %s of %s  %s", percent(done, size), text.Bytes(done), text.Bytes(size), name)
 }
 
 func (p *progressLine) end() {
 	if p.shown {
-		p.out.steer(clearLine)
+		p.out.Control(term.ClearLine)
 		p.shown = false
 	}
 }
@@ -371,7 +372,7 @@ func (f *rescueFlags) serveCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("--listen %s: %w: give a free address as IP:port or :port", listen, err)
 			}
-			if err := f.print(show(served(s, l.Addr()), servedText)); err != nil {
+			if err := f.print(term.Show(served(s, l.Addr()), servedText)); err != nil {
 				return err
 			}
 			return s.Serve(cmd.Context(), l, rescue.ServeOptions{PrivilegedPorts: !anyPort})

@@ -12,21 +12,21 @@ const maxShownMissing = 16
 // warnSalvaged says what is damaged in a salvaged volume, and what is missing as a result.
 func (f *rescueFlags) warnSalvaged(v *rescue.Volume) {
 	s := v.Salvage
-	_ = f.errOut.say("trinas: volume %s: %s\n", v.Name, s.Damage)
+	_ = f.errOut.Printf("trinas: volume %s: %s\n", v.Name, s.Damage)
 	if s.Complete {
-		_ = f.errOut.say("trinas: volume %s was recovered from %s and the log\n", v.Name, s.Source)
+		_ = f.errOut.Printf("trinas: volume %s was recovered from %s and the log\n", v.Name, s.Source)
 		return
 	}
-	_ = f.errOut.say("trinas: volume %s was salvaged from %s: files may be missing, and names, sizes and "+
+	_ = f.errOut.Printf("trinas: volume %s was salvaged from %s: files may be missing, and names, sizes and "+
 		"contents may be outdated or wrong; it can be copied, but not served\n", v.Name, s.Source)
 	if s.Unnamed > 0 {
-		_ = f.errOut.say("trinas: volume %s: %d files without a name are in %s/%s\n", v.Name, s.Unnamed, v.Name, s.LostFound)
+		_ = f.errOut.Printf("trinas: volume %s: %d files without a name are in %s/%s\n", v.Name, s.Unnamed, v.Name, s.LostFound)
 	}
 	for _, name := range s.Missing[:min(len(s.Missing), maxShownMissing)] {
-		_ = f.errOut.say("trinas: volume %s: %s is missing: its data cannot be located\n", v.Name, name)
+		_ = f.errOut.Printf("trinas: volume %s: %s is missing: its data cannot be located\n", v.Name, name)
 	}
 	if more := len(s.Missing) - maxShownMissing; more > 0 {
-		_ = f.errOut.say("trinas: volume %s: %d more files are missing (trinas rescue list DATADIR --json lists all)\n", v.Name, more)
+		_ = f.errOut.Printf("trinas: volume %s: %d more files are missing (trinas rescue list DATADIR --json lists all)\n", v.Name, more)
 	}
 }
 

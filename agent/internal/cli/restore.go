@@ -13,6 +13,7 @@ import (
 	"trinas/agent/config"
 	"trinas/agent/control"
 	"trinas/agent/ha"
+	"trinas/agent/internal/term"
 	"trinas/agent/pve"
 	"trinas/replica/text"
 )
@@ -61,7 +62,7 @@ MIRROR/GUEST with --as tests a guest of another site, while its mirror continues
 			case err != nil:
 				return err
 			case dryRun:
-				return c.print(show(plan, func(r control.Restored) string { return restoredText(r, "would be") }))
+				return c.print(term.Show(plan, func(r control.Restored) string { return restoredText(r, "would be") }))
 			}
 			if question := consequenceOf(plan); question != "" {
 				if err := c.confirm(cmd, yes, question); err != nil {
@@ -73,7 +74,7 @@ MIRROR/GUEST with --as tests a guest of another site, while its mirror continues
 			if err != nil {
 				return err
 			}
-			return c.print(show(done, func(r control.Restored) string { return restoredText(r, "is") }))
+			return c.print(term.Show(done, func(r control.Restored) string { return restoredText(r, "is") }))
 		},
 	}
 	cmd.Flags().StringVar(&at, "at", "", "the `time`, age or ID to restore")

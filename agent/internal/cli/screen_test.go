@@ -17,6 +17,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/drill"
+	"trinas/agent/internal/term"
 	"trinas/agent/journal"
 	"trinas/replica"
 )
@@ -77,8 +78,8 @@ func shows[T any](t *testing.T, words func(T) string) {
 			var v T
 			fill(rand.New(rand.NewPCG(21, seed)), reflect.ValueOf(&v).Elem(), tail)
 			var out bytes.Buffer
-			c := &cli{out: newScreen(&out)}
-			if err := c.print(show(v, words)); err != nil {
+			c := &cli{out: term.NewScreen(&out)}
+			if err := c.print(term.Show(v, words)); err != nil {
 				t.Fatal(err)
 			}
 			if lines[tail] = strings.Count(out.String(), "\n"); !plain(out.String()) {
@@ -86,7 +87,7 @@ func shows[T any](t *testing.T, words func(T) string) {
 			}
 			out.Reset()
 			c.json = true
-			if err := c.print(show(v, words)); err != nil || !plain(out.String()) || !json.Valid(out.Bytes()) {
+			if err := c.print(term.Show(v, words)); err != nil || !plain(out.String()) || !json.Valid(out.Bytes()) {
 				t.Fatalf("%T, seed %d: JSON: %v, %q", v, seed, err, out.String())
 			}
 		}
@@ -121,10 +122,10 @@ func TestScreen_Any(t *testing.T) {
 // Goal: so do sentences, errors, progress, and what a command writes without any of this.
 func TestScreen_Write(t *testing.T) {
 	var out bytes.Buffer
-	s := newScreen(&out)
-	_ = s.say("trinas: %s\n", fmt.Errorf("image %s: %w", forged, errors.Join(errors.New("one"), errors.New("two"))))
+	s := term.NewScreen(&out)
+	_ = s.Printf("trinas: %s\n", fmt.Errorf("image %s: %w", forged, errors.Join(errors.New("one"), errors.New("two"))))
 	c := &cli{out: s}
-	_ = c.print(say(nil, "Image %s is active: %v.\n", forged, []string{forged}))
+	_ = c.print(term.Say(nil, "Image %s is active: %v.\n", forged, []string{forged}))
 	p := newProgress(s, false)
 	p.say(forged)
 	p.end()

@@ -9,6 +9,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/replica/text"
 )
 
@@ -56,18 +57,18 @@ func completeNetwork(*cobra.Command, []string, string) (networks []string, _ cob
 }
 
 // printSetup prints the result of trinas init or trinas join, followed by the disk and the network.
-func (c *cli) printSetup(result shown, s control.Setup) error {
-	words := func() string { return result.words() + show(s, setupText).words() }
-	return c.printWarned(shown{result.value, words}, s.Warnings)
+func (c *cli) printSetup(result term.Result, s control.Setup) error {
+	words := func() string { return result.Text() + term.Show(s, setupText).Text() }
+	return c.printWarned(term.Result{result.Value, words}, s.Warnings)
 }
 
 // printWarned prints a result, and then its warnings unless they are part of its JSON.
-func (c *cli) printWarned(result shown, warnings []string) error {
+func (c *cli) printWarned(result term.Result, warnings []string) error {
 	if err := c.print(result); err != nil || c.json {
 		return err
 	}
 	for _, w := range warnings {
-		_ = c.errOut.say("trinas: warning: %s\n", w) // there is nobody else to tell
+		_ = c.errOut.Printf("trinas: warning: %s\n", w) // there is nobody else to tell
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"trinas/agent/internal/term"
 	"trinas/replica"
 	"trinas/replica/text"
 )
@@ -41,7 +42,7 @@ NUMBER is the field "file" in JSON.`,
 			if err != nil {
 				return err
 			}
-			return c.print(show(list, snapshotTable))
+			return c.print(term.Show(list, snapshotTable))
 		},
 	}
 	cmd.Flags().BoolVar(&held, "held", false, "show the space that deleting each would free; takes a few milliseconds per GiB")
@@ -88,7 +89,7 @@ freeze the guest's file systems first (qm guest cmd ID fsfreeze-freeze).`,
 			if err := client.TakeSnapshot(cmd.Context(), args[0], args[1], args[2:]); err != nil {
 				return err
 			}
-			return c.print(say(map[string]any{"snapshot": args[1], "images": exactNames(args[2:])}, "Snapshot %s is created.\n", args[1]))
+			return c.print(term.Say(map[string]any{"snapshot": args[1], "images": exactNames(args[2:])}, "Snapshot %s is created.\n", args[1]))
 		},
 	}
 }
@@ -111,7 +112,7 @@ while one of the images is active: stop its guest first.`,
 			if err := client.Rollback(cmd.Context(), args[0], args[1], args[2:]); err != nil {
 				return err
 			}
-			return c.print(say(map[string]any{"rolled_back_to": args[1], "images": exactNames(args[2:])}, "The images are rolled back to snapshot %s.\n", args[1]))
+			return c.print(term.Say(map[string]any{"rolled_back_to": args[1], "images": exactNames(args[2:])}, "The images are rolled back to snapshot %s.\n", args[1]))
 		},
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
@@ -132,7 +133,7 @@ snapshot used is reclaimed in the background.`,
 			if err := client.DeleteSnapshot(cmd.Context(), args[0], args[1], args[2:]); err != nil {
 				return err
 			}
-			return c.print(say(map[string]any{"deleted": args[1], "images": exactNames(args[2:])}, "Snapshot %s is deleted.\n", args[1]))
+			return c.print(term.Say(map[string]any{"deleted": args[1], "images": exactNames(args[2:])}, "Snapshot %s is deleted.\n", args[1]))
 		},
 	}
 }
@@ -154,7 +155,7 @@ removed without affecting the other.`,
 			if err := client.CloneImage(cmd.Context(), args[0], args[1], snapshot, args[2]); err != nil {
 				return err
 			}
-			return c.print(say(map[string]any{"clone": text.Name(args[2])}, "Image %s is created.\n", args[2]))
+			return c.print(term.Say(map[string]any{"clone": text.Name(args[2])}, "Image %s is created.\n", args[2]))
 		},
 	}
 	cmd.Flags().StringVar(&snapshot, "snapshot", "", "clone the snapshot with this `name`")

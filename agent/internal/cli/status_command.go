@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"trinas/agent/internal/term"
 )
 
 func (c *cli) statusCommand() *cobra.Command {
@@ -36,16 +38,16 @@ The exit status is 2 if guests wait or you have to act, which is when the verdic
 			client := c.client()
 			defer client.Close()
 			if watch {
-				return c.watch(cmd.Context(), time.NewTicker(time.Second), func(ctx context.Context) (shown, error) {
+				return c.watch(cmd.Context(), time.NewTicker(time.Second), func(ctx context.Context) (term.Result, error) {
 					st, err := client.Status(ctx)
-					return show(st, statusText), err
+					return term.Show(st, statusText), err
 				})
 			}
 			st, err := client.Status(cmd.Context())
 			if err != nil {
 				return err
 			}
-			if err := c.print(show(st, statusText)); err != nil {
+			if err := c.print(term.Show(st, statusText)); err != nil {
 				return err
 			}
 			return serves(st)

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/replica"
 )
 
@@ -60,11 +61,11 @@ recovery, join new nodes ("trinas token") to restore redundancy.`,
 				return err
 			}
 			if !yes {
-				if _, err := io.WriteString(c.errOut, show(plan, survivalText).words()); err != nil {
+				if _, err := io.WriteString(c.errOut, term.Show(plan, survivalText).Text()); err != nil {
 					return err
 				}
 				question := fmt.Sprintf("\nType the name of this node, %s, to continue: ", plan.Node)
-				if typed, _ := answer(cmd.InOrStdin(), c.errOut, question); typed != plan.Node {
+				if typed, _ := term.Ask(cmd.InOrStdin(), c.errOut, question); typed != plan.Node {
 					return fmt.Errorf("nothing was changed: to proceed, add --yes")
 				}
 			}
@@ -73,7 +74,7 @@ recovery, join new nodes ("trinas token") to restore redundancy.`,
 			if err != nil {
 				return err
 			}
-			return c.print(show(done, survivedText))
+			return c.print(term.Show(done, survivedText))
 		},
 	}
 	cmd.Flags().StringSliceVar(&req.Without, "without", nil, "the `nodes` to exclude permanently")

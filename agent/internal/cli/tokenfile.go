@@ -7,9 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/term"
-
 	"trinas/agent/config"
+	"trinas/agent/internal/term"
 )
 
 // maxTokenFileBytes is more than the line that trinas token prints.
@@ -20,10 +19,8 @@ func (c *cli) readToken(in io.Reader, name string, witness bool) (string, error)
 	from := "standard input"
 	var text []byte
 	var err error
-	if terminal, ok := in.(*os.File); name == "-" && ok && term.IsTerminal(int(terminal.Fd())) {
-		fmt.Fprint(c.errOut, "Token: ")
-		text, err = term.ReadPassword(int(terminal.Fd()))
-		fmt.Fprintln(c.errOut)
+	if name == "-" && term.IsTerminal(in) {
+		text, err = term.AskSecret(in.(*os.File), c.errOut, "Token: ")
 	} else {
 		if name != "-" {
 			file, err := os.Open(name)

@@ -9,9 +9,9 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 )
 
 func (c *cli) topCommand() *cobra.Command {
@@ -47,7 +47,7 @@ With --once or --json, or without a terminal, it prints one sample and exits.`,
 			client := c.client()
 			defer client.Close()
 			keys, ok := cmd.InOrStdin().(*os.File)
-			live := !once && !c.json && c.out.terminal && ok && term.IsTerminal(int(keys.Fd()))
+			live := !once && !c.json && c.out.IsTerminal && ok && term.IsTerminal(keys)
 			fetch := func(ctx context.Context) (control.Top, error) { return client.Top(ctx, live || view.images, 0) }
 			top, err := fetch(cmd.Context())
 			if err != nil {
@@ -57,7 +57,7 @@ With --once or --json, or without a terminal, it prints one sample and exits.`,
 				return c.liveTop(cmd.Context(), keys, view, top, fetch)
 			}
 			view.order.sort(&top)
-			return c.print(show(top, view.text))
+			return c.print(term.Show(top, view.text))
 		},
 	}
 	cmd.Flags().BoolVar(&once, "once", false, "print one sample and exit")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/replica/text"
 )
 
@@ -26,11 +27,11 @@ type topResult struct {
 
 // liveTop shows samples on the terminal, starting with first, until the user quits or ctx ends.
 func (c *cli) liveTop(ctx context.Context, keys *os.File, view topView, first control.Top, fetch func(context.Context) (control.Top, error)) error {
-	display, err := openFullScreen(keys, c.out)
+	display, err := term.OpenFullScreen(keys, c.out)
 	if err != nil {
 		return err
 	}
-	defer display.close()
+	defer display.Close()
 	var polling sync.WaitGroup
 	defer polling.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -38,19 +39,19 @@ func (c *cli) liveTop(ctx context.Context, keys *os.File, view topView, first co
 	results := make(chan topResult)
 	polling.Go(func() { pollTop(ctx, fetch, results) })
 
-	result := topResult{top: clean(first), at: time.Now()}
+	result := topResult{top: term.Clean(first), at: time.Now()}
 	for {
-		if err := display.draw(view.frame(result, display.size())); err != nil {
+		if err := display.Draw(view.frame(result, display.Size())); err != nil {
 			return fmt.Errorf("print: %w", err)
 		}
 		select {
 		case result = <-results:
-		case key, open := <-display.keys:
+		case key, open := <-display.Keys:
 			if !open || !view.press(key) {
 				return nil
 			}
-		case sig := <-display.signals:
-			if !display.handle(sig) {
+		case sig := <-display.Signals:
+			if !display.Handle(sig) {
 				return nil
 			}
 		case <-ctx.Done():
@@ -71,7 +72,7 @@ func pollTop(ctx context.Context, fetch func(context.Context) (control.Top, erro
 		top, err := fetch(limited)
 		cancel()
 		select {
-		case results <- topResult{clean(top), err, time.Now()}:
+		case results <- topResult{term.Clean(top), err, time.Now()}:
 		case <-ctx.Done():
 			return
 		}
@@ -93,23 +94,23 @@ func (v *topView) press(key byte) bool {
 }
 
 // frame lays out one screen. heading is the index of the table's heading, or -1.
-func (v topView) frame(r topResult, size screenSize) (lines []string, heading int) {
+func (v topView) frame(r topResult, size term.Size) (lines []string, heading int) {
 	lines = []string{fmt.Sprintf("trinas top   %s   sorted by %s", timeText(r.at), v.order.name)}
 	help := wrapLines([]string{"sort: i iops  r reads  w writes  t throughput  l latency  a waiting  g guest",
-		"      n name  o node      d images or guests      q quit"}, size.columns)
+		"      n name  o node      d images or guests      q quit"}, size.Columns)
 	if r.err != nil {
-		return append(lines, wrapLines([]string{"", text.Message(r.err.Error()), "Retrying. Press q to quit."}, size.columns)...), -1
+		return append(lines, wrapLines([]string{"", text.Message(r.err.Error()), "Retrying. Press q to quit."}, size.Columns)...), -1
 	}
 	top := r.top
 	top.Guests, top.Images = slices.Clone(top.Guests), slices.Clone(top.Images)
 	v.order.sort(&top)
-	summary := fitLines(wrapLines(topSummary(top), size.columns), size.rows/2)
+	summary := fitLines(wrapLines(topSummary(top), size.Columns), size.Rows/2)
 	lines = slices.Concat(lines, summary, []string{""})
 	if heading = len(lines); len(top.Guests) == 0 {
 		heading = -1
 	}
-	lines = append(lines, fitLines(v.table(top, size.columns), size.rows-len(lines)-len(help))...)
-	for len(lines)+len(help) < size.rows {
+	lines = append(lines, fitLines(v.table(top, size.Columns), size.Rows-len(lines)-len(help))...)
+	for len(lines)+len(help) < size.Rows {
 		lines = append(lines, "")
 	}
 	return append(lines, help...), heading

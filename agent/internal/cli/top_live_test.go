@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 )
 
 // pseudoTerminal is a terminal of 120 by 24 characters. The program uses device, and the test types
@@ -75,9 +76,9 @@ func startLiveTop(ctx context.Context, t *testing.T, fetch func(context.Context)
 	t.Helper()
 	p, ended = openPseudoTerminal(t), make(chan error, 1)
 	before = p.mode(t)
-	c := &cli{out: newScreen(p.device)}
+	c := &cli{out: term.NewScreen(p.device)}
 	go func() { ended <- c.liveTop(ctx, p.device, topView{order: topOrders()[0]}, fixedTop(), fetch) }()
-	p.expect(t, enterFullScreen)
+	p.expect(t, term.EnterFullScreen)
 	return p, before, ended
 }
 
@@ -129,7 +130,7 @@ func TestLiveTop_RestoresTerminal(t *testing.T) {
 				t.Error("the terminal still reads whole lines")
 			}
 			end(p, cancel)
-			p.expect(t, leaveFullScreen)
+			p.expect(t, term.LeaveFullScreen)
 			if err := <-ended; err != nil || p.mode(t) != before {
 				t.Errorf("mode %+v, want %+v: %v", p.mode(t), before, err)
 			}

@@ -15,6 +15,7 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/internal/agenttest"
 	"trinas/agent/internal/daemon"
+	"trinas/agent/internal/term"
 	"trinas/agent/load"
 	"trinas/replica"
 	"trinas/replica/text"
@@ -46,9 +47,9 @@ func fixedTop() control.Top {
 
 // Goal: the layout changes only on purpose (-update), and fits a small terminal.
 func TestTop_Text(t *testing.T) {
-	top := clean(fixedTop())
+	top := term.Clean(fixedTop())
 	guests, images := topView{order: topOrders()[0]}, topView{order: topOrders()[0], images: true}
-	frame, _ := images.frame(topResult{top: top, at: time.Unix(0, 0)}, screenSize{80, 12})
+	frame, _ := images.frame(topResult{top: top, at: time.Unix(0, 0)}, term.Size{Columns: 80, Rows: 12})
 	golden(t, "top", strings.Join([]string{guests.text(top), images.text(top), guests.text(control.Top{IntervalSec: 3}),
 		strings.Join(frame, "\n") + "\n"}, "---\n"))
 }

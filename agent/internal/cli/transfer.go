@@ -13,6 +13,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/localfile"
+	"trinas/agent/internal/term"
 	"trinas/replica/text"
 )
 
@@ -84,12 +85,12 @@ func (c *cli) importFile(ctx context.Context, volume string, req control.ImportR
 		return err
 	}
 	c.warnOfBacking(done)
-	return c.print(say(done, "Imported %s into volume %s: %s.\n", done.Path, done.Volume, m.summary(done)))
+	return c.print(term.Say(done, "Imported %s into volume %s: %s.\n", done.Path, done.Volume, m.summary(done)))
 }
 
 func (c *cli) warnOfBacking(done control.Copied) {
 	if done.Backing != "" {
-		_ = c.errOut.say("trinas: warning: %s needs its backing file %s, which was not copied\n", done.Path, done.Backing)
+		_ = c.errOut.Printf("trinas: warning: %s needs its backing file %s, which was not copied\n", done.Path, done.Backing)
 	}
 }
 
@@ -115,7 +116,7 @@ beyond the image's size is not changed.`,
 		ValidArgsFunction: completeLocalFile,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Path = text.Name(args[1])
-			target, err := localfile.Create(cmd.Context(), args[2], path.Base(args[1]), c.out.w, replace)
+			target, err := localfile.Create(cmd.Context(), args[2], path.Base(args[1]), c.out.Raw, replace)
 			if err != nil {
 				return err
 			}
@@ -153,11 +154,11 @@ func (c *cli) exportFile(ctx context.Context, volume string, req control.ExportR
 	c.warnOfBacking(done)
 	report := *c
 	if target.IsStdout {
-		if report.out = c.errOut; !c.json && !c.errOut.terminal {
+		if report.out = c.errOut; !c.json && !c.errOut.IsTerminal {
 			return nil
 		}
 	}
-	return report.print(say(done, "Exported %s to %s: %s.\n", done.Path, target.Name, sink.meter.summary(done)))
+	return report.print(term.Say(done, "Exported %s to %s: %s.\n", done.Path, target.Name, sink.meter.summary(done)))
 }
 
 // meterEvery is the shortest time between two updates of the progress line.
@@ -175,7 +176,7 @@ type meter struct {
 }
 
 func (c *cli) newMeter(sizeBytes uint64) *meter {
-	return &meter{began: time.Now(), line: newProgress(c.errOut, c.json || !c.errOut.terminal), sizeBytes: sizeBytes}
+	return &meter{began: time.Now(), line: newProgress(c.errOut, c.json || !c.errOut.IsTerminal), sizeBytes: sizeBytes}
 }
 
 func (m *meter) add(offset uint64, data []byte) {

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/replica/text"
 )
 
@@ -44,7 +45,7 @@ func (c *cli) trashList() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.print(show(disks, trashTable))
+			return c.print(term.Show(disks, trashTable))
 		},
 	}
 }
@@ -82,7 +83,7 @@ adds the disk to its guest as an unused disk. "trinas restore" restores a whole 
 			if err != nil {
 				return err
 			}
-			return c.print(say(done, "Image %s is restored.\n", done.Path))
+			return c.print(term.Say(done, "Image %s is restored.\n", done.Path))
 		},
 	})
 }
@@ -109,7 +110,7 @@ more. Their space is reclaimed in the background.`,
 			if err != nil {
 				return err
 			}
-			return c.print(say(done, "Deleted from the trash: %s and %s.\n", counted(done.Disks, "disk"), counted(done.Points, "restore point")))
+			return c.print(term.Say(done, "Deleted from the trash: %s and %s.\n", counted(done.Disks, "disk"), counted(done.Points, "restore point")))
 		},
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")

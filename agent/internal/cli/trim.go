@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"trinas/agent/internal/term"
 	"trinas/agent/mounts"
 	"trinas/agent/trim"
 	"trinas/replica/text"
@@ -41,7 +42,7 @@ container is busy or nearly full, a second run may reclaim more.`,
 			if err != nil {
 				return fmt.Errorf("trim %s: %w", args[0], err)
 			}
-			return c.print(say(done, "%s: %s trimmed in image %s of volume %s.\n", args[0], text.Bytes(done.Bytes), done.Path, done.Volume))
+			return c.print(term.Say(done, "%s: %s trimmed in image %s of volume %s.\n", args[0], text.Bytes(done.Bytes), done.Path, done.Volume))
 		},
 	}
 }

@@ -14,6 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"trinas/agent/internal/term"
 )
 
 // eachCommand visits every command of a new tree.
@@ -34,7 +36,7 @@ func printed(err error) string {
 		return ""
 	}
 	var b bytes.Buffer
-	printError(newErrorScreen(&b), err)
+	printError(term.NewErrorScreen(&b), err)
 	return b.String()
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"trinas/agent/internal/term"
 	"trinas/replica"
 	"trinas/replica/text"
 )
@@ -80,12 +81,12 @@ func (c *cli) verify(ctx context.Context, name string, req replica.VerifyRequest
 	}
 	switch {
 	case req.Stop:
-		return c.print(say(map[string]bool{"stopped": true}, "The verification of %s is stopping.\n", name))
+		return c.print(term.Say(map[string]bool{"stopped": true}, "The verification of %s is stopping.\n", name))
 	case !wait:
 		if absent := absentReplicas(before); absent != "" {
 			line.note(fmt.Sprintf("The verification of %s needs all replicas, and waits for %s.", name, absent))
 		}
-		return c.print(say(map[string]bool{"started": true}, "The verification has started; see trinas verify %s --status.\n", name))
+		return c.print(term.Say(map[string]bool{"started": true}, "The verification has started; see trinas verify %s --status.\n", name))
 	}
 	for {
 		v, err := volumeOf(ctx, client, name)
@@ -117,7 +118,7 @@ func (c *cli) verified(v replica.VolumeStatus) error {
 	if s == nil {
 		return fmt.Errorf("volume %s has no primary to ask: see trinas status", v.Name)
 	}
-	if err := c.print(shown{s, show(v, func(v replica.VolumeStatus) string { return verifyText(v.Name, v.Verify) }).words}); err != nil {
+	if err := c.print(term.Result{s, term.Show(v, func(v replica.VolumeStatus) string { return verifyText(v.Name, v.Verify) }).Text}); err != nil {
 		return err
 	}
 	if s.Damaged() > 0 {

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"trinas/agent/internal/term"
 	"trinas/replica"
 )
 
@@ -52,7 +53,7 @@ func TestVerifyText(t *testing.T) {
 	golden(t, "verify", b.String())
 
 	var out bytes.Buffer
-	c := &cli{out: newScreen(&out)}
+	c := &cli{out: term.NewScreen(&out)}
 	if err := c.verified(replica.VolumeStatus{Name: "vmstore", Verify: fixedVerify(replica.VerifyDone)}); err != exitStatus(2) {
 		t.Errorf("with damage: %v", err)
 	}

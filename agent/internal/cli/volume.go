@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/replica"
 	"trinas/replica/text"
 )
@@ -50,9 +51,9 @@ func (c *cli) volumeCreate() *cobra.Command {
 				return err
 			}
 			if v.TrashSec == 0 && !noTrash {
-				_ = c.errOut.say("Warning: %s has no trash, because a node is down or too old. Later, run trinas volume set %[1]s --trash 3d\n", v.Name)
+				_ = c.errOut.Printf("Warning: %s has no trash, because a node is down or too old. Later, run trinas volume set %[1]s --trash 3d\n", v.Name)
 			}
-			return c.print(show(v, func(v replica.VolumeStatus) string { return createdText(v, replicas) }))
+			return c.print(term.Show(v, func(v replica.VolumeStatus) string { return createdText(v, replicas) }))
 		},
 	}
 	cmd.Flags().IntVar(&replicas, "replicas", 0, "`number` of replicas: 1, 3 or 5, or 2 with a witness (default: 3 or 2; in a smaller cluster 1, growing as nodes join)")
@@ -89,7 +90,7 @@ func (c *cli) volumeList() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.print(show(vs, volumeTable))
+			return c.print(term.Show(vs, volumeTable))
 		},
 	}
 }
@@ -134,7 +135,7 @@ node, a guest may be using it. The command then lists those images and refuses, 
 			if err := remove(cmd.Context(), args[0]); err != nil {
 				return err
 			}
-			return c.print(say(map[string]string{"deleted": args[0]}, "Volume %s is deleted.\n", args[0]))
+			return c.print(term.Say(map[string]string{"deleted": args[0]}, "Volume %s is deleted.\n", args[0]))
 		},
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
@@ -169,7 +170,7 @@ of the volume's requests for half a minute, for example after a guest has migrat
 			if err != nil {
 				return err
 			}
-			return c.print(say(map[string]string{"volume": v.Name, "primary": v.Primary}, "The primary of %s is now %s.\n", v.Name, orNone(v.Primary)))
+			return c.print(term.Say(map[string]string{"volume": v.Name, "primary": v.Primary}, "The primary of %s is now %s.\n", v.Name, orNone(v.Primary)))
 		},
 	}
 }
@@ -190,7 +191,7 @@ and then at growing intervals of up to an hour.`,
 			if err := client.RetryReplica(cmd.Context(), args[0]); err != nil {
 				return err
 			}
-			return c.print(say(map[string]string{"retried": args[0]}, "The replica of %s is in service; trinas status shows when it is UpToDate.\n", args[0]))
+			return c.print(term.Say(map[string]string{"retried": args[0]}, "The replica of %s is in service; trinas status shows when it is UpToDate.\n", args[0]))
 		},
 	}
 }
@@ -223,7 +224,7 @@ from the cluster, or after placement.replace_after.`,
 				node = args[1]
 			}
 			on := node
-			return c.move(cmd.Context(), wait, say(doneAnswer{true}, "The replica of %s is rebuilt and UpToDate.\n", args[0]),
+			return c.move(cmd.Context(), wait, term.Say(doneAnswer{true}, "The replica of %s is rebuilt and UpToDate.\n", args[0]),
 				func(ctx context.Context, client *control.Client) error {
 					return client.RebuildReplica(ctx, args[0], node, discard)
 				},

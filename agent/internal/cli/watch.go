@@ -7,12 +7,13 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/replica/text"
 )
 
 // watch shows what look finds at once and at every tick until ctx ends, which is
 // no error. An agent that does not answer is shown as that: it may be restarting.
-func (c *cli) watch(ctx context.Context, ticker *time.Ticker, look func(context.Context) (shown, error)) error {
+func (c *cli) watch(ctx context.Context, ticker *time.Ticker, look func(context.Context) (term.Result, error)) error {
 	defer ticker.Stop()
 	for first := true; ; first = false {
 		what, err := look(ctx)
@@ -31,24 +32,24 @@ func (c *cli) watch(ctx context.Context, ticker *time.Ticker, look func(context.
 }
 
 // frame is one showing: words with the time, in place of the last ones or below them, or one line of JSON.
-func (c *cli) frame(what shown, err error, first bool) error {
+func (c *cli) frame(what term.Result, err error, first bool) error {
 	if c.json {
 		if err != nil {
-			what.value = control.Error{Text: err.Error()}
+			what.Value = control.Error{Text: err.Error()}
 		}
-		return c.out.json(what.value, false)
+		return c.out.JSON(what.Value, false)
 	}
 	words := ""
 	if err != nil {
 		words = text.Message(err.Error()) + "\n"
 	} else {
-		words = what.words()
+		words = what.Text()
 	}
 	words = timeText(time.Now()) + "\n" + words
-	if !first && !c.out.terminal {
+	if !first && !c.out.IsTerminal {
 		words = "\n" + words
 	}
-	c.out.steer(clearScreen)
+	c.out.Control(term.ClearScreen)
 	_, err = io.WriteString(c.out, words)
 	return err
 }

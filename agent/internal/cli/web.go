@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 )
 
 func (c *cli) webCommand() *cobra.Command {
@@ -28,7 +29,7 @@ printed here.`,
 			if err != nil {
 				return err
 			}
-			return c.print(show(login, loginText))
+			return c.print(term.Show(login, loginText))
 		},
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"trinas/agent/drill"
 	"trinas/agent/internal/alert"
 	"trinas/agent/internal/space"
+	"trinas/agent/internal/term"
 	"trinas/agent/journal"
 	"trinas/replica"
 	"trinas/replica/disk"
@@ -79,7 +80,7 @@ func (f *wipeFlags) run() error {
 		return err
 	}
 	if loss.nothing {
-		return f.print(say(map[string]any{"wiped": false, "data_dir": f.dataDir}, "%s holds nothing of trinas.\n", f.dataDir))
+		return f.print(term.Say(map[string]any{"wiped": false, "data_dir": f.dataDir}, "%s holds nothing of trinas.\n", f.dataDir))
 	}
 	if f.yes != loss.word {
 		return fmt.Errorf("%s; nothing was deleted: to proceed, add --yes %s", loss, loss.word)
@@ -95,7 +96,7 @@ func (f *wipeFlags) run() error {
 			return fmt.Errorf("wipe: %w", err)
 		}
 	}
-	return f.print(say(map[string]any{"wiped": true, "data_dir": f.dataDir}, "Deleted: %s.\n", loss.what))
+	return f.print(term.Say(map[string]any{"wiped": true, "data_dir": f.dataDir}, "Deleted: %s.\n", loss.what))
 }
 
 // ownFiles are what the agent itself keeps in the data directory. debian/trinas.postrm has them too.

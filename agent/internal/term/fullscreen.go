@@ -1,4 +1,4 @@
-package cli
+package term
 
 import (
 	"errors"
@@ -16,8 +16,8 @@ import (
 
 // Control sequences of ECMA-48 and xterm.
 const (
-	enterFullScreen = "\x1b[?1049h\x1b[?25l\x1b[?7l" // alternate screen, no cursor, no line wrap
-	leaveFullScreen = "\x1b[?7h\x1b[?25h\x1b[?1049l"
+	EnterFullScreen = "\x1b[?1049h\x1b[?25l\x1b[?7l" // alternate screen, no cursor, no line wrap
+	LeaveFullScreen = "\x1b[?7h\x1b[?25h\x1b[?1049l"
 	cursorHome      = "\x1b[H"
 	eraseLine       = "\x1b[2K"
 	eraseBelow      = "\x1b[J"
@@ -26,39 +26,42 @@ const (
 )
 
 // fullScreen takes over a terminal, and reads single keys from it. Its user passes everything from
-// signals to handle, and calls close, which restores the terminal.
+// Signals to Handle, and calls Close, which restores the terminal.
 type fullScreen struct {
-	keys    chan byte // closed when the terminal is gone
-	signals chan os.Signal
+	Keys    chan byte // closed when the terminal is gone
+	Signals chan os.Signal
 
 	in      int // file descriptor
-	out     *screen
+	out     *Screen
 	saved   unix.Termios
 	closing chan struct{}
 	reading sync.WaitGroup
 }
 
-type screenSize struct{ columns, rows int }
+// Size is the size of a terminal, in characters.
+type Size struct{ Columns, Rows int }
 
-func openFullScreen(in *os.File, out *screen) (*fullScreen, error) {
-	f := &fullScreen{keys: make(chan byte), signals: make(chan os.Signal, 8), in: int(in.Fd()), out: out, closing: make(chan struct{})}
+// OpenFullScreen takes over the terminal that in and out belong to.
+func OpenFullScreen(in *os.File, out *Screen) (*fullScreen, error) {
+	f := &fullScreen{Keys: make(chan byte), Signals: make(chan os.Signal, 8), in: int(in.Fd()), out: out, closing: make(chan struct{})}
 	saved, err := unix.IoctlGetTermios(f.in, unix.TCGETS)
 	if err != nil {
 		return nil, fmt.Errorf("read the terminal's settings: %w: use --once", err)
 	}
 	f.saved = *saved
 	// SIGINT and SIGTERM are included, so that a second one cannot end the process before close.
-	signal.Notify(f.signals, unix.SIGWINCH, unix.SIGTSTP, unix.SIGCONT, unix.SIGHUP, unix.SIGQUIT, unix.SIGINT, unix.SIGTERM)
+	signal.Notify(f.Signals, unix.SIGWINCH, unix.SIGTSTP, unix.SIGCONT, unix.SIGHUP, unix.SIGQUIT, unix.SIGINT, unix.SIGTERM)
 	f.enter()
 	f.reading.Go(f.readKeys)
 	return f, nil
 }
 
-func (f *fullScreen) close() {
+// Close restores the terminal.
+func (f *fullScreen) Close() {
 	close(f.closing)
 	f.reading.Wait()
 	f.leave()
-	signal.Stop(f.signals)
+	signal.Stop(f.Signals)
 }
 
 // enter and leave ignore errors: the terminal is gone then, which readKeys notices.
@@ -67,16 +70,16 @@ func (f *fullScreen) enter() {
 	mode.Lflag &^= unix.ICANON | unix.ECHO
 	mode.Cc[unix.VMIN], mode.Cc[unix.VTIME] = 1, 0
 	_ = unix.IoctlSetTermios(f.in, unix.TCSETS, &mode)
-	f.out.steer(enterFullScreen)
+	f.out.Control(EnterFullScreen)
 }
 
 func (f *fullScreen) leave() {
-	f.out.steer(leaveFullScreen)
+	f.out.Control(LeaveFullScreen)
 	_ = unix.IoctlSetTermios(f.in, unix.TCSETS, &f.saved)
 }
 
-// handle acts on a signal. It returns false if the program is to end.
-func (f *fullScreen) handle(sig os.Signal) bool {
+// Handle acts on a signal. It returns false if the program is to end.
+func (f *fullScreen) Handle(sig os.Signal) bool {
 	switch sig {
 	case unix.SIGWINCH:
 	case unix.SIGTSTP: // Ctrl-Z: the shell gets its terminal back
@@ -93,7 +96,7 @@ func (f *fullScreen) handle(sig os.Signal) bool {
 // readKeys polls, because a blocked read could not be ended and would take the shell's next key.
 func (f *fullScreen) readKeys() {
 	const pollMs = 50
-	defer close(f.keys)
+	defer close(f.Keys)
 	for {
 		ready, err := unix.Poll([]unix.PollFd{{Fd: int32(f.in), Events: unix.POLLIN}}, pollMs)
 		select {
@@ -109,38 +112,38 @@ func (f *fullScreen) readKeys() {
 			return
 		}
 		select {
-		case f.keys <- key[0]:
+		case f.Keys <- key[0]:
 		case <-f.closing:
 			return
 		}
 	}
 }
 
-// size returns the terminal's size, or 80 by 24 if it has none, like a serial console.
-func (f *fullScreen) size() screenSize {
+// Size returns the terminal's size, or 80 by 24 if it has none, like a serial console.
+func (f *fullScreen) Size() Size {
 	w, err := unix.IoctlGetWinsize(f.in, unix.TIOCGWINSZ)
 	if err != nil || w.Col == 0 || w.Row == 0 {
-		return screenSize{80, 24}
+		return Size{80, 24}
 	}
-	return screenSize{int(w.Col), int(w.Row)}
+	return Size{int(w.Col), int(w.Row)}
 }
 
-// draw replaces the screen's contents in one write, which avoids flicker. The line with the index
+// Draw replaces the screen's contents in one write, which avoids flicker. The line with the index
 // heading is shown in reverse video.
-func (f *fullScreen) draw(lines []string, heading int) error {
-	size := f.size()
+func (f *fullScreen) Draw(lines []string, heading int) error {
+	size := f.Size()
 	var frame []string
-	for i, line := range lines[:min(len(lines), size.rows)] {
-		line = fmt.Sprintf("%.*s", size.columns, text.Line(line))
+	for i, line := range lines[:min(len(lines), size.Rows)] {
+		line = fmt.Sprintf("%.*s", size.Columns, text.Line(line))
 		if i == heading {
 			line = reverseVideo + line + normalVideo
 		}
 		frame = append(frame, eraseLine+line)
 	}
 	end := ""
-	if len(frame) < size.rows {
+	if len(frame) < size.Rows {
 		end = "\n" + eraseBelow
 	}
-	_, err := io.WriteString(f.out.w, cursorHome+strings.Join(frame, "\n")+end)
+	_, err := io.WriteString(f.out.Raw, cursorHome+strings.Join(frame, "\n")+end)
 	return err
 }

@@ -5,8 +5,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
+
+	"trinas/agent/internal/term"
 )
 
 // published are the times to move of the published set-up with DRBD 8 (its table 3), by transition in
@@ -258,17 +259,15 @@ func (r *Report) headline() string {
 
 // Text is the report for a terminal.
 func (r *Report) Text() string {
-	var b strings.Builder
-	fmt.Fprintln(&b, r.headline())
+	w := term.NewTable()
+	fmt.Fprintln(w, r.headline())
 	for _, t := range r.tables() {
-		fmt.Fprintf(&b, "\n%s\n", t.title)
-		w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+		w.Printf("\n%s\n", t.title)
 		for _, row := range t.rows {
 			fmt.Fprintln(w, strings.TrimRight(strings.Join(row, "\t"), "\t"))
 		}
-		w.Flush() // a strings.Builder takes everything
 	}
-	return b.String()
+	return w.String()
 }
 
 // Markdown is the report as tables of GitHub's Markdown.

@@ -3,10 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
-	"fmt"
-	"strings"
 	"sync"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -97,17 +94,15 @@ func (c *cli) testAlerts(ctx context.Context, all bool) ([]alert.Report, error) 
 }
 
 func alertTestText(reports []alert.Report) string {
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	w := term.NewTable()
 	for _, r := range reports {
 		if r.Error != "" {
-			fmt.Fprintf(w, "%s\tfailed\t%s\n", r.Node, r.Error)
+			w.Printf("%s\tfailed\t%s\n", r.Node, r.Error)
 		} else {
-			fmt.Fprintf(w, "%s\tsent\t%s\n", r.Node, r.Target)
+			w.Printf("%s\tsent\t%s\n", r.Node, r.Target)
 		}
 	}
-	w.Flush() // a strings.Builder accepts everything
-	return b.String()
+	return w.String()
 }
 
 // alertServeCommand is what trinas-alert.service runs.

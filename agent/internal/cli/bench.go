@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -141,20 +140,17 @@ func (r *benchReport) describe(status control.Status) {
 }
 
 func benchText(r benchReport) string {
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "TEST\tBLOCK\tDEPTH\tIOPS\tTHROUGHPUT\tMEDIAN\tP99")
+	w := term.NewTable("TEST", "BLOCK", "DEPTH", "IOPS", "THROUGHPUT", "MEDIAN", "P99")
 	for _, t := range r.Results {
-		fmt.Fprintf(w, "%s\t%s\t%d\t%.0f\t%s/s\t%.2f ms\t%.2f ms\n", t.Name(), strings.Replace(text.Bytes(uint64(t.BlockBytes)), ".0", "", 1),
+		w.Printf("%s\t%s\t%d\t%.0f\t%s/s\t%.2f ms\t%.2f ms\n", t.Name(), strings.Replace(text.Bytes(uint64(t.BlockBytes)), ".0", "", 1),
 			t.Depth, t.IOPS, text.Bytes(uint64(t.BytesPerSecond)), t.P50.Seconds()*1000, t.P99.Seconds()*1000)
 	}
-	w.Flush() // a strings.Builder takes everything
-	fmt.Fprintf(&b, "\nMeasured on %s with %s of data. The primary was %s, and %d of %d replicas were UpToDate.\n",
+	w.Printf("\nMeasured on %s with %s of data. The primary was %s, and %d of %d replicas were UpToDate.\n",
 		r.Node, text.Bytes(r.ImageBytes), r.Primary, r.UpToDate, r.Replicas)
 	if r.PrimaryAfter != r.Primary {
-		fmt.Fprintf(&b, "The primary moved to %s during the run. Run it again for results with one primary.\n", orNone(r.PrimaryAfter))
+		w.Printf("The primary moved to %s during the run. Run it again for results with one primary.\n", orNone(r.PrimaryAfter))
 	}
-	b.WriteString("Writes were synced on a majority. Reads may have come from the page cache: to measure the\n" +
+	fmt.Fprint(w, "Writes were synced on a majority. Reads may have come from the page cache: to measure the\n"+
 		"disks, give a --size that exceeds the nodes' memory.\n")
-	return b.String()
+	return w.String()
 }

@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -188,15 +187,13 @@ func othersOf(m replica.Membership) []replica.Member {
 
 // findingsText is a line for each finding: how bad, what, and what to do.
 func findingsText(found []check.Finding) string {
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	w := term.NewTable()
 	for _, f := range found {
 		text := f.Text
 		if f.Do != "" {
 			text += "; " + f.Do
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\n", f.Level, f.Check, text)
+		w.Printf("%s\t%s\t%s\n", f.Level, f.Check, text)
 	}
-	w.Flush() // a strings.Builder takes everything
-	return b.String()
+	return w.String()
 }

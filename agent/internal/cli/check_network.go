@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"trinas/agent/check"
@@ -90,9 +89,7 @@ func (c *cli) measureFrom(ctx context.Context, client *control.Client, st contro
 }
 
 func networkText(r networkReport) string {
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "FROM\tTO\tADDRESS\tROUND TRIP\tBANDWIDTH\tMTU\tJUDGEMENT")
+	w := term.NewTable("FROM", "TO", "ADDRESS", "ROUND TRIP", "BANDWIDTH", "MTU", "JUDGEMENT")
 	var next []string
 	for _, l := range r.Links {
 		roundTrip, rate, mtu, judgement := "-", "-", "-", l.Judgement
@@ -111,13 +108,12 @@ func networkText(r networkReport) string {
 		if step := "next: " + l.Do + "\n"; l.Do != "" && !slices.Contains(next, step) {
 			next = append(next, step)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", l.From, l.To, l.Address, roundTrip, rate, mtu, judgement)
+		w.Printf("%s\t%s\t%s\t%s\t%s\t%s\t%s\n", l.From, l.To, l.Address, roundTrip, rate, mtu, judgement)
 	}
-	w.Flush() // a strings.Builder accepts everything
 	if notes := strings.Join(next, "") + findingsText(r.Checks); notes != "" {
-		b.WriteString("\n" + notes)
+		fmt.Fprint(w, "\n"+notes)
 	}
-	return b.String()
+	return w.String()
 }
 
 // bitRateText formats a rate in the decimal units of network hardware.

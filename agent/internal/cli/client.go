@@ -2,8 +2,6 @@ package cli
 
 import (
 	"fmt"
-	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -93,14 +91,12 @@ func (c *cli) volumeShow() *cobra.Command {
 
 // volumeText has a line for each replica, then one for each rule.
 func volumeText(v replica.VolumeStatus) string {
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "VOLUME\tPRIMARY\tUSED\tREPLICA\tROLE\tSTATE\tLAG")
+	w := term.NewTable("VOLUME", "PRIMARY", "USED", "REPLICA", "ROLE", "STATE", "LAG")
 	volumeLines(w, v)
 	freeSpaceLine(w, v)
 	fmt.Fprintln(w)
 	if len(v.Clients) == 0 {
-		fmt.Fprintf(w, "Only the nodes themselves may mount it. Let others: trinas volume allow %s CLIENT\n", v.Name)
+		w.Printf("Only the nodes themselves may mount it. Let others: trinas volume allow %s CLIENT\n", v.Name)
 	} else {
 		fmt.Fprintln(w, "CLIENT\tACCESS\tSQUASHED")
 	}
@@ -109,10 +105,9 @@ func volumeText(v replica.VolumeStatus) string {
 		if r.ReadOnly {
 			access = "read-only"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\n", volume.ClientText(r.Client), access, r.Squash)
+		w.Printf("%s\t%s\t%s\n", volume.ClientText(r.Client), access, r.Squash)
 	}
-	w.Flush() // a strings.Builder takes everything
-	return b.String()
+	return w.String()
 }
 
 // clientSummary names one client, or counts several.

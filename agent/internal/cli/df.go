@@ -6,7 +6,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -71,30 +70,27 @@ func spaceText(s control.Space, images, other bool) string {
 	if len(s.Volumes) == 0 {
 		return "No volumes. Create one: trinas volume create NAME\n"
 	}
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "VOLUME\tCAPACITY\tUSED\tFREE\tUSE%\tPROVISIONED\tQUOTA\tGROWTH\tFULL IN")
+	w := term.NewTable("VOLUME", "CAPACITY", "USED", "FREE", "USE%", "PROVISIONED", "QUOTA", "GROWTH", "FULL IN")
 	for _, v := range s.Volumes {
 		capacityLine(w, v)
 	}
 	for _, v := range s.Volumes {
 		switch {
 		case v.Error != "":
-			fmt.Fprintf(w, "\nThe content of %s is unknown: %s\n", v.Volume, v.Error)
+			w.Printf("\nThe content of %s is unknown: %s\n", v.Volume, v.Error)
 		case v.Outdated:
-			fmt.Fprintf(w, "\nThe numbers of %s may be out of date, because its primary does not answer: see trinas status\n", v.Volume)
+			w.Printf("\nThe numbers of %s may be out of date, because its primary does not answer: see trinas status\n", v.Volume)
 		}
 		if !images || v.Error != "" {
 			continue
 		}
-		fmt.Fprintf(w, "\n%s\n", usedSum(v))
+		w.Printf("\n%s\n", usedSum(v))
 		guestLines(w, v.Guests)
 		if other {
 			contentLines(w, v.Other)
 		}
 	}
-	w.Flush() // a strings.Builder takes everything
-	return b.String()
+	return w.String()
 }
 
 func capacityLine(w io.Writer, v control.VolumeSpace) {

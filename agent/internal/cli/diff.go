@@ -3,8 +3,6 @@ package cli
 import (
 	"context"
 	"fmt"
-	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -78,8 +76,7 @@ func readDiff(ctx context.Context, client *control.Client, args []string, summar
 }
 
 func (d imageDiff) text() string {
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	w := term.NewTable()
 	if len(d.Ranges) > 0 {
 		fmt.Fprintln(w, "OFFSET\tLENGTH\tTYPE")
 	}
@@ -88,8 +85,7 @@ func (d imageDiff) text() string {
 		if r.Zero {
 			kind = "zero"
 		}
-		fmt.Fprintf(w, "%d\t%d\t%s\n", r.Offset, r.Length, kind)
+		w.Printf("%d\t%d\t%s\n", r.Offset, r.Length, kind)
 	}
-	w.Flush() // a strings.Builder takes everything
-	return b.String() + fmt.Sprintf("%s written and %s discarded, of %s\n", text.Bytes(d.WrittenBytes), text.Bytes(d.DiscardedBytes), text.Bytes(d.SizeBytes))
+	return w.String() + fmt.Sprintf("%s written and %s discarded, of %s\n", text.Bytes(d.WrittenBytes), text.Bytes(d.DiscardedBytes), text.Bytes(d.SizeBytes))
 }

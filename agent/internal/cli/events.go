@@ -9,7 +9,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -151,12 +150,10 @@ func (c *cli) sayMissing(nodes []control.MissingNode, said map[string]bool) map[
 
 // eventsText has a line for each event.
 func eventsText(all []control.Event) string {
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	w := term.NewTable()
 	for _, e := range all {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", e.Time.Local().Format("2006-01-02 15:04:05.000"), strings.Join(e.Nodes, ","),
+		w.Printf("%s\t%s\t%s\t%s\t%s\n", e.Time.Local().Format("2006-01-02 15:04:05.000"), strings.Join(e.Nodes, ","),
 			e.Level, e.Event, cmp.Or(e.Sentence, e.Entry.Sentence())) // an older agent sends none
 	}
-	w.Flush() // a strings.Builder takes everything
-	return b.String()
+	return w.String()
 }

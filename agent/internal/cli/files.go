@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -55,9 +54,7 @@ func fileTable(entries []image.Entry) string {
 	if len(entries) == 0 {
 		return "No files.\n"
 	}
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "SIZE\tUSED\tMODIFIED\tPATH")
+	w := term.NewTable("SIZE", "USED", "MODIFIED", "PATH")
 	for _, e := range entries {
 		size, used, suffix := "-", "-", ""
 		switch e.Type {
@@ -68,10 +65,9 @@ func fileTable(entries []image.Entry) string {
 		default:
 			suffix = " (" + e.Type + ")"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s%s\n", size, used, timeText(e.Modified), e.Path, suffix)
+		w.Printf("%s\t%s\t%s\t%s%s\n", size, used, timeText(e.Modified), e.Path, suffix)
 	}
-	w.Flush() // a strings.Builder takes everything
-	return b.String()
+	return w.String()
 }
 
 func (c *cli) imageResize() *cobra.Command {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -95,11 +94,10 @@ func haTable(guests []ha.Guest) string {
 	if len(guests) == 0 {
 		return "No guest that Proxmox HA manages is on a storage of type trinas. Add one: ha-manager add vm:100\n"
 	}
-	var b strings.Builder
+	w := term.NewTable()
 	if mode := guests[0].Disarm; mode != "" {
-		b.WriteString(ha.Disarmed(mode) + "\n\n")
+		fmt.Fprint(w, ha.Disarmed(mode)+"\n\n")
 	}
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "GUEST\tNAME\tNODE\tSTATE\tVOLUME\tPRIMARY\tCAN RUN ON")
 	type reason struct{ node, why string }
 	var reasons []reason
@@ -120,13 +118,12 @@ func haTable(guests []ha.Guest) string {
 		}
 		sid, name, node, state, on := g.SID, orNone(g.Name), orNone(g.Node), g.State, orNone(strings.Join(able, ","))
 		for _, v := range g.Volumes {
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", sid, name, node, state, v.Name, orNone(v.Primary), on)
+			w.Printf("%s\t%s\t%s\t%s\t%s\t%s\t%s\n", sid, name, node, state, v.Name, orNone(v.Primary), on)
 			sid, name, node, state, on = "", "", "", "", ""
 		}
 	}
-	w.Flush() // a strings.Builder takes everything
 	if len(reasons) > 0 {
-		b.WriteString("\n")
+		fmt.Fprint(w, "\n")
 	}
 	slices.SortStableFunc(reasons, func(a, b reason) int { return strings.Compare(a.node, b.node) })
 	for _, r := range reasons {
@@ -134,9 +131,9 @@ func haTable(guests []ha.Guest) string {
 		if len(kept[r]) == len(guests) {
 			who = "every guest"
 		}
-		fmt.Fprintf(&b, "not on %s: %s (%s)\n", r.node, r.why, who)
+		w.Printf("not on %s: %s (%s)\n", r.node, r.why, who)
 	}
-	return b.String()
+	return w.String()
 }
 
 func (c *cli) haAdvise(read haReader) *cobra.Command {

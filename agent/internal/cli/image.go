@@ -1,9 +1,7 @@
 package cli
 
 import (
-	"fmt"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -80,15 +78,12 @@ func imageTable(images []control.Image) string {
 	if len(images) == 0 {
 		return "No images.\n"
 	}
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "IMAGE\tSIZE\tUSED\tACTIVE ON\tREFUSED TO")
+	w := term.NewTable("IMAGE", "SIZE", "USED", "ACTIVE ON", "REFUSED TO")
 	for _, i := range images {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", i.Path, text.Bytes(i.SizeBytes), text.Bytes(i.UsedBytes),
+		w.Printf("%s\t%s\t%s\t%s\t%s\n", i.Path, text.Bytes(i.SizeBytes), text.Bytes(i.UsedBytes),
 			orNone(strings.Join(i.Writers, ",")), orNone(strings.Join(i.Barred, ",")))
 	}
-	w.Flush() // a strings.Builder takes everything
-	return b.String()
+	return w.String()
 }
 
 func (c *cli) imageActivate() *cobra.Command {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -49,9 +48,7 @@ than that can still return.`,
 }
 
 func keysTable(keys replica.Keys) string {
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "NODE\tCERTIFICATE\tGOOD UNTIL")
+	w := term.NewTable("NODE", "CERTIFICATE", "GOOD UNTIL")
 	for _, n := range keys.Nodes {
 		state, ends := "by the present keys", n.CertificateEnds.UTC().Format(time.DateOnly)
 		switch {
@@ -62,11 +59,10 @@ func keysTable(keys replica.Keys) string {
 		case !n.Renewed:
 			state = "signed by the previous keys; renewed within seconds"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\n", n.Node, state, ends)
+		w.Printf("%s\t%s\t%s\n", n.Node, state, ends)
 	}
-	w.Flush() // a strings.Builder takes everything
-	fmt.Fprintf(&b, "\nThe cluster's keys are valid until %s (SHA-256 %s).\n", keys.Ends.UTC().Format(time.DateOnly), keys.Authority)
-	return b.String()
+	w.Printf("\nThe cluster's keys are valid until %s (SHA-256 %s).\n", keys.Ends.UTC().Format(time.DateOnly), keys.Authority)
+	return w.String()
 }
 
 func (c *cli) keysRenew() *cobra.Command {

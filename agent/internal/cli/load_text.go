@@ -6,10 +6,10 @@ import (
 	"math"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/agent/load"
 	"trinas/replica"
 	"trinas/replica/text"
@@ -21,21 +21,18 @@ const sparkCells = 12
 // loadText is what trinas load shows: a line for each node, below it sparklines where there is a history,
 // what is wrong with nodes, and the volumes' capacity.
 func loadText(l control.Load) string {
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "NODE\tI/O DELAY\tCPU\tLOAD AVERAGE\tMEMORY\tCAPACITY\tNETWORK IN\tOUT\tLOG DISK\tLOG WRITES\tI/O PRESSURE\tSWAP\tHEALTH\tFIGURES")
+	w := term.NewTable("NODE", "I/O DELAY", "CPU", "LOAD AVERAGE", "MEMORY", "CAPACITY", "NETWORK IN", "OUT", "LOG DISK", "LOG WRITES", "I/O PRESSURE", "SWAP", "HEALTH", "FIGURES")
 	for _, n := range l.Nodes {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", n.Node, nodeFigures(n.Load), healthText(n.Health), ageText(n))
+		w.Printf("%s\t%s\t%s\t%s\n", n.Node, nodeFigures(n.Load), healthText(n.Health), ageText(n))
 		if n.History != nil && len(n.History.Time) > 1 {
-			fmt.Fprintf(w, "\t%s\t\t\t\n", nodeSparks(n))
+			w.Printf("\t%s\t\t\t\n", nodeSparks(n))
 		}
 	}
-	w.Flush() // a strings.Builder takes everything
 	for _, n := range l.Nodes {
-		b.WriteString(troubleText(n.Node, n.Health, n.HealthReason))
+		fmt.Fprint(w, troubleText(n.Node, n.Health, n.HealthReason))
 	}
 	if len(l.Volumes) > 0 {
-		fmt.Fprintln(&b)
+		fmt.Fprintln(w)
 		fmt.Fprintln(w, "VOLUME\tPRIMARY\tUSED\tFREE")
 	}
 	for _, v := range l.Volumes {
@@ -43,10 +40,9 @@ func loadText(l control.Load) string {
 		if v.Primary == "" {
 			free = "-"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", v.Volume, orNone(v.Primary), text.Bytes(v.UsedBytes), free)
+		w.Printf("%s\t%s\t%s\t%s\n", v.Volume, orNone(v.Primary), text.Bytes(v.UsedBytes), free)
 	}
-	w.Flush()
-	return b.String()
+	return w.String()
 }
 
 // nodeFigures are a node's columns from I/O DELAY to SWAP; nil: none are known.
@@ -124,8 +120,7 @@ func sparkline(values load.Values, full float64) string {
 // guestText is what trinas load --guests shows: a line for each guest, and one for each image. The
 // images that have waited longest come first.
 func guestText(l control.Load) string {
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	w := term.NewTable()
 	type row struct {
 		guest, node string
 		load.Image
@@ -146,7 +141,7 @@ func guestText(l control.Load) string {
 				fmt.Fprintln(w, "GUEST\tNAME\tNODE\tCPU\tMEMORY\tNETWORK IN\tOUT\tFIGURES")
 			}
 			guests++
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", fmt.Sprintf("%s/%d", g.Kind, g.VMID), orNone(g.Name), n.Node,
+			w.Printf("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", fmt.Sprintf("%s/%d", g.Kind, g.VMID), orNone(g.Name), n.Node,
 				fmt.Sprintf("%s of %g", percentText(g.CPUPercent), g.Cores), amountText(g.Memory), rateText(g.Network.In), rateText(g.Network.Out), ageText(n))
 			for _, i := range g.Images {
 				images = append(images, row{fmt.Sprint(g.VMID), n.Node, i})
@@ -157,22 +152,20 @@ func guestText(l control.Load) string {
 		}
 	}
 	if guests == 0 {
-		b.WriteString("No guests run on these nodes.\n")
+		fmt.Fprint(w, "No guests run on these nodes.\n")
 	}
-	w.Flush() // a strings.Builder takes everything
 	if images = append(images, files...); len(images) > 0 {
 		slices.SortStableFunc(images, func(a, b row) int { return cmp.Compare(b.OldestWaitSec, a.OldestWaitSec) })
-		fmt.Fprintln(&b)
+		fmt.Fprintln(w)
 		fmt.Fprintln(w, "IMAGE\tGUEST\tNODE\tREADS\t\tP50\tP99\tWRITES\t\tP50\tP99\tWAITING\tOLDEST")
 		for _, i := range images {
 			fmt.Fprintln(w, imageLine(i.guest, i.node, i.Image))
 		}
-		w.Flush()
 	}
 	if notes.Len() > 0 {
-		fmt.Fprint(&b, "\n", notes.String())
+		fmt.Fprint(w, "\n", notes.String())
 	}
-	return b.String()
+	return w.String()
 }
 
 func imageLine(guest, node string, i load.Image) string {

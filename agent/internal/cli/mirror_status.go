@@ -3,7 +3,6 @@ package cli
 import (
 	"fmt"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -88,11 +87,11 @@ func copyAgeText(t, now time.Time) string {
 }
 
 func copiesText(guests []control.MirroredGuest, contact time.Time, trouble string, now time.Time) string {
-	var table, notes strings.Builder
+	var notes strings.Builder
 	if trouble != "" || !contact.IsZero() && now.Sub(contact) > time.Minute {
 		fmt.Fprintf(&notes, "%s\n", strings.Trim(sinceText("No contact since ", contact)+": "+trouble, ": "))
 	}
-	w := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
+	w := term.NewTable()
 	for i, g := range guests {
 		if i == 0 {
 			fmt.Fprintln(w, "GUEST\tNAME\tAGE\tCOPIES\tSTATE")
@@ -112,6 +111,5 @@ func copiesText(guests []control.MirroredGuest, contact time.Time, trouble strin
 			fmt.Fprintf(&notes, "Guest %s: its copy differed from the source at %s, and is not corrected yet\n", g.Guest, timeText(g.Verified))
 		}
 	}
-	w.Flush() // a strings.Builder takes everything
-	return table.String() + notes.String()
+	return w.String() + notes.String()
 }

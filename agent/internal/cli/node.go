@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -56,9 +55,7 @@ func (c *cli) nodeList() *cobra.Command {
 
 // nodeTable has a line for each node.
 func nodeTable(st replica.Status) string {
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "NODE\tADDRESS\tSTATE\tHEALTH\tPRIMARY OF\tREPLICAS")
+	w := term.NewTable("NODE", "ADDRESS", "STATE", "HEALTH", "PRIMARY OF", "REPLICAS")
 	for _, n := range st.Nodes {
 		var leads, keeps []string
 		for _, v := range st.Volumes {
@@ -71,14 +68,13 @@ func nodeTable(st replica.Status) string {
 				}
 			}
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", n.Name, n.Address, nodeState(n), healthText(n.Health),
+		w.Printf("%s\t%s\t%s\t%s\t%s\t%s\n", n.Name, n.Address, nodeState(n), healthText(n.Health),
 			orNone(strings.Join(leads, ",")), orNone(strings.Join(keeps, ",")))
 	}
-	w.Flush() // a strings.Builder takes everything
 	for _, n := range st.Nodes {
-		b.WriteString(troubleText(n.Name, n.Health, n.HealthReason) + clockLine(n))
+		fmt.Fprint(w, troubleText(n.Name, n.Health, n.HealthReason)+clockLine(n))
 	}
-	return b.String() + placeText(st.Nodes)
+	return w.String() + placeText(st.Nodes)
 }
 
 func nodeState(n replica.NodeStatus) string {

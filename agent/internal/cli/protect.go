@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -91,21 +90,18 @@ func scheduleText(p control.Protection) string {
 	if len(p.Volumes) == 0 {
 		return "No volumes. Create one: trinas volume create NAME\n"
 	}
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "VOLUME\tGUESTS\tRESTORE POINTS\tWHEN FULL\tTRASH")
+	w := term.NewTable("VOLUME", "GUESTS", "RESTORE POINTS", "WHEN FULL", "TRASH")
 	for _, v := range p.Volumes {
 		if v.Error == "" {
-			fmt.Fprintf(w, "%s\tall\t%s\t%s\t%s\n", v.Volume, scheduleWords(v.Schedule), v.WhenFull, trashTimeText(v.TrashSec))
+			w.Printf("%s\tall\t%s\t%s\t%s\n", v.Volume, scheduleWords(v.Schedule), v.WhenFull, trashTimeText(v.TrashSec))
 		}
 		for _, g := range v.Guests {
 			if words := scheduleWords(g.Schedule); !g.Removed && words != scheduleWords(v.Schedule) {
-				fmt.Fprintf(w, "\t%s\t%s\t\t\n", g.Guest, words)
+				w.Printf("\t%s\t%s\t\t\n", g.Guest, words)
 			}
 		}
 	}
-	w.Flush() // a strings.Builder takes everything
-	return trimLines(b.String()) + protectionNotes(p)
+	return trimLines(w.String()) + protectionNotes(p)
 }
 
 // trimLines removes the padding of empty columns at the end of each line.
@@ -183,9 +179,7 @@ func guestPointsText(p control.Protection) string {
 	if !slices.ContainsFunc(p.Volumes, func(v control.VolumeProtection) bool { return len(v.Guests) > 0 }) {
 		return "No guests.\n" + protectionNotes(p)
 	}
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "GUEST\tNAME\tVOLUME\tPOINTS\tNEWEST\tSCHEDULE")
+	w := term.NewTable("GUEST", "NAME", "VOLUME", "POINTS", "NEWEST", "SCHEDULE")
 	for _, v := range p.Volumes {
 		for _, g := range v.Guests {
 			newest, schedule := "-", scheduleWords(g.Schedule)
@@ -198,17 +192,14 @@ func guestPointsText(p control.Protection) string {
 			if g.Removed {
 				schedule = "the guest was removed"
 			}
-			fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\n", g.Guest, orNone(g.Name), v.Volume, g.PointCount, newest, schedule)
+			w.Printf("%s\t%s\t%s\t%d\t%s\t%s\n", g.Guest, orNone(g.Name), v.Volume, g.PointCount, newest, schedule)
 		}
 	}
-	w.Flush() // a strings.Builder takes everything
-	return b.String() + protectionNotes(p)
+	return w.String() + protectionNotes(p)
 }
 
 func pointsText(p control.Protection) string {
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "TIME\tKIND\tVOLUME\tDISKS\tDATA\tWRITTEN\tID")
+	w := term.NewTable("TIME", "KIND", "VOLUME", "DISKS", "DATA", "WRITTEN", "ID")
 	found := false
 	for _, v := range p.Volumes {
 		for _, g := range v.Guests {
@@ -219,7 +210,7 @@ func pointsText(p control.Protection) string {
 				} else if strings.HasPrefix(point.ID, volume.CopyPrefix) {
 					kind = "copy"
 				}
-				fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\n", timeText(point.Time), kind, v.Volume, point.Disks,
+				w.Printf("%s\t%s\t%s\t%d\t%s\t%s\t%s\n", timeText(point.Time), kind, v.Volume, point.Disks,
 					text.Bytes(point.DataBytes), text.Bytes(point.WrittenBytes), point.ID)
 			}
 		}
@@ -227,8 +218,7 @@ func pointsText(p control.Protection) string {
 	if !found {
 		return "No restore points. trinas protect shows the schedules.\n" + protectionNotes(p)
 	}
-	w.Flush() // a strings.Builder takes everything
-	return b.String() + protectionNotes(p)
+	return w.String() + protectionNotes(p)
 }
 
 func (c *cli) pointsDelete(volume *string) *cobra.Command {

@@ -185,23 +185,20 @@ func rescuedVolumes(s *rescue.Store) []rescuedVolume {
 }
 
 func rescueTable(volumes []rescuedVolume) string {
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "VOLUME\tFILES\tUSED\tCHECKPOINT\tCOMMITTED\tLAST\tSHOWN")
+	w := term.NewTable("VOLUME", "FILES", "USED", "CHECKPOINT", "COMMITTED", "LAST", "SHOWN")
 	for _, v := range volumes {
 		if v.Error != "" {
-			fmt.Fprintf(w, "%s\tcannot be read\n", v.Dir)
+			w.Printf("%s\tcannot be read\n", v.Dir)
 			continue
 		}
 		if v.Salvage != nil && !v.Salvage.Complete {
-			fmt.Fprintf(w, "%s\t%d\t%s\tsalvaged in part\n", v.Name, v.Files, text.Bytes(v.UsedBytes))
+			w.Printf("%s\t%d\t%s\tsalvaged in part\n", v.Name, v.Files, text.Bytes(v.UsedBytes))
 			continue
 		}
-		fmt.Fprintf(w, "%s\t%d\t%s\t%d\t%d\t%d\t%d\n", v.Name, v.Files, text.Bytes(v.UsedBytes),
+		w.Printf("%s\t%d\t%s\t%d\t%d\t%d\t%d\n", v.Name, v.Files, text.Bytes(v.UsedBytes),
 			v.Checkpoint, v.Committed, v.Last, v.Shown)
 	}
-	w.Flush() // a strings.Builder takes everything
-	return b.String()
+	return w.String()
 }
 
 // listing is what ls -l would print.

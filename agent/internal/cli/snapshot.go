@@ -2,9 +2,6 @@ package cli
 
 import (
 	"errors"
-	"fmt"
-	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -53,9 +50,7 @@ func snapshotTable(list []replica.Snapshot) string {
 	if len(list) == 0 {
 		return "No snapshots.\n"
 	}
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "SNAPSHOT\tIMAGE\tMADE\tSIZE\tUSED\tHELD")
+	w := term.NewTable("SNAPSHOT", "IMAGE", "MADE", "SIZE", "USED", "HELD")
 	for _, s := range list {
 		image, held := s.Address(list), "-"
 		if s.Removed {
@@ -64,10 +59,9 @@ func snapshotTable(list []replica.Snapshot) string {
 		if s.HeldBytes != nil {
 			held = text.Bytes(*s.HeldBytes)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", s.Name, image, s.Created.Local().Format("2006-01-02 15:04:05"), text.Bytes(s.SizeBytes), text.Bytes(s.UsedBytes), held)
+		w.Printf("%s\t%s\t%s\t%s\t%s\t%s\n", s.Name, image, s.Created.Local().Format("2006-01-02 15:04:05"), text.Bytes(s.SizeBytes), text.Bytes(s.UsedBytes), held)
 	}
-	w.Flush() // a strings.Builder takes everything
-	return b.String()
+	return w.String()
 }
 
 func (c *cli) imageSnapshot() *cobra.Command {

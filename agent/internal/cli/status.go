@@ -5,11 +5,11 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"trinas/agent/check"
 	"trinas/agent/control"
+	"trinas/agent/internal/term"
 	"trinas/replica"
 	"trinas/replica/text"
 )
@@ -17,39 +17,38 @@ import (
 // statusText is what trinas status shows: the cluster in a line, a line for each replica of each
 // volume, a line for each node.
 func statusText(st control.Status) string {
-	var b strings.Builder
+	w := term.NewTable()
 	if st.Status == nil {
-		fmt.Fprintf(&b, "agent %s: %s\n", st.Agent.Version, st.Agent.State)
+		w.Printf("agent %s: %s\n", st.Agent.Version, st.Agent.State)
 		if st.Agent.JoinError != "" {
-			fmt.Fprintf(&b, "\nThis node cannot join automatically: %s.\n", st.Agent.JoinError)
+			w.Printf("\nThis node cannot join automatically: %s.\n", st.Agent.JoinError)
 		}
 		if st.Agent.Removed != "" {
-			fmt.Fprintf(&b, "\n%s.\n%s.\n", st.Agent.Removed, st.Agent.Next)
+			w.Printf("\n%s.\n%s.\n", st.Agent.Removed, st.Agent.Next)
 		}
-		return b.String()
+		return w.String()
 	}
 	if s := st.Cluster.Split; s != nil {
-		fmt.Fprintf(&b, "Take care: %s.\nTo end one of them: %s.\n\n", check.SplitText(s), check.SplitNext)
+		w.Printf("Take care: %s.\nTo end one of them: %s.\n\n", check.SplitText(s), check.SplitNext)
 	}
 	own := fmt.Sprintf("log %s of %s", text.Bytes(uint64(st.Log.Bytes)), text.Bytes(uint64(st.Log.LimitBytes)))
 	if st.Node.Witness {
 		own = replica.RoleWitness
 	}
-	fmt.Fprintf(&b, "cluster %s   node %s   nodes connected %s   %s\n", st.Cluster.Name, st.Node.Name, connectedText(st.Nodes), own)
+	w.Printf("cluster %s   node %s   nodes connected %s   %s\n", st.Cluster.Name, st.Node.Name, connectedText(st.Nodes), own)
 	if st.Margin.Known() {
-		fmt.Fprintln(&b, st.Margin)
+		fmt.Fprintln(w, st.Margin)
 	}
 	if st.Agent.State != control.Running {
-		fmt.Fprintf(&b, "agent %s: %s\n", st.Agent.Version, st.Agent.State)
+		w.Printf("agent %s: %s\n", st.Agent.Version, st.Agent.State)
 	}
 	if st.Health.Verdict != "" {
-		fmt.Fprintf(&b, "health %s\n%s", st.Health.Verdict, problemLines(st.Health.Problems))
+		w.Printf("health %s\n%s", st.Health.Verdict, problemLines(st.Health.Problems))
 	}
 	if winner := st.Cluster.SplitWinner; winner != "" {
-		fmt.Fprintf(&b, "if the link between the two nodes with data is cut, %s serves\n", winner)
+		w.Printf("if the link between the two nodes with data is cut, %s serves\n", winner)
 	}
-	b.WriteByte('\n')
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w)
 	if len(st.Volumes) > 0 {
 		fmt.Fprintln(w, "VOLUME\tPRIMARY\tUSED\tREPLICA\tROLE\tSTATE\tLAG")
 	} else {
@@ -62,43 +61,42 @@ func statusText(st control.Status) string {
 	for _, v := range st.Volumes {
 		for _, r := range v.Replicas {
 			if r.Reason != "" {
-				fmt.Fprintf(w, "\n%s on %s: %s\n", v.Name, r.Node, r.Reason)
+				w.Printf("\n%s on %s: %s\n", v.Name, r.Node, r.Reason)
 			}
 			if r.Resync != nil && r.Resync.Waiting != "" {
-				fmt.Fprintf(w, "\nthe resync of %s on %s waits: %s\n", v.Name, r.Node, r.Resync.Waiting)
+				w.Printf("\nthe resync of %s on %s waits: %s\n", v.Name, r.Node, r.Resync.Waiting)
 			}
 		}
 		if v.Merges != nil {
-			fmt.Fprintf(w, "\n%s\n", mergeLine(v.Name, v.Merges))
+			w.Printf("\n%s\n", mergeLine(v.Name, v.Merges))
 		}
 		if v.Primary == "" && !v.Heard.IsZero() {
-			fmt.Fprintf(w, "\n%s has had no primary since about %s\n", v.Name, timeText(v.Heard))
+			w.Printf("\n%s has had no primary since about %s\n", v.Name, timeText(v.Heard))
 		}
 		if v.Missing > 0 {
-			fmt.Fprintf(w, "\n%s lacks a replica: %s\n", v.Name, lackText(v, st.Nodes))
+			w.Printf("\n%s lacks a replica: %s\n", v.Name, lackText(v, st.Nodes))
 		}
 		if line := verifyLine(v); line != "" {
-			fmt.Fprintf(w, "\n%s\n", line)
+			w.Printf("\n%s\n", line)
 		}
 	}
 	if line := lostLine(*st.Status); line != "" {
-		fmt.Fprintf(w, "\n%s\n", line)
+		w.Printf("\n%s\n", line)
 	}
 	fmt.Fprintln(w)
 	fmt.Fprintln(w, "NODE\tADDRESS\tCONNECTED")
 	for _, n := range st.Nodes {
-		fmt.Fprintf(w, "%s\t%s\t%s\n", n.Name, n.Address, nodeText(n, st.Node.ID))
+		w.Printf("%s\t%s\t%s\n", n.Name, n.Address, nodeText(n, st.Node.ID))
 	}
 	linkLines(w, st.Nodes)
-	w.Flush() // a strings.Builder takes everything
 	for _, n := range st.Nodes {
-		b.WriteString(clockLine(n))
+		fmt.Fprint(w, clockLine(n))
 	}
-	return b.String() + placeText(st.Nodes)
+	return w.String() + placeText(st.Nodes)
 }
 
 // linkLines lists the links to the other nodes, unless they say no more than the table of nodes.
-func linkLines(w *tabwriter.Writer, nodes []replica.NodeStatus) {
+func linkLines(w *term.Table, nodes []replica.NodeStatus) {
 	if !slices.ContainsFunc(nodes, func(n replica.NodeStatus) bool {
 		return len(n.LinkList()) > 1 || len(n.LinkList()) == 1 && n.Connected && n.LinkList()[0].State.Faulty()
 	}) {
@@ -131,7 +129,7 @@ func lackText(v replica.VolumeStatus, nodes []replica.NodeStatus) string {
 }
 
 // volumeLines has a line for each replica; the volume's own columns stand in the first.
-func volumeLines(w *tabwriter.Writer, v replica.VolumeStatus) {
+func volumeLines(w *term.Table, v replica.VolumeStatus) {
 	name, primary, used := v.Name, orNone(v.Primary), text.Bytes(v.UsedBytes)
 	if len(v.Replicas) == 0 {
 		fmt.Fprintf(w, "%s\t%s\t%s\t-\t-\t-\t-\n", name, primary, used)

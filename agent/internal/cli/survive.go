@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -88,24 +87,22 @@ recovery, join new nodes ("trinas token") to restore redundancy.`,
 
 // survivalText says what it means, before anything is done.
 func survivalText(s replica.Survival) string {
-	var b strings.Builder
+	w := term.NewTable()
 	others := strings.Join(s.Without, ", ")
-	fmt.Fprintf(&b, "Node %s would continue with the data that it has, without %s.\n", s.Node, others)
+	w.Printf("Node %s would continue with the data that it has, without %s.\n", s.Node, others)
 	if s.Forced {
-		fmt.Fprintf(&b, "No majority of the nodes is left%s.\n", sinceText("; this node last reached a majority at ", s.Since))
+		w.Printf("No majority of the nodes is left%s.\n", sinceText("; this node last reached a majority at ", s.Since))
 	}
 	if len(s.Volumes) > 0 {
-		b.WriteByte('\n')
-		w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+		fmt.Fprintln(w)
 		for _, v := range s.Volumes {
-			fmt.Fprintf(w, "%s\t%s\n", v.Volume, outcomeText(v, s.Node))
+			w.Printf("%s\t%s\n", v.Volume, outcomeText(v, s.Node))
 		}
-		w.Flush() // a strings.Builder takes everything
 	}
-	b.WriteString(restartText("These images would be fenced, and their guests would have to be stopped and started again:", s))
-	fmt.Fprintf(&b, "\n%s can never be members again: each says so when it reaches a member, and keeps its data. Keep them off, or wipe them:\n"+
+	fmt.Fprint(w, restartText("These images would be fenced, and their guests would have to be stopped and started again:", s))
+	w.Printf("\n%s can never be members again: each says so when it reaches a member, and keeps its data. Keep them off, or wipe them:\n"+
 		"if several of them start without reaching a member, they serve the volumes' old data.\n", others)
-	return b.String()
+	return w.String()
 }
 
 // survivedText says what was done, and what the admin has to do next.

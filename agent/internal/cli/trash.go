@@ -3,7 +3,6 @@ package cli
 import (
 	"fmt"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -54,15 +53,12 @@ func trashTable(disks []control.TrashedDisk) string {
 	if len(disks) == 0 {
 		return "The trash is empty.\n"
 	}
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "VOLUME\tGUEST\tDISK\tSIZE\tDATA\tREMOVED\tEXPIRES\tID")
+	w := term.NewTable("VOLUME", "GUEST", "DISK", "SIZE", "DATA", "REMOVED", "EXPIRES", "ID")
 	for _, d := range disks {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", d.Volume, orNone(d.Guest), d.Path, text.Bytes(d.SizeBytes), text.Bytes(d.DataBytes),
+		w.Printf("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", d.Volume, orNone(d.Guest), d.Path, text.Bytes(d.SizeBytes), text.Bytes(d.DataBytes),
 			timeText(d.Removed), timeText(d.Expires), d.ID)
 	}
-	w.Flush() // a strings.Builder takes everything
-	return b.String()
+	return w.String()
 }
 
 func (c *cli) trashRestore() *cobra.Command {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -100,15 +99,12 @@ func volumeTable(vs []replica.VolumeStatus) string {
 	if len(vs) == 0 {
 		return "No volumes. Create one: trinas volume create NAME\n"
 	}
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "VOLUME\tPRIMARY\tREPLICAS\tFILES\tUSED\tCLIENTS\tFREE")
+	w := term.NewTable("VOLUME", "PRIMARY", "REPLICAS", "FILES", "USED", "CLIENTS", "FREE")
 	for _, v := range vs {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\n", v.Name, orNone(v.Primary), replicaSummary(v.Replicas), v.Files,
+		w.Printf("%s\t%s\t%s\t%d\t%s\t%s\t%s\n", v.Name, orNone(v.Primary), replicaSummary(v.Replicas), v.Files,
 			text.Bytes(v.UsedBytes), clientSummary(v.Clients), freeText(v))
 	}
-	w.Flush() // a strings.Builder takes everything
-	return b.String()
+	return w.String()
 }
 
 func (c *cli) volumeDelete() *cobra.Command {

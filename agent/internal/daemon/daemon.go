@@ -18,6 +18,7 @@ import (
 	"trinas/agent/internal/alert"
 	"trinas/agent/internal/files"
 	"trinas/agent/internal/mirror"
+	"trinas/agent/internal/monitor"
 	"trinas/agent/internal/netcheck"
 	"trinas/agent/internal/protect"
 	"trinas/agent/internal/space"
@@ -101,7 +102,7 @@ type daemon struct {
 	protection  *protect.Service // with node
 	mirrors     *mirror.Service  // with node
 	serving     *nfsgw.Server    // gateway, while it serves
-	load        *loadMonitor     // once there is a node
+	load        *monitor.Monitor // once there is a node
 	drilled     *drill.Host      // drills, while they may be asked
 	page        *web.Server      // while it serves
 }
@@ -170,7 +171,7 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 	d.keepAddress(beside, node)
 	d.keepLinks(beside, node)
 	d.keepEvents(beside)
-	d.keepLoad(node)
+	d.startMonitor(node)
 	d.watchHealth(beside, node)
 	gatewayFailed, err := d.serveGuests(beside, node)
 	if err != nil {
@@ -234,7 +235,7 @@ func (d *daemon) Close() error {
 	d.warnOfBlockers(ctx)
 	d.handOver(ctx)
 	d.endBesides(ctx)
-	d.stopLoad(ctx)
+	d.stopMonitor(ctx)
 	d.leaveDrills()
 	d.stopPage(ctx)
 	return errors.Join(

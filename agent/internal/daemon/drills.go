@@ -9,6 +9,7 @@ import (
 	"trinas/agent/drill"
 	"trinas/agent/internal/alert"
 	"trinas/agent/internal/mirror"
+	"trinas/agent/internal/monitor"
 	"trinas/agent/internal/netcheck"
 	"trinas/agent/internal/space"
 	"trinas/agent/internal/usage"
@@ -32,7 +33,7 @@ func (d *daemon) answer(ctx context.Context, from, topic string, body []byte) ([
 		return d.answerRebuild(ctx, body)
 	case usage.UsersTopic, usage.ActiveTopic:
 		return d.answerUsage(topic, body)
-	case topTopic:
+	case monitor.TopTopic:
 		return d.answerTop()
 	case space.Topic:
 		return d.answerSpace(ctx, body)

@@ -70,17 +70,6 @@ func (d *daemon) guardedNode() (*usage.Node, error) {
 	return nil, replica.ErrNoIdentity
 }
 
-// Load gives what is known of all nodes' load.
-func (d *daemon) Load(history time.Duration) (control.Load, error) {
-	d.mu.Lock()
-	keeper := d.load
-	d.mu.Unlock()
-	if keeper == nil {
-		return control.Load{}, replica.ErrNoIdentity
-	}
-	return keeper.load(history), nil
-}
-
 // Init is InitWith without options.
 func (d *daemon) Init(ctx context.Context, cluster, name string) (control.Invitation, error) {
 	created, err := d.InitWith(ctx, cluster, name, control.SetupOptions{})

@@ -45,5 +45,5 @@ func (d *daemon) ownLoad() *load.Report {
 	if keeper == nil {
 		return nil
 	}
-	return keeper.own()
+	return keeper.Own()
 }

@@ -14,7 +14,7 @@ func (d *daemon) serveControlOnly(ctx context.Context, node *replica.Node) error
 	stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
 	d.endBesides(stopping)
-	d.stopLoad(stopping)
+	d.stopMonitor(stopping)
 	d.leaveDrills()
 	d.stopPage(stopping)
 	if err := errors.Join(d.stopGuests(stopping), d.stopNode(stopping)); err != nil {

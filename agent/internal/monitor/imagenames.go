@@ -1,4 +1,4 @@
-package daemon
+package monitor
 
 import (
 	"context"
@@ -8,21 +8,26 @@ import (
 	"time"
 
 	"trinas/agent/image"
-	"trinas/replica"
 	"trinas/replica/volume"
 )
 
-// imageNames names files for the load keeper. Where this node has no replica of a volume it asks the
-// volume's primary for the guests' images, in the background and seldom.
+// imageFinder is the part of replica.Node that names files.
+type imageFinder interface {
+	image.Doer
+	FileNames(vol volume.ID, files ...volume.FileID) (volumeName string, paths map[volume.FileID]string)
+}
+
+// imageNames finds the names of files. If this node has no replica of a volume, it asks the volume's
+// primary for the guests' images, in the background and at most every listEvery.
 type imageNames struct {
-	node *replica.Node
+	node imageFinder
 	log  *slog.Logger
 
 	listing sync.WaitGroup
 
 	mu     sync.Mutex
 	listed map[volume.ID]imageList
-	end    context.CancelFunc // of the listing that is under way; nil: none
+	end    context.CancelFunc // of the listing that is in progress; nil: none
 }
 
 // imageList is a volume's images at some moment.
@@ -34,7 +39,7 @@ type imageList struct {
 const (
 	listEvery = time.Minute // one volume's images
 	listLimit = 10 * time.Second
-	maxListed = 4 // volumes whose images are remembered; the oldest goes
+	maxListed = 4 // volumes whose images are remembered; the oldest is dropped
 )
 
 // of names a volume, and those of its files whose paths are known here.
@@ -55,7 +60,7 @@ func (n *imageNames) of(vol volume.ID, files []volume.FileID) (volumeName string
 	return volumeName, list.paths
 }
 
-// list takes in the paths of a volume's images.
+// list fetches the paths of a volume's images.
 func (n *imageNames) list(ctx context.Context, vol volume.ID) {
 	images, err := image.List(ctx, n.node, vol, image.Folder, "")
 	if err != nil {
@@ -84,7 +89,7 @@ func (n *imageNames) list(ctx context.Context, vol volume.ID) {
 	}
 }
 
-// stop ends a listing that is under way.
+// stop ends a listing that is in progress.
 func (n *imageNames) stop() {
 	n.mu.Lock()
 	if n.end != nil {

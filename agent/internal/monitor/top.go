@@ -1,4 +1,4 @@
-package daemon
+package monitor
 
 import (
 	"cmp"
@@ -16,9 +16,9 @@ import (
 	"trinas/replica"
 )
 
-// topTopic asks another agent for its ioSample. The images are fetched on demand, because the load
+// TopTopic asks another agent for its ioSample. The images are fetched on demand, because the load
 // report travels with every status and must stay small.
-const topTopic = "top"
+const TopTopic = "top"
 
 // topWait is how long Top waits for another node.
 const topWait = 600 * time.Millisecond
@@ -32,42 +32,28 @@ type ioSample struct {
 	taken time.Time
 }
 
-func (d *daemon) loadMonitor() *loadMonitor {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.load
-}
-
-// answerTop answers another agent.
-func (d *daemon) answerTop() ([]byte, error) {
-	k := d.loadMonitor()
-	if k == nil {
-		return json.Marshal(ioSample{}) // no guest is served yet
-	}
+// AnswerTop answers a request for TopTopic.
+func (k *Monitor) AnswerTop() ([]byte, error) {
 	k.mu.Lock()
 	sample := k.sample
 	k.mu.Unlock()
-	if age := time.Since(sample.taken); age >= 3*k.interval {
+	if age := time.Since(sample.taken); age >= 3*k.Interval {
 		sample.Stale = age
 	}
 	return json.Marshal(sample)
 }
 
 // Top gathers the I/O of all nodes, within topWait.
-func (d *daemon) Top(ctx context.Context, history time.Duration) (control.Top, error) {
-	k := d.loadMonitor()
-	switch {
-	case k == nil:
-		return control.Top{}, replica.ErrNoIdentity
-	case k.node.IsWitness():
+func (k *Monitor) Top(ctx context.Context, history time.Duration) (control.Top, error) {
+	if k.Node.IsWitness() {
 		return control.Top{}, &control.Error{Text: "this node is a witness, which is not told about guests", Hint: "ask a node that stores data"}
 	}
 	ctx, cancel := context.WithTimeout(ctx, topWait)
 	defer cancel()
-	status := k.node.Known()
+	status := k.Node.Known()
 	nodes := slices.DeleteFunc(status.Nodes, func(n replica.NodeStatus) bool { return n.Witness || n.Joining })
 	reports := map[string]*load.Report{}
-	for _, n := range k.load(0).Nodes {
+	for _, n := range k.Load(0).Nodes {
 		if n.Answers {
 			reports[n.Node] = n.Load
 		}
@@ -76,13 +62,13 @@ func (d *daemon) Top(ctx context.Context, history time.Duration) (control.Top, e
 	var asking sync.WaitGroup
 	for i, n := range nodes {
 		asking.Go(func() {
-			raw, err := k.node.Ask(ctx, n.Name, topTopic, nil)
+			raw, err := k.Node.Ask(ctx, n.Name, TopTopic, nil)
 			samples[i] = readSample(n.Name, raw, err, reports[n.Name])
 		})
 	}
 	asking.Wait()
 	out := mergeSamples(samples)
-	out.IntervalSec, out.Waits = k.interval.Seconds(), append([]replica.Wait{}, status.Waits...)
+	out.IntervalSec, out.Waits = k.Interval.Seconds(), append([]replica.Wait{}, status.Waits...)
 	if history > 0 {
 		out.History = new(k.ioHistory.Since(time.Now().Add(-history)))
 	}

@@ -1,4 +1,4 @@
-package daemon
+package monitor
 
 import (
 	"math"
@@ -12,23 +12,11 @@ import (
 	"trinas/replica/volume"
 )
 
-// fileActivity is what the NFS and NBD servers know about files at one sample.
-type fileActivity struct {
-	completed []nfsgw.FileFigures // since the previous sample
-	waits     []nfsgw.FileWait
-	opens     []drive.OpenWait
-}
-
-// takeActivity returns the activity since its previous call. Only the load monitor may call it.
-func (d *daemon) takeActivity() (a fileActivity) {
-	if disks := d.currentDisks(); disks != nil {
-		a.waits, a.opens = disks.Waits(load.WaitAfter)
-	}
-	if gateway := d.currentGateway(); gateway != nil {
-		a.completed = gateway.TakeFiles()
-		a.waits = append(a.waits, gateway.Waits(load.WaitAfter)...)
-	}
-	return a
+// Activity is what the NFS and NBD servers know about files at one sample.
+type Activity struct {
+	Completed []nfsgw.FileFigures // since the previous sample
+	Waits     []nfsgw.FileWait
+	Opens     []drive.OpenWait
 }
 
 // nameFunc returns the name of a volume, and the paths of those of its files that are known.
@@ -42,12 +30,12 @@ type imageName struct {
 
 // images returns one entry for each file that has completed or waiting requests. span is the time
 // since the previous sample.
-func (a *fileActivity) images(span time.Duration, lookUp nameFunc) []load.Image {
+func (a *Activity) images(span time.Duration, lookUp nameFunc) []load.Image {
 	nameOf := a.names(lookUp)
-	out := make([]load.Image, 0, len(a.completed))
+	out := make([]load.Image, 0, len(a.Completed))
 	index := map[imageName]int{}
-	for i := range a.completed {
-		f := &a.completed[i]
+	for i := range a.Completed {
+		f := &a.Completed[i]
 		name := nameOf(f.Volume, f.File)
 		index[name] = len(out)
 		out = append(out, load.Image{Volume: name.volume, Path: name.path,
@@ -63,24 +51,24 @@ func (a *fileActivity) images(span time.Duration, lookUp nameFunc) []load.Image 
 		image.WaitingRequests += requests
 		image.OldestWaitSec = max(image.OldestWaitSec, math.Round(10*oldest.Seconds())/10)
 	}
-	for _, w := range a.waits {
+	for _, w := range a.Waits {
 		wait(nameOf(w.Volume, w.File), w.Requests, w.Oldest)
 	}
-	for _, o := range a.opens {
+	for _, o := range a.Opens {
 		wait(imageName{o.Volume, o.Path}, 1, o.Age)
 	}
 	return load.Limit(out)
 }
 
 // names looks up all files of the activity, with one call for each volume.
-func (a *fileActivity) names(lookUp nameFunc) func(volume.ID, volume.FileID) imageName {
+func (a *Activity) names(lookUp nameFunc) func(volume.ID, volume.FileID) imageName {
 	files := map[volume.ID][]volume.FileID{}
-	for i := range a.completed {
-		if f := &a.completed[i]; f.File != 0 {
+	for i := range a.Completed {
+		if f := &a.Completed[i]; f.File != 0 {
 			files[f.Volume] = append(files[f.Volume], f.File)
 		}
 	}
-	for _, w := range a.waits {
+	for _, w := range a.Waits {
 		files[w.Volume] = append(files[w.Volume], w.File)
 	}
 	volumes, paths := map[volume.ID]string{}, map[volume.ID]map[volume.FileID]string{}

@@ -1,0 +1,74 @@
+package daemon
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"trinas/agent/control"
+	"trinas/agent/internal/monitor"
+	"trinas/agent/load"
+	"trinas/replica"
+)
+
+// startMonitor begins to measure the load.
+func (d *daemon) startMonitor(node *replica.Node) {
+	protection, mirrors := d.protection, d.mirrors
+	m := monitor.Start(monitor.Config{Node: node, Name: node.Name(), DataDir: d.config.DataDir, Proxmox: d.proxmox(),
+		Interval: time.Duration(d.config.Load.Interval), Log: d.log, Activity: d.takeActivity,
+		Problems: func() []replica.Problem { return slices.Concat(protection.Problems(), mirrors.Problems()) }})
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.load = m
+}
+
+// stopMonitor ends the measurements. Their results stay available.
+func (d *daemon) stopMonitor(ctx context.Context) {
+	if d.load != nil {
+		ctx, cancel := context.WithTimeout(ctx, besidesTimeout)
+		defer cancel()
+		d.load.Stop(ctx)
+	}
+}
+
+func (d *daemon) loadMonitor() *monitor.Monitor {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.load
+}
+
+// takeActivity returns the activity since its previous call. Only the load monitor may call it.
+func (d *daemon) takeActivity() (a monitor.Activity) {
+	if disks := d.currentDisks(); disks != nil {
+		a.Waits, a.Opens = disks.Waits(load.WaitAfter)
+	}
+	if gateway := d.currentGateway(); gateway != nil {
+		a.Completed = gateway.TakeFiles()
+		a.Waits = append(a.Waits, gateway.Waits(load.WaitAfter)...)
+	}
+	return a
+}
+
+// AnswerTop answers another agent.
+func (d *daemon) answerTop() ([]byte, error) {
+	if m := d.loadMonitor(); m != nil {
+		return m.AnswerTop()
+	}
+	return []byte("{}"), nil // no guest is served yet
+}
+
+// Top implements control.Agent.
+func (d *daemon) Top(ctx context.Context, history time.Duration) (control.Top, error) {
+	if m := d.loadMonitor(); m != nil {
+		return m.Top(ctx, history)
+	}
+	return control.Top{}, replica.ErrNoIdentity
+}
+
+// Load implements control.Agent.
+func (d *daemon) Load(history time.Duration) (control.Load, error) {
+	if m := d.loadMonitor(); m != nil {
+		return m.Load(history), nil
+	}
+	return control.Load{}, replica.ErrNoIdentity
+}

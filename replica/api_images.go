@@ -53,9 +53,9 @@ func (n *Node) ImageState(ctx context.Context, volumeName, path string) (ImageSt
 	return n.images.State(ctx, volumeName, path)
 }
 
-// KnowDisks returns an error if a data node of the volume does not support guests' disks over NBD.
+// RequireNBD returns an error if a data node of the volume does not support guests' disks over NBD.
 // The error names the node.
-func (n *Node) KnowDisks(ctx context.Context, id volume.ID) error {
+func (n *Node) RequireNBD(ctx context.Context, id volume.ID) error {
 	return n.images.RequireNBD(ctx, id)
 }
 
@@ -63,15 +63,15 @@ func (n *Node) KnowDisks(ctx context.Context, id volume.ID) error {
 // number (volume.Sender). Of this node's other connections to the image, only those in others
 // remain valid. Requests in flight from the rest are refused from now on, wherever they are. Attach
 // returns once a majority has synced the change. Errors: ErrNoVolume, ErrNoImage, ErrNotActive,
-// ErrShutOut, the context's error, and the errors of KnowDisks.
+// ErrShutOut, the context's error, and the errors of RequireNBD.
 func (n *Node) Attach(ctx context.Context, id volume.ID, file volume.FileID, gen uint32, others []uint64) (attachment uint64, err error) {
 	return n.images.Attach(ctx, id, file, gen, others)
 }
 
-// MakeFolders creates directories in a volume, including their parents, with owner root and mode
+// MakeDirectories creates directories in a volume, including their parents, with owner root and mode
 // 0755. Existing directories are left unchanged. It returns once a majority has synced them.
 // Errors: ErrNoVolume, or the context's error.
-func (n *Node) MakeFolders(ctx context.Context, volumeName string, paths []string) error {
+func (n *Node) MakeDirectories(ctx context.Context, volumeName string, paths []string) error {
 	return n.images.MakeDirectories(ctx, volumeName, paths)
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"trinas/replica/cluster"
+	"trinas/replica/volume"
 )
 
 // This file keeps the exported names of earlier releases.
@@ -28,3 +29,14 @@ type Vital = LoopProgress
 
 // Deprecated: Use cluster.Volume.
 type VolumeInfo = cluster.Volume
+
+// Deprecated: Use Stats.
+func (n *Node) Figures() Stats { return n.Stats() }
+
+// Deprecated: Use RequireNBD.
+func (n *Node) KnowDisks(ctx context.Context, id volume.ID) error { return n.RequireNBD(ctx, id) }
+
+// Deprecated: Use MakeDirectories.
+func (n *Node) MakeFolders(ctx context.Context, volumeName string, paths []string) error {
+	return n.MakeDirectories(ctx, volumeName, paths)
+}

@@ -69,8 +69,8 @@ func (n *Node) status(fresh map[uint64]status.Report) Status {
 		vs.Clients, vs.Leaving, vs.TrashSec = rulesOf(v), n.cluster.NodeNames(v.Leaving), int64(n.TrashTime(v.ID).Seconds())
 		out.Volumes, view.Groups[uint64(v.ID)] = append(out.Volumes, vs), n.reportOnGroup(&s, uint64(v.ID))
 	}
-	if keepers := slices.DeleteFunc(s.Seated(), func(m cluster.Member) bool { return m.Witness }); len(keepers) == 2 && s.Witness() != nil {
-		out.Cluster.SplitWinner = name(n.links.SplitWinner(keepers[0].ID, keepers[1].ID))
+	if dataNodes := slices.DeleteFunc(s.Joined(), func(m cluster.Member) bool { return m.Witness }); len(dataNodes) == 2 && s.Witness() != nil {
+		out.Cluster.SplitWinner = name(n.links.SplitWinner(dataNodes[0].ID, dataNodes[1].ID))
 	}
 	status.Judge(&out, &view)
 	return out

@@ -79,8 +79,8 @@ func (n *Node) volumeOptions(id volume.ID) volume.Options {
 		Opened:          n.opened,
 		TablesFull:      func() bool { return n.space.TablesAreFull() },
 		WholeTableBytes: n.opt.WholeTableBytes,
-		SummedExtents:   int(n.opt.UnderWayBytes / summedShare),
-		OverflowBytes:   2 * n.opt.UnderWayBytes,
+		SummedExtents:   int(n.opt.inFlightBytes() / summedShare),
+		OverflowBytes:   2 * n.opt.inFlightBytes(),
 	}
 }
 

@@ -124,7 +124,7 @@ func (n *Node) logFailed(err error) {
 }
 
 func (n *Node) slowLog() bool {
-	return n.speed.IsSlow() || n.wal.LacksRoom() || n.oneWayLinks.unreached.Load()
+	return n.speed.IsSlow() || n.wal.LacksSpace() || n.oneWayLinks.unreached.Load()
 }
 
 // ID returns the node's number in the cluster.

@@ -26,7 +26,7 @@ func (n *Node) Raft(from uint64, ms []transport.Message) {
 		ms = slices.DeleteFunc(ms, func(m transport.Message) bool { return !group.FromWitness(m.Raft) })
 	}
 	if slices.ContainsFunc(ms, func(m transport.Message) bool { return len(m.Raft.GetEntries()) > 0 }) {
-		n.wal.AwaitRoom()
+		n.wal.AwaitQueue()
 	}
 	at := time.Duration(0) // the clock is read only if a message needs its arrival time
 	for i := 0; i < len(ms); {

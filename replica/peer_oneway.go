@@ -82,7 +82,7 @@ func (n *Node) checkOneWayLinks(ctx context.Context) {
 // A node that is not the leader does nothing.
 func (n *Node) askToYield(ctx context.Context, g *local.Replica, nodes []uint64, fit func(uint64) bool) {
 	st, _ := g.Status()
-	for _, to := range st.Keepers {
+	for _, to := range st.DataNodes() {
 		if to == n.id || !fit(to) {
 			continue
 		}

@@ -41,7 +41,7 @@ func (n *Node) ownReport() status.Report {
 		Failed: map[volume.ID]string{}, Groups: map[uint64]status.GroupReport{}}
 	peers.AnnounceFeatures(&out)
 	n.keys.Report(&out)
-	out.RoomBytes, out.Lack = max(n.space.AboveReserve(), 1), n.space.Shortage()
+	out.FreeBytes, out.Lack = max(n.space.AboveReserve(), 1), n.space.Shortage()
 	out.Majority, out.Misses, out.Silent = n.lastQuorum.Noted(cluster.Group), n.peers.Misses(&s), n.peers.LongSilent()
 	out.Waits, out.Problems, out.Impaired, out.Forgot = n.requests.Waits(), n.ownProblems(), n.links.Impaired(), n.incarnations.HasLoss()
 	out.Damage, out.LostData = n.files.Summary(), n.volumesWithLoss()

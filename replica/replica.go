@@ -238,3 +238,6 @@ func (o Options) withDefaults() Options {
 	}
 	return o
 }
+
+// inFlightBytes returns the released field UnderWayBytes under its usual name.
+func (o *Options) inFlightBytes() int64 { return o.UnderWayBytes }

@@ -67,8 +67,8 @@ func (n *Node) FileNames(vol volume.ID, files ...volume.FileID) (volumeName stri
 	return n.cluster.VolumeName(vol), paths
 }
 
-// Figures returns the node's statistics. It never waits for the disk or the network.
-func (n *Node) Figures() Stats {
+// Stats returns the node's statistics. It never waits for the disk or the network.
+func (n *Node) Stats() Stats {
 	out := Stats{LogWrites: n.counters.writes.Counts(), LogBytesWritten: n.counters.logBytes.Load(),
 		FreeBytes: n.space.FreeBytes(), CertificateEnds: n.keys.CertificateEnds()}
 	for _, g := range n.replicas.List() {

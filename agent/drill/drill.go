@@ -81,7 +81,7 @@ const (
 	doBegin  = "begin"  // start a session and its probe
 	doRenew  = "renew"  // go on for another LeaseTime
 	doMark   = "mark"   // tell what the probe has seen since the last mark
-	doStrike = "strike" // strike a node; answered at once
+	doInject = "strike" // strike a node; answered at once
 	doRound  = "round"  // how far is that
 	doAct    = "act"    // do it to yourself
 	doStop   = "stop"   // stop the probe, tell what was acknowledged

@@ -197,7 +197,7 @@ func (h *Host) answer(ctx context.Context, from string, req request) (answer, er
 			return answer{}, refuse("the probe on %s has failed: %s", h.opt.Node.Name(), err)
 		}
 		return answer{Window: &w}, nil
-	case doStrike:
+	case doInject:
 		return answer{}, h.order(r, req)
 	case doRound:
 		return answer{Round: h.roundOf(r, req.Number)}, nil

@@ -86,7 +86,7 @@ func (l *Leader) look(ctx context.Context) error {
 		return replica.ErrWitness
 	}
 	v := volumeOf(st, l.plan.Volume)
-	l.self, l.nodes, l.members = st.Node.Name, probing(st), v.Keepers()
+	l.self, l.nodes, l.members = st.Node.Name, probing(st), v.DataNodes()
 	if len(v.Replicas) < 3 {
 		return fmt.Errorf("volume %s has %d replicas: a drill needs three, or two and a witness, so that losing a node leaves a majority", l.plan.Volume, len(l.members))
 	}
@@ -163,7 +163,7 @@ func (l *Leader) strikes(ctx context.Context, report *Report) error {
 		if l.plan.Kind == SlowDisk && number/len(l.members)%2 == 1 {
 			to = victim // it is primary
 		}
-		round, err := l.strike(ctx, request{Do: doStrike, Number: number + 1, Victim: victim, To: to})
+		round, err := l.inject(ctx, request{Do: doInject, Number: number + 1, Victim: victim, To: to})
 		if err != nil {
 			return fmt.Errorf("strike %d, %s of %s: %w", number+1, l.plan.Kind, victim, err)
 		}
@@ -178,21 +178,21 @@ func (l *Leader) strikes(ctx context.Context, report *Report) error {
 	return nil
 }
 
-// strike has a node that is not struck itself carry a strike out, and waits for it.
-func (l *Leader) strike(ctx context.Context, req request) (*Round, error) {
-	striker := l.self
-	if striker == req.Victim || !slices.Contains(l.members, striker) {
+// inject has a node that is not struck itself carry a strike out, and waits for it.
+func (l *Leader) inject(ctx context.Context, req request) (*Round, error) {
+	injector := l.self
+	if injector == req.Victim || !slices.Contains(l.members, injector) {
 		i := slices.Index(l.members, req.Victim)
-		striker = l.members[(i+1)%len(l.members)]
+		injector = l.members[(i+1)%len(l.members)]
 	}
 	ctx, cancel := context.WithTimeout(ctx, roundTimeout+askTimeout)
 	defer cancel()
-	if err := l.ask(ctx, striker, req, nil); err != nil {
+	if err := l.ask(ctx, injector, req, nil); err != nil {
 		return nil, err
 	}
 	for {
 		var a answer
-		if err := l.ask(ctx, striker, request{Do: doRound, Number: req.Number}, &a); err != nil {
+		if err := l.ask(ctx, injector, request{Do: doRound, Number: req.Number}, &a); err != nil {
 			return nil, err
 		}
 		if a.Round != nil && a.Round.Error != "" {
@@ -266,7 +266,7 @@ func (l *Leader) ask(ctx context.Context, node string, req request, into *answer
 // Describe says what a plan would do, for those who have to consent.
 func Describe(plan Plan, st replica.Status) string {
 	v, witness := volumeOf(st, plan.Volume), ""
-	nodes := v.Keepers()
+	nodes := v.DataNodes()
 	if len(nodes) < len(v.Replicas) {
 		witness = "No fault is injected on the witness. During a fault, new writes are on one disk only.\n"
 	}

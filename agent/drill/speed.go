@@ -76,9 +76,9 @@ func (l Latency) through(other Latency) Ratio {
 
 // addSpeed takes a slow-disk strike in.
 func (r *Report) addSpeed(round *Round) {
-	var strike phases
-	strike.add(round)
-	r.Slow = append(r.Slow, strike.speed(round.Victim, round.Role, round.To))
+	var inject phases
+	inject.add(round)
+	r.Slow = append(r.Slow, inject.speed(round.Victim, round.Role, round.To))
 	if r.byRole == nil {
 		r.byRole = map[string]*phases{}
 	}

@@ -65,26 +65,26 @@ func adviseRetries(r *pve.Resource) Advice {
 func (c *Cluster) adviseAffinity(guests []managed, st replica.Status) []Advice {
 	var out []Advice
 	for _, v := range st.Volumes {
-		keepers := v.Keepers()
-		slices.Sort(keepers)
+		dataNodes := v.DataNodes()
+		slices.Sort(dataNodes)
 		var all, without []string
 		for i := range guests {
 			if m := &guests[i]; slices.Contains(m.volumes(), v.Name) {
 				all = append(all, m.Resource.SID)
-				if !c.prefers(m.Resource.SID, keepers) {
+				if !c.prefers(m.Resource.SID, dataNodes) {
 					without = append(without, m.Resource.SID)
 				}
 			}
 		}
-		if len(keepers) == 0 || len(keepers) >= len(c.Nodes) || len(all) == 0 {
+		if len(dataNodes) == 0 || len(dataNodes) >= len(c.Nodes) || len(all) == 0 {
 			continue
 		}
 		a := Advice{Setting: "affinity to volume " + v.Name, Good: len(without) == 0,
-			Text: fmt.Sprintf("%s prefer %s, which keep the volume", strings.Join(all, ", "), strings.Join(keepers, ", "))}
+			Text: fmt.Sprintf("%s prefer %s, which keep the volume", strings.Join(all, ", "), strings.Join(dataNodes, ", "))}
 		if !a.Good {
-			a.Text = fmt.Sprintf("%s may be put on any node, and %s keep the volume", strings.Join(without, ", "), strings.Join(keepers, ", "))
+			a.Text = fmt.Sprintf("%s may be put on any node, and %s keep the volume", strings.Join(without, ", "), strings.Join(dataNodes, ", "))
 			a.Do = fmt.Sprintf("ha-manager rules add node-affinity trinas-%s --resources %s --nodes %s (Proxmox VE 8: a group of these nodes)",
-				v.Name, strings.Join(without, ","), strings.Join(keepers, ","))
+				v.Name, strings.Join(without, ","), strings.Join(dataNodes, ","))
 		}
 		out = append(out, a)
 	}

@@ -29,12 +29,12 @@ import (
 // Source is what is shown. Each function is called at every scrape and must not wait.
 type Source struct {
 	Version string
-	Node    func() Node           // nil: belongs to no cluster yet
-	Gateway func() *nfsgw.Server  // nil: does not serve
-	Disks   func() *drive.Figures // over NBD; nil: not served
-	Load    func() *load.Report   // nil: not measured yet
-	Points  func() []GuestPoints  // may be nil itself
-	Copies  func() []GuestCopy    // may be nil itself
+	Node    func() Node          // nil: belongs to no cluster yet
+	Gateway func() *nfsgw.Server // nil: does not serve
+	Disks   func() *drive.Stats  // over NBD; nil: not served
+	Load    func() *load.Report  // nil: not measured yet
+	Points  func() []GuestPoints // may be nil itself
+	Copies  func() []GuestCopy   // may be nil itself
 }
 
 // Node is what is asked of a node. *replica.Node is one.
@@ -80,7 +80,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		e.volumes(&known)
 	}
 	if gateway := c.source.Gateway(); gateway != nil {
-		e.gateway(gateway.Figures())
+		e.gateway(gateway.Stats())
 	}
 	if disks := c.source.Disks(); disks != nil {
 		e.disks(disks)

@@ -63,7 +63,7 @@ func fullSource(t *testing.T) Source {
 	}
 	t.Cleanup(func() { _ = gateway.Shutdown(context.Background()) })
 	return Source{Version: "1.2.3", Node: func() Node { return node }, Gateway: func() *nfsgw.Server { return gateway },
-		Disks: func() *drive.Figures { return &drive.Figures{ReadBytes: 12, Connections: 3} },
+		Disks: func() *drive.Stats { return &drive.Stats{ReadBytes: 12, Connections: 3} },
 		Points: func() []GuestPoints {
 			return []GuestPoints{{Volume: "vms", Guest: "100", Newest: time.Unix(7, 0), Count: 2, Every: time.Hour}}
 		},
@@ -127,7 +127,7 @@ func TestHandler(t *testing.T) {
 			t.Errorf("the metrics have %q", no)
 		}
 	}
-	empty := scrape(t, Source{Node: func() Node { return nil }, Gateway: func() *nfsgw.Server { return nil }, Disks: func() *drive.Figures { return nil }, Load: func() *load.Report { return nil }})
+	empty := scrape(t, Source{Node: func() Node { return nil }, Gateway: func() *nfsgw.Server { return nil }, Disks: func() *drive.Stats { return nil }, Load: func() *load.Report { return nil }})
 	if !strings.Contains(empty, "trinas_build_info") || strings.Contains(empty, "trinas_log") {
 		t.Error("an agent without a cluster shows another's metrics, or none")
 	}
@@ -228,7 +228,7 @@ func TestGrafana_Dashboard(t *testing.T) {
 
 func BenchmarkScrape(b *testing.B) {
 	registry := Registry(Source{Node: func() Node { return &fakeNode{figures: replica.Stats{Volumes: make([]replica.VolumeStats, 1)}} },
-		Gateway: func() *nfsgw.Server { return nil }, Disks: func() *drive.Figures { return nil }, Load: func() *load.Report { return nil }})
+		Gateway: func() *nfsgw.Server { return nil }, Disks: func() *drive.Stats { return nil }, Load: func() *load.Report { return nil }})
 	b.ReportAllocs()
 	for b.Loop() {
 		if _, err := registry.Gather(); err != nil {

@@ -128,7 +128,7 @@ func (e emitter) volumes(st *replica.Status) {
 }
 
 // gateway shows what the NFS server has served.
-func (e emitter) gateway(f nfsgw.Figures) {
+func (e emitter) gateway(f nfsgw.Stats) {
 	for i := range f.Procedures {
 		p := &f.Procedures[i]
 		e.histogram("trinas_nfs_request_duration_seconds", "How long NFS requests took, waits for a primary included.", &p.Latency, "procedure", p.Name)
@@ -139,7 +139,7 @@ func (e emitter) gateway(f nfsgw.Figures) {
 }
 
 // disks are images that QEMU has over NBD.
-func (e emitter) disks(f *drive.Figures) {
+func (e emitter) disks(f *drive.Stats) {
 	const name, help = "trinas_nbd_request_duration_seconds", "How long requests for guests' disks over NBD took, waits for a primary included; zero is a discard, too."
 	e.histogram(name, help, &f.Reads, "request", "read")
 	e.histogram(name, help, &f.Writes, "request", "write")

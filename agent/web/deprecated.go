@@ -3,10 +3,10 @@ package web
 import (
 	"net"
 
-	"trinas/agent/internal/crowd"
+	"trinas/agent/internal/connlimit"
 )
 
 // Crowd bounds the connections that l accepts.
 //
 // Deprecated: the agent no longer uses it.
-func Crowd(l net.Listener, most int) net.Listener { return crowd.Limit(l, most) }
+func Crowd(l net.Listener, most int) net.Listener { return connlimit.Limit(l, most) }

@@ -20,7 +20,7 @@ import (
 	"path"
 	"time"
 
-	"trinas/agent/internal/crowd"
+	"trinas/agent/internal/connlimit"
 )
 
 // Bounds.
@@ -84,7 +84,7 @@ func Serve(l net.Listener, opt Options) (*Server, error) {
 	}
 	go func() {
 		defer close(s.ended)
-		if err := s.http.ServeTLS(crowd.Limit(l, maxConns), "", ""); !errors.Is(err, http.ErrServerClosed) {
+		if err := s.http.ServeTLS(connlimit.Limit(l, maxConns), "", ""); !errors.Is(err, http.ErrServerClosed) {
 			opt.Log.Warn("the web server has stopped: restart the agent", "event", "web-ended", "cause", err)
 		}
 	}()

@@ -75,12 +75,12 @@ func (d *disk) Read(ctx context.Context, offset int64, p []byte) error {
 }
 
 // Write writes the file. It returns once a majority has synced it, whatever the client asks for.
-func (d *disk) Write(ctx context.Context, offset int64, p, room []byte, _ nbd.Flags) (err error) {
+func (d *disk) Write(ctx context.Context, offset int64, p, buffer []byte, _ nbd.Flags) (err error) {
 	began := time.Now()
 	if d.splits(offset, len(p)) {
 		err = d.writeInPieces(ctx, offset, p)
 	} else {
-		err = d.write(ctx, offset, p, room)
+		err = d.write(ctx, offset, p, buffer)
 	}
 	if err == nil {
 		d.count(writes, int64(len(p)), began)
@@ -88,10 +88,10 @@ func (d *disk) Write(ctx context.Context, offset int64, p, room []byte, _ nbd.Fl
 	return err
 }
 
-func (d *disk) write(ctx context.Context, offset int64, p, room []byte) error {
+func (d *disk) write(ctx context.Context, offset int64, p, buffer []byte) error {
 	c := d.newCall(volume.Write)
 	defer d.free(c)
-	c.op.Offset, c.op.Data, c.op.Room = uint64(offset), p, room
+	c.op.Offset, c.op.Data, c.op.Room = uint64(offset), p, buffer
 	return d.change(ctx, c)
 }
 

@@ -45,13 +45,13 @@ func TestDisk_Random(t *testing.T) {
 		var err error
 		switch r.IntN(4) {
 		case 0:
-			room := make([]byte, nbd.Headroom+length)
-			p := room[nbd.Headroom:]
+			buffer := make([]byte, nbd.Headroom+length)
+			p := buffer[nbd.Headroom:]
 			for i := range p {
 				p[i] = byte(1 + r.IntN(255))
 			}
 			copy(part, p)
-			err = d.Write(t.Context(), int64(offset), p, room, 0)
+			err = d.Write(t.Context(), int64(offset), p, buffer, 0)
 		case 1:
 			clear(part)
 			err = d.Zero(t.Context(), int64(offset), int64(length), nbd.Flags(r.IntN(2))*nbd.KeepFull)
@@ -145,10 +145,10 @@ func TestDisk_Allocations(t *testing.T) {
 	n.activate(n.image("disk", 1<<20))
 	d, _ := connect(t, New(n, Options{})).open(t, "vms/disk")
 	d.server.node = idle{n}
-	room := make([]byte, nbd.Headroom+4096)
+	buffer := make([]byte, nbd.Headroom+4096)
 	if count := testing.AllocsPerRun(100, func() {
-		_ = d.Write(t.Context(), 0, room[nbd.Headroom:], room, 0)
-		_ = d.Read(t.Context(), 0, room[nbd.Headroom:])
+		_ = d.Write(t.Context(), 0, buffer[nbd.Headroom:], buffer, 0)
+		_ = d.Read(t.Context(), 0, buffer[nbd.Headroom:])
 	}); count > 0 {
 		t.Errorf("a write and a read allocate %v times", count)
 	}

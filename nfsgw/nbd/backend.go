@@ -37,7 +37,7 @@ type Export interface {
 
 	// Write writes p; with FUA it is durable when Write returns. p is the end of room, whose
 	// other bytes, at least Headroom, may be overwritten.
-	Write(ctx context.Context, offset int64, p, room []byte, how Flags) error
+	Write(ctx context.Context, offset int64, p, buffer []byte, how Flags) error
 
 	// Zero makes a range read as zeros. It may be almost 4 GiB, whatever Info.MaxPayload says.
 	Zero(ctx context.Context, offset, length int64, how Flags) error

@@ -29,8 +29,8 @@ type buffer struct {
 // sizeOf is the index of the buffers for n bytes, at most MaxPayload.
 func sizeOf(n int) int { return max(0, bits.Len(uint(max(n, 1)-1))-smallestShift) }
 
-// roomFor is how many bytes the buffer for n bytes takes.
-func roomFor(n int) int64 { return Headroom + 1<<(smallestShift+sizeOf(n)) }
+// budgetFor is how many bytes the buffer for n bytes takes.
+func budgetFor(n int) int64 { return Headroom + 1<<(smallestShift+sizeOf(n)) }
 
 // get returns a buffer for n bytes behind the headroom; its content is arbitrary.
 func (p *pools) get(n int) *buffer {
@@ -38,7 +38,7 @@ func (p *pools) get(n int) *buffer {
 	if b, ok := p[size].Get().(*buffer); ok {
 		return b
 	}
-	return &buffer{mem: make([]byte, roomFor(n)), size: size}
+	return &buffer{mem: make([]byte, budgetFor(n)), size: size}
 }
 
 // put takes a buffer back; nobody may use its memory any more.

@@ -115,18 +115,18 @@ func (d *disk) Read(ctx context.Context, offset int64, p []byte) error {
 	return nil
 }
 
-func (d *disk) Write(ctx context.Context, offset int64, p, room []byte, how Flags) error {
+func (d *disk) Write(ctx context.Context, offset int64, p, buffer []byte, how Flags) error {
 	if err := d.ask(ctx, "write"); err != nil {
 		return err
 	}
-	if at := len(room) - len(p); at < Headroom || &room[at] != &p[0] {
+	if at := len(buffer) - len(p); at < Headroom || &buffer[at] != &p[0] {
 		return syscall.EIO
 	}
 	d.last.Store(uint32(how))
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	copy(d.data[offset:], p)
-	clear(room)
+	clear(buffer)
 	for at := offset / diskBlock; at*diskBlock < offset+int64(len(p)); at++ {
 		d.holes[at] = false
 	}

@@ -56,12 +56,12 @@ func TestServe_LongRequestsWait(t *testing.T) {
 	const long, greedy = 4 << 20, 5
 	d := newDisk("disk", long)
 	d.info.MaxPayload = 1 << 20
-	s := serve(t, d, Options{MaxTotalBytes: roomFor(long)})
+	s := serve(t, d, Options{MaxTotalBytes: budgetFor(long)})
 	for range greedy {
 		s.dial(t).untold().send(request28(cmdRead, 0, 1, 0, long))
 	}
 	all := &(<-s.last).server.sharedBudget
-	for end := time.Now().Add(time.Minute); all.waiters.Load() != greedy-1 || all.bytes.Load() != roomFor(long); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(time.Minute); all.waiters.Load() != greedy-1 || all.bytes.Load() != budgetFor(long); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("%d bytes are held, %d wait", all.bytes.Load(), all.waiters.Load())
 		}

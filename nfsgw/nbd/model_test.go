@@ -49,7 +49,7 @@ func runModel(t *testing.T, rnd *rand.Rand, structured bool, requests int) {
 	model := make([]byte, regions*regionBytes)
 
 	var mu sync.Mutex
-	underWay := map[uint64]*sent{}
+	inFlight := map[uint64]*sent{}
 	free := make(chan int, regions)
 	for i := range regions {
 		free <- i
@@ -62,7 +62,7 @@ func runModel(t *testing.T, rnd *rand.Rand, structured bool, requests int) {
 				cookie, last, err := readReply(c.nc, func(cookie uint64) command {
 					mu.Lock()
 					defer mu.Unlock()
-					return underWay[cookie].command
+					return inFlight[cookie].command
 				}, got)
 				if err != nil {
 					done <- err
@@ -72,8 +72,8 @@ func runModel(t *testing.T, rnd *rand.Rand, structured bool, requests int) {
 					continue
 				}
 				mu.Lock()
-				s := underWay[cookie]
-				delete(underWay, cookie)
+				s := inFlight[cookie]
+				delete(inFlight, cookie)
 				mu.Unlock()
 				if err := s.verify(got[cookie]); err != nil {
 					done <- err
@@ -95,7 +95,7 @@ func runModel(t *testing.T, rnd *rand.Rand, structured bool, requests int) {
 		s, data := nextRequest(rnd, model, region, structured)
 		s.cookie = cookie
 		mu.Lock()
-		underWay[cookie] = s
+		inFlight[cookie] = s
 		mu.Unlock()
 		head := request28(s.kind, s.flags, cookie, s.offset, int(s.length))
 		if rnd.IntN(2) == 0 { // as QEMU does on a Unix socket

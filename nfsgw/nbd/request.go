@@ -71,7 +71,7 @@ func (c *Conn) accept(cmd command) (*request, error) {
 	data, bytes := 0, int64(0)
 	if errno == 0 {
 		if data = cmd.dataBytes(); data > 0 {
-			bytes = roomFor(data)
+			bytes = budgetFor(data)
 		}
 	}
 	if err := c.admit(bytes); err != nil {
@@ -190,11 +190,11 @@ func (r *request) callBackend(ctx context.Context) (err error) {
 func (r *request) transfer(ctx context.Context) (err error) {
 	export, piece := r.conn.export, int(r.conn.info.MaxPayload)
 	for at := 0; at < int(r.length) && err == nil; at += piece {
-		room, offset := r.buf.mem[at:Headroom+min(at+piece, int(r.length))], int64(r.offset)+int64(at)
+		buffer, offset := r.buf.mem[at:Headroom+min(at+piece, int(r.length))], int64(r.offset)+int64(at)
 		if r.kind == cmdRead {
-			err = export.Read(ctx, offset, room[Headroom:])
+			err = export.Read(ctx, offset, buffer[Headroom:])
 		} else {
-			err = export.Write(ctx, offset, room[Headroom:], room, r.how())
+			err = export.Write(ctx, offset, buffer[Headroom:], buffer, r.how())
 		}
 	}
 	return err

@@ -252,7 +252,7 @@ func TestServe_Total(t *testing.T) {
 		}
 		time.Sleep(time.Millisecond)
 	}
-	if n := all.bytes.Load(); all.waiters.Load() != most || n < total-roomFor(1<<20) || n > total+most*roomFor(1<<20) {
+	if n := all.bytes.Load(); all.waiters.Load() != most || n < total-budgetFor(1<<20) || n > total+most*budgetFor(1<<20) {
 		t.Errorf("%d bytes are held, %d wait", n, all.waiters.Load())
 	}
 	other := server.dial(t)

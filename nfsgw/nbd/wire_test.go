@@ -163,7 +163,7 @@ func TestBuffers(t *testing.T) {
 	var p pools
 	for _, n := range []int{0, 1, 4096, 4097, 1 << 20, 1<<20 + 1, MaxPayload} {
 		b := p.get(n)
-		if len(b.mem) < Headroom+n || int64(len(b.mem)) != roomFor(n) || n > 4096 && len(b.mem) > Headroom+2*n {
+		if len(b.mem) < Headroom+n || int64(len(b.mem)) != budgetFor(n) || n > 4096 && len(b.mem) > Headroom+2*n {
 			t.Errorf("the buffer for %d bytes has %d", n, len(b.mem))
 		}
 		p.put(b)

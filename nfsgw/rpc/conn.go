@@ -62,7 +62,7 @@ type request struct {
 	conn    *conn
 	program *Program // nil: its reply was ready when it came
 	in      *buffer
-	next    *request // in copies.underWay
+	next    *request // in copies.inFlight
 	arrived uint32   // Server.seconds
 
 	bytes      int64  // what it holds of the budgets

@@ -13,7 +13,7 @@ import (
 // behind the copy, and could overtake it. So a call that took long enough to be copied stays listed for a while.
 type retransmits struct {
 	mu       sync.Mutex
-	underWay [copyChains]*request    // by xid; each is a chain
+	inFlight [copyChains]*request    // by xid; each is a chain
 	answered map[uint32]answeredCall // by xid; those that took long
 }
 
@@ -53,7 +53,7 @@ func (c *conn) list(r *request) bool {
 	if a, known := c.retransmits.answered[r.XID]; known && a.sum == r.Sum {
 		return false
 	}
-	chain := &c.retransmits.underWay[r.XID%copyChains]
+	chain := &c.retransmits.inFlight[r.XID%copyChains]
 	for o := *chain; o != nil; o = o.next {
 		if o.XID == r.XID && o.Sum == r.Sum {
 			return false
@@ -72,7 +72,7 @@ func (c *conn) unlist(rs ...*request) {
 		if r.program == nil {
 			continue
 		}
-		at := &l.underWay[r.XID%copyChains]
+		at := &l.inFlight[r.XID%copyChains]
 		for *at != r {
 			at = &(*at).next
 		}

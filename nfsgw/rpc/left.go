@@ -38,7 +38,7 @@ func (c *conn) leaveCalls() {
 	defer c.retransmits.mu.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, r := range c.retransmits.underWay {
+	for _, r := range c.retransmits.inFlight {
 		for ; r != nil && len(l.calls) < maxLeft; r = r.next {
 			if l.calls == nil {
 				l.calls = map[leftKey]leftCall{}

@@ -29,7 +29,7 @@ type Command struct {
 // Commands.
 const (
 	AddNode      = "add-node"      // Node (name, address), Token: admits a node, pending; EACCES, EEXIST, ENOSPC
-	SeatNode     = "seat-node"     // Node (id): a pending node has arrived; ENOENT
+	CompleteJoin = "seat-node"     // Node (id): a pending node has arrived; ENOENT
 	DropNode     = "drop-node"     // Node (id): a pending node has not arrived in time; ENOENT
 	AddToken     = "add-token"     // Token
 	AddVolume    = "add-volume"    // Volume (name, replicas), From: not empty when it is to grow; EEXIST, ENOSPC
@@ -79,8 +79,8 @@ func (s *State) apply(index uint64, c *Command) (known bool, errno volume.Errno)
 	switch {
 	case c.Do == AddNode && c.Node != nil && c.Token != nil:
 		return true, s.addNode(c)
-	case c.Do == SeatNode && c.Node != nil:
-		return true, s.seatNode(c.Node.ID)
+	case c.Do == CompleteJoin && c.Node != nil:
+		return true, s.completeJoin(c.Node.ID)
 	case c.Do == DropNode && c.Node != nil:
 		if m := s.Node(c.Node.ID); m == nil || m.Pending == 0 {
 			return true, volume.ENOENT
@@ -251,7 +251,7 @@ func (s *State) addNode(c *Command) volume.Errno {
 	if m := s.Node(t.Node); m != nil && !same(m) {
 		return volume.EACCES
 	}
-	room := len(s.Nodes) < MaxNodes
+	fits := len(s.Nodes) < MaxNodes
 	var dropped []uint64
 	for i := range s.Nodes {
 		switch m := &s.Nodes[i]; {
@@ -260,10 +260,10 @@ func (s *State) addNode(c *Command) volume.Errno {
 		case m.Pending == 0:
 			return volume.EEXIST
 		default:
-			dropped, room = append(dropped, m.ID), true
+			dropped, fits = append(dropped, m.ID), true
 		}
 	}
-	if !room {
+	if !fits {
 		return volume.ENOSPC
 	}
 	for _, id := range dropped {
@@ -280,9 +280,9 @@ func (s *State) addNode(c *Command) volume.Errno {
 	return volume.OK
 }
 
-// seatNode notes that a pending node has arrived. The one whose place it takes leaves, and is known by
+// completeJoin notes that a pending node has arrived. The one whose place it takes leaves, and is known by
 // its name and number from now on if the new one has its name.
-func (s *State) seatNode(id uint64) volume.Errno {
+func (s *State) completeJoin(id uint64) volume.Errno {
 	m := s.Node(id)
 	if m == nil {
 		return volume.ENOENT

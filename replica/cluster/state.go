@@ -70,7 +70,7 @@ type Volume struct {
 
 	// Grows: it has one replica only because there were no nodes for more (replica/placement_count.go).
 	Grows bool `json:"grows,omitempty"`
-	// Bereft: it has fewer replicas than usual since others were on nodes that are permanently lost (replica/member_survive.go). With
+	// Bereft is the value of LostReplicas (replica/internal/survive). With
 	// two replicas it needs both.
 	Bereft bool `json:"bereft,omitempty"`
 }
@@ -81,7 +81,10 @@ type Volume struct {
 func (v *Volume) IsRebuilding() bool { return len(v.Replicas)%2 == 0 }
 
 // UnderReplicated reports whether a volume has fewer replicas than it shall have.
-func (v *Volume) UnderReplicated() bool { return v.IsRebuilding() || v.Bereft }
+func (v *Volume) UnderReplicated() bool { return v.IsRebuilding() || v.LostReplicas() }
+
+// LostReplicas reports whether the volume has yet to replace replicas that were on lost nodes.
+func (v *Volume) LostReplicas() bool { return v.Bereft }
 
 // State is what the cluster group's log builds up. Every node but a witness holds the authority's key:
 // root on any node could read every volume anyway, and any node can so admit another.
@@ -185,7 +188,7 @@ func (s *State) Emptied(id uint64) bool {
 	})
 }
 
-// Seated are the nodes that have arrived.
-func (s *State) Seated() []Member {
+// Joined are the nodes that have arrived.
+func (s *State) Joined() []Member {
 	return slices.DeleteFunc(slices.Clone(s.Nodes), func(m Member) bool { return m.Pending != 0 })
 }

@@ -272,8 +272,8 @@ func (m *Mem) unlink(n *node) {
 	}
 }
 
-// room reports whether n may take so many more blocks.
-func (m *Mem) room(n *node, blocks int64) bool {
+// fits reports whether n may take so many more blocks.
+func (m *Mem) fits(n *node, blocks int64) bool {
 	return n.unlinked || m.limit == 0 || m.used+m.held+blocks*BlockBytes <= m.limit
 }
 

@@ -89,7 +89,7 @@ func (f *memFile) write(p []byte, off int64) error {
 			need++
 		}
 	}
-	if need > 0 && !f.m.room(n, need) {
+	if need > 0 && !f.m.fits(n, need) {
 		return syscall.ENOSPC
 	}
 	for at := 0; at < len(p); {
@@ -168,7 +168,7 @@ func (f *memFile) Preallocate(sizeBytes int64) error {
 				need++
 			}
 		}
-		if !f.m.room(n, need) {
+		if !f.m.fits(n, need) {
 			return syscall.ENOSPC
 		}
 		for b := range blocks {

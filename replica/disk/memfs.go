@@ -119,7 +119,7 @@ func (m *Mem) link(n *node, full string) error {
 	if err != nil {
 		return err
 	}
-	if m.inodes > 0 && m.named >= m.inodes || m.copyOnWrite && !m.room(n, 1) {
+	if m.inodes > 0 && m.named >= m.inodes || m.copyOnWrite && !m.fits(n, 1) {
 		return syscall.ENOSPC
 	}
 	m.named++

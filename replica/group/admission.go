@@ -88,5 +88,5 @@ func (g *Group) largeTarget() time.Duration {
 		return mixedTime + 3*idle // an indirect write needs up to three syncs
 	}
 	// These times grow with the batches, which therefore reach their full size.
-	return largeTime + 2*(g.wal.LastWrite()+time.Duration(g.deposits.took.Load()))
+	return largeTime + 2*(g.wal.LastWrite()+time.Duration(g.indirectWrites.took.Load()))
 }

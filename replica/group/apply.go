@@ -163,7 +163,7 @@ func (g *Group) ProbeApply(now time.Duration) {
 	g.queue.mu.Lock()
 	turn, busy := g.queue.turns, g.queue.busy
 	g.queue.mu.Unlock()
-	if g.deposits.stuck(now) {
+	if g.indirectWrites.stuck(now) {
 		g.store.Probe()
 	}
 	p := &g.applyPlace

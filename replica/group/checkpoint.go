@@ -119,7 +119,7 @@ func (g *Group) ReplayedMuch() bool {
 // failed. It ignores errors that only postpone the operation: cancellation, a busy volume and lack
 // of space.
 func (g *Group) failUnlessPostponed(err error) {
-	if err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, volume.ErrBusy) && !errors.Is(err, volume.ErrNoRoom) {
+	if err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, volume.ErrBusy) && !errors.Is(err, volume.ErrNoSpace) {
 		g.Fail(err)
 	}
 }

@@ -17,7 +17,7 @@ type counters struct {
 	resyncs     atomic.Uint64
 	resyncBytes atomic.Uint64
 	mergedBytes atomic.Uint64
-	deposited   atomic.Uint64 // bytes stored by indirect writes
+	written     atomic.Uint64 // bytes stored by indirect writes
 }
 
 // Counts is a snapshot of a member's statistics since it was opened.
@@ -39,7 +39,7 @@ type Counts struct {
 func (g *Group) Counts() Counts {
 	c := &g.count
 	return Counts{Commits: c.commits.Counts(), Reads: c.reads.Load(), NearReads: c.near.Load(), LeaseMisses: c.leaseMisses.Load(),
-		Primaries: c.primaries.Load(), Resyncs: c.resyncs.Load(), ResyncBytes: c.resyncBytes.Load(), DepositedBytes: c.deposited.Load(),
+		Primaries: c.primaries.Load(), Resyncs: c.resyncs.Load(), ResyncBytes: c.resyncBytes.Load(), DepositedBytes: c.written.Load(),
 		MergedBytes: c.mergedBytes.Load()}
 }
 

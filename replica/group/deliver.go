@@ -17,7 +17,7 @@ func (g *Group) Deliver(from uint64, ms []transport.Message, at time.Duration) {
 	events := make([]event, 0, len(ms))
 	for _, m := range ms {
 		if m.Raft.GetFrom() == from && m.Raft.GetTo() == g.self {
-			events = append(events, event{msg: m.Raft, at: at, round: m.Round, room: FreeSpace(m.Free), slow: m.Slow})
+			events = append(events, event{msg: m.Raft, at: at, round: m.Round, freeSpace: FreeSpace(m.Free), slow: m.Slow})
 		}
 	}
 	switch {

@@ -60,3 +60,6 @@ func (g *Group) Reshape(want []uint64) (waits uint64, settled bool) { return g.R
 
 // Deprecated: Use CollectGarbage.
 func (g *Group) GiveBack(ctx context.Context) { g.CollectGarbage(ctx) }
+
+// Deprecated: Use FreeSpaceFlags.
+const RoomFlags = FreeSpaceFlags

@@ -104,7 +104,7 @@ func (g *Group) applyEarly() {
 	if g.Volume == nil || !g.Leads() {
 		return
 	}
-	if es := g.earlyApply.takeCommittedWrites(g.opt.UnderWayBytes / earlyShare); es != nil {
+	if es := g.earlyApply.takeCommittedWrites(g.opt.inFlightBytes() / earlyShare); es != nil {
 		g.toApplier(&raftpb.Message{Entries: es})
 	}
 }

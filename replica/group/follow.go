@@ -19,7 +19,7 @@ const (
 	followLeast   = 200 // minimum operations per window, so an idle volume keeps its leader
 	followWait    = 10 * time.Second
 
-	fitBurden = 8 // the highest load score of a Healthy node (Node.loadScore)
+	fitScore = 8 // the highest load score of a Healthy node (Node.loadScore)
 )
 
 // senders counts, by node, the operations that other nodes have sent to the leader and the reads
@@ -102,7 +102,7 @@ func (g *Group) moveLeaderToClient(now time.Duration) {
 
 // leadsWell reports whether nothing speaks against a member as the leader. Raft loop owner only.
 func (g *Group) leadsWell(node uint64) bool {
-	return g.Fast(node) && !g.worseLinked(node) && g.host.Burden(node) <= fitBurden
+	return g.Fast(node) && !g.worseLinked(node) && g.loadScore(node) <= fitScore
 }
 
 // IsUsedEvenly reports whether this member leads, and no single node has sent most of the operations

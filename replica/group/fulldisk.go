@@ -51,11 +51,11 @@ func (g *Group) awaitOverflow() error {
 	return nil
 }
 
-// awaitRoom blocks a resync while this node is too short of space to accept entries that need any.
-// usedBytes is the usage by the table that the resync works towards. awaitRoom returns errNeedTable
+// awaitSpace blocks a resync while this node is too short of space to accept entries that need any.
+// usedBytes is the usage by the table that the resync works towards. awaitSpace returns errNeedTable
 // if the leader has deleted enough since that table. Called by the applier.
-func (g *Group) awaitRoom(ctx context.Context, usedBytes uint64) error {
-	for g.isShort(g.ownRoom()) {
+func (g *Group) awaitSpace(ctx context.Context, usedBytes uint64) error {
+	for g.isShort(g.ownFreeSpace()) {
 		g.resync.setWaiting(waitsForSpace)
 		if used, ok := g.primaryUsed(); ok && used+g.missingBytes() <= usedBytes {
 			return errNeedTable
@@ -71,7 +71,7 @@ func (g *Group) awaitRoom(ctx context.Context, usedBytes uint64) error {
 
 // missingBytes estimates how much space must be freed before this node accepts entries again.
 func (g *Group) missingBytes() uint64 {
-	return max(beyond(g.opt.ReserveBytes/2, g.host.Room().Bytes())+uint64(g.Volume.Overflow()), leastFreeBytes)
+	return max(beyond(g.opt.ReserveBytes/2, g.hostFreeSpace().Bytes())+uint64(g.Volume.Overflow()), leastFreeBytes)
 }
 
 // primaryUsed asks the leader how many bytes the volume uses.
@@ -125,14 +125,14 @@ func (g *Group) freeAhead() error {
 
 // freeBy calls Volume.FreeAheadOf with the leader's table if this node is short of space.
 func (g *Group) freeBy(table *volume.ReceivedTable) error {
-	if !g.isShort(g.ownRoom()) {
+	if !g.isShort(g.ownFreeSpace()) {
 		return nil
 	}
 	g.readers.exclude()
 	defer g.readers.admit()
-	_, resume := g.Volume.PauseDeposits()
+	_, resume := g.Volume.PauseIndirectWrites()
 	defer resume()
-	if err := g.saveCommit(g.Volume.LastReceipt()); err != nil {
+	if err := g.saveCommit(g.Volume.LastIndirectEntry()); err != nil {
 		return err
 	}
 	g.host.ReleaseBallast() // for the file that marks the replica as unfinished

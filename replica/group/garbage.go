@@ -65,7 +65,7 @@ func (c *mergedVolume) Plan(task volume.GCTask, extents int, bytes uint64) (ops 
 	switch bad := badBlock(err); {
 	case bad != nil:
 		c.throttle.Allow(0, 0) // the repair may take seconds
-		if c.host.Mend(c.ctx, bad) != nil {
+		if c.repairBlock(c.ctx, bad) != nil {
 			obstacle = "a block is damaged on every reachable replica: run trinas verify --repair"
 		}
 	case errors.Is(err, volume.ErrUnverified):

@@ -137,8 +137,8 @@ type Group struct {
 	resuming bool
 	// resyncing holds, on the leader, the members that would ignore entries because they are resuming.
 	resyncing map[uint64]bool
-	// rooms holds, on the leader, the free space that each member has reported.
-	rooms           map[uint64]FreeSpace
+	// freeSpaces holds, on the leader, the free space that each member has reported.
+	freeSpaces      map[uint64]FreeSpace
 	rejectedEntries rejectedEntries // entries refused for lack of free space
 	// slow holds, on the leader, whether a member's log is slow. Members that have not reported are
 	// absent.
@@ -165,17 +165,17 @@ type Group struct {
 	grantedReadLeases grantedReadLeases
 	followerReads     followerReads
 
-	view     atomic.Pointer[View]
-	entered  atomic.Pointer[promotedVoters]
-	voters   atomic.Pointer[quorum.Voters] // see Voters
-	ticks    atomic.Uint64                 // ticks handled; see Steps
-	election time.Duration                 // Options.Election
-	proposed proposals
-	shares   admit.Shares
-	applied  watermark
-	queue    applyQueue
-	deposits indirectWriteQueue // appends that wait for indirect writes
-	majority atomic.Uint64      // as leader: the free space that a majority has
+	view           atomic.Pointer[View]
+	entered        atomic.Pointer[promotedVoters]
+	voters         atomic.Pointer[quorum.Voters] // see Voters
+	ticks          atomic.Uint64                 // ticks handled; see Steps
+	election       time.Duration                 // Options.Election
+	proposed       proposals
+	shares         admit.Shares
+	applied        watermark
+	queue          applyQueue
+	indirectWrites indirectWriteQueue // appends that wait for indirect writes
+	majority       atomic.Uint64      // as leader: the free space that a majority has
 	// largeInARow counts the large entries that were applied since the last small one.
 	largeInARow atomic.Int64
 	// noWritesSince is the time, by the group's clock, at which a write first found no space even
@@ -323,23 +323,23 @@ func Open(c Config) (*Group, error) {
 	id, name, self, opt, log, sm, host := c.ID, c.Name, c.Self, c.Options, c.Log, c.Machine, c.Host
 	g := &Group{
 		ID: id, Name: name, self: self, opt: opt, net: c.Net, sm: sm, wal: log, host: host,
-		Log:       opt.Log.With("group", name),
-		outbox:    map[uint64][]transport.Message{},
-		commits:   map[uint64]*raftpb.Message{},
-		rooms:     map[uint64]FreeSpace{},
-		slow:      map[uint64]bool{},
-		snapshots: map[uint64]time.Duration{},
-		resyncing: map[uint64]bool{},
-		losses:    map[uint64]peerLoss{},
-		answered:  map[uint64]bool{},
-		heard:     map[uint64]time.Duration{},
-		links:     linkState{costs: map[uint64]statedCost{}},
-		stateLoss: stateLoss{loss: host.Loss()},
+		Log:        opt.Log.With("group", name),
+		outbox:     map[uint64][]transport.Message{},
+		commits:    map[uint64]*raftpb.Message{},
+		freeSpaces: map[uint64]FreeSpace{},
+		slow:       map[uint64]bool{},
+		snapshots:  map[uint64]time.Duration{},
+		resyncing:  map[uint64]bool{},
+		losses:     map[uint64]peerLoss{},
+		answered:   map[uint64]bool{},
+		heard:      map[uint64]time.Duration{},
+		links:      linkState{costs: map[uint64]statedCost{}},
+		stateLoss:  stateLoss{loss: host.Loss()},
 	}
 	g.store = &storage{Group: log.Group(id), sm: sm, redeem: g.resolveIndirectEntries}
-	g.deposits.due = make(chan struct{}, 1)
+	g.indirectWrites.due = make(chan struct{}, 1)
 	g.unsettled = make(chan struct{}, 1)
-	g.proposed.init(int(opt.UnderWayBytes), g.largeTarget)
+	g.proposed.init(int(opt.inFlightBytes()), g.largeTarget)
 	g.shares.LargeShare = g.proposed.budget.LargeLimit
 	g.queue.init()
 	g.reads.init()
@@ -409,13 +409,13 @@ func Open(c Config) (*Group, error) {
 		AsyncStorageWrites: true,
 		MaxSizePerMsg:      maxMsgBytes,
 		// One entry at least.
-		MaxCommittedSizePerReady: min(maxApplyBytes, uint64(opt.UnderWayBytes)/4),
+		MaxCommittedSizePerReady: min(maxApplyBytes, uint64(opt.inFlightBytes())/4),
 		// No limit here: proposals.reserve bounds the uncommitted entries. For an indirect entry,
 		// Raft would release fewer bytes than it has counted.
 		MaxUncommittedEntriesSize: 0,
 		MaxInflightMsgs:           maxInflightMsgs,
 		// Raft requires at least MaxSizePerMsg.
-		MaxInflightBytes: max(uint64(opt.UnderWayBytes)/2, maxMsgBytes),
+		MaxInflightBytes: max(uint64(opt.inFlightBytes())/2, maxMsgBytes),
 		CheckQuorum:      true,
 		PreVote:          true,
 		// The leader stamps each operation with the time, so Node.Do forwards operations itself.

@@ -24,7 +24,7 @@ func TestGroup_Calm(t *testing.T) {
 	applied := event{msg: &raftpb.Message{Type: raftpb.MsgStorageApplyResp.Enum(), Entries: make([]*raftpb.Entry, 1)}}
 	for name, test := range map[string]struct {
 		round    []event
-		underWay int
+		inFlight int
 		calm     bool
 	}{
 		"nothing to do":                   {nil, 0, true},
@@ -42,7 +42,7 @@ func TestGroup_Calm(t *testing.T) {
 		for range inlineAfterRounds {
 			g.countOperations(nil)
 		}
-		for range test.underWay {
+		for range test.inFlight {
 			g.proposed.reserve(newProposal(nil))
 		}
 		g.countOperations(test.round)

@@ -187,9 +187,9 @@ func (g *Group) chooseTransferTarget(fit func(id uint64) bool) (best uint64) {
 		if match+closeEntries < most {
 			continue
 		}
-		burden := g.host.Burden(id)
-		if burden < least || burden == least && match > st.Progress[best].Match {
-			best, least = id, burden
+		score := g.loadScore(id)
+		if score < least || score == least && match > st.Progress[best].Match {
+			best, least = id, score
 		}
 	}
 	return best

@@ -40,7 +40,7 @@ func (g *Group) holdsBack(m *raftpb.Message) bool {
 	if g.Volume == nil {
 		return false
 	}
-	own := g.ownRoom()
+	own := g.ownFreeSpace()
 	if !g.isShort(own) && own&LastFiles == 0 {
 		g.rejectedEntries = rejectedEntries{}
 		return false
@@ -57,7 +57,7 @@ func (g *Group) holdsBack(m *raftpb.Message) bool {
 	}
 	for _, e := range m.GetEntries() {
 		index := e.GetIndex()
-		if e.GetType() != raftpb.EntryNormal || index <= g.applied.get() || !g.lacksRoomFor(e.GetData(), own) {
+		if e.GetType() != raftpb.EntryNormal || index <= g.applied.get() || !g.lacksSpaceFor(e.GetData(), own) {
 			continue
 		}
 		if index != g.rejectedEntries.first {
@@ -84,9 +84,9 @@ func (g *Group) isNeeded(now time.Duration) bool {
 	return now < g.rejectedEntries.needed && !g.Volume.OverflowFull()
 }
 
-// lacksRoomFor reports whether an entry needs space or inodes that this node must keep in reserve.
+// lacksSpaceFor reports whether an entry needs space or inodes that this node must keep in reserve.
 // own is the node's free space.
-func (g *Group) lacksRoomFor(entry []byte, own FreeSpace) bool {
+func (g *Group) lacksSpaceFor(entry []byte, own FreeSpace) bool {
 	if len(entry) == 0 {
 		return false
 	}

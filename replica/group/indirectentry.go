@@ -17,12 +17,12 @@ import (
 // entries from its log.
 func Reclaim(v *volume.Volume, log *wal.Group) error {
 	applied, _ := v.Applied()
-	receipts, err := log.Briefs(applied)
+	indirectEntries, err := log.IndirectEntries(applied)
 	last, err2 := log.LastIndex()
 	if err := errors.Join(err, err2); err != nil {
 		return err
 	}
-	return v.RecoverIntents(appendEntries(nil, receipts), last)
+	return v.RecoverIntents(appendEntries(nil, indirectEntries), last)
 }
 
 // resolveIndirectEntries restores the data of the indirect entries among those that Raft wants to send. It returns
@@ -32,7 +32,7 @@ func Reclaim(v *volume.Volume, log *wal.Group) error {
 func (g *Group) resolveIndirectEntries(entries []*raftpb.Entry) error {
 	for _, e := range entries {
 		own := entryOf(e)
-		if g.Volume == nil || !volume.IsReceipt(own.Data) {
+		if g.Volume == nil || !volume.IsIndirectEntry(own.Data) {
 			continue
 		}
 		// A resync can deliver the entry only if it is committed.

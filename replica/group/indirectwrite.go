@@ -32,7 +32,7 @@ func NewBuffer() Buffer {
 }
 
 // indirectWriteQueue holds the appends that wait for indirect writes on their way to the log. Raft and
-// wal.Log.AwaitRoom bound its size.
+// wal.Log.AwaitQueue bound its size.
 type indirectWriteQueue struct {
 	due     chan struct{}  // signals that appends are queued (1 buffered)
 	since   atomic.Int64   // start of the batch in flight, by the group's clock; 0 if none
@@ -46,23 +46,23 @@ type indirectWriteQueue struct {
 
 type queuedAppend struct {
 	wal.Append
-	deposits []*volume.IndirectWrite
-	arrived  func()
+	indirectWrites []*volume.IndirectWrite
+	arrived        func()
 }
 
 // toLog submits an append to the log, or queues it if it or an earlier append has indirect writes
 // pending. Every append passes through here. Only the owner of the Raft loop may call it.
 func (g *Group) toLog(a wal.Append) {
-	q, deposits := &g.deposits, g.plan(a.Entries)
+	q, indirectWrites := &g.indirectWrites, g.plan(a.Entries)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.appends)+len(deposits) == 0 || q.closed {
+	if len(q.appends)+len(indirectWrites) == 0 || q.closed {
 		g.logWakePending = g.logWakePending || a.Lend
 		g.wal.Append(a)
 		return
 	}
 	a.Lend = false
-	q.appends = append(q.appends, queuedAppend{a, deposits, g.wal.Expect(a.Entries)})
+	q.appends = append(q.appends, queuedAppend{a, indirectWrites, g.wal.Expect(a.Entries)})
 	select {
 	case q.due <- struct{}{}:
 	default:
@@ -73,16 +73,16 @@ func (g *Group) plan(entries []*raftpb.Entry) []*volume.IndirectWrite {
 	if g.Volume == nil || len(entries) == 0 {
 		return nil
 	}
-	q := &g.deposits
+	q := &g.indirectWrites
 	q.entries = appendEntries(q.entries[:0], entries)
-	deposits := g.Volume.Plan(q.entries, func() bool { return g.host.Room().Bytes() >= g.opt.ReserveBytes && g.host.Deposits() })
+	indirectWrites := g.Volume.Plan(q.entries, func() bool { return g.hostFreeSpace().Bytes() >= g.opt.ReserveBytes && g.allowsIndirectWrites() })
 	clear(q.entries)
-	if n := len(deposits); n > 0 {
-		g.earlyApply.await(deposits[n-1].Index())
+	if n := len(indirectWrites); n > 0 {
+		g.earlyApply.await(indirectWrites[n-1].Index())
 	} else if len(entries[0].GetData()) >= admit.LargeBytes {
 		q.took.Store(0)
 	}
-	return deposits
+	return indirectWrites
 }
 
 func appendEntries(to []volume.Entry, entries []*raftpb.Entry) []volume.Entry {
@@ -102,9 +102,9 @@ func entryOf(e *raftpb.Entry) volume.Entry {
 // indirectWriteLoop stores queued indirect writes and logs their appends until the group closes. Appends
 // that are still queued then are logged with their full data.
 func (g *Group) indirectWriteLoop() {
-	q := &g.deposits
+	q := &g.indirectWrites
 	for g.ctx.Err() == nil {
-		n, deposits := q.batch()
+		n, indirectWrites := q.batch()
 		if n == 0 {
 			select {
 			case <-q.due:
@@ -112,7 +112,7 @@ func (g *Group) indirectWriteLoop() {
 			}
 			continue
 		}
-		g.storeIndirectWrites(deposits)
+		g.storeIndirectWrites(indirectWrites)
 		q.mu.Lock()
 		g.logQueued(n)
 		q.mu.Unlock()
@@ -126,35 +126,35 @@ func (g *Group) indirectWriteLoop() {
 // batch returns the number of queued appends in the next batch, and their indirect writes. The
 // batch takes no more indirect writes after an append of small entries, because a client is waiting
 // for those.
-func (q *indirectWriteQueue) batch() (n int, deposits []*volume.IndirectWrite) {
+func (q *indirectWriteQueue) batch() (n int, indirectWrites []*volume.IndirectWrite) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	bytes := 0
 	for _, a := range q.appends {
-		if len(a.deposits) > 0 && bytes >= batchBytes {
+		if len(a.indirectWrites) > 0 && bytes >= batchBytes {
 			break
 		}
 		for _, e := range a.Entries {
 			bytes += len(e.GetData())
 		}
-		if len(a.deposits) == 0 && len(a.Entries) > 0 {
+		if len(a.indirectWrites) == 0 && len(a.Entries) > 0 {
 			bytes = batchBytes
 		}
-		n, deposits = n+1, append(deposits, a.deposits...)
+		n, indirectWrites = n+1, append(indirectWrites, a.indirectWrites...)
 	}
-	return n, deposits
+	return n, indirectWrites
 }
 
 // storeIndirectWrites stores the data of as many of the indirect writes as it can. The others are logged with
 // their full data.
-func (g *Group) storeIndirectWrites(deposits []*volume.IndirectWrite) {
-	if len(deposits) == 0 {
+func (g *Group) storeIndirectWrites(indirectWrites []*volume.IndirectWrite) {
+	if len(indirectWrites) == 0 {
 		return
 	}
-	q, began := &g.deposits, g.opt.Clock()
+	q, began := &g.indirectWrites, g.opt.Clock()
 	q.since.Store(max(int64(began), 1))
 	defer q.since.Store(0)
-	if err := g.host.KeepReceipts(); err != nil {
+	if err := g.prepareIndirectEntries(); err != nil {
 		g.Log.Debug("large writes are logged whole", "err", err)
 		return
 	}
@@ -162,7 +162,7 @@ func (g *Group) storeIndirectWrites(deposits []*volume.IndirectWrite) {
 	if buf == nil {
 		buf = disk.HugeBytes(batchBytes)
 	}
-	err := g.Volume.Store(deposits, buf)
+	err := g.Volume.Store(indirectWrites, buf)
 	g.opt.Buffer <- buf
 	q.took.Store(int64(g.opt.Clock() - began))
 	if err != nil {
@@ -172,13 +172,13 @@ func (g *Group) storeIndirectWrites(deposits []*volume.IndirectWrite) {
 
 // logQueued submits the first n queued appends to the log. The caller must hold the queue's mu.
 func (g *Group) logQueued(n int) {
-	q := &g.deposits
+	q := &g.indirectWrites
 	for _, a := range q.appends[:n] {
 		a.Briefs = make([]wal.IndirectEntry, len(a.Entries))
-		for _, d := range a.deposits {
+		for _, d := range a.indirectWrites {
 			b := &a.Briefs[d.Index()-a.Entries[0].GetIndex()]
-			if b.Data, b.CRC = d.Receipt(); b.Data != nil {
-				g.count.deposited.Add(d.Bytes())
+			if b.Data, b.CRC = d.IndirectEntry(); b.Data != nil {
+				g.count.written.Add(d.Bytes())
 			}
 		}
 		a.Lend = true // wake the log only once, so that all share one frame

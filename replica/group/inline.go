@@ -18,14 +18,14 @@ type event struct {
 	msg   *raftpb.Message // from a peer, or from the local log or applier
 	round int64           // for a heartbeat or its response: when the leader sent it
 	// For a peer's message or a tick: the group's clock after arrival; 0 if not read.
-	at   time.Duration
-	room FreeSpace // for a heartbeat response: the sender's free space
-	slow bool      // for a heartbeat response: the sender's log is slow
-	prop *proposal
-	read *indexRead
-	tick bool
-	beat bool // for a tick: idle groups send their heartbeats too
-	call func()
+	at        time.Duration
+	freeSpace FreeSpace // for a heartbeat response: the sender's free space
+	slow      bool      // for a heartbeat response: the sender's log is slow
+	prop      *proposal
+	read      *indexRead
+	tick      bool
+	beat      bool // for a tick: idle groups send their heartbeats too
+	call      func()
 
 	closing chan struct{} // for call: closed instead of running call if the group is closed
 }

@@ -173,7 +173,7 @@ func (g *Group) watchLinks(now time.Duration) {
 		l.tried = now
 		// A member with a slow log or a full disk would hand the leadership back at once.
 		fit := func(id uint64) bool {
-			return slices.Contains(better, id) && !g.slow[id] && (g.isAmple(g.rooms[id]) || !g.isAmple(g.host.Room()))
+			return slices.Contains(better, id) && !g.slow[id] && (g.isAmple(g.freeSpaces[id]) || !g.isAmple(g.hostFreeSpace()))
 		}
 		if to := g.yield(fit); to != 0 {
 			g.Log.Warn("handing over to a node with better network links", "event", "primary-leaves", "peer", g.host.NameOf(to))

@@ -36,7 +36,7 @@ const maxUncountedBatches = 1024
 func (g *Group) mayWithholdData(bytes int64) bool {
 	u := &g.uncounted
 	fits := func() bool {
-		return u.bytes+bytes <= g.opt.UnderWayBytes/uncountedShare && len(u.batches) < maxUncountedBatches
+		return u.bytes+bytes <= g.opt.inFlightBytes()/uncountedShare && len(u.batches) < maxUncountedBatches
 	}
 	if fits() {
 		return true

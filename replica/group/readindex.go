@@ -144,7 +144,7 @@ func (g *Group) queryLocal(ctx context.Context, op *volume.Op, res *volume.Resul
 	}
 	r, err := g.Volume.Query(op)
 	for bad := badBlock(err); bad != nil; bad = badBlock(err) {
-		switch err := g.host.Mend(ctx, bad); {
+		switch err := g.repairBlock(ctx, bad); {
 		case err == nil:
 		case badBlock(err) != nil && g.view.Load().Leader == g.self:
 			*res = volume.Result{Err: volume.EIO}

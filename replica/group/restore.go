@@ -23,7 +23,7 @@ func (g *Group) restoreWhole(least uint64) error {
 		err = g.freeBy(table)
 	}
 	if err == nil {
-		err = g.saveCommit(g.Volume.LastReceipt())
+		err = g.saveCommit(g.Volume.LastIndirectEntry())
 	}
 	if err != nil {
 		return err
@@ -48,7 +48,7 @@ func (g *Group) restoreWhole(least uint64) error {
 // fetchObject implements volume.Fetch. It waits for free disk space and obeys the resync rate limit
 // in Options.
 func (g *Group) fetchObject(ctx context.Context, id volume.FileID, off uint64, p []byte) error {
-	if err := g.awaitRoom(ctx, g.Volume.ResyncUsedBytes()); err != nil {
+	if err := g.awaitSpace(ctx, g.Volume.ResyncUsedBytes()); err != nil {
 		return err
 	}
 	b, err := g.callLeader(ctx, binary.LittleEndian.AppendUint32(g.newCall(callObject, uint64(id), off), uint32(len(p))))
@@ -82,7 +82,7 @@ func (g *Group) keepRate(ctx context.Context, n int) error {
 // RenewTable replaces this replica's table with the leader's and returns when that is done.
 func (g *Group) RenewTable(ctx context.Context) error {
 	// Pause indirect writes: the log keeps accepting entries, and their data would be discarded.
-	last, resume := g.Volume.PauseDeposits()
+	last, resume := g.Volume.PauseIndirectWrites()
 	if g.applied.wait(ctx, last) != nil {
 		resume()
 		return ctx.Err()

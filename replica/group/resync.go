@@ -125,7 +125,7 @@ func (r *resyncer) beginChanges() (err error) {
 	}
 	r.readers.exclude()
 	defer r.readers.admit()
-	if err = r.saveCommit(r.Volume.LastReceipt()); err == nil {
+	if err = r.saveCommit(r.Volume.LastIndirectEntry()); err == nil {
 		r.endChanges, err = r.Volume.BeginResync(r.ctx)
 	}
 	return err
@@ -158,7 +158,7 @@ func (r *resyncer) round() error {
 func (r *resyncer) catchUp() error {
 	for goal := uint64(math.MaxUint64); r.applied.get() < goal; {
 		if !r.needsTable {
-			if err := r.awaitRoom(r.ctx, r.Volume.Stat().UsedBytes); err != nil {
+			if err := r.awaitSpace(r.ctx, r.Volume.Stat().UsedBytes); err != nil {
 				return err
 			}
 		}
@@ -383,7 +383,7 @@ func (g *Group) awaitCheckpoint() error {
 	for {
 		pause := retryFirst
 		switch err := g.takeCheckpoint(g.ctx); {
-		case errors.Is(err, volume.ErrNoRoom):
+		case errors.Is(err, volume.ErrNoSpace):
 			g.resync.setWaiting(waitsForSpace)
 			pause = fullPause
 		case !errors.Is(err, volume.ErrBusy):

@@ -197,7 +197,7 @@ func (g *Group) fill(ctx context.Context, op *volume.Op) (changed bool, err erro
 			g.Fail(err)
 			return false, ErrNotSent
 		}
-		if err := g.host.Mend(ctx, bad); badBlock(err) != nil && g.Leads() {
+		if err := g.repairBlock(ctx, bad); badBlock(err) != nil && g.Leads() {
 			return false, err
 		} else if err != nil {
 			return false, ErrNotSent

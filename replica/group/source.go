@@ -120,7 +120,7 @@ func (g *Group) appendFetched(reply []byte, entries []*raftpb.Entry) []byte {
 	isFarBehind := sync.OnceValue(func() bool { return g.isBeyondLogLimit(entries[0].GetIndex()) })
 	for _, e := range entries {
 		data := e.GetData()
-		if own := entryOf(e); volume.IsReceipt(own.Data) && !isFarBehind() {
+		if own := entryOf(e); volume.IsIndirectEntry(own.Data) && !isFarBehind() {
 			if whole, err := g.Volume.ResolveEntry(own); err == nil {
 				data = whole
 			}
@@ -153,7 +153,7 @@ func (g *Group) answerBlocks(ctx context.Context, encode func(request, reply []b
 func (g *Group) readRepaired(ctx context.Context, read func() error) error {
 	err := read()
 	for bad := badBlock(err); bad != nil; bad = badBlock(err) {
-		if err := g.host.Mend(ctx, bad); err != nil {
+		if err := g.repairBlock(ctx, bad); err != nil {
 			return err // the requester stores nothing and retries
 		}
 		err = read()

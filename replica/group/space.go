@@ -28,17 +28,17 @@ const (
 	// NoWrites means that the node has no space even for overwrites. An older node reads this bit
 	// as 8 free bytes.
 	NoWrites
-	RoomFlags = FewFiles | LastFiles | HoldsBack | NoWrites
+	FreeSpaceFlags = FewFiles | LastFiles | HoldsBack | NoWrites
 )
 
-func (r FreeSpace) Bytes() uint64 { return uint64(r &^ RoomFlags) }
+func (r FreeSpace) Bytes() uint64 { return uint64(r &^ FreeSpaceFlags) }
 
 // beyond returns the free bytes in excess of reserve, or 0.
 func beyond(free, reserve uint64) uint64 { return free - min(free, reserve) }
 
 // hasSpaceFor reports whether the volume has enough free space for op. It is called on the leader.
 func (g *Group) hasSpaceFor(op *volume.Op) bool {
-	if !g.hasLogRoom(op) {
+	if !g.hasLogSpace(op) {
 		return false
 	}
 	free, files := g.FreeBytesLeft(), g.filesLeft()
@@ -49,29 +49,31 @@ func (g *Group) hasSpaceFor(op *volume.Op) bool {
 	return free >= bytes && (files || !file)
 }
 
-// hasLogRoom reports whether there is space for the data in op's log entry, regardless of where
+// hasLogSpace reports whether there is space for the data in op's log entry, regardless of where
 // that data goes in the volume. Merges free the space of deleted snapshots, so they are still
 // allowed when writes no longer are.
-func (g *Group) hasLogRoom(op *volume.Op) bool {
+func (g *Group) hasLogSpace(op *volume.Op) bool {
 	switch op.Kind {
 	case volume.Write:
 		return g.takesWrites()
 	case volume.Merge:
-		return !g.wal.Cramped() && g.Volume.Overflow() < g.opt.UnderWayBytes
+		return !g.wal.Cramped() && g.Volume.Overflow() < g.opt.inFlightBytes()
 	}
 	return true
 }
 
 // takesWrites reports whether both this leader and a majority have space for overwrites.
-func (g *Group) takesWrites() bool { return (g.ownRoom()|FreeSpace(g.majority.Load()))&NoWrites == 0 }
+func (g *Group) takesWrites() bool {
+	return (g.ownFreeSpace()|FreeSpace(g.majority.Load()))&NoWrites == 0
+}
 
-// ownRoom returns Host.Room, plus NoWrites if the log or the volume has run out of space since the
+// ownFreeSpace returns Host.Room, plus NoWrites if the log or the volume has run out of space since the
 // node last measured.
-func (g *Group) ownRoom() FreeSpace {
+func (g *Group) ownFreeSpace() FreeSpace {
 	if g.wal.Cramped() || g.Volume.Overflow() > 0 {
-		return g.host.Room() | NoWrites
+		return g.hostFreeSpace() | NoWrites
 	}
-	return g.host.Room()
+	return g.hostFreeSpace()
 }
 
 // A lack of space for overwrites often ends with the next checkpoint or leadership transfer. A
@@ -79,7 +81,7 @@ func (g *Group) ownRoom() FreeSpace {
 // writePatience.
 const (
 	writePatience = 5 * time.Second
-	roomPoll      = 50 * time.Millisecond
+	spacePoll     = 50 * time.Millisecond
 )
 
 // awaitWrites waits until the volume accepts writes, or has not accepted any for writePatience. It
@@ -92,7 +94,7 @@ func (g *Group) awaitWrites(ctx context.Context) error {
 			return nil
 		}
 		select {
-		case <-time.After(roomPoll):
+		case <-time.After(spacePoll):
 		case <-v.ended():
 			return ErrNotSent
 		case <-ctx.Done():
@@ -116,7 +118,7 @@ func (g *Group) awaitRelease(ctx context.Context, op *volume.Op) (volume.Errno, 
 			return volume.ENOSPC, nil
 		}
 		select {
-		case <-time.After(roomPoll):
+		case <-time.After(spacePoll):
 		case <-v.ended():
 			return 0, ErrNotSent
 		case <-ctx.Done():
@@ -161,7 +163,7 @@ func (g *Group) addFreeSpace(s *volume.Space) {
 // DiskBytesLeft returns the free space beyond the reserve that a majority of the volume's replicas
 // has. It returns 0 on a leader that is itself full and has found no member to hand over to.
 func (g *Group) DiskBytesLeft() uint64 {
-	if own := g.host.Room(); own.Bytes() < g.opt.ReserveBytes/2 || (own|FreeSpace(g.majority.Load()))&NoWrites != 0 {
+	if own := g.hostFreeSpace(); own.Bytes() < g.opt.ReserveBytes/2 || (own|FreeSpace(g.majority.Load()))&NoWrites != 0 {
 		return 0
 	}
 	return beyond(FreeSpace(g.majority.Load()).Bytes(), g.opt.ReserveBytes)
@@ -169,23 +171,23 @@ func (g *Group) DiskBytesLeft() uint64 {
 
 // filesLeft reports whether a majority and this leader have enough free inodes for new files.
 func (g *Group) filesLeft() bool {
-	return FreeSpace(g.majority.Load())&FewFiles == 0 && g.host.Room()&LastFiles == 0
+	return FreeSpace(g.majority.Load())&FewFiles == 0 && g.hostFreeSpace()&LastFiles == 0
 }
 
-// noteRoom records the free space that a replica reported. Raft loop owner only.
-func (g *Group) noteRoom(node uint64, r FreeSpace) {
-	if r != 0 && g.rooms[node] != r { // 0: not reported
-		g.rooms[node] = r
+// noteFreeSpace records the free space that a replica reported. Raft loop owner only.
+func (g *Group) noteFreeSpace(node uint64, r FreeSpace) {
+	if r != 0 && g.freeSpaces[node] != r { // 0: not reported
+		g.freeSpaces[node] = r
 		g.updateQuorumSpace()
 	}
 }
 
-// dropRooms forgets the free space of nodes that are unreachable or have not answered for an
+// dropFreeSpaces forgets the free space of nodes that are unreachable or have not answered for an
 // election timeout. Raft loop owner only.
-func (g *Group) dropRooms(now time.Duration) {
-	for node := range g.rooms {
+func (g *Group) dropFreeSpaces(now time.Duration) {
+	for node := range g.freeSpaces {
 		if !g.net.Connected(node) || now-g.lease.answeredAt(node) > g.election {
-			delete(g.rooms, node)
+			delete(g.freeSpaces, node)
 		}
 	}
 	g.updateQuorumSpace()
@@ -202,9 +204,9 @@ func (f voterValue) AckedIndex(node uint64) (quorum.Index, bool) { return quorum
 // disk. If no majority responds, that is an outage and not a lack of space: clients are not told
 // that a disk is full, and requests wait for the other members. Raft loop owner only.
 func (g *Group) updateQuorumSpace() {
-	own := g.host.Room()
+	own := g.hostFreeSpace()
 	answers := func(node uint64) bool {
-		_, told := g.rooms[node]
+		_, told := g.freeSpaces[node]
 		if g.host.IsWitness(node) {
 			return true // a witness reports no free space and imposes no limit
 		}
@@ -220,27 +222,27 @@ func (g *Group) updateQuorumSpace() {
 	})) == 0 {
 		lost = own
 	}
-	roomOf := func(node uint64) FreeSpace {
-		if r, told := g.rooms[node]; told {
+	freeSpaceOf := func(node uint64) FreeSpace {
+		if r, told := g.freeSpaces[node]; told {
 			return r
 		}
 		if g.host.IsWitness(node) {
-			return g.leastRoom(own)
+			return g.leastFreeSpace(own)
 		}
 		if answers(node) {
 			return own
 		}
 		return lost
 	}
-	free := uint64(g.lease.voters.CommittedIndex(voterValue(func(node uint64) uint64 { return roomOf(node).Bytes() })))
-	for _, r := range g.rooms {
+	free := uint64(g.lease.voters.CommittedIndex(voterValue(func(node uint64) uint64 { return freeSpaceOf(node).Bytes() })))
+	for _, r := range g.freeSpaces {
 		if r&HoldsBack == 0 {
 			free = min(free, r.Bytes())
 		}
 	}
-	all := FreeSpace(free) &^ RoomFlags
+	all := FreeSpace(free) &^ FreeSpaceFlags
 	for _, lack := range [...]FreeSpace{FewFiles, NoWrites} {
-		if g.lease.voters.CommittedIndex(voterValue(func(node uint64) uint64 { return uint64(^roomOf(node) & lack) })) == 0 {
+		if g.lease.voters.CommittedIndex(voterValue(func(node uint64) uint64 { return uint64(^freeSpaceOf(node) & lack) })) == 0 {
 			all |= lack
 		}
 	}
@@ -250,13 +252,13 @@ func (g *Group) updateQuorumSpace() {
 	}
 }
 
-// leastRoom returns the smallest free space among the responding voters that hold data. A witness
+// leastFreeSpace returns the smallest free space among the responding voters that hold data. A witness
 // counts as having this much, so that a lack of space never costs the volume a copy.
-func (g *Group) leastRoom(own FreeSpace) FreeSpace {
+func (g *Group) leastFreeSpace(own FreeSpace) FreeSpace {
 	least, voters := own, g.lease.voters.IDs()
-	for node, r := range g.rooms {
+	for node, r := range g.freeSpaces {
 		if _, votes := voters[node]; votes {
-			least = FreeSpace(min(least.Bytes(), r.Bytes())) | (least|r)&RoomFlags
+			least = FreeSpace(min(least.Bytes(), r.Bytes())) | (least|r)&FreeSpaceFlags
 		}
 	}
 	return least
@@ -264,7 +266,7 @@ func (g *Group) leastRoom(own FreeSpace) FreeSpace {
 
 // HasFreeSpace reports whether a member has reported enough free space and is Fast: its log is not
 // slow and its link is good. Raft loop owner only.
-func (g *Group) HasFreeSpace(node uint64) bool { return g.Fast(node) && g.isAmple(g.rooms[node]) }
+func (g *Group) HasFreeSpace(node uint64) bool { return g.Fast(node) && g.isAmple(g.freeSpaces[node]) }
 
 // isAmple reports whether a node with free space r is short of neither bytes nor inodes.
 func (g *Group) isAmple(r FreeSpace) bool {
@@ -275,6 +277,6 @@ func (g *Group) isAmple(r FreeSpace) bool {
 // leader without space for overwrites uses it instead of HasFreeSpace to choose a successor. Raft
 // loop owner only.
 func (g *Group) Writable(node uint64) bool {
-	r := g.rooms[node]
+	r := g.freeSpaces[node]
 	return g.Fast(node) && r&(HoldsBack|NoWrites) == HoldsBack
 }

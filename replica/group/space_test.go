@@ -15,18 +15,18 @@ type reached struct {
 
 func (r reached) Connected(node uint64) bool { return !r.lost[node] }
 
-// ownRoom is a node with so much room.
-type ownRoom struct {
+// ownFreeSpace is a node with so much room.
+type ownFreeSpace struct {
 	loneHost
 	has FreeSpace
 }
 
-func (o ownRoom) Room() FreeSpace { return o.has }
+func (o ownFreeSpace) Room() FreeSpace { return o.has }
 
 // Goal: a volume has the room that a majority of its voters has, both while the membership changes, and no more than a node of the first
 // release has, which would take all and fail. Who is lost has none, unless no majority is left, which is
 // no full disk; who has not answered yet is taken for what the primary is.
-func TestGroup_Room(t *testing.T) {
+func TestGroup_FreeSpace(t *testing.T) {
 	const mib = 1 << 20
 	three := quorum.JointConfig{quorum.MajorityConfig{1: {}, 2: {}, 3: {}}}
 	for _, c := range []struct {
@@ -49,7 +49,7 @@ func TestGroup_Room(t *testing.T) {
 		{"a move to a full node", 500*mib | HoldsBack, map[uint64]FreeSpace{2: 500*mib | HoldsBack, 3: HoldsBack, 4: HoldsBack}, nil,
 			quorum.JointConfig{three[0], quorum.MajorityConfig{1: {}, 3: {}, 4: {}}}, 0, true},
 	} {
-		g := &Group{self: 1, host: ownRoom{has: c.own}, net: reached{lost: c.lost}, rooms: c.told, opt: Options{ReserveBytes: 100 * mib}, election: time.Second}
+		g := &Group{self: 1, host: ownFreeSpace{has: c.own}, net: reached{lost: c.lost}, freeSpaces: c.told, opt: Options{ReserveBytes: 100 * mib}, election: time.Second}
 		g.lease.voters = c.voters
 		g.updateQuorumSpace()
 		if free, files := g.FreeBytesLeft(), g.filesLeft(); free != c.free || files != c.files {

@@ -63,7 +63,7 @@ func (g *Group) step(e *event) {
 			now := g.when(e)
 			g.lease.answered(from, e.round, now)
 			g.lease.renew(v, now)
-			g.noteRoom(from, e.room)
+			g.noteFreeSpace(from, e.freeSpace)
 			g.slow[from] = e.slow
 			if g.host.IsWitness(from) {
 				g.witnessReaches = NodeSet(m.GetRejectHint())
@@ -131,7 +131,7 @@ func (g *Group) tick(now time.Duration, beat bool) {
 	}
 	if leads {
 		g.lease.renew(g.view.Load(), now)
-		g.dropRooms(now)
+		g.dropFreeSpaces(now)
 		g.marks.note(g.earlyApply.committed)
 		g.appended.note(g.logNow(now))
 		g.resendSnapshots(now)
@@ -319,7 +319,7 @@ func (g *Group) send(m *raftpb.Message) {
 		g.markWaiting(m, time.Duration(out.Round))
 	case raftpb.MsgHeartbeatResp:
 		out.Round = g.lease.echo(to, m.GetTerm())
-		out.Free, out.Slow = uint64(g.host.Room()), g.host.SlowLog()
+		out.Free, out.Slow = uint64(g.hostFreeSpace()), g.host.SlowLog()
 		m.RejectHint = proto.Uint64(1 + g.linkCost(to))
 	case raftpb.MsgPreVote:
 		if g.resuming || g.abstains() || g.host.SlowLog() && g.campaign.yields(g.opt.Clock()) {
@@ -366,7 +366,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 		g.senders.lead(g.opt.Clock(), g.operations())
 		g.grantedReadLeases.lead(g.opt.Clock())
 		clear(g.answered)
-		clear(g.rooms) // heartbeat responses will report it again
+		clear(g.freeSpaces) // heartbeat responses will report it again
 		clear(g.slow)
 		clear(g.snapshots)
 		clear(g.resyncing)

@@ -79,7 +79,7 @@ func (w *Witness) Run() {
 func (w *Witness) save() error {
 	ballots := map[uint64]ballot{}
 	w.mu.Lock()
-	for id, s := range w.seats {
+	for id, s := range w.groups {
 		ballots[id] = s.now
 	}
 	w.saving = w.Options.Clock()
@@ -98,7 +98,7 @@ func (w *Witness) save() error {
 		return err
 	}
 	for id, b := range ballots {
-		if s := w.seats[id]; s != nil {
+		if s := w.groups[id]; s != nil {
 			w.durable(id, s, b)
 		}
 	}

@@ -20,7 +20,7 @@ type Witness struct {
 	due     chan struct{} // signals that a save is needed (capacity 1)
 
 	mu      sync.Mutex
-	seats   map[uint64]*witnessGroup // by group
+	groups  map[uint64]*witnessGroup // by group
 	failure error                    // error of the last save
 	saving  time.Duration            // when the save in flight began; 0: there is none
 	saves   [3]time.Duration         // durations of the last saves
@@ -60,7 +60,7 @@ func OpenWitness(c WitnessConfig) (*Witness, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &Witness{WitnessConfig: c, started: c.Options.Clock(), due: make(chan struct{}, 1), seats: map[uint64]*witnessGroup{}}
+	w := &Witness{WitnessConfig: c, started: c.Options.Clock(), due: make(chan struct{}, 1), groups: map[uint64]*witnessGroup{}}
 	for id, b := range ballots {
 		s := w.ensureGroup(id)
 		s.now, s.saved = b, b
@@ -71,11 +71,11 @@ func OpenWitness(c WitnessConfig) (*Witness, error) {
 // ensureGroup returns the state for a group and creates it if necessary. It also updates the state with
 // any loss that the node has detected. The caller holds mu.
 func (w *Witness) ensureGroup(group uint64) *witnessGroup {
-	s := w.seats[group]
+	s := w.groups[group]
 	if s == nil {
 		// Honour any promise that was made before the restart.
 		s = &witnessGroup{lease: leaseKeeper{lease: w.Options.Lease, promiseUntil: w.started + w.Options.Lease}}
-		w.seats[group] = s
+		w.groups[group] = s
 	}
 	if loss := w.Loss(group); loss != s.stateLoss.loss && (loss == 0 || loss != s.regained) {
 		s.stateLoss = stateLoss{loss: loss}
@@ -191,7 +191,7 @@ func (w *Witness) vote(group uint64, s *witnessGroup, m *raftpb.Message) {
 func (w *Witness) PeerGone(node uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for id, s := range w.seats {
+	for id, s := range w.groups {
 		if s.lease.promiseLeader == node {
 			s.leaderAliveUntil = 0
 			w.hearHeld(id)
@@ -210,7 +210,7 @@ func (w *Witness) MayHear(group, term uint64, needed bool) {
 func (w *Witness) Leader(group uint64) uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if s := w.seats[group]; s != nil && w.Options.Clock() < s.leaderAliveUntil {
+	if s := w.groups[group]; s != nil && w.Options.Clock() < s.leaderAliveUntil {
 		return s.lease.promiseLeader
 	}
 	return 0
@@ -221,7 +221,7 @@ func (w *Witness) Marks() map[uint64]WitnessPosition {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	marks := map[uint64]WitnessPosition{}
-	for id, s := range w.seats {
+	for id, s := range w.groups {
 		marks[id] = s.now.Mark
 	}
 	return marks
@@ -232,10 +232,10 @@ func (w *Witness) Marks() map[uint64]WitnessPosition {
 func (w *Witness) Forget(gone func(group uint64) bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for id, s := range w.seats {
+	for id, s := range w.groups {
 		if gone(id) {
 			s.held = nil
-			delete(w.seats, id)
+			delete(w.groups, id)
 			w.saveSoon()
 		}
 	}

@@ -18,7 +18,7 @@ func TestCluster_Burst(t *testing.T) {
 		f := c.create(vol, "f")
 		primary := c.Primary(vol)
 		logWrites := func() uint64 {
-			f := c.Node(primary).Figures()
+			f := c.Node(primary).Stats()
 			return f.LogWrites.Total()
 		}
 		burst := func(size int) uint64 {

@@ -165,8 +165,8 @@ func (s *simulation) crash(id uint64) {
 	}
 }
 
-// mendNode makes all well with one node.
-func (s *simulation) mendNode(id uint64) {
+// repairNode makes all well with one node.
+func (s *simulation) repairNode(id uint64) {
 	m := s.c.nodes[id-1]
 	again := m.trouble.fails() // its log has failed, or a replica is out of service
 	m.trouble.clear()
@@ -197,7 +197,7 @@ func damageOne(s *simulation) {
 	if s.damaged != 0 || !s.c.hasData(id, s.vol) {
 		return
 	}
-	s.mendNode(id)
+	s.repairNode(id)
 	s.crash(id)
 	if err := s.c.flipCheckpoint(id, s.vol); err == nil {
 		s.tell("node %d: the checkpoint is damaged", id)
@@ -240,7 +240,7 @@ func damageBlock(s *simulation) {
 // spoilState takes a node down and makes one of the two files with the cluster's state of no use.
 func spoilState(s *simulation) {
 	id, name, gone := s.any(), stateFiles[s.rng.IntN(2)], s.rng.IntN(2) == 0
-	s.mendNode(id)
+	s.repairNode(id)
 	s.crash(id)
 	fsys := s.c.nodes[id-1].disk.FS()
 	one, err := content(fsys, stateFiles[0])
@@ -278,14 +278,14 @@ func (s *simulation) heal() {
 	s.damaged = 0
 }
 
-// mendSome makes all well with some nodes. What cuts a way between two is over when either is mended.
-func (s *simulation) mendSome() {
+// repairSome makes all well with some nodes. What cuts a way between two is over when either is mended.
+func (s *simulation) repairSome() {
 	if s.rng.IntN(2) == 0 {
 		s.c.Net.SetWeather(Weather{})
 	}
 	for _, id := range s.members() {
 		if s.rng.IntN(3) > 0 {
-			s.mendNode(id)
+			s.repairNode(id)
 		}
 	}
 	if s.damaged != 0 && s.rng.IntN(2) == 0 {
@@ -293,19 +293,19 @@ func (s *simulation) mendSome() {
 	}
 }
 
-// mend makes all well, also with the nodes that leave.
-func (s *simulation) mend() {
+// repair makes all well, also with the nodes that leave.
+func (s *simulation) repair() {
 	s.tell("mend all")
 	s.c.Net.SetWeather(Weather{})
 	for id := range uint64(len(s.c.nodes)) {
-		s.mendNode(id + 1)
+		s.repairNode(id + 1)
 	}
 	s.heal()
 }
 
 // oneOut: with one node out in some way, and all others well, a write through each of them is answered within a bound.
 func oneOut(s *simulation) {
-	s.mend()
+	s.repair()
 	s.awaitMargin()
 	out := s.any()
 	s.tell("only node %d is out", out)
@@ -369,7 +369,7 @@ func join(s *simulation) {
 	if len(s.c.nodes) >= maxMachines {
 		return
 	}
-	s.mend()
+	s.repair()
 	through := s.c.Node(s.servers()[0])
 	ctx, cancel := context.WithTimeout(context.Background(), progressBound)
 	defer cancel()
@@ -389,7 +389,7 @@ func remove(s *simulation) {
 	if len(s.members()) < 4 {
 		return
 	}
-	s.mend()
+	s.repair()
 	id, through := s.any(), s.any()
 	ctx, cancel := context.WithTimeout(context.Background(), progressBound)
 	defer cancel()

@@ -282,12 +282,12 @@ func TestFullDisk_SmallerReplica(t *testing.T) {
 				for n, behind := 0, 0; behind < pieces; n++ {
 					c.write(big, n, 2)
 					time.Sleep(20 * time.Millisecond)
-					if c.Node(small).Figures().FreeBytes < smallReserve/2 {
+					if c.Node(small).Stats().FreeBytes < smallReserve/2 {
 						behind++
 					}
 				}
 				time.Sleep(10 * time.Second)
-				for n := 0; c.Node(small).Figures().FreeBytes >= smallReserve/2; n++ { // its log has shrunk
+				for n := 0; c.Node(small).Stats().FreeBytes >= smallReserve/2; n++ { // its log has shrunk
 					c.write(big, 1000+n, 2)
 					c.write(big, 2000+n, 2)
 					time.Sleep(time.Second)

@@ -168,7 +168,7 @@ func (m *mixed) startCluster(s *step) {
 	}
 	for _, node := range m.c.nodes {
 		node.trouble.set(func(t *trouble) {
-			t.sync, t.deposit = s.duration("sync", 0, 20*time.Millisecond), s.duration("indirect-write", 0, 60*time.Millisecond)
+			t.sync, t.indirectWrite = s.duration("sync", 0, 20*time.Millisecond), s.duration("indirect-write", 0, 60*time.Millisecond)
 		})
 	}
 	m.tell("%d nodes with data; the guest's node: %d", m.dataNodes, m.home)
@@ -183,7 +183,7 @@ func (m *mixed) gatherReports(ctx context.Context) {
 				continue
 			}
 			n.Gather(ctx)
-			for _, v := range n.Figures().Volumes {
+			for _, v := range n.Stats().Volumes {
 				if v.NearReads > 0 {
 					m.watch.reached(secondaryRead)
 				}

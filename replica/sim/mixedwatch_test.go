@@ -15,37 +15,37 @@ import (
 type situation string
 
 const (
-	primaryWithBacklog situation = "became primary with a backlog"
-	primaryAfterResync situation = "became primary with a backlog after a resync"
-	partialWithBacklog situation = "a partial write met a primary with a backlog"
-	rollbackInBacklog  situation = "a new primary had a rollback in its backlog"
-	writeAfterRollback situation = "a write that was prepared before a rollback landed after it"
-	mergeDuringResync  situation = "a merge ran during a resync"
-	resyncInterrupted  situation = "a node stopped during a resync"
-	resyncFollows      situation = "a resyncing replica applied a merge from the source's log"
-	resyncResumed      situation = "a resync continued from its checkpoint after a restart"
-	holeBesideDeposit  situation = "a discard was applied while a deposit was in flight"
-	oneCopy            situation = "a witness counted in place of a replica"
-	secondaryRead      situation = "a secondary read from its own disk"
-	rescueBeyondCommit situation = "a rescue replayed beyond the saved commit index"
-	rescueUnfinished   situation = "a rescue met an unfinished resync"
-	rescueNamedLost    situation = "a rescue without the log named lost ranges"
-	surviveIncomplete  situation = "a forced recovery found an incomplete replica"
-	surviveLostWrites  situation = "a forced recovery lost acknowledged writes"
-	surviveAfterResync situation = "a forced recovery followed a resync at once"
-	overflowUsed       situation = "changes waited in memory for a full disk"
-	quotaSet           situation = "a small quota was set"
-	trashRestored      situation = "a removed image was restored from the trash"
-	damageOnSeveral    situation = "different blocks were damaged on several replicas"
-	outageBesideDamage situation = "a node was down while files were damaged"
-	damageRepaired     situation = "a verification found damaged files"
-	waitReported       situation = "a guest waited for long enough to be reported"
+	primaryWithBacklog      situation = "became primary with a backlog"
+	primaryAfterResync      situation = "became primary with a backlog after a resync"
+	partialWithBacklog      situation = "a partial write met a primary with a backlog"
+	rollbackInBacklog       situation = "a new primary had a rollback in its backlog"
+	writeAfterRollback      situation = "a write that was prepared before a rollback landed after it"
+	mergeDuringResync       situation = "a merge ran during a resync"
+	resyncInterrupted       situation = "a node stopped during a resync"
+	resyncFollows           situation = "a resyncing replica applied a merge from the source's log"
+	resyncResumed           situation = "a resync continued from its checkpoint after a restart"
+	holeBesideIndirectWrite situation = "a discard was applied while a deposit was in flight"
+	oneCopy                 situation = "a witness counted in place of a replica"
+	secondaryRead           situation = "a secondary read from its own disk"
+	rescueBeyondCommit      situation = "a rescue replayed beyond the saved commit index"
+	rescueUnfinished        situation = "a rescue met an unfinished resync"
+	rescueNamedLost         situation = "a rescue without the log named lost ranges"
+	surviveIncomplete       situation = "a forced recovery found an incomplete replica"
+	surviveLostWrites       situation = "a forced recovery lost acknowledged writes"
+	surviveAfterResync      situation = "a forced recovery followed a resync at once"
+	overflowUsed            situation = "changes waited in memory for a full disk"
+	quotaSet                situation = "a small quota was set"
+	trashRestored           situation = "a removed image was restored from the trash"
+	damageOnSeveral         situation = "different blocks were damaged on several replicas"
+	outageBesideDamage      situation = "a node was down while files were damaged"
+	damageRepaired          situation = "a verification found damaged files"
+	waitReported            situation = "a guest waited for long enough to be reported"
 )
 
 func situations() []situation {
 	return []situation{
 		primaryWithBacklog, primaryAfterResync, partialWithBacklog, rollbackInBacklog, writeAfterRollback, mergeDuringResync,
-		resyncInterrupted, holeBesideDeposit, oneCopy, secondaryRead, rescueBeyondCommit, rescueUnfinished, rescueNamedLost,
+		resyncInterrupted, holeBesideIndirectWrite, oneCopy, secondaryRead, rescueBeyondCommit, rescueUnfinished, rescueNamedLost,
 		surviveIncomplete, surviveLostWrites, surviveAfterResync, overflowUsed, waitReported, resyncFollows, resyncResumed, quotaSet, trashRestored,
 		damageOnSeveral, outageBesideDamage, damageRepaired,
 	}
@@ -133,14 +133,14 @@ func (w *watch) options() func(*replica.Options) {
 }
 
 func (w *watch) applied(id, index uint64, kind volume.Kind) {
-	depositing := w.c.nodes[id-1].trouble.deposits.inFlight()
+	writingIndirectly := w.c.nodes[id-1].trouble.indirectWrites.inFlight()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	n := &w.nodes[id-1]
 	n.applied, w.highest = index, max(w.highest, index)
 	w.note(partialWithBacklog, index < n.backlog && w.partial)
 	w.note(rollbackInBacklog, index <= n.backlog && kind == volume.Rollback)
-	w.note(holeBesideDeposit, depositing && kind == volume.Deallocate)
+	w.note(holeBesideIndirectWrite, writingIndirectly && kind == volume.Deallocate)
 	if kind == volume.Merge {
 		w.merges++
 		w.note(resyncFollows, n.resyncing)

@@ -16,7 +16,7 @@ import (
 // nearReads is how many reads a node has answered as a secondary, from its own disk.
 func (c *Cluster) nearReads(node uint64) (reads uint64) {
 	if n := c.Node(node); n != nil {
-		for _, v := range n.Figures().Volumes {
+		for _, v := range n.Stats().Volumes {
 			reads += v.NearReads
 		}
 	}
@@ -268,7 +268,7 @@ func TestCluster_NearReadsWhen(t *testing.T) {
 }
 
 // Goal: damaged bytes on the disk of the guest's node are read by nobody, and mended.
-func TestCluster_NearReadMends(t *testing.T) {
+func TestCluster_NearReadRepairs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 124, 3, summed)

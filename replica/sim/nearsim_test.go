@@ -112,10 +112,10 @@ func (s *moving) run(t *testing.T, seed uint64) {
 	for time.Since(s.history.start) < movingTime {
 		s.happen()
 		time.Sleep(time.Duration(s.rng.IntN(1500)) * time.Millisecond)
-		s.mend(3)
+		s.repair(3)
 		s.move()
 	}
-	s.mend(4)
+	s.repair(4)
 	close(stop)
 	all.Wait()
 	for id := uint64(1); id <= 3; id++ {
@@ -209,8 +209,8 @@ func (s *moving) happen() {
 	}
 }
 
-// mend makes all well with so many of four nodes.
-func (s *moving) mend(ofFour int) {
+// repair makes all well with so many of four nodes.
+func (s *moving) repair(ofFour int) {
 	s.c.Net.SetWeather(Weather{})
 	for id := uint64(1); id <= 3; id++ {
 		if s.rng.IntN(4) >= ofFour {

@@ -109,7 +109,7 @@ func TestVerify_FilesWithoutReplica(t *testing.T) {
 			vol := c.Volume("v")
 			c.waitUpToDate(vol)
 			idle := uint64(1)
-			for slices.Contains(c.status(1).Volumes[0].Keepers(), c.Node(idle).Name()) {
+			for slices.Contains(c.status(1).Volumes[0].DataNodes(), c.Node(idle).Name()) {
 				idle++
 			}
 			time.Sleep(2 * time.Second)

@@ -190,7 +190,7 @@ func TestRecovery_PunchAtEndOfObject(t *testing.T) {
 		time.Sleep(time.Second)
 		before := r.figures(1).DepositedBytes
 		r.slowDisk(1, 2*time.Millisecond)
-		r.slowDeposits(1, 50*time.Millisecond)
+		r.slowIndirectWrites(1, 50*time.Millisecond)
 		zeroed := make(chan error)
 		go func() {
 			_, err := r.Do(1, r.vol, writeOp(r.f, 5*mib, make([]byte, 64<<10)), time.Minute)

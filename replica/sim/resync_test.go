@@ -62,7 +62,7 @@ func TestCluster_DeltaResync(t *testing.T) {
 		write(fresh, 3, 77)
 		c.Start(3)
 		c.waitUpToDate(vol)
-		if v := c.Node(3).Figures().Volumes[0]; v.Resyncs == 0 || v.ResyncBytes == 0 || v.ResyncBytes > 6<<20 {
+		if v := c.Node(3).Stats().Volumes[0]; v.Resyncs == 0 || v.ResyncBytes == 0 || v.ResyncBytes > 6<<20 {
 			t.Errorf("%d bytes were copied in %d resyncs, want some, and at most 6 MiB of 32", v.ResyncBytes, v.Resyncs)
 		}
 		c.Transfer(vol, 3)
@@ -347,7 +347,7 @@ func TestCluster_SlowResync(t *testing.T) {
 			c.writeSlots(1, vol, f, 1, 1000)
 		}
 		c.wait("the resync", func() bool { state, _ := c.replicaState(vol, 3); return state == "UpToDate" })
-		for _, v := range c.Node(3).Figures().Volumes {
+		for _, v := range c.Node(3).Stats().Volumes {
 			if v.Resyncs != 1 || v.ResyncBytes < 3<<20 {
 				t.Errorf("%d resyncs of %d bytes, want one of 3 MiB or more", v.Resyncs, v.ResyncBytes)
 			}

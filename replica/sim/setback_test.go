@@ -21,7 +21,7 @@ func (c *Cluster) regained(node uint64) bool {
 
 // setBack gives a node the disk that it had before, while all others are well: what only it and one other had acknowledged is there still.
 func setBack(s *simulation) {
-	s.mend()
+	s.repair()
 	s.awaitRemovals()
 	time.Sleep(3 * time.Second) // a node that was removed may have led, and counts until somebody else does
 	s.awaitMargin()

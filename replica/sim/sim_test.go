@@ -170,9 +170,9 @@ func (s *simulation) run(seed uint64) {
 		fault := faults[s.rng.IntN(len(faults))]
 		fault.do(s)
 		time.Sleep(time.Duration(s.rng.IntN(1500)) * time.Millisecond)
-		s.mendSome()
+		s.repairSome()
 	}
-	s.mend()
+	s.repair()
 	s.over.Store(true)
 	finished := make(chan struct{})
 	go func() { clients.Wait(); close(finished) }()
@@ -276,7 +276,7 @@ func (s *simulation) servers() []uint64 {
 // awaitMargin mends a cluster with a witness, and waits until any node may fail. With three copies any may at any time.
 func (s *simulation) awaitMargin() {
 	if s.witness != 0 {
-		s.mend()
+		s.repair()
 		s.awaitRemovals()
 		s.c.awaitMargin(s.servers()[0])
 	}

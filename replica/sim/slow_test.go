@@ -297,7 +297,7 @@ func TestCluster_ManySmallFiles(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		for node := uint64(1); node <= 3; node++ {
-			for _, v := range c.Node(node).Figures().Volumes {
+			for _, v := range c.Node(node).Stats().Volumes {
 				if v.DirtyBytes > 0 {
 					t.Errorf("node %d still has %d dirty bytes", node, v.DirtyBytes)
 				}

@@ -12,33 +12,33 @@ import (
 
 // trouble is what is wrong with a node's disk. The zero trouble is none.
 type trouble struct {
-	mu       sync.Mutex
-	sync     time.Duration // what each sync of the log takes
-	deposit  time.Duration // what each synced write of an object takes
-	log      bool          // writes of the log fail
-	read     string        // reads of files whose names begin so fail; "": none
-	objects  error         // of writes of objects and checkpoints
-	write    time.Duration // what each write of an object or a checkpoint takes
-	open     time.Duration // what opening each of them takes
-	hangs    chan struct{} // if not nil the disk hangs from the next write of an object on, until it is closed
-	hanging  bool          // it does
-	standing chan struct{} // everything waits; closed when it goes on
+	mu            sync.Mutex
+	sync          time.Duration // what each sync of the log takes
+	indirectWrite time.Duration // what each synced write of an object takes
+	log           bool          // writes of the log fail
+	read          string        // reads of files whose names begin so fail; "": none
+	objects       error         // of writes of objects and checkpoints
+	write         time.Duration // what each write of an object or a checkpoint takes
+	open          time.Duration // what opening each of them takes
+	hangs         chan struct{} // if not nil the disk hangs from the next write of an object on, until it is closed
+	hanging       bool          // it does
+	standing      chan struct{} // everything waits; closed when it goes on
 
 	// These delays come where Apply's lock is free.
 	apply       time.Duration // after each entry that a replica has applied
 	partialRead time.Duration // of a read of an object that begins within a block
 
-	deposits delayedDeposits
+	indirectWrites delayedIndirectWrites
 }
 
-// delayedDeposits lets the worst interleaving happen on ZFS: a deposit that is in flight lands in the middle of a punch at an object's end. A
+// delayedIndirectWrites lets the worst interleaving happen on ZFS: a deposit that is in flight lands in the middle of a punch at an object's end. A
 // disk has one deposit in flight at a time.
-type delayedDeposits struct {
+type delayedIndirectWrites struct {
 	mu            sync.Mutex
 	hurry, landed chan struct{} // of the one that is in flight; nil: there is none
 }
 
-func (d *delayedDeposits) delay(by time.Duration) {
+func (d *delayedIndirectWrites) delay(by time.Duration) {
 	hurry := make(chan struct{}, 1)
 	d.mu.Lock()
 	d.hurry, d.landed = hurry, make(chan struct{})
@@ -49,7 +49,7 @@ func (d *delayedDeposits) delay(by time.Duration) {
 	}
 }
 
-func (d *delayedDeposits) land() {
+func (d *delayedIndirectWrites) land() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.landed != nil {
@@ -58,14 +58,14 @@ func (d *delayedDeposits) land() {
 	d.hurry, d.landed = nil, nil
 }
 
-func (d *delayedDeposits) inFlight() bool {
+func (d *delayedIndirectWrites) inFlight() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.landed != nil
 }
 
 // rush returns when the deposit in flight, if any, has been written.
-func (d *delayedDeposits) rush() {
+func (d *delayedIndirectWrites) rush() {
 	d.mu.Lock()
 	hurry, landed := d.hurry, d.landed
 	d.mu.Unlock()
@@ -83,7 +83,7 @@ func (d *delayedDeposits) rush() {
 // hook is for disk.Mem.OnOp.
 func (t *trouble) hook(op, name string, off, n int64) error {
 	t.mu.Lock()
-	delay, deposit, write, open, standing := t.sync, t.deposit, t.write, t.open, t.standing
+	delay, indirectWrite, write, open, standing := t.sync, t.indirectWrite, t.write, t.open, t.standing
 	partialRead := t.partialRead
 	isVotes := strings.HasPrefix(name, group.VotesFile) // what a witness has for a log
 	isLog := strings.HasPrefix(name, "log/") || isVotes
@@ -108,17 +108,17 @@ func (t *trouble) hook(op, name string, off, n int64) error {
 	if delay > 0 && (op == "writesync" && isLog || op == "sync" && isVotes) {
 		time.Sleep(delay)
 	}
-	if deposit > 0 && op == "writesync" && !isLog {
-		t.deposits.delay(deposit)
+	if indirectWrite > 0 && op == "writesync" && !isLog {
+		t.indirectWrites.delay(indirectWrite)
 	}
 	if op == "sync" && n > 0 && !isLog {
-		t.deposits.land()
+		t.indirectWrites.land()
 	}
 	if write > 0 && op == "write" && !isLog {
 		time.Sleep(write)
 	}
 	if op == "punchend" {
-		t.deposits.rush()
+		t.indirectWrites.rush()
 	}
 	if op == "read" && off%disk.BlockBytes != 0 && strings.Contains(name, "/objects/") {
 		time.Sleep(partialRead)
@@ -171,7 +171,7 @@ func (t *trouble) fails() bool {
 // clear ends all but a pause.
 func (t *trouble) clear() {
 	t.set(func(t *trouble) {
-		t.sync, t.log, t.read, t.objects, t.write, t.open, t.deposit = 0, false, "", nil, 0, 0, 0
+		t.sync, t.log, t.read, t.objects, t.write, t.open, t.indirectWrite = 0, false, "", nil, 0, 0, 0
 		t.apply, t.partialRead = 0, 0
 	})
 }

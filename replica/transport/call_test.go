@@ -284,13 +284,13 @@ func TestWindow(t *testing.T) {
 // Goal: the answer to a call that was cancelled meanwhile is not sent, nor counted twice.
 func TestServer_CancelledAnswer(t *testing.T) {
 	s := &server{t: &Transport{}, live: make(map[uint64]*request)}
-	s.room = window{maxCalls: 1, calls: 1, bytes: 300}
+	s.budget = window{maxCalls: 1, calls: 1, bytes: 300}
 	r := &request{id: 4, body: &buffer{b: make([]byte, 100)}, cancel: func() {}}
 	s.live[4], s.bytes = r, 100
 	s.cancel(4)
 	s.answer(r, &buffer{b: make([]byte, callHead), held: 300}) // would panic if it wrote: no connection
-	if s.bytes != 0 || len(s.answers) != 0 || s.room.calls != 0 || s.room.bytes != 0 {
-		t.Errorf("%d bytes counted, %d answers queued, %d bytes of the room taken", s.bytes, len(s.answers), s.room.bytes)
+	if s.bytes != 0 || len(s.answers) != 0 || s.budget.calls != 0 || s.budget.bytes != 0 {
+		t.Errorf("%d bytes counted, %d answers queued, %d bytes of the room taken", s.bytes, len(s.answers), s.budget.bytes)
 	}
 }
 

@@ -16,9 +16,9 @@ type server struct {
 	ctx context.Context // ends with the connection
 	buf []byte          // of whoever writes
 
-	// room is what requests take from when they are read until their answers are written: the buffer of
+	// budget is what requests take from when they are read until their answers are written: the buffer of
 	// each, and one for its answer. Where there is none, nothing is read.
-	room window
+	budget window
 
 	mu      sync.Mutex
 	live    map[uint64]*request // unanswered and not cancelled
@@ -43,7 +43,7 @@ type request struct {
 func (t *Transport) serveCalls(c *conn) error {
 	ctx, cancel := context.WithCancel(t.ctx)
 	s := &server{t: t, c: c, ctx: ctx, live: make(map[uint64]*request)}
-	s.room.maxCalls = maxCalls
+	s.budget.maxCalls = maxCalls
 	t.running.Go(func() { // read may be waiting for room, and not see the end
 		<-c.gone
 		cancel()
@@ -94,8 +94,8 @@ func (s *server) accept(id uint64, size int) error {
 	}
 	r.answer = callHead + s.t.opt.Handler.AnswerBytes(r.body.b)
 	r.held = cap(r.body.b) + poolRound(r.answer)
-	s.room.resize(s.t.answeringShare())
-	if err := s.room.enter(s.ctx, r.held); err != nil {
+	s.budget.resize(s.t.answeringShare())
+	if err := s.budget.enter(s.ctx, r.held); err != nil {
 		return err
 	}
 	r.ctx, r.cancel = context.WithCancel(s.ctx)
@@ -125,7 +125,7 @@ func (s *server) cancel(id uint64) {
 	if i := slices.Index(s.waiting, r); i >= 0 {
 		s.waiting = slices.Delete(s.waiting, i, i+1)
 		s.t.pool.put(r.body)
-		s.room.leave(r.held)
+		s.budget.leave(r.held)
 	}
 }
 
@@ -197,7 +197,7 @@ func (s *server) answer(r *request, reply *buffer) {
 func (s *server) free(reply *buffer) {
 	held := reply.held
 	s.t.pool.put(reply)
-	s.room.leave(held)
+	s.budget.leave(held)
 }
 
 func (s *server) write(batch []*buffer) (err error) {

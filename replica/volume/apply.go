@@ -24,7 +24,7 @@ type effects struct {
 //	WRITE:   check → bytes into the object, unless they are deposited → table
 //	others:  check → table → objects cut; removed by Tidy
 func (v *Volume) Apply(index, term uint64, data []byte) (Result, error) {
-	return v.apply(index, term, data, v.takeDeposit)
+	return v.apply(index, term, data, v.takeIndirectWrite)
 }
 
 // apply is Apply. indirect returns the entry's indirect write, if it has one.

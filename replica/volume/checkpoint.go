@@ -18,7 +18,7 @@ import (
 // for that; queries do not), then syncs dirty objects, of which WriteBack has left little to write,
 // then writes the table or its changes. ErrBusy while another one runs, or a Flush, or while the table is replaced.
 //
-// When ctx ends, its error is returned and the last checkpoint stands; so it does with ErrNoRoom. Any other error is final:
+// When ctx ends, its error is returned and the last checkpoint stands; so it does with ErrNoSpace. Any other error is final:
 // the volume is broken.
 func (v *Volume) Checkpoint(ctx context.Context) (index uint64, err error) {
 	if !v.begin() {
@@ -126,7 +126,7 @@ func (v *Volume) end() { <-v.gate }
 
 // stopped says why a checkpoint or flush did not happen: because ctx has ended, for lack of space, or permanently.
 func (v *Volume) stopped(ctx context.Context, what string, err error) error {
-	if errors.Is(err, ErrNoRoom) {
+	if errors.Is(err, ErrNoSpace) {
 		return err
 	}
 	if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
@@ -234,7 +234,7 @@ func (v *Volume) writeRecord(ctx context.Context, table *FrozenTable, smallSums 
 }
 
 // giveUp handles an error that occurred before the last checkpoint was touched. If the disk is
-// full, it removes what was written in vain and returns ErrNoRoom.
+// full, it removes what was written in vain and returns ErrNoSpace.
 func (v *Volume) giveUp(index uint64, err error) error {
 	if !disk.IsNoSpace(err) {
 		return err
@@ -251,5 +251,5 @@ func (v *Volume) giveUp(index uint64, err error) error {
 	if err := v.saved.file.removeOthers(v.fs); err != nil {
 		return err
 	}
-	return fmt.Errorf("%w: %w", ErrNoRoom, err)
+	return fmt.Errorf("%w: %w", ErrNoSpace, err)
 }

@@ -14,8 +14,8 @@ type Deposit = IndirectWrite
 func (v *Volume) Redeem(e Entry) ([]byte, error) { return v.ResolveEntry(e) }
 
 // Deprecated: Use RecoverIntents.
-func (v *Volume) Reclaim(receipts []Entry, last uint64) error {
-	return v.RecoverIntents(receipts, last)
+func (v *Volume) Reclaim(indirectEntries []Entry, last uint64) error {
+	return v.RecoverIntents(indirectEntries, last)
 }
 
 // Deprecated: Use RequiredCommit.
@@ -90,3 +90,18 @@ func (v *Volume) FreeAhead(ctx context.Context, image []byte, leastBytes uint64)
 	}
 	return v.FreeAheadOf(ctx, t, leastBytes)
 }
+
+// Deprecated: Use IsIndirectEntry.
+func IsReceipt(entry []byte) bool { return IsIndirectEntry(entry) }
+
+// Deprecated: Use LastIndirectEntry.
+func (v *Volume) LastReceipt() (index uint64) { return v.LastIndirectEntry() }
+
+// Deprecated: Use IndirectEntry.
+func (d *IndirectWrite) Receipt() (data []byte, crc uint32) { return d.IndirectEntry() }
+
+// Deprecated: Use PauseIndirectWrites.
+func (v *Volume) PauseDeposits() (last uint64, resume func()) { return v.PauseIndirectWrites() }
+
+// Deprecated: Use ErrNoSpace.
+var ErrNoRoom = ErrNoSpace

@@ -17,7 +17,7 @@ import (
 // FreeAheadOf removes the objects and punches the blocks that a newer table does not have. It
 // changes nothing, and returns false, unless they are leastBytes or more. Otherwise the replica is
 // not consistent afterwards, and Unfinished, until BeginSettle and FinishResync. No entry may be
-// applied meanwhile, and the log must know LastReceipt to be committed.
+// applied meanwhile, and the log must know LastIndirectEntry to be committed.
 func (v *Volume) FreeAheadOf(ctx context.Context, t *ReceivedTable, leastBytes uint64) (begun bool, err error) {
 	if err := v.awaitGate(ctx); err != nil {
 		return false, err

@@ -22,31 +22,31 @@ import (
 type indirectRecord []byte
 
 const (
-	receiptVersion   = 128
-	receiptHeadBytes = 12
+	indirectVersion   = 128
+	indirectHeadBytes = 12
 )
 
-// IsReceipt tells a receipt from an operation.
-func IsReceipt(entry []byte) bool { return len(entry) > 0 && entry[0] == receiptVersion }
+// IsIndirectEntry tells a receipt from an operation.
+func IsIndirectEntry(entry []byte) bool { return len(entry) > 0 && entry[0] == indirectVersion }
 
-// newReceipt is that of a write whose entry has head before so many bytes.
-func newReceipt(id ObjectID, head []byte, bytes int) indirectRecord {
+// newIndirectRecord is that of a write whose entry has head before so many bytes.
+func newIndirectRecord(id ObjectID, head []byte, bytes int) indirectRecord {
 	blocks := bytes / disk.BlockBytes
-	b := make([]byte, 0, receiptHeadBytes+blocks*object.SumBytes+len(head))
-	b = wire.AppendU64(wire.AppendU16(append(b, receiptVersion, byte(Write)), uint16(blocks)), uint64(id))
+	b := make([]byte, 0, indirectHeadBytes+blocks*object.SumBytes+len(head))
+	b = wire.AppendU64(wire.AppendU16(append(b, indirectVersion, byte(Write)), uint16(blocks)), uint64(id))
 	return wire.AppendU32(append(b[:len(b)+blocks*object.SumBytes], head[:len(head)-4]...), 0)
 }
 
 func (r indirectRecord) blocks() uint64   { return uint64(binary.LittleEndian.Uint16(r[2:])) }
 func (r indirectRecord) object() ObjectID { return ObjectID(binary.LittleEndian.Uint64(r[4:])) }
-func (r indirectRecord) write() []byte    { return r[receiptHeadBytes+r.blocks()*object.SumBytes:] }
+func (r indirectRecord) write() []byte    { return r[indirectHeadBytes+r.blocks()*object.SumBytes:] }
 
 func (r indirectRecord) sum(block uint64) uint32 {
-	return binary.LittleEndian.Uint32(r[receiptHeadBytes+block*object.SumBytes:])
+	return binary.LittleEndian.Uint32(r[indirectHeadBytes+block*object.SumBytes:])
 }
 
 func (r indirectRecord) setSum(block uint64, sum uint32) {
-	binary.LittleEndian.PutUint32(r[receiptHeadBytes+block*object.SumBytes:], sum)
+	binary.LittleEndian.PutUint32(r[indirectHeadBytes+block*object.SumBytes:], sum)
 }
 
 // absent stands for the data of a write of which there is only a receipt. Nobody reads or writes it, so it takes no memory.
@@ -54,7 +54,7 @@ var absent [MaxIOBytes]byte
 
 // decode checks the receipt, and gives its write. Of Data only the length counts.
 func (r indirectRecord) decode(op *Op) error {
-	if !IsReceipt(r) || len(r) < receiptHeadBytes || r.blocks() > extent.Blocks || uint64(len(r)) < receiptHeadBytes+r.blocks()*object.SumBytes {
+	if !IsIndirectEntry(r) || len(r) < indirectHeadBytes || r.blocks() > extent.Blocks || uint64(len(r)) < indirectHeadBytes+r.blocks()*object.SumBytes {
 		return fmt.Errorf("these %d bytes are no receipt", len(r))
 	}
 	if err := op.Decode(r.write()); err != nil {
@@ -69,14 +69,14 @@ func (r indirectRecord) decode(op *Op) error {
 
 // decodeEntry is Decode of what this replica's own log holds.
 func (op *Op) decodeEntry(entry []byte) error {
-	if IsReceipt(entry) {
+	if IsIndirectEntry(entry) {
 		return indirectRecord(entry).decode(op)
 	}
 	return op.Decode(entry)
 }
 
-// depositOf gives the deposit that an entry is the receipt of.
-func depositOf(e Entry) (*IndirectWrite, error) {
+// indirectWriteOf gives the deposit that an entry is the receipt of.
+func indirectWriteOf(e Entry) (*IndirectWrite, error) {
 	var op Op
 	r := indirectRecord(e.Data)
 	if err := r.decode(&op); err != nil {
@@ -96,7 +96,7 @@ var ErrSpent = errors.New("its bytes were overwritten, or are damaged")
 
 // ResolveEntry gives the entry that a receipt stands for. ErrSpent.
 func (v *Volume) ResolveEntry(e Entry) ([]byte, error) {
-	d, err := depositOf(e)
+	d, err := indirectWriteOf(e)
 	if err != nil {
 		return nil, err
 	}

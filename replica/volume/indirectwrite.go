@@ -35,8 +35,8 @@ func (d *IndirectWrite) Index() uint64 { return d.index }
 // Bytes is the length of its write.
 func (d *IndirectWrite) Bytes() uint64 { return d.end - d.off }
 
-// Receipt gives, after Store, what the log is to hold, and the CRC-32C of the entry. nil: it has to hold the entry.
-func (d *IndirectWrite) Receipt() (data []byte, crc uint32) { return d.indirectRecord, d.crc }
+// IndirectEntry gives, after Store, what the log is to hold, and the CRC-32C of the entry. nil: it has to hold the entry.
+func (d *IndirectWrite) IndirectEntry() (data []byte, crc uint32) { return d.indirectRecord, d.crc }
 
 // Store makes deposits durable, those that follow each other in an object with one write. buf is aligned, and has at least MaxIOBytes. Where
 // there is no room they get no receipt. An error means that this replica is broken.
@@ -72,13 +72,13 @@ func (v *Volume) storeIn(id ObjectID, all []*IndirectWrite, buf []byte) error {
 		return err // the writes go through the log, and Apply records the loss
 	}
 	w := &runWriter{file: file, buf: buf[:0]}
-	receipts := make([]indirectRecord, len(all))
+	indirectEntries := make([]indirectRecord, len(all))
 	for i, d := range all {
 		// Up to commit 7c4ed1d, a verification gives holes the checksum of zeros, and takes other bytes there for damage.
 		summed, err := v.objects.AnySummed(id, d.off, d.end)
 		if err == nil && !summed {
 			if err = v.claim(d); err == nil {
-				receipts[i], err = d.writeTo(w)
+				indirectEntries[i], err = d.writeTo(w)
 			}
 		}
 		if err != nil {
@@ -89,7 +89,7 @@ func (v *Volume) storeIn(id ObjectID, all []*IndirectWrite, buf []byte) error {
 		return err
 	}
 	for i, d := range all {
-		d.indirectRecord, d.entry = receipts[i], nil
+		d.indirectRecord, d.entry = indirectEntries[i], nil
 	}
 	return nil
 }
@@ -107,10 +107,10 @@ func (v *Volume) endsTooEarly(id ObjectID, file disk.File, end uint64) (bool, er
 func (d *IndirectWrite) writeTo(w *runWriter) (indirectRecord, error) {
 	at := len(d.entry) - int(d.Bytes())
 	head, data := d.entry[:at], d.entry[at:]
-	r := newReceipt(d.object, head, len(data))
+	r := newIndirectRecord(d.object, head, len(data))
 	crc, done := wire.CRC(0, head), uint64(0)
 	for _, p := range d.pieces {
-		to, err := w.room(p)
+		to, err := w.buffer(p)
 		if err != nil {
 			return nil, err
 		}
@@ -150,8 +150,8 @@ type runWriter struct {
 	off  uint64
 }
 
-// room gives the memory for a piece's bytes.
-func (w *runWriter) room(p piece) ([]byte, error) {
+// buffer gives the memory for a piece's bytes.
+func (w *runWriter) buffer(p piece) ([]byte, error) {
 	n := int(p.end - p.off)
 	if p.off != w.off+uint64(len(w.buf)) || len(w.buf)+n > cap(w.buf) {
 		if err := w.flush(); err != nil {

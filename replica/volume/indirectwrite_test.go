@@ -18,12 +18,12 @@ import (
 )
 
 const (
-	quarter    = minIndirectBytes
-	depositEnd = 20 << 20 // of files
+	quarter     = minIndirectBytes
+	indirectEnd = 20 << 20 // of files
 )
 
-// depositor is a replica whose log is ahead of its table, beside one that gets committed entries only, whole, and never crashes.
-type depositor struct {
+// indirectRig is a replica whose log is ahead of its table, beside one that gets committed entries only, whole, and never crashes.
+type indirectRig struct {
 	t     *testing.T
 	rng   *rand.Rand
 	mem   *disk.Mem
@@ -33,14 +33,14 @@ type depositor struct {
 	noise []byte
 	buf   []byte
 
-	whole, logged [][]byte // by index
-	saved         uint64   // commit index
-	crashed       bool
-	receipts      int
+	whole, logged   [][]byte // by index
+	saved           uint64   // commit index
+	crashed         bool
+	indirectEntries int
 }
 
-func newDepositor(t *testing.T, seed uint64) *depositor {
-	d := &depositor{t: t, rng: rand.New(rand.NewPCG(seed, 3)), mem: disk.NewMem(seed), good: newRig(t, disk.NewMem(seed).FS()), play: newPlayer(seed),
+func newIndirectRig(t *testing.T, seed uint64) *indirectRig {
+	d := &indirectRig{t: t, rng: rand.New(rand.NewPCG(seed, 3)), mem: disk.NewMem(seed), good: newRig(t, disk.NewMem(seed).FS()), play: newPlayer(seed),
 		noise: make([]byte, 2*MaxIOBytes), buf: disk.AlignedBytes(2 * MaxIOBytes), whole: make([][]byte, 2), logged: make([][]byte, 2)}
 	_, _ = rand.NewChaCha8([32]byte{byte(seed)}).Read(d.noise)
 	d.good.v.MarkConsistent(0)
@@ -50,7 +50,7 @@ func newDepositor(t *testing.T, seed uint64) *depositor {
 	return d
 }
 
-func (d *depositor) ok(err error) bool {
+func (d *indirectRig) ok(err error) bool {
 	d.t.Helper()
 	if err != nil && !d.crashed {
 		d.t.Fatal(err)
@@ -58,9 +58,9 @@ func (d *depositor) ok(err error) bool {
 	return !d.crashed
 }
 
-func (d *depositor) next() uint64 { return uint64(len(d.logged)) }
+func (d *indirectRig) next() uint64 { return uint64(len(d.logged)) }
 
-func (d *depositor) start() {
+func (d *indirectRig) start() {
 	if !d.ok(d.mem.FS().SyncDir(".")) {
 		return
 	}
@@ -69,20 +69,20 @@ func (d *depositor) start() {
 		return
 	}
 	d.v = v
-	var receipts []Entry
+	var indirectEntries []Entry
 	for i := v.applied + 1; i < d.next(); i++ {
-		if IsReceipt(d.logged[i]) {
-			receipts = append(receipts, Entry{i, d.logged[i]})
+		if IsIndirectEntry(d.logged[i]) {
+			indirectEntries = append(indirectEntries, Entry{i, d.logged[i]})
 		}
 	}
-	for err := v.RecoverIntents(receipts, d.next()-1); d.ok(err) && v.applied < d.good.index; {
+	for err := v.RecoverIntents(indirectEntries, d.next()-1); d.ok(err) && v.applied < d.good.index; {
 		_, err = d.apply(d.logged)
 	}
 	v.MarkConsistent(d.good.index)
 }
 
 // log has entries replace those from an index on, and tells how many have a receipt.
-func (d *depositor) log(from uint64, ops ...Op) (receipts int) {
+func (d *indirectRig) log(from uint64, ops ...Op) (indirectEntries int) {
 	var entries []Entry
 	for i, op := range ops {
 		_, err := d.good.v.Prepare(&op)
@@ -99,26 +99,26 @@ func (d *depositor) log(from uint64, ops ...Op) (receipts int) {
 		d.whole, d.logged = append(d.whole, e.Data), append(d.logged, e.Data)
 	}
 	for _, p := range planned {
-		if r, crc := p.Receipt(); r != nil {
+		if r, crc := p.IndirectEntry(); r != nil {
 			if crc != wire.CRC(0, d.whole[p.Index()]) {
 				d.t.Fatalf("the checksum of entry %d is wrong", p.Index())
 			}
 			d.logged[p.Index()] = r
-			receipts++
+			indirectEntries++
 		}
 	}
-	d.receipts += receipts
-	return receipts
+	d.indirectEntries += indirectEntries
+	return indirectEntries
 }
 
-func (d *depositor) apply(log [][]byte) (Result, error) {
+func (d *indirectRig) apply(log [][]byte) (Result, error) {
 	e := Entry{d.v.applied + 1, log[d.v.applied+1]}
 	d.saved = max(d.saved, d.v.RequiredCommit(e, func() uint64 { return d.saved }))
 	return d.v.Apply(e.Index, 1, e.Data)
 }
 
 // commit applies up to n entries, from memory or from the log.
-func (d *depositor) commit(n int) (last Result) {
+func (d *indirectRig) commit(n int) (last Result) {
 	for ; n > 0 && d.good.index+1 < d.next() && !d.crashed; n-- {
 		d.good.index++
 		want, err := d.good.v.Apply(d.good.index, 1, d.whole[d.good.index])
@@ -130,9 +130,9 @@ func (d *depositor) commit(n int) (last Result) {
 	return last
 }
 
-func (d *depositor) commitAll() Result { return d.commit(int(d.next())) }
+func (d *indirectRig) commitAll() Result { return d.commit(int(d.next())) }
 
-func (d *depositor) checkpoint() {
+func (d *indirectRig) checkpoint() {
 	if at, err := d.v.Checkpoint(d.t.Context()); d.ok(err) {
 		d.saved = max(d.saved, at)
 		clear(d.whole[:at])
@@ -141,8 +141,8 @@ func (d *depositor) checkpoint() {
 }
 
 // newFile replaces the file by one that is large enough for deposits.
-func (d *depositor) newFile() {
-	d.log(d.next(), in(rootDir, Remove, "f"), in(rootDir, Create, "f").set(SetAttrs{Size: p(uint64(depositEnd))}))
+func (d *indirectRig) newFile() {
+	d.log(d.next(), in(rootDir, Remove, "f"), in(rootDir, Create, "f").set(SetAttrs{Size: p(uint64(indirectEnd))}))
 	if r := d.commitAll(); !d.crashed {
 		d.play.files = []Attr{r.Obj.After}
 		d.log(d.next(), d.write(0, 4), d.write(4, 4), d.write(8, 4), d.write(12, 4))
@@ -150,15 +150,15 @@ func (d *depositor) newFile() {
 	}
 }
 
-func (d *depositor) file() Attr { return d.play.files[0] }
+func (d *indirectRig) file() Attr { return d.play.files[0] }
 
 // write counts in quarters of a MiB.
-func (d *depositor) write(at uint64, n int) Op {
+func (d *indirectRig) write(at uint64, n int) Op {
 	return on(d.file(), Write).data(at*quarter, d.noise[d.rng.IntN(MaxIOBytes):][:n*quarter])
 }
 
 // some is an operation near a place.
-func (d *depositor) some(near uint64) Op {
+func (d *indirectRig) some(near uint64) Op {
 	d.play.xid++
 	op := d.write(near+4*d.rng.Uint64N(3), 2+2*d.rng.IntN(2)).by(1, d.play.xid)
 	switch d.rng.IntN(32) {
@@ -183,7 +183,7 @@ func (d *depositor) some(near uint64) Op {
 	return op
 }
 
-func (d *depositor) reads(at uint64) {
+func (d *indirectRig) reads(at uint64) {
 	d.t.Helper()
 	op := on(d.file(), Read).read(at*quarter+7, MaxIOBytes)
 	if got, err := d.v.Query(&op); d.ok(err) && !bytes.Equal(got.Data, d.good.ask(op).Data) {
@@ -192,11 +192,11 @@ func (d *depositor) reads(at uint64) {
 }
 
 // check compares all, and redeems what is not known to be committed.
-func (d *depositor) check() {
+func (d *indirectRig) check() {
 	d.t.Helper()
 	compare(d.t, d.v, d.good)
 	for i := d.saved + 1; i < d.next(); i++ {
-		if IsReceipt(d.logged[i]) {
+		if IsIndirectEntry(d.logged[i]) {
 			if got, err := d.v.ResolveEntry(Entry{i, d.logged[i]}); err != nil || !bytes.Equal(got, d.whole[i]) {
 				d.t.Fatalf("entry %d cannot be sent: %v", i, err)
 			}
@@ -208,21 +208,21 @@ func (d *depositor) check() {
 	sameObjects(d.t, d.mem.FS(), d.v)
 }
 
-func (d *depositor) crashAndCheck() {
+func (d *indirectRig) crashAndCheck() {
 	d.t.Helper()
 	d.mem.Crash()
 	d.start()
 	d.check()
 }
 
-// TestCrash_Deposits is TestCrash of entries that are logged long before they are applied, or are replaced, on a disk that is full at times.
+// TestCrash_IndirectWrites is TestCrash of entries that are logged long before they are applied, or are replaced, on a disk that is full at times.
 // No read shows what is not applied, and no byte is left in a hole.
-func TestCrash_Deposits(t *testing.T) {
+func TestCrash_IndirectWrites(t *testing.T) {
 	need.LongRun(t)
-	receipts := 0
+	indirectEntries := 0
 	for _, seed := range seeds.List(t, 1, 8) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			d, until := newDepositor(t, seed), 0
+			d, until := newIndirectRig(t, seed), 0
 			d.mem.OnOp(func(op, name string, _, _ int64) error {
 				if op == "read" {
 					return nil
@@ -248,15 +248,15 @@ func TestCrash_Deposits(t *testing.T) {
 					d.check()
 				}
 			}
-			receipts += d.receipts
+			indirectEntries += d.indirectEntries
 		})
 	}
-	if t.Log(receipts, "receipts"); receipts < 100 {
+	if t.Log(indirectEntries, "receipts"); indirectEntries < 100 {
 		t.Error("too few")
 	}
 }
 
-func (d *depositor) step() {
+func (d *indirectRig) step() {
 	near := 16 + d.next()/4*4%52
 	switch n := d.rng.IntN(40); {
 	case n == 0:
@@ -277,35 +277,35 @@ func (d *depositor) step() {
 // Goal: a write is deposited where that is safe and pays, and nowhere else. It is to 1 MiB at 8 MiB, after what a case does.
 func TestPlan(t *testing.T) {
 	const at = 32
-	done := func(d *depositor, ops ...Op) { d.log(d.next(), ops...); d.commitAll() }
-	freed := func(d *depositor) { done(d, d.write(at, 1), on(d.file(), Deallocate).read(at*quarter, quarter)) }
-	replaced := func(d *depositor) { d.log(d.next(), d.write(at, 4)); d.log(d.next()-1, d.write(0, 1)) }
+	done := func(d *indirectRig, ops ...Op) { d.log(d.next(), ops...); d.commitAll() }
+	freed := func(d *indirectRig) { done(d, d.write(at, 1), on(d.file(), Deallocate).read(at*quarter, quarter)) }
+	replaced := func(d *indirectRig) { d.log(d.next(), d.write(at, 4)); d.log(d.next()-1, d.write(0, 1)) }
 	for name, tt := range map[string]struct {
-		before func(d *depositor, op *Op)
+		before func(d *indirectRig, op *Op)
 		want   int
 	}{
-		"a hole":              {func(*depositor, *Op) {}, 1},
-		"a small file":        {func(d *depositor, op *Op) { done(d, snap(Snapshot, "s", d.file())) }, 0},
-		"alone and short":     {func(d *depositor, op *Op) { *op = d.write(at, 1) }, 0},
-		"short, in a stream":  {func(d *depositor, op *Op) { d.log(d.next(), d.write(at+4, 3)); *op = d.write(at, 1) }, 1},
-		"parts of blocks":     {func(d *depositor, op *Op) { op.Offset += 512 }, 0},
-		"zeros":               {func(d *depositor, op *Op) { op.Data = make([]byte, MaxIOBytes) }, 0},
-		"not allowed":         {func(d *depositor, op *Op) { op.Cred = user(7) }, 0},
-		"over data":           {func(d *depositor, op *Op) { done(d, d.write(at+3, 1)) }, 0},
-		"behind a write":      {func(d *depositor, op *Op) { d.log(d.next(), d.write(at+3, 1)) }, 0},
-		"behind a snapshot":   {func(d *depositor, op *Op) { d.log(d.next(), snap(Snapshot, "s", d.file())) }, 0},
-		"behind a new file":   {func(d *depositor, op *Op) { d.log(d.next(), in(rootDir, Create, "g")) }, 1},
-		"freed":               {func(d *depositor, op *Op) { freed(d) }, 0},
-		"freed, a checkpoint": {func(d *depositor, op *Op) { freed(d); d.checkpoint() }, 1},
-		"cut": {func(d *depositor, op *Op) {
+		"a hole":              {func(*indirectRig, *Op) {}, 1},
+		"a small file":        {func(d *indirectRig, op *Op) { done(d, snap(Snapshot, "s", d.file())) }, 0},
+		"alone and short":     {func(d *indirectRig, op *Op) { *op = d.write(at, 1) }, 0},
+		"short, in a stream":  {func(d *indirectRig, op *Op) { d.log(d.next(), d.write(at+4, 3)); *op = d.write(at, 1) }, 1},
+		"parts of blocks":     {func(d *indirectRig, op *Op) { op.Offset += 512 }, 0},
+		"zeros":               {func(d *indirectRig, op *Op) { op.Data = make([]byte, MaxIOBytes) }, 0},
+		"not allowed":         {func(d *indirectRig, op *Op) { op.Cred = user(7) }, 0},
+		"over data":           {func(d *indirectRig, op *Op) { done(d, d.write(at+3, 1)) }, 0},
+		"behind a write":      {func(d *indirectRig, op *Op) { d.log(d.next(), d.write(at+3, 1)) }, 0},
+		"behind a snapshot":   {func(d *indirectRig, op *Op) { d.log(d.next(), snap(Snapshot, "s", d.file())) }, 0},
+		"behind a new file":   {func(d *indirectRig, op *Op) { d.log(d.next(), in(rootDir, Create, "g")) }, 1},
+		"freed":               {func(d *indirectRig, op *Op) { freed(d) }, 0},
+		"freed, a checkpoint": {func(d *indirectRig, op *Op) { freed(d); d.checkpoint() }, 1},
+		"cut": {func(d *indirectRig, op *Op) {
 			done(d, on(d.file(), SetAttr).set(SetAttrs{Size: p(uint64(5 << 20))}))
 		}, 0},
-		"repaired": {func(d *depositor, op *Op) {
+		"repaired": {func(d *indirectRig, op *Op) {
 			done(d, d.write(at, 1))
 			done(d, Op{Kind: Repair, File: d.file().File, Offset: at * quarter, Verifier: d.next()})
 			op.Offset += quarter
 		}, 0},
-		"verified": {func(d *depositor, op *Op) { // by a version that gives holes a checksum
+		"verified": {func(d *indirectRig, op *Op) { // by a version that gives holes a checksum
 			done(d, d.write(at, 1), d.write(at+8, 1))
 			must(d.t, d.v.objects.Change(d.file().File, 0, 0, false, func(f *object.File) error {
 				f.SetSums(at*quarter/ExtentBytes, (at+1)*quarter%ExtentBytes/disk.BlockBytes, []uint32{object.SumOf(nil)})
@@ -313,19 +313,19 @@ func TestPlan(t *testing.T) {
 			}))
 			op.Offset += quarter
 		}, 0},
-		"refused": {func(d *depositor, op *Op) { // as a repetition
+		"refused": {func(d *indirectRig, op *Op) { // as a repetition
 			if d.log(d.next(), d.write(at+4, 4).by(1, 1), d.write(at, 4).by(1, 1)) != 2 {
 				d.t.Fatal("no receipts")
 			}
 			d.commitAll()
 			d.check()
 		}, 0},
-		"replaced":                {func(d *depositor, op *Op) { replaced(d) }, 0},
-		"replaced, and withdrawn": {func(d *depositor, op *Op) { replaced(d); d.check() }, 1},
-		"paused":                  {func(d *depositor, op *Op) { d.v.PauseDeposits() }, 0},
+		"replaced":                {func(d *indirectRig, op *Op) { replaced(d) }, 0},
+		"replaced, and withdrawn": {func(d *indirectRig, op *Op) { replaced(d); d.check() }, 1},
+		"paused":                  {func(d *indirectRig, op *Op) { d.v.PauseIndirectWrites() }, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			d := newDepositor(t, 1)
+			d := newIndirectRig(t, 1)
 			op := d.write(at, 4)
 			tt.before(d, &op)
 			if got := d.log(d.next(), op); got != tt.want {
@@ -339,9 +339,9 @@ func TestPlan(t *testing.T) {
 }
 
 // Goal: a crash between the first deposit and its receipt leaves nothing in the hole, whichever names it loses.
-func TestDeposit_NoReceipt(t *testing.T) {
+func TestIndirectWrite_NoEntry(t *testing.T) {
 	for seed := range uint64(10) {
-		d := newDepositor(t, seed)
+		d := newIndirectRig(t, seed)
 		if d.log(d.next(), d.write(32, 4)) != 1 {
 			t.Fatal("no receipt")
 		}
@@ -351,8 +351,8 @@ func TestDeposit_NoReceipt(t *testing.T) {
 }
 
 // Goal: a resync leaves nothing of deposits that were never committed, and a checkpoint no claim.
-func TestRestore_Deposits(t *testing.T) {
-	d := newDepositor(t, 1)
+func TestRestore_IndirectWrites(t *testing.T) {
+	d := newIndirectRig(t, 1)
 	if d.log(d.next(), d.write(32, 4), d.write(40, 4)) != 2 {
 		t.Fatal("no receipts")
 	}
@@ -371,16 +371,16 @@ func TestRestore_Deposits(t *testing.T) {
 }
 
 // Goal: whatever is taken for a receipt names no bytes outside of its write.
-func FuzzReceipt(f *testing.F) {
+func FuzzIndirectEntry(f *testing.F) {
 	op := Op{Kind: Write, File: 2, Offset: 8192}
 	head, _ := op.Encode(nil)
-	r := newReceipt(2, head, 3*disk.BlockBytes)
+	r := newIndirectRecord(2, head, 3*disk.BlockBytes)
 	r.setSum(1, 77)
 	for n := range len(r) + 1 {
 		f.Add([]byte(r[:n]))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		d, err := depositOf(Entry{1, b})
+		d, err := indirectWriteOf(Entry{1, b})
 		if err != nil {
 			return
 		}

@@ -88,12 +88,12 @@ func (v *Volume) release(index uint64) error {
 
 // RecoverIntents comes between Open and the first Plan or Apply, with the receipts that the log holds behind Applied, and its last index. What it
 // takes away of other entries' bytes, they bring again.
-func (v *Volume) RecoverIntents(receipts []Entry, last uint64) error {
+func (v *Volume) RecoverIntents(indirectEntries []Entry, last uint64) error {
 	s := &v.indirectWrites
 	s.barrier, s.last = last, last
 	kept := map[ObjectID]extent.Map{}
-	for _, e := range receipts {
-		d, err := depositOf(e)
+	for _, e := range indirectEntries {
+		d, err := indirectWriteOf(e)
 		if err != nil {
 			return err
 		}

@@ -122,7 +122,7 @@ func (op *Op) Encode(buf []byte) ([]byte, error) {
 		return nil, err
 	}
 	if op.Kind == Write && op.Fill == nil {
-		if room := op.room(); room != nil {
+		if room := op.inPlace(); room != nil {
 			op.header(room[:0])
 			return room, nil
 		}
@@ -130,8 +130,8 @@ func (op *Op) Encode(buf []byte) ([]byte, error) {
 	return op.append(buf), nil
 }
 
-// room gives the part of Room that holds header and payload, or nil when Room cannot be used.
-func (op *Op) room() []byte {
+// inPlace gives the part of Room that holds header and payload, or nil when Room cannot be used.
+func (op *Op) inPlace() []byte {
 	at := len(op.Room) - len(op.Data)
 	start := at - (opFixedBytes + 4*len(op.Cred.Groups) + 12)
 	if start < 0 || len(op.Data) == 0 || &op.Room[at] != &op.Data[0] {

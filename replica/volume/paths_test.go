@@ -127,13 +127,13 @@ func TestPaths_Random(t *testing.T) {
 		}
 		return all[rng.IntN(len(all))], true
 	}
-	mended := 0
+	repaired := 0
 	check := func(step int) {
 		before, err := r.v.Digest(false)
 		if err != nil {
 			t.Fatal(err)
 		}
-		mended += strays(r)
+		repaired += strays(r)
 		want := namesOf(r)
 		asked := slices.Collect(maps.Keys(want))
 		asked = append(asked, FileID(r.index+1))
@@ -197,7 +197,7 @@ func TestPaths_Random(t *testing.T) {
 			t.Fatalf("step %d: the digest has changed by a restart (%v)", step, err)
 		}
 	}
-	if mended == 0 {
+	if repaired == 0 {
 		t.Error("no hint was ever wrong: the test tests nothing")
 	}
 }

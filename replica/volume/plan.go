@@ -96,7 +96,7 @@ func (v *Volume) Plan(entries []Entry, wanted func() bool) (planned []*IndirectW
 		if (r.off|r.end)%disk.BlockBytes != 0 && s.op.Kind == Write {
 			v.prefetchEdges(&s.op)
 		}
-		if r.large && s.leaveRoomFor(r) && wanted() {
+		if r.large && s.leaveSpaceFor(r) && wanted() {
 			if d := v.planWrite(e, r); d != nil {
 				s.waiting, planned = append(s.waiting, d), append(planned, d)
 			}
@@ -128,8 +128,8 @@ func (s *indirectWrites) makePlace(index uint64) {
 	s.last = index
 }
 
-// leaveRoomFor reports whether the entries before a write leave its blocks as the table has them now, and enough are large.
-func (s *indirectWrites) leaveRoomFor(r footprint) bool {
+// leaveSpaceFor reports whether the entries before a write leave its blocks as the table has them now, and enough are large.
+func (s *indirectWrites) leaveSpaceFor(r footprint) bool {
 	if s.paused > 0 || s.barrier > s.passed || r.index <= s.passed || slices.ContainsFunc(s.cut, func(d *IndirectWrite) bool { return d.meets(r) }) {
 		return false
 	}
@@ -180,8 +180,8 @@ func (v *Volume) target(op *Op) *inode {
 	return in
 }
 
-// PauseDeposits has none planned until resume is called. Once entry last is applied there are none.
-func (v *Volume) PauseDeposits() (last uint64, resume func()) {
+// PauseIndirectWrites has none planned until resume is called. Once entry last is applied there are none.
+func (v *Volume) PauseIndirectWrites() (last uint64, resume func()) {
 	s := &v.indirectWrites
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -145,7 +145,7 @@ func TestReadBack_UnreadableAndFull(t *testing.T) {
 		}
 		return nil
 	})
-	if found := r.readBack(true); len(found) != 1 || found[0].Repaired || !strings.Contains(found[0].Cause, ErrNoRoom.Error()) {
+	if found := r.readBack(true); len(found) != 1 || found[0].Repaired || !strings.Contains(found[0].Cause, ErrNoSpace.Error()) {
 		t.Fatalf("on a full disk: found %+v", found)
 	}
 	full = false

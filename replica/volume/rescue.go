@@ -24,7 +24,7 @@ import (
 // bytes. Removals and truncations are not reported, so that they hide no file; Inspect finds the
 // blocks that they have taken.
 func (v *Volume) MayHaveApplied(e Entry, found disk.FS) (bool, error) {
-	if IsReceipt(e.Data) {
+	if IsIndirectEntry(e.Data) {
 		return false, nil // its bytes were there before it was logged
 	}
 	switch PeekKind(e.Data) {

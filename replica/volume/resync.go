@@ -47,7 +47,7 @@ func (v *Volume) ReceiveTable(stream io.Reader, size int64) (*ReceivedTable, err
 
 // Adopt makes a received table this volume's state at once, and returns when that is durable. The
 // extents that changed after Applied are missing from then on, until they have been fetched. The
-// caller has called BeginResync, and the log must know LastReceipt to be committed. No entry may be
+// caller has called BeginResync, and the log must know LastIndirectEntry to be committed. No entry may be
 // applied or stored meanwhile. An error other than ctx's is final.
 func (v *Volume) Adopt(ctx context.Context, t *ReceivedTable) error {
 	if err := v.awaitGate(ctx); err != nil {
@@ -106,17 +106,17 @@ func (v *Volume) flushResynced(ctx context.Context) error {
 	return nil
 }
 
-// roomPause is how long a resync waits before it tries a full disk again.
-const roomPause = time.Second
+// spacePause is how long a resync waits before it tries a full disk again.
+const spacePause = time.Second
 
-// untilItFits repeats do while it gives ErrNoRoom, so that a resync keeps what it has fetched.
+// untilItFits repeats do while it gives ErrNoSpace, so that a resync keeps what it has fetched.
 func untilItFits(ctx context.Context, do func() error) error {
 	for {
-		if err := do(); !errors.Is(err, ErrNoRoom) {
+		if err := do(); !errors.Is(err, ErrNoSpace) {
 			return err
 		}
 		select {
-		case <-time.After(roomPause):
+		case <-time.After(spacePause):
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -139,10 +139,10 @@ func (v *Volume) removeUnknownObjects() error {
 // may be one of the source's indirect entries. The extents of that write are then missing.
 func (v *Volume) ApplyFetched(index, term uint64, data []byte) error {
 	_, err := v.apply(index, term, data, func(e Entry, _ *Op) (*IndirectWrite, error) {
-		if !IsReceipt(e.Data) {
+		if !IsIndirectEntry(e.Data) {
 			return nil, nil
 		}
-		d, err := depositOf(e)
+		d, err := indirectWriteOf(e)
 		if err == nil {
 			d.withoutData = true
 		}

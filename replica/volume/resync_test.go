@@ -237,7 +237,7 @@ func TestResync_EntryWithoutData(t *testing.T) {
 	op := on(f, Write).data(20*ExtentBytes, bytes.Repeat([]byte("late"), ExtentBytes/4))
 	r.source.must(op)
 	entry := r.source.log[r.source.index-2]
-	record := newReceipt(f.File, entry[:len(entry)-ExtentBytes], ExtentBytes)
+	record := newIndirectRecord(f.File, entry[:len(entry)-ExtentBytes], ExtentBytes)
 	for block := range uint64(extent.Blocks) {
 		record.setSum(block, object.SumOf(op.Data[:disk.BlockBytes]))
 	}

@@ -172,10 +172,10 @@ func (v *Volume) CheckpointSuperseded() bool {
 // one from an older table may repeat an earlier punch or truncation. So the data is copied from
 // found, the volume's directory as the node left it. Other entries need nothing.
 func (v *Volume) RestoreIndirect(e Entry, found disk.FS) error {
-	if !IsReceipt(e.Data) {
+	if !IsIndirectEntry(e.Data) {
 		return nil
 	}
-	d, err := depositOf(e)
+	d, err := indirectWriteOf(e)
 	if err != nil {
 		return err
 	}

@@ -176,7 +176,7 @@ func TestSalvage_Nothing(t *testing.T) {
 // snapshots lose their checkpoint, and are replayed from the volume's creation.
 func TestSalvage_ReplaysIndirectWrites(t *testing.T) {
 	for seed := range uint64(3) {
-		d := newDepositor(t, seed)
+		d := newIndirectRig(t, seed)
 		var log [][]byte // a checkpoint clears the depositor's own
 		keep := func() { log = append(log, d.logged[len(log):d.good.index+1]...) }
 		d.log(d.next(), d.write(32, 1), on(d.file(), Deallocate).read(32*quarter, quarter))
@@ -201,13 +201,13 @@ func TestSalvage_ReplaysIndirectWrites(t *testing.T) {
 		if err != nil || !report.Replayable || report.KnownApplied != d.good.index {
 			t.Fatalf("seed %d: %+v, %v", seed, report, err)
 		}
-		var receipts []Entry
+		var indirectEntries []Entry
 		for i := v.applied + 1; i <= d.good.index; i++ {
-			if IsReceipt(log[i]) {
-				receipts = append(receipts, Entry{i, log[i]})
+			if IsIndirectEntry(log[i]) {
+				indirectEntries = append(indirectEntries, Entry{i, log[i]})
 			}
 		}
-		must(t, v.RecoverIntents(receipts, d.good.index))
+		must(t, v.RecoverIntents(indirectEntries, d.good.index))
 		for i := v.applied + 1; i <= d.good.index; i++ {
 			must(t, v.RestoreIndirect(Entry{i, log[i]}, found))
 			_, err := v.Apply(i, 1, log[i])
@@ -215,7 +215,7 @@ func TestSalvage_ReplaysIndirectWrites(t *testing.T) {
 		}
 		v.MarkConsistent(0)
 		d.v = v
-		for at := uint64(0); at < depositEnd/quarter; at += 4 {
+		for at := uint64(0); at < indirectEnd/quarter; at += 4 {
 			d.reads(at)
 		}
 		checkSums(t, v)

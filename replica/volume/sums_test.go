@@ -151,16 +151,16 @@ func (r *rig) flipEach(fsys disk.FS, rng *rand.Rand, f Attr) {
 	}
 }
 
-// TestSums_Mend: a damaged block is never read, also not in part, nor given to another replica, nor made good by a write to
+// TestSums_Repair: a damaged block is never read, also not in part, nor given to another replica, nor made good by a write to
 // a part of it; the right bytes heal it, others do not, and a write of the whole block does.
-func TestSums_Mend(t *testing.T) {
+func TestSums_Repair(t *testing.T) {
 	fsys := disk.NewMem(1).FS()
 	r := newRig(t, fsys)
 	r.v.MarkConsistent(0)
 	f := r.must(in(rootDir, Create, "f"))
 	good := bytes.Repeat([]byte("trinas!"), 1<<20/7+1)[:1<<20]
 	r.must(on(f, Write).data(0, good))
-	mend := func(b []byte) int {
+	repairAll := func(b []byte) int {
 		left, err := r.v.RepairBlock(f.File, 0, b)
 		must(t, err)
 		return left
@@ -174,10 +174,10 @@ func TestSums_Mend(t *testing.T) {
 	}
 	other := bytes.Clone(good)
 	other[5000]++
-	if left := mend(other); left != 1 || r.bad(f, 4096, 1) != 4096 {
+	if left := repairAll(other); left != 1 || r.bad(f, 4096, 1) != 4096 {
 		t.Errorf("wrong bytes leave %d blocks", left)
 	}
-	if left := mend(good); left != 0 || !bytes.Equal(r.ask(on(f, Read).read(0, 1<<20)).Data, good) {
+	if left := repairAll(good); left != 0 || !bytes.Equal(r.ask(on(f, Read).read(0, 1<<20)).Data, good) {
 		t.Errorf("the right bytes leave %d blocks", left)
 	}
 	flip(t, fsys, f.File, 5000)

@@ -34,8 +34,8 @@ var (
 	ErrDamaged = errors.New("the replica's files are damaged")
 	// ErrBusy: a checkpoint, flush or resync is in progress.
 	ErrBusy = errors.New("a checkpoint, flush or resync is in progress")
-	// ErrNoRoom: there is no free space for another checkpoint. The last one stays valid, and the volume continues.
-	ErrNoRoom = overflow.ErrNoSpace
+	// ErrNoSpace: there is no free space for another checkpoint. The last one stays valid, and the volume continues.
+	ErrNoSpace = overflow.ErrNoSpace
 )
 
 // Info is what a volume was made with.

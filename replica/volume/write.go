@@ -45,7 +45,7 @@ func (v *Volume) write(index, term uint64, op *Op, d *IndirectWrite, r *Result) 
 			v.noteMissing(in.object(), d.pieces)
 		case d != nil:
 			v.pieces = append(v.pieces, d.pieces...)
-			err = v.sumDeposit(d)
+			err = v.adoptIndirectSums(d)
 		case op.Kind == Deallocate:
 			v.pieces = in.held(v.pieces, off, op.end())
 			err = v.writeObject(in, off, nil)

@@ -35,12 +35,12 @@ func benchmarkAppend(b *testing.B, size, depth int) {
 		data[i] = byte(rand.Uint32())
 	}
 	failed := error(nil)
-	room := make(chan struct{}, depth)
+	available := make(chan struct{}, depth)
 	done := func(err error) {
 		if err != nil {
 			failed = err
 		}
-		<-room
+		<-available
 	}
 	all := make([]raftpb.Entry, b.N) // made outside of the measurement: Raft's, not the log's
 	lists := make([]*raftpb.Entry, b.N)
@@ -52,14 +52,14 @@ func benchmarkAppend(b *testing.B, size, depth int) {
 	b.ReportAllocs()
 	b.ResetTimer()
 	for i := range b.N {
-		room <- struct{}{}
+		available <- struct{}{}
 		l.Append(Append{Group: g, Entries: lists[i : i+1 : i+1], Sync: true, Done: done})
 		if keep := (256 << 20) / size; i%keep == 0 && i > keep {
 			g.Compact(uint64(i - keep))
 		}
 	}
 	for range depth {
-		room <- struct{}{}
+		available <- struct{}{}
 	}
 	b.StopTimer()
 	if failed != nil {

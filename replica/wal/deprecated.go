@@ -1,5 +1,7 @@
 package wal
 
+import "go.etcd.io/raft/v3/raftpb"
+
 // This file keeps the exported names of earlier releases.
 
 // Deprecated: Use WriteInline.
@@ -7,3 +9,14 @@ func (l *Log) Lend() { l.WriteInline() }
 
 // Deprecated: Use IndirectEntry.
 type Brief = IndirectEntry
+
+// Deprecated: Use IndirectEntries.
+func (g *Group) Briefs(after uint64) (indirectEntries []*raftpb.Entry, err error) {
+	return g.IndirectEntries(after)
+}
+
+// Deprecated: Use AwaitQueue.
+func (l *Log) AwaitRoom() { l.AwaitQueue() }
+
+// Deprecated: Use LacksSpace.
+func (l *Log) LacksRoom() bool { return l.LacksSpace() }

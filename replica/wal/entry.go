@@ -34,9 +34,9 @@ func (r ref) logBytes() int64 { return slotBytes + int64(r.size()) }
 // read back has the same encoded size as the one that was appended: bits 0 to 5 hold the type plus
 // one (0: not set), bit 7 says that Data is set. Bit 6, of a ref, says that the log holds a brief.
 const (
-	formType    = 0x3f
-	formBrief   = 0x40
-	formHasData = 0x80
+	formType     = 0x3f
+	formIndirect = 0x40
+	formHasData  = 0x80
 )
 
 // formOf gives an entry's form; false when its type does not fit.

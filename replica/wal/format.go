@@ -56,11 +56,11 @@ type header struct {
 type kind uint8
 
 const (
-	kindEntry  kind = 1 // one Raft entry; cuts what the group has from its index on
-	kindState  kind = 2 // index, term: the group's base; data: state
-	kindReset  kind = 3 // index, term: the new base; the group has no entries any more
-	kindRemove kind = 4 // the group is gone
-	kindBrief  kind = 5 // as kindEntry; data: indirectentry.go
+	kindEntry    kind = 1 // one Raft entry; cuts what the group has from its index on
+	kindState    kind = 2 // index, term: the group's base; data: state
+	kindReset    kind = 3 // index, term: the new base; the group has no entries any more
+	kindRemove   kind = 4 // the group is gone
+	kindIndirect kind = 5 // as kindEntry; data: indirectentry.go
 )
 
 // record is one record of a frame. Its slot in the table:
@@ -185,7 +185,7 @@ func copySum(to, from []byte) (crc uint32) {
 
 // decodeHeader reads a header without its CRC, which needs the table. Room is how many bytes the
 // file has from here on.
-func decodeHeader(b []byte, room int64) (header, error) {
+func decodeHeader(b []byte, available int64) (header, error) {
 	le := binary.LittleEndian
 	if len(b) < headerBytes || string(b[:8]) != magic {
 		return header{}, errNoFrame
@@ -203,7 +203,7 @@ func decodeHeader(b []byte, room int64) (header, error) {
 		payload: le.Uint32(b[40:]),
 		records: le.Uint32(b[44:]),
 	}
-	if int64(h.payload) > room-headerBytes || int64(h.records)*slotBytes > int64(h.payload) {
+	if int64(h.payload) > available-headerBytes || int64(h.records)*slotBytes > int64(h.payload) {
 		return header{}, fmt.Errorf("%w: %d records in %d bytes do not fit", errNoFrame, h.records, h.payload)
 	}
 	return h, nil
@@ -244,7 +244,7 @@ func decodeFrame(b []byte, h header, recs []record) ([]record, error) {
 		}
 		at += n
 		switch {
-		case r.kind == kindEntry, r.kind == kindBrief && n >= briefHeadBytes:
+		case r.kind == kindEntry, r.kind == kindIndirect && n >= indirectHeadBytes:
 			r.data = data
 		case r.kind == kindState && n == stateBytes:
 			r.hard = hardState{le.Uint64(data[0:]), le.Uint64(data[8:]), le.Uint64(data[16:])}

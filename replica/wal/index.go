@@ -128,7 +128,7 @@ func (l *Log) loadIndex() error {
 	}
 	for _, g := range groups {
 		for _, r := range g.refs {
-			if s := l.segment(r.segment); s == nil || !r.isBrief() && int64(r.place)+int64(r.size()) > s.size {
+			if s := l.segment(r.segment); s == nil || !r.isIndirect() && int64(r.place)+int64(r.size()) > s.size {
 				return fmt.Errorf("its segment %s is not there, or is short", segmentName(r.segment))
 			}
 		}

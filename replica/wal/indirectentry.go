@@ -22,10 +22,10 @@ type IndirectEntry struct {
 //	+--------------+-----------+--------------+-----------+------+
 //	| entry length | entry CRC | brief length | brief CRC | Data |
 //	+--------------+-----------+--------------+-----------+------+
-const briefHeadBytes = 16
+const indirectHeadBytes = 16
 
 func (b IndirectEntry) encode(entryBytes int) []byte {
-	out := make([]byte, 0, briefHeadBytes+len(b.Data))
+	out := make([]byte, 0, indirectHeadBytes+len(b.Data))
 	for _, word := range []uint32{uint32(entryBytes), b.CRC, uint32(len(b.Data)), crc32.Checksum(b.Data, castagnoli)} {
 		out = binary.LittleEndian.AppendUint32(out, word)
 	}
@@ -38,14 +38,14 @@ func (r *record) ref(segment, place uint32) ref {
 		return newRef(r.term, segment, place, r.crc, len(r.data), r.form)
 	}
 	word := binary.LittleEndian.Uint32
-	return newRef(r.term, segment, place, word(r.data[4:]), int(word(r.data)&maxDataBytes), r.form|formBrief)
+	return newRef(r.term, segment, place, word(r.data[4:]), int(word(r.data)&maxDataBytes), r.form|formIndirect)
 }
 
-func (r ref) isBrief() bool { return r.form()&formBrief != 0 }
+func (r ref) isIndirect() bool { return r.form()&formIndirect != 0 }
 
-// readBrief gives a brief's Data.
-func (l *Log) readBrief(s *segment, r ref) ([]byte, error) {
-	head, err := s.readAt(r.place, briefHeadBytes)
+// readIndirect gives a brief's Data.
+func (l *Log) readIndirect(s *segment, r ref) ([]byte, error) {
+	head, err := s.readAt(r.place, indirectHeadBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -53,29 +53,29 @@ func (l *Log) readBrief(s *segment, r ref) ([]byte, error) {
 	if int(word(head)) != r.size() || word(head[4:]) != r.crc || int(word(head[8:])) > r.size() {
 		return nil, l.damagedAt(r)
 	}
-	data, err := s.readAt(r.place+briefHeadBytes, int(word(head[8:])))
+	data, err := s.readAt(r.place+indirectHeadBytes, int(word(head[8:])))
 	if err == nil && crc32.Checksum(data, castagnoli) != word(head[12:]) {
 		return nil, l.damagedAt(r)
 	}
 	return data, err
 }
 
-// Briefs gives the entries after an index of which the log holds briefs, with these. Nobody may change the group meanwhile.
-func (g *Group) Briefs(after uint64) (briefs []*raftpb.Entry, err error) {
+// IndirectEntries gives the entries after an index of which the log holds briefs, with these. Nobody may change the group meanwhile.
+func (g *Group) IndirectEntries(after uint64) (indirectEntries []*raftpb.Entry, err error) {
 	g.mu.Lock()
 	first := min(max(after, g.base), g.last()) + 1
 	refs := slices.Clone(g.refs[first-g.first:])
 	g.mu.Unlock()
 	for i, r := range refs {
-		if !r.isBrief() {
+		if !r.isIndirect() {
 			continue
 		}
-		briefs = append(briefs, nil)
-		if err := g.log.read(first+uint64(i), refs[i:i+1], briefs[len(briefs)-1:]); err != nil {
+		indirectEntries = append(indirectEntries, nil)
+		if err := g.log.read(first+uint64(i), refs[i:i+1], indirectEntries[len(indirectEntries)-1:]); err != nil {
 			return nil, fmt.Errorf("read entry %d of group %d: %w", first+uint64(i), g.id, err)
 		}
 	}
-	return briefs, nil
+	return indirectEntries, nil
 }
 
 // SavedCommit is the commit index that a crash would leave.
@@ -90,7 +90,7 @@ func (g *Group) SaveCommit(index uint64, done func(error)) {
 	g.log.enqueue(item{op: opCommit, group: g, index: index, done: done})
 }
 
-// Expect has entries count for AwaitRoom while they wait elsewhere, until arrived is called.
+// Expect has entries count for AwaitQueue while they wait elsewhere, until arrived is called.
 func (l *Log) Expect(entries []*raftpb.Entry) (arrived func()) {
 	bytes := int64(0)
 	for _, e := range entries {
@@ -100,7 +100,7 @@ func (l *Log) Expect(entries []*raftpb.Entry) (arrived func()) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.queued += n
-		l.room.Broadcast()
+		l.dequeued.Broadcast()
 	}
 	count(bytes)
 	return func() { count(-bytes) }

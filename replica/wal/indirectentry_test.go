@@ -12,15 +12,15 @@ import (
 
 // Goal: a brief takes an entry's place on the disk, and the log still knows that one's size and checksum: from frames, from sealed segments and from
 // the index. Damage to it is found.
-func TestBriefs(t *testing.T) {
+func TestIndirectEntries(t *testing.T) {
 	for _, clean := range []bool{true, false} {
 		mem := disk.NewMem(1)
 		l := open(t, mem.FS(), Options{SegmentBytes: small})
 		es := entries(1, 60, 1, small/4)
 		for i := 0; i < len(es); i += 2 {
 			es[i].Data = es[i].Data[:10]
-			brief := IndirectEntry{Data: []byte{'b', byte(i + 1)}, CRC: crc32.Checksum(es[i+1].Data, castagnoli)}
-			must(t, do(l, Append{Group: l.Group(1), Entries: es[i : i+2], Briefs: []IndirectEntry{{}, brief}}))
+			indirect := IndirectEntry{Data: []byte{'b', byte(i + 1)}, CRC: crc32.Checksum(es[i+1].Data, castagnoli)}
+			must(t, do(l, Append{Group: l.Group(1), Entries: es[i : i+2], Briefs: []IndirectEntry{{}, indirect}}))
 		}
 		if l.Bytes() > 3*small {
 			t.Errorf("the log takes %d bytes", l.Bytes())
@@ -38,10 +38,10 @@ func TestBriefs(t *testing.T) {
 				t.Fatalf("entry %d: %v", i+1, got[i])
 			}
 		}
-		if briefs, err := g.Briefs(56); err != nil || len(briefs) != 2 || briefs[0].GetIndex() != 58 {
-			t.Errorf("after 56: %v, %v", briefs, err)
+		if indirectEntries, err := g.IndirectEntries(56); err != nil || len(indirectEntries) != 2 || indirectEntries[0].GetIndex() != 58 {
+			t.Errorf("after 56: %v, %v", indirectEntries, err)
 		}
-		for at := range briefHeadBytes + 2 {
+		for at := range indirectHeadBytes + 2 {
 			r := g.refs[2*at+1]
 			_, err := l.segment(r.segment).file.WriteAt([]byte{0x55}, int64(r.place)+int64(at))
 			must(t, err)

@@ -37,7 +37,7 @@ type Options struct {
 	SegmentBytes int64
 	// CacheBytes is the most that recent entries take in memory over all groups; default 32 MiB.
 	CacheBytes int64
-	// QueueBytes is how many bytes of entries may wait for the disk before AwaitRoom waits; default 32 MiB.
+	// QueueBytes is how many bytes of entries may wait for the disk before AwaitQueue waits; default 32 MiB.
 	QueueBytes int64
 	// SpareSegments are prepared ahead in the background; default 1.
 	SpareSegments int
@@ -73,7 +73,7 @@ type Log struct {
 	writingFrom atomic.Int64  // nanoseconds since opened; 0: no write under way
 	steps       atomic.Uint64 // batches and frames that the writer is done with
 	busy        atomic.Bool   // the writer has a batch, and room for it
-	lacksRoom   atomic.Bool   // the writer waits for room
+	lacksSpace  atomic.Bool   // the writer waits for room
 	cramped     atomic.Bool   // there is no spare segment, and no room for one
 	lastWrite   atomic.Int64  // nanoseconds that the last frame took
 	opened      time.Time
@@ -89,9 +89,9 @@ type Log struct {
 	work     sync.Cond  // the writer waits here: for items, or for a segment
 	prepare  sync.Cond  // the preparer waits here
 	writing  bool       // somebody writes
-	queue    []item     // bounded by what Raft lets be in flight, and by who calls AwaitRoom
+	queue    []item     // bounded by what Raft lets be in flight, and by who calls AwaitQueue
 	queued   int64      // cacheCost of the entries in queue, and of those that are being written
-	room     sync.Cond  // queued went down, or the log ends
+	dequeued sync.Cond  // queued went down, or the log ends
 	groups   map[uint64]*Group
 	closing  bool  // nothing more is taken
 	stopPrep bool  // the writer has returned
@@ -139,22 +139,22 @@ const (
 
 // item is one thing in the queue.
 type item struct {
-	op          op
-	sync        bool
-	hasHard     bool
-	group       *Group
-	entries     []*raftpb.Entry
-	briefs      []IndirectEntry
-	hard        hardState
-	index, term uint64
-	bytes       int64 // cacheCost of entries
-	done        func(error)
-	err         error // for this item alone
+	op              op
+	sync            bool
+	hasHard         bool
+	group           *Group
+	entries         []*raftpb.Entry
+	indirectEntries []IndirectEntry
+	hard            hardState
+	index, term     uint64
+	bytes           int64 // cacheCost of entries
+	done            func(error)
+	err             error // for this item alone
 }
 
 // Append queues a. It never waits for the disk; the order of all callers is kept.
 func (l *Log) Append(a Append) {
-	it := item{op: opAppend, group: a.Group, entries: a.Entries, briefs: a.Briefs, sync: a.Sync, done: a.Done}
+	it := item{op: opAppend, group: a.Group, entries: a.Entries, indirectEntries: a.Briefs, sync: a.Sync, done: a.Done}
 	if h := a.HardState; h != nil {
 		it.hasHard, it.hard = true, hardState{h.GetTerm(), h.GetVote(), h.GetCommit()}
 	}
@@ -182,12 +182,12 @@ func (l *Log) put(it item, lend bool) {
 	}
 }
 
-// AwaitRoom waits while more than Options.QueueBytes of entries wait for the disk. Whoever takes entries in
+// AwaitQueue waits while more than Options.QueueBytes of entries wait for the disk. Whoever takes entries in
 // from elsewhere calls it before the next ones; it ends when the log fails or is closed.
-func (l *Log) AwaitRoom() {
+func (l *Log) AwaitQueue() {
 	l.mu.Lock()
 	for l.queued > l.opt.QueueBytes && l.err == nil && !l.closing {
-		l.room.Wait()
+		l.dequeued.Wait()
 	}
 	l.mu.Unlock()
 }
@@ -311,8 +311,8 @@ func (l *Log) LastWrite() time.Duration { return time.Duration(l.lastWrite.Load(
 // again: a write, the making of a segment, or a Done hangs. One that waits for room is not at work.
 func (l *Log) Progress() (steps uint64, busy bool) { return l.steps.Load(), l.busy.Load() }
 
-// LacksRoom reports whether the log writes nothing since its disk is full.
-func (l *Log) LacksRoom() bool { return l.lacksRoom.Load() }
+// LacksSpace reports whether the log writes nothing since its disk is full.
+func (l *Log) LacksSpace() bool { return l.lacksSpace.Load() }
 
 // Done is closed when the log has failed, which is final: Err says why. Close does not close it.
 func (l *Log) Done() <-chan struct{} { return l.done }
@@ -334,7 +334,7 @@ func (l *Log) fail(err error) error {
 	}
 	l.work.Broadcast()
 	l.prepare.Broadcast()
-	l.room.Broadcast()
+	l.dequeued.Broadcast()
 	return l.err
 }
 
@@ -345,7 +345,7 @@ func (l *Log) Close() error {
 	first := !l.closing
 	l.closing = true
 	l.work.Broadcast()
-	l.room.Broadcast()
+	l.dequeued.Broadcast()
 	l.mu.Unlock()
 	<-l.stopped
 

@@ -223,9 +223,9 @@ func testLend(t *testing.T) {
 
 // Goal: who takes entries in waits while more than QueueBytes of them wait for the disk, and goes on when
 // they are written, or when the log ends.
-func TestLog_AwaitRoom(t *testing.T) { synctest.Test(t, testAwaitRoom) }
+func TestLog_AwaitQueue(t *testing.T) { synctest.Test(t, testAwaitQueue) }
 
-func testAwaitRoom(t *testing.T) {
+func testAwaitQueue(t *testing.T) {
 	mem := disk.NewMem(1)
 	l := open(t, mem.FS(), Options{QueueBytes: 10_000})
 	goOn := make(chan error)
@@ -236,19 +236,19 @@ func testAwaitRoom(t *testing.T) {
 		return nil
 	})
 	g := l.Group(1)
-	waits := func(i uint64, bytes int) (room chan bool) {
+	waits := func(i uint64, bytes int) (available chan bool) {
 		l.Append(Append{Group: g, Entries: entries(i, i, 1, bytes)})
-		room = make(chan bool)
+		available = make(chan bool)
 		go func() {
-			l.AwaitRoom()
-			close(room)
+			l.AwaitQueue()
+			close(available)
 		}()
 		synctest.Wait()
-		return room
+		return available
 	}
-	in := func(room chan bool) bool {
+	in := func(available chan bool) bool {
 		select {
-		case <-room:
+		case <-available:
 			return true
 		default:
 			return false
@@ -562,8 +562,8 @@ func testFullLog(t *testing.T, fault error) {
 	}
 	time.Sleep(time.Hour)
 	synctest.Wait()
-	if _, busy := l.Progress(); busy || !l.LacksRoom() || l.Err() != nil || l.InFlight() != 0 {
-		t.Fatalf("full for an hour: busy %t, lacks room %t, error %v", busy, l.LacksRoom(), l.Err())
+	if _, busy := l.Progress(); busy || !l.LacksSpace() || l.Err() != nil || l.InFlight() != 0 {
+		t.Fatalf("full for an hour: busy %t, lacks room %t, error %v", busy, l.LacksSpace(), l.Err())
 	}
 	durable := uint64(len(acked))
 	if got := bounds(g); durable == last || durable == 0 || got != fmt.Sprintf("1-%d", durable) {
@@ -571,9 +571,9 @@ func testFullLog(t *testing.T, fault error) {
 	}
 	mem.OnOp(nil)
 	mem.SetSpace(20 * small)
-	time.Sleep(2 * roomWait)
+	time.Sleep(2 * spaceWait)
 	synctest.Wait()
-	if uint64(len(acked)) != last || l.LacksRoom() {
+	if uint64(len(acked)) != last || l.LacksSpace() {
 		t.Fatalf("with room again %d of %d entries are acknowledged", len(acked), last)
 	}
 	for range last {
@@ -624,7 +624,7 @@ func TestLog_FullAndInline(t *testing.T) {
 		mem.SetSpace(3 * small)
 		l := open(t, mem.FS(), Options{SegmentBytes: small})
 		defer l.Close() // with an error: not everything is written
-		for i := uint64(1); !l.LacksRoom(); i++ {
+		for i := uint64(1); !l.LacksSpace(); i++ {
 			var returned atomic.Bool
 			l.Append(Append{Group: l.Group(1), Entries: entries(i, i, 1, 10000), Lend: true, Done: func(error) {}})
 			go func() { l.WriteInline(); returned.Store(true) }()

@@ -43,7 +43,7 @@ func newLog(files disk.FS, opt Options, logger *slog.Logger) *Log {
 		done:   make(chan struct{}), stopped: make(chan struct{}), prepared: make(chan struct{}),
 		groups: map[uint64]*Group{},
 	}
-	l.work.L, l.prepare.L, l.room.L = &l.mu, &l.mu, &l.mu
+	l.work.L, l.prepare.L, l.dequeued.L = &l.mu, &l.mu, &l.mu
 	return l
 }
 

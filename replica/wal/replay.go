@@ -199,7 +199,7 @@ func (r *replay) apply(rec *record, s *segment, off int64) error {
 		l.groups[rec.group] = g
 	}
 	switch rec.kind {
-	case kindEntry, kindBrief:
+	case kindEntry, kindIndirect:
 		if rec.index <= g.base || rec.index > g.last()+1 {
 			return fmt.Errorf("entry %d of group %d, which has %d to %d", rec.index, g.id, g.base+1, g.last())
 		}
@@ -287,15 +287,15 @@ func (l *Log) readFrame(s *segment, off int64, buf []byte) (h header, b []byte, 
 	if len(buf) < scanBytes {
 		buf = make([]byte, scanBytes)
 	}
-	room := s.size - off
-	if room < disk.BlockBytes {
+	available := s.size - off
+	if available < disk.BlockBytes {
 		return h, buf, errNoFrame, nil
 	}
 	b = buf[:disk.BlockBytes]
 	if err := readFull(s.file, b, off); err != nil {
 		return h, b, nil, l.segmentError(s, off, err)
 	}
-	h, bad = decodeHeader(b, room)
+	h, bad = decodeHeader(b, available)
 	switch {
 	case errors.Is(bad, ErrNewerFormat):
 		return h, b, nil, l.segmentError(s, off, bad)

@@ -47,11 +47,11 @@ func sealBytes(groups, refs int) int64 {
 	return int64(n+disk.BlockBytes-1) &^ (disk.BlockBytes - 1)
 }
 
-// sealRoom is what the tail's index will take, after one more frame with recs.
-func (l *Log) sealRoom(recs []record) int64 {
+// sealSpace is what the tail's index will take, after one more frame with recs.
+func (l *Log) sealSpace(recs []record) int64 {
 	refs := l.w.entries
 	for i := range recs {
-		if recs[i].kind == kindEntry || recs[i].kind == kindBrief {
+		if recs[i].kind == kindEntry || recs[i].kind == kindIndirect {
 			refs++
 		}
 	}

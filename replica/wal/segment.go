@@ -242,7 +242,7 @@ func (l *Log) nextSegment() (*segment, error) {
 			next.taken = true
 			return next, nil
 		case l.full != nil:
-			if retried && !l.awaitRoom() { // the first time at once: there may be room by now
+			if retried && !l.awaitSpace() { // the first time at once: there may be room by now
 				return nil, fmt.Errorf("the write-ahead log is full and has no space for another segment: free space under %s: %w",
 					l.fs.Path("."), l.full)
 			}
@@ -276,8 +276,8 @@ func (l *Log) read(lo uint64, refs []ref, out []*raftpb.Entry) error {
 		if s == nil {
 			return fmt.Errorf("log segment %d: %w", first.segment, fs.ErrClosed)
 		}
-		if first.isBrief() {
-			data, err := l.readBrief(s, first)
+		if first.isIndirect() {
+			data, err := l.readIndirect(s, first)
 			if err != nil {
 				return err
 			}
@@ -286,7 +286,7 @@ func (l *Log) read(lo uint64, refs []ref, out []*raftpb.Entry) error {
 			continue
 		}
 		end, size := i+1, first.size()
-		for end < len(refs) && !refs[end].isBrief() && refs[end].segment == first.segment &&
+		for end < len(refs) && !refs[end].isIndirect() && refs[end].segment == first.segment &&
 			int64(refs[end].place) == int64(first.place)+int64(size) && size < maxFrameBytes {
 			size += refs[end].size()
 			end++

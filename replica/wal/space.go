@@ -26,7 +26,7 @@ func Exists(dir disk.FS) (bool, error) {
 }
 
 // Cramped reports whether the log waits for space, or writes to its last segment because it has no space for another one.
-func (l *Log) Cramped() bool { return l.cramped.Load() || l.LacksRoom() }
+func (l *Log) Cramped() bool { return l.cramped.Load() || l.LacksSpace() }
 
 // UnusedBytes gives the size of the segments that are spare or freed.
 func (l *Log) UnusedBytes() (n int64) {
@@ -55,12 +55,12 @@ func (l *Log) KeepBallast() error {
 	return disk.KeepBallastOf(l.fs, (l.opt.SegmentBytes*5/4)&^(disk.BlockBytes-1))
 }
 
-// roomWait is how long the log waits before it looks again whether there is room.
-const roomWait = time.Second
+// spaceWait is how long the log waits before it looks again whether there is room.
+const spaceWait = time.Second
 
-// awaitRoom lets whoever writes wait for a moment, since the disk is full: nothing of the log is lost by that, and it continues
+// awaitSpace lets whoever writes wait for a moment, since the disk is full: nothing of the log is lost by that, and it continues
 // automatically. It does not wait if it can release the ballast. False: the log is being closed. l.mu is held.
-func (l *Log) awaitRoom() bool {
+func (l *Log) awaitSpace() bool {
 	l.mu.Unlock()
 	released := disk.DropBallast(l.fs)
 	l.mu.Lock()
@@ -68,13 +68,13 @@ func (l *Log) awaitRoom() bool {
 		return true
 	}
 	over := false
-	defer time.AfterFunc(roomWait, func() {
+	defer time.AfterFunc(spaceWait, func() {
 		l.mu.Lock()
 		over = true
 		l.work.Broadcast()
 		l.mu.Unlock()
 	}).Stop()
-	l.lacksRoom.Store(true)
+	l.lacksSpace.Store(true)
 	l.busy.Store(false) // it does not hang
 	for !over && !l.closing && l.err == nil {
 		l.work.Wait()
@@ -83,10 +83,10 @@ func (l *Log) awaitRoom() bool {
 	return over
 }
 
-// pausePreparer waits until there may be something to prepare. After a lack of space that is after roomWait at the latest. l.mu is held.
+// pausePreparer waits until there may be something to prepare. After a lack of space that is after spaceWait at the latest. l.mu is held.
 func (l *Log) pausePreparer() {
 	if l.full != nil {
-		defer time.AfterFunc(roomWait, func() {
+		defer time.AfterFunc(spaceWait, func() {
 			l.mu.Lock()
 			l.full = nil
 			l.prepare.Signal()

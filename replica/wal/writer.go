@@ -93,7 +93,7 @@ func (l *Log) writeQueue() {
 	clear(w.batch)
 	l.mu.Lock()
 	l.queued -= written
-	l.room.Broadcast()
+	l.dequeued.Broadcast()
 	l.writing = false
 	l.mu.Unlock()
 }
@@ -181,8 +181,8 @@ func (it *item) record(n int) record {
 	e := it.entries[n]
 	form, _ := formOf(e)
 	r := record{kind: kindEntry, form: form, group: it.group.id, index: e.GetIndex(), term: e.GetTerm(), data: e.Data, owner: it.group, entry: e}
-	if n < len(it.briefs) && it.briefs[n].Data != nil {
-		r.kind, r.data = kindBrief, it.briefs[n].encode(len(e.Data))
+	if n < len(it.indirectEntries) && it.indirectEntries[n].Data != nil {
+		r.kind, r.data = kindIndirect, it.indirectEntries[n].encode(len(e.Data))
 	}
 	return r
 }
@@ -281,7 +281,7 @@ func (l *Log) flush() error {
 func (l *Log) writeRecords() error {
 	w := &l.w
 	n := int64(frameBytes(w.payload))
-	if w.tail == nil || w.tail.end+n+l.sealRoom(w.recs) > w.tail.size || l.leavesTail() {
+	if w.tail == nil || w.tail.end+n+l.sealSpace(w.recs) > w.tail.size || l.leavesTail() {
 		if err := l.roll(n); err != nil {
 			return l.fail(err)
 		}
@@ -312,7 +312,7 @@ func (l *Log) writeFrame(recs []record, n, served int) error {
 		return fmt.Errorf("write log segment %s at offset %d: the log writes nothing more; check the disk, "+
 			"then start the agent again: %w", l.fs.Path(segmentName(w.tail.num)), w.tail.end, err)
 	}
-	l.lacksRoom.Store(false)
+	l.lacksSpace.Store(false)
 	w.frame++
 	w.last = w.tail.end
 	w.tail.end += int64(n)
@@ -332,7 +332,7 @@ func (l *Log) pauseFull(err error) (again bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.warnFull(err)
-	return l.awaitRoom()
+	return l.awaitSpace()
 }
 
 // buffer returns n bytes of aligned memory, the same again as long as that is enough.
@@ -356,7 +356,7 @@ func (l *Log) publish(recs []record, start int64) {
 		r := &recs[i]
 		g := r.owner
 		switch r.kind {
-		case kindEntry, kindBrief:
+		case kindEntry, kindIndirect:
 			place := uint32(start) + r.place // below 2^32: segments have at most 2 GiB
 			l.w.entries++
 			g.put(r.index, r.ref(l.w.tail.num, place), r.entry)

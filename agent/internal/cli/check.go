@@ -149,7 +149,7 @@ func (c *cli) askAgent(ctx context.Context, s *check.Subject) error {
 	s.Nodes = st.Nodes
 	s.Limits, s.TableBytes = st.Agent.Limits, st.Agent.TableBytes
 	for _, v := range st.Volumes {
-		if slices.Contains(v.Keepers(), st.Node.Name) {
+		if slices.Contains(v.DataNodes(), st.Node.Name) {
 			s.DataBytes += v.UsedBytes
 		}
 	}

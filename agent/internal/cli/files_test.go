@@ -27,8 +27,8 @@ import (
 // commands go to the node without that replica.
 type fileCluster struct {
 	*testing.T
-	here, keeper agenttest.Agent
-	proxmox      string
+	here, dataNode agenttest.Agent
+	proxmox        string
 }
 
 const storageConfig = `trinas: fast
@@ -49,8 +49,8 @@ func startFileCluster(t *testing.T) fileCluster {
 	})
 	v, err := agents[0].CreateVolume(t.Context(), "vm", 1)
 	f.must(err)
-	if f.here, f.keeper = agents[0], agents[1]; v.Replicas[0].Node == "n1" {
-		f.here, f.keeper = f.keeper, f.here
+	if f.here, f.dataNode = agents[0], agents[1]; v.Replicas[0].Node == "n1" {
+		f.here, f.dataNode = f.dataNode, f.here
 	}
 	agenttest.WaitFor(t, f.here.Client, "volume", func(st control.Status) bool { return len(st.Volumes) == 1 })
 	return f
@@ -203,7 +203,7 @@ func testInUse(f fileCluster) {
 		f.refused(words, "image", "import", "vm", path, f.local([]byte("new")), "--replace")
 		f.holds(content, "vm", path)
 	}
-	for _, a := range []agenttest.Agent{f.here, f.keeper} {
+	for _, a := range []agenttest.Agent{f.here, f.dataNode} {
 		f.must(a.Activate(f.Context(), "vm", path, 0))
 		refuseAll("active on " + a.Config.Node.Name)
 		f.must(a.Deactivate(f.Context(), "vm", path, 0))
@@ -212,8 +212,8 @@ func testInUse(f fileCluster) {
 	refuseAll("backing file of images/201/vm-201-disk-0.qcow2")
 	f.ok("image", "rm", "vm", "images/201/vm-201-disk-0.qcow2")
 
-	f.must(f.keeper.Activate(f.Context(), "vm", path, 0))
-	disk, err := f.keeper.Disk(f.Context(), "vm", path)
+	f.must(f.dataNode.Activate(f.Context(), "vm", path, 0))
+	disk, err := f.dataNode.Disk(f.Context(), "vm", path)
 	f.must(err)
 	guest := exec.CommandContext(f.Context(), "qemu-io", "-f", "raw", "nbd+unix:///"+disk.Export+"?socket="+disk.Socket)
 	_, err = guest.StdinPipe()
@@ -226,7 +226,7 @@ func testInUse(f fileCluster) {
 	f.Cleanup(func() { _ = guest.Wait() }) // the test's context has killed it
 	_, err = prompt.Read(make([]byte, 1))
 	f.must(err)
-	refuseAll(fmt.Sprintf("open in process %d (qemu-io) on node %s", guest.Process.Pid, f.keeper.Config.Node.Name))
+	refuseAll(fmt.Sprintf("open in process %d (qemu-io) on node %s", guest.Process.Pid, f.dataNode.Config.Node.Name))
 }
 
 func testRemove(f fileCluster) {
@@ -322,7 +322,7 @@ func testCompletion(f fileCluster) {
 func testBench(f fileCluster) {
 	var report benchReport
 	f.must(json.Unmarshal([]byte(f.ok("bench", "vm", "--size", "8M", "--duration", "300ms", "--json")), &report))
-	if len(report.Results) != 6 || report.ImageBytes != 8<<20 || report.Primary != f.keeper.Config.Node.Name || report.PrimaryAfter != report.Primary || report.UpToDate != 1 {
+	if len(report.Results) != 6 || report.ImageBytes != 8<<20 || report.Primary != f.dataNode.Config.Node.Name || report.PrimaryAfter != report.Primary || report.UpToDate != 1 {
 		f.Fatalf("report: %+v", report)
 	}
 	for _, r := range report.Results {

@@ -23,7 +23,7 @@ const sparkCells = 12
 func loadText(l control.Load) string {
 	w := term.NewTable("NODE", "I/O DELAY", "CPU", "LOAD AVERAGE", "MEMORY", "CAPACITY", "NETWORK IN", "OUT", "LOG DISK", "LOG WRITES", "I/O PRESSURE", "SWAP", "HEALTH", "FIGURES")
 	for _, n := range l.Nodes {
-		w.Printf("%s\t%s\t%s\t%s\n", n.Node, nodeFigures(n.Load), healthText(n.Health), ageText(n))
+		w.Printf("%s\t%s\t%s\t%s\n", n.Node, nodeStats(n.Load), healthText(n.Health), ageText(n))
 		if n.History != nil && len(n.History.Time) > 1 {
 			w.Printf("\t%s\t\t\t\n", nodeSparks(n))
 		}
@@ -45,8 +45,8 @@ func loadText(l control.Load) string {
 	return w.String()
 }
 
-// nodeFigures are a node's columns from I/O DELAY to SWAP; nil: none are known.
-func nodeFigures(r *load.Report) string {
+// nodeStats are a node's columns from I/O DELAY to SWAP; nil: none are known.
+func nodeStats(r *load.Report) string {
 	if r == nil {
 		return strings.Repeat("-\t", 10) + "-"
 	}
@@ -71,7 +71,7 @@ func nodeFigures(r *load.Report) string {
 	}, "\t")
 }
 
-// nodeSparks are a node's sparklines, in the columns of nodeFigures. Shares are of 100 %, the load average of the
+// nodeSparks are a node's sparklines, in the columns of nodeStats. Shares are of 100 %, the load average of the
 // processors, all else of its own highest.
 func nodeSparks(n control.NodeLoad) string {
 	spark := func(column string, full float64) string { return sparkline(n.History.Values[column], full) }

@@ -200,7 +200,7 @@ func (s *hookedSink) Put(offset uint64, data []byte) error {
 func testExportIsConsistent(f fileCluster) {
 	content := randomBytes(16 << 20)
 	f.put("busy.raw", content)
-	guest, err := nfs3.Dial(f.Context(), f.keeper.Config.NFS.Listen[0], "guest", false)
+	guest, err := nfs3.Dial(f.Context(), f.dataNode.Config.NFS.Listen[0], "guest", false)
 	f.must(err)
 	defer guest.Close()
 	root, err := guest.Mnt(f.Context(), "/vm")

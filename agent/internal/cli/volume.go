@@ -70,8 +70,8 @@ func createdText(v replica.VolumeStatus, replicas int) string {
 		}
 		text += "\n"
 	}
-	if keepers := v.Keepers(); len(keepers) < len(v.Replicas) {
-		text += fmt.Sprintf("%s keep it, and the witness votes. While one of them is away, new writes are on one disk only.\n", strings.Join(keepers, " and "))
+	if dataNodes := v.DataNodes(); len(dataNodes) < len(v.Replicas) {
+		text += fmt.Sprintf("%s keep it, and the witness votes. While one of them is away, new writes are on one disk only.\n", strings.Join(dataNodes, " and "))
 	}
 	return text
 }

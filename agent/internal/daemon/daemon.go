@@ -17,12 +17,12 @@ import (
 	"trinas/agent/drill"
 	"trinas/agent/internal/alert"
 	"trinas/agent/internal/files"
+	"trinas/agent/internal/imageusers"
 	"trinas/agent/internal/mirror"
 	"trinas/agent/internal/monitor"
 	"trinas/agent/internal/netcheck"
 	"trinas/agent/internal/protect"
 	"trinas/agent/internal/space"
-	"trinas/agent/internal/usage"
 	"trinas/agent/journal"
 	"trinas/agent/notify"
 	"trinas/agent/web"
@@ -97,7 +97,7 @@ type daemon struct {
 	node        *replica.Node
 	disks       *drive.Server    // with node
 	servesDisks bool             // disks has a socket
-	guarded     *usage.Node      // with node
+	guarded     *imageusers.Node // with node
 	volumeFiles *files.Service   // with node
 	protection  *protect.Service // with node
 	mirrors     *mirror.Service  // with node

@@ -8,11 +8,11 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/drill"
 	"trinas/agent/internal/alert"
+	"trinas/agent/internal/imageusers"
 	"trinas/agent/internal/mirror"
 	"trinas/agent/internal/monitor"
 	"trinas/agent/internal/netcheck"
 	"trinas/agent/internal/space"
-	"trinas/agent/internal/usage"
 	"trinas/agent/notify"
 	"trinas/nfsgw/nfs3"
 	"trinas/replica"
@@ -31,7 +31,7 @@ func (d *daemon) answer(ctx context.Context, from, topic string, body []byte) ([
 		return host.Answer(ctx, from, body)
 	case control.RebuildTopic:
 		return d.answerRebuild(ctx, body)
-	case usage.UsersTopic, usage.ActiveTopic:
+	case imageusers.UsersTopic, imageusers.ActiveTopic:
 		return d.answerUsage(topic, body)
 	case monitor.TopTopic:
 		return d.answerTop()

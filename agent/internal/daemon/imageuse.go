@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"trinas/agent/image"
-	"trinas/agent/internal/usage"
+	"trinas/agent/internal/imageusers"
 )
 
 // ImageUse tells who uses an image, on all nodes.
@@ -40,7 +40,7 @@ func (d *daemon) answerUsage(topic string, body []byte) ([]byte, error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case topic == usage.UsersTopic:
+	case topic == imageusers.UsersTopic:
 		return node.AnswerUsers(body)
 	}
 	return node.AnswerActive(body)

@@ -12,8 +12,8 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/control"
+	"trinas/agent/internal/imageusers"
 	"trinas/agent/internal/setup"
-	"trinas/agent/internal/usage"
 	"trinas/replica"
 )
 
@@ -56,7 +56,7 @@ func (d *daemon) Cluster() (control.Cluster, error) {
 	return node, nil
 }
 
-func (d *daemon) guardedNode() (*usage.Node, error) {
+func (d *daemon) guardedNode() (*imageusers.Node, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {

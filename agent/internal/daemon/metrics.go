@@ -22,7 +22,7 @@ func (d *daemon) serveMetrics() {
 	}
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", metrics.Handler(metrics.Source{
-		Version: d.version, Node: d.metricsNode, Gateway: d.currentGateway, Disks: d.diskFigures, Load: d.ownLoad, Points: d.guestPoints, Copies: d.guestCopies,
+		Version: d.version, Node: d.metricsNode, Gateway: d.currentGateway, Disks: d.diskStats, Load: d.ownLoad, Points: d.guestPoints, Copies: d.guestCopies,
 	}))
 	d.metrics = serveWeb(l, ownNames(hostsFile), mux, d.metricsEnded)
 }

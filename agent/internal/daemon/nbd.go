@@ -94,10 +94,10 @@ func (d *daemon) currentDisks() *drive.Server {
 	return d.disks
 }
 
-// diskFigures is what was counted of guests' disks; nil: none are served.
-func (d *daemon) diskFigures() *drive.Figures {
+// diskStats is what was counted of guests' disks; nil: none are served.
+func (d *daemon) diskStats() *drive.Stats {
 	if disks := d.currentDisks(); disks != nil {
-		return new(disks.Figures())
+		return new(disks.Stats())
 	}
 	return nil
 }
@@ -124,7 +124,7 @@ func (d *daemon) Disk(ctx context.Context, volume, path string) (control.Disk, e
 	if at < 0 {
 		return control.Disk{}, fmt.Errorf("volume %q: %w (see trinas volume list)", volume, replica.ErrNoVolume)
 	}
-	switch err := node.KnowDisks(ctx, exports[at].ID); {
+	switch err := node.RequireNBD(ctx, exports[at].ID); {
 	case errors.Is(err, replica.ErrNoVolume) || ctx.Err() != nil:
 		return control.Disk{}, err
 	case err != nil:

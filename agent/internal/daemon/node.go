@@ -14,9 +14,9 @@ import (
 	"trinas/agent/config"
 	"trinas/agent/control"
 	"trinas/agent/internal/files"
+	"trinas/agent/internal/imageusers"
 	"trinas/agent/internal/protect"
 	"trinas/agent/internal/sizing"
-	"trinas/agent/internal/usage"
 	"trinas/replica"
 )
 
@@ -130,7 +130,7 @@ func (d *daemon) setNode(node *replica.Node) {
 	d.ring.Name(node.Name())
 	disks := d.newDisks(node)
 	d.mu.Lock()
-	d.node, d.disks, d.guarded = node, disks, usage.New(node, disks, d.log.With("node", node.Name()))
+	d.node, d.disks, d.guarded = node, disks, imageusers.New(node, disks, d.log.With("node", node.Name()))
 	d.volumeFiles = files.New(node, d.guarded, d.proxmox(), d.log.With("node", node.Name()))
 	d.protection = protect.New(node, d.proxmox(), d.log.With("node", node.Name()))
 	d.mirrors = d.newMirrors(node)

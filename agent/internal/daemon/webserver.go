@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"time"
 
-	"trinas/agent/internal/crowd"
+	"trinas/agent/internal/connlimit"
 )
 
 // webServer is an HTTP server beside the agent's work: it may fail without the agent, and is closed at
@@ -25,7 +25,7 @@ func serveWeb(l net.Listener, names hostNames, handler http.Handler, failed func
 		MaxHeaderBytes: 16 << 10}, ended: make(chan struct{})}
 	go func() {
 		defer close(s.ended)
-		if err := s.http.Serve(crowd.Limit(l, maxWebConns)); !errors.Is(err, http.ErrServerClosed) {
+		if err := s.http.Serve(connlimit.Limit(l, maxWebConns)); !errors.Is(err, http.ErrServerClosed) {
 			failed(err)
 		}
 	}()

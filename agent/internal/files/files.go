@@ -22,7 +22,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/image"
-	"trinas/agent/internal/usage"
+	"trinas/agent/internal/imageusers"
 	"trinas/agent/pve"
 	"trinas/replica"
 	"trinas/replica/text"
@@ -42,7 +42,7 @@ const (
 // Service implements control.Files.
 type Service struct {
 	node    *replica.Node
-	guarded *usage.Node
+	guarded *imageusers.Node
 	proxmox pve.Dir
 	log     *slog.Logger
 
@@ -55,7 +55,7 @@ type Service struct {
 }
 
 // New returns the service of a node. The caller also runs Sweep.
-func New(node *replica.Node, guarded *usage.Node, proxmox pve.Dir, log *slog.Logger) *Service {
+func New(node *replica.Node, guarded *imageusers.Node, proxmox pve.Dir, log *slog.Logger) *Service {
 	s := &Service{node: node, guarded: guarded, proxmox: proxmox, log: log, held: map[string]bool{}}
 	s.writes.client, s.changes.client = rand.Uint64(), rand.Uint64()
 	return s

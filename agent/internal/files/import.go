@@ -185,7 +185,7 @@ func (s *Service) publish(ctx context.Context, v replica.Service, t temp, attr v
 		return err
 	}
 	parent, name := path.Split(file)
-	if err := s.node.MakeFolders(ctx, v.Volume, []string{parent}); err != nil {
+	if err := s.node.MakeDirectories(ctx, v.Volume, []string{parent}); err != nil {
 		return err
 	}
 	dir, err := image.Find(ctx, s.node, v.ID, parent)

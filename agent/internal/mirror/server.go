@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"trinas/agent/internal/crowd"
+	"trinas/agent/internal/connlimit"
 	"trinas/agent/internal/store"
 )
 
@@ -84,7 +84,7 @@ func (s *Service) serve() (*server, error) {
 		},
 	}
 	srv.serving.Go(func() {
-		_ = srv.http.Serve(tls.NewListener(crowd.Limit(l, maxConns), &tls.Config{GetConfigForClient: srv.configFor})) // until close
+		_ = srv.http.Serve(tls.NewListener(connlimit.Limit(l, maxConns), &tls.Config{GetConfigForClient: srv.configFor})) // until close
 	})
 	return srv, nil
 }
@@ -150,7 +150,7 @@ func handle[Request, Reply any](srv *server, pairing bool, do func(*source, cont
 			reply(w, http.StatusForbidden, refusal{errWrongKey.Error()})
 			return
 		}
-		crowd.Admit(r.Context().Value(connKey{}).(*tls.Conn).NetConn())
+		connlimit.Admit(r.Context().Value(connKey{}).(*tls.Conn).NetConn())
 		var req Request
 		if err := json.NewDecoder(r.Body).Decode(&req); err != nil {
 			reply(w, http.StatusBadRequest, refusal{fmt.Sprintf("cannot read the request: %v", err)})

@@ -14,7 +14,7 @@ import (
 
 // Activity is what the NFS and NBD servers know about files at one sample.
 type Activity struct {
-	Completed []nfsgw.FileFigures // since the previous sample
+	Completed []nfsgw.FileStats // since the previous sample
 	Waits     []nfsgw.FileWait
 	Opens     []drive.OpenWait
 }

@@ -24,7 +24,7 @@ type Node interface {
 	imageFinder
 	IsWitness() bool
 	PeerAddresses() []string
-	Figures() replica.Stats
+	Stats() replica.Stats
 	Known() replica.Status
 	SetHostReport(replica.Machine)
 	HostReports() []replica.Told
@@ -121,7 +121,7 @@ func (k *Monitor) measure() {
 		k.Log.Warn("cannot measure this machine's load", "event", "load-unknown", "err", err)
 		return
 	}
-	stats := k.Node.Figures()
+	stats := k.Node.Stats()
 	span := time.Since(k.measured)
 	if r.IntervalSec > 0 {
 		writes := stats.LogWrites.Since(&k.writes)

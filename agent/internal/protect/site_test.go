@@ -103,7 +103,7 @@ func block(text string) []byte { return append([]byte(text), make([]byte, 4096-l
 
 // write puts text at the start of a file, which it creates if necessary.
 func (s *site) write(file, text string) volume.Attr {
-	s.must(s.Node(1).MakeFolders(s.t.Context(), "vms", []string{path.Dir(file)}))
+	s.must(s.Node(1).MakeDirectories(s.t.Context(), "vms", []string{path.Dir(file)}))
 	dir := s.find(path.Dir(file))
 	f := s.do(volume.Op{Kind: volume.Create, File: dir.File, Gen: dir.Gen, Name: path.Base(file)}).Obj.After
 	s.do(volume.Op{Kind: volume.Write, File: f.File, Gen: f.Gen, Data: block(text)})

@@ -109,7 +109,7 @@ func (s *Service) RestoreDisk(ctx context.Context, name string, req control.Rest
 // clone creates a file with the content of a snapshot, and its directory if necessary.
 func (v guestVolume) clone(ctx context.Context, from replica.Snapshot, to string) error {
 	parent, name := path.Split(to)
-	if err := v.node.MakeFolders(ctx, v.Name, []string{parent}); err != nil {
+	if err := v.node.MakeDirectories(ctx, v.Name, []string{parent}); err != nil {
 		return err
 	}
 	dir, err := v.Find(ctx, parent)

@@ -108,7 +108,7 @@ func (h *History) forecast(volumes []replica.VolumeStatus) map[volume.ID]*contro
 	for _, v := range volumes {
 		if g := trend(samples[v.ID]); g != nil {
 			growth[v.ID] = g
-			for _, node := range v.Keepers() {
+			for _, node := range v.DataNodes() {
 				byNode[node] += g.BytesPerDay
 			}
 		}
@@ -119,7 +119,7 @@ func (h *History) forecast(volumes []replica.VolumeStatus) map[volume.ID]*contro
 			continue
 		}
 		var days []float64
-		for _, node := range v.Keepers() {
+		for _, node := range v.DataNodes() {
 			if byNode[node] > 0 {
 				days = append(days, float64(diskFree(v))/float64(byNode[node]))
 			}

@@ -98,7 +98,7 @@ func (m *Monitor) Measure() {
 	if s.logFull {
 		free = min(free, s.logBytes)
 	}
-	s.free = group.FreeSpace(free)&^group.RoomFlags | group.HoldsBack
+	s.free = group.FreeSpace(free)&^group.FreeSpaceFlags | group.HoldsBack
 	if s.logFull || s.overflowBytes > 0 || s.data.CopyOnWrite && s.data.FreeBytes < m.ReserveBytes/2 {
 		s.free |= group.NoWrites
 	}

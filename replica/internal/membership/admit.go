@@ -204,7 +204,7 @@ func (rg *Registry) checkWitness(ctx context.Context, hash string) error {
 		return nil
 	}
 	reports := rg.Peers.Gather(ctx)
-	for _, m := range s.Seated() {
+	for _, m := range s.Joined() {
 		switch r, answers := reports[m.ID]; {
 		case answers && !peers.Witnesses.ShownBy(m.ID, r):
 			return peers.Witnesses.MissingOn(m.Name)

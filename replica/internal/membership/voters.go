@@ -41,7 +41,7 @@ func (rg *Registry) Step(ctx context.Context) {
 		}
 		err = g.ChangeMember(group.RemoveMember, m.ID)
 	case stepArrive:
-		rg.noteArrival(ctx, cluster.SeatNode, m)
+		rg.noteArrival(ctx, cluster.CompleteJoin, m)
 	case stepDrop:
 		rg.noteArrival(ctx, cluster.DropNode, m)
 	}
@@ -103,7 +103,7 @@ func nextStep(s cluster.State, st *group.Status, now time.Time, connected func(u
 		case pr.Synced < st.Commit: // still catching up, or down: try the next node
 		case m.Pending != 0:
 			return stepArrive, m
-		case !m.Witness || len(st.Keepers)%2 == 0 && !m.Leaving && !pr.Silent:
+		case !m.Witness || len(st.DataNodes())%2 == 0 && !m.Leaving && !pr.Silent:
 			return stepVote, m
 		}
 	}
@@ -111,7 +111,7 @@ func nextStep(s cluster.State, st *group.Status, now time.Time, connected func(u
 	// to learner. It keeps its vote while one of them is down, behind or leaving, because the vote
 	// may be needed then.
 	unsure := func(id uint64) bool { return !st.Members[id].UpToDate || !connected(id) || s.Node(id).Leaving }
-	if w := s.Witness(); w != nil && st.Votes(w.ID) && len(st.Keepers)%2 == 1 && !slices.ContainsFunc(st.Keepers, unsure) {
+	if w := s.Witness(); w != nil && st.Votes(w.ID) && len(st.DataNodes())%2 == 1 && !slices.ContainsFunc(st.DataNodes(), unsure) {
 		return stepLearn, *w
 	}
 	return stepNone, cluster.Member{}

@@ -49,7 +49,7 @@ var features = [featureCount]struct {
 	ReadLeases: {name: "read leases", inReport: func(_ uint64, r *status.Report) bool { return r.Grants }},
 	Witnesses: {name: "witness", inReport: func(_ uint64, r *status.Report) bool { return r.Witnesses },
 		inJoin: func(r *Offer) bool { return r.Witnesses }},
-	IndirectWrites: {name: "indirect writes", inReport: func(_ uint64, r *status.Report) bool { return r.Receipts }},
+	IndirectWrites: {name: "indirect writes", inReport: func(_ uint64, r *status.Report) bool { return r.IndirectEntries }},
 	Quotas: {name: "quotas", inReport: func(_ uint64, r *status.Report) bool { return r.Quotas },
 		inJoin: func(r *Offer) bool { return r.Quotas }},
 	Protection: {name: "trash, restore points or mirrors", inReport: opsVersion(volume.TrashOp),
@@ -62,7 +62,7 @@ func opsVersion(version int) func(uint64, *status.Report) bool {
 
 // AnnounceFeatures sets the flags by which this node shows its features. Package keys adds the keys.
 func AnnounceFeatures(r *status.Report) {
-	r.Redirects, r.Addresses, r.Grants, r.Witnesses, r.Receipts = true, true, true, true, true
+	r.Redirects, r.Addresses, r.Grants, r.Witnesses, r.IndirectEntries = true, true, true, true, true
 	r.Quotas, r.Ops = true, volume.NewestOp
 }
 

@@ -89,7 +89,7 @@ func (p *Planner) rank(s cluster.State, need uint64) []uint64 {
 	}
 	ids := make([]uint64, 0, len(s.Nodes))
 	free, most := map[uint64]uint64{}, uint64(1)
-	for _, m := range s.Seated() {
+	for _, m := range s.Joined() {
 		if m.Witness {
 			continue
 		}
@@ -124,5 +124,5 @@ func (p *Planner) freeSpaceOn(id uint64) (bytes uint64, known bool) {
 		return p.FreeBytes(), true
 	}
 	r, ok := p.Peers.Recent(id)
-	return r.RoomBytes, ok && r.RoomBytes > 0
+	return r.FreeBytes, ok && r.FreeBytes > 0
 }

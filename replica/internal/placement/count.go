@@ -81,7 +81,7 @@ func (p *Planner) SetReplicas(ctx context.Context, name string, count int) error
 }
 
 func (p *Planner) resize(ctx context.Context, v *cluster.Volume, replicas []uint64) (volume.Errno, error) {
-	if slices.Equal(replicas, v.Replicas) && !v.Bereft {
+	if slices.Equal(replicas, v.Replicas) && !v.LostReplicas() {
 		return volume.OK, nil
 	}
 	_, errno, err := p.Cluster.Propose(ctx, cluster.Command{Do: cluster.PlaceVolume, Volume: &cluster.Volume{ID: v.ID, Replicas: replicas}, From: v.Replicas})

@@ -99,7 +99,7 @@ func (p *Planner) repairUnderReplicatedVolume(ctx context.Context, s cluster.Sta
 // member is rebuilding it, or is connected but has not answered and so may be. away lists the
 // unreachable members that once held a replica of v.
 func (p *Planner) rebuildActivity(s cluster.State, v *cluster.Volume, fresh map[uint64]status.Report) (busy bool, away []uint64) {
-	for _, m := range s.Seated() {
+	for _, m := range s.Joined() {
 		if slices.Contains(v.Replicas, m.ID) || m.Witness {
 			continue
 		}

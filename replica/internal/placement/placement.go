@@ -125,7 +125,7 @@ func (p *Planner) noteAway() {
 			delete(p.away, id)
 		}
 	}
-	for _, m := range s.Seated() {
+	for _, m := range s.Joined() {
 		if _, noted := p.away[m.ID]; !noted && m.ID != p.Self && !p.Net.Connected(m.ID) {
 			p.away[m.ID] = now
 		}

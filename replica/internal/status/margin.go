@@ -49,22 +49,22 @@ func (st *Status) findMargins() {
 // tooFew describes the nodes that must join before the cluster can tolerate a failure. It returns
 // "" if there are enough.
 func (st *Status) tooFew() string {
-	keepers, witness := 0, false
+	dataNodes, witness := 0, false
 	for _, n := range st.Nodes {
 		switch {
 		case n.Joining || n.Lost:
 		case n.Witness:
 			witness = true
 		default:
-			keepers++
+			dataNodes++
 		}
 	}
 	switch {
-	case keepers == 1 && witness:
+	case dataNodes == 1 && witness:
 		return "a second node with data has to join (trinas token)"
-	case keepers == 1:
+	case dataNodes == 1:
 		return "a second node has to join, and a third one or a witness (trinas token)"
-	case keepers == 2 && !witness:
+	case dataNodes == 2 && !witness:
 		return "two nodes need each other until a third one or a witness has joined (trinas token)"
 	}
 	return ""

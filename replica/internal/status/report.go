@@ -24,17 +24,17 @@ type Report struct {
 	Machine Machine `json:"machine"`
 
 	// Feature flags (peers/features.go) and other facts about the sender. Older nodes omit them.
-	Redirects  bool             `json:"redirects"`            // supports cluster.RedirectVolume
-	Addresses  bool             `json:"addresses"`            // supports cluster.AddressNode
-	Overlooked bool             `json:"overlooked,omitempty"` // has a one-way link (peer_oneway.go)
-	Ops        int              `json:"ops"`                  // its volume.NewestOp
-	Grants     bool             `json:"grants"`               // supports group/readlease.go
-	Witnesses  bool             `json:"witnesses"`            // supports witnesses
-	Receipts   bool             `json:"receipts"`             // supports indirect entries
-	Members    []cluster.Member `json:"members"`              // the members that it knows of
-	// RoomBytes is the free space of the sender's data directory beyond the reserve. It is at least
+	Redirects       bool             `json:"redirects"`            // supports cluster.RedirectVolume
+	Addresses       bool             `json:"addresses"`            // supports cluster.AddressNode
+	Overlooked      bool             `json:"overlooked,omitempty"` // has a one-way link (peer_oneway.go)
+	Ops             int              `json:"ops"`                  // its volume.NewestOp
+	Grants          bool             `json:"grants"`               // supports group/readlease.go
+	Witnesses       bool             `json:"witnesses"`            // supports witnesses
+	IndirectEntries bool             `json:"receipts"`             // supports indirect entries
+	Members         []cluster.Member `json:"members"`              // the members that it knows of
+	// FreeBytes is the free space of the sender's data directory beyond the reserve. It is at least
 	// 1, because 0 identifies an older node.
-	RoomBytes uint64 `json:"room_bytes"`
+	FreeBytes uint64 `json:"room_bytes"`
 
 	// Marks holds a witness's position in each group.
 	Marks map[uint64]group.WitnessPosition `json:"marks,omitempty"`
@@ -109,7 +109,7 @@ func ExpectedVoters(s *cluster.State, id uint64) (nodes []uint64) {
 		return quorum.Voters{Incoming: v.Replicas, Outgoing: v.Leaving}.All()
 	}
 	var witness []uint64
-	for _, m := range s.Seated() {
+	for _, m := range s.Joined() {
 		switch {
 		case m.Lost != 0 || s.Emptied(m.ID):
 		case m.Witness:

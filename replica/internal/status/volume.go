@@ -55,8 +55,8 @@ type VolumeStatus struct {
 // FreeKnown reports whether FreeBytes is known. It is not until the primary has reported.
 func (v *VolumeStatus) FreeKnown() bool { return v.Primary != "" && (v.FreeBytes > 0 || v.Full) }
 
-// Keepers returns the nodes whose replicas store data, which excludes a witness.
-func (v *VolumeStatus) Keepers() (nodes []string) {
+// DataNodes returns the nodes whose replicas store data, which excludes a witness.
+func (v *VolumeStatus) DataNodes() (nodes []string) {
 	for _, r := range v.Replicas {
 		if r.Role != RoleWitness {
 			nodes = append(nodes, r.Node)

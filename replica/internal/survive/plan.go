@@ -111,7 +111,7 @@ func (rc *Recovery) plan(ctx context.Context, without, named []string) (Survival
 	}
 	reports := rc.Peers.GatherPatiently(ctx)
 	var all []uint64
-	for _, m := range s.Seated() {
+	for _, m := range s.Joined() {
 		if m.Lost == 0 {
 			all = append(all, m.ID)
 		}

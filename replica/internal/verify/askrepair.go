@@ -67,12 +67,12 @@ func (p *pass) repairFor(ctx context.Context, node uint64, file volume.FileID, o
 	if !st.Leads {
 		return 0, false, errNotLeader
 	}
-	members := slices.DeleteFunc(slices.Clone(st.Keepers), func(id uint64) bool {
+	members := slices.DeleteFunc(slices.Clone(st.DataNodes()), func(id uint64) bool {
 		return id != vf.Self && (!st.Members[id].UpToDate || st.Members[id].Silent || p.whyUnavailable(ctx, id) != "")
 	})
 	defer g.ResumeWrites()
 	for range repairTries {
-		if !slices.Contains(members, node) || len(members) < min(2, len(st.Keepers)) {
+		if !slices.Contains(members, node) || len(members) < min(2, len(st.DataNodes())) {
 			return 0, false, fmt.Errorf("%w: too few are up to date", errReplicaUnavailable)
 		}
 		d, err := p.examine(ctx, members, file, off)

@@ -56,7 +56,7 @@ func (p *pass) decide(ctx context.Context, c *comparison, i int, skipUnstable bo
 		return nil, err
 	}
 	st, _ := p.g.Status()
-	if d.correct = vote(d.copies, len(d.copies) >= len(st.Keepers)); d.correct != nil && agree {
+	if d.correct = vote(d.copies, len(d.copies) >= len(st.DataNodes())); d.correct != nil && agree {
 		d.sum = d.part.Sum
 	} else if d.correct != nil {
 		sum := sha256.Sum256(d.correct)

@@ -150,7 +150,7 @@ func (vf *Verifier) newestNote(ctx context.Context, g *Replica) (newest *progres
 	ctx, cancel := context.WithTimeout(ctx, vf.CallTimeout)
 	defer cancel()
 	st, _ := g.Status()
-	for _, id := range st.Keepers {
+	for _, id := range st.DataNodes() {
 		if id != vf.Self && vf.Net.Connected(id) {
 			if raw, err := vf.Net.Call(ctx, id, newCall(g.ID, callHello)); err == nil {
 				take(raw)
@@ -226,7 +226,7 @@ func (p *pass) run(ctx context.Context) error {
 	}
 	p.Ended = time.Now().UnixNano()
 	p.publish()
-	if st, _ := p.g.Status(); !p.known(st.Keepers) {
+	if st, _ := p.g.Status(); !p.known(st.DataNodes()) {
 		return nil // it was stopped before all replicas had answered
 	}
 	return p.note()
@@ -302,7 +302,7 @@ func (p *pass) members(ctx context.Context) ([]uint64, error) {
 			return nil, errPassStopped
 		}
 		st, _ := p.g.Status()
-		ids := st.Keepers
+		ids := st.DataNodes()
 		why := ""
 		switch {
 		case len(ids) == 0:

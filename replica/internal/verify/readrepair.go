@@ -77,7 +77,7 @@ func (vf *Verifier) repairBlock(ctx context.Context, g *Replica, file volume.Fil
 // repairByChecksum asks the other replicas for the extent, until all its bad blocks are repaired.
 func (vf *Verifier) repairByChecksum(ctx context.Context, g *Replica, file volume.FileID, off uint64) (done bool, err error) {
 	st, _ := g.Status()
-	for _, id := range st.Keepers {
+	for _, id := range st.DataNodes() {
 		if id == vf.Self || !vf.Net.Connected(id) {
 			continue
 		}

@@ -60,7 +60,7 @@ func TestVolume_Takes(t *testing.T) {
 
 // Goal: a checkpoint without room is put off, and costs nothing: the volume goes on, the last one stands, what was written in vain is
 // given back, and the next one with room is as good as ever. Method: power cuts after each.
-func TestCheckpoint_NoRoom(t *testing.T) {
+func TestCheckpoint_NoSpace(t *testing.T) {
 	for _, crashes := range []string{"full", "after"} {
 		t.Run(crashes, func(t *testing.T) {
 			mem := disk.NewMem(3)
@@ -85,7 +85,7 @@ func TestCheckpoint_NoRoom(t *testing.T) {
 				if err == nil {
 					break
 				}
-				if s, _ := mem.FS().Space(); !errors.Is(err, ErrNoRoom) || s.FreeBytes != uint64(left*disk.BlockBytes) {
+				if s, _ := mem.FS().Space(); !errors.Is(err, ErrNoSpace) || s.FreeBytes != uint64(left*disk.BlockBytes) {
 					t.Fatalf("with %d blocks left: %v, and then %d bytes", left, err, s.FreeBytes)
 				}
 			}

@@ -23,7 +23,7 @@ func TestCluster_MakeFolders(t *testing.T) {
 		done := make(chan error, 3)
 		for node := uint64(1); node <= 3; node++ {
 			go func() {
-				done <- c.Node(node).MakeFolders(ctx, "v", []string{"images", "template/iso", "/template//cache/"})
+				done <- c.Node(node).MakeDirectories(ctx, "v", []string{"images", "template/iso", "/template//cache/"})
 			}()
 		}
 		for range 3 {
@@ -50,11 +50,11 @@ func TestCluster_MakeFolders(t *testing.T) {
 			strings.Repeat("x/", maxDepth+1): "at most",
 			strings.Repeat("x", 300):         "cannot be made: file name too long",
 		} {
-			if err := c.Node(1).MakeFolders(ctx, "v", []string{path}); err == nil || !strings.Contains(err.Error(), why) {
+			if err := c.Node(1).MakeDirectories(ctx, "v", []string{path}); err == nil || !strings.Contains(err.Error(), why) {
 				t.Errorf("%.40s: %v", path, err)
 			}
 		}
-		if err := c.Node(1).MakeFolders(ctx, "none", nil); err == nil {
+		if err := c.Node(1).MakeDirectories(ctx, "none", nil); err == nil {
 			t.Error("no such volume: no error")
 		}
 	})

@@ -7,8 +7,8 @@ import (
 	"trinas/replica/latency"
 )
 
-// Figures is what a server has counted since it was started.
-type Figures struct {
+// Stats is what a server has counted since it was started.
+type Stats struct {
 	Reads, Writes, Zeros    latency.Counts // Zeros: discards, too
 	ReadBytes, WrittenBytes uint64
 	Connections             int // now
@@ -28,12 +28,12 @@ type counters struct {
 	bytes [3]atomic.Uint64
 }
 
-// Figures gives what the server has counted.
-func (s *Server) Figures() Figures {
+// Stats gives what the server has counted.
+func (s *Server) Stats() Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := &s.counters
-	return Figures{Reads: c.took[reads].Counts(), Writes: c.took[writes].Counts(), Zeros: c.took[zeroing].Counts(),
+	return Stats{Reads: c.took[reads].Counts(), Writes: c.took[writes].Counts(), Zeros: c.took[zeroing].Counts(),
 		ReadBytes: c.bytes[reads].Load(), WrittenBytes: c.bytes[writes].Load(), Connections: len(s.conns)}
 }
 

@@ -1,9 +1,9 @@
-// Package crowd limits a listener's connections, so that nobody can shut others out.
+// Package connlimit limits a listener's connections, so that nobody can shut others out.
 //
 // It must never make a new connection wait.
 //
 // Floor 0.
-package crowd
+package connlimit
 
 import (
 	"fmt"

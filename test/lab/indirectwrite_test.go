@@ -26,7 +26,7 @@ func (u *play) restore(n *Node, name string) (all []byte) {
 	return all
 }
 
-func (u *play) hasReceipts(n *Node) bool {
+func (u *play) hasIndirectEntries(n *Node) bool {
 	u.t.Helper()
 	identity, err := os.ReadFile(filepath.Join(n.DataDir(), "node.json"))
 	u.must(err)
@@ -35,7 +35,7 @@ func (u *play) hasReceipts(n *Node) bool {
 
 // Goal: nobody deposits while an upgrade may be undone. A node of the first release that is there later gets whole entries, also of receipts, and
 // that release refuses a directory that has some. Rescue reads it. Method: real agents; n3 logs all, and so can go back.
-func TestDeposits_OlderNode(t *testing.T) {
+func TestIndirectWrites_OlderNode(t *testing.T) {
 	t.Parallel()
 	old := programAt(t, firstRelease)
 	now := currentProgram(t)
@@ -53,7 +53,7 @@ func TestDeposits_OlderNode(t *testing.T) {
 	restart(n1, now, "")
 	restart(n2, now, "")
 	u.allUpToDate()
-	if u.restore(n1, "mixed"); u.hasReceipts(n1) || u.hasReceipts(n2) {
+	if u.restore(n1, "mixed"); u.hasIndirectEntries(n1) || u.hasIndirectEntries(n2) {
 		t.Error("there are receipts before all are upgraded")
 	}
 	restart(n3, now, "[log]\nlarge_once = false\n")
@@ -62,7 +62,7 @@ func TestDeposits_OlderNode(t *testing.T) {
 		tries++
 		u.allUpToDate()
 		u.restore(n1, fmt.Sprint("upgraded", tries))
-		return u.hasReceipts(n1) && u.hasReceipts(n2), nil
+		return u.hasIndirectEntries(n1) && u.hasIndirectEntries(n2), nil
 	}))
 
 	u.kill(n3)

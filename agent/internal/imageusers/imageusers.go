@@ -1,4 +1,4 @@
-// Package usage tracks which processes use an image. It must never let an image be deactivated,
+// Package imageusers tracks which processes use an image. It must never let an image be deactivated,
 // rolled back or removed while it is in use.
 //
 // An activation is a node's right to write an image. It does not show that the image is in use.
@@ -8,7 +8,7 @@
 // inspect their open files.
 //
 // Floor 5.
-package usage
+package imageusers
 
 import (
 	"context"

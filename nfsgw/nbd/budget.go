@@ -30,7 +30,7 @@ const lookEvery = time.Second
 
 // admit waits for room for a request with n bytes.
 func (c *Conn) admit(n int64) error {
-	usual := n <= roomFor(int(c.info.MaxPayload))
+	usual := n <= budgetFor(int(c.info.MaxPayload))
 	if c.budget.try(n, usual) {
 		return nil
 	}
@@ -97,7 +97,7 @@ type sharedBudget struct {
 	// sees the other.
 	waiters atomic.Int32
 	mu      sync.Mutex
-	rooms   map[*budget]struct{} // of those who wait
+	budgets map[*budget]struct{} // of those who wait
 }
 
 // take takes n bytes if they are there or nobody has any, or in any case.
@@ -120,7 +120,7 @@ func (t *sharedBudget) give(n int64) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for r := range t.rooms {
+	for r := range t.budgets {
 		r.wake()
 	}
 }
@@ -128,16 +128,16 @@ func (t *sharedBudget) give(n int64) {
 func (t *sharedBudget) watch(r *budget) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.rooms == nil {
-		t.rooms = map[*budget]struct{}{}
+	if t.budgets == nil {
+		t.budgets = map[*budget]struct{}{}
 	}
-	t.rooms[r] = struct{}{}
+	t.budgets[r] = struct{}{}
 	t.waiters.Add(1)
 }
 
 func (t *sharedBudget) unwatch(r *budget) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	delete(t.rooms, r)
+	delete(t.budgets, r)
 	t.waiters.Add(-1)
 }

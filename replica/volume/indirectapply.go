@@ -36,8 +36,8 @@ func (v *Volume) RequiredCommit(e Entry, saved func() uint64) (commit uint64) {
 	return commit
 }
 
-// LastReceipt is RequiredCommit for a resync.
-func (v *Volume) LastReceipt() (index uint64) {
+// LastIndirectEntry is RequiredCommit for a resync.
+func (v *Volume) LastIndirectEntry() (index uint64) {
 	s := &v.indirectWrites
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -83,8 +83,8 @@ func (v *Volume) abortIndirect(d *IndirectWrite) error {
 	return v.clearHoles(d.object, d.off, d.end, &extent.Map{})
 }
 
-// takeDeposit gives the deposit of the entry that Apply has decoded, if there is one and the write happens; other bytes it withdraws.
-func (v *Volume) takeDeposit(e Entry, op *Op) (*IndirectWrite, error) {
+// takeIndirectWrite gives the deposit of the entry that Apply has decoded, if there is one and the write happens; other bytes it withdraws.
+func (v *Volume) takeIndirectWrite(e Entry, op *Op) (*IndirectWrite, error) {
 	var d *IndirectWrite
 	s := &v.indirectWrites
 	s.mu.Lock()
@@ -94,7 +94,7 @@ func (v *Volume) takeDeposit(e Entry, op *Op) (*IndirectWrite, error) {
 	}
 	s.mu.Unlock()
 	switch {
-	case d == nil && IsReceipt(e.Data):
+	case d == nil && IsIndirectEntry(e.Data):
 		return nil, errors.New("it is a receipt for bytes of which nothing is known")
 	case d == nil:
 		return nil, nil
@@ -112,8 +112,8 @@ func (v *Volume) takeDeposit(e Entry, op *Op) (*IndirectWrite, error) {
 	return d, nil
 }
 
-// sumDeposit is writeObject of bytes that are there. It does not look at them: at a replay they may be newer, or gone.
-func (v *Volume) sumDeposit(d *IndirectWrite) error {
+// adoptIndirectSums is writeObject of bytes that are there. It does not look at them: at a replay they may be newer, or gone.
+func (v *Volume) adoptIndirectSums(d *IndirectWrite) error {
 	return v.objects.AdoptSums(d.object, d.off, d.end, func(block uint64) uint32 { return d.indirectRecord.sum(block) })
 }
 

@@ -18,22 +18,22 @@ import (
 // procedures is how many procedures NFSv3 has, NULL included (RFC 1813 §3.3).
 const procedures = int(nfs.NFSProcedureCommit) + 1
 
-// Figures is what a gateway has counted since it was started.
-type Figures struct {
-	Procedures   []ProcedureFigures // but for NULL, which costs nothing
-	ReadBytes    uint64             // that READs have returned
-	WrittenBytes uint64             // that WRITEs have written
-	Connections  int                // of clients, now
+// Stats is what a gateway has counted since it was started.
+type Stats struct {
+	Procedures   []ProcedureStats // but for NULL, which costs nothing
+	ReadBytes    uint64           // that READs have returned
+	WrittenBytes uint64           // that WRITEs have written
+	Connections  int              // of clients, now
 }
 
-// ProcedureFigures is one procedure's.
-type ProcedureFigures struct {
+// ProcedureStats is one procedure's.
+type ProcedureStats struct {
 	Name    string // in capitals
 	Latency latency.Counts
 }
 
-// FileFigures is what was read and written of one file since the last TakeFiles.
-type FileFigures struct {
+// FileStats is what was read and written of one file since the last TakeFiles.
+type FileStats struct {
 	Volume                  volume.ID
 	File                    volume.FileID // 0: files beyond maxFiles, together
 	Reads, Writes           latency.Counts
@@ -86,10 +86,10 @@ func (t *fileTable) of(key fileKey) *fileCounters {
 }
 
 // take empties the counters. One that a request has got hold of just before it left the table counts for nobody.
-func (t *fileTable) take() []FileFigures {
-	var out []FileFigures
+func (t *fileTable) take() []FileStats {
+	var out []FileStats
 	take := func(key fileKey, f *fileCounters) (busy bool) {
-		x := FileFigures{Volume: key.volume, File: key.file, Reads: f.reads.Take(), Writes: f.writes.Take(),
+		x := FileStats{Volume: key.volume, File: key.file, Reads: f.reads.Take(), Writes: f.writes.Take(),
 			ReadBytes: f.read.Swap(0), WrittenBytes: f.wrote.Swap(0)}
 		if x.Reads.Total()+x.Writes.Total() == 0 {
 			return false
@@ -105,7 +105,7 @@ func (t *fileTable) take() []FileFigures {
 		return true
 	})
 	take(fileKey{}, &t.rest)
-	slices.SortFunc(out, func(a, b FileFigures) int {
+	slices.SortFunc(out, func(a, b FileStats) int {
 		return cmp.Or(cmp.Compare(a.Volume, b.Volume), cmp.Compare(a.File, b.File))
 	})
 	return out
@@ -137,12 +137,12 @@ func (s *counters) count(c *call, took time.Duration) {
 	}
 }
 
-// Figures gives what the gateway has counted.
-func (s *Server) Figures() Figures {
-	out := Figures{ReadBytes: s.counters.read.Load(), WrittenBytes: s.counters.wrote.Load(), Connections: s.rpc.Connections()}
+// Stats gives what the gateway has counted.
+func (s *Server) Stats() Stats {
+	out := Stats{ReadBytes: s.counters.read.Load(), WrittenBytes: s.counters.wrote.Load(), Connections: s.rpc.Connections()}
 	for i := range s.counters.procedures {
 		if proc := nfs.NFSProcedure(i); proc != nfs.NFSProcedureNull {
-			out.Procedures = append(out.Procedures, ProcedureFigures{Name: strings.ToUpper(proc.String()), Latency: s.counters.procedures[i].Counts()})
+			out.Procedures = append(out.Procedures, ProcedureStats{Name: strings.ToUpper(proc.String()), Latency: s.counters.procedures[i].Counts()})
 		}
 	}
 	return out
@@ -161,7 +161,7 @@ func (s *Server) CountFile(vol volume.ID, file volume.FileID, write bool, bytes 
 }
 
 // TakeFiles gives what was read and written, by files, since the last call. For one caller.
-func (s *Server) TakeFiles() []FileFigures { return s.counters.files.take() }
+func (s *Server) TakeFiles() []FileStats { return s.counters.files.take() }
 
 // FileWait describes the unanswered requests for one file. A request that names a file in a
 // directory is recorded under the directory.

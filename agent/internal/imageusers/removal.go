@@ -1,4 +1,4 @@
-package usage
+package imageusers
 
 import (
 	"cmp"
@@ -92,7 +92,7 @@ func (n *Node) imagesOf(ctx context.Context, name string) (images []replica.Imag
 		if v.Name != name {
 			continue
 		}
-		for _, node := range v.Keepers() {
+		for _, node := range v.DataNodes() {
 			var a activeAnswer
 			if n.askJSON(ctx, node, ActiveTopic, name, &a) == nil && a.Primary {
 				return a.Images

@@ -43,7 +43,7 @@ func (c *Cluster) readSlots(vol volume.ID, f volume.Attr, slots int) {
 
 // Goal: bytes that a primary's disk has changed are answered by nobody: each read gives what was written, and the replica has
 // it again, also with one of the others away, without a change of primary. Method: a byte in each of three extents is changed.
-func TestCluster_ReadMends(t *testing.T) {
+func TestCluster_ReadRepairs(t *testing.T) {
 	t.Parallel()
 	for _, away := range []bool{false, true} {
 		t.Run(fmt.Sprintf("one away %t", away), func(t *testing.T) {
@@ -74,7 +74,7 @@ func TestCluster_ReadMends(t *testing.T) {
 
 // Goal: a primary that has just been started answers no damaged bytes either. Method: all nodes lose power, each has other
 // blocks damaged, and all are read as soon as there is a primary.
-func TestCluster_ReadMendsAfterStart(t *testing.T) {
+func TestCluster_ReadRepairsAfterStart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 95, 3, summed)
@@ -97,7 +97,7 @@ func TestCluster_ReadMendsAfterStart(t *testing.T) {
 
 // Goal: a block that was written to in part after it was damaged, so that its checksum says no more than that, becomes what
 // the others have.
-func TestCluster_ReadMendsByMost(t *testing.T) {
+func TestCluster_ReadRepairsByMost(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 92, 3, summed)
@@ -153,7 +153,7 @@ func TestCluster_ReadRefused(t *testing.T) {
 
 // Goal: a replica that is made anew gets no damaged bytes from a primary that has some. Method: the volume moves to a node that
 // has none of it, and nothing is read before.
-func TestCluster_MoveMends(t *testing.T) {
+func TestCluster_MoveRepairs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 94, 4, summed)

@@ -37,7 +37,7 @@ func (h *Host) order(r *running, req request) error {
 			case <-ctx.Done():
 			}
 		}()
-		s := &strike{host: h, run: r, req: req, round: Round{Number: req.Number, Victim: req.Victim}}
+		s := &inject{host: h, run: r, req: req, round: Round{Number: req.Number, Victim: req.Victim}}
 		if err := s.carryOut(ctx); err != nil {
 			s.round.Error = err.Error()
 		}
@@ -57,8 +57,8 @@ func (h *Host) roundOf(r *running, number int) *Round {
 	return r.round
 }
 
-// strike is one strike, carried out by this node on another one.
-type strike struct {
+// inject is one strike, carried out by this node on another one.
+type inject struct {
 	host  *Host
 	run   *running
 	req   request
@@ -67,7 +67,7 @@ type strike struct {
 	boot  int64    // of the victim's agent, before
 }
 
-func (s *strike) carryOut(ctx context.Context) error {
+func (s *inject) carryOut(ctx context.Context) error {
 	kind := s.run.Kind
 	first := s.req.Victim
 	if kind == SlowDisk {
@@ -97,7 +97,7 @@ func (s *strike) carryOut(ctx context.Context) error {
 }
 
 // prepare makes a node the primary, and reports what is missing then.
-func (s *strike) prepare(ctx context.Context, first string) error {
+func (s *inject) prepare(ctx context.Context, first string) error {
 	if err := s.ready(ctx); err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func (s *strike) prepare(ctx context.Context, first string) error {
 }
 
 // noneSlow reports a node whose log's disk counts as slow.
-func (s *strike) noneSlow(ctx context.Context) error {
+func (s *inject) noneSlow(ctx context.Context) error {
 	for _, node := range s.nodes {
 		hello, err := s.askOnce(ctx, node, request{Do: doHello})
 		if err != nil {
@@ -136,7 +136,7 @@ func (s *strike) noneSlow(ctx context.Context) error {
 }
 
 // move strikes and waits for another primary, then for all replicas.
-func (s *strike) move(ctx context.Context) error {
+func (s *inject) move(ctx context.Context) error {
 	victim := s.req.Victim
 	done := make(chan error, 1)
 	s.round.At = time.Now()
@@ -188,7 +188,7 @@ func (s *strike) move(ctx context.Context) error {
 }
 
 // returned waits until the victim's agent has been started anew.
-func (s *strike) returned(ctx context.Context) error {
+func (s *inject) returned(ctx context.Context) error {
 	return s.poll(ctx, func() error {
 		hello, err := s.askOnce(ctx, s.req.Victim, request{Do: doHello})
 		if err == nil && hello.Boot == s.boot {
@@ -200,7 +200,7 @@ func (s *strike) returned(ctx context.Context) error {
 
 // slow measures for slowTime without, then for as long with a throttle on the victim, then, when all is well and no log counts
 // as slow any more, for as long without.
-func (s *strike) slow(ctx context.Context, primary string) (err error) {
+func (s *inject) slow(ctx context.Context, primary string) (err error) {
 	if err := pause(ctx, slowTime); err != nil {
 		return err
 	}
@@ -237,12 +237,12 @@ func (s *strike) slow(ctx context.Context, primary string) (err error) {
 }
 
 // settled waits until nothing is missing.
-func (s *strike) settled(ctx context.Context) error {
+func (s *inject) settled(ctx context.Context) error {
 	return s.poll(ctx, func() error { return s.ready(ctx) })
 }
 
 // ready reports what is missing: a replica that is not UpToDate, a node that is not connected.
-func (s *strike) ready(ctx context.Context) error {
+func (s *inject) ready(ctx context.Context) error {
 	st := s.host.opt.Node.Status(ctx)
 	s.nodes = probing(st)
 	return Ready(st, s.run.Volume)
@@ -274,7 +274,7 @@ func Ready(st replica.Status, volume string) error {
 }
 
 // marks collects what all probes have seen since the last marks.
-func (s *strike) marks(ctx context.Context, samples bool) (map[string]Window, error) {
+func (s *inject) marks(ctx context.Context, samples bool) (map[string]Window, error) {
 	out := map[string]Window{}
 	for _, node := range s.nodes {
 		err := s.poll(ctx, func() error {
@@ -302,10 +302,10 @@ func add(a, b Window) Window {
 }
 
 // poll calls f until it returns nil, a refusal, or ctx ends.
-func (s *strike) poll(ctx context.Context, f func() error) error { return poll(ctx, lookEvery, f) }
+func (s *inject) poll(ctx context.Context, f func() error) error { return poll(ctx, lookEvery, f) }
 
 // ask asks until there is an answer.
-func (s *strike) ask(ctx context.Context, node string, req request) (a answer, err error) {
+func (s *inject) ask(ctx context.Context, node string, req request) (a answer, err error) {
 	err = s.poll(ctx, func() error {
 		a, err = s.askOnce(ctx, node, req)
 		return err
@@ -313,7 +313,7 @@ func (s *strike) ask(ctx context.Context, node string, req request) (a answer, e
 	return a, err
 }
 
-func (s *strike) askOnce(ctx context.Context, node string, req request) (answer, error) {
+func (s *inject) askOnce(ctx context.Context, node string, req request) (answer, error) {
 	req.Session = s.run.ID
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()

@@ -48,12 +48,12 @@ func TestCounters(t *testing.T) {
 }
 
 // Goal: the gateway's figures are those of the calls that clients made.
-func TestFigures(t *testing.T) {
+func TestStats(t *testing.T) {
 	g := startGateway(t, Options{})
 	fh := g.create(t, g.root, "f")
 	g.call(t, nfs.NFSProcedureWrite, &nfs3.WriteArgs{FH: fh, Stable: nfs3.FileSync, Data: make([]byte, 100)}, &nfs3.WriteRes{})
 	g.call(t, nfs.NFSProcedureRead, &nfs3.ReadArgs{FH: fh, Count: 512}, &nfs3.ReadRes{})
-	f := g.server.Figures()
+	f := g.server.Stats()
 	counts := map[string]uint64{}
 	for _, p := range f.Procedures {
 		counts[p.Name] = p.Latency.Total()

@@ -64,11 +64,11 @@ func (r restored) whole(through uint64) {
 }
 
 func (c *Cluster) figures(node uint64) replica.VolumeStats {
-	return c.Node(node).Figures().Volumes[0]
+	return c.Node(node).Stats().Volumes[0]
 }
 
 // Goal: large writes into holes leave next to nothing in the log, unless that is turned off, and outlast a loss of power everywhere.
-func TestDeposit_Once(t *testing.T) {
+func TestIndirectWrite_Once(t *testing.T) {
 	t.Parallel()
 	for _, off := range []bool{false, true} {
 		withRestored(t, func(t *testing.T, r restored) {
@@ -91,7 +91,7 @@ func TestDeposit_Once(t *testing.T) {
 }
 
 // Goal: a replica that lags gets entries whose bytes are in objects only; and a resync where these have changed, or are more than a log would hold.
-func TestDeposit_Lagging(t *testing.T) {
+func TestIndirectWrite_Lagging(t *testing.T) {
 	need.LongRun(t)
 	t.Parallel()
 	for name, tt := range map[string]struct {
@@ -121,7 +121,7 @@ func TestDeposit_Lagging(t *testing.T) {
 
 // Goal: a primary that has overwritten a deposit knows after a crash that this is committed. It cannot send it, and else would never get on with
 // a node that lacks it. Method: both entries are in its log before either is committed, and it writes nothing more.
-func TestDeposit_Overwritten(t *testing.T) {
+func TestIndirectWrite_Overwritten(t *testing.T) {
 	t.Parallel()
 	withRestored(t, func(t *testing.T, r restored) {
 		r.Crash(3)
@@ -138,7 +138,7 @@ func TestDeposit_Overwritten(t *testing.T) {
 }
 
 // Goal: what a primary has deposited and nobody else has got leaves no trace, however it comes back.
-func TestDeposit_NeverCommitted(t *testing.T) {
+func TestIndirectWrite_NeverCommitted(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"runs on", "crashes", "needs a resync"} {
 		withRestored(t, func(t *testing.T, r restored) {
@@ -164,7 +164,7 @@ func TestDeposit_NeverCommitted(t *testing.T) {
 }
 
 // Goal: a primary whose disk fails or hangs in a deposit holds guests up for seconds only.
-func TestDeposit_BadDisk(t *testing.T) {
+func TestIndirectWrite_BadDisk(t *testing.T) {
 	t.Parallel()
 	for _, hangs := range []bool{false, true} {
 		withRestored(t, func(t *testing.T, r restored) {
@@ -191,15 +191,15 @@ func TestDeposit_BadDisk(t *testing.T) {
 	}
 }
 
-func (c *Cluster) slowDeposits(node uint64, d time.Duration) {
-	c.nodes[node-1].trouble.set(func(t *trouble) { t.deposit = d })
+func (c *Cluster) slowIndirectWrites(node uint64, d time.Duration) {
+	c.nodes[node-1].trouble.set(func(t *trouble) { t.indirectWrite = d })
 }
 
 // Goal: a primary's deposit that comes later than the others' answers does not land on a newer write.
-func TestDeposit_Late(t *testing.T) {
+func TestIndirectWrite_Late(t *testing.T) {
 	t.Parallel()
 	withRestored(t, func(t *testing.T, r restored) {
-		r.slowDeposits(1, 100*time.Millisecond)
+		r.slowIndirectWrites(1, 100*time.Millisecond)
 		r.writes(1, 5, 6, 1)
 		r.writes(1, 5, 6, 2)
 		time.Sleep(time.Second)
@@ -210,7 +210,7 @@ func TestDeposit_Late(t *testing.T) {
 
 // Goal: a replica whose table is repaired in the middle of a restore keeps the bytes of its receipts. Method: its deposits wait long for the
 // slow logs of the others, and no entry stays in memory.
-func TestDeposit_TableRepaired(t *testing.T) {
+func TestIndirectWrite_TableRepaired(t *testing.T) {
 	t.Parallel()
 	withRestored(t, func(t *testing.T, r restored) {
 		r.Crash(3)

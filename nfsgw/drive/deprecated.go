@@ -1,0 +1,9 @@
+package drive
+
+// This file keeps the exported names of earlier releases.
+
+// Deprecated: Use Stats.
+func (s *Server) Figures() Figures { return s.Stats() }
+
+// Deprecated: Use Stats.
+type Figures = Stats

@@ -136,7 +136,7 @@ func TestFloors(t *testing.T) {
 	}
 }
 
-// packageDoc gives the comments above the package clauses.
+// packageDoc returns the comments above the package clauses.
 func packageDoc(t *testing.T, dir string, files []string) string {
 	t.Helper()
 	var doc strings.Builder

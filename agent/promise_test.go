@@ -37,7 +37,7 @@ import (
 // Nothing may leave it. What later releases add is added to it when they are out.
 const promised = "testdata/promise"
 
-// Goal: whatever was written against a release goes on working: no command, flag, field of JSON, route of the control API, key of the
+// Goal: whatever was written against a release continues working: no command, flag, field of JSON, route of the control API, key of the
 // configuration, event, metric or option of the plugin is gone, and none has another type. What they do is the other tests' matter.
 func TestPromise(t *testing.T) {
 	have := offered(t)

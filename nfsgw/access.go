@@ -17,8 +17,8 @@ const writeAccess = 0x04 | 0x08 | 0x10
 // loopback clients may do everything; others what the volume's rule for them says.
 //
 // Who has no rule gets ACCES, with a good handle too: the processes of a mount see an error, and
-// go on when the rule is back. After STALE a Linux client would never use the handle again, and
-// the mount would have to be made anew. JUKEBOX would hide the refusal for ever.
+// continue when the rule is back. After STALE a Linux client would never use the handle again, and
+// the mount would have to be created again. JUKEBOX would hide the refusal for ever.
 func (c *call) allow(ctx context.Context) nfs.NFSStatus {
 	c.op.Cred, c.sole = credOf(&c.in.Cred), soleMount(&c.in.Cred)
 	client := c.in.Remote.Addr()

@@ -23,7 +23,7 @@ type Backend interface {
 	// outcome: ctx ended, the volume does not exist (an error that matches Options.NoVolume), or
 	// it cannot be taken on now (the client is told to try again).
 	//
-	// Read gets op.Data with length 0 and room for op.Count bytes, and should put res.Data there.
+	// Read gets op.Data with length 0 and space for op.Count bytes, and should put res.Data there.
 	// All memory that op refers to is the gateway's again when Do returns, whatever the outcome:
 	// what must live longer (an entry that is still on its way) has to be copied. res may refer
 	// to op's memory.

@@ -23,7 +23,7 @@ type testBackend struct {
 	index   uint64
 	now     int64
 	lastOp  volume.Op // of the last Do, without memory
-	inRoom  bool      // its payload had room for a header in front
+	inRoom  bool      // its payload had space for a header in front
 	stalled chan struct{}
 	busy    error
 	rules   []volume.Rule

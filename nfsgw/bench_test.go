@@ -69,7 +69,7 @@ func roundTrips(b *testing.B, depth int, prog uint32, proc nfs.NFSProcedure, arg
 		b.Fatal(err)
 	}
 	many, replies := make([]byte, 0, depth*len(call)), make([]byte, depth*len(reply))
-	for xid := range depth { // each its own: one like another that is under way is a copy
+	for xid := range depth { // each its own: one like another that is in flight is a copy
 		binary.BigEndian.PutUint32(call[4:], uint32(xid))
 		many = append(many, call...)
 	}

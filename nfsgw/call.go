@@ -133,7 +133,7 @@ func (c *call) do(ctx context.Context) nfs.NFSStatus {
 // already, an operation that cannot have been carried out (sent) ends.
 func (c *call) hold(sent bool) bool {
 	if c.sole {
-		c.in.Pause() // and what it has under way fits
+		c.in.Pause() // and what it has in flight fits
 	}
 	if c.in.Hold(!sent && !c.sole) || sent || c.sole {
 		return true

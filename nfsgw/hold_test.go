@@ -123,7 +123,7 @@ func (b *lameBackend) settle(t *testing.T, calls, want int) {
 	}
 }
 
-// Goal: of requests for a dead volume as many are held as there is room for, however large they are; of the others, which have
+// Goal: of requests for a dead volume as many are held as there is space for, however large they are; of the others, which have
 // ended, those that may be done twice are put off, and changes of names hear nothing, so that Linux sends them again under the
 // same xid. The live volume on the same connection is served all the time; those that were held are answered when the volume is
 // back.
@@ -161,9 +161,9 @@ func TestHold_NeverSent(t *testing.T) {
 	}
 }
 
-// Goal: what may have been carried out is never put off; as much of that as a connection can have under way leaves it free for the
+// Goal: what may have been carried out is never put off; as much of that as a connection can have in flight leaves it free for the
 // live volume. Method: 32 WRITEs of 1 MiB, which fill the connection's memory, or 600 small requests: 512 may be on hold, and the
-// rest leaves 40 of the 128 that may be under way.
+// rest leaves 40 of the 128 that may be in flight.
 func TestHold_Sent(t *testing.T) {
 	large := &nfs3.WriteArgs{Data: make([]byte, 1<<20)}
 	small := &nfs3.WriteArgs{Data: make([]byte, 100)}
@@ -230,7 +230,7 @@ func TestHold_Copies(t *testing.T) {
 }
 
 // Goal: QEMU's client, which takes NFS3ERR_JUKEBOX for a failure of the guest's disk, never hears it, however much it asks for: its
-// requests wait. Other clients are served meanwhile. Method: 128 may be under way when the primary is lost, and the rest is not read.
+// requests wait. Other clients are served meanwhile. Method: 128 may be in flight when the primary is lost, and the rest is not read.
 func TestHold_Libnfs(t *testing.T) {
 	g, lame, dead := startLame(t)
 	fh := g.create(t, g.root, "f")
@@ -253,7 +253,7 @@ func TestHold_Libnfs(t *testing.T) {
 // hear instead ends the mount.
 func TestHold_Mount(t *testing.T) {
 	g, lame, dead := startLame(t)
-	out := g.send(t, 600, nfs.NFSProcedureGetAttr, &nfs3.HandleArgs{FH: dead}) // as many as there is room for
+	out := g.send(t, 600, nfs.NFSProcedureGetAttr, &nfs3.HandleArgs{FH: dead}) // as many as there is space for
 	lame.settle(t, 600, 256)
 	ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
 	defer cancel()

@@ -74,7 +74,7 @@ func (s *Server) mount(ctx context.Context, in *rpc.Call, out *rpc.Reply) rpc.Ac
 	fh, status := c.walk(ctx, args.Path)
 	if status == nfs.NFSStatusJukebox {
 		// MOUNT has no such answer, and any other ends the mount: SYSTEM_ERR is EIO. A kernel that hears nothing sends the call
-		// again, and in the end ETIMEDOUT has mount(8) try anew (fs/nfs/mount_clnt.c, mount.nfs of nfs-utils).
+		// again, and in the end ETIMEDOUT has mount(8) try again (fs/nfs/mount_clnt.c, mount.nfs of nfs-utils).
 		return rpc.NoReply
 	}
 	if res.Status = mountStatusOf(status); res.Status == nfs.MountStatusOk {

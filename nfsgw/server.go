@@ -98,10 +98,10 @@ func (s *Server) Addrs() []net.Addr {
 	return slices.Clone(s.addrs)
 }
 
-// Failed delivers an error when a listener fails for good.
+// Failed delivers an error when a listener fails permanently.
 func (s *Server) Failed() <-chan error { return s.failed }
 
-// Shutdown leaves the port mapper, stops taking requests, waits for those under way and closes.
+// Shutdown leaves the port mapper, stops taking requests, waits for those in flight and closes.
 // When ctx ends first they are dropped, and clients send them again. It may be called twice.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.close.Do(func() { close(s.closing) })

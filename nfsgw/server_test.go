@@ -43,7 +43,7 @@ func wantStatus(t *testing.T, what string, got, want nfs.NFSStatus) {
 }
 
 // TestServer_WriteRead writes and reads payloads of every kind of size, and checks data,
-// attributes, stability and that the payload reaches the backend with room in front of it.
+// attributes, stability and that the payload reaches the backend with space in front of it.
 func TestServer_WriteRead(t *testing.T) {
 	g := startGateway(t, Options{})
 	ctx := context.Background()

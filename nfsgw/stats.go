@@ -70,7 +70,7 @@ type fileCounters struct {
 	read, wrote   atomic.Uint64
 }
 
-// of gives a file's counters. Only a file's first operation allocates.
+// of returns a file's counters. Only a file's first operation allocates.
 func (t *fileTable) of(key fileKey) *fileCounters {
 	if f, known := t.by.Load(key); known {
 		return f.(*fileCounters)
@@ -137,7 +137,7 @@ func (s *counters) count(c *call, took time.Duration) {
 	}
 }
 
-// Stats gives what the gateway has counted.
+// Stats returns what the gateway has counted.
 func (s *Server) Stats() Stats {
 	out := Stats{ReadBytes: s.counters.read.Load(), WrittenBytes: s.counters.wrote.Load(), Connections: s.rpc.Connections()}
 	for i := range s.counters.procedures {
@@ -160,7 +160,7 @@ func (s *Server) CountFile(vol volume.ID, file volume.FileID, write bool, bytes 
 	}
 }
 
-// TakeFiles gives what was read and written, by files, since the last call. For one caller.
+// TakeFiles returns what was read and written, by files, since the last call. For one caller.
 func (s *Server) TakeFiles() []FileStats { return s.counters.files.take() }
 
 // FileWait describes the unanswered requests for one file. A request that names a file in a

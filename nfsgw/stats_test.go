@@ -47,7 +47,7 @@ func TestCounters(t *testing.T) {
 	}
 }
 
-// Goal: the gateway's figures are those of the calls that clients made.
+// Goal: the gateway's statistics are those of the calls that clients made.
 func TestStats(t *testing.T) {
 	g := startGateway(t, Options{})
 	fh := g.create(t, g.root, "f")

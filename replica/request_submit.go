@@ -17,7 +17,7 @@ import (
 )
 
 // Do executes op on the volume's primary, on whichever node that is. A READ is served locally if
-// that gives the same guarantee. A mutation returns once a majority has synced it and the primary
+// that returns the same guarantee. A mutation returns once a majority has synced it and the primary
 // has applied it. A query reflects everything that was acknowledged before the call. While there is
 // no primary, Do waits.
 //

@@ -80,7 +80,7 @@ func measureSync(ctx context.Context, dir string) ([]time.Duration, error) {
 	}
 	block := disk.AlignedBytes(disk.BlockBytes)
 	for i := range block {
-		block[i] = byte(i*7 + 1) // a disk that saves room on zeros would look quick
+		block[i] = byte(i*7 + 1) // a disk that saves space on zeros would look quick
 	}
 	var times []time.Duration
 	for began := time.Now(); len(times) < syncRounds && (len(times) == 0 || time.Since(began) < syncTime && ctx.Err() == nil); {

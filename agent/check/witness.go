@@ -18,7 +18,7 @@ const (
 
 func (s Subject) isWitness() bool { return s.Member != nil && s.Member.Witness }
 
-// witnessProbes leave out what only guests' data need: room, memory, mounts.
+// witnessProbes leave out what only guests' data need: space, memory, mounts.
 func witnessProbes() []probe {
 	return []probe{
 		{"agent", checkAgent},

@@ -7,7 +7,7 @@ import (
 	"unicode/utf16"
 )
 
-// DecodeText gives a file's text in UTF-8 without a mark. Editors on Windows put one in front, and may write UTF-16. Its errors begin with ": ", to
+// DecodeText returns a file's text in UTF-8 without a mark. Editors on Windows put one in front, and may write UTF-16. Its errors begin with ": ", to
 // stand behind the file's name.
 func DecodeText(b []byte) ([]byte, error) {
 	if rest, ok := bytes.CutPrefix(b, []byte("\xef\xbb\xbf")); ok {

@@ -115,17 +115,24 @@ type Agent interface {
 	ForceDeleteVolume(ctx context.Context, name string) error
 }
 
-// Level counts what the API can do. Every answer has it in LevelHeader, and a request may have the one
-// that it needs there: an agent of less refuses it. 1: all but the following. 2: service, activate,
-// deactivate, images. 3: the headers, provide, file, folders of images, how to mount, load, health in
-// service, ask, events, web. 4: snapshots and clones of images. 5: images over NBD, map.
-// 6: users of images, deferred deactivation, forced deletion of a volume. 7: health, waits and links in status, ok-to-stop.
-// 8: space, quotas, file transfers, guests' I/O, network measurements, choices of init and join.
-// 9: trash, restore points, changes between snapshots. 10: mirrors.
+// Level numbers the API's features. Every answer has it in LevelHeader. A request may name the
+// level that it needs there, and an agent of a lower level refuses it.
+//
+//	 1  everything that is not listed below
+//	 2  service, activate, deactivate, images
+//	 3  the headers, provide, file, directories of images, how to mount, load, health in service,
+//	    ask, events, web
+//	 4  snapshots and clones of images
+//	 5  images over NBD, map
+//	 6  users of images, deferred deactivation, forced deletion of a volume
+//	 7  health, waits and links in status, ok-to-stop
+//	 8  space, quotas, file transfers, guests' I/O, network measurements, choices of init and join
+//	 9  trash, restore points, changes between snapshots
+//	10  mirrors
 const Level = 10
 
 const (
-	oldestLevel = 3 // below it a program that says its level is too old for this agent
+	oldestLevel = 3 // the lowest level that a request may name
 	pluginLevel = 4 // what the storage plugin needs of every node's agent
 )
 
@@ -141,7 +148,7 @@ type About struct {
 	Level       int    `json:"level"`             // Level
 	State       string `json:"state"`             // Waiting, Running, Stopping or Removed
 	Next        string `json:"next,omitempty"`    // with Removed: what can be done
-	Removed     string `json:"removed,omitempty"` // the node is no member of its cluster any more: since when, and by whom
+	Removed     string `json:"removed,omitempty"` // when and by whom the node was removed from its cluster
 	DataDir     string `json:"data_dir"`
 	NFS         string `json:"nfs"` // the NFS server's addresses, with commas between; "" while it does not serve
 	PID         int    `json:"pid"`
@@ -173,7 +180,7 @@ type Status struct {
 
 // Invitation is what another node needs to join.
 type Invitation struct {
-	Token   string `json:"token"` // good once, for an hour
+	Token   string `json:"token"` // valid once, for an hour
 	Address string `json:"address"`
 	Command string `json:"command"` // to be typed on the other node
 }
@@ -181,22 +188,23 @@ type Invitation struct {
 // WebLogin is a way into the agent's web page.
 type WebLogin struct {
 	Address     string    `json:"address"`     // https://host:port/
-	Token       string    `json:"token"`       // good once
+	Token       string    `json:"token"`       // valid once
 	Link        string    `json:"link"`        // the log-in page's address with the token
-	Until       time.Time `json:"until"`       // how long the token is good
+	Until       time.Time `json:"until"`       // when the token expires
 	Fingerprint string    `json:"fingerprint"` // of the certificate: SHA-256, as browsers show it
 }
 
 // Events is the answer to GET /v1/events: what has happened on all nodes, in order of time.
 type Events struct {
 	Events  []Event       `json:"events"`
-	Missing []MissingNode `json:"missing"` // their own are not among them
+	Missing []MissingNode `json:"missing"` // nodes whose events are missing
 }
 
-// Event is something that has happened, as the first node tells it. Took is the longest of any.
+// Event is an event as the first node has reported it. Took is the longest duration that any
+// reported.
 type Event struct {
 	journal.Entry
-	Nodes []string `json:"nodes"` // that tell it
+	Nodes []string `json:"nodes"` // that have reported it
 	IDs   []string `json:"ids"`   // of their entries
 	// Sentence describes the event for people. Its wording may change.
 	Sentence string `json:"sentence"`
@@ -224,11 +232,11 @@ type joinRequest struct {
 
 type volumeRequest struct {
 	Name     string `json:"name"`
-	Replicas int    `json:"replicas"` // 0: as many as is usual
+	Replicas int    `json:"replicas"` // 0: the default
 	NoTrash  bool   `json:"no_trash,omitempty"`
 }
 
-// RebuildTopic is what the agent of another node is asked by, with a RebuildRequest, to rebuild its replica.
+// RebuildTopic is the topic of a RebuildRequest to the agent of another node.
 const RebuildTopic = "rebuild"
 
 // RebuildRequest asks for a replica to be rebuilt from the others.
@@ -261,12 +269,12 @@ type Deactivation struct {
 	DeferredFor []image.User `json:"deferred_for,omitempty"` // it happens when these have closed the image
 }
 
-// provideRequest asks for a volume that all of Nodes can use. Those are Proxmox's: each has to have an
-// agent in this cluster that answers, of a level that the plugin can use.
+// provideRequest asks for a volume that all Proxmox nodes in Nodes can use. Each needs an agent in
+// this cluster that answers, at a level that the plugin can use.
 type provideRequest struct {
 	Nodes   []string `json:"nodes"`
-	Create  bool     `json:"create"`  // where there is no such volume
-	Folders []string `json:"folders"` // made in it
+	Create  bool     `json:"create"`  // create the volume if it does not exist
+	Folders []string `json:"folders"` // directories to create in it
 }
 
 // Image is a guest's image: what the volume holds of it, and where it is active.
@@ -276,8 +284,8 @@ type Image struct {
 	Barred  []string `json:"barred"`  // the nodes that may not write it until they activate it again
 }
 
-// imageRequest activates or deactivates an image. WaitSec: how long to wait for a primary, at most
-// requestTimeout; 0: that. Chain: the snapshots beside it, too (image.Chain).
+// imageRequest activates or deactivates an image. WaitSec limits the wait for a primary, and 0
+// means requestTimeout. Chain includes the image's snapshot files (image.Chain).
 type imageRequest struct {
 	Path    text.Name `json:"path"`
 	WaitSec int       `json:"wait_sec"`
@@ -296,7 +304,7 @@ type addressRequest struct {
 
 type moveRequest struct {
 	From string `json:"from"`
-	To   string `json:"to"` // "": which one is chosen
+	To   string `json:"to"` // "": the agent chooses
 }
 
 type replicasRequest struct {

@@ -250,7 +250,7 @@ func TestControl_BadRequests(t *testing.T) {
 	}
 }
 
-// Goal: requests that wait cannot pile up without bound; those that are under way still end.
+// Goal: requests that wait cannot pile up without bound; those that are in flight still end.
 func TestControl_Busy(t *testing.T) {
 	f := &fakeNode{member: true, block: make(chan struct{})}
 	c, path := start(t, f)

@@ -8,8 +8,8 @@ import (
 	"trinas/replica/text"
 )
 
-// ErrNoDisks: images cannot be reached over NBD through this agent now. A request for one has the status 501 then, and whoever
-// asks takes the file.
+// ErrNoDisks means that this agent cannot serve images over NBD now. The request fails with status
+// 501, and the caller uses the file instead.
 var ErrNoDisks = errors.New("no disks over NBD")
 
 // Disk is the answer to GET /v1/volumes/NAME/disk?path=PATH: where QEMU finds an image.
@@ -24,8 +24,8 @@ type Reopened struct {
 	Closed int `json:"closed"` // connections
 }
 
-// reopenRequest ends the connections to an image, so that QEMU makes new ones, and learns the image's size by them. What is under
-// way is answered first.
+// reopenRequest closes the connections to an image, so that QEMU reconnects and learns its new
+// size. Requests in flight are answered first.
 type reopenRequest struct {
 	Path text.Name `json:"path"` // from the volume's root
 }

@@ -12,13 +12,13 @@ import (
 // Load is the answer to GET /v1/load?history=DURATION: all nodes as this one knows them. It is answered
 // at once, whatever the other nodes do.
 type Load struct {
-	IntervalSec float64      `json:"interval_sec"` // how often this node looks
+	IntervalSec float64      `json:"interval_sec"` // between two samples of this node
 	Nodes       []NodeLoad   `json:"nodes"`
 	Volumes     []VolumeLoad `json:"volumes"`
 }
 
-// NodeLoad is one node. Load is what it told last, AgeSec how long ago; both are absent of one that never
-// told, as one whose agent is older. Answers is false when that is longer ago than it should be.
+// NodeLoad describes one node. Load is its latest report, and AgeSec is that report's age. Both are
+// absent if it has never reported, like an older agent. Answers is false if a report is overdue.
 type NodeLoad struct {
 	Node         string         `json:"node"`
 	Self         bool           `json:"self"` // the node that answers
@@ -28,7 +28,7 @@ type NodeLoad struct {
 	HealthReason string         `json:"health_reason,omitempty"`
 	AgeSec       *float64       `json:"age_sec,omitempty"`
 	Load         *load.Report   `json:"load,omitempty"`
-	History      *load.Series   `json:"history,omitempty"` // as long as was asked for, and known: an hour at most
+	History      *load.Series   `json:"history,omitempty"` // as much as was requested and is known, at most an hour
 }
 
 // VolumeLoad is a volume's capacity. FreeBytes is what a majority of its replicas can still take.
@@ -36,7 +36,7 @@ type VolumeLoad struct {
 	Volume    string `json:"volume"`
 	Primary   string `json:"primary"` // "" while there is none that this node knows of
 	UsedBytes uint64 `json:"used_bytes"`
-	FreeBytes uint64 `json:"free_bytes"` // 0 while there is no primary to tell
+	FreeBytes uint64 `json:"free_bytes"` // 0 while there is no primary
 }
 
 // Load returns the load of all nodes, with the given length of history.

@@ -167,7 +167,7 @@ func TestMountOf(t *testing.T) {
 	}
 }
 
-// Goal: who asks for a disk over NBD where there is none hears why, with a status of its own, and can go on with the file.
+// Goal: who asks for a disk over NBD where there is none hears why, with a status of its own, and can continue with the file.
 func TestControl_NoDisks(t *testing.T) {
 	f := &fakeNode{member: true, err: fmt.Errorf("%w: node n3 is of an older version", ErrNoDisks)}
 	_, path := start(t, f)

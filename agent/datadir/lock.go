@@ -43,7 +43,7 @@ func lock(dir string, how int) (*Lock, error) {
 	return nil, fmt.Errorf("lock data directory %s: %w", dir, err)
 }
 
-// Release gives the directory up. It may be called twice.
+// Release returns the directory up. It may be called twice.
 func (l *Lock) Release() error {
 	if l.dir == nil {
 		return nil

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// host is a machine's /etc, /run and /proc, and a folder for its disks.
+// host is a machine's /etc, /run and /proc, and a directory for its disks.
 type host struct {
 	*testing.T
 	root, disks string
@@ -52,7 +52,7 @@ func (h host) make(dir string) string {
 	return dir
 }
 
-// unitOf is the path of a disk's mount unit, below a folder of units.
+// unitOf is the path of a disk's mount unit, below a directory of units.
 func (h host) unitOf(folder, at string) string {
 	return filepath.Join(h.root, folder, unit.UnitNamePathEscape(at)+".mount")
 }

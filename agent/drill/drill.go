@@ -63,7 +63,7 @@ const (
 	slowFactor  = 100
 	slowMost    = time.Second // of one throttled write: log.stuck_after is 2 s at least
 
-	// LeaseTime is how long an agent goes on with a drill that nobody has asked it to go on with.
+	// LeaseTime is how long an agent continues with a drill that nobody has asked it to continue with.
 	LeaseTime  = 30 * time.Second
 	renewEvery = 5 * time.Second
 
@@ -79,7 +79,7 @@ const (
 const (
 	doHello  = "hello"  // who are you
 	doBegin  = "begin"  // start a session and its probe
-	doRenew  = "renew"  // go on for another LeaseTime
+	doRenew  = "renew"  // continue for another LeaseTime
 	doMark   = "mark"   // tell what the probe has seen since the last mark
 	doInject = "strike" // strike a node; answered at once
 	doRound  = "round"  // how far is that

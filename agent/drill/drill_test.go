@@ -16,7 +16,7 @@ import (
 
 const stopEnv = "TRINAS_TEST_STOP_SELF"
 
-// Goal: a process that stops itself stands still and goes on by itself. Method: another process, whose
+// Goal: a process that stops itself stands still and continues by itself. Method: another process, whose
 // state /proc tells.
 func TestStopSelf(t *testing.T) {
 	const d = 500 * time.Millisecond

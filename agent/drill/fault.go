@@ -187,7 +187,7 @@ func (s *inject) move(ctx context.Context) error {
 	return err
 }
 
-// returned waits until the victim's agent has been started anew.
+// returned waits until the victim's agent has been started again.
 func (s *inject) returned(ctx context.Context) error {
 	return s.poll(ctx, func() error {
 		hello, err := s.askOnce(ctx, s.req.Victim, request{Do: doHello})

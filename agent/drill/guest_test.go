@@ -10,7 +10,7 @@ import (
 )
 
 // fakeProxmox puts programs that stand for Proxmox's, fping and ssh into PATH. Guest 100 runs on n1; a
-// migration to n9 fails; while one is under way the guest does not answer.
+// migration to n9 fails; while one is in flight the guest does not answer.
 func fakeProxmox(t *testing.T) (dir string) {
 	t.Helper()
 	dir = t.TempDir()

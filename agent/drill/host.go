@@ -30,7 +30,7 @@ type HostOptions struct {
 	Gateway    Dial   // this node's own
 	Dir        string // the data directory
 	Throttle   *Throttle
-	Lease      time.Duration // how long a session goes on that nobody renews: LeaseTime
+	Lease      time.Duration // how long a session continues that nobody renews: LeaseTime
 	Supervised bool          // whoever started the agent starts it again when it is killed
 	Log        *slog.Logger
 }
@@ -58,7 +58,7 @@ type running struct {
 	over  chan struct{}
 }
 
-// NewHost returns the agent's part, and goes on with the session that a killed agent had.
+// NewHost returns the agent's part, and continues with the session that a killed agent had.
 func NewHost(opt HostOptions) *Host {
 	h := &Host{opt: opt, boot: time.Now().UnixNano(), quit: make(chan struct{})}
 	if st, s, acknowledged, last, until, err := openState(h.statePath()); err != nil {
@@ -72,7 +72,7 @@ func NewHost(opt HostOptions) *Host {
 func (h *Host) statePath() string { return filepath.Join(h.opt.Dir, StateName) }
 
 // Close ends the probe and what else runs. What a session has left stays, as after a kill: the next
-// start of the agent goes on with it, or removes it. May be called twice.
+// start of the agent continues with it, or removes it. May be called twice.
 func (h *Host) Close() {
 	h.mu.Lock()
 	r := h.now

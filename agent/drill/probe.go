@@ -37,11 +37,11 @@ type probe struct {
 	watch  chan written // nil: nobody watches
 }
 
-// startProbe goes on after what was acknowledged up to last; both zero for a new probe.
+// startProbe continues after what was acknowledged up to last; both zero for a new probe.
 func startProbe(file *File, st *state, primary func() string, acknowledged uint64, last time.Time) *probe {
 	ctx, stop := context.WithCancel(context.Background())
 	p := &probe{file: file, state: st, primary: primary, stop: stop, ended: make(chan struct{}), last: last}
-	// The next write may have been under way when the agent was killed.
+	// The next write may have been in flight when the agent was killed.
 	p.ledger = Ledger{Slots: probeSlots, Begun: acknowledged, Acknowledged: acknowledged}
 	if acknowledged > 0 {
 		p.ledger.Begun++
@@ -126,7 +126,7 @@ func (p *probe) answered(now time.Time) {
 	p.last = now
 }
 
-// mark returns what was seen since the last mark and begins anew.
+// mark returns what was seen since the last mark and begins again.
 func (p *probe) mark(samples bool) Window {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -40,7 +40,7 @@ type Leader struct {
 }
 
 // Run carries a plan out. It refuses, and changes nothing, when a replica is not UpToDate, a node is
-// missing or another drill is under way. Whatever happens then, it ends what it began; the report has
+// missing or another drill is in flight. Whatever happens then, it ends what it began; the report has
 // what was found until then.
 func (l *Leader) Run(ctx context.Context, plan Plan) (report *Report, err error) {
 	l.plan = plan

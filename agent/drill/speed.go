@@ -63,7 +63,7 @@ func latencyOf(writes []int32) Latency {
 	return Latency{Writes: len(writes), P50: p(50), P99: p(99), P999: p(99.9)}
 }
 
-// through gives the ratio to another latency; 0 where that is 0.
+// through returns the ratio to another latency; 0 where that is 0.
 func (l Latency) through(other Latency) Ratio {
 	ratio := func(a, b time.Duration) float64 {
 		if b == 0 {

@@ -14,7 +14,7 @@ type Throttle struct{ until atomic.Int64 } // nanoseconds since 1970
 // Slow slows down until the moment given; one that is past ends it.
 func (t *Throttle) Slow(until time.Time) { t.until.Store(until.UnixNano()) }
 
-// Over returns fsys, the log's folder of it (dir) throttled by t.
+// Over returns fsys, the log's directory of it (dir) throttled by t.
 func (t *Throttle) Over(fsys disk.FS, dir string) disk.FS { return &throttledRoot{fsys, t, dir} }
 
 type throttledRoot struct {

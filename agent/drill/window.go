@@ -13,7 +13,7 @@ const (
 // Window is what a probe has seen between two marks.
 type Window struct {
 	Answers int           `json:"answers"`
-	Longest time.Duration `json:"longest_ns"` // without an answer; what goes on at the mark counts until then
+	Longest time.Duration `json:"longest_ns"` // without an answer; what continues at the mark counts until then
 	Pauses  time.Duration `json:"pauses_ns"`  // sum of all times of pauseFloor and more without an answer
 	// Writes are the latencies of the writes, in microseconds, the first maxSamples.
 	Writes []int32 `json:"writes_us,omitempty"`

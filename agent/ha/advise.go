@@ -14,7 +14,7 @@ type Advice struct {
 	Setting string `json:"setting"`
 	Good    bool   `json:"good"`
 	Text    string `json:"text"`         // how it is
-	Do      string `json:"do,omitempty"` // the command that mends it
+	Do      string `json:"do,omitempty"` // the command that repairs it
 }
 
 // What guests on trinas should have. A guest that cannot start on a node because its storage is not served

@@ -74,7 +74,7 @@ type disk struct {
 	path string // from the volume's root
 }
 
-// managed gives them in the order of Resources.
+// managed returns them in the order of Resources.
 func (c *Cluster) managed() []managed {
 	var out []managed
 	for _, r := range c.Resources {

@@ -129,7 +129,7 @@ const (
 )
 
 // Goal: the node is evacuated once it was degraded for a while, and comes back once it was well for a
-// longer while, not sooner, and also when the agent was started anew meanwhile.
+// longer while, not sooner, and also when the agent was started again meanwhile.
 func TestEvacuator(t *testing.T) {
 	r := newRig(t)
 	if got := r.pass(time.Hour); got != "" {

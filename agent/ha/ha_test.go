@@ -12,7 +12,7 @@ import (
 	"trinas/replica"
 )
 
-// tree is a cluster file system of four nodes: folder testdata/pve, to be changed at will.
+// tree is a cluster file system of four nodes: directory testdata/pve, to be changed at will.
 func tree(t *testing.T) pve.Dir {
 	t.Helper()
 	dir := t.TempDir()

@@ -30,7 +30,7 @@ const PIDDir = "/var/run/qemu-server"
 // volume which this node is cut off from while corosync has a majority and sees enough nodes that could serve
 // it. HA sees that they have ended; they cannot start here (an activation fails at once), and HA starts them on
 // another node. One that HA would not start elsewhere is left alone (Cluster.restarts). Without the Killer such guests would
-// hang until the network is mended, since HA finds the node well.
+// hang until the network is repaired, since HA finds the node well.
 type Killer struct {
 	Node  string // Proxmox's name of this node
 	Dir   pve.Dir
@@ -121,7 +121,7 @@ func (k *Killer) others(s replica.Stuck, q pve.Quorum) bool {
 }
 
 // waits reports whether a guest is a virtual machine that HA is to keep running and has on this node, and one of its
-// disks, or the folder of one, has requests that wait.
+// disks, or the directory of one, has requests that wait.
 func (k *Killer) waits(m *managed, s replica.Stuck, status pve.ManagerStatus) bool {
 	if !strings.HasPrefix(m.Resource.SID, "vm:") || m.Resource.State != "started" || status.Services[m.Resource.SID].Node != k.Node || m.Node != k.Node {
 		return false

@@ -46,8 +46,8 @@ const (
 // Folder is where images are unless told otherwise.
 const Folder = "images"
 
-// List gives the images of one guest, or of all (vmid ""), in the directories' order, from a folder of
-// the volume. A volume without that folder has none. Errors: ctx's, replica.ErrNoVolume; more than
+// List returns the images of one guest, or of all (vmid ""), in the directories' order, from a directory of
+// the volume. A volume without that directory has none. Errors: ctx's, replica.ErrNoVolume; more than
 // 65,536 images.
 func List(ctx context.Context, node Doer, vol volume.ID, folder, vmid string) ([]Image, error) {
 	l := lister{ctx: ctx, node: node, vol: vol, images: []Image{}}
@@ -64,7 +64,7 @@ func List(ctx context.Context, node Doer, vol volume.ID, folder, vmid string) ([
 	return l.images, err
 }
 
-// Stat gives what is known of one file, at file from the volume's root; found is false where there is
+// Stat returns what is known of one file, at file from the volume's root; found is false where there is
 // no regular file. Errors: ctx's, replica.ErrNoVolume.
 func Stat(ctx context.Context, node Doer, vol volume.ID, file string) (image Image, found bool, err error) {
 	l := lister{ctx: ctx, node: node, vol: vol}
@@ -82,7 +82,7 @@ func Describe(ctx context.Context, node Doer, vol volume.ID, file string, attr v
 	return l.describe(file, attr)
 }
 
-// Map gives the next ranges of a file that are no holes, from offset on; whole: there are no others. found and errors as of Stat.
+// Map returns the next ranges of a file that are no holes, from offset on; whole: there are no others. found and errors as of Stat.
 func Map(ctx context.Context, node Doer, vol volume.ID, file string, offset uint64) (runs []volume.Run, whole, found bool, err error) {
 	l := lister{ctx: ctx, node: node, vol: vol}
 	attr, err := l.walk(file)
@@ -97,7 +97,7 @@ func Map(ctx context.Context, node Doer, vol volume.ID, file string, offset uint
 	return runs, res.EOF, true, err
 }
 
-// Chain gives the image at file and the snapshots that Proxmox keeps of it as files of their own, which
+// Chain returns the image at file and the snapshots that Proxmox keeps of it as files of their own, which
 // it backs: snap-SNAPSHOT-FILE beside it.
 func Chain(ctx context.Context, node Doer, vol volume.ID, file string) ([]string, error) {
 	l := lister{ctx: ctx, node: node, vol: vol}
@@ -127,7 +127,7 @@ type lister struct {
 	images []Image
 }
 
-// guest adds the images in one guest's folder.
+// guest adds the images in one guest's directory.
 func (l *lister) guest(folder string, dir volume.Attr) error {
 	return l.each(dir, func(e *volume.DirEntry) error {
 		format := formatOf(e.Name)
@@ -152,7 +152,7 @@ func formatOf(name string) string {
 	return ""
 }
 
-// describe gives what is known of a file.
+// describe returns what is known of a file.
 func (l *lister) describe(file string, attr volume.Attr) (Image, error) {
 	image := Image{File: attr.File, Path: text.Name(file), Format: formatOf(file), SizeBytes: attr.SizeBytes,
 		FileBytes: attr.SizeBytes, UsedBytes: attr.UsedBytes, CtimeSec: attr.Ctime / 1e9}

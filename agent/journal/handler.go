@@ -37,7 +37,7 @@ func New(w io.Writer, level slog.Leveler) slog.Handler {
 	return newHandler(w, level, nil)
 }
 
-// handler gives records to the journal, or writes them as text.
+// handler returns records to the journal, or writes them as text.
 type handler struct {
 	out     *output
 	text    slog.Handler // lays a record out in out.buf

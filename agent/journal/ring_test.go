@@ -13,7 +13,7 @@ import (
 )
 
 // Goal: a ring has what names an event, with its fields and how long it lasted; what repeats as often as
-// the log shows it; nothing without an event; and lines go on to the next handler as its level says.
+// the log shows it; nothing without an event; and lines continue to the next handler as its level says.
 func TestRing_Entries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ring := NewRing("")

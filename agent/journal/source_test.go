@@ -13,7 +13,7 @@ import (
 	"testing"
 )
 
-// Goal: the table is what the sources say. Every line of Info and above in the product's folders
+// Goal: the table is what the sources say. Every line of Info and above in the product's directories
 // names its event, the event is in the table with the level of the call, and every event of the
 // table is used. Method: read the sources.
 func TestEvents_Sources(t *testing.T) {

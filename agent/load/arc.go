@@ -8,7 +8,7 @@ import (
 )
 
 // spareARC is how much of ZFS' cache (ARC) gives way to who needs memory. Linux does not count that as available, as it does its page
-// cache: a healthy node with ZFS has most of its memory "used". The kernel module gives its figures by name, type and value; the cache
+// cache: a healthy node with ZFS has most of its memory "used". The kernel module gives its statistics by name, type and value; the cache
 // shrinks to c_min, and no further. 0 without ZFS.
 func spareARC(proc string) uint64 {
 	b, err := os.ReadFile(filepath.Join(proc, "spl/kstat/zfs/arcstats"))

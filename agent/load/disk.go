@@ -70,7 +70,7 @@ func (s *Sampler) mountedFrom(number string) string {
 	return ""
 }
 
-// disks gives the log disk's load; nil where it is not known.
+// disks returns the log disk's load; nil where it is not known.
 func (s *Sampler) disks(span float64) *Disk {
 	if s.logDisk == "" {
 		return nil

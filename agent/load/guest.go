@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-// Proxmox gives each guest a control group: qemu.slice/VMID.scope of a virtual machine, lxc/VMID of a
+// Proxmox returns each guest a control group: qemu.slice/VMID.scope of a virtual machine, lxc/VMID of a
 // container; /var/run/qemu-server has the virtual machines' process ids. Names and sizes
 // come from the process's command line and from /var/lib/lxc, which are local: /etc/pve may hang.
 
@@ -43,7 +43,7 @@ func newGuestSampler(opt Options) guestSampler {
 	return guestSampler{opt: opt, used: map[guestKey]float64{}, said: map[guestKey]machineSize{}}
 }
 
-// sample gives the guests that run now. rates are the interfaces'. One that vanishes meanwhile is left out.
+// sample returns the guests that run now. rates are the interfaces'. One that vanishes meanwhile is left out.
 func (s *guestSampler) sample(span float64, rates map[string]Rate, memoryBytes uint64) []Guest {
 	nets := guestRates(rates)
 	used, said := map[guestKey]float64{}, map[guestKey]machineSize{}

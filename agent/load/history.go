@@ -11,7 +11,7 @@ import (
 // Keep is how far a History reaches back.
 const Keep = time.Hour
 
-// The columns of a History, named as a Report's figures.
+// The columns of a History, named as a Report's statistics.
 const (
 	CPUPercent            = "cpu_percent"
 	IODelayPercent        = "io_delay_percent"
@@ -60,7 +60,7 @@ func pointOf(r *Report) point {
 	}}
 }
 
-// Series is a History's figures over time, oldest first, as JSON: what was not known at a moment is null.
+// Series is a History's statistics over time, oldest first, as JSON: what was not known at a moment is null.
 type Series struct {
 	Time   []int64           `json:"time"`   // seconds since 1970
 	Values map[string]Values `json:"values"` // by column; as many as Time
@@ -135,7 +135,7 @@ func (h *History) add(p point) {
 	h.next = (h.next + 1) % h.most
 }
 
-// Since gives the points at from and later.
+// Since returns the points at from and later.
 func (h *History) Since(from time.Time) Series {
 	names := Columns()
 	return h.since(from, names[:])

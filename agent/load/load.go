@@ -35,7 +35,7 @@ type Report struct {
 	PeerNetwork Rate        `json:"peer_network"` // of those used between the nodes
 	Interfaces  []Interface `json:"interfaces"`   // the physical ones, and those used between the nodes
 
-	LogDisk   *Disk     `json:"log_disk,omitempty"`   // absent where the kernel has no figures of it, as with ZFS
+	LogDisk   *Disk     `json:"log_disk,omitempty"`   // absent where the kernel has no statistics of it, as with ZFS
 	LogWrites *Latency  `json:"log_writes,omitempty"` // of the agent's log, each with its sync
 	Pressure  *Pressure `json:"pressure,omitempty"`   // absent in kernels without PSI
 
@@ -140,7 +140,7 @@ func (i *Image) bytesPerSec() float64 { return i.ReadBytesPerSec + i.WriteBytesP
 // maxFiles bounds Report.Files, apart from those with waiting requests.
 const maxFiles = 32
 
-// AddImages gives each image to the guest that owns it by its path (images/VMID/NAME, in any
+// AddImages returns each image to the guest that owns it by its path (images/VMID/NAME, in any
 // directory). Of the others, all that have waiting requests and the busiest become Files. It sets IO
 // to the sum of all images.
 func (r *Report) AddImages(images []Image) {

@@ -22,7 +22,7 @@ type Options struct {
 	Sys     string // default /sys
 	Root    string // of var/run/qemu-server and var/lib/lxc; default /
 
-	// Peers gives the addresses ("host:port") of the other nodes, to find the interfaces that lead
+	// Peers returns the addresses ("host:port") of the other nodes, to find the interfaces that lead
 	// there; asked once a minute. nil: none.
 	Peers func() []string
 }
@@ -41,7 +41,7 @@ type Sampler struct {
 
 	logDisk    string // device in /proc/diskstats, "": unknown
 	roles      map[string]role
-	rolesUntil time.Time // when they are looked up anew
+	rolesUntil time.Time // when they are looked up again
 }
 
 // NewSampler makes a sampler. Its first report has no rates.

@@ -61,7 +61,7 @@ func Registry(source Source) *prometheus.Registry {
 	return r
 }
 
-// collector puts figures into metrics at each scrape.
+// collector puts statistics into metrics at each scrape.
 type collector struct{ source Source }
 
 // Describe is prometheus.Collector's. The volumes and nodes that there will be are not known beforehand.

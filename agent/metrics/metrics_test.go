@@ -99,7 +99,7 @@ func scrape(t *testing.T, source Source) string {
 	return string(b)
 }
 
-// Goal: figures come out under their names, with their units, and a primary tells of its own volumes' replicas only.
+// Goal: statistics come out under their names, with their units, and a primary tells of its own volumes' replicas only.
 func TestHandler(t *testing.T) {
 	text := scrape(t, fullSource(t))
 	for _, want := range []string{

@@ -22,7 +22,7 @@ type Mount struct {
 	Options           []string
 }
 
-// Read gives all mounts of this process's namespace, in the order in which they were made. root is / but for tests.
+// Read returns all mounts of this process's namespace, in the order in which they were made. root is / but for tests.
 func Read(root string) ([]Mount, error) {
 	raw, err := os.ReadFile(filepath.Join(root, "proc/self/mounts"))
 	if err != nil {

@@ -43,7 +43,7 @@ localhost:/vms /mnt/local nfs rw,port=2049 0 0
 	}
 }
 
-// Goal: a file belongs to the mount that shows it, also where a folder of a volume is mounted.
+// Goal: a file belongs to the mount that shows it, also where a directory of a volume is mounted.
 func TestInVolume(t *testing.T) {
 	all := []Mount{
 		{Source: "/dev/sda1", Dir: "/", Type: "ext4"},

@@ -41,11 +41,11 @@ func (d Dir) Serve(socket net.Listener) error {
 }
 
 const (
-	// doorTurns is how many requests are under way at once, and so how many threads can hang.
+	// doorTurns is how many requests are in flight at once, and so how many threads can hang.
 	doorTurns = 8
 	// doorTimeout is how long the agent waits for its turn, and for an answer; for a command as long as its context says.
 	doorTimeout = 5 * time.Second
-	// maxRequestBytes has room for the largest file, in base64.
+	// maxRequestBytes has space for the largest file, in base64.
 	maxRequestBytes = 2 * maxFileBytes
 )
 

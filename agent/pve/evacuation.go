@@ -23,7 +23,7 @@ const (
 	evacuatedText   = "taken\n" // what the file of Evacuated holds; that of EvacuationAsked is empty, as each of the first release
 )
 
-// Evacuations gives those that SetEvacuation has noted, by the node's name in lower case.
+// Evacuations returns those that SetEvacuation has noted, by the node's name in lower case.
 func (d Dir) Evacuations() (map[string]Evacuation, error) {
 	names, err := d.files().list(ours)
 	if errors.Is(err, fs.ErrNotExist) {

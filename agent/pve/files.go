@@ -16,9 +16,9 @@ import (
 // files is what trinas does to the cluster file system: in place (mounted), or by a process that may hang with it (door). Names are
 // relative to where it is mounted.
 type files interface {
-	// read gives a whole file; fs.ErrNotExist.
+	// read returns a whole file; fs.ErrNotExist.
 	read(name string) ([]byte, error)
-	// list gives the names in a folder, sorted, a folder's with a slash at its end; fs.ErrNotExist.
+	// list returns the names in a directory, sorted, a directory's with a slash at its end; fs.ErrNotExist.
 	list(name string) ([]string, error)
 	// write writes a file in priv/trinas that only root can read. Readers see the former one or this one, whole.
 	write(name string, data []byte) error
@@ -82,7 +82,7 @@ func (m mounted) write(name string, data []byte) error {
 	return nil
 }
 
-// private makes the folder for what trinas writes, and refuses one that others than root may look into.
+// private makes the directory for what trinas writes, and refuses one that others than root may look into.
 func (m mounted) private() error {
 	info, err := m.Stat("priv")
 	if err != nil {

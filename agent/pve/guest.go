@@ -49,7 +49,7 @@ type Disk struct {
 	Path    string // from the storage's root: "images/100/vm-100-disk-0.qcow2"
 }
 
-// guestKinds are the folders of a node, with what HA calls what is in them and the name's key.
+// guestKinds are the directories of a node, with what HA calls what is in them and the name's key.
 var guestKinds = []guestKind{{"qemu-server", "vm", "name"}, {"lxc", "ct", "hostname"}}
 
 type guestKind struct{ folder, kind, name string }

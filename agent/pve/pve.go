@@ -102,7 +102,7 @@ func (d Dir) Nodes() ([]string, error) {
 	return out, nil
 }
 
-// ours is the folder of what trinas keeps in the cluster file system.
+// ours is the directory of what trinas keeps in the cluster file system.
 const ours = "priv/trinas"
 
 func invitationFile(node string) (string, error) {

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// folder is a cluster file system of the nodes.
+// directory is a cluster file system of the nodes.
 func folder(t *testing.T, nodes ...string) Dir {
 	t.Helper()
 	d := t.TempDir()
@@ -68,7 +68,7 @@ func TestInvitation(t *testing.T) {
 	}
 }
 
-// Goal: no secret goes where others can read it, no name leaves the folder, and what is not an
+// Goal: no secret goes where others can read it, no name leaves the directory, and what is not an
 // invitation for this node is not taken for one.
 func TestInvitation_Bad(t *testing.T) {
 	if Dir("").Present() || Dir(t.TempDir()).Present() {

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// read gives a file of the cluster file system; nil when it is not there, as those that nobody has
+// read returns a file of the cluster file system; nil when it is not there, as those that nobody has
 // needed yet are.
 func (d Dir) read(name string) ([]byte, error) {
 	b, err := d.files().read(name)

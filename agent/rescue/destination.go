@@ -102,7 +102,7 @@ func (d *destination) mknod(attr volume.Attr, name string) error {
 	})
 }
 
-// keepAttributes gives the copy its owner, mode and times, in this order: a change of owner
+// keepAttributes returns the copy its owner, mode and times, in this order: a change of owner
 // clears set-id bits.
 func (d *destination) keepAttributes(attr volume.Attr, name string) error {
 	return d.at("set attributes of", name, func(dir int, base string) error {

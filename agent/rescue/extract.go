@@ -64,7 +64,7 @@ type Doubts struct {
 // errErased is the error of a read of blocks whose data is gone.
 var errErased = errors.New("the disk has zeros where the file had data; a later log entry may have freed them")
 
-// inspect gives the ranges of bytes [off, end) that do not match their checksums, or errErased.
+// inspect returns the ranges of bytes [off, end) that do not match their checksums, or errErased.
 func (v *Volume) inspect(file volume.FileID, gen uint32, off, end uint64) (changed []volume.Run, err error) {
 	found, err := v.replica.Inspect(file, gen, off, end)
 	if err == nil && (len(found.Erased) > 0 || v.mayLackBlocks && len(found.UnknownZeros) > 0) {

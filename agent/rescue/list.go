@@ -23,7 +23,7 @@ type Entry struct {
 	Target    text.Name `json:"target,omitempty"` // of a symbolic link
 }
 
-// List gives the entries of a directory by name, or the one entry of another file.
+// List returns the entries of a directory by name, or the one entry of another file.
 func (v *Volume) List(name string) ([]Entry, error) {
 	attr, err := v.Lookup(name)
 	if err != nil {

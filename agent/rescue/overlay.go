@@ -50,7 +50,7 @@ func NewOverlay(base disk.FS, scratchDir string) (*Overlay, error) {
 	}}, nil
 }
 
-// Close gives the scratch file back. Open files of the overlay fail from then on.
+// Close returns the scratch file back. Open files of the overlay fail from then on.
 func (o *Overlay) Close() error { return o.tree.scratch.close() }
 
 // full is name's path from the root of the overlay ("" for the root itself).
@@ -159,7 +159,7 @@ func (o *Overlay) Stat(name string) (disk.Info, error) {
 	return info, err
 }
 
-// List gives the names in dir, sorted.
+// List returns the names in dir, sorted.
 func (o *Overlay) List(dir string) ([]string, error) {
 	full, err := o.full("list", dir)
 	if err != nil {

@@ -35,7 +35,7 @@ type file struct {
 // span is blocks [first, end).
 type span struct{ first, end int64 }
 
-// holeFrom gives the place of the first hole that ends at block n or later. The caller holds mu.
+// holeFrom returns the place of the first hole that ends at block n or later. The caller holds mu.
 func (f *file) holeFrom(n int64) int {
 	return sort.Search(len(f.holes), func(i int) bool { return f.holes[i].end >= n })
 }
@@ -213,7 +213,7 @@ func (f *file) writeWithin(p []byte, off int64) error {
 	return f.put(n, whole[:])
 }
 
-// put gives block n the bytes of whole, in a new place. The caller holds mu.
+// put returns block n the bytes of whole, in a new place. The caller holds mu.
 func (f *file) put(n int64, whole []byte) error {
 	slot := f.tree.scratch.take()
 	if err := f.tree.scratch.write(slot, whole, 0); err != nil {
@@ -310,7 +310,7 @@ func (h *handle) PunchHole(off, length int64) error {
 	return h.file.punch(off, length)
 }
 
-// Preallocate zeroes the range without taking room for it: nothing here has to last.
+// Preallocate zeroes the range without taking space for it: nothing here has to last.
 func (h *handle) Preallocate(sizeBytes int64) error {
 	if h.readOnly {
 		return failed("preallocate", h.name, fs.ErrPermission)

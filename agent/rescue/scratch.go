@@ -30,7 +30,7 @@ func newScratch(dir string) (*scratch, error) {
 	return &scratch{file: f}, nil
 }
 
-// take gives a slot whose content is unknown.
+// take returns a slot whose content is unknown.
 func (s *scratch) take() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -43,7 +43,7 @@ func (s *scratch) take() int64 {
 	return s.next - 1
 }
 
-// free gives a slot back.
+// free returns a slot back.
 func (s *scratch) free(slot int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -20,12 +20,12 @@ type ServeOptions struct {
 	PrivilegedPorts bool
 }
 
-// endTime is how long requests under way may take at the end.
+// endTime is how long requests in flight may take at the end.
 const endTime = 5 * time.Second
 
 // Serve answers MOUNT and NFSv3 requests on l, each volume as /NAME, read-only, until ctx ends.
 // It closes l. Clients have to be told the port (mount -o port=P,mountport=P). A file has the same handle as on the nodes,
-// so a mount goes on when another process serves the same directory.
+// so a mount continues when another process serves the same directory.
 func (s *Store) Serve(ctx context.Context, l net.Listener, opt ServeOptions) error {
 	gateway, err := nfsgw.Listen(backend{s}, nfsgw.Options{
 		Listeners: []net.Listener{l}, NoVolume: fs.ErrNotExist, RPC: rpc.Options{PrivilegedPorts: opt.PrivilegedPorts},
@@ -40,7 +40,7 @@ func (s *Store) Serve(ctx context.Context, l net.Listener, opt ServeOptions) err
 	}
 	end, cancel := context.WithTimeout(context.Background(), endTime)
 	defer cancel()
-	_ = gateway.Shutdown(end) // what was under way then gets no answer
+	_ = gateway.Shutdown(end) // what was in flight then gets no answer
 	return err
 }
 

@@ -211,7 +211,7 @@ func (s *Store) Volume(name string) (*Volume, error) {
 	return nil, fmt.Errorf("%s holds no volume %q: %w: trinas rescue list shows which it holds", s.Dir, name, fs.ErrNotExist)
 }
 
-// Close gives everything back. It may be called twice.
+// Close returns everything back. It may be called twice.
 func (s *Store) Close() error {
 	var errs []error
 	for _, v := range s.volumes {

@@ -40,7 +40,7 @@ func (v *Volume) Lookup(name string) (volume.Attr, error) {
 	return attr, nil
 }
 
-// split gives the components of a cleaned path.
+// split returns the components of a cleaned path.
 func split(name string) []string {
 	name = strings.Trim(path.Clean("/"+name), "/")
 	if name == "" {
@@ -72,7 +72,7 @@ func (v *Volume) ReadDir(dir volume.Attr, name string) ([]volume.DirEntry, error
 	}
 }
 
-// ReadLink gives a symbolic link's target.
+// ReadLink returns a symbolic link's target.
 func (v *Volume) ReadLink(link volume.Attr, name string) (string, error) {
 	res, err := v.query("readlink", name, &volume.Op{Kind: volume.ReadLink, File: link.File, Gen: link.Gen})
 	return string(res.Data), err

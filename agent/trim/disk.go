@@ -17,7 +17,7 @@ type Disk struct {
 	folder *os.File // so it stays the same one, whatever a container does with the path
 }
 
-// Open opens the file system that a folder is in.
+// Open opens the file system that a directory is in.
 func Open(folder string) (*Disk, error) {
 	f, err := os.OpenFile(folder, os.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"trinas/replica/volume"
 )
 
-// The container goes on meanwhile, so it keeps a part of its free room at all times.
+// The container continues meanwhile, so it keeps a part of its free space at all times.
 const (
 	spareShare = 8
 	spareBytes = 1 << 30 // at most
@@ -27,7 +27,7 @@ type holder struct {
 
 // takeStale is steps 1 and 2.
 //
-// ext4 gives its long free ranges first, so what is spared are the gaps that deleted files have left. To get these, as much is given back, and
+// ext4 returns its long free ranges first, so what is spared are the gaps that deleted files have left. To get these, as much is given back, and
 // taken again. Blocks that were given back count as free at once, but are given out only after the journal's next commit, which whoever
 // finds no others brings about (Linux, fs/ext4: ext4_mb_clear_bb, ext4_should_retry_alloc). If one comes between, gaps stay for the next time.
 func (h *holder) takeStale() error {

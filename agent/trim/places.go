@@ -25,7 +25,7 @@ type fiemap struct {
 	}
 }
 
-// placesOf gives all of a file's, in its order.
+// placesOf returns all of a file's, in its order.
 func placesOf(file *os.File) (places []place, err error) {
 	for at := uint64(0); ; {
 		m := &fiemap{start: at, length: ^at}
@@ -42,7 +42,7 @@ func placesOf(file *os.File) (places []place, err error) {
 	}
 }
 
-// overlap gives, in order, the ranges of the file that lie in used ones of the image, and are long enough to become holes.
+// overlap returns, in order, the ranges of the file that lie in used ones of the image, and are long enough to become holes.
 func overlap(places []place, used []volume.Run) (stale []volume.Run) {
 	for _, p := range places {
 		for _, r := range within(used, p.inImage, p.inImage+p.bytes) {
@@ -55,7 +55,7 @@ func overlap(places []place, used []volume.Run) (stale []volume.Run) {
 	return stale
 }
 
-// within gives those of runs, which are in order, that have bytes in [from, to).
+// within returns those of runs, which are in order, that have bytes in [from, to).
 func within(runs []volume.Run, from, to uint64) []volume.Run {
 	runs = runs[sort.Search(len(runs), func(i int) bool { return runs[i].End > from }):]
 	return runs[:sort.Search(len(runs), func(i int) bool { return runs[i].Offset >= to })]

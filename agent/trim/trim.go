@@ -27,7 +27,7 @@ import (
 // stepBytes of zeros are written and synced before their blocks are given back.
 const stepBytes = 16 << 20
 
-// Map gives the ranges of an image that are no holes, in order.
+// Map returns the ranges of an image that are no holes, in order.
 type Map func(context.Context) ([]volume.Run, error)
 
 // Trim makes free blocks of the file system zeros, where they are no holes of its image, and returns how many bytes these are.

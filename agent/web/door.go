@@ -14,7 +14,7 @@ const (
 
 	maxTokens   = 16 // that have not been used; the oldest goes
 	maxSessions = 64 // the oldest goes
-	maxTurns    = 4  // requests of one session under way; further ones wait
+	maxTurns    = 4  // requests of one session in flight; further ones wait
 )
 
 // authenticator knows who may enter. Of tokens and sessions it keeps sums only. Attempts are not counted: nobody guesses 130 bits, and who is shut out
@@ -28,7 +28,7 @@ type authenticator struct {
 type pass struct {
 	sum   [sha256.Size]byte
 	until time.Time
-	turns chan struct{} // holds a value for each request under way
+	turns chan struct{} // holds a value for each request in flight
 }
 
 // token makes one that is good once.

@@ -26,7 +26,7 @@ import (
 // Bounds.
 const (
 	maxConns        = 128
-	maxStreams      = 8 // requests under way in one connection, with HTTP/2
+	maxStreams      = 8 // requests in flight in one connection, with HTTP/2
 	maxRequestBytes = 4 << 10
 	maxHeaderBytes  = 16 << 10
 )
@@ -91,7 +91,7 @@ func Serve(l net.Listener, opt Options) (*Server, error) {
 	return s, nil
 }
 
-// Shutdown takes no more requests and waits for those under way, at most until ctx ends.
+// Shutdown takes no more requests and waits for those in flight, at most until ctx ends.
 func (s *Server) Shutdown(ctx context.Context) error {
 	err := s.http.Shutdown(ctx)
 	if err != nil {

@@ -218,7 +218,7 @@ func TestServer_WrongTokens(t *testing.T) {
 	}
 }
 
-// Goal: one session has so many requests under way, and another's are answered meanwhile.
+// Goal: one session has so many requests in flight, and another's are answered meanwhile.
 func TestServer_Turns(t *testing.T) {
 	var under, most atomic.Int32
 	hold, slow := make(chan struct{}), make(chan struct{}, 3*maxTurns)

@@ -116,7 +116,7 @@ func (i *image) lock(ctx context.Context) error {
 
 func (i *image) unlock() { <-i.opening }
 
-// hold gives an image, which stays the same one until all who hold it have released it.
+// hold returns an image, which stays the same one until all who hold it have released it.
 func (s *Server) hold(id imageID) *image {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -41,7 +41,7 @@ func TestOpen_Refused(t *testing.T) {
 }
 
 // Goal: an image can be written where it is active, and only read elsewhere. A guest whose node was shut out keeps a disk that can be written, as far as QEMU can tell, gets
-// errors, and goes on over a new connection once the image is active there again.
+// errors, and continues over a new connection once the image is active there again.
 func TestOpen_Claims(t *testing.T) {
 	v := newShared(t)
 	one, two := &node{shared: v, number: 1}, &node{shared: v, number: 2}
@@ -94,7 +94,7 @@ func TestOpen_Claims(t *testing.T) {
 	}
 }
 
-// Goal: a new connection ends those of its image that have hung up, whatever these have under way, and no other: what is sent again comes before what comes
+// Goal: a new connection ends those of its image that have hung up, whatever these have in flight, and no other: what is sent again comes before what comes
 // next.
 func TestOpen_EndsWhoHungUp(t *testing.T) {
 	n := &node{shared: newShared(t), number: 1}

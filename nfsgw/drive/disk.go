@@ -190,7 +190,7 @@ func (d *disk) Status(ctx context.Context, offset, length int64, extents *nbd.Ex
 	return nil
 }
 
-// readMap gives ranges from offset on that are no holes; whole: there are no others before end.
+// readMap returns ranges from offset on that are no holes; whole: there are no others before end.
 func (d *disk) readMap(ctx context.Context, offset, end uint64) (runs []volume.Run, whole bool, err error) {
 	c := d.newCall(volume.ReadMap)
 	defer d.free(c)

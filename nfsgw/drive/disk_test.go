@@ -23,7 +23,7 @@ import (
 )
 
 // Goal: reads, writes, zeros and discards of all sizes leave what a disk would hold, also in a file that ends within a sector, and whole blocks that were
-// discarded take no room. Method: random requests, and the same in memory.
+// discarded take no space. Method: random requests, and the same in memory.
 func TestDisk_Random(t *testing.T) {
 	const size = 1<<20 - 100
 	n := &node{shared: newShared(t), number: 1}

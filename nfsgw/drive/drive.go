@@ -178,7 +178,7 @@ func (s *Server) makeRoom() bool {
 	return silent != nil
 }
 
-// longestSilent gives the oldest connection that has asked for nothing yet; nil: there is none. s.mu is held.
+// longestSilent returns the oldest connection that has asked for nothing yet; nil: there is none. s.mu is held.
 func (s *Server) longestSilent() (oldest *conn) {
 	for c := range s.conns {
 		if c.asked == "" && (oldest == nil || c.since.Before(oldest.since)) {
@@ -188,7 +188,7 @@ func (s *Server) longestSilent() (oldest *conn) {
 	return oldest
 }
 
-// Shutdown takes no more requests and waits for those under way. When ctx ends first they get no answer: QEMU sends them again. It may
+// Shutdown takes no more requests and waits for those in flight. When ctx ends first they get no answer: QEMU sends them again. It may
 // be called twice.
 func (s *Server) Shutdown(ctx context.Context) (err error) {
 	s.mu.Lock()

@@ -18,7 +18,7 @@ type Process struct {
 	Started uint64 `json:"started"` // clock ticks since boot: process IDs are used again
 }
 
-// peerOf gives the process at the other end of a Unix socket.
+// peerOf returns the process at the other end of a Unix socket.
 func peerOf(nc net.Conn) (p Process) {
 	sc, ok := nc.(syscall.Conn)
 	if !ok {
@@ -36,7 +36,7 @@ func peerOf(nc net.Conn) (p Process) {
 	return p
 }
 
-// running gives the process with that ID, the zero Process if there is none or it has ended.
+// running returns the process with that ID, the zero Process if there is none or it has ended.
 func running(pid int) Process {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {

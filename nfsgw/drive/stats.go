@@ -28,7 +28,7 @@ type counters struct {
 	bytes [3]atomic.Uint64
 }
 
-// Stats gives what the server has counted.
+// Stats returns what the server has counted.
 func (s *Server) Stats() Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()

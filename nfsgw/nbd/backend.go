@@ -16,7 +16,7 @@ type Backend interface {
 	// Info tells what Open would, and changes nothing: clients ask before they decide.
 	Info(ctx context.Context, name string) (Info, error)
 
-	// Open is asked once for each connection that goes on to read and write. The empty name is the
+	// Open is asked once for each connection that proceeds to read and write. The empty name is the
 	// default export's. The error matches ErrNoExport when there is none of that name. Its text is what the client is told.
 	Open(ctx context.Context, name string) (Export, Info, error)
 }
@@ -35,7 +35,7 @@ type Export interface {
 	// Read fills p.
 	Read(ctx context.Context, offset int64, p []byte) error
 
-	// Write writes p; with FUA it is durable when Write returns. p is the end of room, whose
+	// Write writes p; with FUA it is durable when Write returns. p is the end of space, whose
 	// other bytes, at least Headroom, may be overwritten.
 	Write(ctx context.Context, offset int64, p, buffer []byte, how Flags) error
 
@@ -58,7 +58,7 @@ type Flags uint8
 
 const (
 	FUA      Flags = 1 << iota // durable before the return
-	KeepFull                   // Zero: make no hole, so that later writes find room
+	KeepFull                   // Zero: make no hole, so that later writes find space
 	Fast                       // Zero: fail with syscall.ENOTSUP, and change nothing, unless it is faster than Write
 	Trim                       // Zero: the range is no longer needed; parts of blocks may stay as they are
 )

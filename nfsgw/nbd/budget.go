@@ -9,7 +9,7 @@ import (
 
 // budget bounds a connection's requests in flight. One goroutine acquires, and any may release.
 //
-// Invariant: somebody can always go on, since a request is let in when its connection has no other,
+// Invariant: somebody can always continue, since a request is let in when its connection has no other,
 // whatever it takes. So each connection may exceed the limits, its own and that of all, by one
 // request of Info.MaxPayload. A longer one waits until it fits into the limit of all, or is alone.
 type budget struct {
@@ -28,7 +28,7 @@ type budget struct {
 // seen when reading.
 const lookEvery = time.Second
 
-// admit waits for room for a request with n bytes.
+// admit waits for space for a request with n bytes.
 func (c *Conn) admit(n int64) error {
 	usual := n <= budgetFor(int(c.info.MaxPayload))
 	if c.budget.try(n, usual) {

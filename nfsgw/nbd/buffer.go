@@ -7,7 +7,7 @@ import (
 
 // Headroom is how many bytes stand before a write's data in its buffer. They are the backend's to
 // overwrite, so that the data becomes a log entry where it stands; before the bytes of a read there
-// is room for the reply's head.
+// is space for the reply's head.
 const Headroom = 256
 
 // Buffers hold 4 KiB, 8 KiB, ... 32 MiB beside the headroom.

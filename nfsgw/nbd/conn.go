@@ -17,9 +17,9 @@ import (
 
 // Options are bounds. Zero values mean the defaults in parentheses.
 type Options struct {
-	MaxRequests   int   // under way per connection (64; QEMU has 16)
+	MaxRequests   int   // in flight per connection (64; QEMU has 16)
 	MaxBytes      int64 // of data per connection, to and from the client (32 MiB)
-	MaxTotalBytes int64 // the same over all connections (128 MiB); see room
+	MaxTotalBytes int64 // the same over all connections (128 MiB); see budget
 
 	HandshakeTimeout time.Duration // what a client may take for the handshake, the backend's time not counted (30 s)
 	RequestTimeout   time.Duration // how long a request that has begun may take to arrive (60 s; at least half of it)
@@ -96,10 +96,10 @@ func (s *Server) NewConn(nc net.Conn, b Backend) *Conn {
 	return c
 }
 
-// Serve answers the client until it leaves, and returns when nothing of the connection is under way
+// Serve answers the client until it leaves, and returns when nothing of the connection is in flight
 // any more and its export is closed. The error says why the client was left, or how it broke off;
 // it is nil when it said goodbye, and after Stop. When ctx ends, the connection is closed at once,
-// and what is under way gets no reply. Serve is called once.
+// and what is in flight gets no reply. Serve is called once.
 func (c *Conn) Serve(ctx context.Context) error {
 	c.ctx, c.end = context.WithCancelCause(ctx)
 	context.AfterFunc(c.ctx, func() { _ = c.nc.Close() })
@@ -111,7 +111,7 @@ func (c *Conn) Serve(ctx context.Context) error {
 	}
 	c.left.Store(err == errGoodbye || c.Left())
 	if err == errStopped || err == errGoodbye {
-		c.requests.Wait() // what is under way is answered
+		c.requests.Wait() // what is in flight is answered
 		err = nil
 	}
 	if c.ctx.Err() != nil {
@@ -129,7 +129,7 @@ func (c *Conn) Serve(ctx context.Context) error {
 // errGoodbye says that the client has ended the connection as the protocol has it.
 var errGoodbye = errors.New("the client has said goodbye")
 
-// Stop has no further request read. What is under way is still answered, and then Serve returns.
+// Stop has no further request read. What is in flight is still answered, and then Serve returns.
 // Anybody may call it, more than once.
 func (c *Conn) Stop() {
 	c.stopOnce.Do(func() { close(c.stop) })

@@ -193,7 +193,7 @@ func TestHandshake_BackendWaits(t *testing.T) {
 		t.Error("the client has left, and the connection ended with", err)
 	}
 
-	// An error that is one is told, and the client may go on.
+	// An error that is one is told, and the client may continue.
 	for err, want := range map[error]uint32{syscall.ESHUTDOWN: repErrShutdown, syscall.EPERM: repErrPolicy, syscall.EIO: repErrUnknown} {
 		c = s.dial(t)
 		c.greet()

@@ -38,7 +38,7 @@ type input struct {
 // errStopped says that stop was called.
 var errStopped = errors.New("connection is being closed")
 
-// stop ends the reading, now and for good. Anybody may call it.
+// stop ends the reading, now and permanently. Anybody may call it.
 func (in *input) stop() {
 	in.mu.Lock()
 	in.stopped = true

@@ -14,7 +14,7 @@ import (
 // known.
 const regionBytes = 64 << 10
 
-// TestModel: random requests, many under way and answered in any order, leave and find what plain
+// TestModel: random requests, many in flight and answered in any order, leave and find what plain
 // bytes would hold. FIRST=x chooses other requests.
 func TestModel(t *testing.T) {
 	seed := seeds.First(t)

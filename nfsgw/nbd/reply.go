@@ -98,7 +98,7 @@ func (c *Conn) write(batch []*request) error {
 	return err
 }
 
-// reply gives a request's. Successes without data are simple replies, which are always allowed.
+// reply returns a request's. Successes without data are simple replies, which are always allowed.
 func (r *request) reply() []byte {
 	structured := r.conn.structured
 	switch {

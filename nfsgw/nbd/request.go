@@ -14,7 +14,7 @@ type request struct {
 	conn  *Conn
 	errno uint32
 	buf   *buffer // of what it reads or writes; nil: nothing
-	bytes int64   // of the connection's room
+	bytes int64   // of the connection's budget
 
 	extents Extents
 	head    [errorBytes]byte // a reply without data
@@ -65,7 +65,7 @@ func (c *Conn) receive() error {
 	}
 }
 
-// accept makes a request of cmd when there is room for it, and reads its data.
+// accept makes a request of cmd when there is space for it, and reads its data.
 func (c *Conn) accept(cmd command) (*request, error) {
 	errno := c.check(&cmd)
 	data, bytes := 0, int64(0)

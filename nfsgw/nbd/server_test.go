@@ -16,7 +16,7 @@ import (
 	"trinas/nfsgw/turn"
 )
 
-// gate is a backend's before that holds back what is named until the test lets it go on.
+// gate is a backend's before that holds back what is named until the test lets it continue.
 type gate struct {
 	what    string
 	entered chan struct{}
@@ -157,7 +157,7 @@ func TestServe_Trickle(t *testing.T) {
 	}
 }
 
-// Goal: a client that sends without reading holds no more than its room, and is left in the end.
+// Goal: a client that sends without reading holds no more than its space, and is left in the end.
 // Others do not notice.
 func TestServe_ClientDoesNotRead(t *testing.T) {
 	d := newDisk("disk", 1<<20)
@@ -200,7 +200,7 @@ func TestServe_ClientDoesNotRead(t *testing.T) {
 	}
 }
 
-// Goal: one request may exceed the room, when there is no other: nobody waits for ever.
+// Goal: one request may exceed the space, when there is no other: nobody waits for ever.
 func TestServe_RequestAboveRoom(t *testing.T) {
 	d := newDisk("disk", 8<<20)
 	c := serve(t, d, Options{MaxBytes: 1 << 20}).dial(t)
@@ -226,7 +226,7 @@ func TestServe_WritesFirst(t *testing.T) {
 }
 
 // Goal: clients that take nothing of what they ask for hold no more than all may together, and one
-// request each. Another is still served, and has all the room again when they have gone.
+// request each. Another is still served, and has all the space again when they have gone.
 func TestServe_Total(t *testing.T) {
 	d := newDisk("disk", 1<<20)
 	clear(d.holes)
@@ -283,7 +283,7 @@ func TestServe_Total(t *testing.T) {
 	t.Errorf("%d bytes are held for nobody", all.bytes.Load())
 }
 
-// Goal: Stop and DISC let what is under way be answered; the end of the context, and ErrNoReply,
+// Goal: Stop and DISC let what is in flight be answered; the end of the context, and ErrNoReply,
 // close without a word, since QEMU takes any error for the disk's.
 func TestServe_Ends(t *testing.T) {
 	for name, tc := range map[string]struct {
@@ -349,7 +349,7 @@ func TestServe_StopIsStrict(t *testing.T) {
 	}
 }
 
-// Goal: a client that dies while the server waits for room, and so does not read, is found out.
+// Goal: a client that dies while the server waits for space, and so does not read, is found out.
 func TestServe_HungUpWhileFull(t *testing.T) {
 	d, g := newDisk("disk", 1<<20), newGate("write")
 	d.before = g.before

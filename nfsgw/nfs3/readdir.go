@@ -68,7 +68,7 @@ func (w *DirWriter) Add(e *Entry) bool {
 		}
 	}
 	// The first entry is not held to dirBytes: it is a hint (Linux sends less than one long
-	// name takes), and a listing that cannot go on helps nobody.
+	// name takes), and a listing that cannot continue helps nobody.
 	tooMuch := w.plus && w.entries > 0 && dirUsed > w.dirBytes
 	if tooMuch || len(b)-w.start+dirEnd > w.maxBytes {
 		w.b = b[:before]
@@ -79,7 +79,7 @@ func (w *DirWriter) Add(e *Entry) bool {
 	return true
 }
 
-// End ends the list and returns the results. ok is false when the limits left no room even for
+// End ends the list and returns the results. ok is false when the limits left no space even for
 // the first entry, or for an empty list (NFS3ERR_TOOSMALL).
 func (w *DirWriter) End(eof bool) (b []byte, ok bool) {
 	b = rpc.AppendBool(rpc.AppendBool(w.b, false), eof)

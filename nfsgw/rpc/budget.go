@@ -10,7 +10,7 @@ import (
 // are given back when the reply has been written. Whoever finds it used up waits, and so does
 // not read: TCP then holds the client back.
 //
-// Invariant: somebody can always go on. A record is let in when nothing is held, a handler when
+// Invariant: somebody can always continue. A record is let in when nothing is held, a handler when
 // none is running, even above the limit: so records that wait for their replies' memory cannot
 // lock each other out. The limit is exceeded by one request at most.
 type budget struct {

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 )
 
-// TestBudget takes a budget to its limits: who must wait waits, who may go on above the limit
+// TestBudget takes a budget to its limits: who must wait waits, who may continue above the limit
 // does (the invariant of budget), and stop wakes all.
 func TestBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

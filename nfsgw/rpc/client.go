@@ -80,7 +80,7 @@ func NewClient(nc net.Conn) *Client {
 	return c
 }
 
-// Close ends the connection and fails the calls under way.
+// Close ends the connection and fails the calls in flight.
 func (c *Client) Close() error {
 	err := c.nc.Close()
 	<-c.done

@@ -101,7 +101,7 @@ func (c *conn) readOn() {
 func (c *conn) end(err error) {
 	log := c.server.opt.Log
 	switch {
-	case c.stopped.Load(): // shutting down: what is under way is still answered
+	case c.stopped.Load(): // shutting down: what is in flight is still answered
 		c.requests.Wait()
 	case err == io.EOF || errors.Is(err, net.ErrClosed):
 	case errors.Is(err, ErrRecordTooLong) || errors.Is(err, errNoCall):

@@ -7,7 +7,7 @@ import (
 
 // A client that hears nothing sends its call again: Linux' after 60 s, on the same connection and with the same xid, though the
 // first one may still be carried out (net/sunrpc/clnt.c). Such a copy is dropped, as Linux' server does (fs/nfsd/nfscache.c): the
-// answer to the first one is for both. So each connection lists its calls under way.
+// answer to the first one is for both. So each connection lists its calls in flight.
 //
 // A copy that was sent before the client heard the answer may be read after that has left. What the client has sent since stands
 // behind the copy, and could overtake it. So a call that took long enough to be copied stays listed for a while.
@@ -43,7 +43,7 @@ func (c *Call) sum() uint32 {
 	return crc32.Update(c.Proc<<24^uint32(len(c.Args)), castagnoli, c.Args[:min(len(c.Args), sumBytes)])
 }
 
-// list notes that r is under way. False: it is a copy of a call that is, or was a moment ago.
+// list notes that r is in flight. False: it is a copy of a call that is, or was a moment ago.
 func (c *conn) list(r *request) bool {
 	if r.program == nil {
 		return true

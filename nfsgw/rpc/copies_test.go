@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// Goal: a call that is sent again on the same connection, while the first one is under way, is neither run nor counted: one
+// Goal: a call that is sent again on the same connection, while the first one is in flight, is neither run nor counted: one
 // answer comes, and nothing is used up however many copies there are. Method: net/sunrpc/clnt.c (Linux) sends again after 60 s,
-// 180 s and so on; here 400 copies come at once, where 4 calls may be under way.
+// 180 s and so on; here 400 copies come at once, where 4 calls may be in flight.
 func TestCopies_UnderWay(t *testing.T) {
 	svc := newTestService()
 	s, addr := startServer(t, Options{MaxRequests: 4}, svc.program())
@@ -116,8 +116,8 @@ func TestCopies_NoReply(t *testing.T) {
 	expectReply(t, nc, 1)
 }
 
-// Goal: with a call that pauses its connection nothing more of that is run, whatever may be under way, until the call has ended;
-// other connections go on. A client that leaves meanwhile is noticed.
+// Goal: with a call that pauses its connection nothing more of that is run, whatever may be in flight, until the call has ended;
+// other connections continue. A client that leaves meanwhile is noticed.
 func TestPause(t *testing.T) {
 	const procPause = 1
 	release := make(chan struct{})

@@ -31,7 +31,7 @@ const (
 	leftSeconds = 600 // a client tries to reconnect every few seconds
 )
 
-// leaveCalls notes the calls that are under way on a connection whose client has gone.
+// leaveCalls notes the calls that are in flight on a connection whose client has gone.
 func (c *conn) leaveCalls() {
 	l, now := &c.server.left, c.server.seconds.Load()
 	c.retransmits.mu.Lock()

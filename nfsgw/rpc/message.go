@@ -39,7 +39,7 @@ type AuthStat uint32
 
 const (
 	AuthBadCred      AuthStat = 1 // malformed, or of a flavor that is not spoken
-	AuthRejectedCred AuthStat = 2 // the client must begin anew
+	AuthRejectedCred AuthStat = 2 // the client must begin again
 	AuthBadVerf      AuthStat = 3 // malformed verifier
 	AuthTooWeak      AuthStat = 5 // for security reasons: the source port is not privileged
 )

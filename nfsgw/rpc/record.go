@@ -94,7 +94,7 @@ func (r *recordReader) next() (buf *buffer, n, size int, err error) {
 	return buf, n, size, nil
 }
 
-// grow makes room for length bytes behind the first n.
+// grow makes space for length bytes behind the first n.
 func (r *recordReader) grow(buf *buffer, n, size, length int) (*buffer, int, error) {
 	need := Headroom + n + length
 	if buf != nil && need <= len(buf.mem) {

@@ -16,7 +16,7 @@ type Reply struct {
 	pools *pools
 }
 
-// Reserve makes room for n bytes in Body, which must still be empty.
+// Reserve makes space for n bytes in Body, which must still be empty.
 func (r *Reply) Reserve(n int) {
 	if replyBytes+n > len(r.out.mem) {
 		r.pools.put(r.out)

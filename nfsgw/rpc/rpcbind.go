@@ -39,7 +39,7 @@ func (r Registration) String() string {
 	return fmt.Sprintf("program %d version %d (%s, %s)", r.Number, r.Version, r.Network, r.Addr)
 }
 
-// at gives the registrations of programs by which a way to rpcbind knows the service.
+// at returns the registrations of programs by which a way to rpcbind knows the service.
 func (s *Service) at(version uint32, programs []ProgramVersion) (out []Registration) {
 	for _, network := range []string{"tcp", "tcp6"} {
 		addr := s.universal(network == "tcp6")
@@ -77,7 +77,7 @@ func (s *Service) split(version uint32, all []Registration) (own, rivals []Regis
 	return own, rivals
 }
 
-// OtherServers gives the registrations that rpcbind, asked on its socket, has of the service's programs for another server. While
+// OtherServers returns the registrations that rpcbind, asked on its socket, has of the service's programs for another server. While
 // there is one, clients that ask rpcbind get to that one.
 func OtherServers(ctx context.Context, socket string, s Service) ([]Registration, error) {
 	way := rpcbind{"unix", socket, rpcbindVersion}
@@ -95,7 +95,7 @@ func isAbsent(err error) bool {
 	return errors.As(err, &op) && op.Op == "dial"
 }
 
-// list gives all registrations (DUMP: RFC 1833 §2.2.1, §3.2).
+// list returns all registrations (DUMP: RFC 1833 §2.2.1, §3.2).
 func (r rpcbind) list(ctx context.Context) (all []Registration, err error) {
 	err = r.with(ctx, func(ctx context.Context, c *Client) error {
 		b, err := c.Call(ctx, portmapProgram, r.version, procDump, nil, nil)

@@ -38,7 +38,7 @@ type Program struct {
 type Options struct {
 	MaxRecordBytes int   // most bytes of one call (1 MiB + 8 KiB)
 	MaxConns       int   // connections at a time (2048)
-	MaxRequests    int   // requests under way per connection (128)
+	MaxRequests    int   // requests in flight per connection (128)
 	MaxConnBytes   int64 // request and reply buffers per connection (32 MiB)
 	MaxTotalBytes  int64 // the same over all connections, with those on hold (256 MiB); see share.go
 
@@ -133,7 +133,7 @@ func (s *Server) Connections() int {
 }
 
 // Serve accepts connections until Shutdown, which closes l; it then returns ErrServerClosed. It
-// returns another error when l fails for good.
+// returns another error when l fails permanently.
 func (s *Server) Serve(l net.Listener) error {
 	s.mu.Lock()
 	if s.closing.Load() {
@@ -333,7 +333,7 @@ func hungUp(nc net.Conn) bool {
 	return gone || err != nil
 }
 
-// Shutdown closes the listeners, stops reading, waits until the requests under way have been
+// Shutdown closes the listeners, stops reading, waits until the requests in flight have been
 // answered and closes the connections. When ctx ends first it closes them at once, ends the
 // handlers' contexts, waits for the handlers and returns ctx's error. It may be called twice.
 func (s *Server) Shutdown(ctx context.Context) error {

@@ -83,7 +83,7 @@ func TestServer_Replies(t *testing.T) {
 	}
 }
 
-// TestServer_Garbage sends what is no call: the connection closes, others go on.
+// TestServer_Garbage sends what is no call: the connection closes, others continue.
 func TestServer_Garbage(t *testing.T) {
 	s := newTestService()
 	_, addr := startServer(t, Options{}, s.program())
@@ -325,7 +325,7 @@ func TestServer_Progress(t *testing.T) {
 	wg.Wait()
 }
 
-// TestServer_Conns: connections above the limit are closed, and there is room again when one
+// TestServer_Conns: connections above the limit are closed, and there is space again when one
 // leaves.
 func TestServer_Conns(t *testing.T) {
 	s := newTestService()
@@ -379,7 +379,7 @@ func TestServer_Gone(t *testing.T) {
 	}
 }
 
-// TestServer_Shutdown: what is under way is answered, then the connection closes; when the time
+// TestServer_Shutdown: what is in flight is answered, then the connection closes; when the time
 // is up contexts end instead.
 func TestServer_Shutdown(t *testing.T) {
 	for _, patient := range []bool{true, false} {

@@ -11,7 +11,7 @@ import (
 //
 //	                        loopback clients   other hosts   one of them
 //	connections                    all             1/2       1/8 at most, see allowance
-//	requests under way             3/8             1/8       see allowance   of MaxTotalBytes
+//	requests in flight             3/8             1/8       see allowance   of MaxTotalBytes
 //	requests on hold               3/8             1/8
 //
 // A node's own guests are behind its loopback; no other host can hold them up.
@@ -22,7 +22,7 @@ const (
 
 // side is one of the two kinds of clients.
 type side struct {
-	budget   *budget // of requests under way
+	budget   *budget // of requests in flight
 	maxConns int
 	conns    int // guarded by Server.mu
 
@@ -88,7 +88,7 @@ func (s *Server) enter(remote netip.AddrPort, foreign bool) (at *side, sh *share
 	return at, sh, true
 }
 
-// leave undoes enter, when nothing of the connection is under way. s.mu is held.
+// leave undoes enter, when nothing of the connection is in flight. s.mu is held.
 func (s *Server) leave(c *conn) {
 	c.side.conns--
 	if c.foreign {
@@ -123,7 +123,7 @@ func (c *Call) Fresh() bool {
 // make others. It reports whether the call is out of them, now or since an earlier Hold. What may
 // be on hold is bounded too: in number for each connection, and in bytes for all
 // clients of a side. Calls that could be ended instead (droppable) get half of that, so that
-// there is room for those that cannot. Only the call's handler may ask.
+// there is space for those that cannot. Only the call's handler may ask.
 func (c *Call) Hold(droppable bool) bool {
 	r := c.request
 	if r == nil || r.conn.side == nil { // a datagram's: they have no limits of their own
@@ -135,7 +135,7 @@ func (c *Call) Hold(droppable bool) bool {
 	return r.held
 }
 
-// hold moves a request with so many bytes from the budgets to what is on hold, if there is room.
+// hold moves a request with so many bytes from the budgets to what is on hold, if there is space.
 func (c *conn) hold(bytes int64, droppable bool) bool {
 	requests, most := heldPerRequest*c.server.opt.MaxRequests, c.side.maxHeldBytes
 	if droppable {

@@ -204,7 +204,7 @@ func TestHold(t *testing.T) {
 	for range 10 {
 		call(c, procHold, 0)
 	}
-	expect("calls that cannot be dropped", 8, 2) // which leaves four that are not on hold, as many as may be under way
+	expect("calls that cannot be dropped", 8, 2) // which leaves four that are not on hold, as many as may be in flight
 	blocked := make(chan error, 1)
 	go func() {
 		_, err := c.Call(context.Background(), testProgram, 3, 9, nil, nil)

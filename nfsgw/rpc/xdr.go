@@ -5,7 +5,7 @@ import (
 	"errors"
 )
 
-// ErrXDR says that bytes are not the XDR that was expected: they end too early, go on after the
+// ErrXDR says that bytes are not the XDR that was expected: they end too early, continue after the
 // end, hold a length above its limit or a boolean that is neither 0 nor 1.
 var ErrXDR = errors.New("malformed XDR")
 

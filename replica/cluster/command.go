@@ -42,8 +42,8 @@ const (
 	// ChangeSetting has Volume (id) and Setting; ENOENT, ENOSPC. It is proposed as SetQuota is.
 	ChangeSetting = "change-setting"
 
-	PlaceVolume = "place-volume" // Volume (id, replicas), From; ENOENT, EINVAL, EEXIST: another change is under way
-	// As place-volume, of one for which a change is under way; EEXIST: none is. Those who were to leave and stay have all they had. Not
+	PlaceVolume = "place-volume" // Volume (id, replicas), From; ENOENT, EINVAL, EEXIST: another change is in flight
+	// As place-volume, of one for which a change is in flight; EEXIST: none is. Those who were to leave and stay have all they had. Not
 	// proposed while a node is connected that does not know it (report.Redirects).
 	RedirectVolume = "redirect-volume"
 
@@ -56,7 +56,7 @@ const (
 	RenewAuthority = "renew-authority"
 )
 
-// Encode gives a command as every version reads it. 3a326a4 refuses fields that it does not know, and would not go on; so what nodes and volumes have
+// Encode returns a command as every version reads it. 3a326a4 refuses fields that it does not know, and would not continue; so what nodes and volumes have
 // got since then is never in a command, but follows from it. Member.Witness and the quota of SetQuota are, once all nodes know them.
 func (c Command) Encode() ([]byte, error) {
 	if c.Node != nil {

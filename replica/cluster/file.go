@@ -12,11 +12,11 @@ import (
 	"trinas/replica/disk"
 )
 
-// Dir is their folder in a data directory.
+// Dir is their directory in a data directory.
 const Dir = "cluster"
 
 // Files hold the cluster's state as of one entry of its log, both the same, so that one that is damaged or lost
-// costs nothing. They are written in this order, each durable before the next is begun; who saves goes on when both are. So
+// costs nothing. They are written in this order, each durable before the next is begun; who saves continues when both are. So
 // they differ only after a save that was cut short and that nobody has relied on: the newer one counts then. The last one is
 // the only one that versions before know. Each is a Saved in JSON, sealed (disk.Seal).
 var Files = [...]string{Dir + "/state-2", Dir + "/state"}

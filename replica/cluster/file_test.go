@@ -119,7 +119,7 @@ func TestClusterFile_BothSpoilt(t *testing.T) {
 			spoil(t, fsys, Files[0])
 			spoilOther(t, fsys, Files[1])
 			m, _, err := Open(fsys, "a")
-			if how == "lost" && other == "lost" { // the node looks at the log then (replica/start.go)
+			if how == "lost" && other == "lost" { // the node looks at the log then (replica/open.go)
 				if err != nil || m.index != 0 {
 					t.Errorf("no file: index %d, %v", m.index, err)
 				}

@@ -31,7 +31,7 @@ type Machine struct {
 	quotas atomic.Pointer[map[volume.ID]uint64]
 }
 
-// Open gives the cluster's state as a data directory of that node has it; index 0: there is none, as before a node that
+// Open returns the cluster's state as a data directory of that node has it; index 0: there is none, as before a node that
 // has joined hears of the cluster. wrong is what is to be told of the files. It changes nothing.
 func Open(fsys disk.FS, node string) (m *Machine, wrong []error, err error) {
 	m = &Machine{fs: fsys, Changed: func() {}, saving: make(chan struct{}, 1)}

@@ -206,7 +206,7 @@ func TestCluster_IndexOfState(t *testing.T) {
 	}
 }
 
-// Goal: commands that the first release knows have no field that it does not know, since it would not go on. Method: one with every field set.
+// Goal: commands that the first release knows have no field that it does not know, since it would not continue. Method: one with every field set.
 func TestClusterCommand_FirstRelease(t *testing.T) {
 	c := Command{Do: AddVolume, Time: 1, From: []uint64{1}, Rule: &volume.Rule{}, Node: &Member{}, Volume: &Volume{}, Token: &Token{}}
 	for _, v := range []any{c.Node, c.Volume, c.Token, c.Rule} {

@@ -31,7 +31,7 @@ func (s *State) RemovalOf(m *Member, now int64) Removal {
 	return r
 }
 
-// Former gives the removal of a node that is no member any more; ok is false for members, and for nodes that
+// Former returns the removal of a node that is no member any more; ok is false for members, and for nodes that
 // this state may not know yet. Node numbers are never used again, so every member can tell.
 func (s *State) Former(id uint64) (r Removal, ok bool) {
 	if s.NextNode == 0 || s.IsAhead(id) {

@@ -39,7 +39,7 @@ type Member struct {
 	Leaving  bool   `json:"leaving,omitempty"` // its replicas move to others; then it is no member any more
 
 	LeftBy uint64 `json:"left_by,omitempty"` // with Leaving: the node that was asked for it
-	// Lost is when the others went on without it (replica/member_survive.go), in nanoseconds since 1970. It stays in the list only as long as a
+	// Lost is when the others went on without it (replica/internal/survive), in nanoseconds since 1970. It stays in the list only as long as a
 	// volume has its replicas nowhere else, and counts for nothing.
 	Lost int64 `json:"lost,omitempty"`
 }
@@ -68,14 +68,14 @@ type Volume struct {
 	Joined   []uint64 `json:"joined,omitempty"`
 	Leaving  []uint64 `json:"leaving,omitempty"`
 
-	// Grows: it has one replica only because there were no nodes for more (replica/placement_count.go).
+	// Grows: it has one replica only because there were no nodes for more (replica/internal/placement/count.go).
 	Grows bool `json:"grows,omitempty"`
 	// Bereft is the value of LostReplicas (replica/internal/survive). With
 	// two replicas it needs both.
 	Bereft bool `json:"bereft,omitempty"`
 }
 
-// IsRebuilding reports whether a volume lacks a replica: it is created with an odd number, and one that is being rebuilt (replica/placement_rebuild.go)
+// IsRebuilding reports whether a volume lacks a replica: it is created with an odd number, and one that is being rebuilt (replica/internal/local/rebuild.go)
 // leaves before it comes again. Nothing else is changed of it meanwhile, so that a node in the middle of that
 // can tell a state from before from one after.
 func (v *Volume) IsRebuilding() bool { return len(v.Replicas)%2 == 0 }
@@ -102,7 +102,7 @@ type State struct {
 
 	// Removed are former nodes, the newest last, as far as nodes of this version were there (removed.go).
 	Removed []Removal `json:"removed,omitempty"`
-	// Forked is when nodes that were lost were last left out (replica/member_survive.go), in nanoseconds since 1970: if they live, there are two
+	// Forked is when nodes that were lost were last left out (replica/internal/survive), in nanoseconds since 1970: if they live, there are two
 	// clusters since then.
 	Forked int64 `json:"forked,omitempty"`
 	// Keys are what the members were known by when the authority was renewed last; never changed in place.

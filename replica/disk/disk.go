@@ -25,7 +25,7 @@ const (
 // Info describes one file or directory.
 type Info struct {
 	SizeBytes      int64
-	AllocatedBytes int64 // bytes that take room on the disk; holes count nothing
+	AllocatedBytes int64 // bytes that take space on the disk; holes count nothing
 	Dir            bool
 	Inode          uint64 // tells apart files that exist at the same time; 0: unknown
 }

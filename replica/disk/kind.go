@@ -50,7 +50,7 @@ func (f *osFile) allocateFirst(off, length int64) error {
 	})
 }
 
-// findKind gives 0, an ordinary file system, if it cannot tell.
+// findKind returns 0, an ordinary file system, if it cannot tell.
 func (f *osFile) findKind() kind {
 	var st unix.Statfs_t
 	_ = f.call("statfs", func(fd int) error { return unix.Fstatfs(fd, &st) })

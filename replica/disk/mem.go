@@ -74,7 +74,7 @@ func newNode(dir bool) *node {
 	return &node{blocks: map[int64]*memBlock{}, lost: map[int64]*memBlock{}}
 }
 
-// FS gives the disk's tree to one run of a program. After Crash it and every file opened through
+// FS returns the disk's tree to one run of a program. After Crash it and every file opened through
 // it give errors that match syscall.EIO, so that what is left of the run that crashed cannot
 // touch the disk: call FS again for the next run.
 func (m *Mem) FS() FS {

@@ -210,7 +210,7 @@ func TestMem_Full(t *testing.T) {
 	_, err = f.WriteAt(fill(2*BlockBytes, 'b'), 3*BlockBytes)
 	want(t, err, syscall.ENOSPC)
 	want(t, create(t, d, "g").Preallocate(2*BlockBytes), syscall.ENOSPC)
-	_, err = f.WriteAt(fill(3*BlockBytes, 'c'), 0) // overwriting takes no room
+	_, err = f.WriteAt(fill(3*BlockBytes, 'c'), 0) // overwriting takes no space
 	check(t, err)
 	check(t, f.PunchHole(0, BlockBytes))
 	check(t, create(t, d, "g").Preallocate(2*BlockBytes))

@@ -113,7 +113,7 @@ func (m *Mem) parent(full string) (*node, string, error) {
 	return dir, path.Base(full), nil
 }
 
-// link gives a new node its name.
+// link returns a new node its name.
 func (m *Mem) link(n *node, full string) error {
 	dir, base, err := m.parent(full)
 	if err != nil {

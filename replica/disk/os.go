@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// OS gives the real directory tree under root. The tree is the agent's own: directories are made
+// OS returns the real directory tree under root. The tree is the agent's own: directories are made
 // with mode 0700 and files with 0600, and symbolic links in it are followed.
 func OS(root string) FS { return osFS{root} }
 

@@ -43,7 +43,7 @@ func ReadFile(fsys FS, name string) ([]byte, error) {
 const ballastTries = 2
 
 // ReplaceFile makes content the durable content of name: after a crash the file holds the old
-// content or the new, whole. On a full disk the ballast makes room for it; fsys is the data directory.
+// content or the new, whole. On a full disk the ballast makes space for it; fsys is the data directory.
 func ReplaceFile(fsys FS, name string, content []byte) error {
 	if own, ok := fsys.(smallFileFS); ok {
 		return own.ReplaceFile(name, content)

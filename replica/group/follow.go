@@ -11,7 +11,7 @@ import (
 // once more (test/bench/README.md has the cost). A leadership transfer takes a few milliseconds. So
 // the leader transfers leadership to a node that has sent most of the operations for a while. If
 // several nodes use the volume about equally, the leader stays, unless its node leads too many
-// volumes (replica/spread.go).
+// volumes (replica/internal/placement/spread.go).
 
 const (
 	followWindow  = 10 * time.Second

@@ -17,7 +17,7 @@ import (
 )
 
 // Goal: a group counts as used by one operation at a time however many answers come in a round, and no longer once two
-// operations are in one, or under way.
+// operations are in one, or in flight.
 func TestGroup_Calm(t *testing.T) {
 	entries := func(n int) event { return event{msg: &raftpb.Message{Entries: make([]*raftpb.Entry, n)}} }
 	answer, propose := event{msg: &raftpb.Message{}}, event{prop: newProposal(nil)}

@@ -14,7 +14,7 @@ import (
 	"trinas/replica/wal"
 )
 
-// An indirect write ("deposit") stores its data in the object before its entry is logged
+// An indirect write stores its data in the object before its entry is logged
 // (volume/plan.go). The append waits in a queue here until the data is stored, and so do all later
 // appends of this group. The log, which all groups share, does not wait.
 

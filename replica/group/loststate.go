@@ -28,7 +28,7 @@ import (
 //
 // So the member stays silent until such a term exists: it does not vote, campaign, or respond to a
 // leader of an earlier term. It asks the other members for such a term
-// (replica/incarnation_recovery.go). A leader that first learns of the loss during its own term
+// (replica/internal/incarnation/recovery.go). A leader that first learns of the loss during its own term
 // hands over its leadership, which takes 5 to 20 ms. The member then catches up like any lagging
 // follower, by receiving the data that it lacks. It votes again once it has an entry of such a
 // term, because any candidate that it votes for from then on has all acknowledged entries.

@@ -15,7 +15,7 @@ type reached struct {
 
 func (r reached) Connected(node uint64) bool { return !r.lost[node] }
 
-// ownFreeSpace is a node with so much room.
+// ownFreeSpace is a node with so much space.
 type ownFreeSpace struct {
 	loneHost
 	has FreeSpace
@@ -23,7 +23,7 @@ type ownFreeSpace struct {
 
 func (o ownFreeSpace) Room() FreeSpace { return o.has }
 
-// Goal: a volume has the room that a majority of its voters has, both while the membership changes, and no more than a node of the first
+// Goal: a volume has the space that a majority of its voters has, both while the membership changes, and no more than a node of the first
 // release has, which would take all and fail. Who is lost has none, unless no majority is left, which is
 // no full disk; who has not answered yet is taken for what the primary is.
 func TestGroup_FreeSpace(t *testing.T) {

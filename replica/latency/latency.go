@@ -72,7 +72,7 @@ func (h *Histogram) Counts() (c Counts) {
 	return c
 }
 
-// Take is what was counted since the last Take, which starts anew. What is counted meanwhile goes
+// Take is what was counted since the last Take, which starts again. What is counted meanwhile goes
 // to one of the two.
 func (h *Histogram) Take() (c Counts) {
 	for i := range h.counts {

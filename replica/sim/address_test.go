@@ -156,7 +156,7 @@ func TestAddress_Named(t *testing.T) {
 }
 
 // Goal: the command for addresses is not in the log while a node is connected that would stop at it; it is there once that node is upgraded. Until then
-// that node does not find the one that has moved, which therefore leads nothing: guests go on everywhere.
+// that node does not find the one that has moved, which therefore leads nothing: guests continue everywhere.
 func TestAddress_OlderNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -195,7 +195,7 @@ func TestAddress_OlderNode(t *testing.T) {
 	})
 }
 
-// Goal: a copy of a running node stops, and says why; the node itself and the others go on as if nothing were, and name both addresses. The copy may have
+// Goal: a copy of a running node stops, and says why; the node itself and the others continue as if nothing were, and name both addresses. The copy may have
 // the data of today or of a backup, and tell another address: it is taken neither for a restart, nor for a move, nor for a restored node.
 func TestTwice_Clone(t *testing.T) {
 	t.Parallel()

@@ -19,7 +19,7 @@ import (
 	"trinas/test/need"
 )
 
-// kernel is Linux' NFS client with one connection, and any number of requests under way.
+// kernel is Linux' NFS client with one connection, and any number of requests in flight.
 type kernel struct {
 	wire *wire
 	vol  volume.ID
@@ -44,7 +44,7 @@ func (k *kernel) do(op volume.Op) volume.Result {
 }
 
 // Goal: after an outage of more than a minute, in which Linux has sent its requests again, no block goes back to what it was. Method:
-// 200 WRITEs wait at a node without a replica, more than there is room for; each is followed by newer data as soon as it is answered.
+// 200 WRITEs wait at a node without a replica, more than there is space for; each is followed by newer data as soon as it is answered.
 // The primary is back when those come again that were told to: 60 s, 5 s and 5 s after the first time.
 func TestCluster_OutageOverAMinute(t *testing.T) {
 	need.LongRun(t)

@@ -82,7 +82,7 @@ func (k *client) ask(call []byte) ([]byte, error) {
 	switch n := k.rng.IntN(10); {
 	case n < 2:
 		k.disconnect()
-	case n < 4 && !k.s.pauses: // what a node that stands still has under way lands when it goes on (nfsgw/DESIGN.md)
+	case n < 4 && !k.s.pauses: // what a node that stands still has in flight lands when it continues (nfsgw/DESIGN.md)
 		left := k.wire
 		time.AfterFunc(silence, func() { _ = left.nc.Close() })
 		k.wire, k.node = nil, anyOf(k.s.servers(), k.rng)

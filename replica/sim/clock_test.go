@@ -11,7 +11,7 @@ import (
 	"trinas/replica/volume"
 )
 
-// Goal: after all clocks were a day ahead, what is written has the time as its mtime, by any primary, while ctime goes on
+// Goal: after all clocks were a day ahead, what is written has the time as its mtime, by any primary, while ctime continues
 // growing. While a replica is of a version that does not know how, it is given nothing that it does not know.
 func TestCluster_ClockWasAhead(t *testing.T) {
 	t.Parallel()

@@ -214,7 +214,7 @@ func (c *Cluster) Restart(id uint64) {
 }
 
 // Pause makes a node stand still, as SIGSTOP does: its disk and its messages wait until Resume. (Its
-// goroutines go on until they need either.)
+// goroutines continue until they need either.)
 func (c *Cluster) Pause(id uint64) {
 	c.Net.Pause(id)
 	c.nodes[id-1].trouble.pause()

@@ -298,7 +298,7 @@ func TestCluster_IsolatedPrimaryServesNothingStale(t *testing.T) {
 
 // Goal: a write is answered only when a majority has it. Method: the primary is cut off; a write to
 // it must not be answered, however it was asked for, and after the loss of that primary the others
-// go on without it.
+// continue without it.
 func TestCluster_NoAnswerWithoutMajority(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

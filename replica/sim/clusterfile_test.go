@@ -71,7 +71,7 @@ func overwrite(fsys disk.FS, name string, content []byte) error {
 	return errors.Join(err, file.Truncate(int64(len(content))), file.Sync(), file.Close())
 }
 
-// tree gives what is below a directory, with a digest of each file.
+// tree returns what is below a directory, with a digest of each file.
 func tree(t *testing.T, fsys disk.FS, dir string) string {
 	t.Helper()
 	var out strings.Builder
@@ -109,7 +109,7 @@ func TestCluster_StateFileSpoilt(t *testing.T) {
 		c.writeSlots(1, vol, f, 4, 0)
 		time.Sleep(3 * time.Second)
 		want := int32(0)
-		for round := range 8 { // in turns, so that each lives by what the last round has mended
+		for round := range 8 { // in turns, so that each lives by what the last round has repaired
 			node, name, gone := uint64(round/2%2+1), stateFiles[round%2], round < 4
 			c.Crash(node)
 			c.spoil(node, name, gone)
@@ -140,7 +140,7 @@ func TestCluster_StateFileSpoilt(t *testing.T) {
 }
 
 // Goal: a node that has lost both files does not start, changes nothing, and says what is wrong and what to do; doing that
-// gives the volume its three replicas back. The others go on meanwhile.
+// gives the volume its three replicas back. The others continue meanwhile.
 func TestCluster_StateLost(t *testing.T) {
 	t.Parallel()
 	for name, spoil := range map[string]func(c *Cluster, node uint64){

@@ -52,7 +52,7 @@ func (m *machine) cutAt(k int, from string) *cut {
 
 func (c *cut) happened() bool { return c.ops.Load() >= c.at }
 
-// stride is how many of the places where a run can be cut a test goes on by: all, or with -short (the race detector) every fifth.
+// stride is how many of the places where a run can be cut a test continues by: all, or with -short (the race detector) every fifth.
 func stride() int {
 	if testing.Short() {
 		return 5
@@ -60,7 +60,7 @@ func stride() int {
 	return 1
 }
 
-// Goal: a loss of power on the node at any point of a rebuild holds nothing up: it goes on after the next start, no
+// Goal: a loss of power on the node at any point of a rebuild holds nothing up: it continues after the next start, no
 // acknowledged write is lost, and nothing is left over. Method: the k-th operation of the disk after the request
 // crashes it, for every k until a rebuild gets through; each round begins with a damaged checkpoint.
 func TestCluster_RebuildCutShort(t *testing.T) {

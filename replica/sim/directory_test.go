@@ -10,7 +10,7 @@ import (
 	"trinas/replica/volume"
 )
 
-// Goal: folders are made with those above them, through any node and by several at the same time; again
+// Goal: directories are made with those above them, through any node and by several at the same time; again
 // is no error; a file in the way, and a way out of the volume, are.
 func TestCluster_MakeFolders(t *testing.T) {
 	t.Parallel()

@@ -57,7 +57,7 @@ func (s *states) watch() func(*replica.Options) {
 
 func (s *states) applied(node, index uint64, kind volume.Kind, digest func(bool) ([32]byte, error)) {
 	s.mu.Lock()
-	if index != s.last[node]+1 { // it began, now or anew, or a configuration change was between
+	if index != s.last[node]+1 { // it began, now or again, or a configuration change was between
 		s.solid[node] = max(s.solid[node], s.top+1)
 	}
 	s.last[node], s.top = index, max(s.top, index)

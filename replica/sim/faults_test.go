@@ -254,7 +254,7 @@ func spoilState(s *simulation) {
 	s.tell("node %d: %s is spoilt, gone %t", id, name, gone)
 }
 
-// tryRebuild has the damaged replica made anew, if that can be now.
+// tryRebuild has the damaged replica rebuilt, if that can be now.
 func (s *simulation) tryRebuild() {
 	if n := s.c.Node(s.damaged); n != nil {
 		err := s.c.tryRebuild(s.damaged, "v", s.rng.IntN(2) == 0)
@@ -278,7 +278,7 @@ func (s *simulation) heal() {
 	s.damaged = 0
 }
 
-// repairSome makes all well with some nodes. What cuts a way between two is over when either is mended.
+// repairSome makes all well with some nodes. What cuts a way between two is over when either is repaired.
 func (s *simulation) repairSome() {
 	if s.rng.IntN(2) == 0 {
 		s.c.Net.SetWeather(Weather{})

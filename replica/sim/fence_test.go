@@ -63,7 +63,7 @@ func TestCluster_Fence(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		// Node 2's guest writes on while its node is cut off; node 3 starts it anew.
+		// Node 2's guest writes on while its node is cut off; node 3 starts it again.
 		c.Net.Isolate(2)
 		late := make(chan volume.Errno)
 		go func() {
@@ -104,7 +104,7 @@ func TestCluster_Fence(t *testing.T) {
 // Goal: whatever crashes and partitions do, no write of an old incarnation of a guest gets into the
 // image once a new one was started in its place. Method: a guest is started on one node after the
 // other, each time after the node before was cut off for longer than a session; every incarnation
-// goes on writing its number as long as it is told OK, also the old ones. The newest reads the block all
+// continues writing its number as long as it is told OK, also the old ones. The newest reads the block all
 // the while: nothing but its own number may be there once it has written it. Now and then it
 // deactivates the image for a while, as a guest that is shut down does.
 func TestSim_Fence(t *testing.T) {
@@ -219,7 +219,7 @@ func (c counter) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// Goal: that a node's writes to an image are refused is said once, until the node activates the image anew;
+// Goal: that a node's writes to an image are refused is said once, until the node activates the image again;
 // that it deactivates it, as the end of a guest left behind does, is no reason to say it again.
 func TestCluster_FencedIsSaidOnce(t *testing.T) {
 	t.Parallel()

@@ -93,7 +93,7 @@ func onBothKinds(t *testing.T, test func(*testing.T, *smallCluster)) {
 	}
 }
 
-// answer gives the errno of an operation, which must be answered.
+// answer returns the errno of an operation, which must be answered.
 func (c *smallCluster) answer(op volume.Op) volume.Errno {
 	c.t.Helper()
 	res, err := c.Do(1, c.vol, op, 30*time.Second)

@@ -83,7 +83,7 @@ func TestGrow_Replace(t *testing.T) {
 		p.kept(1, "node1", "node4", "node5")
 		p.Crash(1)
 		p.has(4, 2)
-		p.replaceToken(4, "node1") // the cluster's own group goes on, too
+		p.replaceToken(4, "node1") // the cluster's own group continues, too
 	})
 }
 

@@ -63,7 +63,7 @@ func (g *guest) intN(n int) int {
 	return g.rng.IntN(n)
 }
 
-// connect gives the guest's connection, a new one if the last has broken; nil when the guest was killed.
+// connect returns the guest's connection, a new one if the last has broken; nil when the guest was killed.
 func (g *guest) connect() *diskConn {
 	for {
 		select {
@@ -121,7 +121,7 @@ func (g *guest) do(op volume.Op) (res volume.Result, ok bool) {
 	}
 }
 
-// do brings op to the volume. When the guest hangs up, the agent goes on with it for a while: it may have it in a buffer still.
+// do brings op to the volume. When the guest hangs up, the agent continues with it for a while: it may have it in a buffer still.
 func (k *diskConn) do(op volume.Op, linger time.Duration) (res volume.Result, ok bool) {
 	if op.Kind.Mutates() {
 		k.sender.Begin(&op)
@@ -262,7 +262,7 @@ func (g *guest) hangUps(stop <-chan struct{}) {
 
 // Goal: a disk without NFS holds what its guest was told, and no more: nothing that was sent twice, or by a guest that is gone, lands on top of
 // something newer. Method: a guest that sends all again whenever its connection breaks, while agents end, hosts crash and lose each other; it moves to
-// another node, or is killed and started again. Old requests stay under way for up to 3 s.
+// another node, or is killed and started again. Old requests stay in flight for up to 3 s.
 func TestSim_Guests(t *testing.T) {
 	t.Parallel()
 	const enoughSeeds = 12 // for every kind of event to occur
@@ -324,7 +324,7 @@ func guestRun(t *testing.T, seed uint64) *guestDisk {
 	close(stop)
 	<-ended
 	c.waitUpToDate(vol)
-	time.Sleep(4 * time.Second) // what was under way has landed, or never will
+	time.Sleep(4 * time.Second) // what was in flight has landed, or never will
 	for block := range guestBlocks {
 		res, err := c.Do(1+uint64(block%3), vol, readOp(d.file, uint64(block)*blockBytes, blockBytes), time.Minute)
 		if err != nil {

@@ -131,7 +131,7 @@ func TestHalfBroken_Witness(t *testing.T) {
 	}
 }
 
-// servedBesideWitness gives the nodes whose guests have to continue. The witness gets only small messages, so it cannot tell which of the
+// servedBesideWitness returns the nodes whose guests have to continue. The witness gets only small messages, so it cannot tell which of the
 // two nodes loses large ones: that is a split.
 func servedBesideWitness(fault halfFault, faulty uint64) []uint64 {
 	if faulty == 1 && fault.name == halfFaults()[0].name {

@@ -137,7 +137,7 @@ func TestCluster_Health(t *testing.T) {
 }
 
 // Goal: a hand-over goes to the member that can bear it best: the healthiest, then the least busy; a little noise in how busy
-// they are decides nothing, and nobody is left out for good.
+// they are decides nothing, and nobody is left out permanently.
 func TestCluster_HandOverToTheLeastBurdened(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -20,7 +20,7 @@ func largeEntries(o *replica.Options) { o.SegmentBytes, o.LogCacheBytes = 4*mib,
 
 func mibOf(content int) []byte { return bytes.Repeat(pattern(content), 16) }
 
-// restored is three nodes with an image of 5 MiB in a volume whose primary is node 1. What is added to it is deposited.
+// restored is three nodes with an image of 5 MiB in a volume whose primary is node 1. What is added to it is written indirectly.
 type restored struct {
 	*Cluster
 	vol  volume.ID
@@ -119,7 +119,7 @@ func TestIndirectWrite_Lagging(t *testing.T) {
 	}
 }
 
-// Goal: a primary that has overwritten a deposit knows after a crash that this is committed. It cannot send it, and else would never get on with
+// Goal: a primary that has overwritten an indirect write knows after a crash that this is committed. It cannot send it, and else would never get on with
 // a node that lacks it. Method: both entries are in its log before either is committed, and it writes nothing more.
 func TestIndirectWrite_Overwritten(t *testing.T) {
 	t.Parallel()
@@ -137,7 +137,7 @@ func TestIndirectWrite_Overwritten(t *testing.T) {
 	})
 }
 
-// Goal: what a primary has deposited and nobody else has got leaves no trace, however it comes back.
+// Goal: what a primary has written indirectly and nobody else has got leaves no trace, however it comes back.
 func TestIndirectWrite_NeverCommitted(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"runs on", "crashes", "needs a resync"} {
@@ -163,7 +163,7 @@ func TestIndirectWrite_NeverCommitted(t *testing.T) {
 	}
 }
 
-// Goal: a primary whose disk fails or hangs in a deposit holds guests up for seconds only.
+// Goal: a primary whose disk fails or hangs in an indirect write holds guests up for seconds only.
 func TestIndirectWrite_BadDisk(t *testing.T) {
 	t.Parallel()
 	for _, hangs := range []bool{false, true} {
@@ -195,7 +195,7 @@ func (c *Cluster) slowIndirectWrites(node uint64, d time.Duration) {
 	c.nodes[node-1].trouble.set(func(t *trouble) { t.indirectWrite = d })
 }
 
-// Goal: a primary's deposit that comes later than the others' answers does not land on a newer write.
+// Goal: a primary's indirect write that comes later than the others' answers does not land on a newer write.
 func TestIndirectWrite_Late(t *testing.T) {
 	t.Parallel()
 	withRestored(t, func(t *testing.T, r restored) {
@@ -203,12 +203,12 @@ func TestIndirectWrite_Late(t *testing.T) {
 		r.writes(1, 5, 6, 1)
 		r.writes(1, 5, 6, 2)
 		time.Sleep(time.Second)
-		r.equalDigests(r.vol) // before a read mends anything
+		r.equalDigests(r.vol) // before a read repairs anything
 		r.whole(1)
 	})
 }
 
-// Goal: a replica whose table is repaired in the middle of a restore keeps the bytes of its receipts. Method: its deposits wait long for the
+// Goal: a replica whose table is repaired in the middle of a restore keeps the bytes of its indirect entries. Method: its indirect writes wait long for the
 // slow logs of the others, and no entry stays in memory.
 func TestIndirectWrite_TableRepaired(t *testing.T) {
 	t.Parallel()

@@ -222,7 +222,7 @@ func TestCluster_KeysRenewedCrash(t *testing.T) {
 	}
 }
 
-// Goal: of four nodes one can be removed while another one is off: the cluster goes on deciding, and gets new keys. The removed one, with the former ones,
+// Goal: of four nodes one can be removed while another one is off: the cluster continues deciding, and gets new keys. The removed one, with the former ones,
 // stays out.
 func TestCluster_RemovedWhileOneIsOff(t *testing.T) {
 	t.Parallel()

@@ -15,7 +15,7 @@ import (
 	"trinas/replica/volume"
 )
 
-// halfLeft gives a cluster with a volume on three nodes, one of which has left it to be made anew and cannot go on, since its disk
+// halfLeft returns a cluster with a volume on three nodes, one of which has left it to be created again and cannot continue, since its disk
 // refuses; all are up. none is a node without a replica, 0 where there is none.
 func halfLeft(t *testing.T, seed uint64, size int, adjust ...func(*replica.Options)) (c *Cluster, vol volume.ID, bad, none uint64) {
 	c = New(t, seed, size, append(adjust, often)...)
@@ -175,7 +175,7 @@ func TestCluster_LackWithoutSpare(t *testing.T) {
 	})
 }
 
-// Goal: a node that left a volume to be made anew, was lost, and is back without having cleared up, gets no replica of it before it
+// Goal: a node that left a volume to be created again, was lost, and is back without having cleared up, gets no replica of it before it
 // has: it would take the new place for the one that it had.
 func TestCluster_PlacedOnceClearedUp(t *testing.T) {
 	t.Parallel()

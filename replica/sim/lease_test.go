@@ -26,7 +26,7 @@ func (s sends) Send(to uint64, ms []transport.Message) (dropped bool) {
 	return s.Network.Send(to, ms)
 }
 
-// Goal: a primary that hands over while a change of who keeps the volume is under way, and is cut off then, answers no read with
+// Goal: a primary that hands over while a change of who keeps the volume is in flight, and is cut off then, answers no read with
 // what the next one has overwritten. Method: the receiver's log is slow, so that the change is done, and heartbeats are answered,
 // between the begin of the hand-over and the election.
 func TestCluster_HandOverDuringChange(t *testing.T) {

@@ -44,7 +44,7 @@ func (m *machine) damageLastFrame() error {
 }
 
 // Goal: a replica that has lost the end of its log, which it had answered for, does not count on as if it had never had it: it
-// leaves service, says why, and comes back by itself as one that has forgotten. Its agent goes on. Method: a secondary's newest frame is changed while the
+// leaves service, says why, and comes back by itself as one that has forgotten. Its agent continues. Method: a secondary's newest frame is changed while the
 // node is down; its log takes that for a torn one, but the primary knows better, and gives way to one that counts on nothing.
 func TestCluster_LogEndLost(t *testing.T) {
 	t.Parallel()

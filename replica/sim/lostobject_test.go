@@ -45,7 +45,7 @@ func (c *Cluster) loseObject(node uint64, vol volume.ID, f volume.Attr) {
 	c.Start(node)
 }
 
-// forgeBlock gives a block of an object other bytes with a valid checksum, while its node is down.
+// forgeBlock returns a block of an object other bytes with a valid checksum, while its node is down.
 func (c *Cluster) forgeBlock(node uint64, vol volume.ID, f volume.Attr, number int64, block []byte) {
 	c.Crash(node)
 	fsys, object, sums := c.objectPaths(node, vol, f)

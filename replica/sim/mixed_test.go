@@ -174,7 +174,7 @@ func (m *mixed) startCluster(s *step) {
 	m.tell("%d nodes with data; the guest's node: %d", m.dataNodes, m.home)
 }
 
-// gatherReports has the nodes ask each other as agents do, which deposits and reads of secondaries depend on.
+// gatherReports has the nodes ask each other as agents do, which indirect writes and reads of secondaries depend on.
 func (m *mixed) gatherReports(ctx context.Context) {
 	for ctx.Err() == nil {
 		for id := range m.dataNodes {

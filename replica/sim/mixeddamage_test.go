@@ -58,7 +58,7 @@ func (m *mixed) volumeFiles(id uint64, prefixes ...string) []string {
 	})
 }
 
-// damageObjects gives one injury to some objects of a running or stopped node, to their checksum files, or to both.
+// damageObjects returns one injury to some objects of a running or stopped node, to their checksum files, or to both.
 func (m *mixed) damageObjects(id uint64) {
 	dirs := []string{"objects/", "sums/0"}
 	switch pick(m.fault, "files", "data", "checksums", "both", "both") {
@@ -81,7 +81,7 @@ func (m *mixed) damageStartFile(id uint64) {
 	m.injure(id, []string{pick(m.fault, "file", names...)}, false)
 }
 
-// injure gives the same injury to files of a node. It skips those that the agent has removed meanwhile.
+// injure returns the same injury to files of a node. It skips those that the agent has removed meanwhile.
 func (m *mixed) injure(id uint64, names []string, stopped bool) {
 	injury, rng, older := pick(m.fault, "injury", injuries()...), m.fault.random("offsets"), map[string][]byte{}
 	if injury == olderCopy {

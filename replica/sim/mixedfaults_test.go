@@ -137,7 +137,7 @@ func (m *mixed) badNetwork(id uint64) {
 	m.c.Net.SetWeather(Weather{})
 }
 
-// halfBroken gives one node of a healthy cluster a fault of its network, and expects the guests of the others to continue.
+// halfBroken returns one node of a healthy cluster a fault of its network, and expects the guests of the others to continue.
 func (m *mixed) halfBroken(id uint64) {
 	fault := pickBy(m.fault, "how", halfFaults(), func(f halfFault) string { return f.name })
 	served := othersThan(id)

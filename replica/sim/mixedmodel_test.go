@@ -24,7 +24,7 @@ func (im modelImage) block(number int) []byte {
 	return zeroBlock[:]
 }
 
-// written gives the image with data at off, which lies within it.
+// written returns the image with data at off, which lies within it.
 func (im modelImage) written(off int, data []byte) modelImage {
 	next := modelImage{im.size, map[int]*[blockBytes]byte{}}
 	maps.Copy(next.blocks, im.blocks)
@@ -84,7 +84,7 @@ func (m *byteModel) acknowledge(index uint64) {
 	last.acknowledged, last.index = time.Now(), index
 }
 
-// since gives the last acknowledged version that a replica must hold, and all later ones.
+// since returns the last acknowledged version that a replica must hold, and all later ones.
 func (m *byteModel) since(holds func(modelVersion) bool) candidates {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -100,7 +100,7 @@ func (m *byteModel) since(holds func(modelVersion) bool) candidates {
 // candidates are versions of which a replica may show any, byte by byte.
 type candidates []modelVersion
 
-// required gives the images that are in all of them.
+// required returns the images that are in all of them.
 func (cs candidates) required() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(cs[0].images)), func(path string) bool {
 		return slices.ContainsFunc(cs, func(v modelVersion) bool { _, there := v.images[path]; return !there })

@@ -166,7 +166,7 @@ func (w *workload) someSnapshot(key string) modelSnapshot {
 	return pickBy(w.step, key, w.snaps, func(s modelSnapshot) string { return s.name })
 }
 
-// data gives bytes that no other write has, and that differ from block to block.
+// data returns bytes that no other write has, and that differ from block to block.
 func (w *workload) data(n int) []byte {
 	w.serial++
 	b := make([]byte, 0, n+blockBytes)
@@ -218,7 +218,7 @@ func (w *workload) smallWrites() {
 	}
 }
 
-// blockRange gives some whole blocks of an image.
+// blockRange returns some whole blocks of an image.
 func (w *workload) blockRange(im modelImage, most int) (off, n int) {
 	n = w.step.multiple("bytes", blockBytes, blockBytes, most)
 	return w.step.multiple("offset", blockBytes, 0, im.size-n), n

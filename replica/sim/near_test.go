@@ -267,7 +267,7 @@ func TestCluster_NearReadsWhen(t *testing.T) {
 	})
 }
 
-// Goal: damaged bytes on the disk of the guest's node are read by nobody, and mended.
+// Goal: damaged bytes on the disk of the guest's node are read by nobody, and repaired.
 func TestCluster_NearReadRepairs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -31,7 +31,7 @@ type Network struct {
 	older   map[uint64]bool // SetOlder
 	weather Weather
 	ports   ports
-	paused  map[uint64]chan struct{} // by node; closed when it goes on
+	paused  map[uint64]chan struct{} // by node; closed when it continues
 	rate    int                      // bytes of entries that a node sends in a second; 0: no bound
 	busy    map[uint64]time.Time     // by node: until when it sends what it was given
 	sent    map[[2]uint64]time.Time  // from, to: when the last messages were sent
@@ -172,7 +172,7 @@ func newNetwork(seed uint64) *Network {
 	}
 }
 
-// linkQueue bounds what is under way between two nodes; beyond it messages are lost.
+// linkQueue bounds what is in flight between two nodes; beyond it messages are lost.
 const linkQueue = 4096
 
 func (n *Network) attach(address string) func(uint64, transport.Handler, replica.JoinHandler) (replica.Network, error) {
@@ -310,7 +310,7 @@ func (n *Network) SetFar(node uint64, d time.Duration) {
 
 var errUnreachable = errors.New("unreachable")
 
-// A node of an older version does not know calls from firstNewCall on (callVerify of replica/request_submit.go), and says so. It makes
+// A node of an older version does not know calls from firstNewCall on (call.Verify of replica/request_submit.go), and says so. It makes
 // none either: so it verifies nothing when it becomes primary.
 const firstNewCall = 10
 

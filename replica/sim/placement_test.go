@@ -76,7 +76,7 @@ func (c *Cluster) hasData(node uint64, vol volume.ID) bool {
 }
 
 // Goal: a replica moves, away from the primary too, while clients write: nothing is lost, nobody waits
-// for long, the old node has no data left and goes on serving through the others; and it can
+// for long, the old node has no data left and continues serving through the others; and it can
 // come back to a node where it was, from the log or without it.
 func TestCluster_MoveVolume(t *testing.T) {
 	need.LongRun(t)
@@ -268,7 +268,7 @@ func TestCluster_MoveRefused(t *testing.T) {
 	})
 }
 
-// Goal: a node that is gone for ever is removed, its replicas made anew elsewhere, and the cluster can
+// Goal: a node that is gone for ever is removed, its replicas created again elsewhere, and the cluster can
 // lose another one after that. A node with its name can join again.
 func TestCluster_RemoveNode(t *testing.T) {
 	t.Parallel()
@@ -371,7 +371,7 @@ func TestCluster_PlacedByLoad(t *testing.T) {
 	})
 }
 
-// Goal: the replicas of a node that is gone for long are made anew elsewhere, if that is wanted, and the
+// Goal: the replicas of a node that is gone for long are created again elsewhere, if that is wanted, and the
 // node has nothing left of them when it is back.
 func TestCluster_ReplaceAfter(t *testing.T) {
 	t.Parallel()
@@ -404,7 +404,7 @@ func TestCluster_ReplaceAfter(t *testing.T) {
 }
 
 // Goal: a node that has left a volume, and whose disk is behind with the cluster's state, does not forget what it voted
-// for: after a power cut it would think that it keeps the volume, and make its replica anew, as a founder with a vote.
+// for: after a power cut it would think that it keeps the volume, and make its replica again, as a founder with a vote.
 // Method: the disk hangs when the state is to be written, then the power fails; the node starts cut off.
 func TestCluster_ForgetsOnlyWhatIsSettled(t *testing.T) {
 	t.Parallel()

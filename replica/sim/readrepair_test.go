@@ -11,10 +11,10 @@ import (
 	"trinas/replica/volume"
 )
 
-// summed has a checkpoint often, so that a restart writes nothing anew that was damaged.
+// summed has a checkpoint often, so that a restart writes nothing again that was damaged.
 func summed(o *replica.Options) { o.SegmentBytes, o.CheckpointInterval = 4<<20, time.Second }
 
-// stored gives what is on a node's disk of an object, behind its agent.
+// stored returns what is on a node's disk of an object, behind its agent.
 func (c *Cluster) stored(node uint64, vol volume.ID, f volume.Attr, off int64, n int) []byte {
 	c.t.Helper()
 	b := make([]byte, n)
@@ -151,7 +151,7 @@ func TestCluster_ReadRefused(t *testing.T) {
 	}
 }
 
-// Goal: a replica that is made anew gets no damaged bytes from a primary that has some. Method: the volume moves to a node that
+// Goal: a replica that is created again gets no damaged bytes from a primary that has some. Method: the volume moves to a node that
 // has none of it, and nothing is read before.
 func TestCluster_MoveRepairs(t *testing.T) {
 	t.Parallel()

@@ -18,7 +18,7 @@ import (
 // often makes nodes write checkpoints often, so that there is one to damage.
 func often(o *replica.Options) { o.CheckpointInterval = time.Second }
 
-// rebuild has a node's replica of volume v made anew, and fails the test when that is refused.
+// rebuild has a node's replica of volume v created again, and fails the test when that is refused.
 func (c *Cluster) rebuild(node uint64, discard bool) {
 	c.t.Helper()
 	if err := c.tryRebuild(node, "v", discard); err != nil {
@@ -38,7 +38,7 @@ func (c *Cluster) rebuilding(node uint64) bool {
 	return err == nil && len(names) > 0
 }
 
-// rebuilt waits until a node's replica is made anew, and the old one gone.
+// rebuilt waits until a node's replica is rebuilt, and the old one gone.
 func (c *Cluster) rebuilt(node uint64, vol volume.ID) {
 	c.t.Helper()
 	c.wait(fmt.Sprintf("the rebuild on node %d", node), func() bool { return !c.rebuilding(node) })
@@ -55,9 +55,9 @@ func (c *Cluster) missing(node uint64, vol volume.ID) int {
 	return -1
 }
 
-// Goal: a replica whose checkpoint is damaged is made anew in place: writers never wait, the other volume goes on, the
+// Goal: a replica whose checkpoint is damaged is created again in place: writers never wait, the other volume continues, the
 // new replica holds everything and counts as any other, nothing of the old one is left, and the same works again.
-// With and without setting the old one aside; on a founder, and on one that was made anew before.
+// With and without setting the old one aside; on a founder, and on one that was created again before.
 func TestCluster_Rebuild(t *testing.T) {
 	need.LongRun(t)
 	t.Parallel()
@@ -299,7 +299,7 @@ func TestCluster_FailedReplicaMovedAway(t *testing.T) {
 	})
 }
 
-// Goal: a replica whose checkpoint is gone is not begun anew where it counts, since it would have forgotten what it voted
+// Goal: a replica whose checkpoint is gone is not begun again where it counts, since it would have forgotten what it voted
 // for; it is Failed, says which file, and can be rebuilt. The same for one that the volume was made with, and for one that came later.
 func TestCluster_CheckpointGone(t *testing.T) {
 	t.Parallel()
@@ -333,7 +333,7 @@ func TestCluster_CheckpointGone(t *testing.T) {
 }
 
 // Goal: a replica that is told to be UpToDate counts: from that moment on any other node may be lost. Method: another
-// one is lost in the moment in which status says so of a replica that was made anew.
+// one is lost in the moment in which status says so of a replica that was created again.
 func TestCluster_RebuiltCounts(t *testing.T) {
 	need.LongRun(t)
 	t.Parallel()

@@ -179,8 +179,8 @@ func (c *Cluster) resyncMarked(node uint64, vol volume.ID) bool {
 	return err == nil
 }
 
-// Goal: on ZFS, zeros that are punched at the end of an object do not cut off a deposit that extends it meanwhile. Method: after a snapshot
-// the top layer ends where the zeros begin; the deposit behind them is slow.
+// Goal: on ZFS, zeros that are punched at the end of an object do not cut off an indirect write that extends it meanwhile. Method: after a snapshot
+// the top layer ends where the zeros begin; the indirect write behind them is slow.
 func TestRecovery_PunchAtEndOfObject(t *testing.T) {
 	t.Parallel()
 	withRestored(t, func(t *testing.T, r restored) {

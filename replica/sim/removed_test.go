@@ -34,7 +34,7 @@ func (c *Cluster) dismissed(node uint64) *replica.RemovedError {
 	return removed
 }
 
-// lostTwo has node 1 go on alone, with something that the others have not.
+// lostTwo has node 1 continue alone, with something that the others have not.
 func lostTwo(t *testing.T, seed uint64) (c *Cluster, vol volume.ID, f volume.Attr) {
 	c = New(t, seed, 3)
 	vol = c.Volume("v")
@@ -53,7 +53,7 @@ func lostTwo(t *testing.T, seed uint64) (c *Cluster, vol volume.ID, f volume.Att
 }
 
 // Goal: lost nodes that come back, one after the other or both at once, never serve what they had where they can reach the survivor: they are told,
-// stop, and say so at each later start; the survivor goes on. Method: virtual time, each order.
+// stop, and say so at each later start; the survivor continues. Method: virtual time, each order.
 func TestRemoved_LostComeBack(t *testing.T) {
 	t.Parallel()
 	for i, order := range [][]uint64{{2, 3}, {3, 2}, {2}, {3}} {

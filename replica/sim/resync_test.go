@@ -82,8 +82,8 @@ func TestCluster_DeltaResync(t *testing.T) {
 	})
 }
 
-// Goal: a resync goes on to its end when the node that it copies from is lost, when its own node
-// crashes in the middle, and while writes go on.
+// Goal: a resync proceeds to its end when the node that it copies from is lost, when its own node
+// crashes in the middle, and while writes continue.
 func TestCluster_ResyncInterrupted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -127,7 +127,7 @@ func TestCluster_ResyncInterrupted(t *testing.T) {
 }
 
 // Goal: when the primary is lost while a replica of three is being brought up to date, the other two
-// go on, although the new primary can commit nothing before that replica is whole. Method: the
+// continue, although the new primary can commit nothing before that replica is whole. Method: the
 // primary is lost at several moments after the resync began, amid writes, so that the new primary
 // may not have heard how much was committed; everything is answered, and is there.
 func TestCluster_ResyncWithoutThird(t *testing.T) {

@@ -214,7 +214,7 @@ func TestCluster_Stuck(t *testing.T) {
 	})
 }
 
-// Goal: a node that is Unfit is given no new image while others could take it, goes on with those that it has, and
+// Goal: a node that is Unfit is given no new image while others could take it, continues with those that it has, and
 // takes them where nobody is better. Method: slow logs.
 func TestCluster_UnfitTakesNoImage(t *testing.T) {
 	t.Parallel()

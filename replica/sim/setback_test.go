@@ -19,7 +19,7 @@ func (c *Cluster) regained(node uint64) bool {
 	return !strings.Contains(c.Node(node).Status(context.Background()).Node.HealthReason, "it has lost data that it had acknowledged")
 }
 
-// setBack gives a node the disk that it had before, while all others are well: what only it and one other had acknowledged is there still.
+// setBack returns a node the disk that it had before, while all others are well: what only it and one other had acknowledged is there still.
 func setBack(s *simulation) {
 	s.repair()
 	s.awaitRemovals()
@@ -69,7 +69,7 @@ func (c *Cluster) count(node uint64, vol volume.ID, f volume.Attr, n int, conten
 	return found
 }
 
-// setBackAfterOutage: node 1 is backed up; node 2 is off while 1 and 3 go on with writes; the power fails, and node 1 gets its backup back.
+// setBackAfterOutage: node 1 is backed up; node 2 is off while 1 and 3 continue with writes; the power fails, and node 1 gets its backup back.
 // Nodes 1 and 2 start, and 3, which alone has what was written, does not yet. known: node 2 has met node 1 after the backup.
 func setBackAfterOutage(t *testing.T, seed uint64, known bool, writes int) (c *Cluster, vol volume.ID, f volume.Attr) {
 	c = New(t, seed, 3)
@@ -100,7 +100,7 @@ func setBackAfterOutage(t *testing.T, seed uint64, known bool, writes int) (c *C
 	return c, vol, f
 }
 
-// Goal: two nodes of which one was set back do not go on without what the third one has; when that is there all have it, by themselves, and
+// Goal: two nodes of which one was set back do not continue without what the third one has; when that is there all have it, by themselves, and
 // every one of them may be lost then. Method: virtual time.
 func TestSetBack_NothingForgotten(t *testing.T) {
 	t.Parallel()
@@ -116,7 +116,7 @@ func TestSetBack_NothingForgotten(t *testing.T) {
 		c.Start(3)
 		c.waitUpToDate(vol)
 		c.wait("node 1", func() bool { return c.regained(1) })
-		if got := c.count(3, vol, f, writes, 1); got < writes-1 { // the one that was under way may have been carried out
+		if got := c.count(3, vol, f, writes, 1); got < writes-1 { // the one that was in flight may have been carried out
 			t.Errorf("%d writes were acknowledged, %d are there", writes, got)
 		}
 		c.Kill(2)
@@ -163,7 +163,7 @@ func TestSetBack_LastWrite(t *testing.T) {
 	})
 }
 
-// Goal: where nobody was there who could know that a node was set back, two nodes go on without what the third one has. That one says so when it
+// Goal: where nobody was there who could know that a node was set back, two nodes continue without what the third one has. That one says so when it
 // comes back, and keeps what it has; what the two have acknowledged stays. Method: node 2 has not met node 1 since the backup; with
 // the same number of writes before and after, and with others, so that indexes, and terms that were forgotten, meet in every way.
 func TestSetBack_OtherHistory(t *testing.T) {
@@ -194,7 +194,7 @@ func TestSetBack_OtherHistory(t *testing.T) {
 }
 
 // Goal: the same when the third node finds out that it has other writes before there is a new term: its vote is the only one for that. Method: the node
-// that was not set back is primary, and so goes on sending.
+// that was not set back is primary, and so continues sending.
 func TestSetBack_OtherHistoryAtOnce(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(10) {

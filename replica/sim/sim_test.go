@@ -21,10 +21,10 @@ import (
 )
 
 // Goal: whatever goes wrong, every answer is one that a single copy on a disk that never fails could
-// have given, each operation takes effect once, and it goes on where a majority is well. Method: each
+// have given, each operation takes effect once, and it continues where a majority is well. Method: each
 // seed chooses a cluster of three or five nodes, some kinds of faults (faults_test.go) and when they
 // happen, in virtual time, while other hosts, through the nodes' gateways, write and read the blocks of one file and
-// change the names of one directory (client_test.go). Then all is mended. Checked are
+// change the names of one directory (client_test.go). Then all is repaired. Checked are
 //
 //   - linearizability of each block, and of the directory (history_test.go): so no acknowledged write
 //     is lost, no read is stale, nothing is carried out twice;
@@ -154,7 +154,7 @@ func (s *simulation) run(seed uint64) {
 		}
 	}
 	s.c.allowEverybody()
-	if s.rng.IntN(2) == 0 { // room for one waiting WRITE or two: clients are told to come back later
+	if s.rng.IntN(2) == 0 { // space for one waiting WRITE or two: clients are told to come back later
 		s.gateways.rpc.MaxTotalBytes = 640 << 10
 	}
 	s.gateways.watch(s.c)
@@ -206,7 +206,7 @@ func isUnreadableLog(f replica.VerifyFinding) bool {
 // repairAll verifies and repairs the volume.
 func (s *simulation) repairAll() {
 	began := time.Now()
-	s.c.wait("the beginning of a repair", func() bool { // a scheduled verification may be under way
+	s.c.wait("the beginning of a repair", func() bool { // a scheduled verification may be in flight
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
 		return s.c.Node(s.servers()[0]).Verify(ctx, "v", replica.VerifyRequest{Repair: true}) == nil
@@ -234,7 +234,7 @@ func (l noDamage) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// driftingClock gives every node a clock that is up to 1 % too fast or too slow.
+// driftingClock returns every node a clock that is up to 1 % too fast or too slow.
 func driftingClock(rng *rand.Rand) func(*replica.Options) {
 	start := time.Now()
 	return func(o *replica.Options) {
@@ -273,7 +273,7 @@ func (s *simulation) servers() []uint64 {
 	return slices.DeleteFunc(s.members(), func(id uint64) bool { return id == s.witness })
 }
 
-// awaitMargin mends a cluster with a witness, and waits until any node may fail. With three copies any may at any time.
+// awaitMargin repairs a cluster with a witness, and waits until any node may fail. With three copies any may at any time.
 func (s *simulation) awaitMargin() {
 	if s.witness != 0 {
 		s.repair()

@@ -74,7 +74,7 @@ func TestCluster_CheckpointAfterReplay(t *testing.T) {
 }
 
 // Goal: a volume that nobody uses leaves the disk alone, but for one checkpoint after a start. Method: what is done to the files
-// of its folder in ten minutes.
+// of its directory in ten minutes.
 func TestCluster_IdleVolume(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

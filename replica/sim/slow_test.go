@@ -65,7 +65,7 @@ func TestCluster_SlowVote(t *testing.T) {
 	})
 }
 
-// Goal: with one node lost a volume goes on, however slow the log of one of the others is: it has been asked for its vote anew
+// Goal: with one node lost a volume continues, however slow the log of one of the others is: it has been asked for its vote again
 // before it has written down the last one, and no vote came in time.
 func TestCluster_SlowVoter(t *testing.T) {
 	t.Parallel()
@@ -145,8 +145,8 @@ func TestCluster_AllLogsSlow(t *testing.T) {
 	})
 }
 
-// Goal: a replica whose disk refuses to write objects leaves service, and says so; its node goes on
-// serving through the others, the volume goes on; when the disk is good again it comes back, by hand at once
+// Goal: a replica whose disk refuses to write objects leaves service, and says so; its node continues
+// serving through the others, the volume continues; when the disk is good again it comes back, by hand at once
 // or by itself, without a restart, and holds the same.
 func TestCluster_ReplicaFailed(t *testing.T) {
 	need.LongRun(t)

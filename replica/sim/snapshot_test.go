@@ -28,7 +28,7 @@ type images struct {
 	last  int                          // number of the last name that was given
 }
 
-// any gives a node that runs.
+// any returns a node that runs.
 func (m *images) any() *replica.Node {
 	for {
 		if n := m.c.Node(1 + m.rng.Uint64N(3)); n != nil && !n.IsWitness() {
@@ -349,7 +349,7 @@ func TestCluster_SnapshotRefusals(t *testing.T) {
 }
 
 // Goal: a disk that fills up in the middle of the merge that follows a deletion loses nothing: images are what they were all the while, and in the
-// end their room is back on all replicas, which are the same. Method: one disk is full to the last byte, or all are below half of the reserve.
+// end their space is back on all replicas, which are the same. Method: one disk is full to the last byte, or all are below half of the reserve.
 func TestCluster_SnapshotFullDisk(t *testing.T) {
 	t.Parallel()
 	for name, sizes := range map[string][3]int64{"one, to the last byte": {0, noByte, 0}, "all": {fullDisk, fullDisk, fullDisk}} {

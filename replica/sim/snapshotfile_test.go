@@ -70,7 +70,7 @@ func TestCluster_OpenSnapshot(t *testing.T) {
 				t.Fatalf("write: errno %d, %v", res.Err, err)
 			}
 		}
-		// in gives the names in a folder of the root, and what one of its files holds.
+		// in returns the names in a directory of the root, and what one of its files holds.
 		in := func(path string) (names []string, data string) {
 			t.Helper()
 			folder, name, _ := strings.Cut(path, "/")

@@ -79,8 +79,8 @@ func reasonOf(c *Cluster, vol volume.ID, node uint64) (state replica.ReplicaStat
 	return state, reason
 }
 
-// Goal: one node's full disk refuses nobody's writes while a majority has room, whether that node is the primary or not; status says which
-// disk it is; the replica catches up when it has room again, and its contents are the others'. Method: the disk is full down to half of the
+// Goal: one node's full disk refuses nobody's writes while a majority has space, whether that node is the primary or not; status says which
+// disk it is; the replica catches up when it has space again, and its contents are the others'. Method: the disk is full down to half of the
 // reserve, or to its last byte.
 func TestCluster_OneDiskFull(t *testing.T) {
 	t.Parallel()
@@ -121,7 +121,7 @@ func TestCluster_OneDiskFull(t *testing.T) {
 }
 
 // Goal: a disk that is filled at once, before anybody has seen it, does not take its replica out of service: that says why it is behind, and catches up as soon
-// as there is room. Method: the first write to a file is on its way to the secondaries' objects.
+// as there is space. Method: the first write to a file is on its way to the secondaries' objects.
 func TestCluster_FilledAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -147,7 +147,7 @@ func TestCluster_FilledAtOnce(t *testing.T) {
 }
 
 // Goal: a node starts on a disk that others have filled to the last byte, again and again, and its guests have their storage; a crash
-// costs no more. With room again it is as before.
+// costs no more. With space again it is as before.
 func TestCluster_StartOnFullDisk(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -173,8 +173,8 @@ func TestCluster_StartOnFullDisk(t *testing.T) {
 	})
 }
 
-// Goal: with two of three disks full a write that needs room is refused before anybody accepts it; what overwrites, reads and removes goes on,
-// also while a full node is away; with room again so does all.
+// Goal: with two of three disks full a write that needs space is refused before anybody accepts it; what overwrites, reads and removes continues,
+// also while a full node is away; with space again so does all.
 func TestCluster_MajorityFull(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int64{fullDisk, noByte} {
@@ -205,8 +205,8 @@ func TestCluster_MajorityFull(t *testing.T) {
 	}
 }
 
-// Goal: a node whose disk has not a byte for its log stays, and does not look as if it hung; the others go on with what takes no room, and it
-// catches up by itself. When no disk has a byte, writes are answered, with ENOSPC if need be, and succeed once there is room. Method: guests overwrite their blocks
+// Goal: a node whose disk has not a byte for its log stays, and does not look as if it hung; the others continue with what takes no space, and it
+// catches up by itself. When no disk has a byte, writes are answered, with ENOSPC if need be, and succeed once there is space. Method: guests overwrite their blocks
 // until the logs, which are kept short, need more than they have.
 func TestCluster_LogFull(t *testing.T) {
 	t.Parallel()
@@ -266,7 +266,7 @@ func TestCluster_LogFull(t *testing.T) {
 }
 
 // Goal: a client that makes files until the disks have no inode left is told so before anybody's replica fails: other files are written to,
-// and what is removed makes room again. Method: small disks, all alike.
+// and what is removed makes space again. Method: small disks, all alike.
 func TestCluster_NoInodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -312,7 +312,7 @@ func TestCluster_NoInodes(t *testing.T) {
 	})
 }
 
-// Goal: with few descriptors, of which a client's files would need more, everything goes on, slower at most. Method: 200 files are written to
+// Goal: with few descriptors, of which a client's files would need more, everything continues, slower at most. Method: 200 files are written to
 // and read by nodes that may have 60 files open, while they count on more.
 func TestCluster_FewDescriptors(t *testing.T) {
 	t.Parallel()

@@ -17,7 +17,7 @@ import (
 	"trinas/test/need"
 )
 
-// survive has a node go on without others, and fails the test when that is refused.
+// survive has a node continue without others, and fails the test when that is refused.
 func (c *Cluster) survive(node uint64, without []string, volumes ...string) replica.Survival {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
@@ -29,7 +29,7 @@ func (c *Cluster) survive(node uint64, without []string, volumes ...string) repl
 	return out
 }
 
-// refuses fails the test unless a node refuses to go on without others, for a reason that has the words.
+// refuses fails the test unless a node refuses to continue without others, for a reason that has the words.
 func (c *Cluster) refuses(node uint64, without []string, words string) {
 	c.t.Helper()
 	if _, err := c.Node(node).Survive(context.Background(), without, nil, false); err == nil || !strings.Contains(err.Error(), words) {
@@ -37,7 +37,7 @@ func (c *Cluster) refuses(node uint64, without []string, words string) {
 	}
 }
 
-// Goal: with two of three nodes lost for good the third goes on with all that it had acknowledged, alone; what is refused before changes nothing;
+// Goal: with two of three nodes lost permanently the third continues with all that it had acknowledged, alone; what is refused before changes nothing;
 // nodes that join later bring the volume back to three copies. Method: virtual time.
 func TestSurvive(t *testing.T) {
 	t.Parallel()
@@ -102,7 +102,7 @@ func TestSurvive(t *testing.T) {
 	})
 }
 
-// Goal: a node that goes on without others does so wherever its power fails: either nothing was decided, or all of it comes to pass by itself, and
+// Goal: a node that continues without others does so wherever its power fails: either nothing was decided, or all of it comes to pass by itself, and
 // nothing that it had acknowledged is lost. Method: the disk ends at each operation of the decision in turn.
 func TestSurvive_Crash(t *testing.T) {
 	need.LongRun(t)
@@ -242,7 +242,7 @@ func TestSurvive_OtherHistory(t *testing.T) {
 	})
 }
 
-// Goal: of four nodes two are lost, so that none of what is left is a majority: the other two go on together, each with the volumes that it has,
+// Goal: of four nodes two are lost, so that none of what is left is a majority: the other two continue together, each with the volumes that it has,
 // and what only lost nodes had is named. Method: virtual time; volumes on one node each.
 func TestSurvive_TwoOfFour(t *testing.T) {
 	t.Parallel()

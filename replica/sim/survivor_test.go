@@ -43,7 +43,7 @@ func (n *counters) check(node uint64, block int, least uint64) error {
 	return nil
 }
 
-// Goal: whatever a node had acknowledged with others is there when it goes on alone, and nobody reads anything older afterwards, also not through the lost nodes,
+// Goal: whatever a node had acknowledged with others is there when it continues alone, and nobody reads anything older afterwards, also not through the lost nodes,
 // which come back in any order. Method: seeds. One node is lost, so that all that is acknowledged then is on the other two; then one of those;
 // a network that loses and delays, restarts and hand-overs before and after.
 func TestSurvive_Seeds(t *testing.T) {

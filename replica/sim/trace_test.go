@@ -75,7 +75,7 @@ type trace struct {
 	c    *Cluster
 	vol  volume.ID
 	file volume.Attr
-	beat chan struct{} // has room for one: the primary has sent heartbeats
+	beat chan struct{} // capacity 1: the primary has sent heartbeats
 
 	mu    sync.Mutex
 	start time.Time // zero: nothing is noted

@@ -22,7 +22,7 @@ type trouble struct {
 	open          time.Duration // what opening each of them takes
 	hangs         chan struct{} // if not nil the disk hangs from the next write of an object on, until it is closed
 	hanging       bool          // it does
-	standing      chan struct{} // everything waits; closed when it goes on
+	standing      chan struct{} // everything waits; closed when it continues
 
 	// These delays come where Apply's lock is free.
 	apply       time.Duration // after each entry that a replica has applied
@@ -31,8 +31,8 @@ type trouble struct {
 	indirectWrites delayedIndirectWrites
 }
 
-// delayedIndirectWrites lets the worst interleaving happen on ZFS: a deposit that is in flight lands in the middle of a punch at an object's end. A
-// disk has one deposit in flight at a time.
+// delayedIndirectWrites lets the worst interleaving happen on ZFS: an indirect write that is in flight lands in the middle of a punch at an object's end. A
+// disk has one indirect write in flight at a time.
 type delayedIndirectWrites struct {
 	mu            sync.Mutex
 	hurry, landed chan struct{} // of the one that is in flight; nil: there is none
@@ -64,7 +64,7 @@ func (d *delayedIndirectWrites) inFlight() bool {
 	return d.landed != nil
 }
 
-// rush returns when the deposit in flight, if any, has been written.
+// rush returns when the indirect write in flight, if any, has been written.
 func (d *delayedIndirectWrites) rush() {
 	d.mu.Lock()
 	hurry, landed := d.hurry, d.landed

@@ -26,7 +26,7 @@ func (c *Cluster) writeSlots(node uint64, vol volume.ID, f volume.Attr, slots, s
 }
 
 // Goal: a primary that cannot read the log for a secondary that lags takes its replica out of service and says
-// why; the volume and the agent go on; it comes back when the disk is well. Method: a secondary is away while
+// why; the volume and the agent continue; it comes back when the disk is well. Method: a secondary is away while
 // more is written than the log's cache holds, and reads of the primary's log fail when it is back.
 func TestCluster_LogUnreadForSecondary(t *testing.T) {
 	t.Parallel()
@@ -81,7 +81,7 @@ func TestCluster_LogUnreadAtStart(t *testing.T) {
 	})
 }
 
-// Goal: the same of the log of the cluster's own state: the node goes on serving volumes, refuses what would change the
+// Goal: the same of the log of the cluster's own state: the node continues serving volumes, refuses what would change the
 // cluster, with the reason, and takes part again when its disk is well.
 func TestCluster_LogUnreadOfCluster(t *testing.T) {
 	t.Parallel()

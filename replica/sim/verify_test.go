@@ -15,7 +15,7 @@ import (
 	"trinas/test/need"
 )
 
-// wideLog makes room in the log for an entry with a whole extent.
+// wideLog makes space in the log for an entry with a whole extent.
 func wideLog(o *replica.Options) { o.SegmentBytes = 4 << 20 }
 
 // objectFile opens an object on a node's disk, behind its agent.
@@ -220,7 +220,7 @@ func TestVerify_PassedOn(t *testing.T) {
 	})
 }
 
-// Goal: a verification goes on at another primary, over a crash, while clients write, and while a replica is away it
+// Goal: a verification continues at another primary, over a crash, while clients write, and while a replica is away it
 // waits and says so; a replica that replays its log after a crash is not taken for damaged.
 func TestVerify_GoesOn(t *testing.T) {
 	need.LongRun(t)
@@ -396,8 +396,8 @@ func TestVerify_ReadOfDamage(t *testing.T) {
 	})
 }
 
-// forge gives a node, which is down, a table in which a file has another time than it should, as of the
-// entry that made the file; the log goes on from there.
+// forge returns a node, which is down, a table in which a file has another time than it should, as of the
+// entry that made the file; the log continues from there.
 func (c *Cluster) forge(node uint64, vol volume.ID, f volume.Attr, name string) {
 	c.t.Helper()
 	v, err := volume.Open(c.nodes[node-1].disk.FS().Sub(replica.VolumeDir(vol)), volume.Options{})
@@ -425,7 +425,7 @@ func (c *Cluster) forge(node uint64, vol volume.ID, f volume.Attr, name string) 
 }
 
 // Goal: a replica whose table differs is found and gets the primary's, a primary's own among it; files'
-// bytes are the same everywhere afterwards, and writes go on.
+// bytes are the same everywhere afterwards, and writes continue.
 func TestVerify_Table(t *testing.T) {
 	t.Parallel()
 	for _, leads := range []bool{false, true} {
@@ -443,7 +443,7 @@ func TestVerify_Table(t *testing.T) {
 						t.Fatal(err, res.Err)
 					}
 				}
-				// A write sets mtime and ctime anew; atime stays what the creation made it.
+				// A write sets mtime and ctime again; atime stays what the creation made it.
 				c.waitUpToDate(vol)
 				if leads {
 					c.Transfer(vol, 3)

@@ -95,7 +95,7 @@ func (g *steadyGuests) checkReports() {
 	}
 }
 
-// takeLongest gives the longest wait on a node since the last call, with the write in flight.
+// takeLongest returns the longest wait on a node since the last call, with the write in flight.
 func (g *steadyGuests) takeLongest(id uint64) time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()

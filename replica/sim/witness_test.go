@@ -182,7 +182,7 @@ func TestWitness_Lost(t *testing.T) {
 	}, func(o *replica.Options) { o.Log = slog.New(counter{event: "primary-steps-down", lines: &steppedDown}) })
 }
 
-// Goal: the primary goes on alone only once the witness's disk has the leave, and not for long when it hears the witness no more. A
+// Goal: the primary continues alone only once the witness's disk has the leave, and not for long when it hears the witness no more. A
 // witness whose disk fails shows in status before it is needed.
 func TestWitness_Leave(t *testing.T) {
 	t.Parallel()
@@ -236,7 +236,7 @@ func TestWitness_StaleSurvivor(t *testing.T) {
 	})
 }
 
-// Goal: people can have such a node go on, and are told what it may lack. The lost one is turned away, also by the witness alone, and with a new
+// Goal: people can have such a node continue, and are told what it may lack. The lost one is turned away, also by the witness alone, and with a new
 // node the volume is whole again.
 func TestWitness_Forced(t *testing.T) {
 	t.Parallel()
@@ -382,7 +382,7 @@ func TestWitness_GetsNothing(t *testing.T) {
 	})
 }
 
-// Goal: a volume takes what both nodes with data have room for, whatever the witness has.
+// Goal: a volume takes what both nodes with data have space for, whatever the witness has.
 func TestWitness_Room(t *testing.T) {
 	t.Parallel()
 	withPair(t, 2520, func(t *testing.T, p pair) {

@@ -13,7 +13,7 @@ import (
 //	a\xff                 /a%FF
 //	images/100/a\xff.raw  images/100//a%FF.raw
 //
-// All other names are as they are. None can be taken for such a one, since no name has a slash; and a folder, a slash and what JSON has for a name in it make
+// All other names are as they are. None can be taken for such a one, since no name has a slash; and a directory, a slash and what JSON has for a name in it make
 // a path that is right.
 type Name string
 

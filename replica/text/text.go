@@ -14,7 +14,7 @@ import (
 	"unicode/utf8"
 )
 
-// Line gives s as one line that steers no terminal and hides nothing: what is not printable (strconv.IsPrint: control characters, marks of
+// Line returns s as one line that steers no terminal and hides nothing: what is not printable (strconv.IsPrint: control characters, marks of
 // direction and of width, line ends, bytes that are not UTF-8) appears as Go escapes it, such as \n, \x1b, \u202e. All else stays.
 func Line(s string) string { return escape(s, "", goEscape) }
 
@@ -24,7 +24,7 @@ func Lines(s string) string { return escape(s, "\n\t", goEscape) }
 // Message is what an error says as one line, also when it is several errors (errors.Join).
 func Message(s string) string { return Line(strings.ReplaceAll(s, "\n", "; ")) }
 
-// JSON gives JSON that means the same and has nothing unprintable but its line ends: encoding/json escapes only some of it.
+// JSON returns JSON that means the same and has nothing unprintable but its line ends: encoding/json escapes only some of it.
 func JSON(s string) string {
 	return escape(s, "\n", func(_ string, r rune) string {
 		if high, low := utf16.EncodeRune(r); high != utf8.RuneError {

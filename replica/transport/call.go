@@ -14,7 +14,7 @@ type caller struct {
 	node   NodeID
 	pool   *pool
 	window window
-	wake   chan struct{} // has room for one
+	wake   chan struct{} // capacity 1
 	buf    []byte        // the writer's
 
 	mu      sync.Mutex
@@ -286,7 +286,7 @@ func (q *caller) finish(id uint64, a answer) {
 	defer q.mu.Unlock()
 	if c := q.pending[id]; c != nil {
 		delete(q.pending, id)
-		c.done <- a // has room for one
+		c.done <- a // capacity 1
 	}
 }
 

@@ -115,7 +115,7 @@ func (q *caller) unsent() int {
 }
 
 // Goal: who gives up returns at once and the handler's context ends; calls that wait for a
-// goroutine there are forgotten; the lane goes on.
+// goroutine there are forgotten; the lane continues.
 func TestCall_Cancel(t *testing.T) {
 	one, two := startPair(t)
 	var began, ended atomic.Int64
@@ -295,7 +295,7 @@ func TestServer_CancelledAnswer(t *testing.T) {
 }
 
 // Goal: requests that are being answered take a bounded part of the memory, whatever the other node sends,
-// and all of them are answered. Method: 40 calls at once of 200 KB each with room for four; those that are
+// and all of them are answered. Method: 40 calls at once of 200 KB each with space for four; those that are
 // served wait until no more come.
 func TestServer_Room(t *testing.T) {
 	ca := newAuthority(t, 1)
@@ -337,7 +337,7 @@ func TestServer_Room(t *testing.T) {
 }
 
 // Goal: a node whose calls are all waiting, and whose connection is lost, is let in again: the reader that
-// waits for room notices.
+// waits for space notices.
 func TestServer_RoomAndLoss(t *testing.T) {
 	ca := newAuthority(t, 1)
 	one := startNode(t, ca.identity(1))

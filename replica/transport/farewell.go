@@ -17,7 +17,7 @@ func (t *Transport) turnAway(c *conn) {
 	}
 }
 
-// hearFarewell gives the handler what a node says that has turned this one away.
+// hearFarewell returns the handler what a node says that has turned this one away.
 func (t *Transport) hearFarewell(c *conn) {
 	d, ok := t.opt.Handler.(RemovalHandler)
 	if !ok {

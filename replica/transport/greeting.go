@@ -58,7 +58,7 @@ func (g *pendingHandshakes) follow(peers map[NodeID]string) {
 	}
 }
 
-// enter counts a connection, if there is room for it. first: it is the first one for which there is none.
+// enter counts a connection, if there is space for it. first: it is the first one for which there is none.
 func (g *pendingHandshakes) enter(host netip.Addr) (ok, first bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

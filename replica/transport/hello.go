@@ -64,7 +64,7 @@ const (
 	welcome   status = 0
 	notMember status = 1 // the accepting node does not count the dialling node as a member
 	taken     status = 2 // an older run of the dialling node is connected (runs.go): it may be about to end
-	twice     status = 3 // the same, and it goes on: the dialling node is to stop
+	twice     status = 3 // the same, and it continues: the dialling node is to stop
 )
 
 // hello is the first thing each side of a connection says: the dialling side, then the other.

@@ -22,7 +22,7 @@ func (p *addressList) now() string {
 	return p.all()[p.at]
 }
 
-// leave goes on to the next address, after one where the node was not found, and reports whether all have been tried.
+// leave proceeds to the next address, after one where the node was not found, and reports whether all have been tried.
 func (p *addressList) leave(addr string) (around bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

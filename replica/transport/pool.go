@@ -29,10 +29,10 @@ func poolRound(n int) int {
 // buffer holds one frame of the call lane.
 type buffer struct {
 	b    []byte
-	held int // of an answer: what it and its request have of the server's room
+	held int // of an answer: what it and its request have of the server's budget
 }
 
-// get returns an empty buffer with room for n bytes.
+// get returns an empty buffer with space for n bytes.
 func (p *pool) get(n int) *buffer {
 	for i, size := range poolBytes {
 		if n > size {

@@ -204,7 +204,7 @@ func (q *raftQueue) wrote(c *conn, batch []queued, rest bool) (more bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.writing = false
-	if q.c == c { // not opened anew meanwhile
+	if q.c == c { // not opened again meanwhile
 		for i := range batch {
 			q.count(-batch[i].p.bytes)
 		}

@@ -18,8 +18,8 @@ import (
 // for how long it has lasted. While an older run of a node is connected, a younger one waits.
 //
 // A restart looks the same for a moment: what the former run leaves behind ends at once, or some 3 s after its host has vanished (tune).
-// A connection that is there for longer is that of a process that goes on. So only then there are two: a restart, an address that has changed
-// and a data directory that was restored are never taken for a clone, nor a clone for any of them. (A run is no life of replica/incarnation.go,
+// A connection that is there for longer is that of a process that continues. So only then there are two: a restart, an address that has changed
+// and a data directory that was restored are never taken for a clone, nor a clone for any of them. (A run is no life of replica/internal/incarnation,
 // which says what a data directory has forgotten, and not who else has it.)
 //
 // Versions that tell no run speak peerALPN alone. They are let in as ever.

@@ -34,7 +34,7 @@ type request struct {
 	id     uint64
 	body   *buffer
 	answer int // bytes that its answer may take
-	held   int // what it has of the server's room
+	held   int // what it has of the server's budget
 	ctx    context.Context
 	cancel context.CancelFunc
 }
@@ -44,7 +44,7 @@ func (t *Transport) serveCalls(c *conn) error {
 	ctx, cancel := context.WithCancel(t.ctx)
 	s := &server{t: t, c: c, ctx: ctx, live: make(map[uint64]*request)}
 	s.budget.maxCalls = maxCalls
-	t.running.Go(func() { // read may be waiting for room, and not see the end
+	t.running.Go(func() { // read may be waiting for space, and not see the end
 		<-c.gone
 		cancel()
 	})
@@ -193,7 +193,7 @@ func (s *server) answer(r *request, reply *buffer) {
 	s.writing = false
 }
 
-// free takes back an answer, and what it had of the room.
+// free takes back an answer, and what it had of the budget.
 func (s *server) free(reply *buffer) {
 	held := reply.held
 	s.t.pool.put(reply)

@@ -57,7 +57,7 @@ type Handler interface {
 	// up or its connection is gone; Call must return soon after.
 	Call(ctx context.Context, from NodeID, req []byte, reply []byte) ([]byte, error)
 	// AnswerBytes is about the most that Call will append to answer req, however long that is: memory for
-	// it is set aside before Call is called, and reply has the room.
+	// it is set aside before Call is called, and reply has the space.
 	AnswerBytes(req []byte) int
 	// PeerUp says that all lanes to node are connected.
 	PeerUp(node NodeID)

@@ -14,7 +14,7 @@ import (
 )
 
 // Goal: messages of a lane arrive whole and in order, of every size, and in batches. Method: the
-// receiver is held up at its first message, so that the others are buffered when it goes on.
+// receiver is held up at its first message, so that the others are buffered when it continues.
 func TestTransport_Order(t *testing.T) { testOrder(t, func(uint64) bool { return false }) }
 
 // Goal: messages that the sender writes itself keep their place among the others, also when the socket
@@ -191,7 +191,7 @@ func TestTransport_Restart(t *testing.T) {
 	}
 }
 
-// Goal: a lost connection to a process that lives is no refusal, is reported once, and mended.
+// Goal: a lost connection to a process that lives is no refusal, is reported once, and repaired.
 func TestTransport_ConnectionLost(t *testing.T) {
 	one, two := startPair(t)
 	two.mu.Lock()

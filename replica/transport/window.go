@@ -22,7 +22,7 @@ type waiter struct {
 	in    chan struct{} // closed when the waiter is in
 }
 
-// enter waits for room.
+// enter waits for space.
 func (w *window) enter(ctx context.Context, bytes int) error {
 	w.mu.Lock()
 	if len(w.line) == 0 && w.fits(bytes) {

@@ -99,7 +99,7 @@ const (
 	accessExecute = 0x20
 )
 
-// granted gives those of the asked ACCESS bits that c has. Bits that mean nothing for the type
+// granted returns those of the asked ACCESS bits that c has. Bits that mean nothing for the type
 // are not granted. The owner's override of READ and WRITE does not count here: a client asks
 // this to decide what open() answers.
 func (in *inode) granted(c *Cred, ask uint32) (got uint32) {

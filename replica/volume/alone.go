@@ -2,7 +2,7 @@ package volume
 
 import "slices"
 
-// Writers gives the nodes on which a file is active, ascending; not to be changed.
+// Writers returns the nodes on which a file is active, ascending; not to be changed.
 func (v *Volume) Writers(id FileID, gen uint32) []uint16 {
 	v.mu.RLock()
 	defer v.mu.RUnlock()

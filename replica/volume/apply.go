@@ -21,7 +21,7 @@ type effects struct {
 // and it must leave service. Nothing is durable before a Checkpoint: until then the log is.
 //
 //	decode → the same request again? its first answer
-//	WRITE:   check → bytes into the object, unless they are deposited → table
+//	WRITE:   check → bytes into the object, unless they are written indirectly → table
 //	others:  check → table → objects cut; removed by Tidy
 func (v *Volume) Apply(index, term uint64, data []byte) (Result, error) {
 	return v.apply(index, term, data, v.takeIndirectWrite)

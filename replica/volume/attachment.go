@@ -8,7 +8,7 @@ import (
 )
 
 // attachment is a connection over which a guest has an image as its disk without NFS. Such a client sends what got no answer again over
-// its next connection, in any order and with nothing to tell it by, and then goes on: what is still under way of the connection before must not
+// its next connection, in any order and with nothing to tell it by, and then continues: what is still in flight of the connection before must not
 // land on top of that. So a connection attaches itself before it may write, which ends those of its node that have hung up: from then on their
 // changes are refused by their place in the log, whenever they were sent and whoever still holds them. The same holds for a change that was
 // answered: each one says which is the oldest that has no answer yet.
@@ -27,7 +27,7 @@ func attachedID(attachment uint64, number, oldest uint32) RequestID {
 	return RequestID{Client: attachment, XID: number, Sum: oldest}
 }
 
-// refuses gives why an operation may not change the file's bytes, OK if it may.
+// refuses returns why an operation may not change the file's bytes, OK if it may.
 func (f *fence) refuses(op *Op) Errno {
 	if f.denies(op.Node) {
 		return EFENCED
@@ -48,7 +48,7 @@ func (f *fence) heard(id RequestID) {
 	}
 }
 
-// find gives an attachment, nil if there is none of that number.
+// find returns an attachment, nil if there is none of that number.
 func (f *fence) find(number uint64) *attachment {
 	if f == nil {
 		return nil
@@ -61,7 +61,7 @@ func (f *fence) find(number uint64) *attachment {
 	return nil
 }
 
-// attachedOf gives the attachments of these nodes.
+// attachedOf returns the attachments of these nodes.
 func (f *fence) attachedOf(nodes []uint16) (kept []attachment) {
 	for _, a := range f.attached {
 		if slices.Contains(nodes, a.node) {
@@ -102,7 +102,7 @@ func (v *Volume) attach(index uint64, op *Op, r *Result) {
 	}
 }
 
-// attachments gives how many there are.
+// attachments returns how many there are.
 func (f *fence) attachments() int {
 	if f == nil {
 		return 0
@@ -110,7 +110,7 @@ func (f *fence) attachments() int {
 	return len(f.attached)
 }
 
-// setFence gives a file another fence, nil for none.
+// setFence returns a file another fence, nil for none.
 func (t *table) setFence(in *inode, f *fence) {
 	t.attachments += f.attachments() - in.fence.attachments()
 	in.fence = f

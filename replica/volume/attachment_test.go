@@ -7,7 +7,7 @@ import (
 	"trinas/replica/disk"
 )
 
-// attached gives op as the nth change that comes through an attachment, which awaits answers from oldest on.
+// attached returns op as the nth change that comes through an attachment, which awaits answers from oldest on.
 func attached(op Op, attachment uint64, n, oldest uint32) Op {
 	op.Attached, op.ID = true, attachedID(attachment, n, oldest)
 	return op

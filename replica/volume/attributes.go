@@ -104,7 +104,7 @@ func setTime(t *int64, how TimeHow, given, now int64) bool {
 	return how != TimeKeep
 }
 
-// revoked gives mode without the set-id bits that a change of owner takes (nfsd_sanitize_attrs).
+// revoked returns mode without the set-id bits that a change of owner takes (nfsd_sanitize_attrs).
 // Set-group-id without group execute means mandatory locking, and stays for the group's members.
 func (in *inode) revoked(c *Cred, mode uint16, modeGiven bool) uint16 {
 	mode &^= modeSetUID

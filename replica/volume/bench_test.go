@@ -104,7 +104,7 @@ func BenchmarkCheckpoint_Pause(b *testing.B) {
 	b.ReportMetric(float64(len(image)), "bytes")
 }
 
-// snapped gives a file with so many snapshots, of which each has an even part of what there is, here and there.
+// snapped returns a file with so many snapshots, of which each has an even part of what there is, here and there.
 func snapped(b *testing.B, snapshots int) (*rig, Attr) {
 	r, f := benchFile(b, 64<<20)
 	data := bytes.Repeat([]byte("z"), 4096)

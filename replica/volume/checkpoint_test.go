@@ -273,7 +273,7 @@ func FuzzOpen(f *testing.F) {
 		if _, err := decodeImage(v, b); err != nil {
 			return
 		}
-		// What is taken for good encodes and decodes to itself.
+		// What is taken permanently encodes and decodes to itself.
 		again := v.appendImage(nil, nil)
 		w := &Volume{}
 		if _, err := decodeImage(w, again); err != nil {

@@ -11,7 +11,7 @@ import (
 	"trinas/replica/volume/internal/wire"
 )
 
-// CheckpointFile is the name of the checkpoint in a volume's folder.
+// CheckpointFile is the name of the checkpoint in a volume's directory.
 const CheckpointFile = "checkpoint"
 
 // A checkpoint file is a volume's image in chunks, each with a checksum. Little endian:
@@ -40,7 +40,7 @@ const (
 	writeBytes = 16 * chunkBytes // written at a time, about
 )
 
-// imageVersion gives the oldest version of checkpoints that holds the table.
+// imageVersion returns the oldest version of checkpoints that holds the table.
 func (t *table) imageVersion() uint32 {
 	switch {
 	case t.attachments > 0:
@@ -123,7 +123,7 @@ func (d *damage) Error() string {
 	return fmt.Sprintf("at byte %d: %s", d.offset, d.reason)
 }
 
-// readImage gives what writeImage has written to a file.
+// readImage returns what writeImage has written to a file.
 func readImage(fsys disk.FS, name string) (image []byte, version uint32, err error) {
 	file, err := fsys.Open(name, disk.ReadOnly)
 	if err != nil {
@@ -184,5 +184,5 @@ func joinChunks(b []byte) ([]byte, error) {
 	return image, nil
 }
 
-// fileOffset gives where in a checkpoint file byte at of its image is.
+// fileOffset returns where in a checkpoint file byte at of its image is.
 func fileOffset(at int) int64 { return int64(headBytes + at + at/chunkBytes*4) }

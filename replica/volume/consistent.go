@@ -25,14 +25,14 @@ import (
 //
 //	reader                            while the replica is not consistent
 //	Prepare, GCSteps                  ErrUnsettled
-//	reads of primary and secondaries  wait, or go to the primary (replica/group, enterObjects)
+//	reads of primary and secondaries  wait, or go to the primary (replica/group, tryBeginObjectRead)
 //	verification                      its digest is Unsettled, and is not compared
 //	RepairBlock, Confirm              change nothing
-//	Plan                              nothing is deposited
+//	Plan                              nothing is written indirectly
 //	readForPeer, for a resync         answers, and passes on which blocks fail: the target is not
 //	                                  consistent until it has applied all that these objects hold
 //	ReadExtent, for a repair          answers: the bytes count only if they match a digest or checksum
-//	Redeem                            answers only bytes that match the checksums in the receipt
+//	ResolveEntry                      answers only bytes that match the checksums in the indirect entry
 
 // unknownIndex is consistency.from while no index is known to cover the objects.
 const unknownIndex = math.MaxUint64

@@ -266,7 +266,7 @@ func crashRun(t *testing.T, seed uint64, layers map[Kind]int) (known int) {
 	return known + checkSums(t, last.v)
 }
 
-// snapshots gives, half of the time, an operation on snapshots and clones, or a step of NextGCStep.
+// snapshots returns, half of the time, an operation on snapshots and clones, or a step of NextGCStep.
 func snapshots(p *player, r *rig) (op Op, ok bool) {
 	if len(p.files) == 0 || p.rng.IntN(2) == 0 {
 		return op, false
@@ -307,7 +307,7 @@ func snapshots(p *player, r *rig) (op Op, ok bool) {
 	return *next, true
 }
 
-// TestCrash_Layers is TestCrash of snapshots, clones and what gives their room back.
+// TestCrash_Layers is TestCrash of snapshots, clones and what gives their space back.
 func TestCrash_Layers(t *testing.T) {
 	need.LongRun(t)
 	done := map[Kind]int{}
@@ -334,7 +334,7 @@ func compare(t *testing.T, v *Volume, good *rig) {
 	}
 }
 
-// sameObjects: no object is left over, and unallocated blocks take no room.
+// sameObjects: no object is left over, and unallocated blocks take no space.
 func sameObjects(t *testing.T, fsys disk.FS, v *Volume) {
 	t.Helper()
 	dirs, _ := fsys.List(object.TopDir)

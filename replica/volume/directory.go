@@ -42,7 +42,7 @@ func (dir *inode) enter(name string, child *inode) {
 	child.named = place{dir.id, cookie}
 }
 
-// lookup gives the file with that name, 0 if there is none.
+// lookup returns the file with that name, 0 if there is none.
 func (d *directory) lookup(name string) FileID {
 	if cookie, ok := d.names[name]; ok {
 		return d.at(cookie).file
@@ -50,12 +50,12 @@ func (d *directory) lookup(name string) FileID {
 	return 0
 }
 
-// after gives the place of the first entry, removed ones among them, behind cookie.
+// after returns the place of the first entry, removed ones among them, behind cookie.
 func (d *directory) after(cookie uint64) int {
 	return sort.Search(len(d.entries), func(i int) bool { return d.entries[i].cookie > cookie })
 }
 
-// at gives the entry with that cookie, nil if there is none.
+// at returns the entry with that cookie, nil if there is none.
 func (d *directory) at(cookie uint64) *entry {
 	if i := d.after(cookie - 1); i < len(d.entries) && d.entries[i].cookie == cookie {
 		return &d.entries[i]
@@ -91,7 +91,7 @@ func (d *directory) remove(name string) {
 	}
 }
 
-// compact drops the marks of removed names, and the map's room for them: a map never shrinks. It
+// compact drops the marks of removed names, and the map's space for them: a map never shrinks. It
 // runs after as many removals as it moves entries.
 func (d *directory) compact() {
 	kept := make([]entry, 0, len(d.names))

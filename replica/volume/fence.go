@@ -118,7 +118,7 @@ func ascending(list []uint16) bool {
 	return true
 }
 
-// with gives the ascending list with node in it, without changing the one given.
+// with returns the ascending list with node in it, without changing the one given.
 func with(list []uint16, node uint16) []uint16 {
 	at, found := slices.BinarySearch(list, node)
 	if found {
@@ -127,7 +127,7 @@ func with(list []uint16, node uint16) []uint16 {
 	return slices.Insert(slices.Clone(list), at, node)
 }
 
-// without gives the list without node, nil when nothing is left.
+// without returns the list without node, nil when nothing is left.
 func without(list []uint16, node uint16) []uint16 {
 	var kept []uint16
 	for _, n := range list {

@@ -7,7 +7,7 @@ import (
 	"trinas/replica/disk"
 )
 
-// from gives op as it comes through a node's gateway.
+// from returns op as it comes through a node's gateway.
 func from(node uint16, op Op) Op {
 	op.Node = node
 	return op

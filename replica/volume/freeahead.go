@@ -92,7 +92,7 @@ func (v *Volume) free(freed freedData) error {
 	return nil
 }
 
-// waitIn reports whether an object has a deposit that is not applied yet.
+// waitIn reports whether an object has an indirect write that is not applied yet.
 func (s *indirectWrites) waitIn(id ObjectID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 	"trinas/replica/volume/internal/object"
 )
 
-// How the room of snapshots comes back, in steps that no guest feels. A layer that nothing uses is removed. One that only the layer above
+// How the space of snapshots comes back, in steps that no guest feels. A layer that nothing uses is removed. One that only the layer above
 // it uses takes that one's blocks, an extent at a time, and then its place: the upper one has what was written since a
 // snapshot, the lower one mostly the whole image, which stays where it is on the disk. Where several use it, what none of them
 // shows is freed. The bytes to be moved are in the entry, as Apply reads no layer.
@@ -77,8 +77,8 @@ func (v *Volume) trim(index uint64, l *layer, op *Op, r *Result) error {
 	return v.punch(l.id, runs)
 }
 
-// unseen gives the first runs of the layer's blocks that no file and no snapshot shows, of trimExtents from block from on; next is where to
-// go on, 0 at the end.
+// unseen returns the first runs of the layer's blocks that no file and no snapshot shows, of trimExtents from block from on; next is where to
+// continue, 0 at the end.
 func unseen(l *layer, from uint64, most int) (runs []span, next uint64) {
 	last, looked := uint64(extent.MaxCount), 0
 	for len(runs) < most {

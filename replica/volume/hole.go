@@ -9,7 +9,7 @@ import (
 	"trinas/replica/volume/internal/wire"
 )
 
-// end gives where a Write or Deallocate ends.
+// end returns where a Write or Deallocate ends.
 func (op *Op) end() uint64 {
 	if op.Kind == Deallocate {
 		return op.Offset + uint64(op.Count)
@@ -89,7 +89,7 @@ func (in *inode) readMap(op *Op, r *Result) {
 	}
 }
 
-// DecodeMap gives what a ReadMap was answered: ranges that are no holes, in order. All between them is, and so is the rest of the range
+// DecodeMap returns what a ReadMap was answered: ranges that are no holes, in order. All between them is, and so is the rest of the range
 // if the result's EOF is set; else more is to be asked from the last one's end on. A primary of an older version answers beyond the range.
 func DecodeMap(data []byte) ([]Run, error) {
 	if len(data)%16 != 0 {

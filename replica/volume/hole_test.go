@@ -13,7 +13,7 @@ func hole(a Attr, off, count uint64) Op {
 	return op
 }
 
-// TestDeallocate: a range reads as zeros and takes no room, nothing else changes, and only whole blocks of the file go.
+// TestDeallocate: a range reads as zeros and takes no space, nothing else changes, and only whole blocks of the file go.
 func TestDeallocate(t *testing.T) {
 	r := newRig(t, disk.NewMem(1).FS())
 	f := r.must(in(rootDir, Create, "f"))
@@ -60,7 +60,7 @@ func TestDeallocate(t *testing.T) {
 	}
 }
 
-// TestReadMap: the map is the file's runs of data, however many there are, and goes on where it broke off.
+// TestReadMap: the map is the file's runs of data, however many there are, and continues where it broke off.
 func TestReadMap(t *testing.T) {
 	r := newRig(t, disk.NewMem(1).FS())
 	f := r.must(in(rootDir, Create, "f"))

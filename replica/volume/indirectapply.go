@@ -8,9 +8,9 @@ import (
 	"trinas/replica/volume/internal/extent"
 )
 
-// This file is what becomes of a deposit: its entry is applied, or its bytes are withdrawn.
+// This file is what becomes of an indirect write: its entry is applied, or its bytes are withdrawn.
 
-// RequiredCommit tells the caller of Apply which commit index the log has to know for good before the next entry; 0: saved is enough. An entry whose bytes
+// RequiredCommit tells the caller of Apply which commit index the log has to know permanently before the next entry; 0: saved is enough. An entry whose bytes
 // are overwritten can be given to nobody any more. A replica that came back from a crash, and did not know it to be committed, could as
 // primary neither send nor apply it.
 func (v *Volume) RequiredCommit(e Entry, saved func() uint64) (commit uint64) {
@@ -47,7 +47,7 @@ func (v *Volume) LastIndirectEntry() (index uint64) {
 	return index
 }
 
-// withdrawCut comes before an entry is applied. So the log holds that, and no crash brings back a receipt that it has replaced.
+// withdrawCut comes before an entry is applied. So the log holds that, and no crash brings back an indirect entry that it has replaced.
 func (v *Volume) withdrawCut(index uint64) error {
 	s := &v.indirectWrites
 	s.mu.Lock()
@@ -83,7 +83,7 @@ func (v *Volume) abortIndirect(d *IndirectWrite) error {
 	return v.clearHoles(d.object, d.off, d.end, &extent.Map{})
 }
 
-// takeIndirectWrite gives the deposit of the entry that Apply has decoded, if there is one and the write happens; other bytes it withdraws.
+// takeIndirectWrite returns the indirect write of the entry that Apply has decoded, if there is one and the write happens; other bytes it withdraws.
 func (v *Volume) takeIndirectWrite(e Entry, op *Op) (*IndirectWrite, error) {
 	var d *IndirectWrite
 	s := &v.indirectWrites
@@ -117,7 +117,7 @@ func (v *Volume) adoptIndirectSums(d *IndirectWrite) error {
 	return v.objects.AdoptSums(d.object, d.off, d.end, func(block uint64) uint32 { return d.indirectRecord.sum(block) })
 }
 
-// hide takes out of p, which was read from an object at off while Apply was kept out, what is deposited and not applied.
+// hide takes out of p, which was read from an object at off while Apply was kept out, what is written indirectly and not applied.
 func (s *indirectWrites) hide(id ObjectID, p []byte, off uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 	"trinas/replica/volume/internal/wire"
 )
 
-// indirectRecord is what a replica's log holds of a write whose bytes are deposited. It never leaves the node. Little endian:
+// indirectRecord is what a replica's log holds of a write whose bytes are written indirectly. It never leaves the node. Little endian:
 //
 //	 0     1      2        4        12
 //	+-----+------+--------+--------+-----------------------------------+-------------------------+
@@ -26,7 +26,7 @@ const (
 	indirectHeadBytes = 12
 )
 
-// IsIndirectEntry tells a receipt from an operation.
+// IsIndirectEntry tells an indirect entry from an operation.
 func IsIndirectEntry(entry []byte) bool { return len(entry) > 0 && entry[0] == indirectVersion }
 
 // newIndirectRecord is that of a write whose entry has head before so many bytes.
@@ -49,10 +49,10 @@ func (r indirectRecord) setSum(block uint64, sum uint32) {
 	binary.LittleEndian.PutUint32(r[indirectHeadBytes+block*object.SumBytes:], sum)
 }
 
-// absent stands for the data of a write of which there is only a receipt. Nobody reads or writes it, so it takes no memory.
+// absent stands for the data of a write of which there is only an indirect entry. Nobody reads or writes it, so it takes no memory.
 var absent [MaxIOBytes]byte
 
-// decode checks the receipt, and gives its write. Of Data only the length counts.
+// decode checks the indirect entry, and gives its write. Of Data only the length counts.
 func (r indirectRecord) decode(op *Op) error {
 	if !IsIndirectEntry(r) || len(r) < indirectHeadBytes || r.blocks() > extent.Blocks || uint64(len(r)) < indirectHeadBytes+r.blocks()*object.SumBytes {
 		return fmt.Errorf("these %d bytes are no receipt", len(r))
@@ -75,7 +75,7 @@ func (op *Op) decodeEntry(entry []byte) error {
 	return op.Decode(entry)
 }
 
-// indirectWriteOf gives the deposit that an entry is the receipt of.
+// indirectWriteOf returns the indirect write that an entry is the indirect entry of.
 func indirectWriteOf(e Entry) (*IndirectWrite, error) {
 	var op Op
 	r := indirectRecord(e.Data)
@@ -91,10 +91,10 @@ func indirectWriteOf(e Entry) (*IndirectWrite, error) {
 	return d, nil
 }
 
-// ErrSpent: the bytes of a receipt are not in their object any more.
+// ErrSpent: the bytes of an indirect entry are not in their object any more.
 var ErrSpent = errors.New("its bytes were overwritten, or are damaged")
 
-// ResolveEntry gives the entry that a receipt stands for. ErrSpent.
+// ResolveEntry returns the entry that an indirect entry stands for. ErrSpent.
 func (v *Volume) ResolveEntry(e Entry) ([]byte, error) {
 	d, err := indirectWriteOf(e)
 	if err != nil {

@@ -19,7 +19,7 @@ type IndirectWrite struct {
 	footprint
 	object ObjectID
 	pieces []piece // what is not zeros; no holes
-	until  uint64  // with this entry it ends: its own, or the first that has replaced one before it. Guarded by deposits.mu
+	until  uint64  // with this entry it ends: its own, or the first that has replaced one before it. Guarded by indirectWrites.mu
 
 	withoutData bool // it is another replica's, and its data has yet to be fetched (ApplyFetched)
 
@@ -35,14 +35,14 @@ func (d *IndirectWrite) Index() uint64 { return d.index }
 // Bytes is the length of its write.
 func (d *IndirectWrite) Bytes() uint64 { return d.end - d.off }
 
-// IndirectEntry gives, after Store, what the log is to hold, and the CRC-32C of the entry. nil: it has to hold the entry.
+// IndirectEntry returns, after Store, what the log is to hold, and the CRC-32C of the entry. nil: it has to hold the entry.
 func (d *IndirectWrite) IndirectEntry() (data []byte, crc uint32) { return d.indirectRecord, d.crc }
 
-// Store makes deposits durable, those that follow each other in an object with one write. buf is aligned, and has at least MaxIOBytes. Where
-// there is no room they get no receipt. An error means that this replica is broken.
+// Store makes indirect writes durable, those that follow each other in an object with one write. buf is aligned, and has at least MaxIOBytes. Where
+// there is no space they get no indirect entry. An error means that this replica is broken.
 func (v *Volume) Store(all []*IndirectWrite, buf []byte) error {
 	if v.Overflow() > 0 {
-		return nil // a hole that waits there would be punched over the deposit
+		return nil // a hole that waits there would be punched over the indirect write
 	}
 	all = slices.SortedFunc(slices.Values(all), func(a, b *IndirectWrite) int {
 		return cmp.Or(cmp.Compare(a.object, b.object), cmp.Compare(a.off, b.off))
@@ -127,7 +127,7 @@ func (d *IndirectWrite) writeTo(w *runWriter) (indirectRecord, error) {
 	return r, nil
 }
 
-// crcJoin gives the CRC of some bytes and a block behind them, from those of both: a CRC is linear in the one that it goes on from.
+// crcJoin returns the CRC of some bytes and a block behind them, from those of both: a CRC is linear in the one that it continues from.
 func crcJoin(before, block uint32) uint32 {
 	for shift := blockShift(); before != 0; before &= before - 1 {
 		block ^= shift[bits.TrailingZeros32(before)]
@@ -150,7 +150,7 @@ type runWriter struct {
 	off  uint64
 }
 
-// buffer gives the memory for a piece's bytes.
+// buffer returns the memory for a piece's bytes.
 func (w *runWriter) buffer(p piece) ([]byte, error) {
 	n := int(p.end - p.off)
 	if p.off != w.off+uint64(len(w.buf)) || len(w.buf)+n > cap(w.buf) {

@@ -81,7 +81,7 @@ func (d *indirectRig) start() {
 	v.MarkConsistent(d.good.index)
 }
 
-// log has entries replace those from an index on, and tells how many have a receipt.
+// log has entries replace those from an index on, and tells how many have an indirect entry.
 func (d *indirectRig) log(from uint64, ops ...Op) (indirectEntries int) {
 	var entries []Entry
 	for i, op := range ops {
@@ -140,7 +140,7 @@ func (d *indirectRig) checkpoint() {
 	}
 }
 
-// newFile replaces the file by one that is large enough for deposits.
+// newFile replaces the file by one that is large enough for indirect writes.
 func (d *indirectRig) newFile() {
 	d.log(d.next(), in(rootDir, Remove, "f"), in(rootDir, Create, "f").set(SetAttrs{Size: p(uint64(indirectEnd))}))
 	if r := d.commitAll(); !d.crashed {
@@ -274,7 +274,7 @@ func (d *indirectRig) step() {
 	}
 }
 
-// Goal: a write is deposited where that is safe and pays, and nowhere else. It is to 1 MiB at 8 MiB, after what a case does.
+// Goal: a write is written indirectly where that is safe and pays, and nowhere else. It is to 1 MiB at 8 MiB, after what a case does.
 func TestPlan(t *testing.T) {
 	const at = 32
 	done := func(d *indirectRig, ops ...Op) { d.log(d.next(), ops...); d.commitAll() }
@@ -338,7 +338,7 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-// Goal: a crash between the first deposit and its receipt leaves nothing in the hole, whichever names it loses.
+// Goal: a crash between the first indirect write and its indirect entry leaves nothing in the hole, whichever names it loses.
 func TestIndirectWrite_NoEntry(t *testing.T) {
 	for seed := range uint64(10) {
 		d := newIndirectRig(t, seed)
@@ -350,7 +350,7 @@ func TestIndirectWrite_NoEntry(t *testing.T) {
 	}
 }
 
-// Goal: a resync leaves nothing of deposits that were never committed, and a checkpoint no claim.
+// Goal: a resync leaves nothing of indirect writes that were never committed, and a checkpoint no claim.
 func TestRestore_IndirectWrites(t *testing.T) {
 	d := newIndirectRig(t, 1)
 	if d.log(d.next(), d.write(32, 4), d.write(40, 4)) != 2 {
@@ -370,7 +370,7 @@ func TestRestore_IndirectWrites(t *testing.T) {
 	}
 }
 
-// Goal: whatever is taken for a receipt names no bytes outside of its write.
+// Goal: whatever is taken for an indirect entry names no bytes outside of its write.
 func FuzzIndirectEntry(f *testing.F) {
 	op := Op{Kind: Write, File: 2, Offset: 8192}
 	head, _ := op.Encode(nil)

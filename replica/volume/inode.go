@@ -8,7 +8,7 @@ import (
 	"trinas/replica/volume/internal/extent"
 )
 
-// inode is one file of the volume. Only Apply changes it, under Volume.mu; but for named, which Paths may mend.
+// inode is one file of the volume. Only Apply changes it, under Volume.mu; but for named, which Paths may repair.
 type inode struct {
 	id         FileID
 	gen        uint32
@@ -53,7 +53,7 @@ func (in *inode) attr() Attr {
 	return a
 }
 
-// stamp gives the ctime of an operation that changes the file: the operation's time, or just
+// stamp returns the ctime of an operation that changes the file: the operation's time, or just
 // after the last change when that is not later: a clock was ahead. NFS clients take attributes whose
 // ctime went back for old ones and ignore them, and one whose ctime did not move for unchanged.
 func (in *inode) stamp(now int64) int64 {
@@ -63,7 +63,7 @@ func (in *inode) stamp(now int64) int64 {
 	return now
 }
 
-// shown gives the time that mtime and atime get from an operation that gives the file this ctime. rsync and
+// shown returns the time that mtime and atime get from an operation that gives the file this ctime. rsync and
 // incremental backups go by mtime: one that stayed in the future would hide each later change from them. Operations of
 // older versions have it so (opVersion), and every replica has to agree.
 func (op *Op) shown(ctime int64) int64 {
@@ -155,7 +155,7 @@ func (t *table) remove(in *inode) {
 	t.blocks -= in.ext.Blocks
 	t.setFence(in, nil)
 	t.hide(in)
-	// A map never shrinks: one that is made anew gives the room for removed files back. It costs one
+	// A map never shrinks: one that is created again gives the space for removed files back. It costs one
 	// step for every three removals or more.
 	if t.most >= minShrink && len(t.inodes) <= t.most/4 {
 		smaller := make(map[FileID]*inode, len(t.inodes))
@@ -164,7 +164,7 @@ func (t *table) remove(in *inode) {
 	}
 }
 
-// find gives the file that a handle names.
+// find returns the file that a handle names.
 func (t *table) find(id FileID, gen uint32) (*inode, Errno) {
 	in := t.inodes[id]
 	if in == nil || in.gen != gen {
@@ -173,7 +173,7 @@ func (t *table) find(id FileID, gen uint32) (*inode, Errno) {
 	return in, OK
 }
 
-// directory gives the directory that a handle names.
+// directory returns the directory that a handle names.
 func (t *table) directory(id FileID, gen uint32) (*inode, Errno) {
 	in, e := t.find(id, gen)
 	if e == OK && in.typ != Directory {

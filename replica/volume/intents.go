@@ -11,8 +11,8 @@ import (
 	"trinas/replica/volume/internal/object"
 )
 
-// A crash between a deposit and its receipt leaves bytes in a hole, of which nothing knows. So a part of an object is claimed before anything is
-// deposited there, by an empty file: claims/<object, 16 hex>-<number of the part>. A start clears the holes of what is claimed.
+// A crash between an indirect write and its indirect entry leaves bytes in a hole, of which nothing knows. So a part of an object is claimed before anything is
+// written indirectly there, by an empty file: claims/<object, 16 hex>-<number of the part>. A start clears the holes of what is claimed.
 const (
 	claimsDir  = "claims"
 	claimName  = "%016x-%d"
@@ -34,7 +34,7 @@ type claims struct {
 	until map[writeIntent]uint64 // a checkpoint that holds this entry ends it
 }
 
-// claim returns once a deposit's place is claimed, and its object's name is durable.
+// claim returns once an indirect write's place is claimed, and its object's name is durable.
 func (v *Volume) claim(d *IndirectWrite) error {
 	v.claims.gate <- struct{}{}
 	defer func() { <-v.claims.gate }()
@@ -86,7 +86,7 @@ func (v *Volume) release(index uint64) error {
 	return nil
 }
 
-// RecoverIntents comes between Open and the first Plan or Apply, with the receipts that the log holds behind Applied, and its last index. What it
+// RecoverIntents comes between Open and the first Plan or Apply, with the indirect entries that the log holds behind Applied, and its last index. What it
 // takes away of other entries' bytes, they bring again.
 func (v *Volume) RecoverIntents(indirectEntries []Entry, last uint64) error {
 	s := &v.indirectWrites

@@ -6,10 +6,10 @@ import (
 )
 
 // ObjectID names an object: the file on the disk that holds bytes of the volume's files. A file has one with its own
-// id. Once there is a snapshot or a clone of it, it goes on in another one, whose id never was a file's (newObject).
+// id. Once there is a snapshot or a clone of it, it continues in another one, whose id never was a file's (newObject).
 type ObjectID = FileID
 
-// newObject gives the id of the nth object, from 1 on, that the entry at index makes. An index stays below 2^48.
+// newObject returns the id of the nth object, from 1 on, that the entry at index makes. An index stays below 2^48.
 func newObject(index uint64, nth int) ObjectID { return ObjectID(index | uint64(nth)<<48) }
 
 // objectIndex returns the index of the entry that created an object.
@@ -47,7 +47,7 @@ const (
 	blockZeros
 )
 
-// run gives the state of the block, and up to where, at most to end, those behind it have the same: a part of them at least.
+// run returns the state of the block, and up to where, at most to end, those behind it have the same: a part of them at least.
 func (l *layer) run(block, end uint64) (stop uint64, state blockState) {
 	num := uint32(block / extent.Blocks)
 	e, z := l.ext.Find(num), l.zeros.Find(num)
@@ -94,7 +94,7 @@ func (l *layer) parts(to []part, off, end uint64) []part {
 	return join(to, part{off: off, end: end})
 }
 
-// join appends a part, to the last one if it goes on with it.
+// join appends a part, to the last one if it continues with it.
 func join(to []part, p part) []part {
 	if p.off >= p.end {
 		return to
@@ -106,7 +106,7 @@ func join(to []part, p part) []part {
 	return append(to, p)
 }
 
-// count gives how many of the blocks that start in bytes [off, end) are no holes; off is a multiple of the block size.
+// count returns how many of the blocks that start in bytes [off, end) are no holes; off is a multiple of the block size.
 func (l *layer) count(off, end uint64) (blocks uint64) {
 	for off < end && l != nil {
 		stop, state := l.run(off/disk.BlockBytes, extent.BlocksOf(end))
@@ -156,7 +156,7 @@ func (l *layer) limit(size, index uint64) {
 	l.frees++
 }
 
-// object gives the id of the object that the file is written to.
+// object returns the id of the object that the file is written to.
 func (in *inode) object() ObjectID {
 	if in.top != nil {
 		return in.top.id
@@ -164,7 +164,7 @@ func (in *inode) object() ObjectID {
 	return in.id
 }
 
-// blocks gives what that object has.
+// blocks returns what that object has.
 func (in *inode) blocks() *extent.Map {
 	if in.top != nil {
 		return &in.top.ext
@@ -172,7 +172,7 @@ func (in *inode) blocks() *extent.Map {
 	return &in.ext
 }
 
-// used gives how many blocks of the file are no holes, whichever object has them. Programs such as tar take a file for empty
+// used returns how many blocks of the file are no holes, whichever object has them. Programs such as tar take a file for empty
 // that has none.
 func (in *inode) used() uint64 {
 	if in.top != nil {
@@ -190,7 +190,7 @@ func (in *inode) holds(from, to uint64) bool {
 	return in.ext.AnyAllocated(from, to)
 }
 
-// next gives the first run of blocks at or after block from that are no holes, within one extent; first is end when there is none.
+// next returns the first run of blocks at or after block from that are no holes, within one extent; first is end when there is none.
 // It stops looking at block limit.
 func (l *layer) next(from, limit uint64) (first, end uint64) {
 	for {

@@ -74,7 +74,7 @@ func (m *model) anyFile() Attr {
 	return m.attrs[ids[m.rng.IntN(len(ids))]]
 }
 
-// pick gives an operation, prepared as of now.
+// pick returns an operation, prepared as of now.
 func (m *model) pick() Op {
 	f := m.anyFile()
 	name := "none"

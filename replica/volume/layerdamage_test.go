@@ -8,7 +8,7 @@ import (
 	"trinas/replica/volume/internal/object"
 )
 
-// TestLayers_Damage: a damaged block that lies below is given to no read, no write of a part of it and no merge before it is mended with
+// TestLayers_Damage: a damaged block that lies below is given to no read, no write of a part of it and no merge before it is repaired with
 // what another replica has. Who reads what is left gets it, and is told.
 func TestLayers_Damage(t *testing.T) {
 	fsys := disk.NewMem(2).FS()
@@ -68,7 +68,7 @@ func TestLayers_Damage(t *testing.T) {
 	}
 }
 
-// patchless gives n bytes, none of them 0.
+// patchless returns n bytes, none of them 0.
 func patchless(n int) []byte {
 	b := make([]byte, n)
 	for i := range b {

@@ -105,7 +105,7 @@ func (t *table) checkLayers() error {
 	return nil
 }
 
-// use gives a layer that something uses.
+// use returns a layer that something uses.
 func (d *tableDecoder) use(t *table, id ObjectID) *layer {
 	l := t.layers[id]
 	if l == nil {

@@ -13,7 +13,7 @@ import (
 	"trinas/test/seeds"
 )
 
-// TestRestore_Layers: a replica that was away gets snapshots and clones, and what was freed and moved meanwhile, from one that goes on
+// TestRestore_Layers: a replica that was away gets snapshots and clones, and what was freed and moved meanwhile, from one that continues
 // changing them; a crash before any operation on its disk has it begin again. It then holds the same, and nothing else.
 func TestRestore_Layers(t *testing.T) {
 	need.LongRun(t)

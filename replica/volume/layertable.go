@@ -50,7 +50,7 @@ func (t *table) layerAt(id ObjectID) (at int, found bool) {
 	return slices.BinarySearchFunc(t.order, id, compareLayerID)
 }
 
-// object gives what an object has by the table, nil if there is none.
+// object returns what an object has by the table, nil if there is none.
 func (t *table) object(id ObjectID) *extent.Map {
 	if l := t.layers[id]; l != nil {
 		return &l.ext
@@ -68,7 +68,7 @@ type row struct {
 	l  *layer
 }
 
-// ext gives what the row's object has: nil for none.
+// ext returns what the row's object has: nil for none.
 func (r row) ext() *extent.Map {
 	switch {
 	case r.l != nil:
@@ -79,7 +79,7 @@ func (r row) ext() *extent.Map {
 	return nil
 }
 
-// rows gives all files and layers from an id on, by id.
+// rows returns all files and layers from an id on, by id.
 func (t *table) rows(from ObjectID) iter.Seq[row] {
 	return func(yield func(row) bool) {
 		in := t.from(from)
@@ -102,7 +102,7 @@ func (t *table) rows(from ObjectID) iter.Seq[row] {
 	}
 }
 
-// over gives a new, empty layer over another one, for a file to go on in.
+// over returns a new, empty layer over another one, for a file to continue in.
 func (t *table) over(id ObjectID, below *layer, index uint64) *layer {
 	l := &layer{id: id, below: below, reach: wholeReach, shown: below.shown, moved: index}
 	below.users++
@@ -133,7 +133,7 @@ func (t *table) release(l *layer) {
 	t.letGo++
 }
 
-// freeze gives a layer that holds what the file does now, and goes on so. The file itself goes on in a new one of that id; one that
+// freeze returns a layer that holds what the file does now, and continues so. The file itself continues in a new one of that id; one that
 // was not changed since it last got one stays in it.
 func (t *table) freeze(in *inode, id ObjectID, index uint64) *layer {
 	l := in.top
@@ -156,7 +156,7 @@ func (t *table) firstLayer(in *inode) *layer {
 	return l
 }
 
-// depth gives how many layers lie over each other, from l down.
+// depth returns how many layers lie over each other, from l down.
 func (l *layer) depth() (n int) {
 	for ; l != nil && n <= MaxLayers; l = l.below { // a table that is being read may have a circle
 		n++

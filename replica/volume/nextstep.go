@@ -247,7 +247,7 @@ func (l *layer) firstToMove(num uint32) uint32 {
 	return min(l.ext.FirstInUse(num), l.zeros.FirstInUse(num))
 }
 
-// splitMerge gives the blocks that a Merge has, and their bytes.
+// splitMerge returns the blocks that a Merge has, and their bytes.
 func splitMerge(b []byte) (which extent.Bitmap, blocks []byte, ok bool) {
 	d := wire.Decoder{Data: b}
 	which = extent.ReadBitmap(&d)

@@ -23,7 +23,7 @@ type note struct {
 	data         []byte
 }
 
-// Note gives the last VerifyNote that this replica knows, nil for none.
+// Note returns the last VerifyNote that this replica knows, nil for none.
 func (v *Volume) Note() []byte {
 	v.mu.RLock()
 	defer v.mu.RUnlock()

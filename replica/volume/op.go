@@ -344,7 +344,7 @@ type Result struct {
 
 // Space is what FSStat answers: how much can still be written to the volume, and that with what its files take. Disks
 // of several sizes, and what else is on them, so make no volume look full that is not: an empty one is 0 % used. A
-// replica knows its volume alone (Query: FreeBytes is 0); its primary adds what a majority has room for.
+// replica knows its volume alone (Query: FreeBytes is 0); its primary adds what a majority has space for.
 type Space struct {
 	TotalBytes uint64 `json:"total_bytes"` // used and free; at least a block: 0 is for who has not heard yet
 	FreeBytes  uint64 `json:"free_bytes"`

@@ -130,7 +130,7 @@ func (op *Op) Encode(buf []byte) ([]byte, error) {
 	return op.append(buf), nil
 }
 
-// inPlace gives the part of Room that holds header and payload, or nil when Room cannot be used.
+// inPlace returns the part of Room that holds header and payload, or nil when Room cannot be used.
 func (op *Op) inPlace() []byte {
 	at := len(op.Room) - len(op.Data)
 	start := at - (opFixedBytes + 4*len(op.Cred.Groups) + 12)
@@ -172,7 +172,7 @@ func (op *Op) validate() error {
 	return nil
 }
 
-// version gives the oldest version that has the operation.
+// version returns the oldest version that has the operation.
 func (op *Op) version() byte {
 	switch {
 	case op.Trash != "":
@@ -424,7 +424,7 @@ func StampTime(encoded []byte, ns int64, exact bool) {
 	}
 }
 
-// PeekKind gives the kind of an encoded operation, 0 when it is none.
+// PeekKind returns the kind of an encoded operation, 0 when it is none.
 func PeekKind(encoded []byte) Kind {
 	if len(encoded) < opFixedBytes {
 		return 0
@@ -432,7 +432,7 @@ func PeekKind(encoded []byte) Kind {
 	return Kind(encoded[offKind])
 }
 
-// PeekID gives the request id of an encoded operation, zero when it has none.
+// PeekID returns the request id of an encoded operation, zero when it has none.
 func PeekID(encoded []byte) (id RequestID) {
 	if len(encoded) >= opFixedBytes {
 		id.Client = binary.LittleEndian.Uint64(encoded[offID:])

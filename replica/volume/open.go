@@ -12,7 +12,7 @@ import (
 	"trinas/replica/volume/internal/wire"
 )
 
-// Open loads a volume's checkpoint. It changes nothing on the disk. The caller has synced the folder before, as an
+// Open loads a volume's checkpoint. It changes nothing on the disk. The caller has synced the directory before, as an
 // earlier run may not have come to that; and then calls RecoverIntents, and applies the
 // log from Applied()+1 on, at least up to the last entry that was ever applied here, before
 // anything is read: objects may be newer than the table until then. A Raft leader has done so once it has applied an
@@ -92,7 +92,7 @@ func (v *Volume) loadIncremental(reference []byte) (err error) {
 
 // Make makes a volume in fsys: a first checkpoint at index 1, term 1, with an empty root
 // directory (mode 0755, owned by root). It returns once that is durable; only the entry of
-// fsys's own folder in its parent is the caller's to sync. A volume with the same ID that is
+// fsys's own directory in its parent is the caller's to sync. A volume with the same ID that is
 // there already is left as it is; another one is an error.
 func Make(fsys disk.FS, info Info, conf []byte) error {
 	v := &Volume{info: info, conf: conf, table: newTable(), replyCache: newReplies(), applied: 1, term: 1}
@@ -157,7 +157,7 @@ func (v *Volume) make(fsys disk.FS) error {
 	return nil
 }
 
-// checkEmpty refuses a folder that has objects but no checkpoint: they are somebody's data, and
+// checkEmpty refuses a directory that has objects but no checkpoint: they are somebody's data, and
 // would show through in the new volume's files.
 func checkEmpty(fsys disk.FS) error {
 	names, err := fsys.List(object.TopDir)

@@ -13,11 +13,11 @@ type place struct {
 	cookie uint64
 }
 
-// Path gives one of a file's names, from the volume's root, without a slash at its head; "" when
+// Path returns one of a file's names, from the volume's root, without a slash at its head; "" when
 // the file is not there, and for the root.
 func (v *Volume) Path(id FileID) string { return v.Paths(id)[id] }
 
-// Paths gives one path of each of these files that is there, as Path does. An object that has no file's id (ObjectID) gives that of a file
+// Paths returns one path of each of these files that is there, as Path does. An object that has no file's id (ObjectID) gives that of a file
 // which shows it, or "path@name" of a snapshot. It costs some steps for each part of a
 // path, however many files the volume has. Files whose hint is wrong are looked for among all names, together and
 // once: their hints are right afterwards.
@@ -34,7 +34,7 @@ func (v *Volume) Paths(files ...FileID) map[FileID]string {
 	return paths
 }
 
-// paths gives the paths of these files, and those whose hint is wrong.
+// paths returns the paths of these files, and those whose hint is wrong.
 func (t *table) paths(files []FileID) (paths map[FileID]string, lost map[FileID]bool) {
 	paths, lost = make(map[FileID]string, len(files)), map[FileID]bool{}
 	for _, id := range files {
@@ -57,7 +57,7 @@ func (t *table) paths(files []FileID) (paths map[FileID]string, lost map[FileID]
 	return paths, lost
 }
 
-// user gives a file that shows bytes of a layer, or else the path of a snapshot that does.
+// user returns a file that shows bytes of a layer, or else the path of a snapshot that does.
 func (t *table) user(l *layer) (in *inode, snap string) {
 	has := func(top *layer) bool {
 		for top != nil && top != l {
@@ -81,7 +81,7 @@ func (t *table) user(l *layer) (in *inode, snap string) {
 	return nil, ""
 }
 
-// path gives a file's path, or the first one on the way to the root whose hint is wrong.
+// path returns a file's path, or the first one on the way to the root whose hint is wrong.
 func (t *table) path(in *inode) (path string, stray *inode) {
 	names := make([]string, 0, 16) // deeper is seldom
 	for in.id != RootID {

@@ -12,7 +12,7 @@ import (
 	"trinas/replica/disk"
 )
 
-// namesOf gives every path of every file, by looking at all of them.
+// namesOf returns every path of every file, by looking at all of them.
 func namesOf(r *rig) map[FileID][]string {
 	out := map[FileID][]string{RootID: {""}}
 	var walk func(dir *inode, path string)
@@ -31,7 +31,7 @@ func namesOf(r *rig) map[FileID][]string {
 	return out
 }
 
-// strays gives how many of the volume's files have a hint that is wrong.
+// strays returns how many of the volume's files have a hint that is wrong.
 func strays(r *rig) int {
 	_, lost := r.v.table.paths(slices.Collect(maps.Keys(r.v.table.inodes)))
 	return len(lost)
@@ -108,7 +108,7 @@ func TestPaths(t *testing.T) {
 }
 
 // Goal: the same for anything that can happen to names. Method: operations at random; after some of them every file has
-// one of the paths that a walk finds, and no other file has one. Hints that are wrong, mended, or made anew from a
+// one of the paths that a walk finds, and no other file has one. Hints that are wrong, repaired, or created again from a
 // checkpoint are in no digest.
 func TestPaths_Random(t *testing.T) {
 	const steps = 1500

@@ -14,7 +14,7 @@ import (
 //
 //	Plan            decides, without I/O                            plan.go
 //	Store           writes and syncs the data, returns the record   indirectwrite.go
-//	Apply           updates the table and the checksums             deposited.go
+//	Apply           updates the table and the checksums             indirectapply.go
 //	ResolveEntry    rebuilds the entry for a lagging replica        indirectrecord.go
 //	RecoverIntents  at a start, frees data that has no record       intents.go
 
@@ -26,7 +26,7 @@ const (
 	claimedBytes     = 4 << 20   // the object holds already. So it exists, and small files need no claim
 )
 
-// maxAhead bounds the entries that are looked through for each deposit.
+// maxAhead bounds the entries that are looked through for each indirect write.
 const maxAhead = 4096
 
 // Entry is one of the volume's log. Data is nil in one that is no operation.
@@ -41,14 +41,14 @@ type footprint struct {
 	all      bool // of any object; else:
 	file     FileID
 	off, end uint64
-	large    bool // a write that could be deposited, by its size
+	large    bool // a write that could be written indirectly, by its size
 }
 
 func (r footprint) meets(other footprint) bool {
 	return r.all || other.all || r.file == other.file && r.off < other.end && other.off < r.end
 }
 
-// footprintOf gives an entry's reach, and leaves a write decoded in op.
+// footprintOf returns an entry's reach, and leaves a write decoded in op.
 func footprintOf(e Entry, op *Op) footprint {
 	kind := PeekKind(e.Data)
 	switch touches := kinds[kind].touches; {
@@ -78,13 +78,13 @@ type indirectWrites struct {
 
 	waiting []*IndirectWrite // not applied, by index
 	cut     []*IndirectWrite // whose entries the log has replaced
-	applied []footprint      // of receipts that the log may not know to be committed
+	applied []footprint      // of indirect entries that the log may not know to be committed
 
 	// By object, the last entry that has freed blocks, unless a checkpoint holds it: a replay would do that again, over the only copy.
 	freed map[ObjectID]uint64
 }
 
-// Plan is told of all entries before the log, in its order: they replace what it has from their first index on. It gives the deposits that
+// Plan is told of all entries before the log, in its order: they replace what it has from their first index on. It gives the indirect writes that
 // are to be stored before they are logged, if wanted says so. It never waits for the disk.
 func (v *Volume) Plan(entries []Entry, wanted func() bool) (planned []*IndirectWrite) {
 	s := &v.indirectWrites
@@ -171,7 +171,7 @@ func (v *Volume) planWrite(e Entry, r footprint) *IndirectWrite {
 	return &IndirectWrite{footprint: r, until: r.index, object: id, pieces: pieces, entry: e.Data}
 }
 
-// target gives the file that a write would change if it were applied now; nil: none.
+// target returns the file that a write would change if it were applied now; nil: none.
 func (v *Volume) target(op *Op) *inode {
 	in, e := v.table.find(op.File, op.Gen)
 	if e != OK || in.admits(op) != OK || v.replyCache.get(op.ID) != nil {

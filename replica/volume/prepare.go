@@ -14,8 +14,8 @@ import (
 var ErrUnsettled = errors.New("the replica has not caught up with its log")
 
 // Prepare completes a Write before it is proposed, and before it is proposed again after EUNPREPARED: changed says that it has to be
-// encoded anew. With other operations, and files that have no snapshots, there is nothing to do. The caller is the primary. A *BadBlock
-// is to be mended, then Prepare called again; after ErrUnsettled it is called again once a query could be answered. Any other error means
+// encoded again. With other operations, and files that have no snapshots, there is nothing to do. The caller is the primary. A *BadBlock
+// is to be repaired, then Prepare called again; after ErrUnsettled it is called again once a query could be answered. Any other error means
 // that this replica is broken.
 func (v *Volume) Prepare(op *Op) (changed bool, err error) {
 	if op.Kind != Write || len(op.Data) == 0 || uint64(len(op.Data)) > MaxFileBytes || op.Offset > MaxFileBytes-uint64(len(op.Data)) {
@@ -72,7 +72,7 @@ func (l *layer) lacks(at uint64) bool {
 	return state == blockAbsent && l.count(block*disk.BlockBytes, (block+1)*disk.BlockBytes) > 0
 }
 
-// complete gives a write that the top can take by itself: its own, with what Fill has of blocks that the top lacks. Not ok: Fill is
+// complete returns a write that the top can take by itself: its own, with what Fill has of blocks that the top lacks. Not ok: Fill is
 // of a time when something else showed there.
 func (l *layer) complete(op *Op) (off uint64, data []byte, ok bool) {
 	off, data = op.Offset, op.Data

@@ -21,7 +21,7 @@ const (
 
 // Query answers a query from this replica as it is: whether it may answer is the caller's to
 // know. Apply may run beside it, and other queries. A READ's bytes go into op.Data's memory if
-// that has room for them. An error other than *BadBlock means that this replica is broken; it must leave service.
+// that has space for them. An error other than *BadBlock means that this replica is broken; it must leave service.
 // Reads change no atime; one beside a write of the same bytes may get some of both, as on ext4. A Commit is answered with the file's attributes; waiting until earlier
 // writes are durable, and the verifier, are the caller's part.
 func (v *Volume) Query(op *Op) (Result, error) {
@@ -77,7 +77,7 @@ func (v *Volume) Query(op *Op) (Result, error) {
 	return r, nil
 }
 
-// NextData gives a range of a regular file's bytes that are allocated, the first one at or after off; all from off to
+// NextData returns a range of a regular file's bytes that are allocated, the first one at or after off; all from off to
 // there is a hole. end is 0 when there is only a hole up to the file's end. It is as SEEK_DATA and SEEK_HOLE of lseek(2).
 func (v *Volume) NextData(id FileID, gen uint32, off uint64) (start, end uint64, e Errno) {
 	v.mu.RLock()
@@ -281,7 +281,7 @@ func (v *Volume) readOnce(op *Op, r *Result, keepLock bool) (again bool, err err
 	if suspect != nil {
 		v.opt.Rescue(suspect)
 	}
-	for _, h := range holes { // which may have a deposit
+	for _, h := range holes { // which may have an indirect write
 		clear(buf[h.Offset-op.Offset : h.End-op.Offset])
 	}
 	r.Data, r.Count = buf, uint32(want)

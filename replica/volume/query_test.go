@@ -59,7 +59,7 @@ func TestRead_Beside(t *testing.T) {
 	}
 }
 
-// Goal: a read that was under way when a resync put another table in place does not make the replica forget what is to
+// Goal: a read that was in flight when a resync put another table in place does not make the replica forget what is to
 // be synced: what is written after the resync is there after a checkpoint and a power cut. Method: the resync and the
 // write take place as the disk is about to read.
 func TestRead_BesideResync(t *testing.T) {

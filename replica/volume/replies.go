@@ -43,7 +43,7 @@ type client struct {
 
 func newReplies() replyCache { return replyCache{clients: make(map[uint64]*client)} }
 
-// find gives what the request came to when it was first applied, or nil.
+// find returns what the request came to when it was first applied, or nil.
 func (r *replyCache) find(id RequestID, index uint64) *reply {
 	p := r.get(id)
 	if p != nil {
@@ -129,7 +129,7 @@ func (r *replyCache) forgetOldest() {
 	delete(r.clients, oldest)
 }
 
-// byAge gives the clients' ids, the one with the oldest last mutation first.
+// byAge returns the clients' ids, the one with the oldest last mutation first.
 func (r *replyCache) byAge() []uint64 {
 	ids := make([]uint64, 0, len(r.clients))
 	for id := range r.clients {

@@ -6,7 +6,7 @@ import (
 	"trinas/replica/disk"
 )
 
-// by gives the operation a request id.
+// by returns the operation a request id.
 func (op Op) by(client uint64, xid uint32) Op {
 	op.ID = RequestID{Client: client, XID: xid, Sum: xid * 3}
 	return op

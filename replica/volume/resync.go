@@ -163,7 +163,7 @@ func (v *Volume) HasIndirectWrites() bool {
 	return len(s.waiting)+len(s.cut) > 0
 }
 
-// Position gives the last entry applied and the configuration as of it, in one look.
+// Position returns the last entry applied and the configuration as of it, in one look.
 func (v *Volume) Position() (index, term uint64, conf []byte) {
 	v.mu.RLock()
 	defer v.mu.RUnlock()

@@ -550,7 +550,7 @@ func TestFSStat(t *testing.T) {
 	}
 }
 
-// Goal: after a clock that was ahead by a day, mtime says the time, and ctime goes on growing, since clients' caches go by it.
+// Goal: after a clock that was ahead by a day, mtime says the time, and ctime continues growing, since clients' caches go by it.
 // Entries of the first release give what that release gave: replicas of both must agree.
 func TestTimes_ClockWasAhead(t *testing.T) {
 	const day = 86400e9

@@ -26,7 +26,7 @@ type snapshot struct {
 	of         *layer
 }
 
-// snapshotOf gives where a file's snapshot of that name is, -1 for nowhere.
+// snapshotOf returns where a file's snapshot of that name is, -1 for nowhere.
 func (t *table) snapshotOf(f FileRef, name string) int {
 	return slices.IndexFunc(t.snaps, func(s *snapshot) bool { return s.is(f, name) })
 }
@@ -113,7 +113,7 @@ func (v *Volume) Refuses(op *Op) Errno {
 	return OK
 }
 
-// rollback is Rollback: what a file holds now is gone. A node that has it active would go on with what its kernel and guest
+// rollback is Rollback: what a file holds now is gone. A node that has it active would continue with what its kernel and guest
 // remember: only who alone may write it can have this done.
 func (v *Volume) rollback(index uint64, op *Op, r *Result) {
 	t := &v.table
@@ -205,7 +205,7 @@ func checkClone(op *Op, dir *inode) Errno {
 	return OK
 }
 
-// origin gives what is to be cloned; of is nil for the file as it is.
+// origin returns what is to be cloned; of is nil for the file as it is.
 func (t *table) origin(op *Op) (from snapshot, e Errno) {
 	f := FileRef{File: op.File, Gen: op.Gen}
 	if op.Name != "" {

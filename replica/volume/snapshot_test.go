@@ -25,7 +25,7 @@ func (r *rig) text(f Attr, off uint64, n uint32) string {
 }
 
 // TestWrite_Stale: a write of a part of a block is refused when what the primary has read for it does not show any more: because of a
-// snapshot, a rollback, a cut, or since it went down into another layer after it was changed. Prepared anew it is carried out.
+// snapshot, a rollback, a cut, or since it went down into another layer after it was changed. Prepared again it is carried out.
 func TestWrite_Stale(t *testing.T) {
 	for name, between := range map[string]func(r *rig, f Attr){
 		"snapshot": func(r *rig, f Attr) {

@@ -25,7 +25,7 @@ func (r *rig) write(f Attr, off uint64, data []byte) {
 	}
 }
 
-// Goal: what takes no room of the disk is known to take none, and the rest how much.
+// Goal: what takes no space of the disk is known to take none, and the rest how much.
 func TestVolume_Takes(t *testing.T) {
 	r := newRig(t, disk.NewMem(1).FS())
 	one := bytes.Repeat([]byte{1}, disk.BlockBytes)
@@ -58,8 +58,8 @@ func TestVolume_Takes(t *testing.T) {
 	}
 }
 
-// Goal: a checkpoint without room is put off, and costs nothing: the volume goes on, the last one stands, what was written in vain is
-// given back, and the next one with room is as good as ever. Method: power cuts after each.
+// Goal: a checkpoint without space is put off, and costs nothing: the volume continues, the last one stands, what was written in vain is
+// given back, and the next one with space is as good as ever. Method: power cuts after each.
 func TestCheckpoint_NoSpace(t *testing.T) {
 	for _, crashes := range []string{"full", "after"} {
 		t.Run(crashes, func(t *testing.T) {

@@ -58,7 +58,7 @@ func flip(t testing.TB, fsys disk.FS, id FileID, off int64) {
 	must(t, errors.Join(err, file.Close()))
 }
 
-// bad gives the block that a read of a file says is damaged, -1 for none.
+// bad returns the block that a read of a file says is damaged, -1 for none.
 func (r *rig) bad(f Attr, off uint64, n uint32) int64 {
 	r.t.Helper()
 	op := on(f, Read).read(off, n)
@@ -195,7 +195,7 @@ func TestSums_Repair(t *testing.T) {
 }
 
 // TestSums_Older: a version that knows no checksums changes a file and makes a checkpoint, then this one comes back: what
-// it finds has no checksums, until a verification gives them. Method: the folder sums is away meanwhile. Without a
+// it finds has no checksums, until a verification gives them. Method: the directory sums is away meanwhile. Without a
 // checkpoint of the older one the log brings them up to date.
 func TestSums_Older(t *testing.T) {
 	for _, saves := range []bool{false, true} {

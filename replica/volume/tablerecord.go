@@ -14,7 +14,7 @@ import (
 // savedTable is the state that a table file holds.
 type savedTable struct {
 	metadata  []byte // FrozenTable.metadata
-	smallSums []byte // the checksums of small objects (sumssmall.go)
+	smallSums []byte // the checksums of small objects (object/sumssmall.go)
 	maps      map[mapKey]*extent.Map
 }
 
@@ -26,7 +26,7 @@ type savedTable struct {
 //	block maps, each:
 //	    action 1 (1: update or create, 2: delete), kind 1, object 8
 //	    update: extents, each:
-//	                1 + the distance from the previous extent's end, changed, run 2 (leaf.go),
+//	                1 + the distance from the previous extent's end, changed, run 2 (extent/leaf.go),
 //	                and if that is ManyRuns: bitmap 4 x 8
 //	            0
 //	0 (1 byte)

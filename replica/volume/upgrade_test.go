@@ -13,7 +13,7 @@ import (
 	"trinas/replica/volume/internal/object"
 )
 
-// fixture is the folder of a volume as release 3a326a4 left it, after a checkpoint: images/vm-100-disk-0.raw, 1 MiB with "boot" at its
+// fixture is the directory of a volume as release 3a326a4 left it, after a checkpoint: images/vm-100-disk-0.raw, 1 MiB with "boot" at its
 // start and "data" around 100 KiB, cut at 120 KiB and grown again, active on node 1; "small" with a second name; a
 // symbolic link; replies. Its log is in the file log, each entry behind its length.
 const fixture = "testdata/3a326a4"

@@ -59,7 +59,7 @@ type Part struct {
 	Checksums SumsState `json:"checksums,omitempty"`
 
 	// Versions up to commit 7c4ed1d send none of the following. The sets of blocks have one bit for
-	// each block of the extent, lowest bit first, and are nil if they are empty (blockcheck.go).
+	// each block of the extent, lowest bit first, and are nil if they are empty (object/blockcheck.go).
 	Failed     []byte `json:"failed,omitempty"` // also holes that are not zeros
 	Unverified []byte `json:"unverified,omitempty"`
 	Suspect    bool   `json:"suspect,omitempty"`   // the unverified blocks may have been lost
@@ -222,7 +222,7 @@ func (v *Volume) choose(c *comparison, op *Op) {
 	}
 }
 
-// from gives the first inode with at least id.
+// from returns the first inode with at least id.
 func (t *table) from(id FileID) *inode {
 	if in := t.inodes[id]; in != nil {
 		return in
@@ -288,7 +288,7 @@ func (v *Volume) checkPart(c *comparison, i int, data []byte, got int) (err erro
 	return nil
 }
 
-// lastBlock gives the number of blocks up to the last one that is allocated.
+// lastBlock returns the number of blocks up to the last one that is allocated.
 func lastBlock(bits extent.Bitmap) int {
 	for block := extent.Blocks - 1; block >= 0; block-- {
 		if bits.Has(uint(block)) {
@@ -333,7 +333,7 @@ func readFromDisk(fsys disk.FS, id FileID, off uint64, p []byte) (got int, err e
 	return got, nil
 }
 
-// ReadExtent gives an extent's bytes as they are on this replica's disk, with zeros where it has none.
+// ReadExtent returns an extent's bytes as they are on this replica's disk, with zeros where it has none.
 // They are for a Repair, if their digest is the one that was wanted.
 func (v *Volume) ReadExtent(id FileID, off uint64) ([]byte, error) {
 	if err := v.broken(); err != nil {

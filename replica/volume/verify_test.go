@@ -44,7 +44,7 @@ func (r *rig) verifyAll() (parts []Part) {
 	}
 }
 
-// differing gives the parts of two replicas that are not the same.
+// differing returns the parts of two replicas that are not the same.
 func differing(a, b []Part) (out []Part) {
 	for i := range a {
 		if i >= len(b) || a[i].State != b[i].State || !bytes.Equal(a[i].Sum, b[i].Sum) || a[i].File != b[i].File || a[i].Offset != b[i].Offset {
@@ -295,7 +295,7 @@ func TestVerify_AtOnePlace(t *testing.T) {
 	})
 }
 
-// Goal: a block that cannot be read is said to be so, and breaks nothing; a Repair writes it anew.
+// Goal: a block that cannot be read is said to be so, and breaks nothing; a Repair writes it again.
 func TestVerify_Unreadable(t *testing.T) {
 	mem := disk.NewMem(1)
 	r := newRig(t, mem.FS())

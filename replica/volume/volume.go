@@ -59,7 +59,7 @@ type Options struct {
 	Opened *OpenObjectLimit
 	// SummedExtents is of how many extents the checksums stay in memory, 1 KiB each. Default 16384.
 	SummedExtents int
-	// OverflowBytes is how much may wait in memory while the disk is full (overflow.go); the entry that reaches it is
+	// OverflowBytes is how much may wait in memory while the disk is full (internal/overflow); the entry that reaches it is
 	// still applied whole. 0: a full disk is an error like any other.
 	OverflowBytes int64
 	// WholeTableBytes is the size of the encoded table up to which each checkpoint writes all of it,
@@ -114,7 +114,7 @@ func never() bool { return false }
 
 // Volume is one replica of a volume.
 //
-// Locks, in the order in which they are taken: gate, applyMu, deposits.mu, mu, objects.mu.
+// Locks, in the order in which they are taken: gate, applyMu, indirectWrites.mu, mu, objects.mu.
 type Volume struct {
 	fs       disk.FS
 	opt      Options
@@ -161,17 +161,17 @@ type Volume struct {
 	missing     missingExtents
 }
 
-// Info gives what the volume was made with.
+// Info returns what the volume was made with.
 func (v *Volume) Info() Info { return v.info }
 
-// Applied gives the index and term of the last entry applied.
+// Applied returns the index and term of the last entry applied.
 func (v *Volume) Applied() (index, term uint64) {
 	v.mu.RLock()
 	defer v.mu.RUnlock()
 	return v.applied, v.term
 }
 
-// Newest gives a time that no file's ctime is later than. Where the clock says no more than that, it was ahead, and
+// Newest returns a time that no file's ctime is later than. Where the clock says no more than that, it was ahead, and
 // what is stamped now is to be exact (StampTime).
 func (v *Volume) Newest() int64 {
 	v.mu.RLock()
@@ -179,7 +179,7 @@ func (v *Volume) Newest() int64 {
 	return v.table.newest
 }
 
-// ChangedAt gives the time of the last change that is applied here, by the clock of the primary that proposed it. Every change that this
+// ChangedAt returns the time of the last change that is applied here, by the clock of the primary that proposed it. Every change that this
 // replica lacks was acknowledged later.
 func (v *Volume) ChangedAt() time.Time {
 	v.mu.RLock()
@@ -187,7 +187,7 @@ func (v *Volume) ChangedAt() time.Time {
 	return time.Unix(0, cmp.Or(v.table.changed, v.table.newest))
 }
 
-// Conf gives the Raft configuration as of Applied. The caller must not
+// Conf returns the Raft configuration as of Applied. The caller must not
 // change it.
 func (v *Volume) Conf() []byte {
 	v.mu.RLock()
@@ -195,13 +195,13 @@ func (v *Volume) Conf() []byte {
 	return v.conf
 }
 
-// DirtyBytes gives about how many bytes of objects nobody has had the disk write yet.
+// DirtyBytes returns about how many bytes of objects nobody has had the disk write yet.
 func (v *Volume) DirtyBytes() int64 {
 	_, _, n := v.objects.Stats()
 	return n
 }
 
-// Files gives how many files the volume has, of every type.
+// Files returns how many files the volume has, of every type.
 func (v *Volume) Files() int {
 	v.mu.RLock()
 	defer v.mu.RUnlock()
@@ -227,7 +227,7 @@ type Stats struct {
 	Replies      int
 }
 
-// Stat gives the volume's figures.
+// Stat returns the volume's statistics.
 func (v *Volume) Stat() Stats {
 	var s Stats
 	s.OpenObjects, s.DirtyObjects, s.DirtyBytes = v.objects.Stats()

@@ -179,7 +179,7 @@ func (v *Volume) written(index uint64, in *inode, op *Op) {
 			x.Set(first, end, !p.hole, index)
 		}
 		if p.hole {
-			in.shrinks++ // the blocks may get a deposit before a read of them is over
+			in.shrinks++ // the blocks may get an indirect write before a read of them is over
 		}
 	}
 	v.table.blocks += x.Blocks - was

@@ -15,7 +15,7 @@ import (
 
 // TestWrite_Model: random writes with runs of zeros, and changes of size, against a byte slice.
 // The blocks that the table says are allocated are those that can hold something, and the object
-// takes no more room than they.
+// takes no more space than they.
 func TestWrite_Model(t *testing.T) {
 	const size = 3 << 20
 	for seed := range uint64(6) {
@@ -197,7 +197,7 @@ func TestFlush(t *testing.T) {
 	}
 }
 
-// patches gives n bytes in runs of zeros and of something.
+// patches returns n bytes in runs of zeros and of something.
 func patches(rng *rand.Rand, n int) []byte {
 	data := make([]byte, n)
 	for at := 0; at < n; {

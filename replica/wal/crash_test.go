@@ -280,7 +280,7 @@ func (c *crashRun) verify() {
 		}
 		c.steps[n](m)
 	}
-	for id, g := range m { // go on from what is there
+	for id, g := range m { // continue from what is there
 		h := l.Group(id).HardState()
 		g.hard = hardState{h.GetTerm(), h.GetVote(), h.GetCommit()}
 		g.commits = nil

@@ -27,19 +27,19 @@ func (r ref) form() uint8 { return uint8(r.sizeForm >> 24) }
 // position orders refs by their place in the log.
 func (r ref) position() uint64 { return uint64(r.segment)<<32 | uint64(r.place) }
 
-// logBytes is the room that the entry takes in the log, or would without a brief.
+// logBytes is the space that the entry takes in the log, or would without an indirect entry.
 func (r ref) logBytes() int64 { return slotBytes + int64(r.size()) }
 
 // The form of an entry keeps what protobuf tells apart and the data does not say, so that an entry
 // read back has the same encoded size as the one that was appended: bits 0 to 5 hold the type plus
-// one (0: not set), bit 7 says that Data is set. Bit 6, of a ref, says that the log holds a brief.
+// one (0: not set), bit 7 says that Data is set. Bit 6, of a ref, says that the log holds an indirect entry.
 const (
 	formType     = 0x3f
 	formIndirect = 0x40
 	formHasData  = 0x80
 )
 
-// formOf gives an entry's form; false when its type does not fit.
+// formOf returns an entry's form; false when its type does not fit.
 func formOf(e *raftpb.Entry) (uint8, bool) {
 	form := uint8(0)
 	if e.Type != nil {

@@ -115,7 +115,7 @@ func (r *record) dataBytes() int {
 	return len(r.data)
 }
 
-// frameBytes is the room that a frame with so many bytes of table and data takes.
+// frameBytes is the space that a frame with so many bytes of table and data takes.
 func frameBytes(payload int) int {
 	return (headerBytes + payload + disk.BlockBytes - 1) &^ (disk.BlockBytes - 1)
 }

@@ -10,17 +10,17 @@ import (
 )
 
 // IndirectEntry is what the log holds in place of an entry's data that is durable elsewhere. Entries gives the entry as it was appended while
-// that is in memory, and later with the brief's Data: its owner tells the two apart. All else, sizes and checksums, is of the entry.
+// that is in memory, and later with the indirect entry's Data: its owner tells the two apart. All else, sizes and checksums, is of the entry.
 type IndirectEntry struct {
 	Data []byte // nil: the entry is logged whole
 	CRC  uint32 // CRC-32C of the entry's data
 }
 
-// The data of a brief's record. A ref has no room for its length and checksum, so it has them itself:
+// The data of an indirect entry's record. A ref has no space for its length and checksum, so it has them itself:
 //
 //	 0              4           8              12          16
 //	+--------------+-----------+--------------+-----------+------+
-//	| entry length | entry CRC | brief length | brief CRC | Data |
+//	| entry length | entry CRC | Data length | Data CRC | Data |
 //	+--------------+-----------+--------------+-----------+------+
 const indirectHeadBytes = 16
 
@@ -32,7 +32,7 @@ func (b IndirectEntry) encode(entryBytes int) []byte {
 	return append(out, b.Data...)
 }
 
-// ref gives that of an entry or a brief whose data is at that place.
+// ref returns that of an entry or an indirect entry whose data is at that place.
 func (r *record) ref(segment, place uint32) ref {
 	if r.kind == kindEntry {
 		return newRef(r.term, segment, place, r.crc, len(r.data), r.form)
@@ -43,7 +43,7 @@ func (r *record) ref(segment, place uint32) ref {
 
 func (r ref) isIndirect() bool { return r.form()&formIndirect != 0 }
 
-// readIndirect gives a brief's Data.
+// readIndirect returns an indirect entry's Data.
 func (l *Log) readIndirect(s *segment, r ref) ([]byte, error) {
 	head, err := s.readAt(r.place, indirectHeadBytes)
 	if err != nil {
@@ -60,7 +60,7 @@ func (l *Log) readIndirect(s *segment, r ref) ([]byte, error) {
 	return data, err
 }
 
-// IndirectEntries gives the entries after an index of which the log holds briefs, with these. Nobody may change the group meanwhile.
+// IndirectEntries returns the entries after an index of which the log holds indirect entries, with these. Nobody may change the group meanwhile.
 func (g *Group) IndirectEntries(after uint64) (indirectEntries []*raftpb.Entry, err error) {
 	g.mu.Lock()
 	first := min(max(after, g.base), g.last()) + 1

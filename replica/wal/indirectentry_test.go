@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// Goal: a brief takes an entry's place on the disk, and the log still knows that one's size and checksum: from frames, from sealed segments and from
+// Goal: an indirect entry takes an entry's place on the disk, and the log still knows that one's size and checksum: from frames, from sealed segments and from
 // the index. Damage to it is found.
 func TestIndirectEntries(t *testing.T) {
 	for _, clean := range []bool{true, false} {

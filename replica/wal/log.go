@@ -70,11 +70,11 @@ type Log struct {
 	id     uint64
 
 	cached      atomic.Int64  // cacheCost of all cached entries
-	writingFrom atomic.Int64  // nanoseconds since opened; 0: no write under way
+	writingFrom atomic.Int64  // nanoseconds since opened; 0: no write in flight
 	steps       atomic.Uint64 // batches and frames that the writer is done with
-	busy        atomic.Bool   // the writer has a batch, and room for it
-	lacksSpace  atomic.Bool   // the writer waits for room
-	cramped     atomic.Bool   // there is no spare segment, and no room for one
+	busy        atomic.Bool   // the writer has a batch, and space for it
+	lacksSpace  atomic.Bool   // the writer waits for space
+	cramped     atomic.Bool   // there is no spare segment, and no space for one
 	lastWrite   atomic.Int64  // nanoseconds that the last frame took
 	opened      time.Time
 	done        chan struct{} // closed when the log has failed
@@ -293,7 +293,7 @@ func (l *Log) Oldest() (groups []uint64) {
 	return groups
 }
 
-// InFlight returns how long the write under way has taken so far, 0 when there is none: OnSync
+// InFlight returns how long the write in flight has taken so far, 0 when there is none: OnSync
 // never hears of a disk that hangs.
 func (l *Log) InFlight() time.Duration {
 	from := l.writingFrom.Load()
@@ -308,7 +308,7 @@ func (l *Log) LastWrite() time.Duration { return time.Duration(l.lastWrite.Load(
 
 // Progress returns a number that grows whenever the log's goroutine has made a frame durable or
 // answered what it was given, and whether it is at work. At work, and the same number again and
-// again: a write, the making of a segment, or a Done hangs. One that waits for room is not at work.
+// again: a write, the making of a segment, or a Done hangs. One that waits for space is not at work.
 func (l *Log) Progress() (steps uint64, busy bool) { return l.steps.Load(), l.busy.Load() }
 
 // LacksSpace reports whether the log writes nothing since its disk is full.

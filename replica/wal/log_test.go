@@ -97,7 +97,7 @@ func TestLog_RefusesHoles(t *testing.T) {
 			t.Fatalf("%d: the group goes on", i)
 		}
 	}
-	must(t, do(l, Append{Group: l.Group(99), Entries: entries(1, 1, 1, 1)})) // others do go on
+	must(t, do(l, Append{Group: l.Group(99), Entries: entries(1, 1, 1, 1)})) // others do continue
 	must(t, l.Err())
 	g := l.Group(50)
 	g.Remove(nil)
@@ -221,7 +221,7 @@ func testLend(t *testing.T) {
 	}
 }
 
-// Goal: who takes entries in waits while more than QueueBytes of them wait for the disk, and goes on when
+// Goal: who takes entries in waits while more than QueueBytes of them wait for the disk, and continues when
 // they are written, or when the log ends.
 func TestLog_AwaitQueue(t *testing.T) { synctest.Test(t, testAwaitQueue) }
 
@@ -524,8 +524,8 @@ func TestLog_FailureIsFinal(t *testing.T) {
 	}
 }
 
-// Goal: a log without room waits, which is no failure, and does not count as hanging; with room it goes on where it was. Nothing is
-// acknowledged before it is durable. Method: the disk has no room for another segment, or for a frame in one that was made before, as with
+// Goal: a log without space waits, which is no failure, and does not count as hanging; with space it continues where it was. Nothing is
+// acknowledged before it is durable. Method: the disk has no space for another segment, or for a frame in one that was made before, as with
 // file systems that write nothing in place, there also for a user's quota.
 func TestLog_FullDisk(t *testing.T) {
 	mem := disk.NewMem(1)
@@ -586,7 +586,7 @@ func testFullLog(t *testing.T, fault error) {
 	}
 }
 
-// Goal: a log that waits for room can be closed, and has what was acknowledged when it is opened again, also after a crash.
+// Goal: a log that waits for space can be closed, and has what was acknowledged when it is opened again, also after a crash.
 func TestLog_FullAndClosed(t *testing.T) {
 	for _, crash := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"trinas/replica/disk"
 )
 
-// Open opens the log in fs, which is its own folder (made when it is not there), and recovers what
+// Open opens the log in fs, which is its own directory (made when it is not there), and recovers what
 // is durable. ErrDamaged: something is lost in its middle; ErrNewerFormat. Nothing is changed
 // before the whole log has been found good.
 func Open(files disk.FS, opt Options, logger *slog.Logger) (*Log, error) {

@@ -50,7 +50,7 @@ func (r *replay) run() error {
 	return r.unstarted(nil, nil)
 }
 
-// ended makes sure that the log did not go on after the last valid frame. Of two frames it is known that they were durable
+// ended makes sure that the log did not continue after the last valid frame. Of two frames it is known that they were durable
 // although none follows: the last one, when the log was closed without an error (index.go), and a segment's first one,
 // when the segment before has its index (sealed.go).
 func (r *replay) ended() error {

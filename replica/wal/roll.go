@@ -2,8 +2,8 @@ package wal
 
 import "fmt"
 
-// roll goes on to a spare segment, whose first frame holds the state of every group: whatever
-// stands in older segments but needed entries can then go. It leaves room for n bytes.
+// roll proceeds to a spare segment, whose first frame holds the state of every group: whatever
+// stands in older segments but needed entries can then go. It leaves space for n bytes.
 func (l *Log) roll(n int64) error {
 	w := &l.w
 	next, err := l.nextSegment()
@@ -72,7 +72,7 @@ func (l *Log) compactionFrees() bool {
 	return oldest > l.oldest
 }
 
-// freeSegments gives the segments that no group needs any more to the preparer.
+// freeSegments returns the segments that no group needs any more to the preparer.
 func (l *Log) freeSegments() {
 	if !l.w.freed {
 		return

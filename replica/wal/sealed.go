@@ -11,9 +11,9 @@ import (
 	"trinas/replica/disk"
 )
 
-// A segment is sealed once the next one's first frame is durable: it never changes any more. At its end, in room that
+// A segment is sealed once the next one's first frame is durable: it never changes any more. At its end, in space that
 // the writer leaves, it then gets an index: what a replay of it would find, so that an Open after a crash need not read
-// it. (A file of its own would take the room of a segment on a full disk, and would have to go when its segment does.)
+// it. (A file of its own would take the space of a segment on a full disk, and would have to go when its segment does.)
 // Versions that know nothing of it look at nothing after a sealed segment's last frame. Little endian, up to the
 // segment's last byte:
 //
@@ -41,7 +41,7 @@ type seal struct {
 	blocks  []byte
 }
 
-// sealBytes is the room that an index takes, in whole blocks.
+// sealBytes is the space that an index takes, in whole blocks.
 func sealBytes(groups, refs int) int64 {
 	n := sealTailBytes + sealGroupBytes*groups + indexRef*refs
 	return int64(n+disk.BlockBytes-1) &^ (disk.BlockBytes - 1)
@@ -60,7 +60,7 @@ func (l *Log) sealSpace(recs []record) int64 {
 	return sealBytes(len(l.groups), refs)
 }
 
-// sealOf makes the tail's index, before the next segment is begun; nil when there is no room for it. Only the writer
+// sealOf makes the tail's index, before the next segment is begun; nil when there is no space for it. Only the writer
 // changes refs, and so needs no lock to read them.
 func (l *Log) sealOf(s *segment, groups []*Group) *seal {
 	refs := 0

@@ -66,7 +66,7 @@ func TestOpen_Sealed(t *testing.T) {
 	}
 }
 
-// Goal: an index that is damaged, of another log or segment, or does not end where the next segment goes on, is not
+// Goal: an index that is damaged, of another log or segment, or does not end where the next segment continues, is not
 // used, and the segment read.
 func TestOpen_SealedDamaged(t *testing.T) {
 	img, tail, _ := longLog(t)
@@ -162,7 +162,7 @@ func TestOpen_SealedHistory(t *testing.T) {
 	}
 }
 
-// Goal: an index that cannot be written is no error of the log, whose segment is then read; where there is no room for it at
+// Goal: an index that cannot be written is no error of the log, whose segment is then read; where there is no space for it at
 // the end of a segment there is none.
 func TestLog_SealFails(t *testing.T) { synctest.Test(t, testSealFails) }
 

@@ -96,7 +96,7 @@ func (l *Log) freed() int {
 }
 
 // background runs one step of the preparer without the lock, which is held before and after. A
-// disk without room holds up the writer once it needs a segment; another error is final.
+// disk without space holds up the writer once it needs a segment; another error is final.
 func (l *Log) background(step func() error) {
 	l.mu.Unlock()
 	err := step()
@@ -117,7 +117,7 @@ func (l *Log) warnFull(err error) {
 		"event", "log-no-room", "path", l.fs.Path("."), "err", err)
 }
 
-// nextNumber gives a new spare its number.
+// nextNumber returns a new spare its number.
 func (l *Log) nextNumber() (uint32, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -159,7 +159,7 @@ func (l *Log) create() error {
 		err = l.fs.SyncDir(".")
 	}
 	if err != nil {
-		removed := l.fs.Remove(newName) // gives the room back, when there was not enough
+		removed := l.fs.Remove(newName) // gives the space back, when there was not enough
 		if errors.Is(removed, fs.ErrNotExist) {
 			removed = nil
 		}
@@ -242,7 +242,7 @@ func (l *Log) nextSegment() (*segment, error) {
 			next.taken = true
 			return next, nil
 		case l.full != nil:
-			if retried && !l.awaitSpace() { // the first time at once: there may be room by now
+			if retried && !l.awaitSpace() { // the first time at once: there may be space by now
 				return nil, fmt.Errorf("the write-ahead log is full and has no space for another segment: free space under %s: %w",
 					l.fs.Path("."), l.full)
 			}

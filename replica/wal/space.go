@@ -28,7 +28,7 @@ func Exists(dir disk.FS) (bool, error) {
 // Cramped reports whether the log waits for space, or writes to its last segment because it has no space for another one.
 func (l *Log) Cramped() bool { return l.cramped.Load() || l.LacksSpace() }
 
-// UnusedBytes gives the size of the segments that are spare or freed.
+// UnusedBytes returns the size of the segments that are spare or freed.
 func (l *Log) UnusedBytes() (n int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -55,7 +55,7 @@ func (l *Log) KeepBallast() error {
 	return disk.KeepBallastOf(l.fs, (l.opt.SegmentBytes*5/4)&^(disk.BlockBytes-1))
 }
 
-// spaceWait is how long the log waits before it looks again whether there is room.
+// spaceWait is how long the log waits before it looks again whether there is space.
 const spaceWait = time.Second
 
 // awaitSpace lets whoever writes wait for a moment, since the disk is full: nothing of the log is lost by that, and it continues

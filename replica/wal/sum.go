@@ -9,7 +9,7 @@ import (
 // sumLook bounds how far Sum looks for an entry with data.
 const sumLook = 64
 
-// Sum gives the newest durable entry with data at or below i, and the checksum of its data; 0 when there is none near it.
+// Sum returns the newest durable entry with data at or below i, and the checksum of its data; 0 when there is none near it.
 func (g *Group) Sum(i uint64) (index uint64, crc uint32) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -326,7 +326,7 @@ func (l *Log) writeFrame(recs []record, n, served int) error {
 	return nil
 }
 
-// pauseFull waits after a write for which there was no room: where a file system writes nothing in place (ZFS, btrfs), a segment that
+// pauseFull waits after a write for which there was no space: where a file system writes nothing in place (ZFS, btrfs), a segment that
 // was made before has none for sure. The whole frame is then written again, so that it does not matter what of it the disk has.
 func (l *Log) pauseFull(err error) (again bool) {
 	l.mu.Lock()

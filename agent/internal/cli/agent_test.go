@@ -107,7 +107,7 @@ func rescued(t *testing.T, dir string) string {
 	return string(b)
 }
 
-// Goal: without its data directory the agent makes none, says what it waits for, and takes part in no cluster; it goes on when the
+// Goal: without its data directory the agent makes none, says what it waits for, and takes part in no cluster; it continues when the
 // directory is there.
 func TestDataDir_Missing(t *testing.T) {
 	c := agenttest.Config(t)

@@ -10,7 +10,7 @@ import (
 	"trinas/replica/text"
 )
 
-// applyConventions gives a command, and all commands below it, what they have in common: aliases,
+// applyConventions returns a command, and all commands below it, what they have in common: aliases,
 // usage errors, suggestions for mistyped names, durations in days, and colour. A new command gets
 // these without any code of its own.
 func (c *cli) applyConventions(cmd *cobra.Command) {
@@ -32,7 +32,7 @@ func (c *cli) applyConventions(cmd *cobra.Command) {
 	}
 }
 
-// addAliases gives a command the other usual names for it, unless a sibling has that name.
+// addAliases returns a command the other usual names for it, unless a sibling has that name.
 func addAliases(cmd *cobra.Command) {
 	for _, names := range [][]string{{"list", "ls"}, {"rm", "delete", "remove"}, {"verify", "scrub"}} {
 		if !slices.Contains(names, cmd.Name()) {

@@ -129,7 +129,7 @@ func (f fileCluster) await(what string, holds func() bool) {
 
 func (f fileCluster) tempFiles() []image.Entry { return f.list("vm", ".trinas-tmp") }
 
-// randomSource gives other bytes with each call of randomBytes, and the same ones in each run.
+// randomSource returns other bytes with each call of randomBytes, and the same ones in each run.
 var randomSource = rand.NewChaCha8([32]byte{})
 
 func randomBytes(n int) []byte {

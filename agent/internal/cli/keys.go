@@ -92,7 +92,7 @@ invalid. All nodes must run a version that has this command.`,
 // renewTimeout is how long a node that answers may take for its new certificate.
 const renewTimeout = time.Minute
 
-// renewKeys gives the cluster new keys and waits until all nodes that answer have certificates by them.
+// renewKeys returns the cluster new keys and waits until all nodes that answer have certificates by them.
 func (c *cli) renewKeys(ctx context.Context, client *control.Client) (replica.Keys, error) {
 	if err := client.RenewKeys(ctx); err != nil {
 		return replica.Keys{}, err

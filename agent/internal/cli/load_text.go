@@ -183,7 +183,7 @@ func imageLine(guest, node string, i load.Image) string {
 	return strings.Join(append(cells, waitCells(i.IO())...), "\t")
 }
 
-// ageText says how old a node's figures are.
+// ageText says how old a node's statistics are.
 func ageText(n control.NodeLoad) string {
 	switch {
 	case n.AgeSec == nil && n.Answers:

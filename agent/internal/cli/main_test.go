@@ -37,7 +37,7 @@ func TestPauseAfterFailure(t *testing.T) {
 }
 
 // Goal: the program itself pauses when systemd has started it as the unit does, and has told its reason. Method: the test's own
-// program, started anew, with a configuration that is refused.
+// program, started again, with a configuration that is refused.
 func TestMain_Pauses(t *testing.T) {
 	if os.Getenv("TRINAS_TEST_MAIN") != "" {
 		os.Setenv("SYSTEMD_EXEC_PID", strconv.Itoa(os.Getpid()))

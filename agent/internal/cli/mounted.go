@@ -19,7 +19,7 @@ func (c *cli) mountedCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := config.Load(config.Path, true)
 			if err != nil {
-				cfg = config.Default() // at a shutdown it is too late to mend it
+				cfg = config.Default() // at a shutdown it is too late to repair it
 			}
 			all, err := mounts.Read("/")
 			if err != nil {

@@ -83,7 +83,7 @@ func TestCommand_Move(t *testing.T) {
 		return err != nil || len(left) == 0
 	})
 
-	// A node with a replica dies for good, and a new machine takes its name.
+	// A node with a replica dies permanently, and a new machine takes its name.
 	dead := without
 	if err := stops[dead](); err != nil {
 		t.Fatal(err)

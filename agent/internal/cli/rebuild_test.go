@@ -15,7 +15,7 @@ import (
 	"trinas/test/need"
 )
 
-// Goal: with real agents, an admin is told by trinas status which file is damaged and which command mends it, and that command
+// Goal: with real agents, an admin is told by trinas status which file is damaged and which command repairs it, and that command
 // does, on its node and from another one; where it would make no sense it is refused in one line. Method: a byte of a
 // checkpoint is changed while the agent is stopped.
 func TestCommand_Rebuild(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 // notServing is the exit status of trinas status when guests wait or people have to act.
 const notServing = exitStatus(2)
 
-// serves gives notServing, or nil. A node that belongs to no cluster yet has nothing to serve.
+// serves returns notServing, or nil. A node that belongs to no cluster yet has nothing to serve.
 func serves(st control.Status) error {
 	switch {
 	case st.Agent.Removed != "":
@@ -77,7 +77,7 @@ func lostLine(st replica.Status) string {
 }
 
 // lacksMajority reports whether the agent has found that the cluster's state has no majority. An agent
-// that gives no verdict is taken to have none if neither that state nor any volume has a primary.
+// that returns no verdict is taken to have none if neither that state nor any volume has a primary.
 func lacksMajority(st replica.Status) bool {
 	if st.Health.Verdict == "" {
 		served := slices.ContainsFunc(st.Volumes, func(v replica.VolumeStatus) bool { return v.Primary != "" })

@@ -117,7 +117,7 @@ func linkLines(w *term.Table, nodes []replica.NodeStatus) {
 	}
 }
 
-// lowSpaceText says what gives a volume the replica that it lacks.
+// Shortage says what gives a volume the replica that it lacks.
 func lackText(v replica.VolumeStatus, nodes []replica.NodeStatus) string {
 	for _, n := range nodes {
 		keeps := slices.ContainsFunc(v.Replicas, func(r replica.ReplicaStatus) bool { return r.Node == n.Name })

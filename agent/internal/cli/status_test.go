@@ -94,7 +94,7 @@ func TestBytesText(t *testing.T) {
 	}
 }
 
-// Goal: a node that runs on two machines is named with both addresses, and which one is to be mended how.
+// Goal: a node that runs on two machines is named with both addresses, and which one is to be repaired how.
 func TestStatusText_Twice(t *testing.T) {
 	got := placeText([]replica.NodeStatus{{Name: "a"}, {Name: "b", Twice: &replica.Twice{Older: "192.0.2.2", Younger: "192.0.2.9"}}})
 	for _, want := range []string{"\nb runs twice: the one at 192.0.2.2 continues", "at 192.0.2.9 was started later", "trinas wipe"} {

@@ -127,7 +127,7 @@ func (c *cli) verified(v replica.VolumeStatus) error {
 	return nil
 }
 
-// verifyProgress is one line about a verification that is under way, "" about another.
+// verifyProgress is one line about a verification that is in flight, "" about another.
 func verifyProgress(s *replica.VerifyStatus) string {
 	switch s.State {
 	case replica.VerifyPaused:

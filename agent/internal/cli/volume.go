@@ -237,7 +237,7 @@ from the cluster, or after placement.replace_after.`,
 	return cmd
 }
 
-// rebuildOf says whether a replica is made anew, and how far it is.
+// rebuildOf says whether a replica is rebuilt, and how far it is.
 func rebuildOf(st replica.Status, volume, node string) (done bool, how string) {
 	for _, v := range st.Volumes {
 		if v.Name != volume {

@@ -52,7 +52,7 @@ func (c *limitListener) Accept() (net.Conn, error) {
 	return p, nil
 }
 
-// enter gives p a place, and returns whose connection has to go for it, if any.
+// enter returns p a place, and returns whose connection has to go for it, if any.
 func (c *limitListener) enter(p *place) (out *place) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -76,14 +76,14 @@ func TestCrowd_Users(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := &http.Server{Handler: http.NotFoundHandler()} // with no time-outs, which would make room after a while
+	server := &http.Server{Handler: http.NotFoundHandler()} // with no time-outs, which would make space after a while
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(Limit(l, testPlaces)) }()
 	defer func() {
 		server.Close()
 		<-served
 	}()
-	// The test's program lies in root's folder: it is given as an open file.
+	// The test's program lies in root's directory: it is given as an open file.
 	program, err := os.Open(os.Args[0])
 	if err != nil {
 		t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 // addressEvery is how often the agent looks whether this host's address is still the one that the other nodes know.
 const addressEvery = 10 * time.Second
 
-// keepLinks gives the node its fallback addresses, and the order in which nodes win a split. Both may come from corosync.conf.
+// keepLinks returns the node its fallback addresses, and the order in which nodes win a split. Both may come from corosync.conf.
 func (d *daemon) keepLinks(ctx context.Context, node *replica.Node) {
 	advertise := func(corosync pve.Corosync) {
 		var order []string

@@ -219,7 +219,7 @@ func (d *daemon) serveGuests(beside context.Context, node *replica.Node) (failed
 	return d.gateway.Failed(), nil
 }
 
-// Close hands primaries over, finishes requests under way and stops every part, in stopTimeout at
+// Close hands primaries over, finishes requests in flight and stops every part, in stopTimeout at
 // most; when the log hangs, it abandons them. It may be called twice.
 func (d *daemon) Close() error {
 	if d.hung {
@@ -264,7 +264,7 @@ func (d *daemon) abandon() {
 		defer cancel()
 		d.handOver(ctx)
 		at, done := context.WithCancel(ctx)
-		done() // requests under way can only wait
+		done() // requests in flight can only wait
 		if d.disks != nil {
 			go d.disks.Shutdown(at)
 		}

@@ -49,7 +49,7 @@ func (d *daemon) answer(ctx context.Context, from, topic string, body []byte) ([
 	return nil, fmt.Errorf("%w %q is: install the same version of trinas on all nodes", control.ErrUnknownTopic, topic)
 }
 
-// answerRebuild has this node's replica of a volume made anew.
+// answerRebuild has this node's replica of a volume rebuilt.
 func (d *daemon) answerRebuild(ctx context.Context, body []byte) ([]byte, error) {
 	var req control.RebuildRequest
 	if err := json.Unmarshal(body, &req); err != nil {
@@ -81,7 +81,7 @@ func (d *daemon) setDrilled(host *drill.Host) {
 	d.drilled = host
 }
 
-// leaveDrills ends this node's part; another start of the agent goes on with it.
+// leaveDrills ends this node's part; another start of the agent continues with it.
 func (d *daemon) leaveDrills() {
 	if d.drills != nil {
 		d.setDrilled(nil)

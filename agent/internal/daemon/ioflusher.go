@@ -14,8 +14,8 @@ import (
 //
 // The state belongs to a thread and is inherited by threads it starts later, but Go's runtime has
 // started some already. It is also kept by execve(2): so the first time around the thread that
-// has it starts the program anew, in place: the process id stays, and systemd's sockets with it. By its path, whose last part is the name that top, ss and the kernel's messages have
-// for the process and each of its threads. When an upgrade has replaced the file just now, it is the new program that goes on.
+// has it starts the program again, in place: the process id stays, and systemd's sockets with it. By its path, whose last part is the name that top, ss and the kernel's messages have
+// for the process and each of its threads. When an upgrade has replaced the file just now, it is the new program that continues.
 func becomeIOFlusher() error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

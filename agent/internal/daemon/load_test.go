@@ -47,7 +47,7 @@ func writeImage(t *testing.T, addr string) {
 	}
 }
 
-// Goal: whole agents tell each other their load, and show a node that has stopped with its last figures and their age.
+// Goal: whole agents tell each other their load, and show a node that has stopped with its last statistics and their age.
 // Method: two agents and a client of each.
 func TestDaemon_Load(t *testing.T) {
 	ctx := t.Context()

@@ -62,7 +62,7 @@ func (d *daemon) serveNBD() {
 	d.servesDisks, d.nbd = len(d.nbd) > 0, nil
 }
 
-// stopGuests takes no more requests, by NFS and NBD, and waits for those under way.
+// stopGuests takes no more requests, by NFS and NBD, and waits for those in flight.
 func (d *daemon) stopGuests(ctx context.Context) error {
 	if node, err := d.guardedNode(); err == nil {
 		node.DropDeferred()

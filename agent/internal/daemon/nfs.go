@@ -89,7 +89,7 @@ func (d *daemon) currentGateway() *nfsgw.Server {
 	return d.serving
 }
 
-// stopNFS takes no more requests and waits for those under way.
+// stopNFS takes no more requests and waits for those in flight.
 func (d *daemon) stopNFS(ctx context.Context) error {
 	if d.gateway == nil {
 		return nil

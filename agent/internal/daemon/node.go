@@ -204,7 +204,7 @@ func (d *daemon) warnOfBlockers(ctx context.Context) {
 	}
 }
 
-// handOver gives away what the node leads. A volume that no other node could take over waits for
+// handOver returns away what the node leads. A volume that no other node could take over waits for
 // one, or for this one to come back.
 func (d *daemon) handOver(ctx context.Context) {
 	node := d.currentNode()

@@ -23,7 +23,7 @@ import (
 
 const (
 	inviteEvery  = 5 * time.Second  // how often the leader compares members with Proxmox's nodes
-	renewBefore  = 20 * time.Minute // an invitation's end at which it is made anew
+	renewBefore  = 20 * time.Minute // an invitation's end at which it is created again
 	lookEvery    = 2 * time.Second  // how often a waiting agent looks for its invitation
 	acceptAgain  = time.Minute      // after which an invitation that did not work is tried again
 	acceptSooner = 5 * time.Second  // the same if this host lacked the disk or the network

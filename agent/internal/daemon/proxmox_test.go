@@ -17,7 +17,7 @@ import (
 	"trinas/replica"
 )
 
-// proxmox is a folder made as Proxmox's cluster file system is.
+// proxmox is a directory made as Proxmox's cluster file system is.
 func proxmox(t *testing.T, nodes ...string) string {
 	t.Helper()
 	d := t.TempDir()
@@ -85,7 +85,7 @@ func TestInviter(t *testing.T) {
 	f.st.Nodes = append(f.st.Nodes, replica.NodeStatus{Name: "PVE2", Address: "192.0.2.2:7370", Joining: true})
 	keep(42*time.Minute, "[]", "[pve2 pve3]")
 	f.st.Nodes[1].Joining = false
-	keep(42*time.Minute, "[pve3]", "[pve3]") // anew: there is one more address to ask
+	keep(42*time.Minute, "[pve3]", "[pve3]") // again: there is one more address to ask
 
 	f.st.Cluster.Authority = "ff" // the keys were renewed, and with them tokens are void
 	keep(42*time.Minute, "[pve3]", "[pve3]")

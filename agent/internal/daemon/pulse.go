@@ -13,7 +13,7 @@ import (
 const beatEvery = time.Second
 
 // watchdog watches the loops that the node is nothing without, keeps systemd's watchdog content while
-// they go on, and tells systemd the node's state in a line when it changes.
+// they continue, and tells systemd the node's state in a line when it changes.
 //
 // A loop hangs when looks over stuckAfter have found the same step in it. Looks are counted, not
 // time: when the whole process was stopped (SIGSTOP, a suspended host) no look took place either.
@@ -22,7 +22,7 @@ type watchdog struct {
 	node       func() *replica.Node // nil: not a member yet
 	stuckAfter time.Duration
 
-	stuck chan error // has room for one: why the log hangs
+	stuck chan error // capacity 1: why the log hangs
 	quit  chan struct{}
 	ended chan struct{}
 

@@ -17,7 +17,7 @@ import (
 	"trinas/replica/disk"
 )
 
-// Goal: a loop that is at work and makes no step in stuckAfter hangs; one that idles, or goes on, or
+// Goal: a loop that is at work and makes no step in stuckAfter hangs; one that idles, or continues, or
 // was looked at once after a long pause of the process, does not.
 func TestPulse_Hung(t *testing.T) {
 	p := &watchdog{stuckAfter: 3 * beatEvery}

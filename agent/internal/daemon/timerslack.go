@@ -28,7 +28,7 @@ const (
 // that is often the runtime's watcher.
 const slackEvery = 10 * time.Second
 
-// keepTimersCoarse gives every thread its slack until ctx ends.
+// keepTimersCoarse returns every thread its slack until ctx ends.
 func keepTimersCoarse(ctx context.Context, log *slog.Logger) {
 	tick := time.NewTicker(slackEvery)
 	defer tick.Stop()
@@ -72,7 +72,7 @@ func coarsenTimers() error {
 func slackFile(thread string) string { return filepath.Join("/proc", thread, "timerslack_ns") }
 
 // runtimeWatcher is the runtime's sysmon: the first thread that it makes, and so the one whose number follows the
-// process's; numbers begin anew below 2^22 (PID_MAX_LIMIT). Another one in its place would do no harm.
+// process's; numbers begin again below 2^22 (PID_MAX_LIMIT). Another one in its place would do no harm.
 func runtimeWatcher(threads []os.DirEntry) (name string) {
 	least := uint32(1 << 22)
 	for _, t := range threads {

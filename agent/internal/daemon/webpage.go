@@ -64,7 +64,7 @@ func (d *daemon) stopPage(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, webStopTimeout)
 	defer cancel()
 	if err := server.Shutdown(ctx); err != nil {
-		d.log.Debug("stop the web page", "err", err) // a browser's request under way
+		d.log.Debug("stop the web page", "err", err) // a browser's request in flight
 	}
 }
 

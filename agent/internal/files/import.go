@@ -177,7 +177,7 @@ func (s *Service) fill(ctx context.Context, vol volume.ID, file volume.Attr, fro
 	return context.Cause(ctx)
 }
 
-// publish gives a complete temporary file its name. It links instead of renaming unless it is to
+// publish returns a complete temporary file its name. It links instead of renaming unless it is to
 // replace a file, because a rename would also replace one that has appeared since the check.
 func (s *Service) publish(ctx context.Context, v replica.Service, t temp, attr volume.Attr, file string, replace bool) error {
 	exists, err := s.checkTarget(ctx, v, file, replace)

@@ -52,7 +52,7 @@ func (p *pendingFile) hiddenName() string {
 	return fmt.Sprintf("%s/.trinas-export-%016x.partial", p.dir(), rand.Uint64())
 }
 
-// publish gives the file its name, durably. The caller has synced the data.
+// publish returns the file its name, durably. The caller has synced the data.
 func (p *pendingFile) publish() error {
 	if err := p.name(); errors.Is(err, fs.ErrExist) {
 		return errExists

@@ -178,7 +178,7 @@ func (s *Service) blockingPair(ctx context.Context, volumeName, guest string) (s
 	return "", err
 }
 
-// awaitNews gives the other site time to report a takeover that happened while this agent was down.
+// awaitNews returns the other site time to report a takeover that happened while this agent was down.
 func (s *Service) awaitNews(ctx context.Context, p pair) {
 	if time.Since(s.started) > newsAfterStart {
 		return

@@ -132,7 +132,7 @@ func (m *model) step(s *site) {
 	m.change(s, op, next)
 }
 
-// replace gives a disk a new file, which shares no layer with the old one, and has part of its content.
+// replace returns a disk a new file, which shares no layer with the old one, and has part of its content.
 func (m *model) replace(s *site, n int) {
 	temp, next := s.find("temp/"+m.id+".new"), m.disks
 	next[n] = next[n][:min(len(next[n]), mib)]

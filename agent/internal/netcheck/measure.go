@@ -130,7 +130,7 @@ func (l *Link) mayLoad() bool {
 	return l.InUse && !l.Fallback && !l.Witness && l.State != stateLosesLarge
 }
 
-// measure fills in the figures, until it meets an error.
+// measure fills in the statistics, until it meets an error.
 func (l *Link) measure(ctx context.Context, ping pingFunc) (err error) {
 	if l.isDown() {
 		return nil

@@ -240,7 +240,7 @@ func (r *restoration) switchDisks(ctx context.Context, rolledBack []string) erro
 	return nil
 }
 
-// replace gives a step's clone its name. A node that is fenced from the old file may not do that
+// replace returns a step's clone its name. A node that is fenced from the old file may not do that
 // until it has activated it.
 func (r *restoration) replace(ctx context.Context, st step) error {
 	from, err := r.Find(ctx, recordDir)

@@ -17,7 +17,7 @@ import (
 
 // Move is a request to move a stopped node to another data directory.
 //
-// replica/member_move.go keeps the two directories from both being usable. The config.Choice
+// replica/internal/datadir/move.go keeps the two directories from both being usable. The config.Choice
 // records the steps, so that the same request completes an interrupted move:
 //
 //	Choice                          old directory        the agent

@@ -77,7 +77,7 @@ func imagesOf(files []volume.FileUsage) []control.ImageSpace {
 	return images
 }
 
-// readHeaders gives the qcow2 images their virtual size and their backing file.
+// readHeaders returns the qcow2 images their virtual size and their backing file.
 func readHeaders(ctx context.Context, node image.Doer, id volume.ID, files []volume.FileUsage, images []control.ImageSpace) error {
 	for i, f := range files {
 		if f.Removed {

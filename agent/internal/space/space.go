@@ -68,7 +68,7 @@ func Report(ctx context.Context, node *replica.Node, history *History, name stri
 // checkExists fails if there is no such volume, or if no majority answers whether there is one.
 func checkExists(ctx context.Context, node *replica.Node, name string) error {
 	_, err := node.Service(ctx, name)
-	if err != nil && !errors.Is(err, replica.ErrNoVolume) { // Service gives busy nodes little time
+	if err != nil && !errors.Is(err, replica.ErrNoVolume) { // Service returns busy nodes little time
 		ctx, cancel := context.WithTimeout(ctx, primaryWait)
 		defer cancel()
 		_, err = node.AwaitService(ctx, name)

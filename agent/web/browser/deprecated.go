@@ -23,7 +23,7 @@ func Need(t testing.TB) {
 	}
 }
 
-// DOM loads an address, lets its scripts go on for some seconds of the page's time, and returns the
+// DOM loads an address, lets its scripts continue for some seconds of the page's time, and returns the
 // document as it is then. Certificates are not checked.
 func DOM(t testing.TB, address string) string {
 	t.Helper()

@@ -111,7 +111,7 @@ func (m *Monitor) Close() {
 	m.running.Wait()
 }
 
-// Links gives a node's links in order of preference; none for a node that is not probed.
+// Links returns a node's links in order of preference; none for a node that is not probed.
 func (m *Monitor) Links(node uint64) (links []Status) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -123,7 +123,7 @@ func (m *Monitor) Links(node uint64) (links []Status) {
 	return links
 }
 
-// InUse gives the link that carries a node's traffic. Its State is Unknown for a node that is not probed.
+// InUse returns the link that carries a node's traffic. Its State is Unknown for a node that is not probed.
 func (m *Monitor) InUse(node uint64) Status {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -133,7 +133,7 @@ func (m *Monitor) InUse(node uint64) Status {
 	return Status{State: Unknown}
 }
 
-// Responds gives a context that ends when the node next fails to answer a probe. The kernel keeps the connections of a frozen process
+// Responds returns a context that ends when the node next fails to answer a probe. The kernel keeps the connections of a frozen process
 // open, so a call to it would not fail otherwise.
 func (m *Monitor) Responds(node uint64) context.Context {
 	m.mu.RLock()

@@ -135,7 +135,7 @@ func isNetworkFailure(err error) bool {
 		errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, syscall.ENETUNREACH)
 }
 
-// choose gives the link that is to carry a node's traffic: the first Good one, else one that works at all.
+// choose returns the link that is to carry a node's traffic: the first Good one, else one that works at all.
 func choose(links []*history, current int) int {
 	now := links[current]
 	// An agent that stops or starts does so on all links, a moment apart. Only a link that worked both before and after a failure of

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Goal: a process that was stopped with a write under way does not take its disk for slow, whether the
+// Goal: a process that was stopped with a write in flight does not take its disk for slow, whether the
 // end of the write or the look comes first afterwards; a disk that is slow beside it still is.
 func TestSlowLog_Stopped(t *testing.T) {
 	const tick = 100 * time.Millisecond

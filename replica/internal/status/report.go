@@ -26,7 +26,7 @@ type Report struct {
 	// Feature flags (peers/features.go) and other facts about the sender. Older nodes omit them.
 	Redirects       bool             `json:"redirects"`            // supports cluster.RedirectVolume
 	Addresses       bool             `json:"addresses"`            // supports cluster.AddressNode
-	Overlooked      bool             `json:"overlooked,omitempty"` // has a one-way link (peer_oneway.go)
+	Overlooked      bool             `json:"overlooked,omitempty"` // has a one-way link (replica/peer_oneway.go)
 	Ops             int              `json:"ops"`                  // its volume.NewestOp
 	Grants          bool             `json:"grants"`               // supports group/readlease.go
 	Witnesses       bool             `json:"witnesses"`            // supports witnesses

@@ -17,7 +17,7 @@ type View struct {
 	Reports map[uint64]Report
 	// Connected lists this node, and the nodes that it can send to.
 	Connected []uint64
-	// Failed gives the reason for each replica that is out of service, by the name of its node.
+	// Failed returns the reason for each replica that is out of service, by the name of its node.
 	Failed map[string]map[volume.ID]string
 	// Groups holds the configuration of the cluster group and of each volume.
 	Groups map[uint64]GroupReport

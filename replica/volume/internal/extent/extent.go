@@ -28,14 +28,18 @@ const (
 // Bitmap is a set of the numbers 0 to 255: the blocks of an extent, or the extents of a leaf.
 type Bitmap [Blocks / 64]uint64
 
+// Has reports whether n is a member.
 func (b *Bitmap) Has(n uint) bool { return b[n/64]&(1<<(n%64)) != 0 }
 
+// Add adds n.
 func (b *Bitmap) Add(n uint) { b[n/64] |= 1 << (n % 64) }
 
+// Count returns the number of members.
 func (b *Bitmap) Count() int {
 	return bits.OnesCount64(b[0]) + bits.OnesCount64(b[1]) + bits.OnesCount64(b[2]) + bits.OnesCount64(b[3])
 }
 
+// Intersect returns the members of both sets.
 func (b Bitmap) Intersect(other Bitmap) Bitmap {
 	for i := range b {
 		b[i] &= other[i]
@@ -94,6 +98,7 @@ func (b *Bitmap) Runs(do func(from, n uint64, member bool) error) error {
 	return nil
 }
 
+// Append appends the set as four little-endian words, the lowest numbers first.
 func (b *Bitmap) Append(to []byte) []byte {
 	for _, word := range b {
 		to = wire.AppendU64(to, word)
@@ -139,7 +144,7 @@ func (e *Extent) assign(from, to uint, allocate bool) {
 	e.Blocks = uint16(e.Bits.Count())
 }
 
-// BlocksOf gives the number of blocks that size bytes take, and so the first block that starts
+// BlocksOf returns the number of blocks that size bytes take, and so the first block that starts
 // at byte size or later.
 func BlocksOf(size uint64) uint64 { return (size + disk.BlockBytes - 1) / disk.BlockBytes }
 

@@ -65,9 +65,9 @@ func (f *File) check(p []byte, off int64, holes []extent.Run) error {
 	return unverified
 }
 
-// isRead reports whether the block that p, read at off, is or has a part of, has that checksum.
+// isRead reports whether the block at off has the checksum sum. p is that block, or a part of it.
 func (f *File) isRead(p []byte, off int64, sum uint32) (bool, error) {
-	if off%disk.BlockBytes == 0 && SumOf(p) == sum { // of a file's last block p is mostly all there is
+	if off%disk.BlockBytes == 0 && SumOf(p) == sum { // p may be all of a file's last block
 		return true, nil
 	}
 	if len(p) == disk.BlockBytes {
@@ -166,8 +166,8 @@ func (s *Store) BadBlock(id ID, off int64, cause Fault) *BadBlock {
 	return s.sums.badBlock(id, off, cause)
 }
 
-// BadBlock is the error of a read that met a block which this replica cannot vouch for. The replica is not broken by it;
-// nothing of what was read is given out. RepairBlock or a Repair entry brings the right bytes.
+// BadBlock is the error of a read that met a block which this replica cannot vouch for. The read
+// returns no data, and the replica stays in service.
 type BadBlock struct {
 	File   ID
 	Offset uint64 // bytes, a multiple of the block size

@@ -7,17 +7,17 @@ import (
 	"slices"
 )
 
-// How what was written to objects gets to the disk:
+// Changes of objects reach the disk in three steps:
 //
 //	WriteBack   all the time, little by little (writeback.go)
-//	capture     between two entries: what is dirty becomes what is to be flushed
-//	flush       a sync of every captured object, with little left to write; then of the directories
+//	Capture     between two entries: what is dirty becomes what is to be flushed
+//	Flush       a sync of every captured object, with little left to write; then of the directories
 //	            that got or lost objects
 //
-// Objects that are removed meanwhile need no sync. When ctx ends, what is left stays to be
-// flushed and the next capture adds to it.
+// Objects that are removed meanwhile need no sync. If a flush is cancelled, the next Capture adds
+// to what it has left.
 
-// Capture gives the objects to flush, sorted.
+// Capture marks the dirty objects for the next Flush, and returns them in ascending order.
 func (s *Store) Capture() []ID {
 	s.mu.Lock()
 	defer s.mu.Unlock()

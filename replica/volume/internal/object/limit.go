@@ -9,22 +9,23 @@ import (
 	"trinas/replica/volume/internal/overflow"
 )
 
-// Limit counts the objects that the volumes of a node have open. Each takes up to three descriptors, of which a process has
-// a limited number, whatever the number of its volumes is. Where there are too many, whoever opens or changes one closes others of
-// its volume, and each volume may still have one that is dirty, and those in use.
+// Limit bounds the open objects of all volumes of a node, because each takes up to three of the
+// process's descriptors. Beyond the limit, opening or changing an object closes others of the same
+// volume. Each volume may still keep one dirty object, and those in use.
 type Limit struct {
 	most int64
 	now  atomic.Int64
 }
 
-// NewLimit bounds them to most.
+// NewLimit returns a limit of most objects.
 func NewLimit(most int64) *Limit { return &Limit{most: most} }
 
 func (o *Limit) tooMany() bool { return o.now.Load() > o.most }
 
-// Crowded reports whether there are half as many as may be: time to close those of volumes at rest (CloseClean).
+// Crowded reports whether half of the limit is used. Idle volumes should then call CloseClean.
 func (o *Limit) Crowded() bool { return o.now.Load() > o.most/2 }
 
+// CloseClean closes all objects that are clean and unused.
 func (s *Store) CloseClean() {
 	s.mu.Lock()
 	var idle []io.Closer
@@ -39,9 +40,10 @@ func (s *Store) CloseClean() {
 	closeAll(idle)
 }
 
+// CloseIdle closes all unused objects, and syncs the dirty ones first.
 func (s *Store) CloseIdle() {
 	if !s.closer.TryLock() {
-		return // somebody is at it
+		return // another goroutine is doing it
 	}
 	defer s.closer.Unlock()
 	s.CloseClean()
@@ -60,7 +62,8 @@ func (s *Store) CloseIdle() {
 	}
 }
 
-// idleFailure is the error of a CloseIdle's sync, once none is under way that has begun before: the kernel tells each error once.
+// idleFailure waits for a running CloseIdle, and returns the error of any of its syncs. The kernel
+// reports each error only once, so a later sync would succeed.
 func (s *Store) idleFailure() error {
 	s.closer.Lock()
 	defer s.closer.Unlock()
@@ -69,7 +72,8 @@ func (s *Store) idleFailure() error {
 	return s.failure
 }
 
-// closeSynced has the caller, who uses the object, be the last to do so, unless it is written to meanwhile.
+// closeSynced syncs an acquired object. Unless it is used meanwhile, the caller's Release then
+// closes it.
 func (s *Store) closeSynced(o *Handle) {
 	s.mu.Lock()
 	wrote := o.wrote
@@ -81,7 +85,7 @@ func (s *Store) closeSynced(o *Handle) {
 	case errors.Is(err, overflow.ErrPending): // it stays open
 	case err != nil && s.failure == nil:
 		s.failure = fmt.Errorf("sync object %s: %w", s.fs.Path(Path(o.id)), err)
-	case err == nil && !o.gone && o.refs == 1 && o.wrote == wrote: // who writes notes it before the release
+	case err == nil && !o.gone && o.refs == 1 && o.wrote == wrote: // a writer calls Wrote before Release
 		s.forget(o)
 	}
 }

@@ -66,8 +66,8 @@ func (s *Store) WasRecentlyUsed(id ID, off uint64) bool {
 	return o != nil && o.File.isLoaded(uint32(off/extent.Bytes))
 }
 
-// Prefetch reads a block and its checksum into memory. It ignores errors, because Apply repeats the reads. It does not open an object, which
-// could race with the object's removal.
+// Prefetch reads a block and its checksum into memory. It ignores errors, because Apply repeats the
+// reads. It does not open an object, which could race with the object's removal.
 func (s *Store) Prefetch(id ID, off uint64) {
 	o := s.acquireOpen(id)
 	if o == nil {

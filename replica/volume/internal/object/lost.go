@@ -28,6 +28,7 @@ const (
 	lostName = "%016x-%d"
 )
 
+// LostPath returns the record of an object that is suspect from the block first on.
 func LostPath(id ID, first uint64) string {
 	return fmt.Sprintf(LostDir+"/"+lostName, uint64(id), first)
 }

@@ -11,7 +11,7 @@ import (
 
 // A file system needs up to 0.1 ms to free one fragment, and an image may have millions. So Apply
 // does not free blocks itself. It notes the range as a pending punch, which a background goroutine
-// carries out in small steps (background.go). Until then:
+// carries out in small steps (freeing.go). Until then:
 //
 //   - reads see zeros there,
 //   - a write or a read from the disk first punches the part that it touches, and

@@ -29,24 +29,26 @@ var ErrClosed = errors.New("volume is closed")
 // TopDir holds all objects of a volume.
 const TopDir = "objects"
 
-// Path is where a file's bytes are: objects/<2 hex>/<16 hex>, by the id's low byte.
+// Path returns the file of an object: objects/<low byte of the ID, 2 hex digits>/<ID, 16 hex
+// digits>.
 func Path(id ID) string { return fmt.Sprintf("%s/%016x", Dir(id), uint64(id)) }
 
+// Dir returns the directory of Path.
 func Dir(id ID) string { return fmt.Sprintf("%s/%02x", TopDir, uint8(id)) }
 
-// Store keeps the objects' files: which are open, and what of them is not known to be durable.
-// Only Apply changes objects; Query reads them; Checkpoint syncs them.
+// Store tracks which objects are open, and which of their changes are not known to be durable. One
+// goroutine at a time changes objects. Others may read and sync them meanwhile.
 //
-// An object that is dirty stays open until it has been synced, through the very descriptor that
-// was written to: after a failed write-back the kernel may forget error and pages alike once the
-// last descriptor is closed.
+// A dirty object stays open until it has been synced through the descriptor that wrote it. After a
+// failed write-back, the kernel may forget both the error and the pages once the last descriptor is
+// closed.
 type Store struct {
 	fs         disk.FS
 	sums       *sums
-	maxClean   int          // open objects with nothing to sync; more are closed, the least recently used first
-	layers     atomic.Int64 // and one for each layer: a read may need 64
-	maxDirty   int          // dirty objects; one more has the least recently used synced at once
-	dropSynced func() bool  // Options.DropSynced
+	maxClean   int          // limit of open clean objects; the least recently used are closed
+	layers     atomic.Int64 // raises maxClean, because one read may need 64 layers
+	maxDirty   int          // limit of dirty objects; the least recently used are synced
+	dropSynced func() bool  // Config.DropSynced
 	opened     *Limit
 	closer     sync.Mutex // held by CloseIdle
 	freeing    freeingQueue
@@ -56,12 +58,12 @@ type Store struct {
 	open        map[ID]*Handle
 	clean       list.List // of *object, most recently used first
 	dirty       list.List
-	changedDirs map[string]struct{} // had objects made or removed since the last capture
-	flushDirs   map[string]struct{} // before it, and not synced yet
+	changedDirs map[string]struct{} // objects were created or removed there since the last Capture
+	flushDirs   map[string]struct{} // captured, and not synced yet
 	dirtyBytes  int64
 	wholeDirty  int // extents that are dirty throughout
 	closed      bool
-	failure     error // of a sync by CloseIdle: what it was to make durable may be lost
+	failure     error // of a sync by CloseIdle, whose data may be lost
 }
 
 // Handle is one open object.
@@ -69,14 +71,15 @@ type Handle struct {
 	id   ID
 	File *File
 
-	// Guarded by objects.mu.
+	// Guarded by Store.mu.
 	refs  int
-	wrote uint64 // how often it was written to
-	gone  bool   // removed, or evicted: the last to release it closes it
+	wrote uint64 // the number of writes
+	gone  bool   // removed or evicted; the last Release closes it
 	place *list.Element
-	// Whether something that may not be durable was written to it since the last capture, and before that. Neither: clean.
+	// since is set if it was changed since the last Capture. captured is set if it was changed before
+	// that, and has not been synced. With neither, it is clean.
 	since, captured bool
-	// Bytes by extent, at most Bytes each, that nobody has had the disk write yet.
+	// dirty holds, by extent, the bytes whose write-back has not been started.
 	dirty map[uint32]uint32
 }
 
@@ -137,8 +140,8 @@ func Open(c Config, saved SavedSums) (*Store, error) {
 	return s, err
 }
 
-// Acquire opens an object, or gives the open one; release gives it back. One that does not exist
-// is made if create is set, else the error is fs.ErrNotExist.
+// Acquire opens an object, unless it is open. The caller must call Release. A missing object is
+// created if create is set. Otherwise the error is fs.ErrNotExist.
 func (s *Store) Acquire(id ID, create bool) (*Handle, error) {
 	s.mu.Lock()
 	if o := s.use(id); o != nil {
@@ -151,7 +154,7 @@ func (s *Store) Acquire(id ID, create bool) (*Handle, error) {
 		return nil, err
 	}
 	s.mu.Lock()
-	if o := s.use(id); o != nil { // somebody else was quicker
+	if o := s.use(id); o != nil { // another goroutine has opened it meanwhile
 		s.mu.Unlock()
 		_ = file.Close() // nothing was written to it
 		return o, nil
@@ -171,14 +174,14 @@ func (s *Store) Acquire(id ID, create bool) (*Handle, error) {
 	return o, nil
 }
 
-// acquireOpen is like acquire, but returns nil if the object is not open.
+// acquireOpen is like Acquire, but returns nil if the object is not open.
 func (s *Store) acquireOpen(id ID) *Handle {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.use(id)
 }
 
-// use gives an object that is open. Called with mu held.
+// use acquires an object if it is open. The caller holds mu.
 func (s *Store) use(id ID) *Handle {
 	o := s.open[id]
 	if o != nil {
@@ -214,7 +217,7 @@ func (s *Store) dirChanged(id ID) {
 	s.mu.Unlock()
 }
 
-// evictClean takes clean objects beyond the bound out; the caller closes them without mu.
+// evictClean forgets the clean objects beyond the limit. The caller closes them after releasing mu.
 func (s *Store) evictClean() (idle []io.Closer) {
 	for e := s.clean.Back(); e != nil && (s.clean.Len() > s.maxClean+int(s.layers.Load()) || s.opened.tooMany()); {
 		o, next := e.Value.(*Handle), e.Prev()
@@ -226,7 +229,8 @@ func (s *Store) evictClean() (idle []io.Closer) {
 	return idle
 }
 
-// forget takes an object out of the lists and gives its file, to be closed, if nobody uses it.
+// forget removes an object from the lists. If it is unused, it returns the file, which must be
+// closed.
 func (s *Store) forget(o *Handle) io.Closer {
 	s.listOf(o).Remove(o.place)
 	delete(s.open, o.id)
@@ -239,7 +243,8 @@ func (s *Store) forget(o *Handle) io.Closer {
 	return nil
 }
 
-// takeDirty forgets what the disk is to write of an object: it is about to be synced, or is gone. Called with mu held.
+// takeDirty clears the dirty bytes of an object that is about to be synced, or is gone. The caller
+// holds mu.
 func (s *Store) takeDirty(o *Handle) {
 	for _, bytes := range o.dirty {
 		s.countDirty(bytes, 0)
@@ -254,6 +259,7 @@ func (s *Store) listOf(o *Handle) *list.List {
 	return &s.clean
 }
 
+// Release undoes Acquire.
 func (s *Store) Release(o *Handle) {
 	s.mu.Lock()
 	o.refs--
@@ -264,7 +270,7 @@ func (s *Store) Release(o *Handle) {
 	}
 }
 
-// Wrote notes that n bytes from off on have changed, which lie in one object of Apply's.
+// Wrote marks an object as dirty, after n bytes from off on have changed.
 func (s *Store) Wrote(o *Handle, off, n uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -294,8 +300,8 @@ func (s *Store) Wrote(o *Handle, off, n uint64) {
 	}
 }
 
-// Settle syncs and closes the least recently used dirty objects beyond the bound. Apply calls it
-// after a change, being the only one that makes objects dirty.
+// Settle syncs and closes the least recently used dirty objects beyond the limit. It must follow
+// every Wrote.
 func (s *Store) Settle() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -324,9 +330,9 @@ func (s *Store) Settle() error {
 	return s.failure
 }
 
-// ReadAt fills p from the object; what it has not is zeros. got counts the bytes it had;
-// missing says that there is no object. With check, the bytes outside holes are compared with their
-// checksums (File.check). A BadBlock counts only if the object was not changed meanwhile.
+// ReadAt fills p from an object, with zeros beyond its end. got counts the bytes before the end,
+// and missing means that there is no object. If check is set, the bytes outside holes are compared
+// with their checksums. A BadBlock counts only if the object was not changed meanwhile.
 func (s *Store) ReadAt(id ID, p []byte, off int64, check bool, holes []extent.Run) (got int, missing bool, err error) {
 	o, err := s.Acquire(id, false)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -348,8 +354,7 @@ func (s *Store) ReadAt(id ID, p []byte, off int64, check bool, holes []extent.Ru
 	return got, false, o.File.check(p, off, holes)
 }
 
-// Truncate cuts the object, if there is one. freed is the number of blocks that this frees. Called
-// by Apply.
+// Truncate shortens an object, if it exists. freed is the number of blocks that this frees.
 func (s *Store) Truncate(id ID, size, freed uint64) error {
 	o, err := s.Acquire(id, false)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -366,7 +371,7 @@ func (s *Store) Truncate(id ID, size, freed uint64) error {
 	return s.Settle()
 }
 
-// Remove takes the object away, if there is one. Called by Apply.
+// Remove removes an object, if it exists.
 func (s *Store) Remove(id ID) (err error) {
 	held := s.holdLarge(id)
 	defer func() { s.freeSoon(held, err == nil) }()
@@ -384,8 +389,8 @@ func (s *Store) Remove(id ID) (err error) {
 	return nil
 }
 
-// Change does something to bytes [off, off+n) of an object, which is then dirty. Without create an object that is
-// not there stays so. Called by Apply and by a resync.
+// Change calls do to change bytes [off, off+n) of an object, and marks it as dirty. Unless create
+// is set, it does nothing for a missing object.
 func (s *Store) Change(id ID, off, n uint64, create bool, do func(*File) error) error {
 	o, err := s.Acquire(id, create)
 	if errors.Is(err, fs.ErrNotExist) && !create {
@@ -403,8 +408,8 @@ func (s *Store) Change(id ID, off, n uint64, create bool, do func(*File) error) 
 	return s.Settle()
 }
 
-// ReopenLost closes an object that is open and has lost its name, by somebody else's hand: what is
-// written to it would be gone at its close.
+// ReopenLost closes an open object that another program has removed or replaced. Later writes to
+// that descriptor would be lost.
 func (s *Store) ReopenLost(id ID) error {
 	o := s.acquireOpen(id)
 	if o == nil {
@@ -442,7 +447,7 @@ func (s *Store) Drop(id ID) {
 	}
 }
 
-// List gives the objects that are on the disk.
+// List returns the objects that are on the disk.
 func (s *Store) List() (ids []ID, err error) {
 	dirs, err := s.fs.List(TopDir)
 	if err != nil {
@@ -454,7 +459,7 @@ func (s *Store) List() (ids []ID, err error) {
 			return nil, err
 		}
 		for _, name := range names {
-			if id, err := strconv.ParseUint(name, 16, 64); err == nil { // else not ours
+			if id, err := strconv.ParseUint(name, 16, 64); err == nil { // other names are not objects
 				ids = append(ids, ID(id))
 			}
 		}
@@ -462,6 +467,7 @@ func (s *Store) List() (ids []ID, err error) {
 	return ids, nil
 }
 
+// Close closes all objects, without syncing them.
 func (s *Store) Close() error {
 	s.mu.Lock()
 	s.closed = true
@@ -488,14 +494,14 @@ func closeAll(files []io.Closer) {
 	}
 }
 
-// Stats gives the numbers of open and dirty objects and the dirty bytes.
+// Stats returns the numbers of open and dirty objects and the dirty bytes.
 func (s *Store) Stats() (open, dirty int, dirtyBytes int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.open), s.dirty.Len(), s.dirtyBytes
 }
 
-// IsOpen reports whether an object is open, as one is that was just cut: then it is there.
+// IsOpen reports whether an object is open, which implies that it exists.
 func (s *Store) IsOpen(id ID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

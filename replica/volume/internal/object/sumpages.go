@@ -26,7 +26,7 @@ type sumPage struct {
 	sums   [extent.Blocks]uint32
 }
 
-// use calls do with an extent's checksums, while nobody else has them.
+// use calls do with exclusive access to an extent's checksums.
 func (f *File) use(num uint32, do func(*[extent.Blocks]uint32) (changed bool)) error {
 	for {
 		f.of.mu.Lock()
@@ -87,7 +87,8 @@ func (f *File) needsLoad(num uint32) bool {
 	return p != nil && !p.loaded
 }
 
-// useBlocks is use of those of bytes [off, end), which are whole blocks, an extent's at a time; at is where these begin.
+// useBlocks calls use for each extent in bytes [off, end), which are whole blocks. do gets the
+// checksums in that range, and the offset of the first one's block.
 func (f *File) useBlocks(off, end int64, do func(at int64, sums []uint32) (changed bool)) error {
 	return EachExtent(off, end, func(num uint32, at, stop int64) error {
 		return f.use(num, func(sums *[extent.Blocks]uint32) bool {
@@ -98,7 +99,7 @@ func (f *File) useBlocks(off, end int64, do func(at int64, sums []uint32) (chang
 
 // load brings an extent's checksums into memory.
 func (f *File) load(num uint32) error {
-	f.io.RLock() // a page that is not in memory is as its file has it
+	f.io.RLock() // the file is current for every page that is not in memory
 	err := f.loadLocked(num)
 	f.io.RUnlock()
 	if !errors.Is(err, errSumsShort) {
@@ -145,7 +146,7 @@ func (f *File) loadLocked(num uint32) error {
 	return nil
 }
 
-// put has a page in memory that was not there, and drops others. Called with mu held.
+// put adds a page to the cache, and drops the oldest clean ones. The caller holds mu.
 func (s *sums) put(p *sumPage) {
 	if p.of.pages == nil {
 		p.of.pages = make(map[uint32]*sumPage)

@@ -16,49 +16,52 @@ import (
 	"trinas/replica/volume/internal/wire"
 )
 
-// Each block of an object has a checksum, so that bytes which its disk has changed are never answered (DESIGN.md,
-// Checksums). They are this replica's own: no table, image or digest has them. Those of small objects are together in one
-// file (sumssmall.go). Each other object has a file of its own for them, sums/<epoch, 16 hex>/<file id, 16 hex>, with four
-// bytes a block, little endian, by the block's place:
+// Each block of an object has a checksum, so that bytes which the disk has changed are never served
+// (../../DESIGN.md, Checksums). The checksums are local to this replica. Those of all small objects
+// share one file (sumssmall.go). Any other object has its own file, sums/<epoch>/<ID>, with 16 hex
+// digits each. It holds four little-endian bytes per block:
 //
 //	0 4 8 12 ...
 //	+-+-+-+-+
 //	| CRC-32C of the block, zeros where the object has ended; 1 for a CRC of 0; 0, or a hole: not known
 //	+-+-+-+-+
 //
-// blockcheck.go says what becomes of a block whose checksum is not known.
+// blockcheck.go describes how a block without a checksum is treated.
 //
-// A write of whole blocks notes checksums in memory, and reads nothing. They go to their file when too many are
-// dirty (sumpages.go), and before a sync of the object counts: as the object's bytes, they are durable with the checkpoint, or done again
-// by the log. Reads take no lock that keeps writes out, so a write may come between bytes and checksum: only what is wrong again
-// with Apply kept out counts. Until the replica is consistent nothing is checked: objects may be newer than their checksums.
+// A write of whole blocks sets their checksums in memory, and reads nothing. They are saved when
+// too many are dirty (sumpages.go), and by a sync of the object. So, like the data, they are either
+// durable with the checkpoint, or restored by replaying the log.
+//
+// Reads do not lock writes out, and may see new bytes with an old checksum. A mismatch therefore
+// counts only if it persists while Apply is locked out. Nothing is checked until the replica is
+// consistent, because objects may be newer than their checksums.
 const (
 	SumsDir   = "sums"
 	SumBytes  = 4
 	PageBytes = extent.Blocks * SumBytes // of one extent's checksums
 )
 
-// sums is what the objects of a volume share for their checksums.
+// sums holds the checksum state that all objects of a volume share.
 type sums struct {
 	fs         disk.FS
 	overflow   *overflow.Buffer // opens objects and their files of checksums
 	lost       *losses
 	tolerated  toleratedExtents
-	holdsData  func(id ID, from, to uint64) bool // Volume.holdsData
-	blocksOf   func(ID) *extent.Map              // table.object
-	hasPeers   func() bool                       // Options.HasPeers
-	epoch      uint64                            // of the files of checksums that count (sumsmark.go)
-	most       int                               // pages in memory, about; half of them may be dirty
-	consistent func() bool                       // Volume.Consistent
-	any        atomic.Bool                       // an object has a file of checksums, or had: a volume of small files is spared looking for them
+	holdsData  func(id ID, from, to uint64) bool // Config.HoldsData
+	blocksOf   func(ID) *extent.Map              // Config.BlocksOf
+	hasPeers   func() bool                       // Config.HasPeers
+	epoch      uint64                            // of the valid checksum files (sumsmark.go)
+	most       int                               // approximate limit of pages in memory; half may be dirty
+	consistent func() bool                       // Config.Consistent
+	any        atomic.Bool                       // a checksum file exists or existed; otherwise none is looked for
 	crowded    chan struct{}                     // wakes the background goroutine that saves pages (1 buffered)
-	swept      bool                              // what earlier runs have left over is gone; guarded by Volume.gate
+	swept      bool                              // leftovers of earlier runs are removed; only checkpoints use it
 
 	mu           sync.Mutex // guards below, and the pages of all objects; not held across I/O
 	clean, dirty list.List  // of *sumPage, most recently used first
 	small        map[ID][]uint32
 	lengths      map[ID]int64          // the durable length of each checksum file that is known or open; 0: none yet
-	page         [extent.Blocks]uint32 // to work on a small object's
+	page         [extent.Blocks]uint32 // scratch space for a small object
 }
 
 func (s *sums) dir() string { return fmt.Sprintf("%s/%016x", SumsDir, s.epoch) }
@@ -91,7 +94,7 @@ type File struct {
 	punches pendingPunches
 }
 
-// open gives an object's file its checksums.
+// open pairs an object's file with its checksums.
 func (s *sums) open(id ID, object *overflow.File) (*File, error) {
 	f := &File{File: object, of: s, id: id, punches: pendingPunches{gate: make(chan struct{}, 1)}}
 	if !s.any.Load() || s.isSmall(id) {
@@ -118,7 +121,7 @@ func (s *sums) open(id ID, object *overflow.File) (*File, error) {
 	return f, nil
 }
 
-// remove takes an object's checksums away. What a crash brings back belongs to no file.
+// remove removes an object's checksums. If a crash brings their file back, no object uses it.
 func (s *sums) remove(id ID) error {
 	s.mu.Lock()
 	delete(s.small, id)
@@ -133,7 +136,7 @@ func (s *sums) remove(id ID) error {
 	return nil
 }
 
-// outgrow gives the object, which is not small any more, a file for its checksums.
+// outgrow creates the checksum file of an object that is no longer small.
 func (f *File) outgrow() error {
 	f.io.Lock()
 	defer f.io.Unlock()
@@ -145,7 +148,7 @@ func (f *File) outgrow() error {
 	if err != nil {
 		return err
 	}
-	if err := file.Truncate(0); err != nil { // a crash may have left one of later entries, which are to come again
+	if err := file.Truncate(0); err != nil { // a crash may have left one from entries that will be replayed
 		return errors.Join(err, file.Close())
 	}
 	s.any.Store(true)
@@ -161,6 +164,7 @@ func (f *File) outgrow() error {
 	return nil
 }
 
+// WriteAt writes p, and updates the checksums.
 func (f *File) WriteAt(p []byte, off int64) (int, error) {
 	err := f.write(p, off, func() error {
 		_, err := f.File.WriteAt(p, off)
@@ -172,11 +176,12 @@ func (f *File) WriteAt(p []byte, off int64) (int, error) {
 	return len(p), nil
 }
 
+// WriteDirect is like WriteAt, but bypasses the page cache. p and off must be aligned.
 func (f *File) WriteDirect(p []byte, off int64) error {
 	return f.write(p, off, func() error { return f.File.WriteDirect(p, off) })
 }
 
-// write has do write p at off, and notes the checksums.
+// write calls do to write p at off, and updates the checksums.
 func (f *File) write(p []byte, off int64, do func() error) error {
 	end := off + int64(len(p))
 	if err := f.finishPunches(uint64(off), uint64(end)); err != nil {
@@ -274,10 +279,10 @@ func (f *File) partly(p []byte, off int64) (uint32, error) {
 	case suspect || s.hasPeers():
 		return 0, nil
 	}
-	return SumOf(b[:]), nil // nobody will ever know better
+	return SumOf(b[:]), nil // no other replica could confirm it
 }
 
-// Sum gives the checksum of the block that off is in.
+// Sum returns the checksum of the block that off is in.
 func (f *File) Sum(off int64) (sum uint32, err error) {
 	err = f.use(uint32(off/extent.Bytes), func(sums *[extent.Blocks]uint32) bool {
 		sum = sums[off%extent.Bytes/disk.BlockBytes]
@@ -286,6 +291,7 @@ func (f *File) Sum(off int64) (sum uint32, err error) {
 	return sum, err
 }
 
+// PunchHole frees whole blocks, and clears their checksums.
 func (f *File) PunchHole(off, length int64) error {
 	if err := f.File.PunchHole(off, length); err != nil {
 		return err
@@ -311,6 +317,7 @@ func (f *File) clearSumsUnread(off, end int64) error {
 	})
 }
 
+// Truncate sets the object's length, and updates the checksums.
 func (f *File) Truncate(size int64) error {
 	var had, tail uint32 // of the block that size is in
 	err := f.beforeGrowth(size)
@@ -393,7 +400,7 @@ func (f *File) discard() {
 	}
 }
 
-// Close drops checksums that were not saved: the log has what they are of.
+// Close drops the checksums that were not saved. Replaying the log restores them.
 func (f *File) Close() error {
 	f.io.Lock()
 	defer f.io.Unlock()
@@ -412,9 +419,10 @@ func (f *File) Close() error {
 	return err
 }
 
+// ZeroBlock is a block of zeros. It must not be modified.
 var ZeroBlock [disk.BlockBytes]byte
 
-// SumOf is a block's checksum; one that ends early has zeros behind it.
+// SumOf returns the checksum of a block. A short one is padded with zeros.
 func SumOf(block []byte) uint32 {
 	crc := wire.CRC(0, block)
 	if len(block) < disk.BlockBytes {

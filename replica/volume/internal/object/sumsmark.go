@@ -9,10 +9,11 @@ import (
 	"trinas/replica/volume/internal/wire"
 )
 
-// A version that knows no checksums changes objects and leaves those behind that they had. So checksums belong to
-// checkpoints: the file sums/valid names the last one and the one that is about to replace it, and is durable before that
-// is. After another checkpoint than these two all checksums are of a new epoch, whose directory is empty.
-// A checkpoint of this version also names its epoch itself (sumssmall.go), so it does not depend on the file.
+// A version without checksums changes objects, and leaves their old checksums behind. So checksums
+// belong to checkpoints. The file sums/valid names the last checkpoint and the next one, and is
+// durable before the next one is. If a volume is opened from any other checkpoint, a new epoch
+// begins, whose directory is empty. A checkpoint of this version also records its epoch
+// (sumssmall.go), so it does not depend on that file.
 //
 //	 0       4               12              20              28
 //	+-------+---------------+---------------+---------------+
@@ -20,7 +21,7 @@ import (
 //	+-------+---------------+---------------+---------------+
 const (
 	SumsMark      = SumsDir + "/valid"
-	SumsMarkBytes = 28 // in one block: a crash leaves the old ones or the new ones
+	SumsMarkBytes = 28 // within one block, so a crash cannot tear it
 )
 
 // openSums finds the checksums that belong to a checkpoint.
@@ -127,7 +128,8 @@ func (s *sums) mark(last, next uint64) error {
 	return errors.Join(err, file.Sync(), file.Close(), s.fs.SyncDir(s.dir()))
 }
 
-// sweep removes what goes with neither the checkpoint at index last nor the next one.
+// sweep removes the files that belong neither to the checkpoint at index last nor to the current
+// epoch.
 func (s *sums) sweep(last uint64) error {
 	names, err := s.fs.List(SumsDir)
 	for _, name := range names {

@@ -11,9 +11,10 @@ import (
 	"trinas/replica/volume/internal/wire"
 )
 
-// SmallBytes is up to where an object may have reached whose checksums have no file of their own, which would have to be
-// made and synced with each. They are all in memory, 64 bytes and some room for each object at most, and together in one
-// file for each checkpoint: sums/small-<its index, 16 hex>, in chunks as the checkpoint itself:
+// SmallBytes is the largest size of a small object. Creating and syncing a checksum file for each
+// would be slow. Their checksums, at most 64 bytes per object, are kept in memory. Each checkpoint
+// saves them in one file, sums/small-<index, 16 hex digits>, in the same chunks as the checkpoint
+// itself:
 //
 //	objects 4, each: id 8, blocks 1, checksums 4 each
 //	the checkpoint's index 8, epoch 8, checksum files 4, each: id 8, length 8
@@ -21,7 +22,8 @@ import (
 // The second line describes the checksum files of the other objects (sumsfile.go). Versions up to commit 7c4ed1d neither write
 // nor read it.
 //
-// A checkpoint with a table file keeps them there instead. One with neither, as an older version makes it, leaves them unknown.
+// A checkpoint with a table file saves them there instead. A checkpoint of an older version has
+// neither, which leaves them unknown.
 const (
 	SmallBytes  = 64 << 10
 	smallBlocks = SmallBytes / disk.BlockBytes
@@ -104,7 +106,7 @@ func (s *sums) loadSmall(checkpoint SavedSums) {
 		for i := range sums {
 			sums[i] = d.U32()
 		}
-		if s.blocksOf(id) != nil && !d.Short { // a resync that a crash has ended may have left others
+		if s.blocksOf(id) != nil && !d.Short { // an interrupted resync may have left others
 			s.small[id] = sums
 		}
 	}

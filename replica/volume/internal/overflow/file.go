@@ -17,12 +17,13 @@ const (
 	fileCostBytes = disk.BlockBytes // and a file
 )
 
-// File is an open object or file of checksums, with the changes that its disk had no space for. Once there are some, all writes
-// join them, which keeps their order. They are lost when it is closed, so an object stays open until it has been synced.
+// File is an open file together with the changes that its disk had no space for. Once there are
+// any, all later writes join them, which keeps their order. Close discards them, so the file must
+// stay open until it has been synced. Its methods behave like those of disk.File.
 type File struct {
 	of        *Buffer
 	name      string
-	overflows atomic.Bool // false: file is all there is, and may be used without the gate
+	overflows atomic.Bool // if false, file may be used without the gate
 
 	gate      chan struct{} // holds one element while the fields below are used, I/O and all
 	file      disk.File     // nil: not created yet
@@ -178,7 +179,8 @@ func (f *File) WriteDirect(p []byte, off int64) error {
 	return f.keep(p, off)
 }
 
-// keep writes to the overflow, in whole blocks: an object's length means nothing.
+// keep writes to the overflow. It rounds up to whole blocks, because an object's length has no
+// meaning.
 func (f *File) keep(p []byte, off int64) error {
 	defer f.lock()()
 	if f.discarded {
@@ -205,7 +207,7 @@ func (f *File) keep(p []byte, off int64) error {
 	return nil
 }
 
-// PunchHole, of whole blocks, goes to the disk at once if it can, since it frees space.
+// PunchHole frees whole blocks. It tries the disk first, because that frees space.
 func (f *File) PunchHole(off, length int64) error {
 	defer f.lock()()
 	hole := extent.Run{uint64(off), uint64(off + length)}
@@ -226,8 +228,9 @@ func (f *File) PunchHole(off, length int64) error {
 	return nil
 }
 
-// punchBeforeEnd never punches at or past the object's end, which an indirect write may be moving meanwhile (disk.File.PunchHole). Only the caller
-// makes objects shorter, so a punch that begins before the end still does when the file system looks.
+// punchBeforeEnd never punches at or past the file's end, which an indirect write may be moving
+// meanwhile (disk.File.PunchHole). Only the caller shortens the file, so the end cannot move back
+// before the punch.
 func punchBeforeEnd(file disk.File, hole extent.Run) error {
 	info, err := file.Stat()
 	if err != nil || int64(hole.Offset) >= info.SizeBytes {
@@ -236,7 +239,7 @@ func punchBeforeEnd(file disk.File, hole extent.Run) error {
 	return file.PunchHole(int64(hole.Offset), int64(hole.End-hole.Offset))
 }
 
-// Truncate goes to the disk at once if it can, too.
+// Truncate also tries the disk first.
 func (f *File) Truncate(sizeBytes int64) error {
 	defer f.lock()()
 	for num, b := range f.blocks {
@@ -259,6 +262,7 @@ func (f *File) Truncate(sizeBytes int64) error {
 	return nil
 }
 
+// Sync returns ErrPending while changes wait in memory.
 func (f *File) Sync() error {
 	if f.overflows.Load() {
 		return ErrPending

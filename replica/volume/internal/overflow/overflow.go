@@ -103,7 +103,8 @@ func (o *Buffer) active() []*File {
 // drainBlocks is how many blocks are written at a time. Reads of the file wait for that.
 const drainBlocks = extent.Blocks
 
-// drainSome does one step of Drain. On the disk a truncation comes first, then the holes, then the blocks, which are newer than both.
+// drainSome does one step of Drain. It writes the truncation first, then the holes, and then the
+// blocks, which are newer than both.
 func (f *File) drainSome(mayWrite bool) (more bool, err error) {
 	defer f.lock()()
 	if !f.overflows.Load() || f.discarded || f.file == nil && !mayWrite {
@@ -137,7 +138,7 @@ func (f *File) drainShape() error {
 		if err != nil {
 			return err
 		}
-		// A checkpoint that is running has its list of directories already.
+		// A running checkpoint has already listed the directories that it will sync.
 		for dir := f.name; dir != "." && err == nil; {
 			dir = path.Dir(dir)
 			err = f.of.fs.SyncDir(dir)
@@ -172,7 +173,7 @@ func (f *File) drainBlock(num int64, mayWrite bool) error {
 		f.dropBlock(num)
 		return nil
 	}
-	// Not from the page cache: after a failed write-back that holds bytes which will never reach the disk.
+	// Bypass the page cache: after a failed write-back it holds bytes that will never reach the disk.
 	stored := disk.AlignedBytes(disk.BlockBytes)
 	n, err := f.file.ReadStored(stored, num*disk.BlockBytes)
 	if err != nil && !errors.Is(err, io.EOF) {

@@ -13,6 +13,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -106,6 +107,9 @@ func StartCluster(t *testing.T, n int, run RunFunc) []Agent {
 	for i := range n {
 		c := Config(t)
 		c.Node = config.Node{Name: fmt.Sprintf("n%d", i+1)}
+		if n > 1 {
+			moveToMemory(t, &c)
+		}
 		a := Agent{Config: c}
 		a.Client, a.Stop = Start(t, c, run)
 		WaitFor(t, a.Client, "waiting", InState(control.Waiting))
@@ -125,6 +129,24 @@ func StartCluster(t *testing.T, n int, run RunFunc) []Agent {
 		out = append(out, a)
 	}
 	return out
+}
+
+// moveToMemory puts the data directory on a tmpfs, if the machine has a large one. When other programs
+// keep the disk busy, a node rightly rates its log as slow. It then hands its primaries over and refuses
+// to activate images, which a test of something else does not expect.
+func moveToMemory(t *testing.T, c *config.Config) {
+	t.Helper()
+	const memory, needed = "/dev/shm", 4 << 30
+	var fs syscall.Statfs_t
+	if err := syscall.Statfs(memory, &fs); err != nil || fs.Bavail*uint64(fs.Bsize) < needed {
+		return
+	}
+	dir, err := os.MkdirTemp(memory, "trinas-test-")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	c.DataDir = dir
 }
 
 // WaitFor polls the status until wanted accepts it. It fails the test after a minute.

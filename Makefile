@@ -10,13 +10,13 @@ APIDIFF     ?= golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
 GOVULNCHECK ?= golang.org/x/vuln/cmd/govulncheck@v1.10.0
 
 # The version of the program and the packages.
-VERSION := $(shell sed -n '1s/^[^(]*(\([^)]*\)).*/\1/p' debian/changelog)
+VERSION := $(shell packaging/version.sh)
 
 # Where make install puts trinas. packaging/install.sh and release.sh explain their variables.
 PREFIX ?= /usr/local
 
-# The newest release, whose exported Go names must keep working.
-RELEASE = daec1dc
+# The commits of releases 0.2.0 and 0.3.0, whose exported Go names must keep working.
+RELEASES = daec1dc 7c4ed1d
 
 # Scripts that predate shellcheck and are not clean yet. Every other script is checked.
 UNCHECKED_SCRIPTS = test/bench/kernel.sh test/boot/mount/%.sh test/boot/proxmox/install.sh test/e2e/checks.sh \

@@ -1,14 +1,14 @@
 #!/bin/sh
 # deb.sh [ARCH [VERSION]]: builds the Debian package for ARCH (amd64 or arm64; default: this machine's)
 # into build/deb, and checks it: lintian, the units, their sandbox. VERSION takes the place of the
-# changelog's: make boot needs a newer package to upgrade to.
+# one from version.sh: make boot needs a newer package to upgrade to.
 #
 # Works on a copy of the sources, because dpkg-buildpackage writes beside and into what it builds.
 # Only "go mod download" uses the network. SOURCE_DATE_EPOCH is the changelog's date unless set.
 set -eu
 cd "$(dirname "$0")/.."
 arch=${1:-$(dpkg --print-architecture)}
-version=${2:-$(dpkg-parsechangelog -S Version)}
+version=${2:-$(packaging/version.sh)}
 out=$PWD/build/deb
 src=$out/source-$arch
 

@@ -3,11 +3,12 @@
 # change is compiled anew: Go's build cache has it under the folder's name then.
 set -eu
 cd "$(dirname "$0")/.."
-deb=build/deb/trinas_$(dpkg-parsechangelog -S Version)_$1.deb
+version=$(packaging/version.sh)
+deb=build/deb/trinas_${version}_$1.deb
 again=$(mktemp -d -p /var/tmp)
 trap 'rm -rf "$again"' EXIT
 trap 'exit 1' HUP INT TERM
 tar -c --exclude=./build --exclude=./.git --exclude=./test/e2e/out . | tar -x -C "$again"
-"$again/packaging/deb.sh" "$1"
+"$again/packaging/deb.sh" "$1" "$version"
 cmp "$deb" "$again/$deb"
 echo "twice the same: $deb"

@@ -58,7 +58,7 @@ func (s shell) refused(why, program string, args ...string) {
 }
 
 // clone commits the source tree, with its uncommitted changes, to a new repository, and clones
-// that by its URL. It returns a shell in the clone, and the version in the changelog.
+// that by its URL. It returns a shell in the clone, and the version of its builds.
 func clone(t *testing.T) (_ shell, version string) {
 	t.Helper()
 	source, err := filepath.Abs("../..")
@@ -74,7 +74,7 @@ func clone(t *testing.T) (_ shell, version string) {
 	s.run("git", append(tree, "commit", "--quiet", "--message", "test")...)
 	s.run("git", "clone", "--quiet", "file://"+origin, "clone")
 	s.dir = filepath.Join(s.dir, "clone")
-	return s, regexp.MustCompile(`\((.+)\)`).FindStringSubmatch(read(t, s.dir, "debian/changelog"))[1]
+	return s, strings.TrimSpace(s.run("packaging/version.sh"))
 }
 
 // filesBelow lists the files below a directory, without .git and build.

@@ -120,7 +120,7 @@ func (p *play) disturb(ctx context.Context) error {
 		return err
 	}
 	p.report.phase("copying in", begun, time.Now(), nil, 0)
-	if err := p.killPrimary(ctx, n1, n3); err != nil {
+	if err := p.killPrimary(ctx); err != nil {
 		return err
 	}
 	if err := <-copied; err != nil {
@@ -161,13 +161,25 @@ func (p *play) awaitCopied(ctx context.Context, n *lab.Node, bytes int64, copied
 	}
 }
 
-// killPrimary kills the primary, watches from another node who follows, starts the agent again
-// after downTime and waits until its replica is UpToDate.
-func (p *play) killPrimary(ctx context.Context, watcher, victim *lab.Node) error {
+// findPrimary waits for a primary, and returns it and another node. It need not be the node that prepare
+// has chosen: a primary hands over when other programs make its disk slow.
+func (p *play) findPrimary(ctx context.Context) (primary, other *lab.Node, err error) {
+	name, err := p.lab.Nodes[0].AwaitPrimary(ctx, volume, p.others(nil)...)
+	if err != nil {
+		return nil, nil, err
+	}
+	primary = p.lab.Node(name)
+	return primary, p.lab.Node(p.others(primary)[0]), nil
+}
+
+// killPrimary kills the primary, and waits for the next one. It starts the agent again after downTime,
+// and waits until its replica is UpToDate.
+func (p *play) killPrimary(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
-	if st, err := watcher.Volume(ctx, volume); err != nil || st.Primary != victim.Name {
-		return fmt.Errorf("before the kill %s should be primary, it is %q (%w)", victim.Name, st.Primary, err)
+	victim, watcher, err := p.findPrimary(ctx)
+	if err != nil {
+		return err
 	}
 	killed := time.Now()
 	victim.Kill(syscall.SIGKILL)
@@ -223,13 +235,9 @@ func (p *play) readBack(ctx context.Context, n *lab.Node) error {
 func (p *play) stopPrimary(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
-	st, err := p.lab.Nodes[0].Volume(ctx, volume)
+	victim, watcher, err := p.findPrimary(ctx)
 	if err != nil {
 		return err
-	}
-	victim := p.lab.Node(st.Primary)
-	if victim == nil {
-		return fmt.Errorf("no primary before the planned stop: %q", st.Primary)
 	}
 	stopped := time.Now()
 	victim.Kill(syscall.SIGTERM)
@@ -237,7 +245,6 @@ func (p *play) stopPrimary(ctx context.Context) error {
 		return fmt.Errorf("planned stop: %w", err)
 	}
 	ended := time.Now()
-	watcher := p.lab.Node(p.others(victim)[0])
 	primary, err := watcher.AwaitPrimary(ctx, volume, p.others(victim)...)
 	if err != nil {
 		return err

@@ -117,8 +117,8 @@ lint: ## gofmt, vet, staticcheck, deadcode and shellcheck
 	$(GO) run $(DEADCODE) -test ./... >build/deadcode
 	@if grep -v '/deprecated\.go:' build/deadcode; then echo "remove these functions, or move released ones to deprecated.go" >&2; exit 1; fi
 
-apidiff: ## the exported Go names against the newest release
-	GO=$(GO) test/apidiff.sh $(RELEASE) $(APIDIFF)
+apidiff: ## the exported Go names against the releases
+	GO=$(GO) test/apidiff.sh $(APIDIFF) $(RELEASES)
 
 vulncheck: ## known vulnerabilities in Go and the modules; needs the network
 	$(GO) run $(GOVULNCHECK) ./...
@@ -215,6 +215,7 @@ e2e: build/trinas build/e2e ## scenarios with a real Linux NFS client: all, or S
 ARCH ?= $(shell dpkg --print-architecture)
 deb: ## the Debian package, checked by lintian, in build/deb (ARCH=arm64 for the other machine)
 	packaging/deps.sh $(DEB_PACKAGES)
+	rm -f build/deb/trinas_*_$(ARCH).*
 	packaging/deb.sh $(ARCH)
 
 reproduce: deb ## the same again in another folder: the same bytes

@@ -1,34 +1,37 @@
 #!/bin/sh
 # Fails if an exported Go name of agent, nfsgw or replica has changed incompatibly since a release.
-# Usage, from the top of the source tree: test/apidiff.sh COMMIT APIDIFF-MODULE
+# Usage, from the top of the source tree: test/apidiff.sh APIDIFF-MODULE COMMIT...
 set -eu
-release=$1
-tool=$2
+tool=$1
+shift
 go=${GO:-go}
 
-if ! git cat-file -e "$release^{commit}" 2>/dev/null; then
-	echo "apidiff: commit $release is missing: this check needs the full git history" >&2
-	[ -z "${CI:-}" ]
-	exit
-fi
+for release; do
+	if ! git cat-file -e "$release^{commit}" 2>/dev/null; then
+		echo "apidiff: commit $release is missing: this check needs the full git history" >&2
+		[ -z "${CI:-}" ]
+		exit
+	fi
+done
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 GOBIN=$work "$go" install "$tool"
-
-# The release never changes, so its API is exported once.
-old=$PWD/build/api-$release-${tool##*@}
-if [ ! -s "$old" ]; then
-	mkdir -p build "$work/release"
-	git archive "$release" | tar -x -C "$work/release"
-	(cd "$work/release" && "$work/apidiff" -m -w "$work/old" trinas)
-	mv "$work/old" "$old"
-fi
 "$work/apidiff" -m -w "$work/new" trinas
-"$work/apidiff" -m -incompatible "$old" "$work/new" >"$work/changes" 2>"$work/log" || { cat "$work/log" >&2; exit 1; }
-
 grep -v '^#' test/apidiff.allowed | grep . >"$work/allowed"
-if grep -E '^- (\./|package trinas/)(agent|nfsgw|replica)' "$work/changes" | grep -vE -f "$work/allowed"; then
-	echo "apidiff: these changes break programs written against $release: keep the old name in the package's deprecated.go" >&2
-	exit 1
-fi
+
+for release; do
+	# A release never changes, so its API is exported once.
+	old=$PWD/build/api-$release-${tool##*@}
+	if [ ! -s "$old" ]; then
+		mkdir -p build "$work/$release"
+		git archive "$release" | tar -x -C "$work/$release"
+		(cd "$work/$release" && "$work/apidiff" -m -w "$work/old" trinas)
+		mv "$work/old" "$old"
+	fi
+	"$work/apidiff" -m -incompatible "$old" "$work/new" >"$work/changes" 2>"$work/log" || { cat "$work/log" >&2; exit 1; }
+	if grep -E '^- (\./|package trinas/)(agent|nfsgw|replica)' "$work/changes" | sed "s/^-/$release/" | grep -vE -f "$work/allowed"; then
+		echo "apidiff: these changes break programs written against $release: keep the old name in the package's deprecated.go" >&2
+		exit 1
+	fi
+done

@@ -51,24 +51,11 @@ func programAt(t *testing.T, commit string) string {
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	cmd.Dir = "../.."
 	if commit != "" {
-		cmd.Dir = checkOut(t, commit)
+		cmd.Dir = need.Sources(t, commit)
 	}
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("build %s: %v: %s", path, err, out)
 	}
 	programs.paths[commit] = path
 	return path
-}
-
-// checkOut returns a temporary directory with the sources of a commit.
-func checkOut(t *testing.T, commit string) string {
-	t.Helper()
-	archive, tree := filepath.Join(t.TempDir(), "sources.tar"), t.TempDir()
-	if out, err := exec.Command("git", "-C", "../..", "archive", "-o", archive, commit).CombinedOutput(); err != nil {
-		need.Missing(t, fmt.Errorf("get commit %s, which needs the full git history: %w: %s", commit, err, out))
-	}
-	if out, err := exec.Command("tar", "-C", tree, "-xf", archive).CombinedOutput(); err != nil {
-		t.Fatalf("unpack %s: %v: %s", commit, err, out)
-	}
-	return tree
 }

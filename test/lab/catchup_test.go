@@ -119,11 +119,11 @@ func TestMerge_FinishesUnderWrites(t *testing.T) {
 	u.says(n1, 0, "All replicas are the same", "verify", "v")
 }
 
-// Goal: during an upgrade, a replica of this version resyncs from a primary of the last release, and
+// Goal: during an upgrade, a replica of this version resyncs from a primary of release 0.2.0, and
 // the reverse. The older replicas also apply this version's batches of merges.
 func TestResync_WithLastRelease(t *testing.T) {
 	t.Parallel()
-	old, now := programAt(t, lastRelease), currentProgram(t)
+	old, now := programAt(t, release020), currentProgram(t)
 	u := newPlay(t, 8*time.Minute, Options{Binary: old, Config: SmallLogConfig + unlimitedVerify})
 	ctx, l := u.ctx, u.lab
 	n1, n2, n3 := l.Nodes[0], l.Nodes[1], l.Nodes[2]

@@ -33,7 +33,7 @@ func (u *play) hasIndirectEntries(n *Node) bool {
 	return strings.Contains(string(identity), `"format": 3`)
 }
 
-// Goal: nobody deposits while an upgrade may be undone. A node of the first release that is there later gets whole entries, also of receipts, and
+// Goal: no write is indirect while an upgrade may be undone. A node of the first release that is there later gets whole entries, also of receipts, and
 // that release refuses a directory that has some. Rescue reads it. Method: real agents; n3 logs all, and so can go back.
 func TestIndirectWrites_OlderNode(t *testing.T) {
 	t.Parallel()

@@ -12,7 +12,7 @@ import (
 // the volumes wait for each other.
 func TestLanes_TwoVolumes(t *testing.T) {
 	t.Parallel()
-	old := programAt(t, lastRelease)
+	old := programAt(t, release020)
 	u := newPlay(t, 3*time.Minute, Options{Nodes: 3, Config: unlimitedVerify})
 	n1, n2, n3 := u.lab.Nodes[0], u.lab.Nodes[1], u.lab.Nodes[2]
 	n3.binary = old

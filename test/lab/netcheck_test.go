@@ -83,7 +83,7 @@ func TestCheckNetwork(t *testing.T) {
 // that is down is named.
 func TestCheckNetwork_OlderAndWitness(t *testing.T) {
 	t.Parallel()
-	old := programAt(t, lastRelease)
+	old := programAt(t, release020)
 	u := newPlay(t, 3*time.Minute, Options{Witness: true})
 	n1, n2, w := u.lab.Nodes[0], u.lab.Nodes[1], u.lab.Nodes[2]
 	n2.binary = old

@@ -10,7 +10,7 @@ import (
 // refused with that node's name. Once all are upgraded they can be set, and such a node can no longer join.
 func TestQuota_OlderNode(t *testing.T) {
 	t.Parallel()
-	old, now := programAt(t, lastRelease), currentProgram(t)
+	old, now := programAt(t, release020), currentProgram(t)
 	u := newPlay(t, 3*time.Minute, Options{Nodes: 3})
 	n1, n2, n3 := u.lab.Nodes[0], u.lab.Nodes[1], u.lab.Nodes[2]
 	n2.binary, n3.binary = old, old

@@ -32,7 +32,7 @@ import (
 const (
 	stores       = "testdata"
 	firstRelease = "3a326a4"
-	lastRelease  = "daec1dc"
+	release020   = "daec1dc"
 )
 
 // Goal: what a release has stored opens whole: its files read by trinas rescue from each node's disk, and served by a cluster that starts from it, writes
@@ -298,9 +298,17 @@ func record(t *testing.T, name, binary string) {
 	if slices.ContainsFunc(all, func(s string) bool { return s != all[0] || !strings.Contains(s, "late") }) {
 		t.Fatalf("the nodes' disks differ: %q", all)
 	}
-	out, err := exec.CommandContext(ctx, "tar", "--sparse", "--exclude=ballast", "--owner=0", "--group=0", "-czf", filepath.Join(stores, name+".tar.gz"), "-C", l.Dir, "n1/data", "n2/data", "n3/data").CombinedOutput()
-	if err != nil {
-		t.Fatalf("pack: %v: %s", err, out)
-	}
+	u.pack(filepath.Join(stores, name+".tar.gz"))
 	u.must(os.WriteFile(filepath.Join(stores, name+".txt"), []byte(all[0]), 0o644))
+}
+
+// pack stores the data directories of the stopped nodes in an archive.
+func (u *play) pack(archive string) {
+	args := []string{"--sparse", "--exclude=ballast", "--owner=0", "--group=0", "-czf", archive, "-C", u.lab.Dir}
+	for _, n := range u.lab.Nodes {
+		args = append(args, n.Name+"/data")
+	}
+	if out, err := exec.CommandContext(u.ctx, "tar", args...).CombinedOutput(); err != nil {
+		u.t.Fatalf("pack: %v: %s", err, out)
+	}
 }

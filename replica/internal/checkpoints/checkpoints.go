@@ -98,24 +98,37 @@ func (s *scheduler) compactLog(ctx context.Context) {
 	}
 	// Groups that are out of service are not listed. Their log stays until they are repaired or removed.
 	for _, g := range s.Replicas.List() {
-		index := g.LastOutside(min(idleLogBytes, limit/2))
-		switch {
-		case index == 0 && !tight:
-			continue
-		case !full && g.IsResyncSource():
-			index = g.LastOutside(limit)
-		case tight && slices.Contains(s.WAL.Oldest(), g.ID):
-			if !g.Compact() {
-				s.checkpointForLog(ctx, g)
-			}
-			continue
-		case index != 0 && g.MayBeNeeded(index):
-			index = g.LastOutside(limit / 2)
-		}
-		if index != 0 && !g.CompactTo(index) {
+		blocksSpace := tight && slices.Contains(s.WAL.Oldest(), g.ID)
+		if !compact(g, limit, full, blocksSpace) {
 			s.checkpointForLog(ctx, g)
 		}
 	}
+}
+
+// groupLog is one group's part of the log. group.Group explains the methods.
+type groupLog interface {
+	LastOutside(bytes int64) uint64
+	IsResyncSource() bool
+	MayBeNeeded(index uint64) bool
+	Compact() bool
+	CompactTo(index uint64) bool
+}
+
+// compact applies the rules of compactLog to one group. blocksSpace means that the log is short of
+// space, and that the group has entries in its oldest segment. It returns false if the group needs a
+// checkpoint first.
+func compact(g groupLog, limit int64, full, blocksSpace bool) bool {
+	index := g.LastOutside(min(idleLogBytes, limit/2))
+	switch {
+	case index == 0 && !blocksSpace:
+	case !full && g.IsResyncSource():
+		index = g.LastOutside(limit)
+	case blocksSpace:
+		return g.Compact()
+	case g.MayBeNeeded(index):
+		index = g.LastOutside(limit / 2)
+	}
+	return index == 0 || g.CompactTo(index)
 }
 
 // checkpointForLog takes a checkpoint so that the log can be compacted.

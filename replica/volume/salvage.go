@@ -163,8 +163,7 @@ func intactRecords(fsys disk.FS, t tableFile) tableFile {
 // CheckpointSuperseded reports whether the replica's checksums prove that it once had a newer
 // checkpoint than the one that Open has loaded. It must be called before the first Apply.
 func (v *Volume) CheckpointSuperseded() bool {
-	mark := object.ReadCheckpointMark(v.fs)
-	return v.saved.index < min(mark.Last, mark.Next)
+	return v.saved.index < object.LastCompleteCheckpoint(v.fs)
 }
 
 // RestoreIndirect prepares the replay of an entry over a salvaged table. The data of an indirect

@@ -26,7 +26,7 @@ type ID uint64
 // ErrClosed is the error of a store, and so of a volume, that was closed.
 var ErrClosed = errors.New("volume is closed")
 
-// TopDir holds all objects of a volume.
+// TopDir holds all objects of a volume. The volume makes its name durable.
 const TopDir = "objects"
 
 // Path returns the file of an object: objects/<low byte of the ID, 2 hex digits>/<ID, 16 hex

@@ -28,7 +28,7 @@ const (
 func openSums(c Config, saved SavedSums, lost *losses) *sums {
 	s := &sums{fs: c.FS, overflow: c.Overflow, lost: lost, epoch: saved.Index, most: c.SumPages,
 		consistent: c.Consistent, holdsData: c.HoldsData, blocksOf: c.BlocksOf, hasPeers: c.HasPeers, crowded: make(chan struct{}, 1)}
-	if mark := ReadCheckpointMark(s.fs); mark.names(saved.Index) {
+	if mark := readCheckpointMark(s.fs); mark.names(saved.Index) {
 		s.epoch = mark.epoch
 	}
 	s.loadSmall(saved)
@@ -38,9 +38,9 @@ func openSums(c Config, saved SavedSums, lost *losses) *sums {
 }
 
 // checkpointMark is the content of SumsMark. It is zero if that is damaged or cannot be read.
-type checkpointMark struct{ epoch, Last, Next uint64 }
+type checkpointMark struct{ epoch, last, next uint64 }
 
-func ReadCheckpointMark(fsys disk.FS) checkpointMark {
+func readCheckpointMark(fsys disk.FS) checkpointMark {
 	b, _ := disk.ReadFile(fsys, SumsMark)
 	return decodeCheckpointMark(b)
 }
@@ -50,12 +50,12 @@ func decodeCheckpointMark(b []byte) checkpointMark {
 		return checkpointMark{}
 	}
 	d := wire.Decoder{Data: b[4:]}
-	return checkpointMark{epoch: d.U64(), Last: d.U64(), Next: d.U64()}
+	return checkpointMark{epoch: d.U64(), last: d.U64(), next: d.U64()}
 }
 
 // names reports whether the mark assigns its epoch to the checkpoint at index.
 func (m checkpointMark) names(index uint64) bool {
-	return m != checkpointMark{} && (m.Last == index || m.Next == index)
+	return m != checkpointMark{} && (m.last == index || m.next == index)
 }
 
 // MarkCovers reports whether b, the content of SumsMark, assigns the checksums in use to a checkpoint.
@@ -69,12 +69,19 @@ func (s *Store) HasSumFiles() bool { return s.sums.any.Load() }
 
 // NewestCheckpoint returns the index of the newest checkpoint that was begun in a volume's directory, or
 // 0 if that is unknown.
-func NewestCheckpoint(fsys disk.FS) uint64 { return ReadCheckpointMark(fsys).Next }
+func NewestCheckpoint(fsys disk.FS) uint64 { return readCheckpointMark(fsys).next }
+
+// LastCompleteCheckpoint returns an index that a completed checkpoint in a volume's directory has
+// reached, or 0 if that is unknown.
+func LastCompleteCheckpoint(fsys disk.FS) uint64 {
+	mark := readCheckpointMark(fsys)
+	return min(mark.last, mark.next)
+}
 
 // UseNewestSums makes a salvaged volume use the newest checksums. They describe the objects, however
 // old its table is.
 func (s *Store) UseNewestSums() {
-	if mark := ReadCheckpointMark(s.fs); mark.Next != 0 {
+	if mark := readCheckpointMark(s.fs); mark.next != 0 {
 		s.sums.epoch = mark.epoch
 		s.sums.any.Store(true)
 	}

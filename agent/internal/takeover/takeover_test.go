@@ -1,0 +1,59 @@
+package takeover
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"trinas/agent/control"
+)
+
+// farSite is the agent of a site with one mirror. It cannot restore guest 103.
+type farSite struct {
+	Client
+	restored []string
+}
+
+func (*farSite) Mirrors(context.Context) (control.Mirrors, error) {
+	return control.Mirrors{Mirrors: []control.Mirror{{Name: "office", Guests: []control.MirroredGuest{
+		{Guest: "100"}, {Guest: "101"}, {Guest: "102", State: control.GuestRemoved}, {Guest: "103"}}}}}, nil
+}
+
+func (f *farSite) Restore(_ context.Context, req control.RestoreRequest) (control.Restored, error) {
+	if req.Guest == "103" {
+		return control.Restored{}, errors.New("it has no copy yet")
+	}
+	if !req.DryRun {
+		f.restored = append(f.restored, req.Guest)
+	}
+	return control.Restored{Guest: req.Guest}, nil
+}
+
+// A guest whose last changes did not arrive is not taken over, and its failure does not stop the others.
+func TestRun(t *testing.T) {
+	site := &farSite{}
+	run := Run{Client: site, Request: control.RestoreRequest{Mirror: "office"},
+		AwaitHandOver: func(_ context.Context, job control.MirrorJob) (state control.MirrorJobState, err error) {
+			if !slices.Equal(job.Guests, []string{"100", "101"}) {
+				t.Errorf("the source is to block the guests %q", job.Guests)
+			}
+			return state, json.Unmarshal([]byte(`{"guests": [{"guest": "100", "error": "the link is down"}, {"guest": "101"}]}`), &state)
+		}}
+	if err := errors.Join(run.Plan(t.Context(), nil, true), run.HandOver(t.Context(), false)); err != nil {
+		t.Fatal(err)
+	}
+	run.Restore(t.Context())
+	if want := []string{"101"}; !slices.Equal(site.restored, want) || !slices.Equal(run.Ready(), want) {
+		t.Errorf("restored %q, ready %q, want %q", site.restored, run.Ready(), want)
+	}
+	if got := run.Result; len(got.Guests) != 3 || !strings.Contains(got.Guests[0].Error, "the link is down") ||
+		got.Guests[2].Error != "it has no copy yet" || len(got.Notes) != 1 || !strings.Contains(got.Notes[0], "Guest 102 is left out") {
+		t.Errorf("the result is %+v", got)
+	}
+	if err := run.Plan(t.Context(), []string{"999"}, true); err == nil || !strings.Contains(err.Error(), "has no guest") {
+		t.Errorf("an unknown guest gives %v", err)
+	}
+}

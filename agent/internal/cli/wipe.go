@@ -153,18 +153,14 @@ func (f *wipeFlags) lossOf(fsys disk.FS) (loss, error) {
 			l.only = append(l.only, v.Name)
 		}
 	}
-	l.what = fmt.Sprintf("node %s of cluster %s in %s, with its replicas of %s", m.Node, m.Cluster, f.dataDir, volumesText(here))
+	l.what = fmt.Sprintf("node %s of cluster %s in %s", m.Node, m.Cluster, f.dataDir)
+	if len(here) > 0 {
+		l.what += ", with its replicas of " + strings.Join(here, ", ")
+	}
 	if err != nil { // the identity is good, the cluster's state is not: what else holds the volumes is unknown
 		l.only = []string{"volumes that cannot be listed (" + err.Error() + ")"}
 	} else if len(m.Members) <= 1 {
 		l.what += ", the only node that it knows of its cluster"
 	}
 	return l, nil
-}
-
-func volumesText(names []string) string {
-	if len(names) == 0 {
-		return "no volumes"
-	}
-	return strings.Join(names, ", ")
 }

@@ -87,23 +87,22 @@ func writePages(root *cobra.Command, dir string) error {
 	return referToTopics(dir)
 }
 
-// writeTopics renders the pages of the manual that are also man pages.
+// writeTopics renders the pages of the manual whose title has the form "# NAME(SECTION): summary".
 func writeTopics(dir string, date time.Time) error {
-	files, err := filepath.Glob("docs/trinas-*.md")
+	files, err := filepath.Glob("docs/*.md")
 	if err != nil || len(files) == 0 {
-		return errors.New("no docs/trinas-*.md: run this in the root of the source tree")
+		return errors.New("no docs/*.md: run this in the root of the source tree")
 	}
 	for _, file := range files {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			return err
 		}
-		name, page, err := topicPage(string(text), date)
-		if err != nil {
-			return fmt.Errorf("%s: %w", file, err)
-		}
-		if err := os.WriteFile(filepath.Join(dir, name), page, 0o644); err != nil {
-			return err
+		if title := topicTitle.FindStringSubmatch(string(text)); title != nil {
+			page := topicPage(title, string(text[len(title[0]):]), date)
+			if err := os.WriteFile(filepath.Join(dir, title[1]+"."+title[2]), page, 0o644); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
@@ -114,17 +113,13 @@ var (
 	topicLink  = regexp.MustCompile(`\[([^]]+)\]\(([^)#]*)[^)]*\)`)
 )
 
-// topicPage converts a page of the manual into a man page, and returns that with its file name. The
-// title becomes NAME, the text below it DESCRIPTION, and all other headings move up one level. A
-// link becomes its text, followed by the installed file if the target is not a man page.
-func topicPage(text string, date time.Time) (name string, page []byte, err error) {
-	title := topicTitle.FindStringSubmatch(text)
-	if title == nil {
-		return "", nil, errors.New(`the first line must have the form "# NAME(SECTION): summary"`)
-	}
-	body := topicLink.ReplaceAllStringFunc(text[len(title[0]):], func(link string) string {
+// topicPage converts a page of the manual into a man page. title holds the matches of topicTitle. The
+// title becomes NAME, the text below it DESCRIPTION, and all other headings move up one level. A link
+// becomes its text, followed by the installed file unless that text names a man page.
+func topicPage(title []string, text string, date time.Time) []byte {
+	body := topicLink.ReplaceAllStringFunc(text, func(link string) string {
 		m := topicLink.FindStringSubmatch(link)
-		if m[2] == "" || strings.HasPrefix(filepath.Base(m[2]), "trinas-") {
+		if m[2] == "" || strings.HasPrefix(m[1], "trinas-") {
 			return "**" + m[1] + "**"
 		}
 		return fmt.Sprintf("%s (%s)", m[1], filepath.Join("/usr/share/doc/trinas/docs", m[2]))
@@ -142,8 +137,7 @@ func topicPage(text string, date time.Time) (name string, page []byte, err error
 		b.WriteString(line)
 	}
 	// md2man ends a table's row after every long cell, and not only after the last one.
-	page = bytes.ReplaceAll(md2man.Render(b.Bytes()), []byte("T}\n\t"), []byte("T}\t"))
-	return title[1] + "." + title[2], page, nil
+	return bytes.ReplaceAll(md2man.Render(b.Bytes()), []byte("T}\n\t"), []byte("T}\t"))
 }
 
 // referToTopics adds the pages of sections 5 and 7 to SEE ALSO, the last section of trinas(1).

@@ -19,19 +19,15 @@
 // Group.FollowerRead (group/followerread.go) on the guest's node.
 //
 // Package cluster holds the state that all nodes agree on, and package group implements one Raft
-// group. This package implements the node that runs them. It manages the local replicas and the
-// membership, moves volumes when nodes leave, fill up or fail, and reports to the other nodes. The
-// prefix of a file name gives its topic:
+// group. This package implements the node that runs them. Node opens, wires and closes its parts
+// (open.go, parts.go), and routes requests. The parts are the packages in the directory internal, which
+// docs/architecture.md lists. The prefix of a file name gives its topic:
 //
-//	request_      routing, ordering and monitoring of client requests
-//	image_        activation, fencing, snapshots and clones of guests' disks
-//	member_       cluster membership: init, join, keys, eviction and forced recovery
-//	placement_    placing, moving, rebuilding and removing replicas
-//	peer_         addresses, links, probes and reports of the other nodes
-//	incarnation_  detection of restored or duplicated nodes, and recovery from a restore
-//	health_       status, problems, free space, slow disks and clocks
-//	verify_       reading back the files that the next start needs
-//	witness_      the witness, a node that votes but stores no data
+//	api_      released methods that forward to a part; aliases.go has the released types
+//	request_  the routing of client requests
+//	peer_     calls from and to the other nodes
+//	health_   the facts from which package status derives problems and verdicts
+//	witness_  the witness, a node that votes but stores no data
 //
 // The package must never acknowledge a write that a majority has not synced. It must never answer a
 // read without a leader lease, a follower's read lease or a ReadIndex round. It must never continue

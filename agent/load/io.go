@@ -54,7 +54,7 @@ func weighted(a, aWeight, b, bWeight float64) float64 {
 	return (a*aWeight + b*bWeight) / (aWeight + bWeight)
 }
 
-// IO returns the image's I/O. Agents up to commit daec1dc report no mean latency, so the median
+// IO returns the image's I/O. Agents up to release 0.2.0 report no mean latency, so the median
 // stands in for it.
 func (i *Image) IO() IO {
 	return IO{
@@ -85,7 +85,7 @@ func (r *Report) Images() []Image {
 	return out
 }
 
-// TotalIO is the I/O through the node's gateway. For an agent up to commit daec1dc, it covers only
+// TotalIO is the I/O through the node's gateway. For an agent up to release 0.2.0, it covers only
 // the images in the report.
 func (r *Report) TotalIO() IO {
 	if r.IO != nil {

@@ -39,7 +39,7 @@ type Report struct {
 	LogWrites *Latency  `json:"log_writes,omitempty"` // of the agent's log, each with its sync
 	Pressure  *Pressure `json:"pressure,omitempty"`   // absent in kernels without PSI
 
-	IO *IO `json:"io,omitempty"` // of all files through this node; absent up to commit daec1dc
+	IO *IO `json:"io,omitempty"` // of all files through this node; absent up to release 0.2.0
 
 	Guests []Guest `json:"guests"` // by VMID
 	Files  []Image `json:"files"`  // that this node's gateway serves and that belong to no guest of this node: all that wait, then the busiest

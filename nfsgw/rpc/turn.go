@@ -6,11 +6,12 @@ import (
 	"trinas/nfsgw/turn"
 )
 
-// A client that sends one request after the other is served by who reads its connection (nfsgw/turn). From two that come together on each has
-// its own goroutine at once, until enough have come alone again.
+// If a client sends one request at a time, the goroutine that reads its connection also serves the
+// request (nfsgw/turn). Once two requests arrive together, each gets its own goroutine, until
+// enough have arrived alone again.
 //
-// A 4 KiB WRITE at a time takes 1.36 ms of processor time so, and 1.54 with a goroutine each. Beside other work READs at a time are slower
-// by a fifth, since one thread sleeps and wakes where two would take turns.
+// That saves an eighth of the processor time of a lone 4 KiB WRITE. On a busy machine it makes lone
+// READs slower by a fifth, because one thread sleeps and wakes where two would take turns.
 
 func (c *conn) initTurn() {
 	s := c.server

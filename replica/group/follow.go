@@ -8,10 +8,11 @@ import (
 
 // This file moves a volume's leadership to the node that uses the volume. If another node is the
 // leader, each operation takes a network round trip, and the data of a read is copied and encrypted
-// once more (test/bench/README.md has the cost). A leadership transfer takes a few milliseconds. So
-// the leader transfers leadership to a node that has sent most of the operations for a while. If
-// several nodes use the volume about equally, the leader stays, unless its node leads too many
-// volumes (replica/internal/placement/spread.go).
+// once more. At depth 16, that costs a third of the speed of small writes, and almost half of that
+// of reads. A leadership transfer takes a few milliseconds. So the leader transfers leadership to a
+// node that has sent most of the operations for a while. If several nodes use the volume about
+// equally, the leader stays, unless its node leads too many volumes
+// (replica/internal/placement/spread.go).
 
 const (
 	followWindow  = 10 * time.Second

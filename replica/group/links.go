@@ -25,7 +25,7 @@ import (
 //	                                          it steps down and does not campaign
 //
 // Members report the cost of their links in each heartbeat response, in a field that Raft does not
-// use in that message. Versions up to daec1dc report no cost and are never considered better.
+// use in that message. Releases up to 0.2.0 report no cost and are never considered better.
 //
 //	response of a data member   RejectHint: 1 + linkCost
 //	heartbeat                   RejectHint: 1 if an entry has been uncommitted for an election

@@ -12,7 +12,7 @@ import (
 
 // This file replaces a replica's state without following the log (volume.RestoreTable). The replica
 // fetches a table and all extents that have changed, and only then switches to that table. It is
-// used to repair a damaged table, and for a resync from a leader up to commit daec1dc, which cannot
+// used to repair a damaged table, and for a resync from a leader up to release 0.2.0, which cannot
 // send entries. That resync starts again if the leader's log is compacted in the meantime.
 
 // restoreWhole makes one attempt to replace the volume's state with the leader's, at index least or

@@ -348,7 +348,7 @@ func (r *resyncer) fetchBatch() error {
 func (r *resyncer) fetchBlocks(request *volume.BlockRequest) (doneBytes, receivedBytes uint64, err error) {
 	call, store := request.Encode(r.newCall(callChecked, r.applied.get())), request.StoreChecked
 	answer, err := r.callLeader(r.ctx, call)
-	if errors.Is(err, remote.ErrUnknownCall) { // the leader is of commit 7c4ed1d or older
+	if errors.Is(err, remote.ErrUnknownCall) { // the leader is of release 0.3.0 or older
 		call[0], store = callBlocks, request.Store
 		answer, err = r.callLeader(r.ctx, call)
 	}

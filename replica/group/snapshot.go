@@ -20,6 +20,8 @@ import (
 // only the index, and the member resyncs to that index or a later one (resync.go). Raft delivers no
 // entries to apply in the meantime. Its log writes wait in Group.deferred, because the log is reset
 // to start after the snapshot. The member therefore acknowledges nothing, and does not campaign.
+//
+// The member first applies its own log. After a restart, it then has to fetch about a tenth as much.
 
 // install queues a snapshot for the applier, behind the entries that were committed before it. It
 // passes through the log queue first, so that no indirect write is still in flight.

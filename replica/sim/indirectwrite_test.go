@@ -111,7 +111,7 @@ func TestIndirectWrite_Lagging(t *testing.T) {
 				r.Start(3)
 				r.waitUpToDate(r.vol)
 				if got := r.figures(3).Resyncs; got != tt.resyncs || r.figures(1).DepositedBytes < 7*mib {
-					t.Errorf("%d resyncs, want %d; %d bytes deposited", got, tt.resyncs, r.figures(1).DepositedBytes)
+					t.Errorf("%d resyncs, want %d; %d bytes were written indirectly", got, tt.resyncs, r.figures(1).DepositedBytes)
 				}
 				r.whole(3)
 			}, func(o *replica.Options) { o.LogBytes = 40 * mib })
@@ -144,7 +144,7 @@ func TestIndirectWrite_NeverCommitted(t *testing.T) {
 		withRestored(t, func(t *testing.T, r restored) {
 			r.Net.Isolate(1)
 			if _, err := r.Do(1, r.vol, writeOp(r.f, 5*mib, mibOf(1)), 100*time.Millisecond); err == nil || r.stored(1, r.vol, r.f, 5*mib, 1)[0] == 0 {
-				t.Fatalf("nothing is deposited, or it is acknowledged: %v", err)
+				t.Fatalf("no write is indirect, or it is acknowledged: %v", err)
 			}
 			r.writes(2, 6, 12, 1)
 			switch how {

@@ -24,7 +24,7 @@ const (
 	resyncInterrupted       situation = "a node stopped during a resync"
 	resyncFollows           situation = "a resyncing replica applied a merge from the source's log"
 	resyncResumed           situation = "a resync continued from its checkpoint after a restart"
-	holeBesideIndirectWrite situation = "a discard was applied while a deposit was in flight"
+	holeBesideIndirectWrite situation = "a discard was applied while an indirect write was in flight"
 	oneCopy                 situation = "a witness counted in place of a replica"
 	secondaryRead           situation = "a secondary read from its own disk"
 	rescueBeyondCommit      situation = "a rescue replayed beyond the saved commit index"

@@ -200,7 +200,7 @@ func TestRecovery_PunchAtEndOfObject(t *testing.T) {
 		r.writes(1, 6, 7, 3)
 		r.must(<-zeroed)
 		if r.figures(1).DepositedBytes == before {
-			t.Fatal("the write was not deposited")
+			t.Fatal("the write was not indirect")
 		}
 		delete(r.want, 5)
 		r.equalDigests(r.vol) // before a read repairs anything

@@ -14,7 +14,7 @@ const (
 	callLane lane = 3
 	lanes         = 3
 
-	// firstProbeLane and the following ones carry the probes of one link each (probe.go). Versions up to daec1dc refuse them.
+	// firstProbeLane and the following ones carry the probes of one link each (probe.go). Releases up to 0.2.0 refuse them.
 	firstProbeLane lane = 4
 
 	// firstSpareLane and the following ones carry what the bulk lane does, for some groups (sparelane.go).

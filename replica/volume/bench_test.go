@@ -187,11 +187,11 @@ func BenchmarkOpen_Large(b *testing.B) {
 	r := newRig(b, fsys)
 	f := r.must(in(rootDir, Create, "disk"))
 	r.must(on(f, SetAttr).set(SetAttrs{Size: p(uint64(1 << 40))}))
-	must(b, r.v.Plant(f.File, slices.Values([]Run{{0, 1 << 40}})))
+	must(b, r.v.Plant(f.File, slices.Values([]Run{{Offset: 0, End: 1 << 40}})))
 	for day := range uint64(30) {
 		r.must(snap(Snapshot, fmt.Sprint("day", day), f))
 		must(b, r.v.Plant(f.File, func(yield func(Run) bool) {
-			for off := day % 10 * ExtentBytes; off < 1<<40 && yield(Run{off, off + 16<<10}) && yield(Run{off + 64<<10, off + 80<<10}); {
+			for off := day % 10 * ExtentBytes; off < 1<<40 && yield(Run{Offset: off, End: off + 16<<10}) && yield(Run{Offset: off + 64<<10, End: off + 80<<10}); {
 				off += 10 * ExtentBytes
 			}
 		}))

@@ -21,7 +21,7 @@ func (v *Volume) AnswerCheckedBlocks(request, reply []byte) ([]byte, error) {
 	return v.answerBlocks(request, reply, true)
 }
 
-// AnswerBlocks is AnswerCheckedBlocks for a replica up to commit 7c4ed1d, which takes no checksums.
+// AnswerBlocks is AnswerCheckedBlocks for a replica up to release 0.3.0, which takes no checksums.
 func (v *Volume) AnswerBlocks(request, reply []byte) ([]byte, error) {
 	return v.answerBlocks(request, reply, false)
 }

@@ -22,7 +22,7 @@ import (
 //
 // wanted, offered, sent and failing are bitmaps of blocks. The checksums are those that the source
 // has stored, and the replica stores them in turn. An answer from or to a replica up to commit
-// 7c4ed1d has neither them nor failing.
+// release 0.3.0 has neither them nor failing.
 //
 // The hash is GMAC with a random key. The stored CRC-32C would save reading the data, but is not
 // good enough: all blocks that end in their own CRC-32C have the same one.
@@ -215,7 +215,7 @@ func (p *requestPart) receive(d *wire.Decoder, data []byte, withSums bool) (sent
 }
 
 // assumedSums returns checksums for blocks that came without any. Their source has checked them, but
-// one up to commit 7c4ed1d sends zeros for data that it has lost. So zeros stay unverified.
+// one up to release 0.3.0 sends zeros for data that it has lost. So zeros stay unverified.
 func assumedSums(blocks []byte) (sums []uint32) {
 	for block := range slices.Chunk(blocks, disk.BlockBytes) {
 		if object.IsZero(block) {

@@ -70,7 +70,7 @@ func (f *freedData) addHoles(id ObjectID, before, after *extent.Extent) {
 	f.bytes += uint64(lost.Count()) * disk.BlockBytes
 	for first := lost.Seek(0, true); first < extent.Blocks; {
 		end := after.Bits.Seek(first, true)
-		f.holes[id] = extent.AppendRun(f.holes[id], Run{after.Offset() + uint64(first)*disk.BlockBytes, after.Offset() + uint64(end)*disk.BlockBytes})
+		f.holes[id] = extent.AppendRun(f.holes[id], Run{Offset: after.Offset() + uint64(first)*disk.BlockBytes, End: after.Offset() + uint64(end)*disk.BlockBytes})
 		first = lost.Seek(end, true)
 	}
 }

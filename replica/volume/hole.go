@@ -79,7 +79,7 @@ func (in *inode) readMap(op *Op, r *Result) {
 		} else if n == maxMapRuns {
 			break
 		} else {
-			runs = append(runs, Run{start, end})
+			runs = append(runs, Run{Offset: start, End: end})
 		}
 		at = end
 	}
@@ -97,7 +97,7 @@ func DecodeMap(data []byte) ([]Run, error) {
 	}
 	runs := make([]Run, 0, len(data)/16)
 	for ; len(data) > 0; data = data[16:] {
-		runs = append(runs, Run{binary.LittleEndian.Uint64(data), binary.LittleEndian.Uint64(data[8:])})
+		runs = append(runs, Run{Offset: binary.LittleEndian.Uint64(data), End: binary.LittleEndian.Uint64(data[8:])})
 	}
 	return runs, nil
 }

@@ -86,7 +86,7 @@ func TestReadMap(t *testing.T) {
 		t.Fatalf("%d runs in %d answers", len(got), asked)
 	}
 	for i, run := range got {
-		if from := uint64(i) * 3 * disk.BlockBytes; run != (Run{from, from + 2*disk.BlockBytes}) {
+		if from := uint64(i) * 3 * disk.BlockBytes; run != (Run{Offset: from, End: from + 2*disk.BlockBytes}) {
 			t.Fatalf("run %d: %+v", i, run)
 		}
 	}

@@ -61,7 +61,7 @@ func (r indirectRecord) decode(op *Op) error {
 		return err
 	}
 	if op.Kind != Write || len(op.Data) > 0 || op.Fill != nil || op.Offset%disk.BlockBytes != 0 || op.Offset > MaxFileBytes {
-		return errors.New("a receipt of what is never deposited")
+		return errors.New("an indirect entry for an operation that cannot be an indirect write")
 	}
 	op.Data = absent[:r.blocks()*disk.BlockBytes]
 	return nil

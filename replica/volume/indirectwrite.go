@@ -74,7 +74,7 @@ func (v *Volume) storeIn(id ObjectID, all []*IndirectWrite, buf []byte) error {
 	w := &runWriter{file: file, buf: buf[:0]}
 	indirectEntries := make([]indirectRecord, len(all))
 	for i, d := range all {
-		// Up to commit 7c4ed1d, a verification gives holes the checksum of zeros, and takes other bytes there for damage.
+		// Up to release 0.3.0, a verification gives holes the checksum of zeros, and takes other bytes there for damage.
 		summed, err := v.objects.AnySummed(id, d.off, d.end)
 		if err == nil && !summed {
 			if err = v.claim(d); err == nil {

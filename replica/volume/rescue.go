@@ -121,7 +121,7 @@ func (v *Volume) inspect(p part, found *Inspection) error {
 		if err != nil {
 			return err
 		}
-		run := Run{max(at, p.off), min(at+disk.BlockBytes, p.end)}
+		run := Run{Offset: max(at, p.off), End: min(at+disk.BlockBytes, p.end)}
 		unknown := sum == 0 && !v.objects.Suspects(p.id, int64(at))
 		switch {
 		case sum == object.SumOf(block), unknown && !object.IsZero(block):

@@ -177,7 +177,7 @@ func TestSalvage_Nothing(t *testing.T) {
 func TestSalvage_ReplaysIndirectWrites(t *testing.T) {
 	for seed := range uint64(3) {
 		d := newIndirectRig(t, seed)
-		var log [][]byte // a checkpoint clears the depositor's own
+		var log [][]byte // a checkpoint clears the writer's own
 		keep := func() { log = append(log, d.logged[len(log):d.good.index+1]...) }
 		d.log(d.next(), d.write(32, 1), on(d.file(), Deallocate).read(32*quarter, quarter))
 		d.commitAll()

@@ -58,7 +58,7 @@ type Part struct {
 
 	Checksums SumsState `json:"checksums,omitempty"`
 
-	// Versions up to commit 7c4ed1d send none of the following. The sets of blocks have one bit for
+	// Releases up to 0.3.0 send none of the following. The sets of blocks have one bit for
 	// each block of the extent, lowest bit first, and are nil if they are empty (object/blockcheck.go).
 	Failed     []byte `json:"failed,omitempty"` // also holes that are not zeros
 	Unverified []byte `json:"unverified,omitempty"`

@@ -66,7 +66,7 @@ The exit status is 0 if all is well, 1 for warnings and 2 for errors.`,
 				Status check.Level     `json:"status"`
 				Checks []check.Finding `json:"checks"`
 			}{worst, found}
-			if err := c.print(term.Result{report, term.Show(found, findingsText).Text}); err != nil {
+			if err := c.print(term.Result{Value: report, Text: term.Show(found, findingsText).Text}); err != nil {
 				return err
 			}
 			if worst == check.OK {

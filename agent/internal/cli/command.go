@@ -37,7 +37,7 @@ A write is acknowledged once a majority of the volume's nodes has it on disk.
 
 To set up a cluster, run "trinas init" on the first node, "trinas join" on the others, and then
 "trinas volume create". "trinas health" says whether all is well. The manual is in
-/usr/share/doc/trinas, or below the PREFIX of "make install".
+/usr/share/doc/trinas/docs, or below the PREFIX of "make install".
 
 Unprintable characters in names are shown as escapes, such as \x1b. JSON output has the exact text.
 There, a file name that is not UTF-8 is percent-encoded and marked with a double slash

@@ -42,7 +42,7 @@ data, and clear those of the type zero.`,
 			if err != nil {
 				return err
 			}
-			return c.print(term.Result{diff, diff.text}) // it has only numbers
+			return c.print(term.Result{Value: diff, Text: diff.text}) // it has only numbers
 		},
 	}
 	cmd.Flags().BoolVarP(&summary, "summary", "s", false, "show only the totals")

@@ -165,7 +165,7 @@ nothing. The exit status is 0 if all is well, and 1 if a setting should be chang
 				}
 				found = append(found, f)
 			}
-			if err := c.print(term.Result{advice, term.Show(found, findingsText).Text}); err != nil {
+			if err := c.print(term.Result{Value: advice, Text: term.Show(found, findingsText).Text}); err != nil {
 				return err
 			}
 			if worst := check.Worst(found); worst != check.OK {

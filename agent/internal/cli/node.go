@@ -48,7 +48,7 @@ func (c *cli) nodeList() *cobra.Command {
 			if st.Status == nil {
 				return replica.ErrNoIdentity
 			}
-			return c.print(term.Result{st.Nodes, term.Show(*st.Status, nodeTable).Text})
+			return c.print(term.Result{Value: st.Nodes, Text: term.Show(*st.Status, nodeTable).Text})
 		},
 	}
 }

@@ -295,7 +295,7 @@ func (f *rescueFlags) reportCopy(cp *rescue.Copier, took time.Duration) error {
 	if cp.Volume.Salvage != nil {
 		result["salvage"] = cp.Volume.Salvage
 	}
-	if err := f.print(term.Result{result, func() string { return words }}); err != nil {
+	if err := f.print(term.Result{Value: result, Text: func() string { return words }}); err != nil {
 		return err
 	}
 	next := "use another node's directory if there is one"

@@ -59,7 +59,7 @@ func completeNetwork(*cobra.Command, []string, string) (networks []string, _ cob
 // printSetup prints the result of trinas init or trinas join, followed by the disk and the network.
 func (c *cli) printSetup(result term.Result, s control.Setup) error {
 	words := func() string { return result.Text() + term.Show(s, setupText).Text() }
-	return c.printWarned(term.Result{result.Value, words}, s.Warnings)
+	return c.printWarned(term.Result{Value: result.Value, Text: words}, s.Warnings)
 }
 
 // printWarned prints a result, and then its warnings unless they are part of its JSON.

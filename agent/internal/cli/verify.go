@@ -118,7 +118,7 @@ func (c *cli) verified(v replica.VolumeStatus) error {
 	if s == nil {
 		return fmt.Errorf("volume %s has no primary to ask: see trinas status", v.Name)
 	}
-	if err := c.print(term.Result{s, term.Show(v, func(v replica.VolumeStatus) string { return verifyText(v.Name, v.Verify) }).Text}); err != nil {
+	if err := c.print(term.Result{Value: s, Text: term.Show(v, func(v replica.VolumeStatus) string { return verifyText(v.Name, v.Verify) }).Text}); err != nil {
 		return err
 	}
 	if s.Damaged() > 0 {

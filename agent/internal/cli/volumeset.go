@@ -60,7 +60,7 @@ to a version without it afterwards.`,
 				}
 				result["trash_sec"], words = int64(keep.Seconds()), words+trashSentence(args[0], keep)
 			}
-			return c.print(term.Result{result, func() string { return words }}) // the agent has accepted the name
+			return c.print(term.Result{Value: result, Text: func() string { return words }}) // the agent has accepted the name
 		},
 	}
 	cmd.Flags().StringVar(&quota, "quota", "", "the `size` that the volume may use, such as 500G, or none")

@@ -30,7 +30,7 @@ type addressMessage struct {
 	Own    string            `json:"own"`
 	Others map[uint64]string `json:"others,omitempty"` // as announced by those nodes themselves
 
-	// Versions up to daec1dc send neither of these fields.
+	// Releases up to 0.2.0 send neither of these fields.
 	Probes    bool     `json:"probes,omitempty"`    // the sender answers link probes
 	Fallbacks []string `json:"fallbacks,omitempty"` // its other addresses, in order of preference
 }

@@ -151,7 +151,7 @@ type Offer struct {
 	Keys      bool `json:"keys"` // supports a change of CA; not sent by the first release
 	Witnesses bool `json:"witnesses"`
 	Quotas    bool `json:"quotas,omitempty"`
-	Ops       int  `json:"ops,omitempty"` // its volume.NewestOp; not sent up to version daec1dc
+	Ops       int  `json:"ops,omitempty"` // its volume.NewestOp; not sent up to release 0.2.0
 }
 
 // OwnOffer returns the features of this version.

@@ -26,7 +26,7 @@ const (
 func (v Verdict) Code() int { return max(0, slices.Index([]Verdict{OK, Warning, Critical}, v)) }
 
 // ClusterHealth is the verdict with its reasons, worst first. It is zero in the status of agents up
-// to commit daec1dc.
+// to release 0.2.0.
 type ClusterHealth struct {
 	Verdict  Verdict   `json:"verdict"`
 	Problems []Problem `json:"problems"`

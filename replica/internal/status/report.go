@@ -57,7 +57,7 @@ type Report struct {
 	CertificateEnds time.Time         `json:"certificate_ends"` // expiry of its certificate
 	WallClock       int64             `json:"wall_clock"`       // nanoseconds since 1970
 
-	// Versions up to daec1dc omit all of these.
+	// Releases up to 0.2.0 omit all of these.
 	Quotas   bool      `json:"quotas,omitempty"` // supports cluster.SetQuota
 	Waits    []Wait    `json:"waits,omitempty"`
 	Problems []Problem `json:"problems,omitempty"`
@@ -65,11 +65,11 @@ type Report struct {
 	Forgot   bool      `json:"forgot,omitempty"`   // restored from a backup; no vote in some group
 
 	// Damage is the sender's NodeStatus.Damage. LostData lists the volumes whose replica there has
-	// lost objects. Versions up to 7c4ed1d omit both.
+	// lost objects. Releases up to 0.3.0 omit both.
 	Damage   string      `json:"damage,omitempty"`
 	LostData []volume.ID `json:"lost_data,omitempty"`
 
-	// Groups describes the groups that the sender leads, by ID. Versions up to 7c4ed1d omit it.
+	// Groups describes the groups that the sender leads, by ID. Releases up to 0.3.0 omit it.
 	Groups map[uint64]GroupReport `json:"groups,omitempty"`
 }
 

@@ -101,7 +101,7 @@ type ReplicaStatus struct {
 	LagEntries uint64 `json:"lag_entries"`
 	// LagBytes is the size of those entries. A block that was overwritten counts each time.
 	LagBytes uint64 `json:"lag_bytes,omitempty"`
-	// LagSec is the age of the oldest of them. Primaries up to version daec1dc omit it.
+	// LagSec is the age of the oldest of them. Primaries up to release 0.2.0 omit it.
 	LagSec float64 `json:"lag_sec,omitempty"`
 	// LagAtLeast means that the replica was already unreachable or behind when the primary was
 	// elected, so the real lag may be larger.

@@ -17,7 +17,7 @@ import (
 //  2. Copies without a checksum vote only if no copy passes. One whose replica has lost files of the
 //     object (volume.Part.Suspect) cannot vote against one whose replica has not.
 //  3. Zeros have no vote against data, if their replica has zeros in place of a whole block of the
-//     other's data. Versions up to commit 7c4ed1d gave valid checksums to the zeros of a lost file.
+//     other's data. Releases up to 0.3.0 gave valid checksums to the zeros of a lost file.
 //  4. More than half of the remaining votes decide. One copy that passes is enough. Copies without a
 //     checksum must confirm each other, or be all that is left of the volume.
 

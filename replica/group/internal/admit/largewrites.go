@@ -7,10 +7,11 @@ import (
 // This file throttles large writes to keep the latency of small writes low.
 //
 // Replicas receive entries in order, over one connection. A synced write of 4 KiB therefore waits
-// until all earlier entries have crossed the network (test/bench/README.md shows the cost during a
-// restore). So large operations are admitted to the log no faster than they complete. The others wait
-// outside the log, where they delay nothing. The byte limit that meets a target latency is estimated
-// from the latency of each operation, as in TCP Vegas (Brakmo and Peterson, 1995).
+// until all earlier entries have crossed the network. Beside an unthrottled restore at 1 Gbit/s,
+// that takes 25 times as long as with this file, which costs the restore a sixth of its speed. So
+// large operations are admitted to the log no faster than they complete. The others wait outside
+// the log, where they delay nothing. The byte limit that meets a target latency is estimated from
+// the latency of each operation, as in TCP Vegas (Brakmo and Peterson, 1995).
 const (
 	// LargeBytes is the size from which an operation is large.
 	LargeBytes = 64 << 10

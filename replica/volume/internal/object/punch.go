@@ -54,7 +54,7 @@ func (p *pendingPunches) overlapping(off, end uint64) (parts []extent.Run) {
 	defer p.mu.Unlock()
 	for _, r := range p.runs {
 		if from, to := max(off, r.Offset), min(end, r.End); from < to {
-			parts = append(parts, extent.Run{from, to})
+			parts = append(parts, extent.Run{Offset: from, End: to})
 		}
 	}
 	return parts
@@ -80,10 +80,10 @@ func (p *pendingPunches) remove(done extent.Run, number uint64) {
 		}
 		var left []pendingPunch
 		if r.Offset < done.Offset {
-			left = append(left, pendingPunch{extent.Run{r.Offset, done.Offset}, r.number})
+			left = append(left, pendingPunch{extent.Run{Offset: r.Offset, End: done.Offset}, r.number})
 		}
 		if done.End < r.End {
-			left = append(left, pendingPunch{extent.Run{done.End, r.End}, r.number})
+			left = append(left, pendingPunch{extent.Run{Offset: done.End, End: r.End}, r.number})
 		}
 		p.runs = slices.Replace(p.runs, i, i+1, left...)
 		i += len(left)
@@ -130,7 +130,7 @@ func (f *File) punchStep(stepBytes, upTo uint64) (bool, error) {
 	if !ok || oldest.number > upTo {
 		return false, nil
 	}
-	return true, f.punchPending(extent.Run{oldest.Offset, min(oldest.End, oldest.Offset+stepBytes)}, oldest.number)
+	return true, f.punchPending(extent.Run{Offset: oldest.Offset, End: min(oldest.End, oldest.Offset+stepBytes)}, oldest.number)
 }
 
 // punchPending is called with the gate of the pending punches held.
@@ -186,7 +186,7 @@ func (s *Store) PunchSoon(f *File, off, end uint64) error {
 	if !s.mayDefer(f) {
 		return f.PunchHole(int64(off), int64(end-off))
 	}
-	s.deferPunch(f, extent.Run{off, end})
+	s.deferPunch(f, extent.Run{Offset: off, End: end})
 	return f.clearSumsUnread(int64(off), int64(end))
 }
 
@@ -201,7 +201,7 @@ func (s *Store) truncateSoon(f *File, size, freed uint64) error {
 		return err
 	}
 	if end := extent.BlocksOf(uint64(info.SizeBytes)) * disk.BlockBytes; size < end {
-		s.deferPunch(f, extent.Run{size, end})
+		s.deferPunch(f, extent.Run{Offset: size, End: end})
 	}
 	return f.forget(int64(size / disk.BlockBytes))
 }

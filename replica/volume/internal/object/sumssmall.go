@@ -19,7 +19,7 @@ import (
 //	objects 4, each: id 8, blocks 1, checksums 4 each
 //	the checkpoint's index 8, epoch 8, checksum files 4, each: id 8, length 8
 //
-// The second line describes the checksum files of the other objects (sumsfile.go). Versions up to commit 7c4ed1d neither write
+// The second line describes the checksum files of the other objects (sumsfile.go). Releases up to 0.3.0 neither write
 // nor read it.
 //
 // A checkpoint with a table file saves them there instead. A checkpoint of an older version has

@@ -13,7 +13,9 @@ import (
 
 // This file writes dirty data back to the objects' files. The log usually shares their disk, and each
 // of its synced writes waits for what is queued there. So little is ever queued: a window bounds the
-// write-back in flight, and a sync finds little left to write.
+// write-back in flight, and a sync finds little left to write. Without the window, the longest overwrite
+// takes about five times as long. Apply never waits for write-back, which would make a replica that
+// catches up six times slower.
 
 const (
 	writebackStep = 10 * time.Millisecond // between two waits: sleeping for less costs more than it smooths

@@ -210,7 +210,7 @@ func (f *File) keep(p []byte, off int64) error {
 // PunchHole frees whole blocks. It tries the disk first, because that frees space.
 func (f *File) PunchHole(off, length int64) error {
 	defer f.lock()()
-	hole := extent.Run{uint64(off), uint64(off + length)}
+	hole := extent.Run{Offset: uint64(off), End: uint64(off + length)}
 	for num := range f.blocks {
 		if at := num * disk.BlockBytes; at >= off && at < off+length {
 			f.dropBlock(num)

@@ -34,9 +34,7 @@ To change a node's own address, set peer.advertise in its trinas.toml.`,
 			if err != nil {
 				return err
 			}
-			client := c.client()
-			defer client.Close()
-			if err := client.SetAddress(cmd.Context(), args[0], address); err != nil {
+			if err := c.client().SetAddress(cmd.Context(), args[0], address); err != nil {
 				return err
 			}
 			return c.print(term.Say(map[string]string{"node": args[0], "address": address}, "Node %s is connected.\n", args[0]))

@@ -69,7 +69,6 @@ succeeded. Check that it arrives. The exit status is 1 if a node could not send.
 // testAlerts has this node or all nodes send a test message.
 func (c *cli) testAlerts(ctx context.Context, all bool) ([]alert.Report, error) {
 	client := c.client()
-	defer client.Close()
 	st, err := memberStatus(ctx, client)
 	if err != nil {
 		return nil, err
@@ -137,7 +136,6 @@ func (c *cli) alertFinding(ctx context.Context, cfg config.Alert) check.Finding 
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	client := c.client()
-	defer client.Close()
 	var r alert.Report
 	st, err := memberStatus(ctx, client)
 	if err == nil {

@@ -92,7 +92,6 @@ func benchOptions(size, duration string) (o bench.Options, err error) {
 
 func (c *cli) bench(ctx context.Context, volume string, o bench.Options) (benchReport, error) {
 	client := c.client()
-	defer client.Close()
 	report := benchReport{Volume: volume}
 	err := client.WithScratch(ctx, volume, o.SizeBytes, func(disk control.Disk) error {
 		status, err := client.Status(ctx)

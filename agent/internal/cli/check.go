@@ -125,7 +125,6 @@ func (c *cli) askAgent(ctx context.Context, s *check.Subject) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	client := c.client()
-	defer client.Close()
 	st, err := client.Status(ctx)
 	if errors.Is(err, control.ErrNoAgent) {
 		return nil

@@ -26,7 +26,6 @@ type networkReport struct {
 // checkNetwork has every node measure its links to every other node, one direction at a time.
 func (c *cli) checkNetwork(ctx context.Context) error {
 	client := c.client()
-	defer client.Close()
 	st, err := memberStatus(ctx, client)
 	if err != nil {
 		return err

@@ -32,9 +32,7 @@ none, because it creates its directories as root.`,
 		Args:              cobra.ExactArgs(2),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			client := c.client()
-			defer client.Close()
-			rule, err := client.Allow(cmd.Context(), args[0], args[1], readOnly, volume.Squash(squash))
+			rule, err := c.client().Allow(cmd.Context(), args[0], args[1], readOnly, volume.Squash(squash))
 			if err != nil {
 				return err
 			}
@@ -60,9 +58,7 @@ rule for a larger network matches them. Their cached writes are lost, so unmount
 		Args:              cobra.ExactArgs(2),
 		ValidArgsFunction: c.completeClient,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			client := c.client()
-			defer client.Close()
-			if err := client.Deny(cmd.Context(), args[0], args[1]); err != nil {
+			if err := c.client().Deny(cmd.Context(), args[0], args[1]); err != nil {
 				return err
 			}
 			return c.print(term.Say(map[string]string{"volume": args[0], "denied": args[1]}, "Volume %s has no rule for %s any more.\n", args[0], args[1]))
@@ -78,9 +74,7 @@ func (c *cli) volumeShow() *cobra.Command {
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			client := c.client()
-			defer client.Close()
-			v, err := volumeOf(cmd.Context(), client, args[0])
+			v, err := volumeOf(cmd.Context(), c.client(), args[0])
 			if err != nil {
 				return err
 			}

@@ -36,9 +36,7 @@ trinas.toml(5).`,
 			if err != nil {
 				return err
 			}
-			client := c.client()
-			defer client.Close()
-			inv, err := client.InitWith(cmd.Context(), cluster, node, options)
+			inv, err := c.client().InitWith(cmd.Context(), cluster, node, options)
 			if err != nil {
 				return err
 			}
@@ -96,9 +94,7 @@ other. It stores and serves no guest data. See trinas-witness(7).`,
 			if token == "" {
 				return errors.New("a token is needed: trinas token prints one on a member; give it by --token or --token-file")
 			}
-			client := c.client()
-			defer client.Close()
-			chosen, err := client.JoinWith(cmd.Context(), node, args[0], token, witness, options)
+			chosen, err := c.client().JoinWith(cmd.Context(), node, args[0], token, witness, options)
 			if err != nil {
 				return err
 			}
@@ -131,9 +127,7 @@ that node.`,
 		Example: `  trinas token`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			client := c.client()
-			defer client.Close()
-			inv, err := client.Token(cmd.Context())
+			inv, err := c.client().Token(cmd.Context())
 			if err != nil {
 				return err
 			}

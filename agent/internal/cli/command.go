@@ -6,6 +6,7 @@ import (
 	"io"
 	"runtime"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -22,12 +23,16 @@ type cli struct {
 	out, errOut *term.Screen
 	socket      string
 	json        bool
+
+	// client returns the agent that --socket names. It is closed when the command ends.
+	client func() *control.Client
 }
 
 // New builds the command tree. Commands print results to out, and warnings and progress to errOut.
 // They report version as the version of this program.
 func New(version string, out, errOut io.Writer) *cobra.Command {
 	c := &cli{version: version, out: term.NewScreen(out), errOut: term.NewErrorScreen(errOut)}
+	c.client = sync.OnceValue(func() *control.Client { return control.NewClient(c.socket) })
 	var showVersion bool
 	root := &cobra.Command{
 		Use:   "trinas",
@@ -101,10 +106,7 @@ There, a file name that is not UTF-8 is percent-encoded and marked with a double
 // help is what a command does that only has others under it; its Args refuse unknown ones.
 func help(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 
-// client is the agent that --socket names. The caller closes it.
-func (c *cli) client() *control.Client { return control.NewClient(c.socket) }
-
-// print writes a value when --json was given, else words about it: show, say.
+// print writes a result as JSON if --json was given, and otherwise as text.
 func (c *cli) print(what term.Result) error {
 	if c.json {
 		return c.out.JSON(what.Value, true)

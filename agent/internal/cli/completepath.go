@@ -25,7 +25,6 @@ func (c *cli) completePaths(paths pathArgs, afterPaths cobra.CompletionFunc) cob
 		ctx, cancel := context.WithTimeout(cmd.Context(), completionWait)
 		defer cancel()
 		client := c.client()
-		defer client.Close()
 		expanded, _ := paths.expand(args)
 		var found []string
 		switch at := len(expanded); {

@@ -24,6 +24,7 @@ func (c *cli) applyConventions(cmd *cobra.Command) {
 	cmd.PersistentFlags().VisitAll(acceptDays)
 	if run := cmd.RunE; run != nil {
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
+			defer c.client().Close()
 			if !c.json {
 				c.out.Highlights = highlightsOf(cmd.CommandPath())
 			}

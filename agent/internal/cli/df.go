@@ -37,9 +37,7 @@ has in common with its ORIGIN or its clones, and counts once in the volume. "tri
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			client := c.client()
-			defer client.Close()
-			space, err := client.Space(cmd.Context(), strings.Join(args, ""), !summary)
+			space, err := c.client().Space(cmd.Context(), strings.Join(args, ""), !summary)
 			if err != nil {
 				return err
 			}

@@ -36,9 +36,7 @@ data, and clear those of the type zero.`,
 		Args:              cobra.ExactArgs(4),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			client := c.client()
-			defer client.Close()
-			diff, err := readDiff(cmd.Context(), client, args, summary)
+			diff, err := readDiff(cmd.Context(), c.client(), args, summary)
 			if err != nil {
 				return err
 			}

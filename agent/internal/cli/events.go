@@ -46,7 +46,6 @@ clock. Nodes that do not answer are named. "man 7 trinas-events" explains each e
 				return err
 			}
 			client := c.client()
-			defer client.Close()
 			if follow {
 				return c.followEvents(cmd.Context(), client, from)
 			}

@@ -35,9 +35,7 @@ clones. "trinas image list" shows the size that a guest sees, and where each ima
 			if len(args) == 2 {
 				req.Path = text.Name(args[1])
 			}
-			client := c.client()
-			defer client.Close()
-			entries, err := client.ListFiles(cmd.Context(), args[0], req)
+			entries, err := c.client().ListFiles(cmd.Context(), args[0], req)
 			if err != nil {
 				return err
 			}
@@ -90,9 +88,7 @@ a Proxmox guest use "qm disk resize" or "pct resize", which also work while the 
 				return fmt.Errorf("size: %w", err)
 			}
 			req.Path, req.Relative = text.Name(args[1]), relative
-			client := c.client()
-			defer client.Close()
-			done, err := client.ResizeImage(cmd.Context(), args[0], req)
+			done, err := c.client().ResizeImage(cmd.Context(), args[0], req)
 			if err != nil {
 				return err
 			}
@@ -130,9 +126,7 @@ qcow2 image, for a disk or ISO that is attached to a Proxmox guest, and for a pr
 				}
 			}
 			req.Path = text.Name(args[1])
-			client := c.client()
-			defer client.Close()
-			done, err := client.RemoveFile(cmd.Context(), args[0], req)
+			done, err := c.client().RemoveFile(cmd.Context(), args[0], req)
 			if err != nil {
 				return err
 			}

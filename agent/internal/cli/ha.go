@@ -51,9 +51,7 @@ func (c *cli) readHA(ctx context.Context, configPath string, optional bool) (ha.
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	client := c.client()
-	defer client.Close()
-	st, err := client.Status(ctx)
+	st, err := c.client().Status(ctx)
 	if err == nil && st.Status == nil {
 		err = errors.New("this node belongs to no cluster of trinas yet: see trinas init and trinas join")
 	}

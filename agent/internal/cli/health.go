@@ -37,9 +37,7 @@ in the field "check".`,
   trinas health --json | jq -r '.problems[].check'`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			client := c.client()
-			defer client.Close()
-			h := healthOf(client.Status(cmd.Context()))
+			h := healthOf(c.client().Status(cmd.Context()))
 			if err := c.print(term.Show(h, healthReport)); err != nil || h.Verdict == replica.OK {
 				return err
 			}

@@ -60,9 +60,7 @@ its snapshots. "trinas df" shows how the images add up to the volume's used spac
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			client := c.client()
-			defer client.Close()
-			images, err := client.Images(cmd.Context(), args[0], vmid)
+			images, err := c.client().Images(cmd.Context(), args[0], vmid)
 			if err != nil {
 				return err
 			}
@@ -100,9 +98,7 @@ become unreachable, the command may wait up to 10 seconds for it.`,
 		Example: `  trinas image activate vms images/100/vm-100-disk-0.raw`,
 		Args:    cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			client := c.client()
-			defer client.Close()
-			if err := client.Activate(cmd.Context(), args[0], args[1], wait); err != nil {
+			if err := c.client().Activate(cmd.Context(), args[0], args[1], wait); err != nil {
 				return err
 			}
 			return c.print(term.Say(map[string]text.Name{"active": text.Name(args[1])}, "Image %s is active on this node.\n", args[1]))
@@ -122,9 +118,7 @@ closes it.`,
 		Example: `  trinas image deactivate vms images/100/vm-100-disk-0.raw`,
 		Args:    cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			client := c.client()
-			defer client.Close()
-			done, err := client.Release(cmd.Context(), args[0], args[1], 0)
+			done, err := c.client().Release(cmd.Context(), args[0], args[1], 0)
 			if err != nil {
 				return err
 			}

@@ -36,9 +36,7 @@ than that can still return.`,
 		Example: `  trinas keys list`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			client := c.client()
-			defer client.Close()
-			keys, err := client.Keys(cmd.Context())
+			keys, err := c.client().Keys(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -78,9 +76,7 @@ invalid. All nodes must run a version that has this command.`,
 		Example: `  trinas keys renew`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			client := c.client()
-			defer client.Close()
-			keys, err := c.renewKeys(cmd.Context(), client)
+			keys, err := c.renewKeys(cmd.Context(), c.client())
 			if err != nil {
 				return err
 			}
@@ -138,9 +134,7 @@ func awayText(keys replica.Keys) string {
 
 // renewAfterRemoval takes the worth from the copy of the keys that a removed node has. The removal stands whatever comes of it.
 func (c *cli) renewAfterRemoval(ctx context.Context, node string) {
-	client := c.client()
-	defer client.Close()
-	if _, err := c.renewKeys(ctx, client); err != nil {
+	if _, err := c.renewKeys(ctx, c.client()); err != nil {
 		_ = c.errOut.Printf("%s has a copy of the cluster's keys, which are still valid: %v. If it leaves your hands: trinas keys renew\n", node, err)
 		return
 	}

@@ -36,14 +36,12 @@ as the guest sees it, and the I/O on each image. Images with waiting requests co
   trinas load --json | jq '.nodes[] | {node, cpu: .load.cpu_percent}'`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			client := c.client()
-			defer client.Close()
 			look := func(ctx context.Context) (term.Result, error) {
 				span := history
 				if watch && !guests && !c.json {
 					span = max(span, sparkOver)
 				}
-				l, err := client.Load(ctx, span)
+				l, err := c.client().Load(ctx, span)
 				if err != nil {
 					return term.Result{}, err
 				}

@@ -55,10 +55,8 @@ former site, which then pulls only what they have written since.`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			client := c.client()
-			defer client.Close()
 			req.Volume = args[0]
-			o, err := client.OfferMirror(cmd.Context(), req)
+			o, err := c.client().OfferMirror(cmd.Context(), req)
 			if err != nil {
 				return err
 			}
@@ -117,10 +115,8 @@ disks at the same paths, restored from a backup: the first copies then fetch onl
 		if req.MirrorChange, err = settings(); err != nil {
 			return err
 		}
-		client := c.client()
-		defer client.Close()
 		req.Addresses = strings.Split(args[0], ",")
-		m, err := client.AddMirror(cmd.Context(), req)
+		m, err := c.client().AddMirror(cmd.Context(), req)
 		if err != nil {
 			return err
 		}
@@ -156,9 +152,7 @@ expire. Pause it when the source has been attacked.`,
 		if change.Addresses = addresses; pause || resume {
 			change.Paused = &pause
 		}
-		client := c.client()
-		defer client.Close()
-		m, err := client.ChangeMirror(cmd.Context(), args[0], change)
+		m, err := c.client().ChangeMirror(cmd.Context(), args[0], change)
 		if err != nil {
 			return err
 		}
@@ -186,10 +180,8 @@ If a copy differs, the command fails, and the next copy is corrected. Older copi
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeFirst(mirrorNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			client := c.client()
-			defer client.Close()
 			state, err := c.awaitJob(cmd.Context(), "verified", job, func(ctx context.Context, job control.MirrorJob) (control.MirrorJobState, error) {
-				return client.VerifyMirror(ctx, args[0], job)
+				return c.client().VerifyMirror(ctx, args[0], job)
 			})
 			if err == nil {
 				err = c.print(term.Show(state, verifiedCopiesText))
@@ -275,9 +267,7 @@ After removing a mirror, run "trinas mirror revoke" at its source.`,
 			if err := c.confirm(cmd, yes, what+" would be deleted permanently"); err != nil {
 				return err
 			}
-			client := c.client()
-			defer client.Close()
-			done, err := client.RemoveMirror(cmd.Context(), args[0], guest)
+			done, err := c.client().RemoveMirror(cmd.Context(), args[0], guest)
 			if err != nil {
 				return err
 			}
@@ -304,9 +294,7 @@ has taken over can start here again, unless they are being mirrored back.`,
 			if err := c.confirm(cmd, yes, fmt.Sprintf("the mirror at %s would get no more copies", args[0])); err != nil {
 				return err
 			}
-			client := c.client()
-			defer client.Close()
-			if err := client.RevokeOffer(cmd.Context(), args[0]); err != nil {
+			if err := c.client().RevokeOffer(cmd.Context(), args[0]); err != nil {
 				return err
 			}
 			return c.print(term.Say(map[string]string{"offer": args[0]}, "The offer %s is revoked.\n", args[0]))

@@ -24,9 +24,7 @@ lists a guest's copies.`,
 		Example: `  trinas mirror status`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			client := c.client()
-			defer client.Close()
-			all, err := client.Mirrors(cmd.Context())
+			all, err := c.client().Mirrors(cmd.Context())
 			if err != nil {
 				return err
 			}

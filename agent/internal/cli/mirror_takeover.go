@@ -50,7 +50,6 @@ mounts, are left out. --start starts the guests that were running at the source.
 				return err
 			}
 			client := c.client()
-			defer client.Close()
 			t.Client, t.Proxmox, t.Request.Mirror = client, pve.Dir(cfg.PVE.Dir), args[0]
 			t.AwaitHandOver = func(ctx context.Context, job control.MirrorJob) (control.MirrorJobState, error) {
 				return c.awaitJob(ctx, "pulled", job, func(ctx context.Context, job control.MirrorJob) (control.MirrorJobState, error) {
@@ -155,9 +154,7 @@ source. To bring the guests back with their changes, see "trinas mirror offer --
 			if err := c.confirm(cmd, yes, "the guests could then run at both sites at once"); err != nil {
 				return err
 			}
-			client := c.client()
-			defer client.Close()
-			undone, err := client.UndoTakeover(cmd.Context(), args[0], guests)
+			undone, err := c.client().UndoTakeover(cmd.Context(), args[0], guests)
 			if err != nil {
 				return err
 			}

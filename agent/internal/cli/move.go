@@ -81,7 +81,6 @@ type doneAnswer struct {
 func (c *cli) move(ctx context.Context, wait bool, end term.Result, start func(context.Context, *control.Client) error,
 	done func(replica.Status) (bool, string)) error {
 	client := c.client()
-	defer client.Close()
 	if err := start(ctx, client); err != nil {
 		return err
 	}

@@ -39,9 +39,7 @@ func (c *cli) nodeList() *cobra.Command {
 		Example: `  trinas node list`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			client := c.client()
-			defer client.Close()
-			st, err := client.Status(cmd.Context())
+			st, err := c.client().Status(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -149,7 +147,6 @@ data, whatever NODE did.`,
 		ValidArgsFunction: c.completeNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client := c.client()
-			defer client.Close()
 			inv, err := client.ReplaceNode(cmd.Context(), args[0])
 			if err != nil {
 				return err

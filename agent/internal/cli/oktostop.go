@@ -35,12 +35,10 @@ The exit status is 0 if the node can stop, 2 if it cannot, and 1 if the agent do
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: c.completeNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			client := c.client()
-			defer client.Close()
 			node := strings.Join(args, "")
 			words := func(a control.OKToStop) string { return okToStopText(cmp.Or(node, "This node"), a) }
 			for told := false; ; told = true {
-				answer, err := client.OKToStop(cmd.Context(), node)
+				answer, err := c.client().OKToStop(cmd.Context(), node)
 				if err != nil {
 					return err
 				}

@@ -42,7 +42,6 @@ volume is full. Root on any node can delete all points, so they do not replace b
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client, name := c.client(), strings.Join(args, "")
-			defer client.Close()
 			if req.EverySec = int64((every + time.Second - 1) / time.Second); req != (control.ProtectRequest{Guest: req.Guest}) {
 				if name == "" {
 					return errors.New("VOLUME is missing: name the volume to protect, as in trinas protect vms --keep hourly=24")
@@ -153,7 +152,6 @@ for three days.`,
 		ValidArgsFunction: c.completeFirst(guestNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client, guest := c.client(), strings.Join(args, "")
-			defer client.Close()
 			var p control.Protection
 			var err error
 			if mirror, number := splitGuest(guest); mirror != "" {
@@ -238,9 +236,7 @@ func (c *cli) pointsDelete(volume *string) *cobra.Command {
 			if err := c.confirm(cmd, yes, fmt.Sprintf("%s of guest %s would be deleted permanently", cmp.Or(id, "all points"), args[0])); err != nil {
 				return err
 			}
-			client := c.client()
-			defer client.Close()
-			done, err := client.DeletePoints(cmd.Context(), *volume, args[0], id)
+			done, err := c.client().DeletePoints(cmd.Context(), *volume, args[0], id)
 			if err != nil {
 				return err
 			}

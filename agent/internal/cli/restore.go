@@ -53,7 +53,6 @@ MIRROR/GUEST with --as tests a guest of another site, while its mirror continues
 				return err
 			}
 			client, dryRun := c.client(), req.DryRun
-			defer client.Close()
 			req.DryRun = true
 			plan, err := client.Restore(cmd.Context(), req)
 			switch {

@@ -33,9 +33,7 @@ NUMBER is the field "file" in JSON.`,
 			if len(args) == 2 {
 				path = args[1]
 			}
-			client := c.client()
-			defer client.Close()
-			list, err := client.Snapshots(cmd.Context(), args[0], path, held)
+			list, err := c.client().Snapshots(cmd.Context(), args[0], path, held)
 			if err != nil {
 				return err
 			}
@@ -78,9 +76,7 @@ freeze the guest's file systems first (qm guest cmd ID fsfreeze-freeze).`,
   trinas image snapshot before-upgrade vms:100/vm-100-disk-{0,1}.raw`,
 		Args: cobra.MinimumNArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			client := c.client()
-			defer client.Close()
-			if err := client.TakeSnapshot(cmd.Context(), args[0], args[1], args[2:]); err != nil {
+			if err := c.client().TakeSnapshot(cmd.Context(), args[0], args[1], args[2:]); err != nil {
 				return err
 			}
 			return c.print(term.Say(map[string]any{"snapshot": args[1], "images": exactNames(args[2:])}, "Snapshot %s is created.\n", args[1]))
@@ -101,9 +97,7 @@ while one of the images is active: stop its guest first.`,
 			if !yes {
 				return errors.New("what the images hold now would be lost: add --yes to proceed")
 			}
-			client := c.client()
-			defer client.Close()
-			if err := client.Rollback(cmd.Context(), args[0], args[1], args[2:]); err != nil {
+			if err := c.client().Rollback(cmd.Context(), args[0], args[1], args[2:]); err != nil {
 				return err
 			}
 			return c.print(term.Say(map[string]any{"rolled_back_to": args[1], "images": exactNames(args[2:])}, "The images are rolled back to snapshot %s.\n", args[1]))
@@ -122,9 +116,7 @@ snapshot used is reclaimed in the background.`,
 		Example: `  trinas image delete-snapshot vms before-upgrade images/100/vm-100-disk-0.raw`,
 		Args:    cobra.MinimumNArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			client := c.client()
-			defer client.Close()
-			if err := client.DeleteSnapshot(cmd.Context(), args[0], args[1], args[2:]); err != nil {
+			if err := c.client().DeleteSnapshot(cmd.Context(), args[0], args[1], args[2:]); err != nil {
 				return err
 			}
 			return c.print(term.Say(map[string]any{"deleted": args[1], "images": exactNames(args[2:])}, "Snapshot %s is deleted.\n", args[1]))
@@ -144,9 +136,7 @@ removed without affecting the other.`,
   trinas image clone vms images/100/vm-100-disk-0.raw restored.raw --snapshot before-upgrade`,
 		Args: cobra.ExactArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			client := c.client()
-			defer client.Close()
-			if err := client.CloneImage(cmd.Context(), args[0], args[1], snapshot, args[2]); err != nil {
+			if err := c.client().CloneImage(cmd.Context(), args[0], args[1], snapshot, args[2]); err != nil {
 				return err
 			}
 			return c.print(term.Say(map[string]any{"clone": text.Name(args[2])}, "Image %s is created.\n", args[2]))

@@ -36,7 +36,6 @@ The exit status is 2 if guests wait or you have to act, which is when the verdic
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client := c.client()
-			defer client.Close()
 			if watch {
 				return c.watch(cmd.Context(), time.NewTicker(time.Second), func(ctx context.Context) (term.Result, error) {
 					st, err := client.Status(ctx)

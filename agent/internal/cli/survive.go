@@ -54,7 +54,6 @@ recovery, join new nodes ("trinas token") to restore redundancy.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Volumes = args
 			client := c.client()
-			defer client.Close()
 			plan, err := client.Survive(cmd.Context(), req)
 			if err != nil {
 				return err

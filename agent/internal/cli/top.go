@@ -44,11 +44,9 @@ With --once or --json, or without a terminal, it prints one sample and exits.`,
 				return fmt.Errorf("--sort %s: choose one of %s", order, strings.Join(topOrderNames(), ", "))
 			}
 			view.order = topOrders()[at]
-			client := c.client()
-			defer client.Close()
 			keys, ok := cmd.InOrStdin().(*os.File)
 			live := !once && !c.json && c.out.IsTerminal && ok && term.IsTerminal(keys)
-			fetch := func(ctx context.Context) (control.Top, error) { return client.Top(ctx, live || view.images, 0) }
+			fetch := func(ctx context.Context) (control.Top, error) { return c.client().Top(ctx, live || view.images, 0) }
 			top, err := fetch(cmd.Context())
 			if err != nil {
 				return err

@@ -73,10 +73,8 @@ func expectSize(source *localfile.Source, flag string) error {
 }
 
 func (c *cli) importFile(ctx context.Context, volume string, req control.ImportRequest, source *localfile.Source) error {
-	client := c.client()
-	defer client.Close()
 	m := c.newMeter(uint64(max(source.SizeBytes, 0)))
-	done, err := client.Import(ctx, volume, req, meteredSource{source, m})
+	done, err := c.client().Import(ctx, volume, req, meteredSource{source, m})
 	m.end()
 	if errors.Is(err, context.Canceled) {
 		return fmt.Errorf("import %s: interrupted: nothing was imported", req.Path)
@@ -134,10 +132,8 @@ beyond the image's size is not changed.`,
 }
 
 func (c *cli) exportFile(ctx context.Context, volume string, req control.ExportRequest, target *localfile.Target) error {
-	client := c.client()
-	defer client.Close()
 	sink := &meteredSink{target: target, meter: c.newMeter(0)}
-	done, err := client.Export(ctx, volume, req, sink)
+	done, err := c.client().Export(ctx, volume, req, sink)
 	if err == nil {
 		err = target.Commit()
 	}

@@ -38,9 +38,7 @@ func (c *cli) trashList() *cobra.Command {
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			client := c.client()
-			defer client.Close()
-			disks, err := client.Trash(cmd.Context(), strings.Join(args, ""))
+			disks, err := c.client().Trash(cmd.Context(), strings.Join(args, ""))
 			if err != nil {
 				return err
 			}
@@ -73,9 +71,7 @@ adds the disk to its guest as an unused disk. "trinas restore" restores a whole 
 		Args:              cobra.RangeArgs(2, 3),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			client := c.client()
-			defer client.Close()
-			done, err := client.RestoreDisk(cmd.Context(), args[0], control.RestoreDiskRequest{Disk: text.Name(args[1]), To: text.Name(strings.Join(args[2:], ""))})
+			done, err := c.client().RestoreDisk(cmd.Context(), args[0], control.RestoreDiskRequest{Disk: text.Name(args[1]), To: text.Name(strings.Join(args[2:], ""))})
 			if err != nil {
 				return err
 			}
@@ -100,9 +96,7 @@ more. Their space is reclaimed in the background.`,
 			if err := c.confirm(cmd, yes, fmt.Sprintf("the trash of %s would be deleted permanently, with the points of destroyed guests", args[0])); err != nil {
 				return err
 			}
-			client := c.client()
-			defer client.Close()
-			done, err := client.EmptyTrash(cmd.Context(), args[0], guest)
+			done, err := c.client().EmptyTrash(cmd.Context(), args[0], guest)
 			if err != nil {
 				return err
 			}

@@ -54,7 +54,6 @@ func (c *cli) trim(ctx context.Context, folder string) (done trimmed, err error)
 	}
 	defer disk.Close()
 	client := c.client()
-	defer client.Close()
 	status, err := client.Status(ctx)
 	if err != nil {
 		return done, err

@@ -45,9 +45,7 @@ if damage remains.`,
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if status {
-				client := c.client()
-				defer client.Close()
-				v, err := volumeOf(cmd.Context(), client, args[0])
+				v, err := volumeOf(cmd.Context(), c.client(), args[0])
 				if err != nil {
 					return err
 				}
@@ -68,7 +66,6 @@ if damage remains.`,
 // verify asks for a verification and waits for its end.
 func (c *cli) verify(ctx context.Context, name string, req replica.VerifyRequest, wait bool) error {
 	client := c.client()
-	defer client.Close()
 	before, err := volumeOf(ctx, client, name)
 	if err != nil {
 		return err

@@ -40,7 +40,6 @@ func (c *cli) volumeCreate() *cobra.Command {
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client := c.client()
-			defer client.Close()
 			create := client.CreateVolume
 			if noTrash {
 				create = client.CreateVolumeWithoutTrash
@@ -83,9 +82,7 @@ func (c *cli) volumeList() *cobra.Command {
 		Example: `  trinas volume list`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			client := c.client()
-			defer client.Close()
-			vs, err := client.Volumes(cmd.Context())
+			vs, err := c.client().Volumes(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -123,7 +120,6 @@ node, a guest may be using it. The command then lists those images and refuses, 
 				return fmt.Errorf("volume %s and everything in it would be gone on every node: add --yes to proceed", args[0])
 			}
 			client := c.client()
-			defer client.Close()
 			remove := client.DeleteVolume
 			if force {
 				remove = client.ForceDeleteVolume
@@ -158,7 +154,6 @@ of the volume's requests for half a minute, for example after a guest has migrat
 				node = args[1]
 			}
 			client := c.client()
-			defer client.Close()
 			if err := client.SetPrimary(cmd.Context(), args[0], node); err != nil {
 				return err
 			}
@@ -182,9 +177,7 @@ and then at growing intervals of up to an hour.`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			client := c.client()
-			defer client.Close()
-			if err := client.RetryReplica(cmd.Context(), args[0]); err != nil {
+			if err := c.client().RetryReplica(cmd.Context(), args[0]); err != nil {
 				return err
 			}
 			return c.print(term.Say(map[string]string{"retried": args[0]}, "The replica of %s is in service; trinas status shows when it is UpToDate.\n", args[0]))
@@ -308,9 +301,7 @@ func (c *cli) completeFirst(list func(context.Context, *control.Client, *cobra.C
 		}
 		ctx, cancel := context.WithTimeout(cmd.Context(), time.Second)
 		defer cancel()
-		client := c.client()
-		defer client.Close()
-		return list(ctx, client, cmd), cobra.ShellCompDirectiveNoFileComp
+		return list(ctx, c.client(), cmd), cobra.ShellCompDirectiveNoFileComp
 	}
 }
 
@@ -319,9 +310,7 @@ func (c *cli) completeFirst(list func(context.Context, *control.Client, *cobra.C
 func (c *cli) statusForCompletion(cmd *cobra.Command) replica.Status {
 	ctx, cancel := context.WithTimeout(cmd.Context(), time.Second)
 	defer cancel()
-	client := c.client()
-	defer client.Close()
-	st, err := client.Status(ctx)
+	st, err := c.client().Status(ctx)
 	if err != nil || st.Status == nil {
 		return replica.Status{}
 	}

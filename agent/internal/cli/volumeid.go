@@ -40,9 +40,7 @@ func (c *cli) withPaths(paths pathArgs, cmd *cobra.Command) *cobra.Command {
 		return validate(cmd, args)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		client := c.client()
-		defer client.Close()
-		args, err := paths.resolve(cmd.Context(), client, args)
+		args, err := paths.resolve(cmd.Context(), c.client(), args)
 		if err != nil {
 			return err
 		}

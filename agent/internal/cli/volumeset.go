@@ -45,7 +45,6 @@ to a version without it afterwards.`,
 				return fmt.Errorf("trash of volume %s: %w", args[0], err)
 			}
 			client := c.client()
-			defer client.Close()
 			result, words := map[string]any{"volume": args[0]}, ""
 			if quota != "" {
 				if err := client.SetQuota(cmd.Context(), args[0], size, force); err != nil {

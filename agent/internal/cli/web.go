@@ -23,9 +23,7 @@ printed here.`,
 		Example: `  trinas web`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			client := c.client()
-			defer client.Close()
-			login, err := client.Web(cmd.Context())
+			login, err := c.client().Web(cmd.Context())
 			if err != nil {
 				return err
 			}

@@ -30,9 +30,9 @@ func judgeCertificate(whose string, ends, now time.Time) Finding {
 	date := ends.UTC().Format(time.DateOnly)
 	switch left := ends.Sub(now); {
 	case left <= 0:
-		return Finding{"certificates", Warning, fmt.Sprintf("%s ended on %s, and was not renewed: nodes of older versions refuse it", whose, date), do}
+		return certificatesCheck.warning(fmt.Sprintf("%s ended on %s, and was not renewed: nodes of older versions refuse it", whose, date), do)
 	case left < certificateWarning:
-		return Finding{"certificates", Warning, fmt.Sprintf("%s ends on %s, and was not renewed", whose, date), do}
+		return certificatesCheck.warning(fmt.Sprintf("%s ends on %s, and was not renewed", whose, date), do)
 	}
-	return Finding{Check: "certificates", Text: fmt.Sprintf("%s is valid until %s, and is renewed automatically before then", whose, date)}
+	return certificatesCheck.ok("%s is valid until %s, and is renewed automatically before then", whose, date)
 }

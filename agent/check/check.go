@@ -8,7 +8,6 @@ package check
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net"
 	"net/netip"
@@ -21,30 +20,6 @@ import (
 	"trinas/agent/internal/filesystem"
 	"trinas/replica"
 )
-
-// Level is how bad a finding is.
-type Level int
-
-// The levels, the worst last.
-const (
-	OK Level = iota
-	Warning
-	Error
-)
-
-// String is "ok", "warning" or "error".
-func (l Level) String() string { return [...]string{"ok", "warning", "error"}[l] }
-
-// MarshalJSON writes what String gives.
-func (l Level) MarshalJSON() ([]byte, error) { return json.Marshal(l.String()) }
-
-// Finding is one line of the result.
-type Finding struct {
-	Check string `json:"check"` // what was looked at: "clock"
-	Level Level  `json:"level"`
-	Text  string `json:"text"`
-	Do    string `json:"do,omitempty"` // what to do; never empty where Level is not OK
-}
 
 // Subject is what is known of the node before anything is looked at.
 type Subject struct {
@@ -95,39 +70,50 @@ func (h Host) read(path string) ([]byte, error) { return os.ReadFile(filepath.Jo
 // probeTimeout bounds each probe; they run at the same time.
 const probeTimeout = 4 * time.Second
 
+// A look examines one thing.
+type look func(context.Context, Subject, Host) []Finding
+
 type probe struct {
-	name string
-	look func(context.Context, Subject, Host) []Finding
+	name name
+	look look
 }
 
-func probes() []probe {
-	return []probe{
-		{"agent", checkAgent},
-		{"configuration", checkConfiguration},
-		{"margin", checkMargin},
-		{"unit", checkUnit},
-		{"versions", checkVersions},
-		{"ports", checkPorts},
-		{"file system", checkFileSystem},
-		{"disk", checkDisk},
-		{"memory", checkMemory},
-		{"limits", checkLimits},
-		{"machine", checkMachine},
-		{"clock", checkClock},
-		{"addresses", checkAddresses},
-		{"network", checkNetwork},
-		{"mtu", checkMTU},
-		{"certificates", checkCertificates},
-		{"mounts", checkMounts},
+// probes lists what is examined on a data node or on a witness, in the order of the output.
+func probes(witness bool) (all []probe) {
+	for _, p := range []struct {
+		name              name
+		onData, onWitness look // a witness skips what only guests' data needs
+	}{
+		{agentCheck, checkAgent, checkAgent},
+		{configurationCheck, checkConfiguration, checkConfiguration},
+		{marginCheck, checkMargin, checkMargin},
+		{unitCheck, checkUnit, checkUnit},
+		{versionsCheck, checkVersions, checkVersions},
+		{portsCheck, checkPorts, checkPorts},
+		{fileSystemCheck, checkFileSystem, nil},
+		{diskCheck, checkDisk, checkWitnessDisk},
+		{memoryCheck, checkMemory, nil},
+		{limitsCheck, checkLimits, nil},
+		{machineCheck, checkMachine, checkWitnessMachine},
+		{clockCheck, checkClock, checkClock},
+		{addressesCheck, checkAddresses, checkAddresses},
+		{networkCheck, checkNetwork, checkNetwork},
+		{mtuCheck, checkMTU, checkMTU},
+		{certificatesCheck, checkCertificates, checkCertificates},
+		{mountsCheck, checkMounts, nil},
+	} {
+		if !witness {
+			all = append(all, probe{p.name, p.onData})
+		} else if p.onWitness != nil {
+			all = append(all, probe{p.name, p.onWitness})
+		}
 	}
+	return all
 }
 
-// Run looks at everything, in probeTimeout at most. The order of the findings is always the same.
+// Run examines everything, within probeTimeout. The order of the findings is always the same.
 func Run(ctx context.Context, s Subject, h Host) []Finding {
-	if s.isWitness() {
-		return run(ctx, s, h, witnessProbes())
-	}
-	return run(ctx, s, h, probes())
+	return run(ctx, s, h, probes(s.isWitness()))
 }
 
 func run(ctx context.Context, s Subject, h Host, all []probe) []Finding {
@@ -150,8 +136,8 @@ func run(ctx context.Context, s Subject, h Host, all []probe) []Finding {
 		case found := <-results[i]:
 			out = append(out, found...)
 		case <-time.After(untilDone(ctx)):
-			out = append(out, Finding{p.name, Error, fmt.Sprintf("did not finish within %s", probeTimeout),
-				"see the kernel's log (dmesg) for a disk or a mount that does not answer"})
+			out = append(out, p.name.error(fmt.Sprintf("did not finish within %s", probeTimeout),
+				"see the kernel's log (dmesg) for a disk or a mount that does not answer"))
 		}
 	}
 	return out
@@ -164,30 +150,21 @@ func untilDone(ctx context.Context) time.Duration {
 	return max(time.Until(deadline), 0) + time.Second
 }
 
-// Worst is the highest level among the findings.
-func Worst(found []Finding) Level {
-	worst := OK
-	for _, f := range found {
-		worst = max(worst, f.Level)
-	}
-	return worst
-}
-
 func checkAgent(_ context.Context, s Subject, _ Host) []Finding {
-	f := Finding{Check: "agent", Text: fmt.Sprintf("runs (process %d): %s", s.AgentPID, s.AgentState)}
+	f := agentCheck.ok("runs (process %d): %s", s.AgentPID, s.AgentState)
 	switch {
 	case s.AgentPID == 0 && s.Member != nil:
-		f = Finding{"agent", Error, fmt.Sprintf("node %s of cluster %s has no agent running", s.Member.Node, s.Member.Cluster),
-			"systemctl start trinas; journalctl -u trinas says why it stopped"}
+		f = agentCheck.error(fmt.Sprintf("node %s of cluster %s has no agent running", s.Member.Node, s.Member.Cluster),
+			"systemctl start trinas; journalctl -u trinas says why it stopped")
 	case s.AgentPID == 0:
-		f = Finding{"agent", Warning, "does not run", "systemctl start trinas"}
+		f = agentCheck.warning("does not run", "systemctl start trinas")
 	case s.Member != nil && s.Waiting:
-		return []Finding{{"agent", Error, f.Text, "see journalctl -x -u trinas"}}
+		return []Finding{agentCheck.error(f.Text, "see journalctl -x -u trinas")}
 	case s.Member != nil:
 		f.Text += fmt.Sprintf(", node %s of cluster %s", s.Member.Node, s.Member.Cluster)
 	}
 	if s.Split != nil {
-		return []Finding{f, {"cluster", Error, SplitText(s.Split), SplitNext}}
+		return []Finding{f, clusterCheck.error(SplitText(s.Split), SplitNext)}
 	}
 	return []Finding{f}
 }
@@ -197,9 +174,9 @@ func checkMargin(_ context.Context, s Subject, _ Host) []Finding {
 	case !s.Margin.Known():
 		return nil
 	case s.Margin.MayFail == 0:
-		return []Finding{{"margin", Warning, s.Margin.String(), "see trinas status, and keep backups"}}
+		return []Finding{marginCheck.warning(s.Margin.String(), "see trinas status, and keep backups")}
 	}
-	return []Finding{{Check: "margin", Text: s.Margin.String()}}
+	return []Finding{marginCheck.ok("%s", s.Margin.String())}
 }
 
 // SplitNext says how to end one of two clusters.
@@ -217,8 +194,8 @@ func checkVersions(_ context.Context, s Subject, _ Host) []Finding {
 	var out []Finding
 	if s.AgentVersion != "" {
 		if s.AgentVersion != s.Version {
-			out = append(out, Finding{"versions", Warning,
-				fmt.Sprintf("this program is trinas %s, the running agent is %s", s.Version, s.AgentVersion), "systemctl restart trinas"})
+			out = append(out, versionsCheck.warning(
+				fmt.Sprintf("this program is trinas %s, the running agent is %s", s.Version, s.AgentVersion), "systemctl restart trinas"))
 		}
 		ours, whose = s.AgentVersion, "the agent"
 	}
@@ -228,15 +205,15 @@ func checkVersions(_ context.Context, s Subject, _ Host) []Finding {
 			switch {
 			case p.Error != "": // the network's matter
 			case p.Version != ours:
-				out = append(out, Finding{"versions", Warning, fmt.Sprintf("%s here is trinas %s, on %s it is %s", whose, ours, p.Node, p.Version),
-					"install the same version on all nodes, one after the other"})
+				out = append(out, versionsCheck.warning(fmt.Sprintf("%s here is trinas %s, on %s it is %s", whose, ours, p.Node, p.Version),
+					"install the same version on all nodes, one after the other"))
 			default:
 				same++
 			}
 		}
 	}
 	if out == nil {
-		out = []Finding{{Check: "versions", Text: fmt.Sprintf("trinas %s here and on %d other nodes", ours, same)}}
+		out = []Finding{versionsCheck.ok("trinas %s here and on %d other nodes", ours, same)}
 	}
 	return out
 }

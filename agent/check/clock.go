@@ -31,11 +31,11 @@ func checkClock(_ context.Context, s Subject, h Host) []Finding {
 	synced, err := h.Synced()
 	switch {
 	case err != nil:
-		out = append(out, Finding{"clock", Warning, "cannot tell whether it is synchronized: " + err.Error(), "timedatectl shows it"})
+		out = append(out, clockCheck.warning("cannot tell whether it is synchronized: "+err.Error(), "timedatectl shows it"))
 	case !synced:
-		out = append(out, Finding{"clock", Warning, "nothing keeps it right", "apt install chrony; chronyc tracking shows when it is synchronized"})
+		out = append(out, clockCheck.warning("nothing keeps it right", "apt install chrony; chronyc tracking shows when it is synchronized"))
 	default:
-		out = append(out, Finding{Check: "clock", Text: "is synchronized by a time service"})
+		out = append(out, clockCheck.ok("is synchronized by a time service"))
 	}
 	if s.Probe == nil {
 		return out
@@ -53,8 +53,8 @@ func judgeClock(node string, ahead, roundTrip time.Duration) Finding {
 	if ahead < 0 {
 		way = "behind"
 	}
-	f := Finding{Check: "clock", Text: fmt.Sprintf("%s's is %s %s (give or take %s)", node,
-		ahead.Abs().Round(100*time.Microsecond), way, (roundTrip / 2).Round(10*time.Microsecond))}
+	f := clockCheck.ok("%s's is %s %s (give or take %s)", node,
+		ahead.Abs().Round(100*time.Microsecond), way, (roundTrip / 2).Round(10*time.Microsecond))
 	const do = "synchronize both clocks: timedatectl and chronyc tracking on both nodes show which is off"
 	switch {
 	case ahead.Abs() > clockError:

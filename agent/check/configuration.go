@@ -11,7 +11,7 @@ import (
 // checkConfiguration reports the values that are valid, but probably mistakes.
 func checkConfiguration(_ context.Context, s Subject, _ Host) (found []Finding) {
 	for _, w := range s.Config.Warnings() {
-		found = append(found, Finding{"configuration", Warning, w.Text, w.Next + thenRestart})
+		found = append(found, configurationCheck.warning(w.Text, w.Next+thenRestart))
 	}
 	return found
 }

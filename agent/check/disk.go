@@ -42,7 +42,7 @@ func checkDisk(ctx context.Context, s Subject, h Host) []Finding {
 		times, err = measureSync(ctx, dir)
 	}
 	if err != nil {
-		return []Finding{{"disk", Error, fmt.Sprintf("synced writes in %s fail: %v", dir, err), diskRemedy(err)}}
+		return []Finding{diskCheck.error(fmt.Sprintf("synced writes in %s fail: %v", dir, err), diskRemedy(err))}
 	}
 	return []Finding{judgeSync(dir, times, most)}
 }
@@ -123,8 +123,8 @@ func scratchFile(dir string) (f disk.File, remove func(), err error) {
 
 func judgeSync(dir string, sorted []time.Duration, most time.Duration) Finding {
 	median, slow := sorted[len(sorted)/2], sorted[len(sorted)*99/100]
-	f := Finding{Check: "disk", Text: fmt.Sprintf("a synced write of 4 KiB in %s takes %s (median of %d; 1 of 100 over %s)", dir,
-		median.Round(10*time.Microsecond), len(sorted), slow.Round(10*time.Microsecond))}
+	f := diskCheck.ok("a synced write of 4 KiB in %s takes %s (median of %d; 1 of 100 over %s)", dir,
+		median.Round(10*time.Microsecond), len(sorted), slow.Round(10*time.Microsecond))
 	if median > most {
 		f.Level = Warning
 		f.Do = "use an SSD that keeps its cache when the power fails (data centre models; consumer SSDs are slow here, or lie), or a " +

@@ -52,20 +52,20 @@ func checkDirectory(path string, logLimit uint64, h Host) []Finding {
 	m, ok := h.mountOf(path)
 	switch {
 	case ok && filesystem.Remote(m.Type):
-		return []Finding{{"file system", Error, fmt.Sprintf("%s is on %s: a replica must be on a disk of this node", path, m.Type), useLocal}}
+		return []Finding{fileSystemCheck.error(fmt.Sprintf("%s is on %s: a replica must be on a disk of this node", path, m.Type), useLocal)}
 	case ok && (m.Type == "tmpfs" || m.Type == "ramfs"):
-		return []Finding{{"file system", Error, fmt.Sprintf("%s is in memory (%s): a reboot loses it", path, m.Type), useLocal}}
+		return []Finding{fileSystemCheck.error(fmt.Sprintf("%s is in memory (%s): a reboot loses it", path, m.Type), useLocal)}
 	case ok && m.Type == "overlay":
-		return []Finding{{"file system", Error, fmt.Sprintf("%s is on an overlay, which does not keep files sparse and slows down the log", path), useLocal}}
+		return []Finding{fileSystemCheck.error(fmt.Sprintf("%s is on an overlay, which does not keep files sparse and slows down the log", path), useLocal)}
 	}
 	dir, err := existing(path)
 	if err != nil {
-		return []Finding{{"file system", Error, fmt.Sprintf("%s cannot be read: %v", dir, err), diskRemedy(err)}}
+		return []Finding{fileSystemCheck.error(fmt.Sprintf("%s cannot be read: %v", dir, err), diskRemedy(err))}
 	}
 	out := []Finding{checkHoles(dir, m.Type), checkSpace(dir, m, logLimit)}
 	if slices.Contains(m.Options, "ro") {
-		out = append(out, Finding{"file system", Error, m.Dir + " is mounted read-only",
-			"see the kernel's log (dmesg) for why, then mount it for writing"})
+		out = append(out, fileSystemCheck.error(m.Dir+" is mounted read-only",
+			"see the kernel's log (dmesg) for why, then mount it for writing"))
 	}
 	return out
 }
@@ -97,18 +97,18 @@ func checkHoles(dir, fsType string) Finding {
 	}()
 	switch {
 	case errors.Is(err, syscall.EOPNOTSUPP):
-		return Finding{"file system", Error, fmt.Sprintf("%s (%s) cannot punch holes: the space of discarded and zeroed data would never be reclaimed", dir, fsType),
-			useLocal}
+		return fileSystemCheck.error(fmt.Sprintf("%s (%s) cannot punch holes: the space of discarded and zeroed data would never be reclaimed", dir, fsType),
+			useLocal)
 	case err != nil:
-		return Finding{"file system", Error, fmt.Sprintf("%s cannot be written to: %v", dir, err), diskRemedy(err)}
+		return fileSystemCheck.error(fmt.Sprintf("%s cannot be written to: %v", dir, err), diskRemedy(err))
 	}
-	return Finding{Check: "file system", Text: fmt.Sprintf("%s is on %s, which can punch holes", dir, orUnknown(fsType))}
+	return fileSystemCheck.ok("%s is on %s, which can punch holes", dir, orUnknown(fsType))
 }
 
 func checkSpace(dir string, m mounts.Mount, logLimit uint64) Finding {
 	s, err := disk.OS(dir).Space()
 	if err != nil {
-		return Finding{"file system", Error, "free space cannot be read: " + err.Error(), diskRemedy(err)}
+		return fileSystemCheck.error("free space cannot be read: "+err.Error(), diskRemedy(err))
 	}
 	f := judgeSpace(dir, s, logLimit)
 	if m.Type == "zfs" && f.Level > OK { // whose pool others fill as well
@@ -119,7 +119,7 @@ func checkSpace(dir string, m mounts.Mount, logLimit uint64) Finding {
 
 func judgeSpace(dir string, s disk.Space, logLimit uint64) Finding {
 	gib := func(n uint64) string { return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30)) }
-	f := Finding{Check: "file system", Text: fmt.Sprintf("%s of %s are free in %s", gib(s.FreeBytes), gib(s.TotalBytes), dir)}
+	f := fileSystemCheck.ok("%s of %s are free in %s", gib(s.FreeBytes), gib(s.TotalBytes), dir)
 	switch {
 	case s.FreeBytes < spaceError:
 		f.Level = Error

@@ -84,7 +84,7 @@ func timeText(seconds float64) string {
 
 func judgeLog(s Subject, m sizing.Machine) Finding {
 	limit, auto := config.Size(s.Limits.LogBytes), m.LogLimit(s.Config.Log.Segment)
-	f := Finding{Check: "limits", Text: setting("log.limit", sizeText(limit), s.Config.Log.Limit)}
+	f := limitsCheck.ok("%s", setting("log.limit", sizeText(limit), s.Config.Log.Limit))
 	switch total := config.Size(m.Log.TotalBytes); {
 	case total > 0 && total < limit:
 		f.Level = Warning
@@ -103,9 +103,9 @@ func judgeLog(s Subject, m sizing.Machine) Finding {
 func judgeTables(s Subject, m sizing.Machine) Finding {
 	limit, configured := s.Limits.TableBytes, cmp.Or(s.Config.Memory.Tables, config.Auto)
 	if limit == 0 {
-		return Finding{Check: "limits", Text: setting("memory.tables", "unlimited", configured)}
+		return limitsCheck.ok("%s", setting("memory.tables", "unlimited", configured))
 	}
-	f := Finding{Check: "limits", Text: setting("memory.tables", sizeText(limit), configured)}
+	f := limitsCheck.ok("%s", setting("memory.tables", sizeText(limit), configured))
 	if s.TableBytes > 0 {
 		f.Text += ", and the tables of this node's replicas take " + sizeText(s.TableBytes)
 	}
@@ -131,8 +131,8 @@ const liftGroupLimit = "remove MemoryHigh= and MemoryMax= with systemctl edit tr
 // a resync. The collector and the runtime add about a fifth to the tables and the index.
 func judgeGroupMemory(s Subject, m sizing.Machine) Finding {
 	need := int64(s.Config.Memory.Limit) + (s.TableBytes+s.Limits.LogIndexBytes)*6/5
-	f := Finding{Check: "limits", Text: fmt.Sprintf("the agent's control group limits it to %s, page cache included, and it needs up to %s",
-		sizeText(m.GroupMemory), sizeText(need))}
+	f := limitsCheck.ok("the agent's control group limits it to %s, page cache included, and it needs up to %s",
+		sizeText(m.GroupMemory), sizeText(need))
 	if int64(m.GroupMemory) < need {
 		f.Level, f.Text, f.Do = Warning, f.Text+": the kernel may throttle or kill it", liftGroupLimit
 	}
@@ -141,7 +141,7 @@ func judgeGroupMemory(s Subject, m sizing.Machine) Finding {
 
 func judgeResync(s Subject) Finding {
 	rate := s.Limits.ResyncBytesPerSecond
-	f := Finding{Check: "limits", Text: setting("resync.rate", rateText(rate), s.Config.Resync.Rate)}
+	f := limitsCheck.ok("%s", setting("resync.rate", rateText(rate), s.Config.Resync.Rate))
 	if rate == 0 || s.Config.Resync.Rate == config.Auto {
 		return f
 	}
@@ -159,7 +159,7 @@ func judgeVerify(s Subject) Finding {
 	if v.Rate == config.Auto {
 		rate = max(rate, replica.VerifyRateFor(s.DataBytes, interval))
 	}
-	f := Finding{Check: "limits", Text: setting("verify.rate", rateText(rate), v.Rate)}
+	f := limitsCheck.ok("%s", setting("verify.rate", rateText(rate), v.Rate))
 	if rate == 0 || interval == 0 {
 		return f
 	}

@@ -14,15 +14,15 @@ func checkMachine(ctx context.Context, s Subject, h Host) []Finding {
 	raw, err := h.Run(ctx, "systemd-detect-virt", "--vm") // exit status 1 and "none" on a real one
 	switch kind := strings.TrimSpace(string(raw)); {
 	case kind == "none":
-		return []Finding{{Check: "machine", Text: "is no virtual one"}}
+		return []Finding{machineCheck.ok("is not a virtual machine")}
 	case kind == "" && err != nil:
-		return []Finding{{Check: "machine", Text: "cannot tell whether it is a virtual machine: " + err.Error()}}
+		return []Finding{machineCheck.ok("cannot tell whether it is a virtual machine: %v", err)}
 	case s.Member != nil && s.Member.Witness:
-		return []Finding{{Check: "machine", Text: fmt.Sprintf("is a virtual machine (%s); a witness serves no reads", kind)}}
+		return []Finding{machineCheck.ok("is a virtual machine (%s); a witness serves no reads", kind)}
 	case s.Config.Raft.ConfirmReads:
-		return []Finding{{Check: "machine", Text: fmt.Sprintf("is a virtual machine (%s); raft.confirm_reads keeps reads current after a pause", kind)}}
+		return []Finding{machineCheck.ok("is a virtual machine (%s); raft.confirm_reads keeps reads current after a pause", kind)}
 	default:
-		return []Finding{{"machine", Warning, fmt.Sprintf("is a virtual machine (%s): after a pause, a snapshot with its memory or a live migration it may serve old data for 0.3 s", kind),
-			"set confirm_reads = true in the table [raft] of " + config.Path + ", then systemctl restart trinas"}}
+		return []Finding{machineCheck.warning(fmt.Sprintf("is a virtual machine (%s): after a pause, a snapshot with its memory or a live migration it may serve old data for 0.3 s", kind),
+			"set confirm_reads = true in the table [raft] of "+config.Path+", then systemctl restart trinas")}
 	}
 }

@@ -12,7 +12,7 @@ func TestMachine(t *testing.T) {
 		err  error
 		want string
 	}{
-		{"none\n", errors.New("exit status 1"), "ok|no virtual one"},
+		{"none\n", errors.New("exit status 1"), "ok|not a virtual machine"},
 		{"kvm\n", nil, "warning|(kvm): after a pause|confirm_reads = true"},
 		{"", errors.New("not found"), "ok|virtual machine: not found"},
 	} {

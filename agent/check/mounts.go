@@ -18,7 +18,7 @@ const (
 func checkMounts(_ context.Context, s Subject, h Host) []Finding {
 	all, err := mounts.Read(h.Root)
 	if err != nil {
-		return []Finding{{"mounts", Error, "cannot be read: " + err.Error(), "mount /proc"}}
+		return []Finding{mountsCheck.error("cannot be read: "+err.Error(), "mount /proc")}
 	}
 	var out []Finding
 	for _, m := range all {
@@ -27,7 +27,7 @@ func checkMounts(_ context.Context, s Subject, h Host) []Finding {
 		}
 	}
 	if out == nil {
-		out = []Finding{{Check: "mounts", Text: "no volume is mounted on this node"}}
+		out = []Finding{mountsCheck.ok("no volume is mounted on this node")}
 	}
 	return out
 }
@@ -42,7 +42,7 @@ func remembers(m mounts.Mount) bool {
 func judgeMount(m mounts.Mount) Finding {
 	has := func(o string) bool { return slices.Contains(m.Options, o) }
 	bad := func(level Level, why string) Finding {
-		return Finding{"mounts", level, m.Dir + " (" + m.Source + ") " + why, mountRemedy}
+		return mountsCheck.finding(level, m.Dir+" ("+m.Source+") "+why, mountRemedy)
 	}
 	switch {
 	case has("soft") || has("softerr"):
@@ -55,16 +55,16 @@ func judgeMount(m mounts.Mount) Finding {
 		return bad(Warning, "is mounted without nolock: programs that lock files get errors")
 	case remembers(m):
 		// Linux changes none of these options with -o remount (fs/nfs/super.c, nfs_compare_remount_data).
-		return Finding{"mounts", Warning,
+		return mountsCheck.warning(
 			fmt.Sprintf("%s (%s) is mounted without %s: for up to a minute this node keeps reading and writing a file that "+
 				"another node has renamed or replaced", m.Dir, m.Source, uncached),
 			fmt.Sprintf("move this node's guests away or stop them, then: umount %s; Proxmox mounts it again automatically, "+
-				"elsewhere add %s in /etc/fstab, then: mount %[1]s", m.Dir, uncached)}
+				"elsewhere add %s in /etc/fstab, then: mount %[1]s", m.Dir, uncached))
 	}
 	text := m.Dir + " (" + m.Source + ") is mounted with vers=3, proto=tcp, hard, nolock, " +
 		strings.ReplaceAll(uncached, ",", ", ")
 	if n := m.Option("nconnect"); n != "" {
 		text += ", nconnect=" + n
 	}
-	return Finding{Check: "mounts", Text: text}
+	return mountsCheck.ok("%s", text)
 }

@@ -52,16 +52,16 @@ func judgeMTU(node string, got PathMTU, err error, p *replica.PeerProbe) Finding
 	talks := p != nil && p.Error == ""
 	switch {
 	case talks && p.LargeError != "":
-		return Finding{"mtu", Error, fmt.Sprintf("a round trip of 64 KiB to %s fails: %s", node, p.LargeError), mtuBlackHole}
+		return mtuCheck.error(fmt.Sprintf("a round trip of 64 KiB to %s fails: %s", node, p.LargeError), mtuBlackHole)
 	case err == nil && got.Large:
-		return Finding{Check: "mtu", Text: fmt.Sprintf("packets of %d bytes reach %s without fragmentation", got.Bytes, node)}
+		return mtuCheck.ok("packets of %d bytes reach %s without fragmentation", got.Bytes, node)
 	case err == nil && (got.Shorter || got.Small):
-		return Finding{"mtu", Error, fmt.Sprintf("packets of %d bytes, as this node sends them, do not arrive at %s", got.Bytes, node), mtuBlackHole}
+		return mtuCheck.error(fmt.Sprintf("packets of %d bytes, as this node sends them, do not arrive at %s", got.Bytes, node), mtuBlackHole)
 	case talks:
-		return Finding{Check: "mtu", Text: fmt.Sprintf("a round trip of 64 KiB to %s works over the agents' connection", node)}
+		return mtuCheck.ok("a round trip of 64 KiB to %s works over the agents' connection", node)
 	case err != nil:
-		return Finding{"mtu", Warning, fmt.Sprintf("not tested to %s: %v", node, err), "see the network's line for " + node}
+		return mtuCheck.warning(fmt.Sprintf("not tested to %s: %v", node, err), "see the network's line for "+node)
 	}
-	return Finding{"mtu", Warning, fmt.Sprintf("not tested to %s: it answers no UDP, and the agents are not connected", node),
-		"see the network's line for " + node + ", then check again"}
+	return mtuCheck.warning(fmt.Sprintf("not tested to %s: it answers no UDP, and the agents are not connected", node),
+		"see the network's line for "+node+", then check again")
 }

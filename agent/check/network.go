@@ -48,7 +48,7 @@ func (s Subject) probeOf(name string) *replica.PeerProbe {
 // checkNetwork connects to every other node's agent, and has it connect back.
 func checkNetwork(ctx context.Context, s Subject, h Host) []Finding {
 	if len(s.Peers) == 0 {
-		return []Finding{{Check: "network", Text: "no other node is known yet"}}
+		return []Finding{networkCheck.ok("no other node is known yet")}
 	}
 	return eachPeer(s, func(m replica.Member, p *replica.PeerProbe) []Finding {
 		name := fmt.Sprintf("%s (%s)", m.Name, m.Address)
@@ -58,7 +58,7 @@ func checkNetwork(ctx context.Context, s Subject, h Host) []Finding {
 		c, err := h.Dial(dialing, "tcp", m.Address)
 		took := time.Since(start)
 		if err != nil {
-			return []Finding{{"network", Error, fmt.Sprintf("%s cannot be connected to: %v", name, err), connectRemedy(err, m)}}
+			return []Finding{networkCheck.error(fmt.Sprintf("%s cannot be connected to: %v", name, err), connectRemedy(err, m))}
 		}
 		c.Close()
 		witness := m.Witness || s.isWitness()
@@ -66,11 +66,11 @@ func checkNetwork(ctx context.Context, s Subject, h Host) []Finding {
 		case p == nil:
 			return []Finding{roundTrip(name+" accepts connections; the reverse direction is not tested, because the agent here is not running", took, witness)}
 		case p.Error != "":
-			return []Finding{{"network", Error, fmt.Sprintf("%s accepts connections, but the agents are not connected: %s", name, p.Error),
-				"journalctl -u trinas says why, on both nodes"}}
+			return []Finding{networkCheck.error(fmt.Sprintf("%s accepts connections, but the agents are not connected: %s", name, p.Error),
+				"journalctl -u trinas says why, on both nodes")}
 		case p.BackError != "":
-			return []Finding{{"network", Error, fmt.Sprintf("%s cannot connect back to this node at %s: %s", name, s.Address, p.BackError),
-				"open that port here in the firewall (nft list ruleset; on Proxmox the node's firewall), or correct peer.advertise"}}
+			return []Finding{networkCheck.error(fmt.Sprintf("%s cannot connect back to this node at %s: %s", name, s.Address, p.BackError),
+				"open that port here in the firewall (nft list ruleset; on Proxmox the node's firewall), or correct peer.advertise")}
 		}
 		return []Finding{roundTrip(name+" accepts connections, and connects back", p.RoundTrip, witness)}
 	})
@@ -84,7 +84,7 @@ func connectRemedy(err error, m replica.Member) string {
 }
 
 func roundTrip(text string, took time.Duration, witness bool) Finding {
-	f := Finding{Check: "network", Text: fmt.Sprintf("%s; a round trip takes %s", text, took.Round(time.Microsecond))}
+	f := networkCheck.ok("%s; a round trip takes %s", text, took.Round(time.Microsecond))
 	f.Level, f.Do = JudgeRoundTrip(took, witness)
 	return f
 }

@@ -57,7 +57,7 @@ func wantedPorts(s Subject) []wantedPort {
 func checkPorts(ctx context.Context, s Subject, h Host) []Finding {
 	open, err := h.listeners()
 	if err != nil {
-		return []Finding{{"ports", Error, "cannot be looked up: " + err.Error(), "mount /proc"}}
+		return []Finding{portsCheck.error("cannot be looked up: "+err.Error(), "mount /proc")}
 	}
 	var out []Finding
 	for _, want := range wantedPorts(s) {
@@ -82,19 +82,19 @@ func checkRivals(ctx context.Context, s Subject, h Host) []Finding {
 	rivals, err := rpc.OtherServers(ctx, filepath.Join(h.Root, "run/rpcbind.sock"), service)
 	switch {
 	case err != nil:
-		return []Finding{{"ports", Warning, "what rpcbind has registered cannot be read: " + err.Error(), "systemctl restart rpcbind, then trinas"}}
+		return []Finding{portsCheck.warning("what rpcbind has registered cannot be read: "+err.Error(), "systemctl restart rpcbind, then trinas")}
 	case len(rivals) == 0:
 		return nil
 	}
 	first := rivals[0]
-	return []Finding{{"ports", Warning,
+	return []Finding{portsCheck.warning(
 		fmt.Sprintf("rpcbind names another NFS server, %s: showmount, and mounts without port=, find that one", first),
 		fmt.Sprintf(`stop it, then systemctl restart trinas, or set nfs.portmap = "off"; if it does not run any more: rpcinfo -d %d %d`,
-			first.Number, first.Version)}}
+			first.Number, first.Version))}
 }
 
 func (w wantedPort) judge(s Subject, h Host, open []listener) Finding {
-	f := Finding{Check: "ports", Text: fmt.Sprintf("%s (%s) for %s: ", w.addr, w.key, w.what)}
+	f := portsCheck.ok("%s (%s) for %s: ", w.addr, w.key, w.what)
 	if at := w.addr.Addr(); h.Has != nil && !at.IsUnspecified() && !at.IsLoopback() && !h.Has(at) {
 		f.Level, f.Do = Error, fmt.Sprintf("set %s to an address that it has (ip address), then systemctl restart trinas",
 			strings.Replace(w.key, "portmap", "listen", 1))

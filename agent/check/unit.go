@@ -21,11 +21,11 @@ const journal = "journalctl -u trinas says why"
 func checkUnit(ctx context.Context, s Subject, h Host) []Finding {
 	out := checkFiles(s, h)
 	if _, err := os.Stat(filepath.Join(h.Root, "run/systemd/system")); errors.Is(err, fs.ErrNotExist) {
-		return append([]Finding{{Check: "unit", Text: "systemd is not running: nothing starts the agent automatically"}}, out...)
+		return append([]Finding{unitCheck.ok("systemd is not running: nothing starts the agent automatically")}, out...)
 	}
 	raw, err := h.Run(ctx, "systemctl", "show", "--property=LoadState,ActiveState,UnitFileState,NRestarts,MainPID", "trinas.service")
 	if err != nil {
-		return append(out, Finding{"unit", Warning, "systemctl does not answer: " + err.Error(), "systemctl status trinas"})
+		return append(out, unitCheck.warning("systemctl does not answer: "+err.Error(), "systemctl status trinas"))
 	}
 	return append([]Finding{judgeUnit(properties(raw), s.AgentPID)}, out...)
 }
@@ -45,18 +45,18 @@ func judgeUnit(p map[string]string, agent int) Finding {
 	main, _ := strconv.Atoi(p["MainPID"])
 	switch {
 	case p["LoadState"] != "loaded":
-		return Finding{"unit", Warning, "trinas.service is " + orNone(p["LoadState"]), "apt install trinas: without the unit nothing starts the agent after a reboot"}
+		return unitCheck.warning("trinas.service is "+orNone(p["LoadState"]), "apt install trinas: without the unit nothing starts the agent after a reboot")
 	case p["ActiveState"] == "failed":
-		return Finding{"unit", Error, "trinas.service has failed", journal}
+		return unitCheck.error("trinas.service has failed", journal)
 	case agent != 0 && main != agent:
-		return Finding{"unit", Warning, fmt.Sprintf("the agent (process %d) was not started by the unit, so a reboot would not start it the same way", agent),
-			"stop it, then systemctl start trinas"}
+		return unitCheck.warning(fmt.Sprintf("the agent (process %d) was not started by the unit, so a reboot would not start it the same way", agent),
+			"stop it, then systemctl start trinas")
 	case p["UnitFileState"] != "enabled":
-		return Finding{"unit", Warning, "trinas.service is " + orNone(p["UnitFileState"]) + ": it does not start after a reboot", "systemctl enable trinas.service trinas.socket"}
+		return unitCheck.warning("trinas.service is "+orNone(p["UnitFileState"])+": it does not start after a reboot", "systemctl enable trinas.service trinas.socket")
 	case restarts > 0:
-		return Finding{"unit", Warning, fmt.Sprintf("systemd had to restart the agent %d times", restarts), journal}
+		return unitCheck.warning(fmt.Sprintf("systemd had to restart the agent %d times", restarts), journal)
 	}
-	return Finding{Check: "unit", Text: "trinas.service is enabled and " + orNone(p["ActiveState"])}
+	return unitCheck.ok("trinas.service is enabled and %s", orNone(p["ActiveState"]))
 }
 
 func orNone(s string) string {
@@ -73,7 +73,7 @@ func checkFiles(s Subject, h Host) []Finding {
 	}
 	raw, err := h.read(fmt.Sprintf("proc/%d/limits", s.AgentPID))
 	if err != nil {
-		return []Finding{{"unit", Warning, "the agent's limits cannot be read: " + err.Error(), "run this as root"}}
+		return []Finding{unitCheck.warning("the agent's limits cannot be read: "+err.Error(), "run this as root")}
 	}
 	for line := range strings.Lines(string(raw)) {
 		rest, ok := strings.CutPrefix(line, "Max open files")
@@ -82,10 +82,10 @@ func checkFiles(s Subject, h Host) []Finding {
 		}
 		soft := strings.Fields(rest)[0]
 		if n, err := strconv.Atoi(soft); err == nil && n < leastOpenFiles {
-			return []Finding{{"unit", Warning, fmt.Sprintf("the agent may open %d files only: it then opens and closes files of volumes again and again", n),
-				"set LimitNOFILE=524288 in its unit, or ulimit -n before it"}}
+			return []Finding{unitCheck.warning(fmt.Sprintf("the agent may open %d files only: it then opens and closes files of volumes again and again", n),
+				"set LimitNOFILE=524288 in its unit, or ulimit -n before it")}
 		}
-		return []Finding{{Check: "unit", Text: "the agent may open " + soft + " files"}}
+		return []Finding{unitCheck.ok("the agent may open %s files", soft)}
 	}
 	return nil
 }

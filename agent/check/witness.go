@@ -18,29 +18,10 @@ const (
 
 func (s Subject) isWitness() bool { return s.Member != nil && s.Member.Witness }
 
-// witnessProbes leave out what only guests' data need: space, memory, mounts.
-func witnessProbes() []probe {
-	return []probe{
-		{"agent", checkAgent},
-		{"configuration", checkConfiguration},
-		{"margin", checkMargin},
-		{"unit", checkUnit},
-		{"versions", checkVersions},
-		{"ports", checkPorts},
-		{"disk", checkWitnessDisk},
-		{"machine", checkWitnessMachine},
-		{"clock", checkClock},
-		{"addresses", checkAddresses},
-		{"network", checkNetwork},
-		{"mtu", checkMTU},
-		{"certificates", checkCertificates},
-	}
-}
-
 func checkWitnessDisk(ctx context.Context, s Subject, h Host) []Finding {
 	if m, ok := h.mountOf(s.Config.DataDir); ok && (filesystem.Remote(m.Type) || m.Type == "tmpfs" || m.Type == "ramfs") {
-		return []Finding{{"disk", Error, fmt.Sprintf("%s is on %s, where votes are not durable, or depend on another machine", s.Config.DataDir, m.Type),
-			"set data_dir to a directory on this machine's own disk"}}
+		return []Finding{diskCheck.error(fmt.Sprintf("%s is on %s, where votes are not durable, or depend on another machine", s.Config.DataDir, m.Type),
+			"set data_dir to a directory on this machine's own disk")}
 	}
 	return append(checkDisk(ctx, s, h), checkZFS(ctx, s, h)...)
 }
@@ -50,8 +31,8 @@ func checkWitnessMachine(ctx context.Context, _ Subject, h Host) []Finding {
 	raw, _ := h.Run(ctx, "systemd-detect-virt") // exit status 1 and "none" on a real one
 	kind := strings.TrimSpace(string(raw))
 	if !slices.Contains([]string{"kvm", "qemu", "lxc"}, kind) {
-		return []Finding{{Check: "machine", Text: "shows no sign of being a guest of Proxmox"}}
+		return []Finding{machineCheck.ok("shows no sign of being a guest of Proxmox")}
 	}
-	return []Finding{{"machine", Warning, fmt.Sprintf("is a guest (%s): on this cluster it would fail together with a node, or wait for the volume that it votes for", kind),
-		"run it on another machine, and keep its disk off this cluster's volumes"}}
+	return []Finding{machineCheck.warning(fmt.Sprintf("is a guest (%s): on this cluster it would fail together with a node, or wait for the volume that it votes for", kind),
+		"run it on another machine, and keep its disk off this cluster's volumes")}
 }

@@ -27,7 +27,7 @@ func checkZFS(ctx context.Context, s Subject, h Host) []Finding {
 		}
 		p, err := h.machine().Properties(ctx, m.Source)
 		if err != nil {
-			out = append(out, Finding{"zfs", Warning, "the dataset's properties cannot be read: " + err.Error(), "run this as root, with zfsutils-linux installed"})
+			out = append(out, zfsCheck.warning("the dataset's properties cannot be read: "+err.Error(), "run this as root, with zfsutils-linux installed"))
 			continue
 		}
 		found := judgeDurability(m.Source, p)
@@ -37,17 +37,17 @@ func checkZFS(ctx context.Context, s Subject, h Host) []Finding {
 			found = append(append(found, judgeOverhead(m.Source, p)...), judgeLogDataset(m.Source, p, logReservation(s))...)
 		case m.Dir == "/": // its properties are not for trinas to choose
 			pool, _, _ := strings.Cut(m.Source, "/")
-			found = append(found, Finding{"zfs", Warning, fmt.Sprintf("%s is on the root dataset %s, whose record size and snapshots do not suit guests' disks", dir, m.Source),
-				fmt.Sprintf("zfs create -o recordsize=16K -o compression=on -o mountpoint=%s %s/trinas, %s", dir, pool, moveAdvice)})
+			found = append(found, zfsCheck.warning(fmt.Sprintf("%s is on the root dataset %s, whose record size and snapshots do not suit guests' disks", dir, m.Source),
+				fmt.Sprintf("zfs create -o recordsize=16K -o compression=on -o mountpoint=%s %s/trinas, %s", dir, pool, moveAdvice)))
 		default:
 			found = append(append(found, judgeOverhead(m.Source, p)...), judgeDataDataset(m.Source, p)...)
 			if !separate {
-				found = append(found, Finding{"zfs", Warning, fmt.Sprintf("the log shares dataset %s with the volumes, so a full pool stops it too", m.Source),
-					fmt.Sprintf("zfs create -o recordsize=128K -o reservation=%s -o mountpoint=%s %s/log, %s", mebibytes(logReservation(s)), logDir, m.Source, moveAdvice)})
+				found = append(found, zfsCheck.warning(fmt.Sprintf("the log shares dataset %s with the volumes, so a full pool stops it too", m.Source),
+					fmt.Sprintf("zfs create -o recordsize=128K -o reservation=%s -o mountpoint=%s %s/log, %s", mebibytes(logReservation(s)), logDir, m.Source, moveAdvice)))
 			}
 		}
 		if len(found) == 0 {
-			found = []Finding{{Check: "zfs", Text: fmt.Sprintf("dataset %s has suitable properties", m.Source)}}
+			found = []Finding{zfsCheck.ok("dataset %s has suitable properties", m.Source)}
 		}
 		out = append(out, found...)
 	}
@@ -71,35 +71,35 @@ func judgeDurability(dataset string, p filesystem.Properties) []Finding {
 	if p["sync"] != "disabled" {
 		return nil
 	}
-	return []Finding{{"zfs", Error, fmt.Sprintf("dataset %s has sync=disabled: a power failure loses acknowledged writes", dataset),
-		"zfs set sync=standard " + dataset}}
+	return []Finding{zfsCheck.error(fmt.Sprintf("dataset %s has sync=disabled: a power failure loses acknowledged writes", dataset),
+		"zfs set sync=standard "+dataset)}
 }
 
 // judgeOverhead finds what costs space or writes on any dataset.
 func judgeOverhead(dataset string, p filesystem.Properties) (out []Finding) {
 	if p["sync"] == "always" {
-		out = append(out, Finding{"zfs", Warning, fmt.Sprintf("dataset %s has sync=always, which syncs again what the log has synced", dataset),
-			"zfs set sync=standard " + dataset})
+		out = append(out, zfsCheck.warning(fmt.Sprintf("dataset %s has sync=always, which syncs again what the log has synced", dataset),
+			"zfs set sync=standard "+dataset))
 	}
 	if p["direct"] == "always" { // the agent itself writes nothing with O_DIRECT on ZFS
-		out = append(out, Finding{"zfs", Warning, fmt.Sprintf("dataset %s has direct=always, which bypasses the pool's log device", dataset),
-			"zfs set direct=disabled " + dataset})
+		out = append(out, zfsCheck.warning(fmt.Sprintf("dataset %s has direct=always, which bypasses the pool's log device", dataset),
+			"zfs set direct=disabled "+dataset))
 	}
 	if held := p.Bytes("usedbysnapshots"); held > 0 {
-		out = append(out, Finding{"zfs", Warning, fmt.Sprintf("ZFS snapshots of dataset %s hold %s: with them overwrites take space, and deletions free none", dataset, mebibytes(held)),
-			fmt.Sprintf("exclude it from automatic snapshots, and zfs destroy those that zfs list -t snapshot %s shows", dataset)})
+		out = append(out, zfsCheck.warning(fmt.Sprintf("ZFS snapshots of dataset %s hold %s: with them overwrites take space, and deletions free none", dataset, mebibytes(held)),
+			fmt.Sprintf("exclude it from automatic snapshots, and zfs destroy those that zfs list -t snapshot %s shows", dataset)))
 	}
 	return out
 }
 
 func judgeDataDataset(dataset string, p filesystem.Properties) (out []Finding) {
 	if size := p.Bytes("recordsize"); size > zfsRecordBytes {
-		out = append(out, Finding{"zfs", Warning, fmt.Sprintf("dataset %s has recordsize=%dK, all of which each write of 4 KiB rewrites", dataset, size>>10),
-			fmt.Sprintf("zfs set recordsize=16K %s; existing images keep theirs until trinas volume rebuild", dataset)})
+		out = append(out, zfsCheck.warning(fmt.Sprintf("dataset %s has recordsize=%dK, all of which each write of 4 KiB rewrites", dataset, size>>10),
+			fmt.Sprintf("zfs set recordsize=16K %s; existing images keep theirs until trinas volume rebuild", dataset)))
 	}
 	if p["compression"] == "off" {
-		out = append(out, Finding{"zfs", Warning, fmt.Sprintf("dataset %s has compression=off, so a partly used record takes its whole size", dataset),
-			"zfs set compression=on " + dataset})
+		out = append(out, zfsCheck.warning(fmt.Sprintf("dataset %s has compression=off, so a partly used record takes its whole size", dataset),
+			"zfs set compression=on "+dataset))
 	}
 	return out
 }
@@ -108,6 +108,6 @@ func judgeLogDataset(dataset string, p filesystem.Properties, limitBytes uint64)
 	if max(p.Bytes("reservation"), p.Bytes("refreservation")) >= limitBytes {
 		return nil
 	}
-	return []Finding{{"zfs", Warning, fmt.Sprintf("the log's dataset %s has less than %s reserved (see log.limit), so a full pool stops it", dataset, mebibytes(limitBytes)),
-		fmt.Sprintf("zfs set reservation=%s %s", mebibytes(limitBytes), dataset)}}
+	return []Finding{zfsCheck.warning(fmt.Sprintf("the log's dataset %s has less than %s reserved (see log.limit), so a full pool stops it", dataset, mebibytes(limitBytes)),
+		fmt.Sprintf("zfs set reservation=%s %s", mebibytes(limitBytes), dataset))}
 }

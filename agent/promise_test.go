@@ -30,11 +30,12 @@ import (
 	"trinas/test/need"
 )
 
-// promised is what the first release (commit 3a326a4) offered, a line each. It was written by offered on that commit:
+// promised lists what the releases up to 0.3.0 offer, one item in each line. For a new release, run this on
+// its commit, and merge the lines:
 //
 //	PROMISE=FILE go test ./agent -run TestPromise
 //
-// Nothing may leave it. What later releases add is added to it when they are out.
+// No line may be removed.
 const promised = "testdata/promise"
 
 // Goal: whatever was written against a release continues working: no command, flag, field of JSON, route of the control API, key of the

@@ -2,6 +2,7 @@ package pve
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -72,8 +73,9 @@ func (m mounted) write(name string, data []byte) error {
 	if err := m.private(); err != nil {
 		return err
 	}
-	next := name + ".new"
+	next := name + "." + rand.Text() + ".new" // several agents may write the same file at once
 	if err := util.WriteFile(m, next, data, 0o600); err != nil {
+		_ = m.Remove(next) // it may not exist
 		return fmt.Errorf("%w (without quorum of the Proxmox cluster nothing can be written: pvecm status)", err)
 	}
 	if err := m.Rename(next, name); err != nil {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 )
@@ -156,5 +157,25 @@ func TestDir_LinkOutside(t *testing.T) {
 		if raw, err := os.ReadFile(outside); err != nil || string(raw) != "dir: stolen\n" {
 			t.Errorf("the file outside has %q, %v", raw, err)
 		}
+	}
+}
+
+// All agents keep each other's notes up to date, so they write the same file at the same time.
+func TestSetEvacuation_Concurrently(t *testing.T) {
+	d := folder(t, "pve1")
+	var agents sync.WaitGroup
+	for range 4 {
+		agents.Go(func() {
+			for range 50 {
+				if err := d.SetEvacuation("pve1", Evacuated); err != nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	agents.Wait()
+	if names, err := d.files().list(ours); err != nil || len(names) != 1 {
+		t.Errorf("the files are %q (%v)", names, err)
 	}
 }

@@ -20,3 +20,19 @@ func (d Dir) SetEvacuated(node string, yes bool) error {
 	}
 	return d.SetEvacuation(node, NotEvacuated)
 }
+
+// Affinities returns Rules.Affinities.
+//
+// Deprecated: Use [Dir.Rules].
+func (d Dir) Affinities(resources []Resource) ([]Affinity, error) {
+	r, err := d.Rules(resources)
+	return r.Affinities, err
+}
+
+// Apart returns Rules.Apart.
+//
+// Deprecated: Use [Dir.Rules].
+func (d Dir) Apart() ([][]string, error) {
+	r, err := d.Rules(nil)
+	return r.Apart, err
+}

@@ -22,15 +22,6 @@ type Resource struct {
 	group string
 }
 
-// Affinity says on which nodes resources should run, or, where it is strict, alone may.
-type Affinity struct {
-	Name       string // of the rule, or of the group of Proxmox VE 8
-	Resources  []string
-	Nodes      []string
-	Priorities []int // of Nodes, each 0 or more: the highest first
-	Strict     bool
-}
-
 // ManagerStatus is what the CRM has written last (ha/manager_status).
 type ManagerStatus struct {
 	Master   string                   `json:"master_node"`
@@ -97,66 +88,6 @@ func (d Dir) Resources() ([]Resource, error) {
 		out = append(out, r)
 	}
 	slices.SortFunc(out, func(a, b Resource) int { return strings.Compare(a.SID, b.SID) })
-	return out, nil
-}
-
-// Affinities reads node affinity rules (Proxmox VE 9, ha/rules.cfg), and groups (8, ha/groups.cfg) as the
-// rules that they are for the resources given.
-func (d Dir) Affinities(resources []Resource) ([]Affinity, error) {
-	raw, err := d.read("ha/rules.cfg")
-	if err != nil {
-		return nil, err
-	}
-	var out []Affinity
-	for _, s := range parseSections(raw) {
-		if s.kind == "node-affinity" && !s.on("disable") {
-			a := Affinity{Name: s.id, Resources: list(s.values["resources"]), Strict: s.on("strict")}
-			a.Nodes, a.Priorities = affinityNodes(s.values["nodes"])
-			out = append(out, a)
-		}
-	}
-	if raw, err = d.read("ha/groups.cfg"); err != nil {
-		return nil, err
-	}
-	for _, s := range parseSections(raw) {
-		a := Affinity{Name: s.id, Strict: s.on("restricted")}
-		a.Nodes, a.Priorities = affinityNodes(s.values["nodes"])
-		for _, r := range resources {
-			if r.group == s.id {
-				a.Resources = append(a.Resources, r.SID)
-			}
-		}
-		if len(a.Resources) > 0 {
-			out = append(out, a)
-		}
-	}
-	return out, nil
-}
-
-// affinityNodes reads "pve1:2,pve2": names with priorities.
-func affinityNodes(value string) (nodes []string, priorities []int) {
-	nodes = list(value)
-	priorities = make([]int, len(nodes))
-	for i := range nodes {
-		var priority string
-		nodes[i], priority, _ = strings.Cut(nodes[i], ":")
-		priorities[i], _ = strconv.Atoi(priority) // none: 0
-	}
-	return nodes, priorities
-}
-
-// Apart reads which resources HA keeps on different nodes (Proxmox VE 9, ha/rules.cfg): those of each set.
-func (d Dir) Apart() ([][]string, error) {
-	raw, err := d.read("ha/rules.cfg")
-	if err != nil {
-		return nil, err
-	}
-	var out [][]string
-	for _, s := range parseSections(raw) {
-		if s.kind == "resource-affinity" && !s.on("disable") && s.values["affinity"] == "negative" {
-			out = append(out, list(s.values["resources"]))
-		}
-	}
 	return out, nil
 }
 

@@ -2,8 +2,11 @@ package pve
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
+	"maps"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -64,4 +67,14 @@ func (s *section) on(key string) bool {
 // list splits a value as PVE::Tools::split_list does.
 func list(value string) []string {
 	return strings.FieldsFunc(value, func(r rune) bool { return strings.ContainsRune(",; \t\x00", r) })
+}
+
+// onlyKeys returns an error if the section has any other key.
+func (s *section) onlyKeys(known ...string) error {
+	for _, key := range slices.Sorted(maps.Keys(s.values)) {
+		if !slices.Contains(known, key) {
+			return fmt.Errorf("has the unknown option %q", key)
+		}
+	}
+	return nil
 }

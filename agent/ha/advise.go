@@ -2,8 +2,6 @@ package ha
 
 import (
 	"fmt"
-	"slices"
-	"strings"
 
 	"trinas/agent/pve"
 	"trinas/replica"
@@ -35,7 +33,14 @@ func Advise(c Cluster, st replica.Status) []Advice {
 	for i := range guests {
 		out = append(out, adviseRetries(&guests[i].Resource))
 	}
-	return append(out, c.adviseAffinity(guests, st)...)
+	for _, doubt := range c.NotUnderstood {
+		out = append(out, Advice{Setting: "rules", Text: doubt + ", so trinas cannot tell where HA puts guests, and kills none",
+			Do: "upgrade trinas, or disable that rule"})
+	}
+	for _, reason := range c.rules().ignored {
+		out = append(out, Advice{Setting: "rules", Text: reason, Do: "correct them: see ha-manager rules config"})
+	}
+	return append(out, c.planRules(st).advice()...)
 }
 
 func (c *Cluster) advisePolicy() Advice {
@@ -58,48 +63,4 @@ func adviseRetries(r *pve.Resource) Advice {
 		a.Do = fmt.Sprintf("ha-manager set %s --max_restart %d --max_relocate %d", r.SID, goodRestart, max(goodRelocate, r.MaxRelocate))
 	}
 	return a
-}
-
-// adviseAffinity checks, for each volume that not all nodes keep, that its guests prefer the nodes that do: there a
-// read needs no network, and the volume's primary can follow them.
-func (c *Cluster) adviseAffinity(guests []managed, st replica.Status) []Advice {
-	var out []Advice
-	for _, v := range st.Volumes {
-		dataNodes := v.DataNodes()
-		slices.Sort(dataNodes)
-		var all, without []string
-		for i := range guests {
-			if m := &guests[i]; slices.Contains(m.volumes(), v.Name) {
-				all = append(all, m.Resource.SID)
-				if !c.prefers(m.Resource.SID, dataNodes) {
-					without = append(without, m.Resource.SID)
-				}
-			}
-		}
-		if len(dataNodes) == 0 || len(dataNodes) >= len(c.Nodes) || len(all) == 0 {
-			continue
-		}
-		a := Advice{Setting: "affinity to volume " + v.Name, Good: len(without) == 0,
-			Text: fmt.Sprintf("%s prefer %s, which keep the volume", strings.Join(all, ", "), strings.Join(dataNodes, ", "))}
-		if !a.Good {
-			a.Text = fmt.Sprintf("%s may be put on any node, and %s keep the volume", strings.Join(without, ", "), strings.Join(dataNodes, ", "))
-			a.Do = fmt.Sprintf("ha-manager rules add node-affinity trinas-%s --resources %s --nodes %s (Proxmox VE 8: a group of these nodes)",
-				v.Name, strings.Join(without, ","), strings.Join(dataNodes, ","))
-		}
-		out = append(out, a)
-	}
-	return out
-}
-
-// prefers reports whether a rule has the resource prefer some of these nodes and no other.
-func (c *Cluster) prefers(sid string, nodes []string) bool {
-	for _, a := range c.Affinities {
-		if slices.Contains(a.Resources, sid) && len(a.Nodes) > 0 &&
-			!slices.ContainsFunc(a.Nodes, func(n string) bool {
-				return !slices.ContainsFunc(nodes, func(k string) bool { return strings.EqualFold(k, n) })
-			}) {
-			return true
-		}
-	}
-	return false
 }

@@ -10,6 +10,7 @@ package ha
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"trinas/agent/pve"
 )
@@ -24,34 +25,49 @@ type Cluster struct {
 	ShutdownPolicy string
 	Storages       []pve.Storage
 	Guests         []pve.Guest
+
+	// pve.Rules explains these.
+	Together            [][]string
+	NotUnderstood       []string
+	ruleNames, avoiding []string
+	// UsesGroups reports that HA takes groups instead of rules, as in Proxmox VE 8.
+	UsesGroups bool
 }
 
 // Read reads the files.
 func Read(dir pve.Dir) (c Cluster, err error) {
+	if c, err = readShared(dir); err == nil {
+		c.Guests, err = dir.Guests()
+	}
+	return c, err
+}
+
+// readShared reads all but the guests' configurations.
+func readShared(dir pve.Dir) (c Cluster, err error) {
 	if c.Nodes, err = dir.Nodes(); err != nil {
 		return c, err
 	}
 	if c.Resources, err = dir.Resources(); err != nil {
 		return c, err
 	}
-	if c.Affinities, err = dir.Affinities(c.Resources); err != nil {
+	rules, err := dir.Rules(c.Resources)
+	if err != nil {
 		return c, err
 	}
-	if c.Apart, err = dir.Apart(); err != nil {
-		return c, err
-	}
+	c.Affinities, c.Apart, c.Together, c.NotUnderstood = rules.Affinities, rules.Apart, rules.Together, rules.NotUnderstood
+	c.ruleNames, c.avoiding, c.UsesGroups = rules.Names, rules.Avoiding, rules.HasGroups
 	if c.Manager, err = dir.ManagerStatus(); err != nil {
 		return c, err
 	}
 	if c.ShutdownPolicy, err = dir.ShutdownPolicy(); err != nil {
 		return c, err
 	}
-	if c.Storages, err = dir.Storages(); err != nil {
-		return c, err
-	}
-	c.Guests, err = dir.Guests()
+	c.Storages, err = dir.Storages()
 	return c, err
 }
+
+// Command is the program that configures HA.
+const Command = "ha-manager"
 
 // armCommand ends what "ha-manager crm-command disarm-ha" began.
 const armCommand = "ha-manager crm-command arm-ha"
@@ -104,4 +120,24 @@ func (m *managed) volumes() []string {
 		}
 	}
 	return out
+}
+
+// members returns the nodes that HA may use at some time. Nodes also has the directories that removed
+// nodes have left behind.
+func (c *Cluster) members() []string {
+	return slices.DeleteFunc(slices.Clone(c.Nodes), func(node string) bool {
+		state, known := c.Manager.Nodes[node]
+		return len(c.Manager.Nodes) > 0 && (!known || state == "gone")
+	})
+}
+
+// storageReasons lists the guest's storages that the node does not have. HA ignores them.
+func (m *managed) storageReasons(node string) (reasons []string) {
+	for _, d := range m.disks {
+		reason := fmt.Sprintf("storage %s is for %s only", d.ID, strings.Join(d.Nodes, ", "))
+		if len(d.Nodes) > 0 && !slices.Contains(d.Nodes, node) && !slices.Contains(reasons, reason) {
+			reasons = append(reasons, reason)
+		}
+	}
+	return reasons
 }

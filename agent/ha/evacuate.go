@@ -3,6 +3,7 @@ package ha
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -30,6 +31,9 @@ type Evacuator struct {
 	Return  time.Duration // how long it must then have been well
 	Command string        // ha-manager, or what stands for it
 	Log     *slog.Logger
+
+	// Status, if set, returns the state of all agents. Guests are then sent only where one serves them.
+	Status func() replica.Status
 
 	bad, well time.Time // since when; zero: it is not
 	tried     time.Time // when HA was told something last
@@ -161,7 +165,10 @@ func (e *Evacuator) evacuate(ctx context.Context, now time.Time, reason string) 
 	if mode := status.Disarmed(); mode != "" {
 		return errors.New(Disarmed(mode))
 	}
-	e.tried = now
+	e.tried = now // reading all guests' configurations is too costly to repeat at every step
+	if err := e.checkTargets(); err != nil {
+		return fmt.Errorf("%s keeps its guests: %w", e.Node, err)
+	}
 	// Before the command: a mode that nobody knows to be ours would never end.
 	if err := e.Dir.SetEvacuation(e.Node, pve.EvacuationAsked); err != nil {
 		return err
@@ -174,6 +181,18 @@ func (e *Evacuator) evacuate(ctx context.Context, now time.Time, reason string) 
 		e.Log.Warn("HA is told to move this node's guests away", "event", "ha-evacuated", "reason", reason)
 	}
 	return nil
+}
+
+// checkTargets returns an error unless other nodes can run this node's guests.
+func (e *Evacuator) checkTargets() error {
+	c, err := Read(e.Dir)
+	if err != nil {
+		return err
+	}
+	if e.Status == nil {
+		return c.canEmpty(e.Node, nil)
+	}
+	return c.canEmpty(e.Node, new(e.Status()))
 }
 
 // giveUp forgets a command that HA neither has taken nor will, so that a mode that an admin begins is not taken for ours.

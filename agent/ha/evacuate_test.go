@@ -78,7 +78,7 @@ type rig struct {
 
 func newRig(t *testing.T) *rig {
 	r := &rig{t: t, now: time.Unix(1800000000, 0), summary: replica.Summary{Connected: 3, Nodes: 3},
-		crm: &crm{Nodes: map[string]string{"pve1": "online"}, Requests: map[string]map[string]int{}}}
+		crm: &crm{Nodes: map[string]string{"pve1": "online", "pve2": "online"}, Requests: map[string]map[string]int{}}}
 	dir := tree(t)
 	path, calls := command(t, dir)
 	r.calls = calls
@@ -289,5 +289,17 @@ func TestEvacuator_CommandFails(t *testing.T) {
 	}
 	if !strings.Contains(r.log.String(), "ha-evacuated") {
 		t.Errorf("log: %s", r.log.String())
+	}
+}
+
+func TestEvacuator_NowhereToGo(t *testing.T) {
+	r, st := newRig(t), cluster()
+	r.Status, r.summary.LogSlow, st.Nodes[1].Connected = func() replica.Status { return st }, true, false
+	if calls := r.pass(2 * time.Minute); calls != "" || strings.Count(r.log.String(), "pve1 keeps its guests") != 1 {
+		t.Errorf("the only other agent is down, and HA is told %q; the log has %s", calls, r.log.String())
+	}
+	st.Nodes[1].Connected = true
+	if calls := r.pass(time.Minute); !strings.Contains(calls, "enable pve1") {
+		t.Errorf("that agent is back, and HA is told %q", calls)
 	}
 }

@@ -122,8 +122,9 @@ true retries of ct:102: max_restart=0, max_relocate=2:
 true retries of vm:100: max_restart=0, max_relocate=2: 
 false retries of vm:101: max_restart=1, max_relocate=1: 0 and 2 restart it fastest when a node's storage is unavailable: ha-manager set vm:101 --max_restart 0 --max_relocate 2
 false retries of vm:104: max_restart=1, max_relocate=1: 0 and 2 restart it fastest when a node's storage is unavailable: ha-manager set vm:104 --max_restart 0 --max_relocate 2
-false affinity to volume vms: vm:104 may be put on any node, and pve1, pve2, pve3 keep the volume: ha-manager rules add node-affinity trinas-vms --resources vm:104 --nodes pve1,pve2,pve3 (Proxmox VE 8: a group of these nodes)
-true affinity to volume data: vm:101 prefer pve1, pve2, pve3, which keep the volume: `
+true affinity to volume vms: ct:102, vm:100 prefer pve1, pve2, pve3, which keep the volume: 
+true affinity to volume data: vm:101 can be put only on nodes that have the storage: 
+false affinity to volume vms: vm:104 may be put on any node, and pve1, pve2, pve3 keep the volume: ha-manager rules add node-affinity trinas-vms --resources vm:104 --nodes pve1,pve2,pve3 --strict 0`
 	if got := text(); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}

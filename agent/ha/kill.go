@@ -93,6 +93,7 @@ func (k *Killer) step() error {
 		return err
 	}
 	var all []error
+	rules := cluster.rules()
 	for _, s := range due {
 		if !k.others(s, quorum) {
 			all = append(all, fmt.Errorf("corosync does not see a majority of the nodes that keep volume %s either: nobody could serve it", s.Volume))
@@ -102,7 +103,7 @@ func (k *Killer) step() error {
 			if !k.waits(&m, s, cluster.Manager) {
 				continue
 			}
-			if err := cluster.restarts(&m); err != nil {
+			if err := cluster.restarts(rules, &m); err != nil {
 				all = append(all, fmt.Errorf("guest %d: %w", m.VMID, err))
 				continue
 			}

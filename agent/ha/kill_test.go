@@ -174,6 +174,19 @@ func TestKiller_LeavesAlone(t *testing.T) {
 		{"its storage is for this node only", func(k *Killer, _ *replica.Stuck) {
 			change(t, k.Dir, "storage.cfg", "trinas: vms\n\tcontent images\n\tnodes pve1\n")
 		}, "on no other node"},
+		{"it is kept together with a guest that prefers this node",
+			rules("node-affinity: a\n\tnodes pve1\n\tresources ct:102\n\nresource-affinity: b\n\taffinity positive\n\tresources vm:100,ct:102\n"),
+			"the same priority as pve1"},
+		{"it avoids all other nodes", rules("node-affinity: a\n\taffinity negative\n\tnodes pve2,pve3,pve4\n\tresources vm:100\n\tstrict 1\n"), "on no other node"},
+		{"HA may choose a node without its storage", func(k *Killer, s *replica.Stuck) {
+			rules("")(k, s)
+			change(t, k.Dir, "storage.cfg", "trinas: vms\n\tcontent images\n\tnodes pve1,pve2\n")
+		}, "may send vm:100 to pve4"},
+		{"an unknown type of rule", rules("rack-affinity: a\n\tresources vm:103\n"), `rule a has the unknown type "rack-affinity"`},
+		{"an unknown option", rules("node-affinity: a\n\tnodes pve2\n\tresources vm:100\n\tweight 3\n"), `unknown option "weight"`},
+		{"an unknown affinity", rules("resource-affinity: a\n\taffinity loose\n\tresources vm:100,vm:101\n"), `unknown affinity "loose"`},
+		{"rules that contradict each other", rules("node-affinity: a\n\tnodes pve2\n\tresources vm:100\n\nnode-affinity: b\n\tnodes pve4\n\tresources vm:100\n"),
+			"several node affinity rules"},
 		{"no longer HA's", func(k *Killer, _ *replica.Stuck) { change(t, k.Dir, "ha/resources.cfg", "") }, ""},
 	}
 	for _, tt := range tests {

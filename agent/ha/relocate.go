@@ -3,16 +3,19 @@ package ha
 import (
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 
 	"trinas/agent/pve"
+	"trinas/replica"
 )
 
 // restarts returns nil if HA starts a guest on another node when it has ended on its own and cannot start there, else why not.
 // It is what the CRM of pve-ha-manager does with a resource (next_state_started, select_service_node): one in
 // another state than "started" is left as it is, moves already, or waits for its node to be fenced.
-func (c *Cluster) restarts(m *managed) error {
+func (c *Cluster) restarts(rules ruleSet, m *managed) error {
+	if doubts := slices.Concat(c.NotUnderstood, rules.ignored); len(doubts) > 0 {
+		return fmt.Errorf("it is unknown where HA would start it: %s; see trinas ha advise", doubts[0])
+	}
 	service := c.Manager.Services[m.Resource.SID]
 	if mode := c.Manager.Disarmed(); mode != "" {
 		return errors.New(Disarmed(mode))
@@ -26,53 +29,53 @@ func (c *Cluster) restarts(m *managed) error {
 	if m.MaxRelocate < 1 {
 		return fmt.Errorf("HA would start %s on no other node: ha-manager set %s --max_relocate %d", m.Resource.SID, m.Resource.SID, goodRelocate)
 	}
-	if len(c.others(m, service.Node)) == 0 {
+	choices := c.place(rules, m.Resource.SID, situation{failedOn: service.Node}).choices
+	useless := slices.DeleteFunc(slices.Clone(choices), func(node string) bool { return len(m.storageReasons(node)) == 0 })
+	if len(useless) == len(choices) {
 		return fmt.Errorf("HA would start %s on no other node: none is online that its rules and storages allow with the same priority as %s",
 			m.Resource.SID, service.Node)
+	}
+	if len(useless) > 0 {
+		return fmt.Errorf("HA may send %s to %s, which lacks its storage: run trinas ha advise --apply", m.Resource.SID, useless[0])
 	}
 	return nil
 }
 
-// others are the nodes on which HA tries a guest that cannot start on node: of those that are online and allowed only
-// the ones with the highest priority, be node the only one, without those where a guest is that it must be kept apart from.
-func (c *Cluster) others(m *managed, node string) (nodes []string) {
-	best := math.MinInt
-	for name, state := range c.Manager.Nodes {
-		priority, allowed := c.priority(m.Resource.SID, name)
-		if state != pve.NodeOnline || !allowed || priority < best {
+// canEmpty returns nil if maintenance mode would move guests from a node to nodes that can run them, and
+// otherwise the reason against it. st is nil if the agents' state is unknown.
+func (c *Cluster) canEmpty(node string, st *replica.Status) error {
+	s := situation{leaving: []string{node}}
+	for _, other := range c.Nodes {
+		if c.Manager.MaintenanceAsked(other) {
+			s.leaving = append(s.leaving, other)
+		}
+	}
+	obstacles := func(m *managed, target string) []string {
+		if st == nil {
+			return m.storageReasons(target)
+		}
+		return append(m.storageReasons(target), trinasReasons(m, target, *st)...)
+	}
+	rules, stay, move := c.rules(), 0, 0
+	for _, m := range c.managed() {
+		if service := c.Manager.Services[m.Resource.SID]; service.Node != node || service.State != "started" {
 			continue
 		}
-		if priority > best {
-			best, nodes = priority, nil
-		}
-		nodes = append(nodes, name)
-	}
-	return slices.DeleteFunc(nodes, func(n string) bool {
-		return n == node || c.keptApart(m.Resource.SID, n) || slices.ContainsFunc(m.disks, func(d disk) bool {
-			return len(d.Nodes) > 0 && !slices.Contains(d.Nodes, n)
-		})
-	})
-}
-
-// priority is what the rules say of a resource on a node.
-func (c *Cluster) priority(sid, node string) (priority int, allowed bool) {
-	for _, a := range c.Affinities {
-		if slices.Contains(a.Resources, sid) {
-			if i := slices.Index(a.Nodes, node); i >= 0 {
-				return a.Priorities[i], true
+		choices := c.place(rules, m.Resource.SID, s).choices
+		for _, target := range choices {
+			if reasons := obstacles(&m, target); len(reasons) > 0 {
+				return fmt.Errorf("HA may move %s to %s, where it cannot run: %s; see trinas ha status", m.Resource.SID, target, reasons[0])
 			}
-			return -1, !a.Strict
+		}
+		if len(choices) == 0 {
+			stay++
+		} else {
+			move++
 		}
 	}
-	return 0, true
-}
-
-// keptApart reports whether a resource that this one must not be with is on the node, or moves there.
-func (c *Cluster) keptApart(sid, node string) bool {
-	return slices.ContainsFunc(c.Apart, func(set []string) bool {
-		return slices.Contains(set, sid) && slices.ContainsFunc(set, func(other string) bool {
-			s := c.Manager.Services[other]
-			return other != sid && s.State != "stopped" && (s.Node == node || s.Target == node)
-		})
-	})
+	usable := func(target string) bool { return len(obstacles(&managed{}, target)) == 0 }
+	if stay > 0 && move == 0 || !slices.ContainsFunc(c.place(rules, "", s).choices, usable) {
+		return errors.New("no other node can take its guests; see trinas ha status")
+	}
+	return nil
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"trinas/agent/pve"
 	"trinas/replica"
 )
 
@@ -36,7 +35,7 @@ type Candidate struct {
 
 // Status judges every guest that HA manages and that has a disk on trinas, as this node sees the cluster.
 func Status(c Cluster, st replica.Status) []Guest {
-	out := []Guest{}
+	out, rules := []Guest{}, c.rules()
 	for _, m := range c.managed() {
 		service := c.Manager.Services[m.Resource.SID]
 		g := Guest{SID: m.Resource.SID, Name: m.Name, Node: cmp.Or(service.Node, m.Guest.Node),
@@ -50,8 +49,9 @@ func Status(c Cluster, st replica.Status) []Guest {
 		for _, name := range m.volumes() {
 			g.Volumes = append(g.Volumes, Volume{name, primaryOf(st, name)})
 		}
+		barred := c.place(rules, m.Resource.SID, situation{}).barred
 		for _, node := range c.Nodes {
-			reasons := append(c.proxmoxReasons(&m, node), trinasReasons(&m, node, st)...)
+			reasons := slices.Concat(barred[node], m.storageReasons(node), trinasReasons(&m, node, st))
 			g.Nodes = append(g.Nodes, Candidate{Node: node, Able: len(reasons) == 0, Reasons: append([]string{}, reasons...)})
 		}
 		out = append(out, g)
@@ -66,26 +66,6 @@ func primaryOf(st replica.Status, volume string) string {
 		}
 	}
 	return ""
-}
-
-// proxmoxReasons is why Proxmox would not run the guest on the node.
-func (c *Cluster) proxmoxReasons(m *managed, node string) (reasons []string) {
-	if state := c.Manager.Nodes[node]; state != pve.NodeOnline {
-		reasons = append(reasons, fmt.Sprintf("its HA state is %s", cmp.Or(state, "unknown")))
-	}
-	for _, a := range c.Affinities {
-		if a.Strict && slices.Contains(a.Resources, m.Resource.SID) && !slices.Contains(a.Nodes, node) {
-			reasons = append(reasons, fmt.Sprintf("the strict rule %s allows %s only", a.Name, strings.Join(a.Nodes, ", ")))
-		}
-	}
-	var told []string
-	for _, d := range m.disks {
-		if len(d.Nodes) > 0 && !slices.Contains(d.Nodes, node) && !slices.Contains(told, d.ID) {
-			told = append(told, d.ID)
-			reasons = append(reasons, fmt.Sprintf("storage %s is for %s only", d.ID, strings.Join(d.Nodes, ", ")))
-		}
-	}
-	return reasons
 }
 
 // trinasReasons is why the node's agent could not serve the guest.

@@ -15,6 +15,7 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/datadir"
 	"trinas/agent/drill"
+	"trinas/agent/ha"
 	"trinas/agent/internal/alert"
 	"trinas/agent/internal/files"
 	"trinas/agent/internal/imageusers"
@@ -81,6 +82,7 @@ type daemon struct {
 	// background is what runs beside Run: keeping or taking up invitations of Proxmox. It ends with
 	// stopBesides.
 	background  sync.WaitGroup
+	haRules     ha.Watcher
 	stopBesides context.CancelFunc
 	// entering is held by Init and Join, so that only one of them makes the identity.
 	entering sync.Mutex

@@ -9,16 +9,18 @@ import (
 	"trinas/replica"
 )
 
-// haManager is Proxmox's command.
-const haManager = "ha-manager"
-
-// watchHA begins what ha.evacuate and ha.kill_stuck allow. It ends with ctx.
+// watchHA watches HA's rules for trinas health, and begins what ha.evacuate and ha.kill_stuck allow. It
+// ends with ctx.
 func (d *daemon) watchHA(ctx context.Context, node *replica.Node) {
 	c := d.config.HA
-	if d.config.PVE.Dir == "" || !c.Evacuate && !c.KillStuck {
+	if d.config.PVE.Dir == "" {
 		return
 	}
 	dir, log := d.proxmox(), d.log.With("node", node.Name())
+	d.background.Go(func() { d.haRules.Run(ctx, dir, node.Known, log) })
+	if !c.Evacuate && !c.KillStuck {
+		return
+	}
 	d.background.Go(func() {
 		name := awaitProxmox(ctx, dir, node.Name())
 		if ctx.Err() != nil {
@@ -26,7 +28,7 @@ func (d *daemon) watchHA(ctx context.Context, node *replica.Node) {
 		}
 		if c.Evacuate {
 			e := ha.Evacuator{Node: name, Dir: dir, Look: node.Summary, After: time.Duration(c.EvacuateAfter),
-				Return: time.Duration(c.ReturnAfter), Command: haManager, Log: log}
+				Return: time.Duration(c.ReturnAfter), Status: node.Known, Command: ha.Command, Log: log}
 			d.background.Go(func() { e.Run(ctx) })
 		}
 		if c.KillStuck {

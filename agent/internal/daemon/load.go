@@ -16,7 +16,9 @@ func (d *daemon) startMonitor(node *replica.Node) {
 	protection, mirrors := d.protection, d.mirrors
 	m := monitor.Start(monitor.Config{Node: node, Name: node.Name(), DataDir: d.config.DataDir, Proxmox: d.proxmox(),
 		Interval: time.Duration(d.config.Load.Interval), Log: d.log, Activity: d.takeActivity,
-		Problems: func() []replica.Problem { return slices.Concat(protection.Problems(), mirrors.Problems()) }})
+		Problems: func() []replica.Problem {
+			return slices.Concat(protection.Problems(), mirrors.Problems(), d.haRules.Problems())
+		}})
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.load = m

@@ -1,9 +1,12 @@
 package cli
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"os/exec"
 	"slices"
 	"strings"
 
@@ -59,6 +62,7 @@ func (c *cli) readHA(ctx context.Context, configPath string, optional bool) (ha.
 		return ha.Cluster{}, replica.Status{}, err
 	}
 	cluster, err := ha.Read(dir)
+	cluster.UsesGroups = cluster.UsesGroups || hasGroupsOnly()
 	return cluster, *st.Status, err
 }
 
@@ -135,7 +139,8 @@ func haTable(guests []ha.Guest) string {
 }
 
 func (c *cli) haAdvise(read haReader) *cobra.Command {
-	return &cobra.Command{
+	var apply bool
+	cmd := &cobra.Command{
 		Use:   "advise",
 		Short: "Check the settings of Proxmox HA that matter for guests on trinas",
 		Long: `Checks the settings that let HA restart guests on trinas soonest, and prints the command for each
@@ -143,14 +148,28 @@ one that differs:
 
 - shutdown_policy=migrate moves a node's guests away before it shuts down or reboots.
 - max_restart=0 and max_relocate=2 try a guest on the next node at once if it cannot start.
-- A node affinity rule keeps guests on the nodes of a volume that only some nodes have.
+- A strict node affinity rule keeps guests off the nodes that lack their storage, such as a
+  witness. HA ignores a storage's option nodes, and a guest that it sends there stays down.
+- A node affinity rule makes guests prefer the nodes that have their volume's replicas.
 
-It also reports a disarmed HA (Proxmox VE 9.2 and later), which starts no guests. It changes
-nothing. The exit status is 0 if all is well, and 1 if a setting should be changed.`,
-		Example: `  trinas ha advise`,
-		Args:    cobra.NoArgs,
+It also reports a disarmed HA (Proxmox VE 9.2 and later), which starts no guests, and rules that HA
+ignores or trinas does not understand.
+
+--apply creates, updates and removes the node affinity rules whose names begin with trinas-, or such
+groups on Proxmox VE 8. HA then migrates guests that are on other nodes. It changes no other rule
+and no setting. Run it again after you add guests to HA.
+
+The exit status is 0 if all is well, and 1 if a setting should be changed.`,
+		Example: `  trinas ha advise
+  trinas ha advise --apply`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cluster, st, err := read(cmd)
+			if err == nil && apply {
+				if err = c.applyRules(cmd.Context(), ha.Repairs(cluster, st)); err == nil {
+					cluster, st, err = read(cmd)
+				}
+			}
 			if err != nil {
 				return err
 			}
@@ -172,4 +191,27 @@ nothing. The exit status is 0 if all is well, and 1 if a setting should be chang
 			return nil
 		},
 	}
+	cmd.Flags().BoolVar(&apply, "apply", false, "create or update the node affinity rules that trinas needs")
+	return cmd
+}
+
+// applyRules runs ha-manager with each list of arguments.
+func (c *cli) applyRules(ctx context.Context, commands [][]string) error {
+	for _, args := range commands {
+		line := ha.Command + " " + strings.Join(args, " ")
+		if out, err := exec.CommandContext(ctx, ha.Command, args...).CombinedOutput(); err != nil {
+			return fmt.Errorf("%s: %w: %s; correct that, and run trinas ha advise --apply again", line, err, bytes.TrimSpace(out))
+		}
+		if err := c.errOut.Printf("Ran %s\n", line); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// hasGroupsOnly reports whether the installed HA manager is older than its rules, as in Proxmox VE 8.
+func hasGroupsOnly() bool {
+	_, groups := os.Stat("/usr/share/perl5/PVE/HA/Groups.pm")
+	_, rules := os.Stat("/usr/share/perl5/PVE/HA/Rules.pm")
+	return groups == nil && rules != nil
 }

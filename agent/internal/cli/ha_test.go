@@ -11,8 +11,25 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/ha"
 	"trinas/agent/internal/agenttest"
+	"trinas/agent/internal/term"
 	"trinas/agent/pve"
 )
+
+// --apply passes each command to ha-manager, and stops at the first that fails.
+func TestApplyRules(t *testing.T) {
+	dir := t.TempDir()
+	script := "#!/bin/sh\n[ \"$2\" != set ] || { echo no quorum >&2; exit 255; }\n"
+	if err := os.WriteFile(filepath.Join(dir, ha.Command), []byte(script), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", dir)
+	var out strings.Builder
+	c := &cli{errOut: term.NewScreen(&out)}
+	err := c.applyRules(t.Context(), [][]string{{"rules", "remove", "a"}, {"rules", "set", "b"}, {"rules", "add", "c"}})
+	if out.String() != "Ran ha-manager rules remove a\n" || err == nil || !strings.Contains(err.Error(), "rules set b: exit status 255: no quorum") {
+		t.Errorf("it prints %q, and returns %v", out.String(), err)
+	}
+}
 
 // Goal: trinas ha status is laid out for people, and changes only on purpose (-update).
 func TestHATable(t *testing.T) {

@@ -12,9 +12,6 @@ import (
 	"trinas/replica"
 )
 
-// releaseThatCopiesZeros is the last commit whose resync takes a lost object for zeros.
-const releaseThatCopiesZeros = "7c4ed1d"
-
 const (
 	damagedImageMiB  = 3
 	quickCheckpoints = "[checkpoint]\ninterval = \"2s\"\n"
@@ -72,12 +69,12 @@ func (u *play) loseImage(n *Node) {
 	u.must(n.Start(u.ctx))
 }
 
-// Goal: zeros that the last release has spread from a lost object are repaired by the first verification of an upgraded primary,
+// Goal: zeros that release 0.3.0 has spread from a lost object are repaired by the first verification of an upgraded primary,
 // although only one copy is left and the other nodes are not upgraded yet. Resyncs and verifications work between the versions.
 // Method: real agents.
 func TestDamage_UnderOlderRelease(t *testing.T) {
 	t.Parallel()
-	old, now := programAt(t, releaseThatCopiesZeros), currentProgram(t)
+	old, now := programAt(t, release030), currentProgram(t)
 	u := newPlay(t, 6*time.Minute, Options{Binary: old, Config: SmallLogConfig + quickCheckpoints})
 	ctx, l := u.ctx, u.lab
 	u.must(l.Form(ctx))

@@ -31,13 +31,14 @@ const (
 )
 
 // After an upgrade of both sites, the trash, the restore points and the far copies can be restored with
-// the right bytes, and the mirror continues.
+// the right bytes, and the mirror continues. The sites can then go back to that release.
 func TestStoredSites(t *testing.T) {
 	t.Parallel()
 	if os.Getenv("RECORD") == "sites" {
 		recordSites(t, os.Getenv("BINARY"))
 		return
 	}
+	old := programAt(t, release030)
 	u := newSites(t, "")
 	office, far := u.lab.Nodes[0], u.lab.Nodes[3]
 	if out, err := exec.Command("tar", "-xzf", storedSites, "-C", u.lab.Dir).CombinedOutput(); err != nil {
@@ -59,6 +60,14 @@ func TestStoredSites(t *testing.T) {
 	u.says(far, 0, "", "restore", "office/100", "--as", "9101", "--yes")
 	u.diskHas(far, "9101", afterUpgrade)
 	u.says(office, 0, "All replicas are the same", "verify", "v")
+
+	stopAll(u.ctx, u.lab, syscall.SIGTERM)
+	for _, n := range u.lab.Nodes {
+		n.binary = old
+	}
+	u.startSites()
+	u.diskHas(office, "100", afterUpgrade)
+	u.diskHas(far, "9101", afterUpgrade)
 }
 
 func newSites(t *testing.T, binary string) *play {

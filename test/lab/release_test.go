@@ -33,6 +33,7 @@ const (
 	stores       = "testdata"
 	firstRelease = "3a326a4"
 	release020   = "daec1dc"
+	release030   = "7c4ed1d"
 )
 
 // Goal: what a release has stored opens whole: its files read by trinas rescue from each node's disk, and served by a cluster that starts from it, writes

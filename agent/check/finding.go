@@ -5,10 +5,10 @@ import (
 	"fmt"
 )
 
-// Level is how bad a finding is.
+// Level is the severity of a finding.
 type Level int
 
-// The levels, the worst last.
+// The levels, from best to worst.
 const (
 	OK Level = iota
 	Warning
@@ -18,15 +18,15 @@ const (
 // String is "ok", "warning" or "error".
 func (l Level) String() string { return [...]string{"ok", "warning", "error"}[l] }
 
-// MarshalJSON writes what String gives.
+// MarshalJSON writes the result of String.
 func (l Level) MarshalJSON() ([]byte, error) { return json.Marshal(l.String()) }
 
 // Finding is one line of the result.
 type Finding struct {
-	Check string `json:"check"` // what was looked at: "clock"
+	Check string `json:"check"` // what was examined, such as "clock"
 	Level Level  `json:"level"`
 	Text  string `json:"text"`
-	Do    string `json:"do,omitempty"` // what to do; never empty where Level is not OK
+	Do    string `json:"do,omitempty"` // the next step; empty only if Level is OK
 }
 
 // Worst is the highest level among the findings.

@@ -15,8 +15,8 @@ type Advice struct {
 	Do      string `json:"do,omitempty"` // the command that repairs it
 }
 
-// What guests on trinas should have. A guest that cannot start on a node because its storage is not served
-// there is to go to another one at once (max_restart), and further, since it may meet one more such node.
+// The recommended settings. A guest that cannot start because its node lacks the storage should go
+// to another node at once (max_restart), and to a third one if that fails too (max_relocate).
 const (
 	goodPolicy   = "migrate"
 	goodRestart  = 0

@@ -15,7 +15,7 @@ import (
 	"trinas/agent/pve"
 )
 
-// Cluster is what the files of Proxmox's cluster file system say of HA.
+// Cluster holds the configuration and the state of HA, as read from /etc/pve.
 type Cluster struct {
 	Nodes          []string // Proxmox's, sorted
 	Resources      []pve.Resource
@@ -69,10 +69,10 @@ func readShared(dir pve.Dir) (c Cluster, err error) {
 // Command is the program that configures HA.
 const Command = "ha-manager"
 
-// armCommand ends what "ha-manager crm-command disarm-ha" began.
+// armCommand undoes "ha-manager crm-command disarm-ha".
 const armCommand = "ha-manager crm-command arm-ha"
 
-// Disarmed says what it means that HA is disarmed in a mode ("freeze", "ignore"), and what ends it.
+// Disarmed describes a disarmed HA, and how to arm it again. mode is "freeze" or "ignore".
 func Disarmed(mode string) string {
 	return fmt.Sprintf("HA is disarmed (%s) and starts, moves and fences nothing until: %s", mode, armCommand)
 }
@@ -84,13 +84,13 @@ type managed struct {
 	disks []disk // on trinas
 }
 
-// disk is a guest's, with the storage that it is on.
+// disk is a guest's disk, with its storage.
 type disk struct {
 	pve.Storage
 	path string // from the volume's root
 }
 
-// managed returns them in the order of Resources.
+// managed returns the guests that HA manages on trinas, in the order of Resources.
 func (c *Cluster) managed() []managed {
 	var out []managed
 	for _, r := range c.Resources {
@@ -111,7 +111,7 @@ func (c *Cluster) managed() []managed {
 	return out
 }
 
-// volumes are those that the guest's disks are on, each once.
+// volumes lists the volumes of the guest's disks, each once.
 func (m *managed) volumes() []string {
 	var out []string
 	for _, d := range m.disks {

@@ -20,9 +20,10 @@ const (
 	commandTimeout = time.Minute
 )
 
-// Evacuator puts this node into HA's maintenance mode, so that its guests move away live, while its replica is out
-// of service or its log's disk is slow; the guests are served through the other nodes meanwhile. When the node has
-// been well for Return it ends the mode, if it was trinas that began it and nobody has taken it over (follow).
+// Evacuator puts this node into HA's maintenance mode while its replica is out of service or its
+// log's disk is slow. Its guests then migrate away, and the other nodes serve them meanwhile. Once
+// the node has been healthy for Return, the Evacuator ends the mode, unless an admin has begun it
+// or taken it over (follow).
 type Evacuator struct {
 	Node    string // Proxmox's name of this node
 	Dir     pve.Dir
@@ -101,10 +102,10 @@ func (e *Evacuator) step(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// follow keeps the notes of all nodes true, and returns this node's. HA does not say who began a maintenance mode, so a note
-// belongs to one from when HA has taken trinas's command until that request is gone, or until the command is
-// given again: whoever does so wants the mode, however well the node is. Every agent looks after all notes, since the
-// node's own may be down meanwhile.
+// follow updates the notes of all nodes, and returns this node's. HA does not record who began a
+// maintenance mode. A note therefore claims the mode from when HA has accepted the command of
+// trinas until the mode ends, or until someone repeats the command to keep it. Every agent updates
+// all notes, because a node's own agent may be down.
 func (e *Evacuator) follow() (own pve.Evacuation, err error) {
 	notes, err := e.Dir.Evacuations() // first: HA had taken the command before a note says so
 	if err != nil {
@@ -142,7 +143,7 @@ func (e *Evacuator) follow() (own pve.Evacuation, err error) {
 	return own, nil
 }
 
-// since keeps the time since when something holds.
+// since records when a condition began to hold, or the zero time while it does not.
 func since(start *time.Time, holds bool, now time.Time) {
 	if !holds {
 		*start = time.Time{}
@@ -151,8 +152,9 @@ func since(start *time.Time, holds bool, now time.Time) {
 	}
 }
 
-// evacuate begins the maintenance mode, unless HA does not take this node for online: then the mode has begun, or HA
-// is not used here. A mode that an admin has begun, or is about to, stays the admin's.
+// evacuate begins the maintenance mode. It does nothing unless HA reports this node as online:
+// otherwise the mode has begun, or HA is not in use. It never claims a mode that an admin has
+// requested.
 func (e *Evacuator) evacuate(ctx context.Context, now time.Time, reason string) error {
 	queued, err := e.Dir.MaintenanceQueued(e.Node)
 	if err != nil || queued {
@@ -169,7 +171,7 @@ func (e *Evacuator) evacuate(ctx context.Context, now time.Time, reason string) 
 	if err := e.checkTargets(); err != nil {
 		return fmt.Errorf("%s keeps its guests: %w", e.Node, err)
 	}
-	// Before the command: a mode that nobody knows to be ours would never end.
+	// Write the note first. Without it, nobody would ever end the mode.
 	if err := e.Dir.SetEvacuation(e.Node, pve.EvacuationAsked); err != nil {
 		return err
 	}
@@ -195,7 +197,8 @@ func (e *Evacuator) checkTargets() error {
 	return c.canEmpty(e.Node, new(e.Status()))
 }
 
-// giveUp forgets a command that HA neither has taken nor will, so that a mode that an admin begins is not taken for ours.
+// giveUp removes the note of a command that HA will never carry out. Otherwise trinas would claim a
+// mode that an admin begins later.
 func (e *Evacuator) giveUp() error {
 	queued, err := e.Dir.MaintenanceQueued(e.Node)
 	if err != nil || queued {
@@ -223,8 +226,8 @@ func (e *Evacuator) maintenance(ctx context.Context, word string) error {
 	return e.Dir.Run(ctx, e.Command, "crm-command", "node-maintenance", word, e.Node)
 }
 
-// NodeName is Proxmox's name of the node that trinas calls name: they differ in case at most. "": Proxmox has no
-// such node.
+// NodeName returns Proxmox's name of a trinas node, which may differ in case. It returns "" if
+// Proxmox has no such node.
 func NodeName(dir pve.Dir, name string) string {
 	nodes, err := dir.Nodes()
 	if i := slices.IndexFunc(nodes, func(n string) bool { return strings.EqualFold(n, name) }); err == nil && i >= 0 {

@@ -26,11 +26,11 @@ const killEvery = 2 * time.Second
 // PIDDir is where Proxmox keeps the process ids of its virtual machines.
 const PIDDir = "/var/run/qemu-server"
 
-// Killer ends guests of this node that can only wait: virtual machines that HA manages, with requests that wait for a
-// volume which this node is cut off from while corosync has a majority and sees enough nodes that could serve
-// it. HA sees that they have ended; they cannot start here (an activation fails at once), and HA starts them on
-// another node. One that HA would not start elsewhere is left alone (Cluster.restarts). Without the Killer such guests would
-// hang until the network is repaired, since HA finds the node well.
+// Killer kills the virtual machines that wait for a volume from which this node is cut off. HA
+// considers such a node healthy, so they would hang until the network is repaired. It acts only if
+// corosync has a quorum, sees enough nodes to serve the volume, and HA would start the guest on one
+// of them (Cluster.restarts). A killed guest cannot start here again, because its activation fails
+// at once.
 type Killer struct {
 	Node  string // Proxmox's name of this node
 	Dir   pve.Dir
@@ -39,8 +39,8 @@ type Killer struct {
 	PIDs  string        // PIDDir
 	Log   *slog.Logger
 
-	// looks counts those in a row that found a volume stuck. Not time: when the whole node stood still no look
-	// took place.
+	// looks counts the consecutive steps in which each volume was stuck. Steps are counted instead of
+	// time, so that a freeze of the whole node does not count.
 	looks map[string]int
 	ended map[int]int // process id by VMID, of those that were killed: one in an uninterruptible wait stays
 	said  string      // the last complaint, so that it is not repeated
@@ -113,16 +113,16 @@ func (k *Killer) step() error {
 	return errors.Join(all...)
 }
 
-// others reports whether corosync sees a majority of the volume's nodes besides this one. A witness that is no node of
-// Proxmox never counts: nothing tells whether it is there.
+// others reports whether corosync sees a majority of the volume's nodes besides this one. A witness
+// outside the Proxmox cluster never counts, because corosync knows nothing about it.
 func (k *Killer) others(s replica.Stuck, q pve.Quorum) bool {
 	return s.CouldServe(func(node string) bool {
 		return !strings.EqualFold(node, k.Node) && slices.ContainsFunc(q.Online, func(n string) bool { return strings.EqualFold(n, node) })
 	})
 }
 
-// waits reports whether a guest is a virtual machine that HA is to keep running and has on this node, and one of its
-// disks, or the directory of one, has requests that wait.
+// waits reports whether HA keeps a virtual machine running on this node, and requests wait for one
+// of its disks or their directories.
 func (k *Killer) waits(m *managed, s replica.Stuck, status pve.ManagerStatus) bool {
 	if !strings.HasPrefix(m.Resource.SID, "vm:") || m.Resource.State != "started" || status.Services[m.Resource.SID].Node != k.Node || m.Node != k.Node {
 		return false
@@ -134,7 +134,7 @@ func (k *Killer) waits(m *managed, s replica.Stuck, status pve.ManagerStatus) bo
 	})
 }
 
-// kill ends a virtual machine's process, which it has recognized by its command line. One that is not there is no
+// kill kills a virtual machine's process, after checking its command line. A missing process is no
 // error.
 func (k *Killer) kill(vmid int, s replica.Stuck) error {
 	b, err := os.ReadFile(filepath.Join(k.PIDs, strconv.Itoa(vmid)+".pid"))
@@ -151,7 +151,8 @@ func (k *Killer) kill(vmid int, s replica.Stuck) error {
 	if k.ended[vmid] == pid {
 		return nil
 	}
-	// The descriptor first: it stays with the process that is then looked at, whoever has the number later.
+	// Open the descriptor before the check. It keeps referring to that process, even if the ID is
+	// reused.
 	process, err := unix.PidfdOpen(pid, 0)
 	if errors.Is(err, unix.ESRCH) {
 		return nil // the file of one that has ended

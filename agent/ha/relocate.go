@@ -9,9 +9,10 @@ import (
 	"trinas/replica"
 )
 
-// restarts returns nil if HA starts a guest on another node when it has ended on its own and cannot start there, else why not.
-// It is what the CRM of pve-ha-manager does with a resource (next_state_started, select_service_node): one in
-// another state than "started" is left as it is, moves already, or waits for its node to be fenced.
+// restarts returns nil if HA would start a guest on another node after it has ended and failed to
+// start on its own. Otherwise it returns the reason. HA does that only for a resource in the state
+// "started". In other states the resource is left alone, is moving already, or waits for its node
+// to be fenced.
 func (c *Cluster) restarts(rules ruleSet, m *managed) error {
 	if doubts := slices.Concat(c.NotUnderstood, rules.ignored); len(doubts) > 0 {
 		return fmt.Errorf("it is unknown where HA would start it: %s; see trinas ha advise", doubts[0])

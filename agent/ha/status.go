@@ -9,7 +9,7 @@ import (
 	"trinas/replica"
 )
 
-// Guest is where a guest that HA manages is, and where it could be.
+// Guest says where a guest that HA manages runs, and where it could run.
 type Guest struct {
 	SID     string      `json:"sid"` // "vm:100"
 	Name    string      `json:"name"`
@@ -20,13 +20,14 @@ type Guest struct {
 	Nodes   []Candidate `json:"nodes"` // Proxmox's nodes, sorted
 }
 
-// Volume is one that a guest has disks on. Primary is "" while there is none.
+// Volume is a volume on which a guest has disks. Primary is "" while it has no primary.
 type Volume struct {
 	Name    string `json:"name"`
 	Primary string `json:"primary"`
 }
 
-// Candidate says whether a node could take the guest now, by HA or, while that is disarmed, by hand.
+// Candidate says whether a node could take the guest now. While HA is disarmed, that means a move
+// by hand.
 type Candidate struct {
 	Node    string   `json:"node"`
 	Able    bool     `json:"able"`
@@ -68,7 +69,7 @@ func primaryOf(st replica.Status, volume string) string {
 	return ""
 }
 
-// trinasReasons is why the node's agent could not serve the guest.
+// trinasReasons lists the reasons why the node's agent could not serve the guest.
 func trinasReasons(m *managed, node string, st replica.Status) (reasons []string) {
 	i := slices.IndexFunc(st.Nodes, func(n replica.NodeStatus) bool { return !n.Joining && strings.EqualFold(n.Name, node) })
 	switch {

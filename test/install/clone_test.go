@@ -74,7 +74,7 @@ func clone(t *testing.T) (_ shell, version string) {
 	s.run("git", append(tree, "commit", "--quiet", "--message", "test")...)
 	s.run("git", "clone", "--quiet", "file://"+origin, "clone")
 	s.dir = filepath.Join(s.dir, "clone")
-	return s, strings.TrimSpace(s.run("packaging/version.sh"))
+	return s, strings.TrimSpace(s.run(filepath.Join(s.dir, "packaging/version.sh")))
 }
 
 // filesBelow lists the files below a directory, without .git and build.

@@ -109,6 +109,9 @@ func TestInstall_Destdir(t *testing.T) {
 	if err := os.RemoveAll(s.dir + "/.git"); err != nil {
 		t.Fatal(err)
 	}
+	if release, _, between := strings.Cut(version, "~"); between { // the commit is unknown now
+		version = release + "~dev"
+	}
 	root := filepath.Join(t.TempDir(), "staging area")
 	destdir := "DESTDIR=" + root
 	write(t, root, "var/lib/dpkg/status", "Package: trinas\nStatus: install ok installed\nVersion: 1\nArchitecture: all\n")

@@ -158,6 +158,18 @@ func (u *play) killAgentOfCommands(content []byte) {
 	u.hasLogged(n, "leftover-removed")
 }
 
+// awaitExportsMerged waits until the clones of earlier exports have left no layer behind. That takes up to
+// five seconds. Until then an overwrite needs a new block, which a full volume refuses.
+func (u *play) awaitExportsMerged() {
+	for _, n := range u.lab.Nodes { // the primary is among them, and has the newest figures
+		u.awaitTempFiles(n, 0)
+		u.must(n.Await(u.ctx, "the end of all merges", func(ctx context.Context) (bool, error) {
+			v, err := n.Volume(ctx, "v")
+			return v.Merges == nil, err
+		}))
+	}
+}
+
 // fillDisks has other files take the volume's space for a while.
 func (u *play) fillDisks(content []byte) {
 	n := u.lab.Nodes[0]
@@ -167,6 +179,7 @@ func (u *play) fillDisks(content []byte) {
 			return v.FreeKnown() && v.Full == full, err
 		}))
 	}
+	u.awaitExportsMerged()
 	for _, n := range u.lab.Nodes {
 		var fs unix.Statfs_t
 		u.must(unix.Statfs(n.DataDir(), &fs))
@@ -183,6 +196,7 @@ func (u *play) fillDisks(content []byte) {
 // fillVolume fills the volume with an import, and then keeps it at its quota.
 func (u *play) fillVolume(content []byte) {
 	n := u.lab.Nodes[0]
+	u.awaitExportsMerged()
 	r := u.begin(n, "image", "import", "v", "endless.raw", "-")
 	for err := error(nil); err == nil; {
 		_, err = r.in.Write(content)

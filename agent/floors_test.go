@@ -55,7 +55,7 @@ func partLayers() [][]string {
 		{"peers", "local", "request"},
 		{"parttest"}, // only tests import it
 		{"lastquorum"},
-		{"addresses", "diskspace", "filecheck", "incarnation", "keys", "eviction", "images", "placement", "survive"},
+		{"addresses", "diskspace", "filecheck", "incarnation", "keys", "eviction", "images", "placement", "survive", "statedir"},
 		{"checkpoints", "expiry", "membership"},
 	}
 }

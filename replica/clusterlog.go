@@ -10,12 +10,16 @@ import (
 	"trinas/replica/volume"
 )
 
-// clusterLog is the node as a catalog.Log. A witness has no log, and asks the data nodes instead.
+// clusterLog is the node as a catalog.Log. A witness and a diskless node have no log, and ask the
+// other nodes instead.
 type clusterLog struct{ n *Node }
 
 func (l clusterLog) CatchUp(ctx context.Context) error {
 	if l.n.IsWitness() {
 		return l.n.fetchState(ctx, true)
+	}
+	if l.n.diskless != nil {
+		return l.n.awaitCurrentState(ctx)
 	}
 	g := l.n.replicas.Get(cluster.Group)
 	if g == nil { // the node is starting or stopping
@@ -25,8 +29,8 @@ func (l clusterLog) CatchUp(ctx context.Context) error {
 }
 
 func (l clusterLog) Commit(ctx context.Context, entry []byte) (index uint64, errno volume.Errno, err error) {
-	if l.n.IsWitness() {
-		return 0, 0, ErrWitness
+	if err := l.n.env.RequireData(); err != nil {
+		return 0, 0, err
 	}
 	g := l.n.replicas.Get(cluster.Group)
 	if g == nil {

@@ -16,6 +16,9 @@ import (
 // LogDir is the path of the log's directory within a data directory.
 const LogDir = datadir.LogDir
 
+// IdentityFile is the path of the node's identity within a data directory.
+const IdentityFile = datadir.IdentityFile
+
 // VolumeDir returns the path of a volume's directory within a data directory.
 func VolumeDir(id volume.ID) string { return datadir.VolumeDir(id) }
 
@@ -43,6 +46,7 @@ func Retired(fsys disk.FS) bool { return datadir.Retired(fsys) }
 // the time the node joined.
 type Membership struct {
 	Cluster         string // name
+	ClusterID       string
 	Node            string // name
 	ID              uint64
 	Witness         bool
@@ -64,7 +68,8 @@ func Inspect(fsys disk.FS) (Membership, error) {
 	if err != nil {
 		return Membership{}, err
 	}
-	out := Membership{Cluster: id.ClusterName, Node: id.Name, ID: id.Node, Witness: id.Witness, CertificateEnds: keys.Expiry(id.Cert), Members: id.Peers}
+	out := Membership{Cluster: id.ClusterName, ClusterID: id.Cluster, Node: id.Name, ID: id.Node, Witness: id.Witness,
+		CertificateEnds: keys.Expiry(id.Cert), Members: id.Peers}
 	if err := eviction.Check(fsys, id); err != nil && !errors.As(err, &out.Removed) {
 		return out, err
 	}

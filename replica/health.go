@@ -2,12 +2,14 @@ package replica
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
+	"trinas/replica/internal/local"
 	"trinas/replica/internal/peers"
 	"trinas/replica/internal/status"
 	"trinas/replica/volume"
@@ -90,6 +92,9 @@ func (n *Node) ownHealth() (Health, string) {
 	if r := n.reachOf(cluster.Group); r.cutOff {
 		j.Add(Unfit, fmt.Sprintf("it reaches %d of %d nodes that vote", len(r.reached), len(r.voters)))
 	}
+	if n.diskless != nil {
+		j.Add(Degraded, "it runs without its data disk")
+	}
 	if n.incarnations.HasLoss() {
 		j.Add(Degraded, "it has lost data that it had acknowledged, and has no vote until the others have brought it up to date")
 	}
@@ -110,6 +115,17 @@ func (n *Node) ownHealth() (Health, string) {
 	}
 	j.Add(machine.Health, machine.Reason)
 	return j.Health, j.Reason()
+}
+
+// failures returns this node's replicas that are out of service.
+func (n *Node) failures() (all []local.Failure) {
+	if n.diskless == nil {
+		return n.supervisor.Failures()
+	}
+	for _, v := range n.assignedVolumes() {
+		all = append(all, local.Failure{ID: v.ID, Err: errors.New("the node runs without its data disk")})
+	}
+	return all
 }
 
 // ledVolume is a volume as its primary has reported it.

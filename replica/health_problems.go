@@ -28,7 +28,11 @@ func (n *Node) ownProblems() (l status.Problems) {
 			"the volumes' metadata on %s has reached its memory limit of %s, so it refuses snapshots and clones", name, text.Bytes(uint64(n.opt.TableBytes)))
 	}
 	if n.incarnations.HasLoss() {
-		l.Add(Warning, "node-restored", "keep the other nodes running until it has caught up", "%s was restored from a backup and has no vote yet", name)
+		l.Add(Warning, "node-restored", "keep the other nodes running until it has caught up", "%s has a new disk or was restored from a backup, and has no vote yet", name)
+	}
+	if err := n.stateDir.Failure(); err != nil {
+		l.Add(Warning, "state-dir-failed", "check the free space and the disk under state_dir on that node",
+			"the guests on %s may hang if its data disk fails, because it cannot update the copy of its identity: %v", name, err)
 	}
 	if n.IsWitness() {
 		if err := n.witness.Failure(); err != nil {

@@ -21,7 +21,7 @@ const LogVital = "log"
 // write. A group is always busy, because it must process ticks (Options.Heartbeat). Vitals never
 // blocks.
 func (n *Node) Vitals() []LoopProgress {
-	if n.IsWitness() {
+	if n.wal == nil {
 		return nil
 	}
 	steps, busy := n.wal.Progress()
@@ -38,8 +38,12 @@ func (n *Node) Vitals() []LoopProgress {
 
 // Abandon closes the connections to the other nodes, so that they need not wait to detect this
 // node's failure. It is for a node whose log hangs, where Close would block. No other method may be
-// called afterwards.
+// called afterwards, except Close.
 func (n *Node) Abandon() {
+	n.env.Cancel()
+	for _, g := range n.replicas.List() {
+		go g.Resign() // ends the other nodes' calls that wait here; it may touch the disk
+	}
 	if err := n.net.Close(); err != nil {
 		n.log.Debug("close the transport", "err", err)
 	}
@@ -55,6 +59,7 @@ type Summary struct {
 	Connected, Nodes   int      // reachable nodes, including this one, and all nodes
 	Minority           bool     // the reachable nodes are no majority of the cluster group's voters
 	LogSlow            bool     // the log's disk is slow
+	Diskless           bool     // this node runs without its data directory
 	Witness            bool     // this node is a witness
 }
 
@@ -66,7 +71,8 @@ type Resync struct {
 
 // Summary returns the state of this node. It never waits for another node.
 func (n *Node) Summary() Summary {
-	out := Summary{Connected: 1, Nodes: 1, Minority: !n.reachOf(cluster.Group).majority, LogSlow: n.speed.IsSlow(), Witness: n.IsWitness()}
+	out := Summary{Connected: 1, Nodes: 1, Minority: !n.reachOf(cluster.Group).majority, LogSlow: n.speed.IsSlow(),
+		Diskless: n.diskless != nil, Witness: n.IsWitness()}
 	for _, w := range n.requests.Waits() {
 		out.Waiting = append(out.Waiting, w.Volume)
 	}
@@ -93,7 +99,7 @@ func (n *Node) Summary() Summary {
 			out.Resyncs = append(out.Resyncs, Resync{Volume: g.Name, Percent: int(percent)})
 		}
 	}
-	for _, f := range n.supervisor.Failures() {
+	for _, f := range n.failures() {
 		out.Failed = append(out.Failed, n.cluster.VolumeName(f.ID))
 	}
 	return out

@@ -34,7 +34,7 @@ func (n *Node) status(fresh map[uint64]status.Report) Status {
 		Node:    NodeStatus{ID: n.id, Name: n.identity.Name, Connected: true, Witness: n.IsWitness()},
 		Nodes:   make([]NodeStatus, 0, len(s.Nodes)),
 	}
-	if !n.IsWitness() {
+	if n.wal != nil {
 		out.Log = LogStatus{Bytes: n.wal.Bytes(), LimitBytes: n.opt.LogBytes, Slow: n.speed.IsSlow()}
 	}
 	out.Cluster.Primary = name(n.leaderOf(cluster.Group))

@@ -55,7 +55,7 @@ type reach struct {
 }
 
 // reachOf returns this node's reach in a group. The node itself counts unless its replica of the
-// volume is out of service. It never blocks.
+// volume is out of service. No diskless node counts. It never blocks.
 func (n *Node) reachOf(id uint64) reach {
 	s := n.cluster.State()
 	voters := n.reportOnGroup(&s, id).Voters
@@ -63,7 +63,7 @@ func (n *Node) reachOf(id uint64) reach {
 	var recently []uint64 // not connected, but for less than cutOffTime
 	for _, node := range r.voters {
 		switch {
-		case node == n.id && id != cluster.Group && n.replicas.Get(id) == nil:
+		case n.isDiskless(node), node == n.id && id != cluster.Group && n.replicas.Get(id) == nil:
 		case node == n.id || n.net.Connected(node):
 			r.reached = append(r.reached, node)
 		case n.peers.Absence(node) < cutOffTime:

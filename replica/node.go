@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"trinas/replica/cluster"
 	"trinas/replica/group"
 	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/catalog"
@@ -29,6 +30,7 @@ import (
 	"trinas/replica/internal/readback"
 	"trinas/replica/internal/request"
 	"trinas/replica/internal/slowlog"
+	"trinas/replica/internal/statedir"
 	"trinas/replica/internal/survive"
 	"trinas/replica/volume"
 	"trinas/replica/wal"
@@ -44,8 +46,9 @@ type Node struct {
 	env      *env.Env
 
 	smallFiles *readback.SmallFiles // the data directory
-	wal        *wal.Log             // nil on a witness
+	wal        *wal.Log             // nil on a witness, and on a diskless node
 	witness    *group.Witness       // on a witness only
+	diskless   *disklessState       // on a diskless node only
 	net        *network
 
 	// The parts, which parts.go connects.
@@ -67,11 +70,15 @@ type Node struct {
 	images       *images.Service
 	expiry       *expiry.Expirer
 	recovery     *survive.Recovery
+	stateDir     *statedir.Keeper
 
 	// All groups share these.
 	changes *group.RecentWrites
 	buffer  group.Buffer
 	opened  *volume.OpenObjectLimit
+
+	// primaries maps each volume without a local replica to the node that last served it.
+	primaries sync.Map
 
 	// The input of health and statistics that no part owns.
 	hostReport  atomic.Pointer[Machine]
@@ -107,7 +114,7 @@ func (n *Node) HandOver(ctx context.Context) error {
 func (n *Node) Close() { n.stop() }
 
 // Done returns a channel that is closed when the node has stopped because its log failed. Err
-// returns the cause. The process must then exit.
+// returns the cause. The node must then be closed or abandoned.
 func (n *Node) Done() <-chan struct{} { return n.env.Halted() }
 
 // Err returns the cause of the failure once Done is closed, and nil before.
@@ -120,7 +127,7 @@ func (n *Node) logFailed(err error) {
 		return // this node has closed the log itself, or has stopped already
 	}
 	n.log.Error("log failed", "event", "log-failed", "err", err)
-	n.env.Halt(fmt.Errorf("the log of this node has failed: %w; repair the disk, then start the agent again", err))
+	n.env.Halt(fmt.Errorf("the log of this node has failed: %w; repair or replace the disk", err))
 }
 
 func (n *Node) slowLog() bool {
@@ -151,6 +158,9 @@ func (n *Node) Node() uint16 { return uint16(n.id) }
 func (n *Node) leaderOf(id uint64) uint64 {
 	if n.IsWitness() {
 		return n.witness.Leader(id)
+	}
+	if n.diskless != nil && id == cluster.Group {
+		return n.diskless.leader.Load()
 	}
 	if g := n.replicas.Get(id); g != nil {
 		return g.Leader()

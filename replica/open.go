@@ -26,14 +26,14 @@ import (
 // again.
 func Open(opt Options) (*Node, error) {
 	opt = opt.withDefaults()
-	n, err := openNode(opt)
+	n, err := openNode(opt, nil)
 	if disk.IsNoSpace(err) && disk.DropBallast(opt.Disk.Sub(datadir.LogDir)) {
-		return openNode(opt)
+		return openNode(opt, nil)
 	}
 	return n, err
 }
 
-func openNode(opt Options) (*Node, error) {
+func openNode(opt Options, diskless *disklessState) (*Node, error) {
 	id, err := datadir.ReadIdentity(opt.Disk)
 	if errors.Is(err, ErrNoIdentity) {
 		if err := datadir.CheckNoOrphan(opt.Disk); err != nil {
@@ -53,13 +53,15 @@ func openNode(opt Options) (*Node, error) {
 	}
 	n := &Node{
 		id: id.Node, identity: id, opt: opt, log: opt.Log.With("node", id.Name),
+		diskless:    diskless,
 		replicas:    &local.Table{},
 		volumeSpace: knownSpace{by: map[volume.ID]volume.Space{}},
 		speed:       slowlog.Detector{Every: opt.Heartbeat},
 		changes:     group.NewChanges(opt.Clock()),
 		buffer:      group.NewBuffer(),
 	}
-	n.env = env.New(env.Env{Self: id.Node, Name: id.Name, ClusterName: id.ClusterName, Witness: id.Witness, Log: n.log, Clock: opt.Clock, WallClock: opt.WallClock})
+	n.env = env.New(env.Env{Self: id.Node, Name: id.Name, ClusterName: id.ClusterName, Witness: id.Witness, Diskless: diskless != nil,
+		Log: n.log, Clock: opt.Clock, WallClock: opt.WallClock})
 	n.hostReport.Store(&Machine{})
 	n.opt.Log = n.log
 	if err := n.openDisk(); err != nil {
@@ -70,11 +72,14 @@ func openNode(opt Options) (*Node, error) {
 	open := n.open
 	if id.Witness {
 		open = n.openWitness
+	} else if diskless != nil {
+		open = n.openDiskless
 	}
 	if err := open(); err != nil {
 		n.stop()
 		return nil, err
 	}
+	n.keepStateDir()
 	return n, nil
 }
 
@@ -174,9 +179,10 @@ func (n *Node) checkCluster(wrong []error) error {
 	switch {
 	case err != nil || err2 != nil:
 		return fmt.Errorf("read the log of the cluster: %w", errors.Join(err, err2))
-	case index == 0 && (last > 0 || n.id == cluster.FirstNode):
+	case index == 0 && (last > 0 || n.id == cluster.FirstNode && len(n.identity.Peers) == 0):
 		// The state must exist here: it is made durable before the log gets any entry of the
-		// cluster group, and the node that created the cluster has it from the start.
+		// cluster group, and the node that created the cluster has it from the start, except on
+		// a new disk. Only a directory that starts without the state lists peers in its identity.
 		return cluster.LostError(n.identity.Name, fmt.Errorf("%s and %s are missing, and the log goes to entry %d of it",
 			n.opt.Disk.Path(cluster.Files[0]), n.opt.Disk.Path(cluster.Files[1]), last))
 	case index == 0:

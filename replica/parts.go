@@ -18,6 +18,7 @@ import (
 	"trinas/replica/internal/peers"
 	"trinas/replica/internal/placement"
 	"trinas/replica/internal/request"
+	"trinas/replica/internal/statedir"
 	"trinas/replica/internal/survive"
 	"trinas/replica/transport"
 )
@@ -82,6 +83,7 @@ func (n *Node) createPeerParts() {
 		Certify:      n.certified,
 		LeadsCluster: func() bool { return n.replicas.Leads(cluster.Group) },
 	}, n.identity)
+	n.stateDir = &statedir.Keeper{Disk: n.opt.StateDisk, Cluster: n.cluster.Machine, Identity: n.keys.Identity}
 	n.lastQuorum = lastquorum.Open(n.env, n.cluster, n.opt.Election)
 	n.eviction = eviction.New(eviction.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
 		LastQuorum: n.lastQuorum, Next: n.net.sendNow})

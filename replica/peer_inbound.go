@@ -17,6 +17,8 @@ var _ transport.Handler = (*Node)(nil)
 // would be bounded by the sender's memory instead of this node's.
 func (n *Node) Raft(from uint64, ms []transport.Message) {
 	switch {
+	case n.diskless != nil:
+		return
 	case n.IsWitness():
 		if !n.eviction.Evicted() {
 			n.witness.Deliver(from, ms)

@@ -45,12 +45,15 @@ func (n *Node) ownReport() status.Report {
 	out.Majority, out.Misses, out.Silent = n.lastQuorum.Noted(cluster.Group), n.peers.Misses(&s), n.peers.LongSilent()
 	out.Waits, out.Problems, out.Impaired, out.Forgot = n.requests.Waits(), n.ownProblems(), n.links.Impaired(), n.incarnations.HasLoss()
 	out.Damage, out.LostData = n.files.Summary(), n.volumesWithLoss()
-	if n.IsWitness() {
+	switch {
+	case n.IsWitness():
 		out.Marks = n.witness.Marks()
-	} else {
+	case n.diskless != nil:
+		out.Diskless, out.Failed[cluster.Group], out.FreeBytes = n.diskless.cause, n.diskless.cause, 1
+	default:
 		out.ClusterTerm, out.ClusterLast = n.clusterLogEnd()
 	}
-	for _, f := range n.supervisor.Failures() {
+	for _, f := range n.failures() {
 		out.Failed[f.ID] = f.Err.Error()
 		if disk.IsNoSpace(f.Err) && out.Lack != "" {
 			out.Failed[f.ID] = out.Lack + "; it then recovers automatically: " + out.Failed[f.ID]

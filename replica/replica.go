@@ -28,6 +28,7 @@
 //	peer_     calls from and to the other nodes
 //	health_   the facts from which package status derives problems and verdicts
 //	witness_  the witness, a node that votes but stores no data
+//	diskless_ a data node that runs without its data directory
 //
 // The package must never acknowledge a write that a majority has not synced. It must never answer a
 // read without a leader lease, a follower's read lease or a ReadIndex round. It must never continue
@@ -79,6 +80,7 @@ type Clock func() time.Duration
 // Options configures a node. Zero fields take the defaults given here.
 type Options struct {
 	Disk      disk.FS // the data directory
+	StateDisk disk.FS // if set, the state directory, where the node keeps what OpenDiskless needs
 	Name      string  // if set, Open refuses another node's data directory
 	Listen    string  // host:port on which to accept the other nodes
 	Advertise string  // host:port announced to the other nodes

@@ -17,13 +17,16 @@ type Stuck struct {
 	// names a file in a directory, the path is that of the directory, and "" for the root. Paths is
 	// nil if this node has no replica in which to look them up.
 	Paths []string
+	// Diskless lists those of Replicas that are known to run without their data disk.
+	Diskless []string
 }
 
-// CouldServe reports whether the nodes for which up returns true are a majority of Replicas.
+// CouldServe reports whether the nodes for which up returns true are a majority of Replicas. A
+// diskless node does not count.
 func (s Stuck) CouldServe(up func(node string) bool) bool {
 	count := 0
 	for _, node := range s.Replicas {
-		if up(node) {
+		if up(node) && !slices.Contains(s.Diskless, node) {
 			count++
 		}
 	}
@@ -44,7 +47,13 @@ func (n *Node) Stuck() []Stuck {
 		if n.checkService(&s, v); !s.CutOff {
 			continue
 		}
-		stuck := Stuck{Volume: v.Name, Reason: s.Reason, Replicas: n.cluster.NodeNames(n.reachOf(uint64(v.ID)).voters)}
+		voters := n.reachOf(uint64(v.ID)).voters
+		stuck := Stuck{Volume: v.Name, Reason: s.Reason, Replicas: n.cluster.NodeNames(voters)}
+		for _, id := range voters {
+			if n.isDiskless(id) {
+				stuck.Diskless = append(stuck.Diskless, n.cluster.NodeName(id))
+			}
+		}
 		if g := n.replicas.OfVolume(v.ID); g != nil {
 			paths := g.Volume.Paths(files...)
 			stuck.Paths = []string{}

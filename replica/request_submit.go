@@ -131,9 +131,12 @@ func (n *Node) send(ctx context.Context, to *target, try int, op *volume.Op, enc
 	}
 	primary := to.hint
 	to.view = nil
+	remembered := false
 	if g != nil {
 		to.view = g.View()
 		primary = to.view.Leader
+	} else if last, ok := n.primaries.Load(to.vol); ok && try == 0 {
+		primary, remembered = last.(uint64), true
 	} else if primary == 0 && len(replicas) > 0 {
 		primary = n.someReplica(replicas, try)
 	}
@@ -163,6 +166,9 @@ func (n *Node) send(ctx context.Context, to *target, try int, op *volume.Op, enc
 		defer context.AfterFunc(n.links.Responds(primary), cancel)()
 	}
 	to.hint, err = n.forward(ctx, primary, to.vol, *enc, op, res)
+	if err == nil && g == nil && !remembered {
+		n.primaries.Store(to.vol, primary)
+	}
 	return err
 }
 

@@ -71,6 +71,9 @@ func (n *Node) FileNames(vol volume.ID, files ...volume.FileID) (volumeName stri
 func (n *Node) Stats() Stats {
 	out := Stats{LogWrites: n.counters.writes.Counts(), LogBytesWritten: n.counters.logBytes.Load(),
 		FreeBytes: n.space.FreeBytes(), CertificateEnds: n.keys.CertificateEnds()}
+	if n.diskless != nil {
+		out.FreeBytes = 0
+	}
 	for _, g := range n.replicas.List() {
 		if g.Volume == nil {
 			continue
@@ -85,7 +88,7 @@ func (n *Node) Stats() Stats {
 			MergedBytes: count.MergedBytes, TableBytes: g.Volume.TableMemory(), CheckpointBytes: written, CheckpointStall: stall,
 		})
 	}
-	for _, f := range n.supervisor.Failures() {
+	for _, f := range n.failures() {
 		out.Failed = append(out.Failed, n.cluster.VolumeName(f.ID))
 	}
 	return out

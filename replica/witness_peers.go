@@ -53,6 +53,9 @@ func witnessMay(kind byte) bool {
 }
 
 func (n *Node) answerState(ctx context.Context, req, reply []byte) ([]byte, error) {
+	if err := n.env.RequireData(); err != nil { // two nodes without a log would ask each other for ever
+		return nil, err
+	}
 	var asked stateAsked
 	if err := json.Unmarshal(req[1:], &asked); err != nil {
 		return nil, fmt.Errorf("decode the question for the cluster's state: %w", err)

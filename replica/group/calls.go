@@ -251,6 +251,16 @@ func (g *Group) CatchUp(ctx context.Context) error {
 	return g.applied.wait(ctx, binary.LittleEndian.Uint64(answer[answerHeadBytes:]))
 }
 
+// LeaderKnownTo asks another node for the leader of a group, on behalf of a node that is no member. It
+// returns 0 if that node knows none, or does not answer.
+func LeaderKnownTo(ctx context.Context, net Network, node, group uint64) uint64 {
+	answer, err := net.Call(ctx, node, binary.LittleEndian.AppendUint64([]byte{callIndex}, group))
+	if err != nil || len(answer) < answerHeadBytes {
+		return 0
+	}
+	return binary.LittleEndian.Uint64(answer[1:])
+}
+
 // askLeader calls the leader, retrying until it gets a successful response of at least size bytes.
 // If this member is the leader, it calls here instead.
 func (g *Group) askLeader(ctx context.Context, kind byte, body []byte, size int, here func() ([]byte, error)) ([]byte, error) {

@@ -34,7 +34,7 @@ import (
 type Config struct {
 	*env.Env
 	Replicas *local.Table
-	WAL      *wal.Log // nil on a witness
+	WAL      *wal.Log // nil on a witness and on a diskless node
 
 	ReserveBytes uint64 // with less free space, the node counts as full
 	SegmentBytes int64  // of the log

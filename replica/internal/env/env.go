@@ -23,6 +23,7 @@ type Env struct {
 	Name        string // this node's name
 	ClusterName string
 	Witness     bool // this node votes, but stores no data
+	Diskless    bool // this data node runs without its data directory; Disk is in memory
 
 	Disk      disk.FS // the data directory
 	Log       *slog.Logger
@@ -39,6 +40,9 @@ type Env struct {
 // ErrWitness means that the operation needs a data node, and this node is a witness.
 var ErrWitness = errors.New("this node is a witness, which only votes: do that on a node with data")
 
+// ErrDiskless means that the operation needs the data directory, and this node runs without it.
+var ErrDiskless = errors.New("this node runs without its data disk: do that on another node")
+
 // MaintainEvery is how often a node checks its log, its free space and the cluster membership.
 const MaintainEvery = 250 * time.Millisecond
 
@@ -48,6 +52,17 @@ func New(e Env) *Env {
 	e.halted, e.halt = context.WithCancelCause(context.Background())
 	e.running = &sync.WaitGroup{}
 	return &e
+}
+
+// RequireData returns ErrWitness or ErrDiskless unless this node has a log and can have replicas.
+func (e *Env) RequireData() error {
+	switch {
+	case e.Witness:
+		return ErrWitness
+	case e.Diskless:
+		return ErrDiskless
+	}
+	return nil
 }
 
 // Context returns a context that is cancelled when the node begins to close.

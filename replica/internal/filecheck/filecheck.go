@@ -168,7 +168,7 @@ func (fc *Checker) checkFiles(ctx context.Context, id volume.ID, req verify.File
 func (fc *Checker) checkOwnFiles(ctx context.Context, repair bool) error {
 	c := fileCheck{began: fc.Clock(), repair: repair}
 	c.found = fc.Small.Check(repair)
-	if !fc.Witness {
+	if fc.WAL != nil {
 		segments, err := fc.checkLog(ctx, repair)
 		if err != nil {
 			fc.logFileCheck(fileCheck{}, c) // the next check would not find the repaired files again

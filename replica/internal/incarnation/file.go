@@ -182,3 +182,13 @@ func (k *store) meet(node uint64, now incarnation, members []uint64) error {
 		l.Met[node] = now
 	})
 }
+
+// MarkAllLost durably records in a new data directory that its node has lost the state of all groups.
+// The node then need not rely on a peer to tell it.
+func MarkAllLost(fsys disk.FS) error {
+	var k store
+	if err := k.open(fsys); err != nil {
+		return err
+	}
+	return k.change(func(l *incarnationFile) { l.Lost = map[uint64]uint64{allGroups: env.RandomID()} })
+}

@@ -81,7 +81,13 @@ func (t *Tracker) Send(to uint64, ms []transport.Message) (dropped bool) {
 }
 
 // PeerUp starts the handshake with a newly connected peer. The groups then announce their leaders.
+//
+// A diskless node has no incarnation, so none of its Raft messages would pass. The peers keep the last
+// one of its data directory on record, and check that directory against it when it returns.
 func (t *Tracker) PeerUp(node uint64) {
+	if t.Diskless {
+		return
+	}
 	t.handshake.begin(node, func(ctx context.Context) bool {
 		if !t.introduce(ctx, node) {
 			return false

@@ -42,7 +42,8 @@ type Config struct {
 	Peers   *peers.Table
 	// Use makes the transport present and trust the certificates and keys of an identity.
 	Use func(transport.Identity) error
-	// Certify returns a witness's identity with a certificate from the CA ca, signed by a data node.
+	// Certify returns the identity with a certificate from the CA ca, signed by another node. It is for
+	// a node that lacks the CA's key: a witness, or a diskless node.
 	Certify func(own transport.Identity, ca []byte) (transport.Identity, error)
 	// LeadsCluster reports whether this node leads the cluster group.
 	LeadsCluster func() bool
@@ -168,7 +169,7 @@ func (k *Store) update() error {
 
 // renewed returns this node's identity with a new certificate.
 func (k *Store) renewed(own transport.Identity, s *cluster.State) (transport.Identity, error) {
-	if k.Witness {
+	if k.RequireData() != nil {
 		return k.Certify(own, []byte(s.CA))
 	}
 	return own.Renewed([]byte(s.CA), []byte(s.CAKey), k.WallClock())

@@ -14,7 +14,7 @@ import (
 
 // openVolumes opens the replicas that are assigned to this node, and removes the others.
 func (sv *Supervisor) openVolumes() {
-	if sv.Evicted() || sv.Witness {
+	if sv.Evicted() || sv.RequireData() != nil {
 		return
 	}
 	index, _ := sv.Cluster.Applied() // the state read next is at least this recent

@@ -10,7 +10,6 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
-	"trinas/replica/internal/env"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/volume"
 )
@@ -82,8 +81,8 @@ func (sv *Supervisor) mayOpen(id volume.ID, index uint64) bool {
 // Rebuild rebuilds this node's replica of a volume from the other replicas. See
 // replica.Node.RebuildReplica.
 func (sv *Supervisor) Rebuild(ctx context.Context, name string, discard bool) error {
-	if sv.Witness {
-		return env.ErrWitness
+	if err := sv.RequireData(); err != nil {
+		return err
 	}
 	_, v, err := sv.Cluster.CurrentVolume(ctx, name)
 	if err != nil {

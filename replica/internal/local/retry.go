@@ -160,6 +160,9 @@ func (sv *Supervisor) probeDisk(dir string) (err error) {
 // Retry immediately tries to reopen this node's replica of a volume, which must be out of service.
 // See replica.Node.RetryReplica.
 func (sv *Supervisor) Retry(ctx context.Context, name string) error {
+	if sv.Diskless {
+		return errors.New("this node runs without its data disk, and retries that by itself: see trinas health")
+	}
 	v, err := sv.Cluster.FindVolume(ctx, name)
 	if err != nil {
 		return err

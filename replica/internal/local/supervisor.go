@@ -24,7 +24,7 @@ type Config struct {
 	*env.Env
 	Cluster  *catalog.Catalog
 	Replicas *Table
-	WAL      *wal.Log // nil on a witness, which has no replicas
+	WAL      *wal.Log // nil on a witness and on a diskless node, which have no replicas
 
 	// OpenGroup opens the Raft member of r. If that member fails, the node calls ReportFailure.
 	OpenGroup func(r *Replica, id uint64, name string, sm group.StateMachine) (*group.Group, error)

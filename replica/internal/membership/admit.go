@@ -27,6 +27,9 @@ func (rg *Registry) Admit(ctx context.Context, remote net.Addr, raw []byte) ([]b
 	if err := json.Unmarshal(raw, &r); err != nil {
 		return nil, errors.New("the request cannot be decoded: install the same version of trinas on both nodes")
 	}
+	if rg.Diskless {
+		return nil, fmt.Errorf("node %s runs without its data disk, and cannot admit nodes: name the address of another node", rg.Name)
+	}
 	hash := cluster.HashSecret(r.Secret)
 	if r.Format == settingsFormat && !rg.Witness {
 		return rg.answerSettings(ctx, hash, r.Name)

@@ -102,6 +102,14 @@ func (t *Table) Latest(node uint64) (r status.Report, age time.Duration, ok bool
 	return t.cache.by[node], t.Clock() - when, ok
 }
 
+// IsDiskless reports whether a node has said, since it last connected, that it runs without its data
+// directory.
+func (t *Table) IsDiskless(node uint64) bool {
+	t.cache.mu.Lock()
+	defer t.cache.mu.Unlock()
+	return t.cache.by[node].Diskless != "" && t.cache.via[node].connection == t.Connection(node)
+}
+
 // Key returns the fingerprint of a node's key, as that node or any other has reported it, or "".
 func (t *Table) Key(node uint64) string {
 	t.cache.mu.Lock()

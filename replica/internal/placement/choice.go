@@ -43,8 +43,7 @@ func (p *Planner) candidates(s cluster.State, v *cluster.Volume, from uint64) []
 	}
 	return slices.DeleteFunc(ids, func(id uint64) bool {
 		m := s.Node(id)
-		return m.Leaving || m.Pending != 0 || slices.Contains(v.Replicas, id) ||
-			id != p.Self && !p.Net.Connected(id)
+		return m.Leaving || m.Pending != 0 || slices.Contains(v.Replicas, id) || !p.canStore(id)
 	})
 }
 

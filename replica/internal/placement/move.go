@@ -48,6 +48,8 @@ func (p *Planner) MoveVolume(ctx context.Context, name, from, to string) error {
 		return fmt.Errorf("node %q is a witness, which needs exactly two replicas with data, and volume %q would not have these: name another node", to, name)
 	case target.ID != p.Self && !p.Net.Connected(target.ID):
 		return fmt.Errorf("node %q cannot be reached: start its agent first", to)
+	case reports()[target.ID].Diskless != "":
+		return fmt.Errorf("node %q runs without its data disk: repair or replace that first (trinas health)", to)
 	case !p.cleared(target.ID, v.ID, reports()):
 		return fmt.Errorf("node %q has not yet removed its old replica of volume %q: try again in a few seconds, or see its journal", to, name)
 	}

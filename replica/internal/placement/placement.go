@@ -62,7 +62,7 @@ type Planner struct {
 	Config
 
 	// Only Step uses these.
-	away            map[uint64]time.Duration // since when each node has been unreachable
+	away            map[uint64]time.Duration // since when each node has been unreachable or diskless
 	missingReplicas map[volume.ID]*missingReplica
 	spreader        spreader
 }
@@ -116,17 +116,22 @@ func (p *Planner) failedOn(node uint64, id volume.ID) bool {
 	return known && failed
 }
 
-// noteAway records when each node became unreachable, by this node's clock.
+// canStore reports whether a node is reachable and has its data disk.
+func (p *Planner) canStore(node uint64) bool {
+	return node == p.Self || p.Net.Connected(node) && !p.Peers.IsDiskless(node)
+}
+
+// noteAway records when each node became unreachable or diskless, by this node's clock.
 func (p *Planner) noteAway() {
 	now := p.Clock()
 	s := p.Cluster.State()
 	for id := range p.away {
-		if s.Node(id) == nil || p.Net.Connected(id) {
+		if s.Node(id) == nil || p.canStore(id) {
 			delete(p.away, id)
 		}
 	}
 	for _, m := range s.Joined() {
-		if _, noted := p.away[m.ID]; !noted && m.ID != p.Self && !p.Net.Connected(m.ID) {
+		if _, noted := p.away[m.ID]; !noted && !p.canStore(m.ID) {
 			p.away[m.ID] = now
 		}
 	}

@@ -58,7 +58,7 @@ func TestMargin(t *testing.T) {
 		"UUS":   "no node may fail: n3 is out of space",
 		"UUUs":  "one more node may fail",
 		"UUF":   "no node may fail: n3 has a failed replica of v",
-		"UUR":   "no node may fail: n3 was restored from a backup and has no vote yet",
+		"UUR":   "no node may fail: n3 has a new disk or was restored from a backup, and has no vote yet",
 		"UUC":   "no node may fail: n3 has a failed copy of the cluster's state",
 		"UUG":   "no node may fail: n3 is not up to date with the cluster's state",
 		"UUL":   "no node may fail: n3 is behind by 3.0 GiB",

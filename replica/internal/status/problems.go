@@ -178,6 +178,10 @@ func (l *Problems) addNode(st *Status, n *NodeStatus) {
 	case n.AddressTrouble != "":
 		l.Add(Warning, "address", n.AddressRemedy, "node %s %s", n.Name, n.AddressTrouble)
 	}
+	if n.Diskless != "" {
+		l.Add(Warning, "node-diskless", "repair or mount that disk; if it is lost, mount an empty one and run trinas node rebuild on "+n.Name,
+			"node %s runs without its data disk, and has no replica and no vote: %s", n.Name, n.Diskless)
+	}
 	if n.Twice != nil {
 		l.Add(Warning, "node-twice", "stop the copy, and run trinas wipe on it", "node %s has been seen on two machines", n.Name)
 	}
@@ -197,6 +201,7 @@ func (l *Problems) addVolume(st *Status, v *VolumeStatus) {
 	}
 	for _, r := range v.Replicas {
 		switch {
+		case st.node(r.Node).Diskless != "": // addNode reports it once
 		case r.State == Failed:
 			l.Add(Warning, "replica-failed", fmt.Sprintf("fix that cause; then trinas volume retry %s, or trinas volume rebuild %[1]s, on %s", v.Name, r.Node),
 				"the replica of volume %s on %s has failed: %s", v.Name, r.Node, r.Reason)

@@ -69,6 +69,10 @@ type Report struct {
 	Damage   string      `json:"damage,omitempty"`
 	LostData []volume.ID `json:"lost_data,omitempty"`
 
+	// Diskless is the sender's NodeStatus.Diskless. Releases up to 0.3.0 ignore it, and learn from
+	// Failed that the sender does not count.
+	Diskless string `json:"diskless,omitempty"`
+
 	// Groups describes the groups that the sender leads, by ID. Releases up to 0.3.0 omit it.
 	Groups map[uint64]GroupReport `json:"groups,omitempty"`
 }

@@ -108,6 +108,10 @@ type NodeStatus struct {
 	// It is a clause such as "the file /var/lib/trinas/node.json is damaged".
 	Damage string `json:"damage,omitempty"`
 
+	// Diskless says what is wrong with the node's data directory, while the node runs without it. It
+	// then has no replica and no vote, and serves its guests from the other nodes.
+	Diskless string `json:"diskless,omitempty"`
+
 	// ClockAhead is how far the node's wall clock is ahead of that of most nodes. It is 0 if the
 	// offset is unknown or at most 5 s.
 	ClockAhead time.Duration `json:"clock_ahead_ns,omitempty"`

@@ -31,8 +31,10 @@ func (st *Status) faultOf(v *VolumeStatus, n *NodeStatus) fault {
 	switch {
 	case !n.Connected:
 		return fault{brief: n.Name + " is not connected", sentence: n.Name + " is unreachable"}
+	case n.Diskless != "":
+		return is("runs without its data disk")
 	case n.restored:
-		return is("was restored from a backup and has no vote yet")
+		return is("has a new disk or was restored from a backup, and has no vote yet")
 	case v == nil && n.clusterFailed && n.Witness:
 		return is("cannot store its votes")
 	case v == nil && n.clusterFailed:

@@ -38,6 +38,7 @@ func Judge(st *Status, v *View) {
 		if slices.Contains(v.Connected, n.ID) {
 			st.Waits, problems = append(st.Waits, r.Waits...), append(problems, r.Problems...)
 			n.restored, n.full, n.clusterFailed = r.Forgot, r.Lack != "", r.clusterFailed()
+			n.Diskless = r.Diskless
 			for _, id := range r.LostData {
 				st.lostData = append(st.lostData, replicaAt{id, n.ID})
 			}

@@ -11,7 +11,6 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/group"
 	"trinas/replica/internal/catalog"
-	"trinas/replica/internal/env"
 	"trinas/replica/internal/lastquorum"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/volume"
@@ -89,8 +88,8 @@ func (rc *Recovery) Survive(ctx context.Context, without, volumes []string, do b
 func (rc *Recovery) plan(ctx context.Context, without, named []string) (Survival, error) {
 	out := Survival{Node: rc.Name, Without: without, Since: lastquorum.Time(rc.LastQuorum.AtLeast(cluster.Group))}
 	s := rc.Cluster.State()
-	if rc.Witness {
-		return out, env.ErrWitness
+	if err := rc.RequireData(); err != nil {
+		return out, err
 	}
 	force := &decision{}
 	for _, name := range without {
@@ -115,8 +114,12 @@ func (rc *Recovery) plan(ctx context.Context, without, named []string) (Survival
 		if m.Lost == 0 {
 			all = append(all, m.ID)
 		}
-		if _, answers := reports[m.ID]; m.ID != rc.Self && m.Lost == 0 && !slices.Contains(force.Lost, m.ID) && !answers {
+		switch r, answers := reports[m.ID]; {
+		case m.ID == rc.Self || m.Lost != 0 || slices.Contains(force.Lost, m.ID):
+		case !answers:
 			return out, fmt.Errorf("node %q does not answer either: start its agent, or stop it and name it too if it is lost", m.Name)
+		case r.Diskless != "":
+			return out, fmt.Errorf("node %q runs without its data disk: repair that, or stop its agent and name it too if the disk is lost", m.Name)
 		}
 	}
 	for _, id := range force.Lost {

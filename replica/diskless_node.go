@@ -1,0 +1,203 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"trinas/replica/cluster"
+	"trinas/replica/disk"
+	"trinas/replica/group"
+	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/env"
+	"trinas/replica/internal/incarnation"
+	"trinas/replica/internal/statedir"
+	"trinas/replica/volume"
+)
+
+// This file implements a diskless node: a data node that runs without its data directory. It has no
+// log and no replica, and sends no Raft message. So for the groups it is a node that is down, and it
+// returns like one. It keeps its ID, and with it its activations and its fences. It forwards every
+// request to a primary, and fetches the cluster state as a witness does.
+
+// ErrDiskless means that the operation needs the data directory, and this node runs without it.
+var ErrDiskless = env.ErrDiskless
+
+// disklessState is what only a diskless node has.
+type disklessState struct {
+	cause  string
+	leader atomic.Uint64 // of the cluster group, according to the other nodes
+}
+
+// OpenDiskless starts a node without its data directory, from the copy in Options.StateDisk. It never
+// touches Options.Disk. cause says what is wrong with that, and is reported to all nodes. It returns
+// ErrNoIdentity if there is no copy.
+func OpenDiskless(opt Options, cause error) (*Node, error) {
+	if opt.StateDisk == nil {
+		return nil, ErrNoIdentity
+	}
+	c, err := statedir.Read(opt.StateDisk)
+	if err != nil {
+		return nil, err
+	}
+	if opt.Disk, err = c.InMemory(opt.Disk); err != nil {
+		return nil, err
+	}
+	return openNode(opt.withDefaults(), &disklessState{cause: cause.Error()})
+}
+
+// InspectStateDir is Inspect for the copy in a state directory.
+func InspectStateDir(fsys disk.FS) (Membership, error) {
+	c, err := statedir.Read(fsys)
+	if err != nil {
+		return Membership{}, err
+	}
+	if fsys, err = c.InMemory(fsys); err != nil {
+		return Membership{}, err
+	}
+	return Inspect(fsys)
+}
+
+// WipeStateDir removes the copy from a state directory.
+func WipeStateDir(fsys disk.FS) error { return statedir.Remove(fsys) }
+
+// Diskless returns why this node runs without its data directory, or "" if it has it.
+func (n *Node) Diskless() string {
+	if n.diskless == nil {
+		return ""
+	}
+	return n.diskless.cause
+}
+
+// isDiskless reports whether any node is known to be diskless.
+func (n *Node) isDiskless(node uint64) bool {
+	return node == n.id && n.diskless != nil || n.peers.IsDiskless(node)
+}
+
+// openDiskless starts the components of a diskless node in boot order. stop undoes it.
+func (n *Node) openDiskless() error {
+	if _, err := n.openCatalog(); err != nil {
+		return err
+	}
+	if err := n.openNetwork(); err != nil {
+		return err
+	}
+	n.connectPeers()
+	n.requests.Start()
+	n.env.Every(n.opt.Heartbeat, func(ctx context.Context) {
+		n.peers.NoteConnected()
+		n.peers.PingIdle(ctx)
+		n.links.FindFaults()
+		n.noteClusterPrimary(n.opt.Clock())
+	})
+	n.env.Every(env.MaintainEvery, n.followCluster)
+	return nil
+}
+
+// followCluster refreshes what a diskless node knows of the cluster group: its leader and its state.
+func (n *Node) followCluster(ctx context.Context) {
+	leader := uint64(0)
+	for _, id := range n.informants() {
+		asking, cancel := context.WithTimeout(ctx, n.opt.Election)
+		leader = group.LeaderKnownTo(asking, n.net, id, cluster.Group)
+		if cancel(); leader != 0 {
+			break
+		}
+	}
+	if leader == n.id { // of the run before, which the others have not given up yet
+		leader = 0
+	}
+	n.diskless.leader.Store(leader)
+	if err := n.fetchState(ctx, false); err != nil {
+		n.log.Debug("this node has not got the cluster's state; retrying", "err", err)
+	}
+}
+
+// awaitCurrentState is catalog.Log.CatchUp on a diskless node. Guests' requests depend on it, so it
+// waits for a majority instead of failing.
+func (n *Node) awaitCurrentState(ctx context.Context) error {
+	for try := 0; n.fetchState(ctx, true) != nil; try++ {
+		if err := n.env.Pause(ctx, try); err != nil {
+			return fmt.Errorf("no majority of the nodes answered: %w", err)
+		}
+	}
+	return nil
+}
+
+// assignedVolumes returns the volumes of which this node should have a replica.
+func (n *Node) assignedVolumes() []cluster.Volume {
+	return slices.DeleteFunc(slices.Clone(n.cluster.State().Volumes), func(v cluster.Volume) bool {
+		return !slices.Contains(v.Replicas, n.id) && !slices.Contains(v.Leaving, n.id)
+	})
+}
+
+// PrepareNewDisk gives a diskless node an unused data directory in place of the lost one. Close the
+// node then, and Open that directory. The node starts there as one that has lost all its state: it
+// has no vote until the other nodes have brought it up to date. It is refused without a majority,
+// and while a volume has its only replica on this node.
+func (n *Node) PrepareNewDisk(ctx context.Context, fsys disk.FS) error {
+	if n.diskless == nil {
+		return errors.New("this node runs with its data disk: to rebuild one failed replica, use trinas volume rebuild")
+	}
+	if err := datadir.CheckUnused(fsys); err != nil {
+		return err
+	}
+	s, err := n.cluster.Current(ctx)
+	if err != nil {
+		return fmt.Errorf("%w; start the other nodes, or see trinas node survive if they are lost", err)
+	}
+	volumes := n.assignedVolumes()
+	for _, v := range volumes {
+		if len(v.Replicas) == 1 && v.Replicas[0] == n.id {
+			return fmt.Errorf("volume %s has its only replica on the old disk: copy what is left with trinas rescue, "+
+				"then run trinas volume delete %[1]s on another node", v.Name)
+		}
+	}
+	id := *n.keys.Identity()
+	id.Peers = s.Nodes
+	err = datadir.Prepare(fsys, false, n.opt.SegmentBytes, n.log)
+	if err == nil {
+		err = makeEmptyReplicas(fsys, volumes)
+	}
+	if err == nil {
+		err = incarnation.MarkAllLost(fsys)
+	}
+	if err == nil {
+		err = id.Commit(fsys)
+	}
+	if err != nil {
+		return datadir.Undo(fsys, err)
+	}
+	return nil
+}
+
+// makeEmptyReplicas durably creates unconfigured members. A start would otherwise create each replica
+// as its volume's founders did, and that looks complete.
+func makeEmptyReplicas(fsys disk.FS, volumes []cluster.Volume) error {
+	for _, v := range volumes {
+		err := volume.MakeEmpty(fsys.Sub(datadir.VolumeDir(v.ID)), volume.Info{ID: v.ID, Name: v.Name, Created: v.Created})
+		if err == nil {
+			err = fsys.SyncDir(datadir.VolumesDir)
+		}
+		if err != nil {
+			return fmt.Errorf("make the replica of volume %s: %w", v.Name, err)
+		}
+	}
+	return fsys.SyncDir(".")
+}
+
+// keepStateDir keeps the copy in Options.StateDisk up to date. A witness has no guests, and needs none.
+func (n *Node) keepStateDir() {
+	switch {
+	case n.opt.StateDisk == nil:
+	case n.IsWitness():
+		if err := statedir.Remove(n.opt.StateDisk); err != nil {
+			n.log.Debug("the state directory still has an earlier node's identity", "err", err)
+		}
+	default:
+		n.stateDir.Update(n.env.Context())
+		n.env.Every(env.MaintainEvery, n.stateDir.Update)
+	}
+}

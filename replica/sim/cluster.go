@@ -35,9 +35,11 @@ type Cluster struct {
 
 // machine is a node's computer: its disk stays when the node stops.
 type machine struct {
-	disk *disk.Mem
-	node *replica.Node // nil while it is down
-	opt  replica.Options
+	disk       *disk.Mem
+	systemDisk *disk.Mem     // has the state directory
+	diskless   bool          // disk has failed
+	node       *replica.Node // nil while it is down
+	opt        replica.Options
 
 	trouble trouble
 }
@@ -92,7 +94,7 @@ func (c *Cluster) machine() *machine {
 	if os.Getenv("SIM_LOG") != "" {
 		log = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	}
-	m := &machine{disk: disk.NewMem(c.seed<<8 + uint64(len(c.nodes)))}
+	m := &machine{disk: disk.NewMem(c.seed<<8 + uint64(len(c.nodes))), systemDisk: disk.NewMem(c.seed)}
 	number := len(c.nodes)
 	m.disk.OnOp(func(op, name string, off, n int64) error {
 		c.digest.add(number, time.Since(c.start), op, name, off, n)
@@ -161,8 +163,8 @@ func (c *Cluster) Start(id uint64) {
 
 func (c *Cluster) open(id uint64) error {
 	m := c.nodes[id-1]
-	m.opt.Disk = m.disk.FS() // a crash ends what was opened before
-	n, err := replica.Open(m.opt)
+	m.opt.Disk, m.opt.StateDisk = m.disk.FS(), m.systemDisk.FS() // a crash ends what was opened before
+	n, err := m.open()
 	if err == nil {
 		c.setNode(id, n)
 		err = n.Advertise(m.opt.Advertise) // as an agent does
@@ -179,6 +181,7 @@ func (c *Cluster) Crash(id uint64) {
 	c.setNode(id, nil)
 	c.Net.unplug(id) // nothing that comes later may meet the disk
 	c.nodes[id-1].disk.Crash()
+	c.nodes[id-1].systemDisk.Crash()
 	c.Resume(id) // what is left of its run must end
 	n.Close()
 }

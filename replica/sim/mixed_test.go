@@ -26,7 +26,8 @@ const (
 // Method: on three nodes, or two and a witness, a workload writes sectors and MiB, discards, resizes, snapshots, rolls back, clones, deletes
 // and restores from the trash
 // (mixedwork_test.go), and primaries merge behind it. Meanwhile nodes lose power, run out of space or quota, need resyncs, apply slowly, get their links late, hand over and
-// are recovered by force (mixedfaults_test.go), and their files are damaged (mixeddamage_test.go). A model of the bytes is compared with every read, with a rescue of every crashed disk and with what a
+// are recovered by force (mixedfaults_test.go), their files are damaged (mixeddamage_test.go), and their disks die
+// (mixeddiskless_test.go). A model of the bytes is compared with every read, with a rescue of every crashed disk and with what a
 // forced recovery serves (mixedrecovery_test.go). Replicas must have equal tables all the time, and equal objects in the end. The rare situations
 // that runs reach are counted (mixedwatch_test.go): a long run fails if one never occurs.
 //

@@ -21,6 +21,7 @@ func (m *mixed) faults() []action {
 		{"long-outage", 7, func() { m.longOutage(m.dataNode("node")) }},
 		{"bad-network", 1, func() { m.badNetwork(m.anyNode()) }},
 		{"hand-over-with-backlog", 3, func() { m.handOverWithBacklog(m.dataNode("to")) }},
+		{"dead-disk", 2, func() { m.deadDisk(m.dataNode("node")) }},
 		{"verify", 1, m.startVerification},
 		{"lose-others-while-behind", 1, func() { m.loseOthersWhileBehind(m.dataNode("node")) }},
 	}

@@ -39,6 +39,8 @@ const (
 	damageOnSeveral         situation = "different blocks were damaged on several replicas"
 	outageBesideDamage      situation = "a node was down while files were damaged"
 	damageRepaired          situation = "a verification found damaged files"
+	diskReplaced            situation = "a diskless node got an empty disk"
+	disklessFenced          situation = "a diskless node was fenced"
 	waitReported            situation = "a guest waited for long enough to be reported"
 )
 
@@ -47,7 +49,7 @@ func situations() []situation {
 		primaryWithBacklog, primaryAfterResync, partialWithBacklog, rollbackInBacklog, writeAfterRollback, mergeDuringResync,
 		resyncInterrupted, holeBesideIndirectWrite, oneCopy, secondaryRead, rescueBeyondCommit, rescueUnfinished, rescueNamedLost,
 		surviveIncomplete, surviveLostWrites, surviveAfterResync, overflowUsed, waitReported, resyncFollows, resyncResumed, quotaSet, trashRestored,
-		damageOnSeveral, outageBesideDamage, damageRepaired,
+		damageOnSeveral, outageBesideDamage, damageRepaired, diskReplaced, disklessFenced,
 	}
 }
 

@@ -23,6 +23,7 @@ type trouble struct {
 	hangs         chan struct{} // if not nil the disk hangs from the next write of an object on, until it is closed
 	hanging       bool          // it does
 	standing      chan struct{} // everything waits; closed when it continues
+	dead          chan struct{} // if not nil, every operation waits until it is closed, and then fails
 
 	// These delays come where Apply's lock is free.
 	apply       time.Duration // after each entry that a replica has applied
@@ -83,6 +84,11 @@ func (d *delayedIndirectWrites) rush() {
 // hook is for disk.Mem.OnOp.
 func (t *trouble) hook(op, name string, off, n int64) error {
 	t.mu.Lock()
+	if dead := t.dead; dead != nil {
+		t.mu.Unlock()
+		<-dead
+		return syscall.EIO
+	}
 	delay, indirectWrite, write, open, standing := t.sync, t.indirectWrite, t.write, t.open, t.standing
 	partialRead := t.partialRead
 	isVotes := strings.HasPrefix(name, group.VotesFile) // what a witness has for a log

@@ -1,0 +1,70 @@
+package sim
+
+import (
+	"fmt"
+	"time"
+
+	"trinas/replica/volume"
+)
+
+// deadDisk fails the data disk of one node of a healthy cluster, and expects all guests to continue. The
+// node may then be fenced, or meet another fault. In the end it gets its disk back, or an empty one.
+func (m *mixed) deadDisk(id uint64) {
+	other := id%m.dataNodes + 1
+	m.awaitHealthy(other)
+	name := fmt.Sprint("fenced-", time.Since(m.history.start).Milliseconds())
+	m.guests.takeLongest(id)
+	m.guests.takeLongest(other)
+	hang := m.fault.oneIn("hang", 2)
+	m.tell("the disk of node %d fails; it hangs: %t", id, hang)
+	m.c.FailDisk(id, hang)
+	m.watch.stopped(id)
+	time.Sleep(mostDisklessWait - stuckAfter)
+	m.guests.mustContinue(mostDisklessWait, id, other)
+
+	switch pick(m.fault, "then", "nothing", "fence", "reboot", "outage-of-other") {
+	case "fence":
+		m.fenceDiskless(id, other, name)
+	case "reboot":
+		m.tell("node %d starts again without its disk", id)
+		m.c.Crash(id)
+		m.start(id)
+	case "outage-of-other":
+		m.outage(m.fault.duration("off", 0, 2*time.Second), other)
+	}
+	if m.fault.oneIn("new-disk", 2) {
+		m.tell("node %d gets a new disk", id)
+		_, err := m.c.ReplaceDisk(id)
+		m.c.must(err)
+		m.watch.reached(diskReplaced)
+		// Until it has its replica again, a second fault would be one too many for some of the checks.
+		m.awaitHealthy(other)
+		return
+	}
+	m.tell("the disk of node %d works again", id)
+	m.c.RepairDisk(id)
+}
+
+// fenceDiskless activates an image on a diskless node, and then on another one while the first is
+// unreachable. The write that the first has sent meanwhile must be refused.
+func (m *mixed) fenceDiskless(id, other uint64, name string) {
+	m.tell("node %d is unreachable, and its image is activated on node %d", id, other)
+	res, err := m.c.Do(id, m.vol, createOp(name, volume.RequestID{}), time.Minute)
+	if m.c.must(err); res.Err == volume.ENOSPC {
+		return // a quota is in force
+	}
+	m.c.must(m.c.activate(id, name, time.Minute))
+	m.c.Net.Isolate(id)
+	late := make(chan volume.Errno, 1)
+	go func() {
+		res, _ := m.c.Do(id, m.vol, writeOp(res.Obj.After, 0, []byte("late")), time.Hour)
+		late <- res.Err
+	}()
+	time.Sleep(11 * time.Second)
+	m.c.must(m.c.activate(other, name, time.Minute))
+	m.c.Net.Rejoin(id)
+	if errno := <-late; errno != volume.EFENCED && errno != volume.ENOSPC {
+		m.t.Errorf("the late write of the diskless node %d: errno %d, want it refused", id, errno)
+	}
+	m.watch.reached(disklessFenced)
+}

@@ -98,17 +98,21 @@ func (c *Cluster) managed() []managed {
 		if i < 0 {
 			continue // its configuration is gone
 		}
-		m := managed{Resource: r, Guest: c.Guests[i]}
-		for _, d := range m.Guest.Disks {
-			if at := slices.IndexFunc(c.Storages, func(s pve.Storage) bool { return s.ID == d.Storage }); at >= 0 {
-				m.disks = append(m.disks, disk{c.Storages[at], d.Path})
-			}
-		}
-		if len(m.disks) > 0 {
+		if m := (managed{r, c.Guests[i], disksOf(c.Guests[i], c.Storages)}); len(m.disks) > 0 {
 			out = append(out, m)
 		}
 	}
 	return out
+}
+
+// disksOf returns those of a guest's disks that are on one of the storages.
+func disksOf(g pve.Guest, storages []pve.Storage) (disks []disk) {
+	for _, d := range g.Disks {
+		if at := slices.IndexFunc(storages, func(s pve.Storage) bool { return s.ID == d.Storage }); at >= 0 {
+			disks = append(disks, disk{storages[at], d.Path})
+		}
+	}
+	return disks
 }
 
 // volumes lists the volumes of the guest's disks, each once.

@@ -89,6 +89,14 @@ func (u *unit) isSatisfied() bool {
 // maxNamed bounds the guests that one health problem names.
 const maxNamed = 10
 
+// nameSome lists the first maxNamed guests, and counts the others.
+func nameSome(guests []string) string {
+	if more := len(guests) - maxNamed; more > 0 {
+		return fmt.Sprintf("%s, and %d more", strings.Join(guests[:maxNamed], ", "), more)
+	}
+	return strings.Join(guests, ", ")
+}
+
 // Problems returns a warning for the guests that HA may place on a node without their storage. HA neither
 // starts a guest there nor moves it away again.
 func Problems(c Cluster, st replica.Status) (problems []replica.Problem) {
@@ -101,12 +109,8 @@ func Problems(c Cluster, st replica.Status) (problems []replica.Problem) {
 		}
 	}
 	for _, nodes := range slices.Sorted(maps.Keys(byNodes)) {
-		guests := byNodes[nodes]
-		if len(guests) > maxNamed {
-			guests = append(guests[:maxNamed], fmt.Sprintf("and %d more", len(guests)-maxNamed))
-		}
 		problems = append(problems, replica.Problem{Severity: replica.Warning, Check: "ha-node-without-storage",
-			Text: fmt.Sprintf("HA may place %s on %s, where the storage is not available", strings.Join(guests, ", "), nodes),
+			Text: fmt.Sprintf("HA may place %s on %s, where the storage is not available", nameSome(byNodes[nodes]), nodes),
 			Next: "run trinas ha advise --apply"})
 	}
 	return problems

@@ -14,34 +14,45 @@ import (
 // watchEvery is how often a Watcher reads HA's configuration.
 const watchEvery = 30 * time.Second
 
-// Watcher keeps the result of Problems up to date for trinas health, which must not wait for Proxmox's
-// file system. The zero value is ready to use.
-type Watcher struct {
+// latest holds a watcher's result for trinas health, which must not wait for Proxmox's file system.
+type latest struct {
 	problems atomic.Pointer[[]replica.Problem]
 }
 
+func (l *latest) store(problems []replica.Problem) { l.problems.Store(&problems) }
+
 // Problems returns the latest result.
-func (w *Watcher) Problems() []replica.Problem {
-	if found := w.problems.Load(); found != nil {
+func (l *latest) Problems() []replica.Problem {
+	if found := l.problems.Load(); found != nil {
 		return *found
 	}
 	return nil
 }
 
-// Run watches until ctx ends. While the files cannot be read, the last result stays.
-func (w *Watcher) Run(ctx context.Context, dir pve.Dir, status func() replica.Status, log *slog.Logger) {
-	tick := time.NewTicker(watchEvery)
+// every calls look at once, and then at each interval until ctx ends.
+func every(ctx context.Context, interval time.Duration, look func()) {
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
-		if err := w.look(dir, status()); err != nil {
-			log.Debug("cannot read the configuration of Proxmox HA", "err", err)
-		}
+		look()
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			return
 		}
 	}
+}
+
+// Watcher keeps the result of Problems up to date. The zero value is ready to use.
+type Watcher struct{ latest }
+
+// Run watches until ctx ends. While the files cannot be read, the last result stays.
+func (w *Watcher) Run(ctx context.Context, dir pve.Dir, status func() replica.Status, log *slog.Logger) {
+	every(ctx, watchEvery, func() {
+		if err := w.look(dir, status()); err != nil {
+			log.Debug("cannot read the configuration of Proxmox HA", "err", err)
+		}
+	})
 }
 
 func (w *Watcher) look(dir pve.Dir, st replica.Status) error {
@@ -62,6 +73,6 @@ func (w *Watcher) look(dir pve.Dir, st replica.Status) error {
 			return err
 		}
 	}
-	w.problems.Store(new(Problems(c, st)))
+	w.store(Problems(c, st))
 	return nil
 }

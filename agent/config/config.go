@@ -37,6 +37,7 @@ func Example() []byte { return bytes.Clone(example) }
 // Config is the agent's configuration. The example file explains each key.
 type Config struct {
 	DataDir    string     `toml:"data_dir"`
+	StateDir   string     `toml:"state_dir"`
 	LogLevel   string     `toml:"log_level"`
 	Control    Control    `toml:"control"`
 	Node       Node       `toml:"node"`
@@ -214,6 +215,7 @@ type Limits struct {
 func Default() Config {
 	return Config{
 		DataDir:    "/var/lib/trinas",
+		StateDir:   "/var/lib/trinas-state",
 		LogLevel:   "info",
 		Control:    Control{Socket: Socket},
 		Peer:       Peer{Listen: "0.0.0.0:" + PeerPort, Fallback: &[]string{FallbackCorosync}},

@@ -37,6 +37,7 @@ func (c *Config) Validate() error {
 	c.completeAddresses()
 	checks := []error{
 		absolute("data_dir", c.DataDir),
+		c.stateDir(),
 		oneOf("log_level", c.LogLevel, "debug", "info", "warn", "error"),
 		socket("control.socket", c.Control.Socket),
 		ValidName("node.name", c.Node.Name),
@@ -263,4 +264,15 @@ func inRange[T Size | Duration | int](key string, value, low, high T) error {
 		return v
 	}
 	return fmt.Errorf("%s = %v: must be from %v to %v", key, written(value), written(low), written(high))
+}
+
+// stateDir refuses a state directory that would be lost together with the data directory.
+func (c *Config) stateDir() error {
+	if c.StateDir == "" {
+		return nil
+	}
+	if below, err := filepath.Rel(c.DataDir, c.StateDir); err == nil && filepath.IsLocal(below) {
+		return fmt.Errorf("state_dir = %q: it is in the data directory, and has to outlive that: choose a directory on the system disk", c.StateDir)
+	}
+	return absolute("state_dir", c.StateDir)
 }

@@ -1,6 +1,12 @@
 package control
 
-import "context"
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"time"
+)
 
 // SetupOptions are the admin's choices for a node that creates or joins a cluster (level 8). An
 // empty field leaves the choice to the configuration, and then to the member that admits the node.
@@ -28,6 +34,9 @@ type Setup struct {
 	Interface  string   `json:"interface"` // empty if Address is not this host's, as behind NAT
 	OnCorosync bool     `json:"on_corosync"`
 	Warnings   []string `json:"warnings"`
+	// Restarting is set if the node was diskless. Its agent then opens the data directory after it has
+	// answered. A Client waits for that.
+	Restarting bool `json:"restarting,omitempty"`
 }
 
 // Created is the answer to POST /v1/init.
@@ -50,11 +59,53 @@ type SetupAgent interface {
 
 // InitWith is Init with options. An agent below level 8 refuses any option, and reports no Setup.
 func (c *Client) InitWith(ctx context.Context, cluster, node string, o SetupOptions) (Created, error) {
-	return postInit.call(ctx, c, initRequest{Cluster: cluster, Node: node, SetupOptions: o})
+	out, err := postInit.call(ctx, c, initRequest{Cluster: cluster, Node: node, SetupOptions: o})
+	return out, cmp.Or(err, c.awaitRestart(ctx, out.Setup))
 }
 
 // JoinWith is Join with options. An agent below level 8 refuses any option, and reports no Setup.
 func (c *Client) JoinWith(ctx context.Context, node, address, token string, witness bool, o SetupOptions) (Setup, error) {
 	out, err := postJoin.call(ctx, c, joinRequest{Node: node, Address: address, Token: token, Witness: witness, SetupOptions: o})
-	return out.Setup, err
+	return out.Setup, cmp.Or(err, c.awaitRestart(ctx, out.Setup))
+}
+
+// DisklessAgent is an Agent that can run without its data disk.
+type DisklessAgent interface {
+	// RebuildNode makes an empty data directory this node's, and begins to copy the replicas there.
+	RebuildNode(ctx context.Context) (Setup, error)
+}
+
+func (s *Server) disklessAgent() (DisklessAgent, error) {
+	if agent, ok := s.agent.(DisklessAgent); ok {
+		return agent, nil
+	}
+	return nil, &Error{status: http.StatusNotImplemented, Text: "this agent cannot run without its data disk", Hint: "use trinas node replace"}
+}
+
+// RebuildNode gives a diskless node its new, empty data directory. It returns once the node uses it.
+func (c *Client) RebuildNode(ctx context.Context) (Setup, error) {
+	out, err := postRebuildNode.ask(ctx, c, nil)
+	return out, cmp.Or(err, c.awaitRestart(ctx, out))
+}
+
+// restartWait is how long an agent may take to open a new data directory.
+const restartWait = time.Minute
+
+// awaitRestart waits until the agent runs with its data directory, if it is Restarting.
+func (c *Client) awaitRestart(ctx context.Context, s Setup) error {
+	if !s.Restarting {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, restartWait)
+	defer cancel()
+	for {
+		if st, err := c.Status(ctx); err == nil && st.Status != nil && st.Node.Diskless == "" && len(st.Nodes) > 0 && st.Agent.State == Running {
+			return nil
+		}
+		select {
+		case <-time.After(100 * time.Millisecond):
+		case <-ctx.Done():
+			return &Error{Text: fmt.Sprintf("the agent has prepared %s, but does not run with it yet", s.DataDir), Hint: "see trinas status, and journalctl -u trinas"}
+		}
+	}
 }

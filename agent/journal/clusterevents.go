@@ -116,7 +116,7 @@ func clusterEvents() []Event {
 		{
 			Name: "node-set-back", ID: "1a4ae54c5b9c45d0945b551e75efe308", Level: slog.LevelWarn,
 			Text: "This node's data directory is older than the other nodes remember",
-			Meaning: "It was restored from a backup or a snapshot, or its disk has lost synced data. The node " +
+			Meaning: "It was restored from a backup or a snapshot, or its disk is new or has lost synced data. The node " +
 				"has forgotten votes and acknowledged writes. So it neither votes nor acknowledges writes " +
 				"until a majority of the others has brought it up to date, which happens automatically.",
 			Next: "Keep the other nodes running. trinas status shows the progress, and the event " +

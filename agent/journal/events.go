@@ -46,8 +46,8 @@ func agentEvents() []Event {
 		{
 			Name: "data-dir-missing", ID: "6bc30c3a9c893f4eb8904e4aebc876cd", Level: slog.LevelWarn,
 			Text: "The trinas agent waits for its data directory",
-			Meaning: "Its disk is not mounted or is full, or the directory does not exist; the message says which. Until " +
-				"then this node serves nothing, and its guests wait. The agent does not create a " +
+			Meaning: "Its disk is not mounted or is full, or the directory does not exist; the message says which. After " +
+				"log.stuck_after, a member of a cluster continues without it (node-diskless). The agent does not create a " +
 				"directory that trinas.toml names, because its disk may be mounted later.",
 			Next: "Follow the message. The agent continues automatically when the directory can be used.",
 		},
@@ -163,18 +163,38 @@ func agentEvents() []Event {
 			Name: "log-failed", ID: "aa8e25b361bb4ff9a131e2a68d2c076b", Level: slog.LevelError,
 			Text: "The write-ahead log of this node has failed",
 			Meaning: "A write or a sync has failed. After that it is unknown what the disk holds, so the agent " +
-				"does not retry. It exits, and the other nodes take over. No acknowledged write is lost.",
-			Next: "Check the kernel log for disk errors. Repair or replace the disk. The agent restarts " +
-				"automatically and replays its log.",
+				"does not retry. The other nodes take over, and the agent continues without the disk (node-diskless). " +
+				"A witness, and an agent without a state_dir, exit instead. No acknowledged write is lost.",
+			Next: "Check the kernel log for disk errors. Repair or replace the disk.",
 		},
 		{
 			Name: "log-stuck", ID: "22392448443a408ca953d1a16ada303f", Level: slog.LevelError,
 			Text: "The disk of the write-ahead log does not answer",
-			Meaning: "A write to the log has taken longer than log.stuck_after. The agent hands over its " +
-				"primaries and exits, so that the other nodes continue. The kernel may hold the process " +
-				"until the disk answers. It then restarts automatically.",
+			Meaning: "A write to the log has taken longer than log.stuck_after, or a read twice as long. The agent hands " +
+				"over its primaries, and continues without the disk (node-diskless). An agent without a state_dir " +
+				"exits instead, and the kernel may hold its process until the disk answers.",
 			Next: "Check the kernel log for disk errors. Look for other load on the disk, such as backups, " +
 				"snapshots or a full pool.",
+		},
+		{
+			Name: "node-diskless", ID: "ba9384bfc2ea459bb52bbb3be8dc71d9", Level: slog.LevelError,
+			Text: "This node runs without its data disk",
+			Meaning: "The data directory has failed, hangs, or cannot be opened; the message says which. The node " +
+				"has no replica and no vote, and serves its guests from the other nodes. It uses the disk again " +
+				"when that works: at once the first time, and then after a delay that grows from a minute to an hour.",
+			Next: "Repair or mount the disk. If it is lost, mount an empty one, and run trinas node rebuild.",
+		},
+		{
+			Name: "node-has-disk", ID: "e4e3307bb390457db3b56ed2e325f512", Level: slog.LevelInfo,
+			Ends:    "node-diskless",
+			Text:    "This node uses its data disk again",
+			Meaning: "Its replicas now catch up with the others. The cluster has its redundancy back once they are UpToDate.",
+		},
+		{
+			Name: "state-dir-failed", ID: "719e6306135140aeaed84fce4d13cf67", Level: slog.LevelWarn,
+			Text:    "The copy of this node's identity cannot be read",
+			Meaning: "Without that copy in state_dir, the agent cannot serve its guests while its data disk is out of service.",
+			Next:    "Check the disk under state_dir. The agent rewrites the copy when it starts with its data disk.",
 		},
 		{
 			Name: "log-no-room", ID: "fea1758f2e2844aca67841fa5196f3e0", Level: slog.LevelWarn,

@@ -93,7 +93,7 @@ func (s *Server) Forget(vol volume.ID, file volume.FileID, pid int) {
 // saveHolders writes Options.HoldersFile. It needs no sync: no process outlives the machine's run.
 func (s *Server) saveHolders() {
 	path := s.opt.HoldersFile
-	if path == "" {
+	if path == "" || s.ctx.Err() != nil { // after Shutdown, the file is the next server's
 		return
 	}
 	s.saving.Lock()

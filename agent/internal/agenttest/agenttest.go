@@ -34,6 +34,7 @@ func Config(t *testing.T) config.Config {
 	if err := os.Mkdir(c.DataDir, 0o700); err != nil {
 		t.Fatal(err)
 	}
+	c.StateDir = "" // the tests' own where they have one
 	c.Control.Socket = filepath.Join(dir, "c.sock")
 	c.NBD.Socket = filepath.Join(dir, "nbd.sock")
 	c.Node.Name = "n1"

@@ -28,8 +28,8 @@ func (c *cli) agentCommand() *cobra.Command {
 systemd starts it.
 
 On SIGTERM or an interrupt the agent hands its primaries over to other nodes and exits. If the data
-directory is not mounted, it waits for that. If the node is in no cluster, it waits for "trinas
-init" or "trinas join". "trinas status" shows what it is waiting for.`,
+directory fails or is not mounted, it serves its guests from the other nodes. If the node is in no
+cluster, it waits for "trinas init" or "trinas join". "trinas status" shows what it is waiting for.`,
 		Example: `  trinas agent --example >/etc/trinas/trinas.toml
   trinas agent --log-level debug`,
 		Args: cobra.NoArgs,
@@ -104,6 +104,7 @@ func (f *agentFlags) load(cmd *cobra.Command) (config.Config, error) {
 			o.set(&cfg, *f.set[o.flag])
 		}
 	}
+	cfg.StateDir = stateDirOf(cmd, cfg)
 	if socket := cmd.Flags().Lookup("socket"); socket != nil && socket.Changed {
 		cfg.Control.Socket = socket.Value.String()
 	}
@@ -111,4 +112,14 @@ func (f *agentFlags) load(cmd *cobra.Command) (config.Config, error) {
 		return cfg, fmt.Errorf("configuration: %w", err)
 	}
 	return cfg, nil
+}
+
+// stateDirOf returns the state directory of the agent that a command's --config and --data-dir name.
+// The default one belongs to the machine's own agent, which needs neither flag.
+func stateDirOf(cmd *cobra.Command, cfg config.Config) string {
+	own := cmd.Flags().Lookup("config").Value.String() == config.Path && !cmd.Flags().Changed("data-dir")
+	if !own && cfg.StateDir == config.Default().StateDir {
+		return ""
+	}
+	return cfg.StateDir
 }

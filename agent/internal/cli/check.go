@@ -100,6 +100,12 @@ func (c *cli) findings(ctx context.Context, configPath string, optional bool) []
 	if err := c.askAgent(ctx, &s); err != nil {
 		bad("agent", err, "systemctl status trinas; journalctl -u trinas")
 	}
+	for _, n := range s.Nodes {
+		if n.Diskless != "" && n.Address == s.Address { // the other checks would touch a disk that may hang
+			bad("data", errors.New("this node runs without its data disk: "+n.Diskless), "see trinas health; the other checks need that disk")
+			return append(found, <-alerts)
+		}
+	}
 	if missing := (*datadir.Missing)(nil); errors.As(setup.This(s.Config, configPath).Look(), &missing) {
 		found = append(found, check.Finding{Check: "data", Level: check.Error, Text: missing.Dir + ": " + missing.Cause, Do: missing.Do})
 	}

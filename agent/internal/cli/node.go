@@ -22,7 +22,7 @@ func (c *cli) nodeCommand() *cobra.Command {
 		Args: cobra.NoArgs,
 		RunE: help,
 	}
-	cmd.AddCommand(c.nodeList(), c.nodeOKToStop(), c.nodeAddress(), c.nodeMoveData(), c.nodeRemove(), c.nodeReplace(), c.nodeSurvive())
+	cmd.AddCommand(c.nodeList(), c.nodeOKToStop(), c.nodeAddress(), c.nodeMoveData(), c.nodeRebuild(), c.nodeRemove(), c.nodeReplace(), c.nodeSurvive())
 	return cmd
 }
 
@@ -33,7 +33,8 @@ func (c *cli) nodeList() *cobra.Command {
 		Long: `Lists the nodes with their health. The reasons follow below the table.
 
 - Healthy: nothing is wrong.
-- Degraded: the node serves, but a replica has failed or is resyncing, or the machine is overloaded.
+- Degraded: the node serves, but its data disk or a replica has failed, a replica is resyncing, or
+  the machine is overloaded.
 - Unfit: the node should get no new work. Its log has failed or is slow, its data directory is full,
   it is unreachable, or it has reached no majority of the voting nodes for 10 seconds.`,
 		Example: `  trinas node list`,
@@ -88,6 +89,9 @@ func nodeState(n replica.NodeStatus) string {
 	if n.Witness {
 		state += ", " + replica.RoleWitness
 	}
+	if n.Diskless != "" {
+		state += ", diskless"
+	}
 	if n.Leaving {
 		state += ", leaving"
 	}
@@ -128,6 +132,29 @@ NODE keeps its data directory. Run "trinas wipe" there to delete it.`,
 	}
 	cmd.Flags().BoolVar(&wait, "wait", true, "wait for the end, and show progress")
 	return cmd
+}
+
+func (c *cli) nodeRebuild() *cobra.Command {
+	return &cobra.Command{
+		Use:   "rebuild",
+		Short: "Copy this node's replicas to its new, empty data disk",
+		Long: `Makes the empty data directory this node's again, after its disk was lost, and copies the replicas
+there from the other nodes. Run it on a node that runs without its data disk, once the new disk is
+mounted. The node's guests keep running. It votes again when the others have brought it up to date.
+
+The command needs a majority of the nodes. It is refused while a volume has its only replica on the
+old disk. The node keeps its key, which is on the old disk too: if you cannot erase that disk, use
+"trinas node replace" instead.`,
+		Example: `  trinas node rebuild`,
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			chosen, err := c.client().RebuildNode(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return c.printSetup(term.Say(chosen, "This node uses its new disk. trinas status shows the progress of copying the volumes.\n"), chosen)
+		},
+	}
 }
 
 func (c *cli) nodeReplace() *cobra.Command {

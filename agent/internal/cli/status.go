@@ -34,6 +34,8 @@ func statusText(st control.Status) string {
 	own := fmt.Sprintf("log %s of %s", text.Bytes(uint64(st.Log.Bytes)), text.Bytes(uint64(st.Log.LimitBytes)))
 	if st.Node.Witness {
 		own = replica.RoleWitness
+	} else if st.Node.Diskless != "" {
+		own = "diskless"
 	}
 	w.Printf("cluster %s   node %s   nodes connected %s   %s\n", st.Cluster.Name, st.Node.Name, connectedText(st.Nodes), own)
 	if st.Margin.Known() {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -26,6 +27,7 @@ import (
 type wipeFlags struct {
 	*cli
 	configPath, dataDir, yes string
+	stateDir                 string // "": the agent has none
 	force                    bool
 }
 
@@ -34,8 +36,9 @@ func (c *cli) wipeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "wipe",
 		Short: "Permanently delete this node's replicas and identity",
-		Long: `Deletes this node's identity, log and replicas from its data directory. Without --yes it only shows
-what would be lost. Stop the agent first: systemctl stop trinas.socket trinas.service.
+		Long: `Deletes this node's identity, log and replicas from its data directory, and the copy of its identity
+from the state directory. Without --yes it only shows what would be lost. Stop the agent first:
+systemctl stop trinas.socket trinas.service.
 
 Volumes stay on the other nodes. If a volume has its only replica here, you also need --force. The
 cluster still counts the node as a member that is down, until you replace or remove it.
@@ -46,12 +49,14 @@ next wipe, init or join.`,
   trinas wipe --yes n3`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if f.dataDir == "" {
-				cfg, err := config.Load(f.configPath, !cmd.Flags().Changed("config"))
-				if err != nil {
-					return err
-				}
-				f.dataDir = cfg.DataDir
+			cfg, err := config.Load(f.configPath, !cmd.Flags().Changed("config"))
+			switch {
+			case f.dataDir == "" && err != nil:
+				return err
+			case f.dataDir == "":
+				f.dataDir, f.stateDir = cfg.DataDir, stateDirOf(cmd, cfg)
+			case err == nil && filepath.Clean(f.dataDir) == filepath.Clean(cfg.DataDir) && !cmd.Flags().Changed("config"):
+				f.stateDir = cfg.StateDir
 			}
 			return f.run()
 		},
@@ -64,8 +69,21 @@ next wipe, init or join.`,
 }
 
 func (f *wipeFlags) run() error {
+	var saved replica.Membership // in the state directory
+	if f.stateDir != "" {
+		lock, err := datadir.Exclusive(f.stateDir)
+		if errors.Is(err, datadir.ErrInUse) {
+			return fmt.Errorf("state directory %s is %w: stop the agent first (systemctl stop trinas.socket trinas.service)", f.stateDir, datadir.ErrInUse)
+		}
+		if err == nil {
+			defer lock.Release()
+			saved, _ = replica.InspectStateDir(disk.OS(f.stateDir)) // the agent ignores a damaged copy
+		}
+	}
 	lock, err := datadir.Exclusive(f.dataDir)
 	switch {
+	case errors.Is(err, fs.ErrNotExist) && saved.Node != "":
+		return f.wipeDiskless(saved)
 	case errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("there is no data directory %s: name the right one with --data-dir", f.dataDir)
 	case errors.Is(err, datadir.ErrInUse):
@@ -79,6 +97,9 @@ func (f *wipeFlags) run() error {
 	if err != nil {
 		return err
 	}
+	if loss.nothing && saved.Node != "" {
+		return f.wipeDiskless(saved)
+	}
 	if loss.nothing {
 		return f.print(term.Say(map[string]any{"wiped": false, "data_dir": f.dataDir}, "%s holds nothing of trinas.\n", f.dataDir))
 	}
@@ -88,18 +109,47 @@ func (f *wipeFlags) run() error {
 	if len(loss.only) > 0 && !f.force {
 		return fmt.Errorf("%s; nothing was deleted: copy out what is needed with trinas rescue; if the rest is to be lost, add --force", loss)
 	}
+	if f.stateDir != "" { // first, or an interruption would leave a diskless node
+		if err := wipeStateDir(f.stateDir); err != nil {
+			return err
+		}
+	}
 	if err := replica.Wipe(fsys); err != nil {
 		return fmt.Errorf("wipe %s: %w; the remaining files are unusable: run trinas wipe again", f.dataDir, err)
 	}
-	for _, name := range ownFiles() {
-		if err := os.Remove(filepath.Join(f.dataDir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("wipe: %w", err)
-		}
+	if err := removeOwnFiles(f.dataDir); err != nil {
+		return err
 	}
 	return f.print(term.Say(map[string]any{"wiped": true, "data_dir": f.dataDir}, "Deleted: %s.\n", loss.what))
 }
 
-// ownFiles are what the agent itself keeps in the data directory. debian/trinas.postrm has them too.
+// wipeDiskless wipes a node of which only the copy in the state directory is left.
+func (f *wipeFlags) wipeDiskless(m replica.Membership) error {
+	what := fmt.Sprintf("the identity of node %s of cluster %s in %s", m.Node, m.Cluster, f.stateDir)
+	if f.yes != m.Node {
+		return fmt.Errorf("this would delete %s; nothing was deleted: to proceed, add --yes %s", what, m.Node)
+	}
+	if err := wipeStateDir(f.stateDir); err != nil {
+		return err
+	}
+	return f.print(term.Say(map[string]any{"wiped": true, "data_dir": f.dataDir}, "Deleted: %s.\n", what))
+}
+
+func wipeStateDir(dir string) error {
+	return cmp.Or(replica.WipeStateDir(disk.OS(dir)), removeOwnFiles(dir))
+}
+
+func removeOwnFiles(dir string) error {
+	for _, name := range ownFiles() {
+		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("wipe: %w", err)
+		}
+	}
+	return nil
+}
+
+// ownFiles are what the agent itself keeps in the data directory, or while it is diskless in the
+// state directory. debian/trinas.postrm has them too.
 func ownFiles() []string {
 	return append(journal.KeptNames(), drill.StateName, alert.StateName, space.HistoryFile)
 }

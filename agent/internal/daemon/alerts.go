@@ -19,10 +19,11 @@ const alertVariable = "TRINAS_ALERT_SOCKET"
 // watchHealth starts the alerts. They end with ctx, or when the node stops itself.
 func (d *daemon) watchHealth(ctx context.Context, node *replica.Node) {
 	c := d.config.Alert
+	_, files := d.ownDir()
 	o := alert.Options{
 		Node: node, Channel: alert.Local{Config: c}, Passive: c.Command == "",
 		Delay: time.Duration(c.Delay), Interval: time.Duration(c.Interval),
-		Disk: d.files, Log: d.log.With("node", node.Name()),
+		Disk: files, Log: d.log.With("node", node.Name()),
 	}
 	if socket := os.Getenv(alertVariable); socket != "" {
 		o.Channel, o.Passive = alert.Service(socket), c.Command == "" && c.Mail == ""

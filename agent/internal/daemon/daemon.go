@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -24,8 +23,6 @@ import (
 	"trinas/agent/internal/netcheck"
 	"trinas/agent/internal/protect"
 	"trinas/agent/internal/space"
-	"trinas/agent/journal"
-	"trinas/agent/notify"
 	"trinas/agent/web"
 	"trinas/nfsgw"
 	"trinas/nfsgw/drive"
@@ -33,45 +30,38 @@ import (
 	"trinas/replica/disk"
 )
 
-// A stop may take stopTimeout; systemd would kill the agent much later.
-const (
-	stopTimeout     = 10 * time.Second
-	handOverTimeout = 3 * time.Second
-	requestTimeout  = 5 * time.Second
-	besidesTimeout  = time.Second
-	abandonTimeout  = time.Second // when the log hangs
-)
-
 // daemon is one run of the agent. Run starts its parts in the order of the fields; Close stops
 // them in reverse.
 type daemon struct {
+	*process
 	config  config.Config
 	version string
-	pprof   string  // address, "": none
-	files   disk.FS // the data directory
-	ring    *journal.Ring
-	log     *slog.Logger
-	systemd *notify.Systemd
-	started time.Time
+	pprof   string      // address, "": none
+	files   disk.FS     // the data directory
+	revoked atomic.Bool // files is of no further use
+
+	diskFailure error      // why this run is diskless; nil: it is not
+	ending      chan error // ends Run; capacity 1
 
 	// A node without an identity may change config.DataDir and files, under entering and mu.
 	configFile string // Options.ConfigFile
 	defaultDir string // the data directory that counts as not chosen; tests change it
 
-	lock     *datadir.Lock
-	profiles *webServer
-	metrics  *webServer
-	nfs      []net.Listener // the node's own; the gateway's once it serves
-	further  []string       // addresses for other hosts, which the gateway opens
-	nbd      []net.Listener // for guests' disks; those of disks once it serves
-	diskPath string         // where QEMU finds them; "": nowhere
-	control  *control.Server
-	watchdog *watchdog
-	gateway  *nfsgw.Server
-	throttle drill.Throttle
-	drills   *drill.Host
-	lease    time.Duration // of drills; tests shorten it
-	hung     bool          // the disk does not answer: nothing that needs it can be waited for
+	lock      *datadir.Lock
+	profiles  *webServer
+	metrics   *webServer
+	nfs       []net.Listener // the node's own; the gateway's once it serves
+	further   []string       // addresses for other hosts, which the gateway opens
+	nbd       []net.Listener // for guests' disks; those of disks once it serves
+	diskPath  string         // where QEMU finds them; "": nowhere
+	control   *control.Server
+	watchdog  *watchdog
+	diskProbe readProbe
+	gateway   *nfsgw.Server
+	throttle  drill.Throttle
+	drills    *drill.Host
+	lease     time.Duration // of drills; tests shorten it
+	hung      bool          // the disk does not answer: nothing that needs it can be waited for
 
 	alerts atomic.Pointer[alert.Monitor] // once there is a node
 	meter  netcheck.Meter
@@ -83,6 +73,7 @@ type daemon struct {
 	// stopBesides.
 	background  sync.WaitGroup
 	haRules     ha.Watcher
+	hungGuests  ha.HungGuests
 	stopBesides context.CancelFunc
 	// entering is held by Init and Join, so that only one of them makes the identity.
 	entering sync.Mutex
@@ -113,39 +104,52 @@ type daemon struct {
 var _ interface {
 	control.Agent
 	control.SetupAgent
+	control.DisklessAgent
 	control.FileAgent
 	control.ProtectingAgent
 	control.MirroringAgent
 } = (*daemon)(nil)
 
-func newDaemon(o Options) *daemon {
-	cfg := o.Config
-	ring := journal.NewRing(cfg.Node.Name)
-	log := slog.New(ring.Over(o.Log.Handler()))
+// newDaemon returns the first run of a process.
+func newDaemon(o Options) *daemon { return newProcess(o).newRun(nil) }
+
+func (p *process) newRun(diskFailure error) *daemon {
+	o := p.options
 	d := &daemon{
-		config: cfg, version: o.Version, pprof: o.Pprof, ring: ring, log: log,
-		systemd: notify.New(log), started: time.Now(),
+		process: p, config: o.Config, version: o.Version, pprof: o.Pprof,
+		diskFailure: diskFailure, ending: make(chan error, 1),
 		configFile: o.ConfigFile, defaultDir: config.Default().DataDir,
 		member: make(chan *replica.Node, 1), state: "starting", lease: cmp.Or(o.DrillLease, drill.LeaseTime),
 	}
-	d.files = d.throttle.Over(disk.OS(cfg.DataDir), replica.LogDir)
+	d.files = d.filesIn(o.Config.DataDir)
+	p.current.Store(d)
 	return d
 }
 
+// filesIn returns the files of a data directory, as this run uses them.
+func (d *daemon) filesIn(dir string) disk.FS {
+	return d.throttle.Over(revocable{disk.OS(dir), &d.revoked}, replica.LogDir)
+}
+
 // Run starts the agent, waits until ctx ends or a part of it fails, and stops it. It returns nil
-// only after a stop that was asked for.
+// only after a stop that was asked for, and a *nextRun if the process is to continue.
 func (d *daemon) Run(ctx context.Context) (err error) {
-	defer func() { err = errors.Join(err, d.Close()) }()
+	defer func() {
+		if errors.As(err, new(*nextRun)) {
+			d.makeWay()
+		} else {
+			err = errors.Join(err, d.Close())
+		}
+	}()
 	beside, stop := context.WithCancel(ctx)
 	d.stopBesides = stop
 	d.background.Go(func() { keepTimersCoarse(beside, d.log) })
 	d.warnOfConfig()
 
-	if err := d.awaitDataDir(ctx); err != nil || ctx.Err() != nil {
-		return err
-	}
-	if err := d.lockDataDir(); err != nil {
-		return err
+	if d.diskFailure == nil {
+		if err := d.takeDataDir(ctx); err != nil || ctx.Err() != nil {
+			return err
+		}
 	}
 	if err := d.checkNotMoved(); err != nil {
 		return err
@@ -183,23 +187,46 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 	d.setState(control.Running)
 	d.startPulse()
 	d.background.Go(func() { d.readyWhenServing(beside, node) })
+	if d.diskFailure != nil {
+		go d.awaitDisk(beside, node) // nobody can wait for it
+	} else if !node.IsWitness() {
+		go d.diskProbe.run(beside, d.files)
+		go d.watchFailures(beside, node, d.config.DataDir)
+	}
 
 	select {
 	case <-ctx.Done():
 		d.log.Info("agent was asked to stop", "event", "agent-stopping")
 		return nil
 	case <-node.Done():
-		if errors.Is(node.Err(), replica.ErrTwice) {
-			return d.serveControlOnly(ctx, node)
-		}
-		return fmt.Errorf("the node has stopped itself: %w", node.Err())
+		return d.nodeStopped(ctx, node)
 	case err := <-gatewayFailed:
+		return err
+	case err := <-d.ending:
 		return err
 	case err := <-d.watchdog.stuck:
 		d.log.Error("log hangs", "event", "log-stuck", "path", d.files.Path("."))
 		d.hung = true
+		return d.withoutDisk(err)
+	}
+}
+
+// nodeStopped returns the result of a run whose node has stopped itself.
+func (d *daemon) nodeStopped(ctx context.Context, node *replica.Node) error {
+	err := fmt.Errorf("the node has stopped itself: %w", node.Err())
+	switch {
+	case errors.Is(err, replica.ErrTwice):
+		return d.serveControlOnly(ctx, node)
+	case errors.As(err, new(*replica.RemovedError)):
+		node.Abandon() // it would write the copy of its identity again
+		return errors.Join(err, d.forgetMember())
+	case d.diskFailure != nil:
 		return err
 	}
+	if _, ok := d.savedMember(); ok {
+		return &nextRun{diskFailure: node.Err()}
+	}
+	return err
 }
 
 // serveGuests starts all that is there for guests, of which a witness has nothing.
@@ -210,93 +237,17 @@ func (d *daemon) serveGuests(beside context.Context, node *replica.Node) (failed
 	d.keepInvitations(beside, node)
 	d.watchHA(beside, node)
 	d.recordGrowth(beside, node)
+	unused := d.volumesUnused()
 	if err := d.serveNFS(node); err != nil {
 		return nil, err
 	}
 	d.serveNBD()
+	d.background.Go(func() { d.releaseAfterBoot(beside, node, unused) })
 	d.background.Go(func() { d.volumeFiles.Sweep(beside) })
 	d.background.Go(func() { d.protection.Run(beside) })
 	d.background.Go(func() { d.mirrors.Run(beside) })
 	d.takePartInDrills(node)
 	return d.gateway.Failed(), nil
-}
-
-// Close hands primaries over, finishes requests in flight and stops every part, in stopTimeout at
-// most; when the log hangs, it abandons them. It may be called twice.
-func (d *daemon) Close() error {
-	if d.hung {
-		d.abandon()
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
-	defer cancel()
-	d.setState(control.Stopping)
-	d.systemd.Stopping(control.Stopping)
-	// First the others lead, while this node's own clients are still served, through them. The
-	// control API, which can tell how far the stop is, outlives the gateway.
-	d.warnOfBlockers(ctx)
-	d.handOver(ctx)
-	d.endBesides(ctx)
-	d.stopMonitor(ctx)
-	d.leaveDrills()
-	d.stopPage(ctx)
-	return errors.Join(
-		d.stopGuests(ctx),
-		d.stopControl(ctx),
-		d.stopNode(ctx),
-		d.closeListeners(),
-		d.metrics.stop(),
-		d.profiles.stop(),
-		d.unlockDataDir(),
-		d.stopPulse(),
-	)
-}
-
-// abandon leaves everything to the other nodes, in twice abandonTimeout at most: they lead, clients
-// and nodes lose their connections, and the process is to end. Nothing that touches the disk is
-// waited for; the lock on the data directory stays until the process is gone, which the kernel may
-// hold until the disk answers.
-func (d *daemon) abandon() {
-	d.setState(control.Stopping)
-	gone := make(chan struct{})
-	go func() {
-		defer close(gone)
-		d.systemd.Stopping("the log hangs: the other nodes continue")
-		ctx, cancel := context.WithTimeout(context.Background(), abandonTimeout)
-		defer cancel()
-		d.handOver(ctx)
-		at, done := context.WithCancel(ctx)
-		done() // requests in flight can only wait
-		if d.disks != nil {
-			go d.disks.Shutdown(at)
-		}
-		_ = d.gateway.Shutdown(at)
-		d.currentNode().Abandon()
-	}()
-	select {
-	case <-gone:
-	case <-time.After(2 * abandonTimeout):
-	}
-}
-
-// endBesides stops it. A cluster file system that hangs cannot be waited for.
-func (d *daemon) endBesides(ctx context.Context) {
-	if d.stopBesides == nil {
-		return
-	}
-	d.stopBesides()
-	ctx, cancel := context.WithTimeout(ctx, besidesTimeout)
-	defer cancel()
-	ended := make(chan struct{})
-	go func() {
-		d.background.Wait()
-		close(ended)
-	}()
-	select {
-	case <-ended:
-	case <-ctx.Done():
-		d.log.Warn("a join is in progress, or Proxmox's cluster file system does not answer; continuing", "event", "pve-hangs", "dir", d.config.PVE.Dir)
-	}
 }
 
 // serveControl begins to serve the control API, once.

@@ -20,23 +20,47 @@ const (
 	dataDirPatience = 30 * time.Second
 )
 
+// takeDataDir waits for the data directory, and locks it.
+func (d *daemon) takeDataDir(ctx context.Context) error {
+	if err := d.awaitDataDir(ctx); err != nil || ctx.Err() != nil {
+		return err
+	}
+	if err := d.lockDataDir(); err != nil {
+		return d.withoutDisk(err)
+	}
+	return nil
+}
+
 // awaitDataDir returns when the data directory can be used, or ctx ends. Meanwhile the journal, systemd and the control API say what is
-// waited for.
+// waited for. A member that can run without it waits only for log.stuck_after.
 func (d *daemon) awaitDataDir(ctx context.Context) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+	look := func() error { return d.host().Look() }
+	var giveUp <-chan time.Time
+	if _, ok := d.savedMember(); ok {
+		giveUp = time.After(time.Duration(d.config.Log.StuckAfter))
+		look = func() error {
+			if _, err := d.checkDisk(); !disk.IsNoSpace(err) { // a start can use the ballast
+				return err
+			}
+			return nil
+		}
+	}
 	looks := make(chan error)
-	go d.lookForDataDir(ctx, looks)
+	go lookForDataDir(ctx, look, looks)
 	ready := time.After(dataDirPatience)
-	for {
-		var why error
+	var silent error = &datadir.Missing{Dir: d.config.DataDir, Cause: "it does not answer", Do: "see whether its disk, or what mounts it, hangs"}
+	for why := silent; ; {
 		select {
 		case why = <-looks:
 			if why == nil {
 				return nil
 			}
 		case <-time.After(2 * dataDirEvery):
-			why = &datadir.Missing{Dir: d.config.DataDir, Cause: "it does not answer", Do: "see whether its disk, or what mounts it, hangs"}
+			why = silent
+		case <-giveUp:
+			return d.withoutDisk(why)
 		case <-ready:
 			d.systemd.Ready()
 			continue
@@ -50,13 +74,12 @@ func (d *daemon) awaitDataDir(ctx context.Context) error {
 }
 
 // lookForDataDir tells what each look has found. One that hangs holds up nobody else.
-func (d *daemon) lookForDataDir(ctx context.Context, looks chan<- error) {
+func lookForDataDir(ctx context.Context, look func() error, looks chan<- error) {
 	tick := time.NewTicker(dataDirEvery)
 	defer tick.Stop()
 	for {
-		why := d.host().Look()
 		select {
-		case looks <- why:
+		case looks <- look():
 		case <-ctx.Done():
 			return
 		}
@@ -93,7 +116,7 @@ func (d *daemon) openNodeWhenItFits(ctx context.Context) error {
 	ready := time.After(dataDirPatience)
 	for {
 		err := d.openNode()
-		if !disk.IsNoSpace(err) {
+		if !disk.IsNoSpace(err) || d.diskFailure != nil {
 			return err
 		}
 		why := &datadir.Missing{Dir: d.config.DataDir, Cause: "its file system is full", Do: "free space there (on ZFS and btrfs also " +

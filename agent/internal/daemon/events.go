@@ -124,9 +124,10 @@ func mergeEvents(all []journal.Entry) []control.Event {
 // keepEvents takes up the events that an earlier run has kept, and keeps those of this one from now on: a
 // directory without an identity stays empty.
 func (d *daemon) keepEvents(ctx context.Context) {
-	d.ring.Load(d.config.DataDir)
+	dir, _ := d.ownDir()
+	d.loadEvents.Do(func() { d.ring.Load(dir) })
 	d.background.Go(func() {
-		if err := d.ring.Keep(ctx, d.config.DataDir); err != nil {
+		if err := d.ring.Keep(ctx, dir); err != nil {
 			d.log.Warn("events will be lost when the agent restarts", "event", "events-not-kept", "err", err)
 		}
 	})

@@ -9,7 +9,7 @@ import (
 	"trinas/replica"
 )
 
-// watchHA watches HA's rules for trinas health, and begins what ha.evacuate and ha.kill_stuck allow. It
+// watchHA watches HA's rules and hung guests for trinas health, and begins what ha.evacuate and ha.kill_stuck allow. It
 // ends with ctx.
 func (d *daemon) watchHA(ctx context.Context, node *replica.Node) {
 	c := d.config.HA
@@ -18,6 +18,9 @@ func (d *daemon) watchHA(ctx context.Context, node *replica.Node) {
 	}
 	dir, log := d.proxmox(), d.log.With("node", node.Name())
 	d.background.Go(func() { d.haRules.Run(ctx, dir, node.Known, log) })
+	h := &d.hungGuests
+	h.Dir, h.Status, h.Images, h.Log = dir, node.Known, node.Images, log
+	d.background.Go(func() { h.Run(ctx) })
 	if !c.Evacuate && !c.KillStuck {
 		return
 	}

@@ -14,10 +14,14 @@ import (
 // startMonitor begins to measure the load.
 func (d *daemon) startMonitor(node *replica.Node) {
 	protection, mirrors := d.protection, d.mirrors
-	m := monitor.Start(monitor.Config{Node: node, Name: node.Name(), DataDir: d.config.DataDir, Proxmox: d.proxmox(),
+	dataDir := d.config.DataDir
+	if d.diskFailure != nil {
+		dataDir = "" // a look at it may hang
+	}
+	m := monitor.Start(monitor.Config{Node: node, Name: node.Name(), DataDir: dataDir, Proxmox: d.proxmox(),
 		Interval: time.Duration(d.config.Load.Interval), Log: d.log, Activity: d.takeActivity,
 		Problems: func() []replica.Problem {
-			return slices.Concat(protection.Problems(), mirrors.Problems(), d.haRules.Problems())
+			return slices.Concat(protection.Problems(), mirrors.Problems(), d.haRules.Problems(), d.hungGuests.Problems())
 		}})
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -90,7 +90,8 @@ func (d *daemon) InitWith(ctx context.Context, cluster, name string, o control.S
 	if err != nil {
 		return control.Created{}, err
 	}
-	return control.Created{Invitation: control.NewInvitation(d.currentNode().Status(ctx), token), Setup: chosen}, nil
+	first := replica.Status{Node: replica.NodeStatus{Address: chosen.Address}}
+	return control.Created{Invitation: control.NewInvitation(first, token), Setup: chosen}, nil
 }
 
 // Join is JoinWith without options.
@@ -133,6 +134,9 @@ func (d *daemon) enter(ctx context.Context, name, token string, r setup.Request,
 	if err != nil {
 		return control.Setup{}, err
 	}
+	if d.diskFailure != nil {
+		return d.enterAnew(ctx, name, plan, makeIdentity)
+	}
 	node, err := d.openNew(name, plan, makeIdentity)
 	if err != nil {
 		return control.Setup{}, err
@@ -143,7 +147,7 @@ func (d *daemon) enter(ctx context.Context, name, token string, r setup.Request,
 
 // mayEnter returns why this node cannot get an identity.
 func (d *daemon) mayEnter(ctx context.Context) error {
-	if node := d.currentNode(); node != nil {
+	if node := d.currentNode(); node != nil && d.diskFailure == nil {
 		st := node.Status(ctx)
 		return &control.Error{
 			Text: fmt.Sprintf("this node belongs to cluster %s already, as %s", st.Cluster.Name, st.Node.Name),

@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"trinas/agent/config"
-	"trinas/agent/notify"
 	"trinas/nfsgw"
 	"trinas/nfsgw/rpc"
 	"trinas/replica"
@@ -21,7 +20,7 @@ import (
 // being refused (the Linux client then pauses for 3 s). All other addresses are left to the
 // gateway: that one of them cannot be had must not keep the node's own guests waiting. A Unix socket from systemd is for guests' disks.
 func (d *daemon) listenNFS() error {
-	sockets, err := notify.Listeners("nfs")
+	sockets, err := d.inheritedSockets()
 	if err != nil {
 		return err
 	}

@@ -31,6 +31,7 @@ func (d *daemon) replicaOptions(limits config.Limits) replica.Options {
 	return replica.Options{
 		Name:               name,
 		Disk:               d.files,
+		StateDisk:          d.stateDisk(),
 		Listen:             c.Peer.Listen,
 		LogBytes:           limits.LogBytes,
 		LogAll:             !c.Log.LargeOnce,
@@ -69,7 +70,8 @@ func (d *daemon) replicaOptions(limits config.Limits) replica.Options {
 // deriveLimits returns the limits for a node with the given address, and records them for the
 // status. The data directory must be mounted.
 func (d *daemon) deriveLimits(address string) config.Limits {
-	machine := sizing.Host{Root: "/"}.Measure(d.config.DataDir, replica.LogDir, address, os.Getpid())
+	dir, _ := d.ownDir()
+	machine := sizing.Host{Root: "/"}.Measure(dir, replica.LogDir, address, os.Getpid())
 	limits := machine.Limits(d.config)
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -104,6 +106,9 @@ func openObjects() int {
 
 // openNode opens the data directory. Without an identity there is no node yet.
 func (d *daemon) openNode() error {
+	if d.diskFailure != nil {
+		return d.openDiskless()
+	}
 	node, err := replica.Open(d.replicaOptions(d.deriveLimits(d.knownAddress())))
 	if errors.Is(err, replica.ErrNoIdentity) {
 		return nil
@@ -112,14 +117,20 @@ func (d *daemon) openNode() error {
 		d.mu.Lock()
 		d.removed = removed
 		d.mu.Unlock()
-		return nil
+		return d.forgetMember()
 	}
 	if errors.Is(err, unix.EADDRNOTAVAIL) {
 		return fmt.Errorf("peer.listen: %w: this machine does not have that address; set another one in trinas.toml, or \"0.0.0.0:%s\" for all, then systemctl restart trinas",
 			err, config.PeerPort)
 	}
-	if err != nil {
+	if errors.Is(err, unix.EADDRINUSE) {
 		return fmt.Errorf("open data directory %s: %w", d.config.DataDir, err)
+	}
+	if err != nil {
+		return d.withoutDisk(fmt.Errorf("open data directory %s: %w", d.config.DataDir, err))
+	}
+	if d.returns.hasFailed() {
+		d.log.Info("this node uses its data disk again", "event", "node-has-disk", "path", d.config.DataDir)
 	}
 	d.setNode(node)
 	return nil

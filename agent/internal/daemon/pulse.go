@@ -1,12 +1,16 @@
 package daemon
 
 import (
+	"context"
 	"fmt"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"trinas/agent/notify"
 	"trinas/replica"
+	"trinas/replica/disk"
 )
 
 // beatEvery is how often the pulse looks at the node. systemd's watchdog is pinged as often.
@@ -20,6 +24,7 @@ const beatEvery = time.Second
 type watchdog struct {
 	systemd    *notify.Systemd
 	node       func() *replica.Node // nil: not a member yet
+	probe      *readProbe
 	stuckAfter time.Duration
 
 	stuck chan error // capacity 1: why the log hangs
@@ -37,8 +42,8 @@ type beat struct {
 }
 
 // startPulse begins to look. Before the agent is ready systemd takes the pings for nothing, and shows the state.
-func startPulse(systemd *notify.Systemd, node func() *replica.Node, stuckAfter time.Duration) *watchdog {
-	p := &watchdog{systemd: systemd, node: node, stuckAfter: stuckAfter,
+func startPulse(systemd *notify.Systemd, node func() *replica.Node, probe *readProbe, stuckAfter time.Duration) *watchdog {
+	p := &watchdog{systemd: systemd, node: node, probe: probe, stuckAfter: stuckAfter,
 		stuck: make(chan error, 1), quit: make(chan struct{}), ended: make(chan struct{})}
 	go p.run()
 	return p
@@ -70,20 +75,35 @@ func (p *watchdog) look() {
 		p.systemd.Alive()
 		return
 	}
-	hung := p.hung(node.Vitals())
+	hung := p.hung(append(node.Vitals(), p.probe.progress()))
 	if len(hung) == 0 {
 		p.systemd.Alive()
 	} else if hung[0] == replica.LogVital {
-		select {
-		case p.stuck <- fmt.Errorf("a write to the log has not ended within %s: the disk under the data directory hangs; "+
-			"look at the kernel's messages, and at what shares the disk", p.stuckAfter):
-		default: // told
-		}
+		p.report("a write to the log", p.stuckAfter)
+	} else if slices.Contains(hung, diskVital) {
+		p.report("a read", p.patienceFor(diskVital))
 	}
 	if status := statusLine(node.Summary(), hung); status != p.status {
 		p.status = status
 		p.systemd.Status(status)
 	}
+}
+
+func (p *watchdog) report(what string, within time.Duration) {
+	select {
+	case p.stuck <- fmt.Errorf("%s has not ended within %s: the disk under the data directory hangs; "+
+		"look at the kernel's messages, and at what shares the disk", what, within):
+	default: // told
+	}
+}
+
+// patienceFor returns how long a loop may stand still. A read waits behind write-back, which the log
+// may not, if it has a disk of its own.
+func (p *watchdog) patienceFor(vital string) time.Duration {
+	if vital == diskVital {
+		return 2 * p.stuckAfter
+	}
+	return p.stuckAfter
 }
 
 // hung returns the names of what hangs, the log's first.
@@ -97,7 +117,7 @@ func (p *watchdog) hung(vitals []replica.LoopProgress) (names []string) {
 			b.still++
 		}
 		beats[v.Name] = b
-		if time.Duration(b.still)*beatEvery >= p.stuckAfter {
+		if time.Duration(b.still)*beatEvery >= p.patienceFor(v.Name) {
 			names = append(names, v.Name)
 		}
 	}
@@ -115,7 +135,11 @@ func statusLine(s replica.Summary, hung []string) string {
 	}
 	list("hung: ", hung)
 	list("guests wait (trinas health): ", s.Waiting)
-	list("replica failed: ", s.Failed)
+	if s.Diskless {
+		parts = append(parts, "runs without its data disk (trinas health)")
+	} else {
+		list("replica failed: ", s.Failed)
+	}
 	list("no primary: ", s.Alone)
 	for _, r := range s.Resyncs {
 		parts = append(parts, fmt.Sprintf("resync of %s: %d%%", r.Volume, r.Percent))
@@ -131,7 +155,7 @@ func statusLine(s replica.Summary, hung []string) string {
 // startPulse begins to watch, once.
 func (d *daemon) startPulse() {
 	if d.watchdog == nil {
-		d.watchdog = startPulse(d.systemd, d.currentNode, time.Duration(d.config.Log.StuckAfter))
+		d.watchdog = startPulse(d.systemd, d.currentNode, &d.diskProbe, time.Duration(d.config.Log.StuckAfter))
 	}
 }
 
@@ -141,4 +165,38 @@ func (d *daemon) stopPulse() error {
 		d.watchdog = nil
 	}
 	return nil
+}
+
+// diskVital is the name of a readProbe's progress.
+const diskVital = "data directory"
+
+// readProbe reads a block from the data disk every second. That reveals a hung disk on which guests
+// only read, or whose log is elsewhere.
+type readProbe struct {
+	steps atomic.Uint64 // odd during a read
+}
+
+// run ends with ctx, unless the disk hangs. Errors are left to the parts that need the data.
+func (p *readProbe) run(ctx context.Context, files disk.FS) {
+	tick := time.NewTicker(beatEvery)
+	defer tick.Stop()
+	block := disk.AlignedBytes(disk.BlockBytes)
+	for {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+		p.steps.Add(1)
+		if f, err := files.Open(replica.IdentityFile, disk.ReadOnly); err == nil {
+			_, _ = f.ReadStored(block, 0)
+			f.Close()
+		}
+		p.steps.Add(1)
+	}
+}
+
+func (p *readProbe) progress() replica.LoopProgress {
+	steps := p.steps.Load()
+	return replica.LoopProgress{Name: diskVital, Steps: steps, Busy: steps%2 == 1}
 }

@@ -28,7 +28,7 @@ func (d *daemon) readyWhenServing(ctx context.Context, node *replica.Node) {
 		if len(missing) == 0 {
 			break
 		}
-		if time.Since(begun) >= readyWait {
+		if time.Since(begun) >= readyWait || d.diskFailure != nil && time.Since(begun) >= dataDirPatience {
 			d.log.Warn("the agent reports readiness to systemd although it is not serving yet", "event", "agent-not-serving", "reason", strings.Join(missing, "; "))
 			break
 		}

@@ -40,7 +40,7 @@ type Options struct {
 // nil only after a stop that ctx requested.
 func Run(ctx context.Context, o Options) error {
 	if !o.OwnsProcess {
-		return newDaemon(o).Run(ctx)
+		return newDaemon(o).runAll(ctx)
 	}
 	prepareProcess(o.Log)
 	d := newDaemon(o)
@@ -48,8 +48,11 @@ func Run(ctx context.Context, o Options) error {
 	defer tuning.Wait()
 	running, stop := context.WithCancel(context.WithoutCancel(ctx)) // also while the agent stops
 	defer stop()
-	tuning.Go(func() { tuneCollector(running, int64(o.Config.Memory.Limit), d.tableMemory) })
-	return d.Run(ctx)
+	tuning.Go(func() {
+		tuneCollector(running, int64(o.Config.Memory.Limit),
+			func() int64 { return d.current.Load().tableMemory() })
+	})
+	return d.runAll(ctx)
 }
 
 // warnOfConfig logs the values of the configuration that are probably mistakes.

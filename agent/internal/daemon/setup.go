@@ -60,7 +60,7 @@ func (d *daemon) inDataDir(dir string, create func() error) error {
 	if err != nil {
 		return unsuitableError{err}
 	}
-	d.setDataDir(dir, d.throttle.Over(disk.OS(dir), replica.LogDir))
+	d.setDataDir(dir, d.filesIn(dir))
 	if err := create(); err != nil {
 		d.setDataDir(former, files)
 		if undoErr := undo(); undoErr != nil {
@@ -68,8 +68,8 @@ func (d *daemon) inDataDir(dir string, create func() error) error {
 		}
 		return err
 	}
-	lock, d.lock = d.lock, lock
-	_ = lock.Release() // closing a directory loses nothing
+	d.releaseDataDir()
+	d.lock = lock
 	return nil
 }
 

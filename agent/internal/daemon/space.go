@@ -11,7 +11,8 @@ import (
 
 // recordGrowth samples the volumes' used space for the forecast of trinas df.
 func (d *daemon) recordGrowth(ctx context.Context, node *replica.Node) {
-	history := space.OpenHistory(d.files, d.log)
+	_, files := d.ownDir()
+	history := space.OpenHistory(files, d.log)
 	d.growth.Store(history)
 	d.background.Go(func() {
 		history.Record(ctx, func() []replica.VolumeStatus { return node.Known().Volumes })

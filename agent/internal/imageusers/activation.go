@@ -30,6 +30,11 @@ type deferral struct {
 
 // Claim activates an image, and cancels a deferred deactivation of it.
 func (n *Node) Claim(ctx context.Context, volumeName, path string) (already bool, err error) {
+	n.mu.Lock()
+	if n.claimed != nil {
+		n.claimed[nameOf(volumeName, path)] = true
+	}
+	n.mu.Unlock()
 	if err := n.cancelDeferred(ctx, nameOf(volumeName, path)); err != nil {
 		return false, err
 	}
@@ -47,10 +52,15 @@ func (n *Node) Deactivate(ctx context.Context, volumeName, path string) error {
 	if len(holders) == 0 {
 		return err
 	}
-	name := nameOf(volumeName, path)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.deferred[name] == nil {
+	n.deferDeactivation(volumeName, s)
+	return &image.DeferredError{Users: n.describe(holders)}
+}
+
+// deferDeactivation deactivates an image once it has no user, unless a Claim comes first. The caller holds mu.
+func (n *Node) deferDeactivation(volumeName string, s replica.ImageState) {
+	if name := nameOf(volumeName, s.Path); n.deferred[name] == nil {
 		waiting, cancel := context.WithCancel(n.life)
 		d := &deferral{cancel: cancel, done: make(chan struct{})}
 		n.deferred[name] = d
@@ -63,7 +73,30 @@ func (n *Node) Deactivate(ctx context.Context, volumeName, path string) error {
 			delete(n.deferred, name)
 		}()
 	}
-	return &image.DeferredError{Users: n.describe(holders)}
+}
+
+// ReleaseStale deactivates those of the images on this node for which stale is true, in the background.
+// It leaves out what Claim has activated since New. It is to be called once, and stale may be nil.
+func (n *Node) ReleaseStale(ctx context.Context, stale func(path string) bool) {
+	defer func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.claimed = nil
+	}()
+	if stale == nil {
+		return
+	}
+	for volumeName, path := range n.ActiveHere(ctx) {
+		if !stale(path) {
+			continue
+		}
+		s, err := n.ImageState(ctx, volumeName, path)
+		n.mu.Lock()
+		if err == nil && !n.claimed[nameOf(volumeName, path)] {
+			n.deferDeactivation(volumeName, s)
+		}
+		n.mu.Unlock()
+	}
 }
 
 func (n *Node) deactivateUnheld(ctx context.Context, volumeName string, s replica.ImageState) ([]drive.Holder, error) {

@@ -52,11 +52,12 @@ type Node struct {
 
 	mu       sync.Mutex
 	deferred map[imageName]*deferral
+	claimed  map[imageName]bool // nil after ReleaseStale
 }
 
 // New guards node by the holders of disks.
 func New(node *replica.Node, disks *drive.Server, log *slog.Logger) *Node {
-	n := &Node{base: node, disks: disks, log: log, deferred: map[imageName]*deferral{}}
+	n := &Node{base: node, disks: disks, log: log, deferred: map[imageName]*deferral{}, claimed: map[imageName]bool{}}
 	n.life, n.end = context.WithCancel(context.Background())
 	return n
 }

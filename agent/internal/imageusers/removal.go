@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 
@@ -84,6 +85,19 @@ func (n *Node) AnswerActive(body []byte) ([]byte, error) {
 	}
 	primary, _ := n.Primary(name)
 	return json.Marshal(activeAnswer{Primary: primary == n.Name(), Images: images})
+}
+
+// ActiveHere yields the volume and the path of each image that is active on this node.
+func (n *Node) ActiveHere(ctx context.Context) iter.Seq2[string, string] {
+	return func(yield func(string, string) bool) {
+		for _, v := range n.Exports() {
+			for _, i := range n.imagesOf(ctx, v.Name) {
+				if slices.Contains(i.Writers, n.Name()) && !yield(v.Name, i.Path) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // imagesOf gives a volume's activated images as its primary knows them. If none answers, it gives what any replica knows.

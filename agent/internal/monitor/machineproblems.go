@@ -30,7 +30,7 @@ func newMachineProblems(node, dataDir string) *machineProblems {
 }
 
 func (m *machineProblems) find(r *load.Report) (problems []replica.Problem) {
-	if time.Since(m.read) >= syncEvery {
+	if m.dataDir != "" && time.Since(m.read) >= syncEvery {
 		m.read = time.Now()
 		m.unsynced, _ = m.syncDisabled(m.dataDir)
 	}

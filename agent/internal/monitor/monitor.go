@@ -35,8 +35,8 @@ type Node interface {
 // Config holds what a Monitor needs from the daemon.
 type Config struct {
 	Node     Node
-	Name     string // of this node
-	DataDir  string
+	Name     string  // of this node
+	DataDir  string  // "": the node runs without one
 	Proxmox  pve.Dir // "": there is none
 	Interval time.Duration
 	Log      *slog.Logger

@@ -1,0 +1,46 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+)
+
+// Probe returns an error unless an agent could take dir now, and write to it (ProbeWrite).
+func Probe(dir, logDir string) error {
+	lock, err := Exclusive(dir)
+	if err != nil {
+		return err
+	}
+	defer lock.Release()
+	return ProbeWrite(dir, logDir)
+}
+
+// ProbeWrite writes to dir and to its subdirectory logDir, which may be on another disk. It blocks while
+// a disk hangs. Its files never get a name.
+func ProbeWrite(dir, logDir string) error {
+	for _, path := range []string{dir, filepath.Join(dir, logDir)} {
+		if err := writeIn(path); err != nil {
+			return fmt.Errorf("data directory %s cannot be written: %w", dir, err)
+		}
+	}
+	return nil
+}
+
+func writeIn(dir string) error {
+	f, err := os.OpenFile(dir, unix.O_TMPFILE|os.O_WRONLY, 0o600)
+	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, os.ErrNotExist) {
+		return nil // the start will show whether it works
+	}
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if _, err := f.WriteString("probe"); err != nil {
+		return err
+	}
+	return f.Sync()
+}

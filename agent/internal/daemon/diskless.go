@@ -1,0 +1,290 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"trinas/agent/control"
+	"trinas/agent/datadir"
+	"trinas/agent/internal/setup"
+	"trinas/replica"
+	"trinas/replica/disk"
+	"trinas/replica/text"
+)
+
+// This file is how the agent outlives its data disk: it changes to a diskless run, and back.
+
+// stateDisk returns the files of the state directory, or nil if there is none.
+func (d *daemon) stateDisk() disk.FS {
+	if d.config.StateDir == "" {
+		return nil
+	}
+	return disk.OS(d.config.StateDir)
+}
+
+// savedMember returns the node that the state directory describes. ok is false if there is none.
+func (d *daemon) savedMember() (m replica.Membership, ok bool) {
+	if d.config.StateDir == "" {
+		return m, false
+	}
+	m, err := replica.InspectStateDir(d.stateDisk())
+	if err != nil && !errors.Is(err, replica.ErrNoIdentity) {
+		d.log.Warn("this node cannot run without its data disk", "event", "state-dir-failed", "err", err)
+	}
+	return m, err == nil
+}
+
+// forgetMember empties the state directory of a node that was removed from its cluster.
+func (d *daemon) forgetMember() error {
+	if d.config.StateDir == "" {
+		return nil
+	}
+	return replica.WipeStateDir(d.stateDisk())
+}
+
+// withoutDisk returns the error that ends a run whose data directory has failed. The next run is
+// diskless if that is possible. Otherwise the process ends.
+func (d *daemon) withoutDisk(cause error) error {
+	if _, ok := d.savedMember(); !ok {
+		return cause
+	}
+	return &nextRun{diskFailure: cause}
+}
+
+// ownDir returns the directory for the agent's own small files, and its files.
+func (d *daemon) ownDir() (string, disk.FS) {
+	if d.diskFailure != nil {
+		return d.config.StateDir, d.stateDisk()
+	}
+	return d.config.DataDir, d.files
+}
+
+// openDiskless opens the node from the state directory.
+func (d *daemon) openDiskless() error {
+	node, err := replica.OpenDiskless(d.replicaOptions(d.deriveLimits("")), d.diskFailure)
+	if err != nil {
+		return fmt.Errorf("%w; the agent cannot run without its data directory either: %w", d.diskFailure, err)
+	}
+	d.log.Error("this node runs without its data disk: it has no replica and no vote, and serves its guests from the other nodes",
+		"event", "node-diskless", "path", d.config.DataDir, "cause", d.diskFailure)
+	d.returns.lost(time.Now())
+	d.setNode(node)
+	return nil
+}
+
+// checkDisk returns why a member cannot use its data directory, and otherwise the node that it holds.
+// It blocks while the disk hangs.
+func (d *daemon) checkDisk() (replica.Membership, error) {
+	h := d.host()
+	dir := h.Config.DataDir
+	if err := h.Look(); err != nil {
+		return replica.Membership{}, err
+	}
+	m, err := replica.Inspect(disk.OS(dir))
+	if errors.Is(err, replica.ErrNoIdentity) {
+		return m, &datadir.Missing{Dir: dir, Cause: "it is empty", Do: "mount its disk; if that is a new one, run trinas node rebuild"}
+	}
+	if err != nil {
+		return m, err
+	}
+	return m, datadir.Probe(dir, replica.LogDir)
+}
+
+// failedProbeEvery is how often the whole disk is tested while a replica is out of service.
+const failedProbeEvery = 5 * time.Second
+
+// watchFailures asks for a diskless run if replicas have failed because the whole disk has. The log does
+// not reveal that, because nothing writes to it any more. It ends with ctx, unless the disk hangs.
+func (d *daemon) watchFailures(ctx context.Context, node *replica.Node, dir string) {
+	tick := time.NewTicker(failedProbeEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+		if len(node.Summary().Failed) == 0 {
+			continue
+		}
+		if err := datadir.ProbeWrite(dir, replica.LogDir); err != nil && !disk.IsNoSpace(err) {
+			if _, ok := d.savedMember(); ok {
+				d.endRun(&nextRun{diskFailure: err})
+			}
+		}
+	}
+}
+
+// awaitDisk asks for a run with the data directory once that works again and holds this node. It ends
+// with ctx, unless the disk hangs.
+func (d *daemon) awaitDisk(ctx context.Context, node *replica.Node) {
+	tick := time.NewTicker(dataDirEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+		if err := d.checkNotMoved(); err != nil {
+			d.endRun(err)
+			return
+		}
+		if !d.returns.due(time.Now(), node.Summary().Minority) {
+			continue
+		}
+		if m, err := d.checkDisk(); err == nil && m.ClusterID == node.ClusterID() && m.ID == node.ID() {
+			d.useDisk()
+			return
+		}
+	}
+}
+
+// useDisk ends a diskless run, for one with the data directory.
+func (d *daemon) useDisk() { d.endRun(&nextRun{}) }
+
+func (d *daemon) endRun(err error) {
+	select {
+	case d.ending <- err:
+	default: // it is ending already
+	}
+}
+
+// The delays before a disk is used again. Each attempt interrupts the guests briefly.
+const (
+	returnAgain  = time.Minute // after the second failure; it doubles with each further one
+	returnLatest = time.Hour
+	returnNeeded = 10 * time.Second // at most, while the node reaches no majority and its guests wait anyway
+)
+
+// returnPace decides when a failed disk may be tried again. The first attempt is due at once, because
+// the disks of all nodes get the same writes, and can stall together.
+type returnPace struct {
+	mu    sync.Mutex
+	delay time.Duration
+	last  time.Time // of the latest failure
+}
+
+// lost records a failure. One that comes long after the one before counts as the first.
+func (p *returnPace) lost(now time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if now.Sub(p.last) > p.delay+returnLatest {
+		p.delay = 0
+	} else {
+		p.delay = min(max(2*p.delay, returnAgain), returnLatest)
+	}
+	p.last = now
+}
+
+func (p *returnPace) hasFailed() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return !p.last.IsZero()
+}
+
+func (p *returnPace) due(now time.Time, minority bool) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return now.Sub(p.last) >= p.delay || minority && now.Sub(p.last) >= returnNeeded
+}
+
+// rebuildWait is how long RebuildNode waits for a majority.
+const rebuildWait = 10 * time.Second
+
+// RebuildNode gives a diskless node its empty data directory, and changes to a run that fills it.
+func (d *daemon) RebuildNode(ctx context.Context) (control.Setup, error) {
+	d.entering.Lock()
+	defer d.entering.Unlock()
+	node := d.currentNode()
+	if node == nil {
+		return control.Setup{}, replica.ErrNoIdentity
+	}
+	if d.diskFailure == nil {
+		return control.Setup{}, &control.Error{Text: "this node runs with its data disk", Hint: "to rebuild one failed replica, use trinas volume rebuild"}
+	}
+	if err := d.takeNewDataDir(); err != nil {
+		return control.Setup{}, err
+	}
+	defer d.releaseDataDir()
+	ctx, cancel := context.WithTimeout(ctx, rebuildWait)
+	defer cancel()
+	if err := d.checkSpace(node.Status(ctx)); err != nil {
+		return control.Setup{}, err
+	}
+	if err := node.PrepareNewDisk(ctx, d.files); err != nil {
+		return control.Setup{}, fmt.Errorf("rebuild node %s: %w", node.Name(), err)
+	}
+	return d.restartIn(node.Name(), setup.Plan{DataDir: d.config.DataDir, Address: node.Address(), Subnet: node.Subnet()}), nil
+}
+
+// takeNewDataDir locks the data directory in a diskless run. The caller holds d.entering.
+func (d *daemon) takeNewDataDir() error {
+	if err := d.host().Look(); err != nil {
+		return err
+	}
+	return d.lockDataDir()
+}
+
+// releaseDataDir undoes takeNewDataDir.
+func (d *daemon) releaseDataDir() {
+	if d.lock != nil {
+		_ = d.lock.Release() // closing a directory loses nothing
+		d.lock = nil
+	}
+}
+
+// checkSpace refuses a data directory that is too small for this node's replicas. That is usually a
+// mount point without its disk.
+func (d *daemon) checkSpace(st replica.Status) error {
+	var need uint64
+	for _, v := range st.Volumes {
+		if slices.Contains(v.DataNodes(), st.Node.Name) {
+			need += v.UsedBytes
+		}
+	}
+	space, err := d.files.Space()
+	if err == nil && space.FreeBytes < need {
+		err = fmt.Errorf("this node's replicas need %s, and %s has %s free: mount the new disk there, or move volumes to other nodes (trinas volume move)",
+			text.Bytes(need), d.config.DataDir, text.Bytes(space.FreeBytes))
+	}
+	return err
+}
+
+// restartIn ends a diskless run whose data directory has just got an identity, and describes it.
+func (d *daemon) restartIn(name string, plan setup.Plan) control.Setup {
+	report := d.report(name, plan)
+	report.Restarting = true
+	d.useDisk()
+	return report
+}
+
+// enterAnew is enter in a diskless run. The node gets a new ID, which is fenced from the images of the
+// old one. So none may be in use here.
+func (d *daemon) enterAnew(ctx context.Context, name string, plan setup.Plan, makeIdentity func(replica.Options, string) error) (control.Setup, error) {
+	for volume, path := range d.guarded.ActiveHere(ctx) {
+		return control.Setup{}, &control.Error{
+			Text: fmt.Sprintf("this node is still a member of its cluster, and the image %s of volume %s is active on it", text.Name(path), volume),
+			Hint: "trinas node rebuild fills a new disk while the guests run; to join as a new node, first migrate the guests away",
+		}
+	}
+	defer d.releaseDataDir()
+	if plan.DataDir == d.config.DataDir {
+		if err := d.takeNewDataDir(); err != nil {
+			return control.Setup{}, err
+		}
+	}
+	err := d.inDataDir(plan.DataDir, func() error {
+		opt := d.replicaOptions(d.deriveLimits(plan.Address))
+		opt.Advertise, opt.Subnet = plan.Address, plan.Subnet
+		return makeIdentity(opt, name)
+	})
+	if err != nil {
+		return control.Setup{}, err
+	}
+	return d.restartIn(name, plan), nil
+}

@@ -1,0 +1,102 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"trinas/agent/datadir"
+	"trinas/agent/journal"
+	"trinas/agent/notify"
+)
+
+// process is what outlives a run of the agent. A process has several runs if the node loses its data
+// disk or gets it back. A new process would not do: one whose thread waits for a disk can neither exit
+// nor execute another program, and systemd would not start the next one.
+type process struct {
+	options Options
+	ring    *journal.Ring
+	log     *slog.Logger
+	systemd *notify.Systemd
+	started time.Time
+
+	current    atomic.Pointer[daemon]
+	inherited  func() ([]net.Listener, error) // systemd's sockets, which only the first call finds
+	loadEvents sync.Once
+	returns    returnPace
+}
+
+func newProcess(o Options) *process {
+	ring := journal.NewRing(o.Config.Node.Name)
+	log := slog.New(ring.Over(o.Log.Handler()))
+	return &process{options: o, ring: ring, log: log, systemd: notify.New(log), started: time.Now(),
+		inherited: sync.OnceValues(func() ([]net.Listener, error) { return notify.Listeners("nfs") })}
+}
+
+// nextRun is the error with which a run asks for another one.
+type nextRun struct {
+	diskFailure error // why the next run is diskless; nil: it uses the data directory
+}
+
+func (*nextRun) Error() string { return "the agent continues with another run" }
+
+// runAll calls Run, and that of each run that follows.
+func (d *daemon) runAll(ctx context.Context) error {
+	unlock, err := lockStateDir(d.config.StateDir)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	for {
+		var next *nextRun
+		if err := d.Run(ctx); !errors.As(err, &next) {
+			return err
+		}
+		if ctx.Err() != nil {
+			return nil
+		}
+		d.options.Config.DataDir = d.host().Config.DataDir // init or join may have chosen another one
+		d = d.newRun(next.diskFailure)
+		d.startPulse() // systemd's watchdog is running already
+	}
+}
+
+// lockStateDir takes the state directory for this agent alone. If it cannot be used, the node reports
+// that as a problem.
+func lockStateDir(dir string) (unlock func(), err error) {
+	if dir == "" || os.MkdirAll(dir, 0o700) != nil {
+		return func() {}, nil
+	}
+	lock, err := datadir.Exclusive(dir)
+	switch {
+	case errors.Is(err, datadir.ErrInUse):
+		return nil, fmt.Errorf("state_dir %s is %w: another agent or a trinas wipe has it: stop that first", dir, datadir.ErrInUse)
+	case err != nil:
+		return func() {}, nil
+	}
+	return func() { _ = lock.Release() }, nil // closing a directory loses nothing
+}
+
+// inheritedSockets returns copies of the sockets from systemd. The originals stay open, so that clients
+// wait between two runs instead of being refused.
+func (p *process) inheritedSockets() (copies []net.Listener, err error) {
+	sockets, err := p.inherited()
+	for _, l := range sockets {
+		var file *os.File
+		if file, err = l.(interface{ File() (*os.File, error) }).File(); err == nil {
+			l, err = net.FileListener(file)
+			file.Close()
+		}
+		if err != nil {
+			return nil, fmt.Errorf("use a socket from systemd: %w", err)
+		}
+		copies = append(copies, l)
+	}
+	return copies, err
+}

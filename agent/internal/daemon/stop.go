@@ -1,0 +1,132 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"trinas/agent/control"
+)
+
+// This file ends a run.
+
+// Close hands primaries over, finishes requests in flight and stops every part, in stopTimeout at
+// most; when the log hangs, it abandons them. It may be called twice.
+func (d *daemon) Close() error {
+	if d.hung {
+		d.abandon()
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
+	defer cancel()
+	d.setState(control.Stopping)
+	d.systemd.Stopping(control.Stopping)
+	// First the others lead, while this node's own clients are still served, through them. The
+	// control API, which can tell how far the stop is, outlives the gateway.
+	d.warnOfBlockers(ctx)
+	d.handOver(ctx)
+	d.endBesides(ctx)
+	d.stopMonitor(ctx)
+	d.leaveDrills()
+	d.stopPage(ctx)
+	return errors.Join(
+		d.stopGuests(ctx),
+		d.stopControl(ctx),
+		d.stopNode(ctx),
+		d.closeListeners(),
+		d.metrics.stop(),
+		d.profiles.stop(),
+		d.unlockDataDir(),
+		d.stopPulse(),
+	)
+}
+
+// abandon leaves everything to the other nodes, in twice abandonTimeout at most: they lead, clients
+// and nodes lose their connections, and the process is to end. Nothing that touches the disk is
+// waited for; the lock on the data directory stays until the process is gone, which the kernel may
+// hold until the disk answers.
+func (d *daemon) abandon() {
+	d.setState(control.Stopping)
+	d.systemd.Stopping("the log hangs: the other nodes continue")
+	waitAtMost(abandonTimeout, d.handOver)
+	over, cancel := context.WithCancel(context.Background())
+	cancel() // requests in flight can only wait
+	waitAtMost(abandonTimeout, func(context.Context) { _ = d.stopGuests(over) }, func(context.Context) { d.currentNode().Abandon() })
+}
+
+// makeWay ends this run for the next one, in twice abandonTimeout at most. It frees the ports and
+// sockets, and drops the requests in flight, which their clients send again. What waits for the disk
+// ends in the background, and holds the lock on the data directory until then.
+func (d *daemon) makeWay() {
+	d.setState(control.Stopping)
+	_ = d.stopPulse()
+	waitAtMost(abandonTimeout, d.handOver)
+	d.revoked.Store(true)
+	over, cancel := context.WithCancel(context.Background())
+	cancel()
+	waitAtMost(abandonTimeout,
+		func(ctx context.Context) { _ = d.stopControl(ctx) }, // the request that has ended the run gets its answer
+		func(context.Context) { _ = d.stopGuests(over) },
+		func(context.Context) { d.stopPage(over) },
+		func(context.Context) { d.stopMonitor(over) },
+		func(context.Context) { d.leaveDrills() },
+		func(context.Context) { _ = errors.Join(d.closeListeners(), d.metrics.stop(), d.profiles.stop()) },
+		func(context.Context) {
+			d.stopBesides()
+			d.background.Wait()
+		},
+		func(context.Context) {
+			if node := d.currentNode(); node != nil {
+				node.Abandon()
+				node.Close()
+			}
+			d.entering.Lock()
+			defer d.entering.Unlock()
+			d.releaseDataDir()
+		})
+}
+
+// waitAtMost calls the steps concurrently. It returns when all have returned, or after limit, which also
+// ends their context.
+func waitAtMost(limit time.Duration, steps ...func(context.Context)) {
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	var running sync.WaitGroup
+	for _, step := range steps {
+		running.Go(func() { step(ctx) })
+	}
+	go func() {
+		running.Wait()
+		cancel()
+	}()
+	<-ctx.Done()
+}
+
+// endBesides stops it. A cluster file system that hangs cannot be waited for.
+func (d *daemon) endBesides(ctx context.Context) {
+	if d.stopBesides == nil {
+		return
+	}
+	d.stopBesides()
+	ctx, cancel := context.WithTimeout(ctx, besidesTimeout)
+	defer cancel()
+	ended := make(chan struct{})
+	go func() {
+		d.background.Wait()
+		close(ended)
+	}()
+	select {
+	case <-ended:
+	case <-ctx.Done():
+		d.log.Warn("a join is in progress, or Proxmox's cluster file system does not answer; continuing", "event", "pve-hangs", "dir", d.config.PVE.Dir)
+	}
+}
+
+// A stop may take stopTimeout; systemd would kill the agent much later.
+const (
+	stopTimeout     = 10 * time.Second
+	handOverTimeout = 3 * time.Second
+	requestTimeout  = 5 * time.Second
+	besidesTimeout  = time.Second
+	abandonTimeout  = time.Second // when the log hangs
+)

@@ -46,6 +46,10 @@ type Options struct {
 
 	Witness bool // the last node joins as one
 
+	// StateDir gives each agent a state directory, so that it can run without its data disk. Releases up
+	// to 0.3.0 refuse that key.
+	StateDir bool
+
 	// SecondNetwork puts the nodes on a second bridge, whose addresses are in the corosync.conf that the agents read. Its tie-breaker
 	// prefers the last node with data.
 	SecondNetwork bool
@@ -97,6 +101,7 @@ func Open(ctx context.Context, opt Options) (*Lab, error) {
 	for i, host := range l.net.hosts {
 		n := newNode(host, hostAddress(i), filepath.Join(dir, host.Name), binary)
 		n.proxmox = proxmox
+		n.hasStateDir = opt.StateDir
 		n.openNFS, n.config, n.Witness = opt.OpenNFS, opt.Config, opt.Witness && i == opt.Nodes-1
 		if err := n.configure(); err != nil {
 			return nil, errors.Join(err, l.Close(), os.RemoveAll(dir))

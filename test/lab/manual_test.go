@@ -70,8 +70,10 @@ func (r *manualReader) follow(steps []manualStep) {
 			case command == "reboot":
 				r.stopNodes(n)
 				r.startAll(n)
+			case command == "umount /srv/trinas":
+				r.must(os.RemoveAll(n.DataDir()))
 			case program == "mkfs.ext4":
-				r.erase(n)
+				r.must(os.Mkdir(n.DataDir(), 0o700))
 			case program != "mount" && program != "umount":
 				r.t.Fatalf("%s: the test cannot imitate %q", s.heading, command)
 			}
@@ -79,10 +81,11 @@ func (r *manualReader) follow(steps []manualStep) {
 	}
 }
 
-// erase gives stopped nodes empty data directories.
+// erase makes stopped nodes new machines.
 func (r *manualReader) erase(nodes ...*Node) {
 	for _, n := range nodes {
 		r.must(os.RemoveAll(n.DataDir()))
+		r.must(os.RemoveAll(n.stateDir()))
 		r.must(os.Mkdir(n.DataDir(), 0o700))
 		r.must(os.RemoveAll(filepath.Join(n.Dir, "trinas.auto.toml"))) // from trinas node move-data
 	}
@@ -132,7 +135,7 @@ func (r *manualReader) trinas(n *Node, command, want string) {
 // that they show, and keeps the data. Method: real agents. One cluster goes through all pages.
 func TestManual(t *testing.T) {
 	t.Parallel()
-	r := &manualReader{play: newPlay(t, 3*time.Minute, Options{Nodes: 4})}
+	r := &manualReader{play: newPlay(t, 3*time.Minute, Options{Nodes: 4, StateDir: true})}
 	n1, n2, n3 := r.lab.Nodes[0], r.lab.Nodes[1], r.lab.Nodes[2]
 	install := readManual(t, "installation.md")
 	witness := slices.IndexFunc(install, func(s manualStep) bool { return s.heading == "Two nodes and a witness" })

@@ -29,11 +29,12 @@ type Node struct {
 	Addr    string // the address that the other nodes reach
 	Dir     string // configuration, control socket, log and data
 
-	binary  string
-	openNFS bool
-	config  string // more tables
-	proxmox string // pve.dir, with a second network; else "": the host's Proxmox is none of the lab's business
-	control *control.Client
+	binary      string
+	openNFS     bool
+	hasStateDir bool
+	config      string // more tables
+	proxmox     string // pve.dir, with a second network; else "": the host's Proxmox is none of the lab's business
+	control     *control.Client
 
 	mu   sync.Mutex
 	cmd  *exec.Cmd     // the agent that was started last; nil before
@@ -58,6 +59,8 @@ func (n *Node) DataDir() string { return filepath.Join(n.Dir, "data") }
 // nfsAddress is that of a host's own NFS server.
 const nfsAddress = "127.0.0.1:2049"
 
+func (n *Node) stateDir() string { return filepath.Join(n.Dir, "state") }
+
 // NFS is the address of the agent's NFS server, in the node's namespace.
 func (n *Node) NFS() string { return nfsAddress }
 
@@ -78,6 +81,9 @@ func (n *Node) configure() error {
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "data_dir = %q\n", n.DataDir())
+	if n.hasStateDir {
+		fmt.Fprintf(&b, "state_dir = %q\n", n.stateDir())
+	}
 	fmt.Fprintf(&b, "[pve]\ndir = %q\n", n.proxmox)
 	fmt.Fprintf(&b, "[control]\nsocket = %q\n", n.Socket())
 	fmt.Fprintf(&b, "[node]\nname = %q\n", n.Name)

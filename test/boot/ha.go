@@ -31,7 +31,7 @@ systemctl restart pve-cluster.service # trinas-pve.service, in its own name spac
 `
 
 // ha shows what ha.evacuate and ha.kill_stuck do in a whole agent in the unit's sandbox. What stands in for Proxmox is in
-// folder proxmox; the CRM's notes are made here.
+// directory proxmox. The test decides when the HA manager takes its next round.
 func (t *trial) ha(ctx context.Context) error {
 	for _, m := range t.nodes {
 		if _, err := m.Run(ctx, "sh", "-c", allowHA); err != nil {
@@ -135,9 +135,7 @@ func (t *trial) evacuate(ctx context.Context, m *lab.Machine) (told time.Time, e
 	told = time.Now()
 	report(m.Name+": its replica fails, HA is told to move its guests away after", told.Sub(began), evacuateAfter+10*time.Second)
 	err = logged(ctx, m, "ha-evacuated", 1)
-	// The CRM takes note.
-	_, noteErr := m.Run(ctx, "sh", "-c", `test -e "/etc/pve/priv/trinas/$1.evacuated" && rm /etc/pve/ha/crm_commands &&
-		sed -i "s/\"$1\":\"online\"/\"$1\":\"maintenance\"/; s/^{/{\"node_request\":{\"$1\":{\"maintenance\":1}},/" /etc/pve/ha/manager_status`, "sh", m.Name)
+	_, noteErr := m.Run(ctx, "sh", "-c", `test -e "/etc/pve/priv/trinas/$1.evacuated" && crm-round && grep -q "\"$1\":\"maintenance\"" /etc/pve/ha/manager_status`, "sh", m.Name)
 	if err := errors.Join(err, noteErr, m.SetImmutable(ctx, objects, false)); err != nil {
 		return told, err
 	}
@@ -153,7 +151,7 @@ func (t *trial) comeBack(ctx context.Context, m *lab.Machine, told time.Time) er
 		return err
 	}
 	report(m.Name+": UpToDate and quiet again, HA is told so, after the first", time.Since(told), 0)
-	_, err := m.Run(ctx, "sh", "-c", `test ! -e "/etc/pve/priv/trinas/$1.evacuated"`, "sh", m.Name)
+	_, err := m.Run(ctx, "sh", "-c", `test ! -e "/etc/pve/priv/trinas/$1.evacuated" && crm-round && grep -q "\"$1\":\"online\"" /etc/pve/ha/manager_status`, "sh", m.Name)
 	return errors.Join(err, logged(ctx, m, "ha-returned", 1), logged(ctx, m, "ha-evacuate-failed", 0))
 }
 

@@ -39,6 +39,7 @@ func (t *trial) run(ctx context.Context) error {
 		{"journal", t.journal}, {"upgrade", t.upgrade}, {"stop", t.stop}, {"alerts", t.alerts}, {"refused", t.refused}, {"remove", t.remove},
 		{"hanging disk", t.hang}, {"hanging agent", t.standStill}, {"hanging /etc/pve", t.hangProxmox}, {"reboot", t.reboot}, {"data", t.data}, {"full disk", t.full},
 		{"HA", t.ha}, {"mount", t.mount}, {"shutdown", t.shutdown}, {"purge", t.purge}, {"join", t.join},
+		{"dead disk", t.deadDisk},
 	} {
 		if t.parts != "" && !slices.Contains(strings.Split(t.parts, ","), part.name) {
 			continue
@@ -277,6 +278,10 @@ func (t *trial) hang(ctx context.Context) error {
 	if err := t.lead(ctx, m); err != nil {
 		return err
 	}
+	pid, err := m.Run(ctx, "systemctl", "show", "-P", "MainPID", "trinas")
+	if err != nil {
+		return err
+	}
 	t.forgetGaps()
 	began := time.Now()
 	if err := m.FreezeData(ctx, 20*time.Second); err != nil {
@@ -284,7 +289,7 @@ func (t *trial) hang(ctx context.Context) error {
 	}
 	soon, cancel := context.WithTimeout(ctx, settleWithin)
 	defer cancel()
-	err := m.Await(soon, "the journal to say that the log hangs", func() error {
+	err = m.Await(soon, "the journal to say that the log hangs", func() error {
 		out, err := m.Run(soon, "journalctl", "-u", "trinas", "-o", "cat", "TRINAS_EVENT=log-stuck")
 		if err == nil && !strings.Contains(string(out), "log hangs") {
 			err = errors.New("it does not")
@@ -294,22 +299,21 @@ func (t *trial) hang(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	report("the primary's disk hangs: its agent ends after", time.Since(began), 10*time.Second)
-	if err := t.othersGoOn(ctx, m); err != nil {
+	report("the primary's disk hangs: its agent gives it up after", time.Since(began), 10*time.Second)
+	if err := errors.Join(logged(ctx, m, "node-diskless", 1), t.allGoOn(ctx)); err != nil {
 		return err
 	}
-	if err := t.reportGaps("meanwhile", m, 10*time.Second); err != nil {
+	if err := t.reportGaps("meanwhile", nil, 15*time.Second); err != nil {
 		return err
 	}
 	if err := errors.Join(t.settled(ctx), t.allGoOn(ctx)); err != nil {
 		return err
 	}
 	report("the disk answers again after 20 s: all UpToDate after", time.Since(began), 0)
-	out, err := m.Run(ctx, "systemctl", "show", "-P", "NRestarts", "trinas")
-	if err != nil || strings.TrimSpace(string(out)) == "0" {
-		return fmt.Errorf("the agent was not started anew (%v)", err)
+	if now, err := m.Run(ctx, "systemctl", "show", "-P", "MainPID", "trinas"); err != nil || string(now) != string(pid) {
+		return fmt.Errorf("the agent's process has ended (%v)", err)
 	}
-	return nil
+	return logged(ctx, m, "node-has-disk", 1)
 }
 
 func (t *trial) data(ctx context.Context) error { return t.endWriters(ctx, "data", t.writers) }

@@ -8,7 +8,7 @@
 set -e
 cd "$(dirname "$0")"
 install -m 755 pmxcfs /usr/bin/
-install -m 755 ha-manager /usr/sbin/
+install -m 755 ha-manager crm-round /usr/sbin/
 install -m 644 units/* /etc/systemd/system/
 mkdir -p /var/lib/pve-cluster
 cp -r etc-pve/. /var/lib/pve-cluster/

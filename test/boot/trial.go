@@ -150,9 +150,16 @@ func (t *trial) journal(ctx context.Context) error {
 	if err != nil || !strings.Contains(string(out), "Subject: A volume has a new primary") {
 		return fmt.Errorf("journalctl -x does not explain the event (%v): %s", err, out)
 	}
-	out, err = m.Run(ctx, "systemctl", "show", "-P", "StatusText", "trinas")
-	if err != nil || !strings.Contains(string(out), "3 of 3 nodes connected") {
-		return fmt.Errorf("systemd's status line is %q (%v)", out, err)
+	// The agent updates the line periodically, and another node has just restarted.
+	err = m.Await(ctx, "the status line", func() error {
+		out, err := m.Run(ctx, "systemctl", "show", "-P", "StatusText", "trinas")
+		if err != nil || !strings.Contains(string(out), "3 of 3 nodes connected") {
+			return fmt.Errorf("systemd's status line is %q (%v)", out, err)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
 	}
 	out, err = m.Run(ctx, "systemctl", "show", "-P", "WatchdogUSec", "trinas")
 	if err != nil || strings.TrimSpace(string(out)) != "10s" {

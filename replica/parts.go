@@ -29,7 +29,7 @@ import (
 // openNetwork creates the parts, begins a new incarnation and starts listening. No peer is accepted
 // before connectPeers.
 func (n *Node) openNetwork() error {
-	n.net = &network{}
+	n.net, n.cluster.Joined = &network{}, n.identity.Peers
 	n.createReplicaParts()
 	n.createPeerParts()
 	n.createVolumeParts()

@@ -129,7 +129,8 @@ type Agent interface {
 //	 8  space, quotas, file transfers, guests' I/O, network measurements, choices of init and join
 //	 9  trash, restore points, changes between snapshots
 //	10  mirrors
-const Level = 10
+//	11  muted problems, former guests, a mirror's bridges, the retention rule yearly, rebuild of a node
+const Level = 11
 
 const (
 	oldestLevel = 3 // the lowest level that a request may name

@@ -77,13 +77,13 @@ func (t *Transport) accepted(raw net.Conn, config *tls.Config) {
 		}
 		if !errors.Is(err, errGarbage) {
 			c.fail(err)
-			t.log.Debug("connection ended", "peer", c.node, "lane", c.lane.String(), "err", c.reason())
+			t.log.Debug("connection ended", "peer", peerName{t, c.node}, "lane", c.lane.String(), "err", c.reason())
 			return
 		}
 	}
 	c.fail(err)
 	if t.ctx.Err() == nil && err != errQuietly {
-		t.log.Warn("closed a connection", "event", "connection-refused", "remote", raw.RemoteAddr().String(), "peer", c.node, "err", err)
+		t.log.Warn("closed a connection", "event", "connection-refused", "remote", raw.RemoteAddr().String(), "peer", peerName{t, c.node}, "err", err)
 	}
 }
 

@@ -62,11 +62,25 @@ type attempt struct {
 	cancel context.CancelFunc
 }
 
+// peerName is a node's name in the log. It is looked up late, because a new node's may not be known yet.
+type peerName struct {
+	t  *Transport
+	id NodeID
+}
+
+// LogValue implements slog.LogValuer.
+func (p peerName) LogValue() slog.Value {
+	if p.t.opt.PeerName == nil {
+		return slog.AnyValue(p.id)
+	}
+	return slog.StringValue(p.t.opt.PeerName(p.id))
+}
+
 // startPeer starts dialling a node, once its last peer has ended (after, which may be nil).
 func (t *Transport) startPeer(id NodeID, addr string, after <-chan struct{}) *peer {
 	p := &peer{
 		t: t, id: id, addressList: addressList{first: addr},
-		log:   t.log.With("peer", id),
+		log:   t.log.With("peer", peerName{t, id}),
 		ended: make(chan struct{}),
 		calls: newCaller(id, &t.pool),
 	}

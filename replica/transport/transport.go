@@ -84,6 +84,8 @@ type Options struct {
 	Identity Identity
 	Handler  Handler
 	Log      *slog.Logger // nil: nothing is logged
+	// PeerName names another node in the log. nil: the log has its ID.
+	PeerName func(NodeID) string
 	// Join answers the request of a node that is not a member yet and has no certificate: nothing
 	// is known about who asks. Its error travels as text. nil: joins are refused.
 	Join func(ctx context.Context, remote net.Addr, request []byte) ([]byte, error)

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"slices"
 	"time"
 
@@ -10,9 +11,9 @@ import (
 	"trinas/replica/text"
 )
 
-// applyConventions returns a command, and all commands below it, what they have in common: aliases,
-// usage errors, suggestions for mistyped names, durations in days, and colour. A new command gets
-// these without any code of its own.
+// applyConventions gives a command, and all commands below it, what they have in common: aliases,
+// usage errors, suggestions for mistyped names, durations in days, the refusal of repeated flags, and
+// colour. A new command gets these without any code of its own.
 func (c *cli) applyConventions(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
 		addAliases(sub)
@@ -20,8 +21,10 @@ func (c *cli) applyConventions(cmd *cobra.Command) {
 	}
 	cmd.Args = explainArgs(cmd.Args)
 	cmd.SetFlagErrorFunc(explainFlag)
-	cmd.Flags().VisitAll(acceptDays)
-	cmd.PersistentFlags().VisitAll(acceptDays)
+	for _, flags := range []*pflag.FlagSet{cmd.Flags(), cmd.PersistentFlags()} {
+		flags.VisitAll(acceptDays)
+		flags.VisitAll(refuseRepetition)
+	}
 	if run := cmd.RunE; run != nil {
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
 			defer c.client().Close()
@@ -33,7 +36,7 @@ func (c *cli) applyConventions(cmd *cobra.Command) {
 	}
 }
 
-// addAliases returns a command the other usual names for it, unless a sibling has that name.
+// addAliases gives a command the other usual names for it, unless a sibling has that name.
 func addAliases(cmd *cobra.Command) {
 	for _, names := range [][]string{{"list", "ls"}, {"rm", "delete", "remove"}, {"verify", "scrub"}} {
 		if !slices.Contains(names, cmd.Name()) {
@@ -76,4 +79,25 @@ func (f durationFlag) Set(value string) error {
 		return err
 	}
 	return f.Value.Set(d.String())
+}
+
+// refuseRepetition makes a flag that takes one value refuse a second one, which would silently replace
+// the first. The values of a list add up.
+func refuseRepetition(f *pflag.Flag) {
+	if _, isList := f.Value.(pflag.SliceValue); !isList && f.Value.Type() != "stringToString" {
+		f.Value = &singleFlag{Value: f.Value}
+	}
+}
+
+type singleFlag struct {
+	pflag.Value
+	first *string
+}
+
+func (f *singleFlag) Set(value string) error {
+	if f.first != nil && *f.first != value {
+		return errors.New("it is given twice, and takes one value: leave one out, or run the command once for each")
+	}
+	f.first = &value
+	return f.Value.Set(value)
 }

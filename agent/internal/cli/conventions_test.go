@@ -1,12 +1,16 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"trinas/agent/control"
 	"trinas/agent/internal/agenttest"
@@ -119,5 +123,31 @@ func TestCommand_ImplausibleValue(t *testing.T) {
 	}
 	if r := runCheck(t, c, "[resync]\nrate = 100\n"); !r.has("configuration", "warning", want) || r.has("limits", "ok", "resync.rate") {
 		t.Errorf("check: %+v", r)
+	}
+}
+
+// Goal: in every command, a flag that is repeated adds up or is refused.
+func TestConventions_RepeatedFlags(t *testing.T) {
+	values := map[string][2]string{"bool": {"true", "false"}, "duration": {"1s", "2s"}, "stringToString": {"a=1", "b=2"}}
+	var check func(cmd *cobra.Command)
+	check = func(cmd *cobra.Command) {
+		try := func(f *pflag.Flag) {
+			pair := cmp.Or(values[f.Value.Type()], [2]string{"1", "2"})
+			if err := f.Value.Set(pair[0]); err != nil {
+				return // an inherited flag, which was tried before
+			}
+			if err := f.Value.Set(pair[1]); err == nil && !strings.Contains(f.Value.String(), pair[0]) {
+				t.Errorf("%s --%s drops its first value", cmd.CommandPath(), f.Name)
+			}
+		}
+		cmd.Flags().VisitAll(try)
+		cmd.PersistentFlags().VisitAll(try)
+		for _, sub := range cmd.Commands() {
+			check(sub)
+		}
+	}
+	check(New(testVersion, io.Discard, io.Discard))
+	if _, err := runCLI(t, "protect", "vms", "--guest", "100", "--guest", "101"); err == nil || !strings.Contains(err.Error(), "--guest: it is given twice") {
+		t.Error(err)
 	}
 }

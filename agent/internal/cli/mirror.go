@@ -77,13 +77,13 @@ former site, which then pulls only what they have written since.`,
 func mirrorFlags(cmd *cobra.Command) func() (control.MirrorChange, error) {
 	every := cmd.Flags().Duration("every", 0, "the interval between copies (at first 30s)")
 	rate := cmd.Flags().String("rate", "", "the most `bytes` a second, such as 10MiB, or off (at first off)")
-	keep := cmd.Flags().String("keep", "", "the `rules` for the copies to keep (at first last=6,hourly=12,daily=14,weekly=4)")
+	keep := cmd.Flags().StringSlice("keep", nil, "the `rules` for the copies to keep (at first last=6,hourly=12,daily=14,weekly=4)")
 	return func() (change control.MirrorChange, err error) {
 		if cmd.Flags().Changed("every") {
 			change.EverySec = new(int64(*every / time.Second))
 		}
 		if cmd.Flags().Changed("keep") {
-			change.Keep = keep
+			change.Keep = new(strings.Join(*keep, ","))
 		}
 		if cmd.Flags().Changed("rate") {
 			bytes, err := parseOrOff(strings.TrimSuffix(*rate, "/s"), text.ParseBytes)

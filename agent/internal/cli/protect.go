@@ -20,6 +20,7 @@ import (
 func (c *cli) protectCommand() *cobra.Command {
 	var req control.ProtectRequest
 	var every time.Duration
+	var keep []string
 	cmd := &cobra.Command{
 		Use:   "protect [VOLUME]",
 		Short: "Take restore points of a volume's guests on a schedule",
@@ -28,9 +29,10 @@ func (c *cli) protectCommand() *cobra.Command {
 A restore point holds all disks of a guest at one moment, and its configuration. It is
 crash-consistent, as after a power failure. Taking one neither locks nor freezes the guest.
 
---keep has the rules last, hourly, daily, weekly and monthly, for up to 40 points in all. They work
-as in Proxmox Backup Server, with days in UTC. Points are taken once in the shortest of those
-periods, and at least daily. For "last" that is every 15 minutes. --every sets another interval.
+--keep has the rules last, hourly, daily, weekly, monthly and yearly, for up to 40 points in all.
+They work as in Proxmox Backup Server, with days in UTC, and may be spelled as there: keep-daily=7.
+Points are taken once in the shortest of those periods, and at least daily. For "last" that is
+every 15 minutes. --every sets another interval.
 
 Points use space for every block that a guest overwrites. When the volume has less than 15 % free
 space, the oldest are deleted. With "--when-full pause" they are kept, and guests pause when the
@@ -42,6 +44,7 @@ volume is full. Root on any node can delete all points, so they do not replace b
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client, name := c.client(), strings.Join(args, "")
+			req.Keep = strings.Join(keep, ",")
 			if req.EverySec = int64((every + time.Second - 1) / time.Second); req != (control.ProtectRequest{Guest: req.Guest}) {
 				if name == "" {
 					return errors.New("VOLUME is missing: name the volume to protect, as in trinas protect vms --keep hourly=24")
@@ -57,7 +60,7 @@ volume is full. Root on any node can delete all points, so they do not replace b
 			return c.print(term.Show(p, scheduleText))
 		},
 	}
-	cmd.Flags().StringVar(&req.Keep, "keep", "", "the `rules` for the points to keep, such as hourly=24,daily=7")
+	cmd.Flags().StringSliceVar(&keep, "keep", nil, "the `rules` for the points to keep, such as hourly=24,daily=7")
 	cmd.Flags().DurationVar(&every, "every", 0, "the interval between points (default: by --keep)")
 	cmd.Flags().StringVar(&req.Guest, "guest", "", "make an exception for the guest with this `number`")
 	cmd.Flags().BoolVar(&req.Off, "off", false, "take no more points; the existing ones stay")

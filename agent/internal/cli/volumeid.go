@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"regexp"
@@ -29,7 +30,7 @@ var (
 
 // volumeID matches what can hardly be anything else, although a path or a snapshot's name may
 // contain a colon too.
-var volumeID = regexp.MustCompile(`^[A-Za-z][\w.-]*:(?:[0-9]+|` + strings.Join(pve.ContentTypes(), "|") + `)/`)
+var volumeID = regexp.MustCompile(`^[A-Za-z][\w.-]*:(?:[0-9]+|` + strings.Join(pve.ContentTypes(), "|") + `)/|^[A-Za-z][\w.-]*:(?:vm|base)-[0-9]+-`)
 
 // withPaths lets a command take volume IDs, and completes its paths. The command's Args and RunE
 // see only the form VOLUME PATH.
@@ -68,6 +69,11 @@ func (p pathArgs) expand(args []string) (expanded []string, storage string) {
 func (p pathArgs) resolve(ctx context.Context, client *control.Client, args []string) ([]string, error) {
 	args, first := p.expand(args)
 	for i := p.first; i < len(args) && i <= p.last; i++ {
+		if rest, found := strings.CutPrefix(args[i], mountRoot); found {
+			storage, file, _ := strings.Cut(rest, "/")
+			return nil, fmt.Errorf("%s is a path on this host, and the command needs one in the volume: give %s, if storage %s is volume %s",
+				args[i], cmp.Or(file, "/"), storage, args[0])
+		}
 		storage, name, found := strings.Cut(args[i], ":")
 		if !volumeID.MatchString(args[i]) && (!found || first == "" || storage != first) {
 			args[i] = string(text.ParseName(args[i]))
@@ -83,9 +89,23 @@ func (p pathArgs) resolve(ctx context.Context, client *control.Client, args []st
 		if layout.Volume != args[0] {
 			return nil, fmt.Errorf("%s is in volume %s, not in %s: give images of one volume", args[i], layout.Volume, args[0])
 		}
-		args[i], _ = layout.Path(string(text.ParseName(name)))
+		args[i], _ = layout.Path(withGuestFolder(string(text.ParseName(name))))
 	}
 	return args, nil
+}
+
+// mountRoot is where Proxmox mounts its storages.
+const mountRoot = "/mnt/pve/"
+
+// bareDiskName matches the name that a disk has on block storage, where no folder precedes it.
+var bareDiskName = regexp.MustCompile(`^(?:vm|base)-([0-9]+)-[^/]+$`)
+
+// withGuestFolder puts the guest's folder before such a name. Proxmox finds a disk only there.
+func withGuestFolder(volname string) string {
+	if m := bareDiskName.FindStringSubmatch(volname); m != nil {
+		return m[1] + "/" + volname
+	}
+	return volname
 }
 
 // layoutOf finds a Proxmox storage. If there is none of that ID, the ID is taken as a volume's name.

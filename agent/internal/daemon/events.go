@@ -79,8 +79,8 @@ func gatherEvents(ctx context.Context, node *replica.Node, since time.Time) cont
 	return control.Events{Events: describeEvents(mergeEvents(all), members), Missing: missing}
 }
 
-// describeEvents sets the events' sentences. The transport, and a node that is still joining, log
-// peers by number, so the sentence gets the member's name instead.
+// describeEvents sets the events' sentences. Agents up to release 0.3.0 log some peers by number, so
+// the sentence gets the member's name instead.
 func describeEvents(events []control.Event, members []replica.NodeStatus) []control.Event {
 	names := map[string]string{}
 	for _, m := range members {

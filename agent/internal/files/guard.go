@@ -108,6 +108,8 @@ func checkContent(file string, head []byte, raw bool) error {
 		return nil
 	case content.Decompressor != "":
 		return fmt.Errorf("the data is compressed with %s: use %s FILE | trinas image import VOLUME PATH -", content.Format, content.Decompressor)
+	case content.Unpacker != "":
+		return fmt.Errorf("the data is a %s archive, not a disk: unpack it with %s, and import the disk in it", content.Format, content.Unpacker)
 	case content.Format == "":
 		return errors.New("the name says qcow2, but the data has no qcow2 header: use a name that ends in .raw")
 	case named == "raw":

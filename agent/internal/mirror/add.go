@@ -107,6 +107,9 @@ func (s *Service) addMirror(ctx context.Context, req control.AddMirrorRequest) (
 	if err == nil {
 		m.settings, err = mirrorSettings{EverySec: int64(defaultEvery / time.Second), Keep: defaultKeep, Seed: req.Seed}.apply(req.MirrorChange)
 	}
+	if err == nil {
+		err = s.Protect.CheckRules(ctx, m.settings.Keep)
+	}
 	if err == nil && req.Name != "" && !validName.MatchString(req.Name) {
 		err = fmt.Errorf("%.64q cannot be its name: use up to 63 letters, digits, '.', '_' and '-'", req.Name)
 	}
@@ -152,6 +155,11 @@ func (s *Service) greet(ctx context.Context, addresses []string, token secret) (
 		}
 	}
 	if err != nil {
+		for _, m := range s.mirrors() {
+			if slices.Equal(m.settings.Addresses, addresses) {
+				return h, fmt.Errorf("mirror %s exists already for these addresses, and a token works once: see trinas mirror status (if the token is new: %w)", m.settings.Name, err)
+			}
+		}
 		return h, fmt.Errorf("%w: check the addresses and the firewall; a token works once, for a day", err)
 	}
 	if !pairID.MatchString(h.Pair) {
@@ -228,7 +236,10 @@ func (s *Service) ChangeMirror(ctx context.Context, name string, req control.Mir
 	if err != nil {
 		return control.Mirror{}, err
 	}
-	if m.settings, err = m.settings.apply(req); err == nil {
+	if m.settings, err = m.settings.apply(req); err == nil && req.Keep != nil {
+		err = s.Protect.CheckRules(ctx, *req.Keep)
+	}
+	if err == nil {
 		err = m.set(ctx, mirrorSetting, m.settings)
 	}
 	if err != nil {

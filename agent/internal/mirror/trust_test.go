@@ -52,7 +52,7 @@ func TestMirror_Keys(t *testing.T) {
 		_, err = far.service().AddMirror(ctx, addRequest(o, "office", "last=1"))
 		far.must(err)
 		_, err = far.service().AddMirror(ctx, addRequest(o, "again", "last=1"))
-		far.refused(err, "a token works once")
+		far.refused(err, "mirror office exists already")
 		far.refused(w.clientWith(randomBytes(secretBytes)).call(ctx, routeHello, nothing{}, new(any)), "does not accept the key")
 
 		// An eavesdropper knows the key's ID. Others only hold connections.

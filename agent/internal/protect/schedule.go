@@ -47,6 +47,7 @@ func periods() []period {
 		{"daily", day, unit(day, 0)},
 		{"weekly", 7 * day, unit(7*day, 3*day)}, // 1970 began on a Thursday
 		{"monthly", 31 * day, func(t time.Time) int64 { return int64(t.UTC().Year())*12 + int64(t.UTC().Month()) }},
+		{"yearly", 366 * day, func(t time.Time) int64 { return int64(t.UTC().Year()) }},
 	}
 }
 
@@ -65,10 +66,10 @@ type schedule struct {
 func parseSchedule(keep string, every time.Duration) (*schedule, error) {
 	counts, total := map[string]int{}, 0
 	for part := range strings.SplitSeq(keep, ",") {
-		name, number, _ := strings.Cut(strings.TrimSpace(part), "=")
+		name, number, _ := strings.Cut(strings.TrimPrefix(strings.TrimSpace(part), "keep-"), "=")
 		count, err := strconv.Atoi(number)
 		if err != nil || count < 1 || counts[name] != 0 || !slices.ContainsFunc(periods(), func(p period) bool { return p.name == name }) {
-			return nil, fmt.Errorf("cannot read %.40q in --keep: give last, hourly, daily, weekly or monthly, each once, as in hourly=24,daily=7", part)
+			return nil, fmt.Errorf("cannot read %.40q in --keep: give last, hourly, daily, weekly, monthly or yearly, each once, as in hourly=24,daily=7", part)
 		}
 		counts[name], total = count, total+min(count, maxPoints+1)
 	}
@@ -190,12 +191,31 @@ func (r Retention) String() string { return r.schedule.keep() }
 // order in which the points were taken.
 func (r Retention) Expired(times []time.Time) []int { return r.schedule.expired(times) }
 
+// yearlyLevel is the control.Level from which an agent can read the rule yearly.
+const yearlyLevel = 11
+
+// CheckRules refuses rules that an older node cannot read. It would take no points as the primary.
+func (s *Service) CheckRules(ctx context.Context, keep string) error {
+	if !strings.Contains(keep, "yearly") {
+		return nil
+	}
+	for _, p := range s.node.Present(ctx) {
+		if p.Error != "" || p.Level < yearlyLevel {
+			return fmt.Errorf("the rule yearly needs version 0.4.0 on all nodes, and node %s is older or does not answer: upgrade or start it", p.Node)
+		}
+	}
+	return nil
+}
+
 // whenFullDelete is the default of replica.WhenFullSetting.
 const whenFullDelete = "delete"
 
 // Protect implements control.Protector.
 func (s *Service) Protect(ctx context.Context, name string, req control.ProtectRequest) error {
 	changes, err := settingsFor(req)
+	if err == nil {
+		err = s.CheckRules(ctx, req.Keep)
+	}
 	if err != nil {
 		return fmt.Errorf("protect volume %s: %w", name, err)
 	}

@@ -12,8 +12,8 @@ import (
 // Goal: after months of hourly points, the kept ones are those that the rules ask for. A pause or a
 // jump of the clock expires only the points that a single new one pushes out.
 func TestSchedule_Retention(t *testing.T) {
-	s, err := parseSchedule("daily=3, hourly=4,weekly=2,monthly=1", 0)
-	if err != nil || s.every != time.Hour || s.keep() != "hourly=4,daily=3,weekly=2,monthly=1" {
+	s, err := parseSchedule("keep-daily=3, hourly=4,yearly=1,weekly=2,monthly=1", 0)
+	if err != nil || s.every != time.Hour || s.keep() != "hourly=4,daily=3,weekly=2,monthly=1,yearly=1" {
 		t.Fatalf("%+v, %v", s, err)
 	}
 	var kept []time.Time
@@ -24,14 +24,14 @@ func TestSchedule_Retention(t *testing.T) {
 		}
 	}
 	end := time.Date(2026, 12, 24, 9, 0, 0, 0, time.UTC) // a Thursday
-	for at := end.Add(-120 * day); !at.After(end); at = at.Add(time.Hour) {
+	for at := end.Add(-400 * day); !at.After(end); at = at.Add(time.Hour) {
 		take(at)
 	}
 	var got []string
 	for _, at := range kept {
 		got = append(got, at.Format("Jan 2 15"))
 	}
-	if want := "Nov 29 23|Dec 13 23|Dec 20 23|Dec 21 23|Dec 22 23|Dec 23 23|Dec 24 06|Dec 24 07|Dec 24 08|Dec 24 09"; strings.Join(got, "|") != want {
+	if want := "Dec 31 23|Nov 29 23|Dec 13 23|Dec 20 23|Dec 21 23|Dec 22 23|Dec 23 23|Dec 24 06|Dec 24 07|Dec 24 08|Dec 24 09"; strings.Join(got, "|") != want {
 		t.Errorf("kept %q", got)
 	}
 	for _, jump := range []time.Duration{3650 * day, -3650 * day} {
@@ -44,7 +44,7 @@ func TestSchedule_Retention(t *testing.T) {
 
 func TestSettingsFor_Refusals(t *testing.T) {
 	for words, req := range map[string]control.ProtectRequest{
-		`"yearly=1"`: {Keep: "yearly=1"}, `"daily=0"`: {Keep: "daily=0"}, `"daily=2"`: {Keep: "daily=1,daily=2"}, `""`: {Keep: "daily=1,"},
+		`"keep-all=1"`: {Keep: "keep-all=1"}, `"daily=0"`: {Keep: "daily=0"}, `"daily=2"`: {Keep: "daily=1,daily=2"}, `""`: {Keep: "daily=1,"},
 		"more than 40": {Keep: "hourly=24,daily=9223372036854775807"}, "1m to 31d": {Keep: "last=1", EverySec: 5},
 		"add --keep": {EverySec: 60}, "add --guest": {Inherit: true}, "exclude each other": {Keep: "last=1", Off: true},
 		"not a guest's number": {Guest: "../1", Off: true}, "delete or pause": {WhenFull: "x"}, "whole volume": {Guest: "100", WhenFull: "pause"},

@@ -36,6 +36,9 @@ type Log interface {
 // Catalog is this node's copy of the cluster state, with the means to update and change it.
 type Catalog struct {
 	*cluster.Machine
+	// Joined has the members as of this node's join. NodeName uses them until the state has arrived.
+	Joined []cluster.Member
+
 	log     Log
 	closing <-chan struct{}
 

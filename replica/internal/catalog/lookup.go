@@ -35,6 +35,11 @@ func (c *Catalog) NodeName(id uint64) string {
 	if m := s.Node(id); m != nil {
 		return m.Name
 	}
+	for _, m := range c.Joined {
+		if m.ID == id {
+			return m.Name
+		}
+	}
 	return fmt.Sprintf("node %d", id)
 }
 

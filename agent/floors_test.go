@@ -52,7 +52,7 @@ func partLayers() [][]string {
 	return [][]string{
 		{"env", "verify", "catalog", "datadir", "slowlog"},
 		{"call", "status"},
-		{"peers", "local", "request"},
+		{"peers", "local", "request", "mutes"},
 		{"parttest"}, // only tests import it
 		{"lastquorum"},
 		{"addresses", "diskspace", "filecheck", "incarnation", "keys", "eviction", "images", "placement", "survive", "statedir"},

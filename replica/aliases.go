@@ -31,6 +31,7 @@ type (
 	ClusterHealth = status.ClusterHealth
 	Verdict       = status.Verdict
 	Problem       = status.Problem
+	MutedProblem  = status.MutedProblem
 	Health        = status.Health
 	Machine       = status.Machine
 	Service       = status.Service
@@ -134,3 +135,6 @@ const (
 
 // JoinSettings are the choices of a member that a joining node inherits.
 type JoinSettings = membership.JoinSettings
+
+// MirrorPrefix begins the key of the setting that describes a mirror.
+const MirrorPrefix = status.MirrorPrefix

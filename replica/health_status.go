@@ -43,7 +43,7 @@ func (n *Node) status(fresh map[uint64]status.Report) Status {
 	own := n.ownReport()
 	known, failed := n.mergeVolumeReports(own, fresh)
 	clocks := n.peers.ClocksOff()
-	view := status.View{State: &s, Reports: map[uint64]status.Report{n.id: own}, Connected: []uint64{n.id}, Failed: failed,
+	view := status.View{State: &s, Reports: map[uint64]status.Report{n.id: own}, Connected: []uint64{n.id}, Failed: failed, Now: n.opt.WallClock(),
 		Groups: map[uint64]status.GroupReport{}, Leaderless: n.opt.Clock() - max(n.links.Opened, time.Duration(n.clusterLed.Load()))}
 	var led bool
 	if view.Groups[cluster.Group], led = own.Groups[cluster.Group]; !led {

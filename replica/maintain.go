@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 
+	"trinas/replica/cluster"
 	"trinas/replica/internal/checkpoints"
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
@@ -29,6 +30,7 @@ func (n *Node) startMaintenance() {
 		n.expiry.Step(ctx)
 		n.supervisor.CollectGarbage(ctx, n.expiry.DeletedRecently)
 	})
+	n.mutes().StartPruning(func() bool { return n.replicas.Leads(cluster.Group) })
 	checkpoints.Start(checkpoints.Config{Env: n.env, Replicas: n.replicas, WAL: n.wal, Space: n.space, Opened: n.opened,
 		Interval: n.opt.CheckpointInterval, LogBytes: n.opt.LogBytes, LogIndexBytes: n.opt.LogIndexBytes,
 		SegmentBytes: n.opt.SegmentBytes, ReserveBytes: n.opt.ReserveBytes})

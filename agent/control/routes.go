@@ -14,19 +14,21 @@ import (
 
 // The agent and its cluster.
 const (
-	getStatus       route[none, Status]                      = "GET /v1/status"
-	postInit        route[initRequest, Created]              = "POST /v1/init"
-	postJoin        route[joinRequest, joinAnswer]           = "POST /v1/join"
-	postToken       route[none, Invitation]                  = "POST /v1/token"
-	getProbe        route[none, replica.Probe]               = "GET /v1/probe"
-	getEvents       route[none, Events]                      = "GET /v1/events" // ?since=TIME
-	getLoad         route[none, Load]                        = "GET /v1/load"   // ?history=DURATION
-	getTop          route[none, Top]                         = "GET /v1/top"    // ?history=DURATION&images=1
-	postWeb         route[none, WebLogin]                    = "POST /v1/web"
-	getKeys         route[none, replica.Keys]                = "GET /v1/keys"
-	postRenewKeys   route[none, none]                        = "POST /v1/keys/renew"
-	postRebuildNode route[none, Setup]                       = "POST /v1/rebuild"
-	postSurvive     route[SurvivalRequest, replica.Survival] = "POST /v1/survive"
+	getStatus       route[none, Status]                        = "GET /v1/status"
+	postInit        route[initRequest, Created]                = "POST /v1/init"
+	postJoin        route[joinRequest, joinAnswer]             = "POST /v1/join"
+	postToken       route[none, Invitation]                    = "POST /v1/token"
+	getProbe        route[none, replica.Probe]                 = "GET /v1/probe"
+	getEvents       route[none, Events]                        = "GET /v1/events" // ?since=TIME
+	getLoad         route[none, Load]                          = "GET /v1/load"   // ?history=DURATION
+	getTop          route[none, Top]                           = "GET /v1/top"    // ?history=DURATION&images=1
+	postWeb         route[none, WebLogin]                      = "POST /v1/web"
+	getKeys         route[none, replica.Keys]                  = "GET /v1/keys"
+	postRenewKeys   route[none, none]                          = "POST /v1/keys/renew"
+	postRebuildNode route[none, Setup]                         = "POST /v1/rebuild"
+	postMute        route[muteRequest, []replica.MutedProblem] = "POST /v1/mutes/{name}"
+	deleteMute      route[none, none]                          = "DELETE /v1/mutes/{name}"
+	postSurvive     route[SurvivalRequest, replica.Survival]   = "POST /v1/survive"
 )
 
 // Nodes.

@@ -141,6 +141,7 @@ func (s *Server) routes() http.Handler {
 	s.fileRoutes(mux)
 	s.protectionRoutes(mux)
 	s.mirrorRoutes(mux)
+	s.muteRoutes(mux)
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		refuse(w, &Error{
 			status: http.StatusNotFound,

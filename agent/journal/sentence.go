@@ -81,6 +81,7 @@ func wordings() []wording {
 		{"copy-failed", "Guest {mirror}/{guest} could not be copied", nil},
 		{"copy-differs", "The copy of guest {mirror}/{guest} differs from its source in {size}", nil},
 		{"guest-taken-over", "Site {mirror} takes over guest {guest} of volume {volume}", nil},
+		{"mute-changed", "The problem {problem} {change}", nil},
 		{"web-login", "A user at {remote} logged in to the web page of {node}", nil},
 		{"web-login-refused", "A login from {remote} to the web page of {node} was refused", nil},
 	}

@@ -41,9 +41,10 @@ type testNode struct {
 	monitor *Monitor // nil while the node is down
 	stop    func()
 
-	old      bool            // its agent has no alerts
-	passive  bool            // Options.Passive
-	fault    replica.Verdict // a problem that only this node sees
+	old      bool              // its agent has no alerts
+	passive  bool              // Options.Passive
+	fault    replica.Verdict   // a problem that only this node sees
+	further  []replica.Problem // warnings beside it
 	sendTime time.Duration
 	sendErr  error
 	attempts int
@@ -190,8 +191,9 @@ func (n *testNode) Known() replica.Status {
 		add(replica.Critical, "no majority")
 	}
 	if n.fault != "" {
-		add(n.fault, "a fault on "+n.Name)
+		add(n.fault, "a fault: on "+n.Name)
 	}
+	st.Health.Problems = append(st.Health.Problems, n.further...)
 	return st
 }
 

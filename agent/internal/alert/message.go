@@ -28,17 +28,36 @@ type Message struct {
 	Problems []replica.Problem `json:"problems"`           // the worst ones, worst first
 	More     int               `json:"more_problems"`      // how many are left out
 	Test     bool              `json:"test"`
+	// New has problems that the last message lacked. Problems may have them too.
+	New []replica.Problem `json:"new_problems,omitempty"`
+}
+
+// isAboutNew reports whether new problems are the only reason for the message.
+func (m Message) isAboutNew() bool { return len(m.New) > 0 && m.Previous.Code() == m.Verdict.Code() }
+
+// listed returns the problems to show. The new ones come first if they are the reason for the message.
+func (m Message) listed() (problems []replica.Problem, more int) {
+	all := slices.Concat(m.Problems, m.New)
+	if m.isAboutNew() {
+		all = slices.Concat(m.New, m.Problems)
+	}
+	for _, p := range all {
+		if !slices.Contains(problems, p) {
+			problems = append(problems, p)
+		}
+	}
+	return problems, max(0, len(m.Problems)+m.More-len(problems))
 }
 
 // subject returns a summary in one line, without control characters.
 func (m Message) subject() string {
 	summary := fmt.Sprintf("%s: no problems", m.Verdict)
-	switch {
+	switch problems, more := m.listed(); {
 	case m.Test:
 		summary = "test message from node " + m.Node
-	case len(m.Problems) > 0:
-		summary = fmt.Sprintf("%s: %s", m.Verdict, m.Problems[0].Text)
-		if more := len(m.Problems) - 1 + m.More; more > 0 {
+	case len(problems) > 0:
+		summary = fmt.Sprintf("%s: %s", m.Verdict, problems[0].Text)
+		if more += len(problems) - 1; more > 0 {
 			summary += fmt.Sprintf(" (and %d more)", more)
 		}
 	}
@@ -54,6 +73,8 @@ func (m Message) body() string {
 	switch {
 	case m.Test:
 		line("This is a test. The health of the trinas cluster %s is %s.", m.Cluster, m.Verdict)
+	case m.isAboutNew():
+		line("The trinas cluster %s has a new problem, which is listed first. Its health is %s.", m.Cluster, m.Verdict)
 	case m.Previous.Code() == m.Verdict.Code():
 		line("The health of the trinas cluster %s is %s.", m.Cluster, m.Verdict)
 		line("This replaces the messages that nodes sent while they were cut off from each other.")
@@ -61,14 +82,15 @@ func (m Message) body() string {
 		line("The health of the trinas cluster %s has changed from %s to %s.", m.Cluster, m.Previous, m.Verdict)
 	}
 	line("")
-	for _, p := range m.Problems {
+	problems, more := m.listed()
+	for _, p := range problems {
 		line("%-8s  %s", p.Severity, p.Text)
 		line("%8s  next: %s", "", p.Next)
 	}
-	if len(m.Problems) == 0 {
+	if len(problems) == 0 {
 		line("There are no problems.")
-	} else if m.More > 0 {
-		line("There are %d more problems.", m.More)
+	} else if more > 0 {
+		line("There are %d more problems.", more)
 	}
 	line("")
 	if slices.ContainsFunc(m.Problems, func(p replica.Problem) bool { return p.Check == "no-majority" }) {

@@ -1,4 +1,5 @@
-// Package alert tells the admin when the cluster's health verdict changes, by mail or by a command.
+// Package alert tells the admin of new health problems and of changes of the verdict, by mail or by a
+// command.
 //
 // It must never depend on a majority, because the loss of the majority is the most important
 // message. It must never delay guests or the agent's stop. agent/DESIGN.md describes the protocol.
@@ -9,6 +10,7 @@ package alert
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -60,6 +62,7 @@ type Monitor struct {
 	observed  time.Time             // when own was last updated
 	peers     map[uint64]heardState // by node ID
 	history   history
+	problems  problemHistory
 	last      record
 	unsaved   bool
 	improveAt time.Time // no message before this time, unless it is worse than the last one
@@ -71,7 +74,8 @@ type Monitor struct {
 
 // NewMonitor returns a Monitor that continues from the record on disk.
 func NewMonitor(o Options) *Monitor {
-	m := &Monitor{Options: o, peers: map[uint64]heardState{}, history: history{delay: o.Delay}}
+	m := &Monitor{Options: o, peers: map[uint64]heardState{}, history: history{delay: o.Delay},
+		problems: problemHistory{delay: o.Delay, present: map[string]time.Duration{}, ended: map[string]bool{}}}
 	// A node that has just started knows too little of the verdict's history. It must not take the
 	// sending from another node, or a crash loop would suppress all messages.
 	m.readyAt = time.Now().Add(o.Delay)
@@ -105,7 +109,7 @@ func (m *Monitor) Run(ctx context.Context) {
 	}
 }
 
-// observe updates this node's view and the history of the verdict.
+// observe updates this node's view and the history of the verdict and the problems.
 func (m *Monitor) observe() {
 	st := m.Node.Known()
 	m.mu.Lock()
@@ -115,7 +119,12 @@ func (m *Monitor) observe() {
 	m.own = newView(st, m.own.Sending)
 	m.own.Ready = !m.Passive && !now.Before(m.readyAt)
 	// Time during which the process was frozen says nothing about the verdict.
-	m.history.add(worst(m.views()).Verdict, min(now.Sub(m.observed), 2*tick))
+	span, views, problems := min(now.Sub(m.observed), 2*tick), m.views(), st.Health.Problems
+	m.history.add(worst(views).Verdict, span)
+	for _, other := range views[1:] {
+		problems = slices.Concat(problems, other.Problems)
+	}
+	m.problems.add(problems, span, m.last)
 	m.observed = now
 }
 
@@ -133,6 +142,7 @@ func (m *Monitor) claim() bool {
 // dueMessage returns the message that is to be sent now, if there is one. m.mu must be held.
 func (m *Monitor) dueMessage() (Message, bool) {
 	now, seen := time.Now(), worst(m.views())
+	news, lasting := m.problems.unreported(m.last)
 	due := false
 	switch {
 	case now.Before(m.holdUntil) || !m.history.hasLasted(seen.Verdict):
@@ -140,10 +150,12 @@ func (m *Monitor) dueMessage() (Message, bool) {
 		due = true
 	case seen.Verdict != m.last.Verdict || m.last.Disputed:
 		due = m.history.worseHasEnded(seen.Verdict) && !now.Before(m.improveAt)
+	case lasting:
+		due = !now.Before(m.improveAt)
 	}
 	return Message{
 		Cluster: m.cluster, Node: m.own.Name, Time: now, Verdict: seen.Verdict,
-		Previous: m.last.Verdict, Problems: seen.Problems, More: seen.More,
+		Previous: m.last.Verdict, Problems: seen.Problems, More: seen.More, New: news[:min(len(news), maxProblems)],
 	}, due
 }
 
@@ -156,12 +168,13 @@ func (m *Monitor) deliver(ctx context.Context) {
 	message, due := m.dueMessage()
 	due = due && m.isSender()
 	m.own.Sending = due
+	keys := m.problems.keys()
 	m.mu.Unlock()
 	if !due {
 		return
 	}
 	target, err := m.Channel.Send(ctx, message)
-	m.finish(message, err)
+	m.finish(message, keys, err)
 	log := m.Log.With("verdict", string(message.Verdict))
 	if err != nil {
 		log.Warn("an alert could not be sent", "event", "alert-failed", "err", err)
@@ -171,8 +184,8 @@ func (m *Monitor) deliver(ctx context.Context) {
 	m.exchange(ctx) // now, because this node may be about to stop
 }
 
-// finish notes the outcome of a delivery.
-func (m *Monitor) finish(message Message, err error) {
+// finish notes the outcome of a delivery. keys are those of the problems at its start.
+func (m *Monitor) finish(message Message, keys []string, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.own.Sending, m.failure = false, err
@@ -182,12 +195,15 @@ func (m *Monitor) finish(message Message, err error) {
 		return
 	}
 	m.retry = 0
-	m.setRecord(m.last.after(m.own.ID, message.Verdict, time.Now()))
+	next := m.last.after(m.own.ID, message.Verdict, time.Now())
+	next.Problems = keys
+	m.setRecord(next)
 }
 
 // setRecord replaces the record of the last message. m.mu must be held.
 func (m *Monitor) setRecord(r record) {
 	m.last, m.unsaved = r, true
+	clear(m.problems.ended)
 	// r.Time may come from a clock that is ahead.
 	m.improveAt = time.Now().Add(m.Interval - max(time.Since(r.Time), 0))
 }

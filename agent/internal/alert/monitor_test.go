@@ -40,6 +40,37 @@ func TestMonitor_OncePerChange(t *testing.T) {
 	})
 }
 
+// Goal: a problem that is new, that affects a further guest or that returns gives one message, although
+// the verdict stays. Such messages are batched and limited. Changing figures and repairs give none.
+func TestMonitor_NewProblems(t *testing.T) {
+	simulate(t, three, func(c *testCluster) {
+		have := func(problems ...replica.Problem) { c.set(three, func(n *testNode) { n.further = problems }) }
+		overdue := func(guests string) replica.Problem {
+			return replica.Problem{Severity: replica.Warning, Check: "copy-overdue", Text: "copies are overdue: " + guests, Guests: guests}
+		}
+		c.setFault(three, replica.Warning)
+		c.expect(soon, "n1 WARNING")
+		have(overdue("100"))
+		c.expect(testInterval / 2)
+		have(overdue("100 101"), replica.Problem{Severity: replica.Warning, Text: "a clock is off by 7s"})
+		m := c.expect(forever, "n1 WARNING")[0]
+		if len(m.New) != 2 || !strings.HasSuffix(m.subject(), "copies are overdue: 100 101 (and 2 more)") || !strings.Contains(m.body(), "a new problem") {
+			t.Errorf("%s\n%s", m.subject(), m.body())
+		}
+		have(overdue("101"), replica.Problem{Severity: replica.Warning, Text: "a clock is off by 9s"})
+		c.expect(forever)
+		have(overdue("101 102"))
+		c.expect(3 * tick)
+		have(overdue("101"))
+		c.expect(forever)
+		have(overdue("100 101"))
+		c.expect(soon, "n1 WARNING")
+		c.shutDown(three)
+		c.start(three)
+		c.expect(forever)
+	})
+}
+
 // Goal: blips send nothing, neither in a healthy cluster nor in a degraded one.
 func TestMonitor_Blips(t *testing.T) {
 	simulate(t, three, func(c *testCluster) {
@@ -142,7 +173,7 @@ func TestMonitor_VerdictsDiffer(t *testing.T) {
 		c.setLinks("n1", "n2", true)
 		c.setFault("n2", replica.Critical)
 		m := c.expect(forever, "n1 CRITICAL")[0]
-		if !slices.ContainsFunc(m.Problems, func(p replica.Problem) bool { return p.Text == "a fault on n2" }) {
+		if !slices.ContainsFunc(m.Problems, func(p replica.Problem) bool { return p.Text == "a fault: on n2" }) {
 			t.Errorf("%+v", m.Problems)
 		}
 	})
@@ -200,7 +231,11 @@ func TestMonitor_StopDuringDelivery(t *testing.T) {
 			if tt.stop(c, "n1"); time.Since(began) > stopGrace+tick/10 {
 				t.Errorf("the stop took %s", time.Since(began))
 			}
-			c.expect(forever, tt.want)
+			// The absence of n1 is a problem of its own, which may get a further message.
+			sent := slices.DeleteFunc(c.take(forever), func(m Message) bool { return len(m.New) == 1 && m.New[0].Text == "n1 is unreachable" })
+			if len(sent) != 1 || sent[0].Node+" "+string(sent[0].Verdict) != tt.want {
+				t.Errorf("%+v, want one from %s", sent, tt.want)
+			}
 		})
 	}
 }

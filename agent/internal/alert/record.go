@@ -3,6 +3,7 @@ package alert
 import (
 	"encoding/json"
 	"maps"
+	"slices"
 	"time"
 
 	"trinas/replica"
@@ -16,6 +17,8 @@ const StateName = "alert.json"
 type record struct {
 	Verdict replica.Verdict `json:"verdict"`
 	Time    time.Time       `json:"time,omitzero"` // by the sender's clock; zero: no message yet
+	// Problems has the keys of the problems at that time, sorted. Release 0.3.0 leaves it out.
+	Problems []string `json:"problems,omitempty"`
 	// Disputed means that nodes have sent different verdicts without knowing of each other. The
 	// admin needs another message then, whatever the verdict is.
 	Disputed bool `json:"disputed,omitempty"`
@@ -57,7 +60,7 @@ func (r record) merge(other record) (merged record, changed bool) {
 		merged.Time = other.Time
 	}
 	merged.Disputed = r.Disputed || other.Disputed || r.Verdict != other.Verdict
-	merged.Versions = maxVersions(r.Versions, other.Versions)
+	merged.Versions, merged.Problems = maxVersions(r.Versions, other.Versions), sortedSet(slices.Concat(r.Problems, other.Problems))
 	return merged, !r.covers(other) || merged.Verdict != r.Verdict || merged.Disputed != r.Disputed
 }
 

@@ -12,7 +12,7 @@ import (
 )
 
 func (c *cli) healthCommand() *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "health",
 		Short: "Say whether the cluster is OK, and what to do if not",
 		Long: `Gives one verdict on the whole cluster, as this node sees it, and each reason with its next step.
@@ -32,7 +32,7 @@ High load is not a reason.
 
 The exit status is 0 for OK, 1 for WARNING and 2 for CRITICAL, and the first line is a summary. So
 the command works as a plugin for Nagios, Icinga or Checkmk. In JSON each problem has a stable name
-in the field "check".`,
+in the field "check". "trinas health mute" silences a problem by that name.`,
 		Example: `  trinas health
   trinas health --json | jq -r '.problems[].check'`,
 		Args: cobra.NoArgs,
@@ -44,6 +44,8 @@ in the field "check".`,
 			return exitStatus(h.Verdict.Code())
 		},
 	}
+	cmd.AddCommand(c.healthMute(), c.healthUnmute())
+	return cmd
 }
 
 // healthOf is the cluster's health as an agent gives it, or the reason why it gives none.
@@ -68,14 +70,17 @@ func healthOf(st control.Status, err error) replica.ClusterHealth {
 
 // healthReport has a summary for monitoring systems in its first line.
 func healthReport(h replica.ClusterHealth) string {
-	if len(h.Problems) == 0 {
+	switch {
+	case len(h.Problems) == 0 && len(h.Muted) > 0:
+		return fmt.Sprintf("%s: no problems, except for %d muted\n\n%s", h.Verdict, len(h.Muted), mutedLines(h.Muted))
+	case len(h.Problems) == 0:
 		return fmt.Sprintf("%s: no problems\n", h.Verdict)
 	}
 	more := ""
 	if len(h.Problems) > 1 {
 		more = fmt.Sprintf(" (and %d more)", len(h.Problems)-1)
 	}
-	return fmt.Sprintf("%s: %s%s\n\n%s", h.Verdict, h.Problems[0].Text, more, problemLines(h.Problems))
+	return fmt.Sprintf("%s: %s%s\n\n%s", h.Verdict, h.Problems[0].Text, more, problemLines(h.Problems)+mutedLines(h.Muted))
 }
 
 func problemLines(problems []replica.Problem) string {

@@ -45,7 +45,7 @@ func statusText(st control.Status) string {
 		w.Printf("agent %s: %s\n", st.Agent.Version, st.Agent.State)
 	}
 	if st.Health.Verdict != "" {
-		w.Printf("health %s\n%s", st.Health.Verdict, problemLines(st.Health.Problems))
+		w.Printf("health %s\n%s", st.Health.Verdict, problemLines(st.Health.Problems)+mutedLines(st.Health.Muted))
 	}
 	if winner := st.Cluster.SplitWinner; winner != "" {
 		w.Printf("if the link between the two nodes with data is cut, %s serves\n", winner)

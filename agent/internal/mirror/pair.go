@@ -23,7 +23,7 @@ import (
 const (
 	offerSetting    = "offer/"
 	offerKeySetting = "offer-key/"
-	mirrorSetting   = "mirror/"
+	mirrorSetting   = replica.MirrorPrefix
 )
 
 // These are in a pair's directory, replica.MirrorDir/PAIR. DESIGN.md describes them.

@@ -11,6 +11,7 @@ function summary(status) {
   const problems = status.health?.problems ?? [];
   if (status.margin?.reason && status.health?.verdict !== "CRITICAL") return `Redundancy is reduced: ${status.margin.reason}.`;
   if (problems.length) return `${count(problems.length, "problem")} ${problems.length === 1 ? "needs" : "need"} attention.`;
+  if (status.health?.muted?.length) return "There are only muted problems.";
   return status.health ? "There are no problems." : `The agent is ${status.agent.state}.`;
 }
 
@@ -27,8 +28,10 @@ export function drawVerdict(status, current) {
 }
 
 export function drawProblems(status) {
-  show(byId("problems"), (status.health?.problems ?? []).map((problem) => html("li", {}, state(problem.severity),
-    html("p", {}, html("strong", {}, problem.text), html("span", { class: "soft" }, `Next step: ${problem.next}`)))));
+  const item = (label, problem) => html("li", {}, state(label),
+    html("p", {}, html("strong", {}, problem.text), html("span", { class: "soft" }, `Next step: ${problem.next}`)));
+  show(byId("problems"), (status.health?.problems ?? []).map((problem) => item(problem.severity, problem))
+    .concat((status.health?.muted ?? []).map((problem) => item("muted", problem))));
 }
 
 // drawTotals shows the counts in status, and io if that is known.

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"trinas/replica/cluster"
 	"trinas/replica/internal/link"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/text"
@@ -30,6 +31,8 @@ func (v Verdict) Code() int { return max(0, slices.Index([]Verdict{OK, Warning, 
 type ClusterHealth struct {
 	Verdict  Verdict   `json:"verdict"`
 	Problems []Problem `json:"problems"`
+	// Muted has the problems that an admin has silenced. They do not count for the verdict.
+	Muted []MutedProblem `json:"muted,omitempty"`
 }
 
 // Problem is one reason for a verdict.
@@ -38,6 +41,16 @@ type Problem struct {
 	Check    string  `json:"check"` // the kind, such as "node-unreachable"; stable for programs
 	Text     string  `json:"text"`
 	Next     string  `json:"next"` // the next step for the admin
+	// Guests has the numbers of all affected guests, separated by spaces. Text may name only a few.
+	Guests string `json:"guests,omitempty"`
+}
+
+// Subject identifies a problem for as long as it lasts. It leaves out what changes meanwhile: the
+// figures in the text, and the cause or the list after its first colon.
+func (p Problem) Subject() string {
+	head, _, _ := strings.Cut(p.Text, ": ")
+	words := slices.DeleteFunc(strings.Fields(head), func(word string) bool { return word[0] >= '0' && word[0] <= '9' })
+	return p.Check + ": " + strings.Join(words, " ")
 }
 
 const (
@@ -101,8 +114,7 @@ func linkText(s link.State) string {
 }
 
 // judge sets st.Health from the rest of st and from the problems that the nodes have reported.
-// leaderless is how long this node has known no primary of the cluster group.
-func (st *Status) judge(reported []Problem, gaps []quorum.BrokenLink, leaderless time.Duration) {
+func (st *Status) judge(reported []Problem, gaps []quorum.BrokenLink, v *View) {
 	l := Problems{}
 	for _, w := range st.Waits {
 		if w.Refused {
@@ -115,7 +127,7 @@ func (st *Status) judge(reported []Problem, gaps []quorum.BrokenLink, leaderless
 		l.Add(Critical, "split", "trinas status says how to end one of them",
 			"there are two clusters: this node and %s have each acknowledged writes that the other side lacks", strings.Join(s.Nodes, ", "))
 	}
-	l.addClusterState(st, leaderless)
+	l.addClusterState(st, v.Leaderless)
 	for i := range st.Nodes {
 		l.addNode(st, &st.Nodes[i])
 	}
@@ -128,7 +140,7 @@ func (st *Status) judge(reported []Problem, gaps []quorum.BrokenLink, leaderless
 	for i := range st.Volumes {
 		l.addVolume(st, &st.Volumes[i])
 	}
-	if st.Margin.MayFail == 0 && len(l) == 0 {
+	if st.Margin.MayFail == 0 && len(l) == 0 && !isSingleNodeMirror(v.State) {
 		next := "add nodes or replicas (trinas token, trinas volume replicas), or wait for a move to finish"
 		if len(st.tally(nil, 0).faults) > 0 {
 			next = "stop no other node; if it lasts, see trinas node list, and the journal of that node"
@@ -136,9 +148,22 @@ func (st *Status) judge(reported []Problem, gaps []quorum.BrokenLink, leaderless
 		l.Add(Warning, "no-redundancy", next, "%s", st.Margin)
 	}
 	slices.SortStableFunc(l, func(a, b Problem) int { return cmp.Compare(b.Severity.Code(), a.Severity.Code()) })
-	if st.Health = (ClusterHealth{Verdict: OK, Problems: l}); len(l) > 0 {
-		st.Health.Verdict = l[0].Severity
+	st.Health = withMutes(l, Mutes(v.State), v.Now)
+}
+
+// MirrorPrefix begins the key of the setting that describes a mirror.
+const MirrorPrefix = "mirror/"
+
+// isSingleNodeMirror reports whether the cluster is a far site of one node, which needs no redundancy.
+func isSingleNodeMirror(s *cluster.State) bool {
+	for _, v := range s.Volumes {
+		for key := range v.Settings {
+			if strings.HasPrefix(key, MirrorPrefix) {
+				return len(s.Nodes) == 1
+			}
+		}
 	}
+	return false
 }
 
 // addClusterState reports a cluster group without a primary. It ignores an election and this node's

@@ -23,6 +23,8 @@ type View struct {
 	Groups map[uint64]GroupReport
 	// Leaderless is how long this node has known no primary of the cluster group.
 	Leaderless time.Duration
+	// Now is the time of day, at which mutes expire.
+	Now time.Time
 }
 
 // Judge completes a status. The caller has filled in the nodes, and each volume as its primary
@@ -61,7 +63,7 @@ func Judge(st *Status, v *View) {
 	}
 	slices.SortFunc(st.Volumes, func(a, b VolumeStatus) int { return cmp.Compare(a.ID, b.ID) })
 	st.findMargins()
-	st.judge(problems, gaps, v.Leaderless)
+	st.judge(problems, gaps, v)
 }
 
 // completeVolume adds what a volume's primary does not know about the replicas.

@@ -1,0 +1,75 @@
+package status
+
+import (
+	"encoding/json"
+	"fmt"
+	"hash/crc32"
+	"slices"
+	"strings"
+	"time"
+
+	"trinas/replica/cluster"
+)
+
+// MutePrefix begins the key of a setting whose value is a Mute, as JSON. The cluster has no settings
+// of its own, so it may be one of any volume.
+const MutePrefix = "mute/"
+
+// MuteKey returns the key of the setting that mutes a problem.
+func MuteKey(p Problem) string {
+	return fmt.Sprintf("%s%s/%08x", MutePrefix, p.Check, crc32.ChecksumIEEE([]byte(p.Subject())))
+}
+
+// Mute describes a problem as it was when an admin silenced it.
+type Mute struct {
+	Severity Verdict   `json:"severity"`
+	Until    time.Time `json:"until,omitzero"`
+	Count    int       `json:"count,omitempty"`  // of the affected guests
+	Guests   []string  `json:"guests,omitempty"` // left out if they do not fit into a setting
+}
+
+// MutedProblem is a problem that an admin has silenced.
+type MutedProblem struct {
+	Problem
+	Until time.Time `json:"until,omitzero"` // zero: until it ends or gets worse
+}
+
+// Covers reports whether a problem with the mute's key is silenced now. One that has become more
+// severe, or that affects a further guest, is not.
+func (m Mute) Covers(p Problem, now time.Time) bool {
+	guests := strings.Fields(p.Guests)
+	further := len(m.Guests) > 0 && slices.ContainsFunc(guests, func(g string) bool { return !slices.Contains(m.Guests, g) })
+	return (m.Until.IsZero() || now.Before(m.Until)) && p.Severity.Code() <= m.Severity.Code() && len(guests) <= m.Count && !further
+}
+
+// Mutes returns all mutes by their keys.
+func Mutes(s *cluster.State) map[string]Mute {
+	mutes := map[string]Mute{}
+	for _, v := range s.Volumes {
+		for key, value := range v.Settings {
+			if !strings.HasPrefix(key, MutePrefix) {
+				continue
+			}
+			if m := (Mute{}); json.Unmarshal([]byte(value), &m) == nil {
+				mutes[key] = m
+			}
+		}
+	}
+	return mutes
+}
+
+// withMutes returns the health for problems that are sorted, the worst first.
+func withMutes(problems []Problem, mutes map[string]Mute, now time.Time) ClusterHealth {
+	h := ClusterHealth{Verdict: OK, Problems: []Problem{}}
+	for _, p := range problems {
+		if m, found := mutes[MuteKey(p)]; found && m.Covers(p, now) {
+			h.Muted = append(h.Muted, MutedProblem{p, m.Until})
+		} else {
+			h.Problems = append(h.Problems, p)
+		}
+	}
+	if len(h.Problems) > 0 {
+		h.Verdict = h.Problems[0].Severity
+	}
+	return h
+}

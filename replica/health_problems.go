@@ -27,6 +27,10 @@ func (n *Node) ownProblems() (l status.Problems) {
 		l.Add(Warning, "metadata-full", "delete snapshots, or raise memory.tables on that node",
 			"the volumes' metadata on %s has reached its memory limit of %s, so it refuses snapshots and clones", name, text.Bytes(uint64(n.opt.TableBytes)))
 	}
+	if jump := n.peers.RecentJump(); jump != 0 {
+		l.Add(Warning, "clock-jump", "check the time and its synchronization on that node; this warning ends after 15 minutes",
+			"the clock of %s has jumped: %s", name, status.ClockText(jump))
+	}
 	if n.incarnations.HasLoss() {
 		l.Add(Warning, "node-restored", "keep the other nodes running until it has caught up", "%s has a new disk or was restored from a backup, and has no vote yet", name)
 	}

@@ -17,6 +17,7 @@ func (n *Node) startMaintenance() {
 	swept := false
 	n.env.Every(env.MaintainEvery, func(ctx context.Context) {
 		n.space.Watch()
+		n.peers.WatchOwnClock()
 		swept = swept || n.supervisor.Sweep(ctx)
 		n.membership.Step(ctx)
 		n.addresses.Propose(ctx)
@@ -30,6 +31,7 @@ func (n *Node) startMaintenance() {
 		n.expiry.Step(ctx)
 		n.supervisor.CollectGarbage(ctx, n.expiry.DeletedRecently)
 	})
+	n.expiry.Start()
 	n.mutes().StartPruning(func() bool { return n.replicas.Leads(cluster.Group) })
 	checkpoints.Start(checkpoints.Config{Env: n.env, Replicas: n.replicas, WAL: n.wal, Space: n.space, Opened: n.opened,
 		Interval: n.opt.CheckpointInterval, LogBytes: n.opt.LogBytes, LogIndexBytes: n.opt.LogIndexBytes,

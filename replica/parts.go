@@ -100,8 +100,7 @@ func (n *Node) createVolumeParts() {
 	n.requests = &request.Tracker{Env: n.env, Cluster: n.cluster, Status: n.Status}
 	n.images = images.New(images.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
 		Do: n.Do, UnfitFor: n.unfitFor, UnlessCutOff: n.UnlessCutOff})
-	n.expiry = expiry.New(expiry.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, Images: n.images,
-		ClockIsWrong: func() bool { return n.peers.ClocksOff()[n.id] != 0 }})
+	n.expiry = expiry.New(expiry.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, Images: n.images})
 	n.placement = placement.New(placement.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
 		Supervisor: n.supervisor, ReplaceAfter: n.opt.ReplaceAfter,
 		Status: n.status, Health: n.healthOf, LoadScore: n.loadScore, FreeBytes: n.space.AboveReserve})

@@ -187,6 +187,13 @@ func clusterEvents() []Event {
 			Every: time.Hour,
 		},
 		{
+			Name: "clock-jumped", ID: "e81b5d27c6f04a93b0d47a6c2f915e3d", Level: slog.LevelWarn,
+			Text: "The clock of this node has jumped",
+			Meaning: "It was set, by more than a minute. Files and restore points may have wrong times. Nothing expires " +
+				"early, because the trash and restore points age by the time that has really passed.",
+			Next: "Check the time and its synchronization (timedatectl).",
+		},
+		{
 			Name: "clock-wrong", ID: "c95e68a34ba44e2282ba1bf664a73539", Level: slog.LevelWarn,
 			Shared: true,
 			Text:   "The clock of a node is wrong",

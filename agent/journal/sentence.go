@@ -39,6 +39,7 @@ func wordings() []wording {
 		{"node-removed", "Node {peer} was removed from the cluster", nil},
 		{"node-moved", "Node {peer} changed its address from {before} to {address}", nil},
 		{"clock-wrong", "The clock of {peer} is {off}", nil},
+		{"clock-jumped", "The clock of {node} jumped, and is now {off}", nil},
 		{"link-faulty", "The link from {node} to {peer} at {address} is faulty", nil},
 		{"link-fallback", "Traffic from {node} to {peer} moved from {before} to the fallback link {address}", nil},
 		{"link-restored", "Traffic from {node} to {peer} moved back to the preferred link {address}", nil},

@@ -39,6 +39,17 @@ func (v *Volume) SnapshotsNamed(prefix string) (out []NamedSnapshot) {
 	return out
 }
 
+// SnapshotNames returns the set of all snapshots' names.
+func (v *Volume) SnapshotNames() map[string]bool {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	names := map[string]bool{}
+	for _, s := range v.table.snaps {
+		names[s.name] = true
+	}
+	return names
+}
+
 func (t *table) describeSnapshot(s *snapshot) NamedSnapshot {
 	out := NamedSnapshot{SnapshotRef: SnapshotRef{s.file, s.gen, s.name}, Path: []byte(s.path), Removed: t.inodes[s.file] == nil, Created: s.created,
 		SizeBytes: s.size, UsedBytes: s.of.shown * disk.BlockBytes, WrittenBytes: s.of.ext.Blocks * disk.BlockBytes}

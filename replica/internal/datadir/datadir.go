@@ -21,6 +21,7 @@ const (
 	AddressesFile    = "addresses.json" // package addresses
 	RemovedFile      = "removed.json"   // package eviction
 	LastQuorumFile   = "touched.json"   // package lastquorum
+	AgesFile         = "ages.json"      // package expiry
 	SurviveFile      = "survive.json"   // package survive
 	LogDir           = "log"            // package wal
 	VolumesDir       = "volumes"        // package volume; see VolumeDir
@@ -38,7 +39,7 @@ const UnfinishedFile = "unfinished"
 // Entries returns the names of all files and directories that a node ever stores in its data
 // directory, except UnfinishedFile. debian/trinas.postrm lists them too.
 func Entries() (names []string) {
-	for _, file := range []string{IdentityFile, IncarnationsFile, AddressesFile, RemovedFile, LastQuorumFile, SurviveFile, group.VotesFile} {
+	for _, file := range []string{IdentityFile, IncarnationsFile, AddressesFile, RemovedFile, LastQuorumFile, AgesFile, SurviveFile, group.VotesFile} {
 		names = append(names, file, file+".new")
 	}
 	return append(names, retiredIdentityFile, disk.BallastFile, VolumesDir, RebuildsDir, cluster.Dir, LogDir)

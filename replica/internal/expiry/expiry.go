@@ -75,19 +75,19 @@ type Config struct {
 	Cluster  *catalog.Catalog
 	Replicas *local.Table
 	Images   Images
-	// ClockIsWrong reports whether this node's wall clock differs from the others'.
-	ClockIsWrong func() bool
 }
 
 // Expirer deletes automatic snapshots of the volumes that this node leads.
 type Expirer struct {
 	Config
 	releases releases
+	ages     ages
 }
 
 // New returns an expirer that has deleted nothing yet.
 func New(c Config) *Expirer {
-	return &Expirer{Config: c, releases: releases{by: map[*local.Replica]*release{}}}
+	return &Expirer{Config: c, releases: releases{by: map[*local.Replica]*release{}},
+		ages: ages{agesFile: agesFile{Volumes: map[volume.ID]map[string]time.Duration{}}}}
 }
 
 // DeletedRecently reports whether snapshots of a volume were recently deleted for lack of space.
@@ -213,14 +213,16 @@ func (x *Expirer) MayRelease(own *local.Replica) bool {
 	})
 }
 
-// expireTrash deletes the trash that is older than the volume keeps it. A node whose clock differs
-// from the others' deletes none.
+// expireTrash deletes the trash that is older than the volume keeps it.
 func (x *Expirer) expireTrash(ctx context.Context, g *local.Replica) {
-	if !g.Volume.HasSnapshot(volume.TrashPrefix) || x.ClockIsWrong() {
+	if !g.Volume.HasSnapshot(volume.TrashPrefix) {
 		return
 	}
-	oldest := x.WallClock().Add(-cmp.Or(x.TrashTime(volume.ID(g.ID)), DefaultTrashTime)).UnixNano()
-	expired := slices.DeleteFunc(snapshotsNamed(g, volume.TrashPrefix), func(s volume.SnapshotInfo) bool { return s.Created > oldest })
+	keep := cmp.Or(x.TrashTime(volume.ID(g.ID)), DefaultTrashTime)
+	expired := slices.DeleteFunc(snapshotsNamed(g, volume.TrashPrefix), func(s volume.SnapshotInfo) bool {
+		age, _ := x.Age(volume.ID(g.ID), s.Name)
+		return age < keep
+	})
 	for _, s := range x.deleteAll(ctx, g, expired) {
 		x.Log.Info("a disk has expired from the trash", "event", "trash-expired", "volume", g.Name, "image", s.Path)
 	}

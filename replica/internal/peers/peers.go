@@ -43,6 +43,7 @@ type Table struct {
 	contacts  contacts
 	cache     reportCache
 	witnesses atomic.Pointer[[]uint64] // the peers that are witnesses
+	ownClock  ownClock
 }
 
 // New returns a table that has no reports yet.

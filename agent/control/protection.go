@@ -48,6 +48,10 @@ type VolumeProtection struct {
 	WhenFull string            `json:"when_full"` // "delete" or "pause"
 	Guests   []GuestProtection `json:"guests"`
 	Error    string            `json:"error,omitempty"` // why the guests are unknown
+	// Former has the destroyed guests that have points, and whose numbers another entry of Guests has.
+	Former []GuestProtection `json:"former,omitempty"`
+	// UnusedExceptions has the numbers of exceptions whose guests do not exist.
+	UnusedExceptions []string `json:"unused_exceptions,omitempty"`
 }
 
 // Schedule says when points are taken, and which are kept.
@@ -58,10 +62,13 @@ type Schedule struct {
 
 // GuestProtection describes the restore points of one guest in one volume.
 type GuestProtection struct {
-	Guest    string    `json:"guest"`
-	Name     string    `json:"name,omitempty"`
-	Removed  bool      `json:"removed,omitempty"`  // it has no disks in the volume any more
-	Schedule *Schedule `json:"schedule,omitempty"` // absent if it gets no points
+	Guest     string    `json:"guest"`
+	Name      string    `json:"name,omitempty"`
+	Removed   bool      `json:"removed,omitempty"`   // it was destroyed
+	RemovedAt time.Time `json:"removed_at,omitzero"` // if that is known
+	Moved     bool      `json:"moved,omitempty"`     // it exists, and has no disks in the volume any more
+	Lock      string    `json:"lock,omitempty"`      // Proxmox's, if it keeps points from being taken
+	Schedule  *Schedule `json:"schedule,omitempty"`  // absent if it gets no points
 	// Unprotected says why it gets no points in spite of its schedule.
 	Unprotected string    `json:"unprotected,omitempty"`
 	NewestPoint time.Time `json:"newest_point,omitzero"`
@@ -98,6 +105,7 @@ type TrashedDisk struct {
 	Volume    string    `json:"volume"`
 	ID        string    `json:"id"` // also the name of its snapshot
 	Guest     string    `json:"guest,omitempty"`
+	Name      string    `json:"name,omitempty"` // of the guest, if its configuration was saved
 	Path      text.Name `json:"path"`
 	Removed   time.Time `json:"removed"`
 	Expires   time.Time `json:"expires"` // or earlier, if the volume runs short of space
@@ -127,6 +135,8 @@ type RestoreRequest struct {
 	Trash  bool      `json:"trash,omitempty"`  // the newest trash, even if there is a newer point
 	As     string    `json:"as,omitempty"`     // another number, for a copy beside the original
 	DryRun bool      `json:"dry_run,omitempty"`
+	// Replace allows replacing another guest that has got the number since.
+	Replace bool `json:"replace,omitempty"`
 
 	// Mirror names the mirror whose copies are the source. It needs As or Takeover, and level 10.
 	Mirror   string `json:"mirror,omitempty"`
@@ -151,6 +161,10 @@ type Restored struct {
 	Notes []string `json:"notes,omitempty"`
 	// Config is for the caller to write. It is absent if none was saved.
 	Config *pve.GuestConfig `json:"config,omitempty"`
+	// ReplacesOther means that another guest had the number, and is replaced.
+	ReplacesOther bool `json:"replaces_other,omitempty"`
+	// NoStart means that the guest must not be started before an admin has followed the Notes.
+	NoStart bool `json:"no_start,omitempty"`
 	// LastRunning is the time of the newest copy, up to the restored one, in which a mirror's guest was running.
 	LastRunning time.Time `json:"last_running,omitzero"`
 }

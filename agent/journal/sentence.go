@@ -74,6 +74,7 @@ func wordings() []wording {
 		{"trash-expired", "Image {volume}:{image} expired from the trash", nil},
 		{"trash-emptied", "The trash of volume {volume} was emptied", nil},
 		{"space-released", "Volume {volume} had only {free} free, so its {what} up to {until} had to go", []string{"snapshots"}},
+		{"points-expired", "The last points of guest {guest}[ ({name})] have expired from volume {volume}", nil},
 		{"point-failed", "Guest {guest} got no restore point in volume {volume}", nil},
 		{"guest-restored", "Guest {guest} was restored from {from} in volume {volume}, as guest {as}", nil},
 		{"mirror-changed", "Mirror {mirror} of volume {volume} {change}", nil},

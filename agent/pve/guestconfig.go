@@ -183,6 +183,7 @@ type ConfigDisk struct {
 	Storage, Volname string // the parts of a volume ID; "" for any other source
 	CDROM            bool
 	NoBackup         bool // the admin has excluded it from backups
+	NoReplicate      bool // the admin has excluded it from replication
 }
 
 // Unused reports whether the disk is detached.
@@ -190,6 +191,8 @@ func (d ConfigDisk) Unused() bool { return strings.HasPrefix(d.Key, "unused") }
 
 // CloudInit reports whether it is the drive that Proxmox generates at each start.
 func (d ConfigDisk) CloudInit() bool { return strings.Contains(d.Volname, "-cloudinit") }
+
+func isFalse(value string) bool { return slices.Contains([]string{"0", "no", "off", "false"}, value) }
 
 // Disks lists the disks of the current configuration, including unused ones.
 func (c GuestConfig) Disks() (disks []ConfigDisk) {
@@ -207,7 +210,9 @@ func (c GuestConfig) Disks() (disks []ConfigDisk) {
 			case name == "media":
 				d.CDROM = v == "cdrom"
 			case name == "backup":
-				d.NoBackup = v == "0" || v == "no" || v == "off" || v == "false"
+				d.NoBackup = isFalse(v)
+			case name == "replicate":
+				d.NoReplicate = isFalse(v)
 			}
 		}
 		if storage, volname, found := strings.Cut(d.Source, ":"); found && !strings.HasPrefix(d.Source, "/") {

@@ -87,10 +87,11 @@ mounts, are left out. --start starts the guests that were running at the source.
 	return cmd
 }
 
-// copyFlags adds the flags that adapt a mirror's guest to this site.
+// copyFlags adds the flags that a restore and a takeover share.
 func copyFlags(cmd *cobra.Command, req *control.RestoreRequest) {
 	cmd.Flags().StringToStringVar(&req.Bridges, "bridge", nil, "replace the source's network bridges, as `OLD=NEW`")
 	cmd.Flags().Lookup("bridge").DefValue = ""
+	cmd.Flags().BoolVar(&req.Replace, "replace", false, "replace another guest that has got the number since")
 	cmd.Flags().BoolVar(&req.Privileged, "privileged", false, "allow a mirror's privileged containers, whose root is root on the host")
 }
 

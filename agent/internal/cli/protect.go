@@ -98,7 +98,7 @@ func scheduleText(p control.Protection) string {
 			w.Printf("%s\tall\t%s\t%s\t%s\n", v.Volume, scheduleWords(v.Schedule), v.WhenFull, trashTimeText(v.TrashSec))
 		}
 		for _, g := range v.Guests {
-			if words := scheduleWords(g.Schedule); !g.Removed && words != scheduleWords(v.Schedule) {
+			if words := scheduleWords(g.Schedule); !g.Removed && !g.Moved && words != scheduleWords(v.Schedule) {
 				w.Printf("\t%s\t%s\t\t\n", g.Guest, words)
 			}
 		}
@@ -122,9 +122,15 @@ func protectionNotes(p control.Protection) string {
 		if v.Error != "" {
 			fmt.Fprintf(&b, "The guests in %s are unknown: %s\n", v.Volume, v.Error)
 		}
+		for _, id := range v.UnusedExceptions {
+			fmt.Fprintf(&b, "The exception for guest %s in %s applies to no guest: end it with --inherit, or set it again\n", id, v.Volume)
+		}
 		for _, g := range v.Guests {
 			if g.Unprotected != "" {
 				fmt.Fprintf(&b, "Guest %s gets no points in %s: %s\n", g.Guest, v.Volume, g.Unprotected)
+			}
+			if g.Lock != "" && g.Unprotected == "" {
+				fmt.Fprintf(&b, "Guest %s gets no points while Proxmox has locked it (%s)\n", g.Guest, g.Lock)
 			}
 			if !g.Surge.IsZero() {
 				fmt.Fprintf(&b, "Guest %s rewrote much of its disks before the point of %s\n", g.Guest, timeText(g.Surge))
@@ -182,7 +188,7 @@ func guestPointsText(p control.Protection) string {
 	}
 	w := term.NewTable("GUEST", "NAME", "VOLUME", "POINTS", "NEWEST", "SCHEDULE")
 	for _, v := range p.Volumes {
-		for _, g := range v.Guests {
+		for _, g := range slices.Concat(v.Guests, v.Former) {
 			newest, schedule := "-", scheduleWords(g.Schedule)
 			if !g.NewestPoint.IsZero() {
 				newest = timeText(g.NewestPoint)
@@ -191,7 +197,9 @@ func guestPointsText(p control.Protection) string {
 				newest += " (overdue)"
 			}
 			if g.Removed {
-				schedule = "the guest was removed"
+				schedule = "the guest was removed" + sinceText(" at ", g.RemovedAt)
+			} else if g.Moved {
+				schedule = "its disks have left the volume"
 			}
 			w.Printf("%s\t%s\t%s\t%d\t%s\t%s\n", g.Guest, orNone(g.Name), v.Volume, g.PointCount, newest, schedule)
 		}
@@ -201,9 +209,12 @@ func guestPointsText(p control.Protection) string {
 
 func pointsText(p control.Protection) string {
 	w := term.NewTable("TIME", "KIND", "VOLUME", "DISKS", "DATA", "WRITTEN", "ID")
-	found := false
+	found, owners := false, ""
 	for _, v := range p.Volumes {
-		for _, g := range v.Guests {
+		for _, g := range slices.Concat(v.Former, v.Guests) {
+			if g.Removed && len(g.Points) > 0 {
+				owners += fmt.Sprintf("The points from %s to %s belong to %s.\n", timeText(g.Points[0].Time), timeText(g.Points[len(g.Points)-1].Time), removedGuestText(g))
+			}
 			for _, point := range g.Points {
 				kind := "scheduled"
 				if found = true; point.Undo {
@@ -219,7 +230,12 @@ func pointsText(p control.Protection) string {
 	if !found {
 		return "No restore points. trinas protect shows the schedules.\n" + protectionNotes(p)
 	}
-	return w.String() + protectionNotes(p)
+	return w.String() + owners + protectionNotes(p)
+}
+
+// removedGuestText names a guest that was destroyed.
+func removedGuestText(g control.GuestProtection) string {
+	return cmp.Or(text.Line(g.Name), "a guest without a name") + ", which was removed" + sinceText(" at ", g.RemovedAt)
 }
 
 func (c *cli) pointsDelete(volume *string) *cobra.Command {

@@ -31,7 +31,8 @@ or its trash if that is newer.
 that is not later. It can also be an ID from "trinas points" or "trinas trash list".
 
 A guest must be stopped to be restored in place. Its present state is kept as an undo point for
-three days. Disks that it got later become unused disks.
+three days. Disks that it got later become unused disks. If another guest has got its number since,
+that one is replaced only with --replace.
 
 --as restores a copy under another number while the original runs. The copy has its network links
 down, and does not start at boot.
@@ -120,6 +121,9 @@ func consequenceOf(plan control.Restored) string {
 	if !replaces && (plan.Config == nil || plan.Config.Node == "") {
 		return ""
 	}
+	if plan.ReplacesOther {
+		return fmt.Sprintf("guest %s would be replaced with another guest, in its state of %s", plan.Guest, timeText(plan.Time))
+	}
 	return fmt.Sprintf("guest %s exists, and would go back to its state of %s", plan.Guest, timeText(plan.Time))
 }
 
@@ -133,7 +137,7 @@ func restoredText(r control.Restored, verb string) string {
 		fmt.Fprintln(&b, note)
 	}
 	if r.Undo != "" {
-		fmt.Fprintf(&b, "To undo this within three days: trinas restore %s --at %s\n", r.Guest, r.Undo)
+		fmt.Fprintf(&b, "To undo this within three days: trinas restore %s --at %s%s\n", r.Guest, r.Undo, map[bool]string{true: " --replace"}[r.ReplacesOther])
 	}
 	return b.String()
 }

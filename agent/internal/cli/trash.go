@@ -51,10 +51,10 @@ func trashTable(disks []control.TrashedDisk) string {
 	if len(disks) == 0 {
 		return "The trash is empty.\n"
 	}
-	w := term.NewTable("VOLUME", "GUEST", "DISK", "SIZE", "DATA", "REMOVED", "EXPIRES", "ID")
+	w := term.NewTable("VOLUME", "GUEST", "DISK", "SIZE", "DATA", "REMOVED", "EXPIRES", "ID", "NAME")
 	for _, d := range disks {
-		w.Printf("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", d.Volume, orNone(d.Guest), d.Path, text.Bytes(d.SizeBytes), text.Bytes(d.DataBytes),
-			timeText(d.Removed), timeText(d.Expires), d.ID)
+		w.Printf("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", d.Volume, orNone(d.Guest), d.Path, text.Bytes(d.SizeBytes), text.Bytes(d.DataBytes),
+			timeText(d.Removed), timeText(d.Expires), d.ID, orNone(d.Name))
 	}
 	return w.String()
 }

@@ -286,7 +286,7 @@ func (t *transfer) expire(ctx context.Context) (err error) {
 		times = append(times, c.time)
 	}
 	var expired []point
-	for _, i := range retention.Expired(times) {
+	for _, i := range retention.Expired(times, t.Node.ClockIsSteady()) {
 		if all[i].id != t.pinned() {
 			expired = append(expired, all[i])
 		}

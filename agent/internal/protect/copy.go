@@ -20,7 +20,7 @@ func (s *Service) Guests(ctx context.Context, v store.Volume, only string) (map[
 	if err != nil {
 		return nil, err
 	}
-	inv.templates = true
+	inv.forMirror = true
 	guests, err := guestVolume{s, v}.guests(ctx, inv)
 	for id, g := range guests {
 		if g.Disks = g.attached(); len(g.Disks) > 0 {
@@ -30,6 +30,17 @@ func (s *Service) Guests(ctx context.Context, v store.Volume, only string) (map[
 		}
 	}
 	return guests, err
+}
+
+// Existing returns those of some guests that Proxmox still has, on whatever storage.
+func (s *Service) Existing(guests map[string]Identity) (ids []string, err error) {
+	inv, err := s.readInventory("")
+	for id, identity := range guests {
+		if c := inv.config(id); c != nil && !guestOfConfig(*c).Changing() && IdentityOf(c, nil).Same(identity) {
+			ids = append(ids, id)
+		}
+	}
+	return ids, err
 }
 
 // Copy is a guest that has arrived from another site. The caller has made it safe to run here.
@@ -42,6 +53,7 @@ type Copy struct {
 
 	As      string // the number of a test copy, or ""
 	Replace bool   // a guest with its number may be replaced
+	Other   bool   // even if that is another guest
 	Stopped bool   // that guest is known not to run, even if its disks are active
 }
 
@@ -53,7 +65,7 @@ type Patch struct {
 
 // RestoreCopy is Restore for a Copy.
 func (s *Service) RestoreCopy(ctx context.Context, c Copy, dryRun bool) (out control.Restored, err error) {
-	r := restoration{source: source{guestVolume: guestVolume{s, c.Volume}, id: c.Snapshot, time: c.Time}, saved: c.Guest}
+	r := restoration{source: source{guestVolume: guestVolume{s, c.Volume}, id: c.Snapshot, time: c.Time}, saved: c.Guest, replaceOther: c.Other}
 	var pieces []piece
 	for i, d := range c.Guest.Disks {
 		pieces = append(pieces, piece{Disk: d, from: replica.Snapshot{Name: c.Snapshot, File: d.File, Gen: d.Gen}, patches: c.Patches[i]})

@@ -23,7 +23,8 @@ type Guest struct {
 	Config *pve.GuestConfig `json:"config,omitempty"` // without snapshots; nil without Proxmox
 	Disks  []Disk           `json:"disks"`
 
-	Unprotected string `json:"-"` // why a point would not hold the whole guest
+	Unprotected string   `json:"-"` // why a point would not hold the whole guest
+	LeftOut     []string `json:"-"` // the keys of the disks that the admin has excluded
 
 	lock       string // Proxmox's
 	incomplete bool   // the configuration names a disk that the volume lacks
@@ -72,7 +73,9 @@ type inventory struct {
 	configs map[int]pve.GuestConfig
 	layouts []pve.Layout
 
-	templates bool // a guest's disks include the backing files that belong to templates
+	// forMirror adds the backing files that belong to templates to a guest's disks, and leaves out
+	// those that are excluded from replication.
+	forMirror bool
 }
 
 func (s *Service) readInventory(only string) (inv inventory, err error) {
@@ -94,6 +97,27 @@ func (inv inventory) config(guest string) *pve.GuestConfig {
 		return &c
 	}
 	return nil
+}
+
+// layoutOf returns a storage's layout if it is in this volume, or nil.
+func (inv inventory) layoutOf(storage, volumeName string) *pve.Layout {
+	if at := slices.IndexFunc(inv.layouts, func(l pve.Layout) bool { return l.Storage == storage && l.Volume == volumeName }); at >= 0 {
+		return &inv.layouts[at]
+	}
+	return nil
+}
+
+// storages returns those that have the guest's attached disks.
+func (g Guest) storages() (storages []string) {
+	if g.Config == nil {
+		return nil
+	}
+	for _, d := range g.Config.Disks() {
+		if d.Storage != "" && !d.Unused() && !d.CDROM && !slices.Contains(storages, d.Storage) {
+			storages = append(storages, d.Storage)
+		}
+	}
+	return storages
 }
 
 // finder finds the disks of a volume's guests.
@@ -161,20 +185,27 @@ func withoutState(c pve.GuestConfig) *pve.GuestConfig {
 	}))
 }
 
+// guestOfConfig returns a guest without its disks.
+func guestOfConfig(c pve.GuestConfig) Guest {
+	return Guest{ID: strconv.Itoa(c.VMID), Config: withoutState(c), lock: c.Value("lock")}
+}
+
 // configured finds the disks that a configuration names.
 func (f finder) configured(ctx context.Context, c pve.GuestConfig) (Guest, error) {
-	g := Guest{ID: strconv.Itoa(c.VMID), Config: withoutState(c), lock: c.Value("lock")}
+	g := guestOfConfig(c)
 	for _, cd := range c.Disks() {
-		at := slices.IndexFunc(f.inv.layouts, func(l pve.Layout) bool { return l.Storage == cd.Storage && l.Volume == f.Name })
-		optional := cd.Unused() || cd.CDROM
-		if at < 0 || cd.CDROM && !cd.CloudInit() {
-			// Neither a bind mount nor a disk without backups is expected in a point.
-			if !optional && !cd.NoBackup && (cd.Storage != "" || c.Kind == "vm") {
+		layout, optional := f.inv.layoutOf(cd.Storage, f.Name), cd.Unused() || cd.CDROM
+		if !optional && (f.inv.forMirror && cd.NoReplicate || layout == nil && cd.NoBackup) {
+			g.LeftOut = append(g.LeftOut, cd.Key)
+			continue
+		}
+		if layout == nil || cd.CDROM && !cd.CloudInit() {
+			if !optional && (cd.Storage != "" || c.Kind == "vm") { // a bind mount is not expected in a point
 				g.Unprotected = fmt.Sprintf("its disk %s (%s) is not in this volume: move it here, or exclude it from backups", cd.Key, cd.Source)
 			}
 			continue
 		}
-		file, _ := f.inv.layouts[at].Path(cd.Volname)
+		file, _ := layout.Path(cd.Volname)
 		attr, err := f.find(ctx, file)
 		if err == nil && attr.Type == volume.Regular {
 			err = f.addChain(ctx, &g, Disk{Path: text.Name(file), File: attr.File, Gen: attr.Gen, Source: cd.Source, Unused: cd.Unused()}, attr)
@@ -202,7 +233,7 @@ func (f finder) addChain(ctx context.Context, g *Guest, d Disk, attr volume.Attr
 		header, err := image.Describe(ctx, f.node, f.ID, string(d.Path), attr)
 		dir := path.Dir(string(d.Path))
 		backing := path.Join(dir, string(header.Parent))
-		if err != nil || header.Parent == "" || path.Dir(backing) != dir && (!f.inv.templates || GuestOf(backing) == "") {
+		if err != nil || header.Parent == "" || path.Dir(backing) != dir && (!f.inv.forMirror || GuestOf(backing) == "") {
 			return err
 		}
 		if attr, err = f.find(ctx, backing); err != nil || attr.Type != volume.Regular {

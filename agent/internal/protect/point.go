@@ -17,14 +17,14 @@ import (
 )
 
 // pointName matches the ID of a point, which is the name of its snapshots: the guest, the time, a
-// random part, and a mark for an undo point.
-var pointName = regexp.MustCompile(`^` + replica.PointPrefix + `([0-9]+)-[0-9T]+Z-[0-9a-f]+(-undo)?$`)
+// random part, the tag of the number's holder, and a mark for an undo point.
+var pointName = regexp.MustCompile(`^` + replica.PointPrefix + `([0-9]+)-[0-9T]+Z-[0-9a-f]{8}([0-9a-f]*)(` + replica.UndoSuffix + `)?$`)
 
 const (
 	// undoTime is how long an undo point is kept.
 	undoTime = 3 * day
 	// maxDepth is the number of layers from which a disk gets no scheduled point. The rest is left for
-	// revolumes and for Proxmox's snapshots.
+	// restores and for Proxmox's snapshots.
 	maxDepth = volume.MaxLayers - 8
 )
 
@@ -33,20 +33,28 @@ func randomName() string { return fmt.Sprintf("%08x", rand.Uint32()) }
 // point is one entry of the log that took a snapshot of all of a guest's disks.
 type point struct {
 	control.Point
+	tag   string
 	disks []replica.Snapshot
+}
+
+func (p point) hasDiskOf(g Guest) bool {
+	return slices.ContainsFunc(g.attached(), func(d Disk) bool {
+		return slices.ContainsFunc(p.disks, func(s replica.Snapshot) bool { return s.File == d.File })
+	})
 }
 
 // history holds a volume's automatic snapshots, each list the oldest first.
 type history struct {
 	points map[string][]point // by guest
 	trash  []replica.Snapshot
+	order  map[string]int // by name: grows with the position in the volume's log
 }
 
 func (v guestVolume) history(ctx context.Context) (history, error) {
-	h := history{points: map[string][]point{}}
+	h := history{points: map[string][]point{}, order: map[string]int{}}
 	all, err := v.node.Snapshots(ctx, v.Name, "", false)
-	for _, s := range all {
-		if strings.HasPrefix(s.Name, volume.TrashPrefix) {
+	for i, s := range all {
+		if h.order[s.Name] = i; strings.HasPrefix(s.Name, volume.TrashPrefix) {
 			h.trash = append(h.trash, s)
 		}
 		m := pointName.FindStringSubmatch(s.Name)
@@ -55,18 +63,13 @@ func (v guestVolume) history(ctx context.Context) (history, error) {
 		}
 		points := h.points[m[1]]
 		if len(points) == 0 || points[len(points)-1].ID != s.Name {
-			points = append(points, point{Point: control.Point{ID: s.Name, Time: s.Created, Undo: m[2] != ""}})
+			points = append(points, point{Point: control.Point{ID: s.Name, Time: s.Created, Undo: m[3] != ""}, tag: m[2]})
 		}
 		p := &points[len(points)-1]
 		p.disks, p.Disks, p.DataBytes, p.WrittenBytes = append(p.disks, s), p.Disks+1, p.DataBytes+s.UsedBytes, p.WrittenBytes+s.WrittenBytes
 		h.points[m[1]] = points
 	}
 	return h, err
-}
-
-// scheduled returns a guest's points without the undo points.
-func (h history) scheduled(guest string) []point {
-	return slices.DeleteFunc(slices.Clone(h.points[guest]), func(p point) bool { return p.Undo })
 }
 
 // trashed returns a file's snapshot in the trash, or nil.
@@ -77,18 +80,11 @@ func (h history) trashed(file volume.FileID) *replica.Snapshot {
 	return nil
 }
 
-// orphaned reports whether all disks in a guest's points have been removed.
-func (h history) orphaned(guest string) bool {
-	return !slices.ContainsFunc(h.points[guest], func(p point) bool {
-		return slices.ContainsFunc(p.disks, func(s replica.Snapshot) bool { return !s.Removed })
-	})
-}
-
 // takePoint writes the record first. The point exists once the snapshots do.
-func (v guestVolume) takePoint(ctx context.Context, g Guest, undo bool) (id string, err error) {
-	id = replica.PointPrefix + g.ID + "-" + time.Now().UTC().Format("20060102T150405Z") + "-" + randomName()
+func (v guestVolume) takePoint(ctx context.Context, g Guest, tag string, undo bool) (id string, err error) {
+	id = replica.PointPrefix + g.ID + "-" + v.node.WallClock().UTC().Format("20060102T150405Z") + "-" + randomName() + tag
 	if undo {
-		id += "-undo"
+		id += replica.UndoSuffix
 	}
 	g.Disks = g.attached()
 	op := volume.Op{Kind: volume.Snapshot, Name: id}
@@ -128,26 +124,26 @@ func (v guestVolume) deletePoints(ctx context.Context, points []point) error {
 	return nil
 }
 
-// expiredPoints returns the points of a guest that are no longer kept. s may be nil.
-func (h history) expiredPoints(guest string, s *schedule, exists bool, now time.Time) (expired []point) {
-	for _, p := range h.points[guest] {
-		if p.Undo && now.Sub(p.Time) > undoTime {
+// expiredPoints returns a holder's points that are no longer kept. ended means that it will get no more,
+// and needs none. age is replica.Node.SnapshotAge, and steady is replica.Node.ClockIsSteady.
+func (g holder) expiredPoints(ended, steady bool, age func(name string) time.Duration) (expired []point) {
+	for _, p := range g.points {
+		if p.Undo && age(p.ID) > undoTime {
 			expired = append(expired, p)
 		}
 	}
-	points := h.scheduled(guest)
-	if s == nil || len(points) == 0 {
+	points := g.scheduled()
+	if g.schedule == nil || len(points) == 0 {
 		return expired
 	}
-	// No new points push out those of a destroyed guest, so they expire together.
-	if !exists && h.orphaned(guest) && now.Sub(points[len(points)-1].Time) > max(s.span(), undoTime) {
+	if ended && g.orphaned() && age(points[len(points)-1].ID) > g.schedule.afterRemoval() {
 		return append(expired, points...)
 	}
 	var times []time.Time
 	for _, p := range points {
 		times = append(times, p.Time)
 	}
-	for _, i := range s.expired(times) {
+	for _, i := range g.schedule.expired(times, steady) {
 		expired = append(expired, points[i])
 	}
 	return expired

@@ -1,5 +1,5 @@
 // Package protect takes guests' restore points on a schedule, saves their configurations for the
-// trash, and revolumes guests from both. DESIGN.md explains how.
+// trash, and restores guests from both. DESIGN.md explains how.
 //
 // It must never change a disk that is active, never replace data without keeping an undo point, and
 // never write to Proxmox's cluster file system.

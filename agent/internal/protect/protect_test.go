@@ -101,16 +101,17 @@ func TestRestore_FromTrash(t *testing.T) {
 		s.writeProxmox(confFile, other)
 		time.Sleep(time.Minute)
 
-		done = s.restore(control.RestoreRequest{Guest: "100"})
+		s.refused(control.RestoreRequest{Guest: "100"}, "another guest (other), and this is the state of an earlier one (shop)")
+		done = s.restore(control.RestoreRequest{Guest: "100", Replace: true})
 		s.expectConfig(done, restored)
 		s.expect(diskPath(100, 0), "system")
 		s.expect(diskPath(100, 1), "newer data")
 		s.writeProxmox(confFile, string(done.Config.Text))
-		s.expectConfig(s.restore(control.RestoreRequest{Guest: "100", From: done.Undo}), other+"unused0: fast:100/vm-100-disk-1.raw\n")
+		s.expectConfig(s.restore(control.RestoreRequest{Guest: "100", From: done.Undo, Replace: true}), other+"unused0: fast:100/vm-100-disk-1.raw\n")
 		s.expect(diskPath(100, 0), "other system")
 
 		deleted, err := s.service(1).EmptyTrash(t.Context(), "vms", "100")
-		if s.must(err); deleted != (control.Deleted{Disks: 6}) {
+		if s.must(err); deleted != (control.Deleted{Disks: 6, Points: 1}) { // the undo point is that of a guest which is gone
 			t.Errorf("emptying the trash deletes %+v", deleted)
 		}
 		s.refused(control.RestoreRequest{Guest: "100"}, "no restore point and no disk in the trash")
@@ -191,20 +192,19 @@ func TestRestore_BackingChain(t *testing.T) {
 // Goal: the points of a destroyed guest outlive its disks, and then expire, as do undo points.
 func TestPoints_Expire(t *testing.T) {
 	t.Parallel()
-	h := history{points: map[string][]point{}}
-	began := time.Now()
+	var g holder
 	for i := range 3 {
-		p := point{Point: control.Point{ID: strconv.Itoa(i), Time: began, Undo: i == 1}, disks: []replica.Snapshot{{Removed: true}}}
-		h.points["100"] = append(h.points["100"], p)
+		g.points = append(g.points, point{Point: control.Point{ID: strconv.Itoa(i), Undo: i == 1}, disks: []replica.Snapshot{{Removed: true}}})
 	}
 	s, _ := parseSchedule("last=2,daily=7", 0)
 	for _, c := range []struct {
 		after    time.Duration
 		schedule *schedule
-		exists   bool
+		ended    bool
 		want     int
-	}{{2 * day, s, false, 0}, {4 * day, s, false, 1}, {8 * day, s, false, 3}, {8 * day, s, true, 1}, {800 * day, nil, false, 1}} {
-		if got := h.expiredPoints("100", c.schedule, c.exists, began.Add(c.after)); len(got) != c.want {
+	}{{2 * day, s, true, 0}, {4 * day, s, true, 1}, {8 * day, s, true, 3}, {8 * day, s, false, 1}, {800 * day, nil, true, 1}} {
+		g.schedule = c.schedule
+		if got := g.expiredPoints(c.ended, true, func(string) time.Duration { return c.after }); len(got) != c.want {
 			t.Errorf("%+v: %d points expire", c, len(got))
 		}
 	}
@@ -212,7 +212,8 @@ func TestPoints_Expire(t *testing.T) {
 
 // Goal: while nodes crash and links are cut, points are taken and pruned on time, and each listed one
 // is a state that its guest's disks had together, between the writes acknowledged around its time.
-// Method: each guest counts up, on one disk after the other.
+// Method: each guest counts up, on one disk after the other. Beside them, other guests come, go and move
+// (tenants), and the clocks then jump.
 func TestPoints_UnderFaults(t *testing.T) {
 	t.Parallel()
 	seeds.Each(t, 1, 2, func(t *testing.T, seed uint64) {
@@ -239,7 +240,8 @@ func (c *counter) run(ctx context.Context, s *site, disks []volume.Attr) {
 }
 
 func runFaults(t *testing.T, seed uint64) {
-	s, rng := newSite(t, seed, false), rand.New(rand.NewPCG(seed, 38))
+	s, rng := newSite(t, seed, true), rand.New(rand.NewPCG(seed, 38))
+	tenants := newTenants(s, rand.New(rand.NewPCG(seed, 50)))
 	ctx, stop := context.WithCancel(t.Context())
 	var writing sync.WaitGroup
 	guests := []*counter{{id: 100}, {id: 101}}
@@ -252,6 +254,7 @@ func runFaults(t *testing.T, seed uint64) {
 	}
 	s.protect(control.ProtectRequest{Keep: "last=8", EverySec: 60})
 	for range 12 {
+		tenants.step()
 		// Shortly after the start of a minute the primary is at work.
 		time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute)) + time.Duration(rng.IntN(5100))*time.Millisecond)
 		id, away := s.Primary(s.vol), time.Duration(rng.IntN(20))*time.Second
@@ -270,6 +273,7 @@ func runFaults(t *testing.T, seed uint64) {
 	stop()
 	writing.Wait()
 	time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(90 * time.Second)))
+	defer tenants.check()
 	for _, g := range guests {
 		points := s.guest(strconv.Itoa(g.id)).Points
 		if len(points) != 8 || time.Since(points[0].Time) > 8*time.Minute {

@@ -19,11 +19,13 @@ import (
 //
 //	POINT                  the guest of the point with that ID
 //	config-GUEST-RANDOM    the guest since a change of its configuration or disks, for the trash
-//	restore-RANDOM         no record: a clone that is about to replace a disk
+//	removed-POINT          no guest: the time at which the guest of that point, its last, was destroyed
+//	restore-RANDOM no record: a clone that is about to replace a disk
 const (
-	recordDir    = ".trinas-guests"
-	configPrefix = "config-"
-	clonePrefix  = "restore-"
+	recordDir     = ".trinas-guests"
+	configPrefix  = "config-"
+	removedPrefix = "removed-"
+	clonePrefix   = "restore-"
 )
 
 const (
@@ -140,7 +142,7 @@ func (v guestVolume) pruneRecords(ctx context.Context, records []store.File, sav
 	needed, claimed := map[string]bool{}, map[volume.FileID]bool{}
 	for _, points := range h.points {
 		for _, p := range points {
-			needed[p.ID] = true
+			needed[p.ID], needed[removedPrefix+p.ID] = true, true
 		}
 	}
 	kept := map[volume.FileID]bool{}
@@ -159,7 +161,7 @@ func (v guestVolume) pruneRecords(ctx context.Context, records []store.File, sav
 		}
 	}
 	for _, e := range records {
-		if !needed[e.Name] && e.Age() > abandonedAfter {
+		if !needed[e.Name] && e.Age() > abandonedAfter && v.node.ClockIsSteady() {
 			if err := v.removeRecord(ctx, e.Name); err != nil {
 				return err
 			}

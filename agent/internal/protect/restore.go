@@ -12,6 +12,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/store"
+	"trinas/agent/pve"
 	"trinas/replica"
 	"trinas/replica/text"
 	"trinas/replica/volume"
@@ -42,6 +43,8 @@ type restoration struct {
 	isCopy  bool   // it is restored beside its original
 	current Guest  // that has this number now; it may have no disks and no configuration
 	steps   []step
+
+	replaceOther bool // that may be another guest than saved
 }
 
 // Restore implements control.Protector. Repeating a restore that has failed completes it.
@@ -69,7 +72,7 @@ func (s *Service) plan(ctx context.Context, req control.RestoreRequest) (r resto
 	if err != nil {
 		return r, out, err
 	}
-	r.saved = saved
+	r.saved, r.replaceOther = saved, req.Replace
 	if out, err = r.plan(ctx, pieces, req.As, req.As == ""); err == nil {
 		err = r.checkStopped(ctx)
 	}
@@ -103,6 +106,11 @@ func (r *restoration) plan(ctx context.Context, pieces []piece, as string, repla
 		return out, errors.New("its number now belongs to a guest of another type: restore it with --as NUMBER")
 	case config != nil:
 		r.current.Config = withoutState(*config)
+		out.ReplacesOther = r.saved.Config != nil && !r.saved.Identity().Same(r.current.Identity())
+	}
+	if out.ReplacesOther && !r.replaceOther {
+		return out, fmt.Errorf("its number now belongs to another guest (%s), and this is the state of an earlier one (%s): restore it with --as NUMBER, or add --replace",
+			nameText(config), nameText(r.saved.Config))
 	}
 	for _, p := range pieces {
 		st, err := r.stepFor(ctx, p)
@@ -112,8 +120,14 @@ func (r *restoration) plan(ctx context.Context, pieces []piece, as string, repla
 		r.steps = append(r.steps, st)
 		out.Disks = append(out.Disks, control.RestoredDisk{Path: text.Name(st.to), Action: st.action})
 	}
-	out.Config, out.Notes = r.restoredConfig(config)
+	if out.Config, out.Notes = r.restoredConfig(config); out.ReplacesOther {
+		out.Notes = append(out.Notes, fmt.Sprintf("It replaces another guest (%s).", nameText(config)))
+	}
 	return out, nil
+}
+
+func nameText(c *pve.GuestConfig) string {
+	return cmp.Or(text.Line(IdentityOf(c, nil).Name), "without a name")
 }
 
 // ownerInName matches the guest's number in the name that Proxmox gives a disk.
@@ -213,7 +227,11 @@ func (r *restoration) run(ctx context.Context) (undo string, err error) {
 		}
 	}
 	if g := r.affected(); len(g.Disks) > 0 {
-		if undo, err = r.takePoint(ctx, g, true); err != nil {
+		tag, err := r.tagOf(ctx, g)
+		if err == nil {
+			undo, err = r.takePoint(ctx, g, tag, true)
+		}
+		if err != nil {
 			return "", fmt.Errorf("keep its present state: %w", err)
 		}
 	}

@@ -108,15 +108,6 @@ func (s *schedule) describe() *control.Schedule {
 	return &control.Schedule{EverySec: int64(s.every / time.Second), Keep: s.keep()}
 }
 
-// scheduleOf returns the schedule of a guest, or of the volume if guest is "". nil: it has none.
-func scheduleOf(settings map[string]string, guest string) *schedule {
-	value, own := settings[scheduleSetting+"/"+guest]
-	if !own {
-		value = settings[scheduleSetting]
-	}
-	return decodeSchedule(value)
-}
-
 func decodeSchedule(value string) *schedule {
 	interval, keep, _ := strings.Cut(value, " ")
 	every, err := time.ParseDuration(interval)
@@ -129,67 +120,6 @@ func decodeSchedule(value string) *schedule {
 
 // slot numbers the intervals. A guest gets one point in each.
 func (s *schedule) slot(t time.Time) int64 { return t.Unix() / int64(s.every/time.Second) }
-
-// span returns about how far back the points of a running guest reach.
-func (s *schedule) span() (span time.Duration) {
-	for _, r := range s.rules {
-		length := max(r.length, s.every)
-		if r.number == nil {
-			length = s.every
-		}
-		span += time.Duration(r.count) * length
-	}
-	return span
-}
-
-// expired returns the indexes of the points that no rule keeps. times is in the order in which the
-// points were taken. As in Proxmox Backup Server, a rule skips the periods that an earlier rule
-// covers, and counts only periods that have a point. So neither an outage nor a clock that jumps can
-// expire all points.
-func (s *schedule) expired(times []time.Time) (indexes []int) {
-	kept := make([]bool, len(times))
-	for _, r := range s.rules {
-		number := func(i int) int64 {
-			if r.number == nil {
-				return int64(i)
-			}
-			return r.number(times[i])
-		}
-		covered := map[int64]bool{}
-		for i := range times {
-			if kept[i] {
-				covered[number(i)] = true
-			}
-		}
-		for i, left := len(times)-1, r.count; i >= 0 && left > 0; i-- {
-			if !covered[number(i)] {
-				kept[i], covered[number(i)], left = true, true, left-1
-			}
-		}
-	}
-	for i := range times {
-		if !kept[i] {
-			indexes = append(indexes, i)
-		}
-	}
-	return indexes
-}
-
-// Retention says which points are kept, for those that a mirror receives.
-type Retention struct{ schedule *schedule }
-
-// ParseRetention reads rules such as "hourly=24,daily=7".
-func ParseRetention(keep string) (Retention, error) {
-	s, err := parseSchedule(keep, 0)
-	return Retention{s}, err
-}
-
-// String returns the rules in their usual order.
-func (r Retention) String() string { return r.schedule.keep() }
-
-// Expired returns the indexes of the points that no rule keeps, never the last one. times is in the
-// order in which the points were taken.
-func (r Retention) Expired(times []time.Time) []int { return r.schedule.expired(times) }
 
 // yearlyLevel is the control.Level from which an agent can read the rule yearly.
 const yearlyLevel = 11
@@ -224,6 +154,9 @@ func (s *Service) Protect(ctx context.Context, name string, req control.ProtectR
 			return err
 		}
 		s.log.Info("restore points were configured", "event", "protection-changed", "volume", name, "setting", c.key, "value", c.value)
+	}
+	if req.Guest != "" && len(changes) > 0 {
+		return s.rebindException(ctx, name, req.Guest, !req.Inherit)
 	}
 	return nil
 }

@@ -19,7 +19,7 @@ func TestSchedule_Retention(t *testing.T) {
 	var kept []time.Time
 	take := func(at time.Time) {
 		kept = append(kept, at)
-		for _, i := range slices.Backward(s.expired(kept)) {
+		for _, i := range slices.Backward(s.expired(kept, true)) {
 			kept = slices.Delete(kept, i, i+1)
 		}
 	}
@@ -31,13 +31,42 @@ func TestSchedule_Retention(t *testing.T) {
 	for _, at := range kept {
 		got = append(got, at.Format("Jan 2 15"))
 	}
-	if want := "Dec 31 23|Nov 29 23|Dec 13 23|Dec 20 23|Dec 21 23|Dec 22 23|Dec 23 23|Dec 24 06|Dec 24 07|Dec 24 08|Dec 24 09"; strings.Join(got, "|") != want {
+	if want := "Dec 28 23|Nov 29 23|Dec 13 23|Dec 20 23|Dec 21 23|Dec 22 23|Dec 23 23|Dec 24 06|Dec 24 07|Dec 24 08|Dec 24 09"; strings.Join(got, "|") != want {
 		t.Errorf("kept %q", got)
 	}
 	for _, jump := range []time.Duration{3650 * day, -3650 * day} {
 		before := len(kept)
 		if take(end.Add(jump)); len(kept) < before-1 || !kept[len(kept)-1].Equal(end.Add(jump)) {
 			t.Errorf("after a jump by %s: %v", jump, kept)
+		}
+	}
+}
+
+// Goal: a clock that is wrong for a while, in either direction, costs none of the points that the
+// right clock would have kept from before that time.
+func TestSchedule_WrongClock(t *testing.T) {
+	s, _ := parseSchedule("hourly=6,daily=7,weekly=3,monthly=2", 0)
+	take := func(kept []time.Time, at time.Time, steady bool) []time.Time {
+		kept = append(slices.Clone(kept), at)
+		for _, i := range slices.Backward(s.expired(kept, steady)) {
+			kept = slices.Delete(kept, i, i+1)
+		}
+		return kept
+	}
+	var before []time.Time
+	now := time.Date(2026, 12, 24, 9, 0, 0, 0, time.UTC)
+	for at := now.Add(-120 * day); !at.After(now); at = at.Add(time.Hour) {
+		before = take(before, at, true)
+	}
+	for _, jump := range []time.Duration{365 * day, -365 * day, 3 * day, -3 * day} {
+		right, wrong := before, take(take(before, now.Add(jump), false), now.Add(time.Minute), false)
+		for at := now.Add(time.Hour); at.Before(now.Add(2 * day)); at = at.Add(time.Hour) {
+			right, wrong = take(right, at, true), take(wrong, at, true)
+			for _, p := range right {
+				if p.Before(now) && !slices.Contains(wrong, p) {
+					t.Fatalf("after a jump by %s the point of %s is missing at %s: %v", jump, p, at, wrong)
+				}
+			}
 		}
 	}
 }
@@ -66,11 +95,11 @@ func TestFindSurge(t *testing.T) {
 		}
 		return list
 	}
-	if p := points(20, 1, 0, 15, 1); !findSurge(p, s).Equal(p[3].Time) {
+	if p := points(20, 1, 0, 15, 1); !findSurge(p, s, time.Now()).Equal(p[3].Time) {
 		t.Error("15 of 20 GiB in one hour are no surge")
 	}
 	for _, p := range [][]point{points(20, 1, 0, 5), points(20, 15, 14, 16), slices.Delete(points(20, 1, 1, 1, 15), 3, 4), points(20)} {
-		if !findSurge(p, s).IsZero() {
+		if !findSurge(p, s, time.Now()).IsZero() {
 			t.Errorf("a surge in %+v", p)
 		}
 	}

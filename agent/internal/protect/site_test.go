@@ -17,6 +17,7 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/image"
 	"trinas/agent/pve"
+	"trinas/replica"
 	"trinas/replica/sim"
 	"trinas/replica/volume"
 )
@@ -29,6 +30,7 @@ type site struct {
 	vol     volume.ID
 	proxmox pve.Dir
 	xid     atomic.Uint32
+	ahead   atomic.Int64 // how far the nodes' wall clocks are ahead
 
 	mu       sync.Mutex
 	services [3]*Service
@@ -36,7 +38,10 @@ type site struct {
 }
 
 func newSite(t *testing.T, seed uint64, proxmox bool) *site {
-	s := &site{Cluster: sim.New(t, seed, 3), t: t}
+	s := &site{t: t}
+	s.Cluster = sim.New(t, seed, 3, func(o *replica.Options) {
+		o.WallClock = func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) }
+	})
 	s.vol = s.Volume("vms")
 	s.must(s.Node(1).SetTrash(t.Context(), "vms", 3*day))
 	if proxmox {

@@ -41,7 +41,7 @@ func (s *Service) findSource(ctx context.Context, req control.RestoreRequest) (f
 			return found, err
 		}
 		for _, c := range v.candidates(h, req) {
-			if found.id == "" || !c.time.Before(found.time) {
+			if found.id == "" || c.isNewer(found) {
 				found = c
 			}
 		}
@@ -59,12 +59,20 @@ func (s *Service) findSource(ctx context.Context, req control.RestoreRequest) (f
 	return found, errors.New("it has no restore point and no disk in the trash: see trinas points and trinas trash list")
 }
 
+// isNewer compares times only between volumes, because a clock may have been wrong.
+func (s source) isNewer(other source) bool {
+	if s.ID == other.ID {
+		return s.history.order[s.id] > s.history.order[other.id]
+	}
+	return !s.time.Before(other.time)
+}
+
 // candidates returns the newest point and the newest trash of the volume that a request allows.
 func (v guestVolume) candidates(h history, req control.RestoreRequest) (found []source) {
-	for _, p := range slices.Backward(h.points[req.Guest]) {
-		if p.ID == req.From || req.From == "" && !req.Trash && !p.Undo && (req.At.IsZero() || !p.Time.Truncate(time.Second).After(req.At)) {
-			found = append(found, source{guestVolume: v, history: h, id: p.ID, time: p.Time, point: &p})
-			break
+	for _, p := range h.points[req.Guest] {
+		closer := !p.Time.Truncate(time.Second).After(req.At) && (found == nil || !p.Time.Before(found[0].time))
+		if p.ID == req.From || req.From == "" && !req.Trash && !p.Undo && (req.At.IsZero() || closer) {
+			found = []source{{guestVolume: v, history: h, id: p.ID, time: p.Time, point: &p}}
 		}
 	}
 	for _, t := range slices.Backward(h.trash) {

@@ -60,52 +60,74 @@ func (s *Service) protectionOf(ctx context.Context, name string, inv inventory, 
 		return status, err
 	}
 	h, err := v.history(ctx)
-	maps.DeleteFunc(h.points, func(id string, _ []point) bool { return inv.only != "" && id != inv.only })
-	return v.describe(s.node.Settings(v.ID), guests, h, nil, points), err
+	if err != nil {
+		return status, err
+	}
+	holders, err := v.holders(ctx, inv, guests, h)
+	return v.describe(inv, holders, nil, points), err
 }
 
 // describe lists the guests that exist or have points. failures has the errors of the last round.
-func (v guestVolume) describe(settings map[string]string, guests map[string]Guest, h history, failures map[string]string, points bool) control.VolumeProtection {
-	out := control.VolumeProtection{Volume: v.Name, TrashSec: int64(v.node.TrashTime(v.ID) / time.Second), Schedule: scheduleOf(settings, "").describe(),
+func (v guestVolume) describe(inv inventory, holders []holder, failures map[string]string, points bool) control.VolumeProtection {
+	settings := v.node.Settings(v.ID)
+	out := control.VolumeProtection{Volume: v.Name, TrashSec: int64(v.node.TrashTime(v.ID) / time.Second), Schedule: decodeSchedule(settings[scheduleSetting]).describe(),
 		WhenFull: cmp.Or(settings[replica.WhenFullSetting], whenFullDelete), Guests: []control.GuestProtection{}}
-	ids := slices.Concat(slices.Collect(maps.Keys(guests)), slices.Collect(maps.Keys(h.points)))
-	slices.SortFunc(ids, CompareGuests)
-	for _, id := range slices.Compact(ids) {
-		g, s, scheduled := guests[id], scheduleOf(settings, id), h.scheduled(id)
-		status := control.GuestProtection{Guest: id, Removed: len(g.attached()) == 0, PointCount: len(h.points[id])}
-		if status.Removed && status.PointCount == 0 {
+	used := map[string]bool{}
+	for _, g := range holders {
+		used[g.ID] = g.excepted && !g.former
+		if len(g.points) == 0 && (g.former || g.moved() && (!g.excepted || g.schedule == nil)) {
 			continue
 		}
-		if g.Config != nil {
-			status.Name = g.Config.Name()
+		if last := len(out.Guests) - 1; last >= 0 && out.Guests[last].Guest == g.ID {
+			out.Former, out.Guests = append(out.Former, out.Guests[last]), out.Guests[:last]
 		}
-		if len(scheduled) > 0 {
-			status.NewestPoint = scheduled[len(scheduled)-1].Time
-		}
-		if s != nil && !status.Removed {
-			status.Schedule, status.Surge = s.describe(), findSurge(scheduled, s)
-			if !g.Changing() {
-				status.Unprotected = cmp.Or(g.Unprotected, failures[id])
-			}
-			status.Overdue = isOverdue(status)
-		}
-		for _, p := range h.points[id] {
-			if points {
-				status.Points = append(status.Points, p.Point)
-			}
-		}
-		out.Guests = append(out.Guests, status)
+		out.Guests = append(out.Guests, v.describeGuest(inv, g, failures[g.ID], points))
 	}
+	out.UnusedExceptions = slices.DeleteFunc(exceptions(settings), func(id string) bool { return used[id] || inv.only != "" && id != inv.only })
+	slices.SortFunc(out.UnusedExceptions, CompareGuests)
 	return out
 }
 
-func isOverdue(g control.GuestProtection) bool {
-	return g.Schedule != nil && !g.NewestPoint.IsZero() && time.Since(g.NewestPoint) > 2*time.Duration(g.Schedule.EverySec)*time.Second+overdueGrace
+func (v guestVolume) describeGuest(inv inventory, g holder, failure string, points bool) control.GuestProtection {
+	status := control.GuestProtection{Guest: g.ID, Removed: g.former, RemovedAt: g.removedAt, Moved: g.moved(), PointCount: len(g.points)}
+	if g.Config != nil {
+		status.Name = g.Config.Name()
+	}
+	scheduled := g.scheduled()
+	if len(scheduled) > 0 {
+		status.NewestPoint = scheduled[len(scheduled)-1].Time
+	}
+	for _, p := range g.points {
+		if points {
+			status.Points = append(status.Points, p.Point)
+		}
+	}
+	if g.schedule == nil || g.former || g.moved() && v.hasPointsElsewhere(inv, g.Guest) {
+		return status
+	}
+	now := v.node.WallClock()
+	status.Schedule, status.Surge = g.schedule.describe(), findSurge(scheduled, g.schedule, now)
+	switch {
+	case g.Changing():
+		status.Lock, status.Unprotected = g.lock, failure
+	case g.moved():
+		status.Unprotected = inv.whyMoved(g.Guest, v.Name)
+	default:
+		status.Unprotected = cmp.Or(g.Unprotected, failure)
+	}
+	status.Overdue = isOverdue(status, now)
+	return status
+}
+
+// isOverdue also holds for a point from the future. The first round after the clock's correction takes
+// a new one.
+func isOverdue(g control.GuestProtection, now time.Time) bool {
+	return g.Schedule != nil && !g.NewestPoint.IsZero() && now.Sub(g.NewestPoint).Abs() > 2*time.Duration(g.Schedule.EverySec)*time.Second+overdueGrace
 }
 
 // findSurge returns the time of the first recent surge, or zero. Only points that directly follow
 // another one count, because the others include the writes of deleted points.
-func findSurge(points []point, s *schedule) time.Time {
+func findSurge(points []point, s *schedule, now time.Time) time.Time {
 	var steps []int
 	var written []uint64
 	for i := 1; i < len(points); i++ {
@@ -116,7 +138,7 @@ func findSurge(points []point, s *schedule) time.Time {
 	slices.Sort(written)
 	for _, i := range steps {
 		least := max(surgeBytes, points[i-1].DataBytes/2, surgeFactor*written[(len(written)-1)/2])
-		if points[i].WrittenBytes >= least && time.Since(points[i].Time) < surgeShown {
+		if points[i].WrittenBytes >= least && now.Sub(points[i].Time).Abs() < surgeShown {
 			return points[i].Time
 		}
 	}
@@ -145,14 +167,19 @@ func (s *Service) Problems() (problems []replica.Problem) {
 			if what = fmt.Sprintf("volume %s: %s: %s", v.Volume, what, NameGuests(ids)); check == "guest-unprotected" {
 				what += fmt.Sprintf(" (%s: %s)", guests[0].Guest, guests[0].Unprotected)
 			}
-			problems = append(problems, replica.Problem{Severity: replica.Warning, Check: check, Text: what, Next: next})
+			problems = append(problems, replica.Problem{Severity: replica.Warning, Check: check, Text: what, Next: next, Guests: strings.Join(ids, " ")})
 		}
 		add("guest-unprotected", fmt.Sprintf("see trinas points, and fix the cause; or trinas protect %s --guest NUMBER --off", v.Volume),
 			"guests get no restore points", func(g control.GuestProtection) bool { return g.Unprotected != "" })
 		add("point-overdue", cmp.Or(v.Error, "see trinas events, and whether Proxmox has locked them"),
-			"the restore points of guests are overdue", func(g control.GuestProtection) bool { return g.Unprotected == "" && isOverdue(g) })
+			"the restore points of guests are overdue", func(g control.GuestProtection) bool { return g.Unprotected == "" && isOverdue(g, s.node.WallClock()) })
 		add("write-surge", "check them for ransomware; trinas points NUMBER shows the last point before the surge",
 			"guests have rewritten much of their disks within the last day", func(g control.GuestProtection) bool { return !g.Surge.IsZero() })
+		if ids := v.UnusedExceptions; len(ids) > 0 {
+			problems = append(problems, replica.Problem{Severity: replica.Warning, Check: "exception-unused", Guests: strings.Join(ids, " "),
+				Text: fmt.Sprintf("volume %s: exceptions name guests that do not exist, or no longer have that number: %s", v.Volume, NameGuests(ids)),
+				Next: fmt.Sprintf("end each with trinas protect %s --guest NUMBER --inherit, or set it again for the new guest", v.Volume)})
+		}
 		if v.Error != "" && v.Guests == nil {
 			problems = append(problems, replica.Problem{Severity: replica.Warning, Check: "point-overdue", Next: v.Error,
 				Text: fmt.Sprintf("volume %s: no restore points can be taken, and no configurations can be saved for the trash", v.Volume)})

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"trinas/agent/control"
 	"trinas/replica"
@@ -28,13 +29,51 @@ func (s *Service) Trash(ctx context.Context, name string) ([]control.TrashedDisk
 		if err != nil {
 			return nil, err
 		}
-		keep := cmp.Or(s.node.TrashTime(v.ID), replica.DefaultTrashTime)
+		names, err := v.namesInTrash(ctx, h)
+		if err != nil {
+			return nil, err
+		}
 		for _, t := range h.trash {
-			out = append(out, control.TrashedDisk{Volume: v.Name, ID: t.Name, Guest: GuestOf(string(t.Path)), Path: t.Path,
-				Removed: t.Created, Expires: t.Created.Add(keep), SizeBytes: t.SizeBytes, DataBytes: t.UsedBytes})
+			out = append(out, control.TrashedDisk{Volume: v.Name, ID: t.Name, Guest: GuestOf(string(t.Path)), Name: names[t.File], Path: t.Path,
+				Removed: t.Created, Expires: v.expiryOf(t), SizeBytes: t.SizeBytes, DataBytes: t.UsedBytes})
 		}
 	}
 	return out, nil
+}
+
+// namesInTrash returns the names of the guests that had the disks.
+func (v guestVolume) namesInTrash(ctx context.Context, h history) (map[volume.FileID]string, error) {
+	if len(h.trash) == 0 {
+		return nil, nil
+	}
+	records, err := v.List(ctx, recordDir)
+	names, read := map[volume.FileID]string{}, map[string]bool{"": true}
+	for _, t := range h.trash {
+		id := GuestOf(string(t.Path))
+		if err != nil || read[id] {
+			continue
+		}
+		var saved []savedConfig
+		saved, err = v.savedConfigs(ctx, records, id)
+		read[id] = true
+		for _, s := range saved {
+			for _, d := range s.guest.Disks {
+				names[d.File] = s.guest.Identity().Name
+			}
+		}
+	}
+	return names, err
+}
+
+// expiryOf returns when a disk will expire from the trash. That differs from its timestamp's answer
+// after an outage, or if a clock was wrong.
+func (v guestVolume) expiryOf(t replica.Snapshot) time.Time {
+	keep := cmp.Or(v.node.TrashTime(v.ID), replica.DefaultTrashTime)
+	age, known := v.node.SnapshotAge(v.ID, t.Name)
+	if began := v.node.WallClock().Add(-age); known && began.Sub(t.Created).Abs() > time.Minute {
+		return began.Add(keep)
+	}
+	return t.Created.Add(keep)
 }
 
 // EmptyTrash implements control.Protector. It also deletes the points of destroyed guests, which
@@ -59,6 +98,10 @@ func (s *Service) EmptyTrash(ctx context.Context, name, guest string) (done cont
 	if err != nil {
 		return done, err
 	}
+	holders, err := v.holders(ctx, inv, guests, h)
+	if err != nil {
+		return done, err
+	}
 	for _, t := range h.trash {
 		if guest == "" || GuestOf(string(t.Path)) == guest {
 			if err := v.deleteSnapshots(ctx, t); err != nil {
@@ -67,12 +110,12 @@ func (s *Service) EmptyTrash(ctx context.Context, name, guest string) (done cont
 			done.Disks++
 		}
 	}
-	for id, points := range h.points {
-		if _, exists := guests[id]; !exists && h.orphaned(id) && (guest == "" || id == guest) {
-			if err := v.deletePoints(ctx, points); err != nil {
+	for _, g := range holders {
+		if g.former && g.orphaned() {
+			if err := v.deletePoints(ctx, g.points); err != nil {
 				return done, err
 			}
-			done.Points += len(points)
+			done.Points += len(g.points)
 		}
 	}
 	s.log.Info("the trash was emptied", "event", "trash-emptied", "volume", name, "guest", cmp.Or(guest, "all"), "disks", done.Disks, "points", done.Points)

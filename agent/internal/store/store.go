@@ -179,8 +179,9 @@ type File struct {
 	volume.Attr
 }
 
-// Age returns the time since the file's last change.
-func (f File) Age() time.Duration { return time.Since(time.Unix(0, f.Ctime)) }
+// Age returns the time since the file was last written. A time in the future counts as long ago,
+// because a wrong clock has set it.
+func (f File) Age() time.Duration { return time.Since(time.Unix(0, f.Mtime)).Abs() }
 
 // List returns the files in a directory, the oldest first. A missing directory has none.
 func (v Volume) List(ctx context.Context, dir string) (files []File, err error) {

@@ -14,7 +14,9 @@ function stateCell(guest) {
   if (guest.unprotected) return [state("Unprotected", "warn"), html("small", {}, guest.unprotected)];
   if (guest.overdue) return state("Overdue", "warn");
   if (guest.surge) return [state("Write surge", "warn"), html("small", {}, "check it for ransomware")];
+  if (guest.lock) return `Locked (${guest.lock})`;
   if (guest.schedule) return guest.newest_point ? state("Protected", "good") : "First point pending";
+  if (guest.moved) return "Moved";
   return guest.removed ? "Removed" : "No schedule";
 }
 

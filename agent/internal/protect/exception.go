@@ -1,0 +1,64 @@
+package protect
+
+import (
+	"context"
+	"encoding/json"
+	"strings"
+)
+
+// A guest's exception belongs to the guest that had the number when it was made. The setting
+// identitySetting/GUEST has that guest's Identity. Without it, the exception is that of any guest.
+const identitySetting = "guest/"
+
+// exceptions returns the numbers that have one.
+func exceptions(settings map[string]string) (ids []string) {
+	for key := range settings {
+		if id, found := strings.CutPrefix(key, scheduleSetting+"/"); found {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// scheduleFor returns a guest's schedule or nil, and whether that is an exception.
+func scheduleFor(settings map[string]string, g Guest) (s *schedule, excepted bool) {
+	value, excepted := settings[scheduleSetting+"/"+g.ID]
+	var owner Identity
+	if excepted && json.Unmarshal([]byte(settings[identitySetting+g.ID]), &owner) == nil {
+		excepted = owner.Same(g.Identity())
+	}
+	if !excepted {
+		value = settings[scheduleSetting]
+	}
+	return decodeSchedule(value), excepted
+}
+
+// bindException ties a number's exception to a guest, unless Proxmox is still changing that guest.
+func (v guestVolume) bindException(ctx context.Context, g Guest) error {
+	raw, err := json.Marshal(g.Identity())
+	if err != nil || g.Config == nil || g.Changing() || g.incomplete || v.node.Settings(v.ID)[identitySetting+g.ID] == string(raw) {
+		return err
+	}
+	return v.node.ChangeSetting(ctx, v.Name, identitySetting+g.ID, string(raw))
+}
+
+// rebindException ties an exception that an admin has just changed to the guest that has its number
+// now. If there is none, the first round after its creation does that.
+func (s *Service) rebindException(ctx context.Context, name string, id string, exists bool) error {
+	if err := s.node.ChangeSetting(ctx, name, identitySetting+id, ""); err != nil || !exists || s.node.IsWitness() {
+		return err
+	}
+	inv, err := s.readInventory(id)
+	if err != nil || inv.config(id) == nil {
+		return err
+	}
+	v, err := s.open(ctx, name)
+	if err != nil {
+		return err
+	}
+	guests, err := v.guests(ctx, inv)
+	if g, found := guests[id]; found {
+		err = v.bindException(ctx, g)
+	}
+	return err
+}

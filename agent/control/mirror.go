@@ -45,6 +45,16 @@ type MirroringAgent interface {
 type Mirrors struct {
 	Mirrors []Mirror `json:"mirrors"`
 	Offers  []Offer  `json:"offers"`
+	// Unmirrored has this cluster's guests that no other site copies. It is empty without an offer.
+	Unmirrored []UnmirroredGuest `json:"unmirrored,omitempty"`
+}
+
+// UnmirroredGuest is a guest of which no other site reports copies.
+type UnmirroredGuest struct {
+	Guest  string `json:"guest"`
+	Name   string `json:"name,omitempty"`
+	Volume string `json:"volume"`
+	Reason string `json:"reason"`
 }
 
 // Mirror describes the copies that this cluster pulls from another one.
@@ -57,10 +67,16 @@ type Mirror struct {
 	RateBytesPerSecond uint64   `json:"rate_bytes_per_second"` // 0: no limit
 	Keep               string   `json:"keep"`
 	Paused             bool     `json:"paused,omitempty"`
+	// Bridges maps the source's network bridges to those of this site.
+	Bridges map[string]string `json:"bridges,omitempty"`
 
 	LastContact time.Time       `json:"last_contact,omitzero"`
 	Error       string          `json:"error,omitempty"` // why the source does not answer, or the guests are unknown
 	Guests      []MirroredGuest `json:"guests"`
+	// Former has the guests with copies whose numbers other guests have got since.
+	Former []GuestProtection `json:"former,omitempty"`
+	// ClockAheadSec is how far the source's clock is ahead of this site's, if that is more than minutes.
+	ClockAheadSec int64 `json:"clock_ahead_sec,omitempty"`
 
 	// These count since the volume's primary took its role.
 	ReceivedBytes uint64 `json:"received_bytes"` // on the network
@@ -86,13 +102,14 @@ type Offer struct {
 
 // The values of MirroredGuest.State.
 const (
-	GuestCurrent   = "current"
-	GuestWaiting   = "waiting" // for its first copy
-	GuestCopying   = "copying"
-	GuestOverdue   = "overdue"
-	GuestPaused    = "paused"
-	GuestRemoved   = "removed" // the source no longer offers it
-	GuestTakenOver = "taken over"
+	GuestCurrent     = "current"
+	GuestWaiting     = "waiting" // for its first copy
+	GuestCopying     = "copying"
+	GuestOverdue     = "overdue"
+	GuestPaused      = "paused"
+	GuestRemoved     = "removed" // the source no longer offers it
+	GuestTakenOver   = "taken over"
+	GuestUnprotected = "unprotected" // it exists, and cannot be copied; Error says why
 )
 
 // MirroredGuest describes the copies of one guest.
@@ -111,6 +128,12 @@ type MirroredGuest struct {
 	Verified time.Time `json:"verified,omitzero"`
 	// Differs means that a verification has failed, and that no copy has been corrected since.
 	Differs bool `json:"differs,omitempty"`
+	// RemovedAt is when the mirror noticed that the source has removed it.
+	RemovedAt time.Time `json:"removed_at,omitzero"`
+	// LeftOut names the disks that the source's admin has excluded, such as "scsi1, scsi2".
+	LeftOut string `json:"left_out,omitempty"`
+	// Unstartable says why it would not start at the mirror's site.
+	Unstartable string `json:"unstartable,omitempty"`
 }
 
 // OfferRequest is the body of POST /v1/offers.
@@ -136,6 +159,8 @@ type MirrorChange struct {
 	RateBytesPerSecond *uint64  `json:"rate_bytes_per_second,omitempty"`
 	Keep               *string  `json:"keep,omitempty"`
 	Paused             *bool    `json:"paused,omitempty"`
+	// Bridges adds to Mirror.Bridges. Mapping a bridge to itself removes its entry.
+	Bridges map[string]string `json:"bridges,omitempty"`
 }
 
 // AddMirrorRequest is the body of POST /v1/mirrors.
@@ -144,12 +169,13 @@ type AddMirrorRequest struct {
 	Token  string `json:"token"`
 	Name   string `json:"name,omitempty"`   // "": that of the source's cluster
 	Volume string `json:"volume,omitempty"` // "": the one named as at the source, the only one, or a new one
-	// Seed starts each first copy from the file that has the disk's path in the volume.
+	// Seed starts each first copy from the file that has the disk's path in the volume now, unless
+	// that is active or belongs to another guest.
 	Seed bool `json:"seed,omitempty"`
 }
 
 // MirrorJob is the body of POST /v1/mirrors/NAME/verify and /handover. The caller repeats it with the
-// Since of the reply until no guest is pending.
+// Since of the reply, which identifies the job, until no guest is pending.
 type MirrorJob struct {
 	Guests []string  `json:"guests,omitempty"` // none: all
 	Since  time.Time `json:"since,omitzero"`

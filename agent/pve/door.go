@@ -97,7 +97,7 @@ func (r *request) allowed() bool {
 	switch r.Do {
 	case "read":
 		return matches("storage.cfg", "datacenter.cfg", ".members", "corosync.conf", "ha/*", "nodes/*/qemu-server/*.conf", "nodes/*/lxc/*.conf",
-			"firewall/[0-9]*.fw", ours+"/*")
+			"firewall/[0-9]*.fw", cpuModelsFile, ours+"/*")
 	case "list":
 		return matches("nodes", "nodes/*/qemu-server", "nodes/*/lxc", "firewall", ours)
 	case "write", "remove":

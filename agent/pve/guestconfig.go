@@ -222,3 +222,14 @@ func (c GuestConfig) Disks() (disks []ConfigDisk) {
 	}
 	return disks
 }
+
+const cpuModelsFile = "virtual-guest/cpu-models.conf"
+
+// CPUModels returns the custom CPU models, by the names that configurations use for them.
+func (d Dir) CPUModels() (names []string, err error) {
+	raw, err := d.read(cpuModelsFile)
+	for _, s := range parseSections(raw) {
+		names = append(names, "custom-"+s.id)
+	}
+	return names, err
+}

@@ -229,6 +229,16 @@ func (c *Cluster) Resume(id uint64) {
 	c.nodes[id-1].trouble.resume()
 }
 
+// LimitFreeSpace shrinks a node's disk, so that only that many bytes of it are free.
+func (c *Cluster) LimitFreeSpace(id uint64, bytes int64) {
+	d := c.nodes[id-1].disk
+	space, err := d.FS().Space()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	d.SetSpace(int64(space.TotalBytes-space.FreeBytes) + bytes)
+}
+
 // SetDisksFull takes away the free space of all nodes' disks, or makes it unlimited again.
 func (c *Cluster) SetDisksFull(full bool) {
 	for _, m := range c.nodes {

@@ -78,7 +78,10 @@ func mirrorFlags(cmd *cobra.Command) func() (control.MirrorChange, error) {
 	every := cmd.Flags().Duration("every", 0, "the interval between copies (at first 30s)")
 	rate := cmd.Flags().String("rate", "", "the most `bytes` a second, such as 10MiB, or off (at first off)")
 	keep := cmd.Flags().StringSlice("keep", nil, "the `rules` for the copies to keep (at first last=6,hourly=12,daily=14,weekly=4)")
+	bridges := cmd.Flags().StringToString("bridge", nil, "replace the source's network bridges in restored guests, as `OLD=NEW`")
+	cmd.Flags().Lookup("bridge").DefValue = ""
 	return func() (change control.MirrorChange, err error) {
+		change.Bridges = *bridges
 		if cmd.Flags().Changed("every") {
 			change.EverySec = new(int64(*every / time.Second))
 		}
@@ -105,7 +108,8 @@ the source. The mirror is named after the source's cluster. It uses the only vol
 that is named as at the source. If there is no volume, it creates one.
 
 --keep works as for "trinas protect". --seed saves traffic if this volume already has the guests'
-disks at the same paths, restored from a backup: the first copies then fetch only what differs.`,
+disks at the same paths, restored from a backup: the first copies then fetch only what differs. It
+uses no disk that is active, that is created later, or whose guest has another UUID or MAC address.`,
 		Example: `  trinas mirror add 192.0.2.1:7374 --token mirror-TOKEN
   trinas mirror add 192.0.2.1:7374 --token mirror-TOKEN --every 5m --rate 10MiB --keep last=12,daily=14`,
 		Args: cobra.ExactArgs(1),
@@ -135,7 +139,7 @@ func (c *cli) mirrorSet() *cobra.Command {
 	var pause, resume bool
 	cmd := &cobra.Command{
 		Use:   "set MIRROR",
-		Short: "Change a mirror's interval, rate, retention or addresses, or pause it",
+		Short: "Change a mirror's settings, or pause it",
 		Long: `Changes the settings that are given. A paused mirror makes no new copies, so none of its copies
 expire. Pause it when the source has been attacked.`,
 		Example: `  trinas mirror set office --rate 5MiB

@@ -2,6 +2,8 @@ package cli
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -41,7 +43,11 @@ func mirrorHeading(m control.Mirror) string {
 	if m.RateBytesPerSecond > 0 {
 		settings += ", at most " + text.Bytes(m.RateBytesPerSecond) + "/s"
 	}
-	return fmt.Sprintf("Mirror %s, into volume %s: %s, keep %s\n", m.Name, m.Volume, settings, m.Keep)
+	keep := m.Keep
+	for _, from := range slices.Sorted(maps.Keys(m.Bridges)) {
+		keep += fmt.Sprintf(", bridge %s=%s", from, m.Bridges[from])
+	}
+	return fmt.Sprintf("Mirror %s, into volume %s: %s, keep %s\n", m.Name, m.Volume, settings, keep)
 }
 
 func offerHeading(o control.Offer) string {
@@ -60,10 +66,21 @@ func offerHeading(o control.Offer) string {
 func mirrorsText(all control.Mirrors, now time.Time) string {
 	var parts []string
 	for _, m := range all.Mirrors {
-		parts = append(parts, mirrorHeading(m)+copiesText(m.Guests, m.LastContact, m.Error, now))
+		part := mirrorHeading(m) + copiesText(m.Guests, m.LastContact, m.Error, now)
+		for _, g := range m.Former {
+			part += fmt.Sprintf("Guest %s was %s. Its copies are in trinas points %s/%[1]s\n", g.Guest, removedGuestText(g), m.Name)
+		}
+		parts = append(parts, part)
 	}
 	for _, o := range all.Offers {
 		parts = append(parts, offerHeading(o)+copiesText(o.Guests, o.LastContact, o.Error, now))
+	}
+	if len(all.Unmirrored) > 0 {
+		w := term.NewTable("GUEST", "NAME", "VOLUME", "WHY IT IS NOT MIRRORED")
+		for _, g := range all.Unmirrored {
+			w.Printf("%s\t%s\t%s\t%s\n", orNone(g.Guest), orNone(g.Name), orNone(g.Volume), g.Reason)
+		}
+		parts = append(parts, w.String())
 	}
 	if len(parts) == 0 {
 		return "No mirrors and no offers. Begin at the source: trinas mirror offer VOLUME\n"
@@ -98,12 +115,19 @@ func copiesText(guests []control.MirroredGuest, contact time.Time, trouble strin
 		if g.Percent > 0 && g.State != control.GuestCurrent {
 			state += fmt.Sprintf(", %d %% of a copy", g.Percent)
 		}
+		state += sinceText(" at ", g.RemovedAt)
 		if g.Untold {
 			state += ", and the source does not know yet"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\n", g.Guest, orNone(g.Name), copyAgeText(g.AsOf, now), g.Copies, state)
 		if g.Error != "" && trouble == "" {
 			fmt.Fprintf(&notes, "Guest %s: %s\n", g.Guest, g.Error)
+		}
+		if g.LeftOut != "" {
+			fmt.Fprintf(&notes, "Guest %s: its copies lack %s (replicate=0 or backup=0)\n", g.Guest, g.LeftOut)
+		}
+		if g.Unstartable != "" {
+			fmt.Fprintf(&notes, "Guest %s would not start here: %s\n", g.Guest, g.Unstartable)
 		}
 		if g.Differs {
 			fmt.Fprintf(&notes, "Guest %s: its copy differed from the source at %s, and is not corrected yet\n", g.Guest, timeText(g.Verified))

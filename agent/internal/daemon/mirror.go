@@ -11,10 +11,15 @@ import (
 	"trinas/replica"
 )
 
+// newMirrors needs d.mu.
 func (d *daemon) newMirrors(node *replica.Node) *mirror.Service {
 	return mirror.New(mirror.Options{Node: node, Protect: d.protection, Proxmox: d.proxmox(), Log: d.log.With("node", node.Name()),
-		Address: d.config.Mirror.Listen,
-		Listen:  func(address string) (net.Listener, error) { return net.Listen("tcp", address) },
+		Address: d.config.Mirror.Listen, TableBytes: d.limits.TableBytes,
+		HasBridge: func(name string) bool {
+			_, err := net.InterfaceByName(name)
+			return err == nil
+		},
+		Listen: func(address string) (net.Listener, error) { return net.Listen("tcp", address) },
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", address)
 		}})
@@ -43,7 +48,8 @@ func (d *daemon) guestCopies() (out []metrics.GuestCopy) {
 	add := func(pair metrics.GuestCopy, everySec int64, guests []control.MirroredGuest) {
 		for _, g := range guests {
 			if g.State != control.GuestRemoved && g.State != control.GuestTakenOver {
-				pair.Guest, pair.AsOf, pair.Every, pair.Overdue = g.Guest, g.AsOf, time.Duration(everySec)*time.Second, g.State == control.GuestOverdue
+				pair.Guest, pair.AsOf, pair.Every, pair.Overdue = g.Guest, g.AsOf, time.Duration(everySec)*time.Second,
+					g.State == control.GuestOverdue || g.State == control.GuestUnprotected
 				out = append(out, pair)
 			}
 		}

@@ -85,6 +85,10 @@ func (m mirrorSettings) apply(c control.MirrorChange) (_ mirrorSettings, err err
 	if m.RateBytesPerSecond = *cmp.Or(c.RateBytesPerSecond, &m.RateBytesPerSecond); m.RateBytesPerSecond != 0 && m.RateBytesPerSecond < minRate {
 		return m, fmt.Errorf("a rate of %s a second is too low: give at least %s, such as 10MiB, or off", text.Bytes(m.RateBytesPerSecond), text.Bytes(minRate))
 	}
+	if err := checkBridges(c.Bridges); err != nil {
+		return m, err
+	}
+	m.Bridges = withBridges(m.Bridges, c.Bridges)
 	retention, err := protect.ParseRetention(*cmp.Or(c.Keep, &m.Keep))
 	if err == nil {
 		m.Keep = retention.String()
@@ -131,7 +135,10 @@ func (s *Service) addMirror(ctx context.Context, req control.AddMirrorRequest) (
 		err = fmt.Errorf("the offer claims to continue the mirror %s: if that is right, add --name %[1]s", existing.settings.Name)
 	case err == nil:
 		m.pair = existing.pair
-		m.settings, err = existing.settings.apply(req.MirrorChange)
+		if m.settings, err = existing.settings.apply(req.MirrorChange); err == nil {
+			// The new source has got these guests from here. News of their takeover would block them there.
+			err = m.removeAll(ctx, untoldDir)
+		}
 	}
 	if err != nil {
 		return m, err
@@ -211,6 +218,11 @@ func (s *Service) pairWith(ctx context.Context, m mirror, token secret) error {
 	if err := m.set(ctx, mirrorSetting, m.settings); err != nil {
 		return err
 	}
+	if m.settings.Seed {
+		if err := m.Write(ctx, m.path(seedFile), nothing{}); err != nil {
+			return err
+		}
+	}
 	if err := m.writeKey(ctx, mirrorKeysDir, storedKey{Secret: token}); err != nil {
 		return err
 	}
@@ -224,7 +236,7 @@ func (s *Service) pairWith(ctx context.Context, m mirror, token secret) error {
 
 // clearMirror removes a mirror that has no copies.
 func (p pair) clearMirror(ctx context.Context) error {
-	if err := p.removeAll(ctx, incomingDir, copiesDir, verifiedDir, guestsFile, untoldDir, mirrorKeysDir); err != nil {
+	if err := p.removeAll(ctx, incomingDir, copiesDir, verifiedDir, guestsFile, untoldDir, formerDir, seedFile, mirrorKeysDir); err != nil {
 		return err
 	}
 	return cmp.Or(p.set(ctx, mirrorSetting, nil), p.removeIfUnused(ctx))

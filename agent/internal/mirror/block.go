@@ -28,14 +28,14 @@ type storedReport struct {
 
 // report blocks guests before it stores the report, for which activations may be waiting.
 func (s *source) report(ctx context.Context, r report) (reportReply, error) {
-	reply := reportReply{Time: time.Now(), KeyID: s.key.KeyID, Renew: s.key.Members != s.service.members()}
+	reply := reportReply{Time: s.Node.WallClock(), KeyID: s.key.KeyID, Renew: s.key.Members != s.service.members()}
 	if err := errors.Join(checkNumbers(r.Taken), checkGuests(r.Guests, func(g reportedGuest) string { return g.Guest }), s.pace(ctx)); err != nil {
 		return reply, err
 	}
 	stored := storedReport{Time: reply.Time, NewsAsOf: r.After, EverySec: min(max(r.EverySec, 1), int64(maxEvery/time.Second))}
 	slices.SortFunc(r.Guests, func(a, b reportedGuest) int { return protect.CompareGuests(a.Guest, b.Guest) })
 	for _, g := range slices.CompactFunc(r.Guests, func(a, b reportedGuest) bool { return a.Guest == b.Guest }) {
-		each := control.MirroredGuest{Guest: g.Guest, Name: nameOr(g.Name, ""), State: clip(g.State), Copies: g.Copies, Error: clip(g.Error)}
+		each := control.MirroredGuest{Guest: g.Guest, Name: nameOr(g.Name, ""), State: clip(g.State), Copies: g.Copies, Error: clip(g.Error), LeftOut: clip(g.LeftOut)}
 		if g.Copies > 0 {
 			each.AsOf = stored.Time.Add(-time.Duration(min(max(g.AgeSec, 0), 1<<30)) * time.Second)
 		}
@@ -190,7 +190,9 @@ func (s *Service) awaitNews(ctx context.Context, p pair) {
 	defer cancel()
 	for {
 		var r storedReport
-		if err := p.Read(ctx, p.path(reportFile), &r); err != nil || r.NewsAsOf.After(s.started) || !sleep(ctx, tickEvery/4) {
+		err := p.Read(ctx, p.path(reportFile), &r)
+		// A time in the future stems from a wrong clock, and proves nothing.
+		if age := s.Node.WallClock().Sub(r.NewsAsOf); err != nil || age >= 0 && age < time.Since(s.started) || !sleep(ctx, tickEvery/4) {
 			return
 		}
 	}

@@ -145,7 +145,7 @@ func (c *client) post(ctx context.Context, address, route string, body []byte) (
 	case http.StatusTooManyRequests:
 		return nil, errTooManyHolds
 	case http.StatusNotFound:
-		return nil, fmt.Errorf("the source does not know the request %s: upgrade trinas there", route)
+		return nil, fmt.Errorf("%w %s: upgrade trinas there", errUnknownRoute, route)
 	case http.StatusForbidden:
 		c.close() // the other connections have the same former key
 		fallthrough

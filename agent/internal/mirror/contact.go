@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/protect"
 )
 
 // This file is a puller's regular contact with its source, apart from the transfers.
@@ -27,18 +29,19 @@ func (p *puller) keepContact(ctx context.Context) {
 	for {
 		before := p.replied
 		err := p.report(ctx)
-		if err == nil && p.replied.Sub(before) > reportEvery+tickEvery {
+		if err == nil && p.replied.Sub(before).Abs() > reportEvery+tickEvery {
 			err = p.report(ctx) // a source that was away waits for one that is certainly recent
 		}
 		if err == nil && time.Since(listed) >= min(listEvery, p.currentSettings().every()) {
 			listed, err = time.Now(), p.list(ctx)
+			p.checkNeeds(ctx)
 		}
 		if ctx.Err() != nil {
 			return
 		}
 		p.mu.Lock()
 		if p.err = err; err == nil {
-			p.contact = time.Now()
+			p.contact = p.Node.WallClock()
 		}
 		name, pause := p.settings.Name, min(reportEvery, p.settings.every())
 		p.mu.Unlock()
@@ -92,8 +95,8 @@ func (p *puller) report(ctx context.Context) error {
 			r.Taken = append(r.Taken, g.Guest)
 		}
 		if g.State != control.GuestRemoved {
-			r.Guests = append(r.Guests, reportedGuest{Guest: g.Guest, Name: g.Name, State: g.State, AgeSec: int64(time.Since(g.AsOf).Seconds()) + 1,
-				Copies: g.Copies, Error: clip(g.Error)})
+			r.Guests = append(r.Guests, reportedGuest{Guest: g.Guest, Name: g.Name, State: g.State, AgeSec: int64(p.Node.WallClock().Sub(g.AsOf).Abs().Seconds()) + 1,
+				Copies: g.Copies, Error: clip(g.Error), LeftOut: g.LeftOut})
 		}
 	}
 	var reply reportReply
@@ -101,6 +104,9 @@ func (p *puller) report(ctx context.Context) error {
 		return err
 	}
 	p.replied = reply.Time
+	p.mu.Lock()
+	p.clockAhead = reply.Time.Sub(p.Node.WallClock())
+	p.mu.Unlock()
 	for _, id := range r.Taken {
 		if !reply.Told {
 			break
@@ -148,6 +154,9 @@ func (p *puller) list(ctx context.Context) error {
 	if err == nil {
 		err = checkGuests(offered, func(g offeredGuest) string { return g.Guest })
 	}
+	if err == nil {
+		offered, err = p.withMoved(ctx, offered)
+	}
 	if err != nil {
 		return err
 	}
@@ -160,6 +169,35 @@ func (p *puller) list(ctx context.Context) error {
 		p.service.Log.Debug("cannot store a mirror's guests", "volume", p.Name, "err", err)
 	}
 	return err
+}
+
+// withMoved adds the guests with copies that the source no longer offers, although they exist.
+func (p *puller) withMoved(ctx context.Context, offered []offeredGuest) ([]offeredGuest, error) {
+	missing := map[string]protect.Identity{}
+	p.mu.Lock()
+	for id, g := range p.guests {
+		if g.copies > 0 {
+			missing[id] = g.identity
+		}
+	}
+	p.mu.Unlock()
+	for _, o := range offered {
+		delete(missing, o.Guest)
+	}
+	if len(missing) == 0 {
+		return offered, nil
+	}
+	var existing []string
+	if err := p.client.call(ctx, routeExisting, missing, &existing); err != nil && !errors.Is(err, errUnknownRoute) {
+		return nil, err
+	}
+	for _, id := range existing {
+		if identity, asked := missing[id]; asked {
+			offered = append(offered, offeredGuest{Guest: id, Name: identity.Name,
+				Unprotected: "its disks have left the mirrored volume, or have replicate=0: move them back, or mirror their new volume"})
+		}
+	}
+	return offered, nil
 }
 
 // setOffered returns the guests that were removed before their first copy was complete.
@@ -175,18 +213,21 @@ func (p *puller) setOffered(offered []offeredGuest) (known knownGuests, abandone
 			continue
 		}
 		g := p.guest(o.Guest)
-		o.Name = nameOr(o.Name, "")
+		o.Name, o.Unprotected, o.LeftOut = nameOr(o.Name, ""), clip(o.Unprotected), clip(o.LeftOut)
 		g.offeredGuest, g.Removed = o, false
 	}
 	maps.DeleteFunc(p.guests, func(id string, g *guestState) bool {
-		gone := g.Removed && g.copies == 0 && !g.busy
+		gone := g.Removed && g.disks == 0 && !g.busy
 		if gone {
 			abandoned = append(abandoned, id)
 		}
 		return gone
 	})
-	known = knownGuests{Contact: time.Now(), Guests: map[string]knownGuest{}}
+	known = knownGuests{Contact: p.Node.WallClock(), Guests: map[string]knownGuest{}}
 	for id, g := range p.guests {
+		if g.Removed {
+			g.RemovedAt = cmp.Or(g.RemovedAt, known.Contact)
+		}
 		known.Guests[id] = g.knownGuest
 	}
 	return known, abandoned, err

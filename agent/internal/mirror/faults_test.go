@@ -19,7 +19,8 @@ import (
 // Goal: every copy that is listed equals, byte for byte, a state that its guest had at or after the
 // copy's time, and the status never claims a newer one. Method: guests write, discard, resize, roll
 // back and replace their disks, while both clusters suffer crashes, cut links, changes of primary and
-// full disks. Then the guests move to the far site, and the same happens on the way back.
+// full disks, and other guests come, go and move (tenants). Then the clocks jump, the guests move to the
+// far site, and the same happens on the way back.
 func TestMirror_UnderFaults(t *testing.T) {
 	t.Parallel()
 	faults := 10
@@ -28,7 +29,7 @@ func TestMirror_UnderFaults(t *testing.T) {
 	}
 	for _, seed := range seeds.List(t, 1, 1) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			simulate(t, layout{seed: seed, officeNodes: 3, farNodes: 3, bytesPerSecond: mib / 2}, func(w *world) { w.runFaults(seed, faults) })
+			simulate(t, layout{seed: seed, officeNodes: 3, farNodes: 3, bytesPerSecond: mib / 2, proxmox: true}, func(w *world) { w.runFaults(seed, faults) })
 		})
 	}
 }
@@ -157,6 +158,9 @@ func (c *checker) check() {
 	defer cancel()
 	status, _ := c.service().Mirrors(ctx)
 	for _, g := range status.Mirrors[0].Guests {
+		if c.models[g.Guest] == nil {
+			continue
+		}
 		copies, err := c.pair().points(ctx, volume.CopyPrefix, g.Guest)
 		for _, p := range copies {
 			c.checkCopy(p)
@@ -221,7 +225,7 @@ func (w *world) fault(rng *rand.Rand) {
 }
 
 // endure runs the guests at one site and injects faults. It then hands the guests over to the other site.
-func (w *world) endure(source, mirror *site, models map[string]*model, rng *rand.Rand, faults int) {
+func (w *world) endure(source, mirror *site, models map[string]*model, rng *rand.Rand, faults int, others *tenants) {
 	c := &checker{site: mirror, models: models, sums: map[string][modelDisks]uint64{}}
 	_, err := mirror.service().ChangeMirror(w.t.Context(), source.name, control.MirrorChange{EverySec: new(int64(5))})
 	mirror.must(err)
@@ -240,6 +244,7 @@ func (w *world) endure(source, mirror *site, models map[string]*model, rng *rand
 		}
 	})
 	for range faults {
+		others.step()
 		time.Sleep(time.Duration(5000+rng.IntN(20000)) * time.Millisecond)
 		w.fault(rng)
 	}
@@ -248,6 +253,12 @@ func (w *world) endure(source, mirror *site, models map[string]*model, rng *rand
 	time.Sleep(10 * time.Second)
 	mirror.awaitCopies("100", "101")
 	for id, m := range models {
+		// A copy under a wrong clock must not pass for the last one.
+		mirror.ahead.Store(int64(time.Duration(rng.IntN(3)-1) * 400 * 24 * time.Hour))
+		source.ahead.Store(int64(time.Duration(rng.IntN(3)-1) * 400 * 24 * time.Hour))
+		time.Sleep(15 * time.Second)
+		mirror.ahead.Store(0)
+		source.ahead.Store(0)
 		m.step(source)
 		if state := mirror.job(mirror.service().HandOver, source.name, id); len(state.Guests) != 1 || state.Guests[0].Error != "" {
 			w.t.Fatalf("the handover of %s: %+v", id, state)
@@ -261,6 +272,7 @@ func (w *world) endure(source, mirror *site, models map[string]*model, rng *rand
 			w.t.Errorf("guest %s has lost writes on its way to %s", id, mirror.name)
 		}
 	}
+	others.check()
 	if c.check(); len(c.sums) < len(models)+faults/2 {
 		w.t.Errorf("only %d copies were made", len(c.sums))
 	}
@@ -276,7 +288,7 @@ func (w *world) runFaults(seed uint64, faults int) {
 		}
 	}
 	w.far.mirror(w.office, control.OfferRequest{}, "last=4")
-	w.endure(w.office, w.far, models, rng, faults)
+	w.endure(w.office, w.far, models, rng, faults, newTenants(w, rng))
 	w.office.mirror(w.far, control.OfferRequest{Back: "office"}, "last=4")
-	w.endure(w.far, w.office, models, rng, faults/2)
+	w.endure(w.far, w.office, models, rng, faults/2, nil)
 }

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"path"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"trinas/agent/pve"
@@ -13,33 +15,35 @@ import (
 
 // A guest's configuration can make Proxmox run commands as root (args, hookscript, lxc.*), and give
 // the guest the host's devices and directories. So a copy's configuration is rebuilt from the
-// entries that are known to affect only the guest. Proxmox then checks their values (qm.conf(5),
-// pct.conf(5)).
-var (
-	commonKeys = `arch|cores|cpulimit|cpuunits|memory|nameserver|net[0-9]+|onboot|ostype|protection|searchdomain|startup|tags|template`
-	vmKeys     = regexp.MustCompile(`^(` + commonKeys + `|acpi|agent|allow-ksm|audio0|autostart|balloon|bios|boot|bootdisk|cipassword|citype|ciupgrade|ciuser|cpu|` +
-		`freeze|hotplug|ipconfig[0-9]+|keyboard|kvm|localtime|machine|meta|migrate_downtime|migrate_speed|name|numa[0-9]*|reboot|scsihw|shares|smbios1|` +
-		`sockets|spice_enhancements|sshkeys|startdate|tablet|tdf|vcpus|vga|vmgenid|watchdog)$`)
-	ctKeys = regexp.MustCompile(`^(` + commonKeys + `|cmode|console|hostname|swap|timezone|tty|unprivileged)$`)
-	// harmlessEntry matches the forms of other keys that name nothing of the host.
-	harmlessEntry = regexp.MustCompile(`^(serial[0-9]+: socket|usb[0-9]+: (host=)?spice(,usb3=[01])?|rng0: (source=)?/dev/urandom(,(max_bytes|period)=[0-9]+)*)$`)
+// entries in formats.go. All else is named with its value, because the source may be lost.
 
-	diskOption = regexp.MustCompile(`^(acl|aio|backup|cache|detect_zeroes|discard|efitype|(bps|iops|mbps)[a-z_]*|iothread|media|model|mountoptions|mp|ms-cert|` +
-		`pre-enrolled-keys|product|queues|quota|replicate|rerror|ro|serial|size|ssd|vendor|version|werror|wwn)=[\w./;%+-]+$`)
-	ctFeature = regexp.MustCompile(`^(keyctl|nesting)=[01]$`)
-
-	printable  = regexp.MustCompile(`^[ -~]+$`)
-	networkKey = regexp.MustCompile(`^net[0-9]+$`)
-	bridgeName = regexp.MustCompile(`^[\w.-]{1,32}$`)
+const (
+	maxNotes = 64
+	// maxStartupSec bounds a guest's delays at boot and shutdown, for which this site's own guests wait.
+	maxStartupSec = 600
 )
 
-func checkBridges(bridges map[string]string) error {
-	for from, to := range bridges {
-		if !bridgeName.MatchString(from) || !bridgeName.MatchString(to) {
-			return fmt.Errorf("cannot read --bridge %.40q: give the source's bridge and this site's, as in vmbr0=vmbr1", from+"="+to)
-		}
+// notes tell the admin what differs from the source.
+type notes []note
+
+type note struct{ key, text string }
+
+func (n *notes) add(key, text string) { *n = append(*n, note{key, text}) }
+
+func (n *notes) leftOut(key, what, consequence string) {
+	n.add(key, "Left out "+quoted(what)+": "+consequence+".")
+}
+
+func quoted(theirs string) string { return `"` + clip(theirs) + `"` }
+
+func (n notes) texts() (texts []string) {
+	for _, each := range n[:min(len(n), maxNotes)] {
+		texts = append(texts, each.text)
 	}
-	return nil
+	if len(n) > maxNotes {
+		texts = append(texts, fmt.Sprintf("%d more entries are left out or changed.", len(n)-maxNotes))
+	}
+	return texts
 }
 
 // configFilter turns the configuration of a copy into that of a guest here.
@@ -48,44 +52,51 @@ type configFilter struct {
 	bridges    map[string]string
 	privileged bool            // a privileged container is allowed
 	own        pve.GuestConfig // that a returning guest has here; it keeps what could not be mirrored
+
+	kind     string
+	notes    notes
+	detached []string // disks that have lost their entry
+}
+
+var lxcAssignment = regexp.MustCompile(`(?m)^(lxc\.[\w.-]+)[ \t]*=`)
+
+// withColons rewrites the form "lxc.KEY = VALUE", which Proxmox also accepts.
+func withColons(c pve.GuestConfig) pve.GuestConfig {
+	c.Text = lxcAssignment.ReplaceAll(c.Text, []byte("$1:"))
+	return c
 }
 
 func (f configFilter) apply(theirs pve.GuestConfig) (out pve.GuestConfig, notes []string, err error) {
-	var lines, left []string
+	theirs, f.kind = withColons(theirs), theirs.Kind
+	var lines []string
 	for line := range strings.Lines(string(theirs.Edited(func(string, string) string { return "" }).Text)) {
-		if line = strings.TrimSuffix(line, "\n"); strings.HasPrefix(line, "#") && printable.MatchString(line) {
+		if line = strings.TrimSuffix(line, "\n"); strings.HasPrefix(line, "#") && isText(line) {
 			lines = append(lines, line) // the description
+		} else {
+			f.notes.leftOut("", line, "it is neither an entry nor a description")
 		}
 	}
-	seen, accepted := map[string]bool{}, map[string]bool{}
+	accepted := map[string]bool{}
 	for key, value := range theirs.Entries() {
-		if seen[key] {
-			continue // Proxmox would take the last one
-		}
-		kept, whole := f.filter(theirs.Kind, key, value)
-		if seen[key], accepted[key] = true, kept != ""; kept != "" {
-			lines = append(lines, key+": "+kept)
-		}
-		if !whole {
-			left = append(left, key)
+		if accepted[key] && key != environmentKey {
+			f.notes.leftOut(key, key+": "+value, "its key is repeated, and the first value applies")
+		} else if kept := f.filter(key, value); kept != "" {
+			lines, accepted[key] = append(lines, key+": "+kept), true
 		}
 	}
-	for key, value := range f.own.Entries() {
-		if !accepted[key] && f.own.Kind == theirs.Kind && isLocal(f.own.Kind, key, value) {
-			lines, left = append(lines, key+": "+value), slices.DeleteFunc(left, func(k string) bool { return k == key })
+	for n, source := range f.detached {
+		lines = append(lines, fmt.Sprintf("unused%d: %s", n, source))
+	}
+	for key, value := range withColons(f.own).Entries() {
+		if !accepted[key] && f.own.Kind == f.kind && isLocal(f.kind, key, value) {
+			lines, f.notes = append(lines, key+": "+value), slices.DeleteFunc(f.notes, func(n note) bool { return n.key == key })
 		}
 	}
-	out = pve.GuestConfig{Kind: theirs.Kind, Text: []byte(strings.Join(lines, "\n") + "\n")}
-	if len(theirs.Firewall) > 0 {
-		out.Firewall = theirs.Firewall
-	}
+	out = pve.GuestConfig{Kind: f.kind, Text: []byte(strings.Join(lines, "\n") + "\n"), Firewall: filterFirewall(theirs.Firewall, &f.notes)}
 	if out.Kind == "ct" && out.Value("unprivileged") != "1" && !f.privileged {
 		return out, nil, errors.New("it is a privileged container, whose root is root on this host: if you trust it, add --privileged")
 	}
-	if len(left) > 0 {
-		notes = append(notes, "These entries refer to the source's host or storage, and are left out or reduced: "+clip(strings.Join(left, ", "))+".")
-	}
-	return out, notes, nil
+	return out, f.notes.texts(), nil
 }
 
 // asDisk returns the disk of an entry, or nil.
@@ -96,47 +107,111 @@ func asDisk(key, value string) *pve.ConfigDisk {
 	return nil
 }
 
-// filter returns the value that an entry gets here, or "". whole is false if something is lost.
-func (f configFilter) filter(kind, key, value string) (kept string, whole bool) {
-	d := asDisk(key, value)
-	switch known := kind == "vm" && vmKeys.MatchString(key) || kind == "ct" && ctKeys.MatchString(key); {
-	case !printable.MatchString(value):
-		return "", false
-	case d != nil && d.Unused():
-		return "", true
-	case d != nil && f.volumes[d.Source] != "":
-		options, _ := keepOptions(value, diskOption)
-		return strings.TrimSuffix(f.volumes[d.Source]+","+options, ","), true
-	case d != nil && d.CDROM && kind == "vm":
-		return "none,media=cdrom", d.Source == "none"
-	case kind == "ct" && key == "features":
-		return keepOptions(value, ctFeature)
+// filter returns the value that an entry gets here, or "".
+func (f *configFilter) filter(key, value string) string {
+	if d := asDisk(key, value); d != nil {
+		return f.filterDisk(*d, value)
+	}
+	if f.kind == "ct" && key == "features" {
+		return strings.Join(f.keepOptions(key, strings.Split(value, ","), featureFormats, "it weakens the host's protection, so the container lacks that feature"), ",")
+	}
+	known, valid := checkFormat(slices.Concat(commonFormats, kindFormats[f.kind]), key, value)
+	text := value
+	if key == "env" {
+		text = strings.ReplaceAll(value, "\x00", " ") // which separates the variables
+	}
+	switch {
+	case !valid || !isText(text):
+		f.notes.leftOut(key, key+": "+value, consequenceOf(key, known))
+		return ""
+	case key == "startup":
+		return f.limitStartup(value)
 	case networkKey.MatchString(key):
 		options := strings.Split(value, ",")
 		for i, option := range options {
-			if bridge, found := strings.CutPrefix(option, "bridge="); found {
+			if bridge, found := strings.CutPrefix(option, "bridge="); found && !bridgeName.MatchString(bridge) {
+				f.notes.leftOut(key, key+": "+value, "its bridge has no valid name, so the guest lacks this interface")
+				return ""
+			} else if found {
 				options[i] = "bridge=" + cmp.Or(f.bridges[bridge], bridge)
 			}
 		}
-		return strings.Join(options, ","), true
-	case known, kind == "vm" && harmlessEntry.MatchString(key+": "+value):
-		return value, true
+		return strings.Join(options, ",")
 	}
-	return "", false
+	return value
 }
 
-func keepOptions(value string, allowed *regexp.Regexp) (kept string, all bool) {
+func consequenceOf(key string, known bool) string {
+	if isIDMap(key) {
+		return "the container's files have the wrong owners until you add this line, with its range in /etc/subuid or /etc/subgid"
+	}
+	for _, c := range consequences {
+		if c.key.MatchString(key) {
+			return c.text
+		}
+	}
+	if known {
+		return "Proxmox's format does not allow the value, so the default applies"
+	}
+	return "trinas does not know this entry, so the default applies"
+}
+
+func (f *configFilter) filterDisk(d pve.ConfigDisk, value string) string {
+	entry, local := d.Key+": "+value, f.volumes[d.Source]
+	switch {
+	case d.Unused():
+		f.notes.leftOut(d.Key, entry, "unused disks are not mirrored")
+		return ""
+	case local == "" && d.CDROM && f.kind == "vm":
+		if d.Source != "none" {
+			f.notes.leftOut(d.Key, entry, "the drive is empty")
+		}
+		return "none,media=cdrom"
+	case local == "":
+		f.notes.leftOut(d.Key, entry, "the guest lacks this disk or directory, which is not mirrored")
+		return ""
+	}
+	// Proxmox takes the format from the file's name.
+	options := slices.DeleteFunc(strings.Split(value, ","), func(option string) bool {
+		return slices.Contains([]string{d.Source, "file=" + d.Source, "volume=" + d.Source, "format=" + strings.TrimPrefix(path.Ext(local), ".")}, option)
+	})
+	options = f.keepOptions(d.Key, options, diskFormats, "the disk has the default instead")
+	if strings.HasPrefix(d.Key, "mp") && !slices.ContainsFunc(options, func(option string) bool { return strings.HasPrefix(option, "mp=") }) {
+		f.notes.leftOut(d.Key, entry, "it has no valid path, so the container lacks it, and has it as an unused disk")
+		f.detached = append(f.detached, local)
+		return ""
+	}
+	return strings.Join(append([]string{local}, options...), ",")
+}
+
+// keepOptions returns those of an entry's options that have one of the formats.
+func (f *configFilter) keepOptions(key string, options []string, allowed []format, consequence string) []string {
+	return slices.DeleteFunc(options, func(option string) bool {
+		name, value, _ := strings.Cut(option, "=")
+		_, valid := checkFormat(allowed, name, value)
+		if valid = valid && isText(value) && !dotSegment.MatchString(value); !valid {
+			f.notes.leftOut(key, key+": "+option, consequence)
+		}
+		return !valid
+	})
+}
+
+func (f *configFilter) limitStartup(value string) string {
 	options := strings.Split(value, ",")
-	count := len(options)
-	options = slices.DeleteFunc(options, func(option string) bool { return !allowed.MatchString(option) })
-	return strings.Join(options, ","), len(options) == count
+	for i, option := range options {
+		name, number, _ := strings.Cut(option, "=")
+		if seconds, _ := strconv.Atoi(number); name != "order" && seconds > maxStartupSec {
+			options[i] = fmt.Sprintf("%s=%d", name, maxStartupSec)
+			f.notes.add("startup", fmt.Sprintf("Changed %s to %s: other guests wait for this one no longer than that.", quoted("startup: "+option), options[i]))
+		}
+	}
+	return strings.Join(options, ",")
 }
 
 // isLocal reports whether an entry of this site's own configuration is one that no copy has.
 func isLocal(kind, key, value string) bool {
 	if d := asDisk(key, value); d != nil {
-		return !d.Unused() && !d.CDROM && (d.NoBackup || d.Storage == "")
+		return !d.Unused() && !d.CDROM && (d.NoBackup || d.NoReplicate || d.Storage == "")
 	}
-	kept, _ := configFilter{}.filter(kind, key, value)
-	return kept == "" && key != "lock" && key != "parent" && key != "vmstate" && !strings.HasPrefix(key, "running")
+	return (&configFilter{kind: kind}).filter(key, value) == "" && key != "lock" && key != "parent" && key != "vmstate" && !strings.HasPrefix(key, "running")
 }

@@ -36,14 +36,19 @@ type Options struct {
 	Address string
 	Listen  func(address string) (net.Listener, error)
 	Dial    func(ctx context.Context, address string) (net.Conn, error)
+
+	TableBytes int64 // the node's memory for the volumes' tables; 0: no limit
+	// HasBridge reports whether this machine has a network bridge. nil: it has all.
+	HasBridge func(name string) bool
 }
 
 // Service implements control.Mirrorer on any data node. Run does the work.
 type Service struct {
 	Options
-	store   *store.Client
-	codec   *codec
-	started time.Time
+	store    *store.Client
+	codec    *codec
+	started  time.Time
+	maxDisks int // maxCopiedDisks, except in tests
 
 	changes *rate.Limiter
 	streams chan struct{} // one element for each stream that this node sends
@@ -58,7 +63,7 @@ type Service struct {
 
 // New returns the service of a node.
 func New(opt Options) *Service {
-	return &Service{Options: opt, store: store.NewClient(opt.Node), codec: newCodec(), started: time.Now(),
+	return &Service{Options: opt, store: store.NewClient(opt.Node), codec: newCodec(), started: time.Now(), maxDisks: maxCopiedDisks,
 		changes: rate.NewLimiter(changesPerSecond, changesPerSecond), streams: make(chan struct{}, maxStreams),
 		pullers: map[string]*puller{}, removing: map[string]bool{}}
 }

@@ -15,7 +15,6 @@ import (
 	"trinas/agent/internal/store"
 	"trinas/replica"
 	"trinas/replica/cluster"
-	"trinas/replica/volume"
 )
 
 // These begin the keys of a volume's settings, and the pair's ID follows. The values are JSON. An
@@ -37,6 +36,8 @@ const (
 	incomingDir   = "incoming"
 	verifiedDir   = "verified"
 	takenDir      = "taken"
+	formerDir     = "former"
+	seedFile      = "seed"
 	untoldDir     = "untold"
 )
 
@@ -70,13 +71,14 @@ func (k offerKey) isToken() bool { return !k.Expires.IsZero() }
 func (k offerKey) expired() bool { return k.isToken() && time.Now().After(k.Expires) }
 
 type mirrorSettings struct {
-	Name               string   `json:"name"`
-	Addresses          []string `json:"addresses"`
-	EverySec           int64    `json:"every_sec"`
-	RateBytesPerSecond uint64   `json:"rate,omitempty"`
-	Keep               string   `json:"keep"`
-	Paused             bool     `json:"paused,omitempty"`
-	Seed               bool     `json:"seed,omitempty"`
+	Name               string            `json:"name"`
+	Addresses          []string          `json:"addresses"`
+	EverySec           int64             `json:"every_sec"`
+	RateBytesPerSecond uint64            `json:"rate,omitempty"`
+	Keep               string            `json:"keep"`
+	Paused             bool              `json:"paused,omitempty"`
+	Seed               bool              `json:"seed,omitempty"`
+	Bridges            map[string]string `json:"bridges,omitempty"`
 }
 
 func (m mirrorSettings) every() time.Duration { return time.Duration(m.EverySec) * time.Second }
@@ -168,12 +170,6 @@ func (p pair) marked(ctx context.Context, dir string) (map[string]bool, error) {
 		guests[f.Name] = true
 	}
 	return guests, err
-}
-
-// hasFree reports whether the volume has more than that share of its space free, after some more bytes.
-func (p pair) hasFree(ctx context.Context, percent, bytes uint64) (bool, error) {
-	res, err := p.Do(ctx, volume.Op{Kind: volume.FSStat, File: volume.RootID, Gen: 1})
-	return res.Space.FreeBytes > res.Space.TotalBytes/100*percent+bytes, err
 }
 
 func randomBytes(n int) []byte {

@@ -17,8 +17,8 @@ var pointID = regexp.MustCompile(`^([1-9][0-9]{0,8})-([0-9]{8}T[0-9]{6}Z)-[0-9a-
 
 const idTime = "20060102T150405Z"
 
-func newPointID(guest string) string {
-	return guest + "-" + time.Now().UTC().Format(idTime) + "-" + randomName()
+func newPointID(guest string, now time.Time) string {
+	return guest + "-" + now.UTC().Format(idTime) + "-" + randomName()
 }
 
 // point is a hold or a copy.

@@ -125,8 +125,14 @@ func (p *puller) eachGuest(job control.MirrorJob, do func(*guestState) control.M
 }
 
 func (p *puller) verifyJob(job control.MirrorJob) (control.MirrorJobState, error) {
-	job.Since = cmp.Or(job.Since, time.Now())
+	isNew := job.Since.IsZero()
+	job.Since = cmp.Or(job.Since, p.Node.WallClock())
 	return p.eachGuest(job, func(g *guestState) control.MirrorJobGuest {
+		for _, t := range []*time.Time{&g.check.Time, &g.check.failed, &g.check.wanted} {
+			if isNew && t.After(job.Since) { // a wrong clock has set it
+				*t = time.Time{}
+			}
+		}
 		out := control.MirrorJobGuest{Guest: g.Guest}
 		switch g.check.wanted = later(g.check.wanted, job.Since); {
 		case !g.check.Time.Before(job.Since):
@@ -152,14 +158,16 @@ func (p *puller) handOverJob(ctx context.Context, job control.MirrorJob) (contro
 		if err := p.client.call(ctx, routeHandOver, job.Guests, &nothing{}); err != nil {
 			return control.MirrorJobState{}, err
 		}
-		job.Since = time.Now()
+		job.Since = p.Node.WallClock()
 	}
 	return p.eachGuest(job, func(g *guestState) control.MirrorJobGuest {
 		out := control.MirrorJobGuest{Guest: g.Guest}
-		switch {
-		case job.NoPull || g.Removed || !g.AsOf.Before(job.Since):
-		case g.final.Before(job.Since):
-			g.final, g.finalErrs, g.next, out.Pending = job.Since, 0, time.Time{}, true
+		switch from, known := g.handovers[job.Since.UnixNano()]; {
+		case job.NoPull || g.Removed:
+		case !known:
+			g.finalFrom, g.finalErrs, g.next, out.Pending = g.transfers+1, 0, time.Time{}, true
+			g.handovers[job.Since.UnixNano()] = g.finalFrom
+		case g.finalCopy >= from:
 		case !g.isFinalDue():
 			out.Error = g.finalErr.Error()
 		default:
@@ -202,7 +210,7 @@ func (s *Service) remove(ctx context.Context, p *puller, guest string) (done con
 		err = p.clearMirror(ctx)
 	} else if err == nil {
 		change = "has lost the copies of guest " + guest
-		err = p.removeAll(ctx, path.Join(incomingDir, guest), path.Join(copiesDir, guest), path.Join(verifiedDir, guest))
+		err = p.removeAll(ctx, path.Join(incomingDir, guest), path.Join(copiesDir, guest), path.Join(verifiedDir, guest), path.Join(formerDir, guest))
 	}
 	if err == nil {
 		s.Log.Info("copies were deleted", "event", "mirror-changed", "volume", p.Name, "mirror", p.currentSettings().Name, "change", change)

@@ -24,6 +24,7 @@ const (
 	routeData     = "/v1/data"     // dataRequest -> frames (frame.go)
 	routeSums     = "/v1/sums"     // sumsRequest -> window
 	routeRelease  = "/v1/release"  // releaseRequest -> the IDs of the guest's remaining holds
+	routeExisting = "/v1/existing" // identities of guests that are no longer offered -> the numbers of those that exist
 	routeHandOver = "/v1/handover" // guests' numbers -> nothing
 )
 
@@ -40,6 +41,7 @@ const (
 var (
 	errPointGone    = errors.New("the source no longer holds the point")
 	errTooManyHolds = errors.New("the source holds too many points of it")
+	errUnknownRoute = errors.New("the source does not know the request")
 	errUnavailable  = errors.New("the source is unavailable")
 )
 
@@ -71,12 +73,13 @@ type report struct {
 }
 
 type reportedGuest struct {
-	Guest  string `json:"guest"`
-	Name   string `json:"name,omitempty"`
-	State  string `json:"state"`
-	AgeSec int64  `json:"age_sec"` // of the newest copy, so that the clocks need not agree
-	Copies int    `json:"copies"`
-	Error  string `json:"error,omitempty"`
+	Guest   string `json:"guest"`
+	Name    string `json:"name,omitempty"`
+	State   string `json:"state"`
+	AgeSec  int64  `json:"age_sec"` // of the newest copy, so that the clocks need not agree
+	Copies  int    `json:"copies"`
+	Error   string `json:"error,omitempty"`
+	LeftOut string `json:"left_out,omitempty"`
 }
 
 type reportReply struct {
@@ -87,10 +90,12 @@ type reportReply struct {
 }
 
 type offeredGuest struct {
-	Guest    string `json:"guest"`
-	Name     string `json:"name,omitempty"`
-	Template bool   `json:"template,omitempty"`
-	Away     bool   `json:"away,omitempty"` // it is blocked, because the mirror takes it over
+	Guest       string `json:"guest"`
+	Name        string `json:"name,omitempty"`
+	Template    bool   `json:"template,omitempty"`
+	Away        bool   `json:"away,omitempty"`        // it is blocked, because the mirror takes it over
+	Unprotected string `json:"unprotected,omitempty"` // why it cannot be copied
+	LeftOut     string `json:"left_out,omitempty"`    // see control.MirroredGuest
 }
 
 type pointRequest struct {
@@ -116,6 +121,18 @@ type manifestDisk struct {
 	Source    string   `json:"source,omitempty"` // its volume ID in Config
 	SizeBytes uint64   `json:"size_bytes"`
 	Base      *diskRef `json:"base,omitempty"` // the closest disk among the points that the mirror has
+	// File is the disk's ID at the source. Release 0.3.0 and backing files have none.
+	File volume.FileID `json:"file,omitempty"`
+}
+
+func (m manifest) identity() protect.Identity {
+	var files []volume.FileID
+	for _, d := range m.Disks {
+		if d.File != 0 {
+			files = append(files, d.File)
+		}
+	}
+	return protect.IdentityOf(m.Config, files)
 }
 
 // diskRef names a disk of a point, in both clusters.

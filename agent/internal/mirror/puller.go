@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"trinas/agent/control"
 	"trinas/agent/internal/protect"
 	"trinas/agent/internal/store"
 	"trinas/replica/volume"
@@ -38,12 +39,14 @@ type puller struct {
 	replied     time.Time // the source's time at the last report; only keepContact uses it
 	dataBytes   atomic.Uint64
 	writing     atomic.Int64 // bytes that are being written
+	neighbours  neighbours
 
-	mu       sync.Mutex
-	settings mirrorSettings
-	contact  time.Time
-	err      error // of the last contact
-	guests   map[string]*guestState
+	mu         sync.Mutex
+	settings   mirrorSettings
+	contact    time.Time
+	err        error // of the last contact
+	guests     map[string]*guestState
+	clockAhead time.Duration // of the source
 }
 
 // knownGuests is guestsFile.
@@ -56,6 +59,8 @@ type knownGuest struct {
 	offeredGuest
 	Removed bool      `json:"removed,omitempty"`
 	AsOf    time.Time `json:"as_of,omitzero"` // when its newest copy last equalled it
+	// RemovedAt is when it was first missing from the source's list, since its newest copy.
+	RemovedAt time.Time `json:"removed_at,omitzero"`
 }
 
 // guestState is guarded by its puller's mu.
@@ -64,15 +69,31 @@ type guestState struct {
 	copies        int
 	newest        point
 	taken, untold bool
+	former        []control.GuestProtection
+	disks         int                       // in all copies with its number
+	files         map[volume.FileID]diskRef // by ID at the source: the newest copy of each disk
+
+	// These are from the manifest of the newest copy.
+	digest      string
+	identity    protect.Identity
+	needs       needs
+	unstartable string // which of those this site lacks
 
 	busy, first  bool // a transfer runs; it is for the first copy
 	percent      int
 	next         time.Time
 	err          error // of the last transfer
 	failingSince time.Time
-	final        time.Time // a handover needs a copy that is not older
-	finalErrs    int       // how often that has failed
-	finalErr     error
+	releaseAt    time.Time // when the release of older holds is repeated; zero: it need not be
+
+	// A handover is complete once a transfer that began after it has made a copy. Transfers are counted,
+	// because no clock can be trusted with that.
+	transfers int           // that have begun
+	handovers map[int64]int // by job: the first transfer that counts for it
+	finalFrom int           // the highest of those
+	finalCopy int           // the last transfer that has made a copy for a handover
+	finalErrs int           // how often that has failed
+	finalErr  error
 
 	check checkState
 }
@@ -80,7 +101,7 @@ type guestState struct {
 // finalTries is how often the last pull of a handover is tried.
 const finalTries = 3
 
-func (g *guestState) isFinalDue() bool { return g.AsOf.Before(g.final) && g.finalErrs < finalTries }
+func (g *guestState) isFinalDue() bool { return g.finalCopy < g.finalFrom && g.finalErrs < finalTries }
 
 func (s *Service) newPuller(m mirror, cancel context.CancelFunc) *puller {
 	p := &puller{pair: m.pair, service: s, client: s.newClient(m.settings.Addresses, m.mirrorKeys), cancel: cancel,
@@ -126,7 +147,8 @@ func (p *puller) wakeUp() {
 // guest needs mu.
 func (p *puller) guest(id string) *guestState {
 	if p.guests[id] == nil {
-		p.guests[id] = &guestState{knownGuest: knownGuest{offeredGuest: offeredGuest{Guest: id}, Removed: true}}
+		p.guests[id] = &guestState{knownGuest: knownGuest{offeredGuest: offeredGuest{Guest: id}, Removed: true},
+			files: map[volume.FileID]diskRef{}, handovers: map[int64]int{}}
 	}
 	return p.guests[id]
 }
@@ -181,15 +203,38 @@ func (p *puller) load(ctx context.Context) error {
 	p.contact = known.Contact
 	for id, k := range known.Guests {
 		g := p.guest(id)
-		g.offeredGuest, g.Removed = k.offeredGuest, k.Removed
-	}
-	for _, c := range copies {
-		g := p.guest(c.guest)
-		g.copies, g.newest, g.AsOf, g.check.verdict = g.copies+1, c, later(c.time, known.Guests[c.guest].AsOf), checks[c.guest]
-		g.next = g.AsOf.Add(p.settings.every())
+		g.offeredGuest, g.Removed, g.RemovedAt = k.offeredGuest, k.Removed, k.RemovedAt
 	}
 	p.mu.Unlock()
+	byGuest := map[string][]point{}
+	for _, c := range copies {
+		byGuest[c.guest] = append(byGuest[c.guest], c)
+	}
+	for _, id := range slices.Sorted(maps.Keys(byGuest)) {
+		s, err := p.shelve(ctx, id, byGuest[id])
+		if err == nil {
+			err = p.noteShelf(ctx, id, s)
+		}
+		if err != nil {
+			return err
+		}
+		p.update(id, func(g *guestState) {
+			if asOf := known.Guests[id].AsOf; g.copies > 0 && !asOf.After(p.Node.WallClock()) {
+				g.AsOf = later(g.AsOf, asOf)
+			}
+			g.check.verdict, g.next = checks[id], p.nextAfter(g.AsOf)
+		})
+	}
 	return p.loadMarks(ctx)
+}
+
+// nextAfter returns when the copy after one of that time is due, on the monotonic clock. It needs mu.
+func (p *puller) nextAfter(asOf time.Time) time.Time {
+	age := p.Node.WallClock().Sub(asOf)
+	if age < 0 || age > p.settings.every() {
+		return time.Time{}
+	}
+	return time.Now().Add(p.settings.every() - age)
 }
 
 func later(a, b time.Time) time.Time {
@@ -216,17 +261,21 @@ func (p *puller) startDue(ctx context.Context, running *sync.WaitGroup) {
 			copied := g.newest
 			running.Go(func() { p.verify(ctx, g.Guest, copied) })
 		}
-		// A next that is too far away stems from a clock that was set back.
-		waits := now.Before(g.next) && g.next.Sub(now) <= max(p.settings.every(), retryAfter)
 		switch first := g.copies == 0; {
-		case g.busy || waits:
-		case !g.isFinalDue() && (g.Removed || g.Away || g.taken || p.settings.Paused || errors.Is(p.err, errUnavailable)):
+		case g.busy:
+		case now.Before(g.next):
+			if !g.releaseAt.IsZero() && now.After(g.releaseAt) {
+				g.busy, g.first = true, false
+				running.Go(func() { p.repeatRelease(ctx, g.Guest) })
+			}
+		case !g.isFinalDue() && (g.Removed || g.Unprotected != "" || g.Away || g.taken || p.settings.Paused || errors.Is(p.err, errUnavailable)):
 		case first && (firsts == firstCopies || template && !g.Template):
 		default:
 			if g.busy, g.first = true, first; first {
 				firsts, template = firsts+1, template || g.Template
 			}
-			t := &transfer{puller: p, guest: g.Guest, final: g.isFinalDue(), repair: g.check.Differs}
+			g.transfers++
+			t := &transfer{puller: p, guest: g.Guest, number: g.transfers, final: g.isFinalDue(), repair: g.check.Differs}
 			running.Go(func() { p.pull(ctx, t) })
 		}
 	}
@@ -240,17 +289,35 @@ func (p *puller) pull(ctx context.Context, t *transfer) {
 		again := g.err != nil
 		if g.busy, g.percent, g.err = false, 0, err; t.final && err != nil {
 			g.finalErrs, g.finalErr = g.finalErrs+1, err
+		} else if t.final {
+			g.finalCopy = t.number
+		}
+		if t.unreleased {
+			g.releaseAt = time.Now().Add(retryAfter)
+		}
+		if err != nil { // its hold is still needed, and the copy that completes it releases the others
+			g.releaseAt = time.Time{}
 		}
 		switch {
 		case g.isFinalDue() && (err == nil || !t.final):
 			g.next, g.failingSince = time.Time{}, time.Time{}
 		case err == nil:
-			g.next, g.failingSince = g.AsOf.Add(p.settings.every()), time.Time{}
+			g.next, g.failingSince = p.nextAfter(g.AsOf), time.Time{}
 		default:
 			g.next, g.failingSince = time.Now().Add(retryAfter), cmp.Or(g.failingSince, began)
 			if again && ctx.Err() == nil && !errors.Is(err, errUnavailable) {
 				p.service.Log.Warn("a guest could not be copied", "event", "copy-failed", "mirror", p.settings.Name, "guest", t.guest, "cause", err)
 			}
+		}
+	})
+}
+
+// repeatRelease repeats only the last step of a transfer. Another copy would push out an older one.
+func (p *puller) repeatRelease(ctx context.Context, guest string) {
+	err := (&transfer{puller: p, guest: guest}).releaseOthers(ctx, nil)
+	p.update(guest, func(g *guestState) {
+		if g.busy, g.releaseAt = false, (time.Time{}); err != nil {
+			g.releaseAt = time.Now().Add(retryAfter)
 		}
 	})
 }

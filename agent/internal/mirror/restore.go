@@ -16,7 +16,6 @@ import (
 	"trinas/agent/internal/store"
 	"trinas/agent/pve"
 	"trinas/replica/text"
-	"trinas/replica/volume"
 )
 
 // RestoreCopy implements control.Mirrorer. The guest gets clones, so nothing that it writes changes a copy.
@@ -46,13 +45,13 @@ func (s *Service) restore(ctx context.Context, m mirror, req control.RestoreRequ
 	if err != nil {
 		return out, err
 	}
-	c := protect.Copy{Volume: m.Volume, As: req.As, Stopped: req.Stopped}
+	c := protect.Copy{Volume: m.Volume, As: req.As, Stopped: req.Stopped, Other: req.Replace}
 	if req.Takeover { // only a guest that returns replaces one
 		if c.Replace, err = m.isMarked(ctx, awayDir, req.Guest); err != nil {
 			return out, err
 		}
 	}
-	notes, err := s.localize(ctx, m, newest(copies), req, &c)
+	notes, lostIDMap, err := s.localize(ctx, m, newest(copies), req, &c)
 	if err == nil {
 		out, err = s.Protect.RestoreCopy(ctx, c, true)
 	}
@@ -65,6 +64,7 @@ func (s *Service) restore(ctx context.Context, m mirror, req control.RestoreRequ
 		return out, err
 	}
 	out.Notes, out.LastRunning = append(notes, out.Notes...), m.lastRunning(ctx, copies)
+	out.NoStart = lostIDMap
 	return out, nil
 }
 
@@ -86,16 +86,27 @@ func (s *Service) takeOver(ctx context.Context, m mirror, c protect.Copy) (out c
 
 // copiesUntil returns a guest's copies up to the one that a request selects.
 func (p pair) copiesUntil(ctx context.Context, req control.RestoreRequest) ([]point, error) {
-	copies, err := p.points(ctx, volume.CopyPrefix, req.Guest)
+	s, err := p.readShelf(ctx, req.Guest)
 	if err != nil {
 		return nil, err
 	}
-	for i, c := range slices.Backward(copies) {
-		if c.name == req.From || req.From == "" && (req.At.IsZero() || !c.time.After(req.At)) {
-			return copies[:i+1], nil
+	copies := s.current
+	if req.From != "" { // only its ID selects a copy of a former guest
+		copies = s.all()
+	}
+	at := -1
+	for i, c := range copies {
+		closer := !c.time.After(req.At) && (at < 0 || !c.time.Before(copies[at].time))
+		if c.name == req.From || req.From == "" && (req.At.IsZero() || closer) {
+			at = i
 		}
 	}
-	if len(copies) == 0 {
+	switch {
+	case at >= 0:
+		return copies[:at+1], nil
+	case len(copies) == 0 && len(s.former) > 0:
+		return nil, fmt.Errorf("it has no copy yet, only an earlier guest with its number has: see trinas points %s/%s, and give a copy's ID to --at", req.Mirror, req.Guest)
+	case len(copies) == 0:
 		return nil, errors.New("it has no copy: see trinas mirror status")
 	}
 	return nil, fmt.Errorf("it has no such copy, or none that old: see trinas points %s/%s", req.Mirror, req.Guest)
@@ -114,24 +125,24 @@ func (p pair) lastRunning(ctx context.Context, copies []point) time.Time {
 
 // localize describes a copy as a guest of this cluster, without anything that reaches beyond its own
 // disks. Of a disk's path it takes only the file name.
-func (s *Service) localize(ctx context.Context, m mirror, from point, req control.RestoreRequest, c *protect.Copy) (notes []string, err error) {
+func (s *Service) localize(ctx context.Context, m mirror, from point, req control.RestoreRequest, c *protect.Copy) (notes []string, lostIDMap bool, err error) {
 	var saved manifest
 	if err = m.Read(ctx, m.path(copiesDir, from.guest, from.id), &saved); errors.Is(err, store.ErrNoRecord) {
-		return nil, fmt.Errorf("%s: %w: choose another copy", from.name, err)
+		return nil, false, fmt.Errorf("%s: %w: choose another copy", from.name, err)
 	}
 	if err = cmp.Or(err, saved.check()); err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	layout, err := s.layoutOf(m.Name, saved.Config != nil)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	backing, err := m.checkImages(ctx, from, saved.Disks)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	c.Snapshot, c.Time, c.Guest.ID = from.name, from.time, from.guest
-	filter := configFilter{volumes: map[string]string{}, bridges: req.Bridges, privileged: req.Privileged}
+	filter := configFilter{volumes: map[string]string{}, bridges: withBridges(m.settings.Bridges, req.Bridges), privileged: req.Privileged}
 	for i, d := range saved.Disks {
 		name, snapshot := from.guest+"/"+path.Base(d.Path), from.disk(d.Path)
 		local := protect.Disk{Path: text.Name(cmp.Or(layout.Dir("images"), image.Folder) + "/" + name), File: snapshot.File, Gen: snapshot.Gen, Backing: backing[i].isBacking}
@@ -142,18 +153,22 @@ func (s *Service) localize(ctx context.Context, m mirror, from point, req contro
 		c.Guest.Disks, c.Patches = append(c.Guest.Disks, local), append(c.Patches, backing[i].patches)
 	}
 	if saved.Config == nil || layout.Storage == "" {
-		return nil, nil
+		return nil, false, nil
 	}
 	vmid, _ := strconv.Atoi(from.guest)
 	if c.Replace {
 		configs, err := s.Proxmox.GuestConfigs(vmid)
 		if filter.own = configs[vmid]; err != nil {
-			return nil, err
+			return nil, false, err
 		}
 	}
 	config, notes, err := filter.apply(*saved.Config)
 	config.VMID, c.Guest.Config = vmid, &config
-	return notes, err
+	needed := needsOf(saved.Config)
+	for _, missing := range s.host(m.settings, req.Bridges).lacks(needed) {
+		notes = append(notes, "It will not start, because "+missing+".")
+	}
+	return notes, needed.idMap && !needsOf(&config).idMap, err
 }
 
 // layoutOf returns the storage of Proxmox that a volume has. Without Proxmox there is none.

@@ -54,7 +54,7 @@ func TestMirror_Proxmox(t *testing.T) {
 			"9100": "name: web\nnet0: virtio=BC:24:11:00:00:01,bridge=vmbr1,link_down=1\nscsi0: far:9100/vm-9100-disk-0.raw,size=8M\n",
 		} {
 			done := far.mustRestore(control.RestoreRequest{Guest: "100", As: as, Bridges: map[string]string{"vmbr0": "vmbr1"}})
-			if string(done.Config.Text) != want || len(done.Config.Firewall) == 0 || len(done.Notes) != 1 || !strings.HasSuffix(done.Notes[0], ": args.") {
+			if string(done.Config.Text) != want || len(done.Config.Firewall) == 0 || len(done.Notes) != 1 || !strings.Contains(done.Notes[0], `"args: -fw_cfg x"`) {
 				w.t.Errorf("as %q the guest has the notes %q and\n%s", as, done.Notes, done.Config.Text)
 			}
 			far.expect(rawDisk(done.Guest, 0), office.read(rawDisk("100", 0)))
@@ -143,6 +143,8 @@ func TestConfigFilter(t *testing.T) {
 		{"ct", "unprivileged: 1\nunprivileged: 0\nrootfs: a:100/d.raw,size=1G\nmp0: /,mp=/host\nlxc.hook.pre-start = /bin/sh\nlxc.mount.entry: / host none bind\n" +
 			"dev0: /dev/sda\nfeatures: nesting=1,mount=nfs,mknod=1\n", "",
 			"unprivileged: 1\nrootfs: b:100/d.raw,size=1G\nfeatures: nesting=1\n"},
+		{"ct", "unprivileged: 1\nmp0: a:100/d.raw,mp=/../x\nostype: ../x\ntimezone: ../../etc/hostname\nstartup: order=1,up=99999999\nlxc.environment.runtime: PATH\n", "",
+			"unprivileged: 1\nstartup: order=1,up=600\nunused0: b:100/d.raw\n"},
 		{"ct", "rootfs: a:100/d.raw\nunprivileged: 0\nunprivileged: 1\n", "", ""},
 		// A guest that returns keeps what this site had given it.
 		{"vm", "cores: 4\nargs: -theirs\nscsi0: a:100/d.raw\n", "args: -ours\ncores: 2\nonboot: 1\nlock: rollback\nscsi0: b:100/old.raw\nscsi1: zfs:cache,backup=0\nscsi2: b:100/gone.raw\n",
@@ -156,16 +158,65 @@ func TestConfigFilter(t *testing.T) {
 	}
 }
 
+// Goal: what affects only the guest arrives as it is, without a note. All else is named with its value.
+func TestConfigFilter_WholeOrTold(t *testing.T) {
+	apply := func(kind, text, firewall string) (pve.GuestConfig, string) {
+		f := configFilter{volumes: map[string]string{"a:1/d.raw": "a:1/d.raw"}, privileged: true}
+		got, notes, err := f.apply(pve.GuestConfig{Kind: kind, Text: []byte(text + "\n"), Firewall: []byte(firewall)})
+		if err != nil {
+			t.Error(err)
+		}
+		return got, strings.Join(notes, "\n")
+	}
+	for kind, entries := range map[string][]string{
+		"ct": {"mp0: a:1/d.raw,mp=/srv/my data", "mp0: a:1/d.raw,mp=/srv/mail@home", "mp0: a:1/d.raw,mp=/srv/büro,backup=1,size=8G",
+			"entrypoint: /docker-entrypoint.sh nginx -g 'daemon off;'", "env: A=1\x00B=x y", "lxc.environment.runtime: A=1\nlxc.environment.runtime: B=",
+			"lxc.init.cwd: /app\nlxc.init.uid: 101\nlxc.signal.halt: SIGQUIT", "timezone: America/Argentina/Buenos_Aires", "startup: order=2,up=30,down=60",
+			"net0: name=eth0,bridge=vmbr0,gw=192.0.2.1,hwaddr=BC:24:11:00:00:01,ip=192.0.2.7/24,ip6=auto,type=veth"},
+		"vm": {"scsi1: a:1/d.raw,snapshot=1", "scsi1: a:1/d.raw,product=Data Disk 1,serial=db:01", "efidisk0: a:1/d.raw,efitype=4m,pre-enrolled-keys=1,size=528K",
+			"boot: order=scsi0;net0", "cpu: x86-64-v2-AES,flags=+pcid;-aes", "machine: pc-q35-9.0+pve1", "meta: creation-qemu=9.2.0,ctime=1766000000",
+			"smbios1: uuid=5b7c8a52-0a3e-4d4e-9d0c-3f1f4a9b7e11,base64=1,serial=YS9i+w==", "cipassword: $5$a/b$c.d", "sshkeys: ssh-ed25519%20AAAA%2Fb%0A", "tags: a;b"},
+	} {
+		for _, entry := range entries {
+			if got, notes := apply(kind, entry, ""); string(got.Text) != entry+"\n" || notes != "" {
+				t.Errorf("%q becomes %q: %s", entry, got.Text, notes)
+			}
+		}
+	}
+	for entry, told := range map[string]string{
+		"lxc.idmap = u 0 200000 65536":   `"lxc.idmap: u 0 200000 65536": the container's files have the wrong owners`,
+		"rootfs: a:1/d.raw,unheard=of":   `"rootfs: unheard=of": the disk has the default`,
+		"features: nesting=1,fuse=1":     `"features: fuse=1"`,
+		"mp0: /srv,mp=/srv":              `"mp0: /srv,mp=/srv": the guest lacks`,
+		"ostype: ../x":                   `"ostype: ../x": Proxmox's format`,
+		"startup: up=99999999":           `"startup: up=99999999" to up=600`,
+		"cores: 1\ncores: 2":             `"cores: 2": its key is repeated`,
+		"future: 1":                      `"future: 1": trinas does not know`,
+		"net0: name=eth0,bridge=../eth0": "lacks this interface",
+	} {
+		if _, notes := apply("ct", entry, ""); !strings.Contains(notes, told) {
+			t.Errorf("%q has the notes %q, want %s", entry, notes, told)
+		}
+	}
+	const rules = "[OPTIONS]\nenable: 1\n\n[ALIASES]\nlan 192.0.2.0/24 # büro\n[IPSET ipfilter-net0] # ours\n!192.0.2.9\n[RULES]\n" +
+		"|IN SSH(ACCEPT) -i net0 -source +guest/ipfilter-net0 -log nolog\nOUT DROP -p tcp -dport 25,465:587\nGROUP web\n"
+	got, notes := apply("vm", "cores: 1", strings.ReplaceAll(rules, "\n", "\r\n")+"IN ACCEPT -j LOG\n[group x]\nIN ACCEPT\n")
+	if string(got.Firewall) != rules || strings.Count(notes, "Left out") != 3 || !strings.Contains(notes, `"GROUP web" works only if`) {
+		t.Errorf("the firewall is\n%s\nwith the notes\n%s", got.Firewall, notes)
+	}
+}
+
 // Goal: no configuration yields a line that Proxmox could read as anything but a comment or a harmless entry.
 func FuzzConfigFilter(f *testing.F) {
 	f.Add("#a\nscsi0: a:100/d.raw,size=1G\nargs: x\nnet0: bridge=vmbr0\n[s]\n", true)
 	f.Add("unprivileged: 1\nlxc.x = y\nmp0: volume=/,mp=/x\nrootfs: a:100/d.raw\nfeatures: keyctl=1\n", false)
-	line := regexp.MustCompile(`^(#[ -~]*|[a-z][a-z0-9_-]*: [ -~]+|)\n$`)
+	line := regexp.MustCompile(`^(#[^\r\n]*|[a-z][a-z0-9_.-]*: [^\r\n]+|)\n$`)
+	harmless := regexp.MustCompile(`^lxc\.(environment\.runtime|init\.(cwd|uid|gid|groups)|signal\.[a-z]+): `)
 	f.Fuzz(func(t *testing.T, text string, vm bool) {
 		filter := configFilter{volumes: map[string]string{"a:100/d.raw": "b:100/d.raw"}, privileged: true}
 		got, _, _ := filter.apply(pve.GuestConfig{Kind: map[bool]string{true: "vm", false: "ct"}[vm], Text: []byte(text)})
 		for l := range strings.Lines(string(got.Text)) {
-			if !line.MatchString(l) || slices.ContainsFunc([]string{"args", "hookscript", "lxc", "hostpci", "dev", "cicustom"}, func(key string) bool { return strings.HasPrefix(l, key) }) {
+			if !line.MatchString(l) || !harmless.MatchString(l) && slices.ContainsFunc([]string{"args", "hookscript", "lxc", "hostpci", "dev", "cicustom"}, func(key string) bool { return strings.HasPrefix(l, key) }) {
 				t.Errorf("%q yields %q", text, l)
 			}
 		}

@@ -65,6 +65,7 @@ func (s *Service) serve() (*server, error) {
 	mux.HandleFunc("POST "+routeRekey, handle(srv, true, (*source).rekey))
 	mux.HandleFunc("POST "+routeReport, handle(srv, false, (*source).report))
 	mux.HandleFunc("POST "+routeGuests, handle(srv, false, (*source).listGuests))
+	mux.HandleFunc("POST "+routeExisting, handle(srv, false, (*source).existing))
 	mux.HandleFunc("POST "+routePoint, handle(srv, false, (*source).takePoint))
 	mux.HandleFunc("POST "+routeData, handle(srv, false, (*source).data))
 	mux.HandleFunc("POST "+routeSums, handle(srv, false, (*source).sums))

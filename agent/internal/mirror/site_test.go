@@ -30,12 +30,14 @@ const mib = 1 << 20
 // site is a simulated cluster with the volume vms, whose nodes run a Service each.
 type site struct {
 	*sim.Cluster
-	t       *testing.T
-	name    string
-	link    *link
-	vol     volume.ID
-	proxmox pve.Dir // a directory that stands in for Proxmox's cluster file system, or ""
-	xid     atomic.Uint32
+	t          *testing.T
+	name       string
+	link       *link
+	vol        volume.ID
+	proxmox    pve.Dir // a directory that stands in for Proxmox's cluster file system, or ""
+	xid        atomic.Uint32
+	ahead      atomic.Int64 // how far its nodes' wall clocks are ahead
+	tableBytes int64        // for services that start later
 
 	mu       sync.Mutex
 	services []*Service
@@ -77,7 +79,8 @@ func (w *world) newSite(name string, seed uint64, nodes int, proxmox bool) *site
 	s.Cluster = sim.New(w.t, seed, nodes, func(o *replica.Options) {
 		index := machines
 		machines++
-		o.SegmentBytes = 4 * mib
+		o.SegmentBytes, o.ReserveBytes = 4*mib, 16*mib
+		o.WallClock = func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) }
 		o.Answer = func(ctx context.Context, _, _ string, body []byte) ([]byte, error) {
 			s.mu.Lock()
 			service := s.services[index]
@@ -124,7 +127,8 @@ func (s *site) startService(id uint64) {
 		log = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", s.address(id))
 	}
 	service := New(Options{Node: s.Node(id), Protect: protect.New(s.Node(id), s.proxmox, log), Proxmox: s.proxmox, Log: log,
-		Address: s.address(id), Listen: s.link.listen, Dial: s.link.dial})
+		Address: s.address(id), Listen: s.link.listen, Dial: s.link.dial, TableBytes: s.tableBytes,
+		HasBridge: func(name string) bool { return name == "vmbr1" }})
 	var running sync.WaitGroup
 	running.Go(func() { service.Run(ctx) })
 	s.mu.Lock()
@@ -209,7 +213,7 @@ func (s *site) await(what string, limit time.Duration, done func() bool) {
 // awaitCopies waits until the guests' copies have all that was written before.
 func (s *site) awaitCopies(guests ...string) {
 	s.t.Helper()
-	since := time.Now()
+	since := time.Now().Add(time.Duration(s.ahead.Load()))
 	s.await("new copy", 4*time.Minute, func() bool {
 		return !slices.ContainsFunc(guests, func(id string) bool { return !s.guest(id).AsOf.After(since) })
 	})

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	"trinas/agent/control"
 	"trinas/agent/internal/protect"
 	"trinas/replica"
 	"trinas/replica/volume"
@@ -71,20 +72,48 @@ const maxKeys = 16
 
 // guests returns the guests that the offer covers, or only the one with that number.
 func (s *source) guests(ctx context.Context, only string) (map[string]protect.Guest, error) {
-	guests, err := s.service.Protect.Guests(ctx, s.Volume, only)
-	if err != nil || len(s.settings.Guests) == 0 && !s.settings.Back {
-		return guests, err
+	covers, err := s.coverage(ctx)
+	if err != nil {
+		return nil, err
 	}
+	guests, err := s.service.Protect.Guests(ctx, s.Volume, only)
+	maps.DeleteFunc(guests, func(id string, _ protect.Guest) bool { return !covers(id) })
+	return guests, err
+}
+
+// coverage returns a test for the numbers that the offer covers.
+func (o offer) coverage(ctx context.Context) (covers func(id string) bool, err error) {
 	var taken, away map[string]bool
-	if s.settings.Back {
-		if taken, err = s.marked(ctx, takenDir); err == nil {
-			away, err = s.marked(ctx, awayDir)
+	if o.settings.Back {
+		if taken, err = o.marked(ctx, takenDir); err == nil {
+			away, err = o.marked(ctx, awayDir)
 		}
 	}
-	maps.DeleteFunc(guests, func(id string, _ protect.Guest) bool {
-		return !taken[id] && !away[id] && !slices.Contains(s.settings.Guests, id)
-	})
-	return guests, err
+	return func(id string) bool {
+		return len(o.settings.Guests) == 0 && !o.settings.Back || taken[id] || away[id] || slices.Contains(o.settings.Guests, id)
+	}, err
+}
+
+// existing returns the guests that have left the offer without being destroyed, unless the same site
+// gets them through another offer.
+func (s *source) existing(ctx context.Context, asked map[string]protect.Identity) ([]string, error) {
+	covers, err := s.coverage(ctx)
+	if err = cmp.Or(err, checkNumbers(slices.Collect(maps.Keys(asked)))); err != nil {
+		return nil, err
+	}
+	maps.DeleteFunc(asked, func(id string, _ protect.Identity) bool { return !covers(id) })
+	ids, err := s.service.Protect.Existing(asked)
+	for _, other := range s.service.offers() {
+		if len(ids) == 0 || other.id == s.id || other.key.Peer != s.key.Peer {
+			continue
+		}
+		// An offer that cannot be read protects nothing.
+		copied := other.status(ctx).Guests
+		ids = slices.DeleteFunc(ids, func(id string) bool {
+			return slices.ContainsFunc(copied, func(g control.MirroredGuest) bool { return g.Guest == id && g.State == control.GuestCurrent })
+		})
+	}
+	return ids, err
 }
 
 func (s *source) listGuests(ctx context.Context, _ nothing) ([]offeredGuest, error) {
@@ -95,7 +124,10 @@ func (s *source) listGuests(ctx context.Context, _ nothing) ([]offeredGuest, err
 	away, err := s.marked(ctx, awayDir)
 	list := []offeredGuest{}
 	for id, g := range guests {
-		each := offeredGuest{Guest: id, Away: away[id]}
+		each := offeredGuest{Guest: id, Away: away[id], LeftOut: clip(strings.Join(g.LeftOut, ", "))}
+		if !g.Changing() {
+			each.Unprotected = clip(g.Unprotected)
+		}
 		if g.Config != nil {
 			each.Name, each.Template = clip(g.Config.Name()), g.Config.Value("template") == "1"
 		}
@@ -143,7 +175,11 @@ func (s *source) describe(ctx context.Context, g protect.Guest) (m manifest, err
 		if err != nil {
 			return m, fmt.Errorf("%s: %w", d.Path, err)
 		}
-		m.Disks, ctimes = append(m.Disks, manifestDisk{Path: string(d.Path), Source: d.Source}), append(ctimes, res.Obj.After.Ctime)
+		each := manifestDisk{Path: string(d.Path), Source: d.Source}
+		if !d.Backing {
+			each.File = d.File
+		}
+		m.Disks, ctimes = append(m.Disks, each), append(ctimes, res.Obj.After.Ctime)
 	}
 	raw, err := json.Marshal([]any{g, m.Running, ctimes})
 	m.Digest = hex.EncodeToString(new(sha256.Sum256(raw))[:])
@@ -187,7 +223,7 @@ func (s *source) takePoint(ctx context.Context, req pointRequest) (m manifest, e
 
 // hold takes the snapshots. Nothing locks the guest, so it discards them if its disks have changed meanwhile.
 func (s *source) hold(ctx context.Context, id string, g protect.Guest) (p point, err error) {
-	if free, err := s.hasFree(ctx, replica.HoldSpacePercent+1, 0); err != nil || !free {
+	if space, err := spaceOf(ctx, s.Volume); err != nil || !hasFree(space, replica.HoldSpacePercent+1, 0) {
 		return p, cmp.Or(err, fmt.Errorf("volume %s has at most %d %% free space: see trinas df there", s.Name, replica.HoldSpacePercent+1))
 	}
 	if err := s.pace(ctx); err != nil {

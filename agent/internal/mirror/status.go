@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -12,14 +11,15 @@ import (
 	"trinas/agent/internal/protect"
 	"trinas/agent/internal/store"
 	"trinas/replica"
-	"trinas/replica/volume"
 )
 
 // overdueGrace is how long a copy may be late, after a whole interval was missed.
 const overdueGrace = 5 * time.Minute
 
-func isLate(since time.Time, everySec int64) bool {
-	return time.Since(since) > 2*time.Duration(everySec)*time.Second+overdueGrace
+// isLate also holds for a time in the future, which a wrong clock has set.
+func (p pair) isLate(since time.Time, everySec int64) bool {
+	age := p.Node.WallClock().Sub(since)
+	return age > 2*time.Duration(everySec)*time.Second+overdueGrace || age < -overdueGrace
 }
 
 func errorText(err error) string {
@@ -33,7 +33,7 @@ func errorText(err error) string {
 func (m mirror) describe() control.Mirror {
 	s := m.settings
 	return control.Mirror{Name: s.Name, ID: m.id, Volume: m.Name, Addresses: s.Addresses, EverySec: s.EverySec,
-		RateBytesPerSecond: s.RateBytesPerSecond, Keep: s.Keep, Paused: s.Paused, Guests: []control.MirroredGuest{}}
+		RateBytesPerSecond: s.RateBytesPerSecond, Keep: s.Keep, Paused: s.Paused, Bridges: s.Bridges, Guests: []control.MirroredGuest{}}
 }
 
 func (p *puller) status() control.Mirror {
@@ -42,16 +42,22 @@ func (p *puller) status() control.Mirror {
 	out := mirror{p.pair, p.settings}.describe()
 	out.LastContact, out.Error = p.contact, errorText(p.err)
 	out.ReceivedBytes, out.DataBytes = p.client.received.Load(), p.dataBytes.Load()
-	for _, g := range p.guests {
+	if p.clockAhead.Abs() > overdueGrace {
+		out.ClockAheadSec = int64(p.clockAhead / time.Second)
+	}
+	for _, g := range p.sortedGuests() {
+		out.Former = append(out.Former, g.former...)
 		each := control.MirroredGuest{Guest: g.Guest, Name: g.Name, State: p.stateOf(g), AsOf: g.AsOf, Copies: g.copies, Percent: g.percent,
-			Untold: g.untold, Verified: g.check.Time, Differs: g.check.Differs}
+			Untold: g.untold, Verified: g.check.Time, Differs: g.check.Differs, LeftOut: g.LeftOut}
 		each.DataBytes, _ = g.newest.dataBytes()
 		switch {
-		case g.taken || g.Removed:
+		case g.taken:
+		case g.Removed:
+			each.RemovedAt = g.RemovedAt
 		case g.Away && !g.isFinalDue():
 			each.Error = "the source blocks it after a takeover: complete that here, or run trinas mirror undo-takeover there"
 		default:
-			each.Error = errorText(g.err)
+			each.Error, each.Unstartable = cmp.Or(g.Unprotected, errorText(g.err)), g.unstartable
 		}
 		out.Guests = append(out.Guests, each)
 	}
@@ -67,10 +73,12 @@ func (p *puller) stateOf(g *guestState) string {
 		return control.GuestTakenOver
 	case g.Removed:
 		return control.GuestRemoved
+	case g.Unprotected != "":
+		return control.GuestUnprotected
 	case p.settings.Paused:
 		return control.GuestPaused
-	case g.copies > 0 && isLate(g.AsOf, every),
-		g.copies == 0 && (g.err != nil && isLate(g.failingSince, 0) || p.err != nil && isLate(p.contact, 0)):
+	case g.copies > 0 && p.isLate(g.AsOf, every),
+		g.copies == 0 && (g.err != nil && time.Since(g.failingSince) > overdueGrace || p.err != nil && p.isLate(p.contact, 0)):
 		return control.GuestOverdue
 	case g.copies > 0:
 		return control.GuestCurrent
@@ -103,7 +111,7 @@ func (o offer) status(ctx context.Context) control.Offer {
 			g.State, g.Error = control.GuestTakenOver, ""
 		case g.State == control.GuestTakenOver: // and that was undone here
 			g.State, g.Error = control.GuestOverdue, "the other site has taken it over: run trinas mirror undo-takeover there"
-		case g.State != control.GuestPaused && g.Copies > 0 && isLate(g.AsOf, r.EverySec), isLate(r.Time, r.EverySec):
+		case g.State != control.GuestPaused && g.State != control.GuestUnprotected && g.Copies > 0 && o.isLate(g.AsOf, r.EverySec), o.isLate(r.Time, r.EverySec):
 			g.State = control.GuestOverdue
 		}
 		out.Guests = append(out.Guests, g)
@@ -129,7 +137,43 @@ func (s *Service) Mirrors(ctx context.Context) (control.Mirrors, error) {
 		out.Offers = append(out.Offers, o.status(ctx))
 	}
 	slices.SortFunc(out.Mirrors, func(a, b control.Mirror) int { return cmp.Compare(a.Name, b.Name) })
+	out.Unmirrored = s.unmirrored(ctx, out.Offers)
 	return out, nil
+}
+
+// unmirrored returns the guests of all volumes that no offer's mirror has reported.
+func (s *Service) unmirrored(ctx context.Context, offers []control.Offer) (list []control.UnmirroredGuest) {
+	if len(offers) == 0 {
+		return nil
+	}
+	listed := map[string]bool{}
+	for _, o := range offers {
+		for _, g := range o.Guests {
+			listed[g.Guest] = true
+		}
+	}
+	all, err := s.Protect.Protection(ctx, "", "", false)
+	if err != nil { // the copies' state is still worth showing
+		return []control.UnmirroredGuest{{Reason: "the guests are unknown: " + err.Error()}}
+	}
+	for _, v := range all.Volumes {
+		if v.Error != "" {
+			list = append(list, control.UnmirroredGuest{Volume: v.Volume, Reason: "its guests are unknown: " + v.Error})
+		}
+		for _, g := range v.Guests {
+			if g.Removed || g.Moved || listed[g.Guest] {
+				continue
+			}
+			reason := "no offer covers it"
+			if slices.ContainsFunc(offers, func(o control.Offer) bool {
+				return o.Volume == v.Volume && (len(o.Only) == 0 && !o.Back || slices.Contains(o.Only, g.Guest))
+			}) {
+				reason = "the other site has not reported it yet, or all its disks have replicate=0"
+			}
+			list = append(list, control.UnmirroredGuest{Guest: g.Guest, Name: g.Name, Volume: v.Volume, Reason: reason})
+		}
+	}
+	return list
 }
 
 // Copies implements control.Mirrorer.
@@ -141,13 +185,9 @@ func (s *Service) Copies(ctx context.Context, name, guest string) (out control.P
 	if err != nil {
 		return out, err
 	}
-	copies, err := m.points(ctx, volume.CopyPrefix, guest)
-	g := control.GuestProtection{Guest: guest, NewestPoint: newest(copies).time, PointCount: len(copies)}
-	for _, c := range copies {
-		used, written := c.dataBytes()
-		g.Points = append(g.Points, control.Point{ID: c.name, Time: c.time, Disks: len(c.disks), DataBytes: used, WrittenBytes: written})
-	}
-	out.Volumes = []control.VolumeProtection{{Volume: m.Name, Guests: []control.GuestProtection{g}}}
+	shelf, err := m.readShelf(ctx, guest)
+	out.Volumes = []control.VolumeProtection{{Volume: m.Name, Guests: []control.GuestProtection{describeCopies(guest, shelf.current, true)},
+		Former: shelf.describeFormer(guest, true)}}
 	return out, err
 }
 
@@ -163,63 +203,4 @@ func (s *Service) Led() (led control.Mirrors) {
 	defer s.mu.Unlock()
 	led.Offers = s.ledOffers
 	return led
-}
-
-// Problems returns the reasons for trinas health that lie in those, and in this node's listener. It never waits.
-func (s *Service) Problems() (problems []replica.Problem) {
-	warn := func(check, text, next string) {
-		problems = append(problems, replica.Problem{Severity: replica.Warning, Check: check, Text: text, Next: next})
-	}
-	led := s.Led()
-	for _, m := range led.Mirrors {
-		if ids, cause := overdue(m.Guests); len(ids) > 0 {
-			warn("copy-overdue", fmt.Sprintf("mirror %s: the copies of guests are overdue: %s", m.Name, protect.NameGuests(ids)),
-				cmp.Or(m.Error, cause, "see trinas mirror status: the link or the rate may be too slow for their changes"))
-		}
-		if ids := guestsWith(m.Guests, func(g control.MirroredGuest) bool { return g.Differs }); len(ids) > 0 {
-			warn("copy-differs", fmt.Sprintf("mirror %s: the copies of guests differ from their source: %s", m.Name, protect.NameGuests(ids)),
-				"the next copy corrects that; run trinas verify at both sites")
-		}
-		if m.Paused {
-			warn("mirror-paused", fmt.Sprintf("mirror %s is paused", m.Name), fmt.Sprintf("trinas mirror set %s --resume", m.Name))
-		}
-	}
-	for _, o := range led.Offers {
-		if ids, cause := overdue(o.Guests); len(ids) > 0 {
-			if isLate(o.LastContact, 0) {
-				cause = fmt.Sprintf("%s is silent: check it and the link, or run trinas mirror revoke %s", o.Name, o.ID)
-			}
-			warn("copy-overdue", fmt.Sprintf("volume %s: the copies of guests at %s are overdue: %s", o.Volume, o.Name, protect.NameGuests(ids)),
-				cmp.Or(cause, "see trinas mirror status there"))
-		}
-		if ids := guestsWith(o.Guests, func(g control.MirroredGuest) bool { return g.State == control.GuestPaused }); len(ids) > 0 {
-			warn("mirror-paused", fmt.Sprintf("volume %s: its mirror at %s is paused", o.Volume, o.Name), "see trinas mirror status there")
-		}
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.listenError != nil {
-		warn("mirror-listen", fmt.Sprintf("%s cannot listen for mirrors: %v", s.Node.Name(), s.listenError), "free that port, or change mirror.listen in trinas.toml")
-	}
-	return problems
-}
-
-func guestsWith(guests []control.MirroredGuest, has func(control.MirroredGuest) bool) (ids []string) {
-	for _, g := range guests {
-		if has(g) {
-			ids = append(ids, g.Guest)
-		}
-	}
-	return ids
-}
-
-// overdue returns the overdue guests, and the first cause that is known.
-func overdue(guests []control.MirroredGuest) (ids []string, cause string) {
-	ids = guestsWith(guests, func(g control.MirroredGuest) bool {
-		if g.State == control.GuestOverdue && g.Error != "" {
-			cause = cmp.Or(cause, "guest "+g.Guest+": "+g.Error)
-		}
-		return g.State == control.GuestOverdue
-	})
-	return ids, cause
 }

@@ -10,9 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"trinas/agent/internal/protect"
 	"trinas/agent/internal/store"
-	"trinas/replica"
 	"trinas/replica/volume"
 )
 
@@ -22,9 +20,12 @@ type transfer struct {
 	guest  string
 	final  bool // it belongs to a handover
 	repair bool // the newest copy differs from its source, and must be no base
+	number int  // among the guest's transfers
 
-	yield  func() // gives up the transfer's place among the short ones
-	copies []point
+	yield func() // gives up the transfer's place among the short ones
+	shelf
+	// unreleased is true if the copy was made, and the source may still have older holds.
+	unreleased bool
 }
 
 // plan is the file incomingDir/GUEST/POINT. Beside it are the disks, as POINT.N, and their progress.
@@ -41,18 +42,6 @@ type plannedDisk struct {
 	// From is the snapshot or file that the disk is cloned from; zero: it starts empty. Without a base
 	// in the manifest, it is a guess that has to be compared with the source.
 	From volume.SnapshotRef `json:"from,omitzero"`
-}
-
-// minFreePercent is above the share at which a volume deletes its trash and restore points. So a
-// source cannot push those out.
-const minFreePercent = replica.LowSpacePercent + 1
-
-func (t *transfer) checkSpace(ctx context.Context) error {
-	free, err := t.hasFree(ctx, minFreePercent, uint64(t.writing.Load()))
-	if err == nil && !free {
-		err = fmt.Errorf("volume %s has at most %d %% free space: add space, or keep fewer copies (trinas mirror set --keep)", t.Name, minFreePercent)
-	}
-	return err
 }
 
 func (t *transfer) incoming(names ...string) string {
@@ -75,7 +64,10 @@ func (t *transfer) run(ctx context.Context) (err error) {
 	}
 	unfinished, err := t.loadPlan(ctx)
 	if err == nil && unfinished != nil {
-		if err = t.complete(ctx, unfinished); !errors.Is(err, errPointGone) {
+		switch err = t.complete(ctx, unfinished); {
+		case err == nil && t.final: // its point may be from before the guest was blocked
+			unfinished = nil
+		case !errors.Is(err, errPointGone):
 			return err
 		}
 	} else if err != nil {
@@ -102,7 +94,7 @@ func (t *transfer) loadPlan(ctx context.Context) (*plan, error) {
 			continue
 		case err != nil:
 			return nil, err
-		case pl.Point == p.id && len(pl.Disks) == len(pl.Manifest.Disks) && !hasPoint(t.copies, p.id):
+		case pl.Point == p.id && len(pl.Disks) == len(pl.Manifest.Disks) && !hasPoint(t.all(), p.id):
 			return pl, nil
 		}
 		break
@@ -127,14 +119,14 @@ func (t *transfer) clearIncoming(ctx context.Context, keep string) error {
 // begin has the source take a point, and stores the plan for it. It returns none if the guest has not
 // changed. abandoned is a plan whose point is gone, or nil.
 func (t *transfer) begin(ctx context.Context, abandoned *plan) (*plan, error) {
-	if err := errors.Join(t.checkSpace(ctx), newest(t.copies).checkLayers(t.final)); err != nil {
+	if err := errors.Join(t.checkSpace(ctx), t.checkDisks(), newest(t.current).checkLayers(t.final)); err != nil {
 		return nil, err
 	}
 	req, err := t.newRequest(ctx)
 	if err != nil {
 		return nil, err
 	}
-	pl := &plan{Point: req.Point, Repair: t.repair, time: time.Now()}
+	pl := &plan{Point: req.Point, Repair: t.repair, time: t.Node.WallClock()}
 	if err = t.client.call(ctx, routePoint, req, &pl.Manifest); errors.Is(err, errTooManyHolds) || err == nil && pl.Manifest.Unchanged && abandoned != nil {
 		err = errors.Join(err, t.releaseOthers(ctx, nil))
 	}
@@ -148,8 +140,15 @@ func (t *transfer) begin(ctx context.Context, abandoned *plan) (*plan, error) {
 	if err := pl.Manifest.check(); err != nil {
 		return nil, fmt.Errorf("the source's description is refused: %w", err)
 	}
+	if len(t.current) > 0 && !t.state().identity.Same(pl.Manifest.identity()) {
+		// The source may have chosen the former guest's copy as a base, whose layers would then pile up.
+		if err := t.retire(ctx); err != nil {
+			return nil, err
+		}
+		return t.begin(ctx, nil)
+	}
 	for _, d := range pl.Manifest.Disks {
-		from, err := t.origin(ctx, d, req.Have, abandoned)
+		from, err := t.origin(ctx, pl.Manifest, d, req.Have, abandoned)
 		if err != nil {
 			return nil, err
 		}
@@ -161,62 +160,26 @@ func (t *transfer) begin(ctx context.Context, abandoned *plan) (*plan, error) {
 // newRequest names the points that may serve as bases: the guest's newest copy, the holds from the
 // time when it ran here, and for its first copy the other guests' newest ones.
 func (t *transfer) newRequest(ctx context.Context) (req pointRequest, err error) {
-	req = pointRequest{Point: newPointID(t.guest), Final: t.final}
+	req = pointRequest{Point: newPointID(t.guest, t.Node.WallClock()), Final: t.final}
 	if t.repair {
 		return req, nil
 	}
-	if last := newest(t.copies); last.id != "" {
-		var m manifest
-		if err := t.Read(ctx, t.path(copiesDir, t.guest, last.id), &m); err != nil && !errors.Is(err, store.ErrNoRecord) {
-			return req, err
-		}
-		req.Have, req.Digest = []string{last.id}, m.Digest
+	if last := newest(t.current); last.id != "" {
+		req.Have = []string{last.id}
+	}
+	if !t.final { // a handover gets a point that follows the guest's block in the source's log, in any case
+		req.Digest = t.state().digest
 	}
 	holds, err := t.points(ctx, volume.HoldPrefix, t.guest)
 	req.Have = append(req.Have, idsOf(holds[max(0, len(holds)-maxHolds):])...)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, g := range t.guests {
-		if len(t.copies) == 0 && g.copies > 0 && !g.check.Differs {
+		if len(t.current) == 0 && g.copies > 0 && !g.check.Differs {
 			req.Have = append(req.Have, g.newest.id)
 		}
 	}
 	return req, err
-}
-
-// origin returns what a disk is cloned from: its base, or else what probably has much of its content.
-func (t *transfer) origin(ctx context.Context, d manifestDisk, have []string, abandoned *plan) (volume.SnapshotRef, error) {
-	if d.Base != nil {
-		if !slices.Contains(have, d.Base.Point) {
-			return volume.SnapshotRef{}, fmt.Errorf("the source has chosen a base for %s that was not offered to it", d.Path)
-		}
-		base, err := t.findDisk(ctx, *d.Base, volume.CopyPrefix, volume.HoldPrefix)
-		return base.SnapshotRef, err
-	}
-	if abandoned != nil {
-		if n := slices.IndexFunc(abandoned.Manifest.Disks, func(other manifestDisk) bool { return other.Path == d.Path }); n >= 0 {
-			if from, err := t.fileAt(ctx, t.incoming(abandoned.diskName(n))); err != nil || from.File != 0 {
-				return from, err
-			}
-		}
-	}
-	if last := newest(t.copies).disk(d.Path); last != nil {
-		return last.SnapshotRef, nil
-	}
-	away, err := t.isMarked(ctx, awayDir, t.guest)
-	if err != nil || !away && !t.currentSettings().Seed || protect.GuestOf(d.Path) != t.guest {
-		return volume.SnapshotRef{}, err
-	}
-	return t.fileAt(ctx, d.Path)
-}
-
-// fileAt returns zero if there is no regular file.
-func (t *transfer) fileAt(ctx context.Context, file string) (volume.SnapshotRef, error) {
-	attr, err := t.Find(ctx, file)
-	if attr.Type != volume.Regular {
-		return volume.SnapshotRef{}, err
-	}
-	return volume.SnapshotRef{File: attr.File, Gen: attr.Gen}, nil
 }
 
 // complete fetches what a plan's disks lack, and makes them a copy.
@@ -250,14 +213,14 @@ func (t *transfer) complete(ctx context.Context, pl *plan) error {
 
 // finish tidies up after a copy. The next transfer repeats what fails here.
 func (t *transfer) finish(ctx context.Context, pl *plan) error {
-	previous := idsOf(t.copies[max(0, len(t.copies)-1):])
+	previous := idsOf(t.current[max(0, len(t.current)-1):])
 	if err := t.clearIncoming(ctx, ""); err != nil {
 		return err
 	}
 	if err := t.expire(ctx); err != nil {
 		return err
 	}
-	t.update(t.guest, func(g *guestState) { g.AsOf = pl.time })
+	t.update(t.guest, func(g *guestState) { g.AsOf, g.RemovedAt = pl.time, time.Time{} })
 	if pl.Repair {
 		if err := t.noteRepaired(ctx, t.guest); err != nil {
 			return err
@@ -268,45 +231,7 @@ func (t *transfer) finish(ctx context.Context, pl *plan) error {
 	if away {
 		err = t.deleteHolds(ctx, t.guest)
 	}
-	return errors.Join(err, t.releaseOthers(ctx, previous))
-}
-
-// expire deletes the copies that are no longer kept, and reads the others.
-func (t *transfer) expire(ctx context.Context) (err error) {
-	all, err := t.points(ctx, volume.CopyPrefix, t.guest)
-	if err != nil {
-		return err
-	}
-	retention, err := protect.ParseRetention(t.currentSettings().Keep)
-	if err != nil {
-		return err
-	}
-	var times []time.Time
-	for _, c := range all {
-		times = append(times, c.time)
-	}
-	var expired []point
-	for _, i := range retention.Expired(times, t.Node.ClockIsSteady()) {
-		if all[i].id != t.pinned() {
-			expired = append(expired, all[i])
-		}
-	}
-	if err := t.deletePoints(ctx, expired); err != nil {
-		return err
-	}
-	t.copies = slices.DeleteFunc(all, func(c point) bool { return hasPoint(expired, c.id) })
-	t.update(t.guest, func(g *guestState) {
-		if last := newest(t.copies); last.id != g.newest.id {
-			g.newest, g.AsOf = last, last.time
-		}
-		g.copies = len(t.copies)
-	})
-	records, err := t.List(ctx, t.path(copiesDir, t.guest))
-	for _, f := range records {
-		if err == nil && !hasPoint(t.copies, f.Name) && (hasPoint(expired, f.Name) || f.Age() > abandonedAfter) {
-			err = t.Remove(ctx, t.path(copiesDir, t.guest, f.Name))
-		}
-	}
+	t.unreleased = t.releaseOthers(ctx, previous) != nil // no reason for another copy
 	return err
 }
 
@@ -314,11 +239,11 @@ func (t *transfer) expire(ctx context.Context) (err error) {
 // the node that created it may still be at work.
 const abandonedAfter = time.Hour
 
-// pinned returns the copy that is being verified, or "".
-func (t *transfer) pinned() string {
+// state returns a copy of what the puller knows of the guest.
+func (t *transfer) state() guestState {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.guests[t.guest].check.pinned
+	return *t.guests[t.guest]
 }
 
 // releaseOthers has the source delete all holds but that of the newest copy, beginning with those that
@@ -330,7 +255,7 @@ func (t *transfer) releaseOthers(ctx context.Context, holds []string) error {
 		if err != nil {
 			return err
 		}
-		req := releaseRequest{Guest: t.guest, Points: slices.DeleteFunc(holds, func(id string) bool { return id == newest(copies).id || id == t.pinned() })}
+		req := releaseRequest{Guest: t.guest, Points: slices.DeleteFunc(holds, func(id string) bool { return id == newest(copies).id || id == t.state().check.pinned })}
 		if holds = nil; try > 0 && len(req.Points) == 0 {
 			break
 		}

@@ -119,9 +119,9 @@ func TestMirror_HostileMirror(t *testing.T) {
 			request any
 			refusal string
 		}{
-			{routePoint, pointRequest{Point: newPointID("101")}, "not offered"},
-			{routePoint, pointRequest{Point: "../" + newPointID("100")}, "invalid"},
-			{routePoint, pointRequest{Point: newPointID("100"), Digest: strings.Repeat("x", maxMessageBytes)}, "too large"},
+			{routePoint, pointRequest{Point: newPointID("101", time.Now())}, "not offered"},
+			{routePoint, pointRequest{Point: "../" + newPointID("100", time.Now())}, "invalid"},
+			{routePoint, pointRequest{Point: newPointID("100", time.Now()), Digest: strings.Repeat("x", maxMessageBytes)}, "too large"},
 			{routeData, dataRequest{Disk: diskRef{held, rawDisk("101", 0)}}, "no longer holds"},
 			{routeData, dataRequest{Disk: diskRef{"", rawDisk("100", 0)}}, "no longer holds"},
 			{routeData, dataRequest{Disk: diskRef{held, rawDisk("100", 0)}, Extents: []uint64{1<<64 - 1}}, "out of range"},
@@ -137,7 +137,7 @@ func TestMirror_HostileMirror(t *testing.T) {
 		office.must(office.service().CheckActivation(ctx, "vms", rawDisk("101", 0)))
 		var err error
 		for range 2 * maxHolds {
-			err = c.call(ctx, routePoint, pointRequest{Point: newPointID("100")}, new(any))
+			err = c.call(ctx, routePoint, pointRequest{Point: newPointID("100", time.Now())}, new(any))
 		}
 		snapshots, _ := office.Node(1).Snapshots(ctx, "vms", "", false)
 		snapshots = slices.DeleteFunc(snapshots, func(s replica.Snapshot) bool { return s.Name == "user" })
@@ -194,7 +194,7 @@ func TestMirror_HostileSource(t *testing.T) {
 			{manifestDisk{Path: "../" + rawDisk("200", 0)}, nil, "plain name"},
 			{manifestDisk{Path: "images/100/a.vmdk"}, nil, "raw or qcow2"},
 			{manifestDisk{Path: disk, SizeBytes: 1 << 60}, nil, "out of range"},
-			{manifestDisk{Path: disk, Base: &diskRef{newPointID("200"), disk}}, nil, "was not offered"},
+			{manifestDisk{Path: disk, Base: &diskRef{newPointID("200", time.Now()), disk}}, nil, "was not offered"},
 			{good, bomb, "does not fit"},
 			{good, huge, "header is out of range"},
 			{good, codec.encode(frame{next: mib, ranges: []volume.ChangedRange{{Offset: 4 * mib, Length: 4096, Zero: true}}}), "out of order"},

@@ -82,7 +82,9 @@ func (p *puller) loadChecks(ctx context.Context) (map[string]verdict, error) {
 // verify compares a copy with its hold, while newer copies arrive. If they differ, the next transfer
 // compares the disks too, and so corrects them.
 func (p *puller) verify(ctx context.Context, guest string, c point) {
-	v := verdict{Time: time.Now()}
+	p.mu.Lock()
+	v := verdict{Time: later(p.Node.WallClock(), p.guests[guest].check.wanted)} // even if the clock was set back since
+	p.mu.Unlock()
 	var err error
 	if v.DifferingBytes, err = p.differingBytes(ctx, c); err == nil {
 		v.Differs = v.DifferingBytes > 0

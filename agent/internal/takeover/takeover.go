@@ -81,6 +81,9 @@ func (t *Run) Plan(ctx context.Context, names []string, newest bool) error {
 			t.Result.Notes = append(t.Result.Notes, fmt.Sprintf("Guest %s is left out, because the source has removed it. --guest %[1]s takes it over.", g.Guest))
 			continue
 		}
+		if g.State == control.GuestUnprotected && g.Copies > 0 {
+			t.Result.Notes = append(t.Result.Notes, fmt.Sprintf("Guest %s has got no copies since the one named above, and the source may be unable to block it: %s.", g.Guest, g.Error))
+		}
 		each := Guest{}
 		each.Restored, err = t.dryRun(ctx, g.Guest)
 		if each.Guest = g.Guest; newest {
@@ -171,6 +174,8 @@ func (t *Run) Start(ctx context.Context) {
 		case g.Error != "" || !wasRunning:
 		case g.Config == nil || !t.Proxmox.Present():
 			g.Notes = append(g.Notes, "It has no configuration in Proxmox, so it is not started.")
+		case g.NoStart:
+			g.Notes = append(g.Notes, "It is not started, because it lacks its ID mapping.")
 		case g.Config.Value("template") != "1":
 			starts.Go(func() error {
 				err := t.Proxmox.Run(ctx, map[string]string{"vm": "qm", "ct": "pct"}[g.Config.Kind], "start", g.Guest)

@@ -7,7 +7,7 @@ import { notice, state } from "./widgets.js";
 
 const ageSec = (guest) => (guest.as_of ? Math.max(0, (Date.now() - new Date(guest.as_of)) / 1000) : Infinity);
 
-const needsAttention = (guest) => guest.differs || guest.state === "overdue" || guest.state === "paused";
+const needsAttention = (guest) => guest.differs || ["overdue", "paused", "unprotected"].includes(guest.state);
 
 function stateCell(guest) {
   const word = guest.differs ? "Differs" : guest.state.charAt(0).toUpperCase() + guest.state.slice(1);

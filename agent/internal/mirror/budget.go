@@ -1,0 +1,109 @@
+package mirror
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"trinas/agent/internal/store"
+	"trinas/replica"
+	"trinas/replica/text"
+	"trinas/replica/volume"
+)
+
+// This file bounds what a source can take from the mirror's site.
+
+const (
+	// minFreePercent is above the share at which a volume deletes its trash and restore points. So a
+	// source cannot push those out.
+	minFreePercent = replica.LowSpacePercent + 1
+
+	// maxCopiedDisks bounds the disks in all copies of one mirror. Each is a file on every replica.
+	maxCopiedDisks = 1 << 16
+
+	// Copies stop at tablePercent of the memory for tables, and those of a handover at finalTablePercent.
+	// A takeover needs the rest for its clones.
+	tablePercent      = 70
+	finalTablePercent = 85
+
+	neighboursEvery = 10 * time.Second
+)
+
+func spaceOf(ctx context.Context, v store.Volume) (volume.Space, error) {
+	res, err := v.Do(ctx, volume.Op{Kind: volume.FSStat, File: volume.RootID, Gen: 1})
+	return res.Space, err
+}
+
+// hasFree reports whether more than that share of a volume's space is free, after some more bytes.
+func hasFree(space volume.Space, percent, bytes uint64) bool {
+	return space.FreeBytes > space.TotalBytes/100*percent+bytes
+}
+
+// neighbours caches the other volumes that would be short of space before the mirror's own.
+type neighbours struct {
+	mu     sync.Mutex
+	listed time.Time
+	larger []replica.VolumeStatus
+}
+
+// largerNeighbours returns the volumes in service that share a node with the mirror's, and use more space.
+func (p *puller) largerNeighbours() []replica.VolumeStatus {
+	n := &p.neighbours
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if !n.listed.IsZero() && time.Since(n.listed) < neighboursEvery {
+		return n.larger
+	}
+	all := p.Node.Known().Volumes
+	var own replica.VolumeStatus
+	if at := slices.IndexFunc(all, func(v replica.VolumeStatus) bool { return v.ID == p.ID }); at >= 0 {
+		own = all[at]
+	}
+	n.listed, n.larger = time.Now(), slices.DeleteFunc(all, func(v replica.VolumeStatus) bool {
+		shares := slices.ContainsFunc(v.Replicas, func(r replica.ReplicaStatus) bool {
+			return slices.ContainsFunc(own.Replicas, func(o replica.ReplicaStatus) bool { return o.Node == r.Node })
+		})
+		return !shares || v.Primary == "" || v.UsedBytes <= own.UsedBytes
+	})
+	return n.larger
+}
+
+// checkSpace refuses more data when the site lacks space or memory for it.
+func (t *transfer) checkSpace(ctx context.Context) error {
+	percent := int64(tablePercent)
+	if t.final {
+		percent = finalTablePercent
+	}
+	if limit := t.service.TableBytes; limit > 0 && t.Node.TableMemory() > limit/100*percent {
+		return fmt.Errorf("the metadata on %s takes over %d %% of its %s of memory: raise memory.tables there, or keep fewer copies (trinas mirror set --keep)",
+			t.Node.Name(), percent, text.Bytes(uint64(limit)))
+	}
+	for _, v := range slices.Concat([]replica.VolumeStatus{{ID: t.ID, Name: t.Name}}, t.largerNeighbours()) {
+		limited, cancel := context.WithTimeout(ctx, requestLimit)
+		space, err := spaceOf(limited, store.Volume{Client: t.Client, ID: v.ID, Name: v.Name})
+		if cancel(); err != nil {
+			return fmt.Errorf("read the free space of volume %s: %w", v.Name, err)
+		}
+		atQuota := v.QuotaBytes > 0 && space.TotalBytes+volume.MaxIOBytes >= v.QuotaBytes // the mirror takes nothing from it then
+		if !atQuota && !hasFree(space, minFreePercent, uint64(t.writing.Load())) {
+			return fmt.Errorf("volume %s has at most %d %% free space: add space, or keep fewer copies (trinas mirror set --keep)", v.Name, minFreePercent)
+		}
+	}
+	return nil
+}
+
+// checkDisks refuses a further copy when the mirror has its maximum of disks, except for a handover.
+func (t *transfer) checkDisks() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	disks := 0
+	for _, g := range t.guests {
+		disks += g.disks
+	}
+	if disks >= t.service.maxDisks && !t.final {
+		return fmt.Errorf("the mirror's copies have %d disks in all, which is the maximum: keep fewer (trinas mirror set --keep), or remove those of some guests", disks)
+	}
+	return nil
+}

@@ -1,0 +1,98 @@
+package mirror
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"trinas/agent/control"
+	"trinas/agent/internal/protect"
+	"trinas/replica"
+)
+
+// Problems returns the reasons for trinas health that lie in the mirrors and offers of the volumes that
+// this node leads, and in its listener. It never waits.
+func (s *Service) Problems() []replica.Problem {
+	var l problems
+	led := s.Led()
+	for _, m := range led.Mirrors {
+		l.addMirror(m)
+	}
+	for _, o := range led.Offers {
+		l.addOffer(o, s.Node.WallClock())
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.listenError != nil {
+		l.add("mirror-listen", fmt.Sprintf("%s cannot listen for mirrors: %v", s.Node.Name(), s.listenError), "free that port, or change mirror.listen in trinas.toml")
+	}
+	return l
+}
+
+type problems []replica.Problem
+
+func (l *problems) add(check, text, next string) {
+	*l = append(*l, replica.Problem{Severity: replica.Warning, Check: check, Text: text, Next: next})
+}
+
+// addGuests adds a problem unless it has no guests.
+func (l *problems) addGuests(check, text string, ids []string, next string) {
+	if len(ids) > 0 {
+		l.add(check, text+": "+protect.NameGuests(ids), next)
+		(*l)[len(*l)-1].Guests = strings.Join(ids, " ")
+	}
+}
+
+func (l *problems) addMirror(m control.Mirror) {
+	ids, cause := inState(m.Guests, control.GuestOverdue)
+	l.addGuests("copy-overdue", fmt.Sprintf("mirror %s: the copies of guests are overdue", m.Name), ids,
+		cmp.Or(m.Error, cause, "see trinas mirror status: the link or the rate may be too slow for their changes"))
+	ids, cause = inState(m.Guests, control.GuestUnprotected)
+	l.addGuests("guest-not-mirrored", fmt.Sprintf("mirror %s: guests get no copies", m.Name), ids,
+		fmt.Sprintf("at the source, %s; or give it up with trinas mirror remove %s --guest NUMBER", cause, m.Name))
+	ids, _ = guestsWith(m.Guests, func(g control.MirroredGuest) (bool, string) { return g.Differs, "" })
+	l.addGuests("copy-differs", fmt.Sprintf("mirror %s: the copies of guests differ from their source", m.Name), ids,
+		"the next copy corrects that; run trinas verify at both sites")
+	ids, cause = guestsWith(m.Guests, func(g control.MirroredGuest) (bool, string) { return g.Unstartable != "", g.Unstartable })
+	l.addGuests("copy-unstartable", fmt.Sprintf("mirror %s: guests would not start at this site", m.Name), ids, cause)
+	if m.Paused {
+		l.add("mirror-paused", fmt.Sprintf("mirror %s is paused", m.Name), fmt.Sprintf("trinas mirror set %s --resume", m.Name))
+	}
+	if m.ClockAheadSec != 0 {
+		l.add("clock", fmt.Sprintf("the clock of the source of mirror %s differs from this site's: it is %s", m.Name, replica.ClockText(time.Duration(m.ClockAheadSec)*time.Second)),
+			"set up time synchronization at both sites")
+	}
+}
+
+func (l *problems) addOffer(o control.Offer, now time.Time) {
+	ids, cause := inState(o.Guests, control.GuestOverdue)
+	if now.Sub(o.LastContact).Abs() > overdueGrace {
+		cause = fmt.Sprintf("%s is silent: check it and the link, or run trinas mirror revoke %s", o.Name, o.ID)
+	}
+	l.addGuests("copy-overdue", fmt.Sprintf("volume %s: the copies of guests at %s are overdue", o.Volume, o.Name), ids, cmp.Or(cause, "see trinas mirror status there"))
+	ids, cause = inState(o.Guests, control.GuestUnprotected)
+	l.addGuests("guest-not-mirrored", fmt.Sprintf("volume %s: guests get no copies at %s", o.Volume, o.Name), ids,
+		cause+"; or give it up there with trinas mirror remove --guest")
+	if ids, _ = inState(o.Guests, control.GuestPaused); len(ids) > 0 {
+		l.add("mirror-paused", fmt.Sprintf("volume %s: its mirror at %s is paused", o.Volume, o.Name), "see trinas mirror status there")
+	}
+}
+
+// guestsWith returns the guests that have a fault, and the first cause that is known.
+func guestsWith(guests []control.MirroredGuest, fault func(control.MirroredGuest) (has bool, cause string)) (ids []string, first string) {
+	for _, g := range guests {
+		has, cause := fault(g)
+		if has {
+			ids = append(ids, g.Guest)
+		}
+		if has && cause != "" {
+			first = cmp.Or(first, "guest "+g.Guest+": "+cause)
+		}
+	}
+	return ids, first
+}
+
+func inState(guests []control.MirroredGuest, state string) (ids []string, cause string) {
+	return guestsWith(guests, func(g control.MirroredGuest) (bool, string) { return g.State == state, g.Error })
+}

@@ -32,7 +32,10 @@ func (c *Cluster) FailDisk(id uint64, hang bool) {
 		cancel()
 	}
 	c.setNode(id, nil)
+	// Abandon waits for the handlers of messages, and one may be reading the log. An agent waits only briefly.
+	hanging := time.AfterFunc(time.Second, fail)
 	old.Abandon()
+	hanging.Stop()
 	fail() // the requests that hang end, as they do for a client whose connection is closed
 	old.Close()
 	m.disk.Crash()

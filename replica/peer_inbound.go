@@ -56,7 +56,11 @@ func (n *Node) PeerUp(node uint64) {
 // (transport.Handler). refused means that the node's process is probably gone.
 func (n *Node) PeerDown(node uint64, refused bool) {
 	n.incarnations.PeerDown(node)
-	n.log.Warn("connection lost", "event", "peer-down", "peer", n.cluster.NodeName(node), "refused", refused)
+	log := n.log
+	if refused {
+		log = log.With("reason", "its port is closed, so its agent has probably stopped")
+	}
+	log.Warn("connection lost", "event", "peer-down", "peer", n.cluster.NodeName(node), "refused", refused)
 	for _, g := range n.replicas.List() {
 		g.PeerLost(node, refused)
 	}

@@ -34,13 +34,14 @@ type view struct {
 	Verdict  replica.Verdict   `json:"verdict"`
 	Problems []replica.Problem `json:"problems,omitempty"` // the worst ones
 	More     int               `json:"more,omitempty"`     // how many problems are left out
+	Muted    int               `json:"muted,omitempty"`    // how many are muted
 }
 
 func newView(st replica.Status, sending bool) view {
 	listed := min(len(st.Health.Problems), maxProblems)
 	return view{
 		ID: st.Node.ID, Name: st.Node.Name, Sending: sending, Verdict: st.Health.Verdict,
-		Problems: st.Health.Problems[:listed], More: len(st.Health.Problems) - listed,
+		Problems: st.Health.Problems[:listed], More: len(st.Health.Problems) - listed, Muted: len(st.Health.Muted),
 	}
 }
 

@@ -29,7 +29,8 @@ type Message struct {
 	More     int               `json:"more_problems"`      // how many are left out
 	Test     bool              `json:"test"`
 	// New has problems that the last message lacked. Problems may have them too.
-	New []replica.Problem `json:"new_problems,omitempty"`
+	New   []replica.Problem `json:"new_problems,omitempty"`
+	Muted int               `json:"muted_problems,omitempty"` // how many an admin has muted
 }
 
 // isAboutNew reports whether new problems are the only reason for the message.
@@ -52,6 +53,9 @@ func (m Message) listed() (problems []replica.Problem, more int) {
 // subject returns a summary in one line, without control characters.
 func (m Message) subject() string {
 	summary := fmt.Sprintf("%s: no problems", m.Verdict)
+	if m.Muted > 0 {
+		summary += fmt.Sprintf(", except for %d muted", m.Muted)
+	}
 	switch problems, more := m.listed(); {
 	case m.Test:
 		summary = "test message from node " + m.Node
@@ -87,7 +91,10 @@ func (m Message) body() string {
 		line("%-8s  %s", p.Severity, p.Text)
 		line("%8s  next: %s", "", p.Next)
 	}
-	if len(problems) == 0 {
+	if m.Muted > 0 {
+		line("Muted problems are not listed here: %d.", m.Muted)
+	}
+	if len(problems) == 0 && m.Muted == 0 {
 		line("There are no problems.")
 	} else if more > 0 {
 		line("There are %d more problems.", more)

@@ -155,7 +155,7 @@ func (m *Monitor) dueMessage() (Message, bool) {
 	}
 	return Message{
 		Cluster: m.cluster, Node: m.own.Name, Time: now, Verdict: seen.Verdict,
-		Previous: m.last.Verdict, Problems: seen.Problems, More: seen.More, New: news[:min(len(news), maxProblems)],
+		Previous: m.last.Verdict, Problems: seen.Problems, More: seen.More, Muted: seen.Muted, New: news[:min(len(news), maxProblems)],
 	}, due
 }
 

@@ -42,7 +42,7 @@ func (m *Monitor) Test(ctx context.Context) Report {
 	seen := newView(st, false)
 	message := Message{
 		Test: true, Cluster: st.Cluster.Name, Node: seen.Name, Time: time.Now(),
-		Verdict: seen.Verdict, Problems: seen.Problems, More: seen.More,
+		Verdict: seen.Verdict, Problems: seen.Problems, More: seen.More, Muted: seen.Muted,
 	}
 	target, err := m.Channel.Check(ctx)
 	if err == nil {

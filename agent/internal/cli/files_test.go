@@ -271,6 +271,7 @@ func testVolumeIDs(f fileCluster) {
 		"fast:vztmpl/t.tar.zst":      "template/cache/t.tar.zst",
 		"fast:backup/v.vma.zst":      "archive/v.vma.zst",
 		"vm:backup/v.vma.zst":        "dump/v.vma.zst",
+		"fast:vm-102-disk-0.raw":     "images/102/vm-102-disk-0.raw",
 		"fast:plain/a:b":             "plain/a:b",
 
 		"fast:100/base-100-disk-0.raw/101/vm-101-disk-0.raw": "images/101/vm-101-disk-0.raw",
@@ -278,6 +279,7 @@ func testVolumeIDs(f fileCluster) {
 		f.ok("image", "import", id, f.local([]byte(id)))
 		f.holds([]byte(id), "vm", path)
 	}
+	f.refused("give images/103/a.raw", "image", "import", "vm", "/mnt/pve/fast/images/103/a.raw", f.local([]byte("x")))
 	const a, b = "fast:100/vm-100-disk-0.raw", "vm:100/vm-100-disk-1.raw"
 	f.ok("image", "snapshot", "at:noon", a, b)
 	f.ok("image", "snapshot", a, "second", b)

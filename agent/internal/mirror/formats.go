@@ -91,6 +91,7 @@ var (
 		`version`, `v[0-9.]+`,
 		`mountoptions`, `[a-z;]+`,
 		`model|product|serial|vendor`, `[\w .:/;%+@-]+`,
+		`idmap`, `passthrough|([ug](:[0-9]{1,10}){3};?)+`, // of the owners within the disk
 		`mp`, freeText,
 	)
 	featureFormats = formats(`keyctl|nesting`, boolean)

@@ -134,7 +134,7 @@ func (t *transfer) begin(ctx context.Context, abandoned *plan) (*plan, error) {
 	case err != nil:
 		return nil, err
 	case pl.Manifest.Unchanged && req.Digest != "":
-		t.update(t.guest, func(g *guestState) { g.AsOf = pl.time })
+		t.update(t.guest, func(g *guestState) { g.AsOf, g.RemovedAt = pl.time, time.Time{} })
 		return nil, t.clearIncoming(ctx, "")
 	}
 	if err := pl.Manifest.check(); err != nil {

@@ -83,7 +83,7 @@ func (p *puller) loadChecks(ctx context.Context) (map[string]verdict, error) {
 // compares the disks too, and so corrects them.
 func (p *puller) verify(ctx context.Context, guest string, c point) {
 	p.mu.Lock()
-	v := verdict{Time: later(p.Node.WallClock(), p.guests[guest].check.wanted)} // even if the clock was set back since
+	v := verdict{Time: later(p.Node.WallClock(), p.guest(guest).check.wanted)} // even if the clock was set back since
 	p.mu.Unlock()
 	var err error
 	if v.DifferingBytes, err = p.differingBytes(ctx, c); err == nil {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"strings"
+
+	"trinas/agent/internal/store"
 )
 
 // A guest's exception belongs to the guest that had the number when it was made. The setting
@@ -39,12 +41,14 @@ func (v guestVolume) bindException(ctx context.Context, g Guest) error {
 	if err != nil || g.Config == nil || g.Changing() || g.incomplete || v.node.Settings(v.ID)[identitySetting+g.ID] == string(raw) {
 		return err
 	}
+	ctx, cancel := context.WithTimeout(ctx, store.PrimaryWait) // the volume may be served while the cluster's state is not
+	defer cancel()
 	return v.node.ChangeSetting(ctx, v.Name, identitySetting+g.ID, string(raw))
 }
 
 // rebindException ties an exception that an admin has just changed to the guest that has its number
 // now. If there is none, the first round after its creation does that.
-func (s *Service) rebindException(ctx context.Context, name string, id string, exists bool) error {
+func (s *Service) rebindException(ctx context.Context, name, id string, exists bool) error {
 	if err := s.node.ChangeSetting(ctx, name, identitySetting+id, ""); err != nil || !exists || s.node.IsWitness() {
 		return err
 	}

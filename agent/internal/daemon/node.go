@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -202,7 +203,7 @@ const blockersTimeout = 500 * time.Millisecond
 // warnOfBlockers tells the journal what this node's stop is about to block. The stop continues: systemd may have no choice.
 func (d *daemon) warnOfBlockers(ctx context.Context) {
 	node := d.currentNode()
-	if node == nil || node.Err() != nil {
+	if node == nil || node.Err() != nil || isAlone(node) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, blockersTimeout)
@@ -215,7 +216,14 @@ func (d *daemon) warnOfBlockers(ctx context.Context) {
 	}
 }
 
-// handOver returns away what the node leads. A volume that no other node could take over waits for
+// isAlone reports whether no other node is connected, as on the last one of a cluster that is shut down.
+// Its stop then takes nothing from any other, and deserves no warning.
+func isAlone(node *replica.Node) bool {
+	st := node.Known()
+	return !slices.ContainsFunc(st.Nodes, func(n replica.NodeStatus) bool { return n.Connected && n.ID != st.Node.ID })
+}
+
+// handOver gives away what the node leads. A volume that no other node could take over waits for
 // one, or for this one to come back.
 func (d *daemon) handOver(ctx context.Context) {
 	node := d.currentNode()
@@ -224,7 +232,8 @@ func (d *daemon) handOver(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
 	defer cancel()
-	if err := node.HandOver(ctx); err != nil {
+	alone := isAlone(node)
+	if err := node.HandOver(ctx); err != nil && !alone {
 		d.log.Warn("some primaries were not handed over", "event", "hand-over-failed", "cause", err)
 	}
 }

@@ -45,6 +45,7 @@ func (s *Service) makeOffer(ctx context.Context, req control.OfferRequest) (out 
 		if p.id = m.id; err != nil {
 			return out, err
 		}
+		s.awaitTold(ctx, m)
 	}
 	if len(s.offers()) >= maxOffers {
 		return out, fmt.Errorf("the cluster has %d offers, which is the maximum: revoke one", maxOffers)
@@ -62,6 +63,20 @@ func (s *Service) makeOffer(ctx context.Context, req control.OfferRequest) (out 
 		err = p.set(ctx, offerSetting, offerSettings{Guests: req.Guests, Back: req.Back != ""})
 	}
 	return out, err
+}
+
+// awaitTold waits for a mirror's next report, if that has news of a takeover and the source answers.
+// News that arrived after the guests' return would block them, and without it they cannot return.
+func (s *Service) awaitTold(ctx context.Context, m mirror) {
+	ctx, cancel := context.WithTimeout(ctx, reportEvery+2*tickEvery)
+	defer cancel()
+	for {
+		status, err := askPrimary[control.Mirror](ctx, s, m.id, primaryRequest{Do: "status"})
+		untold := slices.ContainsFunc(status.Guests, func(g control.MirroredGuest) bool { return g.Untold })
+		if err != nil || status.Error != "" || !untold || !sleep(ctx, tickEvery/4) {
+			return
+		}
+	}
 }
 
 // offeredAddresses returns the given addresses, or else those of the data nodes.

@@ -1,14 +1,17 @@
 package mirror
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/protect"
 	"trinas/replica/volume"
 )
 
@@ -96,6 +99,11 @@ func TestMirror_LostProtection(t *testing.T) {
 		time.Sleep(settled)
 		far.expectProblem("guests get no copies: 100, 101")
 		office.expectProblem("guests get no copies at sim: 100, 101")
+		var existing []string
+		asked := map[string]protect.Identity{"100": {}, "102": {}}
+		if far.must(w.clientWith(far.currentKey()).call(w.t.Context(), routeExisting, asked, &existing)); !slices.Equal(existing, []string{"100"}) {
+			w.t.Errorf("the source confirms the guests %v, want only the one that it offers", existing)
+		}
 		if list := office.status().Unmirrored; len(list) != 1 || list[0].Guest != "102" || list[0].Reason != "no offer covers it" {
 			w.t.Errorf("the unmirrored guests are %+v", list)
 		}
@@ -218,6 +226,30 @@ func TestMirror_LostOffice(t *testing.T) {
 		w.office.must(w.office.service().CheckActivation(ctx, "vms", disk))
 		far.refused(far.service().CheckActivation(ctx, "vms", disk), "was taken over")
 		w.office.write(disk, 0, []byte("home"))
+		w.expectCopy("100")
+	})
+}
+
+// Goal: the manual's way back works without any pause, even right after a forced takeover.
+func TestMirror_WayBackAtOnce(t *testing.T) {
+	simulate(t, layout{seed: 26, officeNodes: 1, farNodes: 1, bytesPerSecond: fastLink}, func(w *world) {
+		office, far, disk, ctx := w.office, w.far, rawDisk("100", 0), w.t.Context()
+		office.write(disk, 0, []byte("shop"))
+		far.mirror(office, control.OfferRequest{}, "last=2")
+		far.awaitCopies("100")
+		far.mustRestore(control.RestoreRequest{Guest: "100"})
+		far.write(disk, 0, []byte("away"))
+		office.mirror(far, control.OfferRequest{Back: "office"}, "last=2")
+		office.await("a copy", time.Minute, func() bool { return office.guest("100").State == control.GuestCurrent })
+		office.job(office.service().HandOver, "far", "100")
+		office.mustRestore(control.RestoreRequest{Guest: "100"})
+		office.expect(disk, []byte("away"))
+		far.await("a copy", time.Minute, func() bool { return far.guest("100").State == control.GuestCurrent })
+		_, err := office.service().RemoveMirror(ctx, "far", "")
+		office.must(errors.Join(err, far.service().RevokeOffer(ctx, far.pair().id)))
+		time.Sleep(settled)
+		office.must(office.service().CheckActivation(ctx, "vms", disk))
+		office.write(disk, 0, []byte("home"))
 		w.expectCopy("100")
 	})
 }

@@ -150,6 +150,13 @@ func TestMirror_HostileMirror(t *testing.T) {
 		if all, _ := office.Node(1).Snapshots(ctx, "vms", "", false); len(all) != 3 {
 			w.t.Errorf("the source has the snapshots %+v", all)
 		}
+
+		// It can block a guest's next start, but not stop it.
+		office.must(office.Node(1).Activate(ctx, "vms", rawDisk("100", 0)))
+		far.must(c.call(ctx, routeReport, report{Taken: []string{"100"}}, new(any)))
+		office.refused(office.service().CheckActivation(ctx, "vms", rawDisk("100", 0)), "was taken over")
+		office.write(rawDisk("100", 0), 0, []byte("running"))
+		office.expect(rawDisk("100", 0), []byte("running"))
 	})
 }
 

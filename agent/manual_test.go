@@ -121,7 +121,7 @@ func checkManualCommand(line string, example bool) error {
 	if err != nil {
 		return err
 	}
-	isGroup := cmd.HasSubCommands() && cmd.Use == cmd.Name() // it takes no arguments of its own
+	isGroup := cmd.HasSubCommands() && cmd.Use == cmd.Name() && cmd.Name() != "health" // it does nothing by itself
 	if isGroup && (example || len(args) > 0) && strings.TrimSpace(line) != "--version" {
 		return errors.New("no such command")
 	}

@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -84,9 +85,24 @@ func (f durationFlag) Set(value string) error {
 // refuseRepetition makes a flag that takes one value refuse a second one, which would silently replace
 // the first. The values of a list add up.
 func refuseRepetition(f *pflag.Flag) {
-	if _, isList := f.Value.(pflag.SliceValue); !isList && f.Value.Type() != "stringToString" {
-		f.Value = &singleFlag{Value: f.Value}
+	switch f.Value.(type) {
+	case pflag.SliceValue, *rulesFlag, *singleFlag:
+	default:
+		if f.Value.Type() != "stringToString" {
+			f.Value = &singleFlag{Value: f.Value}
+		}
 	}
+}
+
+// rulesFlag is a string of rules with commas between them. Its values add up.
+type rulesFlag string
+
+func (f *rulesFlag) String() string { return string(*f) }
+func (f *rulesFlag) Type() string   { return "string" }
+
+func (f *rulesFlag) Set(value string) error {
+	*f = rulesFlag(strings.TrimPrefix(f.String()+","+value, ","))
+	return nil
 }
 
 type singleFlag struct {
@@ -98,6 +114,9 @@ func (f *singleFlag) Set(value string) error {
 	if f.first != nil && *f.first != value {
 		return errors.New("it is given twice, and takes one value: leave one out, or run the command once for each")
 	}
-	f.first = &value
-	return f.Value.Set(value)
+	err := f.Value.Set(value)
+	if err == nil {
+		f.first = &value
+	}
+	return err
 }

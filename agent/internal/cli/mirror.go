@@ -77,7 +77,8 @@ former site, which then pulls only what they have written since.`,
 func mirrorFlags(cmd *cobra.Command) func() (control.MirrorChange, error) {
 	every := cmd.Flags().Duration("every", 0, "the interval between copies (at first 30s)")
 	rate := cmd.Flags().String("rate", "", "the most `bytes` a second, such as 10MiB, or off (at first off)")
-	keep := cmd.Flags().StringSlice("keep", nil, "the `rules` for the copies to keep (at first last=6,hourly=12,daily=14,weekly=4)")
+	keep := new(string)
+	cmd.Flags().Var((*rulesFlag)(keep), "keep", "the `rules` for the copies to keep (at first last=6,hourly=12,daily=14,weekly=4)")
 	bridges := cmd.Flags().StringToString("bridge", nil, "replace the source's network bridges in restored guests, as `OLD=NEW`")
 	cmd.Flags().Lookup("bridge").DefValue = ""
 	return func() (change control.MirrorChange, err error) {
@@ -86,7 +87,7 @@ func mirrorFlags(cmd *cobra.Command) func() (control.MirrorChange, error) {
 			change.EverySec = new(int64(*every / time.Second))
 		}
 		if cmd.Flags().Changed("keep") {
-			change.Keep = new(strings.Join(*keep, ","))
+			change.Keep = keep
 		}
 		if cmd.Flags().Changed("rate") {
 			bytes, err := parseOrOff(strings.TrimSuffix(*rate, "/s"), text.ParseBytes)

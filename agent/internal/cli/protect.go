@@ -20,7 +20,6 @@ import (
 func (c *cli) protectCommand() *cobra.Command {
 	var req control.ProtectRequest
 	var every time.Duration
-	var keep []string
 	cmd := &cobra.Command{
 		Use:   "protect [VOLUME]",
 		Short: "Take restore points of a volume's guests on a schedule",
@@ -44,7 +43,6 @@ volume is full. Root on any node can delete all points, so they do not replace b
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client, name := c.client(), strings.Join(args, "")
-			req.Keep = strings.Join(keep, ",")
 			if req.EverySec = int64((every + time.Second - 1) / time.Second); req != (control.ProtectRequest{Guest: req.Guest}) {
 				if name == "" {
 					return errors.New("VOLUME is missing: name the volume to protect, as in trinas protect vms --keep hourly=24")
@@ -60,7 +58,7 @@ volume is full. Root on any node can delete all points, so they do not replace b
 			return c.print(term.Show(p, scheduleText))
 		},
 	}
-	cmd.Flags().StringSliceVar(&keep, "keep", nil, "the `rules` for the points to keep, such as hourly=24,daily=7")
+	cmd.Flags().Var((*rulesFlag)(&req.Keep), "keep", "the `rules` for the points to keep, such as hourly=24,daily=7")
 	cmd.Flags().DurationVar(&every, "every", 0, "the interval between points (default: by --keep)")
 	cmd.Flags().StringVar(&req.Guest, "guest", "", "make an exception for the guest with this `number`")
 	cmd.Flags().BoolVar(&req.Off, "off", false, "take no more points; the existing ones stay")

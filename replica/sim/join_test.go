@@ -17,9 +17,9 @@ import (
 
 // candidate is a node that is not a member yet.
 func (c *Cluster) candidate(name string) *machine {
-	m := &machine{disk: disk.NewMem(99)}
+	m := &machine{disk: disk.NewMem(99), systemDisk: disk.NewMem(98)}
 	m.opt = c.nodes[0].opt
-	m.opt.Disk, m.opt.Advertise = m.disk.FS(), name+":7370"
+	m.opt.Disk, m.opt.StateDisk, m.opt.Advertise = m.disk.FS(), m.systemDisk.FS(), name+":7370"
 	m.opt.Network = c.Net.attach(m.opt.Advertise)
 	return m
 }
@@ -120,6 +120,7 @@ func TestInit_CutShort(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 22, 1)
+		token := c.token() // a cluster has only a few at a time
 		for k, got := 1, false; !got; k++ {
 			m := c.candidate("late")
 			m.disk = disk.NewMem(uint64(k))
@@ -143,7 +144,7 @@ func TestInit_CutShort(t *testing.T) {
 				n.Close()
 				continue
 			}
-			if err := m.join("late", c.token()); err != nil {
+			if err := m.join("late", token); err != nil {
 				t.Fatalf("join after an init that was cut at operation %d: %v", k, err)
 			}
 			m.opt.Disk = m.disk.FS()

@@ -16,6 +16,7 @@ import (
 	"trinas/agent/datadir"
 	"trinas/agent/drill"
 	"trinas/agent/internal/alert"
+	"trinas/agent/internal/daemon"
 	"trinas/agent/internal/space"
 	"trinas/agent/internal/term"
 	"trinas/agent/journal"
@@ -136,11 +137,11 @@ func (f *wipeFlags) wipeDiskless(m replica.Membership) error {
 }
 
 func wipeStateDir(dir string) error {
-	return cmp.Or(replica.WipeStateDir(disk.OS(dir)), removeOwnFiles(dir))
+	return cmp.Or(replica.WipeStateDir(disk.OS(dir)), removeOwnFiles(dir, daemon.BootFile))
 }
 
-func removeOwnFiles(dir string) error {
-	for _, name := range ownFiles() {
+func removeOwnFiles(dir string, further ...string) error {
+	for _, name := range append(ownFiles(), further...) {
 		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("wipe: %w", err)
 		}

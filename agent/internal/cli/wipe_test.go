@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -142,5 +144,38 @@ func TestPackage_Purge(t *testing.T) {
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) != 0 {
 		t.Errorf("left: %v, %v", left, err)
+	}
+}
+
+// Goal: wipe also removes the copy of the node's identity, even if the data directory is gone. The
+// agent would otherwise return to its cluster as a diskless node.
+func TestCommand_WipeStateDir(t *testing.T) {
+	for _, diskLost := range []bool{false, true} {
+		c := agenttest.Config(t)
+		c.StateDir = t.TempDir()
+		client, stop := startAgent(t, c)
+		agenttest.WaitFor(t, client, "waiting", agenttest.InState(control.Waiting))
+		if _, err := client.Init(t.Context(), "home", ""); err != nil {
+			t.Fatal(err)
+		}
+		agenttest.WaitFor(t, client, "the copy", func(control.Status) bool {
+			_, err := replica.InspectStateDir(disk.OS(c.StateDir))
+			return err == nil
+		})
+		file := filepath.Join(t.TempDir(), "trinas.toml")
+		err := errors.Join(stop(), os.WriteFile(file, fmt.Appendf(nil, "data_dir = %q\nstate_dir = %q\n", c.DataDir, c.StateDir), 0o600))
+		if diskLost {
+			err = errors.Join(err, os.RemoveAll(c.DataDir))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := runCLI(t, "wipe", "--config", file); err == nil || !strings.Contains(err.Error(), "--yes n1") {
+			t.Errorf("without a confirmation: %v", err)
+		}
+		out, err := runCLI(t, "wipe", "--config", file, "--yes", "n1")
+		if left, _ := os.ReadDir(c.StateDir); err != nil || len(left) > 0 {
+			t.Errorf("%q, %v; the state directory has %v", out, err, left)
+		}
 	}
 }

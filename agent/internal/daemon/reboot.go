@@ -16,8 +16,8 @@ import (
 // A node that is reset leaves its guests' disks active. If it is back before HA has started the guests
 // elsewhere, it is not fenced either, and the disks would stay active on it for ever.
 
-// bootFile, in the state directory, has the ID of the boot during which the agent last ran.
-const bootFile = "boot"
+// BootFile, in the state directory, has the ID of the boot during which the agent last ran.
+const BootFile = "boot"
 
 // guestDisk matches the images that Proxmox activates before each use.
 var guestDisk = regexp.MustCompile(`^images/[0-9]+/[^/]+$`)
@@ -31,7 +31,7 @@ func (d *daemon) releaseAfterBoot(ctx context.Context, node *replica.Node, unuse
 		d.guarded.ReleaseStale(ctx, guestDisk.MatchString)
 	}
 	if now != nil && !bytes.Equal(now, earlier) && ctx.Err() == nil {
-		if err := disk.ReplaceFile(d.stateDisk(), bootFile, now); err != nil {
+		if err := disk.ReplaceFile(d.stateDisk(), BootFile, now); err != nil {
 			d.log.Debug("cannot record this boot", "err", err) // health reports the state directory
 		}
 	}
@@ -43,7 +43,7 @@ func (d *daemon) bootIDs() (now, earlier []byte) {
 	if err != nil || d.config.StateDir == "" {
 		return nil, nil
 	}
-	earlier, _ = disk.ReadFile(d.stateDisk(), bootFile)
+	earlier, _ = disk.ReadFile(d.stateDisk(), BootFile)
 	return now, earlier
 }
 

@@ -48,7 +48,7 @@ func TestReleaseAfterBoot(t *testing.T) {
 	}
 
 	client, stop := a.Client, a.Stop
-	record := filepath.Join(filepath.Dir(a.Config.Control.Socket), "state", bootFile)
+	record := filepath.Join(filepath.Dir(a.Config.Control.Socket), "state", BootFile)
 	active := func() string {
 		var all []bool
 		for _, path := range paths {

@@ -104,7 +104,7 @@ func (f *diskFault) awaitHealth(words ...string) {
 			return false, err
 		}
 		for _, word := range words {
-			if text := fmt.Sprint(st.Health); !strings.Contains(text, word) {
+			if text := fmt.Sprintf("{%s %v}", st.Health.Verdict, st.Health.Problems); !strings.Contains(text, word) {
 				return false, errors.New(text)
 			}
 		}

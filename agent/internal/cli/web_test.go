@@ -54,7 +54,7 @@ func TestWeb_Browser(t *testing.T) {
 	o.tab.Expect("#health", "Warning", "No node may fail", "node n3 is unreachable", "Next step: start it", "2 of 3", "4 of 6")
 	o.tab.Expect("#volumes", "n3 secondary Outdated")
 	o.tab.Expect("#guests", "n3 is unreachable")
-	o.tab.Expect("#events", "The connection to n3 was lost.", "Node n3 is unreachable at ", "No answer from n3")
+	o.tab.Expect("#events", "The connection to n3 was lost: its port is closed", "Node n3 is unreachable at ", "No answer from n3")
 	o.photograph("degraded")
 
 	o.checkResync(run)

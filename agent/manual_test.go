@@ -121,7 +121,7 @@ func checkManualCommand(line string, example bool) error {
 	if err != nil {
 		return err
 	}
-	isGroup := cmd.HasSubCommands() && cmd.Use == cmd.Name() && cmd.Name() != "health" // it does nothing by itself
+	isGroup := cmd.HasSubCommands() && cmd.Use == cmd.Name() && cmd.Name() != "health" // it only groups other commands
 	if isGroup && (example || len(args) > 0) && strings.TrimSpace(line) != "--version" {
 		return errors.New("no such command")
 	}

@@ -97,7 +97,7 @@ func (p *watchdog) report(what string, within time.Duration) {
 	}
 }
 
-// patienceFor returns how long a loop may stand still. A read waits behind write-back, which the log
+// patienceFor returns how long a loop may be stalled. A read waits behind write-back, which the log
 // may not, if it has a disk of its own.
 func (p *watchdog) patienceFor(vital string) time.Duration {
 	if vital == diskVital {

@@ -10,7 +10,7 @@ import (
 )
 
 // Identity tells apart the guests that have had one number. It has what survives a migration and a
-// restore, and what Proxmox chooses anew for a new guest. It is stored in settings, and sent to a
+// restore, and what Proxmox generates for each new guest. It is stored in settings, and sent to a
 // mirror's source, so its fields are a format.
 type Identity struct {
 	Kind  string          `json:"kind,omitempty"` // "" without a configuration

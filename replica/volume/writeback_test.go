@@ -21,12 +21,12 @@ func TestWriteBack(t *testing.T) {
 		mem := disk.NewMem(1)
 		r := newRig(t, mem.FS())
 		f := r.must(in(rootDir, Create, "f"))
-		for i := range 40 {
+		for i := range 10 {
 			for range 3 { // over and over, it is still one MiB
 				r.must(on(f, Write).data(uint64(i)<<20, []byte(strings.Repeat("x", 1<<20))))
 			}
 		}
-		if n := r.v.DirtyBytes(); n != 40<<20 {
+		if n := r.v.DirtyBytes(); n != 10<<20 {
 			t.Errorf("%d bytes dirty", n)
 		}
 		begun, asked := time.Now(), map[time.Duration]int{}
@@ -41,13 +41,13 @@ func TestWriteBack(t *testing.T) {
 		if err := r.v.WriteBack(ctx, 10*time.Second); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("%v", err)
 		}
-		for step := range 16 {
-			if n := asked[time.Duration(step+1)*time.Second/4]; n != 1 || len(asked) != 16 {
-				t.Errorf("%d of 40 extents in step %d; %v", n, step+1, asked)
+		for step := range 4 {
+			if n := asked[time.Duration(step+1)*time.Second]; n != 1 || len(asked) != 4 {
+				t.Errorf("%d of 10 extents in step %d; %v", n, step+1, asked)
 			}
 		}
 		r.must(on(f, Write).data(0, []byte("y")))
-		if n := r.v.DirtyBytes(); n != 24<<20+1 {
+		if n := r.v.DirtyBytes(); n != 6<<20+1 {
 			t.Errorf("%d bytes dirty after a write-back that was stopped", n)
 		}
 		start := time.Now()
@@ -73,6 +73,7 @@ func TestWriteBack_Bounds(t *testing.T) {
 				r.must(on(f, Write).data(uint64(i)<<20, []byte(strings.Repeat("x", 1<<20))))
 			}
 		}
+		const limit = object.MaxDirtyBytes / ExtentBytes
 		var queued, most, written atomic.Int64 // extents
 		mem.OnOp(func(op, name string, _, _ int64) error {
 			switch {
@@ -82,22 +83,22 @@ func TestWriteBack_Bounds(t *testing.T) {
 				most.Store(max(most.Load(), queued.Add(1)))
 			case op == "await writeback":
 				queued.Add(-1)
-			case op == "sync" && written.Load() != object.MaxWholeDirtyExtents+1:
+			case op == "sync" && written.Load() != limit+1:
 				t.Errorf("a sync after the write-back of %d extents", written.Load())
 			}
 			return nil
 		})
-		overwrite(0, 20)
+		overwrite(0, 5)
 		ctx, cancel := context.WithCancel(t.Context())
 		var background sync.WaitGroup
 		background.Go(func() { _ = r.v.WriteBack(ctx, time.Hour) }) // until cancel
 		synctest.Wait()
-		overwrite(20, object.MaxWholeDirtyExtents)
+		overwrite(5, limit)
 		if synctest.Wait(); written.Load() != 0 {
 			t.Errorf("%d extents were written before their time", written.Load())
 		}
-		overwrite(object.MaxWholeDirtyExtents, object.MaxWholeDirtyExtents+1)
-		if synctest.Wait(); r.v.DirtyBytes() != object.MaxWholeDirtyExtents<<20 {
+		overwrite(limit, limit+1)
+		if synctest.Wait(); r.v.DirtyBytes() != limit<<20 {
 			t.Errorf("%d MiB are dirty", r.v.DirtyBytes()>>20)
 		}
 		cancel()

@@ -29,6 +29,7 @@ type jobResult struct {
 	requests int64
 	took     time.Duration
 	p99      time.Duration
+	longest  time.Duration
 }
 
 func (r jobResult) perSecond() float64 { return float64(r.requests) / r.took.Seconds() }
@@ -61,6 +62,7 @@ func parseFio(out []byte, jobs int) ([]jobResult, error) {
 		Requests int64 `json:"total_ios"`
 		Millis   int64 `json:"runtime"`
 		Latency  struct {
+			Max        time.Duration
 			Percentile map[string]time.Duration
 		} `json:"lat_ns"`
 	}
@@ -78,7 +80,7 @@ func parseFio(out []byte, jobs int) ([]jobResult, error) {
 	for _, j := range report.Jobs {
 		for _, d := range []direction{j.Read, j.Write, j.Trim} {
 			if j.Error == 0 && d.Requests > 0 && d.Millis > 0 {
-				results = append(results, jobResult{d.Requests, time.Duration(d.Millis) * time.Millisecond, d.Latency.Percentile["99.000000"]})
+				results = append(results, jobResult{d.Requests, time.Duration(d.Millis) * time.Millisecond, d.Latency.Percentile["99.000000"], d.Latency.Max})
 			}
 		}
 	}

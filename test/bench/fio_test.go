@@ -1,6 +1,7 @@
 package main
 
 import (
+	"slices"
 	"testing"
 	"time"
 )
@@ -17,5 +18,13 @@ func TestParseFio(t *testing.T) {
 		if got, err := parseFio([]byte(`{"jobs": [`+write+`,`+second+`]}`), 2); err == nil {
 			t.Errorf("%s gives %+v", second, got)
 		}
+	}
+}
+
+// Goal: a second in which nothing completed counts as 0, although fio logs no line for it.
+func TestRequestsBySecond(t *testing.T) {
+	got := requestsBySecond("1000, 70, 1, 0, 0\n2001, 90, 1, 0, 0\n3999, 80, 1, 0, 0\n5000, 3, 1, 0, 0\n", 5)
+	if want := []float64{70, 90, 0, 80}; !slices.Equal(got, want) {
+		t.Errorf("%v, want %v", got, want)
 	}
 }

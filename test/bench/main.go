@@ -76,7 +76,7 @@ func run() int {
 	only := flag.String("pattern", "", "run only the patterns, works, long trials and scale rows whose name matches this regular expression")
 	mib := flag.Int64("image", 1024, "size of the image in MiB")
 	longMiB := flag.Int64("long-image", 8192, "size of the long part's image in MiB: of which seven copies are made, without GlusterFS four")
-	flag.DurationVar(&s.longTime, "long-time", time.Minute, "length of the sustained writes")
+	flag.DurationVar(&s.longTime, "long-time", time.Minute, "length of the sustained writes, and of each turn of the rows steady")
 	flag.StringVar(&s.against, "against", "", "take turns with other builds of trinas (paths, separated by commas), -rounds each, and measure nothing else; with -client ceph they join that part")
 	flag.StringVar(&s.before, "before", "", "the build that the long part compares restores with (default: this one, with log.large_once off)")
 	flag.Int64Var(&s.shrink, "shrink", 1, "divide the sizes of the scale part by this, for a trial run (-quick: by 32)")
@@ -156,7 +156,7 @@ func (s settings) check() error {
 	case s.client == clientScale && (s.guardFile != "" || s.against != ""):
 		return errors.New("-guard and -against do not apply to -client scale")
 	case s.client == clientScale:
-		return lab.Need("ip", "qemu-io")
+		return lab.Need("ip", "qemu-io", "ping")
 	}
 	if s.client == clientCeph || s.client == clientAll {
 		if err := lab.Need("ip", "qemu-img", "fio", "ceph", "ceph-mon", "ceph-osd", "rbd"); err != nil || s.client == clientCeph {
@@ -187,6 +187,7 @@ func measureAll(ctx context.Context, s settings) (*figures, error) {
 	}
 	peers, err := measurePeers(ctx, s)
 	if peers != nil {
+		all.Long = append(all.Long, peers.Long...)
 		all.Peers, all.Fairness, all.Limits = peers.Peers, peers.Fairness, peers.Limits
 	}
 	return all, err

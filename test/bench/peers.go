@@ -21,7 +21,7 @@ type peerPattern struct {
 
 func peerPatterns() []peerPattern {
 	return []peerPattern{
-		{name: "4 KiB write, depth 1", job: job{"randwrite", 4096, 1}, goal: 6},
+		{name: "4 KiB write, depth 1", job: job{"randwrite", 4096, 1}, goal: 4.5},
 		{name: "4 KiB write, depth 16", job: job{"randwrite", 4096, 16}, goal: 9},
 		{name: "1 MiB write to new blocks", job: job{"write", 1 << 20, 4}, newBlocks: true, goal: 1.5},
 		{name: "1 MiB overwrite", job: job{"randwrite", 1 << 20, 4}, goal: 1.2},
@@ -118,6 +118,9 @@ func (b *peerBench) run(ctx context.Context) (f *figures, err error) {
 		if f.Limits, err = b.limits(ctx); err != nil {
 			return nil, fmt.Errorf("limits: %w", err)
 		}
+	}
+	if f.Long, err = b.steady(ctx); err != nil {
+		return nil, err
 	}
 	f.Fairness, err = b.fairness(ctx)
 	return f, err

@@ -61,7 +61,6 @@ type Store struct {
 	changedDirs map[string]struct{} // objects were created or removed there since the last Capture
 	flushDirs   map[string]struct{} // captured, and not synced yet
 	dirtyBytes  int64
-	wholeDirty  int // extents that are dirty throughout
 	closed      bool
 	failure     error // of a sync by CloseIdle, whose data may be lost
 }
@@ -247,7 +246,7 @@ func (s *Store) forget(o *Handle) io.Closer {
 // holds mu.
 func (s *Store) takeDirty(o *Handle) {
 	for _, bytes := range o.dirty {
-		s.countDirty(bytes, 0)
+		s.dirtyBytes -= int64(bytes)
 	}
 	o.dirty = nil
 }
@@ -292,10 +291,10 @@ func (s *Store) Wrote(o *Handle, off, n uint64) {
 		had := o.dirty[num]
 		has := min(had+uint32(stop-off), extent.Bytes)
 		o.dirty[num] = has
-		s.countDirty(had, has)
+		s.dirtyBytes += int64(has - had)
 		off = stop
 	}
-	if s.isTooDirty() {
+	if s.dirtyBytes > MaxDirtyBytes {
 		wake(s.tooDirty)
 	}
 }

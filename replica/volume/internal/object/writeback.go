@@ -29,10 +29,10 @@ const (
 	RequestCostBytes = 32 << 10
 	// drainPasses bounds the passes before a sync. Each has twice the window of the one before.
 	drainPasses = 4
-	// Write-back does not pause while more than this is dirty. Waiting saves the disk work only if
-	// blocks are overwritten meanwhile, which is typical of small writes and not of whole extents.
-	maxDirtyBytes        = 256 << 20
-	MaxWholeDirtyExtents = 64
+	// MaxDirtyBytes is how much may be dirty before write-back stops pausing. A sync writes all of it at
+	// once, and so does Linux when a file has been dirty for 30 s (vm.dirty_expire_centisecs). The log
+	// waits meanwhile. An SSD writes this much in about a tenth of a second, even in scattered blocks.
+	MaxDirtyBytes = 16 << 20
 )
 
 // WriteBack writes back what is dirty now, evenly over a time, or faster while too much is dirty.
@@ -51,22 +51,11 @@ func (s *Store) WriteBack(ctx context.Context, over time.Duration) error {
 	return nil
 }
 
-// isTooDirty needs mu.
-func (s *Store) isTooDirty() bool {
-	return s.dirtyBytes > maxDirtyBytes || s.wholeDirty > MaxWholeDirtyExtents
-}
-
-// countDirty records that the dirty bytes of one extent have changed. It needs mu.
-func (s *Store) countDirty(had, has uint32) {
-	s.dirtyBytes += int64(has) - int64(had)
-	s.wholeDirty += int(has/extent.Bytes) - int(had/extent.Bytes)
-}
-
 // awaitStep returns at the time due, or once too much is dirty.
 func (s *Store) awaitStep(ctx context.Context, due time.Time) error {
 	for timer := time.After(time.Until(due)); ctx.Err() == nil; {
 		s.mu.Lock()
-		hurry := s.isTooDirty()
+		hurry := s.dirtyBytes > MaxDirtyBytes
 		s.mu.Unlock()
 		if hurry {
 			break
@@ -139,12 +128,12 @@ type window struct {
 	doublings int // of its usual size
 }
 
-// size returns what the window's write-back may cost. It grows with the dirty data beyond the limits.
+// size returns what the window's write-back may cost. It grows with the dirty data beyond the limit.
 func (w *window) size() int64 {
 	s := w.objects
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return WritebackWindowBytes * max(1<<w.doublings, s.dirtyBytes/maxDirtyBytes, int64(s.wholeDirty/MaxWholeDirtyExtents))
+	return WritebackWindowBytes * max(1<<w.doublings, s.dirtyBytes/MaxDirtyBytes)
 }
 
 // writebackRange is an extent, or a part of one.
@@ -198,7 +187,7 @@ func (s *Store) takeDirtyExtent(e extentOf) int64 {
 		return 0
 	}
 	bytes := o.dirty[e.num]
-	s.countDirty(bytes, 0)
+	s.dirtyBytes -= int64(bytes)
 	delete(o.dirty, e.num)
 	return int64(bytes)
 }

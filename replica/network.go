@@ -2,9 +2,12 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"net"
+	"time"
 
 	"trinas/replica/internal/incarnation"
+	"trinas/replica/internal/link"
 	"trinas/replica/transport"
 )
 
@@ -73,3 +76,27 @@ func dialOnce(ctx context.Context, addr string) error {
 func (net *network) sendNow(to uint64, ms []transport.Message) (dropped bool) {
 	return net.Network.Send(to, ms)
 }
+
+// The following methods implement link.LoadReporter. A Network need not have them.
+
+func (net *network) PortBytes(addr string) (sent, received uint64, err error) {
+	if load, ok := net.Network.(link.LoadReporter); ok {
+		return load.PortBytes(addr)
+	}
+	return 0, 0, errors.ErrUnsupported
+}
+
+func (net *network) SetQueueDelay(number int, delay time.Duration) {
+	if load, ok := net.Network.(link.LoadReporter); ok {
+		load.SetQueueDelay(number, delay)
+	}
+}
+
+func (net *network) QueueDelayOf(node uint64, number int) time.Duration {
+	if load, ok := net.Network.(link.LoadReporter); ok {
+		return load.QueueDelayOf(node, number)
+	}
+	return 0
+}
+
+var _ link.LoadReporter = (*transport.Transport)(nil)

@@ -13,6 +13,7 @@ import (
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/internal/request"
+	"trinas/replica/transport"
 	"trinas/replica/volume"
 )
 
@@ -154,6 +155,18 @@ func (n *Node) send(ctx context.Context, to *target, try int, op *volume.Op, enc
 	if *enc == nil {
 		if *enc, err = op.Encode(nil); err != nil {
 			return fmt.Errorf("encode operation %d: %w", op.Kind, err)
+		}
+	}
+	if op.Kind == volume.Write || op.Kind == volume.Deallocate {
+		total := int(n.opt.AnsweringBytes) / max(len(n.cluster.State().Nodes)-1, 1)
+		slots, image := n.requests.SlotsAt(primary), request.Image{Volume: to.vol, File: op.File}
+		cost := transport.CallCost(group.CallHeadBytes+len(*enc), total)
+		if err := slots.Enter(ctx, image, cost, total); err != nil {
+			return group.ErrNotSent
+		}
+		defer slots.Leave(image, cost)
+		if to.view != nil && to.view.Context().Err() != nil {
+			return group.ErrNotSent
 		}
 	}
 	if to.view != nil {

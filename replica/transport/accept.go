@@ -67,11 +67,12 @@ func (t *Transport) accepted(raw net.Conn, config *tls.Config) {
 		if p := t.peer(c.node); p != nil && !c.lane.isProbe() {
 			p.kick()
 		}
+		t.fallbacks.watch(c, raw.LocalAddr().String())
 		switch {
 		case c.lane == callLane:
 			err = t.serveCalls(c)
 		case c.lane.isProbe():
-			err = c.answerProbes()
+			err = t.answerProbes(c)
 		default:
 			err = t.receive(c)
 		}

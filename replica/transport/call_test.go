@@ -66,8 +66,8 @@ func TestCall_RoundTrip(t *testing.T) {
 	}
 }
 
-// Goal: many calls at once, more than the window and than the goroutines that serve, are all
-// answered, each with its own answer; no more than maxServing run together.
+// Goal: many calls at once, more than the window, are all answered, each with its own answer. All
+// that the window admits run together, so that calls which wait delay no others.
 func TestCall_Concurrent(t *testing.T) {
 	one, two := startPair(t)
 	var running, most atomic.Int64
@@ -90,7 +90,7 @@ func TestCall_Concurrent(t *testing.T) {
 			}
 		})
 	}
-	two.seen.await(t, "as many calls as may run", func() bool { return most.Load() == maxServing })
+	two.seen.await(t, "as many calls as may run", func() bool { return most.Load() == maxCalls })
 	for one.peer(2).calls.unsent() > 0 { // until the window is full
 	}
 	beat := plainMessage(raftpb.MessageType_MsgHeartbeat, 0)
@@ -98,8 +98,8 @@ func TestCall_Concurrent(t *testing.T) {
 	two.seen.await(t, "a sign that time has passed", func() bool { return len(two.seen.raft) == 1 })
 	close(release)
 	all.Wait()
-	if most.Load() != maxServing {
-		t.Errorf("%d calls ran together, the bound is %d", most.Load(), maxServing)
+	if most.Load() != maxCalls {
+		t.Errorf("%d calls ran together, the bound is %d", most.Load(), maxCalls)
 	}
 	c := one.peer(2).calls
 	if len(c.pending) != 0 || c.window.calls != 0 || c.window.bytes != 0 {
@@ -114,8 +114,7 @@ func (q *caller) unsent() int {
 	return maxCalls - len(q.pending) + len(q.waiting)
 }
 
-// Goal: who gives up returns at once and the handler's context ends; calls that wait for a
-// goroutine there are forgotten; the lane continues.
+// Goal: who gives up returns at once and the handler's context ends; the lane continues.
 func TestCall_Cancel(t *testing.T) {
 	one, two := startPair(t)
 	var began, ended atomic.Int64
@@ -140,15 +139,13 @@ func TestCall_Cancel(t *testing.T) {
 				}
 			})
 		}
-		two.seen.await(t, "as many calls as may run", func() bool { return began.Load() >= (round+1)*maxServing })
+		two.seen.await(t, "as many calls as may run", func() bool { return began.Load() == (round+1)*600 })
 		cancel()
 		all.Wait()
 		two.seen.await(t, "the handlers' end", func() bool { return ended.Load() == began.Load() })
 		if got, err := one.Call(context.Background(), 2, []byte("quick")); err != nil || string(got) != "quick" {
 			t.Fatalf("call after the cancelled ones: %q, %v", got, err)
 		}
-		began.Store((round + 1) * maxServing) // waiting ones may have started before their cancel came
-		ended.Store(began.Load())
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()

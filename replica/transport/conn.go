@@ -83,6 +83,7 @@ func (t *Transport) dial(ctx context.Context, node NodeID, addr string, l lane, 
 		c.fail(err)
 		return nil, c.reason()
 	}
+	t.fallbacks.watch(c, addr)
 	return c, nil
 }
 

@@ -125,7 +125,7 @@ func TestAccept_Garbage(t *testing.T) {
 	call := good
 	call.lane = callLane
 	excess := call.append(nil)
-	for id := range uint64(maxCalls + maxServing + 1) {
+	for id := range uint64(maxCalls + 2) {
 		excess = append(excess, appendCallHead(nil, kindRequest, id, 0)...)
 	}
 	block := make(chan struct{})

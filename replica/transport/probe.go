@@ -1,32 +1,45 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 )
 
 // A probe tests one link to a node. It has a connection of its own, so it also tests a link that carries no traffic, it does not wait behind
-// traffic, and a probe that gets stuck blocks nothing else. The other node answers with a frame of the same size:
+// traffic, and a probe that gets stuck blocks nothing else. The other node answers with a frame of the same size, or
+// with one that is just large enough for its queue delay, in microseconds. Releases up to 0.3.0 send only zeros.
 //
-//	0        4
-//	+--------+-------+
-//	| length | zeros |
-//	+--------+-------+
+//	0        4             8
+//	+--------+-------------+-------+
+//	| length | queue delay | zeros |
+//	+--------+-------------+-------+
 
 const (
 	// MaxLinks is how many addresses of one node can be probed.
 	MaxLinks = 4
 	// MaxProbeBytes is the most padding of a probe.
 	MaxProbeBytes = 64 << 10
+
+	delayBytes = 4
 )
 
 // prober is the dialling side of one link's probes.
 type prober struct {
 	mu   sync.Mutex // held during a probe
 	conn *conn      // nil: not connected
+
+	queueDelay atomic.Int64 // of the last answer
 }
 
 // Probe sends padBytes to a node at addr, and returns when as many have come back. Each link, from 0 to MaxLinks-1, keeps its connection
@@ -36,6 +49,7 @@ func (t *Transport) Probe(ctx context.Context, node NodeID, link int, addr strin
 	if p == nil {
 		return fmt.Errorf("probe node %d: %w", node, ErrNotConnected)
 	}
+	t.fallbacks.note(addr, link)
 	pr := &p.probes[link]
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
@@ -55,9 +69,11 @@ func (t *Transport) Probe(ctx context.Context, node NodeID, link int, addr strin
 	c := pr.conn
 	c.checkAgain(t.trust.Load())
 	defer c.failWith(ctx)()
-	err := c.writeProbe(padBytes)
+	err := c.writeProbe(padBytes, 0)
 	if err == nil {
-		_, err = c.readProbe()
+		var delay time.Duration
+		_, delay, err = c.readProbe()
+		pr.queueDelay.Store(int64(delay))
 	}
 	if err != nil {
 		c.fail(err)
@@ -67,12 +83,44 @@ func (t *Transport) Probe(ctx context.Context, node NodeID, link int, addr strin
 	return nil
 }
 
+// SetQueueDelay sets how long packets wait at this node's own port of a link. The answers to probes carry it.
+func (t *Transport) SetQueueDelay(link int, delay time.Duration) {
+	t.queueDelays[link].Store(int64(delay))
+}
+
+// QueueDelayOf returns the queue delay with which a node has answered the last probe of a link.
+func (t *Transport) QueueDelayOf(node NodeID, link int) time.Duration {
+	if p := t.peer(node); p != nil {
+		return time.Duration(p.probes[link].queueDelay.Load())
+	}
+	return 0
+}
+
+// PortBytes returns the counters of the network interface that leads to addr. They include the traffic of other programs.
+func (t *Transport) PortBytes(addr string) (sent, received uint64, err error) {
+	to, err := netip.ParseAddrPort(addr)
+	if err != nil {
+		return 0, 0, err
+	}
+	routes, err := netlink.RouteGet(to.Addr().AsSlice())
+	if err != nil || len(routes) == 0 {
+		return 0, 0, fmt.Errorf("find the route to %s: %w", addr, cmp.Or[error](err, unix.ENETUNREACH))
+	}
+	port, err := netlink.LinkByIndex(routes[0].LinkIndex)
+	if err != nil || port.Attrs().Statistics == nil {
+		return 0, 0, fmt.Errorf("read the counters of the interface to %s: %w", addr, cmp.Or(err, errors.ErrUnsupported))
+	}
+	return port.Attrs().Statistics.TxBytes, port.Attrs().Statistics.RxBytes, nil
+}
+
 // answerProbes serves a probe lane until the connection is gone.
-func (c *conn) answerProbes() error {
+func (t *Transport) answerProbes(c *conn) error {
+	link := int(c.lane - firstProbeLane)
+	t.fallbacks.note(c.wire.LocalAddr().String(), link)
 	for {
-		padBytes, err := c.readProbe()
+		padBytes, _, err := c.readProbe()
 		if err == nil {
-			err = c.writeProbe(padBytes)
+			err = c.writeProbe(max(padBytes, delayBytes), time.Duration(t.queueDelays[link].Load()))
 		}
 		if err != nil {
 			return err
@@ -80,9 +128,12 @@ func (c *conn) answerProbes() error {
 	}
 }
 
-func (c *conn) writeProbe(padBytes int) error {
+func (c *conn) writeProbe(padBytes int, delay time.Duration) error {
 	frame := make([]byte, lengthBytes+padBytes)
 	binary.LittleEndian.PutUint32(frame, uint32(padBytes))
+	if padBytes >= delayBytes {
+		binary.LittleEndian.PutUint32(frame[lengthBytes:], uint32(delay.Microseconds()))
+	}
 	c.wire.hold()
 	if _, err := c.tls.Write(frame); err != nil {
 		return err
@@ -90,14 +141,22 @@ func (c *conn) writeProbe(padBytes int) error {
 	return c.wire.flush()
 }
 
-func (c *conn) readProbe() (padBytes int, err error) {
+func (c *conn) readProbe() (padBytes int, delay time.Duration, err error) {
 	var head [lengthBytes]byte
 	if _, err := io.ReadFull(c.in, head[:]); err != nil {
-		return 0, err
+		return 0, 0, err
 	}
 	length := binary.LittleEndian.Uint32(head[:])
 	if length > MaxProbeBytes {
-		return 0, fmt.Errorf("%w: a probe of %d bytes", errGarbage, length)
+		return 0, 0, fmt.Errorf("%w: a probe of %d bytes", errGarbage, length)
 	}
-	return c.in.Discard(int(length))
+	if length >= delayBytes {
+		micros, err := c.in.Peek(delayBytes)
+		if err != nil {
+			return 0, 0, err
+		}
+		delay = time.Duration(binary.LittleEndian.Uint32(micros)) * time.Microsecond
+	}
+	padBytes, err = c.in.Discard(int(length))
+	return padBytes, delay, err
 }

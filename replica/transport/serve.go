@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"sync"
 )
 
@@ -23,8 +22,6 @@ type server struct {
 	mu      sync.Mutex
 	live    map[uint64]*request // unanswered and not cancelled
 	bytes   int                 // of their requests
-	waiting []*request          // those of live that no goroutine serves yet
-	serving int                 // goroutines, at most maxServing
 	answers []*buffer
 	writing bool // a goroutine is writing answers
 	ended   bool
@@ -52,7 +49,7 @@ func (t *Transport) serveCalls(c *conn) error {
 	c.fail(err)
 	s.mu.Lock()
 	s.ended = true
-	s.waiting, s.answers = nil, nil
+	s.answers = nil
 	s.mu.Unlock()
 	return err
 }
@@ -104,11 +101,6 @@ func (s *server) accept(id uint64, size int) error {
 	defer s.mu.Unlock()
 	s.live[id] = r
 	s.bytes += size
-	if s.serving == maxServing {
-		s.waiting = append(s.waiting, r)
-		return nil
-	}
-	s.serving++
 	s.t.running.Go(func() { s.serve(r) })
 	return nil
 }
@@ -122,11 +114,6 @@ func (s *server) cancel(id uint64) {
 	}
 	r.cancel()
 	s.forget(r)
-	if i := slices.Index(s.waiting, r); i >= 0 {
-		s.waiting = slices.Delete(s.waiting, i, i+1)
-		s.t.pool.put(r.body)
-		s.budget.leave(r.held)
-	}
 }
 
 func (s *server) forget(r *request) {
@@ -134,30 +121,27 @@ func (s *server) forget(r *request) {
 	s.bytes -= len(r.body.b)
 }
 
-// serve answers r and then whatever waits.
+// serve answers r.
 func (s *server) serve(r *request) {
 	growStack()
-	for r != nil {
-		reply := s.t.pool.get(r.answer)
-		body, err := s.t.opt.Handler.Call(r.ctx, s.c.node, r.body.b, append(reply.b, make([]byte, callHead)...))
-		r.cancel()
-		if err == nil && len(body)-callHead > maxBodyBytes {
-			err = fmt.Errorf("answer of %d bytes: %w", len(body)-callHead, ErrTooLarge)
-		}
-		if err == nil && len(body) < callHead {
-			err = errors.New("the handler did not append its answer")
-		}
-		kind := byte(kindAnswer)
-		if err != nil {
-			text := err.Error()
-			kind, body = kindFailure, append(reply.b[:0], make([]byte, callHead)...)
-			body = append(body, text[:min(len(text), maxFailureBytes)]...)
-		}
-		appendCallHead(body[:0], kind, r.id, len(body)-callHead)
-		reply.b, reply.held = body, r.held
-		s.answer(r, reply)
-		r = s.next()
+	reply := s.t.pool.get(r.answer)
+	body, err := s.t.opt.Handler.Call(r.ctx, s.c.node, r.body.b, append(reply.b, make([]byte, callHead)...))
+	r.cancel()
+	if err == nil && len(body)-callHead > maxBodyBytes {
+		err = fmt.Errorf("answer of %d bytes: %w", len(body)-callHead, ErrTooLarge)
 	}
+	if err == nil && len(body) < callHead {
+		err = errors.New("the handler did not append its answer")
+	}
+	kind := byte(kindAnswer)
+	if err != nil {
+		text := err.Error()
+		kind, body = kindFailure, append(reply.b[:0], make([]byte, callHead)...)
+		body = append(body, text[:min(len(text), maxFailureBytes)]...)
+	}
+	appendCallHead(body[:0], kind, r.id, len(body)-callHead)
+	reply.b, reply.held = body, r.held
+	s.answer(r, reply)
 }
 
 // answer queues an answer, unless nobody waits for it, and writes what is queued when no other
@@ -209,17 +193,4 @@ func (s *server) write(batch []*buffer) (err error) {
 		s.free(b)
 	}
 	return s.c.wire.flush()
-}
-
-// next is the request that has waited longest; nil ends the goroutine.
-func (s *server) next() *request {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if len(s.waiting) == 0 || s.ended {
-		s.serving--
-		return nil
-	}
-	r := s.waiting[0]
-	s.waiting = slices.Delete(s.waiting, 0, 1)
-	return r
 }

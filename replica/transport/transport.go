@@ -111,7 +111,6 @@ const (
 	beatQueueBytes  = 1 << 20  // the same for its beat lane
 	maxCalls        = 1024     // unanswered calls to one peer; more wait
 	maxCallBytes    = 64 << 20 // bytes of their requests
-	maxServing      = 256      // goroutines that answer one connection's calls
 	maxJoins        = 4        // joins answered at once
 	maxBatch        = 256      // messages in one Handler.Raft
 	maxBatchBytes   = 4 << 20  // bytes of frames in one Handler.Raft, but for the last
@@ -158,18 +157,20 @@ func (e *RemoteError) Error() string {
 // Transport is one node's end of all connections of its cluster. Its methods may be called
 // concurrently.
 type Transport struct {
-	opt      Options
-	log      *slog.Logger
-	trust    atomic.Pointer[trust]
-	listener net.Listener
-	pool     pool
-	ctx      context.Context // ends at Close
-	stop     context.CancelFunc
-	running  sync.WaitGroup
-	greeting pendingHandshakes
-	instance instance
-	ended    atomic.Bool   // the handler was told to stop
-	joins    chan struct{} // a slot per join being answered
+	opt         Options
+	log         *slog.Logger
+	trust       atomic.Pointer[trust]
+	listener    net.Listener
+	pool        pool
+	ctx         context.Context // ends at Close
+	stop        context.CancelFunc
+	running     sync.WaitGroup
+	greeting    pendingHandshakes
+	instance    instance
+	fallbacks   fallbackLinks
+	queueDelays [MaxLinks]atomic.Int64 // see SetQueueDelay
+	ended       atomic.Bool            // the handler was told to stop
+	joins       chan struct{}          // a slot per join being answered
 
 	mu       sync.RWMutex
 	closed   bool

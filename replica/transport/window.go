@@ -80,3 +80,10 @@ func (w *window) admit() {
 		w.line = slices.Delete(w.line, 0, 1)
 	}
 }
+
+// CallCost returns how much of shareBytes a call with a small answer takes until it is answered.
+// shareBytes is the caller's part of the other node's Options.AnsweringBytes. The result also
+// accounts for the limit on the number of calls.
+func CallCost(requestBytes, shareBytes int) int {
+	return max(poolRound(requestBytes)+poolRound(callHead), shareBytes/maxCalls)
+}

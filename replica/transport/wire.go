@@ -30,6 +30,9 @@ type wire struct {
 	mu      sync.Mutex // TLS writes alerts from whichever goroutine finds the fault
 	out     []byte
 	holding bool
+	// fallbacks is nil if the connection is never limited (fallback.go).
+	fallbacks  *fallbackLinks
+	listenAddr string
 
 	// flushNow's; raw is nil where the connection is no socket. try is made once, so that a call
 	// allocates nothing.
@@ -102,7 +105,7 @@ func (w *wire) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.holding && len(w.out) == 0 {
-		return w.Conn.Write(p)
+		return len(p), w.send(p)
 	}
 	if len(w.out)+len(p) > wireWriteBytes {
 		if err := w.flushLocked(); err != nil {
@@ -135,7 +138,7 @@ func (w *wire) flushNow() (all bool, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.holding = false
-	if w.raw == nil {
+	if w.raw == nil || w.isLimited() {
 		return len(w.out) == 0, nil
 	}
 	if err := w.raw.Write(w.try); err != nil {
@@ -155,7 +158,7 @@ func (w *wire) flushLocked() error {
 	if len(w.out) == 0 {
 		return nil
 	}
-	_, err := w.Conn.Write(w.out)
+	err := w.send(w.out)
 	w.out = w.out[:0]
 	return err
 }

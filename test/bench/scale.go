@@ -50,6 +50,7 @@ func (b *scaleBench) rows() []scaleRow {
 		{name: "wear", run: b.checkpointWear},
 		{name: "merge-rate", run: b.mergeRates},
 		{name: "merge-busy", run: b.mergesUnderWrites},
+		{name: "links", run: b.busyLinks},
 		{name: "fragments", run: b.fragments},
 		{name: "commands", run: b.commands},
 		{name: "mirror-first", run: b.mirrorFirstCopy},
@@ -106,14 +107,18 @@ type cluster struct {
 }
 
 // withCluster runs do on a new cluster. After a failure only the agents' logs are kept.
-func (b *scaleBench) withCluster(ctx context.Context, nodes int, config string, do func(*cluster) error) (err error) {
+func (b *scaleBench) withCluster(ctx context.Context, nodes int, config string, do func(*cluster) error) error {
+	return b.withLab(ctx, lab.Options{Nodes: nodes, Config: config}, do)
+}
+
+func (b *scaleBench) withLab(ctx context.Context, opt lab.Options, do func(*cluster) error) (err error) {
 	b.clusters++
-	l, err := lab.Open(ctx, lab.Options{Binary: b.binary, Dir: b.dir, Nodes: nodes,
-		Name: fmt.Sprint("scale", b.clusters), Config: config + lab.MetricsConfig})
+	opt.Binary, opt.Dir, opt.Name, opt.Config = b.binary, b.dir, fmt.Sprint("scale", b.clusters), opt.Config+lab.MetricsConfig
+	l, err := lab.Open(ctx, opt)
 	if err != nil {
 		return err
 	}
-	c := &cluster{Lab: l, first: l.Nodes[0], last: l.Nodes[nodes-1], agent: control.NewClient(l.Nodes[0].Socket())}
+	c := &cluster{Lab: l, first: l.Nodes[0], last: l.Nodes[opt.Nodes-1], agent: control.NewClient(l.Nodes[0].Socket())}
 	defer func() {
 		if err = errors.Join(err, c.close()); err != nil {
 			err = fmt.Errorf("%w\nlogs are in %s", err, l.Dir)

@@ -66,3 +66,21 @@ func (l *Lab) UseJumboFrames(ctx context.Context) error {
 func (l *Lab) SetPortMTU(ctx context.Context, n *Node, mtu int) error {
 	return l.net.plug(ctx, n.Host, fmt.Sprint("mtu ", mtu))
 }
+
+// SetRateWithQueue bounds what each node's cable of the first or the second network carries, each way.
+// rate is tc's. Up to 100 ms of traffic wait in a queue, as in a network card's.
+func (l *Lab) SetRateWithQueue(ctx context.Context, second bool, rate string) error {
+	card, port := "eth0", "port"
+	if second {
+		card, port = "eth1", "second"
+	}
+	const shape = "ip netns exec %s tc qdisc replace dev %s root tbf rate %s burst 64kb latency 100ms"
+	var commands []string
+	for i, n := range l.Nodes {
+		commands = append(commands, fmt.Sprintf(shape, n.Host.NS, card, rate), fmt.Sprintf(shape, l.net.hub.NS, fmt.Sprint(port, i+1), rate))
+	}
+	return runAll(ctx, commands...)
+}
+
+// SecondAddress returns a node's address on the second network.
+func (l *Lab) SecondAddress(n *Node) string { return secondAddress(slices.Index(l.net.hosts, n.Host)) }

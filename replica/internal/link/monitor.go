@@ -15,6 +15,7 @@ import (
 
 // Network is what a Monitor needs of the transport.
 type Network interface {
+	LoadReporter
 	// Probe sends padBytes to a node over one of its links, and returns when as many have come back.
 	Probe(ctx context.Context, node uint64, link int, addr string, padBytes int) error
 	// Use moves all traffic for a node to an address, unless it is there.
@@ -26,7 +27,7 @@ type Config struct {
 	Net      Network
 	Clock    func() time.Duration
 	Interval time.Duration // between two rounds of probes on a link; every second round has a large probe
-	Timeout  time.Duration // of a round
+	Timeout  time.Duration // of a round, without the delay that load excuses
 
 	// Changed is told when a node's traffic has moved to another link, or the state of the link in use is another. It must not block.
 	Changed func(node uint64, before, now Status)
@@ -60,6 +61,7 @@ type Monitor struct {
 
 	mu     sync.RWMutex
 	peers  map[uint64]*peer
+	ports  map[int]port // by link
 	closed bool
 }
 
@@ -75,7 +77,9 @@ type peer struct {
 }
 
 // NewMonitor makes a Monitor without peers.
-func NewMonitor(c Config) *Monitor { return &Monitor{Config: c, peers: map[uint64]*peer{}} }
+func NewMonitor(c Config) *Monitor {
+	return &Monitor{Config: c, peers: map[uint64]*peer{}, ports: map[int]port{}}
+}
 
 // SetPeers names the nodes that answer probes. What is known of a node is forgotten when its addresses change.
 func (m *Monitor) SetPeers(peers map[uint64]Peer) {
@@ -177,16 +181,22 @@ func (m *Monitor) isDue(p *peer, link int, last round) bool {
 
 // probe runs one round.
 func (m *Monitor) probe(ctx context.Context, node uint64, p *peer, link int, large bool) round {
-	ctx, cancel := context.WithTimeout(ctx, m.Timeout)
-	defer cancel()
+	send := func(padBytes int, timeout time.Duration) error {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		return m.Net.Probe(ctx, node, link, p.Addresses[link], padBytes)
+	}
 	r := round{began: m.Clock()}
-	r.err = m.Net.Probe(ctx, node, link, p.Addresses[link], 0)
+	r.err = send(0, m.Timeout)
 	r.ended = m.Clock()
-	r.small = r.ended - r.began
-	if r.err == nil && large && !p.SmallOnly {
-		r.err = m.Net.Probe(ctx, node, link, p.Addresses[link], largeBytes)
+	if r.small = r.ended - r.began; r.err != nil {
+		return r
+	}
+	if r.excused = m.excusedDelay(node, p, link, r.small); large && !p.SmallOnly {
+		began := m.Clock()
+		r.err = send(largeBytes, m.Timeout-r.small+r.excused)
 		r.ended = m.Clock()
-		r.large, r.hadLarge = r.ended-r.began-r.small, true
+		r.large, r.hadLarge = r.ended-began, true
 	}
 	r.complete = r.err == nil && (large || p.SmallOnly)
 	return r

@@ -47,6 +47,9 @@ type twoLinks struct {
 	mu    sync.Mutex
 	links [2]behaviour
 	used  []string // each address that traffic was moved to
+
+	bytesPerSecond       uint64        // through this node's port
+	ownDelay, otherDelay time.Duration // as told on the link "a"
 }
 
 func startTwoLinks(t *testing.T) *twoLinks {
@@ -70,6 +73,26 @@ func (n *twoLinks) Use(_ uint64, addr string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.used = slices.Compact(append(n.used, addr))
+}
+
+func (n *twoLinks) PortBytes(string) (sent, received uint64, err error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return uint64(n.Clock().Seconds() * float64(n.bytesPerSecond)), 0, nil
+}
+
+func (n *twoLinks) SetQueueDelay(link int, delay time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if link == 0 {
+		n.ownDelay = delay
+	}
+}
+
+func (n *twoLinks) QueueDelayOf(_ uint64, link int) time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.otherDelay * time.Duration(1-link)
 }
 
 func (n *twoLinks) set(link int, b behaviour, then time.Duration) {
@@ -149,4 +172,45 @@ func TestMonitor_LastResort(t *testing.T) {
 		n.set(0, fails(syscall.ECONNREFUSED), 3*time.Second)
 		n.mustHaveUsed(t, "a", "b")
 	})
+}
+
+// Goal: the queue of a busy port, at either end, moves no traffic. That of a slow port does, and so do
+// real faults under load, within 5 s.
+func TestMonitor_Load(t *testing.T) {
+	const queue = 250 * time.Millisecond
+	queued := takes(queue, 6*queue)
+	for name, c := range map[string]struct {
+		bytesPerSecond       uint64
+		ownDelay, otherDelay time.Duration
+		link                 behaviour
+		want                 []string
+	}{
+		"this port is busy":          {12e6, queue, 0, queued, []string{"a"}},
+		"the other port is busy":     {0, 0, queue, queued, []string{"a"}},
+		"a slow port is saturated":   {1.2e6, 0, 0, queued, []string{"a", "b"}},
+		"a busy port loses packets":  {12e6, 0, 0, stallsOften(), []string{"a", "b"}},
+		"a busy port has a bad MTU":  {12e6, queue, 0, takes(queue, time.Hour), []string{"a", "b"}},
+		"a busy port's cable is cut": {12e6, 0, queue, takes(time.Hour, time.Hour), []string{"a", "b"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := startTwoLinks(t)
+				n.mu.Lock()
+				n.bytesPerSecond, n.otherDelay = c.bytesPerSecond, c.otherDelay
+				n.mu.Unlock()
+				if c.ownDelay > 0 { // a queue takes a moment to fill
+					n.set(0, takes(queue/2, 3*queue), 1500*time.Millisecond)
+				}
+				n.set(0, c.link, 5*time.Second)
+				n.mustHaveUsed(t, c.want...)
+				time.Sleep(time.Minute)
+				n.mustHaveUsed(t, c.want...)
+				n.mu.Lock()
+				defer n.mu.Unlock()
+				if len(c.want) == 1 && n.ownDelay != c.ownDelay {
+					t.Errorf("this node tells a queue delay of %s, want %s", n.ownDelay, c.ownDelay)
+				}
+			})
+		})
+	}
 }

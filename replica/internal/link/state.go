@@ -52,6 +52,7 @@ type round struct {
 	complete     bool          // it had all probes that this link gets
 	hadLarge     bool          // the small one was answered, and a large one followed
 	small, large time.Duration // how long they took
+	excused      time.Duration // how much of that the queues of busy ports explain (load.go)
 	err          error
 }
 
@@ -66,6 +67,7 @@ type history struct {
 	verified     time.Duration // start of the last complete round that succeeded; 0: none did
 	small, large []time.Duration
 	rounds       []time.Duration // the slower probe of each
+	roundTrips   []time.Duration // of small probes; only these include the excused delay
 }
 
 func (h *history) note(r round) {
@@ -80,7 +82,7 @@ func (h *history) note(r round) {
 	if r.complete {
 		h.verified = r.began
 	}
-	if r.hadLarge {
+	if r = h.withoutQueues(r); r.hadLarge {
 		h.small, h.large = keepLast(slowSamples, h.small, r.small), keepLast(slowSamples, h.large, r.large)
 	}
 	h.rounds = keepLast(stallSamples, h.rounds, max(r.small, r.large))
@@ -107,7 +109,7 @@ func (h *history) isSlow() bool {
 
 func (h *history) noteFailure(r round) {
 	h.failed = [2]time.Duration{r.began, h.failed[0]}
-	h.small, h.large, h.rounds = nil, nil, nil
+	h.small, h.large, h.rounds, h.roundTrips = nil, nil, nil, nil
 	switch {
 	case !isNetworkFailure(r.err):
 		h.state = Refused

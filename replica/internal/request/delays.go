@@ -41,6 +41,7 @@ type Tracker struct {
 	Blocked Blocked
 	Outages Outages
 
+	slots   sync.Map                      // a node's ID to *Slots
 	volumes sync.Map                      // volume.ID to *requests
 	waits   atomic.Pointer[[]status.Wait] // as of the last check
 }

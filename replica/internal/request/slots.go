@@ -1,0 +1,123 @@
+package request
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"trinas/replica/volume"
+)
+
+// Slots limits the writes that this node has forwarded to one primary.
+//
+// A write that waits in the primary's admission queue holds a call and its memory there. So writes
+// together get only three quarters of those, which leaves the rest to reads. And an image may hold
+// at most twice as much as is still free, which always leaves some to other images (Choudhury and
+// Hahne, Dynamic Queue Length Thresholds, 1998). Its further writes wait here, in order.
+type Slots struct {
+	mu       sync.Mutex
+	capacity int
+	used     int
+	images   map[Image]*imageSlots
+	turns    []*imageSlots // those with waiters
+}
+
+// Image names a file in the cluster.
+type Image struct {
+	Volume volume.ID
+	File   volume.FileID
+}
+
+type imageSlots struct {
+	Image
+	used    int
+	waiters []*slotWaiter
+}
+
+type slotWaiter struct {
+	cost     int
+	admitted chan struct{}
+}
+
+// Enter waits until a write may be sent. cost is its part of total, which is all that the primary
+// gives to this node's calls. Unless Enter fails with ctx's error, the caller must call Leave.
+func (s *Slots) Enter(ctx context.Context, image Image, cost, total int) error {
+	s.mu.Lock()
+	s.capacity = total / 4 * 3
+	of := s.images[image]
+	if of == nil {
+		if s.images == nil {
+			s.images = map[Image]*imageSlots{}
+		}
+		of = &imageSlots{Image: image}
+		s.images[image] = of
+	}
+	if len(of.waiters) == 0 && s.take(of, cost) {
+		s.mu.Unlock()
+		return nil
+	}
+	w := &slotWaiter{cost, make(chan struct{})}
+	if of.waiters = append(of.waiters, w); len(of.waiters) == 1 {
+		s.turns = append(s.turns, of)
+	}
+	s.mu.Unlock()
+
+	select {
+	case <-w.admitted:
+		return nil
+	case <-ctx.Done():
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if i := slices.Index(of.waiters, w); i >= 0 {
+		of.waiters, cost = slices.Delete(of.waiters, i, i+1), 0
+		s.turns = slices.DeleteFunc(s.turns, func(of *imageSlots) bool { return len(of.waiters) == 0 })
+	}
+	s.release(of, cost)
+	return ctx.Err()
+}
+
+// Leave undoes Enter.
+func (s *Slots) Leave(image Image, cost int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.release(s.images[image], cost)
+}
+
+// take reserves cost for an image if that fits. It needs mu.
+func (s *Slots) take(of *imageSlots, cost int) bool {
+	free := s.capacity - s.used - cost
+	if s.used > 0 && (free < 0 || of.used > 0 && of.used+cost > 2*free) {
+		return false
+	}
+	s.used, of.used = s.used+cost, of.used+cost
+	return true
+}
+
+// release frees cost, and admits waiters in turns. It needs mu.
+func (s *Slots) release(of *imageSlots, cost int) {
+	if s.used, of.used = s.used-cost, of.used-cost; of.used == 0 && len(of.waiters) == 0 {
+		delete(s.images, of.Image)
+	}
+	for i := 0; i < len(s.turns); {
+		next := s.turns[i]
+		if !s.take(next, next.waiters[0].cost) {
+			i++
+			continue
+		}
+		close(next.waiters[0].admitted)
+		next.waiters = next.waiters[1:]
+		if s.turns = slices.Delete(s.turns, i, i+1); len(next.waiters) > 0 {
+			s.turns = append(s.turns, next)
+		}
+	}
+}
+
+// SlotsAt returns the slots at a primary.
+func (d *Tracker) SlotsAt(primary uint64) *Slots {
+	s, known := d.slots.Load(primary)
+	if !known {
+		s, _ = d.slots.LoadOrStore(primary, &Slots{})
+	}
+	return s.(*Slots)
+}

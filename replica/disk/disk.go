@@ -100,3 +100,10 @@ type File interface {
 	Stat() (Info, error)
 	Close() error
 }
+
+// Cloner is a File that can share blocks with another file of its FS (a reflink).
+type Cloner interface {
+	// CloneRange is like a WriteAt of the bytes that source has at the same offset. off and length are
+	// multiples of BlockBytes. The error is errors.ErrUnsupported if the file system cannot do it.
+	CloneRange(source File, off, length int64) error
+}

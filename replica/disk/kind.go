@@ -21,6 +21,9 @@ func (k kind) copiesOnWrite() bool {
 // log device.
 func (k kind) writesDirectly() bool { return k != zfs }
 
+// clones reports whether reflinks are worth trying. On ZFS, a clone of recently written blocks waits for their transaction group.
+func (k kind) clones() bool { return k == xfs || k == btrfs }
+
 // writePieceBytes is the most that WriteAt writes at a time, between multiples of it. Linux keeps the pages of one
 // write together (a large folio; ext4 from 6.16 on), and each later write of 4 KiB into them looks at all their
 // blocks: 15 to 19 us of processor time among 1 MiB, under 4 us among 64 KiB (BenchmarkWriteAt), which take 20 us

@@ -89,6 +89,19 @@ func (f *osFile) PunchHole(off, length int64) error {
 	})
 }
 
+// CloneRange implements Cloner, with ioctl_ficlonerange(2).
+func (f *osFile) CloneRange(source File, off, length int64) error {
+	other, isOS := source.(*osFile)
+	if !isOS || !f.kind().clones() {
+		return errors.ErrUnsupported
+	}
+	return other.call("clone from", func(from int) error {
+		return f.call("clone into", func(fd int) error {
+			return unix.IoctlFileCloneRange(fd, &unix.FileCloneRange{Src_fd: int64(from), Src_offset: uint64(off), Src_length: uint64(length), Dest_offset: uint64(off)})
+		})
+	})
+}
+
 // Preallocate writes past the page cache where it can: zeros there would cost a copy now and their
 // removal with every WriteSync later.
 func (f *osFile) Preallocate(sizeBytes int64) error {

@@ -76,7 +76,9 @@ func (v *Volume) tidy() error {
 	if id == 0 {
 		return nil
 	}
-	v.after.remove = 0
+	if v.after.remove = 0; v.deferRemoval(id) {
+		return nil
+	}
 	v.comparison.leave(id, 0, MaxFileBytes)
 	if err := v.objects.Remove(id); err != nil {
 		return v.fail(fmt.Errorf("remove object %s: %w", v.fs.Path(object.Path(id)), err))
@@ -132,7 +134,7 @@ func (v *Volume) applyOp(index, term uint64, op *Op, d *IndirectWrite, r *Result
 		return v.write(index, term, op, d, r)
 	case VerifyRange, VerifyTable, VerifyNote, Repair:
 		return v.verify(index, term, op, r)
-	case FreeLayer, Merge:
+	case FreeLayer, Merge, LocalMerge, FreezeTop:
 		return v.upkeep(index, term, op, r)
 	}
 	v.after = effects{}

@@ -11,6 +11,7 @@ import (
 // RunBackground does the disk work that Apply would otherwise wait for, until ctx ends:
 //
 //   - It frees the blocks of removed objects and of pending punches (object/freeing.go, object/punch.go).
+//   - It removes the objects that a crash has left behind (mergesources.go).
 //   - It saves dirty checksums (object/sumpages.go).
 //   - It reads the blocks that a logged entry is going to change in part.
 //
@@ -27,6 +28,7 @@ func (v *Volume) RunBackground(ctx context.Context) error {
 		})
 	}
 	v.objects.SetBackground(true)
+	start(v.removeOrphans)
 	start(v.objects.FreeLoop)
 	start(v.objects.SaveSumsLoop)
 	for range prefetchers {

@@ -35,7 +35,7 @@ func (v *Volume) Checkpoint(ctx context.Context) (index uint64, err error) {
 		v.applyMu.Unlock()
 		return 0, err
 	}
-	table := v.freeze(buf)
+	table, movedBytes := v.freeze(buf), v.sources.movedBytes
 	dirty := v.objects.Capture()
 	v.checkpointStall.Store(max(v.checkpointStall.Load(), int64(time.Since(began))))
 	v.applyMu.Unlock()
@@ -50,6 +50,9 @@ func (v *Volume) Checkpoint(ctx context.Context) (index uint64, err error) {
 	}
 	if err == nil {
 		err = v.release(index)
+	}
+	if err == nil && v.RetainedBytes() > 0 {
+		err = v.releaseSources(index, movedBytes)
 	}
 	if err == nil {
 		if err = v.saveNote(); disk.IsNoSpace(err) {

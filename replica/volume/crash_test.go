@@ -262,6 +262,13 @@ func crashRun(t *testing.T, seed uint64, layers map[Kind]int) (known int) {
 	if err := last.v.RemoveDeferred(); err != nil { // the last entry may be a removal
 		t.Fatal(err)
 	}
+	if layers != nil { // only these two free the sources of local merges
+		last.v.MarkConsistent(0)
+		last.checkpoint()
+		if err := last.v.removeOrphans(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
 	sameObjects(t, mem.FS(), last.v)
 	return known + checkSums(t, last.v)
 }
@@ -297,7 +304,7 @@ func snapshots(p *player, r *rig) (op Op, ok bool) {
 		op.Trash = "images/1/disk.raw"
 		return op, true
 	}
-	next, err := r.v.NextGCStep()
+	next, err := r.anyGCStep(p.rng)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -311,12 +318,12 @@ func snapshots(p *player, r *rig) (op Op, ok bool) {
 func TestCrash_Layers(t *testing.T) {
 	need.LongRun(t)
 	done := map[Kind]int{}
-	for _, seed := range seeds.List(t, 1, 10) {
+	for _, seed := range seeds.List(t, 1, 24) {
 		if !t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { crashRun(t, 100+seed, done) }) {
 			return
 		}
 	}
-	for _, kind := range []Kind{Snapshot, Rollback, DeleteSnapshot, Clone, FreeLayer, Merge, Deallocate} {
+	for _, kind := range []Kind{Snapshot, Rollback, DeleteSnapshot, Clone, FreeLayer, Merge, LocalMerge, FreezeTop, Deallocate} {
 		if done[kind] < 50 {
 			t.Errorf("operations of kind %d: %d, want 50", kind, done[kind])
 		}
@@ -350,6 +357,9 @@ func sameObjects(t *testing.T, fsys disk.FS, v *Volume) {
 			if x == nil {
 				t.Errorf("object %s belongs to no file", name)
 				continue
+			}
+			if l := v.table.layers[id]; l != nil && l.isMergeSource() {
+				continue // its moved blocks may stay until the merge ends
 			}
 			info, err := fsys.Stat(object.Path(id))
 			if err != nil || info.AllocatedBytes > int64(x.Blocks*disk.BlockBytes) {

@@ -40,6 +40,9 @@ func (v *Volume) Digest(objects bool) (sum [32]byte, err error) {
 // digestObject adds the object's blocks that are not all zeros.
 func (v *Volume) digestObject(h hash.Hash, id ObjectID, x *extent.Map, buf []byte) error {
 	for e := range x.From(0) {
+		if v.table.isDrained(id, &e) {
+			continue
+		}
 		off, p := e.Offset(), buf
 		got, missing, err := v.objects.ReadAt(id, p, int64(off), v.Consistent(), x.Holes(nil, off, off+ExtentBytes))
 		if bad, is := errors.AsType[*BadBlock](err); err != nil && !(is && bad.Unverified()) {

@@ -11,7 +11,7 @@ import (
 // How the space of snapshots comes back, in steps that no guest feels. A layer that nothing uses is removed. One that only the layer above
 // it uses takes that one's blocks, an extent at a time, and then its place: the upper one has what was written since a
 // snapshot, the lower one mostly the whole image, which stays where it is on the disk. Where several use it, what none of them
-// shows is freed. The bytes to be moved are in the entry, as Apply reads no layer.
+// shows is freed. A Merge has the bytes to be moved in its entry. A LocalMerge (localmerge.go) has only their checksums.
 
 // Bounds of one FreeLayer, on which all replicas have to agree. A run of blocks that is freed takes a file system up to 0.1 ms.
 const (
@@ -19,14 +19,16 @@ const (
 	trimExtents = 4096 // that it looks at
 )
 
-// upkeep applies FreeLayer and Merge. Which of their steps it is, the table says. ENOTSYNC: it has changed since the step was found.
+// upkeep applies the steps of garbage collection. Which of their steps it is, the table says. ENOTSYNC: it has changed since the step was found.
 func (v *Volume) upkeep(index, term uint64, op *Op, r *Result) (err error) {
 	v.after = effects{}
 	l := v.table.layers[op.File]
 	switch {
-	case l == nil:
+	case l == nil, op.Kind == LocalMerge && l.file != nil:
 		r.Err = ENOTSYNC
-	case op.Kind == Merge:
+	case op.Kind == FreezeTop:
+		r.Err = v.freezeTop(index, l)
+	case op.Kind == Merge, op.Kind == LocalMerge:
 		err = v.merge(index, l, op, r)
 	case l.users == 0:
 		v.discard(l)
@@ -145,7 +147,7 @@ func (v *Volume) cutBelow(index uint64, up *layer) error {
 // moveDown moves an extent's blocks: their bytes first, into blocks that nobody sees yet, then the table, then what they have left.
 func (v *Volume) moveDown(index uint64, up *layer, op *Op, r *Result) error {
 	num := uint32(min(op.Offset/ExtentBytes, extent.MaxCount))
-	moved, blocks, ok := splitMerge(op.Data)
+	moved, payload, ok := splitMerge(op)
 	e := up.ext.Find(num)
 	if !ok || !e.Exists || e.Changed > op.Verifier {
 		r.Err = ENOTSYNC
@@ -167,16 +169,12 @@ func (v *Volume) moveDown(index uint64, up *layer, op *Op, r *Result) error {
 		r.Err = ENOTSYNC
 		return nil
 	}
-	for _, s := range full {
-		off, n := s.first*disk.BlockBytes, (s.end-s.first)*disk.BlockBytes
-		v.comparison.leave(low.id, off, off+n)
-		if err := v.objects.Change(low.id, off, n, true, func(f *object.File) error {
-			_, err := f.WriteAt(blocks[:n], int64(off))
-			return err
-		}); err != nil {
-			return err
-		}
-		blocks = blocks[n:]
+	store := v.writeDown
+	if op.Kind == LocalMerge {
+		store = v.copyDown
+	}
+	if err := store(up, full, payload); err != nil {
+		return err
 	}
 	for i, s := range holes {
 		if low.ext.AnyAllocated(s.first*disk.BlockBytes, s.end*disk.BlockBytes) {
@@ -198,11 +196,31 @@ func (v *Volume) moveDown(index uint64, up *layer, op *Op, r *Result) error {
 	up.moved = index
 	up.frees++
 	v.table.blocks -= was - up.ext.Blocks - low.ext.Blocks
+	if op.Kind == LocalMerge {
+		v.sources.retain(up.id, &e, index)
+		full = nil
+	}
 	v.mu.Unlock()
 	if len(full) > 0 { // what lies between them is a hole already, and each hole costs a file system as much as a large one
 		full = []span{{full[0].first, full[len(full)-1].end}}
 	}
 	return v.punch(up.id, full)
+}
+
+// writeDown writes the blocks of a Merge into the layer below up.
+func (v *Volume) writeDown(up *layer, runs []span, blocks []byte) error {
+	for _, s := range runs {
+		off, n := s.first*disk.BlockBytes, (s.end-s.first)*disk.BlockBytes
+		v.comparison.leave(up.below.id, off, off+n)
+		if err := v.objects.Change(up.below.id, off, n, true, func(f *object.File) error {
+			_, err := f.WriteAt(blocks[:n], int64(off))
+			return err
+		}); err != nil {
+			return err
+		}
+		blocks = blocks[n:]
+	}
+	return nil
 }
 
 // unite has who uses up, which is empty, use the object below it instead. mergeSteps has made sure that this does not lower

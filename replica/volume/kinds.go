@@ -39,6 +39,8 @@ var kinds = [256]kindInfo{
 	Merge:          {LayersOp, Unordered, needsNothing, touchesAll},
 	Attach:         {DisksOp, Unordered, needsNothing, touchesAll},
 	Deallocate:     {DisksOp, OrderFile, needsNothing, touchesRange},
+	LocalMerge:     {LocalMergeOp, Unordered, needsNothing, touchesAll},
+	FreezeTop:      {LocalMergeOp, Unordered, needsNothing, touchesAll},
 }
 
 type kindInfo struct {
@@ -70,7 +72,7 @@ type spaceUse uint8
 
 const (
 	// needsNothing includes Merge, which frees as much in the upper layer as it takes in the lower
-	// one. The reserve covers the moment in between.
+	// one. The reserve covers the moment in between. A LocalMerge is only proposed while space is ample.
 	needsNothing spaceUse = iota + 1
 	// needsEntry counts as one block and one file. The table grows, a new file is usually written
 	// to, and after a snapshot every overwrite needs a new block.

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
 	"trinas/replica/volume/internal/object"
 	"trinas/test/need"
 	"trinas/test/seeds"
@@ -129,7 +130,7 @@ func (m *model) pick() Op {
 	case n < 19 && len(m.files) > 1:
 		op = in(rootDir, Remove, m.v.Path(f.File))
 	default:
-		next, err := m.v.NextGCStep()
+		next, err := m.anyGCStep(m.rng)
 		if err != nil {
 			m.t.Fatal(err)
 		}
@@ -267,7 +268,9 @@ func (m *model) checkTable(what string) {
 			m.t.Fatalf("%s: object %d: %v", what, row.id, err)
 		}
 		for b := range uint64(modelBytes / disk.BlockBytes) {
-			if p := got[b*disk.BlockBytes:][:disk.BlockBytes]; !object.IsZero(p) && !x.Allocated(b+modelFrom/disk.BlockBytes) {
+			block := b + modelFrom/disk.BlockBytes
+			retained := t.isDrained(row.id, new(x.Find(uint32(block/extent.Blocks))))
+			if p := got[b*disk.BlockBytes:][:disk.BlockBytes]; !object.IsZero(p) && !x.Allocated(block) && !retained {
 				m.t.Fatalf("%s: object %d has bytes in block %d, which it has not", what, row.id, b)
 			}
 		}

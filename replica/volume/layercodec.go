@@ -15,7 +15,7 @@ func (op *Op) appendLater(b []byte) []byte {
 		b = wire.AppendStr16(wire.AppendStr16(b, op.Name), op.Name2)
 	case FreeLayer:
 		b = wire.AppendU64(b, op.Offset)
-	case Merge:
+	case Merge, LocalMerge:
 		b = wire.AppendU64(wire.AppendU64(b, op.Offset), op.Verifier)
 		b = append(wire.AppendU32(b, uint32(len(op.Data))), op.Data...)
 	case Attach:
@@ -45,7 +45,7 @@ func (op *Op) decodeLater(d *wire.Decoder) {
 		op.Name, op.Name2 = d.Str16(), d.Str16()
 	case FreeLayer:
 		op.Offset = d.U64()
-	case Merge:
+	case Merge, LocalMerge:
 		op.Offset, op.Verifier = d.U64(), d.U64()
 		op.Data = d.Bytes(int(d.U32()))
 	case Attach:

@@ -6,6 +6,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
+	"trinas/replica/volume/internal/object"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -20,6 +21,8 @@ type GCTask struct {
 	// Bytes is the amount of data that a merge has yet to move, and Extents the number of its steps.
 	Bytes   uint64
 	Extents int
+	// Local is set by the caller of GCSteps. It allows LocalMerge, unless the layer is a file's top.
+	Local bool
 
 	kind gcKind
 }
@@ -106,7 +109,13 @@ var ErrUnverified = errors.New("some of the data has no checksums yet")
 func (v *Volume) GCSteps(task GCTask, most int, maxBytes uint64) ([]*Op, error) {
 	switch task.kind {
 	case gcMerge:
-		return v.mergeSteps(task.Layer, most, maxBytes)
+		ops, err := v.mergeSteps(task.Layer, most, maxBytes)
+		for _, op := range ops {
+			if task.Local && task.Image == 0 && op.Kind == Merge && op.MergedBytes() > 0 {
+				op.makeLocal()
+			}
+		}
+		return ops, err
 	case gcTrim:
 		return v.trimSteps(task.Layer), nil
 	}
@@ -247,10 +256,19 @@ func (l *layer) firstToMove(num uint32) uint32 {
 	return min(l.ext.FirstInUse(num), l.zeros.FirstInUse(num))
 }
 
-// splitMerge returns the blocks that a Merge has, and their bytes.
-func splitMerge(b []byte) (which extent.Bitmap, blocks []byte, ok bool) {
-	d := wire.Decoder{Data: b}
+// splitMerge returns the blocks that a Merge or LocalMerge moves, and their bytes or checksums.
+func splitMerge(op *Op) (which extent.Bitmap, payload []byte, ok bool) {
+	d, perBlock := wire.Decoder{Data: op.Data}, disk.BlockBytes
+	if op.Kind == LocalMerge {
+		perBlock = object.SumBytes
+	}
 	which = extent.ReadBitmap(&d)
-	blocks = d.Bytes(which.Count() * disk.BlockBytes)
-	return which, blocks, d.Done("") == nil
+	payload = d.Bytes(which.Count() * perBlock)
+	return which, payload, d.Done("") == nil
+}
+
+// MergedBytes returns the size of the blocks that a Merge or LocalMerge moves.
+func (op *Op) MergedBytes() uint64 {
+	which, _, _ := splitMerge(op)
+	return uint64(which.Count()) * disk.BlockBytes
 }

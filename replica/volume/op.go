@@ -83,6 +83,10 @@ const (
 	// A disk that its guest has without NFS (attachment.go, hole.go). Not before every replica knows DisksOp.
 	Attach     Kind = 54 // File (an image that is active on Node), Node, Others; the result's Verifier is the new attachment
 	Deallocate Kind = 55 // File, Offset, Count: whole blocks, the last one up to the file's end, become holes
+
+	// Merges that each replica copies from its own disk (localmerge.go). Not before every replica knows LocalMergeOp.
+	LocalMerge Kind = 56 // as Merge, but Data has the blocks' checksums instead of their bytes
+	FreezeTop  Kind = 57 // File (an object): its file continues in a new layer, as after a snapshot
 )
 
 // FileRef names a file of several. Path is where it is, from the volume's root, for people: a Snapshot keeps it.

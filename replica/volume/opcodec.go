@@ -29,8 +29,10 @@ const (
 	// TrashOp is the version of a Remove or Rename with Trash, and of ReadSnapshot.
 	TrashOp = 5
 
+	// LocalMergeOp is the version of LocalMerge and FreezeTop.
+	LocalMergeOp = 6
 	// NewestOp is the newest version that this node can apply.
-	NewestOp = TrashOp
+	NewestOp = LocalMergeOp
 )
 
 // Limits of the codec.
@@ -107,13 +109,14 @@ const (
 //	Clone                          file2 8, gen2 4, name, name2
 //	Trim                           offset 8
 //	Merge                          offset 8, verifier 8, length 4, payload: bitmap 32, 4096 for each of its bits
+//	LocalMerge                     the same, with a checksum of 4 for each bit
 //	Write of version 3, and with
 //	flag 64                        offset 8, at 8, head, tail, length 4, payload
 //	Attach                         others 1, 8 each
 //	Deallocate                     offset 8, count 4
 //	ReadMap                        offset 8; its count stands in sum, which older versions ignore
 //	ReadSnapshot                   offset 8, count 4, name
-//	GetAttr, ReadLink,
+//	GetAttr, ReadLink, FreezeTop,
 //	FSStat, Commit, Deactivate     nothing
 //
 // Flags: 1 guard, 2 mode, 4 uid, 8 gid, 16 size: which of those fields count; 32: Attached.

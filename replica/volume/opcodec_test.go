@@ -70,6 +70,10 @@ func sampleOps() []Op {
 	add(Merge, func(op *Op) {
 		op.exact, op.Offset, op.Verifier, op.Data = true, 1<<30, 76, make([]byte, MaxIOBytes+extent.BitmapBytes)
 	})
+	add(LocalMerge, func(op *Op) {
+		op.exact, op.Offset, op.Verifier, op.Data = true, 1<<30, 76, make([]byte, extent.BitmapBytes+4)
+	})
+	add(FreezeTop, func(op *Op) { op.exact = true })
 	add(Write, func(op *Op) {
 		op.exact, op.Offset, op.Data = true, 12, []byte("payload")
 		op.Fill = &Fill{At: 5, Head: make([]byte, 12), Tail: make([]byte, 4077)}
@@ -185,6 +189,8 @@ func TestOp_Versions(t *testing.T) {
 	for _, op := range sampleOps() {
 		want := byte(ExactOp)
 		switch {
+		case op.Kind >= LocalMerge:
+			want = LocalMergeOp
 		case op.Trash != "" || op.Kind == ReadSnapshot:
 			want = TrashOp
 		case op.Kind >= Attach || op.Kind == ReadMap || op.Attached:

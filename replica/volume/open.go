@@ -46,7 +46,7 @@ func Open(fsys disk.FS, opt Options) (*Volume, error) {
 // checkpoint file.
 func (v *Volume) finishOpen(image []byte) (_ *Volume, err error) {
 	fsys, opt := v.fs, v.opt
-	v.saved.index = v.applied
+	v.saved.index, v.openedAt = v.applied, v.applied
 	v.mapMemoryBytes.Store(v.freeze(nil).mapMemoryBytes())
 	v.prefetches = make(chan blockAt, maxPrefetches)
 	v.indirectWrites.passed, v.indirectWrites.freed = v.applied, map[ObjectID]uint64{}

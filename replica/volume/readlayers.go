@@ -111,7 +111,7 @@ func (v *Volume) lostBlocks(parts []part) (lost bool) {
 	for _, p := range parts {
 		if p.of != nil && p.of.frees != p.frees {
 			lost = true
-			if v.table.object(p.id) == nil { // after a merge it may be the file's own
+			if v.table.object(p.id) == nil && v.sources.objects[p.id] == nil { // after a merge it may be the file's own
 				v.objects.Drop(p.id) // removed, and we may have opened it again
 			}
 		}

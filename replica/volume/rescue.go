@@ -28,7 +28,7 @@ func (v *Volume) MayHaveApplied(e Entry, found disk.FS) (bool, error) {
 		return false, nil // its bytes were there before it was logged
 	}
 	switch PeekKind(e.Data) {
-	case Merge, FreeLayer, Deallocate, Repair:
+	case Merge, LocalMerge, FreeLayer, Deallocate, Repair:
 		return true, nil
 	case Write:
 		var op Op

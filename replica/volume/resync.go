@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 )
 
@@ -59,6 +60,8 @@ func (v *Volume) Adopt(ctx context.Context, t *ReceivedTable) error {
 	if err != nil {
 		return v.fail(fmt.Errorf("resync: %w", err))
 	}
+	// Until the new table is durable, a crash replays the local merges of the old one.
+	freed.objects = slices.DeleteFunc(freed.objects, func(id ObjectID) bool { return v.sources.objects[id] != nil })
 	if err := v.free(freed); err != nil {
 		return err
 	}
@@ -89,7 +92,7 @@ func (v *Volume) replaceTable(ctx context.Context, next *Volume) error {
 	v.mu.Lock()
 	v.table, v.replyCache, v.conf, v.missing = next.table, next.replyCache, next.conf, next.missing
 	v.applied, v.term = next.applied, next.term
-	v.gc = gcProgress{}
+	v.gc, v.sources = gcProgress{}, mergeSources{}
 	v.mu.Unlock()
 	v.indirectWrites.pass(v.applied)
 	if err := errors.Join(v.withdrawAll(), v.removeUnknownObjects()); err != nil {

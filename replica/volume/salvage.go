@@ -168,17 +168,22 @@ func (v *Volume) CheckpointSuperseded() bool {
 
 // RestoreIndirect prepares the replay of an entry over a salvaged table. The data of an indirect
 // write exists only in its object. A replay from the last checkpoint never destroys that data, but
-// one from an older table may repeat an earlier punch or truncation. So the data is copied from
-// found, the volume's directory as the node left it. Other entries need nothing.
+// one from an older table may repeat an earlier punch or truncation. Likewise, the source of a local
+// merge may be gone. So the data is copied from found, the volume's directory as the node left it.
+// Other entries need nothing.
 func (v *Volume) RestoreIndirect(e Entry, found disk.FS) error {
-	if !IsIndirectEntry(e.Data) {
+	id, pieces := v.mergedPieces(e)
+	if IsIndirectEntry(e.Data) {
+		d, err := indirectWriteOf(e)
+		if err != nil {
+			return err
+		}
+		id, pieces = d.object, d.pieces
+	}
+	if len(pieces) == 0 {
 		return nil
 	}
-	d, err := indirectWriteOf(e)
-	if err != nil {
-		return err
-	}
-	file, err := found.Open(object.Path(d.object), disk.ReadOnly)
+	file, err := found.Open(object.Path(id), disk.ReadOnly)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // a later entry has removed it, or a read reports the loss
 	}
@@ -188,18 +193,18 @@ func (v *Volume) RestoreIndirect(e Entry, found disk.FS) error {
 	defer file.Close()
 	v.applyMu.Lock()
 	defer v.applyMu.Unlock()
-	for _, p := range d.pieces {
+	for _, p := range pieces {
 		stored, now := make([]byte, p.end-p.off), make([]byte, p.end-p.off)
 		n, _ := file.ReadAt(stored, int64(p.off)) // what cannot be read fails the entry's checksums
-		if _, _, err := v.objects.ReadAt(d.object, now, int64(p.off), false, nil); err == nil && bytes.Equal(stored[:n], now[:n]) {
+		if _, _, err := v.objects.ReadAt(id, now, int64(p.off), false, nil); err == nil && bytes.Equal(stored[:n], now[:n]) {
 			continue
 		}
-		err := v.objects.Change(d.object, p.off, uint64(n), true, func(f *object.File) error {
+		err := v.objects.Change(id, p.off, uint64(n), true, func(f *object.File) error {
 			_, err := f.WriteAt(stored[:n], int64(p.off))
 			return err
 		})
 		if err != nil {
-			return fmt.Errorf("restore an indirect write to object %s: %w", v.fs.Path(object.Path(d.object)), err)
+			return fmt.Errorf("restore the data of entry %d to object %s: %w", e.Index, v.fs.Path(object.Path(id)), err)
 		}
 	}
 	return nil

@@ -90,9 +90,10 @@ var ErrNoDigest = errors.New("there is no digest of that entry")
 
 // comparison is one entry's digest, maybe still being made. A nil one is done.
 type comparison struct {
-	digest Digest
-	bits   []extent.Bitmap // allocated blocks, by part
-	done   chan struct{}   // closed when digest is whole
+	digest  Digest
+	bits    []extent.Bitmap // allocated blocks, by part
+	drained []bool          // by part; such a part counts as zeros
+	done    chan struct{}   // closed when digest is whole
 
 	// unverified has the checksums that Confirm would give to blocks, by extent.
 	unverified map[blockAt]*[extent.Blocks]uint32
@@ -217,7 +218,7 @@ func (v *Volume) choose(c *comparison, op *Op) {
 			}
 			left -= min(left, e.Bytes())
 			d.Parts = append(d.Parts, Part{File: row.id, Offset: e.Offset(), Bytes: e.Bytes()})
-			c.bits = append(c.bits, e.Bits)
+			c.bits, c.drained = append(c.bits, e.Bits), append(c.drained, v.table.isDrained(row.id, &e))
 		}
 	}
 }
@@ -243,6 +244,9 @@ func (v *Volume) digestParts(c *comparison) {
 		if err != nil {
 			p.State, p.Detail = PartUnreadable, err.Error()
 			continue
+		}
+		if c.drained[i] {
+			clear(buf)
 		}
 		if err := v.checkPart(c, i, buf, got); err != nil {
 			err = v.fail(fmt.Errorf("read the checksums of object %s: %w", v.fs.Path(object.Path(p.File)), err)) // the next Apply gives it

@@ -119,6 +119,7 @@ type Volume struct {
 	fs       disk.FS
 	opt      Options
 	info     Info
+	openedAt uint64 // the index of the checkpoint that Open has loaded
 	objects  *object.Store
 	overflow *overflow.Buffer
 
@@ -159,6 +160,7 @@ type Volume struct {
 
 	consistency consistency
 	missing     missingExtents
+	sources     mergeSources
 }
 
 // Info returns what the volume was made with.

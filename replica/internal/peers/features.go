@@ -28,6 +28,7 @@ const (
 	IndirectWrites                // log entries without their data (volume/plan.go)
 	Quotas                        // cluster.SetQuota
 	Protection                    // cluster.ChangeSetting, and operations of volume.TrashOp
+	LocalMerges                   // operations of volume.LocalMergeOp
 	featureCount
 )
 
@@ -54,6 +55,7 @@ var features = [featureCount]struct {
 		inJoin: func(r *Offer) bool { return r.Quotas }},
 	Protection: {name: "trash, restore points or mirrors", inReport: opsVersion(volume.TrashOp),
 		inJoin: func(r *Offer) bool { return r.Ops >= volume.TrashOp }},
+	LocalMerges: {name: "local merges", inReport: opsVersion(volume.LocalMergeOp)},
 }
 
 func opsVersion(version int) func(uint64, *status.Report) bool {

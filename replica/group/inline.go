@@ -12,6 +12,10 @@ import (
 // the log and the applier, and let work accumulate meanwhile.
 const inlineAfterRounds = 16
 
+// inlineRounds is for how many rounds the work of an inline round may wait for its caller. A late
+// response to the previous operation often causes another round, which is quicker than a wake-up.
+const inlineRounds = 3
+
 // event is one piece of work for the owner of the Raft loop. Exactly one of the fields msg, prop,
 // read, tick and call is set, and determines the kind of event.
 type event struct {
@@ -97,7 +101,7 @@ func (e event) refuse() {
 // applier (committed) without waking them, and the caller must then see that work done.
 func (g *Group) run(lend bool) (appended, committed bool) {
 	defer g.recoverLogRead()
-	for {
+	for rounds := 1; ; rounds++ {
 		g.mu.Lock()
 		if len(g.inbox) == 0 {
 			appended, committed = g.logWakePending, g.applyWakePending
@@ -110,8 +114,8 @@ func (g *Group) run(lend bool) (appended, committed bool) {
 		work := g.round
 		closed := g.closed
 		g.mu.Unlock()
-		g.wakeWorkers()
 		if closed {
+			g.wakeWorkers()
 			for _, e := range work {
 				e.refuse()
 			}
@@ -120,7 +124,9 @@ func (g *Group) run(lend bool) (appended, committed bool) {
 		}
 		g.countOperations(work)
 		g.moment = 0
-		g.inline = lend && g.singleOpRounds > inlineAfterRounds
+		if g.inline = lend && g.singleOpRounds > inlineAfterRounds; !g.inline || rounds > inlineRounds {
+			g.wakeWorkers()
+		}
 		for i := range work {
 			g.handle(&work[i])
 			work[i] = event{}

@@ -6,6 +6,7 @@ import (
 
 	"trinas/replica/internal/images"
 	"trinas/replica/latency"
+	"trinas/replica/text"
 	"trinas/replica/volume"
 )
 
@@ -132,4 +133,32 @@ func (n *Node) Digest(vol volume.ID) (sum [32]byte, has bool, err error) {
 	}
 	sum, err = g.Volume.Digest(true)
 	return sum, true, err
+}
+
+// QueuedRequests describes the requests for one file that wait on the volume's primary, before they
+// enter the log.
+type QueuedRequests struct {
+	Volume string    `json:"volume"`
+	Path   text.Name `json:"path"` // "": the node's own work, such as a merge
+	// Reason is "log" (it has as much in flight as it may), "share" (so has the file), "merge",
+	// "repair", "space" or "discards" (the file system has yet to free earlier ones).
+	Reason    string  `json:"reason"`
+	Requests  int     `json:"requests"`
+	OldestSec float64 `json:"oldest_sec"`
+}
+
+// Queued returns the requests that wait on this node, for the files whose oldest one has waited for
+// least or longer.
+func (n *Node) Queued(least time.Duration) (queued []QueuedRequests) {
+	for _, g := range n.replicas.List() {
+		if g.Volume == nil {
+			continue
+		}
+		for _, q := range g.Queued() {
+			if q.Oldest >= least {
+				queued = append(queued, QueuedRequests{g.Name, text.Name(g.Volume.Paths(q.File)[q.File]), q.Reason, q.Requests, q.Oldest.Round(time.Millisecond).Seconds()})
+			}
+		}
+	}
+	return queued
 }

@@ -14,13 +14,14 @@ import (
 // NBD and NFS, in each node's latest sample. It lists only guests and images with completed or
 // waiting requests. Those that have waited longest come first, and then those with the most IOPS.
 type Top struct {
-	IntervalSec float64        `json:"interval_sec"` // between two samples of this node
-	Total       load.IO        `json:"total"`
-	Guests      []TopGuest     `json:"guests"`
-	Images      []TopImage     `json:"images,omitzero"`   // with images=1
-	Incomplete  []TopNode      `json:"incomplete"`        // nodes whose I/O is missing, wholly or in part
-	Waits       []replica.Wait `json:"waits"`             // why requests wait or are refused
-	History     *load.Series   `json:"history,omitempty"` // of Total, for at most an hour
+	IntervalSec float64                  `json:"interval_sec"` // between two samples of this node
+	Total       load.IO                  `json:"total"`
+	Guests      []TopGuest               `json:"guests"`
+	Images      []TopImage               `json:"images,omitzero"`   // with images=1
+	Incomplete  []TopNode                `json:"incomplete"`        // nodes whose I/O is missing, wholly or in part
+	Waits       []replica.Wait           `json:"waits"`             // why requests wait or are refused
+	Queued      []replica.QueuedRequests `json:"queued,omitempty"`  // requests that their primary holds back
+	History     *load.Series             `json:"history,omitempty"` // of Total, for at most an hour
 }
 
 // TopGuest is the I/O on one guest's images through one node. VMID 0 stands for all files that

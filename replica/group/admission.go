@@ -8,7 +8,7 @@ import (
 	"trinas/replica/volume"
 )
 
-// This file passes a leader's writes through the gates of internal/admit.
+// This file passes a leader's operations through the admission queue (internal/admit).
 
 const (
 	// largeTime is how long large operations may queue in the log. mixedTime applies instead while
@@ -20,51 +20,58 @@ const (
 	largeAlone = 64
 )
 
-// awaitInTurn is like await, and keeps the writes and discards of an image to its share.
-func (g *Group) awaitInTurn(op *volume.Op, p *proposal) error {
-	if op.Kind != volume.Write && op.Kind != volume.Deallocate {
-		return g.await(p)
-	}
-	admitted := g.shares.Enter(op.File, p.bytes)
-	began := time.Now()
-	err := g.await(p)
-	took := time.Since(began)
-	if err != nil {
-		took = 0
-	}
-	g.shares.Leave(admitted, took)
-	return err
-}
-
 // pendingPunchLimit is how much of an image may wait to be freed by the file system before further
 // discards of that image wait too. Otherwise checkpoints would fall behind, and in the end Apply
 // would have to do the work.
 const pendingPunchLimit = 256 << 20
 
-// awaitReclaiming returns when op may be proposed, or ErrNotSent.
-func (g *Group) awaitReclaiming(ctx context.Context, op *volume.Op) error {
-	admitted := g.paused.Admit(ctx, op.File)
-	switch {
-	case !admitted:
-	case op.Kind == volume.Write:
-		admitted = g.throttle.Admit(ctx, op.File, int64(len(op.Data))+blockBytes)
-	case op.Kind == volume.Deallocate:
-		for try := 0; g.Volume.PendingPunchBytes(op.File, op.Gen) > pendingPunchLimit; try++ {
-			if Backoff(ctx, g.ctx.Done(), nil, min(try, 2)) != nil {
-				return ErrNotSent
-			}
+// admit returns a ticket for a client's operation with an entry of that size. It returns ErrNotSent if
+// ctx or the leadership ends first.
+func (g *Group) admit(ctx context.Context, op *volume.Op, entryBytes int) (admit.Ticket, error) {
+	r := admit.Request{Image: op.File, Bytes: entryBytes}
+	switch op.Kind {
+	case volume.Write:
+		r.MergeBytes = int64(len(op.Data)) + blockBytes
+	case volume.Deallocate:
+		r.MergeBytes = int64(op.Count/volume.ExtentBytes+1) * blockBytes
+	}
+	v, spaceUntil := g.view.Load(), time.Duration(0)
+	ticket, err := g.proposed.queue.Enter(ctx, r, func() admit.Reason {
+		switch {
+		case g.view.Load() != v || g.ctx.Err() != nil:
+		case op.Kind == volume.Deallocate && g.Volume.PendingPunchBytes(op.File, op.Gen) > pendingPunchLimit:
+			return admit.Discards
+		case !g.hasSpaceFor(op) && g.expectsSpace(&spaceUntil):
+			return admit.Space
 		}
-		admitted = g.throttle.Admit(ctx, op.File, int64(op.Count/volume.ExtentBytes+1)*blockBytes)
+		return admit.Admitted
+	})
+	if err != nil || v.Leader != g.self || g.view.Load() != v || g.ctx.Err() != nil {
+		g.proposed.queue.Done(ticket, false)
+		return admit.Ticket{}, ErrNotSent
 	}
-	if !admitted {
-		return ErrNotSent
+	return ticket, nil
+}
+
+// QueuedRequests describes the requests for one file that wait for admission to the log.
+type QueuedRequests struct {
+	File     volume.FileID
+	Reason   string // "log", "share", "merge", "repair", "space" or "discards"
+	Requests int
+	Oldest   time.Duration
+}
+
+// Queued returns the requests that wait on this leader, sorted by file.
+func (g *Group) Queued() (queued []QueuedRequests) {
+	for _, w := range g.proposed.queue.Waits() {
+		queued = append(queued, QueuedRequests{w.Image, string(w.Reason), w.Requests, w.Oldest})
 	}
-	return nil
+	return queued
 }
 
 // PauseWrites holds back further changes of an image on this leader, until ResumeWrites, the next
 // PauseWrites, or for half a second. An image of 0 holds back none.
-func (g *Group) PauseWrites(image volume.FileID) { g.paused.Hold(image) }
+func (g *Group) PauseWrites(image volume.FileID) { g.proposed.queue.Pause(image) }
 
 // ResumeWrites ends PauseWrites.
 func (g *Group) ResumeWrites() { g.PauseWrites(0) }
@@ -84,7 +91,7 @@ func (g *Group) HasSmallWrites() bool { return g.largeInARow.Load() < largeAlone
 // largeTarget returns the latency that large operations may have. It allows for that of the disk and
 // the network, which is no reason to admit fewer.
 func (g *Group) largeTarget() time.Duration {
-	if idle := g.shares.IdleLatency(); idle > 0 && g.HasSmallWrites() {
+	if idle := g.proposed.queue.IdleLatency(); idle > 0 && g.HasSmallWrites() {
 		return mixedTime + 3*idle // an indirect write needs up to three syncs
 	}
 	// These times grow with the batches, which therefore reach their full size.

@@ -5,6 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"trinas/replica/group/internal/admit"
+
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 )
@@ -16,7 +18,9 @@ func TestGroup_Gathers(t *testing.T) {
 		pause := time.Duration(0) // between two operations
 		g := &Group{closed: true} // so that the timer's event finds nobody
 		g.proposed.init(1<<30, func() time.Duration { return time.Hour })
-		g.proposed.budget.Learn(1<<30, 0) // so that large proposals never wait
+		// After one quick large proposal, no further ones wait.
+		quick, _ := g.proposed.queue.Enter(t.Context(), admit.Request{Bytes: 1 << 20}, nil)
+		g.proposed.queue.Done(quick, true)
 		// burst tells how many of size operations the first write of the log has, and how long they waited.
 		burst := func(size, bytes int) (together int, waited time.Duration) {
 			var all []*proposal
@@ -37,7 +41,7 @@ func TestGroup_Gathers(t *testing.T) {
 			}
 			for range size {
 				p := newProposal(make([]byte, bytes))
-				g.proposed.reserve(p)
+				p.ticket, _ = g.proposed.queue.Enter(t.Context(), admit.Request{Bytes: len(p.data)}, nil)
 				all, g.batch = append(all, p), append(g.batch, p)
 				propose()
 				time.Sleep(pause)

@@ -14,7 +14,7 @@ import (
 // entries, including replicas that are currently down.
 func (g *Group) CollectGarbage(ctx context.Context) {
 	v := &mergedVolume{Group: g, ctx: ctx, leadership: g.view.Load()}
-	if merge.Run(ctx, merge.Config{Volume: v, Throttle: &g.throttle, Clock: g.opt.Clock, Ended: v.leadership.ended()}) {
+	if merge.Run(ctx, merge.Config{Volume: v, Throttle: g.proposed.queue, Clock: g.opt.Clock, Ended: v.leadership.ended()}) {
 		g.gcObstacle.Store(nil)
 	}
 }
@@ -30,6 +30,27 @@ func (c *mergedVolume) IsServing() bool         { return c.Serves(c.leadership) 
 func (c *mergedVolume) Tasks() []volume.GCTask  { return c.Volume.GCTasks() }
 func (c *mergedVolume) GuestOperations() uint64 { return c.operations() }
 
+// MergesLocally requires that all members are up to date. One that is resyncing may have fetched a
+// source after its merge, which leaves it nothing to copy from. And all need a fifth of the volume's
+// capacity free, because the space of a local merge is only reclaimed by the next checkpoint.
+func (c *mergedVolume) MergesLocally() (local bool) {
+	if c.knowsLocalMerges == nil || !c.knowsLocalMerges() {
+		return false
+	}
+	wantedBytes := c.opt.ReserveBytes + c.Volume.UsedBytes()/4 + c.Volume.RetainedBytes()
+	got := make(chan struct{})
+	c.post(event{closing: got, call: func() {
+		defer close(got)
+		st, least := c.status(), c.leastFreeSpace(c.ownFreeSpace())
+		local = st.Leads && !st.Moving && c.isAmple(least) && least.Bytes() >= wantedBytes
+		for id, p := range st.Members {
+			local = local && (id == c.self || c.host.IsWitness(id) || p.UpToDate && !p.Silent && c.freeSpaces[id] != 0)
+		}
+	}})
+	<-got
+	return local
+}
+
 func (c *mergedVolume) Commit(ops []*volume.Op) (moved uint64, ok bool) {
 	proposals := make([]*proposal, len(ops))
 	for i, op := range ops {
@@ -42,12 +63,12 @@ func (c *mergedVolume) Commit(ops []*volume.Op) (moved uint64, ok bool) {
 		proposals[i] = newProposal(enc)
 		proposals[i].only = c.leadership
 	}
-	if c.awaitAll(proposals) != nil {
+	if c.awaitAll(c.ctx, proposals) != nil {
 		return 0, false
 	}
 	for i, p := range proposals {
-		if ops[i].Kind == volume.Merge && p.result.Err == volume.OK {
-			bytes := uint64(len(ops[i].Data)) / blockBytes * blockBytes
+		if kind := ops[i].Kind; (kind == volume.Merge || kind == volume.LocalMerge) && p.result.Err == volume.OK {
+			bytes := ops[i].MergedBytes()
 			moved += bytes + blockBytes
 			c.count.mergedBytes.Add(bytes)
 		}
@@ -64,7 +85,7 @@ func (c *mergedVolume) Plan(task volume.GCTask, extents int, bytes uint64) (ops 
 	obstacle := ""
 	switch bad := badBlock(err); {
 	case bad != nil:
-		c.throttle.Allow(0, 0) // the repair may take seconds
+		c.proposed.queue.Allow(0, 0) // the repair may take seconds
 		if c.repairBlock(c.ctx, bad) != nil {
 			obstacle = "a block is damaged on every reachable replica: run trinas verify --repair"
 		}

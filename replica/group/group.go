@@ -28,7 +28,6 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"trinas/replica/group/internal/admit"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
@@ -77,17 +76,18 @@ const (
 // on an idle group therefore does not have to wake another goroutine. The events that the owner
 // takes from the inbox at once are called a round.
 type Group struct {
-	ID     uint64
-	Name   string // for messages: "vmstore", "cluster"
-	self   uint64
-	opt    Options
-	net    Network
-	Log    *slog.Logger
-	sm     StateMachine
-	wal    *wal.Log
-	store  *storage
-	Volume *volume.Volume // sm if the group replicates a volume, otherwise nil
-	host   Host
+	ID               uint64
+	Name             string // for messages: "vmstore", "cluster"
+	self             uint64
+	opt              Options
+	net              Network
+	Log              *slog.Logger
+	sm               StateMachine
+	wal              *wal.Log
+	store            *storage
+	Volume           *volume.Volume // sm if the group replicates a volume, otherwise nil
+	host             Host
+	knowsLocalMerges func() bool // may be nil
 
 	mu      sync.Mutex
 	inbox   []event
@@ -171,7 +171,6 @@ type Group struct {
 	ticks          atomic.Uint64                 // ticks handled; see Steps
 	election       time.Duration                 // Options.Election
 	proposed       proposals
-	shares         admit.Shares
 	applied        watermark
 	queue          applyQueue
 	indirectWrites indirectWriteQueue // appends that wait for indirect writes
@@ -183,8 +182,6 @@ type Group struct {
 	noWritesSince  atomic.Int64
 	freeAheadState freeAheadState
 	source         tableSource
-	throttle       admit.Throttle
-	paused         admit.Pause
 	gcObstacle     atomic.Pointer[string] // why a merge cannot proceed
 	resync         resyncState
 	readers        objectReaders
@@ -211,6 +208,8 @@ type Config struct {
 	Log     *wal.Log
 	Machine StateMachine
 	Host    Host
+	// KnowsLocalMerges reports whether all replicas of the volume support volume.LocalMergeOp. nil: never.
+	KnowsLocalMerges func() bool
 }
 
 // Options are the same for all groups of a node; replica.Options explains them.
@@ -322,7 +321,7 @@ type Host interface {
 func Open(c Config) (*Group, error) {
 	id, name, self, opt, log, sm, host := c.ID, c.Name, c.Self, c.Options, c.Log, c.Machine, c.Host
 	g := &Group{
-		ID: id, Name: name, self: self, opt: opt, net: c.Net, sm: sm, wal: log, host: host,
+		ID: id, Name: name, self: self, opt: opt, net: c.Net, sm: sm, wal: log, host: host, knowsLocalMerges: c.KnowsLocalMerges,
 		Log:        opt.Log.With("group", name),
 		outbox:     map[uint64][]transport.Message{},
 		commits:    map[uint64]*raftpb.Message{},
@@ -340,7 +339,6 @@ func Open(c Config) (*Group, error) {
 	g.indirectWrites.due = make(chan struct{}, 1)
 	g.unsettled = make(chan struct{}, 1)
 	g.proposed.init(int(opt.inFlightBytes()), g.largeTarget)
-	g.shares.LargeShare = g.proposed.budget.LargeLimit
 	g.queue.init()
 	g.reads.init()
 	g.ctx, g.end = context.WithCancel(context.Background())
@@ -410,7 +408,7 @@ func Open(c Config) (*Group, error) {
 		MaxSizePerMsg:      maxMsgBytes,
 		// One entry at least.
 		MaxCommittedSizePerReady: min(maxApplyBytes, uint64(opt.inFlightBytes())/4),
-		// No limit here: proposals.reserve bounds the uncommitted entries. For an indirect entry,
+		// No limit here: the admission queue bounds the uncommitted entries. For an indirect entry,
 		// Raft would release fewer bytes than it has counted.
 		MaxUncommittedEntriesSize: 0,
 		MaxInflightMsgs:           maxInflightMsgs,

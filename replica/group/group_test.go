@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"trinas/replica/disk"
+	"trinas/replica/group/internal/admit"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
 	"trinas/replica/wal"
@@ -43,7 +44,7 @@ func TestGroup_Calm(t *testing.T) {
 			g.countOperations(nil)
 		}
 		for range test.inFlight {
-			g.proposed.reserve(newProposal(nil))
+			_, _ = g.proposed.queue.Enter(t.Context(), admit.Request{}, nil)
 		}
 		g.countOperations(test.round)
 		if got := g.singleOpRounds > inlineAfterRounds; got != test.calm {

@@ -3,7 +3,6 @@ package group
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,17 +30,15 @@ type proposal struct {
 	data []byte // the entry; from admission on a copy, which may become part of the log
 	only *View  // the only leadership in which it may be appended; nil: any
 
-	index, term uint64    // index 0: it was never appended to the log
-	bytes       int       // its share of the in-flight budget
-	large       int       // if it is large: bytes of all large proposals in flight at admission
-	placed      time.Time // if it is large: when it was assigned its index
+	ticket      admit.Ticket
+	index, term uint64 // index 0: it was never appended to the log
 	result      volume.Result
 	err         error
 	done        chan struct{}
 }
 
 func newProposal(data []byte) *proposal {
-	return &proposal{data: data, bytes: len(data), done: make(chan struct{})}
+	return &proposal{data: data, done: make(chan struct{})}
 }
 
 func (p *proposal) fail(err error) {
@@ -50,38 +47,37 @@ func (p *proposal) fail(err error) {
 }
 
 // proposals tracks the entries that were appended during this leadership and are not applied yet.
-// It also bounds their total size.
 type proposals struct {
-	budget        admit.Budget
+	queue         *admit.Queue
 	acceptedBytes atomic.Uint64 // of all proposals that were ever appended
 
-	mu      sync.Mutex // taken before the budget's lock
+	mu      sync.Mutex // taken before the queue's lock
 	byIndex map[uint64]*proposal
 }
 
 func (t *proposals) init(limitBytes int, largeTarget func() time.Duration) {
-	t.budget.Init(limitBytes, largeTarget)
+	t.queue = admit.NewQueue(limitBytes, largeTarget)
 	t.byIndex = map[uint64]*proposal{}
 }
 
-// reserve waits until p fits into the budget, and copies its data. The reservation is released when p's
-// entry is applied or abandoned, or by unreserve if p was never appended.
-func (t *proposals) reserve(p *proposal) {
-	p.large = t.budget.Reserve(p.bytes)
-	p.data = slices.Clone(p.data)
+// await returns the outcome of a proposal that was posted. finish or abandon ends the ticket of one that
+// was appended.
+func (t *proposals) await(p *proposal) error {
+	if <-p.done; p.index == 0 {
+		t.queue.Done(p.ticket, false)
+	}
+	return p.err
 }
 
-// inFlight returns the number of proposals in flight, that is, those that hold a reservation.
-func (t *proposals) inFlight() int64 { return t.budget.Count() }
+// inFlight returns the number of proposals in flight, that is, those that hold a ticket.
+func (t *proposals) inFlight() int64 { return t.queue.InFlight() }
 
-// load returns the number of pending proposals that are in the log, and the total bytes reserved.
+// load returns the number of pending proposals that are in the log, and the bytes in flight.
 func (t *proposals) load() (inLog, bytes int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return len(t.byIndex), t.budget.Bytes()
+	return len(t.byIndex), t.queue.Bytes()
 }
-
-func (t *proposals) unreserve(p *proposal) { t.budget.Release(p.bytes) }
 
 // accept records the index and term of each proposal in ps. ents are the entries that Raft created
 // for them, in the same order.
@@ -90,9 +86,6 @@ func (t *proposals) accept(ps []*proposal, ents []*raftpb.Entry) {
 	defer t.mu.Unlock()
 	for i, p := range ps {
 		p.index, p.term = ents[i].GetIndex(), ents[i].GetTerm()
-		if p.large > 0 {
-			p.placed = time.Now()
-		}
 		t.byIndex[p.index] = p
 		t.acceptedBytes.Add(uint64(len(ents[i].GetData())))
 	}
@@ -105,10 +98,7 @@ func (t *proposals) finish(index, term uint64, res *volume.Result) {
 	p := t.byIndex[index]
 	if p != nil {
 		delete(t.byIndex, index)
-		if p.large > 0 {
-			t.budget.Learn(p.large, time.Since(p.placed))
-		}
-		t.budget.Release(p.bytes)
+		t.queue.Done(p.ticket, true)
 	}
 	t.mu.Unlock()
 	switch {
@@ -127,7 +117,7 @@ func (t *proposals) abandon() {
 	ps := t.byIndex
 	t.byIndex = map[uint64]*proposal{}
 	for _, p := range ps {
-		t.budget.Release(p.bytes)
+		t.queue.Done(p.ticket, false)
 	}
 	t.mu.Unlock()
 	for _, p := range ps {

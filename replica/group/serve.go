@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"trinas/replica/group/internal/admit"
 	"trinas/replica/volume"
 )
 
@@ -41,29 +42,6 @@ func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volu
 			return err
 		}
 	}
-	if !g.takesWrites() && !g.hasSpaceFor(op) {
-		if err := g.awaitWrites(ctx); err != nil {
-			return err
-		}
-	}
-	if err := g.awaitReclaiming(ctx, op); err != nil {
-		return err
-	}
-	refused := g.Volume.Refuses(op)
-	if refused == volume.OK && !g.hasSpaceFor(op) {
-		var err error
-		if refused, err = g.awaitRelease(ctx, op); err != nil {
-			return err
-		}
-	}
-	if refused != volume.OK {
-		if done, err := g.isDuplicate(op.ID); err != nil {
-			return err
-		} else if !done {
-			*res = volume.Result{Err: refused}
-			return nil
-		}
-	}
 	var only *View
 	if op.Kind == volume.Activate || op.Kind == volume.Deactivate {
 		v, done, err := g.awaitGrants(op)
@@ -73,30 +51,46 @@ func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volu
 		defer done()
 		only = v
 	}
-	for {
-		entry, err := g.complete(ctx, op, enc)
-		switch {
-		case badBlock(err) != nil:
-			*res = volume.Result{Err: volume.EIO}
-			return nil
-		case err != nil:
+	for began := time.Now(); ; {
+		ticket, err := g.admit(ctx, op, len(enc))
+		if err != nil {
 			return err
 		}
-		began := time.Now()
+		entry, refused, err := g.entryFor(ctx, op, enc)
+		if err != nil || refused != volume.OK {
+			g.proposed.queue.Done(ticket, false)
+			*res = volume.Result{Err: refused}
+			return err
+		}
 		g.Stamp(entry)
 		p := newProposal(entry)
-		p.only = only
-		if err := g.awaitInTurn(op, p); err != nil {
+		p.only, p.ticket = only, ticket
+		if err := g.awaitAdmitted(p); err != nil {
 			return err
 		}
-		if p.result.Err == volume.EUNPREPARED {
-			// The layers below the write changed in the meantime, so it had no effect. Retry.
-			continue
+		// After EUNPREPARED, the layers below the write have changed, and it has had no effect.
+		if p.result.Err != volume.EUNPREPARED {
+			g.count.commits.Observe(time.Since(began))
+			*res = p.result
+			return nil
 		}
-		g.count.commits.Observe(time.Since(began))
-		*res = p.result
-		return nil
 	}
+}
+
+// entryFor returns the log entry for an admitted operation, or the reason why it is refused.
+func (g *Group) entryFor(ctx context.Context, op *volume.Op, enc []byte) (entry []byte, refused volume.Errno, err error) {
+	if refused = g.Volume.Refuses(op); refused == volume.OK && !g.hasSpaceFor(op) {
+		refused = volume.ENOSPC
+	}
+	if refused != volume.OK {
+		if done, err := g.isDuplicate(op.ID); err != nil || !done {
+			return nil, refused, err
+		}
+	}
+	if entry, err = g.complete(ctx, op, enc); badBlock(err) != nil {
+		return nil, volume.EIO, nil
+	}
+	return entry, volume.OK, err
 }
 
 // awaitServing waits until this leader has applied the backlog of earlier terms, so that its table
@@ -212,42 +206,35 @@ func (g *Group) isDuplicate(id volume.RequestID) (bool, error) {
 	if id == (volume.RequestID{}) {
 		return false, nil
 	}
-	if err := g.await(newProposal(nil)); err != nil {
+	// The barrier has no ticket. The caller holds one, and must not wait for another.
+	if err := g.awaitAdmitted(newProposal(nil)); err != nil {
 		return false, ErrNotSent
 	}
 	return g.Volume.Answered(id), nil
 }
 
-// await proposes p and waits for its outcome. Without a majority, it returns at the latest when
+// awaitAdmitted proposes p and waits for its outcome. Without a majority, it returns at the latest when
 // CheckQuorum ends this leadership.
-func (g *Group) await(p *proposal) error {
-	g.proposed.reserve(p)
+func (g *Group) awaitAdmitted(p *proposal) error {
+	p.data = slices.Clone(p.data)
 	g.postInline(event{prop: p})
-	<-p.done
-	if p.index == 0 {
-		g.proposed.unreserve(p)
-	}
-	return p.err
+	return g.proposed.await(p)
 }
 
-// awaitAll proposes entries as one batch, so that they are adjacent in the log and share its write.
-// It waits for all outcomes.
-func (g *Group) awaitAll(ps []*proposal) (err error) {
-	// The last one holds the reservation of all. Several reservations could wait for each other.
-	events, last := make([]event, len(ps)), ps[len(ps)-1]
+// awaitAll proposes the node's own entries as one batch, so that they are adjacent in the log and share
+// its write. It waits for all outcomes. The entries' data must not change afterwards.
+func (g *Group) awaitAll(ctx context.Context, ps []*proposal) (err error) {
+	events, bytes := make([]event, len(ps)), 0
 	for i, p := range ps {
-		if p != last {
-			last.bytes, p.bytes = last.bytes+p.bytes, 0
-		}
-		g.proposed.reserve(p)
-		events[i] = event{prop: p}
+		events[i], bytes = event{prop: p}, bytes+len(p.data)
+	}
+	// The last one holds the ticket of all. Several tickets could wait for each other.
+	if ps[len(ps)-1].ticket, err = g.proposed.queue.Enter(ctx, admit.Request{Bytes: bytes}, nil); err != nil {
+		return ErrNotSent
 	}
 	g.post(events...)
 	for _, p := range ps {
-		if <-p.done; p.index == 0 {
-			g.proposed.unreserve(p)
-		}
-		err = cmp.Or(err, p.err)
+		err = cmp.Or(err, g.proposed.await(p))
 	}
 	return err
 }
@@ -264,6 +251,9 @@ func (g *Group) Stamp(enc []byte) {
 // it is applied. An index of 0 means that the entry was never appended to the log.
 func (g *Group) ProposeHere(entry []byte) (index uint64, errno volume.Errno, err error) {
 	p := newProposal(entry)
-	err = g.await(p)
+	if p.ticket, err = g.proposed.queue.Enter(g.ctx, admit.Request{Bytes: len(entry)}, nil); err != nil {
+		return 0, 0, ErrNotSent
+	}
+	err = g.awaitAdmitted(p)
 	return p.index, p.result.Err, err
 }

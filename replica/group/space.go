@@ -1,7 +1,7 @@
 package group
 
 import (
-	"context"
+	"cmp"
 	"time"
 
 	"go.etcd.io/raft/v3/quorum"
@@ -76,56 +76,27 @@ func (g *Group) ownFreeSpace() FreeSpace {
 	return g.hostFreeSpace()
 }
 
-// A lack of space for overwrites often ends with the next checkpoint or leadership transfer. A
-// guest that receives ENOSPC is paused, so writes block instead until the shortage has lasted for
-// writePatience.
+// A guest that receives ENOSPC is paused, so an operation waits while its shortage is likely to end.
 const (
+	// writePatience bounds a lack of space for overwrites. It often ends with the next checkpoint or
+	// leadership transfer.
 	writePatience = 5 * time.Second
-	spacePoll     = 50 * time.Millisecond
+	// releasePatience bounds how long one operation waits for the trash and restore points to give way.
+	releasePatience = time.Minute
 )
 
-// awaitWrites waits until the volume accepts writes, or has not accepted any for writePatience. It
-// returns ErrNotSent if the leadership or ctx ends first.
-func (g *Group) awaitWrites(ctx context.Context) error {
-	for v := g.view.Load(); !g.takesWrites(); {
-		now := int64(max(g.opt.Clock(), 1))
-		g.noWritesSince.CompareAndSwap(0, now)
-		if since := g.noWritesSince.Load(); since != 0 && time.Duration(now-since) >= writePatience {
-			return nil
-		}
-		select {
-		case <-time.After(spacePoll):
-		case <-v.ended():
-			return ErrNotSent
-		case <-ctx.Done():
-			return ErrNotSent
+// expectsSpace reports whether an operation that lacks space should wait. until is 0 at the first call
+// for an operation.
+func (g *Group) expectsSpace(until *time.Duration) bool {
+	now := max(g.opt.Clock(), 1)
+	if !g.takesWrites() {
+		g.noWritesSince.CompareAndSwap(0, int64(now))
+		if since := time.Duration(g.noWritesSince.Load()); since == 0 || now-since < writePatience {
+			return true
 		}
 	}
-	return nil
-}
-
-// releasePatience bounds how long one operation waits for the trash and restore points to give way.
-const releasePatience = time.Minute
-
-// awaitRelease waits for the space that op lacks, as long as the node may release some. It returns
-// ENOSPC if the space is still lacking, and ErrNotSent if the leadership or ctx ends first.
-func (g *Group) awaitRelease(ctx context.Context, op *volume.Op) (volume.Errno, error) {
-	for v, end := g.view.Load(), g.opt.Clock()+releasePatience; !g.hasSpaceFor(op); {
-		if g.SpareBytes() > volume.MaxIOBytes+2*blockBytes || g.opt.Clock() >= end || !g.host.MayRelease() {
-			if g.hasSpaceFor(op) { // it has been released since the check above
-				break
-			}
-			return volume.ENOSPC, nil
-		}
-		select {
-		case <-time.After(spacePoll):
-		case <-v.ended():
-			return 0, ErrNotSent
-		case <-ctx.Done():
-			return 0, ErrNotSent
-		}
-	}
-	return volume.OK, nil
+	*until = cmp.Or(*until, now+releasePatience)
+	return now < *until && g.SpareBytes() <= volume.MaxIOBytes+2*blockBytes && g.host.MayRelease()
 }
 
 // SpareBytes is like FreeBytesLeft, but ignores the shortages that deleting data would not end, such

@@ -21,6 +21,8 @@ const (
 	rollbackInBacklog       situation = "a new primary had a rollback in its backlog"
 	writeAfterRollback      situation = "a write that was prepared before a rollback landed after it"
 	mergeDuringResync       situation = "a merge ran during a resync"
+	localMerge              situation = "a replica merged from its own disk"
+	topFrozen               situation = "a top layer was frozen for a local merge"
 	resyncInterrupted       situation = "a node stopped during a resync"
 	resyncFollows           situation = "a resyncing replica applied a merge from the source's log"
 	resyncResumed           situation = "a resync continued from its checkpoint after a restart"
@@ -49,7 +51,7 @@ func situations() []situation {
 		primaryWithBacklog, primaryAfterResync, partialWithBacklog, rollbackInBacklog, writeAfterRollback, mergeDuringResync,
 		resyncInterrupted, holeBesideIndirectWrite, oneCopy, secondaryRead, rescueBeyondCommit, rescueUnfinished, rescueNamedLost,
 		surviveIncomplete, surviveLostWrites, surviveAfterResync, overflowUsed, waitReported, resyncFollows, resyncResumed, quotaSet, trashRestored,
-		damageOnSeveral, outageBesideDamage, damageRepaired, diskReplaced, disklessFenced,
+		damageOnSeveral, outageBesideDamage, damageRepaired, diskReplaced, disklessFenced, localMerge, topFrozen,
 	}
 }
 
@@ -143,7 +145,9 @@ func (w *watch) applied(id, index uint64, kind volume.Kind) {
 	w.note(partialWithBacklog, index < n.backlog && w.partial)
 	w.note(rollbackInBacklog, index <= n.backlog && kind == volume.Rollback)
 	w.note(holeBesideIndirectWrite, writingIndirectly && kind == volume.Deallocate)
-	if kind == volume.Merge {
+	w.note(localMerge, kind == volume.LocalMerge)
+	w.note(topFrozen, kind == volume.FreezeTop)
+	if kind == volume.Merge || kind == volume.LocalMerge {
 		w.merges++
 		w.note(resyncFollows, n.resyncing)
 		w.note(mergeDuringResync, slices.ContainsFunc(w.nodes[:], func(other nodeWatch) bool { return other.resyncing }))

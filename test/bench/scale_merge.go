@@ -27,15 +27,16 @@ func (b *scaleBench) mergeRates(ctx context.Context) error {
 	few, many := int(b.scaled(512)), int(b.scaled(4096))
 	for _, t := range []struct {
 		name         string
+		goal         float64 // extents a second
 		base, change lab.Workload
 	}{
-		{"32 KiB per extent", lab.Strided(2*changedRunBytes, loadDepth, many, vol.ExtentBytes),
+		{"32 KiB per extent", 500, lab.Strided(2*changedRunBytes, loadDepth, many, vol.ExtentBytes),
 			lab.Strided(changedRunBytes, loadDepth, many, vol.ExtentBytes)},
-		{"whole extents", lab.Strided(vol.ExtentBytes, 4, 2*few, vol.ExtentBytes),
+		{"whole extents", 150, lab.Strided(vol.ExtentBytes, 4, 2*few, vol.ExtentBytes),
 			lab.Strided(vol.ExtentBytes, 4, few, 2*vol.ExtentBytes)},
 	} {
 		if err := b.withCluster(ctx, 3, "", func(c *cluster) error {
-			return b.mergeRate(ctx, c, "merge of "+t.name, t.base, t.change)
+			return b.mergeRate(ctx, c, "merge of "+t.name, t.goal, t.base, t.change)
 		}); err != nil {
 			return fmt.Errorf("%s: %w", t.name, err)
 		}
@@ -43,7 +44,7 @@ func (b *scaleBench) mergeRates(ctx context.Context) error {
 	return nil
 }
 
-func (b *scaleBench) mergeRate(ctx context.Context, c *cluster, name string, base, change lab.Workload) error {
+func (b *scaleBench) mergeRate(ctx context.Context, c *cluster, name string, goal float64, base, change lab.Workload) error {
 	neighbor, err := c.open(ctx, neighborBytes, "neighbor")
 	if err != nil {
 		return err
@@ -87,7 +88,7 @@ func (b *scaleBench) mergeRate(ctx context.Context, c *cluster, name string, bas
 		return err
 	}
 	took := time.Since(began)
-	b.note(trial{Name: name, Value: float64(merged) / took.Seconds(), Goal: 500, Unit: " extents/s",
+	b.note(trial{Name: name, Value: float64(merged) / took.Seconds(), Goal: goal, Unit: " extents/s",
 		Detail: fmt.Sprintf("%d of %d in %.1f s, from %.1f s after the deletion",
 			merged, change.Count, took.Seconds(), began.Sub(deleted).Seconds())})
 

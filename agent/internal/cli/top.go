@@ -27,7 +27,8 @@ load.interval, which is 3 seconds by default.
 
 WAITING counts the requests that have been unanswered for a second or longer, and OLDEST is the age
 of the oldest. Guests with waiting requests are listed first, whatever the sort order. Nodes that
-do not answer are named.
+do not answer are named. If a primary has held back an image's writes for 0.1 seconds or longer, a
+line above the table says why.
 
 On a terminal, the display refreshes until you press q. The key d switches between guests and
 images. These keys sort: i (iops), r (reads), w (writes), t (throughput), l (latency), a (waiting),

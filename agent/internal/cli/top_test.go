@@ -33,6 +33,10 @@ func fixedTop() control.Top {
 		},
 		Incomplete: []control.TopNode{{Node: "n3", Reason: "n3 is unreachable: its guests are missing"}},
 		Waits:      []replica.Wait{{Node: "n2", Volume: "slow", Reason: "it has no primary"}},
+		Queued: []replica.QueuedRequests{
+			{Volume: "vms", Path: "images/100/vm-100-disk-0.raw", Reason: "share", OldestSec: 0.2},
+			{Volume: "vms", Path: "images/101/vm-101-disk-0.raw", Reason: "share", OldestSec: 0.4},
+		},
 	}
 	for _, g := range top.Guests {
 		image := control.TopImage{Path: load.OtherFiles, TopGuest: g}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/load"
+	"trinas/replica"
 )
 
 // topView is how trinas top shows a sample.
@@ -45,8 +47,39 @@ func topSummary(top control.Top) []string {
 		}
 		lines = append(lines, fmt.Sprintf("volume %s on %s: %s: %s", w.Volume, w.Node, what, w.Reason))
 	}
+	lines = append(lines, queuedLines(top.Queued)...)
 	for _, n := range top.Incomplete {
 		lines = append(lines, n.Reason)
+	}
+	return lines
+}
+
+// queuedLines has a line for each volume and reason. It names the file that has waited longest.
+func queuedLines(queued []replica.QueuedRequests) (lines []string) {
+	reasons := map[string]string{
+		"log":      "the disks or the network are saturated",
+		"share":    "a busy image has used up its share",
+		"merge":    "the merge of a deleted snapshot has to catch up",
+		"repair":   "a damaged extent is being repaired",
+		"space":    "the volume is waiting for free space",
+		"discards": "earlier discards are still being freed",
+	}
+	for len(queued) > 0 {
+		oldest, files := queued[0], 0
+		var others []replica.QueuedRequests
+		for _, q := range queued {
+			if q.Volume != oldest.Volume || q.Reason != oldest.Reason {
+				others = append(others, q)
+			} else if files++; q.OldestSec > oldest.OldestSec {
+				oldest = q
+			}
+		}
+		what := cmp.Or(string(oldest.Path), "the volume")
+		if files > 1 {
+			what += fmt.Sprintf(" and %d more", files-1)
+		}
+		lines = append(lines, fmt.Sprintf("volume %s: writes to %s are queued: %s", oldest.Volume, what, cmp.Or(reasons[oldest.Reason], oldest.Reason)))
+		queued = others
 	}
 	return lines
 }

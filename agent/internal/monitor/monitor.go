@@ -25,6 +25,7 @@ type Node interface {
 	IsWitness() bool
 	PeerAddresses() []string
 	Stats() replica.Stats
+	Queued(least time.Duration) []replica.QueuedRequests
 	Known() replica.Status
 	SetHostReport(replica.Machine)
 	HostReports() []replica.Told

@@ -23,11 +23,15 @@ const TopTopic = "top"
 // topWait is how long Top waits for another node.
 const topWait = 600 * time.Millisecond
 
+// queuedLeast hides the short waits that any busy image has.
+const queuedLeast = 100 * time.Millisecond
+
 // ioSample is the I/O through one node in its latest sample.
 type ioSample struct {
-	Images []load.Image   `json:"images"`
-	Names  map[int]string `json:"names"`           // of guests, by VMID
-	Stale  time.Duration  `json:"stale,omitempty"` // its age, if a newer sample is overdue
+	Images []load.Image             `json:"images"`
+	Names  map[int]string           `json:"names"`            // of guests, by VMID
+	Queued []replica.QueuedRequests `json:"queued,omitempty"` // at the time of the answer
+	Stale  time.Duration            `json:"stale,omitempty"`  // its age, if a newer sample is overdue
 
 	taken time.Time
 }
@@ -40,6 +44,7 @@ func (k *Monitor) AnswerTop() ([]byte, error) {
 	if age := time.Since(sample.taken); age >= 3*k.Interval {
 		sample.Stale = age
 	}
+	sample.Queued = k.Node.Queued(queuedLeast)
 	return json.Marshal(sample)
 }
 
@@ -112,6 +117,7 @@ func mergeSamples(samples []nodeSample) control.Top {
 		if s.gap != "" {
 			out.Incomplete = append(out.Incomplete, control.TopNode{Node: s.node, Reason: s.gap})
 		}
+		out.Queued = append(out.Queued, s.Queued...)
 		index := map[int]int{} // in out.Guests, by VMID
 		for _, image := range s.Images {
 			vmid := image.VMID()

@@ -1,17 +1,16 @@
 package admit
 
-import (
-	"time"
-)
+import "time"
 
 // This file throttles large writes to keep the latency of small writes low.
 //
 // Replicas receive entries in order, over one connection. A synced write of 4 KiB therefore waits
 // until all earlier entries have crossed the network. Beside an unthrottled restore at 1 Gbit/s,
 // that takes 25 times as long as with this file, which costs the restore a sixth of its speed. So
-// large operations are admitted to the log no faster than they complete. The others wait outside
-// the log, where they delay nothing. The byte limit that meets a target latency is estimated from
-// the latency of each operation, as in TCP Vegas (Brakmo and Peterson, 1995).
+// large operations are admitted to the log no faster than they complete. The byte limit that meets a
+// target latency is estimated from the latency of each operation, as in TCP Vegas (Brakmo and
+// Peterson, 1995).
+
 const (
 	// LargeBytes is the size from which an operation is large.
 	LargeBytes = 64 << 10
@@ -22,42 +21,17 @@ const (
 	largeLeast = 2
 )
 
-// largeWriteThrottle limits a group's large proposals in flight, and admits them in the order of their
-// arrival. Guarded by Budget.mu.
-type largeWriteThrottle struct {
+// largeWrites counts the large operations in flight. Guarded by Queue.mu.
+type largeWrites struct {
 	number, bytes int
-	limit         int // byte limit; applies only beyond largeLeast proposals
-	waiting       []waitingWrite
+	limitBytes    int // applies only beyond largeLeast operations
 }
 
-// enter queues a proposal of n bytes. When it is admitted, the returned channel gets the bytes of all
-// large proposals in flight, including this one.
-func (l *largeWriteThrottle) enter(n int) <-chan int {
-	w := waitingWrite{n, make(chan int, 1)}
-	l.waiting = append(l.waiting, w)
-	l.admit()
-	return w.admitted
-}
+func (l *largeWrites) isFull() bool { return l.number >= largeLeast && l.bytes >= l.limitBytes }
 
-// leave releases the n bytes of an admitted proposal.
-func (l *largeWriteThrottle) leave(n int) {
-	l.number, l.bytes = l.number-1, l.bytes-n
-	l.admit()
-}
-
-func (l *largeWriteThrottle) admit() {
-	for len(l.waiting) > 0 && (l.number < largeLeast || l.bytes < l.limit) {
-		w := l.waiting[0]
-		l.waiting = l.waiting[1:]
-		l.number, l.bytes = l.number+1, l.bytes+w.bytes
-		w.admitted <- l.bytes
-	}
-}
-
-// learn adjusts the limit after a proposal was applied. took is the time since the proposal was
-// assigned its log index, and bytes is the value that it got from enter. most is the upper bound of
-// the limit.
-func (l *largeWriteThrottle) learn(bytes, most int, took, target time.Duration) {
+// learn adjusts the limit, up to mostBytes, to the latency of an operation that was in flight with
+// that many bytes.
+func (l *largeWrites) learn(bytes, mostBytes int, took, target time.Duration) {
 	fits := float64(bytes) * float64(target) / float64(max(took, time.Microsecond))
-	l.limit += (int(min(fits, float64(most))) - l.limit) / 4
+	l.limitBytes += (int(min(fits, float64(mostBytes))) - l.limitBytes) / 4
 }

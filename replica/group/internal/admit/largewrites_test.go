@@ -11,18 +11,17 @@ import (
 
 // Goal: as many large proposals are in flight as the link carries in the target time, and at least two.
 // Small ones pass them. Method: each takes as long as everything that is in flight with it.
-func TestBudget_Large(t *testing.T) {
+func TestQueue_Large(t *testing.T) {
 	need.LongRun(t)
 	synctest.Test(t, func(t *testing.T) {
 		const size = 256 << 10
-		var budget Budget
 		disk := time.Duration(0)
-		budget.Init(32<<20, func() time.Duration { return 5*time.Millisecond + 2*disk })
+		q := NewQueue(32<<20, func() time.Duration { return 5*time.Millisecond + 2*disk })
 		perSecond := 0
 		var mu sync.Mutex  // guards below
 		var busy time.Time // the link has something to carry until then
 		run := func() {
-			large := budget.Reserve(size)
+			ticket := write(q, 1, size)
 			mu.Lock()
 			if busy.Before(time.Now()) {
 				busy = time.Now()
@@ -31,8 +30,7 @@ func TestBudget_Large(t *testing.T) {
 			wait := time.Until(busy) + 2*disk
 			mu.Unlock()
 			time.Sleep(wait)
-			budget.Learn(large, wait)
-			budget.Release(size)
+			q.Done(ticket, true)
 		}
 		for _, c := range []struct {
 			what        string
@@ -57,47 +55,21 @@ func TestBudget_Large(t *testing.T) {
 				})
 			}
 			time.Sleep(4 * time.Second)
-			budget.mu.Lock()
-			number := budget.large.number
-			budget.mu.Unlock()
+			q.mu.Lock()
+			number := q.large.number
+			q.mu.Unlock()
 			if number < c.least || number > c.most {
 				t.Errorf("%s: %d are in flight, want %d to %d", c.what, number, c.least, c.most)
 			}
 			began := time.Now()
-			budget.Reserve(4096)
-			budget.Release(4096)
+			q.Done(write(q, 1, 4096), false)
 			if waited := time.Since(began); waited != 0 {
 				t.Errorf("%s: a small proposal waited for %v", c.what, waited)
 			}
 			running.Wait()
 		}
-		if l := &budget.large; l.number != 0 || l.bytes != 0 || budget.bytes != 0 {
-			t.Errorf("when all is done %d large ones of %d bytes and %d bytes in all are in flight", l.number, l.bytes, budget.bytes)
+		if l := &q.large; l.number != 0 || l.bytes != 0 || q.bytes != 0 {
+			t.Errorf("when all is done %d large ones of %d bytes and %d bytes in all are in flight", l.number, l.bytes, q.bytes)
 		}
 	})
-}
-
-// Goal: no large proposal is overtaken while it waits, not even by one that arrives just as it would fit.
-func TestBudget_LargeInOrder(t *testing.T) {
-	var l largeWriteThrottle
-	l.limit = 2 * LargeBytes
-	sizes := []int{LargeBytes, LargeBytes, 2 * LargeBytes, LargeBytes}
-	var admitted []<-chan int
-	for _, n := range sizes {
-		admitted = append(admitted, l.enter(n))
-	}
-	expect := func(want ...int) {
-		t.Helper()
-		for i, c := range admitted {
-			if len(c) != want[i] {
-				t.Errorf("proposal %d: %d admissions, want %d", i, len(c), want[i])
-			}
-		}
-	}
-	expect(1, 1, 0, 0)
-	l.leave(sizes[0])
-	admitted = append(admitted, l.enter(LargeBytes))
-	expect(1, 1, 1, 0, 0)
-	l.leave(sizes[2])
-	expect(1, 1, 1, 1, 0)
 }

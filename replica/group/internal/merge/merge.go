@@ -4,10 +4,10 @@
 // collection entries (Volume.GCSteps). Tasks take turns, and each batch is followed by a pause.
 //
 // A merge of an image's top layer can only end when that layer is empty, and the guest keeps
-// filling it. Such merges therefore run one at a time, the smallest first, and get every second
-// batch. While one makes no progress, it first gets larger batches. If that does not help either,
-// the image's writes are throttled to half of what the merge moves. For the last batch they are
-// held.
+// filling it. A large top layer is therefore frozen, so that the replicas can merge it locally. The
+// small ones that remain run one at a time, the smallest first, and get every second batch. While
+// one makes no progress, it first gets larger batches. If that does not help either, the image's
+// writes are throttled to half of what the merge moves. For the last batch they are held.
 //
 // The package must never leave an image throttled when Run returns. Floor 2.
 package merge
@@ -30,9 +30,12 @@ type gcPace struct {
 }
 
 // gcPaceFor returns the gentle pace, which guests hardly notice, or the fast one.
-func gcPaceFor(fast bool) gcPace {
-	if fast {
+func gcPaceFor(task volume.GCTask, fast bool) gcPace {
+	switch {
+	case fast:
 		return gcPace{extents: 64, bytes: 4 << 20, pauseFactor: 1}
+	case task.Local: // its steps cost the log nothing, and punch no holes
+		return gcPace{extents: 8, bytes: 256 << 10, pauseFactor: 1}
 	}
 	return gcPace{extents: 4, bytes: 256 << 10, pauseFactor: 1}
 }
@@ -52,6 +55,8 @@ const (
 
 	// gcFinishRounds bounds the batches for which an image's writes are held in a row.
 	gcFinishRounds = 4
+	// gcFreezeFrom is the backlog from which a top layer is frozen.
+	gcFreezeFrom = 4 << 20
 )
 
 // Volume is the volume whose garbage is collected, on its leader.
@@ -60,6 +65,8 @@ type Volume interface {
 	IsServing() bool
 	// Tasks lists the layers that have yet to be merged or removed.
 	Tasks() []volume.GCTask
+	// MergesLocally reports whether the replicas may copy the data themselves now (volume.LocalMerge).
+	MergesLocally() bool
 	// GuestOperations returns a number that grows while guests use the volume.
 	GuestOperations() uint64
 	// Plan returns the next steps of a task, within the given limits. blocked means that the task cannot
@@ -69,7 +76,7 @@ type Volume interface {
 	Commit(ops []*volume.Op) (moved uint64, ok bool)
 }
 
-// Throttle limits the writes of one image (admit.Throttle).
+// Throttle limits the writes of one image (admit.Queue).
 type Throttle interface {
 	Allow(image volume.FileID, bytes int64)
 }
@@ -91,6 +98,7 @@ type collector struct {
 	guestOps  uint64        // the number of their operations at the last batch
 	activeAt  time.Duration // when that number last changed
 	top       topMerge
+	frozen    map[volume.FileID]uint64 // the backlog with which each image's top was last frozen; 0: never again
 }
 
 // topMerge is the progress of the current merge of an image's top layer.
@@ -107,7 +115,7 @@ func backlogOf(task volume.GCTask) uint64 { return task.Bytes + uint64(task.Exte
 
 // Run collects garbage until none is left or it cannot proceed. It reports whether none is left.
 func Run(ctx context.Context, config Config) (finished bool) {
-	c := &collector{Config: config, ctx: ctx, postponed: map[volume.ObjectID]time.Duration{},
+	c := &collector{Config: config, ctx: ctx, postponed: map[volume.ObjectID]time.Duration{}, frozen: map[volume.FileID]uint64{},
 		guestOps: config.Volume.GuestOperations(), activeAt: config.Clock()}
 	defer c.Throttle.Allow(0, 0)
 	for c.Volume.IsServing() {
@@ -118,7 +126,10 @@ func Run(ctx context.Context, config Config) (finished bool) {
 		if top == nil && other == nil {
 			return len(c.postponed) == 0
 		}
-		if other != nil && !c.runBatch(*other, gcPaceFor(c.isIdle()), nil) || top != nil && !c.mergeTop(*top) {
+		if other != nil {
+			other.Local = c.Volume.MergesLocally()
+		}
+		if other != nil && !c.runBatch(*other, gcPaceFor(*other, c.isIdle()), nil) || top != nil && !c.mergeTop(*top) {
 			break
 		}
 	}
@@ -162,7 +173,11 @@ func (c *collector) isIdle() bool {
 
 // mergeTop runs one batch of a top layer's merge, or finishes it. It returns false to end the run.
 func (c *collector) mergeTop(task volume.GCTask) bool {
-	m, fast := &c.top, gcPaceFor(true)
+	if c.mayFreeze(task) {
+		_, ok := c.Volume.Commit([]*volume.Op{{Kind: volume.FreezeTop, File: task.Layer}})
+		return ok
+	}
+	m, fast := &c.top, gcPaceFor(task, true)
 	m.judge(task, c.Clock())
 	if task.Extents <= fast.extents && task.Bytes <= fast.bytes/2 {
 		return c.finishTop(task)
@@ -170,11 +185,26 @@ func (c *collector) mergeTop(task volume.GCTask) bool {
 	if m.stalls < gcThrottleAfter {
 		c.Throttle.Allow(0, 0)
 	}
-	return c.runBatch(task, gcPaceFor(m.stalls >= gcFastAfter || c.isIdle()), func(moved uint64) {
+	return c.runBatch(task, gcPaceFor(task, m.stalls >= gcFastAfter || c.isIdle()), func(moved uint64) {
 		if m.moved += moved; m.stalls >= gcThrottleAfter {
 			c.Throttle.Allow(task.Image, int64(moved/2))
 		}
 	})
+}
+
+// mayFreeze reports whether to freeze a top layer, and records that. Each of an image's tops must be much
+// smaller than the one before. Otherwise its guest outruns local merges too, and has to be throttled.
+func (c *collector) mayFreeze(task volume.GCTask) bool {
+	backlog := backlogOf(task)
+	if before, again := c.frozen[task.Image]; again && backlog >= before/2 {
+		c.frozen[task.Image] = 0
+		return false
+	}
+	if backlog < gcFreezeFrom || !c.Volume.MergesLocally() {
+		return false
+	}
+	c.frozen[task.Image] = backlog
+	return true
 }
 
 // judge counts the windows in which the backlog has not shrunk. It counts down again when the guest
@@ -201,10 +231,10 @@ func (c *collector) finishTop(task volume.GCTask) bool {
 	c.Throttle.Allow(task.Image, 0)
 	steps, ok := 1, true
 	for round := 0; round < gcFinishRounds && steps > 0 && ok; round++ {
-		steps, _, ok = c.propose(task, gcPaceFor(true))
+		steps, _, ok = c.propose(task, gcPaceFor(task, true))
 	}
 	c.Throttle.Allow(0, 0)
-	return ok && c.pause(gcPaceFor(false).pauseFactor*(c.Clock()-began))
+	return ok && c.pause(gcPaceFor(task, false).pauseFactor*(c.Clock()-began))
 }
 
 // runBatch proposes one batch, tells done how much it has moved, and pauses. It returns false to end

@@ -12,23 +12,22 @@ import (
 
 // fakeLog takes a fixed time for each write, and a serial one on top.
 type fakeLog struct {
-	shares        Shares
+	queue         *Queue
 	fixed, serial time.Duration
 	turn          chan struct{}
 }
 
 func newFakeLog(fixed, serial time.Duration) *fakeLog {
-	return &fakeLog{shares: Shares{LargeShare: func() int { return 0 }}, fixed: fixed, serial: serial, turn: make(chan struct{}, 1)}
+	return &fakeLog{queue: newTestQueue(), fixed: fixed, serial: serial, turn: make(chan struct{}, 1)}
 }
 
 func (l *fakeLog) write(image volume.FileID, bytes int) {
-	a := l.shares.Enter(image, bytes)
-	began := time.Now()
+	ticket := write(l.queue, image, bytes)
 	l.turn <- struct{}{}
 	time.Sleep(l.serial)
 	<-l.turn
 	time.Sleep(l.fixed)
-	l.shares.Leave(a, time.Since(began))
+	l.queue.Done(ticket, true)
 }
 
 // run has image 1 write at a depth of 128, and image 2 at depth 1 if quiet is set. It returns the
@@ -78,8 +77,8 @@ func TestFairShares(t *testing.T) {
 				if least := alone * int64(c.behind) / int64(c.behind+1) * 9 / 10; beside < least {
 					t.Errorf("the busy image makes %d writes, and %d alone", beside, alone)
 				}
-				if len(l.shares.queues) != 0 {
-					t.Errorf("%d queues are left", len(l.shares.queues))
+				if len(l.queue.lines) != 0 {
+					t.Errorf("%d lines are left", len(l.queue.lines))
 				}
 			})
 		})
@@ -89,22 +88,22 @@ func TestFairShares(t *testing.T) {
 // Goal: an image's writes start in the order of their arrival, and an image that is alone never waits.
 func TestFairShares_Order(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var s Shares
+		q := newTestQueue()
 		var inFlight []Ticket
 		for range 2 * leastShare {
-			inFlight = append(inFlight, s.Enter(1, 4096))
+			inFlight = append(inFlight, write(q, 1, 4096))
 		}
-		s.Leave(s.Enter(2, 4096), 0)
+		q.Done(write(q, 2, 4096), false)
 		started := make(chan int, 3)
 		for i := range cap(started) {
 			go func() {
-				s.Enter(1, 4096)
+				write(q, 1, 4096)
 				started <- i
 			}()
 			synctest.Wait()
 		}
 		for n, a := range inFlight {
-			s.Leave(a, 0)
+			q.Done(a, false)
 			synctest.Wait()
 			if want := min(max(n+1-leastShare, 0), cap(started)); len(started) != want {
 				t.Fatalf("%d have started after %d have ended, want %d", len(started), n+1, want)

@@ -69,6 +69,9 @@ func (c *call) run(ctx context.Context, kind volume.Kind, fh []byte) nfs.NFSStat
 	if status := c.allow(ctx); status != nfs.NFSStatusOk {
 		return status
 	}
+	if status := c.protect(ctx); status != nfs.NFSStatusOk {
+		return status
+	}
 	return c.do(ctx)
 }
 

@@ -80,7 +80,7 @@ mounts, are left out. --start starts the guests that were running at the source.
 	cmd.Flags().BoolVar(&start, "start", false, "start the guests that were running")
 	cmd.Flags().BoolVar(&force, "force", false, "do not ask the source, even if it would answer")
 	cmd.Flags().BoolVar(&t.Request.Stopped, "stopped", false, "returning guests are not running here, even if a power failure has left their disks active")
-	copyFlags(cmd, &t.Request)
+	copyFlags(cmd, &t.Request, &t.Allowed)
 	cmd.Flags().BoolVar(&t.Request.DryRun, "dry-run", false, "only show what would be taken over")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	cmd.Flags().StringVar(&configPath, "config", config.Path, "configuration `file`")
@@ -88,11 +88,12 @@ mounts, are left out. --start starts the guests that were running at the source.
 }
 
 // copyFlags adds the flags that a restore and a takeover share.
-func copyFlags(cmd *cobra.Command, req *control.RestoreRequest) {
+func copyFlags(cmd *cobra.Command, req *control.RestoreRequest, allowed *[]string) {
+	cmd.Flags().StringArrayVar(allowed, "allow", nil, "confirm this `line` of the configuration, which gives access to the host")
 	cmd.Flags().StringToStringVar(&req.Bridges, "bridge", nil, "replace the source's network bridges, as `OLD=NEW`")
 	cmd.Flags().Lookup("bridge").DefValue = ""
 	cmd.Flags().BoolVar(&req.Replace, "replace", false, "replace another guest that has got the number since")
-	cmd.Flags().BoolVar(&req.Privileged, "privileged", false, "allow a mirror's privileged containers, whose root is root on the host")
+	cmd.Flags().BoolVar(&req.Privileged, "privileged", false, "allow privileged containers, whose root is root on the host")
 }
 
 // reportTakeover prints the result, and fails if any guest has failed.

@@ -20,6 +20,7 @@ func (c *cli) restoreCommand() *cobra.Command {
 	var req control.RestoreRequest
 	var at, configPath string
 	var yes bool
+	var allowed []string
 	cmd := &cobra.Command{
 		Use:   "restore [MIRROR/]GUEST",
 		Short: "Restore a guest from a restore point, from the trash, or from a mirror",
@@ -37,7 +38,10 @@ that one is replaced only with --replace.
 --as restores a copy under another number while the original runs. The copy has its network links
 down, and does not start at boot.
 
-MIRROR/GUEST with --as tests a guest of another site, while its mirror continues.`,
+MIRROR/GUEST with --as tests a guest of another site, while its mirror continues.
+
+Entries that give access to the host, such as hookscript, args, devices and bind mounts, need --allow
+unless the guest has them now. The command prints the flags to add.`,
 		Example: `  trinas restore 100
   trinas restore 100 --at "2026-12-24 09:00"
   trinas restore 100 --at 2h --as 9100
@@ -56,11 +60,18 @@ MIRROR/GUEST with --as tests a guest of another site, while its mirror continues
 			client, dryRun := c.client(), req.DryRun
 			req.DryRun = true
 			plan, err := client.Restore(cmd.Context(), req)
-			switch {
+			if err != nil {
+				return err
+			}
+			dir := pve.Dir(cfg.PVE.Dir)
+			switch err := takeover.CheckConfig(dir, req, plan, allowed); {
+			case dryRun:
+				if err != nil {
+					plan.Notes = append(plan.Notes, "The restore would be refused: "+err.Error())
+				}
+				return c.print(term.Show(plan, func(r control.Restored) string { return restoredText(r, "would be") }))
 			case err != nil:
 				return err
-			case dryRun:
-				return c.print(term.Show(plan, func(r control.Restored) string { return restoredText(r, "would be") }))
 			}
 			if question := consequenceOf(plan); question != "" {
 				if err := c.confirm(cmd, yes, question); err != nil {
@@ -68,7 +79,7 @@ MIRROR/GUEST with --as tests a guest of another site, while its mirror continues
 				}
 			}
 			req.Volume, req.From, req.Trash, req.DryRun = plan.Volume, plan.From, false, false
-			done, err := takeover.RestoreGuest(cmd.Context(), client, pve.Dir(cfg.PVE.Dir), req, plan)
+			done, err := takeover.RestoreGuest(cmd.Context(), client, dir, req, plan, allowed)
 			if err != nil {
 				return err
 			}
@@ -82,7 +93,7 @@ MIRROR/GUEST with --as tests a guest of another site, while its mirror continues
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "only show what would be restored")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	cmd.Flags().StringVar(&configPath, "config", config.Path, "configuration `file`")
-	copyFlags(cmd, &req)
+	copyFlags(cmd, &req, &allowed)
 	cmd.MarkFlagsMutuallyExclusive("at", "trash")
 	return cmd
 }

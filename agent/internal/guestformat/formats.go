@@ -1,10 +1,16 @@
-package mirror
+// Package guestformat knows which entries of a Proxmox guest's configuration affect only the guest.
+//
+// It must never accept an entry that it does not know. Floor 1.
+package guestformat
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"trinas/agent/pve"
 )
 
 // This file lists the entries of a configuration that affect only the guest, with their formats
@@ -78,7 +84,7 @@ var (
 			`timezone`, `[\w+-]+(/[\w+-]+){0,2}`,
 			// A container that is made from an OCI image has these.
 			`entrypoint|lxc\.init\.cwd`, freeText,
-			`env|`+regexp.QuoteMeta(environmentKey), `[\w.-]+=.*`,
+			`env|`+regexp.QuoteMeta(EnvironmentKey), `[\w.-]+=.*`,
 			`lxc\.init\.groups`, `[0-9,]+`,
 			`lxc\.signal\.(halt|reboot|stop)`, `[\w+-]+`,
 		),
@@ -96,28 +102,52 @@ var (
 	)
 	featureFormats = formats(`keyctl|nesting`, boolean)
 
-	// consequences says how a guest differs without an entry.
-	consequences = []struct {
-		key  *regexp.Regexp
-		text string
-	}{
-		{regexp.MustCompile(`^(args|hookscript|lxc\..*)$`), "it can give access to the host, so the guest runs without it"},
-		{regexp.MustCompile(`^(dev|hostpci|ivshmem|parallel|rng|serial|usb|virtiofs)[0-9]*$`), "the guest lacks this device or directory of the source's host"},
-		{regexp.MustCompile(`^cicustom$`), "cloud-init gets the configuration that Proxmox generates"},
-		{regexp.MustCompile(`^(affinity|amd-sev|hugepages|intel-tdx|keephugepages|vmstatestorage)$`), "it depends on the source's host, so the default applies"},
-	}
-
-	networkKey = regexp.MustCompile(`^net[0-9]+$`)
 	dotSegment = regexp.MustCompile(`(^|/)\.\.?(/|$)`)
 )
 
-// environmentKey is the only key that may be repeated.
-const environmentKey = "lxc.environment.runtime"
+// EnvironmentKey is the only key that may be repeated.
+const EnvironmentKey = "lxc.environment.runtime"
 
-func isIDMap(key string) bool { return key == "lxc.idmap" || key == "lxc.id_map" }
+// Entry reports whether the key is known for a kind of guest, and whether the value is allowed. It is not
+// for disks and features.
+func Entry(kind, key, value string) (known, valid bool) {
+	known, valid = checkFormat(slices.Concat(commonFormats, kindFormats[kind]), key, value)
+	if key == "env" {
+		value = strings.ReplaceAll(value, "\x00", " ") // which separates the variables
+	}
+	return known, valid && IsText(value)
+}
 
-// isText reports whether a value stays on its line, for any reader.
-func isText(value string) bool {
+// IsDiskOption reports whether a disk may have an option, such as "cache=none".
+func IsDiskOption(option string) bool { return isOption(diskFormats, option) }
+
+// IsFeature reports whether a container may have a feature, such as "nesting=1".
+func IsFeature(option string) bool { return isOption(featureFormats, option) }
+
+func isOption(allowed []format, option string) bool {
+	name, value, _ := strings.Cut(option, "=")
+	_, valid := checkFormat(allowed, name, value)
+	return valid && IsText(value) && !dotSegment.MatchString(value)
+}
+
+var lxcAssignment = regexp.MustCompile(`(?m)^(lxc\.[\w.-]+)[ \t]*=`)
+
+// WithColons rewrites the form "lxc.KEY = VALUE", which Proxmox also accepts.
+func WithColons(c pve.GuestConfig) pve.GuestConfig {
+	c.Text = lxcAssignment.ReplaceAll(c.Text, []byte("$1:"))
+	return c
+}
+
+// AsDisk returns the disk of an entry, or nil.
+func AsDisk(key, value string) *pve.ConfigDisk {
+	if disks := (pve.GuestConfig{Text: []byte(key + ": " + value)}).Disks(); len(disks) > 0 {
+		return &disks[0]
+	}
+	return nil
+}
+
+// IsText reports whether a value stays on its line, for any reader.
+func IsText(value string) bool {
 	return utf8.ValidString(value) && !strings.ContainsFunc(value, func(r rune) bool {
 		return unicode.IsControl(r) && r != '\t' || unicode.In(r, unicode.Zl, unicode.Zp)
 	})

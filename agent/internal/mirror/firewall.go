@@ -3,6 +3,8 @@ package mirror
 import (
 	"regexp"
 	"strings"
+
+	"trinas/agent/internal/guestformat"
 )
 
 // A guest's firewall file has sections, each with its own form of lines (pve-firewall(8)).
@@ -29,13 +31,13 @@ func filterFirewall(theirs []byte, n *notes) (kept []byte) {
 		content = strings.TrimSpace(content)
 		valid := content == "" || form != nil && form.MatchString(content)
 		if strings.HasPrefix(content, "[") {
-			if form = nil; firewallSection.MatchString(content) && isText(line) {
+			if form = nil; firewallSection.MatchString(content) && guestformat.IsText(line) {
 				m := firewallSection.FindStringSubmatch(content)
 				form = firewallLines[strings.ToLower(m[1]+m[2])]
 			}
 			valid = form != nil
 		}
-		if !valid || !isText(line) {
+		if !valid || !guestformat.IsText(line) {
 			n.leftOut("firewall", line, "Proxmox's format does not allow it, so it neither admits nor blocks traffic")
 			continue
 		}

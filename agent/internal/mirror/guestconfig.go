@@ -10,12 +10,13 @@ import (
 	"strconv"
 	"strings"
 
+	"trinas/agent/internal/guestformat"
 	"trinas/agent/pve"
 )
 
 // A guest's configuration can make Proxmox run commands as root (args, hookscript, lxc.*), and give
 // the guest the host's devices and directories. So a copy's configuration is rebuilt from the
-// entries in formats.go. All else is named with its value, because the source may be lost.
+// entries in guestformat. All else is named with its value, because the source may be lost.
 
 const (
 	maxNotes = 64
@@ -58,19 +59,11 @@ type configFilter struct {
 	detached []string // disks that have lost their entry
 }
 
-var lxcAssignment = regexp.MustCompile(`(?m)^(lxc\.[\w.-]+)[ \t]*=`)
-
-// withColons rewrites the form "lxc.KEY = VALUE", which Proxmox also accepts.
-func withColons(c pve.GuestConfig) pve.GuestConfig {
-	c.Text = lxcAssignment.ReplaceAll(c.Text, []byte("$1:"))
-	return c
-}
-
 func (f configFilter) apply(theirs pve.GuestConfig) (out pve.GuestConfig, notes []string, err error) {
-	theirs, f.kind = withColons(theirs), theirs.Kind
+	theirs, f.kind = guestformat.WithColons(theirs), theirs.Kind
 	var lines []string
 	for line := range strings.Lines(string(theirs.Edited(func(string, string) string { return "" }).Text)) {
-		if line = strings.TrimSuffix(line, "\n"); strings.HasPrefix(line, "#") && isText(line) {
+		if line = strings.TrimSuffix(line, "\n"); strings.HasPrefix(line, "#") && guestformat.IsText(line) {
 			lines = append(lines, line) // the description
 		} else {
 			f.notes.leftOut("", line, "it is neither an entry nor a description")
@@ -78,7 +71,7 @@ func (f configFilter) apply(theirs pve.GuestConfig) (out pve.GuestConfig, notes 
 	}
 	accepted := map[string]bool{}
 	for key, value := range theirs.Entries() {
-		if accepted[key] && key != environmentKey {
+		if accepted[key] && key != guestformat.EnvironmentKey {
 			f.notes.leftOut(key, key+": "+value, "its key is repeated, and the first value applies")
 		} else if kept := f.filter(key, value); kept != "" {
 			lines, accepted[key] = append(lines, key+": "+kept), true
@@ -87,7 +80,7 @@ func (f configFilter) apply(theirs pve.GuestConfig) (out pve.GuestConfig, notes 
 	for n, source := range f.detached {
 		lines = append(lines, fmt.Sprintf("unused%d: %s", n, source))
 	}
-	for key, value := range withColons(f.own).Entries() {
+	for key, value := range guestformat.WithColons(f.own).Entries() {
 		if !accepted[key] && f.own.Kind == f.kind && isLocal(f.kind, key, value) {
 			lines, f.notes = append(lines, key+": "+value), slices.DeleteFunc(f.notes, func(n note) bool { return n.key == key })
 		}
@@ -99,29 +92,16 @@ func (f configFilter) apply(theirs pve.GuestConfig) (out pve.GuestConfig, notes 
 	return out, f.notes.texts(), nil
 }
 
-// asDisk returns the disk of an entry, or nil.
-func asDisk(key, value string) *pve.ConfigDisk {
-	if disks := (pve.GuestConfig{Text: []byte(key + ": " + value)}).Disks(); len(disks) > 0 {
-		return &disks[0]
-	}
-	return nil
-}
-
 // filter returns the value that an entry gets here, or "".
 func (f *configFilter) filter(key, value string) string {
-	if d := asDisk(key, value); d != nil {
+	if d := guestformat.AsDisk(key, value); d != nil {
 		return f.filterDisk(*d, value)
 	}
 	if f.kind == "ct" && key == "features" {
-		return strings.Join(f.keepOptions(key, strings.Split(value, ","), featureFormats, "it weakens the host's protection, so the container lacks that feature"), ",")
+		return strings.Join(f.keepOptions(key, strings.Split(value, ","), guestformat.IsFeature, "it weakens the host's protection, so the container lacks that feature"), ",")
 	}
-	known, valid := checkFormat(slices.Concat(commonFormats, kindFormats[f.kind]), key, value)
-	text := value
-	if key == "env" {
-		text = strings.ReplaceAll(value, "\x00", " ") // which separates the variables
-	}
-	switch {
-	case !valid || !isText(text):
+	switch known, valid := guestformat.Entry(f.kind, key, value); {
+	case !valid:
 		f.notes.leftOut(key, key+": "+value, consequenceOf(key, known))
 		return ""
 	case key == "startup":
@@ -140,6 +120,23 @@ func (f *configFilter) filter(key, value string) string {
 	}
 	return value
 }
+
+var (
+	// consequences says how a guest differs without an entry.
+	consequences = []struct {
+		key  *regexp.Regexp
+		text string
+	}{
+		{regexp.MustCompile(`^(args|hookscript|lxc\..*)$`), "it can give access to the host, so the guest runs without it"},
+		{regexp.MustCompile(`^(dev|hostpci|ivshmem|parallel|rng|serial|usb|virtiofs)[0-9]*$`), "the guest lacks this device or directory of the source's host"},
+		{regexp.MustCompile(`^cicustom$`), "cloud-init gets the configuration that Proxmox generates"},
+		{regexp.MustCompile(`^(affinity|amd-sev|hugepages|intel-tdx|keephugepages|vmstatestorage)$`), "it depends on the source's host, so the default applies"},
+	}
+
+	networkKey = regexp.MustCompile(`^net[0-9]+$`)
+)
+
+func isIDMap(key string) bool { return key == "lxc.idmap" || key == "lxc.id_map" }
 
 func consequenceOf(key string, known bool) string {
 	if isIDMap(key) {
@@ -175,7 +172,7 @@ func (f *configFilter) filterDisk(d pve.ConfigDisk, value string) string {
 	options := slices.DeleteFunc(strings.Split(value, ","), func(option string) bool {
 		return slices.Contains([]string{d.Source, "file=" + d.Source, "volume=" + d.Source, "format=" + strings.TrimPrefix(path.Ext(local), ".")}, option)
 	})
-	options = f.keepOptions(d.Key, options, diskFormats, "the disk has the default instead")
+	options = f.keepOptions(d.Key, options, guestformat.IsDiskOption, "the disk has the default instead")
 	if strings.HasPrefix(d.Key, "mp") && !slices.ContainsFunc(options, func(option string) bool { return strings.HasPrefix(option, "mp=") }) {
 		f.notes.leftOut(d.Key, entry, "it has no valid path, so the container lacks it, and has it as an unused disk")
 		f.detached = append(f.detached, local)
@@ -184,12 +181,11 @@ func (f *configFilter) filterDisk(d pve.ConfigDisk, value string) string {
 	return strings.Join(append([]string{local}, options...), ",")
 }
 
-// keepOptions returns those of an entry's options that have one of the formats.
-func (f *configFilter) keepOptions(key string, options []string, allowed []format, consequence string) []string {
+// keepOptions returns those of an entry's options that are allowed.
+func (f *configFilter) keepOptions(key string, options []string, isAllowed func(option string) bool, consequence string) []string {
 	return slices.DeleteFunc(options, func(option string) bool {
-		name, value, _ := strings.Cut(option, "=")
-		_, valid := checkFormat(allowed, name, value)
-		if valid = valid && isText(value) && !dotSegment.MatchString(value); !valid {
+		valid := isAllowed(option)
+		if !valid {
 			f.notes.leftOut(key, key+": "+option, consequence)
 		}
 		return !valid
@@ -210,7 +206,7 @@ func (f *configFilter) limitStartup(value string) string {
 
 // isLocal reports whether an entry of this site's own configuration is one that no copy has.
 func isLocal(kind, key, value string) bool {
-	if d := asDisk(key, value); d != nil {
+	if d := guestformat.AsDisk(key, value); d != nil {
 		return !d.Unused() && !d.CDROM && (d.NoBackup || d.NoReplicate || d.Storage == "")
 	}
 	return (&configFilter{kind: kind}).filter(key, value) == "" && key != "lock" && key != "parent" && key != "vmstate" && !strings.HasPrefix(key, "running")

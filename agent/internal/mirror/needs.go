@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 
+	"trinas/agent/internal/guestformat"
 	"trinas/agent/pve"
 )
 
@@ -33,7 +34,7 @@ func needsOf(c *pve.GuestConfig) (n needs) {
 	if n.storage = c != nil; c == nil {
 		return n
 	}
-	for key, value := range withColons(*c).Entries() {
+	for key, value := range guestformat.WithColons(*c).Entries() {
 		if m := bridgeOption.FindStringSubmatch(value); m != nil && networkKey.MatchString(key) && len(n.bridges) < maxBridges {
 			n.bridges = append(n.bridges, m[1])
 		}

@@ -12,8 +12,8 @@ import (
 )
 
 // RestoreGuest has the agent restore the disks, and writes the configuration. Meanwhile the guest is
-// locked in Proxmox, so that nobody starts it or takes its number.
-func RestoreGuest(ctx context.Context, client Client, dir pve.Dir, req control.RestoreRequest, plan control.Restored) (control.Restored, error) {
+// locked in Proxmox, so that nobody starts it or takes its number. allowed is as for CheckConfig.
+func RestoreGuest(ctx context.Context, client Client, dir pve.Dir, req control.RestoreRequest, plan control.Restored, allowed []string) (control.Restored, error) {
 	if plan.Config == nil || !dir.Present() {
 		done, err := client.Restore(ctx, req)
 		if done.Config != nil {
@@ -22,6 +22,9 @@ func RestoreGuest(ctx context.Context, client Client, dir pve.Dir, req control.R
 			done.Notes = append(done.Notes, "No configuration was saved with these disks. qm disk rescan adds them to an existing guest.")
 		}
 		return done, err
+	}
+	if err := CheckConfig(dir, req, plan, allowed); err != nil {
+		return plan, err
 	}
 	before, locked, err := lockGuest(ctx, client, dir, *plan.Config)
 	if err != nil {
@@ -34,7 +37,9 @@ func RestoreGuest(ctx context.Context, client Client, dir pve.Dir, req control.R
 		return done, errors.Join(err, dir.WriteGuest(before))
 	case err == nil && done.Config != nil:
 		done.Config.Node = locked.Node
-		err = dir.WriteGuest(*done.Config)
+		if err = checkConfig(req, *done.Config, before, allowed); err == nil {
+			err = dir.WriteGuest(*done.Config)
+		}
 	}
 	if err != nil {
 		return done, fmt.Errorf("%w; guest %s stays locked: unlock it in Proxmox, and repeat the restore with --at %s", err, plan.Guest, plan.From)

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -31,6 +32,7 @@ type Run struct {
 	Client  Client
 	Proxmox pve.Dir
 	Request control.RestoreRequest // for every guest
+	Allowed []string               // as for CheckConfig
 	// AwaitHandOver repeats control.Client.HandOver until no guest is pending.
 	AwaitHandOver func(context.Context, control.MirrorJob) (control.MirrorJobState, error)
 
@@ -103,7 +105,11 @@ func (t *Run) Plan(ctx context.Context, names []string, newest bool) error {
 func (t *Run) dryRun(ctx context.Context, guest string) (control.Restored, error) {
 	req := t.Request
 	req.Guest, req.DryRun = guest, true
-	return t.Client.Restore(ctx, req)
+	plan, err := t.Client.Restore(ctx, req)
+	if err != nil {
+		return plan, err
+	}
+	return plan, CheckConfig(t.Proxmox, req, plan, t.Allowed)
 }
 
 // Ready returns the guests for which nothing has failed.
@@ -141,7 +147,7 @@ func (t *Run) Restore(ctx context.Context) {
 		if err == nil {
 			req := t.Request
 			req.Guest, req.From = g.Guest, done.From
-			done, err = RestoreGuest(ctx, t.Client, t.Proxmox, req, done)
+			done, err = RestoreGuest(ctx, t.Client, t.Proxmox, req, done, t.Allowed)
 		}
 		if err != nil {
 			t.Result.Guests[i].Error = err.Error()
@@ -178,7 +184,7 @@ func (t *Run) Start(ctx context.Context) {
 			g.Notes = append(g.Notes, "It is not started, because it lacks its ID mapping.")
 		case g.Config.Value("template") != "1":
 			starts.Go(func() error {
-				err := t.Proxmox.Run(ctx, map[string]string{"vm": "qm", "ct": "pct"}[g.Config.Kind], "start", g.Guest)
+				err := t.Proxmox.Run(ctx, map[string]string{"vm": "qm", "ct": "pct"}[g.Config.Kind], "start", strconv.Itoa(g.Config.VMID))
 				if g.Started = err == nil; err != nil {
 					g.Error = fmt.Sprintf("guest %s is taken over, but does not start: %v", g.Guest, err)
 				}

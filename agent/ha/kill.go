@@ -1,20 +1,14 @@
 package ha
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"trinas/agent/pve"
 	"trinas/replica"
@@ -24,7 +18,7 @@ import (
 const killEvery = 2 * time.Second
 
 // PIDDir is where Proxmox keeps the process ids of its virtual machines.
-const PIDDir = "/var/run/qemu-server"
+const PIDDir = pve.PIDDir
 
 // Killer kills the virtual machines that wait for a volume from which this node is cut off. HA
 // considers such a node healthy, so they would hang until the network is repaired. It acts only if
@@ -134,42 +128,11 @@ func (k *Killer) waits(m *managed, s replica.Stuck, status pve.ManagerStatus) bo
 	})
 }
 
-// kill kills a virtual machine's process, after checking its command line. A missing process is no
-// error.
+// kill kills a virtual machine's process. A missing process is no error.
 func (k *Killer) kill(vmid int, s replica.Stuck) error {
-	b, err := os.ReadFile(filepath.Join(k.PIDs, strconv.Itoa(vmid)+".pid"))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
+	pid, err := k.Dir.KillGuest(k.PIDs, vmid)
+	if err != nil || pid == 0 || k.ended[vmid] == pid {
 		return err
-	}
-	pid, err := strconv.Atoi(strings.TrimSpace(string(b)))
-	if err != nil || pid <= 1 {
-		return fmt.Errorf("%s holds no process id", filepath.Join(k.PIDs, strconv.Itoa(vmid)+".pid"))
-	}
-	if k.ended[vmid] == pid {
-		return nil
-	}
-	// Open the descriptor before the check. It keeps referring to that process, even if the ID is
-	// reused.
-	process, err := unix.PidfdOpen(pid, 0)
-	if errors.Is(err, unix.ESRCH) {
-		return nil // the file of one that has ended
-	}
-	if err != nil {
-		return fmt.Errorf("guest %d: open process %d: %w", vmid, pid, err)
-	}
-	defer unix.Close(process)
-	args, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
-	if err != nil {
-		return fmt.Errorf("guest %d: look at process %d: %w", vmid, pid, err)
-	}
-	if !isGuest(args, vmid) {
-		return fmt.Errorf("process %d is not guest %d, whatever %s/%d.pid says", pid, vmid, k.PIDs, vmid)
-	}
-	if err := unix.PidfdSendSignal(process, unix.SIGKILL, nil, 0); err != nil {
-		return fmt.Errorf("guest %d: kill process %d: %w", vmid, pid, err)
 	}
 	if k.ended == nil {
 		k.ended = map[int]int{}
@@ -178,16 +141,4 @@ func (k *Killer) kill(vmid int, s replica.Stuck) error {
 	k.Log.Error("a guest was killed, so that HA starts it on another node: its I/O is blocked on this node",
 		"event", "guest-killed", "guest", vmid, "volume", s.Volume, "reason", s.Reason)
 	return nil
-}
-
-// isGuest reports whether a command line (proc_pid_cmdline(5)) is that of the guest's QEMU, as Proxmox starts it:
-// "/usr/bin/kvm -id 100 ...".
-func isGuest(cmdline []byte, vmid int) bool {
-	args := strings.Split(string(bytes.TrimRight(cmdline, "\x00")), "\x00")
-	name := filepath.Base(args[0])
-	if name != "kvm" && !strings.HasPrefix(name, "qemu-system-") {
-		return false
-	}
-	at := slices.Index(args, "-id")
-	return at >= 0 && at+1 < len(args) && args[at+1] == strconv.Itoa(vmid)
 }

@@ -3,6 +3,7 @@ package load
 import (
 	"bytes"
 	"cmp"
+	"fmt"
 	"math"
 	"os"
 	"path/filepath"
@@ -178,6 +179,9 @@ func (s *guestSampler) size(key guestKey, memoryBytes uint64) machineSize {
 	}
 	b, _ := os.ReadFile(filepath.Join(s.opt.Root, "var/run/qemu-server", id+".pid"))
 	pid, _ := strconv.Atoi(strings.TrimSpace(string(b)))
+	if pid == 0 {
+		pid = s.findQEMU(key)
+	}
 	if before, known := s.said[key]; known && before.pid == pid {
 		return before
 	}
@@ -187,6 +191,25 @@ func (s *guestSampler) size(key guestKey, memoryBytes uint64) machineSize {
 		out.read(strings.Split(string(b), "\x00"))
 	}
 	return out
+}
+
+// findQEMU returns a virtual machine's process from its control group, or 0. Only root can read the file
+// with the process ID. The group may also have the guest's TPM emulator.
+func (s *guestSampler) findQEMU(key guestKey) int {
+	procs, ok := s.group(key).file("", "cgroup.procs")
+	if !ok {
+		procs, _ = s.group(key).file("cpuacct", "cgroup.procs")
+	}
+	for id := range strings.FieldsSeq(procs) {
+		pid, _ := strconv.Atoi(id)
+		if pid == s.said[key].pid {
+			return pid
+		}
+		if args, _ := os.ReadFile(filepath.Join(s.opt.Proc, id, "cmdline")); bytes.Contains(args, fmt.Appendf(nil, "\x00-id\x00%d\x00", key.vmid)) {
+			return pid
+		}
+	}
+	return 0
 }
 
 // read takes what QEMU's command line says, as Proxmox writes it:

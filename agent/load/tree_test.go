@@ -274,3 +274,19 @@ func TestCountList(t *testing.T) {
 		t.Error("a group without limits may use other than all processors")
 	}
 }
+
+// The agent's user cannot read QEMU's file with the process ID.
+func TestSampler_GuestWithoutPIDFile(t *testing.T) {
+	m := newTree(t)
+	before, _ := machine()
+	m.write(before)
+	m.write(map[string]string{"sys/fs/cgroup/qemu.slice/7.scope/cgroup.procs": "4710\n4711\n", "sys/fs/cgroup/qemu.slice/7.scope/cpu.stat": "usage_usec 1\n",
+		"proc/4710/cmdline": "swtpm\x00socket\x00", "proc/4711/cmdline": "kvm\x00-id\x007\x00-name\x00web\x00"})
+	s := m.sampler()
+	if _, err := s.Sample(); err != nil {
+		t.Fatal(err)
+	}
+	if r := sampleAfter(t, s, time.Second); len(r.Guests) != 1 || r.Guests[0].Name != "web" {
+		t.Errorf("%+v", r.Guests)
+	}
+}

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -25,6 +26,17 @@ import (
 //
 // Who has given up before its turn has asked for nothing: what it wanted is not done late.
 func (d Dir) Serve(socket net.Listener) error {
+	return d.ServeWith(socket, func() Permissions { return Permissions{Maintenance: true} })
+}
+
+// Permissions are what root has allowed the agent in trinas.toml.
+type Permissions struct {
+	Maintenance bool // ha.evacuate
+	KillGuests  bool // ha.kill_stuck
+}
+
+// ServeWith is Serve with other permissions. It asks for them at each request.
+func (d Dir) ServeWith(socket net.Listener, permissions func() Permissions) error {
 	turns := make(chan struct{}, doorTurns)
 	for {
 		turns <- struct{}{}
@@ -35,7 +47,7 @@ func (d Dir) Serve(socket net.Listener) error {
 		go func() {
 			defer func() { <-turns }()
 			defer conn.Close()
-			d.answer(conn)
+			d.answer(conn, permissions)
 		}()
 	}
 }
@@ -47,24 +59,28 @@ const (
 	doorTimeout = 5 * time.Second
 	// maxRequestBytes has space for the largest file, in base64.
 	maxRequestBytes = 2 * maxFileBytes
+	// The agent may store this much.
+	maxOwnFiles, maxOwnFileBytes = 256, 16 << 10
 )
 
 type request struct {
-	Do   string   `json:"do"`             // "read", "list", "write", "remove", "run"
+	Do   string   `json:"do"`             // "read", "list", "write", "remove", "run", "kill"
 	Name string   `json:"name,omitempty"` // of the file or the command
 	Data []byte   `json:"data,omitempty"`
 	Args []string `json:"args,omitempty"`
+	VMID int      `json:"vmid,omitempty"`
 }
 
 type reply struct {
 	Data    []byte   `json:"data,omitempty"`
 	Names   []string `json:"names,omitempty"`
+	PID     int      `json:"pid,omitempty"`
 	Error   string   `json:"error,omitempty"`
 	Missing bool     `json:"missing,omitempty"` // fs.ErrNotExist
 }
 
 // answer serves a connection. One that breaks has nobody to be told.
-func (d Dir) answer(conn net.Conn) {
+func (d Dir) answer(conn net.Conn, permissions func() Permissions) {
 	_ = conn.SetDeadline(time.Now().Add(doorTimeout))
 	out := json.NewEncoder(conn)
 	if out.Encode(reply{}) != nil {
@@ -74,11 +90,7 @@ func (d Dir) answer(conn net.Conn) {
 	if json.NewDecoder(io.LimitReader(conn, maxRequestBytes)).Decode(&r) != nil {
 		return
 	}
-	var a reply
-	err := fmt.Errorf("%s %s: trinas does not use this operation in %s", r.Do, r.Name, d)
-	if r.allowed() {
-		a, err = d.carryOut(r)
-	}
+	a, err := d.carryOut(r, permissions)
 	if err != nil {
 		a = reply{Error: err.Error(), Missing: errors.Is(err, fs.ErrNotExist)}
 	}
@@ -87,7 +99,7 @@ func (d Dir) answer(conn net.Conn) {
 }
 
 // allowed reports whether it is one of the things that the agent needs: Proxmox's own secrets are in the same file system.
-func (r *request) allowed() bool {
+func (r *request) allowed(permissions func() Permissions) bool {
 	matches := func(patterns ...string) bool {
 		return fs.ValidPath(r.Name) && slices.ContainsFunc(patterns, func(p string) bool {
 			ok, _ := path.Match(p, r.Name)
@@ -101,22 +113,41 @@ func (r *request) allowed() bool {
 	case "list":
 		return matches("nodes", "nodes/*/qemu-server", "nodes/*/lxc", "firewall", ours)
 	case "write", "remove":
-		return matches(ours + "/*")
+		node, suffix, _ := strings.Cut(path.Base(r.Name), ".")
+		return matches(ours+"/*") && nodeName.MatchString(node) && (suffix == "json" || "."+suffix == evacuatedSuffix) && len(r.Data) <= maxOwnFileBytes
+	case "kill":
+		return permissions().KillGuests && r.VMID > 0
 	case "run":
-		return r.Name == "ha-manager" && len(r.Args) == 4 && r.Args[0] == "crm-command" && r.Args[1] == "node-maintenance" &&
+		return permissions().Maintenance && r.Name == "ha-manager" && len(r.Args) == 4 && r.Args[0] == "crm-command" && r.Args[1] == "node-maintenance" &&
 			(r.Args[2] == "enable" || r.Args[2] == "disable") && nodeName.MatchString(r.Args[3])
 	}
 	return false
 }
 
-func (d Dir) carryOut(r request) (a reply, err error) {
+// checkOwnFiles keeps the agent from filling the cluster file system, which all of Proxmox needs.
+func checkOwnFiles(files files, name string) error {
+	names, _ := files.list(ours) // the write reports an error
+	if len(names) >= maxOwnFiles && !slices.Contains(names, path.Base(name)) {
+		return fmt.Errorf("%s has %d files, more than any cluster needs: remove them", ours, len(names))
+	}
+	return nil
+}
+
+func (d Dir) carryOut(r request, permissions func() Permissions) (a reply, err error) {
+	if !r.allowed(permissions) {
+		return a, fmt.Errorf("%.20q %.200q: trinas does not use this operation in %s, or trinas.toml does not allow it", r.Do, r.Name, d)
+	}
 	switch files := d.files(); r.Do {
 	case "read":
 		a.Data, err = files.read(r.Name)
 	case "list":
 		a.Names, err = files.list(r.Name)
 	case "write":
-		err = files.write(r.Name, r.Data)
+		if err = checkOwnFiles(files, r.Name); err == nil {
+			err = files.write(r.Name, r.Data)
+		}
+	case "kill":
+		a.PID, err = files.kill(PIDDir, r.VMID)
 	case "remove":
 		err = files.remove(r.Name)
 	case "run":
@@ -159,6 +190,11 @@ func (d proxy) remove(name string) error {
 func (d proxy) run(ctx context.Context, command string, args ...string) error {
 	_, err := d.ask(ctx, request{Do: "run", Name: command, Args: args}, commandTimeout)
 	return err
+}
+
+func (d proxy) kill(_ string, vmid int) (int, error) {
+	a, err := d.ask(context.Background(), request{Do: "kill", VMID: vmid}, d.timeout)
+	return a.PID, err
 }
 
 // ask waits for its turn, and then for the answer for as long as is said or until ctx ends.

@@ -27,6 +27,8 @@ type files interface {
 	remove(name string) error
 	// run runs one of Proxmox's commands. What it said is in the error.
 	run(ctx context.Context, command string, args ...string) error
+	// kill is Dir.KillGuest.
+	kill(pidDir string, vmid int) (pid int, err error)
 }
 
 // maxFileBytes bounds what is read: pmxcfs takes no larger file.

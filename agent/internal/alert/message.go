@@ -88,7 +88,7 @@ func (m Message) body() string {
 	line("")
 	problems, more := m.listed()
 	for _, p := range problems {
-		line("%-8s  %s", p.Severity, p.Text)
+		line("%-8s  %s", strings.TrimLeft(string(p.Severity), "~"), p.Text) // mail(1) would run "~!COMMAND"
 		line("%8s  next: %s", "", p.Next)
 	}
 	if m.Muted > 0 {

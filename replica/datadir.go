@@ -26,6 +26,12 @@ func VolumeDir(id volume.ID) string { return datadir.VolumeDir(id) }
 // interrupted Init, Join or Wipe.
 func Leftovers(fsys disk.FS) (bool, error) { return datadir.Leftovers(fsys) }
 
+// DataEntries returns the names of all files and directories that a node stores in its data directory.
+func DataEntries() []string { return append(datadir.Entries(), datadir.UnfinishedFile) }
+
+// IdentityFiles returns those of DataEntries of which a node's directory always has one.
+func IdentityFiles() []string { return datadir.IdentityFiles() }
+
 // Wipe removes everything that a node has stored in its data directory: identity, log and replicas.
 func Wipe(fsys disk.FS) error { return datadir.Wipe(fsys) }
 

@@ -54,6 +54,9 @@ type socket struct {
 	err  error
 }
 
+// CloseKeepingName is Close for a socket that was passed to another process.
+func (s *socket) CloseKeepingName() error { return s.UnixListener.Close() }
+
 func (s *socket) Close() error {
 	s.once.Do(func() { s.err = errors.Join(os.Remove(s.path), s.UnixListener.Close()) })
 	return s.err

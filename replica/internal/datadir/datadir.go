@@ -44,3 +44,6 @@ func Entries() (names []string) {
 	}
 	return append(names, retiredIdentityFile, disk.BallastFile, VolumesDir, RebuildsDir, cluster.Dir, LogDir)
 }
+
+// IdentityFiles returns the names of which a node's directory always has one.
+func IdentityFiles() []string { return []string{IdentityFile, retiredIdentityFile, UnfinishedFile} }

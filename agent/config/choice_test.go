@@ -48,3 +48,15 @@ func TestChoice(t *testing.T) {
 		t.Errorf("an empty file: %v", err)
 	}
 }
+
+func TestChoice_FormerPlace(t *testing.T) {
+	file, former := filepath.Join(t.TempDir(), "new"), filepath.Join(t.TempDir(), "old")
+	for _, step := range []struct{ save, want string }{{former, "/srv/old"}, {file, "/srv/new"}} {
+		if err := (Choice{File: step.save, DataDir: step.want, InsteadOf: "/default"}).Save(); err != nil {
+			t.Fatal(err)
+		}
+		if c, err := readChoiceIn(file, former, Path, "/default"); err != nil || c.DataDir != step.want || c.File != file {
+			t.Errorf("the choice is %+v, want %s: %v", c, step.want, err)
+		}
+	}
+}

@@ -245,7 +245,7 @@ func Default() Config {
 // the defaults. DataDir follows the Choice beside the file. The caller overrides keys as it likes,
 // then calls Validate.
 func Load(path string, optional bool) (Config, error) {
-	c, err := loadFile(path, optional)
+	c, err := LoadFile(path, optional)
 	if err != nil {
 		return c, err
 	}
@@ -254,7 +254,8 @@ func Load(path string, optional bool) (Config, error) {
 	return c, err
 }
 
-func loadFile(path string, optional bool) (Config, error) {
+// LoadFile is Load without the Choice, which the agent can write. Root's helpers use it.
+func LoadFile(path string, optional bool) (Config, error) {
 	c := Default()
 	b, err := os.ReadFile(path)
 	if err != nil {

@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -31,10 +32,12 @@ func (m *Missing) Error() string { return fmt.Sprintf("data_dir %s: %s: %s", m.D
 // mayMake, for the one that nobody has chosen, is that no matter. Looking also has an automount mount its disk, which can take minutes.
 func Look(dir string, mayMake bool) error { return look("/", dir, mayMake) }
 
-// look finds units and mounts below root.
-func look(root, dir string, mayMake bool) error {
-	f, err := os.Open(dir)
-	if err == nil {
+// LookForDisk is the part of Look that checks the mounts.
+func LookForDisk(dir string) error { return lookForDisk("/", dir) }
+
+// lookForDisk finds units and mounts below root.
+func lookForDisk(root, dir string) error {
+	if f, err := os.Open(dir); err == nil {
 		defer f.Close()
 	}
 	for at := target(dir); at != "/"; at = filepath.Dir(at) {
@@ -51,8 +54,16 @@ func look(root, dir string, mayMake bool) error {
 				"systemctl status " + name + " says why; if no disk belongs there, remove it from /etc/fstab, then systemctl daemon-reload"}
 		}
 	}
-	if why := foreign(dir); why != nil {
+	return nil
+}
+
+func look(root, dir string, mayMake bool) error {
+	if why := cmp.Or(lookForDisk(root, dir), foreign(dir)); why != nil {
 		return why
+	}
+	f, err := os.Open(dir)
+	if err == nil {
+		f.Close()
 	}
 	switch {
 	case err == nil, mayMake && errors.Is(err, fs.ErrNotExist):
@@ -60,11 +71,11 @@ func look(root, dir string, mayMake bool) error {
 	case errors.Is(err, fs.ErrNotExist):
 		return &Missing{dir, "it does not exist", "mount its disk; or correct data_dir in trinas.toml, then systemctl restart trinas; or create it: mkdir -m 700 " + dir}
 	}
-	return &Missing{dir, err.Error(), "see that root can read it, also in the unit's sandbox, which has no /home: systemctl edit trinas.service, ReadWritePaths="}
+	return &Missing{dir, err.Error(), "make sure that the user trinas may enter the directories above it, and that it is not below /home"}
 }
 
-// foreign finds what somebody else owns in dir and this process may not write to, as after a copy that has not kept owners: the agent's
-// unit has root without the right to pass over them.
+// foreign finds what somebody else owns in dir and this process may not write to, as after a copy that has not kept owners. Root's
+// entries do not count, such as lost+found: those of trinas are given to the agent's user before it looks.
 func foreign(dir string) error {
 	paths := []string{target(dir)}
 	entries, _ := os.ReadDir(dir)
@@ -72,9 +83,9 @@ func foreign(dir string) error {
 		paths = append(paths, filepath.Join(dir, e.Name()))
 	}
 	us := os.Getuid()
-	for _, path := range paths {
+	for i, path := range paths {
 		var st unix.Stat_t
-		if unix.Lstat(path, &st) != nil || st.Mode&unix.S_IFMT == unix.S_IFLNK || int(st.Uid) == us ||
+		if unix.Lstat(path, &st) != nil || st.Mode&unix.S_IFMT == unix.S_IFLNK || int(st.Uid) == us || i > 0 && st.Uid == 0 ||
 			!errors.Is(unix.Access(path, unix.R_OK|unix.W_OK), unix.EACCES) {
 			continue
 		}

@@ -120,7 +120,7 @@ func (c *cli) alertServeCommand() *cobra.Command {
 				return errors.New("no socket named alert from systemd: trinas-alert.socket starts this command automatically")
 			}
 			return alert.Serve(cmd.Context(), socket, func() (alert.Channel, error) {
-				cfg, err := config.Load(config.Path, true)
+				cfg, err := config.LoadFile(config.Path, true)
 				if err == nil {
 					err = cfg.Alert.Validate()
 				}

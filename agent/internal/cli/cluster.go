@@ -36,7 +36,11 @@ trinas.toml(5).`,
 			if err != nil {
 				return err
 			}
-			inv, err := c.client().InitWith(cmd.Context(), cluster, node, options)
+			var inv control.Created
+			err = c.offerToAgent(options.DataDir, func() (err error) {
+				inv, err = c.client().InitWith(cmd.Context(), cluster, node, options)
+				return err
+			})
 			if err != nil {
 				return err
 			}
@@ -94,7 +98,11 @@ other. It stores and serves no guest data. See trinas-witness(7).`,
 			if token == "" {
 				return errors.New("a token is needed: trinas token prints one on a member; give it by --token or --token-file")
 			}
-			chosen, err := c.client().JoinWith(cmd.Context(), node, args[0], token, witness, options)
+			var chosen control.Setup
+			err = c.offerToAgent(options.DataDir, func() (err error) {
+				chosen, err = c.client().JoinWith(cmd.Context(), node, args[0], token, witness, options)
+				return err
+			})
 			if err != nil {
 				return err
 			}

@@ -97,6 +97,7 @@ There, a file name that is not UTF-8 is percent-encoded and marked with a double
 		c.wipeCommand(),
 		c.versionCommand(),
 		c.doorCommand(),
+		c.dataCommand(),
 		c.mountedCommand(),
 	)
 	c.applyConventions(root)

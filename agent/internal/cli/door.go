@@ -1,12 +1,11 @@
 package cli
 
 import (
-	"errors"
+	"net"
 
 	"github.com/spf13/cobra"
 
 	"trinas/agent/config"
-	"trinas/agent/notify"
 	"trinas/agent/pve"
 )
 
@@ -18,25 +17,16 @@ func (c *cli) doorCommand() *cobra.Command {
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, err := config.Load(config.Path, true)
+			cfg, err := config.LoadFile(config.Path, true)
 			if err != nil {
 				return err
 			}
-			socket, err := notify.Listener("pve")
-			if err != nil {
-				return err
-			}
-			if socket == nil {
-				return errors.New("no socket named pve from systemd: trinas-pve.socket starts this command automatically")
-			}
-			ended := make(chan error, 1)
-			go func() { ended <- pve.Dir(cfg.PVE.Dir).Serve(socket) }()
-			select {
-			case err := <-ended:
-				return err
-			case <-cmd.Context().Done():
-				return nil // what hangs is left to the end of the process
-			}
+			return serveHelper(cmd.Context(), "pve", func(socket net.Listener) error {
+				return pve.Dir(cfg.PVE.Dir).ServeWith(socket, func() pve.Permissions {
+					now, err := config.LoadFile(config.Path, true)
+					return pve.Permissions{Maintenance: err == nil && now.HA.Evacuate, KillGuests: err == nil && now.HA.KillStuck}
+				})
+			})
 		},
 	}
 }

@@ -26,7 +26,7 @@ node at a time.
 The command can be interrupted at any point, also by a power failure. Repeat it to complete the
 move. The old and the new directory are never both usable.
 
-The new directory is recorded in trinas.auto.toml, beside the configuration file.`,
+The new directory is recorded in /var/lib/trinas-state/trinas.auto.toml.`,
 		Example: `  trinas node ok-to-stop --wait && systemctl stop trinas.socket trinas.service
   trinas node move-data /srv/trinas && systemctl start trinas`,
 		Args: cobra.ExactArgs(1),
@@ -46,11 +46,13 @@ The new directory is recorded in trinas.auto.toml, beside the configuration file
 				return err
 			}
 			line := newProgress(c.errOut, c.json)
-			moved, err := setup.This(cfg, configPath).MoveData(cmd.Context(), setup.Move{
-				To: to, OwnFiles: ownFiles(),
-				Progress: func(done, total int64) {
-					line.say(fmt.Sprintf("copying %s: %d %%", text.Bytes(uint64(total)), 100*done/total))
-				},
+			move := setup.Move{To: to, OwnFiles: ownFiles(), Progress: func(done, total int64) {
+				line.say(fmt.Sprintf("copying %s: %d %%", text.Bytes(uint64(total)), 100*done/total))
+			}}
+			var moved setup.Moved
+			err = asAgentUser(configPath, cfg, to, func() (err error) {
+				moved, err = setup.This(cfg, configPath).MoveData(cmd.Context(), move)
+				return err
 			})
 			line.end()
 			if err != nil {

@@ -17,6 +17,7 @@ import (
 	"trinas/agent/drill"
 	"trinas/agent/internal/alert"
 	"trinas/agent/internal/daemon"
+	"trinas/agent/internal/grant"
 	"trinas/agent/internal/space"
 	"trinas/agent/internal/term"
 	"trinas/agent/journal"
@@ -56,8 +57,13 @@ next wipe, init or join.`,
 				return err
 			case f.dataDir == "":
 				f.dataDir, f.stateDir = cfg.DataDir, stateDirOf(cmd, cfg)
+				return asAgentUser(f.configPath, cfg, "", f.run)
 			case err == nil && filepath.Clean(f.dataDir) == filepath.Clean(cfg.DataDir) && !cmd.Flags().Changed("config"):
 				f.stateDir = cfg.StateDir
+				return asAgentUser(f.configPath, cfg, "", f.run)
+			}
+			if owner, ok := grant.OwnerOf(f.dataDir); ok {
+				return owner.Do(f.run)
 			}
 			return f.run()
 		},

@@ -255,7 +255,7 @@ func (d *daemon) serveControl() error {
 	if d.control != nil {
 		return nil
 	}
-	l, err := control.Listen(d.config.Control.Socket)
+	l, err := listenAt("control.socket", d.config.Control.Socket)
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"trinas/agent/datadir"
+	"trinas/agent/internal/grant"
 	"trinas/replica/disk"
 )
 
@@ -156,7 +157,7 @@ func (d *daemon) followMount() error {
 		return nil
 	}
 	d.log.Info("the data directory is available", "event", "data-dir-found", "path", d.config.DataDir)
-	if err := errors.Join(d.lock.Release(), d.lockDataDir()); err != nil {
+	if err := errors.Join(d.lock.Release(), d.takeNewDataDir()); err != nil {
 		return err
 	}
 	return d.openNode()
@@ -174,7 +175,10 @@ func (d *daemon) lockDataDir() error {
 	if errors.Is(err, datadir.ErrInUse) {
 		return fmt.Errorf("%w: another agent, a trinas rescue or a trinas node move-data has it: stop that first", err)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return grant.NoteRootUse(d.config.DataDir)
 }
 
 func (d *daemon) unlockDataDir() error {

@@ -222,7 +222,7 @@ func (d *daemon) RebuildNode(ctx context.Context) (control.Setup, error) {
 	return d.restartIn(node.Name(), setup.Plan{DataDir: d.config.DataDir, Address: node.Address(), Subnet: node.Subnet()}), nil
 }
 
-// takeNewDataDir locks the data directory in a diskless run. The caller holds d.entering.
+// takeNewDataDir locks a data directory that was not there at the start. The caller holds d.entering.
 func (d *daemon) takeNewDataDir() error {
 	if err := d.host().Look(); err != nil {
 		return err

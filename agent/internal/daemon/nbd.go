@@ -29,7 +29,7 @@ func (d *daemon) listenNBD() {
 			return
 		}
 	}
-	l, err := control.ListenAs("nbd.socket", path)
+	l, err := listenAt("nbd.socket", path)
 	if err != nil {
 		d.log.Warn("guests' disks are not served over NBD", "event", "nbd-missing", "cause", err)
 		return
@@ -47,7 +47,7 @@ func (d *daemon) newDisks(node *replica.Node) *drive.Server {
 		Count: func(vol volume.ID, file volume.FileID, write bool, bytes int, took time.Duration) {
 			d.gateway.CountFile(vol, file, write, bytes, took)
 		},
-		HoldersFile: d.config.Control.Socket + ".disks",
+		HoldersFile: d.holdersFile(),
 		Log:         d.log.With("node", node.Name()),
 	})
 }

@@ -48,6 +48,9 @@ func (*nextRun) Error() string { return "the agent continues with another run" }
 
 // runAll calls Run, and that of each run that follows.
 func (d *daemon) runAll(ctx context.Context) error {
+	if err := d.prepareOwnDirs(); err != nil {
+		return err
+	}
 	unlock, err := lockStateDir(d.config.StateDir)
 	if err != nil {
 		return err

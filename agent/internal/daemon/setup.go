@@ -24,6 +24,9 @@ func (d *daemon) host() setup.Host {
 	defer d.mu.Unlock()
 	h := setup.This(d.config, d.configFile)
 	h.DefaultDir = d.defaultDir
+	if helper, ok := dataHelper(); ok {
+		h.Grant = helper.Directory
+	}
 	return h
 }
 

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -87,6 +88,26 @@ func sandboxed() []string {
 	return []string{"/boot", "/dev", "/efi", "/etc", "/home", "/proc", "/root", "/run", "/sys", "/tmp", "/usr", "/var/tmp"}
 }
 
+func checkSandbox(dir string) error {
+	for _, top := range sandboxed() {
+		if within(dir, top) || within(resolve(dir), top) {
+			return fmt.Errorf("trinas.service cannot keep data in %s: mount the disk elsewhere, such as at /srv/trinas", top)
+		}
+	}
+	return nil
+}
+
+// CheckPlace returns why trinas.service cannot have a data directory at that path.
+func CheckPlace(dir string) error { return cmp.Or(checkSandbox(dir), datadir.LookForDisk(dir)) }
+
+// grant calls h.Grant, if there is one and the directory's disk is mounted.
+func (h Host) grant(dir string, create bool) error {
+	if h.Grant == nil || datadir.LookForDisk(dir) != nil {
+		return nil
+	}
+	return h.Grant(dir, create)
+}
+
 // checkNewDir returns why dir cannot become the data directory. It may be missing, but not its
 // parent, which could be a disk that is not mounted.
 func (h Host) checkNewDir(dir string) error {
@@ -96,20 +117,26 @@ func (h Host) checkNewDir(dir string) error {
 	if m, ok := h.Machine.MountOf(dir); ok && filesystem.Remote(m.Type) {
 		return fmt.Errorf("it is on %s: choose a disk of this node", m.Type)
 	}
-	for _, top := range sandboxed() {
-		if h.ConfigFile == config.Path && (within(dir, top) || within(resolve(dir), top)) {
-			return fmt.Errorf("trinas.service cannot keep data in %s: mount the disk elsewhere, such as at /srv/trinas", top)
-		}
+	if err := checkSandbox(dir); err != nil && h.ConfigFile == config.Path {
+		return err
 	}
 	info, err := os.Stat(dir)
-	switch {
-	case errors.Is(err, syscall.ENOTDIR), err == nil && !info.IsDir():
+	if errors.Is(err, syscall.ENOTDIR) || err == nil && !info.IsDir() {
 		return errors.New("it is not a directory: choose another")
-	case err == nil && int(info.Sys().(*syscall.Stat_t).Uid) != os.Geteuid():
-		return fmt.Errorf("it belongs to another user: run chown %d on it", os.Geteuid())
+	}
+	if err == nil {
+		if refused := h.grant(dir, false); refused != nil && len(entriesOf(dir)) > 0 {
+			return cmp.Or(checkEmpty(dir), refused)
+		} else if refused != nil {
+			return refused
+		}
+		info, err = os.Stat(dir)
 	}
 	if missing := (*datadir.Missing)(nil); errors.As(datadir.Look(dir, true), &missing) {
 		return fmt.Errorf("%s: %s", missing.Cause, missing.Do)
+	}
+	if err == nil && int(info.Sys().(*syscall.Stat_t).Uid) != os.Geteuid() {
+		return cmp.Or(checkEmpty(dir), fmt.Errorf("it belongs to another user: run chown %d on it", os.Geteuid()))
 	}
 	if err == nil {
 		return checkEmpty(dir)
@@ -207,6 +234,9 @@ func (h Host) Adopt(dir string) (lock *datadir.Lock, undo func() error, err erro
 	if err != nil {
 		return nil, nil, err
 	}
+	if err := h.grant(dir, true); err != nil {
+		return nil, nil, fmt.Errorf("data directory %s: %w", dir, err)
+	}
 	claimed, err := claim(dir)
 	if err != nil {
 		return nil, nil, err
@@ -227,6 +257,9 @@ func (h Host) Adopt(dir string) (lock *datadir.Lock, undo func() error, err erro
 // names the file that has chosen a missing directory.
 func (h Host) Look() error {
 	dir := h.Config.DataDir
+	if err := h.grant(dir, dir == h.DefaultDir); err != nil {
+		return &datadir.Missing{Dir: dir, Cause: "the agent cannot get access to it", Do: err.Error()}
+	}
 	err := datadir.Look(dir, dir == h.DefaultDir)
 	if err == nil && !replica.Retired(disk.OS(dir)) {
 		return nil

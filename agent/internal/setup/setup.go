@@ -27,6 +27,8 @@ type Host struct {
 	// DefaultDir is the value of data_dir that counts as not chosen.
 	DefaultDir string
 	Machine    filesystem.Machine
+	// Grant asks root to make a directory usable (grant.Client). It is nil outside trinas.service.
+	Grant func(dir string, create bool) error
 }
 
 // This returns the machine that the program runs on.
@@ -52,7 +54,7 @@ type Plan struct {
 	warnings []string
 }
 
-// Plan chooses a data directory and an address. It changes nothing.
+// Plan chooses a data directory and an address. It changes nothing but the owner of an empty directory.
 func (h Host) Plan(ctx context.Context, r Request) (Plan, error) {
 	p := Plan{witness: r.Witness}
 	if err := h.chooseAddress(ctx, r, &p); err != nil {

@@ -21,7 +21,7 @@ RELEASES = daec1dc 7c4ed1d
 # Scripts that predate shellcheck and are not clean yet. Every other script is checked.
 UNCHECKED_SCRIPTS = test/bench/kernel.sh test/boot/mount/%.sh test/boot/proxmox/install.sh test/e2e/checks.sh \
 	$(patsubst %,test/e2e/%/guest.sh,basic caches clock container crowd failover fence image loads nas nbd once outage posix pressure stress)
-SCRIPTS = $(filter-out $(UNCHECKED_SCRIPTS),$(shell find agent packaging plugin test -name '*.sh')) plugin/pct/fstrim .ci/run
+SCRIPTS = $(filter-out $(UNCHECKED_SCRIPTS),$(shell find agent packaging plugin test -name '*.sh')) plugin/pct/fstrim .ci/run debian/trinas.postinst debian/trinas.prerm debian/trinas.postrm
 
 # Go packages by how their tests run: whole clusters in virtual time under test/seeded, agents as
 # processes, and the rest.
@@ -238,6 +238,18 @@ boot: build/boot deb ## apt install, set-up, upgrade, removal on three booted De
 	packaging/deb.sh $(filter-out $(ARCH),amd64 arm64) # the other machine's is built, and no more
 	packaging/deb.sh $(ARCH) $(VERSION)+boot1
 	build/boot -older build/deb/trinas_$(VERSION)_$(ARCH).deb -newer build/deb/trinas_$(VERSION)+boot1_$(ARCH).deb $(BOOT_FLAGS)
+	$(if $(BOOT_FLAGS),,$(MAKE) boot-from-root)
+
+# Release 0.3.0 is the last whose agent runs as root.
+ROOT_RELEASE_DEB = build/7c4ed1d/build/deb/trinas_0.2.0_$(ARCH).deb
+
+boot-from-root: build/boot $(ROOT_RELEASE_DEB)
+	build/boot -older $(ROOT_RELEASE_DEB) -newer build/deb/trinas_$(VERSION)_$(ARCH).deb -parts 'set-up,from root'
+
+$(ROOT_RELEASE_DEB):
+	mkdir -p build/7c4ed1d
+	git archive 7c4ed1d | tar -x -C build/7c4ed1d
+	build/7c4ed1d/packaging/deb.sh $(ARCH)
 
 copyright: ## debian/copyright, when other modules are linked than before
 	mkdir -p build

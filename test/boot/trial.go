@@ -36,12 +36,12 @@ func (t *trial) run(ctx context.Context) error {
 		run  func(context.Context) error
 	}{
 		{"set-up", t.setUp}, {"data directory", t.dataDir},
-		{"journal", t.journal}, {"upgrade", t.upgrade}, {"stop", t.stop}, {"alerts", t.alerts}, {"refused", t.refused}, {"remove", t.remove},
+		{"sandbox", t.sandbox}, {"root's agent", t.rootAgent}, {"journal", t.journal}, {"upgrade", t.upgrade}, {"stop", t.stop}, {"alerts", t.alerts}, {"refused", t.refused}, {"remove", t.remove},
 		{"hanging disk", t.hang}, {"hanging agent", t.standStill}, {"hanging /etc/pve", t.hangProxmox}, {"reboot", t.reboot}, {"data", t.data}, {"full disk", t.full},
 		{"HA", t.ha}, {"mount", t.mount}, {"shutdown", t.shutdown}, {"purge", t.purge}, {"join", t.join},
-		{"dead disk", t.deadDisk},
+		{"dead disk", t.deadDisk}, {fromRootPart, t.fromRoot},
 	} {
-		if t.parts != "" && !slices.Contains(strings.Split(t.parts, ","), part.name) {
+		if (t.parts != "" || part.name == fromRootPart) && !slices.Contains(strings.Split(t.parts, ","), part.name) {
 			continue
 		}
 		if err := part.run(ctx); err != nil {
@@ -351,7 +351,7 @@ func (t *trial) saveJournals() {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	for _, m := range t.machines.List {
-		out, err := m.Run(ctx, "journalctl", "--no-pager", "-o", "short-precise", "-u", "trinas.service", "-u", "trinas.socket", "-u", "trinas-alert.service")
+		out, err := m.Run(ctx, "journalctl", "--no-pager", "-o", "short-precise", "-u", "trinas.service", "-u", "trinas.socket", "-u", "trinas-alert.service", "-u", "trinas-data.service")
 		if err == nil {
 			err = os.WriteFile(filepath.Join(t.machines.Dir, m.Name+".journal"), out, 0o644)
 		}

@@ -168,7 +168,7 @@ func (m *Machine) prepare(ctx context.Context, hosts string) error {
 		}
 	}
 	return runAll(ctx, "truncate -s 4G "+filepath.Join(m.dir, "data.ext4"),
-		"mke2fs -q -t ext4 "+filepath.Join(m.dir, "data.ext4"))
+		"mke2fs -q -t ext4 -N 1200000 "+filepath.Join(m.dir, "data.ext4"))
 }
 
 func (m *Machine) start(ctx context.Context, tree, shown string) error {

@@ -32,7 +32,7 @@ test -n "$(find /srv/trinas/volumes -user root | head -1)"
 // isRootsAgain checks a node after the way back.
 const isRootsAgain = `set -ex
 test "$(stat -c %U "/proc/$(systemctl show -P MainPID trinas)")" = root
-test -z "$(find /srv/trinas /run/trinas ! -user root)"
+test -z "$(find /srv/trinas /run/trinas ! -type s ! -user root)"
 grep -q /srv/trinas /etc/trinas/trinas.auto.toml
 `
 

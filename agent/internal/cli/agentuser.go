@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -35,9 +34,7 @@ func (c *cli) dataCommand() *cobra.Command {
 		RunE: func(*cobra.Command, []string) error { return eachServiceDir(grant.Policy.Share) },
 	}, &cobra.Command{
 		Use: "take-back", Short: "Prepare a downgrade to a release whose agent runs as root", Hidden: true, Args: cobra.NoArgs,
-		RunE: func(*cobra.Command, []string) error {
-			return errors.Join(eachServiceDir(grant.Policy.TakeBack), config.MoveChoiceBack())
-		},
+		RunE: func(*cobra.Command, []string) error { return takeBack() },
 	})
 	return cmd
 }
@@ -89,6 +86,19 @@ func eachServiceDir(do func(grant.Policy, string) error) error {
 		return err
 	}
 	return do(policy, cfg.StateDir)
+}
+
+func takeBack() error {
+	if err := eachServiceDir(grant.Policy.TakeBack); err != nil {
+		return err
+	}
+	// systemd changes the owner of the unit's own directories only for a unit with a user.
+	for _, dir := range []string{config.Default().StateDir, filepath.Dir(config.Socket)} {
+		if err := (grant.Policy{Config: config.Config{StateDir: dir}}).TakeBack(dir); err != nil {
+			return err
+		}
+	}
+	return config.MoveChoiceBack()
 }
 
 // asAgentUser calls do as the user of trinas.service, if that is whose configuration the command has

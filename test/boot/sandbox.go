@@ -17,7 +17,7 @@ fail() { echo "$*"; exit 1; }
 
 mkdir -p /var/lib/vz/snippets /var/spool/cron/crontabs /srv/empty
 places="/ /etc /etc/trinas /etc/pve /etc/systemd/system /etc/apt /usr/bin /usr/libexec/trinas /usr/share/perl5 /lib/systemd/system
-	/boot /root /opt /srv /srv/empty /run /run/systemd/system /var/lib /var/lib/dpkg/info /var/lib/vz/snippets /var/spool/cron/crontabs"
+	/boot /root /opt /srv /srv/empty /run /run/lock /dev/shm /run/systemd/system /var/lib /var/lib/dpkg/info /var/lib/vz/snippets /var/spool/cron/crontabs"
 for place in $places; do
 	test -d $place
 	! inside touch $place/planted 2>/dev/null || fail "$place is not read-only"

@@ -62,7 +62,7 @@ kill $!
 wait $!
 systemctl start trinas
 ` + ownsAllFiles + `
-until trinas volume delete by-hand --yes by-hand; do sleep 0.2; done
+timeout 30 sh -c 'until trinas volume delete by-hand --yes; do sleep 0.2; done'
 `
 
 const ownsAllFiles = `test -z "$(find /srv/trinas /var/lib/trinas-state /run/trinas -name lost+found -prune -o ! -user trinas -print)"`

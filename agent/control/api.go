@@ -129,7 +129,8 @@ type Agent interface {
 //	 8  space, quotas, file transfers, guests' I/O, network measurements, choices of init and join
 //	 9  trash, restore points, changes between snapshots
 //	10  mirrors
-//	11  muted problems, former guests, a mirror's bridges, the retention rule yearly, rebuild of a node
+//	11  muted problems, former guests, a mirror's bridges, the retention rule yearly, rebuild of a node,
+//	    mounts and tests of points, imports that continue
 const Level = 11
 
 const (

@@ -101,6 +101,7 @@ func (s *Server) filesOf(ctx context.Context, volume string) (Files, replica.Ser
 }
 
 func (s *Server) fileRoutes(mux *http.ServeMux) {
+	s.partialRoutes(mux)
 	serve(mux, getStorages, s.fileAgent, func(a FileAgent, _ request, _ none) ([]pve.Layout, error) {
 		return a.Layouts()
 	})

@@ -134,6 +134,8 @@ type MirroredGuest struct {
 	LeftOut string `json:"left_out,omitempty"`
 	// Unstartable says why it would not start at the mirror's site.
 	Unstartable string `json:"unstartable,omitempty"`
+	// LastTest is known at the mirror's site only.
+	LastTest Test `json:"last_test,omitzero"`
 }
 
 // OfferRequest is the body of POST /v1/offers.

@@ -75,8 +75,9 @@ type GuestProtection struct {
 	PointCount  int       `json:"point_count"`
 	Overdue     bool      `json:"overdue,omitempty"`
 	// Surge is the time of a point of the last day before which the guest rewrote unusually much.
-	Surge  time.Time `json:"surge,omitzero"`
-	Points []Point   `json:"points,omitempty"` // the oldest first
+	Surge    time.Time `json:"surge,omitzero"`
+	Points   []Point   `json:"points,omitempty"` // the oldest first
+	LastTest Test      `json:"last_test,omitzero"`
 }
 
 // Point is the state of all of a guest's disks at one moment.

@@ -86,13 +86,15 @@ const (
 
 // Files. The last three are streams (frame.go).
 const (
-	getStorages route[none, []pve.Layout]         = "GET /v1/storages"
-	getFiles    route[none, []image.Entry]        = "GET /v1/volumes/{name}/files" // ?path=&recursive=1&all=1
-	postResize  route[ResizeRequest, Resized]     = "POST /v1/volumes/{name}/resize"
-	postRemove  route[RemoveRequest, RemovedFile] = "POST /v1/volumes/{name}/remove"
-	postImport  route[ImportRequest, stream]      = "POST /v1/volumes/{name}/import"
-	postExport  route[ExportRequest, stream]      = "POST /v1/volumes/{name}/export"
-	postScratch route[scratchRequest, stream]     = "POST /v1/volumes/{name}/scratch"
+	getStorages   route[none, []pve.Layout]         = "GET /v1/storages"
+	getFiles      route[none, []image.Entry]        = "GET /v1/volumes/{name}/files" // ?path=&recursive=1&all=1
+	postResize    route[ResizeRequest, Resized]     = "POST /v1/volumes/{name}/resize"
+	postRemove    route[RemoveRequest, RemovedFile] = "POST /v1/volumes/{name}/remove"
+	getPartial    route[none, Partial]              = "GET /v1/volumes/{name}/partial"    // ?path=
+	deletePartial route[none, Partial]              = "DELETE /v1/volumes/{name}/partial" // ?path=
+	postImport    route[ImportRequest, stream]      = "POST /v1/volumes/{name}/import"
+	postExport    route[ExportRequest, stream]      = "POST /v1/volumes/{name}/export"
+	postScratch   route[scratchRequest, stream]     = "POST /v1/volumes/{name}/scratch"
 )
 
 // The trash and restore points.
@@ -100,6 +102,9 @@ const (
 	getProtection   route[none, Protection]                 = "GET /v1/protection" // ?volume=&guest=&points=1
 	postProtect     route[ProtectRequest, none]             = "POST /v1/volumes/{name}/protect"
 	deletePoints    route[none, Deleted]                    = "DELETE /v1/points" // ?volume=&guest=&point=
+	postFindPoint   route[RestoreRequest, FoundPoint]       = "POST /v1/points/find"
+	postTest        route[TestedGuest, none]                = "POST /v1/points/tests"
+	postHoldPoint   route[FoundPoint, stream]               = "POST /v1/volumes/{name}/hold"
 	postRestore     route[RestoreRequest, Restored]         = "POST /v1/restore"
 	getTrash        route[none, []TrashedDisk]              = "GET /v1/trash" // ?volume=
 	postTrash       route[trashRequest, none]               = "POST /v1/volumes/{name}/trash"

@@ -14,6 +14,7 @@ func (s *Server) protector() (Protector, error) {
 }
 
 func (s *Server) protectionRoutes(mux *http.ServeMux) {
+	s.pointRoutes(mux)
 	serve(mux, getProtection, s.protector, func(p Protector, r request, _ none) (Protection, error) {
 		return p.Protection(r.ctx, r.query.Get("volume"), r.query.Get("guest"), r.query.Get("points") == "1")
 	})

@@ -45,7 +45,7 @@ func (s *streams) enter() *Error {
 	case s.count == maxStreams:
 		return &Error{
 			status: http.StatusServiceUnavailable,
-			Text:   fmt.Sprintf("the agent is busy with %d imports, exports or benchmarks", maxStreams),
+			Text:   fmt.Sprintf("the agent is busy with %d imports, exports, mounted points or benchmarks", maxStreams),
 			Hint:   "wait for one of them, or use another node",
 		}
 	}
@@ -149,6 +149,7 @@ func (s *Server) withStreams(others http.Handler) http.Handler {
 		return st.send(frame{kind: frameEnd})
 	})
 	serveStream(s, mux, postScratch, s.scratch)
+	serveStream(s, mux, postHoldPoint, holdPoint)
 	mux.Handle("/", others)
 	return mux
 }

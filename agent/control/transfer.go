@@ -33,6 +33,10 @@ type ImportRequest struct {
 	DataBytes uint64    `json:"data_bytes,omitempty"` // the expected need for space, if it is known
 	Replace   bool      `json:"replace,omitempty"`    // an existing file that is not in use
 	Raw       bool      `json:"raw,omitempty"`        // the content is raw, whatever its first bytes suggest
+	// Resumable keeps what has arrived if the import is interrupted.
+	Resumable bool `json:"resumable,omitempty"`
+	// Resume is the Sum of the Partial that this import continues. The data then starts at its End.
+	Resume string `json:"resume,omitempty"`
 }
 
 // ExportRequest reads a file, or one of its snapshots.

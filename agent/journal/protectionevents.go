@@ -60,5 +60,18 @@ func protectionEvents() []Event {
 			Meaning: "An admin has run trinas restore on this node. If that replaced anything, an undo point " +
 				"keeps it for three days.",
 		},
+		{
+			Name: "guest-tested", ID: "6b0f5a1c8e2d4f7b9a3c5e7d1f204b68", Level: slog.LevelInfo,
+			Text: "A guest's restore was tested",
+			Meaning: "trinas points test has started a copy of the guest. The result is passed if its guest agent " +
+				"has answered or its container runs, and started for a VM without a guest agent.",
+		},
+		{
+			Name: "test-failed", ID: "c41e7d9a52b04e36a8f1093d6b7e25fc", Level: slog.LevelWarn,
+			Text: "A guest has failed its restore test",
+			Meaning: "A copy of the guest's newest restore point did not start, or its guest agent did not answer " +
+				"in time. A real restore would probably fail too.",
+			Next: "Restore a copy with trinas restore --as, start it, and look at its console.",
+		},
 	}
 }

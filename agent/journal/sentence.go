@@ -77,6 +77,8 @@ func wordings() []wording {
 		{"points-expired", "The last points of guest {guest}[ ({name})] have expired from volume {volume}", nil},
 		{"point-failed", "Guest {guest} got no restore point in volume {volume}", nil},
 		{"guest-restored", "Guest {guest} was restored from {from} in volume {volume}, as guest {as}", nil},
+		{"guest-tested", "A copy of guest {guest} from {from} in volume {volume} was tested: {result}", nil},
+		{"test-failed", "A copy of guest {guest} from {from} in volume {volume} has failed its test", nil},
 		{"mirror-changed", "Mirror {mirror} of volume {volume} {change}", nil},
 		{"mirror-unreachable", "Mirror {mirror} cannot reach its source", nil},
 		{"mirror-reachable", "Mirror {mirror} reaches its source again", nil},

@@ -124,7 +124,7 @@ func largeCluster() map[string]any {
 		"/v1/space": object{"volumes": []object{{"volume": "vms", "served": true, "provisioned_bytes": 32000 << 30, "trash_bytes": 7 << 30, "guests": guests,
 			"growth": object{"bytes_per_day": 8 << 30, "days_until_full": 12.5}}}},
 		"/v1/protection": object{"volumes": []object{{"volume": "vms", "guests": []object{
-			{"guest": "100", "name": "db", "point_count": 31, "newest_point": time.Now().Add(-20 * time.Minute),
+			{"guest": "100", "name": "db", "point_count": 31, "last_test": object{"result": "passed", "time": time.Now().Add(-50 * time.Hour)}, "newest_point": time.Now().Add(-20 * time.Minute),
 				"schedule": object{"every_sec": 3600, "keep": "hourly=24,daily=7"}},
 			{"guest": "101", "point_count": 0, "unprotected": "its disk scsi1 is not in this volume", "schedule": object{"every_sec": 3600, "keep": "last=1"}},
 		}}}},

@@ -115,7 +115,7 @@ func TestPage_Forged(t *testing.T) {
 		"/v1/top":   object{"total": io[0], "guests": io, "incomplete": []object{{"reason": odd()}}, "history": hourOf(3590, "read_ms")},
 		"/v1/space": object{"volumes": spaces},
 		"/v1/protection": object{"volumes": []object{{"volume": odd(), "error": odd(),
-			"guests": []object{{"guest": odd(), "name": odd(), "point_count": 1, "unprotected": odd(), "schedule": object{"every_sec": 60, "keep": odd()}}}}}},
+			"guests": []object{{"guest": odd(), "name": odd(), "point_count": 1, "last_test": object{"result": "failed", "time": time.Now(), "error": odd()}, "unprotected": odd(), "schedule": object{"every_sec": 60, "keep": odd()}}}}}},
 		"/v1/mirrors": object{"offers": []object{}, "mirrors": []object{{"name": odd(), "error": odd(),
 			"guests": []object{{"guest": odd(), "name": odd(), "state": odd(), "copies": 1, "error": odd()}}}}},
 		"/v1/load":   object{"nodes": loads},

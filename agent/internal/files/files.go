@@ -23,6 +23,7 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/image"
 	"trinas/agent/internal/imageusers"
+	"trinas/agent/internal/store"
 	"trinas/agent/pve"
 	"trinas/replica"
 	"trinas/replica/text"
@@ -45,6 +46,7 @@ type Service struct {
 	guarded *imageusers.Node
 	proxmox pve.Dir
 	log     *slog.Logger
+	records *store.Client
 
 	// A volume remembers a limited number of replies per client. Writes count as another client, so
 	// that they never evict the reply to a change of a name.
@@ -56,7 +58,7 @@ type Service struct {
 
 // New returns the service of a node. The caller also runs Sweep.
 func New(node *replica.Node, guarded *imageusers.Node, proxmox pve.Dir, log *slog.Logger) *Service {
-	s := &Service{node: node, guarded: guarded, proxmox: proxmox, log: log, held: map[string]bool{}}
+	s := &Service{node: node, guarded: guarded, proxmox: proxmox, log: log, records: store.NewClient(node), held: map[string]bool{}}
 	s.writes.client, s.changes.client = rand.Uint64(), rand.Uint64()
 	return s
 }

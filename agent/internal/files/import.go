@@ -32,13 +32,19 @@ func (s *Service) Import(ctx context.Context, v replica.Service, req control.Imp
 	if err != nil {
 		return control.Copied{}, err
 	}
-	defer s.releaseTemp(ctx, v, t)
-	attr, err := s.createTemp(setUp, v.ID, t, req.Mode&0o777, 0)
+	r := &recorder{progress: progress{Path: text.Name(file), Temp: t.name}, records: s.recordsOf(v)}
+	defer func() { s.endImport(ctx, v, t, r, err) }()
+	var attr volume.Attr
+	if req.Resume != "" {
+		attr, err = s.resume(setUp, v, t, r, req.Resume)
+	} else {
+		attr, err = s.createTemp(setUp, v.ID, t, req.Mode&0o777, 0)
+	}
 	if err != nil {
 		return control.Copied{}, err
 	}
-	source := &checkedSource{Source: from, file: file, raw: req.Raw}
-	if err := s.fill(ctx, v.ID, attr, source); err != nil {
+	source := &checkedSource{Source: from, file: file, raw: req.Raw, end: r.End, dataBytes: r.DataBytes}
+	if err := s.fill(ctx, v.ID, attr, source, r, req.Resumable); err != nil {
 		return control.Copied{}, err
 	}
 	done := control.Copied{Volume: v.Volume, Path: text.Name(file), SizeBytes: source.end, DataBytes: source.dataBytes}
@@ -52,6 +58,21 @@ func (s *Service) Import(ctx context.Context, v replica.Service, req control.Imp
 	imported, _, _ := image.Stat(finish, s.node, v.ID, file) // only for a warning
 	done.Backing = imported.Parent
 	return done, nil
+}
+
+// endImport keeps the temporary file of a failed import that can continue. A full volume needs its space
+// back, or guests would stay paused.
+func (s *Service) endImport(ctx context.Context, v replica.Service, t temp, r *recorder, failure error) {
+	if r.saved > 0 && failure != nil && !errors.Is(failure, errFull) && !errors.Is(failure, syscall.ENOSPC) {
+		s.forgetTemp(t)
+		return
+	}
+	s.releaseTemp(ctx, v, t)
+	if r.saved > 0 {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanUpWait)
+		defer cancel()
+		_ = r.records.Remove(ctx, progressFile(string(r.Path))) // Sweep removes it otherwise
+	}
 }
 
 // checkImport refuses an import that is bound to fail, and returns its clean path.
@@ -144,8 +165,8 @@ func (c *checkedSource) Next(buf []byte) (offset uint64, data []byte, err error)
 	return offset, data, err
 }
 
-// fill writes all of a source to an empty file. It returns once a majority has synced it.
-func (s *Service) fill(ctx context.Context, vol volume.ID, file volume.Attr, from control.Source) error {
+// fill writes all of a source to the end of a file. It returns once a majority has synced it.
+func (s *Service) fill(ctx context.Context, vol volume.ID, file volume.Attr, from control.Source, r *recorder, resumable bool) error {
 	var writing sync.WaitGroup
 	defer writing.Wait()
 	ctx, fail := context.WithCancelCause(ctx)
@@ -173,6 +194,16 @@ func (s *Service) fill(ctx context.Context, vol volume.ID, file volume.Attr, fro
 				fail(err)
 			}
 		})
+		if !resumable {
+			continue
+		}
+		if r.Add(offset, data); r.isDue() {
+			if writing.Wait(); ctx.Err() == nil {
+				if err := r.save(ctx); err != nil {
+					return err
+				}
+			}
+		}
 	}
 	return context.Cause(ctx)
 }

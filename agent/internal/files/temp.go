@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"trinas/agent/image"
+	"trinas/agent/internal/store"
 	"trinas/replica"
 	"trinas/replica/text"
 	"trinas/replica/volume"
@@ -22,17 +23,17 @@ import (
 // the agent dies first, or has no primary then, Sweep removes the file.
 
 // tempDir holds the temporary files, in a volume's root.
-const tempDir = ".trinas-tmp"
+const tempDir = store.TempDir
 
-// The purposes of temporary files.
+// The names of temporary files begin with one of these, or with store.HeldPrefix.
 const (
-	forImport = "import"
-	forExport = "export"
-	forBench  = "bench"
+	forImport = "import-"
+	forExport = "export-"
+	forBench  = "bench-"
 )
 
 // tempName matches PURPOSE-RANDOM@NODE.
-var tempName = regexp.MustCompile(`^(?:import|export|bench)-[0-9a-f]{16}@(.+)$`)
+var tempName = regexp.MustCompile(`^(?:import|export|bench|point)-[0-9a-f]{16}@(.+)$`)
 
 const (
 	cleanUpWait = 5 * time.Second // for the removal of one temporary file
@@ -52,7 +53,7 @@ type temp struct {
 func (t temp) path() string { return tempDir + "/" + t.name }
 
 // reserveTemp chooses a name that Sweep leaves alone until releaseTemp.
-func (s *Service) reserveTemp(ctx context.Context, vol volume.ID, purpose string) (temp, error) {
+func (s *Service) reserveTemp(ctx context.Context, vol volume.ID, prefix string) (temp, error) {
 	dir, err := image.Find(ctx, s.node, vol, tempDir)
 	if err == nil && dir.File == 0 {
 		// Only root may enter it, because a clone keeps its source's mode but not its directory's.
@@ -67,7 +68,8 @@ func (s *Service) reserveTemp(ctx context.Context, vol volume.ID, purpose string
 	if dir.Type != volume.Directory {
 		return temp{}, fmt.Errorf("%s in the volume's root is not a directory: remove it", tempDir)
 	}
-	t := temp{dir: dir, name: fmt.Sprintf("%s-%016x@%s", purpose, rand.Uint64(), s.node.Name())}
+	_, given, _ := strings.Cut(prefix, "-")
+	t := temp{dir: dir, name: prefix + fmt.Sprintf("%016x@%s", rand.Uint64(), s.node.Name())[len(given):]}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.held[t.name] = true
@@ -86,6 +88,11 @@ func (s *Service) releaseTemp(ctx context.Context, v replica.Service, t temp) {
 	if _, err := s.removeTemp(context.WithoutCancel(ctx), v.ID, v.Volume, t); err != nil {
 		s.log.Debug("a temporary file is left for the next sweep", "volume", v.Volume, "path", t.path(), "err", err)
 	}
+	s.forgetTemp(t)
+}
+
+// forgetTemp leaves a temporary file to Sweep.
+func (s *Service) forgetTemp(t temp) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.held, t.name)
@@ -166,8 +173,17 @@ func (s *Service) sweepVolume(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	for _, e := range entries {
-		if !s.abandoned(ctx, e) {
+	// An import records its file before it lets go of it, so the records are read afterwards.
+	abandoned := slices.DeleteFunc(slices.Clone(entries), func(e image.Entry) bool { return !s.abandoned(ctx, e) })
+	if len(abandoned) == 0 && !slices.ContainsFunc(entries, isProgress) {
+		return nil
+	}
+	resumable, err := s.sweepProgress(ctx, v)
+	if err != nil {
+		return err
+	}
+	for _, e := range abandoned {
+		if resumable[path.Base(string(e.Path))] && e.Attr.Nlink == 1 {
 			continue
 		}
 		removed, err := s.removeTemp(ctx, v.ID, name, temp{dir: dir, name: path.Base(string(e.Path))})

@@ -131,6 +131,9 @@ func (s *Source) examine(f *os.File) error {
 	return nil
 }
 
+// CanRepeat reports whether a later command can read the same data again.
+func (s *Source) CanRepeat() bool { return s.file != nil }
+
 // Close closes the file.
 func (s *Source) Close() {
 	if f, ok := s.r.(*os.File); ok && f != os.Stdin {

@@ -130,6 +130,9 @@ func (t *transfer) expire(ctx context.Context) error {
 			expired = append(expired, s.current[i])
 		}
 	}
+	if expired, err = store.WithoutHeld(ctx, t.Volume, expired, func(c point) string { return c.name }); err != nil {
+		return err
+	}
 	s.former = slices.DeleteFunc(s.former, func(f formerGuest) bool {
 		age, _ := t.Node.SnapshotAge(t.ID, newest(f.copies).name)
 		if age <= retention.AfterRemoval() {

@@ -56,6 +56,11 @@ func (l *problems) addMirror(m control.Mirror) {
 		"the next copy corrects that; run trinas verify at both sites")
 	ids, cause = guestsWith(m.Guests, func(g control.MirroredGuest) (bool, string) { return g.Unstartable != "", g.Unstartable })
 	l.addGuests("copy-unstartable", fmt.Sprintf("mirror %s: guests would not start at this site", m.Name), ids, cause)
+	ids, cause = guestsWith(m.Guests, func(g control.MirroredGuest) (bool, string) {
+		return g.LastTest.Result == control.TestFailed && g.State != control.GuestRemoved && g.State != control.GuestTakenOver, g.LastTest.Error
+	})
+	l.addGuests("test-failed", fmt.Sprintf("mirror %s: guests have failed their restore tests", m.Name), ids,
+		fmt.Sprintf("%s; repair that, and repeat trinas points test %s/NUMBER", cause, m.Name))
 	if m.Paused {
 		l.add("mirror-paused", fmt.Sprintf("mirror %s is paused", m.Name), fmt.Sprintf("trinas mirror set %s --resume", m.Name))
 	}

@@ -13,7 +13,6 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/image"
 	"trinas/agent/internal/protect"
-	"trinas/agent/internal/store"
 	"trinas/agent/pve"
 	"trinas/replica/text"
 )
@@ -126,18 +125,11 @@ func (p pair) lastRunning(ctx context.Context, copies []point) time.Time {
 // localize describes a copy as a guest of this cluster, without anything that reaches beyond its own
 // disks. Of a disk's path it takes only the file name.
 func (s *Service) localize(ctx context.Context, m mirror, from point, req control.RestoreRequest, c *protect.Copy) (notes []string, lostIDMap bool, err error) {
-	var saved manifest
-	if err = m.Read(ctx, m.path(copiesDir, from.guest, from.id), &saved); errors.Is(err, store.ErrNoRecord) {
-		return nil, false, fmt.Errorf("%s: %w: choose another copy", from.name, err)
-	}
-	if err = cmp.Or(err, saved.check()); err != nil {
-		return nil, false, err
-	}
-	layout, err := s.layoutOf(m.Name, saved.Config != nil)
+	saved, backing, err := m.readCopy(ctx, from)
 	if err != nil {
 		return nil, false, err
 	}
-	backing, err := m.checkImages(ctx, from, saved.Disks)
+	layout, err := s.layoutOf(m.Name, saved.Config != nil)
 	if err != nil {
 		return nil, false, err
 	}

@@ -131,7 +131,7 @@ func (s *Service) Mirrors(ctx context.Context) (control.Mirrors, error) {
 			status = m.describe()
 			status.Error = err.Error()
 		}
-		out.Mirrors = append(out.Mirrors, status)
+		out.Mirrors = append(out.Mirrors, m.withTests(status))
 	}
 	for _, o := range s.offers() {
 		out.Offers = append(out.Offers, o.status(ctx))
@@ -188,6 +188,7 @@ func (s *Service) Copies(ctx context.Context, name, guest string) (out control.P
 	shelf, err := m.readShelf(ctx, guest)
 	out.Volumes = []control.VolumeProtection{{Volume: m.Name, Guests: []control.GuestProtection{describeCopies(guest, shelf.current, true)},
 		Former: shelf.describeFormer(guest, true)}}
+	out.Volumes[0].Guests[0].LastTest = protect.LastTest(m.Volume, m.id, guest)
 	return out, err
 }
 
@@ -195,7 +196,7 @@ func (s *Service) Copies(ctx context.Context, name, guest string) (out control.P
 func (s *Service) Led() (led control.Mirrors) {
 	for _, p := range s.currentPullers() {
 		if p.loaded.Load() {
-			led.Mirrors = append(led.Mirrors, p.status())
+			led.Mirrors = append(led.Mirrors, p.withTests(p.status()))
 		}
 	}
 	slices.SortFunc(led.Mirrors, func(a, b control.Mirror) int { return cmp.Compare(a.Name, b.Name) })

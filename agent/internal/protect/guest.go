@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"trinas/agent/image"
+	"trinas/agent/internal/guestformat"
 	"trinas/agent/pve"
 	"trinas/replica/text"
 	"trinas/replica/volume"
@@ -153,6 +154,9 @@ func (v guestVolume) guests(ctx context.Context, inv inventory) (map[string]Gues
 		}
 	}
 	for _, vmid := range slices.Sorted(maps.Keys(inv.configs)) {
+		if guestformat.IsTestCopy(inv.configs[vmid]) {
+			continue
+		}
 		g, err := f.configured(ctx, inv.configs[vmid])
 		if err != nil {
 			return nil, err

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/store"
 	"trinas/replica"
 )
 
@@ -108,6 +109,10 @@ func (r *round) prune(ctx context.Context, g *holder) error {
 		age, _ := r.node.SnapshotAge(r.ID, name)
 		return age
 	})
+	expired, err := store.WithoutHeld(ctx, r.Volume, expired, func(p point) string { return p.ID })
+	if err != nil {
+		return err
+	}
 	if err := r.deletePoints(ctx, expired); err != nil {
 		return err
 	}

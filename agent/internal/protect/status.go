@@ -89,7 +89,8 @@ func (v guestVolume) describe(inv inventory, holders []holder, failures map[stri
 }
 
 func (v guestVolume) describeGuest(inv inventory, g holder, failure string, points bool) control.GuestProtection {
-	status := control.GuestProtection{Guest: g.ID, Removed: g.former, RemovedAt: g.removedAt, Moved: g.moved(), PointCount: len(g.points)}
+	status := control.GuestProtection{Guest: g.ID, Removed: g.former, RemovedAt: g.removedAt, Moved: g.moved(), PointCount: len(g.points),
+		LastTest: v.lastTestOf(g)}
 	if g.Config != nil {
 		status.Name = g.Config.Name()
 	}
@@ -173,6 +174,8 @@ func (s *Service) Problems() (problems []replica.Problem) {
 			"guests get no restore points", func(g control.GuestProtection) bool { return g.Unprotected != "" })
 		add("point-overdue", cmp.Or(v.Error, "see trinas events, and whether Proxmox has locked them"),
 			"the restore points of guests are overdue", func(g control.GuestProtection) bool { return g.Unprotected == "" && isOverdue(g, s.node.WallClock()) })
+		add("test-failed", "trinas points shows the cause; repair the guest, and repeat trinas points test NUMBER after its next point",
+			"guests have failed their restore tests", func(g control.GuestProtection) bool { return !g.Removed && g.LastTest.Result == control.TestFailed })
 		add("write-surge", "check them for ransomware; trinas points NUMBER shows the last point before the surge",
 			"guests have rewritten much of their disks within the last day", func(g control.GuestProtection) bool { return !g.Surge.IsZero() })
 		if ids := v.UnusedExceptions; len(ids) > 0 {

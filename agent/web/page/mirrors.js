@@ -2,6 +2,7 @@
 
 import { byId, html, show } from "./dom.js";
 import { duration, integer, none } from "./format.js";
+import { hasFailedTest, testColumn } from "./points.js";
 import { Table } from "./table.js";
 import { notice, state } from "./widgets.js";
 
@@ -23,7 +24,8 @@ const table = new Table(byId("mirror-table"), {
     { title: "Copy", key: (guest) => guest.where, cell: (guest) => guest.where },
     { title: "Copies", key: (guest) => guest.copies, cell: (guest) => integer(guest.copies), kind: "number optional" },
     { title: "Age", key: ageSec, cell: (guest) => (guest.as_of ? duration(ageSec(guest)) : none), kind: "number" },
-    { title: "State", key: (guest) => (needsAttention(guest) ? 0 : 1), cell: stateCell },
+    testColumn,
+    { title: "State", key: (guest) => (needsAttention(guest) || hasFailedTest(guest) ? 0 : 1), cell: stateCell },
   ],
 });
 

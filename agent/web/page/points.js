@@ -8,7 +8,7 @@ import { notice, state } from "./widgets.js";
 const ageSec = (guest) => (guest.newest_point ? Math.max(0, (Date.now() - new Date(guest.newest_point)) / 1000) : Infinity);
 
 // trouble ranks the guests, so that those that need attention come first.
-const trouble = (guest) => (guest.unprotected || guest.overdue || guest.surge ? 0 : guest.schedule ? 1 : 2);
+const trouble = (guest) => (guest.unprotected || guest.overdue || guest.surge || hasFailedTest(guest) ? 0 : guest.schedule ? 1 : 2);
 
 function stateCell(guest) {
   if (guest.unprotected) return [state("Unprotected", "warn"), html("small", {}, guest.unprotected)];
@@ -20,6 +20,19 @@ function stateCell(guest) {
   return guest.removed ? "Removed" : "No schedule";
 }
 
+export const hasFailedTest = (guest) => guest.last_test?.result === "failed";
+
+export const testColumn = {
+  title: "Last test",
+  key: (guest) => guest.last_test?.time ?? "",
+  cell({ last_test: test }) {
+    if (!test) return none;
+    const result = { passed: state("Passed", "good"), failed: state("Failed", "warn") }[test.result] ?? "Started";
+    const age = `${duration(Math.max(0, (Date.now() - new Date(test.time)) / 1000))} ago`;
+    return [result, html("small", {}, test.error ? `${age}: ${test.error}` : age)];
+  },
+};
+
 const table = new Table(byId("point-table"), {
   label: "Restore points", pageRows: 8, sortedBy: "State",
   columns: [
@@ -28,6 +41,7 @@ const table = new Table(byId("point-table"), {
     { title: "Schedule", cell: ({ schedule }) => (schedule ? `every ${duration(schedule.every_sec)}, ${schedule.keep}` : none), kind: "optional" },
     { title: "Points", key: (guest) => guest.point_count, cell: (guest) => integer(guest.point_count), kind: "number optional" },
     { title: "Newest", key: ageSec, cell: (guest) => (guest.newest_point ? `${duration(ageSec(guest))} ago` : none), kind: "number" },
+    testColumn,
     { title: "State", key: trouble, cell: stateCell },
   ],
 });

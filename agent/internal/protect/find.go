@@ -1,0 +1,41 @@
+package protect
+
+import (
+	"context"
+	"fmt"
+
+	"trinas/agent/control"
+	"trinas/agent/pve"
+)
+
+var _ control.PointReader = (*Service)(nil)
+
+// FindPoint implements control.PointReader.
+func (s *Service) FindPoint(ctx context.Context, req control.RestoreRequest) (control.FoundPoint, error) {
+	if err := CheckGuest(req.Guest, false); err != nil {
+		return control.FoundPoint{}, err
+	}
+	from, err := s.findSource(ctx, req)
+	if err != nil {
+		return control.FoundPoint{}, fmt.Errorf("guest %s: %w", req.Guest, err)
+	}
+	g, pieces, _, err := from.load(ctx, req.Guest)
+	out := control.FoundPoint{Guest: req.Guest, Volume: from.Name, ID: from.id, Time: from.time}
+	for _, p := range pieces {
+		out.Disks = append(out.Disks, control.PointDisk{Path: p.Path, Key: KeyOf(g.Config, p.Source), Backing: p.Backing,
+			File: p.from.File, Gen: p.from.Gen, Snapshot: p.from.Name})
+	}
+	return out, err
+}
+
+// KeyOf returns the key of a disk in a configuration that may be nil, or "".
+func KeyOf(c *pve.GuestConfig, source string) string {
+	if c != nil && source != "" {
+		for _, d := range c.Disks() {
+			if d.Source == source {
+				return d.Key
+			}
+		}
+	}
+	return ""
+}

@@ -1,0 +1,123 @@
+package points
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"trinas/agent/control"
+)
+
+// maxChain bounds the backing files of a qcow2 image.
+const maxChain = 64
+
+// blockNode is a disk in the terms of QEMU's -blockdev.
+type blockNode map[string]any
+
+// heldPoint is a point whose disks have temporary clones.
+type heldPoint struct {
+	control.FoundPoint
+	client *control.Client
+	clones []string // by disk
+}
+
+// overlay creates the local image name on top of a file of the point. It takes the writes that replay the
+// file systems' journals.
+func (p heldPoint) overlay(ctx context.Context, name, file string, depth int) error {
+	node, err := p.open(ctx, name, file, depth)
+	if err == nil {
+		_, err = run(ctx, "qemu-img", "create", "-q", "-f", "qcow2", "-F", node["driver"].(string), "-b", node.String(), name)
+	}
+	return err
+}
+
+// open describes a file over NBD. A backing file gets an overlay of its own, because only a local file's name
+// keeps QEMU from opening the path that the image contains (bdrv_open_backing_file).
+func (p heldPoint) open(ctx context.Context, overlay, file string, depth int) (blockNode, error) {
+	source := file // a template's disk is not part of its clones' points, and does not change
+	if at := slices.IndexFunc(p.Disks, func(d control.PointDisk) bool { return string(d.Path) == file }); at >= 0 {
+		source = p.clones[at]
+	} else if p.Mirror != "" || !strings.HasPrefix(path.Base(file), "base-") || !fs.ValidPath(file) {
+		return nil, fmt.Errorf("its backing file %s is not part of the point", file)
+	}
+	at, err := p.client.Disk(ctx, p.Volume, source)
+	if err != nil {
+		return nil, err
+	}
+	nbd := blockNode{"driver": "nbd", "export": at.Export, "server": blockNode{"type": "unix", "path": at.Socket}}
+	switch path.Ext(file) {
+	case ".vmdk":
+		return nil, errors.New("a vmdk image can name files of the host: use trinas image export --at")
+	case ".qcow2":
+	default:
+		return blockNode{"driver": "raw", "file": nbd}, nil
+	}
+	node := blockNode{"driver": "qcow2", "file": nbd, "backing": nil}
+	backing, err := backingOf(ctx, node)
+	switch {
+	case err != nil || backing == "":
+	case depth == maxChain:
+		err = errors.New("its backing files form a loop")
+	default:
+		below := overlay + "_"
+		node["backing"] = blockNode{"driver": "qcow2", "file": blockNode{"driver": "file", "filename": below}}
+		err = p.overlay(ctx, below, path.Join(path.Dir(file), backing), depth+1)
+	}
+	return node, err
+}
+
+func (n blockNode) String() string {
+	raw, _ := json.Marshal(n) // it has only strings
+	return "json:" + string(raw)
+}
+
+func backingOf(ctx context.Context, qcow2 blockNode) (string, error) {
+	out, err := run(ctx, "qemu-img", "info", "--output=json", qcow2.String())
+	if err != nil {
+		return "", err
+	}
+	var info struct {
+		Backing  string `json:"backing-filename"`
+		Specific struct {
+			Data struct {
+				DataFile string `json:"data-file"`
+			} `json:"data"`
+		} `json:"format-specific"`
+	}
+	if err := json.Unmarshal([]byte(out), &info); err != nil {
+		return "", fmt.Errorf("qemu-img info: %w", err)
+	}
+	if info.Specific.Data.DataFile != "" {
+		return "", errors.New("it keeps its data in a file of the host, which no point has")
+	}
+	return info.Backing, nil
+}
+
+var unsafeInName = regexp.MustCompile(`[^\w.+-]`)
+
+// overlays creates one for each of the guest's disks, and returns the disks' names.
+func (p heldPoint) overlays(ctx context.Context, dir string) (names []string, err error) {
+	for _, d := range p.Disks {
+		if d.Backing || strings.HasPrefix(d.Key, "efidisk") || strings.HasPrefix(d.Key, "tpmstate") {
+			continue
+		}
+		if err := p.overlay(ctx, overlayFile(dir, len(names)), string(d.Path), 0); err != nil {
+			return nil, fmt.Errorf("open %s: %w", d.Path, err)
+		}
+		name := cmp.Or(d.Key, strings.TrimSuffix(path.Base(string(d.Path)), path.Ext(string(d.Path))))
+		names = append(names, unsafeInName.ReplaceAllString(name, "_"))
+	}
+	return names, nil
+}
+
+func overlayFile(dir string, disk int) string {
+	return filepath.Join(dir, fmt.Sprintf("disk%d.qcow2", disk))
+}

@@ -157,6 +157,7 @@ func TestFiles(t *testing.T) {
 	f.run("OddNames", testOddNames)
 	f.run("BadImports", testBadImports)
 	f.run("InterruptedImport", testInterruptedImport)
+	f.run("ContinuedImport", testContinuedImport)
 	f.run("NameTakenMeanwhile", testNameTakenMeanwhile)
 	f.run("ExportIsConsistent", testExportIsConsistent)
 	f.run("Resize", testResize)

@@ -50,7 +50,7 @@ func (s *mirrorSite) holds(name, want string) {
 
 func (s *mirrorSite) run(line string) string {
 	args := append(strings.Fields(line), "--socket", s.Config.Control.Socket)
-	if strings.HasPrefix(line, "restore") || strings.HasPrefix(line, "mirror takeover") {
+	if strings.HasPrefix(line, "restore") || strings.HasPrefix(line, "mirror takeover") || strings.HasPrefix(line, "points test") {
 		args = append(args, "--config", filepath.Join(s.proxmox, "trinas.toml"))
 	}
 	out, err := runCLI(s.t, args...)

@@ -130,6 +130,9 @@ func protectionNotes(p control.Protection) string {
 			if g.Lock != "" && g.Unprotected == "" {
 				fmt.Fprintf(&b, "Guest %s gets no points while Proxmox has locked it (%s)\n", g.Guest, g.Lock)
 			}
+			if g.LastTest.Result == control.TestFailed || len(g.Points) > 0 {
+				b.WriteString(lastTestLine(g.Guest, g.LastTest))
+			}
 			if !g.Surge.IsZero() {
 				fmt.Fprintf(&b, "Guest %s rewrote much of its disks before the point of %s\n", g.Guest, timeText(g.Surge))
 			}
@@ -176,7 +179,7 @@ for three days.`,
 		},
 	}
 	cmd.PersistentFlags().StringVar(&volume, "volume", "", "only the points in the volume with this `name`")
-	cmd.AddCommand(c.pointsDelete(&volume))
+	cmd.AddCommand(c.pointsDelete(&volume), c.pointsMount(&volume), c.pointsUnmount(), c.pointsTest())
 	return cmd
 }
 
@@ -184,7 +187,7 @@ func guestPointsText(p control.Protection) string {
 	if !slices.ContainsFunc(p.Volumes, func(v control.VolumeProtection) bool { return len(v.Guests) > 0 }) {
 		return "No guests.\n" + protectionNotes(p)
 	}
-	w := term.NewTable("GUEST", "NAME", "VOLUME", "POINTS", "NEWEST", "SCHEDULE")
+	w := term.NewTable("GUEST", "NAME", "VOLUME", "POINTS", "NEWEST", "SCHEDULE", "LAST TEST")
 	for _, v := range p.Volumes {
 		for _, g := range slices.Concat(v.Guests, v.Former) {
 			newest, schedule := "-", scheduleWords(g.Schedule)
@@ -199,7 +202,7 @@ func guestPointsText(p control.Protection) string {
 			} else if g.Moved {
 				schedule = "its disks have left the volume"
 			}
-			w.Printf("%s\t%s\t%s\t%d\t%s\t%s\n", g.Guest, orNone(g.Name), v.Volume, g.PointCount, newest, schedule)
+			w.Printf("%s\t%s\t%s\t%d\t%s\t%s\t%s\n", g.Guest, orNone(g.Name), v.Volume, g.PointCount, newest, schedule, lastTestCell(g.LastTest))
 		}
 	}
 	return w.String() + protectionNotes(p)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"path"
+	"slices"
 	"sync"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/localfile"
+	"trinas/agent/internal/protect"
 	"trinas/agent/internal/term"
 	"trinas/replica/text"
 )
@@ -20,15 +22,19 @@ import (
 func (c *cli) imageImport() *cobra.Command {
 	var req control.ImportRequest
 	var size string
+	var discard bool
 	cmd := &cobra.Command{
 		Use:   "import VOLUME PATH FILE",
 		Short: "Copy a file into a volume, without a mount",
 		Long: `Copies FILE to PATH in the volume, and creates missing directories. FILE is a file or a block device
 on this machine, or - for a pipe. Holes and blocks of zeros use no space in the volume.
 
-PATH appears only when all data is on the disks of a majority. A failed or interrupted import leaves
-nothing behind. A pipe cannot tell whether the program that writes it has failed: give --size to
-refuse data of another length.
+PATH appears only when all data is on the disks of a majority. A pipe cannot tell whether the program
+that writes it has failed: give --size to refuse data of another length.
+
+If the import of a file or a device is interrupted after 64 MiB, the same command continues it, on
+any node. It first reads the part that has arrived again, to check that it is unchanged. That part
+uses space in the volume for seven days, or until the command is repeated with --discard.
 
 The data is not converted. Data in another format than PATH's ending .raw or .qcow2 is refused, and
 so is compressed data under these names.`,
@@ -38,6 +44,9 @@ so is compressed data under these names.`,
 		Args:              cobra.ExactArgs(3),
 		ValidArgsFunction: completeLocalFile,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if discard {
+				return c.discardImport(cmd.Context(), args[0], text.Name(args[1]))
+			}
 			source, err := localfile.Open(cmd.Context(), args[2], cmd.InOrStdin())
 			if err != nil {
 				return err
@@ -52,6 +61,7 @@ so is compressed data under these names.`,
 	}
 	cmd.Flags().BoolVar(&req.Replace, "replace", false, "replace an existing file that is not in use and has no snapshots")
 	cmd.Flags().BoolVar(&req.Raw, "raw", false, "accept a raw disk whose data looks like another format")
+	cmd.Flags().BoolVar(&discard, "discard", false, "only remove what an interrupted import to PATH has left")
 	cmd.Flags().StringVar(&size, "size", "", "fail unless the data has exactly this `size`")
 	return cmd
 }
@@ -73,14 +83,16 @@ func expectSize(source *localfile.Source, flag string) error {
 }
 
 func (c *cli) importFile(ctx context.Context, volume string, req control.ImportRequest, source *localfile.Source) error {
+	if req.Resumable = source.CanRepeat(); req.Resumable {
+		if err := c.skipImported(ctx, volume, &req, source); err != nil {
+			return err
+		}
+	}
 	m := c.newMeter(uint64(max(source.SizeBytes, 0)))
 	done, err := c.client().Import(ctx, volume, req, meteredSource{source, m})
 	m.end()
-	if errors.Is(err, context.Canceled) {
-		return fmt.Errorf("import %s: interrupted: nothing was imported", req.Path)
-	}
 	if err != nil {
-		return err
+		return c.explainImport(ctx, volume, req, err)
 	}
 	c.warnOfBacking(done)
 	return c.print(term.Say(done, "Imported %s into volume %s: %s.\n", done.Path, done.Volume, m.summary(done)))
@@ -95,6 +107,7 @@ func (c *cli) warnOfBacking(done control.Copied) {
 func (c *cli) imageExport() *cobra.Command {
 	var req control.ExportRequest
 	var replace bool
+	var at, mirror string
 	cmd := &cobra.Command{
 		Use:   "export VOLUME PATH FILE",
 		Short: "Copy a file or a snapshot out of a volume, without a mount",
@@ -105,10 +118,14 @@ name only when it is complete and synced. With a pipe, check the exit status.
 The guest may keep running. The export reads a temporary clone, so it is crash-consistent as of its
 start, like a snapshot.
 
+--at exports a guest's disk from a restore point or from the trash, and is as for "trinas restore".
+With --mirror it exports from a copy of another site's guest, by default from the newest.
+
 A block device needs --replace, and must not be mounted. Holes become zeros on it, and the part
 beyond the image's size is not changed.`,
 		Example: `  trinas image export vms images/100/vm-100-disk-0.raw disk.raw
   trinas image export vms:100/vm-100-disk-0.raw disk.raw --snapshot before-upgrade
+  trinas image export vms:100/vm-100-disk-0.raw disk.raw --at "2026-12-24 09:00"
   trinas image export vms:100/vm-100-disk-0.raw - | zstd >disk.raw.zst`,
 		Args:              cobra.ExactArgs(3),
 		ValidArgsFunction: completeLocalFile,
@@ -123,23 +140,58 @@ beyond the image's size is not changed.`,
 			if from == ".qcow2" && (to == ".raw" || target.IsDevice) || from == ".raw" && (to == ".qcow2" || to == ".vmdk") {
 				return fmt.Errorf("export %s to %s: formats are not converted: export to a %s file, and use qemu-img convert", args[1], target.Name, from)
 			}
-			return c.exportFile(cmd.Context(), args[0], req, target)
+			if at != "" || mirror != "" {
+				return c.exportFromPoint(cmd.Context(), control.RestoreRequest{Volume: args[0], Mirror: mirror}, at, req.Path, target)
+			}
+			return c.exportFile(cmd.Context(), args[0], req, exportedAs{path: req.Path}, target)
 		},
 	}
 	cmd.Flags().StringVar(&req.Snapshot, "snapshot", "", "export the snapshot with this `name`")
 	cmd.Flags().BoolVar(&replace, "replace", false, "replace an existing file, or overwrite a block device")
+	cmd.Flags().StringVar(&at, "at", "", "export from the restore point with this `time`, age or ID")
+	cmd.Flags().StringVar(&mirror, "mirror", "", "export from a copy in the mirror with this `name`")
+	cmd.MarkFlagsMutuallyExclusive("snapshot", "at")
+	cmd.MarkFlagsMutuallyExclusive("snapshot", "mirror")
 	return cmd
 }
 
-func (c *cli) exportFile(ctx context.Context, volume string, req control.ExportRequest, target *localfile.Target) error {
+// exportFromPoint exports a temporary clone of one of a point's disks.
+func (c *cli) exportFromPoint(ctx context.Context, req control.RestoreRequest, at string, file text.Name, target *localfile.Target) (err error) {
+	if req.Guest = protect.GuestOf(string(file)); req.Guest == "" {
+		return fmt.Errorf("%s is not in a guest's directory, so no point has it: give a path such as images/100/vm-100-disk-0.raw", file)
+	}
+	if req.At, req.From, err = parseAt(at, time.Now()); err != nil {
+		return err
+	}
+	point, err := c.client().FindPoint(ctx, req)
+	if err != nil {
+		return err
+	}
+	index := slices.IndexFunc(point.Disks, func(d control.PointDisk) bool { return d.Path == file && d.Snapshot != "" })
+	if index < 0 {
+		return fmt.Errorf("%s has no disk %s: check the path, or choose another point", point.ID, file)
+	}
+	point.Disks = point.Disks[index : index+1]
+	return c.client().WithPoint(ctx, point, func(ctx context.Context, paths []string) error {
+		return c.exportFile(ctx, point.Volume, control.ExportRequest{Path: text.Name(paths[0])}, exportedAs{file, " as of " + timeText(point.Time)}, target)
+	})
+}
+
+// exportedAs is how an export is reported.
+type exportedAs struct {
+	path text.Name
+	when string
+}
+
+func (c *cli) exportFile(ctx context.Context, volume string, req control.ExportRequest, shown exportedAs, target *localfile.Target) error {
 	sink := &meteredSink{target: target, meter: c.newMeter(0)}
 	done, err := c.client().Export(ctx, volume, req, sink)
-	if err == nil {
+	if done.Path = shown.path; err == nil {
 		err = target.Commit()
 	}
 	sink.meter.end()
 	if errors.Is(err, context.Canceled) {
-		err = fmt.Errorf("export %s: interrupted", req.Path)
+		err = fmt.Errorf("export %s: interrupted", shown.path)
 	}
 	if err != nil && sink.begun && (target.IsDevice || target.IsStdout) {
 		return fmt.Errorf("%w; the data in %s is incomplete", err, target.Name)
@@ -154,7 +206,7 @@ func (c *cli) exportFile(ctx context.Context, volume string, req control.ExportR
 			return nil
 		}
 	}
-	return report.print(term.Say(done, "Exported %s to %s: %s.\n", done.Path, target.Name, sink.meter.summary(done)))
+	return report.print(term.Say(done, "Exported %s%s to %s: %s.\n", done.Path, shown.when, target.Name, sink.meter.summary(done)))
 }
 
 // meterEvery is the shortest time between two updates of the progress line.

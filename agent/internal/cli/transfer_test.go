@@ -13,6 +13,7 @@ import (
 	"testing/iotest"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/localfile"
 	"trinas/nfsgw/nfs3"
 )
 
@@ -154,6 +155,54 @@ func (f fileCluster) startImport(ctx context.Context, path string) (pipe io.Clos
 	f.await("data", func() bool { temp := f.tempFiles(); return len(temp) == 1 && temp[0].UsedBytes == 1<<20 })
 	f.refused("no such file", "ls", "vm", path)
 	return w, result
+}
+
+// failingSource ends with an error at an offset.
+type failingSource struct {
+	control.Source
+	at uint64
+}
+
+func (s failingSource) Next(buf []byte) (uint64, []byte, error) {
+	offset, data, err := s.Source.Next(buf)
+	if offset >= s.at {
+		return 0, nil, errors.New("interrupted")
+	}
+	return offset, data, err
+}
+
+func testContinuedImport(f fileCluster) {
+	const path, recorded = "continued.raw", 64 << 20
+	content := randomBytes(recorded + 6<<20)
+	file := f.local(content)
+	interrupt := func() {
+		source, err := localfile.Open(f.Context(), file, nil)
+		f.must(err)
+		defer source.Close()
+		if _, err := f.dataNode.Import(f.Context(), "vm", control.ImportRequest{Path: path, Resumable: true}, failingSource{source, recorded + 4<<20}); err == nil {
+			f.Fatal("the import is not interrupted")
+		}
+		f.await("the record", func() bool { p, _ := f.here.Partial(f.Context(), "vm", path); return p.End == recorded })
+	}
+	interrupt()
+	content[recorded-1]++
+	f.refused("the source differs", "image", "import", "vm", path, f.local(content))
+	f.ok("image", "import", "vm", path, file, "--discard")
+	f.await("cleanup", func() bool { return len(f.tempFiles()) == 0 })
+
+	// What had arrived after the record is a hole now, and must not stay. Another node continues.
+	interrupt()
+	content[recorded-1]--
+	clear(content[recorded : recorded+3<<20])
+	var said strings.Builder
+	cmd := New(testVersion, io.Discard, &said)
+	cmd.SetArgs([]string{"--socket", f.here.Config.Control.Socket, "image", "import", "vm", path, f.local(content)})
+	if err := cmd.ExecuteContext(f.Context()); err != nil || !strings.Contains(said.String(), "has stopped at 64 MiB") {
+		f.Errorf("the import says %q: %v", &said, err)
+	}
+	f.holds(content, "vm", path)
+	f.await("cleanup", func() bool { return len(f.tempFiles()) == 0 })
+	f.ok("image", "rm", "vm", path, "--yes")
 }
 
 // Ctrl-C also ends the program that writes the pipe, which must not look like the end of the file.

@@ -1,0 +1,89 @@
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"trinas/agent/internal/agenttest"
+	"trinas/test/need"
+)
+
+// standInTool is qm and pct. It keeps the configuration that it was asked to start, and its guest agent
+// answers if the file "answers" exists.
+const standInTool = `#!/bin/sh
+cd "$(dirname "$0")/.."
+case $1 in
+start) cp nodes/n1/*/"$2.conf" started && test ! -e refuses || { echo "no such bridge" >&2; exit 1; } ;;
+status) echo "status: running" ;;
+guest) test -e answers ;;
+destroy) rm nodes/n1/*/"$2.conf" ;;
+esac
+`
+
+// Goal: a point and a far copy can be exported and tested. Method: real agents, and a script in place of qm.
+func TestPoints_ExportAndTest(t *testing.T) {
+	need.LongRun(t)
+	office, far := newMirrorSite(t, "fast"), newMirrorSite(t, "dr")
+	path, runDir := os.Getenv("PATH"), " --run-dir "+t.TempDir()
+	useTools := func(s *mirrorSite) {
+		s.file("bin/qm", standInTool)
+		s.file("bin/pct", standInTool)
+		t.Setenv("PATH", s.proxmox+"/bin:"+path)
+	}
+	disk := agenttest.ImagePath(100, 0)
+	office.says("volume create vm", "is created")
+	writeFiles(t, office.Agent, map[string]sparseFile{disk: {5, []byte("first")}, agenttest.ImagePath(200, 0): {2, []byte("ct")}})
+	office.file("nodes/n1/qemu-server/100.conf", "agent: 1\nhookscript: local:snippets/a\nhostpci0: 01:00\nmemory: 16\nnet0: bridge=vmbr0\nonboot: 1\nscsi0: fast:100/vm-100-disk-0.raw\n")
+	office.file("nodes/n1/lxc/200.conf", "memory: 16\nrootfs: fast:200/vm-200-disk-0.raw\nunprivileged: 1\n")
+	office.says("protect vm --keep daily=3", "keep daily=3")
+	office.comesToSay("points 200", "point=")
+	office.comesToSay("points 100", "point=")
+	_, add, _ := strings.Cut(office.says("mirror offer vm --guest 100", "at the other site"), "  trinas ")
+	far.says(add+" --name office --every 1h", "Mirror office")
+	far.comesToSay("points office/100", "copy=")
+
+	writeFiles(t, office.Agent, map[string]sparseFile{disk: {5, []byte("later")}})
+	office.says("image export vm "+disk+" - --at 0s", "first")
+	office.says("image export vm "+disk+" - --at 2d", "error: guest 100: it has no restore point that old")
+	office.says("image export vm images/100/other.raw - --at 0s", "error: point=100")
+	far.says("image export vm "+disk+" - --mirror office", "first")
+	far.says("image export vm "+disk+" "+t.TempDir()+" --mirror office --at 0s", "Exported "+disk+" as of 20")
+
+	useTools(office)
+	office.says("points test 100 --timeout 1s"+runDir, "error: the test has failed for 1 guest")
+	office.says("points", "failed: it has not answered within 1s")
+	office.comesToSay("health", "guests have failed their restore tests: 100")
+	started, _ := os.ReadFile(office.proxmox + "/started")
+	if want := `^#.*\nagent: 1\nmemory: 16\nnet0: bridge=vmbr0,link_down=1\nscsi0: fast:9999\d+/vm-9999\d+-disk-0.raw\n$`; !regexp.MustCompile(want).Match(started) {
+		t.Errorf("the copy has the configuration\n%s", started)
+	}
+	office.file("answers", "")
+	if out := office.says("points test --all"+runDir, "Guest 100: passed"); !strings.Contains(out, "Guest 200: passed") {
+		t.Errorf("the container is not tested: %s", out)
+	}
+	office.says("points 100", "The last test of guest 100")
+	office.comesToSay("health", "WARNING: no node may fail")
+
+	office.file("nodes/n1/qemu-server/999999999.conf", "lock: create\n")
+	office.file("nodes/n1/qemu-server/999999998.conf", "name: a real guest\n")
+	office.says("points test --clean"+runDir, "")
+	if left, _ := filepath.Glob(office.proxmox + "/nodes/n1/*/9*.conf"); len(left) != 1 || !strings.HasSuffix(left[0], "8.conf") {
+		t.Errorf("the tests leave %q", left)
+	}
+
+	if out := office.run("ls -R vm") + office.run("trash list") + office.run("points"); strings.Contains(out, "vm-9999") || strings.Contains(out, "\n9999") {
+		t.Errorf("the tests leave disks or points:\n%s", out)
+	}
+
+	useTools(far)
+	far.file("refuses", "")
+	far.says("points test --all"+runDir, "error: the test has failed for 1 guest")
+	far.says("points office/100", "failed: qm start: no such bridge")
+	far.comesToSay("health", "mirror office: guests have failed their restore tests: 100")
+
+	t.Setenv("PATH", "")
+	office.says("points mount 100 /mnt", "error: guestfish is not installed: apt install")
+}

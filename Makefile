@@ -44,11 +44,12 @@ E2E_PACKAGES   = iproute2 procps util-linux user-mode-linux mount nfs-common nfs
 PLUGIN_PACKAGES = perl libjson-perl libperl-critic-perl qemu-system-x86 qemu-utils
 DEB_PACKAGES   = dpkg-dev debhelper fakeroot lintian man-db systemd
 ZFS_PACKAGES   = gcc make libc6-dev libelf-dev binutils kmod xz-utils debian-archive-keyring busybox-static fdisk iproute2 qemu-system-x86
+POINTS_PACKAGES = guestfish libguestfs-xfs ntfs-3g iproute2 kmod xz-utils
 APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount user-mode-linux qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix plugin-test proxmox-test zfs-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix plugin-test proxmox-test zfs-test points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot boot-from-root copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^[a-z][a-z0-9-]*:.*## / {printf "make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -89,7 +90,7 @@ test-short-sim: build/seeded
 # One after the other, so that the tests in real time have the machine to themselves. With twelve
 # seeds in one process, TestSim_Guests also checks that every kind of event occurs.
 test-all: ## make test, and all slower tests
-	$(MAKE) -j 1 test test-agents test-long rules deb race race-sim
+	$(MAKE) -j 1 test test-agents points-test test-long rules deb race race-sim
 	$(MAKE) -j 1 test-long-sim SEEDS=10
 	$(MAKE) -j 1 sim-unseeded FIRST=1 SEEDS=12
 	$(MAKE) -j 1 mutants
@@ -167,6 +168,11 @@ plugin-test: ## the Proxmox storage plugin: perl -Tc, perlcritic, its tests (plu
 
 proxmox-test: ## acceptance test on a node of a throw-away Proxmox VE cluster (test/proxmox/README.md)
 	test/proxmox/run.sh $(PARTS)
+
+points-test: ## trinas points mount, with libguestfs and real images (as root)
+	packaging/deps.sh $(POINTS_PACKAGES)
+	test -d build/kernel || test/kernel.sh build/kernel
+	POINTS_KERNEL=$(CURDIR)/build/kernel $(GO_TEST) -v -run TestPointsMount ./test/lab
 
 zfs-test: ## the conformance test on real ZFS in an emulated machine; the first run compiles ZFS into build/zfs
 	packaging/deps.sh $(ZFS_PACKAGES)
@@ -257,7 +263,7 @@ copyright: ## debian/copyright, when other modules are linked than before
 	mv build/copyright debian/copyright
 
 deps: ## install the Debian packages that the targets above need
-	packaging/deps.sh $(sort $(LINT_PACKAGES) $(UNIT_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(MIRROR_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(SCALE_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(ZFS_PACKAGES) $(BOOT_PACKAGES))
+	packaging/deps.sh $(sort $(LINT_PACKAGES) $(UNIT_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(MIRROR_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(SCALE_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(ZFS_PACKAGES) $(POINTS_PACKAGES) $(BOOT_PACKAGES))
 
 tidy: ## go.mod, go.sum and the form of all Go files
 	$(GO) mod tidy

@@ -52,7 +52,8 @@ func (d *demo) figure(name, format string, args ...any) {
 // trinas runs a command, and shows it with its output.
 func (d *demo) trinas(ctx context.Context, n *lab.Node, args ...string) error {
 	out, err := n.CLI(ctx, args...)
-	d.say("%s# trinas %s", n.Name, strings.Join(args, " "))
+	isLabs := func(arg string) bool { return strings.Contains(arg, d.lab.Dir) }
+	d.say("%s# trinas %s", n.Name, strings.Join(slices.DeleteFunc(args, isLabs), " "))
 	for line := range strings.Lines(string(out)) {
 		fmt.Print("          ", line)
 	}
@@ -60,7 +61,7 @@ func (d *demo) trinas(ctx context.Context, n *lab.Node, args ...string) error {
 }
 
 func (d *demo) play(ctx context.Context) error {
-	for _, act := range []func(context.Context) error{d.prepare, d.mirror, d.loseOffice, d.bringBack, d.check} {
+	for _, act := range []func(context.Context) error{d.prepare, d.mirror, d.testCopy, d.loseOffice, d.bringBack, d.check} {
 		if err := act(ctx); err != nil {
 			return err
 		}
@@ -74,7 +75,7 @@ func (d *demo) prepare(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if d.image, err = vm.Make(d.kernel, self, d.lab.Dir, "virtio_mmio", "virtio_blk"); err != nil {
+	if d.image, err = vm.Make(d.kernel, self, d.lab.Dir, "virtio_mmio", "virtio_blk", "virtio_console"); err != nil {
 		return err
 	}
 	if d.office, d.far, err = d.lab.FormSites(ctx, volume); err != nil {
@@ -91,6 +92,11 @@ func (d *demo) prepare(ctx context.Context) (err error) {
 	}
 	if _, err := d.office[0].CLI(ctx, "image", "import", volume, disk, file); err != nil {
 		return err
+	}
+	for _, n := range d.office {
+		if err := os.WriteFile(n.GuestFile("100"), []byte("agent: 1\nmemory: 128\nname: shop\nvirtio0: vms:100/vm-100-disk-0.raw\n"), 0o600); err != nil {
+			return err
+		}
 	}
 	d.say("the office is n1, n2 and n3; the far site is %s, behind 100 Mbit/s and 50 ms", d.far.Name)
 	return d.boot(ctx, d.office[0])
@@ -168,7 +174,7 @@ func (d *demo) loseOffice(ctx context.Context) error {
 	}
 	d.say("the office is dead; its guest had written %d records", before.Last)
 	began := time.Now()
-	if err := d.trinas(ctx, d.far, "mirror", "takeover", "office", "--yes"); err != nil {
+	if err := d.trinas(ctx, d.far, "mirror", "takeover", "office", "--yes", d.far.ConfigFlag()); err != nil {
 		return err
 	}
 	ready := time.Since(began)
@@ -214,7 +220,7 @@ func (d *demo) bringBack(ctx context.Context) (err error) {
 	if _, failure := d.far.CLI(ctx, "image", "deactivate", volume, disk); err != nil || failure != nil {
 		return errors.Join(err, failure)
 	}
-	if err := d.trinas(ctx, n1, "mirror", "takeover", "far", "--stopped", "--yes"); err != nil {
+	if err := d.trinas(ctx, n1, "mirror", "takeover", "far", "--stopped", "--yes", n1.ConfigFlag()); err != nil {
 		return err
 	}
 	back, err := n1.MirrorStatus(ctx)
@@ -238,7 +244,7 @@ func (d *demo) check(ctx context.Context) error {
 	}
 	after, err := d.far.MirrorStatus(ctx)
 	d.figure("sent to the far site after the return", "%s", text.Bytes(after.ReceivedBytes-before.ReceivedBytes))
-	if err := errors.Join(err, d.trinas(ctx, d.far, "mirror", "verify", "office"), d.trinas(ctx, d.far, "restore", "office/100", "--as", "9100")); err != nil {
+	if err := errors.Join(err, d.trinas(ctx, d.far, "mirror", "verify", "office"), d.trinas(ctx, d.far, "restore", "office/100", "--as", "9100", d.far.ConfigFlag())); err != nil {
 		return err
 	}
 	for n, file := range map[*lab.Node]string{d.office[1]: disk, d.far: "images/9100/vm-9100-disk-0.raw"} {

@@ -54,6 +54,9 @@ type Options struct {
 	// prefers the last node with data.
 	SecondNetwork bool
 
+	// Proxmox gives each node a directory in place of /etc/pve, with the storage ProxmoxStorage.
+	Proxmox bool
+
 	Config string // more of every agent's configuration: tables that the lab does not write itself
 }
 
@@ -101,6 +104,12 @@ func Open(ctx context.Context, opt Options) (*Lab, error) {
 	for i, host := range l.net.hosts {
 		n := newNode(host, hostAddress(i), filepath.Join(dir, host.Name), binary)
 		n.proxmox = proxmox
+		if opt.Proxmox {
+			n.proxmox = filepath.Join(n.Dir, "pve")
+			if err := n.layOutProxmox(); err != nil {
+				return nil, errors.Join(err, l.Close(), os.RemoveAll(dir))
+			}
+		}
 		n.hasStateDir = opt.StateDir
 		n.openNFS, n.config, n.Witness = opt.OpenNFS, opt.Config, opt.Witness && i == opt.Nodes-1
 		if err := n.configure(); err != nil {

@@ -1,8 +1,10 @@
 package records
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -71,7 +73,28 @@ func work() error {
 		return err
 	}
 	fmt.Println("found", last)
+	if last > 0 {
+		go answerPings()
+	}
 	return write(disk, buffer[:Bytes], last, run)
+}
+
+// agentPort is the guest's only virtio serial port, if it has one.
+const agentPort = "/dev/vport*"
+
+// answerPings is as much of QEMU's guest agent as a restore test asks.
+func answerPings() {
+	ports, _ := filepath.Glob(agentPort)
+	if len(ports) == 0 {
+		return
+	}
+	port, err := os.OpenFile(ports[0], os.O_RDWR, 0)
+	for line := make([]byte, 256); err == nil || err == io.EOF; time.Sleep(tryAgain) { // EOF: nobody is connected
+		var n int
+		if n, err = port.Read(line); bytes.Contains(line[:n], []byte("guest-ping")) {
+			_, err = port.WriteString("{\"return\": {}}\n")
+		}
+	}
 }
 
 func load(path string) error {

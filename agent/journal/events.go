@@ -191,6 +191,19 @@ func agentEvents() []Event {
 			Meaning: "Its replicas now catch up with the others. The cluster has its redundancy back once they are UpToDate.",
 		},
 		{
+			Name: "owner-changed", ID: "8d27b6e04f9a4c1db35e6a70c2f1948e", Level: slog.LevelInfo,
+			Text: "A directory was given to the agent's user",
+			Meaning: "trinas-data.service has made the user trinas the owner of the data directory. That happens " +
+				"with a new disk, after an upgrade from 0.3.0, and after root has run the agent by hand.",
+		},
+		{
+			Name: "owner-not-synced", ID: "f05c93a1d7e84b62a94d1c38b6e2075a", Level: slog.LevelWarn,
+			Text: "The new owner of the data directory could not be synced",
+			Meaning: "The agent can use its files. Its next start checks the owner of each of them again, which " +
+				"takes longer.",
+			Next: "See journalctl -k for errors of the disk.",
+		},
+		{
 			Name: "state-dir-failed", ID: "719e6306135140aeaed84fce4d13cf67", Level: slog.LevelWarn,
 			Text:    "The copy of this node's identity cannot be read",
 			Meaning: "Without that copy in state_dir, the agent cannot serve its guests while its data disk is out of service.",

@@ -77,6 +77,8 @@ func wordings() []wording {
 		{"points-expired", "The last points of guest {guest}[ ({name})] have expired from volume {volume}", nil},
 		{"point-failed", "Guest {guest} got no restore point in volume {volume}", nil},
 		{"guest-restored", "Guest {guest} was restored from {from} in volume {volume}, as guest {as}", nil},
+		{"owner-changed", "{files} files in {path} were given to the agent's user in {took}", nil},
+		{"owner-not-synced", "The new owner of {path} could not be synced", nil},
 		{"guest-tested", "A copy of guest {guest} from {from} in volume {volume} was tested: {result}", nil},
 		{"test-failed", "A copy of guest {guest} from {from} in volume {volume} has failed its test", nil},
 		{"mirror-changed", "Mirror {mirror} of volume {volume} {change}", nil},

@@ -27,9 +27,9 @@ func (c *cli) pointsTest() *cobra.Command {
 node. It starts that copy with its network links down, and without hook scripts, devices or
 directories of the host. The original may keep running.
 
-The result is "passed" if the guest agent answers, or if a container keeps running. For a VM without a
-guest agent it is "started", which does not show that its system boots. The result is recorded, and
-"trinas health" warns of "failed". A guest that needs more memory than is available is not tested.
+The result is "passed" if the guest agent answers, or if a container keeps running. For a VM without
+a guest agent it is "started", which does not show that its system boots. The result is recorded,
+and "trinas health" warns of "failed". A guest is not tested while the node lacks the memory for it.
 
 The copy is then removed, also after a failure or an interrupt. After a crash of the node, the next
 test or --clean removes it. trinas-test.timer runs --all once a week, if you enable it.`,

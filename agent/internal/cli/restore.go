@@ -40,8 +40,8 @@ down, and does not start at boot.
 
 MIRROR/GUEST with --as tests a guest of another site, while its mirror continues.
 
-Entries that give access to the host, such as hookscript, args, devices and bind mounts, need --allow
-unless the guest has them now. The command prints the flags to add.`,
+Entries that give access to the host, such as hookscript, args, devices and bind mounts, need
+--allow unless the guest has them now. The command prints the flags to add.`,
 		Example: `  trinas restore 100
   trinas restore 100 --at "2026-12-24 09:00"
   trinas restore 100 --at 2h --as 9100

@@ -29,8 +29,8 @@ func (c *cli) imageImport() *cobra.Command {
 		Long: `Copies FILE to PATH in the volume, and creates missing directories. FILE is a file or a block device
 on this machine, or - for a pipe. Holes and blocks of zeros use no space in the volume.
 
-PATH appears only when all data is on the disks of a majority. A pipe cannot tell whether the program
-that writes it has failed: give --size to refuse data of another length.
+PATH appears only when all data is on the disks of a majority. A pipe cannot tell whether the
+program that writes it has failed: give --size to refuse data of another length.
 
 If the import of a file or a device is interrupted after 64 MiB, the same command continues it, on
 any node. It first reads the part that has arrived again, to check that it is unchanged. That part

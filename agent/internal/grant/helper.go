@@ -142,7 +142,7 @@ func (h *Helper) transfer(t *transfer, dir *os.File, root string) error {
 	if err := t.run(dir); err != nil {
 		return err
 	}
-	h.Log.Info("gave a directory to the agent's user", "path", dir.Name(), "files", t.changed, "took", time.Since(began))
+	h.Log.Info("a directory was given to the agent's user", "event", "owner-changed", "path", dir.Name(), "files", t.changed, "took", time.Since(began))
 	own, err := openIn(dir, ".", unix.O_DIRECTORY)
 	if err != nil {
 		return err
@@ -152,7 +152,7 @@ func (h *Helper) transfer(t *transfer, dir *os.File, root string) error {
 		defer own.Close()
 		defer h.unfinished.Delete(own.Name())
 		if err := t.finish(own); err != nil {
-			h.Log.Warn("the next start checks the owners of all files again", "path", own.Name(), "cause", err)
+			h.Log.Warn("the next start checks the owners of all files again", "event", "owner-not-synced", "path", own.Name(), "cause", err)
 		}
 	})
 	return nil

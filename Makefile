@@ -21,7 +21,7 @@ RELEASES = daec1dc 7c4ed1d
 # Scripts that predate shellcheck and are not clean yet. Every other script is checked.
 UNCHECKED_SCRIPTS = test/bench/kernel.sh test/boot/mount/%.sh test/boot/proxmox/install.sh test/e2e/checks.sh \
 	$(patsubst %,test/e2e/%/guest.sh,basic caches clock container crowd failover fence image loads nas nbd once outage posix pressure stress)
-SCRIPTS = $(filter-out $(UNCHECKED_SCRIPTS),$(shell find agent packaging plugin test -name '*.sh')) plugin/pct/fstrim .ci/run debian/trinas.postinst debian/trinas.prerm debian/trinas.postrm
+SCRIPTS = $(filter-out $(UNCHECKED_SCRIPTS),$(shell find agent packaging plugin test -name '*.sh')) plugin/pct/fstrim .ci/run $(wildcard debian/trinas.p*)
 
 # Go packages by how their tests run: whole clusters in virtual time under test/seeded, agents as
 # processes, and the rest.

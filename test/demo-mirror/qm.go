@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -95,9 +96,10 @@ func (q *qm) do(ctx context.Context, args []string) (answer string, err error) {
 		}
 		_, err = n.CLI(ctx, "image", "deactivate", volume, image)
 	case "destroy":
-		if _, err = n.CLI(ctx, "image", "rm", volume, image, "--yes"); err == nil {
-			err = os.Remove(n.GuestFile(args[1]))
+		if err = os.WriteFile(n.GuestFile(args[1]), []byte("lock: destroyed\n"), 0o600); err == nil {
+			_, err = n.CLI(ctx, "image", "rm", volume, image, "--yes")
 		}
+		err = cmp.Or(err, os.Remove(n.GuestFile(args[1])))
 	}
 	return answer, err
 }

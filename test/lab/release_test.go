@@ -24,7 +24,7 @@ import (
 
 // Stores are the data directories of three nodes, as releases have written them, with a list of what is in their volume: NAME.tar.gz and
 // NAME.txt in testdata, where NAME is the commit, with -witness if the third node is one, -incremental for table
-// files, -quota or -trash. The binary of that commit makes them:
+// files, -quota, -trash or -merge. The binary of that commit makes them:
 //
 //	RECORD=NAME BINARY=FILE go test ./test/lab -run TestRelease
 //
@@ -105,6 +105,9 @@ func openStores(t *testing.T, binary, name string) *play {
 	t.Helper()
 	// The stores are old: a verification by schedule would be due at once, and in the way of the test's own.
 	config := "[verify]\ninterval = \"0s\"\n[log]\nlimit = \"256MiB\"\nsegment = \"16MiB\"\n[checkpoint]\ninterval = \"10s\"\n"
+	if strings.Contains(name, "-merge") { // the merges must stay in the log
+		config = strings.Replace(config, `"10s"`, `"1h"`, 1)
+	}
 	if strings.Contains(name, "-incremental") {
 		config += "incremental_above = \"1\"\n"
 	}
@@ -286,6 +289,17 @@ func record(t *testing.T, name, binary string) {
 		u.says(l.Nodes[0], 0, "", "protect", "v", "--keep", "daily=7")
 		file(images, trashedDisk, 0, 1<<20)
 		u.must(c.Remove(ctx, images, trashedDisk))
+	}
+	if strings.Contains(name, "-merge") { // a frozen top and its local merges are in the log alone
+		var offsets []uint64
+		for i := range uint64(600) {
+			offsets = append(offsets, i%8<<20+i/8*13000)
+		}
+		file(root, "merged.raw", 0, 3<<20)
+		image("snapshot", "v", "gone", "merged.raw")
+		file(root, "merged.raw", offsets...)
+		image("delete-snapshot", "v", "gone", "merged.raw")
+		time.Sleep(7 * time.Second)
 	}
 	u.restore(l.Nodes[0], "restored.raw")
 	file(root, "late", 0)

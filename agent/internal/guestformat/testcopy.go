@@ -1,7 +1,7 @@
 package guestformat
 
 import (
-	"bytes"
+	"strings"
 
 	"trinas/agent/pve"
 )
@@ -13,7 +13,8 @@ const (
 	TestDescription             = "#A temporary copy for trinas points test. It is removed automatically.\n"
 )
 
-// IsTestCopy reports whether a guest is such a copy, or the reservation of a number for one.
+// IsTestCopy reports whether a guest is such a copy, or what is left while one is created or destroyed.
 func IsTestCopy(c pve.GuestConfig) bool {
-	return c.VMID >= FirstTestVMID && (bytes.HasPrefix(c.Text, []byte(TestDescription)) || string(c.Text) == "lock: create\n")
+	text := string(c.Text)
+	return c.VMID >= FirstTestVMID && (strings.HasPrefix(text, TestDescription) || text == "lock: create\n" || text == "lock: destroyed\n")
 }

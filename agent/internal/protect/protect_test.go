@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/store"
 	"trinas/replica"
 	"trinas/replica/volume"
 	"trinas/test/seeds"
@@ -292,4 +294,28 @@ func runFaults(t *testing.T, seed uint64) {
 			}
 		}
 	}
+}
+
+// Goal: retention spares a point while it has temporary clones, and deletes it afterwards.
+func TestPoints_Held(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, 5301, false)
+		s.write(diskPath(100, 0), "old")
+		s.protect(control.ProtectRequest{Keep: "last=1", EverySec: 60})
+		time.Sleep(10 * time.Second)
+		held, err := s.service(2).FindPoint(t.Context(), control.RestoreRequest{Guest: "100"})
+		s.must(err)
+		clone := store.TempDir + "/" + store.HeldPrefix(held.ID) + "00000000@node2"
+		s.write(clone, "")
+		time.Sleep(5 * time.Minute)
+		if points := s.guest("100").Points; len(points) != 2 || points[0].ID != held.ID {
+			t.Errorf("while %s is held, the points are %+v", held.ID, points)
+		}
+		s.do(volume.Op{Kind: volume.Remove, File: s.find(store.TempDir).File, Gen: s.find(store.TempDir).Gen, Name: path.Base(clone)})
+		time.Sleep(2 * time.Minute)
+		if points := s.guest("100").Points; len(points) != 1 || points[0].ID == held.ID {
+			t.Errorf("afterwards the points are %+v", points)
+		}
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"path/filepath"
+	"time"
 
 	"trinas/agent/config"
 	"trinas/agent/datadir"
@@ -26,7 +27,7 @@ func (c *cli) dataCommand() *cobra.Command {
 	cmd.AddCommand(&cobra.Command{
 		Use: "serve", Short: "Answer the agent's requests, at a socket that systemd passes in", Hidden: true, Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			helper := &grant.Helper{Policy: servicePolicy, Log: slog.New(journal.New(c.errOut, slog.LevelInfo))}
+			helper := &grant.Helper{Policy: servicePolicy, SyncDelay: time.Minute, Log: slog.New(journal.New(c.errOut, slog.LevelInfo))}
 			return serveHelper(cmd.Context(), "data", helper.Serve)
 		},
 	}, &cobra.Command{

@@ -42,6 +42,9 @@ type Helper struct {
 	// Policy is called for each request, so that it follows trinas.toml.
 	Policy func() (Policy, error)
 	Log    *slog.Logger
+	// SyncDelay postpones the sync after an upgrade. It would stall the starting agent's own syncs, and
+	// the kernel writes most of the changes meanwhile.
+	SyncDelay time.Duration
 
 	finishing sync.WaitGroup
 	// unfinished has the paths whose files are the user's, though not durably yet.
@@ -139,6 +142,7 @@ func (h *Helper) transfer(t *transfer, dir *os.File, root string) error {
 	}
 	began := time.Now()
 	t.seen = loadSnapshot(root)
+	isUpgrade := len(t.seen) > 0
 	if err := t.run(dir); err != nil {
 		return err
 	}
@@ -151,6 +155,9 @@ func (h *Helper) transfer(t *transfer, dir *os.File, root string) error {
 	h.finishing.Go(func() {
 		defer own.Close()
 		defer h.unfinished.Delete(own.Name())
+		if isUpgrade {
+			time.Sleep(h.SyncDelay)
+		}
 		if err := t.finish(own); err != nil {
 			h.Log.Warn("the next start checks the owners of all files again", "event", "owner-not-synced", "path", own.Name(), "cause", err)
 		}

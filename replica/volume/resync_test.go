@@ -166,7 +166,9 @@ func TestResync_FollowsWithCrashes(t *testing.T) {
 			}
 			compare(t, r.away, r.source)
 			checkSums(t, r.away)
-			must(t, r.away.Flush(t.Context()))
+			_, err := r.away.Checkpoint(t.Context()) // only these two free the sources of local merges
+			must(t, err)
+			must(t, r.away.removeOrphans(t.Context()))
 			sameObjects(t, r.mem.FS(), r.away)
 		}
 		must(t, r.away.Close())

@@ -86,6 +86,11 @@ func TestRestore_Layers(t *testing.T) {
 				_, err := away.Apply(at, 1, good.log[at-2])
 				must(t, err)
 			}
+			if len(away.objects.SuspectOffsets()) > 0 { // a source was fetched after its local merge
+				failsWhereItDiffers(t, away, good.v)
+				must(t, away.Close())
+				break
+			}
 			compare(t, away, good)
 			must(t, errors.Join(away.RemoveDeferred(), good.v.RemoveDeferred()))
 			sameObjects(t, mem.FS(), away)
@@ -97,6 +102,28 @@ func TestRestore_Layers(t *testing.T) {
 		t.Errorf("%d resyncs, %d crashes, %d bytes fetched of %d", restored, crashes, fetched, used)
 	}
 	t.Logf("%d resyncs, %d crashes, %d bytes fetched of %d", restored, crashes, fetched, used)
+}
+
+// failsWhereItDiffers checks that a replica serves no wrong byte, and asks for the repair of the others.
+func failsWhereItDiffers(t *testing.T, v, good *Volume) {
+	t.Helper()
+	got, want := make([]byte, ExtentBytes), make([]byte, ExtentBytes)
+	for row := range v.table.rows(0) {
+		x := row.ext()
+		if x == nil {
+			continue
+		}
+		for e := range x.From(0) {
+			holes := x.Holes(nil, e.Offset(), e.Offset()+ExtentBytes)
+			_, _, err := good.objects.ReadAt(row.id, want, int64(e.Offset()), false, holes)
+			must(t, err)
+			_, _, err = v.objects.ReadAt(row.id, got, int64(e.Offset()), true, holes)
+			_, suspect := v.objects.SuspectOffsets()[row.id]
+			if e.Blocks > 0 && !bytes.Equal(got, want) && (err == nil || !suspect) {
+				t.Errorf("extent %d of object %x differs; suspect: %v, read: %v", e.Num, row.id, suspect, err)
+			}
+		}
+	}
 }
 
 // TestRestore_Freed: blocks that were freed while a replica was away are holes there, too, though nothing of them was fetched: also

@@ -121,7 +121,13 @@ func (r *resyncRig) resync(newTable bool) bool {
 	if !r.ok(err) || newTable && !r.adopt() {
 		return false
 	}
-	for r.incomplete() {
+	for r.incomplete() || r.away.applied < r.source.index {
+		if !r.incomplete() { // a local merge among the last entries can add missing extents
+			if !r.applyUpTo(r.source.index) {
+				return false
+			}
+			continue
+		}
 		if r.away.MarkConsistent(0); r.away.Consistent() {
 			r.t.Fatal("an incomplete replica counts as consistent")
 		}
@@ -134,7 +140,7 @@ func (r *resyncRig) resync(newTable bool) bool {
 			}
 		}
 	}
-	return r.applyUpTo(r.source.index)
+	return true
 }
 
 // Goal: a resync that follows the log ends with the source's bytes, checksums and objects, although

@@ -354,6 +354,9 @@ func sameObjects(t *testing.T, fsys disk.FS, v *Volume) {
 			var id FileID
 			fmt.Sscanf(name, "%016x", &id)
 			x := v.table.object(id)
+			if v.sources.objects[id] != nil {
+				continue // the next checkpoint frees it
+			}
 			if x == nil {
 				t.Errorf("object %s belongs to no file", name)
 				continue

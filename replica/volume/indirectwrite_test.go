@@ -68,7 +68,7 @@ func (d *indirectRig) start() {
 	if !d.ok(err) {
 		return
 	}
-	d.v = v
+	d.v, d.saved = v, max(d.saved, v.applied) // a crash can interrupt a checkpoint that is durable already
 	var indirectEntries []Entry
 	for i := v.applied + 1; i < d.next(); i++ {
 		if IsIndirectEntry(d.logged[i]) {

@@ -13,8 +13,8 @@ import (
 const snapshotFile = "/run/trinas-data.json"
 
 // Share does most of an upgrade's work while the older agent still runs. Afterwards both can use the
-// files. The Helper then reads only the directories that have changed since, so the guests' pause does
-// not depend on the number of files.
+// files. The Helper then reads only the directories that have changed since, which keeps the guests'
+// pause short.
 func (p Policy) Share(path string) error {
 	return p.eachTreeAt(path, func(t *transfer, dir *os.File) error {
 		if t.isComplete(dir) {

@@ -30,7 +30,7 @@ func (c *call) protect(ctx context.Context) nfs.NFSStatus {
 }
 
 // mayLink is Linux's may_linkat with fs.protected_hardlinks (proc_sys_fs(5)): another user's file must
-// be regular, readable and writable, and must not change the IDs of whoever runs it.
+// be regular, readable and writable, and must not change the IDs of a process that runs it.
 func (c *call) mayLink(ctx context.Context) nfs.NFSStatus {
 	const (
 		readAndModify = 0x01 | 0x04 // RFC 1813 §3.3.4

@@ -102,7 +102,7 @@ func runInBackground(ctx context.Context, self string) error {
 	return exitStatus(1) // it has printed its error
 }
 
-// leaveTerminal lets the waiting command end, and whoever reads its output. It fails if that was killed.
+// leaveTerminal lets the waiting command end, and closes its output. It fails if that command was killed.
 func leaveTerminal(waiting *os.File) error {
 	defer waiting.Close()
 	null, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0)

@@ -251,7 +251,7 @@ func NoteRootUse(path string) error {
 	}
 	dir, err := os.Open(path)
 	if err != nil {
-		return nil // whoever needs the directory reports that
+		return nil // the next use of the directory reports the error
 	}
 	defer dir.Close()
 	info, err := dir.Stat()

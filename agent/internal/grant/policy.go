@@ -15,7 +15,7 @@ import (
 	"trinas/replica"
 )
 
-// Policy decides which directories the agent's user may get. Whoever can write where root reads its
+// Policy decides which directories the agent's user may get. A user who can write where root reads its
 // configuration becomes root, so a path from the agent must be one of these:
 //
 //   - a directory that root has named in trinas.toml,

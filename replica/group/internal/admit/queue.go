@@ -93,8 +93,9 @@ type Ticket struct {
 	since time.Time
 	// load is what was in flight at the start, including this operation: the bytes of all large
 	// operations, or else the number in its line.
-	load  int
-	alone bool
+	load    int
+	alone   bool
+	isWrite bool
 }
 
 // NewQueue returns a queue that keeps at most limitBytes in flight, or a single larger operation.
@@ -191,6 +192,9 @@ func (q *Queue) Done(t Ticket, applied bool) {
 	case t.line.class == smallClass && took > 0:
 		q.shares.learn(t, took, now)
 	}
+	if t.isWrite {
+		q.shares.noteWrite(t.line.image, now)
+	}
 	q.finish(t)
 	q.admitWaiters(now)
 }
@@ -239,7 +243,7 @@ func (q *Queue) reasonFor(l *line, r Request, now time.Time) Reason {
 func (q *Queue) start(l *line, r Request, now time.Time) Ticket {
 	l.inFlight++
 	q.bytes += r.Bytes
-	t := Ticket{line: l, bytes: r.Bytes, since: now, load: l.inFlight, alone: q.count.Add(1) == 1}
+	t := Ticket{line: l, bytes: r.Bytes, since: now, load: l.inFlight, alone: q.count.Add(1) == 1, isWrite: r.MergeBytes > 0}
 	if l.class == largeClass {
 		q.large.number++
 		q.large.bytes += r.Bytes

@@ -16,7 +16,7 @@ import (
 // its deep queue.
 
 const (
-	// companyTime is how long an image's write makes the other images keep to their shares.
+	// companyTime is how long the other images keep to their shares after an image's write has ended.
 	companyTime = time.Second
 	shareDelay  = 6
 	// leastShare small writes of an image may always be in flight. With fewer it would lose more than
@@ -30,8 +30,8 @@ const (
 // shares is guarded by Queue.mu.
 type shares struct {
 	latest  volume.FileID // the image of the latest write
-	at      time.Time     // when that write arrived
-	otherAt time.Time     // when the latest write of another image arrived
+	at      time.Time     // when that write arrived or ended
+	otherAt time.Time     // the same for the latest write of another image
 
 	idle   atomic.Int64 // the shortest recent latency of a small write to an idle volume; 0: unknown
 	idleAt time.Time

@@ -46,6 +46,7 @@ func (l *fakeLog) run(bytes int, quiet bool) (writes int64, latency time.Duratio
 			}
 		})
 	}
+	synctest.Wait() // the worst case: the quiet image's first write finds the whole queue in the log
 	for quiet && time.Now().Before(end) {
 		began := time.Now()
 		l.write(2, bytes)
@@ -117,7 +118,8 @@ func TestFairShares_Order(t *testing.T) {
 	})
 }
 
-// Goal: the share does not grow under a load that never pauses.
+// Goal: the share does not grow under a load that never pauses, and applies although the quiet image's
+// first write takes longer than companyTime.
 func TestFairShares_ConstantLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeLog(0, 25*time.Millisecond) // so that the run lasts for minutes

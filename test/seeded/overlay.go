@@ -83,6 +83,10 @@ func edits() []edit {
 			gp.bubble = bubble
 		}
 		`),
+
+		// Each run is a new process, which would spend a fifth of its time on page faults.
+		insertAfter("ask for huge pages", "runtime/mem_linux.go", "func sysMapOS(v unsafe.Pointer, n uintptr, vmaName string) {\n",
+			"defer madvise(v, n, _MADV_HUGEPAGE)\n"),
 	}
 }
 

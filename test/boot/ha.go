@@ -80,7 +80,11 @@ func sandboxed(ctx context.Context, m *lab.Machine) error {
 	if got["CapEff"] != allowed {
 		fmt.Printf("left out: the machine has capabilities %x of the unit's %x: without CAP_SYS_RESOURCE the agent is no I/O flusher\n", got["CapEff"], uint64(allowed))
 	}
-	return nil
+	out, err = m.Run(ctx, "sh", "-c", `cd "/proc/$(systemctl show -P MainPID trinas)/task" && for t in *; do cat "/proc/$t/timerslack_ns"; done | sort -u`)
+	if err == nil && string(out) != "500000\n" {
+		err = fmt.Errorf("%s: the agent's threads have timer slacks of %q ns", m.Name, out)
+	}
+	return err
 }
 
 // commands is what HA has been told on a machine.

@@ -13,22 +13,22 @@ import (
 	"time"
 )
 
-// How late the kernel may end a thread's sleep, to end several at once (PR_SET_TIMERSLACK of
-// prctl(2); 50 µs by default). Go's runtime has a thread that looks after the others each 20 µs while
-// any works: with the default that is a wake-up each 70 µs in every agent, a quarter of the processor
-// time of small operations one after the other. What it is for (a processor's place that a system call
-// holds, goroutines that run for 10 ms) can wait. The others sleep for some µs before they take work
-// from one another, and none of our timers has to be better than that. With the default 4 KiB writes take 10 to 60 % more processor time.
+// The timer slack is how late the kernel may end a thread's sleep (PR_SET_TIMERSLACK in prctl(2)). Go's
+// runtime has a thread, sysmon, that sleeps for 20 µs at a time while any other one works. With the
+// default slack of 50 µs, its wake-ups make 4 KiB writes take 10 to 60 % more processor time. Neither it
+// nor any of our timers has to be that precise.
+//
+// Setting another thread's slack needs CAP_SYS_NICE, with which the agent could also slow down corosync.
+// So trinas.service sets timerSlack for all threads instead, and this file has no effect there.
 const (
 	timerSlack   = 500 * time.Microsecond
 	watcherSlack = 5 * time.Millisecond
 )
 
-// slackEvery is how often new threads are looked for: one has the slack of the thread that made it, and
-// that is often the runtime's watcher.
+// slackEvery is how often to look for new threads. Each inherits its slack, often from sysmon.
 const slackEvery = 10 * time.Second
 
-// keepTimersCoarse returns every thread its slack until ctx ends.
+// keepTimersCoarse sets the slack of all threads until ctx ends.
 func keepTimersCoarse(ctx context.Context, log *slog.Logger) {
 	tick := time.NewTicker(slackEvery)
 	defer tick.Stop()
@@ -37,7 +37,7 @@ func keepTimersCoarse(ctx context.Context, log *slog.Logger) {
 		if n := made.Count(); n != known {
 			known = n
 			if err := coarsenTimers(); err != nil {
-				log.Debug("timers stay as precise as they are; that costs processor time", "cause", err)
+				log.Debug("the threads keep the timer slack that the process was started with", "cause", err)
 				return
 			}
 		}
@@ -49,7 +49,7 @@ func keepTimersCoarse(ctx context.Context, log *slog.Logger) {
 	}
 }
 
-// coarsenTimers sets the slack of the threads that there are. Through /proc, since prctl(2) is for the caller's own.
+// coarsenTimers uses /proc, because prctl(2) affects only the calling thread.
 func coarsenTimers() error {
 	threads, err := os.ReadDir("/proc/self/task")
 	if err != nil {
@@ -71,8 +71,8 @@ func coarsenTimers() error {
 
 func slackFile(thread string) string { return filepath.Join("/proc", thread, "timerslack_ns") }
 
-// runtimeWatcher is the runtime's sysmon: the first thread that it makes, and so the one whose number follows the
-// process's; numbers begin again below 2^22 (PID_MAX_LIMIT). Another one in its place would do no harm.
+// runtimeWatcher returns the ID of sysmon. The runtime starts it first, so its ID follows that of the
+// process. IDs wrap around below 2^22 (PID_MAX_LIMIT). A wrong guess is harmless.
 func runtimeWatcher(threads []os.DirEntry) (name string) {
 	least := uint32(1 << 22)
 	for _, t := range threads {

@@ -37,7 +37,8 @@ func TestPoints_ExportAndTest(t *testing.T) {
 	office.says("volume create vm", "is created")
 	writeFiles(t, office.Agent, map[string]sparseFile{disk: {5, []byte("first")}, agenttest.ImagePath(200, 0): {2, []byte("ct")}})
 	office.file("nodes/n1/qemu-server/100.conf", "agent: 1\nhookscript: local:snippets/a\nhostpci0: 01:00\nmemory: 16\nnet0: bridge=vmbr0\nonboot: 1\nscsi0: fast:100/vm-100-disk-0.raw\n")
-	office.file("nodes/n1/lxc/200.conf", "memory: 16\nrootfs: fast:200/vm-200-disk-0.raw\nunprivileged: 1\n")
+	const container, idMap = "memory: 16\nrootfs: fast:200/vm-200-disk-0.raw\nunprivileged: 1\n", "lxc.idmap: u 0 200000 65536\n"
+	office.file("nodes/n1/lxc/200.conf", container+idMap+"lxc.cap.drop:\n")
 	office.says("protect vm --keep daily=3", "keep daily=3")
 	office.comesToSay("points 200", "point=")
 	office.comesToSay("points 100", "point=")
@@ -64,6 +65,11 @@ func TestPoints_ExportAndTest(t *testing.T) {
 	if out := office.says("points test --all"+runDir, "Guest 100: passed"); !strings.Contains(out, "Guest 200: passed") {
 		t.Errorf("the container is not tested: %s", out)
 	}
+	if started, _ := os.ReadFile(office.proxmox + "/started"); !strings.HasSuffix(string(started), "unprivileged: 1\n"+idMap) {
+		t.Errorf("the container's copy has the configuration\n%s", started)
+	}
+	office.file("nodes/n1/lxc/200.conf", container)
+	office.says("points test 200"+runDir, "error: guest 200 is not tested: its lxc.idmap has changed")
 	office.says("points 100", "The last test of guest 100")
 	office.comesToSay("health", "WARNING: no node may fail")
 

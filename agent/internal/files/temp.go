@@ -68,7 +68,7 @@ func (s *Service) reserveTemp(ctx context.Context, vol volume.ID, prefix string)
 	if dir.Type != volume.Directory {
 		return temp{}, fmt.Errorf("%s in the volume's root is not a directory: remove it", tempDir)
 	}
-	_, given, _ := strings.Cut(prefix, "-")
+	_, given, _ := strings.Cut(prefix, "-") // digits in the prefix take the place of random ones
 	t := temp{dir: dir, name: prefix + fmt.Sprintf("%016x@%s", rand.Uint64(), s.node.Name())[len(given):]}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -118,6 +118,9 @@ func Entry(kind, key, value string) (known, valid bool) {
 	return known, valid && IsText(value)
 }
 
+// IsIDMap reports whether a key maps a container's user or group IDs to those of the host.
+func IsIDMap(key string) bool { return key == "lxc.idmap" || key == "lxc.id_map" }
+
 // IsDiskOption reports whether a disk may have an option, such as "cache=none".
 func IsDiskOption(option string) bool { return isOption(diskFormats, option) }
 

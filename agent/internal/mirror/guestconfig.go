@@ -136,10 +136,8 @@ var (
 	networkKey = regexp.MustCompile(`^net[0-9]+$`)
 )
 
-func isIDMap(key string) bool { return key == "lxc.idmap" || key == "lxc.id_map" }
-
 func consequenceOf(key string, known bool) string {
-	if isIDMap(key) {
+	if guestformat.IsIDMap(key) {
 		return "the container's files have the wrong owners until you add this line, with its range in /etc/subuid or /etc/subgid"
 	}
 	for _, c := range consequences {

@@ -41,7 +41,7 @@ func needsOf(c *pve.GuestConfig) (n needs) {
 		if m := customCPU.FindStringSubmatch(value); m != nil && key == "cpu" {
 			n.cpu = m[1]
 		}
-		n.idMap = n.idMap || isIDMap(key)
+		n.idMap = n.idMap || guestformat.IsIDMap(key)
 	}
 	return n
 }

@@ -103,12 +103,19 @@ func (t *Tester) Test(ctx context.Context, mirror, guest string) (result control
 	if req.As, err = t.freeNumber(ctx); err != nil {
 		return result, err
 	}
-	req.At, req.From, req.Volume, req.Privileged = time.Time{}, point.ID, point.Volume, t.Privileged || mirror == "" && t.isPrivileged(guest)
+	var original pve.GuestConfig // only its entries are known to be root's
+	if mirror == "" {
+		vmid, _ := strconv.Atoi(guest)
+		configs, _ := t.Proxmox.GuestConfigs(vmid) // the restore reports an error
+		original = configs[vmid]
+	}
+	req.At, req.From, req.Volume = time.Time{}, point.ID, point.Volume
+	req.Privileged = t.Privileged || original.Kind == "ct" && original.Value("unprivileged") != "1"
 	result = control.TestedGuest{Guest: guest, Mirror: point.Mirror, Volume: point.Volume, Test: control.Test{Point: point.ID}}
 	defer func() { err = errors.Join(err, t.removeCopies(ctx)) }()
 
 	began := time.Now()
-	outcome, failure := t.try(ctx, req)
+	outcome, failure := t.try(ctx, req, idMapOf(original))
 	if untested := (notTested{}); errors.As(failure, &untested) || ctx.Err() != nil {
 		return result, fmt.Errorf("guest %s is not tested: %w", path.Join(mirror, guest), cmp.Or(ctx.Err(), untested.error))
 	}
@@ -122,7 +129,8 @@ func (t *Tester) Test(ctx context.Context, mirror, guest string) (result control
 // notTested is an obstacle that says nothing about the guest.
 type notTested struct{ error }
 
-func (t *Tester) try(ctx context.Context, req control.RestoreRequest) (outcome string, err error) {
+// try restores and starts a copy. idMap is that of the original container.
+func (t *Tester) try(ctx context.Context, req control.RestoreRequest, idMap []string) (outcome string, err error) {
 	agent, dryRun := isolating{t.Client}, req
 	dryRun.DryRun = true
 	plan, err := agent.Restore(ctx, dryRun)
@@ -136,10 +144,13 @@ func (t *Tester) try(ctx context.Context, req control.RestoreRequest) (outcome s
 	case plan.NoStart:
 		return "", errors.New("the container lacks its ID mapping")
 	}
+	if !slices.Equal(idMapOf(*plan.Config), idMap) {
+		return "", notTested{errors.New("its lxc.idmap has changed since its newest point: repeat the test after the next one")}
+	}
 	if err := checkMemory(ctx, *plan.Config); err != nil {
 		return "", notTested{err}
 	}
-	if _, err := takeover.RestoreGuest(ctx, agent, t.Proxmox, req, plan, nil); err != nil {
+	if _, err := takeover.RestoreGuest(ctx, agent, t.Proxmox, req, plan, idMap); err != nil {
 		return "", err
 	}
 	ctx, cancel := context.WithTimeout(ctx, t.Timeout)
@@ -178,7 +189,8 @@ func (t *Tester) start(ctx context.Context, c pve.GuestConfig) (outcome string, 
 }
 
 // isolating is an agent whose restored guests have nothing of the host or of the original, such as hook
-// scripts, PCI devices or bind mounts.
+// scripts, PCI devices or bind mounts. They keep their ID mapping, without which their files would have
+// the wrong owners.
 type isolating struct{ *control.Client }
 
 func (a isolating) Restore(ctx context.Context, req control.RestoreRequest) (control.Restored, error) {
@@ -189,7 +201,7 @@ func (a isolating) Restore(ctx context.Context, req control.RestoreRequest) (con
 	c := guestformat.WithColons(*done.Config)
 	unsafe, kept := guestformat.HostAccess(c, pve.GuestConfig{}), guestformat.TestDescription
 	for key, value := range c.Entries() {
-		if line := key + ": " + value; !slices.Contains(unsafe, line) {
+		if line := key + ": " + value; !slices.Contains(unsafe, line) || guestformat.IsIDMap(key) {
 			kept += line + "\n"
 		}
 	}
@@ -197,10 +209,14 @@ func (a isolating) Restore(ctx context.Context, req control.RestoreRequest) (con
 	return done, err
 }
 
-func (t *Tester) isPrivileged(guest string) bool {
-	vmid, _ := strconv.Atoi(guest)
-	configs, _ := t.Proxmox.GuestConfigs(vmid) // the restore reports an error
-	return configs[vmid].Kind == "ct" && configs[vmid].Value("unprivileged") != "1"
+// idMapOf returns the lines of a container's ID mapping.
+func idMapOf(c pve.GuestConfig) (lines []string) {
+	for key, value := range guestformat.WithColons(c).Entries() {
+		if guestformat.IsIDMap(key) {
+			lines = append(lines, key+": "+value)
+		}
+	}
+	return lines
 }
 
 // checkMemory keeps a test from making the kernel kill the node's guests.

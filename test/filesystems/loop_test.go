@@ -82,8 +82,17 @@ func (fs onLoop) squeeze(c *cluster, n *lab.Node, leaveBytes uint64) {
 
 func (onLoop) release(c *cluster, n *lab.Node) { c.must(os.Remove(fillerOf(n))) }
 
-// particular expects No_COW on btrfs, without which overwrites alone fill the disk.
-func (fs onLoop) particular(c *cluster, _ *image) {
+// particular expects reflinks except on ext4, and No_COW on btrfs, without which overwrites alone fill the disk.
+func (fs onLoop) particular(c *cluster, m *image) {
+	if fs.name == "ext4" {
+		return
+	}
+	// A merge goes through the log while a replica does not answer, which a busy machine can cause.
+	for tries := 1; !mergesByReflink(c, m); tries++ {
+		if tries == 3 {
+			c.t.Fatal("three merges have copied their data")
+		}
+	}
 	if fs.name != "btrfs" {
 		return
 	}

@@ -32,6 +32,8 @@ const (
 	// MaxDirtyBytes is how much may be dirty before write-back stops pausing. A sync writes all of it at
 	// once, and so does Linux when a file has been dirty for 30 s (vm.dirty_expire_centisecs). The log
 	// waits meanwhile. An SSD writes this much in about a tenth of a second, even in scattered blocks.
+	// With 64 MiB, a burst of small writes is a fifth faster, but the worst second of steady ones has half
+	// of the median's throughput instead of two thirds.
 	MaxDirtyBytes = 16 << 20
 )
 

@@ -98,7 +98,7 @@ const summedShare = 2 << 10
 // openGroup opens this node's member of a group.
 func (n *Node) openGroup(r *local.Replica, id uint64, name string, sm group.StateMachine) (*group.Group, error) {
 	return group.Open(group.Config{ID: id, Name: name, Self: n.id, Options: n.groupOptions(), Net: n.net, Log: n.wal, Machine: sm, Host: &host{n, r, id},
-		KnowsLocalMerges: func() bool { return n.peers.AllSupport(volume.ID(id), peers.LocalMerges) }})
+		KnowsLocalMerges: func() bool { return !n.opt.LogAll && n.peers.AllSupport(volume.ID(id), peers.LocalMerges) }})
 }
 
 // A version without indirect writes (volume/plan.go) cannot read a log that contains indirect

@@ -40,6 +40,7 @@ func (n *Node) ownReport() status.Report {
 	out := status.Report{Overlooked: n.oneWayLinks.told.Load(), Members: s.Nodes, Leads: []VolumeStatus{}, Resyncs: map[volume.ID]group.ResyncStatus{},
 		Failed: map[volume.ID]string{}, Groups: map[uint64]status.GroupReport{}}
 	peers.AnnounceFeatures(&out)
+	out.LogAll = n.opt.LogAll
 	n.keys.Report(&out)
 	out.FreeBytes, out.Lack = max(n.space.AboveReserve(), 1), n.space.Shortage()
 	out.Majority, out.Misses, out.Silent = n.lastQuorum.Noted(cluster.Group), n.peers.Misses(&s), n.peers.LongSilent()

@@ -96,7 +96,7 @@ type Options struct {
 	// LogCacheBytes is the size of the log's cache. The default is 32 MiB.
 	LogCacheBytes int64
 	// LogAll disables indirect writes. Large writes then go through the log like all others, and so
-	// are written to disk twice.
+	// are written to disk twice. So do the merges of this node's volumes, on all their replicas.
 	LogAll bool
 	// UnderWayBytes limits each group's proposals in flight, from acceptance until apply. Up to
 	// half as much is sent ahead to one replica. The default is 32 MiB.

@@ -77,3 +77,35 @@ func TestMerge_UnderWritingGuest(t *testing.T) {
 		}
 	})
 }
+
+// Goal: merges bypass the log, unless any one replica has Options.LogAll. That makes the way back to
+// release 0.3.0 safe. Method: the growth of a third node's log.
+func TestMerge_LogAll(t *testing.T) {
+	t.Parallel()
+	for name, node := range map[string]uint64{"nowhere": 0, "on the primary": 1, "on a secondary": 3} {
+		t.Run(name, func(t *testing.T) {
+			withRestored(t, func(t *testing.T, r restored) {
+				if node != 0 {
+					r.Crash(node)
+					r.nodes[node-1].opt.LogAll = true
+					r.Start(node)
+					r.waitUpToDate(r.vol)
+					r.Transfer(r.vol, 1)
+					r.gather()
+				}
+				files := []string{"f"}
+				r.must(r.Node(1).TakeSnapshot(t.Context(), "v", "deleted", files))
+				r.writes(1, 0, 12, 2)
+				r.must(r.Node(1).TakeSnapshot(t.Context(), "v", "kept", files))
+				time.Sleep(time.Second)
+				before := r.Node(2).Known().Log.Bytes
+				r.must(r.Node(1).DeleteSnapshot(t.Context(), "v", "deleted", files))
+				r.wait("the merge", func() bool { return r.status(1).Volumes[0].Merges == nil })
+				if grown := r.Node(2).Known().Log.Bytes - before; grown > 4*mib != (node != 0) { // it grows by whole segments
+					t.Errorf("the log has grown by %d KiB", grown>>10)
+				}
+				r.whole(2)
+			})
+		})
+	}
+}

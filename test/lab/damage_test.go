@@ -45,9 +45,8 @@ func (u *play) volumeFiles(n *Node, pattern string) []string {
 	return paths
 }
 
-// loseImage removes the object of the file "image" and its checksums, while the node is stopped. It first waits for a
-// checkpoint, so that no replay writes them again.
-func (u *play) loseImage(n *Node) {
+// awaitCheckpoint waits until a node's checkpoint covers all that it has applied so far.
+func (u *play) awaitCheckpoint(n *Node) {
 	u.t.Helper()
 	written := time.Now()
 	u.must(n.Await(u.ctx, "a checkpoint", func(context.Context) (bool, error) {
@@ -55,6 +54,13 @@ func (u *play) loseImage(n *Node) {
 		info, err := os.Stat(u.volumeFiles(n, "checkpoint")[0])
 		return err == nil && info.ModTime().Sub(written) > 2*time.Second, err
 	}))
+}
+
+// loseImage removes the object of the file "image" and its checksums, while the node is stopped. It first waits for a
+// checkpoint, so that no replay writes them again.
+func (u *play) loseImage(n *Node) {
+	u.t.Helper()
+	u.awaitCheckpoint(n)
 	u.must(n.Shutdown(u.ctx))
 	objects := slices.DeleteFunc(u.volumeFiles(n, "objects/*/*"), func(path string) bool {
 		info, err := os.Stat(path)

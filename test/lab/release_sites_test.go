@@ -61,6 +61,16 @@ func TestStoredSites(t *testing.T) {
 	u.diskHas(far, "9101", afterUpgrade)
 	u.says(office, 0, "All replicas are the same", "verify", "v")
 
+	// The steps of docs/upgrade.md.
+	stopAll(u.ctx, u.lab, syscall.SIGTERM)
+	for _, n := range u.lab.Nodes {
+		n.config = SmallLogConfig + quickCheckpoints // it has log.large_once off
+		u.must(n.configure())
+	}
+	u.startSites()
+	for _, n := range u.lab.Nodes {
+		u.awaitCheckpoint(n)
+	}
 	stopAll(u.ctx, u.lab, syscall.SIGTERM)
 	for _, n := range u.lab.Nodes {
 		n.binary = old

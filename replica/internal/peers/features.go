@@ -55,7 +55,7 @@ var features = [featureCount]struct {
 		inJoin: func(r *Offer) bool { return r.Quotas }},
 	Protection: {name: "trash, restore points or mirrors", inReport: opsVersion(volume.TrashOp),
 		inJoin: func(r *Offer) bool { return r.Ops >= volume.TrashOp }},
-	LocalMerges: {name: "local merges", inReport: opsVersion(volume.LocalMergeOp)},
+	LocalMerges: {name: "local merges", inReport: func(_ uint64, r *status.Report) bool { return r.Ops >= volume.LocalMergeOp && !r.LogAll }},
 }
 
 func opsVersion(version int) func(uint64, *status.Report) bool {

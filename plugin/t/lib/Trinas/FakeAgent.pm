@@ -14,7 +14,7 @@ use Time::HiRes qw(sleep);
 # hash reference, names in lower case), which returns an HTTP code and an answer to be encoded. Or how:
 #   absent   nobody listens
 #   silent   takes a request and never answers
-#   frozen   is stopped by SIGSTOP
+#   frozen   never takes a connection, like a stopped process; a real one would wake at any SIGCONT
 #   deaf     never takes a connection; its queue is full
 #   slow     a byte of its answer now and then
 #   garbled  answers with something else
@@ -31,6 +31,10 @@ sub new {
     return $self if $how eq 'absent';
 
     my $listen = IO::Socket::UNIX->new(Local => $self->{socket}, Listen => $how eq 'deaf' ? 1 : 16) or die "listen: $!";
+    if ($how eq 'frozen') {
+        $self->{listen} = $listen;
+        return $self;
+    }
     if ($how eq 'deaf') {
         $self->{listen} = $listen;
         my @queue;
@@ -52,7 +56,6 @@ sub new {
         POSIX::_exit(0);
     }
     close($listen);
-    kill('STOP', $self->{pid}) if $how eq 'frozen';
     return $self;
 }
 

@@ -155,6 +155,7 @@ func (m *mixed) startCluster(s *step) {
 		if s.oneIn("incremental-checkpoints", 2) {
 			o.WholeTableBytes = 1
 		}
+		o.LogAll = s.oneIn("log-all", 12)
 		if o.Log == nil {
 			o.Log = slog.New(falseAlarms{m})
 		}
@@ -209,6 +210,12 @@ func (m *mixed) checkReplicas() {
 	for id := range m.dataNodes {
 		if m.c.resyncMarked(id+1, m.vol) {
 			m.t.Errorf("node %d is up to date, and its resync counts as unfinished", id+1)
+		}
+		if m.c.nodes[id].opt.LogAll {
+			m.watch.reached(logAll)
+			if m.watch.hasReached(localMerge) {
+				m.t.Errorf("node %d has LogAll, and a merge has bypassed the log", id+1)
+			}
 		}
 	}
 }

@@ -22,6 +22,7 @@ const (
 	writeAfterRollback      situation = "a write that was prepared before a rollback landed after it"
 	mergeDuringResync       situation = "a merge ran during a resync"
 	localMerge              situation = "a replica merged from its own disk"
+	logAll                  situation = "a replica had all writes and merges go through the log"
 	topFrozen               situation = "a top layer was frozen for a local merge"
 	resyncInterrupted       situation = "a node stopped during a resync"
 	resyncFollows           situation = "a resyncing replica applied a merge from the source's log"
@@ -51,7 +52,7 @@ func situations() []situation {
 		primaryWithBacklog, primaryAfterResync, partialWithBacklog, rollbackInBacklog, writeAfterRollback, mergeDuringResync,
 		resyncInterrupted, holeBesideIndirectWrite, oneCopy, secondaryRead, rescueBeyondCommit, rescueUnfinished, rescueNamedLost,
 		surviveIncomplete, surviveLostWrites, surviveAfterResync, overflowUsed, waitReported, resyncFollows, resyncResumed, quotaSet, trashRestored,
-		damageOnSeveral, outageBesideDamage, damageRepaired, diskReplaced, disklessFenced, localMerge, topFrozen,
+		damageOnSeveral, outageBesideDamage, damageRepaired, diskReplaced, disklessFenced, localMerge, logAll, topFrozen,
 	}
 }
 
@@ -79,6 +80,12 @@ func (w *watch) reached(s situation) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.seen[s] = true
+}
+
+func (w *watch) hasReached(s situation) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.seen[s]
 }
 
 func (w *watch) highestIndex() uint64 {

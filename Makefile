@@ -94,6 +94,7 @@ test-all: ## make test, and all slower tests
 	$(MAKE) -j 1 test-long-sim SEEDS=10
 	$(MAKE) -j 1 sim-unseeded FIRST=1 SEEDS=12
 	$(MAKE) -j 1 mutants
+	$(MAKE) -j 1 shrink MUTANT=object-not-synced
 
 test-long: test-packages ## the Go tests in real time, with the slow ones
 	$(GO_TEST) $(PLAIN)
@@ -146,7 +147,7 @@ sim: build/seeded ## the simulations with fresh seeds, repeatably (SIM=TestMixed
 		-times $(or $(TIMES),1) $(if $(SHORT),-short) -o build/sim.log
 
 shrink: build/seeded ## a short scenario that fails as the seed FIRST=x of TestMixed does, in build/scenario
-	build/seeded shrink -first $(or $(FIRST),0) -only '$(MUTANT)' -o build/scenario
+	build/seeded shrink -first $(or $(FIRST),0) -only '$(MUTANT)' -seeds $(or $(SEEDS),30) -o build/scenario
 
 mutants: build/seeded ## which test catches each deliberate bug in test/mutants, and how soon (MUTANT=name)
 	build/seeded mutants -only '$(MUTANT)' -seeds $(or $(SEEDS),30)

@@ -93,16 +93,16 @@ func (r *runner) apply(m mutant) (overlay, error) {
 	return changes, nil
 }
 
-// mutantChanges returns the changes of the first mutant that matches only, and none if that is nil.
-func (r *runner) mutantChanges(only *regexp.Regexp) (overlay, error) {
-	if only == nil {
-		return nil, nil
-	}
-	all, err := r.mutants(only)
+// buildMutant builds a mutant's tests with its changes.
+func (r *runner) buildMutant(m mutant) error {
+	changes, err := r.apply(m)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return r.apply(all[0])
+	if err := r.build(changes, m.tests[0].pkg); err != nil {
+		return fmt.Errorf("mutant %s: %w", m.name, err)
+	}
+	return nil
 }
 
 // mutantsCommand reports which test catches each mutant, and how soon.
@@ -114,12 +114,8 @@ func mutantsCommand(r *runner, s settings) error {
 	var survivors []string
 	var catches []job
 	for _, m := range all {
-		changes, err := r.apply(m)
-		if err != nil {
+		if err := r.buildMutant(m); err != nil {
 			return err
-		}
-		if err := r.build(changes, m.tests[0].pkg); err != nil {
-			return fmt.Errorf("mutant %s: %w", m.name, err)
 		}
 		caught, took, err := r.hunt(m, s.seeds)
 		if err != nil {

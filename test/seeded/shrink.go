@@ -43,34 +43,56 @@ func (s scenario) kind() string {
 
 // shrinkCommand writes a short scenario that fails as a seed of the mixed simulation does.
 func shrinkCommand(r *runner, s settings) error {
-	if s.first == 0 {
-		return errors.New("no seed to shrink: name a failing seed of TestMixed, as in make shrink FIRST=17")
-	}
-	changes, err := r.mutantChanges(s.only)
+	seed, err := r.prepareShrink(s)
 	if err != nil {
 		return err
 	}
-	if err := r.build(changes, simPackage); err != nil {
-		return err
-	}
-	whole, err := r.record(job{test: test{simPackage, mixedTest}, seed: s.first})
+	whole, err := r.record(job{test: test{simPackage, mixedTest}, seed: seed})
 	if err != nil {
 		return err
 	}
 	if whole.failure == "" {
-		return fmt.Errorf("seed %d of %s passes, so there is nothing to shrink: check out the commit at which it failed", s.first, mixedTest)
+		return fmt.Errorf("seed %d of %s passes, so there is nothing to shrink: check out the commit at which it failed", seed, mixedTest)
 	}
 	fmt.Fprintf(r.out, "%d steps: %s\n", len(whole.steps), whole.failure)
 	short, err := shrink(whole, r.replay, func(s scenario) { fmt.Fprintf(r.out, "%d steps\n", len(s.steps)) })
 	if err != nil {
 		return err
 	}
-	text := fmt.Sprintf("# Shrunk from %d steps of seed %d. It failed with:\n# %.200s\n%s", len(whole.steps), s.first, short.failure, short)
+	text := fmt.Sprintf("# Shrunk from %d steps of seed %d. It failed with:\n# %.200s\n%s", len(whole.steps), seed, short.failure, short)
 	if err := os.WriteFile(s.output, []byte(text), 0o644); err != nil {
 		return err
 	}
 	_, err = fmt.Fprintf(r.out, "\n%s\nThis is %s. To keep it as a test, move it to %s/testdata/scenarios.\n", text, s.output, simPackage)
 	return err
+}
+
+// prepareShrink builds the mixed simulation, with the chosen mutant if there is one, and returns the
+// seed to shrink. For a mutant, that is by default the first seed that catches it.
+func (r *runner) prepareShrink(s settings) (seed int, err error) {
+	if s.only == nil {
+		if s.first == 0 {
+			return 0, errors.New("no seed to shrink: name a failing seed of TestMixed, as in make shrink FIRST=17")
+		}
+		return s.first, r.build(nil, simPackage)
+	}
+	all, err := r.mutants(s.only)
+	if err != nil {
+		return 0, err
+	}
+	m := all[0]
+	m.tests = []test{{simPackage, mixedTest}}
+	if err := r.buildMutant(m); err != nil || s.first != 0 {
+		return s.first, err
+	}
+	caught, _, err := r.hunt(m, s.seeds)
+	if err != nil {
+		return 0, err
+	}
+	if caught == nil {
+		return 0, fmt.Errorf("%d seeds of %s pass with the mutant %s: choose another mutant, or more SEEDS", s.seeds, mixedTest, m.name)
+	}
+	return caught.seed, nil
 }
 
 // shrink leaves out steps for as long as the scenario fails in the same way: first half of them at a

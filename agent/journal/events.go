@@ -278,7 +278,7 @@ func agentEvents() []Event {
 		{
 			Name: "space-unknown", ID: "5a8bb181ee8b429389ecfe18886b199b", Level: slog.LevelError,
 			Text:    "The free space of the data directory cannot be read",
-			Meaning: "It counts as zero, so the replicas on this node refuse writes as if the disk were full.",
+			Meaning: "The disk has probably failed. The node keeps reporting the free space that it last measured, or none if it has never measured any.",
 			Next:    "Check the file system of data_dir.",
 			Every:   time.Minute,
 		},

@@ -71,7 +71,7 @@ func (g *Group) awaitSpace(ctx context.Context, usedBytes uint64) error {
 
 // missingBytes estimates how much space must be freed before this node accepts entries again.
 func (g *Group) missingBytes() uint64 {
-	return max(beyond(g.opt.ReserveBytes/2, g.hostFreeSpace().Bytes())+uint64(g.Volume.Overflow()), leastFreeBytes)
+	return max(beyond(g.opt.ReserveBytes/2, g.hostFreeSpace().usableBytes())+uint64(g.Volume.Overflow()), leastFreeBytes)
 }
 
 // primaryUsed asks the leader how many bytes the volume uses.

@@ -100,5 +100,5 @@ func (g *Group) lacksSpaceFor(entry []byte, own FreeSpace) bool {
 		return true
 	}
 	bytes, file := g.Volume.SpaceNeeded(&op)
-	return bytes > 0 && own.Bytes() < g.opt.ReserveBytes/2 || file && own&LastFiles != 0
+	return bytes > 0 && own.usableBytes() < g.opt.ReserveBytes/2 || file && own&LastFiles != 0
 }

@@ -75,7 +75,7 @@ func (g *Group) plan(entries []*raftpb.Entry) []*volume.IndirectWrite {
 	}
 	q := &g.indirectWrites
 	q.entries = appendEntries(q.entries[:0], entries)
-	indirectWrites := g.Volume.Plan(q.entries, func() bool { return g.hostFreeSpace().Bytes() >= g.opt.ReserveBytes && g.allowsIndirectWrites() })
+	indirectWrites := g.Volume.Plan(q.entries, func() bool { return g.hostFreeSpace().usableBytes() >= g.opt.ReserveBytes && g.allowsIndirectWrites() })
 	clear(q.entries)
 	if n := len(indirectWrites); n > 0 {
 		g.earlyApply.await(indirectWrites[n-1].Index())

@@ -25,13 +25,21 @@ const (
 	// HoldsBack means that the node rejects entries for which it has no space. An older node
 	// accepts all entries, and its replica then fails.
 	HoldsBack
-	// NoWrites means that the node has no space even for overwrites. An older node reads this bit
-	// as 8 free bytes.
+	// NoWrites means that the node has no space even for overwrites. It may still have free bytes,
+	// if only its log device is full. An older node reads this bit as 8 free bytes.
 	NoWrites
 	FreeSpaceFlags = FewFiles | LastFiles | HoldsBack | NoWrites
 )
 
 func (r FreeSpace) Bytes() uint64 { return uint64(r &^ FreeSpaceFlags) }
+
+// usableBytes returns the free bytes that writes can fill.
+func (r FreeSpace) usableBytes() uint64 {
+	if r&NoWrites != 0 {
+		return 0
+	}
+	return r.Bytes()
+}
 
 // beyond returns the free bytes in excess of reserve, or 0.
 func beyond(free, reserve uint64) uint64 { return free - min(free, reserve) }
@@ -102,7 +110,7 @@ func (g *Group) expectsSpace(until *time.Duration) bool {
 // SpareBytes is like FreeBytesLeft, but ignores the shortages that deleting data would not end, such
 // as a full log or a full disk on this node alone. It is called on the leader.
 func (g *Group) SpareBytes() uint64 {
-	spare := beyond(FreeSpace(g.majority.Load()).Bytes(), g.opt.ReserveBytes)
+	spare := beyond(g.majorityDataBytes.Load(), g.opt.ReserveBytes)
 	if quota := g.host.Quota(); quota > 0 {
 		return min(spare, beyond(quota, g.Volume.UsedBytes()))
 	}
@@ -205,13 +213,17 @@ func (g *Group) updateQuorumSpace() {
 		}
 		return lost
 	}
-	free := uint64(g.lease.voters.CommittedIndex(voterValue(func(node uint64) uint64 { return freeSpaceOf(node).Bytes() })))
-	for _, r := range g.freeSpaces {
-		if r&HoldsBack == 0 {
-			free = min(free, r.Bytes())
+	ofMajority := func(bytes func(FreeSpace) uint64) uint64 {
+		free := uint64(g.lease.voters.CommittedIndex(voterValue(func(node uint64) uint64 { return bytes(freeSpaceOf(node)) })))
+		for _, r := range g.freeSpaces {
+			if r&HoldsBack == 0 {
+				free = min(free, r.Bytes())
+			}
 		}
+		return free
 	}
-	all := FreeSpace(free) &^ FreeSpaceFlags
+	g.majorityDataBytes.Store(ofMajority(FreeSpace.Bytes))
+	all := FreeSpace(ofMajority(FreeSpace.usableBytes)) &^ FreeSpaceFlags
 	for _, lack := range [...]FreeSpace{FewFiles, NoWrites} {
 		if g.lease.voters.CommittedIndex(voterValue(func(node uint64) uint64 { return uint64(^freeSpaceOf(node) & lack) })) == 0 {
 			all |= lack

@@ -43,6 +43,7 @@ func TestGroup_FreeSpace(t *testing.T) {
 		{"one is full, of the first release", 500*mib | HoldsBack, map[uint64]FreeSpace{2: 1, 3: 400*mib | HoldsBack}, nil, three, 0, true},
 		{"one is full, one is lost", 500*mib | HoldsBack, map[uint64]FreeSpace{2: HoldsBack}, map[uint64]bool{3: true}, three, 0, true},
 		{"both others are lost", 500*mib | HoldsBack, nil, map[uint64]bool{2: true, 3: true}, three, 400 * mib, true},
+		{"one is full, one has a full log device", 500*mib | HoldsBack, map[uint64]FreeSpace{2: HoldsBack, 3: 400*mib | HoldsBack | NoWrites}, nil, three, 0, true},
 		{"one has not told yet", 500*mib | HoldsBack, map[uint64]FreeSpace{2: HoldsBack}, nil, three, 400 * mib, true},
 		{"the primary is full", 40*mib | HoldsBack, map[uint64]FreeSpace{2: 500*mib | HoldsBack, 3: 400*mib | HoldsBack}, nil, three, 0, true},
 		{"two have few inodes", 500*mib | HoldsBack | FewFiles, map[uint64]FreeSpace{2: 500*mib | HoldsBack | FewFiles, 3: 500*mib | HoldsBack}, nil, three, 400 * mib, false},

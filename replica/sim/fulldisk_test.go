@@ -366,19 +366,6 @@ func TestFullDisk_FailedSync(t *testing.T) {
 	})
 }
 
-// withLogDisk is a data directory with another file system mounted at log/.
-type withLogDisk struct {
-	disk.FS
-	log disk.FS
-}
-
-func (d withLogDisk) Sub(dir string) disk.FS {
-	if dir == replica.LogDir {
-		return d.log
-	}
-	return d.FS.Sub(dir)
-}
-
 // Goal: a small log device limits nothing. When it is full, the node says so, names it, and reports no free space.
 func TestFullDisk_LogDevice(t *testing.T) {
 	t.Parallel()

@@ -156,9 +156,11 @@ func (m *mixed) startCluster(s *step) {
 			o.WholeTableBytes = 1
 		}
 		o.LogAll = s.oneIn("log-all", 12)
-		if o.Log == nil {
-			o.Log = slog.New(falseAlarms{m})
+		handlers := []slog.Handler{falseAlarms{m}}
+		if o.Log != nil { // SIM_LOG is set
+			handlers = append(handlers, o.Log.Handler())
 		}
+		o.Log = slog.New(slog.NewMultiHandler(handlers...))
 	}, m.tables.watch(), m.watch.options())
 	if m.dataNodes == 2 {
 		m.c.addWitness(farWay)

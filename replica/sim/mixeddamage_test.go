@@ -151,11 +151,12 @@ func (m *mixed) repairDamage() {
 	}
 }
 
-// falseAlarms fails the test if a node reports damage while there is none.
+// falseAlarms fails the test if a node reports damage while there is none, or deletes the trash for
+// lack of space while no disk was full.
 type falseAlarms struct{ m *mixed }
 
 func (l falseAlarms) Enabled(_ context.Context, level slog.Level) bool {
-	return level >= slog.LevelError
+	return level >= slog.LevelWarn
 }
 func (l falseAlarms) WithAttrs([]slog.Attr) slog.Handler { return l }
 func (l falseAlarms) WithGroup(string) slog.Handler      { return l }
@@ -168,6 +169,9 @@ func (l falseAlarms) Handle(_ context.Context, r slog.Record) error {
 	})
 	if slices.Contains(attrs, "event=verify-damage") && !l.m.damaged.Load() {
 		l.m.history.fault("%s", fmt.Sprint(r.Message, attrs, ", and nobody has damaged anything"))
+	}
+	if slices.Contains(attrs, "event=space-released") && !l.m.guests.wasFull.Load() {
+		l.m.history.fault("%s", fmt.Sprint(r.Message, attrs, ", and no disk was full"))
 	}
 	return nil
 }

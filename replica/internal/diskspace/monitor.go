@@ -13,7 +13,8 @@
 // or changes are already waiting in memory (group.NoWrites). Raft resends the dropped entries, so a
 // node catches up once it has free space.
 //
-// The package must never report space that it could not measure. Floor 3.
+// Only a measurement may make a node count as full, because a full volume deletes its trash and
+// restore points. A disk that fails or hangs keeps its last measurement. Floor 3.
 package diskspace
 
 import (
@@ -83,7 +84,7 @@ func (s *measurement) separateLog() bool { return s.log.Device != s.data.Device 
 
 // Measure measures the free space of the data directory and the log.
 func (m *Monitor) Measure() {
-	s := &measurement{data: m.spaceOf(m.Disk)}
+	s := &measurement{data: m.spaceOf(m.Disk, m.last().data)}
 	if s.log = s.data; m.WAL != nil {
 		m.measureLog(s)
 	}
@@ -94,11 +95,7 @@ func (m *Monitor) Measure() {
 			files += g.Volume.Files()
 		}
 	}
-	free := s.data.FreeBytes
-	if s.logFull {
-		free = min(free, s.logBytes)
-	}
-	s.free = group.FreeSpace(free)&^group.FreeSpaceFlags | group.HoldsBack
+	s.free = group.FreeSpace(s.data.FreeBytes)&^group.FreeSpaceFlags | group.HoldsBack
 	if s.logFull || s.overflowBytes > 0 || s.data.CopyOnWrite && s.data.FreeBytes < m.ReserveBytes/2 {
 		s.free |= group.NoWrites
 	}
@@ -114,9 +111,9 @@ func (m *Monitor) Measure() {
 }
 
 // measureLog fills in the log's fields of s. A log device may be much smaller than the data device,
-// so it does not limit the reported free space as long as the log can continue.
+// so it counts as full only when the log cannot continue.
 func (m *Monitor) measureLog(s *measurement) {
-	s.log = m.spaceOf(m.Disk.Sub(datadir.LogDir))
+	s.log = m.spaceOf(m.Disk.Sub(datadir.LogDir), m.last().log)
 	s.logBytes, s.logFull = s.log.FreeBytes, m.WAL.Cramped()
 	switch {
 	case s.log.CopyOnWrite: // an existing segment reserves no space for overwrites
@@ -133,11 +130,12 @@ func (m *Monitor) LogIsTight() bool {
 	return s.logFull || s.logBytes < max(m.ReserveBytes, 3*uint64(m.SegmentBytes))
 }
 
-// spaceOf returns the space of a directory's file system. An error counts as no free space.
-func (m *Monitor) spaceOf(dir disk.FS) disk.Space {
+// spaceOf returns the space of a directory's file system, or last after an error.
+func (m *Monitor) spaceOf(dir disk.FS, last disk.Space) disk.Space {
 	s, err := dir.Space()
 	if err != nil {
 		m.Log.Error("cannot see the free space of the data directory", "event", "space-unknown", "path", dir.Path("."), "err", err)
+		return last
 	}
 	return s
 }
@@ -157,8 +155,14 @@ func (m *Monitor) last() *measurement {
 // Free returns the free space in the form that groups exchange.
 func (m *Monitor) Free() group.FreeSpace { return m.last().free }
 
-// FreeBytes returns the free space that the node can use.
-func (m *Monitor) FreeBytes() uint64 { return m.Free().Bytes() }
+// FreeBytes returns the free space that the node can use. A full log limits it.
+func (m *Monitor) FreeBytes() uint64 {
+	s := m.last()
+	if s.logFull {
+		return min(s.free.Bytes(), s.logBytes)
+	}
+	return s.free.Bytes()
+}
 
 // AboveReserve returns the part of FreeBytes that is beyond the reserve.
 func (m *Monitor) AboveReserve() uint64 {

@@ -275,13 +275,13 @@ func (s *site) writeProxmox(name, text string) {
 // do repeats an operation through all nodes until it is answered.
 func (s *site) do(op volume.Op) volume.Result {
 	op.ID = volume.RequestID{Client: 1, XID: s.xid.Add(1)}
-	for try := range uint64(600) {
+	for try, began := uint64(0), time.Now(); time.Since(began) < 10*time.Minute; try++ {
 		if res, err := s.Do(try%uint64(len(s.stops))+1, s.vol, op, 70*time.Second); err == nil {
 			return res
 		}
 		time.Sleep(200 * time.Millisecond)
 	}
-	s.t.Errorf("%s: operation %d has no answer", s.name, op.Kind)
+	s.t.Errorf("%s: operation %d has no answer after ten minutes", s.name, op.Kind)
 	return volume.Result{Err: volume.EIO}
 }
 

@@ -230,7 +230,7 @@ func (q *Queue) reasonFor(l *line, r Request, now time.Time) Reason {
 	switch {
 	case r.Image != 0 && r.Image == q.throttle.paused:
 		return Repair
-	case r.MergeBytes > 0 && r.Image == q.throttle.image && q.throttle.credit <= 0:
+	case r.Image != 0 && r.Image == q.throttle.image && r.MergeBytes > 0 && q.throttle.credit <= 0:
 		return Merge
 	case l.class == smallClass && q.hasUsedShare(l, now):
 		return Share

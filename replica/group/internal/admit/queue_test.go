@@ -141,3 +141,19 @@ func TestQueue_Throttle(t *testing.T) {
 		}
 	})
 }
+
+// Goal: a write that names the invalid file 0 does not count as throttled. It would wait forever, and
+// so would the merges, which have no image and queue behind it.
+func TestQueue_WriteWithoutImage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := newTestQueue()
+		for _, bytes := range []int{4096, LargeBytes} {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			ticket, err := q.Enter(ctx, writeOf(0, bytes), nil)
+			if cancel(); err != nil {
+				t.Errorf("a write of %d bytes: %v", bytes, err)
+			}
+			q.Done(ticket, false)
+		}
+	})
+}

@@ -52,7 +52,7 @@ func newCrashing(t *testing.T) *crashing {
 			c.write(off, bytes.Repeat([]byte(text), 1<<18))
 		}
 	}
-	c.apply(&volume.Op{Kind: volume.Create, File: volume.RootID, Gen: 1, Name: image.Path})
+	c.apply(&volume.Op{Kind: volume.Create, File: volume.RootID, Gen: 1, Name: image.Path, Set: fileAttrs})
 	fill("old ")
 	c.apply(&volume.Op{Kind: volume.Snapshot, Name: "s", Files: []volume.FileRef{image}})
 	fill("new ")

@@ -64,10 +64,10 @@ func newHistory(t *testing.T, large, compacted bool) *history {
 		return volume.FileID(index)
 	}
 	noise, ids := rand.NewChaCha8([32]byte{}), map[string]volume.FileID{}
-	images := do(volume.Op{Kind: volume.MkDir, File: volume.RootID, Gen: 1, Name: "images"})
+	images := do(volume.Op{Kind: volume.MkDir, File: volume.RootID, Gen: 1, Name: "images", Set: dirAttrs})
 	write := func(name string, size int) {
 		if ids[name] == 0 {
-			ids[name] = do(volume.Op{Kind: volume.Create, File: images, Gen: testTerm, Name: name, How: volume.Guarded})
+			ids[name] = do(volume.Op{Kind: volume.Create, File: images, Gen: testTerm, Name: name, How: volume.Guarded, Set: fileAttrs})
 		}
 		data := make([]byte, size)
 		_, _ = noise.Read(data)

@@ -43,12 +43,18 @@ func content() []byte {
 	return b
 }
 
+// Without a mode, only root could read the copies.
+var (
+	dirAttrs  = volume.SetAttrs{Mode: new(uint32(0o750))}
+	fileAttrs = volume.SetAttrs{Mode: new(uint32(0o640))}
+)
+
 // committedOps is a small tree; its last entry has index 7.
 func committedOps() []*volume.Op {
 	c := content()
 	return []*volume.Op{
-		{Kind: volume.MkDir, File: volume.RootID, Gen: 1, Name: "images", Time: 1e9},
-		{Kind: volume.Create, File: dirFile, Gen: testTerm, Name: "disk.img", How: volume.Guarded, Time: 2e9},
+		{Kind: volume.MkDir, File: volume.RootID, Gen: 1, Name: "images", Set: dirAttrs, Time: 1e9},
+		{Kind: volume.Create, File: dirFile, Gen: testTerm, Name: "disk.img", How: volume.Guarded, Set: fileAttrs, Time: 2e9},
 		{Kind: volume.Write, File: diskFile, Gen: testTerm, Data: c[:5000], Time: 3e9},
 		{Kind: volume.Write, File: diskFile, Gen: testTerm, Offset: 290 << 10, Data: c[290<<10:], Time: 4e9},
 		{Kind: volume.Symlink, File: volume.RootID, Gen: 1, Name: "latest", Target: "images/disk.img", Time: 5e9},
@@ -60,7 +66,7 @@ func committedOps() []*volume.Op {
 func uncommittedOps() []*volume.Op {
 	return []*volume.Op{
 		{Kind: volume.Write, File: diskFile, Gen: testTerm, Data: []byte("CHANGED"), Time: 7e9},
-		{Kind: volume.MkDir, File: volume.RootID, Gen: 1, Name: "late", Time: 8e9},
+		{Kind: volume.MkDir, File: volume.RootID, Gen: 1, Name: "late", Set: dirAttrs, Time: 8e9},
 	}
 }
 
@@ -336,7 +342,10 @@ func TestCopier(t *testing.T) {
 	if err != nil || info.AllocatedBytes >= info.SizeBytes/2 {
 		t.Errorf("holes were filled: %+v, %v", info, err)
 	}
-	one, _ := os.Stat(image)
+	one, err := os.Stat(image)
+	if err != nil || one.Mode() != 0o640 {
+		t.Fatalf("the copy has another mode: %v, %v", one, err)
+	}
 	two, err := os.Stat(filepath.Join(dest, "vm", "images", "disk2.img"))
 	if err != nil || !os.SameFile(one, two) || one.ModTime().UnixNano() != 4e9 {
 		t.Errorf("hard link: %v, modified %v", err, one.ModTime())
@@ -372,7 +381,7 @@ func TestCopier_Thin(t *testing.T) {
 	defer v.Close()
 	end := size
 	data := map[uint64]string{0: "boot", 5<<40 + 12345: "middle", size - 3: "end"}
-	ops := []volume.Op{{Kind: volume.Create, File: volume.RootID, Gen: 1, Name: "thin", Set: volume.SetAttrs{Size: &end}}}
+	ops := []volume.Op{{Kind: volume.Create, File: volume.RootID, Gen: 1, Name: "thin", Set: volume.SetAttrs{Mode: fileAttrs.Mode, Size: &end}}}
 	for off, text := range data {
 		ops = append(ops, volume.Op{Kind: volume.Write, File: 2, Gen: 1, Offset: off, Data: []byte(text)})
 	}

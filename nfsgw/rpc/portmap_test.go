@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -114,6 +115,9 @@ func TestPortmap_Register(t *testing.T) {
 	} {
 		for _, network := range []string{"unix", "tcp"} {
 			t.Run(name+", "+network, func(t *testing.T) {
+				if network == "tcp" && os.Geteuid() != 0 {
+					t.Skip("needs root, for a privileged source port")
+				}
 				f := &fakeRPCBind{has: slices.Concat(rpcinfo, tc.before)}
 				before := f.list()
 				local, addr := filepath.Join(t.TempDir(), "sock"), "127.0.0.1:0"

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"errors"
 	"net"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -43,7 +45,9 @@ func TestCrowd_Sockets(t *testing.T) {
 	if k := look(); k.state != stateEstablished || k.timer != timerKeepalive || k.due <= 0 || k.due > time.Minute {
 		t.Errorf("idle: %+v", k)
 	}
-	if err := deafen(client); err != nil {
+	if err := deafen(client); errors.Is(err, syscall.EPERM) {
+		t.Skip("needs root, for a filter on a TCP socket")
+	} else if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := server.Write([]byte("to nobody")); err != nil {

@@ -50,7 +50,7 @@ func TestState(t *testing.T) {
 func TestState_Settled(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "new")
-	if err := os.WriteFile(path, nil, 0); err != nil {
+	if err := os.WriteFile(path, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	before := see(dir)

@@ -27,6 +27,14 @@ func (g *Group) Checkpoint(ctx context.Context) {
 	g.failUnlessPostponed(err)
 }
 
+// CheckpointApplied is Checkpoint, and reports whether a checkpoint now covers the entries that were
+// applied before the call.
+func (g *Group) CheckpointApplied(ctx context.Context) bool {
+	applied := g.applied.get()
+	g.Checkpoint(ctx)
+	return g.checkpointed.Load() >= applied
+}
+
 func (g *Group) takeCheckpoint(ctx context.Context) error {
 	index, err := g.sm.Checkpoint(ctx)
 	for old := g.checkpointed.Load(); err == nil && old < index && !g.checkpointed.CompareAndSwap(old, index); {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"path"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -315,4 +316,39 @@ func TestDamage_BlocksStops(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Goal: a replica that reports a lost object as repaired still has it after a power cut, without the
+// help of another replica. Its new checksums are in no log.
+func TestLostObject_RepairIsDurable(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, vol, f := lostObjectCluster(t, 3)
+		c.Crash(1)
+		fsys, _, sums := c.objectPaths(1, vol, f)
+		c.must(errors.Join(fsys.Remove(sums), fsys.SyncDir(path.Dir(sums))))
+		c.nodes[0].opt.CheckpointInterval = time.Hour
+		c.Start(1)
+		c.awaitUpToDate(vol)
+		c.Transfer(vol, 1)
+		read := func(when string) {
+			for slot := range lostSlots {
+				if res, err := c.Do(1, vol, readOp(f, uint64(slot)*65536, 65536), time.Minute); err != nil || !bytes.Equal(res.Data, pattern(slot)) {
+					t.Fatalf("slot %d %s: %v, errno %d", slot, when, err, res.Err)
+				}
+			}
+		}
+		read("before the repair")
+		c.wait("the repair", func() bool {
+			names, err := fsys.List("lost")
+			return err == nil && len(names) == 0
+		})
+		for id := range uint64(3) {
+			c.Crash(id + 1)
+		}
+		c.Start(1)
+		time.Sleep(3 * time.Second)
+		c.survive(1, []string{"node2", "node3"})
+		read("after the power cut")
+	})
 }

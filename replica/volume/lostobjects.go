@@ -63,7 +63,8 @@ func (v *Volume) LostObjects() (lost []LostObject) {
 }
 
 // ForgetLoss removes an object from LostObjects, after all its extents from the offset on were
-// repaired or confirmed. An error means that this replica is broken.
+// repaired or confirmed, and a checkpoint has made that durable. An error means that this replica is
+// broken.
 func (v *Volume) ForgetLoss(o LostObject) error {
 	if err := v.objects.ForgetLoss(o.ID, o.Offset); err != nil {
 		return v.fail(fmt.Errorf("remove the record of object %d from %s: %w", o.ID, v.fs.Path(object.LostDir), err))

@@ -3,6 +3,8 @@ package verify
 import (
 	"context"
 	"fmt"
+	"log/slog"
+	"slices"
 	"time"
 
 	"trinas/replica/group"
@@ -19,6 +21,9 @@ const (
 	retryLostMost  = 24 * time.Hour
 )
 
+// lostPerCheckpoint is the number of repaired objects that share a checkpoint.
+const lostPerCheckpoint = 64
+
 // startLostRepair starts the repair of a replica's lost objects, unless there are none or it is running.
 func (vf *Verifier) startLostRepair(ctx context.Context, g *Replica) {
 	if len(g.Volume.LostObjects()) == 0 || !g.repairsLost.CompareAndSwap(false, true) {
@@ -34,16 +39,24 @@ func (vf *Verifier) startLostRepair(ctx context.Context, g *Replica) {
 func (vf *Verifier) repairLost(ctx context.Context, g *Replica) {
 	due, pause := map[volume.LostObject]time.Time{}, retryLostFirst
 	for lost := g.Volume.LostObjects(); len(lost) > 0; lost = g.Volume.LostObjects() {
-		for _, o := range lost {
-			if time.Now().Before(due[o]) {
-				continue
+		for batch := range slices.Chunk(lost, lostPerCheckpoint) {
+			var repaired []volume.LostObject
+			for _, o := range batch {
+				if time.Now().Before(due[o]) {
+					continue
+				}
+				whole, err := vf.repairObject(ctx, g, o)
+				if err != nil {
+					return
+				}
+				if whole {
+					repaired = append(repaired, o)
+				} else {
+					due[o], pause = time.Now().Add(pause), min(2*pause, retryLostMost)
+				}
 			}
-			whole, err := vf.repairObject(ctx, g, o)
-			if err != nil {
+			if vf.forgetLosses(ctx, g, repaired) != nil {
 				return
-			}
-			if !whole {
-				due[o], pause = time.Now().Add(pause), min(2*pause, retryLostMost)
 			}
 		}
 		if vf.idle(ctx, g) != nil {
@@ -55,7 +68,7 @@ func (vf *Verifier) repairLost(ctx context.Context, g *Replica) {
 // repairObject goes through one object, and reports whether all of it is whole now. It fails only if
 // the replica leaves service.
 func (vf *Verifier) repairObject(ctx context.Context, g *Replica, o volume.LostObject) (whole bool, err error) {
-	log := g.Log.With("path", g.Volume.Path(o.ID), "offset", o.Offset, "peer", vf.Host.NodeName(vf.Self))
+	log := vf.logOf(g, o)
 	log.Error("a file of the replica was removed, cut short or replaced by an older copy", "event", "verify-damage",
 		"what", string(volume.PartMissing), "repair", true)
 	p, damaged := &pass{vf: vf, g: g}, 0
@@ -70,11 +83,6 @@ func (vf *Verifier) repairObject(ctx context.Context, g *Replica, o volume.LostO
 				"detail", fmt.Sprintf("%d MiB stay damaged: trinas verify lists them; restore the file from a backup", damaged))
 			return false, nil
 		case next == 0:
-			if err := g.Volume.ForgetLoss(o); err != nil {
-				g.Fail(err)
-				return false, err
-			}
-			log.Info("replica is repaired", "event", "verify-repaired")
 			return true, nil
 		default:
 			if off = next; !repaired {
@@ -86,6 +94,28 @@ func (vf *Verifier) repairObject(ctx context.Context, g *Replica, o volume.LostO
 			return false, err
 		}
 	}
+}
+
+// forgetLosses makes the repair of some objects durable, and then removes their records. The log cannot
+// restore the checksums that a repair has confirmed. It fails only if the replica leaves service.
+func (vf *Verifier) forgetLosses(ctx context.Context, g *Replica, repaired []volume.LostObject) error {
+	for len(repaired) > 0 && !g.CheckpointApplied(ctx) { // another one is running, or the disk is full
+		if err := vf.idle(ctx, g); err != nil {
+			return err
+		}
+	}
+	for _, o := range repaired {
+		if err := g.Volume.ForgetLoss(o); err != nil {
+			g.Fail(err)
+			return err
+		}
+		vf.logOf(g, o).Info("replica is repaired", "event", "verify-repaired")
+	}
+	return nil
+}
+
+func (vf *Verifier) logOf(g *Replica, o volume.LostObject) *slog.Logger {
+	return g.Log.With("path", g.Volume.Path(o.ID), "offset", o.Offset, "peer", vf.Host.NodeName(vf.Self))
 }
 
 // idle waits for pollEvery. It fails if ctx ends or the replica has left service.

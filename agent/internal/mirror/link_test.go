@@ -48,6 +48,16 @@ func (l *link) setCut(cut bool) {
 	}
 }
 
+// stall blocks all writes of the servers on the current connections, as full send buffers do.
+func (l *link) stall() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, c := range l.conns {
+		c.silent = true
+		_ = c.inner[1].SetReadDeadline(time.Now()) // it may be closed
+	}
+}
+
 // reset ends all connections at once.
 func (l *link) reset() {
 	l.mu.Lock()

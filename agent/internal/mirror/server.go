@@ -31,6 +31,7 @@ type server struct {
 
 	mu      sync.Mutex
 	configs map[string]*tls.Config // by key ID
+	conns   map[net.Conn]struct{}  // the open ones, without their TLS
 }
 
 // updateListener returns the server that the offers need now, or nil.
@@ -59,7 +60,7 @@ func (s *Service) serve() (*server, error) {
 	if err != nil {
 		return nil, err
 	}
-	srv := &server{Service: s, configs: map[string]*tls.Config{}}
+	srv := &server{Service: s, configs: map[string]*tls.Config{}, conns: map[net.Conn]struct{}{}}
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST "+routeHello, handle(srv, true, (*source).hello))
 	mux.HandleFunc("POST "+routeRekey, handle(srv, true, (*source).rekey))
@@ -76,13 +77,7 @@ func (s *Service) serve() (*server, error) {
 		ReadHeaderTimeout: handshakeLimit, ReadTimeout: idleLimit, WriteTimeout: idleLimit, IdleTimeout: idleLimit,
 		ErrorLog:    slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug), // strangers must not fill the journal
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
-		ConnState: func(_ net.Conn, state http.ConnState) {
-			if state == http.StateNew {
-				srv.serving.Add(1)
-			} else if state == http.StateClosed {
-				srv.serving.Done()
-			}
-		},
+		ConnState:   srv.track,
 	}
 	srv.serving.Go(func() {
 		_ = srv.http.Serve(tls.NewListener(connlimit.Limit(l, maxConns), &tls.Config{GetConfigForClient: srv.configFor})) // until close
@@ -90,12 +85,33 @@ func (s *Service) serve() (*server, error) {
 	return srv, nil
 }
 
+// track keeps the list of open connections.
+func (srv *server) track(conn net.Conn, state http.ConnState) {
+	srv.mu.Lock()
+	defer srv.mu.Unlock()
+	switch raw := conn.(*tls.Conn).NetConn(); state {
+	case http.StateNew:
+		srv.conns[raw] = struct{}{}
+		srv.serving.Add(1)
+	case http.StateClosed:
+		delete(srv.conns, raw)
+		srv.serving.Done()
+	}
+}
+
 // close ends all connections, and waits for their requests. srv may be nil.
 func (srv *server) close() {
-	if srv != nil {
-		_ = srv.http.Close()
-		srv.serving.Wait()
+	if srv == nil {
+		return
 	}
+	// TLS would wait 5 s on each stalled connection, one after the other, to send its closing alert.
+	srv.mu.Lock()
+	for conn := range srv.conns {
+		_ = conn.Close()
+	}
+	srv.mu.Unlock()
+	_ = srv.http.Close()
+	srv.serving.Wait()
 }
 
 // offerWithKey returns the offer that accepts a key now.

@@ -163,11 +163,7 @@ func (c *Cluster) Start(id uint64) {
 
 func (c *Cluster) open(id uint64) error {
 	m := c.nodes[id-1]
-	dataDir := m.disk.FS() // a crash ends what was opened before
-	if old, ok := m.opt.Disk.(withLogDisk); ok {
-		dataDir = withLogDisk{dataDir, old.log}
-	}
-	m.opt.Disk, m.opt.StateDisk = dataDir, m.systemDisk.FS()
+	m.opt.Disk, m.opt.StateDisk = m.dataDir(), m.systemDisk.FS() // a crash ends what was opened before
 	n, err := m.open()
 	if err == nil {
 		c.setNode(id, n)
@@ -310,17 +306,4 @@ func (c *Cluster) Do(node uint64, vol volume.ID, op volume.Op, wait time.Duratio
 		err = ErrTimeout
 	}
 	return res, err
-}
-
-// withLogDisk is a data directory with another file system mounted at log/.
-type withLogDisk struct {
-	disk.FS
-	log disk.FS
-}
-
-func (d withLogDisk) Sub(dir string) disk.FS {
-	if dir == replica.LogDir {
-		return d.log
-	}
-	return d.FS.Sub(dir)
 }

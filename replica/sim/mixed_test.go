@@ -87,6 +87,7 @@ type mixed struct {
 	survivor  uint64 // after a forced recovery
 
 	damaged    atomic.Bool // files are damaged and not repaired yet
+	wasShort   atomic.Bool // a data disk was full or a quota was exceeded, so the trash may be gone
 	faultsDone atomic.Bool
 
 	model       byteModel

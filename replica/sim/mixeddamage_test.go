@@ -152,7 +152,7 @@ func (m *mixed) repairDamage() {
 }
 
 // falseAlarms fails the test if a node reports damage while there is none, or deletes the trash for
-// lack of space while no disk was full.
+// lack of space while no data disk was full.
 type falseAlarms struct{ m *mixed }
 
 func (l falseAlarms) Enabled(_ context.Context, level slog.Level) bool {
@@ -170,8 +170,8 @@ func (l falseAlarms) Handle(_ context.Context, r slog.Record) error {
 	if slices.Contains(attrs, "event=verify-damage") && !l.m.damaged.Load() {
 		l.m.history.fault("%s", fmt.Sprint(r.Message, attrs, ", and nobody has damaged anything"))
 	}
-	if slices.Contains(attrs, "event=space-released") && !l.m.guests.wasFull.Load() {
-		l.m.history.fault("%s", fmt.Sprint(r.Message, attrs, ", and no disk was full"))
+	if slices.Contains(attrs, "event=space-released") && !l.m.wasShort.Load() {
+		l.m.history.fault("%s", fmt.Sprint(r.Message, attrs, ", and no data disk was full"))
 	}
 	return nil
 }

@@ -15,6 +15,7 @@ func (m *mixed) faults() []action {
 		{"half-broken", 1, func() { m.halfBroken(m.anyNode()) }},
 		{"damage", 0, m.damageFiles},
 		{"full-disks", 2, m.fullDisks},
+		{"full-logs", 2, m.fullLogs},
 		{"outage", 3, func() { shortOutage(m.anyNode()) }},
 		{"outage-of-two", 1, func() { shortOutage(othersThan(m.fault.node("except", 3))...) }},
 		{"outage-of-all", 2, func() { m.awaitMerge(); shortOutage(1, 2, 3) }},

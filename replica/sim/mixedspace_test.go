@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -18,6 +19,7 @@ func (m *mixed) fullDisks() {
 	snapshot := m.fault.oneIn("with-snapshot", 3)
 	m.tell("the disks of nodes %d are full; with a snapshot: %t", ids, snapshot)
 	m.guests.wasFull.Store(true)
+	m.wasShort.Store(true)
 	for _, id := range ids {
 		d := m.c.nodes[id-1].disk
 		if d.SetCopyOnWrite(true); snapshot {
@@ -44,6 +46,31 @@ func (m *mixed) fullDisks() {
 	}
 }
 
+// fullLogs fills the log devices of all data nodes, or of all but one. One of them may lose power in that
+// state. Writes may be refused, but the trash must stay.
+func (m *mixed) fullLogs() {
+	ids := []uint64{1, 2, 3}[:m.dataNodes]
+	if !m.fault.oneIn("all", 3) {
+		except := m.dataNode("except")
+		ids = slices.DeleteFunc(ids, func(id uint64) bool { return id == except })
+	}
+	m.tell("the log devices of nodes %d are full", ids)
+	m.guests.wasFull.Store(true)
+	m.c.SetLogsFull(true, ids...)
+	m.pause("for", 15*time.Second)
+	if _, reason := m.c.healthOf(ids[0], ids[0]); strings.Contains(reason, "the disk of its log is full") {
+		m.watch.reached(logDeviceFull)
+	}
+	crash := m.fault.oneIn("outage", 2)
+	if crash {
+		m.stop(ids[0])
+	}
+	m.tell("the log devices have space again")
+	if m.c.SetLogsFull(false, ids...); crash {
+		m.start(ids[0])
+	}
+}
+
 // changeQuotas sets and removes a quota below the used space, beside all other faults. It does so
 // for every fourth seed.
 func (m *mixed) changeQuotas(ctx context.Context) {
@@ -60,6 +87,7 @@ func (m *mixed) changeQuotas(ctx context.Context) {
 // imposeQuota leaves the volume without one.
 func (m *mixed) imposeQuota(ctx context.Context, s *step) {
 	m.guests.wasFull.Store(true)
+	m.wasShort.Store(true)
 	turn := s.node("node", m.dataNodes) - 1
 	set := func(size uint64) bool {
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)

@@ -37,6 +37,7 @@ const (
 	surviveLostWrites       situation = "a forced recovery lost acknowledged writes"
 	surviveAfterResync      situation = "a forced recovery followed a resync at once"
 	overflowUsed            situation = "changes waited in memory for a full disk"
+	logDeviceFull           situation = "a node reported that its log device is full"
 	quotaSet                situation = "a small quota was set"
 	trashRestored           situation = "a removed image was restored from the trash"
 	damageOnSeveral         situation = "different blocks were damaged on several replicas"
@@ -52,7 +53,7 @@ func situations() []situation {
 		primaryWithBacklog, primaryAfterResync, partialWithBacklog, rollbackInBacklog, writeAfterRollback, mergeDuringResync,
 		resyncInterrupted, holeBesideIndirectWrite, oneCopy, secondaryRead, rescueBeyondCommit, rescueUnfinished, rescueNamedLost,
 		surviveIncomplete, surviveLostWrites, surviveAfterResync, overflowUsed, waitReported, resyncFollows, resyncResumed, quotaSet, trashRestored,
-		damageOnSeveral, outageBesideDamage, damageRepaired, diskReplaced, disklessFenced, localMerge, logAll, topFrozen,
+		damageOnSeveral, outageBesideDamage, damageRepaired, diskReplaced, disklessFenced, localMerge, logAll, topFrozen, logDeviceFull,
 	}
 }
 

@@ -96,7 +96,7 @@ func (w *workload) try(op volume.Op) (volume.Result, bool) {
 		switch {
 		case err == nil && res.Err == volume.ENOSPC && w.guests.wasFull.Load() && time.Since(began) < 5*time.Minute:
 		case err == nil && res.Err == volume.EIO && w.damaged.Load() && time.Since(began) < time.Minute: // the good copy's node may be down
-		case err == nil && res.Err == volume.ENOENT && w.mayBeGone && w.guests.wasFull.Load():
+		case err == nil && res.Err == volume.ENOENT && w.mayBeGone && w.wasShort.Load():
 			return res, true
 		case err == nil && res.Err != volume.OK:
 			w.t.Errorf("operation %d through node %d: errno %d", op.Kind, node, res.Err)
@@ -422,7 +422,7 @@ func (w *workload) restoreFromTrash(removed modelSnapshot) {
 		}
 	}
 	if removed.name == "" {
-		if !w.guests.wasFull.Load() {
+		if !w.wasShort.Load() {
 			w.t.Errorf("%s is not in the trash", removed.file.Path)
 		}
 		return

@@ -7,8 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"trinas/replica"
-	"trinas/replica/disk"
 	"trinas/replica/volume"
 )
 
@@ -52,11 +50,7 @@ func TestNotFull_LogDevices(t *testing.T) {
 	for _, dataNodes := range []int{2, 3} {
 		t.Run(fmt.Sprint(dataNodes, " data nodes"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var logs []*disk.Mem
-				c := New(t, 342, dataNodes, largeEntries, func(o *replica.Options) {
-					logs = append(logs, disk.NewMem(uint64(len(logs))))
-					o.Disk = withLogDisk{o.Disk, logs[len(logs)-1].FS()}
-				})
+				c := New(t, 342, dataNodes, largeEntries)
 				if dataNodes == 2 {
 					c.addWitness(time.Millisecond)
 				}
@@ -64,17 +58,13 @@ func TestNotFull_LogDevices(t *testing.T) {
 				g.trashed("old.raw", blockBytes)
 				image := g.change(volume.Op{Kind: volume.Create, Name: "new.raw"})
 				g.change(volume.Op{Kind: volume.Snapshot, Name: "point=1", Files: []volume.FileRef{{File: image.File, Gen: image.Gen}}})
-				full := logs[1:dataNodes]
-				for _, log := range full {
-					log.FillUp()
-				}
+				full := []uint64{2, 3}[:dataNodes-1]
+				c.SetLogsFull(true, full...)
 				time.Sleep(time.Minute)
 				if res, err := c.Do(1, g.vol, writeOp(image, 0, []byte("a new block")), time.Minute); err != nil || res.Err != volume.ENOSPC {
 					t.Errorf("a write with full log devices: errno %d, %v", res.Err, err)
 				}
-				for _, log := range full {
-					log.SetSpace(0)
-				}
+				c.SetLogsFull(false, full...)
 				time.Sleep(time.Minute)
 				if errno := g.write("new.raw", blockBytes); errno != volume.OK {
 					t.Errorf("a write with free space again: errno %d", errno)

@@ -16,6 +16,7 @@ type trouble struct {
 	sync          time.Duration // what each sync of the log takes
 	indirectWrite time.Duration // what each synced write of an object takes
 	log           bool          // writes of the log fail
+	logFull       bool          // the log is on a full device of its own, and gets no new segment
 	read          string        // reads of files whose names begin so fail; "": none
 	objects       error         // of writes of objects and checkpoints
 	write         time.Duration // what each write of an object or a checkpoint takes
@@ -97,6 +98,8 @@ func (t *trouble) hook(op, name string, off, n int64) error {
 	switch {
 	case t.read != "" && op == "read" && strings.HasPrefix(name, t.read):
 		err = syscall.EIO
+	case isLog && t.logFull && op == "preallocate":
+		err = syscall.ENOSPC
 	case op != "write" && op != "writesync":
 	case isLog && t.log:
 		err = syscall.EIO
@@ -178,6 +181,6 @@ func (t *trouble) fails() bool {
 func (t *trouble) clear() {
 	t.set(func(t *trouble) {
 		t.sync, t.log, t.read, t.objects, t.write, t.open, t.indirectWrite = 0, false, "", nil, 0, 0, 0
-		t.apply, t.partialRead = 0, 0
+		t.apply, t.partialRead, t.logFull = 0, 0, false
 	})
 }

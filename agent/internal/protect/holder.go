@@ -64,7 +64,7 @@ func (v guestVolume) holdersOf(ctx context.Context, h history, id string, presen
 	}
 	var now holder
 	if len(all) > 0 {
-		now.tag = randomName()[:4]
+		now.tag = unusedTag(all, func() string { return randomName()[:4] })
 	}
 	// A common disk is the usual evidence, and needs no record to be read.
 	at := slices.IndexFunc(all, func(each holder) bool { return present != nil && each.newest().hasDiskOf(*present) })
@@ -88,6 +88,16 @@ func (v guestVolume) holdersOf(ctx context.Context, h history, id string, presen
 		all = append(all, now)
 	}
 	return all, nil
+}
+
+// unusedTag draws tags until it has one that no holder has. A new guest would otherwise inherit the
+// points of a destroyed one, and its retention would delete them.
+func unusedTag(holders []holder, draw func() string) string {
+	for {
+		if tag := draw(); !slices.ContainsFunc(holders, func(g holder) bool { return g.tag == tag }) {
+			return tag
+		}
+	}
 }
 
 func (g holder) newest() point { return g.points[len(g.points)-1] }

@@ -47,6 +47,18 @@ func TestIdentity_Same(t *testing.T) {
 	}
 }
 
+// Goal: a new guest never gets the tag of a former one.
+func TestUnusedTag(t *testing.T) {
+	draws := []string{"ab4e", "c245", "4115"}
+	tag := unusedTag([]holder{{}, {tag: "c245"}, {tag: "ab4e"}}, func() (next string) {
+		next, draws = draws[0], draws[1:]
+		return next
+	})
+	if tag != "4115" {
+		t.Errorf("the new tag is %q", tag)
+	}
+}
+
 func vmFile(id int) string { return fmt.Sprintf("nodes/node1/qemu-server/%d.conf", id) }
 
 // configure writes the configuration of a VM, whose UUID follows from its name.

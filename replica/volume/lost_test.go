@@ -229,7 +229,8 @@ func TestLost_UnverifiedAfterReplay(t *testing.T) {
 	}
 }
 
-// Goal: a comparison writes the checksums again that the next start would lack, if this run still has them.
+// Goal: a comparison writes the checksums again that the next start would lack, if this run still has them. They
+// survive a power cut without a checkpoint.
 func TestLost_ChecksumsRewritten(t *testing.T) {
 	for name, damage := range map[string]func([]byte) []byte{
 		"removed": func([]byte) []byte { return nil },
@@ -244,11 +245,30 @@ func TestLost_ChecksumsRewritten(t *testing.T) {
 				rewritten++
 			}
 		}
-		r.checkpoint()
 		r.restart()
 		if bad := r.bad(r.file, ExtentBytes, ExtentBytes); rewritten != 1 || bad != -1 {
 			t.Errorf("%s: %d parts were rewritten, and block %d is bad", name, rewritten, bad)
 		}
+	}
+}
+
+// Goal: a block that was repaired from another replica stays so after a power cut, although no log
+// has the repair.
+func TestRepairBlock_Durable(t *testing.T) {
+	r := newLossRig(t, true)
+	data, _ := r.paths()
+	good := r.content(data)
+	damaged := bytes.Clone(good)
+	for off := 0; off < ExtentBytes; off += disk.BlockBytes { // a crash keeps some unsynced blocks
+		damaged[off]++
+	}
+	r.replace(data, damaged)
+	if left, err := r.v.RepairBlock(r.file.File, 0, good[:ExtentBytes]); left != 0 || err != nil {
+		t.Fatalf("the repair leaves %d blocks: %v", left, err)
+	}
+	r.restart()
+	if bad := r.bad(r.file, 0, ExtentBytes); bad != -1 {
+		t.Errorf("the block at byte %d is damaged again", bad)
 	}
 }
 

@@ -20,8 +20,19 @@ func isBad(err error) bool {
 
 // RepairBlock brings an extent, as another replica has it, into the blocks of this one whose checksums are wrong: those blocks
 // that have the right ones, so that it does not matter how new the other's are. left is how many blocks are damaged still.
-// An error other than ErrUnsettled is final: this replica is broken.
+// The repair is durable on return, unless the disk is full. An error other than ErrUnsettled is final: this replica is broken.
 func (v *Volume) RepairBlock(id FileID, off uint64, extent []byte) (left int, err error) {
+	if left, err = v.rewriteBlocks(id, off, extent); err != nil {
+		return 0, err
+	}
+	if err := v.objects.SyncRepair(id); err != nil {
+		return 0, v.fail(err)
+	}
+	return left, nil
+}
+
+// rewriteBlocks is the part of RepairBlock that Apply waits for.
+func (v *Volume) rewriteBlocks(id FileID, off uint64, extent []byte) (left int, err error) {
 	v.applyMu.Lock()
 	defer v.applyMu.Unlock()
 	if err := v.broken(); err != nil {

@@ -2,9 +2,12 @@ package object
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
+
+	"trinas/replica/volume/internal/overflow"
 )
 
 // Changes of objects reach the disk in three steps:
@@ -48,7 +51,7 @@ func (s *Store) Flush(ctx context.Context, ids []ID) error {
 			return err
 		}
 	}
-	if err := s.idleFailure(); err != nil {
+	if err := s.earlyFailure(); err != nil {
 		return err
 	}
 	return s.syncDirs()
@@ -97,4 +100,44 @@ func (s *Store) syncDirs() error {
 	clear(s.flushDirs) // only capture adds to it, and one checkpoint runs at a time
 	s.mu.Unlock()
 	return nil
+}
+
+// SyncRepair syncs an object and its checksums at once. It is for repairs that are in no log, and that
+// a crash would therefore undo. While changes wait for free space, it does nothing. An error is final.
+func (s *Store) SyncRepair(id ID) error {
+	s.earlySync <- struct{}{}
+	defer func() { <-s.earlySync }()
+	o := s.acquireOpen(id)
+	if o == nil {
+		return nil // removed, or synced and closed
+	}
+	defer s.Release(o)
+	if err := s.syncEarly(o); !errors.Is(err, overflow.ErrPending) {
+		return err
+	}
+	return nil
+}
+
+// syncEarly syncs an object outside of Flush, and keeps an error for that. The kernel reports each error
+// only once, so Flush's own sync would succeed. The caller holds earlySync.
+func (s *Store) syncEarly(o *Handle) error {
+	err := o.File.Sync()
+	if err == nil || errors.Is(err, overflow.ErrPending) {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.failure == nil {
+		s.failure = fmt.Errorf("sync object %s: %w", s.fs.Path(Path(o.id)), err)
+	}
+	return s.failure
+}
+
+// earlyFailure waits for a running syncEarly, and returns the first error that any has had.
+func (s *Store) earlyFailure() error {
+	s.earlySync <- struct{}{}
+	defer func() { <-s.earlySync }()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.failure
 }

@@ -1,12 +1,8 @@
 package object
 
 import (
-	"errors"
-	"fmt"
 	"io"
 	"sync/atomic"
-
-	"trinas/replica/volume/internal/overflow"
 )
 
 // Limit bounds the open objects of all volumes of a node, because each takes up to three of the
@@ -42,11 +38,13 @@ func (s *Store) CloseClean() {
 
 // CloseIdle closes all unused objects, and syncs the dirty ones first.
 func (s *Store) CloseIdle() {
-	if !s.closer.TryLock() {
-		return // another goroutine is doing it
-	}
-	defer s.closer.Unlock()
 	s.CloseClean()
+	select {
+	case s.earlySync <- struct{}{}:
+	default:
+		return // another goroutine is syncing
+	}
+	defer func() { <-s.earlySync }()
 	var idle []*Handle
 	s.mu.Lock()
 	for e := s.dirty.Back(); e != nil; e = e.Prev() {
@@ -62,30 +60,16 @@ func (s *Store) CloseIdle() {
 	}
 }
 
-// idleFailure waits for a running CloseIdle, and returns the error of any of its syncs. The kernel
-// reports each error only once, so a later sync would succeed.
-func (s *Store) idleFailure() error {
-	s.closer.Lock()
-	defer s.closer.Unlock()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.failure
-}
-
 // closeSynced syncs an acquired object. Unless it is used meanwhile, the caller's Release then
 // closes it.
 func (s *Store) closeSynced(o *Handle) {
 	s.mu.Lock()
 	wrote := o.wrote
 	s.mu.Unlock()
-	err := o.File.Sync()
+	err := s.syncEarly(o)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch {
-	case errors.Is(err, overflow.ErrPending): // it stays open
-	case err != nil && s.failure == nil:
-		s.failure = fmt.Errorf("sync object %s: %w", s.fs.Path(Path(o.id)), err)
-	case err == nil && !o.gone && o.refs == 1 && o.wrote == wrote: // a writer calls Wrote before Release
+	if err == nil && !o.gone && o.refs == 1 && o.wrote == wrote { // a writer calls Wrote before Release
 		s.forget(o)
 	}
 }

@@ -50,7 +50,7 @@ type Store struct {
 	maxDirty   int          // limit of dirty objects; the least recently used are synced
 	dropSynced func() bool  // Config.DropSynced
 	opened     *Limit
-	closer     sync.Mutex // held by CloseIdle
+	earlySync  chan struct{} // holds one element during CloseIdle and SyncRepair
 	freeing    freeingQueue
 	tooDirty   chan struct{} // wakes write-back (1 buffered)
 
@@ -62,7 +62,7 @@ type Store struct {
 	flushDirs   map[string]struct{} // captured, and not synced yet
 	dirtyBytes  int64
 	closed      bool
-	failure     error // of a sync by CloseIdle, whose data may be lost
+	failure     error // of an early sync, whose data may be lost
 }
 
 // Handle is one open object.
@@ -125,6 +125,7 @@ func Open(c Config, saved SavedSums) (*Store, error) {
 		flushDirs:   make(map[string]struct{}),
 		freeing:     freeingQueue{due: make(chan struct{}, 1)},
 		tooDirty:    make(chan struct{}, 1),
+		earlySync:   make(chan struct{}, 1),
 	}
 	dirs, err := fsys.List(TopDir)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"path"
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/overflow"
@@ -94,7 +95,7 @@ func (f *File) syncSums() error {
 	return nil
 }
 
-// ReadBackSums is File.readBack for an object that need not exist.
+// ReadBackSums is File.readBack for an object that need not exist. It syncs what it has rewritten.
 func (s *Store) ReadBackSums(id ID, num uint32) (rewritten bool, err error) {
 	o, err := s.Acquire(id, false)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -107,7 +108,13 @@ func (s *Store) ReadBackSums(id ID, num uint32) (rewritten bool, err error) {
 	if rewritten, err = o.File.readBack(num); rewritten {
 		s.Wrote(o, 0, 0)
 	}
-	return rewritten, err
+	if err != nil || !rewritten {
+		return rewritten, err
+	}
+	if err := s.fs.SyncDir(path.Dir(s.SumsPath(id))); err != nil && !disk.IsNoSpace(err) {
+		return true, err
+	}
+	return true, s.SyncRepair(id)
 }
 
 // readBack compares an extent's checksums on the disk with those that this run uses, and rewrites

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"sync"
@@ -90,10 +91,6 @@ func New(t testing.TB, seed uint64, size int, adjust ...func(*replica.Options)) 
 
 // machine adds a computer with an empty disk; its node will have the next id.
 func (c *Cluster) machine() *machine {
-	var log *slog.Logger
-	if os.Getenv("SIM_LOG") != "" {
-		log = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	}
 	m := &machine{disk: disk.NewMem(c.seed<<8 + uint64(len(c.nodes))), systemDisk: disk.NewMem(c.seed)}
 	number := len(c.nodes)
 	m.disk.OnOp(func(op, name string, off, n int64) error {
@@ -102,7 +99,7 @@ func (c *Cluster) machine() *machine {
 	})
 	address := fmt.Sprintf("node%d:7370", len(c.nodes)+1)
 	m.opt = replica.Options{
-		Disk: m.disk.FS(), Advertise: address, SegmentBytes: 1 << 20, Log: log,
+		Disk: m.disk.FS(), Advertise: address, SegmentBytes: 1 << 20, Log: debugLog(),
 		Clock:   func() time.Duration { return time.Since(c.start) + time.Hour },
 		Network: c.Net.attach(address), RequestJoin: c.Net.requestJoin,
 		Reach: func(context.Context, string) error { return nil },
@@ -121,6 +118,16 @@ func (c *Cluster) machine() *machine {
 	c.nodes = append(c.nodes, m)
 	c.mu.Unlock()
 	return m
+}
+
+// debugLog prints its lines if the variable SIM_LOG is set. It formats them in any case: that draws
+// random numbers, so a seed would otherwise give another run with SIM_LOG than without.
+func debugLog() *slog.Logger {
+	out := io.Discard
+	if os.Getenv("SIM_LOG") != "" {
+		out = os.Stderr
+	}
+	return slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
 // Join adds a node to the cluster, through node 1, and returns its id.

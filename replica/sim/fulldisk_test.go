@@ -62,11 +62,7 @@ func newSmallCluster(t *testing.T, copyOnWrite bool, adjust ...func(*replica.Opt
 	c := &smallCluster{content: 1}
 	c.Cluster = New(t, 340, 3, append(adjust, func(o *replica.Options) {
 		o.ReserveBytes, o.LogBytes, o.UnderWayBytes = smallReserve, 8*mib, mib
-		handler := slog.DiscardHandler
-		if o.Log != nil {
-			handler = o.Log.Handler()
-		}
-		o.Log = slog.New(failureCounter{handler, &c.failures})
+		o.Log = slog.New(failureCounter{o.Log.Handler(), &c.failures})
 	})...)
 	for _, m := range c.nodes {
 		m.disk.SetCopyOnWrite(copyOnWrite)

@@ -157,11 +157,7 @@ func (m *mixed) startCluster(s *step) {
 			o.WholeTableBytes = 1
 		}
 		o.LogAll = s.oneIn("log-all", 12)
-		handlers := []slog.Handler{falseAlarms{m}}
-		if o.Log != nil { // SIM_LOG is set
-			handlers = append(handlers, o.Log.Handler())
-		}
-		o.Log = slog.New(slog.NewMultiHandler(handlers...))
+		o.Log = slog.New(slog.NewMultiHandler(o.Log.Handler(), falseAlarms{m}))
 	}, m.tables.watch(), m.watch.options())
 	if m.dataNodes == 2 {
 		m.c.addWitness(farWay)

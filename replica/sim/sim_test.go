@@ -122,8 +122,8 @@ func (s *simulation) run(seed uint64) {
 	}
 	faults := s.chooseFaults()
 	adjust := []func(*replica.Options){s.states.watch(), func(o *replica.Options) {
-		if o.Log == nil && !s.states.rotten {
-			o.Log = slog.New(noDamage{s.history})
+		if !s.states.rotten {
+			o.Log = slog.New(slog.NewMultiHandler(o.Log.Handler(), noDamage{s.history}))
 		}
 	}}
 	if s.rng.IntN(2) == 0 { // a log so short that whoever was away needs a resync

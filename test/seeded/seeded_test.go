@@ -74,6 +74,21 @@ func TestSimulations_Repeat(t *testing.T) {
 	}
 }
 
+// Goal: SIM_LOG shows the run that has failed without it.
+func TestSimulations_SameWithLog(t *testing.T) {
+	r, _ := seededRunner(t, simPackage)
+	quiet := job{test: test{simPackage, mixedTest}, seed: 1, env: []string{"SIM_LOG="}}
+	logged := quiet
+	logged.env = []string{"SIM_LOG=1"}
+	want, trace := traceDigest.Find(r.run(quiet).trace), r.run(logged).trace
+	if got := traceDigest.Find(trace); want == nil || string(got) != string(want) {
+		t.Errorf("the run has %s without SIM_LOG, and %s with it", want, got)
+	}
+	if !strings.Contains(string(trace), "level=DEBUG") {
+		t.Error("the trace has no debug lines")
+	}
+}
+
 // Goal: the scenario that a seed has recorded gives the seed's run, so shrinking begins with its failure.
 func TestScenario_RepeatsItsSeed(t *testing.T) {
 	r, _ := seededRunner(t, simPackage)

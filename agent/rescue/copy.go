@@ -30,6 +30,8 @@ type Copier struct {
 	SkippedFiles int
 	DamagedFiles int
 	Doubtful     []DoubtfulFile // copies that may be wrong, damaged ones included
+	// UncheckedBytes is the sum of all files' Doubts.Unchecked.
+	UncheckedBytes uint64
 
 	into  *destination
 	links map[volume.FileID]string // first copy of a file that has several names, from the destination
@@ -194,6 +196,7 @@ func (c *Copier) bytes(ctx context.Context, attr volume.Attr, name string, out *
 	c.progress(name, attr.SizeBytes, attr.SizeBytes)
 	missing := doubts.Lost.bytes()
 	c.DataBytes += attr.SizeBytes - missing
+	c.UncheckedBytes += doubts.Unchecked.bytes()
 	if len(doubts.Lost)+len(doubts.Unverified) > 0 {
 		c.Doubtful = append(c.Doubtful, DoubtfulFile{text.Name(name), doubts})
 	}

@@ -57,6 +57,9 @@ func (rs Ranges) String() string {
 type Doubts struct {
 	Lost       Ranges `json:"lost,omitempty"`       // cannot be read; the copy has zeros
 	Unverified Ranges `json:"unverified,omitempty"` // copied as they are, and may be wrong
+	// Unchecked ranges have no checksum, and no sign of damage either. The first release wrote such
+	// bytes. So does the replay of a partial write, if a crash has left its block and the checksum apart.
+	Unchecked Ranges `json:"unchecked,omitempty"`
 
 	cause error // why the first lost bytes are
 }
@@ -64,13 +67,13 @@ type Doubts struct {
 // errErased is the error of a read of blocks whose data is gone.
 var errErased = errors.New("the disk has zeros where the file had data; a later log entry may have freed them")
 
-// inspect returns the ranges of bytes [off, end) that do not match their checksums, or errErased.
-func (v *Volume) inspect(file volume.FileID, gen uint32, off, end uint64) (changed []volume.Run, err error) {
+// inspect compares the bytes [off, end) with their checksums. It may return errErased.
+func (v *Volume) inspect(file volume.FileID, gen uint32, off, end uint64) (volume.Inspection, error) {
 	found, err := v.replica.Inspect(file, gen, off, end)
 	if err == nil && (len(found.Erased) > 0 || v.mayLackBlocks && len(found.UnknownZeros) > 0) {
 		err = errErased
 	}
-	return found.Changed, err
+	return found, err
 }
 
 // Extract writes a regular file's data to out, and leaves out holes and blocks of zeros: a file of
@@ -118,14 +121,17 @@ func (x *extraction) run(ctx context.Context, start, end uint64) error {
 		}
 		stop := min(off+piece, end)
 		n, err := x.volume.readAt(x.file, x.name, x.buf[:stop-off], int64(off))
-		var changed []volume.Run
+		var found volume.Inspection
 		if err == nil {
-			changed, err = x.volume.inspect(x.file.File, x.file.Gen, off, stop)
+			found, err = x.volume.inspect(x.file.File, x.file.Gen, off, stop)
 		}
 		switch {
 		case err == nil:
-			for _, r := range changed {
+			for _, r := range found.Changed {
 				x.doubts.Unverified = x.doubts.Unverified.add(r.Offset, r.End)
+			}
+			for _, r := range found.Unchecked {
+				x.doubts.Unchecked = x.doubts.Unchecked.add(r.Offset, r.End)
 			}
 			if err := writeSparse(x.out, x.buf[:n], int64(off)); err != nil {
 				return err

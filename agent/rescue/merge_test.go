@@ -123,6 +123,26 @@ func TestCopy_CrashDuringMerge(t *testing.T) {
 	}
 }
 
+// Goal: the replay of a partial write does not vouch for the rest of its block. That may have been damaged
+// before the write, and the crash has lost the checksum that said so.
+func TestCopy_PartialWriteOverDamage(t *testing.T) {
+	c := newCrashing(t)
+	const block = 3 * disk.BlockBytes
+	objects, err := filepath.Glob(filepath.Join(c.dir, replica.VolumeDir(testVolume), "objects/*/*"))
+	c.must(err)
+	for _, name := range objects {
+		file, err := os.OpenFile(name, os.O_WRONLY, 0)
+		c.must(err)
+		_, err = file.WriteAt([]byte("damage"), block)
+		c.must(errors.Join(err, file.Close()))
+	}
+	c.write(block+512, []byte("a part"))
+	cp, _, got := c.rescued(Options{})
+	if !bytes.HasPrefix(got[block:], []byte("damage")) || cp.UncheckedBytes != disk.BlockBytes {
+		t.Errorf("the block begins with %q, and %d bytes count as unchecked", got[block:][:8], cp.UncheckedBytes)
+	}
+}
+
 // Goal: without the log, the blocks that a merge has freed are named as lost, whether or not their checksums were cleared on the disk.
 func TestCopy_WithoutLogDuringMerge(t *testing.T) {
 	for _, flushed := range []bool{false, true} {

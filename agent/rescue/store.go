@@ -147,7 +147,9 @@ func (v *Volume) open(s *Store, base disk.FS, opt Options) error {
 	if s.log != nil {
 		log = s.log.Group(n)
 	}
-	err = v.openReplica(id, s.overlay.Sub(dir), base.Sub(dir), log, volume.Options{Rescue: v.suspect(opt.Log), Log: opt.Log})
+	// Without peers, the replay would give a checksum to whatever it finds around a partial write.
+	options := volume.Options{Rescue: v.suspect(opt.Log), Log: opt.Log, HasPeers: func() bool { return true }}
+	err = v.openReplica(id, s.overlay.Sub(dir), base.Sub(dir), log, options)
 	if err != nil {
 		return err
 	}
@@ -177,6 +179,9 @@ func (v *Volume) open(s *Store, base disk.FS, opt Options) error {
 func (v *Volume) suspect(log *slog.Logger) func(*volume.BadBlock) {
 	var told sync.Map
 	return func(bad *volume.BadBlock) {
+		if bad.Unverified() {
+			return
+		}
 		if _, again := told.LoadOrStore(bad.File, true); !again {
 			log.Warn("this file has bytes that its disk has changed, or that are newer than what is shown: compare it with another node's",
 				"event", "rescue-changed", "volume", v.Name, "path", v.replica.Path(bad.File), "offset", bad.Offset)

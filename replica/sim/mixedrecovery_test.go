@@ -47,6 +47,9 @@ func (m *mixed) rescue(id uint64) {
 		if opt.WithoutLog || v.Unfinished || m.damaged.Load() {
 			named = slices.Concat(doubts.Lost, doubts.Unverified)
 		}
+		if m.damaged.Load() {
+			named = append(named, doubts.Unchecked...)
+		}
 		if !v.Unfinished && opt.WithoutLog && len(doubts.Lost) > 0 {
 			m.watch.reached(rescueNamedLost)
 		}

@@ -72,12 +72,12 @@ func (v *Volume) holdsWrite(op *Op, found disk.FS) (bool, error) {
 	return false, nil
 }
 
-// Inspection lists the ranges of a file that no checksum confirms and that are suspect. Holes and
-// other bytes without a checksum are in none of them.
+// Inspection lists the ranges of a file that no checksum confirms. Holes are in none of them.
 type Inspection struct {
 	Changed      []Run // bytes that do not match their checksums, or have lost them
 	Erased       []Run // zeros that do not
 	UnknownZeros []Run // zeros without a checksum: freed by a later entry, or written by the first release
+	Unchecked    []Run // all bytes without a checksum, unless the object is known to have lost it
 }
 
 // Inspect compares the bytes [off, end) of a regular file with their checksums. Nothing may be
@@ -123,6 +123,9 @@ func (v *Volume) inspect(p part, found *Inspection) error {
 		}
 		run := Run{Offset: max(at, p.off), End: min(at+disk.BlockBytes, p.end)}
 		unknown := sum == 0 && !v.objects.Suspects(p.id, int64(at))
+		if unknown {
+			found.Unchecked = extent.AppendRun(found.Unchecked, run)
+		}
 		switch {
 		case sum == object.SumOf(block), unknown && !object.IsZero(block):
 		case unknown:

@@ -272,7 +272,7 @@ cases the command lists the files and byte ranges, and the exit status is not 0.
 	}
 }
 
-// reportCopy prints the outcome of a copy. It fails unless all of it is known to be right.
+// reportCopy prints the outcome of a copy. It fails if there is any sign of damage.
 func (f *rescueFlags) reportCopy(cp *rescue.Copier, took time.Duration) error {
 	why := "they do not match their checksums"
 	if cp.Volume.Unfinished {
@@ -285,13 +285,19 @@ func (f *rescueFlags) reportCopy(cp *rescue.Copier, took time.Duration) error {
 		if len(d.Unverified) > 0 {
 			_ = f.errOut.Printf("trinas: %s: %s may be wrong: %s\n", d.Path, d.Unverified, why)
 		}
+		if len(d.Unchecked) > 0 {
+			_ = f.errOut.Printf("trinas: %s: %s may be wrong too: they have no checksums\n", d.Path, d.Unchecked)
+		}
+	}
+	if cp.UncheckedBytes > 0 {
+		_ = f.errOut.Printf("trinas: %s of the copy had no checksums, so damage there would not show\n", text.Bytes(cp.UncheckedBytes))
 	}
 	words := fmt.Sprintf("Copied %d files, %s, in %s.\n", cp.Files, text.Bytes(cp.DataBytes), took.Round(time.Millisecond))
 	if cp.SkippedFiles > 0 {
 		words += fmt.Sprintf("Left out %d files.\n", cp.SkippedFiles)
 	}
 	result := map[string]any{"files": cp.Files, "bytes": cp.DataBytes, "skipped": cp.SkippedFiles, "damaged": cp.DamagedFiles,
-		"doubtful": append([]rescue.DoubtfulFile{}, cp.Doubtful...)}
+		"doubtful": append([]rescue.DoubtfulFile{}, cp.Doubtful...), "unchecked_bytes": cp.UncheckedBytes}
 	if cp.Volume.Salvage != nil {
 		result["salvage"] = cp.Volume.Salvage
 	}

@@ -58,7 +58,7 @@ type Doubts struct {
 	Lost       Ranges `json:"lost,omitempty"`       // cannot be read; the copy has zeros
 	Unverified Ranges `json:"unverified,omitempty"` // copied as they are, and may be wrong
 	// Unchecked ranges have no checksum, and no sign of damage either. The first release wrote such
-	// bytes. So does the replay of a partial write, if a crash has left its block and the checksum apart.
+	// bytes. So does the replay of a partial write, if its block does not match the saved checksum.
 	Unchecked Ranges `json:"unchecked,omitempty"`
 
 	cause error // why the first lost bytes are

@@ -50,7 +50,9 @@ func edits() []edit {
 		`),
 		{"fix the keys of the maps' hash function", "runtime/rand.go", "globalRand.state.Init(*seed)", "globalRand.state.Init([32]byte{1})"},
 		{"order select by that stream", "runtime/select.go", "cheaprandn(uint32(norder + 1))", "randn(uint32(norder + 1))"},
-		{"order timers by that stream", "runtime/time.go", "t.rand = cheaprand()", "t.rand = rand32()"},
+		insertAfter("draw once for each timer", "runtime/time.go", "\toldPeriod := t.period\n", "if t.isFake && t.rand == 0 { t.rand = rand32() | 1 }\n"),
+		{"order timers by that and by their time", "runtime/time.go", "return tw.timer.rand < other.timer.rand",
+			"x := uint32(uint64(tw.when) * 0x9e3779b97f4a7c15 >> 32)\nreturn (tw.timer.rand^x)*0x9e3779b1 < (other.timer.rand^x)*0x9e3779b1"},
 		{"feed crypto/rand from that stream", "crypto/internal/sysrand/rand.go", "func Read(b []byte) {\n", `func Read(b []byte) {
 			for i := range b { b[i] = byte(draw()) }
 		}
@@ -60,6 +62,16 @@ func edits() []edit {
 
 		func readFromKernel(b []byte) {
 		`},
+
+		// Addresses must not decide anything, because a replayed scenario has others than its seed. They
+		// decide the order of a map of pointers, and when a timer that nobody waits for leaves its heap.
+		{"do not draw when a timer enters its heap", "runtime/time.go", "t.rand = cheaprand()", ""},
+		{"count a context's children", "context/context.go", "children map[canceler]struct{}", "added int\nchildren map[canceler]int"},
+		{"keep a number for each child", "context/context.go", "make(map[canceler]struct{})", "make(map[canceler]int)"},
+		{"number the children", "context/context.go", "p.children[child] = struct{}{}", "p.added++\np.children[child] = p.added"},
+		insertAfter("import what sorts them", "context/context.go", "import (\n", "\"maps\"\n\"slices\"\n"),
+		{"cancel the oldest child first", "context/context.go", "for child := range c.children {",
+			"for _, child := range slices.SortedFunc(maps.Keys(c.children), func(a, b canceler) int { return c.children[a] - c.children[b] }) {"},
 
 		// The real clock must not decide anything.
 		insertAfter("never preempt, and never hand over during a system call", "runtime/proc.go",

@@ -45,7 +45,7 @@ func newRunner(ctx context.Context, root, dir string, out io.Writer) (*runner, e
 // seed makes the runner use an overlay for the library in src, if the edits fit it and compile.
 func (r *runner) seed(src string) (err error) {
 	if r.library, err = seededLibrary(src); err == nil {
-		if _, err = r.goCommand(r.library, "build", "runtime", "crypto/rand", "testing"); err != nil && r.ctx.Err() == nil {
+		if _, err = r.goCommand(r.library, "build", "runtime", "context", "crypto/rand", "testing"); err != nil && r.ctx.Err() == nil {
 			err = fmt.Errorf("%w: %w", errOtherGo, err)
 		}
 	}

@@ -57,6 +57,16 @@ func TestRunner_Reports(t *testing.T) {
 	}
 }
 
+// Goal: a run does not depend on where its objects are in memory.
+func TestOverlay_Addresses(t *testing.T) {
+	r, _ := seededRunner(t, bubble)
+	addresses := test{bubble, "TestAddresses"}
+	plain, moved := r.run(job{addresses, 1, nil}), r.run(job{addresses, 1, []string{"MOVE=123"}})
+	if plain.err != nil || plain.failure != "" || string(plain.trace) != string(moved.trace) {
+		t.Errorf("%v %s; the traces differ %s", plain.err, plain.failure, firstDifference(plain.trace, moved.trace))
+	}
+}
+
 // traceDigest matches the digest of a cluster's disk operations and their virtual times.
 var traceDigest = regexp.MustCompile(`\d+ disk operations, digest \w+`)
 

@@ -1,6 +1,7 @@
 package bubble
 
 import (
+	"context"
 	"crypto/rand"
 	"os"
 	"sync"
@@ -34,6 +35,22 @@ func TestOrder(t *testing.T) {
 	if os.Getenv("FIRST") == "13" {
 		t.Error("unlucky")
 	}
+}
+
+// TestAddresses logs the order in which a context cancels its children. The variable MOVE gives them
+// other addresses.
+func TestAddresses(t *testing.T) {
+	for range os.Getenv("MOVE") {
+		context.AfterFunc(t.Context(), func() {})
+	}
+	synctest.Test(t, func(t *testing.T) {
+		parent, cancel := context.WithCancel(t.Context())
+		for i := range 100 {
+			context.AfterFunc(parent, func() { t.Log(i) })
+		}
+		cancel()
+		synctest.Wait()
+	})
 }
 
 // TestRealClock logs what no overlay can repeat.

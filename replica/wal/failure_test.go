@@ -194,7 +194,7 @@ func testJournalHangs(t *testing.T, failing string, fault error) {
 		must(t, do(l, Append{Group: l.Group(1), Entries: entries(next, next, 1, 10000)}))
 		synctest.Wait()
 		if !l.mu.TryLock() {
-			t.Fatal("whoever writes to the log waits for the journal")
+			t.Fatal("a write to the log waits for the journal")
 		}
 		l.mu.Unlock()
 		if after > 0 || len(journal.asked) > 0 {

@@ -9,10 +9,10 @@ import (
 	"syscall"
 )
 
-// Mem is a disk in memory that can crash, fail, be slow and be full. It keeps apart what is
-// durable and what is not, for each block of BlockBytes, each file's size and each directory
-// entry, as FS and File promise it and no better: what was not synced may be lost or may survive,
-// block by block. Only written blocks take memory. Safe for concurrent use.
+// Mem is a disk in memory that can crash, fail, stall, be full and have unreadable sectors. It keeps
+// apart what is durable and what is not, for each block of BlockBytes, each file's size and each
+// directory entry, as FS and File promise it and no better: what was not synced may be lost or may
+// survive, block by block. Only written blocks take memory. Safe for concurrent use.
 type Mem struct {
 	mu      sync.Mutex // guards all below and every node; never held while the hook runs
 	rng     *rand.Rand
@@ -29,6 +29,8 @@ type Mem struct {
 	zeros   *memBlock // the one block that all preallocated ones share; never written to
 	sector  int       // bytes that a crash keeps or loses as one; divides BlockBytes
 	device  uint64    // Space.Device
+
+	stall chan struct{} // closed when the stall ends; nil: the disk is not stalled
 
 	copyOnWrite bool
 	shared      map[*memBlock]bool // blocks that both a file and a snapshot hold
@@ -47,6 +49,8 @@ type node struct {
 	durableSize int64
 	blocks      map[int64]*memBlock // file: now, by number; missing: a hole
 	lost        map[int64]*memBlock // durable content of every block changed since; nil: a hole
+	unreadable  map[int64]bool      // blocks that cannot be read
+	rewritten   map[int64]bool      // blocks in lost whose durable content cannot be read
 	unlinked    bool                // no name leads to it: its blocks are not counted in used
 }
 
@@ -140,6 +144,7 @@ func (m *Mem) Crash() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.epoch++
+	m.resume()
 	keep := m.rng.Float64() // how kind this crash is; the extremes are worth having often
 	switch m.rng.IntN(4) {
 	case 0:
@@ -168,6 +173,7 @@ func (m *Mem) Kill() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.epoch++
+	m.resume()
 	m.open = 0
 }
 
@@ -183,7 +189,12 @@ func (n *node) crash(m *Mem, survives func() bool) {
 		return
 	}
 	for _, b := range slices.Sorted(maps.Keys(n.lost)) {
-		n.setBlock(b, m.torn(n.lost[b], n.blocks[b], survives))
+		if !n.rewritten[b] {
+			n.setBlock(b, m.torn(n.lost[b], n.blocks[b], survives))
+		} else if !survives() {
+			n.setBlock(b, n.lost[b])
+			n.unreadable[b] = true
+		}
 	}
 	if n.size != n.durableSize && !survives() {
 		n.size = n.durableSize
@@ -193,9 +204,11 @@ func (n *node) crash(m *Mem, survives func() bool) {
 			delete(n.blocks, b)
 		}
 	}
+	maps.DeleteFunc(n.unreadable, func(b int64, _ bool) bool { return b*BlockBytes >= n.size })
 	n.zeroTail()
 	n.durableSize = n.size
 	clear(n.lost)
+	clear(n.rewritten)
 	n.eachBlock(func(b *memBlock) { m.used += m.cost(b) })
 }
 

@@ -46,6 +46,10 @@ func (f *memFile) ReadAt(p []byte, off int64) (int, error) {
 		for at := 0; at < read; {
 			pos := off + int64(at)
 			in := int(pos % BlockBytes)
+			if n.unreadable[pos/BlockBytes] {
+				read = at
+				return syscall.EIO
+			}
 			part := p[at:min(read, at+BlockBytes-in)]
 			if block := n.blocks[pos/BlockBytes]; block != nil {
 				copy(part, block[in:])
@@ -83,6 +87,9 @@ func (f *memFile) write(p []byte, off int64) error {
 		return nil
 	}
 	n, end := f.node, off+int64(len(p))
+	if n.splitsUnreadable(off) || n.splitsUnreadable(end) {
+		return syscall.EIO
+	}
 	need := int64(0)
 	for b := off / BlockBytes; b <= (end-1)/BlockBytes; b++ {
 		if n.blocks[b] == nil || f.m.copyOnWrite {
@@ -92,6 +99,7 @@ func (f *memFile) write(p []byte, off int64) error {
 	if need > 0 && !f.m.fits(n, need) {
 		return syscall.ENOSPC
 	}
+	f.m.cure(n, off, end)
 	for at := 0; at < len(p); {
 		pos := off + int64(at)
 		if part := p[at:]; pos%BlockBytes == 0 && len(part) >= BlockBytes && [BlockBytes]byte(part[:BlockBytes]) == *f.m.zeros {
@@ -107,6 +115,9 @@ func (f *memFile) write(p []byte, off int64) error {
 
 func (f *memFile) Truncate(sizeBytes int64) error {
 	return f.do("truncate", sizeBytes, 0, func() error {
+		if sizeBytes < f.node.size && f.node.splitsUnreadable(sizeBytes) {
+			return syscall.EIO
+		}
 		f.truncate(sizeBytes)
 		return nil
 	})
@@ -115,6 +126,7 @@ func (f *memFile) Truncate(sizeBytes int64) error {
 func (f *memFile) truncate(sizeBytes int64) {
 	n := f.node
 	if sizeBytes < n.size {
+		f.m.cure(n, sizeBytes, math.MaxInt64)
 		for b := range n.blocks {
 			if b*BlockBytes >= sizeBytes {
 				f.m.replace(n, b, nil)
@@ -144,6 +156,10 @@ func (f *memFile) PunchHole(off, length int64) error {
 			f.truncate(off)
 			return nil
 		}
+		if n.splitsUnreadable(off) || n.splitsUnreadable(end) {
+			return syscall.EIO
+		}
+		f.m.cure(n, off, end)
 		for b := range n.blocks {
 			from, to := max(off, b*BlockBytes), min(end, (b+1)*BlockBytes)
 			switch {
@@ -171,6 +187,10 @@ func (f *memFile) Preallocate(sizeBytes int64) error {
 		if !f.m.fits(n, need) {
 			return syscall.ENOSPC
 		}
+		if n.splitsUnreadable(sizeBytes) {
+			return syscall.EIO
+		}
+		f.m.cure(n, 0, sizeBytes)
 		for b := range blocks {
 			if (b+1)*BlockBytes <= sizeBytes {
 				f.m.replace(n, b, f.m.zeros)
@@ -211,6 +231,7 @@ func (f *memFile) Sync() error {
 
 func (f *memFile) sync() {
 	clear(f.node.lost)
+	clear(f.node.rewritten)
 	f.node.durableSize = f.node.size
 }
 
@@ -225,6 +246,7 @@ func (f *memFile) WriteSync(p []byte, off int64) error {
 	return f.do("sync", off, length, func() error {
 		for b := off / BlockBytes; b < (off+length)/BlockBytes; b++ {
 			delete(f.node.lost, b)
+			delete(f.node.rewritten, b)
 		}
 		f.node.durableSize = max(f.node.durableSize, off+length)
 		return nil

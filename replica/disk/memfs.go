@@ -39,7 +39,8 @@ func (d *memFS) do(op, name string, fn func(full string) error) error {
 	return nil
 }
 
-// run calls the hook without the lock, then fn with it, unless the run has crashed by then.
+// run calls the hook without the lock, waits for the end of a stall, and then calls fn with the
+// lock, unless the run has crashed by then.
 func (m *Mem) run(epoch uint64, op, name string, off, n int64, fn func() error) error {
 	m.mu.Lock()
 	hook, dead := m.hook, m.epoch != epoch
@@ -54,6 +55,11 @@ func (m *Mem) run(epoch uint64, op, name string, off, n int64, fn func() error) 
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if stall := m.stall; stall != nil && m.epoch == epoch {
+		m.mu.Unlock()
+		<-stall
+		m.mu.Lock()
+	}
 	if m.epoch != epoch {
 		return errCrashed
 	}

@@ -131,11 +131,14 @@ type Agent interface {
 //	10  mirrors
 //	11  muted problems, former guests, a mirror's bridges, the retention rule yearly, rebuild of a node,
 //	    mounts and tests of points, imports that continue
-const Level = 11
+//	12  exports that skip bad blocks
+const Level = 12
 
 const (
 	oldestLevel = 3 // the lowest level that a request may name
 	pluginLevel = 4 // what the storage plugin needs of every node's agent
+
+	skipBadBlocksLevel = 12 // what ExportRequest.SkipBadBlocks needs
 )
 
 // Headers of requests and answers.

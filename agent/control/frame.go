@@ -19,6 +19,7 @@ const (
 	frameHeadBytes = 13
 
 	frameData    = 'D' // bytes of a file at offset; what no frame covers is zeros
+	frameBad     = 'B' // bad blocks at offset; the payload is their length, in 8 bytes. Only on request
 	frameEnd     = 'E' // the sender has finished; offset is the file's size
 	frameReply   = 'R' // JSON
 	frameFailure = 'F' // an Error as JSON; the agent's last frame
@@ -101,22 +102,44 @@ func (s stream) receiveReply(out any) error {
 // never look like the end of a file.
 func (s stream) Next(buf []byte) (offset uint64, data []byte, err error) {
 	f, err := s.receive(buf)
-	switch {
-	case err != nil:
+	if err != nil {
 		return 0, nil, err
-	case f.kind == frameData:
+	}
+	return f.piece()
+}
+
+// piece returns what Source.Next does for a frame.
+func (f frame) piece() (offset uint64, data []byte, err error) {
+	switch f.kind {
+	case frameData:
 		return f.offset, f.payload, nil
-	case f.kind == frameEnd:
+	case frameEnd:
 		return f.offset, nil, io.EOF
 	}
 	return 0, nil, unexpectedFrame(f)
 }
 
-// Begin and Put make the frames that are sent a Sink.
+// Begin, Put and Skip make the frames that are sent a BadBlockSink.
 func (s stream) Begin(file Exported) error { return s.sendJSON(frameReply, file) }
 
 func (s stream) Put(offset uint64, data []byte) error {
 	return s.send(frame{kind: frameData, offset: offset, payload: data})
+}
+
+func (s stream) Skip(offset, length uint64) error {
+	return s.send(frame{kind: frameBad, offset: offset, payload: binary.BigEndian.AppendUint64(nil, length)})
+}
+
+// deliver passes a frame of an export to a sink, and returns the number of bytes of data in it.
+func (f frame) deliver(to Sink) (dataBytes int, err error) {
+	if sink, ok := to.(BadBlockSink); ok && f.kind == frameBad && len(f.payload) == 8 {
+		return 0, sink.Skip(f.offset, binary.BigEndian.Uint64(f.payload))
+	}
+	offset, data, err := f.piece()
+	if err != nil {
+		return 0, err
+	}
+	return len(data), to.Put(offset, data)
 }
 
 func unexpectedFrame(f frame) error {

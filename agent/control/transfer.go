@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strconv"
 	"sync/atomic"
 
 	"trinas/replica/text"
@@ -26,6 +27,13 @@ type Sink interface {
 	Put(offset uint64, data []byte) error
 }
 
+// BadBlockSink is a Sink for an export with SkipBadBlocks.
+type BadBlockSink interface {
+	Sink
+	// Skip gets the ranges that no replica can read, in ascending order. The content has zeros there.
+	Skip(offset, length uint64) error
+}
+
 // ImportRequest creates a file, and the directories above it.
 type ImportRequest struct {
 	Path      text.Name `json:"path"`
@@ -43,6 +51,9 @@ type ImportRequest struct {
 type ExportRequest struct {
 	Path     text.Name `json:"path"`
 	Snapshot string    `json:"snapshot,omitempty"`
+	// SkipBadBlocks continues past blocks that no replica can read. It needs a BadBlockSink. An agent
+	// below level 12 refuses it.
+	SkipBadBlocks bool `json:"skip_bad_blocks,omitempty"`
 }
 
 // Exported describes the file of an export.
@@ -69,6 +80,9 @@ func openStream[In any](ctx context.Context, c *Client, rt route[In, stream], vo
 	req, err := rt.newRequest(ctx, in, nil, []string{volume})
 	if err != nil {
 		return stream{}, nil, err
+	}
+	if export, ok := any(in).(ExportRequest); ok && export.SkipBadBlocks {
+		req.Header.Set(LevelHeader, strconv.Itoa(skipBadBlocksLevel)) // so that an older agent names the remedy
 	}
 	req.Header.Set("Connection", "Upgrade")
 	req.Header.Set("Upgrade", streamProtocol)
@@ -173,13 +187,14 @@ func (c *Client) Export(ctx context.Context, volume string, req ExportRequest, t
 	}
 	done := Copied{Volume: volume, Path: req.Path, SizeBytes: file.SizeBytes, Backing: file.Backing}
 	for buf := make([]byte, ChunkBytes); err == nil; {
-		offset, data, failure := st.Next(buf)
-		if failure == io.EOF {
+		f, failure := st.receive(buf)
+		if failure == nil && f.kind == frameEnd {
 			return done, nil
 		}
 		if err = failure; err == nil {
-			done.DataBytes += uint64(len(data))
-			err = to.Put(offset, data)
+			var n int
+			n, err = f.deliver(to)
+			done.DataBytes += uint64(n)
 		}
 	}
 	return Copied{}, streamError(ctx, err)

@@ -10,9 +10,11 @@ package image
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"path"
 	"strings"
+	"syscall"
 
 	"trinas/replica/text"
 	"trinas/replica/volume"
@@ -178,6 +180,15 @@ const (
 
 // qcow2 reads what the image's head says.
 func (l *lister) qcow2(image *Image, file volume.Attr) error {
+	err := l.qcow2Header(image, file)
+	if errors.Is(err, syscall.EIO) {
+		image.Damage = "its qcow2 header lies in a bad block: see trinas health"
+		return nil
+	}
+	return err
+}
+
+func (l *lister) qcow2Header(image *Image, file volume.Attr) error {
 	head, err := l.read(file, 0, qcow2ReadBytes)
 	if err != nil {
 		return err
@@ -209,13 +220,16 @@ func (l *lister) qcow2(image *Image, file volume.Attr) error {
 	return nil
 }
 
-// read gives up to count bytes of a file; none of one that went meanwhile.
+// read gives up to count bytes of a file; none of one that went meanwhile. A bad block gives syscall.EIO.
 func (l *lister) read(file volume.Attr, offset uint64, count uint32) ([]byte, error) {
 	op := volume.Op{Kind: volume.Read, File: file.File, Gen: file.Gen, Offset: offset, Count: count,
 		Data: make([]byte, 0, count)}
 	var res volume.Result
 	if err := l.node.Do(l.ctx, l.vol, &op, &res); err != nil {
 		return nil, err
+	}
+	if res.Err == volume.EIO {
+		return nil, syscall.EIO
 	}
 	return res.Data, nil
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"path"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -121,6 +122,9 @@ start, like a snapshot.
 --at exports a guest's disk from a restore point or from the trash, and is as for "trinas restore".
 With --mirror it exports from a copy of another site's guest, by default from the newest.
 
+The export fails at a block that is bad on all replicas. With --skip-bad-blocks it continues, writes
+zeros for each such block of 4 KiB, and lists them. The exit status is then 2.
+
 A block device needs --replace, and must not be mounted. Holes become zeros on it, and the part
 beyond the image's size is not changed.`,
 		Example: `  trinas image export vms images/100/vm-100-disk-0.raw disk.raw
@@ -141,7 +145,7 @@ beyond the image's size is not changed.`,
 				return fmt.Errorf("export %s to %s: formats are not converted: export to a %s file, and use qemu-img convert", args[1], target.Name, from)
 			}
 			if at != "" || mirror != "" {
-				return c.exportFromPoint(cmd.Context(), control.RestoreRequest{Volume: args[0], Mirror: mirror}, at, req.Path, target)
+				return c.exportFromPoint(cmd.Context(), control.RestoreRequest{Volume: args[0], Mirror: mirror}, at, req, target)
 			}
 			return c.exportFile(cmd.Context(), args[0], req, exportedAs{path: req.Path}, target)
 		},
@@ -150,13 +154,15 @@ beyond the image's size is not changed.`,
 	cmd.Flags().BoolVar(&replace, "replace", false, "replace an existing file, or overwrite a block device")
 	cmd.Flags().StringVar(&at, "at", "", "export from the restore point with this `time`, age or ID")
 	cmd.Flags().StringVar(&mirror, "mirror", "", "export from a copy in the mirror with this `name`")
+	cmd.Flags().BoolVar(&req.SkipBadBlocks, "skip-bad-blocks", false, "write zeros for blocks that no replica can read, and list them")
 	cmd.MarkFlagsMutuallyExclusive("snapshot", "at")
 	cmd.MarkFlagsMutuallyExclusive("snapshot", "mirror")
 	return cmd
 }
 
 // exportFromPoint exports a temporary clone of one of a point's disks.
-func (c *cli) exportFromPoint(ctx context.Context, req control.RestoreRequest, at string, file text.Name, target *localfile.Target) (err error) {
+func (c *cli) exportFromPoint(ctx context.Context, req control.RestoreRequest, at string, export control.ExportRequest, target *localfile.Target) (err error) {
+	file := export.Path
 	if req.Guest = protect.GuestOf(string(file)); req.Guest == "" {
 		return fmt.Errorf("%s is not in a guest's directory, so no point has it: give a path such as images/100/vm-100-disk-0.raw", file)
 	}
@@ -173,7 +179,8 @@ func (c *cli) exportFromPoint(ctx context.Context, req control.RestoreRequest, a
 	}
 	point.Disks = point.Disks[index : index+1]
 	return c.client().WithPoint(ctx, point, func(ctx context.Context, paths []string) error {
-		return c.exportFile(ctx, point.Volume, control.ExportRequest{Path: text.Name(paths[0])}, exportedAs{file, " as of " + timeText(point.Time)}, target)
+		export.Path = text.Name(paths[0])
+		return c.exportFile(ctx, point.Volume, export, exportedAs{file, " as of " + timeText(point.Time)}, target)
 	})
 }
 
@@ -193,6 +200,9 @@ func (c *cli) exportFile(ctx context.Context, volume string, req control.ExportR
 	if errors.Is(err, context.Canceled) {
 		err = fmt.Errorf("export %s: interrupted", shown.path)
 	}
+	if refusal, ok := errors.AsType[*control.Error](err); ok { // the agent knows only a point's temporary clone
+		refusal.Text = strings.Replace(refusal.Text, string(req.Path), string(shown.path)+shown.when, 1)
+	}
 	if err != nil && sink.begun && (target.IsDevice || target.IsStdout) {
 		return fmt.Errorf("%w; the data in %s is incomplete", err, target.Name)
 	}
@@ -202,11 +212,44 @@ func (c *cli) exportFile(ctx context.Context, volume string, req control.ExportR
 	c.warnOfBacking(done)
 	report := *c
 	if target.IsStdout {
-		if report.out = c.errOut; !c.json && !c.errOut.IsTerminal {
+		if report.out = c.errOut; !c.json && !c.errOut.IsTerminal && len(sink.bad) == 0 {
 			return nil
 		}
 	}
-	return report.print(term.Say(done, "Exported %s%s to %s: %s.\n", done.Path, shown.when, target.Name, sink.meter.summary(done)))
+	result := exportResult{done, sink.bad}
+	summary := term.Say(result, "Exported %s%s to %s: %s.\n", done.Path, shown.when, target.Name, sink.meter.summary(done))
+	err = report.print(term.Result{Value: result, Text: func() string { return summary.Text() + skippedText(sink.bad) }})
+	if err == nil && len(sink.bad) > 0 {
+		return exportIncomplete
+	}
+	return err
+}
+
+// exportIncomplete ends an export that has skipped bad blocks.
+const exportIncomplete = exitStatus(2)
+
+// exportResult is the output of trinas image export.
+type exportResult struct {
+	control.Copied
+	BadBlocks []skippedRange `json:"bad_blocks,omitempty"`
+}
+
+// skippedRange is a run of bad blocks, in bytes.
+type skippedRange struct {
+	Offset uint64 `json:"offset"`
+	Length uint64 `json:"length"`
+}
+
+func skippedText(ranges []skippedRange) string {
+	if len(ranges) == 0 {
+		return ""
+	}
+	w, total := term.NewTable("OFFSET", "LENGTH"), uint64(0)
+	for _, r := range ranges {
+		w.Printf("%d\t%d\n", r.Offset, r.Length)
+		total += r.Length
+	}
+	return fmt.Sprintf("The export is incomplete. It has zeros in place of %s that no replica can read:\n%s", text.Bytes(total), w)
 }
 
 // meterEvery is the shortest time between two updates of the progress line.
@@ -273,6 +316,7 @@ type meteredSink struct {
 	target *localfile.Target
 	meter  *meter
 	begun  bool
+	bad    []skippedRange
 }
 
 func (s *meteredSink) Begin(file control.Exported) error {
@@ -284,4 +328,13 @@ func (s *meteredSink) Begin(file control.Exported) error {
 func (s *meteredSink) Put(offset uint64, data []byte) error {
 	s.meter.add(offset, data)
 	return s.target.Put(offset, data)
+}
+
+func (s *meteredSink) Skip(offset, length uint64) error {
+	if n := len(s.bad); n > 0 && s.bad[n-1].Offset+s.bad[n-1].Length == offset {
+		s.bad[n-1].Length += length
+	} else {
+		s.bad = append(s.bad, skippedRange{offset, length})
+	}
+	return nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/image"
+	"trinas/agent/internal/store"
 	"trinas/replica"
 	"trinas/replica/volume"
 )
@@ -17,6 +18,10 @@ import (
 // is full cannot clone. The file itself is then read, and the export fails if it changes.
 func (s *Service) Export(ctx context.Context, v replica.Service, req control.ExportRequest, to control.Sink) (err error) {
 	defer describe(&err, "export", v, req.Path)
+	skip := refuseBadBlocks
+	if sink, ok := to.(control.BadBlockSink); ok && req.SkipBadBlocks {
+		skip = sink.Skip
+	}
 	setUp, cancel := context.WithTimeout(ctx, stepWait)
 	defer cancel()
 	file, err := cleanPath(req.Path)
@@ -48,7 +53,7 @@ func (s *Service) Export(ctx context.Context, v replica.Service, req control.Exp
 		err = to.Begin(info)
 	}
 	if err == nil {
-		err = s.read(ctx, v.ID, attr, to)
+		err = s.read(ctx, v.ID, attr, to, skip)
 	}
 	if errors.Is(err, errChanged) && noClone != nil {
 		return fmt.Errorf("%w, and a temporary clone is not possible (%v): fix that, or stop the guest", err, noClone)
@@ -68,16 +73,24 @@ func (s *Service) openExport(ctx context.Context, vol volume.ID, source, file st
 
 var errChanged = errors.New("it was changed during the export")
 
+// refuseBadBlocks takes the place of control.BadBlockSink.Skip in an export that must be complete.
+func refuseBadBlocks(offset, _ uint64) error {
+	return fmt.Errorf("the block at offset %d is bad on all available replicas: export a restore point that still has it "+
+		"(see trinas health), or add --skip-bad-blocks to get zeros in its place", offset)
+}
+
 // chunk is a read that may still be in flight.
 type chunk struct {
 	offset uint64
 	buf    []byte
+	bad    []volume.Run // buf has zeros there
 	err    error
 	done   chan struct{}
 }
 
 // read passes a file's data to a sink in order. It fails unless the file keeps its attributes.
-func (s *Service) read(ctx context.Context, vol volume.ID, file volume.Attr, to control.Sink) error {
+// Bad blocks go to skip before the sink gets zeros for them.
+func (s *Service) read(ctx context.Context, vol volume.ID, file volume.Attr, to control.Sink, skip func(offset, length uint64) error) error {
 	var reading sync.WaitGroup
 	defer reading.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -88,6 +101,11 @@ func (s *Service) read(ctx context.Context, vol volume.ID, file volume.Attr, to 
 		queue = queue[1:]
 		if <-c.done; c.err != nil {
 			return nil, c.err
+		}
+		for _, r := range c.bad {
+			if err := skip(r.Offset, r.End-r.Offset); err != nil {
+				return nil, err
+			}
 		}
 		return c.buf, to.Put(c.offset, c.buf)
 	}
@@ -106,7 +124,7 @@ func (s *Service) read(ctx context.Context, vol volume.ID, file volume.Attr, to 
 		queue = append(queue, c)
 		reading.Go(func() {
 			defer close(c.done)
-			c.err = s.readChunk(ctx, vol, file, c)
+			c.bad, c.err = store.ReadAround(c.buf, c.offset, func(p []byte, offset uint64) error { return s.readAt(ctx, vol, file, p, offset) })
 		})
 	}
 	for len(queue) > 0 {
@@ -119,9 +137,9 @@ func (s *Service) read(ctx context.Context, vol volume.ID, file volume.Attr, to 
 	return err
 }
 
-func (s *Service) readChunk(ctx context.Context, vol volume.ID, file volume.Attr, c *chunk) error {
-	res, err := s.queryUnchanged(ctx, vol, file, volume.Op{Kind: volume.Read, Offset: c.offset, Count: uint32(len(c.buf)), Data: c.buf[:0]})
-	if err == nil && copy(c.buf, res.Data) != len(c.buf) {
+func (s *Service) readAt(ctx context.Context, vol volume.ID, file volume.Attr, p []byte, offset uint64) error {
+	res, err := s.queryUnchanged(ctx, vol, file, volume.Op{Kind: volume.Read, Offset: offset, Count: uint32(len(p)), Data: p[:0:len(p)]})
+	if err == nil && copy(p, res.Data) != len(p) {
 		return errChanged
 	}
 	return err

@@ -59,6 +59,12 @@ func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volu
 		entry, refused, err := g.entryFor(ctx, op, enc)
 		if err != nil || refused != volume.OK {
 			g.proposed.queue.Done(ticket, false)
+			// A repair proposes entries of its own, so it must not start while op holds a ticket.
+			if bad := badBlock(err); bad != nil {
+				if refused, err = g.repairForWrite(ctx, bad); refused == volume.OK && err == nil {
+					continue
+				}
+			}
 			*res = volume.Result{Err: refused}
 			return err
 		}
@@ -77,7 +83,20 @@ func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volu
 	}
 }
 
-// entryFor returns the log entry for an admitted operation, or the reason why it is refused.
+// repairForWrite repairs a block that a partial write needs. The write is refused if no replica has
+// a good copy. The caller must hold no ticket.
+func (g *Group) repairForWrite(ctx context.Context, bad *volume.BadBlock) (refused volume.Errno, err error) {
+	switch err := g.repairBlock(ctx, bad); {
+	case err == nil:
+		return volume.OK, nil
+	case badBlock(err) != nil && g.Leads():
+		return volume.EIO, nil
+	}
+	return volume.OK, ErrNotSent
+}
+
+// entryFor returns the log entry for an admitted operation, or the reason why it is refused. It never
+// waits for a ticket. If the error is a *volume.BadBlock, that block has to be repaired first.
 func (g *Group) entryFor(ctx context.Context, op *volume.Op, enc []byte) (entry []byte, refused volume.Errno, err error) {
 	if refused = g.Volume.Refuses(op); refused == volume.OK && !g.hasSpaceFor(op) {
 		refused = volume.ENOSPC
@@ -87,9 +106,7 @@ func (g *Group) entryFor(ctx context.Context, op *volume.Op, enc []byte) (entry 
 			return nil, refused, err
 		}
 	}
-	if entry, err = g.complete(ctx, op, enc); badBlock(err) != nil {
-		return nil, volume.EIO, nil
-	}
+	entry, err = g.complete(ctx, op, enc)
 	return entry, volume.OK, err
 }
 
@@ -168,35 +185,23 @@ func (g *Group) complete(ctx context.Context, op *volume.Op, enc []byte) (entry 
 }
 
 // fill reads the data from lower layers that a partial-block write needs (Volume.Prepare). changed
-// reports that op must be encoded again. Damaged blocks are repaired first. If no replica has a
-// good copy, the error is a *volume.BadBlock.
+// reports that op must be encoded again. If that data is damaged, the error is a *volume.BadBlock.
 func (g *Group) fill(ctx context.Context, op *volume.Op) (changed bool, err error) {
 	if op.Fill == nil && (op.Offset%blockBytes == 0 && len(op.Data)%blockBytes == 0 || !g.Volume.Layered()) {
 		return false, nil // if a snapshot is applied first, Apply returns EUNPREPARED
 	}
-	for {
-		// Until the backlog of earlier terms is applied, the table may show data that has since
-		// been rolled back.
-		if g.awaitServing(ctx) != nil || !g.tryBeginObjectRead() {
-			return false, ErrNotSent
-		}
-		more, err := g.Volume.Prepare(op)
-		g.endObjectRead()
-		changed = changed || more
-		bad := badBlock(err)
-		switch {
-		case err == nil:
-			return changed, nil
-		case bad == nil:
-			g.Fail(err)
-			return false, ErrNotSent
-		}
-		if err := g.repairBlock(ctx, bad); badBlock(err) != nil && g.Leads() {
-			return false, err
-		} else if err != nil {
-			return false, ErrNotSent
-		}
+	// Until the backlog of earlier terms is applied, the table may show data that has since been
+	// rolled back.
+	if g.awaitServing(ctx) != nil || !g.tryBeginObjectRead() {
+		return false, ErrNotSent
 	}
+	changed, err = g.Volume.Prepare(op)
+	g.endObjectRead()
+	if err != nil && badBlock(err) == nil {
+		g.Fail(err)
+		return false, ErrNotSent
+	}
+	return changed, err
 }
 
 // isDuplicate reports whether the request has already been executed. An earlier attempt whose reply

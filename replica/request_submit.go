@@ -23,8 +23,8 @@ import (
 // no primary, Do waits.
 //
 // Do fails only in these cases:
-//   - ctx ends. If the mutation is already in this node's log, Do returns only once the leadership
-//     has ended too.
+//   - ctx ends. A mutation may then still take effect, but not after one that this node sends
+//     later to the same primary.
 //   - The volume does not exist (ErrNoVolume).
 //   - The node shuts down (ErrClosed).
 //   - op.Abandoned returns true (volume.ErrAbandoned).
@@ -91,6 +91,9 @@ func (n *Node) do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume
 				return err
 			}
 			sent = sent || op.Kind.Mutates() && !errors.Is(err, group.ErrNotSent)
+			if ctx.Err() != nil {
+				return ctx.Err() // which is no sign of an outage
+			}
 			lasted, again = n.requests.Outages.Observe(vol, n.opt.Clock()), to.view.Changes()
 		}
 		if !waits {
@@ -169,10 +172,13 @@ func (n *Node) send(ctx context.Context, to *target, try int, op *volume.Op, enc
 			return group.ErrNotSent
 		}
 	}
+	// The primary sees a call's cancellation before this node's next call, and then keeps the
+	// operation out of its log.
+	var cancel context.CancelFunc
 	if to.view != nil {
-		ctx = to.view.Context() // abandons a hung primary when another one takes over
+		ctx, cancel = to.view.Within(ctx) // abandons a hung primary when another one takes over
+		defer cancel()
 	} else {
-		var cancel context.CancelFunc
 		ctx, cancel = context.WithCancel(ctx)
 		defer cancel()
 		// Without a replica this node does not learn of elections.

@@ -96,7 +96,7 @@ func Answer(ctx context.Context, find func(group uint64) *Group, from uint64, re
 	case req[0] == callDo:
 		return g.answerDo(ctx, body, reply)
 	case req[0] == callPropose:
-		return g.answerPropose(body, reply)
+		return g.answerPropose(ctx, body, reply)
 	case req[0] == callIndex:
 		return g.answerIndex(ctx, reply)
 	case req[0] == callTransfer && len(body) >= 8:
@@ -176,8 +176,8 @@ func (g *Group) answerIndex(ctx context.Context, reply []byte) ([]byte, error) {
 	return binary.LittleEndian.AppendUint64(appendHead(reply, statusDone, g.self), g.applied.get()), nil
 }
 
-func (g *Group) answerPropose(entry, reply []byte) ([]byte, error) {
-	index, errno, err := g.ProposeHere(entry)
+func (g *Group) answerPropose(ctx context.Context, entry, reply []byte) ([]byte, error) {
+	index, errno, err := g.ProposeAsLeader(ctx, entry)
 	if err != nil {
 		return appendHead(reply, statusNotPrimary, g.Leader()), nil
 	}
@@ -234,7 +234,7 @@ func Forward(ctx context.Context, net Network, primary uint64, vol volume.ID, en
 // entry's index and outcome once the leader has applied it. It is meant for the cluster group's
 // infrequent commands.
 func (g *Group) Propose(ctx context.Context, entry []byte) (index uint64, errno volume.Errno, err error) {
-	answer, err := g.askLeader(ctx, callPropose, entry, answerHeadBytes+10, func() ([]byte, error) { return g.answerPropose(entry, nil) })
+	answer, err := g.askLeader(ctx, callPropose, entry, answerHeadBytes+10, func() ([]byte, error) { return g.answerPropose(ctx, entry, nil) })
 	if err != nil {
 		return 0, 0, err
 	}
@@ -278,7 +278,9 @@ func (g *Group) askLeader(ctx context.Context, kind byte, body []byte, size int,
 		case g.self:
 			answer, err = here()
 		default:
-			answer, err = g.net.Call(v.ctx, v.Leader, head, body)
+			calling, cancel := v.Within(ctx)
+			answer, err = g.net.Call(calling, v.Leader, head, body)
+			cancel()
 		}
 		if err == nil && len(answer) >= size && answer[0] == statusDone {
 			return answer, nil

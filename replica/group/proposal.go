@@ -24,12 +24,18 @@ var ErrNotSent = fmt.Errorf("%w: nothing was done", ErrNotPrimary)
 // ErrClosed means that the node is shutting down.
 var ErrClosed = errors.New("the node is shutting down")
 
-// proposal is an operation that is being replicated through the log. The proposer waits on done,
-// and may then read index, term, result and err.
+// proposal is an operation that is being replicated through the log. The proposer may read index, term
+// and result only after await has returned nil. A proposal can outlive its proposer, so it releases
+// its own ticket.
 type proposal struct {
 	data []byte // the entry; from admission on a copy, which may become part of the log
 	only *View  // the only leadership in which it may be appended; nil: any
 
+	// cancelled is closed when the proposer gives up. From then on the entry is no longer appended.
+	cancelled <-chan struct{}
+	onEnd     func() // if not nil, it is called once the outcome is known; it must not block
+
+	queue       *admit.Queue // issued the ticket
 	ticket      admit.Ticket
 	index, term uint64 // index 0: it was never appended to the log
 	result      volume.Result
@@ -41,9 +47,42 @@ func newProposal(data []byte) *proposal {
 	return &proposal{data: data, done: make(chan struct{})}
 }
 
+// fail ends p with an error. The ticket of a proposal that was appended has been released by finish
+// or abandon.
 func (p *proposal) fail(err error) {
-	p.err = err
+	if p.err = err; p.index == 0 {
+		p.queue.Done(p.ticket, false)
+	}
+	p.end()
+}
+
+func (p *proposal) end() {
+	if p.onEnd != nil {
+		p.onEnd()
+	}
 	close(p.done)
+}
+
+// await returns the outcome of a proposal that was posted. If the proposer gives up first, the outcome
+// is unknown, and the error is ErrNotPrimary.
+func (p *proposal) await() error {
+	select {
+	case <-p.done:
+	case <-p.cancelled:
+		if !isClosed(p.done) {
+			return ErrNotPrimary
+		}
+	}
+	return p.err
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
 }
 
 // proposals tracks the entries that were appended during this leadership and are not applied yet.
@@ -58,15 +97,6 @@ type proposals struct {
 func (t *proposals) init(limitBytes int, largeTarget func() time.Duration) {
 	t.queue = admit.NewQueue(limitBytes, largeTarget)
 	t.byIndex = map[uint64]*proposal{}
-}
-
-// await returns the outcome of a proposal that was posted. finish or abandon ends the ticket of one that
-// was appended.
-func (t *proposals) await(p *proposal) error {
-	if <-p.done; p.index == 0 {
-		t.queue.Done(p.ticket, false)
-	}
-	return p.err
 }
 
 // inFlight returns the number of proposals in flight, that is, those that hold a ticket.
@@ -107,7 +137,7 @@ func (t *proposals) finish(index, term uint64, res *volume.Result) {
 		p.fail(ErrNotPrimary)
 	default:
 		p.result = *res
-		close(p.done)
+		p.end()
 	}
 }
 

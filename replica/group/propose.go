@@ -47,9 +47,10 @@ func (g *Group) stepProposals(ps []*proposal, bytes int) error {
 	return err
 }
 
-// comesTooLate reports whether p is restricted to an earlier leadership, and fails it if so.
+// comesTooLate reports whether p is restricted to an earlier leadership or its proposer has given up,
+// and fails it if so. A client that has given up may have sent a newer write, which p must not follow.
 func (g *Group) comesTooLate(p *proposal) bool {
-	late := p.only != nil && p.only != g.view.Load()
+	late := p.only != nil && p.only != g.view.Load() || isClosed(p.cancelled)
 	if late {
 		p.fail(ErrNotSent)
 	}

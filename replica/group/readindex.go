@@ -92,9 +92,8 @@ func (g *Group) awaitAppliedInView(ctx context.Context, v *View, index uint64) e
 	if g.applied.get() >= index {
 		return nil
 	}
-	both, cancel := context.WithCancel(v.ctx)
+	both, cancel := v.Within(ctx)
 	defer cancel()
-	defer context.AfterFunc(ctx, cancel)()
 	err := g.applied.wait(both, index)
 	if err != nil && ctx.Err() != nil {
 		return ctx.Err()

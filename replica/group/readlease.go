@@ -1,6 +1,7 @@
 package group
 
 import (
+	"context"
 	"encoding/binary"
 	"slices"
 	"sync"
@@ -81,11 +82,11 @@ func (s *grantedReadLeases) last(concerns func(node uint64) bool) time.Duration 
 
 // awaitGrants waits until the read leases that conflict with op, a fence change, have expired. op
 // may then be proposed, but only in the returned leadership v. The caller must call done once the
-// outcome is known. If the leadership ends during the wait, the error is ErrNotSent.
-func (g *Group) awaitGrants(op *volume.Op) (v *View, done func(), err error) {
+// outcome is known. If ctx or the leadership ends during the wait, the error is ErrNotSent.
+func (g *Group) awaitGrants(ctx context.Context, op *volume.Op) (v *View, done func(), err error) {
 	v = g.view.Load()
 	alone := g.grantedReadLeases.begin()
-	err = g.awaitAppliedInView(g.ctx, v, v.readyAt)
+	err = g.awaitAppliedInView(ctx, v, v.readyAt)
 	others := g.otherWriters(op)
 	concerns := func(node uint64) bool {
 		// If another fence change is in flight, the resulting writers are not known yet, so wait
@@ -100,6 +101,8 @@ func (g *Group) awaitGrants(op *volume.Op) (v *View, done func(), err error) {
 		select {
 		case <-time.After(left):
 		case <-v.ended():
+			err = ErrNotSent
+		case <-ctx.Done():
 			err = ErrNotSent
 		}
 	}

@@ -15,9 +15,9 @@ import (
 // the leadership. For a mutation that was never proposed, the error may be the more specific
 // ErrNotSent.
 //
-// A query also returns when ctx ends. A proposed mutation returns only when its outcome is known or
-// the leadership ends. For a mutation, enc is the encoding of op. The caller may reuse enc after
-// Serve returns.
+// Serve also returns when ctx ends. A mutation that is in the log by then may still take effect. Any
+// other one never does, so it cannot overtake a later mutation. For a mutation, enc is the encoding
+// of op. The caller may reuse enc after Serve returns.
 func (g *Group) Serve(ctx context.Context, op *volume.Op, enc []byte, res *volume.Result) error {
 	if op.Kind.Mutates() {
 		return g.mutate(ctx, op, enc, res)
@@ -43,13 +43,17 @@ func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volu
 		}
 	}
 	var only *View
+	var endFenceChange func() // nil once a proposal has taken it over
 	if op.Kind == volume.Activate || op.Kind == volume.Deactivate {
-		v, done, err := g.awaitGrants(op)
-		if err != nil {
+		var err error
+		if only, endFenceChange, err = g.awaitGrants(ctx, op); err != nil {
 			return err
 		}
-		defer done()
-		only = v
+		defer func() {
+			if endFenceChange != nil {
+				endFenceChange()
+			}
+		}()
 	}
 	for began := time.Now(); ; {
 		ticket, err := g.admit(ctx, op, len(enc))
@@ -71,7 +75,8 @@ func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volu
 		g.Stamp(entry)
 		p := newProposal(entry)
 		p.only, p.ticket = only, ticket
-		if err := g.awaitAdmitted(p); err != nil {
+		p.onEnd, endFenceChange = endFenceChange, nil
+		if err := g.awaitAdmitted(ctx, p); err != nil {
 			return err
 		}
 		// After EUNPREPARED, the layers below the write have changed, and it has had no effect.
@@ -102,7 +107,7 @@ func (g *Group) entryFor(ctx context.Context, op *volume.Op, enc []byte) (entry 
 		refused = volume.ENOSPC
 	}
 	if refused != volume.OK {
-		if done, err := g.isDuplicate(op.ID); err != nil || !done {
+		if done, err := g.isDuplicate(ctx, op.ID); err != nil || !done {
 			return nil, refused, err
 		}
 	}
@@ -207,30 +212,30 @@ func (g *Group) fill(ctx context.Context, op *volume.Op) (changed bool, err erro
 // isDuplicate reports whether the request has already been executed. An earlier attempt whose reply
 // was lost may still be in the log and not applied yet, so isDuplicate first commits an empty entry
 // as a barrier.
-func (g *Group) isDuplicate(id volume.RequestID) (bool, error) {
+func (g *Group) isDuplicate(ctx context.Context, id volume.RequestID) (bool, error) {
 	if id == (volume.RequestID{}) {
 		return false, nil
 	}
 	// The barrier has no ticket. The caller holds one, and must not wait for another.
-	if err := g.awaitAdmitted(newProposal(nil)); err != nil {
+	if err := g.awaitAdmitted(ctx, newProposal(nil)); err != nil {
 		return false, ErrNotSent
 	}
 	return g.Volume.Answered(id), nil
 }
 
-// awaitAdmitted proposes p and waits for its outcome. Without a majority, it returns at the latest when
-// CheckQuorum ends this leadership.
-func (g *Group) awaitAdmitted(p *proposal) error {
-	p.data = slices.Clone(p.data)
+// awaitAdmitted proposes a copy of p's data, and waits for the outcome or the end of ctx.
+func (g *Group) awaitAdmitted(ctx context.Context, p *proposal) error {
+	p.data, p.queue, p.cancelled = slices.Clone(p.data), g.proposed.queue, ctx.Done()
 	g.postInline(event{prop: p})
-	return g.proposed.await(p)
+	return p.await()
 }
 
 // awaitAll proposes the node's own entries as one batch, so that they are adjacent in the log and share
-// its write. It waits for all outcomes. The entries' data must not change afterwards.
+// its write. It waits for all outcomes or the end of ctx. The entries' data must not change afterwards.
 func (g *Group) awaitAll(ctx context.Context, ps []*proposal) (err error) {
 	events, bytes := make([]event, len(ps)), 0
 	for i, p := range ps {
+		p.queue, p.cancelled = g.proposed.queue, ctx.Done()
 		events[i], bytes = event{prop: p}, bytes+len(p.data)
 	}
 	// The last one holds the ticket of all. Several tickets could wait for each other.
@@ -239,7 +244,7 @@ func (g *Group) awaitAll(ctx context.Context, ps []*proposal) (err error) {
 	}
 	g.post(events...)
 	for _, p := range ps {
-		err = cmp.Or(err, g.proposed.await(p))
+		err = cmp.Or(err, p.await())
 	}
 	return err
 }
@@ -252,13 +257,21 @@ func (g *Group) Stamp(enc []byte) {
 	volume.StampTime(enc, now, now <= g.Volume.Newest() && g.host.KnowExact())
 }
 
-// ProposeHere proposes an entry if this member is the leader, and returns its index and result once
-// it is applied. An index of 0 means that the entry was never appended to the log.
-func (g *Group) ProposeHere(entry []byte) (index uint64, errno volume.Errno, err error) {
+// ProposeAsLeader proposes an entry if this member is the leader, and returns its index and result once
+// it is applied. It returns ErrNotPrimary if the leadership or ctx ends first. The caller must hold no
+// admission ticket.
+func (g *Group) ProposeAsLeader(ctx context.Context, entry []byte) (index uint64, errno volume.Errno, err error) {
 	p := newProposal(entry)
-	if p.ticket, err = g.proposed.queue.Enter(g.ctx, admit.Request{Bytes: len(entry)}, nil); err != nil {
+	if p.ticket, err = g.proposed.queue.Enter(ctx, admit.Request{Bytes: len(entry)}, nil); err != nil {
 		return 0, 0, ErrNotSent
 	}
-	err = g.awaitAdmitted(p)
-	return p.index, p.result.Err, err
+	if err := g.awaitAdmitted(ctx, p); err != nil {
+		return 0, 0, err
+	}
+	return p.index, p.result.Err, nil
+}
+
+// ProposeHere is ProposeAsLeader for background work, which waits for as long as the group is open.
+func (g *Group) ProposeHere(entry []byte) (index uint64, errno volume.Errno, err error) {
+	return g.ProposeAsLeader(g.ctx, entry)
 }

@@ -61,6 +61,17 @@ func (g *Group) View() *View { return g.view.Load() }
 // acknowledged before its term.
 func (g *Group) Serves(v *View) bool { return v.Leader == g.self && g.applied.get() >= v.readyAt }
 
+// Within returns a context that ends with ctx or with v, whichever is first. The caller must call
+// cancel.
+func (v *View) Within(ctx context.Context) (both context.Context, cancel context.CancelFunc) {
+	both, end := context.WithCancel(ctx)
+	stop := context.AfterFunc(v.ctx, end)
+	return both, func() {
+		stop()
+		end()
+	}
+}
+
 // Context returns a context that ends with v. Calls to v's leader use it, so that they are
 // cancelled when the leader or term changes.
 func (v *View) Context() context.Context { return v.ctx }

@@ -22,7 +22,7 @@ type comparison struct {
 
 // compare proposes op, and collects every replica's digest at that entry.
 func (p *pass) compare(ctx context.Context, members []uint64, op *volume.Op) (*comparison, error) {
-	index, _, err := p.propose(op)
+	index, _, err := p.propose(ctx, op)
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -276,21 +277,21 @@ func (p *pass) note() error {
 		return err
 	}
 	p.noted = time.Now()
-	if _, _, err = p.propose(&volume.Op{Kind: volume.VerifyNote, Data: raw}); err != nil && p.Seq == 1 {
+	if _, _, err = p.propose(context.Background(), &volume.Op{Kind: volume.VerifyNote, Data: raw}); err != nil && p.Seq == 1 {
 		p.Seq = 0 // perhaps no replica has the record
 	}
 	p.publish()
 	return err
 }
 
-func (p *pass) propose(op *volume.Op) (index uint64, e volume.Errno, err error) {
+func (p *pass) propose(ctx context.Context, op *volume.Op) (index uint64, e volume.Errno, err error) {
 	enc, err := op.Encode(nil)
 	if err != nil {
 		return 0, 0, err
 	}
 	p.g.Stamp(enc)
-	if index, e, err = p.g.ProposeHere(enc); err != nil {
-		return 0, 0, errNotLeader
+	if index, e, err = p.g.ProposeAsLeader(ctx, enc); err != nil {
+		return 0, 0, cmp.Or(ctx.Err(), errNotLeader)
 	}
 	return index, e, nil
 }

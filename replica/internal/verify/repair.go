@@ -176,7 +176,7 @@ func (p *pass) repairExtent(ctx context.Context, d *difference) error {
 			nodes = append(nodes, uint16(c.node))
 		}
 	}
-	_, e, err := p.propose(&volume.Op{Kind: volume.Repair, File: d.part.File, Offset: d.part.Offset, Verifier: d.index,
+	_, e, err := p.propose(ctx, &volume.Op{Kind: volume.Repair, File: d.part.File, Offset: d.part.Offset, Verifier: d.index,
 		Nodes: nodes, Data: bytes.TrimRight(d.correct, "\x00")})
 	if err == nil && e != volume.OK {
 		return errChanged

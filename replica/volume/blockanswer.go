@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
@@ -18,15 +19,21 @@ import (
 // AnswerCheckedBlocks appends the answer to an encoded BlockRequest to reply, with the blocks'
 // checksums. Errors as with ReadObject.
 func (v *Volume) AnswerCheckedBlocks(request, reply []byte) ([]byte, error) {
-	return v.answerBlocks(request, reply, true)
+	return v.answerBlocks(request, reply, true, nil)
+}
+
+// AnswerPastBadBlocks is like AnswerCheckedBlocks, but returns no BadBlock for the given extents. Their
+// failing blocks are sent as such, and then fail on the other replica too.
+func (v *Volume) AnswerPastBadBlocks(request, reply []byte, unrepairable []ExtentAt) ([]byte, error) {
+	return v.answerBlocks(request, reply, true, unrepairable)
 }
 
 // AnswerBlocks is AnswerCheckedBlocks for a replica up to release 0.3.0, which takes no checksums.
 func (v *Volume) AnswerBlocks(request, reply []byte) ([]byte, error) {
-	return v.answerBlocks(request, reply, false)
+	return v.answerBlocks(request, reply, false, nil)
 }
 
-func (v *Volume) answerBlocks(request, reply []byte, withSums bool) ([]byte, error) {
+func (v *Volume) answerBlocks(request, reply []byte, withSums bool, unrepairable []ExtentAt) ([]byte, error) {
 	d := wire.Decoder{Data: request}
 	key := d.Bytes(hashKeyBytes)
 	if d.Short {
@@ -43,7 +50,7 @@ func (v *Volume) answerBlocks(request, reply []byte, withSums bool) ([]byte, err
 		if blocks += wanted.Count(); d.Short || extents > maxRequestExtents || blocks > extent.Blocks {
 			return nil, errors.New("a request for blocks is cut short, or asks for too many")
 		}
-		c, err := v.readForPeer(id, num, wanted, *buf)
+		c, err := v.readForPeer(id, num, wanted, *buf, slices.Contains(unrepairable, ExtentAt{id, uint64(num) * ExtentBytes}))
 		if err != nil {
 			return nil, err
 		}
@@ -83,7 +90,7 @@ func (v *Volume) ReadObject(id FileID, off uint64, p []byte) error {
 		var wanted extent.Bitmap
 		from, to := at%ExtentBytes, at%ExtentBytes+stop-at
 		wanted.Assign(uint(from/disk.BlockBytes), uint(extent.BlocksOf(uint64(to))), true)
-		_, err := v.readForPeer(id, num, wanted, *buf)
+		_, err := v.readForPeer(id, num, wanted, *buf, false)
 		copy(p[at-int64(off):], (*buf)[from:to])
 		return err
 	})
@@ -96,13 +103,13 @@ func (v *Volume) ReadObject(id FileID, off uint64, p []byte) error {
 // A consistent replica returns a *BadBlock where a client would get one. One that is not consistent
 // cannot tell damage from the work of an entry that it has yet to apply again. It returns the failing
 // blocks with checksums that they do not have, so that they fail on the peer too, unless that entry
-// replaces them.
-func (v *Volume) readForPeer(id ObjectID, num uint32, wanted extent.Bitmap, buf []byte) (object.ExtentCheck, error) {
-	c, err := v.readForPeerOnce(id, num, wanted, buf)
+// replaces them. With unrepairable, a consistent replica does the same.
+func (v *Volume) readForPeer(id ObjectID, num uint32, wanted extent.Bitmap, buf []byte, unrepairable bool) (object.ExtentCheck, error) {
+	c, err := v.readForPeerOnce(id, num, wanted, buf, unrepairable)
 	if isBad(err) || c.Failed.Count() > 0 { // an entry may have come between the table, the bytes and their checksums
 		v.applyMu.Lock()
 		defer v.applyMu.Unlock()
-		c, err = v.readForPeerOnce(id, num, wanted, buf)
+		c, err = v.readForPeerOnce(id, num, wanted, buf, unrepairable)
 	}
 	if err != nil && !isBad(err) {
 		return c, v.fail(fmt.Errorf("read object %s: %w", v.fs.Path(object.Path(id)), err))
@@ -110,13 +117,13 @@ func (v *Volume) readForPeer(id ObjectID, num uint32, wanted extent.Bitmap, buf 
 	return c, err
 }
 
-func (v *Volume) readForPeerOnce(id ObjectID, num uint32, wanted extent.Bitmap, buf []byte) (c object.ExtentCheck, err error) {
+func (v *Volume) readForPeerOnce(id ObjectID, num uint32, wanted extent.Bitmap, buf []byte, unrepairable bool) (c object.ExtentCheck, err error) {
 	var allocated, present extent.Bitmap
 	v.mu.RLock()
 	if x := v.table.object(id); x != nil {
 		allocated = x.Find(num).Bits.Intersect(wanted)
 	}
-	consistent, failure := v.consistent(), v.failure
+	strict, failure := v.consistent() && !unrepairable, v.failure
 	v.mu.RUnlock()
 	if failure != nil {
 		return c, failure
@@ -144,17 +151,19 @@ func (v *Volume) readForPeerOnce(id ObjectID, num uint32, wanted extent.Bitmap, 
 		case !allocated.Has(n):
 			clear(block)
 			c.Sums[n] = object.SumOf(block)
-		case untrusted && !consistent:
+		case untrusted && !strict:
 			if c.Failed.Add(n); c.Sums[n] == 0 {
 				c.Sums[n] = object.FailingSum(block)
 			}
 		case untrusted && !present.Has(n):
 			return c, v.objects.BadBlock(id, at, object.LostData)
+		case untrusted && object.HasFiller(block):
+			return c, v.objects.BadBlock(id, at, object.Unreadable)
 		case untrusted && c.Sums[n] == 0:
 			return c, v.objects.BadBlock(id, at, object.LostChecksum)
 		case untrusted:
 			return c, v.objects.BadBlock(id, at, object.WrongChecksum)
-		case c.Unverified.Has(n) && consistent && v.objects.NeedsConfirming(id, num):
+		case c.Unverified.Has(n) && strict && v.objects.NeedsConfirming(id, num):
 			return c, v.objects.BadBlock(id, at, object.NoChecksum)
 		}
 	}

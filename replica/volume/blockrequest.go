@@ -53,6 +53,7 @@ type requestPart struct {
 	extent  extent.Extent
 	local   extent.Bitmap // the blocks of the local object that are not zeros
 	offered extent.Bitmap // those of them that are allocated
+	failing extent.Bitmap // the blocks of the answer of which neither replica has a good copy
 }
 
 // PlanFetch returns requests for the next missing extents, about limitBytes of them. No entry may be
@@ -182,9 +183,8 @@ func (r *BlockRequest) store(answer []byte, withSums bool) (doneBytes, receivedB
 // returns the blocks that have to be written, and a checksum for each block of data.
 func (p *requestPart) receive(d *wire.Decoder, data []byte, withSums bool) (sent extent.Bitmap, sums []uint32, err error) {
 	sent, sums = extent.ReadBitmap(d), make([]uint32, p.extent.Blocks)
-	var failing extent.Bitmap
 	if withSums {
-		failing = extent.ReadBitmap(d)
+		p.failing = extent.ReadBitmap(d)
 		for i := range sums {
 			sums[i] = d.U32()
 		}
@@ -197,14 +197,15 @@ func (p *requestPart) receive(d *wire.Decoder, data []byte, withSums bool) (sent
 	for i, n := uint(0), wanted.Seek(0, true); n < extent.Blocks; i, n = i+1, wanted.Seek(n+1, true) {
 		block := object.BlockOf(data, i)
 		if sent.Has(n) {
-			if failing.Has(n) && p.offered.Has(n) && sums[i] == object.SumOf(block) {
+			if p.failing.Has(n) && p.offered.Has(n) && sums[i] == object.SumOf(block) {
 				sent.Assign(n, n+1, false) // this replica has the good copy
+				p.failing.Assign(n, n+1, false)
 			} else {
 				copy(block, blocks)
 			}
 			blocks = blocks[disk.BlockBytes:]
 		}
-		if sums[i] != 0 && !failing.Has(n) && sums[i] != object.SumOf(block) {
+		if sums[i] != 0 && !p.failing.Has(n) && sums[i] != object.SumOf(block) {
 			return sent, nil, fmt.Errorf("%w: object %d fails its checksum at byte %d", ErrBadAnswer, p.id, p.extent.Offset()+uint64(n)*disk.BlockBytes)
 		}
 	}
@@ -265,7 +266,7 @@ func (p *requestPart) store(f *object.File, data []byte, sent *extent.Bitmap, su
 		}
 		n = end
 	}
-	return nil
+	return f.RecordBad(p.extent.Num, p.failing)
 }
 
 // writeFetched writes whole blocks that a resync has fetched. p is aligned.

@@ -102,7 +102,7 @@ func (v *Volume) ResolveEntry(e Entry) ([]byte, error) {
 	}
 	room := disk.AlignedBytes(disk.BlockBytes + int(d.Bytes()))
 	head, data := d.indirectRecord.write(), room[disk.BlockBytes:]
-	_, err = readFromDisk(v.fs, d.object, d.off, data)
+	_, err = v.objects.ReadStored(d.object, data, int64(d.off))
 	for i := uint64(0); i < d.indirectRecord.blocks() && err == nil; i++ {
 		if block, sum := data[i*disk.BlockBytes:][:disk.BlockBytes], d.indirectRecord.sum(i); sum == 0 {
 			clear(block)

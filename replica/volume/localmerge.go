@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"slices"
 
 	"trinas/replica/disk"
@@ -21,9 +22,11 @@ import (
 // spareLayers keeps FreezeTop from taking the last layers, which snapshots may need.
 const spareLayers = 4
 
+func (l *layer) canFreeze() bool { return l.file != nil && l.depth() < MaxLayers-spareLayers }
+
 // freezeTop is FreezeTop.
 func (v *Volume) freezeTop(index uint64, top *layer) Errno {
-	if top.file == nil || top.depth() >= MaxLayers-spareLayers {
+	if !top.canFreeze() {
 		return ENOTSYNC
 	}
 	v.mu.Lock()
@@ -41,6 +44,15 @@ func (op *Op) makeLocal() {
 	}
 }
 
+// localMergeData returns the data of a LocalMerge of an extent with failing blocks.
+func (e *checkedExtent) localMergeData() []byte {
+	data := e.Bits.Append(nil)
+	for n := e.Bits.Seek(0, true); n < extent.Blocks; n = e.Bits.Seek(n+1, true) {
+		data = wire.AppendU32(data, cmp.Or(e.Sums[n], object.FailingSum(object.BlockOf(e.data, n))))
+	}
+	return data
+}
+
 // copyDown copies the blocks of a LocalMerge from up into the layer below it.
 func (v *Volume) copyDown(up *layer, runs []span, sums []byte) error {
 	buf := directBuffers.Get().(*[]byte)
@@ -53,13 +65,13 @@ func (v *Volume) copyDown(up *layer, runs []span, sums []byte) error {
 		}
 		off, end := s.first*disk.BlockBytes, s.end*disk.BlockBytes
 		v.comparison.leave(low, off, end)
-		intact, err := v.objects.Copy(low, up.id, off, want[:s.end-s.first], *buf)
+		failing, err := v.objects.Copy(low, up.id, off, want[:s.end-s.first], *buf)
 		switch {
-		case err != nil || intact:
+		case err != nil || failing.Count() == 0:
 		case v.isResyncing():
 			v.noteMissing(low, []piece{{off: off, end: end}})
 		default:
-			err = v.objects.RecordLoss(low, s.first)
+			err = v.objects.Change(low, off, 0, false, func(f *object.File) error { return f.RecordBad(uint32(off/ExtentBytes), failing) })
 		}
 		if err != nil {
 			return err

@@ -137,8 +137,8 @@ func TestLocalMerge_DamagedSource(t *testing.T) {
 	if _, err := m.v.Query(new(on(m.image, Read).read(0, ExtentBytes))); !isBad(err) {
 		t.Error("the damaged block is served")
 	}
-	if lost := m.v.LostObjects(); len(lost) != 1 || lost[0].ID != m.image.File {
-		t.Errorf("objects to repair: %v", lost)
+	if bad := m.v.BadExtents(); len(bad) != 1 || bad[0] != (ExtentAt{m.image.File, 0}) {
+		t.Errorf("extents to repair: %v", bad)
 	}
 	if left, err := m.v.RepairBlock(m.image.File, 0, newData(0)); left != 0 || err != nil {
 		t.Errorf("repair: %d blocks are left, %v", left, err)

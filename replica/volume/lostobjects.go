@@ -76,3 +76,6 @@ func (v *Volume) ForgetLoss(o LostObject) error {
 // no other replica is available to confirm them. The blocks get no checksums. Those of a suspect
 // object are still refused.
 func (v *Volume) Tolerate(id ObjectID, off uint64) { v.objects.Tolerate(id, off) }
+
+// EndTolerance undoes all calls of Tolerate, because another replica is available again.
+func (v *Volume) EndTolerance() { v.objects.EndTolerance() }

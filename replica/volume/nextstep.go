@@ -200,8 +200,14 @@ func (v *Volume) mergeSteps(id ObjectID, most int, maxBytes uint64) (ops []*Op, 
 	moves, bytes := 0, uint64(0)
 	for num := first; moves < most && bytes < maxBytes; moves++ {
 		op, err := v.moveStep(id, num)
-		if err != nil {
+		if err != nil && moves == 0 {
 			return nil, err
+		}
+		if err != nil { // the next call begins there
+			v.mu.RLock()
+			v.gc.merges[id] = num
+			v.mu.RUnlock()
+			break
 		}
 		if op == nil {
 			break

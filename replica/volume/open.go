@@ -61,7 +61,8 @@ func (v *Volume) finishOpen(image []byte) (_ *Volume, err error) {
 	}
 	v.objects, err = object.Open(object.Config{FS: fsys, Overflow: v.overflow, Opened: opt.Opened,
 		MaxClean: opt.OpenObjects, MaxDirty: opt.DirtyObjects, SumPages: opt.SummedExtents,
-		DropSynced: opt.DropSynced, HasPeers: opt.HasPeers, Consistent: v.Consistent, BlocksOf: v.table.object, HoldsData: v.holdsData}, saved)
+		DropSynced: opt.DropSynced, HasPeers: opt.HasPeers, Consistent: v.Consistent, BlocksOf: v.table.object, HoldsData: v.holdsData,
+		DiskWorks: v.diskWorks, ReadFailed: opt.ReadFailed}, saved)
 	if err != nil {
 		return nil, fmt.Errorf("open volume: list objects below %s: %w", fsys.Path("."), err)
 	}

@@ -22,7 +22,11 @@ func isBad(err error) bool {
 // that have the right ones, so that it does not matter how new the other's are. left is how many blocks are damaged still.
 // The repair is durable on return, unless the disk is full. An error other than ErrUnsettled is final: this replica is broken.
 func (v *Volume) RepairBlock(id FileID, off uint64, extent []byte) (left int, err error) {
-	if left, err = v.rewriteBlocks(id, off, extent); err != nil {
+	err = v.withExtent(ExtentAt{id, off}, func(e *checkedExtent) (err error) {
+		left, err = v.repairByChecksum(id, e, extent)
+		return err
+	})
+	if err != nil {
 		return 0, err
 	}
 	if err := v.objects.SyncRepair(id); err != nil {
@@ -31,64 +35,18 @@ func (v *Volume) RepairBlock(id FileID, off uint64, extent []byte) (left int, er
 	return left, nil
 }
 
-// rewriteBlocks is the part of RepairBlock that Apply waits for.
-func (v *Volume) rewriteBlocks(id FileID, off uint64, extent []byte) (left int, err error) {
-	v.applyMu.Lock()
-	defer v.applyMu.Unlock()
-	if err := v.broken(); err != nil {
-		return 0, err
+func (v *Volume) repairByChecksum(id ObjectID, e *checkedExtent, other []byte) (left int, err error) {
+	if e.Suspect {
+		left = e.Unverified.Count()
 	}
-	if !v.Consistent() {
-		return 0, ErrUnsettled // a resync has begun since the read, and may be writing the same block
-	}
-	x := v.table.object(id)
-	if x == nil || off%ExtentBytes != 0 || off >= MaxFileBytes {
-		return 0, nil // removed meanwhile
-	}
-	v.comparison.leave(id, off, off+ExtentBytes)
-	if left, err = v.repairByChecksum(id, x.Find(uint32(off/ExtentBytes)), extent); err != nil {
-		return 0, v.fail(fmt.Errorf("repair object %s: %w", v.fs.Path(object.Path(id)), err))
-	}
-	return left, nil
-}
-
-func (v *Volume) repairByChecksum(id ObjectID, e extent.Extent, other []byte) (left int, err error) {
-	if e.Blocks == 0 {
-		return 0, nil
-	}
-	if err := errors.Join(v.objects.ReopenLost(id), v.objects.NoteLoss(id)); err != nil {
-		return 0, err
-	}
-	o, err := v.objects.Acquire(id, true)
-	if err != nil {
-		return 0, err
-	}
-	defer v.objects.Release(o)
-	own := directBuffers.Get().(*[]byte)
-	defer directBuffers.Put(own)
-	got, _, err := v.objects.ReadAt(id, (*own)[:ExtentBytes], int64(e.Offset()), false, nil)
-	if err != nil {
-		return 0, err
-	}
-	c, err := v.objects.CheckExtent(id, e.Num, *own, e.Bits, reaches(got))
-	if err != nil {
-		return 0, err
-	}
-	if c.Suspect {
-		left = c.Unverified.Count()
-	}
-	for n := c.Failed.Seek(0, true); n < extent.Blocks; n = c.Failed.Seek(n+1, true) {
-		if len(other) < int(n+1)*disk.BlockBytes || c.Sums[n] != object.SumOf(object.BlockOf(other, n)) {
+	for n := e.Failed.Seek(0, true); n < extent.Blocks && err == nil; n = e.Failed.Seek(n+1, true) {
+		if len(other) >= int(n+1)*disk.BlockBytes && e.Sums[n] == object.SumOf(object.BlockOf(other, n)) {
+			err = v.rewriteBlock(id, e, n, object.BlockOf(other, n))
+		} else {
 			left++
-			continue
 		}
-		off := e.Offset() + uint64(n)*disk.BlockBytes
-		if _, err := o.File.WriteAt(object.BlockOf(other, n), int64(off)); err != nil {
-			return 0, err
-		}
-		v.objects.Wrote(o, off, disk.BlockBytes)
 	}
-	return left, v.objects.Settle()
+	return left, err
 }
 
 // reaches returns a function that reports whether a read of an extent, which gave got bytes, has

@@ -1,12 +1,11 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"slices"
 
 	"trinas/replica/disk"
@@ -31,10 +30,6 @@ const (
 	maxVerifyParts  = 64          // extents
 	MaxVerifyInodes = 1024
 	maxDigests      = 16 // entries whose digests are kept
-
-	// readPieceBytes is read directly at a time: ext4 holds the file's lock meanwhile, for which
-	// writers to the same file wait.
-	readPieceBytes = 256 << 10
 )
 
 // PartState says whether a digest may be compared.
@@ -43,7 +38,7 @@ type PartState string
 const (
 	PartRead       PartState = "read"
 	PartMissing    PartState = "missing bytes" // the object ends before, or is not there
-	PartUnreadable PartState = "unreadable"
+	PartUnreadable PartState = "unreadable"    // as a whole, or only some of the Failed blocks if there is a Sum
 )
 
 // Part is one extent's digest. Sum is SHA-256 over the extent's bytes, zeros where the object has
@@ -254,7 +249,7 @@ func (v *Volume) digestParts(c *comparison) {
 			continue
 		}
 		sum := sha256.Sum256(buf)
-		p.State, p.Sum = PartRead, sum[:]
+		p.State, p.Sum = cmp.Or(p.State, PartRead), sum[:]
 		if end := lastBlock(c.bits[i]); end > 0 && got <= (end-1)*disk.BlockBytes {
 			p.State, p.Detail = PartMissing, fmt.Sprintf("%s ends at byte %d", v.fs.Path(object.Path(p.File)), p.Offset+uint64(got))
 		}
@@ -289,6 +284,11 @@ func (v *Volume) checkPart(c *comparison, i int, data []byte, got int) (err erro
 	if found.Failed.Count() > 0 {
 		p.Checksums, p.Failed = SumsWrong, found.Failed.Append(nil)
 	}
+	for n := found.Failed.Seek(0, true); n < extent.Blocks && p.State == ""; n = found.Failed.Seek(n+1, true) {
+		if object.HasFiller(object.BlockOf(data, n)) {
+			p.State, p.Detail = PartUnreadable, v.objects.BadBlock(p.File, int64(p.Offset)+int64(n)*disk.BlockBytes, object.Unreadable).Error()
+		}
+	}
 	return nil
 }
 
@@ -302,39 +302,12 @@ func lastBlock(bits extent.Bitmap) int {
 	return 0
 }
 
-// readStored is readFromDisk after the range's deferred punches have been done.
+// readStored is Store.ReadStored after the range's deferred punches have been done.
 func (v *Volume) readStored(id FileID, off uint64, p []byte) (got int, err error) {
 	if err := v.objects.FinishPunches(id, off, off+uint64(len(p))); err != nil {
 		return 0, v.fail(fmt.Errorf("free blocks of object %s: %w", v.fs.Path(object.Path(id)), err))
 	}
-	return readFromDisk(v.fs, id, off, p)
-}
-
-// readFromDisk fills p with a file's bytes from off on as the disk has them, with zeros where it has
-// none; got is where the object ends. The object is opened by name, as after a restart: one that is
-// open may have lost its name. p is aligned.
-func readFromDisk(fsys disk.FS, id FileID, off uint64, p []byte) (got int, err error) {
-	clear(p)
-	file, err := fsys.Open(object.Path(id), disk.ReadOnly)
-	if errors.Is(err, fs.ErrNotExist) {
-		return 0, nil
-	}
-	if err != nil {
-		return 0, err
-	}
-	defer file.Close()
-	for got < len(p) {
-		n, err := file.ReadStored(p[got:min(got+readPieceBytes, len(p))], int64(off)+int64(got))
-		got += n
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
-			return got, err
-		}
-	}
-	clear(p[got:])
-	return got, nil
+	return v.objects.ReadStored(id, p, int64(off))
 }
 
 // ReadExtent returns an extent's bytes as they are on this replica's disk, with zeros where it has none.

@@ -263,7 +263,7 @@ func TestVerify_AtOnePlace(t *testing.T) {
 			want := r.digestParts(t)
 			hold := make(chan struct{})
 			mem.OnOp(func(op, name string, _, n int64) error {
-				if op == "read" && strings.HasPrefix(name, object.TopDir) && n == readPieceBytes { // not a write's, for checksums
+				if op == "read" && strings.HasPrefix(name, object.TopDir) && n == object.ReadPieceBytes { // not a write's, for checksums
 					<-hold
 				}
 				return nil

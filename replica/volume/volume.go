@@ -5,7 +5,7 @@
 // Apply is deterministic: it uses no clock, no randomness and no map iteration order. Two replicas
 // with the same applied index have the same state. The package must never return a result for an
 // entry that it has not applied completely. It must never continue after a disk error other than a
-// lack of space.
+// lack of space or an unreadable sector.
 //
 // DESIGN.md explains how a replica recovers from a crash.
 //
@@ -73,6 +73,9 @@ type Options struct {
 	// HasPeers reports whether the volume has other replicas. If so, a read of a block without a
 	// checksum fails with a BadBlock until Confirm or Tolerate. nil: never.
 	HasPeers func() bool
+	// ReadFailed, if set, is called with the disk's error for each unreadable sector that is found. It
+	// must not block, or use the volume.
+	ReadFailed func(error)
 	// Rescue, if there is one, is told of blocks whose checksum is wrong, and they are given out all the same. A read that
 	// fails is then an error of that read, and not the end of this replica. For who reads what is left, and serves nobody.
 	Rescue func(*BadBlock)
@@ -88,6 +91,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.HasPeers == nil {
 		o.HasPeers = never
+	}
+	if o.ReadFailed == nil {
+		o.ReadFailed = func(error) {}
 	}
 	if o.WholeTableBytes <= 0 {
 		o.WholeTableBytes = 512 << 10

@@ -31,6 +31,7 @@ func (s *Store) AdoptSums(id ID, off, end uint64, sum func(n uint64) uint32) err
 		return true
 	})
 	s.Wrote(o, off, 0)
+	s.sums.forgetUnreadable(id, off, end)
 	return errors.Join(err, s.sums.bound(), s.Settle())
 }
 

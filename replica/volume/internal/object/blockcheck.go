@@ -16,7 +16,8 @@ import (
 // each of them is in one of three states:
 //
 //	passing     it matches its checksum
-//	failing     it does not; or it has none, and the object has lost it (lost.go)
+//	failing     it does not; or it has none, and is unreadable (unreadable.go), has failed before
+//	            (badblocks.go), or the object has lost it (lost.go)
 //	unverified  it has no checksum
 //
 // A block is unverified if a version without checksums wrote it, if its checksum was lost, or if
@@ -45,16 +46,15 @@ func (f *File) check(p []byte, off int64, holes []extent.Run) error {
 			}
 			switch {
 			case len(holes) > 0 && holes[0].Offset <= uint64(at):
-			case want[i] != 0:
-				if good, err := f.isRead(p[at-off:next-off], at, want[i]); err != nil {
-					return err
-				} else if !good {
-					return f.of.badBlock(f.id, at, WrongChecksum)
-				}
-			case f.of.lost.suspects(f.id, at):
+			case want[i] == 0 && f.of.lost.suspects(f.id, at):
 				return f.of.badBlock(f.id, at, LostChecksum)
-			case unverified == nil && f.of.needsConfirming(f.id, num):
-				unverified = f.of.badBlock(f.id, at, NoChecksum)
+			default:
+				if err := f.checkBlock(p[at-off:next-off], at, want[i]); err != nil {
+					return err
+				}
+				if want[i] == 0 && unverified == nil && f.of.needsConfirming(f.id, num) {
+					unverified = f.of.badBlock(f.id, at, NoChecksum)
+				}
 			}
 		}
 		return nil
@@ -65,21 +65,31 @@ func (f *File) check(p []byte, off int64, holes []extent.Run) error {
 	return unverified
 }
 
-// isRead reports whether the block at off has the checksum sum. p is that block, or a part of it.
-func (f *File) isRead(p []byte, off int64, sum uint32) (bool, error) {
-	if off%disk.BlockBytes == 0 && SumOf(p) == sum { // p may be all of a file's last block
-		return true, nil
+// checkBlock returns a *BadBlock if the block at off fails. p is that block, or a part of it. sum is
+// its checksum, or 0.
+func (f *File) checkBlock(p []byte, off int64, sum uint32) error {
+	if sum != 0 && off%disk.BlockBytes == 0 && SumOf(p) == sum { // p may be all of a file's last block
+		return nil
 	}
-	if len(p) == disk.BlockBytes {
-		return false, nil
+	block := p
+	if len(p) < disk.BlockBytes {
+		b := blockBuffers.Get().(*[disk.BlockBytes]byte)
+		defer blockBuffers.Put(b)
+		if err := f.Block(b, off); err != nil {
+			return err
+		}
+		block = b[:]
+		if copy(p, block[off%disk.BlockBytes:]); SumOf(block) == sum {
+			return nil
+		}
 	}
-	b := blockBuffers.Get().(*[disk.BlockBytes]byte)
-	defer blockBuffers.Put(b)
-	if err := f.Block(b, off); err != nil {
-		return false, err
+	switch {
+	case HasFiller(block):
+		return f.of.badBlock(f.id, off, Unreadable)
+	case sum != 0, f.of.isBad(f.id, off):
+		return f.of.badBlock(f.id, off, WrongChecksum)
 	}
-	copy(p, b[off%disk.BlockBytes:])
-	return SumOf(b[:]) == sum, nil
+	return nil
 }
 
 // ExtentCheck is the state of some blocks of one extent.
@@ -105,10 +115,11 @@ func (s *Store) CheckExtent(id ID, num uint32, data []byte, blocks extent.Bitmap
 		return false
 	})
 	for n := blocks.Seek(0, true); n < extent.Blocks && err == nil; n = blocks.Seek(n+1, true) {
-		block := BlockOf(data, n)
-		suspect := c.Sums[n] == 0 && s.sums.lost.suspects(id, int64(num)*extent.Bytes+int64(n)*disk.BlockBytes)
+		block, off := BlockOf(data, n), int64(num)*extent.Bytes+int64(n)*disk.BlockBytes
+		suspect := c.Sums[n] == 0 && s.sums.lost.suspects(id, off)
 		switch {
-		case !isPresent(n), c.Sums[n] != 0 && c.Sums[n] != SumOf(block), suspect && IsZero(block):
+		case !isPresent(n), c.Sums[n] != 0 && c.Sums[n] != SumOf(block), suspect && IsZero(block),
+			c.Sums[n] == 0 && (HasFiller(block) || s.sums.isBad(id, off)):
 			c.Failed.Add(n)
 		case c.Sums[n] == 0:
 			c.Unverified.Add(n)
@@ -130,7 +141,9 @@ type toleratedExtents struct {
 	set map[extentOf]struct{}
 }
 
-func (t *toleratedExtents) clear() {
+// EndTolerance undoes all calls of Tolerate.
+func (s *Store) EndTolerance() {
+	t := &s.sums.tolerated
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.set = nil
@@ -183,6 +196,7 @@ const (
 	LostData            // the object is missing, or ends before the block
 	LostChecksum        // the block has none, and its object is suspect (lost.go)
 	NoChecksum
+	Unreadable // the disk cannot read it, or could not when it was copied
 )
 
 func (s *sums) badBlock(id ID, off int64, cause Fault) *BadBlock {
@@ -195,6 +209,7 @@ func (b *BadBlock) Error() string {
 		LostData:      "is missing or lacks bytes that were written: somebody changed the volume's directory, or its disk lost data",
 		LostChecksum:  "cannot be checked: the object or its checksum file was removed, cut short or replaced by an older copy",
 		NoChecksum:    "has no checksum, and no other replica has confirmed it",
+		Unreadable:    "is lost: a disk could not read it",
 	}[b.cause])
 }
 

@@ -14,20 +14,20 @@ const cloneBytes = 256 << 10
 // their checksums, and buf is memory for the blocks.
 //
 // Where the source does not match, the target keeps a block that does. If neither matches, the target's
-// block fails its checksum afterwards, and intact is false.
-func (s *Store) Copy(to, from ID, off uint64, sums []uint32, buf []byte) (intact bool, err error) {
+// block fails its checksum afterwards, and is in failing.
+func (s *Store) Copy(to, from ID, off uint64, sums []uint32, buf []byte) (failing extent.Bitmap, err error) {
 	buf = buf[:len(sums)*disk.BlockBytes]
 	if _, _, err := s.ReadAt(from, buf, int64(off), false, nil); err != nil {
-		return false, err
+		return failing, err
 	}
 	target, err := s.Acquire(to, true)
 	if err != nil {
-		return false, err
+		return failing, err
 	}
 	defer s.Release(target)
-	unchanged, intact, err := target.File.keepMatching(buf, off, sums)
+	unchanged, failing, err := target.File.keepMatching(buf, off, sums)
 	if err != nil {
-		return false, err
+		return failing, err
 	}
 	dirty := len(buf)
 	err = target.File.write(buf, int64(off), func() error {
@@ -38,34 +38,34 @@ func (s *Store) Copy(to, from ID, off uint64, sums []uint32, buf []byte) (intact
 		_, err := target.File.File.WriteAt(buf, int64(off))
 		return err
 	})
-	if !intact {
+	if failing.Count() > 0 {
 		target.File.SetSums(uint32(off/extent.Bytes), uint(off%extent.Bytes/disk.BlockBytes), sums)
 	}
 	s.Wrote(target, off, uint64(dirty))
-	return intact, errors.Join(err, s.Settle())
+	return failing, errors.Join(err, s.Settle())
 }
 
 // keepMatching replaces the blocks of p that do not match sums with those of f at off, if these do.
-// unchanged means that all blocks matched before, and intact that all do now.
-func (f *File) keepMatching(p []byte, off uint64, sums []uint32) (unchanged, intact bool, err error) {
+// unchanged means that all blocks matched before. failing has those that still do not.
+func (f *File) keepMatching(p []byte, off uint64, sums []uint32) (unchanged bool, failing extent.Bitmap, err error) {
 	own := blockBuffers.Get().(*[disk.BlockBytes]byte)
 	defer blockBuffers.Put(own)
-	unchanged, intact = true, true
+	unchanged = true
 	for i, sum := range sums {
 		block := BlockOf(p, uint(i))
 		if SumOf(block) == sum {
 			continue
 		}
 		if err := f.Block(own, int64(off)+int64(i)*disk.BlockBytes); err != nil {
-			return false, false, err
+			return false, failing, err
 		}
 		if unchanged = false; SumOf(own[:]) == sum {
 			copy(block, own[:])
 		} else {
-			intact = false
+			failing.Add(uint(off%extent.Bytes/disk.BlockBytes) + uint(i))
 		}
 	}
-	return unchanged, intact, nil
+	return unchanged, failing, nil
 }
 
 // clone makes f share a range with the object from, if the file system can. After a failure, the

@@ -1,6 +1,7 @@
 package object
 
 import (
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -110,10 +111,11 @@ func (p *pendingPunches) bytes() (n uint64) {
 	return n
 }
 
-// ReadAt reads the object, with zeros in place of pending punches.
+// ReadAt reads the object, with zeros in place of pending punches, and Filler in place of unreadable
+// blocks.
 func (f *File) ReadAt(p []byte, off int64) (int, error) {
 	pending := f.punches.overlapping(uint64(off), uint64(off)+uint64(len(p))) // before they can be carried out
-	n, err := f.File.ReadAt(p, off)
+	n, err := f.of.readAround(f.id, p, off, f.File.ReadAt, f.readBlock)
 	for _, r := range pending {
 		clear(p[r.Offset-uint64(off) : r.End-uint64(off)])
 	}
@@ -137,6 +139,7 @@ func (f *File) punchStep(stepBytes, upTo uint64) (bool, error) {
 func (f *File) punchPending(r extent.Run, number uint64) error {
 	err := f.File.PunchHole(int64(r.Offset), int64(r.End-r.Offset))
 	if err == nil {
+		f.of.forgetUnreadable(f.id, r.Offset, r.End) // a read may have met it meanwhile
 		f.punches.remove(r, number)
 	}
 	return err
@@ -187,7 +190,7 @@ func (s *Store) PunchSoon(f *File, off, end uint64) error {
 		return f.PunchHole(int64(off), int64(end-off))
 	}
 	s.deferPunch(f, extent.Run{Offset: off, End: end})
-	return f.clearSumsUnread(int64(off), int64(end))
+	return errors.Join(f.clearSumsUnread(int64(off), int64(end)), f.of.replaced(f.id, off, end))
 }
 
 // truncateSoon is to Truncate what PunchSoon is to PunchHole. freed is the number of blocks that the

@@ -96,6 +96,8 @@ type Config struct {
 	DropSynced func() bool // whether synced data may leave the page cache
 	HasPeers   func() bool // whether another replica could confirm a block
 	Consistent func() bool // false while objects may be newer than their checksums
+	DiskWorks  func() bool // whether the disk still reads other files, after an error
+	ReadFailed func(error) // is told of each newly found unreadable sector
 	// BlocksOf returns the block map of an object, or nil if the table has no such object.
 	BlocksOf func(ID) *extent.Map
 	// HoldsData reports whether an object must have a block that starts in bytes [from, to).
@@ -126,6 +128,9 @@ func Open(c Config, saved SavedSums) (*Store, error) {
 		freeing:     freeingQueue{due: make(chan struct{}, 1)},
 		tooDirty:    make(chan struct{}, 1),
 		earlySync:   make(chan struct{}, 1),
+	}
+	if err := s.sums.loadBad(); err != nil {
+		return nil, err
 	}
 	dirs, err := fsys.List(TopDir)
 	if errors.Is(err, fs.ErrNotExist) {

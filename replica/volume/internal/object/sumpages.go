@@ -5,7 +5,6 @@ import (
 	"container/list"
 	"encoding/binary"
 	"errors"
-	"io"
 	"slices"
 	"sync"
 
@@ -116,7 +115,7 @@ func (f *File) load(num uint32) error {
 // loadLocked is load with io held. It returns errSumsShort if the file has to be discarded first.
 func (f *File) loadLocked(num uint32) error {
 	raw := make([]byte, PageBytes)
-	if _, err := f.file.Load().ReadAt(raw, int64(num)*PageBytes); err != nil && !errors.Is(err, io.EOF) {
+	if err := f.readSums(raw, int64(num)*PageBytes); err != nil {
 		return err
 	}
 	if err := f.checkLength(); err != nil {
@@ -229,7 +228,11 @@ func (f *File) savePages(nums []uint32, last bool) error {
 	write := func() (err error) {
 		if len(raw) > 0 {
 			f.sumsChanged = true
-			_, err = f.file.Load().WriteAt(raw, int64(first)*PageBytes)
+			at := int64(first) * PageBytes
+			err = f.useSums(at, at+int64(len(raw)), func() error {
+				_, err := f.file.Load().WriteAt(raw, at)
+				return err
+			})
 		}
 		raw = raw[:0]
 		return err

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
@@ -47,6 +48,10 @@ type sums struct {
 	overflow   *overflow.Buffer // opens objects and their files of checksums
 	lost       *losses
 	tolerated  toleratedExtents
+	bad        blockSet[bool]                    // the recorded blocks, and whether a repair has failed (badblocks.go)
+	unreadable blockSet[time.Time]               // when the disk last failed to read them (unreadable.go)
+	diskWorks  func() bool                       // Config.DiskWorks
+	readFailed func(error)                       // Config.ReadFailed
 	holdsData  func(id ID, from, to uint64) bool // Config.HoldsData
 	blocksOf   func(ID) *extent.Map              // Config.BlocksOf
 	hasPeers   func() bool                       // Config.HasPeers
@@ -127,7 +132,7 @@ func (s *sums) remove(id ID) error {
 	delete(s.small, id)
 	delete(s.lengths, id)
 	s.mu.Unlock()
-	if err := s.lost.forget(id, 0); err != nil || !s.any.Load() {
+	if err := errors.Join(s.lost.forget(id, 0), s.replaced(id, 0, extent.MaxObjectBytes)); err != nil || !s.any.Load() {
 		return err
 	}
 	if err := s.fs.Remove(s.path(id)); !errors.Is(err, fs.ErrNotExist) {
@@ -227,7 +232,7 @@ func (f *File) write(p []byte, off int64, do func() error) error {
 		f.SetSums(num, uint(from), now[:n])
 		return nil
 	})
-	return f.of.bound()
+	return errors.Join(f.of.replaced(f.id, uint64(off), uint64(end)), f.of.bound())
 }
 
 var blockBuffers = sync.Pool{New: func() any { return new([disk.BlockBytes]byte) }}
@@ -247,7 +252,7 @@ func (f *File) Block(b *[disk.BlockBytes]byte, off int64) error {
 func (f *File) partly(p []byte, off int64) (uint32, error) {
 	b := blockBuffers.Get().(*[disk.BlockBytes]byte)
 	defer blockBuffers.Put(b)
-	if err := f.Block(b, off); err != nil {
+	if err := f.blockToChange(b, off); err != nil {
 		return 0, err
 	}
 	s, start := f.of, off-off%disk.BlockBytes
@@ -266,7 +271,7 @@ func (f *File) partly(p []byte, off int64) (uint32, error) {
 	if err != nil {
 		return 0, err
 	}
-	passed, wasZero := had == SumOf(b[:]), IsZero(b[:])
+	passed, wasZero, wasFiller := had == SumOf(b[:]), IsZero(b[:]), HasFiller(b[:])
 	copy(b[off-start:], p)
 	if passed {
 		return SumOf(b[:]), nil
@@ -274,8 +279,12 @@ func (f *File) partly(p []byte, off int64) (uint32, error) {
 	// Until the replica is consistent, a crash may explain a mismatch: it can keep a block and lose
 	// its checksum, or the reverse.
 	switch suspect := s.lost.suspects(f.id, off); {
-	case had != 0 && (suspect || s.consistent()), suspect && wasZero:
+	case suspect && (had != 0 || wasZero):
 		return FailingSum(b[:]), nil
+	case had != 0 && s.consistent(), wasFiller, s.isBad(f.id, off):
+		var block extent.Bitmap
+		block.Add(uint(off % extent.Bytes / disk.BlockBytes))
+		return FailingSum(b[:]), f.RecordBad(uint32(off/extent.Bytes), block)
 	case suspect || s.hasPeers():
 		return 0, nil
 	}
@@ -296,7 +305,7 @@ func (f *File) PunchHole(off, length int64) error {
 	if err := f.File.PunchHole(off, length); err != nil {
 		return err
 	}
-	return f.ClearSums(off, off+length)
+	return errors.Join(f.ClearSums(off, off+length), f.of.replaced(f.id, uint64(off), uint64(off+length)))
 }
 
 // ClearSums makes the checksums of bytes [off, end), which are whole blocks, unknown.
@@ -324,6 +333,8 @@ func (f *File) Truncate(size int64) error {
 	if in := size % disk.BlockBytes; in > 0 && err == nil {
 		if had, err = f.Sum(size); err == nil && had != 0 {
 			tail, err = f.partly(make([]byte, disk.BlockBytes-in), size)
+		} else if err == nil {
+			err = f.blockToChange(new([disk.BlockBytes]byte), size)
 		}
 	}
 	if err == nil {
@@ -344,7 +355,7 @@ func (f *File) Truncate(size int64) error {
 
 // forget drops the checksums from a block on. Their file keeps its length (sumsfile.go).
 func (f *File) forget(block int64) error {
-	if err := f.of.lost.forget(f.id, uint64(block)); err != nil {
+	if err := errors.Join(f.of.lost.forget(f.id, uint64(block)), f.of.replaced(f.id, uint64(block)*disk.BlockBytes, extent.MaxObjectBytes)); err != nil {
 		return err
 	}
 	if !f.own.Load() {

@@ -72,7 +72,7 @@ func (f *File) grow() error {
 		return err
 	}
 	f.sumsBytes, f.sumsChanged = max(size, f.sumsBytes)+1, false
-	return file.Truncate(f.sumsBytes)
+	return f.useSums(size, size+1, func() error { return file.Truncate(f.sumsBytes) })
 }
 
 // syncSums makes the checksums durable, and notes their file's length for the next checkpoint.
@@ -180,9 +180,12 @@ func (f *File) restoreName() (restored bool, err error) {
 	f.file.Store(next)
 	f.replaced = append(f.replaced, open) // a sync may be using it
 	f.sumsChanged = true
-	buf := make([]byte, savePages*PageBytes)
+	buf := make([]byte, disk.BlockBytes)
 	for off := int64(0); ; off += int64(len(buf)) {
 		n, err := open.ReadAt(buf, off)
+		if disk.IsUnreadable(err) && s.diskWorks() {
+			n, err = copy(buf, f.sumsInMemory(uint32(off/PageBytes))), nil
+		}
 		if n > 0 && !IsZero(buf[:n]) {
 			if _, err := next.WriteAt(buf[:n], off); err != nil {
 				return false, err

@@ -27,7 +27,8 @@ const (
 // openSums finds the checksums that belong to a checkpoint.
 func openSums(c Config, saved SavedSums, lost *losses) *sums {
 	s := &sums{fs: c.FS, overflow: c.Overflow, lost: lost, epoch: saved.Index, most: c.SumPages,
-		consistent: c.Consistent, holdsData: c.HoldsData, blocksOf: c.BlocksOf, hasPeers: c.HasPeers, crowded: make(chan struct{}, 1)}
+		consistent: c.Consistent, holdsData: c.HoldsData, blocksOf: c.BlocksOf, hasPeers: c.HasPeers,
+		diskWorks: c.DiskWorks, readFailed: c.ReadFailed, crowded: make(chan struct{}, 1)}
 	if mark := readCheckpointMark(s.fs); mark.names(saved.Index) {
 		s.epoch = mark.epoch
 	}
@@ -91,7 +92,7 @@ func (s *Store) UseNewestSums() {
 // replace the one at index last. The objects must have been flushed. saveSmall, unless it is nil, writes
 // the result of EncodeSmall to SmallPath.
 func (s *Store) BeforeCheckpoint(last, next uint64, saveSmall func() error) error {
-	s.sums.tolerated.clear()
+	s.EndTolerance()
 	if err := s.sums.lost.saveAll(); err != nil {
 		return err
 	}

@@ -176,7 +176,7 @@ func (f *File) drainBlock(num int64, mayWrite bool) error {
 	// Bypass the page cache: after a failed write-back it holds bytes that will never reach the disk.
 	stored := disk.AlignedBytes(disk.BlockBytes)
 	n, err := f.file.ReadStored(stored, num*disk.BlockBytes)
-	if err != nil && !errors.Is(err, io.EOF) {
+	if err != nil && !errors.Is(err, io.EOF) && !disk.IsUnreadable(err) {
 		return err
 	}
 	if b.differs = n == 0 || !bytes.Equal(stored, b.data[:]); !b.differs {

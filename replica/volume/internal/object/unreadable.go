@@ -1,0 +1,182 @@
+package object
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"errors"
+	"io"
+	"io/fs"
+	"slices"
+	"time"
+
+	"trinas/replica/disk"
+	"trinas/replica/volume/internal/extent"
+)
+
+// This file turns an unreadable sector into a failing block. Every read of an object passes through
+// it. A read that the disk refuses is repeated block by block, and the blocks that still cannot be
+// read are returned as Filler. They then fail their checksums, like any other damaged block, and are
+// repaired in the same way. Writing a whole block makes a disk replace the sector.
+//
+// An error of a disk that reads nothing at all is returned as it is.
+
+// Filler stands for a block whose bytes are unknown. It must not be modified. Unlike zeros, it is
+// recognised without a checksum, even after a part of it was overwritten.
+var Filler = func() []byte {
+	unit := sha256.Sum256([]byte("trinas: the bytes of this block are unknown"))
+	return bytes.Repeat(unit[:fillerUnit], disk.BlockBytes/fillerUnit)
+}()
+
+const fillerUnit = 16
+
+// HasFiller reports whether any part of a block is Filler.
+func HasFiller(block []byte) bool {
+	for unit := range slices.Chunk(block, fillerUnit) {
+		if unit[0] == Filler[0] && bytes.Equal(unit, Filler[:fillerUnit]) {
+			return true
+		}
+	}
+	return false
+}
+
+const (
+	// retryUnreadable is how long a block counts as unreadable before the disk is asked again. A hard
+	// disk needs seconds to give up on a sector, and a repair reads it several times while Apply waits.
+	retryUnreadable = time.Minute
+	// maxUnreadable bounds the unreadable blocks that are remembered. A forgotten one is read again.
+	maxUnreadable = 1 << 14
+)
+
+// ReadPieceBytes is read directly at a time. ext4 holds the file's lock meanwhile, for which writers
+// to the same file wait.
+const ReadPieceBytes = 256 << 10
+
+type readFunc func(p []byte, off int64) (int, error)
+
+// readAround is like read, but gives Filler for unreadable blocks. readBlock reads one aligned block.
+func (s *sums) readAround(id ID, p []byte, off int64, read, readBlock readFunc) (int, error) {
+	if !s.anyUnreadable(id, off, off+int64(len(p))) {
+		if n, err := read(p, off); !disk.IsUnreadable(err) || !s.diskWorks() {
+			return n, err
+		}
+	}
+	return s.readBlocks(id, p, off, readBlock)
+}
+
+func (s *sums) anyUnreadable(id ID, off, end int64) bool {
+	blocks := s.unreadable.within(id, uint64(off-off%disk.BlockBytes), extent.BlocksOf(uint64(end))*disk.BlockBytes)
+	return slices.ContainsFunc(blocks, func(at uint64) bool { return s.isUnreadable(id, at) })
+}
+
+func (s *sums) isUnreadable(id ID, off uint64) bool {
+	failed, _ := s.unreadable.get(id, off)
+	return time.Since(failed) < retryUnreadable
+}
+
+// readBlocks reads block by block. Adjacent unreadable blocks count as one error of the disk, because a
+// file system may lose more than the sector: ZFS loses its whole record.
+func (s *sums) readBlocks(id ID, p []byte, off int64, readBlock readFunc) (n int, err error) {
+	b, afterError := disk.AlignedBytes(disk.BlockBytes), false
+	for at := off - off%disk.BlockBytes; n < len(p); at += disk.BlockBytes {
+		got, isNew, err := s.tryBlock(id, b, at, readBlock)
+		if err != nil && !errors.Is(err, io.EOF) {
+			return n, err
+		}
+		if isNew != nil && !afterError {
+			s.readFailed(isNew)
+		}
+		afterError = isNew != nil
+		skip := int(max(off-at, 0))
+		if n += copy(p[n:], b[min(skip, got):got]); got < disk.BlockBytes && n < len(p) {
+			return n, io.EOF
+		}
+	}
+	return n, nil
+}
+
+// tryBlock reads the block at off into b, or fills b with Filler. isNew is the disk's error, if the
+// block was not known to be unreadable.
+func (s *sums) tryBlock(id ID, b []byte, off int64, readBlock readFunc) (got int, isNew, err error) {
+	at := uint64(off)
+	if s.isUnreadable(id, at) {
+		return copy(b, Filler), nil, nil
+	}
+	if s.unreadable.len() >= maxUnreadable {
+		s.unreadable.clear()
+	}
+	// The block is entered before the read. A write that repairs it meanwhile removes it, and so keeps
+	// the outdated result from being remembered.
+	s.unreadable.update(id, at, func(failed time.Time, _ bool) (time.Time, bool) { return failed, true })
+	got, err = readBlock(b, off)
+	bad := disk.IsUnreadable(err) && s.diskWorks()
+	s.unreadable.update(id, at, func(failed time.Time, has bool) (time.Time, bool) {
+		if bad && failed.IsZero() {
+			isNew = err
+		}
+		return time.Now(), bad && has
+	})
+	if bad {
+		return copy(b, Filler), isNew, nil
+	}
+	return got, nil, err
+}
+
+// readBlock reads past the page cache if it can. Read-ahead would meet the bad sector again and again,
+// and a large folio fails as a whole.
+func (f *File) readBlock(b []byte, off int64) (int, error) {
+	if f.HasOverflow() {
+		return f.File.ReadAt(b, off)
+	}
+	return f.OnDisk().ReadStored(b, off)
+}
+
+// ReadStored fills p with an object's bytes as the disk has them, with zeros where it has none. got
+// is where the object ends. The object is opened by name, as after a restart, because an open one may
+// have lost its name. p and off are aligned.
+func (s *Store) ReadStored(id ID, p []byte, off int64) (got int, err error) {
+	defer func() { clear(p[got:]) }()
+	file, err := s.fs.Open(Path(id), disk.ReadOnly)
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, nil
+	}
+	if err != nil {
+		return 0, err
+	}
+	defer file.Close()
+	for got < len(p) {
+		n, err := s.sums.readAround(id, p[got:min(got+ReadPieceBytes, len(p))], off+int64(got), file.ReadStored, file.ReadStored)
+		if got += n; errors.Is(err, io.EOF) {
+			break
+		} else if err != nil {
+			return got, err
+		}
+	}
+	return got, nil
+}
+
+// blockToChange reads the block that off is in, before a part of it is changed. An unreadable block
+// is overwritten with Filler, because the file system would fail to read the rest of it.
+func (f *File) blockToChange(b *[disk.BlockBytes]byte, off int64) error {
+	start := off - off%disk.BlockBytes
+	if err := f.Block(b, off); err != nil || !bytes.Equal(b[:], Filler) {
+		return err
+	}
+	if _, err := f.File.WriteAt(b[:], start); err != nil {
+		return err
+	}
+	f.of.forgetUnreadable(f.id, uint64(start), uint64(start)+disk.BlockBytes)
+	return nil
+}
+
+func (s *sums) forgetUnreadable(id ID, off, end uint64) {
+	for _, at := range s.unreadable.within(id, off, end) {
+		s.unreadable.remove(id, at)
+	}
+}
+
+// replaced is called after the whole blocks in bytes [off, end) of an object were written or freed,
+// which ends any damage there.
+func (s *sums) replaced(id ID, off, end uint64) error {
+	s.forgetUnreadable(id, off, end)
+	return s.forgetBad(id, s.bad.within(id, off, end))
+}

@@ -108,9 +108,9 @@ func Answer(ctx context.Context, find func(group uint64) *Group, from uint64, re
 	case req[0] == callEntries && len(body) == 24:
 		return g.answerEntries(from, word(body), word(body[8:]), word(body[16:]), reply)
 	case req[0] == callBlocks && len(body) >= 8:
-		return g.answerBlocks(ctx, g.Volume.AnswerBlocks, from, word(body), body[8:], reply)
+		return g.answerBlocks(ctx, from, word(body), body[8:], reply)
 	case req[0] == callChecked && len(body) >= 8:
-		return g.answerBlocks(ctx, g.Volume.AnswerCheckedBlocks, from, word(body), body[8:], reply)
+		return g.answerChecked(ctx, from, word(body), body[8:], reply)
 	case req[0] == callGrant && len(body) == 8:
 		return g.answerGrant(from, word(body), reply), nil
 	}

@@ -1,8 +1,10 @@
 package group
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 
 	"trinas/replica/group/internal/merge"
 	"trinas/replica/volume"
@@ -33,22 +35,31 @@ func (c *mergedVolume) GuestOperations() uint64 { return c.operations() }
 // MergesLocally requires that all members are up to date. One that is resyncing may have fetched a
 // source after its merge, which leaves it nothing to copy from. And all need a fifth of the volume's
 // capacity free, because the space of a local merge is only reclaimed by the next checkpoint.
-func (c *mergedVolume) MergesLocally() (local bool) {
+func (c *mergedVolume) MergesLocally() bool {
 	if c.knowsLocalMerges == nil || !c.knowsLocalMerges() {
 		return false
 	}
 	wantedBytes := c.opt.ReserveBytes + c.Volume.UsedBytes()/4 + c.Volume.RetainedBytes()
+	return c.allUpToDate(func() bool {
+		least := c.leastFreeSpace(c.ownFreeSpace())
+		return c.isAmple(least) && least.Bytes() >= wantedBytes
+	})
+}
+
+// allUpToDate reports whether all members with data are up to date, and whether also holds. also is
+// called by the owner of the Raft loop.
+func (c *mergedVolume) allUpToDate(also func() bool) (yes bool) {
 	got := make(chan struct{})
 	c.post(event{closing: got, call: func() {
 		defer close(got)
-		st, least := c.status(), c.leastFreeSpace(c.ownFreeSpace())
-		local = st.Leads && !st.Moving && c.isAmple(least) && least.Bytes() >= wantedBytes
+		st := c.status()
+		yes = st.Leads && !st.Moving && also()
 		for id, p := range st.Members {
-			local = local && (id == c.self || c.host.IsWitness(id) || p.UpToDate && !p.Silent && c.freeSpaces[id] != 0)
+			yes = yes && (id == c.self || c.host.IsWitness(id) || p.UpToDate && !p.Silent && c.freeSpaces[id] != 0)
 		}
 	}})
 	<-got
-	return local
+	return yes
 }
 
 func (c *mergedVolume) Commit(ops []*volume.Op) (moved uint64, ok bool) {
@@ -82,13 +93,16 @@ func (c *mergedVolume) Plan(task volume.GCTask, extents int, bytes uint64) (ops 
 	}
 	ops, err := c.Volume.GCSteps(task, extents, bytes)
 	c.endObjectRead()
-	obstacle := ""
-	switch bad := badBlock(err); {
-	case bad != nil:
+	if bad := badBlock(err); bad != nil {
 		c.proposed.queue.Allow(0, 0) // the repair may take seconds
-		if c.repairBlock(c.ctx, bad) != nil {
-			obstacle = "a block is damaged on every reachable replica: run trinas verify --repair"
-		}
+		ops, err = c.planPast(bad)
+	}
+	obstacle := ""
+	switch {
+	case errors.Is(err, errBadBlock):
+		obstacle = err.Error()
+	case errors.Is(err, ErrNotPrimary), errors.Is(err, volume.ErrUnsettled):
+		return nil, false, false
 	case errors.Is(err, volume.ErrUnverified):
 		obstacle = err.Error() + ": run trinas verify"
 	case err != nil:
@@ -102,6 +116,29 @@ func (c *mergedVolume) Plan(task volume.GCTask, extents int, bytes uint64) (ops 
 		return nil, true, true
 	}
 	return ops, false, true
+}
+
+var errBadBlock = errors.New("a block is damaged on every reachable replica")
+
+// planPast repairs a block that a merge has met, or else returns the step that moves it as a bad block.
+// That waits for a member that is away, which may have the only good copy. It would lose that copy if
+// it needed a resync after the merge.
+func (c *mergedVolume) planPast(bad *volume.BadBlock) ([]*volume.Op, error) {
+	switch err := c.repairBlock(c.ctx, bad); {
+	case err == nil:
+		return nil, nil
+	case badBlock(err) == nil:
+		return nil, ErrNotPrimary
+	case !c.allUpToDate(func() bool { return true }):
+		return nil, fmt.Errorf("%w, and another one may have it: bring all replicas up to date, or replace their node", errBadBlock)
+	case c.appliesLocalMerges == nil || !c.appliesLocalMerges():
+		return nil, fmt.Errorf("%w: upgrade all nodes of the volume", errBadBlock)
+	}
+	op, err := c.Volume.MergePast(bad)
+	if op == nil {
+		return nil, cmp.Or(err, fmt.Errorf("%w: overwrite it, or delete more snapshots of its image", errBadBlock))
+	}
+	return []*volume.Op{op}, nil
 }
 
 // MergeStatus is the backlog of a volume's garbage collection.

@@ -76,18 +76,18 @@ const (
 // on an idle group therefore does not have to wake another goroutine. The events that the owner
 // takes from the inbox at once are called a round.
 type Group struct {
-	ID               uint64
-	Name             string // for messages: "vmstore", "cluster"
-	self             uint64
-	opt              Options
-	net              Network
-	Log              *slog.Logger
-	sm               StateMachine
-	wal              *wal.Log
-	store            *storage
-	Volume           *volume.Volume // sm if the group replicates a volume, otherwise nil
-	host             Host
-	knowsLocalMerges func() bool // may be nil
+	ID                                   uint64
+	Name                                 string // for messages: "vmstore", "cluster"
+	self                                 uint64
+	opt                                  Options
+	net                                  Network
+	Log                                  *slog.Logger
+	sm                                   StateMachine
+	wal                                  *wal.Log
+	store                                *storage
+	Volume                               *volume.Volume // sm if the group replicates a volume, otherwise nil
+	host                                 Host
+	knowsLocalMerges, appliesLocalMerges func() bool // may be nil
 
 	mu      sync.Mutex
 	inbox   []event
@@ -212,6 +212,9 @@ type Config struct {
 	Host    Host
 	// KnowsLocalMerges reports whether all replicas of the volume support volume.LocalMergeOp. nil: never.
 	KnowsLocalMerges func() bool
+	// AppliesLocalMerges is the same, even if a node's settings turn local merges off. Only such a merge
+	// can move a bad block.
+	AppliesLocalMerges func() bool
 }
 
 // Options are the same for all groups of a node; replica.Options explains them.
@@ -324,18 +327,19 @@ func Open(c Config) (*Group, error) {
 	id, name, self, opt, log, sm, host := c.ID, c.Name, c.Self, c.Options, c.Log, c.Machine, c.Host
 	g := &Group{
 		ID: id, Name: name, self: self, opt: opt, net: c.Net, sm: sm, wal: log, host: host, knowsLocalMerges: c.KnowsLocalMerges,
-		Log:        opt.Log.With("group", name),
-		outbox:     map[uint64][]transport.Message{},
-		commits:    map[uint64]*raftpb.Message{},
-		freeSpaces: map[uint64]FreeSpace{},
-		slow:       map[uint64]bool{},
-		snapshots:  map[uint64]time.Duration{},
-		resyncing:  map[uint64]bool{},
-		losses:     map[uint64]peerLoss{},
-		answered:   map[uint64]bool{},
-		heard:      map[uint64]time.Duration{},
-		links:      linkState{costs: map[uint64]statedCost{}},
-		stateLoss:  stateLoss{loss: host.Loss()},
+		appliesLocalMerges: c.AppliesLocalMerges,
+		Log:                opt.Log.With("group", name),
+		outbox:             map[uint64][]transport.Message{},
+		commits:            map[uint64]*raftpb.Message{},
+		freeSpaces:         map[uint64]FreeSpace{},
+		slow:               map[uint64]bool{},
+		snapshots:          map[uint64]time.Duration{},
+		resyncing:          map[uint64]bool{},
+		losses:             map[uint64]peerLoss{},
+		answered:           map[uint64]bool{},
+		heard:              map[uint64]time.Duration{},
+		links:              linkState{costs: map[uint64]statedCost{}},
+		stateLoss:          stateLoss{loss: host.Loss()},
 	}
 	g.store = &storage{Group: log.Group(id), sm: sm, redeem: g.resolveIndirectEntries}
 	g.indirectWrites.due = make(chan struct{}, 1)

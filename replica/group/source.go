@@ -134,15 +134,35 @@ func (g *Group) appendFetched(reply []byte, entries []*raftpb.Entry) []byte {
 	return reply
 }
 
-// answerBlocks answers a volume.BlockRequest with data that is at least as new as the entry least.
-// encode is the volume's method for the kind of answer that the requester takes.
-func (g *Group) answerBlocks(ctx context.Context, encode func(request, reply []byte) ([]byte, error), from, least uint64,
-	request, reply []byte) (answer []byte, err error) {
+// answerChecked answers a volume.BlockRequest with data that is at least as new as the entry least. A
+// block that cannot be repaired is sent as a failing one, so that it does not stop the resync.
+func (g *Group) answerChecked(ctx context.Context, from, least uint64, request, reply []byte) ([]byte, error) {
+	if _, err := g.beginAnswer(from, least); err != nil {
+		return nil, err
+	}
+	var unrepairable []volume.ExtentAt
+	for {
+		answer, err := g.Volume.AnswerPastBadBlocks(request, reply, unrepairable)
+		bad := badBlock(err)
+		if bad == nil {
+			return answer, err
+		}
+		if err := g.repairBlock(ctx, bad); badBlock(err) != nil {
+			unrepairable = append(unrepairable, volume.ExtentOf(bad))
+		} else if err != nil {
+			return nil, err
+		}
+	}
+}
+
+// answerBlocks is answerChecked for a replica up to release 0.3.0, which cannot be told that a block
+// fails.
+func (g *Group) answerBlocks(ctx context.Context, from, least uint64, request, reply []byte) (answer []byte, err error) {
 	if _, err := g.beginAnswer(from, least); err != nil {
 		return nil, err
 	}
 	err = g.readRepaired(ctx, func() error {
-		answer, err = encode(request, reply)
+		answer, err = g.Volume.AnswerBlocks(request, reply)
 		return err
 	})
 	return answer, err

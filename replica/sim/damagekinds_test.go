@@ -68,7 +68,7 @@ func volumeFileKinds() []fileKind {
 			create: (*damageRun).writeIndirectly, crash: (*damageRun).interruptIndirectWrite},
 		{name: "resyncing", pattern: `VOL/resyncing`, injuries: marker, roles: secondary, options: slow,
 			create: (*damageRun).beginResync},
-		{name: "lost-block", pattern: `VOL/lost/ID-\d+`, injuries: marker, create: (*damageRun).loseObject},
+		{name: "lost-block", pattern: `VOL/lost/(block-)?ID-\d+`, injuries: marker, create: (*damageRun).loseObject},
 		{name: "rebuild-stage", pattern: `rebuild/ID/stage`, roles: secondary, options: slow,
 			create: (*damageRun).beginRebuild},
 		{name: "rebuild-old", pattern: `rebuild/ID/old/.+`, roles: secondary, options: slow,

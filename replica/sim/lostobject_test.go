@@ -158,13 +158,6 @@ func TestRepair_GoodCopyWins(t *testing.T) {
 			c.damage(1, vol, f, 0, string(zeroBlock[:]))
 			c.damage(3, vol, f, 0, string(zeroBlock[:]))
 		},
-		"each copy fails in another block, which was then written in part": func(c *Cluster, vol volume.ID, f volume.Attr) {
-			for node := range uint64(3) {
-				c.damage(node+1, vol, f, int64(node)*blockBytes+999, "!")
-				_, err := c.Do(1, vol, writeOp(f, node*blockBytes, pattern(0)[node*blockBytes:][:512]), time.Second)
-				c.must(err)
-			}
-		},
 		"an older release gave checksums to zeros on two nodes": func(c *Cluster, vol volume.ID, f volume.Attr) {
 			c.forgeBlock(1, vol, f, 0, zeroBlock[:])
 			c.forgeBlock(3, vol, f, 0, zeroBlock[:])
@@ -199,6 +192,26 @@ func TestRepair_GoodCopyWins(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Goal: the replicas repair each other without a verification if each fails in another block, which
+// was then written in part.
+func TestRepair_AfterPartialWrites(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, vol, f := lostObjectCluster(t, 3)
+		for node := range uint64(3) {
+			c.damage(node+1, vol, f, int64(node)*blockBytes+999, "!")
+			_, err := c.Do(1, vol, writeOp(f, node*blockBytes, pattern(0)[node*blockBytes:][:512]), time.Second)
+			c.must(err)
+		}
+		c.awaitUpToDate(vol)
+		if st := c.verify(2, vol, false); len(st.Findings) > 0 {
+			t.Errorf("a verification finds %+v", st.Findings)
+		}
+		c.sameEverywhere(vol)
+		c.readSlots(vol, f, 1)
+	})
 }
 
 // Goal: where copies with valid checksums differ, the repair keeps the bytes that it replaces, and the finding says where.

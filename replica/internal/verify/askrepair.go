@@ -12,6 +12,8 @@ import (
 
 // This file repairs one extent of one replica on request, outside a verification.
 
+var errTooFewReplicas = fmt.Errorf("%w: too few are up to date", errReplicaUnavailable)
+
 // askRepair has the leader repair this replica's first extent of an object from byte off on. next is
 // the end of that extent, or 0 if there is none.
 func (vf *Verifier) askRepair(ctx context.Context, g *Replica, file volume.FileID, off uint64) (next uint64, repaired bool, err error) {
@@ -40,8 +42,9 @@ func (vf *Verifier) answerRepair(ctx context.Context, g *Replica, body, reply []
 
 // repairFor compares the first extent of an object from byte off on among the replicas that are up to
 // date, and repairs those that know of damage in it. next is the end of that extent, or 0 if there is
-// none. repaired reports that the node's copy is right. The error is errReplicaUnavailable if that
-// node, or every other one, cannot take part in time.
+// none. repaired reports that the node's copy is right, apart from blocks that are known to be bad on
+// all those replicas. The error is errReplicaUnavailable if that node, or every other one, cannot take
+// part in time.
 //
 // Calls take turns, because Apply waits for one comparison before it starts the next.
 func (vf *Verifier) repairFor(ctx context.Context, g *Replica, node uint64, file volume.FileID, off uint64) (next uint64, repaired bool, err error) {
@@ -73,7 +76,7 @@ func (p *pass) repairFor(ctx context.Context, node uint64, file volume.FileID, o
 	defer g.ResumeWrites()
 	for range repairTries {
 		if !slices.Contains(members, node) || len(members) < min(2, len(st.DataNodes())) {
-			return 0, false, fmt.Errorf("%w: too few are up to date", errReplicaUnavailable)
+			return 0, false, errTooFewReplicas
 		}
 		d, err := p.examine(ctx, members, file, off)
 		if err != nil || d == nil {
@@ -89,8 +92,12 @@ func (p *pass) repairFor(ctx context.Context, node uint64, file volume.FileID, o
 		}
 		// Replicas that differ with valid checksums are left to a verification, which hears all of them.
 		d.copies = filter(d.copies, func(c *extentCopy) bool {
-			return c.node == node || slices.Contains(d.nodes, c.node) && isDamaged(&c.part) && !c.mayHoldData(d.correct)
+			return c.node == node || slices.Contains(d.nodes, c.node) && isDamaged(&c.part) && !c.mayHoldData(d.correct, d.unknown)
 		})
+		if d.unknown != nil {
+			settled, err := p.repairPartly(ctx, d, true)
+			return next, slices.Contains(settled, node), err
+		}
 		if err := p.repairExtent(ctx, d); !errors.Is(err, errChanged) {
 			return next, err == nil, err
 		}

@@ -26,6 +26,7 @@ const (
 
 	callConfirm = 6 // file 8, offset 8, index 8 -> confirmed 1; see volume.Confirm
 	callRepair  = 7 // file 8, offset 8, node 8 -> next offset 8, repaired 1; see askRepair
+	callPartly  = 8 // file 8, offset 8, index 8, rewrite 1, unknown 32, the extent -> settled 1; see volume.RepairPartly
 )
 
 const callHeadBytes = group.CallHeadBytes + 1
@@ -72,6 +73,8 @@ func (vf *Verifier) Answer(ctx context.Context, req, reply []byte) ([]byte, erro
 		return appendBool(reply, g.confirm(word(body[16:]), volume.FileID(word(body)), word(body[8:]))), nil
 	case what == callRepair && len(body) == 24:
 		return vf.answerRepair(ctx, g, body, reply)
+	case what == callPartly && len(body) == partlyBytes:
+		return appendBool(reply, g.repairPartly(decodePartly(body))), nil
 	default:
 		return nil, fmt.Errorf("%w %d of a verification: the sender runs a newer version; upgrade this node", remote.ErrUnknownPart, what)
 	}

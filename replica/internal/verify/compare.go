@@ -105,7 +105,8 @@ type difference struct {
 
 	// For an extent:
 	copies  []*extentCopy
-	correct []byte // valid if nodes is not empty; nil if it is unknown
+	correct []byte // valid if nodes is not empty; nil if nothing is known
+	unknown []byte // one bit for each block of correct that the vote could not decide; nil: none
 }
 
 // agreeOn reports whether all replicas have the same part i, and none knows it to be damaged.

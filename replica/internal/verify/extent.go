@@ -56,9 +56,12 @@ func (p *pass) decide(ctx context.Context, c *comparison, i int, skipUnstable bo
 		return nil, err
 	}
 	st, _ := p.g.Status()
-	if d.correct = vote(d.copies, len(d.copies) >= len(st.DataNodes())); d.correct != nil && agree {
+	switch d.correct, d.unknown = vote(d.copies, len(d.copies) >= len(st.DataNodes())); {
+	case agree && d.unknown == nil:
 		d.sum = d.part.Sum
-	} else if d.correct != nil {
+	case agree:
+		d.correct = nil
+	case d.unknown == nil:
 		sum := sha256.Sum256(d.correct)
 		d.sum = sum[:]
 	}

@@ -48,6 +48,8 @@ func (vf *Verifier) Run(ctx context.Context) {
 				continue
 			}
 			vf.startLostRepair(ctx, g)
+			vf.startBadRepair(ctx, g)
+			vf.compareUnchecked(ctx, g)
 			if p := vf.nextPass(ctx, g, busy); p != nil {
 				busy = true
 				vf.Host.Go(func() { vf.runPass(ctx, g, p) })

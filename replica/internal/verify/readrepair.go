@@ -20,38 +20,38 @@ import (
 // A hand-over would also answer the read. But all of the volume's clients would wait, and the
 // damage would stay.
 
-const (
-	readRepairTimeout = 3 * time.Second // how long a read waits for correct bytes before it fails
-	// aloneAfter is how long reads wait for another replica to confirm blocks that only lack a
-	// checksum. That covers an election. Later reads do not wait again.
-	aloneAfter = 2 * time.Second
-)
+// readRepairTimeout is how long a read waits for correct bytes before it fails.
+const readRepairTimeout = 3 * time.Second
 
 // RepairBlock returns once the block may be read again. It returns bad if no replica has provided
-// its correct content in time. Any other error means that the outcome is unknown.
+// its correct content in time, and has recorded the block then. Any other error means that the outcome
+// is unknown.
 func (vf *Verifier) RepairBlock(ctx context.Context, g *Replica, bad *volume.BadBlock) error {
-	if err := g.Volume.NoteLoss(bad.File); err != nil {
-		g.Fail(err)
-		return group.ErrNotPrimary
-	}
 	log := g.Log.With("path", g.Volume.Path(bad.File), "offset", bad.Offset, "peer", vf.Host.NodeName(vf.Self))
 	repair := vf.confirmBlock
 	if !bad.Unverified() {
 		log.Error("damaged bytes were read, and not returned to the client", "event", "verify-damage", "what", "checksum", "detail", bad.Error(), "repair", true)
 		repair = vf.repairBlock
 	}
-	for try, began := 0, time.Now(); time.Since(began) < readRepairTimeout; try++ {
-		done, err := repair(ctx, g, bad.File, bad.Offset-bad.Offset%volume.ExtentBytes)
-		if done {
+	for try, began, final := 0, time.Now(), false; !final; try++ {
+		result, err := repair(ctx, g, bad)
+		if err != nil {
+			return err
+		}
+		readable := result == repaired
+		if final = result == unrepairable || time.Since(began) >= readRepairTimeout; !readable {
+			// The rest of the extent may be beyond repair, and this block right.
+			if readable, err = g.Volume.Recheck(bad.File, bad.Offset, final); err != nil {
+				return g.failUnlessUnsettled(err)
+			}
+		}
+		if readable {
 			if !bad.Unverified() {
 				log.Info("replica is repaired", "event", "verify-repaired")
 			}
 			return nil
 		}
-		if err == nil {
-			err = vf.Host.Backoff(ctx, try)
-		}
-		if err != nil {
+		if err := vf.Host.Backoff(ctx, try); err != nil {
 			return err
 		}
 	}
@@ -59,19 +59,65 @@ func (vf *Verifier) RepairBlock(ctx context.Context, g *Replica, bad *volume.Bad
 	return bad
 }
 
-// repairBlock makes one attempt to repair the extent of a damaged block.
-func (vf *Verifier) repairBlock(ctx context.Context, g *Replica, file volume.FileID, off uint64) (done bool, err error) {
-	if done, err = vf.repairByChecksum(ctx, g, file, off); done || err != nil {
-		return done, err
+// outcome is the result of one attempt to make an extent readable.
+type outcome int
+
+const (
+	undecided    outcome = iota // another attempt may help
+	repaired                    // all of it may be read
+	unrepairable                // the replicas have provided what they can
+)
+
+// failUnlessUnsettled takes the replica out of service after an error of the volume's repair methods.
+func (g *Replica) failUnlessUnsettled(err error) error {
+	if !errors.Is(err, volume.ErrUnsettled) {
+		g.Fail(err)
 	}
-	next, done, err := vf.askRepair(ctx, g, file, off)
+	return group.ErrNotPrimary
+}
+
+// repairBlock makes one attempt to repair the extent of a damaged block.
+//
+// While replicas are missing, only the first reads wait for them. Otherwise a resync or an export would
+// take seconds for each damaged extent.
+func (vf *Verifier) repairBlock(ctx context.Context, g *Replica, bad *volume.BadBlock) (outcome, error) {
+	at, began := volume.ExtentOf(bad), time.Now()
+	if done, err := vf.repairByChecksum(ctx, g, at.ID, at.Offset); done || err != nil {
+		return repaired, err
+	}
+	_, _, err := vf.askRepair(ctx, g, at.ID, at.Offset)
 	switch {
 	case !g.Leads():
-		return false, group.ErrNotPrimary // the leader answers the read sooner than the repair is applied here
+		return undecided, group.ErrNotPrimary // the leader answers the read sooner than the repair is applied here
 	case errors.Is(err, errNotLeader):
-		return false, err
+		return undecided, err
+	case err == nil && vf.allUpToDate(g):
+		g.shortOfCopies.end()
+		return unrepairable, nil
+	case (err == nil || errors.Is(err, errTooFewReplicas)) && g.shortOfCopies.lasted(began) >= readRepairTimeout:
+		return unrepairable, nil
 	}
-	return done || err == nil && next != off+volume.ExtentBytes, nil // or the extent is gone
+	return undecided, nil
+}
+
+// currentPeers returns how many other replicas with data this leader can compare with, and how many
+// there are.
+func (vf *Verifier) currentPeers(g *Replica) (current, all int) {
+	st, _ := g.Status()
+	for _, id := range st.DataNodes() {
+		if id == vf.Self {
+			continue
+		}
+		if all++; st.Members[id].UpToDate && !st.Members[id].Silent && vf.Net.Connected(id) {
+			current++
+		}
+	}
+	return current, all
+}
+
+func (vf *Verifier) allUpToDate(g *Replica) bool {
+	current, all := vf.currentPeers(g)
+	return current == all
 }
 
 // repairByChecksum asks the other replicas for the extent, until all its bad blocks are repaired.
@@ -89,10 +135,7 @@ func (vf *Verifier) repairByChecksum(ctx context.Context, g *Replica, file volum
 		left, err := g.Volume.RepairBlock(file, off, extent)
 		vf.Net.Free(extent)
 		if err != nil {
-			if !errors.Is(err, volume.ErrUnsettled) {
-				g.Fail(err)
-			}
-			return false, group.ErrNotPrimary
+			return false, g.failUnlessUnsettled(err)
 		}
 		if left == 0 {
 			return true, nil
@@ -101,31 +144,7 @@ func (vf *Verifier) repairByChecksum(ctx context.Context, g *Replica, file volum
 	return false, nil
 }
 
-// confirmBlock makes one attempt to compare an extent with the other replicas, because it has blocks
-// without checksums. If no other replica is available, the blocks are served as they are: nothing
-// says that they are damaged, and refusing them would stop a volume that has lost nothing.
-func (vf *Verifier) confirmBlock(ctx context.Context, g *Replica, file volume.FileID, off uint64) (done bool, err error) {
-	if !g.Leads() {
-		return false, group.ErrNotPrimary
-	}
-	began := time.Now()
-	next, done, err := vf.repairFor(ctx, g, vf.Self, file, off)
-	switch {
-	case err == nil:
-		g.alone.end()
-		done = done || next != off+volume.ExtentBytes // the extent is gone
-	case errors.Is(err, errReplicaUnavailable):
-		done = g.alone.lasted(began) >= aloneAfter
-	case errors.Is(err, errNotLeader):
-		return false, err
-	}
-	if done {
-		g.Volume.Tolerate(file, off) // also after a comparison: a write may have come before its checksums
-	}
-	return done, nil
-}
-
-// alonePeriod is the time for which a leader has found no other replica to compare with.
+// alonePeriod is the time for which a leader has lacked the replicas that it wants to compare with.
 type alonePeriod struct {
 	mu          sync.Mutex
 	first, last time.Time

@@ -84,6 +84,13 @@ func (p *pass) found(ctx context.Context, members []uint64, part volume.Part) er
 			return err
 		}
 	}
+	if d.unknown != nil && d.correct != nil {
+		settled, err := p.repairPartly(ctx, d, p.Repair)
+		if err != nil {
+			return err
+		}
+		f.Detail, f.BadBlocks = d.note, len(settled) == len(d.copies)
+	}
 	if f.Repaired {
 		p.g.Log.Info("replica is repaired", "event", "verify-repaired", "path", f.Path, "offset", f.Offset, "bytes", f.Bytes,
 			"detail", f.Detail, "peer", strings.Join(f.Nodes, ","))

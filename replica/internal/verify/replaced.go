@@ -19,7 +19,7 @@ const ReplacedDir = ".trinas-replaced"
 func (p *pass) keepReplaced(ctx context.Context, d *difference) (note string, err error) {
 	var paths []string
 	for _, c := range d.copies {
-		if !c.mayHoldData(d.correct) {
+		if !c.mayHoldData(d.correct, d.unknown) {
 			continue
 		}
 		name := fmt.Sprintf("%d-%d-%s-%x", d.part.File, d.part.Offset, p.vf.Host.NodeName(c.node), c.part.Sum[:4])

@@ -71,6 +71,9 @@ type Finding struct {
 	Index    uint64        `json:"index"` // the log index of the comparison
 	Time     time.Time     `json:"time"`
 	Repaired bool          `json:"repaired"`
+	// BadBlocks says that the only damage left in the range is blocks that are bad on every replica.
+	// The volume's status lists those until they are overwritten.
+	BadBlocks bool `json:"bad_blocks,omitempty"`
 }
 
 // maxFindings bounds the findings that one verification keeps. The journal has all of them.
@@ -197,10 +200,11 @@ func dueAt(id uint64, interval time.Duration, created int64, last *progress) int
 	return created + every/1000*int64(h.Sum32()%1000)
 }
 
-// DamagedOn counts the unrepaired ranges on a node. Damaged files are reported by the node itself.
+// DamagedOn counts the unrepaired ranges on a node. Damaged files and bad blocks are reported
+// separately.
 func DamagedOn(v *Status, node string) (n int) {
 	for _, f := range v.Findings {
-		if !f.Repaired && f.What != FoundFile && slices.Contains(f.Nodes, node) {
+		if !f.Repaired && !f.BadBlocks && f.What != FoundFile && slices.Contains(f.Nodes, node) {
 			n++
 		}
 	}

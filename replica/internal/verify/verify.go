@@ -73,9 +73,12 @@ type Verifier struct {
 // Replica is a group together with its verification state.
 type Replica struct {
 	*group.Group
-	state       replicaState
-	alone       alonePeriod
-	repairsLost atomic.Bool // repairLost is running
+	state         replicaState
+	alone         alonePeriod // without any other replica
+	shortOfCopies alonePeriod // without some of them
+	unchecked     uncheckedExtents
+	repairsLost   atomic.Bool // repairLost is running
+	repairsBad    atomic.Bool // repairBad is running
 
 	turnOnce sync.Once
 	turn     chan struct{} // holds one element while repairFor runs

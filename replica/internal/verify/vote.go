@@ -67,18 +67,19 @@ func blockOf(extent []byte, n int) []byte { return extent[n*disk.BlockBytes:][:d
 
 func isZero(b []byte) bool { return len(bytes.TrimLeft(b, "\x00")) == 0 }
 
-// vote returns the correct content of an extent, or nil if that of some block is unknown. complete
-// says that copies has all replicas of the volume.
-func vote(copies []*extentCopy, complete bool) []byte {
-	correct := make([]byte, 0, volume.ExtentBytes)
+// vote returns the correct content of an extent. unknown has a bit for each block that it could not
+// decide, and is nil if there is none. complete says that copies has all replicas of the volume.
+func vote(copies []*extentCopy, complete bool) (correct, unknown []byte) {
+	correct, unknown = make([]byte, volume.ExtentBytes), make([]byte, extentBlocks/8)
 	for n := range extentBlocks {
-		block := voteOnBlock(copies, n, complete)
-		if block == nil {
-			return nil
+		if copy(blockOf(correct, n), voteOnBlock(copies, n, complete)) == 0 {
+			unknown[n/8] |= 1 << (n % 8)
 		}
-		correct = append(correct, block...)
 	}
-	return correct
+	if isZero(unknown) {
+		return correct, nil
+	}
+	return correct, unknown
 }
 
 func voteOnBlock(copies []*extentCopy, n int, complete bool) []byte {
@@ -127,10 +128,10 @@ func (c *extentCopy) isErasedFrom(other *extentCopy, n int) bool {
 }
 
 // mayHoldData reports whether a repair would replace bytes of this copy that could be the right
-// ones: they are not zeros, and no checksum says that they are damaged.
-func (c *extentCopy) mayHoldData(correct []byte) bool {
+// ones: they are not zeros, and no checksum says that they are damaged. Unknown blocks stay as they are.
+func (c *extentCopy) mayHoldData(correct, unknown []byte) bool {
 	for n := range extentBlocks {
-		if c.state(n) != failing && !bytes.Equal(c.block(n), blockOf(correct, n)) && !isZero(c.block(n)) {
+		if c.state(n) != failing && !hasBit(unknown, n) && !bytes.Equal(c.block(n), blockOf(correct, n)) && !isZero(c.block(n)) {
 			return true
 		}
 	}

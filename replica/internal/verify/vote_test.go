@@ -88,10 +88,13 @@ func TestVote(t *testing.T) {
 		for text := range strings.FieldsSeq(tt.copies) {
 			copies = append(copies, parseCopy(text))
 		}
-		got := vote(copies, !tt.oneAway)
+		got, unknown := vote(copies, !tt.oneAway)
+		if unknown != nil {
+			got = nil
+		}
 		if (got == nil) != (tt.want == "") || got != nil && !bytes.Equal(got, testExtent(tt.want)) {
 			t.Errorf("%s: %s gives %q, want %q", tt.name, tt.copies, got[:min(len(got), 1)], tt.want)
-		} else if kept := filter(copies, func(c *extentCopy) bool { return got != nil && c.mayHoldData(got) }); len(kept) != tt.kept {
+		} else if kept := filter(copies, func(c *extentCopy) bool { return got != nil && c.mayHoldData(got, nil) }); len(kept) != tt.kept {
 			t.Errorf("%s: %d copies are kept, want %d", tt.name, len(kept), tt.kept)
 		}
 	}
@@ -107,7 +110,7 @@ func TestVote_OlderNodes(t *testing.T) {
 		"no checksums":    older("x", volume.PartRead, ""),
 		"a short object":  older("x", volume.PartMissing, volume.SumsRight),
 	} {
-		if got := vote([]*extentCopy{wrong, wrong, older("a", volume.PartRead, volume.SumsRight)}, true); !bytes.Equal(got, testExtent("a")) {
+		if got, _ := vote([]*extentCopy{wrong, wrong, older("a", volume.PartRead, volume.SumsRight)}, true); !bytes.Equal(got, testExtent("a")) {
 			t.Errorf("two copies with %s outvote the one that passes", name)
 		}
 	}

@@ -76,6 +76,7 @@ func (n *Node) volumeOptions(id volume.ID) volume.Options {
 		Log: n.log, Node: uint16(n.id),
 		DropSynced:      func() bool { return !n.replicas.Leads(uint64(id)) },
 		HasPeers:        func() bool { return n.hasPeers(id) },
+		ReadFailed:      n.noteReadError,
 		Opened:          n.opened,
 		TablesFull:      func() bool { return n.space.TablesAreFull() },
 		WholeTableBytes: n.opt.WholeTableBytes,
@@ -98,7 +99,8 @@ const summedShare = 2 << 10
 // openGroup opens this node's member of a group.
 func (n *Node) openGroup(r *local.Replica, id uint64, name string, sm group.StateMachine) (*group.Group, error) {
 	return group.Open(group.Config{ID: id, Name: name, Self: n.id, Options: n.groupOptions(), Net: n.net, Log: n.wal, Machine: sm, Host: &host{n, r, id},
-		KnowsLocalMerges: func() bool { return !n.opt.LogAll && n.peers.AllSupport(volume.ID(id), peers.LocalMerges) }})
+		KnowsLocalMerges:   func() bool { return !n.opt.LogAll && n.peers.AllSupport(volume.ID(id), peers.LocalMerges) },
+		AppliesLocalMerges: func() bool { return n.peers.AllSupport(volume.ID(id), peers.LocalMergeOps) }})
 }
 
 // A version without indirect writes (volume/plan.go) cannot read a log that contains indirect

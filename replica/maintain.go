@@ -17,6 +17,7 @@ func (n *Node) startMaintenance() {
 	swept := false
 	n.env.Every(env.MaintainEvery, func(ctx context.Context) {
 		n.space.Watch()
+		n.giveUpFailingDisk()
 		n.peers.WatchOwnClock()
 		swept = swept || n.supervisor.Sweep(ctx)
 		n.membership.Step(ctx)

@@ -14,6 +14,7 @@ import (
 	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/diskerrors"
 	"trinas/replica/internal/diskspace"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/eviction"
@@ -83,6 +84,7 @@ type Node struct {
 	// The input of health and statistics that no part owns.
 	hostReport  atomic.Pointer[Machine]
 	speed       slowlog.Detector
+	diskErrors  diskerrors.Counter
 	counters    counters
 	volumeSpace knownSpace
 	duplicates  duplicateNodes

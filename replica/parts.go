@@ -19,8 +19,10 @@ import (
 	"trinas/replica/internal/placement"
 	"trinas/replica/internal/request"
 	"trinas/replica/internal/statedir"
+	"trinas/replica/internal/status"
 	"trinas/replica/internal/survive"
 	"trinas/replica/transport"
+	"trinas/replica/volume"
 )
 
 // This file creates the parts of a node, and gives each what it needs from the others. Where two parts
@@ -59,6 +61,7 @@ func (n *Node) createReplicaParts() {
 		ReleaseBallast: n.space.ReleaseBallast,
 		LogTailLost:    func(group uint64) { n.incarnations.LogTailLost(group) },
 		Evicted:        func() bool { return n.eviction.Evicted() },
+		BlockedVolumes: func() []volume.ID { return status.BlockedVolumes(new(n.Known())) },
 		Recovering:     func() bool { return n.recovery.InProgress() },
 		CheckRebuild: func(ctx context.Context, v *cluster.Volume, failed, discard bool) error {
 			return n.placement.CheckRebuild(ctx, v, failed, discard)

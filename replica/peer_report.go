@@ -45,7 +45,7 @@ func (n *Node) ownReport() status.Report {
 	out.FreeBytes, out.Lack = max(n.space.AboveReserve(), 1), n.space.Shortage()
 	out.Majority, out.Misses, out.Silent = n.lastQuorum.Noted(cluster.Group), n.peers.Misses(&s), n.peers.LongSilent()
 	out.Waits, out.Problems, out.Impaired, out.Forgot = n.requests.Waits(), n.ownProblems(), n.links.Impaired(), n.incarnations.HasLoss()
-	out.Damage, out.LostData = n.files.Summary(), n.volumesWithLoss()
+	out.Damage, out.LostData, out.ReadErrors = n.files.Summary(), n.volumesWithLoss(), n.diskErrors.Count(n.opt.Clock())
 	switch {
 	case n.IsWitness():
 		out.Marks = n.witness.Marks()
@@ -78,7 +78,8 @@ func (n *Node) ownReport() status.Report {
 		}
 		stat := g.Volume.Stat()
 		vs := VolumeStatus{ID: volume.ID(g.ID), Name: g.Volume.Info().Name, Primary: n.identity.Name,
-			Term: st.Term, Files: uint64(stat.Files), UsedBytes: stat.UsedBytes, FreeBytes: g.FreeBytesLeft(), Merges: g.Merges()}
+			Term: st.Term, Files: uint64(stat.Files), UsedBytes: stat.UsedBytes, FreeBytes: g.FreeBytesLeft(), Merges: g.Merges(),
+			BadBlocks: status.BadBlocksOf(g.Volume)}
 		if vs.QuotaBytes = n.cluster.Quota(vs.ID); vs.QuotaBytes > 0 {
 			vs.DiskFreeBytes = g.DiskBytesLeft()
 		}

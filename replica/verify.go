@@ -12,6 +12,7 @@ import (
 	"trinas/replica/internal/call"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/readback"
+	"trinas/replica/internal/status"
 	"trinas/replica/internal/verify"
 	"trinas/replica/volume"
 )
@@ -27,6 +28,10 @@ type (
 	VerifyFinding = verify.Finding
 	// VerifyRequest starts a verification, or stops the running one.
 	VerifyRequest = verify.Request
+	// BadBlocks lists the bytes of a volume that no reachable replica can supply.
+	BadBlocks = status.BadBlocks
+	// BadRange is a run of such bytes in one file.
+	BadRange = status.BadRange
 )
 
 // The states of a verification.

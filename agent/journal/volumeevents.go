@@ -144,11 +144,29 @@ func volumeEvents() []Event {
 			Name: "read-refused", ID: "03eb72d8a05d4d10b28d6a180ebac222", Level: slog.LevelError,
 			Text: "A read was refused because the data is damaged",
 			Meaning: "A block of the file is lost or has a wrong checksum on the volume's primary, and no other replica " +
-				"has supplied the right data within 3 seconds. The reader got an I/O error. The rest of " +
-				"the file can be read. A resync waits at this block.",
-			Next: "Check that the other nodes are up: trinas status. Each read tries again. If all replicas " +
-				"are UpToDate and the error persists, trinas verify VOLUME says which are damaged. If no " +
-				"majority agrees, restore the file from a backup.",
+				"has supplied the right data. The reader got an I/O error. The rest of the file can be " +
+				"read, and resyncs and merges continue. Overwriting or discarding the block cures it.",
+			Next: "trinas health lists the block with its guest, image and snapshots, and names the next step. " +
+				"If a replica is down, bring it back: the block is then repaired automatically.",
+			Every: time.Minute,
+		},
+		{
+			Name: "read-unchecked", ID: "542c185fd384494a88ea8a896185b9ae", Level: slog.LevelWarn,
+			Text: "Data without checksums is served unchecked",
+			Meaning: "The primary has lost the checksums of some blocks, or never had any, and no other replica " +
+				"is available to confirm them. Nothing says that they are damaged, so guests get them as they " +
+				"are. They are compared when another replica is back, and verify-damage follows if they differ.",
+			Next:  "Bring the other replicas back: trinas status.",
+			Every: time.Minute,
+		},
+		{
+			Name: "disk-read-error", ID: "6cce380dc4d442678087e249c36599f8", Level: slog.LevelError,
+			Text: "The data disk has an unreadable sector",
+			Meaning: "The affected block is fetched from another replica and written again, and the replica " +
+				"stays in service. After 50 errors within 10 minutes, the node gives up those of its replicas " +
+				"that their volumes can spare.",
+			Next: "Check the disk with smartctl, and replace it. trinas verify VOLUME --repair finds and " +
+				"repairs the other unreadable sectors. trinas health counts them.",
 			Every: time.Minute,
 		},
 		{

@@ -35,6 +35,9 @@ repair keeps the bytes that it replaces in the volume's directory .trinas-replac
 zeros or fail their checksum. Without --repair, differences are only reported, and a primary with a
 damaged copy hands over. Data of which no copy is known to be right is left as it is.
 
+An unreadable sector counts as a damaged block. Blocks that are bad on every replica are listed at
+the end, with their guest, image, snapshots and offset, until they are overwritten.
+
 The verification continues if this command is interrupted or the primary changes; --stop ends it.
 Volumes are also verified on a schedule: see verify.interval in trinas.toml(5). The exit status is 2
 if damage remains.`,
@@ -109,16 +112,32 @@ func sameMoment(a, b *replica.VerifyStatus) bool {
 	return b != nil && b.Began != nil && a.Began.Equal(*b.Began)
 }
 
+// verifyResult is the JSON of trinas verify.
+type verifyResult struct {
+	*replica.VerifyStatus
+	BadBlocks *replica.BadBlocks `json:"bad_blocks,omitempty"`
+}
+
+// badBlocksText lists the blocks that no replica can supply.
+func badBlocksText(v replica.VolumeStatus) string {
+	if v.BadBlocks == nil {
+		return ""
+	}
+	return "\n" + problemLines(v.BadBlockProblems())
+}
+
 // verified prints a volume's last verification.
 func (c *cli) verified(v replica.VolumeStatus) error {
 	s := v.Verify
 	if s == nil {
 		return fmt.Errorf("volume %s has no primary to ask: see trinas status", v.Name)
 	}
-	if err := c.print(term.Result{Value: s, Text: term.Show(v, func(v replica.VolumeStatus) string { return verifyText(v.Name, v.Verify) }).Text}); err != nil {
+	if err := c.print(term.Result{Value: verifyResult{s, v.BadBlocks}, Text: term.Show(v, func(v replica.VolumeStatus) string {
+		return verifyText(v.Name, v.Verify) + badBlocksText(v)
+	}).Text}); err != nil {
 		return err
 	}
-	if s.Damaged() > 0 {
+	if s.Damaged() > 0 || v.BadBlocks != nil {
 		return exitStatus(2)
 	}
 	return nil
@@ -178,7 +197,7 @@ func nextSteps(name string, s *replica.VerifyStatus) string {
 	var repair, lost bool
 	for _, f := range s.Findings {
 		repair = repair || !f.Repaired && f.What != replica.FoundNoMajority && f.What != replica.FoundFile
-		lost = lost || f.What == replica.FoundNoMajority
+		lost = lost || f.What == replica.FoundNoMajority && !f.BadBlocks
 	}
 	text := ""
 	if repair && s.Ended != nil {
@@ -215,6 +234,9 @@ func findingText(f replica.VerifyFinding) string {
 	if f.Repaired {
 		end = "repaired"
 	}
+	if f.BadBlocks {
+		return where + ": has blocks that are bad on every replica"
+	}
 	text := fmt.Sprintf("%s: %s on %s, %s", where, f.What, strings.Join(f.Nodes, ", "), end)
 	if f.Detail != "" {
 		text += " (" + f.Detail + ")"
@@ -230,8 +252,15 @@ func verifyLine(v replica.VolumeStatus) string {
 		return ""
 	case s.State == replica.VerifyRunning || s.State == replica.VerifyPaused:
 		return fmt.Sprintf("%s is being verified: %s", v.Name, verifyProgress(s))
-	case s.Damaged() > damagedFiles(s): // damaged files are health problems of their nodes
-		return fmt.Sprintf("%s has %d ranges that differ between replicas: trinas verify %s --status", v.Name, s.Damaged()-damagedFiles(s), v.Name)
+	}
+	differing := s.Damaged() - damagedFiles(s) // damaged files and bad blocks are health problems of their own
+	for _, f := range s.Findings {
+		if f.BadBlocks {
+			differing--
+		}
+	}
+	if differing > 0 {
+		return fmt.Sprintf("%s has %d ranges that differ between replicas: trinas verify %s --status", v.Name, differing, v.Name)
 	}
 	return ""
 }

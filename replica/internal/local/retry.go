@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"trinas/replica/cluster"
@@ -18,11 +19,13 @@ import (
 // A failed replica is reopened once its disk responds, in the same way as after a restart of the
 // agent. It starts from its last checkpoint. The log keeps all entries since that checkpoint while
 // the replica is out of service (package checkpoints), so replaying them rewrites any data that a failed
-// sync may have lost. If the disk fails again, the retries back off exponentially.
+// sync may have lost. If the disk fails again, the retries back off exponentially, unless
+// the volume cannot be served without the replica.
 const (
 	retryReplicaFirst = time.Minute
 	retryReplicaMost  = time.Hour
 	retryFullMost     = 8 * time.Second // limit after a full disk, which can clear at any time
+	retryNeeded       = 5 * time.Second // limit while the volume needs the replica
 	retryLook         = time.Second     // how often a node checks for retries that are due
 	healthyAfter      = time.Hour       // this long in service resets the backoff
 	probeBytes        = 1 << 20
@@ -35,6 +38,7 @@ type outOfService struct {
 	tries int           // consecutive failures
 	since time.Duration // when it was last opened, by the node's clock
 	next  time.Duration // time of the next retry
+	early time.Duration // the same, if the volume needs the replica
 }
 
 // setFailed records that a replica is out of service, and schedules the next retry.
@@ -59,6 +63,9 @@ func (sv *Supervisor) setFailed(id volume.ID, err error) {
 	case disk.IsNoSpace(err):
 		b.next = now + min(retryLook<<min(b.tries, 10), retryFullMost)
 	}
+	if b.early = now + retryNeeded; errors.Is(err, group.ErrOtherHistory) || errors.Is(err, volume.ErrDamaged) {
+		b.early = b.next // a working disk does not help
+	}
 	b.tries++
 	sv.failed[id] = b
 }
@@ -70,14 +77,22 @@ func (sv *Supervisor) retryFailed() {
 		return
 	}
 	now := sv.Clock()
-	var due []volume.ID
+	var due, early []volume.ID
 	sv.mu.RLock()
 	for id, b := range sv.failed {
-		if now >= b.next && !sv.heldForRebuild(id) {
+		switch {
+		case sv.heldForRebuild(id):
+		case now >= b.next:
 			due = append(due, id)
+		case now >= b.early:
+			early = append(early, id)
 		}
 	}
 	sv.mu.RUnlock()
+	if len(early) > 0 {
+		blocked := sv.BlockedVolumes()
+		due = append(due, slices.DeleteFunc(early, func(id volume.ID) bool { return !slices.Contains(blocked, id) })...)
+	}
 	for _, id := range due {
 		sv.reopen(id)
 	}

@@ -42,6 +42,8 @@ type Config struct {
 	Evicted func() bool
 	// Recovering reports whether a forced recovery is in progress. No replica is removed then.
 	Recovering func() bool
+	// BlockedVolumes returns the volumes that are not served, as far as this node knows.
+	BlockedVolumes func() []volume.ID
 }
 
 // Supervisor keeps this node's replicas in line with the cluster state. After Open, only the goroutine

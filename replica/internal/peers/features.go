@@ -28,7 +28,8 @@ const (
 	IndirectWrites                // log entries without their data (volume/plan.go)
 	Quotas                        // cluster.SetQuota
 	Protection                    // cluster.ChangeSetting, and operations of volume.TrashOp
-	LocalMerges                   // operations of volume.LocalMergeOp
+	LocalMerges                   // operations of volume.LocalMergeOp, and the node's settings allow them
+	LocalMergeOps                 // the same, whatever the settings
 	featureCount
 )
 
@@ -55,7 +56,8 @@ var features = [featureCount]struct {
 		inJoin: func(r *Offer) bool { return r.Quotas }},
 	Protection: {name: "trash, restore points or mirrors", inReport: opsVersion(volume.TrashOp),
 		inJoin: func(r *Offer) bool { return r.Ops >= volume.TrashOp }},
-	LocalMerges: {name: "local merges", inReport: func(_ uint64, r *status.Report) bool { return r.Ops >= volume.LocalMergeOp && !r.LogAll }},
+	LocalMerges:   {name: "local merges", inReport: func(_ uint64, r *status.Report) bool { return r.Ops >= volume.LocalMergeOp && !r.LogAll }},
+	LocalMergeOps: {name: "merges past bad blocks", inReport: opsVersion(volume.LocalMergeOp)},
 }
 
 func opsVersion(version int) func(uint64, *status.Report) bool {

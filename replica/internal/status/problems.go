@@ -207,6 +207,7 @@ func (l *Problems) addNode(st *Status, n *NodeStatus) {
 		l.Add(Warning, "node-diskless", "repair or mount that disk; if it is lost, mount an empty one and run trinas node rebuild on "+n.Name,
 			"node %s runs without its data disk, and has no replica and no vote: %s", n.Name, n.Diskless)
 	}
+	l.addDiskErrors(n)
 	if n.Twice != nil {
 		l.Add(Warning, "node-twice", "stop the copy, and run trinas wipe on it", "node %s has been seen on two machines", n.Name)
 	}
@@ -221,6 +222,7 @@ func (l *Problems) addVolume(st *Status, v *VolumeStatus) {
 		l.Add(Critical, "no-primary", next, "volume %s is not served: %s", v.Name, reason)
 	}
 	l.addSpace(v)
+	l.AddAll(v.BadBlockProblems()...)
 	if v.Missing > 0 {
 		l.Add(Warning, "replica-missing", "create it on a node that has none (trinas volume rebuild), or join a new node (trinas token)", "volume %s lacks a replica", v.Name)
 	}

@@ -69,6 +69,8 @@ type Report struct {
 	// lost objects. Releases up to 0.3.0 omit both.
 	Damage   string      `json:"damage,omitempty"`
 	LostData []volume.ID `json:"lost_data,omitempty"`
+	// ReadErrors is the sender's NodeStatus.ReadErrors. Releases up to 0.4.0 omit it.
+	ReadErrors int `json:"read_errors,omitempty"`
 
 	// Diskless is the sender's NodeStatus.Diskless. Releases up to 0.3.0 ignore it, and learn from
 	// Failed that the sender does not count.
@@ -88,7 +90,7 @@ func (r *Report) clusterFailed() bool {
 func (r *Report) ForWitness() {
 	r.Machine.Load = nil
 	for i := range r.Leads {
-		r.Leads[i].Verify = nil
+		r.Leads[i].Verify, r.Leads[i].BadBlocks = nil, nil
 	}
 }
 

@@ -107,6 +107,9 @@ type NodeStatus struct {
 	// Damage is set while the node is known to have damaged files that it needs at its next start.
 	// It is a clause such as "the file /var/lib/trinas/node.json is damaged".
 	Damage string `json:"damage,omitempty"`
+	// ReadErrors counts the unreadable sectors of the node's data disk since its agent started. It is 0
+	// again a week after the last one.
+	ReadErrors int `json:"read_errors,omitempty"`
 
 	// Diskless says what is wrong with the node's data directory, while the node runs without it. It
 	// then has no replica and no vote, and serves its guests from the other nodes.

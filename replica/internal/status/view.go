@@ -36,7 +36,7 @@ func Judge(st *Status, v *View) {
 	for i := range st.Nodes {
 		n := &st.Nodes[i]
 		r := v.Reports[n.ID]
-		n.Damage = r.Damage
+		n.Damage, n.ReadErrors = r.Damage, r.ReadErrors
 		if slices.Contains(v.Connected, n.ID) {
 			st.Waits, problems = append(st.Waits, r.Waits...), append(problems, r.Problems...)
 			n.restored, n.full, n.clusterFailed = r.Forgot, r.Lack != "", r.clusterFailed()

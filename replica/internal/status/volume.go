@@ -36,6 +36,8 @@ type VolumeStatus struct {
 	Clients []volume.Rule `json:"clients"`
 	// Verify is the state of verification, as the primary knows it.
 	Verify *verify.Status `json:"verify,omitempty"`
+	// BadBlocks is set while the primary knows of blocks that no reachable replica can supply.
+	BadBlocks *BadBlocks `json:"bad_blocks,omitempty"`
 	// Merges is set while the space of deleted snapshots has yet to be reclaimed.
 	Merges *group.MergeStatus `json:"merges,omitempty"`
 	// Missing counts the missing replicas that no node is known to be rebuilding.

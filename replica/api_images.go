@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 
+	"trinas/replica/internal/peers"
 	"trinas/replica/volume"
 )
 
@@ -57,6 +58,12 @@ func (n *Node) ImageState(ctx context.Context, volumeName, path string) (ImageSt
 // The error names the node.
 func (n *Node) RequireNBD(ctx context.Context, id volume.ID) error {
 	return n.images.RequireNBD(ctx, id)
+}
+
+// RequireBadBlockMarks returns an error unless all data nodes of the volume are known to support a
+// Write with volume.Op.Bad. The error names the node.
+func (n *Node) RequireBadBlockMarks(ctx context.Context, id volume.ID) error {
+	return n.peers.RequireKnownSupport(ctx, id, peers.BadBlockMarks)
 }
 
 // Attach assigns a number to a new connection to an image. The connection's mutations carry this

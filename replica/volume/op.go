@@ -47,7 +47,7 @@ const (
 
 	// Mutations: one log entry each.
 	SetAttr Kind = 32 // File, Set, Guard
-	Write   Kind = 33 // File, Offset, Data
+	Write   Kind = 33 // File, Offset, Data, Bad
 	Create  Kind = 34 // File (directory), Name, How, Set, Verifier
 	MkDir   Kind = 35 // File (directory), Name, Set
 	Symlink Kind = 36 // File (directory), Name, Target, Set
@@ -209,6 +209,11 @@ type Op struct {
 	Attached bool      // Write, Deallocate: ID is of an attachment's change (Sender)
 	Others   []uint64  // Attach: the node's other attachments to the file that live on
 	Files    []FileRef // Snapshot, Rollback, DeleteSnapshot
+
+	// Bad makes a Write mark its blocks as bad: reads of them fail until they are written again. Only
+	// the length of Data counts. It covers whole blocks that begin within the file, whose size stays.
+	// Not before every replica knows BadBlocksOp.
+	Bad bool
 
 	// Trash is the path of the name that a Remove removes or a Rename replaces. If it is set and that
 	// was a regular file's last name, the file's content stays as a snapshot (trash.go). The primary

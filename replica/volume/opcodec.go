@@ -31,8 +31,12 @@ const (
 
 	// LocalMergeOp is the version of LocalMerge and FreezeTop.
 	LocalMergeOp = 6
+
+	// BadBlocksOp is the version of a Write with Bad.
+	BadBlocksOp = 7
+
 	// NewestOp is the newest version that this node can apply.
-	NewestOp = LocalMergeOp
+	NewestOp = BadBlocksOp
 )
 
 // Limits of the codec.
@@ -46,7 +50,7 @@ const (
 	MaxHeaderBytes = opFixedBytes + 4*maxGroups + 12
 )
 
-// Bits of the flags byte. Unknown bits are refused.
+// Bits of the flags byte.
 const (
 	flagGuard = 1 << 0
 	flagMode  = 1 << 1
@@ -57,6 +61,8 @@ const (
 	// Of version 4; before, a Write of version 3 has a Fill.
 	flagAttached = 1 << 5
 	flagFill     = 1 << 6
+
+	flagBad = 1 << 7 // of version 7
 )
 
 // Offsets of the fields that are read or stamped in place.
@@ -119,7 +125,7 @@ const (
 //	GetAttr, ReadLink, FreezeTop,
 //	FSStat, Commit, Deactivate     nothing
 //
-// Flags: 1 guard, 2 mode, 4 uid, 8 gid, 16 size: which of those fields count; 32: Attached.
+// Flags: 1 guard, 2 mode, 4 uid, 8 gid, 16 size: which of those fields count; 32: Attached; 128: Bad.
 func (op *Op) Encode(buf []byte) ([]byte, error) {
 	if err := op.validate(); err != nil {
 		return nil, err
@@ -167,6 +173,8 @@ func (op *Op) validate() error {
 		return fmt.Errorf("operation %d: it has more than the rest of two blocks", op.Kind)
 	case op.Attached && op.Kind != Write && op.Kind != Deallocate:
 		return fmt.Errorf("operation %d: it cannot come through an attachment", op.Kind)
+	case op.Bad && (op.Kind != Write || op.Fill != nil || (op.Offset|uint64(len(op.Data)))%disk.BlockBytes != 0):
+		return fmt.Errorf("operation %d: only a write of whole blocks can mark them as bad", op.Kind)
 	case len(op.Others) > MaxAttachments:
 		return fmt.Errorf("operation %d: %d attachments, at most %d", op.Kind, len(op.Others), MaxAttachments)
 	case len(op.Data) > MaxIOBytes && (op.Kind != Merge || len(op.Data) > MaxIOBytes+extent.BitmapBytes):
@@ -178,6 +186,8 @@ func (op *Op) validate() error {
 // version returns the oldest version that has the operation.
 func (op *Op) version() byte {
 	switch {
+	case op.Bad:
+		return BadBlocksOp
 	case op.Trash != "":
 		return TrashOp
 	case op.Attached:
@@ -203,6 +213,7 @@ func (op *Op) header(b []byte) []byte {
 	set(op.Set.Size != nil, flagSize)
 	set(op.Attached, flagAttached)
 	set(op.Attached && op.Fill != nil, flagFill)
+	set(op.Bad, flagBad)
 	b = append(b, op.version(), byte(op.Kind), byte(op.How), byte(op.Type), flags, 0)
 	b = wire.AppendU16(b, op.Node)
 	b = wire.AppendU64(b, uint64(op.Time))
@@ -332,8 +343,8 @@ func (op *Op) Decode(b []byte) error {
 	op.File, op.Gen = FileID(d.U64()), d.U32()
 	groups := int(d.U8())
 	spare := d.Bytes(3)
-	op.Attached = flags&flagAttached != 0
-	if flags>>7 != 0 || flags&flagFill != 0 && !op.Attached || groups > maxGroups || zero|spare[0]|spare[1]|spare[2] != 0 {
+	op.Attached, op.Bad = flags&flagAttached != 0, flags&flagBad != 0
+	if flags&flagFill != 0 && !op.Attached || groups > maxGroups || zero|spare[0]|spare[1]|spare[2] != 0 {
 		return fmt.Errorf("operation %d: reserved bits are set or it has %d groups", op.Kind, groups)
 	}
 	op.Cred.Groups = slices.Grow(op.Cred.Groups, groups)

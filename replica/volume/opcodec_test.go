@@ -57,6 +57,7 @@ func sampleOps() []Op {
 	add(Deactivate, nil)
 	add(VerifyRange, func(op *Op) { op.Offset, op.Count = 1<<40, 1<<20 })
 	add(VerifyTable, func(op *Op) { op.Count = 1024 })
+	add(Write, func(op *Op) { op.exact, op.Offset, op.Data, op.Bad = true, 8192, make([]byte, 4096), true })
 	add(VerifyNote, func(op *Op) { op.Data = []byte("{}") })
 	add(Repair, func(op *Op) {
 		op.Offset, op.Verifier, op.Nodes, op.Data = 1<<20, 77, []uint16{2, 3}, []byte("good bytes")
@@ -189,6 +190,8 @@ func TestOp_Versions(t *testing.T) {
 	for _, op := range sampleOps() {
 		want := byte(ExactOp)
 		switch {
+		case op.Bad:
+			want = BadBlocksOp
 		case op.Kind >= LocalMerge:
 			want = LocalMergeOp
 		case op.Trash != "" || op.Kind == ReadSnapshot:
@@ -221,6 +224,8 @@ func TestOp_Limits(t *testing.T) {
 		"name":     {Kind: Lookup, Name: strings.Repeat("x", maxName+1)},
 		"data":     {Kind: Write, Data: make([]byte, MaxIOBytes+1)},
 		"how":      {Kind: Create, How: 3},
+		"bad kind": {Kind: Deallocate, Bad: true},
+		"bad part": {Kind: Write, Bad: true, Data: make([]byte, 512)},
 		"files":    {Kind: Snapshot, Files: make([]FileRef, MaxTogether+1)},
 		"path":     {Kind: Snapshot, Files: []FileRef{{Path: strings.Repeat("x", maxName+1)}}},
 		"fill":     {Kind: Write, Fill: &Fill{Head: make([]byte, 4096)}},

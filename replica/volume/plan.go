@@ -56,7 +56,7 @@ func footprintOf(e Entry, op *Op) footprint {
 		return footprint{index: e.Index}
 	case touches == touchesRange:
 		if op.decodeEntry(e.Data) == nil {
-			return footprint{index: e.Index, file: op.File, off: op.Offset, end: op.end(), large: len(op.Data) >= minIndirectBytes}
+			return footprint{index: e.Index, file: op.File, off: op.Offset, end: op.end(), large: len(op.Data) >= minIndirectBytes && !op.Bad}
 		}
 	case touches == touchesAllIfResizing:
 		if op.Decode(e.Data) == nil && op.Set.Size == nil {

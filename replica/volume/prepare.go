@@ -45,7 +45,9 @@ func (v *Volume) Prepare(op *Op) (changed bool, err error) {
 		}
 		if in.top.lacks(tail) {
 			op.Fill.Tail = make([]byte, disk.BlockBytes-tail%disk.BlockBytes)
-			parts = append(parts, in.top.parts(nil, tail, tail+disk.BlockBytes-tail%disk.BlockBytes)...)
+			if tail < in.size { // otherwise zeros follow, and the write can replace a bad last block
+				parts = append(parts, in.top.parts(nil, tail, tail+disk.BlockBytes-tail%disk.BlockBytes)...)
+			}
 		}
 		return parts
 	}, func(parts []part, check bool) (*part, error) {

@@ -20,7 +20,7 @@ import (
 // the table has to reach that entry before files are read. found is the volume's directory as the
 // node left it, without what a replay has written since.
 //
-// An entry that frees or moves blocks always may. A write may if the objects hold some of its
+// An entry that frees, moves or marks blocks always may. A write may if the objects hold some of its
 // bytes. Removals and truncations are not reported, so that they hide no file; Inspect finds the
 // blocks that they have taken.
 func (v *Volume) MayHaveApplied(e Entry, found disk.FS) (bool, error) {
@@ -34,6 +34,9 @@ func (v *Volume) MayHaveApplied(e Entry, found disk.FS) (bool, error) {
 		var op Op
 		if err := op.Decode(e.Data); err != nil {
 			return false, fmt.Errorf("entry %d: %w", e.Index, err)
+		}
+		if op.Bad {
+			return true, nil
 		}
 		return v.holdsWrite(&op, found)
 	}

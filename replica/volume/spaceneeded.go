@@ -26,7 +26,11 @@ func (v *Volume) SpaceNeeded(op *Op) (bytes uint64, file bool) {
 	if e != OK || len(op.Data) == 0 || in.checkWrite(op) != OK {
 		return 0, false
 	}
-	for _, p := range cut(nil, in, op.Offset, op.Data) {
+	pieces := []piece{{off: op.Offset, end: op.end()}}
+	if !op.Bad {
+		pieces = cut(nil, in, op.Offset, op.Data)
+	}
+	for _, p := range pieces {
 		for block := p.off / disk.BlockBytes; !p.hole && block < extent.BlocksOf(p.end); block++ {
 			if !in.blocks().Allocated(block) {
 				bytes += disk.BlockBytes

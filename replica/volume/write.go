@@ -46,6 +46,8 @@ func (v *Volume) write(index, term uint64, op *Op, d *IndirectWrite, r *Result) 
 		case d != nil:
 			v.pieces = append(v.pieces, d.pieces...)
 			err = v.adoptIndirectSums(d)
+		case op.Bad:
+			err = v.markBad(in, op)
 		case op.Kind == Deallocate:
 			v.pieces = in.held(v.pieces, off, op.end())
 			err = v.writeObject(in, off, nil)
@@ -105,7 +107,18 @@ func (in *inode) checkWrite(op *Op) Errno {
 	if op.Offset > MaxFileBytes || uint64(len(op.Data)) > MaxFileBytes-op.Offset {
 		return EFBIG
 	}
+	if op.Bad && (len(op.Data) == 0 || op.end() > extent.BlocksOf(in.size)*disk.BlockBytes) {
+		return EINVAL
+	}
 	return OK
+}
+
+// markBad is writeObject for a Write with Bad. The table gets the blocks as data, so that they are
+// neither holes nor let a lower layer show.
+func (v *Volume) markBad(in *inode, op *Op) error {
+	v.pieces = append(v.pieces, piece{off: op.Offset, end: op.end()})
+	v.comparison.leave(in.object(), op.Offset, op.end())
+	return v.objects.MarkBad(in.object(), op.Offset, op.end())
 }
 
 // writeObject brings the pieces of data, which starts at off, into the file's object.
@@ -183,7 +196,7 @@ func (v *Volume) written(index uint64, in *inode, op *Op) {
 		}
 	}
 	v.table.blocks += x.Blocks - was
-	if op.Kind == Write {
+	if op.Kind == Write && !op.Bad {
 		in.size = max(in.size, op.end())
 	}
 	in.loseSetID(&op.Cred)

@@ -27,6 +27,7 @@ const (
 	Witnesses                     // also the report's Misses
 	IndirectWrites                // log entries without their data (volume/plan.go)
 	Quotas                        // cluster.SetQuota
+	BadBlockMarks                 // operations of volume.BadBlocksOp
 	Protection                    // cluster.ChangeSetting, and operations of volume.TrashOp
 	LocalMerges                   // operations of volume.LocalMergeOp, and the node's settings allow them
 	LocalMergeOps                 // the same, whatever the settings
@@ -54,6 +55,7 @@ var features = [featureCount]struct {
 	IndirectWrites: {name: "indirect writes", inReport: func(_ uint64, r *status.Report) bool { return r.IndirectEntries }},
 	Quotas: {name: "quotas", inReport: func(_ uint64, r *status.Report) bool { return r.Quotas },
 		inJoin: func(r *Offer) bool { return r.Quotas }},
+	BadBlockMarks: {name: "marks for bad blocks", inReport: opsVersion(volume.BadBlocksOp)},
 	Protection: {name: "trash, restore points or mirrors", inReport: opsVersion(volume.TrashOp),
 		inJoin: func(r *Offer) bool { return r.Ops >= volume.TrashOp }},
 	LocalMerges:   {name: "local merges", inReport: func(_ uint64, r *status.Report) bool { return r.Ops >= volume.LocalMergeOp && !r.LogAll }},
@@ -78,7 +80,7 @@ func (f Feature) AllowsJoin(r *Offer) bool {
 	return features[f].inJoin == nil || features[f].inJoin(r)
 }
 
-// The four functions below differ in how they treat a node that has not answered.
+// The five functions below differ in how they treat a node that has not answered.
 
 // AllSupport reports whether all data nodes of a volume support a feature, including those that are
 // about to get or lose a replica. It does not wait. A node that has not reported since it last
@@ -89,12 +91,13 @@ func (t *Table) AllSupport(id volume.ID, f Feature) bool {
 	if v == nil {
 		return false
 	}
+	return !slices.ContainsFunc(s.DataNodes(slices.Concat(v.Replicas, v.Leaving)), func(node uint64) bool { return !t.knownToSupport(node, f) })
+}
+
+func (t *Table) knownToSupport(node uint64, f Feature) bool {
 	t.cache.mu.Lock()
 	defer t.cache.mu.Unlock()
-	return !slices.ContainsFunc(s.DataNodes(slices.Concat(v.Replicas, v.Leaving)), func(node uint64) bool {
-		r := t.cache.by[node]
-		return node != t.Self && (!f.ShownBy(node, r) || t.cache.via[node].connection != t.Connection(node))
-	})
+	return node == t.Self || f.ShownBy(node, t.cache.by[node]) && t.cache.via[node].connection == t.Connection(node)
 }
 
 // RequireSupport fails if a data node of the volume answers, and lacks the feature. A node that is
@@ -117,6 +120,29 @@ func (t *Table) RequireSupport(ctx context.Context, id volume.ID, f Feature) err
 	return nil
 }
 
+// RequireKnownSupport is AllSupport that asks the nodes if it must, and names the one that blocks the
+// feature. A node that is down counts by its last report.
+func (t *Table) RequireKnownSupport(ctx context.Context, id volume.ID, f Feature) error {
+	if t.AllSupport(id, f) {
+		return nil
+	}
+	reports, s := t.GatherPatiently(ctx), t.Cluster.State()
+	v := s.VolumeByID(id)
+	if v == nil {
+		return catalog.ErrNoVolume
+	}
+	for _, node := range s.DataNodes(slices.Concat(v.Replicas, v.Leaving)) {
+		if t.knownToSupport(node, f) {
+			continue
+		}
+		if _, answers := reports[node]; answers {
+			return f.MissingOn(t.Cluster.NodeName(node))
+		}
+		return f.unknownOn(t.Cluster.NodeName(node))
+	}
+	return nil
+}
+
 // RequireEverywhere fails unless every member answers and supports the feature. A member that is
 // down blocks it, because it would stop at a command of the cluster's log that it does not know.
 func (t *Table) RequireEverywhere(ctx context.Context, f Feature) error {
@@ -125,8 +151,7 @@ func (t *Table) RequireEverywhere(ctx context.Context, f Feature) error {
 		switch r, answers := reports[m.ID]; {
 		case m.ID == t.Self || m.Lost != 0:
 		case !answers:
-			return fmt.Errorf("node %s does not answer, and may run a version without %s: start it, or remove it (trinas node remove %[1]s)",
-				m.Name, features[f].name)
+			return f.unknownOn(m.Name)
 		case !f.ShownBy(m.ID, r):
 			return f.MissingOn(m.Name)
 		}
@@ -148,6 +173,11 @@ func (t *Table) ConnectedWithout(f Feature, reports map[uint64]status.Report) (i
 // MissingOn is the error for a node that lacks the feature.
 func (f Feature) MissingOn(node string) error {
 	return fmt.Errorf("node %s is of an older version, which knows no %s: upgrade it first", node, features[f].name)
+}
+
+func (f Feature) unknownOn(node string) error {
+	return fmt.Errorf("node %s does not answer, and may run a version without %s: start it, or remove it (trinas node remove %[1]s)",
+		node, features[f].name)
 }
 
 // Offer is the part of a join request that shows the joining node's features.

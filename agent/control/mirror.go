@@ -136,6 +136,8 @@ type MirroredGuest struct {
 	Unstartable string `json:"unstartable,omitempty"`
 	// LastTest is known at the mirror's site only.
 	LastTest Test `json:"last_test,omitzero"`
+	// BadBlocks is nil if the source could read all of the newest copy.
+	BadBlocks *BadBlocks `json:"bad_blocks,omitempty"`
 }
 
 // OfferRequest is the body of POST /v1/offers.

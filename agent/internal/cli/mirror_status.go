@@ -129,6 +129,9 @@ func copiesText(guests []control.MirroredGuest, contact time.Time, trouble strin
 		if g.Unstartable != "" {
 			fmt.Fprintf(&notes, "Guest %s would not start here: %s\n", g.Guest, g.Unstartable)
 		}
+		if g.BadBlocks != nil {
+			fmt.Fprintf(&notes, "Guest %s: %s\n", g.Guest, g.BadBlocks)
+		}
 		if g.Differs {
 			fmt.Fprintf(&notes, "Guest %s: its copy differed from the source at %s, and is not corrected yet\n", g.Guest, timeText(g.Verified))
 		}

@@ -39,6 +39,9 @@ func (s *source) report(ctx context.Context, r report) (reportReply, error) {
 		if g.Copies > 0 {
 			each.AsOf = stored.Time.Add(-time.Duration(min(max(g.AgeSec, 0), 1<<30)) * time.Second)
 		}
+		if g.BadBytes > 0 {
+			each.BadBlocks = &control.BadBlocks{SizeBytes: g.BadBytes}
+		}
 		stored.Guests = append(stored.Guests, each)
 	}
 	err := s.noteTakeover(ctx, r.Taken)

@@ -152,7 +152,7 @@ func (c *client) post(ctx context.Context, address, route string, body []byte) (
 	case http.StatusServiceUnavailable:
 		return nil, fmt.Errorf("%w at %s: %s", errUnavailable, address, clip(r.Error))
 	}
-	return nil, fmt.Errorf("at the source: %s", clip(r.Error))
+	return nil, fmt.Errorf("%w: %s", errRefused, clip(r.Error))
 }
 
 func decodeBody(body io.ReadCloser, into any) error {

@@ -96,7 +96,7 @@ func (p *puller) report(ctx context.Context) error {
 		}
 		if g.State != control.GuestRemoved {
 			r.Guests = append(r.Guests, reportedGuest{Guest: g.Guest, Name: g.Name, State: g.State, AgeSec: int64(p.Node.WallClock().Sub(g.AsOf).Abs().Seconds()) + 1,
-				Copies: g.Copies, Error: clip(g.Error), LeftOut: g.LeftOut})
+				Copies: g.Copies, Error: clip(g.Error), LeftOut: g.LeftOut, BadBytes: badBytes(g)})
 		}
 	}
 	var reply reportReply

@@ -45,6 +45,15 @@ func (c content) read(ctx context.Context, p []byte, offset uint64) error {
 	return nil
 }
 
+// readAround is read that continues past bad blocks, and returns them. p has zeros there.
+func (c content) readAround(ctx context.Context, p []byte, offset uint64) (bad badRanges, err error) {
+	runs, err := store.ReadAround(p, offset, func(p []byte, offset uint64) error { return c.read(ctx, p, offset) })
+	for _, r := range runs {
+		bad = append(bad, badRange{r.Offset, r.End - r.Offset})
+	}
+	return bad, err
+}
+
 // changes is replica.Node.ChangesBetween for a snapshot.
 func (c content) changes(ctx context.Context, base volume.SnapshotRef, offset uint64) (volume.Changes, error) {
 	changes, err := c.Node.ChangesBetween(ctx, c.ID, base, c.ref, offset)
@@ -77,6 +86,9 @@ func (c content) skipHoles(ctx context.Context, offset uint64) (uint64, error) {
 const (
 	windowExtents = 64
 	windowBytes   = windowExtents * volume.ExtentBytes
+	// maxSearchedBytes bounds the bad blocks of a window that are located exactly. Each costs a search on
+	// all replicas, and the window must be ready within requestLimit.
+	maxSearchedBytes = 64 * disk.BlockBytes
 )
 
 // window has the checksums of up to windowExtents, from an offset that is a multiple of windowBytes.
@@ -85,6 +97,9 @@ type window struct {
 	Sums []string `json:"sums"`
 	// Next is an offset before which only zeros follow the window.
 	Next uint64 `json:"next"`
+	// Bad has the window's bad blocks, and after maxSearchedBytes all of each extent that has one. In
+	// Sums they count as zeros.
+	Bad badRanges `json:"bad,omitempty"`
 }
 
 func (w window) sum(extent int) string {
@@ -102,16 +117,28 @@ func (c content) sums(ctx context.Context, offset uint64) (window, error) {
 	}
 	w, buf := window{Next: end}, make([]byte, volume.ExtentBytes)
 	for ; offset < end; offset += volume.ExtentBytes {
-		extent, sum := buf[:min(volume.ExtentBytes, end-offset)], ""
-		if err := c.read(ctx, extent, offset); err != nil {
+		extent := buf[:min(volume.ExtentBytes, end-offset)]
+		var bad badRanges
+		if w.Bad.bytes() < maxSearchedBytes {
+			bad, err = c.readAround(ctx, extent, offset)
+		} else if err = c.read(ctx, extent, offset); errors.Is(err, syscall.EIO) {
+			bad, err = badRanges{{offset, uint64(len(extent))}}, nil
+			clear(extent)
+		}
+		if err != nil {
 			return w, err
 		}
-		if !isZero(extent) {
-			sum = hex.EncodeToString(new(sha256.Sum256(extent))[:])
-		}
-		w.Sums = append(w.Sums, sum)
+		w.Sums, w.Bad = append(w.Sums, sumOf(extent)), append(w.Bad, bad...)
 	}
 	return w, nil
+}
+
+// sumOf returns an extent's element of window.Sums.
+func sumOf(extent []byte) string {
+	if isZero(extent) {
+		return ""
+	}
+	return hex.EncodeToString(new(sha256.Sum256(extent))[:])
 }
 
 func isZero(p []byte) bool {

@@ -97,6 +97,7 @@ func (p *puller) noteShelf(ctx context.Context, guest string, s shelf) error {
 	p.update(guest, func(g *guestState) {
 		if changed {
 			g.newest, g.AsOf, g.digest, g.identity, g.needs = last, last.time, m.Digest, m.identity(), needsOf(m.Config)
+			g.damaged = m.damagedDisks()
 		}
 		for _, d := range m.Disks {
 			g.files[d.File] = diskRef{last.id, d.Path}

@@ -52,4 +52,9 @@ func TestWireFormat(t *testing.T) {
 	if err != nil || f.next != 8196 || string(f.data) != "data" || !slices.Equal(f.ranges, []volume.ChangedRange{{Length: 4096, Zero: true}, {Offset: 8192, Length: 4}}) {
 		t.Errorf("the frame is %+v, %v", f, err)
 	}
+	raw, _ = hex.DecodeString("0420000000000000" + "0200" + "00000000" + "0000000000000000" + "00100040" + "0010000000000000" + "00100080")
+	f, err = newCodec().decode(bytes.NewReader(raw), 0, 8196)
+	if err != nil || !slices.Equal(f.bad, badRanges{{0, 4096}}) || len(f.ranges) != 1 || !bytes.Equal(newCodec().encode(f), raw) {
+		t.Errorf("the frame with a bad block is %+v, %v", f, err)
+	}
 }

@@ -20,22 +20,25 @@ import (
 //	|   next   | ranges  |  packed  | each range: offset 8, length 4 | packed bytes of zstd |
 //	+----------+---------+----------+--------------------------------+----------------------+
 //
-// The highest bit of a length marks a range of zeros. The other ranges' bytes are packed together.
+// The highest bit of a length marks a range of zeros. The next one marks a range of bad blocks, which
+// only a mirror gets that has asked for them. The other ranges' bytes are packed together.
 type frame struct {
 	next   uint64 // all changes before this offset are in this frame or in earlier ones
 	ranges []volume.ChangedRange
 	data   []byte
+	bad    badRanges // between ranges; they count towards maxFrameData
 }
 
 const (
 	frameHeadBytes = 14
 	rangeBytes     = 12
 	zeroFlag       = 1 << 31
+	badFlag        = 1 << 30
 
 	maxFrameData   = volume.MaxIOBytes
 	maxPackedBytes = maxFrameData + 4096
-	// plannedRanges is how many ranges the source puts into a frame. Blocks of zeros in their data
-	// can split them.
+	// plannedRanges is how many ranges the source puts into a frame. Bad blocks and blocks of zeros
+	// in their data can split them.
 	plannedRanges  = 256
 	maxFrameRanges = plannedRanges + maxFrameData/disk.BlockBytes
 )
@@ -61,17 +64,24 @@ func newCodec() *codec {
 }
 
 // plainBytes returns the frame's size without compression.
-func (f frame) plainBytes() int { return frameHeadBytes + rangeBytes*len(f.ranges) + len(f.data) }
+func (f frame) plainBytes() int {
+	return frameHeadBytes + rangeBytes*(len(f.ranges)+len(f.bad)) + len(f.data)
+}
 
 func (c *codec) encode(f frame) []byte {
 	b := binary.LittleEndian.AppendUint64(make([]byte, 0, f.plainBytes()+64), f.next)
-	b = append(binary.LittleEndian.AppendUint16(b, uint16(len(f.ranges))), 0, 0, 0, 0)
-	for _, r := range f.ranges {
-		length := uint32(r.Length)
-		if r.Zero {
-			length |= zeroFlag
+	b = append(binary.LittleEndian.AppendUint16(b, uint16(len(f.ranges)+len(f.bad))), 0, 0, 0, 0)
+	for ranges, bad := f.ranges, f.bad; len(ranges)+len(bad) > 0; {
+		var offset, length uint64
+		switch {
+		case len(ranges) == 0 || len(bad) > 0 && bad[0].Offset < ranges[0].Offset:
+			offset, length, bad = bad[0].Offset, bad[0].Length|badFlag, bad[1:]
+		case ranges[0].Zero:
+			offset, length, ranges = ranges[0].Offset, ranges[0].Length|zeroFlag, ranges[1:]
+		default:
+			offset, length, ranges = ranges[0].Offset, ranges[0].Length, ranges[1:]
 		}
-		b = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint64(b, r.Offset), length)
+		b = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint64(b, offset), uint32(length))
 	}
 	start := len(b)
 	if len(f.data) > 0 {
@@ -100,15 +110,21 @@ func (c *codec) decode(r io.Reader, from, sizeBytes uint64) (f frame, err error)
 	var dataBytes uint64
 	for range count {
 		length := binary.LittleEndian.Uint32(body[8:])
-		each := volume.ChangedRange{Offset: binary.LittleEndian.Uint64(body), Length: uint64(length &^ zeroFlag), Zero: length&zeroFlag != 0}
+		each := volume.ChangedRange{Offset: binary.LittleEndian.Uint64(body), Length: uint64(length &^ (zeroFlag | badFlag)), Zero: length&zeroFlag != 0}
 		if each.Offset < from || each.Offset >= f.next || each.Length == 0 || each.Length > min(f.next-each.Offset, volume.MaxHoleBytes) ||
 			each.Offset%disk.BlockBytes != 0 || !isBoundary(each.Offset+each.Length, sizeBytes) {
 			return f, fmt.Errorf("%w: a range is out of order, or not of whole blocks", errBadFrame)
 		}
-		if !each.Zero {
+		if from, body = each.Offset+each.Length, body[rangeBytes:]; length&badFlag != 0 {
+			f.bad = append(f.bad, badRange{each.Offset, each.Length})
+			continue
+		}
+		if f.ranges = append(f.ranges, each); !each.Zero {
 			dataBytes += each.Length
 		}
-		f.ranges, from, body = append(f.ranges, each), each.Offset+each.Length, body[rangeBytes:]
+	}
+	if f.bad.bytes() > maxFrameData {
+		return f, fmt.Errorf("%w: it has too many bad blocks", errBadFrame)
 	}
 	if dataBytes > 0 && dataBytes <= maxFrameData {
 		f.data, err = c.unpacker.DecodeAll(body, make([]byte, 0, dataBytes))

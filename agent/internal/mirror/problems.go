@@ -54,6 +54,9 @@ func (l *problems) addMirror(m control.Mirror) {
 	ids, _ = guestsWith(m.Guests, func(g control.MirroredGuest) (bool, string) { return g.Differs, "" })
 	l.addGuests("copy-differs", fmt.Sprintf("mirror %s: the copies of guests differ from their source", m.Name), ids,
 		"the next copy corrects that; run trinas verify at both sites")
+	ids, cause = withBadBlocks(m.Guests)
+	l.addGuests("copy-bad-blocks", fmt.Sprintf("mirror %s: the newest copies of guests lack blocks that the source cannot read", m.Name), ids,
+		cause+"; see trinas health at the source: once the blocks are restored or overwritten there, the next copy has them")
 	ids, cause = guestsWith(m.Guests, func(g control.MirroredGuest) (bool, string) { return g.Unstartable != "", g.Unstartable })
 	l.addGuests("copy-unstartable", fmt.Sprintf("mirror %s: guests would not start at this site", m.Name), ids, cause)
 	ids, cause = guestsWith(m.Guests, func(g control.MirroredGuest) (bool, string) {
@@ -79,6 +82,9 @@ func (l *problems) addOffer(o control.Offer, now time.Time) {
 	ids, cause = inState(o.Guests, control.GuestUnprotected)
 	l.addGuests("guest-not-mirrored", fmt.Sprintf("volume %s: guests get no copies at %s", o.Volume, o.Name), ids,
 		cause+"; or give it up there with trinas mirror remove --guest")
+	ids, cause = withBadBlocks(o.Guests)
+	l.addGuests("copy-bad-blocks", fmt.Sprintf("volume %s: the copies of guests at %s lack blocks that are bad here", o.Volume, o.Name), ids,
+		cause+"; trinas mirror status there lists them: once they are restored or overwritten here, the next copy has them")
 	if ids, _ = inState(o.Guests, control.GuestPaused); len(ids) > 0 {
 		l.add("mirror-paused", fmt.Sprintf("volume %s: its mirror at %s is paused", o.Volume, o.Name), "see trinas mirror status there")
 	}
@@ -96,6 +102,16 @@ func guestsWith(guests []control.MirroredGuest, fault func(control.MirroredGuest
 		}
 	}
 	return ids, first
+}
+
+// withBadBlocks leaves out the guests that get no further copies, because nothing would end their problem.
+func withBadBlocks(guests []control.MirroredGuest) (ids []string, cause string) {
+	return guestsWith(guests, func(g control.MirroredGuest) (bool, string) {
+		if g.BadBlocks == nil || g.State == control.GuestRemoved || g.State == control.GuestTakenOver {
+			return false, ""
+		}
+		return true, g.BadBlocks.String()
+	})
 }
 
 func inState(guests []control.MirroredGuest, state string) (ids []string, cause string) {

@@ -43,6 +43,7 @@ var (
 	errTooManyHolds = errors.New("the source holds too many points of it")
 	errUnknownRoute = errors.New("the source does not know the request")
 	errUnavailable  = errors.New("the source is unavailable")
+	errRefused      = errors.New("at the source") // followed by its reason
 )
 
 type refusal struct {
@@ -53,6 +54,8 @@ type hello struct {
 	Pair    string `json:"pair"`
 	Cluster string `json:"cluster"`
 	Volume  string `json:"volume"`
+	// BadBlocks means that the source can send bad blocks as such. Releases up to 0.4.0 cannot.
+	BadBlocks bool `json:"bad_blocks,omitempty"`
 }
 
 var pairID = regexp.MustCompile(`^[0-9a-f]{8}$`)
@@ -80,6 +83,8 @@ type reportedGuest struct {
 	Copies  int    `json:"copies"`
 	Error   string `json:"error,omitempty"`
 	LeftOut string `json:"left_out,omitempty"`
+	// BadBytes is the size of the bad blocks in the newest copy.
+	BadBytes uint64 `json:"bad_bytes,omitempty"`
 }
 
 type reportReply struct {
@@ -123,6 +128,8 @@ type manifestDisk struct {
 	Base      *diskRef `json:"base,omitempty"` // the closest disk among the points that the mirror has
 	// File is the disk's ID at the source. Release 0.3.0 and backing files have none.
 	File volume.FileID `json:"file,omitempty"`
+	// Bad is set by the mirror: the blocks that the copy lacks, because the source could not read them.
+	Bad badRanges `json:"bad,omitempty"`
 }
 
 func (m manifest) identity() protect.Identity {
@@ -192,11 +199,15 @@ type dataRequest struct {
 	Offset  uint64   `json:"offset"`
 	Seconds int      `json:"seconds"`           // after which the source ends the stream, at a frame
 	Extents []uint64 `json:"extents,omitempty"` // their offsets, ascending, within one window
+	// BadBlocks means that the mirror takes ranges of bad blocks. Otherwise a bad block ends the stream.
+	BadBlocks bool `json:"bad_blocks,omitempty"`
 }
 
 type sumsRequest struct {
 	Disk   diskRef `json:"disk"`
 	Offset uint64  `json:"offset"`
+	// BadBlocks means that the mirror reads window.Bad. Otherwise a bad block is an error.
+	BadBlocks bool `json:"bad_blocks,omitempty"`
 }
 
 type releaseRequest struct {

@@ -77,7 +77,10 @@ type guestState struct {
 	digest      string
 	identity    protect.Identity
 	needs       needs
-	unstartable string // which of those this site lacks
+	unstartable string         // which of those this site lacks
+	damaged     []manifestDisk // the disks with bad blocks
+
+	retryBadAt time.Time // when the source is next asked for those blocks
 
 	busy, first  bool // a transfer runs; it is for the first copy
 	percent      int

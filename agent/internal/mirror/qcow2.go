@@ -100,10 +100,17 @@ func (p pair) checkImages(ctx context.Context, c point, disks []manifestDisk) ([
 			continue
 		}
 		head := make([]byte, min(qcow2HeadBytes, snapshot.SizeBytes))
-		if err := p.contentOf(*snapshot).read(ctx, head, 0); err != nil {
+		bad, err := p.contentOf(*snapshot).readAround(ctx, head, 0)
+		if err != nil {
 			return nil, fmt.Errorf("%s: %w", d.Path, err)
 		}
+		if len(bad) > 0 { // the header may well end before it
+			head = head[:bad[0].Offset]
+		}
 		b, err := parseQcow2(head)
+		if errors.Is(err, errBadHeader) && len(bad) > 0 {
+			err = fmt.Errorf("its qcow2 header has a bad block at offset %d", bad[0].Offset)
+		}
 		if err == nil && b.name != "" {
 			links[i].backedBy, links[i].patches, err = confine(b, d.Path, disks)
 		}

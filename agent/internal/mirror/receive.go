@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"path"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -26,8 +27,8 @@ const (
 	writesInFlight = 16
 )
 
-// receiver fills the file of one disk. Every write puts there what the point has at that offset. So
-// writes may be repeated, also by a former primary that has not stopped yet.
+// receiver fills the file of one disk. Every write puts there what the point has at that offset, or
+// marks a block as bad. So writes may be repeated, also by a former primary that has not stopped yet.
 type receiver struct {
 	content
 	transfer *transfer
@@ -39,12 +40,14 @@ type receiver struct {
 	noted    uint64 // the offset in the volume
 	unnoted  int    // bytes of data since then
 	compares bool
+	bad      badRanges // the blocks that the file lacks, as far as they are known
 }
 
 // progress is the file POINT.N.offset. It names the file, which may have been created again.
 type progress struct {
 	File   volume.FileID `json:"file"`
 	Offset uint64        `json:"offset"`
+	Bad    badRanges     `json:"bad,omitempty"`
 }
 
 func (r *receiver) progressFile() string {
@@ -68,7 +71,9 @@ func (t *transfer) openDisk(ctx context.Context, pl *plan, n int) (*receiver, er
 		return nil, err
 	}
 	if p.File == file.File {
-		r.offset, r.noted = p.Offset, p.Offset
+		r.offset, r.noted, r.bad = p.Offset, p.Offset, p.Bad
+	} else if r.bad, err = t.inheritedBad(ctx, d); err != nil {
+		return nil, err
 	}
 	mode := uint32(0o640)
 	if strings.HasPrefix(path.Base(d.Path), "base-") {
@@ -115,6 +120,9 @@ func (r *receiver) fetch(ctx context.Context) (err error) {
 		}
 		release()
 	}
+	if err == nil {
+		err = r.fetchRecovered(ctx)
+	}
 	// A small disk that is complete is quicker to fetch again than to note.
 	if r.offset > r.noted && (err != nil || r.noted > 0) {
 		err = cmp.Or(err, r.note(ctx))
@@ -123,7 +131,7 @@ func (r *receiver) fetch(ctx context.Context) (err error) {
 }
 
 func (r *receiver) request() dataRequest {
-	return dataRequest{Disk: diskRef{r.plan.Point, r.disk.Path}, Base: r.disk.Base, Offset: r.offset}
+	return dataRequest{Disk: diskRef{r.plan.Point, r.disk.Path}, Base: r.disk.Base, Offset: r.offset, BadBlocks: true}
 }
 
 func (r *receiver) fetchChanges(ctx context.Context, seconds int) error {
@@ -139,29 +147,42 @@ func (r *receiver) fetchChanges(ctx context.Context, seconds int) error {
 // explainSilence finds out why a stream has ended without the data. Checksums cover the same bytes,
 // and their reply can carry an error.
 func (r *receiver) explainSilence(ctx context.Context) error {
-	req := sumsRequest{Disk: r.request().Disk, Offset: r.offset - r.offset%volume.ExtentBytes}
-	return cmp.Or(r.transfer.client.call(ctx, routeSums, req, &window{}), errors.New("the source has sent no data: see trinas health there"))
+	req := sumsRequest{Disk: r.request().Disk, Offset: r.offset - r.offset%volume.ExtentBytes, BadBlocks: true}
+	err := r.transfer.client.call(ctx, routeSums, req, &window{})
+	return r.transfer.explainOlderSource(ctx, cmp.Or(err, errNoData))
 }
 
-// fetchWindow compares a window's checksums, and fetches the extents that differ.
+var errNoData = errors.New("the source has sent no data: see trinas health there")
+
+// fetchWindow compares a window's checksums, and fetches the extents that are not known to be equal.
 func (r *receiver) fetchWindow(ctx context.Context) error {
-	req := r.request()
-	d, err := r.transfer.compare(ctx, req.Disk, r.content, r.offset)
+	d, err := r.transfer.compare(ctx, r.request().Disk, r.content, r.offset)
 	for _, offset := range d.zeros {
 		if err == nil {
 			err = r.apply(ctx, frame{ranges: []volume.ChangedRange{{Offset: offset, Length: min(volume.ExtentBytes, r.sizeBytes-offset), Zero: true}}})
 		}
 	}
-	if req.Extents = d.data; err == nil && len(d.data) > 0 {
-		var next uint64
-		if next, err = r.receive(ctx, req, func(frame) error { return nil }); err == nil && next != r.sizeBytes {
-			err = r.explainSilence(ctx)
-		}
+	if err == nil {
+		err = r.fetchExtents(ctx, slices.Sorted(slices.Values(slices.Concat(d.data, d.unknown))))
 	}
 	if err != nil {
 		return err
 	}
 	return r.advance(ctx, d.next, windowBytes)
+}
+
+// fetchExtents fetches volume.ExtentBytes at each of some ascending offsets.
+func (r *receiver) fetchExtents(ctx context.Context, offsets []uint64) error {
+	if len(offsets) == 0 {
+		return nil
+	}
+	req := r.request()
+	req.Offset, req.Extents = offsets[0], offsets
+	next, err := r.receive(ctx, req, func(frame) error { return nil })
+	if err == nil && next != r.sizeBytes {
+		err = r.explainSilence(ctx)
+	}
+	return err
 }
 
 // receive applies a stream's frames, and passes each to applied once all before it are applied too.
@@ -175,7 +196,10 @@ func (r *receiver) receive(ctx context.Context, req dataRequest, applied func(fr
 		return 0, err
 	}
 	defer body.Close()
-	frames := pipeline[frame]{finish: applied}
+	frames := pipeline[frame]{finish: func(f frame) error {
+		r.bad = r.bad.after(f)
+		return applied(f)
+	}}
 	for next = req.Offset; ; {
 		f, err := t.service.codec.decode(body, next, r.sizeBytes)
 		switch {
@@ -198,6 +222,9 @@ func (r *receiver) apply(ctx context.Context, f frame) error {
 	r.transfer.writing.Add(int64(len(f.data)))
 	defer r.transfer.writing.Add(-int64(len(f.data)))
 	if err := r.transfer.checkSpace(ctx); err != nil {
+		return err
+	}
+	if err := r.markBad(ctx, f.bad); err != nil {
 		return err
 	}
 	writes, ctx := errgroup.WithContext(ctx)
@@ -239,5 +266,5 @@ func (r *receiver) advance(ctx context.Context, next uint64, dataBytes int) erro
 
 func (r *receiver) note(ctx context.Context) error {
 	r.noted, r.unnoted = r.offset, 0
-	return r.Write(ctx, r.progressFile(), progress{File: r.ref.File, Offset: r.offset})
+	return r.Write(ctx, r.progressFile(), progress{File: r.ref.File, Offset: r.offset, Bad: r.bad})
 }

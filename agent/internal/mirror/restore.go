@@ -133,6 +133,9 @@ func (s *Service) localize(ctx context.Context, m mirror, from point, req contro
 	if err != nil {
 		return nil, false, err
 	}
+	if bad := describeBad(from.name, saved.damagedDisks()); bad != nil {
+		notes = append(notes, fmt.Sprintf("Reads of some blocks fail until they are overwritten, because %s.", bad))
+	}
 	c.Snapshot, c.Time, c.Guest.ID = from.name, from.time, from.guest
 	filter := configFilter{volumes: map[string]string{}, bridges: withBridges(m.settings.Bridges, req.Bridges), privileged: req.Privileged}
 	for i, d := range saved.Disks {
@@ -145,7 +148,7 @@ func (s *Service) localize(ctx context.Context, m mirror, from point, req contro
 		c.Guest.Disks, c.Patches = append(c.Guest.Disks, local), append(c.Patches, backing[i].patches)
 	}
 	if saved.Config == nil || layout.Storage == "" {
-		return nil, false, nil
+		return notes, false, nil
 	}
 	vmid, _ := strconv.Atoi(from.guest)
 	if c.Replace {
@@ -154,7 +157,8 @@ func (s *Service) localize(ctx context.Context, m mirror, from point, req contro
 			return nil, false, err
 		}
 	}
-	config, notes, err := filter.apply(*saved.Config)
+	config, filtered, err := filter.apply(*saved.Config)
+	notes = append(notes, filtered...)
 	config.VMID, c.Guest.Config = vmid, &config
 	needed := needsOf(saved.Config)
 	for _, missing := range s.host(m.settings, req.Bridges).lacks(needed) {

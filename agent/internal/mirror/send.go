@@ -33,6 +33,8 @@ type sender struct {
 	codec  *codec
 	frames pipeline[[]byte]
 	until  time.Time // zero: the stream has no time limit
+	// sendsBad is false for a mirror that takes no bad blocks.
+	sendsBad bool
 
 	ranges    []volume.ChangedRange // of the next frame
 	dataBytes uint64                // of those
@@ -59,7 +61,7 @@ func (s *source) data(ctx context.Context, req dataRequest) (stream, error) {
 			return
 		}
 		defer release()
-		out := &sender{content: s.contentOf(d), codec: s.service.codec, planned: req.Offset, sent: req.Offset}
+		out := &sender{content: s.contentOf(d), codec: s.service.codec, sendsBad: req.BadBlocks, planned: req.Offset, sent: req.Offset}
 		out.frames.finish = func(frame []byte) error { return writeFrame(w, frame) }
 		if len(req.Extents) > 0 {
 			err = out.sendExtents(ctx, req.Extents)
@@ -160,8 +162,12 @@ func (s *sender) flush(ctx context.Context) error {
 	f := frame{next: s.planned, ranges: s.ranges, data: make([]byte, s.dataBytes)}
 	s.ranges, s.dataBytes, s.sent = nil, 0, s.planned
 	err := s.frames.start(func() ([]byte, error) {
-		if err := s.fill(ctx, f); err != nil {
+		var err error
+		if f.bad, err = s.fill(ctx, f); err != nil {
 			return nil, err
+		}
+		if len(f.bad) > 0 && !s.sendsBad {
+			return nil, olderMirrorError(f.bad[0].Offset)
 		}
 		return s.codec.encode(withoutZeros(f)), nil
 	})
@@ -171,37 +177,46 @@ func (s *sender) flush(ctx context.Context) error {
 	return err
 }
 
-// fill reads a frame's data.
-func (s *sender) fill(ctx context.Context, f frame) error {
+// fill reads a frame's data, and returns the bad blocks in it.
+func (s *sender) fill(ctx context.Context, f frame) (badRanges, error) {
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(readsInFlight)
-	rest := f.data
-	for _, r := range f.ranges {
+	rest, bad := f.data, make([]badRanges, len(f.ranges))
+	for i, r := range f.ranges {
 		if !r.Zero {
 			part := rest[:r.Length]
-			reads.Go(func() error { return s.read(ctx, part, r.Offset) })
+			reads.Go(func() (err error) {
+				bad[i], err = s.readAround(ctx, part, r.Offset)
+				return err
+			})
 			rest = rest[r.Length:]
 		}
 	}
-	return reads.Wait()
+	err := reads.Wait()
+	return slices.Concat(bad...), err
 }
 
 // withoutZeros turns a frame's blocks of zeros into ranges of zeros, which take no space in the copy.
+// It takes the bad blocks out of the ranges, so that they never pass for zeros.
 func withoutZeros(f frame) frame {
-	out, rest := frame{next: f.next, data: f.data[:0]}, f.data
+	out, rest := frame{next: f.next, data: f.data[:0], bad: f.bad}, f.data
 	for _, r := range f.ranges {
 		if r.Zero {
 			out.ranges = append(out.ranges, r)
 			continue
 		}
-		offset := r.Offset
+		offset, continues := r.Offset, false
 		for block := range slices.Chunk(rest[:r.Length], disk.BlockBytes) {
+			if f.bad.has(offset) {
+				offset, continues = offset+uint64(len(block)), false
+				continue
+			}
 			zero := isZero(block)
-			if offset == r.Offset || out.ranges[len(out.ranges)-1].Zero != zero {
+			if !continues || out.ranges[len(out.ranges)-1].Zero != zero {
 				out.ranges = append(out.ranges, volume.ChangedRange{Offset: offset, Zero: zero})
 			}
 			out.ranges[len(out.ranges)-1].Length += uint64(len(block))
-			if offset += uint64(len(block)); !zero {
+			if offset, continues = offset+uint64(len(block)), true; !zero {
 				out.data = append(out.data, block...)
 			}
 		}

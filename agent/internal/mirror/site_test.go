@@ -36,8 +36,9 @@ type site struct {
 	vol        volume.ID
 	proxmox    pve.Dir // a directory that stands in for Proxmox's cluster file system, or ""
 	xid        atomic.Uint32
-	ahead      atomic.Int64 // how far its nodes' wall clocks are ahead
-	tableBytes int64        // for services that start later
+	ahead      atomic.Int64       // how far its nodes' wall clocks are ahead
+	tableBytes int64              // for services that start later
+	options    []*replica.Options // of each node; they have its current disk
 
 	mu       sync.Mutex
 	services []*Service
@@ -79,6 +80,7 @@ func (w *world) newSite(name string, seed uint64, nodes int, proxmox bool) *site
 	s.Cluster = sim.New(w.t, seed, nodes, func(o *replica.Options) {
 		index := machines
 		machines++
+		s.options = append(s.options, o)
 		o.SegmentBytes, o.ReserveBytes = 4*mib, 16*mib
 		o.WallClock = func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) }
 		o.Answer = func(ctx context.Context, _, _ string, body []byte) ([]byte, error) {

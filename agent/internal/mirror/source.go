@@ -39,7 +39,7 @@ func (s *source) pace(ctx context.Context) error {
 type nothing struct{}
 
 func (s *source) hello(context.Context, nothing) (hello, error) {
-	return hello{Pair: s.id, Cluster: s.Node.Known().Cluster.Name, Volume: s.Name}, nil
+	return hello{Pair: s.id, Cluster: s.Node.Known().Cluster.Name, Volume: s.Name, BadBlocks: true}, nil
 }
 
 // rekey replaces the key. The first time, that uses up the token.
@@ -296,5 +296,9 @@ func (s *source) sums(ctx context.Context, req sumsRequest) (window, error) {
 		return window{}, err
 	}
 	defer release()
-	return s.contentOf(d).sums(ctx, req.Offset)
+	w, err := s.contentOf(d).sums(ctx, req.Offset)
+	if len(w.Bad) > 0 && !req.BadBlocks {
+		return window{}, olderMirrorError(w.Bad[0].Offset)
+	}
+	return w, err
 }

@@ -50,6 +50,7 @@ func (p *puller) status() control.Mirror {
 		each := control.MirroredGuest{Guest: g.Guest, Name: g.Name, State: p.stateOf(g), AsOf: g.AsOf, Copies: g.copies, Percent: g.percent,
 			Untold: g.untold, Verified: g.check.Time, Differs: g.check.Differs, LeftOut: g.LeftOut}
 		each.DataBytes, _ = g.newest.dataBytes()
+		each.BadBlocks = describeBad(g.newest.name, g.damaged)
 		switch {
 		case g.taken:
 		case g.Removed:

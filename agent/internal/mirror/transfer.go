@@ -26,6 +26,8 @@ type transfer struct {
 	shelf
 	// unreleased is true if the copy was made, and the source may still have older holds.
 	unreleased bool
+	// recovered has the offsets of bad blocks in the newest copy that the source can read again.
+	recovered map[diskRef][]uint64
 }
 
 // plan is the file incomingDir/GUEST/POINT. Beside it are the disks, as POINT.N, and their progress.
@@ -147,7 +149,8 @@ func (t *transfer) begin(ctx context.Context, abandoned *plan) (*plan, error) {
 		}
 		return t.begin(ctx, nil)
 	}
-	for _, d := range pl.Manifest.Disks {
+	for n, d := range pl.Manifest.Disks {
+		pl.Manifest.Disks[n].Bad = nil // only the mirror sets it
 		from, err := t.origin(ctx, pl.Manifest, d, req.Have, abandoned)
 		if err != nil {
 			return nil, err
@@ -167,7 +170,7 @@ func (t *transfer) newRequest(ctx context.Context) (req pointRequest, err error)
 	if last := newest(t.current); last.id != "" {
 		req.Have = []string{last.id}
 	}
-	if !t.final { // a handover gets a point that follows the guest's block in the source's log, in any case
+	if t.recovered = t.findRecovered(ctx); !t.final && len(t.recovered) == 0 { // a handover gets a point that follows the guest's block in the source's log, in any case
 		req.Digest = t.state().digest
 	}
 	holds, err := t.points(ctx, volume.HoldPrefix, t.guest)
@@ -200,6 +203,7 @@ func (t *transfer) complete(ctx context.Context, pl *plan) error {
 		if err := r.fetch(ctx); err != nil {
 			return fmt.Errorf("fetch %s: %w", r.disk.Path, err)
 		}
+		pl.Manifest.Disks[r.n].Bad = r.bad
 		snapshot.Files = append(snapshot.Files, volume.FileRef{File: r.ref.File, Gen: r.ref.Gen, Path: r.disk.Path})
 	}
 	if err := t.Write(ctx, t.path(copiesDir, t.guest, pl.Point), pl.Manifest); err != nil {

@@ -206,7 +206,9 @@ func TestMirror_HostileSource(t *testing.T) {
 			{good, huge, "header is out of range"},
 			{good, codec.encode(frame{next: mib, ranges: []volume.ChangedRange{{Offset: 4 * mib, Length: 4096, Zero: true}}}), "out of order"},
 			{good, codec.encode(frame{next: mib, ranges: []volume.ChangedRange{{Length: 4096}}, data: noise(1, 4096)})[:1000], "incomplete"},
+			{good, codec.encode(frame{next: 2 * mib, bad: badRanges{{Length: 2 * mib}}}), "too many bad blocks"},
 			{good, nil, "sent no data"},
+			{good, nil, "if the cause is a bad block, upgrade trinas at the source"}, // its hello is that of an older version
 		} {
 			if current.Store(&a); i == 0 {
 				go hostile.Serve(tls.NewListener(l, config))

@@ -16,24 +16,37 @@ import (
 // difference is the outcome of comparing one window with the source.
 type difference struct {
 	data, zeros []uint64 // the extents that differ, by what the source has there
-	next        uint64   // the offset of the next window to compare, or the disk's size
+	// unknown are the extents with bad blocks at the source, whose other blocks are equal. A verification
+	// accepts them: the copy may have the only good version of those blocks.
+	unknown []uint64
+	next    uint64 // the offset of the next window to compare, or the disk's size
 }
 
 // compare compares the window at an offset. Both sites read it at the same time.
 func (p *puller) compare(ctx context.Context, disk diskRef, own content, offset uint64) (d difference, err error) {
 	var ours, theirs window
-	both, ctx := errgroup.WithContext(ctx)
-	both.Go(func() error { return p.client.call(ctx, routeSums, sumsRequest{disk, offset}, &theirs) })
+	both, reading := errgroup.WithContext(ctx)
+	both.Go(func() error {
+		return p.client.call(reading, routeSums, sumsRequest{Disk: disk, Offset: offset, BadBlocks: true}, &theirs)
+	})
 	both.Go(func() (err error) {
-		ours, err = own.sums(ctx, offset)
+		ours, err = own.sums(reading, offset)
 		return err
 	})
 	if err := both.Wait(); err != nil {
-		return d, err
+		return d, p.explainOlderSource(ctx, err)
 	}
 	for i := 0; i < windowExtents && offset+uint64(i)*volume.ExtentBytes < own.sizeBytes; i++ {
 		switch extent := offset + uint64(i)*volume.ExtentBytes; {
-		case ours.sum(i) == theirs.sum(i):
+		case theirs.Bad.inExtent(extent):
+			if equal, err := own.equalsAround(ctx, extent, theirs.sum(i), theirs.Bad); err != nil {
+				return d, err
+			} else if equal {
+				d.unknown = append(d.unknown, extent)
+			} else {
+				d.data = append(d.data, extent)
+			}
+		case ours.sum(i) == theirs.sum(i) && !ours.Bad.inExtent(extent):
 		case theirs.sum(i) == "":
 			d.zeros = append(d.zeros, extent)
 		default:

@@ -23,6 +23,7 @@ import (
 
 	"trinas/agent/image"
 	"trinas/replica"
+	"trinas/replica/disk"
 	"trinas/replica/volume"
 )
 
@@ -136,6 +137,9 @@ func (v Volume) Write(ctx context.Context, file string, value any) error {
 	if err == nil && attr.File == 0 {
 		attr, err = v.create(ctx, file)
 	}
+	if attr.SizeBytes > 0 { // only a write of a whole block replaces a bad one
+		raw = append(raw, bytes.Repeat([]byte{' '}, -len(raw)&(disk.BlockBytes-1))...)
+	}
 	if err == nil {
 		_, err = v.Do(ctx, volume.Op{Kind: volume.Write, File: attr.File, Gen: attr.Gen, Data: raw})
 	}
@@ -161,12 +165,20 @@ func (v Volume) Read(ctx context.Context, file string, into any) error {
 }
 
 // ReadFile is Read for a file that was found. It ignores the rest of a longer content that Write has
-// overwritten.
+// overwritten. A record with a bad block counts as damaged.
 func (v Volume) ReadFile(ctx context.Context, file volume.Attr, into any) error {
 	if file.Type != volume.Regular || file.UID != 0 || file.Mode&0o022 != 0 {
 		return ErrNoRecord
 	}
 	res, err := v.Do(ctx, volume.Op{Kind: volume.Read, File: file.File, Gen: file.Gen, Count: volume.MaxIOBytes})
+	if errors.Is(err, syscall.EIO) { // the bad block may follow the content; zeros within it are no JSON
+		res.Data = make([]byte, min(file.SizeBytes, volume.MaxIOBytes))
+		_, err = ReadAround(res.Data, 0, func(p []byte, offset uint64) error {
+			part, err := v.Do(ctx, volume.Op{Kind: volume.Read, File: file.File, Gen: file.Gen, Offset: offset, Count: uint32(len(p))})
+			copy(p, part.Data)
+			return err
+		})
+	}
 	if errors.Is(err, syscall.ESTALE) || err == nil && json.NewDecoder(bytes.NewReader(res.Data)).Decode(into) != nil {
 		err = ErrNoRecord
 	}

@@ -102,6 +102,24 @@ func (b *badDisks) spoil(off int64, nodes ...uint64) {
 	}
 }
 
+// loseRecord makes 128 KiB unreadable. As in ZFS, a write of only a part of them fails.
+func (b *badDisks) loseRecord(node uint64, start int64) {
+	const recordBytes = 128 << 10
+	for off := start; off < start+recordBytes; off += blockBytes {
+		b.spoil(off, node)
+	}
+	object, _ := b.files(node)
+	m, lost := b.nodes[node-1], true
+	m.disk.OnOp(func(op, name string, off, n int64) error {
+		if lost && op == "write" && name == object && off < start+recordBytes && start < off+n {
+			if lost = off > start || off+n < start+recordBytes; lost {
+				return syscall.EIO
+			}
+		}
+		return m.trouble.hook(op, name, off, n)
+	})
+}
+
 // expect reads the image through a node. Exactly the blocks at the given offsets must fail.
 func (b *badDisks) expect(node uint64, bad ...int) {
 	b.t.Helper()
@@ -195,6 +213,16 @@ func TestBadSector_Repaired(t *testing.T) {
 			}
 			clear(b.content[badAt+100:])
 			return 2
+		},
+		"a write into a lost record of ZFS": func(b *badDisks) uint64 {
+			b.loseRecord(2, mib)
+			b.write(badAt, pattern(9)[:blockBytes])
+			return 2
+		},
+		"a read of a lost record of ZFS": func(b *badDisks) uint64 {
+			b.loseRecord(1, mib)
+			b.expect(1)
+			return 1
 		},
 		"a verification": func(b *badDisks) uint64 {
 			b.spoil(badAt, 3)

@@ -209,7 +209,7 @@ func (f *File) write(p []byte, off int64, do func() error) error {
 		tail, err = f.partly(p[last-off:], last)
 	}
 	if err == nil {
-		err = do()
+		err = f.writeOverUnreadable(off, end, do)
 	}
 	if err != nil {
 		return err

@@ -73,19 +73,21 @@ func (s *sums) isUnreadable(id ID, off uint64) bool {
 	return time.Since(failed) < retryUnreadable
 }
 
-// readBlocks reads block by block. Adjacent unreadable blocks count as one error of the disk, because a
-// file system may lose more than the sector: ZFS loses its whole record.
+// recordBytes is how much one bad sector may cost: ZFS loses a whole record. Adjacent unreadable blocks
+// within it count as one error of the disk.
+const recordBytes = 128 << 10
+
+// readBlocks reads block by block.
 func (s *sums) readBlocks(id ID, p []byte, off int64, readBlock readFunc) (n int, err error) {
-	b, afterError := disk.AlignedBytes(disk.BlockBytes), false
+	b := disk.AlignedBytes(disk.BlockBytes)
 	for at := off - off%disk.BlockBytes; n < len(p); at += disk.BlockBytes {
 		got, isNew, err := s.tryBlock(id, b, at, readBlock)
 		if err != nil && !errors.Is(err, io.EOF) {
 			return n, err
 		}
-		if isNew != nil && !afterError {
+		if isNew != nil && (at%recordBytes == 0 || !s.isUnreadable(id, uint64(at-disk.BlockBytes))) {
 			s.readFailed(isNew)
 		}
-		afterError = isNew != nil
 		skip := int(max(off-at, 0))
 		if n += copy(p[n:], b[min(skip, got):got]); got < disk.BlockBytes && n < len(p) {
 			return n, io.EOF
@@ -154,18 +156,63 @@ func (s *Store) ReadStored(id ID, p []byte, off int64) (got int, err error) {
 	return got, nil
 }
 
-// blockToChange reads the block that off is in, before a part of it is changed. An unreadable block
-// is overwritten with Filler, because the file system would fail to read the rest of it.
+// blockToChange reads the block that off is in, before a part of it is changed. An unreadable block is
+// overwritten first, because the file system would fail to read the rest of it.
 func (f *File) blockToChange(b *[disk.BlockBytes]byte, off int64) error {
-	start := off - off%disk.BlockBytes
-	if err := f.Block(b, off); err != nil || !bytes.Equal(b[:], Filler) {
+	if err := f.Block(b, off); err != nil || !f.of.isUnreadable(f.id, uint64(off)) {
 		return err
 	}
-	if _, err := f.File.WriteAt(b[:], start); err != nil {
+	if _, err := f.overwriteUnreadable(off, off+1); err != nil {
 		return err
 	}
-	f.of.forgetUnreadable(f.id, uint64(start), uint64(start)+disk.BlockBytes)
-	return nil
+	return f.Block(b, off)
+}
+
+// writeOverUnreadable calls do, which writes bytes [off, end). ZFS reads a whole record to write a part
+// of it. So if do fails beside unreadable blocks, it overwrites those and tries again.
+func (f *File) writeOverUnreadable(off, end int64, do func() error) error {
+	failure := do()
+	if !disk.IsUnreadable(failure) {
+		return failure
+	}
+	if found, err := f.overwriteUnreadable(off, end); err != nil || !found {
+		return failure
+	}
+	return do()
+}
+
+// overwriteUnreadable writes Filler over the unreadable blocks of the extents that bytes [off, end) touch,
+// each run at once, and records them. They keep their checksums, by which a repair finds their bytes.
+func (f *File) overwriteUnreadable(off, end int64) (found bool, err error) {
+	buf, blocks := make([]byte, extent.Bytes), f.of.blocksOf(f.id)
+	err = EachExtent(off, end, func(num uint32, _, _ int64) error {
+		start := uint64(num) * extent.Bytes
+		if _, err := f.ReadAt(buf, int64(start)); err != nil && !errors.Is(err, io.EOF) {
+			return err
+		}
+		var unreadable, allocated extent.Bitmap
+		for n := range uint(extent.Blocks) {
+			switch at := start + uint64(n)*disk.BlockBytes; {
+			case !f.of.isUnreadable(f.id, at):
+				continue
+			case blocks != nil && blocks.Allocated(at/disk.BlockBytes):
+				allocated.Add(n)
+			default:
+				clear(BlockOf(buf, n))
+			}
+			found = true
+			unreadable.Add(n)
+		}
+		err := unreadable.Runs(func(from, n uint64, member bool) (err error) {
+			if member {
+				_, err = f.File.WriteAt(buf[from:from+n], int64(start+from))
+				f.of.forgetUnreadable(f.id, start+from, start+from+n)
+			}
+			return err
+		})
+		return errors.Join(err, f.RecordBad(num, allocated))
+	})
+	return found, err
 }
 
 func (s *sums) forgetUnreadable(id ID, off, end uint64) {

@@ -50,7 +50,7 @@ const (
 // A part imports only parts of earlier layers, and never replica.
 func partLayers() [][]string {
 	return [][]string{
-		{"env", "verify", "catalog", "datadir", "slowlog"},
+		{"env", "verify", "catalog", "datadir", "slowlog", "diskerrors"},
 		{"call", "status"},
 		{"peers", "local", "request", "mutes"},
 		{"parttest"}, // only tests import it

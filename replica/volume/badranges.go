@@ -68,20 +68,27 @@ func (v *Volume) rangesOf(run badRun) (ranges []BadRange) {
 	t, showing := &v.table, map[*layer]bool{}
 	if l := t.layers[run.id]; l != nil {
 		l.eachShowing(run, func(l *layer) {
-			if showing[l] = true; l.file != nil && l.file.size > run.off {
+			if l.isVisible() {
+				showing[l] = true
+			}
+			if l.file != nil && l.file.size > run.off {
 				of(l.file.id, l.file.size).Live = true
 			}
 		})
 	} else if x := t.object(run.id); x != nil && x.AnyAllocated(run.off, run.end) {
 		of(run.id, t.inodes[run.id].size).Live = true
 	}
-	for _, s := range t.snaps {
+	snaps := t.snaps
+	if len(showing) == 0 {
+		snaps = nil
+	}
+	for _, s := range snaps {
 		if showing[s.of] && s.size > run.off {
 			r := of(s.file, s.size)
 			r.Path, r.Snapshots = s.path, append(r.Snapshots, s.name)
 		}
 	}
-	for _, s := range t.snaps {
+	for _, s := range snaps {
 		if r := byFile[s.file]; r != nil && !showing[s.of] && v.hasIntact(s.of, run) {
 			r.IntactIn = s.name
 		}

@@ -101,7 +101,7 @@ func (v *VolumeStatus) badFileProblem(ranges []BadRange) Problem {
 	if first.Guest != "" {
 		owner = " of guest " + first.Guest
 	}
-	p.Text = fmt.Sprintf("%s%s in volume %s has bad blocks that no replica can supply: %s", first.Path, owner, v.Name, strings.Join(places, "; "))
+	p.Text = fmt.Sprintf("%s%s in volume %s has bad blocks that no replica can supply: %s", text.Line(string(first.Path)), owner, v.Name, strings.Join(places, "; "))
 	return p
 }
 

@@ -90,6 +90,15 @@ func (d *Disk) Cut(sectorBytes int) {
 	d.mem.Crash()
 }
 
+// MakeUnreadable makes a sector of a file unreadable until it is written again. name is relative to the
+// mount point.
+func (d *Disk) MakeUnreadable(name string, offset int64) error {
+	return d.mem.MakeUnreadable(name, offset)
+}
+
+// Unreadable counts the sectors that are still unreadable.
+func (d *Disk) Unreadable() int { return len(d.mem.Unreadable()) }
+
 // On gives the disk, as the last Cut has left it, to the next run of programs.
 func (d *Disk) On() {
 	d.mu.Lock()

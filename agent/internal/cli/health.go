@@ -22,13 +22,14 @@ CRITICAL means that guests are not served, or that their data is at risk:
 - A request has waited for 5 seconds, whatever the cause.
 - Writes are refused, or a volume is full.
 - A volume or the cluster's state has no primary, or the cluster has split in two.
+- An image has a block that no replica can supply.
 - A ZFS dataset has sync=disabled.
 - This node's agent does not answer, or the node was removed from the cluster.
 
 WARNING means that guests are served and something needs attention. For example, a node is
-unreachable, a replica is behind, damaged or failed, a file system is 85 % full, a link is faulty, a
-fallback link is in use, the witness or a log is slow, a resync is stuck, or there is no redundancy.
-High load is not a reason.
+unreachable, a replica is behind, damaged or failed, a disk has read errors, a file system is 85 %
+full, a link is faulty, a fallback link is in use, the witness or a log is slow, a resync is stuck,
+or there is no redundancy. High load is not a reason.
 
 The exit status is 0 for OK, 1 for WARNING and 2 for CRITICAL, and the first line is a summary. So
 the command works as a plugin for Nagios, Icinga or Checkmk. In JSON each problem has a stable name

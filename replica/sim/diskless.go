@@ -24,12 +24,17 @@ func (c *Cluster) FailDisk(id uint64, hang bool) {
 		fail()
 	}
 	m.trouble.set(func(t *trouble) { t.dead = dead })
+	var handingOver sync.WaitGroup
 	select {
 	case <-old.Done():
 	case <-time.After(stuckAfter):
+		// The Raft loop may be reading the log, and then the hand-over hangs too. An agent waits only briefly.
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		_ = old.HandOver(ctx) // the others elect a primary otherwise
-		cancel()
+		handingOver.Go(func() {
+			defer cancel()
+			_ = old.HandOver(ctx) // the others elect a primary otherwise
+		})
+		<-ctx.Done()
 	}
 	c.setNode(id, nil)
 	// Abandon waits for the handlers of messages, and one may be reading the log. An agent waits only briefly.
@@ -37,6 +42,7 @@ func (c *Cluster) FailDisk(id uint64, hang bool) {
 	old.Abandon()
 	hanging.Stop()
 	fail() // the requests that hang end, as they do for a client whose connection is closed
+	handingOver.Wait()
 	old.Close()
 	m.disk.Crash()
 	m.trouble.set(func(t *trouble) { t.dead = nil })

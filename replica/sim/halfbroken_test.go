@@ -24,7 +24,7 @@ func halfFaults() []halfFault {
 	port := func(p Port) func(*Network, uint64) { return func(n *Network, node uint64) { n.SetPort(node, p) } }
 	oneWay := func(in bool) func(*Network, uint64) {
 		return func(n *Network, node uint64) {
-			for other := uint64(1); other <= 4; other++ {
+			for other := uint64(1); other <= 5; other++ {
 				if in {
 					n.Cut(other, node)
 				} else {

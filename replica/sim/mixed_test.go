@@ -17,13 +17,14 @@ import (
 )
 
 const (
-	mixedFaults = 8   // of one run
-	longRun     = 200 // seeds in which every situation has to occur
+	minMixedFaults, maxMixedFaults = 4, 8 // that pass, in one run
+	maxMixedNodes                  = 5
+	longRun                        = 200 // seeds in which every situation has to occur
 )
 
-// Goal: no wrong byte, wherever features meet recovery. This is the main simulation: whatever touches data belongs in it.
+// Goal: no wrong byte and no hang, wherever features meet recovery. This is the main simulation: whatever touches data belongs in it.
 //
-// Method: on three nodes, or two and a witness, a workload writes sectors and MiB, discards, resizes, snapshots, rolls back, clones, deletes
+// Method: on three or five nodes, or two and a witness, a workload writes sectors and MiB, discards, resizes, snapshots, rolls back, clones, deletes
 // and restores from the trash
 // (mixedwork_test.go), and primaries merge behind it. Meanwhile nodes lose power, run out of space or quota, need resyncs, apply slowly, get their links late, hand over and
 // are recovered by force (mixedfaults_test.go), their files are damaged (mixeddamage_test.go), and their disks die
@@ -33,6 +34,10 @@ const (
 //
 // A steady guest on each node checks all the time that long waits are reported. Each run has a half-broken node at least once, and the
 // guests of the others must continue within 10 s (waits_test.go).
+//
+// Callers with deadlines check all the time that a request ends with its context (mixedrequests_test.go). The run ends as TigerBeetle's
+// liveness mode does: some faults come and stay (mixedlasting_test.go), and the cluster must make progress beside them
+// (mixedprogress_test.go).
 //
 // Each fault and operation is a step of a scenario (scenario_test.go), which make shrink reduces if the run fails.
 func TestMixed(t *testing.T) {
@@ -81,6 +86,7 @@ type mixed struct {
 	vol      volume.ID
 	scratch  string // for rescues
 
+	size      uint64 // the number of nodes; each has a replica
 	dataNodes uint64 // 2: node 3 is a witness
 	home      uint64 // the node on which the main image is active, and all work is done; 0: any
 	trash     bool   // removed clones go to the trash, and are restored
@@ -89,6 +95,10 @@ type mixed struct {
 	damaged    atomic.Bool // files are damaged and not repaired yet
 	wasShort   atomic.Bool // a data disk was full or a quota was exceeded, so the trash may be gone
 	faultsDone atomic.Bool
+	mustServe  atomic.Bool // no present fault is a reason to give up a replica
+
+	slowDiskUntil [maxMixedNodes]atomic.Int64 // see excuseDisk
+	lasting       lastingFaults
 
 	model       byteModel
 	watch       *watch
@@ -96,6 +106,7 @@ type mixed struct {
 	history     *history
 	tables      *states
 	abandonWork func() // returns when the workload has ended, in the middle of a step or not
+	stopCallers func()
 	story       []string
 }
 
@@ -120,19 +131,24 @@ func (m *mixed) run(t *testing.T) {
 	if m.home != 0 {
 		m.c.must(m.c.activate(m.home, mainImage, time.Minute))
 	}
-	m.guests = m.c.startGuests(m.vol, m.c.create(m.vol, "steady"), blockBytes, time.Second, []uint64{1, 2, 3}[:m.dataNodes]...)
+	m.guests = m.c.startGuests(m.vol, m.c.create(m.vol, "steady"), blockBytes, time.Second, nodesUpTo(m.dataNodes)...)
 	defer m.guests.stop()
+	m.stopCallers = m.startCallers(ctx)
+	defer m.stopCallers()
+	defer m.closeAfterFailure()
 	working.Go(w.run)
 	working.Go(func() { m.changeQuotas(ctx) })
 	m.injectFaults(ctx)
 	working.Wait()
+	for _, phase := range []func(){w.addLastingFaults, w.checkProgress, w.endLastingFaults, m.checkReplicas} {
+		if m.survivor == 0 && !t.Failed() {
+			working.Go(phase)
+			working.Wait()
+		}
+	}
+	m.closeAfterFailure()
 	if m.guests.stop(); m.guests.reported {
 		m.watch.reached(waitReported)
-	}
-	if m.survivor == 0 && !t.Failed() {
-		working.Go(w.expectAll)
-		working.Wait()
-		m.checkReplicas()
 	}
 	m.history.mu.Lock()
 	defer m.history.mu.Unlock()
@@ -141,8 +157,19 @@ func (m *mixed) run(t *testing.T) {
 	}
 }
 
+// closeAfterFailure ends the requests that hang, so that a failed run ends too.
+func (m *mixed) closeAfterFailure() {
+	for _, id := range nodesUpTo(m.size) {
+		if n := m.c.Node(id); n != nil && m.t.Failed() {
+			n.Close()
+		}
+	}
+}
+
 func (m *mixed) startCluster(s *step) {
-	m.dataNodes = pick[uint64](s, "data-nodes", 3, 3, 3, 2)
+	m.dataNodes = pick[uint64](s, "data-nodes", 3, 3, 3, 3, 3, 2, 2, maxMixedNodes)
+	m.size = max(3, m.dataNodes)
+	m.watch.seen[fiveReplicas] = m.size == 5
 	if s.oneIn("fenced", 4) {
 		m.home = s.node("guest-node", m.dataNodes)
 	}
@@ -163,7 +190,9 @@ func (m *mixed) startCluster(s *step) {
 		m.c.addWitness(farWay)
 	}
 	m.watch.c = m.c
-	m.vol = m.c.Volume("v")
+	v, err := m.c.Node(1).CreateVolume(context.Background(), "v", int(m.dataNodes))
+	m.c.must(err)
+	m.vol = v.ID
 	if m.trash = pick(s, "trash", true, true, false); m.trash {
 		m.c.must(m.c.Node(1).SetTrash(context.Background(), "v", time.Hour))
 	}
@@ -196,7 +225,9 @@ func (m *mixed) gatherReports(ctx context.Context) {
 
 // checkReplicas expects that all replicas become equal and complete, and that no verification has found anything.
 func (m *mixed) checkReplicas() {
-	m.c.wait("the last resync", func() bool { return strings.Count(m.c.replicas(m.vol), "UpToDate") == 3 })
+	m.guests.stop()
+	m.stopCallers()
+	m.awaitReplicas()
 	m.c.wait("the last merge", func() bool {
 		before := m.watch.mergeCount()
 		time.Sleep(6 * time.Second)

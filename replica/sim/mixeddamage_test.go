@@ -18,10 +18,13 @@ import (
 // damageFiles damages files behind the agents, so that a good copy of every block is left. It lets another fault meet the
 // damage, and returns once verifications have repaired everything. Until then a read may fail, but never return wrong bytes.
 func (m *mixed) damageFiles() {
-	m.c.wait("replicas to damage", func() bool { return strings.Count(m.c.replicas(m.vol), "UpToDate") == 3 })
+	m.awaitReplicas()
 	m.damaged.Store(true)
 	defer m.damaged.Store(false)
-	switch pick(m.fault, "what", "blocks-everywhere", "start-file", "objects", "objects") {
+	switch pick(m.fault, "what", "blocks-everywhere", "start-file", "objects", "objects", "sectors") {
+	case "sectors":
+		id := m.dataNode("node")
+		m.spoilSectors(id, m.volumeFiles(id, "objects/", "sums/0"))
 	case "blocks-everywhere":
 		m.damageDifferentBlocks()
 	case "start-file":
@@ -41,7 +44,7 @@ func (m *mixed) damageFiles() {
 	case "hand-over":
 		m.handOverWithBacklog(m.dataNode("to"))
 	case "outage-of-all":
-		m.outage(m.fault.duration("off", 0, 2*time.Second), 1, 2, 3)
+		m.outage(m.fault.duration("off", 0, 2*time.Second), nodesUpTo(m.size)...)
 	default:
 		m.watch.reached(outageBesideDamage)
 		m.outage(m.fault.duration("off", 4*time.Second, 10*time.Second), m.dataNode("other"))
@@ -124,18 +127,33 @@ func (m *mixed) damageDifferentBlocks() {
 	}
 }
 
+// spoilSectors makes a few sectors unreadable, anywhere in the given files of a node.
+func (m *mixed) spoilSectors(id uint64, names []string) {
+	rng, d := m.fault.random("offsets"), m.c.nodes[id-1].disk
+	for range min(len(names), m.fault.number("sectors", 1, maxBadSectors)) {
+		name := names[rng.IntN(len(names))]
+		if offset, err := usedOffset(d.FS(), name, rng); err == nil && d.MakeUnreadable(name, offset) == nil {
+			m.tell("%s on node %d is unreadable at byte %d", name, id, offset)
+		}
+	}
+}
+
+// verify runs a verification through a node, and returns its outcome.
+func (m *mixed) verify(id uint64, repair bool) replica.VerifyStatus {
+	m.tell("a verification; with repair: %t", repair)
+	asked := time.Now().Add(-1)
+	m.c.wait("the start of a verification", func() bool {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		defer cancel()
+		return m.c.Node(id).Verify(ctx, "v", replica.VerifyRequest{Repair: repair}) == nil // another one may be running
+	})
+	return m.c.verified(m.vol, replica.VerifyStatus{Began: &asked})
+}
+
 // repairDamage verifies the volume until no damage is left. Data that moves during a verification may take its damage past it.
 func (m *mixed) repairDamage() {
 	for try := 1; ; try++ {
-		m.tell("a verification with repair")
-		asked := time.Now().Add(-1)
-		id := m.dataNode("verify-through")
-		m.c.wait("the start of a verification", func() bool {
-			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-			defer cancel()
-			return m.c.Node(id).Verify(ctx, "v", replica.VerifyRequest{Repair: true}) == nil // another one may be running
-		})
-		st := m.c.verified(m.vol, replica.VerifyStatus{Began: &asked})
+		st := m.verify(m.dataNode("verify-through"), true)
 		if len(st.Findings) == 0 {
 			for id := range m.dataNodes {
 				m.c.wait("the repair of lost objects", func() bool {
@@ -151,8 +169,8 @@ func (m *mixed) repairDamage() {
 	}
 }
 
-// falseAlarms fails the test if a node reports damage while there is none, or deletes the trash for
-// lack of space while no data disk was full.
+// falseAlarms fails the test if a node reports damage while there is none, deletes the trash for lack
+// of space while no data disk was full, or gives up a replica for a small fault.
 type falseAlarms struct{ m *mixed }
 
 func (l falseAlarms) Enabled(_ context.Context, level slog.Level) bool {
@@ -169,6 +187,9 @@ func (l falseAlarms) Handle(_ context.Context, r slog.Record) error {
 	})
 	if slices.Contains(attrs, "event=verify-damage") && !l.m.damaged.Load() {
 		l.m.history.fault("%s", fmt.Sprint(r.Message, attrs, ", and nobody has damaged anything"))
+	}
+	if slices.Contains(attrs, "event=replica-failed") && l.m.mustServe.Load() {
+		l.m.t.Errorf("no progress: a replica has left service although its disk works: %s %s", r.Message, attrs)
 	}
 	if slices.Contains(attrs, "event=space-released") && !l.m.wasShort.Load() {
 		l.m.history.fault("%s", fmt.Sprint(r.Message, attrs, ", and no data disk was full"))

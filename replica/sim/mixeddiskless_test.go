@@ -15,10 +15,7 @@ func (m *mixed) deadDisk(id uint64) {
 	name := fmt.Sprint("fenced-", time.Since(m.history.start).Milliseconds())
 	m.guests.takeLongest(id)
 	m.guests.takeLongest(other)
-	hang := m.fault.oneIn("hang", 2)
-	m.tell("the disk of node %d fails; it hangs: %t", id, hang)
-	m.c.FailDisk(id, hang)
-	m.watch.stopped(id)
+	m.failDisk(id)
 	time.Sleep(mostDisklessWait - stuckAfter)
 	m.guests.mustContinue(mostDisklessWait, id, other)
 
@@ -43,6 +40,16 @@ func (m *mixed) deadDisk(id uint64) {
 	}
 	m.tell("the disk of node %d works again", id)
 	m.c.RepairDisk(id)
+}
+
+// failDisk returns when the node runs without its data disk.
+func (m *mixed) failDisk(id uint64) {
+	hang := m.fault.oneIn("hang", 2)
+	m.tell("the disk of node %d fails; it hangs: %t", id, hang)
+	defer m.mustServe.Store(m.mustServe.Swap(false))
+	m.excuseDisk(id, mostDisklessWait)
+	m.c.FailDisk(id, hang)
+	m.watch.stopped(id)
 }
 
 // fenceDiskless activates an image on a diskless node, and then on another one while the first is

@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"trinas/replica"
@@ -17,22 +18,24 @@ func (m *mixed) faults() []action {
 		{"full-disks", 2, m.fullDisks},
 		{"full-logs", 2, m.fullLogs},
 		{"outage", 3, func() { shortOutage(m.anyNode()) }},
-		{"outage-of-two", 1, func() { shortOutage(othersThan(m.fault.node("except", 3))...) }},
-		{"outage-of-all", 2, func() { m.awaitMerge(); shortOutage(1, 2, 3) }},
+		{"outage-of-two", 1, func() { shortOutage(m.othersThan(m.fault.node("except", m.size))[:2]...) }},
+		{"outage-of-all", 2, func() { m.awaitMerge(); shortOutage(nodesUpTo(m.size)...) }},
 		{"long-outage", 7, func() { m.longOutage(m.dataNode("node")) }},
 		{"bad-network", 1, func() { m.badNetwork(m.anyNode()) }},
 		{"hand-over-with-backlog", 3, func() { m.handOverWithBacklog(m.dataNode("to")) }},
 		{"dead-disk", 2, func() { m.deadDisk(m.dataNode("node")) }},
+		{"stalled-disks", 3, m.stalledDisks},
 		{"verify", 1, m.startVerification},
 		{"lose-others-while-behind", 1, func() { m.loseOthersWhileBehind(m.dataNode("node")) }},
 	}
 }
 
-// injectFaults begins with a half-broken node. One of the mixedFaults after that is damage.
+// injectFaults begins with a half-broken node. One of the faults after that is damage.
 func (m *mixed) injectFaults(ctx context.Context) {
 	defer m.faultsDone.Store(true)
 	rng, count := m.scenario.random("faults"), 0
-	damageAt := 1 + rng.IntN(mixedFaults)
+	last := minMixedFaults + rng.IntN(maxMixedFaults-minMixedFaults+1)
+	damageAt := 1 + rng.IntN(last)
 	m.scenario.play(ctx, &m.fault, rng, m.faults(), func() (name string, pause time.Duration) {
 		defer func() { count++ }()
 		switch pause = upTo(rng, 3*time.Second); {
@@ -40,18 +43,29 @@ func (m *mixed) injectFaults(ctx context.Context) {
 			return "half-broken", 0
 		case count == damageAt:
 			return "damage", pause
-		case count <= mixedFaults:
+		case count <= last:
 			return byWeight(rng, m.faults()), pause
 		}
 		return "", 0
 	})
 }
 
-func (m *mixed) anyNode() uint64 { return m.fault.node("node", 3) }
+func (m *mixed) anyNode() uint64 { return m.fault.node("node", m.size) }
 
 func (m *mixed) dataNode(key string) uint64 { return m.fault.node(key, m.dataNodes) }
 
-func othersThan(id uint64) []uint64 { return []uint64{id%3 + 1, (id+1)%3 + 1} }
+// othersThan returns all other nodes, beginning with the next one.
+func (m *mixed) othersThan(id uint64) []uint64 {
+	all := nodesUpTo(m.size)
+	return slices.Concat(all[id:], all[:id-1])
+}
+
+func nodesUpTo(last uint64) (ids []uint64) {
+	for id := range last {
+		ids = append(ids, id+1)
+	}
+	return ids
+}
 
 // pause lets the fault in progress wait for a time up to most.
 func (m *mixed) pause(key string, most time.Duration) { time.Sleep(m.fault.duration(key, 0, most)) }
@@ -128,8 +142,8 @@ func (m *mixed) badNetwork(id uint64) {
 		m.tell("node %d is unreachable", id)
 		m.c.Net.Isolate(id)
 	case "one-way":
-		m.tell("nothing gets from node %d to node %d", id, id%3+1)
-		m.c.Net.Cut(id, id%3+1)
+		m.tell("nothing gets from node %d to node %d", id, id%m.size+1)
+		m.c.Net.Cut(id, id%m.size+1)
 	default:
 		m.tell("messages are lost, late and repeated")
 		m.c.Net.SetWeather(Weather{Lose: 0.05, Duplicate: 0.05, Delay: 0.1, MaxDelay: 200 * time.Millisecond})
@@ -142,7 +156,7 @@ func (m *mixed) badNetwork(id uint64) {
 // halfBroken returns one node of a healthy cluster a fault of its network, and expects the guests of the others to continue.
 func (m *mixed) halfBroken(id uint64) {
 	fault := pickBy(m.fault, "how", halfFaults(), func(f halfFault) string { return f.name })
-	served := othersThan(id)
+	served := m.othersThan(id)
 	if m.dataNodes == 2 {
 		served = servedBesideWitness(fault, id)
 	}
@@ -159,6 +173,30 @@ func (m *mixed) halfBroken(id uint64) {
 	time.Sleep(mostWait + 2*time.Second)
 	m.guests.mustContinue(mostWait, served...)
 	m.c.Net.repair(id)
+}
+
+// stalledDisks makes the disks of one node, of the secondaries or of all nodes stop answering for a
+// while. Beside stalled secondaries, the primary stays in office and cannot commit.
+func (m *mixed) stalledDisks() {
+	ids := nodesUpTo(m.size)
+	switch pick(m.fault, "which", "one", "secondaries", "secondaries", "all") {
+	case "one":
+		ids = []uint64{m.anyNode()}
+	case "secondaries":
+		ids = m.othersThan(m.c.Primary(m.vol))
+	}
+	length := m.fault.duration("for", 0, 12*time.Second)
+	m.tell("the disks of nodes %d stall for %s", ids, length)
+	m.stall(length, ids...)
+}
+
+func (m *mixed) stall(length time.Duration, ids ...uint64) {
+	for _, id := range ids {
+		m.excuseDisk(id, length)
+		m.c.nodes[id-1].disk.Stall()
+		defer m.c.nodes[id-1].disk.Resume()
+	}
+	time.Sleep(length)
 }
 
 // awaitHealthy waits up to a minute for a node to report no problem.
@@ -180,10 +218,15 @@ func (m *mixed) slowDown(id uint64) (undo func()) {
 
 func (m *mixed) handOver(id uint64) {
 	m.tell("node %d is to be the primary", id)
+	_ = m.transfer(id) // it may be too far behind
+	m.pause("after-hand-over", 2*time.Second)
+}
+
+// transfer asks a node to become the primary.
+func (m *mixed) transfer(id uint64) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
-	_ = m.c.Node(id).Transfer(ctx, "v", fmt.Sprint("node", id)) // it may be too far behind
-	m.pause("after-hand-over", 2*time.Second)
+	return m.c.Node(id).Transfer(ctx, "v", fmt.Sprint("node", id))
 }
 
 func (m *mixed) handOverWithBacklog(id uint64) {

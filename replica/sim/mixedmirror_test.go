@@ -34,7 +34,7 @@ func (w *workload) copyChanges() {
 			for at, end := r.Offset, r.Offset+r.Length; at < end; at += mib {
 				data := make([]byte, min(mib, end-at))
 				if !r.Zero {
-					data = w.do(volume.Op{Kind: volume.ReadSnapshot, File: to.file.File, Gen: to.file.Gen, Name: to.name, Offset: at, Count: uint32(len(data))}).Data
+					data = w.readPastLoss(volume.Op{Kind: volume.ReadSnapshot, File: to.file.File, Gen: to.file.Gen, Name: to.name, Offset: at, Count: uint32(len(data))})
 				}
 				got = got.written(int(at), data)
 			}
@@ -51,8 +51,9 @@ func (w *workload) copyChanges() {
 
 // changes asks any data node once.
 func (w *workload) changes(from, to modelSnapshot, offset uint64) (volume.Changes, bool) {
-	n := w.c.Node(w.step.node("node", w.dataNodes))
-	if n == nil {
+	id := w.step.node("node", w.dataNodes)
+	n := w.c.Node(id)
+	if n == nil || w.lasting.out.has(id) {
 		return volume.Changes{}, false
 	}
 	ctx, cancel := context.WithTimeout(w.ctx, 5*time.Second)

@@ -12,26 +12,36 @@ import (
 // modelImage is what an image has to hold. Versions share their blocks, so none is ever changed in place.
 type modelImage struct {
 	size   int
-	blocks map[int]*[blockBytes]byte // by number; missing: zeros
+	blocks map[int]*modelBlock // by number; missing: zeros
+}
+
+// modelBlock is one content of a block. Images and snapshots that share it on the disk share it here.
+type modelBlock struct {
+	data  [blockBytes]byte
+	rest  *modelBlock // after a partial write, the block that has supplied the other bytes
+	badOn nodeSet     // the nodes whose copy a lasting fault has made unreadable
 }
 
 var zeroBlock [blockBytes]byte
 
 func (im modelImage) block(number int) []byte {
 	if b := im.blocks[number]; b != nil {
-		return b[:]
+		return b.data[:]
 	}
 	return zeroBlock[:]
 }
 
 // written returns the image with data at off, which lies within it.
 func (im modelImage) written(off int, data []byte) modelImage {
-	next := modelImage{im.size, map[int]*[blockBytes]byte{}}
+	next := modelImage{im.size, map[int]*modelBlock{}}
 	maps.Copy(next.blocks, im.blocks)
 	for len(data) > 0 {
-		b := [blockBytes]byte(im.block(off / blockBytes))
-		n := copy(b[off%blockBytes:], data)
-		if delete(next.blocks, off/blockBytes); b != zeroBlock {
+		b := modelBlock{data: [blockBytes]byte(im.block(off / blockBytes))}
+		n := copy(b.data[off%blockBytes:], data)
+		if n < blockBytes {
+			b.rest = im.blocks[off/blockBytes]
+		}
+		if delete(next.blocks, off/blockBytes); b.data != zeroBlock {
 			next.blocks[off/blockBytes] = &b
 		}
 		off, data = off+n, data[n:]

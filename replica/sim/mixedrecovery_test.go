@@ -69,10 +69,13 @@ func (m *mixed) rescue(id uint64) {
 // loseOthers stops all nodes but one, and asks what a forced recovery would do. If it would force the volume and force is set, it is
 // carried out, which ends the run. Else the others return.
 func (m *mixed) loseOthers(id uint64, force bool) {
-	others := othersThan(id)
+	others := m.othersThan(id)
 	m.stop(others...)
 	time.Sleep(3 * time.Second)
-	lost := []string{fmt.Sprint("node", others[0]), fmt.Sprint("node", others[1])}
+	var lost []string
+	for _, other := range others {
+		lost = append(lost, fmt.Sprint("node", other))
+	}
 	plan, err := m.c.Node(id).Survive(context.Background(), lost, nil, false)
 	m.c.must(err)
 	m.tell("a forced recovery on node %d would have the volume %s", id, plan.Volumes[0].Fate)
@@ -85,6 +88,7 @@ func (m *mixed) loseOthers(id uint64, force bool) {
 	}
 	m.abandonWork()
 	m.guests.stop()
+	m.stopCallers()
 	m.c.slowApply(id, 0)
 	m.survivor = id
 	m.tables.forget() // it writes other entries in place of those that it lacks

@@ -12,7 +12,7 @@ import (
 // fullDisks has one disk or all of them copy on write and lose their last byte, perhaps with a snapshot that keeps whatever is freed. One
 // of them may lose power in that state.
 func (m *mixed) fullDisks() {
-	ids := []uint64{1, 2, 3}[:m.dataNodes]
+	ids := nodesUpTo(m.dataNodes)
 	if !m.fault.oneIn("all", 2) {
 		ids = []uint64{m.dataNode("node")}
 	}
@@ -49,7 +49,7 @@ func (m *mixed) fullDisks() {
 // fullLogs fills the log devices of all data nodes, or of all but one. One of them may lose power in that
 // state. Writes may be refused, but the trash must stay.
 func (m *mixed) fullLogs() {
-	ids := []uint64{1, 2, 3}[:m.dataNodes]
+	ids := nodesUpTo(m.dataNodes)
 	if !m.fault.oneIn("all", 3) {
 		except := m.dataNode("except")
 		ids = slices.DeleteFunc(ids, func(id uint64) bool { return id == except })

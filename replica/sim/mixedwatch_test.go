@@ -46,6 +46,14 @@ const (
 	diskReplaced            situation = "a diskless node got an empty disk"
 	disklessFenced          situation = "a diskless node was fenced"
 	waitReported            situation = "a guest waited for long enough to be reported"
+	fiveReplicas            situation = "a volume had five replicas"
+	requestAbandoned        situation = "a request ended with its context"
+	lostBlockRead           situation = "a read failed on a block without a good copy"
+	lostBlockWritten        situation = "a partial write failed on a block without a good copy"
+	resyncPastBadSector     situation = "a resync began beside unreadable sectors"
+	mergePastBadSector      situation = "a merge had unreadable sectors in its source"
+	lostUnderSnapshot       situation = "a primary had lost the objects of a snapshot"
+	progressWithoutNode     situation = "progress was checked while a node stayed out"
 )
 
 func situations() []situation {
@@ -54,6 +62,7 @@ func situations() []situation {
 		resyncInterrupted, holeBesideIndirectWrite, oneCopy, secondaryRead, rescueBeyondCommit, rescueUnfinished, rescueNamedLost,
 		surviveIncomplete, surviveLostWrites, surviveAfterResync, overflowUsed, waitReported, resyncFollows, resyncResumed, quotaSet, trashRestored,
 		damageOnSeveral, outageBesideDamage, damageRepaired, diskReplaced, disklessFenced, localMerge, logAll, topFrozen, logDeviceFull,
+		fiveReplicas, requestAbandoned, lostBlockRead, lostBlockWritten, resyncPastBadSector, mergePastBadSector, lostUnderSnapshot, progressWithoutNode,
 	}
 }
 
@@ -65,7 +74,7 @@ type watch struct {
 	seen    map[situation]bool
 	highest uint64 // the highest index that any node has applied
 	merges  int    // applied by all nodes together
-	nodes   [3]nodeWatch
+	nodes   [maxMixedNodes]nodeWatch
 	partial bool // a partial write is in flight
 }
 

@@ -60,6 +60,7 @@ func (w *workload) operations() []action {
 	}
 	return []action{
 		{"small-writes", 12, w.smallWrites}, {"large-write", 3, w.largeWrite}, {"deep-writes", 2, w.deepWrites},
+		{"unaligned-writes", 2, w.unalignedWrites},
 		{"copy-image", 4, w.copyImage}, {"discard", 2, w.discard}, {"resize", 1, w.resize}, {"read", 3, w.readSome},
 		{"snapshot", snapshot, w.snapshot}, {"delete-snapshot", deleteSnapshot, w.deleteSnapshot},
 		{"rollback", 2, w.rollback}, {"copy-changes", 3, w.copyChanges},
@@ -70,6 +71,7 @@ func (w *workload) operations() []action {
 
 // run works until the faults are over.
 func (w *workload) run() {
+	defer func() { w.slowRollbacks = 0 }() // it would read a block that may be lost
 	rng := w.scenario.random("operations")
 	if rng.IntN(4) == 0 {
 		w.slowRollbacks = 1
@@ -82,61 +84,40 @@ func (w *workload) run() {
 	})
 }
 
-// try repeats an operation until it is answered, which has it take effect once. False: the workload has ended.
-func (w *workload) try(op volume.Op) (volume.Result, bool) {
-	if op.Kind.Mutates() {
-		op.ID = volume.RequestID{Client: 1, XID: w.xid.Add(1)}
-	}
-	for began, turn := time.Now(), op.ID.XID; w.ctx.Err() == nil && !w.t.Failed(); turn++ {
-		node := w.home
-		if node == 0 {
-			node = 1 + uint64(turn)%w.dataNodes
-		}
-		res, err := w.c.Do(node, w.vol, op, 5*time.Second)
-		switch {
-		case err == nil && res.Err == volume.ENOSPC && w.guests.wasFull.Load() && time.Since(began) < 5*time.Minute:
-		case err == nil && res.Err == volume.EIO && w.damaged.Load() && time.Since(began) < time.Minute: // the good copy's node may be down
-		case err == nil && res.Err == volume.ENOENT && w.mayBeGone && w.wasShort.Load():
-			return res, true
-		case err == nil && res.Err != volume.OK:
-			w.t.Errorf("operation %d through node %d: errno %d", op.Kind, node, res.Err)
-		case err == nil:
-			return res, true
-		case time.Since(began) > 5*time.Minute:
-			w.t.Errorf("operation %d has no answer after five minutes: %v", op.Kind, err)
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
-	return volume.Result{}, false
-}
-
-// do is try that ends its goroutine with the workload.
-func (w *workload) do(op volume.Op) volume.Result {
-	res, ok := w.try(op)
-	if !ok {
-		runtime.Goexit()
-	}
-	return res
-}
-
 // change carries out operations, three at a time, after which the image at path is next.
 func (w *workload) change(path string, next modelImage, ops ...volume.Op) {
 	w.changeAtDepth(3, time.Millisecond, path, next, ops)
 }
 
+// changeAtDepth overwrites the whole blocks of a write that has failed on a lost block.
 func (w *workload) changeAtDepth(most int, pause time.Duration, path string, next modelImage, ops []volume.Op) {
 	w.model.begin(path, &next)
 	var running sync.WaitGroup
 	depth := make(chan struct{}, most)
-	for _, op := range ops {
+	results := make([]volume.Result, len(ops))
+	for i, op := range ops {
 		depth <- struct{}{}
 		running.Go(func() {
-			w.try(w.on(path, op))
+			results[i], _ = w.try(w.on(path, op))
 			<-depth
 		})
 		time.Sleep(pause)
 	}
 	running.Wait()
+	var again []volume.Op
+	for i, op := range ops {
+		if results[i].Err == volume.EIO {
+			w.watch.reached(lostBlockWritten)
+			first, end := blocksOf(op)
+			data := w.data((end - first) * blockBytes)
+			next = next.written(first*blockBytes, data)
+			again = append(again, volume.Op{Kind: volume.Write, Offset: uint64(first * blockBytes), Data: data})
+		}
+	}
+	if len(again) > 0 {
+		w.change(path, next, again...)
+		return
+	}
 	w.acknowledge()
 }
 
@@ -247,6 +228,24 @@ func (w *workload) deepWrites() {
 	w.changeAtDepth(blocks, 0, path, im.written(off, data), ops)
 }
 
+// unalignedWrites has large writes in flight together. They begin and end within blocks, so each needs
+// a read if a snapshot shares those.
+func (w *workload) unalignedWrites() {
+	path, im := w.someImage()
+	w.unalignedWritesTo(path, im)
+}
+
+func (w *workload) unalignedWritesTo(path string, im modelImage) {
+	const writes, share = 16, mixedImageBytes / 16
+	n := w.step.multiple("bytes", sectorBytes, 64<<10, 160<<10)
+	var ops []volume.Op
+	for off := w.step.multiple("offset", sectorBytes, 0, share-n); len(ops) < writes; off += share {
+		ops = append(ops, volume.Op{Kind: volume.Write, Offset: uint64(off), Data: w.data(n)})
+		im = im.written(off, ops[len(ops)-1].Data)
+	}
+	w.changeAtDepth(writes, 0, path, im, ops)
+}
+
 func (w *workload) discard() {
 	path, im := w.someImage()
 	off, n := w.blockRange(im, 2*mib)
@@ -255,7 +254,12 @@ func (w *workload) discard() {
 
 // copyImage writes an image from its start, as a restore does, with some runs of zeros in its second half.
 func (w *workload) copyImage() {
-	path, im := w.someImage()
+	path, _ := w.someImage()
+	w.copyTo(path)
+}
+
+func (w *workload) copyTo(path string) {
+	im := w.model.images()[path]
 	all := w.data(w.step.number("mib", 4, mixedImageBytes/mib) * mib)
 	var ops []volume.Op
 	for off := 0; off < len(all); off += mib {
@@ -283,34 +287,6 @@ func (w *workload) resize() {
 	path, _ := w.someImage()
 	w.setSize(path, w.step.number("down-to", 0, mixedImageBytes-1))
 	w.setSize(path, mixedImageBytes)
-}
-
-func (w *workload) read(path string, off, n int) []byte {
-	return w.do(w.on(path, volume.Op{Kind: volume.Read, Offset: uint64(off), Count: uint32(n)})).Data
-}
-
-// expect reads a range, which has to be exactly what was written last.
-func (w *workload) expect(path string, off, n int) {
-	got := w.read(path, off, n)
-	if err := (candidates{{images: w.model.images()}}).check(path, off, got); err != nil || len(got) != n {
-		w.t.Errorf("a read gives %d of %d bytes: %v", len(got), n, err)
-		runtime.Goexit()
-	}
-}
-
-func (w *workload) expectWhole(path string) {
-	for off := 0; off < mixedImageBytes; off += mib {
-		w.expect(path, off, mib)
-	}
-}
-
-func (w *workload) readSome() {
-	path, im := w.someImage()
-	for range 8 {
-		off, n := w.blockRange(im, 256<<10)
-		w.expect(path, off, n)
-		time.Sleep(w.step.duration("pause", 0, 100*time.Millisecond))
-	}
 }
 
 func (w *workload) snapshot() {
@@ -406,8 +382,9 @@ func (w *workload) restoreFromTrash(removed modelSnapshot) {
 			runtime.Goexit()
 		}
 		time.Sleep(50 * time.Millisecond)
-		n := w.c.Node(1 + turn%w.dataNodes)
-		if n == nil {
+		id := 1 + turn%w.dataNodes
+		n := w.c.Node(id)
+		if n == nil || w.lasting.out.has(id) {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(w.ctx, 5*time.Second)
@@ -472,18 +449,8 @@ func (w *workload) rollbackUnderWrite() {
 }
 
 func (w *workload) slowPartialReads(d time.Duration) {
-	for _, m := range w.c.nodes {
+	for i, m := range w.c.nodes {
+		w.excuseDisk(uint64(i+1), 2*d)
 		m.trouble.set(func(t *trouble) { t.partialRead = d })
-	}
-}
-
-// expectAll reads every image and every snapshot.
-func (w *workload) expectAll() {
-	w.step = nil
-	for path := range w.model.images() {
-		w.expectWhole(path)
-	}
-	for _, s := range w.snaps {
-		w.expectWhole(w.clone(s))
 	}
 }

@@ -51,9 +51,13 @@ type scenario struct {
 
 	mu      sync.Mutex
 	given   []*step // from the file, and not yet begun
-	begun   []*step
-	failure string // the first one
+	begun   []*step // by their times, and from livenessStep on in their order
+	failure string  // the first one
+	late    bool    // the step livenessStep has begun
 }
+
+// livenessStep divides a scenario. The steps after it wait until all earlier ones have ended.
+const livenessStep = "liveness"
 
 // action is a kind of step.
 type action struct {
@@ -130,13 +134,23 @@ func (s *scenario) take(actions []action) *step {
 			s.given = slices.Delete(s.given, i, i+1)
 			return st
 		}
+		if st.name == livenessStep {
+			break
+		}
 	}
 	return nil
 }
 
 func (s *scenario) add(st *step, rng *rand.Rand) {
 	st.scenario, st.rng = s, rng
-	s.change(func() { s.begun = append(s.begun, st) })
+	s.change(func() {
+		s.late = s.late || st.name == livenessStep
+		at := len(s.begun)
+		for !s.late && at > 0 && s.begun[at-1].at > st.at {
+			at--
+		}
+		s.begun = slices.Insert(s.begun, at, st)
+	})
 }
 
 // change calls do under the lock, and updates the record. A choice only ever lengthens that.
@@ -151,7 +165,7 @@ func (s *scenario) change(do func()) {
 		fmt.Fprintln(&text, "# failure:", s.failure)
 	}
 	fmt.Fprintf(&text, "run seed=%d\n", s.seed)
-	for _, st := range slices.SortedStableFunc(slices.Values(s.begun), func(a, b *step) int { return cmp.Compare(a.at, b.at) }) {
+	for _, st := range s.begun {
 		fmt.Fprintln(&text, st)
 	}
 	if _, err := s.record.WriteAt([]byte(text.String()+"----\nok\n"), 0); err != nil {

@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -30,10 +31,11 @@ type steadyGuests struct {
 	running sync.WaitGroup
 	cancel  context.CancelFunc
 
-	mu       sync.Mutex
-	waiting  map[uint64]pendingWrite
-	longest  map[uint64]time.Duration
-	reported bool // a wait was
+	reported bool // a wait was; valid after stop
+
+	mu      sync.Mutex
+	waiting map[uint64]pendingWrite
+	longest map[uint64]time.Duration
 }
 
 type pendingWrite struct {
@@ -79,14 +81,21 @@ func (g *steadyGuests) write(ctx context.Context, id uint64, vol volume.ID, op v
 	}
 }
 
-func (g *steadyGuests) checkReports() {
+func (g *steadyGuests) pending() map[uint64]pendingWrite {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for id, w := range g.waiting {
+	return maps.Clone(g.waiting)
+}
+
+func (g *steadyGuests) checkReports() {
+	for id, w := range g.pending() {
 		if time.Since(w.since) < reportedAfter || g.c.Node(id) != w.node {
 			continue
 		}
-		st := w.node.Known()
+		st := w.node.Known() // it may wait for a stalled disk
+		if g.pending()[id] != w || g.c.Node(id) != w.node {
+			continue
+		}
 		g.reported = true
 		if !slices.ContainsFunc(st.Waits, func(said replica.Wait) bool { return said.Node == st.Node.Name && said.Reason != "" && said.Next != "" }) ||
 			st.Health.Verdict != replica.Critical {

@@ -1,0 +1,185 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"trinas/replica"
+	"trinas/replica/volume"
+)
+
+// This file checks that a cluster makes progress while the lasting faults are in place, and that it
+// recovers fully once they have ended.
+
+// progressLimit bounds each request, and each wait for resyncs, merges and health. A resync of all
+// data at the lowest rate fits in.
+const progressLimit = 90 * time.Second
+
+// checkProgress adds no fault, and repairs none.
+func (w *workload) checkProgress() {
+	w.tell("no more faults")
+	if w.lasting.out != 0 {
+		w.watch.reached(progressWithoutNode)
+	}
+	w.awaitReplicas()
+	w.awaitMerges()
+	clear(w.lasting.failed)
+	w.expectAll()
+	w.awaitProgress("health does not name what remains", w.healthMismatch)
+	w.guests.mustContinue(progressLimit, w.serving()...)
+}
+
+// awaitProgress waits until obstacle returns "".
+func (m *mixed) awaitProgress(failure string, obstacle func() string) {
+	m.t.Helper()
+	for end := time.Now().Add(progressLimit); ; time.Sleep(250 * time.Millisecond) {
+		left := obstacle()
+		switch {
+		case m.t.Failed():
+			m.t.FailNow()
+		case left == "":
+			return
+		case time.Now().After(end):
+			m.t.Fatalf("no progress: %s after %s: %s", failure, progressLimit, left)
+		}
+	}
+}
+
+// primary waits until a node that has to work is the primary, or one with a stalling disk.
+func (m *mixed) primary() (id uint64) {
+	m.awaitProgress("the volume has no primary", func() string {
+		for _, id = range nodesUpTo(m.dataNodes) {
+			if _, gone := m.lasting.problems[id]; !gone && leads(m.c.Node(id)) {
+				return ""
+			}
+		}
+		return "no working node leads it"
+	})
+	return id
+}
+
+func leads(n *replica.Node) bool {
+	return n != nil && slices.ContainsFunc(n.Stats().Volumes, func(v replica.VolumeStats) bool { return v.Primary })
+}
+
+// volumeStatus returns the primary's view.
+func (m *mixed) volumeStatus() replica.VolumeStatus { return m.c.status(m.primary()).Volumes[0] }
+
+// awaitReplicas waits until the replicas of all nodes that have to work are up to date.
+func (m *mixed) awaitReplicas() {
+	m.t.Helper()
+	m.awaitProgress("a replica is not up to date", func() string {
+		replicas := m.volumeStatus().Replicas
+		for _, id := range slices.DeleteFunc(nodesUpTo(m.size), m.lasting.out.has) {
+			if !slices.ContainsFunc(replicas, func(r replica.ReplicaStatus) bool {
+				return r.Node == fmt.Sprint("node", id) && r.State == replica.UpToDate
+			}) {
+				return fmt.Sprintf("node %d, in %+v", id, replicas)
+			}
+		}
+		return ""
+	})
+}
+
+// awaitMerges lets a merge wait, with a reason, for a node that may have the only good copy of a block.
+func (m *mixed) awaitMerges() {
+	m.t.Helper()
+	mayWait := len(m.serving()) < int(m.dataNodes) && slices.ContainsFunc(m.lasting.spoilt, m.mayBeLost)
+	m.awaitProgress("merges are unfinished", func() string {
+		if backlog := m.volumeStatus().Merges; backlog != nil && !(mayWait && backlog.Waiting != "") {
+			return fmt.Sprintf("%+v", *backlog)
+		}
+		return ""
+	})
+}
+
+// healthMismatch returns what a working node's health omits, or wrongly says about the service.
+func (m *mixed) healthMismatch() string {
+	for _, through := range m.serving() {
+		st := m.c.status(through)
+		h := st.Health
+		says := func(check, words string) bool {
+			return slices.ContainsFunc(h.Problems, func(p replica.Problem) bool {
+				return strings.HasPrefix(p.Check, check) && strings.Contains(p.Text, words) && p.Next != ""
+			})
+		}
+		for _, id := range slices.Sorted(maps.Keys(m.lasting.problems)) {
+			if !says(m.lasting.problems[id], fmt.Sprint("node", id)) {
+				return fmt.Sprintf("node %d omits node %d: %+v", through, id, h)
+			}
+		}
+		for place := range m.lasting.failed {
+			if !listsBadBlock(st.Volumes[0], place) || !says("bad-blocks", place.path) {
+				return fmt.Sprintf("node %d omits the bad block %+v: %+v", through, place, h)
+			}
+		}
+		untrue := []string{"no-primary", "no-majority", "guests-wait", "resync-stuck", "replica-failed"}
+		if !slices.ContainsFunc(m.lasting.spoilt, m.mayBeLost) {
+			untrue = append(untrue, "bad-blocks")
+		}
+		for _, check := range untrue {
+			if says(check, "") {
+				return fmt.Sprintf("node %d reports %s: %+v", through, check, h)
+			}
+		}
+	}
+	return ""
+}
+
+func listsBadBlock(v replica.VolumeStatus, place filePlace) bool {
+	if v.BadBlocks != nil {
+		for _, r := range v.BadBlocks.Ranges {
+			if r.Live && string(r.Path) == place.path && r.Offset <= place.offset && place.offset < r.Offset+r.Bytes {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// endLastingFaults does what an admin does. It brings the nodes back, gets rid of the lost blocks, and
+// has a verification repair the rest. Health must then report no lost data.
+func (w *workload) endLastingFaults() {
+	w.tell("the lasting faults end")
+	for _, undo := range w.lasting.undo {
+		undo()
+	}
+	w.lasting.out, w.lasting.problems = 0, nil
+	w.awaitReplicas()
+	w.awaitMerges()
+	if !w.damaged.Load() {
+		return
+	}
+	w.overwriteLosses()
+	w.awaitMerges()
+	w.repairDamage()
+	w.lasting.spoilt, w.lasting.failed = nil, nil
+	w.awaitProgress("health still names what has ended", w.healthMismatch)
+}
+
+// overwriteLosses overwrites the blocks that may be lost, and deletes the snapshots that may have some.
+func (w *workload) overwriteLosses() {
+	if !slices.ContainsFunc(w.lasting.spoilt, w.mayBeLost) {
+		return
+	}
+	for _, path := range slices.Sorted(maps.Keys(w.model.images())) {
+		im := w.model.images()[path]
+		for _, number := range slices.Sorted(maps.Keys(im.blocks)) {
+			if w.mayBeLost(im.blocks[number]) {
+				w.write(path, number*blockBytes, w.data(blockBytes))
+				w.expect(path, number*blockBytes, blockBytes)
+			}
+		}
+	}
+	ctx, cancel := context.WithTimeout(w.ctx, progressLimit)
+	defer cancel()
+	all, err := w.c.Node(w.serving()[0]).Snapshots(ctx, "v", "", false) // with the trash
+	w.c.must(err)
+	for _, s := range all {
+		w.delete(modelSnapshot{name: s.Name, file: volume.FileRef{File: s.File, Gen: s.Gen}})
+	}
+}

@@ -22,7 +22,7 @@ import (
 
 // Limits of the API.
 const (
-	maxRequests     = 32               // requests served at once; more are refused as busy
+	maxRequests     = 32               // requests of one class served at once; more are refused as busy
 	maxRequestBytes = 64 << 10         // most bytes of a request's body
 	maxAnswerBytes  = 16 << 20         // most bytes of an answer that the client takes
 	requestTimeout  = 60 * time.Second // longest that a request is worked on

@@ -250,7 +250,8 @@ func TestControl_BadRequests(t *testing.T) {
 	}
 }
 
-// Goal: requests that wait cannot pile up without bound; those that are in flight still end.
+// Goal: requests that wait cannot pile up without bound; those that are in flight still end. The status
+// and the storage plugin's poll are answered meanwhile.
 func TestControl_Busy(t *testing.T) {
 	f := &fakeNode{member: true, block: make(chan struct{})}
 	c, path := start(t, f)
@@ -260,7 +261,7 @@ func TestControl_Busy(t *testing.T) {
 			own := NewClient(path)
 			defer own.Close()
 			_, err := own.Token(context.Background())
-			for err != nil && strings.Contains(err.Error(), "busy") { // by a status, below: its place is free again
+			for err != nil && strings.Contains(err.Error(), "busy") { // by a request below: its place is free again
 				_, err = own.Token(context.Background())
 			}
 			results <- err
@@ -269,17 +270,25 @@ func TestControl_Busy(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	var err error
-	for err == nil { // until all of them are being worked on, the status is answered
-		_, err = c.Status(ctx)
+	for err == nil { // until all of them are being worked on, another request is answered
+		_, err = c.Volumes(ctx)
 	}
 	mustSay(t, err, "busy", "try again")
+	if _, err := c.Status(ctx); err != nil {
+		t.Errorf("the status, while all other places are taken: %v", err)
+	}
+	if _, err := getService.ask(ctx, c, nil, "vm"); err != nil && strings.Contains(err.Error(), "busy") {
+		t.Errorf("the plugin's poll: %v", err)
+	}
+	_, err = getService.ask(ctx, c, url.Values{"wait_sec": {"5"}}, "vm")
+	mustSay(t, err, "busy")
 	close(f.block)
 	for range maxRequests {
 		if err := <-results; err != nil {
 			t.Error(err)
 		}
 	}
-	if _, err := c.Status(t.Context()); err != nil {
+	if _, err := c.Volumes(t.Context()); err != nil {
 		t.Errorf("afterwards: %v", err)
 	}
 }
@@ -313,15 +322,15 @@ func TestHandler_Places(t *testing.T) {
 	var asking sync.WaitGroup
 	for range maxRequests {
 		asking.Go(func() {
-			for ask("POST", "/v1/token") == http.StatusServiceUnavailable { // a status, below, had its place
+			for ask("POST", "/v1/token") == http.StatusServiceUnavailable { // a request below had its place
 			}
 		})
 	}
-	for ask("GET", "/v1/status") != http.StatusServiceUnavailable {
+	for ask("GET", "/v1/volumes") != http.StatusServiceUnavailable {
 	}
 	c := NewClient(path)
 	defer c.Close()
-	if _, err := c.Status(t.Context()); err != nil {
+	if _, err := c.Volumes(t.Context()); err != nil {
 		t.Errorf("by the socket: %v", err)
 	}
 	close(f.block)

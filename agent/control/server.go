@@ -8,7 +8,9 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"path"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -49,7 +51,7 @@ func Serve(l net.Listener, agent BasicAgent, log *slog.Logger) *Server {
 	return s
 }
 
-// Handler returns a handler that serves at most places requests at once, and refuses more as busy. It is
+// Handler returns a handler that serves at most places commands at once, and refuses more as busy. It is
 // for requests that do not arrive on the socket, so that they cannot crowd out the storage plugin. The
 // caller must authenticate them.
 func (s *Server) Handler(places int) http.Handler {
@@ -109,18 +111,23 @@ func (s *Server) misfit(r *http.Request) error {
 	return nil
 }
 
-// limit bounds how many requests are worked on at once, and for how long each.
+// limit bounds how many requests are worked on at once, and for how long each. Each requestClass has
+// that many places.
 func limit(places int, next http.Handler) http.Handler {
-	slots := make(chan struct{}, places)
+	var slots [requestClasses]chan struct{}
+	for class := range slots {
+		slots[class] = make(chan struct{}, places)
+	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		own := slots[classOf(r)]
 		select {
-		case slots <- struct{}{}:
-			defer func() { <-slots }()
+		case own <- struct{}{}:
+			defer func() { <-own }()
 		default:
 			refuse(w, &Error{
 				status: http.StatusServiceUnavailable,
 				Text:   fmt.Sprintf("the agent is busy with %d other requests", places),
-				Hint:   "try again",
+				Hint:   "try again; trinas health shows why requests wait",
 			})
 			return
 		}
@@ -128,6 +135,28 @@ func limit(places int, next http.Handler) http.Handler {
 		defer cancel()
 		next.ServeHTTP(w, r.WithContext(ctx))
 	})
+}
+
+// requestClass separates the requests that never wait for a majority from those that may hang.
+type requestClass int
+
+const (
+	commandClass requestClass = iota
+	statusClass               // trinas status and trinas health
+	pollClass                 // the storage plugin's poll: Proxmox takes a refusal for an inactive storage
+	requestClasses
+)
+
+func classOf(r *http.Request) requestClass {
+	request := r.Method + " " + r.URL.Path
+	if request == string(getStatus) {
+		return statusClass
+	}
+	isService, _ := path.Match(strings.Replace(string(getService), "{name}", "*", 1), request)
+	if wait := r.URL.Query().Get("wait_sec"); isService && (wait == "" || wait == "0") {
+		return pollClass
+	}
+	return commandClass
 }
 
 // routes maps all requests except the streams to their handlers.

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -10,11 +9,9 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
 	"trinas/replica/group"
-	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
-	"trinas/replica/internal/incarnation"
 	"trinas/replica/internal/statedir"
-	"trinas/replica/volume"
+	"trinas/replica/internal/status"
 )
 
 // This file implements a diskless node: a data node that runs without its data directory. It has no
@@ -27,7 +24,7 @@ var ErrDiskless = env.ErrDiskless
 
 // disklessState is what only a diskless node has.
 type disklessState struct {
-	cause  string
+	cause  atomic.Pointer[string]
 	leader atomic.Uint64 // of the cluster group, according to the other nodes
 }
 
@@ -45,7 +42,9 @@ func OpenDiskless(opt Options, cause error) (*Node, error) {
 	if opt.Disk, err = c.InMemory(opt.Disk); err != nil {
 		return nil, err
 	}
-	return openNode(opt.withDefaults(), &disklessState{cause: cause.Error()})
+	state := &disklessState{}
+	state.cause.Store(new(cause.Error()))
+	return openNode(opt.withDefaults(), state, false)
 }
 
 // InspectStateDir is Inspect for the copy in a state directory.
@@ -68,8 +67,11 @@ func (n *Node) Diskless() string {
 	if n.diskless == nil {
 		return ""
 	}
-	return n.diskless.cause
+	return *n.diskless.cause.Load()
 }
+
+// SetDisklessCause changes what Diskless returns. The node must be diskless.
+func (n *Node) SetDisklessCause(cause error) { n.diskless.cause.Store(new(cause.Error())) }
 
 // isDiskless reports whether any node is known to be diskless.
 func (n *Node) isDiskless(node uint64) bool {
@@ -133,59 +135,27 @@ func (n *Node) assignedVolumes() []cluster.Volume {
 	})
 }
 
-// PrepareNewDisk gives a diskless node an unused data directory in place of the lost one. Close the
-// node then, and Open that directory. The node starts there as one that has lost all its state: it
-// has no vote until the other nodes have brought it up to date. It is refused without a majority,
-// and while a volume has its only replica on this node.
-func (n *Node) PrepareNewDisk(ctx context.Context, fsys disk.FS) error {
-	if n.diskless == nil {
-		return errors.New("this node runs with its data disk: to rebuild one failed replica, use trinas volume rebuild")
-	}
-	if err := datadir.CheckUnused(fsys); err != nil {
-		return err
-	}
-	s, err := n.cluster.Current(ctx)
-	if err != nil {
-		return fmt.Errorf("%w; start the other nodes, or see trinas node survive if they are lost", err)
-	}
-	volumes := n.assignedVolumes()
-	for _, v := range volumes {
-		if len(v.Replicas) == 1 && v.Replicas[0] == n.id {
-			return fmt.Errorf("volume %s has its only replica on the old disk: copy what is left with trinas rescue, "+
-				"then run trinas volume delete %[1]s on another node", v.Name)
-		}
-	}
-	id := *n.keys.Identity()
-	id.Peers = s.Nodes
-	err = datadir.Prepare(fsys, false, n.opt.SegmentBytes, n.log)
-	if err == nil {
-		err = makeEmptyReplicas(fsys, volumes)
-	}
-	if err == nil {
-		err = incarnation.MarkAllLost(fsys)
-	}
-	if err == nil {
-		err = id.Commit(fsys)
-	}
-	if err != nil {
-		return datadir.Undo(fsys, err)
-	}
-	return nil
-}
+// DiskNeed says how much the cluster needs the disk of a diskless node.
+type DiskNeed = status.DiskNeed
 
-// makeEmptyReplicas durably creates unconfigured members. A start would otherwise create each replica
-// as its volume's founders did, and that looks complete.
-func makeEmptyReplicas(fsys disk.FS, volumes []cluster.Volume) error {
-	for _, v := range volumes {
-		err := volume.MakeEmpty(fsys.Sub(datadir.VolumeDir(v.ID)), volume.Info{ID: v.ID, Name: v.Name, Created: v.Created})
-		if err == nil {
-			err = fsys.SyncDir(datadir.VolumesDir)
-		}
-		if err != nil {
-			return fmt.Errorf("make the replica of volume %s: %w", v.Name, err)
-		}
+// The values of DiskNeed.
+const (
+	DiskNotNeeded     = status.DiskNotNeeded
+	MajorityNeedsDisk = status.MajorityNeedsDisk // a group has no working majority, or is electing a primary
+	GuestsNeedDisk    = status.GuestsNeedDisk    // requests on some node wait for a volume of this node
+)
+
+// DiskNeed asks the other nodes how much they need the disk of this diskless node.
+func (n *Node) DiskNeed(ctx context.Context) DiskNeed {
+	var volumes []string
+	for _, v := range n.assignedVolumes() {
+		volumes = append(volumes, v.Name)
 	}
-	return fsys.SyncDir(".")
+	need := status.NeedOfDisk(new(n.status(n.peers.Gather(ctx))), volumes)
+	if !n.reachOf(cluster.Group).majority {
+		return max(need, MajorityNeedsDisk)
+	}
+	return need
 }
 
 // keepStateDir keeps the copy in Options.StateDisk up to date. A witness has no guests, and needs none.

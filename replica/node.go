@@ -50,6 +50,7 @@ type Node struct {
 	wal        *wal.Log             // nil on a witness, and on a diskless node
 	witness    *group.Witness       // on a witness only
 	diskless   *disklessState       // on a diskless node only
+	offline    bool                 // OpenOffline has opened it, and Connect starts it
 	net        *network
 
 	// The parts, which parts.go connects.

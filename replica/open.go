@@ -16,6 +16,7 @@ import (
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/readback"
 	"trinas/replica/internal/slowlog"
+	"trinas/replica/transport"
 	"trinas/replica/volume"
 	"trinas/replica/wal"
 )
@@ -24,16 +25,43 @@ import (
 // replicas are open; they serve requests once their groups have a primary. It returns ErrNoIdentity
 // if the data directory is empty. After an error that satisfies disk.IsNoSpace, Open may be called
 // again.
-func Open(opt Options) (*Node, error) {
+func Open(opt Options) (*Node, error) { return openDataDir(opt, false) }
+
+// OpenOffline is Open, except that the node takes no port and contacts no other node until Connect. So
+// the same node may run diskless meanwhile. Until then, only Connect, Abandon, Close and the methods
+// that name the node may be called. A witness connects at once.
+func OpenOffline(opt Options) (*Node, error) { return openDataDir(opt, true) }
+
+// Connect starts a node that OpenOffline has returned. Call it once, after the diskless node has been
+// abandoned or closed. After an error the node must be closed.
+func (n *Node) Connect() error {
+	if !n.offline {
+		return nil
+	}
+	if t, ok := n.net.Network.(*transport.Transport); ok {
+		if err := t.Bind(); err != nil {
+			return err
+		}
+	}
+	n.links.Opened = n.opt.Clock()
+	n.changes.NoteUnknownChanges() // the diskless node has sent writes until now
+	n.start()
+	if n.env.Context().Err() == nil { // otherwise the next diskless node has the state directory
+		n.keepStateDir()
+	}
+	return nil
+}
+
+func openDataDir(opt Options, offline bool) (*Node, error) {
 	opt = opt.withDefaults()
-	n, err := openNode(opt, nil)
+	n, err := openNode(opt, nil, offline)
 	if disk.IsNoSpace(err) && disk.DropBallast(opt.Disk.Sub(datadir.LogDir)) {
-		return openNode(opt, nil)
+		return openNode(opt, nil, offline)
 	}
 	return n, err
 }
 
-func openNode(opt Options, diskless *disklessState) (*Node, error) {
+func openNode(opt Options, diskless *disklessState, offline bool) (*Node, error) {
 	id, err := datadir.ReadIdentity(opt.Disk)
 	if errors.Is(err, ErrNoIdentity) {
 		if err := datadir.CheckNoOrphan(opt.Disk); err != nil {
@@ -54,6 +82,7 @@ func openNode(opt Options, diskless *disklessState) (*Node, error) {
 	n := &Node{
 		id: id.Node, identity: id, opt: opt, log: opt.Log.With("node", id.Name),
 		diskless:    diskless,
+		offline:     offline && !id.Witness,
 		replicas:    &local.Table{},
 		volumeSpace: knownSpace{by: map[volume.ID]volume.Space{}},
 		speed:       slowlog.Detector{Every: opt.Heartbeat},
@@ -79,7 +108,9 @@ func openNode(opt Options, diskless *disklessState) (*Node, error) {
 		n.stop()
 		return nil, err
 	}
-	n.keepStateDir()
+	if !n.offline {
+		n.keepStateDir()
+	}
 	return n, nil
 }
 
@@ -119,13 +150,19 @@ func (n *Node) open() error {
 	if err := n.supervisor.Open(); err != nil {
 		return err
 	}
+	if !n.offline {
+		n.start()
+	}
+	return nil
+}
 
+// start connects an open data node to its peers, and starts its background work.
+func (n *Node) start() {
 	n.connectPeers()
 	n.space.Start()
 	n.startMaintenance()
 	n.env.Go(func() { n.verifier().Run(n.env.Context()) })
 	n.requests.Start()
-	return nil
 }
 
 // stop undoes open, in reverse order.

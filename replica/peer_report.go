@@ -50,7 +50,7 @@ func (n *Node) ownReport() status.Report {
 	case n.IsWitness():
 		out.Marks = n.witness.Marks()
 	case n.diskless != nil:
-		out.Diskless, out.Failed[cluster.Group], out.FreeBytes = n.diskless.cause, n.diskless.cause, 1
+		out.Diskless, out.Failed[cluster.Group], out.FreeBytes = n.Diskless(), n.Diskless(), 1
 	default:
 		out.ClusterTerm, out.ClusterLast = n.clusterLogEnd()
 	}

@@ -84,6 +84,18 @@ func (c *RecentWrites) Begin(vol volume.ID, op *volume.Op) Change {
 	return ch
 }
 
+// NoteUnknownChanges records that unanswered changes of any data may be in flight, as after a start.
+func (c *RecentWrites) NoteUnknownChanges() {
+	for i := range c.places {
+		c.places[i].open.Add(1)
+	}
+	time.AfterFunc(lateTime, func() {
+		for i := range c.places {
+			c.places[i].end(&c.asked)
+		}
+	})
+}
+
 // End records that a change was answered or abandoned. late means that an attempt was sent and
 // never answered, in which case the change stays in flight for another lateTime.
 func (ch Change) End(late bool) {

@@ -75,6 +75,7 @@ func nodeCalls(n *replica.Node, vol volume.ID, f volume.Attr) map[string]func(ct
 		"Deny":            func(c ctx) { _ = n.Deny(c, "v", client) },
 		"Rule":            func(c ctx) { _, _, _ = n.Rule(c, vol, client.Addr()) },
 		"PrepareNewDisk":  func(c ctx) { _ = n.PrepareNewDisk(c, disk.NewMem(1).FS()) },
+		"DiskNeed":        func(c ctx) { n.DiskNeed(c) },
 		"Mute":            func(c ctx) { _, _ = n.Mute(c, "node-down", time.Hour) },
 		"Unmute":          func(c ctx) { _ = n.Unmute(c, "node-down") },
 		"StopBlockers":    func(c ctx) { _, _ = n.StopBlockers(c, "node3") },
@@ -98,8 +99,8 @@ func nodeCalls(n *replica.Node, vol volume.ID, f volume.Attr) map[string]func(ct
 	}
 }
 
-// nodeCallsElsewhere are deprecated aliases, and Call, which answers the forwarded calls of the table.
-var nodeCallsElsewhere = []string{"Welcomed", "KnowDisks", "MakeFolders", "Call"}
+// nodeCallsElsewhere are covered by another row: deprecated aliases, and methods that a row calls.
+var nodeCallsElsewhere = []string{"Welcomed", "KnowDisks", "MakeFolders", "Call", "PrepareNewDiskAcceptingLoss"}
 
 // Goal: a new method of Node that takes a context cannot escape TestNode_CallsEndWithTheirContext.
 func TestNode_AllCallsAreListed(t *testing.T) {

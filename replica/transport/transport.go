@@ -99,6 +99,9 @@ type Options struct {
 	// error matches syscall.ECONNREFUSED when nobody listens.
 	Dial     func(ctx context.Context, addr string) (net.Conn, error)
 	Listener net.Listener
+
+	// BindLater leaves the address Listen free until Bind, which must precede SetPeers and Addr.
+	BindLater bool
 }
 
 // Limits of the protocol and of what is kept in memory.
@@ -209,17 +212,10 @@ func Listen(opt Options) (*Transport, error) {
 	if opt.Dial == nil {
 		opt.Dial = dialTCP
 	}
-	listener := opt.Listener
-	if listener == nil {
-		if listener, err = net.Listen("tcp", opt.Listen); err != nil {
-			return nil, fmt.Errorf("listen for other nodes on %s: %w", opt.Listen, err)
-		}
-	}
-	tuneListener(listener)
 	t := &Transport{
 		opt:      opt,
 		log:      opt.Log,
-		listener: listener,
+		listener: opt.Listener,
 		joins:    make(chan struct{}, maxJoins),
 		peers:    make(map[NodeID]*peer),
 		retired:  make(map[NodeID]<-chan struct{}),
@@ -229,8 +225,29 @@ func Listen(opt Options) (*Transport, error) {
 		strange:  make(map[NodeID]bool),
 	}
 	t.trust.Store(trust)
+	if !opt.BindLater {
+		if err := t.Bind(); err != nil {
+			return nil, err
+		}
+	}
 	t.ctx, t.stop = context.WithCancel(context.Background())
 	return t, nil
+}
+
+// Bind begins to listen, on a transport with Options.BindLater.
+func (t *Transport) Bind() (err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.closed {
+		err = net.ErrClosed
+	} else if t.listener == nil {
+		t.listener, err = net.Listen("tcp", t.opt.Listen)
+	}
+	if err != nil {
+		return fmt.Errorf("listen for other nodes on %s: %w", t.opt.Listen, err)
+	}
+	tuneListener(t.listener)
+	return nil
 }
 
 // Addr is the address that the transport listens on.
@@ -359,8 +376,10 @@ func (t *Transport) Close() error {
 	t.closed = true
 	t.mu.Unlock()
 	var err error
-	if first {
+	if first && t.listener != nil {
 		err = t.listener.Close() // before the connections, so that who dials again is refused
+	}
+	if first {
 		t.stop()
 	}
 	t.running.Wait()

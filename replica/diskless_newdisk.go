@@ -1,0 +1,133 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"trinas/replica/cluster"
+	"trinas/replica/disk"
+	"trinas/replica/group"
+	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/incarnation"
+	"trinas/replica/internal/quorum"
+	"trinas/replica/volume"
+)
+
+// This file gives a diskless node a new disk in place of its old one.
+
+// primaryWait is how long PrepareNewDisk waits for the volumes' primaries. It covers several elections.
+const primaryWait = 10 * time.Second
+
+// PrepareNewDisk gives a diskless node an unused data directory in place of the lost one. Close the
+// node then, and Open that directory. The node starts there as one that has lost all its state: it
+// has no vote until the other nodes have brought it up to date. From then on the old disk no longer
+// counts.
+//
+// It is refused without a majority, while a volume has its only replica on this node, and while the
+// old disk may have a volume's only current copy.
+func (n *Node) PrepareNewDisk(ctx context.Context, fsys disk.FS) error {
+	return n.PrepareNewDiskAcceptingLoss(ctx, fsys, nil)
+}
+
+// PrepareNewDiskAcceptingLoss is PrepareNewDisk, except that the old disk may have the only current copy
+// of the named volumes. Such a volume stays blocked until a current copy returns, or until Survive.
+func (n *Node) PrepareNewDiskAcceptingLoss(ctx context.Context, fsys disk.FS, accepted []string) error {
+	if n.diskless == nil {
+		return errors.New("this node runs with its data disk: to rebuild one failed replica, use trinas volume rebuild")
+	}
+	if err := datadir.CheckUnused(fsys); err != nil {
+		return err
+	}
+	s, err := n.cluster.Current(ctx)
+	if err != nil {
+		return fmt.Errorf("%w; start the other nodes, or see trinas node survive if they are lost", err)
+	}
+	volumes := n.assignedVolumes()
+	if err := n.checkOtherCopies(ctx, &s, volumes, accepted); err != nil {
+		return err
+	}
+	id := *n.keys.Identity()
+	id.Peers = s.Nodes
+	err = datadir.Prepare(fsys, false, n.opt.SegmentBytes, n.log)
+	if err == nil {
+		err = makeEmptyReplicas(fsys, volumes)
+	}
+	if err == nil {
+		err = incarnation.MarkAllLost(fsys)
+	}
+	if err == nil {
+		err = id.Commit(fsys)
+	}
+	if err != nil {
+		return datadir.Undo(fsys, err)
+	}
+	return nil
+}
+
+// checkOtherCopies returns an error unless another node has every acknowledged write of each volume
+// whose loss is not accepted. Only a primary proves that, because no other node knows how far the log
+// on the old disk goes.
+func (n *Node) checkOtherCopies(ctx context.Context, s *cluster.State, volumes []cluster.Volume, accepted []string) error {
+	for _, name := range accepted {
+		if s.Volume(name) == nil {
+			return fmt.Errorf("volume %q: %w (see trinas volume list)", name, ErrNoVolume)
+		}
+	}
+	for _, v := range volumes {
+		if len(v.Replicas) == 1 && v.Replicas[0] == n.id {
+			return fmt.Errorf("volume %s has its only replica on the old disk: copy what is left with trinas rescue, "+
+				"then run trinas volume delete %[1]s on another node", v.Name)
+		}
+	}
+	asking, cancel := context.WithTimeout(ctx, primaryWait)
+	defer cancel()
+	doubtful := make([]string, len(volumes))
+	var all sync.WaitGroup
+	for i, v := range volumes {
+		all.Go(func() {
+			if !slices.Contains(accepted, v.Name) && !n.awaitOtherPrimary(asking, s, &v) {
+				doubtful[i] = v.Name
+			}
+		})
+	}
+	all.Wait()
+	if doubtful = slices.DeleteFunc(doubtful, func(name string) bool { return name == "" }); len(doubtful) == 0 {
+		return nil
+	}
+	return fmt.Errorf("the old disk may have the only current copy of volume %s, which has no primary without it: mount the old disk again, "+
+		"or start the nodes that are down (trinas health); if that disk is lost, add --accept-loss %s",
+		strings.Join(doubtful, ", "), strings.Join(doubtful, ","))
+}
+
+// awaitOtherPrimary reports whether another node proves to be a volume's primary before ctx ends.
+func (n *Node) awaitOtherPrimary(ctx context.Context, s *cluster.State, v *cluster.Volume) bool {
+	others := quorum.Without(s.DataNodes(slices.Concat(v.Replicas, v.Leaving)), n.id)
+	for try := 0; len(others) > 0; try++ {
+		calling, cancel := context.WithTimeout(ctx, primaryWait/10) // a frozen node leaves time for the others
+		leads := group.IsConfirmedLeader(calling, n.net, others[try%len(others)], uint64(v.ID))
+		if cancel(); leads || n.env.Pause(ctx, try) != nil {
+			return leads
+		}
+	}
+	return false
+}
+
+// makeEmptyReplicas durably creates unconfigured members. A start would otherwise create each replica
+// as its volume's founders did, and that looks complete.
+func makeEmptyReplicas(fsys disk.FS, volumes []cluster.Volume) error {
+	for _, v := range volumes {
+		err := volume.MakeEmpty(fsys.Sub(datadir.VolumeDir(v.ID)), volume.Info{ID: v.ID, Name: v.Name, Created: v.Created})
+		if err == nil {
+			err = fsys.SyncDir(datadir.VolumesDir)
+		}
+		if err != nil {
+			return fmt.Errorf("make the replica of volume %s: %w", v.Name, err)
+		}
+	}
+	return fsys.SyncDir(".")
+}

@@ -131,7 +131,7 @@ type Agent interface {
 //	10  mirrors
 //	11  muted problems, former guests, a mirror's bridges, the retention rule yearly, rebuild of a node,
 //	    mounts and tests of points, imports that continue
-//	12  exports that skip bad blocks
+//	12  exports that skip bad blocks, a node's rebuild that protects the last current copy
 const Level = 12
 
 const (

@@ -25,7 +25,7 @@ const (
 	postWeb         route[none, WebLogin]                      = "POST /v1/web"
 	getKeys         route[none, replica.Keys]                  = "GET /v1/keys"
 	postRenewKeys   route[none, none]                          = "POST /v1/keys/renew"
-	postRebuildNode route[none, Setup]                         = "POST /v1/rebuild"
+	postRebuildNode route[none, Setup]                         = "POST /v1/rebuild" // ?accept_loss=VOLUME&accept_loss=...
 	postMute        route[muteRequest, []replica.MutedProblem] = "POST /v1/mutes/{name}"
 	deleteMute      route[none, none]                          = "DELETE /v1/mutes/{name}"
 	postSurvive     route[SurvivalRequest, replica.Survival]   = "POST /v1/survive"

@@ -20,9 +20,7 @@ func (s *Server) agentRoutes(mux *http.ServeMux) {
 	})
 	serve(mux, postInit, s.basicAgent, initCluster)
 	serve(mux, postJoin, s.basicAgent, joinCluster)
-	serve(mux, postRebuildNode, s.disklessAgent, func(a DisklessAgent, r request, _ none) (Setup, error) {
-		return a.RebuildNode(r.ctx)
-	})
+	serve(mux, postRebuildNode, s.disklessAgent, rebuildNode)
 	serve(mux, postToken, s.agent.Cluster, func(c Cluster, r request, _ none) (Invitation, error) {
 		token, err := c.NewToken(r.ctx, "")
 		return NewInvitation(c.Status(r.ctx), token), err

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"net/url"
 	"time"
 )
 
@@ -75,6 +76,20 @@ type DisklessAgent interface {
 	RebuildNode(ctx context.Context) (Setup, error)
 }
 
+// LossAcceptingAgent is a DisklessAgent that can give up the only current copy of a volume.
+type LossAcceptingAgent interface {
+	// RebuildNodeAcceptingLoss is RebuildNode, although the old disk may have the only current copy of
+	// the named volumes.
+	RebuildNodeAcceptingLoss(ctx context.Context, volumes []string) (Setup, error)
+}
+
+func rebuildNode(a DisklessAgent, r request, _ none) (Setup, error) {
+	if agent, ok := a.(LossAcceptingAgent); ok {
+		return agent.RebuildNodeAcceptingLoss(r.ctx, r.query["accept_loss"])
+	}
+	return a.RebuildNode(r.ctx)
+}
+
 func (s *Server) disklessAgent() (DisklessAgent, error) {
 	if agent, ok := s.agent.(DisklessAgent); ok {
 		return agent, nil
@@ -84,7 +99,13 @@ func (s *Server) disklessAgent() (DisklessAgent, error) {
 
 // RebuildNode gives a diskless node its new, empty data directory. It returns once the node uses it.
 func (c *Client) RebuildNode(ctx context.Context) (Setup, error) {
-	out, err := postRebuildNode.ask(ctx, c, nil)
+	return c.RebuildNodeAcceptingLoss(ctx, nil)
+}
+
+// RebuildNodeAcceptingLoss is RebuildNode, although the old disk may have the only current copy of the
+// named volumes. An agent below level 12 accepts that for all volumes.
+func (c *Client) RebuildNodeAcceptingLoss(ctx context.Context, volumes []string) (Setup, error) {
+	out, err := postRebuildNode.ask(ctx, c, url.Values{"accept_loss": volumes})
 	return out, cmp.Or(err, c.awaitRestart(ctx, out))
 }
 

@@ -135,7 +135,8 @@ NODE keeps its data directory. Run "trinas wipe" there to delete it.`,
 }
 
 func (c *cli) nodeRebuild() *cobra.Command {
-	return &cobra.Command{
+	var acceptLoss []string
+	cmd := &cobra.Command{
 		Use:   "rebuild",
 		Short: "Copy this node's replicas to its new, empty data disk",
 		Long: `Makes the empty data directory this node's again, after its disk was lost, and copies the replicas
@@ -143,18 +144,26 @@ there from the other nodes. Run it on a node that runs without its data disk, on
 mounted. The node's guests keep running. It votes again when the others have brought it up to date.
 
 The command needs a majority of the nodes. It is refused while a volume has its only replica on the
-old disk. The node keeps its key, which is on the old disk too: if you cannot erase that disk, use
+old disk. It is also refused while one of this node's volumes has no primary, because the old disk
+may then have its only current copy. That disk no longer counts after a rebuild. If it is lost, name
+such volumes with --accept-loss. They stay blocked until a node with a current copy returns, or until
+"trinas node survive" continues with an older copy.
+
+The node keeps its key, which is on the old disk too: if you cannot erase that disk, use
 "trinas node replace" instead.`,
-		Example: `  trinas node rebuild`,
-		Args:    cobra.NoArgs,
+		Example: `  trinas node rebuild
+  trinas node rebuild --accept-loss vms`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			chosen, err := c.client().RebuildNode(cmd.Context())
+			chosen, err := c.client().RebuildNodeAcceptingLoss(cmd.Context(), acceptLoss)
 			if err != nil {
 				return err
 			}
 			return c.printSetup(term.Say(chosen, "This node uses its new disk. trinas status shows the progress of copying the volumes.\n"), chosen)
 		},
 	}
+	cmd.Flags().StringSliceVar(&acceptLoss, "accept-loss", nil, "give up the old disk even if it has the only current copy of these `volumes`")
+	return cmd
 }
 
 func (c *cli) nodeReplace() *cobra.Command {

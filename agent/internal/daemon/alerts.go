@@ -17,7 +17,7 @@ import (
 const alertVariable = "TRINAS_ALERT_SOCKET"
 
 // watchHealth starts the alerts. They end with ctx, or when the node stops itself.
-func (d *daemon) watchHealth(ctx context.Context, node *replica.Node) {
+func (d *daemon) watchHealth(ctx context.Context, node *replica.Node) error {
 	c := d.config.Alert
 	_, files := d.ownDir()
 	o := alert.Options{
@@ -28,7 +28,10 @@ func (d *daemon) watchHealth(ctx context.Context, node *replica.Node) {
 	if socket := os.Getenv(alertVariable); socket != "" {
 		o.Channel, o.Passive = alert.Service(socket), c.Command == "" && c.Mail == ""
 	}
-	monitor := alert.NewMonitor(o)
+	monitor, err := unlessDiskHangs(d, func() *alert.Monitor { return alert.NewMonitor(o) }, nil)
+	if err != nil {
+		return err
+	}
 	d.alerts.Store(monitor)
 	ctx, cancel := context.WithCancel(ctx)
 	d.background.Go(func() { monitor.Run(ctx) })
@@ -39,6 +42,7 @@ func (d *daemon) watchHealth(ctx context.Context, node *replica.Node) {
 		case <-ctx.Done():
 		}
 	})
+	return nil
 }
 
 // answerAlert answers the requests about alerts.

@@ -40,8 +40,13 @@ type daemon struct {
 	files   disk.FS     // the data directory
 	revoked atomic.Bool // files is of no further use
 
-	diskFailure error      // why this run is diskless; nil: it is not
-	ending      chan error // ends Run; capacity 1
+	diskFailure error        // why this run is diskless; nil: it is not
+	ending      chan error   // ends Run; capacity 1
+	successor   chan *daemon // ends a diskless Run, for one that has opened the data directory
+
+	hasFallback bool           // this run uses the data disk, and the next one could do without it
+	diskSteps   sync.WaitGroup // the steps of the start that use the data disk (onDisk)
+	offline     *replica.Node  // the node from its opening on; it serves once it is in the field node
 
 	// A node without an identity may change config.DataDir and files, under entering and mu.
 	configFile string // Options.ConfigFile
@@ -105,24 +110,29 @@ var _ interface {
 	control.Agent
 	control.SetupAgent
 	control.DisklessAgent
+	control.LossAcceptingAgent
 	control.FileAgent
 	control.ProtectingAgent
 	control.MirroringAgent
 } = (*daemon)(nil)
 
 // newDaemon returns the first run of a process.
-func newDaemon(o Options) *daemon { return newProcess(o).newRun(nil) }
+func newDaemon(o Options) *daemon {
+	d := newProcess(o).newRun(o.Config.DataDir, nil)
+	d.current.Store(d)
+	return d
+}
 
-func (p *process) newRun(diskFailure error) *daemon {
+func (p *process) newRun(dataDir string, diskFailure error) *daemon {
 	o := p.options
+	o.Config.DataDir = dataDir
 	d := &daemon{
 		process: p, config: o.Config, version: o.Version, pprof: o.Pprof,
-		diskFailure: diskFailure, ending: make(chan error, 1),
+		diskFailure: diskFailure, ending: make(chan error, 1), successor: make(chan *daemon),
 		configFile: o.ConfigFile, defaultDir: config.Default().DataDir,
 		member: make(chan *replica.Node, 1), state: "starting", lease: cmp.Or(o.DrillLease, drill.LeaseTime),
 	}
 	d.files = d.filesIn(o.Config.DataDir)
-	p.current.Store(d)
 	return d
 }
 
@@ -147,6 +157,9 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 	d.warnOfConfig()
 
 	if d.diskFailure == nil {
+		_, d.hasFallback = d.savedMember()
+	}
+	if d.diskFailure == nil && d.offline == nil {
 		if err := d.takeDataDir(ctx); err != nil || ctx.Err() != nil {
 			return err
 		}
@@ -176,9 +189,15 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 	}
 	d.keepAddress(beside, node)
 	d.keepLinks(beside, node)
-	d.keepEvents(beside)
-	d.startMonitor(node)
-	d.watchHealth(beside, node)
+	if err := d.keepEvents(beside); err != nil {
+		return err
+	}
+	if err := d.startMonitor(node); err != nil {
+		return err
+	}
+	if err := d.watchHealth(beside, node); err != nil {
+		return err
+	}
 	gatewayFailed, err := d.serveGuests(beside, node)
 	if err != nil {
 		return err
@@ -204,6 +223,8 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 		return err
 	case err := <-d.ending:
 		return err
+	case next := <-d.successor:
+		return &nextRun{opened: next}
 	case err := <-d.watchdog.stuck:
 		d.log.Error("log hangs", "event", "log-stuck", "path", d.files.Path("."))
 		d.hung = true
@@ -236,7 +257,9 @@ func (d *daemon) serveGuests(beside context.Context, node *replica.Node) (failed
 	}
 	d.keepInvitations(beside, node)
 	d.watchHA(beside, node)
-	d.recordGrowth(beside, node)
+	if err := d.recordGrowth(beside, node); err != nil {
+		return nil, err
+	}
 	unused := d.volumesUnused()
 	if err := d.serveNFS(node); err != nil {
 		return nil, err
@@ -246,8 +269,7 @@ func (d *daemon) serveGuests(beside context.Context, node *replica.Node) (failed
 	d.background.Go(func() { d.volumeFiles.Sweep(beside) })
 	d.background.Go(func() { d.protection.Run(beside) })
 	d.background.Go(func() { d.mirrors.Run(beside) })
-	d.takePartInDrills(node)
-	return d.gateway.Failed(), nil
+	return d.gateway.Failed(), d.takePartInDrills(node)
 }
 
 // serveControl begins to serve the control API, once.

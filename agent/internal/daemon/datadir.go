@@ -26,7 +26,7 @@ func (d *daemon) takeDataDir(ctx context.Context) error {
 	if err := d.awaitDataDir(ctx); err != nil || ctx.Err() != nil {
 		return err
 	}
-	if err := d.lockDataDir(); err != nil {
+	if err := d.runUnlessDiskHangs(d.lockDataDir); err != nil {
 		return d.withoutDisk(err)
 	}
 	return nil

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"trinas/agent/control"
@@ -49,6 +48,9 @@ func (d *daemon) forgetMember() error {
 // withoutDisk returns the error that ends a run whose data directory has failed. The next run is
 // diskless if that is possible. Otherwise the process ends.
 func (d *daemon) withoutDisk(cause error) error {
+	if next, ok := errors.AsType[*nextRun](cause); ok {
+		return next
+	}
 	if _, ok := d.savedMember(); !ok {
 		return cause
 	}
@@ -69,11 +71,16 @@ func (d *daemon) openDiskless() error {
 	if err != nil {
 		return fmt.Errorf("%w; the agent cannot run without its data directory either: %w", d.diskFailure, err)
 	}
-	d.log.Error("this node runs without its data disk: it has no replica and no vote, and serves its guests from the other nodes",
-		"event", "node-diskless", "path", d.config.DataDir, "cause", d.diskFailure)
-	d.returns.lost(time.Now())
+	d.noteDiskFailure(d.diskFailure)
 	d.setNode(node)
 	return nil
+}
+
+// noteDiskFailure logs why the node is diskless, and delays the next attempt to use the disk.
+func (d *daemon) noteDiskFailure(cause error) {
+	d.log.Error("this node runs without its data disk: it has no replica and no vote, and serves its guests from the other nodes",
+		"event", "node-diskless", "path", d.host().Config.DataDir, "cause", cause)
+	d.returns.lost(time.Now())
 }
 
 // checkDisk returns why a member cannot use its data directory, and otherwise the node that it holds.
@@ -119,31 +126,6 @@ func (d *daemon) watchFailures(ctx context.Context, node *replica.Node, dir stri
 	}
 }
 
-// awaitDisk asks for a run with the data directory once that works again and holds this node. It ends
-// with ctx, unless the disk hangs.
-func (d *daemon) awaitDisk(ctx context.Context, node *replica.Node) {
-	tick := time.NewTicker(dataDirEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-		if err := d.checkNotMoved(); err != nil {
-			d.endRun(err)
-			return
-		}
-		if !d.returns.due(time.Now(), node.Summary().Minority) {
-			continue
-		}
-		if m, err := d.checkDisk(); err == nil && m.ClusterID == node.ClusterID() && m.ID == node.ID() {
-			d.useDisk()
-			return
-		}
-	}
-}
-
 // useDisk ends a diskless run, for one with the data directory.
 func (d *daemon) useDisk() { d.endRun(&nextRun{}) }
 
@@ -154,51 +136,21 @@ func (d *daemon) endRun(err error) {
 	}
 }
 
-// The delays before a disk is used again. Each attempt interrupts the guests briefly.
-const (
-	returnAgain  = time.Minute // after the second failure; it doubles with each further one
-	returnLatest = time.Hour
-	returnNeeded = 10 * time.Second // at most, while the node reaches no majority and its guests wait anyway
-)
-
-// returnPace decides when a failed disk may be tried again. The first attempt is due at once, because
-// the disks of all nodes get the same writes, and can stall together.
-type returnPace struct {
-	mu    sync.Mutex
-	delay time.Duration
-	last  time.Time // of the latest failure
-}
-
-// lost records a failure. One that comes long after the one before counts as the first.
-func (p *returnPace) lost(now time.Time) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if now.Sub(p.last) > p.delay+returnLatest {
-		p.delay = 0
-	} else {
-		p.delay = min(max(2*p.delay, returnAgain), returnLatest)
-	}
-	p.last = now
-}
-
-func (p *returnPace) hasFailed() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return !p.last.IsZero()
-}
-
-func (p *returnPace) due(now time.Time, minority bool) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return now.Sub(p.last) >= p.delay || minority && now.Sub(p.last) >= returnNeeded
-}
-
-// rebuildWait is how long RebuildNode waits for a majority.
-const rebuildWait = 10 * time.Second
+// rebuildWait is how long RebuildNode waits for a majority, and for the volumes' primaries.
+const rebuildWait = 20 * time.Second
 
 // RebuildNode gives a diskless node its empty data directory, and changes to a run that fills it.
 func (d *daemon) RebuildNode(ctx context.Context) (control.Setup, error) {
-	d.entering.Lock()
+	return d.RebuildNodeAcceptingLoss(ctx, nil)
+}
+
+// RebuildNodeAcceptingLoss is RebuildNode, although the old disk may have the only current copy of the
+// named volumes.
+func (d *daemon) RebuildNodeAcceptingLoss(ctx context.Context, volumes []string) (control.Setup, error) {
+	if !d.entering.TryLock() {
+		return control.Setup{}, &control.Error{Text: "another rebuild or a join is in progress on this node",
+			Hint: "wait for it; if it does not end, see whether the disk under the data directory hangs"}
+	}
 	defer d.entering.Unlock()
 	node := d.currentNode()
 	if node == nil {
@@ -216,7 +168,7 @@ func (d *daemon) RebuildNode(ctx context.Context) (control.Setup, error) {
 	if err := d.checkSpace(node.Status(ctx)); err != nil {
 		return control.Setup{}, err
 	}
-	if err := node.PrepareNewDisk(ctx, d.files); err != nil {
+	if err := node.PrepareNewDiskAcceptingLoss(ctx, d.files, volumes); err != nil {
 		return control.Setup{}, fmt.Errorf("rebuild node %s: %w", node.Name(), err)
 	}
 	return d.restartIn(node.Name(), setup.Plan{DataDir: d.config.DataDir, Address: node.Address(), Subnet: node.Subnet()}), nil

@@ -17,10 +17,15 @@ import (
 	"trinas/replica/disk"
 )
 
-// runWithStateDir runs all runs of an agent that has a state directory beside its control socket.
-func runWithStateDir(ctx context.Context, c config.Config) error {
+// withStateDir gives an agent a state directory beside its control socket.
+func withStateDir(c config.Config) config.Config {
 	c.StateDir, c.Log.StuckAfter = filepath.Join(filepath.Dir(c.Control.Socket), "state"), config.Duration(2*time.Second)
-	return Run(ctx, testOptions(c))
+	return c
+}
+
+// runWithStateDir runs all runs of an agent that has a state directory.
+func runWithStateDir(ctx context.Context, c config.Config) error {
+	return Run(ctx, testOptions(withStateDir(c)))
 }
 
 func isDiskless(st control.Status) bool {
@@ -81,8 +86,8 @@ func TestDiskless_EmptyDataDir(t *testing.T) {
 	}
 }
 
-// Goal: the first attempt to use a disk again is due at once. The delay then grows to an hour, except
-// without a majority, and starts over after a quiet time.
+// Goal: the first attempt to use a disk again is due at once. The delay then grows to an hour, and
+// starts over after a quiet time. A disk that is needed waits for seconds at most, and at first not at all.
 func TestReturnPace(t *testing.T) {
 	var p returnPace
 	now := time.Now()
@@ -91,6 +96,9 @@ func TestReturnPace(t *testing.T) {
 		due := now.Add(minutes * time.Minute)
 		if !p.due(due, false) || p.due(due.Add(-time.Second), false) || !p.due(now.Add(returnNeeded), true) {
 			t.Fatalf("the delay is %s, want %d minutes", p.delay, minutes)
+		}
+		if atOnce := p.due(now.Add(dataDirEvery), true); atOnce != (minutes <= 2) {
+			t.Errorf("with a delay of %d minutes, a needed disk is due at the first look: %t", minutes, atOnce)
 		}
 		now = due.Add(time.Second)
 	}

@@ -63,17 +63,19 @@ func (d *daemon) answerRebuild(ctx context.Context, body []byte) ([]byte, error)
 }
 
 // takePartInDrills lets this node strike and be struck, through its own gateway.
-func (d *daemon) takePartInDrills(node *replica.Node) {
+func (d *daemon) takePartInDrills(node *replica.Node) (err error) {
 	address, privileged := d.gateway.Addrs()[0].String(), d.config.NFS.PrivilegedPorts
 	dir, _ := d.ownDir()
-	d.drills = drill.NewHost(drill.HostOptions{
+	o := drill.HostOptions{
 		Node: node,
 		Gateway: func(ctx context.Context) (*nfs3.Client, error) {
 			return nfs3.Dial(ctx, address, node.Name(), privileged)
 		},
 		Dir: dir, Lease: d.lease, Throttle: &d.throttle, Supervised: notify.Supervised(), Log: d.log.With("node", node.Name()),
-	})
+	}
+	d.drills, err = unlessDiskHangs(d, func() *drill.Host { return drill.NewHost(o) }, (*drill.Host).Close)
 	d.setDrilled(d.drills)
+	return err
 }
 
 func (d *daemon) setDrilled(host *drill.Host) {

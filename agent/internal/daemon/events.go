@@ -123,12 +123,18 @@ func mergeEvents(all []journal.Entry) []control.Event {
 
 // keepEvents takes up the events that an earlier run has kept, and keeps those of this one from now on: a
 // directory without an identity stays empty.
-func (d *daemon) keepEvents(ctx context.Context) {
+func (d *daemon) keepEvents(ctx context.Context) error {
 	dir, _ := d.ownDir()
-	d.loadEvents.Do(func() { d.ring.Load(dir) })
+	if !d.eventsLoaded {
+		d.eventsLoaded = true
+		if err := d.runUnlessDiskHangs(func() error { d.ring.Load(dir); return nil }); err != nil {
+			return err
+		}
+	}
 	d.background.Go(func() {
 		if err := d.ring.Keep(ctx, dir); err != nil {
 			d.log.Warn("events will be lost when the agent restarts", "event", "events-not-kept", "err", err)
 		}
 	})
+	return nil
 }

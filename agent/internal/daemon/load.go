@@ -12,20 +12,22 @@ import (
 )
 
 // startMonitor begins to measure the load.
-func (d *daemon) startMonitor(node *replica.Node) {
+func (d *daemon) startMonitor(node *replica.Node) error {
 	protection, mirrors := d.protection, d.mirrors
 	dataDir := d.config.DataDir
 	if d.diskFailure != nil {
 		dataDir = "" // a look at it may hang
 	}
-	m := monitor.Start(monitor.Config{Node: node, Name: node.Name(), DataDir: dataDir, Proxmox: d.proxmox(),
+	c := monitor.Config{Node: node, Name: node.Name(), DataDir: dataDir, Proxmox: d.proxmox(),
 		Interval: time.Duration(d.config.Load.Interval), Log: d.log, Activity: d.takeActivity,
 		Problems: func() []replica.Problem {
 			return slices.Concat(protection.Problems(), mirrors.Problems(), d.haRules.Problems(), d.hungGuests.Problems())
-		}})
+		}}
+	m, err := unlessDiskHangs(d, func() *monitor.Monitor { return monitor.Start(c) }, func(m *monitor.Monitor) { m.Stop(context.Background()) })
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.load = m
+	return err
 }
 
 // stopMonitor ends the measurements. Their results stay available.

@@ -110,7 +110,13 @@ func (d *daemon) openNode() error {
 	if d.diskFailure != nil {
 		return d.openDiskless()
 	}
-	node, err := replica.Open(d.replicaOptions(d.deriveLimits(d.knownAddress())))
+	var err error
+	if d.offline == nil {
+		err = d.openWhileDiskAnswers()
+	}
+	if err == nil {
+		err = d.runUnlessDiskHangs(d.offline.Connect)
+	}
 	if errors.Is(err, replica.ErrNoIdentity) {
 		return nil
 	}
@@ -133,7 +139,7 @@ func (d *daemon) openNode() error {
 	if d.returns.hasFailed() {
 		d.log.Info("this node uses its data disk again", "event", "node-has-disk", "path", d.config.DataDir)
 	}
-	d.setNode(node)
+	d.setNode(d.offline)
 	return nil
 }
 
@@ -243,7 +249,7 @@ func (d *daemon) stopNode(ctx context.Context) error {
 	// A node that Init or Join is making right now must not be left behind.
 	d.entering.Lock()
 	defer d.entering.Unlock()
-	node := d.currentNode()
+	node := cmp.Or(d.currentNode(), d.offline)
 	if node == nil {
 		return nil
 	}

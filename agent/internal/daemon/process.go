@@ -26,10 +26,10 @@ type process struct {
 	systemd *notify.Systemd
 	started time.Time
 
-	current    atomic.Pointer[daemon]
-	inherited  func() ([]net.Listener, error) // systemd's sockets, which only the first call finds
-	loadEvents sync.Once
-	returns    returnPace
+	current      atomic.Pointer[daemon]
+	inherited    func() ([]net.Listener, error) // systemd's sockets, which only the first call finds
+	eventsLoaded bool
+	returns      returnPace
 }
 
 func newProcess(o Options) *process {
@@ -41,7 +41,8 @@ func newProcess(o Options) *process {
 
 // nextRun is the error with which a run asks for another one.
 type nextRun struct {
-	diskFailure error // why the next run is diskless; nil: it uses the data directory
+	diskFailure error   // why the next run is diskless; nil: it uses the data directory
+	opened      *daemon // that run, if it has opened its node already
 }
 
 func (*nextRun) Error() string { return "the agent continues with another run" }
@@ -62,10 +63,17 @@ func (d *daemon) runAll(ctx context.Context) error {
 			return err
 		}
 		if ctx.Err() != nil {
+			if next.opened != nil {
+				waitAtMost(abandonTimeout, func(context.Context) { next.opened.dropNode() })
+			}
 			return nil
 		}
-		d.options.Config.DataDir = d.host().Config.DataDir // init or join may have chosen another one
-		d = d.newRun(next.diskFailure)
+		if next.opened != nil {
+			d = next.opened
+		} else {
+			d = d.newRun(d.host().Config.DataDir, next.diskFailure) // init or join may have chosen another directory
+		}
+		d.current.Store(d)
 		d.startPulse() // systemd's watchdog is running already
 	}
 }

@@ -91,17 +91,19 @@ func (p *watchdog) look() {
 
 func (p *watchdog) report(what string, within time.Duration) {
 	select {
-	case p.stuck <- fmt.Errorf("%s has not ended within %s: the disk under the data directory hangs; "+
-		"look at the kernel's messages, and at what shares the disk", what, within):
+	case p.stuck <- diskHangs(what, within):
 	default: // told
 	}
 }
 
-// patienceFor returns how long a loop may be stalled. A read waits behind write-back, which the log
-// may not, if it has a disk of its own.
+// readPatience returns how long a read may take. It waits behind write-back, which the log may not, if
+// it has a disk of its own.
+func readPatience(stuckAfter time.Duration) time.Duration { return 2 * stuckAfter }
+
+// patienceFor returns how long a loop may be stalled.
 func (p *watchdog) patienceFor(vital string) time.Duration {
 	if vital == diskVital {
-		return 2 * p.stuckAfter
+		return readPatience(p.stuckAfter)
 	}
 	return p.stuckAfter
 }

@@ -10,13 +10,17 @@ import (
 )
 
 // recordGrowth samples the volumes' used space for the forecast of trinas df.
-func (d *daemon) recordGrowth(ctx context.Context, node *replica.Node) {
+func (d *daemon) recordGrowth(ctx context.Context, node *replica.Node) error {
 	_, files := d.ownDir()
-	history := space.OpenHistory(files, d.log)
+	history, err := unlessDiskHangs(d, func() *space.History { return space.OpenHistory(files, d.log) }, nil)
+	if err != nil {
+		return err
+	}
 	d.growth.Store(history)
 	d.background.Go(func() {
 		history.Record(ctx, func() []replica.VolumeStatus { return node.Known().Volumes })
 	})
+	return nil
 }
 
 // Space returns the space of a volume, or of all volumes if name is "".

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -76,15 +77,23 @@ func (d *daemon) makeWay() {
 			d.stopBesides()
 			d.background.Wait()
 		},
-		func(context.Context) {
-			if node := d.currentNode(); node != nil {
-				node.Abandon()
-				node.Close()
-			}
-			d.entering.Lock()
-			defer d.entering.Unlock()
-			d.releaseDataDir()
-		})
+		func(context.Context) { d.dropNode() })
+}
+
+// dropNode abandons the node, and then closes it and releases the data directory. That blocks while the
+// disk hangs.
+func (d *daemon) dropNode() {
+	node := cmp.Or(d.currentNode(), d.offline)
+	if node != nil {
+		node.Abandon()
+	}
+	d.diskSteps.Wait()
+	if node != nil {
+		node.Close()
+	}
+	d.entering.Lock()
+	defer d.entering.Unlock()
+	d.releaseDataDir()
 }
 
 // waitAtMost calls the steps concurrently. It returns when all have returned, or after limit, which also

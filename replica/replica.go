@@ -206,6 +206,7 @@ func (o Options) withDefaults() Options {
 	set(&o.LogIndexBytes, 64<<20)
 	set(&o.LogCacheBytes, 32<<20)
 	set(&o.UnderWayBytes, 32<<20)
+	set(&o.AnsweringBytes, 64<<20)
 	setTime(&o.CheckpointInterval, time.Minute)
 	setTime(&o.Heartbeat, 100*time.Millisecond)
 	setTime(&o.Election, time.Second)

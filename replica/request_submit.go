@@ -160,17 +160,15 @@ func (n *Node) send(ctx context.Context, to *target, try int, op *volume.Op, enc
 			return fmt.Errorf("encode operation %d: %w", op.Kind, err)
 		}
 	}
-	if op.Kind == volume.Write || op.Kind == volume.Deallocate {
-		total := int(n.opt.AnsweringBytes) / max(len(n.cluster.State().Nodes)-1, 1)
-		slots, image := n.requests.SlotsAt(primary), request.Image{Volume: to.vol, File: op.File}
-		cost := transport.CallCost(group.CallHeadBytes+len(*enc), total)
-		if err := slots.Enter(ctx, image, cost, total); err != nil {
-			return group.ErrNotSent
-		}
-		defer slots.Leave(image, cost)
-		if to.view != nil && to.view.Context().Err() != nil {
-			return group.ErrNotSent
-		}
+	total := int(n.opt.AnsweringBytes) / max(len(n.cluster.State().Nodes)-1, 1)
+	slots, image := n.requests.SlotsAt(primary), request.ImageOf(to.vol, op)
+	cost := transport.CallCostWithAnswer(group.CallHeadBytes+len(*enc), group.CallHeadBytes+volume.AnswerBytes(*enc), total)
+	if err := slots.Enter(ctx, image, cost, total); err != nil {
+		return group.ErrNotSent
+	}
+	defer slots.Leave(image, cost)
+	if to.view != nil && to.view.Context().Err() != nil {
+		return group.ErrNotSent
 	}
 	// The primary sees a call's cancellation before this node's next call, and then keeps the
 	// operation out of its log.

@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"net/netip"
 	"reflect"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -210,5 +212,38 @@ func TestAbandonedWrite_KeepsItsBytes(t *testing.T) {
 		c.readSlots(vol, f, 2)
 		c.writeSlots(1, vol, f, 4, 1)
 		c.sameEverywhere(vol)
+	})
+}
+
+// Goal: operations of any kind that wait on a primary leave calls free for the resync or the repair that
+// they may be waiting for. The transport allows 1,024 calls to a node.
+func TestForwardedOperations_LeaveCallsFree(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const callDo, each = 1, 1100
+		c := New(t, 65, 3)
+		vol := c.Volume("v")
+		f := c.create(vol, "f")
+		c.stallCommits(vol, 1)
+		var sent atomic.Int64
+		c.Net.Listen(listener{call: func(from, _ uint64, request []byte) {
+			if from == 2 && request[0] == callDo {
+				sent.Add(1)
+			}
+		}})
+		var clients sync.WaitGroup
+		for i := range each {
+			for _, op := range []volume.Op{writeOp(f, uint64(i), []byte{1}), createOp(fmt.Sprint(i), volume.RequestID{})} {
+				clients.Go(func() { _, _ = c.Do(2, vol, op, time.Second) })
+			}
+		}
+		time.Sleep(500 * time.Millisecond)
+		if n := sent.Load(); n < 512 || n > 1024/16*15 {
+			t.Errorf("%d operations wait on the primary", n)
+		}
+		if res, err := c.Do(2, vol, readOp(f, 0, 1), 100*time.Millisecond); err != nil || res.Err != volume.OK {
+			t.Errorf("a read beside them: %v, errno %d", err, res.Err)
+		}
+		clients.Wait()
 	})
 }

@@ -333,6 +333,39 @@ func TestServer_Room(t *testing.T) {
 	all.Wait()
 }
 
+// Goal: a call with a large answer, as in a resync, is served although it does not fit beside the calls that
+// wait for it. It is the only one that exceeds the bound.
+func TestServer_LargeAnswerBesideWaitingCalls(t *testing.T) {
+	ca := newAuthority(t, 1)
+	one := startNode(t, ca.identity(1))
+	two := startNode(t, ca.identity(2), func(o *Options) { o.AnsweringBytes = 4 << 20 })
+	begun := make(chan struct{})
+	two.seen.set(func(r *recorder) {
+		r.onCall = func(ctx context.Context, _ NodeID, req, reply []byte) ([]byte, error) {
+			if string(req) != wantsLargeAnswer {
+				close(begun)
+				<-ctx.Done()
+			}
+			return reply, nil
+		}
+	})
+	one.SetPeers(map[NodeID]string{2: two.addr()})
+	two.SetPeers(map[NodeID]string{1: one.addr()})
+	one.seen.awaitEvents(t, "up 2")
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	go one.Call(ctx, 2, make([]byte, 200_000))
+	<-begun
+	if _, err := one.Call(ctx, 2, []byte(wantsLargeAnswer)); err != nil {
+		t.Errorf("the call with the large answer: %v", err)
+	}
+
+	w := window{maxCalls: 9, maxBytes: 100}
+	if err := errors.Join(w.enter(ctx, 60), w.overdraw(ctx, 80, 1)); err != nil || w.fits(1) {
+		t.Errorf("%d of 100 bytes are taken, and another call fits: %t, %v", w.bytes, w.fits(1), err)
+	}
+}
+
 // Goal: a node whose calls are all waiting, and whose connection is lost, is let in again: the reader that
 // waits for space notices.
 func TestServer_RoomAndLoss(t *testing.T) {

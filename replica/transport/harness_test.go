@@ -95,7 +95,15 @@ func (r *recorder) Call(ctx context.Context, from NodeID, req, reply []byte) ([]
 	return append(reply, req...), nil
 }
 
-func (r *recorder) AnswerBytes(req []byte) int { return len(req) }
+// wantsLargeAnswer is a request whose answer may take 4 MiB. That of any other is as long as the request.
+const wantsLargeAnswer = "large answer"
+
+func (r *recorder) AnswerBytes(req []byte) int {
+	if string(req) == wantsLargeAnswer {
+		return 4 << 20
+	}
+	return len(req)
+}
 
 func (r *recorder) PeerUp(node NodeID) {
 	r.note(func() { r.events = append(r.events, fmt.Sprintf("up %d", node)) })

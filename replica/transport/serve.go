@@ -92,7 +92,12 @@ func (s *server) accept(id uint64, size int) error {
 	r.answer = callHead + s.t.opt.Handler.AnswerBytes(r.body.b)
 	r.held = cap(r.body.b) + poolRound(r.answer)
 	s.budget.resize(s.t.answeringShare())
-	if err := s.budget.enter(s.ctx, r.held); err != nil {
+	// A resync fetches more at a time than waiting writes leave free, and those may be waiting for it.
+	need := r.held
+	if r.answer > 2*size {
+		need = cap(r.body.b)
+	}
+	if err := s.budget.overdraw(s.ctx, r.held, need); err != nil {
 		return err
 	}
 	r.ctx, r.cancel = context.WithCancel(s.ctx)

@@ -19,19 +19,24 @@ type window struct {
 
 type waiter struct {
 	bytes int
+	need  int           // the part of bytes that has to fit
 	in    chan struct{} // closed when the waiter is in
 }
 
 // enter waits for space.
-func (w *window) enter(ctx context.Context, bytes int) error {
+func (w *window) enter(ctx context.Context, bytes int) error { return w.overdraw(ctx, bytes, bytes) }
+
+// overdraw is enter, but waits only until need bytes fit. Others then wait while the bound is exceeded, so
+// at most one call exceeds it.
+func (w *window) overdraw(ctx context.Context, bytes, need int) error {
 	w.mu.Lock()
-	if len(w.line) == 0 && w.fits(bytes) {
+	if len(w.line) == 0 && w.fits(need) {
 		w.calls++
 		w.bytes += bytes
 		w.mu.Unlock()
 		return nil
 	}
-	me := &waiter{bytes: bytes, in: make(chan struct{})}
+	me := &waiter{bytes: bytes, need: need, in: make(chan struct{})}
 	w.line = append(w.line, me)
 	w.mu.Unlock()
 
@@ -73,7 +78,7 @@ func (w *window) fits(bytes int) bool {
 }
 
 func (w *window) admit() {
-	for len(w.line) > 0 && w.fits(w.line[0].bytes) {
+	for len(w.line) > 0 && w.fits(w.line[0].need) {
 		w.calls++
 		w.bytes += w.line[0].bytes
 		close(w.line[0].in)
@@ -85,5 +90,10 @@ func (w *window) admit() {
 // shareBytes is the caller's part of the other node's Options.AnsweringBytes. The result also
 // accounts for the limit on the number of calls.
 func CallCost(requestBytes, shareBytes int) int {
-	return max(poolRound(requestBytes)+poolRound(callHead), shareBytes/maxCalls)
+	return CallCostWithAnswer(requestBytes, 0, shareBytes)
+}
+
+// CallCostWithAnswer is CallCost for a call whose answer may take answerBytes (Handler.AnswerBytes).
+func CallCostWithAnswer(requestBytes, answerBytes, shareBytes int) int {
+	return max(poolRound(requestBytes)+poolRound(callHead+answerBytes), shareBytes/maxCalls)
 }

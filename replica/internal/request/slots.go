@@ -8,24 +8,36 @@ import (
 	"trinas/replica/volume"
 )
 
-// Slots limits the writes that this node has forwarded to one primary.
+// Slots limits the operations that this node has forwarded to one primary.
 //
-// A write that waits in the primary's admission queue holds a call and its memory there. So writes
-// together get only three quarters of those, which leaves the rest to reads. And an image may hold
+// An operation that waits on the primary holds a call and its memory there. It may be waiting for this
+// node's resync or for a repair, which need calls too. So all operations together leave a sixteenth of
+// the calls free. Writes get only three quarters, which leaves the rest to reads. And an image may hold
 // at most twice as much as is still free, which always leaves some to other images (Choudhury and
-// Hahne, Dynamic Queue Length Thresholds, 1998). Its further writes wait here, in order.
+// Hahne, Dynamic Queue Length Thresholds, 1998). Its further operations wait here, in order.
 type Slots struct {
-	mu       sync.Mutex
-	capacity int
-	used     int
-	images   map[Image]*imageSlots
-	turns    []*imageSlots // those with waiters
+	mu     sync.Mutex
+	total  int
+	used   int
+	writes int // the part of used that writes and discards hold
+	images map[Image]*imageSlots
+	turns  []*imageSlots // those with waiters
 }
 
-// Image names a file in the cluster.
+// Image names a queue of Slots. The writes and discards of each file have one. A volume's queries share
+// one, and so do its other changes.
 type Image struct {
 	Volume volume.ID
-	File   volume.FileID
+	File   volume.FileID // 0: the queue has no writes
+	Query  bool
+}
+
+// ImageOf returns the queue of an operation.
+func ImageOf(vol volume.ID, op *volume.Op) Image {
+	if op.Kind == volume.Write || op.Kind == volume.Deallocate {
+		return Image{Volume: vol, File: op.File}
+	}
+	return Image{Volume: vol, Query: !op.Kind.Mutates()}
 }
 
 type imageSlots struct {
@@ -39,11 +51,11 @@ type slotWaiter struct {
 	admitted chan struct{}
 }
 
-// Enter waits until a write may be sent. cost is its part of total, which is all that the primary
+// Enter waits until an operation may be sent. cost is its part of total, which is all that the primary
 // gives to this node's calls. Unless Enter fails with ctx's error, the caller must call Leave.
 func (s *Slots) Enter(ctx context.Context, image Image, cost, total int) error {
 	s.mu.Lock()
-	s.capacity = total / 4 * 3
+	s.total = total
 	of := s.images[image]
 	if of == nil {
 		if s.images == nil {
@@ -86,17 +98,27 @@ func (s *Slots) Leave(image Image, cost int) {
 
 // take reserves cost for an image if that fits. It needs mu.
 func (s *Slots) take(of *imageSlots, cost int) bool {
-	free := s.capacity - s.used - cost
+	free := s.total/16*15 - s.used - cost
+	if of.File != 0 {
+		free = min(free, s.total/4*3-s.writes-cost)
+	}
 	if s.used > 0 && (free < 0 || of.used > 0 && of.used+cost > 2*free) {
 		return false
 	}
-	s.used, of.used = s.used+cost, of.used+cost
+	s.add(of, cost)
 	return true
+}
+
+func (s *Slots) add(of *imageSlots, cost int) {
+	s.used, of.used = s.used+cost, of.used+cost
+	if of.File != 0 {
+		s.writes += cost
+	}
 }
 
 // release frees cost, and admits waiters in turns. It needs mu.
 func (s *Slots) release(of *imageSlots, cost int) {
-	if s.used, of.used = s.used-cost, of.used-cost; of.used == 0 && len(of.waiters) == 0 {
+	if s.add(of, -cost); of.used == 0 && len(of.waiters) == 0 {
 		delete(s.images, of.Image)
 	}
 	for i := 0; i < len(s.turns); {

@@ -23,17 +23,17 @@ func TestSlots_StuckImages(t *testing.T) {
 			for file := range volume.FileID(3) {
 				for range 300 {
 					stuck.Go(func() {
-						if image := (Image{1, file}); slots.Enter(ctx, image, cost, total) == nil {
+						if image := (Image{Volume: 1, File: file + 1}); slots.Enter(ctx, image, cost, total) == nil {
 							<-ctx.Done()
 							slots.Leave(image, cost)
 						}
 					})
 				}
 				synctest.Wait()
-				if err := slots.Enter(ctx, Image{1, 99}, small, total); err != nil { // a wait would be a deadlock
+				if err := slots.Enter(ctx, Image{Volume: 1, File: 99}, small, total); err != nil { // a wait would be a deadlock
 					t.Fatal(err)
 				}
-				if slots.Leave(Image{1, 99}, small); slots.used > total/4*3 || slots.used < total/4 {
+				if slots.Leave(Image{Volume: 1, File: 99}, small); slots.used > total/4*3 || slots.used < total/4 {
 					t.Errorf("writes of %d bytes hold %d of %d bytes", writeBytes, slots.used, total)
 				}
 			}

@@ -45,6 +45,9 @@ systemctl stop trinas.socket trinas.service.
 Volumes stay on the other nodes. If a volume has its only replica here, you also need --force. The
 cluster still counts the node as a member that is down, until you replace or remove it.
 
+With a witness, this node may have a volume's only current copy, and wipe cannot find that out. So
+first check that "trinas status" on another node shows a primary for each volume.
+
 The configuration and other files in the directory stay. An interrupted wipe is completed by the
 next wipe, init or join.`,
 		Example: `  trinas wipe
@@ -167,12 +170,17 @@ type loss struct {
 	word    string   // what --yes must say
 	what    string   // in words
 	only    []string // volumes that have no other replica
+	paired  []string // volumes with a witness, whose other replica may lack the newest writes
 }
 
 func (l loss) String() string {
 	text := "this would delete " + l.what
 	if len(l.only) > 0 {
 		text += ", and with it the only replica of " + strings.Join(l.only, ", ")
+	}
+	if len(l.paired) > 0 {
+		text += "; this node may have the only current copy of " + strings.Join(l.paired, ", ") +
+			", unless trinas status on another node shows a primary for each"
 	}
 	return text
 }
@@ -192,15 +200,21 @@ func (f *wipeFlags) lossOf(fsys disk.FS) (loss, error) {
 		// There is data, and nobody can say whose: the whole path has to be typed.
 		return loss{word: f.dataDir, what: "all data in " + f.dataDir + ", whose node is not known (" + err.Error() + ")"}, nil
 	}
+	return f.lossOfMember(m, err), nil
+}
+
+// lossOfMember is lossOf for a known node. err is why its cluster state cannot be read, or nil.
+func (f *wipeFlags) lossOfMember(m replica.Membership, err error) loss {
 	here := []string{}
 	l := loss{word: m.Node}
 	if m.Witness {
 		l.what = fmt.Sprintf("witness %s of cluster %s in %s, with its votes", m.Node, m.Cluster, f.dataDir)
-		return l, nil
+		return l
 	}
-	keepsToo := func(id uint64) bool {
-		return id != m.ID && !slices.ContainsFunc(m.Members, func(o replica.Member) bool { return o.ID == id && o.Witness })
+	isWitness := func(id uint64) bool {
+		return slices.ContainsFunc(m.Members, func(o replica.Member) bool { return o.ID == id && o.Witness })
 	}
+	keepsToo := func(id uint64) bool { return id != m.ID && !isWitness(id) }
 	for _, v := range m.Volumes {
 		if !slices.Contains(v.Replicas, m.ID) {
 			continue
@@ -208,6 +222,8 @@ func (f *wipeFlags) lossOf(fsys disk.FS) (loss, error) {
 		here = append(here, v.Name)
 		if !slices.ContainsFunc(v.Replicas, keepsToo) {
 			l.only = append(l.only, v.Name)
+		} else if slices.ContainsFunc(v.Replicas, isWitness) {
+			l.paired = append(l.paired, v.Name)
 		}
 	}
 	l.what = fmt.Sprintf("node %s of cluster %s in %s", m.Node, m.Cluster, f.dataDir)
@@ -219,5 +235,5 @@ func (f *wipeFlags) lossOf(fsys disk.FS) (loss, error) {
 	} else if len(m.Members) <= 1 {
 		l.what += ", the only node that it knows of its cluster"
 	}
-	return l, nil
+	return l
 }

@@ -13,6 +13,7 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/internal/agenttest"
 	"trinas/replica"
+	"trinas/replica/cluster"
 	"trinas/replica/disk"
 )
 
@@ -177,5 +178,14 @@ func TestCommand_WipeStateDir(t *testing.T) {
 		if left, _ := os.ReadDir(c.StateDir); err != nil || len(left) > 0 {
 			t.Errorf("%q, %v; the state directory has %v", out, err, left)
 		}
+	}
+}
+
+// Goal: wipe warns that a volume with a witness may have its only current copy here, and no other volume.
+func TestWipe_WarnsOfLastCurrentCopy(t *testing.T) {
+	m := replica.Membership{ID: 1, Node: "n1", Members: []replica.Member{{ID: 1}, {ID: 2}, {ID: 3}, {ID: 4, Witness: true}}}
+	m.Volumes = []cluster.Volume{{Name: "three", Replicas: []uint64{1, 2, 3}}, {Name: "pair", Replicas: []uint64{1, 2, 4}}}
+	if text := new(wipeFlags).lossOfMember(m, nil).String(); !strings.Contains(text, "only current copy of pair, unless") {
+		t.Errorf("wipe says: %s", text)
 	}
 }

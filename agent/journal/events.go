@@ -181,7 +181,8 @@ func agentEvents() []Event {
 			Text: "This node runs without its data disk",
 			Meaning: "The data directory has failed, hangs, or cannot be opened; the message says which. The node " +
 				"has no replica and no vote, and serves its guests from the other nodes. It uses the disk again " +
-				"when that works: at once the first time, and then after a delay that grows from a minute to an hour.",
+				"when that works: at once the first time, and then after a delay that grows from a minute to an hour. " +
+				"It does not wait for that delay while a guest or a volume needs the disk.",
 			Next: "Repair or mount the disk. If it is lost, mount an empty one, and run trinas node rebuild.",
 		},
 		{

@@ -239,7 +239,7 @@ func TestOpen_LastFrameDamaged(t *testing.T) {
 			t.Errorf("byte %d of the last frame: it is not cut", at)
 		}
 		must(t, l.Close())
-		if said := strings.Contains(journal.String(), fmt.Sprintf("segment %s at offset %d: ", tail, off)); said != (at > 0) {
+		if !strings.Contains(journal.String(), fmt.Sprintf("segment %s at offset %d: ", tail, off)) {
 			t.Errorf("byte %d of the last frame: the journal says %q", at, journal.String())
 		}
 		img[tail][off+at] ^= 1

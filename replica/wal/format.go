@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -22,6 +23,7 @@ const (
 	headerBytes  = 48
 	slotBytes    = 40
 	stateBytes   = 32
+	zerosOffset  = headerBytes + 34
 	maxDataBytes = 1<<24 - 1 // a ref keeps lengths in 24 bits
 )
 
@@ -65,10 +67,14 @@ const (
 
 // record is one record of a frame. Its slot in the table:
 //
-//	 0       8       16      24            28         32     33     34     40
-//	+-------+-------+-------+-------------+----------+------+------+------+
-//	| group | index | term  | data length | data CRC | kind | form | 0    |
-//	+-------+-------+-------+-------------+----------+------+------+------+
+//	 0       8       16      24            28         32     33     34      36     40
+//	+-------+-------+-------+-------------+----------+------+------+-------+------+
+//	| group | index | term  | data length | data CRC | kind | form | zeros | 0    |
+//	+-------+-------+-------+-------------+----------+------+------+-------+------+
+//
+// In a frame's first slot, zeros is 1 plus the number of the frame's blocks that are all zeros. It
+// reveals a torn write (losttail.go). It is 0 in the other slots. Releases up to 0.4.0 write 0, and
+// ignore it.
 //
 // The data of a state record, 32 bytes:
 //
@@ -87,6 +93,8 @@ type record struct {
 	data  []byte // entry
 	hard  hardState
 	last  uint64
+
+	damaged bool // the reader's: the data does not match its CRC
 
 	owner *Group        // the writer's: whose it is
 	entry *raftpb.Entry // the writer's: what to cache
@@ -165,7 +173,26 @@ func encodeFrame(buf []byte, h header, recs []record) {
 	le.PutUint64(buf[32:], h.frame)
 	le.PutUint32(buf[40:], uint32(at-headerBytes))
 	le.PutUint32(buf[44:], uint32(len(recs)))
+	if len(recs) > 0 {
+		le.PutUint16(buf[zerosOffset:], uint16(1+countZeroBlocks(buf)))
+	}
 	le.PutUint32(buf[12:], crc32.Checksum(buf[16:table], castagnoli))
+}
+
+// countZeroBlocks returns the number of a frame's blocks that are all zeros.
+func countZeroBlocks(frame []byte) (n int) {
+	for ; len(frame) > 0; frame = frame[disk.BlockBytes:] {
+		if frame[0] == 0 && bytes.Equal(frame[1:disk.BlockBytes], frame[:disk.BlockBytes-1]) {
+			n++
+		}
+	}
+	return n
+}
+
+// zeroBlocksWritten returns the result of countZeroBlocks at the time when the frame was written.
+func zeroBlocksWritten(frame []byte) (n int, known bool) {
+	n = int(binary.LittleEndian.Uint16(frame[zerosOffset:]))
+	return n - 1, n > 0
 }
 
 // sumBytes is what copySum takes at a time: so little stays in a processor's cache.
@@ -222,6 +249,18 @@ func checkTable(b []byte, h header) error {
 
 // decodeFrame checks the whole frame in b and appends its records, whose data stays in b, to recs.
 func decodeFrame(b []byte, h header, recs []record) ([]record, error) {
+	before := len(recs)
+	recs, err := decodeRecords(b, h, recs)
+	for i, r := range recs[before:] {
+		if r.damaged {
+			return recs, fmt.Errorf("checksum of record %d (group %d, index %d) does not match", i, r.group, r.index)
+		}
+	}
+	return recs, err
+}
+
+// decodeRecords is like decodeFrame, but only marks the records whose data is damaged.
+func decodeRecords(b []byte, h header, recs []record) ([]record, error) {
 	if err := checkTable(b, h); err != nil {
 		return recs, err
 	}
@@ -239,9 +278,7 @@ func decodeFrame(b []byte, h header, recs []record) ([]record, error) {
 			return recs, fmt.Errorf("record %d of %d bytes is longer than its frame", i, n)
 		}
 		data := b[at : at+n : at+n]
-		if crc32.Checksum(data, castagnoli) != r.crc {
-			return recs, fmt.Errorf("checksum of record %d (group %d, index %d) does not match", i, r.group, r.index)
-		}
+		r.damaged = crc32.Checksum(data, castagnoli) != r.crc
 		at += n
 		switch {
 		case r.kind == kindEntry, r.kind == kindIndirect && n >= indirectHeadBytes:

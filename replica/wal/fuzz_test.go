@@ -52,6 +52,9 @@ func FuzzFrame(f *testing.F) {
 		for i := range recs { // the bytes of a slot that are for later may be anything
 			clear(b[headerBytes+slotBytes*i+34:][:6])
 		}
+		if len(recs) > 0 { // the decoder does not check the count of zero blocks
+			copy(b[zerosOffset:][:2], again[zerosOffset:])
+		}
 		reseal(b)
 		if n := headerBytes + int(h.payload); !bytes.Equal(again[:n], b[:n]) {
 			t.Fatalf("% x\nencodes again to\n% x", b[:n], again[:n])

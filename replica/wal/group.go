@@ -294,6 +294,7 @@ func (g *Group) Entries(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 			return out, nil
 		}
 		if try == tries || !g.changed(lo, refs) {
+			g.log.metDamage.Store(true)
 			return nil, fmt.Errorf("read entries from %d of group %d: %w", lo, g.id, err)
 		}
 	}

@@ -171,6 +171,20 @@ func (l *Log) readIndex() ([]byte, error) {
 	return b, nil
 }
 
+// lastFrameAtClose returns the last frame according to the index, or 0 if this log has none.
+func (l *Log) lastFrameAtClose() (frame uint64, at blockAddress) {
+	b, err := l.readIndex()
+	if err != nil {
+		return 0, at
+	}
+	d := indexReader{b: b[16:]}
+	id, frame, last, _, _, tail := d.word(), d.word(), int64(d.word()), d.word(), d.half(), d.half()
+	if id != l.id && l.id != 0 {
+		return 0, at
+	}
+	return frame, blockAddress{tail, last}
+}
+
 // endsAt is nil when the segments there are go with the index: its last frame stands where it says,
 // whole, and none follows.
 func (l *Log) endsAt(oldest, tail uint32, frame uint64, last, end int64) error {

@@ -5,8 +5,8 @@
 //
 // It must never call a Done callback with a nil error before that append and all earlier ones are
 // durable. It must never write again after a failed write or sync. It must never open a log in
-// which it has found corruption before the end. Data that it does not need to read on opening is
-// checked when it is read later.
+// which corruption before the end hides which records it has. The data of an entry is checked
+// whenever it is read.
 //
 // Floor 1.
 package wal
@@ -44,6 +44,11 @@ type Options struct {
 	// OnSync, when set, is told after each write how long it took, how many bytes it wrote and
 	// how many appends it served. Called from the log's goroutine: must not block.
 	OnSync func(took time.Duration, bytes, batches int)
+	// OnLostTail, when set, is called by Open before it discards frames that may have been
+	// acknowledged. The caller must record that durably before it returns nil, because the evidence is
+	// overwritten afterwards. Without OnLostTail, Open fails at an unreadable block, and at a last
+	// frame that is missing after a clean shutdown.
+	OnLostTail func(LostTail) error
 }
 
 func (o Options) withDefaults() (Options, error) {
@@ -69,17 +74,19 @@ type Log struct {
 	logger *slog.Logger
 	id     uint64
 
-	cached      atomic.Int64  // cacheCost of all cached entries
-	writingFrom atomic.Int64  // nanoseconds since opened; 0: no write in flight
-	steps       atomic.Uint64 // batches and frames that the writer is done with
-	busy        atomic.Bool   // the writer has a batch, and space for it
-	lacksSpace  atomic.Bool   // the writer waits for space
-	cramped     atomic.Bool   // there is no spare segment, and no space for one
-	lastWrite   atomic.Int64  // nanoseconds that the last frame took
-	opened      time.Time
-	done        chan struct{} // closed when the log has failed
-	stopped     chan struct{} // closed when the writer has returned
-	prepared    chan struct{} // closed when the preparer has returned
+	cached       atomic.Int64  // cacheCost of all cached entries
+	writingFrom  atomic.Int64  // nanoseconds since opened; 0: no write in flight
+	steps        atomic.Uint64 // batches and frames that the writer is done with
+	busy         atomic.Bool   // the writer has a batch, and space for it
+	lacksSpace   atomic.Bool   // the writer waits for space
+	cramped      atomic.Bool   // there is no spare segment, and no space for one
+	lastWrite    atomic.Int64  // nanoseconds that the last frame took
+	durableFrame atomic.Uint64 // the number of the last frame written since Open
+	metDamage    atomic.Bool   // see MetDamage
+	opened       time.Time
+	done         chan struct{} // closed when the log has failed
+	stopped      chan struct{} // closed when the writer has returned
+	prepared     chan struct{} // closed when the preparer has returned
 
 	w writer // of whoever writes: the writer goroutine, or one that was lent (Lend)
 
@@ -99,11 +106,12 @@ type Log struct {
 	full     error // why no segment could be prepared; cleared for the next try
 	// segments are all files, by number and without gaps: freed ones, below oldest; those in use,
 	// to tail; spares, above it. Only the preparer changes the slice once the log is open.
-	segments     []*segment
-	oldest, tail uint32
-	seals        []*seal // wait to be written; at most one for each segment that was ready
-	removesFreed bool    // freed segments are not kept for reuse
-	indexed      int     // segments that Open did not read: their indexes said enough
+	segments              []*segment
+	oldest, tail          uint32
+	seals                 []*seal // wait to be written; at most one for each segment that was ready
+	removesFreed          bool    // freed segments are not kept for reuse
+	endWanted, endWritten uint64  // frames for the file "end"
+	indexed               int     // segments that Open did not read: their indexes said enough
 }
 
 // Append is what one group adds to the log at a time.

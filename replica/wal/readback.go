@@ -19,6 +19,10 @@ type DamagedSegment struct {
 	segment *segment // nil: the file is not part of the log
 }
 
+// MetDamage reports whether Open or a read of entries has met damage or a read error since the last
+// call. ReadBack then finds the segment.
+func (l *Log) MetDamage() bool { return l.metDamage.Swap(false) }
+
 // ReadBack reads all segments from the disk, and returns those that are damaged. That includes
 // freed segments and spares, because Open reads them too. Appends continue meanwhile. pace is
 // called for the frames, and not for the unused space. The only error is that of ctx.

@@ -55,25 +55,25 @@ func (l *Log) recover() error {
 	if err := l.openSegments(); err != nil {
 		return err
 	}
-	r := replay{log: l}
+	r := replay{log: l, unreadable: unreadableBlocks{}}
+	var lost *LostTail
 	unread := l.loadIndex()
 	if unread != nil {
-		if err := r.run(); err != nil {
+		var err error
+		if lost, err = r.readFrames(); err != nil {
 			return err
-		}
-		if err := r.ended(); err != nil {
-			return err
-		}
-		if r.cut != nil {
-			l.logger.Info("the log's last frame is incomplete, as after a crash, and is discarded",
-				"event", "log-cut", "path", l.fs.Path("."), "err", r.cut)
 		}
 		l.logger.Debug("the log was read", "why", unread, "segments", len(l.segments), "by_index", l.indexed)
 	}
 	if err := l.checkGroups(); err != nil {
 		return err
 	}
-	if err := errors.Join(l.dropIndex(), l.tidy()); err != nil {
+	if lost != nil && l.opt.OnLostTail != nil {
+		if err := l.opt.OnLostTail(*lost); err != nil {
+			return err
+		}
+	}
+	if err := errors.Join(l.dropIndex(), l.dropStaleEnd(), l.tidy()); err != nil {
 		return err
 	}
 	if l.w.tail != nil {
@@ -93,6 +93,38 @@ func (l *Log) recover() error {
 		return l.create()
 	}
 	return nil
+}
+
+// readFrames replays the log, and judges its end. The result is nil unless frames are discarded that
+// may have been acknowledged.
+func (r *replay) readFrames() (lost *LostTail, err error) {
+	l := r.log
+	if l.opt.OnLostTail != nil {
+		defer r.unreadable.tolerate(l.segments)()
+	}
+	if err = r.run(); err == nil {
+		err = r.ended()
+	}
+	if err == nil {
+		lost, err = r.findLostTail()
+	}
+	if errors.Is(err, ErrDamaged) && len(r.unreadable) > 0 {
+		err = fmt.Errorf("%d blocks are unreadable: %w", len(r.unreadable), err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if len(r.unreadable) > 0 {
+		l.metDamage.Store(true)
+	}
+	if lost != nil {
+		r.cut = lost.Cause
+	}
+	if r.cut != nil {
+		l.logger.Info("the log's last frame is incomplete, as after a crash, and is discarded",
+			"event", "log-cut", "path", l.fs.Path("."), "err", r.cut, "maybe_acknowledged", lost != nil)
+	}
+	return lost, nil
 }
 
 // newLogID draws a log's id, never 0.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 
 	"trinas/replica/disk"
 )
@@ -18,15 +19,17 @@ const scanBytes = 1 << 20 // what the search for later frames reads at a time
 // valid, and what is there may be torn; but a valid frame anywhere later means that the invalid
 // one had been acknowledged.
 type replay struct {
-	log   *Log
-	whole bool // sealed segments are read too, as versions without indexes do (tests)
-	buf   []byte
-	recs  []record
-	cut   error    // what stands after the last valid frame, if that is a frame that is not whole
-	last  struct { // the last valid frame
-		frame uint64
-		off   int64
-		n     int
+	log        *Log
+	whole      bool // sealed segments are read too, as versions without indexes do (tests)
+	unreadable unreadableBlocks
+	buf        []byte
+	recs       []record
+	cut        error    // what stands after the last valid frame, if that is a frame that is not whole
+	last       struct { // the last valid frame
+		frame   uint64
+		off     int64
+		n       int
+		damaged bool // it has a damaged entry
 	}
 }
 
@@ -55,21 +58,32 @@ func (r *replay) run() error {
 // when the segment before has its index (sealed.go).
 func (r *replay) ended() error {
 	l := r.log
-	if b, err := l.readIndex(); err == nil {
-		d := indexReader{b: b[16:]}
-		id, frame, last, _, _, tail := d.word(), d.word(), int64(d.word()), d.word(), d.half(), d.half()
-		if frame > r.last.frame && (id == l.id || l.id == 0) {
-			return l.damage(&segment{num: tail}, last, fmt.Errorf("frame %d, the last when the log was closed, is not there", frame))
-		}
+	// Frames that are missing from the tail are a LostTail, if the caller can handle one.
+	if frame, at := l.lastFrameAtClose(); frame > r.last.frame && (l.opt.OnLostTail == nil || l.w.tail == nil || at.segment != l.tail) {
+		return l.damage(&segment{num: at.segment}, at.offset, fmt.Errorf("frame %d, the last when the log was closed, is not there", frame))
 	}
 	if l.w.tail == nil {
-		return nil
+		return r.checkNew()
 	}
 	if frame, _, _, err := r.readSeal(l.w.tail); err == nil && frame == r.last.frame {
 		return l.damage(&segment{num: l.tail + 1}, 0, fmt.Errorf("frame %d, with which the segment began, is not there", frame+1))
 	}
 	if r.isTailTruncated() {
 		return l.damage(l.w.tail, l.w.tail.end, errors.New("the file was cut short"))
+	}
+	return nil
+}
+
+// checkNew returns an error unless a log without frames may be a new one.
+func (r *replay) checkNew() error {
+	l := r.log
+	for _, s := range l.segments {
+		if err := r.unreadable.errorAt(s, 0); err != nil {
+			return l.segmentError(s, 0, err)
+		}
+	}
+	if frame := l.recordedEnd(); frame > 0 {
+		return l.damage(&segment{num: 1}, 0, fmt.Errorf("the log has no frames, but had reached frame %d", frame))
 	}
 	return nil
 }
@@ -86,7 +100,10 @@ func (r *replay) isTailTruncated() bool {
 		return false // the replay has just read this block
 	}
 	h, bad := decodeHeader(b, math.MaxInt64)
-	return bad == nil && h.logID == l.id && h.frame == r.last.frame+1 && tail.end+int64(frameBytes(int(h.payload))) > tail.size
+	if bad != nil || h.logID != l.id || h.frame != r.last.frame+1 || tail.end+int64(frameBytes(int(h.payload))) <= tail.size {
+		return false
+	}
+	return h.tableBytes() > len(b) || checkTable(b, h) == nil // otherwise the length is damaged
 }
 
 // errUnstarted says that a segment holds nothing of its own at its start.
@@ -105,8 +122,13 @@ func (r *replay) segment(s *segment) error {
 			return err
 		}
 		r.buf = b[:cap(b)]
+		damaged := false
 		if bad == nil {
 			r.recs, bad = decodeFrame(b, h, r.recs[:0])
+			if damaged = bad != nil && r.hasOnlyDamagedEntries(b, h) && l.hasSuccessor(s, off, h); damaged {
+				bad = nil
+				l.metDamage.Store(true)
+			}
 		}
 		if bad != nil {
 			if !errors.Is(bad, errNoFrame) {
@@ -131,10 +153,29 @@ func (r *replay) segment(s *segment) error {
 			}
 		}
 		r.last.frame, r.last.off, r.last.n, r.cut = h.frame, off, frameBytes(int(h.payload)), nil
+		r.last.damaged = damaged
 		off += int64(r.last.n)
 	}
 	r.passed(s, off)
 	return nil
+}
+
+// hasOnlyDamagedEntries reports whether all damage in a frame is within the data of entries. The
+// table still identifies these entries, so only a read of them has to fail.
+func (r *replay) hasOnlyDamagedEntries(b []byte, h header) bool {
+	recs, err := decodeRecords(b, h, r.recs[:0])
+	return err == nil && !slices.ContainsFunc(recs, func(rec record) bool { return rec.damaged && rec.kind != kindEntry })
+}
+
+// hasSuccessor reports whether the frame after the one at off was begun, which proves that the one at
+// off was durable.
+func (l *Log) hasSuccessor(s *segment, off int64, h header) bool {
+	beginsAt := func(s *segment, off int64) bool {
+		next, b, bad, err := l.readFrame(s, off, nil)
+		return err == nil && bad == nil && next.frame == h.frame+1 && checkTable(b, next) == nil
+	}
+	following := l.segment(s.num + 1)
+	return beginsAt(s, off+int64(frameBytes(int(h.payload)))) || following != nil && beginsAt(following, 0)
 }
 
 // passed notes that all frames of a segment, up to end, are done.
@@ -240,6 +281,9 @@ func (g *Group) rebase(index, term uint64) {
 // it, and the machine went on, the frame may be in the page cache and nowhere else, and a sync
 // would not know. Only one frame is ever in flight, so the others are durable.
 func (r *replay) rewriteLast() error {
+	if r.last.damaged {
+		return nil // it is durable, because the next frame was begun
+	}
 	s := r.log.w.tail
 	buf := disk.AlignedBytes(r.last.n)
 	if err := readFull(s.file, buf, r.last.off); err != nil {

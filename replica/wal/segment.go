@@ -63,6 +63,8 @@ func (l *Log) runPreparer() {
 		switch {
 		case len(l.seals) > 0: // first, so that few wait, and before their segments become others
 			l.writeSeal()
+		case l.endWanted != l.endWritten:
+			l.writeEnd()
 		case l.full != nil:
 			l.pausePreparer()
 		case l.unfinished != nil:

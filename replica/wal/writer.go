@@ -314,6 +314,7 @@ func (l *Log) writeFrame(recs []record, n, served int) error {
 	}
 	l.lacksSpace.Store(false)
 	w.frame++
+	l.durableFrame.Store(w.frame)
 	w.last = w.tail.end
 	w.tail.end += int64(n)
 	w.tail.durable.Store(w.tail.end)

@@ -1,0 +1,89 @@
+package wal
+
+import (
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+	"io/fs"
+
+	"trinas/replica/disk"
+)
+
+// The file "end" names a frame that is known to be durable. It reveals a log that has lost whole
+// frames, such as one whose newest segment was replaced by an older copy. The file is written in
+// the background and never synced, so it may lag, be invalid or be missing. None of that is an
+// error. Little endian:
+//
+//	 0          8         12        16         24         32
+//	+----------+---------+---------+----------+----------+
+//	| magic    | version | CRC-32C | log id   | frame    |
+//	+----------+---------+---------+----------+----------+
+//
+// The CRC covers everything after it.
+const (
+	endName    = "end"
+	endMagic   = "trinaEND"
+	endVersion = 1
+	endBytes   = 32
+)
+
+// RecordEnd has the number of the newest durable frame written to the file "end", if it has
+// changed. It does not wait for the disk.
+func (l *Log) RecordEnd() {
+	frame := l.durableFrame.Load()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if frame != l.endWanted {
+		l.endWanted = frame
+		l.prepare.Signal()
+	}
+}
+
+// writeEnd writes the file "end". l.mu is held before and after.
+func (l *Log) writeEnd() {
+	l.endWritten = l.endWanted
+	b := encodeEnd(l.id, l.endWanted)
+	l.mu.Unlock()
+	defer l.mu.Lock()
+	f, err := l.fs.Open(endName, disk.Create)
+	if err == nil {
+		_, err = f.WriteAt(b, 0)
+		err = errors.Join(err, f.Close())
+	}
+	if err != nil && !disk.IsNoSpace(err) {
+		// Writing a part of an unreadable block fails. The next attempt creates a new file.
+		_ = l.fs.Remove(endName)
+	}
+}
+
+func encodeEnd(logID, frame uint64) []byte {
+	le := binary.LittleEndian
+	b := appendWords(le.AppendUint32(le.AppendUint32([]byte(endMagic), endVersion), 0), logID, frame)
+	le.PutUint32(b[12:], crc32.Checksum(b[16:], castagnoli))
+	return b
+}
+
+// recordedEnd returns the frame that the file "end" names, or 0.
+func (l *Log) recordedEnd() uint64 {
+	b, err := disk.ReadFile(l.fs, endName)
+	if err != nil || len(b) < endBytes {
+		return 0
+	}
+	id, frame := binary.LittleEndian.Uint64(b[16:]), binary.LittleEndian.Uint64(b[24:])
+	if string(b[:endBytes]) != string(encodeEnd(id, frame)) || id != l.id && l.id != 0 {
+		return 0
+	}
+	return frame
+}
+
+// dropStaleEnd durably removes the file "end" if it names a discarded frame, because that frame's
+// number will be used again.
+func (l *Log) dropStaleEnd() error {
+	if l.recordedEnd() <= l.w.frame {
+		return nil
+	}
+	if err := l.fs.Remove(endName); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return l.fs.SyncDir(".")
+}

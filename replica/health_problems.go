@@ -17,6 +17,7 @@ const slowWitness = 500 * time.Millisecond
 func (n *Node) ownProblems() (l status.Problems) {
 	name := n.identity.Name
 	l.AddAll(n.damageProblems()...)
+	l.AddAll(n.lostTailProblems()...)
 	if n.speed.IsSlow() {
 		l.Add(Warning, "log-slow", "check the disk under its data directory (trinas load, smartctl)", "the disk of the log on %s is slow", name)
 	}

@@ -18,7 +18,7 @@ func (n *Node) groupOptions() group.Options {
 	return group.Options{
 		Heartbeat: o.Heartbeat, Election: o.Election, Lease: o.Lease, ConfirmReads: o.ConfirmReads, Clock: o.Clock, WallClock: o.WallClock,
 		LogBytes: o.LogBytes, UnderWayBytes: o.UnderWayBytes, ReserveBytes: o.ReserveBytes, ResyncBytesPerSecond: o.ResyncBytesPerSecond,
-		TableBytes:             o.TableBytes,
+		TableBytes: o.TableBytes, LostTailWait: o.LostTailWait,
 		FallbackBytesPerSecond: o.FallbackResyncBytesPerSecond, FallbackPace: &n.links.Pace,
 		Changes: n.changes, Buffer: n.buffer, Log: o.Log, Applied: o.Applied, Closing: n.env.Closing(),
 	}
@@ -99,6 +99,9 @@ const summedShare = 2 << 10
 // openGroup opens this node's member of a group.
 func (n *Node) openGroup(r *local.Replica, id uint64, name string, sm group.StateMachine) (*group.Group, error) {
 	return group.Open(group.Config{ID: id, Name: name, Self: n.id, Options: n.groupOptions(), Net: n.net, Log: n.wal, Machine: sm, Host: &host{n, r, id},
+		LostTail:           n.incarnations.LostTailOf(id),
+		LostTailExpired:    func() { n.incarnations.LostTailExpired(id) },
+		LostTailEnded:      func(writesLost bool) { n.incarnations.LostTailEnded(id, writesLost) },
 		KnowsLocalMerges:   func() bool { return !n.opt.LogAll && n.peers.AllSupport(volume.ID(id), peers.LocalMerges) },
 		AppliesLocalMerges: func() bool { return n.peers.AllSupport(volume.ID(id), peers.LocalMergeOps) }})
 }

@@ -43,6 +43,7 @@ func (n *Node) startMaintenance() {
 // sent together.
 func (n *Node) tick(ticks int) {
 	n.watchLog()
+	n.wal.RecordEnd()
 	now := n.opt.Clock()
 	n.peers.NoteConnected()
 	n.links.FindFaults()

@@ -13,6 +13,7 @@ import (
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/eviction"
+	"trinas/replica/internal/incarnation"
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/readback"
 	"trinas/replica/internal/slowlog"
@@ -131,6 +132,7 @@ func (n *Node) open() error {
 			n.speed.Synced(took, n.opt.Clock())
 			n.counters.synced(took, bytes)
 		},
+		OnLostTail: func(lost wal.LostTail) error { return incarnation.RecordLostTail(n.opt.Disk, n.id, lost) },
 	}, n.log)
 	if errors.Is(err, wal.ErrNewerFormat) { // no checksum covers a frame's format, so this may be damage
 		err = withReplaceAdvice(err, n.identity.Name)

@@ -132,6 +132,7 @@ func (n *Node) connectPeers() {
 	n.env.Go(n.addresses.Run)
 	n.env.Go(n.keys.Run)
 	n.env.Go(n.incarnations.Run)
+	n.env.Go(n.incarnations.SaveTailOutcomes)
 	n.env.Go(n.files.Run)
 }
 

@@ -149,6 +149,10 @@ type Options struct {
 	Election  time.Duration // default 1 s; minimum silence before a secondary campaigns
 	Lease     time.Duration // default 300 ms; shorter than Election
 
+	// LostTailWait limits how long an election waits for a node that may have entries which this
+	// node's log has lost in a crash. The default is 3 minutes.
+	LostTailWait time.Duration
+
 	// ConfirmReads disables leader leases and read leases on this node, because both rely on its
 	// clock. A majority then confirms each read (ReadIndex).
 	ConfirmReads bool

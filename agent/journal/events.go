@@ -253,8 +253,24 @@ func agentEvents() []Event {
 			Name: "log-cut", ID: "fe0e05c754b14d7daea2e17d91bf3aaf", Level: slog.LevelInfo,
 			Text: "An incomplete last frame was cut from the write-ahead log",
 			Meaning: "A crash or power failure leaves this of a write in flight. That write was never " +
-				"acknowledged. A disk that has lost synced data looks the same; in that case a replica " +
-				"may leave service and report it.",
+				"acknowledged. Damage to an acknowledged write can look the same. If the node cannot rule " +
+				"that out (maybe_acknowledged), it helps to elect only a primary that has the write.",
+		},
+		{
+			Name: "election-waits", ID: "b3d6f0a18c2e4f57a9417e5c60d2b8f3", Level: slog.LevelWarn,
+			Text: "An election waits for a node that may have the newest writes",
+			Meaning: "This node's log has lost its last writes, which may have been acknowledged. The nodes " +
+				"that are up may lack them. Guests of the volume wait for at most 3 minutes.",
+			Next: "Start the nodes that the message names. Otherwise the others continue without them.",
+		},
+		{
+			Name: "writes-maybe-lost", ID: "5e92c47d1b0a4c68b7f3d8a2e6419c05", Level: slog.LevelError,
+			Text: "The last writes before a crash may be lost",
+			Meaning: "This node's log has lost its last writes, and the volume continues without them. If " +
+				"a power failure interrupted them, they were never acknowledged. If the disk has damaged " +
+				"them, guests may miss data.",
+			Next: "Check the file systems and the newest data in the images that the message names, or in " +
+				"all images of the volume if it names none. Check this node's disk.",
 		},
 		{
 			Name: "log-slow", ID: "2ea96805314a4a2b8c84986a9ec05933", Level: slog.LevelWarn,

@@ -148,6 +148,7 @@ type Group struct {
 	snapshots  map[uint64]time.Duration
 	campaign   campaign
 	stateLoss  stateLoss
+	lostTail   *tailRecovery // nil unless the log has lost its tail (losttail.go)
 	divergence divergence
 	// losses records, by node, the state that other members have lost (loststate.go).
 	losses map[uint64]peerLoss
@@ -168,8 +169,9 @@ type Group struct {
 	view           atomic.Pointer[View]
 	entered        atomic.Pointer[promotedVoters]
 	voters         atomic.Pointer[quorum.Voters] // see Voters
-	ticks          atomic.Uint64                 // ticks handled; see Steps
-	election       time.Duration                 // Options.Election
+	electionWait   atomic.Pointer[ElectionWait]
+	ticks          atomic.Uint64 // ticks handled; see Steps
+	election       time.Duration // Options.Election
 	proposed       proposals
 	applied        watermark
 	queue          applyQueue
@@ -215,11 +217,19 @@ type Config struct {
 	// AppliesLocalMerges is the same, even if a node's settings turn local merges off. Only such a merge
 	// can move a bad block.
 	AppliesLocalMerges func() bool
+
+	// LostTail is what the log has discarded of this member's records, or nil. If it is set,
+	// LostTailExpired is called when the member stops waiting for others, and LostTailEnded when it has
+	// caught up with a leader. Neither may block.
+	LostTail        *LostTail
+	LostTailExpired func()
+	LostTailEnded   func(writesLost bool)
 }
 
 // Options are the same for all groups of a node; replica.Options explains them.
 type Options struct {
 	Heartbeat, Election, Lease time.Duration
+	LostTailWait               time.Duration
 	ConfirmReads               bool
 	Clock                      func() time.Duration
 	WallClock                  func() time.Time
@@ -354,6 +364,7 @@ func Open(c Config) (*Group, error) {
 	}
 	index, term := sm.Applied()
 	g.applied.set(index)
+	g.lostTail = newTailRecovery(c, index)
 	first, err := g.store.FirstIndex()
 	last, err2 := g.store.LastIndex()
 	if err := errors.Join(err, err2); err != nil {

@@ -17,7 +17,7 @@ import (
 func (g *Group) step(e *event) {
 	m := e.msg
 	from := m.GetFrom()
-	if g.mustDrop(m) {
+	if g.mustDrop(m) || g.withholdsVote(m) {
 		return
 	}
 	if IsTimed(m) || IsVote(m) {
@@ -76,6 +76,9 @@ func (g *Group) step(e *event) {
 	g.store.outlines = m.GetType() == raftpb.MsgTimeoutNow
 	err := g.raft.Step(m)
 	g.store.outlines = false
+	if g.lostTail != nil && m.GetType() == raftpb.MsgHeartbeat {
+		g.lostTail.heartbeatTerm = m.GetTerm()
+	}
 	if err != nil {
 		g.Log.Debug("raft refused a message", "type", m.GetType(), "from", from, "err", err)
 	}
@@ -115,6 +118,9 @@ const (
 func (g *Group) tick(now time.Duration, beat bool) {
 	g.ticks.Add(1)
 	leads := g.Leads()
+	if g.lostTail != nil {
+		g.tickLostTail()
+	}
 	if g.stateLoss.loss != 0 {
 		g.tickRecovery()
 	} else if g.hasDiverged() {
@@ -325,6 +331,9 @@ func (g *Group) send(m *raftpb.Message) {
 		if g.resuming || g.abstains() || g.host.SlowLog() && g.campaign.yields(g.opt.Clock()) {
 			return // do not campaign: other members are better candidates
 		}
+		g.lostTail.markLostTail(m)
+	case raftpb.MsgPreVoteResp:
+		g.lostTail.markLostTail(m)
 	}
 	g.enqueue(to, out)
 }

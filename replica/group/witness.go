@@ -173,6 +173,7 @@ func (w *Witness) vote(group uint64, s *witnessGroup, m *raftpb.Message) {
 	answer := w.message(raftpb.MsgVoteResp, from, term)
 	if m.GetType() == raftpb.MsgPreVote {
 		answer.Type = raftpb.MsgPreVoteResp.Enum()
+		s.now.Mark.putClosedInto(answer)
 	}
 	switch {
 	case !free || !s.now.Mark.admits(from, m.GetLogTerm(), m.GetIndex()):

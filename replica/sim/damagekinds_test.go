@@ -89,6 +89,8 @@ func nodeFileKinds() []fileKind {
 			options: func(o *replica.Options) { o.LogBytes = 4 * o.SegmentBytes }, create: (*damageRun).sealSegment},
 		{name: "spare-segment", pattern: segment, injuries: zeros, aim: start},
 		{name: "log-index", pattern: `log/index`, agents: []agentState{agentStopped}, change: restart},
+		{name: "log-end", pattern: `log/end`, change: restart,
+			agents: []agentState{agentRunning, agentStopped}}, // it is never synced, so a crash may leave it empty
 		{name: "identity", pattern: `node\.json`, change: (*damageRun).renewKeys},
 		{name: "cluster-state", pattern: `cluster/state`, describedBy: "cluster-state-2"},
 		{name: "cluster-state-2", pattern: `cluster/state-2`},

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"trinas/replica/disk"
+	"trinas/replica/group"
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
 )
@@ -46,6 +47,10 @@ type incarnationFile struct {
 	// (group/loststate.go).
 	Lost     map[uint64]uint64 `json:"lost,omitempty"`
 	Regained []uint64          `json:"regained,omitempty"`
+
+	// Both are by group (losttail.go). Releases up to 0.4.0 ignore and drop them.
+	Tails      map[uint64]group.LostTail `json:"lost_tails,omitempty"`
+	LostWrites map[uint64]LostWrites     `json:"lost_writes,omitempty"`
 }
 
 func (l *incarnationFile) clone() incarnationFile {
@@ -54,6 +59,9 @@ func (l *incarnationFile) clone() incarnationFile {
 	out.Met, out.Lost = map[uint64]incarnation{}, map[uint64]uint64{}
 	maps.Copy(out.Met, l.Met)
 	maps.Copy(out.Lost, l.Lost)
+	out.Tails, out.LostWrites = map[uint64]group.LostTail{}, map[uint64]LostWrites{}
+	maps.Copy(out.Tails, l.Tails)
+	maps.Copy(out.LostWrites, l.LostWrites)
 	return out
 }
 
@@ -123,10 +131,18 @@ type store struct {
 	incarnationFile incarnationFile
 }
 
-// open reads the file and begins a new incarnation, which is durable when open returns. If the file
-// is corrupt or missing, as after an upgrade from a version without incarnations, the history
-// starts empty. A peer that has recorded an earlier incarnation reports it in the handshake.
+// open reads the file and begins a new incarnation, which is durable when open returns.
 func (k *store) open(fsys disk.FS) error {
+	if err := k.load(fsys); err != nil {
+		return err
+	}
+	return k.change(func(l *incarnationFile) { l.begin() })
+}
+
+// load reads the file. If it is corrupt or missing, as after an upgrade from a version without
+// incarnations, the history starts empty. A peer that has recorded an earlier incarnation reports it
+// in the handshake.
+func (k *store) load(fsys disk.FS) error {
 	k.disk, k.saving = fsys, make(chan struct{}, 1)
 	none := incarnationFile{Format: incarnationsFormat, First: 1}
 	k.incarnationFile = none
@@ -141,7 +157,7 @@ func (k *store) open(fsys disk.FS) error {
 	case k.incarnationFile.Format != incarnationsFormat:
 		return fmt.Errorf("%s has format %d, this version knows %d: install the trinas version that wrote it", fsys.Path(datadir.IncarnationsFile), k.incarnationFile.Format, incarnationsFormat)
 	}
-	return k.change(func(l *incarnationFile) { l.begin() })
+	return nil
 }
 
 // read calls get with the store's lock held and returns its result.

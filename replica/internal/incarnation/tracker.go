@@ -53,19 +53,22 @@ type Config struct {
 // Tracker knows the incarnations of this node and of its peers.
 type Tracker struct {
 	Config
-	store     store
-	handshake *handshake
-	stateLost chan struct{} // wakes Run (capacity 1)
+	store       store
+	handshake   *handshake
+	stateLost   chan struct{} // wakes Run (capacity 1)
+	tailChanged chan struct{} // wakes SaveTailOutcomes (capacity 1)
 
 	mu sync.Mutex
 	// rejoinedGroups lists the groups whose local member participates again after losing its state.
 	// That has yet to be recorded in the store.
 	rejoinedGroups []uint64
+	tailOutcomes   map[uint64]tailOutcome // by group; not recorded in the store yet
 }
 
 // Open begins a new incarnation, which is durable when Open returns.
 func Open(c Config) (*Tracker, error) {
-	t := &Tracker{Config: c, handshake: newHandshake(c.Next), stateLost: make(chan struct{}, 1)}
+	t := &Tracker{Config: c, handshake: newHandshake(c.Next), stateLost: make(chan struct{}, 1),
+		tailChanged: make(chan struct{}, 1), tailOutcomes: map[uint64]tailOutcome{}}
 	if err := t.store.open(c.Disk); err != nil {
 		return nil, err
 	}

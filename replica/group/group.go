@@ -351,7 +351,7 @@ func Open(c Config) (*Group, error) {
 		links:              linkState{costs: map[uint64]statedCost{}},
 		stateLoss:          stateLoss{loss: host.Loss()},
 	}
-	g.store = &storage{Group: log.Group(id), sm: sm, redeem: g.resolveIndirectEntries}
+	g.store = &storage{Group: log.Group(id), sm: sm, redeem: g.resolveIndirectEntries, isCommitted: g.isCommitted}
 	g.indirectWrites.due = make(chan struct{}, 1)
 	g.unsettled = make(chan struct{}, 1)
 	g.proposed.init(int(opt.inFlightBytes()), g.largeTarget)

@@ -35,8 +35,7 @@ func (g *Group) resolveIndirectEntries(entries []*raftpb.Entry) error {
 		if g.Volume == nil || !volume.IsIndirectEntry(own.Data) {
 			continue
 		}
-		// A resync can deliver the entry only if it is committed.
-		committed := own.Index <= max(g.earlyApply.committed, g.applied.get())
+		committed := g.isCommitted(own.Index)
 		if committed && g.isBeyondLogLimit(own.Index) {
 			return raft.ErrCompacted
 		}

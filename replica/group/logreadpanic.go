@@ -15,6 +15,9 @@ import (
 // other volumes. So storage itself panics, with a logReadPanic. The owner of the Raft loop recovers
 // it in recoverLogRead and stops the group before any output that Raft has produced since the last round
 // is sent. All other panics propagate.
+//
+// That is the last resort. A committed entry that another member needs counts as compacted if it cannot
+// be read, so that member gets a resync. The node then disposes of the segment (internal/filecheck).
 
 // logReadPanic is the value that storage panics with.
 type logReadPanic struct{ err error }
@@ -32,13 +35,28 @@ func (s *storage) Entries(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 		read = s.Group.Outlines
 	}
 	es, err := read(lo, hi, maxSize)
-	if err == nil && !s.applies {
+	switch {
+	case s.applies:
+	case err == nil:
 		err = s.redeem(es)
+	case isReadFailure(err) && s.isCommitted(lo):
+		return nil, raft.ErrCompacted
 	}
-	if err != nil && !errors.Is(err, raft.ErrCompacted) && !errors.Is(err, raft.ErrUnavailable) {
+	if isReadFailure(err) {
 		panic(logReadPanic{err})
 	}
 	return es, err
+}
+
+// isReadFailure reports whether an error from the log means more than that it lacks the entries.
+func isReadFailure(err error) bool {
+	return err != nil && !errors.Is(err, raft.ErrCompacted) && !errors.Is(err, raft.ErrUnavailable)
+}
+
+// isCommitted reports whether the entry at index is known to be committed. Only then can a resync
+// deliver it. Raft loop owner only.
+func (g *Group) isCommitted(index uint64) bool {
+	return index <= max(g.earlyApply.committed, g.applied.get())
 }
 
 // recoverLogRead recovers a logReadPanic and stops the group. The owner of the Raft loop defers it.

@@ -1,7 +1,6 @@
 package group
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -204,11 +203,8 @@ func (g *Group) applyOwnLog(commit uint64) error {
 	end := min(commit, last)
 	for g.applied.get() < end {
 		es, err := g.store.Group.Entries(g.applied.get()+1, end+1, maxApplyBytes)
-		if errors.Is(err, raft.ErrCompacted) {
-			return nil
-		}
 		if err != nil {
-			return err
+			return nil // the entries are compacted or damaged, and the resync brings their data
 		}
 		for _, e := range es {
 			apply := g.applyEntry

@@ -100,12 +100,8 @@ func (g *Group) answerEntries(from, least, index, term uint64, reply []byte) ([]
 	last = min(last, g.applied.get())
 	var entries []*raftpb.Entry
 	if status == entriesFollow && index < last {
-		entries, err = g.store.Group.Entries(index+1, last+1, entriesChunkBytes)
-		if errors.Is(err, raft.ErrCompacted) {
-			status = entriesCompacted
-		} else if err != nil {
-			g.Fail(fmt.Errorf("%w: read the log of %s: %w", volume.ErrDamaged, g.Name, err))
-			return nil, err
+		if entries, err = g.store.Group.Entries(index+1, last+1, entriesChunkBytes); err != nil {
+			status = entriesCompacted // a newer table also replaces entries that cannot be read
 		}
 	}
 	reply = binary.LittleEndian.AppendUint64(append(reply, status), last)

@@ -12,8 +12,9 @@ import (
 // storage implements raft.Storage on top of the group's log and state machine.
 type storage struct {
 	*wal.Group
-	sm     StateMachine
-	redeem func([]*raftpb.Entry) error
+	sm          StateMachine
+	redeem      func([]*raftpb.Entry) error
+	isCommitted func(index uint64) bool
 
 	outlines bool // Raft needs only the types of entries, not their data (Group.startCampaign)
 	applies  bool // Raft is reading entries to apply them, not to send them

@@ -1,8 +1,6 @@
 package sim
 
 import (
-	"context"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,35 +21,6 @@ func (c *Cluster) writeSlots(node uint64, vol volume.ID, f volume.Attr, slots, s
 			c.t.Fatalf("write slot %d through node %d: %v, errno %d", slot, node, err, res.Err)
 		}
 	}
-}
-
-// Goal: a primary that cannot read the log for a secondary that lags takes its replica out of service and says
-// why; the volume and the agent continue; it comes back when the disk is well. Method: a secondary is away while
-// more is written than the log's cache holds, and reads of the primary's log fail when it is back.
-func TestCluster_LogUnreadForSecondary(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := New(t, 61, 3, smallCache)
-		vol := c.Volume("v")
-		f := c.create(vol, "f")
-		bad := c.Primary(vol)
-		away := bad%3 + 1
-		c.Net.Isolate(away)
-		c.writeSlots(bad, vol, f, 64, 0)
-		c.nodes[bad-1].trouble.set(func(t *trouble) { t.read = "log/" })
-		c.Net.Rejoin(away)
-		c.wait("the replica's failure", func() bool { state, _ := c.replicaState(vol, bad); return state == "Failed" })
-		if _, reason := c.replicaState(vol, bad); !strings.Contains(reason, "read the log") || !strings.Contains(reason, "log/") {
-			t.Errorf("the reason is %q", reason)
-		}
-		c.writeSlots(bad, vol, f, 8, 100) // through the others
-		c.nodes[bad-1].trouble.clear()
-		if err := c.Node(bad).RetryReplica(context.Background(), "v"); err != nil {
-			t.Error(err)
-		}
-		c.waitUpToDate(vol)
-		c.sameEverywhere(vol)
-	})
 }
 
 // Goal: a replica whose log cannot be read after a start stays out of service; its node serves through the others,
@@ -78,42 +47,5 @@ func TestCluster_LogUnreadAtStart(t *testing.T) {
 		c.wait("the replica to come back", func() bool { state, _ := c.replicaState(vol, bad); return state == "UpToDate" })
 		c.waitUpToDate(vol)
 		c.sameEverywhere(vol)
-	})
-}
-
-// Goal: the same of the log of the cluster's own state: the node continues serving volumes, refuses what would change the
-// cluster, with the reason, and takes part again when its disk is well.
-func TestCluster_LogUnreadOfCluster(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := New(t, 63, 3, func(o *replica.Options) { o.LogCacheBytes = 2 << 10 })
-		vol := c.Volume("v")
-		ctx := context.Background()
-		c.Transfer(vol, 1)
-		c.Net.Isolate(3)
-		for range 20 {
-			if _, err := c.Node(1).NewToken(ctx, ""); err != nil {
-				t.Fatal(err)
-			}
-		}
-		for id := uint64(1); id <= 2; id++ { // one of them leads the cluster's group
-			c.nodes[id-1].trouble.set(func(t *trouble) { t.read = "log/" })
-		}
-		c.Net.Rejoin(3)
-		failed := func(id uint64) bool {
-			_, err := c.Node(id).NewToken(ctx, "")
-			return err != nil && strings.Contains(err.Error(), "cluster is out of service on this node")
-		}
-		c.wait("the failure of the cluster's log", func() bool { return failed(1) || failed(2) })
-		c.create(vol, "f")
-		for id := uint64(1); id <= 2; id++ {
-			c.nodes[id-1].trouble.clear()
-		}
-		time.Sleep(5 * time.Minute)
-		for id := uint64(1); id <= 3; id++ {
-			if _, err := c.Node(id).NewToken(ctx, ""); err != nil {
-				t.Errorf("node %d, after its disk was mended: %v", id, err)
-			}
-		}
 	})
 }

@@ -79,11 +79,16 @@ func (c fileCheck) unrepaired() []readback.Damage {
 }
 
 func (c fileCheck) needsRecheck(now time.Duration) bool {
-	return len(c.unrepaired()) > 0 && now-c.ended >= max(recheckAfter, recheckShare*(c.ended-c.began))
+	return len(c.unrepaired()) > 0 && c.mayRepeat(now)
+}
+
+func (c fileCheck) mayRepeat(now time.Duration) bool {
+	return c.ended == 0 || now-c.ended >= max(recheckAfter, recheckShare*(c.ended-c.began))
 }
 
 // Run runs the checks that verifications request. It also checks the node's own files
-// once per Interval, because a node without replicas takes part in no verification.
+// once per Interval, because a node without replicas takes part in no verification. And it repairs
+// them when the log has met damage.
 func (fc *Checker) Run() {
 	ctx := fc.Context()
 	opened := fc.Clock()
@@ -106,6 +111,8 @@ func (fc *Checker) runDueFileChecks(ctx context.Context, opened time.Duration) {
 	now, own := fc.Clock(), fc.own
 	if every := fc.Interval; every > 0 && now-max(opened, own.began) >= every {
 		_ = fc.checkOwnFiles(ctx, fc.Repair)
+	} else if own.mayRepeat(now) && fc.WAL != nil && fc.WAL.MetDamage() {
+		_ = fc.checkOwnFiles(ctx, true)
 	} else if own.needsRecheck(now) {
 		_ = fc.checkOwnFiles(ctx, own.repair)
 	}

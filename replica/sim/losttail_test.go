@@ -16,6 +16,7 @@ import (
 	"trinas/replica"
 	"trinas/replica/disk"
 	"trinas/replica/volume"
+	"trinas/replica/wal"
 )
 
 // lastWrite is the content of the write that these tests damage.
@@ -401,4 +402,38 @@ func TestLostTail_ClusterGroup(t *testing.T) {
 		r.Start(1)
 		r.wait("the setting", func() bool { return r.Node(3).TrashTime(r.vol) == 5*time.Hour })
 	})
+}
+
+// Goal: a node that may have lost a vote grants none in the term of that vote. Method: node 2's last
+// frame is its vote for node 1, and node 3 has not heard of that term.
+func TestLostTail_LostVote(t *testing.T) {
+	withTailRun(t, 3, func(r tailRun) {
+		term := func(node uint64) uint64 { return r.status(node).Volumes[0].Term }
+		before := term(1)
+		for id := range uint64(3) {
+			r.Crash(id + 1)
+		}
+		r.appendDamagedVote(2, before+1, 1)
+		r.start(2, 3)
+		r.mustRead(3, 1, 8*time.Second)
+		if got := term(3); got <= before+1 {
+			r.t.Errorf("the primary has term %d, in which node 2 had voted for node 1", got)
+		}
+	})
+}
+
+// appendDamagedVote ends the log of a stopped node with a vote whose record is damaged.
+func (r tailRun) appendDamagedVote(node, term, vote uint64) {
+	d := r.nodes[node-1].disk
+	log, err := wal.Open(d.FS().Sub(replica.LogDir), wal.Options{SegmentBytes: r.nodes[node-1].opt.SegmentBytes}, nil)
+	r.must(err)
+	g, done := log.Group(uint64(r.vol)), make(chan error, 1)
+	state := g.HardState()
+	state.Term, state.Vote = &term, &vote
+	log.Append(wal.Append{Group: g, HardState: state, Done: func(err error) { done <- err }})
+	r.must(<-done)
+	d.Crash()
+	_ = log.Close() // the disk has crashed
+	path, off := r.lastFrame(node)
+	r.overwrite(node, path, off+100, []byte{0xff})
 }

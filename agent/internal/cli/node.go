@@ -146,8 +146,8 @@ mounted. The node's guests keep running. It votes again when the others have bro
 The command needs a majority of the nodes. It is refused while a volume has its only replica on the
 old disk. It is also refused while one of this node's volumes has no primary, because the old disk
 may then have its only current copy. That disk no longer counts after a rebuild. If it is lost, name
-such volumes with --accept-loss. They stay blocked until a node with a current copy returns, or until
-"trinas node survive" continues with an older copy.
+such volumes with --accept-loss. They stay blocked until a node with a current copy returns, or
+until "trinas node survive" continues with an older copy.
 
 The node keeps its key, which is on the old disk too: if you cannot erase that disk, use
 "trinas node replace" instead.`,

@@ -44,7 +44,7 @@ func OpenDiskless(opt Options, cause error) (*Node, error) {
 	}
 	state := &disklessState{}
 	state.cause.Store(new(cause.Error()))
-	return openNode(opt.withDefaults(), state, false)
+	return openNode(opt.withDefaults(), state)
 }
 
 // InspectStateDir is Inspect for the copy in a state directory.

@@ -50,7 +50,6 @@ type Node struct {
 	wal        *wal.Log             // nil on a witness, and on a diskless node
 	witness    *group.Witness       // on a witness only
 	diskless   *disklessState       // on a diskless node only
-	offline    bool                 // OpenOffline has opened it, and Connect starts it
 	net        *network
 
 	// The parts, which parts.go connects.
@@ -78,9 +77,6 @@ type Node struct {
 	changes *group.RecentWrites
 	buffer  group.Buffer
 	opened  *volume.OpenObjectLimit
-
-	// primaries maps each volume without a local replica to the node that last served it.
-	primaries sync.Map
 
 	// The input of health and statistics that no part owns.
 	hostReport  atomic.Pointer[Machine]

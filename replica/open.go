@@ -26,17 +26,27 @@ import (
 // replicas are open; they serve requests once their groups have a primary. It returns ErrNoIdentity
 // if the data directory is empty. After an error that satisfies disk.IsNoSpace, Open may be called
 // again.
-func Open(opt Options) (*Node, error) { return openDataDir(opt, false) }
+func Open(opt Options) (*Node, error) {
+	opt = opt.withDefaults()
+	n, err := openNode(opt, nil)
+	if disk.IsNoSpace(err) && disk.DropBallast(opt.Disk.Sub(datadir.LogDir)) {
+		return openNode(opt, nil)
+	}
+	return n, err
+}
 
 // OpenOffline is Open, except that the node takes no port and contacts no other node until Connect. So
 // the same node may run diskless meanwhile. Until then, only Connect, Abandon, Close and the methods
 // that name the node may be called. A witness connects at once.
-func OpenOffline(opt Options) (*Node, error) { return openDataDir(opt, true) }
+func OpenOffline(opt Options) (*Node, error) {
+	opt.offline = true
+	return Open(opt)
+}
 
 // Connect starts a node that OpenOffline has returned. Call it once, after the diskless node has been
 // abandoned or closed. After an error the node must be closed.
 func (n *Node) Connect() error {
-	if !n.offline {
+	if !n.opt.offline {
 		return nil
 	}
 	if t, ok := n.net.Network.(*transport.Transport); ok {
@@ -53,16 +63,7 @@ func (n *Node) Connect() error {
 	return nil
 }
 
-func openDataDir(opt Options, offline bool) (*Node, error) {
-	opt = opt.withDefaults()
-	n, err := openNode(opt, nil, offline)
-	if disk.IsNoSpace(err) && disk.DropBallast(opt.Disk.Sub(datadir.LogDir)) {
-		return openNode(opt, nil, offline)
-	}
-	return n, err
-}
-
-func openNode(opt Options, diskless *disklessState, offline bool) (*Node, error) {
+func openNode(opt Options, diskless *disklessState) (*Node, error) {
 	id, err := datadir.ReadIdentity(opt.Disk)
 	if errors.Is(err, ErrNoIdentity) {
 		if err := datadir.CheckNoOrphan(opt.Disk); err != nil {
@@ -80,10 +81,10 @@ func openNode(opt Options, diskless *disklessState, offline bool) (*Node, error)
 	if err := eviction.Check(opt.Disk, id); err != nil {
 		return nil, err
 	}
+	opt.offline = opt.offline && !id.Witness
 	n := &Node{
 		id: id.Node, identity: id, opt: opt, log: opt.Log.With("node", id.Name),
 		diskless:    diskless,
-		offline:     offline && !id.Witness,
 		replicas:    &local.Table{},
 		volumeSpace: knownSpace{by: map[volume.ID]volume.Space{}},
 		speed:       slowlog.Detector{Every: opt.Heartbeat},
@@ -109,7 +110,7 @@ func openNode(opt Options, diskless *disklessState, offline bool) (*Node, error)
 		n.stop()
 		return nil, err
 	}
-	if !n.offline {
+	if !n.opt.offline {
 		n.keepStateDir()
 	}
 	return n, nil
@@ -152,7 +153,7 @@ func (n *Node) open() error {
 	if err := n.supervisor.Open(); err != nil {
 		return err
 	}
-	if !n.offline {
+	if !n.opt.offline {
 		n.start()
 	}
 	return nil

@@ -68,7 +68,7 @@ func (n *Node) createReplicaParts() {
 		},
 	})
 	n.files = filecheck.New(filecheck.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, WAL: n.wal, Small: n.smallFiles,
-		Interval: n.opt.VerifyInterval, Repair: n.opt.VerifyRepair, Rate: func() int64 { return n.verifier().Rate() }})
+		Interval: n.opt.VerifyInterval, Repair: n.opt.VerifyRepair, Rate: func() int64 { return n.verifier().Rate() }, ReadFailed: n.noteReadError})
 }
 
 // createPeerParts creates the parts that deal with the other nodes.

@@ -52,6 +52,7 @@ func TestLogSector_LaggingSecondary(t *testing.T) {
 		r.writeSlots(1, r.vol, r.f, 1, 100)
 		r.Start(2)
 		r.mustHeal(1)
+		r.wait("the count of the error", func() bool { return r.status(1).Node.ReadErrors == 1 })
 	}, smallCache, logEverything)
 }
 

@@ -1,11 +1,6 @@
 package wal
 
-import (
-	"errors"
-	"syscall"
-
-	"trinas/replica/disk"
-)
+import "trinas/replica/disk"
 
 // A replay treats an unreadable block like one with wrong content. The checksums then decide whether
 // anything is lost. In unused space nothing is, and the next write to the block makes it readable.
@@ -48,7 +43,7 @@ type tolerantFile struct {
 
 // ReadAt repeats a failed read block by block.
 func (f tolerantFile) ReadAt(p []byte, off int64) (int, error) {
-	if n, err := f.File.ReadAt(p, off); !errors.Is(err, syscall.EIO) {
+	if n, err := f.File.ReadAt(p, off); !disk.IsUnreadable(err) {
 		return n, err
 	}
 	for done := 0; done < len(p); {
@@ -57,7 +52,7 @@ func (f tolerantFile) ReadAt(p []byte, off int64) (int, error) {
 		part := p[done:min(len(p), int(block.offset+disk.BlockBytes-off))]
 		if f.unreadable[block] == nil {
 			err := readFull(f.File, part, at)
-			if err != nil && (!errors.Is(err, syscall.EIO) || len(f.unreadable) == maxUnreadableBlocks) {
+			if err != nil && (!disk.IsUnreadable(err) || len(f.unreadable) == maxUnreadableBlocks) {
 				return done, err
 			}
 			if err != nil {

@@ -47,6 +47,8 @@ type Config struct {
 	Repair   bool          // scheduled checks repair what they find
 	// Rate returns the bytes per second that a verification may read, or 0 for no limit.
 	Rate func() int64
+	// ReadFailed is called once for each file that turns out to be unreadable.
+	ReadFailed func(error)
 }
 
 // Checker runs the checks one at a time, in Run.
@@ -232,7 +234,9 @@ func (fc *Checker) logFileCheck(last, now fileCheck, scope ...any) {
 		if !has(before, d.Path) {
 			log.Error("a file that this node needs at its next start is damaged", "event", "file-damaged",
 				"path", d.Path, "reason", d.Cause, "repair", now.repair)
-			before = append(before, d)
+			if before = append(before, d); d.ReadError != nil {
+				fc.ReadFailed(d.ReadError)
+			}
 		}
 	}
 	for _, d := range before {

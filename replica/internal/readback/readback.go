@@ -23,6 +23,8 @@ type Damage struct {
 	Path     string `json:"path"` // the full path on its node
 	Cause    string `json:"cause"`
 	Repaired bool   `json:"repaired"`
+	// ReadError is the disk's error if it could not read the file. Only the file's own node has it.
+	ReadError error `json:"-"`
 }
 
 // NewDamage describes a file for which a check has returned err.
@@ -30,7 +32,11 @@ func NewDamage(fsys disk.FS, name string, err error) Damage {
 	if errors.Is(err, fs.ErrNotExist) {
 		return Damage{Path: fsys.Path(name), Cause: "it is missing"}
 	}
-	return Damage{Path: fsys.Path(name), Cause: err.Error()}
+	d := Damage{Path: fsys.Path(name), Cause: err.Error()}
+	if disk.IsUnreadable(err) {
+		d.ReadError = err
+	}
+	return d
 }
 
 // NoteRepair records the result of an attempt to repair the file.

@@ -187,7 +187,7 @@ func volumeEvents() []Event {
 		{
 			Name: "rescue-changed", ID: "1d3f045e798f4af7af8f85354f152d49", Level: slog.LevelWarn,
 			Text: "trinas rescue has read data with a wrong checksum",
-			Meaning: "The disk has changed the data. Or the data is newer than the state that rescue shows: " +
+			Meaning: "The disk has changed the data, or cannot read it. Or the data is newer than the state that rescue shows: " +
 				"the node had written it, but its log does not say that it was committed.",
 			Next: "Compare the file with another node's copy, if there is one.",
 		},

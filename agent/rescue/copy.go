@@ -197,7 +197,7 @@ func (c *Copier) bytes(ctx context.Context, attr volume.Attr, name string, out *
 	missing := doubts.Lost.bytes()
 	c.DataBytes += attr.SizeBytes - missing
 	c.UncheckedBytes += doubts.Unchecked.bytes()
-	if len(doubts.Lost)+len(doubts.Unverified) > 0 {
+	if len(doubts.Lost)+len(doubts.Unverified) > 0 || len(doubts.Unchecked) > 0 && c.Volume.ChecksumsUnreadable() {
 		c.Doubtful = append(c.Doubtful, DoubtfulFile{text.Name(name), doubts})
 	}
 	if missing > 0 {

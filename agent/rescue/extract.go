@@ -67,9 +67,15 @@ type Doubts struct {
 // errErased is the error of a read of blocks whose data is gone.
 var errErased = errors.New("the disk has zeros where the file had data; a later log entry may have freed them")
 
-// inspect compares the bytes [off, end) with their checksums. It may return errErased.
+// errUnreadable is the error of a read of a bad sector, or of a block that is marked as bad.
+var errUnreadable = errors.New("the disk cannot read the block, or it was already lost when it was copied to this node")
+
+// inspect compares the bytes [off, end) with their checksums. It may return errErased or errUnreadable.
 func (v *Volume) inspect(file volume.FileID, gen uint32, off, end uint64) (volume.Inspection, error) {
 	found, err := v.replica.Inspect(file, gen, off, end)
+	if err == nil && len(found.Unreadable) > 0 {
+		err = errUnreadable
+	}
 	if err == nil && (len(found.Erased) > 0 || v.mayLackBlocks && len(found.UnknownZeros) > 0) {
 		err = errErased
 	}

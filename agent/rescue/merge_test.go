@@ -89,6 +89,13 @@ func (c *crashing) merge(steps int) {
 // rescued crashes the node, and copies the image out of its directory.
 func (c *crashing) rescued(opt Options) (cp *Copier, name string, data []byte) {
 	c.t.Helper()
+	c.crash()
+	return c.copyImage(openStore(c.t, c.dir, opt))
+}
+
+// crash stops the node, and writes its log.
+func (c *crashing) crash() {
+	c.t.Helper()
 	c.must(c.v.Close())
 	log, err := wal.Open(disk.OS(c.dir).Sub(replica.LogDir), wal.Options{SegmentBytes: 16 << 20}, slog.New(slog.DiscardHandler))
 	c.must(err)
@@ -97,8 +104,11 @@ func (c *crashing) rescued(opt Options) (cp *Copier, name string, data []byte) {
 	log.Append(wal.Append{Group: g, Entries: c.entries, Sync: true, Done: func(err error) { done <- err },
 		HardState: &raftpb.HardState{Term: proto.Uint64(testTerm), Vote: proto.Uint64(1), Commit: proto.Uint64(c.commit)}})
 	c.must(errors.Join(<-done, log.Close()))
+}
 
-	cp, dest := &Copier{Volume: vm(c.t, openStore(c.t, c.dir, opt))}, c.t.TempDir()
+func (c *crashing) copyImage(s *Store) (cp *Copier, name string, data []byte) {
+	c.t.Helper()
+	cp, dest := &Copier{Volume: vm(c.t, s)}, c.t.TempDir()
 	c.must(cp.Copy(c.t.Context(), image.Path, dest))
 	copies, err := os.ReadDir(dest)
 	c.must(err)
@@ -124,10 +134,28 @@ func TestCopy_CrashDuringMerge(t *testing.T) {
 }
 
 // Goal: the replay of a partial write does not vouch for the rest of its block. That may have been damaged
-// before the write, and the crash has lost the checksum that said so.
+// before the write, and the crash has lost the checksum and the record that said so.
 func TestCopy_PartialWriteOverDamage(t *testing.T) {
-	c := newCrashing(t)
 	const block = 3 * disk.BlockBytes
+	c := writeOverDamage(t, block)
+	c.must(os.RemoveAll(filepath.Join(c.dir, replica.VolumeDir(testVolume), "lost")))
+	cp, _, got := c.rescued(Options{})
+	if !bytes.HasPrefix(got[block:], []byte("damage")) || cp.UncheckedBytes != disk.BlockBytes {
+		t.Errorf("the block begins with %q, and %d bytes count as unchecked", got[block:][:8], cp.UncheckedBytes)
+	}
+}
+
+// Goal: with the node's record of that damage, the block is listed as wrong.
+func TestCopy_PartialWriteOverRecordedDamage(t *testing.T) {
+	cp, _, _ := writeOverDamage(t, 0).rescued(Options{})
+	if len(cp.Doubtful) != 1 || !slices.Equal(cp.Doubtful[0].Unverified, Ranges{{0, disk.BlockBytes}}) {
+		t.Errorf("doubts: %+v", cp.Doubtful)
+	}
+}
+
+// writeOverDamage damages the block at an offset, and then writes a part of it.
+func writeOverDamage(t *testing.T, block int64) *crashing {
+	c := newCrashing(t)
 	objects, err := filepath.Glob(filepath.Join(c.dir, replica.VolumeDir(testVolume), "objects/*/*"))
 	c.must(err)
 	for _, name := range objects {
@@ -136,11 +164,8 @@ func TestCopy_PartialWriteOverDamage(t *testing.T) {
 		_, err = file.WriteAt([]byte("damage"), block)
 		c.must(errors.Join(err, file.Close()))
 	}
-	c.write(block+512, []byte("a part"))
-	cp, _, got := c.rescued(Options{})
-	if !bytes.HasPrefix(got[block:], []byte("damage")) || cp.UncheckedBytes != disk.BlockBytes {
-		t.Errorf("the block begins with %q, and %d bytes count as unchecked", got[block:][:8], cp.UncheckedBytes)
-	}
+	c.write(uint64(block)+512, []byte("a part"))
+	return c
 }
 
 // Goal: without the log, the blocks that a merge has freed are named as lost, whether or not their checksums were cleared on the disk.

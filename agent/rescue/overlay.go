@@ -35,6 +35,9 @@ type tree struct {
 	// hidden holds directories that were removed with all they contained: base is not looked at
 	// beneath them, even when a directory of that name is made again.
 	hidden map[string]bool
+
+	// unreadable has the paths of the files in which a read has met a bad sector, as keys.
+	unreadable sync.Map
 }
 
 // NewOverlay returns an Overlay over base that keeps changed blocks in an unnamed file in
@@ -349,8 +352,19 @@ func (o *Overlay) SyncDir(string) error { return nil }
 func (o *Overlay) Space() (disk.Space, error) { return o.tree.base.Space() }
 
 // Sub is the tree under dir.
-func (o *Overlay) Sub(dir string) disk.FS {
+func (o *Overlay) Sub(dir string) disk.FS { return o.sub(dir) }
+
+func (o *Overlay) sub(dir string) *Overlay {
 	return &Overlay{tree: o.tree, dir: path.Join(o.dir, dir)}
+}
+
+// hasUnreadable reports whether a read has met a bad sector in a file below dir.
+func (o *Overlay) hasUnreadable(dir string) (found bool) {
+	o.tree.unreadable.Range(func(name, _ any) bool {
+		found = strings.HasPrefix(name.(string), path.Join(o.dir, dir)+"/")
+		return !found
+	})
+	return found
 }
 
 // Path is where name is, or would be, in the base.

@@ -160,13 +160,27 @@ func (f *file) readWithin(p []byte, off int64) error {
 	if f.shows(off) {
 		want := min(int64(len(p)), f.shown-off)
 		var err error
-		n, err = f.source.ReadAt(p[:want], off)
+		n, err = f.readBase(p[:want], off)
 		if int64(n) < want {
 			return fmt.Errorf("read %s at %d: %w", f.tree.base.Path(f.base), off, unexpected(err))
 		}
 	}
 	clear(p[n:])
 	return nil
+}
+
+// readBase reads bytes of the base that lie in one block. After an error it asks the disk for that block
+// alone, because the page cache may fail a larger range for one bad sector.
+func (f *file) readBase(p []byte, off int64) (int, error) {
+	n, err := f.source.ReadAt(p, off)
+	if !disk.IsUnreadable(err) {
+		return n, err
+	}
+	block, skip := disk.AlignedBytes(disk.BlockBytes), int(off%disk.BlockBytes)
+	if n, err = f.source.ReadStored(block, off-int64(skip)); disk.IsUnreadable(err) {
+		f.tree.unreadable.Store(f.base, true)
+	}
+	return copy(p, block[min(skip, n):n]), err
 }
 
 // unexpected turns an end of file where bytes must be into the error that it is.

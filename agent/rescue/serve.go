@@ -63,11 +63,11 @@ func (b backend) Do(_ context.Context, id volume.ID, op *volume.Op, res *volume.
 	}
 	op.Cred = volume.Cred{}
 	var err error
-	if *res, err = v.replica.Query(op); err == nil && op.Kind == volume.Read && res.Count > 0 {
-		_, err = v.inspect(op.File, op.Gen, op.Offset, op.Offset+uint64(res.Count))
-	}
-	if err != nil {
+	if *res, err = v.answer(op); err != nil {
 		*res = volume.Result{Err: volume.EIO}
+	}
+	if err != nil && op.Kind == volume.Read {
+		v.noteRefused(op)
 	}
 	res.Access &^= changes
 	return nil

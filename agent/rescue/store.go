@@ -67,6 +67,14 @@ type Volume struct {
 
 	mayLackBlocks bool // entries that are not shown may have freed blocks of the files that are
 	replica       *volume.Volume
+	files         *Overlay // the volume's directory
+	refused       *refusedBlocks
+}
+
+// ChecksumsUnreadable reports whether a read has met a bad sector in one of the volume's checksum
+// files. Bytes without a checksum are then a sign of damage.
+func (v *Volume) ChecksumsUnreadable() bool {
+	return v.files != nil && v.files.hasUnreadable(volume.ChecksumDir)
 }
 
 // Uncommitted is how many entries the node holds beyond what it knew to be committed.
@@ -126,7 +134,7 @@ func (s *Store) open(base disk.FS, opt Options) (err error) {
 		return fmt.Errorf("list volumes: %w", err)
 	}
 	for _, name := range names {
-		v := &Volume{Dir: name}
+		v := &Volume{Dir: name, refused: &refusedBlocks{}}
 		if err := v.open(s, base, opt); err != nil {
 			v.Err = err
 		}
@@ -149,7 +157,8 @@ func (v *Volume) open(s *Store, base disk.FS, opt Options) error {
 	}
 	// Without peers, the replay would give a checksum to whatever it finds around a partial write.
 	options := volume.Options{Rescue: v.suspect(opt.Log), Log: opt.Log, HasPeers: func() bool { return true }}
-	err = v.openReplica(id, s.overlay.Sub(dir), base.Sub(dir), log, options)
+	v.files = s.overlay.sub(dir)
+	err = v.openReplica(id, v.files, base.Sub(dir), log, options)
 	if err != nil {
 		return err
 	}
@@ -183,7 +192,7 @@ func (v *Volume) suspect(log *slog.Logger) func(*volume.BadBlock) {
 			return
 		}
 		if _, again := told.LoadOrStore(bad.File, true); !again {
-			log.Warn("this file has bytes that its disk has changed, or that are newer than what is shown: compare it with another node's",
+			log.Warn("this file has bytes that its disk has changed or cannot read, or that are newer than what is shown: compare it with another node's",
 				"event", "rescue-changed", "volume", v.Name, "path", v.replica.Path(bad.File), "offset", bad.Offset)
 		}
 	}

@@ -60,7 +60,7 @@ func (v *Volume) holdsWrite(op *Op, found disk.FS) (bool, error) {
 	}
 	defer file.Close()
 	stored := make([]byte, len(op.Data))
-	if _, err := file.ReadAt(stored, int64(op.Offset)); err != nil && !errors.Is(err, io.EOF) {
+	if _, err := readFound(file, stored, op.Offset); err != nil {
 		return false, err
 	}
 	for at := op.Offset; at < op.end(); {
@@ -75,10 +75,34 @@ func (v *Volume) holdsWrite(op *Op, found disk.FS) (bool, error) {
 	return false, nil
 }
 
+// readFound reads from an object as the node left it, and returns how much of p the object reaches.
+// An unreadable block is returned as object.Filler.
+func readFound(file disk.File, p []byte, off uint64) (n int, err error) {
+	if n, err = file.ReadAt(p, int64(off)); disk.IsUnreadable(err) {
+		block := disk.AlignedBytes(disk.BlockBytes)
+		for n, err = 0, nil; n < len(p) && err == nil; {
+			at, got := off+uint64(n), 0
+			skip := int(at % disk.BlockBytes)
+			if got, err = file.ReadStored(block, int64(at)-int64(skip)); disk.IsUnreadable(err) {
+				got, err = copy(block, object.Filler), nil
+			}
+			n += copy(p[n:], block[min(skip, got):got])
+		}
+	}
+	if errors.Is(err, io.EOF) {
+		return n, nil
+	}
+	return n, err
+}
+
+// ChecksumDir holds the checksum files, in a volume's directory.
+const ChecksumDir = object.SumsDir
+
 // Inspection lists the ranges of a file that no checksum confirms. Holes are in none of them.
 type Inspection struct {
 	Changed      []Run // bytes that do not match their checksums, or have lost them
 	Erased       []Run // zeros that do not
+	Unreadable   []Run // blocks that the disk cannot read, or that are marked as bad: their bytes are no data
 	UnknownZeros []Run // zeros without a checksum: freed by a later entry, or written by the first release
 	Unchecked    []Run // all bytes without a checksum, unless the object is known to have lost it
 }
@@ -125,7 +149,11 @@ func (v *Volume) inspect(p part, found *Inspection) error {
 			return err
 		}
 		run := Run{Offset: max(at, p.off), End: min(at+disk.BlockBytes, p.end)}
-		unknown := sum == 0 && !v.objects.Suspects(p.id, int64(at))
+		if sum != object.SumOf(block) && object.HasFiller(block) {
+			found.Unreadable = extent.AppendRun(found.Unreadable, run)
+			continue
+		}
+		unknown := sum == 0 && !v.objects.IsBad(p.id, at) && !v.objects.Suspects(p.id, int64(at))
 		if unknown {
 			found.Unchecked = extent.AppendRun(found.Unchecked, run)
 		}

@@ -195,7 +195,7 @@ func (v *Volume) RestoreIndirect(e Entry, found disk.FS) error {
 	defer v.applyMu.Unlock()
 	for _, p := range pieces {
 		stored, now := make([]byte, p.end-p.off), make([]byte, p.end-p.off)
-		n, _ := file.ReadAt(stored, int64(p.off)) // what cannot be read fails the entry's checksums
+		n, _ := readFound(file, stored, p.off) // what cannot be read fails the entry's checksums
 		if _, _, err := v.objects.ReadAt(id, now, int64(p.off), false, nil); err == nil && bytes.Equal(stored[:n], now[:n]) {
 			continue
 		}

@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"io/fs"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"syscall"
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume/internal/object"
 )
 
 func salvage(fsys disk.FS, canReplay bool) (*Volume, *SalvageReport, error) {
@@ -220,6 +222,35 @@ func TestSalvage_ReplaysIndirectWrites(t *testing.T) {
 		}
 		checkSums(t, v)
 		must(t, v.Close())
+	}
+}
+
+// Goal: an unreadable sector costs one block of an indirect write that a salvage has to restore.
+func TestSalvage_UnreadableIndirectWrite(t *testing.T) {
+	const start, bad = 32 * quarter, 32*quarter + disk.BlockBytes
+	d := newIndirectRig(t, 0)
+	d.checkpoint()
+	index := d.next()
+	if d.log(index, d.write(32, 4)) != 1 {
+		t.Fatal("the write is not indirect")
+	}
+	d.commitAll()
+	name, overlay := object.Path(d.file().File), disk.NewMem(1).FS()
+	copyTree(t, d.mem.FS(), overlay)
+	must(t, d.mem.MakeUnreadable(name, bad))
+	v, err := Open(overlay, Options{Rescue: func(*BadBlock) {}})
+	must(t, err)
+	defer v.Close()
+	must(t, v.objects.Change(d.file().File, start, MaxIOBytes, false, func(f *object.File) error { return f.PunchHole(start, MaxIOBytes) }))
+
+	entry := Entry{index, d.logged[index]}
+	must(t, v.RecoverIntents([]Entry{entry}, index))
+	must(t, v.RestoreIndirect(entry, d.mem.FS()))
+	_, err = v.Apply(index, 1, entry.Data)
+	must(t, err)
+	found, err := v.Inspect(d.file().File, d.file().Gen, start, start+MaxIOBytes)
+	if want := (Inspection{Unreadable: []Run{{Offset: bad, End: bad + disk.BlockBytes}}}); err != nil || !reflect.DeepEqual(found, want) {
+		t.Errorf("the write's range has %+v, %v; want %+v", found, err, want)
 	}
 }
 

@@ -238,9 +238,10 @@ overwritten. The path to DEST must not contain a symbolic link, because an earli
 brought one that a user of the volume chose.
 
 A damaged file does not stop the copy. If only part of it can be read, that part is saved under a
-name that ends in .damaged, with zeros for the rest. Data with a wrong checksum, and the files of a
-replica with an unfinished resync or a partly salvaged table, are copied as they are. In all these
-cases the command lists the files and byte ranges, and the exit status is not 0.`,
+name that ends in .damaged, with zeros for the rest. An unreadable sector costs one block of 4 KiB.
+Data with a wrong or unreadable checksum, and the files of a replica with an unfinished resync or a
+partly salvaged table, are copied as they are. In all these cases the command lists the files and
+byte ranges, and the exit status is not 0.`,
 		Example: `  trinas rescue copy /var/lib/trinas vms/images/100/vm-100-disk-0.raw /mnt/backup`,
 		Args:    cobra.ExactArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -285,7 +286,9 @@ func (f *rescueFlags) reportCopy(cp *rescue.Copier, took time.Duration) error {
 		if len(d.Unverified) > 0 {
 			_ = f.errOut.Printf("trinas: %s: %s may be wrong: %s\n", d.Path, d.Unverified, why)
 		}
-		if len(d.Unchecked) > 0 {
+		if len(d.Unchecked) > 0 && cp.Volume.ChecksumsUnreadable() {
+			_ = f.errOut.Printf("trinas: %s: %s may be wrong: the disk cannot read their checksums\n", d.Path, d.Unchecked)
+		} else if len(d.Unchecked) > 0 {
 			_ = f.errOut.Printf("trinas: %s: %s may be wrong too: they have no checksums\n", d.Path, d.Unchecked)
 		}
 	}
@@ -357,9 +360,12 @@ func (f *rescueFlags) serveCommand() *cobra.Command {
 	var listen string
 	var anyPort bool
 	cmd := &cobra.Command{
-		Use:     "serve DATADIR",
-		Short:   "Serve a data directory read-only over NFS",
-		Long:    `Serves the volumes in a data directory read-only over NFS, until it is interrupted.`,
+		Use:   "serve DATADIR",
+		Short: "Serve a data directory read-only over NFS",
+		Long: `Serves the volumes in a data directory read-only over NFS, until it is interrupted.
+
+A read fails if it includes a block that the disk cannot read. At its end the command lists those
+blocks, and its exit status is then not 0.`,
 		Example: `  trinas rescue serve /var/lib/trinas`,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -378,12 +384,28 @@ func (f *rescueFlags) serveCommand() *cobra.Command {
 			if err := f.print(term.Show(served(s, l.Addr()), servedText)); err != nil {
 				return err
 			}
-			return s.Serve(cmd.Context(), l, rescue.ServeOptions{PrivilegedPorts: !anyPort})
+			err = s.Serve(cmd.Context(), l, rescue.ServeOptions{PrivilegedPorts: !anyPort})
+			return errors.Join(err, f.reportRefused(s))
 		},
 	}
 	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:"+rescuePort, "`address` and port to listen on")
 	cmd.Flags().BoolVar(&anyPort, "any-port", false, "serve clients from source ports above 1023 too: any local user can then read everything")
 	return cmd
+}
+
+// reportRefused lists the blocks that clients could not read. It fails if there are any.
+func (f *rescueFlags) reportRefused(s *rescue.Store) error {
+	files := 0
+	for _, v := range s.Volumes() {
+		for _, d := range v.Refused() {
+			files++
+			_ = f.errOut.Printf("trinas: %s/%s: %s cannot be read\n", v.Name, d.Path, d.Lost)
+		}
+	}
+	if files > 0 {
+		return fmt.Errorf("clients could not read parts of %d files: trinas rescue copy saves the rest of them; use another node's directory if there is one", files)
+	}
+	return nil
 }
 
 // servedVolumes says how to mount what is served.

@@ -24,7 +24,11 @@ func (m *mixed) damageFiles() {
 	switch pick(m.fault, "what", "blocks-everywhere", "start-file", "objects", "objects", "sectors") {
 	case "sectors":
 		id := m.dataNode("node")
-		m.spoilSectors(id, m.volumeFiles(id, "objects/", "sums/0"))
+		if m.fault.oneIn("in-log", 3) {
+			m.spoilLog(id)
+		} else {
+			m.spoilSectors(id, m.volumeFiles(id, "objects/", "sums/0"))
+		}
 	case "blocks-everywhere":
 		m.damageDifferentBlocks()
 	case "start-file":
@@ -136,6 +140,15 @@ func (m *mixed) spoilSectors(id uint64, names []string) {
 			m.tell("%s on node %d is unreadable at byte %d", name, id, offset)
 		}
 	}
+}
+
+// spoilLog makes sectors of a running node's log unreadable. A verification has to retire their
+// segments, so that the node can start again.
+func (m *mixed) spoilLog(id uint64) {
+	segments := slices.DeleteFunc(filesBelow(m.c.nodes[id-1].disk.FS(), replica.LogDir), func(name string) bool { return path.Ext(name) != ".wal" })
+	m.spoilSectors(id, segments)
+	m.repairDamage()
+	m.outage(m.fault.duration("off", 0, time.Second), id)
 }
 
 // verify runs a verification through a node, and returns its outcome.

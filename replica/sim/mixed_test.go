@@ -241,6 +241,15 @@ func (m *mixed) checkReplicas() {
 		if m.c.resyncMarked(id+1, m.vol) {
 			m.t.Errorf("node %d is up to date, and its resync counts as unfinished", id+1)
 		}
+	}
+	if !m.lasting.hadLoss { // a merge past a bad block is always local
+		m.checkLogAll()
+	}
+}
+
+// checkLogAll expects that no merge has bypassed the log if a node forbids that.
+func (m *mixed) checkLogAll() {
+	for id := range m.dataNodes {
 		if m.c.nodes[id].opt.LogAll {
 			m.watch.reached(logAll)
 			if m.watch.hasReached(localMerge) {

@@ -36,6 +36,7 @@ type lastingFaults struct {
 	problems   map[uint64]string  // by node that health must name: how the check begins
 	failed     map[filePlace]bool // the blocks whose reads have failed
 	spoilt     []*modelBlock      // those with a bad copy
+	hadLoss    bool               // one of them may have had no good copy
 	undo       []func()
 }
 
@@ -112,6 +113,7 @@ func (w *workload) addLastingFaults() {
 	if found := w.verify(1, false).Findings; len(found) > 0 {
 		w.t.Fatalf("a verification has found %+v", found)
 	}
+	w.checkLogAll()
 	w.tell("from now on, faults stay")
 	w.lasting = lastingFaults{begun: true, problems: map[uint64]string{}, failed: map[filePlace]bool{}}
 	for _, id := range w.serving() {

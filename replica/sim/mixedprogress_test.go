@@ -163,7 +163,7 @@ func (w *workload) endLastingFaults() {
 
 // overwriteLosses overwrites the blocks that may be lost, and deletes the snapshots that may have some.
 func (w *workload) overwriteLosses() {
-	if !slices.ContainsFunc(w.lasting.spoilt, w.mayBeLost) {
+	if w.lasting.hadLoss = slices.ContainsFunc(w.lasting.spoilt, w.mayBeLost); !w.lasting.hadLoss {
 		return
 	}
 	for _, path := range slices.Sorted(maps.Keys(w.model.images())) {

@@ -39,7 +39,9 @@ func (vf *Verifier) RepairBlock(ctx context.Context, g *Replica, bad *volume.Bad
 			return err
 		}
 		readable := result == repaired
-		if final = result == unrepairable || time.Since(began) >= readRepairTimeout; !readable {
+		// A replica whose disk has just stalled can use up the time of the first attempt. It is not up to
+		// date afterwards, so the second attempt leaves it out.
+		if final = result == unrepairable || try > 0 && time.Since(began) >= readRepairTimeout; !readable {
 			// The rest of the extent may be beyond repair, and this block right.
 			if readable, err = g.Volume.Recheck(bad.File, bad.Offset, final); err != nil {
 				return g.failUnlessUnsettled(err)

@@ -90,3 +90,19 @@ func TestBadBlock_TooMany(t *testing.T) {
 		t.Errorf("%d extents are recorded, and the lost objects are %v", len(bad), lost)
 	}
 }
+
+// Goal: a write of all that a file has of its last block cures that block, and a shorter one does not.
+func TestBadBlock_LastOfFile(t *testing.T) {
+	r := newLossRig(t, false)
+	r.must(on(r.file, SetAttr).set(SetAttrs{Size: p(uint64(ExtentBytes + 100))}))
+	r.checkpoint()
+	data, _ := r.paths()
+	must(t, r.mem.MakeUnreadable(data, ExtentBytes))
+	content := bytes.Repeat([]byte{1}, 100)
+	r.must(on(r.file, Write).data(ExtentBytes, content[:99]))
+	r.refused("after a shorter write")
+	r.must(on(r.file, Write).data(ExtentBytes, content))
+	if got := r.ask(on(r.file, Read).read(ExtentBytes, disk.BlockBytes)); !bytes.Equal(got.Data, content) {
+		t.Errorf("the block holds %v", got.Data)
+	}
+}

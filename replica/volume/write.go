@@ -150,12 +150,28 @@ func (v *Volume) writeObject(in *inode, off uint64, data []byte) error {
 		} else {
 			err = writePiece(o.File, in.blocks(), data[p.off-off:p.end-off], p.off)
 		}
+		if err == nil && !p.hole && p.end >= in.size {
+			err = v.cureLastBlock(o.File, id, data[p.off-off:p.end-off], p.end)
+		}
 		if err != nil {
 			return err
 		}
 		v.objects.Wrote(o, p.off, p.end-p.off)
 	}
 	return v.objects.Settle()
+}
+
+// cureLastBlock follows a write of p that ends a file at byte end. If the file's last block is bad, and p
+// has all that the file holds of it, it writes that block as a whole.
+func (v *Volume) cureLastBlock(file *object.File, id ObjectID, p []byte, end uint64) error {
+	n := end % disk.BlockBytes
+	if n == 0 || n > uint64(len(p)) || !v.objects.IsBad(id, end-n) {
+		return nil
+	}
+	block := make([]byte, disk.BlockBytes)
+	copy(block, p[uint64(len(p))-n:])
+	_, err := file.WriteAt(block, int64(end-n))
+	return err
 }
 
 // directBytes is from where on bytes for blocks that held nothing are written past the kernel's memory: an image that

@@ -24,6 +24,9 @@ type ExtentAt struct {
 // ExtentOf returns the extent that has a bad block.
 func ExtentOf(bad *BadBlock) ExtentAt { return ExtentAt{bad.File, bad.Offset - bad.Offset%ExtentBytes} }
 
+// IsRecorded reports whether a bad block is among those that wait for a repair.
+func (v *Volume) IsRecorded(bad *BadBlock) bool { return v.objects.IsBad(bad.File, bad.Offset) }
+
 // BadExtents returns the extents with blocks that wait for a repair, ascending. It returns none while
 // the replica is not consistent, because a later entry may yet replace those blocks.
 func (v *Volume) BadExtents() (extents []ExtentAt) {

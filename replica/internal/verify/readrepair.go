@@ -27,6 +27,9 @@ const readRepairTimeout = 3 * time.Second
 // its correct content in time, and has recorded the block then. Any other error means that the outcome
 // is unknown.
 func (vf *Verifier) RepairBlock(ctx context.Context, g *Replica, bad *volume.BadBlock) error {
+	if last := g.refused.Load(); last != nil && last.at == volume.ExtentOf(bad) && time.Since(last.when) < refuseAgainFor && g.Volume.IsRecorded(bad) {
+		return bad
+	}
 	log := g.Log.With("path", g.Volume.Path(bad.File), "offset", bad.Offset, "peer", vf.Host.NodeName(vf.Self))
 	repair := vf.confirmBlock
 	if !bad.Unverified() {
@@ -58,7 +61,18 @@ func (vf *Verifier) RepairBlock(ctx context.Context, g *Replica, bad *volume.Bad
 		}
 	}
 	log.Error("no replica has the right bytes", "event", "read-refused", "detail", bad.Error())
+	g.refused.Store(&refusal{volume.ExtentOf(bad), time.Now()})
 	return bad
+}
+
+// refuseAgainFor is how long a failed repair counts for the other bad blocks of its extent. A reader
+// that narrows its reads down to single blocks would otherwise cause a vote for each.
+const refuseAgainFor = 250 * time.Millisecond
+
+// refusal is a repair that has failed.
+type refusal struct {
+	at   volume.ExtentAt
+	when time.Time
 }
 
 // outcome is the result of one attempt to make an extent readable.

@@ -74,8 +74,9 @@ type Verifier struct {
 type Replica struct {
 	*group.Group
 	state         replicaState
-	alone         alonePeriod // without any other replica
-	shortOfCopies alonePeriod // without some of them
+	alone         alonePeriod             // without any other replica
+	shortOfCopies alonePeriod             // without some of them
+	refused       atomic.Pointer[refusal] // the latest
 	unchecked     uncheckedExtents
 	repairsLost   atomic.Bool // repairLost is running
 	repairsBad    atomic.Bool // repairBad is running

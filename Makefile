@@ -15,8 +15,8 @@ VERSION := $(shell packaging/version.sh)
 # Where make install puts trinas. packaging/install.sh and release.sh explain their variables.
 PREFIX ?= /usr/local
 
-# The commits of releases 0.2.0 and 0.3.0, whose exported Go names must keep working.
-RELEASES = daec1dc 7c4ed1d
+# The commits of releases 0.2.0 to 0.4.0, whose exported Go names must keep working.
+RELEASES = daec1dc 7c4ed1d 53e7152a
 
 # Scripts that predate shellcheck and are not clean yet. Every other script is checked.
 UNCHECKED_SCRIPTS = test/bench/kernel.sh test/boot/mount/%.sh test/boot/proxmox/install.sh test/e2e/checks.sh \

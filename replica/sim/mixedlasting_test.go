@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"trinas/replica/disk"
+	"trinas/replica/volume"
 )
 
 // This file has the faults that stay in place until progress has been checked. They take turns with
@@ -102,6 +103,7 @@ func (w *workload) lastingFaults() []action {
 		fault("bad-sectors", 2, w.badSectors), fault("bad-checksum-sectors", 1, w.badChecksumSectors),
 		fault("bad-merge-source", 2, w.badMergeSource), fault("bad-resync-source", 3, w.badResyncSource),
 		fault("lost-snapshot-objects", 2, w.lostSnapshotObjects), fault("node-stays-out", 3, w.nodeStaysOut),
+		fault("marked-block", 1, w.markedBlock),
 	}
 }
 
@@ -151,6 +153,20 @@ func (w *workload) badSectors() {
 	case "write":
 		w.write(path, number*blockBytes+w.step.multiple("offset", sectorBytes, 0, blockBytes-sectorBytes), w.data(sectorBytes))
 	}
+}
+
+// markedBlock marks a block as bad, as a mirror does. The model gives it bytes that no replica has, so
+// a read that succeeds is wrong.
+func (w *workload) markedBlock() {
+	path, im := w.someImage()
+	off := w.step.multiple("offset", blockBytes, 0, im.size-blockBytes)
+	next := im.written(off, bytes.Repeat([]byte("lost"), blockBytes/4))
+	marked := next.blocks[off/blockBytes]
+	for _, id := range nodesUpTo(w.dataNodes) {
+		marked.badOn.add(id)
+	}
+	w.lasting.spoilt = append(w.lasting.spoilt, marked)
+	w.change(path, next, volume.Op{Kind: volume.Write, Offset: uint64(off), Data: zeroBlock[:], Bad: true})
 }
 
 // spoilBlocks makes the copies of some blocks unreadable, on one node or on all. It chooses among the

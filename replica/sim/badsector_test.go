@@ -323,6 +323,27 @@ func TestBadBlock_CostsOneBlock(t *testing.T) {
 	}
 }
 
+// Goal: a bad block that two clones share is listed for both. Once both have overwritten it, nothing
+// reports it, although their common layer still has it.
+func TestBadBlock_SharedByClones(t *testing.T) {
+	t.Parallel()
+	withBadDisks(t, 3, func(t *testing.T, b *badDisks) {
+		b.spoil(badAt, 1, 2, 3)
+		b.must(b.Node(1).CloneImage(t.Context(), "v", badImage, "", "clone"))
+		b.expect(1, badAt)
+		if got := b.badRanges(); len(got) != 2 || got[0].Path != "clone" || got[1].Path != badImage {
+			t.Errorf("the bad blocks are %+v", got)
+		}
+		time.Sleep(10 * time.Second) // garbage collection finds nothing to free yet
+		clone := b.succeed(volume.Op{Kind: volume.Lookup, File: volume.RootID, Gen: 1, Name: "clone"}).Obj.After
+		b.succeed(writeOp(clone, badAt, pattern(7)))
+		b.write(badAt, pattern(7))
+		if st := b.verify(1, b.vol, true); len(st.Findings) > 0 || b.badRanges() != nil {
+			t.Errorf("a verification finds %+v, and the bad blocks are %+v", st.Findings, b.badRanges())
+		}
+	})
+}
+
 // Goal: a resync from the only copy goes past its bad blocks, which then fail on both replicas.
 func TestBadBlock_Resync(t *testing.T) {
 	t.Parallel()

@@ -31,17 +31,7 @@ type badRun struct {
 // runs after those. A run that no file or snapshot shows is left out. It takes time in proportion to
 // limit times the number of snapshots, and none without bad blocks.
 func (v *Volume) BadRanges(limit int) (ranges []BadRange, more int) {
-	var runs []badRun
-	v.objects.EachBad(func(id ObjectID, off uint64, unrepairable bool) {
-		switch last := len(runs) - 1; {
-		case !unrepairable:
-		case last >= 0 && runs[last].id == id && runs[last].end == off:
-			runs[last].end += disk.BlockBytes
-		default:
-			runs = append(runs, badRun{id, off, off + disk.BlockBytes})
-		}
-	})
-	listed := 0
+	runs, listed := v.badRuns(), 0
 	for i, run := range runs {
 		if listed == limit {
 			return ranges, len(runs) - i
@@ -51,6 +41,27 @@ func (v *Volume) BadRanges(limit int) (ranges []BadRange, more int) {
 		}
 	}
 	return ranges, 0
+}
+
+// ShowsBadBlocks reports whether any file or snapshot shows an unrepairable block of an extent.
+func (v *Volume) ShowsBadBlocks(at ExtentAt) bool {
+	return slices.ContainsFunc(v.badRuns(), func(run badRun) bool {
+		run.off, run.end = max(run.off, at.Offset), min(run.end, at.Offset+ExtentBytes)
+		return run.id == at.ID && run.off < run.end && len(v.rangesOf(run)) > 0
+	})
+}
+
+func (v *Volume) badRuns() (runs []badRun) {
+	v.objects.EachBad(func(id ObjectID, off uint64, unrepairable bool) {
+		switch last := len(runs) - 1; {
+		case !unrepairable:
+		case last >= 0 && runs[last].id == id && runs[last].end == off:
+			runs[last].end += disk.BlockBytes
+		default:
+			runs = append(runs, badRun{id, off, off + disk.BlockBytes})
+		}
+	})
+	return runs
 }
 
 // rangesOf returns a range for each file that shows a run, itself or in a snapshot.

@@ -78,18 +78,21 @@ func (p *pass) found(ctx context.Context, members []uint64, part volume.Part) er
 	if err != nil || d == nil {
 		return err
 	}
+	onlyBadBlocks := false
+	if d.unknown != nil && d.correct != nil {
+		settled, err := p.repairPartly(ctx, d, p.Repair)
+		onlyBadBlocks = len(settled) == len(d.copies)
+		// A layer that clones share keeps the blocks that all of them have overwritten.
+		if err != nil || onlyBadBlocks && !p.g.Volume.ShowsBadBlocks(volume.ExtentAt{ID: d.part.File, Offset: d.part.Offset}) {
+			return err
+		}
+	}
 	f := p.report(d, p.Repair && d.sum != nil)
+	f.BadBlocks = onlyBadBlocks
 	if p.Repair && d.sum != nil {
 		if err = p.repair(ctx, members, d, &f); err != nil {
 			return err
 		}
-	}
-	if d.unknown != nil && d.correct != nil {
-		settled, err := p.repairPartly(ctx, d, p.Repair)
-		if err != nil {
-			return err
-		}
-		f.Detail, f.BadBlocks = d.note, len(settled) == len(d.copies)
 	}
 	if f.Repaired {
 		p.g.Log.Info("replica is repaired", "event", "verify-repaired", "path", f.Path, "offset", f.Offset, "bytes", f.Bytes,

@@ -312,7 +312,7 @@ func TestBadBlocks_InRecord(t *testing.T) {
 		w.far.must(v.Write(ctx, ".trinas-test/record", long))
 		w.far.corrupt(raw)
 		w.far.corrupt(raw[block:])
-		if err := v.Read(ctx, ".trinas-test/record", new([]byte)); !errors.Is(err, store.ErrNoRecord) {
+		if err := v.Read(ctx, ".trinas-test/record", new([]byte)); !errors.Is(err, store.ErrNoRecord) || !errors.Is(err, store.ErrBadRecord) {
 			w.t.Errorf("reading the record gives %v", err)
 		}
 		var got string

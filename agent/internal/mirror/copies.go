@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -41,8 +42,9 @@ func (p pair) readShelf(ctx context.Context, guest string) (s shelf, err error) 
 
 // shelve sorts a number's copies by their guests.
 func (p pair) shelve(ctx context.Context, guest string, all []point) (s shelf, err error) {
-	if err := p.Read(ctx, p.path(formerDir, guest), &s.former); err != nil && !errors.Is(err, store.ErrNoRecord) {
-		return s, err
+	// Without this record, the present guest's retention would delete the copies of earlier guests.
+	if err := p.Read(ctx, p.path(formerDir, guest), &s.former); errors.Is(err, store.ErrBadRecord) || err != nil && !errors.Is(err, store.ErrNoRecord) {
+		return s, fmt.Errorf("list the earlier guests with number %s: %w", guest, err)
 	}
 	for _, c := range all {
 		if at := slices.IndexFunc(s.former, func(f formerGuest) bool { return slices.Contains(f.Copies, c.id) }); at >= 0 {

@@ -33,6 +33,8 @@ const PrimaryWait = 4 * time.Second
 var (
 	// ErrNoRecord means that a JSON file does not exist, is incomplete, or cannot be trusted.
 	ErrNoRecord = errors.New("its record is missing or damaged")
+	// ErrBadRecord is the ErrNoRecord of a file that exists, and whose content lies in a bad block.
+	ErrBadRecord = fmt.Errorf("%w: it has a bad block, see trinas health", ErrNoRecord)
 	// ErrTooLarge means that a JSON file would exceed volume.MaxIOBytes.
 	ErrTooLarge = errors.New("its record is too large")
 )
@@ -171,8 +173,9 @@ func (v Volume) ReadFile(ctx context.Context, file volume.Attr, into any) error 
 		return ErrNoRecord
 	}
 	res, err := v.Do(ctx, volume.Op{Kind: volume.Read, File: file.File, Gen: file.Gen, Count: volume.MaxIOBytes})
+	damaged := ErrNoRecord
 	if errors.Is(err, syscall.EIO) { // the bad block may follow the content; zeros within it are no JSON
-		res.Data = make([]byte, min(file.SizeBytes, volume.MaxIOBytes))
+		res.Data, damaged = make([]byte, min(file.SizeBytes, volume.MaxIOBytes)), ErrBadRecord
 		_, err = ReadAround(res.Data, 0, func(p []byte, offset uint64) error {
 			part, err := v.Do(ctx, volume.Op{Kind: volume.Read, File: file.File, Gen: file.Gen, Offset: offset, Count: uint32(len(p))})
 			copy(p, part.Data)
@@ -180,7 +183,7 @@ func (v Volume) ReadFile(ctx context.Context, file volume.Attr, into any) error 
 		})
 	}
 	if errors.Is(err, syscall.ESTALE) || err == nil && json.NewDecoder(bytes.NewReader(res.Data)).Decode(into) != nil {
-		err = ErrNoRecord
+		err = damaged
 	}
 	return err
 }

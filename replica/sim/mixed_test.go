@@ -92,10 +92,11 @@ type mixed struct {
 	trash     bool   // removed clones go to the trash, and are restored
 	survivor  uint64 // after a forced recovery
 
-	damaged    atomic.Bool // files are damaged and not repaired yet
-	wasShort   atomic.Bool // a data disk was full or a quota was exceeded, so the trash may be gone
-	faultsDone atomic.Bool
-	mustServe  atomic.Bool // no present fault is a reason to give up a replica
+	damaged       atomic.Bool // files are damaged and not repaired yet
+	hadBadSectors atomic.Bool // a passing fault has made sectors unreadable
+	wasShort      atomic.Bool // a data disk was full or a quota was exceeded, so the trash may be gone
+	faultsDone    atomic.Bool
+	mustServe     atomic.Bool // no present fault is a reason to give up a replica
 
 	slowDiskUntil [maxMixedNodes]atomic.Int64 // see excuseDisk
 	lasting       lastingFaults

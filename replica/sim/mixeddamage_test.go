@@ -133,6 +133,7 @@ func (m *mixed) damageDifferentBlocks() {
 
 // spoilSectors makes a few sectors unreadable, anywhere in the given files of a node.
 func (m *mixed) spoilSectors(id uint64, names []string) {
+	m.hadBadSectors.Store(true)
 	rng, d := m.fault.random("offsets"), m.c.nodes[id-1].disk
 	for range min(len(names), m.fault.number("sectors", 1, maxBadSectors)) {
 		name := names[rng.IntN(len(names))]

@@ -199,9 +199,11 @@ func (m *mixed) stall(length time.Duration, ids ...uint64) {
 	time.Sleep(length)
 }
 
-// awaitHealthy waits up to a minute for a node to report no problem.
+// awaitHealthy waits up to a minute for a node to report no problem, except for a disk's earlier read
+// errors, which stay listed for a week.
 func (m *mixed) awaitHealthy(node uint64) {
-	for end := time.Now().Add(time.Minute); m.c.status(node).Health.Verdict != replica.OK; time.Sleep(250 * time.Millisecond) {
+	matters := func(p replica.Problem) bool { return p.Check != "disk-errors" || !m.hadBadSectors.Load() }
+	for end := time.Now().Add(time.Minute); slices.ContainsFunc(m.c.status(node).Health.Problems, matters); time.Sleep(250 * time.Millisecond) {
 		if time.Now().After(end) {
 			m.t.Fatalf("node %d still says %+v", node, m.c.status(node).Health)
 		}

@@ -258,6 +258,16 @@ func (w *workload) badResyncSource() {
 	if w.await(3*time.Second, func() bool { n := w.watch.node(id); return n.resyncing || n.resyncs > before }) {
 		w.watch.reached(resyncPastBadSector)
 	}
+	if newDisk { // the node has no vote until then, so the next fault could leave no majority
+		w.awaitProgress("a new disk has no vote", func() string {
+			for _, p := range w.c.status(id).Health.Problems {
+				if p.Check == "node-restored" {
+					return p.Text
+				}
+			}
+			return ""
+		})
+	}
 }
 
 // lostSnapshotObjects removes the objects of a stopped node after a snapshot. The node then becomes the

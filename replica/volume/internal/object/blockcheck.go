@@ -209,7 +209,7 @@ func (b *BadBlock) Error() string {
 		LostData:      "is missing or lacks bytes that were written: somebody changed the volume's directory, or its disk lost data",
 		LostChecksum:  "cannot be checked: the object or its checksum file was removed, cut short or replaced by an older copy",
 		NoChecksum:    "has no checksum, and no other replica has confirmed it",
-		Unreadable:    "is lost: a disk could not read it",
+		Unreadable:    "is unreadable, or was when it was copied to this replica",
 	}[b.cause])
 }
 

@@ -77,7 +77,9 @@ func TestCluster_SlowVoter(t *testing.T) {
 				c.longestWrite(a, vol, f, 10*time.Second)
 				lost := c.Primary(vol)
 				c.Crash(lost)
-				if res, err := c.Do(a+b-lost, vol, writeOp(f, 0, []byte("x")), time.Minute); err != nil || res.Err != volume.OK {
+				// The slow node must first write its backlog of about 800 entries, which takes some
+				// 20 writes of its log.
+				if res, err := c.Do(a+b-lost, vol, writeOp(f, 0, []byte("x")), 30*sync); err != nil || res.Err != volume.OK {
 					t.Errorf("a write is not answered: %v, errno %d", err, res.Err)
 				}
 			})

@@ -1,0 +1,193 @@
+package lab
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// makeDisks is for guestfish. The disks are a partitioned one with ext4 and with XFS in LVM, one with NTFS
+// as qcow2, and a container's.
+const makeDisks = `
+disk-create system.raw raw 400M
+disk-create data.qcow2 qcow2 64M
+disk-create rootfs.raw raw 32M
+add system.raw format:raw
+add data.qcow2 format:qcow2
+add rootfs.raw format:raw
+run
+part-init /dev/sda gpt
+part-add /dev/sda p 2048 67583
+part-add /dev/sda p 67584 -2048
+mkfs ext4 /dev/sda1
+pvcreate /dev/sda2
+vgcreate vg0 /dev/sda2
+lvcreate root vg0 320
+mkfs xfs /dev/vg0/root
+part-disk /dev/sdb mbr
+mkfs ntfs /dev/sdb1
+mkfs ext4 /dev/sdc
+mount /dev/sda1 /
+write /file "in ext4"
+umount /
+mount /dev/vg0/root /
+write /file "in XFS"
+umount /
+mount /dev/sdb1 /
+write /file "in NTFS"
+umount /
+mount /dev/sdc /
+write /file "in a container"
+umount /
+`
+
+// pointsPlay has an office, a far site, and real disk images.
+type pointsPlay struct {
+	*play
+	office, far *Node
+	dir, runDir string
+}
+
+// Goal: the files of a point, of the trash and of a far copy can be read, and nothing stays behind.
+// Method: real agents, images and libguestfs, in an emulated machine.
+func TestPointsMount(t *testing.T) {
+	kernel := os.Getenv("POINTS_KERNEL")
+	if kernel == "" {
+		t.Skip("it takes minutes without KVM: make points-test")
+	}
+	modules, _ := filepath.Glob(kernel + "/lib/modules/*")
+	t.Setenv("SUPERMIN_KERNEL", kernel+"/vmlinuz")
+	t.Setenv("SUPERMIN_MODULES", modules[0])
+	t.Setenv("SUPERMIN_KERNEL_VERSION", filepath.Base(modules[0]))
+	t.Setenv("LIBGUESTFS_BACKEND_SETTINGS", "force_tcg")
+	u := pointsPlay{play: newPlay(t, 10*time.Minute, Options{Nodes: 4, Proxmox: true}), dir: filepath.Join(t.TempDir(), "my files"), runDir: t.TempDir()}
+	u.must(os.Mkdir(u.dir, 0o700))
+	u.prepare()
+	vm := map[string]string{"scsi0-part1": "in ext4", "vg0-root": "in XFS", "sata1-part1": "in NTFS"}
+
+	// The guest overwrites its disk, and newer points would push the mounted one out.
+	id := u.mount(u.office, "100", vm)
+	u.qemuWrite("images/100/vm-100-disk-0.raw")
+	u.says(u.office, 0, "", "protect", ProxmoxStorage, "--keep", "last=1", "--every", "1m")
+	u.awaitPoints(u.office, 2)
+	u.says(u.office, 0, id, "points", "100")
+	u.shows(vm)
+	u.says(u.office, 0, "Unmounted", "points", "umount", u.dir, "--run-dir", u.runDir)
+	u.leavesNothing(u.office)
+
+	u.mount(u.far, "office/100", vm)
+	u.must(syscall.Kill(u.mountProcess(), syscall.SIGKILL))
+	u.leavesNothing(u.far)
+
+	u.says(u.office, 0, "", "image", "rm", ProxmoxStorage, "images/200/vm-200-disk-0.raw", "--yes")
+	u.mount(u.office, "200", map[string]string{"vm-200-disk-0": "in a container"}, "--trash")
+	u.kill(u.office)
+	u.must(u.office.Start(u.ctx))
+	u.leavesNothing(u.office)
+}
+
+func (u *pointsPlay) prepare() {
+	office, far, err := u.lab.FormSites(u.ctx, ProxmoxStorage)
+	u.must(err)
+	u.office, u.far = office[0], far
+	images := u.t.TempDir()
+	for _, command := range [][]string{{"guestfish"}, strings.Fields("qemu-img create -f qcow2 -F qcow2 -b ../9/base-9-disk-0.qcow2 -u clone.qcow2 64M")} {
+		cmd := exec.CommandContext(u.ctx, command[0], command[1:]...)
+		cmd.Dir, cmd.Stdin = images, strings.NewReader(makeDisks)
+		if out, err := cmd.CombinedOutput(); err != nil {
+			u.t.Fatalf("%v: %s", err, out)
+		}
+	}
+	for path, file := range map[string]string{"100/vm-100-disk-0.raw": "system.raw", "100/vm-100-disk-1.qcow2": "clone.qcow2", "9/base-9-disk-0.qcow2": "data.qcow2",
+		"200/vm-200-disk-0.raw": "rootfs.raw"} {
+		u.says(u.office, 0, "Imported", "image", "import", ProxmoxStorage, "images/"+path, filepath.Join(images, file))
+	}
+	u.must(os.WriteFile(u.office.GuestFile("100"), []byte("name: shop\nsata1: vms:9/base-9-disk-0.qcow2/100/vm-100-disk-1.qcow2\nscsi0: vms:100/vm-100-disk-0.raw\n"), 0o600))
+	u.says(u.office, 0, "", "protect", ProxmoxStorage, "--keep", "daily=2")
+	began := time.Now()
+	u.must(u.far.Mirror(u.ctx, u.office, []string{ProxmoxStorage, "--guest", "100"}, "--name", "office", "--every", "1h"))
+	u.must(u.far.AwaitCopies(u.ctx, 1, began))
+	u.awaitPoints(u.office, 1)
+}
+
+// mount returns the ID of the point.
+func (u *pointsPlay) mount(n *Node, guest string, want map[string]string, flags ...string) string {
+	u.t.Helper()
+	began := time.Now()
+	out, err := n.CLI(u.ctx, append([]string{"points", "mount", guest, u.dir, "--run-dir", u.runDir}, flags...)...)
+	u.must(err)
+	u.t.Logf("after %.0f s:\n%s", time.Since(began).Seconds(), out)
+	u.shows(want)
+	return string(regexp.MustCompile(`\w+=[\w-]+`).Find(out))
+}
+
+func (u *pointsPlay) shows(want map[string]string) {
+	u.t.Helper()
+	if entries, err := os.ReadDir(u.dir); err != nil || len(entries) != len(want) {
+		u.t.Errorf("the mount has %v: %v", entries, err)
+	}
+	for name, text := range want {
+		file := filepath.Join(u.dir, name, "file")
+		if got, err := os.ReadFile(file); string(got) != text {
+			u.t.Errorf("%s has %q, want %q: %v", file, got, text, err)
+		}
+		if err := os.WriteFile(file, nil, 0o600); !errors.Is(err, syscall.EROFS) {
+			u.t.Errorf("write %s: %v", file, err)
+		}
+	}
+}
+
+func (u *pointsPlay) qemuWrite(path string) {
+	u.must(u.office.control.Activate(u.ctx, ProxmoxStorage, path, 0))
+	at, err := u.office.control.Disk(u.ctx, ProxmoxStorage, path)
+	u.must(err)
+	u.must(exec.CommandContext(u.ctx, "qemu-io", "-f", "raw", "-c", "write -P 7 0 64M", diskURI(at)).Run())
+}
+
+// processes returns those whose command lines name this test's directory, by ID.
+func (u *pointsPlay) processes() map[int]string {
+	found := map[int]string{}
+	files, _ := filepath.Glob("/proc/[0-9]*/cmdline")
+	for _, file := range files {
+		if line, _ := os.ReadFile(file); bytes.Contains(line, []byte(u.runDir)) {
+			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file)))
+			found[pid] = string(line)
+		}
+	}
+	return found
+}
+
+func (u *pointsPlay) mountProcess() int {
+	for pid, line := range u.processes() {
+		if strings.Contains(line, "\x00points\x00mount\x00") {
+			return pid
+		}
+	}
+	u.t.Fatal("the mount has no process")
+	return 0
+}
+
+func (u *pointsPlay) leavesNothing(n *Node) {
+	u.t.Helper()
+	ctx, cancel := context.WithTimeout(u.ctx, time.Minute)
+	defer cancel()
+	u.must(n.Await(ctx, "the end of the mount", func(ctx context.Context) (bool, error) {
+		clones, err := n.CLI(ctx, "ls", ProxmoxStorage, ".trinas-tmp", "--json")
+		shown, mountErr := os.ReadDir(u.dir)
+		work, _ := filepath.Glob(u.runDir + "/mount-*")
+		if err != nil || mountErr != nil || bytes.Contains(clones, []byte("point-")) || len(shown)+len(work)+len(u.processes()) > 0 {
+			return false, fmt.Errorf("there are %s, %v, %v and %v: %w", clones, shown, work, u.processes(), errors.Join(err, mountErr))
+		}
+		return true, nil
+	}))
+}

@@ -22,9 +22,6 @@ func TestCopies_UnderWay(t *testing.T) {
 	}
 	send(t, nc, appendCall(nil, 2, testProgram, 3, procEcho, nil))
 	expectReply(t, nc, 2)
-	if n := len(svc.entered); n != 1 {
-		t.Errorf("the handler was run %d times", n)
-	}
 	close(svc.release)
 	expectReply(t, nc, 1)
 	expectSilence(t, nc)
@@ -32,6 +29,9 @@ func TestCopies_UnderWay(t *testing.T) {
 		held, _ := s.local.budget.state()
 		return held == 0 && s.local.budget.busy() == 0
 	})
+	if n := len(svc.entered); n != 1 {
+		t.Errorf("the handler was run %d times", n)
+	}
 }
 
 // expectSilence fails when anything comes, beside the answer to one more call.

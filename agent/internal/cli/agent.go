@@ -58,8 +58,10 @@ cluster, it waits for "trinas init" or "trinas join". "trinas status" shows what
 	flags.BoolVar(&f.example, "example", false, "print the example configuration with all defaults, and exit")
 	flags.StringVar(&f.pprof, "pprof", "", "serve runtime profiles at this loopback `address`")
 	_ = flags.MarkHidden("pprof") // the flag was defined in the line above
+	_ = flags.SetAnnotation("pprof", mayBeEmpty, []string{})
 	for _, o := range overrides() {
 		f.set[o.flag] = flags.String(o.flag, "", o.usage)
+		_ = flags.SetAnnotation(o.flag, mayBeEmpty, []string{}) // it replaces the file's value
 	}
 	return cmd
 }

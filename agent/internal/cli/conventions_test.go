@@ -151,3 +151,29 @@ func TestConventions_RepeatedFlags(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// Goal: an empty value never counts as an absent one, in any command.
+func TestConventions_EmptyValues(t *testing.T) {
+	var check func(cmd *cobra.Command)
+	check = func(cmd *cobra.Command) {
+		cmd.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) {
+			fresh, _, _ := New(testVersion, io.Discard, io.Discard).Find(strings.Fields(cmd.CommandPath())[1:])
+			if cmd.Name() != "agent" && cmp.Or(fresh.ParseFlags([]string{"--" + f.Name + "="}), refuseEmpty(fresh, nil)) == nil {
+				t.Errorf("%s accepts an empty --%s", cmd.CommandPath(), f.Name)
+			}
+		})
+		for _, sub := range cmd.Commands() {
+			check(sub)
+		}
+	}
+	check(New(testVersion, io.Discard, io.Discard))
+	for want, args := range map[string][]string{
+		"--at is empty":       {"image", "export", "vms", "images/100/a.raw", "-", "--at", ""},
+		"--guest is empty":    {"mirror", "takeover", "office", "--guest", ""},
+		"argument 2 is empty": {"points", "delete", "100", ""},
+	} {
+		if _, err := runCLI(t, args...); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %v", args, err)
+		}
+	}
+}

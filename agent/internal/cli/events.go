@@ -15,7 +15,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/term"
-	"trinas/replica/text"
+	"trinas/agent/internal/when"
 )
 
 const (
@@ -38,7 +38,7 @@ An event that several nodes report is shown once, with their names. Times come f
 clock. Nodes that do not answer are named. "man 7 trinas-events" explains each event.`,
 		Example: `  trinas events --since 1h
   trinas events --follow
-  trinas events --since 2026-11-24T08:00:00+01:00 --json`,
+  trinas events --since "yesterday 14:00" --json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			from, err := sinceTime(since, time.Now())
@@ -61,19 +61,17 @@ clock. Nodes that do not answer are named. "man 7 trinas-events" explains each e
 		},
 	}
 	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "keep showing new events until interrupted; with --json, one per line")
-	cmd.Flags().StringVar(&since, "since", "24h", "show events since this `time`: an age (90s, 2h, 7d), or RFC 3339")
+	cmd.Flags().StringVar(&since, "since", "24h", "show events since this `time` or age")
 	return cmd
 }
 
 // sinceTime reads what --since says.
 func sinceTime(since string, now time.Time) (time.Time, error) {
-	if d, err := text.ParseDuration(since); err == nil && d >= 0 {
-		return now.Add(-d), nil
+	span, err := when.Parse(since, now)
+	if err != nil {
+		return time.Time{}, fmt.Errorf("cannot read --since %.80q: %w", since, err)
 	}
-	if t, err := time.Parse(time.RFC3339, since); err == nil {
-		return t, nil
-	}
-	return time.Time{}, fmt.Errorf("--since %s: give a duration such as 90s, 2h or 7d, or a time such as %s", since, now.Format(time.RFC3339))
+	return span.First, nil
 }
 
 // followEvents shows what happens until ctx ends, which is no error. An agent that does not answer is

@@ -37,12 +37,13 @@ func TestEvents_Follow(t *testing.T) {
 
 func TestEvents_Since(t *testing.T) {
 	now := time.Unix(1e9, 0)
-	for text, want := range map[string]time.Time{"90s": now.Add(-90 * time.Second), "2001-09-09T01:46:40Z": now} {
+	for text, want := range map[string]time.Time{"90s": now.Add(-90 * time.Second), "2001-09-09T01:46:40Z": now,
+		"01:46 UTC": now.Add(-40 * time.Second)} {
 		if got, err := sinceTime(text, now); err != nil || !got.Equal(want) {
 			t.Errorf("%s: %s, %v", text, got, err)
 		}
 	}
-	for _, bad := range []string{"yesterday", "-5m", ""} {
+	for _, bad := range []string{"last night", "-5m", ""} {
 		if _, err := sinceTime(bad, now); err == nil || !strings.Contains(err.Error(), "--since") {
 			t.Errorf("%q: %v", bad, err)
 		}

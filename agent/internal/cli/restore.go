@@ -13,7 +13,6 @@ import (
 	"trinas/agent/internal/takeover"
 	"trinas/agent/internal/term"
 	"trinas/agent/pve"
-	"trinas/replica/text"
 )
 
 func (c *cli) restoreCommand() *cobra.Command {
@@ -28,8 +27,9 @@ func (c *cli) restoreCommand() *cobra.Command {
 copies no data, so it is quick at any size. Without --at it uses the guest's newest restore point,
 or its trash if that is newer.
 
---at is a local time such as "2026-12-24 09:00", or an age such as 2h, and selects the newest point
-that is not later. It can also be an ID from "trinas points" or "trinas trash list".
+--at is a time such as "2026-12-24 09:00" or "yesterday 14:00", or an age such as 2h, and selects
+the newest point that is not later. It is local, unless a zone such as UTC or +0100 follows. It can
+also be an ID from "trinas points" or "trinas trash list".
 
 A guest must be stopped to be restored in place. Its present state is kept as an undo point for
 three days. Disks that it got later become unused disks. If another guest has got its number since,
@@ -104,26 +104,6 @@ func splitGuest(name string) (mirror, guest string) {
 		return mirror, guest
 	}
 	return "", name
-}
-
-// parseAt returns either a time or an ID. A time includes its last unit: "09:00" selects the point
-// that was taken a few seconds after nine, and a date selects the last point of that day.
-func parseAt(at string, now time.Time) (t time.Time, id string, err error) {
-	if at == "" || strings.Contains(at, "=") {
-		return t, at, nil
-	}
-	if t, err := time.Parse(time.RFC3339, at); err == nil {
-		return t, "", nil
-	}
-	for layout, unit := range map[string]time.Duration{time.DateTime: time.Second, "2006-01-02 15:04": time.Minute, time.DateOnly: 24 * time.Hour} {
-		if t, err := time.ParseInLocation(layout, strings.Replace(at, "T", " ", 1), now.Location()); err == nil {
-			return t.Add(unit - time.Second), "", nil
-		}
-	}
-	if age, err := text.ParseDuration(at); err == nil && age >= 0 {
-		return now.Add(-age), "", nil
-	}
-	return t, "", fmt.Errorf(`cannot read --at %.80q: give a time such as "2026-12-24 09:00", an age such as 2h, or an ID from trinas points`, at)
 }
 
 // consequenceOf returns what needs confirmation, or "" if the restore replaces nothing.

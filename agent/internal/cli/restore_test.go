@@ -119,16 +119,3 @@ func deleteSnapshotsAsPlugin(t *testing.T, a agenttest.Agent, path string) {
 		t.Fatalf("delete the snapshots: %+v, %v", res, err)
 	}
 }
-
-func TestParseAt(t *testing.T) {
-	zone := time.FixedZone("", 3600)
-	now := time.Date(2026, 12, 26, 12, 0, 0, 0, zone)
-	for at, want := range map[string]string{
-		"2h": "2026-12-26 10:00:00", "3d": "2026-12-23 12:00:00", "2026-12-24 09:00": "2026-12-24 09:00:59", "2026-12-24": "2026-12-24 23:59:59",
-		"2026-12-24T09:00:05": "2026-12-24 09:00:05", "2026-12-24T09:00:00Z": "2026-12-24 10:00:00",
-	} {
-		if got, id, err := parseAt(at, now); err != nil || id != "" || got.In(zone).Format(time.DateTime) != want {
-			t.Errorf("%s: %v, %q, %v", at, got, id, err)
-		}
-	}
-}

@@ -47,7 +47,7 @@ func TestSetup_DataDir(t *testing.T) {
 
 	stop := start(control.Waiting, configured)
 	says("is empty", "init", "--data-dir", "")
-	says("is not a network", "init", "--network", "")
+	says("is not a network", "init", "--network", "lan")
 	other := agenttest.StartCluster(t, 1, runAgent())[0] // its node has the same name
 	inv, err := other.Token(t.Context())
 	if err != nil {

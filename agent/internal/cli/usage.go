@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"regexp"
@@ -29,7 +30,7 @@ func explainArgs(valid cobra.PositionalArgs) cobra.PositionalArgs {
 		err := valid(cmd, args)
 		switch {
 		case err == nil:
-			err = checkFlags(cmd)
+			err = cmp.Or(refuseEmpty(cmd, args), checkFlags(cmd))
 		case cmd.HasSubCommands() && len(args) > 0:
 			return unknownCommand(cmd, args[0])
 		case strings.Contains(err.Error(), "arg(s)") || strings.HasPrefix(err.Error(), "unknown command"):
@@ -40,6 +41,29 @@ func explainArgs(valid cobra.PositionalArgs) cobra.PositionalArgs {
 		}
 		return nil
 	}
+}
+
+// mayBeEmpty is the annotation of a flag whose empty value has a meaning of its own.
+const mayBeEmpty = "may-be-empty"
+
+// refuseEmpty refuses an empty flag or argument. It usually comes from a script's unset variable, and
+// would count as absent: --guest "" would select all guests. Commands that only list things accept an
+// empty argument.
+func refuseEmpty(cmd *cobra.Command, args []string) (err error) {
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		empty := strings.TrimSpace(f.Value.String()) == ""
+		if list, ok := f.Value.(pflag.SliceValue); ok {
+			empty = len(list.GetSlice()) == 0 || slices.Contains(list.GetSlice(), "")
+		}
+		if empty && f.Annotations[mayBeEmpty] == nil {
+			err = fmt.Errorf("--%s is empty: give it a value, or leave it out", f.Name)
+		}
+	})
+	lists := slices.Contains([]string{"ls", "list", "df", "points", "snapshots"}, cmd.Name())
+	if at := slices.Index(args, ""); at >= 0 && !lists {
+		return fmt.Errorf("argument %d is empty: give it a value", at+1)
+	}
+	return err
 }
 
 // wrongCount names the missing arguments, or the first surplus one. It finds them by trying valid

@@ -31,6 +31,7 @@ type (
 	ClusterHealth = status.ClusterHealth
 	Verdict       = status.Verdict
 	Problem       = status.Problem
+	ProblemObject = status.Object
 	MutedProblem  = status.MutedProblem
 	Health        = status.Health
 	Machine       = status.Machine

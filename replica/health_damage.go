@@ -64,7 +64,7 @@ func (n *Node) damageProblems() (l status.Problems) {
 		if volumes := n.cluster.State().Volumes; len(volumes) > 0 {
 			anyVolume = volumes[0].Name
 		}
-		l.Add(Warning, "file-damaged",
+		l.Add(Warning, "file-damaged", ProblemObject{Nodes: n.identity.Name, File: text.Name(d.Path)},
 			fmt.Sprintf("run trinas verify %s --repair before that node restarts, and check its disk", cmp.Or(d.Volume, anyVolume)),
 			"%s needs the file %s at its next start, and it is damaged: %s", n.identity.Name, d.Path, d.Cause)
 	}
@@ -77,7 +77,7 @@ func (n *Node) damageProblems() (l status.Problems) {
 		if len(lost) > 1 {
 			what += fmt.Sprintf(" and %d more", len(lost)-1)
 		}
-		l.Add(severity, "data-lost", next, "the replica of volume %s on %s has lost data or checksums of %s", g.Name, n.identity.Name, what)
+		l.Add(severity, "data-lost", n.replicaObject(g.ID), next, "the replica of volume %s on %s has lost data or checksums of %s", g.Name, n.identity.Name, what)
 	}
 	return l
 }

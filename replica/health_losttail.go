@@ -25,7 +25,7 @@ func (n *Node) lostTailProblems() (l status.Problems) {
 			names = append(names, n.cluster.NodeName(id))
 		}
 		awaited := text.List(names, "and")
-		l.Add(Warning, "election-waits", "start "+awaited+"; otherwise wait, and the others continue without those writes",
+		l.Add(Warning, "election-waits", n.replicaObject(g.ID), "start "+awaited+"; otherwise wait, and the others continue without those writes",
 			"the election for %s waits for %s: the log on %s has lost writes that may have been acknowledged; at most %s is left",
 			n.groupSubject(g.ID), awaited, n.identity.Name, wait.Left.Round(time.Second))
 	}
@@ -45,7 +45,9 @@ func (n *Node) lostTailProblems() (l status.Problems) {
 			}
 			what, next = "they went to "+strings.Join(names, ", "), "check the file systems and the newest data in those images"
 		}
-		l.Add(Warning, check, next+", and that node's disk; this warning ends after 7 days, or with trinas health mute "+check,
+		object := n.replicaObject(id)
+		object.Time = lost[id].Time.Unix()
+		l.Add(Warning, check, object, next+", and that node's disk; this warning ends after 7 days, or with trinas health mute "+check,
 			"the last writes to %s before %s stopped may be lost: %s (noticed %s)",
 			n.groupSubject(id), n.identity.Name, what, lost[id].Time.UTC().Format("2006-01-02 15:04 UTC"))
 	}

@@ -5,11 +5,15 @@ import (
 	"time"
 
 	"trinas/replica/internal/mutes"
+	"trinas/replica/internal/peers"
 )
 
 func (n *Node) mutes() mutes.Book {
 	return mutes.Book{Env: n.env, Cluster: n.cluster, ChangeSetting: n.ChangeSetting,
-		Health: func(ctx context.Context) ClusterHealth { return n.Status(ctx).Health }}
+		Health: func(ctx context.Context) ClusterHealth { return n.Status(ctx).Health },
+		HasOlderNode: func(ctx context.Context) bool {
+			return len(n.peers.ConnectedWithout(peers.ProblemObjects, n.peers.Gather(ctx))) > 0
+		}}
 }
 
 // Mute takes the present problems with this Check out of the verdict, and returns them. That lasts

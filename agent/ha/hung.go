@@ -63,7 +63,7 @@ func (h *HungGuests) look(now time.Time) error {
 	var problems []replica.Problem
 	for _, node := range nodes {
 		if hung := h.runningOn(node, guests, storages); len(hung) > 0 {
-			problems = append(problems, replica.Problem{Severity: replica.Critical, Check: "guests-hang",
+			problems = append(problems, replica.Problem{Severity: replica.Critical, Check: "guests-hang", Object: replica.ProblemObject{Nodes: node},
 				Text: fmt.Sprintf("guests hang on %s, which is online while its agent is unreachable: %s", node, nameSome(hung)), Guests: strings.Join(hung, " "),
 				Next: fmt.Sprintf("on %s: systemctl status trinas, and check its storage network; if that takes long, reset the node, so that HA recovers its guests", node)})
 		}

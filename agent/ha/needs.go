@@ -103,15 +103,16 @@ func Problems(c Cluster, st replica.Status) (problems []replica.Problem) {
 	byNodes := map[string][]string{}
 	for _, u := range c.units(c.rules(), st) {
 		for _, m := range u.guests {
-			if nodes := strings.Join(u.stray, ", "); nodes != "" && m.Resource.State != "ignored" {
+			if nodes := strings.Join(slices.Sorted(slices.Values(u.stray)), " "); nodes != "" && m.Resource.State != "ignored" {
 				byNodes[nodes] = append(byNodes[nodes], m.Resource.SID)
 			}
 		}
 	}
 	for _, nodes := range slices.Sorted(maps.Keys(byNodes)) {
 		problems = append(problems, replica.Problem{Severity: replica.Warning, Check: "ha-node-without-storage",
-			Text: fmt.Sprintf("HA may place %s on %s, where the storage is not available", nameSome(byNodes[nodes]), nodes),
-			Next: "run trinas ha advise --apply"})
+			Object: replica.ProblemObject{Nodes: nodes},
+			Text:   fmt.Sprintf("HA may place %s on %s, where the storage is not available", nameSome(byNodes[nodes]), strings.ReplaceAll(nodes, " ", ", ")),
+			Next:   "run trinas ha advise --apply"})
 	}
 	return problems
 }

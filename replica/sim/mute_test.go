@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -62,4 +63,50 @@ func TestHealth_Mute(t *testing.T) {
 		affect("100")
 		expect("returned", time.Second, replica.Warning, 0)
 	})
+}
+
+// Goal: a mute hides the problem of one volume, and not that of another whose name differs only in its
+// digits. That holds for a mute that release 0.4.0 has stored too.
+func TestHealth_MuteOfOneVolume(t *testing.T) {
+	t.Parallel()
+	const released = "mute/late/c9c3ed8b"
+	for name, mute := range map[string]func(context.Context, *replica.Node) error{
+		"new": func(ctx context.Context, n *replica.Node) error {
+			_, err := n.Mute(ctx, "late", 0)
+			return err
+		},
+		"released": func(ctx context.Context, n *replica.Node) error {
+			return n.ChangeSetting(ctx, "v", released, `{"severity":"WARNING"}`)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := New(t, 5006, 3)
+				c.waitUpToDate(c.Volume("v"))
+				affect := func(volumes ...string) {
+					var m replica.Machine
+					for _, v := range volumes {
+						m.Problems = append(m.Problems, replica.Problem{Severity: replica.Warning, Check: "late",
+							Text: "volume " + v + " is late", Object: replica.ProblemObject{Volume: v}})
+					}
+					c.Node(3).SetHostReport(m)
+					time.Sleep(time.Second)
+				}
+				affect("4tb")
+				if err := mute(t.Context(), c.Node(2)); err != nil {
+					t.Fatal(err)
+				}
+				for range 30 {
+					time.Sleep(time.Second)
+					if h := c.Node(1).Status(t.Context()).Health; h.Verdict != replica.OK || len(h.Muted) != 1 {
+						t.Fatalf("%+v", h)
+					}
+				}
+				affect("4tb", "8tb")
+				if h := c.Node(1).Status(t.Context()).Health; len(h.Muted) != 1 || len(h.Problems) != 1 || h.Problems[0].Object.Volume != "8tb" {
+					t.Errorf("%+v", h)
+				}
+			})
+		})
+	}
 }

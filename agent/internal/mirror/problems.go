@@ -14,33 +14,42 @@ import (
 // Problems returns the reasons for trinas health that lie in the mirrors and offers of the volumes that
 // this node leads, and in its listener. It never waits.
 func (s *Service) Problems() []replica.Problem {
-	var l problems
+	var all []replica.Problem
 	led := s.Led()
 	for _, m := range led.Mirrors {
+		l := problems{object: replica.ProblemObject{Mirror: m.Name}}
 		l.addMirror(m)
+		all = append(all, l.found...)
 	}
 	for _, o := range led.Offers {
+		l := problems{object: replica.ProblemObject{Volume: o.Volume, Mirror: o.ID}}
 		l.addOffer(o, s.Node.WallClock())
+		all = append(all, l.found...)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	l := problems{object: replica.ProblemObject{Nodes: s.Node.Name()}}
 	if s.listenError != nil {
 		l.add("mirror-listen", fmt.Sprintf("%s cannot listen for mirrors: %v", s.Node.Name(), s.listenError), "free that port, or change mirror.listen in trinas.toml")
 	}
-	return l
+	return append(all, l.found...)
 }
 
-type problems []replica.Problem
+// problems collects the problems of one object.
+type problems struct {
+	object replica.ProblemObject
+	found  []replica.Problem
+}
 
 func (l *problems) add(check, text, next string) {
-	*l = append(*l, replica.Problem{Severity: replica.Warning, Check: check, Text: text, Next: next})
+	l.found = append(l.found, replica.Problem{Severity: replica.Warning, Check: check, Object: l.object, Text: text, Next: next})
 }
 
 // addGuests adds a problem unless it has no guests.
 func (l *problems) addGuests(check, text string, ids []string, next string) {
 	if len(ids) > 0 {
 		l.add(check, text+": "+protect.NameGuests(ids), next)
-		(*l)[len(*l)-1].Guests = strings.Join(ids, " ")
+		l.found[len(l.found)-1].Guests = strings.Join(ids, " ")
 	}
 }
 

@@ -35,12 +35,12 @@ func (m *machineProblems) find(r *load.Report) (problems []replica.Problem) {
 		m.unsynced, _ = m.syncDisabled(m.dataDir)
 	}
 	if m.unsynced != "" {
-		problems = append(problems, replica.Problem{Severity: replica.Critical, Check: "sync-disabled",
+		problems = append(problems, replica.Problem{Severity: replica.Critical, Check: "sync-disabled", Object: replica.ProblemObject{Nodes: m.node},
 			Text: fmt.Sprintf("the ZFS dataset %s on %s has sync=disabled, so a power failure loses acknowledged writes", m.unsynced, m.node),
 			Next: fmt.Sprintf("on %s: zfs set sync=standard %s", m.node, m.unsynced)})
 	}
 	if c := r.Capacity; c.TotalBytes > 0 && c.Percent() >= nearFullPercent {
-		problems = append(problems, replica.Problem{Severity: replica.Warning, Check: "node-near-full",
+		problems = append(problems, replica.Problem{Severity: replica.Warning, Check: "node-near-full", Object: replica.ProblemObject{Nodes: m.node},
 			Text: fmt.Sprintf("the file system of the data directory on %s is %.0f %% full", m.node, c.Percent()),
 			Next: "delete images or snapshots, discard unused blocks, or enlarge the file system"})
 	}

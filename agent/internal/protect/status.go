@@ -156,6 +156,7 @@ func (s *Service) Led() []control.VolumeProtection {
 // Problems returns the reasons for trinas health that lie in those volumes' points. It never waits.
 func (s *Service) Problems() (problems []replica.Problem) {
 	for _, v := range s.Led() {
+		object := replica.ProblemObject{Volume: v.Volume}
 		add := func(check, next, what string, has func(control.GuestProtection) bool) {
 			guests := slices.DeleteFunc(slices.Clone(v.Guests), func(g control.GuestProtection) bool { return !has(g) })
 			if len(guests) == 0 {
@@ -168,7 +169,7 @@ func (s *Service) Problems() (problems []replica.Problem) {
 			if what = fmt.Sprintf("volume %s: %s: %s", v.Volume, what, NameGuests(ids)); check == "guest-unprotected" {
 				what += fmt.Sprintf(" (%s: %s)", guests[0].Guest, guests[0].Unprotected)
 			}
-			problems = append(problems, replica.Problem{Severity: replica.Warning, Check: check, Text: what, Next: next, Guests: strings.Join(ids, " ")})
+			problems = append(problems, replica.Problem{Severity: replica.Warning, Check: check, Object: object, Text: what, Next: next, Guests: strings.Join(ids, " ")})
 		}
 		add("guest-unprotected", fmt.Sprintf("see trinas points, and fix the cause; or trinas protect %s --guest NUMBER --off", v.Volume),
 			"guests get no restore points", func(g control.GuestProtection) bool { return g.Unprotected != "" })
@@ -179,12 +180,12 @@ func (s *Service) Problems() (problems []replica.Problem) {
 		add("write-surge", "check them for ransomware; trinas points NUMBER shows the last point before the surge",
 			"guests have rewritten much of their disks within the last day", func(g control.GuestProtection) bool { return !g.Surge.IsZero() })
 		if ids := v.UnusedExceptions; len(ids) > 0 {
-			problems = append(problems, replica.Problem{Severity: replica.Warning, Check: "exception-unused", Guests: strings.Join(ids, " "),
+			problems = append(problems, replica.Problem{Severity: replica.Warning, Check: "exception-unused", Object: object, Guests: strings.Join(ids, " "),
 				Text: fmt.Sprintf("volume %s: exceptions name guests that do not exist, or no longer have that number: %s", v.Volume, NameGuests(ids)),
 				Next: fmt.Sprintf("end each with trinas protect %s --guest NUMBER --inherit, or set it again for the new guest", v.Volume)})
 		}
 		if v.Error != "" && v.Guests == nil {
-			problems = append(problems, replica.Problem{Severity: replica.Warning, Check: "point-overdue", Next: v.Error,
+			problems = append(problems, replica.Problem{Severity: replica.Warning, Check: "point-overdue", Object: object, Next: v.Error,
 				Text: fmt.Sprintf("volume %s: no restore points can be taken, and no configurations can be saved for the trash", v.Volume)})
 		}
 	}

@@ -32,6 +32,8 @@ type Book struct {
 	Cluster       *catalog.Catalog
 	Health        func(context.Context) status.ClusterHealth
 	ChangeSetting func(ctx context.Context, volume, key, value string) error
+	// HasOlderNode reports whether a connected node finds mutes only by status.TextMuteKey.
+	HasOlderNode func(context.Context) bool
 }
 
 // present returns the problems, whether they are muted or not.
@@ -51,35 +53,46 @@ func (b Book) Mute(ctx context.Context, check string, length time.Duration) (mut
 		until = b.WallClock().Add(length).Truncate(time.Second)
 	}
 	var checks []string
-	mutes := map[string]status.Mute{}
+	mutes, keyOf := map[string]status.Mute{}, status.MuteKey
+	if b.HasOlderNode(ctx) {
+		keyOf = status.TextMuteKey
+	}
 	for _, p := range b.present(ctx) {
 		if checks = append(checks, p.Check); p.Check != check {
 			continue
 		}
-		m := mutes[status.MuteKey(p)]
+		m := mutes[keyOf(p)]
 		if m.Guests = append(m.Guests, strings.Fields(p.Guests)...); p.Severity.Code() > m.Severity.Code() {
 			m.Severity = p.Severity
 		}
 		m.Until, m.Count = until, len(m.Guests)
-		mutes[status.MuteKey(p)], muted = m, append(muted, status.MutedProblem{Problem: p, Until: until})
+		mutes[keyOf(p)], muted = m, append(muted, status.MutedProblem{Problem: p, Until: until})
 	}
-	volumes := b.Cluster.State().Volumes
 	switch slices.Sort(checks); {
 	case len(checks) == 0:
 		return nil, errors.New("there is no problem to mute: see trinas health")
 	case len(muted) == 0:
 		return nil, fmt.Errorf("no problem is named %.64q: give one of %s", check, strings.Join(slices.Compact(checks), ", "))
-	case len(volumes) == 0:
+	case len(b.Cluster.State().Volumes) == 0:
 		return nil, errors.New("mutes are stored with a volume, and the cluster has none: run trinas volume create first")
 	}
 	for _, key := range slices.Sorted(maps.Keys(mutes)) {
-		at := max(0, slices.IndexFunc(volumes, func(v cluster.Volume) bool { return v.Settings[key] != "" }))
-		if err := b.ChangeSetting(ctx, volumes[at].Name, key, encode(key, mutes[key])); err != nil {
+		if err := b.store(ctx, key, encode(key, mutes[key])); err != nil {
 			return nil, fmt.Errorf("mute %s: %w", check, err)
 		}
 	}
 	b.Log.Info("a problem was muted", "event", "mute-changed", "problem", check, "change", "was muted")
 	return muted, nil
+}
+
+// store changes a setting in the volume that has it, or else in the first one. "" removes it.
+func (b Book) store(ctx context.Context, key, value string) error {
+	volumes := b.Cluster.State().Volumes
+	if len(volumes) == 0 {
+		return catalog.ErrNoVolume
+	}
+	at := max(0, slices.IndexFunc(volumes, func(v cluster.Volume) bool { return v.Settings[key] != "" }))
+	return b.ChangeSetting(ctx, volumes[at].Name, key, value)
 }
 
 func encode(key string, m status.Mute) string {
@@ -127,11 +140,15 @@ func (b Book) StartPruning(leads func() bool) {
 			clear(lastSeen)
 			return
 		}
-		worse := map[string]bool{}
+		worse, byText := map[string]bool{}, map[string][]status.Problem{}
 		for _, p := range b.present(ctx) {
-			key := status.MuteKey(p)
-			if m, found := mutes[key]; found {
-				lastSeen[key], worse[key] = b.Clock(), worse[key] || !m.Covers(p, b.WallClock())
+			key := status.FindMute(mutes, p)
+			if key == "" {
+				continue
+			}
+			lastSeen[key], worse[key] = b.Clock(), worse[key] || !mutes[key].Covers(p, b.WallClock())
+			if key != status.MuteKey(p) {
+				byText[key] = append(byText[key], p)
 			}
 		}
 		maps.DeleteFunc(lastSeen, func(key string, _ time.Duration) bool { return mutes[key].Severity == "" })
@@ -143,8 +160,32 @@ func (b Book) StartPruning(leads func() bool) {
 			}
 			return worse[key] || b.Clock()-lastSeen[key] > endedAfter
 		})
+		if err == nil && len(byText) > 0 && !b.HasOlderNode(ctx) {
+			err = b.bindToObjects(ctx, byText)
+		}
 		if err != nil {
-			b.Log.Debug("cannot remove a mute that has ended", "err", err)
+			b.Log.Debug("cannot update the mutes", "err", err)
 		}
 	})
+}
+
+// bindToObjects replaces the mutes of older releases with one for each problem that they silence now.
+// They then hide no problem that another object gets later.
+func (b Book) bindToObjects(ctx context.Context, byText map[string][]status.Problem) error {
+	for _, old := range slices.Sorted(maps.Keys(byText)) {
+		state := b.Cluster.State()
+		m, found := status.Mutes(&state)[old]
+		if !found {
+			continue
+		}
+		for _, p := range byText[old] {
+			if err := b.store(ctx, status.MuteKey(p), encode(status.MuteKey(p), m)); err != nil {
+				return err
+			}
+		}
+		if err := b.store(ctx, old, ""); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -31,6 +31,7 @@ const (
 	Protection                    // cluster.ChangeSetting, and operations of volume.TrashOp
 	LocalMerges                   // operations of volume.LocalMergeOp, and the node's settings allow them
 	LocalMergeOps                 // the same, whatever the settings
+	ProblemObjects                // status.Object, which came in the same release as volume.BadBlocksOp
 	featureCount
 )
 
@@ -46,10 +47,11 @@ var features = [featureCount]struct {
 	AddressLog: {name: "address changes", inReport: func(_ uint64, r *status.Report) bool { return r.Addresses }},
 	KeyRenewal: {name: "key renewal", inReport: func(node uint64, r *status.Report) bool { return r.Keys[node] != "" },
 		inJoin: func(r *Offer) bool { return r.Keys }},
-	Snapshots:  {name: "snapshots", inReport: opsVersion(volume.LayersOp)},
-	Disks:      {name: "disks over NBD", inReport: opsVersion(volume.DisksOp)},
-	ExactOps:   {name: "exact operations", inReport: opsVersion(volume.ExactOp)},
-	ReadLeases: {name: "read leases", inReport: func(_ uint64, r *status.Report) bool { return r.Grants }},
+	ProblemObjects: {name: "objects of problems", inReport: opsVersion(volume.BadBlocksOp)},
+	Snapshots:      {name: "snapshots", inReport: opsVersion(volume.LayersOp)},
+	Disks:          {name: "disks over NBD", inReport: opsVersion(volume.DisksOp)},
+	ExactOps:       {name: "exact operations", inReport: opsVersion(volume.ExactOp)},
+	ReadLeases:     {name: "read leases", inReport: func(_ uint64, r *status.Report) bool { return r.Grants }},
 	Witnesses: {name: "witness", inReport: func(_ uint64, r *status.Report) bool { return r.Witnesses },
 		inJoin: func(r *Offer) bool { return r.Witnesses }},
 	IndirectWrites: {name: "indirect writes", inReport: func(_ uint64, r *status.Report) bool { return r.IndirectEntries }},

@@ -73,7 +73,7 @@ func (v *VolumeStatus) BadBlockProblems() (l []Problem) {
 		l = append(l, v.badFileProblem(byPath[path]))
 	}
 	if v.BadBlocks.More > 0 {
-		l = append(l, Problem{Severity: Critical, Check: "bad-blocks", Next: "they are listed once the others are dealt with",
+		l = append(l, Problem{Severity: Critical, Check: "bad-blocks", Object: Object{Volume: v.Name}, Next: "they are listed once the others are dealt with",
 			Text: fmt.Sprintf("volume %s has further bad blocks: up to %d more ranges", v.Name, v.BadBlocks.More)})
 	}
 	return l
@@ -82,7 +82,7 @@ func (v *VolumeStatus) BadBlockProblems() (l []Problem) {
 // badFileProblem describes the ranges of one file.
 func (v *VolumeStatus) badFileProblem(ranges []BadRange) Problem {
 	first := ranges[0]
-	p := Problem{Severity: Warning, Check: "bad-blocks", Guests: first.Guest,
+	p := Problem{Severity: Warning, Check: "bad-blocks", Guests: first.Guest, Object: Object{Volume: v.Name, File: first.Path},
 		Next: "no running guest needs them; delete those snapshots, or let them expire"}
 	if i := slices.IndexFunc(ranges, func(r BadRange) bool { return r.Live }); i >= 0 {
 		p.Severity, p.Next = Critical, v.nextForLiveRange(ranges[i])
@@ -142,7 +142,7 @@ func (l *Problems) addDiskErrors(n *NodeStatus) {
 	if n.ReadErrors == 1 {
 		count = "1 unreadable sector"
 	}
-	l.Add(Warning, "disk-errors", "check it with smartctl, run trinas verify --repair for its volumes, and replace it (trinas node rebuild)",
+	l.Add(Warning, "disk-errors", OnNodes(n.Name), "check it with smartctl, run trinas verify --repair for its volumes, and replace it (trinas node rebuild)",
 		"the data disk of %s has read errors: %s since the agent started", n.Name, count)
 }
 

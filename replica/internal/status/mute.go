@@ -16,8 +16,23 @@ import (
 const MutePrefix = "mute/"
 
 // MuteKey returns the key of the setting that mutes a problem.
-func MuteKey(p Problem) string {
-	return fmt.Sprintf("%s%s/%08x", MutePrefix, p.Check, crc32.ChecksumIEEE([]byte(p.Subject())))
+func MuteKey(p Problem) string { return muteKey(p.Check, p.Subject()) }
+
+// TextMuteKey returns the key that releases up to 0.4.0 use. Problems of several objects can share it.
+func TextMuteKey(p Problem) string { return muteKey(p.Check, p.textSubject()) }
+
+func muteKey(check, subject string) string {
+	return fmt.Sprintf("%s%s/%08x", MutePrefix, check, crc32.ChecksumIEEE([]byte(subject)))
+}
+
+// FindMute returns the key of the mute for a problem, or "".
+func FindMute(mutes map[string]Mute, p Problem) string {
+	for _, key := range []string{MuteKey(p), TextMuteKey(p)} {
+		if _, found := mutes[key]; found {
+			return key
+		}
+	}
+	return ""
 }
 
 // Mute describes a problem as it was when an admin silenced it.
@@ -35,10 +50,11 @@ type MutedProblem struct {
 }
 
 // Covers reports whether a problem with the mute's key is silenced now. One that has become more
-// severe, or that affects a further guest, is not.
+// severe, or that affects a further guest or its whole object, is not.
 func (m Mute) Covers(p Problem, now time.Time) bool {
 	guests := strings.Fields(p.Guests)
-	further := len(m.Guests) > 0 && slices.ContainsFunc(guests, func(g string) bool { return !slices.Contains(m.Guests, g) })
+	further := m.Count > 0 && len(guests) == 0 ||
+		len(m.Guests) > 0 && slices.ContainsFunc(guests, func(g string) bool { return !slices.Contains(m.Guests, g) })
 	return (m.Until.IsZero() || now.Before(m.Until)) && p.Severity.Code() <= m.Severity.Code() && len(guests) <= m.Count && !further
 }
 
@@ -62,7 +78,7 @@ func Mutes(s *cluster.State) map[string]Mute {
 func withMutes(problems []Problem, mutes map[string]Mute, now time.Time) ClusterHealth {
 	h := ClusterHealth{Verdict: OK, Problems: []Problem{}}
 	for _, p := range problems {
-		if m, found := mutes[MuteKey(p)]; found && m.Covers(p, now) {
+		if m, found := mutes[FindMute(mutes, p)]; found && m.Covers(p, now) {
 			h.Muted = append(h.Muted, MutedProblem{p, m.Until})
 		} else {
 			h.Problems = append(h.Problems, p)

@@ -49,7 +49,7 @@ APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount user-mode-linux qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix plugin-test proxmox-test zfs-test points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot boot-from-root copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-slow test-slow-real test-slow-virtual test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix plugin-test proxmox-test zfs-test points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot boot-from-root copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^[a-z][a-z0-9-]*:.*## / {printf "make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -87,8 +87,18 @@ test-short:
 test-short-sim: build/seeded
 	nice build/seeded test -short -seeds 2
 
-# One after the other, so that the tests in real time have the machine to themselves. With twelve
-# seeds in one process, TestSim_Guests also checks that every kind of event occurs.
+# The tests in real time mostly wait. Those in virtual time get only the CPU time that they leave.
+test-slow: test-packages ## test-agents, test-long, test-long-sim and race-mixed, partly side by side
+	packaging/deps.sh $(RACE_PACKAGES)
+	@$(MAKE) -s -j 2 -O test-slow-real test-slow-virtual
+
+test-slow-real:
+	$(MAKE) -j 1 test-agents test-long
+
+test-slow-virtual:
+	chrt --idle 0 $(MAKE) -j 1 test-long-sim race-mixed SIM_LIMIT=25m
+
+# With twelve seeds in one process, TestSim_Guests also checks that every kind of event occurs.
 test-all: ## make test, and all slower tests
 	$(MAKE) -j 1 test test-agents points-test test-long rules deb race race-sim
 	$(MAKE) -j 1 test-long-sim SEEDS=10
@@ -100,7 +110,7 @@ test-long: test-packages ## the Go tests in real time, with the slow ones
 	$(GO_TEST) $(PLAIN)
 
 test-long-sim: build/seeded ## the tests in virtual time, with the slow ones (SEEDS=n: n fixed seeds)
-	build/seeded test -seeds $(or $(SEEDS),2)
+	build/seeded test -seeds $(or $(SEEDS),2) -limit $(or $(SIM_LIMIT),10m)
 
 test-agents: test-packages ## the tests with agents as processes; as root also the quick scenarios of e2e
 	$(GO_TEST) -p 1 $(WITH_AGENTS:%=./%)

@@ -51,10 +51,11 @@ func TestMirror_Proxmox(t *testing.T) {
 		}
 		for as, want := range map[string]string{
 			"":     "name: web\nnet0: virtio=BC:24:11:00:00:01,bridge=vmbr1\nonboot: 1\nscsi0: far:100/vm-100-disk-0.raw,size=8M\n",
-			"9100": "name: web\nnet0: virtio=BC:24:11:00:00:01,bridge=vmbr1,link_down=1\nscsi0: far:9100/vm-9100-disk-0.raw,size=8M\n",
+			"9100": "name: web\nnet0: virtio=new,bridge=vmbr1,link_down=1\nscsi0: far:9100/vm-9100-disk-0.raw,size=8M\n",
 		} {
 			done := far.mustRestore(control.RestoreRequest{Guest: "100", As: as, Bridges: map[string]string{"vmbr0": "vmbr1"}})
-			if string(done.Config.Text) != want || len(done.Config.Firewall) == 0 || len(done.Notes) != 1 || !strings.Contains(done.Notes[0], `"args: -fw_cfg x"`) {
+			got := regexp.MustCompile(`=02(:[0-9A-F]{2}){5}`).ReplaceAllString(string(done.Config.Text), "=new")
+			if got != want || len(done.Config.Firewall) == 0 || len(done.Notes) != 1 || !strings.Contains(done.Notes[0], `"args: -fw_cfg x"`) {
 				w.t.Errorf("as %q the guest has the notes %q and\n%s", as, done.Notes, done.Config.Text)
 			}
 			far.expect(rawDisk(done.Guest, 0), office.read(rawDisk("100", 0)))

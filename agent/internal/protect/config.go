@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"trinas/agent/internal/guestformat"
 	"trinas/agent/pve"
 )
 
@@ -35,10 +36,18 @@ func (r *restoration) restoredConfig(current *pve.GuestConfig) (_ *pve.GuestConf
 		disks[d.Key] = d
 	}
 	var attached, unused []string
-	c := r.saved.Config.Edited(func(key, value string) string {
+	saved := *r.saved.Config
+	if r.isCopy {
+		saved = guestformat.WithColons(saved)
+	}
+	c := saved.Edited(func(key, value string) string {
 		d, isDisk := disks[key]
 		if !isDisk {
-			return r.restoredValue(key, value)
+			value, note := r.restoredValue(key, value)
+			if note != "" {
+				notes = append(notes, note)
+			}
+			return value
 		}
 		source := r.restoredSource(d, present)
 		switch {
@@ -93,18 +102,14 @@ func (r *restoration) restoredSource(d pve.ConfigDisk, present []string) string 
 }
 
 // restoredValue returns the value of a key that is no disk, or "" to remove it.
-func (r *restoration) restoredValue(key, value string) string {
+func (r *restoration) restoredValue(key, value string) (restored, note string) {
 	switch {
 	case key == "vmgenid" && value != "0": // a new one tells the guest that it went back in time
-		return newUUID()
-	case !r.isCopy:
-	case key == "onboot" || key == "protection":
-		return ""
-	case networkKey.MatchString(key): // the copy has the original's addresses
-		options := slices.DeleteFunc(strings.Split(value, ","), func(o string) bool { return strings.HasPrefix(o, "link_down=") })
-		return strings.Join(append(options, "link_down=1"), ",")
+		return newUUID(), ""
+	case r.isCopy:
+		return copiedValue(key, value)
 	}
-	return value
+	return value, ""
 }
 
 // newUUID returns a random UUID (RFC 9562, version 4).

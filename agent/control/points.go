@@ -33,6 +33,15 @@ type FoundPoint struct {
 	ID     string      `json:"id"`
 	Time   time.Time   `json:"time"`
 	Disks  []PointDisk `json:"disks"`
+	// Absent has the disks that the guest's configuration named, and that are not among Disks.
+	Absent []AbsentDisk `json:"absent_disks,omitempty"`
+}
+
+// AbsentDisk is a guest's disk that a FoundPoint lacks, such as one on another storage.
+type AbsentDisk struct {
+	Key      string `json:"key"`                 // in the guest's configuration, such as "scsi0"
+	Source   string `json:"source"`              // a volume ID, or a path on the host
+	NoBackup bool   `json:"no_backup,omitempty"` // the admin has excluded it with backup=0
 }
 
 // PointDisk is one file of a FoundPoint.

@@ -45,6 +45,7 @@ func (m mirror) findPoint(ctx context.Context, req control.RestoreRequest) (out 
 		out.Disks = append(out.Disks, control.PointDisk{Path: text.Name(d.Path), Key: protect.KeyOf(saved.Config, d.Source), Backing: links[i].isBacking,
 			File: snapshot.File, Gen: snapshot.Gen, Snapshot: from.name})
 	}
+	out.Absent = protect.AbsentDisks(saved.Config, out.Disks)
 	return out, nil
 }
 

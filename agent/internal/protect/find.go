@@ -3,6 +3,7 @@ package protect
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"trinas/agent/control"
 	"trinas/agent/pve"
@@ -25,7 +26,22 @@ func (s *Service) FindPoint(ctx context.Context, req control.RestoreRequest) (co
 		out.Disks = append(out.Disks, control.PointDisk{Path: p.Path, Key: KeyOf(g.Config, p.Source), Backing: p.Backing,
 			File: p.from.File, Gen: p.from.Gen, Snapshot: p.from.Name})
 	}
+	out.Absent = AbsentDisks(g.Config, out.Disks)
 	return out, err
+}
+
+// AbsentDisks returns the attached disks of a configuration that are not among present. c may be nil.
+func AbsentDisks(c *pve.GuestConfig, present []control.PointDisk) (absent []control.AbsentDisk) {
+	if c == nil {
+		return nil
+	}
+	for _, d := range c.Disks() {
+		isPresent := slices.ContainsFunc(present, func(p control.PointDisk) bool { return p.Key == KeyOf(c, d.Source) })
+		if !isPresent && !d.CDROM && !d.CloudInit() && !d.Unused() && d.Source != "none" && d.Source != "" {
+			absent = append(absent, control.AbsentDisk{Key: d.Key, Source: d.Source, NoBackup: d.NoBackup})
+		}
+	}
+	return absent
 }
 
 // KeyOf returns the key of a disk in a configuration that may be nil, or "".

@@ -64,9 +64,19 @@ func (c *Cluster) planRules(st replica.Status) *rulePlan {
 			}
 		}
 	}
-	if p.assign(); len(compile(append(p.foreign(), p.target...), c.Together, c.Apart, len(c.members())).ignored) > len(rules.ignored) {
+	breaksRules := func() bool {
+		return len(compile(append(p.foreign(), p.target...), c.Together, c.Apart, len(c.members())).ignored) > len(rules.ignored)
+	}
+	if p.assign(); breaksRules() {
 		p.block(slices.Concat(c.Apart...))
 		p.assign()
+	}
+	// HA still counts the nodes of a removed resource when it judges a rule that keeps it apart from others.
+	if breaksRules() {
+		p.target = nil
+		for _, u := range p.units {
+			p.blocked[u] = "take the guests that have left HA out of your resource affinity rules first"
+		}
 	}
 	return p
 }
@@ -85,9 +95,13 @@ func (p *rulePlan) foreign() []pve.Affinity {
 	return slices.DeleteFunc(slices.Clone(p.Affinities), func(a pve.Affinity) bool { return p.isOwn(&a) })
 }
 
-// assign fills in target. A resource that trinas does not plan for stays in its rule.
+// assign fills in target. A resource that trinas does not plan for stays in its rule, unless it has left
+// HA. A removal without --purge leaves its name behind, and HA refuses to store a list with such a name.
 func (p *rulePlan) assign() {
-	var planned []string
+	var planned, configured []string
+	for _, r := range p.Resources {
+		configured = append(configured, r.SID)
+	}
 	open := slices.DeleteFunc(slices.Clone(p.units), func(u *unit) bool { return p.blocked[u] != "" })
 	for _, u := range open {
 		planned = append(planned, u.resources...)
@@ -95,7 +109,7 @@ func (p *rulePlan) assign() {
 	p.target = nil
 	for _, a := range p.Affinities {
 		if p.isOwn(&a) {
-			a.Resources = union(without(a.Resources, planned...), nil)
+			a.Resources = union(without(common(a.Resources, configured), planned...), nil)
 			p.target = append(p.target, a)
 		}
 	}
@@ -148,12 +162,19 @@ func (p *rulePlan) current(name string) *pve.Affinity {
 	return nil
 }
 
-// staying returns the resources that are in a rule both now and afterwards.
+// staying returns the resources that are in a rule both now and afterwards, and need not leave it
+// meanwhile. One that must stay apart from others leaves a rule whose nodes change, because HA would judge
+// the commands for the other rules against the old nodes.
 func (p *rulePlan) staying(a *pve.Affinity) []string {
-	if now := p.current(a.Name); now != nil {
-		return common(a.Resources, now.Resources)
+	now := p.current(a.Name)
+	if now == nil {
+		return nil
 	}
-	return nil
+	staying := common(a.Resources, now.Resources)
+	if needOf(now).nodes != needOf(a).nodes {
+		return without(staying, slices.Concat(p.Apart...)...)
+	}
+	return staying
 }
 
 // removals takes resources out of their rules. That comes first, because HA refuses a resource in two.

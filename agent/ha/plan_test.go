@@ -23,16 +23,18 @@ func commandText(commands [][]string) string {
 	return strings.Join(lines, "; ")
 }
 
-// The commands for vm:1 and vm:2 when n4 is a witness.
+// The commands for vm:1 and vm:2 when n4 is a witness. ct:9 is on another storage, and vm:8 has left HA.
 func TestRepairs(t *testing.T) {
 	const own, strict = "node-affinity: trinas-vms; nodes n1,n2,n3; strict 1; resources ", " --nodes n1,n2,n3 --strict 1"
 	for name, c := range map[string]struct{ rules, want, advice string }{
-		"no rule":                  {"", "rules add node-affinity trinas-vms --resources vm:1,vm:2" + strict, "ha-manager rules add"},
-		"a new guest":              {own + "vm:1,ct:9", "rules set node-affinity trinas-vms --resources ct:9,vm:1,vm:2" + strict, "ha-manager rules set"},
-		"nothing to do":            {own + "vm:1,vm:2", "", ""},
-		"not strict yet":           {"node-affinity: trinas-vms; nodes n1,n2,n3; resources vm:1,vm:2", "rules set node-affinity trinas-vms --resources vm:1,vm:2" + strict, "--strict 1"},
-		"a disabled rule":          {own + "vm:1; disable 1", "rules add node-affinity trinas-vms-2 --resources vm:1,vm:2" + strict, "trinas-vms-2"},
-		"the admin's rule is safe": {"node-affinity: mine; nodes n1,n2; strict 1; resources vm:1,vm:2", "", ""},
+		"no rule":                         {"", "rules add node-affinity trinas-vms --resources vm:1,vm:2" + strict, "ha-manager rules add"},
+		"a new guest":                     {own + "vm:1,ct:9", "rules set node-affinity trinas-vms --resources ct:9,vm:1,vm:2" + strict, "ha-manager rules set"},
+		"a removed guest":                 {own + "vm:1,vm:2,vm:8", "rules set node-affinity trinas-vms --resources vm:1,vm:2", ""},
+		"a new guest after a removed one": {own + "vm:8", "rules remove trinas-vms; rules add node-affinity trinas-vms --resources vm:1,vm:2" + strict, "ha-manager rules remove"},
+		"nothing to do":                   {own + "vm:1,vm:2", "", ""},
+		"not strict yet":                  {"node-affinity: trinas-vms; nodes n1,n2,n3; resources vm:1,vm:2", "rules set node-affinity trinas-vms --resources vm:1,vm:2" + strict, "--strict 1"},
+		"a disabled rule":                 {own + "vm:1; disable 1", "rules add node-affinity trinas-vms-2 --resources vm:1,vm:2" + strict, "trinas-vms-2"},
+		"the admin's rule is safe":        {"node-affinity: mine; nodes n1,n2; strict 1; resources vm:1,vm:2", "", ""},
 		"the admin's rule is not": {"node-affinity: mine; nodes n1; resources vm:1", "rules add node-affinity trinas-vms --resources vm:2" + strict,
 			"make your rule mine strict"},
 		"a partner is in the admin's rule": {"node-affinity: mine; nodes n1; resources ct:9\nresource-affinity: t; affinity positive; resources ct:9,vm:1,vm:2", "",
@@ -41,6 +43,7 @@ func TestRepairs(t *testing.T) {
 	} {
 		cluster, st := world(t, "n1 n1", c.rules)
 		cluster.ShutdownPolicy, st.Nodes[3].Witness = goodPolicy, true
+		cluster.Resources = append(cluster.Resources, pve.Resource{SID: "ct:9"})
 		if got := commandText(Repairs(cluster, st)); got != c.want {
 			t.Errorf("%s: got  %s\nwant %s", name, got, c.want)
 		}
@@ -80,6 +83,11 @@ func runRules(c *Cluster, args []string) error {
 	for option := range slices.Chunk(args[4:], 2) {
 		switch a, values := &c.Affinities[i], strings.Split(option[1], ","); option[0] {
 		case "--resources":
+			for _, sid := range values {
+				if !slices.ContainsFunc(c.Resources, func(r pve.Resource) bool { return r.SID == sid }) {
+					return fmt.Errorf("%s is no resource of HA", sid)
+				}
+			}
 			a.Resources = values
 		case "--nodes":
 			a.Nodes, a.Priorities = values, make([]int, len(values))
@@ -146,6 +154,7 @@ func randomCluster(rng *rand.Rand, some func(...string) []string) (Cluster, repl
 		}
 		c.Resources, c.Guests = append(c.Resources, pve.Resource{SID: sid}), append(c.Guests, g)
 	}
+	all = append(all, "vm:6") // it was removed from HA, and may still be named in rules
 	free := all
 	for _, name := range []string{"mine", "trinas-a", "trinas-b"} {
 		a := pve.Affinity{Name: name, Resources: some(free...), Nodes: some(c.Nodes...), Strict: rng.IntN(2) == 0}

@@ -157,7 +157,8 @@ ignores or trinas does not understand.
 
 --apply creates, updates and removes the node affinity rules whose names begin with trinas-, or such
 groups on Proxmox VE 8. HA then migrates guests that are on other nodes. It changes no other rule
-and no setting. Run it again after you add guests to HA.
+and no setting. Guests that have left HA are dropped from these rules. Run it again after you add
+guests to HA.
 
 The exit status is 0 if all is well, and 1 if a setting should be changed.`,
 		Example: `  trinas ha advise

@@ -34,8 +34,9 @@ PATH appears only when all data is on the disks of a majority. A pipe cannot tel
 program that writes it has failed: give --size to refuse data of another length.
 
 If the import of a file or a device is interrupted after 64 MiB, the same command continues it, on
-any node. It first reads the part that has arrived again, to check that it is unchanged. That part
-uses space in the volume for seven days, or until the command is repeated with --discard.
+any node and from any FILE with the same bytes. It first reads the part that has arrived again, to
+check that. This part uses space in the volume for seven days, or until the command is repeated with
+--discard.
 
 The data is not converted. Data in another format than PATH's ending .raw or .qcow2 is refused, and
 so is compressed data under these names.`,
@@ -84,10 +85,9 @@ func expectSize(source *localfile.Source, flag string) error {
 }
 
 func (c *cli) importFile(ctx context.Context, volume string, req control.ImportRequest, source *localfile.Source) error {
-	if req.Resumable = source.CanRepeat(); req.Resumable {
-		if err := c.skipImported(ctx, volume, &req, source); err != nil {
-			return err
-		}
+	req.Resumable = source.CanRepeat()
+	if err := c.skipImported(ctx, volume, &req, source); err != nil {
+		return err
 	}
 	m := c.newMeter(uint64(max(source.SizeBytes, 0)))
 	done, err := c.client().Import(ctx, volume, req, meteredSource{source, m})

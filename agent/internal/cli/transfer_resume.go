@@ -24,6 +24,7 @@ func (c *cli) skipImported(ctx context.Context, volume string, req *control.Impo
 	}
 	m := c.newMeter(arrived.End)
 	defer m.end()
+	source.Boundary = int64(arrived.End)
 	var read control.Partial
 	for buf := make([]byte, control.ChunkBytes); read.End < arrived.End; {
 		offset, data, err := meteredSource{source, m}.Next(buf)
@@ -35,11 +36,12 @@ func (c *cli) skipImported(ctx context.Context, volume string, req *control.Impo
 		}
 		read.Add(offset, data)
 	}
-	if read != arrived {
+	if !read.HasSameContent(arrived) {
 		return fmt.Errorf("import %s: the source differs from the one whose import was interrupted: give that one, or remove its %s with --discard and start again",
 			req.Path, text.Bytes(arrived.DataBytes))
 	}
-	req.Resume, req.DataBytes = arrived.Sum, req.DataBytes-min(req.DataBytes, arrived.DataBytes)
+	req.Resumable, req.Resume = true, arrived.Sum
+	req.DataBytes -= min(req.DataBytes, read.DataBytes)
 	return nil
 }
 

@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing/iotest"
 
+	"golang.org/x/sys/unix"
+
 	"trinas/agent/control"
 	"trinas/agent/internal/localfile"
 	"trinas/nfsgw/nfs3"
@@ -174,7 +176,17 @@ func (s failingSource) Next(buf []byte) (uint64, []byte, error) {
 func testContinuedImport(f fileCluster) {
 	const path, recorded = "continued.raw", 64 << 20
 	content := randomBytes(recorded + 6<<20)
+	// The file has a hole, and its copies have none. So the record ends inside one of their pieces.
+	const hole, holeBytes = 1<<20 + 8192, 128 << 10
+	clear(content[hole : hole+holeBytes])
+	clear(content[recorded+holeBytes : recorded+2*holeBytes])
 	file := f.local(content)
+	sparse, err := os.OpenFile(file, os.O_WRONLY, 0)
+	f.must(err)
+	for _, at := range []int64{hole, recorded + holeBytes} {
+		f.must(unix.Fallocate(int(sparse.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, at, holeBytes))
+	}
+	f.must(sparse.Close())
 	interrupt := func() {
 		source, err := localfile.Open(f.Context(), file, nil)
 		f.must(err)
@@ -182,18 +194,21 @@ func testContinuedImport(f fileCluster) {
 		if _, err := f.dataNode.Import(f.Context(), "vm", control.ImportRequest{Path: path, Resumable: true}, failingSource{source, recorded + 4<<20}); err == nil {
 			f.Fatal("the import is not interrupted")
 		}
-		f.await("the record", func() bool { p, _ := f.here.Partial(f.Context(), "vm", path); return p.End == recorded })
+		f.await("the record", func() bool { p, _ := f.here.Partial(f.Context(), "vm", path); return p.End == recorded+holeBytes })
 	}
 	interrupt()
 	content[recorded-1]++
 	f.refused("the source differs", "image", "import", "vm", path, f.local(content))
+	if err := f.execute(f.Context(), bytes.NewReader(content), io.Discard, "image", "import", "vm", path, "-"); err == nil || !strings.Contains(err.Error(), "the source differs") {
+		f.Errorf("a pipe with other bytes: %v", err)
+	}
 	f.ok("image", "import", "vm", path, file, "--discard")
 	f.await("cleanup", func() bool { return len(f.tempFiles()) == 0 })
 
 	// What had arrived after the record is a hole now, and must not stay. Another node continues.
 	interrupt()
 	content[recorded-1]--
-	clear(content[recorded : recorded+3<<20])
+	clear(content[recorded+3*holeBytes : recorded+3<<20])
 	var said strings.Builder
 	cmd := New(testVersion, io.Discard, &said)
 	cmd.SetArgs([]string{"--socket", f.here.Config.Control.Socket, "image", "import", "vm", path, f.local(content)})

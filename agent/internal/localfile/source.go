@@ -57,6 +57,8 @@ type Source struct {
 	DataBytes uint64
 	// Mode has the permission bits for a copy.
 	Mode uint32
+	// Boundary is an offset that no piece crosses. The caller may set it.
+	Boundary int64
 
 	name    string
 	r       io.Reader
@@ -170,7 +172,7 @@ func (s *Source) Next(buf []byte) (offset uint64, data []byte, err error) {
 // read returns the bytes at s.offset, after moving that past any hole.
 func (s *Source) read(buf []byte) ([]byte, error) {
 	if s.file == nil {
-		n, err := io.ReadFull(s.r, buf)
+		n, err := io.ReadFull(s.r, buf[:s.pieceBytes(buf)])
 		switch {
 		case s.SizeBytes >= 0 && s.offset+int64(n) > s.SizeBytes:
 			return nil, fmt.Errorf("it has more than the expected %d bytes: check --size", s.SizeBytes)
@@ -185,16 +187,25 @@ func (s *Source) read(buf []byte) ([]byte, error) {
 	if s.offset >= s.SizeBytes {
 		return nil, io.EOF
 	}
-	// Aligned pieces become whole extents of the volume.
-	length := min(s.dataEnd-s.offset, int64(len(buf))-s.offset%int64(len(buf)))
-	n, err := s.file.ReadAt(buf[:length], s.offset)
+	n, err := s.file.ReadAt(buf[:min(s.dataEnd-s.offset, s.pieceBytes(buf))], s.offset)
 	if err == io.EOF {
 		err = errSourceChanged
 	}
 	return buf[:n], cause(err)
 }
 
-// seekData finds the next run of data. Where holes cannot be found, all the rest is one run.
+// pieceBytes returns the most that the piece at s.offset may have. Aligned pieces become whole extents of
+// the volume.
+func (s *Source) pieceBytes(buf []byte) int64 {
+	length := int64(len(buf)) - s.offset%int64(len(buf))
+	if s.offset < s.Boundary {
+		return min(length, s.Boundary-s.offset)
+	}
+	return length
+}
+
+// seekData finds the next run of data, in whole blocks even if the file system's are smaller. Where holes
+// cannot be found, all the rest is one run.
 func (s *Source) seekData() {
 	s.dataEnd = s.SizeBytes
 	start, err := s.file.Seek(s.offset, unix.SEEK_DATA)
@@ -204,9 +215,9 @@ func (s *Source) seekData() {
 	if err != nil {
 		return
 	}
-	s.offset = min(start, s.SizeBytes)
+	s.offset = min(max(s.offset, start/blockBytes*blockBytes), s.SizeBytes)
 	if end, err := s.file.Seek(start, unix.SEEK_HOLE); err == nil && end > start {
-		s.dataEnd = min(end, s.SizeBytes)
+		s.dataEnd = min((end+blockBytes-1)/blockBytes*blockBytes, s.SizeBytes)
 	}
 }
 

@@ -113,6 +113,13 @@ func (n *Node) Unprotected(ctx context.Context) (reasons []string) {
 	return reasons
 }
 
+// serves returns Service.Serving. It never blocks.
+func (n *Node) serves(v *cluster.Volume) bool {
+	var s Service
+	n.checkService(&s, v)
+	return s.Serving
+}
+
 // checkService fills in whether this node can serve a volume.
 func (n *Node) checkService(s *Service, v *cluster.Volume) {
 	r := n.reachOf(uint64(v.ID))

@@ -100,7 +100,7 @@ func (n *Node) createPeerParts() {
 
 // createVolumeParts creates the parts that act on volumes, wherever their replicas are.
 func (n *Node) createVolumeParts() {
-	n.requests = &request.Tracker{Env: n.env, Cluster: n.cluster, Status: n.Status}
+	n.requests = &request.Tracker{Env: n.env, Cluster: n.cluster, Status: n.Status, Serves: n.serves}
 	n.images = images.New(images.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
 		Do: n.Do, UnfitFor: n.unfitFor, UnlessCutOff: n.UnlessCutOff})
 	n.expiry = expiry.New(expiry.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, Images: n.images})

@@ -19,8 +19,8 @@ func networkEvents() []Event {
 			Name: "guests-continue", ID: "16f59cd5c0ed4166b0eceb6f9e3f32db", Level: slog.LevelInfo,
 			Ends: "guests-wait",
 			Text: "Requests are served again",
-			Meaning: "No request of this node for the volume waits or is refused any more. Guests that QEMU has paused for lack of " +
-				"space have to be resumed.",
+			Meaning: "No request of this node for the volume waits or is refused any more, and the node reaches the volume. " +
+				"Guests that QEMU has paused for lack of space have to be resumed.",
 		},
 		{
 			Name: "link-faulty", ID: "921738c1f6924f0ebc59eeb93c89f626", Level: slog.LevelWarn,

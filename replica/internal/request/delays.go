@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/status"
@@ -36,6 +37,8 @@ type Tracker struct {
 	Cluster *catalog.Catalog
 	// Status returns the cluster's status, which explains a wait.
 	Status func(context.Context) status.Status
+	// Serves reports whether a request for a volume could reach a primary now. It never blocks.
+	Serves func(*cluster.Volume) bool
 
 	Order   Order
 	Blocked Blocked
@@ -69,6 +72,7 @@ type requests struct {
 	closed            []*batch // batches with unfinished requests, oldest first
 	refused, sentAway streak
 	since             time.Duration // start of the reported Wait
+	outage            time.Duration // start of the first Wait whose end has not been logged
 	wait              status.Wait
 	explained         time.Duration
 }
@@ -180,7 +184,8 @@ func (d *Tracker) check(ctx context.Context) {
 func (d *Tracker) checkVolume(id volume.ID, r *requests, current func() *status.Status) {
 	now, state := d.Clock(), d.Cluster.State()
 	since, count := r.look(now)
-	if state.VolumeByID(id) == nil && len(r.closed) == 0 && r.since == 0 {
+	v := state.VolumeByID(id)
+	if v == nil && len(r.closed) == 0 && r.outage == 0 {
 		d.volumes.Delete(id)
 		return
 	}
@@ -195,10 +200,14 @@ func (d *Tracker) checkVolume(id volume.ID, r *requests, current func() *status.
 	}
 	began := since != 0 && r.since == 0
 	switch {
-	case since == 0 && r.since != 0:
-		d.Log.Info("requests are served again", "event", "guests-continue", "volume", r.wait.Volume, "took", (now - r.since).Round(time.Second))
-		r.since = 0
+	case since == 0:
+		// Requests also stop waiting when their guests are killed. That does not end the outage.
+		if r.since = 0; r.outage != 0 && (v == nil || d.Serves(v)) {
+			d.Log.Info("requests are served again", "event", "guests-continue", "volume", r.wait.Volume, "took", (now - r.outage).Round(time.Second))
+			r.outage = 0
+		}
 	case began:
+		r.outage = cmp.Or(r.outage, since)
 		r.since, r.wait = since, status.Wait{Node: d.Name, Volume: d.Cluster.VolumeName(id), Since: d.WallClock().Add(since - now)}
 	}
 	if r.since == 0 {

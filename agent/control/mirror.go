@@ -3,6 +3,7 @@ package control
 import (
 	"context"
 	"net/url"
+	"strconv"
 	"time"
 )
 
@@ -117,7 +118,8 @@ type MirroredGuest struct {
 	Guest string `json:"guest"`
 	Name  string `json:"name,omitempty"`
 	State string `json:"state"`
-	// AsOf is when the newest copy was last known to equal the guest.
+	// AsOf is when the newest copy was last known to equal the guest. It is zero without copies, and if
+	// it is unknown because a clock was ahead.
 	AsOf      time.Time `json:"as_of,omitzero"`
 	Copies    int       `json:"copies"`
 	DataBytes uint64    `json:"data_bytes,omitempty"` // of the newest copy
@@ -138,6 +140,18 @@ type MirroredGuest struct {
 	LastTest Test `json:"last_test,omitzero"`
 	// BadBlocks is nil if the source could read all of the newest copy.
 	BadBlocks *BadBlocks `json:"bad_blocks,omitempty"`
+	// Reused means that the copies are those of a removed guest, whose name was FormerName. The guest that
+	// has got its number has none. It is known at the mirror's site only.
+	Reused     bool   `json:"reused,omitempty"`
+	FormerName string `json:"former_name,omitempty"`
+}
+
+// GuestNamed describes a guest by its name, which may be empty, for use in a sentence.
+func GuestNamed(name string) string {
+	if name == "" {
+		return "a guest without a name"
+	}
+	return "the guest " + strconv.Quote(name)
 }
 
 // OfferRequest is the body of POST /v1/offers.

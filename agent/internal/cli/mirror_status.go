@@ -19,7 +19,8 @@ func (c *cli) mirrorStatus() *cobra.Command {
 		Use:   "status",
 		Short: "Show the age of each guest's newest copy",
 		Long: `Lists this cluster's mirrors, and its offers to other sites. AGE is how much of a guest's work a
-takeover would lose now. For an offer, it is as the other site last reported it.
+takeover would lose now. For an offer, it is as the other site last reported it. If a clock was
+ahead, the age can be unknown until the next copy.
 
 A copy is overdue five minutes after it has missed a whole interval. "trinas points MIRROR/GUEST"
 lists a guest's copies.`,
@@ -88,11 +89,16 @@ func mirrorsText(all control.Mirrors, now time.Time) string {
 	return strings.Join(parts, "\n")
 }
 
-func copyAgeText(t, now time.Time) string {
-	age := max(0, now.Sub(t)).Round(time.Second)
+// isFuture allows for the small differences between the clocks of nodes.
+func isFuture(t, now time.Time) bool { return t.Sub(now) > time.Minute }
+
+func copyAgeText(g control.MirroredGuest, now time.Time) string {
+	age := max(0, now.Sub(g.AsOf)).Round(time.Second)
 	switch {
-	case t.IsZero():
+	case g.AsOf.IsZero() && g.Copies == 0:
 		return "-"
+	case g.AsOf.IsZero() || isFuture(g.AsOf, now):
+		return "unknown"
 	case age >= 48*time.Hour:
 		age = age.Truncate(24 * time.Hour)
 	case age >= time.Hour:
@@ -119,9 +125,12 @@ func copiesText(guests []control.MirroredGuest, contact time.Time, trouble strin
 		if g.Untold {
 			state += ", and the source does not know yet"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\n", g.Guest, orNone(g.Name), copyAgeText(g.AsOf, now), g.Copies, state)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\n", g.Guest, orNone(g.Name), copyAgeText(g, now), g.Copies, state)
 		if g.Error != "" && trouble == "" {
 			fmt.Fprintf(&notes, "Guest %s: %s\n", g.Guest, g.Error)
+		}
+		if g.Reused {
+			fmt.Fprintf(&notes, "Guest %s has no copy. The copies are those of %s, which had the number before\n", g.Guest, control.GuestNamed(g.FormerName))
 		}
 		if g.LeftOut != "" {
 			fmt.Fprintf(&notes, "Guest %s: its copies lack %s (replicate=0 or backup=0)\n", g.Guest, g.LeftOut)

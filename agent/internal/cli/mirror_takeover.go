@@ -33,6 +33,9 @@ running.
 A guest whose number is in use here is left out, unless it returns to the site that it was taken
 from. Then it replaces the older guest, whose state is kept as an undo point for three days.
 
+A guest that the source has removed is taken over only with --guest, also if a guest that cannot be
+mirrored has got its number since.
+
 Entries of a configuration that give access to the host, such as args, hookscript, devices and bind
 mounts, are left out. --start starts the guests that were running at the source. --at is as for
 "trinas restore".`,
@@ -121,7 +124,7 @@ func takeoverText(r takeover.Result, verb string) string {
 		if g.Started {
 			what = "started"
 		}
-		if g.Time.After(g.AsOf) {
+		if g.AsOf.IsZero() || g.Time.After(g.AsOf) && !isFuture(g.Time, time.Now()) {
 			g.AsOf = g.Time
 		}
 		fmt.Fprintf(&b, "Guest %s %s %s with its state of %s.\n", g.Guest, verb, what, timeText(g.AsOf))

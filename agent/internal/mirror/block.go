@@ -36,7 +36,7 @@ func (s *source) report(ctx context.Context, r report) (reportReply, error) {
 	slices.SortFunc(r.Guests, func(a, b reportedGuest) int { return protect.CompareGuests(a.Guest, b.Guest) })
 	for _, g := range slices.CompactFunc(r.Guests, func(a, b reportedGuest) bool { return a.Guest == b.Guest }) {
 		each := control.MirroredGuest{Guest: g.Guest, Name: nameOr(g.Name, ""), State: clip(g.State), Copies: g.Copies, Error: clip(g.Error), LeftOut: clip(g.LeftOut)}
-		if g.Copies > 0 {
+		if g.Copies > 0 && !g.AgeUnknown {
 			each.AsOf = stored.Time.Add(-time.Duration(min(max(g.AgeSec, 0), 1<<30)) * time.Second)
 		}
 		if g.BadBytes > 0 {

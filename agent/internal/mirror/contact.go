@@ -96,7 +96,7 @@ func (p *puller) report(ctx context.Context) error {
 		}
 		if g.State != control.GuestRemoved {
 			r.Guests = append(r.Guests, reportedGuest{Guest: g.Guest, Name: g.Name, State: g.State, AgeSec: int64(p.Node.WallClock().Sub(g.AsOf).Abs().Seconds()) + 1,
-				Copies: g.Copies, Error: clip(g.Error), LeftOut: g.LeftOut, BadBytes: badBytes(g)})
+				AgeUnknown: g.AsOf.IsZero(), Copies: g.Copies, Error: clip(g.Error), LeftOut: g.LeftOut, BadBytes: badBytes(g)})
 		}
 	}
 	var reply reportReply
@@ -149,10 +149,10 @@ func (s *Service) renewKey(ctx context.Context, p pair, c *client) error {
 
 // list learns which guests the source offers. A guest that it no longer offers keeps its copies.
 func (p *puller) list(ctx context.Context) error {
-	var offered []offeredGuest
+	var offered []listedGuest
 	err := p.client.call(ctx, routeGuests, nothing{}, &offered)
 	if err == nil {
-		err = checkGuests(offered, func(g offeredGuest) string { return g.Guest })
+		err = checkGuests(offered, func(g listedGuest) string { return g.Guest })
 	}
 	if err == nil {
 		offered, err = p.withMoved(ctx, offered)
@@ -172,7 +172,7 @@ func (p *puller) list(ctx context.Context) error {
 }
 
 // withMoved adds the guests with copies that the source no longer offers, although they exist.
-func (p *puller) withMoved(ctx context.Context, offered []offeredGuest) ([]offeredGuest, error) {
+func (p *puller) withMoved(ctx context.Context, offered []listedGuest) ([]listedGuest, error) {
 	missing := map[string]protect.Identity{}
 	p.mu.Lock()
 	for id, g := range p.guests {
@@ -193,15 +193,15 @@ func (p *puller) withMoved(ctx context.Context, offered []offeredGuest) ([]offer
 	}
 	for _, id := range existing {
 		if identity, asked := missing[id]; asked {
-			offered = append(offered, offeredGuest{Guest: id, Name: identity.Name,
-				Unprotected: "its disks have left the mirrored volume, or have replicate=0: move them back, or mirror their new volume"})
+			offered = append(offered, listedGuest{offeredGuest: offeredGuest{Guest: id, Name: identity.Name,
+				Unprotected: "its disks have left the mirrored volume, or have replicate=0: move them back, or mirror their new volume"}})
 		}
 	}
 	return offered, nil
 }
 
 // setOffered returns the guests that were removed before their first copy was complete.
-func (p *puller) setOffered(offered []offeredGuest) (known knownGuests, abandoned []string, err error) {
+func (p *puller) setOffered(offered []listedGuest) (known knownGuests, abandoned []string, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, g := range p.guests {
@@ -214,7 +214,8 @@ func (p *puller) setOffered(offered []offeredGuest) (known knownGuests, abandone
 		}
 		g := p.guest(o.Guest)
 		o.Name, o.Unprotected, o.LeftOut = nameOr(o.Name, ""), clip(o.Unprotected), clip(o.LeftOut)
-		g.offeredGuest, g.Removed = o, false
+		g.offeredGuest, g.Removed = o.offeredGuest, false
+		g.noteIdentity(o.Identity)
 	}
 	maps.DeleteFunc(p.guests, func(id string, g *guestState) bool {
 		gone := g.Removed && g.disks == 0 && !g.busy

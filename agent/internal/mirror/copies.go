@@ -98,7 +98,8 @@ func (p *puller) noteShelf(ctx context.Context, guest string, s shelf) error {
 	}
 	p.update(guest, func(g *guestState) {
 		if changed {
-			g.newest, g.AsOf, g.digest, g.identity, g.needs = last, last.time, m.Digest, m.identity(), needsOf(m.Config)
+			g.newest, g.digest, g.identity, g.needs = last, m.Digest, m.identity(), needsOf(m.Config)
+			p.setAsOf(g, last.time)
 			g.damaged = m.damagedDisks()
 		}
 		for _, d := range m.Disks {

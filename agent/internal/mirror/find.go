@@ -30,7 +30,11 @@ func (s *Service) FindPoint(ctx context.Context, req control.RestoreRequest) (ou
 }
 
 func (m mirror) findPoint(ctx context.Context, req control.RestoreRequest) (out control.FoundPoint, err error) {
-	copies, err := m.copiesUntil(ctx, req)
+	shelf, err := m.readShelf(ctx, req.Guest)
+	if err != nil {
+		return out, err
+	}
+	copies, err := shelf.copiesUntil(req)
 	if err != nil {
 		return out, err
 	}

@@ -158,7 +158,7 @@ func TestMirror_FastClock(t *testing.T) {
 		far.job(far.service().VerifyMirror, "office")
 		far.expectProblem("it is 365 days behind")
 		far.ahead.Store(0)
-		if g := far.guest("100"); g.State != control.GuestOverdue {
+		if g := far.guest("100"); g.State != control.GuestCurrent || time.Since(g.AsOf) < settled/2 || time.Since(g.AsOf) > 2*settled {
 			w.t.Errorf("with a copy from the future, the guest is %+v", g)
 		}
 		if far.job(far.service().VerifyMirror, "office"); far.guest("100").Verified.After(time.Now()) {

@@ -76,13 +76,15 @@ type report struct {
 }
 
 type reportedGuest struct {
-	Guest   string `json:"guest"`
-	Name    string `json:"name,omitempty"`
-	State   string `json:"state"`
-	AgeSec  int64  `json:"age_sec"` // of the newest copy, so that the clocks need not agree
-	Copies  int    `json:"copies"`
-	Error   string `json:"error,omitempty"`
-	LeftOut string `json:"left_out,omitempty"`
+	Guest  string `json:"guest"`
+	Name   string `json:"name,omitempty"`
+	State  string `json:"state"`
+	AgeSec int64  `json:"age_sec"` // of the newest copy, so that the clocks need not agree
+	// AgeUnknown comes with the greatest AgeSec, which an older source shows instead.
+	AgeUnknown bool   `json:"age_unknown,omitempty"`
+	Copies     int    `json:"copies"`
+	Error      string `json:"error,omitempty"`
+	LeftOut    string `json:"left_out,omitempty"`
 	// BadBytes is the size of the bad blocks in the newest copy.
 	BadBytes uint64 `json:"bad_bytes,omitempty"`
 }

@@ -61,6 +61,8 @@ type knownGuest struct {
 	AsOf    time.Time `json:"as_of,omitzero"` // when its newest copy last equalled it
 	// RemovedAt is when it was first missing from the source's list, since its newest copy.
 	RemovedAt time.Time `json:"removed_at,omitzero"`
+	// Superseded is the ID that its newest copy had when another guest was listed with its number.
+	Superseded string `json:"superseded,omitempty"`
 }
 
 // guestState is guarded by its puller's mu.
@@ -68,6 +70,7 @@ type guestState struct {
 	knownGuest
 	copies        int
 	newest        point
+	confirmed     time.Time // AsOf on the monotonic clock; zero: it is unknown
 	taken, untold bool
 	former        []control.GuestProtection
 	disks         int                       // in all copies with its number
@@ -206,7 +209,7 @@ func (p *puller) load(ctx context.Context) error {
 	p.contact = known.Contact
 	for id, k := range known.Guests {
 		g := p.guest(id)
-		g.offeredGuest, g.Removed, g.RemovedAt = k.offeredGuest, k.Removed, k.RemovedAt
+		g.offeredGuest, g.Removed, g.RemovedAt, g.Superseded = k.offeredGuest, k.Removed, k.RemovedAt, k.Superseded
 	}
 	p.mu.Unlock()
 	byGuest := map[string][]point{}
@@ -223,7 +226,7 @@ func (p *puller) load(ctx context.Context) error {
 		}
 		p.update(id, func(g *guestState) {
 			if asOf := known.Guests[id].AsOf; g.copies > 0 && !asOf.After(p.Node.WallClock()) {
-				g.AsOf = later(g.AsOf, asOf)
+				p.setAsOf(g, later(g.AsOf, asOf))
 			}
 			g.check.verdict, g.next = checks[id], p.nextAfter(g.AsOf)
 		})

@@ -40,7 +40,11 @@ func (s *Service) RestoreCopy(ctx context.Context, req control.RestoreRequest) (
 }
 
 func (s *Service) restore(ctx context.Context, m mirror, req control.RestoreRequest) (out control.Restored, err error) {
-	copies, err := m.copiesUntil(ctx, req)
+	shelf, err := m.readShelf(ctx, req.Guest)
+	if err != nil {
+		return out, err
+	}
+	copies, err := shelf.copiesUntil(req)
 	if err != nil {
 		return out, err
 	}
@@ -50,7 +54,7 @@ func (s *Service) restore(ctx context.Context, m mirror, req control.RestoreRequ
 			return out, err
 		}
 	}
-	notes, lostIDMap, err := s.localize(ctx, m, newest(copies), req, &c)
+	notes, lostIDMap, err := s.localize(ctx, m, shelf, newest(copies), req, &c)
 	if err == nil {
 		out, err = s.Protect.RestoreCopy(ctx, c, true)
 	}
@@ -84,11 +88,7 @@ func (s *Service) takeOver(ctx context.Context, m mirror, c protect.Copy) (out c
 }
 
 // copiesUntil returns a guest's copies up to the one that a request selects.
-func (p pair) copiesUntil(ctx context.Context, req control.RestoreRequest) ([]point, error) {
-	s, err := p.readShelf(ctx, req.Guest)
-	if err != nil {
-		return nil, err
-	}
+func (s shelf) copiesUntil(req control.RestoreRequest) ([]point, error) {
 	copies := s.current
 	if req.From != "" { // only its ID selects a copy of a former guest
 		copies = s.all()
@@ -124,7 +124,7 @@ func (p pair) lastRunning(ctx context.Context, copies []point) time.Time {
 
 // localize describes a copy as a guest of this cluster, without anything that reaches beyond its own
 // disks. Of a disk's path it takes only the file name.
-func (s *Service) localize(ctx context.Context, m mirror, from point, req control.RestoreRequest, c *protect.Copy) (notes []string, lostIDMap bool, err error) {
+func (s *Service) localize(ctx context.Context, m mirror, all shelf, from point, req control.RestoreRequest, c *protect.Copy) (notes []string, lostIDMap bool, err error) {
 	saved, backing, err := m.readCopy(ctx, from)
 	if err != nil {
 		return nil, false, err
@@ -132,6 +132,12 @@ func (s *Service) localize(ctx context.Context, m mirror, from point, req contro
 	layout, err := s.layoutOf(m.Name, saved.Config != nil)
 	if err != nil {
 		return nil, false, err
+	}
+	if note := m.ownerNote(ctx, all, from, saved); note != "" {
+		notes = append(notes, note)
+	}
+	if m.isFuture(from.time) {
+		notes = append(notes, "The time of this copy is wrong, because this site's clock was ahead when it was made.")
 	}
 	if bad := describeBad(from.name, saved.damagedDisks()); bad != nil {
 		notes = append(notes, fmt.Sprintf("Reads of some blocks fail until they are overwritten, because %s.", bad))

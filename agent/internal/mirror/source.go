@@ -116,17 +116,17 @@ func (s *source) existing(ctx context.Context, asked map[string]protect.Identity
 	return ids, err
 }
 
-func (s *source) listGuests(ctx context.Context, _ nothing) ([]offeredGuest, error) {
+func (s *source) listGuests(ctx context.Context, _ nothing) ([]listedGuest, error) {
 	guests, err := s.guests(ctx, "")
 	if err != nil {
 		return nil, err
 	}
 	away, err := s.marked(ctx, awayDir)
-	list := []offeredGuest{}
+	list := []listedGuest{}
 	for id, g := range guests {
-		each := offeredGuest{Guest: id, Away: away[id], LeftOut: clip(strings.Join(g.LeftOut, ", "))}
+		each := listedGuest{offeredGuest: offeredGuest{Guest: id, Away: away[id], LeftOut: clip(strings.Join(g.LeftOut, ", "))}}
 		if !g.Changing() {
-			each.Unprotected = clip(g.Unprotected)
+			each.Unprotected, each.Identity = clip(g.Unprotected), new(g.Identity())
 		}
 		if g.Config != nil {
 			each.Name, each.Template = clip(g.Config.Name()), g.Config.Value("template") == "1"

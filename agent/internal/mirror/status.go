@@ -16,7 +16,7 @@ import (
 // overdueGrace is how long a copy may be late, after a whole interval was missed.
 const overdueGrace = 5 * time.Minute
 
-// isLate also holds for a time in the future, which a wrong clock has set.
+// isLate also holds for the zero time, and for a time in the future, which a wrong clock has set.
 func (p pair) isLate(since time.Time, everySec int64) bool {
 	age := p.Node.WallClock().Sub(since)
 	return age > 2*time.Duration(everySec)*time.Second+overdueGrace || age < -overdueGrace
@@ -47,10 +47,13 @@ func (p *puller) status() control.Mirror {
 	}
 	for _, g := range p.sortedGuests() {
 		out.Former = append(out.Former, g.former...)
-		each := control.MirroredGuest{Guest: g.Guest, Name: g.Name, State: p.stateOf(g), AsOf: g.AsOf, Copies: g.copies, Percent: g.percent,
+		each := control.MirroredGuest{Guest: g.Guest, Name: g.Name, State: p.stateOf(g), AsOf: p.asOf(g), Copies: g.copies, Percent: g.percent,
 			Untold: g.untold, Verified: g.check.Time, Differs: g.check.Differs, LeftOut: g.LeftOut}
 		each.DataBytes, _ = g.newest.dataBytes()
 		each.BadBlocks = describeBad(g.newest.name, g.damaged)
+		if each.Reused = g.isSuperseded(g.newest); each.Reused {
+			each.FormerName = nameOr(g.identity.Name, "")
+		}
 		switch {
 		case g.taken:
 		case g.Removed:
@@ -59,6 +62,9 @@ func (p *puller) status() control.Mirror {
 			each.Error = "the source blocks it after a takeover: complete that here, or run trinas mirror undo-takeover there"
 		default:
 			each.Error, each.Unstartable = cmp.Or(g.Unprotected, errorText(g.err)), g.unstartable
+			if g.copies > 0 && each.AsOf.IsZero() {
+				each.Error = cmp.Or(each.Error, unknownAge)
+			}
 		}
 		out.Guests = append(out.Guests, each)
 	}
@@ -78,7 +84,7 @@ func (p *puller) stateOf(g *guestState) string {
 		return control.GuestUnprotected
 	case p.settings.Paused:
 		return control.GuestPaused
-	case g.copies > 0 && p.isLate(g.AsOf, every),
+	case g.copies > 0 && p.isLate(p.asOf(g), every),
 		g.copies == 0 && (g.err != nil && time.Since(g.failingSince) > overdueGrace || p.err != nil && p.isLate(p.contact, 0)):
 		return control.GuestOverdue
 	case g.copies > 0:
@@ -107,6 +113,9 @@ func (o offer) status(ctx context.Context) control.Offer {
 	}
 	out.EverySec, out.LastContact = r.EverySec, r.Time
 	for _, g := range r.Guests {
+		if g.Copies > 0 && o.isFuture(r.Time) {
+			g.AsOf, g.Error = time.Time{}, cmp.Or(g.Error, unknownAge)
+		}
 		switch {
 		case away[g.Guest]:
 			g.State, g.Error = control.GuestTakenOver, ""

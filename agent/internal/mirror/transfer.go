@@ -136,7 +136,7 @@ func (t *transfer) begin(ctx context.Context, abandoned *plan) (*plan, error) {
 	case err != nil:
 		return nil, err
 	case pl.Manifest.Unchanged && req.Digest != "":
-		t.update(t.guest, func(g *guestState) { g.AsOf, g.RemovedAt = pl.time, time.Time{} })
+		t.noteCurrent(pl.time)
 		return nil, t.clearIncoming(ctx, "")
 	}
 	if err := pl.Manifest.check(); err != nil {
@@ -224,7 +224,7 @@ func (t *transfer) finish(ctx context.Context, pl *plan) error {
 	if err := t.expire(ctx); err != nil {
 		return err
 	}
-	t.update(t.guest, func(g *guestState) { g.AsOf, g.RemovedAt = pl.time, time.Time{} })
+	t.noteCurrent(pl.time)
 	if pl.Repair {
 		if err := t.noteRepaired(ctx, t.guest); err != nil {
 			return err
@@ -237,6 +237,14 @@ func (t *transfer) finish(ctx context.Context, pl *plan) error {
 	}
 	t.unreleased = t.releaseOthers(ctx, previous) != nil // no reason for another copy
 	return err
+}
+
+// noteCurrent records that the guest existed at that time, and that its newest copy equalled it.
+func (t *transfer) noteCurrent(at time.Time) {
+	t.update(t.guest, func(g *guestState) {
+		t.setAsOf(g, at)
+		g.RemovedAt = time.Time{}
+	})
 }
 
 // abandonedAfter is the age from which a file or a hold that nothing refers to is removed. Until then,

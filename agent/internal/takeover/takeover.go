@@ -83,7 +83,13 @@ func (t *Run) Plan(ctx context.Context, names []string, newest bool) error {
 			t.Result.Notes = append(t.Result.Notes, fmt.Sprintf("Guest %s is left out, because the source has removed it. --guest %[1]s takes it over.", g.Guest))
 			continue
 		}
-		if g.State == control.GuestUnprotected && g.Copies > 0 {
+		if len(names) == 0 && g.Reused && g.State == control.GuestUnprotected {
+			t.Result.Notes = append(t.Result.Notes, fmt.Sprintf("Guest %s is left out, because %s has no copy: %s. The copies are those of %s, "+
+				"which had the number until the source removed it. --guest %[1]s takes that one over.",
+				g.Guest, control.GuestNamed(g.Name), g.Error, control.GuestNamed(g.FormerName)))
+			continue
+		}
+		if g.State == control.GuestUnprotected && g.Copies > 0 && !g.Reused {
 			t.Result.Notes = append(t.Result.Notes, fmt.Sprintf("Guest %s has got no copies since the one named above, and the source may be unable to block it: %s.", g.Guest, g.Error))
 		}
 		each := Guest{}

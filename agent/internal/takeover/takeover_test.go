@@ -19,7 +19,8 @@ type farSite struct {
 
 func (*farSite) Mirrors(context.Context) (control.Mirrors, error) {
 	return control.Mirrors{Mirrors: []control.Mirror{{Name: "office", Guests: []control.MirroredGuest{
-		{Guest: "100"}, {Guest: "101"}, {Guest: "102", State: control.GuestRemoved}, {Guest: "103"}}}}}, nil
+		{Guest: "100"}, {Guest: "101"}, {Guest: "102", State: control.GuestRemoved}, {Guest: "103"},
+		{Guest: "104", Name: "newmail", State: control.GuestUnprotected, Copies: 1, Reused: true, FormerName: "oldshop"}}}}}, nil
 }
 
 func (f *farSite) Restore(_ context.Context, req control.RestoreRequest) (control.Restored, error) {
@@ -50,8 +51,14 @@ func TestRun(t *testing.T) {
 		t.Errorf("restored %q, ready %q, want %q", site.restored, run.Ready(), want)
 	}
 	if got := run.Result; len(got.Guests) != 3 || !strings.Contains(got.Guests[0].Error, "the link is down") ||
-		got.Guests[2].Error != "it has no copy yet" || len(got.Notes) != 1 || !strings.Contains(got.Notes[0], "Guest 102 is left out") {
+		got.Guests[2].Error != "it has no copy yet" || len(got.Notes) != 2 || !strings.Contains(got.Notes[0], "Guest 102 is left out") {
 		t.Errorf("the result is %+v", got)
+	}
+	if note := run.Result.Notes[1]; !strings.Contains(note, `104 is left out, because the guest "newmail"`) || !strings.Contains(note, `those of the guest "oldshop"`) {
+		t.Errorf("the note for a reused number is %q", note)
+	}
+	if err := run.Plan(t.Context(), []string{"104"}, true); err != nil || !slices.Equal(run.Ready(), []string{"104"}) {
+		t.Errorf("with its number given, %q are ready: %v", run.Ready(), err)
 	}
 	if err := run.Plan(t.Context(), []string{"999"}, true); err == nil || !strings.Contains(err.Error(), "has no guest") {
 		t.Errorf("an unknown guest gives %v", err)

@@ -287,6 +287,8 @@ type Image struct {
 	image.Image
 	Writers []string `json:"writers"` // the nodes where it is active; only they may write it, if there are any
 	Barred  []string `json:"barred"`  // the nodes that may not write it until they activate it again
+	// WritersUnknown means that no replica has answered. Writers and Barred are empty then.
+	WritersUnknown bool `json:"writers_unknown,omitempty"`
 }
 
 // imageRequest activates or deactivates an image. WaitSec limits the wait for a primary, and 0

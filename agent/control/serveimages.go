@@ -117,6 +117,19 @@ func eachImage(c Cluster, r request, in imageRequest, change func(ctx context.Co
 	return nil
 }
 
+// ActivationLister is a Cluster that asks other nodes for a volume's activated images.
+type ActivationLister interface {
+	// ActivatedImages fails if no replica answers.
+	ActivatedImages(ctx context.Context, volume string) ([]replica.Image, error)
+}
+
+func activatedImages(ctx context.Context, c Cluster, volume string) ([]replica.Image, error) {
+	if lister, ok := c.(ActivationLister); ok {
+		return lister.ActivatedImages(ctx, volume)
+	}
+	return c.Images(volume)
+}
+
 func listImages(c Cluster, r request, _ none) ([]Image, error) {
 	service, err := usable(r.ctx, c, r.name)
 	if err != nil {
@@ -126,10 +139,10 @@ func listImages(c Cluster, r request, _ none) ([]Image, error) {
 	if err != nil {
 		return nil, err
 	}
-	active, _ := c.Images(r.name) // a node without a replica knows only what the files say
+	active, unknown := activatedImages(r.ctx, c, r.name) // the plugin needs only what the files say
 	out := make([]Image, len(found))
 	for i, f := range found {
-		out[i] = Image{Image: f, Writers: []string{}, Barred: []string{}}
+		out[i] = Image{Image: f, Writers: []string{}, Barred: []string{}, WritersUnknown: unknown != nil}
 		if at := slices.IndexFunc(active, func(a replica.Image) bool { return a.Path == string(f.Path) }); at >= 0 {
 			out[i].Writers, out[i].Barred = active[at].Writers, active[at].Barred
 		}

@@ -162,6 +162,7 @@ func TestFiles(t *testing.T) {
 	f.run("ExportIsConsistent", testExportIsConsistent)
 	f.run("Resize", testResize)
 	f.run("InUse", testInUse)
+	f.run("ListActive", testListActive)
 	f.run("Remove", testRemove)
 	f.run("VolumeIDs", testVolumeIDs)
 	f.run("Completion", testCompletion)

@@ -78,8 +78,14 @@ func imageTable(images []control.Image) string {
 	}
 	w := term.NewTable("IMAGE", "SIZE", "USED", "ACTIVE ON", "REFUSED TO")
 	for _, i := range images {
-		w.Printf("%s\t%s\t%s\t%s\t%s\n", i.Path, text.Bytes(i.SizeBytes), text.Bytes(i.UsedBytes),
-			orNone(strings.Join(i.Writers, ",")), orNone(strings.Join(i.Barred, ",")))
+		writers, barred := orNone(strings.Join(i.Writers, ",")), orNone(strings.Join(i.Barred, ","))
+		if i.WritersUnknown {
+			writers, barred = "unknown", "unknown"
+		}
+		w.Printf("%s\t%s\t%s\t%s\t%s\n", i.Path, text.Bytes(i.SizeBytes), text.Bytes(i.UsedBytes), writers, barred)
+	}
+	if images[0].WritersUnknown {
+		return w.String() + "No replica has said where these images are active: see trinas status\n"
 	}
 	return w.String()
 }

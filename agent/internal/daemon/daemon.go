@@ -116,6 +116,8 @@ var _ interface {
 	control.MirroringAgent
 } = (*daemon)(nil)
 
+var _ control.ActivationLister = (*imageusers.Node)(nil)
+
 // newDaemon returns the first run of a process.
 func newDaemon(o Options) *daemon {
 	d := newProcess(o).newRun(o.Config.DataDir, nil)

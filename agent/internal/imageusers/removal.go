@@ -48,7 +48,8 @@ const maxNamed = 10
 // DeleteVolume refuses while an image of the volume is active: a guest that uses a mount leaves no other sign.
 func (n *Node) DeleteVolume(ctx context.Context, name string) error {
 	var active []string
-	for _, i := range n.imagesOf(ctx, name) {
+	images, _ := n.ActivatedImages(ctx, name) // a volume whose replicas do not answer serves no guest
+	for _, i := range images {
 		if len(i.Writers) > 0 {
 			active = append(active, fmt.Sprintf("%s on %s", i.Path, strings.Join(i.Writers, " and ")))
 		}
@@ -91,7 +92,8 @@ func (n *Node) AnswerActive(body []byte) ([]byte, error) {
 func (n *Node) ActiveHere(ctx context.Context) iter.Seq2[string, string] {
 	return func(yield func(string, string) bool) {
 		for _, v := range n.Exports() {
-			for _, i := range n.imagesOf(ctx, v.Name) {
+			images, _ := n.ActivatedImages(ctx, v.Name) // the other volumes still count
+			for _, i := range images {
 				if slices.Contains(i.Writers, n.Name()) && !yield(v.Name, i.Path) {
 					return
 				}
@@ -100,21 +102,30 @@ func (n *Node) ActiveHere(ctx context.Context) iter.Seq2[string, string] {
 	}
 }
 
-// imagesOf gives a volume's activated images as its primary knows them. If none answers, it gives what any replica knows.
-func (n *Node) imagesOf(ctx context.Context, name string) (images []replica.Image) {
+// ActivatedImages returns a volume's activated images as its primary knows them. If none answers, it
+// returns what any replica knows. It fails if no replica answers.
+func (n *Node) ActivatedImages(ctx context.Context, name string) (images []replica.Image, err error) {
+	var a activeAnswer
+	if primary, _ := n.Primary(name); primary != "" && n.askJSON(ctx, primary, ActiveTopic, name, &a) == nil && a.Primary {
+		return a.Images, nil
+	}
+	err = fmt.Errorf("no replica of volume %q says which images are active: see trinas status", name)
 	for _, v := range n.Status(ctx).Volumes {
 		if v.Name != name {
 			continue
 		}
 		for _, node := range v.DataNodes() {
 			var a activeAnswer
-			if n.askJSON(ctx, node, ActiveTopic, name, &a) == nil && a.Primary {
-				return a.Images
+			if n.askJSON(ctx, node, ActiveTopic, name, &a) != nil {
+				continue
+			}
+			if err = nil; a.Primary {
+				return a.Images, nil
 			}
 			images = append(images, slices.DeleteFunc(a.Images, func(i replica.Image) bool {
 				return len(i.Writers) == 0 || slices.ContainsFunc(images, func(known replica.Image) bool { return known.Path == i.Path })
 			})...)
 		}
 	}
-	return images
+	return images, err
 }

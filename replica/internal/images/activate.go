@@ -47,7 +47,7 @@ func (im *Service) TakeOver(ctx context.Context, volumeName, path string, from [
 
 // claim activates an image. If keep is not nil, only the nodes in keep may remain writers.
 func (im *Service) claim(ctx context.Context, volumeName, path string, keep []uint16) (already bool, err error) {
-	if why := im.UnfitFor(volumeName); why != "" && !im.hasActive(volumeName, path) {
+	if why := im.UnfitFor(volumeName); why != "" && !im.hasActive(ctx, volumeName, path) {
 		return false, fmt.Errorf("image %s: %w: %s", path, ErrUnfit, why)
 	}
 	err = im.UnlessCutOff(ctx, volumeName, func(ctx context.Context) (err error) {
@@ -60,10 +60,19 @@ func (im *Service) claim(ctx context.Context, volumeName, path string, keep []ui
 	return already, err
 }
 
-// hasActive reports whether an image is active on this node, according to the local replica.
-func (im *Service) hasActive(volumeName, path string) bool {
+// hasActive reports whether an image is active on this node, according to the local replica. Without
+// one, it asks the primary. After an error the image counts as inactive.
+func (im *Service) hasActive(ctx context.Context, volumeName, path string) bool {
 	path = clean(path)
-	images, _ := im.List(volumeName) // after an error the image counts as inactive
+	images, err := im.List(volumeName)
+	if err != nil {
+		var s ImageState
+		err = im.UnlessCutOff(ctx, volumeName, func(ctx context.Context) (err error) {
+			s, err = im.State(ctx, volumeName, path)
+			return err
+		})
+		return err == nil && slices.Contains(s.Writers, im.Name)
+	}
 	return slices.ContainsFunc(images, func(i Image) bool {
 		return i.Path == path && slices.Contains(i.Writers, im.Name)
 	})

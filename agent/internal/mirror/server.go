@@ -14,6 +14,7 @@ import (
 
 	"trinas/agent/internal/connlimit"
 	"trinas/agent/internal/store"
+	"trinas/replica"
 )
 
 const (
@@ -196,7 +197,7 @@ func statusOf(err error) int {
 		return http.StatusGone
 	case errors.Is(err, errTooManyHolds):
 		return http.StatusTooManyRequests
-	case errors.Is(err, context.DeadlineExceeded):
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, replica.ErrDiskless): // the mirror asks another node
 		return http.StatusServiceUnavailable
 	}
 	return http.StatusConflict

@@ -47,6 +47,9 @@ func (s *source) rekey(ctx context.Context, req rekeyRequest) (nothing, error) {
 	if err := s.pace(ctx); err != nil || req.Secret.id() == s.key.KeyID && !s.key.isToken() {
 		return nothing{}, err // or the request is a repetition
 	}
+	if s.Node.Diskless() != "" { // it could write the key's file, but not its setting
+		return nothing{}, replica.ErrDiskless
+	}
 	if _, taken := s.service.offerWithKey(req.Secret.id()); taken || len(req.Secret) != secretBytes {
 		return nothing{}, errors.New("the new key is invalid")
 	}

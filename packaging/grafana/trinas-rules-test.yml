@@ -43,6 +43,8 @@ tests:
       - {series: 'trinas_node_health{job="j", instance="n2", health="Healthy"}', values: '1x22'}
       - {series: 'trinas_guest_point_timestamp_seconds{job="j", instance="n1", volume="vms", vmid="100"}', values: '0x22'}
       - {series: 'trinas_guest_point_timestamp_seconds{job="j", instance="n1", volume="vms", vmid="101"}', values: '0+60x22'}
+      - {series: 'trinas_guest_point_timestamp_seconds{job="j", instance="n1", volume="vms", vmid="102"}', values: '86400x22'}
+      - {series: 'trinas_guest_point_interval_seconds{job="j", instance="n1", volume="vms", vmid="102"}', values: '60x22'}
       - {series: 'trinas_guest_point_interval_seconds{job="j", instance="n1", volume="vms", vmid="100"}', values: '60x22'}
       - {series: 'trinas_guest_point_interval_seconds{job="j", instance="n1", volume="vms", vmid="101"}', values: '60x22'}
       - {series: 'trinas_guest_copy_overdue{job="j", instance="n1", volume="vms", vmid="100", peer="far"}', values: '1x22'}
@@ -66,7 +68,7 @@ tests:
           {labels: '{alertname="TrinasSpaceLow"}', value: 1},
           {labels: '{alertname="TrinasVolumeSpaceLow"}', value: 1},
           {labels: '{alertname="TrinasCertificateEnds"}', value: 1},
-          {labels: '{alertname="TrinasPointOverdue"}', value: 1},
+          {labels: '{alertname="TrinasPointOverdue"}', value: 2},
           {labels: '{alertname="TrinasCopyOverdue"}', value: 1},
           {labels: '{alertname="TrinasVerifyDamage"}', value: 1},
           {labels: '{alertname="TrinasNodeUnfit"}', value: 1}]}

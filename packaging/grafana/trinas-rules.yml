@@ -120,7 +120,7 @@ groups:
           description: One of its nodes has little space left. Free some, or move its replica (trinas volume move).
 
       - alert: TrinasPointOverdue
-        expr: time() - trinas_guest_point_timestamp_seconds > 2 * trinas_guest_point_interval_seconds + 300
+        expr: abs(time() - trinas_guest_point_timestamp_seconds) > 2 * trinas_guest_point_interval_seconds + 300
         for: 5m
         labels:
           severity: warning

@@ -191,6 +191,8 @@ type Mirror struct {
 // PVE is the table [pve]. Dir "": Proxmox is left alone.
 type PVE struct {
 	Dir string `toml:"dir"`
+	// TestVMID is the number of the copies that trinas points test starts. 0: one derived from the node's ID.
+	TestVMID int `toml:"test_vmid"`
 }
 
 // HA is the table [ha]: what the agent may tell Proxmox HA, and do to its guests.

@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"strings"
 	"time"
+
+	"trinas/agent/pve"
 )
 
 // nodeName is what a node may be called: a host name's label, as Proxmox demands it of a node.
@@ -68,6 +70,7 @@ func (c *Config) Validate() error {
 		autoOr("memory.tables", cmp.Or(c.Memory.Tables, Auto), 16*MiB, TiB),
 		optionalAddress("metrics.listen", c.Metrics.Listen),
 		c.pveDir(),
+		c.testVMID(),
 		optionalAddress("web.listen", c.Web.Listen),
 		optionalAddress("mirror.listen", c.Mirror.Listen),
 		inRange("ha.evacuate_after", c.HA.EvacuateAfter, Duration(10*time.Second), Duration(time.Hour)),
@@ -151,6 +154,14 @@ func (c *Config) pveDir() error {
 		return nil
 	}
 	return absolute("pve.dir", c.PVE.Dir)
+}
+
+// testVMID allows only the numbers by which all releases recognize a test's copy.
+func (c *Config) testVMID() error {
+	if c.PVE.TestVMID == 0 {
+		return nil
+	}
+	return inRange("pve.test_vmid", c.PVE.TestVMID, pve.FirstTestVMID, pve.LastTestVMID)
 }
 
 // nfsListen checks nfs.listen.

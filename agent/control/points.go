@@ -59,6 +59,8 @@ const (
 	TestPassed  = "passed"  // the guest agent has answered, or the container runs
 	TestStarted = "started" // the VM runs, and has no guest agent to ask
 	TestFailed  = "failed"
+	// TestUntested is no verdict: something other than the restore point was in the way.
+	TestUntested = "untested"
 )
 
 // Test is the result of trinas points test.

@@ -67,6 +67,13 @@ func protectionEvents() []Event {
 				"has answered or its container runs, and started for a VM without a guest agent.",
 		},
 		{
+			Name: "guest-untested", ID: "3f8c1b7e5a9d4c20b6e47d02a91c58f3", Level: slog.LevelWarn,
+			Text: "A guest's restore could not be tested",
+			Meaning: "Something other than the restore point kept trinas points test from a result, such as a lack of " +
+				"memory or a missing bridge. It is unknown whether a restore would work.",
+			Next: "Remove the cause or choose another node, and repeat trinas points test.",
+		},
+		{
 			Name: "test-failed", ID: "c41e7d9a52b04e36a8f1093d6b7e25fc", Level: slog.LevelWarn,
 			Text: "A guest has failed its restore test",
 			Meaning: "A copy of the guest's newest restore point did not start, or its guest agent did not answer " +

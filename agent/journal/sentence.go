@@ -80,6 +80,7 @@ func wordings() []wording {
 		{"owner-changed", "{files} files in {path} were given to the agent's user in {took}", nil},
 		{"owner-not-synced", "The new owner of {path} could not be synced", nil},
 		{"guest-tested", "A copy of guest {guest} from {from} in volume {volume} was tested: {result}", nil},
+		{"guest-untested", "A copy of guest {guest} from {from} in volume {volume} could not be tested", nil},
 		{"test-failed", "A copy of guest {guest} from {from} in volume {volume} has failed its test", nil},
 		{"mirror-changed", "Mirror {mirror} of volume {volume} {change}", nil},
 		{"mirror-unreachable", "Mirror {mirror} cannot reach its source", nil},

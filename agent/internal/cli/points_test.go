@@ -11,28 +11,11 @@ import (
 	"trinas/test/need"
 )
 
-// standInTool is qm and pct. It keeps the configuration that it was asked to start, and its guest agent
-// answers if the file "answers" exists.
-const standInTool = `#!/bin/sh
-cd "$(dirname "$0")/.."
-case $1 in
-start) cp nodes/n1/*/"$2.conf" started && test ! -e refuses || { echo "no such bridge" >&2; exit 1; } ;;
-status) echo "status: running" ;;
-guest) test -e answers ;;
-destroy) rm nodes/n1/*/"$2.conf" ;;
-esac
-`
-
 // Goal: a point and a far copy can be exported and tested. Method: real agents, and a script in place of qm.
 func TestPoints_ExportAndTest(t *testing.T) {
 	need.LongRun(t)
 	office, far := newMirrorSite(t, "fast"), newMirrorSite(t, "dr")
-	path, runDir := os.Getenv("PATH"), " --run-dir "+t.TempDir()
-	useTools := func(s *mirrorSite) {
-		s.file("bin/qm", standInTool)
-		s.file("bin/pct", standInTool)
-		t.Setenv("PATH", s.proxmox+"/bin:"+path)
-	}
+	runDir := " --run-dir " + t.TempDir()
 	disk := agenttest.ImagePath(100, 0)
 	office.says("volume create vm", "is created")
 	writeFiles(t, office.Agent, map[string]sparseFile{disk: {5, []byte("first")}, agenttest.ImagePath(200, 0): {2, []byte("ct")}})
@@ -53,7 +36,7 @@ func TestPoints_ExportAndTest(t *testing.T) {
 	far.says("image export vm "+disk+" - --mirror office", "first")
 	far.says("image export vm "+disk+" "+t.TempDir()+" --mirror office --at 0s", "Exported "+disk+" as of 20")
 
-	useTools(office)
+	office.useStandIns()
 	office.says("points test 100 --timeout 1s"+runDir, "error: the test has failed for 1 guest")
 	office.says("points", "failed: it has not answered within 1s")
 	office.comesToSay("health", "guests have failed their restore tests: 100")
@@ -62,16 +45,19 @@ func TestPoints_ExportAndTest(t *testing.T) {
 		t.Errorf("the copy has the configuration\n%s", started)
 	}
 	office.file("answers", "")
-	if out := office.says("points test --all"+runDir, "Guest 100: passed"); !strings.Contains(out, "Guest 200: passed") {
+	if out := office.says("points test --all"+runDir, "Guest 100: passed"); !strings.Contains(out, "\n  The test leaves out \"hostpci0: 01:00\".\nGuest 200: passed") {
 		t.Errorf("the container is not tested: %s", out)
 	}
 	if started, _ := os.ReadFile(office.proxmox + "/started"); !strings.HasSuffix(string(started), "unprivileged: 1\n"+idMap) {
 		t.Errorf("the container's copy has the configuration\n%s", started)
 	}
-	office.file("nodes/n1/lxc/200.conf", container)
-	office.says("points test 200"+runDir, "error: guest 200 is not tested: its lxc.idmap has changed")
-	office.says("points 100", "The last test of guest 100")
 	office.comesToSay("health", "WARNING: no node may fail")
+	office.file("nodes/n1/lxc/200.conf", container)
+	if out := office.says("points test 200"+runDir, "error: exit status 2"); !strings.Contains(out, "Guest 200: could not be tested: its lxc.idmap has changed") {
+		t.Errorf("a changed ID mapping: %s", out)
+	}
+	office.says("points", "The last test of guest 200")
+	office.says("points 100", "The last test of guest 100")
 
 	office.file("nodes/n1/qemu-server/999999999.conf", "lock: create\n")
 	office.file("nodes/n1/qemu-server/999999998.conf", "name: a real guest\n")
@@ -84,8 +70,11 @@ func TestPoints_ExportAndTest(t *testing.T) {
 		t.Errorf("the tests leave disks or points:\n%s", out)
 	}
 
-	useTools(far)
-	far.file("refuses", "")
+	far.useStandIns()
+	far.file("state", "io-error")
+	far.says("points test --all"+runDir, "error: exit status 2")
+	far.comesToSay("health", "mirror office: the restores of guests could not be tested: 100")
+	far.file("refuses", "no such bridge")
 	far.says("points test --all"+runDir, "error: the test has failed for 1 guest")
 	far.says("points office/100", "failed: qm start: no such bridge")
 	far.comesToSay("health", "mirror office: guests have failed their restore tests: 100")

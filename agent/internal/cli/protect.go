@@ -130,7 +130,7 @@ func protectionNotes(p control.Protection) string {
 			if g.Lock != "" && g.Unprotected == "" {
 				fmt.Fprintf(&b, "Guest %s gets no points while Proxmox has locked it (%s)\n", g.Guest, g.Lock)
 			}
-			if g.LastTest.Result == control.TestFailed || len(g.Points) > 0 {
+			if g.LastTest.Error != "" || len(g.Points) > 0 {
 				b.WriteString(lastTestLine(g.Guest, g.LastTest))
 			}
 			if !g.Surge.IsZero() {

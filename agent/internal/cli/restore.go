@@ -36,7 +36,7 @@ three days. Disks that it got later become unused disks. If another guest has go
 that one is replaced only with --replace.
 
 --as restores a copy under another number while the original runs. The copy has its network links
-down, and does not start at boot.
+down, new MAC addresses and a new SMBIOS UUID, and does not start at boot.
 
 MIRROR/GUEST with --as tests a guest of another site, while its mirror continues.
 

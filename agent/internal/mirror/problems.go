@@ -68,11 +68,12 @@ func (l *problems) addMirror(m control.Mirror) {
 		cause+"; see trinas health at the source: once the blocks are restored or overwritten there, the next copy has them")
 	ids, cause = guestsWith(m.Guests, func(g control.MirroredGuest) (bool, string) { return g.Unstartable != "", g.Unstartable })
 	l.addGuests("copy-unstartable", fmt.Sprintf("mirror %s: guests would not start at this site", m.Name), ids, cause)
-	ids, cause = guestsWith(m.Guests, func(g control.MirroredGuest) (bool, string) {
-		return g.LastTest.Result == control.TestFailed && g.State != control.GuestRemoved && g.State != control.GuestTakenOver, g.LastTest.Error
-	})
+	ids, cause = withTestResult(m.Guests, control.TestFailed)
 	l.addGuests("test-failed", fmt.Sprintf("mirror %s: guests have failed their restore tests", m.Name), ids,
 		fmt.Sprintf("%s; repair that, and repeat trinas points test %s/NUMBER", cause, m.Name))
+	ids, cause = withTestResult(m.Guests, control.TestUntested)
+	l.addGuests("guest-untested", fmt.Sprintf("mirror %s: the restores of guests could not be tested", m.Name), ids,
+		fmt.Sprintf("%s; then repeat trinas points test %s/NUMBER", cause, m.Name))
 	if m.Paused {
 		l.add("mirror-paused", fmt.Sprintf("mirror %s is paused", m.Name), fmt.Sprintf("trinas mirror set %s --resume", m.Name))
 	}
@@ -80,6 +81,12 @@ func (l *problems) addMirror(m control.Mirror) {
 		l.add("clock", fmt.Sprintf("the clock of the source of mirror %s differs from this site's: it is %s", m.Name, replica.ClockText(time.Duration(m.ClockAheadSec)*time.Second)),
 			"set up time synchronization at both sites")
 	}
+}
+
+func withTestResult(guests []control.MirroredGuest, result string) (ids []string, cause string) {
+	return guestsWith(guests, func(g control.MirroredGuest) (bool, string) {
+		return g.LastTest.Result == result && g.State != control.GuestRemoved && g.State != control.GuestTakenOver, g.LastTest.Error
+	})
 }
 
 func (l *problems) addOffer(o control.Offer, now time.Time) {

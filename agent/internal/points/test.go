@@ -5,51 +5,46 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"path"
+	"io/fs"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
-
-	"github.com/shirou/gopsutil/v3/mem"
 
 	"trinas/agent/control"
 	"trinas/agent/datadir"
 	"trinas/agent/ha"
-	"trinas/agent/image"
-	"trinas/agent/internal/guestformat"
 	"trinas/agent/internal/takeover"
 	"trinas/agent/pve"
 	"trinas/replica"
-	"trinas/replica/text"
-)
-
-const (
-	// settleTime is how long a guest that cannot be asked must keep running.
-	settleTime = 5 * time.Second
-	askEvery   = time.Second
-	// removeWait bounds the removal of a copy, which continues after an interrupt.
-	removeWait = 5 * time.Minute
-	// spareBytes of memory stay available to the node's own guests.
-	spareBytes = 512 << 20
 )
 
 // Tester starts throw-away copies of guests on this node.
 type Tester struct {
 	Client  *control.Client
 	Proxmox pve.Dir
-	Timeout time.Duration // for a guest to answer
+	TaskDir string        // Proxmox's list of this node's tasks, and their logs
+	VMID    int           // of the copies; 0: the node's default
+	Timeout time.Duration // for a copy to start, and again for it to answer
+	// BackupWait is how long a backup may delay the removal of a copy.
+	BackupWait time.Duration
 	// Privileged allows privileged containers from other sites.
 	Privileged bool
+	// Tell announces a long wait.
+	Tell func(message string)
 
-	node string // Proxmox's name of this node
+	node     string // Proxmox's name of this node
+	diskless bool
+	note     pve.TestCopy  // of the copy that may exist
+	starting chan struct{} // closed when the command that starts the copy has ended; nil without one
+	left     error         // why the last attempt has not removed all copies
 }
 
-// Begin makes sure that no other test runs on this node, and removes the copies that earlier ones have
-// left. cleanUp is a command that does so if this process is killed, or nil.
+// ErrBusy means that another process has this node's copy.
+var ErrBusy = errors.New("another test is running on this node")
+
+// Begin makes sure that no other test runs on this node. cleanUp is a command that removes the copy if
+// this process is killed, or nil.
 func (t *Tester) Begin(ctx context.Context, runDir string, cleanUp []string) (end func(), err error) {
 	st, err := t.Client.Status(ctx)
 	if err == nil && st.Status == nil {
@@ -58,23 +53,28 @@ func (t *Tester) Begin(ctx context.Context, runDir string, cleanUp []string) (en
 	if err != nil {
 		return nil, err
 	}
-	if t.Proxmox.Present() {
+	if t.diskless = st.Node.Diskless != ""; t.Proxmox.Present() {
 		t.node = ha.NodeName(t.Proxmox, st.Node.Name)
 	}
 	if t.node == "" {
 		return nil, fmt.Errorf("a test starts a guest, and Proxmox is not running on %s: run it on a node of Proxmox", st.Node.Name)
+	}
+	if t.VMID == 0 {
+		if t.VMID, err = defaultVMID(t.Proxmox, t.node); err != nil {
+			return nil, err
+		}
 	}
 	lock, err := lockDir(filepath.Join(runDir, "test"))
 	for tries := 0; errors.Is(err, datadir.ErrInUse) && tries < 10 && sleep(ctx, 100*time.Millisecond) == nil; tries++ {
 		lock, err = lockDir(filepath.Join(runDir, "test")) // its process may be ending
 	}
 	if errors.Is(err, datadir.ErrInUse) {
-		return nil, errors.New("another test is running on this node: wait for it, or see systemctl status trinas-test")
+		return nil, fmt.Errorf("%w: wait for it, or see systemctl status trinas-test trinas-test-clean", ErrBusy)
 	} else if err != nil {
 		return nil, err
 	}
 	cancel := func() {}
-	if err = t.removeCopies(ctx); err == nil && cleanUp != nil {
+	if t.note, err = t.Proxmox.TestCopy(t.node); err == nil && cleanUp != nil {
 		cancel, err = onDeath(cleanUp...)
 	}
 	if err != nil {
@@ -86,222 +86,154 @@ func (t *Tester) Begin(ctx context.Context, runDir string, cleanUp []string) (en
 	}, nil
 }
 
-// ErrTemplate means that the guest cannot be started at all.
-var ErrTemplate = errors.New("it is a template, which cannot be started: test one of its clones")
+// defaultVMID derives a node's number from its ID in corosync. Proxmox keeps statistics for every number
+// that it has seen, and backup jobs exclude guests by number, so it must not change.
+func defaultVMID(dir pve.Dir, node string) (int, error) {
+	cluster, err := dir.Corosync()
+	if errors.Is(err, fs.ErrNotExist) {
+		nodes, err := dir.Nodes()
+		return pve.FirstTestVMID + 1 + slices.Index(nodes, node), err // a single node gets the ID 1 if it founds a cluster
+	} else if err != nil {
+		return 0, err
+	}
+	id := cluster.Node(node).ID
+	if id == 0 || id > pve.LastTestVMID-pve.FirstTestVMID {
+		return 0, fmt.Errorf("corosync.conf has no ID below 10000 for %s, from which to derive the number of its test copies: set pve.test_vmid in trinas.toml", node)
+	}
+	return pve.FirstTestVMID + int(id), nil
+}
+
+// Result is the outcome of one test.
+type Result struct {
+	control.TestedGuest
+	Copy    int      `json:"copy"`               // the number of this node's copies
+	LeftOut []string `json:"left_out,omitempty"` // the entries of the configuration that the copy lacks
+	Notes   []string `json:"notes,omitempty"`    // of the restore
+
+	// Template is set for a guest that can never be started.
+	Template bool `json:"-"`
+}
+
+// failure is a fault of the restore point. Every other error is an obstacle that says nothing about it.
+type failure struct{ error }
+
+var errTemplate = errors.New("it is a template, which cannot be started: test one of its clones")
 
 // Test tests the newest point of a guest, or its newest copy in a mirror, and records the result. An error
-// means that there is no result, or that the copy could not be removed.
-func (t *Tester) Test(ctx context.Context, mirror, guest string) (result control.TestedGuest, err error) {
+// means that there is no result, or that it is not recorded. Left says whether the copy is gone.
+func (t *Tester) Test(ctx context.Context, mirror, guest string) (result Result, err error) {
 	req := control.RestoreRequest{Mirror: mirror, Guest: guest}
 	if mirror == "" {
 		req.At = time.Now().Add(time.Hour) // a time excludes the trash
 	}
+	t.Clean(ctx) // first, because the point may expire while this waits for a backup
 	point, err := t.Client.FindPoint(ctx, req)
 	if err != nil {
 		return result, err
 	}
-	if req.As, err = t.freeNumber(ctx); err != nil {
-		return result, err
+	req.At, req.From, req.Volume, req.As = time.Time{}, point.ID, point.Volume, strconv.Itoa(t.VMID)
+	result.TestedGuest = control.TestedGuest{Guest: guest, Mirror: point.Mirror, Volume: point.Volume, Test: control.Test{Point: point.ID}}
+	result.Copy = t.VMID
+	if t.left == nil {
+		defer t.Clean(ctx)
 	}
-	var original pve.GuestConfig // only its entries are known to be root's
-	if mirror == "" {
-		vmid, _ := strconv.Atoi(guest)
-		configs, _ := t.Proxmox.GuestConfigs(vmid) // the restore reports an error
-		original = configs[vmid]
-	}
-	req.At, req.From, req.Volume = time.Time{}, point.ID, point.Volume
-	req.Privileged = t.Privileged || original.Kind == "ct" && original.Value("unprivileged") != "1"
-	result = control.TestedGuest{Guest: guest, Mirror: point.Mirror, Volume: point.Volume, Test: control.Test{Point: point.ID}}
-	defer func() { err = errors.Join(err, t.removeCopies(ctx)) }()
 
 	began := time.Now()
-	outcome, failure := t.try(ctx, req, idMapOf(original))
-	if untested := (notTested{}); errors.As(failure, &untested) || ctx.Err() != nil {
-		return result, fmt.Errorf("guest %s is not tested: %w", path.Join(mirror, guest), cmp.Or(ctx.Err(), untested.error))
+	result.Result, err = t.try(ctx, req, &result)
+	result.Time, result.TookSec = time.Now().UTC().Truncate(time.Second), time.Since(began).Round(100*time.Millisecond).Seconds()
+	switch _, failed := errors.AsType[failure](err); {
+	case ctx.Err() != nil:
+		result.Result, result.Error = control.TestUntested, "the test was interrupted"
+		return result, nil
+	case failed:
+		result.Result, result.Error = control.TestFailed, err.Error()
+	case err != nil:
+		result.Result, result.Error, result.Template = control.TestUntested, err.Error(), errors.Is(err, errTemplate)
 	}
-	result.Result, result.Time, result.TookSec = outcome, time.Now().UTC().Truncate(time.Second), time.Since(began).Round(100*time.Millisecond).Seconds()
-	if failure != nil {
-		result.Result, result.Error = control.TestFailed, failure.Error()
+	if result.Template || t.diskless {
+		return result, nil
 	}
-	return result, t.Client.RecordTest(ctx, result)
+	if err := t.Client.RecordTest(ctx, result.TestedGuest); err != nil {
+		return result, fmt.Errorf("record the test of guest %s: %w", guest, err)
+	}
+	return result, nil
 }
 
-// notTested is an obstacle that says nothing about the guest.
-type notTested struct{ error }
-
-// try restores and starts a copy. idMap is that of the original container.
-func (t *Tester) try(ctx context.Context, req control.RestoreRequest, idMap []string) (outcome string, err error) {
-	agent, dryRun := isolating{t.Client}, req
+// try restores and starts a copy, and notes in result how that differs from the guest.
+func (t *Tester) try(ctx context.Context, req control.RestoreRequest, result *Result) (outcome string, err error) {
+	if t.diskless {
+		return "", errors.New("this node runs without its data disk, and cannot record a result: test it on another node")
+	}
+	if t.left != nil {
+		return "", errors.New("the copy of an earlier test is not removed yet: see trinas health")
+	}
+	agent := &isolating{Client: t.Client}
+	if req.Mirror == "" {
+		vmid, _ := strconv.Atoi(req.Guest)
+		configs, err := t.Proxmox.GuestConfigs(vmid)
+		if err != nil {
+			return "", err
+		}
+		agent.original = configs[vmid]
+	}
+	req.Privileged = t.Privileged || agent.original.Kind == "ct" && agent.original.Value("unprivileged") != "1"
+	if err := t.checkNumber(ctx); err != nil {
+		return "", err
+	}
+	dryRun := req
 	dryRun.DryRun = true
 	plan, err := agent.Restore(ctx, dryRun)
 	switch {
 	case err != nil:
 		return "", err
 	case plan.Config == nil:
-		return "", errors.New("no configuration was saved with its disks")
+		return "", failure{errors.New("no configuration was saved with its disks")}
 	case plan.Config.Value("template") == "1":
-		return "", notTested{ErrTemplate}
+		return "", errTemplate
 	case plan.NoStart:
-		return "", errors.New("the container lacks its ID mapping")
+		return "", errors.New("its lxc.idmap is not taken over from another site: test it with trinas restore --as, and add that by hand")
+	case !slices.Equal(idMapOf(*plan.Config), idMapOf(agent.original)):
+		return "", errors.New("its lxc.idmap has changed since its newest point: repeat the test after the next one")
 	}
-	if !slices.Equal(idMapOf(*plan.Config), idMap) {
-		return "", notTested{errors.New("its lxc.idmap has changed since its newest point: repeat the test after the next one")}
-	}
-	if err := checkMemory(ctx, *plan.Config); err != nil {
-		return "", notTested{err}
-	}
-	if _, err := takeover.RestoreGuest(ctx, agent, t.Proxmox, req, plan, idMap); err != nil {
+	result.Notes, result.LeftOut = plan.Notes, agent.leftOut
+	if err := cmp.Or(t.checkStorages(*plan.Config), checkMemory(ctx, *plan.Config)); err != nil {
 		return "", err
 	}
-	ctx, cancel := context.WithTimeout(ctx, t.Timeout)
-	defer cancel()
-	return t.start(ctx, *plan.Config)
-}
-
-func toolFor(c pve.GuestConfig) string { return map[string]string{"vm": "qm", "ct": "pct"}[c.Kind] }
-
-var agentEnabled = regexp.MustCompile(`(^|,)(enabled=)?(1|on|yes|true)(,|$)`)
-
-func (t *Tester) start(ctx context.Context, c pve.GuestConfig) (outcome string, err error) {
-	tool, vmid := toolFor(c), strconv.Itoa(c.VMID)
-	if _, err := run(ctx, tool, "start", vmid); err != nil {
+	now := time.Now().UTC()
+	t.note = pve.TestCopy{VMID: t.VMID, Created: now, Due: now.Add(2*t.Timeout + t.BackupWait + 2*removeWait)}
+	_ = t.Proxmox.SetTestCopy(t.node, t.note) // without quorum the restore fails too; Clean reports other causes if they matter
+	if _, err := takeover.RestoreGuest(ctx, agent, t.Proxmox, req, plan, agent.confirmed()); err != nil {
 		return "", err
 	}
-	hasAgent := c.Kind == "vm" && agentEnabled.MatchString(c.Value("agent"))
-	for began := time.Now(); ; {
-		if hasAgent {
-			if _, err := run(ctx, "qm", "guest", "cmd", vmid, "ping"); err == nil {
-				return control.TestPassed, nil
-			}
-		}
-		status, err := run(ctx, tool, "status", vmid)
-		switch {
-		case sleep(ctx, askEvery) != nil:
-			return "", fmt.Errorf("it has not answered within %s", t.Timeout)
-		case err != nil:
-			return "", err
-		case !strings.Contains(status, "running"):
-			return "", errors.New("it has stopped right after its start")
-		case !hasAgent && time.Since(began) > settleTime:
-			return map[string]string{"vm": control.TestStarted, "ct": control.TestPassed}[c.Kind], nil
+	outcome, err = t.boot(ctx, *plan.Config)
+	if _, failed := errors.AsType[failure](err); failed {
+		if key := neededEntry(*plan.Config, agent.leftOut); key != "" {
+			return "", fmt.Errorf("it may need %s, which a test leaves out: try trinas restore --as (%s)", key, err.Error())
 		}
 	}
+	return outcome, err
 }
 
-// isolating is an agent whose restored guests have nothing of the host or of the original, such as hook
-// scripts, PCI devices or bind mounts. They keep their ID mapping, without which their files would have
-// the wrong owners.
-type isolating struct{ *control.Client }
-
-func (a isolating) Restore(ctx context.Context, req control.RestoreRequest) (control.Restored, error) {
-	done, err := a.Client.Restore(ctx, req)
-	if done.Config == nil {
-		return done, err
-	}
-	c := guestformat.WithColons(*done.Config)
-	unsafe, kept := guestformat.HostAccess(c, pve.GuestConfig{}), guestformat.TestDescription
-	for key, value := range c.Entries() {
-		if line := key + ": " + value; !slices.Contains(unsafe, line) || guestformat.IsIDMap(key) {
-			kept += line + "\n"
-		}
-	}
-	done.Config.Text = []byte(kept)
-	return done, err
-}
-
-// idMapOf returns the lines of a container's ID mapping.
-func idMapOf(c pve.GuestConfig) (lines []string) {
-	for key, value := range guestformat.WithColons(c).Entries() {
-		if guestformat.IsIDMap(key) {
-			lines = append(lines, key+": "+value)
-		}
-	}
-	return lines
-}
-
-// checkMemory keeps a test from making the kernel kill the node's guests.
-func checkMemory(ctx context.Context, c pve.GuestConfig) error {
-	mib, err := strconv.ParseUint(strings.TrimPrefix(c.Value("memory"), "current="), 10, 40)
-	if err != nil {
-		mib = 512 // Proxmox's default
-	}
-	host, err := mem.VirtualMemoryWithContext(ctx)
-	if err == nil && mib<<20+spareBytes > host.Available {
-		err = fmt.Errorf("it needs %s of memory, and this node has %s available: test it on another node", text.Bytes(mib<<20), text.Bytes(host.Available))
-	}
-	return err
-}
-
-// freeNumber returns a number without a guest, points or trash, all of which the removal would delete.
-func (t *Tester) freeNumber(ctx context.Context) (string, error) {
-	for range 100 {
-		vmid := guestformat.FirstTestVMID + rand.IntN(guestformat.LastTestVMID-guestformat.FirstTestVMID+1)
-		configs, err := t.Proxmox.GuestConfigs(vmid)
-		if err != nil {
-			return "", err
-		}
-		if _, err := t.Client.FindPoint(ctx, control.RestoreRequest{Guest: strconv.Itoa(vmid)}); err != nil && len(configs) == 0 {
-			return strconv.Itoa(vmid), nil
-		}
-	}
-	return "", fmt.Errorf("the guests' numbers from %d on are in use: leave some of them free", guestformat.FirstTestVMID)
-}
-
-// removeCopies removes all test copies on this node, even if ctx has ended.
-func (t *Tester) removeCopies(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeWait)
-	defer cancel()
-	configs, err := t.Proxmox.GuestConfigs(0)
-	for _, c := range configs {
-		if c.Node != t.node || !guestformat.IsTestCopy(c) {
-			continue
-		}
-		if failure := t.remove(ctx, c); failure != nil {
-			err = errors.Join(err, fmt.Errorf("remove the test copy %d: %w; then run trinas points test --clean", c.VMID, failure))
-		}
-	}
-	return err
-}
-
-func (t *Tester) remove(ctx context.Context, c pve.GuestConfig) error {
-	tool, vmid := toolFor(c), strconv.Itoa(c.VMID)
-	if c.Value("lock") != "" {
-		c.Text = []byte(guestformat.TestDescription) // its restore was interrupted
-		if err := t.Proxmox.WriteGuest(c); err != nil {
-			return err
-		}
-	}
-	_, _ = run(ctx, tool, "stop", vmid) // it may not be running, and destroy refuses if it still is
-	if _, err := run(ctx, tool, "destroy", vmid, "--purge", "1", "--destroy-unreferenced-disks", "1"); err != nil {
+// checkNumber refuses a number with a guest, disks, points or trash, which the removal would delete.
+func (t *Tester) checkNumber(ctx context.Context) error {
+	vmid := strconv.Itoa(t.VMID)
+	configs, configsErr := t.Proxmox.GuestConfigs(t.VMID)
+	stored, storedErr := t.Client.Protection(ctx, "", vmid, false)
+	trash, trashErr := t.Client.Trash(ctx, "")
+	if err := cmp.Or(configsErr, storedErr, trashErr); err != nil {
 		return err
 	}
-	return t.removeDisks(ctx, vmid)
-}
-
-// removeDisks removes what Proxmox has left of a copy, or has moved to the trash.
-func (t *Tester) removeDisks(ctx context.Context, vmid string) error {
-	left, err := t.Client.Protection(ctx, "", vmid, false)
-	for _, v := range left.Volumes {
-		if len(v.Guests) == 0 {
-			continue
-		}
-		files, listErr := t.Client.ListFiles(ctx, v.Volume, control.ListRequest{Path: text.Name(path.Join(image.Folder, vmid))})
-		err = errors.Join(err, listErr)
-		for _, f := range files {
-			_, removeErr := t.Client.RemoveFile(ctx, v.Volume, control.RemoveRequest{Path: f.Path, DeleteSnapshots: true})
-			err = errors.Join(err, removeErr)
-		}
+	used := len(configs) > 0
+	for _, v := range stored.Volumes {
+		used = used || len(v.Guests) > 0
 	}
-	if err != nil {
-		return err
-	}
-	trash, err := t.Client.Trash(ctx, "")
 	for _, d := range trash {
-		if d.Guest == vmid && err == nil {
-			_, err = t.Client.EmptyTrash(ctx, d.Volume, vmid)
-		}
+		used = used || d.Guest == vmid
 	}
-	return err
+	if used {
+		return fmt.Errorf("the number for its copy, %s, has a guest, disks or trash: remove them, or set pve.test_vmid in trinas.toml", vmid)
+	}
+	return nil
 }
 
 // Protected returns the guests that have scheduled points or copies, as MIRROR/GUEST or GUEST.

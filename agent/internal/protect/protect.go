@@ -13,6 +13,7 @@ import (
 	"log/slog"
 	"regexp"
 	"sync"
+	"sync/atomic"
 
 	"trinas/agent/control"
 	"trinas/agent/internal/store"
@@ -27,6 +28,8 @@ type Service struct {
 	proxmox pve.Dir
 	log     *slog.Logger
 	client  *store.Client
+
+	testCopy atomic.Pointer[pve.TestCopy] // of this node, as last read
 
 	mu  sync.Mutex
 	led map[volume.ID]control.VolumeProtection // as of the last round; the volumes that this node leads

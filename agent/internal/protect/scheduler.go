@@ -44,6 +44,7 @@ func (s *Service) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+		s.watchTestCopy()
 		volumes := s.ledVolumes()
 		if len(volumes) > 0 && time.Since(read) >= inventoryEvery {
 			if now, err := s.readInventory(""); err == nil { // otherwise the next round reports it

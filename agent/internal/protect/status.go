@@ -153,7 +153,8 @@ func (s *Service) Led() []control.VolumeProtection {
 	return slices.SortedFunc(maps.Values(s.led), func(a, b control.VolumeProtection) int { return cmp.Compare(a.Volume, b.Volume) })
 }
 
-// Problems returns the reasons for trinas health that lie in those volumes' points. It never waits.
+// Problems returns the reasons for trinas health that lie in those volumes' points, and in this node's
+// restore tests. It never waits.
 func (s *Service) Problems() (problems []replica.Problem) {
 	for _, v := range s.Led() {
 		object := replica.ProblemObject{Volume: v.Volume}
@@ -177,6 +178,8 @@ func (s *Service) Problems() (problems []replica.Problem) {
 			"the restore points of guests are overdue", func(g control.GuestProtection) bool { return g.Unprotected == "" && isOverdue(g, s.node.WallClock()) })
 		add("test-failed", "trinas points shows the cause; repair the guest, and repeat trinas points test NUMBER after its next point",
 			"guests have failed their restore tests", func(g control.GuestProtection) bool { return !g.Removed && g.LastTest.Result == control.TestFailed })
+		add("guest-untested", "trinas points shows the cause; remove it or choose another node, and repeat trinas points test NUMBER",
+			"the restores of guests could not be tested", func(g control.GuestProtection) bool { return !g.Removed && g.LastTest.Result == control.TestUntested })
 		add("write-surge", "check them for ransomware; trinas points NUMBER shows the last point before the surge",
 			"guests have rewritten much of their disks within the last day", func(g control.GuestProtection) bool { return !g.Surge.IsZero() })
 		if ids := v.UnusedExceptions; len(ids) > 0 {
@@ -189,7 +192,7 @@ func (s *Service) Problems() (problems []replica.Problem) {
 				Text: fmt.Sprintf("volume %s: no restore points can be taken, and no configurations can be saved for the trash", v.Volume)})
 		}
 	}
-	return problems
+	return append(problems, testCopyProblems(s.node.Name(), s.testCopy.Load(), s.node.WallClock())...)
 }
 
 // NameGuests lists the first few of some guests' numbers.

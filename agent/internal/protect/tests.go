@@ -3,13 +3,18 @@ package protect
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"trinas/agent/control"
 	"trinas/agent/internal/store"
+	"trinas/agent/pve"
+	"trinas/replica"
 )
 
 // The last test of each guest is a setting of its volume, so that every node knows it without asking.
@@ -18,8 +23,37 @@ const (
 	testSetting = "test/" // and the guest's number; for a copy, the mirror's ID and a slash before that
 	// maxTests leaves most of a volume's settings to its schedules. The oldest test gives way.
 	maxTests          = 400
-	maxTestErrorBytes = 120 // JSON may need six times as many
+	maxTestErrorBytes = 120
+	maxTestErrorJSON  = 500 // so that two tests fit into a setting
 )
+
+// storedTest is the value of such a setting. Release 0.4.0 shows any result that it does not know as a
+// success. So the last verdict stays in its place, and a later attempt without one is stored beside it.
+type storedTest struct {
+	control.Test
+	Untested control.Test `json:"untested,omitzero"`
+}
+
+// with returns the record after a test. Only another verdict ends the warning about a failure.
+func (s storedTest) with(test control.Test) storedTest {
+	switch {
+	case test.Result != control.TestUntested:
+		return storedTest{Test: test}
+	case tagIn(s.Point) != tagIn(test.Point): // the verdict is about an earlier guest
+		return storedTest{Untested: test}
+	case s.Result != control.TestFailed:
+		s.Untested = test
+	}
+	return s
+}
+
+// tagIn returns the tag in the ID of a point. A mirror's copy has none.
+func tagIn(point string) string {
+	if m := pointName.FindStringSubmatch(point); m != nil {
+		return m[2]
+	}
+	return ""
+}
 
 // RecordTest implements control.PointReader.
 func (s *Service) RecordTest(ctx context.Context, test control.TestedGuest) error {
@@ -36,9 +70,12 @@ func (s *Service) StoreTest(ctx context.Context, v store.Volume, mirrorID string
 		return err
 	}
 	guest, key := path.Join(test.Mirror, test.Guest), testSetting+path.Join(mirrorID, test.Guest)
-	if test.Result == control.TestFailed {
+	switch test.Result {
+	case control.TestFailed:
 		s.log.Warn("a guest has failed its restore test", "event", "test-failed", "volume", v.Name, "guest", guest, "from", test.Point, "cause", test.Error)
-	} else {
+	case control.TestUntested:
+		s.log.Warn("a guest's restore could not be tested", "event", "guest-untested", "volume", v.Name, "guest", guest, "from", test.Point, "cause", test.Error)
+	default:
 		s.log.Info("a guest's restore was tested", "event", "guest-tested", "volume", v.Name, "guest", guest, "from", test.Point, "result", test.Result)
 	}
 	settings := s.node.Settings(v.ID)
@@ -49,21 +86,39 @@ func (s *Service) StoreTest(ctx context.Context, v store.Volume, mirrorID string
 			return err
 		}
 	}
-	if len(test.Error) > maxTestErrorBytes {
-		test.Error = strings.ToValidUTF8(test.Error[:maxTestErrorBytes], "") + "..."
-	}
-	raw, err := json.Marshal(test.Test)
+	test.Error = shortened(test.Error)
+	raw, err := json.Marshal(decodeStoredTest(settings[key]).with(test.Test))
 	if err != nil {
 		return err
 	}
 	return s.node.ChangeSetting(ctx, v.Name, key, string(raw))
 }
 
-func decodeTest(setting string) (t control.Test) {
-	if json.Unmarshal([]byte(setting), &t) != nil {
-		return control.Test{}
+func shortened(cause string) string {
+	for limit := maxTestErrorBytes; ; limit /= 2 {
+		if len(cause) > limit {
+			cause = strings.ToValidUTF8(cause[:limit], "") + "..."
+		}
+		if raw, _ := json.Marshal(cause); len(raw) <= maxTestErrorJSON {
+			return cause
+		}
 	}
-	return t
+}
+
+func decodeStoredTest(setting string) (s storedTest) {
+	if json.Unmarshal([]byte(setting), &s) != nil {
+		return storedTest{}
+	}
+	return s
+}
+
+// decodeTest returns the last test of a setting.
+func decodeTest(setting string) control.Test {
+	s := decodeStoredTest(setting)
+	if s.Untested.Result != "" {
+		return s.Untested
+	}
+	return s.Test
 }
 
 // LastTest returns the zero Test for a guest that was never tested. It never waits.
@@ -78,4 +133,28 @@ func (v guestVolume) lastTestOf(g holder) control.Test {
 		return control.Test{}
 	}
 	return test
+}
+
+// watchTestCopy reads the note about this node's test copy. While it cannot be read, the last one stays.
+func (s *Service) watchTestCopy() {
+	if s.proxmox == "" {
+		return
+	}
+	if note, err := s.proxmox.TestCopy(s.node.Name()); err == nil {
+		s.testCopy.Store(&note)
+	}
+}
+
+// testCopyProblems reports a copy that its test has not removed. Only root can remove it.
+func testCopyProblems(node string, note *pve.TestCopy, now time.Time) []replica.Problem {
+	if note == nil || note.VMID == 0 || note.Error == "" && now.Before(note.Due) {
+		return nil
+	}
+	next := fmt.Sprintf("run trinas points test --clean on %s, as trinas-test-clean.timer does", node)
+	if note.Error != "" {
+		next = note.Error + "; then " + next
+	}
+	return []replica.Problem{{Severity: replica.Warning, Check: "test-copy-left", Object: replica.ProblemObject{Nodes: node},
+		Guests: strconv.Itoa(note.VMID), Next: next,
+		Text: fmt.Sprintf("node %s: a restore test has left its copy behind: %d", node, note.VMID)}}
 }

@@ -2,7 +2,7 @@
 
 import { byId, html, show } from "./dom.js";
 import { duration, integer, none } from "./format.js";
-import { hasFailedTest, testColumn } from "./points.js";
+import { hasTestWarning, testColumn } from "./points.js";
 import { Table } from "./table.js";
 import { notice, state } from "./widgets.js";
 
@@ -25,7 +25,7 @@ const table = new Table(byId("mirror-table"), {
     { title: "Copies", key: (guest) => guest.copies, cell: (guest) => integer(guest.copies), kind: "number optional" },
     { title: "Age", key: ageSec, cell: (guest) => (guest.as_of ? duration(ageSec(guest)) : none), kind: "number" },
     testColumn,
-    { title: "State", key: (guest) => (needsAttention(guest) || hasFailedTest(guest) ? 0 : 1), cell: stateCell },
+    { title: "State", key: (guest) => (needsAttention(guest) || hasTestWarning(guest) ? 0 : 1), cell: stateCell },
   ],
 });
 

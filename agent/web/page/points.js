@@ -8,7 +8,7 @@ import { notice, state } from "./widgets.js";
 const ageSec = (guest) => (guest.newest_point ? Math.max(0, (Date.now() - new Date(guest.newest_point)) / 1000) : Infinity);
 
 // trouble ranks the guests, so that those that need attention come first.
-const trouble = (guest) => (guest.unprotected || guest.overdue || guest.surge || hasFailedTest(guest) ? 0 : guest.schedule ? 1 : 2);
+const trouble = (guest) => (guest.unprotected || guest.overdue || guest.surge || hasTestWarning(guest) ? 0 : guest.schedule ? 1 : 2);
 
 function stateCell(guest) {
   if (guest.unprotected) return [state("Unprotected", "warn"), html("small", {}, guest.unprotected)];
@@ -20,14 +20,14 @@ function stateCell(guest) {
   return guest.removed ? "Removed" : "No schedule";
 }
 
-export const hasFailedTest = (guest) => guest.last_test?.result === "failed";
+export const hasTestWarning = (guest) => ["failed", "untested"].includes(guest.last_test?.result);
 
 export const testColumn = {
   title: "Last test",
   key: (guest) => guest.last_test?.time ?? "",
   cell({ last_test: test }) {
     if (!test) return none;
-    const result = { passed: state("Passed", "good"), failed: state("Failed", "warn") }[test.result] ?? "Started";
+    const result = { passed: state("Passed", "good"), failed: state("Failed", "warn"), untested: state("Untested", "warn") }[test.result] ?? "Started";
     const age = `${duration(Math.max(0, (Date.now() - new Date(test.time)) / 1000))} ago`;
     return [result, html("small", {}, test.error ? `${age}: ${test.error}` : age)];
   },

@@ -1,4 +1,4 @@
-package localfile_test
+package cli
 
 import (
 	"bytes"
@@ -13,19 +13,19 @@ import (
 	"trinas/test/seeds"
 )
 
-const block = 4096
+const blockBytes = 4096
 
-// sparseFile writes random blocks between holes, and returns the file and its bytes.
-func sparseFile(t *testing.T, rng *rand.Rand) (name string, content []byte) {
-	name, content = filepath.Join(t.TempDir(), "sparse"), make([]byte, 64*block+rng.IntN(block))
+// fileWithHoles writes random blocks between holes, and returns the file and its bytes.
+func fileWithHoles(t *testing.T, rng *rand.Rand) (name string, content []byte) {
+	name, content = filepath.Join(t.TempDir(), "sparse"), make([]byte, 64*blockBytes+rng.IntN(blockBytes))
 	f, err := os.Create(name)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	for at := 0; at < len(content); at += block * (1 + rng.IntN(3)) {
-		content[at+rng.IntN(min(block, len(content)-at))] = byte(1 + rng.IntN(200))
-		if _, err := f.WriteAt(content[at:min(at+block, len(content))], int64(at)); err != nil {
+	for at := 0; at < len(content); at += blockBytes * (1 + rng.IntN(3)) {
+		content[at+rng.IntN(min(blockBytes, len(content)-at))] = byte(1 + rng.IntN(200))
+		if _, err := f.WriteAt(content[at:min(at+blockBytes, len(content))], int64(at)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -45,7 +45,7 @@ func readUntil(t *testing.T, name string, pipe []byte, end uint64, cut bool) (p 
 	if cut {
 		source.Boundary = int64(end)
 	}
-	for buf := make([]byte, 8*block); p.End < end; {
+	for buf := make([]byte, 8*blockBytes); p.End < end; {
 		offset, data, err := source.Next(buf)
 		if err == io.EOF {
 			break
@@ -59,17 +59,17 @@ func readUntil(t *testing.T, name string, pipe []byte, end uint64, cut bool) (p 
 
 // Goal: an interrupted import matches every source with the same bytes, wherever that has holes, and no
 // other. A record of release 0.4.0, which has no ContentSum, still matches its own source.
-func TestSource_ContinuesImport(t *testing.T) {
+func TestImport_ContinuesFromSameBytes(t *testing.T) {
 	for _, seed := range seeds.List(t, 50, 500) {
 		rng := rand.New(rand.NewPCG(seed, 0))
-		sparse, content := sparseFile(t, rng)
+		sparse, content := fileWithHoles(t, rng)
 		dense := sparse + ".copy"
 		if err := os.WriteFile(dense, content, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		sources := []string{sparse, dense, "-"}
 		first := sources[rng.IntN(2)]
-		arrived := readUntil(t, first, nil, 1+rng.Uint64N(60*block), false)
+		arrived := readUntil(t, first, nil, 1+rng.Uint64N(60*blockBytes), false)
 		for _, name := range sources {
 			if read := readUntil(t, name, content, arrived.End, true); !read.HasSameContent(arrived) {
 				t.Fatalf("seed %d: %s gives %+v, and %s gave %+v", seed, name, read, first, arrived)

@@ -127,10 +127,12 @@ func largeCluster() map[string]any {
 			{"guest": "100", "name": "db", "point_count": 31, "last_test": object{"result": "passed", "time": time.Now().Add(-50 * time.Hour)}, "newest_point": time.Now().Add(-20 * time.Minute),
 				"schedule": object{"every_sec": 3600, "keep": "hourly=24,daily=7"}},
 			{"guest": "101", "point_count": 0, "unprotected": "its disk scsi1 is not in this volume", "schedule": object{"every_sec": 3600, "keep": "last=1"}},
+			{"guest": "102", "point_count": 5, "newest_point": time.Now().Add(time.Hour)},
 		}}}},
 		"/v1/mirrors": object{"mirrors": []object{}, "offers": []object{{"name": "far", "guests": []object{
 			{"guest": "100", "name": "db", "state": "current", "copies": 21, "as_of": time.Now().Add(-3 * time.Minute)},
 			{"guest": "101", "state": "overdue", "copies": 0, "error": "it is locked while its disks change"},
+			{"guest": "102", "state": "overdue", "copies": 7, "reused": true, "former_name": "oldshop"},
 		}}}},
 		"/v1/volumes/vms/snapshots": []object{{"name": "daily", "created": time.Now()}, {"name": "before-upgrade", "created": time.Now()}},
 		"/v1/load":                  object{"nodes": loads},

@@ -19,8 +19,8 @@ func TestPage_LargeCluster(t *testing.T) {
 		"Resync of n2 25% of 4.0 GiB, 90 s left", "3.0 GiB, 5 min behind", "Failed input/output error",
 		"2 layers and 64 MiB left", "The merge is waiting: the volume is out of space")
 	tab.Expect("#volumes", "7.0 GiB")
-	tab.Expect("#mirrors", "100 db", "at far", "3 min", "Current", "Overdue", "it is locked while its disks change")
-	tab.Expect("#points", "100 db", "20 min ago", "Protected", "Unprotected", "its disk scsi1 is not in this volume")
+	tab.Expect("#mirrors", "100 db", "at far", "3 min", "7 unknown", "removed guest oldshop", "Current", "Overdue", "it is locked while its disks change")
+	tab.Expect("#points", "100 db", "20 min ago", "5 unknown", "Protected", "Unprotected", "its disk scsi1 is not in this volume")
 	tab.Expect("#nodes", "90% of 1.3 TiB", "Preferred link 198.51.100.2:7370: down", "last reported 15 min ago", "n3 –")
 	tab.Expect("#guests", "n3 runs an older version", "1 to 8 of 300", "read 45,149 write 2,990")
 	// Three charts have two series and six have three. Each series has a gap.

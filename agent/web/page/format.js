@@ -30,6 +30,15 @@ export function duration(sec) {
   return `${Math.round(sec / 86400)} days`;
 }
 
+// ageSec is Infinity without a time, and for one that only a wrong clock can have given. The browser's clock
+// may differ a little from the cluster's.
+export function ageSec(time) {
+  const sec = (Date.now() - new Date(time)) / 1000;
+  return sec > -60 ? Math.max(0, sec) : Infinity;
+}
+
+export const age = (time, suffix = "") => (ageSec(time) === Infinity ? "unknown" : duration(ageSec(time)) + suffix);
+
 const pad = (n) => String(n).padStart(2, "0");
 export const clock = (t) => `${pad(t.getHours())}:${pad(t.getMinutes())}:${pad(t.getSeconds())}`;
 export const date = (t) => `${t.getFullYear()}-${pad(t.getMonth() + 1)}-${pad(t.getDate())}`;

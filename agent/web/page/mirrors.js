@@ -1,12 +1,10 @@
 // The age of each guest's copy, for the mirrors here and at other sites.
 
 import { byId, html, show } from "./dom.js";
-import { duration, integer, none } from "./format.js";
+import { age, ageSec, integer, none } from "./format.js";
 import { hasTestWarning, testColumn } from "./points.js";
 import { Table } from "./table.js";
 import { notice, state } from "./widgets.js";
-
-const ageSec = (guest) => (guest.as_of ? Math.max(0, (Date.now() - new Date(guest.as_of)) / 1000) : Infinity);
 
 const needsAttention = (guest) => guest.differs || ["overdue", "paused", "unprotected"].includes(guest.state);
 
@@ -14,7 +12,8 @@ function stateCell(guest) {
   const word = guest.differs ? "Differs" : guest.state.charAt(0).toUpperCase() + guest.state.slice(1);
   const shown = needsAttention(guest) ? state(word, "warn") : guest.state === "current" ? state(word, "good") : word;
   const detail = guest.error ?? (guest.percent && guest.state !== "current" ? `${guest.percent} % of a copy` : "");
-  return [shown, detail && html("small", {}, detail)];
+  const former = guest.reused ? `the copies are those of the removed guest ${guest.former_name ?? ""}` : "";
+  return [shown, detail && html("small", {}, detail), former && html("small", {}, former)];
 }
 
 const table = new Table(byId("mirror-table"), {
@@ -23,7 +22,7 @@ const table = new Table(byId("mirror-table"), {
     { title: "Guest", key: (guest) => guest.guest.padStart(9), cell: (guest) => [html("strong", {}, guest.guest), " ", guest.name ?? ""] },
     { title: "Copy", key: (guest) => guest.where, cell: (guest) => guest.where },
     { title: "Copies", key: (guest) => guest.copies, cell: (guest) => integer(guest.copies), kind: "number optional" },
-    { title: "Age", key: ageSec, cell: (guest) => (guest.as_of ? duration(ageSec(guest)) : none), kind: "number" },
+    { title: "Age", key: (guest) => ageSec(guest.as_of), cell: (guest) => (guest.copies ? age(guest.as_of) : none), kind: "number" },
     testColumn,
     { title: "State", key: (guest) => (needsAttention(guest) || hasTestWarning(guest) ? 0 : 1), cell: stateCell },
   ],

@@ -1,11 +1,9 @@
 // The newest restore point of each guest.
 
 import { byId, html, show } from "./dom.js";
-import { duration, integer, none } from "./format.js";
+import { age, ageSec, duration, integer, none } from "./format.js";
 import { Table } from "./table.js";
 import { notice, state } from "./widgets.js";
-
-const ageSec = (guest) => (guest.newest_point ? Math.max(0, (Date.now() - new Date(guest.newest_point)) / 1000) : Infinity);
 
 // trouble ranks the guests, so that those that need attention come first.
 const trouble = (guest) => (guest.unprotected || guest.overdue || guest.surge || hasTestWarning(guest) ? 0 : guest.schedule ? 1 : 2);
@@ -28,8 +26,8 @@ export const testColumn = {
   cell({ last_test: test }) {
     if (!test) return none;
     const result = { passed: state("Passed", "good"), failed: state("Failed", "warn"), untested: state("Untested", "warn") }[test.result] ?? "Started";
-    const age = `${duration(Math.max(0, (Date.now() - new Date(test.time)) / 1000))} ago`;
-    return [result, html("small", {}, test.error ? `${age}: ${test.error}` : age)];
+    const when = age(test.time, " ago");
+    return [result, html("small", {}, test.error ? `${when}: ${test.error}` : when)];
   },
 };
 
@@ -40,7 +38,7 @@ const table = new Table(byId("point-table"), {
     { title: "Volume", key: (guest) => guest.volume, cell: (guest) => guest.volume, kind: "optional" },
     { title: "Schedule", cell: ({ schedule }) => (schedule ? `every ${duration(schedule.every_sec)}, ${schedule.keep}` : none), kind: "optional" },
     { title: "Points", key: (guest) => guest.point_count, cell: (guest) => integer(guest.point_count), kind: "number optional" },
-    { title: "Newest", key: ageSec, cell: (guest) => (guest.newest_point ? `${duration(ageSec(guest))} ago` : none), kind: "number" },
+    { title: "Newest", key: (guest) => ageSec(guest.newest_point), cell: (guest) => (guest.newest_point ? age(guest.newest_point, " ago") : none), kind: "number" },
     testColumn,
     { title: "State", key: trouble, cell: stateCell },
   ],

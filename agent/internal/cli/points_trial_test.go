@@ -134,12 +134,14 @@ func TestPointsTest_DoesNoHarm(t *testing.T) {
 
 	t.Log("a backup's lock is respected")
 	s.file("on-start", `echo "lock: backup" >>$conf`)
+	duringBackup := ""
 	expect("100", func() {
-		if !strings.HasSuffix(s.read(copyFile), "disk-0.raw\nlock: backup\n") {
-			t.Errorf("during its backup, the copy has the configuration %q", s.read(copyFile))
-		}
-		s.file(copyFile, strings.TrimSuffix(s.read(copyFile), "lock: backup\n"))
+		duringBackup = s.read(copyFile)
+		s.file(copyFile, strings.TrimSuffix(duringBackup, "lock: backup\n"))
 	}, control.TestPassed, "", 0)
+	if !strings.HasSuffix(duringBackup, "disk-0.raw\nlock: backup\n") {
+		t.Errorf("during its backup, the copy has the configuration %q", duringBackup)
+	}
 	isClean()
 
 	t.Log("a backup job that has listed the copy finds it")

@@ -3,6 +3,7 @@ package lab
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -49,7 +50,25 @@ umount /
 mount /dev/sdc /
 write /file "in a container"
 umount /
+debug-upload layouts.sh /tmp/layouts.sh 0700
+debug sh "/tmp/layouts.sh >&2"
 `
+
+// layouts are the disks that testdata/layouts.sh fills, with their sizes in MiB. Guest 300 has them as scsi0
+// and so on, except for the last.
+var layouts = []struct {
+	name    string
+	sizeMiB int
+}{{"suse", 40}, {"susecopy", 40}, {"secret", 40}, {"locked", 20}, {"half", 24}, {"rocky", 460}, {"old", 16}, {"oldcopy", 16}, {"mixed", 350}, {"short", 32}, {"lost", 24}}
+
+// addLayouts returns makeDisks with the commands that add the layouts' disks.
+func addLayouts() string {
+	var add strings.Builder
+	for _, disk := range layouts {
+		fmt.Fprintf(&add, "disk-create %s.raw raw %dM\nadd %[1]s.raw format:raw label:%[1]s\n", disk.name, disk.sizeMiB)
+	}
+	return strings.Replace(makeDisks, "\nrun\n", "\n"+add.String()+"run\n", 1)
+}
 
 // pointsPlay has an office, a far site, and real disk images.
 type pointsPlay struct {
@@ -70,9 +89,10 @@ func TestPointsMount(t *testing.T) {
 	t.Setenv("SUPERMIN_MODULES", modules[0])
 	t.Setenv("SUPERMIN_KERNEL_VERSION", filepath.Base(modules[0]))
 	t.Setenv("LIBGUESTFS_BACKEND_SETTINGS", "force_tcg")
-	u := pointsPlay{play: newPlay(t, 10*time.Minute, Options{Nodes: 4, Proxmox: true}), dir: filepath.Join(t.TempDir(), "my files"), runDir: t.TempDir()}
+	u := pointsPlay{play: newPlay(t, 20*time.Minute, Options{Nodes: 4, Proxmox: true}), dir: filepath.Join(t.TempDir(), "my files"), runDir: t.TempDir()}
 	u.must(os.Mkdir(u.dir, 0o700))
 	u.prepare()
+	u.mountLayouts()
 	vm := map[string]string{"scsi0-part1": "in ext4", "vg0-root": "in XFS", "sata1-part1": "in NTFS"}
 
 	// The guest overwrites its disk, and newer points would push the mounted one out.
@@ -101,9 +121,12 @@ func (u *pointsPlay) prepare() {
 	u.must(err)
 	u.office, u.far = office[0], far
 	images := u.t.TempDir()
+	script, err := filepath.Abs("testdata/layouts.sh")
+	u.must(err)
+	u.must(os.Symlink(script, filepath.Join(images, "layouts.sh")))
 	for _, command := range [][]string{{"guestfish"}, strings.Fields("qemu-img create -f qcow2 -F qcow2 -b ../9/base-9-disk-0.qcow2 -u clone.qcow2 64M")} {
 		cmd := exec.CommandContext(u.ctx, command[0], command[1:]...)
-		cmd.Dir, cmd.Stdin = images, strings.NewReader(makeDisks)
+		cmd.Dir, cmd.Stdin = images, strings.NewReader(addLayouts())
 		if out, err := cmd.CombinedOutput(); err != nil {
 			u.t.Fatalf("%v: %s", err, out)
 		}
@@ -113,11 +136,71 @@ func (u *pointsPlay) prepare() {
 		u.says(u.office, 0, "Imported", "image", "import", ProxmoxStorage, "images/"+path, filepath.Join(images, file))
 	}
 	u.must(os.WriteFile(u.office.GuestFile("100"), []byte("name: shop\nsata1: vms:9/base-9-disk-0.qcow2/100/vm-100-disk-1.qcow2\nscsi0: vms:100/vm-100-disk-0.raw\n"), 0o600))
+	u.must(os.Truncate(filepath.Join(images, "short.raw"), 16<<20))
+	config := "name: layouts\nscsi10: local:300/vm-300-disk-0.raw,backup=0\nscsi11: vms:300/vm-300-disk-11.vmdk\n"
+	u.says(u.office, 0, "Imported", "image", "import", ProxmoxStorage, "images/300/vm-300-disk-11.vmdk", script)
+	for i, disk := range layouts[:len(layouts)-1] {
+		volname := fmt.Sprintf("300/vm-300-disk-%d.raw", i)
+		u.says(u.office, 0, "Imported", "image", "import", ProxmoxStorage, "images/"+volname, filepath.Join(images, disk.name+".raw"))
+		config += fmt.Sprintf("scsi%d: vms:%s\n", i, volname)
+	}
+	u.must(os.WriteFile(u.office.GuestFile("300"), []byte(config), 0o600))
 	u.says(u.office, 0, "", "protect", ProxmoxStorage, "--keep", "daily=2")
 	began := time.Now()
 	u.must(u.far.Mirror(u.ctx, u.office, []string{ProxmoxStorage, "--guest", "100"}, "--name", "office", "--every", "1h"))
 	u.must(u.far.AwaitCopies(u.ctx, 1, began))
 	u.awaitPoints(u.office, 1)
+}
+
+// mountLayouts checks that every disk, partition and volume of guest 300 is shown or listed, and that the
+// key is in no command line and no trace.
+func (u *pointsPlay) mountLayouts() {
+	const passphrase = "open sesame"
+	keyFile := filepath.Join(u.t.TempDir(), "key")
+	u.must(os.WriteFile(keyFile, []byte(passphrase+"\n"), 0o600))
+	u.must(u.office.Await(u.ctx, "a point of guest 300", func(ctx context.Context) (bool, error) {
+		out, err := u.office.CLI(ctx, "points", "300")
+		return bytes.Contains(out, []byte("point=")), err
+	}))
+	u.t.Setenv("LIBGUESTFS_TRACE", "1")
+	out, err := u.office.CLI(u.ctx, "points", "mount", "300", u.dir, "--run-dir", u.runDir, "--key-file", keyFile, "--json")
+	u.t.Setenv("LIBGUESTFS_TRACE", "0")
+	u.t.Logf("%s", out)
+	if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.ExitCode() != 2 {
+		u.t.Fatalf("a partial mount ends with %v, want exit status 2", err)
+	}
+	u.shows(map[string]string{
+		"scsi0": "in btrfs", "scsi0-subvolumes/@/home": "in a subvolume",
+		"scsi1": "in the copy of btrfs", "scsi1-subvolumes/@/home": "in a subvolume",
+		"vault-home": "in LUKS", "data-small": "in half a group",
+		"scsi5-rl-root": "after the upgrade", "scsi5-rl-before": "before the upgrade",
+		"scsi5-rl-thin": "in a thin volume", "scsi5-rl-thinsnap": "in a thin volume",
+		"scsi6-rl-root": "in the old system", "scsi7-rl-root": "in the copy of the old system",
+		"md127-part1": "in RAID", "scsi8-part7": "on two devices",
+	})
+	var result struct {
+		Complete    bool
+		FileSystems []struct{ Name, Error string } `json:"file_systems"`
+	}
+	u.must(json.Unmarshal(out, &result))
+	want := map[string]string{"scsi3": "encrypted", "data-wide": "a disk that is missing", "scsi9": "larger disk", "scsi11": "vmdk"}
+	for _, fs := range result.FileSystems {
+		if !strings.Contains(fs.Error, want[fs.Name]) || fs.Error != "" && want[fs.Name] == "" {
+			u.t.Errorf("%s has the error %q, want %q", fs.Name, fs.Error, want[fs.Name])
+		}
+		delete(want, fs.Name)
+	}
+	if result.Complete || len(want) > 0 || !bytes.Contains(out, []byte("local:300/vm-300-disk-0.raw has backup=0")) {
+		u.t.Errorf("the result is called complete, or lacks scsi10 or %v", want)
+	}
+	traces, _ := filepath.Glob(u.runDir + "/mount-*/errors")
+	trace, err := os.ReadFile(traces[0])
+	u.must(err)
+	if !bytes.Contains(trace, []byte("debug_upload")) || strings.Contains(fmt.Sprint(string(trace), string(out), u.processes()), passphrase) {
+		u.t.Errorf("there is no trace, or the passphrase is visible:\n%s", trace)
+	}
+	u.says(u.office, 0, "Unmounted", "points", "umount", u.dir, "--run-dir", u.runDir)
+	u.leavesNothing(u.office)
 }
 
 // mount returns the ID of the point.

@@ -2,27 +2,23 @@ package cli
 
 import (
 	"cmp"
-	"context"
-	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path"
 	"path/filepath"
-	"syscall"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 
 	"trinas/agent/control"
 	"trinas/agent/internal/points"
 	"trinas/agent/internal/term"
+	"trinas/replica/text"
 )
 
-// readyVariable tells trinas points mount that it is the background process of another one. It then
-// reports on file descriptor 3 that the point is mounted.
-const readyVariable = "TRINAS_MOUNT_IN_BACKGROUND"
+// mountIncomplete is the exit status of trinas points mount when files of the guest may be missing.
+const mountIncomplete = exitStatus(2)
 
 func runDirFlag(cmd *cobra.Command, dir *string) {
 	cmd.Flags().StringVar(dir, "run-dir", points.RunDir, "`directory` for locks and temporary files")
@@ -33,6 +29,7 @@ func (c *cli) pointsMount(volume *string) *cobra.Command {
 	var req control.RestoreRequest
 	var m points.Mounter
 	var at string
+	var keyFiles []string
 	cmd := &cobra.Command{
 		Use:   "mount [MIRROR/]GUEST DIR",
 		Short: "Show the files of a guest's restore point in a directory",
@@ -44,9 +41,13 @@ Each file system gets a directory, named after its disk and partition or its log
 virtual machine of libguestfs reads them, so the host's kernel never does. That needs the package
 guestfish. Symbolic links are shown as they are: an absolute one leads to a file of the host.
 
+Every disk, partition and volume is either shown or listed with the reason. For a LUKS device, the
+command tries each --key-file, and then asks for the passphrase if it runs at a terminal. The exit
+status is 0 if everything is shown, 2 if the mount lacks something, and 1 if nothing is mounted.
+
 The point does not expire while it is mounted. The mount ends when this node's agent stops.`,
 		Example: `  trinas points mount 100 /mnt/restore --at "2026-12-24 09:00"
-  trinas points mount office/100 /mnt/restore`,
+  trinas points mount office/100 /mnt/restore --key-file /root/shop.key`,
 		Args:              cobra.ExactArgs(2),
 		ValidArgsFunction: c.completeFirst(guestNames),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
@@ -62,71 +63,60 @@ The point does not expire while it is mounted. The mount ends when this node's a
 			if m.Self, err = os.Executable(); err != nil {
 				return err
 			}
-			if os.Getenv(readyVariable) == "" {
-				return runInBackground(cmd.Context(), m.Self)
+			if os.Getenv(backgroundVariable) == "" {
+				return c.mountInBackground(cmd, m.Self, keyFiles)
 			}
-			syscall.CloseOnExec(3)
+			waiting := waitingCommand()
+			if m.Keys, err = waiting.keys(); err != nil {
+				return err
+			}
 			return m.Mount(cmd.Context(), point, args[1], func(mounted points.Mounted) error {
-				return cmp.Or(c.print(term.Show(mounted, mountedPointText)), leaveTerminal(os.NewFile(3, "the waiting command")))
+				if err := c.print(term.Show(mounted, mountedPointText)); err != nil {
+					return err
+				}
+				return waiting.release(mounted.Complete)
 			})
 		},
 	}
 	cmd.Flags().StringVar(&at, "at", "", "the `time`, age or ID to mount")
 	cmd.Flags().BoolVar(&req.Trash, "trash", false, "mount the trash even if there is a newer point")
+	cmd.Flags().StringArrayVar(&keyFiles, "key-file", nil, "a `file` with a LUKS key or passphrase, or - for standard input; may be repeated")
 	cmd.MarkFlagsMutuallyExclusive("at", "trash")
 	runDirFlag(cmd, &m.RunDir)
 	return cmd
 }
 
-// runInBackground repeats this command in a session of its own, and returns when that is ready or has failed.
-func runInBackground(ctx context.Context, self string) error {
-	ready, theirs, err := os.Pipe()
-	if err != nil {
-		return err
-	}
-	defer ready.Close()
-	child := exec.Command(self, os.Args[1:]...)
-	child.Env, child.ExtraFiles = append(os.Environ(), readyVariable+"=1"), []*os.File{theirs}
-	child.Stdout, child.Stderr, child.SysProcAttr = os.Stdout, os.Stderr, &syscall.SysProcAttr{Setsid: true}
-	err = child.Start()
-	if theirs.Close(); err != nil {
-		return err
-	}
-	defer context.AfterFunc(ctx, func() { _ = child.Process.Signal(syscall.SIGTERM) })()
-	if n, _ := ready.Read(make([]byte, 1)); n == 1 {
-		return nil
-	}
-	if err := child.Wait(); child.ProcessState.ExitCode() != 1 {
-		return fmt.Errorf("the mount's process has ended (%v): repeat the command", err)
-	}
-	return exitStatus(1) // it has printed its error
-}
-
-// leaveTerminal lets the waiting command end, and closes its output. It fails if that command was killed.
-func leaveTerminal(waiting *os.File) error {
-	defer waiting.Close()
-	null, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0)
-	if err != nil {
-		return err
-	}
-	defer null.Close()
-	if err := errors.Join(unix.Dup3(int(null.Fd()), 1, 0), unix.Dup3(int(null.Fd()), 2, 0), os.Chdir("/")); err != nil {
-		return err
-	}
-	_, err = waiting.WriteString("\n")
-	return err
-}
-
 func mountedPointText(m points.Mounted) string {
-	w := term.NewTable("DIRECTORY", "TYPE", "")
+	shown, missing, others := term.NewTable("DIRECTORY", "TYPE", ""), term.NewTable("NOT SHOWN", "TYPE", "REASON"), term.NewTable("WITHOUT FILES", "TYPE", "")
+	tables := []*term.Table{shown}
 	for _, fs := range m.FileSystems {
-		if fs.Error != "" {
-			fs.Error = "not shown: " + fs.Error
+		if fs.Shown() {
+			shown.Printf("%s\t%s\t%s\n", filepath.Join(m.Dir, fs.Name), fs.Type, text.Line(strings.Trim(fs.Warning+"; "+fs.Note, "; ")))
+			continue
 		}
-		w.Printf("%s\t%s\t%s\n", filepath.Join(m.Dir, fs.Name), fs.Type, fs.Error)
+		missing.Printf("%s\t%s\t%s\n", fs.Name, cmp.Or(fs.Type, "-"), text.Line(fs.Error))
+		tables = []*term.Table{shown, missing}
 	}
-	return fmt.Sprintf("Guest %s is mounted read-only, in its state of %s (%s).\n%sWhen you are done: trinas points umount %s\n",
-		path.Join(m.Mirror, m.Guest), timeText(m.Time), m.ID, trimLines(w.String()), m.Dir)
+	for _, d := range m.Others {
+		others.Printf("%s\t%s\t%s\n", d.Name, cmp.Or(d.Type, "-"), text.Line(d.Note))
+	}
+	if len(m.Others) > 0 {
+		tables = append(tables, others)
+	}
+	var out strings.Builder
+	how := "mounted"
+	if !m.Complete {
+		how = "partly mounted"
+	}
+	fmt.Fprintf(&out, "Guest %s is %s read-only, in its state of %s (%s).\n", path.Join(m.Mirror, m.Guest), how, timeText(m.Time), m.ID)
+	for _, table := range tables {
+		out.WriteString(trimLines(table.String()) + "\n")
+	}
+	if !m.Complete {
+		out.WriteString("Files may be missing. To get whole disks: trinas image export --at\n")
+	}
+	fmt.Fprintf(&out, "When you are done: trinas points umount %s\n", m.Dir)
+	return out.String()
 }
 
 func (c *cli) pointsUnmount() *cobra.Command {

@@ -103,19 +103,44 @@ func backingOf(ctx context.Context, qcow2 blockNode) (string, error) {
 
 var unsafeInName = regexp.MustCompile(`[^\w.+-]`)
 
-// overlays creates one for each of the guest's disks, and returns the disks' names.
-func (p heldPoint) overlays(ctx context.Context, dir string) (names []string, err error) {
+// overlays creates one for each of the guest's disks, and returns the disks' names. It lists the disks
+// that get none in contents.
+func (p heldPoint) overlays(ctx context.Context, dir string, contents *Contents) (names []string, err error) {
 	for _, d := range p.Disks {
-		if d.Backing || strings.HasPrefix(d.Key, "efidisk") || strings.HasPrefix(d.Key, "tpmstate") {
+		if d.Backing {
 			continue
 		}
-		if err := p.overlay(ctx, overlayFile(dir, len(names)), string(d.Path), 0); err != nil {
-			return nil, fmt.Errorf("open %s: %w", d.Path, err)
-		}
 		name := cmp.Or(d.Key, strings.TrimSuffix(path.Base(string(d.Path)), path.Ext(string(d.Path))))
-		names = append(names, unsafeInName.ReplaceAllString(name, "_"))
+		name = unsafeInName.ReplaceAllString(name, "_")
+		if isFirmwareState(d.Key) {
+			contents.noFiles(name, "", "state of the firmware")
+		} else if err := p.overlay(ctx, overlayFile(dir, len(names)), string(d.Path), 0); ctx.Err() != nil {
+			return nil, context.Cause(ctx)
+		} else if err != nil {
+			contents.notShown(name, "", fmt.Sprintf("open %s: %v", d.Path, err))
+		} else {
+			names = append(names, name)
+		}
 	}
 	return names, nil
+}
+
+func isFirmwareState(key string) bool {
+	return strings.HasPrefix(key, "efidisk") || strings.HasPrefix(key, "tpmstate")
+}
+
+// listAbsent lists the guest's disks that are not part of the point.
+func listAbsent(disks []control.AbsentDisk, contents *Contents) {
+	for _, d := range disks {
+		switch {
+		case isFirmwareState(d.Key):
+			contents.noFiles(d.Key, "", "state of the firmware")
+		case d.NoBackup:
+			contents.noFiles(d.Key, "", fmt.Sprintf("%s has backup=0, and is not part of the point", d.Source))
+		default:
+			contents.notShown(d.Key, "", fmt.Sprintf("%s is not part of the point", d.Source))
+		}
+	}
 }
 
 func overlayFile(dir string, disk int) string {

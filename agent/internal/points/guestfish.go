@@ -3,15 +3,18 @@ package points
 import (
 	"bufio"
 	"context"
+	"crypto/rand"
+	"encoding/base64"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
-	"slices"
+	"strconv"
 	"strings"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // appliance is guestfish with its small virtual machine, which reads the file systems. guestmount could
@@ -21,13 +24,6 @@ type appliance struct {
 	in     io.WriteCloser
 	out    *bufio.Scanner
 	stderr string // the path of a file
-}
-
-// FileSystem is one that a guest's disks have.
-type FileSystem struct {
-	Name  string `json:"name"` // of its directory, such as "scsi0-part1" or "vg0-root"
-	Type  string `json:"type"`
-	Error string `json:"error,omitempty"` // why it is not shown
 }
 
 // CheckPrograms says what to install for Mount.
@@ -65,9 +61,10 @@ func startAppliance(ctx context.Context, dir string, disks int) (*appliance, err
 	return a, a.cmd.Start()
 }
 
-// do runs one command, and returns its lines. A command that begins with "-" may fail.
+// do runs one command of guestfish, and returns its lines. If it fails, guestfish ends.
 func (a *appliance) do(command string) (lines []string, err error) {
-	const end = "end of the answer"
+	// No text on a guest's disk can pass for a random marker.
+	end := rand.Text()
 	_, _ = fmt.Fprintf(a.in, "%s\necho %s\n", command, end) // if guestfish has ended, so has its output
 	for a.out.Scan() {
 		if a.out.Text() == end {
@@ -79,51 +76,62 @@ func (a *appliance) do(command string) (lines []string, err error) {
 	return nil, fmt.Errorf("libguestfs has failed, and libguestfs-test-tool may show why: %s", lastWords(string(said)))
 }
 
+// run implements machine. It uses the appliance's shell, because the commands of libguestfs cannot tell
+// equal volume groups apart, and its lists fail as a whole if one device does.
+func (a *appliance) run(args ...string) (string, error) {
+	lines, err := a.do(`debug sh "` + shellScript(args) + `"`)
+	if err != nil {
+		return "", err
+	}
+	return scriptResult(args[0], strings.Join(lines, "\n"))
+}
+
+// shellScript runs a program. It prints the program's output, its errors if it has failed, and then a line
+// with its exit status. It is encoded, because guestfish removes quotes and blanks, and the guest has chosen
+// some of the arguments.
+func shellScript(args []string) string {
+	command := "DM_DISABLE_UDEV=1 MDADM_NO_UDEV=1" // the programs create their device nodes themselves
+	for _, arg := range args {
+		command += " '" + strings.ReplaceAll(arg, "'", `'\''`) + "'"
+	}
+	script := `{ said=$(` + command + ` </dev/null 2>&1 >&3 3>&-); } 3>&1; status=$?
+[ $status = 0 ] || printf %s "$said"; printf '\n%s' $status`
+	return "echo " + base64.StdEncoding.EncodeToString([]byte(script)) + " | base64 -d | sh"
+}
+
+// scriptResult reads the output of a shellScript.
+func scriptResult(program, output string) (string, error) {
+	output = strings.TrimRight(output, "\n")
+	at := strings.LastIndexByte(output, '\n')
+	status, err := strconv.Atoi(output[at+1:])
+	if err != nil {
+		return "", fmt.Errorf("libguestfs gave no exit status of %s, and libguestfs-test-tool may show why: %s", program, lastWords(output))
+	}
+	output = strings.TrimSpace(output[:at+1])
+	if status != 0 {
+		return "", &programError{program, status, output}
+	}
+	return output, nil
+}
+
+// putKey implements machine. The key passes through a file in this process's memory, so it is in no
+// command, no trace of libguestfs and no file system of the host.
+func (a *appliance) putKey(key []byte) error {
+	fd, err := unix.MemfdCreate("key", unix.MFD_CLOEXEC)
+	if err != nil {
+		return fmt.Errorf("pass the key to libguestfs: %w", err)
+	}
+	file := os.NewFile(uintptr(fd), "key")
+	defer file.Close()
+	if _, err := file.Write(key); err != nil {
+		return fmt.Errorf("pass the key to libguestfs: %w", err)
+	}
+	_, err = a.do(fmt.Sprintf("debug-upload /proc/%d/fd/%d %s 0600", os.Getpid(), fd, keyFile))
+	return err
+}
+
 // close waits until guestfish has ended.
 func (a *appliance) close() {
 	a.in.Close()
 	_ = a.cmd.Wait() // do has reported any failure
-}
-
-var (
-	// fileSystemLine admits only names that are one word for guestfish. The guest has chosen some of them.
-	fileSystemLine = regexp.MustCompile(`^(/dev/[\w.+/-]+): ([\w.-]+)$`)
-	diskDevice     = regexp.MustCompile(`^/dev/sd([a-z])([0-9]*)$`)
-)
-
-// mountAll mounts each file system at a directory of its own. disks are their names.
-func (a *appliance) mountAll(disks []string) (all []FileSystem, err error) {
-	if _, err := a.do("run"); err != nil {
-		return nil, err
-	}
-	lines, err := a.do("list-filesystems")
-	for _, line := range lines {
-		m := fileSystemLine.FindStringSubmatch(line)
-		if m == nil || m[2] == "swap" || m[2] == "unknown" {
-			continue
-		}
-		fs := FileSystem{Name: directoryFor(m[1], disks), Type: m[2]}
-		mounted, err := a.do(fmt.Sprintf("-mkmountpoint /%s\n-mount-ro %s /%[1]s\nmountpoints", fs.Name, m[1]))
-		if err == nil && !slices.ContainsFunc(mounted, func(line string) bool { return strings.HasSuffix(line, ": /"+fs.Name) }) {
-			fs.Error = "it is encrypted or damaged, or libguestfs lacks its driver"
-			_, err = a.do("-rmmountpoint /" + fs.Name)
-		}
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, fs)
-	}
-	return all, err
-}
-
-// directoryFor names a device of the appliance as the admin knows it.
-func directoryFor(device string, disks []string) string {
-	m := diskDevice.FindStringSubmatch(device)
-	if m == nil || int(m[1][0]-'a') >= len(disks) {
-		return strings.ReplaceAll(strings.TrimPrefix(device, "/dev/"), "/", "-")
-	}
-	if m[2] == "" {
-		return disks[m[1][0]-'a']
-	}
-	return disks[m[1][0]-'a'] + "-part" + m[2]
 }

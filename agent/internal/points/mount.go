@@ -25,8 +25,10 @@ const mountSource = "trinas-point"
 // Mounted describes a mount. Its JSON is the command's output.
 type Mounted struct {
 	control.FoundPoint
-	Dir         string       `json:"dir"`
-	FileSystems []FileSystem `json:"file_systems"`
+	Dir string `json:"dir"`
+	// Complete is false if files of the guest may be missing from the mount.
+	Complete bool `json:"complete"`
+	Contents
 }
 
 // Mounter shows points in directories.
@@ -35,6 +37,7 @@ type Mounter struct {
 	RunDir string
 	// Self is the path of this program, which cleans up if this process is killed.
 	Self string
+	Keys Keys
 }
 
 // workDir has the temporary files of the mount at dir. Its process holds a lock on it.
@@ -90,14 +93,19 @@ func (m Mounter) Mount(ctx context.Context, point control.FoundPoint, dir string
 	defer cancel()
 	defer os.RemoveAll(work)
 	return m.Client.WithPoint(ctx, point, func(ctx context.Context, clones []string) error {
-		return serve(ctx, heldPoint{point, m.Client, clones}, dir, work, ready)
+		return m.serve(ctx, heldPoint{point, m.Client, clones}, dir, work, ready)
 	})
 }
 
-func serve(ctx context.Context, point heldPoint, dir, work string, ready func(Mounted) error) error {
-	disks, err := point.overlays(ctx, work)
+func (m Mounter) serve(ctx context.Context, point heldPoint, dir, work string, ready func(Mounted) error) error {
+	var contents Contents
+	listAbsent(point.Absent, &contents)
+	disks, err := point.overlays(ctx, work, &contents)
 	if err != nil {
 		return err
+	}
+	if len(disks) == 0 {
+		return contents.nothingShown(point.ID)
 	}
 	// A link spares guestfish the admin's path, which could contain anything.
 	if err := os.Symlink(dir, filepath.Join(work, "mount")); err != nil {
@@ -116,17 +124,19 @@ func serve(ctx context.Context, point heldPoint, dir, work string, ready func(Mo
 		a.close()
 		_ = detach(dir) // trinas points umount repeats it, and reports the error
 	}()
-	found, err := a.mountAll(disks)
-	if err != nil {
+	if _, err := a.do("run"); err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(found, func(fs FileSystem) bool { return fs.Error == "" }) {
-		return fmt.Errorf("the disks of %s have no file system that libguestfs can read: get them with trinas image export --at", point.ID)
+	if err := mountAll(a, disks, m.Keys, &contents); err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(contents.FileSystems, FileSystem.Shown) {
+		return contents.nothingShown(point.ID)
 	}
 	if _, err := a.do("mount-local mount readonly:true options:ro,noexec,fsname=" + mountSource); err != nil {
 		return err
 	}
-	if err := ready(Mounted{point.FoundPoint, dir, found}); err != nil {
+	if err := ready(Mounted{point.FoundPoint, dir, contents.complete(), contents}); err != nil {
 		return err
 	}
 	_, err = a.do("mount-local-run")

@@ -98,7 +98,7 @@ func TestRestore(t *testing.T) {
 
 	trinas("error: restore images/100/vm-100-disk-0.raw in volume vm: there is a file", "trash", "restore", "vm:100/vm-100-disk-0.raw")
 	trinas("is restored", "trash", "restore", "vm", disk, "images/100/again.raw")
-	trinas("error: cannot read --at", "restore", "100", "--at", "yesterday")
+	trinas("error: cannot read --at", "restore", "100", "--at", "last night")
 	trinas("error: all points of guest 100 would be deleted", "points", "delete", "100", "--all")
 	trinas("restore points", "points", "rm", "100", "--all", "--yes")
 	trinas("1 disk and 0 restore points", "trash", "empty", "vm", "--yes")

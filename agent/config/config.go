@@ -9,10 +9,7 @@ package config
 import (
 	"bytes"
 	_ "embed"
-	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"time"
 )
 
@@ -31,7 +28,7 @@ const MirrorPort = "7374"
 //go:embed trinas.toml
 var example []byte
 
-// Example is the example file: every key with its default, its unit and what it does.
+// Example is the example file: every key with its default, commented out, and its unit and what it does.
 func Example() []byte { return bytes.Clone(example) }
 
 // Config is the agent's configuration. The example file explains each key.
@@ -259,12 +256,9 @@ func Load(path string, optional bool) (Config, error) {
 // LoadFile is Load without the Choice, which the agent can write. Root's helpers use it.
 func LoadFile(path string, optional bool) (Config, error) {
 	c := Default()
-	b, err := os.ReadFile(path)
+	b, err := readFile(path, optional)
 	if err != nil {
-		if optional && errors.Is(err, fs.ErrNotExist) {
-			return c, nil
-		}
-		return c, fmt.Errorf("read configuration: %w", err)
+		return c, err
 	}
 	if err := parse(b, &c); err != nil {
 		return c, fmt.Errorf("%s%w", path, err)

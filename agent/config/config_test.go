@@ -6,16 +6,21 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 )
 
-// Goal: the example is the manual: it sets exactly the defaults, names every key, and explains
+// Goal: the example is the manual: it sets nothing, shows every key with its default, and explains
 // each.
 func TestExample_IsTheDefaults(t *testing.T) {
 	var c Config
-	if err := parse(Example(), &c); err != nil {
+	if err := parse(Example(), &c); err != nil || !reflect.DeepEqual(c, Config{}) {
+		t.Fatalf("the example sets %+v: %v", c, err)
+	}
+	uncommented := regexp.MustCompile(`(?m)^#(\w)`).ReplaceAll(Example(), []byte("$1"))
+	if err := parse(uncommented, &c); err != nil {
 		t.Fatal(err)
 	}
 	if !reflect.DeepEqual(c, Default()) {
@@ -23,7 +28,7 @@ func TestExample_IsTheDefaults(t *testing.T) {
 	}
 	var named []string
 	table, explained := "", false
-	lines := bufio.NewScanner(bytes.NewReader(Example()))
+	lines := bufio.NewScanner(bytes.NewReader(uncommented))
 	for lines.Scan() {
 		line := lines.Text()
 		switch {

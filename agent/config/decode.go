@@ -2,12 +2,11 @@ package config
 
 import (
 	"bytes"
+	"cmp"
 	"encoding"
-	"errors"
 	"fmt"
 	"maps"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -33,6 +32,9 @@ func parse(b []byte, c *Config) error {
 	if bad := checkTable(reflect.TypeFor[Config](), values, ""); len(bad) > 0 {
 		first := slices.MinFunc(bad, func(a, b badKey) int { return lines.find(a.key) - lines.find(b.key) })
 		if line := lines.find(first.key); line > 0 {
+			if l := lines[line-1]; l.key != l.name { // it is in a section
+				first.message = cmp.Or(l.misplacedDottedKey(), first.message)
+			}
 			return fmt.Errorf(":%d: %s", line, first.message)
 		}
 		return fmt.Errorf(": %s", first.message)
@@ -148,71 +150,4 @@ func checkValue(key string, t reflect.Type, value any) error {
 		return fmt.Errorf("must be %s", want)
 	}
 	return nil
-}
-
-// line is one line of the file. It serves only to locate errors.
-type line struct {
-	key   string // the section that it begins, or the full name of the key that it sets; may be ""
-	value string // as written, without a comment
-}
-
-type lines []line
-
-var (
-	sectionLine = regexp.MustCompile(`^\s*\[+\s*([\w.-]+)\s*\]`)
-	keyLine     = regexp.MustCompile(`^\s*([\w.-]+)\s*=\s*([^#]*)`)
-	bareValue   = regexp.MustCompile(`^[\w:/*.][\w:/*., -]{0,100}$`)
-)
-
-func splitLines(b []byte) (all lines) {
-	prefix := ""
-	for raw := range strings.Lines(string(b)) {
-		var l line
-		if m := sectionLine.FindStringSubmatch(raw); m != nil {
-			l.key, prefix = m[1], m[1]+"."
-		} else if m := keyLine.FindStringSubmatch(raw); m != nil {
-			l = line{prefix + m[1], strings.TrimSpace(m[2])}
-		}
-		all = append(all, l)
-	}
-	return all
-}
-
-// find returns the number of the line that sets a key, or else of one that sets a key below it or
-// the table around it. It returns 0 if there is none.
-func (all lines) find(key string) int {
-	i := slices.IndexFunc(all, func(l line) bool { return l.key == key || strings.HasPrefix(l.key, key+".") })
-	if dot := strings.LastIndexByte(key, '.'); i < 0 && dot > 0 {
-		return all.find(key[:dot])
-	}
-	return i + 1
-}
-
-// syntaxError explains an error of the TOML library by the line that it points to.
-func (all lines) syntaxError(err error) error {
-	const form = `write [section] or key = "value", as in trinas agent --example`
-	var at *toml.DecodeError
-	if !errors.As(err, &at) {
-		return errors.New(": it is not valid TOML: " + form)
-	}
-	number, _ := at.Position()
-	var l line
-	if number >= 1 && number <= len(all) {
-		l = all[number-1]
-	}
-	switch first := all.find(l.key); {
-	case strings.Contains(at.Error(), "UTF-8"):
-		return fmt.Errorf(":%d: this line is not UTF-8: save the file as UTF-8", number)
-	case l.key == "":
-		return fmt.Errorf(":%d: this line is not valid TOML: %s", number, form)
-	case first < number:
-		return fmt.Errorf(":%d: %s is already in line %d: merge the two", number, l.key, first)
-	case l.value == "":
-		return fmt.Errorf(":%d: %s has no value: %s", number, l.key, form)
-	case slices.Contains([]string{"true", "false", "yes", "no", "on"}, strings.ToLower(l.value)):
-		return fmt.Errorf(":%d: %s: write true or false, in lower case", number, l.key)
-	case bareValue.MatchString(l.value):
-		return fmt.Errorf(":%d: %s: put the value in quotes: %q", number, l.key, l.value)
-	}
-	return fmt.Errorf(":%d: %s: the value is not valid TOML: check its quotes and brackets", number, l.key)
 }

@@ -37,6 +37,10 @@ func (c *Config) Validate() error {
 		c.Memory.Limit = memoryFor(machine)
 	}
 	c.completeAddresses()
+	c.LogLevel, c.NFS.Portmap = strings.ToLower(c.LogLevel), strings.ToLower(c.NFS.Portmap)
+	if c.LogLevel == "warning" { // as journalctl calls it
+		c.LogLevel = "warn"
+	}
 	checks := []error{
 		absolute("data_dir", c.DataDir),
 		c.stateDir(),

@@ -24,8 +24,8 @@ const (
 
 // allowHA has the agent do all that it may to HA.
 const allowHA = `set -e
-sed -i 's/^evacuate = .*/evacuate = true/; s/^evacuate_after = .*/evacuate_after = "10s"/; s/^return_after = .*/return_after = "10s"/
-    s/^kill_stuck = .*/kill_stuck = true/; /^kill_stuck/,$ s/^stuck_after = .*/stuck_after = "20s"/' /etc/trinas/trinas.toml
+sed -i 's/^#\?evacuate = .*/evacuate = true/; s/^#\?evacuate_after = .*/evacuate_after = "10s"/; s/^#\?return_after = .*/return_after = "10s"/
+    s/^#\?kill_stuck = .*/kill_stuck = true/; /^kill_stuck/,$ s/^#\?stuck_after = .*/stuck_after = "20s"/' /etc/trinas/trinas.toml
 systemctl restart trinas.service
 systemctl restart pve-cluster.service # trinas-pve.service, in its own name space of mounts, must see the new one
 `

@@ -21,9 +21,6 @@ import (
 //	RECORD=marks BINARY=FILE go test ./test/lab -run TestStoredMarks
 const storedMarks = stores + "/sites/7a1668e2-marks.tar.gz"
 
-// release040 is the last release without marks for bad blocks.
-const release040 = "53e7152a"
-
 // The disk with the bad block has this content (see play.content), and the block lies at this offset.
 const (
 	withBadBlock   = 7

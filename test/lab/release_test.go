@@ -34,6 +34,7 @@ const (
 	firstRelease = "3a326a4"
 	release020   = "daec1dc"
 	release030   = "7c4ed1d"
+	release040   = "53e7152a"
 )
 
 // Goal: what a release has stored opens whole: its files read by trinas rescue from each node's disk, and served by a cluster that starts from it, writes

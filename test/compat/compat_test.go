@@ -2,6 +2,7 @@
 package compat
 
 import (
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -21,6 +22,7 @@ func releases() []release {
 	return []release{
 		{"0.2.0", "daec1dc", "release020", []string{"control.Agent", "control.Cluster", "replica.Network", "group.Host", "disk.File"}},
 		{"0.3.0", "7c4ed1d", "release030", nil},
+		{"0.4.0", "53e7152a", "release040", nil},
 	}
 }
 
@@ -41,7 +43,8 @@ func TestReleases(t *testing.T) {
 	for _, r := range releases() {
 		t.Run(r.version, func(t *testing.T) {
 			tree := need.Sources(t, r.commit)
-			if err := os.CopyFS(filepath.Join(tree, "test/compat"), os.DirFS(".")); err != nil {
+			programs := filepath.Join(tree, "test/compat") // a release has those of the earlier ones
+			if err := errors.Join(os.RemoveAll(programs), os.CopyFS(programs, os.DirFS("."))); err != nil {
 				t.Fatal(err)
 			}
 			checkProgram(t, tree, r.program)

@@ -16,11 +16,11 @@ import (
 	"trinas/nfsgw/nfs3"
 )
 
-// storedSites holds the data directories of the clusters office and far, as release 0.3.0 (7c4ed1d) has
+// storedSites returns the archive with the data directories of the clusters office and far, as a release has
 // written them, with a trash, restore points and a mirror. It is never recorded again. It was made by:
 //
-//	RECORD=sites BINARY=FILE go test ./test/lab -run TestStoredSites
-const storedSites = stores + "/sites/7c4ed1d.tar.gz"
+//	RECORD=COMMIT BINARY=FILE go test ./test/lab -run TestStoredSites
+func storedSites(release string) string { return stores + "/sites/" + release + ".tar.gz" }
 
 // The contents of the stored guests' disks, as numbers for play.content.
 const (
@@ -31,17 +31,28 @@ const (
 )
 
 // After an upgrade of both sites, the trash, the restore points and the far copies can be restored with
-// the right bytes, and the mirror continues. The sites can then go back to that release.
+// the right bytes, and the mirror continues. The sites can then go back to 0.3.0.
 func TestStoredSites(t *testing.T) {
 	t.Parallel()
-	if os.Getenv("RECORD") == "sites" {
-		recordSites(t, os.Getenv("BINARY"))
+	if release := os.Getenv("RECORD"); release != "" {
+		recordSites(t, release, os.Getenv("BINARY"))
 		return
 	}
-	old := programAt(t, release030)
+	t.Run("0.3.0", func(t *testing.T) {
+		t.Parallel()
+		old := programAt(t, release030)
+		upgradeSites(t, release030).downgradeSites(old)
+	})
+	t.Run("0.4.0", func(t *testing.T) {
+		t.Parallel()
+		upgradeSites(t, release040)
+	})
+}
+
+func upgradeSites(t *testing.T, release string) *play {
 	u := newSites(t, "")
 	office, far := u.lab.Nodes[0], u.lab.Nodes[3]
-	if out, err := exec.Command("tar", "-xzf", storedSites, "-C", u.lab.Dir).CombinedOutput(); err != nil {
+	if out, err := exec.Command("tar", "-xzf", storedSites(release), "-C", u.lab.Dir).CombinedOutput(); err != nil {
 		t.Fatalf("unpack: %v: %s", err, out)
 	}
 	u.startSites()
@@ -60,8 +71,12 @@ func TestStoredSites(t *testing.T) {
 	u.says(far, 0, "", "restore", "office/100", "--as", "9101", "--yes")
 	u.diskHas(far, "9101", afterUpgrade)
 	u.says(office, 0, "All replicas are the same", "verify", "v")
+	return u
+}
 
-	// The steps of docs/upgrade.md.
+// downgradeSites follows the steps of docs/upgrade.md.
+func (u *play) downgradeSites(old string) {
+	office, far := u.lab.Nodes[0], u.lab.Nodes[3]
 	stopAll(u.ctx, u.lab, syscall.SIGTERM)
 	for _, n := range u.lab.Nodes {
 		n.config = SmallLogConfig + quickCheckpoints // it has log.large_once off
@@ -127,7 +142,7 @@ func (u *play) oldestPoint(n *Node, guest string) string {
 	return slices.Min(ids) // an ID begins with the guest and the time
 }
 
-func recordSites(t *testing.T, binary string) {
+func recordSites(t *testing.T, release, binary string) {
 	u := newSites(t, binary)
 	nodes, far, err := u.lab.FormSites(u.ctx, "v")
 	u.must(err)
@@ -144,5 +159,5 @@ func recordSites(t *testing.T, binary string) {
 	u.says(office, 0, "", "image", "rm", "v", diskOfGuest("102"), "--yes")
 	time.Sleep(2 * time.Second) // all nodes learn what is committed
 	stopAll(u.ctx, u.lab, syscall.SIGKILL)
-	u.pack(storedSites)
+	u.pack(storedSites(release))
 }

@@ -11,11 +11,19 @@ import (
 	"trinas/agent/drill"
 )
 
-// Goal: a cluster is upgraded node by node while it is used. The first release and today's version speak to each other in every mixture and with
-// either as primary; nothing that was written is lost. Method: real agents.
+// Goal: a cluster is upgraded node by node while it is used. Each release and today's version work
+// together in every mixture and with either as primary, and nothing that was written is lost. Method: real agents.
 func TestUpgrade_Rolling(t *testing.T) {
 	t.Parallel()
-	old := programAt(t, firstRelease)
+	for version, commit := range map[string]string{"0.1.0": firstRelease, "0.2.0": release020, "0.3.0": release030, "0.4.0": release040} {
+		t.Run(version, func(t *testing.T) {
+			t.Parallel()
+			upgradeUnderLoad(t, programAt(t, commit))
+		})
+	}
+}
+
+func upgradeUnderLoad(t *testing.T, old string) {
 	now := currentProgram(t)
 	u := newPlay(t, 3*time.Minute, Options{Binary: old})
 	ctx, l := u.ctx, u.lab
@@ -46,7 +54,7 @@ func TestUpgrade_Rolling(t *testing.T) {
 	f := l.Nodes[0].File("v", "load", false)
 	defer f.Close()
 	if found, err := load.Check(ctx, f); err != nil || found != (drill.Losses{}) {
-		t.Errorf("of %d writes under way meanwhile %+v: %v", load.Acknowledged(), found, err)
+		t.Errorf("of %d writes during the upgrade %+v: %v", load.Acknowledged(), found, err)
 	}
 	u.readThroughAll()
 }

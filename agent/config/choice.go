@@ -76,13 +76,26 @@ func readChoice(path, configured string) (Choice, error) {
 	return readChoiceIn(file, former, path, configured)
 }
 
-func readChoiceIn(file, former, path, configured string) (Choice, error) {
-	none, from := Choice{DataDir: configured, InsteadOf: configured, File: file}, file
-	b, err := readSmall(from)
-	if _, hidden := os.Lstat(from); errors.Is(hidden, fs.ErrNotExist) || errors.Is(hidden, fs.ErrPermission) {
-		from = former
-		b, err = readSmall(from)
+// sourceOf returns which of the two files of choiceFiles is read.
+func sourceOf(file, former string) string {
+	if _, err := os.Lstat(file); errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
+		return former
 	}
+	return file
+}
+
+// Source returns the file that the choice is read from. That is not File while only the record of a
+// release up to 0.3.0 exists.
+func (c Choice) Source() string {
+	if file, former := choiceFiles(Path); c.File == file {
+		return sourceOf(file, former)
+	}
+	return c.File
+}
+
+func readChoiceIn(file, former, path, configured string) (Choice, error) {
+	none, from := Choice{DataDir: configured, InsteadOf: configured, File: file}, sourceOf(file, former)
+	b, err := readSmall(from)
 	if errors.Is(err, fs.ErrNotExist) {
 		return none, nil
 	}

@@ -125,6 +125,9 @@ func TestDataDir_Missing(t *testing.T) {
 	if text := statusText(st); !strings.Contains(text, "mkdir -m 700 "+c.DataDir) {
 		t.Errorf("trinas status: %s", text)
 	}
+	if _, err := runCLI(t, "--socket", c.Control.Socket, "ls", "vms"); err == nil || !strings.Contains(err.Error(), "waits for its data directory") {
+		t.Errorf("trinas ls: %v", err)
+	}
 	if _, err := client.Init(t.Context(), "home", ""); err == nil || !strings.Contains(err.Error(), "it does not exist") {
 		t.Errorf("trinas init: %v", err)
 	}

@@ -154,7 +154,7 @@ func (d *daemon) RebuildNodeAcceptingLoss(ctx context.Context, volumes []string)
 	defer d.entering.Unlock()
 	node := d.currentNode()
 	if node == nil {
-		return control.Setup{}, replica.ErrNoIdentity
+		return control.Setup{}, d.whyNoNode()
 	}
 	if d.diskFailure == nil {
 		return control.Setup{}, &control.Error{Text: "this node runs with its data disk", Hint: "to rebuild one failed replica, use trinas volume rebuild"}

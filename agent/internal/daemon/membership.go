@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,7 +48,7 @@ func (d *daemon) About() control.About {
 	}
 }
 
-// Cluster returns the node, or replica.ErrNoIdentity.
+// Cluster returns the node, or why there is none.
 func (d *daemon) Cluster() (control.Cluster, error) {
 	node, err := d.guardedNode()
 	if err != nil {
@@ -66,8 +67,16 @@ func (d *daemon) guardedNode() (*imageusers.Node, error) {
 		return nil, d.removed
 	case errors.Is(d.lacks, replica.ErrTwice):
 		return nil, d.lacks
+	case d.lacks != nil:
+		return nil, fmt.Errorf("the agent waits for its data directory: %w", d.lacks)
 	}
 	return nil, replica.ErrNoIdentity
+}
+
+// whyNoNode returns the error for a request that needs a part which starts with the node.
+func (d *daemon) whyNoNode() error {
+	_, err := d.guardedNode()
+	return cmp.Or(err, replica.ErrNoIdentity)
 }
 
 // Init is InitWith without options.

@@ -113,7 +113,7 @@ func (d *daemon) Disk(ctx context.Context, volume, path string) (control.Disk, e
 	node := d.currentNode()
 	switch {
 	case node == nil:
-		return control.Disk{}, replica.ErrNoIdentity
+		return control.Disk{}, d.whyNoNode()
 	case d.config.NBD.Socket == "":
 		return none("nbd.socket is empty in trinas.toml")
 	case d.diskPath == "":

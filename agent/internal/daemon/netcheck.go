@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"trinas/agent/internal/netcheck"
-	"trinas/replica"
 )
 
 // answerMeasure measures the links to another node, for trinas check --network.
@@ -17,7 +16,7 @@ func (d *daemon) answerMeasure(ctx context.Context, body []byte) ([]byte, error)
 	}
 	node := d.currentNode()
 	if node == nil {
-		return nil, replica.ErrNoIdentity
+		return nil, d.whyNoNode()
 	}
 	links, err := d.meter.Measure(ctx, node, req.To)
 	if err != nil {

@@ -75,7 +75,7 @@ func (d *daemon) Web() (control.WebLogin, error) {
 	case d.config.Web.Listen == "":
 		return control.WebLogin{}, &control.Error{Text: "this agent has no web page", Hint: "set web.listen in trinas.toml, then systemctl restart trinas"}
 	case node == nil:
-		return control.WebLogin{}, replica.ErrNoIdentity
+		return control.WebLogin{}, d.whyNoNode()
 	case server == nil:
 		return control.WebLogin{}, &control.Error{Text: "the web page is not served", Hint: "see web-failed in trinas events"}
 	}

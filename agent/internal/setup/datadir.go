@@ -272,7 +272,7 @@ func (h Host) Look() error {
 		return &datadir.Missing{Dir: dir, Cause: "the node was being moved to another directory", Do: finishMove(choice)}
 	}
 	if missing := (*datadir.Missing)(nil); errors.As(err, &missing) && choice.DataDir == dir && choice.Redirects() {
-		missing.Do += fmt.Sprintf(" (%s names this directory)", choice.File)
+		missing.Do += fmt.Sprintf(" (%s names this directory)", choice.Source())
 	}
 	return err
 }

@@ -8,6 +8,8 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/internal/daemon"
+	"trinas/agent/internal/preflight"
+	"trinas/agent/internal/term"
 	"trinas/agent/journal"
 )
 
@@ -16,6 +18,7 @@ type agentFlags struct {
 	configPath string
 	example    bool
 	pprof      string
+	preflight  string             // a preflight.Scope
 	set        map[string]*string // flag name to value
 }
 
@@ -38,13 +41,19 @@ cluster, it waits for "trinas init" or "trinas join". "trinas status" shows what
 				_, err := c.out.Write(config.Example())
 				return err
 			}
-			cfg, err := f.load(cmd)
+			load := func() (config.Config, error) { return f.load(cmd) }
+			if f.preflight != "" {
+				fault := preflight.Run(preflight.Subject{Load: load, ConfigFile: f.dataDirSource(cmd), InUnit: true}, preflight.Scope(f.preflight))
+				c.json = true
+				return c.print(term.Result{Value: fault})
+			}
+			cfg, err := load()
 			if err != nil {
 				return err
 			}
 			log := slog.New(journal.New(c.errOut, cfg.Level()))
 			err = daemon.Run(cmd.Context(), daemon.Options{
-				Config: cfg, ConfigFile: f.dataDirSource(cmd), Version: c.version, Log: log, Pprof: f.pprof, OwnsProcess: true,
+				Config: cfg, LoadConfig: load, ConfigFile: f.dataDirSource(cmd), Version: c.version, Log: log, Pprof: f.pprof, OwnsProcess: true,
 			})
 			if err != nil && journal.Connected() {
 				log.Error(err.Error(), "event", "agent-failed")
@@ -59,6 +68,8 @@ cluster, it waits for "trinas init" or "trinas join". "trinas status" shows what
 	flags.StringVar(&f.pprof, "pprof", "", "serve runtime profiles at this loopback `address`")
 	_ = flags.MarkHidden("pprof") // the flag was defined in the line above
 	_ = flags.SetAnnotation("pprof", mayBeEmpty, []string{})
+	flags.StringVar(&f.preflight, preflight.Flag, "", "test this `scope` of a start in the unit's sandbox, and exit")
+	_ = flags.MarkHidden(preflight.Flag)
 	for _, o := range overrides() {
 		f.set[o.flag] = flags.String(o.flag, "", o.usage)
 		_ = flags.SetAnnotation(o.flag, mayBeEmpty, []string{}) // it replaces the file's value

@@ -14,8 +14,7 @@ import (
 	"trinas/agent/check"
 	"trinas/agent/config"
 	"trinas/agent/control"
-	"trinas/agent/datadir"
-	"trinas/agent/internal/setup"
+	"trinas/agent/internal/preflight"
 	"trinas/agent/internal/term"
 	"trinas/replica"
 	"trinas/replica/disk"
@@ -38,6 +37,10 @@ func (c *cli) checkCommand() *cobra.Command {
 		Long: `Checks the agent and its unit, versions, ports, file systems, ZFS properties, the disk, memory,
 clocks, the network to the other nodes in both directions, packet sizes, certificates, mount options
 and whether alerts can be sent. It prints one line for each, with the fix.
+
+As root it also tests the agent's next start, with the user and in the sandbox of trinas.service:
+the configuration, the access to the data directory, and the formats of the stored data. Run it
+after each change to trinas.toml.
 
 It also prints the values of log.limit, memory.tables, resync.rate and verify.rate, which by default
 follow the machine and the data. It warns if one of them, or a memory limit of the agent's control
@@ -86,34 +89,54 @@ func (c *cli) findings(ctx context.Context, configPath string, optional bool) []
 	bad := func(what string, err error, do string) {
 		found = append(found, check.Finding{Check: what, Level: check.Error, Text: err.Error(), Do: do})
 	}
-	cfg, err := config.Load(configPath, optional)
-	if err == nil {
-		err = cfg.Validate()
+	// The sandbox comes first: root would hang with a configuration that is a link into /etc/pve.
+	var unit *preflight.Unit
+	var fault *preflight.Fault
+	if configPath == config.Path {
+		unit = c.ownUnit(ctx)
 	}
-	if err != nil {
-		bad("configuration", err, "correct it; the agent does not start with it")
-		cfg = config.Default()
+	if unit != nil {
+		fault = unit.Run(ctx, preflight.ConfigOnly, preflightLimit)
+	}
+	cfg := config.Default()
+	if fault == nil {
+		if loaded, err := loadValid(configPath, optional); err == nil {
+			cfg = loaded
+		} else {
+			fault = preflight.ConfigFault(err)
+		}
 	}
 	alerts := make(chan check.Finding, 1)
 	go func() { alerts <- c.alertFinding(ctx, cfg.Alert) }()
 	s := check.Subject{Config: cfg, Version: c.version}
-	if err := c.askAgent(ctx, &s); err != nil {
+	st, err := c.askAgent(ctx, &s)
+	if err != nil {
 		bad("agent", err, "systemctl status trinas; journalctl -u trinas")
 	}
-	for _, n := range s.Nodes {
-		if n.Diskless != "" && n.Address == s.Address { // the other checks would touch a disk that may hang
-			bad("data", errors.New("this node runs without its data disk: "+n.Diskless), "see trinas health; the other checks need that disk")
-			return append(found, <-alerts)
-		}
+	scope := preflight.ScopeOf(st)
+	switch {
+	case fault != nil:
+	case unit != nil:
+		fault = unit.Run(ctx, scope, preflightLimit)
+	case scope != preflight.Diskless: // the agent may have another state directory than this command knows
+		fault = preflight.Run(preflight.Subject{Load: func() (config.Config, error) { return s.Config, nil }, ConfigFile: configPath}, scope)
 	}
-	if missing := (*datadir.Missing)(nil); errors.As(setup.This(s.Config, configPath).Look(), &missing) {
-		found = append(found, check.Finding{Check: "data", Level: check.Error, Text: missing.Dir + ": " + missing.Cause, Do: missing.Do})
+	if fault != nil {
+		found = append(found, check.Finding{Check: fault.Part, Level: check.Error, Text: fault.Cause, Do: fault.Next})
+	} else if unit != nil {
+		found = append(found, check.Finding{Check: preflight.Sandbox, Text: "the agent would start with its user and in its sandbox"})
+	}
+	if scope == preflight.Diskless { // the other checks would touch a disk that may hang
+		bad("data", errors.New("this node runs without its data disk: "+preflight.DiskFailure(st)), "see trinas health; the other checks need that disk")
+	}
+	if scope == preflight.Diskless || fault != nil && fault.Hangs {
+		return append(found, <-alerts)
 	}
 	member, err := replica.Inspect(disk.OS(s.Config.DataDir))
 	switch {
 	case err == nil:
 		s.Member = &member
-	case !errors.Is(err, replica.ErrNoIdentity):
+	case !errors.Is(err, replica.ErrNoIdentity) && (fault == nil || fault.Part != preflight.Data):
 		bad("data", err, "see the error; trinas rescue reads the volumes of a damaged node")
 	}
 	if r := member.Removed; r != nil {
@@ -127,16 +150,16 @@ func (c *cli) findings(ctx context.Context, configPath string, optional bool) []
 }
 
 // askAgent fills in what a running agent says; none is no error.
-func (c *cli) askAgent(ctx context.Context, s *check.Subject) error {
+func (c *cli) askAgent(ctx context.Context, s *check.Subject) (control.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	client := c.client()
 	st, err := client.Status(ctx)
 	if errors.Is(err, control.ErrNoAgent) {
-		return nil
+		return st, nil
 	}
 	if err != nil {
-		return err
+		return st, err
 	}
 	s.AgentPID, s.AgentState, s.AgentVersion = st.Agent.PID, st.Agent.State, st.Agent.Version
 	s.Serving, s.Waiting = st.Agent.NFS != "", st.Status == nil
@@ -145,7 +168,7 @@ func (c *cli) askAgent(ctx context.Context, s *check.Subject) error {
 		s.Config.NFS.Listen = strings.Split(st.Agent.NFS, ",")
 	}
 	if st.Status == nil {
-		return nil
+		return st, nil
 	}
 	s.Address = st.Node.Address
 	if own, err := netip.ParseAddrPort(st.Node.Address); err == nil && !listensOn(s.Config, own) {
@@ -167,10 +190,10 @@ func (c *cli) askAgent(ctx context.Context, s *check.Subject) error {
 	}
 	probe, err := client.Probe(ctx)
 	if err != nil {
-		return fmt.Errorf("ask the other nodes: %w", err)
+		return st, fmt.Errorf("ask the other nodes: %w", err)
 	}
 	s.Probe = &probe
-	return nil
+	return st, nil
 }
 
 // listensOn tells whether peer.listen takes connections to an address: it does not where the agent

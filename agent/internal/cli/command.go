@@ -98,6 +98,7 @@ There, a file name that is not UTF-8 is percent-encoded and marked with a double
 		c.versionCommand(),
 		c.doorCommand(),
 		c.dataCommand(),
+		c.mayRestartCommand(),
 		c.mountedCommand(),
 	)
 	c.applyConventions(root)

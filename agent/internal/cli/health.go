@@ -1,12 +1,15 @@
 package cli
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/preflight"
 	"trinas/agent/internal/term"
 	"trinas/replica"
 )
@@ -24,12 +27,13 @@ CRITICAL means that guests are not served, or that their data is at risk:
 - A volume or the cluster's state has no primary, or the cluster has split in two.
 - An image has a block that no replica can supply.
 - A ZFS dataset has sync=disabled.
-- This node's agent does not answer, or the node was removed from the cluster.
+- This node's agent does not answer, or the node was removed from the cluster. If the agent cannot
+  start, root gets the reason.
 
 WARNING means that guests are served and something needs attention. For example, a node is
 unreachable, a replica is behind, damaged or failed, a disk has read errors, a file system is 85 %
 full, a link is faulty, a fallback link is in use, the witness or a log is slow, a resync is stuck,
-or there is no redundancy. High load is not a reason.
+a node would not restart properly, or there is no redundancy. High load is not a reason.
 
 The exit status is 0 for OK, 1 for WARNING and 2 for CRITICAL, and the first line is a summary. So
 the command works as a plugin for Nagios, Icinga or Checkmk. In JSON each problem has a stable name
@@ -38,7 +42,11 @@ in the field "check". "trinas health mute" silences a problem by that name.`,
   trinas health --json | jq -r '.problems[].check'`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			h := healthOf(c.client().Status(cmd.Context()))
+			st, err := c.client().Status(cmd.Context())
+			h := healthOf(st, err)
+			if errors.Is(err, control.ErrNoAgent) {
+				c.explainNoAgent(cmd.Context(), &h.Problems[0])
+			}
 			if err := c.print(term.Show(h, healthReport)); err != nil || h.Verdict == replica.OK {
 				return err
 			}
@@ -67,6 +75,20 @@ func healthOf(st control.Status, err error) replica.ClusterHealth {
 		return one(replica.Warning, "agent-old", "the running agent is older than this command and gives no verdict", "systemctl restart trinas")
 	}
 	return st.Health
+}
+
+// explainNoAgent puts the reason why the agent cannot start into the problem, if there is one. It
+// leaves the data disk alone, which may hang.
+func (c *cli) explainNoAgent(ctx context.Context, p *replica.Problem) {
+	unit := c.ownUnit(ctx)
+	if unit == nil {
+		return
+	}
+	if fault := unit.Run(ctx, preflight.ConfigOnly, preflightLimit); fault != nil && !fault.Hangs {
+		p.Text, p.Next = "the agent cannot start: "+fault.Cause, fault.Next
+	} else if reason := preflight.RecentFailure(ctx); reason != "" {
+		p.Text, p.Next = "the agent has failed: "+reason, "correct that; systemd starts the agent again automatically"
+	}
 }
 
 // healthReport has a summary for monitoring systems in its first line.

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"strings"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/preflight"
 	"trinas/agent/internal/term"
 	"trinas/replica"
 )
@@ -25,7 +27,8 @@ func (c *cli) nodeOKToStop() *cobra.Command {
 cluster's state, keeps a majority of nodes that answer, are UpToDate and reach each other. A
 volume's nodes must also have free space. The second line of "trinas status" uses the same count.
 A node with known, unrepaired damage does not count, and must not stop while a file that it needs
-at its start is damaged.
+at its start is damaged. Nor must a node stop whose agent would not start again, for example
+because of a mistake in trinas.toml.
 The node's own guests are not considered: migrate them first. The answer holds for this moment and
 for one node, so stop one at a time.
 
@@ -38,7 +41,7 @@ The exit status is 0 if the node can stop, 2 if it cannot, and 1 if the agent do
 			node := strings.Join(args, "")
 			words := func(a control.OKToStop) string { return okToStopText(cmp.Or(node, "This node"), a) }
 			for told := false; ; told = true {
-				answer, err := c.client().OKToStop(cmd.Context(), node)
+				answer, err := c.okToStop(cmd.Context(), node)
 				if err != nil {
 					return err
 				}
@@ -61,6 +64,33 @@ The exit status is 0 if the node can stop, 2 if it cannot, and 1 if the agent do
 	}
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the node can stop")
 	return cmd
+}
+
+// okToStop returns the agent's answer, unless that is yes and the node would not restart properly.
+func (c *cli) okToStop(ctx context.Context, node string) (control.OKToStop, error) {
+	answer, err := c.client().OKToStop(ctx, node)
+	if err != nil || !answer.OK {
+		return answer, err
+	}
+	st, err := c.client().Status(ctx)
+	if err != nil || st.Status == nil {
+		return answer, err
+	}
+	node = cmp.Or(node, st.Node.Name)
+	problem, fails := preflight.Reported(st.Health, node)
+	permanent := true
+	// A test of this moment beats the agent's last one, and the installed program may be newer than the agent.
+	if unit := c.ownUnit(ctx); unit != nil && node == st.Node.Name {
+		fault := unit.Run(ctx, preflight.ScopeOf(st), preflightLimit)
+		if fails = fault != nil; fails {
+			problem, permanent = fault.Problem(node), !fault.Hangs
+		}
+	}
+	if fails {
+		answer.OK = false
+		answer.Blockers = append(answer.Blockers, replica.Blocker{Reason: problem.Text + "; " + problem.Next, AtRisk: true, Permanent: permanent})
+	}
+	return answer, nil
 }
 
 func okToStopText(node string, a control.OKToStop) string {

@@ -21,6 +21,7 @@ import (
 	"trinas/agent/internal/mirror"
 	"trinas/agent/internal/monitor"
 	"trinas/agent/internal/netcheck"
+	"trinas/agent/internal/preflight"
 	"trinas/agent/internal/protect"
 	"trinas/agent/internal/space"
 	"trinas/agent/web"
@@ -79,6 +80,7 @@ type daemon struct {
 	background  sync.WaitGroup
 	haRules     ha.Watcher
 	hungGuests  ha.HungGuests
+	nextStart   preflight.Watcher
 	stopBesides context.CancelFunc
 	// entering is held by Init and Join, so that only one of them makes the identity.
 	entering sync.Mutex
@@ -191,6 +193,7 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 	}
 	d.keepAddress(beside, node)
 	d.keepLinks(beside, node)
+	d.watchNextStart(beside, node)
 	if err := d.keepEvents(beside); err != nil {
 		return err
 	}

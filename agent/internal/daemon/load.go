@@ -21,7 +21,7 @@ func (d *daemon) startMonitor(node *replica.Node) error {
 	c := monitor.Config{Node: node, Name: node.Name(), DataDir: dataDir, Proxmox: d.proxmox(),
 		Interval: time.Duration(d.config.Load.Interval), Log: d.log, Activity: d.takeActivity,
 		Problems: func() []replica.Problem {
-			return slices.Concat(protection.Problems(), mirrors.Problems(), d.haRules.Problems(), d.hungGuests.Problems())
+			return slices.Concat(protection.Problems(), mirrors.Problems(), d.haRules.Problems(), d.hungGuests.Problems(), d.nextStart.Problems())
 		}}
 	m, err := unlessDiskHangs(d, func() *monitor.Monitor { return monitor.Start(c) }, func(m *monitor.Monitor) { m.Stop(context.Background()) })
 	d.mu.Lock()
@@ -70,7 +70,7 @@ func (d *daemon) Top(ctx context.Context, history time.Duration) (control.Top, e
 	if m := d.loadMonitor(); m != nil {
 		return m.Top(ctx, history)
 	}
-	return control.Top{}, replica.ErrNoIdentity
+	return control.Top{}, d.whyNoNode()
 }
 
 // Load implements control.Agent.
@@ -78,5 +78,5 @@ func (d *daemon) Load(history time.Duration) (control.Load, error) {
 	if m := d.loadMonitor(); m != nil {
 		return m.Load(history), nil
 	}
-	return control.Load{}, replica.ErrNoIdentity
+	return control.Load{}, d.whyNoNode()
 }

@@ -20,6 +20,9 @@ import (
 type Options struct {
 	// Config must have passed Validate.
 	Config config.Config
+	// LoadConfig returns the configuration that the next start would get. If it is nil, the agent does not
+	// test that start.
+	LoadConfig func() (config.Config, error)
 	// ConfigFile is the file that Config.DataDir comes from, and may be missing. If it is empty,
 	// trinas init and trinas join cannot choose another data directory.
 	ConfigFile string

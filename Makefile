@@ -262,6 +262,7 @@ ROOT_RELEASE_DEB = build/7c4ed1d/build/deb/trinas_0.2.0_$(ARCH).deb
 
 boot-from-root: build/boot $(ROOT_RELEASE_DEB)
 	build/boot -older $(ROOT_RELEASE_DEB) -newer build/deb/trinas_$(VERSION)_$(ARCH).deb -parts 'set-up,from root'
+	build/boot -older $(ROOT_RELEASE_DEB) -newer build/deb/trinas_$(VERSION)_$(ARCH).deb -parts 'next start from root'
 
 $(ROOT_RELEASE_DEB):
 	mkdir -p build/7c4ed1d

@@ -36,12 +36,12 @@ func (t *trial) run(ctx context.Context) error {
 		run  func(context.Context) error
 	}{
 		{"set-up", t.setUp}, {"data directory", t.dataDir},
-		{"sandbox", t.sandbox}, {"root's agent", t.rootAgent}, {"journal", t.journal}, {"upgrade", t.upgrade}, {"stop", t.stop}, {"alerts", t.alerts}, {"refused", t.refused}, {"remove", t.remove},
+		{"sandbox", t.sandbox}, {"root's agent", t.rootAgent}, {"journal", t.journal}, {"upgrade", t.upgrade}, {"stop", t.stop}, {"alerts", t.alerts}, {"refused", t.refused}, {"next start", t.nextStart}, {"remove", t.remove},
 		{"hanging disk", t.hang}, {"hanging agent", t.standStill}, {"hanging /etc/pve", t.hangProxmox}, {"reboot", t.reboot}, {"data", t.data}, {"full disk", t.full},
 		{"HA", t.ha}, {"mount", t.mount}, {"shutdown", t.shutdown}, {"purge", t.purge}, {"join", t.join},
-		{"dead disk", t.deadDisk}, {fromRootPart, t.fromRoot},
+		{"dead disk", t.deadDisk}, {fromRootPart, t.fromRoot}, {nextStartFromRootPart, t.nextStartFromRoot},
 	} {
-		if (t.parts != "" || part.name == fromRootPart) && !slices.Contains(strings.Split(t.parts, ","), part.name) {
+		if (t.parts != "" || part.name == fromRootPart || part.name == nextStartFromRootPart) && !slices.Contains(strings.Split(t.parts, ","), part.name) {
 			continue
 		}
 		if err := part.run(ctx); err != nil {

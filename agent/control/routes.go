@@ -33,11 +33,12 @@ const (
 
 // Nodes.
 const (
-	getOKToStop route[none, OKToStop]                   = "GET /v1/ok-to-stop" // ?node=
-	deleteNode  route[none, none]                       = "DELETE /v1/nodes/{name}"
-	postReplace route[none, Invitation]                 = "POST /v1/nodes/{name}/replace"
-	postAddress route[addressRequest, none]             = "POST /v1/nodes/{name}/address"
-	postAsk     route[json.RawMessage, json.RawMessage] = "POST /v1/nodes/{name}/ask/{topic}"
+	getOKToStop   route[none, OKToStop]                   = "GET /v1/ok-to-stop" // ?node=
+	postDowngrade route[none, replica.Downgrade]          = "POST /v1/prepare-downgrade/{name}"
+	deleteNode    route[none, none]                       = "DELETE /v1/nodes/{name}"
+	postReplace   route[none, Invitation]                 = "POST /v1/nodes/{name}/replace"
+	postAddress   route[addressRequest, none]             = "POST /v1/nodes/{name}/address"
+	postAsk       route[json.RawMessage, json.RawMessage] = "POST /v1/nodes/{name}/ask/{topic}"
 )
 
 // Volumes.

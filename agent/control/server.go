@@ -171,6 +171,7 @@ func (s *Server) routes() http.Handler {
 	s.protectionRoutes(mux)
 	s.mirrorRoutes(mux)
 	s.muteRoutes(mux)
+	s.downgradeRoutes(mux)
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		refuse(w, &Error{
 			status: http.StatusNotFound,

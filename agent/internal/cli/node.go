@@ -22,7 +22,7 @@ func (c *cli) nodeCommand() *cobra.Command {
 		Args: cobra.NoArgs,
 		RunE: help,
 	}
-	cmd.AddCommand(c.nodeList(), c.nodeOKToStop(), c.nodeAddress(), c.nodeMoveData(), c.nodeRebuild(), c.nodeRemove(), c.nodeReplace(), c.nodeSurvive())
+	cmd.AddCommand(c.nodeList(), c.nodeOKToStop(), c.nodePrepareDowngrade(), c.nodeAddress(), c.nodeMoveData(), c.nodeRebuild(), c.nodeRemove(), c.nodeReplace(), c.nodeSurvive())
 	return cmd
 }
 

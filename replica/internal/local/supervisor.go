@@ -50,6 +50,7 @@ type Config struct {
 // of Run opens and closes replicas.
 type Supervisor struct {
 	Config
+	round     checkpointRound
 	changed   chan struct{} // wakes Run (capacity 1)
 	failures  chan *Replica
 	exclusive chan func() // work for Run

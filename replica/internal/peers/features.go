@@ -97,9 +97,12 @@ func (t *Table) AllSupport(id volume.ID, f Feature) bool {
 }
 
 func (t *Table) knownToSupport(node uint64, f Feature) bool {
+	if node == t.Self {
+		return t.supports(f)
+	}
 	t.cache.mu.Lock()
 	defer t.cache.mu.Unlock()
-	return node == t.Self || f.ShownBy(node, t.cache.by[node]) && t.cache.via[node].connection == t.Connection(node)
+	return f.ShownBy(node, t.cache.by[node]) && t.cache.via[node].connection == t.Connection(node)
 }
 
 // RequireSupport fails if a data node of the volume answers, and lacks the feature. A node that is
@@ -137,7 +140,7 @@ func (t *Table) RequireKnownSupport(ctx context.Context, id volume.ID, f Feature
 		if t.knownToSupport(node, f) {
 			continue
 		}
-		if _, answers := reports[node]; answers {
+		if _, answers := reports[node]; answers || node == t.Self {
 			return f.MissingOn(t.Cluster.NodeName(node))
 		}
 		return f.unknownOn(t.Cluster.NodeName(node))

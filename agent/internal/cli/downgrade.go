@@ -1,0 +1,120 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"trinas/agent/config"
+	"trinas/agent/internal/term"
+	"trinas/replica"
+)
+
+const (
+	// notReadyForDowngrade is the exit status of trinas node prepare-downgrade if something prevents it.
+	notReadyForDowngrade = exitStatus(2)
+	// downgradeWait bounds the wait for the agent's steps. They continue after it.
+	downgradeWait = 5 * time.Minute
+	downgradePoll = 200 * time.Millisecond
+)
+
+// downgradeAnswer is the result of trinas node prepare-downgrade.
+type downgradeAnswer struct {
+	Release   string   `json:"release"`
+	Ready     bool     `json:"ready"`
+	Obstacles []string `json:"obstacles"`
+	Warnings  []string `json:"warnings"`
+}
+
+func (c *cli) nodePrepareDowngrade() *cobra.Command {
+	var configPath string
+	releases := replica.OlderReleases()
+	cmd := &cobra.Command{
+		Use:   "prepare-downgrade [RELEASE]",
+		Short: "Prepare this node for an older release, while guests run",
+		Long: `Prepares this node for RELEASE, by default ` + releases[0] + `, while guests run. It then says that the node
+is ready, or names what prevents the downgrade. It changes no configuration and deletes nothing.
+
+The node's volumes stop using operations that RELEASE does not know, and the node writes a
+checkpoint of each volume. The command also checks the configuration file and the stored formats.
+The preparation lasts until the agent restarts. So a restart cancels it.
+
+The package runs this command before a downgrade, and refuses that unless the node is ready.
+
+The exit status is 0 if the node is ready, and 2 if it is not.`,
+		Example: `  trinas node prepare-downgrade
+  trinas node prepare-downgrade 0.3.0`,
+		Args:      cobra.MaximumNArgs(1),
+		ValidArgs: releases,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			release := append(args, releases[0])[0]
+			if !slices.Contains(releases, release) {
+				return fmt.Errorf("%q is no earlier release: give one of %s", release, strings.Join(releases, ", "))
+			}
+			answer := c.prepareDowngrade(cmd.Context(), release, configPath, !cmd.Flags().Changed("config"))
+			if err := c.print(term.Show(answer, downgradeText)); err != nil || answer.Ready {
+				return err
+			}
+			return notReadyForDowngrade
+		},
+	}
+	cmd.Flags().StringVar(&configPath, "config", config.Path, "configuration `file`")
+	return cmd
+}
+
+// prepareDowngrade asks the agent even if the configuration is an obstacle, so that the admin learns of
+// all obstacles before editing anything.
+func (c *cli) prepareDowngrade(ctx context.Context, release, configPath string, optional bool) downgradeAnswer {
+	refused, err := config.CheckForRelease(configPath, optional, release)
+	if err != nil {
+		refused = []string{err.Error()}
+	}
+	stored, err := c.awaitDowngrade(ctx, release)
+	if err != nil {
+		stored.Obstacles = []string{fmt.Sprintf("the stored formats are unknown: %v", err)}
+	}
+	obstacles := append(append([]string{}, stored.Obstacles...), refused...)
+	return downgradeAnswer{Release: release, Ready: len(obstacles) == 0, Obstacles: obstacles, Warnings: append([]string{}, stored.Warnings...)}
+}
+
+// awaitDowngrade repeats the request until the agent is ready or has found an obstacle.
+func (c *cli) awaitDowngrade(ctx context.Context, release string) (replica.Downgrade, error) {
+	limit := time.After(downgradeWait)
+	for told := ""; ; {
+		d, err := c.client().PrepareDowngrade(ctx, release)
+		if err != nil || len(d.Obstacles) > 0 || d.WaitsFor == "" {
+			return d, err
+		}
+		if d.WaitsFor != told {
+			told = d.WaitsFor
+			_ = c.errOut.Printf("Waiting for %s.\n", told) // progress only
+		}
+		select {
+		case <-time.After(downgradePoll):
+		case <-limit:
+			d.Obstacles = []string{fmt.Sprintf("the agent still waits for %s: see trinas health, and try again", told)}
+			return d, nil
+		case <-ctx.Done():
+			return d, ctx.Err()
+		}
+	}
+}
+
+func downgradeText(a downgradeAnswer) string {
+	var text strings.Builder
+	for _, w := range a.Warnings {
+		fmt.Fprintf(&text, "Warning: %s.\n", w)
+	}
+	if a.Ready {
+		return text.String() + "This node is ready for release " + a.Release + ".\n"
+	}
+	fmt.Fprintf(&text, "This node is not ready for release %s:\n", a.Release)
+	for _, o := range a.Obstacles {
+		fmt.Fprintf(&text, "  %s\n", o)
+	}
+	return text.String()
+}

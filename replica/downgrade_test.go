@@ -1,0 +1,51 @@
+package replica
+
+import (
+	"slices"
+	"testing"
+
+	"trinas/replica/cluster"
+	"trinas/replica/internal/parttest"
+	"trinas/replica/internal/peers"
+	"trinas/replica/internal/status"
+	"trinas/replica/volume"
+)
+
+// Goal: during a hold, neither this node nor one that has fetched its report uses a newer operation. A
+// weaker hold does not replace a stricter one.
+func TestHoldOps(t *testing.T) {
+	const id = volume.ID(7)
+	parttest.Run(t, parttest.Members(3, cluster.Volume{ID: id, Name: "v", Replicas: []uint64{1, 2, 3}}), func(t *testing.T, n *parttest.Node) {
+		table := n.Peers
+		fetch := func(by uint64) (r status.Report) {
+			peers.AnnounceFeatures(&r)
+			table.ApplyHold(&r, by)
+			return r
+		}
+		table.Gather(t.Context())
+		table.HoldOps(volume.LocalMergeOp)
+		parttest.WantError(t, table.RequireKnownSupport(t.Context(), id, peers.BadBlockMarks), "node n1 is of an older version")
+		if !table.AllSupport(id, peers.LocalMerges) {
+			t.Error("the hold stops an operation that it allows")
+		}
+		if !table.HoldOps(volume.TrashOp) || table.HoldOps(volume.LocalMergeOp) || table.AllSupport(id, peers.LocalMergeOps) {
+			t.Error("the stricter hold does not apply")
+		}
+		fetch(2)
+		fetch(3)
+		if peers.LocalMergeOps.ShownBy(1, fetch(2)) {
+			t.Error("the report shows an operation that is held back")
+		}
+		if got := table.UnawareOfHold(); !slices.Equal(got, []uint64{3}) {
+			t.Errorf("unaware of the hold: %v, want node 3", got)
+		}
+		delete(n.Net.Reports, 3)
+		if got := table.UnawareOfHold(); len(got) > 0 {
+			t.Errorf("the hold waits for the disconnected nodes %v", got)
+		}
+		table.EndHold()
+		if !table.AllSupport(id, peers.BadBlockMarks) || !peers.BadBlockMarks.ShownBy(1, fetch(2)) {
+			t.Error("the hold has not ended")
+		}
+	})
+}

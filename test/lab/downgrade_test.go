@@ -1,0 +1,89 @@
+package lab
+
+import (
+	"context"
+	"os/exec"
+	"syscall"
+	"testing"
+	"time"
+
+	"trinas/agent/drill"
+)
+
+// rareCheckpoints leaves everything in the log, unless the preparation takes a checkpoint.
+const rareCheckpoints = "[checkpoint]\ninterval = \"1h\"\n[load]\ninterval = \"1s\"\n"
+
+func prepareDowngrade(n *Node, release string) []string {
+	return []string{"node", "prepare-downgrade", release, "--config", n.configFile()}
+}
+
+// restartAs kills the agent, so that its stop tidies nothing up, and starts another program in its place.
+func (u *play) restartAs(n *Node, binary string) {
+	u.t.Helper()
+	n.Kill(syscall.SIGKILL)
+	_ = n.Wait(u.ctx) // killed: an error
+	n.binary = binary
+	u.must(n.Start(u.ctx))
+}
+
+// Goal: every node of a cluster goes back to the previous release under load, after the one command. It
+// refuses a configuration and a release that would fail. Method: real agents.
+func TestDowngrade_Rolling(t *testing.T) {
+	t.Parallel()
+	old := programAt(t, release040)
+	u := newPlay(t, 3*time.Minute, Options{Binary: currentProgram(t), Config: rareCheckpoints})
+	ctx, l := u.ctx, u.lab
+	u.must(l.Form(ctx))
+	u.must(l.CreateVolume(ctx, "v"))
+	u.writeThroughAll()
+	loaded, end := context.WithCancel(ctx)
+	defer end()
+	load, ended := NewWriter(l.Nodes[1].File("v", "load", true), 256, 4096), make(chan error, 1)
+	go func() { ended <- load.Run(loaded) }()
+
+	first := l.Nodes[0]
+	u.says(first, 0, "", "volume", "set", "v", "--quota", "1G")
+	u.says(first, 2, "which release 0.2.0 does not know: that cannot be undone", prepareDowngrade(first, "0.2.0")...)
+	first.config = "portmap = \"OFF\"\n" + rareCheckpoints
+	u.must(first.configure())
+	u.says(first, 2, `release 0.4.0 does not accept nfs.portmap = "OFF": write "off"`, prepareDowngrade(first, "0.4.0")...)
+	first.config = rareCheckpoints
+	u.must(first.configure())
+
+	for _, n := range l.Nodes {
+		u.must(l.SetPrimary(ctx, "v", n))
+		u.says(n, 0, "This node is ready for release 0.4.0", prepareDowngrade(n, "0.4.0")...)
+		u.restartAs(n, old)
+		u.allUpToDate()
+		u.writeThroughAll()
+		u.awaitWrites(load, 100)
+	}
+	u.says(first, 0, "All replicas are the same", "verify", "v")
+	end()
+	u.must(<-ended)
+	f := first.File("v", "load", false)
+	defer f.Close()
+	if found, err := load.Check(ctx, f); err != nil || found != (drill.Losses{}) {
+		t.Errorf("of %d writes during the downgrade %+v: %v", load.Acknowledged(), found, err)
+	}
+	u.readThroughAll()
+}
+
+// Goal: a node whose log has marks for bad blocks, which release 0.4.0 cannot replay, serves with that
+// release after the preparation. Method: real agents, from the stored cluster of TestStoredMarks.
+func TestDowngrade_MarksInLog(t *testing.T) {
+	t.Parallel()
+	old := programAt(t, release040)
+	u := newPlay(t, 3*time.Minute, Options{Binary: currentProgram(t), Nodes: 4,
+		Config: rareCheckpoints + "[verify]\ninterval = \"0s\"\n[log]\nlimit = \"256MiB\"\nsegment = \"16MiB\"\n"})
+	if out, err := exec.Command("tar", "-xzf", storedMarks, "-C", u.lab.Dir).CombinedOutput(); err != nil {
+		t.Fatalf("unpack: %v: %s", err, out)
+	}
+	far := u.lab.Nodes[3]
+	u.must(far.Start(u.ctx))
+	u.must(far.AwaitUpToDate(u.ctx, "v", far.Name))
+	u.says(far, 0, "Warning: volume v has bad blocks", prepareDowngrade(far, "0.4.0")...)
+	u.restartAs(far, old)
+	u.must(far.AwaitUpToDate(u.ctx, "v", far.Name))
+	u.says(far, 0, "", "ls", "v")
+}

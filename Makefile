@@ -49,7 +49,7 @@ APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount user-mode-linux qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-slow test-slow-real test-slow-virtual test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix plugin-test proxmox-test zfs-test points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot boot-from-root copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-slow test-slow-real test-slow-virtual test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix plugin-test proxmox-test zfs-test points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot boot-previous boot-from-root copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^[a-z][a-z0-9-]*:.*## / {printf "make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -255,7 +255,13 @@ boot: build/boot deb ## apt install, set-up, upgrade, removal on three booted De
 	packaging/deb.sh $(filter-out $(ARCH),amd64 arm64) # the other machine's is built, and no more
 	packaging/deb.sh $(ARCH) $(VERSION)+boot1
 	build/boot -older build/deb/trinas_$(VERSION)_$(ARCH).deb -newer build/deb/trinas_$(VERSION)+boot1_$(ARCH).deb $(BOOT_FLAGS)
-	$(if $(BOOT_FLAGS),,$(MAKE) boot-from-root)
+	$(if $(BOOT_FLAGS),,$(MAKE) boot-previous boot-from-root)
+
+# The commit of release 0.4.0 is still UNRELEASED in its changelog. Without git, its package has this name.
+PREVIOUS_RELEASE_DEB = build/53e7152a/build/deb/trinas_0.4.0~dev_$(ARCH).deb
+
+boot-previous: build/boot $(PREVIOUS_RELEASE_DEB)
+	build/boot -older $(PREVIOUS_RELEASE_DEB) -newer build/deb/trinas_$(VERSION)_$(ARCH).deb -parts 'set-up,previous release'
 
 # Release 0.3.0 is the last whose agent runs as root.
 ROOT_RELEASE_DEB = build/7c4ed1d/build/deb/trinas_0.2.0_$(ARCH).deb
@@ -264,10 +270,11 @@ boot-from-root: build/boot $(ROOT_RELEASE_DEB)
 	build/boot -older $(ROOT_RELEASE_DEB) -newer build/deb/trinas_$(VERSION)_$(ARCH).deb -parts 'set-up,from root'
 	build/boot -older $(ROOT_RELEASE_DEB) -newer build/deb/trinas_$(VERSION)_$(ARCH).deb -parts 'next start from root'
 
-$(ROOT_RELEASE_DEB):
-	mkdir -p build/7c4ed1d
-	git archive 7c4ed1d | tar -x -C build/7c4ed1d
-	build/7c4ed1d/packaging/deb.sh $(ARCH)
+$(PREVIOUS_RELEASE_DEB) $(ROOT_RELEASE_DEB): COMMIT = $(word 2,$(subst /, ,$@))
+$(PREVIOUS_RELEASE_DEB) $(ROOT_RELEASE_DEB):
+	mkdir -p build/$(COMMIT)
+	git archive $(COMMIT) | tar -x -C build/$(COMMIT)
+	build/$(COMMIT)/packaging/deb.sh $(ARCH)
 
 copyright: ## debian/copyright, when other modules are linked than before
 	mkdir -p build

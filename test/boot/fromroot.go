@@ -37,10 +37,15 @@ grep -q /srv/trinas /etc/trinas/trinas.auto.toml
 `
 
 // fromRoot upgrades a cluster whose agents run as root, under load. n1 has a million files. n2's upgrade is
-// interrupted. n3 then moves its data, which records the directory in the new place, and is downgraded.
+// interrupted. n3 then moves its data, which records the directory in the new place, and is downgraded:
+// by the manual's commands, and after a removal.
 func (t *trial) fromRoot(ctx context.Context) error {
 	n1, n2, n3 := t.nodes[0], t.nodes[1], t.nodes[2]
 	if err := t.repo.publish(ctx, t.repo.older, t.repo.newer); err != nil {
+		return err
+	}
+	_, goBack, err := manualScripts("### Back to 0.3.0", t.repo)
+	if err != nil {
 		return err
 	}
 	creating, stop := context.WithCancel(ctx)
@@ -64,8 +69,12 @@ func (t *trial) fromRoot(ctx context.Context) error {
 		{n3, "from 0.3.0", newer, ""},
 		{n3, "", moveData, "/var/lib/trinas"},
 		{n3, "", moveData + "rm /etc/trinas/trinas.auto.toml", "/srv/trinas"},
-		{n3, "back to 0.3.0", older + "\n" + isRootsAgain, ""},
+		{n3, "", editNode, ""},
+		{n3, "a refused downgrade", refusedDowngrade(t.repo.older, `1i state_dir = "/var/lib/trinas-state"`, "state_dir"), ""},
+		{n3, "back to 0.3.0", goBack + isRootsAgain, ""},
 		{n3, "from 0.3.0 again", newer, ""},
+		{n3, "removed, then 0.3.0", "apt-get remove -y -q trinas && " + older + "\n" + isRootsAgain, ""},
+		{n3, "from 0.3.0 once more", newer, ""},
 	} {
 		if err := t.timeStep(ctx, step.on, step.what, step.script, step.arg); err != nil {
 			return fmt.Errorf("%s: %w", step.what, err)

@@ -40,8 +40,10 @@ func (t *trial) run(ctx context.Context) error {
 		{"hanging disk", t.hang}, {"hanging agent", t.standStill}, {"hanging /etc/pve", t.hangProxmox}, {"reboot", t.reboot}, {"data", t.data}, {"full disk", t.full},
 		{"HA", t.ha}, {"mount", t.mount}, {"shutdown", t.shutdown}, {"purge", t.purge}, {"join", t.join},
 		{"dead disk", t.deadDisk}, {fromRootPart, t.fromRoot}, {nextStartFromRootPart, t.nextStartFromRoot},
+		{previousReleasePart, t.previousRelease},
 	} {
-		if (t.parts != "" || part.name == fromRootPart || part.name == nextStartFromRootPart) && !slices.Contains(strings.Split(t.parts, ","), part.name) {
+		needsOlderRelease := slices.Contains([]string{fromRootPart, nextStartFromRootPart, previousReleasePart}, part.name)
+		if (t.parts != "" || needsOlderRelease) && !slices.Contains(strings.Split(t.parts, ","), part.name) {
 			continue
 		}
 		if err := part.run(ctx); err != nil {

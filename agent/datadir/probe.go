@@ -22,10 +22,12 @@ func Probe(dir, logDir string) error {
 // ProbeWrite writes to dir and to its subdirectory logDir, which may be on another disk. It blocks while
 // a disk hangs. Its files never get a name.
 func ProbeWrite(dir, logDir string) error {
-	for _, path := range []string{dir, filepath.Join(dir, logDir)} {
-		if err := writeIn(path); err != nil {
-			return fmt.Errorf("data directory %s cannot be written: %w", dir, err)
-		}
+	err := writeIn(dir)
+	if log := filepath.Join(dir, logDir); err == nil {
+		err = explainLink(log, writeIn(log))
+	}
+	if err != nil {
+		return fmt.Errorf("data directory %s cannot be written: %w", dir, err)
 	}
 	return nil
 }

@@ -1,0 +1,41 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+)
+
+// LookForLog returns *Missing if the subdirectory logDir of dir stands for a device that is not there. A
+// new log would otherwise be created on the disk below.
+func LookForLog(dir, logDir string) error {
+	path := filepath.Join(dir, logDir)
+	if missing, ok := errors.AsType[*Missing](LookForDisk(path)); ok {
+		return &Missing{dir, "for its log, " + missing.Cause, missing.Do}
+	}
+	if link, err := os.Readlink(path); err == nil {
+		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+			return &Missing{dir, fmt.Sprintf("%s is a symbolic link to %s, which does not exist", path, link), "mount the log device, and create that directory on it"}
+		}
+	}
+	return nil
+}
+
+// explainLink adds the cause to a refused write in path, if that is a symbolic link which the agent's
+// sandbox does not follow. The agent could have made or moved such a link itself (package grant).
+func explainLink(path string, err error) error {
+	var st unix.Stat_t
+	if !errors.Is(err, unix.EROFS) && !errors.Is(err, fs.ErrPermission) || unix.Lstat(path, &st) != nil {
+		return err
+	}
+	link, notLink := os.Readlink(path)
+	if notLink != nil || filepath.IsAbs(link) && st.Uid == 0 {
+		return err
+	}
+	return fmt.Errorf("%w: %s is a symbolic link to %s, and the agent gets access only through an absolute link that belongs to root: "+
+		"if that directory is meant for the log alone, run ln -sfn %s %[2]s as root", err, path, link, target(path))
+}

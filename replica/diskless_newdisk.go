@@ -13,6 +13,7 @@ import (
 	"trinas/replica/disk"
 	"trinas/replica/group"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/env"
 	"trinas/replica/internal/incarnation"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/volume"
@@ -26,10 +27,11 @@ const primaryWait = 10 * time.Second
 // PrepareNewDisk gives a diskless node an unused data directory in place of the lost one. Close the
 // node then, and Open that directory. The node starts there as one that has lost all its state: it
 // has no vote until the other nodes have brought it up to date. From then on the old disk no longer
-// counts.
+// counts. The directory may also be the node's own, if that has lost its log (HasLostLog). Its replicas
+// are then deleted.
 //
-// It is refused without a majority, while a volume has its only replica on this node, and while the
-// old disk may have a volume's only current copy.
+// It is refused without a majority, while a volume has its only replica on this node, while the old
+// disk may have a volume's only current copy, and if it would delete the last good copy of a block.
 func (n *Node) PrepareNewDisk(ctx context.Context, fsys disk.FS) error {
 	return n.PrepareNewDiskAcceptingLoss(ctx, fsys, nil)
 }
@@ -40,7 +42,8 @@ func (n *Node) PrepareNewDiskAcceptingLoss(ctx context.Context, fsys disk.FS, ac
 	if n.diskless == nil {
 		return errors.New("this node runs with its data disk: to rebuild one failed replica, use trinas volume rebuild")
 	}
-	if err := datadir.CheckUnused(fsys); err != nil {
+	lostLog := n.HasLostLog(fsys)
+	if err := datadir.CheckUnused(fsys); err != nil && !lostLog {
 		return err
 	}
 	s, err := n.cluster.Current(ctx)
@@ -49,10 +52,21 @@ func (n *Node) PrepareNewDiskAcceptingLoss(ctx context.Context, fsys disk.FS, ac
 	}
 	volumes := n.assignedVolumes()
 	if err := n.checkOtherCopies(ctx, &s, volumes, accepted); err != nil {
+		if lostLog && !errors.Is(err, ErrNoVolume) {
+			err = fmt.Errorf("%w (a rebuild deletes this node's replicas: %s first)", err, saveWithRescue)
+		}
 		return err
 	}
+	if lostLog {
+		if err := n.checkSpareCopies(ctx, volumes, accepted); err != nil {
+			return err
+		}
+		if !LacksLog(fsys) {
+			return errors.New("the log is back, and nothing was deleted: the node uses it automatically (see trinas health)")
+		}
+	}
 	id := *n.keys.Identity()
-	id.Peers = s.Nodes
+	id.Peers, id.LogID = s.Nodes, env.RandomID()
 	err = datadir.Prepare(fsys, false, n.opt.SegmentBytes, n.log)
 	if err == nil {
 		err = makeEmptyReplicas(fsys, volumes)

@@ -2,8 +2,10 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"trinas/replica/cluster"
@@ -28,6 +30,16 @@ type disklessState struct {
 	leader atomic.Uint64 // of the cluster group, according to the other nodes
 }
 
+// setCause leaves out the advice to replace the node. A diskless node needs only a rebuild, which does
+// not stop its guests.
+func (s *disklessState) setCause(cause error) {
+	text := cause.Error()
+	if advice, ok := errors.AsType[replaceAdvice](cause); ok {
+		text = strings.Replace(text, advice.Error(), "", 1)
+	}
+	s.cause.Store(&text)
+}
+
 // OpenDiskless starts a node without its data directory, from the copy in Options.StateDisk. It never
 // touches Options.Disk. cause says what is wrong with that, and is reported to all nodes. It returns
 // ErrNoIdentity if there is no copy.
@@ -43,7 +55,7 @@ func OpenDiskless(opt Options, cause error) (*Node, error) {
 		return nil, err
 	}
 	state := &disklessState{}
-	state.cause.Store(new(cause.Error()))
+	state.setCause(cause)
 	return openNode(opt.withDefaults(), state)
 }
 
@@ -71,7 +83,7 @@ func (n *Node) Diskless() string {
 }
 
 // SetDisklessCause changes what Diskless returns. The node must be diskless.
-func (n *Node) SetDisklessCause(cause error) { n.diskless.cause.Store(new(cause.Error())) }
+func (n *Node) SetDisklessCause(cause error) { n.diskless.setCause(cause) }
 
 // isDiskless reports whether any node is known to be diskless.
 func (n *Node) isDiskless(node uint64) bool {

@@ -128,7 +128,7 @@ func (n *Node) open() error {
 		return err
 	}
 	n.wal, err = wal.Open(n.opt.Disk.Sub(datadir.LogDir), wal.Options{
-		SegmentBytes: n.opt.SegmentBytes, CacheBytes: n.opt.LogCacheBytes, QueueBytes: n.opt.ReceivedBytes,
+		ID: n.identity.LogID, SegmentBytes: n.opt.SegmentBytes, CacheBytes: n.opt.LogCacheBytes, QueueBytes: n.opt.ReceivedBytes,
 		OnSync: func(took time.Duration, bytes, _ int) {
 			n.speed.Synced(took, n.opt.Clock())
 			n.counters.synced(took, bytes)
@@ -262,6 +262,13 @@ func withReplaceAdvice(err error, node string) error {
 	if errors.As(err, new(*fs.PathError)) {
 		return err
 	}
-	return fmt.Errorf("%w; if that does not help, replace this node: run trinas node replace %s on another node, "+
-		"then trinas wipe and the printed join command on this one", err, node)
+	return fmt.Errorf("%w%w", err, replaceAdvice(node))
+}
+
+// replaceAdvice ends an error with the way to replace the node of that name.
+type replaceAdvice string
+
+func (node replaceAdvice) Error() string {
+	return "; if that does not help, replace this node: run trinas node replace " + string(node) + " on another node, " +
+		"then trinas wipe and the printed join command on this one"
 }

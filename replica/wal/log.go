@@ -32,6 +32,9 @@ var ErrClosed = errors.New("the write-ahead log is closed")
 
 // Options are a log's settings; a zero field takes its default.
 type Options struct {
+	// ID, unless it is 0, becomes the ID of a log without frames, and Open refuses a log with another
+	// one. It must be random.
+	ID uint64
 	// SegmentBytes is the size of a new segment: default 64 MiB, a multiple of disk.BlockBytes,
 	// 64 KiB to 2 GiB. One entry takes at most half of it, and at most MaxEntryBytes.
 	SegmentBytes int64

@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/binary"
 	"errors"
@@ -65,6 +66,9 @@ func (l *Log) recover() error {
 		}
 		l.logger.Debug("the log was read", "why", unread, "segments", len(l.segments), "by_index", l.indexed)
 	}
+	if l.opt.ID != 0 && l.id != 0 && l.id != l.opt.ID {
+		return fmt.Errorf("it is log %x, and this node has replaced its log with %x: unmount the old log device, and mount the new one", l.id, l.opt.ID)
+	}
 	if err := l.checkGroups(); err != nil {
 		return err
 	}
@@ -87,7 +91,7 @@ func (l *Log) recover() error {
 		return nil
 	}
 	if l.id == 0 {
-		l.id = newLogID()
+		l.id = cmp.Or(l.opt.ID, newLogID())
 	}
 	if len(l.segments) == 0 { // now rather than later: whoever opens the log hears of a full disk
 		return l.create()

@@ -138,10 +138,15 @@ func (c *cli) nodeRebuild() *cobra.Command {
 	var acceptLoss []string
 	cmd := &cobra.Command{
 		Use:   "rebuild",
-		Short: "Copy this node's replicas to its new, empty data disk",
+		Short: "Copy this node's replicas again after it has lost a disk",
 		Long: `Makes the empty data directory this node's again, after its disk was lost, and copies the replicas
 there from the other nodes. Run it on a node that runs without its data disk, once the new disk is
 mounted. The node's guests keep running. It votes again when the others have brought it up to date.
+
+After the loss of a log device, mount an empty one at log/ in the data directory, and leave the rest
+as it is. The replicas there cannot be used without their log, so the command deletes them first. It
+refuses that while a volume's other replicas are damaged, or on a disk with read errors, unless you
+name the volume with --accept-loss.
 
 The command needs a majority of the nodes. It is refused while a volume has its only replica on the
 old disk. It is also refused while one of this node's volumes has no primary, because the old disk

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -98,6 +99,10 @@ func (d *daemon) checkDisk() (replica.Membership, error) {
 	if err != nil {
 		return m, err
 	}
+	if replica.LacksLog(disk.OS(dir)) {
+		return m, &datadir.Missing{Dir: dir, Cause: "its log is missing", Do: "mount the log device at " + filepath.Join(dir, replica.LogDir) +
+			"; if that is a new one, run trinas node rebuild, which replaces this node's replicas with new copies"}
+	}
 	return m, datadir.Probe(dir, replica.LogDir)
 }
 
@@ -139,7 +144,8 @@ func (d *daemon) endRun(err error) {
 // rebuildWait is how long RebuildNode waits for a majority, and for the volumes' primaries.
 const rebuildWait = 20 * time.Second
 
-// RebuildNode gives a diskless node its empty data directory, and changes to a run that fills it.
+// RebuildNode gives a diskless node its empty data directory or log device, and changes to a run that
+// fills it.
 func (d *daemon) RebuildNode(ctx context.Context) (control.Setup, error) {
 	return d.RebuildNodeAcceptingLoss(ctx, nil)
 }
@@ -165,7 +171,7 @@ func (d *daemon) RebuildNodeAcceptingLoss(ctx context.Context, volumes []string)
 	defer d.releaseDataDir()
 	ctx, cancel := context.WithTimeout(ctx, rebuildWait)
 	defer cancel()
-	if err := d.checkSpace(node.Status(ctx)); err != nil {
+	if err := d.checkNewDisk(ctx, node); err != nil {
 		return control.Setup{}, err
 	}
 	if err := node.PrepareNewDiskAcceptingLoss(ctx, d.files, volumes); err != nil {
@@ -188,6 +194,17 @@ func (d *daemon) releaseDataDir() {
 		_ = d.lock.Release() // closing a directory loses nothing
 		d.lock = nil
 	}
+}
+
+// checkNewDisk returns why the data directory or its log device cannot take this node's replicas.
+func (d *daemon) checkNewDisk(ctx context.Context, node *replica.Node) error {
+	if err := datadir.LookForLog(d.config.DataDir, replica.LogDir); err != nil {
+		return err
+	}
+	if node.HasLostLog(d.files) { // the old replicas give way to the new ones
+		return datadir.ProbeWrite(d.config.DataDir, replica.LogDir)
+	}
+	return d.checkSpace(node.Status(ctx))
 }
 
 // checkSpace refuses a data directory that is too small for this node's replicas. That is usually a

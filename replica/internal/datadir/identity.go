@@ -50,6 +50,9 @@ type Identity struct {
 	Former []string `json:"former,omitempty"`
 	// Subnet is Options.Subnet as of Init or Join. Earlier versions ignore it.
 	Subnet string `json:"subnet,omitempty"`
+	// LogID is the ID of the log that the node's last rebuild has begun, or 0. It keeps the node from
+	// starting with its old log device. Earlier versions ignore it.
+	LogID uint64 `json:"log_id,omitempty"`
 }
 
 // ReadIdentity reads and validates node.json. It returns ErrNoIdentity if there is none.

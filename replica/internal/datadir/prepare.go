@@ -64,7 +64,11 @@ func Prepare(fsys disk.FS, witness bool, segmentBytes int64, log *slog.Logger) e
 	if err := markUnfinished(fsys); err != nil {
 		return err
 	}
-	if err := clearData(fsys); err != nil {
+	var keep []string
+	if used, err := wal.Exists(fsys.Sub(LogDir)); err == nil && !used && !witness {
+		keep = []string{LogDir} // it may be a symbolic link to the log device
+	}
+	if err := clearData(fsys, keep...); err != nil {
 		return err
 	}
 	if witness {
@@ -121,9 +125,12 @@ func ClearUnfinished(fsys disk.FS) error {
 	return nil
 }
 
-// clearData removes everything that Entries lists.
-func clearData(fsys disk.FS) error {
+// clearData removes everything that Entries lists, except for the names in keep.
+func clearData(fsys disk.FS, keep ...string) error {
 	for _, name := range Entries() {
+		if slices.Contains(keep, name) {
+			continue
+		}
 		err := fsys.RemoveAll(name)
 		// a mount point cannot be removed
 		if errors.Is(err, syscall.EBUSY) && isEmptyDir(fsys, name) {

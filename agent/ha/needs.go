@@ -112,7 +112,7 @@ func Problems(c Cluster, st replica.Status) (problems []replica.Problem) {
 		problems = append(problems, replica.Problem{Severity: replica.Warning, Check: "ha-node-without-storage",
 			Object: replica.ProblemObject{Nodes: nodes},
 			Text:   fmt.Sprintf("HA may place %s on %s, where the storage is not available", nameSome(byNodes[nodes]), strings.ReplaceAll(nodes, " ", ", ")),
-			Next:   "run trinas ha advise --apply"})
+			Next:   "run trinas ha advise --apply; it names those of your own rules that you have to change"})
 	}
 	return problems
 }

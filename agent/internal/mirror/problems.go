@@ -62,7 +62,7 @@ func (l *problems) addMirror(m control.Mirror) {
 		fmt.Sprintf("at the source, %s; or give it up with trinas mirror remove %s --guest NUMBER", cause, m.Name))
 	ids, _ = guestsWith(m.Guests, func(g control.MirroredGuest) (bool, string) { return g.Differs, "" })
 	l.addGuests("copy-differs", fmt.Sprintf("mirror %s: the copies of guests differ from their source", m.Name), ids,
-		"the next copy corrects that; run trinas verify at both sites")
+		"the next copy corrects that; run trinas verify VOLUME at both sites")
 	ids, cause = withBadBlocks(m.Guests)
 	l.addGuests("copy-bad-blocks", fmt.Sprintf("mirror %s: the newest copies of guests lack blocks that the source cannot read", m.Name), ids,
 		cause+"; see trinas health at the source: once the blocks are restored or overwritten there, the next copy has them")
@@ -97,7 +97,7 @@ func (l *problems) addOffer(o control.Offer, now time.Time) {
 	l.addGuests("copy-overdue", fmt.Sprintf("volume %s: the copies of guests at %s are overdue", o.Volume, o.Name), ids, cmp.Or(cause, "see trinas mirror status there"))
 	ids, cause = inState(o.Guests, control.GuestUnprotected)
 	l.addGuests("guest-not-mirrored", fmt.Sprintf("volume %s: guests get no copies at %s", o.Volume, o.Name), ids,
-		cause+"; or give it up there with trinas mirror remove --guest")
+		cause+"; or give it up there with trinas mirror remove MIRROR --guest NUMBER")
 	ids, cause = withBadBlocks(o.Guests)
 	l.addGuests("copy-bad-blocks", fmt.Sprintf("volume %s: the copies of guests at %s lack blocks that are bad here", o.Volume, o.Name), ids,
 		cause+"; trinas mirror status there lists them: once they are restored or overwritten here, the next copy has them")

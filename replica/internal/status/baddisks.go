@@ -37,6 +37,7 @@ type BadRange struct {
 var (
 	guestImage   = regexp.MustCompile(`^images/([0-9]+)/`)
 	restorePoint = regexp.MustCompile(`^point=([0-9]+)-`)
+	plainWord    = regexp.MustCompile(`^\w[\w./-]*$`)
 )
 
 // BadBlocksOf returns the bad blocks of a primary's replica, or nil if there are none.
@@ -82,8 +83,8 @@ func (v *VolumeStatus) BadBlockProblems() (l []Problem) {
 // badFileProblem describes the ranges of one file.
 func (v *VolumeStatus) badFileProblem(ranges []BadRange) Problem {
 	first := ranges[0]
-	p := Problem{Severity: Warning, Check: "bad-blocks", Guests: first.Guest, Object: Object{Volume: v.Name, File: first.Path},
-		Next: "no running guest needs them; delete those snapshots, or let them expire"}
+	p := Problem{Severity: Warning, Check: "bad-blocks", Guests: first.Guest, Object: Object{Volume: v.Name, File: first.Path}}
+	p.Next = "no running guest needs them; delete those snapshots, or let them expire"
 	if i := slices.IndexFunc(ranges, func(r BadRange) bool { return r.Live }); i >= 0 {
 		p.Severity, p.Next = Critical, v.nextForLiveRange(ranges[i])
 	}
@@ -123,14 +124,25 @@ func (r BadRange) where() string {
 
 func (v *VolumeStatus) nextForLiveRange(r BadRange) string {
 	const cure = "; overwriting or discarding a bad block cures it"
+	path := argument(string(r.Path), "PATH")
 	switch point := restorePoint.FindStringSubmatch(r.IntactIn); {
 	case point != nil:
 		return fmt.Sprintf("a restore point has an earlier version of byte %d: get the affected file with trinas points mount %s DIRECTORY --at %s%s",
 			r.Offset, point[1], r.IntactIn, cure)
 	case r.IntactIn != "" && !volume.IsAutomatic(r.IntactIn):
-		return fmt.Sprintf("snapshot %s has an earlier version of byte %d: copy it with trinas image clone --snapshot%s", text.Line(r.IntactIn), r.Offset, cure)
+		return fmt.Sprintf("snapshot %s has an earlier version of byte %d: copy it with trinas image clone %s %s NEW --snapshot %s%s",
+			text.Line(r.IntactIn), r.Offset, v.Name, path, argument(r.IntactIn, "NAME"), cure)
 	}
-	return "restore the affected data from a backup or a mirror, or save the rest with trinas image export --skip-bad-blocks" + cure
+	return fmt.Sprintf("restore the affected data from a backup or a mirror, or save the rest with trinas image export %s %s FILE --skip-bad-blocks%s", v.Name, path, cure)
+}
+
+// argument returns a user's name for a printed command, or the placeholder if a shell would not take the
+// name as it is.
+func argument(name, placeholder string) string {
+	if plainWord.MatchString(name) {
+		return name
+	}
+	return placeholder
 }
 
 // addDiskErrors reports a node whose disk has had read errors.
@@ -142,7 +154,8 @@ func (l *Problems) addDiskErrors(n *NodeStatus) {
 	if n.ReadErrors == 1 {
 		count = "1 unreadable sector"
 	}
-	l.Add(Warning, "disk-errors", OnNodes(n.Name), "check it with smartctl, run trinas verify --repair for its volumes, and replace it (trinas node rebuild)",
+	l.Add(Warning, "disk-errors", OnNodes(n.Name), "check it with smartctl, and run trinas verify VOLUME --repair for each of its volumes; "+
+		"to replace it, restart the agent without it, mount an empty one and run trinas node rebuild on "+n.Name,
 		"the data disk of %s has read errors: %s since the agent started", n.Name, count)
 }
 

@@ -15,8 +15,8 @@ func TestBadBlockProblems(t *testing.T) {
 		next     string
 	}{
 		"a restore point has it": {BadRange{Live: true, IntactIn: point}, false, Critical, "trinas points mount 100 DIRECTORY --at " + point},
-		"a snapshot has it":      {BadRange{Live: true, IntactIn: "monday"}, false, Critical, "snapshot monday has an earlier version"},
-		"nothing has it":         {BadRange{Live: true}, false, Critical, "trinas image export --skip-bad-blocks"},
+		"a snapshot has it":      {BadRange{Live: true, IntactIn: "monday"}, false, Critical, "snapshot monday has an earlier version of byte 0: copy it with trinas image clone vms PATH NEW --snapshot monday;"},
+		"nothing has it":         {BadRange{Live: true}, false, Critical, "trinas image export vms PATH FILE --skip-bad-blocks"},
 		"only in a snapshot":     {BadRange{Snapshots: []string{"monday"}}, false, Warning, "delete those snapshots"},
 		"a replica is away":      {BadRange{Live: true}, true, Critical, "bring back the replica on n3"},
 	} {

@@ -144,7 +144,7 @@ func (st *Status) judge(reported []Problem, gaps []quorum.BrokenLink, v *View) {
 		l.addVolume(st, &st.Volumes[i])
 	}
 	if st.Margin.MayFail == 0 && len(l) == 0 && !isSingleNodeMirror(v.State) {
-		next := "add nodes or replicas (trinas token, trinas volume replicas), or wait for a move to finish"
+		next := "add nodes or replicas (trinas token, trinas volume replicas VOLUME NUMBER), or wait for a move to finish"
 		if len(st.tally(nil, 0).faults) > 0 {
 			next = "stop no other node; if it lasts, see trinas node list, and the journal of that node"
 		}
@@ -207,7 +207,7 @@ func (l *Problems) addNode(st *Status, n *NodeStatus) {
 		l.Add(Warning, "address", OnNodes(n.Name), n.AddressRemedy, "node %s %s", n.Name, n.AddressTrouble)
 	}
 	if n.Diskless != "" {
-		l.Add(Warning, "node-diskless", OnNodes(n.Name), "repair or mount that disk; if it is lost, mount an empty one and run trinas node rebuild on "+n.Name,
+		l.Add(Warning, "node-diskless", OnNodes(n.Name), "repair or mount the data disk or log device; if it is lost, mount an empty one and run trinas node rebuild on "+n.Name,
 			"node %s runs without its data disk, and has no replica and no vote: %s", n.Name, n.Diskless)
 	}
 	l.addDiskErrors(n)
@@ -227,14 +227,15 @@ func (l *Problems) addVolume(st *Status, v *VolumeStatus) {
 	l.addSpace(v)
 	l.AddAll(v.BadBlockProblems()...)
 	if v.Missing > 0 {
-		l.Add(Warning, "replica-missing", Object{Volume: v.Name}, "create it on a node that has none (trinas volume rebuild), or join a new node (trinas token)", "volume %s lacks a replica", v.Name)
+		l.Add(Warning, "replica-missing", Object{Volume: v.Name}, fmt.Sprintf("create it on a node that has none (trinas volume rebuild %s NODE), or join a new node (trinas token)", v.Name),
+			"volume %s lacks a replica", v.Name)
 	}
 	for _, r := range v.Replicas {
 		replica := Object{Nodes: r.Node, Volume: v.Name}
 		switch {
 		case st.node(r.Node).Diskless != "": // addNode reports it once
 		case r.State == Failed:
-			l.Add(Warning, "replica-failed", replica, fmt.Sprintf("fix that cause; then trinas volume retry %s, or trinas volume rebuild %[1]s, on %s", v.Name, r.Node),
+			l.Add(Warning, "replica-failed", replica, fmt.Sprintf("fix that cause; then run trinas volume retry %s on %s, or trinas volume rebuild %[1]s %[2]s", v.Name, r.Node),
 				"the replica of volume %s on %s has failed: %s", v.Name, r.Node, r.Reason)
 		case v.Primary != "" && r.State != UpToDate && st.node(r.Node).Connected:
 			l.Add(Warning, "replica-behind", replica, "stop no other node until trinas status shows it UpToDate", "%s", st.faultOf(v, st.node(r.Node)).sentence)

@@ -371,7 +371,7 @@ func TestLostTail_Witness(t *testing.T) {
 	})
 }
 
-// Goal: a single replica has nobody to wait for, and reports the loss.
+// Goal: a single replica has nobody to wait for, and reports the loss until the admin mutes it.
 func TestLostTail_SingleReplica(t *testing.T) {
 	withTailRun(t, 1, func(r tailRun) {
 		r.writeAndCutPower()
@@ -381,6 +381,12 @@ func TestLostTail_SingleReplica(t *testing.T) {
 		r.must(err)
 		time.Sleep(time.Second)
 		r.mustSay(1, "writes-maybe-lost", "disk.raw")
+
+		_, advised, _ := strings.Cut(r.status(1).Health.Problems[0].Next, "trinas health mute ")
+		_, err = r.Node(1).Mute(context.Background(), advised, 0)
+		if texts := r.problem(1, "writes-maybe-lost"); err != nil || texts != "" {
+			t.Errorf("after the advised mute of %q: %v, %s", advised, err, texts)
+		}
 	})
 }
 

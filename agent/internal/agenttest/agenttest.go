@@ -109,7 +109,7 @@ func StartCluster(t *testing.T, n int, run RunFunc) []Agent {
 		c := Config(t)
 		c.Node = config.Node{Name: fmt.Sprintf("n%d", i+1)}
 		if n > 1 {
-			moveToMemory(t, &c)
+			MoveToMemory(t, &c)
 		}
 		a := Agent{Config: c}
 		a.Client, a.Stop = Start(t, c, run)
@@ -132,10 +132,10 @@ func StartCluster(t *testing.T, n int, run RunFunc) []Agent {
 	return out
 }
 
-// moveToMemory puts the data directory on a tmpfs, if the machine has a large one. When other programs
+// MoveToMemory puts the data directory on a tmpfs, if the machine has a large one. When other programs
 // keep the disk busy, a node rightly rates its log as slow. It then hands its primaries over and refuses
 // to activate images, which a test of something else does not expect.
-func moveToMemory(t *testing.T, c *config.Config) {
+func MoveToMemory(t *testing.T, c *config.Config) {
 	t.Helper()
 	const memory, needed = "/dev/shm", 4 << 30
 	var fs syscall.Statfs_t

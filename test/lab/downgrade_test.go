@@ -87,3 +87,31 @@ func TestDowngrade_MarksInLog(t *testing.T) {
 	u.must(far.AwaitUpToDate(u.ctx, "v", far.Name))
 	u.says(far, 0, "", "ls", "v")
 }
+
+// Goal: doing what the command says leads to a node that release 0.2.0 serves from, although it had a newer
+// checkpoint. Method: a real agent.
+func TestDowngrade_NewerCheckpoint(t *testing.T) {
+	t.Parallel()
+	old := programAt(t, release020)
+	u := newPlay(t, 3*time.Minute, Options{Binary: currentProgram(t), Nodes: 1, Config: "[checkpoint]\nincremental_above = \"1\"\n"})
+	n := u.lab.Nodes[0]
+	reconfigure := func(config string) {
+		n.config = config
+		u.must(n.configure())
+	}
+	u.must(u.lab.Form(u.ctx))
+	u.says(n, 0, "", "volume", "create", "v", "--replicas", "1", "--no-trash")
+	u.writeThroughAll()
+	u.says(n, 2, `volume v: release 0.2.0 does not know incremental checkpoints: set incremental_above = "0"`, prepareDowngrade(n, "0.2.0")...)
+
+	reconfigure("[checkpoint]\nincremental_above = \"0\"\n")
+	u.restartAs(n, n.binary)
+	u.must(n.AwaitUpToDate(u.ctx, "v", n.Name))
+	u.says(n, 2, "does not know checkpoint.incremental_above: remove the line", prepareDowngrade(n, "0.2.0")...)
+	reconfigure("")
+	u.says(n, 0, "This node is ready for release 0.2.0", prepareDowngrade(n, "0.2.0")...)
+
+	u.restartAs(n, old)
+	u.must(n.AwaitUpToDate(u.ctx, "v", n.Name))
+	u.readThroughAll()
+}

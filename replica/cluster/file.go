@@ -79,6 +79,8 @@ func read(fsys disk.FS, node string) (found onDisk, err error) {
 	case missing == len(Files):
 		found.wrong = nil
 		return found, nil
+	case len(good) == 0 && errors.Is(errors.Join(found.wrong...), fs.ErrPermission):
+		return found, fmt.Errorf("read the cluster's state: %w", errors.Join(found.wrong...)) // it is not lost
 	case len(good) == 0:
 		return found, LostError(node, found.wrong...)
 	}

@@ -119,6 +119,8 @@ func TestRun_RootsFiles(t *testing.T) {
 	check("all are root's", "")
 	must(t, os.Chown(c.DataDir, nobody, 0))
 	check("root's agent has run", "")
+	must(t, os.Chown(filepath.Join(c.DataDir, "node.json"), nobody, 0), os.MkdirAll(filepath.Join(c.DataDir, "cluster"), 0o700))
+	check("an interrupted upgrade has not reached the cluster's state", "")
 	must(t, filepath.WalkDir(c.DataDir, func(path string, _ os.DirEntry, _ error) error { return os.Chown(path, nobody, nobody) }))
 	segment := filepath.Join(c.DataDir, replica.LogDir, "0000000009.wal")
 	must(t, os.WriteFile(segment, nil, 0o600))

@@ -89,18 +89,19 @@ func TestDowngrade_MarksInLog(t *testing.T) {
 }
 
 // Goal: doing what the command says leads to a node that release 0.2.0 serves from, although it had a newer
-// checkpoint. Method: a real agent.
+// checkpoint. Method: real agents.
 func TestDowngrade_NewerCheckpoint(t *testing.T) {
 	t.Parallel()
 	old := programAt(t, release020)
-	u := newPlay(t, 3*time.Minute, Options{Binary: currentProgram(t), Nodes: 1, Config: "[checkpoint]\nincremental_above = \"1\"\n"})
+	u := newPlay(t, 3*time.Minute, Options{Binary: currentProgram(t), Config: "[checkpoint]\nincremental_above = \"1\"\n"})
 	n := u.lab.Nodes[0]
 	reconfigure := func(config string) {
 		n.config = config
 		u.must(n.configure())
 	}
 	u.must(u.lab.Form(u.ctx))
-	u.says(n, 0, "", "volume", "create", "v", "--replicas", "1", "--no-trash")
+	u.says(n, 0, "", "volume", "create", "v", "--no-trash")
+	u.allUpToDate()
 	u.writeThroughAll()
 	u.says(n, 2, `volume v: release 0.2.0 does not know incremental checkpoints: set incremental_above = "0"`, prepareDowngrade(n, "0.2.0")...)
 

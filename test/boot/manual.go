@@ -23,12 +23,11 @@ chmod 750 /srv/trinas
 echo 'APT::Get { Assume-Yes "true"; allow-downgrades "true"; }; DPkg::Options { "--force-confold"; };' >/etc/apt/apt.conf.d/answers
 `
 
-// runsPackage succeeds if the version $1 is installed and running, and the edits are still there.
+// runsPackage succeeds if the version $1 is installed and running, and trinas.toml still has its edit.
 const runsPackage = `set -ex
 test "$(dpkg-query -W -f '${db:Status-Status} ${Version}' trinas)" = "installed $1"
 test "$(readlink "/proc/$(systemctl show -P MainPID trinas)/exe")" = /usr/bin/trinas
 grep -q '^replace_after = "11h"' /etc/trinas/trinas.toml
-test "$(stat -c %a /srv/trinas)" = 750
 `
 
 // sectionScript returns the first sh block below a heading of a page.

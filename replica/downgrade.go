@@ -81,7 +81,7 @@ func (n *Node) downgradeObstacles(to olderRelease) (found []string) {
 		return append(found, "this node runs without its data disk, so its stored formats are unknown: see trinas health")
 	}
 	for _, f := range n.failures() {
-		found = append(found, fmt.Sprintf("%s is out of service on this node, so its stored formats are unknown: see trinas health", n.groupTitle(uint64(f.ID))))
+		found = append(found, fmt.Sprintf("%s is out of service on this node, so its stored formats are unknown: see trinas health", n.groupSubject(uint64(f.ID))))
 	}
 	if damage := n.files.Summary(); damage != "" {
 		found = append(found, damage+", and an older release may not start with that: see trinas health")
@@ -99,13 +99,6 @@ func featureOfClusterState(s *cluster.State) string {
 	return "a witness"
 }
 
-func (n *Node) groupTitle(id uint64) string {
-	if id == cluster.Group {
-		return "the cluster's state"
-	}
-	return "volume " + n.cluster.VolumeName(volume.ID(id))
-}
-
 // advanceDowngrade takes the next step towards a log that the release can replay.
 func (n *Node) advanceDowngrade(to olderRelease) (d Downgrade) {
 	if n.peers.HoldOps(to.ops) {
@@ -118,10 +111,10 @@ func (n *Node) advanceDowngrade(to olderRelease) (d Downgrade) {
 	}
 	pending, behind := n.supervisor.CheckpointAll()
 	if len(pending) > 0 {
-		return Downgrade{WaitsFor: "a checkpoint of " + n.groupTitle(pending[0].ID)}
+		return Downgrade{WaitsFor: "a checkpoint of " + n.groupSubject(pending[0].ID)}
 	}
 	for _, g := range n.replicas.List() {
-		title := n.groupTitle(g.ID)
+		title := n.groupSubject(g.ID)
 		switch {
 		case slices.Contains(behind, g):
 			d.Obstacles = append(d.Obstacles, title+" has no primary, or this node's replica is behind: try again when trinas status shows it UpToDate")

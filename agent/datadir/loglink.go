@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -25,15 +26,31 @@ func LookForLog(dir, logDir string) error {
 	return nil
 }
 
-// explainLink adds the cause to a refused write in path, if that is a symbolic link which the agent's
-// sandbox does not follow. The agent could have made or moved such a link itself (package grant).
-func explainLink(path string, err error) error {
-	var st unix.Stat_t
-	if !errors.Is(err, unix.EROFS) && !errors.Is(err, fs.ErrPermission) || unix.Lstat(path, &st) != nil {
-		return err
+// CheckLogLink returns an error if logDir is a link out of dir that the agent's sandbox will not follow.
+// It writes nothing, so it also works before the sandbox has been given dir.
+func CheckLogLink(dir, logDir string) error {
+	path := filepath.Join(dir, logDir)
+	if ungrantedLink(path) == "" || strings.HasPrefix(target(path), target(dir)+"/") {
+		return nil
 	}
-	link, notLink := os.Readlink(path)
-	if notLink != nil || filepath.IsAbs(link) && st.Uid == 0 {
+	return explainLink(path, unix.Faccessat(unix.AT_FDCWD, path, unix.W_OK, unix.AT_EACCESS))
+}
+
+// ungrantedLink returns the text of a symbolic link that the agent's sandbox does not follow, or "". The
+// agent could have made or moved such a link itself (package grant).
+func ungrantedLink(path string) string {
+	var st unix.Stat_t
+	link, err := os.Readlink(path)
+	if err != nil || unix.Lstat(path, &st) != nil || filepath.IsAbs(link) && st.Uid == 0 {
+		return ""
+	}
+	return link
+}
+
+// explainLink adds the cause to a refused write in path, if that is such a link.
+func explainLink(path string, err error) error {
+	link := ungrantedLink(path)
+	if link == "" || !errors.Is(err, unix.EROFS) && !errors.Is(err, fs.ErrPermission) {
 		return err
 	}
 	return fmt.Errorf("%w: %s is a symbolic link to %s, and the agent gets access only through an absolute link that belongs to root: "+

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"trinas/agent/datadir"
 	"trinas/agent/internal/grant"
 	"trinas/agent/internal/setup"
 	"trinas/replica"
@@ -31,6 +32,9 @@ func checkAccess(dir string) *Fault {
 			return newFault(Data, cause, hidden.Error())
 		}
 		return newFault(Data, cause, "chmod o+x "+closed)
+	}
+	if err := datadir.CheckLogLink(dir, replica.LogDir); err != nil {
+		return newFault(Data, "the log cannot be written: "+err.Error(), "replace the link")
 	}
 	for _, name := range append([]string{"."}, replica.DataEntries()...) {
 		path := filepath.Join(dir, name)

@@ -105,6 +105,19 @@ func TestRun_Access(t *testing.T) {
 	})
 }
 
+// Goal: a relative link to the log device is reported before a restart makes the node diskless.
+func TestRun_RelativeLogLink(t *testing.T) {
+	asUser(t, func(top string) {
+		c, device := newNode(t, filepath.Join(top, "data")), filepath.Join(top, "device")
+		link := filepath.Join(c.DataDir, replica.LogDir)
+		must(t, os.Rename(link, device), os.Symlink("../device", link))
+		expect(t, "writable, as with a drop-in", c, Member, "")
+		must(t, os.Chmod(device, 0o500))
+		expect(t, "read-only, as in the sandbox", c, Member, "ln -sfn "+device+" "+link)
+		must(t, os.Chmod(device, 0o700))
+	})
+}
+
 // Goal: root's files are no fault as long as the start gives them to the user.
 func TestRun_RootsFiles(t *testing.T) {
 	if os.Geteuid() != 0 {

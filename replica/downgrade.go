@@ -102,7 +102,8 @@ func featureOfClusterState(s *cluster.State) string {
 // advanceDowngrade takes the next step towards a log that the release can replay.
 func (n *Node) advanceDowngrade(to olderRelease) (d Downgrade) {
 	if n.peers.HoldOps(to.ops) {
-		n.log.Info("this node is being prepared for a downgrade, and its volumes use no newer operations until it restarts", "release", to.name)
+		n.log.Info("this node is being prepared for a downgrade, and its volumes use no newer operations until it restarts",
+			"event", "downgrade-begun", "release", to.name)
 		n.supervisor.ResetCheckpointRound()
 	}
 	if unaware := n.peers.UnawareOfHold(); len(unaware) > 0 {

@@ -23,6 +23,13 @@ func agentEvents() []Event {
 				"units that are ordered after it.",
 		},
 		{
+			Name: "downgrade-begun", ID: "3e2e2930aec24158abb190a39e69133b", Level: slog.LevelInfo,
+			Text: "This node is being prepared for an older release",
+			Meaning: "An admin or the package has run trinas node prepare-downgrade. The node's volumes use no operations " +
+				"that the older release does not know.",
+			Next: "Install the older release. To cancel the preparation instead, restart the agent.",
+		},
+		{
 			Name: "config-implausible", ID: "2be3d9efe9074c72868a947924a6c3d1", Level: slog.LevelWarn,
 			Text: "A value in the configuration is probably a mistake",
 			Meaning: "The value is valid, and the agent uses it. A common cause is a missing unit: " +

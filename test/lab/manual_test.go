@@ -72,6 +72,12 @@ func (r *manualReader) follow(steps []manualStep) {
 				r.startAll(n)
 			case command == "umount /srv/trinas":
 				r.must(os.RemoveAll(n.DataDir()))
+			case command == "umount --lazy /srv/trinas/log": // the agent has left the failed device before
+				r.stopNodes(n)
+				r.must(os.RemoveAll(filepath.Join(n.DataDir(), "log")))
+				r.startAll(n)
+			case strings.HasPrefix(command, "mkfs.ext4 -L trinas-log "):
+				r.must(os.Mkdir(filepath.Join(n.DataDir(), "log"), 0o700))
 			case program == "mkfs.ext4":
 				r.must(os.Mkdir(n.DataDir(), 0o700))
 			case program != "mount" && program != "umount":

@@ -113,7 +113,7 @@ test-long-sim: build/seeded ## the tests in virtual time, with the slow ones (SE
 	build/seeded test -seeds $(or $(SEEDS),2) -limit $(or $(SIM_LIMIT),10m)
 
 test-agents: test-packages ## the tests with agents as processes; as root also the quick scenarios of e2e
-	$(GO_TEST) -p 1 -parallel 3 $(WITH_AGENTS:%=./%)
+	$(GO_TEST) -p 1 $(WITH_AGENTS:%=./%)
 	@if [ "$$(id -u)" = 0 ] && [ -c /dev/net/tun ]; then $(MAKE) --no-print-directory e2e E2E_FLAGS=-quick; \
 	else echo "left out: the scenarios with a Linux NFS client, which need root and /dev/net/tun (make e2e)"; fi
 

@@ -235,7 +235,9 @@ func TestCloned(t *testing.T) {
 	u.must(err)
 	// The tests share one disk. If that is slow, the nodes say so and hand over, whatever the copy does.
 	if slices.ContainsFunc(events.Events, func(e control.Event) bool { return e.Event == "log-slow" }) {
-		events.Events = slices.DeleteFunc(events.Events, func(e control.Event) bool { return strings.HasPrefix(e.Event, "log-") || e.Event == "primary" })
+		events.Events = slices.DeleteFunc(events.Events, func(e control.Event) bool {
+			return slices.Contains([]string{"log-slow", "log-fast", "primary"}, e.Event)
+		})
 	}
 	twice := 0
 	for _, e := range events.Events {

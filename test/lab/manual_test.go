@@ -76,6 +76,7 @@ func (r *manualReader) follow(steps []manualStep) {
 				r.stopNodes(n)
 				r.must(os.RemoveAll(filepath.Join(n.DataDir(), "log")))
 				r.startAll(n)
+				r.trinas(n, "trinas health", "WARNING   node "+n.Name+" runs without its data disk")
 			case strings.HasPrefix(command, "mkfs.ext4 -L trinas-log "):
 				r.must(os.Mkdir(filepath.Join(n.DataDir(), "log"), 0o700))
 			case program == "mkfs.ext4":

@@ -23,11 +23,6 @@ import (
 // askTimeout bounds what check waits for the agent, the other nodes' answers included.
 const askTimeout = 5 * time.Second
 
-// exitStatus ends the program with a status of its own, after everything has been printed.
-type exitStatus int
-
-func (s exitStatus) Error() string { return fmt.Sprintf("exit status %d", int(s)) }
-
 func (c *cli) checkCommand() *cobra.Command {
 	var configPath string
 	var network bool

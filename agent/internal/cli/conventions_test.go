@@ -104,7 +104,7 @@ func TestProgress_HeldBack(t *testing.T) {
 	p := newProgress(term.NewScreen(&out), false)
 	p.say("one")
 	p.say("two")
-	p.said = p.said.Add(-moveLookPipe)
+	p.said = p.said.Add(-progressInterval)
 	p.say("two")
 	if out.String() != "one\ntwo\n" {
 		t.Errorf("%q", out.String())

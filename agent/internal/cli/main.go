@@ -9,6 +9,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"os/signal"
 	"strings"
@@ -19,6 +20,11 @@ import (
 	"trinas/agent/notify"
 	"trinas/replica/text"
 )
+
+// exitStatus ends the program with a status of its own, after everything has been printed.
+type exitStatus int
+
+func (s exitStatus) Error() string { return fmt.Sprintf("exit status %d", int(s)) }
 
 // Main runs the command that os.Args names. It returns if the command succeeds, and otherwise exits
 // the process with a non-zero status.

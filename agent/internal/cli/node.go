@@ -204,10 +204,3 @@ data, whatever NODE did.`,
 		},
 	}
 }
-
-func (c *cli) completeNode(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-	if len(args) > 0 {
-		return nil, cobra.ShellCompDirectiveNoFileComp
-	}
-	return c.nodeNames(cmd), cobra.ShellCompDirectiveNoFileComp
-}

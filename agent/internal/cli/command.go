@@ -42,11 +42,7 @@ A write is acknowledged once a majority of the volume's nodes has it on disk.
 
 To set up a cluster, run "trinas init" on the first node, "trinas join" on the others, and then
 "trinas volume create". "trinas health" says whether all is well. The manual is in
-/usr/share/doc/trinas/docs, or below the PREFIX of "make install".
-
-Unprintable characters in names are shown as escapes, such as \x1b. JSON output has the exact text.
-There, a file name that is not UTF-8 is percent-encoded and marked with a double slash
-(images/100//a%FF.raw). Commands accept that form too.`,
+/usr/share/doc/trinas/docs, or below the PREFIX of "make install".`,
 		Example: `  trinas init --name office
   trinas volume create vms
   trinas status`,
@@ -65,44 +61,39 @@ There, a file name that is not UTF-8 is percent-encoded and marked with a double
 	root.PersistentFlags().StringVar(&c.socket, "socket", config.Socket, "control `socket` of the agent to ask")
 	root.PersistentFlags().BoolVar(&c.json, "json", false, "print JSON")
 	root.Flags().BoolVarP(&showVersion, "version", "V", false, "print the version of this program")
-	root.AddCommand(
-		c.agentCommand(),
-		c.initCommand(),
-		c.joinCommand(),
-		c.tokenCommand(),
-		c.nodeCommand(),
-		c.keysCommand(),
-		c.volumeCommand(),
-		c.verifyCommand(),
-		c.imageCommand(),
-		c.lsCommand(),
-		c.benchCommand(),
-		c.trashCommand(),
-		c.protectCommand(),
-		c.pointsCommand(),
-		c.restoreCommand(),
-		c.mirrorCommand(),
-		c.haCommand(),
-		c.statusCommand(),
-		c.healthCommand(),
-		c.dfCommand(),
-		c.alertCommand(),
-		c.loadCommand(),
-		c.topCommand(),
-		c.eventsCommand(),
-		c.webCommand(),
-		c.drillCommand(),
-		c.checkCommand(),
-		c.rescueCommand(),
-		c.wipeCommand(),
-		c.versionCommand(),
-		c.doorCommand(),
-		c.dataCommand(),
-		c.mayRestartCommand(),
-		c.mountedCommand(),
-	)
+	c.addCommands(root)
 	c.applyConventions(root)
 	return root
+}
+
+// addCommands registers the commands in the groups in which the help lists them.
+func (c *cli) addCommands(root *cobra.Command) {
+	group := func(id, title string, commands ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: id, Title: title})
+		for _, cmd := range commands {
+			cmd.GroupID = id
+		}
+		root.AddCommand(commands...)
+	}
+	group("setup", "Set up the cluster:",
+		c.initCommand(), c.joinCommand(), c.tokenCommand(), c.nodeCommand(), c.keysCommand(), c.checkCommand(),
+		c.haCommand(), c.agentCommand())
+	group("volumes", "Manage volumes and their files:",
+		c.volumeCommand(), c.imageCommand(), c.lsCommand(), c.dfCommand())
+	group("protect", "Protect and restore guests:",
+		c.trashCommand(), c.protectCommand(), c.pointsCommand(), c.restoreCommand(), c.mirrorCommand())
+	group("monitor", "Monitor and measure:",
+		c.statusCommand(), c.healthCommand(), c.eventsCommand(), c.loadCommand(), c.topCommand(), c.webCommand(),
+		c.alertCommand(), c.benchCommand(), c.drillCommand())
+	group("repair", "Repair:",
+		c.verifyCommand(), c.rescueCommand(), c.wipeCommand())
+	group("program", "About this program:",
+		c.versionCommand())
+	root.SetHelpCommandGroupID("program")
+	root.SetCompletionCommandGroupID("program")
+
+	// These are hidden. The units and the package's scripts run them.
+	root.AddCommand(c.doorCommand(), c.dataCommand(), c.mayRestartCommand(), c.mountedCommand())
 }
 
 // help is what a command does that only has others under it; its Args refuse unknown ones.

@@ -58,3 +58,26 @@ func TestCommand(t *testing.T) {
 		}
 	}
 }
+
+// Goal: trinas --help lists every visible command under the title of a task, including those that cobra adds.
+func TestCommand_HelpGroups(t *testing.T) {
+	var help bytes.Buffer
+	root := New(testVersion, &help, io.Discard)
+	root.SetArgs([]string{"--help"})
+	if err := root.ExecuteContext(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	sections := map[string]string{}
+	for _, group := range root.Groups() {
+		_, rest, _ := strings.Cut(help.String(), "\n"+group.Title)
+		sections[group.ID], _, _ = strings.Cut(rest, "\n\n")
+	}
+	for _, cmd := range root.Commands() {
+		if !cmd.Hidden && !strings.Contains(sections[cmd.GroupID], "\n  "+cmd.Name()+" ") {
+			t.Errorf("the help lists %s in no group: give it one in addCommands", cmd.CommandPath())
+		}
+	}
+	if strings.Contains(help.String(), "Additional Commands") {
+		t.Errorf("the help has a section for commands without a group:\n%s", &help)
+	}
+}

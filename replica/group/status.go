@@ -58,7 +58,7 @@ func votersOf(st raft.Status) quorum.Voters {
 }
 
 // Status returns the group's status; ok is false if the group is closed. It waits for the owner of
-// the Raft loop, which never blocks.
+// the Raft loop, which blocks only if it reads old entries from a disk that stalls.
 func (g *Group) Status() (s Status, ok bool) {
 	got := make(chan struct{})
 	g.post(event{call: func() { s, ok = g.status(), true; close(got) }, closing: got})

@@ -26,6 +26,7 @@ import (
 const (
 	checkEvery  = 500 * time.Millisecond
 	reasonEvery = 2 * time.Second
+	statusWait  = 250 * time.Millisecond // see askStatus
 )
 
 // ErrNoPrimary means that a request has stopped waiting for a primary, and was not executed.
@@ -35,7 +36,7 @@ var ErrNoPrimary = errors.New("the volume has no primary")
 type Tracker struct {
 	*env.Env
 	Cluster *catalog.Catalog
-	// Status returns the cluster's status, which explains a wait.
+	// Status returns the cluster's status, which explains a wait. It may block while a disk stalls.
 	Status func(context.Context) status.Status
 	// Serves reports whether a request for a volume could reach a primary now. It never blocks.
 	Serves func(*cluster.Volume) bool
@@ -49,6 +50,7 @@ type Tracker struct {
 	slots   sync.Map                      // a node's ID to *Slots
 	volumes sync.Map                      // volume.ID to *requests
 	waits   atomic.Pointer[[]status.Wait] // as of the last check
+	asked   chan status.Status            // of the last call of Status; only check uses it
 }
 
 // Start begins to check the waiting times, until the node closes.
@@ -169,7 +171,7 @@ func (r *requests) look(now time.Duration) (since time.Duration, count int) {
 
 func (d *Tracker) check(ctx context.Context) {
 	var waits []status.Wait
-	current := sync.OnceValue(func() *status.Status { return new(d.Status(ctx)) })
+	current := sync.OnceValue(func() *status.Status { return d.askStatus(ctx) })
 	d.volumes.Range(func(id, value any) bool {
 		r := value.(*requests)
 		if d.checkVolume(id.(volume.ID), r, current); r.since != 0 {
@@ -179,6 +181,23 @@ func (d *Tracker) check(ctx context.Context) {
 	})
 	slices.SortFunc(waits, func(a, b status.Wait) int { return strings.Compare(a.Volume, b.Volume) })
 	d.waits.Store(&waits)
+}
+
+// askStatus returns the cluster's status, or nil if that takes longer than statusWait. A stalled disk
+// must not keep the waits that it causes from being reported. At most one call of Status is in flight.
+func (d *Tracker) askStatus(ctx context.Context) *status.Status {
+	if d.asked == nil || len(d.asked) > 0 { // an answer that came too late is outdated
+		asked := make(chan status.Status, 1)
+		d.asked = asked
+		d.Go(func() { asked <- d.Status(ctx) })
+	}
+	select {
+	case st := <-d.asked:
+		d.asked = nil
+		return &st
+	case <-time.After(statusWait):
+		return nil
+	}
 }
 
 func (d *Tracker) checkVolume(id volume.ID, r *requests, current func() *status.Status) {
@@ -191,7 +210,7 @@ func (d *Tracker) checkVolume(id volume.ID, r *requests, current func() *status.
 	}
 	// QEMU pauses a guest on ENOSPC and sends no further requests. A refusal therefore counts for
 	// as long as the volume stays full.
-	if r.refused.first != 0 && now-r.refused.last > waitingKept && now-r.explained >= reasonEvery && !status.IsFull(current(), id) {
+	if r.refused.first != 0 && now-r.refused.last > waitingKept && now-r.explained >= reasonEvery && current() != nil && !status.IsFull(current(), id) {
 		r.refused.first = 0
 	}
 	refused := since == 0 && r.refused.first != 0

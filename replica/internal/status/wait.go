@@ -25,8 +25,11 @@ type Wait struct {
 }
 
 // ExplainWait returns the most likely reason why this node's requests for a volume are not served,
-// and the next step for the admin.
+// and the next step for the admin. st is nil if the node could not get its own status in time.
 func ExplainWait(st *Status, id volume.ID, refused bool) (reason, next string) {
+	if st == nil {
+		return "a disk of this node does not answer", "check its disks (trinas load, smartctl), and see the kernel's log"
+	}
 	v := st.volume(id)
 	t, fullIDs := st.tally(v, 0), st.fullNodes(v)
 	full := st.namesOf(fullIDs)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"trinas/internal/volumefs"
 	"trinas/replica/text"
 	"trinas/replica/volume"
 )
@@ -41,12 +42,12 @@ func NewEntry(file string, attr volume.Attr) Entry {
 // Find looks up a path from the volume's root, and follows no symbolic link. It returns the zero
 // Attr if there is no such file. Errors: ctx's, replica.ErrNoVolume.
 func Find(ctx context.Context, node Doer, vol volume.ID, file string) (volume.Attr, error) {
-	return (&lister{ctx: ctx, node: node, vol: vol}).walk(file)
+	return volumefs.On(node.Do, vol).Find(ctx, file)
 }
 
 // Head returns the first HeadBytes of a file, or all of a shorter one. Errors as of Find.
 func Head(ctx context.Context, node Doer, vol volume.ID, file volume.Attr) ([]byte, error) {
-	return (&lister{ctx: ctx, node: node, vol: vol}).read(file, 0, HeadBytes)
+	return newLister(ctx, node, vol).read(file, 0, HeadBytes)
 }
 
 // Bounds of Entries, which keep its result within a reply of the control API.
@@ -61,7 +62,7 @@ var ErrTooManyEntries = fmt.Errorf("more than %d files, or %d MiB of names", max
 // Entries lists a directory, sorted by path. It descends into the subdirectories that descend
 // accepts. Errors: those of Find, and ErrTooManyEntries.
 func Entries(ctx context.Context, node Doer, vol volume.ID, dir Entry, descend func(Entry) bool) ([]Entry, error) {
-	l := lister{ctx: ctx, node: node, vol: vol}
+	l := newLister(ctx, node, vol)
 	entries, pathBytes := []Entry{}, 0
 	for pending := []Entry{dir}; len(pending) > 0; pending = pending[1:] {
 		err := l.each(pending[0].Attr, func(d *volume.DirEntry) error {

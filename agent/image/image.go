@@ -16,6 +16,7 @@ import (
 	"strings"
 	"syscall"
 
+	"trinas/internal/volumefs"
 	"trinas/replica/text"
 	"trinas/replica/volume"
 )
@@ -52,8 +53,8 @@ const Folder = "images"
 // the volume. A volume without that directory has none. Errors: ctx's, replica.ErrNoVolume; more than
 // 65,536 images.
 func List(ctx context.Context, node Doer, vol volume.ID, folder, vmid string) ([]Image, error) {
-	l := lister{ctx: ctx, node: node, vol: vol, images: []Image{}}
-	top, err := l.walk(folder)
+	l := newLister(ctx, node, vol)
+	top, err := l.files.Find(ctx, folder)
 	if err != nil || top.Type != volume.Directory {
 		return l.images, err
 	}
@@ -69,8 +70,8 @@ func List(ctx context.Context, node Doer, vol volume.ID, folder, vmid string) ([
 // Stat returns what is known of one file, at file from the volume's root; found is false where there is
 // no regular file. Errors: ctx's, replica.ErrNoVolume.
 func Stat(ctx context.Context, node Doer, vol volume.ID, file string) (image Image, found bool, err error) {
-	l := lister{ctx: ctx, node: node, vol: vol}
-	attr, err := l.walk(file)
+	l := newLister(ctx, node, vol)
+	attr, err := l.files.Find(ctx, file)
 	if err != nil || attr.Type != volume.Regular {
 		return Image{}, false, err
 	}
@@ -80,20 +81,19 @@ func Stat(ctx context.Context, node Doer, vol volume.ID, file string) (image Ima
 
 // Describe is Stat for a file whose attributes are known.
 func Describe(ctx context.Context, node Doer, vol volume.ID, file string, attr volume.Attr) (Image, error) {
-	l := lister{ctx: ctx, node: node, vol: vol}
-	return l.describe(file, attr)
+	return newLister(ctx, node, vol).describe(file, attr)
 }
 
 // Map returns the next ranges of a file that are no holes, from offset on; whole: there are no others. found and errors as of Stat.
 func Map(ctx context.Context, node Doer, vol volume.ID, file string, offset uint64) (runs []volume.Run, whole, found bool, err error) {
-	l := lister{ctx: ctx, node: node, vol: vol}
-	attr, err := l.walk(file)
+	l := newLister(ctx, node, vol)
+	attr, err := l.files.Find(ctx, file)
 	if err != nil || attr.Type != volume.Regular {
 		return nil, false, false, err
 	}
-	op, res := volume.Op{Kind: volume.ReadMap, File: attr.File, Gen: attr.Gen, Offset: offset}, volume.Result{}
-	if err := node.Do(ctx, vol, &op, &res); err != nil || res.Err != volume.OK {
-		return nil, false, false, err
+	res, err := l.files.Run(ctx, volume.Op{Kind: volume.ReadMap, File: attr.File, Gen: attr.Gen, Offset: offset})
+	if err != nil {
+		return nil, false, false, volumefs.IgnoreRefusal(err)
 	}
 	runs, err = volume.DecodeMap(res.Data)
 	return runs, res.EOF, true, err
@@ -102,9 +102,9 @@ func Map(ctx context.Context, node Doer, vol volume.ID, file string, offset uint
 // Chain returns the image at file and the snapshots that Proxmox keeps of it as files of their own, which
 // it backs: snap-SNAPSHOT-FILE beside it.
 func Chain(ctx context.Context, node Doer, vol volume.ID, file string) ([]string, error) {
-	l := lister{ctx: ctx, node: node, vol: vol}
+	l := newLister(ctx, node, vol)
 	folder, base := path.Split(path.Clean(file))
-	dir, err := l.walk(folder)
+	dir, err := l.files.Find(ctx, folder)
 	if err != nil {
 		return nil, err
 	}
@@ -124,9 +124,12 @@ func Chain(ctx context.Context, node Doer, vol volume.ID, file string) ([]string
 // lister gathers images.
 type lister struct {
 	ctx    context.Context
-	node   Doer
-	vol    volume.ID
+	files  volumefs.Do
 	images []Image
+}
+
+func newLister(ctx context.Context, node Doer, vol volume.ID) *lister {
+	return &lister{ctx: ctx, files: volumefs.On(node.Do, vol), images: []Image{}}
 }
 
 // guest adds the images in one guest's directory.
@@ -222,69 +225,15 @@ func (l *lister) qcow2Header(image *Image, file volume.Attr) error {
 
 // read gives up to count bytes of a file; none of one that went meanwhile. A bad block gives syscall.EIO.
 func (l *lister) read(file volume.Attr, offset uint64, count uint32) ([]byte, error) {
-	op := volume.Op{Kind: volume.Read, File: file.File, Gen: file.Gen, Offset: offset, Count: count,
-		Data: make([]byte, 0, count)}
-	var res volume.Result
-	if err := l.node.Do(l.ctx, l.vol, &op, &res); err != nil {
-		return nil, err
-	}
-	if res.Err == volume.EIO {
+	res, err := l.files.Run(l.ctx, volume.Op{Kind: volume.Read, File: file.File, Gen: file.Gen, Offset: offset, Count: count,
+		Data: make([]byte, 0, count)})
+	if volumefs.Refusal(err) == volume.EIO {
 		return nil, syscall.EIO
 	}
-	return res.Data, nil
+	return res.Data, volumefs.IgnoreRefusal(err)
 }
 
-// walk looks a path up, from the root; the zero Attr when it is not there.
-func (l *lister) walk(file string) (volume.Attr, error) {
-	at := volume.Attr{File: volume.RootID, Gen: 1, Type: volume.Directory}
-	for name := range strings.FieldsFuncSeq(file, func(r rune) bool { return r == '/' }) {
-		if name == "." || name == ".." || at.Type != volume.Directory {
-			return volume.Attr{}, nil
-		}
-		var err error
-		if at, err = l.find(at, name); err != nil {
-			return volume.Attr{}, err
-		}
-	}
-	return at, nil
-}
-
-// find looks a name up; the zero Attr when it is not there.
-func (l *lister) find(dir volume.Attr, name string) (volume.Attr, error) {
-	op := volume.Op{Kind: volume.Lookup, File: dir.File, Gen: dir.Gen, Name: name}
-	var res volume.Result
-	if err := l.node.Do(l.ctx, l.vol, &op, &res); err != nil || res.Err != volume.OK {
-		return volume.Attr{}, err
-	}
-	return res.Obj.After, nil
-}
-
-// How much of a directory is asked for at a time.
-const (
-	entriesPerCall = 1024
-	bytesPerCall   = 256 << 10
-)
-
-// each calls do for every entry of a directory but "." and "..".
-func (l *lister) each(dir volume.Attr, do func(*volume.DirEntry) error) error {
-	op := volume.Op{Kind: volume.ReadDir, File: dir.File, Gen: dir.Gen, Count: entriesPerCall, Size: bytesPerCall}
-	for {
-		var res volume.Result
-		if err := l.node.Do(l.ctx, l.vol, &op, &res); err != nil || res.Err != volume.OK {
-			return err
-		}
-		for i := range res.Entries {
-			e := &res.Entries[i]
-			op.Offset = e.Cookie
-			if e.Name == "." || e.Name == ".." {
-				continue
-			}
-			if err := do(e); err != nil {
-				return err
-			}
-		}
-		if res.EOF || len(res.Entries) == 0 {
-			return nil
-		}
-	}
+// each calls visit for the entries of a directory. A directory that was removed meanwhile has none.
+func (l *lister) each(dir volume.Attr, visit func(*volume.DirEntry) error) error {
+	return volumefs.IgnoreRefusal(l.files.ReadDir(l.ctx, dir, visit))
 }

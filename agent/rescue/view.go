@@ -1,80 +1,72 @@
 package rescue
 
 import (
+	"context"
 	"io"
 	"io/fs"
 	"path"
-	"strings"
 	"syscall"
 
+	"trinas/internal/volumefs"
 	"trinas/replica/volume"
 )
 
-// query asks as root (the zero Cred): permissions in the volume bind its users, not a rescuer.
-func (v *Volume) query(op, name string, q *volume.Op) (volume.Result, error) {
-	res, err := v.replica.Query(q)
-	if err == nil && res.Err != volume.OK {
-		err = syscall.Errno(res.Err)
+// client returns the client for the replica. It acts as root: permissions in the volume bind its users,
+// not a rescuer.
+func (v *Volume) client() volumefs.Do {
+	return func(_ context.Context, op *volume.Op, res *volume.Result) (err error) {
+		*res, err = v.replica.Query(op)
+		return err
 	}
-	if err != nil {
-		return res, &fs.PathError{Op: op, Path: "/" + v.Name + "/" + name, Err: err}
+}
+
+// pathError converts an error of the client, which may be nil, into the form that package os uses.
+func (v *Volume) pathError(op, name string, err error) error {
+	if err == nil {
+		return nil
 	}
-	return res, nil
+	if errno := volumefs.Refusal(err); errno != volume.OK {
+		err = syscall.Errno(errno) // os.IsNotExist unwraps only the PathError
+	}
+	return &fs.PathError{Op: op, Path: "/" + v.Name + "/" + name, Err: err}
+}
+
+func (v *Volume) query(op, name string, q volume.Op) (volume.Result, error) {
+	res, err := v.client().Run(context.Background(), q)
+	return res, v.pathError(op, name, err)
 }
 
 // Lookup finds a file by its path, relative to the volume's root, without following symbolic
 // links. "" is the root.
 func (v *Volume) Lookup(name string) (volume.Attr, error) {
-	res, err := v.query("open", name, &volume.Op{Kind: volume.GetAttr, File: volume.RootID, Gen: 1})
-	if err != nil {
-		return volume.Attr{}, err
+	file, err := v.client().Lookup(context.Background(), path.Clean("/"+name))
+	if err != nil || file.File != volume.RootID {
+		return file, v.pathError("open", name, err)
 	}
-	attr := res.Obj.After
-	for _, part := range split(name) {
-		res, err := v.query("open", name, &volume.Op{Kind: volume.Lookup, File: attr.File, Gen: attr.Gen, Name: part})
-		if err != nil {
-			return volume.Attr{}, err
-		}
-		attr = res.Obj.After
-	}
-	return attr, nil
+	res, err := v.query("open", name, volume.Op{Kind: volume.GetAttr, File: file.File, Gen: file.Gen})
+	return res.Obj.After, err
 }
 
 // split returns the components of a cleaned path.
-func split(name string) []string {
-	name = strings.Trim(path.Clean("/"+name), "/")
-	if name == "" {
-		return nil
-	}
-	return strings.Split(name, "/")
-}
+func split(name string) []string { return volumefs.Split(path.Clean("/" + name)) }
 
 // ReadDir lists a directory in the order of its cookies, without "." and "..". name is for
 // messages.
 func (v *Volume) ReadDir(dir volume.Attr, name string) ([]volume.DirEntry, error) {
-	const page = 1024
-	var out []volume.DirEntry
-	for cookie := uint64(0); ; {
-		res, err := v.query("list", name, &volume.Op{Kind: volume.ReadDir, File: dir.File, Gen: dir.Gen,
-			Offset: cookie, Count: page, Size: page * (volume.NameBytes + 200)})
-		if err != nil {
-			return nil, err
-		}
-		for _, e := range res.Entries {
-			if e.Name != "." && e.Name != ".." {
-				out = append(out, e)
-			}
-			cookie = e.Cookie
-		}
-		if res.EOF || len(res.Entries) == 0 {
-			return out, nil
-		}
+	var entries []volume.DirEntry
+	err := v.client().ReadDir(context.Background(), dir, func(e *volume.DirEntry) error {
+		entries = append(entries, *e)
+		return nil
+	})
+	if err != nil {
+		return nil, v.pathError("list", name, err)
 	}
+	return entries, nil
 }
 
 // ReadLink returns a symbolic link's target.
 func (v *Volume) ReadLink(link volume.Attr, name string) (string, error) {
-	res, err := v.query("readlink", name, &volume.Op{Kind: volume.ReadLink, File: link.File, Gen: link.Gen})
+	res, err := v.query("readlink", name, volume.Op{Kind: volume.ReadLink, File: link.File, Gen: link.Gen})
 	return string(res.Data), err
 }
 
@@ -86,7 +78,7 @@ func (v *Volume) readAt(file volume.Attr, name string, p []byte, off int64) (int
 	done := 0
 	for done < len(p) {
 		want := min(len(p)-done, volume.MaxIOBytes)
-		res, err := v.query("read", name, &volume.Op{Kind: volume.Read, File: file.File, Gen: file.Gen,
+		res, err := v.query("read", name, volume.Op{Kind: volume.Read, File: file.File, Gen: file.Gen,
 			Offset: uint64(off) + uint64(done), Count: uint32(want), Data: p[done : done : done+want]})
 		if err != nil {
 			return done, err

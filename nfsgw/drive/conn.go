@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"trinas/internal/volumefs"
 	"trinas/nfsgw/nbd"
 	"trinas/replica/text"
 	"trinas/replica/volume"
@@ -148,14 +149,12 @@ type found struct {
 
 // Name is the export's name of the image at path from a volume's root.
 func Name(volume, path string) string {
-	b, err := text.Name(strings.Join(strings.FieldsFunc(path, isSlash), "/")).MarshalText()
+	b, err := text.Name(strings.Join(volumefs.Split(path), "/")).MarshalText()
 	if err != nil { // it cannot fail
 		return volume + "/" + path
 	}
 	return volume + "/" + string(b)
 }
-
-func isSlash(r rune) bool { return r == '/' }
 
 // find looks an export up. It waits while the volume has no primary.
 func (s *Server) find(ctx context.Context, name string) (found, error) {
@@ -163,7 +162,7 @@ func (s *Server) find(ctx context.Context, name string) (found, error) {
 		return found{}, fmt.Errorf("%w as %s: %s", nbd.ErrNoExport, name, fmt.Sprintf(format, a...))
 	}
 	vol, path, _ := strings.Cut(name, "/")
-	names := strings.FieldsFunc(string(text.ParseName(path)), isSlash)
+	names := volumefs.Split(string(text.ParseName(path)))
 	exports := s.node.Exports()
 	at := slices.IndexFunc(exports, func(e Export) bool { return e.Name == vol })
 	switch {
@@ -174,21 +173,13 @@ func (s *Server) find(ctx context.Context, name string) (found, error) {
 	}
 	f := found{name: name, volume: vol, path: strings.Join(names, "/")}
 	f.vol = exports[at].ID
-	file := volume.Attr{File: volume.RootID, Gen: 1, Type: volume.Directory}
-	for _, n := range names {
-		if n == "." || n == ".." || len(n) > volume.NameBytes || file.Type != volume.Directory {
-			return refuse("there is no such file")
-		}
-		op, res := volume.Op{Kind: volume.Lookup, File: file.File, Gen: file.Gen, Name: n}, volume.Result{}
-		if err := s.node.Do(ctx, f.vol, &op, &res); err != nil {
-			return found{}, fmt.Errorf("look up %s: %w", name, err)
-		}
-		if res.Err != volume.OK {
-			return refuse("there is no such file")
-		}
-		file = res.Obj.After
-	}
-	if file.Type != volume.Regular {
+	file, err := volumefs.On(s.node.Do, f.vol).Find(ctx, f.path)
+	switch {
+	case err != nil:
+		return found{}, fmt.Errorf("look up %s: %w", name, err)
+	case file.File == 0:
+		return refuse("there is no such file")
+	case file.Type != volume.Regular:
 		return refuse("it is no image")
 	}
 	f.file, f.gen, f.size = file.File, file.Gen, int64(file.SizeBytes)

@@ -12,11 +12,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -25,6 +23,7 @@ import (
 	"trinas/agent/internal/imageusers"
 	"trinas/agent/internal/store"
 	"trinas/agent/pve"
+	"trinas/internal/volumefs"
 	"trinas/replica"
 	"trinas/replica/text"
 	"trinas/replica/volume"
@@ -50,7 +49,7 @@ type Service struct {
 
 	// A volume remembers a limited number of replies per client. Writes count as another client, so
 	// that they never evict the reply to a change of a name.
-	writes, changes requestIDs
+	writes, changes volumefs.IDs
 
 	mu   sync.Mutex
 	held map[string]bool // the names of the temporary files that are in use
@@ -58,53 +57,49 @@ type Service struct {
 
 // New returns the service of a node. The caller also runs Sweep.
 func New(node *replica.Node, guarded *imageusers.Node, proxmox pve.Dir, log *slog.Logger) *Service {
-	s := &Service{node: node, guarded: guarded, proxmox: proxmox, log: log, records: store.NewClient(node), held: map[string]bool{}}
-	s.writes.client, s.changes.client = rand.Uint64(), rand.Uint64()
-	return s
-}
-
-// requestIDs numbers changes, so that one that is resent to a new primary takes effect once.
-type requestIDs struct {
-	client uint64
-	last   atomic.Uint32
-}
-
-func (r *requestIDs) next() volume.RequestID {
-	return volume.RequestID{Client: r.client, XID: r.last.Add(1)}
+	return &Service{node: node, guarded: guarded, proxmox: proxmox, log: log, records: store.NewClient(node), held: map[string]bool{}}
 }
 
 var errFull = errors.New("the volume is full: delete something in it, or raise its quota if it has one (see trinas df)")
 
-// do executes an operation. A refusal is returned as errFull or as a syscall.Errno.
-func (s *Service) do(ctx context.Context, vol volume.ID, op volume.Op) (res volume.Result, err error) {
-	if op.Kind == volume.Write {
-		op.ID = s.writes.next()
-	} else if op.Kind.Mutates() {
-		op.ID = s.changes.next()
+// filesOf returns the client for a volume. It leaves alone the images that are in use.
+func (s *Service) filesOf(vol volume.ID) volumefs.Do {
+	return func(ctx context.Context, op *volume.Op, res *volume.Result) error {
+		if op.Kind == volume.Write {
+			op.ID = s.writes.Next()
+		} else if op.Kind.Mutates() {
+			op.ID = s.changes.Next()
+		}
+		ctx, cancel := context.WithTimeout(ctx, stepWait)
+		defer cancel()
+		return s.guarded.Do(ctx, vol, op, res)
 	}
-	ctx, cancel := context.WithTimeout(ctx, stepWait)
-	defer cancel()
-	if err := s.guarded.Do(ctx, vol, &op, &res); err != nil {
-		return res, err
-	}
-	switch res.Err {
-	case volume.OK:
-		return res, nil
+}
+
+// do executes an operation. A refusal is errFull, matches its syscall.Errno, or gives the next step.
+func (s *Service) do(ctx context.Context, vol volume.ID, op volume.Op) (volume.Result, error) {
+	res, err := s.filesOf(vol).Run(ctx, op)
+	return res, explain(err)
+}
+
+// explain adds the next step to the refusals that have one.
+func explain(err error) error {
+	switch volumefs.Refusal(err) {
 	case volume.ENOSPC, volume.EDQUOT:
-		return res, errFull
+		return errFull
 	case volume.EFENCED, volume.EPERM: // only the gateway's guard refuses root
-		return res, fmt.Errorf("%w: a guest has just opened it: stop the guest first", replica.ErrImageInUse)
+		return fmt.Errorf("%w: a guest has just opened it: stop the guest first", replica.ErrImageInUse)
 	case volume.ESTALE:
-		return res, fmt.Errorf("%w: another program has removed a file or directory that this needs: try again", syscall.ESTALE)
+		return fmt.Errorf("%w: another program has removed a file or directory that this needs: try again", syscall.ESTALE)
 	case volume.ENOTSYNC:
-		return res, errors.New("another program is changing it: stop that program first")
+		return errors.New("another program is changing it: stop that program first")
 	}
-	return res, syscall.Errno(res.Err)
+	return err
 }
 
 // cleanPath checks a path from a volume's root, and removes its redundant slashes.
 func cleanPath(name text.Name) (string, error) {
-	parts := strings.FieldsFunc(string(name), func(r rune) bool { return r == '/' })
+	parts := volumefs.Split(string(name))
 	for _, part := range parts {
 		switch {
 		case part == "." || part == "..":

@@ -9,11 +9,11 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"trinas/agent/image"
 	"trinas/agent/internal/store"
+	"trinas/internal/volumefs"
 	"trinas/replica"
 	"trinas/replica/text"
 	"trinas/replica/volume"
@@ -54,19 +54,13 @@ func (t temp) path() string { return tempDir + "/" + t.name }
 
 // reserveTemp chooses a name that Sweep leaves alone until releaseTemp.
 func (s *Service) reserveTemp(ctx context.Context, vol volume.ID, prefix string) (temp, error) {
-	dir, err := image.Find(ctx, s.node, vol, tempDir)
-	if err == nil && dir.File == 0 {
-		// Only root may enter it, because a clone keeps its source's mode but not its directory's.
-		op := volume.Op{Kind: volume.MkDir, File: volume.RootID, Gen: 1, Name: tempDir, Set: volume.SetAttrs{Mode: new(uint32(0o700))}}
-		if _, err = s.do(ctx, vol, op); err == nil || errors.Is(err, syscall.EEXIST) {
-			dir, err = image.Find(ctx, s.node, vol, tempDir)
-		}
+	// Only root may enter it, because a clone keeps its source's mode but not its directory's.
+	dir, err := s.filesOf(vol).MkdirAll(ctx, tempDir, 0o700)
+	if volumefs.Refusal(err) == volume.ENOTDIR {
+		return temp{}, fmt.Errorf("%s in the volume's root is not a directory: remove it", tempDir)
 	}
 	if err != nil {
-		return temp{}, err
-	}
-	if dir.Type != volume.Directory {
-		return temp{}, fmt.Errorf("%s in the volume's root is not a directory: remove it", tempDir)
+		return temp{}, explain(err)
 	}
 	_, given, _ := strings.Cut(prefix, "-") // digits in the prefix take the place of random ones
 	t := temp{dir: dir, name: prefix + fmt.Sprintf("%016x@%s", rand.Uint64(), s.node.Name())[len(given):]}
@@ -127,7 +121,7 @@ func (s *Service) removeTemp(ctx context.Context, vol volume.ID, volumeName stri
 	if err != nil {
 		return false, err
 	}
-	op := volume.Op{Kind: volume.Remove, ID: s.changes.next(), File: t.dir.File, Gen: t.dir.Gen, Name: t.name}
+	op := volume.Op{Kind: volume.Remove, ID: s.changes.Next(), File: t.dir.File, Gen: t.dir.Gen, Name: t.name}
 	var res volume.Result
 	err = s.node.Do(ctx, vol, &op, &res)
 	return err == nil && res.Err == volume.OK, err

@@ -13,15 +13,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"path"
 	"slices"
-	"strings"
-	"sync/atomic"
 	"syscall"
 	"time"
 
 	"trinas/agent/image"
+	"trinas/internal/volumefs"
 	"trinas/replica"
 	"trinas/replica/disk"
 	"trinas/replica/volume"
@@ -42,12 +40,11 @@ var (
 // Client numbers its changes, so that one that is resent to a new primary takes effect once.
 type Client struct {
 	Node *replica.Node
-	id   uint64
-	xid  atomic.Uint32
+	ids  volumefs.IDs
 }
 
 // NewClient returns a client of a node.
-func NewClient(node *replica.Node) *Client { return &Client{Node: node, id: rand.Uint64()} }
+func NewClient(node *replica.Node) *Client { return &Client{Node: node} }
 
 // Volume is one volume, as a Client accesses it.
 type Volume struct {
@@ -84,45 +81,43 @@ func (v Volume) Leads() bool {
 	return primary == v.Node.Name()
 }
 
+func (v Volume) files() volumefs.Do {
+	return func(ctx context.Context, op *volume.Op, res *volume.Result) error {
+		if op.Kind.Mutates() {
+			op.ID = v.ids.Next()
+		}
+		return v.Node.Do(ctx, v.ID, op, res)
+	}
+}
+
+// explain adds the next step to the refusals that have one.
+func explain(err error) error {
+	switch errno := volumefs.Refusal(err); {
+	case errno.Limit() != "":
+		return errors.New(errno.Limit())
+	case errno == volume.EFENCED:
+		return fmt.Errorf("%w: stop its guest first", replica.ErrImageInUse)
+	case errno == volume.ENOSPC:
+		return fmt.Errorf("%w: delete something in the volume (see trinas df)", err)
+	}
+	return err
+}
+
 // Do executes an operation. A refusal is an error that matches its syscall.Errno, or names its limit.
-func (v Volume) Do(ctx context.Context, op volume.Op) (res volume.Result, err error) {
-	if op.Kind.Mutates() {
-		op.ID = volume.RequestID{Client: v.id, XID: v.xid.Add(1)}
-	}
-	switch err := v.Node.Do(ctx, v.ID, &op, &res); {
-	case err != nil || res.Err == volume.OK:
-		return res, err
-	case res.Err.Limit() != "":
-		return res, errors.New(res.Err.Limit())
-	case res.Err == volume.EFENCED:
-		return res, fmt.Errorf("%w: stop its guest first", replica.ErrImageInUse)
-	case res.Err == volume.ENOSPC:
-		return res, fmt.Errorf("%w: delete something in the volume (see trinas df)", syscall.ENOSPC)
-	}
-	return res, syscall.Errno(res.Err)
+func (v Volume) Do(ctx context.Context, op volume.Op) (volume.Result, error) {
+	res, err := v.files().Run(ctx, op)
+	return res, explain(err)
 }
 
 // Find returns the zero Attr if there is no such file.
 func (v Volume) Find(ctx context.Context, file string) (volume.Attr, error) {
-	return image.Find(ctx, v.Node, v.ID, file)
+	return v.files().Find(ctx, file)
 }
 
 // MakeDir returns a directory. It creates what is missing of its path, for root only.
 func (v Volume) MakeDir(ctx context.Context, dir string) (volume.Attr, error) {
-	attr, err := v.Find(ctx, dir)
-	if err != nil || attr.File != 0 {
-		return attr, err
-	}
-	above, name := path.Split(dir)
-	parent, err := v.MakeDir(ctx, strings.TrimSuffix(above, "/"))
-	if err != nil {
-		return attr, err
-	}
-	op := volume.Op{Kind: volume.MkDir, File: parent.File, Gen: parent.Gen, Name: name, Set: volume.SetAttrs{Mode: new(uint32(0o700))}}
-	if _, err := v.Do(ctx, op); err != nil && !errors.Is(err, syscall.EEXIST) {
-		return attr, err
-	}
-	return v.Find(ctx, dir)
+	attr, err := v.files().MkdirAll(ctx, dir, 0o700)
+	return attr, explain(err)
 }
 
 // Write creates or overwrites a JSON file, and creates its directory. The content is written by one
@@ -219,9 +214,9 @@ func (v Volume) Remove(ctx context.Context, file string) error {
 	if err != nil || dir.Type != volume.Directory {
 		return err
 	}
-	res, err := v.Do(ctx, volume.Op{Kind: volume.Lookup, File: dir.File, Gen: dir.Gen, Name: name})
+	attr, err := v.files().LookupIn(ctx, dir, name)
 	op := volume.Op{Kind: volume.Remove, File: dir.File, Gen: dir.Gen, Name: name}
-	if err == nil && res.Obj.After.Type == volume.Directory {
+	if err == nil && attr.Type == volume.Directory {
 		op.Kind, err = volume.RmDir, v.empty(ctx, file)
 	}
 	if err == nil {

@@ -29,7 +29,7 @@ func (im *Service) Attach(ctx context.Context, id volume.ID, file volume.FileID,
 	if err := im.RequireNBD(ctx, id); err != nil {
 		return 0, err
 	}
-	op, res := volume.Op{Kind: volume.Attach, ID: im.requests.next(), File: file, Gen: gen, Others: others}, volume.Result{}
+	op, res := volume.Op{Kind: volume.Attach, ID: im.requests.Next(), File: file, Gen: gen, Others: others}, volume.Result{}
 	if err := im.Do(ctx, id, &op, &res); err != nil {
 		return 0, err
 	}

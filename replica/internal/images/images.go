@@ -7,6 +7,7 @@ package images
 import (
 	"context"
 
+	"trinas/internal/volumefs"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/local"
@@ -37,7 +38,7 @@ type Config struct {
 // Service acts on images for one node.
 type Service struct {
 	Config
-	requests    requestNumbers
+	requests    volumefs.IDs
 	activations activations
 	fenced      fencedNotes
 }

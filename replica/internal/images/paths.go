@@ -2,40 +2,28 @@ package images
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"iter"
-	"slices"
 	"strings"
-	"syscall"
 
+	"trinas/internal/volumefs"
 	"trinas/replica/volume"
 )
 
-// names returns the components of a path.
-func names(path string) iter.Seq[string] {
-	return strings.FieldsFuncSeq(path, func(r rune) bool { return r == '/' })
-}
-
 // clean returns a path without leading, trailing and repeated slashes.
-func clean(path string) string { return strings.Join(slices.Collect(names(path)), "/") }
+func clean(path string) string { return strings.Join(volumefs.Split(path), "/") }
 
 // lookUp finds a file by its path from the volume's root.
 func (im *Service) lookUp(ctx context.Context, v volume.ID, path string) (volume.Attr, error) {
-	at := volume.Attr{File: volume.RootID, Gen: 1, Type: volume.Directory}
-	for name := range names(path) {
-		if name == "." || name == ".." {
-			return at, fmt.Errorf("%w: give its path from the volume's root", ErrNoImage)
-		}
-		op, res := volume.Op{Kind: volume.Lookup, File: at.File, Gen: at.Gen, Name: name}, volume.Result{}
-		if err := im.Do(ctx, v, &op, &res); err != nil {
-			return at, err
-		}
-		if res.Err != volume.OK {
-			return at, fmt.Errorf("%w: %q is not there (%v)", ErrNoImage, name, syscall.Errno(res.Err))
-		}
-		at = res.Obj.After
+	file, err := volumefs.On(im.Do, v).Lookup(ctx, path)
+	refused, ok := errors.AsType[*volumefs.RefusedError](err)
+	switch {
+	case !ok:
+		return file, err
+	case refused.Errno == volume.EINVAL:
+		return file, fmt.Errorf("%w: give its path from the volume's root", ErrNoImage)
 	}
-	return at, nil
+	return file, fmt.Errorf("%w: %q is not there (%v)", ErrNoImage, refused.Name, refused)
 }
 
 // filesAt finds images by their paths.

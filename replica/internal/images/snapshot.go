@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"syscall"
 	"time"
 
-	"trinas/replica/internal/env"
+	"trinas/internal/volumefs"
 	"trinas/replica/internal/peers"
 	"trinas/replica/text"
 	"trinas/replica/volume"
@@ -49,19 +47,6 @@ type Snapshot struct {
 	HeldBytes *uint64       `json:"held_bytes,omitempty"`
 	File      volume.FileID `json:"file"`
 	Gen       uint32        `json:"gen"`
-}
-
-// requestNumbers generates IDs for the node's own operations, so that a retried operation takes
-// effect only once.
-type requestNumbers struct {
-	once   sync.Once
-	client uint64
-	last   atomic.Uint32
-}
-
-func (r *requestNumbers) next() volume.RequestID {
-	r.once.Do(func() { r.client = env.RandomID() })
-	return volume.RequestID{Client: r.client, XID: r.last.Add(1)}
 }
 
 // TakeSnapshot creates a named snapshot of the given images, all at the same point in time. See
@@ -181,7 +166,7 @@ func (im *Service) cloneImage(ctx context.Context, v volume.ID, f volume.FileRef
 	}
 	// The source is a write-protected template, so make the clone writable.
 	mode := a.Mode&0o440 | 0o200
-	op, res := volume.Op{Kind: volume.SetAttr, ID: im.requests.next(), File: a.File, Gen: a.Gen, Set: volume.SetAttrs{Mode: &mode}}, volume.Result{}
+	op, res := volume.Op{Kind: volume.SetAttr, ID: im.requests.Next(), File: a.File, Gen: a.Gen, Set: volume.SetAttrs{Mode: &mode}}, volume.Result{}
 	if err := im.Do(ctx, v, &op, &res); err != nil || res.Err == volume.OK {
 		return err
 	}
@@ -190,7 +175,7 @@ func (im *Service) cloneImage(ctx context.Context, v volume.ID, f volume.FileRef
 
 // cloneTo clones f to the path to, as of a snapshot, or with its current content if snapshot is "".
 func (im *Service) cloneTo(ctx context.Context, v volume.ID, f volume.FileRef, snapshot, to string) (volume.Attr, error) {
-	parts := slices.Collect(names(to))
+	parts := volumefs.Split(to)
 	if len(parts) == 0 {
 		return volume.Attr{}, errors.New("name the new image, by its path from the volume's root")
 	}
@@ -198,7 +183,7 @@ func (im *Service) cloneTo(ctx context.Context, v volume.ID, f volume.FileRef, s
 	if err != nil {
 		return volume.Attr{}, fmt.Errorf("its directory: %w", err)
 	}
-	op := volume.Op{Kind: volume.Clone, ID: im.requests.next(), File: f.File, Gen: f.Gen, Name: snapshot,
+	op := volume.Op{Kind: volume.Clone, ID: im.requests.Next(), File: f.File, Gen: f.Gen, Name: snapshot,
 		File2: dir.File, Gen2: dir.Gen, Name2: parts[len(parts)-1]}
 	var res volume.Result
 	if err := im.Do(ctx, v, &op, &res); err != nil {
@@ -217,7 +202,7 @@ func (im *Service) cloneTo(ctx context.Context, v volume.ID, f volume.FileRef, s
 
 // ChangeTogether applies one operation atomically to all files.
 func (im *Service) ChangeTogether(ctx context.Context, v volume.ID, kind volume.Kind, name string, files []volume.FileRef) error {
-	op := volume.Op{Kind: kind, ID: im.requests.next(), Name: name, Files: files}
+	op := volume.Op{Kind: kind, ID: im.requests.Next(), Name: name, Files: files}
 	var res volume.Result
 	if err := im.Do(ctx, v, &op, &res); err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"trinas/internal/volumefs"
 	"trinas/replica/volume"
 )
 
@@ -121,7 +122,7 @@ func (im *Service) CloseSnapshots(ctx context.Context, volumeName string, v volu
 		if slices.ContainsFunc(all, func(s Snapshot) bool { return s.openedAs() == name }) {
 			continue
 		}
-		op, res := volume.Op{Kind: volume.Remove, ID: im.requests.next(), File: dir.File, Gen: dir.Gen, Name: name}, volume.Result{}
+		op, res := volume.Op{Kind: volume.Remove, ID: im.requests.Next(), File: dir.File, Gen: dir.Gen, Name: name}, volume.Result{}
 		err = im.Do(ctx, v, &op, &res)
 	}
 	if err != nil {
@@ -131,20 +132,11 @@ func (im *Service) CloseSnapshots(ctx context.Context, volumeName string, v volu
 
 // openedIn lists the files of opened snapshots in SnapshotDir.
 func (im *Service) openedIn(ctx context.Context, v volume.ID, dir volume.Attr) (opened []string, err error) {
-	op := volume.Op{Kind: volume.ReadDir, File: dir.File, Gen: dir.Gen, Count: 1024, Size: 256 << 10}
-	for {
-		var res volume.Result
-		if err := im.Do(ctx, v, &op, &res); err != nil || res.Err != volume.OK {
-			return opened, err
+	err = volumefs.On(im.Do, v).ReadDir(ctx, dir, func(e *volume.DirEntry) error {
+		if e.Attr.Type == volume.Regular && openedName.MatchString(e.Name) {
+			opened = append(opened, strings.Clone(e.Name))
 		}
-		for _, e := range res.Entries {
-			op.Offset = e.Cookie
-			if e.Attr.Type == volume.Regular && openedName.MatchString(e.Name) {
-				opened = append(opened, strings.Clone(e.Name))
-			}
-		}
-		if res.EOF || len(res.Entries) == 0 {
-			return opened, nil
-		}
-	}
+		return nil
+	})
+	return opened, volumefs.IgnoreRefusal(err)
 }

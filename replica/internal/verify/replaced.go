@@ -5,8 +5,8 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"syscall"
 
+	"trinas/internal/volumefs"
 	"trinas/replica/volume"
 )
 
@@ -36,35 +36,30 @@ func (p *pass) keepReplaced(ctx context.Context, d *difference) (note string, er
 
 // store returns once a majority has an extent as a file in ReplacedDir.
 func (p *pass) store(ctx context.Context, name string, extent []byte) error {
-	dir, err := p.serve(ctx, &volume.Op{Kind: volume.MkDir, File: volume.RootID, Gen: 1, Name: ReplacedDir, Set: volume.SetAttrs{Mode: new(uint32(0o700))}})
-	if err == syscall.EEXIST {
-		dir, err = p.serve(ctx, &volume.Op{Kind: volume.Lookup, File: volume.RootID, Gen: 1, Name: ReplacedDir})
-	}
+	files := volumefs.Do(p.serve)
+	dir, err := files.MkdirAll(ctx, ReplacedDir, 0o700)
 	if err != nil {
 		return err
 	}
-	file, err := p.serve(ctx, &volume.Op{Kind: volume.Create, File: dir.File, Gen: dir.Gen, Name: name,
+	created, err := files.Run(ctx, volume.Op{Kind: volume.Create, File: dir.File, Gen: dir.Gen, Name: name,
 		Set: volume.SetAttrs{Mode: new(uint32(0o600)), Size: new(uint64(len(extent)))}})
-	if err == nil {
-		_, err = p.serve(ctx, &volume.Op{Kind: volume.Write, File: file.File, Gen: file.Gen, Data: bytes.TrimRight(extent, "\x00")})
+	if err != nil {
+		return err
 	}
+	file := created.Obj.After
+	_, err = files.Run(ctx, volume.Op{Kind: volume.Write, File: file.File, Gen: file.Gen, Data: bytes.TrimRight(extent, "\x00")})
 	return err
 }
 
-// serve executes an operation as root, and returns the attributes of its file. The error is a
-// syscall.Errno if the volume refuses it.
-func (p *pass) serve(ctx context.Context, op *volume.Op) (volume.Attr, error) {
+// serve executes an operation on this node, which must be the volume's leader.
+func (p *pass) serve(ctx context.Context, op *volume.Op, res *volume.Result) error {
 	op.Node = uint16(p.vf.Self)
 	enc, err := op.Encode(nil)
 	if err != nil {
-		return volume.Attr{}, err
+		return err
 	}
-	var res volume.Result
-	if p.g.Serve(ctx, op, enc, &res) != nil {
-		return volume.Attr{}, errNotLeader
+	if p.g.Serve(ctx, op, enc, res) != nil {
+		return errNotLeader
 	}
-	if res.Err != volume.OK {
-		return volume.Attr{}, syscall.Errno(res.Err)
-	}
-	return res.Obj.After, nil
+	return nil
 }

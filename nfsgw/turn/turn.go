@@ -30,14 +30,14 @@ const (
 
 // Turn is a connection's. Only who has it calls its methods, but for Count.
 type Turn struct {
-	raw  syscall.RawConn // nil: nobody can look whether there is more to be read
-	look func(fd uintptr)
-	more bool // look's result
+	raw         syscall.RawConn // nil: nobody can look whether there is more to be read
+	checkUnread func(fd uintptr)
+	hasUnread   bool // look's result
 
-	count   atomic.Uint64 // odd: who has the turn serves a request, and may lose it
-	watched atomic.Bool   // the alarm is set; it stays so from one request to the next, since setting it may be a system call
-	alarm   *time.Timer
-	seen    uint64 // count, when the alarm last went off
+	count atomic.Uint64 // odd: who has the turn serves a request, and may lose it
+	armed atomic.Bool   // the alarm is set; it stays so from one request to the next, since setting it may be a system call
+	timer *time.Timer
+	seen  uint64 // count, when the alarm last went off
 
 	patience time.Duration
 	take     func()
@@ -48,20 +48,20 @@ func (t *Turn) Init(nc net.Conn, patience time.Duration, take func()) {
 	if sc, ok := nc.(syscall.Conn); ok {
 		t.raw, _ = sc.SyscallConn() // else it is closed, which the reader will see
 	}
-	t.look = func(fd uintptr) {
+	t.checkUnread = func(fd uintptr) {
 		n, err := unix.IoctlGetInt(int(fd), unix.SIOCINQ)
-		t.more = err != nil || n > 0
+		t.hasUnread = err != nil || n > 0
 	}
 	t.patience, t.take = patience, take
-	t.alarm = time.AfterFunc(time.Hour, t.ring)
-	t.alarm.Stop()
+	t.timer = time.AfterFunc(time.Hour, t.onTimer)
+	t.timer.Stop()
 }
 
 // CanLook reports whether HasMore can tell. Else nothing is to be served in turn.
 func (t *Turn) CanLook() bool { return t.raw != nil }
 
 // HasMore reports whether the client has sent more that was not read.
-func (t *Turn) HasMore() bool { return t.raw.Control(t.look) != nil || t.more }
+func (t *Turn) HasMore() bool { return t.raw.Control(t.checkUnread) != nil || t.hasUnread }
 
 // Control does something to the connection's socket.
 func (t *Turn) Control(do func(fd uintptr)) error { return t.raw.Control(do) }
@@ -72,8 +72,8 @@ func (t *Turn) Count() uint64 { return t.count.Load() }
 // BeginInline begins what may take long.
 func (t *Turn) BeginInline() (began uint64) {
 	began = t.count.Add(1)
-	if t.watched.CompareAndSwap(false, true) {
-		t.alarm.Reset(t.patience)
+	if t.armed.CompareAndSwap(false, true) {
+		t.timer.Reset(t.patience)
 	}
 	return began
 }
@@ -81,21 +81,21 @@ func (t *Turn) BeginInline() (began uint64) {
 // EndInline ends it; false: the turn has passed, and with it all that is the reader's.
 func (t *Turn) EndInline(began uint64) bool { return t.count.CompareAndSwap(began, began+1) }
 
-// ring is run by the alarm. It takes the turn if the same request has had it since the last time.
-func (t *Turn) ring() {
+// onTimer is run by the alarm. It takes the turn if the same request has had it since the last time.
+func (t *Turn) onTimer() {
 	n := t.count.Load()
 	if n%2 == 1 && n == t.seen && t.count.CompareAndSwap(n, n+1) {
-		t.watched.Store(false)
+		t.armed.Store(false)
 		t.take()
 		return
 	}
 	t.seen = n
 	if n%2 == 0 {
-		t.watched.Store(false)
+		t.armed.Store(false)
 		// Who began a request just now may have seen the alarm as set.
-		if t.count.Load()%2 == 0 || !t.watched.CompareAndSwap(false, true) {
+		if t.count.Load()%2 == 0 || !t.armed.CompareAndSwap(false, true) {
 			return
 		}
 	}
-	t.alarm.Reset(t.patience)
+	t.timer.Reset(t.patience)
 }

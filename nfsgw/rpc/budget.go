@@ -23,9 +23,9 @@ type budget struct {
 	pauses     int // while there are any no handler starts
 	waiters    int
 
-	// within is the budget of all other hosts, of which this is one host's share; nil: limitBytes is the limit.
+	// parent is the budget of all other hosts, of which this is one host's share; nil: limitBytes is the limit.
 	// Its lock is taken while this one's is held, never the other way round.
-	within *budget
+	parent *budget
 }
 
 func newBudget(limitBytes int64, limitRuns int) *budget {
@@ -37,12 +37,12 @@ func newBudget(limitBytes int64, limitRuns int) *budget {
 // limit is how many bytes may be held. A share's changes with what others hold; whoever waits for it is woken by what its own
 // host gives back, which has something.
 func (b *budget) limit() int64 {
-	if b.within == nil {
+	if b.parent == nil {
 		return b.limitBytes
 	}
-	b.within.mu.Lock()
-	defer b.within.mu.Unlock()
-	return allowance(b.within.heldBytes, b.within.limitBytes)
+	b.parent.mu.Lock()
+	defer b.parent.mu.Unlock()
+	return allowance(b.parent.heldBytes, b.parent.limitBytes)
 }
 
 // reserve takes n bytes for a record; false when stop was set first.
@@ -85,8 +85,8 @@ func (b *budget) wait(stop *atomic.Bool) bool {
 	return !stop.Load()
 }
 
-// giveBack returns n bytes and the running requests that had them (0 or 1).
-func (b *budget) giveBack(n int64, runs int) {
+// release returns n bytes and the running requests that had them (0 or 1).
+func (b *budget) release(n int64, runs int) {
 	b.mu.Lock()
 	b.heldBytes -= n
 	b.running -= runs

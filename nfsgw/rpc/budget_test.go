@@ -41,7 +41,7 @@ func TestBudget(t *testing.T) {
 		ok, fourth := try(start(0))
 		expect("a third handler, limit two", ok, false)
 
-		b.giveBack(550, 1)
+		b.release(550, 1)
 		synctest.Wait()
 		expect("the record, all given back", len(second) == 1, true)
 		expect("one of the waiting handlers", len(third)+len(fourth) == 1, true)

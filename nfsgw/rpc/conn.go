@@ -17,11 +17,11 @@ import (
 // conn is one client's connection. The goroutine that reads it owns it (turn.go): it serves requests or
 // starts a goroutine for each, waits for all of them and closes.
 type conn struct {
-	server  *Server
-	nc      net.Conn
-	remote  netip.AddrPort
-	foreign bool // from an unprivileged port, where those are refused
-	opened  time.Time
+	server       *Server
+	nc           net.Conn
+	remote       netip.AddrPort
+	unprivileged bool // from an unprivileged port, where those are refused
+	opened       time.Time
 
 	// ctx ends when the connection is gone; kept here because every request of the connection
 	// gets it as it is.
@@ -35,14 +35,14 @@ type conn struct {
 
 	heldRequests int // see Call.Hold; guarded by side.mu
 
-	waiting     atomic.Bool // the reader waits for a budget, so it does not see the client leave
-	stopped     atomic.Bool // no further request is read
-	gone        atomic.Bool // closed: replies go nowhere
-	requests    sync.WaitGroup
-	turn        turn.Turn
-	in          recordReader // and alone: of who has the turn
-	alone       int          // requests in a row without company
-	retransmits retransmits
+	waiting        atomic.Bool // the reader waits for a budget, so it does not see the client leave
+	stopped        atomic.Bool // no further request is read
+	gone           atomic.Bool // closed: replies go nowhere
+	requests       sync.WaitGroup
+	turn           turn.Turn
+	in             recordReader // and alone: of who has the turn
+	serialRequests int          // requests in a row without company
+	retransmits    retransmits
 
 	deadlineMu sync.Mutex // orders stopReading against the reader's own deadlines
 
@@ -72,16 +72,16 @@ type request struct {
 	run        func() // runs it; made once, so that starting a goroutine allocates nothing
 }
 
-func newConn(s *Server, nc net.Conn, remote netip.AddrPort, foreign bool,
+func newConn(s *Server, nc net.Conn, remote netip.AddrPort, unprivileged bool,
 	ctx context.Context, cancel context.CancelFunc) *conn {
 	return &conn{
-		server: s, nc: nc, remote: remote, foreign: foreign, opened: time.Now(), ctx: ctx, cancel: cancel,
+		server: s, nc: nc, remote: remote, unprivileged: unprivileged, opened: time.Now(), ctx: ctx, cancel: cancel,
 		budget: newBudget(s.opt.MaxConnBytes, s.opt.MaxRequests),
 	}
 }
 
-// belong says whose limits hold for the connection. Before serve.
-func (c *conn) belong(at *side, sh *share) {
+// setLimits says whose limits hold for the connection. Before serve.
+func (c *conn) setLimits(at *side, sh *share) {
 	c.side, c.share = at, sh
 	if sh != nil {
 		c.outer = append(c.outer, sh.budget)
@@ -89,10 +89,10 @@ func (c *conn) belong(at *side, sh *share) {
 	c.outer = append(c.outer, at.budget)
 }
 
-// readOn reads and serves requests until the client leaves or breaks the protocol, the server stops, or
+// readLoop reads and serves requests until the client leaves or breaks the protocol, the server stops, or
 // the turn has passed to another goroutine. The last one closes the connection when all requests have ended.
-func (c *conn) readOn() {
-	if err := c.read(); err != errPassed {
+func (c *conn) readLoop() {
+	if err := c.read(); err != errTurnPassed {
 		c.end(err)
 	}
 }
@@ -118,7 +118,7 @@ func (c *conn) end(err error) {
 // close ends the connection at once. It may be called by anybody, more than once.
 func (c *conn) close() {
 	if !c.gone.Swap(true) {
-		c.leaveCalls()
+		c.recordOrphans()
 	}
 	c.stopped.Store(true)
 	c.cancel()
@@ -155,8 +155,8 @@ func (c *conn) setReadDeadline(t time.Time) {
 // errNoCall says that a record is not an RPC call.
 var errNoCall = errors.New("record is no RPC call")
 
-// errPassed says that another goroutine reads the connection.
-var errPassed = errors.New("the turn has passed")
+// errTurnPassed says that another goroutine reads the connection.
+var errTurnPassed = errors.New("the turn has passed")
 
 // read takes records off the connection and serves their requests. The caller has the turn.
 func (c *conn) read() error {
@@ -189,10 +189,10 @@ func (c *conn) read() error {
 		switch {
 		case r.program == nil:
 			c.send(r)
-		case !c.inTurn():
+		case !c.shouldServeInline():
 			go r.run()
-		case !c.serveInTurn(r):
-			return errPassed
+		case !c.serveInline(r):
+			return errTurnPassed
 		}
 	}
 	return errStopped
@@ -214,7 +214,7 @@ func (c *conn) reserve(n int) bool {
 	}
 	for i, b := range c.outer {
 		if !b.reserve(int64(n), &c.stopped) {
-			c.giveBack(i, int64(n), 0)
+			c.releaseFirst(i, int64(n), 0)
 			return false
 		}
 	}
@@ -233,7 +233,7 @@ func (c *conn) start(n int64) bool {
 	}
 	for i, b := range c.outer {
 		if !b.start(n, &c.stopped) {
-			c.giveBack(i, n, 1)
+			c.releaseFirst(i, n, 1)
 			return false
 		}
 	}
@@ -241,13 +241,13 @@ func (c *conn) start(n int64) bool {
 }
 
 // release returns n bytes, and runs requests, to the budgets.
-func (c *conn) release(n int64, runs int) { c.giveBack(len(c.outer), n, runs) }
+func (c *conn) release(n int64, runs int) { c.releaseFirst(len(c.outer), n, runs) }
 
-// giveBack is release for the connection's budget and the first outer ones.
-func (c *conn) giveBack(outer int, n int64, runs int) {
-	c.budget.giveBack(n, runs)
+// releaseFirst is release for the connection's budget and the first outer ones.
+func (c *conn) releaseFirst(outer int, n int64, runs int) {
+	c.budget.release(n, runs)
 	for _, b := range c.outer[:outer] {
-		b.giveBack(n, runs)
+		b.release(n, runs)
 	}
 }
 
@@ -284,7 +284,7 @@ func (s *Server) free(r *request) {
 // takes beyond what it has. isCall is false for what cannot be answered.
 func (c *conn) open(r *request) (more int64, isCall bool) {
 	why, auth := r.Call.decode(r.Call.Args)
-	if why == verdictServe && c.foreign && r.Proc != 0 {
+	if why == verdictServe && c.unprivileged && r.Proc != 0 {
 		why, auth = verdictAuth, AuthTooWeak
 	}
 	switch why {
@@ -303,7 +303,7 @@ func (c *conn) open(r *request) (more int64, isCall bool) {
 		return 0, true
 	}
 	r.Sum = r.Call.sum()
-	r.Port = c.server.left.portOf(r)
+	r.Port = c.server.orphans.portOf(r)
 	if r.program.ReplyBytes != nil {
 		if n := r.program.ReplyBytes(&r.Call); replyBytes+n > smallBytes {
 			more = int64(c.server.pools.round(replyBytes + n))

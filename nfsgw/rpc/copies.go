@@ -13,7 +13,7 @@ import (
 // behind the copy, and could overtake it. So a call that took long enough to be copied stays listed for a while.
 type retransmits struct {
 	mu       sync.Mutex
-	inFlight [copyChains]*request    // by xid; each is a chain
+	inFlight [xidBuckets]*request    // by xid; each is a chain
 	answered map[uint32]answeredCall // by xid; those that took long
 }
 
@@ -24,7 +24,7 @@ type answeredCall struct {
 }
 
 const (
-	copyChains = 64 // Linux counts its xids up, so that the chains are short
+	xidBuckets = 64 // Linux counts its xids up, so that the chains are short
 
 	longSeconds     = 2  // a call that has seen so many of the server's seconds begin may have been sent again
 	answeredSeconds = 10 // for how long it is listed then, while the connection is read
@@ -53,7 +53,7 @@ func (c *conn) list(r *request) bool {
 	if a, known := c.retransmits.answered[r.XID]; known && a.sum == r.Sum {
 		return false
 	}
-	chain := &c.retransmits.inFlight[r.XID%copyChains]
+	chain := &c.retransmits.inFlight[r.XID%xidBuckets]
 	for o := *chain; o != nil; o = o.next {
 		if o.XID == r.XID && o.Sum == r.Sum {
 			return false
@@ -72,7 +72,7 @@ func (c *conn) unlist(rs ...*request) {
 		if r.program == nil {
 			continue
 		}
-		at := &l.inFlight[r.XID%copyChains]
+		at := &l.inFlight[r.XID%xidBuckets]
 		for *at != r {
 			at = &(*at).next
 		}
@@ -86,8 +86,8 @@ func (c *conn) unlist(rs ...*request) {
 	}
 }
 
-// forgetCopies forgets answered calls whose copies must have been read by now. unread: the connection is not being read.
-func (c *conn) forgetCopies(now uint32, unread bool) {
+// expireAnswered forgets answered calls whose copies must have been read by now. unread: the connection is not being read.
+func (c *conn) expireAnswered(now uint32, unread bool) {
 	c.retransmits.mu.Lock()
 	defer c.retransmits.mu.Unlock()
 	for xid, a := range c.retransmits.answered {

@@ -84,15 +84,15 @@ func TestCopies_Late(t *testing.T) {
 	expectSilence(t, nc)
 	s.mu.Lock()
 	for c := range s.conns {
-		c.forgetCopies(s.seconds.Add(answeredSeconds), true) // it was not read all the while: copies may still come
-		c.forgetCopies(s.seconds.Add(answeredSeconds), false)
+		c.expireAnswered(s.seconds.Add(answeredSeconds), true) // it was not read all the while: copies may still come
+		c.expireAnswered(s.seconds.Add(answeredSeconds), false)
 	}
 	s.mu.Unlock()
 	send(t, nc, stuck)
 	expectSilence(t, nc)
 	s.mu.Lock()
 	for c := range s.conns {
-		c.forgetCopies(s.seconds.Add(1), false)
+		c.expireAnswered(s.seconds.Add(1), false)
 	}
 	s.mu.Unlock()
 	send(t, nc, stuck)

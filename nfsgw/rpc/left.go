@@ -13,37 +13,37 @@ type orphanedCalls struct {
 	number atomic.Int64 // while there are none nobody looks further
 
 	mu    sync.Mutex
-	calls map[leftKey]leftCall
+	calls map[orphanKey]orphanedCall
 }
 
-type leftKey struct {
+type orphanKey struct {
 	host     netip.Addr
 	xid, sum uint32
 }
 
-type leftCall struct {
+type orphanedCall struct {
 	port uint16
 	when uint32 // Server.seconds
 }
 
 const (
-	maxLeft     = 4096
-	leftSeconds = 600 // a client tries to reconnect every few seconds
+	maxOrphans    = 4096
+	orphanSeconds = 600 // a client tries to reconnect every few seconds
 )
 
-// leaveCalls notes the calls that are in flight on a connection whose client has gone.
-func (c *conn) leaveCalls() {
-	l, now := &c.server.left, c.server.seconds.Load()
+// recordOrphans notes the calls that are in flight on a connection whose client has gone.
+func (c *conn) recordOrphans() {
+	l, now := &c.server.orphans, c.server.seconds.Load()
 	c.retransmits.mu.Lock()
 	defer c.retransmits.mu.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, r := range c.retransmits.inFlight {
-		for ; r != nil && len(l.calls) < maxLeft; r = r.next {
+		for ; r != nil && len(l.calls) < maxOrphans; r = r.next {
 			if l.calls == nil {
-				l.calls = map[leftKey]leftCall{}
+				l.calls = map[orphanKey]orphanedCall{}
 			}
-			l.calls[leftKey{c.remote.Addr(), r.XID, r.Sum}] = leftCall{r.Port, now}
+			l.calls[orphanKey{c.remote.Addr(), r.XID, r.Sum}] = orphanedCall{r.Port, now}
 		}
 	}
 	l.number.Store(int64(len(l.calls)))
@@ -57,7 +57,7 @@ func (l *orphanedCalls) portOf(r *request) uint16 {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	key := leftKey{r.Remote.Addr(), r.XID, r.Sum}
+	key := orphanKey{r.Remote.Addr(), r.XID, r.Sum}
 	if left, known := l.calls[key]; known {
 		port = left.port
 		delete(l.calls, key)
@@ -74,7 +74,7 @@ func (l *orphanedCalls) forget(now uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for key, left := range l.calls {
-		if now-left.when > leftSeconds {
+		if now-left.when > orphanSeconds {
 			delete(l.calls, key)
 		}
 	}

@@ -37,8 +37,8 @@ func TestLeft(t *testing.T) {
 		}
 		expectReply(t, nc, xid)
 	}
-	s.left.forget(s.seconds.Load() + leftSeconds + 1)
-	if n := s.left.number.Load(); n != 0 {
+	s.orphans.forget(s.seconds.Load() + orphanSeconds + 1)
+	if n := s.orphans.number.Load(); n != 0 {
 		t.Errorf("%d calls are remembered for ever", n)
 	}
 }

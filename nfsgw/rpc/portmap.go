@@ -115,8 +115,8 @@ func startPortmap(log *slog.Logger, service Service, local, network string) *Por
 // start registers, or begins to serve.
 func (p *Portmap) start(ctx context.Context) {
 	var refused error
-	for _, way := range rpcbinds(p.local, p.network) {
-		rivals, err := p.register(ctx, way)
+	for _, endpoint := range rpcbinds(p.local, p.network) {
+		rivals, err := p.register(ctx, endpoint)
 		switch {
 		case len(rivals) > 0:
 			p.log.Warn("rpcbind names another NFS server to clients, and that stays so: showmount and mounts without port= do not find this one; "+
@@ -142,24 +142,24 @@ func (p *Portmap) start(ctx context.Context) {
 
 // register makes the service known to rpcbind, whole or not at all: clients ask one server for the mount and get the files
 // from the other otherwise. It touches nothing that is another server's.
-func (p *Portmap) register(ctx context.Context, way rpcbind) (rivals []Registration, err error) {
-	all, err := way.list(ctx)
+func (p *Portmap) register(ctx context.Context, endpoint rpcbind) (rivals []Registration, err error) {
+	all, err := endpoint.list(ctx)
 	if err != nil {
 		return nil, err
 	}
-	own, rivals := p.service.split(way.version, all)
+	own, rivals := p.service.split(endpoint.version, all)
 	if len(rivals) > 0 {
 		return rivals, nil
 	}
 	// What a process before this one has left may name another address, and would win.
-	if err = way.unset(ctx, own); err == nil {
-		err = way.set(ctx, p.service.at(way.version, p.service.Programs))
+	if err = endpoint.unset(ctx, own); err == nil {
+		err = endpoint.set(ctx, p.service.registrations(endpoint.version, p.service.Programs))
 	}
 	if err != nil {
 		return nil, err
 	}
-	p.rpcbind = &way
-	_ = way.set(ctx, p.service.at(way.version, p.service.Spare)) // refused: somebody else serves them
+	p.rpcbind = &endpoint
+	_ = endpoint.set(ctx, p.service.registrations(endpoint.version, p.service.Spare)) // refused: somebody else serves them
 	return nil, nil
 }
 
@@ -270,14 +270,14 @@ func (p *Portmap) Close() {
 }
 
 // withdraw has rpcbind forget the service. Another server may have taken its place meanwhile, which keeps it.
-func (p *Portmap) withdraw(ctx context.Context, way rpcbind) error {
-	all, err := way.list(ctx)
+func (p *Portmap) withdraw(ctx context.Context, endpoint rpcbind) error {
+	all, err := endpoint.list(ctx)
 	if err != nil {
 		return err
 	}
-	own, rivals := p.service.split(way.version, all)
-	if way.version == portmapVersion && len(own) > 0 && len(rivals) > 0 {
+	own, rivals := p.service.split(endpoint.version, all)
+	if endpoint.version == portmapVersion && len(own) > 0 && len(rivals) > 0 {
 		return fmt.Errorf("that would also remove another server's registration: %v", rivals) // UNSET takes a program's UDP too
 	}
-	return way.unset(ctx, own)
+	return endpoint.unset(ctx, own)
 }

@@ -36,7 +36,7 @@ type recordReader struct {
 	// deadline sets the connection's read deadline; called only while a record is half there,
 	// so that the usual record, which comes whole, does not pay for timers.
 	deadline func(time.Time)
-	patience time.Duration // how long one record may take
+	timeout  time.Duration // how long one record may take
 }
 
 // next reads one record: mem[Headroom:Headroom+n] of the buffer. The caller owns the buffer, and
@@ -57,7 +57,7 @@ func (r *recordReader) next() (buf *buffer, n, size int, err error) {
 		for r.to-r.from < 4 {
 			if !waiting && (fragment > 0 || r.to > r.from) {
 				waiting = true
-				r.deadline(time.Now().Add(r.patience))
+				r.deadline(time.Now().Add(r.timeout))
 			}
 			if err := r.fill(); err != nil {
 				if err == io.EOF && (fragment > 0 || r.to > r.from) {
@@ -83,7 +83,7 @@ func (r *recordReader) next() (buf *buffer, n, size int, err error) {
 		if have < length {
 			if !waiting {
 				waiting = true
-				r.deadline(time.Now().Add(r.patience))
+				r.deadline(time.Now().Add(r.timeout))
 			}
 			if _, err := io.ReadFull(r.conn, dst[have:]); err != nil {
 				return buf, 0, size, err

@@ -24,8 +24,8 @@ func rpcbinds(local, network string) []rpcbind {
 	return []rpcbind{{"unix", local, rpcbindVersion}, {"tcp", network, portmapVersion}}
 }
 
-// patience bounds one exchange with rpcbind.
-const patience = 5 * time.Second
+// rpcbindTimeout bounds one exchange with rpcbind.
+const rpcbindTimeout = 5 * time.Second
 
 // Registration is a version of a program that rpcbind names to clients.
 type Registration struct {
@@ -39,8 +39,8 @@ func (r Registration) String() string {
 	return fmt.Sprintf("program %d version %d (%s, %s)", r.Number, r.Version, r.Network, r.Addr)
 }
 
-// at returns the registrations of programs by which a way to rpcbind knows the service.
-func (s *Service) at(version uint32, programs []ProgramVersion) (out []Registration) {
+// registrations returns the registrations of programs by which a way to rpcbind knows the service.
+func (s *Service) registrations(version uint32, programs []ProgramVersion) (out []Registration) {
 	for _, network := range []string{"tcp", "tcp6"} {
 		addr := s.universal(network == "tcp6")
 		if version == portmapVersion {
@@ -63,7 +63,7 @@ func (s *Service) at(version uint32, programs []ProgramVersion) (out []Registrat
 // what it registers, or at an address where nobody else can listen. rivals are another server's. rpcbind itself
 // does not tell who made a registration: all are root's.
 func (s *Service) split(version uint32, all []Registration) (own, rivals []Registration) {
-	expected := s.at(version, s.Programs)
+	expected := s.registrations(version, s.Programs)
 	for _, r := range all {
 		switch {
 		case !slices.ContainsFunc(s.Programs, func(p ProgramVersion) bool { return p.Number == r.Number }):
@@ -80,12 +80,12 @@ func (s *Service) split(version uint32, all []Registration) (own, rivals []Regis
 // OtherServers returns the registrations that rpcbind, asked on its socket, has of the service's programs for another server. While
 // there is one, clients that ask rpcbind get to that one.
 func OtherServers(ctx context.Context, socket string, s Service) ([]Registration, error) {
-	way := rpcbind{"unix", socket, rpcbindVersion}
-	all, err := way.list(ctx)
+	endpoint := rpcbind{"unix", socket, rpcbindVersion}
+	all, err := endpoint.list(ctx)
 	if isAbsent(err) {
 		return nil, nil
 	}
-	_, rivals := s.split(way.version, all)
+	_, rivals := s.split(endpoint.version, all)
 	return rivals, err
 }
 
@@ -163,7 +163,7 @@ func (r rpcbind) append(b []byte, one Registration) []byte {
 
 // with makes calls over a connection of their own, within patience.
 func (r rpcbind) with(ctx context.Context, calls func(context.Context, *Client) error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, rpcbindTimeout)
 	defer cancel()
 	c, err := Dial(ctx, r.network, r.address, true)
 	if err == nil {

@@ -56,8 +56,8 @@ type Options struct {
 	Log *slog.Logger // nil: nothing is logged
 }
 
-// foreignRecordBytes bounds the calls of clients that are refused for their source port anyway.
-const foreignRecordBytes = 4 << 10
+// unprivilegedRecordBytes bounds the calls of clients that are refused for their source port anyway.
+const unprivilegedRecordBytes = 4 << 10
 
 func (o Options) withDefaults() Options {
 	setDefault(&o.MaxRecordBytes, 1<<20+8<<10)
@@ -92,19 +92,19 @@ type Server struct {
 	others   *side
 	requests sync.Pool     // *request
 	seconds  atomic.Uint32 // that have begun since the server serves
-	left     orphanedCalls
+	orphans  orphanedCalls
 	stalls   stalls
 	closing  atomic.Bool
 	closed   chan struct{} // closed by Shutdown
 
-	mu        sync.Mutex
-	listeners map[net.Listener]struct{}
-	packets   map[net.PacketConn]struct{}
-	conns     map[*conn]struct{}
-	shares    map[netip.Addr]*share // by shareKey, of hosts that have connections
-	foreign   int                   // how many of conns come from unprivileged ports
-	warned    time.Time             // when a connection too many was last told
-	work      sync.WaitGroup        // connections, listeners, the sweeper; Add only under mu while not closing
+	mu           sync.Mutex
+	listeners    map[net.Listener]struct{}
+	packets      map[net.PacketConn]struct{}
+	conns        map[*conn]struct{}
+	shares       map[netip.Addr]*share // by shareKey, of hosts that have connections
+	unprivileged int                   // how many of conns come from unprivileged ports
+	warned       time.Time             // when a connection too many was last told
+	work         sync.WaitGroup        // connections, listeners, the sweeper; Add only under mu while not closing
 }
 
 // NewServer makes a server for programs. It does nothing before Serve.
@@ -184,14 +184,14 @@ func (s *Server) Serve(l net.Listener) error {
 // admit starts serving a connection, or closes it when there are too many.
 func (s *Server) admit(nc net.Conn) {
 	remote := remoteAddr(nc)
-	foreign := s.opt.PrivilegedPorts && remote.Port() >= 1024
+	unprivileged := s.opt.PrivilegedPorts && remote.Port() >= 1024
 	s.mu.Lock()
 	if s.closing.Load() {
 		s.mu.Unlock()
 		_ = nc.Close()
 		return
 	}
-	at, sh, ok := s.enter(remote, foreign)
+	at, sh, ok := s.enter(remote, unprivileged)
 	if !ok {
 		tell := time.Since(s.warned) >= time.Second // who is refused may come at once again
 		if tell {
@@ -205,15 +205,15 @@ func (s *Server) admit(nc net.Conn) {
 		return
 	}
 	tune(nc, remote)
-	watch(nc, s.opt.WriteTimeout)
+	setPeerTimeout(nc, s.opt.WriteTimeout)
 	ctx, cancel := context.WithCancel(context.Background())
-	c := newConn(s, nc, remote, foreign, ctx, cancel)
-	c.belong(at, sh)
+	c := newConn(s, nc, remote, unprivileged, ctx, cancel)
+	c.setLimits(at, sh)
 	c.initTurn()
 	s.conns[c] = struct{}{}
 	s.work.Add(1)
 	s.mu.Unlock()
-	go c.readOn()
+	go c.readLoop()
 }
 
 // forget is told that a connection has ended.
@@ -238,10 +238,10 @@ func tune(nc net.Conn, remote netip.AddrPort) {
 	})
 }
 
-// watch has the kernel end a connection whose peer does not acknowledge anything for so long (tcp(7), TCP_USER_TIMEOUT): a host that
+// setPeerTimeout has the kernel end a connection whose peer does not acknowledge anything for so long (tcp(7), TCP_USER_TIMEOUT): a host that
 // has gone without a word would be noticed after a quarter of an hour, if a reply is on its way. Without one it is asked whether it is
 // there four times as often.
-func watch(nc net.Conn, patience time.Duration) {
+func setPeerTimeout(nc net.Conn, patience time.Duration) {
 	every := max(1, int(patience.Seconds())/4)
 	control(nc, func(fd int) {
 		_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(patience.Milliseconds()))
@@ -297,12 +297,12 @@ func (s *Server) sweep() {
 		}
 		s.stalls.tick()
 		now := s.seconds.Add(1)
-		s.left.forget(now)
+		s.orphans.forget(now)
 		s.mu.Lock()
 		var gone []*conn
 		for c := range s.conns {
 			blocked := c.waiting.Load()
-			c.forgetCopies(now, blocked)
+			c.expireAnswered(now, blocked)
 			if blocked && hungUp(c.nc) {
 				gone = append(gone, c)
 			}

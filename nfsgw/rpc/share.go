@@ -61,25 +61,25 @@ func shareKey(addr netip.Addr) netip.Addr {
 
 // enter counts a new connection from remote and returns where it belongs; ok is false when there
 // are too many. s.mu is held.
-func (s *Server) enter(remote netip.AddrPort, foreign bool) (at *side, sh *share, ok bool) {
+func (s *Server) enter(remote netip.AddrPort, unprivileged bool) (at *side, sh *share, ok bool) {
 	at = s.local
 	addr := remote.Addr()
 	if addr.IsValid() && !addr.IsLoopback() {
 		at = s.others
 		if sh = s.shares[shareKey(addr)]; sh == nil {
 			sh = &share{budget: newBudget(0, 1<<30)}
-			sh.budget.within = s.others.budget
+			sh.budget.parent = s.others.budget
 		}
 	}
 	eighth := max(1, s.opt.MaxConns/8)
 	if len(s.conns) >= s.opt.MaxConns || at.conns >= at.maxConns ||
-		foreign && s.foreign >= eighth ||
+		unprivileged && s.unprivileged >= eighth ||
 		sh != nil && sh.conns >= min(eighth, max(1, int(allowance(int64(at.conns), int64(at.maxConns))))) {
 		return nil, nil, false
 	}
 	at.conns++
-	if foreign {
-		s.foreign++
+	if unprivileged {
+		s.unprivileged++
 	}
 	if sh != nil {
 		sh.conns++
@@ -91,8 +91,8 @@ func (s *Server) enter(remote netip.AddrPort, foreign bool) (at *side, sh *share
 // leave undoes enter, when nothing of the connection is in flight. s.mu is held.
 func (s *Server) leave(c *conn) {
 	c.side.conns--
-	if c.foreign {
-		s.foreign--
+	if c.unprivileged {
+		s.unprivileged--
 	}
 	if c.share != nil {
 		if c.share.conns--; c.share.conns == 0 {
@@ -103,19 +103,19 @@ func (s *Server) leave(c *conn) {
 
 // What may be on hold (Call.Hold), beside its bytes.
 const (
-	heldPerRequest = 4       // times MaxRequests, for each connection
-	heldMoreBytes  = 8 << 10 // that a call takes beside its buffers: its goroutine's stack, mostly
+	heldPerRequest    = 4       // times MaxRequests, for each connection
+	heldOverheadBytes = 8 << 10 // that a call takes beside its buffers: its goroutine's stack, mostly
 )
 
-// heldSilence is for how long another host may acknowledge nothing while calls of its connection are on hold. It may have gone to
+// heldPeerTimeout is for how long another host may acknowledge nothing while calls of its connection are on hold. It may have gone to
 // another node, with an address that moves between nodes: what it asks for there must not be undone by what still waits here.
-const heldSilence = 5 * time.Second
+const heldPeerTimeout = 5 * time.Second
 
 // Fresh reports whether the call came over a connection that another host has just opened: it may be a copy of one that waits at
 // another node, where the host's earlier connection has not ended yet.
 func (c *Call) Fresh() bool {
 	r := c.request
-	return r != nil && r.conn.share != nil && time.Since(r.conn.opened) < 2*heldSilence
+	return r != nil && r.conn.share != nil && time.Since(r.conn.opened) < 2*heldPeerTimeout
 }
 
 // Hold takes the call out of its connection's limits, because it waits for what may be long in
@@ -142,12 +142,12 @@ func (c *conn) hold(bytes int64, droppable bool) bool {
 		requests, most = requests/2, most/2
 	}
 	c.side.mu.Lock()
-	ok := c.heldRequests < requests && c.side.heldBytes+bytes+heldMoreBytes <= most
+	ok := c.heldRequests < requests && c.side.heldBytes+bytes+heldOverheadBytes <= most
 	if ok {
 		if c.heldRequests++; c.heldRequests == 1 && c.share != nil {
-			watch(c.nc, heldSilence)
+			setPeerTimeout(c.nc, heldPeerTimeout)
 		}
-		c.side.heldBytes += bytes + heldMoreBytes
+		c.side.heldBytes += bytes + heldOverheadBytes
 	}
 	c.side.mu.Unlock()
 	if ok {
@@ -176,8 +176,8 @@ func (c *conn) finish(bytes int64, held, pauses bool) {
 	}
 	c.side.mu.Lock()
 	if c.heldRequests--; c.heldRequests == 0 && c.share != nil {
-		watch(c.nc, c.server.opt.WriteTimeout)
+		setPeerTimeout(c.nc, c.server.opt.WriteTimeout)
 	}
-	c.side.heldBytes -= bytes + heldMoreBytes
+	c.side.heldBytes -= bytes + heldOverheadBytes
 	c.side.mu.Unlock()
 }

@@ -16,16 +16,16 @@ import (
 func (c *conn) initTurn() {
 	s := c.server
 	limit := s.opt.MaxRecordBytes
-	if c.foreign {
-		limit = min(limit, foreignRecordBytes)
+	if c.unprivileged {
+		limit = min(limit, unprivilegedRecordBytes)
 	}
 	c.in = recordReader{
 		conn: c.nc, chunk: make([]byte, chunkBytes), limit: limit, pools: s.pools,
-		reserve: c.reserve, deadline: c.setReadDeadline, patience: s.opt.RecordTimeout,
+		reserve: c.reserve, deadline: c.setReadDeadline, timeout: s.opt.RecordTimeout,
 	}
 	c.turn.Init(c.nc, s.opt.turnPatience, func() {
-		c.alone = 0
-		c.readOn()
+		c.serialRequests = 0
+		c.readLoop()
 	})
 }
 
@@ -33,23 +33,23 @@ func (c *conn) initTurn() {
 // the first one leaves alone, and the others wait until that is acknowledged, which Linux would do with the reply, or after 40 ms.
 func quickAck(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK, 1) }
 
-// inTurn reports whether the request that has just been read, and counted, is served by who has the turn.
-func (c *conn) inTurn() bool {
+// shouldServeInline reports whether the request that has just been read, and counted, is served by who has the turn.
+func (c *conn) shouldServeInline() bool {
 	if !c.turn.CanLook() || c.in.to > c.in.from { // the next one is here already
-		c.alone = 0
+		c.serialRequests = 0
 		return false
 	}
 	if c.budget.busy() > 1 {
-		c.alone = 0
-	} else if c.alone++; c.alone > turn.Alone {
+		c.serialRequests = 0
+	} else if c.serialRequests++; c.serialRequests > turn.Alone {
 		return true
 	}
 	_ = c.turn.Control(quickAck)
 	return false
 }
 
-// serveInTurn serves r. False: the turn has passed meanwhile.
-func (c *conn) serveInTurn(r *request) bool {
+// serveInline serves r. False: the turn has passed meanwhile.
+func (c *conn) serveInline(r *request) bool {
 	began := c.turn.BeginInline()
 	r.prepare()
 	if !c.turn.EndInline(began) {
@@ -57,7 +57,7 @@ func (c *conn) serveInTurn(r *request) bool {
 		return false
 	}
 	if c.turn.HasMore() {
-		c.alone = 0 // it has held up another one
+		c.serialRequests = 0 // it has held up another one
 	}
 	began = c.turn.BeginInline() // a client that takes no replies may send requests all the same
 	c.send(r)

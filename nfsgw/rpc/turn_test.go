@@ -252,7 +252,7 @@ func TestServer_GarbageIsFree(t *testing.T) {
 			ctx, cancel := context.WithCancel(context.Background())
 			defer cancel()
 			c := newConn(s, nc, netip.AddrPort{}, false, ctx, cancel)
-			c.belong(s.local, nil)
+			c.setLimits(s.local, nil)
 			c.initTurn()
 			for range 10000 {
 				if err := c.read(); err != errNoCall {

@@ -24,9 +24,9 @@ type budget struct {
 	waiting  bool
 }
 
-// lookEvery is how often a reader that waits looks whether its client has left, which it would have
+// hangUpCheckPeriod is how often a reader that waits looks whether its client has left, which it would have
 // seen when reading.
-const lookEvery = time.Second
+const hangUpCheckPeriod = time.Second
 
 // admit waits for space for a request with n bytes.
 func (c *Conn) admit(n int64) error {
@@ -36,7 +36,7 @@ func (c *Conn) admit(n int64) error {
 	}
 	c.budget.sharedBudget.watch(&c.budget)
 	defer c.budget.sharedBudget.unwatch(&c.budget)
-	look := time.NewTicker(lookEvery)
+	look := time.NewTicker(hangUpCheckPeriod)
 	defer look.Stop()
 	for !c.budget.try(n, usual) {
 		select {
@@ -67,8 +67,8 @@ func (r *budget) try(n int64, usual bool) bool {
 	return true
 }
 
-// give returns what a request took.
-func (r *budget) give(n int64) {
+// release returns what a request took.
+func (r *budget) release(n int64) {
 	r.mu.Lock()
 	r.requests--
 	r.bytes -= n
@@ -77,7 +77,7 @@ func (r *budget) give(n int64) {
 	if waiting {
 		r.wake()
 	}
-	r.sharedBudget.give(n)
+	r.sharedBudget.release(n)
 }
 
 // wake has the one who waits try again.
@@ -90,7 +90,7 @@ func (r *budget) wake() {
 
 // sharedBudget is what the requests of all connections take.
 type sharedBudget struct {
-	most  int64
+	limit int64
 	bytes atomic.Int64
 
 	// Who waits says so before it tries again, and who gives looks for that afterwards: one of them
@@ -104,7 +104,7 @@ type sharedBudget struct {
 func (t *sharedBudget) take(n int64, anyway bool) bool {
 	for {
 		have := t.bytes.Load()
-		if n > 0 && have > 0 && !anyway && have+n > t.most {
+		if n > 0 && have > 0 && !anyway && have+n > t.limit {
 			return false
 		}
 		if t.bytes.CompareAndSwap(have, have+n) {
@@ -113,7 +113,7 @@ func (t *sharedBudget) take(n int64, anyway bool) bool {
 	}
 }
 
-func (t *sharedBudget) give(n int64) {
+func (t *sharedBudget) release(n int64) {
 	t.bytes.Add(-n)
 	if t.waiters.Load() == 0 {
 		return

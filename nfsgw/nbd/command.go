@@ -43,15 +43,15 @@ func decodeCommand(b []byte) (c command, err error) {
 
 // session is what a connection has agreed on in the handshake.
 type session struct {
-	info       Info
-	structured bool // replies
-	contexts   bool // BLOCK_STATUS tells base:allocation
-	untold     bool // the client has not asked for block sizes
+	info         Info
+	structured   bool // replies
+	contexts     bool // BLOCK_STATUS tells base:allocation
+	noBlockSizes bool // the client has not asked for block sizes
 }
 
-// longest is the most bytes of a read or write. A client that was told nothing may count on the protocol's.
-func (s *session) longest() uint32 {
-	if s.untold {
+// maxTransfer is the most bytes of a read or write. A client that was told nothing may count on the protocol's.
+func (s *session) maxTransfer() uint32 {
+	if s.noBlockSizes {
 		return MaxPayload
 	}
 	return s.info.MaxPayload
@@ -67,7 +67,7 @@ func (s *session) check(c *command) uint32 {
 		if s.structured {
 			allowed |= cmdFlagDF
 		}
-		if c.length > s.longest() {
+		if c.length > s.maxTransfer() {
 			return s.tooLong()
 		}
 	case cmdWrite:
@@ -98,7 +98,7 @@ func (s *session) check(c *command) uint32 {
 		return errnoPerm
 	case c.offset > size || uint64(c.length) > size-c.offset:
 		return beyond
-	case c.offset%block != 0 || uint64(c.length)%block != 0 || c.kind == cmdWrite && c.length > s.longest():
+	case c.offset%block != 0 || uint64(c.length)%block != 0 || c.kind == cmdWrite && c.length > s.maxTransfer():
 		return errnoInval
 	}
 	return 0
@@ -113,8 +113,8 @@ func (s *session) tooLong() uint32 {
 	return errnoInval
 }
 
-// how are the backend's flags for a command that changes something.
-func (c *command) how() (f Flags) {
+// backendFlags are the backend's flags for a command that changes something.
+func (c *command) backendFlags() (f Flags) {
 	if c.flags&cmdFlagFUA != 0 {
 		f |= FUA
 	}

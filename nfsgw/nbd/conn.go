@@ -58,7 +58,7 @@ type Server struct {
 // NewServer makes a server.
 func NewServer(opt Options) *Server {
 	s := &Server{opt: opt.withDefaults()}
-	s.sharedBudget.most = s.opt.MaxTotalBytes
+	s.sharedBudget.limit = s.opt.MaxTotalBytes
 	return s
 }
 
@@ -70,15 +70,15 @@ type Conn struct {
 	nc      net.Conn
 	in      input
 	session
-	export   Export
-	budget   budget
-	requests sync.WaitGroup
-	working  atomic.Int32 // requests that the backend has
-	turn     turn.Turn
-	alone    int        // requests in a row without company; of who has the turn
-	ended    chan error // why no more requests are read
-	out      output
-	left     atomic.Bool // the client has ended the connection
+	export         Export
+	budget         budget
+	requests       sync.WaitGroup
+	working        atomic.Int32 // requests that the backend has
+	turn           turn.Turn
+	serialRequests int        // requests in a row without company; of who has the turn
+	ended          chan error // why no more requests are read
+	out            output
+	left           atomic.Bool // the client has ended the connection
 
 	// ctx ends with the connection, and every request gets it as it is. end ends both, and says why.
 	ctx context.Context
@@ -91,7 +91,7 @@ type Conn struct {
 // NewConn makes a connection's server. nc is its own from now on, whose exports are b's.
 func (s *Server) NewConn(nc net.Conn, b Backend) *Conn {
 	c := &Conn{server: s, backend: b, nc: nc, stop: make(chan struct{}), ended: make(chan error, 1)}
-	c.in = input{nc: nc, ahead: make([]byte, aheadBytes), patience: s.opt.RequestTimeout}
+	c.in = input{nc: nc, ahead: make([]byte, aheadBytes), timeout: s.opt.RequestTimeout}
 	c.budget = budget{maxRequests: s.opt.MaxRequests, maxBytes: s.opt.MaxBytes, sharedBudget: &s.sharedBudget, freed: make(chan struct{}, 1)}
 	return c
 }
@@ -106,11 +106,11 @@ func (c *Conn) Serve(ctx context.Context) error {
 	err := c.handshake()
 	if err == nil {
 		c.initTurn()
-		c.readOn()
+		c.readLoop()
 		err = <-c.ended
 	}
-	c.left.Store(err == errGoodbye || c.Left())
-	if err == errStopped || err == errGoodbye {
+	c.left.Store(err == errDisconnect || c.Left())
+	if err == errStopped || err == errDisconnect {
 		c.requests.Wait() // what is in flight is answered
 		err = nil
 	}
@@ -126,8 +126,8 @@ func (c *Conn) Serve(ctx context.Context) error {
 	return err
 }
 
-// errGoodbye says that the client has ended the connection as the protocol has it.
-var errGoodbye = errors.New("the client has said goodbye")
+// errDisconnect says that the client has ended the connection as the protocol has it.
+var errDisconnect = errors.New("the client has said goodbye")
 
 // Stop has no further request read. What is in flight is still answered, and then Serve returns.
 // Anybody may call it, more than once.

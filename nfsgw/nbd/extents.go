@@ -12,9 +12,9 @@ const (
 
 // Extents are the answer to BLOCK_STATUS.
 type Extents struct {
-	out  []byte // descriptors
-	most int    // of them
-	left int64  // bytes of the range that are not described yet
+	out   []byte // descriptors
+	limit int    // of them
+	left  int64  // bytes of the range that are not described yet
 }
 
 const extentBytes = 8
@@ -30,7 +30,7 @@ func (e *Extents) Add(length int64, state State) bool {
 		before := binary.BigEndian.Uint32(e.out[at:])
 		binary.BigEndian.PutUint32(e.out[at:], before+uint32(length)) // no more than the request's length
 	} else {
-		if len(e.out) == e.most*extentBytes {
+		if len(e.out) == e.limit*extentBytes {
 			e.left = 0
 			return false
 		}

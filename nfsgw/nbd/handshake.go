@@ -24,7 +24,7 @@ const maxOptions = 10_000
 // handshake lets the client choose an export. It returns nil when that is open and requests follow.
 func (c *Conn) handshake() error {
 	c.in.end = time.Now().Add(c.server.opt.HandshakeTimeout)
-	if err := c.say(appendGreeting(nil)); err != nil {
+	if err := c.sendHandshake(appendGreeting(nil)); err != nil {
 		return err
 	}
 	b, err := c.in.take(4, false)
@@ -78,7 +78,7 @@ func (h *handshake) next() error {
 		if option == optExportName { // it has no answer but success
 			return fmt.Errorf("%w: a name of %d bytes", ErrProtocol, length)
 		}
-		return h.refuse(option, repErrTooBig)
+		return h.replyEmpty(option, repErrTooBig)
 	}
 	data := make([]byte, length)
 	if err := h.in.read(data); err != nil {
@@ -93,40 +93,40 @@ func (h *handshake) answer(option uint32, data []byte) error {
 	case optExportName:
 		return h.exportName(string(data))
 	case optAbort:
-		_ = h.refuse(option, repAck) // the client may have gone without waiting for it
-		return errGoodbye
+		_ = h.replyEmpty(option, repAck) // the client may have gone without waiting for it
+		return errDisconnect
 	case optList:
 		if len(data) > 0 {
-			return h.refuse(option, repErrInvalid)
+			return h.replyEmpty(option, repErrInvalid)
 		}
 		return h.list()
 	case optInfo, optGo:
-		ask, ok := decodeAsk(data)
+		ask, ok := decodeInfoRequest(data)
 		if !ok {
-			return h.refuse(option, repErrInvalid)
+			return h.replyEmpty(option, repErrInvalid)
 		}
 		return h.inform(option, &ask)
 	case optStructured:
 		if len(data) > 0 {
-			return h.refuse(option, repErrInvalid)
+			return h.replyEmpty(option, repErrInvalid)
 		}
 		h.structured = true
-		return h.refuse(option, repAck)
+		return h.replyEmpty(option, repAck)
 	case optListContext, optSetContext:
 		if option == optSetContext {
 			h.selected = false // also when it fails
 		}
 		q, ok := decodeQueries(data)
 		if !ok || !h.structured {
-			return h.refuse(option, repErrInvalid)
+			return h.replyEmpty(option, repErrInvalid)
 		}
 		return h.listContexts(option, &q)
 	}
-	return h.refuse(option, repErrUnsup)
+	return h.replyEmpty(option, repErrUnsup)
 }
 
-// say sends b.
-func (h *Conn) say(b []byte) error {
+// sendHandshake sends b.
+func (h *Conn) sendHandshake(b []byte) error {
 	if err := h.nc.SetWriteDeadline(time.Now().Add(h.server.opt.ReplyTimeout)); err != nil {
 		return err
 	}
@@ -134,9 +134,9 @@ func (h *Conn) say(b []byte) error {
 	return err
 }
 
-// refuse sends an answer without data: an error, or that it is done.
-func (h *handshake) refuse(option, reply uint32) error {
-	return h.say(appendAnswer(nil, option, reply, 0))
+// replyEmpty sends an answer without data: an error, or that it is done.
+func (h *handshake) replyEmpty(option, reply uint32) error {
+	return h.sendHandshake(appendAnswer(nil, option, reply, 0))
 }
 
 // refuseFor tells why there is no export: the error's text goes along, for people.
@@ -154,7 +154,7 @@ func (h *handshake) refuseFor(option uint32, err error) error {
 	if len(why) > maxStringBytes {
 		why = strings.ToValidUTF8(why[:maxStringBytes], "")
 	}
-	return h.say(append(appendAnswer(nil, option, reply, len(why)), why...))
+	return h.sendHandshake(append(appendAnswer(nil, option, reply, len(why)), why...))
 }
 
 // list is LIST: each export's name, and that it is done. A SERVER reply holds
@@ -175,7 +175,7 @@ func (h *handshake) list() error {
 		b = binary.BigEndian.AppendUint32(b, uint32(len(name)))
 		b = append(b, name...)
 	}
-	return h.say(appendAnswer(b, optList, repAck, 0))
+	return h.sendHandshake(appendAnswer(b, optList, repAck, 0))
 }
 
 // exportName is EXPORT_NAME: the export's description, or the end.
@@ -190,7 +190,7 @@ func (h *handshake) exportName(name string) error {
 	if h.zeroes {
 		b = append(b, make([]byte, 124)...)
 	}
-	return h.say(b)
+	return h.sendHandshake(b)
 }
 
 // inform is INFO, and GO, which also opens the export. Each INFO reply holds a type (2 bytes) and
@@ -198,7 +198,7 @@ func (h *handshake) exportName(name string) error {
 //	EXPORT:     | size 8 | transmission flags 2 |
 //	NAME:       | name |
 //	BLOCK_SIZE: | least 4 | preferred 4 | longest read or write 4 |
-func (h *handshake) inform(option uint32, ask *ask) error {
+func (h *handshake) inform(option uint32, ask *infoRequest) error {
 	info, err := Info{}, error(nil)
 	if option == optGo {
 		err = h.open(ask.name, ask.wantsBlockSize)
@@ -229,11 +229,11 @@ func (h *handshake) inform(option uint32, ask *ask) error {
 		b = binary.BigEndian.AppendUint32(b, info.PreferredBlock)
 		b = binary.BigEndian.AppendUint32(b, info.MaxPayload)
 	}
-	return h.say(appendAnswer(b, option, repAck, 0))
+	return h.sendHandshake(appendAnswer(b, option, repAck, 0))
 }
 
 // open opens the export with which the handshake ends. told: the client hears of its block sizes.
-func (h *handshake) open(name string, told bool) error {
+func (h *handshake) open(name string, sendsBlockSizes bool) error {
 	return h.await(func(ctx context.Context) error {
 		export, info, err := h.backend.Open(ctx, name)
 		if err != nil {
@@ -242,7 +242,7 @@ func (h *handshake) open(name string, told bool) error {
 		if info, err = info.complete(); err != nil {
 			return errors.Join(err, export.Close())
 		}
-		h.export, h.info, h.untold = export, info, !told
+		h.export, h.info, h.noBlockSizes = export, info, !sendsBlockSizes
 		h.session.contexts = h.selected && h.context == name
 		return nil
 	})

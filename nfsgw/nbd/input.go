@@ -23,7 +23,7 @@ type input struct {
 	nc       net.Conn
 	ahead    []byte
 	from, to int           // what of ahead has been read and not consumed
-	patience time.Duration // how long at most, and half of how long at least, a request may take that has begun
+	timeout  time.Duration // how long at most, and half of how long at least, a request may take that has begun
 
 	// end is the time by which what is awaited must have come, whether it has begun or not; zero:
 	// no limit.
@@ -69,11 +69,11 @@ func (in *input) buffered() int { return in.to - in.from }
 // begun says that they belong to something of which a part has come. Where nothing has, and the
 // client has left, the error is io.EOF.
 func (in *input) take(n int, begun bool) ([]byte, error) {
-	for hurried := false; in.buffered() < n; {
+	for armed := false; in.buffered() < n; {
 		// Once only: a client that sends a byte now and then must not gain time by each.
-		if begun = begun || in.buffered() > 0; begun && !hurried {
-			in.hurry()
-			hurried = true
+		if begun = begun || in.buffered() > 0; begun && !armed {
+			in.armDeadline()
+			armed = true
 		}
 		if err := in.fill(begun); err != nil {
 			return nil, err
@@ -96,15 +96,15 @@ func (in *input) read(p []byte) error {
 	if n == len(p) {
 		return nil
 	}
-	in.hurry()
+	in.armDeadline()
 	_, err := io.ReadFull(in.nc, p[n:])
-	return in.explain(err, true)
+	return in.translateError(err, true)
 }
 
 // skip consumes n bytes.
 func (in *input) skip(n int) error {
 	if n > in.buffered() {
-		in.hurry()
+		in.armDeadline()
 	}
 	for {
 		have := min(n, in.buffered())
@@ -137,22 +137,22 @@ func (in *input) fill(begun bool) error {
 			in.setDeadline(time.Time{}) // left over from a request: nothing is late now
 			continue
 		}
-		return in.explain(err, begun)
+		return in.translateError(err, begun)
 	}
 }
 
-// hurry sees to a deadline. Setting one costs a timer: it is moved only when half of it has passed.
-func (in *input) hurry() {
+// armDeadline sees to a deadline. Setting one costs a timer: it is moved only when half of it has passed.
+func (in *input) armDeadline() {
 	if !in.end.IsZero() {
 		return
 	}
-	if now := time.Now(); in.deadline.Sub(now) < in.patience/2 {
-		in.setDeadline(now.Add(in.patience))
+	if now := time.Now(); in.deadline.Sub(now) < in.timeout/2 {
+		in.setDeadline(now.Add(in.timeout))
 	}
 }
 
-// explain says what an error means when something has begun or not.
-func (in *input) explain(err error, begun bool) error {
+// translateError says what an error means when something has begun or not.
+func (in *input) translateError(err error, begun bool) error {
 	switch {
 	case err == nil:
 		return nil

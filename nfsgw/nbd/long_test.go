@@ -44,9 +44,9 @@ func TestServe_LongRequests(t *testing.T) {
 			t.Errorf("%d bytes were written and read in %d pieces, want %d", length, got, want)
 		}
 	}
-	told := s.dial(t)
-	told.open("disk", true)
-	if o := told.do(cmdRead, 0, 0, piece+1, nil); o.errno != errnoOverflow {
+	sendsBlockSizes := s.dial(t)
+	sendsBlockSizes.open("disk", true)
+	if o := sendsBlockSizes.do(cmdRead, 0, 0, piece+1, nil); o.errno != errnoOverflow {
 		t.Errorf("a client that was told: error %d", o.errno)
 	}
 }

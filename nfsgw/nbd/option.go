@@ -15,16 +15,16 @@ const (
 	allocationID = 1
 )
 
-// ask is the data of INFO and GO.
-type ask struct {
+// infoRequest is the data of INFO and GO.
+type infoRequest struct {
 	name                      string
 	wantsName, wantsBlockSize bool
 }
 
-// decodeAsk decodes
+// decodeInfoRequest decodes
 //
 //	| length 4 | name | count 2 | count times a type of information 2 |
-func decodeAsk(b []byte) (a ask, ok bool) {
+func decodeInfoRequest(b []byte) (a infoRequest, ok bool) {
 	if a.name, b, ok = cutString(b); !ok || len(b) < 2 || len(b) != 2+2*int(binary.BigEndian.Uint16(b)) {
 		return a, false
 	}
@@ -104,5 +104,5 @@ func (h *handshake) listContexts(option uint32, q *queries) error {
 		b = binary.BigEndian.AppendUint32(b, id)
 		b = append(b, allocation...)
 	}
-	return h.say(appendAnswer(b, option, repAck, 0))
+	return h.sendHandshake(appendAnswer(b, option, repAck, 0))
 }

@@ -24,10 +24,10 @@ type request struct {
 // statusBytes is the memory for the answer to BLOCK_STATUS; with more extents, clients ask again.
 const statusBytes = 32 << 10
 
-// readOn reads and serves requests until no more are to come, which it reports to Serve, or another
+// readLoop reads and serves requests until no more are to come, which it reports to Serve, or another
 // goroutine does.
-func (c *Conn) readOn() {
-	if err := c.receive(); err != errPassed {
+func (c *Conn) readLoop() {
+	if err := c.receive(); err != errTurnPassed {
 		c.ended <- err
 	}
 }
@@ -49,18 +49,18 @@ func (c *Conn) receive() error {
 		case err != nil:
 			return err
 		case cmd.kind == cmdDisc:
-			return errGoodbye
+			return errDisconnect
 		}
 		r, err := c.accept(cmd)
 		if err != nil {
 			return err
 		}
 		c.requests.Add(1)
-		if !c.isAlone() {
+		if !c.shouldServeInline() {
 			c.working.Add(1)
 			go r.run()
-		} else if !c.serveAlone(r) {
-			return errPassed
+		} else if !c.serveInline(r) {
+			return errTurnPassed
 		}
 	}
 }
@@ -128,7 +128,7 @@ func (r *request) free() {
 	c.server.pools.put(r.buf)
 	r.buf, r.conn, r.extents.out = nil, nil, nil
 	c.server.requests.Put(r)
-	c.budget.give(bytes)
+	c.budget.release(bytes)
 }
 
 // serve carries a request out and sends its reply.
@@ -150,7 +150,7 @@ func (r *request) execute() {
 	if noReply(err) {
 		r.conn.end(err)
 	}
-	r.errno = errnoOf(err, r.how())
+	r.errno = errnoOf(err, r.backendFlags())
 }
 
 // noReply reports whether an error says that a request has no outcome.
@@ -178,9 +178,9 @@ func (r *request) callBackend(ctx context.Context) (err error) {
 	case cmdRead, cmdWrite:
 		return r.transfer(ctx)
 	case cmdTrim, cmdWriteZeroes:
-		return export.Zero(ctx, offset, length, r.how())
+		return export.Zero(ctx, offset, length, r.backendFlags())
 	case cmdBlockStatus:
-		r.extents = Extents{out: r.buf.mem[Headroom:Headroom], most: r.dataBytes() / extentBytes, left: length}
+		r.extents = Extents{out: r.buf.mem[Headroom:Headroom], limit: r.dataBytes() / extentBytes, left: length}
 		return export.Status(ctx, offset, length, &r.extents)
 	}
 	return export.Flush(ctx)
@@ -194,7 +194,7 @@ func (r *request) transfer(ctx context.Context) (err error) {
 		if r.kind == cmdRead {
 			err = export.Read(ctx, offset, buffer[Headroom:])
 		} else {
-			err = export.Write(ctx, offset, buffer[Headroom:], buffer, r.how())
+			err = export.Write(ctx, offset, buffer[Headroom:], buffer, r.backendFlags())
 		}
 	}
 	return err

@@ -83,7 +83,7 @@ func TestServe_Company(t *testing.T) {
 	write()
 	<-g.entered
 	write()
-	time.Sleep(time.Millisecond) // more than lookAfter
+	time.Sleep(time.Millisecond) // more than backlogCheckAfter
 	g.leave <- nil
 	<-g.entered
 	if conn.turn.Count()%2 == 1 {

@@ -10,46 +10,46 @@ import (
 // A request has a goroutine of its own, so that one that hangs holds up no other. But a client that sends one after the other is served
 // by the goroutine that reads (nfsgw/turn). A 4 KiB read then takes a fifth less processor time, its client's included.
 
-// lookAfter: who is held up for less than this does not matter, and looking is a system call.
-const lookAfter = 50 * time.Microsecond
+// backlogCheckAfter: who is held up for less than this does not matter, and looking is a system call.
+const backlogCheckAfter = 50 * time.Microsecond
 
-// errPassed says that another goroutine reads the connection.
-var errPassed = errors.New("another goroutine reads on")
+// errTurnPassed says that another goroutine reads the connection.
+var errTurnPassed = errors.New("another goroutine reads on")
 
 func (c *Conn) initTurn() {
 	c.turn.Init(c.nc, turn.Patience, func() {
-		c.alone = 0
-		c.readOn()
+		c.serialRequests = 0
+		c.readLoop()
 	})
 }
 
-// isAlone reports whether the request that has just been read is to be served by the reader.
-func (c *Conn) isAlone() bool {
+// shouldServeInline reports whether the request that has just been read is to be served by the reader.
+func (c *Conn) shouldServeInline() bool {
 	if !c.turn.CanLook() || c.in.buffered() > 0 || c.working.Load() > 0 {
-		c.alone = 0
+		c.serialRequests = 0
 		return false
 	}
-	c.alone++
-	return c.alone > turn.Alone
+	c.serialRequests++
+	return c.serialRequests > turn.Alone
 }
 
-// serveAlone serves r. False: it took long, and another goroutine reads on.
-func (c *Conn) serveAlone(r *request) bool {
+// serveInline serves r. False: it took long, and another goroutine reads on.
+func (c *Conn) serveInline(r *request) bool {
 	c.working.Add(1)
-	risk, began := c.turn.BeginInline(), time.Now()
+	token, began := c.turn.BeginInline(), time.Now()
 	r.execute()
-	if time.Since(began) > lookAfter {
-		if !c.turn.EndInline(risk) {
+	if time.Since(began) > backlogCheckAfter {
+		if !c.turn.EndInline(token) {
 			c.send(r)
 			return false
 		}
 		// Whether others were held up is seen before the reply, to which the client may have an
 		// answer at once.
 		if c.turn.HasMore() {
-			c.alone = 0
+			c.serialRequests = 0
 		}
-		risk = c.turn.BeginInline()
+		token = c.turn.BeginInline()
 	}
 	c.send(r) // a client that takes no replies may send requests all the same
-	return c.turn.EndInline(risk)
+	return c.turn.EndInline(token)
 }

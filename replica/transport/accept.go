@@ -53,14 +53,14 @@ func (t *Transport) accepted(raw net.Conn, config *tls.Config) {
 		return
 	}
 	if err == nil {
-		err = t.yield(c)
+		err = t.awaitOlderInstance(c)
 	}
 	if err == nil {
 		err = t.register(c)
 	}
 	if err == nil {
 		defer t.unregister(c)
-		c.checkAgain(t.trust.Load()) // SetIdentity may have looked before it was registered
+		c.reverify(t.trust.Load()) // SetIdentity may have looked before it was registered
 		err = t.answerHello(c, h.lane, welcome)
 	}
 	if err == nil {
@@ -83,13 +83,13 @@ func (t *Transport) accepted(raw net.Conn, config *tls.Config) {
 		}
 	}
 	c.fail(err)
-	if t.ctx.Err() == nil && err != errQuietly {
+	if t.ctx.Err() == nil && err != errCloseQuietly {
 		t.log.Warn("closed a connection", "event", "connection-refused", "remote", raw.RemoteAddr().String(), "peer", peerName{t, c.node}, "err", err)
 	}
 }
 
-// errQuietly closes a connection about which the log says enough, or that is nothing to tell of.
-var errQuietly = errors.New("not a member, or it has sent nothing")
+// errCloseQuietly closes a connection about which the log says enough, or that is nothing to tell of.
+var errCloseQuietly = errors.New("not a member, or it has sent nothing")
 
 // welcome does the TLS handshake and reads the hello of a member, or the request of a node that
 // wants to become one (then request is not nil).
@@ -100,7 +100,7 @@ func (t *Transport) welcome(c *conn, config *tls.Config) (h hello, request []byt
 	c.wire.SetDeadline(time.Now().Add(greetTimeout))
 	c.tls = tls.Server(c.wire, config)
 	if err := c.tls.Handshake(); err == io.EOF { // somebody looked whether the port is open, as trinas check has every node do
-		return h, nil, errQuietly
+		return h, nil, errCloseQuietly
 	} else if err != nil {
 		return h, nil, fmt.Errorf("TLS handshake: %w", err)
 	}
@@ -119,14 +119,14 @@ func (t *Transport) welcome(c *conn, config *tls.Config) (h hello, request []byt
 		return h, nil, errors.Join(err, t.answerHello(c, beatLane, welcome))
 	}
 	c.lane = h.lane
-	if err := c.hearRun(); err != nil {
+	if err := c.readInstance(); err != nil {
 		return h, nil, err
 	}
 	return h, nil, t.checkHello(h, c.node)
 }
 
 func (t *Transport) answerHello(c *conn, l lane, s status) error {
-	if _, err := c.tls.Write(t.say(c, l, s)); err != nil {
+	if _, err := c.tls.Write(t.encodeHello(c, l, s)); err != nil {
 		return fmt.Errorf("send hello: %w", err)
 	}
 	c.wire.SetDeadline(time.Time{})
@@ -139,12 +139,12 @@ func (t *Transport) register(c *conn) error {
 	key := incomingKey{c.node, c.lane}
 	t.mu.Lock()
 	if t.peers[c.node] == nil {
-		known := t.strange[c.node]
-		t.strange[c.node] = true
+		known := t.loggedNonMembers[c.node]
+		t.loggedNonMembers[c.node] = true
 		t.mu.Unlock()
-		t.turnAway(c)
+		t.refuseNonMember(c)
 		if known {
-			return errQuietly
+			return errCloseQuietly
 		}
 		return fmt.Errorf("node %d has a certificate of this cluster but is not a member (yet)", c.node)
 	}

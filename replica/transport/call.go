@@ -67,7 +67,7 @@ func (q *caller) call(ctx context.Context, parts [][]byte) ([]byte, error) {
 		return a.body, a.err
 	case <-ctx.Done():
 	}
-	if q.giveUp(c) {
+	if q.abandon(c) {
 		return nil, ctx.Err()
 	}
 	a := <-c.done
@@ -104,8 +104,8 @@ func (q *caller) post(parts [][]byte, size int) *pendingCall {
 	return c
 }
 
-// giveUp forgets a call; false when its answer is there already.
-func (q *caller) giveUp(c *pendingCall) bool {
+// abandon forgets a call; false when its answer is there already.
+func (q *caller) abandon(c *pendingCall) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.pending[c.id] != c {

@@ -241,13 +241,13 @@ func TestWindow(t *testing.T) {
 	w.enter(ctx, 60)
 	waits := func(ctx context.Context, bytes int) chan error {
 		w.mu.Lock()
-		before := len(w.line)
+		before := len(w.waiters)
 		w.mu.Unlock()
 		done := make(chan error, 1)
 		go func() { done <- w.enter(ctx, bytes) }()
 		for {
 			w.mu.Lock()
-			n := len(w.line)
+			n := len(w.waiters)
 			w.mu.Unlock()
 			if n > before {
 				return done
@@ -273,8 +273,8 @@ func TestWindow(t *testing.T) {
 	w.leave(10)
 	w.leave(30)
 	w.leave(0)
-	if w.calls != 0 || w.bytes != 0 || len(w.line) != 0 {
-		t.Errorf("left behind: %d calls, %d bytes, %d waiting", w.calls, w.bytes, len(w.line))
+	if w.calls != 0 || w.bytes != 0 || len(w.waiters) != 0 {
+		t.Errorf("left behind: %d calls, %d bytes, %d waiting", w.calls, w.bytes, len(w.waiters))
 	}
 }
 

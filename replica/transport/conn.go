@@ -98,22 +98,22 @@ func (t *Transport) greet(ctx context.Context, c *conn, config *tls.Config) erro
 		return fmt.Errorf("TLS handshake: %w", err)
 	}
 	c.in = bufio.NewReaderSize(c.tls, len(c.wire.in))
-	if _, err := c.tls.Write(t.say(c, c.lane, welcome)); err != nil {
+	if _, err := c.tls.Write(t.encodeHello(c, c.lane, welcome)); err != nil {
 		return fmt.Errorf("send hello: %w", err)
 	}
 	h, err := c.readHello()
 	if err != nil {
 		return err
 	}
-	if err := c.hearRun(); err != nil {
+	if err := c.readInstance(); err != nil {
 		return err
 	}
 	switch h.status {
 	case notMember:
-		t.hearFarewell(c)
+		t.readFarewell(c)
 		return fmt.Errorf("it does not count node %d as a member (yet)", t.opt.Self)
 	case taken, twice:
-		return t.hearOlder(c, h.status)
+		return t.readOlderInstance(c, h.status)
 	}
 	if err := t.checkHello(h, c.node); err != nil {
 		return err
@@ -122,15 +122,15 @@ func (t *Transport) greet(ctx context.Context, c *conn, config *tls.Config) erro
 		return fmt.Errorf("answered hello for the %s lane with %s, status %d", c.lane, h.lane, h.status)
 	}
 	c.version = min(h.max, maxVersion)
-	if err := t.checkRun(c); err != nil {
+	if err := t.checkInstance(c); err != nil {
 		return err
 	}
 	c.wire.SetDeadline(time.Time{})
 	return ctx.Err()
 }
 
-// checkAgain closes the connection unless what the other side has shown still says who it is.
-func (c *conn) checkAgain(t *trust) {
+// reverify closes the connection unless what the other side has shown still says who it is.
+func (c *conn) reverify(t *trust) {
 	if _, err := t.verify(c.tls.ConnectionState().PeerCertificates, c.node); err != nil {
 		c.fail(err)
 	}

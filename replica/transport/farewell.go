@@ -6,9 +6,9 @@ import "io"
 // read nothing.
 const maxFarewellBytes = 4 << 10
 
-// turnAway tells a node that it is no peer, and what the handler has to say to it.
-func (t *Transport) turnAway(c *conn) {
-	b := t.say(c, c.lane, notMember)
+// refuseNonMember tells a node that it is no peer, and what the handler has to say to it.
+func (t *Transport) refuseNonMember(c *conn) {
+	b := t.encodeHello(c, c.lane, notMember)
 	if d, ok := t.opt.Handler.(RemovalHandler); ok {
 		b = append(b, d.Farewell(c.node)...)
 	}
@@ -17,8 +17,8 @@ func (t *Transport) turnAway(c *conn) {
 	}
 }
 
-// hearFarewell returns the handler what a node says that has turned this one away.
-func (t *Transport) hearFarewell(c *conn) {
+// readFarewell returns the handler what a node says that has turned this one away.
+func (t *Transport) readFarewell(c *conn) {
 	d, ok := t.opt.Handler.(RemovalHandler)
 	if !ok {
 		return

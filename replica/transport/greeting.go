@@ -9,11 +9,11 @@ import (
 // pendingHandshakes counts accepted connections that have not said who they are, by host. Anybody can open some: so no host may have more than
 // its share, and those at members' addresses are not counted with the others. Whoever fills the rest keeps no restarted node out.
 type pendingHandshakes struct {
-	mu       sync.Mutex
-	members  map[netip.Addr]bool // the peers' addresses; those that are names are strangers'
-	hosts    map[netip.Addr]int
-	strange  int // connections of hosts that are no members'
-	crowding bool
+	mu         sync.Mutex
+	members    map[netip.Addr]bool // the peers' addresses; those that are names are strangers'
+	hosts      map[netip.Addr]int
+	nonMembers int // connections of hosts that are no members'
+	crowding   bool
 }
 
 const (
@@ -39,8 +39,8 @@ func hostAddr(addr netip.Addr) netip.Addr {
 	return addr
 }
 
-// follow takes over the peers' addresses "host:port".
-func (g *pendingHandshakes) follow(peers map[NodeID]string) {
+// setPeers takes over the peers' addresses "host:port".
+func (g *pendingHandshakes) setPeers(peers map[NodeID]string) {
 	members := map[netip.Addr]bool{}
 	for _, addr := range peers {
 		if a, err := netip.ParseAddrPort(addr); err == nil {
@@ -50,10 +50,10 @@ func (g *pendingHandshakes) follow(peers map[NodeID]string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.members = members
-	g.strange = 0
+	g.nonMembers = 0
 	for host, n := range g.hosts {
 		if !members[host] {
-			g.strange += n
+			g.nonMembers += n
 		}
 	}
 }
@@ -62,7 +62,7 @@ func (g *pendingHandshakes) follow(peers map[NodeID]string) {
 func (g *pendingHandshakes) enter(host netip.Addr) (ok, first bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.hosts[host] >= handshakesPerHost || !g.members[host] && g.strange >= maxHandshakes {
+	if g.hosts[host] >= handshakesPerHost || !g.members[host] && g.nonMembers >= maxHandshakes {
 		first = !g.crowding
 		g.crowding = true
 		return false, first
@@ -73,7 +73,7 @@ func (g *pendingHandshakes) enter(host netip.Addr) (ok, first bool) {
 	}
 	g.hosts[host]++
 	if !g.members[host] {
-		g.strange++
+		g.nonMembers++
 	}
 	return true, false
 }
@@ -86,6 +86,6 @@ func (g *pendingHandshakes) leave(host netip.Addr) {
 		delete(g.hosts, host)
 	}
 	if !g.members[host] {
-		g.strange--
+		g.nonMembers--
 	}
 }

@@ -33,7 +33,7 @@ func TestTransport_IdleStrangers(t *testing.T) {
 func TestGreetings(t *testing.T) {
 	var g pendingHandshakes
 	member, strangers := netip.MustParseAddr("192.0.2.1"), []netip.Addr{}
-	g.follow(map[NodeID]string{1: "192.0.2.1:7370", 2: "name:7370"})
+	g.setPeers(map[NodeID]string{1: "192.0.2.1:7370", 2: "name:7370"})
 	for i := 0; ; i++ {
 		host := hostAddr(netip.MustParseAddr(fmt.Sprintf("2001:db8:0:%x::1", i)))
 		n := 0
@@ -58,14 +58,14 @@ func TestGreetings(t *testing.T) {
 			t.Errorf("the member's connection %d: %t", i, ok)
 		}
 	}
-	g.follow(map[NodeID]string{3: netip.AddrPortFrom(strangers[0], 7370).String()})
+	g.setPeers(map[NodeID]string{3: netip.AddrPortFrom(strangers[0], 7370).String()})
 	for _, host := range strangers {
 		g.leave(host)
 	}
 	for range handshakesPerHost {
 		g.leave(member)
 	}
-	if g.strange != 0 || len(g.hosts) != 0 {
-		t.Errorf("left: %d, %v", g.strange, g.hosts)
+	if g.nonMembers != 0 || len(g.hosts) != 0 {
+		t.Errorf("left: %d, %v", g.nonMembers, g.hosts)
 	}
 }

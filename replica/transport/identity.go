@@ -49,8 +49,8 @@ const (
 	uriScheme = "trinas"
 )
 
-// longAgo is since when certificates are good: no clock is further behind.
-var longAgo = time.Date(2000, time.January, 1, 0, 0, 0, 0, time.UTC)
+// validFrom is since when certificates are good: no clock is further behind.
+var validFrom = time.Date(2000, time.January, 1, 0, 0, 0, 0, time.UTC)
 
 // NewCA makes a cluster's certificate authority (ECDSA P-256). Whoever has keyPEM can add nodes.
 func NewCA(cluster ClusterID, name string, now time.Time) (certPEM, keyPEM []byte, err error) {
@@ -61,7 +61,7 @@ func NewCA(cluster ClusterID, name string, now time.Time) (certPEM, keyPEM []byt
 	template := &x509.Certificate{
 		Subject:               pkix.Name{CommonName: name, Organization: []string{uriScheme}},
 		URIs:                  []*url.URL{{Scheme: uriScheme, Host: cluster.String(), Path: "/ca"}},
-		NotBefore:             longAgo,
+		NotBefore:             validFrom,
 		NotAfter:              now.Add(CALife),
 		KeyUsage:              x509.KeyUsageCertSign,
 		BasicConstraintsValid: true,
@@ -162,7 +162,7 @@ func signKey(caCert, caKey []byte, key any, node NodeID, cluster ClusterID, now 
 			Organization: []string{uriScheme},
 		},
 		URIs:                  []*url.URL{nodeURI(cluster, node)},
-		NotBefore:             longAgo,
+		NotBefore:             validFrom,
 		NotAfter:              now.Add(NodeLife),
 		KeyUsage:              x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},

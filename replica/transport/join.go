@@ -45,7 +45,7 @@ var errJoinTimeout = fmt.Errorf("no answer within %s: a firewall may drop the pa
 func requestJoin(ctx context.Context, addr string, config *tls.Config, request []byte) ([]byte, error) {
 	raw, err := dialTCP(ctx, addr)
 	if err != nil {
-		return nil, unreachable(err)
+		return nil, dialError(err)
 	}
 	defer raw.Close()
 	defer context.AfterFunc(ctx, func() { raw.Close() })()
@@ -54,7 +54,7 @@ func requestJoin(ctx context.Context, addr string, config *tls.Config, request [
 	}
 	peer := tls.Client(raw, config)
 	if err := peer.HandshakeContext(ctx); err != nil {
-		return nil, strange(err)
+		return nil, handshakeError(err)
 	}
 	if _, err := peer.Write(appendJoin(nil, request)); err != nil {
 		return nil, err
@@ -62,8 +62,8 @@ func requestJoin(ctx context.Context, addr string, config *tls.Config, request [
 	return readJoinAnswer(bufio.NewReader(peer))
 }
 
-// unreachable words a failed connection.
-func unreachable(err error) error {
+// dialError words a failed connection.
+func dialError(err error) error {
 	dns := (*net.DNSError)(nil)
 	switch {
 	case errors.As(err, &dns):
@@ -75,9 +75,9 @@ func unreachable(err error) error {
 	return fmt.Errorf("%w: check the address, the network and the firewall", err)
 }
 
-// strange words a failed handshake: what answers is not what speaks this version's protocol, or
+// handshakeError words a failed handshake: what answers is not what speaks this version's protocol, or
 // is of another cluster.
-func strange(err error) error {
+func handshakeError(err error) error {
 	foreign := foreignError("")
 	plain := tls.RecordHeaderError{}
 	op := (*net.OpError)(nil)

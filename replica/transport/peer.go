@@ -27,11 +27,11 @@ type peer struct {
 	up          atomic.Int32  // lanes that are connected
 	tried       atomic.Bool   // a lane was dialled
 
-	tell sync.Mutex // orders PeerUp and PeerDown; held while the handler is told
-	told bool       // Invariant: the handler heard PeerUp and since then no PeerDown
+	notifyMu   sync.Mutex // orders PeerUp and PeerDown; held while the handler is told
+	notifiedUp bool       // Invariant: the handler heard PeerUp and since then no PeerDown
 
-	complaining sync.Mutex
-	grumbles    map[string]string // by address: why dialling failed, as logged last
+	dialErrorsMu sync.Mutex
+	dialErrors   map[string]string // by address: why dialling failed, as logged last
 }
 
 // traffic is what travels on a lane. Per connection: open, then write and read concurrently until
@@ -112,7 +112,7 @@ func (p *peer) run(after <-chan struct{}) {
 		all.Go(func() { p.runSpare(&p.spares.lanes[i]) })
 	}
 	all.Wait()
-	p.tellDown(false, errors.New("no longer a member at this address"))
+	p.notifyDown(false, errors.New("no longer a member at this address"))
 }
 
 // kick makes the lanes dial now.
@@ -127,23 +127,23 @@ func (p *peer) kick() {
 
 func (p *peer) connected() bool { return p.up.Load() == lanes }
 
-func (p *peer) tellUp() {
-	p.tell.Lock()
-	defer p.tell.Unlock()
-	if !p.told && p.connected() && p.ctx.Err() == nil {
-		p.told = true
-		p.hush()
-		p.log.Debug("node connected", "address", p.addressList.now())
+func (p *peer) notifyUp() {
+	p.notifyMu.Lock()
+	defer p.notifyMu.Unlock()
+	if !p.notifiedUp && p.connected() && p.ctx.Err() == nil {
+		p.notifiedUp = true
+		p.resetDialErrors()
+		p.log.Debug("node connected", "address", p.addressList.current())
 		p.t.opt.Handler.PeerUp(p.id)
 	}
 }
 
-func (p *peer) tellDown(refused bool, cause error) {
-	p.tell.Lock()
-	defer p.tell.Unlock()
-	if p.told && p.t.ctx.Err() == nil {
-		p.told = false
-		p.log.Debug("node lost", "address", p.addressList.now(), "refused", refused, "err", cause)
+func (p *peer) notifyDown(refused bool, cause error) {
+	p.notifyMu.Lock()
+	defer p.notifyMu.Unlock()
+	if p.notifiedUp && p.t.ctx.Err() == nil {
+		p.notifiedUp = false
+		p.log.Debug("node lost", "address", p.addressList.current(), "refused", refused, "err", cause)
 		p.t.opt.Handler.PeerDown(p.id, refused)
 	}
 }
@@ -154,14 +154,14 @@ func (l *link) run() {
 	var c *conn
 	for p.ctx.Err() == nil {
 		if c == nil {
-			addr := p.addressList.now()
+			addr := p.addressList.current()
 			var err error
 			c, err = l.dial(p.ctx, addr)
-			if err == nil || p.addressList.leave(addr) {
+			if err == nil || p.addressList.advance(addr) {
 				p.tried.Store(true)
 			}
 			if err != nil {
-				p.complain(l.lane, addr, err)
+				p.logDialError(l.lane, addr, err)
 				l.wait(l.kick)
 				continue
 			}
@@ -171,10 +171,10 @@ func (l *link) run() {
 		if p.ctx.Err() != nil {
 			return
 		}
-		p.log.Debug("connection lost", "address", p.addressList.now(), "lane", l.lane.String(), "err", err)
+		p.log.Debug("connection lost", "address", p.addressList.current(), "lane", l.lane.String(), "err", err)
 		refused := false
 		c, refused = l.redial(time.Since(began))
-		p.tellDown(refused, err)
+		p.notifyDown(refused, err)
 		if l.quick > quickRedials {
 			l.wait(nil)
 		}
@@ -188,10 +188,10 @@ func (l *link) run() {
 func (l *link) carry(c *conn) error {
 	defer c.failWith(l.p.ctx)()
 	l.conn.Store(c)
-	c.checkAgain(l.p.t.trust.Load()) // SetIdentity may have looked before it was known
+	c.reverify(l.p.t.trust.Load()) // SetIdentity may have looked before it was known
 	l.traffic.open(c)
 	l.p.up.Add(1)
-	l.p.tellUp()
+	l.p.notifyUp()
 	var reader sync.WaitGroup
 	reader.Go(func() { c.fail(l.traffic.read(c)) })
 	c.fail(l.traffic.write(c))
@@ -213,7 +213,7 @@ func (l *link) redial(lived time.Duration) (c *conn, refused bool) {
 	}
 	ctx, cancel := context.WithTimeout(l.p.ctx, hintTimeout)
 	defer cancel()
-	addr := l.p.addressList.now()
+	addr := l.p.addressList.current()
 	for {
 		c, err := l.dial(ctx, addr)
 		if err == nil || errors.Is(err, syscall.ECONNREFUSED) {
@@ -235,7 +235,7 @@ func (l *link) dial(ctx context.Context, addr string) (*conn, error) {
 }
 
 func (p *peer) dial(ctx context.Context, addr string, l lane) (*conn, error) {
-	return p.t.dial(ctx, p.id, addr, l, withRuns(p.t.trust.Load().dialConfig(p.id)))
+	return p.t.dial(ctx, p.id, addr, l, withInstanceALPN(p.t.trust.Load().dialConfig(p.id)))
 }
 
 // use moves the lanes to an address. Connections and dials to other addresses end.
@@ -254,28 +254,28 @@ func (p *peer) use(addr string) {
 	}
 }
 
-// complain logs a failed dial, unless the last one to that address failed for the same reason.
-func (p *peer) complain(l lane, addr string, err error) {
+// logDialError logs a failed dial, unless the last one to that address failed for the same reason.
+func (p *peer) logDialError(l lane, addr string, err error) {
 	root := err // without port numbers, which differ each time
 	for next := err; next != nil; next = errors.Unwrap(next) {
 		root = next
 	}
-	p.complaining.Lock()
-	defer p.complaining.Unlock()
-	if text := root.Error(); text != p.grumbles[addr] && p.ctx.Err() == nil && !errors.Is(err, context.Canceled) {
-		if p.grumbles == nil {
-			p.grumbles = map[string]string{}
+	p.dialErrorsMu.Lock()
+	defer p.dialErrorsMu.Unlock()
+	if text := root.Error(); text != p.dialErrors[addr] && p.ctx.Err() == nil && !errors.Is(err, context.Canceled) {
+		if p.dialErrors == nil {
+			p.dialErrors = map[string]string{}
 		}
-		p.grumbles[addr] = text
+		p.dialErrors[addr] = text
 		p.log.Warn("cannot connect to node; retrying", "event", "peer-unreachable", "address", addr, "lane", l.String(), "err", err)
 	}
 }
 
-// hush makes the next failed dial worth a line in the log again.
-func (p *peer) hush() {
-	p.complaining.Lock()
-	p.grumbles = nil
-	p.complaining.Unlock()
+// resetDialErrors makes the next failed dial worth a line in the log again.
+func (p *peer) resetDialErrors() {
+	p.dialErrorsMu.Lock()
+	p.dialErrors = nil
+	p.dialErrorsMu.Unlock()
 }
 
 // wait passes the time before the next dial; kick, when not nil, cuts it short.

@@ -15,15 +15,15 @@ type addressList struct {
 
 func (p *addressList) all() []string { return append([]string{p.first}, p.more...) }
 
-// now is the address that is dialled, or connected.
-func (p *addressList) now() string {
+// current is the address that is dialled, or connected.
+func (p *addressList) current() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.all()[p.at]
 }
 
-// leave proceeds to the next address, after one where the node was not found, and reports whether all have been tried.
-func (p *addressList) leave(addr string) (around bool) {
+// advance proceeds to the next address, after one where the node was not found, and reports whether all have been tried.
+func (p *addressList) advance(addr string) (around bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if all := p.all(); all[p.at] == addr { // else another lane has
@@ -33,8 +33,8 @@ func (p *addressList) leave(addr string) (around bool) {
 	return false
 }
 
-// lead makes addr the node's own, and reports whether that is done: not where the node is connected at another one.
-func (p *addressList) lead(addr string, connected bool) bool {
+// setFirst makes addr the node's own, and reports whether that is done: not where the node is connected at another one.
+func (p *addressList) setFirst(addr string, connected bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if now := p.all()[p.at]; addr == p.first || connected && now != addr {
@@ -45,8 +45,8 @@ func (p *addressList) lead(addr string, connected bool) bool {
 	return true
 }
 
-// also makes addrs the other addresses. The one where the node is now stays.
-func (p *addressList) also(addrs []string) {
+// setAlternatives makes addrs the other addresses. The one where the node is now stays.
+func (p *addressList) setAlternatives(addrs []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := p.all()[p.at]

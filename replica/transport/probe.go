@@ -67,7 +67,7 @@ func (t *Transport) Probe(ctx context.Context, node NodeID, link int, addr strin
 		pr.conn = c
 	}
 	c := pr.conn
-	c.checkAgain(t.trust.Load())
+	c.reverify(t.trust.Load())
 	defer c.failWith(ctx)()
 	err := c.writeProbe(padBytes, 0)
 	if err == nil {

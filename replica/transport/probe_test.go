@@ -62,7 +62,7 @@ func TestUse(t *testing.T) {
 		})
 	}
 	before := one.peer(2).links[0].conn.Load()
-	if one.Use(2, "second:1"); !before.stands() {
+	if one.Use(2, "second:1"); !before.isEstablished() {
 		t.Error("a lane was closed that is where it should be")
 	}
 }

@@ -24,16 +24,16 @@ import (
 //
 // Versions that tell no run speak peerALPN alone. They are let in as ever.
 
-// runALPN is peerALPN with a run after each hello:
+// instanceALPN is peerALPN with a run after each hello:
 //
 //	| hello 40 | id 8 | age in ns 8 |  and from the accepting side, with the statuses taken and twice,  | length 1 | address of the older run |
-const runALPN = "trinas-peer/1+run"
+const instanceALPN = "trinas-peer/1+run"
 
 const (
-	yieldLook = 20 * time.Millisecond
-	yieldTime = 2 * time.Second  // of greetTimeout: how long a younger run's connection waits for the end of an older run's
-	twiceTime = 10 * time.Second // after which two runs that are both there are two processes
-	sameStart = time.Second      // runs that began so close to each other are ordered by id, or nodes might disagree
+	olderPollPeriod = 20 * time.Millisecond
+	olderWaitTime   = 2 * time.Second  // of greetTimeout: how long a younger run's connection waits for the end of an older run's
+	duplicateAfter  = 10 * time.Second // after which two runs that are both there are two processes
+	sameStart       = time.Second      // runs that began so close to each other are ordered by id, or nodes might disagree
 )
 
 // established is a connection's state while neither side has ended it (TCP_ESTABLISHED of the kernel's tcp_states.h).
@@ -45,7 +45,7 @@ type instance struct {
 	began time.Time
 }
 
-func newRun() instance {
+func newInstance() instance {
 	var b [8]byte
 	rand.Read(b[:])
 	return instance{id: max(1, binary.LittleEndian.Uint64(b[:])), began: time.Now()}
@@ -69,31 +69,33 @@ func (r instance) olderThan(other instance) bool {
 
 // duplicateInstance are two runs of a node of which the younger one has come while the older one was connected.
 type duplicateInstance struct {
-	younger uint64
-	since   time.Time
-	told    bool // the handler was
+	younger  uint64
+	since    time.Time
+	reported bool // the handler was
 }
 
-// withRuns has a dialling side tell its run, where the other one knows what that is.
-func withRuns(config *tls.Config) *tls.Config {
-	config.NextProtos = []string{runALPN, peerALPN}
+// withInstanceALPN has a dialling side tell its run, where the other one knows what that is.
+func withInstanceALPN(config *tls.Config) *tls.Config {
+	config.NextProtos = []string{instanceALPN, peerALPN}
 	return config
 }
 
-func (c *conn) tellsRun() bool { return c.tls.ConnectionState().NegotiatedProtocol == runALPN }
+func (c *conn) exchangesInstances() bool {
+	return c.tls.ConnectionState().NegotiatedProtocol == instanceALPN
+}
 
-// say is a hello as it goes over c.
-func (t *Transport) say(c *conn, l lane, s status) []byte {
+// encodeHello is a hello as it goes over c.
+func (t *Transport) encodeHello(c *conn, l lane, s status) []byte {
 	b := t.hello(l, s).append(nil)
-	if c.tellsRun() {
+	if c.exchangesInstances() {
 		b = t.instance.append(b)
 	}
 	return b
 }
 
-// hearRun reads the run that follows a hello.
-func (c *conn) hearRun() error {
-	if !c.tellsRun() {
+// readInstance reads the run that follows a hello.
+func (c *conn) readInstance() error {
+	if !c.exchangesInstances() {
 		return nil
 	}
 	var b [16]byte
@@ -104,8 +106,8 @@ func (c *conn) hearRun() error {
 	return nil
 }
 
-// hearOlder reads where the older run is for which this one has to wait, or end (s).
-func (t *Transport) hearOlder(c *conn, s status) error {
+// readOlderInstance reads where the older run is for which this one has to wait, or end (s).
+func (t *Transport) readOlderInstance(c *conn, s status) error {
 	var length [1]byte
 	if _, err := io.ReadFull(c.in, length[:]); err != nil {
 		return fmt.Errorf("read hello: %w", err)
@@ -120,28 +122,28 @@ func (t *Transport) hearOlder(c *conn, s status) error {
 	return fmt.Errorf("an agent that has run for longer is connected there as this same node, from %s", older)
 }
 
-// olderRun is a connection of an older run of a node than r; nil: there is none. mu is held.
-func (t *Transport) olderRun(node NodeID, r instance) *conn {
+// olderInstance is a connection of an older run of a node than r; nil: there is none. mu is held.
+func (t *Transport) olderInstance(node NodeID, r instance) *conn {
 	for l := beatLane; l <= lanes; l++ {
-		if c := t.incoming[incomingKey{node, l}]; c != nil && c.instance.olderThan(r) && c.stands() {
+		if c := t.incoming[incomingKey{node, l}]; c != nil && c.instance.olderThan(r) && c.isEstablished() {
 			return c
 		}
 	}
 	return nil
 }
 
-// checkRun refuses an answer of a younger run than the one that is connected: what is said to the node is for that one.
-func (t *Transport) checkRun(c *conn) error {
+// checkInstance refuses an answer of a younger run than the one that is connected: what is said to the node is for that one.
+func (t *Transport) checkInstance(c *conn) error {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	if older := t.olderRun(c.node, c.instance); older != nil {
+	if older := t.olderInstance(c.node, c.instance); older != nil {
 		return fmt.Errorf("an agent answers there that is the same node as one that has run for longer, at %s", hostText(older))
 	}
 	return nil
 }
 
-// stands reports whether the other side has not ended a connection, as the kernel knows it: who reads from it may be busy with a message for long.
-func (c *conn) stands() bool {
+// isEstablished reports whether the other side has not ended a connection, as the kernel knows it: who reads from it may be busy with a message for long.
+func (c *conn) isEstablished() bool {
 	select {
 	case <-c.gone:
 		return false
@@ -164,24 +166,24 @@ func (c *conn) stands() bool {
 	return err == nil && state == established
 }
 
-// yield has the connection of a younger run wait for the end of an older one, and refuses it when that does not come.
-func (t *Transport) yield(c *conn) error {
-	patience := time.After(yieldTime)
+// awaitOlderInstance has the connection of a younger run wait for the end of an older one, and refuses it when that does not come.
+func (t *Transport) awaitOlderInstance(c *conn) error {
+	timeout := time.After(olderWaitTime)
 	for {
 		t.mu.Lock()
-		older := t.olderRun(c.node, c.instance)
+		older := t.olderInstance(c.node, c.instance)
 		if older == nil {
 			t.mu.Unlock()
 			return nil
 		}
-		pair := t.twins[c.node]
+		pair := t.duplicates[c.node]
 		if pair == nil || pair.younger != c.instance.id {
 			pair = &duplicateInstance{younger: c.instance.id, since: time.Now()}
-			t.twins[c.node] = pair
+			t.duplicates[c.node] = pair
 		}
-		both := time.Since(pair.since) >= twiceTime
-		tell := both && !pair.told
-		pair.told = pair.told || both
+		both := time.Since(pair.since) >= duplicateAfter
+		tell := both && !pair.reported
+		pair.reported = pair.reported || both
 		t.mu.Unlock()
 		if tell {
 			t.opt.Handler.Twice(c.node, hostText(older), hostText(c))
@@ -191,8 +193,8 @@ func (t *Transport) yield(c *conn) error {
 		}
 		select {
 		case <-older.done:
-		case <-time.After(yieldLook):
-		case <-patience:
+		case <-time.After(olderPollPeriod):
+		case <-timeout:
 			return t.refuse(c, taken, older)
 		case <-t.ctx.Done():
 			return t.ctx.Err()
@@ -202,8 +204,8 @@ func (t *Transport) yield(c *conn) error {
 
 func (t *Transport) refuse(c *conn, s status, older *conn) error {
 	at := hostText(older)
-	c.tls.Write(append(append(t.say(c, c.lane, s), byte(len(at))), at...)) // an error: it has gone
-	return errQuietly
+	c.tls.Write(append(append(t.encodeHello(c, c.lane, s), byte(len(at))), at...)) // an error: it has gone
+	return errCloseQuietly
 }
 
 // endYounger closes what younger runs of c's node have. mu is held.

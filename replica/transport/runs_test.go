@@ -68,7 +68,7 @@ func TestRuns_Clone(t *testing.T) {
 				first.SetPeers(members)
 				time.Sleep(time.Second)
 				second.SetPeers(members)
-				time.Sleep(twiceTime + 2*greetTimeout)
+				time.Sleep(duplicateAfter + 2*greetTimeout)
 				if got := p.older.events(); !slices.Equal(got, c.older) {
 					t.Errorf("the older run heard %q, want %q", got, c.older)
 				}
@@ -134,7 +134,7 @@ func TestRuns_BusyReader(t *testing.T) {
 	older := func() *conn {
 		one.mu.RLock()
 		defer one.mu.RUnlock()
-		return one.olderRun(2, next)
+		return one.olderInstance(2, next)
 	}
 	if older() == nil {
 		t.Fatal("a run that is there does not count")

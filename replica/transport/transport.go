@@ -175,14 +175,14 @@ type Transport struct {
 	ended       atomic.Bool            // the handler was told to stop
 	joins       chan struct{}          // a slot per join being answered
 
-	mu       sync.RWMutex
-	closed   bool
-	open     bool // SetPeers was called: connections are taken in
-	peers    map[NodeID]*peer
-	retired  map[NodeID]<-chan struct{} // closed when the node's last dropped peer has ended
-	incoming map[incomingKey]*conn
-	twins    map[NodeID]*duplicateInstance
-	strange  map[NodeID]bool // nodes without membership that were logged since the last SetPeers
+	mu               sync.RWMutex
+	closed           bool
+	open             bool // SetPeers was called: connections are taken in
+	peers            map[NodeID]*peer
+	retired          map[NodeID]<-chan struct{} // closed when the node's last dropped peer has ended
+	incoming         map[incomingKey]*conn
+	duplicates       map[NodeID]*duplicateInstance
+	loggedNonMembers map[NodeID]bool // nodes without membership that were logged since the last SetPeers
 }
 
 type incomingKey struct {
@@ -213,16 +213,16 @@ func Listen(opt Options) (*Transport, error) {
 		opt.Dial = dialTCP
 	}
 	t := &Transport{
-		opt:      opt,
-		log:      opt.Log,
-		listener: opt.Listener,
-		joins:    make(chan struct{}, maxJoins),
-		peers:    make(map[NodeID]*peer),
-		retired:  make(map[NodeID]<-chan struct{}),
-		incoming: make(map[incomingKey]*conn),
-		instance: newRun(),
-		twins:    make(map[NodeID]*duplicateInstance),
-		strange:  make(map[NodeID]bool),
+		opt:              opt,
+		log:              opt.Log,
+		listener:         opt.Listener,
+		joins:            make(chan struct{}, maxJoins),
+		peers:            make(map[NodeID]*peer),
+		retired:          make(map[NodeID]<-chan struct{}),
+		incoming:         make(map[incomingKey]*conn),
+		instance:         newInstance(),
+		duplicates:       make(map[NodeID]*duplicateInstance),
+		loggedNonMembers: make(map[NodeID]bool),
 	}
 	t.trust.Store(trust)
 	if !opt.BindLater {
@@ -266,10 +266,10 @@ func (t *Transport) SetPeers(addrs map[NodeID]string) {
 		t.open = true
 		t.running.Go(t.accept)
 	}
-	clear(t.strange)
-	t.greeting.follow(addrs)
+	clear(t.loggedNonMembers)
+	t.greeting.setPeers(addrs)
 	for id, p := range t.peers {
-		if addr, ok := addrs[id]; ok && (p.addressList.lead(addr, p.up.Load() > 0)) {
+		if addr, ok := addrs[id]; ok && (p.addressList.setFirst(addr, p.up.Load() > 0)) {
 			continue
 		}
 		delete(t.peers, id)
@@ -304,12 +304,12 @@ func (t *Transport) SetIdentity(id Identity) error {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	for _, c := range t.incoming {
-		c.checkAgain(trust)
+		c.reverify(trust)
 	}
 	for _, p := range t.peers {
 		for _, l := range p.links {
 			if c := l.conn.Load(); c != nil {
-				c.checkAgain(trust)
+				c.reverify(trust)
 			}
 		}
 	}
@@ -397,7 +397,7 @@ func (t *Transport) answeringShare() int {
 // only a hint. Whoever answers there has to show that node's certificate.
 func (t *Transport) AlsoAt(node NodeID, addrs []string) {
 	if p := t.peer(node); p != nil {
-		p.addressList.also(addrs)
+		p.addressList.setAlternatives(addrs)
 	}
 }
 
@@ -412,7 +412,7 @@ func (t *Transport) Use(node NodeID, addr string) {
 // Address is where a node is dialled, or connected; "" for one that SetPeers has not named.
 func (t *Transport) Address(node NodeID) string {
 	if p := t.peer(node); p != nil {
-		return p.addressList.now()
+		return p.addressList.current()
 	}
 	return ""
 }

@@ -149,7 +149,7 @@ func (t *trust) dialConfig(node NodeID) *tls.Config {
 
 // listenConfig expects any node of the cluster, or one that asks to join.
 func (t *trust) listenConfig() *tls.Config {
-	peers := withRuns(baseConfig(peerALPN))
+	peers := withInstanceALPN(baseConfig(peerALPN))
 	peers.Certificates = []tls.Certificate{t.own}
 	peers.ClientAuth = tls.RequireAnyClientCert // VerifyConnection checks it
 	peers.VerifyConnection = func(s tls.ConnectionState) error {

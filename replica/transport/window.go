@@ -11,10 +11,10 @@ import (
 type window struct {
 	maxCalls, maxBytes int
 
-	mu    sync.Mutex
-	calls int
-	bytes int
-	line  []*waiter
+	mu      sync.Mutex
+	calls   int
+	bytes   int
+	waiters []*waiter
 }
 
 type waiter struct {
@@ -30,14 +30,14 @@ func (w *window) enter(ctx context.Context, bytes int) error { return w.overdraw
 // at most one call exceeds it.
 func (w *window) overdraw(ctx context.Context, bytes, need int) error {
 	w.mu.Lock()
-	if len(w.line) == 0 && w.fits(need) {
+	if len(w.waiters) == 0 && w.fits(need) {
 		w.calls++
 		w.bytes += bytes
 		w.mu.Unlock()
 		return nil
 	}
 	me := &waiter{bytes: bytes, need: need, in: make(chan struct{})}
-	w.line = append(w.line, me)
+	w.waiters = append(w.waiters, me)
 	w.mu.Unlock()
 
 	select {
@@ -47,8 +47,8 @@ func (w *window) overdraw(ctx context.Context, bytes, need int) error {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if i := slices.Index(w.line, me); i >= 0 {
-		w.line = slices.Delete(w.line, i, i+1)
+	if i := slices.Index(w.waiters, me); i >= 0 {
+		w.waiters = slices.Delete(w.waiters, i, i+1)
 	} else {
 		w.calls--
 		w.bytes -= bytes
@@ -78,11 +78,11 @@ func (w *window) fits(bytes int) bool {
 }
 
 func (w *window) admit() {
-	for len(w.line) > 0 && w.fits(w.line[0].need) {
+	for len(w.waiters) > 0 && w.fits(w.waiters[0].need) {
 		w.calls++
-		w.bytes += w.line[0].bytes
-		close(w.line[0].in)
-		w.line = slices.Delete(w.line, 0, 1)
+		w.bytes += w.waiters[0].bytes
+		close(w.waiters[0].in)
+		w.waiters = slices.Delete(w.waiters, 0, 1)
 	}
 }
 

@@ -174,7 +174,7 @@ func (l *Log) Append(a Append) {
 
 func (l *Log) enqueue(it item) { l.put(it, false) }
 
-func (l *Log) put(it item, lend bool) {
+func (l *Log) put(it item, inline bool) {
 	for _, e := range it.entries {
 		it.bytes += cacheCost(e)
 	}
@@ -183,7 +183,7 @@ func (l *Log) put(it item, lend bool) {
 	if !closing {
 		l.queue = append(l.queue, it)
 		l.queued += it.bytes
-		if !lend && !l.writing { // whoever writes looks again
+		if !inline && !l.writing { // whoever writes looks again
 			l.work.Signal()
 		}
 	}

@@ -185,7 +185,7 @@ func testLend(t *testing.T) {
 	must(t, do(l, Append{Group: g, Entries: entries(1, 1, 1, 10)}))
 	synctest.Wait() // the log's goroutine answered, and then is done writing
 	var order []uint64
-	lend := func(i uint64) {
+	inline := func(i uint64) {
 		l.Append(Append{Group: g, Entries: entries(i, i, 1, 10), Lend: true, Done: func(err error) {
 			if order = append(order, i); err != nil {
 				t.Error(err)
@@ -193,7 +193,7 @@ func testLend(t *testing.T) {
 		}})
 		l.WriteInline()
 	}
-	if lend(2); fmt.Sprint(order) != "[2]" || bounds(g) != "1-2" {
+	if inline(2); fmt.Sprint(order) != "[2]" || bounds(g) != "1-2" {
 		t.Fatalf("after Lend: answered %v, durable %s", order, bounds(g))
 	}
 	writing, goOn, wrote := make(chan bool), make(chan bool), make(chan bool)
@@ -205,11 +205,11 @@ func testLend(t *testing.T) {
 		return nil
 	})
 	go func() {
-		lend(3)
+		inline(3)
 		close(wrote)
 	}()
 	<-writing
-	lend(4)
+	inline(4)
 	goOn <- true
 	<-wrote
 	<-writing // the log's own goroutine

@@ -77,7 +77,7 @@ func (l *Log) recover() error {
 			return err
 		}
 	}
-	if err := errors.Join(l.dropIndex(), l.dropStaleEnd(), l.tidy()); err != nil {
+	if err := errors.Join(l.dropIndex(), l.dropStaleEnd(), l.removeUnusable()); err != nil {
 		return err
 	}
 	if l.w.tail != nil {
@@ -107,7 +107,7 @@ func (r *replay) readFrames() (lost *LostTail, err error) {
 		defer r.unreadable.tolerate(l.segments)()
 	}
 	if err = r.run(); err == nil {
-		err = r.ended()
+		err = r.checkEnd()
 	}
 	if err == nil {
 		lost, err = r.findLostTail()
@@ -175,9 +175,9 @@ func (l *Log) openSegments() error {
 	return nil
 }
 
-// tidy removes what is of no use: spares of another size, a half-made segment. From the highest
+// removeUnusable removes what is of no use: spares of another size, a half-made segment. From the highest
 // number down, each removal durable before the next, so that no gap can come to be.
-func (l *Log) tidy() error {
+func (l *Log) removeUnusable() error {
 	err := l.fs.Remove(newName)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

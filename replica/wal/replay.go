@@ -43,20 +43,20 @@ func (r *replay) run() error {
 			continue
 		}
 		err := r.segment(s)
-		if errors.Is(err, errUnstarted) {
-			return r.unstarted(l.segments[i:], err)
+		if errors.Is(err, errNoFirstFrame) {
+			return r.checkAfterEnd(l.segments[i:], err)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	return r.unstarted(nil, nil)
+	return r.checkAfterEnd(nil, nil)
 }
 
-// ended makes sure that the log did not continue after the last valid frame. Of two frames it is known that they were durable
+// checkEnd makes sure that the log did not continue after the last valid frame. Of two frames it is known that they were durable
 // although none follows: the last one, when the log was closed without an error (index.go), and a segment's first one,
 // when the segment before has its index (sealed.go).
-func (r *replay) ended() error {
+func (r *replay) checkEnd() error {
 	l := r.log
 	// Frames that are missing from the tail are a LostTail, if the caller can handle one.
 	if frame, at := l.lastFrameAtClose(); frame > r.last.frame && (l.opt.OnLostTail == nil || l.w.tail == nil || at.segment != l.tail) {
@@ -106,14 +106,14 @@ func (r *replay) isTailTruncated() bool {
 	return h.tableBytes() > len(b) || checkTable(b, h) == nil // otherwise the length is damaged
 }
 
-// errUnstarted says that a segment holds nothing of its own at its start.
-var errUnstarted = errors.New("no first frame")
+// errNoFirstFrame says that a segment holds nothing of its own at its start.
+var errNoFirstFrame = errors.New("no first frame")
 
 // segment replays one segment up to its first invalid frame.
 func (r *replay) segment(s *segment) error {
 	l := r.log
 	if s.size == 0 { // a truncated file must not become the tail, because it has no last frame
-		return fmt.Errorf("%w: the file is empty", errUnstarted)
+		return fmt.Errorf("%w: the file is empty", errNoFirstFrame)
 	}
 	off := int64(0)
 	for off < s.size {
@@ -135,7 +135,7 @@ func (r *replay) segment(s *segment) error {
 				r.cut = l.segmentError(s, off, bad)
 			}
 			if off == 0 {
-				return fmt.Errorf("%w: %w", errUnstarted, bad)
+				return fmt.Errorf("%w: %w", errNoFirstFrame, bad)
 			}
 			break
 		}
@@ -156,7 +156,7 @@ func (r *replay) segment(s *segment) error {
 		r.last.damaged = damaged
 		off += int64(r.last.n)
 	}
-	r.passed(s, off)
+	r.finishSegment(s, off)
 	return nil
 }
 
@@ -178,8 +178,8 @@ func (l *Log) hasSuccessor(s *segment, off int64, h header) bool {
 	return beginsAt(s, off+int64(frameBytes(int(h.payload)))) || following != nil && beginsAt(following, 0)
 }
 
-// passed notes that all frames of a segment, up to end, are done.
-func (r *replay) passed(s *segment, end int64) {
+// finishSegment notes that all frames of a segment, up to end, are done.
+func (r *replay) finishSegment(s *segment, end int64) {
 	l := r.log
 	s.end = end
 	if l.oldest == 0 {
@@ -188,10 +188,10 @@ func (r *replay) passed(s *segment, end int64) {
 	l.tail, l.w.tail, l.w.frame, l.w.last = s.num, s, r.last.frame, r.last.off
 }
 
-// unstarted looks at what comes after the end of the log: the rest of its tail, and the spares.
+// checkAfterEnd looks at what comes after the end of the log: the rest of its tail, and the spares.
 // A valid frame there means damage. (A new segment at every start would make this needless, but then a
 // service that restarts in a loop would fill the disk.)
-func (r *replay) unstarted(spares []*segment, cause error) error {
+func (r *replay) checkAfterEnd(spares []*segment, cause error) error {
 	l := r.log
 	if tail := l.w.tail; tail != nil {
 		at, err := r.find(tail, tail.end+disk.BlockBytes)

@@ -163,7 +163,7 @@ func (r *replay) skip(s, next *segment) error {
 	}
 	l.indexed++
 	r.last.frame, r.last.off, r.last.n = frame, end, 0
-	r.passed(s, end)
+	r.finishSegment(s, end)
 	return nil
 }
 

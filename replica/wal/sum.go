@@ -6,14 +6,14 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// sumLook bounds how far Sum looks for an entry with data.
-const sumLook = 64
+// maxSumDistance bounds how far Sum looks for an entry with data.
+const maxSumDistance = 64
 
 // Sum returns the newest durable entry with data at or below i, and the checksum of its data; 0 when there is none near it.
 func (g *Group) Sum(i uint64) (index uint64, crc uint32) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for range sumLook {
+	for range maxSumDistance {
 		if i <= g.base || i < g.first || i > g.last() {
 			return 0, 0
 		}

@@ -13,27 +13,27 @@ const keepBufferBytes = maxFrameBytes + 64<<10 // a larger buffer is not kept
 // smallFrameBytes: a larger frame gets a buffer for the largest. A log that has small frames only never needs it.
 const smallFrameBytes = 128 << 10
 
-// swiftWrite: while a frame takes this long or longer, no goroutine is borrowed to write the next one.
-const swiftWrite = time.Millisecond
+// maxInlineWriteTime: while a frame takes this long or longer, no goroutine is borrowed to write the next one.
+const maxInlineWriteTime = time.Millisecond
 
 // writer is what only whoever writes uses (and Open before anybody does). The path of an
 // append: enqueue -> run -> handle -> stage (records of the frame) -> flush -> writeFrame (one
 // write, one sync) -> publish (now visible) -> answer (Done).
 type writer struct {
-	frame   uint64 // number of the last frame
-	tail    *segment
-	last    int64    // where the last frame begins in the tail
-	entries int      // that stand in the tail, or have
-	recs    []record // staged for the next frame
-	payload int      // payloadBytes of recs
-	mustDo  bool     // the staged records must not wait for company
-	dirty   []*Group // need a state record in the next frame
-	heads   []record // of a new segment's first frame
-	groups  []*Group
-	buf     []byte
-	batch   []item
-	served  int  // appends since the last frame
-	freed   bool // a segment may have become free
+	frame     uint64 // number of the last frame
+	tail      *segment
+	last      int64    // where the last frame begins in the tail
+	entries   int      // that stand in the tail, or have
+	recs      []record // staged for the next frame
+	payload   int      // payloadBytes of recs
+	mustFlush bool     // the staged records must not wait for company
+	dirty     []*Group // need a state record in the next frame
+	heads     []record // of a new segment's first frame
+	groups    []*Group
+	buf       []byte
+	batch     []item
+	served    int  // appends since the last frame
+	freed     bool // a segment may have become free
 }
 
 // run is the writer goroutine.
@@ -61,7 +61,7 @@ func (l *Log) run() {
 // segment: on a full disk the caller, which may be a connection's reader, would wait indefinitely.
 func (l *Log) WriteInline() {
 	l.mu.Lock()
-	if l.writing || len(l.queue) != 1 || l.LastWrite() >= swiftWrite || l.spares() == 0 {
+	if l.writing || len(l.queue) != 1 || l.LastWrite() >= maxInlineWriteTime || l.spares() == 0 {
 		if len(l.queue) > 0 {
 			l.work.Signal() // does nothing while somebody writes, who will look again
 		}
@@ -119,10 +119,10 @@ func (l *Log) handle(batch []item) {
 		}
 		l.stage(it)
 	}
-	if l.w.mustDo || l.compactionFrees() {
+	if l.w.mustFlush || l.compactionFrees() {
 		_ = l.flush()
 	} else {
-		l.showHardStates()
+		l.publishHardStates()
 	}
 	l.answer(batch[answered:])
 	l.evict()
@@ -203,7 +203,7 @@ func (l *Log) stageVote(it *item) {
 	hard := &it.group.next.hard
 	if it.hasHard && (it.hard.term != hard.term || it.hard.vote != hard.vote) {
 		hard.term, hard.vote = it.hard.term, it.hard.vote
-		l.w.mustDo = true
+		l.w.mustFlush = true
 		l.markDirty(it.group)
 	}
 }
@@ -215,7 +215,7 @@ func (l *Log) stage(it *item) {
 	case opAppend:
 		if it.hasHard {
 			g.next.hard.commit = max(it.hard.commit, g.next.leastCommit)
-			l.w.mustDo = l.w.mustDo || it.sync
+			l.w.mustFlush = l.w.mustFlush || it.sync
 			l.markDirty(g)
 		}
 	case opReset:
@@ -230,7 +230,7 @@ func (l *Log) stage(it *item) {
 		g.next.hard.commit = max(g.next.hard.commit, it.index)
 		fallthrough
 	case opProbe:
-		l.w.mustDo = true
+		l.w.mustFlush = true
 		l.markDirty(g)
 	case opRemove:
 		l.push(record{kind: kindRemove, group: g.id, owner: g})
@@ -241,7 +241,7 @@ func (l *Log) stage(it *item) {
 func (l *Log) push(r record) {
 	l.w.recs = append(l.w.recs, r)
 	l.w.payload += slotBytes + r.dataBytes()
-	l.w.mustDo = true
+	l.w.mustFlush = true
 }
 
 func (l *Log) markDirty(g *Group) {
@@ -273,7 +273,7 @@ func (l *Log) flush() error {
 		err = l.writeRecords()
 	}
 	clear(w.recs)
-	w.recs, w.payload, w.mustDo, w.served = w.recs[:0], 0, false, 0
+	w.recs, w.payload, w.mustFlush, w.served = w.recs[:0], 0, false, 0
 	return err
 }
 
@@ -302,7 +302,7 @@ func (l *Log) writeFrame(recs []record, n, served int) error {
 	encodeFrame(buf, header{logID: l.id, segment: uint64(w.tail.num), frame: w.frame + 1}, recs)
 	var from time.Duration
 	var err error
-	for again := true; again; again = disk.IsNoSpace(err) && l.pauseFull(err) {
+	for again := true; again; again = disk.IsNoSpace(err) && l.awaitSpaceAfter(err) {
 		from = time.Since(l.opened)
 		l.writingFrom.Store(max(1, int64(from)))
 		err = w.tail.file.WriteSync(buf, w.tail.end)
@@ -327,9 +327,9 @@ func (l *Log) writeFrame(recs []record, n, served int) error {
 	return nil
 }
 
-// pauseFull waits after a write for which there was no space: where a file system writes nothing in place (ZFS, btrfs), a segment that
+// awaitSpaceAfter waits after a write for which there was no space: where a file system writes nothing in place (ZFS, btrfs), a segment that
 // was made before has none for sure. The whole frame is then written again, so that it does not matter what of it the disk has.
-func (l *Log) pauseFull(err error) (again bool) {
+func (l *Log) awaitSpaceAfter(err error) (again bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.warnFull(err)
@@ -379,8 +379,8 @@ func (l *Log) publish(recs []record, start int64) {
 	}
 }
 
-// showHardStates shows hard states that need not be durable and still wait for company.
-func (l *Log) showHardStates() {
+// publishHardStates shows hard states that need not be durable and still wait for company.
+func (l *Log) publishHardStates() {
 	for _, g := range l.w.dirty {
 		g.mu.Lock()
 		g.unsaved += g.next.hard.commit - g.hard.commit

@@ -22,31 +22,38 @@ import (
 )
 
 const (
-	// Alone is after how many requests in a row without company the next one is served in turn.
+	// Alone is the number of consecutive requests that must arrive one at a time before the next
+	// one is served inline.
 	Alone = 16
-	// Patience is how long at least, and half of how long at most, a request keeps the turn.
+	// Patience limits how long an inline request keeps the turn. The turn passes to another
+	// goroutine after at least Patience, and at most twice that.
 	Patience = 5 * time.Millisecond
 )
 
-// Turn is a connection's. Only who has it calls its methods, but for Count.
+// Turn tracks which goroutine reads one connection. Only the goroutine that holds the turn may call
+// its methods. The exception is Count, which any goroutine may call.
 type Turn struct {
-	raw         syscall.RawConn // nil: nobody can look whether there is more to be read
+	raw         syscall.RawConn // nil if the connection has no socket to check for unread data
 	checkUnread func(fd uintptr)
-	hasUnread   bool // look's result
+	hasUnread   bool // the result of the last checkUnread
 
-	count atomic.Uint64 // odd: who has the turn serves a request, and may lose it
-	armed atomic.Bool   // the alarm is set; it stays so from one request to the next, since setting it may be a system call
+	count atomic.Uint64 // odd while a request is served inline; only then can the turn pass
+	// armed is true while the timer is set. The timer stays set from one request to the next,
+	// because setting it may cost a system call.
+	armed atomic.Bool
 	timer *time.Timer
-	seen  uint64 // count, when the alarm last went off
+	seen  uint64 // the value of count when the timer last fired
 
 	patience time.Duration
 	take     func()
 }
 
-// Init is called once, before the rest. take is run by a goroutine of its own when the turn has passed to that: it reads on.
+// Init must be called once, before any other method. If an inline request takes too long (see
+// Patience), take is called in a new goroutine. That goroutine then holds the turn, and must
+// continue to read the connection.
 func (t *Turn) Init(nc net.Conn, patience time.Duration, take func()) {
 	if sc, ok := nc.(syscall.Conn); ok {
-		t.raw, _ = sc.SyscallConn() // else it is closed, which the reader will see
+		t.raw, _ = sc.SyscallConn() // fails only if nc is closed, which the reader will notice
 	}
 	t.checkUnread = func(fd uintptr) {
 		n, err := unix.IoctlGetInt(int(fd), unix.SIOCINQ)
@@ -57,19 +64,21 @@ func (t *Turn) Init(nc net.Conn, patience time.Duration, take func()) {
 	t.timer.Stop()
 }
 
-// CanLook reports whether HasMore can tell. Else nothing is to be served in turn.
+// CanLook reports whether the connection has a socket that HasMore can check. If it has none, the
+// caller must not serve requests inline.
 func (t *Turn) CanLook() bool { return t.raw != nil }
 
-// HasMore reports whether the client has sent more that was not read.
+// HasMore reports whether the socket holds unread data. It also returns true if the check fails.
 func (t *Turn) HasMore() bool { return t.raw.Control(t.checkUnread) != nil || t.hasUnread }
 
-// Control does something to the connection's socket.
+// Control calls do with the file descriptor of the connection's socket.
 func (t *Turn) Control(do func(fd uintptr)) error { return t.raw.Control(do) }
 
-// Count grows with each request that is served in turn.
+// Count returns a counter that increases with each request that is served inline.
 func (t *Turn) Count() uint64 { return t.count.Load() }
 
-// BeginInline begins what may take long.
+// BeginInline marks the start of work that may block. The turn may pass to another goroutine until
+// the caller passes the result to EndInline.
 func (t *Turn) BeginInline() (began uint64) {
 	began = t.count.Add(1)
 	if t.armed.CompareAndSwap(false, true) {
@@ -78,10 +87,12 @@ func (t *Turn) BeginInline() (began uint64) {
 	return began
 }
 
-// EndInline ends it; false: the turn has passed, and with it all that is the reader's.
+// EndInline marks the end of that work, and reports whether the caller still holds the turn. If it
+// does not, another goroutine now owns the reader's state, and the caller must not touch it.
 func (t *Turn) EndInline(began uint64) bool { return t.count.CompareAndSwap(began, began+1) }
 
-// onTimer is run by the alarm. It takes the turn if the same request has had it since the last time.
+// onTimer runs when the timer fires. It takes over the turn if the same inline work was already
+// running when the timer last fired.
 func (t *Turn) onTimer() {
 	n := t.count.Load()
 	if n%2 == 1 && n == t.seen && t.count.CompareAndSwap(n, n+1) {
@@ -92,7 +103,7 @@ func (t *Turn) onTimer() {
 	t.seen = n
 	if n%2 == 0 {
 		t.armed.Store(false)
-		// Who began a request just now may have seen the alarm as set.
+		// A request that has just begun may have seen armed as true, and so not set the timer.
 		if t.count.Load()%2 == 0 || !t.armed.CompareAndSwap(false, true) {
 			return
 		}

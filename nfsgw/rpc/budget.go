@@ -5,14 +5,16 @@ import (
 	"sync/atomic"
 )
 
-// budget bounds the memory and the number of requests of one connection, or of a whole server.
-// A record's bytes are reserved before it is read, its reply's before its handler starts; both
-// are given back when the reply has been written. Whoever finds it used up waits, and so does
-// not read: TCP then holds the client back.
+// budget bounds the memory and the number of running requests of one connection, one host, or one
+// side (see share.go). A record's memory is reserved before the record is read, and the reply's
+// memory before the handler starts. Both are released when the reply has been written. A reader
+// that finds the budget exhausted waits and stops reading, so TCP flow control slows the client
+// down.
 //
-// Invariant: somebody can always continue. A record is let in when nothing is held, a handler when
-// none is running, even above the limit: so records that wait for their replies' memory cannot
-// lock each other out. The limit is exceeded by one request at most.
+// Invariant: at least one request can always make progress. Even above the limit, a record is
+// admitted if no memory is reserved, and a handler starts if no other is running. Records that wait
+// for the memory of their replies therefore cannot deadlock. The limit is exceeded by at most one
+// request.
 type budget struct {
 	mu         sync.Mutex
 	changed    sync.Cond
@@ -20,11 +22,12 @@ type budget struct {
 	limitRuns  int
 	heldBytes  int64
 	running    int
-	pauses     int // while there are any no handler starts
+	pauses     int // no handler starts while this is above zero
 	waiters    int
 
-	// parent is the budget of all other hosts, of which this is one host's share; nil: limitBytes is the limit.
-	// Its lock is taken while this one's is held, never the other way round.
+	// parent is set in the budget of a remote host. It is the budget of all remote hosts together,
+	// and determines this budget's limit. If it is nil, the limit is limitBytes. Lock order: this
+	// budget's mutex first, then the parent's.
 	parent *budget
 }
 
@@ -34,8 +37,9 @@ func newBudget(limitBytes int64, limitRuns int) *budget {
 	return b
 }
 
-// limit is how many bytes may be held. A share's changes with what others hold; whoever waits for it is woken by what its own
-// host gives back, which has something.
+// limit returns the number of bytes that may be reserved. A remote host's limit depends on how much
+// all remote hosts have reserved. A waiter needs no wake-up when another host releases memory: it
+// waits only while its own host has memory reserved, and the release of that memory wakes it.
 func (b *budget) limit() int64 {
 	if b.parent == nil {
 		return b.limitBytes
@@ -45,7 +49,8 @@ func (b *budget) limit() int64 {
 	return allowance(b.parent.heldBytes, b.parent.limitBytes)
 }
 
-// reserve takes n bytes for a record; false when stop was set first.
+// reserve waits until it can reserve n bytes for a record. It returns false if stop is set while it
+// waits.
 func (b *budget) reserve(n int64, stop *atomic.Bool) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -58,8 +63,8 @@ func (b *budget) reserve(n int64, stop *atomic.Bool) bool {
 	return true
 }
 
-// start takes n more bytes for a reply and counts a running request; false when stop was set
-// first.
+// start waits until it can reserve n more bytes for a reply, and counts the request as running. It
+// returns false if stop is set while it waits.
 func (b *budget) start(n int64, stop *atomic.Bool) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -74,7 +79,7 @@ func (b *budget) start(n int64, stop *atomic.Bool) bool {
 	return true
 }
 
-// wait lets go of the lock until something changed; false when stop is set.
+// wait releases the mutex until the budget changes. It returns false if stop is set.
 func (b *budget) wait(stop *atomic.Bool) bool {
 	if stop.Load() {
 		return false
@@ -85,7 +90,7 @@ func (b *budget) wait(stop *atomic.Bool) bool {
 	return !stop.Load()
 }
 
-// release returns n bytes and the running requests that had them (0 or 1).
+// release frees n bytes, and lowers the number of running requests by runs (0 or 1).
 func (b *budget) release(n int64, runs int) {
 	b.mu.Lock()
 	b.heldBytes -= n
@@ -96,7 +101,7 @@ func (b *budget) release(n int64, runs int) {
 	b.mu.Unlock()
 }
 
-// pause adds n to the pauses.
+// pause adds n, which may be negative, to the number of pauses.
 func (b *budget) pause(n int) {
 	b.mu.Lock()
 	b.pauses += n
@@ -104,7 +109,7 @@ func (b *budget) pause(n int) {
 	b.mu.Unlock()
 }
 
-// wake makes those who wait look at their stop flag.
+// wake makes all waiters check their stop flag.
 func (b *budget) wake() {
 	b.mu.Lock()
 	b.changed.Broadcast()

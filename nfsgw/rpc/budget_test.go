@@ -6,13 +6,13 @@ import (
 	"testing/synctest"
 )
 
-// TestBudget takes a budget to its limits: who must wait waits, who may continue above the limit
-// does (the invariant of budget), and stop wakes all.
+// Goal: a budget blocks requests at its limits, admits those that its invariant allows above the
+// limit, and wakes all waiters on stop.
 func TestBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBudget(100, 2)
 		var stop atomic.Bool
-		// try starts f and reports whether it is through; done tells later.
+		// try starts f and reports whether it has returned. done receives its result.
 		try := func(f func() bool) (through bool, done chan bool) {
 			done = make(chan bool, 1)
 			go func() { done <- f() }()

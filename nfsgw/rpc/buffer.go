@@ -2,12 +2,13 @@ package rpc
 
 import "sync"
 
-// Headroom is the number of bytes before every record in its buffer, which are the handler's to
-// overwrite: a WRITE's payload becomes a log entry where it stands (Call.Room).
+// Headroom is the number of spare bytes that precede every record in its buffer. The handler may
+// overwrite them, so that a WRITE's payload can become a log entry without being copied (see
+// Call.Room).
 const Headroom = 160
 
-// The buffer sizes below the largest. The second holds a 4 KiB READ or WRITE with all headers,
-// the third what clients with 64 KiB transfers send.
+// These are the buffer sizes, except for the largest, which depends on the record limit.
+// mediumBytes holds a 4 KiB READ or WRITE with all headers, and largeBytes a 64 KiB one.
 const (
 	smallBytes  = 1 << 10
 	mediumBytes = 8 << 10
@@ -15,8 +16,8 @@ const (
 	hugeBytes   = 272 << 10
 )
 
-// pools holds free buffers by size. What is not used for a while goes back to the system: the
-// garbage collector empties a sync.Pool.
+// pools holds free buffers by size. The garbage collector empties a sync.Pool, so buffers that stay
+// unused are eventually freed.
 type pools struct {
 	sizes [5]int
 	free  [5]sync.Pool
@@ -25,7 +26,7 @@ type pools struct {
 // buffer is pooled memory; its length never changes.
 type buffer struct {
 	mem  []byte
-	size int // index into pools.sizes; -1: too large to keep
+	size int // index into pools.sizes, or -1 if the buffer is too large to pool
 }
 
 func newPools(maxRecordBytes int) *pools {
@@ -33,7 +34,7 @@ func newPools(maxRecordBytes int) *pools {
 	return &pools{sizes: [5]int{smallBytes, mediumBytes, largeBytes, hugeBytes, top}}
 }
 
-// round is the number of bytes that a buffer for n bytes takes.
+// round returns the size of the buffer that get returns for n bytes.
 func (p *pools) round(n int) int {
 	for _, size := range p.sizes {
 		if n <= size {
@@ -56,7 +57,7 @@ func (p *pools) get(n int) *buffer {
 	return &buffer{mem: make([]byte, n), size: -1}
 }
 
-// put takes a buffer back; nobody may use its memory any more.
+// put returns a buffer to its pool. Its memory must not be used afterwards.
 func (p *pools) put(b *buffer) {
 	if b != nil && b.size >= 0 {
 		p.free[b.size].Put(b)

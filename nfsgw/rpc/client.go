@@ -13,7 +13,7 @@ import (
 	"syscall"
 )
 
-// maxReplyBytes bounds the replies that a Client takes.
+// maxReplyBytes is the size of the largest reply that a Client accepts.
 const maxReplyBytes = 4 << 20
 
 // ReplyError is a reply that is not Success.
@@ -47,8 +47,8 @@ type Client struct {
 	err     error // why no further call is possible
 }
 
-// Dial connects to an RPC server. With privileged the source port is below 1024, which takes
-// CAP_NET_BIND_SERVICE. network is "tcp" or "unix".
+// Dial connects to an RPC server. network is "tcp" or "unix". If privileged is true, a TCP
+// connection uses a source port below 1024, which requires CAP_NET_BIND_SERVICE.
 func Dial(ctx context.Context, network, address string, privileged bool) (*Client, error) {
 	var d net.Dialer
 	if !privileged || network == "unix" {
@@ -74,7 +74,8 @@ func Dial(ctx context.Context, network, address string, privileged bool) (*Clien
 
 // NewClient makes calls over nc, which it then owns.
 func NewClient(nc net.Conn) *Client {
-	// Servers remember replies by address, port and XID, and a later client may get this one's port.
+	// The first XID is random, because servers cache replies by address, port and XID, and a later
+	// client may reuse this client's port.
 	c := &Client{nc: nc, xid: rand.Uint32(), pending: map[uint32]chan []byte{}, done: make(chan struct{})}
 	go c.receive()
 	return c
@@ -87,9 +88,9 @@ func (c *Client) Close() error {
 	return err
 }
 
-// Call makes one call and returns its results, which are the caller's. args appends the
-// arguments, XDR. cred nil is AUTH_NONE. The error is a *ReplyError when the server answered
-// with one.
+// Call makes one call and returns its results, which the caller owns. args appends the XDR-encoded
+// arguments. A nil cred means AUTH_NONE. If the server answers with an error, Call returns a
+// *ReplyError.
 func (c *Client) Call(ctx context.Context, prog, vers, proc uint32, cred *Cred,
 	args func([]byte) []byte) ([]byte, error) {
 	answer := make(chan []byte, 1)
@@ -133,7 +134,7 @@ func (c *Client) Call(ctx context.Context, prog, vers, proc uint32, cred *Cred,
 	}
 }
 
-// receive gives replies to whoever waits for them; a reply that nobody waits for is dropped.
+// receive passes each reply to the call that waits for it. It drops replies without such a call.
 func (c *Client) receive() {
 	defer close(c.done)
 	in := bufio.NewReaderSize(c.nc, 64<<10)

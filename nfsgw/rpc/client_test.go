@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// Goal: clients do not begin with the same XID, or one that gets an earlier one's port is given that one's replies.
+// Goal: clients start with different XIDs. Otherwise a client that reuses an earlier client's port
+// would get that client's cached replies.
 func TestClient_FirstXID(t *testing.T) {
 	first := map[uint32]bool{}
 	for range 3 {

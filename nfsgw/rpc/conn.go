@@ -14,62 +14,65 @@ import (
 	"trinas/nfsgw/turn"
 )
 
-// conn is one client's connection. The goroutine that reads it owns it (turn.go): it serves requests or
-// starts a goroutine for each, waits for all of them and closes.
+// conn is one client's connection. It is owned by the goroutine that currently reads it (see
+// turn.go). That goroutine serves each request inline, or starts a goroutine for it. At the end it
+// waits for all requests and closes the connection.
 type conn struct {
 	server       *Server
 	nc           net.Conn
 	remote       netip.AddrPort
-	unprivileged bool // from an unprivileged port, where those are refused
+	unprivileged bool // the source port is 1024 or above, and Options.PrivilegedPorts is set
 	opened       time.Time
 
-	// ctx ends when the connection is gone; kept here because every request of the connection
-	// gets it as it is.
+	// ctx is cancelled when the connection closes. It is stored here because all requests of the
+	// connection use it unchanged.
 	ctx    context.Context
 	cancel context.CancelFunc
 
 	budget *budget
 	side   *side     // nil for datagrams
 	share  *share    // nil for loopback clients
-	outer  []*budget // the share's and the side's, in the order in which they are asked
+	outer  []*budget // the budgets of share and side, in the order of reservation
 
 	heldRequests int // see Call.Hold; guarded by side.mu
 
-	waiting        atomic.Bool // the reader waits for a budget, so it does not see the client leave
+	waiting        atomic.Bool // the reader waits for a budget, and would miss a disconnect
 	stopped        atomic.Bool // no further request is read
-	gone           atomic.Bool // closed: replies go nowhere
+	gone           atomic.Bool // the connection is closed, and replies are discarded
 	requests       sync.WaitGroup
 	turn           turn.Turn
-	in             recordReader // and alone: of who has the turn
-	serialRequests int          // requests in a row without company
+	in             recordReader // used only by the goroutine that holds the turn
+	serialRequests int          // consecutive requests that arrived one at a time; owned by the reader
 	retransmits    retransmits
 
-	deadlineMu sync.Mutex // orders stopReading against the reader's own deadlines
+	deadlineMu sync.Mutex // serializes stopReading and setReadDeadline
 
 	mu       sync.Mutex
-	replies  []*request  // finished, in the order in which they finished
-	spare    []*request  // the slice that replies had before
+	replies  []*request  // queued for sending, in the order in which they finished
+	spare    []*request  // the previous replies slice, kept for reuse
 	writing  bool        // a goroutine is in flush
-	vector   [][]byte    // flush's: what goes out in one system call
-	unsent   net.Buffers // flush's: what of vector has not been written
-	deadline time.Time   // flush's: the write deadline in force
+	vector   [][]byte    // owned by flush: the buffers for one system call
+	unsent   net.Buffers // owned by flush: the unwritten part of vector
+	deadline time.Time   // owned by flush: the current write deadline
 }
 
-// request is one call on its way through the server; pooled.
+// request is the server's state for one call. Requests are pooled.
 type request struct {
 	Call
 	Reply
 	conn    *conn
-	program *Program // nil: its reply was ready when it came
+	program *Program // nil if the reply needs no handler
 	in      *buffer
-	next    *request // in copies.inFlight
-	arrived uint32   // Server.seconds
+	next    *request // the next request in the same bucket of retransmits.inFlight
+	arrived uint32   // the time of arrival, in Server.seconds
 
-	bytes      int64  // what it holds of the budgets
-	held       bool   // on hold: its bytes are not of the budgets; its handler's until it is sent
-	pauses     bool   // nothing more is read until it has ended
+	bytes int64 // the memory that it has reserved
+	// held is true if the request is on hold. Its bytes then count against the limit for requests
+	// on hold, and not against the budgets. The handler owns the field until the reply is queued.
+	held       bool
+	pauses     bool   // the connection is paused until this request ends
 	unanswered bool   // its handler returned NoReply
-	run        func() // runs it; made once, so that starting a goroutine allocates nothing
+	run        func() // serve, bound once so that starting a goroutine does not allocate
 }
 
 func newConn(s *Server, nc net.Conn, remote netip.AddrPort, unprivileged bool,
@@ -80,7 +83,8 @@ func newConn(s *Server, nc net.Conn, remote netip.AddrPort, unprivileged bool,
 	}
 }
 
-// setLimits says whose limits hold for the connection. Before serve.
+// setLimits assigns the side and the share whose limits apply to the connection. It must be called
+// before readLoop.
 func (c *conn) setLimits(at *side, sh *share) {
 	c.side, c.share = at, sh
 	if sh != nil {
@@ -89,19 +93,20 @@ func (c *conn) setLimits(at *side, sh *share) {
 	c.outer = append(c.outer, at.budget)
 }
 
-// readLoop reads and serves requests until the client leaves or breaks the protocol, the server stops, or
-// the turn has passed to another goroutine. The last one closes the connection when all requests have ended.
+// readLoop reads and serves requests until the client disconnects or violates the protocol, the
+// server stops, or the turn passes to another goroutine. The last goroutine that holds the turn
+// closes the connection and waits for its requests.
 func (c *conn) readLoop() {
 	if err := c.read(); err != errTurnPassed {
 		c.end(err)
 	}
 }
 
-// end closes the connection, because of err, when nobody reads it any more.
+// end closes the connection after reading has stopped with err, and waits for its requests.
 func (c *conn) end(err error) {
 	log := c.server.opt.Log
 	switch {
-	case c.stopped.Load(): // shutting down: what is in flight is still answered
+	case c.stopped.Load(): // on shutdown, requests in flight are still answered
 		c.requests.Wait()
 	case err == io.EOF || errors.Is(err, net.ErrClosed):
 	case errors.Is(err, ErrRecordTooLong) || errors.Is(err, errNoCall):
@@ -115,7 +120,7 @@ func (c *conn) end(err error) {
 	c.server.forget(c)
 }
 
-// close ends the connection at once. It may be called by anybody, more than once.
+// close closes the connection immediately. Any goroutine may call it, more than once.
 func (c *conn) close() {
 	if !c.gone.Swap(true) {
 		c.recordOrphans()
@@ -126,7 +131,7 @@ func (c *conn) close() {
 	c.wake()
 }
 
-// wake makes a reader that waits for memory look whether it is to stop.
+// wake makes a reader that waits for a budget check whether it must stop.
 func (c *conn) wake() {
 	c.budget.wake()
 	for _, b := range c.outer {
@@ -134,7 +139,7 @@ func (c *conn) wake() {
 	}
 }
 
-// stopReading lets the reader end, and what it has started be answered.
+// stopReading stops the reader. Requests that have already started are still answered.
 func (c *conn) stopReading() {
 	c.deadlineMu.Lock()
 	c.stopped.Store(true)
@@ -143,7 +148,7 @@ func (c *conn) stopReading() {
 	c.budget.wake()
 }
 
-// setReadDeadline is the record reader's; after stopReading it changes nothing.
+// setReadDeadline sets the deadline for the record reader. It has no effect after stopReading.
 func (c *conn) setReadDeadline(t time.Time) {
 	c.deadlineMu.Lock()
 	if !c.stopped.Load() {
@@ -155,10 +160,10 @@ func (c *conn) setReadDeadline(t time.Time) {
 // errNoCall says that a record is not an RPC call.
 var errNoCall = errors.New("record is no RPC call")
 
-// errTurnPassed says that another goroutine reads the connection.
+// errTurnPassed means that another goroutine has taken over reading the connection.
 var errTurnPassed = errors.New("the turn has passed")
 
-// read takes records off the connection and serves their requests. The caller has the turn.
+// read reads records from the connection and serves their requests. The caller must hold the turn.
 func (c *conn) read() error {
 	s := c.server
 	for !c.stopped.Load() {
@@ -167,8 +172,8 @@ func (c *conn) read() error {
 			c.release(int64(size), 0)
 			return err
 		}
-		// The smallest reply buffer is part of every request's price, so that records never
-		// wait for memory to refuse them with.
+		// Every request is charged for the smallest reply buffer, so that an error reply never has
+		// to wait for memory.
 		c.charge(smallBytes)
 		r := s.newRequest(c, buf, n, int64(size)+smallBytes)
 		more, isCall := c.open(r)
@@ -198,9 +203,9 @@ func (c *conn) read() error {
 	return errStopped
 }
 
-// drop forgets a request that was never started.
+// drop frees a request that was never started, and releases its memory.
 func (c *conn) drop(r *request) {
-	bytes := r.bytes // once it is free, r is another connection's
+	bytes := r.bytes // after free, another connection may reuse r
 	c.server.free(r)
 	c.release(bytes, 0)
 }
@@ -221,10 +226,10 @@ func (c *conn) reserve(n int) bool {
 	return true
 }
 
-// charge counts n bytes without waiting.
+// charge adds n bytes to the budgets without waiting, even above their limits.
 func (c *conn) charge(n int64) { c.release(-n, 0) }
 
-// start waits until the budgets let a request with n more bytes run.
+// start waits until all budgets allow one more running request, with n more bytes.
 func (c *conn) start(n int64) bool {
 	c.waiting.Store(true)
 	defer c.waiting.Store(false)
@@ -240,10 +245,10 @@ func (c *conn) start(n int64) bool {
 	return true
 }
 
-// release returns n bytes, and runs requests, to the budgets.
+// release frees n bytes in all budgets, and lowers their number of running requests by runs.
 func (c *conn) release(n int64, runs int) { c.releaseFirst(len(c.outer), n, runs) }
 
-// releaseFirst is release for the connection's budget and the first outer ones.
+// releaseFirst is like release, but affects only the connection's own budget and c.outer[:outer].
 func (c *conn) releaseFirst(outer int, n int64, runs int) {
 	c.budget.release(n, runs)
 	for _, b := range c.outer[:outer] {
@@ -270,7 +275,7 @@ func (s *Server) newRequest(c *conn, buf *buffer, n int, bytes int64) *request {
 	return r
 }
 
-// free takes a request and its buffers back.
+// free returns a request and its buffers to their pools.
 func (s *Server) free(r *request) {
 	s.pools.put(r.in)
 	s.pools.put(r.Reply.out)
@@ -280,8 +285,9 @@ func (s *Server) free(r *request) {
 	s.requests.Put(r)
 }
 
-// open decodes a request's header, and finds its program: without one its reply is ready. more is how much memory its reply
-// takes beyond what it has. isCall is false for what cannot be answered.
+// open decodes a request's header and looks up its program. If r.program stays nil, the reply is
+// already complete. more is the additional memory that the reply needs. isCall is false if the
+// record is not a call, and so cannot be answered.
 func (c *conn) open(r *request) (more int64, isCall bool) {
 	why, auth := r.Call.decode(r.Call.Args)
 	if why == verdictServe && c.unprivileged && r.Proc != 0 {
@@ -292,7 +298,7 @@ func (c *conn) open(r *request) (more int64, isCall bool) {
 		return 0, false
 	case verdictServe:
 	default:
-		// A denied reply has no accepted header: it goes where that would stand.
+		// A denied reply has a different header, which directly follows the record mark.
 		denied := appendDenied(r.out.mem[markBytes:markBytes], r.XID, why, auth)
 		r.Body = denied[:len(denied):len(denied)]
 		return 0, true
@@ -312,7 +318,8 @@ func (c *conn) open(r *request) (more int64, isCall bool) {
 	return more, true
 }
 
-// choose finds a call's program; nil when the reply, in Body and the status, is known already.
+// choose returns the program that handles a call. It returns nil if no handler is needed. The reply
+// then consists of the returned status and reply.Body.
 func (s *Server) choose(call *Call, reply *Reply) (*Program, AcceptStat) {
 	for i := range s.programs {
 		p := &s.programs[i]
@@ -338,7 +345,7 @@ func (r *request) serve() {
 	r.conn.send(r)
 }
 
-// prepare runs a request's handler and makes its reply.
+// prepare runs a request's handler and builds the reply.
 func (r *request) prepare() {
 	stat := r.handle()
 	r.unanswered = stat == NoReply
@@ -348,7 +355,7 @@ func (r *request) prepare() {
 	putAccepted(r.out.mem, r.XID, stat)
 }
 
-// handle runs the handler; a panic is one request's failure, not the agent's.
+// handle runs the handler. A panic fails only this request, and does not stop the agent.
 func (r *request) handle() (stat AcceptStat) {
 	defer func() {
 		if p := recover(); p != nil {

@@ -5,45 +5,52 @@ import (
 	"sync"
 )
 
-// A client that hears nothing sends its call again: Linux' after 60 s, on the same connection and with the same xid, though the
-// first one may still be carried out (net/sunrpc/clnt.c). Such a copy is dropped, as Linux' server does (fs/nfsd/nfscache.c): the
-// answer to the first one is for both. So each connection lists its calls in flight.
+// retransmits detects retransmitted calls on one connection. A client that gets no reply sends its
+// call again. Linux does so after 60 s, on the same connection and with the same XID, although the
+// original call may still be running (net/sunrpc/clnt.c). The server drops such a retransmit, as
+// the Linux server does (fs/nfsd/nfscache.c), and the reply to the original answers both. For that
+// purpose each connection tracks its calls in flight.
 //
-// A copy that was sent before the client heard the answer may be read after that has left. What the client has sent since stands
-// behind the copy, and could overtake it. So a call that took long enough to be copied stays listed for a while.
+// A retransmit can also cross the reply, so that the server reads it after it has sent the reply.
+// The client's newer calls follow the retransmit, and could overtake it if it were executed again.
+// A call that ran long enough to be retransmitted is therefore remembered for a while after its
+// reply.
 type retransmits struct {
 	mu       sync.Mutex
-	inFlight [xidBuckets]*request    // by xid; each is a chain
-	answered map[uint32]answeredCall // by xid; those that took long
+	inFlight [xidBuckets]*request    // a hash table by XID; each bucket is a linked list
+	answered map[uint32]answeredCall // recently answered slow calls, by XID
 }
 
-// answeredCall is a call that may have copies on their way.
+// answeredCall is an answered call whose retransmits may still arrive.
 type answeredCall struct {
 	sum  uint32
-	when uint32 // Server.seconds: when it was answered, or the connection was last found not to be read
+	when uint32 // in Server.seconds: the time of the reply, or when the reader was last blocked
 }
 
 const (
-	xidBuckets = 64 // Linux counts its xids up, so that the chains are short
+	xidBuckets = 64 // Linux uses consecutive XIDs, so the lists stay short
 
-	longSeconds     = 2  // a call that has seen so many of the server's seconds begin may have been sent again
-	answeredSeconds = 10 // for how long it is listed then, while the connection is read
+	longSeconds     = 2  // a call that lasted this many ticks may have been retransmitted
+	answeredSeconds = 10 // how long such a call is remembered while the reader is not blocked
 	maxAnswered     = 1024
 )
 
-// sumBytes is how much of the arguments tells calls with the same xid apart.
+// sumBytes is the number of argument bytes that the checksum of a call covers.
 const sumBytes = 256
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// sum tells calls with the same xid apart: xids come again after a while. It covers the procedure, the length of the arguments
-// (below 2^24) and their beginning, which a handler may overwrite: so it is taken when the call arrives. A copy may reach another
-// release, which must give it the same sum.
+// sum returns a checksum that distinguishes calls with the same XID, because clients eventually
+// reuse XIDs. It covers the procedure, the length of the arguments (below 2^24) and their first
+// sumBytes. It must be computed when the call arrives, because a handler may overwrite the
+// arguments. The algorithm must not change: a retransmit may reach another release, which must
+// compute the same sum.
 func (c *Call) sum() uint32 {
 	return crc32.Update(c.Proc<<24^uint32(len(c.Args)), castagnoli, c.Args[:min(len(c.Args), sumBytes)])
 }
 
-// list notes that r is in flight. False: it is a copy of a call that is, or was a moment ago.
+// list records r as in flight. It returns false if r is a retransmit of a call that is in flight or
+// was recently answered.
 func (c *conn) list(r *request) bool {
 	if r.program == nil {
 		return true
@@ -63,7 +70,8 @@ func (c *conn) list(r *request) bool {
 	return true
 }
 
-// unlist ends what list began, before the answers leave: a client may then use the xids again.
+// unlist undoes list, and remembers the slow calls as answered. It must be called before the
+// replies are sent, because the client may then reuse the XIDs.
 func (c *conn) unlist(rs ...*request) {
 	l, now := &c.retransmits, c.server.seconds.Load()
 	l.mu.Lock()
@@ -86,7 +94,9 @@ func (c *conn) unlist(rs ...*request) {
 	}
 }
 
-// expireAnswered forgets answered calls whose copies must have been read by now. unread: the connection is not being read.
+// expireAnswered forgets answered calls whose retransmits must have been read by now. unread means
+// that the reader is blocked. Retransmits may then be waiting in the socket, so the expiry time
+// starts again.
 func (c *conn) expireAnswered(now uint32, unread bool) {
 	c.retransmits.mu.Lock()
 	defer c.retransmits.mu.Unlock()

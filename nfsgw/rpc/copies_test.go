@@ -9,9 +9,10 @@ import (
 	"time"
 )
 
-// Goal: a call that is sent again on the same connection, while the first one is in flight, is neither run nor counted: one
-// answer comes, and nothing is used up however many copies there are. Method: net/sunrpc/clnt.c (Linux) sends again after 60 s,
-// 180 s and so on; here 400 copies come at once, where 4 calls may be in flight.
+// Goal: a retransmit of a call that is in flight on the same connection is neither executed nor
+// counted. There is one reply, and the retransmits use no budget. Method: 400 retransmits arrive at
+// once, with a limit of 4 calls in flight. Linux retransmits after 60 s, 180 s and so on
+// (net/sunrpc/clnt.c).
 func TestCopies_UnderWay(t *testing.T) {
 	svc := newTestService()
 	s, addr := startServer(t, Options{MaxRequests: 4}, svc.program())
@@ -34,15 +35,16 @@ func TestCopies_UnderWay(t *testing.T) {
 	}
 }
 
-// expectSilence fails when anything comes, beside the answer to one more call.
+// expectSilence makes one more call, and fails if any other reply arrives before its reply.
 func expectSilence(t *testing.T, nc net.Conn) {
 	t.Helper()
 	send(t, nc, appendCall(nil, 999, testProgram, 3, procEcho, nil))
 	expectReply(t, nc, 999)
 }
 
-// Goal: an xid that comes again for something else, after 2^32 calls, is a new call, and so is the same call over another
-// connection: an answer goes to where its call came from (nconnect=4: Linux keeps a call of NFSv3 to its connection).
+// Goal: a call that reuses an XID with other arguments, as after 2^32 calls, is a new call. So is
+// the same call on another connection, and each reply goes to the connection of its call. (With
+// nconnect=4, Linux keeps an NFSv3 call on one connection.)
 func TestCopies_Others(t *testing.T) {
 	svc := newTestService()
 	_, addr := startServer(t, Options{}, svc.program())
@@ -63,8 +65,9 @@ func TestCopies_Others(t *testing.T) {
 	}
 }
 
-// Goal: a copy that is read after the answer to the first one is still one, for as long as it may have been on its way. A call
-// that was answered without delay has no copies: its xid may come again at once. Method: the server's seconds are made to pass.
+// Goal: a retransmit that is read after the reply to the original is still dropped, for as long as
+// it may have been in transit. A call that was answered quickly has no retransmits, so its XID may
+// be reused immediately. Method: the test advances Server.seconds.
 func TestCopies_Late(t *testing.T) {
 	svc := newTestService()
 	s, addr := startServer(t, Options{}, svc.program())
@@ -84,7 +87,7 @@ func TestCopies_Late(t *testing.T) {
 	expectSilence(t, nc)
 	s.mu.Lock()
 	for c := range s.conns {
-		c.expireAnswered(s.seconds.Add(answeredSeconds), true) // it was not read all the while: copies may still come
+		c.expireAnswered(s.seconds.Add(answeredSeconds), true) // the reader was blocked, so retransmits may still arrive
 		c.expireAnswered(s.seconds.Add(answeredSeconds), false)
 	}
 	s.mu.Unlock()
@@ -99,7 +102,7 @@ func TestCopies_Late(t *testing.T) {
 	expectReply(t, nc, 1)
 }
 
-// Goal: a call that gets no answer is over: the next copy is run.
+// Goal: a call whose handler returns NoReply is finished, so its next retransmit is executed.
 func TestCopies_NoReply(t *testing.T) {
 	var runs atomic.Int32
 	s, addr := startServer(t, Options{}, Program{Number: testProgram, Low: 3, High: 3, Handle: func(_ context.Context, c *Call, _ *Reply) AcceptStat {
@@ -116,15 +119,15 @@ func TestCopies_NoReply(t *testing.T) {
 	expectReply(t, nc, 1)
 }
 
-// Goal: with a call that pauses its connection nothing more of that is run, whatever may be in flight, until the call has ended;
-// other connections continue. A client that leaves meanwhile is noticed.
+// Goal: while a call pauses its connection, no further call of that connection starts, even within
+// the limits. Other connections continue. A client that disconnects during the pause is detected.
 func TestPause(t *testing.T) {
 	const procPause = 1
 	release := make(chan struct{})
 	s, addr := startServer(t, Options{}, Program{Number: testProgram, Low: 3, High: 3, Handle: func(ctx context.Context, c *Call, _ *Reply) AcceptStat {
 		if c.Proc == procPause {
 			c.Pause()
-			c.Pause() // again changes nothing
+			c.Pause() // a second Pause has no effect
 			c.Hold(false)
 			select {
 			case <-release:
@@ -154,7 +157,7 @@ func TestPause(t *testing.T) {
 	expectReply(t, paused, 2)
 }
 
-// pauses counts those of all connections.
+// pauses returns the number of pauses on all connections.
 func (s *Server) pauses() (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -166,8 +169,8 @@ func (s *Server) pauses() (n int) {
 	return n
 }
 
-// Goal: procedure, length and beginning of the arguments count, and nothing else; the sum is the same in every release, since a copy
-// may reach another one.
+// Goal: the checksum depends on the procedure, and on the length and start of the arguments. Its
+// value is the same in every release, because a retransmit may reach another release.
 func TestCall_Sum(t *testing.T) {
 	sum := func(proc uint32, args string) uint32 { return (&Call{Proc: proc, Args: []byte(args)}).sum() }
 	long := strings.Repeat("a", 300)

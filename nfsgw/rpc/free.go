@@ -9,8 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ListenFree is net.Listen for an address that no interface may have yet (ip(7), IP_FREEBIND):
-// clients reach the listener as soon as one has it, whatever comes first at boot.
+// ListenFree is like net.Listen, but also accepts an address that is not yet assigned to an
+// interface (ip(7), IP_FREEBIND). Clients can connect as soon as it is assigned, so the boot order
+// does not matter.
 func ListenFree(network, address string) (net.Listener, error) {
 	return (&net.ListenConfig{Control: freeBind}).Listen(context.Background(), network, address)
 }

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// byteConn is a connection that gives what it holds, step bytes at a time.
+// byteConn is a connection that returns the bytes in b, at most step bytes for each Read.
 type byteConn struct {
 	net.Conn
 	b    []byte
@@ -26,7 +26,7 @@ func (c *byteConn) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// records reads all records of b, and checks that what was reserved is what buffers take.
+// records reads all records of b, and checks that the reserved bytes equal the size of each buffer.
 func records(t *testing.T, b []byte, step, limit int) (out [][]byte, err error) {
 	p := newPools(limit)
 	reserved := 0
@@ -52,8 +52,8 @@ func records(t *testing.T, b []byte, step, limit int) (out [][]byte, err error) 
 	}
 }
 
-// FuzzRecords reads a stream in pieces of any size: the same records, and the same end, as when
-// it is taken apart the plain way (RFC 5531 §11).
+// Goal: however a stream is split into reads, the record reader returns the same records and the
+// same final error as a simple reference parser (RFC 5531 §11).
 func FuzzRecords(f *testing.F) {
 	f.Add(record([]byte("hello")), 1)
 	f.Add(append(words(3), append([]byte("abc"), record([]byte("def"))...)...), 2)
@@ -107,7 +107,8 @@ func FuzzRecords(f *testing.F) {
 	})
 }
 
-// FuzzHeader decodes call headers: never a panic, and what is served fits its bounds.
+// Goal: decoding a call header never panics, and the fields of an accepted call are within their
+// limits.
 func FuzzHeader(f *testing.F) {
 	f.Add(appendCall(nil, 1, 2, 3, 4, nil))
 	f.Add(appendCall(nil, 1, 2, 3, 4, &Cred{Flavor: AuthSys, UID: 5, GID: 6, Groups: []uint32{7, 8}, Machine: []byte("m")}))

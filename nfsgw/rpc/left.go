@@ -6,11 +6,15 @@ import (
 	"sync/atomic"
 )
 
-// orphanedCalls are calls whose connections ended before their answers. Their clients send them again over the next connection, which for
-// some (libnfs) comes from another port: by this list they are known to be the same (Call.Port). What it says of itself tells nothing:
-// all users of libnfs are "libnfs", and those started in the same second may have the same xids.
+// orphanedCalls holds the calls whose connections closed before the reply. A client retransmits
+// them on its next connection, and some clients (libnfs) then use another source port. This table
+// maps such a retransmit to its original port (Call.Port), so that it is recognized as the same
+// call.
+//
+// The machine name in the credential cannot identify a client. All users of libnfs send "libnfs",
+// and those that started in the same second may use the same XIDs.
 type orphanedCalls struct {
-	number atomic.Int64 // while there are none nobody looks further
+	number atomic.Int64 // len(calls), so that an empty table needs no locking
 
 	mu    sync.Mutex
 	calls map[orphanKey]orphanedCall
@@ -23,7 +27,7 @@ type orphanKey struct {
 
 type orphanedCall struct {
 	port uint16
-	when uint32 // Server.seconds
+	when uint32 // when the connection closed, in Server.seconds
 }
 
 const (
@@ -31,7 +35,7 @@ const (
 	orphanSeconds = 600 // a client tries to reconnect every few seconds
 )
 
-// recordOrphans notes the calls that are in flight on a connection whose client has gone.
+// recordOrphans records the calls that are in flight on a connection that is closing.
 func (c *conn) recordOrphans() {
 	l, now := &c.server.orphans, c.server.seconds.Load()
 	c.retransmits.mu.Lock()
@@ -49,7 +53,7 @@ func (c *conn) recordOrphans() {
 	l.number.Store(int64(len(l.calls)))
 }
 
-// portOf is the port from which r was sent first.
+// portOf returns the source port from which r was first sent.
 func (l *orphanedCalls) portOf(r *request) uint16 {
 	port := r.Remote.Port()
 	if l.number.Load() == 0 {
@@ -66,7 +70,7 @@ func (l *orphanedCalls) portOf(r *request) uint16 {
 	return port
 }
 
-// forget drops the calls that nobody has sent again.
+// forget drops the calls that were not retransmitted within orphanSeconds.
 func (l *orphanedCalls) forget(now uint32) {
 	if l.number.Load() == 0 {
 		return

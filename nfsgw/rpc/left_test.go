@@ -5,8 +5,9 @@ import (
 	"testing"
 )
 
-// Goal: a call that is sent again from another port, because its connection has ended before the answer, is known to be the first one,
-// however often that happens; another call is not, nor is the same one after its answer. Method: the handler tells the port that counts.
+// Goal: a call whose connection closed before the reply keeps its original port when it is
+// retransmitted from other ports, any number of times. Other calls do not get that port, and the
+// record expires. Method: the handler reports Call.Port.
 func TestLeft(t *testing.T) {
 	ports := make(chan uint16, 10)
 	s, addr := startServer(t, Options{}, Program{Number: testProgram, Low: 3, High: 3, Handle: func(ctx context.Context, c *Call, _ *Reply) AcceptStat {

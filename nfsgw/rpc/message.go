@@ -18,19 +18,20 @@ const (
 	authError     = 1
 )
 
-// AcceptStat is how a call that was accepted ended (RFC 5531 §9, accept_stat).
+// AcceptStat is the outcome of an accepted call (RFC 5531 §9, accept_stat).
 type AcceptStat uint32
 
 const (
 	Success      AcceptStat = 0 // the procedure ran; its own status is in the results
 	ProgUnavail  AcceptStat = 1 // the program is not served here
-	ProgMismatch AcceptStat = 2 // not this version of it
+	ProgMismatch AcceptStat = 2 // this version of the program is not served
 	ProcUnavail  AcceptStat = 3 // the program has no such procedure
 	GarbageArgs  AcceptStat = 4 // the arguments cannot be decoded
 	SystemErr    AcceptStat = 5 // the server failed
 
-	// NoReply is no status: the client hears nothing, and sends the call again under the same xid. The first one must have
-	// ended, and may have been carried out.
+	// NoReply is not a status of the protocol. It makes the server send no reply, so the client
+	// retransmits the call with the same XID. The handler's work must have ended when it returns
+	// NoReply, and may have taken effect.
 	NoReply AcceptStat = 1 << 31
 )
 
@@ -38,8 +39,8 @@ const (
 type AuthStat uint32
 
 const (
-	AuthBadCred      AuthStat = 1 // malformed, or of a flavor that is not spoken
-	AuthRejectedCred AuthStat = 2 // the client must begin again
+	AuthBadCred      AuthStat = 1 // malformed, or of an unsupported flavor
+	AuthRejectedCred AuthStat = 2 // the client must start a new session
 	AuthBadVerf      AuthStat = 3 // malformed verifier
 	AuthTooWeak      AuthStat = 5 // for security reasons: the source port is not privileged
 )
@@ -63,27 +64,29 @@ type Cred struct {
 	Flavor   uint32
 	UID, GID uint32
 	Groups   []uint32 // at most MaxGroups
-	Machine  []byte   // the caller's own name for itself; aliases the record
+	Machine  []byte   // the host name that the caller claims; aliases the record
 }
 
-// Call is one call. It and all it refers to are good until its handler returns.
+// Call is one RPC call. The Call and the memory that it refers to are valid until its handler
+// returns.
 type Call struct {
 	XID              uint32
 	Prog, Vers, Proc uint32
-	Sum              uint32 // with the xid it names the call: a copy that is sent later has the same
+	Sum              uint32 // a checksum; with the XID, it identifies a call and its retransmits
 	Cred             Cred
 	Args             []byte         // the procedure's arguments, undecoded
 	Remote           netip.AddrPort // zero for clients without an IP address
-	Port             uint16         // the client's port when it first sent the call: it may have reconnected since
+	Port             uint16         // the source port of the first transmission, before any reconnect
 
 	mem     []byte // the record's buffer, headroom included
 	groups  [MaxGroups]uint32
-	request *request // whose call this is
+	request *request // the request that contains this call
 }
 
-// Room returns the memory whose end is data, a part of Args: at least Headroom bytes stand before
-// data, and the handler may overwrite all of it. That destroys Args before data and Cred.Machine.
-// It is nil when data is empty or no part of Args.
+// Room returns the record's buffer from its start to the end of data, which must be a subslice of
+// Args. At least Headroom bytes precede data. The handler may overwrite the whole result, which
+// destroys Cred.Machine and the part of Args before data. Room returns nil if data is empty or not
+// part of Args.
 func (c *Call) Room(data []byte) []byte {
 	at := cap(c.mem) - cap(data)
 	if len(data) == 0 || at < Headroom || &c.mem[at] != &data[0] {
@@ -92,12 +95,12 @@ func (c *Call) Room(data []byte) []byte {
 	return c.mem[:at+len(data)]
 }
 
-// verdict is what a call's header says to do.
+// verdict is the action that results from decoding a call's header.
 type verdict uint8
 
 const (
 	verdictServe    verdict = iota
-	verdictDrop             // no call at all: nothing can be answered
+	verdictDrop             // not a call, so no reply is possible
 	verdictMismatch         // another RPC version
 	verdictAuth             // refused credential
 )
@@ -143,7 +146,8 @@ func (c *Call) decode(record []byte) (verdict, AuthStat) {
 	return verdictServe, 0
 }
 
-// decodeCred reads a credential's body; 0 when it is good. AUTH_SYS (RFC 5531 appendix A) is
+// decodeCred decodes a credential's body, and returns 0 if it is valid. The body of AUTH_SYS
+// (RFC 5531 appendix A) is:
 //
 //	| stamp 4 | machine name <255> | uid 4 | gid 4 | gids <16> |
 func (c *Call) decodeCred(flavor uint32, body []byte) AuthStat {
@@ -151,7 +155,7 @@ func (c *Call) decodeCred(flavor uint32, body []byte) AuthStat {
 	switch flavor {
 	case AuthNone:
 		return 0
-	case AuthShort: // a shorthand that was never handed out
+	case AuthShort: // this server never issues shorthand credentials
 		return AuthRejectedCred
 	case AuthSys:
 	default:
@@ -193,8 +197,8 @@ func putAccepted(b []byte, xid uint32, stat AcceptStat) {
 	binary.BigEndian.PutUint32(b[24:], uint32(stat))
 }
 
-// appendDenied appends a denied reply, without a mark: RPC_MISMATCH with the versions spoken, or
-// AUTH_ERROR with the reason.
+// appendDenied appends a denied reply, without a record mark. It is either RPC_MISMATCH with the
+// supported versions, or AUTH_ERROR with the reason.
 func appendDenied(b []byte, xid uint32, why verdict, stat AuthStat) []byte {
 	b = AppendUint32(b, xid)
 	b = AppendUint32(b, msgReply)
@@ -208,7 +212,7 @@ func appendDenied(b []byte, xid uint32, why verdict, stat AuthStat) []byte {
 	return AppendUint32(b, uint32(stat))
 }
 
-// appendCall appends a call's header, without a mark; sys nil is AUTH_NONE.
+// appendCall appends a call's header, without a record mark. A nil sys means AUTH_NONE.
 func appendCall(b []byte, xid, prog, vers, proc uint32, sys *Cred) []byte {
 	for _, v := range [...]uint32{xid, msgCall, Version, prog, vers, proc} {
 		b = AppendUint32(b, v)

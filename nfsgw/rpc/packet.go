@@ -11,8 +11,8 @@ import (
 // maxPacketBytes bounds calls and replies over UDP; the port mapper's are far smaller.
 const maxPacketBytes = 8 << 10
 
-// ServePacket answers calls that come as datagrams, one after the other, until Shutdown, which
-// closes p; it then returns ErrServerClosed. It is for programs whose handlers are quick.
+// ServePacket answers calls that arrive as datagrams. It handles one at a time, so it suits only
+// programs with fast handlers. Shutdown closes p, and ServePacket then returns ErrServerClosed.
 func (s *Server) ServePacket(p net.PacketConn) error {
 	s.mu.Lock()
 	if s.closing.Load() {
@@ -38,12 +38,13 @@ func (s *Server) ServePacket(p net.PacketConn) error {
 			continue
 		}
 		if out := s.answer(ctx, in[:n], from); len(out) > 0 && len(out) <= maxPacketBytes {
-			_, _ = p.WriteTo(out, from) // a reply that is lost is asked for again
+			_, _ = p.WriteTo(out, from) // the client retransmits if the reply is lost
 		}
 	}
 }
 
-// answer runs one call; nil when it is none, or is not answered.
+// answer executes the call in a datagram and returns the reply. It returns nil if the datagram is
+// not a call, or if the handler returns NoReply.
 func (s *Server) answer(ctx context.Context, datagram []byte, from net.Addr) []byte {
 	buf := s.pools.get(Headroom + len(datagram))
 	copy(buf.mem[Headroom:], datagram)

@@ -12,8 +12,8 @@ import (
 	"sync"
 )
 
-// The port mapper (RFC 1833): version 2 is what clients ask, version 4 what is said to rpcbind on
-// its local socket.
+// Constants of the port mapper (RFC 1833). Clients use version 2. This package uses version 4 on
+// rpcbind's local socket.
 const (
 	portmapProgram = 100000
 	portmapVersion = 2
@@ -31,13 +31,14 @@ const (
 // ProgramVersion is one version of a program, served over TCP.
 type ProgramVersion struct{ Number, Version uint32 }
 
-// Service is what clients are to find: programs, all of which are served at every one of some
-// addresses, which have one port.
+// Service describes the programs that clients look up through the port mapper. Every program is
+// served at every address. All addresses have the same port.
 type Service struct {
 	Programs []ProgramVersion
 	Addrs    []netip.AddrPort
-	// Spare are further ones, which this host's kernel may serve as well: rpcbind is told of them where it knows nobody who
-	// does, and never to forget them, since it could not tell whose they are.
+	// Spare lists optional programs, which this host's kernel may also serve. They are registered
+	// with rpcbind only if no other server has registered them. They are never unregistered,
+	// because rpcbind cannot tell which server a registration belongs to.
 	Spare []ProgramVersion
 }
 
@@ -49,9 +50,10 @@ func (s *Service) port() uint16 {
 	return s.Addrs[0].Port()
 }
 
-// universal is what rpcbind is told for IPv4, or IPv6: the one address, or, when there are several,
-// the unspecified one: rpcbind then names to each client the address that it was asked at. It is
-// not valid when there is none.
+// universal returns the IPv4 or IPv6 address to register with rpcbind. If the service has several
+// addresses of that family, it returns the unspecified address. rpcbind then gives each client the
+// address at which the client reached rpcbind. If the service has no address of that family, the
+// result is invalid.
 func (s *Service) universal(v6 bool) (out netip.AddrPort) {
 	for _, a := range s.Addrs {
 		switch is6 := a.Addr().Is6() && !a.Addr().Is4In6(); {
@@ -67,7 +69,8 @@ func (s *Service) universal(v6 bool) (out netip.AddrPort) {
 	return out
 }
 
-// hosts are the addresses that a port mapper of our own answers at: the service's.
+// hosts returns the IP addresses at which the built-in port mapper listens, which are those of the
+// service.
 func (s *Service) hosts() (out []netip.Addr) {
 	for _, a := range s.Addrs {
 		if a.Addr().IsUnspecified() {
@@ -80,24 +83,24 @@ func (s *Service) hosts() (out []netip.Addr) {
 	return out
 }
 
-// Portmap makes a service known to clients that ask port 111: through rpcbind where it runs, else
-// as a read-only port mapper of its own.
+// Portmap announces a service to clients that query port 111. It registers the service with rpcbind
+// if that is running. Otherwise it runs a built-in, read-only port mapper.
 type Portmap struct {
 	log     *slog.Logger
 	service Service
 	local   string // rpcbind's socket
-	network string // rpcbind's TCP address; our own port mapper has its port
+	network string // rpcbind's TCP address; the built-in port mapper uses the same port
 	cancel  context.CancelFunc
-	started chan struct{} // closed when the two below are set
+	started chan struct{} // closed once start has returned; rpcbind and server are then final
 	serving sync.WaitGroup
 	once    sync.Once
 
-	rpcbind *rpcbind // that has the service; nil: none
-	server  *Server  // our own; nil: none
+	rpcbind *rpcbind // where the service is registered, or nil
+	server  *Server  // the built-in port mapper, or nil
 }
 
-// StartPortmap makes a service known, in the background: NFS does not wait for it, and a failure
-// is logged, once, and is not fatal.
+// StartPortmap announces a service in the background, so that NFS does not wait for it. A failure
+// is logged once, and is not fatal.
 func StartPortmap(log *slog.Logger, service Service) *Portmap {
 	return startPortmap(log, service, "/run/rpcbind.sock", net.JoinHostPort("127.0.0.1", strconv.Itoa(portmapPort)))
 }
@@ -112,7 +115,8 @@ func startPortmap(log *slog.Logger, service Service, local, network string) *Por
 	return p
 }
 
-// start registers, or begins to serve.
+// start registers the service with rpcbind, or starts the built-in port mapper if rpcbind is not
+// running.
 func (p *Portmap) start(ctx context.Context) {
 	var refused error
 	for _, endpoint := range rpcbinds(p.local, p.network) {
@@ -140,8 +144,10 @@ func (p *Portmap) start(ctx context.Context) {
 	p.answer()
 }
 
-// register makes the service known to rpcbind, whole or not at all: clients ask one server for the mount and get the files
-// from the other otherwise. It touches nothing that is another server's.
+// register registers the service with rpcbind. If another server has registered any of its
+// programs, it registers none of them, and returns that server's registrations. Otherwise clients
+// could mount through one server and request files from the other. It never changes another
+// server's registrations.
 func (p *Portmap) register(ctx context.Context, endpoint rpcbind) (rivals []Registration, err error) {
 	all, err := endpoint.list(ctx)
 	if err != nil {
@@ -151,7 +157,8 @@ func (p *Portmap) register(ctx context.Context, endpoint rpcbind) (rivals []Regi
 	if len(rivals) > 0 {
 		return rivals, nil
 	}
-	// What a process before this one has left may name another address, and would win.
+	// Remove the registrations of an earlier process first. They may name another address, and
+	// rpcbind would keep them.
 	if err = endpoint.unset(ctx, own); err == nil {
 		err = endpoint.set(ctx, p.service.registrations(endpoint.version, p.service.Programs))
 	}
@@ -159,11 +166,12 @@ func (p *Portmap) register(ctx context.Context, endpoint rpcbind) (rivals []Regi
 		return nil, err
 	}
 	p.rpcbind = &endpoint
-	_ = endpoint.set(ctx, p.service.registrations(endpoint.version, p.service.Spare)) // refused: somebody else serves them
+	// This fails if another server has registered the optional programs, which is harmless.
+	_ = endpoint.set(ctx, p.service.registrations(endpoint.version, p.service.Spare))
 	return nil, nil
 }
 
-// answer serves the port mapper ourselves, at every address of the service where that can be.
+// answer starts the built-in port mapper on each of the service's addresses where it can listen.
 func (p *Portmap) answer() {
 	_, port, _ := net.SplitHostPort(p.network)
 	server := NewServer(Options{
@@ -181,7 +189,7 @@ func (p *Portmap) answer() {
 	}
 }
 
-// listen has server answer at address, over TCP and UDP.
+// listen makes server listen at address, over TCP and UDP.
 func (p *Portmap) listen(server *Server, address string) error {
 	l, err := ListenFree("tcp", address)
 	if err != nil {
@@ -203,7 +211,7 @@ func (p *Portmap) served(err error) {
 	}
 }
 
-// program answers GETPORT and DUMP (RFC 1833 §3.2); nobody can register anything.
+// program implements GETPORT and DUMP (RFC 1833 §3.2). It refuses SET and UNSET.
 func (p *Portmap) program() Program {
 	return Program{Number: portmapProgram, Low: portmapVersion, High: portmapVersion,
 		Handle: func(_ context.Context, call *Call, reply *Reply) AcceptStat {
@@ -249,7 +257,8 @@ func appendMapping(b []byte, prog, vers, proto, port uint32) []byte {
 	return AppendUint32(AppendUint32(b, proto), port)
 }
 
-// Close takes the registrations back, or stops serving. A nil Portmap has nothing to close.
+// Close unregisters the service, or stops the built-in port mapper. It does nothing on a nil
+// Portmap.
 func (p *Portmap) Close() {
 	if p == nil {
 		return
@@ -269,7 +278,8 @@ func (p *Portmap) Close() {
 	})
 }
 
-// withdraw has rpcbind forget the service. Another server may have taken its place meanwhile, which keeps it.
+// withdraw unregisters the service from rpcbind. If another server has replaced it in the meantime,
+// that server's registrations stay.
 func (p *Portmap) withdraw(ctx context.Context, endpoint rpcbind) error {
 	all, err := endpoint.list(ctx)
 	if err != nil {
@@ -277,7 +287,8 @@ func (p *Portmap) withdraw(ctx context.Context, endpoint rpcbind) error {
 	}
 	own, rivals := p.service.split(endpoint.version, all)
 	if endpoint.version == portmapVersion && len(own) > 0 && len(rivals) > 0 {
-		return fmt.Errorf("that would also remove another server's registration: %v", rivals) // UNSET takes a program's UDP too
+		// In version 2, UNSET also removes the program's UDP registration.
+		return fmt.Errorf("that would also remove another server's registration: %v", rivals)
 	}
 	return endpoint.unset(ctx, own)
 }

@@ -24,8 +24,9 @@ func portmapService(addrs ...string) Service {
 	return s
 }
 
-// fakeRPCBind keeps registrations as rpcbind does (rpcb_svc_com.c, pmap_svc.c): SET says no where another address is registered,
-// UNSET asks for no address, and takes both TCP and UDP in version 2.
+// fakeRPCBind stores registrations as rpcbind does (rpcb_svc_com.c, pmap_svc.c). SET fails if
+// another address is registered. UNSET ignores the address, and in version 2 removes both TCP and
+// UDP.
 type fakeRPCBind struct {
 	mu     sync.Mutex
 	has    []Registration
@@ -78,7 +79,7 @@ func (f *fakeRPCBind) list() string {
 	return fmt.Sprint(f.has)
 }
 
-// registered are registrations of text such as "100003.3 tcp 127.0.0.1:2049".
+// registered parses registrations from strings such as "100003.3 tcp 127.0.0.1:2049".
 func registered(texts ...string) (out []Registration) {
 	for _, text := range texts {
 		var r Registration
@@ -92,14 +93,15 @@ func registered(texts ...string) (out []Registration) {
 	return out
 }
 
-// Goal: rpcbind has the service while it runs, and nothing of it afterwards, whatever was there before; what is another
-// server's stays as it was, all the time, and is named in one warning. Over rpcbind's socket and over TCP.
+// Goal: the service is registered with rpcbind while it runs, and unregistered afterwards, whatever
+// an earlier process has left. Another server's registrations are never changed, and cause one
+// warning. Each case runs over rpcbind's socket and over TCP.
 func TestPortmap_Register(t *testing.T) {
 	ours, spare := registered("100003.3 tcp 127.0.0.1:2049", "100005.3 tcp 127.0.0.1:2049"), registered("100021.4 tcp 127.0.0.1:2049")
 	shared := registered("100003.3 tcp 0.0.0.0:2049", "100005.3 tcp 0.0.0.0:2049")
 	rpcinfo := registered("100000.4 tcp 0.0.0.0:111", "100024.1 udp 0.0.0.0:40000")
 	for name, tc := range map[string]struct {
-		before, meanwhile []Registration // meanwhile: what another server has put in our place
+		before, meanwhile []Registration // meanwhile: another server's entries that replace ours
 		taken             bool
 		further           []string
 	}{
@@ -170,7 +172,8 @@ func TestPortmap_Register(t *testing.T) {
 	}
 }
 
-// TestPortmap_Refused: an rpcbind that says no is reported once; nothing is served in its place.
+// Goal: if rpcbind refuses the registration, one warning is logged, and the built-in port mapper
+// does not start.
 func TestPortmap_Refused(t *testing.T) {
 	f := &fakeRPCBind{refuse: true}
 	_, addr := startServer(t, Options{}, f.program())
@@ -183,8 +186,8 @@ func TestPortmap_Refused(t *testing.T) {
 	}
 }
 
-// TestPortmap_Serve: with no rpcbind GETPORT and DUMP are answered over TCP and UDP, and nobody
-// can register anything.
+// Goal: without rpcbind, the built-in port mapper answers GETPORT and DUMP over TCP and UDP, and
+// refuses registrations.
 func TestPortmap_Serve(t *testing.T) {
 	free, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -248,7 +251,7 @@ func TestPortmap_Serve(t *testing.T) {
 	}
 }
 
-// TestPortmap_Taken: a port that somebody else has is logged once, and is not fatal.
+// Goal: if the port mapper's port is in use, that is logged once, and is not fatal.
 func TestPortmap_Taken(t *testing.T) {
 	l, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
@@ -264,8 +267,8 @@ func TestPortmap_Taken(t *testing.T) {
 	}
 }
 
-// Goal: rpcbind is told one address where there is one, and to answer with the one that was asked
-// where there are several; each family by itself. Our own port mapper answers at each.
+// Goal: for each address family, a single address is registered as it is, and several are
+// registered as the unspecified address. The built-in port mapper listens at each address.
 func TestService_Addresses(t *testing.T) {
 	for _, tc := range []struct {
 		addrs  []string
@@ -285,8 +288,8 @@ func TestService_Addresses(t *testing.T) {
 	}
 }
 
-// Goal: without rpcbind the port mapper answers at further addresses too; one that is taken does
-// not keep it from the others.
+// Goal: the built-in port mapper listens at all of the service's addresses. An address that is in
+// use does not affect the others.
 func TestPortmap_Further(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.3:0")
 	if err != nil {

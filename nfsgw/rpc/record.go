@@ -14,7 +14,8 @@ import (
 //	| last 1 bit | length 31 bits | bytes |
 const lastFragment = 1 << 31
 
-// chunkBytes is what a connection reads ahead: enough for a 4 KiB WRITE in one system call.
+// chunkBytes is the size of the read-ahead buffer. It is large enough to read a 4 KiB WRITE in one
+// system call.
 const chunkBytes = 8 << 10
 
 // ErrRecordTooLong says that a peer announced a record above the limit.
@@ -23,25 +24,26 @@ var ErrRecordTooLong = errors.New("record too long")
 // errStopped says that the server stopped reading this connection.
 var errStopped = errors.New("connection is being closed")
 
-// recordReader takes records off a connection.
+// recordReader reads records from a connection.
 type recordReader struct {
 	conn     net.Conn
 	chunk    []byte
-	from, to int // what of chunk has been read and not consumed
-	limit    int // most bytes of one record
+	from, to int // chunk[from:to] has been read but not consumed
+	limit    int // the maximum size of a record, in bytes
 	pools    *pools
 
-	// reserve is asked before a buffer of n bytes is taken; false ends the reading.
+	// reserve is called before n more bytes of buffer are taken. If it returns false, reading
+	// stops.
 	reserve func(n int) bool
-	// deadline sets the connection's read deadline; called only while a record is half there,
-	// so that the usual record, which comes whole, does not pay for timers.
+	// deadline sets the connection's read deadline. It is called only for a record that has partly
+	// arrived. Most records arrive whole, and so avoid the cost of a timer.
 	deadline func(time.Time)
-	timeout  time.Duration // how long one record may take
+	timeout  time.Duration // the time limit for the rest of a partial record
 }
 
-// next reads one record: mem[Headroom:Headroom+n] of the buffer. The caller owns the buffer, and
-// size bytes of it have been reserved, also when an error is returned (the buffer is then nil).
-// At the end of the connection, between records, the error is io.EOF.
+// next reads one record into buf.mem[Headroom:Headroom+n]. The caller owns buf, and must release
+// the size bytes that were reserved for it. It must release them after an error too, although buf
+// is then nil. If the connection ends between records, the error is io.EOF.
 func (r *recordReader) next() (buf *buffer, n, size int, err error) {
 	waiting := false
 	defer func() {
@@ -94,7 +96,8 @@ func (r *recordReader) next() (buf *buffer, n, size int, err error) {
 	return buf, n, size, nil
 }
 
-// grow makes space for length bytes behind the first n.
+// grow returns a buffer that holds the first n bytes of the record and has space for length more.
+// It also returns the new number of reserved bytes.
 func (r *recordReader) grow(buf *buffer, n, size, length int) (*buffer, int, error) {
 	need := Headroom + n + length
 	if buf != nil && need <= len(buf.mem) {
@@ -112,7 +115,7 @@ func (r *recordReader) grow(buf *buffer, n, size, length int) (*buffer, int, err
 	return bigger, size + more, nil
 }
 
-// fill reads more into the chunk, once.
+// fill reads from the connection into the read-ahead buffer, with a single Read.
 func (r *recordReader) fill() error {
 	if r.from > 0 {
 		r.to = copy(r.chunk, r.chunk[r.from:r.to])

@@ -8,8 +8,8 @@ import (
 
 // Reply is where a handler puts its results.
 type Reply struct {
-	// Body is the results, XDR. It starts empty; a handler appends to it. What goes beyond its
-	// capacity works but is allocated: Reserve first.
+	// Body holds the XDR-encoded results. It starts empty, and the handler appends to it. Appending
+	// beyond its capacity works but allocates, so call Reserve first.
 	Body []byte
 
 	out   *buffer
@@ -25,18 +25,20 @@ func (r *Reply) Reserve(n int) {
 	r.Body = r.out.mem[replyBytes:replyBytes]
 }
 
-// inPlace reports whether Body stands behind the header in the reply's buffer.
+// inPlace reports whether Body directly follows the header in the reply's buffer.
 func (r *Reply) inPlace() bool {
 	return cap(r.Body) > 0 && &r.Body[:1][0] == &r.out.mem[replyBytes]
 }
 
-// hugeReplyBytes: a reply from this size on does not wait for company. What a system call costs is nothing beside
-// it, and the client can take it in while the others are made. So READs of 1 MiB have 1.8 to 2.3 times nfs-ganesha's speed; if they
-// waited, 0.6 to 1.0.
+// hugeReplyBytes is the size from which a reply is sent immediately, without waiting to be batched
+// with others. The cost of a system call is negligible at that size, and the client can receive the
+// reply while others are prepared. READs of 1 MiB thus reach 1.8 to 2.3 times the speed of
+// nfs-ganesha, compared with 0.6 to 1.0 times if they wait.
 const hugeReplyBytes = 128 << 10
 
-// send queues a reply. Whoever finds nobody writing writes, its own reply and all that others
-// queue meanwhile: one writer at a time and no hand-off when there is one request.
+// send queues a reply. If no other goroutine is writing, the caller becomes the writer. It writes
+// its own reply, and all replies that are queued in the meantime. There is thus one writer at a
+// time, and a single request needs no hand-off to another goroutine.
 func (c *conn) send(r *request) {
 	huge := len(r.Body) >= hugeReplyBytes
 	c.mu.Lock()
@@ -48,9 +50,9 @@ func (c *conn) send(r *request) {
 	c.writing = true
 	c.mu.Unlock()
 	if !huge && c.budget.busy() > 1 {
-		// Requests that were committed together end together: let the others queue their
-		// replies, and all leave in one system call. With 16 of 4 KiB at a time a
-		// READ then takes 3.7 us instead of 5.4, a WRITE 5.3 instead of 7.1.
+		// Requests that were committed together finish together. Yield, so that the others can
+		// queue their replies and one system call sends them all. At a queue depth of 16, a 4 KiB
+		// READ then takes 3.7 us instead of 5.4, and a WRITE 5.3 instead of 7.1.
 		runtime.Gosched()
 	}
 	c.flush()
@@ -88,9 +90,9 @@ func (c *conn) flush() {
 	}
 }
 
-// write sends the replies in one system call, if the socket takes them.
+// write sends the replies, in one system call if the socket buffer has enough space.
 func (c *conn) write(batch []*request) error {
-	// Setting a deadline costs a timer: it is moved only when half of it has passed.
+	// Setting a deadline updates a timer, so extend it only after half of the timeout has passed.
 	if now := time.Now(); c.deadline.Sub(now) < c.server.opt.WriteTimeout/2 {
 		c.deadline = now.Add(c.server.opt.WriteTimeout)
 		if err := c.nc.SetWriteDeadline(c.deadline); err != nil {
@@ -107,7 +109,7 @@ func (c *conn) write(batch []*request) error {
 	var err error
 	if len(v) == 1 {
 		_, err = c.nc.Write(v[0])
-	} else { // or nothing
+	} else { // several buffers, or none
 		c.unsent = v
 		_, err = c.unsent.WriteTo(c.nc)
 	}

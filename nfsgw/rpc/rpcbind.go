@@ -12,14 +12,16 @@ import (
 	"time"
 )
 
-// rpcbind is one way to the machine's rpcbind, or to a portmap.
+// rpcbind is an endpoint of this host's rpcbind, or of an older portmap daemon.
 type rpcbind struct {
 	network, address string
 	version          uint32
 }
 
-// rpcbinds are the ways to it, the better first: its socket, the only place where Debian's takes registrations, and loopback, where
-// an older portmap takes them from privileged ports. Version 2 knows ports only.
+// rpcbinds returns the endpoints to try, in order of preference. The first is the unix socket, the
+// only endpoint on which Debian's rpcbind accepts registrations. The second is loopback TCP, on
+// which an older portmap accepts them from privileged ports. It uses version 2, which registers
+// ports but no addresses.
 func rpcbinds(local, network string) []rpcbind {
 	return []rpcbind{{"unix", local, rpcbindVersion}, {"tcp", network, portmapVersion}}
 }
@@ -27,11 +29,11 @@ func rpcbinds(local, network string) []rpcbind {
 // rpcbindTimeout bounds one exchange with rpcbind.
 const rpcbindTimeout = 5 * time.Second
 
-// Registration is a version of a program that rpcbind names to clients.
+// Registration is an entry in rpcbind's table: one version of a program, and its address.
 type Registration struct {
 	ProgramVersion
 	Network string         // "tcp", "tcp6", "udp", ...
-	Addr    netip.AddrPort // of the unspecified address where only the port is known; not valid for what is no IP
+	Addr    netip.AddrPort // has the unspecified address if only the port is known; invalid if not IP
 }
 
 // String is "program 100003 version 3 (tcp, 0.0.0.0:2049)".
@@ -39,7 +41,8 @@ func (r Registration) String() string {
 	return fmt.Sprintf("program %d version %d (%s, %s)", r.Number, r.Version, r.Network, r.Addr)
 }
 
-// registrations returns the registrations of programs by which a way to rpcbind knows the service.
+// registrations returns the entries that describe programs at the service's addresses, in the given
+// version of the port mapper protocol.
 func (s *Service) registrations(version uint32, programs []ProgramVersion) (out []Registration) {
 	for _, network := range []string{"tcp", "tcp6"} {
 		addr := s.universal(network == "tcp6")
@@ -59,9 +62,10 @@ func (s *Service) registrations(version uint32, programs []ProgramVersion) (out 
 	return out
 }
 
-// split takes apart what rpcbind has of the service's programs. own is the service's, of this process or one before it: by
-// what it registers, or at an address where nobody else can listen. rivals are another server's. rpcbind itself
-// does not tell who made a registration: all are root's.
+// split classifies rpcbind's registrations of the service's programs. own are those of this process
+// or an earlier one. They equal what the service would register, or name one of its specific
+// addresses, where no other server can listen. rivals are those of another server. The owner that
+// rpcbind reports is of no use, because it is always root.
 func (s *Service) split(version uint32, all []Registration) (own, rivals []Registration) {
 	expected := s.registrations(version, s.Programs)
 	for _, r := range all {
@@ -77,8 +81,8 @@ func (s *Service) split(version uint32, all []Registration) (own, rivals []Regis
 	return own, rivals
 }
 
-// OtherServers returns the registrations that rpcbind, asked on its socket, has of the service's programs for another server. While
-// there is one, clients that ask rpcbind get to that one.
+// OtherServers queries rpcbind on its unix socket, and returns the registrations that other servers
+// hold for the service's programs. While one exists, rpcbind directs clients to that server.
 func OtherServers(ctx context.Context, socket string, s Service) ([]Registration, error) {
 	endpoint := rpcbind{"unix", socket, rpcbindVersion}
 	all, err := endpoint.list(ctx)
@@ -89,7 +93,7 @@ func OtherServers(ctx context.Context, socket string, s Service) ([]Registration
 	return rivals, err
 }
 
-// isAbsent reports whether err says that nobody answers there.
+// isAbsent reports whether err means that the endpoint could not be dialled.
 func isAbsent(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "dial"
@@ -119,10 +123,11 @@ func (r rpcbind) list(ctx context.Context) (all []Registration, err error) {
 	return all, err
 }
 
-// maxRegistration bounds each text of a registration.
+// maxRegistration is the maximum length of each string in a registration.
 const maxRegistration = 1024
 
-// set registers all of these, or has rpcbind forget them (unset). To forget what is not there is no error.
+// set adds the registrations to rpcbind, and unset removes them. Removing one that does not exist
+// is not an error.
 func (r rpcbind) set(ctx context.Context, all []Registration) error {
 	return r.change(ctx, procSet, all)
 }
@@ -150,8 +155,10 @@ func (r rpcbind) change(ctx context.Context, proc uint32, all []Registration) er
 	})
 }
 
-// append appends a registration as the version has it: the mapping of RFC 1833 §3.1, or the rpcb of §2.1:
-// | prog 4 | vers 4 | netid <> | universal address <> | owner <> |
+// append encodes a registration for the endpoint's protocol version. Version 2 uses the mapping of
+// RFC 1833 §3.1. Version 4 uses the rpcb structure of §2.1:
+//
+//	| prog 4 | vers 4 | netid <> | universal address <> | owner <> |
 func (r rpcbind) append(b []byte, one Registration) []byte {
 	if r.version == portmapVersion {
 		return appendMapping(b, one.Number, one.Version, protoTCP, uint32(one.Addr.Port()))
@@ -161,7 +168,7 @@ func (r rpcbind) append(b []byte, one Registration) []byte {
 	return AppendOpaque(b, "trinas")
 }
 
-// with makes calls over a connection of their own, within patience.
+// with runs calls on a new connection to the endpoint, within rpcbindTimeout.
 func (r rpcbind) with(ctx context.Context, calls func(context.Context, *Client) error) error {
 	ctx, cancel := context.WithTimeout(ctx, rpcbindTimeout)
 	defer cancel()
@@ -176,7 +183,8 @@ func (r rpcbind) with(ctx context.Context, calls func(context.Context, *Client) 
 	return nil
 }
 
-// parseUniversal reads a universal address, "127.0.0.1.8.1" (RFC 5665 §5.2.3.3); not valid when it is none of IP.
+// parseUniversal parses a universal address such as "127.0.0.1.8.1" (RFC 5665 §5.2.3.3). The result
+// is invalid if text is not an IP address with a port.
 func parseUniversal(text string) netip.AddrPort {
 	rest, low := cutLast(text)
 	host, high := cutLast(rest)

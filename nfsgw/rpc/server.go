@@ -17,46 +17,49 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Program is one RPC program that a Server answers for. The NULL procedure (0) is answered by
-// the server itself.
+// Program is one RPC program that a Server serves. The server itself answers the NULL procedure
+// (0).
 type Program struct {
 	Number    uint32
 	Low, High uint32 // the versions served
 
-	// Handle runs one call and appends its results to reply.Body; they are sent when it returns
-	// Success, else dropped; with NoReply nothing is sent. It may wait, and others of its connection are then served meanwhile. ctx ends when the connection is
-	// gone or the server closes. A panic is logged and answered with SystemErr.
+	// Handle executes one call and appends its results to reply.Body. The results are sent only if
+	// it returns Success. If it returns NoReply, no reply is sent at all. Handle may block, and
+	// other calls of the connection are served in the meantime. ctx is cancelled when the
+	// connection or the server closes. A panic is logged and answered with SystemErr.
 	Handle func(ctx context.Context, call *Call, reply *Reply) AcceptStat
 
-	// ReplyBytes says how many bytes a call's results may take; nil: less than 900 for every
-	// call. The server asks before it starts Handle, to bound its memory. It may be asked about
-	// any garbage and must be quick.
+	// ReplyBytes returns the maximum size of a call's results. The server calls it before Handle,
+	// to reserve memory. It must be fast, and must tolerate malformed arguments. If it is nil, all
+	// results must be smaller than 900 bytes.
 	ReplyBytes func(call *Call) int
 }
 
 // Options are a Server's bounds. Zero values mean the defaults in parentheses.
 type Options struct {
-	MaxRecordBytes int   // most bytes of one call (1 MiB + 8 KiB)
+	MaxRecordBytes int   // the maximum size of one call (1 MiB + 8 KiB)
 	MaxConns       int   // connections at a time (2048)
 	MaxRequests    int   // requests in flight per connection (128)
 	MaxConnBytes   int64 // request and reply buffers per connection (32 MiB)
-	MaxTotalBytes  int64 // the same over all connections, with those on hold (256 MiB); see share.go
+	MaxTotalBytes  int64 // the same for all connections, including requests on hold (256 MiB); see share.go
 
-	// RecordTimeout is how long a record that has begun may take to arrive (60 s), WriteTimeout
-	// how long a client may not take its replies (60 s; at least half of it is granted).
+	// RecordTimeout limits the time that a partly received record may take to arrive (60 s).
+	// WriteTimeout limits the time for which a client may leave its replies unread (60 s). A
+	// blocked write may time out after as little as half of WriteTimeout.
 	RecordTimeout, WriteTimeout time.Duration
 
-	// PrivilegedPorts refuses all calls but NULL from source ports of 1024 and above: there any
-	// local user could claim to be root. Such connections are few (an eighth of MaxConns) and
-	// their records small, so that they cannot crowd out the others.
+	// PrivilegedPorts refuses all calls except NULL from source ports of 1024 and above, because
+	// any local user could claim to be root from such a port. Such connections are limited to an
+	// eighth of MaxConns and to small records, so that they cannot crowd out the others.
 	PrivilegedPorts bool
 
-	turnPatience time.Duration // turn.Patience
+	turnPatience time.Duration // overrides turn.Patience in tests
 
 	Log *slog.Logger // nil: nothing is logged
 }
 
-// unprivilegedRecordBytes bounds the calls of clients that are refused for their source port anyway.
+// unprivilegedRecordBytes is the record limit for clients whose calls are refused because of their
+// source port.
 const unprivilegedRecordBytes = 4 << 10
 
 func (o Options) withDefaults() Options {
@@ -91,7 +94,7 @@ type Server struct {
 	local    *side // loopback clients
 	others   *side
 	requests sync.Pool     // *request
-	seconds  atomic.Uint32 // that have begun since the server serves
+	seconds  atomic.Uint32 // a coarse clock: the number of ticks of sweep
 	orphans  orphanedCalls
 	stalls   stalls
 	closing  atomic.Bool
@@ -103,8 +106,8 @@ type Server struct {
 	conns        map[*conn]struct{}
 	shares       map[netip.Addr]*share // by shareKey, of hosts that have connections
 	unprivileged int                   // how many of conns come from unprivileged ports
-	warned       time.Time             // when a connection too many was last told
-	work         sync.WaitGroup        // connections, listeners, the sweeper; Add only under mu while not closing
+	warned       time.Time             // when a refused connection was last logged
+	work         sync.WaitGroup        // connections, listeners and sweep; call Add only under mu, and not once closing
 }
 
 // NewServer makes a server for programs. It does nothing before Serve.
@@ -125,7 +128,7 @@ func NewServer(opt Options, programs ...Program) *Server {
 	}
 }
 
-// Connections is how many clients are connected.
+// Connections returns the number of open connections.
 func (s *Server) Connections() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -167,8 +170,8 @@ func (s *Server) Serve(l net.Listener) error {
 		if errors.Is(err, net.ErrClosed) {
 			return fmt.Errorf("accept on %s: %w", l.Addr(), err)
 		}
-		// Out of file descriptors or memory: this passes. Wait, so that the loop does not burn
-		// the processor that would help it pass.
+		// The process is out of file descriptors or memory, which is temporary. Back off, so that
+		// this loop does not use the CPU time that is needed to recover.
 		if pause == 0 {
 			s.opt.Log.Warn("cannot accept a connection, trying again; if this repeats, raise the limit of open files",
 				"event", "nfs-accept-failed", "address", l.Addr().String(), "error", err)
@@ -193,7 +196,7 @@ func (s *Server) admit(nc net.Conn) {
 	}
 	at, sh, ok := s.enter(remote, unprivileged)
 	if !ok {
-		tell := time.Since(s.warned) >= time.Second // who is refused may come at once again
+		tell := time.Since(s.warned) >= time.Second // a refused client may retry immediately
 		if tell {
 			s.warned = time.Now()
 		}
@@ -216,7 +219,7 @@ func (s *Server) admit(nc net.Conn) {
 	go c.readLoop()
 }
 
-// forget is told that a connection has ended.
+// forget removes a connection that has ended.
 func (s *Server) forget(c *conn) {
 	s.mu.Lock()
 	delete(s.conns, c)
@@ -225,8 +228,9 @@ func (s *Server) forget(c *conn) {
 	s.work.Done()
 }
 
-// tune has replies to this host's own guests leave at once: BBR, the system's congestion control in some places, paces them by a
-// timer. A READ of 1 MiB takes 244 to 304 µs of processor time by Reno, 331 to 337 by BBR.
+// tune switches loopback connections, which this host's guests use, from BBR to Reno. BBR is the
+// default congestion control on some systems, and delays replies with a pacing timer. A READ of
+// 1 MiB takes 244 to 304 µs of CPU time with Reno, and 331 to 337 µs with BBR.
 func tune(nc net.Conn, remote netip.AddrPort) {
 	if !remote.Addr().IsLoopback() {
 		return
@@ -238,9 +242,10 @@ func tune(nc net.Conn, remote netip.AddrPort) {
 	})
 }
 
-// setPeerTimeout has the kernel end a connection whose peer does not acknowledge anything for so long (tcp(7), TCP_USER_TIMEOUT): a host that
-// has gone without a word would be noticed after a quarter of an hour, if a reply is on its way. Without one it is asked whether it is
-// there four times as often.
+// setPeerTimeout makes the kernel close the connection if the peer acknowledges nothing for the
+// given time (tcp(7), TCP_USER_TIMEOUT). By default, a host that vanishes while a reply is in
+// flight is detected only after 15 minutes. On an idle connection, keepalive probes are sent at a
+// quarter of the given time.
 func setPeerTimeout(nc net.Conn, patience time.Duration) {
 	every := max(1, int(patience.Seconds())/4)
 	control(nc, func(fd int) {
@@ -250,10 +255,11 @@ func setPeerTimeout(nc net.Conn, patience time.Duration) {
 	})
 }
 
-// control calls f with a connection's socket, if it has one. What f sets fails for sockets that are not TCP, which cannot lose their peer.
+// control calls f with the connection's socket, if it has one. Setting TCP options fails on other
+// sockets. That is harmless, because their peers cannot vanish unnoticed.
 func control(nc net.Conn, f func(fd int)) {
 	if sc, ok := nc.(syscall.Conn); ok {
-		if raw, err := sc.SyscallConn(); err == nil { // else it is closed already: its reader will see
+		if raw, err := sc.SyscallConn(); err == nil { // fails only if nc is closed, which its reader will notice
 			_ = raw.Control(func(fd uintptr) { f(int(fd)) })
 		}
 	}
@@ -268,7 +274,7 @@ func remoteAddr(nc net.Conn) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// wake makes readers that wait for memory look whether they are to stop.
+// wake makes all readers that wait for a shared budget check whether they must stop.
 func (s *Server) wake() {
 	s.local.budget.wake()
 	s.others.budget.wake()
@@ -279,12 +285,13 @@ func (s *Server) wake() {
 	}
 }
 
-// sweepPeriod is how often connections are looked at, and how long the server's seconds are.
+// sweepPeriod is the interval at which sweep checks the connections and advances Server.seconds.
 const sweepPeriod = time.Second
 
-// sweep counts the seconds, has connections forget old copies, and closes those whose clients have left while the server, at
-// its limits, was not reading them. Without that a client that reconnects again and again while a volume has no primary
-// would leave a full connection behind each time.
+// sweep advances Server.seconds, and expires the records of answered and orphaned calls. It also
+// closes connections whose clients disconnected while the reader was waiting for a budget.
+// Otherwise a client that keeps reconnecting while a volume has no primary would leave a connection
+// full of requests behind each time.
 func (s *Server) sweep() {
 	defer s.work.Done()
 	tick := time.NewTicker(sweepPeriod)
@@ -314,7 +321,7 @@ func (s *Server) sweep() {
 	}
 }
 
-// hungUp reports whether the peer has closed its end, whatever is still to be read.
+// hungUp reports whether the peer has closed its end, even if unread data remains.
 func hungUp(nc net.Conn) bool {
 	tcp, ok := nc.(*net.TCPConn)
 	if !ok {

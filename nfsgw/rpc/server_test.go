@@ -17,12 +17,12 @@ const testProgram = 300000
 
 // Procedures of the test program.
 const (
-	procEcho    = 1 // answers its arguments
+	procEcho    = 1 // returns its arguments
 	procBlock   = 2 // waits for release or ctx
 	procPanic   = 3
 	procGarbage = 4
-	procBig     = 5 // answers as many bytes as its first argument says
-	procRoom    = 6 // answers what Room gives for its opaque argument
+	procBig     = 5 // returns the number of bytes that its first argument requests
+	procRoom    = 6 // overwrites the headroom of its opaque argument, and returns the argument
 )
 
 // TestServer_Replies sends calls and compares whole replies with RFC 5531 §9, byte by byte.
@@ -83,7 +83,7 @@ func TestServer_Replies(t *testing.T) {
 	}
 }
 
-// TestServer_Garbage sends what is no call: the connection closes, others continue.
+// Goal: input that is not an RPC call closes its connection, and other connections continue.
 func TestServer_Garbage(t *testing.T) {
 	s := newTestService()
 	_, addr := startServer(t, Options{}, s.program())
@@ -186,7 +186,7 @@ func TestServer_TooLong(t *testing.T) {
 	waitFor(t, "three log lines", func() bool { return lines.count("record too long") == 3 })
 }
 
-// waitFor polls a condition that other goroutines bring about.
+// waitFor polls until cond is true, and fails the test after 15 s.
 func waitFor(t testing.TB, what string, cond func() bool) {
 	t.Helper()
 	for end := time.Now().Add(15 * time.Second); !cond(); time.Sleep(time.Millisecond) {
@@ -218,7 +218,7 @@ func TestServer_Concurrent(t *testing.T) {
 			for range 3 {
 				<-s.entered
 			}
-			// Three are stuck; the fourth place still answers.
+			// Three calls are blocked, and the fourth slot still works.
 			if _, err := c.Call(context.Background(), testProgram, 3, procEcho, nil, nil); err != nil {
 				t.Fatal(err)
 			}
@@ -255,8 +255,8 @@ func TestServer_Order(t *testing.T) {
 	}
 }
 
-// TestServer_Bytes: requests whose replies would exceed the connection's memory are not started,
-// and all are answered in the end; a connection that takes nothing off its hands is closed.
+// Goal: a request does not start while its reply would exceed the connection's memory, and all
+// requests are eventually answered. A connection whose client reads no replies is closed.
 func TestServer_Bytes(t *testing.T) {
 	s := newTestService()
 	limits := Options{MaxConnBytes: 4 << 20, MaxTotalBytes: 16 << 20}
@@ -356,8 +356,8 @@ func TestServer_Conns(t *testing.T) {
 	})
 }
 
-// TestServer_Gone: a handler's context ends when its client leaves, also when the server, at its
-// limits, does not read the connection.
+// Goal: a handler's context is cancelled when its client disconnects, even if the server has
+// reached its limits and is not reading the connection.
 func TestServer_Gone(t *testing.T) {
 	s := newTestService()
 	_, addr := startServer(t, Options{MaxRequests: 2}, s.program())
@@ -379,8 +379,8 @@ func TestServer_Gone(t *testing.T) {
 	}
 }
 
-// TestServer_Shutdown: what is in flight is answered, then the connection closes; when the time
-// is up contexts end instead.
+// Goal: Shutdown answers the requests in flight, and then closes the connections. If its context
+// ends first, it cancels the handlers' contexts instead.
 func TestServer_Shutdown(t *testing.T) {
 	for _, patient := range []bool{true, false} {
 		s := newTestService()
@@ -418,7 +418,7 @@ func TestServer_Shutdown(t *testing.T) {
 	}
 }
 
-// TestServer_Privileged: with PrivilegedPorts other clients get NULL and nothing else.
+// Goal: with PrivilegedPorts, clients on unprivileged ports may call only NULL.
 func TestServer_Privileged(t *testing.T) {
 	s := newTestService()
 	_, addr := startServer(t, Options{PrivilegedPorts: true}, s.program())
@@ -458,7 +458,7 @@ func TestCall_Room(t *testing.T) {
 	}
 }
 
-// TestServer_HalfRecord: a record that begins and does not end is given up.
+// Goal: a connection is closed if a partial record does not complete within RecordTimeout.
 func TestServer_HalfRecord(t *testing.T) {
 	s := newTestService()
 	_, addr := startServer(t, Options{RecordTimeout: 30 * time.Millisecond}, s.program())

@@ -6,27 +6,27 @@ import (
 	"time"
 )
 
-// The server's memory and connections are divided, so that whoever uses up a part has used up
-// nobody else's:
+// The server's memory and connections are partitioned, so that a client that exhausts its own part
+// does not affect the other parts:
 //
 //	                        loopback clients   other hosts   one of them
 //	connections                    all             1/2       1/8 at most, see allowance
 //	requests in flight             3/8             1/8       see allowance   of MaxTotalBytes
 //	requests on hold               3/8             1/8
 //
-// A node's own guests are behind its loopback; no other host can hold them up.
+// A node's own guests connect over loopback, so no remote host can block them.
 const (
 	localEighths  = 3
 	othersEighths = 1
 )
 
-// side is one of the two kinds of clients.
+// side holds the limits of one class of clients: either the loopback clients, or all remote hosts.
 type side struct {
-	budget   *budget // of requests in flight
+	budget   *budget // for requests in flight
 	maxConns int
 	conns    int // guarded by Server.mu
 
-	maxHeldBytes int64 // of requests on hold
+	maxHeldBytes int64 // the memory limit for requests on hold
 
 	mu        sync.Mutex // guards heldBytes and the heldRequests of the side's connections
 	heldBytes int64
@@ -37,19 +37,22 @@ func newSide(opt *Options, eighths int64, maxConns int) *side {
 	return &side{budget: newBudget(part, 1<<30), maxConns: maxConns, maxHeldBytes: part}
 }
 
-// allowance is how much of most, which is for all other hosts, one of them may have when taken of it is taken. As much as
-// is left of three quarters: so one host gets half of these at most, and whoever takes all it can leaves the next one as
-// much. The last quarter is for hosts that have little, a 32nd.
+// allowance returns the limit for one remote host. most is the limit for all remote hosts together,
+// and taken is their current use, including this host's.
+//
+// A host may use as much as remains free of three quarters of most. It therefore gets at most half
+// of those three quarters, and always leaves as much free as it takes. The last quarter is kept for
+// hosts that use little: the limit is never below 1/32 of most.
 func allowance(taken, most int64) int64 { return max(most*3/4-taken, most/32) }
 
-// share is what one host other than this one has, over all its connections.
+// share holds the resources that one remote host uses on all its connections.
 type share struct {
 	budget *budget
 	conns  int // guarded by Server.mu
 }
 
-// shareKey is the host that an address belongs to: a host with IPv6 usually has all addresses of
-// a /64.
+// shareKey identifies the host of an address. For IPv6 it returns the /64 prefix, because a host
+// can usually use every address in it.
 func shareKey(addr netip.Addr) netip.Addr {
 	if addr.Is6() {
 		if p, err := addr.Prefix(64); err == nil {
@@ -59,8 +62,8 @@ func shareKey(addr netip.Addr) netip.Addr {
 	return addr
 }
 
-// enter counts a new connection from remote and returns where it belongs; ok is false when there
-// are too many. s.mu is held.
+// enter counts a new connection from remote, and returns its side and its share. ok is false if a
+// connection limit is reached. The caller holds s.mu.
 func (s *Server) enter(remote netip.AddrPort, unprivileged bool) (at *side, sh *share, ok bool) {
 	at = s.local
 	addr := remote.Addr()
@@ -88,7 +91,7 @@ func (s *Server) enter(remote netip.AddrPort, unprivileged bool) (at *side, sh *
 	return at, sh, true
 }
 
-// leave undoes enter, when nothing of the connection is in flight. s.mu is held.
+// leave undoes enter, once the connection has no request in flight. The caller holds s.mu.
 func (s *Server) leave(c *conn) {
 	c.side.conns--
 	if c.unprivileged {
@@ -101,32 +104,36 @@ func (s *Server) leave(c *conn) {
 	}
 }
 
-// What may be on hold (Call.Hold), beside its bytes.
+// These constants limit the requests on hold (see Call.Hold), together with side.maxHeldBytes.
 const (
-	heldPerRequest    = 4       // times MaxRequests, for each connection
-	heldOverheadBytes = 8 << 10 // that a call takes beside its buffers: its goroutine's stack, mostly
+	heldPerRequest    = 4       // a connection may have this many times MaxRequests on hold
+	heldOverheadBytes = 8 << 10 // a call's memory apart from its buffers, mostly its goroutine's stack
 )
 
-// heldPeerTimeout is for how long another host may acknowledge nothing while calls of its connection are on hold. It may have gone to
-// another node, with an address that moves between nodes: what it asks for there must not be undone by what still waits here.
+// heldPeerTimeout is the peer timeout for a remote host's connection while it has calls on hold.
+// The client may have moved to another node, by means of a floating IP address. The calls that
+// still wait here must not overwrite the changes that it makes there.
 const heldPeerTimeout = 5 * time.Second
 
-// Fresh reports whether the call came over a connection that another host has just opened: it may be a copy of one that waits at
-// another node, where the host's earlier connection has not ended yet.
+// Fresh reports whether the call arrived on a connection that a remote host opened recently. Such a
+// call may be a retransmit of a call that still waits on another node, where the host's previous
+// connection has not timed out yet.
 func (c *Call) Fresh() bool {
 	r := c.request
 	return r != nil && r.conn.share != nil && time.Since(r.conn.opened) < 2*heldPeerTimeout
 }
 
-// Hold takes the call out of its connection's limits, because it waits for what may be long in
-// coming: the connection then reads on, so that a client whose calls for one thing hang can still
-// make others. It reports whether the call is out of them, now or since an earlier Hold. What may
-// be on hold is bounded too: in number for each connection, and in bytes for all
-// clients of a side. Calls that could be ended instead (droppable) get half of that, so that
-// there is space for those that cannot. Only the call's handler may ask.
+// Hold puts a call that may wait for a long time on hold, where it no longer counts against the
+// budgets. The connection then continues to be read, so that a client whose calls for one volume
+// block can still use the others. Hold reports whether the call is on hold, by this or an earlier
+// Hold. Only the call's handler may call it.
+//
+// Calls on hold are limited too: in number for each connection, and in bytes for each side.
+// droppable means that the call could be aborted instead. Such calls may use only half of these
+// limits, which leaves space for the calls that cannot be aborted.
 func (c *Call) Hold(droppable bool) bool {
 	r := c.request
-	if r == nil || r.conn.side == nil { // a datagram's: they have no limits of their own
+	if r == nil || r.conn.side == nil { // calls over UDP have no budget
 		return false
 	}
 	if !r.held {
@@ -135,7 +142,8 @@ func (c *Call) Hold(droppable bool) bool {
 	return r.held
 }
 
-// hold moves a request with so many bytes from the budgets to what is on hold, if there is space.
+// hold moves a request of the given size from the budgets to the requests on hold. It returns false
+// if their limits are reached.
 func (c *conn) hold(bytes int64, droppable bool) bool {
 	requests, most := heldPerRequest*c.server.opt.MaxRequests, c.side.maxHeldBytes
 	if droppable {
@@ -156,8 +164,9 @@ func (c *conn) hold(bytes int64, droppable bool) bool {
 	return ok
 }
 
-// Pause has nothing more read from the call's connection until the call has ended: for a client that could only ask for more of
-// what this call waits for. Only the call's handler may ask.
+// Pause stops the call's connection from starting further requests until the call has ended. It is
+// meant for a client whose further calls would all wait for the same thing. Only the call's handler
+// may call it.
 func (c *Call) Pause() {
 	if r := c.request; r != nil && r.conn.side != nil && !r.pauses {
 		r.pauses = true
@@ -165,7 +174,7 @@ func (c *Call) Pause() {
 	}
 }
 
-// finish gives back what an answered request had.
+// finish releases the resources of an answered request.
 func (c *conn) finish(bytes int64, held, pauses bool) {
 	if pauses {
 		c.budget.pause(-1)

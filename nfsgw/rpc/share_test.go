@@ -32,7 +32,7 @@ func (l elsewhere) Accept() (net.Conn, error) {
 	return movedConn{nc.(*net.TCPConn), &net.TCPAddr{IP: net.ParseIP(l.addr), Port: port}}, nil
 }
 
-// from serves clients that seem to come from addr and returns where they connect to.
+// from adds a listener whose clients appear to come from addr, and returns the listener's address.
 func from(t *testing.T, s *Server, addr string) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -49,7 +49,7 @@ func (s *Server) connections() int {
 	return len(s.conns)
 }
 
-// announce opens a connection and begins a record of n bytes that never comes.
+// announce opens a connection, and sends the start of a record of n bytes that it never completes.
 func announce(t *testing.T, addr string, n int) net.Conn {
 	t.Helper()
 	nc := dialRaw(t, addr)
@@ -59,9 +59,9 @@ func announce(t *testing.T, addr string, n int) net.Conn {
 	return nc
 }
 
-// Goal: hosts that begin large requests on many connections and end none use up their own shares of
-// the memory: another host's and the loopback clients' large requests are answered meanwhile. When
-// they leave, all is given back.
+// Goal: hosts that start large requests on many connections, and never complete them, exhaust only
+// their own shares of the memory. Large requests of another host and of loopback clients are still
+// answered. All memory is released when those hosts disconnect.
 func TestShare_Memory(t *testing.T) {
 	for _, greedy := range []int{2, 3, 7} {
 		t.Run(fmt.Sprint(greedy, " greedy"), func(t *testing.T) {
@@ -108,16 +108,16 @@ func TestShare_Memory(t *testing.T) {
 	}
 }
 
-// state is how many bytes are held and how many wait for some.
+// state returns the number of reserved bytes and of waiters.
 func (b *budget) state() (heldBytes int64, waiters int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.heldBytes, b.waiters
 }
 
-// Goal: one host gets an eighth of the connections, and leaves as many of three quarters of what all other
-// hosts have, a half; loopback clients get the rest; a host's share ends with its last connection. IPv6 hosts are
-// told apart by /64.
+// Goal: the limits on connections follow the table in share.go. All remote hosts together get half
+// of them, one host gets at most an eighth, and later hosts get less (see allowance). Loopback
+// clients get the rest. IPv6 hosts are identified by their /64 prefix.
 func TestShare_Connections(t *testing.T) {
 	svc := newTestService()
 	s, local := startServer(t, Options{MaxConns: 64}, svc.program())
@@ -149,9 +149,9 @@ func TestShare_Connections(t *testing.T) {
 	}
 }
 
-// Goal: calls on hold leave their connection's limits, which are then free for others; as many as
-// may be, and no more; droppable ones half as many; their memory is bounded over all connections,
-// and all is given back when they are answered.
+// Goal: calls on hold do not count against their connection's limits. Their number is limited for
+// each connection, and their memory for all connections together. Droppable calls get half of these
+// limits. Everything is released once the calls are answered.
 func TestHold(t *testing.T) {
 	const procHold, procHoldLater = 1, 2
 	release, results := make(chan struct{}), make(chan bool, 1000)
@@ -159,7 +159,7 @@ func TestHold(t *testing.T) {
 		switch c.Proc {
 		case procHold, procHoldLater:
 			ok := c.Hold(c.Proc == procHoldLater)
-			results <- ok && c.Hold(true) // again changes nothing
+			results <- ok && c.Hold(true) // a second Hold has no effect
 			select {
 			case <-release:
 			case <-ctx.Done():
@@ -204,14 +204,14 @@ func TestHold(t *testing.T) {
 	for range 10 {
 		call(c, procHold, 0)
 	}
-	expect("calls that cannot be dropped", 8, 2) // which leaves four that are not on hold, as many as may be in flight
+	expect("calls that cannot be dropped", 8, 2) // four are not on hold, which is MaxRequests
 	blocked := make(chan error, 1)
 	go func() {
 		_, err := c.Call(context.Background(), testProgram, 3, 9, nil, nil)
 		blocked <- err
 	}()
 
-	// Another connection: its memory is free again although it waits with more than it may have.
+	// Another connection still works, although its calls on hold exceed MaxConnBytes.
 	big := connect()
 	for range 8 {
 		call(big, procHold, 900<<10)
@@ -228,7 +228,7 @@ func TestHold(t *testing.T) {
 	if n := onHold(); n < 8*900<<10 || n > s.local.maxHeldBytes {
 		t.Errorf("%d bytes on hold", n)
 	}
-	// 24 MiB may be on hold, of droppable calls 12.
+	// The limit for calls on hold is 24 MiB, and 12 MiB for droppable calls.
 	third := connect()
 	for range 3 {
 		call(third, procHoldLater, 1<<20)
@@ -253,9 +253,10 @@ func TestHold(t *testing.T) {
 	}
 }
 
-// Goal: a connection whose client has gone silently, with a reply on its way, ends in a minute, not
-// in a quarter of an hour; in seconds while calls of another host are on hold, which may have gone to another node. This node's own
-// clients cannot. Looked at are the socket's options.
+// Goal: a connection whose client vanishes while a reply is in flight closes after a minute, and
+// not after 15 minutes. While a remote host has calls on hold, it closes after seconds, because
+// that client may have moved to another node. Loopback clients cannot move. Method: the test reads
+// the socket options.
 func TestServer_UserTimeout(t *testing.T) {
 	release := make(chan struct{})
 	fresh := make(chan bool, 2)
@@ -265,7 +266,7 @@ func TestServer_UserTimeout(t *testing.T) {
 		<-release
 		return Success
 	}})
-	timeouts := func() (ms [2]int) { // of the local client, and the other
+	timeouts := func() (ms [2]int) { // of the loopback client, and of the remote one
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		for c := range s.conns {

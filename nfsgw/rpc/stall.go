@@ -6,14 +6,15 @@ import (
 )
 
 // While this process is frozen, a client on another host may move to another node, repeat its calls
-// there and overwrite what they wrote. The calls that it left here, in memory or in the kernel's
-// buffers, must not be carried out afterwards. The sweeper's ticks show such a stall.
+// there, and then overwrite the data that they wrote. The calls that it left here, in memory or in
+// the kernel's buffers, must not be executed afterwards. A gap between the ticks of Server.sweep
+// reveals such a stall.
 const (
-	stallLimit = 3 * sweepPeriod // without a tick
-	stallGrace = time.Second     // in which the connections are accepted that the kernel has queued meanwhile
+	stallLimit = 3 * sweepPeriod // a longer gap between two ticks is a stall
+	stallGrace = time.Second     // the time to accept the connections that the kernel queued during a stall
 )
 
-// stalls detects them. Times are nanoseconds since start.
+// stalls detects stalls of the process. Its times are nanoseconds since start.
 type stalls struct {
 	start   time.Time
 	ticked  atomic.Int64
@@ -31,12 +32,13 @@ func (s *stalls) tick() {
 
 // spanned reports whether the process has stalled since a connection was opened, or just before.
 func (s *stalls) spanned(opened time.Time) bool {
-	late := time.Since(s.start)-time.Duration(s.ticked.Load()) > stallLimit // first: tick stores ticked last
+	// Load ticked before tainted, because tick stores them in the opposite order.
+	late := time.Since(s.start)-time.Duration(s.ticked.Load()) > stallLimit
 	return late || int64(opened.Sub(s.start)) < s.tainted.Load()
 }
 
-// Stalled reports whether the process was frozen for some seconds while the call's connection was
-// open. A client on another host may have given the call up since.
+// Stalled reports whether the process was frozen for several seconds while the call's connection
+// was open. A client on another host may have abandoned the call since.
 func (c *Call) Stalled() bool {
 	r := c.request
 	return r != nil && r.conn.server.stalls.spanned(r.conn.opened)

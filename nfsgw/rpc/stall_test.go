@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// Goal: a connection is suspect from the moment at which the process wakes from a freeze, whether or not the sweeper has noticed yet; and so
-// is one that the kernel has queued meanwhile. Ticks that are merely late taint nothing.
+// Goal: a connection counts as stalled as soon as the process wakes from a freeze, even before the
+// next tick. So does a connection that the kernel queued during the freeze. Ticks that are only
+// late do not count as a stall.
 func TestStalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := stalls{start: time.Now()}

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Goal: replies to this host's guests are not paced by BBR; other hosts' connections stay as the system has them.
-// Method: a connection that has BBR is tuned for each.
+// Goal: loopback connections do not use BBR, and other connections keep their congestion control.
+// Method: tune is applied to a connection with BBR, for each kind of remote address.
 func TestTune_Congestion(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -10,8 +10,9 @@ import (
 // request (nfsgw/turn). Once two requests arrive together, each gets its own goroutine, until
 // enough have arrived alone again.
 //
-// That saves an eighth of the processor time of a lone 4 KiB WRITE. On a busy machine it makes lone
-// READs slower by a fifth, because one thread sleeps and wakes where two would take turns.
+// Serving inline saves an eighth of the CPU time of a 4 KiB WRITE at queue depth 1. On a busy
+// machine it makes READs at that depth a fifth slower, because a single thread sleeps and wakes
+// where two threads would alternate.
 
 func (c *conn) initTurn() {
 	s := c.server
@@ -29,13 +30,16 @@ func (c *conn) initTurn() {
 	})
 }
 
-// quickAck has the client's next requests sent. QEMU's client (libnfs) leaves Nagle's algorithm on (RFC 896): of requests that it sends together
-// the first one leaves alone, and the others wait until that is acknowledged, which Linux would do with the reply, or after 40 ms.
+// quickAck acknowledges received data immediately, so that the client sends its next requests.
+// QEMU's NFS client (libnfs) leaves Nagle's algorithm on (RFC 896). If it submits several requests
+// together, only the first is sent, and the others wait for its acknowledgement. Linux would delay
+// that until the reply, or for 40 ms.
 func quickAck(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK, 1) }
 
-// shouldServeInline reports whether the request that has just been read, and counted, is served by who has the turn.
+// shouldServeInline reports whether the reader should serve the request that it has just read. The
+// budget must already count that request as running.
 func (c *conn) shouldServeInline() bool {
-	if !c.turn.CanLook() || c.in.to > c.in.from { // the next one is here already
+	if !c.turn.CanLook() || c.in.to > c.in.from { // the next request is already buffered
 		c.serialRequests = 0
 		return false
 	}
@@ -48,7 +52,8 @@ func (c *conn) shouldServeInline() bool {
 	return false
 }
 
-// serveInline serves r. False: the turn has passed meanwhile.
+// serveInline serves r in the reading goroutine. It returns false if the turn has passed to another
+// goroutine in the meantime.
 func (c *conn) serveInline(r *request) bool {
 	began := c.turn.BeginInline()
 	r.prepare()
@@ -57,9 +62,10 @@ func (c *conn) serveInline(r *request) bool {
 		return false
 	}
 	if c.turn.HasMore() {
-		c.serialRequests = 0 // it has held up another one
+		c.serialRequests = 0 // this request has delayed another one
 	}
-	began = c.turn.BeginInline() // a client that takes no replies may send requests all the same
+	// Sending may block too, and a client that reads no replies may still send requests.
+	began = c.turn.BeginInline()
 	c.send(r)
 	return c.turn.EndInline(began)
 }

@@ -11,11 +11,12 @@ import (
 )
 
 const (
-	forEver = time.Hour              // for a patience that no test waits for: the turn never passes
-	aWhile  = 100 * time.Millisecond // for one that a test waits for, and a busy machine does not use up
+	forEver = time.Hour              // a turnPatience with which the turn never passes
+	aWhile  = 100 * time.Millisecond // short enough to wait for, and long enough for a busy machine
 )
 
-// alone makes calls one after the other until they are served in turn; it returns the server's only connection.
+// alone makes one call at a time until the server serves them inline. It returns the server's only
+// connection.
 func alone(t *testing.T, s *Server, nc net.Conn) *conn {
 	t.Helper()
 	var c *conn
@@ -30,10 +31,11 @@ func alone(t *testing.T, s *Server, nc net.Conn) *conn {
 			before = c.turn.Count()
 		}
 		switch {
-		case c.turn.Count() > before+2: // the last call's part of it may still come
-			waitFor(t, "the end of the last call", func() bool { return c.budget.busy() == 0 }) // else the next one has company
+		case c.turn.Count() > before+2: // the previous call may still add to the count
+			// Wait, or the next call would overlap with this one, and not be served inline.
+			waitFor(t, "the end of the last call", func() bool { return c.budget.busy() == 0 })
 			return c
-		case xid == 2000: // now and then the next call comes before the last one is done with
+		case xid == 2000: // generous, because a call sometimes overlaps with the previous one
 			t.Fatal("calls one after the other are not served in turn")
 		}
 	}
@@ -58,7 +60,7 @@ func send(t *testing.T, nc net.Conn, calls ...[]byte) {
 	}
 }
 
-// Goal: a call that is served in turn and hangs does not hold up the next ones; its own reply follows.
+// Goal: an inline call that blocks does not block later calls, and is still answered.
 func TestTurn_Hangs(t *testing.T) {
 	svc := newTestService()
 	s, addr := startServer(t, Options{turnPatience: aWhile}, svc.program())
@@ -79,13 +81,13 @@ func TestTurn_Hangs(t *testing.T) {
 	alone(t, s, nc)
 }
 
-// Goal: a client that does not take the reply of a call that was served in turn can send on.
+// Goal: a client that does not read the reply to an inline call can still send further calls.
 func TestTurn_NotTaken(t *testing.T) {
 	svc := newTestService()
 	s, addr := startServer(t, Options{turnPatience: aWhile}, svc.program())
 	nc := dialRaw(t, addr)
 	c := alone(t, s, nc)
-	_ = nc.(*net.TCPConn).SetReadBuffer(64 << 10) // less than a reply fits in between
+	_ = nc.(*net.TCPConn).SetReadBuffer(64 << 10) // the socket buffers cannot hold the reply
 	_ = c.nc.(*net.TCPConn).SetWriteBuffer(64 << 10)
 	before := c.turn.Count()
 	send(t, nc, append(appendCall(nil, 1, testProgram, 3, procBig, nil), words(1<<20)...))
@@ -100,14 +102,14 @@ func TestTurn_NotTaken(t *testing.T) {
 	}
 }
 
-// Goal: calls that come together, or while another is served in turn, have each a goroutine at once. Method: the
-// turn never passes; calls that block would.
+// Goal: calls that arrive together, or while another is served inline, each get their own
+// goroutine. Method: the turn never passes, so a blocked inline call would block the connection.
 func TestTurn_Company(t *testing.T) {
 	svc := newTestService()
 	s, addr := startServer(t, Options{turnPatience: forEver}, svc.program())
 	nc := dialRaw(t, addr)
 	c := alone(t, s, nc)
-	// Together. The first may be in turn by the time that the second comes: one segment.
+	// Two calls together. They are sent in one segment, or the first could be served inline.
 	send(t, nc, appendCall(nil, 1, testProgram, 3, procBlock, nil), appendCall(nil, 2, testProgram, 3, procBlock, nil))
 	<-svc.entered
 	<-svc.entered
@@ -119,7 +121,7 @@ func TestTurn_Company(t *testing.T) {
 		}
 	}
 	alone(t, s, nc)
-	// The second while the first is served.
+	// A second call arrives while the first is served inline.
 	send(t, nc, appendCall(nil, 3, testProgram, 3, procBlock, nil))
 	<-svc.entered
 	send(t, nc, appendCall(nil, 4, testProgram, 3, procBlock, nil))
@@ -133,8 +135,9 @@ func TestTurn_Company(t *testing.T) {
 	expectReply(t, nc, 4)
 }
 
-// Goal: the second of two calls that a client with Nagle's algorithm sends together does not wait for the first one's reply, or for
-// the system's own acknowledgement after 40 ms. The best time of ten counts.
+// Goal: if a client with Nagle's algorithm sends two calls together, the second waits neither for
+// the first reply nor for the kernel's delayed acknowledgement (40 ms). The best of ten times
+// counts.
 func TestTurn_Nagle(t *testing.T) {
 	svc := newTestService()
 	_, addr := startServer(t, Options{}, svc.program())
@@ -156,7 +159,7 @@ func TestTurn_Nagle(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if i >= 10 { // before, the system acknowledges at once by itself
+		if i >= 10 { // on a new connection, the kernel acknowledges immediately anyway
 			least = min(least, took)
 		}
 	}
@@ -165,15 +168,16 @@ func TestTurn_Nagle(t *testing.T) {
 	}
 }
 
-// pending reports whether a connection has bytes that are not read. It looks at the socket only.
+// pending reports whether a connection's socket holds unread bytes. It ignores the read-ahead
+// buffer.
 func pending(c *conn) (yes bool) {
 	other := conn{server: c.server, nc: c.nc}
 	other.initTurn()
 	return other.turn.HasMore()
 }
 
-// Goal: Shutdown waits for a call that is served in turn, and its reply is sent; when it may not wait longer the
-// call's context ends.
+// Goal: Shutdown waits for an inline call, whose reply is sent. If Shutdown's context ends first,
+// the call's context is cancelled.
 func TestTurn_Shutdown(t *testing.T) {
 	for _, patience := range []time.Duration{forEver, time.Millisecond} {
 		for _, kind := range []string{"waits", "cannot wait"} {
@@ -207,7 +211,8 @@ func TestTurn_Shutdown(t *testing.T) {
 	}
 }
 
-// Goal: the call that is served in turn ends when its client leaves, and nothing of the connection is left.
+// Goal: an inline call is cancelled when its client disconnects, and all of the connection's
+// resources are released.
 func TestTurn_Gone(t *testing.T) {
 	svc := newTestService()
 	s, addr := startServer(t, Options{}, svc.program())
@@ -241,8 +246,9 @@ func (b *babble) Read(p []byte) (int, error) {
 
 func (b *babble) SetReadDeadline(time.Time) error { return nil }
 
-// Goal: what is no call leaves nothing in the budgets that all clients share. Method: many clients at a time that send
-// records of different sizes, since requests are pooled; the race detector sees what the sum seldom shows.
+// Goal: a record that is not a call leaks nothing in the shared budgets. Method: many clients
+// concurrently send records of different sizes, because requests are pooled. The race detector
+// finds a use after free more reliably than the final sum does.
 func TestServer_GarbageIsFree(t *testing.T) {
 	s := NewServer(Options{})
 	var clients sync.WaitGroup

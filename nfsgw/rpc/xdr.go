@@ -5,8 +5,8 @@ import (
 	"errors"
 )
 
-// ErrXDR says that bytes are not the XDR that was expected: they end too early, continue after the
-// end, hold a length above its limit or a boolean that is neither 0 nor 1.
+// ErrXDR means that the input is not the expected XDR. It is truncated, has trailing bytes, has a
+// length above its limit, or has a boolean that is neither 0 nor 1.
 var ErrXDR = errors.New("malformed XDR")
 
 // Pad is the number of zero bytes that follow n bytes of opaque data (RFC 4506 §4.10).
@@ -43,16 +43,16 @@ func AppendFixed(b, v []byte) []byte {
 
 const zeros = "\x00\x00\x00"
 
-// Decoder consumes XDR from the front of a byte slice. After the first value that is not there
-// or not valid every further one is zero, and End and Err report ErrXDR: callers decode all
-// fields and check once. The zero Decoder is at the end.
+// Decoder consumes XDR from the front of a byte slice. After the first missing or invalid value,
+// all further values are zero, and End and Err return ErrXDR. Callers can therefore decode all
+// fields and check for an error once. The zero Decoder has no input.
 type Decoder struct {
 	b   []byte
 	bad bool
 }
 
-// NewDecoder decodes b. Opaque values alias b and keep its capacity (Call.Room relies on that), so
-// nobody may append to them.
+// NewDecoder returns a decoder for b. Opaque values alias b and keep its capacity, which Call.Room
+// relies on. Callers must therefore not append to them.
 func NewDecoder(b []byte) Decoder { return Decoder{b: b} }
 
 // take consumes n bytes, or none and marks the decoder bad.
@@ -92,8 +92,8 @@ func (d *Decoder) Bool() bool {
 	return v == 1
 }
 
-// Opaque consumes variable-length opaque data of at most limit bytes. The content of the padding
-// is not looked at: it carries no meaning, and some clients leave rubbish there.
+// Opaque consumes variable-length opaque data of at most limit bytes. It ignores the content of the
+// padding, which has no meaning and which some clients do not zero.
 func (d *Decoder) Opaque(limit int) []byte {
 	n := d.Uint32()
 	if uint64(n) > uint64(limit) {
@@ -111,7 +111,7 @@ func (d *Decoder) Opaque(limit int) []byte {
 // String consumes a string of at most limit bytes and copies it.
 func (d *Decoder) String(limit int) string { return string(d.Opaque(limit)) }
 
-// Fixed consumes n bytes of fixed-length opaque data; nil when they are not there.
+// Fixed consumes n bytes of fixed-length opaque data. It returns nil if the input is too short.
 func (d *Decoder) Fixed(n int) []byte {
 	v := d.take(n)
 	d.take(Pad(n))
@@ -121,13 +121,13 @@ func (d *Decoder) Fixed(n int) []byte {
 	return v
 }
 
-// Rest is what has not been consumed.
+// Rest returns the bytes that have not been consumed.
 func (d *Decoder) Rest() []byte { return d.b }
 
 // Fail marks the decoder bad: the caller found a value that its protocol does not allow.
 func (d *Decoder) Fail() { d.b, d.bad = nil, true }
 
-// Err reports ErrXDR when anything so far was not valid.
+// Err returns ErrXDR if any value so far was invalid.
 func (d *Decoder) Err() error {
 	if d.bad {
 		return ErrXDR
@@ -135,7 +135,7 @@ func (d *Decoder) Err() error {
 	return nil
 }
 
-// End reports ErrXDR when anything was not valid or bytes are left over.
+// End returns ErrXDR if any value was invalid, or if bytes are left over.
 func (d *Decoder) End() error {
 	if d.bad || len(d.b) != 0 {
 		return ErrXDR

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// instant is a backend that answers at once: what remains is the server's own cost.
+// instant is a backend that returns immediately, so that a benchmark measures only the server.
 type instant struct{}
 
 func (instant) Exports(context.Context) ([]string, error)                 { return nil, nil }
@@ -22,8 +22,7 @@ func (instant) Open(context.Context, string) (Export, Info, error) {
 	return instant{}, Info{Size: 1 << 30}, nil
 }
 
-// roundTrips sends one request after the other, depth at a time, so that the client costs as little
-// as a client can.
+// roundTrips sends requests in batches of depth, which keeps the client's own cost low.
 func roundTrips(b *testing.B, depth int, kind uint16, length int) {
 	c := serve(b, instant{}, Options{}).dial(b)
 	_ = c.nc.SetDeadline(time.Time{})
@@ -62,7 +61,7 @@ func BenchmarkServe(b *testing.B) {
 	b.Run("write1m/4", func(b *testing.B) { roundTrips(b, 4, cmdWrite, 1<<20) })
 }
 
-// TestAllocations: a 4 KiB write and read allocate next to nothing on their way.
+// Goal: a 4 KiB read or write needs at most one allocation.
 func TestAllocations(t *testing.T) {
 	for name, kind := range map[string]uint16{"read": cmdRead, "write": cmdWrite} {
 		if n := testing.Benchmark(func(b *testing.B) { roundTrips(b, 1, kind, 4096) }).AllocsPerOp(); n > 1 {

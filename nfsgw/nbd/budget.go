@@ -9,14 +9,15 @@ import (
 
 // budget bounds a connection's requests in flight. One goroutine acquires, and any may release.
 //
-// Invariant: somebody can always continue, since a request is let in when its connection has no other,
-// whatever it takes. So each connection may exceed the limits, its own and that of all, by one
-// request of Info.MaxPayload. A longer one waits until it fits into the limit of all, or is alone.
+// Invariant: every connection can make progress, because a request is admitted regardless of the
+// limits if its connection has no other in flight. Each connection may therefore exceed its own
+// limit and the shared limit by one request of up to Info.MaxPayload. A longer request waits until
+// it fits into the shared limit, or until no other request holds memory.
 type budget struct {
 	maxRequests  int
 	maxBytes     int64
 	sharedBudget *sharedBudget
-	freed        chan struct{} // one is in it when something was given back while somebody waited
+	freed        chan struct{} // signals a release to the waiting reader; holds one signal
 
 	mu       sync.Mutex
 	requests int
@@ -24,11 +25,11 @@ type budget struct {
 	waiting  bool
 }
 
-// hangUpCheckPeriod is how often a reader that waits looks whether its client has left, which it would have
-// seen when reading.
+// hangUpCheckPeriod is how often a reader that waits for the budget checks whether its client has
+// disconnected. It is not reading, so it would not notice otherwise.
 const hangUpCheckPeriod = time.Second
 
-// admit waits for space for a request with n bytes.
+// admit waits until the budgets have space for a request of n bytes, and reserves it.
 func (c *Conn) admit(n int64) error {
 	usual := n <= budgetFor(int(c.info.MaxPayload))
 	if c.budget.try(n, usual) {
@@ -67,7 +68,7 @@ func (r *budget) try(n int64, usual bool) bool {
 	return true
 }
 
-// release returns what a request took.
+// release frees the reservation of a request of n bytes.
 func (r *budget) release(n int64) {
 	r.mu.Lock()
 	r.requests--
@@ -80,7 +81,7 @@ func (r *budget) release(n int64) {
 	r.sharedBudget.release(n)
 }
 
-// wake has the one who waits try again.
+// wake makes the waiting reader try again.
 func (r *budget) wake() {
 	select {
 	case r.freed <- struct{}{}:
@@ -88,19 +89,20 @@ func (r *budget) wake() {
 	}
 }
 
-// sharedBudget is what the requests of all connections take.
+// sharedBudget bounds the memory of the requests of all connections.
 type sharedBudget struct {
 	limit int64
 	bytes atomic.Int64
 
-	// Who waits says so before it tries again, and who gives looks for that afterwards: one of them
-	// sees the other.
+	// A waiter increments waiters before it tries again, and release loads waiters after it has
+	// freed memory. At least one of them sees the other's change, so no wake-up is lost.
 	waiters atomic.Int32
 	mu      sync.Mutex
-	budgets map[*budget]struct{} // of those who wait
+	budgets map[*budget]struct{} // the budgets whose readers are waiting
 }
 
-// take takes n bytes if they are there or nobody has any, or in any case.
+// take reserves n bytes and reports whether it did. It succeeds if they fit into the limit, if
+// nothing is reserved, or if anyway is set.
 func (t *sharedBudget) take(n int64, anyway bool) bool {
 	for {
 		have := t.bytes.Load()

@@ -17,12 +17,11 @@ import (
 // served is a server on a Unix socket.
 type served struct {
 	path string
-	ends chan error // what Serve returned, a connection each
-	last chan *Conn // the connections, as they come
+	ends chan error // the result of Serve for each connection
+	last chan *Conn // the connections, in the order of their arrival
 }
 
-// serve serves b on a socket until the test ends, and then sees that nothing is left of any
-// connection.
+// serve serves b on a socket until the test ends, and then checks that all connections have ended.
 func serve(t testing.TB, b Backend, opt Options) *served {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "nbd") // t.TempDir's paths may be too long for a socket
@@ -69,7 +68,7 @@ func serve(t testing.TB, b Backend, opt Options) *served {
 	return s
 }
 
-// end is what the next connection that ends returns.
+// end waits for the next connection to end, and returns the result of its Serve.
 func (s *served) end(t testing.TB) error {
 	t.Helper()
 	select {
@@ -81,7 +80,7 @@ func (s *served) end(t testing.TB) error {
 	}
 }
 
-// client speaks the client's side, as bare as it is.
+// client is a minimal NBD client.
 type client struct {
 	t  testing.TB
 	nc net.Conn
@@ -114,7 +113,7 @@ func (c *client) receive(n int) []byte {
 	return b
 }
 
-// closed sees that the server has closed the connection without another word.
+// closed checks that the server has closed the connection without sending more data.
 func (c *client) closed() {
 	c.t.Helper()
 	if n, err := c.nc.Read(make([]byte, 1)); n > 0 || errors.Is(err, os.ErrDeadlineExceeded) {
@@ -126,18 +125,18 @@ func u16(v uint16) []byte { return binary.BigEndian.AppendUint16(nil, v) }
 func u32(v uint32) []byte { return binary.BigEndian.AppendUint32(nil, v) }
 func u64(v uint64) []byte { return binary.BigEndian.AppendUint64(nil, v) }
 
-// str is a string behind its length.
+// str encodes a string with its length prefix.
 func str(s string) []byte { return append(u32(uint32(len(s))), s...) }
 
 func join(parts ...[]byte) []byte { return bytes.Join(parts, nil) }
 
-// option is an option as it is sent.
+// option encodes an option.
 func option(number uint32, data ...[]byte) []byte {
 	d := join(data...)
 	return join(u64(magicOption), u32(number), u32(uint32(len(d))), d)
 }
 
-// greet takes the greeting and answers it.
+// greet reads the server's greeting, and sends the client's flags.
 func (c *client) greet() {
 	c.t.Helper()
 	if got := c.receive(18); !bytes.Equal(got, []byte("NBDMAGICIHAVEOPT\x00\x03")) {
@@ -156,7 +155,7 @@ func (c *client) answer(option uint32) (kind uint32, data []byte) {
 	return binary.BigEndian.Uint32(head[12:]), c.receive(int(binary.BigEndian.Uint32(head[16:])))
 }
 
-// open does the whole handshake, as QEMU does if structured.
+// open performs the whole handshake. With structured set, it does so as QEMU does.
 func (c *client) open(name string, structured bool) {
 	c.t.Helper()
 	c.greet()
@@ -174,7 +173,7 @@ func (c *client) open(name string, structured bool) {
 	c.choose(option(optGo, str(name), u16(1), u16(infoBlockSize)))
 }
 
-// choose ends the handshake by a GO.
+// choose ends the handshake with the given GO option.
 func (c *client) choose(request []byte) {
 	c.t.Helper()
 	c.send(request)
@@ -189,21 +188,21 @@ func (c *client) choose(request []byte) {
 	}
 }
 
-// request is a request's head.
+// request28 encodes the 28-byte header of a request.
 func request28(kind, flags uint16, cookie, offset uint64, length int) []byte {
 	return join(u32(magicRequest), u16(flags), u16(kind), u64(cookie), u64(offset), u32(uint32(length)))
 }
 
-// outcome is all that was said about one request.
+// outcome collects the replies to one request.
 type outcome struct {
 	errno  uint32
 	data   []byte // of a READ
-	chunks int    // with data
+	chunks int    // the number of data chunks
 	status []uint32
 }
 
-// readReply reads one reply or chunk. want tells what a cookie asked for; outcomes are gathered in
-// got. It returns the cookie whose reply is complete, and false while there are more chunks.
+// readReply reads one simple reply or chunk, and adds it to the request's outcome in got. want
+// returns the command that belongs to a cookie. done is false while more chunks are to follow.
 func readReply(r io.Reader, want func(cookie uint64) command, got map[uint64]*outcome) (cookie uint64, done bool, err error) {
 	head := make([]byte, 20)
 	if _, err := io.ReadFull(r, head[:16]); err != nil {

@@ -7,14 +7,14 @@ import (
 	"syscall"
 )
 
-// ErrProtocol says that a client does not keep to the protocol: nothing that it sends further on
-// could be understood, or it would take too much.
+// ErrProtocol means that a client has violated the protocol. Either the rest of its input cannot be
+// parsed, or it exceeds a limit.
 var ErrProtocol = errors.New("not the NBD protocol")
 
 // command is a request as the client sent it.
 type command struct {
 	flags, kind uint16
-	cookie      uint64 // the client's name for it; used again as soon as it is answered
+	cookie      uint64 // the client's ID for the request; may be reused right after the reply
 	offset      uint64
 	length      uint32
 }
@@ -23,7 +23,7 @@ type command struct {
 //
 //	| magic 4 | flags 2 | type 2 | cookie 8 | offset 8 | length 4 | of WRITE: data |
 //
-// After an error nobody knows where the next one begins.
+// After an error, the start of the next request is unknown.
 func decodeCommand(b []byte) (c command, err error) {
 	if magic := binary.BigEndian.Uint32(b); magic != magicRequest {
 		return c, fmt.Errorf("%w: a request begins with %#x", ErrProtocol, magic)
@@ -41,15 +41,16 @@ func decodeCommand(b []byte) (c command, err error) {
 	return c, nil
 }
 
-// session is what a connection has agreed on in the handshake.
+// session holds the settings that the handshake has negotiated.
 type session struct {
 	info         Info
-	structured   bool // replies
-	contexts     bool // BLOCK_STATUS tells base:allocation
+	structured   bool // structured replies are enabled
+	contexts     bool // the client has selected base:allocation for BLOCK_STATUS
 	noBlockSizes bool // the client has not asked for block sizes
 }
 
-// maxTransfer is the most bytes of a read or write. A client that was told nothing may count on the protocol's.
+// maxTransfer returns the maximum length of a read or write. A client that did not ask for the
+// block sizes may rely on the protocol's default.
 func (s *session) maxTransfer() uint32 {
 	if s.noBlockSizes {
 		return MaxPayload
@@ -57,9 +58,9 @@ func (s *session) maxTransfer() uint32 {
 	return s.info.MaxPayload
 }
 
-// check says what a command is refused with, 0 if it is to be carried out.
+// check returns the error with which a command must be refused, or 0 if it is valid.
 func (s *session) check(c *command) uint32 {
-	allowed := uint16(cmdFlagFUA) // clients are known to set it on everything
+	allowed := uint16(cmdFlagFUA) // some clients set it on every command
 	beyond := uint32(errnoInval)
 	changes := false
 	switch c.kind {
@@ -104,8 +105,8 @@ func (s *session) check(c *command) uint32 {
 	return 0
 }
 
-// tooLong is the answer to a READ above MaxPayload. EOVERFLOW, which has clients try less at a
-// time, came with structured replies.
+// tooLong returns the error for a READ above the maximum length. EOVERFLOW makes clients retry with
+// shorter reads, but is defined only with structured replies.
 func (s *session) tooLong() uint32 {
 	if s.structured {
 		return errnoOverflow
@@ -113,7 +114,7 @@ func (s *session) tooLong() uint32 {
 	return errnoInval
 }
 
-// backendFlags are the backend's flags for a command that changes something.
+// backendFlags returns the Flags for a command that modifies data.
 func (c *command) backendFlags() (f Flags) {
 	if c.flags&cmdFlagFUA != 0 {
 		f |= FUA
@@ -130,7 +131,7 @@ func (c *command) backendFlags() (f Flags) {
 	return f
 }
 
-// errnoOf is how a client is told of a backend's error; see Export.
+// errnoOf translates a backend's error into an NBD error; see Export.
 func errnoOf(err error, how Flags) uint32 {
 	var e syscall.Errno
 	if !errors.As(err, &e) {

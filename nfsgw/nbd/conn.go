@@ -21,11 +21,16 @@ type Options struct {
 	MaxBytes      int64 // of data per connection, to and from the client (32 MiB)
 	MaxTotalBytes int64 // the same over all connections (128 MiB); see budget
 
-	HandshakeTimeout time.Duration // what a client may take for the handshake, the backend's time not counted (30 s)
-	RequestTimeout   time.Duration // how long a request that has begun may take to arrive (60 s; at least half of it)
-	ReplyTimeout     time.Duration // how long a client may not take its replies (60 s; at least half of it)
+	// HandshakeTimeout limits the handshake, not counting the time spent in the backend (30 s).
+	HandshakeTimeout time.Duration
+	// RequestTimeout limits the time that a partly received request may take to arrive (60 s). It
+	// may expire after as little as half of that time.
+	RequestTimeout time.Duration
+	// ReplyTimeout limits the time for which a client may leave its replies unread (60 s). It may
+	// expire after as little as half of that time.
+	ReplyTimeout time.Duration
 
-	Log *slog.Logger // for defects of the backend; nil: nothing is logged
+	Log *slog.Logger // for bugs in the backend; nil disables logging
 }
 
 func (o Options) withDefaults() Options {
@@ -47,7 +52,7 @@ func setDefault[T int | int64 | time.Duration](v *T, def T) {
 	}
 }
 
-// Server is what connections share: memory. It has nothing to close.
+// Server holds the buffer pools and the memory budget that connections share. It needs no Close.
 type Server struct {
 	opt          Options
 	pools        pools
@@ -62,8 +67,9 @@ func NewServer(opt Options) *Server {
 	return s
 }
 
-// Conn is one client's connection. One goroutine at a time reads it, and each request has its own
-// (turn.go). Whoever finds nobody writing writes the replies that are ready.
+// Conn is one client's connection. One goroutine at a time reads it. Each request runs inline or in
+// its own goroutine (see turn.go). The goroutine that finishes a request also writes the queued
+// replies, unless another one is already writing.
 type Conn struct {
 	server  *Server
 	backend Backend
@@ -73,14 +79,15 @@ type Conn struct {
 	export         Export
 	budget         budget
 	requests       sync.WaitGroup
-	working        atomic.Int32 // requests that the backend has
+	working        atomic.Int32 // the number of requests in the backend
 	turn           turn.Turn
-	serialRequests int        // requests in a row without company; of who has the turn
-	ended          chan error // why no more requests are read
+	serialRequests int        // consecutive requests that arrived one at a time; owned by the reader
+	ended          chan error // receives the reason why reading has stopped
 	out            output
 	left           atomic.Bool // the client has ended the connection
 
-	// ctx ends with the connection, and every request gets it as it is. end ends both, and says why.
+	// ctx is cancelled when the connection closes, and all requests use it unchanged. end cancels
+	// it with a cause, which also closes the connection.
 	ctx context.Context
 	end context.CancelCauseFunc
 
@@ -88,7 +95,7 @@ type Conn struct {
 	stopOnce sync.Once
 }
 
-// NewConn makes a connection's server. nc is its own from now on, whose exports are b's.
+// NewConn returns a Conn that serves the exports of b on nc. It takes ownership of nc.
 func (s *Server) NewConn(nc net.Conn, b Backend) *Conn {
 	c := &Conn{server: s, backend: b, nc: nc, stop: make(chan struct{}), ended: make(chan error, 1)}
 	c.in = input{nc: nc, ahead: make([]byte, aheadBytes), timeout: s.opt.RequestTimeout}
@@ -96,10 +103,11 @@ func (s *Server) NewConn(nc net.Conn, b Backend) *Conn {
 	return c
 }
 
-// Serve answers the client until it leaves, and returns when nothing of the connection is in flight
-// any more and its export is closed. The error says why the client was left, or how it broke off;
-// it is nil when it said goodbye, and after Stop. When ctx ends, the connection is closed at once,
-// and what is in flight gets no reply. Serve is called once.
+// Serve serves the client until the connection ends. It returns once no request is in flight and
+// the export is closed. The error tells why the server closed the connection, or how the client
+// broke it off. It is nil after an orderly disconnect, and after Stop. If ctx is cancelled, the
+// connection is closed immediately, and requests in flight get no reply. Serve must be called only
+// once.
 func (c *Conn) Serve(ctx context.Context) error {
 	c.ctx, c.end = context.WithCancelCause(ctx)
 	context.AfterFunc(c.ctx, func() { _ = c.nc.Close() })
@@ -111,11 +119,11 @@ func (c *Conn) Serve(ctx context.Context) error {
 	}
 	c.left.Store(err == errDisconnect || c.Left())
 	if err == errStopped || err == errDisconnect {
-		c.requests.Wait() // what is in flight is answered
+		c.requests.Wait() // requests in flight are still answered
 		err = nil
 	}
 	if c.ctx.Err() != nil {
-		err = context.Cause(c.ctx) // the reader saw no more than the connection being closed
+		err = context.Cause(c.ctx) // the reader's error says only that the connection was closed
 	}
 	c.end(err)
 	_ = c.nc.Close()
@@ -126,17 +134,18 @@ func (c *Conn) Serve(ctx context.Context) error {
 	return err
 }
 
-// errDisconnect says that the client has ended the connection as the protocol has it.
+// errDisconnect means that the client has disconnected in an orderly way, with DISC or ABORT.
 var errDisconnect = errors.New("the client has said goodbye")
 
-// Stop has no further request read. What is in flight is still answered, and then Serve returns.
-// Anybody may call it, more than once.
+// Stop stops reading requests. Requests in flight are still answered, and then Serve returns. Any
+// goroutine may call Stop, more than once.
 func (c *Conn) Stop() {
 	c.stopOnce.Do(func() { close(c.stop) })
 	c.in.stop()
 }
 
-// Left reports whether the client has ended the connection, and not the server. Anybody may call it.
+// Left reports whether the client, rather than the server, has ended the connection. Any goroutine
+// may call it.
 func (c *Conn) Left() bool {
 	hungUp, err := c.peerClosed()
 	return hungUp && err == nil || c.left.Load()
@@ -148,7 +157,8 @@ func (c *Conn) HungUp() bool {
 	return hungUp || err != nil
 }
 
-// peerClosed fails once the server has closed its own end.
+// peerClosed reports whether the client has closed its end. It fails once the server has closed its
+// own end.
 func (c *Conn) peerClosed() (closed bool, err error) {
 	sc, ok := c.nc.(syscall.Conn)
 	if !ok {

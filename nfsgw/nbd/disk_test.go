@@ -17,7 +17,7 @@ type disk struct {
 	flushes        atomic.Int32
 	last           atomic.Uint32 // Flags of the last Write or Zero
 
-	// before is asked before anything is done; an error is the outcome. nil: nothing is asked.
+	// before, if set, is called before each operation. An error from it fails the operation.
 	before func(ctx context.Context, what string) error
 
 	mu    sync.Mutex
@@ -83,7 +83,7 @@ func (d *disk) Close() error {
 	return nil
 }
 
-// runs calls f for each part of a range whose blocks are alike.
+// runs calls f for each run of holes or of allocated blocks in a range.
 func (d *disk) runs(offset, length int64, f func(from, to int64, hole bool) bool) {
 	for at := offset; at < offset+length; {
 		hole, to := d.holes[at/diskBlock], at

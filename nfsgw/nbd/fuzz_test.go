@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// byteConn is a connection that gives what it holds, step bytes at a time, and keeps what is written.
+// byteConn is a connection that returns the bytes of in, at most step bytes for each Read. It
+// records the written bytes in out.
 type byteConn struct {
 	net.Conn
 	mu   sync.Mutex
@@ -35,10 +36,11 @@ func (c *byteConn) Close() error                     { return nil }
 func (c *byteConn) SetReadDeadline(time.Time) error  { return nil }
 func (c *byteConn) SetWriteDeadline(time.Time) error { return nil }
 
-// steps are how many bytes come at a time. What is understood must not depend on it.
+// steps are the read sizes to test. The server's behaviour must not depend on them.
 var steps = [...]int{1 << 20, 1, 7}
 
-// FuzzHandshake: whatever a client says, the server ends, and says the same however its bytes come.
+// Goal: for any input, the handshake terminates, and the server's output does not depend on how the
+// input is split into reads.
 func FuzzHandshake(f *testing.F) {
 	f.Add(join(u32(3), option(optList), option(optStructured), option(optSetContext, str("disk"), u32(1), str(allocation)),
 		option(optGo, str("disk"), u16(1), u16(infoBlockSize)), request28(cmdDisc, 0, 0, 0, 0)))
@@ -63,7 +65,7 @@ func FuzzHandshake(f *testing.F) {
 	})
 }
 
-// FuzzRequests: whatever comes after the handshake, each reply is whole and belongs to a request.
+// Goal: for any input after the handshake, each reply is well-formed and belongs to a request.
 func FuzzRequests(f *testing.F) {
 	page := make([]byte, 4096)
 	f.Add(join(request28(cmdWrite, cmdFlagFUA, 1, 4096, 4096), page, request28(cmdRead, 0, 2, 0, 16384), request28(cmdDisc, 0, 0, 0, 0)), true)
@@ -86,10 +88,10 @@ func runRequests(t *testing.T, b []byte, step int, structured bool) {
 	if c.info, err = d.info.complete(); err != nil {
 		t.Fatal(err)
 	}
-	_ = c.receive() // which has no turns: more cannot be looked for
+	_ = c.receive() // serves nothing inline, because nc is not a socket
 	c.requests.Wait()
 
-	asked := map[uint64]command{} // the last of each cookie: fuzzed ones may be alike, and then anything goes
+	asked := map[uint64]command{} // by cookie; an input with duplicate cookies is skipped
 	for rest, alike := b, false; len(rest) >= requestBytes; {
 		cmd, err := decodeCommand(rest)
 		if err != nil || cmd.kind == cmdDisc {

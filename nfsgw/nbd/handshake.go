@@ -14,14 +14,15 @@ import (
 	"trinas/replica/text"
 )
 
-// maxOptionBytes bounds the data of an option that is looked at: a name of 4096 bytes and many
-// queries.
+// maxOptionBytes is the size of the largest option that is parsed. It is enough for a name of 4096
+// bytes and many queries.
 const maxOptionBytes = 64 << 10
 
-// maxOptions is how many options a client may need. Most need three.
+// maxOptions is the maximum number of options in one handshake. Most clients send three.
 const maxOptions = 10_000
 
-// handshake lets the client choose an export. It returns nil when that is open and requests follow.
+// handshake lets the client choose an export. It returns nil once the export is open and the
+// transmission phase begins.
 func (c *Conn) handshake() error {
 	c.in.end = time.Now().Add(c.server.opt.HandshakeTimeout)
 	if err := c.sendHandshake(appendGreeting(nil)); err != nil {
@@ -49,12 +50,12 @@ func (c *Conn) handshake() error {
 	return nil
 }
 
-// handshake is a connection that has no export yet.
+// handshake is the state of a connection that has no export yet.
 type handshake struct {
 	*Conn
-	zeroes   bool   // EXPORT_NAME's answer ends with 124 of them
-	selected bool   // base:allocation,
-	context  string // for the export of this name
+	zeroes   bool   // the reply to EXPORT_NAME ends with 124 zero bytes
+	selected bool   // the client has selected base:allocation
+	context  string // the name of the export for which it was selected
 }
 
 // next reads and answers one option:
@@ -75,7 +76,7 @@ func (h *handshake) next() error {
 		if err := h.in.skip(int(length)); err != nil {
 			return err
 		}
-		if option == optExportName { // it has no answer but success
+		if option == optExportName { // the protocol has no error reply for this option
 			return fmt.Errorf("%w: a name of %d bytes", ErrProtocol, length)
 		}
 		return h.replyEmpty(option, repErrTooBig)
@@ -87,13 +88,13 @@ func (h *handshake) next() error {
 	return h.answer(option, data)
 }
 
-// answer answers an option.
+// answer handles one option and sends its replies.
 func (h *handshake) answer(option uint32, data []byte) error {
 	switch option {
 	case optExportName:
 		return h.exportName(string(data))
 	case optAbort:
-		_ = h.replyEmpty(option, repAck) // the client may have gone without waiting for it
+		_ = h.replyEmpty(option, repAck) // the client may disconnect without waiting for it
 		return errDisconnect
 	case optList:
 		if len(data) > 0 {
@@ -114,7 +115,7 @@ func (h *handshake) answer(option uint32, data []byte) error {
 		return h.replyEmpty(option, repAck)
 	case optListContext, optSetContext:
 		if option == optSetContext {
-			h.selected = false // also when it fails
+			h.selected = false // even a failed SET_META_CONTEXT clears the selection
 		}
 		q, ok := decodeQueries(data)
 		if !ok || !h.structured {
@@ -125,7 +126,7 @@ func (h *handshake) answer(option uint32, data []byte) error {
 	return h.replyEmpty(option, repErrUnsup)
 }
 
-// sendHandshake sends b.
+// sendHandshake writes a message of the handshake, within ReplyTimeout.
 func (h *Conn) sendHandshake(b []byte) error {
 	if err := h.nc.SetWriteDeadline(time.Now().Add(h.server.opt.ReplyTimeout)); err != nil {
 		return err
@@ -134,12 +135,13 @@ func (h *Conn) sendHandshake(b []byte) error {
 	return err
 }
 
-// replyEmpty sends an answer without data: an error, or that it is done.
+// replyEmpty sends an option reply without data, which is an error or ACK.
 func (h *handshake) replyEmpty(option, reply uint32) error {
 	return h.sendHandshake(appendAnswer(nil, option, reply, 0))
 }
 
-// refuseFor tells why there is no export: the error's text goes along, for people.
+// refuseFor sends the error reply for a backend's error, with the error's text as a message for the
+// user. If the connection must close instead, it returns err.
 func (h *handshake) refuseFor(option uint32, err error) error {
 	reply := uint32(repErrUnknown)
 	switch {
@@ -157,7 +159,7 @@ func (h *handshake) refuseFor(option uint32, err error) error {
 	return h.sendHandshake(append(appendAnswer(nil, option, reply, len(why)), why...))
 }
 
-// list is LIST: each export's name, and that it is done. A SERVER reply holds
+// list handles LIST. It sends one SERVER reply for each export, and then ACK. A SERVER reply holds:
 //
 //	| length 4 | name |
 func (h *handshake) list() error {
@@ -178,7 +180,8 @@ func (h *handshake) list() error {
 	return h.sendHandshake(appendAnswer(b, optList, repAck, 0))
 }
 
-// exportName is EXPORT_NAME: the export's description, or the end.
+// exportName handles EXPORT_NAME. It sends the export's description. An error closes the
+// connection, because this option has no error reply.
 func (h *handshake) exportName(name string) error {
 	if !validString(name) {
 		return fmt.Errorf("%w: a name that is no string", ErrProtocol)
@@ -193,7 +196,8 @@ func (h *handshake) exportName(name string) error {
 	return h.sendHandshake(b)
 }
 
-// inform is INFO, and GO, which also opens the export. Each INFO reply holds a type (2 bytes) and
+// inform handles INFO and GO. GO also opens the export. Each INFO reply holds a type (2 bytes),
+// followed by:
 //
 //	EXPORT:     | size 8 | transmission flags 2 |
 //	NAME:       | name |
@@ -232,7 +236,8 @@ func (h *handshake) inform(option uint32, ask *infoRequest) error {
 	return h.sendHandshake(appendAnswer(b, option, repAck, 0))
 }
 
-// open opens the export with which the handshake ends. told: the client hears of its block sizes.
+// open opens the export, which ends the handshake. sendsBlockSizes is true if the client will
+// receive the export's block sizes.
 func (h *handshake) open(name string, sendsBlockSizes bool) error {
 	return h.await(func(ctx context.Context) error {
 		export, info, err := h.backend.Open(ctx, name)
@@ -248,12 +253,13 @@ func (h *handshake) open(name string, sendsBlockSizes bool) error {
 	})
 }
 
-// errLeft says that nobody waits for the backend's answer any more.
+// errLeft means that the client disconnected while the backend was being called.
 var errLeft = fmt.Errorf("%w: the client left during the handshake", io.ErrUnexpectedEOF)
 
-// await asks the backend, which may wait for long: until there is a primary. It is not the client's
-// time, and ends when the client leaves: one that tries again and again must not leave a question
-// behind each time.
+// await calls the backend, which may block for a long time, for example until the volume has a
+// primary. That time does not count against HandshakeTimeout. The call is cancelled if the client
+// disconnects. Otherwise a client that keeps reconnecting would leave a blocked call behind each
+// time.
 func (h *handshake) await(ask func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(h.ctx)
 	defer cancel()

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// rep is a reply to an option as it is expected.
+// rep encodes an expected option reply.
 func rep(option, kind uint32, data ...[]byte) []byte {
 	d := join(data...)
 	return join(u64(0x3e889045565a9), u32(option), u32(kind), u32(uint32(len(d))), d)
@@ -80,7 +80,8 @@ func TestHandshake_Answers(t *testing.T) {
 	}
 }
 
-// Goal: BLOCK_STATUS works for the export alone for which the context was asked last.
+// Goal: BLOCK_STATUS works only if the metadata context was last selected for the export that the
+// client opens.
 func TestHandshake_ContextOfAnother(t *testing.T) {
 	s := serve(t, newDisk("disk", 1<<20), Options{})
 	for name, want := range map[string]uint32{"disk": 0, "other": errnoInval} {
@@ -100,7 +101,8 @@ func TestHandshake_ContextOfAnother(t *testing.T) {
 	}
 }
 
-// Goal: EXPORT_NAME, which old clients use, has no answer but success.
+// Goal: EXPORT_NAME, which old clients use, opens the export. An error closes the connection,
+// because this option has no error reply.
 func TestHandshake_ExportName(t *testing.T) {
 	s := serve(t, newDisk("", 1<<20), Options{})
 	for flags, zeroes := range map[uint32]int{flagFixedNewstyle: 124, flagFixedNewstyle | flagNoZeroes: 0, 0: 124} {
@@ -124,7 +126,7 @@ func TestHandshake_ExportName(t *testing.T) {
 	}
 }
 
-// Goal: what is no handshake ends the connection, and says why.
+// Goal: an invalid handshake closes the connection, and Serve returns the cause.
 func TestHandshake_Garbage(t *testing.T) {
 	s := serve(t, newDisk("disk", 1<<20), Options{HandshakeTimeout: 200 * time.Millisecond})
 	for name, tc := range map[string]struct {
@@ -148,8 +150,8 @@ func TestHandshake_Garbage(t *testing.T) {
 	}
 }
 
-// Goal: GO may wait for a primary longer than clients have for the handshake; a client that leaves
-// meanwhile leaves no question behind.
+// Goal: GO may wait for the backend for longer than HandshakeTimeout. If the client disconnects
+// meanwhile, the backend's call is cancelled.
 func TestHandshake_BackendWaits(t *testing.T) {
 	d := newDisk("disk", 1<<20)
 	asked, answer := make(chan struct{}, 1), make(chan error)
@@ -193,7 +195,7 @@ func TestHandshake_BackendWaits(t *testing.T) {
 		t.Error("the client has left, and the connection ended with", err)
 	}
 
-	// An error that is one is told, and the client may continue.
+	// A backend error is reported to the client, which may then continue the handshake.
 	for err, want := range map[error]uint32{syscall.ESHUTDOWN: repErrShutdown, syscall.EPERM: repErrPolicy, syscall.EIO: repErrUnknown} {
 		c = s.dial(t)
 		c.greet()

@@ -11,34 +11,35 @@ import (
 )
 
 const (
-	// aheadBytes is what a connection reads ahead: several requests, or a 4 KiB write with the next
-	// one's head, in one system call.
+	// aheadBytes is the size of the read-ahead buffer. One system call can read several requests,
+	// or a 4 KiB write and the header of the next request.
 	aheadBytes = 16 << 10
-	// smallBytes: data up to here is read ahead and copied; that is less than another system call.
+	// smallBytes is the largest payload that is read through the read-ahead buffer. Up to this
+	// size, copying is cheaper than another system call.
 	smallBytes = aheadBytes / 2
 )
 
-// input reads a connection. One goroutine at a time uses it, but for stop.
+// input reads from a connection. Only one goroutine at a time may use it, but any may call stop.
 type input struct {
 	nc       net.Conn
 	ahead    []byte
-	from, to int           // what of ahead has been read and not consumed
-	timeout  time.Duration // how long at most, and half of how long at least, a request may take that has begun
+	from, to int           // ahead[from:to] has been read but not consumed
+	timeout  time.Duration // the time limit for a partial request; may expire after half of it
 
-	// end is the time by which what is awaited must have come, whether it has begun or not; zero:
-	// no limit.
+	// end is a fixed deadline that applies even if no part of a message has arrived. The handshake
+	// uses it. Zero means no such deadline.
 	end time.Time
 
-	deadline time.Time // in force
+	deadline time.Time // the current read deadline
 
-	mu      sync.Mutex // orders stop against the reader's deadlines
+	mu      sync.Mutex // serializes stop and setDeadline
 	stopped bool
 }
 
 // errStopped says that stop was called.
 var errStopped = errors.New("connection is being closed")
 
-// stop ends the reading, now and permanently. Anybody may call it.
+// stop ends reading immediately and permanently. Any goroutine may call it.
 func (in *input) stop() {
 	in.mu.Lock()
 	in.stopped = true
@@ -46,7 +47,7 @@ func (in *input) stop() {
 	in.mu.Unlock()
 }
 
-// setDeadline changes the time at which reading ends, unless that has been stopped.
+// setDeadline sets the read deadline. It has no effect after stop.
 func (in *input) setDeadline(t time.Time) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -62,15 +63,15 @@ func (in *input) isStopped() bool {
 	return in.stopped
 }
 
-// buffered is how many bytes are here already.
+// buffered returns the number of bytes that have been read ahead.
 func (in *input) buffered() int { return in.to - in.from }
 
-// take consumes n bytes, at most len(ahead), and returns them; they are valid until the next call.
-// begun says that they belong to something of which a part has come. Where nothing has, and the
-// client has left, the error is io.EOF.
+// take consumes and returns n bytes, at most len(ahead). They are valid until the next call. begun
+// means that they continue a message that has partly arrived. If the client disconnects between
+// messages, the error is io.EOF.
 func (in *input) take(n int, begun bool) ([]byte, error) {
 	for armed := false; in.buffered() < n; {
-		// Once only: a client that sends a byte now and then must not gain time by each.
+		// Set the deadline only once, so that a client cannot extend it by sending single bytes.
 		if begun = begun || in.buffered() > 0; begun && !armed {
 			in.armDeadline()
 			armed = true
@@ -84,7 +85,7 @@ func (in *input) take(n int, begun bool) ([]byte, error) {
 	return b, nil
 }
 
-// read fills p with what comes next. Data that is not small is read into its place.
+// read fills p with the next bytes. More than smallBytes are read directly into p.
 func (in *input) read(p []byte) error {
 	if len(p) <= smallBytes {
 		b, err := in.take(len(p), true)
@@ -118,7 +119,7 @@ func (in *input) skip(n int) error {
 	}
 }
 
-// fill reads more, once.
+// fill reads more data into the read-ahead buffer.
 func (in *input) fill(begun bool) error {
 	if in.from > 0 {
 		in.to = copy(in.ahead, in.ahead[in.from:in.to])
@@ -134,14 +135,15 @@ func (in *input) fill(begun bool) error {
 			return nil
 		}
 		if errors.Is(err, os.ErrDeadlineExceeded) && !begun && in.end.IsZero() && !in.isStopped() {
-			in.setDeadline(time.Time{}) // left over from a request: nothing is late now
+			in.setDeadline(time.Time{}) // the deadline belonged to an earlier request
 			continue
 		}
 		return in.translateError(err, begun)
 	}
 }
 
-// armDeadline sees to a deadline. Setting one costs a timer: it is moved only when half of it has passed.
+// armDeadline ensures that a read deadline is set. Setting one updates a timer, so it is extended
+// only after half of the timeout has passed.
 func (in *input) armDeadline() {
 	if !in.end.IsZero() {
 		return
@@ -151,7 +153,8 @@ func (in *input) armDeadline() {
 	}
 }
 
-// translateError says what an error means when something has begun or not.
+// translateError converts a read error into the error to report. begun means that a message has
+// partly arrived.
 func (in *input) translateError(err error, begun bool) error {
 	switch {
 	case err == nil:
@@ -166,10 +169,11 @@ func (in *input) translateError(err error, begun bool) error {
 	return err
 }
 
-// peek waits until more has come, whatever it is: an error says that the client has left.
+// peek waits for more data, without consuming it. It fails if the client disconnects or the read
+// deadline expires.
 func (in *input) peek() error {
 	if in.to == len(in.ahead) {
-		return nil // it has said much already, and is not watched any more
+		return nil // the buffer is full, so a disconnect cannot be detected
 	}
 	n, err := in.nc.Read(in.ahead[in.to:])
 	in.to += n

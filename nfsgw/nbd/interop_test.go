@@ -99,8 +99,8 @@ func TestInterop_QEMU(t *testing.T) {
 	}
 }
 
-// Goal: libnbd, which looks closely at what a server says, has nothing to say against it, and
-// copies an image both ways over several connections.
+// Goal: libnbd, which checks a server's replies strictly, accepts ours, and copies an image in both
+// directions over several connections.
 func TestInterop_Libnbd(t *testing.T) {
 	d := newDisk("disk", 32<<20)
 	d.info.MultiConn = true
@@ -139,8 +139,8 @@ func TestInterop_Refused(t *testing.T) {
 	}
 }
 
-// Goal: a request without an outcome, as when the agent stops, is no error for a guest: QEMU sends
-// it again.
+// Goal: a request without an outcome, as when the agent stops, causes no I/O error in the guest,
+// because QEMU resends it.
 func TestInterop_QEMUAsksAgain(t *testing.T) {
 	d := newDisk("disk", 1<<20)
 	var writes atomic.Int32
@@ -163,7 +163,8 @@ func TestInterop_QEMUAsksAgain(t *testing.T) {
 	}
 }
 
-// Goal: libnbd takes each answer for the right one, also to what it would not ask by itself, and the connection outlives all refusals.
+// Goal: libnbd gets the expected replies, also to invalid requests that it would not normally send.
+// The connection survives all errors.
 func TestInterop_Nbdsh(t *testing.T) {
 	d := newDisk("disk", 8<<20)
 	d.info.MinBlock, d.info.MaxPayload = 512, 1<<20
@@ -172,6 +173,6 @@ func TestInterop_Nbdsh(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Setenv("PATH", "/usr/bin") // nbdsh takes the first python3, and its module is Debian's
+	t.Setenv("PATH", "/usr/bin") // nbdsh runs the first python3 in PATH, and needs Debian's
 	contains(t, run(t, "python3-libnbd", "nbdsh", "--base-allocation", "-u", "nbd+unix:///disk?socket="+s.path, "-c", string(script)), "all is right")
 }

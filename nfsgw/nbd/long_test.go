@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// untold opens the disk as Linux' client does: without asking for block sizes.
+// untold opens the disk as the Linux client does, without asking for the block sizes.
 func (c *client) untold() *client {
 	c.t.Helper()
 	c.greet()
@@ -17,7 +17,8 @@ func (c *client) untold() *client {
 	return c
 }
 
-// Goal: a client that knows no limit has what the protocol promises, and the backend never more than it takes. One that was told keeps to it.
+// Goal: a client that did not ask for the block sizes may use the protocol's maximum length, and
+// the backend gets pieces within its own limit. A client that did ask must keep to that limit.
 func TestServe_LongRequests(t *testing.T) {
 	const piece = 1 << 20
 	d := newDisk("disk", MaxPayload+4096)
@@ -51,7 +52,8 @@ func TestServe_LongRequests(t *testing.T) {
 	}
 }
 
-// Goal: long requests of clients that do not read stay within the limit of all, and hold up no usual one.
+// Goal: long requests from clients that read no replies stay within MaxTotalBytes, and do not block
+// a request of normal length.
 func TestServe_LongRequestsWait(t *testing.T) {
 	const long, greedy = 4 << 20, 5
 	d := newDisk("disk", long)

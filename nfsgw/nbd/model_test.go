@@ -10,12 +10,12 @@ import (
 	"trinas/test/seeds"
 )
 
-// region is a part of the disk that one request at a time may touch, so that what it must find is
-// known.
+// regionBytes is the size of a region of the disk. Only one request at a time uses a region, so its
+// expected result is known.
 const regionBytes = 64 << 10
 
-// TestModel: random requests, many in flight and answered in any order, leave and find what plain
-// bytes would hold. FIRST=x chooses other requests.
+// Goal: random requests, many in flight and answered in any order, read and write the same data as
+// a byte slice would. FIRST=x selects another seed.
 func TestModel(t *testing.T) {
 	seed := seeds.First(t)
 	requests := 6000
@@ -34,7 +34,7 @@ func TestModel(t *testing.T) {
 	}
 }
 
-// sent is a request of the model's, and what its answer must say.
+// sent is a request in flight, with its expected result.
 type sent struct {
 	command
 	region int
@@ -55,7 +55,7 @@ func runModel(t *testing.T, rnd *rand.Rand, structured bool, requests int) {
 		free <- i
 	}
 	done := make(chan error, 1)
-	go func() { // the answers
+	go func() { // reads and checks the replies
 		got := map[uint64]*outcome{}
 		for range requests {
 			for complete := false; !complete; {
@@ -114,7 +114,7 @@ func runModel(t *testing.T, rnd *rand.Rand, structured bool, requests int) {
 	}
 }
 
-// nextRequest makes a request within a region, and does to the model what it does.
+// nextRequest returns a random request within a region, and applies it to the model.
 func nextRequest(rnd *rand.Rand, model []byte, region int, structured bool) (s *sent, data []byte) {
 	from := rnd.IntN(regionBytes)
 	n := 1 + rnd.IntN(regionBytes-from)
@@ -169,7 +169,8 @@ func (s *sent) verify(o *outcome) error {
 	return nil
 }
 
-// verifyStatus sees that extents cover the range, and that those that are said to be zeros are.
+// verifyStatus checks that the extents cover the range, and that those reported as zeros hold
+// zeros.
 func (s *sent) verifyStatus(status []uint32) error {
 	rest := s.want
 	for i := 0; i < len(status); i += 2 {

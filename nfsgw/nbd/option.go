@@ -9,13 +9,13 @@ import (
 // maxStringBytes is the longest string of the protocol.
 const maxStringBytes = 4096
 
-// allocation is the one metadata context there is, and its number.
+// allocation is the only supported metadata context, and allocationID is its ID.
 const (
 	allocation   = "base:allocation"
 	allocationID = 1
 )
 
-// infoRequest is the data of INFO and GO.
+// infoRequest is the data of the options INFO and GO.
 type infoRequest struct {
 	name                      string
 	wantsName, wantsBlockSize bool
@@ -43,8 +43,8 @@ func decodeInfoRequest(b []byte) (a infoRequest, ok bool) {
 type queries struct {
 	export string
 	none   bool // there are no queries
-	exact  bool // one is for base:allocation
-	all    bool // one is for all of base:
+	exact  bool // a query names base:allocation
+	all    bool // a query names the whole base: namespace
 }
 
 // decodeQueries decodes
@@ -57,7 +57,7 @@ func decodeQueries(b []byte) (q queries, ok bool) {
 	count := binary.BigEndian.Uint32(b)
 	b = b[4:]
 	q.none = count == 0
-	for ; count > 0; count-- { // each takes 4 bytes at least, or ends it
+	for ; count > 0; count-- { // bounded by len(b): each query consumes at least 4 bytes
 		var query string
 		if query, b, ok = cutString(b); !ok || !strings.Contains(query, ":") {
 			return q, false
@@ -68,7 +68,7 @@ func decodeQueries(b []byte) (q queries, ok bool) {
 	return q, len(b) == 0
 }
 
-// cutString takes a string with its length off b.
+// cutString removes a length-prefixed string from the front of b.
 func cutString(b []byte) (s string, rest []byte, ok bool) {
 	if len(b) < 4 {
 		return "", nil, false
@@ -82,13 +82,14 @@ func cutString(b []byte) (s string, rest []byte, ok bool) {
 	return s, b[n:], validString(s)
 }
 
-// validString reports whether s is a string as the protocol has them.
+// validString reports whether the protocol allows s as a string.
 func validString(s string) bool {
 	return len(s) <= maxStringBytes && utf8.ValidString(s) && !strings.Contains(s, "\x00")
 }
 
-// listContexts is LIST_META_CONTEXT and SET_META_CONTEXT. Every export has base:allocation, so the
-// backend is not asked: whether there is such an export, GO will tell. A META_CONTEXT reply holds
+// listContexts handles LIST_META_CONTEXT and SET_META_CONTEXT. Every export supports
+// base:allocation, so the backend is not called. GO reports later whether the export exists. A
+// META_CONTEXT reply holds:
 //
 //	| number 4 | name |
 func (h *handshake) listContexts(option uint32, q *queries) error {

@@ -9,24 +9,26 @@ import (
 	"time"
 )
 
-// output is what a connection has to send.
+// output is a connection's queue of replies.
 type output struct {
 	mu      sync.Mutex
-	replies []*request // finished, in the order in which they finished
-	spare   []*request // the slice that replies had before
+	replies []*request // queued for sending, in the order in which they finished
+	spare   []*request // the previous replies slice, kept for reuse
 	writing bool       // a goroutine is in flush
 
-	// flush's:
-	vector   [][]byte    // what goes out in one system call
-	unsent   net.Buffers // what of vector has not been written
-	deadline time.Time   // the write deadline in force
+	// The goroutine in flush owns these fields.
+	vector   [][]byte    // the buffers for one system call
+	unsent   net.Buffers // the unwritten part of vector
+	deadline time.Time   // the current write deadline
 }
 
-// hugeReplyBytes: a reply from this size on does not wait for company, as in nfsgw/rpc.
+// hugeReplyBytes is the size from which a reply is sent immediately, without waiting to be batched
+// with others. nfsgw/rpc gives the reason.
 const hugeReplyBytes = 128 << 10
 
-// send queues a reply. Whoever finds nobody writing writes, its own reply and all that others queue
-// meanwhile: one writer at a time, and no hand-off when there is one request.
+// send queues a reply. If no other goroutine is writing, the caller becomes the writer. It writes
+// its own reply, and all replies that are queued in the meantime. There is thus one writer at a
+// time, and a single request needs no hand-off to another goroutine.
 func (c *Conn) send(r *request) {
 	huge := r.kind == cmdRead && r.length >= hugeReplyBytes
 	c.out.mu.Lock()
@@ -38,7 +40,9 @@ func (c *Conn) send(r *request) {
 	c.out.writing = true
 	c.out.mu.Unlock()
 	if !huge && c.working.Load() > 0 {
-		runtime.Gosched() // requests that came together end together: let them leave together
+		// Requests that arrive together tend to finish together. Yield, so that one system call
+		// sends all their replies.
+		runtime.Gosched()
 	}
 	c.flush()
 }
@@ -72,10 +76,10 @@ func (c *Conn) flush() {
 	}
 }
 
-// write sends the replies in one system call, if the socket takes them.
+// write sends the replies, in one system call if the socket buffer has enough space.
 func (c *Conn) write(batch []*request) error {
 	o := &c.out
-	// Setting a deadline costs a timer: it is moved only when half of it has passed.
+	// Setting a deadline updates a timer, so extend it only after half of the timeout has passed.
 	if now := time.Now(); o.deadline.Sub(now) < c.server.opt.ReplyTimeout/2 {
 		o.deadline = now.Add(c.server.opt.ReplyTimeout)
 		if err := c.nc.SetWriteDeadline(o.deadline); err != nil {
@@ -98,7 +102,8 @@ func (c *Conn) write(batch []*request) error {
 	return err
 }
 
-// reply returns a request's. Successes without data are simple replies, which are always allowed.
+// reply returns the encoded reply to r. A success without data uses a simple reply, which is
+// allowed for every command except a READ with structured replies.
 func (r *request) reply() []byte {
 	structured := r.conn.structured
 	switch {
@@ -123,12 +128,13 @@ func (r *request) reply() []byte {
 	return r.head[:simpleBytes]
 }
 
-// status is the answer to BLOCK_STATUS:
+// status returns the encoded reply to BLOCK_STATUS:
 //
 //	| chunk 20 | context 4 | descriptors |
 func (r *request) status() []byte {
 	if len(r.extents.out) == 0 {
-		r.extents.Add(int64(r.length), 0) // nothing is known; at least one is needed
+		// The reply needs at least one extent. "Allocated" is always a safe answer.
+		r.extents.Add(int64(r.length), 0)
 	}
 	b := r.buf.mem[Headroom-chunkBytes-4 : Headroom+len(r.extents.out)]
 	putChunk(b, chunkStatus, r.cookie, len(b)-chunkBytes)

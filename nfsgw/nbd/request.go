@@ -8,35 +8,37 @@ import (
 	"trinas/nfsgw/turn"
 )
 
-// request is one command on its way through the server; pooled.
+// request is the server's state for one command. Requests are pooled.
 type request struct {
 	command
 	conn  *Conn
 	errno uint32
-	buf   *buffer // of what it reads or writes; nil: nothing
-	bytes int64   // of the connection's budget
+	buf   *buffer // holds its data; nil if it has none
+	bytes int64   // the memory that it has reserved in the budget
 
 	extents Extents
 	head    [errorBytes]byte // a reply without data
-	run     func()           // serves it; made once, so that starting a goroutine allocates nothing
+	run     func()           // serve, bound once so that starting a goroutine does not allocate
 }
 
-// statusBytes is the memory for the answer to BLOCK_STATUS; with more extents, clients ask again.
+// statusBytes is the buffer size for a reply to BLOCK_STATUS. If the extents do not fit, the client
+// asks again for the rest.
 const statusBytes = 32 << 10
 
-// readLoop reads and serves requests until no more are to come, which it reports to Serve, or another
-// goroutine does.
+// readLoop reads and serves requests until reading ends, and reports the reason to Serve. If the
+// turn passes to another goroutine, it returns without a report.
 func (c *Conn) readLoop() {
 	if err := c.receive(); err != errTurnPassed {
 		c.ended <- err
 	}
 }
 
-// receive reads requests and starts them, until the client leaves or breaks the protocol, or Stop.
+// receive reads requests and starts them. It returns when the client disconnects or violates the
+// protocol, when Stop is called, or when the turn passes.
 func (c *Conn) receive() error {
 	for {
 		select {
-		case <-c.stop: // whatever has been read ahead
+		case <-c.stop: // even if requests remain in the read-ahead buffer
 			return errStopped
 		default:
 		}
@@ -65,7 +67,7 @@ func (c *Conn) receive() error {
 	}
 }
 
-// accept makes a request of cmd when there is space for it, and reads its data.
+// accept waits for space in the budget, creates the request for cmd, and reads its data.
 func (c *Conn) accept(cmd command) (*request, error) {
 	errno := c.check(&cmd)
 	data, bytes := 0, int64(0)
@@ -101,7 +103,7 @@ func (c *Conn) accept(cmd command) (*request, error) {
 	return r, nil
 }
 
-// dataBytes is how many bytes a command moves, beside heads.
+// dataBytes returns the size of the buffer that a command needs, not counting headers.
 func (c *command) dataBytes() int {
 	switch {
 	case c.kind == cmdRead || c.kind == cmdWrite:
@@ -114,7 +116,7 @@ func (c *command) dataBytes() int {
 	return 0
 }
 
-// data is where a READ's or WRITE's bytes are.
+// data returns the payload of a READ or WRITE.
 func (r *request) data() []byte {
 	if r.length == 0 {
 		return nil
@@ -122,9 +124,9 @@ func (r *request) data() []byte {
 	return r.buf.mem[Headroom : Headroom+int(r.length)]
 }
 
-// free gives back all that a request has.
+// free returns a request and its buffer to their pools, and releases its budget.
 func (r *request) free() {
-	c, bytes := r.conn, r.bytes // once it is free, r is another connection's
+	c, bytes := r.conn, r.bytes // after Put, another connection may reuse r
 	c.server.pools.put(r.buf)
 	r.buf, r.conn, r.extents.out = nil, nil, nil
 	c.server.requests.Put(r)
@@ -140,7 +142,8 @@ func (r *request) serve() {
 	r.conn.send(r)
 }
 
-// execute sees to a request's outcome.
+// execute calls the backend and records the outcome in r. If there is no outcome to report, it
+// closes the connection.
 func (r *request) execute() {
 	err := r.callBackend(r.conn.ctx)
 	r.conn.working.Add(-1)
@@ -158,10 +161,11 @@ func noReply(err error) bool {
 	return errors.Is(err, ErrNoReply) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// errPanic is a request's failure that is the backend's defect.
+// errPanic is the error of a request during which the backend panicked.
 var errPanic = errors.New("the backend panicked")
 
-// callBackend has the backend do what the client wants. A panic is one request's failure, not the agent's.
+// callBackend passes the request to the backend. A panic fails only this request, and does not stop
+// the agent.
 func (r *request) callBackend(ctx context.Context) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -186,7 +190,8 @@ func (r *request) callBackend(ctx context.Context) (err error) {
 	return export.Flush(ctx)
 }
 
-// transfer has the backend read or write, in pieces that it takes. A piece's headroom is the end of the one before, which is written by then.
+// transfer reads or writes through the backend, in pieces of at most Info.MaxPayload. The headroom
+// of a piece overlaps the end of the previous piece, which has already been written by then.
 func (r *request) transfer(ctx context.Context) (err error) {
 	export, piece := r.conn.export, int(r.conn.info.MaxPayload)
 	for at := 0; at < int(r.length) && err == nil; at += piece {

@@ -16,7 +16,7 @@ import (
 	"trinas/nfsgw/turn"
 )
 
-// gate is a backend's before that holds back what is named until the test lets it continue.
+// gate provides a disk.before hook that blocks one kind of operation until the test releases it.
 type gate struct {
 	what    string
 	entered chan struct{}
@@ -40,13 +40,13 @@ func (g *gate) before(ctx context.Context, what string) error {
 	}
 }
 
-// Goal: a request that hangs holds up no other, and answers go out as they are ready.
+// Goal: a blocked request delays no other, and replies are sent as soon as they are ready.
 func TestServe_AnyOrder(t *testing.T) {
 	d, g := newDisk("disk", 1<<20), newGate("write")
 	d.before = g.before
 	c := serve(t, d, Options{}).dial(t)
 	c.open("disk", false)
-	for range 3 { // the first write comes with nothing before it, the others after many that came alone
+	for range 3 { // the first write has its own goroutine, and the later ones are served inline
 		c.send(request28(cmdWrite, 0, 1, 0, 4096), make([]byte, 4096))
 		<-g.entered
 		for range 100 {
@@ -65,7 +65,7 @@ func TestServe_AnyOrder(t *testing.T) {
 	}
 }
 
-// Goal: the reader stops serving requests itself as soon as that has held up another one.
+// Goal: the reader stops serving requests inline as soon as that has delayed another request.
 func TestServe_Company(t *testing.T) {
 	d, g := newDisk("disk", 1<<20), newGate("write")
 	d.before = g.before
@@ -93,7 +93,8 @@ func TestServe_Company(t *testing.T) {
 	c.receive(32)
 }
 
-// Goal: garbage between requests, and lengths that nobody can mean, end that connection alone.
+// Goal: malformed requests, and lengths above the protocol's limit, close only their own
+// connection.
 func TestServe_Garbage(t *testing.T) {
 	s := serve(t, newDisk("disk", 1<<20), Options{RequestTimeout: 200 * time.Millisecond})
 	other := s.dial(t)
@@ -117,8 +118,8 @@ func TestServe_Garbage(t *testing.T) {
 			t.Errorf("%s: the connection ended with %v, want %v", name, err, tc.want)
 		}
 	}
-	// What is refused with its data read over leaves the next request whole. Silence between
-	// requests is no half request.
+	// The payload of a refused write is skipped, so the next request is parsed correctly. Idle time
+	// between requests does not count against RequestTimeout.
 	time.Sleep(300 * time.Millisecond)
 	if o := other.do(cmdWrite, 0, 1<<20, 100<<10, make([]byte, 100<<10)); o.errno != errnoNoSpace {
 		t.Error("beyond the end:", o.errno)
@@ -132,13 +133,13 @@ func TestServe_Garbage(t *testing.T) {
 	}
 }
 
-// Goal: a client that sends a byte now and then does not keep its place for ever.
+// Goal: a client cannot avoid RequestTimeout by sending one byte at a time.
 func TestServe_Trickle(t *testing.T) {
 	s := serve(t, newDisk("disk", 1<<20), Options{RequestTimeout: 200 * time.Millisecond})
 	for _, request := range [][]byte{
 		request28(cmdWrite, 0, 1, 0, 4096),
 		request28(cmdWrite, 0, 1, 0, 1<<20),
-		request28(cmdWrite, 0, 1, 1<<20, 1<<20), // refused, and read over
+		request28(cmdWrite, 0, 1, 1<<20, 1<<20), // refused, so its payload is skipped
 	} {
 		c := s.dial(t)
 		c.open("disk", true)
@@ -146,7 +147,7 @@ func TestServe_Trickle(t *testing.T) {
 		began := time.Now()
 		for b := append(request[27:], make([]byte, 4000)...); len(s.ends) == 0; b = b[1:] {
 			time.Sleep(20 * time.Millisecond)
-			_, _ = c.nc.Write(b[:1]) // which fails in the end
+			_, _ = c.nc.Write(b[:1]) // fails once the server has closed the connection
 			if time.Since(began) > 10*time.Second {
 				t.Fatal("the connection goes on")
 			}
@@ -157,8 +158,8 @@ func TestServe_Trickle(t *testing.T) {
 	}
 }
 
-// Goal: a client that sends without reading holds no more than its space, and is left in the end.
-// Others do not notice.
+// Goal: a client that sends requests but reads no replies holds no more than its budget, and is
+// eventually disconnected.
 func TestServe_ClientDoesNotRead(t *testing.T) {
 	d := newDisk("disk", 1<<20)
 	clear(d.holes)
@@ -200,7 +201,8 @@ func TestServe_ClientDoesNotRead(t *testing.T) {
 	}
 }
 
-// Goal: one request may exceed the space, when there is no other: nobody waits for ever.
+// Goal: a request that is larger than the budget is served if no other is in flight, so it does not
+// wait for ever.
 func TestServe_RequestAboveRoom(t *testing.T) {
 	d := newDisk("disk", 8<<20)
 	c := serve(t, d, Options{MaxBytes: 1 << 20}).dial(t)
@@ -214,8 +216,8 @@ func TestServe_RequestAboveRoom(t *testing.T) {
 	}
 }
 
-// Goal: a client that writes all it has before it reads an answer is read on meanwhile, even if
-// each answer is a refusal.
+// Goal: the server keeps reading from a client that sends all its requests before it reads a reply,
+// even if every reply is an error.
 func TestServe_WritesFirst(t *testing.T) {
 	const requests = 20_000
 	s := serve(t, newDisk("disk", 1<<20), Options{MaxRequests: 2 * requests, ReplyTimeout: 10 * time.Second})
@@ -225,8 +227,8 @@ func TestServe_WritesFirst(t *testing.T) {
 	c.receive(requests * errorBytes)
 }
 
-// Goal: clients that take nothing of what they ask for hold no more than all may together, and one
-// request each. Another is still served, and has all the space again when they have gone.
+// Goal: clients that read no replies hold at most MaxTotalBytes together, plus one request each.
+// Another client is still served, and all memory is released when they disconnect.
 func TestServe_Total(t *testing.T) {
 	d := newDisk("disk", 1<<20)
 	clear(d.holes)
@@ -264,7 +266,7 @@ func TestServe_Total(t *testing.T) {
 		_ = c.nc.Close()
 	}
 	got := map[uint64]*outcome{}
-	for len(got) < 100 { // the first one was only slow
+	for len(got) < 100 { // the first client was only slow, and gets all its replies
 		_, _, err := readReply(greedy[0].nc, func(uint64) command { return command{kind: cmdRead, length: 1 << 20} }, got)
 		if err != nil {
 			t.Fatal(err)
@@ -283,8 +285,9 @@ func TestServe_Total(t *testing.T) {
 	t.Errorf("%d bytes are held for nobody", all.bytes.Load())
 }
 
-// Goal: Stop and DISC let what is in flight be answered; the end of the context, and ErrNoReply,
-// close without a word, since QEMU takes any error for the disk's.
+// Goal: after Stop or DISC, the requests in flight are still answered. A context error or
+// ErrNoReply closes the connection without a reply, because QEMU treats any error reply as a disk
+// error.
 func TestServe_Ends(t *testing.T) {
 	for name, tc := range map[string]struct {
 		end      func(c *client, conn *Conn, g *gate)
@@ -326,7 +329,7 @@ func TestServe_Ends(t *testing.T) {
 	}
 }
 
-// Goal: after Stop nothing new is begun, though it has long been received.
+// Goal: after Stop no new request starts, even if it has already been received.
 func TestServe_StopIsStrict(t *testing.T) {
 	d, g := newDisk("disk", 1<<20), newGate("flush")
 	d.before = g.before
@@ -349,7 +352,8 @@ func TestServe_StopIsStrict(t *testing.T) {
 	}
 }
 
-// Goal: a client that dies while the server waits for space, and so does not read, is found out.
+// Goal: the server detects a client's disconnect while it waits for the budget, and so is not
+// reading.
 func TestServe_HungUpWhileFull(t *testing.T) {
 	d, g := newDisk("disk", 1<<20), newGate("write")
 	d.before = g.before
@@ -370,14 +374,14 @@ func TestServe_HungUpWhileFull(t *testing.T) {
 	}
 }
 
-// Goal: a connection that does nothing costs little. What is measured includes the client.
+// Goal: an idle connection uses little memory. The measurement includes the client.
 func TestServe_IdleCost(t *testing.T) {
 	const conns, most = 300, 48 << 10
 	s := serve(t, newDisk("disk", 1<<20), Options{})
 	use := func() uint64 {
 		var m runtime.MemStats
 		runtime.GC()
-		runtime.GC() // what was in pools goes with the second one
+		runtime.GC() // a sync.Pool is emptied only by the second collection
 		runtime.ReadMemStats(&m)
 		return m.HeapAlloc + m.StackInuse
 	}
@@ -392,7 +396,7 @@ func TestServe_IdleCost(t *testing.T) {
 	}
 }
 
-// Goal: a backend's panic is one request's failure.
+// Goal: a panic in the backend fails only that request.
 func TestServe_Panic(t *testing.T) {
 	d := newDisk("disk", 1<<20)
 	d.before = func(_ context.Context, what string) error {

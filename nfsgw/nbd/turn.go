@@ -7,13 +7,15 @@ import (
 	"trinas/nfsgw/turn"
 )
 
-// A request has a goroutine of its own, so that one that hangs holds up no other. But a client that sends one after the other is served
-// by the goroutine that reads (nfsgw/turn). A 4 KiB read then takes a fifth less processor time, its client's included.
+// Normally each request runs in its own goroutine, so that a blocked request delays no other. If a
+// client sends one request at a time, the reading goroutine serves it inline instead (see
+// nfsgw/turn). A 4 KiB read then takes a fifth less CPU time, including the client's.
 
-// backlogCheckAfter: who is held up for less than this does not matter, and looking is a system call.
+// backlogCheckAfter is how long an inline request must take before the socket is checked for
+// requests that it has delayed. A shorter delay does not matter, and the check costs a system call.
 const backlogCheckAfter = 50 * time.Microsecond
 
-// errTurnPassed says that another goroutine reads the connection.
+// errTurnPassed means that another goroutine has taken over reading the connection.
 var errTurnPassed = errors.New("another goroutine reads on")
 
 func (c *Conn) initTurn() {
@@ -23,7 +25,7 @@ func (c *Conn) initTurn() {
 	})
 }
 
-// shouldServeInline reports whether the request that has just been read is to be served by the reader.
+// shouldServeInline reports whether the reader should serve the request that it has just read.
 func (c *Conn) shouldServeInline() bool {
 	if !c.turn.CanLook() || c.in.buffered() > 0 || c.working.Load() > 0 {
 		c.serialRequests = 0
@@ -33,7 +35,8 @@ func (c *Conn) shouldServeInline() bool {
 	return c.serialRequests > turn.Alone
 }
 
-// serveInline serves r. False: it took long, and another goroutine reads on.
+// serveInline serves r in the reading goroutine. It returns false if r took so long that the turn
+// has passed to another goroutine.
 func (c *Conn) serveInline(r *request) bool {
 	c.working.Add(1)
 	token, began := c.turn.BeginInline(), time.Now()
@@ -43,13 +46,13 @@ func (c *Conn) serveInline(r *request) bool {
 			c.send(r)
 			return false
 		}
-		// Whether others were held up is seen before the reply, to which the client may have an
-		// answer at once.
+		// Check for delayed requests before sending the reply, because the client may react to the
+		// reply with a new request immediately.
 		if c.turn.HasMore() {
 			c.serialRequests = 0
 		}
 		token = c.turn.BeginInline()
 	}
-	c.send(r) // a client that takes no replies may send requests all the same
+	c.send(r) // may block, and a client that reads no replies may still send requests
 	return c.turn.EndInline(token)
 }

@@ -2,7 +2,7 @@ package nbd
 
 import "encoding/binary"
 
-// Values of the protocol, by their names there without NBD_.
+// The protocol's constants. Most names follow the specification, without its NBD_ prefix.
 const (
 	magicServer  = 0x4e42444d41474943 // "NBDMAGIC"
 	magicOption  = 0x49484156454f5054 // "IHAVEOPT"
@@ -107,7 +107,7 @@ const (
 	errorBytes   = chunkBytes + 6 // an error without a message
 )
 
-// appendGreeting appends what a server sends first:
+// appendGreeting appends the server's first message:
 //
 //	| NBDMAGIC 8 | IHAVEOPT 8 | handshake flags 2 |
 func appendGreeting(b []byte) []byte {
@@ -116,7 +116,7 @@ func appendGreeting(b []byte) []byte {
 	return binary.BigEndian.AppendUint16(b, flagFixedNewstyle|flagNoZeroes)
 }
 
-// appendAnswer appends the head of a reply to an option, which n bytes follow:
+// appendAnswer appends the header of an option reply with n bytes of data:
 //
 //	| magic 8 | option 4 | reply type 4 | length 4 | data |
 func appendAnswer(b []byte, option, reply uint32, n int) []byte {
@@ -126,8 +126,8 @@ func appendAnswer(b []byte, option, reply uint32, n int) []byte {
 	return binary.BigEndian.AppendUint32(b, uint32(n))
 }
 
-// appendExport appends an export's description, the whole answer to EXPORT_NAME and a part of that
-// to GO:
+// appendExport appends an export's description. It is the reply to EXPORT_NAME, and part of the
+// reply to INFO and GO:
 //
 //	| size 8 | transmission flags 2 |
 func appendExport(b []byte, info *Info, structured bool) []byte {
@@ -135,8 +135,8 @@ func appendExport(b []byte, info *Info, structured bool) []byte {
 	return binary.BigEndian.AppendUint16(b, info.flags(structured))
 }
 
-// flags are an export's transmission flags. They depend on nothing but Info, and so are the same
-// after a reconnect.
+// flags returns an export's transmission flags. They depend only on Info and on whether replies are
+// structured, so they are the same after a reconnect.
 func (i *Info) flags(structured bool) uint16 {
 	f := uint16(flagHasFlags | flagSendFlush | flagSendFUA)
 	if i.ReadOnly {
@@ -153,7 +153,7 @@ func (i *Info) flags(structured bool) uint16 {
 	return f
 }
 
-// putSimple writes a simple reply, which the bytes of a READ follow:
+// putSimple writes the header of a simple reply. For a READ, the data follows it:
 //
 //	| magic 4 | error 4 | cookie 8 | data |
 func putSimple(b []byte, cookie uint64, errno uint32) {
@@ -162,7 +162,8 @@ func putSimple(b []byte, cookie uint64, errno uint32) {
 	binary.BigEndian.PutUint64(b[8:], cookie)
 }
 
-// putChunk writes the head of a structured reply, which n bytes follow. Each is one chunk:
+// putChunk writes the header of a structured reply with n bytes of payload. Every reply consists of
+// a single chunk:
 //
 //	| magic 4 | flags 2 | type 2 | cookie 8 | length 4 | payload |
 func putChunk(b []byte, kind uint16, cookie uint64, n int) {
@@ -173,7 +174,7 @@ func putChunk(b []byte, kind uint16, cookie uint64, n int) {
 	binary.BigEndian.PutUint32(b[16:], uint32(n))
 }
 
-// putData writes the head of a data chunk, which is a READ's only one:
+// putData writes the header of a data chunk, which is the only chunk in the reply to a READ:
 //
 //	| chunk 20 | offset 8 | data n |
 func putData(b []byte, cookie, offset uint64, n int) {
@@ -181,7 +182,7 @@ func putData(b []byte, cookie, offset uint64, n int) {
 	binary.BigEndian.PutUint64(b[chunkBytes:], offset)
 }
 
-// putError writes a chunk that says how a request failed:
+// putError writes an error chunk:
 //
 //	| chunk 20 | error 4 | message length 2: 0 |
 func putError(b []byte, cookie uint64, errno uint32) {

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// Goal: what a command is refused with, by the protocol's list of error values.
+// Goal: each invalid command is refused with the error value that the protocol specifies.
 func TestCheck(t *testing.T) {
 	const size = 1 << 20
 	plain := session{info: Info{Size: size, MinBlock: 512, PreferredBlock: 4096, MaxPayload: 64 << 10}}
@@ -78,7 +78,7 @@ func TestErrno(t *testing.T) {
 	}
 }
 
-// Goal: replies byte for byte.
+// Goal: replies match the protocol byte for byte.
 func TestReplies(t *testing.T) {
 	d := newDisk("disk", 64<<10)
 	s := serve(t, d, Options{})

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// accept takes in connections until the transport is closed.
+// accept accepts connections until the transport is closed.
 func (t *Transport) accept() {
 	for {
 		raw, err := t.listener.Accept()
@@ -21,7 +21,7 @@ func (t *Transport) accept() {
 			}
 			return
 		}
-		if err != nil { // out of descriptors, most likely: it may pass
+		if err != nil { // most likely out of file descriptors, which is temporary
 			t.log.Error("cannot accept a connection from another node; retrying", "event", "accept-failed", "err", err)
 			select {
 			case <-time.After(minBackoff):
@@ -41,7 +41,7 @@ func (t *Transport) accept() {
 	}
 }
 
-// accepted greets a connection and then serves it until it is gone.
+// accepted performs the handshake on an incoming connection, and then serves it until it closes.
 func (t *Transport) accepted(raw net.Conn, config *tls.Config) {
 	c := newConn(raw, readAheadBytes)
 	defer c.failWith(t.ctx)()
@@ -60,7 +60,7 @@ func (t *Transport) accepted(raw net.Conn, config *tls.Config) {
 	}
 	if err == nil {
 		defer t.unregister(c)
-		c.reverify(t.trust.Load()) // SetIdentity may have looked before it was registered
+		c.reverify(t.trust.Load()) // SetIdentity may have run before c was registered
 		err = t.answerHello(c, h.lane, welcome)
 	}
 	if err == nil {
@@ -88,18 +88,19 @@ func (t *Transport) accepted(raw net.Conn, config *tls.Config) {
 	}
 }
 
-// errCloseQuietly closes a connection about which the log says enough, or that is nothing to tell of.
+// errCloseQuietly closes a connection without a log message. Either the cause has been reported
+// already, or it is not worth reporting.
 var errCloseQuietly = errors.New("not a member, or it has sent nothing")
 
-// welcome does the TLS handshake and reads the hello of a member, or the request of a node that
-// wants to become one (then request is not nil).
+// welcome performs the TLS handshake, and reads a member's hello. If the other node wants to join
+// the cluster, it reads and returns the join request instead.
 func (t *Transport) welcome(c *conn, config *tls.Config) (h hello, request []byte, err error) {
 	if err := tune(c.wire.Conn); err != nil {
 		return h, nil, err
 	}
 	c.wire.SetDeadline(time.Now().Add(greetTimeout))
 	c.tls = tls.Server(c.wire, config)
-	if err := c.tls.Handshake(); err == io.EOF { // somebody looked whether the port is open, as trinas check has every node do
+	if err := c.tls.Handshake(); err == io.EOF { // a port check, such as that of trinas check
 		return h, nil, errCloseQuietly
 	} else if err != nil {
 		return h, nil, fmt.Errorf("TLS handshake: %w", err)
@@ -115,7 +116,7 @@ func (t *Transport) welcome(c *conn, config *tls.Config) (h hello, request []byt
 		return h, nil, err
 	}
 	if h, err = c.readHello(); err != nil {
-		// Tell it what this node speaks, so that its log can say the same.
+		// Send this node's protocol versions, so that the other node can log the mismatch too.
 		return h, nil, errors.Join(err, t.answerHello(c, beatLane, welcome))
 	}
 	c.lane = h.lane
@@ -133,8 +134,8 @@ func (t *Transport) answerHello(c *conn, l lane, s status) error {
 	return nil
 }
 
-// register makes c the only connection of its node and lane: the one before is closed, and has
-// delivered its last message when register returns, so that messages stay in order.
+// register makes c the only connection of its node and lane. It closes the previous one, and waits
+// until that has delivered its last message, so that messages stay in order.
 func (t *Transport) register(c *conn) error {
 	key := incomingKey{c.node, c.lane}
 	t.mu.Lock()
@@ -193,7 +194,7 @@ func (t *Transport) receive(c *conn) error {
 	}
 }
 
-// serveJoin answers the request of a node that is no member.
+// serveJoin answers a join request.
 func (t *Transport) serveJoin(c *conn, request []byte) error {
 	ctx, cancel := context.WithTimeout(t.ctx, joinTimeout)
 	defer cancel()

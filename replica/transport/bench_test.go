@@ -30,7 +30,7 @@ func BenchmarkAppend4KiB(b *testing.B) {
 	}
 }
 
-// Goal: throughput of large entries, eight on their way at a time.
+// Goal: measure the throughput of large entries, with eight in flight.
 func BenchmarkAppend1MiB(b *testing.B) {
 	one, two := startPair(b)
 	credit := make(chan struct{}, 8)

@@ -9,25 +9,25 @@ import (
 	"sync"
 )
 
-// caller is the asking half of the call lane to one node.
+// caller is the client side of the call lane to one node.
 type caller struct {
 	node   NodeID
 	pool   *pool
 	window window
 	wake   chan struct{} // capacity 1
-	buf    []byte        // the writer's
+	buf    []byte        // owned by the writer goroutine
 
 	mu      sync.Mutex
 	isOpen  bool
 	lastID  uint64
 	pending map[uint64]*pendingCall // unanswered
-	waiting []*pendingCall          // those of pending that are not sent yet
-	cancels []uint64                // sent, then given up; at most maxCalls
+	waiting []*pendingCall          // the pending calls that have not been sent yet
+	cancels []uint64                // IDs of calls abandoned after sending; at most maxCalls
 }
 
 type pendingCall struct {
 	id      uint64
-	request *buffer // nil once the writer has it
+	request *buffer // nil once the writer has taken it
 	done    chan answer
 }
 
@@ -74,13 +74,13 @@ func (q *caller) call(ctx context.Context, parts [][]byte) ([]byte, error) {
 	return a.body, a.err
 }
 
-// post queues a request; nil when there is no connection.
+// post queues a request. It returns nil if the lane is not connected.
 func (q *caller) post(parts [][]byte, size int) *pendingCall {
 	q.mu.Lock()
 	isOpen := q.isOpen
 	q.mu.Unlock()
 	if !isOpen {
-		return nil // before the parts are copied
+		return nil // avoids copying the parts
 	}
 	c := &pendingCall{request: q.pool.get(callHead + size), done: make(chan answer, 1)}
 	body := append(c.request.b, make([]byte, callHead)...)
@@ -104,7 +104,7 @@ func (q *caller) post(parts [][]byte, size int) *pendingCall {
 	return c
 }
 
-// abandon forgets a call; false when its answer is there already.
+// abandon removes a pending call. It returns false if the call already has its result.
 func (q *caller) abandon(c *pendingCall) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -128,7 +128,8 @@ func (q *caller) open(*conn) {
 	q.mu.Unlock()
 }
 
-// shut ends all calls: those that were sent may have been carried out.
+// shut fails all pending calls. Those that were sent get ErrBroken, because they may have been
+// executed.
 func (q *caller) shut() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -168,12 +169,12 @@ func (q *caller) write(c *conn) error {
 	}
 }
 
-// takeBytes bounds what the writer takes at a time: on a connection that does not move it keeps that
-// memory also when those who called have given up.
+// takeBytes limits the size of the writer's batch. On a stalled connection the writer keeps that
+// memory, even after the callers have abandoned their calls.
 const takeBytes = 4 << 20
 
-// take moves of what waits the first takeBytes, one request at least, into the given slices. From
-// here on a request counts as sent.
+// take appends queued requests of up to takeBytes to requests, but at least one if any is queued.
+// It appends all queued cancellations to cancels. A request counts as sent from then on.
 func (q *caller) take(requests []*buffer, cancels []uint64) ([]*buffer, []uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -193,8 +194,8 @@ func (q *caller) take(requests []*buffer, cancels []uint64) ([]*buffer, []uint64
 	return requests, cancels
 }
 
-// send writes cancels first: the other node counts unanswered calls, and a request may have
-// taken the place of a cancelled one.
+// send writes the cancellations before the requests. The other node limits the number of unanswered
+// calls, and a new request may use the slot of a cancelled one.
 func (q *caller) send(c *conn, requests []*buffer, cancels []uint64) error {
 	c.wire.hold()
 	q.buf = q.buf[:0]
@@ -208,8 +209,8 @@ func (q *caller) send(c *conn, requests []*buffer, cancels []uint64) error {
 	return c.wire.flush()
 }
 
-// gather writes buf and frames: small ones by way of buf, large ones from where they are. It
-// returns buf, empty.
+// gather writes buf, and then the frames. It batches small frames in buf, and writes large ones
+// without copying them. It returns the emptied buf for reuse.
 func (c *conn) gather(buf []byte, frames []*buffer) ([]byte, error) {
 	spill := func() error {
 		if len(buf) == 0 {
@@ -238,10 +239,11 @@ func (c *conn) gather(buf []byte, frames []*buffer) ([]byte, error) {
 	return buf, spill()
 }
 
-// smallAnswerBytes: an answer up to this size has memory of its own, which nobody needs to give back.
+// smallAnswerBytes is the size up to which an answer is allocated directly instead of from the
+// pool. The caller gains nothing by passing such an answer to Free.
 const smallAnswerBytes = 4 << 10
 
-// read takes in answers. Those to calls that were given up are skipped.
+// read receives answers. It discards the answers to abandoned calls.
 func (q *caller) read(c *conn) error {
 	for {
 		kind, id, size, err := c.readCallHead()

@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// Goal: answers of every size come back to who asked, errors as *RemoteError.
+// Goal: answers of every size reach their caller, and errors arrive as *RemoteError.
 func TestCall_RoundTrip(t *testing.T) {
 	one, two := startPair(t)
 	ctx := t.Context()
@@ -41,7 +41,7 @@ func TestCall_RoundTrip(t *testing.T) {
 					return nil, err
 				}
 				if answer == nil {
-					return nil, nil // against the contract
+					return nil, nil // violates the contract of Handler.Call
 				}
 				return append(reply, answer...), nil
 			}
@@ -66,8 +66,8 @@ func TestCall_RoundTrip(t *testing.T) {
 	}
 }
 
-// Goal: many calls at once, more than the window, are all answered, each with its own answer. All
-// that the window admits run together, so that calls which wait delay no others.
+// Goal: more concurrent calls than the window holds each get their own answer. All calls that the
+// window admits run concurrently, so a blocked call delays no other.
 func TestCall_Concurrent(t *testing.T) {
 	one, two := startPair(t)
 	var running, most atomic.Int64
@@ -114,7 +114,8 @@ func (q *caller) unsent() int {
 	return maxCalls - len(q.pending) + len(q.waiting)
 }
 
-// Goal: who gives up returns at once and the handler's context ends; the lane continues.
+// Goal: a cancelled call returns immediately, its handler's context is cancelled, and the lane
+// keeps working.
 func TestCall_Cancel(t *testing.T) {
 	one, two := startPair(t)
 	var began, ended atomic.Int64
@@ -154,9 +155,9 @@ func TestCall_Cancel(t *testing.T) {
 	}
 }
 
-// Goal: a caller may use the request's memory again as soon as Call returns, cancelled or not, and
-// no two callers share memory. Method: each caller has its own byte and overwrites its requests
-// after their cancel; every request must arrive with one byte only.
+// Goal: a caller may reuse the request's memory as soon as Call returns, cancelled or not, and no
+// two callers share memory. Method: each caller fills its requests with its own byte value, and
+// clears them after the call. Every request must arrive with a single, non-zero byte value.
 func TestCall_RequestMemory(t *testing.T) {
 	one, two := startPair(t)
 	two.seen.set(func(r *recorder) {
@@ -186,8 +187,8 @@ func TestCall_RequestMemory(t *testing.T) {
 	}
 }
 
-// Goal: when the connection goes, calls that were sent end as ErrBroken and served ones lose
-// their context.
+// Goal: when the connection is lost, calls that were sent fail with ErrBroken, and their handlers'
+// contexts are cancelled.
 func TestCall_Broken(t *testing.T) {
 	one, two := startPair(t)
 	served, gone := make(chan struct{}), make(chan struct{})
@@ -215,7 +216,8 @@ func TestCall_Broken(t *testing.T) {
 	one.seen.awaitEvents(t, "up 2", "down 2", "up 2")
 }
 
-// Goal: a call that was never sent says so, for it may be sent again elsewhere.
+// Goal: a call that was never sent fails with ErrNotConnected, so that the caller can safely retry
+// it elsewhere.
 func TestCall_Unsent(t *testing.T) {
 	q := newCaller(2, new(pool))
 	q.open(nil)
@@ -234,7 +236,8 @@ func TestCall_Unsent(t *testing.T) {
 	}
 }
 
-// Goal: who comes first gets in first, within both bounds; who leaves the line frees its place.
+// Goal: the window admits calls in FIFO order, within both limits. A cancelled waiter does not
+// block those behind it.
 func TestWindow(t *testing.T) {
 	w := window{maxCalls: 3, maxBytes: 100}
 	ctx := context.Background()
@@ -256,7 +259,7 @@ func TestWindow(t *testing.T) {
 	}
 	giveUp, cancel := context.WithCancel(ctx)
 	large := waits(giveUp, 50)
-	small := waits(ctx, 10) // fits, but stands behind
+	small := waits(ctx, 10) // fits, but is queued behind large
 	cancel()
 	if err := <-large; !errors.Is(err, context.Canceled) {
 		t.Fatalf("who gave up: %v", err)
@@ -291,9 +294,9 @@ func TestServer_CancelledAnswer(t *testing.T) {
 	}
 }
 
-// Goal: requests that are being answered take a bounded part of the memory, whatever the other node sends,
-// and all of them are answered. Method: 40 calls at once of 200 KB each with space for four; those that are
-// served wait until no more come.
+// Goal: incoming requests use bounded memory, however many the peer sends, and all are answered.
+// Method: 40 concurrent calls of 200 KB each, with a budget for four. The handlers block until the
+// test has seen that no fifth one starts.
 func TestServer_Room(t *testing.T) {
 	ca := newAuthority(t, 1)
 	one := startNode(t, ca.identity(1))
@@ -333,8 +336,8 @@ func TestServer_Room(t *testing.T) {
 	all.Wait()
 }
 
-// Goal: a call with a large answer, as in a resync, is served although it does not fit beside the calls that
-// wait for it. It is the only one that exceeds the bound.
+// Goal: a call with a large answer, as in a resync, is served even if it does not fit beside the
+// calls that wait for it. Only one call may exceed the limit in this way.
 func TestServer_LargeAnswerBesideWaitingCalls(t *testing.T) {
 	ca := newAuthority(t, 1)
 	one := startNode(t, ca.identity(1))
@@ -366,8 +369,8 @@ func TestServer_LargeAnswerBesideWaitingCalls(t *testing.T) {
 	}
 }
 
-// Goal: a node whose calls are all waiting, and whose connection is lost, is let in again: the reader that
-// waits for space notices.
+// Goal: a node can reconnect after it has lost a connection whose reader was waiting for the
+// budget. That reader must notice the loss.
 func TestServer_RoomAndLoss(t *testing.T) {
 	ca := newAuthority(t, 1)
 	one := startNode(t, ca.identity(1))

@@ -17,22 +17,22 @@ import (
 type conn struct {
 	node     NodeID
 	lane     lane
-	addr     string   // that was dialled; "" for an accepted one
-	instance instance // of the other side
-	version  uint16   // of the protocol; 0 for an accepted one
+	addr     string   // the dialled address; empty for an accepted connection
+	instance instance // the peer's running instance
+	version  uint16   // the negotiated protocol version; 0 for an accepted connection
 	wire     *wire
 	tls      *tls.Conn
 	in       *bufio.Reader
 
 	once sync.Once
-	err  error         // why it is gone; read it after gone is closed
+	err  error         // why the connection closed; valid once gone is closed
 	gone chan struct{} // closed by fail
-	done chan struct{} // closed once nothing is delivered from it any more (accepted ones)
+	done chan struct{} // accepted connections only: closed after the last delivery
 }
 
 const (
-	readAheadBytes = 64 << 10 // of a connection that frames come in on
-	idleReadBytes  = 4 << 10  // of one that only shows when it ends
+	readAheadBytes = 64 << 10 // the read buffer of a connection that receives frames
+	idleReadBytes  = 4 << 10  // the read buffer of one that is read only to detect its end
 )
 
 func newConn(raw net.Conn, readBytes int) *conn {
@@ -43,8 +43,8 @@ func newConn(raw net.Conn, readBytes int) *conn {
 	}
 }
 
-// fail closes the connection for the reason err; the first reason is kept. It sends no TLS alert:
-// that could wait for a peer that no longer reads.
+// fail closes the connection, and records err as the reason unless there already is one. It sends
+// no TLS alert, because that could block on a peer that has stopped reading.
 func (c *conn) fail(err error) {
 	c.once.Do(func() {
 		c.err = err
@@ -53,13 +53,13 @@ func (c *conn) fail(err error) {
 	})
 }
 
-// failWith closes the connection when ctx ends. Call the result when it ended otherwise.
+// failWith closes the connection when ctx is cancelled. Calling forget undoes that arrangement.
 func (c *conn) failWith(ctx context.Context) (forget func() bool) {
 	return context.AfterFunc(ctx, func() { c.fail(context.Cause(ctx)) })
 }
 
-// reason is the first cause of the end: a reader that fails since the connection was closed on
-// purpose says only that it was closed.
+// reason waits until the connection is closed, and returns the original cause. The error of a later
+// read or write would say only that the connection was closed.
 func (c *conn) reason() error {
 	<-c.gone
 	return c.err
@@ -129,7 +129,8 @@ func (t *Transport) greet(ctx context.Context, c *conn, config *tls.Config) erro
 	return ctx.Err()
 }
 
-// reverify closes the connection unless what the other side has shown still says who it is.
+// reverify checks the peer's certificates against t, and closes the connection if they are no
+// longer accepted.
 func (c *conn) reverify(t *trust) {
 	if _, err := t.verify(c.tls.ConnectionState().PeerCertificates, c.node); err != nil {
 		c.fail(err)
@@ -177,12 +178,12 @@ func (c *conn) frameReady() bool {
 			return false
 		}
 		if _, err := c.in.Peek(buffered + 1); err != nil {
-			return false // the next read says why
+			return false // the next read reports the error
 		}
 	}
 }
 
-// watch waits for the end of a connection on which the other side says nothing.
+// watch waits until a send-only connection closes. Receiving data on it is an error.
 func (c *conn) watch() error {
 	_, err := c.in.ReadByte()
 	if err == nil {

@@ -10,9 +10,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// Goal: all frames that have arrived are known to be there, over the bounds of TLS records, and a
-// frame that has arrived in part is not waited for. Method: three records written at once, the
-// second ending in the middle of a frame that the third completes; then half a record.
+// Goal: frameReady reports every complete frame, also across TLS records, and does not wait for a
+// partial frame. Method: three records are written at once. The second ends in the middle of a
+// frame that the third completes. A truncated record follows.
 func TestConn_FrameReady(t *testing.T) {
 	ca := newAuthority(t, 1)
 	one, err := newTrust(ca.identity(1))

@@ -13,7 +13,8 @@ import (
 
 var errGarbage = errors.New("garbage in a frame")
 
-// box is a decoded message with the memory that its fields point to: one allocation.
+// box holds a decoded message together with the values that its pointer fields refer to, so that
+// one allocation suffices.
 type box struct {
 	m     raftpb.Message
 	kind  raftpb.MessageType
@@ -29,7 +30,8 @@ type entryBox struct {
 	term, index uint64
 }
 
-// frameLength checks the length at the start of a frame; it counts what follows the length.
+// frameLength validates and returns the length field at the start of a frame. The length does not
+// include the field itself.
 func frameLength(b []byte, atLeast int) (int, error) {
 	n := int64(binary.LittleEndian.Uint32(b))
 	if n < int64(atLeast-lengthBytes) || n > MaxFrameBytes-lengthBytes {
@@ -38,8 +40,8 @@ func frameLength(b []byte, atLeast int) (int, error) {
 	return int(n), nil
 }
 
-// readRaft reads one frame of a Raft lane and returns its length too. Entry data is read into
-// fresh memory, one piece per entry.
+// readRaft reads one frame of a Raft lane, and returns the message and the frame's size. Each
+// entry's data gets its own allocation.
 func readRaft(r *bufio.Reader) (Message, int, error) {
 	head, err := r.Peek(raftHead)
 	if err != nil {
@@ -145,11 +147,13 @@ func readFields(r *bufio.Reader, kind raftpb.MessageType, left int) (Message, er
 	return m, nil
 }
 
-// entryChunk is how many entries share an allocation: one that is kept keeps the others of its
-// chunk, and a count that no entries follow costs no memory.
+// entryChunk is the number of entries that share an allocation. It is limited for two reasons. A
+// retained entry keeps its whole chunk in memory. And a false entry count must not cause a large
+// allocation.
 const entryChunk = 256
 
-// readEntries reads count entries out of left bytes and returns how many are left after them.
+// readEntries reads count entries from the left bytes that remain of the frame. It returns the
+// number of bytes that remain after them.
 func readEntries(r *bufio.Reader, in *box, count, left int) (int, error) {
 	if count == 1 {
 		in.m.Entries = in.one[:0]

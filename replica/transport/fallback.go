@@ -16,10 +16,11 @@ import (
 // unacknowledged on all its fallback links together. Heartbeats and probes are exempt.
 
 const (
-	// fallbackFlightBytes take 4 ms at 100 Mbit/s. They fill 1 Gbit/s up to a round trip of 0.4 ms.
+	// fallbackFlightBytes takes 4 ms to send at 100 Mbit/s. It is enough to saturate 1 Gbit/s up to
+	// a round-trip time of 0.4 ms.
 	fallbackFlightBytes = 48 << 10
-	// leastSegments may always be in flight on a connection. With fewer, the receiver would delay its
-	// acknowledgement (RFC 9293 §3.8.6.3).
+	// leastSegments is the number of TCP segments that a connection may always have in flight. With
+	// fewer, the receiver would delay its acknowledgement (RFC 9293 §3.8.6.3).
 	leastSegments = 3
 	// No event reports an acknowledgement, so a writer polls. The first quickPolls are quickPoll apart,
 	// which is finer than the runtime's timers.
@@ -30,11 +31,12 @@ const (
 // fallbackLinks knows which connections use a fallback link. It learns that from the probes.
 type fallbackLinks struct {
 	mu      sync.RWMutex
-	addrs   map[string]bool // the listening ends, on this node and on others
+	addrs   map[string]bool // their listening addresses, on this node and on others
 	writers atomic.Int64    // connections that are writing to such a link
 }
 
-// note records that the listening address addr is probed as that link.
+// note records that the listening address addr belongs to the given link. Every link except 0 is a
+// fallback link.
 func (f *fallbackLinks) note(addr string, link int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -57,7 +59,7 @@ func (f *fallbackLinks) watch(c *conn, addr string) {
 	}
 }
 
-// isLimited needs mu.
+// isLimited reports whether the connection currently uses a fallback link. The caller holds w.mu.
 func (w *wire) isLimited() bool {
 	if w.fallbacks == nil {
 		return false
@@ -67,7 +69,8 @@ func (w *wire) isLimited() bool {
 	return w.fallbacks.addrs[w.listenAddr]
 }
 
-// send writes p to the socket, and waits for that. It needs mu.
+// send writes p to the socket, and blocks until all of it is written. On a fallback link it keeps
+// to the limit on unacknowledged bytes. The caller holds w.mu.
 func (w *wire) send(p []byte) error {
 	if !w.isLimited() {
 		_, err := w.Conn.Write(p)

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// doorkeeper is a recorder that says farewell: "bye", and nothing to node 3.
+// doorkeeper is a recorder that implements RemovalHandler. Its farewell is "bye", except that it
+// has none for node 3.
 type doorkeeper struct{ *recorder }
 
 func (d doorkeeper) Farewell(node NodeID) []byte {
@@ -19,8 +20,8 @@ func (d doorkeeper) Dismissed(by NodeID, farewell []byte) {
 	d.note(func() { d.events = append(d.events, fmt.Sprintf("dismissed by %d: %s", by, farewell)) })
 }
 
-// Goal: a node that is no peer hears what the other's handler has to say, before it counts as tried; one that may be a member soon hears
-// nothing, and tries on. Method: real connections.
+// Goal: a former member receives the farewell message before its dial counts for Tried. A node that
+// may soon be a member receives none, and keeps dialling. Method: real connections.
 func TestFarewell(t *testing.T) {
 	ca := newAuthority(t, 1)
 	keep := func(o *Options) { o.Handler = doorkeeper{o.Handler.(*recorder)} }

@@ -12,11 +12,11 @@ import (
 // Kinds of frames. Every frame starts with its length (of all that follows the length) and its
 // kind; integers are little-endian.
 const (
-	kindRaft     = 1 // a Raft message, fields and payloads as they are
-	kindProto    = 2 // a Raft message as protocol buffer: for those with a snapshot
+	kindRaft     = 1 // a Raft message in this package's own encoding
+	kindProto    = 2 // a Raft message as a protocol buffer, used for snapshots
 	kindRequest  = 16
 	kindAnswer   = 17
-	kindFailure  = 18 // an answer that is an error's text
+	kindFailure  = 18 // an answer that holds the text of an error
 	kindCancel   = 19
 	lengthBytes  = 4
 	raftHead     = 16
@@ -26,8 +26,8 @@ const (
 	maxBodyBytes = MaxFrameBytes - callHead // a request or an answer
 )
 
-// The fields of a Raft message that may be there or not; Raft tells nil from zero. The first
-// wordFields are 8 bytes each.
+// These mask bits say which optional fields of a Raft message are present, because Raft
+// distinguishes nil from zero. The fields in wordFields take 8 bytes each.
 const (
 	hasTo = 1 << iota
 	hasFrom
@@ -49,7 +49,7 @@ const (
 	allFields  = isSlow<<1 - 1
 )
 
-// The fields of an entry that may be there or not.
+// These flags say which optional fields of an entry are present.
 const (
 	entryHasType = 1 << iota
 	entryHasTerm
@@ -59,8 +59,8 @@ const (
 	allEntryFields = entryHasData<<1 - 1
 )
 
-// laneOf says on which lane a type of message travels, and false for one that never does: those
-// are Raft's notes to itself.
+// laneOf returns the lane for a type of message. It returns false for Raft's local messages, which
+// are never sent to another node.
 func laneOf(kind raftpb.MessageType) (lane, bool) {
 	switch kind {
 	case raftpb.MessageType_MsgApp, raftpb.MessageType_MsgAppResp, raftpb.MessageType_MsgSnap,
@@ -83,7 +83,7 @@ func IsBulk(m Message) bool {
 	return l == bulkLane
 }
 
-// plan is a message's shape on the wire.
+// plan holds the encoding and the size of a message on the wire.
 type plan struct {
 	proto bool
 	mask  uint16
@@ -146,8 +146,9 @@ func fixedBytes(mask uint16) int {
 //	| context length: 4 | entry count: 4 | context | the entries.. |
 //	+-------------------+----------------+---------+---------------+
 //
-// The mask says which fields follow, in the order of its bits; lengths too are there only when
-// their field is. Payloads are never touched by a protocol-buffer coder (DATAPATH: +13 to +50 %).
+// The mask says which fields follow, in the order of its bits. The context length and the entry
+// count are present only if their bits are set. Payloads bypass the protocol buffer encoder,
+// because that is faster.
 func appendRaftHead(b []byte, m Message, p plan) []byte {
 	r := m.Raft
 	le := binary.LittleEndian
@@ -175,7 +176,7 @@ func appendRaftHead(b []byte, m Message, p plan) []byte {
 	return append(b, r.Context...)
 }
 
-// appendEntryHead encodes what stands before an entry's data:
+// appendEntryHead encodes the header that precedes an entry's data:
 //
 //	0       1      2      4             8      16      24
 //	+-------+------+------+-------------+------+-------+------+
@@ -201,7 +202,7 @@ func appendEntryHead(b []byte, e *raftpb.Entry) []byte {
 	return binary.LittleEndian.AppendUint64(b, e.GetIndex())
 }
 
-// appendProto encodes a rare message:
+// appendProto encodes a message that appendRaftHead cannot represent, such as a snapshot:
 //
 //	0        4      5      6      8       16      24     32
 //	+--------+------+------+------+-------+-------+------+-----------------+
@@ -233,7 +234,7 @@ func appendProto(b []byte, m Message, p plan) ([]byte, error) {
 //	| length | kind | zero | id | body |
 //	+--------+------+------+----+------+
 //
-// id is the caller's choice. A cancel has no body and gets no answer.
+// The caller chooses the id. A cancel frame has no body and gets no answer.
 func appendCallHead(b []byte, kind byte, id uint64, length int) []byte {
 	b = binary.LittleEndian.AppendUint32(b, uint32(callHead-lengthBytes+length))
 	b = append(b, kind, 0, 0, 0)

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// encodeFrame is what raftQueue does with one message.
+// encodeFrame encodes one message as raftQueue does.
 func encodeFrame(tb testing.TB, m Message) []byte {
 	tb.Helper()
 	p := planOf(m)
@@ -53,7 +53,7 @@ func sameMessage(a, b Message) bool {
 	return true
 }
 
-// sampleMessages has every field both there and not, nil and empty.
+// sampleMessages returns messages in which every field is present and absent, nil and empty.
 func sampleMessages() []Message {
 	kind := func(k raftpb.MessageType) *raftpb.MessageType { return &k }
 	return []Message{
@@ -89,8 +89,8 @@ func manyEntries(count int) Message {
 	return m
 }
 
-// Goal: what Raft sent is what Raft gets, nil and zero told apart. Method: messages with every
-// field in every state, one after the other through one reader.
+// Goal: a decoded message equals the encoded one, including the difference between nil and zero.
+// Method: messages with every field in every state are read through one reader.
 func TestFrame_RoundTrip(t *testing.T) {
 	var stream []byte
 	for _, m := range sampleMessages() {

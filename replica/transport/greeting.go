@@ -6,22 +6,25 @@ import (
 	"sync"
 )
 
-// pendingHandshakes counts accepted connections that have not said who they are, by host. Anybody can open some: so no host may have more than
-// its share, and those at members' addresses are not counted with the others. Whoever fills the rest keeps no restarted node out.
+// pendingHandshakes counts the accepted connections that have not yet authenticated, by host.
+// Anyone can open such connections, so each host has a limit. Non-members also have a common limit,
+// which does not apply to members' addresses. A flood of connections from other hosts therefore
+// cannot lock out a restarted node.
 type pendingHandshakes struct {
 	mu         sync.Mutex
-	members    map[netip.Addr]bool // the peers' addresses; those that are names are strangers'
+	members    map[netip.Addr]bool // the peers' IP addresses; a peer given by name counts as a non-member
 	hosts      map[netip.Addr]int
-	nonMembers int // connections of hosts that are no members'
+	nonMembers int // the number of connections from non-members
 	crowding   bool
 }
 
 const (
-	maxHandshakes     = 128       // of hosts that are no members'
-	handshakesPerHost = 8 * lanes // a node opens lanes of them at a time; several may have one address
+	maxHandshakes     = 128       // the limit for all non-members together
+	handshakesPerHost = 8 * lanes // a node opens all its lanes at once, and nodes may share an address
 )
 
-// hostOf is the host that an address belongs to: one with IPv6 usually has all addresses of a /64. Zero where it has no address.
+// hostOf identifies the host of an address. For IPv6 it returns the /64 prefix, because a host can
+// usually use every address in it. It returns the zero value if a is not a TCP address.
 func hostOf(a net.Addr) netip.Addr {
 	tcp, ok := a.(*net.TCPAddr)
 	if !ok {
@@ -39,7 +42,7 @@ func hostAddr(addr netip.Addr) netip.Addr {
 	return addr
 }
 
-// setPeers takes over the peers' addresses "host:port".
+// setPeers replaces the members' addresses, which are given as "host:port".
 func (g *pendingHandshakes) setPeers(peers map[NodeID]string) {
 	members := map[netip.Addr]bool{}
 	for _, addr := range peers {
@@ -58,7 +61,8 @@ func (g *pendingHandshakes) setPeers(peers map[NodeID]string) {
 	}
 }
 
-// enter counts a connection, if there is space for it. first: it is the first one for which there is none.
+// enter counts a new connection, unless a limit is reached. first is true for the first of a series
+// of refusals.
 func (g *pendingHandshakes) enter(host netip.Addr) (ok, first bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// Goal: hosts that connect and say nothing keep no member out. Method: one opens as many connections as there are places, and a node, at
-// another address of this machine, is started then.
+// Goal: hosts that connect and send nothing cannot lock out a member. Method: one host opens more
+// than maxHandshakes connections. Then a node connects from another address of this machine.
 func TestTransport_IdleStrangers(t *testing.T) {
 	ca := newAuthority(t, 1)
 	one := startNode(t, ca.identity(1))
@@ -28,8 +28,8 @@ func TestTransport_IdleStrangers(t *testing.T) {
 	two.seen.awaitEvents(t, "up 1")
 }
 
-// Goal: each host has its share, strangers together theirs, and members are beside them; all is given back, also when somebody has become a member
-// meanwhile.
+// Goal: each host has a limit, and non-members have a common limit that does not affect members.
+// All counts return to zero, even if a host has become a member in the meantime.
 func TestGreetings(t *testing.T) {
 	var g pendingHandshakes
 	member, strangers := netip.MustParseAddr("192.0.2.1"), []netip.Addr{}

@@ -44,7 +44,7 @@ func (a *authority) identity(node NodeID) Identity {
 	return Identity{Cluster: a.cluster, Node: node, CA: a.cert, Cert: cert, Key: key}
 }
 
-// recorder is a Handler that keeps what it is told, in order.
+// recorder is a Handler that records its messages and events in order.
 type recorder struct {
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced when something is added
@@ -58,7 +58,7 @@ type recorder struct {
 	onCall func(ctx context.Context, from NodeID, req, reply []byte) ([]byte, error)
 }
 
-// set changes fields.
+// set runs f under the lock, and wakes the waiters.
 func (r *recorder) set(f func(r *recorder)) { r.note(func() { f(r) }) }
 
 func (r *recorder) note(f func()) {
@@ -95,7 +95,8 @@ func (r *recorder) Call(ctx context.Context, from NodeID, req, reply []byte) ([]
 	return append(reply, req...), nil
 }
 
-// wantsLargeAnswer is a request whose answer may take 4 MiB. That of any other is as long as the request.
+// wantsLargeAnswer is a request for which AnswerBytes returns 4 MiB. For any other request it
+// returns the request's length.
 const wantsLargeAnswer = "large answer"
 
 func (r *recorder) AnswerBytes(req []byte) int {

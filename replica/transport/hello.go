@@ -17,7 +17,7 @@ const (
 	// firstProbeLane and the following ones carry the probes of one link each (probe.go). Releases up to 0.2.0 refuse them.
 	firstProbeLane lane = 4
 
-	// firstSpareLane and the following ones carry what the bulk lane does, for some groups (sparelane.go).
+	// firstSpareLane and the following ones carry the bulk traffic of some groups (sparelane.go).
 	firstSpareLane lane = 32
 )
 
@@ -57,19 +57,19 @@ const (
 	helloBytes = 40
 )
 
-// status is what the accepting side thinks of the connection.
+// status is the accepting node's decision about a connection.
 type status uint8
 
 const (
 	welcome   status = 0
 	notMember status = 1 // the accepting node does not count the dialling node as a member
-	taken     status = 2 // an older run of the dialling node is connected (runs.go): it may be about to end
-	twice     status = 3 // the same, and it continues: the dialling node is to stop
+	taken     status = 2 // an older instance of the dialling node is connected, but may soon end (runs.go)
+	twice     status = 3 // the older instance has stayed connected, so the dialling node must stop
 )
 
-// hello is the first thing each side of a connection says: the dialling side, then the other.
+// hello is the first message in each direction of a connection. The dialling side sends it first.
 type hello struct {
-	min, max uint16 // versions
+	min, max uint16 // the range of supported protocol versions
 	lane     lane
 	status   status // 0 from the dialling side
 	cluster  ClusterID
@@ -93,7 +93,8 @@ func (h hello) append(b []byte) []byte {
 	return binary.LittleEndian.AppendUint64(b, h.node)
 }
 
-// parseHello checks what can be checked without knowing who was expected.
+// parseHello decodes a hello, and checks its magic, versions and lane. checkHello checks the
+// sender's identity.
 func parseHello(b []byte) (h hello, err error) {
 	if len(b) != helloBytes || string(b[:8]) != helloMagic {
 		return h, fmt.Errorf("garbage instead of a hello: % x", b[:min(len(b), 16)])

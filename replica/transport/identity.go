@@ -20,26 +20,30 @@ import (
 	"time"
 )
 
-// ClusterID names a cluster for ever; it is drawn at random when the cluster is made.
+// ClusterID identifies a cluster permanently. It is chosen at random when the cluster is created.
 type ClusterID [16]byte
 
 func (id ClusterID) String() string { return hex.EncodeToString(id[:]) }
 
-// Identity is what a node shows to the others, and what it knows them by. CA, Cert, Key and Former are PEM.
+// Identity holds a node's own credentials, and the data with which it authenticates other nodes.
+// CA, Cert, Key and Former are PEM-encoded.
 type Identity struct {
 	Cluster ClusterID
 	Node    NodeID
 	CA      []byte // signs the certificates of nodes that are not in Keys
 	Cert    []byte
-	Key     []byte // a node has the same one for life
+	Key     []byte // the private key, which never changes
 
-	// Keys are fingerprints (KeyFingerprint) by node. Who is in it is known by its key alone, whoever has signed its certificate.
+	// Keys holds the fingerprints of the nodes' keys (KeyFingerprint). A node that is listed here
+	// is authenticated by its key alone, regardless of the signer of its certificate.
 	Keys map[NodeID]string
-	// Former are this node's certificates by former CAs, for nodes that know no other CA yet.
+	// Former holds this node's certificates from earlier CAs, for nodes that do not know the new CA
+	// yet.
 	Former [][]byte
 }
 
-// How long certificates are good for versions that look at that; this one does not (trust.go).
+// The validity periods of certificates. Only older releases check them; this one does not (see
+// trust.go).
 const (
 	CALife   = 30 * year
 	NodeLife = 10 * year
@@ -49,10 +53,12 @@ const (
 	uriScheme = "trinas"
 )
 
-// validFrom is since when certificates are good: no clock is further behind.
+// validFrom is the start of every certificate's validity. It is early enough for a node whose clock
+// is far behind.
 var validFrom = time.Date(2000, time.January, 1, 0, 0, 0, 0, time.UTC)
 
-// NewCA makes a cluster's certificate authority (ECDSA P-256). Whoever has keyPEM can add nodes.
+// NewCA creates a cluster's certificate authority (ECDSA P-256). Anyone who has keyPEM can add
+// nodes.
 func NewCA(cluster ClusterID, name string, now time.Time) (certPEM, keyPEM []byte, err error) {
 	key, keyPEM, err := newKey()
 	if err != nil {
@@ -75,7 +81,7 @@ func NewCA(cluster ClusterID, name string, now time.Time) (certPEM, keyPEM []byt
 	return certPEM, keyPEM, nil
 }
 
-// NewKey makes a node's key and the request that SignNode signs. The key stays on the node.
+// NewKey creates a node's key, and the certificate request for SignNode. The key stays on the node.
 func NewKey() (keyPEM, csrPEM []byte, err error) {
 	key, keyPEM, err := newKey()
 	if err != nil {
@@ -88,8 +94,8 @@ func NewKey() (keyPEM, csrPEM []byte, err error) {
 	return keyPEM, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}), nil
 }
 
-// SignNode makes the certificate of one node. Of the request only the public key counts, so that
-// a node cannot choose who it is.
+// SignNode issues a node's certificate. It takes only the public key from the request, so that a
+// node cannot choose its own identity.
 func SignNode(caCert, caKey, csrPEM []byte, node NodeID, cluster ClusterID, now time.Time) ([]byte, error) {
 	der, err := pemBlock(csrPEM, "CERTIFICATE REQUEST")
 	if err != nil {
@@ -105,7 +111,7 @@ func SignNode(caCert, caKey, csrPEM []byte, node NodeID, cluster ClusterID, now 
 	return signKey(caCert, caKey, request.PublicKey, node, cluster, now)
 }
 
-// Renewed is the identity with a new certificate for the same key, by the CA that is given.
+// Renewed returns the identity with a new certificate for the same key, issued by the given CA.
 func (id Identity) Renewed(caCert, caKey []byte, now time.Time) (Identity, error) {
 	cert, err := SignAgain(caCert, caKey, id.Cert, id.Node, id.Cluster, now)
 	if err != nil {
@@ -114,7 +120,7 @@ func (id Identity) Renewed(caCert, caKey []byte, now time.Time) (Identity, error
 	return id.With(caCert, cert)
 }
 
-// SignAgain makes a node's certificate for the key of another one.
+// SignAgain issues a new certificate for the public key in certPEM.
 func SignAgain(caCert, caKey, certPEM []byte, node NodeID, cluster ClusterID, now time.Time) ([]byte, error) {
 	der, err := pemBlock(certPEM, "CERTIFICATE")
 	if err != nil {
@@ -127,7 +133,8 @@ func SignAgain(caCert, caKey, certPEM []byte, node NodeID, cluster ClusterID, no
 	return signKey(caCert, caKey, cert.PublicKey, node, cluster, now)
 }
 
-// With is the identity with a new certificate, and the CA that has signed it.
+// With returns the identity with a new certificate and the CA that issued it. If the CA changes,
+// the previous certificate moves to Former.
 func (id Identity) With(caCert, cert []byte) (Identity, error) {
 	if !bytes.Equal(caCert, id.CA) {
 		former := append([][]byte{id.Cert}, id.Former...)
@@ -137,7 +144,8 @@ func (id Identity) With(caCert, cert []byte) (Identity, error) {
 	return id, id.Validate()
 }
 
-// maxFormer bounds Identity.Former: each is shown in every handshake.
+// maxFormer limits the length of Identity.Former, because every handshake sends all of these
+// certificates.
 const maxFormer = 4
 
 func signKey(caCert, caKey []byte, key any, node NodeID, cluster ClusterID, now time.Time) ([]byte, error) {
@@ -175,8 +183,8 @@ func signKey(caCert, caKey []byte, key any, node NodeID, cluster ClusterID, now 
 	return cert, nil
 }
 
-// Fingerprint is the hex SHA-256 of a CA certificate, by which a joining node knows its cluster.
-// It is empty when caPEM holds no certificate.
+// Fingerprint returns the hex SHA-256 of a CA certificate. A joining node uses it to authenticate
+// the cluster. The result is empty if caPEM holds no certificate.
 func Fingerprint(caPEM []byte) string {
 	der, err := pemBlock(caPEM, "CERTIFICATE")
 	if err != nil {
@@ -186,8 +194,8 @@ func Fingerprint(caPEM []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// KeyFingerprint is the hex SHA-256 of the public key in a certificate (PEM): what a node is known by. It is empty when
-// certPEM holds no certificate.
+// KeyFingerprint returns the hex SHA-256 of the public key in a PEM certificate, which identifies a
+// node. The result is empty if certPEM holds no certificate.
 func KeyFingerprint(certPEM []byte) string {
 	der, err := pemBlock(certPEM, "CERTIFICATE")
 	if err != nil {
@@ -205,7 +213,7 @@ func keyFingerprint(cert *x509.Certificate) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// Validate checks that the parts belong together.
+// Validate checks that the key, the certificate, the CA and the IDs match each other.
 func (id Identity) Validate() error {
 	_, err := newTrust(id)
 	return err
@@ -275,7 +283,8 @@ func nodeURI(cluster ClusterID, node NodeID) *url.URL {
 	}
 }
 
-// parseNodeURI reads what nodeURI wrote, and nothing else.
+// parseNodeURI returns the IDs in a certificate's URI. It accepts only the exact form that nodeURI
+// produces.
 func parseNodeURI(cert *x509.Certificate) (cluster ClusterID, node NodeID, err error) {
 	if len(cert.URIs) != 1 {
 		return cluster, 0, errors.New("certificate names no trinas node")

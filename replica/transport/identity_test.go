@@ -64,8 +64,8 @@ func TestSignNode_Refused(t *testing.T) {
 	}
 }
 
-// Goal: nobody but the expected node is let in, whichever side dials. Method: a node that claims
-// to be the peer, with every wrong certificate; both logs name the cause.
+// Goal: only the expected node is accepted, whichever side dials. Method: a node claims to be the
+// peer, with each kind of wrong certificate. Both logs must report the failure.
 func TestTrust_Refused(t *testing.T) {
 	ours, theirs := newAuthority(t, 1), newAuthority(t, 9)
 	sameID := newAuthority(t, 1) // another CA that claims the same cluster
@@ -97,8 +97,8 @@ func TestTrust_Refused(t *testing.T) {
 	}
 }
 
-// Goal: a member that says in its hello what its certificate does not is refused; garbage after
-// a good handshake, and without one, closes the connection with a line in the log.
+// Goal: a member whose hello contradicts its certificate is refused. Malformed input, with or
+// without a TLS handshake, closes the connection and is logged once.
 func TestAccept_Garbage(t *testing.T) {
 	ca := newAuthority(t, 1)
 	one := startNode(t, ca.identity(1))
@@ -258,8 +258,9 @@ func TestJoin(t *testing.T) {
 	}
 }
 
-// Goal: nobody gets in as a node without a certificate, and the CA's fingerprint is not enough:
-// the chain must really end there. Method: a server that shows another leaf with the right CA.
+// Goal: a join requires a chain that really ends in the CA, and not only one that includes it. A
+// node without a certificate is not accepted as a member. Method: a server presents a foreign
+// certificate together with the right CA.
 func TestJoin_Impostor(t *testing.T) {
 	ours, theirs := newAuthority(t, 1), newAuthority(t, 9)
 	impostor, err := newTrust(theirs.identity(1))
@@ -304,7 +305,7 @@ func TestJoin_Impostor(t *testing.T) {
 	one.seen.awaitLog(t, "closed a connection")
 }
 
-// Goal: who only looks whether the port is open is no line in the log; who says something that is no hello is one.
+// Goal: a port check is not logged, but a connection that sends invalid data is.
 func TestTransport_LookIsNoRefusal(t *testing.T) {
 	one, _ := startPair(t)
 	for range 3 {

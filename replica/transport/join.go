@@ -18,10 +18,11 @@ const (
 	joinFailed = 1
 )
 
-// RequestJoin sends one request to a member at addr ("host:port") on behalf of a node that has no
-// certificate yet, and returns the answer. The member must show a chain that ends in the CA with
-// the fingerprint (see Fingerprint); nothing is sent before that is checked. The member's refusal
-// is a *RemoteError; other errors say what answers at addr, or why nobody does, and what to do.
+// RequestJoin sends one request to the member at addr ("host:port"), and returns the answer. It is
+// for a node that has no certificate yet. The member must present a chain that ends in the CA with
+// the given fingerprint (see Fingerprint). The request is sent only after that check. If the member
+// refuses the request, the error is a *RemoteError. Other errors describe the problem at addr, and
+// the next step.
 func RequestJoin(ctx context.Context, addr string, caFingerprint string, request []byte) ([]byte, error) {
 	if len(request) > MaxJoinBytes {
 		return nil, fmt.Errorf("request has %d bytes, at most %d are allowed", len(request), MaxJoinBytes)
@@ -62,7 +63,7 @@ func requestJoin(ctx context.Context, addr string, config *tls.Config, request [
 	return readJoinAnswer(bufio.NewReader(peer))
 }
 
-// dialError words a failed connection.
+// dialError adds advice for the admin to the error of a failed dial.
 func dialError(err error) error {
 	dns := (*net.DNSError)(nil)
 	switch {
@@ -75,8 +76,8 @@ func dialError(err error) error {
 	return fmt.Errorf("%w: check the address, the network and the firewall", err)
 }
 
-// handshakeError words a failed handshake: what answers is not what speaks this version's protocol, or
-// is of another cluster.
+// handshakeError explains a failed TLS handshake to the admin. Either the server does not speak
+// this version's protocol, or it belongs to another cluster.
 func handshakeError(err error) error {
 	foreign := foreignError("")
 	plain := tls.RecordHeaderError{}
@@ -86,7 +87,7 @@ func handshakeError(err error) error {
 		return foreign
 	case errors.As(err, &plain), errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):
 		return fmt.Errorf("what answers there is no trinas agent (%w): use the address that trinas status shows on a member", err)
-	case errors.As(err, &op) && op.Op == "remote error": // what crypto/tls makes of an alert
+	case errors.As(err, &op) && op.Op == "remote error": // how crypto/tls reports an alert
 		return fmt.Errorf("what answers there is no trinas agent, or one of a version that this one cannot speak to "+
 			"(%w): check the address, and install the same version on all nodes", err)
 	}
@@ -108,7 +109,7 @@ func readJoin(r io.Reader) ([]byte, error) {
 	return readBody(r, MaxJoinBytes)
 }
 
-// writeJoinAnswer sends a join's answer, or the text of why there is none:
+// writeJoinAnswer sends the answer to a join, or the text of its error:
 //
 //	0         1        5
 //	+---------+--------+----------------+

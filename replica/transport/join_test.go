@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// Goal: whatever answers at an address that is no member's, the error says what it is and what to
-// do, in one line, and nothing of the request has left this node.
+// Goal: if a join goes to an address that is not a member's, the error names the cause and the next
+// step in one line. No part of the request is sent.
 func TestJoin_WrongAddress(t *testing.T) {
 	ours := newAuthority(t, 1)
 	closed, err := net.Listen("tcp", "127.0.0.1:0")

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// peer is one other node: the lanes on which this node sends to it.
+// peer holds the outgoing lanes to one other node.
 type peer struct {
 	t           *Transport
 	id          NodeID
@@ -23,19 +23,19 @@ type peer struct {
 	probes      [MaxLinks]prober
 	ctx         context.Context // ends when the peer is dropped or the transport closed
 	stop        context.CancelFunc
-	ended       chan struct{} // closed when nothing of the peer runs any more
+	ended       chan struct{} // closed when all of the peer's goroutines have returned
 	up          atomic.Int32  // lanes that are connected
-	tried       atomic.Bool   // a lane was dialled
+	tried       atomic.Bool   // a dial has succeeded, or all addresses have been tried
 
-	notifyMu   sync.Mutex // orders PeerUp and PeerDown; held while the handler is told
-	notifiedUp bool       // Invariant: the handler heard PeerUp and since then no PeerDown
+	notifyMu   sync.Mutex // serializes PeerUp and PeerDown, and is held during these calls
+	notifiedUp bool       // the handler's last notification was PeerUp
 
 	dialErrorsMu sync.Mutex
-	dialErrors   map[string]string // by address: why dialling failed, as logged last
+	dialErrors   map[string]string // the last logged dial error, by address
 }
 
-// traffic is what travels on a lane. Per connection: open, then write and read concurrently until
-// both have returned, then shut.
+// traffic sends and receives the data of one lane. For each connection, open is called first. Then
+// write and read run concurrently. shut is called after both have returned.
 type traffic interface {
 	open(c *conn)
 	write(c *conn) error // ends when c.gone is closed
@@ -48,12 +48,12 @@ type link struct {
 	p       *peer
 	lane    lane
 	traffic traffic
-	kick    chan struct{} // the peer dialled us: try now
+	kick    chan struct{} // signals to dial now, for example because the peer has dialled this node
 	delay   time.Duration // before the next dial
 	quick   int           // short-lived connections in a row
 	conn    atomic.Pointer[conn]
 
-	dialling atomic.Pointer[attempt] // the newest, which may be over
+	dialling atomic.Pointer[attempt] // the latest dial, which may have finished
 }
 
 // attempt is one dial.
@@ -76,7 +76,8 @@ func (p peerName) LogValue() slog.Value {
 	return slog.StringValue(p.t.opt.PeerName(p.id))
 }
 
-// startPeer starts dialling a node, once its last peer has ended (after, which may be nil).
+// startPeer starts dialling a node. If after is not nil, dialling waits until it is closed, which
+// means that the node's previous peer has ended.
 func (t *Transport) startPeer(id NodeID, addr string, after <-chan struct{}) *peer {
 	p := &peer{
 		t: t, id: id, addressList: addressList{first: addr},
@@ -148,7 +149,7 @@ func (p *peer) notifyDown(refused bool, cause error) {
 	}
 }
 
-// run dials and carries until the peer is dropped.
+// run keeps the lane connected and runs its traffic, until the peer is dropped.
 func (l *link) run() {
 	p := l.p
 	var c *conn
@@ -184,11 +185,11 @@ func (l *link) run() {
 	}
 }
 
-// carry runs the lane's traffic until the connection is gone and says why it is.
+// carry runs the lane's traffic until the connection closes, and returns the reason.
 func (l *link) carry(c *conn) error {
 	defer c.failWith(l.p.ctx)()
 	l.conn.Store(c)
-	c.reverify(l.p.t.trust.Load()) // SetIdentity may have looked before it was known
+	c.reverify(l.p.t.trust.Load()) // SetIdentity may have run before c was stored
 	l.traffic.open(c)
 	l.p.up.Add(1)
 	l.p.notifyUp()
@@ -201,9 +202,10 @@ func (l *link) carry(c *conn) error {
 	return c.reason()
 }
 
-// redial tries at once after a loss, to learn whether the process is gone: it dials until it is
-// connected, refused, or hintTimeout is over. (While a process dies its listener may still take a
-// connection that then breaks.) A connection that keeps breaking young is not redialled at once.
+// redial dials immediately after a lost connection, to find out whether the peer's process is gone.
+// It retries until it connects, is refused, or hintTimeout expires. One attempt is not enough,
+// because the listener of a dying process may still accept a connection, which then breaks. After
+// more than quickRedials short-lived connections in a row, redial does not dial.
 func (l *link) redial(lived time.Duration) (c *conn, refused bool) {
 	if lived >= steadyAfter {
 		l.quick, l.delay = 0, 0
@@ -254,9 +256,10 @@ func (p *peer) use(addr string) {
 	}
 }
 
-// logDialError logs a failed dial, unless the last one to that address failed for the same reason.
+// logDialError logs a failed dial, unless the previous dial to that address failed for the same
+// reason.
 func (p *peer) logDialError(l lane, addr string, err error) {
-	root := err // without port numbers, which differ each time
+	root := err // the innermost error has no port numbers, which differ each time
 	for next := err; next != nil; next = errors.Unwrap(next) {
 		root = next
 	}
@@ -271,14 +274,15 @@ func (p *peer) logDialError(l lane, addr string, err error) {
 	}
 }
 
-// resetDialErrors makes the next failed dial worth a line in the log again.
+// resetDialErrors makes logDialError log the next failure again.
 func (p *peer) resetDialErrors() {
 	p.dialErrorsMu.Lock()
 	p.dialErrors = nil
 	p.dialErrorsMu.Unlock()
 }
 
-// wait passes the time before the next dial; kick, when not nil, cuts it short.
+// wait sleeps before the next dial, with exponential backoff. A signal on kick, which may be nil,
+// ends it early.
 func (l *link) wait(kick <-chan struct{}) {
 	l.delay = min(max(2*l.delay, minBackoff), maxBackoff)
 	timer := time.NewTimer(l.delay)

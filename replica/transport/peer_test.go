@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// pipes is a network within the process: what is dialled, at any address, is accepted.
+// pipes is an in-process network. Its listener accepts every dial, to any address.
 type pipes struct {
 	dialled chan net.Conn
 	silentListener
@@ -47,8 +47,9 @@ func (p *pipes) Accept() (net.Conn, error) {
 	}
 }
 
-// Goal: a node that has not named its peers yet is still starting: others that connect wait, and then hear at once; nobody is
-// told that it is no member, and the handler hears nothing before. Method: virtual time.
+// Goal: connections to a node that has not called SetPeers yet wait, and are answered immediately
+// once it has. No peer is refused as a non-member, and the handler is not called before then.
+// Method: virtual time.
 func TestTransport_CallsWaitForPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ca := newAuthority(t, 1)
@@ -94,8 +95,8 @@ func (l *silentListener) Close() error {
 
 func (l *silentListener) Addr() net.Addr { return &net.TCPAddr{} }
 
-// Goal: dials are spaced from 50 ms to 1 s, a kick makes the next one come at once, and the log
-// gets one line however often they fail. Method: virtual time and a network that is down.
+// Goal: the delay between dials doubles from minBackoff to maxBackoff, a kick causes an immediate
+// dial, and repeated failures are logged once. Method: virtual time, and a network that is down.
 func TestPeer_Backoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
@@ -174,7 +175,7 @@ func TestRegister_WaitsForOld(t *testing.T) {
 		if err := <-registered; err != nil {
 			t.Fatal(err)
 		}
-		tr.unregister(old) // late: it must not take the new one's place away
+		tr.unregister(old) // a late unregister must not remove the new connection
 		if tr.incoming[incomingKey{2, bulkLane}] != next {
 			t.Error("the new connection is not registered")
 		}

@@ -5,35 +5,37 @@ import (
 	"sync"
 )
 
-// addressList are the addresses at which a node may be.
+// addressList holds the addresses at which a node may be reachable.
 type addressList struct {
 	mu    sync.Mutex
-	first string   // its own, as far as is known
-	more  []string // others, dialled in turn with it
-	at    int      // which one is dialled: 0 is first
+	first string   // the node's main address, from SetPeers
+	more  []string // alternatives, dialled in rotation with first
+	at    int      // the index of the current address in all(); 0 is first
 }
 
 func (p *addressList) all() []string { return append([]string{p.first}, p.more...) }
 
-// current is the address that is dialled, or connected.
+// current returns the address that is being dialled or is connected.
 func (p *addressList) current() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.all()[p.at]
 }
 
-// advance proceeds to the next address, after one where the node was not found, and reports whether all have been tried.
+// advance moves to the next address after a dial to addr has failed. It reports whether it has
+// wrapped around to the first address.
 func (p *addressList) advance(addr string) (around bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if all := p.all(); all[p.at] == addr { // else another lane has
+	if all := p.all(); all[p.at] == addr { // otherwise another lane has already advanced
 		p.at = (p.at + 1) % len(all)
 		return p.at == 0
 	}
 	return false
 }
 
-// setFirst makes addr the node's own, and reports whether that is done: not where the node is connected at another one.
+// setFirst makes addr the node's main address, and reports whether it now is. It refuses the change
+// while the node is connected at another address.
 func (p *addressList) setFirst(addr string, connected bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -45,7 +47,8 @@ func (p *addressList) setFirst(addr string, connected bool) bool {
 	return true
 }
 
-// setAlternatives makes addrs the other addresses. The one where the node is now stays.
+// setAlternatives replaces the alternative addresses. The current address stays in the list, and
+// stays current.
 func (p *addressList) setAlternatives(addrs []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -57,7 +60,7 @@ func (p *addressList) setAlternatives(addrs []string) {
 	}
 }
 
-// choose makes addr the one that is dialled, and reports whether that was another one.
+// choose makes addr the current address, and reports whether that is a change.
 func (p *addressList) choose(addr string) (moved bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -5,18 +5,18 @@ import (
 	"sync"
 )
 
-// pool keeps buffers for requests and answers between uses. What is not used for a while goes back to the
-// system: the garbage collector empties a sync.Pool. The zero value is ready.
+// pool holds free buffers for requests and answers. The garbage collector empties a sync.Pool, so
+// buffers that stay unused are eventually freed. The zero value is ready to use.
 type pool struct {
 	classes [len(poolBytes)]sync.Pool
 }
 
-// poolBytes are the capacities that are kept; larger buffers are left to the garbage collector. They are
-// close enough for a buffer to take no more than the NFS request that it is made for, which is held in one of
-// 8, 72 or 272 KiB or 1 MiB and 8 KiB (nfsgw/rpc).
+// poolBytes are the capacities of pooled buffers. Larger buffers are left to the garbage collector.
+// The sizes follow those of nfsgw/rpc (8, 72 and 272 KiB, and 1 MiB + 8 KiB), so that a forwarded
+// NFS request needs no larger buffer here than there.
 var poolBytes = [...]int{8 << 10, 72 << 10, 272 << 10, 1<<20 + 8<<10}
 
-// poolRound is how many bytes a buffer for n bytes takes.
+// poolRound returns the capacity of the buffer that get returns for n bytes.
 func poolRound(n int) int {
 	for _, size := range poolBytes {
 		if n <= size {
@@ -29,7 +29,7 @@ func poolRound(n int) int {
 // buffer holds one frame of the call lane.
 type buffer struct {
 	b    []byte
-	held int // of an answer: what it and its request have of the server's budget
+	held int // for an answer: the bytes that it and its request hold in server.budget
 }
 
 // get returns an empty buffer with space for n bytes.
@@ -46,8 +46,8 @@ func (p *pool) get(n int) *buffer {
 	return &buffer{b: make([]byte, 0, n)}
 }
 
-// put takes a buffer back; nobody may use it any more. One of another capacity is left to the garbage
-// collector.
+// put returns a buffer to the pool. It must not be used afterwards. A buffer whose capacity is not
+// in poolBytes is left to the garbage collector.
 func (p *pool) put(b *buffer) {
 	if i := slices.Index(poolBytes[:], cap(b.b)); i >= 0 {
 		b.b = b.b[:0]

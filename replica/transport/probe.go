@@ -16,9 +16,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A probe tests one link to a node. It has a connection of its own, so it also tests a link that carries no traffic, it does not wait behind
-// traffic, and a probe that gets stuck blocks nothing else. The other node answers with a frame of the same size, or
-// with one that is just large enough for its queue delay, in microseconds. Releases up to 0.3.0 send only zeros.
+// A probe tests one link to a node. It uses its own connection. It therefore also tests a link that
+// carries no traffic, it never waits behind traffic, and a stuck probe blocks nothing else. The
+// other node answers with a frame of the same size, enlarged if necessary to hold its queue delay
+// in microseconds. Releases up to 0.3.0 send only zeros.
 //
 //	0        4             8
 //	+--------+-------------+-------+
@@ -28,7 +29,7 @@ import (
 const (
 	// MaxLinks is how many addresses of one node can be probed.
 	MaxLinks = 4
-	// MaxProbeBytes is the most padding of a probe.
+	// MaxProbeBytes is the maximum padding of a probe.
 	MaxProbeBytes = 64 << 10
 
 	delayBytes = 4
@@ -42,8 +43,9 @@ type prober struct {
 	queueDelay atomic.Int64 // of the last answer
 }
 
-// Probe sends padBytes to a node at addr, and returns when as many have come back. Each link, from 0 to MaxLinks-1, keeps its connection
-// until a probe fails. ctx has to end in time: nothing else limits the wait for a frozen node.
+// Probe sends padBytes of padding to a node at addr, and waits for an answer of that size. link is
+// from 0 to MaxLinks-1. Each link keeps its connection until a probe fails. ctx must have a
+// deadline, because nothing else limits the wait for a frozen node.
 func (t *Transport) Probe(ctx context.Context, node NodeID, link int, addr string, padBytes int) error {
 	p := t.peer(node)
 	if p == nil {

@@ -32,7 +32,8 @@ func TestProbe(t *testing.T) {
 	}
 }
 
-// Goal: Use moves all lanes to another address, also out of a dial that hangs, and leaves them alone where they are there.
+// Goal: Use moves all lanes to another address, even from a dial that hangs. It leaves lanes alone
+// that already use that address.
 func TestUse(t *testing.T) {
 	ca := newAuthority(t, 1)
 	two := startNode(t, ca.identity(2))

@@ -7,19 +7,21 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// directBytes: a payload from this size on goes to TLS from where it is; smaller ones are
-// gathered with their neighbours first, for fewer TLS records.
+// directBytes is the size from which a payload is passed to TLS without being copied. Smaller
+// payloads are batched in a buffer first, which saves TLS records.
 const directBytes = 32 << 10
 
-// promptBytes is the most that a sender writes itself, on an idle connection: it must never wait.
+// promptBytes is the most that a caller of Send writes inline to an idle connection. It is small
+// because Send must never block.
 const promptBytes = 64 << 10
 
-// keepQueued bounds the queue's memory that is kept for its next use, in messages.
+// keepQueued is the capacity, in messages, of the largest queue slice that is kept for reuse.
 const keepQueued = 4096
 
-// raftQueue is the sending half of a Raft lane. One goroutine at a time writes (writing): the lane's
-// own, or the sender of a prompt message while the connection is idle, as far as the socket takes it
-// at once. That saves waking the lane's goroutine.
+// raftQueue is the sending side of a Raft lane. One goroutine at a time writes to the connection,
+// and sets writing meanwhile. Normally that is the lane's goroutine. If the connection is idle, the
+// sender of a Prompt message writes inline instead, as much as the socket accepts without blocking.
+// That saves waking the lane's goroutine.
 type raftQueue struct {
 	budget *queueBudget
 	wake   chan struct{} // capacity 1: the lane's goroutine has something to write
@@ -30,9 +32,9 @@ type raftQueue struct {
 	writing bool
 	rest    bool // the wire holds bytes that the socket did not take at once
 	waiting []queued
-	bytes   int // of waiting and of what is being written
+	bytes   int // the size of the waiting messages and of those being written
 	spare   []queued
-	group   uint64 // of the last message
+	group   uint64 // the group of the last queued message
 }
 
 type queued struct {
@@ -50,13 +52,14 @@ func newRaftQueue(budget *queueBudget) *raftQueue {
 	return &raftQueue{budget: budget, wake: make(chan struct{}, 1)}
 }
 
-// count changes the bytes that the queue holds. It needs mu.
+// count adds bytes, which may be negative, to the queue's size and to its budget. The caller holds
+// q.mu.
 func (q *raftQueue) count(bytes int) {
 	q.bytes += bytes
 	q.budget.bytes.Add(int64(bytes))
 }
 
-// send sorts messages onto their lanes.
+// send queues each message on its lane, and reports whether any was dropped.
 func (p *peer) send(ms []Message) (dropped bool) {
 	var pushed [len(p.queues) + spareLanes]*raftQueue
 	var prompt [len(pushed)]bool
@@ -130,7 +133,8 @@ func (q *raftQueue) shut() {
 
 func (q *raftQueue) read(c *conn) error { return c.watch() }
 
-// write sends what is queued, everything at a time.
+// write is the loop of the lane's goroutine. It sends all queued messages as one batch, and repeats
+// until the connection closes.
 func (q *raftQueue) write(c *conn) error {
 	for {
 		batch, ok := q.take(c)
@@ -154,8 +158,9 @@ func (q *raftQueue) write(c *conn) error {
 	}
 }
 
-// writeNow writes what waits, without waiting itself, and reports whether nothing is left to be done.
-// False when somebody else writes, and when the lane's goroutine is to.
+// writeNow writes the queued messages inline, without blocking. It returns false if the lane's
+// goroutine must be woken to write some or all of them. It returns true if all are written, or if
+// another goroutine is writing.
 func (q *raftQueue) writeNow() bool {
 	q.mu.Lock()
 	if q.c == nil || q.writing || q.rest || q.bytes > promptBytes || len(q.waiting) == 0 {
@@ -177,8 +182,8 @@ func (q *raftQueue) writeNow() bool {
 	return !q.wrote(c, batch, !all)
 }
 
-// take makes the caller, which is c's own goroutine, the one who writes, and gives it all that waits.
-// False when there is nothing to write, or somebody else writes.
+// take makes the lane's goroutine for c the writer, and returns all queued messages. ok is false if
+// there is nothing to write, or if another goroutine is writing.
 func (q *raftQueue) take(c *conn) (batch []queued, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -193,24 +198,24 @@ func (q *raftQueue) takeLocked() []queued {
 	q.writing = true
 	q.waiting, q.spare = q.spare[:0], batch
 	if cap(batch) > keepQueued {
-		q.spare = nil // a rare long queue
+		q.spare = nil // do not keep an unusually large slice
 	}
 	return batch
 }
 
-// wrote ends the caller's writing of batch to c; rest says that the wire has not sent all. It reports
-// whether there is more to write.
+// wrote ends the caller's role as the writer, after it has written batch to c. rest means that the
+// wire still holds unsent bytes. wrote reports whether there is more to write.
 func (q *raftQueue) wrote(c *conn, batch []queued, rest bool) (more bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.writing = false
-	if q.c == c { // not opened again meanwhile
+	if q.c == c { // the lane has not been shut or reconnected meanwhile
 		for i := range batch {
 			q.count(-batch[i].p.bytes)
 		}
 		q.rest = rest
 	}
-	clear(batch) // the messages may be large: let go of them
+	clear(batch) // drop the references to the messages, which may be large
 	return q.rest || len(q.waiting) > 0
 }
 
@@ -262,7 +267,7 @@ func (q *raftQueue) spill(c *conn, limit int) error {
 	_, err := c.tls.Write(q.buf)
 	q.buf = q.buf[:0]
 	if cap(q.buf) > 2*flushBytes {
-		q.buf = nil // a rare large frame
+		q.buf = nil // do not keep an unusually large buffer
 	}
 	return err
 }

@@ -12,7 +12,8 @@ import (
 	"time"
 )
 
-// redated is an identity whose certificates are good from one time to another: as the first release made them with wrong clocks, or long ago.
+// redated returns an identity whose certificates have the given validity period. It imitates
+// certificates that the first release created with a wrong clock, or long ago.
 func (a *authority) redated(node NodeID, from, to time.Time) Identity {
 	a.tb.Helper()
 	id := a.identity(node)
@@ -37,7 +38,8 @@ func (a *authority) redated(node NodeID, from, to time.Time) Identity {
 	return id
 }
 
-// Goal: members connect, and a new one joins, whatever the dates in their certificates are: those were made with clocks that were wrong, or the node was
+// Goal: members connect, and a new node joins, regardless of the validity dates of their
+// certificates. A certificate may have been created with a wrong clock, or its node may have been
 // off for years.
 func TestTrust_AnyDate(t *testing.T) {
 	now := time.Now()
@@ -60,7 +62,8 @@ func TestTrust_AnyDate(t *testing.T) {
 	}
 }
 
-// Goal: what versions look at that go by dates is good for them: certificates have begun long ago, and end years after they were made.
+// Goal: certificates are valid for releases that check dates. Their validity starts in 2000, and
+// ends years after they were issued.
 func TestIdentity_Dates(t *testing.T) {
 	now := time.Date(2040, 1, 1, 0, 0, 0, 0, time.UTC)
 	ca := newAuthority(t, 1)
@@ -107,8 +110,8 @@ func newRenewal(t *testing.T) *renewal {
 	return r
 }
 
-// Goal: a renewal of the authority breaks no connection between members, whichever changes over first, and neither has to: a node that knows nothing of
-// it connects as before, either way.
+// Goal: renewing the CA breaks no connection between members, whichever switches first. A node that
+// does not know of the renewal still connects, in both directions.
 func TestTransport_AuthorityRenewed(t *testing.T) {
 	r := newRenewal(t)
 	one, two := startNode(t, r.before[1]), startNode(t, r.before[2])
@@ -137,15 +140,16 @@ func TestTransport_AuthorityRenewed(t *testing.T) {
 	}
 }
 
-// Goal: who has a copy of the old authority's key is nobody after the renewal, and who has one of the present authority's is not taken for a member whose
-// key is known. Method: an impostor that was connected before the others knew the member's key; then it tries again.
+// Goal: a copy of the old CA's key is useless after a renewal. A copy of the current CA's key
+// cannot impersonate a member whose key is known. Method: an impostor connects before the member's
+// key is known, and then tries again.
 func TestTransport_Impostor(t *testing.T) {
 	r := newRenewal(t)
 	one := startNode(t, r.before[1])
 	impostor := startNode(t, r.old.identity(2))
 	one.SetPeers(map[NodeID]string{2: impostor.addr()})
 	impostor.SetPeers(map[NodeID]string{1: one.addr()})
-	one.seen.awaitEvents(t, "up 2") // nobody could know
+	one.seen.awaitEvents(t, "up 2") // accepted, because the member's key is not known yet
 	known := r.before[1]
 	known.Keys = r.after[1].Keys
 	for _, tt := range []struct {

@@ -13,35 +13,43 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A machine that was cloned with its data directory runs as the same node as the one that it is a copy of. Both have the node's certificate,
-// and each would take the other's connections away, again and again. So both ends of a connection say which run of the program they are, and
-// for how long it has lasted. While an older run of a node is connected, a younger one waits.
+// This file detects cloned nodes. A machine that was cloned together with its data directory runs
+// as the same node as the original. Both have the node's certificate, and each would keep replacing
+// the other's connections. Both ends of a connection therefore send the ID and the age of their
+// instance, which is one run of the agent. While an older instance of a node is connected, a
+// younger one must wait.
 //
-// A restart looks the same for a moment: what the former run leaves behind ends at once, or some 3 s after its host has vanished (tune).
-// A connection that is there for longer is that of a process that continues. So only then there are two: a restart, an address that has changed
-// and a data directory that was restored are never taken for a clone, nor a clone for any of them. (A run is no life of replica/internal/incarnation,
-// which says what a data directory has forgotten, and not who else has it.)
+// A restart looks like a clone for a moment. But the connections of the previous instance close
+// immediately, or about 3 s after its host has vanished (see tune). A connection that lasts longer
+// belongs to a process that is still running, and only then is a duplicate reported. A restart, a
+// changed address or a restored data directory is thus never mistaken for a clone, nor a clone for
+// one of them.
 //
-// Versions that tell no run speak peerALPN alone. They are let in as ever.
+// An instance is not an incarnation (replica/internal/incarnation). An incarnation tells whether a
+// data directory has lost state, and not whether another machine has a copy of it.
+//
+// Releases that do not send an instance offer only peerALPN. They are accepted without this check.
 
-// instanceALPN is peerALPN with a run after each hello:
+// instanceALPN is peerALPN with the sender's instance after each hello. With the statuses taken and
+// twice, the accepting side also appends the older instance's address:
 //
 //	| hello 40 | id 8 | age in ns 8 |  and from the accepting side, with the statuses taken and twice,  | length 1 | address of the older run |
 const instanceALPN = "trinas-peer/1+run"
 
 const (
 	olderPollPeriod = 20 * time.Millisecond
-	olderWaitTime   = 2 * time.Second  // of greetTimeout: how long a younger run's connection waits for the end of an older run's
-	duplicateAfter  = 10 * time.Second // after which two runs that are both there are two processes
-	sameStart       = time.Second      // runs that began so close to each other are ordered by id, or nodes might disagree
+	olderWaitTime   = 2 * time.Second  // how long a younger instance waits for an older one to end; below greetTimeout
+	duplicateAfter  = 10 * time.Second // two instances that coexist for this long are reported as duplicates
+	sameStart       = time.Second      // instances that started closer together are ordered by ID, so that all nodes agree
 )
 
-// established is a connection's state while neither side has ended it (TCP_ESTABLISHED of the kernel's tcp_states.h).
+// established is the kernel's TCP_ESTABLISHED (tcp_states.h), the state of a connection that
+// neither side has closed.
 const established = 1
 
-// instance is one run of a node's program.
+// instance identifies one run of a node's agent.
 type instance struct {
-	id    uint64 // random; 0: it was not told
+	id    uint64 // random; 0 if the peer did not send one
 	began time.Time
 }
 
@@ -56,7 +64,8 @@ func (r instance) append(b []byte) []byte {
 	return binary.LittleEndian.AppendUint64(b, uint64(time.Since(r.began)))
 }
 
-// olderThan orders different runs of a node; false where one of them was not told.
+// olderThan reports whether r started before other. It returns false if they are the same instance,
+// or if one of them is unknown.
 func (r instance) olderThan(other instance) bool {
 	if r.id == 0 || other.id == 0 || r.id == other.id {
 		return false
@@ -67,14 +76,16 @@ func (r instance) olderThan(other instance) bool {
 	return r.id < other.id
 }
 
-// duplicateInstance are two runs of a node of which the younger one has come while the older one was connected.
+// duplicateInstance records that a younger instance of a node has dialled this node while an older
+// one was connected.
 type duplicateInstance struct {
 	younger  uint64
 	since    time.Time
-	reported bool // the handler was
+	reported bool // Handler.Twice has been called
 }
 
-// withInstanceALPN has a dialling side tell its run, where the other one knows what that is.
+// withInstanceALPN makes config prefer instanceALPN, so that instances are exchanged if both sides
+// support it.
 func withInstanceALPN(config *tls.Config) *tls.Config {
 	config.NextProtos = []string{instanceALPN, peerALPN}
 	return config
@@ -84,7 +95,8 @@ func (c *conn) exchangesInstances() bool {
 	return c.tls.ConnectionState().NegotiatedProtocol == instanceALPN
 }
 
-// encodeHello is a hello as it goes over c.
+// encodeHello returns the hello to send on c, followed by this node's instance if the peer supports
+// that.
 func (t *Transport) encodeHello(c *conn, l lane, s status) []byte {
 	b := t.hello(l, s).append(nil)
 	if c.exchangesInstances() {
@@ -93,7 +105,7 @@ func (t *Transport) encodeHello(c *conn, l lane, s status) []byte {
 	return b
 }
 
-// readInstance reads the run that follows a hello.
+// readInstance reads the instance that follows a hello, if the peer sends one.
 func (c *conn) readInstance() error {
 	if !c.exchangesInstances() {
 		return nil
@@ -106,7 +118,9 @@ func (c *conn) readInstance() error {
 	return nil
 }
 
-// readOlderInstance reads where the older run is for which this one has to wait, or end (s).
+// readOlderInstance handles a refusal with the status taken or twice. It reads the address of the
+// older instance of this node, and returns it in an error. For twice, it also tells the handler
+// that this instance must stop.
 func (t *Transport) readOlderInstance(c *conn, s status) error {
 	var length [1]byte
 	if _, err := io.ReadFull(c.in, length[:]); err != nil {
@@ -122,7 +136,8 @@ func (t *Transport) readOlderInstance(c *conn, s status) error {
 	return fmt.Errorf("an agent that has run for longer is connected there as this same node, from %s", older)
 }
 
-// olderInstance is a connection of an older run of a node than r; nil: there is none. mu is held.
+// olderInstance returns an open incoming connection from an instance of node that is older than r,
+// or nil. The caller holds t.mu.
 func (t *Transport) olderInstance(node NodeID, r instance) *conn {
 	for l := beatLane; l <= lanes; l++ {
 		if c := t.incoming[incomingKey{node, l}]; c != nil && c.instance.olderThan(r) && c.isEstablished() {
@@ -132,7 +147,8 @@ func (t *Transport) olderInstance(node NodeID, r instance) *conn {
 	return nil
 }
 
-// checkInstance refuses an answer of a younger run than the one that is connected: what is said to the node is for that one.
+// checkInstance refuses a dialled connection if an older instance of the same node is connected.
+// Messages for the node must go to the older instance.
 func (t *Transport) checkInstance(c *conn) error {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -142,7 +158,8 @@ func (t *Transport) checkInstance(c *conn) error {
 	return nil
 }
 
-// isEstablished reports whether the other side has not ended a connection, as the kernel knows it: who reads from it may be busy with a message for long.
+// isEstablished reports whether the connection is still open. It asks the kernel, because the
+// reader may be busy with a message for a long time before it notices a close.
 func (c *conn) isEstablished() bool {
 	select {
 	case <-c.gone:
@@ -166,7 +183,8 @@ func (c *conn) isEstablished() bool {
 	return err == nil && state == established
 }
 
-// awaitOlderInstance has the connection of a younger run wait for the end of an older one, and refuses it when that does not come.
+// awaitOlderInstance makes an incoming connection wait while an older instance of its node is
+// connected. It refuses the connection if the older instance does not end in time.
 func (t *Transport) awaitOlderInstance(c *conn) error {
 	timeout := time.After(olderWaitTime)
 	for {
@@ -204,11 +222,12 @@ func (t *Transport) awaitOlderInstance(c *conn) error {
 
 func (t *Transport) refuse(c *conn, s status, older *conn) error {
 	at := hostText(older)
-	c.tls.Write(append(append(t.encodeHello(c, c.lane, s), byte(len(at))), at...)) // an error: it has gone
+	c.tls.Write(append(append(t.encodeHello(c, c.lane, s), byte(len(at))), at...)) // an error means that the peer has gone
 	return errCloseQuietly
 }
 
-// endYounger closes what younger runs of c's node have. mu is held.
+// endYounger closes the incoming connections from instances of c's node that are younger than c's.
+// The caller holds t.mu.
 func (t *Transport) endYounger(c *conn) {
 	for l := beatLane; l <= lanes; l++ {
 		if other := t.incoming[incomingKey{c.node, l}]; other != nil && c.instance.olderThan(other.instance) {
@@ -217,7 +236,7 @@ func (t *Transport) endYounger(c *conn) {
 	}
 }
 
-// hostText is the host that a connection comes from.
+// hostText returns the remote host of a connection, cut to 255 bytes.
 func hostText(c *conn) string {
 	addr := c.wire.RemoteAddr().String()
 	if host, _, err := net.SplitHostPort(addr); err == nil {

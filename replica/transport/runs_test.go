@@ -13,7 +13,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// pair is node 1, and two runs of node 2 of which the second is the younger, in a network within the process. What node 1 dials reaches the first.
+// pair holds node 1, and an older and a younger instance of node 2, on an in-process network. Node
+// 1's dials reach the older instance.
 type pair struct {
 	one, older, younger *node
 }
@@ -46,7 +47,8 @@ func (n *node) events() []string {
 
 var members = map[NodeID]string{1: "one"}
 
-// Goal: a clone of a running node takes no connection from it and gets in nowhere; both sides are told once, whichever came first.
+// Goal: a clone of a running node takes over none of its connections, and is refused. The clone and
+// the node that refuses it are each notified once, whichever instance connected first.
 func TestRuns_Clone(t *testing.T) {
 	for _, c := range []struct {
 		name         string
@@ -88,7 +90,8 @@ func TestRuns_Clone(t *testing.T) {
 	}
 }
 
-// Goal: a restart is no clone, be it that the connections of the former run end with it, or seconds later, as when its host has vanished.
+// Goal: a restart is not mistaken for a clone. The previous instance's connections may close
+// immediately, or seconds later, as when its host has vanished.
 func TestRuns_Restart(t *testing.T) {
 	for name, lingers := range map[string]time.Duration{"ends": 0, "vanishes": 5 * time.Second} {
 		t.Run(name, func(t *testing.T) {
@@ -121,8 +124,8 @@ func TestRuns_Restart(t *testing.T) {
 	}
 }
 
-// Goal: a run that has ended does not count as one that is there, also while its last message is still being worked on, as by a log that waits for its
-// disk. Method: real connections.
+// Goal: an instance that has ended does not count as connected, even while the handler is still
+// processing its last message, as when the log waits for its disk. Method: real connections.
 func TestRuns_BusyReader(t *testing.T) {
 	one, two := startPair(t)
 	busy, free := make(chan struct{}), make(chan struct{})
@@ -147,8 +150,9 @@ func TestRuns_BusyReader(t *testing.T) {
 	}
 }
 
-// Goal: a node that is not where it was is found at another address that it may have, and is not looked for elsewhere while it is connected;
-// a change of its own address to where it is connected breaks nothing. Method: virtual time, a network with one address.
+// Goal: a node that has moved is found at an alternative address. Making that address its main
+// address does not break the connection. Method: virtual time, and a network in which only one
+// address works.
 func TestPlaces_Found(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ca := newAuthority(t, 1)
@@ -182,7 +186,7 @@ func TestPlaces_Found(t *testing.T) {
 		if got := one.events(); !slices.Equal(got, []string{"up 2"}) || one.Address(2) != "new" {
 			t.Errorf("events %q, at %s", got, one.Address(2))
 		}
-		one.SetPeers(map[NodeID]string{2: "elsewhere"}) // as its own word would have it
+		one.SetPeers(map[NodeID]string{2: "elsewhere"}) // as if the node had announced another address
 		time.Sleep(time.Second)
 		if one.Connected(2) {
 			t.Error("still connected where it is not wanted")

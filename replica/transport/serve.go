@@ -8,20 +8,21 @@ import (
 	"sync"
 )
 
-// server is the answering half of one connection of the call lane.
+// server is the server side of one connection of the call lane.
 type server struct {
 	t   *Transport
 	c   *conn
 	ctx context.Context // ends with the connection
-	buf []byte          // of whoever writes
+	buf []byte          // owned by the goroutine that is writing
 
-	// budget is what requests take from when they are read until their answers are written: the buffer of
-	// each, and one for its answer. Where there is none, nothing is read.
+	// budget bounds the memory of calls, from when a request is read until its answer is written.
+	// Each call holds the buffer of its request and one for its answer. While the budget is
+	// exhausted, no further request is read.
 	budget window
 
 	mu      sync.Mutex
 	live    map[uint64]*request // unanswered and not cancelled
-	bytes   int                 // of their requests
+	bytes   int                 // the total size of the requests in live
 	answers []*buffer
 	writing bool // a goroutine is writing answers
 	ended   bool
@@ -30,8 +31,8 @@ type server struct {
 type request struct {
 	id     uint64
 	body   *buffer
-	answer int // bytes that its answer may take
-	held   int // what it has of the server's budget
+	answer int // the expected maximum size of its answer
+	held   int // the bytes that it holds in server.budget
 	ctx    context.Context
 	cancel context.CancelFunc
 }
@@ -41,7 +42,7 @@ func (t *Transport) serveCalls(c *conn) error {
 	ctx, cancel := context.WithCancel(t.ctx)
 	s := &server{t: t, c: c, ctx: ctx, live: make(map[uint64]*request)}
 	s.budget.maxCalls = maxCalls
-	t.running.Go(func() { // read may be waiting for space, and not see the end
+	t.running.Go(func() { // read may be waiting for the budget, and would miss the close
 		<-c.gone
 		cancel()
 	})
@@ -74,8 +75,8 @@ func (s *server) read() error {
 	}
 }
 
-// accept reads a request and has it served. The caller bounds its unanswered calls; one that does
-// not is cut off.
+// accept reads a request and starts a goroutine to serve it. The calling node must limit its
+// unanswered calls, and is disconnected if it does not.
 func (s *server) accept(id uint64, size int) error {
 	s.mu.Lock()
 	excess := len(s.live) >= maxCalls || s.bytes+size > maxCallBytes
@@ -92,7 +93,9 @@ func (s *server) accept(id uint64, size int) error {
 	r.answer = callHead + s.t.opt.Handler.AnswerBytes(r.body.b)
 	r.held = cap(r.body.b) + poolRound(r.answer)
 	s.budget.resize(s.t.answeringShare())
-	// A resync fetches more at a time than waiting writes leave free, and those may be waiting for it.
+	// A call with a large answer needs space only for its request, and may overdraw the budget. A
+	// resync fetches more at a time than blocked writes leave free, and those writes may be waiting
+	// for the resync.
 	need := r.held
 	if r.answer > 2*size {
 		need = cap(r.body.b)
@@ -149,8 +152,9 @@ func (s *server) serve(r *request) {
 	s.answer(r, reply)
 }
 
-// answer queues an answer, unless nobody waits for it, and writes what is queued when no other
-// goroutine does: at depth one that saves waking a writer.
+// answer queues an answer, unless the call was cancelled or the connection has ended. It then
+// writes the queued answers itself, unless another goroutine is writing. At queue depth 1, that
+// saves waking a writer.
 func (s *server) answer(r *request, reply *buffer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -175,14 +179,14 @@ func (s *server) answer(r *request, reply *buffer) {
 		err := s.write(batch)
 		s.mu.Lock()
 		if err != nil {
-			s.c.fail(err) // read notices and ends the rest
+			s.c.fail(err) // read then fails, and serveCalls cleans up
 			break
 		}
 	}
 	s.writing = false
 }
 
-// free takes back an answer, and what it had of the budget.
+// free returns an answer's buffer to the pool, and releases the call's part of the budget.
 func (s *server) free(reply *buffer) {
 	held := reply.held
 	s.t.pool.put(reply)

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// One connection is encrypted by one processor and decrypted by one, which limits it to less than a
-// fast network carries. So a group whose entries wait behind another group's on the bulk lane moves
-// to a spare lane. Spare lanes are dialled when they are first needed.
+// A connection is encrypted by one CPU core and decrypted by one, which limits it to less than the
+// bandwidth of a fast network. A group whose entries wait behind another group's on the bulk lane
+// therefore moves to a spare lane. Spare lanes are dialled when they are first needed.
 //
 // They are optional: PeerUp and PeerDown ignore them, and without its spare lane a group uses the bulk
 // lane. At each such change its messages may overtake each other, or be lost. Raft tolerates both.
@@ -27,13 +27,13 @@ type spares struct {
 	// byGroup holds, by group ID modulo its length, 1 + the index of a spare lane, or spareLanes + 1
 	// for the bulk lane itself. 0 means that the group has never had to wait.
 	byGroup  [64]atomic.Int32
-	assigned atomic.Uint32 // lanes are assigned in turn
+	assigned atomic.Uint32 // counts assignments, which are round-robin
 }
 
 type spareLane struct {
 	lane   lane
 	queue  *raftQueue
-	wanted chan struct{} // 1 buffered
+	wanted chan struct{} // capacity 1: a group needs this lane
 }
 
 // choose returns the index of the spare lane for a group's next message, or -1 for the bulk lane.

@@ -93,7 +93,7 @@ func TestSpareLane_NotDialled(t *testing.T) {
 	}
 }
 
-// poll waits for a condition of which the handler hears nothing.
+// poll waits for a condition that causes no handler event.
 func poll(t *testing.T, what string, holds func() bool) {
 	t.Helper()
 	for began := time.Now(); !holds(); time.Sleep(time.Millisecond) {

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// Goal: a writer whose connection does not move keeps little memory of calls that were given up. Method:
-// ten callers with 1 MiB each; the writer takes what it takes, and then all give up.
+// Goal: the writer of a stalled connection holds little memory for abandoned calls. Method: ten
+// callers send 1 MiB each. The writer takes one batch, and then all callers cancel.
 func TestCaller_GivenUp(t *testing.T) {
 	q := newCaller(2, &pool{})
 	q.open(nil)
@@ -44,7 +44,7 @@ func TestCaller_GivenUp(t *testing.T) {
 	if _, cancels := q.take(nil, nil); len(q.waiting) != 0 || len(cancels) != len(requests) {
 		t.Errorf("%d calls still wait, %d of %d are cancelled", len(q.waiting), len(cancels), len(requests))
 	}
-	// A request larger than the bound goes alone.
+	// A request that is larger than takeBytes forms a batch of its own.
 	go q.call(t.Context(), [][]byte{make([]byte, takeBytes+1)})
 	for {
 		if requests, _ := q.take(nil, nil); len(requests) == 1 {

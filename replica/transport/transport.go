@@ -2,9 +2,9 @@
 // over mutual TLS. It manages the connections, their framing, and the certificates that identify
 // the nodes.
 //
-// Raft messages may be lost, in which case Raft resends them. Those that arrive are complete and in
-// order. A call either gets a reply, or fails with an error that says whether the other node may
-// have received it.
+// Raft messages may be lost, in which case Raft resends them. Those that arrive are complete, and
+// in order within their lane. A call either gets a reply, or fails with an error that says whether
+// the other node may have received it.
 //
 // It must never deliver data from a peer whose certificate it has not verified, never block a
 // sender of Raft messages, and never let a queue grow without a bound.
@@ -31,49 +31,58 @@ import (
 // NodeID names a node of the cluster; the same number is its Raft id in every group. 0 is no node.
 type NodeID = uint64
 
-// Message is one Raft message of one group, with the lease fields that ride on heartbeats.
+// Message is one Raft message of one group, with the extra fields that heartbeats carry.
 type Message struct {
 	Group uint64
 	Raft  *raftpb.Message
-	Round int64  // MsgHeartbeat: when the leader sent it, by its own clock; MsgHeartbeatResp: echoed
-	Free  uint64 // MsgHeartbeatResp: bytes the sender's disk can still take; at least 1: 0 is not told
+	Round int64  // MsgHeartbeat: the send time on the leader's clock; MsgHeartbeatResp: echoes it
+	Free  uint64 // MsgHeartbeatResp: the sender's free disk space in bytes, at least 1; 0 if unknown
 	Slow  bool   // MsgHeartbeatResp: the sender's log is slow, and it should not lead
 
-	// Prompt: nothing else is about to be sent. Send then writes it itself, if the connection is idle
-	// and takes it at once; it does not travel.
+	// Prompt is a hint that no further message is about to be sent. Send then writes the message
+	// inline, if the connection is idle and the write does not block. The field is not transmitted.
 	Prompt bool
 }
 
-// Handler is what the transport delivers to. Its methods are called from goroutines of the
-// transport and must not call Transport.Close.
+// Handler receives the transport's messages, calls and events. Its methods run in the transport's
+// goroutines, and must not call Transport.Close.
 type Handler interface {
-	// Raft gets messages in the order in which they were sent on their lane; the lanes of one
-	// peer call it concurrently. All messages found buffered come in one call. The slice is used
-	// again after return; the messages, and the entries' data, belong to the handler.
+	// Raft receives messages in the order in which they were sent on their lane. The lanes of one
+	// peer call it concurrently. Messages that are already buffered are delivered in one batch. The
+	// slice is reused after Raft returns, but the handler owns the messages and their entries'
+	// data.
 	Raft(from NodeID, ms []Message)
-	// Call answers one request by appending to reply, in a goroutine of its own. req may be used until
-	// it returns; reply goes back to the transport with the answer. An error travels as text and
-	// comes out of Transport.Call at the other end as *RemoteError. ctx ends when the caller gives
-	// up or its connection is gone; Call must return soon after.
+	// Call answers one request by appending to reply and returning the result. Each call runs in
+	// its own goroutine. req is valid until Call returns, and the transport owns the result. An
+	// error is sent as text, and Transport.Call returns it on the calling node as a *RemoteError.
+	// ctx is cancelled when the caller abandons the call or the connection closes. Call must then
+	// return soon.
 	Call(ctx context.Context, from NodeID, req []byte, reply []byte) ([]byte, error)
-	// AnswerBytes is about the most that Call will append to answer req, however long that is: memory for
-	// it is set aside before Call is called, and reply has the space.
+	// AnswerBytes estimates the maximum number of bytes that Call will append for req. It must
+	// accept a request of any length. That much memory is reserved before Call runs, and reply has
+	// the capacity for it.
 	AnswerBytes(req []byte) int
 	// PeerUp says that all lanes to node are connected.
 	PeerUp(node NodeID)
-	// PeerDown says that a connection to node was lost, once per PeerUp. refused: connecting
-	// again was refused, so the process is probably gone (a firewall that rejects looks the same).
+	// PeerDown says that a connection to node was lost. It is called once for each PeerUp. refused
+	// means that the attempt to reconnect was refused, so the process is probably gone. A firewall
+	// that rejects connections has the same effect.
 	PeerDown(node NodeID, refused bool)
-	// Twice says that a node runs on two machines, as after one was cloned: on the host older, and on younger, where it has run for less
-	// long and is let in by nobody. node is this one itself: it is the younger, and must stop. Once for each of them.
+	// Twice says that a node runs on two machines, for example after a machine was cloned. older
+	// and younger are the hosts of the two instances. All nodes refuse the younger one. If node is
+	// this node, then this is the younger instance and must stop; younger is then empty. Twice is
+	// called once for each younger instance.
 	Twice(node NodeID, older, younger string)
 }
 
-// RemovalHandler is what a Handler may be, too: it knows who was a member once.
+// RemovalHandler is an optional extension of Handler, which lets a node learn that it was removed
+// from the cluster.
 type RemovalHandler interface {
-	// Farewell is what a node is told that has a certificate of the cluster and is no peer: at most 4 KiB; nil: it may be one soon.
+	// Farewell returns the message, of at most 4 KiB, for a node that has a valid certificate but
+	// is not a peer. It returns nil if the node may be about to become a member.
 	Farewell(node NodeID) []byte
-	// Dismissed is told a farewell, by a peer to which this node is none. Nothing comes of that connection, and Tried is false until it returns.
+	// Dismissed receives the farewell message of a peer that does not count this node as a member.
+	// The connection is then closed. The dial does not count for Tried until Dismissed returns.
 	Dismissed(by NodeID, farewell []byte)
 }
 
@@ -86,37 +95,38 @@ type Options struct {
 	Log      *slog.Logger // nil: nothing is logged
 	// PeerName names another node in the log. nil: the log has its ID.
 	PeerName func(NodeID) string
-	// Join answers the request of a node that is not a member yet and has no certificate: nothing
-	// is known about who asks. Its error travels as text. nil: joins are refused.
+	// Join answers the request of a node that is not a member yet. That node has no certificate, so
+	// the request is unauthenticated. An error is sent as text. If Join is nil, joins are refused.
 	Join func(ctx context.Context, remote net.Addr, request []byte) ([]byte, error)
 
-	// What is kept in memory, at most: messages queued for one other node (default 32 MiB), and the
-	// requests of all other nodes that are being answered, with their answers (default 64 MiB; each node
-	// has an equal part). One message, and one request of each node, may be larger.
+	// QueueBytes limits the memory of the messages that are queued for one peer (default 32 MiB).
+	// AnsweringBytes limits the memory of the incoming requests that are being served, including
+	// their answers (default 64 MiB). It is divided equally among the peers. A single message, and
+	// a single request of each peer, may exceed these limits.
 	QueueBytes, AnsweringBytes int
 
-	// Dial and Listener replace the TCP network, for tests and for sockets made by others. Dial's
-	// error matches syscall.ECONNREFUSED when nobody listens.
+	// Dial and Listener replace the TCP network, for tests and for sockets that were created
+	// elsewhere. Dial's error must match syscall.ECONNREFUSED if nothing listens at addr.
 	Dial     func(ctx context.Context, addr string) (net.Conn, error)
 	Listener net.Listener
 
-	// BindLater leaves the address Listen free until Bind, which must precede SetPeers and Addr.
+	// BindLater defers listening until Bind is called. Bind must precede SetPeers and Addr.
 	BindLater bool
 }
 
-// Limits of the protocol and of what is kept in memory.
+// Limits of the protocol, and of memory use.
 const (
 	MaxFrameBytes = 16 << 20 // one frame: a Raft message, a request or an answer, with its header
 	MaxJoinBytes  = 64 << 10 // a join's request
 
 	MaxJoinAnswerBytes = 1 << 20
 
-	beatQueueBytes  = 1 << 20  // the same for its beat lane
+	beatQueueBytes  = 1 << 20  // queued for one peer's beat lane
 	maxCalls        = 1024     // unanswered calls to one peer; more wait
 	maxCallBytes    = 64 << 20 // bytes of their requests
 	maxJoins        = 4        // joins answered at once
 	maxBatch        = 256      // messages in one Handler.Raft
-	maxBatchBytes   = 4 << 20  // bytes of frames in one Handler.Raft, but for the last
+	maxBatchBytes   = 4 << 20  // bytes of frames in one Handler.Raft, not counting the last frame
 	flushBytes      = 256 << 10
 	dialTimeout     = time.Second
 	greetTimeout    = 3 * time.Second // TLS handshake and hello
@@ -124,7 +134,7 @@ const (
 	hintTimeout     = 250 * time.Millisecond // after a loss: how long PeerDown waits for a refusal
 	minBackoff      = 50 * time.Millisecond
 	maxBackoff      = 250 * time.Millisecond
-	steadyAfter     = time.Second // a connection that lived so long is redialled without delay
+	steadyAfter     = time.Second // a connection that lasted this long is redialled without delay
 	quickRedials    = 3           // short-lived connections in a row that are redialled without delay
 	unackedTimeout  = 2 * time.Second
 	keepAliveIdle   = time.Second
@@ -157,8 +167,8 @@ func (e *RemoteError) Error() string {
 	return fmt.Sprintf("node %d: %s", e.Node, e.Text)
 }
 
-// Transport is one node's end of all connections of its cluster. Its methods may be called
-// concurrently.
+// Transport holds one node's connections to the other nodes of its cluster. Its methods may be
+// called concurrently.
 type Transport struct {
 	opt         Options
 	log         *slog.Logger
@@ -172,17 +182,17 @@ type Transport struct {
 	instance    instance
 	fallbacks   fallbackLinks
 	queueDelays [MaxLinks]atomic.Int64 // see SetQueueDelay
-	ended       atomic.Bool            // the handler was told to stop
+	ended       atomic.Bool            // the handler was told that this is a duplicate instance
 	joins       chan struct{}          // a slot per join being answered
 
 	mu               sync.RWMutex
 	closed           bool
-	open             bool // SetPeers was called: connections are taken in
+	open             bool // SetPeers was called, so connections are accepted
 	peers            map[NodeID]*peer
 	retired          map[NodeID]<-chan struct{} // closed when the node's last dropped peer has ended
 	incoming         map[incomingKey]*conn
 	duplicates       map[NodeID]*duplicateInstance
-	loggedNonMembers map[NodeID]bool // nodes without membership that were logged since the last SetPeers
+	loggedNonMembers map[NodeID]bool // non-members whose refusal was logged since the last SetPeers
 }
 
 type incomingKey struct {
@@ -190,8 +200,8 @@ type incomingKey struct {
 	lane lane
 }
 
-// Listen opens the node's end. Other nodes can connect from now on, and wait: they are answered, and dialled, once SetPeers has
-// named peers.
+// Listen creates the node's transport. Other nodes can connect from then on, but their connections
+// wait. The transport accepts and dials connections only after the first SetPeers.
 func Listen(opt Options) (*Transport, error) {
 	if opt.Handler == nil {
 		return nil, errors.New("transport: no handler")
@@ -253,9 +263,10 @@ func (t *Transport) Bind() (err error) {
 // Addr is the address that the transport listens on.
 func (t *Transport) Addr() net.Addr { return t.listener.Addr() }
 
-// SetPeers names all other nodes and their addresses "host:port". Connections to nodes that are connected at
-// their address stay; those of nodes that are gone are dropped, and such nodes are refused from
-// now on. An entry for the node itself is ignored. The handler is called from the first SetPeers on.
+// SetPeers sets all other nodes and their addresses ("host:port"). A node keeps its connections
+// unless it is connected at an address other than its new one. Nodes that are no longer listed are
+// disconnected, and are refused from then on. An entry for this node is ignored. The handler is not
+// called before the first SetPeers.
 func (t *Transport) SetPeers(addrs map[NodeID]string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -290,8 +301,9 @@ func (t *Transport) SetPeers(addrs map[NodeID]string) {
 	}
 }
 
-// SetIdentity changes what this node shows, and whom it takes for whom. Connections stay, but for those to who would not be let in
-// any more. An error: id does not hold together, and nothing has changed.
+// SetIdentity replaces this node's certificates, and the CA and keys that it trusts. It closes only
+// the connections to peers that would no longer be accepted. If id is inconsistent, it returns an
+// error and changes nothing.
 func (t *Transport) SetIdentity(id Identity) error {
 	if id.Node != t.opt.Self || id.Cluster != t.opt.Identity.Cluster {
 		return fmt.Errorf("transport: the new identity is node %d's of cluster %s", id.Node, id.Cluster)
@@ -316,9 +328,10 @@ func (t *Transport) SetIdentity(id Identity) error {
 	return nil
 }
 
-// Send queues Raft messages for a node and never blocks. It reports whether any was dropped, as
-// the node is not connected or its queue is full; messages that were queued may be lost all the
-// same. The messages and what they point to must not change any more.
+// Send queues Raft messages for a node, and never blocks. It reports whether it dropped any
+// message, for example because the node is not connected or its queue is full. Queued messages may
+// still be lost. The caller must not modify the messages, or the data that they refer to,
+// afterwards.
 func (t *Transport) Send(to NodeID, ms []Message) (dropped bool) {
 	p := t.peer(to)
 	if p == nil {
@@ -327,11 +340,12 @@ func (t *Transport) Send(to NodeID, ms []Message) (dropped bool) {
 	return p.send(ms)
 }
 
-// Call sends parts, joined, as one request and returns the answer, which belongs to the caller, who may
-// give it to Free.
-// The parts' memory is the caller's again on return. It waits while too many calls to the node
-// are unanswered. Errors: ErrNotConnected (nothing was sent), ErrBroken (outcome unknown),
-// ctx.Err() (outcome unknown), ErrTooLarge, or the other node's *RemoteError.
+// Call sends the concatenated parts as one request, and returns the answer. The caller owns the
+// answer, and may pass it to Free. It may reuse the parts once Call has returned. Call waits while
+// the node has too many unanswered calls.
+//
+// The error is ErrNotConnected (nothing was sent), ErrBroken (outcome unknown), ctx.Err() (outcome
+// unknown), ErrTooLarge, or the other node's *RemoteError.
 func (t *Transport) Call(ctx context.Context, to NodeID, parts ...[]byte) ([]byte, error) {
 	p := t.peer(to)
 	if p == nil {
@@ -340,8 +354,8 @@ func (t *Transport) Call(ctx context.Context, to NodeID, parts ...[]byte) ([]byt
 	return p.calls.call(ctx, parts)
 }
 
-// Free takes the memory of an answer back, for another one; nobody may use it any more. An answer that is
-// never given to it is left to the garbage collector.
+// Free returns an answer's memory to the pool. The answer must not be used afterwards. Calling Free
+// is optional, because the garbage collector frees the other answers.
 func (t *Transport) Free(answer []byte) { t.pool.put(&buffer{b: answer}) }
 
 // Connected reports whether all lanes to the node are connected.
@@ -362,7 +376,8 @@ func (t *Transport) Reached(by NodeID) bool {
 	return true
 }
 
-// Tried reports whether the node was dialled since it became a peer, with or without success.
+// Tried reports whether a dial to the node has succeeded, or all its addresses have been tried,
+// since it became a peer. It returns true for a node that is not a peer.
 func (t *Transport) Tried(node NodeID) bool {
 	p := t.peer(node)
 	return p == nil || p.tried.Load()
@@ -377,7 +392,7 @@ func (t *Transport) Close() error {
 	t.mu.Unlock()
 	var err error
 	if first && t.listener != nil {
-		err = t.listener.Close() // before the connections, so that who dials again is refused
+		err = t.listener.Close() // first, so that a peer that redials is refused
 	}
 	if first {
 		t.stop()
@@ -386,30 +401,33 @@ func (t *Transport) Close() error {
 	return err
 }
 
-// answeringShare is what one node's requests may take while they are being answered.
+// answeringShare returns one peer's part of Options.AnsweringBytes.
 func (t *Transport) answeringShare() int {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.opt.AnsweringBytes / max(1, len(t.peers))
 }
 
-// AlsoAt names further addresses at which a node may be: they are dialled in turn with its own while it is not connected. An address is
-// only a hint. Whoever answers there has to show that node's certificate.
+// AlsoAt sets alternative addresses for a node. While the node is not connected, they are dialled
+// in rotation with its main address. An address is only a hint: the server there must still present
+// that node's certificate.
 func (t *Transport) AlsoAt(node NodeID, addrs []string) {
 	if p := t.peer(node); p != nil {
 		p.addressList.setAlternatives(addrs)
 	}
 }
 
-// Use moves all traffic for a node to one of its addresses. It does nothing where the traffic is there already. If the node is lost at that
-// address, the others are dialled in turn again.
+// Use moves all traffic for a node to one of its addresses. It does nothing if the traffic already
+// uses that address. If the node becomes unreachable there, all addresses are dialled in rotation
+// again.
 func (t *Transport) Use(node NodeID, addr string) {
 	if p := t.peer(node); p != nil {
 		p.use(addr)
 	}
 }
 
-// Address is where a node is dialled, or connected; "" for one that SetPeers has not named.
+// Address returns the address at which a node is being dialled or is connected. It returns "" for a
+// node that SetPeers has not listed.
 func (t *Transport) Address(node NodeID) string {
 	if p := t.peer(node); p != nil {
 		return p.addressList.current()

@@ -17,9 +17,9 @@ import (
 // receiver is held up at its first message, so that the others are buffered when it continues.
 func TestTransport_Order(t *testing.T) { testOrder(t, func(uint64) bool { return false }) }
 
-// Goal: messages that the sender writes itself keep their place among the others, also when the socket
-// takes only a part of one; Send does not wait for it. Method: the same with prompt messages, all of them
-// and every third.
+// Goal: messages that Send writes inline stay in order with the others, even if the socket accepts
+// only part of one. Send does not block. Method: as in TestTransport_Order, with Prompt set on all
+// messages, and on every third.
 func TestTransport_Prompt(t *testing.T) {
 	t.Run("all", func(t *testing.T) { testOrder(t, func(uint64) bool { return true }) })
 	t.Run("some", func(t *testing.T) { testOrder(t, func(i uint64) bool { return i%3 == 0 }) })
@@ -39,8 +39,8 @@ func TestTransport_Prompt(t *testing.T) {
 	}
 }
 
-// Goal: what the socket did not take of a prompt message follows without another Send. Method: the
-// receiver is held up until one is cut.
+// Goal: if the socket accepts only part of a prompt message, the rest follows without another Send.
+// Method: the receiver blocks until a write is partial.
 func TestTransport_PromptCut(t *testing.T) {
 	one, two := startPair(t)
 	release := make(chan struct{})
@@ -54,7 +54,7 @@ func TestTransport_PromptCut(t *testing.T) {
 			t.Fatal("dropped before the socket was full")
 		}
 		q.mu.Lock()
-		cut = q.rest || q.writing // its goroutine is at it already
+		cut = q.rest || q.writing // the lane's goroutine may already be sending the rest
 		q.mu.Unlock()
 	}
 	close(release)
@@ -92,7 +92,7 @@ func testOrder(t *testing.T, prompt func(i uint64) bool) {
 	}
 }
 
-// Goal: every type of message travels, those with a snapshot too, and local ones do not.
+// Goal: every type of message is delivered, including snapshots. Raft's local messages are dropped.
 func TestTransport_Types(t *testing.T) {
 	one, two := startPair(t)
 	for i, m := range sampleMessages() {
@@ -156,8 +156,8 @@ func TestTransport_Bounds(t *testing.T) {
 	}
 }
 
-// Goal: a node that goes and comes back is seen going (refused, as its process is gone) and
-// coming, and gets messages again.
+// Goal: a node that restarts is reported as down (refused, because its process is gone) and then as
+// up, and receives messages again.
 func TestTransport_Restart(t *testing.T) {
 	ca := newAuthority(t, 1)
 	one := startNode(t, ca.identity(1))
@@ -191,7 +191,8 @@ func TestTransport_Restart(t *testing.T) {
 	}
 }
 
-// Goal: a lost connection to a process that lives is no refusal, is reported once, and repaired.
+// Goal: a lost connection to a running process is reported once, not as refused, and is
+// reconnected.
 func TestTransport_ConnectionLost(t *testing.T) {
 	one, two := startPair(t)
 	two.mu.Lock()
@@ -207,7 +208,8 @@ func TestTransport_ConnectionLost(t *testing.T) {
 	}
 }
 
-// Goal: SetPeers keeps what stays, drops what goes, and refuses who is no member.
+// Goal: SetPeers keeps the connections of remaining nodes, closes those of removed nodes, and
+// refuses non-members.
 func TestTransport_SetPeers(t *testing.T) {
 	ca := newAuthority(t, 1)
 	one, two, three := startNode(t, ca.identity(1)), startNode(t, ca.identity(2)), startNode(t, ca.identity(3))
@@ -232,10 +234,10 @@ func TestTransport_SetPeers(t *testing.T) {
 	})
 	one.SetPeers(nil)
 	one.Close()
-	one.SetPeers(all) // changes nothing any more
+	one.SetPeers(all) // has no effect after Close
 }
 
-// Goal: a node that gets a new address is dialled there, by the same calls in order.
+// Goal: a node that gets a new address is dialled there, and the handler's events stay in order.
 func TestTransport_NewAddress(t *testing.T) {
 	ca := newAuthority(t, 1)
 	one := startNode(t, ca.identity(1))

@@ -12,13 +12,14 @@ import (
 	"strings"
 )
 
-// ALPN protocols: they tell members from nodes that ask to become one, on one port.
+// The ALPN protocols distinguish members from joining nodes on the same port.
 const (
 	peerALPN = "trinas-peer/1"
 	joinALPN = "trinas-join/1"
 )
 
-// trust is an Identity made ready: what the node shows, and how it checks what others show.
+// trust is a parsed Identity. It holds the certificates that this node presents, and the CA and
+// keys with which it verifies other nodes.
 type trust struct {
 	cluster ClusterID
 	ca      *x509.Certificate
@@ -54,11 +55,15 @@ func newTrust(id Identity) (*trust, error) {
 	return t, nil
 }
 
-// verify checks the certificates that another node has shown, and returns which node that is. want 0: any.
+// verify checks the certificates that another node has presented, and returns that node's ID. If
+// want is not 0, the node must have that ID.
 //
-// The handshake has proved that it has the key of the first. Whose key that is says Identity.Keys, or a certificate for it by the CA.
-// Dates say nothing: who is a member is what the cluster's log says, and a node that was off for years, or whose
-// clock was wrong when it joined, is still one.
+// The TLS handshake has proved that the node has the key of the first certificate. Identity.Keys
+// tells which node that key belongs to. For a node that is not listed there, a certificate from the
+// CA tells it.
+//
+// Validity dates are ignored, because the cluster's log defines the membership. A node remains a
+// member even if it was off for years, or if its clock was wrong when it joined.
 func (t *trust) verify(shown []*x509.Certificate, want NodeID) (NodeID, error) {
 	if len(shown) == 0 {
 		return 0, errors.New("no certificate shown")
@@ -85,8 +90,8 @@ func (t *trust) verify(shown []*x509.Certificate, want NodeID) (NodeID, error) {
 	return node, nil
 }
 
-// Accepts says why a node with this identity does not let in one that shows what other does; nil: it does. For networks that
-// stand in for this one in tests.
+// Accepts returns nil if a node with this identity would accept a node with the identity other, and
+// the reason otherwise. It is for the simulated networks of tests.
 func (id Identity) Accepts(other Identity) error {
 	t, err := newTrust(id)
 	if err != nil {
@@ -103,7 +108,8 @@ func (id Identity) Accepts(other Identity) error {
 	return err
 }
 
-// signed looks for a certificate by the CA that says of the first one's key what that says: a node shows its former ones too.
+// signed checks that the CA has signed one of the certificates with the same key and URI as the
+// first. That need not be the first itself, because a node also presents its former certificates.
 func (t *trust) signed(shown []*x509.Certificate) (err error) {
 	roots := x509.NewCertPool()
 	roots.AddCert(t.ca)
@@ -111,7 +117,7 @@ func (t *trust) signed(shown []*x509.Certificate) (err error) {
 		if !bytes.Equal(cert.RawSubjectPublicKeyInfo, shown[0].RawSubjectPublicKeyInfo) || len(cert.URIs) != 1 || cert.URIs[0].String() != shown[0].URIs[0].String() {
 			continue
 		}
-		at := cert.NotBefore // a time inside of both lives
+		at := cert.NotBefore // a time at which both certificates are valid
 		if t.ca.NotBefore.After(at) {
 			at = t.ca.NotBefore
 		}
@@ -131,15 +137,15 @@ func baseConfig(alpn string) *tls.Config {
 		MinVersion:                  tls.VersionTLS13,
 		NextProtos:                  []string{alpn},
 		SessionTicketsDisabled:      true,
-		DynamicRecordSizingDisabled: true, // whole records from the first byte: fewer of them
+		DynamicRecordSizingDisabled: true, // full-size records from the start, and so fewer records
 	}
 }
 
-// dialConfig expects one node.
+// dialConfig returns a TLS configuration that accepts only the given node.
 func (t *trust) dialConfig(node NodeID) *tls.Config {
 	config := baseConfig(peerALPN)
 	config.Certificates = []tls.Certificate{t.own}
-	config.InsecureSkipVerify = true // names are no host names: VerifyConnection checks them
+	config.InsecureSkipVerify = true // certificates have no host names; VerifyConnection checks them
 	config.VerifyConnection = func(s tls.ConnectionState) error {
 		_, err := t.verify(s.PeerCertificates, node)
 		return err
@@ -147,7 +153,8 @@ func (t *trust) dialConfig(node NodeID) *tls.Config {
 	return config
 }
 
-// listenConfig expects any node of the cluster, or one that asks to join.
+// listenConfig returns a TLS configuration that accepts any node of the cluster, and nodes that
+// want to join.
 func (t *trust) listenConfig() *tls.Config {
 	peers := withInstanceALPN(baseConfig(peerALPN))
 	peers.Certificates = []tls.Certificate{t.own}
@@ -173,14 +180,15 @@ func (t *trust) listenConfig() *tls.Config {
 	return config
 }
 
-// joinConfig expects any node whose chain ends in the CA with the fingerprint (hex SHA-256).
+// joinConfig returns a TLS configuration that accepts any node whose chain ends in the CA with the
+// given fingerprint (hex SHA-256).
 func joinConfig(fingerprint string) (*tls.Config, error) {
 	want, err := hex.DecodeString(strings.TrimSpace(fingerprint))
 	if err != nil || len(want) != sha256.Size {
 		return nil, fmt.Errorf("CA fingerprint %q is not 64 hex digits: copy it from the cluster", fingerprint)
 	}
 	config := baseConfig(joinALPN)
-	config.InsecureSkipVerify = true // the fingerprint says whom to trust: VerifyConnection
+	config.InsecureSkipVerify = true // VerifyConnection checks the fingerprint instead
 	config.VerifyConnection = func(s tls.ConnectionState) error {
 		if s.NegotiatedProtocol != joinALPN {
 			return foreignError("what answers there speaks TLS, but is no trinas agent: use the address that trinas status " +
@@ -191,7 +199,8 @@ func joinConfig(fingerprint string) (*tls.Config, error) {
 	return config, nil
 }
 
-// foreignError: what answered a join is not of the cluster that the fingerprint names.
+// foreignError means that the server that answered a join does not belong to the cluster with the
+// expected fingerprint.
 type foreignError string
 
 func (e foreignError) Error() string { return string(e) }

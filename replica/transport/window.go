@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// window bounds the unanswered calls to one node, or of one node, in number and in bytes. Who comes first
-// gets in first. A call that is alone gets in, however large it is.
+// window bounds the number and the bytes of the unanswered calls to or from one node. Waiters are
+// admitted in FIFO order. If no other call is in flight, a call is admitted regardless of its size.
 type window struct {
 	maxCalls, maxBytes int
 
@@ -20,14 +20,14 @@ type window struct {
 type waiter struct {
 	bytes int
 	need  int           // the part of bytes that has to fit
-	in    chan struct{} // closed when the waiter is in
+	in    chan struct{} // closed when the waiter is admitted
 }
 
 // enter waits for space.
 func (w *window) enter(ctx context.Context, bytes int) error { return w.overdraw(ctx, bytes, bytes) }
 
-// overdraw is enter, but waits only until need bytes fit. Others then wait while the bound is exceeded, so
-// at most one call exceeds it.
+// overdraw is like enter, but waits only until need bytes fit. Other calls then wait while the
+// limit is exceeded, so at most one call exceeds it.
 func (w *window) overdraw(ctx context.Context, bytes, need int) error {
 	w.mu.Lock()
 	if len(w.waiters) == 0 && w.fits(need) {
@@ -53,11 +53,11 @@ func (w *window) overdraw(ctx context.Context, bytes, need int) error {
 		w.calls--
 		w.bytes -= bytes
 	}
-	w.admit() // who stood behind a large call may fit
+	w.admit() // calls that waited behind a large one may now fit
 	return ctx.Err()
 }
 
-// leave gives back what enter took.
+// leave releases a call that enter or overdraw has admitted.
 func (w *window) leave(bytes int) {
 	w.mu.Lock()
 	w.calls--
@@ -66,7 +66,7 @@ func (w *window) leave(bytes int) {
 	w.mu.Unlock()
 }
 
-// resize changes the most bytes.
+// resize changes the limit on bytes.
 func (w *window) resize(maxBytes int) {
 	w.mu.Lock()
 	w.maxBytes = maxBytes

@@ -16,42 +16,48 @@ import (
 // recordHeaderBytes is the header of a TLS record (RFC 8446 §5.1): type, version, length.
 const recordHeaderBytes = 5
 
-// wire is what lies under a TLS connection: it gathers written records until they are flushed and
-// reads many records at once, for TLS itself would do one system call for each record of 16 KiB.
-// As it hands records to TLS one at a time, it knows whether a whole one has arrived already.
+// wire is the buffered connection beneath TLS. crypto/tls would make one system call for each
+// record of 16 KiB. wire instead collects written records until they are flushed, and reads many
+// records at once. It passes the records to TLS one at a time, and so knows whether a complete one
+// has arrived.
 type wire struct {
 	net.Conn
 
-	// Reading: one goroutine at a time, which is TLS's own rule.
+	// The state for reading needs no lock, because TLS reads from one goroutine at a time.
 	in         []byte
 	start, end int // unread bytes: in[start:end]
-	left       int // bytes of the current record not handed over yet
+	left       int // bytes of the current record that TLS has not read yet
 
-	mu      sync.Mutex // TLS writes alerts from whichever goroutine finds the fault
+	mu      sync.Mutex // guards writing, because TLS may send an alert from any goroutine
 	out     []byte
 	holding bool
 	// fallbacks is nil if the connection is never limited (fallback.go).
 	fallbacks  *fallbackLinks
 	listenAddr string
 
-	// flushNow's; raw is nil where the connection is no socket. try is made once, so that a call
-	// allocates nothing.
+	// These fields belong to flushNow. raw is nil if the connection is not a socket. try is created
+	// once, so that flushNow does not allocate.
 	raw     syscall.RawConn
 	try     func(fd uintptr) bool
 	sent    int
 	sendErr error
 }
 
-// wireWriteBytes bounds what is held back from one write to the network. Less costs more system calls. With more the other side
-// waits, which could be deciphering already: 1 MiB takes 640 to 760 µs with nothing held back, 620 to 680 with 128 KiB, and 720 to
-// 860 with 256 KiB; as a call's answer 905 to 990, 680 to 800, and 670 to 900.
+// wireWriteBytes is the most that is buffered for one write to the network. A smaller buffer costs
+// more system calls. A larger one delays the receiver, which could already be decrypting. The
+// measured times for 1 MiB, in µs:
+//
+//	buffer    as a message   as a call's answer
+//	none      640 to 760     905 to 990
+//	128 KiB   620 to 680     680 to 800
+//	256 KiB   720 to 860     670 to 900
 const wireWriteBytes = 128 << 10
 
 // newWire makes a wire that reads up to readBytes ahead.
 func newWire(raw net.Conn, readBytes int) *wire {
 	w := &wire{Conn: raw, in: make([]byte, readBytes)}
 	if socket, ok := raw.(syscall.Conn); ok {
-		w.raw, _ = socket.SyscallConn() // fails when it is closed, which the first use tells
+		w.raw, _ = socket.SyscallConn() // fails only if it is closed, which the first use reports
 	}
 	w.try = func(fd uintptr) bool {
 		w.sent, w.sendErr = unix.Write(int(fd), w.out)
@@ -60,7 +66,7 @@ func newWire(raw net.Conn, readBytes int) *wire {
 	return w
 }
 
-// Read returns bytes of one record only.
+// Read returns bytes of at most one TLS record.
 func (w *wire) Read(p []byte) (int, error) {
 	for w.left == 0 && w.end-w.start < recordHeaderBytes || w.start == w.end {
 		if err := w.fill(); err != nil {
@@ -100,7 +106,7 @@ func (w *wire) ready() bool {
 	return w.left == 0 && buffered >= recordHeaderBytes && buffered >= w.recordBytes()
 }
 
-// Write sends p, or keeps it when the writer holds.
+// Write sends p. Between hold and flush, it buffers p instead.
 func (w *wire) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -113,13 +119,13 @@ func (w *wire) Write(p []byte) (int, error) {
 		}
 	}
 	w.out = append(w.out, p...)
-	if !w.holding { // behind what flushNow has left
+	if !w.holding { // p follows the bytes that flushNow left unsent
 		return len(p), w.flushLocked()
 	}
 	return len(p), nil
 }
 
-// hold gathers what is written until flush.
+// hold makes Write buffer its data until the next flush.
 func (w *wire) hold() {
 	w.mu.Lock()
 	w.holding = true
@@ -133,7 +139,8 @@ func (w *wire) flush() error {
 	return w.flushLocked()
 }
 
-// flushNow is flush as far as the socket takes it without waiting; the next flush sends the rest.
+// flushNow sends as much of the buffer as the socket accepts without blocking, and reports whether
+// that was all. The next flush sends the rest.
 func (w *wire) flushNow() (all bool, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -163,7 +170,7 @@ func (w *wire) flushLocked() error {
 	return err
 }
 
-// dialTCP is the real network.
+// dialTCP is the default for Options.Dial.
 func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	dialer := net.Dialer{Control: func(_, _ string, socket syscall.RawConn) error { return avoidBBR(socket) }}
 	return dialer.DialContext(ctx, "tcp", addr)

@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// BenchmarkAppend: synced appends on the real disk below $TMPDIR, so many in flight at a time;
-// compacted as a checkpoint would.
+// BenchmarkAppend measures synced appends on the real disk below $TMPDIR, at several queue depths.
+// It compacts the log as checkpoints would.
 func BenchmarkAppend(b *testing.B) {
 	for _, size := range []int{4 << 10, 1 << 20} {
 		for _, depth := range []int{1, 16, 64} {
@@ -42,7 +42,7 @@ func benchmarkAppend(b *testing.B, size, depth int) {
 		}
 		<-available
 	}
-	all := make([]raftpb.Entry, b.N) // made outside of the measurement: Raft's, not the log's
+	all := make([]raftpb.Entry, b.N) // not measured, because Raft allocates the entries
 	lists := make([]*raftpb.Entry, b.N)
 	for i := range all {
 		all[i] = raftpb.Entry{Index: new(uint64(i + 1)), Term: new(uint64(1)), Data: data}
@@ -86,8 +86,9 @@ func BenchmarkEntries(b *testing.B) {
 	}
 }
 
-// BenchmarkOpen: a log of 1 GiB of 4 KiB entries opened after a crash, on the real disk below $TMPDIR; nothing of it is in
-// memory. Unsealed: as a version without segments' indexes left it.
+// BenchmarkOpen measures opening a log with 1 GiB of 4 KiB entries after a crash, on the real disk
+// below $TMPDIR and with a cold page cache. "unsealed" is the log of a release without segment
+// indexes.
 func BenchmarkOpen(b *testing.B) {
 	d := disk.OS(b.TempDir())
 	l, err := Open(d, Options{}, nil)

@@ -6,7 +6,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// cacheCost is about what an entry takes in memory.
+// cacheCost estimates the memory that an entry uses.
 func cacheCost(e *raftpb.Entry) int64 { return int64(len(e.Data)) + 160 }
 
 // uncache drops the n oldest entries from the cache; g.mu is held.
@@ -20,8 +20,9 @@ func (g *Group) uncache(n int) {
 	g.log.cached.Add(-freed)
 }
 
-// evict drops cached entries, those oldest in the log first, when they take too much memory. It
-// drops a sixteenth more than it must, so as not to look at all groups for each frame.
+// evict shrinks the cache if it exceeds Options.CacheBytes. It drops the entries that are oldest in
+// the log first. It goes a sixteenth below the limit, so that it need not scan all groups after
+// every frame.
 func (l *Log) evict() {
 	if l.cached.Load() <= l.opt.CacheBytes {
 		return
@@ -40,7 +41,7 @@ func (l *Log) evict() {
 			}
 		}
 		if oldest == nil {
-			return // what counts is in groups that were removed meanwhile
+			return // the remaining bytes belong to groups that were removed meanwhile
 		}
 		oldest.uncacheTo(second, limit)
 	}
@@ -56,7 +57,9 @@ func (g *Group) oldestCached() uint64 {
 	return g.refs[len(g.refs)-len(g.cached)].position()
 }
 
-// uncacheTo drops cached entries up to a position (empty entries share one), until all groups' take no more than limit.
+// uncacheTo drops the group's cached entries up to and including a log position. It stops early
+// once the cache of all groups is within limit. The position is inclusive because empty entries
+// share theirs with the next entry.
 func (g *Group) uncacheTo(position uint64, limit int64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -16,17 +16,17 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// model is what a log must hold: what every step so far has made of it.
+// model is the expected content of a log, which results from applying steps.
 type model map[uint64]*modelGroup
 
 type modelGroup struct {
 	hard    hardState
 	base    uint64 // of the last Reset
 	last    uint64
-	floor   uint64            // compacted up to here at some time: never cut below
+	floor   uint64            // the highest index ever compacted; entries up to it are never truncated
 	terms   map[uint64]uint64 // of every index since the base, compacted or not, and of the base
 	data    map[uint64]string
-	commits []uint64 // every commit index since the last synced one, and that
+	commits []uint64 // the last synced commit index, and all later ones
 }
 
 func (m model) clone() model {
@@ -46,7 +46,7 @@ func (m model) group(id uint64) *modelGroup {
 	return m[id]
 }
 
-// step is the smallest thing that a crash keeps whole or loses whole.
+// step is a change that is atomic in a crash.
 type step func(m model)
 
 // crashRun is a series of runs of a log over one disk, each ended by a crash or a Close.
@@ -55,23 +55,25 @@ type crashRun struct {
 	seed  uint64
 	rng   *rand.Rand
 	mem   *disk.Mem
-	now   model  // when everything queued is done
-	sure  model  // what the last run left
+	now   model  // the state once all queued steps are done
+	sure  model  // the state that the previous run left
 	steps []step // of this run
 	acked atomic.Int64
 	term  uint64
 
-	indexed int // segments that were not read after crashes
+	indexed int // the number of segments loaded from their indexes after crashes
 }
 
 var crashOptions = Options{SegmentBytes: 64 << 10, CacheBytes: 20 << 10}
 
 var errKilled = errors.New("the process is killed")
 
-// run opens the log, does random things until crashAt operations of the disk have passed (or all
-// things are done), crashes or closes, opens again and checks. It reports whether crashAt was
-// reached. Some runs end by the kill of the process alone; the machine then crashes after the
-// check, which must not lose what the log has just shown.
+// run opens the log and performs the given number of random actions. It crashes at disk operation
+// number crashAt, or otherwise closes the log. It then reopens and verifies the log, and reports
+// whether crashAt was reached.
+//
+// Some runs kill only the process. The machine then crashes after the verification, which must not
+// lose anything that the reopened log has exposed.
 func (c *crashRun) run(crashAt, things int) bool {
 	ops, crashed, killed := atomic.Int64{}, atomic.Bool{}, c.rng.IntN(3) == 0
 	c.steps, c.sure = nil, c.now.clone()
@@ -119,7 +121,7 @@ func (c *crashRun) run(crashAt, things int) bool {
 	return reached
 }
 
-// something queues one random thing.
+// something queues one random action.
 func (c *crashRun) something(l *Log) {
 	id := c.rng.Uint64N(3) + 1
 	if c.now[id] == nil && id == 3 && c.rng.IntN(4) > 0 {
@@ -134,7 +136,7 @@ func (c *crashRun) something(l *Log) {
 	case n < 85:
 		c.wait(l)
 		last, _ := g.LastIndex()
-		if last = min(last, m.last); last > m.base { // a log that has failed may still have what was to be cut
+		if last = min(last, m.last); last > m.base { // a failed log may still hold entries that the model has truncated
 			index := last - c.rng.Uint64N(min(4, last-m.base))
 			if index > m.floor {
 				m.floor = index
@@ -151,7 +153,7 @@ func (c *crashRun) something(l *Log) {
 		c.steps = append(c.steps, func(m model) { m.group(id).reset(index, term) })
 		m.reset(index, term)
 		g.Reset(index, term, c.done(len(c.steps)))
-	case id == 3: // ids are never used again: this group is done for in this run
+	case id == 3: // only group 3 is ever removed
 		c.steps = append(c.steps, func(m model) { delete(m, id) })
 		delete(c.now, id)
 		g.Remove(nil)
@@ -183,7 +185,8 @@ func setCommit(id, commit uint64, synced bool) step {
 	}
 }
 
-// append queues entries, now and then over the end of those that are there, sometimes with a vote.
+// append queues entries. Sometimes they replace existing entries, and sometimes a vote comes with
+// them.
 func (c *crashRun) append(l *Log, g *Group, m *modelGroup) {
 	id := g.ID()
 	from := m.last + 1
@@ -235,7 +238,7 @@ func (c *crashRun) queue(l *Log, a Append, steps ...step) {
 	}
 }
 
-// done makes the Done of what ends with so many steps.
+// done returns a Done callback that marks the given number of steps as acknowledged.
 func (c *crashRun) done(steps int) func(error) {
 	return func(err error) {
 		if err != nil {
@@ -254,8 +257,8 @@ func (c *crashRun) wait(l *Log) {
 	<-answered
 }
 
-// verify opens the log after the run and finds the number of steps, at least those acknowledged,
-// that explains all of it.
+// verify reopens the log, and checks that its content equals the model after some prefix of the
+// steps. That prefix must include all acknowledged steps.
 func (c *crashRun) verify() {
 	c.indexed += sameUnread(c.t, c.mem.FS(), crashOptions)
 	l, err := Open(c.mem.FS(), crashOptions, nil)
@@ -280,7 +283,7 @@ func (c *crashRun) verify() {
 		}
 		c.steps[n](m)
 	}
-	for id, g := range m { // continue from what is there
+	for id, g := range m { // continue from the recovered state
 		h := l.Group(id).HardState()
 		g.hard = hardState{h.GetTerm(), h.GetVote(), h.GetCommit()}
 		g.commits = nil
@@ -288,7 +291,8 @@ func (c *crashRun) verify() {
 	c.now = m
 }
 
-// sameUnread makes sure that a log is the same whether its sealed segments are read or not. It returns how many need not.
+// sameUnread checks that replaying a log gives the same state with and without its segments'
+// indexes. It returns the number of segments that were loaded from their indexes.
 func sameUnread(t *testing.T, files disk.FS, opt Options) int {
 	t.Helper()
 	read := func(whole bool) *Log {
@@ -314,7 +318,7 @@ func sameUnread(t *testing.T, files disk.FS, opt Options) int {
 	return l.indexed
 }
 
-// differs says how the log is not what the model says; nil when it is.
+// differs describes a difference between the log and the model, or returns nil.
 func (m model) differs(l *Log) error {
 	for _, id := range l.Groups() {
 		if m[id] == nil && l.Group(id).HardState() != nil {
@@ -368,8 +372,9 @@ func newCrashRun(t *testing.T, seed uint64) *crashRun {
 	}
 }
 
-// Goal: whatever was acknowledged survives any crash, and what was not vanishes only from the end.
-// Method: random work over several runs of one disk, each crashed at a random operation of it.
+// Goal: all acknowledged changes survive any crash, and unacknowledged ones are lost only from the
+// end. Method: random work over several runs on one disk, each of which crashes at a random disk
+// operation.
 func TestLog_CrashAtRandom(t *testing.T) {
 	seeds := uint64(150)
 	if testing.Short() {
@@ -388,8 +393,8 @@ func TestLog_CrashAtRandom(t *testing.T) {
 	}
 }
 
-// The same with a crash before each operation of the disk in turn, which is also after the one
-// before it: the first run of a log, and a later one, with recycled segments.
+// Goal: as in TestLog_CrashAtRandom. Method: a crash before each disk operation in turn, both in a
+// log's first run and in a later run with recycled segments.
 func TestLog_CrashAtEachOperation(t *testing.T) {
 	for at, reached := 1, true; reached; at++ {
 		reached = newCrashRun(t, 7).run(at, 25)

@@ -17,7 +17,7 @@ import (
 	"trinas/replica/disk"
 )
 
-// image is what a disk holds, by name.
+// image holds the contents of a disk's files, by name.
 type image map[string][]byte
 
 func save(t *testing.T, d disk.FS) image {
@@ -27,7 +27,7 @@ func save(t *testing.T, d disk.FS) image {
 	for _, name := range names {
 		f, err := d.Open(name, disk.ReadOnly)
 		if errors.Is(err, fs.ErrNotExist) {
-			continue // a spare segment of a log that is open: it has got its number since
+			continue // the open log has renamed this new segment meanwhile
 		}
 		must(t, err)
 		info, err := f.Stat()
@@ -56,7 +56,7 @@ func (img image) load(t testing.TB) disk.FS {
 	return d
 }
 
-// withoutSeals is the log as versions before the segments' indexes would have left it.
+// withoutSeals returns the log as a release without segment indexes would have written it.
 func (img image) withoutSeals() image {
 	without := image{}
 	for name, b := range img {
@@ -75,7 +75,8 @@ type frame struct {
 	records []record
 }
 
-// frames lists the frames of a log's segments in order, whatever they say.
+// frames returns the frames of a log's segments in order, without checking that they are
+// consistent.
 func frames(t *testing.T, img image) (all []frame) {
 	for _, name := range slices.Sorted(maps.Keys(img)) {
 		num, ok := segmentNumber(name)
@@ -94,14 +95,14 @@ func frames(t *testing.T, img image) (all []frame) {
 	return all
 }
 
-// longLog makes a log of some segments, with entries 1 to 40 in group 1, and tells where its last
-// frame, which holds entry 40 and nothing else, is.
+// longLog creates a log of several segments, with entries 1 to 40 in group 1. It also returns the
+// segment and the offset of the last frame, which holds only entry 40.
 func longLog(t *testing.T) (img image, tail string, lastFrame int64) {
 	d := disk.NewMem(1).FS()
 	l := open(t, d, Options{SegmentBytes: small})
 	for i := range uint64(40) {
 		if i == 39 {
-			must(t, do(l, Append{Group: l.Group(2), Entries: entries(1, 1, 1, 6000)})) // no new segment after it
+			must(t, do(l, Append{Group: l.Group(2), Entries: entries(1, 1, 1, 6000)})) // so that entry 40 does not start a segment
 			lastFrame, tail = l.w.tail.end, segmentName(l.w.tail.num)
 		}
 		must(t, do(l, Append{Group: l.Group(1), Entries: entries(i+1, i+1, 1, 6000)}))
@@ -111,11 +112,11 @@ func longLog(t *testing.T) (img image, tail string, lastFrame int64) {
 		t.Fatal("the last frame starts a segment: change the sizes")
 	}
 	img = save(t, d)
-	delete(img, indexName) // as a crash leaves it: the log is read whole
+	delete(img, indexName) // as after a crash, so that the log is replayed
 	return img, tail, lastFrame
 }
 
-// holds opens the log and returns the last entry of group 1 when all up to it are good.
+// holds opens the log, checks all entries of group 1, and returns the index of the last one.
 func holds(t *testing.T, d disk.FS) (uint64, error) {
 	l, err := Open(d, Options{SegmentBytes: small}, nil)
 	if err != nil {
@@ -138,9 +139,9 @@ func holds(t *testing.T, d disk.FS) (uint64, error) {
 	return last, nil
 }
 
-// Goal: no damage loses anything acknowledged in silence, but for the last frame, which cannot be
-// told from one that a crash tore. Method: one byte changed, anywhere in a log, with its segments' indexes and
-// without.
+// Goal: no corruption silently loses acknowledged data. The exception is the last frame, where
+// corruption looks like a torn write. Method: one byte is changed anywhere in a log, with and
+// without segment indexes.
 func TestOpen_Damage(t *testing.T) {
 	img, tail, lastFrame := longLog(t)
 	testDamage(t, img, tail, lastFrame)
@@ -204,8 +205,9 @@ func TestOpen_MissingSegment(t *testing.T) {
 	}
 }
 
-// Goal: a last frame that was durable is not taken for one that a crash tore, where anything tells: after a clean stop the log's
-// index, and for a segment's first frame the index of the segment before. Else it is cut, and the journal says so.
+// Goal: a damaged last frame is not mistaken for a torn write if there is evidence that it was
+// durable. The evidence is the file "index" after a clean shutdown, or the previous segment's index
+// for a segment's first frame. Without evidence the frame is discarded, and that is logged.
 func TestOpen_LastFrameDamaged(t *testing.T) {
 	damaged := func(img image, name string, off int64, message string) {
 		t.Helper()
@@ -245,7 +247,7 @@ func TestOpen_LastFrameDamaged(t *testing.T) {
 		img[tail][off+at] ^= 1
 	}
 
-	gone := maps.Clone(img) // with all after it
+	gone := maps.Clone(img) // without the tail and all later segments
 	for name := range gone {
 		if name >= tail && name != indexName {
 			delete(gone, name)
@@ -260,8 +262,9 @@ func TestOpen_LastFrameDamaged(t *testing.T) {
 	damaged(img, tail, 0, "with which the segment began")
 }
 
-// A lost vote leaves no hole in the indexes: only the frame numbers tell. In a sealed segment it is not
-// missed: the next segment begins with it.
+// Goal: the loss of a frame that holds only a vote is detected. It leaves no gap in the entries, so
+// only the frame numbers reveal it. In a sealed segment with an index the loss is harmless, because
+// the next segment's first frame repeats the vote.
 func TestOpen_LostVote(t *testing.T) {
 	d := disk.NewMem(1).FS()
 	l := open(t, d, Options{SegmentBytes: small})
@@ -285,7 +288,7 @@ func TestOpen_LostVote(t *testing.T) {
 	}
 }
 
-// Frames that are whole, and say what no log could.
+// Goal: frames with valid checksums but impossible content are reported as damage.
 func TestOpen_Nonsense(t *testing.T) {
 	one := record{kind: kindEntry, group: 1, index: 1, term: 1}
 	for name, recs := range map[string][]record{
@@ -305,8 +308,8 @@ func TestOpen_Nonsense(t *testing.T) {
 	}
 }
 
-// Goal: a log whose base sinks, as earlier versions wrote it (TestLog_CompactDuringRoll), is not damaged: the largest
-// base counts, and goes into what is written from then on.
+// Goal: a log in which the base decreases, as earlier releases could write it
+// (TestLog_CompactDuringRoll), is not damaged. The highest base applies, also to later frames.
 func TestOpen_BaseSinks(t *testing.T) {
 	at := func(base, last uint64) record {
 		return record{kind: kindState, group: 1, index: base, term: base + 10, hard: hardState{3, 1, last}, last: last}
@@ -327,7 +330,7 @@ func TestOpen_BaseSinks(t *testing.T) {
 	if term, err := g.Term(5); bounds(g) != "6-6" || term != 15 || err != nil || g.Bytes() != slotBytes+5 {
 		t.Fatalf("entries %s, %d bytes, base of term %d, %v", bounds(g), g.Bytes(), term, err)
 	}
-	for i := range uint64(4) { // on into the next segment
+	for i := range uint64(4) { // continue into the next segment
 		must(t, do(l, Append{Group: g, Entries: entries(7+i, 7+i, 16, 20000)}))
 	}
 	must(t, l.Close())
@@ -338,7 +341,7 @@ func TestOpen_BaseSinks(t *testing.T) {
 	}
 }
 
-// A segment that is cut short (restored from a bad copy) has lost its end.
+// Goal: a truncated segment, as from a bad copy, is reported as damage.
 func TestOpen_ShortSegment(t *testing.T) {
 	img, _, _ := longLog(t)
 	img[segmentName(2)] = img[segmentName(2)][:small/2]
@@ -346,8 +349,8 @@ func TestOpen_ShortSegment(t *testing.T) {
 	want(t, err, ErrDamaged)
 }
 
-// Goal: a tail that has lost acknowledged frames with its end does not pass for one that a crash has
-// torn. One that has lost only unused space opens.
+// Goal: a truncated tail that has lost acknowledged frames is not mistaken for a torn write. A tail
+// that has lost only unused space opens.
 func TestOpen_ShortTail(t *testing.T) {
 	img, tail, lastFrame := longLog(t)
 	whole := img[tail]
@@ -400,8 +403,8 @@ func TestOpen_SegmentOfAnotherLog(t *testing.T) {
 	want(t, err, ErrDamaged)
 }
 
-// What looks like a later frame, in the data of an entry, is none: only a frame with this log's id
-// and segment number is. And one that has them, after a hole, is proof of damage.
+// Goal: entry data that resembles a later frame is ignored, unless it has this log's ID and the
+// segment's number. A later frame that has both, after a gap, proves damage.
 func TestOpen_FramesAfterTheEnd(t *testing.T) {
 	img, tail, lastFrame := longLog(t)
 	end := lastFrame + 2*disk.BlockBytes
@@ -432,7 +435,7 @@ func TestOpen_FramesAfterTheEnd(t *testing.T) {
 	}
 }
 
-// An entry that goes bad while the log is open is an error for whoever reads it.
+// Goal: an entry that is corrupted while the log is open fails when it is read.
 func TestGroup_EntriesDamaged(t *testing.T) {
 	d := disk.NewMem(1).FS()
 	l := open(t, d, Options{SegmentBytes: small, CacheBytes: 1})

@@ -27,8 +27,8 @@ const (
 	endBytes   = 32
 )
 
-// RecordEnd has the number of the newest durable frame written to the file "end", if it has
-// changed. It does not wait for the disk.
+// RecordEnd asks the preparer to write the number of the newest durable frame to the file "end", if
+// that number has changed. It does not wait for the disk.
 func (l *Log) RecordEnd() {
 	frame := l.durableFrame.Load()
 	l.mu.Lock()
@@ -39,7 +39,7 @@ func (l *Log) RecordEnd() {
 	}
 }
 
-// writeEnd writes the file "end". l.mu is held before and after.
+// writeEnd writes the file "end". The caller holds l.mu, which is released during the I/O.
 func (l *Log) writeEnd() {
 	l.endWritten = l.endWanted
 	b := encodeEnd(l.id, l.endWanted)

@@ -6,13 +6,13 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// ref is where an entry's data is: 24 bytes for each entry that the log holds.
+// ref locates an entry's data in the log. Memory holds one ref of 24 bytes for each retained entry.
 type ref struct {
 	term     uint64
 	segment  uint32
-	place    uint32 // of the data, from the start of the segment
+	place    uint32 // the offset of the data in the segment
 	crc      uint32 // of the data
-	sizeForm uint32 // length of the data in the low 24 bits, form above
+	sizeForm uint32 // the length of the data in the low 24 bits, the form in the high 8
 }
 
 const refBytes = 24 // in memory
@@ -27,12 +27,16 @@ func (r ref) form() uint8 { return uint8(r.sizeForm >> 24) }
 // position orders refs by their place in the log.
 func (r ref) position() uint64 { return uint64(r.segment)<<32 | uint64(r.place) }
 
-// logBytes is the space that the entry takes in the log, or would without an indirect entry.
+// logBytes returns the space that the entry takes in the log. For an indirect entry, it is the
+// space that the full entry would take.
 func (r ref) logBytes() int64 { return slotBytes + int64(r.size()) }
 
-// The form of an entry keeps what protobuf tells apart and the data does not say, so that an entry
-// read back has the same encoded size as the one that was appended: bits 0 to 5 hold the type plus
-// one (0: not set), bit 7 says that Data is set. Bit 6, of a ref, says that the log holds an indirect entry.
+// An entry's form is a byte that holds its type, and records which protobuf fields are set. With
+// it, an entry that is read back has the same encoded size as the one that was appended.
+//
+//	bits 0 to 5   the type plus one, or 0 if Type is not set
+//	bit 6         in a ref only: the log holds an indirect entry
+//	bit 7         Data is set
 const (
 	formType     = 0x3f
 	formIndirect = 0x40
@@ -54,7 +58,7 @@ func formOf(e *raftpb.Entry) (uint8, bool) {
 	return form, true
 }
 
-// entryOf makes the entry that formOf was given. Data is kept, not copied.
+// entryOf rebuilds an entry from its ref and its data. It does not copy data.
 func entryOf(index uint64, r ref, data []byte) *raftpb.Entry {
 	e := &raftpb.Entry{Term: new(r.term), Index: new(index)}
 	if t := r.form() & formType; t != 0 {
@@ -66,8 +70,8 @@ func entryOf(index uint64, r ref, data []byte) *raftpb.Entry {
 	return e
 }
 
-// protoBytes is what proto.Size gives for the entry, without having it: the unit of the limit
-// that raft.Storage's Entries obeys.
+// protoBytes returns the entry's proto.Size without reading the entry. That is the unit of the size
+// limit of raft.Storage's Entries.
 func (r ref) protoBytes(index uint64) uint64 {
 	n := 2 + varintBytes(r.term) + varintBytes(index)
 	if r.form()&formType != 0 {

@@ -13,7 +13,7 @@ import (
 	"trinas/replica/disk"
 )
 
-// A failed write, and a failed sync, are final.
+// Goal: a failed write or sync stops the log permanently.
 func TestLog_FailureIsFinal(t *testing.T) {
 	for _, failing := range []string{"writesync", "sync"} {
 		mem := disk.NewMem(1)
@@ -44,9 +44,10 @@ func TestLog_FailureIsFinal(t *testing.T) {
 	}
 }
 
-// Goal: a log without space waits, which is no failure, and does not count as hanging; with space it continues where it was. Nothing is
-// acknowledged before it is durable. Method: the disk has no space for another segment, or for a frame in one that was made before, as with
-// file systems that write nothing in place, there also for a user's quota.
+// Goal: a log without free space waits, and counts as neither failed nor hung. It resumes once
+// there is space, and acknowledges nothing before it is durable. Method: there is no space for a
+// new segment, or none for a frame in a preallocated segment. The latter happens on copy-on-write
+// file systems, when the pool is full or a quota is reached.
 func TestLog_FullDisk(t *testing.T) {
 	mem := disk.NewMem(1)
 	mem.SetSpace(small - 1)
@@ -106,7 +107,8 @@ func testFullLog(t *testing.T, fault error) {
 	}
 }
 
-// Goal: a log that waits for space can be closed, and has what was acknowledged when it is opened again, also after a crash.
+// Goal: a log that waits for space can be closed. When it is reopened, also after a crash, it has
+// all acknowledged entries.
 func TestLog_FullAndClosed(t *testing.T) {
 	for _, crash := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -137,7 +139,7 @@ func TestLog_FullAndClosed(t *testing.T) {
 	}
 }
 
-// Goal: a caller that would write an entry itself is not the one that waits for free space.
+// Goal: WriteInline never blocks its caller on a full disk.
 func TestLog_FullAndInline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := disk.NewMem(1)
@@ -155,7 +157,7 @@ func TestLog_FullAndInline(t *testing.T) {
 	})
 }
 
-// stuckJournal takes nothing until release is closed.
+// stuckJournal is a log output that blocks until release is closed.
 type stuckJournal struct{ asked, release chan bool }
 
 func (j stuckJournal) Write(b []byte) (int, error) {
@@ -167,8 +169,8 @@ func (j stuckJournal) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Goal: a journal that takes nothing, since its disk hangs, does not hold up the log when there is something to say.
-// Method: one index cannot be written, or one segment not be made.
+// Goal: a system journal that blocks, because its disk hangs, does not block the write-ahead log
+// when that logs a warning. Method: one index cannot be written, or one segment cannot be created.
 func TestLog_JournalHangs(t *testing.T) {
 	for failing, fault := range map[string]error{"writesync": syscall.EIO, "preallocate": syscall.ENOSPC} {
 		t.Run(failing, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { testJournalHangs(t, failing, fault) }) })
@@ -182,7 +184,7 @@ func testJournalHangs(t *testing.T, failing string, fault error) {
 	must(t, err)
 	defer l.Close()
 	defer close(journal.release)
-	failed := false // by the preparer only
+	failed := false // used only by the preparer
 	mem.OnOp(func(op, _ string, off, n int64) error {
 		if op == failing && off+n == small && !failed {
 			failed = true

@@ -12,10 +12,10 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// Limits of the format. One frame holds at most maxFrameBytes of records, or one record that is
-// larger, and besides at most one state record for each group.
+// Limits of the format. A frame holds up to maxFrameBytes of records, or a single larger record. In
+// addition, it holds at most one state record for each group.
 const (
-	MaxEntryBytes = 8 << 20 // most bytes of one entry's Data; less with small segments, see Options
+	MaxEntryBytes = 8 << 20 // the maximum length of an entry's Data; less with small segments, see Options
 	maxFrameBytes = 1 << 20
 
 	magic        = "trinaWAL"
@@ -42,10 +42,13 @@ const (
 //	| zeros to the next multiple of disk.BlockBytes                                       |
 //	+-------------------------------------------------------------------------------------+
 //
-// Log id is drawn once for each log: frames of another log, or bytes of a guest that look like a
-// frame, never pass for ours. Segment tells what a recycled file held before from what it holds
-// now. Frame counts the frames of the whole log, without gaps. Each record has a CRC of its own, for
-// reading back: one over the whole frame besides would read all data twice.
+// The log id is random for each log. Frames of another log, and guest data that resembles a frame,
+// are therefore never mistaken for this log's frames. The segment number distinguishes current
+// frames from those of a recycled file's previous use. The frame number counts the frames of the
+// whole log, without gaps.
+//
+// Each record has its own CRC, so that it can be checked when it is read alone. There is no
+// additional CRC over the whole frame, because that would need a second pass over all data.
 type header struct {
 	logID   uint64
 	segment uint64
@@ -54,15 +57,15 @@ type header struct {
 	records uint32
 }
 
-// kind says what a record is. The numbers are on disk: never reuse one.
+// kind is the type of a record. The numbers are stored on disk, so never reuse one.
 type kind uint8
 
 const (
-	kindEntry    kind = 1 // one Raft entry; cuts what the group has from its index on
+	kindEntry    kind = 1 // one Raft entry; replaces the group's entries from its index on
 	kindState    kind = 2 // index, term: the group's base; data: state
-	kindReset    kind = 3 // index, term: the new base; the group has no entries any more
-	kindRemove   kind = 4 // the group is gone
-	kindIndirect kind = 5 // as kindEntry; data: indirectentry.go
+	kindReset    kind = 3 // index, term: the new base; discards all of the group's entries
+	kindRemove   kind = 4 // removes the group
+	kindIndirect kind = 5 // like kindEntry; for the data, see indirectentry.go
 )
 
 // record is one record of a frame. Its slot in the table:
@@ -84,31 +87,31 @@ const (
 //	+-------+-------+-------+-------+
 type record struct {
 	kind  kind
-	form  uint8 // entry: what formOf gives
+	form  uint8 // for an entry: the result of formOf
 	group uint64
 	index uint64
 	term  uint64
 	crc   uint32
-	place uint32 // of the data, from the start of the frame
-	data  []byte // entry
+	place uint32 // the offset of the data in the frame
+	data  []byte // for an entry: its data
 	hard  hardState
 	last  uint64
 
-	damaged bool // the reader's: the data does not match its CRC
+	damaged bool // set when reading: the data does not match its CRC
 
-	owner *Group        // the writer's: whose it is
-	entry *raftpb.Entry // the writer's: what to cache
+	owner *Group        // set when writing: the record's group
+	entry *raftpb.Entry // set when writing: the entry to cache
 }
 
 // hardState is raftpb.HardState by value.
 type hardState struct{ term, vote, commit uint64 }
 
 var (
-	castagnoli = crc32.MakeTable(crc32.Castagnoli) // a table, never written to
+	castagnoli = crc32.MakeTable(crc32.Castagnoli) // read-only
 
 	// ErrNewerFormat says that a newer trinas wrote the log.
 	ErrNewerFormat = errors.New("written in a newer format: install the trinas version that wrote it")
-	// ErrDamaged says that the log has lost something in its middle that it had said is durable.
+	// ErrDamaged says that the log has lost or corrupted data that it had reported as durable.
 	ErrDamaged = errors.New("the write-ahead log is damaged: keep this node stopped, the others have " +
 		"the data; look at the disk, and bring back the file as it was if there is a copy; else put a new node in its place " +
 		"(trinas node replace, on another node)")
@@ -123,7 +126,7 @@ func (r *record) dataBytes() int {
 	return len(r.data)
 }
 
-// frameBytes is the space that a frame with so many bytes of table and data takes.
+// frameBytes returns the size on disk of a frame whose table and data take payload bytes.
 func frameBytes(payload int) int {
 	return (headerBytes + payload + disk.BlockBytes - 1) &^ (disk.BlockBytes - 1)
 }
@@ -137,7 +140,8 @@ func payloadBytes(recs []record) int {
 	return n
 }
 
-// encodeFrame fills buf, which has the frame's exact length, and notes each record's CRC and place.
+// encodeFrame encodes a frame into buf, which must have the frame's exact length. It sets crc and
+// place in each record.
 func encodeFrame(buf []byte, h header, recs []record) {
 	le := binary.LittleEndian
 	table := headerBytes + slotBytes*len(recs)
@@ -195,11 +199,12 @@ func zeroBlocksWritten(frame []byte) (n int, known bool) {
 	return n - 1, n > 0
 }
 
-// sumBytes is what copySum takes at a time: so little stays in a processor's cache.
+// sumBytes is the chunk size of copySum. It is small enough to stay in the CPU cache.
 const sumBytes = 16 << 10
 
-// copySum copies from into to, of the same length, and returns its CRC. Piece by piece, so that what was just read
-// for the one is at hand for the other: 0.12 ms of processor time for 1 MiB instead of 0.21.
+// copySum copies from into to, which has the same length, and returns the data's CRC. It works in
+// chunks, so that each chunk is still in the CPU cache for the checksum. That takes 0.12 ms of CPU
+// time for 1 MiB instead of 0.21.
 func copySum(to, from []byte) (crc uint32) {
 	for len(from) > 0 {
 		n := min(len(from), sumBytes)
@@ -210,8 +215,8 @@ func copySum(to, from []byte) (crc uint32) {
 	return crc
 }
 
-// decodeHeader reads a header without its CRC, which needs the table. Room is how many bytes the
-// file has from here on.
+// decodeHeader decodes a frame header. It does not check the CRC, which also covers the table.
+// available is the number of bytes from the header to the end of the file.
 func decodeHeader(b []byte, available int64) (header, error) {
 	le := binary.LittleEndian
 	if len(b) < headerBytes || string(b[:8]) != magic {
@@ -236,7 +241,8 @@ func decodeHeader(b []byte, available int64) (header, error) {
 	return h, nil
 }
 
-// tableBytes is the length of header and table: what the frame's CRC covers.
+// tableBytes returns the length of the header and the table. The frame's CRC covers the bytes up to
+// there.
 func (h header) tableBytes() int { return headerBytes + slotBytes*int(h.records) }
 
 // checkTable checks the frame's CRC; b holds header and table.
@@ -247,7 +253,8 @@ func checkTable(b []byte, h header) error {
 	return nil
 }
 
-// decodeFrame checks the whole frame in b and appends its records, whose data stays in b, to recs.
+// decodeFrame checks the whole frame in b, and appends its records to recs. The records' data
+// aliases b.
 func decodeFrame(b []byte, h header, recs []record) ([]record, error) {
 	before := len(recs)
 	recs, err := decodeRecords(b, h, recs)

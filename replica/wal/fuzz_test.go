@@ -10,7 +10,7 @@ import (
 	"trinas/replica/disk"
 )
 
-// sampleFrame has one record of each kind.
+// sampleFrame returns a frame with reset, entry, state and remove records.
 func sampleFrame() []byte {
 	recs := []record{
 		{kind: kindReset, group: 1, index: 4, term: 2},
@@ -31,8 +31,8 @@ func reseal(b []byte) {
 	}
 }
 
-// FuzzFrame: no bytes make the decoder panic or read outside of them, and what it accepts encodes
-// to the same frame.
+// Goal: no input makes the decoder panic or read out of bounds, and every frame that it accepts
+// encodes to the same bytes.
 func FuzzFrame(f *testing.F) {
 	f.Add(sampleFrame())
 	f.Add(sampleFrame()[:headerBytes])
@@ -49,7 +49,7 @@ func FuzzFrame(f *testing.F) {
 		}
 		again := make([]byte, frameBytes(payloadBytes(recs)))
 		encodeFrame(again, h, recs)
-		for i := range recs { // the bytes of a slot that are for later may be anything
+		for i := range recs { // a slot's reserved bytes may have any value
 			clear(b[headerBytes+slotBytes*i+34:][:6])
 		}
 		if len(recs) > 0 { // the decoder does not check the count of zero blocks

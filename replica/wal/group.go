@@ -10,54 +10,58 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// Group is one Raft group's part of the log. It implements the log half of raft.Storage: Entries,
-// Term, FirstIndex and LastIndex, which show what is durable and nothing else. Safe for
+// Group is one Raft group's part of the log. It implements the log methods of raft.Storage:
+// Entries, Term, FirstIndex and LastIndex. They expose only durable entries. It is safe for
 // concurrent use.
 type Group struct {
 	log *Log
 	id  uint64
 
-	next next // the writer's
+	next next // owned by the writer
 
-	mu       sync.Mutex // guards below; never held across I/O
+	mu       sync.Mutex // guards the fields below; never held across I/O
 	hard     hardState
-	unsaved  uint64 // how much of hard.commit waits for the next frame
+	unsaved  uint64 // how far hard.commit is ahead of the durable commit index
 	base     uint64 // entries up to here are no longer needed; FirstIndex-1
 	baseTerm uint64
-	// refs hold the entries [first, last] that are in the log. Invariant: first-1 <= base <= last:
-	// entries from first to base stay until the disk knows the base (a state record), since a
-	// restart needs them until then. While Open replays, first-1 may be above base, when older
-	// segments are already freed.
+	// refs locates the entries [first, last] that are in the log.
+	//
+	// Invariant: first-1 <= base <= last. The entries from first to base are kept until a state
+	// record has made the base durable, because a restart needs them until then. During the replay
+	// in Open, first-1 may be above base if older segments have been freed.
 	first  uint64
 	refs   []ref
-	cached []*raftpb.Entry // of the last len(cached) refs
+	cached []*raftpb.Entry // the entries of the last len(cached) refs
 	bytes  int64           // logBytes of entries above base
 }
 
-// next is what a group will be once all that has been queued is durable. Only the writer uses it.
+// next is the state that a group will have once all staged records are durable. Only the writer
+// uses it.
 type next struct {
 	hard           hardState
 	reset          bool // a Reset to base and baseTerm is not durable yet
 	base, baseTerm uint64
 	last           uint64
-	leastCommit    uint64 // of SaveCommit, which may overtake appends
+	leastCommit    uint64 // the minimum commit index, set by SaveCommit, which may overtake appends
 	dirty          bool   // the next frame must hold a state record
-	removed        bool   // nothing may follow
-	err            error  // the group was used wrongly and takes nothing more
+	removed        bool   // the group is removed, and accepts no further records
+	err            error  // set after an invalid use of the group, which then refuses appends
 
-	// saved is the base that the log holds. What begins a segment repeats it: base may have moved on
-	// (Compact) while the frame that goes there waits with an older one, and must not sink.
+	// saved is the durable base, and savedTerm is its term. A new segment's first frame repeats
+	// this base instead of the current one. Compact may have advanced the current base while the
+	// next frame, already staged with an older base, waits for that segment. The base must never
+	// decrease in the log.
 	saved, savedTerm uint64
 }
 
 func newGroup(l *Log, id uint64) *Group { return &Group{log: l, id: id, first: 1} }
 
-// ID returns the number that the group was made with.
+// ID returns the group's ID.
 func (g *Group) ID() uint64 { return g.id }
 
 func (g *Group) last() uint64 { return g.first - 1 + uint64(len(g.refs)) }
 
-// HardState returns the hard state, nil when there has never been one.
+// HardState returns the hard state, or nil if none was ever stored.
 func (g *Group) HardState() *raftpb.HardState {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -69,21 +73,23 @@ func (g *Group) HardState() *raftpb.HardState {
 	}
 }
 
-// FirstIndex returns the index of the first entry that Entries gives, one above the base.
+// FirstIndex returns the index of the first entry that Entries can return, which is the base plus
+// one.
 func (g *Group) FirstIndex() (uint64, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.base + 1, nil
 }
 
-// LastIndex returns the index of the last durable entry, the base's when there is none.
+// LastIndex returns the index of the last durable entry, or the base if there is no entry.
 func (g *Group) LastIndex() (uint64, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.last(), nil
 }
 
-// Term returns the term of entry i, from the base on. raft.ErrCompacted, raft.ErrUnavailable.
+// Term returns the term of entry i. It returns raft.ErrCompacted if i is below the base, and
+// raft.ErrUnavailable if i is above LastIndex.
 func (g *Group) Term(i uint64) (uint64, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -105,8 +111,8 @@ func (g *Group) Bytes() int64 {
 	return g.bytes
 }
 
-// BytesAfter returns how many bytes of the log the entries after index take, counted up to a limit. What has
-// been compacted counts as the limit.
+// BytesAfter returns the log space that the entries after index take, but at most limit. It returns
+// limit if some of them have been compacted.
 func (g *Group) BytesAfter(index uint64, limit int64) (n int64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -129,8 +135,9 @@ func (g *Group) LastOutside(keepBytes int64) uint64 {
 	return g.first - 1 + uint64(sort.Search(len(g.refs), func(i int) bool { return g.refs[i].segment >= kept }))
 }
 
-// Compact says that entries up to index (at most LastIndex) are no longer needed. FirstIndex
-// becomes index+1 at once, Term(index) stays known, and segments that nobody needs are freed.
+// Compact declares that the entries up to index, at most LastIndex, are no longer needed.
+// FirstIndex becomes index+1 immediately, and Term(index) stays available. Segments that no group
+// needs are freed in the background.
 func (g *Group) Compact(index uint64) {
 	g.mu.Lock()
 	index = min(index, g.last())
@@ -143,16 +150,17 @@ func (g *Group) Compact(index uint64) {
 	g.log.enqueue(item{op: opCompact, group: g})
 }
 
-// Reset is queued as Append is: the log becomes empty with the base (index, term), for a new
-// volume or an installed snapshot. The hard state stays, with its commit raised to index. done,
-// which may be nil, is called as Append.Done is, once that is durable.
+// Reset discards all of the group's entries, and sets its base to (index, term). It is used for a
+// new volume or an installed snapshot. The hard state is kept, but its commit index is raised to
+// index. Reset is queued like an append. done may be nil, and is called like Append.Done once the
+// reset is durable.
 func (g *Group) Reset(index, term uint64, done func(error)) {
 	g.log.enqueue(item{op: opReset, group: g, index: index, term: term, done: done})
 }
 
-// Remove is queued as Append is: the group is gone, nothing of it is needed, and nothing may be
-// appended to it. done, which may be nil, is called as Append.Done is; after it Log.Group gives a new
-// group for the id.
+// Remove deletes the group and all its entries. Nothing may be appended to it afterwards. Remove is
+// queued like an append. done may be nil, and is called like Append.Done. From then on, Log.Group
+// returns a new group for the same ID.
 func (g *Group) Remove(done func(error)) { g.log.enqueue(item{op: opRemove, group: g, done: done}) }
 
 // setBase moves the base up; g.mu is held and index is at most last.
@@ -167,7 +175,8 @@ func (g *Group) setBase(index, term uint64) {
 	}
 }
 
-// put makes the entry at index the last one; index is at most last+1 and above the base.
+// put adds an entry at index, and discards any entries from that index on. index is at most last+1.
+// An entry at or below the base is ignored.
 func (g *Group) put(index uint64, r ref, e *raftpb.Entry) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -204,8 +213,8 @@ func (g *Group) cut(index uint64) {
 	g.log.cached.Add(-freed)
 }
 
-// settle is called when a state record with this base is durable: what it makes needless goes.
-// It reports whether anything did.
+// settle applies a state record that has become durable. It sets the hard state, and drops the refs
+// up to base. It reports whether it dropped any.
 func (g *Group) settle(hard hardState, base uint64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -216,7 +225,7 @@ func (g *Group) settle(hard hardState, base uint64) bool {
 	n := int(base - g.first + 1)
 	g.first = base + 1
 	if n > len(g.refs)/2 {
-		g.refs = slices.Clone(g.refs[n:]) // gives the memory back
+		g.refs = slices.Clone(g.refs[n:]) // frees the old array
 	} else {
 		g.refs = g.refs[n:]
 	}
@@ -232,8 +241,8 @@ func (g *Group) reset(index, term uint64) {
 	g.base, g.baseTerm, g.first = index, term, index+1
 }
 
-// oldest returns the oldest segment that the group has an entry in; false: none. Needed leaves
-// out entries that only wait for a state record.
+// oldest returns the oldest segment that holds an entry of the group, or false if there is none. If
+// needed is true, it ignores compacted entries that are kept only until the base is durable.
 func (g *Group) oldest(needed bool) (uint32, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -244,11 +253,12 @@ func (g *Group) oldest(needed bool) (uint32, bool) {
 	if skip >= len(g.refs) {
 		return 0, false
 	}
-	return g.refs[skip].segment, true // entries of higher index never stand in an older segment
+	return g.refs[skip].segment, true // later entries are never in an older segment
 }
 
-// pick finds the entries of [lo, hi) up to maxSize bytes: refs for the first of them, which are to
-// be read from the disk, and the rest from the cache.
+// pick selects the entries of [lo, hi), up to maxSize bytes but at least one. cached has one
+// element for each of them. Its first len(refs) elements are nil, and must be read from the disk
+// through refs. The rest come from the cache.
 func (g *Group) pick(lo, hi, maxSize uint64) (refs []ref, cached []*raftpb.Entry, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -280,11 +290,12 @@ func (g *Group) pick(lo, hi, maxSize uint64) (refs []ref, cached []*raftpb.Entry
 	return refs, out, nil
 }
 
-// Entries returns the entries of [lo, hi), up to maxSize bytes by proto.Size but at least one.
-// They must not be changed. raft.ErrCompacted, raft.ErrUnavailable; else the disk's error or a
-// checksum that does not match.
+// Entries returns the entries of [lo, hi), up to maxSize bytes by proto.Size but at least one. The
+// caller must not modify them. The error is raft.ErrCompacted or raft.ErrUnavailable for a range
+// outside the log. Any other error is an I/O error or a checksum mismatch.
 func (g *Group) Entries(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
-	const tries = 3 // the entries may be cut or compacted, and their segment reused, while we read
+	// During the read, the entries may be truncated or compacted, and their segment recycled.
+	const tries = 3
 	for try := 1; ; try++ {
 		refs, out, err := g.pick(lo, hi, maxSize)
 		if err != nil {
@@ -300,7 +311,8 @@ func (g *Group) Entries(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 	}
 }
 
-// Outlines is Entries without their data: nothing is read from the disk.
+// Outlines is like Entries, but never reads from the disk. Entries that are not cached have no
+// data.
 func (g *Group) Outlines(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 	refs, out, err := g.pick(lo, hi, maxSize)
 	for i, r := range refs {
@@ -309,7 +321,7 @@ func (g *Group) Outlines(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 	return out, err
 }
 
-// changed reports whether the refs from lo on are no longer those.
+// changed reports whether the group's refs from index lo on now differ from refs.
 func (g *Group) changed(lo uint64, refs []ref) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

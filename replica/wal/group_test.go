@@ -125,7 +125,7 @@ func TestGroup_HardState(t *testing.T) {
 		t.Fatal(h)
 	}
 	set(l, 2, 0, 7, false)
-	must(t, l.Close()) // writes what waits
+	must(t, l.Close()) // writes the deferred commit index
 	l = open(t, mem.FS(), Options{SegmentBytes: small})
 	if h := l.Group(1).HardState(); h.GetCommit() != 7 {
 		t.Fatal(h)
@@ -173,8 +173,8 @@ func TestGroup_ResetAndRemove(t *testing.T) {
 	}
 }
 
-// A reader whose segment is compacted, used again and overwritten meanwhile hears that, and not
-// that the log is damaged.
+// Goal: if an entry is compacted and its segment recycled during a read, the reader gets
+// raft.ErrCompacted, and not ErrDamaged.
 func TestGroup_EntriesRecycledMeanwhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := disk.NewMem(1)

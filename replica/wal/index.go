@@ -10,9 +10,10 @@ import (
 	"trinas/replica/disk"
 )
 
-// A Close without error leaves the file "index": what a replay of the log would find, so that the next
-// Open need not read it. It says too that the log ends where it says: nobody has to search for frames
-// after that. Open takes it away, durably, before anything is written. Little endian:
+// A clean Close writes the file "index". It holds the state that a replay of the log would produce,
+// so that the next Open need not read the log. It also records where the log ends, so that Open
+// need not search for later frames. Open durably removes the file before anything is written.
+// Little endian:
 //
 //	 0          8         12        16         24         32         40         48       52       56
 //	+----------+---------+---------+----------+----------+----------+----------+--------+--------+
@@ -22,8 +23,8 @@ import (
 //	| first, refs; then so many refs: term 8, segment 4, place 4, CRC 4, size and form 4           |
 //	+----------------------------------------------------------------------------------------------+
 //
-// The CRC covers everything after it. Frame is the number of the log's last frame, which stands in
-// segment tail from last to end.
+// The CRC covers everything after it. Frame is the number of the log's last frame. That frame is in
+// segment tail, from offset last to offset end.
 const (
 	indexName      = "index"
 	indexNew       = "index.new"
@@ -33,13 +34,14 @@ const (
 	indexGroup     = 64
 	indexRef       = 24
 
-	// maxIndexBytes bounds the file: a log of more entries (2.8 million) is replayed.
+	// maxIndexBytes limits the file to about 2.8 million entries. A log with more entries gets no
+	// index, and is replayed.
 	maxIndexBytes = 64 << 20
 )
 
-// saveIndex writes the index once nothing else uses the log. Without a frame there is nothing to index.
-// Nothing is synced, because guests wait for the agent to be back: what a power cut leaves of it is
-// whole, and right, or its checksum is wrong.
+// saveIndex writes the index. The writer and the preparer must have stopped. A log without frames
+// gets no index. The file is not synced, because guests are waiting for the agent to restart. After
+// a power failure, the index is either complete and correct, or fails its checksum.
 func (l *Log) saveIndex() error {
 	if l.w.tail == nil {
 		return nil
@@ -62,7 +64,8 @@ func (l *Log) saveIndex() error {
 	return l.fs.Rename(indexNew, indexName)
 }
 
-// appendIndex encodes the index; nil when it would be too large, or a group was used wrongly.
+// appendIndex encodes the index. It returns nil if the index would be too large, or if a group has
+// failed (next.err).
 func (l *Log) appendIndex() []byte {
 	groups := l.allGroups(nil)
 	size := indexHeadBytes
@@ -107,8 +110,8 @@ func appendRefs(b []byte, refs []ref) []byte {
 	return b
 }
 
-// loadIndex makes the Log what its index says. An error says why it is not used, and changes nothing:
-// the log is replayed then.
+// loadIndex restores the Log's state from the index. If the index cannot be used, it returns the
+// reason and changes nothing. The log is then replayed.
 func (l *Log) loadIndex() error {
 	b, err := l.readIndex()
 	if err != nil {
@@ -185,8 +188,8 @@ func (l *Log) lastFrameAtClose() (frame uint64, at blockAddress) {
 	return frame, blockAddress{tail, last}
 }
 
-// endsAt is nil when the segments there are go with the index: its last frame stands where it says,
-// whole, and none follows.
+// endsAt checks that the segment files match the index. The last frame must be intact at the
+// recorded position, and no frame may follow it.
 func (l *Log) endsAt(oldest, tail uint32, frame uint64, last, end int64) error {
 	s := l.segment(tail)
 	if s == nil || l.segment(oldest) == nil || oldest > tail || last < 0 || last >= end || end > s.size {
@@ -218,8 +221,8 @@ func (l *Log) endsAt(oldest, tail uint32, frame uint64, last, end int64) error {
 	return follows(l.segment(tail+1), 0)
 }
 
-// dropIndex removes the index, since the log is going to change; durably, or a later Open would take
-// it for the log's.
+// dropIndex removes the index before the log changes. The removal must be durable, or a later Open
+// would trust an outdated index.
 func (l *Log) dropIndex() error {
 	err := l.fs.Remove(indexName)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -231,7 +234,7 @@ func (l *Log) dropIndex() error {
 	return l.fs.SyncDir(".")
 }
 
-// indexReader takes numbers off b; short when it has ended before.
+// indexReader consumes little-endian numbers from b. It sets short if b ends too early.
 type indexReader struct {
 	b     []byte
 	short bool
@@ -264,7 +267,7 @@ func (d *indexReader) group(l *Log) *Group {
 	return g
 }
 
-// refs reads n refs; there are so many.
+// refs reads n refs. The caller has checked that the input holds that many.
 func (d *indexReader) refs(n int) []ref {
 	refs := make([]ref, n)
 	for i := range refs {

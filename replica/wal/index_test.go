@@ -9,7 +9,7 @@ import (
 	"trinas/replica/disk"
 )
 
-// indexed is a log of some segments with entries 1 to 40 of group 1, closed without an error.
+// indexed returns a cleanly closed log of several segments, with entries 1 to 40 in group 1.
 func indexed(t *testing.T) image {
 	d := disk.NewMem(1).FS()
 	l := open(t, d, Options{SegmentBytes: small})
@@ -25,8 +25,8 @@ func indexed(t *testing.T) image {
 	return img
 }
 
-// Goal: after a clean Close a log opens without being read, and holds what it held; the index is gone
-// from the disk before anything is written.
+// Goal: after a clean Close, a log opens without a replay and has the same content. The index is
+// removed from the disk before anything is written.
 func TestOpen_Index(t *testing.T) {
 	img := indexed(t)
 	mem := disk.NewMem(1)
@@ -68,7 +68,7 @@ func TestOpen_Index(t *testing.T) {
 	}
 }
 
-// Goal: an index that is damaged, or not this log's of today, is not used, and the log is read whole.
+// Goal: a damaged or outdated index is ignored, and the log is replayed.
 func TestOpen_IndexDamaged(t *testing.T) {
 	img := indexed(t)
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -85,7 +85,7 @@ func TestOpen_IndexDamaged(t *testing.T) {
 			t.Fatalf("%d entries, %v", last, err)
 		}
 	}
-	// The index of yesterday beside the log of today.
+	// An outdated index, beside a log that has continued.
 	img[indexName] = good
 	d := img.load(t)
 	l := open(t, d, Options{SegmentBytes: small})
@@ -100,7 +100,7 @@ func TestOpen_IndexDamaged(t *testing.T) {
 	must(t, l.Close())
 }
 
-// Goal: damage that Open does not look at, since the index says what is there, is found by whoever reads.
+// Goal: damage that Open misses, because it uses the index, is detected when the entries are read.
 func TestOpen_IndexHidesNoDamage(t *testing.T) {
 	img := indexed(t)
 	img[segmentName(1)][2*disk.BlockBytes+100] ^= 1

@@ -9,14 +9,17 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// IndirectEntry is what the log holds in place of an entry's data that is durable elsewhere. Entries gives the entry as it was appended while
-// that is in memory, and later with the indirect entry's Data: its owner tells the two apart. All else, sizes and checksums, is of the entry.
+// IndirectEntry is stored in the log in place of entry data that is durable elsewhere. While the
+// entry is cached, Entries returns it as it was appended. Later, Entries returns it with
+// IndirectEntry.Data as its data, and the caller must be able to distinguish the two. Sizes and
+// checksums always refer to the original entry.
 type IndirectEntry struct {
-	Data []byte // nil: the entry is logged whole
+	Data []byte // if nil, the entry is logged in full
 	CRC  uint32 // CRC-32C of the entry's data
 }
 
-// The data of an indirect entry's record. A ref has no space for its length and checksum, so it has them itself:
+// The data of a kindIndirect record. A ref holds the length and CRC of the original entry, and has
+// no space for those of Data. The record therefore includes them:
 //
 //	 0              4           8              12          16
 //	+--------------+-----------+--------------+-----------+------+
@@ -32,7 +35,8 @@ func (b IndirectEntry) encode(entryBytes int) []byte {
 	return append(out, b.Data...)
 }
 
-// ref returns that of an entry or an indirect entry whose data is at that place.
+// ref returns the ref for an entry record, direct or indirect, whose data is at the given segment
+// and offset.
 func (r *record) ref(segment, place uint32) ref {
 	if r.kind == kindEntry {
 		return newRef(r.term, segment, place, r.crc, len(r.data), r.form)
@@ -60,7 +64,8 @@ func (l *Log) readIndirect(s *segment, r ref) ([]byte, error) {
 	return data, err
 }
 
-// IndirectEntries returns the entries after an index of which the log holds indirect entries, with these. Nobody may change the group meanwhile.
+// IndirectEntries returns the entries above the given index that are logged as indirect entries.
+// Each has its IndirectEntry.Data as data. The group must not be modified during the call.
 func (g *Group) IndirectEntries(after uint64) (indirectEntries []*raftpb.Entry, err error) {
 	g.mu.Lock()
 	first := min(max(after, g.base), g.last()) + 1
@@ -78,19 +83,21 @@ func (g *Group) IndirectEntries(after uint64) (indirectEntries []*raftpb.Entry, 
 	return indirectEntries, nil
 }
 
-// SavedCommit is the commit index that a crash would leave.
+// SavedCommit returns the durable commit index, which would survive a crash.
 func (g *Group) SavedCommit() uint64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.hard.commit - g.unsaved
 }
 
-// SaveCommit is queued as Append is: from done on SavedCommit is at least index, which is that of a durable entry.
+// SaveCommit makes a commit index durable. index must be that of a durable entry. SaveCommit is
+// queued like an append. Once done is called without an error, SavedCommit is at least index.
 func (g *Group) SaveCommit(index uint64, done func(error)) {
 	g.log.enqueue(item{op: opCommit, group: g, index: index, done: done})
 }
 
-// Expect has entries count for AwaitQueue while they wait elsewhere, until arrived is called.
+// Expect counts entries towards the limit of AwaitQueue while they wait in another queue, before
+// they are appended. Calling arrived removes them from the count.
 func (l *Log) Expect(entries []*raftpb.Entry) (arrived func()) {
 	bytes := int64(0)
 	for _, e := range entries {

@@ -10,8 +10,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// Goal: an indirect entry takes an entry's place on the disk, and the log still knows that one's size and checksum: from frames, from sealed segments and from
-// the index. Damage to it is found.
+// Goal: an indirect entry replaces the entry's data on disk, and the log still knows the original
+// size and checksum. That holds after recovery from frames, from segment indexes and from the file
+// "index". Damage to an indirect entry is detected.
 func TestIndirectEntries(t *testing.T) {
 	for _, clean := range []bool{true, false} {
 		mem := disk.NewMem(1)
@@ -51,7 +52,8 @@ func TestIndirectEntries(t *testing.T) {
 	}
 }
 
-// Goal: SavedCommit is what a crash leaves, and an append that was overtaken by SaveCommit does not lower it.
+// Goal: SavedCommit is the commit index that survives a crash. An append that SaveCommit has
+// overtaken does not lower it.
 func TestSaveCommit(t *testing.T) {
 	mem := disk.NewMem(1)
 	l := open(t, mem.FS(), Options{SegmentBytes: small})

@@ -27,7 +27,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// ErrClosed is what Done gets for what is appended to a closed log.
+// ErrClosed is passed to Done for an append to a closed log.
 var ErrClosed = errors.New("the write-ahead log is closed")
 
 // Options are a log's settings; a zero field takes its default.
@@ -38,14 +38,15 @@ type Options struct {
 	// SegmentBytes is the size of a new segment: default 64 MiB, a multiple of disk.BlockBytes,
 	// 64 KiB to 2 GiB. One entry takes at most half of it, and at most MaxEntryBytes.
 	SegmentBytes int64
-	// CacheBytes is the most that recent entries take in memory over all groups; default 32 MiB.
+	// CacheBytes limits the memory for recent entries, for all groups together; default 32 MiB.
 	CacheBytes int64
-	// QueueBytes is how many bytes of entries may wait for the disk before AwaitQueue waits; default 32 MiB.
+	// QueueBytes is the size of the queued entries above which AwaitQueue blocks; default 32 MiB.
 	QueueBytes int64
-	// SpareSegments are prepared ahead in the background; default 1.
+	// SpareSegments is the number of segments that are prepared in advance; default 1.
 	SpareSegments int
-	// OnSync, when set, is told after each write how long it took, how many bytes it wrote and
-	// how many appends it served. Called from the log's goroutine: must not block.
+	// OnSync, if set, is called after each frame is written. It receives the duration of the write,
+	// its size, and the number of appends that it served. It runs in the goroutine that wrote the
+	// frame, and must not block.
 	OnSync func(took time.Duration, bytes, batches int)
 	// OnLostTail, when set, is called by Open before it discards frames that may have been
 	// acknowledged. The caller must record that durably before it returns nil, because the evidence is
@@ -78,9 +79,9 @@ type Log struct {
 	id     uint64
 
 	cached       atomic.Int64  // cacheCost of all cached entries
-	writingFrom  atomic.Int64  // nanoseconds since opened; 0: no write in flight
-	steps        atomic.Uint64 // batches and frames that the writer is done with
-	busy         atomic.Bool   // the writer has a batch, and space for it
+	writingFrom  atomic.Int64  // the start of the write in flight, in ns since opened; 0 if none
+	steps        atomic.Uint64 // the number of batches and frames that the writer has finished
+	busy         atomic.Bool   // the writer is handling a batch, and is not waiting for space
 	lacksSpace   atomic.Bool   // the writer waits for space
 	cramped      atomic.Bool   // there is no spare segment, and no space for one
 	lastWrite    atomic.Int64  // nanoseconds that the last frame took
@@ -91,49 +92,55 @@ type Log struct {
 	stopped      chan struct{} // closed when the writer has returned
 	prepared     chan struct{} // closed when the preparer has returned
 
-	w writer // of whoever writes: the writer goroutine, or one that was lent (Lend)
+	w writer // owned by the writer goroutine, or by a caller of WriteInline while it writes
 
-	unfinished func() error // the preparer's own: the rest of a step whose directory is not synced yet
+	// unfinished completes a rename or removal whose directory sync is still pending. The preparer
+	// owns it.
+	unfinished func() error
 
-	mu       sync.Mutex // guards below; never held across I/O
+	mu       sync.Mutex // guards the fields below; never held across I/O
 	work     sync.Cond  // the writer waits here: for items, or for a segment
 	prepare  sync.Cond  // the preparer waits here
-	writing  bool       // somebody writes
-	queue    []item     // bounded by what Raft lets be in flight, and by who calls AwaitQueue
-	queued   int64      // cacheCost of the entries in queue, and of those that are being written
-	dequeued sync.Cond  // queued went down, or the log ends
+	writing  bool       // a goroutine is writing, and owns w
+	queue    []item     // bounded by Raft's limit on entries in flight, and by AwaitQueue
+	queued   int64      // cacheCost of the entries that are queued, expected or being written
+	dequeued sync.Cond  // signalled when queued decreases, or the log fails or closes
 	groups   map[uint64]*Group
-	closing  bool  // nothing more is taken
+	closing  bool  // no further items are accepted
 	stopPrep bool  // the writer has returned
-	err      error // final
-	full     error // why no segment could be prepared; cleared for the next try
-	// segments are all files, by number and without gaps: freed ones, below oldest; those in use,
-	// to tail; spares, above it. Only the preparer changes the slice once the log is open.
+	err      error // the permanent failure of the log
+	full     error // the out-of-space error of the preparer's last step; cleared to retry
+	// segments holds all segment files, ordered by number and without gaps. Those below oldest are
+	// freed, those from oldest to tail are in use, and those above tail are spares. Once the log is
+	// open, only the preparer changes the slice.
 	segments              []*segment
 	oldest, tail          uint32
-	seals                 []*seal // wait to be written; at most one for each segment that was ready
+	seals                 []*seal // indexes waiting to be written; at most one for each prepared segment
 	removesFreed          bool    // freed segments are not kept for reuse
-	endWanted, endWritten uint64  // frames for the file "end"
-	indexed               int     // segments that Open did not read: their indexes said enough
+	endWanted, endWritten uint64  // frame numbers for the file "end"
+	indexed               int     // the number of segments that Open loaded from their indexes
 }
 
-// Append is what one group adds to the log at a time.
+// Append is one group's batch of changes to the log.
 type Append struct {
 	Group *Group
-	// Entries are contiguous. One whose index is at most LastIndex cuts the entries from there on.
-	// They and their data must not be changed until they are compacted.
+	// Entries must be contiguous. An entry whose index is at most LastIndex replaces the existing
+	// entries from that index on. The entries and their data must not be modified until they are
+	// compacted.
 	Entries   []*raftpb.Entry
 	Briefs    []IndirectEntry   // none, or one for each entry
 	HardState *raftpb.HardState // nil: unchanged
-	// Sync false says that a HardState with a new commit index only need not be durable: it rides
-	// with the next frame. Entries, a new term and a new vote are synced all the same.
+	// If Sync is false, a HardState that changes only the commit index need not be durable yet, and
+	// is written with the next frame. Entries, a new term and a new vote are always synced.
 	Sync bool
-	// Lend says that the caller will call Lend right after, from a goroutine that may wait for the disk, or Wake:
-	// the log's goroutine is not woken.
+	// Lend means that Append does not wake the writer goroutine. The caller must call either
+	// WriteInline or Wake right afterwards. WriteInline requires a goroutine that may block on the
+	// disk.
 	Lend bool
-	// Done is called from the log's goroutine, or one that was lent to it, in the order of the queue, once this and everything
-	// queued before it is durable (or, without Sync, everything before it). After an error every
-	// later Done gets it too. May be nil; must not block.
+	// Done is called once this append and all earlier ones are durable. The exception is a commit
+	// index without Sync, which may still be unwritten. The callbacks run in queue order, in the
+	// writer goroutine or in a caller of WriteInline. After the log has failed, every later Done
+	// receives the error. Done may be nil, and must not block.
 	Done func(error)
 }
 
@@ -148,7 +155,7 @@ const (
 	opCommit
 )
 
-// item is one thing in the queue.
+// item is one queued operation.
 type item struct {
 	op              op
 	sync            bool
@@ -160,10 +167,11 @@ type item struct {
 	index, term     uint64
 	bytes           int64 // cacheCost of entries
 	done            func(error)
-	err             error // for this item alone
+	err             error // an error that affects only this item
 }
 
-// Append queues a. It never waits for the disk; the order of all callers is kept.
+// Append queues a, and never waits for the disk. Appends are written in the order of the calls,
+// across all groups.
 func (l *Log) Append(a Append) {
 	it := item{op: opAppend, group: a.Group, entries: a.Entries, indirectEntries: a.Briefs, sync: a.Sync, done: a.Done}
 	if h := a.HardState; h != nil {
@@ -183,18 +191,19 @@ func (l *Log) put(it item, inline bool) {
 	if !closing {
 		l.queue = append(l.queue, it)
 		l.queued += it.bytes
-		if !inline && !l.writing { // whoever writes looks again
+		if !inline && !l.writing { // an active writer checks the queue again when it is done
 			l.work.Signal()
 		}
 	}
 	l.mu.Unlock()
 	if closing && it.done != nil {
-		go it.done(cmp.Or(l.Err(), ErrClosed)) // not from here: the caller may hold a lock
+		go it.done(cmp.Or(l.Err(), ErrClosed)) // in a new goroutine, because the caller may hold a lock
 	}
 }
 
-// AwaitQueue waits while more than Options.QueueBytes of entries wait for the disk. Whoever takes entries in
-// from elsewhere calls it before the next ones; it ends when the log fails or is closed.
+// AwaitQueue blocks while more than Options.QueueBytes of entries are waiting for the disk. A
+// caller that receives entries from elsewhere calls it before it accepts more. It also returns when
+// the log fails or is closed.
 func (l *Log) AwaitQueue() {
 	l.mu.Lock()
 	for l.queued > l.opt.QueueBytes && l.err == nil && !l.closing {
@@ -203,15 +212,16 @@ func (l *Log) AwaitQueue() {
 	l.mu.Unlock()
 }
 
-// Wake has the log's goroutine write what was appended with Lend, instead of the caller.
+// Wake wakes the writer goroutine. It is the alternative to WriteInline after an append with Lend
+// set.
 func (l *Log) Wake() {
 	l.mu.Lock()
 	l.work.Signal()
 	l.mu.Unlock()
 }
 
-// Probe writes a frame that says nothing new, unless something is being written anyway: a disk that hangs shows then
-// (InFlight, Progress).
+// Probe writes a frame that only repeats the group's state, so that InFlight and Progress reveal a
+// hung disk. It does nothing if a write is already queued or in flight.
 func (g *Group) Probe() {
 	l := g.log
 	l.mu.Lock()
@@ -229,7 +239,7 @@ func (l *Log) Groups() []uint64 {
 	return slices.Sorted(maps.Keys(l.groups))
 }
 
-// Group returns a group; an empty one when it is not known.
+// Group returns the group with the given ID. It creates an empty group if there is none.
 func (l *Log) Group(id uint64) *Group {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -241,7 +251,7 @@ func (l *Log) Group(id uint64) *Group {
 	return g
 }
 
-// allGroups returns the groups by id.
+// allGroups appends all groups to the slice, and sorts it by ID.
 func (l *Log) allGroups(to []*Group) []*Group {
 	l.mu.Lock()
 	for _, g := range l.groups {
@@ -265,7 +275,8 @@ func (l *Log) Bytes() int64 {
 	return n
 }
 
-// oldestWithin returns the oldest segment from which on the log takes at most n bytes, or the tail.
+// oldestWithin returns the oldest segment such that the segments from it to the tail take at most n
+// bytes. It returns the tail if that alone is larger.
 func (l *Log) oldestWithin(n int64) uint32 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -280,7 +291,7 @@ func (l *Log) oldestWithin(n int64) uint32 {
 	return oldest
 }
 
-// IndexBytes returns what the places of the entries that are kept take in memory.
+// IndexBytes returns the memory used by the positions (refs) of all retained entries.
 func (l *Log) IndexBytes() int64 {
 	n := 0
 	for _, g := range l.allGroups(nil) {
@@ -304,8 +315,8 @@ func (l *Log) Oldest() (groups []uint64) {
 	return groups
 }
 
-// InFlight returns how long the write in flight has taken so far, 0 when there is none: OnSync
-// never hears of a disk that hangs.
+// InFlight returns how long the write in flight has taken so far, or 0 if there is none. It reveals
+// a hung disk, for which OnSync is never called.
 func (l *Log) InFlight() time.Duration {
 	from := l.writingFrom.Load()
 	if from == 0 {
@@ -317,15 +328,17 @@ func (l *Log) InFlight() time.Duration {
 // LastWrite returns how long the log's last write took, 0 when there was none.
 func (l *Log) LastWrite() time.Duration { return time.Duration(l.lastWrite.Load()) }
 
-// Progress returns a number that grows whenever the log's goroutine has made a frame durable or
-// answered what it was given, and whether it is at work. At work, and the same number again and
-// again: a write, the making of a segment, or a Done hangs. One that waits for space is not at work.
+// Progress returns a counter, and whether the writer is busy. The counter increases whenever the
+// writer has made a frame durable or has finished a batch. If busy stays true and the counter does
+// not change, then a write, the creation of a segment or a Done callback is hanging. A writer that
+// waits for free space is not busy.
 func (l *Log) Progress() (steps uint64, busy bool) { return l.steps.Load(), l.busy.Load() }
 
-// LacksSpace reports whether the log writes nothing since its disk is full.
+// LacksSpace reports whether writes are blocked because the disk is full.
 func (l *Log) LacksSpace() bool { return l.lacksSpace.Load() }
 
-// Done is closed when the log has failed, which is final: Err says why. Close does not close it.
+// Done returns a channel that is closed when the log has failed. A failure is permanent, and Err
+// returns its cause. Close does not close the channel.
 func (l *Log) Done() <-chan struct{} { return l.done }
 
 // Err returns why the log failed; nil while it has not.
@@ -335,7 +348,8 @@ func (l *Log) Err() error {
 	return l.err
 }
 
-// fail makes err the log's end, unless it had one. It returns the error that counts.
+// fail stops the log permanently with err, unless it has already failed. It returns the first
+// error.
 func (l *Log) fail(err error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -349,8 +363,8 @@ func (l *Log) fail(err error) error {
 	return l.err
 }
 
-// Close writes what is queued, answers every Done and closes the files. What is appended later
-// gets ErrClosed. May be called twice.
+// Close writes the queued items, calls their Done callbacks, and closes the files. Later appends
+// get ErrClosed. Close may be called twice.
 func (l *Log) Close() error {
 	l.mu.Lock()
 	first := !l.closing

@@ -110,8 +110,8 @@ func TestLog_RefusesHoles(t *testing.T) {
 	}
 }
 
-// Entries without data stand at one place with what follows them: the cache must still get rid of
-// them (it once did not, for ever).
+// Goal: the cache evicts entries without data, although they share their position with the next
+// entry.
 func TestLog_CacheOfEmptyEntries(t *testing.T) {
 	l := open(t, disk.NewMem(1).FS(), Options{SegmentBytes: small, CacheBytes: 1})
 	for i := range uint64(20) {
@@ -126,7 +126,8 @@ func TestLog_CacheOfEmptyEntries(t *testing.T) {
 	}
 }
 
-// One frame for all that queued up while the disk was busy; Done in order.
+// Goal: all appends that are queued during a write share the next frame, and their Done callbacks
+// run in order.
 func TestLog_GroupCommit(t *testing.T) {
 	mem := disk.NewMem(1)
 	var batches []int
@@ -173,9 +174,10 @@ func TestLog_GroupCommit(t *testing.T) {
 	}
 }
 
-// Goal: what is appended with Lend is durable and answered when Lend returns, if the log is idle; while
-// somebody writes Lend does not wait, and the order is kept. Method: the second of three writes hangs.
-// In virtual time a write takes none, so the disk is swift however busy the machine.
+// Goal: on an idle log, an append with Lend is durable and acknowledged when WriteInline returns.
+// While another goroutine writes, WriteInline does not wait, and the order is kept. Method: the
+// second of three writes hangs. In virtual time a write takes no time, so the disk counts as fast
+// even on a busy machine.
 func TestLog_Lend(t *testing.T) { synctest.Test(t, testLend) }
 
 func testLend(t *testing.T) {
@@ -183,7 +185,7 @@ func testLend(t *testing.T) {
 	l := open(t, mem.FS(), Options{})
 	g := l.Group(1)
 	must(t, do(l, Append{Group: g, Entries: entries(1, 1, 1, 10)}))
-	synctest.Wait() // the log's goroutine answered, and then is done writing
+	synctest.Wait() // the writer goroutine is still active right after Done
 	var order []uint64
 	inline := func(i uint64) {
 		l.Append(Append{Group: g, Entries: entries(i, i, 1, 10), Lend: true, Done: func(err error) {
@@ -220,8 +222,8 @@ func testLend(t *testing.T) {
 	}
 }
 
-// Goal: who takes entries in waits while more than QueueBytes of them wait for the disk, and continues when
-// they are written, or when the log ends.
+// Goal: AwaitQueue blocks while more than QueueBytes of entries wait for the disk. It returns when
+// they are written, or when the log fails.
 func TestLog_AwaitQueue(t *testing.T) { synctest.Test(t, testAwaitQueue) }
 
 func testAwaitQueue(t *testing.T) {
@@ -276,7 +278,8 @@ func testAwaitQueue(t *testing.T) {
 	_ = l.Close()
 }
 
-// Goal: a probe is one write, none while there is another, and changes nothing.
+// Goal: a probe causes one write, or none if a write is in flight, and does not change the group's
+// state.
 func TestGroup_Probe(t *testing.T) { synctest.Test(t, testProbe) }
 
 func testProbe(t *testing.T) {
@@ -335,7 +338,7 @@ func TestLog_LargeEntries(t *testing.T) {
 	}
 }
 
-// An idle log does nothing at all.
+// Goal: an idle log does no I/O.
 func TestLog_Idle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := disk.NewMem(1)
@@ -353,7 +356,7 @@ func TestLog_Idle(t *testing.T) {
 	})
 }
 
-// The real disk: what was appended is there after a restart, from recycled segments too.
+// Goal: on a real disk, appended entries survive a restart, including those in recycled segments.
 func TestLog_RealDisk(t *testing.T) {
 	d := disk.OS(t.TempDir()).Sub("log")
 	l := open(t, d, Options{SegmentBytes: small, CacheBytes: 1})

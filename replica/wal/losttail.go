@@ -32,7 +32,7 @@ type LostRecords struct {
 	SavedVote   uint64   // the last vote that the log still has
 	Term, Index uint64   // of the last entry; 0 if there was none
 	Vote        bool     // a new term or vote may be among the records
-	Data        [][]byte // of the entries or indirect entries that have any; it may be damaged
+	Data        [][]byte // the data of its entries and indirect entries, if any; may be damaged
 }
 
 // findLostTail returns nil if the log has lost nothing that may have been acknowledged.
@@ -105,7 +105,7 @@ func (l *Log) resemblesHeader(block []byte, s *segment, frame uint64) bool {
 
 // listRecords adds the entries and votes of a discarded frame to groups. Its table is valid.
 func (l *Log) listRecords(groups map[uint64]LostRecords, frame []byte, h header) {
-	recs, _ := decodeRecords(frame, h, nil) // it returns all records unless the table is nonsense
+	recs, _ := decodeRecords(frame, h, nil) // returns all records unless the table is inconsistent
 	for _, rec := range recs {
 		var saved hardState
 		if g := l.groups[rec.group]; g != nil {

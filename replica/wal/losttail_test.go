@@ -169,7 +169,7 @@ func TestOpen_LostTailWithVote(t *testing.T) {
 	}
 }
 
-// Goal: the evidence stays until the caller has recorded the loss.
+// Goal: Open changes no file until the caller has recorded the loss.
 func TestOpen_LostTailNotRecorded(t *testing.T) {
 	c := newCrashedLog(t, hardState{5, 2, 2})
 	c.img[c.name], c.img[endName] = c.before, c.eof
@@ -181,7 +181,7 @@ func TestOpen_LostTailNotRecorded(t *testing.T) {
 	}
 }
 
-// Goal: an unreadable block in unused space, or an invalid file "end", costs nothing.
+// Goal: an unreadable block in unused space, or an invalid file "end", loses no data.
 func TestOpen_HarmlessDamage(t *testing.T) {
 	c := newCrashedLog(t, hardState{5, 2, 2})
 	c.img[endName] = c.eof
@@ -194,7 +194,7 @@ func TestOpen_HarmlessDamage(t *testing.T) {
 	}
 }
 
-// Goal: a disk that reads nothing does not pass for an empty log.
+// Goal: a disk on which every read fails is not mistaken for an empty log.
 func TestOpen_AllUnreadable(t *testing.T) {
 	m := newCrashedLog(t, hardState{5, 2, 2}).onMem(t)
 	m.OnOp(func(op, _ string, _, _ int64) error {
@@ -207,7 +207,7 @@ func TestOpen_AllUnreadable(t *testing.T) {
 	want(t, err, syscall.EIO)
 }
 
-// Goal: damage to an entry in the middle of the newest segment costs that entry only.
+// Goal: damage to an entry in the middle of the newest segment affects only that entry.
 func TestOpen_DamagedEntry(t *testing.T) {
 	c := newCrashedLog(t, hardState{5, 2, 2})
 	l, lost := openReporting(t, c.onMem(t, c.middle+disk.BlockBytes).FS())

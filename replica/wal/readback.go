@@ -19,8 +19,8 @@ type DamagedSegment struct {
 	segment *segment // nil: the file is not part of the log
 }
 
-// MetDamage reports whether Open or a read of entries has met damage or a read error since the last
-// call. ReadBack then finds the segment.
+// MetDamage reports whether Open or a read of entries has encountered corruption or a read error
+// since the last call. ReadBack then finds the segment.
 func (l *Log) MetDamage() bool { return l.metDamage.Swap(false) }
 
 // ReadBack reads all segments from the disk, and returns those that are damaged. That includes
@@ -76,7 +76,7 @@ func (c *segmentCheck) check(ctx context.Context, s *segment, pace readback.Pace
 	l.mu.Lock()
 	tail := l.tail
 	l.mu.Unlock()
-	end := s.durable.Load() // before the file is read, which then has at least these frames
+	end := s.durable.Load() // load this first, so that the file has at least these frames
 
 	file, err := readback.Open(l.fs, segmentName(s.num))
 	if err != nil {

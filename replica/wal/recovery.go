@@ -14,9 +14,10 @@ import (
 	"trinas/replica/disk"
 )
 
-// Open opens the log in fs, which is its own directory (made when it is not there), and recovers what
-// is durable. ErrDamaged: something is lost in its middle; ErrNewerFormat. Nothing is changed
-// before the whole log has been found good.
+// Open opens the log in files and recovers its durable state. files is a directory for the log
+// alone, and is created if necessary. Open returns ErrDamaged if the log is corrupt before its end,
+// and ErrNewerFormat if a newer release wrote it. It changes no file until the whole log has passed
+// its checks.
 func Open(files disk.FS, opt Options, logger *slog.Logger) (*Log, error) {
 	opt, err := opt.withDefaults()
 	if err != nil {
@@ -48,7 +49,7 @@ func newLog(files disk.FS, opt Options, logger *slog.Logger) *Log {
 	return l
 }
 
-// recover makes the Log what the files say, and the files ready to be written.
+// recover restores the Log's state from the files, and prepares the files for writing.
 func (l *Log) recover() error {
 	if err := l.fs.MkdirAll("."); err != nil {
 		return err
@@ -93,14 +94,14 @@ func (l *Log) recover() error {
 	if l.id == 0 {
 		l.id = cmp.Or(l.opt.ID, newLogID())
 	}
-	if len(l.segments) == 0 { // now rather than later: whoever opens the log hears of a full disk
+	if len(l.segments) == 0 { // create it now, so that Open reports a full disk
 		return l.create()
 	}
 	return nil
 }
 
-// readFrames replays the log, and judges its end. The result is nil unless frames are discarded that
-// may have been acknowledged.
+// readFrames replays the log, and checks its end. The result is nil unless frames are discarded
+// that may have been acknowledged.
 func (r *replay) readFrames() (lost *LostTail, err error) {
 	l := r.log
 	if l.opt.OnLostTail != nil {
@@ -131,15 +132,15 @@ func (r *replay) readFrames() (lost *LostTail, err error) {
 	return lost, nil
 }
 
-// newLogID draws a log's id, never 0.
+// newLogID returns a random log ID, which is never 0.
 func newLogID() uint64 {
 	var b [8]byte
 	_, _ = rand.Read(b[:]) // never fails (crypto/rand)
 	return binary.LittleEndian.Uint64(b[:]) | 1
 }
 
-// openSegments opens all files, and makes sure that the directory is durable as it is seen now:
-// the run before may have ended between a rename and its sync.
+// openSegments opens all segment files. It syncs the directory first, because the previous process
+// may have stopped between a rename and its sync.
 func (l *Log) openSegments() error {
 	names, err := l.fs.List(".")
 	if err != nil {
@@ -167,7 +168,7 @@ func (l *Log) openSegments() error {
 			return err
 		}
 		s.size = info.SizeBytes &^ (disk.BlockBytes - 1)
-		if s.size > 4<<30-disk.BlockBytes { // places in a ref have 32 bits
+		if s.size > 4<<30-disk.BlockBytes { // a ref's offset has 32 bits
 			return fmt.Errorf("segment %s has %d bytes, the log's format allows 4 GiB: %w",
 				name, info.SizeBytes, ErrDamaged)
 		}
@@ -175,8 +176,9 @@ func (l *Log) openSegments() error {
 	return nil
 }
 
-// removeUnusable removes what is of no use: spares of another size, a half-made segment. From the highest
-// number down, each removal durable before the next, so that no gap can come to be.
+// removeUnusable removes an incomplete new segment, and spares that do not have the configured
+// size. It removes spares from the highest number down, and makes each removal durable before the
+// next, so that a crash cannot leave a gap.
 func (l *Log) removeUnusable() error {
 	err := l.fs.Remove(newName)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -203,8 +205,8 @@ func (l *Log) removeUnusable() error {
 	}
 }
 
-// checkGroups makes sure that every entry that is still needed is there, and readies the groups
-// for the writer.
+// checkGroups verifies that the log has every entry that a group still needs, and initializes the
+// writer's state for each group.
 func (l *Log) checkGroups() error {
 	for _, g := range l.allGroups(nil) {
 		if g.first-1 > g.base {

@@ -11,20 +11,20 @@ import (
 	"trinas/replica/disk"
 )
 
-const scanBytes = 1 << 20 // what the search for later frames reads at a time
+const scanBytes = 1 << 20 // the read size of the search for later frames
 
-// replay applies all frames in order, those of a sealed segment by its index.
+// replay applies all frames in order. For a sealed segment it uses the segment's index instead.
 //
-// There is never more than one frame in flight. So the log ends at the first frame that is not
-// valid, and what is there may be torn; but a valid frame anywhere later means that the invalid
-// one had been acknowledged.
+// At most one frame is ever in flight. The log therefore ends at the first invalid frame, which may
+// be a torn write. But a valid frame anywhere after it proves that the invalid one had been
+// acknowledged.
 type replay struct {
 	log        *Log
-	whole      bool // sealed segments are read too, as versions without indexes do (tests)
+	whole      bool // for tests: read sealed segments in full, like releases without indexes
 	unreadable unreadableBlocks
 	buf        []byte
 	recs       []record
-	cut        error    // what stands after the last valid frame, if that is a frame that is not whole
+	cut        error    // why the frame after the last valid one is incomplete, if there is such a frame
 	last       struct { // the last valid frame
 		frame   uint64
 		off     int64
@@ -53,9 +53,10 @@ func (r *replay) run() error {
 	return r.checkAfterEnd(nil, nil)
 }
 
-// checkEnd makes sure that the log did not continue after the last valid frame. Of two frames it is known that they were durable
-// although none follows: the last one, when the log was closed without an error (index.go), and a segment's first one,
-// when the segment before has its index (sealed.go).
+// checkEnd verifies that the log did not continue after the last valid frame. Two frames are known
+// to have been durable even if no frame follows them. One is the last frame before a clean Close
+// (index.go). The other is a segment's first frame, if the previous segment has an index
+// (sealed.go).
 func (r *replay) checkEnd() error {
 	l := r.log
 	// Frames that are missing from the tail are a LostTail, if the caller can handle one.
@@ -106,7 +107,7 @@ func (r *replay) isTailTruncated() bool {
 	return h.tableBytes() > len(b) || checkTable(b, h) == nil // otherwise the length is damaged
 }
 
-// errNoFirstFrame says that a segment holds nothing of its own at its start.
+// errNoFirstFrame means that a segment does not start with a valid frame of its own.
 var errNoFirstFrame = errors.New("no first frame")
 
 // segment replays one segment up to its first invalid frame.
@@ -141,7 +142,7 @@ func (r *replay) segment(s *segment) error {
 		}
 		if r.last.frame != 0 && h.frame != r.last.frame+1 {
 			at, end := s, off
-			if off == 0 { // what is lost stood at the end of the segment before
+			if off == 0 { // the lost frames were at the end of the previous segment
 				at, end = l.w.tail, l.w.tail.end
 			}
 			return l.damage(at, end, fmt.Errorf("frame %d is followed by frame %d in %s",
@@ -178,7 +179,8 @@ func (l *Log) hasSuccessor(s *segment, off int64, h header) bool {
 	return beginsAt(s, off+int64(frameBytes(int(h.payload)))) || following != nil && beginsAt(following, 0)
 }
 
-// finishSegment notes that all frames of a segment, up to end, are done.
+// finishSegment records that a segment has been replayed up to the offset end, and makes it the
+// tail.
 func (r *replay) finishSegment(s *segment, end int64) {
 	l := r.log
 	s.end = end
@@ -188,9 +190,9 @@ func (r *replay) finishSegment(s *segment, end int64) {
 	l.tail, l.w.tail, l.w.frame, l.w.last = s.num, s, r.last.frame, r.last.off
 }
 
-// checkAfterEnd looks at what comes after the end of the log: the rest of its tail, and the spares.
-// A valid frame there means damage. (A new segment at every start would make this needless, but then a
-// service that restarts in a loop would fill the disk.)
+// checkAfterEnd searches the space after the end of the log: the rest of the tail, and the spares.
+// A valid frame there means corruption. Beginning a new segment at every start would make this
+// search unnecessary, but a service in a restart loop would then fill the disk.
 func (r *replay) checkAfterEnd(spares []*segment, cause error) error {
 	l := r.log
 	if tail := l.w.tail; tail != nil {
@@ -213,7 +215,7 @@ func (r *replay) checkAfterEnd(spares []*segment, cause error) error {
 	for i, s := range spares {
 		from := int64(0)
 		if i == 0 {
-			from = disk.BlockBytes // the frame in flight may stand here, torn
+			from = disk.BlockBytes // the first block may belong to the torn frame that was in flight
 		}
 		at, err := r.find(s, from)
 		if err != nil {
@@ -231,7 +233,7 @@ func (l *Log) damage(s *segment, off int64, cause error) error {
 	return fmt.Errorf("segment %s at offset %d: %w: %w", segmentName(s.num), off, cause, ErrDamaged)
 }
 
-// apply does to the groups what one record says.
+// apply applies one record to its group.
 func (r *replay) apply(rec *record, s *segment, off int64) error {
 	l := r.log
 	g, known := l.groups[rec.group]
@@ -247,10 +249,11 @@ func (r *replay) apply(rec *record, s *segment, off int64) error {
 		place := uint32(off) + rec.place
 		g.put(rec.index, rec.ref(s.num, place), nil)
 	case kindState:
-		if !known { // its entries, if any, stood in segments that are freed by now
+		if !known { // any earlier entries were in segments that have been freed
 			g.base, g.baseTerm, g.first = rec.index, rec.term, rec.last+1
 		}
-		// Earlier versions could write a base that is below the one before it (Compact during roll): the larger counts.
+		// Earlier releases could write a base below the previous one, if Compact ran during roll.
+		// The higher base applies.
 		if rec.last != g.last() || rec.index > rec.last || rec.last+1 == 0 {
 			return fmt.Errorf("state of group %d with entries %d to %d, which has %d to %d",
 				g.id, rec.index+1, rec.last, g.base+1, g.last())
@@ -268,7 +271,7 @@ func (r *replay) apply(rec *record, s *segment, off int64) error {
 	return nil
 }
 
-// rebase moves the base up as a state record says.
+// rebase raises the base to that of a state record. It ignores a lower one.
 func (g *Group) rebase(index, term uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -277,9 +280,9 @@ func (g *Group) rebase(index, term uint64) {
 	}
 }
 
-// rewriteLast writes the last frame again. When a sync failed, or the process was killed before
-// it, and the machine went on, the frame may be in the page cache and nowhere else, and a sync
-// would not know. Only one frame is ever in flight, so the others are durable.
+// rewriteLast writes the last frame again. If its sync failed, or the process was killed before the
+// sync, the frame may exist only in the page cache until the next reboot. Another sync would not
+// necessarily write it. Only one frame is ever in flight, so all others are durable.
 func (r *replay) rewriteLast() error {
 	if r.last.damaged {
 		return nil // it is durable, because the next frame was begun
@@ -289,8 +292,8 @@ func (r *replay) rewriteLast() error {
 	if err := readFull(s.file, buf, r.last.off); err != nil {
 		return fmt.Errorf("segment %s: %w", segmentName(s.num), err)
 	}
-	// A full copy-on-write disk has no space for the rewrite. The node must start all the same if it
-	// can, because it is needed to delete something.
+	// A full copy-on-write file system has no space for the rewrite. The node must still start if
+	// the frame is on the disk, because data can be deleted only while it runs.
 	err := s.file.WriteSync(buf, r.last.off)
 	if err != nil && (!disk.IsNoSpace(err) || !isStored(s.file, buf, r.last.off)) {
 		return fmt.Errorf("segment %s: %w", segmentName(s.num), err)
@@ -304,7 +307,7 @@ func isStored(f disk.File, want []byte, off int64) bool {
 		return false
 	}
 	got := disk.AlignedBytes(len(want))
-	n, _ := f.ReadStored(got, off) // it may report the file's end with the last byte
+	n, _ := f.ReadStored(got, off) // may return EOF along with the last byte
 	return bytes.Equal(got[:n], want)
 }
 
@@ -324,9 +327,9 @@ func (r *replay) findLogID() error {
 	return nil
 }
 
-// readFrame reads the frame at off of s, into buf when it is large enough. Bad says why there is
-// no frame of this segment; err is the disk's, or says that the log is not ours to read. The
-// frame's checksums are not checked yet.
+// readFrame reads the frame at offset off of s, into buf if that is large enough. bad tells why
+// there is no frame of this segment at that offset. err is an I/O error, or means that the segment
+// has a newer format or belongs to another log. The caller must verify the frame's checksums.
 func (l *Log) readFrame(s *segment, off int64, buf []byte) (h header, b []byte, bad, err error) {
 	if len(buf) < scanBytes {
 		buf = make([]byte, scanBytes)
@@ -366,10 +369,12 @@ func (l *Log) readFrame(s *segment, off int64, buf []byte) (h header, b []byte, 
 	return h, b, bad, nil
 }
 
-// find looks for a frame of s that is later than the last valid one, from an offset on. It
-// returns where it is, -1 when there is none. A header with its table is proof enough: stale bytes never
-// are one. What a recycled file held before names another segment; what a torn frame left behind its first
-// block is no header; a guest's data that looks like a frame does not have the log's random id.
+// find searches s, from the given offset, for a frame that is newer than the last valid one. It
+// returns the frame's offset, or -1.
+//
+// A valid header and table are sufficient proof, because stale data cannot pass for them. Frames
+// from a recycled file's previous use have another segment number. The blocks of a torn frame after
+// its first are not headers. Guest data that resembles a frame lacks the log's random ID.
 func (r *replay) find(s *segment, from int64) (int64, error) {
 	l := r.log
 	buf := make([]byte, scanBytes)

@@ -29,7 +29,7 @@ func (l *Log) Retire(d DamagedSegment) (gone bool, compactTo map[uint64]uint64, 
 	inUse, isTail := d.num <= l.tail, d.num == l.tail
 	d.segment.retired = true
 	l.prepare.Signal()
-	gone, err = !there && (inUse || l.spares() > 0), l.err // a spare is gone once it has a successor
+	gone, err = !there && (inUse || l.spares() > 0), l.err // a spare counts as gone once it is replaced
 	l.mu.Unlock()
 	if !there || !inUse || err != nil {
 		return gone && err == nil, nil, err
@@ -54,8 +54,8 @@ func (g *Group) lastNeededIn(num uint32) (index uint64, ok bool) {
 	return index, index > g.base
 }
 
-// leavesTail reports whether the writer should roll before the tail is full. It does not without a
-// spare, because appends would then wait for free space.
+// leavesTail reports whether the writer should roll early, because the tail is retired. It returns
+// false if there is no spare, because appends would then wait for free space.
 func (l *Log) leavesTail() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -73,8 +73,8 @@ func (l *Log) hasRetiredSpare() bool {
 	return slices.ContainsFunc(spares, func(s *segment) bool { return s.retired && !s.taken })
 }
 
-// dropLastSpare removes the spare with the highest number, which leaves no gap. l.mu is held before
-// and after.
+// dropLastSpare removes the spare with the highest number, which leaves no gap. The caller holds
+// l.mu, which is released during the I/O.
 func (l *Log) dropLastSpare() {
 	s := l.segments[len(l.segments)-1]
 	s.leaving, l.segments = true, l.segments[:len(l.segments)-1]

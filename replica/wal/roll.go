@@ -2,8 +2,9 @@ package wal
 
 import "fmt"
 
-// roll proceeds to a spare segment, whose first frame holds the state of every group: whatever
-// stands in older segments but needed entries can then go. It leaves space for n bytes.
+// roll makes a spare segment the new tail. It writes the segment's first frame, which holds the
+// state of every group. Older segments are then needed only for their uncompacted entries. roll
+// fails unless n more bytes fit after that frame.
 func (l *Log) roll(n int64) error {
 	w := &l.w
 	next, err := l.nextSegment()
@@ -32,7 +33,7 @@ func (l *Log) roll(n int64) error {
 	}
 	l.mu.Lock()
 	l.tail = next.num
-	if full != nil { // not before: it counts only what is durable, and sealed
+	if full != nil { // only now is the previous segment sealed, so its index may be written
 		l.seals = append(l.seals, full)
 	}
 	l.prepare.Signal()
@@ -45,7 +46,8 @@ func (l *Log) roll(n int64) error {
 	return nil
 }
 
-// oldestNeeded returns the oldest segment that some group has an entry in, at most the tail.
+// oldestNeeded returns the oldest segment that holds an entry of any group, or the tail if there is
+// none. See Group.oldest for needed.
 func (l *Log) oldestNeeded(needed bool) uint32 {
 	if l.w.tail == nil {
 		return 0
@@ -61,7 +63,7 @@ func (l *Log) oldestNeeded(needed bool) uint32 {
 	return oldest
 }
 
-// compactionFrees reports whether writing the state records that wait would free a segment.
+// compactionFrees reports whether writing the pending state records would free a segment.
 func (l *Log) compactionFrees() bool {
 	if len(l.w.dirty) == 0 || l.w.tail == nil {
 		return false
@@ -72,7 +74,7 @@ func (l *Log) compactionFrees() bool {
 	return oldest > l.oldest
 }
 
-// freeSegments returns the segments that no group needs any more to the preparer.
+// freeSegments hands the segments that no group needs any more to the preparer.
 func (l *Log) freeSegments() {
 	if !l.w.freed {
 		return

@@ -10,8 +10,8 @@ import (
 	"trinas/replica/disk"
 )
 
-// Segments are freed, oldest first, once no group needs them, and used again; a group that does
-// not write keeps its hard state and base all the same.
+// Goal: segments are freed, oldest first, once no group needs them, and are recycled. An idle group
+// still keeps its hard state and its base.
 func TestLog_Recycling(t *testing.T) {
 	mem := disk.NewMem(1)
 	created := atomic.Int64{}
@@ -39,7 +39,7 @@ func TestLog_Recycling(t *testing.T) {
 	if n := l.Bytes(); n < 8*small || !slices.Equal(l.Oldest(), []uint64{3}) {
 		t.Fatal(n, l.Oldest())
 	}
-	holder.Compact(1) // nothing else is written: this alone must free
+	holder.Compact(1) // this alone must free segments, without any other write
 	must(t, do(l, Append{Group: busy}))
 	if n := l.Bytes(); n > 3*small {
 		t.Fatal(n)
@@ -60,9 +60,9 @@ func TestLog_Recycling(t *testing.T) {
 	}
 	must(t, l.Close())
 
-	l = open(t, mem.FS(), Options{SegmentBytes: 4 * small}) // another size: old ones go by and by
+	l = open(t, mem.FS(), Options{SegmentBytes: 4 * small}) // segments of the old size are replaced gradually
 	busy = l.Group(2)
-	must(t, do(l, Append{Group: busy, Entries: entries(next, next, 4, 2*small)})) // fits no old one
+	must(t, do(l, Append{Group: busy, Entries: entries(next, next, 4, 2*small)})) // too large for an old segment
 	next++
 	fill(30)
 	must(t, l.Close())
@@ -72,8 +72,8 @@ func TestLog_Recycling(t *testing.T) {
 	}
 }
 
-// A segment must stay until the base that makes it needless is durable, not only known: Compact
-// may come while a frame is being written that frees segments for another reason.
+// Goal: a segment is freed only once the base that makes it unnecessary is durable. Compact may be
+// called during the write of a frame that frees segments for another reason.
 func TestLog_CompactDuringWrite(t *testing.T) {
 	mem := disk.NewMem(1)
 	l := open(t, mem.FS(), Options{SegmentBytes: small})
@@ -82,7 +82,7 @@ func TestLog_CompactDuringWrite(t *testing.T) {
 	}
 	writes, early := 0, 0
 	mem.OnOp(func(op, name string, off, n int64) error {
-		if op == "writesync" && off+n < small { // else the index of one that is full, which nobody waits for
+		if op == "writesync" && off+n < small { // not a sealed segment's index, which is written in the background
 			if writes++; writes == 1 {
 				l.Group(1).Compact(20)
 			} else {
@@ -104,15 +104,15 @@ func TestLog_CompactDuringWrite(t *testing.T) {
 	}
 }
 
-// Goal: a base never sinks in the log. A state record may wait for a new segment, whose first frame then must not
-// hold a base of a later Compact. Method: Compact while the writer waits; the log is then read whole, and each
-// frame's bases are looked at.
+// Goal: a group's base never decreases in the log. While a state record waits for a new segment,
+// that segment's first frame must not hold the base of a later Compact. Method: Compact is called
+// while the writer waits. The test then checks the bases in all frames.
 func TestLog_CompactDuringRoll(t *testing.T) { synctest.Test(t, testCompactDuringRoll) }
 
 func testCompactDuringRoll(t *testing.T) {
 	mem := disk.NewMem(1)
 	l := open(t, mem.FS(), Options{SegmentBytes: small})
-	must(t, do(l, Append{Group: l.Group(2), Entries: entries(1, 1, 1, 10)})) // keeps all segments: a Compact alone writes nothing
+	must(t, do(l, Append{Group: l.Group(2), Entries: entries(1, 1, 1, 10)})) // pins all segments, so a Compact alone writes nothing
 	synctest.Wait()
 	making := make(chan bool)
 	mem.OnOp(func(op, _ string, _, _ int64) error {
@@ -137,13 +137,13 @@ func testCompactDuringRoll(t *testing.T) {
 			must(t, <-written)
 			continue
 		}
-		g.Compact(next - 2) // the record that waits has the base before
+		g.Compact(next - 2) // the waiting record has the previous base
 		making <- true
 		must(t, <-written)
 		rolled++
 	}
 	mem.OnOp(nil)
-	close(making)   // the next segment may be in the making already
+	close(making)   // the preparer may already be creating the next segment
 	synctest.Wait() // for the last index
 	mem.Crash()
 	_ = l.Close()

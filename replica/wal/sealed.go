@@ -11,11 +11,15 @@ import (
 	"trinas/replica/disk"
 )
 
-// A segment is sealed once the next one's first frame is durable: it never changes any more. At its end, in space that
-// the writer leaves, it then gets an index: what a replay of it would find, so that an Open after a crash need not read
-// it. (A file of its own would take the space of a segment on a full disk, and would have to go when its segment does.)
-// Versions that know nothing of it look at nothing after a sealed segment's last frame. Little endian, up to the
-// segment's last byte:
+// A segment is sealed once the next segment's first frame is durable. Its frames never change after
+// that. An index is then written at its end, in space that the writer has left free. The index
+// holds the result of replaying the segment, so that Open need not read the frames after a crash.
+//
+// The index is not a separate file, because on a full disk that would use the space needed for a
+// segment, and because it would have to be removed together with its segment. Releases without this
+// index ignore everything after a sealed segment's last frame.
+//
+// The index ends at the segment's last byte. Little endian:
 //
 //	+-----------------------------------------------------------------------------------------------+
 //	| for each group 5 numbers of 8 bytes: id, base, base's term, last, refs; then so many refs:      |
@@ -25,9 +29,10 @@ import (
 //	+----------+---------+---------+----------+----------+----------+----------+----------------------+
 //	 0          8         12        16         24         32         40         48                     56
 //
-// The CRC covers all the rest. Frame is the number of the segment's last frame, which ends at end; base and last are
-// the group's there, and refs lead to its last entries, those above the base that stand in this segment. A group
-// that is not there has been removed.
+// The CRC covers the groups, and the fields after the CRC. Frame is the number of the segment's
+// last frame, which ends at the offset end. Base and last are the group's values after that frame.
+// The refs locate the group's last entries: those in this segment that are above the base. A group
+// that is not listed has been removed.
 const (
 	sealMagic      = "trinaSEG"
 	sealVersion    = 1
@@ -35,7 +40,7 @@ const (
 	sealGroupBytes = 40
 )
 
-// seal is an index on its way to the end of its segment.
+// seal is an encoded index that waits to be written to the end of its segment.
 type seal struct {
 	segment *segment
 	blocks  []byte
@@ -47,7 +52,7 @@ func sealBytes(groups, refs int) int64 {
 	return int64(n+disk.BlockBytes-1) &^ (disk.BlockBytes - 1)
 }
 
-// sealSpace is what the tail's index will take, after one more frame with recs.
+// sealSpace returns the size that the tail's index will have after one more frame with recs.
 func (l *Log) sealSpace(recs []record) int64 {
 	refs := l.w.entries
 	for i := range recs {
@@ -60,8 +65,9 @@ func (l *Log) sealSpace(recs []record) int64 {
 	return sealBytes(len(l.groups), refs)
 }
 
-// sealOf makes the tail's index, before the next segment is begun; nil when there is no space for it. Only the writer
-// changes refs, and so needs no lock to read them.
+// sealOf encodes the index of the tail, before the next segment is started. It returns nil if the
+// index does not fit. It reads refs without a lock, because it runs in the writer, and only the
+// writer changes them.
 func (l *Log) sealOf(s *segment, groups []*Group) *seal {
 	refs := 0
 	for _, g := range groups {
@@ -97,7 +103,8 @@ func (g *Group) refsFrom(num uint32) []ref {
 	return g.refs[sort.Search(len(g.refs), func(i int) bool { return g.refs[i].segment >= num }):]
 }
 
-// toSeal returns the group's refs to entries in a segment and later ones that a restart needs.
+// toSeal is like refsFrom, but omits the entries up to the durable base, which a restart does not
+// need.
 func (g *Group) toSeal(num uint32) []ref {
 	refs := g.refsFrom(num)
 	if old := g.next.saved - (g.first - 1); g.next.saved >= g.first && old > uint64(len(g.refs)-len(refs)) {
@@ -106,8 +113,9 @@ func (g *Group) toSeal(num uint32) []ref {
 	return refs
 }
 
-// writeSeal puts the next index that waits to the end of its segment; l.mu is held before and after. Nothing of the
-// log depends on it: what a failure leaves has a wrong checksum.
+// writeSeal writes the next pending index to the end of its segment. The caller holds l.mu, which
+// is released during the I/O. A failure is harmless: an incomplete index fails its checksum, and
+// the frames are then read instead.
 func (l *Log) writeSeal() {
 	x := l.seals[0]
 	l.seals = slices.Delete(l.seals, 0, 1)
@@ -115,7 +123,8 @@ func (l *Log) writeSeal() {
 	err := x.segment.file.WriteSync(x.blocks, x.segment.size-int64(len(x.blocks)))
 	l.mu.Lock()
 	if err != nil && l.err == nil {
-		go l.logger.Warn("the index of the log could not be written: the next start takes longer", // the journal may hang as a disk does
+		// Log in a new goroutine, because the system journal may hang along with the disk.
+		go l.logger.Warn("the index of the log could not be written: the next start takes longer",
 			"event", "log-no-index", "path", l.fs.Path(segmentName(x.segment.num)), "err", err)
 	}
 }
@@ -126,10 +135,15 @@ type sealedGroup struct {
 	refs                     []byte
 }
 
-// skip does by its index what segment does by its frames, when its checksum, log id and segment number are right, the
-// segment's first frame comes after the last one that was found, and next begins with the frame after its last one. So an
-// index that is damaged, of a former life of the file, or says more than the disk has is not used. An error says why not,
-// and changes nothing.
+// skip replays a sealed segment from its index, instead of from its frames. It uses the index only
+// if all of the following hold:
+//
+//   - The index has the right checksum, log ID and segment number.
+//   - The segment's first frame directly follows the last frame replayed so far.
+//   - The following segment, next, begins with the frame after the index's last frame.
+//
+// That rejects an index that is damaged, is left from the file's previous use, or describes more
+// than the disk holds. If skip cannot use the index, it returns the reason and changes nothing.
 func (r *replay) skip(s, next *segment) error {
 	l := r.log
 	frame, end, content, err := r.readSeal(s)
@@ -167,13 +181,13 @@ func (r *replay) skip(s, next *segment) error {
 	return nil
 }
 
-// skip makes the group what it was at the end of a sealed segment.
+// skip sets the group to its state at the end of a sealed segment.
 func (g *Group) skip(x sealedGroup) {
 	d := indexReader{b: x.refs}
 	refs := d.refs(len(x.refs) / indexRef)
-	from := x.last + 1 - uint64(len(refs)) // entries before stand in older segments
+	from := x.last + 1 - uint64(len(refs)) // earlier entries are in older segments
 	if from < g.first || from > g.last()+1 {
-		g.first, g.refs = from, nil // in none that is still there
+		g.first, g.refs = from, nil // those segments no longer exist
 	}
 	g.refs = append(g.refs[:from-g.first], refs...)
 	g.base, g.baseTerm = x.base, x.baseTerm
@@ -190,7 +204,8 @@ func (r *replay) firstFrame(s *segment) (uint64, error) {
 	return h.frame, errors.Join(err, bad)
 }
 
-// readSeal reads the index at the end of a segment, and whose it is.
+// readSeal reads the index at the end of a segment. It verifies the checksum, and that the index
+// belongs to this log and this segment.
 func (r *replay) readSeal(s *segment) (frame uint64, end int64, content []byte, err error) {
 	tail := make([]byte, sealTailBytes)
 	if err := readFull(s.file, tail, s.size-sealTailBytes); err != nil {
@@ -218,7 +233,7 @@ func (r *replay) readSeal(s *segment) (frame uint64, end int64, content []byte, 
 	return frame, end, content, nil
 }
 
-// sealedGroups takes an index apart.
+// sealedGroups decodes the groups of a segment's index.
 func sealedGroups(content []byte) (groups []sealedGroup, err error) {
 	for d := (indexReader{b: content}); len(d.b) > 0; {
 		x := sealedGroup{id: d.word(), base: d.word(), baseTerm: d.word(), last: d.word()}

@@ -23,7 +23,8 @@ func lastSealed(t *testing.T, img image, tail string) string {
 	return name
 }
 
-// unread opens the log and returns how many segments it did not read.
+// unread opens and checks the log, and returns the number of segments that were loaded from their
+// indexes.
 func unread(t *testing.T, img image) int {
 	t.Helper()
 	d := img.load(t)
@@ -66,8 +67,8 @@ func TestOpen_Sealed(t *testing.T) {
 	}
 }
 
-// Goal: an index that is damaged, of another log or segment, or does not end where the next segment continues, is not
-// used, and the segment read.
+// Goal: a segment's index is ignored, and its frames are read, if the index is damaged, belongs to
+// another log or segment, or does not end where the next segment continues.
 func TestOpen_SealedDamaged(t *testing.T) {
 	img, tail, _ := longLog(t)
 	name := lastSealed(t, img, tail)
@@ -113,8 +114,9 @@ func TestOpen_SealedDamaged(t *testing.T) {
 	}
 }
 
-// Goal: what a group went through in a sealed segment counts as if it was read: entries cut, compacted, reset forwards and
-// backwards, a group removed, and one made again. Method: everything happens in one segment, after one and before one.
+// Goal: a segment's index gives the same state as its frames, after entries were truncated or
+// compacted, and after a group was reset forwards or backwards, removed, or recreated. Method: each
+// change happens in the second of three segments.
 func TestOpen_SealedHistory(t *testing.T) {
 	for what, change := range map[string]func(l *Log, g *Group){
 		"nothing":         func(*Log, *Group) {},
@@ -162,8 +164,8 @@ func TestOpen_SealedHistory(t *testing.T) {
 	}
 }
 
-// Goal: an index that cannot be written is no error of the log, whose segment is then read; where there is no space for it at
-// the end of a segment there is none.
+// Goal: failing to write a segment's index does not fail the log. The segment's frames are then
+// read instead.
 func TestLog_SealFails(t *testing.T) { synctest.Test(t, testSealFails) }
 
 func testSealFails(t *testing.T) {
@@ -197,7 +199,8 @@ func testSealFails(t *testing.T) {
 	}
 }
 
-// Goal: an entry of half a segment, and the state of many groups, still fit where they did.
+// Goal: an entry of half a segment still fits beside the states of many groups. The segment then
+// gets no index, because there is no space for one.
 func TestLog_SealTooLarge(t *testing.T) {
 	mem := disk.NewMem(1)
 	l := open(t, mem.FS(), Options{SegmentBytes: small})
@@ -214,7 +217,7 @@ func TestLog_SealTooLarge(t *testing.T) {
 	}
 }
 
-// FuzzSealed: no bytes in an index with a right checksum make Open panic.
+// Goal: no content of a segment's index causes a panic, even if its checksum is valid.
 func FuzzSealed(f *testing.F) {
 	g := sealedGroup{id: 1, base: 2, baseTerm: 1, last: 4}
 	b := appendWords(nil, g.id, g.base, g.baseTerm, g.last, 1)

@@ -18,10 +18,10 @@ import (
 
 const (
 	segmentSuffix = ".wal"
-	newName       = "new" + segmentSuffix // a segment while its zeros are being written
+	newName       = "new" + segmentSuffix // a new segment's name while it is filled with zeros
 
-	// maxFreed is how many freed segments are kept for reuse; writing zeros over a new one costs
-	// the disk as much as filling it.
+	// maxFreed is the number of freed segments that are kept for recycling. Zeroing a new segment
+	// costs as much disk I/O as filling it with frames.
 	maxFreed = 16
 )
 
@@ -30,7 +30,7 @@ type segment struct {
 	num  uint32
 	file disk.File
 	size int64
-	end  int64 // where the next frame goes; the writer's
+	end  int64 // the offset of the next frame; owned by the writer
 
 	// durable is the end of the durable frames. It is 0 for a spare, and for an older segment that
 	// Open knows only from the file index.
@@ -51,9 +51,10 @@ func segmentNumber(name string) (uint32, bool) {
 	return uint32(num), err == nil && num > 0 && name == segmentName(uint32(num))
 }
 
-// runPreparer writes the indexes of sealed segments and keeps the spare segments ready: it turns freed ones into spares, makes new ones, and
-// removes freed ones that nobody will need. Each step is durable before the next begins, so
-// that whatever a crash leaves is a run of numbers without gaps.
+// runPreparer is the preparer goroutine. It writes the indexes of sealed segments and the file
+// "end", and keeps spare segments ready. It recycles freed segments as spares, creates new ones,
+// and removes surplus freed ones. Each change to the directory is durable before the next begins,
+// so the segment numbers have no gaps after a crash.
 func (l *Log) runPreparer() {
 	defer close(l.prepared)
 	l.mu.Lock()
@@ -61,7 +62,7 @@ func (l *Log) runPreparer() {
 	for l.err == nil && (!l.stopPrep || len(l.seals) > 0) {
 		spares, freed := l.spares(), l.freed()
 		switch {
-		case len(l.seals) > 0: // first, so that few wait, and before their segments become others
+		case len(l.seals) > 0: // first, so that few are pending and none outlives its segment
 			l.writeSeal()
 		case l.endWanted != l.endWritten:
 			l.writeEnd()
@@ -85,7 +86,7 @@ func (l *Log) runPreparer() {
 	}
 }
 
-// spares and freed count segments; l.mu is held.
+// spares and freed return the number of spare and of freed segments. The caller holds l.mu.
 func (l *Log) spares() int {
 	return len(l.segments) - l.freed() - int(l.tail+1-l.oldest)
 }
@@ -97,8 +98,9 @@ func (l *Log) freed() int {
 	return int(l.oldest - l.segments[0].num)
 }
 
-// background runs one step of the preparer without the lock, which is held before and after. A
-// disk without space holds up the writer once it needs a segment; another error is final.
+// background runs one step of the preparer. The caller holds l.mu, which is released during the
+// step. A lack of space blocks the writer once it needs a new segment. Any other error fails the
+// log permanently.
 func (l *Log) background(step func() error) {
 	l.mu.Unlock()
 	err := step()
@@ -115,11 +117,12 @@ func (l *Log) background(step func() error) {
 }
 
 func (l *Log) warnFull(err error) {
-	go l.logger.Warn("the log is out of space: free some space on this disk", // the journal may hang as a disk does
+	// Log in a new goroutine, because the system journal may hang along with the disk.
+	go l.logger.Warn("the log is out of space: free some space on this disk",
 		"event", "log-no-room", "path", l.fs.Path("."), "err", err)
 }
 
-// nextNumber returns a new spare its number.
+// nextNumber returns the number for a new spare.
 func (l *Log) nextNumber() (uint32, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -139,13 +142,14 @@ func (l *Log) addSpare(s *segment) {
 	l.segments = append(l.segments, s)
 }
 
-// create makes a new segment. It gets its name when its zeros are durable.
+// create creates a new spare. The file gets its final name only once its zeros are durable.
 func (l *Log) create() error {
 	num, err := l.nextNumber()
 	if err != nil {
 		return err
 	}
-	if s, err := l.fs.Space(); err == nil && s.FreeBytes < uint64(l.opt.SegmentBytes) { // what is left is for others
+	// If the segment cannot fit, leave the remaining space to other files.
+	if s, err := l.fs.Space(); err == nil && s.FreeBytes < uint64(l.opt.SegmentBytes) {
 		return fmt.Errorf("create log segment %d of %d bytes, with %d free below %s: %w",
 			num, l.opt.SegmentBytes, s.FreeBytes, l.fs.Path("."), syscall.ENOSPC)
 	}
@@ -161,7 +165,7 @@ func (l *Log) create() error {
 		err = l.fs.SyncDir(".")
 	}
 	if err != nil {
-		removed := l.fs.Remove(newName) // gives the space back, when there was not enough
+		removed := l.fs.Remove(newName) // frees the space of the partial file
 		if errors.Is(removed, fs.ErrNotExist) {
 			removed = nil
 		}
@@ -171,8 +175,8 @@ func (l *Log) create() error {
 	return nil
 }
 
-// recycle turns the oldest segment, which is freed, into a spare. What it holds names its old
-// number, so nothing of it passes for the new one's.
+// recycle turns the oldest segment, which is freed, into a spare. Its old frames carry the old
+// segment number, so they cannot be mistaken for new frames.
 func (l *Log) recycle() error {
 	num, err := l.nextNumber()
 	if err != nil {
@@ -206,8 +210,9 @@ func (l *Log) removeFreed() error {
 	return l.finishStep()
 }
 
-// finishStep makes a rename or removal durable, and only then notes it. Even that may find no space, and is then repeated before any other
-// step: the next segment's removal would leave a gap.
+// finishStep syncs the directory after a rename or removal, and only then updates the list of
+// segments. Even the sync may fail for lack of space. It is then retried before any other step,
+// because removing the next segment first could leave a gap.
 func (l *Log) finishStep() error {
 	if err := l.fs.SyncDir("."); err != nil {
 		return fmt.Errorf("reuse or remove log segment %d: %w", l.oldestFreed().num, err)
@@ -244,7 +249,7 @@ func (l *Log) nextSegment() (*segment, error) {
 			next.taken = true
 			return next, nil
 		case l.full != nil:
-			if retried && !l.awaitSpace() { // the first time at once: there may be space by now
+			if retried && !l.awaitSpace() { // the first retry is immediate, as there may be space by now
 				return nil, fmt.Errorf("the write-ahead log is full and has no space for another segment: free space under %s: %w",
 					l.fs.Path("."), l.full)
 			}
@@ -269,8 +274,8 @@ func (l *Log) segment(num uint32) *segment {
 	return nil
 }
 
-// read reads the entries from index lo on that refs lead to into out, those that stand next to
-// each other at once, and checks each one's checksum.
+// read reads the entries that refs locate into out. lo is the index of the first entry. It reads
+// adjacent entries with one I/O, and verifies each entry's checksum.
 func (l *Log) read(lo uint64, refs []ref, out []*raftpb.Entry) error {
 	for i := 0; i < len(refs); {
 		first := refs[i]

@@ -9,9 +9,10 @@ import (
 	"trinas/replica/disk"
 )
 
-// This file is what the log does about a full disk. A log that cannot write cannot record the deletion that would free space, nor the
-// compaction that would free its own segments. So it says when it is in its last segment (Cramped), which stops large entries, and it
-// has a ballast for what arrives all the same.
+// This file handles a full disk. A log that cannot write cannot record the deletion that would free
+// space, nor the compaction that would free its own segments. The log therefore reports when it is
+// in its last segment (Cramped), so that the node stops accepting large entries. It also keeps a
+// ballast file, which it deletes to make space for the entries that still arrive.
 
 // Exists reports whether dir holds a log. A newly mounted file system does not.
 func Exists(dir disk.FS) (bool, error) {
@@ -40,7 +41,8 @@ func (l *Log) UnusedBytes() (n int64) {
 	return n
 }
 
-// KeepFreed says whether freed segments are kept for reuse, as they are at first, or removed to free their space.
+// KeepFreed sets whether freed segments are kept for recycling, which is the default, or are
+// removed to free their space.
 func (l *Log) KeepFreed(keep bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -50,16 +52,19 @@ func (l *Log) KeepFreed(keep bool) {
 	}
 }
 
-// KeepBallast creates the log's ballast, unless it is there. It is a quarter larger than a segment, because others take some of what it frees.
+// KeepBallast creates the log's ballast file, unless it exists. The file is a quarter larger than a
+// segment, because other writers take some of the space that its deletion frees.
 func (l *Log) KeepBallast() error {
 	return disk.KeepBallastOf(l.fs, (l.opt.SegmentBytes*5/4)&^(disk.BlockBytes-1))
 }
 
-// spaceWait is how long the log waits before it looks again whether there is space.
+// spaceWait is the interval between retries while the disk is full.
 const spaceWait = time.Second
 
-// awaitSpace lets whoever writes wait for a moment, since the disk is full: nothing of the log is lost by that, and it continues
-// automatically. It does not wait if it can release the ballast. False: the log is being closed. l.mu is held.
+// awaitSpace is called by the writer before it retries on a full disk. It deletes the ballast if
+// there is one, and otherwise waits for spaceWait. The wait loses no data, and the log resumes
+// automatically once there is space. awaitSpace returns false if the log closes or fails. The
+// caller holds l.mu.
 func (l *Log) awaitSpace() bool {
 	l.mu.Unlock()
 	released := disk.DropBallast(l.fs)
@@ -75,7 +80,7 @@ func (l *Log) awaitSpace() bool {
 		l.mu.Unlock()
 	}).Stop()
 	l.lacksSpace.Store(true)
-	l.busy.Store(false) // it does not hang
+	l.busy.Store(false) // waiting for space does not count as a hang
 	for !over && !l.closing && l.err == nil {
 		l.work.Wait()
 	}
@@ -83,7 +88,8 @@ func (l *Log) awaitSpace() bool {
 	return over
 }
 
-// pausePreparer waits until there may be something to prepare. After a lack of space that is after spaceWait at the latest. l.mu is held.
+// pausePreparer waits until the preparer may have work. After a lack of space, it waits for at most
+// spaceWait. The caller holds l.mu.
 func (l *Log) pausePreparer() {
 	if l.full != nil {
 		defer time.AfterFunc(spaceWait, func() {

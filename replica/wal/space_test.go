@@ -43,7 +43,8 @@ func TestLog_NoSpaceToReuseSegments(t *testing.T) {
 	}
 }
 
-// Goal: a log on a disk without a free byte can still take a segment's worth of entries, and says that it is in its last segment.
+// Goal: on a completely full disk, the log still accepts a segment's worth of entries, and reports
+// that it is cramped.
 func TestLog_Ballast(t *testing.T) {
 	for _, copyOnWrite := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

@@ -6,10 +6,11 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// maxSumDistance bounds how far Sum looks for an entry with data.
+// maxSumDistance is the number of entries that Sum searches for one with data.
 const maxSumDistance = 64
 
-// Sum returns the newest durable entry with data at or below i, and the checksum of its data; 0 when there is none near it.
+// Sum returns the index and the data checksum of the newest durable entry at or below i that has
+// data. It searches only a limited number of entries, and returns zeros if it finds none.
 func (g *Group) Sum(i uint64) (index uint64, crc uint32) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -25,7 +26,7 @@ func (g *Group) Sum(i uint64) (index uint64, crc uint32) {
 	return 0, 0
 }
 
-// Differs reports whether the log durably holds another entry than e at its index.
+// Differs reports whether the log holds a durable entry at e's index that differs from e.
 func (g *Group) Differs(e *raftpb.Entry) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

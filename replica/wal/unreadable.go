@@ -6,8 +6,8 @@ import "trinas/replica/disk"
 // anything is lost. In unused space nothing is, and the next write to the block makes it readable.
 
 const (
-	// maxUnreadableBlocks bounds the blocks that one replay gives up. A disk may need seconds for
-	// each attempt, and one with more errors is not worth starting on.
+	// maxUnreadableBlocks is the number of unreadable blocks that one replay tolerates. Each failed
+	// read may take seconds, and a node should not start on a disk with more errors.
 	maxUnreadableBlocks = 32
 	// unreadableFill replaces the content of such a block. Zeros would look like a torn write.
 	unreadableFill = 0xa5

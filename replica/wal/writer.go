@@ -10,25 +10,33 @@ import (
 
 const keepBufferBytes = maxFrameBytes + 64<<10 // a larger buffer is not kept
 
-// smallFrameBytes: a larger frame gets a buffer for the largest. A log that has small frames only never needs it.
+// smallFrameBytes is the frame size above which the writer allocates its full-size buffer
+// (keepBufferBytes). A log that writes only small frames never needs that buffer.
 const smallFrameBytes = 128 << 10
 
-// maxInlineWriteTime: while a frame takes this long or longer, no goroutine is borrowed to write the next one.
+// maxInlineWriteTime limits WriteInline to fast disks. If the last frame took this long or longer,
+// the writer goroutine writes the next one.
 const maxInlineWriteTime = time.Millisecond
 
-// writer is what only whoever writes uses (and Open before anybody does). The path of an
-// append: enqueue -> run -> handle -> stage (records of the frame) -> flush -> writeFrame (one
-// write, one sync) -> publish (now visible) -> answer (Done).
+// writer is the state of the goroutine that is currently writing: the writer goroutine, or a caller
+// of WriteInline. Open uses it before either can run. The path of an append is:
+//
+//	put -> run -> writeQueue -> handle
+//	  -> stage        adds records to the next frame
+//	  -> flush
+//	    -> writeFrame one synced write
+//	    -> publish    makes the records visible
+//	  -> answer       calls Done
 type writer struct {
 	frame     uint64 // number of the last frame
 	tail      *segment
-	last      int64    // where the last frame begins in the tail
-	entries   int      // that stand in the tail, or have
+	last      int64    // the offset of the last frame in the tail
+	entries   int      // the number of entries written to the tail, including discarded ones
 	recs      []record // staged for the next frame
 	payload   int      // payloadBytes of recs
-	mustFlush bool     // the staged records must not wait for company
-	dirty     []*Group // need a state record in the next frame
-	heads     []record // of a new segment's first frame
+	mustFlush bool     // the staged changes must be written now, and not with a later frame
+	dirty     []*Group // the groups that need a state record in the next frame
+	heads     []record // the records of a new segment's first frame
 	groups    []*Group
 	buf       []byte
 	batch     []item
@@ -51,19 +59,21 @@ func (l *Log) run() {
 		l.writeQueue()
 	}
 	if l.Err() == nil {
-		_ = l.flush() // what was waiting for company; its error is in l.err
+		_ = l.flush() // writes the deferred state records; an error is kept in l.err
 	}
 }
 
-// WriteInline writes what is queued in the caller's goroutine, if that is a single append, nobody writes, and
-// the disk is swift: on an idle log that saves waking the log's goroutine and waiting for it. Else it
-// wakes that. A caller that appends with Lend set calls it. It never writes without a spare
-// segment: on a full disk the caller, which may be a connection's reader, would wait indefinitely.
+// WriteInline writes the queue in the caller's goroutine, which on an idle log saves waking the
+// writer goroutine and waiting for it. Call it after an append with Lend set.
+//
+// It writes only if the queue holds a single item, no other goroutine is writing, the disk is fast,
+// and a spare segment exists. Otherwise it wakes the writer goroutine. Without a spare, a full disk
+// could block the caller indefinitely, and the caller may be a connection's reader.
 func (l *Log) WriteInline() {
 	l.mu.Lock()
 	if l.writing || len(l.queue) != 1 || l.LastWrite() >= maxInlineWriteTime || l.spares() == 0 {
 		if len(l.queue) > 0 {
-			l.work.Signal() // does nothing while somebody writes, who will look again
+			l.work.Signal() // an active writer checks the queue again when it is done
 		}
 		l.mu.Unlock()
 		return
@@ -76,7 +86,7 @@ func (l *Log) WriteInline() {
 	l.mu.Unlock()
 }
 
-// writeQueue writes all that is queued; mu is held, and released.
+// writeQueue writes all queued items. The caller holds l.mu, and writeQueue releases it.
 func (l *Log) writeQueue() {
 	w := &l.w
 	l.writing = true
@@ -98,7 +108,7 @@ func (l *Log) writeQueue() {
 	l.mu.Unlock()
 }
 
-// handle writes a batch and answers it.
+// handle writes a batch, and calls its Done callbacks.
 func (l *Log) handle(batch []item) {
 	answered := 0
 	for i := range batch {
@@ -111,7 +121,7 @@ func (l *Log) handle(batch []item) {
 		for n := range it.entries {
 			r := it.record(n)
 			if l.w.payload > 0 && l.w.payload+slotBytes+len(r.data) > l.maxFrame() {
-				_ = l.flush() // after an error answer and flush repeat it
+				_ = l.flush() // an error is kept in l.err, where answer finds it
 				l.answer(batch[answered:i])
 				answered = i
 			}
@@ -141,8 +151,8 @@ func (l *Log) answer(items []item) {
 func (l *Log) maxFrame() int { return int(min(maxFrameBytes, l.opt.SegmentBytes/4)) }
 func (l *Log) maxEntry() int { return int(min(MaxEntryBytes, l.opt.SegmentBytes/2)) }
 
-// check finds what cannot go into the log. It is a bug of the group's owner, and because a log
-// with a hole in it is worth nothing, the group takes nothing more.
+// check rejects an item that cannot be written to the log. Such an item is a bug in the caller. The
+// group then refuses all further items, because a log with a gap is useless.
 func (l *Log) check(it *item) error {
 	g := it.group
 	if g.next.err != nil {
@@ -176,7 +186,7 @@ func (l *Log) check(it *item) error {
 	return g.next.err
 }
 
-// record makes that of the nth entry.
+// record returns the record for the item's nth entry.
 func (it *item) record(n int) record {
 	e := it.entries[n]
 	form, _ := formOf(e)
@@ -196,9 +206,9 @@ func (l *Log) stageEntry(r record) {
 	r.owner.next.last = r.index
 }
 
-// stageVote puts an item's term and vote into the next frame. They go ahead of its entries and its
-// commit index comes after them: should the item take several frames, a crash between them never
-// leaves an entry above the term or a commit above the last entry.
+// stageVote puts an item's term and vote into the next frame. They are staged before its entries,
+// and its commit index after them. If the item spans several frames, a crash between them therefore
+// never leaves an entry above the stored term, or a commit index above the last entry.
 func (l *Log) stageVote(it *item) {
 	hard := &it.group.next.hard
 	if it.hasHard && (it.hard.term != hard.term || it.hard.vote != hard.vote) {
@@ -259,7 +269,7 @@ func (l *Log) flush() error {
 		base, term := g.nextBase()
 		switch {
 		case g.next.removed:
-		case base > g.next.last: // never written: it would read as damage after a restart
+		case base > g.next.last: // do not write this state, which a restart would see as corruption
 			g.next.err = fmt.Errorf("group %d was compacted to %d while entries from %d on were cut",
 				g.id, base, g.next.last+1)
 		default:
@@ -327,8 +337,9 @@ func (l *Log) writeFrame(recs []record, n, served int) error {
 	return nil
 }
 
-// awaitSpaceAfter waits after a write for which there was no space: where a file system writes nothing in place (ZFS, btrfs), a segment that
-// was made before has none for sure. The whole frame is then written again, so that it does not matter what of it the disk has.
+// awaitSpaceAfter waits after a write has failed for lack of space, and reports whether to retry.
+// That can happen on copy-on-write file systems (ZFS, btrfs), where preallocating a segment
+// reserves no space. The retry writes the whole frame again, so a partial write does no harm.
 func (l *Log) awaitSpaceAfter(err error) (again bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -336,7 +347,7 @@ func (l *Log) awaitSpaceAfter(err error) (again bool) {
 	return l.awaitSpace()
 }
 
-// buffer returns n bytes of aligned memory, the same again as long as that is enough.
+// buffer returns n bytes of aligned memory. It reuses the same buffer while that is large enough.
 func (l *Log) buffer(n int) []byte {
 	if n > keepBufferBytes {
 		return disk.AlignedBytes(n)
@@ -351,7 +362,8 @@ func (l *Log) buffer(n int) []byte {
 	return l.w.buf[:n]
 }
 
-// publish shows what is durable now; the frame begins at start in the tail.
+// publish makes the records of a durable frame visible in their groups. start is the frame's offset
+// in the tail.
 func (l *Log) publish(recs []record, start int64) {
 	for i := range recs {
 		r := &recs[i]
@@ -379,7 +391,8 @@ func (l *Log) publish(recs []record, start int64) {
 	}
 }
 
-// publishHardStates shows hard states that need not be durable and still wait for company.
+// publishHardStates makes the hard states visible that need not be durable yet. They are written
+// with the next frame.
 func (l *Log) publishHardStates() {
 	for _, g := range l.w.dirty {
 		g.mu.Lock()

@@ -26,7 +26,7 @@ func TestModel(t *testing.T) {
 		t.Run(fmt.Sprintf("structured=%v", structured), func(t *testing.T) {
 			defer func() {
 				if t.Failed() {
-					t.Logf("again: SEED=%d go test ./nfsgw/nbd -run TestModel", seed)
+					t.Logf("again: FIRST=%d go test ./nfsgw/nbd -run TestModel", seed)
 				}
 			}()
 			runModel(t, rand.New(rand.NewPCG(seed, 1)), structured, requests)

@@ -218,7 +218,7 @@ func (r *recordReader) readFrame() error {
 		return err
 	}
 	if r.crc = wire.CRC(r.crc, r.buf[:4+n]); r.crc != binary.LittleEndian.Uint32(r.buf[4+n:]) {
-		return r.damage(fmt.Sprintf("the checksum of the next %d bytes is wrong", n))
+		return r.damage("a frame's checksum is wrong")
 	}
 	if r.off, r.rest = r.off+n+8, r.buf[4:4+n]; n > 0 {
 		return nil

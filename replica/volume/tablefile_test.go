@@ -129,6 +129,12 @@ func TestOpen_DamagedTableFile(t *testing.T) {
 		fails(fmt.Sprint("a bit flipped at ", off))
 		flipBit(off)
 	}
+	_, err = file.WriteAt(make([]byte, 8), saved.baseBytes) // reads as the frame that ends a record
+	must(t, err)
+	want := fmt.Sprintf("at byte %d: a frame's checksum is wrong", saved.baseBytes)
+	if _, err := Open(fsys, Options{}); err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("a frame without bytes: %v, want %q", err, want)
+	}
 	must(t, file.Truncate(saved.baseBytes))
 	fails("the last record is missing")
 	must(t, fsys.Remove(saved.file.name()))

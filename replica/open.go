@@ -108,7 +108,7 @@ func openNode(opt Options, diskless *disklessState) (*Node, error) {
 	}
 	if err := open(); err != nil {
 		n.stop()
-		return nil, err
+		return nil, n.withDamagedLogAdvice(err)
 	}
 	if !n.opt.offline {
 		n.keepStateDir()
@@ -254,6 +254,16 @@ func (n *Node) closeIdle() {
 			g.Volume.CloseIdle()
 		}
 	}
+}
+
+// withDamagedLogAdvice adds the next steps to an error that reports a damaged log. The rebuild comes
+// first, because it stops no guest. It accepts only a log directory without segments.
+func (n *Node) withDamagedLogAdvice(err error) error {
+	if !errors.Is(err, wal.ErrDamaged) {
+		return err
+	}
+	return fmt.Errorf("%w: check its disk, move all files in %s elsewhere, and run trinas node rebuild, "+
+		"which replaces this node's replicas with new copies%w", err, n.opt.Disk.Path(datadir.LogDir), replaceAdvice(n.identity.Name))
 }
 
 // withReplaceAdvice adds the last resort to an error that keeps a node from starting. It leaves an

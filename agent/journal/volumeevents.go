@@ -43,8 +43,8 @@ func volumeEvents() []Event {
 			Text: "A file with the cluster's state is damaged or lost",
 			Meaning: "cluster/state and cluster/state-2 in data_dir have the same content. The node has " +
 				"started from the good one and has rewritten the other. Nothing is lost.",
-			Next: "Check the disk. If both files are lost, the agent does not start, and you have to " +
-				"replace the node: trinas node replace.",
+			Next: "Check the disk. If both files are lost, the node runs without its data disk: move the " +
+				"contents of data_dir elsewhere, and run trinas node rebuild.",
 		},
 		{
 			Name: "replica-failed", ID: "3cee1601cb8b441088a6340c3502a4d2", Level: slog.LevelError,

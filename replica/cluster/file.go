@@ -117,6 +117,7 @@ func LostError(node string, wrong ...error) error {
 		why = append(why, err.Error())
 	}
 	return fmt.Errorf("the cluster's state is lost on this node, which cannot take part without it: %s. Nothing was changed. "+
-		"Keep this node stopped and put a new one in its place: trinas node replace %s, on another node, prints the line for it "+
+		"If the agent runs without its data disk, move the contents of the data directory elsewhere, and run trinas node rebuild. "+
+		"Otherwise put a new node in its place: trinas node replace %s, on another node, prints the line for it "+
 		"(for this machine: trinas wipe first); trinas rescue reads the volumes until then", strings.Join(why, "; "), node)
 }

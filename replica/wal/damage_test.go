@@ -170,9 +170,8 @@ func testDamage(t *testing.T, img image, tail string, lastFrame int64) {
 			t.Fatalf("%s at %d: %v", name, off, err)
 		case err != nil:
 			found++
-			if msg := err.Error(); !strings.Contains(msg, segmentSuffix) || !strings.Contains(msg, "offset") ||
-				errors.Is(err, ErrDamaged) && !strings.Contains(msg, "trinas node replace") {
-				t.Fatalf("%s at %d: message without file, offset or what to do: %v", name, off, err)
+			if msg := err.Error(); !strings.Contains(msg, segmentSuffix) || !strings.Contains(msg, "offset") {
+				t.Fatalf("%s at %d: message without file or offset: %v", name, off, err)
 			}
 			if errors.Is(err, ErrDamaged) && inLast {
 				t.Fatalf("%s at %d: %v, want the torn frame cut", name, off, err)
@@ -213,7 +212,7 @@ func TestOpen_LastFrameDamaged(t *testing.T) {
 		t.Helper()
 		_, err := holds(t, img.load(t))
 		want(t, err, ErrDamaged)
-		for _, part := range []string{fmt.Sprintf("segment %s at offset %d: ", name, off), message, "trinas node replace"} {
+		for _, part := range []string{fmt.Sprintf("segment %s at offset %d: ", name, off), message} {
 			if !strings.Contains(err.Error(), part) {
 				t.Errorf("%q does not say %q", err, part)
 			}

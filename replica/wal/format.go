@@ -112,9 +112,7 @@ var (
 	// ErrNewerFormat says that a newer trinas wrote the log.
 	ErrNewerFormat = errors.New("written in a newer format: install the trinas version that wrote it")
 	// ErrDamaged says that the log has lost or corrupted data that it had reported as durable.
-	ErrDamaged = errors.New("the write-ahead log is damaged: keep this node stopped, the others have " +
-		"the data; look at the disk, and bring back the file as it was if there is a copy; else put a new node in its place " +
-		"(trinas node replace, on another node)")
+	ErrDamaged = errors.New("the write-ahead log is damaged")
 
 	errNoFrame = errors.New("no frame header")
 )

@@ -77,6 +77,7 @@ func adviseOnDisks(a *admin) {
 	writeFiles(a.t, n1.Agent, map[string]sparseFile{image: {uint64(len(adviceImage)), adviceImage}})
 	n1.awaitOK()
 	adviseOnLostLog(a.t, n1, n2, n3)
+	adviseOnDamagedLog(a.t, n1, n3)
 
 	a.t.Log("a lost data disk")
 	n3.whileStopped(func() error { return errors.Join(os.RemoveAll(n3.Config.DataDir), os.Mkdir(n3.Config.DataDir, 0o700)) })
@@ -150,6 +151,25 @@ func adviseOnLostLog(t *testing.T, n1, n2, n3 *adviceNode) {
 	}
 	n1.says("verify vm", "All replicas are the same")
 	n3.says("image export vm "+image+" -", string(adviceImage))
+}
+
+// adviseOnDamagedLog cuts the log of n3 short. The advice must be the rebuild, which stops no guest.
+func adviseOnDamagedLog(t *testing.T, n1, n3 *adviceNode) {
+	log, elsewhere := filepath.Join(n3.Config.DataDir, replica.LogDir), t.TempDir()
+	n3.whileStopped(func() error { return os.Truncate(filepath.Join(log, "0000000001.wal"), 100) })
+	p := n1.problem("node-diskless")
+	if !strings.Contains(p.Text, "move all files in "+log+" elsewhere") || strings.Contains(p.Text+p.Next, "trinas node replace") {
+		t.Fatalf("the advice is not the rebuild: %+v", p.Problem)
+	}
+	files, err := os.ReadDir(log)
+	for _, file := range files {
+		err = errors.Join(err, os.Rename(filepath.Join(log, file.Name()), filepath.Join(elsewhere, file.Name())))
+	}
+	n1.admin.must(err)
+	p.follow("node rebuild")
+	p.ends()
+	n1.awaitOK()
+	n3.says("image export vm "+agenttest.ImagePath(100, 0)+" -", string(adviceImage))
 }
 
 func adviseOnSpace(a *admin) {

@@ -9,7 +9,7 @@ import (
 )
 
 // checkMachine recommends raft.confirm_reads on a virtual machine. While that is paused its clocks stop too, so it may use a lease
-// (300 ms) after others have taken over (replica/DESIGN.md, Reads).
+// (300 ms) after others have taken over (replica/group/DESIGN.md, Reads).
 func checkMachine(ctx context.Context, s Subject, h Host) []Finding {
 	raw, err := h.Run(ctx, "systemd-detect-virt", "--vm") // exit status 1 and "none" on a real one
 	switch kind := strings.TrimSpace(string(raw)); {

@@ -109,18 +109,18 @@ func (t *trial) mount(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	steps, err := readSteps("README.md")
+	script, err := readMountScript("docs/installation.md")
 	if err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(m.Share(), "readme.sh"), []byte(clientScript(steps)), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(m.Share(), "manual.sh"), []byte(script), 0o644); err != nil {
 		return err
 	}
 	m.PowerOff = true
 	if err := runChecks(ctx, m, mountChecks); err != nil {
 		return err
 	}
-	report(fmt.Sprintf("the plugin's mount, and README's, a Linux NFS client: %d checks", mountChecks), time.Since(began), 0)
+	report(fmt.Sprintf("the plugin's mount, and the manual's, a Linux NFS client: %d checks", mountChecks), time.Since(began), 0)
 	began = time.Now()
 	m.PowerOff, m.Args = false, []string{"bash", "boot.sh"}
 	if err := runChecks(ctx, m, bootChecks); err != nil {

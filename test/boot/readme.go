@@ -11,16 +11,18 @@ import (
 // setupTitle is the section of README.md whose commands are run.
 const setupTitle = "## Set it up on three nodes"
 
-// step is a command of that section.
+// mountTitle is the section of docs/installation.md whose commands need a Linux NFS client.
+const mountTitle = "## Mount a volume without Proxmox"
+
+// step is a command of the set-up section.
 type step struct {
 	command string
-	on      []int // machines, from 0; none: it needs a Linux NFS client, see clientScript
+	on      []int // machines, from 0
 }
 
 // places says where a command belongs, by how its comment begins.
 func places() map[string][]int {
-	return map[string][]int{"on each": {0, 1, 2}, "on the first": {0}, "on the second": {1}, "on the third": {2}, "anywhere": {2},
-		"without Proxmox": {}}
+	return map[string][]int{"on each": {0, 1, 2}, "on the first": {0}, "on the second": {1}, "on the third": {2}, "anywhere": {2}}
 }
 
 // leftOut are commands that a machine without Proxmox cannot run.
@@ -28,18 +30,27 @@ func leftOut() map[string]string {
 	return map[string]string{"pvesm": "this is no Proxmox VE node"}
 }
 
+// readSection returns the text below a heading of a page, up to the next one.
+func readSection(path, title string) (string, error) {
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return "", err
+	}
+	_, section, found := strings.Cut(string(b), title+"\n")
+	if !found {
+		return "", fmt.Errorf("%s has no section %q", path, title)
+	}
+	section, _, _ = strings.Cut(section, "\n## ")
+	return section, nil
+}
+
 // readSteps returns the commands of README's set-up section in their order. A command whose place is
 // not known is an error: it would not be tested.
 func readSteps(path string) ([]step, error) {
-	b, err := os.ReadFile(path)
+	section, err := readSection(path, setupTitle)
 	if err != nil {
 		return nil, err
 	}
-	_, section, found := strings.Cut(string(b), setupTitle+"\n")
-	if !found {
-		return nil, fmt.Errorf("%s has no section %q", path, setupTitle)
-	}
-	section, _, _ = strings.Cut(section, "\n## ")
 	var steps []step
 	var above []int // the place that a line without a command gives to those right below it
 	for line := range strings.Lines(section) {
@@ -61,22 +72,25 @@ func readSteps(path string) ([]step, error) {
 		}
 		if s.on == nil {
 			return nil, fmt.Errorf("%s: %q: where is it to be run? its comment must begin with one of: on each, on the first, "+
-				"on the second, on the third, anywhere, without Proxmox", path, strings.TrimSpace(line))
+				"on the second, on the third, anywhere", path, strings.TrimSpace(line))
 		}
 		steps = append(steps, s)
 	}
 	return steps, nil
 }
 
-// clientScript is the commands of README that need a Linux NFS client.
-func clientScript(steps []step) string {
-	script := ""
-	for _, s := range steps {
-		if len(s.on) == 0 {
-			script += s.command + "\n"
-		}
+// readMountScript returns the installation guide's commands that mount a volume without Proxmox.
+func readMountScript(path string) (string, error) {
+	section, err := readSection(path, mountTitle)
+	if err != nil {
+		return "", err
 	}
-	return script
+	_, block, _ := strings.Cut(section, "```sh\n")
+	script, _, found := strings.Cut(block, "```")
+	if !found {
+		return "", fmt.Errorf("%s has no commands in the section %q", path, mountTitle)
+	}
+	return script, nil
 }
 
 // fill puts what trinas init or trinas token printed in the place of README's example of it, and

@@ -33,6 +33,14 @@ func TestReadSteps(t *testing.T) {
 	}
 }
 
+// Goal: the installation guide's mount is found, and is nothing but its commands.
+func TestReadMountScript(t *testing.T) {
+	script, err := readMountScript("../../docs/installation.md")
+	if err != nil || !strings.HasPrefix(script, "mkdir /mnt/vms\n") || !strings.HasSuffix(script, "\nsystemctl restart trinas\n") {
+		t.Errorf("%q, %v", script, err)
+	}
+}
+
 func TestStep_Fill(t *testing.T) {
 	s := step{command: "trinas join 192.0.2.1:7370 --token TOKEN"}
 	got, err := s.fill("On the next node, run:\n  trinas join 10.77.0.1:7370 --token abc\n")

@@ -71,9 +71,9 @@ is "activated last" "$(storage activate_storage)" 1
 storage on_delete_hook
 ok "when the storage is deleted its place goes" [ ! -e $M ]
 
-# As README has it for where there is no Proxmox; then the system boots again (boot.sh).
+# The manual's mount without Proxmox; then the system boots again (boot.sh).
 port_111() { awk '$4 == "0A" && $2 ~ /:006F$/ { print $2 }' /proc/net/tcp /proc/net/tcp6; }
-ok "README's mount" bash -e readme.sh
+ok "the manual's mount" bash -e manual.sh
 is "it is one of this node's agent" "$(awk '$2 == "/mnt/vms" { print $1, $3 }' /proc/self/mounts)" "127.0.0.1:/vms nfs"
 until_ok eval '[ -n "$(port_111)" ]'
 is "port 111 is open on the loopback alone" "$(port_111)" 0100007F:006F

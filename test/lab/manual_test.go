@@ -38,7 +38,7 @@ func readManual(t *testing.T, name string) (steps []manualStep) {
 		case strings.HasPrefix(line, "## "):
 			heading = line[3:]
 		case afterPrompt && line != "```":
-			steps[len(steps)-1].output = line
+			steps[len(steps)-1].output = strings.TrimSuffix(line, " ...") // the page may shorten it
 		}
 		afterPrompt = m != nil
 	}

@@ -1,7 +1,7 @@
 # trinas: `make` lists what can be made.
 #
-# A target's comment after ## is its line in that list. Packages that targets need are installed by
-# packaging/deps.sh, as root or by sudo, when they are missing.
+# A target's comment after ## is its line in that list, and ##@ begins a group. Packages that targets
+# need are installed by packaging/deps.sh, as root or by sudo, when they are missing.
 
 GO          ?= go
 STATICCHECK ?= honnef.co/go/tools/cmd/staticcheck@v0.8.2
@@ -52,22 +52,16 @@ BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-con
 .PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-slow test-slow-real test-slow-virtual test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix plugin-test proxmox-test zfs-test points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot boot-previous boot-from-root copyright deps tidy clean FORCE
 
 help:
-	@awk -F ':.*## ' '/^[a-z][a-z0-9-]*:.*## / {printf "make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^##@ / {printf "%s%s:\n", headings++ ? "\n" : "", substr($$0, 5)} \
+		/^[a-z][a-z0-9-]*:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+
+##@ Start here
 
 build: build/trinas ## the one binary: build/trinas
 
 # The go command knows best what is up to date.
 build/trinas: FORCE
 	$(GO) build -ldflags '-X main.version=$(VERSION)' -o $@ ./agent
-
-install uninstall release: export VERSION := $(VERSION)
-install uninstall: export PREFIX := $(PREFIX)
-install: export GO := $(GO)
-install: ## trinas with its units, man pages and Proxmox plugin, below PREFIX=/usr/local (DESTDIR=...)
-	@packaging/install.sh install
-
-uninstall: ## remove what make install has installed, except the configuration
-	@packaging/install.sh uninstall
 
 build/demo build/drill build/bench build/e2e build/boot build/seeded: build/%: FORCE
 	$(GO) build -o $@ ./test/$*
@@ -86,6 +80,50 @@ test-short:
 
 test-short-sim: build/seeded
 	nice build/seeded test -short -seeds 2
+
+demo: build/trinas build/demo ## three agents keep a disk image alive while their primary is killed
+	packaging/deps.sh $(DEMO_PACKAGES)
+	build/demo -binary build/trinas $(DEMO_FLAGS)
+
+ARCH ?= $(shell dpkg --print-architecture)
+deb: ## the Debian package, checked by lintian, in build/deb (ARCH=arm64 for the other machine)
+	packaging/deps.sh $(DEB_PACKAGES)
+	rm -f build/deb/trinas_*_$(ARCH).*
+	packaging/deb.sh $(ARCH)
+
+##@ Checks
+
+lint: ## gofmt, vet, staticcheck, deadcode and shellcheck
+	packaging/deps.sh $(LINT_PACKAGES)
+	shellcheck -x -P SCRIPTDIR:test/e2e $(SCRIPTS)
+	@files=$$(gofmt -l .); if [ -n "$$files" ]; then echo "gofmt -w $$files" >&2; exit 1; fi
+	@if grep -nE '^  .{79,}' debian/changelog; then echo "debian/changelog: at most 80 characters a line (lintian)" >&2; exit 1; fi
+	$(GO) vet ./...
+	$(GO) vet -tags manual ./agent
+	$(GO) run $(STATICCHECK) ./...
+	@mkdir -p build
+	$(GO) run $(DEADCODE) -test ./... >build/deadcode
+	@if grep -v '/deprecated\.go:' build/deadcode; then echo "remove these functions, or move released ones to deprecated.go" >&2; exit 1; fi
+
+apidiff: ## the exported Go names against the releases
+	GO=$(GO) test/apidiff.sh $(APIDIFF) $(RELEASES)
+
+# PVE_PERL=DIR:DIR... runs the tests over the real classes of Proxmox VE that are there.
+plugin-test: ## the Proxmox storage plugin: perl -Tc, perlcritic, its tests (plugin/README.md)
+	packaging/deps.sh $(PLUGIN_PACKAGES)
+	for f in $$(find plugin/PVE plugin/Trinas -name '*.pm'); do perl -T -Iplugin -Iplugin/t/standin -c $$f || exit 1; done
+	perlcritic --quiet --severity 4 plugin
+	prove -j 3 plugin/t
+
+rules: ## the alert rules for Prometheus, by promtool
+	packaging/deps.sh $(RULES_PACKAGES)
+	promtool check rules packaging/grafana/trinas-rules.yml
+	promtool test rules packaging/grafana/trinas-rules-test.yml
+
+vulncheck: ## known vulnerabilities in Go and the modules; needs the network
+	$(GO) run $(GOVULNCHECK) ./...
+
+##@ Slower tests
 
 # The tests in real time mostly wait. Those in virtual time get only the CPU time that they leave.
 test-slow: test-packages ## test-agents, test-long, test-long-sim and race-mixed, partly side by side
@@ -109,47 +147,46 @@ test-all: ## make test, and all slower tests
 test-long: test-packages ## the Go tests in real time, with the slow ones
 	$(GO_TEST) $(PLAIN)
 
-test-long-sim: build/seeded ## the tests in virtual time, with the slow ones (SEEDS=n: n fixed seeds)
-	build/seeded test -seeds $(or $(SEEDS),2) -limit $(or $(SIM_LIMIT),10m)
-
 test-agents: test-packages ## the tests with agents as processes; as root also the quick scenarios of e2e
 	$(GO_TEST) -p 1 $(WITH_AGENTS:%=./%)
 	@if [ "$$(id -u)" = 0 ] && [ -c /dev/net/tun ]; then $(MAKE) --no-print-directory e2e E2E_FLAGS=-quick; \
 	else echo "left out: the scenarios with a Linux NFS client, which need root and /dev/net/tun (make e2e)"; fi
 
-lint: ## gofmt, vet, staticcheck, deadcode and shellcheck
-	packaging/deps.sh $(LINT_PACKAGES)
-	shellcheck -x -P SCRIPTDIR:test/e2e $(SCRIPTS)
-	@files=$$(gofmt -l .); if [ -n "$$files" ]; then echo "gofmt -w $$files" >&2; exit 1; fi
-	@if grep -nE '^  .{79,}' debian/changelog; then echo "debian/changelog: at most 80 characters a line (lintian)" >&2; exit 1; fi
-	$(GO) vet ./...
-	$(GO) vet -tags manual ./agent
-	$(GO) run $(STATICCHECK) ./...
-	@mkdir -p build
-	$(GO) run $(DEADCODE) -test ./... >build/deadcode
-	@if grep -v '/deprecated\.go:' build/deadcode; then echo "remove these functions, or move released ones to deprecated.go" >&2; exit 1; fi
-
-apidiff: ## the exported Go names against the releases
-	GO=$(GO) test/apidiff.sh $(APIDIFF) $(RELEASES)
-
-vulncheck: ## known vulnerabilities in Go and the modules; needs the network
-	$(GO) run $(GOVULNCHECK) ./...
-
-rules: ## the alert rules for Prometheus, by promtool
-	packaging/deps.sh $(RULES_PACKAGES)
-	promtool check rules packaging/grafana/trinas-rules.yml
-	promtool test rules packaging/grafana/trinas-rules-test.yml
-
 race: race-mixed ## the short tests in real time and the mixed simulation, with the race detector
 	CGO_ENABLED=1 $(GO_TEST) -race -short $(PLAIN)
 
-race-mixed: ## only the mixed simulation, with the race detector
-	packaging/deps.sh $(RACE_PACKAGES)
-	CGO_ENABLED=1 $(GO_TEST) -race -short ./replica/sim -run '^TestMixed$$'
+e2e: build/trinas build/e2e ## scenarios with a real Linux NFS client: all, or S="name ..." (E2E_FLAGS="-quick -v")
+	packaging/deps.sh $(E2E_PACKAGES)
+	test -d build/kernel || test/kernel.sh build/kernel
+	build/e2e -binary build/trinas $(E2E_FLAGS) $(S)
 
-race-sim: ## all short tests in virtual time, unseeded and with the race detector
-	packaging/deps.sh $(RACE_PACKAGES)
-	CGO_ENABLED=1 $(GO_TEST) -race -short $(VIRTUAL_TIME:%=./%)
+points-test: ## trinas points mount, with libguestfs and real images (as root)
+	packaging/deps.sh $(POINTS_PACKAGES)
+	test -d build/kernel || test/kernel.sh build/kernel
+	POINTS_KERNEL=$(CURDIR)/build/kernel $(GO_TEST) -v -run TestPointsMount ./test/lab
+
+zfs-test: ## the conformance test on real ZFS in an emulated machine; the first run compiles ZFS into build/zfs
+	packaging/deps.sh $(ZFS_PACKAGES)
+	test -d build/zfs || nice test/filesystems/zfs-build.sh build/zfs
+	CGO_ENABLED=0 $(GO) build -o build/trinas-static ./agent
+	GO=$(GO) test/filesystems/zfs-test.sh build/zfs build/trinas-static $(ZFS_FLAGS)
+
+proxmox-test: ## acceptance test on a node of a throw-away Proxmox VE cluster (test/proxmox/README.md)
+	test/proxmox/run.sh $(PARTS)
+
+demo-mirror: build/trinas ## a QEMU guest loses its site, runs at another one, and returns
+	packaging/deps.sh $(MIRROR_PACKAGES)
+	test -d build/kernel || test/kernel.sh build/kernel
+	CGO_ENABLED=0 $(GO) build -o build/demo-mirror ./test/demo-mirror
+	build/demo-mirror -binary build/trinas $(DEMO_FLAGS)
+
+screenshots: ## the web page in several states, in build/screenshots; renews docs/web-page.png
+	packaging/deps.sh chromium
+	mkdir -p build/screenshots
+	TRINAS_PICTURES=$(CURDIR)/build/screenshots $(GO) test -count=1 -timeout 10m ./agent/internal/cli -run TestWeb_Browser
+	cp build/screenshots/web-page.png docs/web-page.png
+
+##@ Simulation
 
 # docs/contributing.md explains the variables of these targets.
 sim: build/seeded ## the simulations with fresh seeds, repeatably (SIM=TestMixed FIRST=7 SEEDS=1, MINUTES=60)
@@ -167,49 +204,21 @@ sim-unseeded: ## the simulations with real parallelism, so that a run does not r
 	SEEDS=$(or $(SEEDS),10) FIRST=$(FIRST) $(GO_TEST) -timeout 120m -v $(VIRTUAL_TIME:%=./%) -run 'TestMixed|TestSim|_UnderFaults' >build/sim.log; \
 	status=$$?; grep -vE '^ *(=== |--- PASS)' build/sim.log; exit $$status
 
+test-long-sim: build/seeded ## the tests in virtual time, with the slow ones (SEEDS=n: n fixed seeds)
+	build/seeded test -seeds $(or $(SEEDS),2) -limit $(or $(SIM_LIMIT),10m)
+
+race-mixed: ## only the mixed simulation, with the race detector
+	packaging/deps.sh $(RACE_PACKAGES)
+	CGO_ENABLED=1 $(GO_TEST) -race -short ./replica/sim -run '^TestMixed$$'
+
+race-sim: ## all short tests in virtual time, unseeded and with the race detector
+	packaging/deps.sh $(RACE_PACKAGES)
+	CGO_ENABLED=1 $(GO_TEST) -race -short $(VIRTUAL_TIME:%=./%)
+
 damage-matrix: ## every kind of damage to every kind of file, in the order of steps that FIRST=x chooses
 	SEEDS=1 FIRST=$(FIRST) $(GO) test -count 1 -timeout 60m ./replica/sim -run TestDamageMatrix
 
-# PVE_PERL=DIR:DIR... runs the tests over the real classes of Proxmox VE that are there.
-plugin-test: ## the Proxmox storage plugin: perl -Tc, perlcritic, its tests (plugin/README.md)
-	packaging/deps.sh $(PLUGIN_PACKAGES)
-	for f in $$(find plugin/PVE plugin/Trinas -name '*.pm'); do perl -T -Iplugin -Iplugin/t/standin -c $$f || exit 1; done
-	perlcritic --quiet --severity 4 plugin
-	prove -j 3 plugin/t
-
-proxmox-test: ## acceptance test on a node of a throw-away Proxmox VE cluster (test/proxmox/README.md)
-	test/proxmox/run.sh $(PARTS)
-
-points-test: ## trinas points mount, with libguestfs and real images (as root)
-	packaging/deps.sh $(POINTS_PACKAGES)
-	test -d build/kernel || test/kernel.sh build/kernel
-	POINTS_KERNEL=$(CURDIR)/build/kernel $(GO_TEST) -v -run TestPointsMount ./test/lab
-
-zfs-test: ## the conformance test on real ZFS in an emulated machine; the first run compiles ZFS into build/zfs
-	packaging/deps.sh $(ZFS_PACKAGES)
-	test -d build/zfs || nice test/filesystems/zfs-build.sh build/zfs
-	CGO_ENABLED=0 $(GO) build -o build/trinas-static ./agent
-	GO=$(GO) test/filesystems/zfs-test.sh build/zfs build/trinas-static $(ZFS_FLAGS)
-
-screenshots: ## the web page in several states, in build/screenshots; renews docs/web-page.png
-	packaging/deps.sh chromium
-	mkdir -p build/screenshots
-	TRINAS_PICTURES=$(CURDIR)/build/screenshots $(GO) test -count=1 -timeout 10m ./agent/internal/cli -run TestWeb_Browser
-	cp build/screenshots/web-page.png docs/web-page.png
-
-demo: build/trinas build/demo ## three agents keep a disk image alive while their primary is killed
-	packaging/deps.sh $(DEMO_PACKAGES)
-	build/demo -binary build/trinas $(DEMO_FLAGS)
-
-demo-mirror: build/trinas ## a QEMU guest loses its site, runs at another one, and returns
-	packaging/deps.sh $(MIRROR_PACKAGES)
-	test -d build/kernel || test/kernel.sh build/kernel
-	CGO_ENABLED=0 $(GO) build -o build/demo-mirror ./test/demo-mirror
-	build/demo-mirror -binary build/trinas $(DEMO_FLAGS)
-
-drill-local: build/trinas build/drill ## trinas drill on three agents: what losing a node costs (DRILL_FLAGS="-kill 3")
-	packaging/deps.sh $(DRILL_PACKAGES)
-	build/drill -binary build/trinas $(DRILL_FLAGS)
+##@ Benchmarks
 
 bench: build/trinas build/bench ## speed beside Ceph, nfs-ganesha and GlusterFS (as root; BENCH_FLAGS=-quick: a short run)
 	packaging/deps.sh $(BENCH_PACKAGES)
@@ -224,19 +233,20 @@ bench-scale: build/trinas build/bench ## large volumes: resync, tables, merges (
 	packaging/deps.sh $(SCALE_PACKAGES)
 	build/bench -binary build/trinas -client scale $(BENCH_FLAGS)
 
-e2e: build/trinas build/e2e ## scenarios with a real Linux NFS client: all, or S="name ..." (E2E_FLAGS="-quick -v")
-	packaging/deps.sh $(E2E_PACKAGES)
-	test -d build/kernel || test/kernel.sh build/kernel
-	build/e2e -binary build/trinas $(E2E_FLAGS) $(S)
+drill-local: build/trinas build/drill ## trinas drill on three agents: what losing a node costs (DRILL_FLAGS="-kill 3")
+	packaging/deps.sh $(DRILL_PACKAGES)
+	build/drill -binary build/trinas $(DRILL_FLAGS)
 
-ARCH ?= $(shell dpkg --print-architecture)
-deb: ## the Debian package, checked by lintian, in build/deb (ARCH=arm64 for the other machine)
-	packaging/deps.sh $(DEB_PACKAGES)
-	rm -f build/deb/trinas_*_$(ARCH).*
-	packaging/deb.sh $(ARCH)
+##@ Packaging
 
-reproduce: deb ## the same again in another folder: the same bytes
-	packaging/reproduce.sh $(ARCH)
+install uninstall release: export VERSION := $(VERSION)
+install uninstall: export PREFIX := $(PREFIX)
+install: export GO := $(GO)
+install: ## trinas with its units, man pages and Proxmox plugin, below PREFIX=/usr/local (DESTDIR=...)
+	@packaging/install.sh install
+
+uninstall: ## remove what make install has installed, except the configuration
+	@packaging/install.sh uninstall
 
 release: ## packages for amd64 and arm64, checksums and an apt repository in build/release (SIGN_KEY=... RELEASE_URL=...)
 	packaging/deps.sh $(DEB_PACKAGES) $(APT_PACKAGES)
@@ -245,6 +255,9 @@ release: ## packages for amd64 and arm64, checksums and an apt repository in bui
 release-test: ## make release in a fresh clone; apt then fetches both packages over HTTP
 	packaging/deps.sh git $(DEB_PACKAGES) $(APT_PACKAGES)
 	RELEASE_TEST=1 $(GO) test -count 1 -timeout 30m ./test/install -run TestRelease
+
+reproduce: deb ## the same again in another folder: the same bytes
+	packaging/reproduce.sh $(ARCH)
 
 apt-repo: deb ## a signed apt repository of that package in build/apt, with a key made for the test
 	packaging/deps.sh $(APT_PACKAGES)
@@ -280,6 +293,8 @@ copyright: ## debian/copyright, when other modules are linked than before
 	mkdir -p build
 	$(GO) run ./packaging/copyright >build/copyright
 	mv build/copyright debian/copyright
+
+##@ The source tree
 
 deps: ## install the Debian packages that the targets above need
 	packaging/deps.sh $(sort $(LINT_PACKAGES) $(UNIT_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(MIRROR_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(SCALE_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(ZFS_PACKAGES) $(POINTS_PACKAGES) $(BOOT_PACKAGES))

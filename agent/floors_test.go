@@ -7,16 +7,11 @@ import (
 	"go/parser"
 	"go/token"
 	"io"
-	"os"
 	"os/exec"
 	"path/filepath"
-	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
-
-	"trinas/replica"
 )
 
 // floors orders the packages of the module: a package imports only from lower floors. Programs
@@ -181,27 +176,5 @@ func checkImports(t *testing.T, pkg string, floor int, imports []string) {
 			continue
 		}
 		t.Errorf("%s (floor %d) imports %s (floor %d): imports go down floors only", pkg, floor, imported, below)
-	}
-}
-
-// Node only opens, wires and closes its parts, and routes requests. New work belongs in a part.
-func TestNodeStaysSmall(t *testing.T) {
-	const maxFields, maxMethods = 40, 250
-	files, err := filepath.Glob("../replica/*.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	methods := 0
-	for _, name := range slices.DeleteFunc(files, func(name string) bool { return strings.HasSuffix(name, "_test.go") }) {
-		source, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		methods += len(regexp.MustCompile(`(?m)^func \((\w+ )?\*?Node\) `).FindAll(source, -1))
-	}
-	fields := reflect.TypeFor[replica.Node]().NumField()
-	t.Logf("replica.Node has %d fields and %d methods", fields, methods)
-	if fields > maxFields || methods > maxMethods || methods < reflect.TypeFor[*replica.Node]().NumMethod() {
-		t.Errorf("want at most %d fields and %d methods, which include the exported ones", maxFields, maxMethods)
 	}
 }

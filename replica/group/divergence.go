@@ -31,7 +31,7 @@ const sumBytes = 12
 // attachPrevChecksum adds the index and checksum of the newest preceding entry with data to an append. It
 // does so until the recipient's log has been compared with this member's.
 func (g *Group) attachPrevChecksum(m *raftpb.Message) {
-	if g.answered[m.GetTo()] || m.GetIndex() > g.durable {
+	if g.member(m.GetTo()).leadership.answered || m.GetIndex() > g.durable {
 		return
 	}
 	if index, crc := g.store.Sum(m.GetIndex()); index > 0 {

@@ -264,7 +264,7 @@ func (g *Group) tickElection(now time.Duration) {
 	if c.gone == 0 {
 		g.stepHeldVotes()
 	}
-	if leader := g.Leader(); leader != 0 && now-g.heard[leader] >= g.election && g.onlyCandidate(leader) {
+	if leader := g.Leader(); leader != 0 && now-g.member(leader).heardAt >= g.election && g.onlyCandidate(leader) {
 		g.askForVotes()
 	}
 	if g.raft.BasicStatus().RaftState != raft.StateCandidate || !c.waits(g.ticks.Load()) {

@@ -65,8 +65,7 @@ func (k *witnessTracker) troubled() bool {
 
 // alive reports whether a member is connected and was heard from within an election timeout.
 func (g *Group) alive(id uint64, now time.Duration) bool {
-	at, ever := g.heard[id]
-	return ever && now-at < g.election && g.net.Connected(id)
+	return g.member(id).heardWithin(g.election, now) && g.net.Connected(id)
 }
 
 // progress returns the replication progress of all members. It is valid only on the leader.

@@ -55,7 +55,7 @@ func (c *mergedVolume) allUpToDate(also func() bool) (yes bool) {
 		st := c.status()
 		yes = st.Leads && !st.Moving && also()
 		for id, p := range st.Members {
-			yes = yes && (id == c.self || c.host.IsWitness(id) || p.UpToDate && !p.Silent && c.freeSpaces[id] != 0)
+			yes = yes && (id == c.self || c.host.IsWitness(id) || p.UpToDate && !p.Silent && c.member(id).leadership.freeSpace != 0)
 		}
 	}})
 	<-got

@@ -134,31 +134,15 @@ type Group struct {
 	installing bool
 	deferred   []*raftpb.Message
 	// resuming is set while a resync that a restart interrupted is being finished (resync.go).
-	resuming bool
-	// resyncing holds, on the leader, the members that would ignore entries because they are resuming.
-	resyncing map[uint64]bool
-	// freeSpaces holds, on the leader, the free space that each member has reported.
-	freeSpaces      map[uint64]FreeSpace
+	resuming        bool
 	rejectedEntries rejectedEntries // entries refused for lack of free space
-	// slow holds, on the leader, whether a member's log is slow. Members that have not reported are
-	// absent.
-	slow map[uint64]bool
-	// snapshots holds, on the leader, the time at which it began to wait for each member that was
-	// sent a snapshot.
-	snapshots  map[uint64]time.Duration
-	campaign   campaign
-	stateLoss  stateLoss
-	lostTail   *tailRecovery // nil unless the log has lost its tail (losttail.go)
-	divergence divergence
-	// losses records, by node, the state that other members have lost (loststate.go).
-	losses map[uint64]peerLoss
-	// answered holds, on the leader, the members that have acknowledged an append in this term.
-	answered map[uint64]bool
-	// heard holds the time at which each member last sent or answered a heartbeat or a vote
-	// request.
-	heard          map[uint64]time.Duration
-	witnessTracker witnessTracker
-	links          linkState
+	campaign        campaign
+	stateLoss       stateLoss
+	lostTail        *tailRecovery // nil unless the log has lost its tail (losttail.go)
+	divergence      divergence
+	members         map[uint64]*member // by node; see Group.member
+	witnessTracker  witnessTracker
+	links           linkState
 
 	witnessReaches NodeSet // the nodes that the witness last reported it can reach
 
@@ -341,14 +325,7 @@ func Open(c Config) (*Group, error) {
 		Log:                opt.Log.With("group", name),
 		outbox:             map[uint64][]transport.Message{},
 		commits:            map[uint64]*raftpb.Message{},
-		freeSpaces:         map[uint64]FreeSpace{},
-		slow:               map[uint64]bool{},
-		snapshots:          map[uint64]time.Duration{},
-		resyncing:          map[uint64]bool{},
-		losses:             map[uint64]peerLoss{},
-		answered:           map[uint64]bool{},
-		heard:              map[uint64]time.Duration{},
-		links:              linkState{costs: map[uint64]statedCost{}},
+		members:            map[uint64]*member{},
 		stateLoss:          stateLoss{loss: host.Loss()},
 	}
 	g.store = &storage{Group: log.Group(id), sm: sm, redeem: g.resolveIndirectEntries, isCommitted: g.isCommitted}

@@ -103,7 +103,7 @@ func (g *Group) regainLease(now time.Duration) {
 	}
 	ready := map[uint64]bool{}
 	for id := range g.lease.voters.IDs() {
-		ready[id] = id == g.self || g.alive(id, now) && !g.slow[id] && !g.linkFaulty(id)
+		ready[id] = id == g.self || g.alive(id, now) && !g.member(id).leadership.slowLog && !g.linkFaulty(id)
 	}
 	if g.lease.voters.VoteResult(ready) == quorum.VoteWon {
 		g.Log.Info("a hand-over has failed, and this node stands for election again", "event", "primary-reelected")
@@ -198,8 +198,8 @@ func (g *Group) chooseTransferTarget(fit func(id uint64) bool) (best uint64) {
 // Fast reports whether a member has reported that its log is not slow, and the link to it is
 // healthy. Only the owner of the Raft loop may call it.
 func (g *Group) Fast(id uint64) bool {
-	slow, told := g.slow[id]
-	return told && !slow && !g.linkFaulty(id)
+	reported := g.member(id).leadership
+	return reported.logReported && !reported.slowLog && !g.linkFaulty(id)
 }
 
 // Yield transfers leadership to the best member that fit accepts. If there is none, this member

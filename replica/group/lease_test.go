@@ -131,7 +131,7 @@ func TestGroup_VoteAfterPromise(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g := &Group{self: 2, opt: opt, raft: rn, store: &storage{}, Log: log, campaign: newCampaign(2, 0), heard: map[uint64]time.Duration{}}
+	g := &Group{self: 2, opt: opt, raft: rn, store: &storage{}, Log: log, campaign: newCampaign(2, 0), members: map[uint64]*member{}}
 	g.lease.init(opt)
 	now += opt.Lease
 	g.step(&event{at: now - 1, msg: &raftpb.Message{Type: raftpb.MsgPreVote.Enum(), From: proto.Uint64(1), To: proto.Uint64(2),

@@ -62,9 +62,8 @@ const (
 // linkState holds a member's state for link-based leader placement. Times are on the group's clock.
 // Raft loop owner only.
 type linkState struct {
-	costs      map[uint64]statedCost // the last cost that each member reported
-	worseSince time.Duration         // since when another member should lead; 0: none should
-	tried      time.Duration         // time of the last handover attempt for that reason
+	worseSince time.Duration // since when another member should lead; 0: none should
+	tried      time.Duration // time of the last handover attempt for that reason
 
 	abstainUntil time.Duration // this member does not campaign before this time
 	steppedAside bool          // it stepped down, and no other member has led since
@@ -74,9 +73,11 @@ type linkState struct {
 	waitingSince time.Duration
 }
 
+// statedCost is the link cost that a member has reported.
 type statedCost struct {
-	cost uint64
-	at   time.Duration
+	known bool // false if it has not answered yet, or is of a release that reports no cost
+	cost  uint64
+	at    time.Duration
 }
 
 // linkCost returns the total cost of this node's faulty links to data nodes. It omits the link to
@@ -120,17 +121,17 @@ func (g *Group) linksMajority() bool {
 // hearCost records the link cost that a member reported in its heartbeat response.
 func (g *Group) hearCost(m *raftpb.Message, now time.Duration) {
 	if m.GetRejectHint() == 0 {
-		delete(g.links.costs, m.GetFrom())
+		g.member(m.GetFrom()).link = statedCost{}
 		return
 	}
-	g.links.costs[m.GetFrom()] = statedCost{cost: m.GetRejectHint() - 1, at: now}
+	g.member(m.GetFrom()).link = statedCost{known: true, cost: m.GetRejectHint() - 1, at: now}
 }
 
 // betterLinked returns the voters that have reported a lower link cost than this member's. It
 // ignores reports older than since.
 func (g *Group) betterLinked(since time.Duration) (ids []uint64) {
-	for id, stated := range g.links.costs {
-		if stated.at >= since && stated.cost < g.linkCost(id) && g.isVoter(id) {
+	for id, m := range g.members {
+		if m.link.known && m.link.at >= since && m.link.cost < g.linkCost(id) && g.isVoter(id) {
 			ids = append(ids, id)
 		}
 	}
@@ -139,7 +140,7 @@ func (g *Group) betterLinked(since time.Duration) (ids []uint64) {
 
 // worseLinked reports whether a member has worse links than this one, and so would hand the
 // leadership back.
-func (g *Group) worseLinked(id uint64) bool { return g.links.costs[id].cost > g.linkCost(id) }
+func (g *Group) worseLinked(id uint64) bool { return g.member(id).link.cost > g.linkCost(id) }
 
 // watchLinks gives up the leadership if another member has better links. The leader calls it on
 // each tick.
@@ -173,7 +174,8 @@ func (g *Group) watchLinks(now time.Duration) {
 		l.tried = now
 		// A member with a slow log or a full disk would hand the leadership back at once.
 		fit := func(id uint64) bool {
-			return slices.Contains(better, id) && !g.slow[id] && (g.isAmple(g.freeSpaces[id]) || !g.isAmple(g.hostFreeSpace()))
+			reported := g.member(id).leadership
+			return slices.Contains(better, id) && !reported.slowLog && (g.isAmple(reported.freeSpace) || !g.isAmple(g.hostFreeSpace()))
 		}
 		if to := g.yield(fit); to != 0 {
 			g.Log.Warn("handing over to a node with better network links", "event", "primary-leaves", "peer", g.host.NameOf(to))

@@ -47,8 +47,8 @@ type stateLoss struct {
 }
 
 // peerLoss records another member's state loss: its ID, and the term in which this member learned of
-// it.
-type peerLoss struct{ loss, term uint64 }
+// it. The ID is 0 if no loss is known.
+type peerLoss struct{ id, term uint64 }
 
 // MarkStateLost tells this member that it has lost acknowledged state. The member stops taking part
 // in the group until it has recovered. loss is the ID of the loss. A recovery from another loss
@@ -140,8 +140,8 @@ func (g *Group) PeerLostState(node, loss uint64) (term uint64, needed, handOver 
 	g.post(event{closing: done, call: func() {
 		defer close(done)
 		st := g.raft.Status()
-		if g.losses[node].loss != loss {
-			g.losses[node] = peerLoss{loss, st.GetTerm()}
+		if m := g.member(node); m.loss.id != loss {
+			m.loss = peerLoss{loss, st.GetTerm()}
 		}
 		votes := map[uint64]bool{}
 		for id := range st.Config.Voters.IDs() {
@@ -180,8 +180,8 @@ func (g *Group) BeginTerm(ctx context.Context) {
 // hasLostState reports whether node may have lost state that it acknowledged in the current term.
 // Raft loop owner only.
 func (g *Group) hasLostState(node uint64) bool {
-	k := g.losses[node]
-	return k.loss != 0 && k.term >= g.view.Load().Term
+	k := g.member(node).loss
+	return k.id != 0 && k.term >= g.view.Load().Term
 }
 
 // SetRejoinTerm passes on another member's answer about this member's state loss. term and needed

@@ -260,24 +260,19 @@ const snapshotQuiet = 5 * time.Second
 func (g *Group) resendSnapshots(now time.Duration) {
 	var lost []uint64
 	g.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
-		if pr.State == tracker.StateProbe && g.source.askedWithin(id, now, 2*followEvery) {
-			g.resyncing[id] = true
-		} else {
-			delete(g.resyncing, id)
-		}
-		if pr.State != tracker.StateSnapshot {
-			delete(g.snapshots, id)
-			return
-		}
-		since, known := g.snapshots[id]
-		if !known {
-			g.snapshots[id] = now
-		} else if now-since >= snapshotQuiet && !g.source.askedWithin(id, now, snapshotQuiet) {
+		m := &g.member(id).leadership
+		m.resyncing = pr.State == tracker.StateProbe && g.source.askedWithin(id, now, 2*followEvery)
+		switch {
+		case pr.State != tracker.StateSnapshot:
+			m.snapshotPending = false
+		case !m.snapshotPending:
+			m.snapshotPending, m.snapshotSince = true, now
+		case now-m.snapshotSince >= snapshotQuiet && !g.source.askedWithin(id, now, snapshotQuiet):
+			m.snapshotPending = false
 			lost = append(lost, id)
 		}
 	})
 	for _, id := range lost {
-		delete(g.snapshots, id)
 		g.raft.ReportSnapshot(id, raft.SnapshotFailure)
 	}
 }

@@ -155,8 +155,8 @@ func (g *Group) filesLeft() bool {
 
 // noteFreeSpace records the free space that a replica reported. Raft loop owner only.
 func (g *Group) noteFreeSpace(node uint64, r FreeSpace) {
-	if r != 0 && g.freeSpaces[node] != r { // 0: not reported
-		g.freeSpaces[node] = r
+	if m := g.member(node); r != 0 && m.leadership.freeSpace != r { // 0: not reported
+		m.leadership.freeSpace = r
 		g.updateQuorumSpace()
 	}
 }
@@ -164,9 +164,9 @@ func (g *Group) noteFreeSpace(node uint64, r FreeSpace) {
 // dropFreeSpaces forgets the free space of nodes that are unreachable or have not answered for an
 // election timeout. Raft loop owner only.
 func (g *Group) dropFreeSpaces(now time.Duration) {
-	for node := range g.freeSpaces {
-		if !g.net.Connected(node) || now-g.lease.answeredAt(node) > g.election {
-			delete(g.freeSpaces, node)
+	for node, m := range g.members {
+		if m.leadership.freeSpace != 0 && (!g.net.Connected(node) || now-g.lease.answeredAt(node) > g.election) {
+			m.leadership.freeSpace = 0
 		}
 	}
 	g.updateQuorumSpace()
@@ -185,7 +185,7 @@ func (f voterValue) AckedIndex(node uint64) (quorum.Index, bool) { return quorum
 func (g *Group) updateQuorumSpace() {
 	own := g.hostFreeSpace()
 	answers := func(node uint64) bool {
-		_, told := g.freeSpaces[node]
+		told := g.member(node).leadership.freeSpace != 0
 		if g.host.IsWitness(node) {
 			return true // a witness reports no free space and imposes no limit
 		}
@@ -202,7 +202,7 @@ func (g *Group) updateQuorumSpace() {
 		lost = own
 	}
 	freeSpaceOf := func(node uint64) FreeSpace {
-		if r, told := g.freeSpaces[node]; told {
+		if r := g.member(node).leadership.freeSpace; r != 0 {
 			return r
 		}
 		if g.host.IsWitness(node) {
@@ -215,8 +215,8 @@ func (g *Group) updateQuorumSpace() {
 	}
 	ofMajority := func(bytes func(FreeSpace) uint64) uint64 {
 		free := uint64(g.lease.voters.CommittedIndex(voterValue(func(node uint64) uint64 { return bytes(freeSpaceOf(node)) })))
-		for _, r := range g.freeSpaces {
-			if r&HoldsBack == 0 {
+		for _, m := range g.members {
+			if r := m.leadership.freeSpace; r != 0 && r&HoldsBack == 0 {
 				free = min(free, r.Bytes())
 			}
 		}
@@ -238,9 +238,9 @@ func (g *Group) updateQuorumSpace() {
 // leastFreeSpace returns the smallest free space among the responding voters that hold data. A witness
 // counts as having this much, so that a lack of space never costs the volume a copy.
 func (g *Group) leastFreeSpace(own FreeSpace) FreeSpace {
-	least, voters := own, g.lease.voters.IDs()
-	for node, r := range g.freeSpaces {
-		if _, votes := voters[node]; votes {
+	least := own
+	for node := range g.lease.voters.IDs() {
+		if r := g.member(node).leadership.freeSpace; r != 0 {
 			least = FreeSpace(min(least.Bytes(), r.Bytes())) | (least|r)&FreeSpaceFlags
 		}
 	}
@@ -249,7 +249,9 @@ func (g *Group) leastFreeSpace(own FreeSpace) FreeSpace {
 
 // HasFreeSpace reports whether a member has reported enough free space and is Fast: its log is not
 // slow and its link is good. Raft loop owner only.
-func (g *Group) HasFreeSpace(node uint64) bool { return g.Fast(node) && g.isAmple(g.freeSpaces[node]) }
+func (g *Group) HasFreeSpace(node uint64) bool {
+	return g.Fast(node) && g.isAmple(g.member(node).leadership.freeSpace)
+}
 
 // isAmple reports whether a node with free space r is short of neither bytes nor inodes.
 func (g *Group) isAmple(r FreeSpace) bool {
@@ -260,6 +262,6 @@ func (g *Group) isAmple(r FreeSpace) bool {
 // leader without space for overwrites uses it instead of HasFreeSpace to choose a successor. Raft
 // loop owner only.
 func (g *Group) Writable(node uint64) bool {
-	r := g.freeSpaces[node]
+	r := g.member(node).leadership.freeSpace
 	return g.Fast(node) && r&(HoldsBack|NoWrites) == HoldsBack
 }

@@ -50,8 +50,11 @@ func TestGroup_FreeSpace(t *testing.T) {
 		{"a move to a full node", 500*mib | HoldsBack, map[uint64]FreeSpace{2: 500*mib | HoldsBack, 3: HoldsBack, 4: HoldsBack}, nil,
 			quorum.JointConfig{three[0], quorum.MajorityConfig{1: {}, 3: {}, 4: {}}}, 0, true},
 	} {
-		g := &Group{self: 1, host: ownFreeSpace{has: c.own}, net: reached{lost: c.lost}, freeSpaces: c.told, opt: Options{ReserveBytes: 100 * mib}, election: time.Second}
+		g := &Group{self: 1, host: ownFreeSpace{has: c.own}, net: reached{lost: c.lost}, members: map[uint64]*member{}, opt: Options{ReserveBytes: 100 * mib}, election: time.Second}
 		g.lease.voters = c.voters
+		for node, free := range c.told {
+			g.member(node).leadership.freeSpace = free
+		}
 		g.updateQuorumSpace()
 		if free, files := g.FreeBytesLeft(), g.filesLeft(); free != c.free || files != c.files {
 			t.Errorf("%s: %d MiB, files %t; want %d, %t", c.what, free/mib, files, c.free/mib, c.files)

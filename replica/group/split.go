@@ -51,7 +51,7 @@ func (g *Group) losesSplit(now time.Duration) bool {
 		if !cut || now-verified > splitElections*g.election {
 			return false
 		}
-		if g.heard[witness] < verified-g.election {
+		if g.member(witness).heardAt < verified-g.election {
 			return false // the witness fell silent first, so its list is older than the fault
 		}
 		pr := g.progress()[other]
@@ -65,7 +65,7 @@ func (g *Group) losesSplit(now time.Duration) bool {
 // does not hear the witness could not use it, and therefore must not send it.
 func (g *Group) mayOpenMark(now time.Duration) bool {
 	for _, id := range g.witnessTracker.witnesses {
-		if at, ever := g.heard[id]; ever && now-at < g.election/2 {
+		if g.member(id).heardWithin(g.election/2, now) {
 			return !g.losesSplit(now)
 		}
 	}

@@ -81,8 +81,8 @@ func (g *Group) status() Status {
 		} else {
 			// Check the heartbeats too: a frozen member keeps its connections, and does not lag
 			// while there are no writes.
-			heard, ever := g.heard[id]
-			p.Silent = p.Silent || id != g.self && ever && now-heard >= 2*g.election
+			m := g.member(id)
+			p.Silent = p.Silent || id != g.self && m.everHeard && now-m.heardAt >= 2*g.election
 			p.UpToDate = p.UpToDate && follows && g.upToDate(pr.Match, st.GetCommit())
 		}
 		s.Members[id] = p

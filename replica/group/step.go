@@ -21,7 +21,7 @@ func (g *Group) step(e *event) {
 		return
 	}
 	if IsTimed(m) || IsVote(m) {
-		g.heard[from] = g.when(e)
+		g.member(from).noteHeard(g.when(e))
 	}
 	switch m.GetType() {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
@@ -38,9 +38,10 @@ func (g *Group) step(e *event) {
 			return
 		}
 	case raftpb.MsgAppResp:
-		delete(g.resyncing, from)
-		if !g.answered[from] && !m.GetReject() && m.GetTerm() == g.term {
-			g.answered[from] = true
+		sender := g.member(from)
+		sender.leadership.resyncing = false
+		if !m.GetReject() && m.GetTerm() == g.term {
+			sender.leadership.answered = true
 		}
 	case raftpb.MsgStorageAppendResp:
 		if m.GetTerm() == g.term { // entries are never overwritten within a term
@@ -64,7 +65,8 @@ func (g *Group) step(e *event) {
 			g.lease.answered(from, e.round, now)
 			g.lease.renew(v, now)
 			g.noteFreeSpace(from, e.freeSpace)
-			g.slow[from] = e.slow
+			sender := g.member(from)
+			sender.leadership.slowLog, sender.leadership.logReported = e.slow, true
 			if g.host.IsWitness(from) {
 				g.witnessReaches = NodeSet(m.GetRejectHint())
 				g.hearWitness(m)
@@ -309,7 +311,7 @@ func (g *Group) send(m *raftpb.Message) {
 	out := transport.Message{Group: g.ID, Raft: m, Prompt: g.inline}
 	switch m.GetType() {
 	case raftpb.MsgApp:
-		if len(g.resyncing) > 0 && g.resyncing[to] {
+		if g.member(to).leadership.resyncing {
 			return // Raft would repeat it with every heartbeat
 		}
 		g.attachPrevChecksum(m)
@@ -359,7 +361,9 @@ func (g *Group) noteView(rd *raft.Ready) {
 	}
 	v := newView(leader, term)
 	g.witnessTracker = newWitnessTracker()
-	g.heard[leader] = g.opt.Clock()
+	if leader != 0 {
+		g.member(leader).noteHeard(g.opt.Clock())
+	}
 	if v.Leader == g.self {
 		v.readyAt = math.MaxUint64 // serve nothing unless the term's first entry is found
 		for _, e := range rd.Entries {
@@ -374,11 +378,9 @@ func (g *Group) noteView(rd *raft.Ready) {
 		g.lease.lead(v, g.raft.Status().Config.Voters)
 		g.senders.lead(g.opt.Clock(), g.operations())
 		g.grantedReadLeases.lead(g.opt.Clock())
-		clear(g.answered)
-		clear(g.freeSpaces) // heartbeat responses will report it again
-		clear(g.slow)
-		clear(g.snapshots)
-		clear(g.resyncing)
+		for _, m := range g.members {
+			m.leadership = memberLeadership{}
+		}
 		g.uncounted = uncounted{}
 		g.marks.begin(g.earlyApply.committed)
 		g.appended.begin(g.logNow(g.opt.Clock()))

@@ -1,0 +1,56 @@
+package group
+
+import "time"
+
+// member is this node's record of one member of the group. The zero value means that nothing is
+// known about it. Raft loop owner only. Times are on the group's clock.
+type member struct {
+	// heardAt is when the member last sent or answered a heartbeat or a vote request, or became the
+	// leader. It is 0 unless everHeard is set.
+	heardAt   time.Duration
+	everHeard bool
+
+	loss peerLoss   // the state that it has lost (loststate.go)
+	link statedCost // the link cost in its last heartbeat response (links.go)
+
+	leadership memberLeadership
+}
+
+// memberLeadership is the part of a member's record that lasts for one leadership of this node. It
+// is reset when this node becomes the leader.
+type memberLeadership struct {
+	answered  bool // the member has acknowledged an append
+	resyncing bool // it would ignore entries, because it is finishing an interrupted resync
+
+	// freeSpace is the free space that it has reported. It is 0 if it has reported none, or has
+	// stopped answering. A full disk is not 0, because it has flags.
+	freeSpace FreeSpace
+
+	// slowLog is set if it has reported a slow log. Its log is known to be fast only if logReported
+	// is set too.
+	slowLog     bool
+	logReported bool
+
+	// snapshotSince is when the leader began to wait for its response to a snapshot. It is valid only
+	// if snapshotPending is set.
+	snapshotSince   time.Duration
+	snapshotPending bool
+}
+
+// member returns the record of a node, and creates it at the first use. A record outlasts the node's
+// membership, so g.members does not say who belongs to the group. Raft loop owner only.
+func (g *Group) member(id uint64) *member {
+	m := g.members[id]
+	if m == nil {
+		m = &member{}
+		g.members[id] = m
+	}
+	return m
+}
+
+func (m *member) noteHeard(at time.Duration) { m.heardAt, m.everHeard = at, true }
+
+// heardWithin reports whether the member was heard from less than limit ago.
+func (m *member) heardWithin(limit, now time.Duration) bool {
+	return m.everHeard && now-m.heardAt < limit
+}

@@ -1,7 +1,6 @@
 package group
 
 import (
-	"encoding/binary"
 	"errors"
 	"time"
 
@@ -17,16 +16,13 @@ import (
 //
 // So followers compare the logs themselves. Until a follower has acknowledged an append in the
 // current term, the leader's appends carry the index and checksum of the newest preceding entry
-// with data, in Message.Context. Older versions ignore that field and do not set it. A follower
-// whose entries differ from the leader's leaves service. Both histories may have been acknowledged,
-// so an administrator must decide which one to keep.
+// with data (sparefields.go). Older versions neither send nor check these. A follower whose entries
+// differ from the leader's leaves service. Both histories may have been acknowledged, so an
+// administrator must decide which one to keep.
 
 // ErrOtherHistory is the failure of a member whose log has diverged from the leader's.
 var ErrOtherHistory = errors.New("it holds other writes than the primary does, and both may have been acknowledged: another node " +
 	"came back with an older data directory while this one was away")
-
-// sumBytes is the size of an append's Context: an 8-byte index and a 4-byte checksum.
-const sumBytes = 12
 
 // attachPrevChecksum adds the index and checksum of the newest preceding entry with data to an append. It
 // does so until the recipient's log has been compared with this member's.
@@ -35,7 +31,7 @@ func (g *Group) attachPrevChecksum(m *raftpb.Message) {
 		return
 	}
 	if index, crc := g.store.Sum(m.GetIndex()); index > 0 {
-		m.Context = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint64(nil, index), crc)
+		putPrevChecksum(m, index, crc)
 	}
 }
 
@@ -52,12 +48,11 @@ func (g *Group) compare(m *raftpb.Message) bool {
 		return true
 	}
 	same, known := true, false
-	if named := m.GetContext(); len(named) == sumBytes || m.GetIndex() < commit {
+	if at, leaderCRC, attached := prevChecksumIn(m); attached || m.GetIndex() < commit {
 		same, known = g.sameTerm(m.GetIndex(), m.GetLogTerm())
-		if len(named) == sumBytes && same && known {
-			at := binary.LittleEndian.Uint64(named)
+		if attached && same && known {
 			own, crc := g.store.Sum(at)
-			same = own == 0 || own == at && crc == binary.LittleEndian.Uint32(named[8:])
+			same = own == 0 || own == at && crc == leaderCRC
 			if !same {
 				// Raft would append the new entries to a different history.
 				return g.onDivergence(m.GetTerm())

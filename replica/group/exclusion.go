@@ -180,7 +180,7 @@ func (g *Group) switchWitnessPosition(open bool, now time.Duration) {
 // witness has all committed entries. That commits nothing new, and keeps Raft from reading the log
 // to send entries to the witness.
 func (g *Group) hearWitness(m *raftpb.Message) {
-	g.witnessTracker.taken[m.GetFrom()] = m.GetLogTerm()
+	g.witnessTracker.taken[m.GetFrom()] = durablePositionIn(m)
 	g.answerFor(m.GetFrom(), g.earlyApply.committed)
 }
 

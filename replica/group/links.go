@@ -8,7 +8,6 @@ import (
 	"go.etcd.io/raft/v3/quorum"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
-	"google.golang.org/protobuf/proto"
 )
 
 // This file moves the leadership to the member with the best network links.
@@ -24,12 +23,9 @@ import (
 //	faulty to a majority   better             the same; if that fails or an entry is stalled,
 //	                                          it steps down and does not campaign
 //
-// Members report the cost of their links in each heartbeat response, in a field that Raft does not
-// use in that message. Releases up to 0.2.0 report no cost and are never considered better.
-//
-//	response of a data member   RejectHint: 1 + linkCost
-//	heartbeat                   RejectHint: 1 if an entry has been uncommitted for an election
-//	                            timeout (resync.go then lifts its rate limit)
+// Members report the cost of their links in each heartbeat response (sparefields.go). Releases up to
+// 0.2.0 report no cost and are never considered better. The leader's heartbeats say whether an entry
+// has been uncommitted for an election timeout. resync.go then lifts its rate limit.
 
 // Durations, in election timeouts.
 const (
@@ -120,11 +116,8 @@ func (g *Group) linksMajority() bool {
 
 // hearCost records the link cost that a member reported in its heartbeat response.
 func (g *Group) hearCost(m *raftpb.Message, now time.Duration) {
-	if m.GetRejectHint() == 0 {
-		g.member(m.GetFrom()).link = statedCost{}
-		return
-	}
-	g.member(m.GetFrom()).link = statedCost{known: true, cost: m.GetRejectHint() - 1, at: now}
+	cost, known := linkCostIn(m)
+	g.member(m.GetFrom()).link = statedCost{known: known, cost: cost, at: now}
 }
 
 // betterLinked returns the voters that have reported a lower link cost than this member's. It
@@ -228,11 +221,4 @@ func (g *Group) noteWaiting(now time.Duration) {
 // without being committed.
 func (g *Group) commitWaits(now time.Duration) bool {
 	return g.links.waitingIndex > g.earlyApply.committed && now-g.links.waitingSince >= g.election
-}
-
-// markWaiting flags a heartbeat if commits are stalled (commitWaits).
-func (g *Group) markWaiting(heartbeat *raftpb.Message, now time.Duration) {
-	if g.commitWaits(now) {
-		heartbeat.RejectHint = proto.Uint64(1)
-	}
 }

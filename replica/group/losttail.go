@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 
 	"trinas/replica/volume"
 )
@@ -124,23 +123,14 @@ func (g *Group) withholdsVote(m *raftpb.Message) bool {
 	return skips
 }
 
-// Pre-votes and their responses carry two facts in fields that Raft does not use there. Releases up
-// to 0.4.0 send neither.
-//
-//	from a member with data   RejectHint: 1 if it has lost a durable tail
-//	from a witness            LogTerm, Index: its position, if that is closed
+// Pre-votes and their responses carry two facts (sparefields.go). A member with data says whether it
+// has lost a durable tail. A witness gives its position, if that is closed. Releases up to 0.4.0 send
+// neither.
 
 // markLostTail adds the first of these facts to a pre-vote or its response.
 func (r *tailRecovery) markLostTail(m *raftpb.Message) {
 	if r != nil && r.WasDurable {
-		m.RejectHint = proto.Uint64(1)
-	}
-}
-
-// putClosedInto adds the second of these facts to a witness's response.
-func (k WitnessPosition) putClosedInto(m *raftpb.Message) {
-	if !k.Open {
-		m.LogTerm, m.Index = proto.Uint64(k.Term), proto.Uint64(k.Index)
+		putLostTail(m)
 	}
 }
 
@@ -155,11 +145,11 @@ func (r *tailRecovery) learnFrom(m *raftpb.Message, candidate logEnd, isWitness 
 	switch {
 	case isWitness:
 		r.ends[from] = logEnd{}
-		r.witnessEnd, r.witnessClosed = logEnd{m.GetLogTerm(), m.GetIndex()}, m.GetLogTerm() != 0
+		r.witnessEnd, r.witnessClosed = closedPositionIn(m)
 	case kind == raftpb.MsgPreVote, !known && !m.GetReject():
 		r.ends[from] = candidate
 	}
-	if m.GetRejectHint() != 0 && !slices.Contains(r.alsoLost, from) {
+	if lostTailIn(m) && !slices.Contains(r.alsoLost, from) {
 		r.alsoLost = append(r.alsoLost, from)
 	}
 }

@@ -12,10 +12,8 @@ import "time"
 //
 // The leader yields only if it knows that the winner is alive, because the failure of a node must
 // not cause any extra delay. For this purpose the witness lists the nodes that it reaches in each
-// response, in a field that Raft does not use in that message. Witnesses up to release 0.2.0 list
-// none, and leaders then stay where they are.
-//
-//	witness's heartbeat response or granted vote   RejectHint: a NodeSet
+// heartbeat response and granted vote (sparefields.go). Witnesses up to release 0.2.0 list none, and
+// leaders then stay where they are.
 
 // NodeSet is a bit set of node IDs modulo 64. A false positive only delays an election.
 type NodeSet uint64

@@ -7,7 +7,6 @@ import (
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 
 	"trinas/replica/transport"
 	"trinas/replica/wal"
@@ -52,12 +51,12 @@ func (g *Group) step(e *event) {
 			g.retrySplitVote(from)
 		}
 		if g.host.IsWitness(from) {
-			g.witnessReaches = NodeSet(m.GetRejectHint())
+			g.witnessReaches = reachedNodesIn(m)
 		}
 	case raftpb.MsgHeartbeat:
 		if m.GetTerm() >= g.term {
 			g.lease.promise(from, m.GetTerm(), e.round, g.when(e))
-			g.resync.awaited.Store(m.GetRejectHint() != 0)
+			g.resync.awaited.Store(commitsStalledIn(m))
 		}
 	case raftpb.MsgHeartbeatResp:
 		if v := g.view.Load(); v.Leader == g.self && m.GetTerm() == v.Term {
@@ -68,7 +67,7 @@ func (g *Group) step(e *event) {
 			sender := g.member(from)
 			sender.leadership.slowLog, sender.leadership.logReported = e.slow, true
 			if g.host.IsWitness(from) {
-				g.witnessReaches = NodeSet(m.GetRejectHint())
+				g.witnessReaches = reachedNodesIn(m)
 				g.hearWitness(m)
 			} else {
 				g.hearCost(m, now)
@@ -305,7 +304,7 @@ func (g *Group) send(m *raftpb.Message) {
 			return // a witness receives no entries and never leads
 		}
 		if g.witnessTracker.mark.Term == m.GetTerm() {
-			g.witnessTracker.mark.putInto(m)
+			putWitnessPosition(m, g.witnessTracker.mark)
 		}
 	}
 	out := transport.Message{Group: g.ID, Raft: m, Prompt: g.inline}
@@ -324,11 +323,13 @@ func (g *Group) send(m *raftpb.Message) {
 		if out.Round = int64(g.moment); out.Round == 0 {
 			out.Round = int64(g.opt.Clock())
 		}
-		g.markWaiting(m, time.Duration(out.Round))
+		if g.commitWaits(time.Duration(out.Round)) {
+			putCommitsStalled(m)
+		}
 	case raftpb.MsgHeartbeatResp:
 		out.Round = g.lease.echo(to, m.GetTerm())
 		out.Free, out.Slow = uint64(g.hostFreeSpace()), g.host.SlowLog()
-		m.RejectHint = proto.Uint64(1 + g.linkCost(to))
+		putLinkCost(m, g.linkCost(to))
 	case raftpb.MsgPreVote:
 		if g.resuming || g.abstains() || g.host.SlowLog() && g.campaign.yields(g.opt.Clock()) {
 			return // do not campaign: other members are better candidates

@@ -119,7 +119,7 @@ func (w *Witness) follow(s *witnessGroup, m transport.Message, now time.Duration
 	s.leaderAliveUntil, s.held = now+w.Options.Election-2*w.Options.Heartbeat, nil
 	// This term has a leader, so no other node may get the vote.
 	next := ballot{Term: term, Vote: primary, Mark: s.now.Mark}
-	if mark := markIn(m.Raft); mark.newer(next.Mark) {
+	if mark := witnessPositionIn(m.Raft); mark.newer(next.Mark) {
 		next.Mark = mark
 	}
 	if next != s.now {
@@ -131,9 +131,10 @@ func (w *Witness) follow(s *witnessGroup, m transport.Message, now time.Duration
 
 func (w *Witness) beatAnswer(group uint64, s *witnessGroup, to uint64, context []byte) transport.Message {
 	m := w.message(raftpb.MsgHeartbeatResp, to, s.now.Term)
-	m.Context, m.RejectHint = context, proto.Uint64(uint64(w.Reaches()))
+	m.Context = context
+	putReachedNodes(m, w.Reaches())
 	if s.saved.Mark.Term == s.now.Term {
-		m.LogTerm = proto.Uint64(s.saved.Mark.Number)
+		putDurablePosition(m, s.saved.Mark.Number)
 	}
 	return transport.Message{Group: group, Raft: m, Round: s.lease.echo(to, s.now.Term)}
 }
@@ -142,7 +143,7 @@ func (w *Witness) message(kind raftpb.MessageType, to, term uint64) *raftpb.Mess
 	return &raftpb.Message{Type: kind.Enum(), From: proto.Uint64(w.Self), To: proto.Uint64(to), Term: proto.Uint64(term)}
 }
 
-// stepHeldVotes answers the held vote request, either now or as soon as that is allowed. The caller
+// hearHeld answers the held vote request, either now or as soon as that is allowed. The caller
 // holds mu.
 func (w *Witness) hearHeld(group uint64) {
 	s := w.ensureGroup(group)
@@ -173,13 +174,13 @@ func (w *Witness) vote(group uint64, s *witnessGroup, m *raftpb.Message) {
 	answer := w.message(raftpb.MsgVoteResp, from, term)
 	if m.GetType() == raftpb.MsgPreVote {
 		answer.Type = raftpb.MsgPreVoteResp.Enum()
-		s.now.Mark.putClosedInto(answer)
+		putClosedPosition(answer, s.now.Mark)
 	}
 	switch {
 	case !free || !s.now.Mark.admits(from, m.GetLogTerm(), m.GetIndex()):
 		answer.Term, answer.Reject = proto.Uint64(s.now.Term), proto.Bool(true)
 	case m.GetType() == raftpb.MsgVote:
-		answer.RejectHint = proto.Uint64(uint64(w.Reaches()))
+		putReachedNodes(answer, w.Reaches())
 		s.now.Term, s.now.Vote, s.answer = term, from, answer
 		w.saveSoon()
 		return

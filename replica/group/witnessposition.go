@@ -1,9 +1,6 @@
 package group
 
-import (
-	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
-)
+import "go.etcd.io/raft/v3/raftpb"
 
 // A witness votes but has no log. Voting only requires knowing where the log ends, so the leader
 // sends the witness just that: a witness position, which identifiers call a mark. A position is
@@ -26,6 +23,10 @@ import (
 // for only two kinds of candidate. One is the leader that opened the position, whose own disk has
 // every entry that was counted. The other is a candidate with an entry of a later term, whose
 // leader had all of those entries.
+//
+// Every heartbeat to a witness carries the position (sparefields.go). A lost position is therefore
+// always replaced, even on a witness that was restored from a backup. The response carries the Number
+// of this term's durable position.
 
 // WitnessPosition is the point at which a witness considers its log to end. The zero value precedes
 // every log.
@@ -48,30 +49,6 @@ func (k WitnessPosition) admits(node, term, index uint64) bool {
 
 func (k WitnessPosition) newer(than WitnessPosition) bool {
 	return k.Term > than.Term || k.Term == than.Term && k.Number > than.Number
-}
-
-// Every heartbeat to a witness carries the position, in fields that Raft does not use in that
-// message. A lost position is therefore always replaced, even on a witness that was restored from a
-// backup.
-//
-//	heartbeat   LogTerm: the position's Number, or 0 if there is none yet
-//	            Index:   the position's Index
-//	            Vote:    the leader, if the position is open
-//	response    LogTerm: the Number of this term's durable position
-
-func (k WitnessPosition) putInto(heartbeat *raftpb.Message) {
-	heartbeat.LogTerm, heartbeat.Index = proto.Uint64(k.Number), proto.Uint64(k.Index)
-	if k.Open {
-		heartbeat.Vote = proto.Uint64(k.Primary)
-	}
-}
-
-func markIn(heartbeat *raftpb.Message) WitnessPosition {
-	if heartbeat.GetLogTerm() == 0 {
-		return WitnessPosition{}
-	}
-	return WitnessPosition{Term: heartbeat.GetTerm(), Number: heartbeat.GetLogTerm(), Index: heartbeat.GetIndex(),
-		Primary: heartbeat.GetFrom(), Open: heartbeat.GetVote() != 0}
 }
 
 // AdmittedBy reports whether a witness at position k would vote for this member.

@@ -1,0 +1,98 @@
+package group
+
+import (
+	"encoding/binary"
+
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+)
+
+// This file reads and writes the values that travel in Raft's messages, in fields that Raft does not
+// use in the given type of message. A release that does not know a value ignores the field and leaves
+// it unset, so an unset field must always be safe.
+//
+//	message             sender       field       value                         explained in
+//	append              leader       Context     an earlier entry's checksum   divergence.go
+//	heartbeat           leader       RejectHint  1: commits are stalled        links.go
+//	  to a witness      leader       LogTerm     the position's Number         witnessposition.go
+//	                                 Index       the position's Index
+//	                                 Vote        the leader, if it is open
+//	heartbeat response  data member  RejectHint  1 + its link cost             links.go
+//	                    witness      RejectHint  the nodes that it reaches     split.go
+//	                                 LogTerm     its durable position's Number witnessposition.go
+//	granted vote        witness      RejectHint  the nodes that it reaches     split.go
+//	pre-vote            data member  RejectHint  1: it has lost a durable tail losttail.go
+//	pre-vote response   data member  RejectHint  the same
+//	                    witness      LogTerm     its closed position's Term    losttail.go
+//	                                 Index       its closed position's Index
+//
+// One field has several meanings, so the caller must check the message's type and sender first.
+
+// putPrevChecksum adds the index and checksum of an entry to an append, in little-endian order:
+//
+//	0       8          12
+//	| index | checksum |
+func putPrevChecksum(m *raftpb.Message, index uint64, crc uint32) {
+	m.Context = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint64(nil, index), crc)
+}
+
+func prevChecksumIn(m *raftpb.Message) (index uint64, crc uint32, ok bool) {
+	b := m.GetContext()
+	if len(b) != 8+4 {
+		return 0, 0, false
+	}
+	return binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint32(b[8:]), true
+}
+
+func putCommitsStalled(m *raftpb.Message) { m.RejectHint = proto.Uint64(1) }
+
+func commitsStalledIn(m *raftpb.Message) bool { return m.GetRejectHint() != 0 }
+
+func putWitnessPosition(m *raftpb.Message, k WitnessPosition) {
+	m.LogTerm, m.Index = proto.Uint64(k.Number), proto.Uint64(k.Index)
+	if k.Open {
+		m.Vote = proto.Uint64(k.Primary)
+	}
+}
+
+// witnessPositionIn returns the zero position if the leader has none yet.
+func witnessPositionIn(m *raftpb.Message) WitnessPosition {
+	if m.GetLogTerm() == 0 {
+		return WitnessPosition{}
+	}
+	return WitnessPosition{Term: m.GetTerm(), Number: m.GetLogTerm(), Index: m.GetIndex(),
+		Primary: m.GetFrom(), Open: m.GetVote() != 0}
+}
+
+func putLinkCost(m *raftpb.Message, cost uint64) { m.RejectHint = proto.Uint64(1 + cost) }
+
+func linkCostIn(m *raftpb.Message) (cost uint64, ok bool) {
+	if m.GetRejectHint() == 0 {
+		return 0, false
+	}
+	return m.GetRejectHint() - 1, true
+}
+
+func putReachedNodes(m *raftpb.Message, nodes NodeSet) { m.RejectHint = proto.Uint64(uint64(nodes)) }
+
+func reachedNodesIn(m *raftpb.Message) NodeSet { return NodeSet(m.GetRejectHint()) }
+
+func putDurablePosition(m *raftpb.Message, number uint64) { m.LogTerm = proto.Uint64(number) }
+
+// durablePositionIn returns 0 if the witness has saved no position of this term.
+func durablePositionIn(m *raftpb.Message) (number uint64) { return m.GetLogTerm() }
+
+func putLostTail(m *raftpb.Message) { m.RejectHint = proto.Uint64(1) }
+
+func lostTailIn(m *raftpb.Message) bool { return m.GetRejectHint() != 0 }
+
+// putClosedPosition adds nothing if the position is open.
+func putClosedPosition(m *raftpb.Message, k WitnessPosition) {
+	if !k.Open {
+		m.LogTerm, m.Index = proto.Uint64(k.Term), proto.Uint64(k.Index)
+	}
+}
+
+func closedPositionIn(m *raftpb.Message) (end logEnd, ok bool) {
+	return logEnd{m.GetLogTerm(), m.GetIndex()}, m.GetLogTerm() != 0
+}

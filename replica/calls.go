@@ -26,7 +26,7 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 	}
 	switch req[0] {
 	case call.Verify:
-		return n.verifier().Answer(ctx, req, reply)
+		return n.verifier.Answer(ctx, req, reply)
 	case call.Recall:
 		return n.incarnations.AnswerRecall(from, reply), nil
 	case call.Incarnation:

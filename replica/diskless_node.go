@@ -56,7 +56,7 @@ func OpenDiskless(opt Options, cause error) (*Node, error) {
 	}
 	state := &disklessState{}
 	state.setCause(cause)
-	return openNode(opt.withDefaults(), state)
+	return openNode(opt.withDefaults(), state, false)
 }
 
 // InspectStateDir is Inspect for the copy in a state directory.

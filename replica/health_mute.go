@@ -3,24 +3,13 @@ package replica
 import (
 	"context"
 	"time"
-
-	"trinas/replica/internal/mutes"
-	"trinas/replica/internal/peers"
 )
-
-func (n *Node) mutes() mutes.Book {
-	return mutes.Book{Env: n.env, Cluster: n.cluster, ChangeSetting: n.ChangeSetting,
-		Health: func(ctx context.Context) ClusterHealth { return n.Status(ctx).Health },
-		HasOlderNode: func(ctx context.Context) bool {
-			return len(n.peers.ConnectedWithout(peers.ProblemObjects, n.peers.Gather(ctx))) > 0
-		}}
-}
 
 // Mute takes the present problems with this Check out of the verdict, and returns them. That lasts
 // until they end or get worse, and at most for length unless that is 0.
 func (n *Node) Mute(ctx context.Context, check string, length time.Duration) ([]MutedProblem, error) {
-	return n.mutes().Mute(ctx, check, length)
+	return n.mutes.Mute(ctx, check, length)
 }
 
 // Unmute undoes Mute.
-func (n *Node) Unmute(ctx context.Context, check string) error { return n.mutes().Unmute(ctx, check) }
+func (n *Node) Unmute(ctx context.Context, check string) error { return n.mutes.Unmute(ctx, check) }

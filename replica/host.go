@@ -67,7 +67,7 @@ func (h *host) AwaitContact(ctx context.Context, writers []uint16) error {
 }
 
 func (h *host) Mend(ctx context.Context, bad *volume.BadBlock) error {
-	return h.n.verifier().RepairBlock(ctx, &h.replica.Verify, bad)
+	return h.n.verifier.RepairBlock(ctx, &h.replica.Verify, bad)
 }
 
 // volumeOptions returns the options for this node's replica of a volume.

@@ -33,7 +33,7 @@ func (n *Node) startMaintenance() {
 		n.supervisor.CollectGarbage(ctx, n.expiry.DeletedRecently)
 	})
 	n.expiry.Start()
-	n.mutes().StartPruning(func() bool { return n.replicas.Leads(cluster.Group) })
+	n.mutes.StartPruning(func() bool { return n.replicas.Leads(cluster.Group) })
 	checkpoints.Start(checkpoints.Config{Env: n.env, Replicas: n.replicas, WAL: n.wal, Space: n.space, Opened: n.opened,
 		Interval: n.opt.CheckpointInterval, LogBytes: n.opt.LogBytes, LogIndexBytes: n.opt.LogIndexBytes,
 		SegmentBytes: n.opt.SegmentBytes, ReserveBytes: n.opt.ReserveBytes})

@@ -47,7 +47,7 @@ func (n *Node) connect() (Network, error) {
 		}
 		return net, err
 	}
-	return transport.Listen(transport.Options{Listen: n.opt.Listen, Listener: n.opt.Listener, BindLater: n.opt.offline, Self: n.id,
+	return transport.Listen(transport.Options{Listen: n.opt.Listen, Listener: n.opt.Listener, BindLater: n.offline, Self: n.id,
 		Identity: n.keys.Identity().Transport(), Handler: n, Log: n.log, PeerName: n.cluster.NodeName, Join: n.membership.Admit,
 		QueueBytes: int(n.opt.QueueBytes), AnsweringBytes: int(n.opt.AnsweringBytes)})
 }

@@ -26,6 +26,7 @@ import (
 	"trinas/replica/internal/lastquorum"
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/membership"
+	"trinas/replica/internal/mutes"
 	"trinas/replica/internal/peers"
 	"trinas/replica/internal/placement"
 	"trinas/replica/internal/readback"
@@ -33,6 +34,7 @@ import (
 	"trinas/replica/internal/slowlog"
 	"trinas/replica/internal/statedir"
 	"trinas/replica/internal/survive"
+	"trinas/replica/internal/verify"
 	"trinas/replica/volume"
 	"trinas/replica/wal"
 )
@@ -50,6 +52,7 @@ type Node struct {
 	wal        *wal.Log             // nil on a witness, and on a diskless node
 	witness    *group.Witness       // on a witness only
 	diskless   *disklessState       // on a diskless node only
+	offline    bool                 // OpenOffline has opened it, and Connect starts it
 	net        *network
 
 	// The parts, which parts.go connects.
@@ -66,17 +69,22 @@ type Node struct {
 	space        *diskspace.Monitor
 	supervisor   *local.Supervisor
 	placement    *placement.Planner
+	verifier     *verify.Verifier
 	files        *filecheck.Checker
 	requests     *request.Tracker
 	images       *images.Service
 	expiry       *expiry.Expirer
 	recovery     *survive.Recovery
 	stateDir     *statedir.Keeper
+	mutes        *mutes.Book
 
 	// All groups share these.
 	changes *group.RecentWrites
 	buffer  group.Buffer
 	opened  *volume.OpenObjectLimit
+
+	// primaries maps each volume without a local replica to the node that last served it.
+	primaries sync.Map
 
 	// The input of health and statistics that no part owns.
 	hostReport  atomic.Pointer[Machine]

@@ -26,27 +26,17 @@ import (
 // replicas are open; they serve requests once their groups have a primary. It returns ErrNoIdentity
 // if the data directory is empty. After an error that satisfies disk.IsNoSpace, Open may be called
 // again.
-func Open(opt Options) (*Node, error) {
-	opt = opt.withDefaults()
-	n, err := openNode(opt, nil)
-	if disk.IsNoSpace(err) && disk.DropBallast(opt.Disk.Sub(datadir.LogDir)) {
-		return openNode(opt, nil)
-	}
-	return n, err
-}
+func Open(opt Options) (*Node, error) { return openDataDir(opt, false) }
 
 // OpenOffline is Open, except that the node takes no port and contacts no other node until Connect. So
 // the same node may run diskless meanwhile. Until then, only Connect, Abandon, Close and the methods
 // that name the node may be called. A witness connects at once.
-func OpenOffline(opt Options) (*Node, error) {
-	opt.offline = true
-	return Open(opt)
-}
+func OpenOffline(opt Options) (*Node, error) { return openDataDir(opt, true) }
 
 // Connect starts a node that OpenOffline has returned. Call it once, after the diskless node has been
 // abandoned or closed. After an error the node must be closed.
 func (n *Node) Connect() error {
-	if !n.opt.offline {
+	if !n.offline {
 		return nil
 	}
 	if t, ok := n.net.Network.(*transport.Transport); ok {
@@ -63,7 +53,17 @@ func (n *Node) Connect() error {
 	return nil
 }
 
-func openNode(opt Options, diskless *disklessState) (*Node, error) {
+// openDataDir opens the node, and tries once more without the ballast if the disk is full.
+func openDataDir(opt Options, offline bool) (*Node, error) {
+	opt = opt.withDefaults()
+	n, err := openNode(opt, nil, offline)
+	if disk.IsNoSpace(err) && disk.DropBallast(opt.Disk.Sub(datadir.LogDir)) {
+		return openNode(opt, nil, offline)
+	}
+	return n, err
+}
+
+func openNode(opt Options, diskless *disklessState, offline bool) (*Node, error) {
 	id, err := datadir.ReadIdentity(opt.Disk)
 	if errors.Is(err, ErrNoIdentity) {
 		if err := datadir.CheckNoOrphan(opt.Disk); err != nil {
@@ -81,10 +81,10 @@ func openNode(opt Options, diskless *disklessState) (*Node, error) {
 	if err := eviction.Check(opt.Disk, id); err != nil {
 		return nil, err
 	}
-	opt.offline = opt.offline && !id.Witness
 	n := &Node{
 		id: id.Node, identity: id, opt: opt, log: opt.Log.With("node", id.Name),
 		diskless:    diskless,
+		offline:     offline && !id.Witness,
 		replicas:    &local.Table{},
 		volumeSpace: knownSpace{by: map[volume.ID]volume.Space{}},
 		speed:       slowlog.Detector{Every: opt.Heartbeat},
@@ -110,7 +110,7 @@ func openNode(opt Options, diskless *disklessState) (*Node, error) {
 		n.stop()
 		return nil, n.withDamagedLogAdvice(err)
 	}
-	if !n.opt.offline {
+	if !n.offline {
 		n.keepStateDir()
 	}
 	return n, nil
@@ -153,7 +153,7 @@ func (n *Node) open() error {
 	if err := n.supervisor.Open(); err != nil {
 		return err
 	}
-	if !n.opt.offline {
+	if !n.offline {
 		n.start()
 	}
 	return nil
@@ -164,7 +164,7 @@ func (n *Node) start() {
 	n.connectPeers()
 	n.space.Start()
 	n.startMaintenance()
-	n.env.Go(func() { n.verifier().Run(n.env.Context()) })
+	n.env.Go(func() { n.verifier.Run(n.env.Context()) })
 	n.requests.Start()
 }
 

@@ -2,9 +2,11 @@ package replica
 
 import (
 	"context"
+	"fmt"
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/addresses"
+	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/diskspace"
 	"trinas/replica/internal/eviction"
 	"trinas/replica/internal/expiry"
@@ -15,12 +17,14 @@ import (
 	"trinas/replica/internal/lastquorum"
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/membership"
+	"trinas/replica/internal/mutes"
 	"trinas/replica/internal/peers"
 	"trinas/replica/internal/placement"
 	"trinas/replica/internal/request"
 	"trinas/replica/internal/statedir"
 	"trinas/replica/internal/status"
 	"trinas/replica/internal/survive"
+	"trinas/replica/internal/verify"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
 )
@@ -67,8 +71,11 @@ func (n *Node) createReplicaParts() {
 			return n.placement.CheckRebuild(ctx, v, failed, discard)
 		},
 	})
+	n.verifier = &verify.Verifier{Self: n.id, Host: verifyHost{n}, Net: n.net,
+		Interval: n.opt.VerifyInterval, BytesPerSecond: n.opt.VerifyBytesPerSecond, Repair: n.opt.VerifyRepair,
+		FollowsData: n.opt.VerifyRateFollowsData, CallTimeout: catalog.Timeout, ErrNoReplica: fmt.Errorf("%w here", ErrNoVolume)}
 	n.files = filecheck.New(filecheck.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, WAL: n.wal, Small: n.smallFiles,
-		Interval: n.opt.VerifyInterval, Repair: n.opt.VerifyRepair, Rate: func() int64 { return n.verifier().Rate() }, ReadFailed: n.noteReadError})
+		Interval: n.opt.VerifyInterval, Repair: n.opt.VerifyRepair, Rate: n.verifier.Rate, ReadFailed: n.noteReadError})
 }
 
 // createPeerParts creates the parts that deal with the other nodes.
@@ -110,6 +117,11 @@ func (n *Node) createVolumeParts() {
 	n.recovery = &survive.Recovery{Config: survive.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
 		LastQuorum: n.lastQuorum, Supervisor: n.supervisor, Images: n.images, ClusterLogEnd: n.clusterLogEnd,
 		ClearLosses: func(groups []uint64) error { return n.incarnations.ClearLosses(groups) }}}
+	n.mutes = &mutes.Book{Env: n.env, Cluster: n.cluster, ChangeSetting: n.ChangeSetting,
+		Health: func(ctx context.Context) ClusterHealth { return n.Status(ctx).Health },
+		HasOlderNode: func(ctx context.Context) bool {
+			return len(n.peers.ConnectedWithout(peers.ProblemObjects, n.peers.Gather(ctx))) > 0
+		}}
 }
 
 func (n *Node) beginIncarnation() (err error) {

@@ -189,8 +189,6 @@ type Options struct {
 	RequestJoin func(ctx context.Context, addr, caFingerprint string, request []byte) ([]byte, error)
 	// Reach connects to a node that wants to join.
 	Reach func(ctx context.Context, addr string) error
-
-	offline bool // set by OpenOffline
 }
 
 // JoinHandler answers a node that asks to join the cluster.

@@ -139,7 +139,7 @@ func (n *Node) send(ctx context.Context, to *target, try int, op *volume.Op, enc
 	if g != nil {
 		to.view = g.View()
 		primary = to.view.Leader
-	} else if last, ok := n.requests.Primaries.Load(to.vol); ok && try == 0 {
+	} else if last, ok := n.primaries.Load(to.vol); ok && try == 0 {
 		primary, remembered = last.(uint64), true
 	} else if primary == 0 && len(replicas) > 0 {
 		primary = n.someReplica(replicas, try)
@@ -184,7 +184,7 @@ func (n *Node) send(ctx context.Context, to *target, try int, op *volume.Op, enc
 	}
 	to.hint, err = n.forward(ctx, primary, to.vol, *enc, op, res)
 	if err == nil && g == nil && !remembered {
-		n.requests.Primaries.Store(to.vol, primary)
+		n.primaries.Store(to.vol, primary)
 	}
 	return err
 }

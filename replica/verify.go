@@ -10,7 +10,6 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/group"
 	"trinas/replica/internal/call"
-	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/readback"
 	"trinas/replica/internal/status"
 	"trinas/replica/internal/verify"
@@ -92,15 +91,6 @@ func (n *Node) Verify(ctx context.Context, name string, req VerifyRequest) error
 // An interval of 0 counts as a week. See Options.VerifyRateFollowsData.
 func VerifyRateFor(dataBytes uint64, interval time.Duration) int64 {
 	return verify.RateFor(dataBytes, interval)
-}
-
-// verifier returns the node's Verifier. All its state is in the replicas, so it is built on demand.
-func (n *Node) verifier() *verify.Verifier {
-	return &verify.Verifier{
-		Self: n.id, Host: verifyHost{n}, Net: n.net,
-		Interval: n.opt.VerifyInterval, BytesPerSecond: n.opt.VerifyBytesPerSecond, Repair: n.opt.VerifyRepair,
-		FollowsData: n.opt.VerifyRateFollowsData, CallTimeout: catalog.Timeout, ErrNoReplica: fmt.Errorf("%w here", ErrNoVolume),
-	}
 }
 
 // verifyHost is the node as a verify.Host.

@@ -44,8 +44,6 @@ type Tracker struct {
 	Order   Order
 	Blocked Blocked
 	Outages Outages
-	// Primaries maps each volume without a local replica to the node that last served it.
-	Primaries sync.Map
 
 	slots   sync.Map                      // a node's ID to *Slots
 	volumes sync.Map                      // volume.ID to *requests

@@ -111,12 +111,18 @@ func logged(ctx context.Context, m *lab.Machine, event string, times int) error 
 	ctx, cancel := context.WithTimeout(ctx, settleWithin)
 	defer cancel()
 	return m.Await(ctx, "its journal", func() error {
-		out, err := m.Run(ctx, "sh", "-c", `journalctl -q -u trinas -o cat "TRINAS_EVENT=$1" | wc -l`, "sh", event)
-		if got := strings.TrimSpace(string(out)); err == nil && got != fmt.Sprint(times) {
-			err = fmt.Errorf("it has %s events %s, not %d", got, event, times)
+		got, err := countEvents(ctx, m, event)
+		if err == nil && got != times {
+			err = fmt.Errorf("it has %d events %s, not %d", got, event, times)
 		}
 		return err
 	})
+}
+
+// countEvents returns how often a machine's journal has an event.
+func countEvents(ctx context.Context, m *lab.Machine, event string) (int, error) {
+	out, err := m.Run(ctx, "journalctl", "-q", "-u", "trinas", "-o", "cat", "TRINAS_EVENT="+event)
+	return strings.Count(string(out), "\n"), err
 }
 
 // evacuate has a node's replica fail: HA is told to move its guests away. It returns when that was.

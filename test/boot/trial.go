@@ -291,6 +291,12 @@ func (t *trial) hang(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// Earlier parts have left these events too.
+	diskless, err := countEvents(ctx, m, "node-diskless")
+	returns, err2 := countEvents(ctx, m, "node-has-disk")
+	if err := errors.Join(err, err2); err != nil {
+		return err
+	}
 	t.forgetGaps()
 	began := time.Now()
 	if err := m.FreezeData(ctx, 20*time.Second); err != nil {
@@ -309,7 +315,7 @@ func (t *trial) hang(ctx context.Context) error {
 		return err
 	}
 	report("the primary's disk hangs: its agent gives it up after", time.Since(began), 10*time.Second)
-	if err := errors.Join(logged(ctx, m, "node-diskless", 1), t.allGoOn(ctx)); err != nil {
+	if err := errors.Join(logged(ctx, m, "node-diskless", diskless+1), t.allGoOn(ctx)); err != nil {
 		return err
 	}
 	if err := t.reportGaps("meanwhile", nil, 15*time.Second); err != nil {
@@ -322,7 +328,7 @@ func (t *trial) hang(ctx context.Context) error {
 	if now, err := m.Run(ctx, "systemctl", "show", "-P", "MainPID", "trinas"); err != nil || string(now) != string(pid) {
 		return fmt.Errorf("the agent's process has ended (%v)", err)
 	}
-	return logged(ctx, m, "node-has-disk", 1)
+	return logged(ctx, m, "node-has-disk", returns+1)
 }
 
 func (t *trial) data(ctx context.Context) error { return t.endWriters(ctx, "data", t.writers) }

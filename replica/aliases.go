@@ -3,6 +3,7 @@ package replica
 import (
 	"time"
 
+	"trinas/internal/setting"
 	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/eviction"
 	"trinas/replica/internal/expiry"
@@ -111,7 +112,7 @@ var (
 const (
 	DefaultTrashTime = expiry.DefaultTrashTime
 	PointPrefix      = expiry.PointPrefix
-	WhenFullSetting  = expiry.WhenFullSetting
+	WhenFullSetting  = setting.WhenFull
 	KeepPoints       = expiry.KeepPoints
 	LowSpacePercent  = expiry.LowSpacePercent
 	HoldSpacePercent = expiry.HoldSpacePercent
@@ -138,4 +139,4 @@ const (
 type JoinSettings = membership.JoinSettings
 
 // MirrorPrefix begins the key of the setting that describes a mirror.
-const MirrorPrefix = status.MirrorPrefix
+const MirrorPrefix = setting.MirrorPrefix

@@ -5,11 +5,10 @@ import (
 	"fmt"
 	"time"
 
+	"trinas/internal/setting"
 	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
-	"trinas/replica/internal/expiry"
 	"trinas/replica/internal/peers"
-	"trinas/replica/text"
 	"trinas/replica/volume"
 )
 
@@ -39,27 +38,41 @@ func (n *Node) ChangeSetting(ctx context.Context, name, key, value string) error
 	return nil
 }
 
-// The limits of SetTrash.
-const (
-	minTrashTime = time.Minute
-	maxTrashTime = 366 * 24 * time.Hour
-)
+// Configure changes a setting that admins may change (trinas volume set). It takes the value as they
+// type it, and returns it as VolumeStatus.Settings shows it.
+func (n *Node) Configure(ctx context.Context, name, key, value string) (shown string, err error) {
+	row, found := setting.Find(key)
+	if !found {
+		return "", fmt.Errorf("volume %q: this agent knows no setting %.40q that admins can change: see trinas volume set --help, or upgrade and restart the agent", name, key)
+	}
+	return n.configure(ctx, name, row, value)
+}
+
+func (n *Node) configure(ctx context.Context, name string, row setting.Row, value string) (shown string, err error) {
+	stored, err := row.Stored(value)
+	if limit := cluster.MaxSettingBytes - len(row.Key); err == nil && len(stored) > limit {
+		err = fmt.Errorf("the value has %d bytes: shorten it to %d", len(stored), limit)
+	}
+	if err != nil {
+		return "", fmt.Errorf("%s of volume %s: %w", row.Key, name, err)
+	}
+	if err := n.ChangeSetting(ctx, name, row.Key, stored); err != nil {
+		return "", err
+	}
+	shown = row.Shown(stored)
+	if row.Key == setting.Trash { // it keeps its released event
+		n.log.Info("the trash was configured", "event", "protection-changed", "volume", name, "trash", shown)
+	} else {
+		n.log.Info("a setting was changed", "event", "setting-changed", "volume", name, "setting", row.Key, "value", shown)
+	}
+	return shown, nil
+}
 
 // SetTrash sets how long a volume keeps removed disks. 0 turns the trash off. What it holds then
 // expires after DefaultTrashTime.
 func (n *Node) SetTrash(ctx context.Context, name string, keep time.Duration) error {
-	value, shown := "", "off"
-	if keep != 0 {
-		value, shown = keep.String(), text.ExactDuration(keep)
-		if keep < minTrashTime || keep > maxTrashTime {
-			return fmt.Errorf("volume %q: the trash keeps disks for 1m to 366d, not for %s: choose another time, or off", name, shown)
-		}
-	}
-	if err := n.ChangeSetting(ctx, name, expiry.TrashSetting, value); err != nil {
-		return err
-	}
-	n.log.Info("the trash was configured", "event", "protection-changed", "volume", name, "trash", shown)
-	return nil
+	_, err := n.Configure(ctx, name, setting.Trash, keep.String())
+	return err
 }
 
 // TrashTime returns how long a volume keeps removed disks, or 0 if its trash is off.

@@ -132,7 +132,8 @@ type Agent interface {
 //	11  muted problems, former guests, a mirror's bridges, the retention rule yearly, rebuild of a node,
 //	    mounts and tests of points, imports that continue
 //	12  exports that skip bad blocks, a node's rebuild that protects the last current copy
-const Level = 12
+//	13  a volume's settings by their keys
+const Level = 13
 
 const (
 	oldestLevel = 3 // the lowest level that a request may name

@@ -55,6 +55,7 @@ const (
 	postClient   route[clientRequest, volume.Rule]          = "POST /v1/volumes/{name}/clients"
 	deleteClient route[none, none]                          = "DELETE /v1/volumes/{name}/clients/{client...}"
 	postQuota    route[quotaRequest, none]                  = "POST /v1/volumes/{name}/quota"
+	postSetting  route[settingValue, settingValue]          = "POST /v1/volumes/{name}/settings/{key}"
 	getSpace     route[none, Space]                         = "GET /v1/space" // ?volume=&images=1
 )
 

@@ -165,6 +165,7 @@ func (s *Server) routes() http.Handler {
 	s.agentRoutes(mux)
 	s.nodeRoutes(mux)
 	s.volumeRoutes(mux)
+	s.settingRoutes(mux)
 	s.imageRoutes(mux)
 	s.snapshotRoutes(mux)
 	s.fileRoutes(mux)

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	"trinas/internal/setting"
 	"trinas/replica"
 	"trinas/replica/volume"
 )
@@ -87,6 +88,7 @@ func (s *Server) createWithTrash(ctx context.Context, c Cluster, req volumeReque
 		s.log.Warn("a new volume has no trash", "event", "trash-off", "volume", req.Name, "cause", err)
 	} else {
 		v.TrashSec = int64(replica.DefaultTrashTime / time.Second)
+		v.Settings = setting.Visible(map[string]string{setting.Trash: replica.DefaultTrashTime.String()})
 	}
 	return v, nil
 }

@@ -57,6 +57,7 @@ func wordings() []wording {
 		{"access-rule-removed", "The access rule for {client} was removed from volume {volume}", nil},
 		{"volume-moved", "Volume {volume} moved from {from} to {to}", nil},
 		{"quota-changed", "The quota of volume {volume} was set to {quota}", nil},
+		{"setting-changed", "The setting {setting} of volume {volume} was changed to {value}", nil},
 		{"verify-begin", "A verification of {bytes} in volume {volume} began", nil},
 		{"verify-end", "The verification of volume {volume} ended after {bytes}[ and {took}], with {damaged} of {found} differences unrepaired", nil},
 		{"image-active", "Image {volume}:{image} was activated on {node}", nil},

@@ -39,6 +39,12 @@ func volumeEvents() []Event {
 			Meaning: "An admin has run trinas volume set on this node. At its quota, a volume refuses new data.",
 		},
 		{
+			Name: "setting-changed", ID: "25e81bab875741a7becba280e6d1864c", Level: slog.LevelInfo,
+			Text: "A setting of a volume was changed",
+			Meaning: "An admin has run trinas volume set on this node. The quota and the trash have events of their " +
+				"own: quota-changed and protection-changed.",
+		},
+		{
 			Name: "cluster-file-bad", ID: "4c184c7148754f579a44e1941d9f3784", Level: slog.LevelWarn,
 			Text: "A file with the cluster's state is damaged or lost",
 			Meaning: "cluster/state and cluster/state-2 in data_dir have the same content. The node has " +

@@ -94,6 +94,7 @@ func nodeCalls(n *replica.Node, vol volume.ID, f volume.Attr) map[string]func(ct
 		"Gather":               func(c ctx) { n.Gather(c) },
 		"SetQuota":             func(c ctx) { _ = n.SetQuota(c, "v", 1<<30, true) },
 		"ChangeSetting":        func(c ctx) { _ = n.ChangeSetting(c, "v", "key", "value") },
+		"Configure":            func(c ctx) { _, _ = n.Configure(c, "v", "trash", "2h") },
 		"SetTrash":             func(c ctx) { _ = n.SetTrash(c, "v", time.Hour) },
 		"Usage":                func(c ctx) { _, _, _ = n.Usage(c, vol, func(_, _ string) bool { return true }) },
 		"Verify":               func(c ctx) { _ = n.Verify(c, "v", replica.VerifyRequest{}) },

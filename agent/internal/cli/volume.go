@@ -9,6 +9,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/term"
+	"trinas/internal/setting"
 	"trinas/replica"
 	"trinas/replica/text"
 )
@@ -23,7 +24,7 @@ func (c *cli) volumeCommand() *cobra.Command {
 		RunE: help,
 	}
 	cmd.AddCommand(c.volumeCreate(), c.volumeList(), c.volumeShow(), c.volumeDelete(), c.volumePrimary(), c.volumeMove(), c.volumeReplicas(), c.volumeRetry(), c.volumeRebuild(),
-		c.volumeSet(), c.volumeAllow(), c.volumeDeny())
+		c.volumeSet(setting.Table()), c.volumeAllow(), c.volumeDeny())
 	return cmd
 }
 

@@ -2,6 +2,8 @@ package cli
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -69,7 +71,7 @@ rule for a larger network matches them. Their cached writes are lost, so unmount
 func (c *cli) volumeShow() *cobra.Command {
 	return &cobra.Command{
 		Use:               "show VOLUME",
-		Short:             "Show a volume's replicas, and who may mount it",
+		Short:             "Show a volume's replicas and settings, and who may mount it",
 		Example:           `  trinas volume show vms`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeVolume,
@@ -83,11 +85,14 @@ func (c *cli) volumeShow() *cobra.Command {
 	}
 }
 
-// volumeText has a line for each replica, then one for each rule.
+// volumeText has a line for each replica, each setting and each rule.
 func volumeText(v replica.VolumeStatus) string {
 	w := term.NewTable("VOLUME", "PRIMARY", "USED", "REPLICA", "ROLE", "STATE", "LAG")
 	volumeLines(w, v)
 	freeSpaceLine(w, v)
+	for _, key := range slices.Sorted(maps.Keys(v.Settings)) {
+		w.Printf("%s: %s\n", key, v.Settings[key])
+	}
 	fmt.Fprintln(w)
 	if len(v.Clients) == 0 {
 		w.Printf("Only the nodes themselves may mount it. Let others: trinas volume allow %s CLIENT\n", v.Name)

@@ -1,22 +1,27 @@
 package cli
 
 import (
+	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"trinas/agent/control"
 	"trinas/agent/internal/term"
+	"trinas/internal/setting"
 	"trinas/replica/disk"
 	"trinas/replica/text"
 )
 
-func (c *cli) volumeSet() *cobra.Command {
-	var quota, trash string
+// volumeSet has a flag for the quota, and one for each row.
+func (c *cli) volumeSet(rows []setting.Row) *cobra.Command {
+	var quota string
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "set VOLUME",
-		Short: "Set a volume's quota, or how long it keeps removed disks",
+		Short: "Change a volume's settings, such as its quota and its trash",
 		Long: `--quota limits the used space of VOLUME, including its snapshots, so that it cannot fill the disks
 that it shares with other volumes. Proxmox and NFS clients see the quota as the volume's size,
 unless the disks have less to offer. A quota reserves no space. At its quota, a volume behaves as if
@@ -33,42 +38,100 @@ to a version without it afterwards.`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if quota == "" && trash == "" {
-				return fmt.Errorf("nothing to set for volume %s: add --quota SIZE or --trash TIME", args[0])
-			}
-			size, err := parseOrOff(quota, text.ParseBytes)
+			changes, err := settingChanges(cmd, args[0], rows)
 			if err != nil {
-				return fmt.Errorf("quota of volume %s: %w", args[0], err)
+				return err
 			}
-			keep, err := parseOrOff(trash, text.ParseDuration)
-			if err != nil {
-				return fmt.Errorf("trash of volume %s: %w", args[0], err)
+			if quota == "" && len(changes) == 0 {
+				return fmt.Errorf("nothing to set for volume %s: add --quota SIZE, or another flag of trinas volume set --help", args[0])
 			}
-			client := c.client()
-			result, words := map[string]any{"volume": args[0]}, ""
+			set := volumeSetter{client: c.client(), volume: args[0], result: map[string]any{"volume": args[0]}}
 			if quota != "" {
-				if err := client.SetQuota(cmd.Context(), args[0], size, force); err != nil {
+				if err := set.quota(cmd.Context(), quota, force); err != nil {
 					return err
 				}
-				size -= size % disk.BlockBytes
-				result["quota_bytes"], words = size, quotaSentence(args[0], size)
 			}
-			if trash != "" {
-				if err := client.SetTrash(cmd.Context(), args[0], keep); err != nil {
+			for _, change := range changes {
+				if err := set.setting(cmd.Context(), change); err != nil {
 					return err
 				}
-				result["trash_sec"], words = int64(keep.Seconds()), words+trashSentence(args[0], keep)
 			}
-			return c.print(term.Result{Value: result, Text: func() string { return words }}) // the agent has accepted the name
+			return c.print(term.Result{Value: set.result, Text: func() string { return set.words }}) // the agent has accepted the name
 		},
 	}
 	cmd.Flags().StringVar(&quota, "quota", "", "the `size` that the volume may use, such as 500G, or none")
-	cmd.Flags().StringVar(&trash, "trash", "", "the `time` for which removed disks are kept, such as 3d, or off")
 	cmd.Flags().BoolVar(&force, "force", false, "set the quota even if the volume already uses more")
-	// The flags were defined above.
-	_ = cmd.RegisterFlagCompletionFunc("quota", cobra.FixedCompletions([]string{"none"}, cobra.ShellCompDirectiveNoFileComp))
-	_ = cmd.RegisterFlagCompletionFunc("trash", cobra.FixedCompletions([]string{"3d", "off"}, cobra.ShellCompDirectiveNoFileComp))
+	offer := func(flag string, values ...string) {
+		_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
+	}
+	offer("quota", "none")
+	for _, row := range rows {
+		cmd.Flags().String(row.Key, "", row.Help)
+		offer(row.Key, append(slices.Clone(row.Examples), row.Default)...)
+	}
 	return cmd
+}
+
+// settingChange is a flag of trinas volume set with a valid value.
+type settingChange struct{ key, value, stored string }
+
+// settingChanges checks all flags of the rows, so that an invalid value changes nothing.
+func settingChanges(cmd *cobra.Command, volume string, rows []setting.Row) (changes []settingChange, err error) {
+	for _, row := range rows {
+		flag := cmd.Flags().Lookup(row.Key)
+		if !flag.Changed {
+			continue
+		}
+		stored, err := row.Stored(flag.Value.String())
+		if err != nil {
+			return nil, fmt.Errorf("%s of volume %s: %w", row.Key, volume, err)
+		}
+		changes = append(changes, settingChange{row.Key, flag.Value.String(), stored})
+	}
+	return changes, nil
+}
+
+// volumeSetter changes a volume, and collects what trinas volume set prints.
+type volumeSetter struct {
+	client *control.Client
+	volume string
+	result map[string]any
+	words  string
+}
+
+func (s *volumeSetter) quota(ctx context.Context, value string, force bool) error {
+	size, err := parseOrOff(value, text.ParseBytes)
+	if err != nil {
+		return fmt.Errorf("quota of volume %s: %w", s.volume, err)
+	}
+	if err := s.client.SetQuota(ctx, s.volume, size, force); err != nil {
+		return err
+	}
+	size -= size % disk.BlockBytes
+	s.result["quota_bytes"], s.words = size, s.words+quotaSentence(s.volume, size)
+	return nil
+}
+
+func (s *volumeSetter) setting(ctx context.Context, change settingChange) error {
+	if change.key == setting.Trash {
+		return s.trash(ctx, setting.Duration(change.stored))
+	}
+	shown, err := s.client.Configure(ctx, s.volume, change.key, change.value)
+	if err != nil {
+		return err
+	}
+	s.result[change.key] = shown
+	s.words += fmt.Sprintf("The setting %s of volume %s is now %s.\n", change.key, s.volume, text.Line(shown))
+	return nil
+}
+
+// trash uses the trash's own request, which older agents know too, and keeps its released output.
+func (s *volumeSetter) trash(ctx context.Context, keep time.Duration) error {
+	if err := s.client.SetTrash(ctx, s.volume, keep); err != nil {
+		return err
+	}
+	s.result["trash_sec"], s.words = int64(keep.Seconds()), s.words+trashSentence(s.volume, keep)
+	return nil
 }
 
 // parseOrOff returns zero for a setting that is absent or turned off.

@@ -13,16 +13,9 @@ import (
 	"time"
 
 	"trinas/agent/internal/store"
+	"trinas/internal/setting"
 	"trinas/replica"
 	"trinas/replica/cluster"
-)
-
-// These begin the keys of a volume's settings, and the pair's ID follows. The values are JSON. An
-// offer's key has a setting of its own, so that a renewal cannot undo a revocation.
-const (
-	offerSetting    = "offer/"
-	offerKeySetting = "offer-key/"
-	mirrorSetting   = replica.MirrorPrefix
 )
 
 // These are in a pair's directory, replica.MirrorDir/PAIR. DESIGN.md describes them.
@@ -88,11 +81,12 @@ type mirror struct {
 	settings mirrorSettings
 }
 
-// pairsWith returns the pairs that have a setting, as this node knows them.
-func (s *Service) pairsWith(setting string) (pairs []pair) {
+// pairsWith returns the pairs that have a setting, as this node knows them. The key of a pair's setting
+// is a prefix and the pair's ID, and its value is JSON.
+func (s *Service) pairsWith(prefix string) (pairs []pair) {
 	for _, v := range s.store.Volumes() {
 		for key := range s.Node.Settings(v.ID) {
-			if id, found := strings.CutPrefix(key, setting); found {
+			if id, found := strings.CutPrefix(key, prefix); found {
 				pairs = append(pairs, pair{v, id})
 			}
 		}
@@ -102,8 +96,8 @@ func (s *Service) pairsWith(setting string) (pairs []pair) {
 }
 
 func (s *Service) offers() (offers []offer) {
-	for _, p := range s.pairsWith(offerSetting) {
-		if o := (offer{pair: p}); p.setting(offerSetting, &o.settings) && p.setting(offerKeySetting, &o.key) {
+	for _, p := range s.pairsWith(setting.OfferPrefix) {
+		if o := (offer{pair: p}); p.setting(setting.OfferPrefix, &o.settings) && p.setting(setting.OfferKeyPrefix, &o.key) {
 			offers = append(offers, o)
 		}
 	}
@@ -111,32 +105,32 @@ func (s *Service) offers() (offers []offer) {
 }
 
 func (s *Service) mirrors() (mirrors []mirror) {
-	for _, p := range s.pairsWith(mirrorSetting) {
-		if m := (mirror{pair: p}); p.setting(mirrorSetting, &m.settings) {
+	for _, p := range s.pairsWith(setting.MirrorPrefix) {
+		if m := (mirror{pair: p}); p.setting(setting.MirrorPrefix, &m.settings) {
 			mirrors = append(mirrors, m)
 		}
 	}
 	return mirrors
 }
 
-func (p pair) has(setting string) bool { return p.Node.Settings(p.ID)[setting+p.id] != "" }
+func (p pair) has(prefix string) bool { return p.Node.Settings(p.ID)[prefix+p.id] != "" }
 
-func (p pair) setting(setting string, into any) bool {
-	return json.Unmarshal([]byte(p.Node.Settings(p.ID)[setting+p.id]), into) == nil
+func (p pair) setting(prefix string, into any) bool {
+	return json.Unmarshal([]byte(p.Node.Settings(p.ID)[prefix+p.id]), into) == nil
 }
 
 // set changes a setting, or removes it if value is nil.
-func (p pair) set(ctx context.Context, setting string, value any) (err error) {
+func (p pair) set(ctx context.Context, prefix string, value any) (err error) {
 	var raw []byte
 	if value != nil {
 		if raw, err = json.Marshal(value); err != nil {
 			return err
 		}
 	}
-	if len(setting)+len(p.id)+len(raw) > cluster.MaxSettingBytes {
+	if len(prefix)+len(p.id)+len(raw) > cluster.MaxSettingBytes {
 		return fmt.Errorf("the settings exceed %d bytes: name fewer guests or addresses", cluster.MaxSettingBytes)
 	}
-	return p.Node.ChangeSetting(ctx, p.Name, setting+p.id, string(raw))
+	return p.Node.ChangeSetting(ctx, p.Name, prefix+p.id, string(raw))
 }
 
 func (p pair) path(names ...string) string {

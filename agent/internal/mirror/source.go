@@ -15,6 +15,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/protect"
+	"trinas/internal/setting"
 	"trinas/replica"
 	"trinas/replica/volume"
 )
@@ -62,7 +63,7 @@ func (s *source) rekey(ctx context.Context, req rekeyRequest) (nothing, error) {
 	}
 	err := s.writeKey(ctx, offerKeysDir, storedKey{Secret: req.Secret})
 	if err == nil {
-		err = s.set(ctx, offerKeySetting, key)
+		err = s.set(ctx, setting.OfferKeyPrefix, key)
 	}
 	if err == nil && s.key.isToken() {
 		s.service.Log.Info("a mirror has paired with an offer", "event", "mirror-changed", "volume", s.Name, "mirror", key.Peer, "change", "has paired with its offer")

@@ -10,16 +10,15 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/internal/setting"
 	"trinas/replica"
 	"trinas/replica/text"
 )
 
 // A schedule is one of a volume's settings, in the form "1h0m0s hourly=24,daily=7". Its key is
-// scheduleSetting for the volume, and that with "/GUEST" for a guest's exception, which may be "off".
-const (
-	scheduleSetting = "points"
-	scheduleOff     = "off"
-)
+// setting.Points for the volume, and begins with setting.PointsPrefix for a guest's exception, which may
+// be scheduleOff.
+const scheduleOff = "off"
 
 const (
 	day = 24 * time.Hour
@@ -137,7 +136,7 @@ func (s *Service) CheckRules(ctx context.Context, keep string) error {
 	return nil
 }
 
-// whenFullDelete is the default of replica.WhenFullSetting.
+// whenFullDelete is the default of setting.WhenFull.
 const whenFullDelete = "delete"
 
 // Protect implements control.Protector.
@@ -161,16 +160,16 @@ func (s *Service) Protect(ctx context.Context, name string, req control.ProtectR
 	return nil
 }
 
-type setting struct{ key, value string }
+type settingChange struct{ key, value string }
 
 // settingsFor checks a request, and returns the settings that it changes.
-func settingsFor(req control.ProtectRequest) (changes []setting, err error) {
+func settingsFor(req control.ProtectRequest) (changes []settingChange, err error) {
 	if err := CheckGuest(req.Guest, true); err != nil {
 		return nil, err
 	}
-	key, off := scheduleSetting, ""
+	key, off := setting.Points, ""
 	if req.Guest != "" {
-		key, off = key+"/"+req.Guest, scheduleOff
+		key, off = setting.PointsPrefix+req.Guest, scheduleOff
 	}
 	switch {
 	case req.Off && req.Inherit, (req.Off || req.Inherit) && req.Keep != "":
@@ -180,24 +179,24 @@ func settingsFor(req control.ProtectRequest) (changes []setting, err error) {
 		if err != nil {
 			return nil, err
 		}
-		changes = append(changes, setting{key, s.every.String() + " " + s.keep()})
+		changes = append(changes, settingChange{key, s.every.String() + " " + s.keep()})
 	case req.EverySec != 0:
 		return nil, errors.New("--every needs the points to keep: add --keep, such as last=12")
 	case req.Off:
-		changes = append(changes, setting{key, off})
+		changes = append(changes, settingChange{key, off})
 	case req.Inherit && req.Guest == "":
 		return nil, errors.New("--inherit is for one guest: add --guest")
 	case req.Inherit:
-		changes = append(changes, setting{key, ""})
+		changes = append(changes, settingChange{key, ""})
 	}
 	switch {
 	case req.WhenFull == "":
 	case req.Guest != "":
 		return nil, errors.New("--when-full applies to the whole volume: give it without --guest")
 	case req.WhenFull == replica.KeepPoints:
-		changes = append(changes, setting{replica.WhenFullSetting, replica.KeepPoints})
+		changes = append(changes, settingChange{setting.WhenFull, replica.KeepPoints})
 	case req.WhenFull == whenFullDelete:
-		changes = append(changes, setting{replica.WhenFullSetting, ""})
+		changes = append(changes, settingChange{setting.WhenFull, ""})
 	default:
 		return nil, fmt.Errorf("--when-full cannot be %.40q: give delete or pause", req.WhenFull)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/internal/setting"
 	"trinas/replica/volume"
 )
 
@@ -83,7 +84,8 @@ func (s *Service) ledVolumes() (volumes []guestVolume) {
 
 func (p progress) due(wall time.Time, settings map[string]string, inv inventory) bool {
 	for key, value := range settings {
-		if s := decodeSchedule(value); strings.HasPrefix(key, scheduleSetting) && s != nil && s.slot(wall) != s.slot(p.wall) {
+		isSchedule := key == setting.Points || strings.HasPrefix(key, setting.PointsPrefix)
+		if s := decodeSchedule(value); isSchedule && s != nil && s.slot(wall) != s.slot(p.wall) {
 			return true
 		}
 	}

@@ -14,13 +14,13 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/internal/store"
 	"trinas/agent/pve"
+	"trinas/internal/setting"
 	"trinas/replica"
 )
 
 // The last test of each guest is a setting of its volume, so that every node knows it without asking.
 
 const (
-	testSetting = "test/" // and the guest's number; for a copy, the mirror's ID and a slash before that
 	// maxTests leaves most of a volume's settings to its schedules. The oldest test gives way.
 	maxTests          = 400
 	maxTestErrorBytes = 120
@@ -69,7 +69,7 @@ func (s *Service) StoreTest(ctx context.Context, v store.Volume, mirrorID string
 	if err := CheckGuest(test.Guest, false); err != nil {
 		return err
 	}
-	guest, key := path.Join(test.Mirror, test.Guest), testSetting+path.Join(mirrorID, test.Guest)
+	guest, key := path.Join(test.Mirror, test.Guest), setting.TestPrefix+path.Join(mirrorID, test.Guest)
 	switch test.Result {
 	case control.TestFailed:
 		s.log.Warn("a guest has failed its restore test", "event", "test-failed", "volume", v.Name, "guest", guest, "from", test.Point, "cause", test.Error)
@@ -79,7 +79,7 @@ func (s *Service) StoreTest(ctx context.Context, v store.Volume, mirrorID string
 		s.log.Info("a guest's restore was tested", "event", "guest-tested", "volume", v.Name, "guest", guest, "from", test.Point, "result", test.Result)
 	}
 	settings := s.node.Settings(v.ID)
-	keys := slices.DeleteFunc(slices.Sorted(maps.Keys(settings)), func(k string) bool { return !strings.HasPrefix(k, testSetting) || k == key })
+	keys := slices.DeleteFunc(slices.Sorted(maps.Keys(settings)), func(k string) bool { return !strings.HasPrefix(k, setting.TestPrefix) || k == key })
 	if len(keys) >= maxTests {
 		oldest := slices.MinFunc(keys, func(a, b string) int { return decodeTest(settings[a]).Time.Compare(decodeTest(settings[b]).Time) })
 		if err := s.node.ChangeSetting(ctx, v.Name, oldest, ""); err != nil {
@@ -105,16 +105,16 @@ func shortened(cause string) string {
 	}
 }
 
-func decodeStoredTest(setting string) (s storedTest) {
-	if json.Unmarshal([]byte(setting), &s) != nil {
+func decodeStoredTest(value string) (s storedTest) {
+	if json.Unmarshal([]byte(value), &s) != nil {
 		return storedTest{}
 	}
 	return s
 }
 
 // decodeTest returns the last test of a setting.
-func decodeTest(setting string) control.Test {
-	s := decodeStoredTest(setting)
+func decodeTest(value string) control.Test {
+	s := decodeStoredTest(value)
 	if s.Untested.Result != "" {
 		return s.Untested
 	}
@@ -123,7 +123,7 @@ func decodeTest(setting string) control.Test {
 
 // LastTest returns the zero Test for a guest that was never tested. It never waits.
 func LastTest(v store.Volume, mirrorID, guest string) control.Test {
-	return decodeTest(v.Node.Settings(v.ID)[testSetting+path.Join(mirrorID, guest)])
+	return decodeTest(v.Node.Settings(v.ID)[setting.TestPrefix+path.Join(mirrorID, guest)])
 }
 
 // lastTestOf leaves out the test of an earlier guest with the same number.

@@ -17,6 +17,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"trinas/internal/setting"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/images"
@@ -28,9 +29,8 @@ import (
 const (
 	// PointPrefix begins the name of a snapshot that is a restore point.
 	PointPrefix = "point="
-	// WhenFullSetting is the setting that, with the value KeepPoints, exempts restore points.
-	WhenFullSetting = "when-full"
-	KeepPoints      = "pause"
+	// KeepPoints is the value of setting.WhenFull that exempts restore points.
+	KeepPoints = "pause"
 
 	// LowSpacePercent is the share of free space below which a volume is short of space. It is large
 	// because the merges that follow the deletion of points free space slowly.
@@ -182,7 +182,7 @@ func (x *Expirer) RefusesPoints(id volume.ID) bool {
 }
 
 func (x *Expirer) evictsPoints(id volume.ID) bool {
-	return x.Cluster.Settings(id)[WhenFullSetting] != KeepPoints
+	return x.Cluster.Settings(id)[setting.WhenFull] != KeepPoints
 }
 
 func (x *Expirer) hasExpendable(g *local.Replica) bool {

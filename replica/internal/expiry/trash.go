@@ -6,23 +6,19 @@ import (
 	"strings"
 	"time"
 
+	"trinas/internal/setting"
 	"trinas/replica/volume"
 )
 
 // A guest's disk that is removed or replaced stays in the trash, as a snapshot (volume/trash.go).
 // This file decides which files are disks.
 
-const (
-	// DefaultTrashTime is how long new volumes keep their trash.
-	DefaultTrashTime = 3 * 24 * time.Hour
-	// TrashSetting is the volume's setting with that time, as time.Duration prints it.
-	TrashSetting = "trash"
-)
+// DefaultTrashTime is how long new volumes keep their trash.
+const DefaultTrashTime = 3 * 24 * time.Hour
 
 // TrashTime returns how long a volume keeps removed disks, or 0 if its trash is off.
 func (x *Expirer) TrashTime(id volume.ID) time.Duration {
-	keep, _ := time.ParseDuration(x.Cluster.Settings(id)[TrashSetting]) // 0 if it is not set
-	return keep
+	return setting.Duration(x.Cluster.Settings(id)[setting.Trash])
 }
 
 var (

@@ -8,12 +8,9 @@ import (
 	"strings"
 	"time"
 
+	"trinas/internal/setting"
 	"trinas/replica/cluster"
 )
-
-// MutePrefix begins the key of a setting whose value is a Mute, as JSON. The cluster has no settings
-// of its own, so it may be one of any volume.
-const MutePrefix = "mute/"
 
 // MuteKey returns the key of the setting that mutes a problem.
 func MuteKey(p Problem) string { return muteKey(p.Check, p.Subject()) }
@@ -22,7 +19,7 @@ func MuteKey(p Problem) string { return muteKey(p.Check, p.Subject()) }
 func TextMuteKey(p Problem) string { return muteKey(p.Check, p.textSubject()) }
 
 func muteKey(check, subject string) string {
-	return fmt.Sprintf("%s%s/%08x", MutePrefix, check, crc32.ChecksumIEEE([]byte(subject)))
+	return fmt.Sprintf("%s%s/%08x", setting.MutePrefix, check, crc32.ChecksumIEEE([]byte(subject)))
 }
 
 // FindMute returns the key of the mute for a problem, or "".
@@ -35,7 +32,8 @@ func FindMute(mutes map[string]Mute, p Problem) string {
 	return ""
 }
 
-// Mute describes a problem as it was when an admin silenced it.
+// Mute describes a problem as it was when an admin silenced it. It is stored as JSON, in a setting
+// whose key begins with setting.MutePrefix.
 type Mute struct {
 	Severity Verdict   `json:"severity"`
 	Until    time.Time `json:"until,omitzero"`
@@ -63,7 +61,7 @@ func Mutes(s *cluster.State) map[string]Mute {
 	mutes := map[string]Mute{}
 	for _, v := range s.Volumes {
 		for key, value := range v.Settings {
-			if !strings.HasPrefix(key, MutePrefix) {
+			if !strings.HasPrefix(key, setting.MutePrefix) {
 				continue
 			}
 			if m := (Mute{}); json.Unmarshal([]byte(value), &m) == nil {

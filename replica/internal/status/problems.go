@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"trinas/internal/setting"
 	"trinas/replica/cluster"
 	"trinas/replica/internal/link"
 	"trinas/replica/internal/quorum"
@@ -154,14 +155,11 @@ func (st *Status) judge(reported []Problem, gaps []quorum.BrokenLink, v *View) {
 	st.Health = withMutes(l, Mutes(v.State), v.Now)
 }
 
-// MirrorPrefix begins the key of the setting that describes a mirror.
-const MirrorPrefix = "mirror/"
-
 // isSingleNodeMirror reports whether the cluster is a far site of one node, which needs no redundancy.
 func isSingleNodeMirror(s *cluster.State) bool {
 	for _, v := range s.Volumes {
 		for key := range v.Settings {
-			if strings.HasPrefix(key, MirrorPrefix) {
+			if strings.HasPrefix(key, setting.MirrorPrefix) {
 				return len(s.Nodes) == 1
 			}
 		}

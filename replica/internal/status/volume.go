@@ -27,6 +27,9 @@ type VolumeStatus struct {
 	DiskFreeBytes uint64 `json:"disk_free_bytes,omitempty"`
 	// TrashSec is how long removed disks are kept; 0: the trash is off.
 	TrashSec int64 `json:"trash_sec,omitempty"`
+	// Settings has the settings that admins have made with trinas volume set, by the flag's name and in
+	// the form that it takes. It lacks the quota, and agents up to release 0.4.0 omit it.
+	Settings map[string]string `json:"settings,omitempty"`
 	// Full means that the primary refuses writes that need space.
 	Full     bool            `json:"full,omitempty"`
 	Replicas []ReplicaStatus `json:"replicas"`

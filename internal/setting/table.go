@@ -1,0 +1,112 @@
+package setting
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"trinas/replica/text"
+)
+
+// Table lists the settings that admins can change. Each row becomes a flag of trinas volume set, a line
+// of trinas volume show, and an entry in the volume's status.
+func Table() []Row {
+	return []Row{
+		{
+			Key: Trash, Default: "off", Examples: []string{"3d"}, Parse: parseTrash, Format: formatDuration,
+			Help: "the `time` for which removed disks are kept, such as 3d, or off",
+		},
+	}
+}
+
+// Row describes a setting that admins can change. Its value has two forms: the one that admins type
+// and read, and the one that is stored.
+type Row struct {
+	// Key is the stored key, and the name of the flag.
+	Key string
+	// Help is the flag's help text. A word in back quotes names its value.
+	Help string
+	// Default is the value of a setting that is not stored. Typing it removes the setting.
+	Default string
+	// Examples are the values that a shell offers besides Default.
+	Examples []string
+	// Parse checks a value, and returns its stored form, or "" to remove the setting. Its error says
+	// which values are valid. If it is nil, any text is stored as it is.
+	Parse func(value string) (stored string, err error)
+	// Format is the reverse of Parse. If it is nil, the stored form is shown.
+	Format func(stored string) string
+}
+
+// Find returns the row of a key, if admins can change it.
+func Find(key string) (Row, bool) {
+	rows := Table()
+	if i := slices.IndexFunc(rows, func(r Row) bool { return r.Key == key }); i >= 0 {
+		return rows[i], true
+	}
+	return Row{}, false
+}
+
+// Stored returns the stored form of a value that an admin has typed. "" removes the setting.
+func (r Row) Stored(value string) (string, error) {
+	switch {
+	case value == r.Default:
+		return "", nil
+	case r.Parse == nil:
+		return value, nil
+	}
+	return r.Parse(value)
+}
+
+// Shown returns a stored value as admins read and type it.
+func (r Row) Shown(stored string) string {
+	switch {
+	case stored == "":
+		return r.Default
+	case r.Format == nil:
+		return stored
+	}
+	return r.Format(stored)
+}
+
+// Visible returns those of a volume's stored settings that are in the table, as admins read them. It
+// returns nil if there are none.
+func Visible(stored map[string]string) (shown map[string]string) {
+	for _, r := range Table() {
+		if stored[r.Key] == "" {
+			continue
+		}
+		if shown == nil {
+			shown = map[string]string{}
+		}
+		shown[r.Key] = r.Shown(stored[r.Key])
+	}
+	return shown
+}
+
+// The limits of Trash.
+const (
+	minTrashTime = time.Minute
+	maxTrashTime = 366 * 24 * time.Hour
+)
+
+func parseTrash(value string) (string, error) {
+	if value == "none" { // as for the quota
+		return "", nil
+	}
+	keep, err := text.ParseDuration(value)
+	if err != nil || keep == 0 {
+		return "", err
+	}
+	if keep < minTrashTime || keep > maxTrashTime {
+		return "", fmt.Errorf("the trash keeps disks for 1m to 366d, not for %s: choose another time, or off", text.ExactDuration(keep))
+	}
+	return keep.String(), nil
+}
+
+// Duration reads a stored duration. It returns 0 for a setting that is not stored.
+func Duration(stored string) time.Duration {
+	d, _ := time.ParseDuration(stored) // Parse has checked it
+	return d
+}
+
+func formatDuration(stored string) string { return text.ExactDuration(Duration(stored)) }

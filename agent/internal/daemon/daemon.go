@@ -16,13 +16,10 @@ import (
 	"trinas/agent/drill"
 	"trinas/agent/ha"
 	"trinas/agent/internal/alert"
-	"trinas/agent/internal/files"
 	"trinas/agent/internal/imageusers"
-	"trinas/agent/internal/mirror"
 	"trinas/agent/internal/monitor"
 	"trinas/agent/internal/netcheck"
 	"trinas/agent/internal/preflight"
-	"trinas/agent/internal/protect"
 	"trinas/agent/internal/space"
 	"trinas/agent/web"
 	"trinas/nfsgw"
@@ -47,7 +44,7 @@ type daemon struct {
 
 	hasFallback bool           // this run uses the data disk, and the next one could do without it
 	diskSteps   sync.WaitGroup // the steps of the start that use the data disk (onDisk)
-	offline     *replica.Node  // the node from its opening on; it serves once it is in the field node
+	offline     *replica.Node  // the node from its opening on; it serves once it is in services
 
 	// A node without an identity may change config.DataDir and files, under entering and mu.
 	configFile string // Options.ConfigFile
@@ -72,9 +69,9 @@ type daemon struct {
 	alerts atomic.Pointer[alert.Monitor] // once there is a node
 	meter  netcheck.Meter
 
-	// member has the node once the data directory has an identity, from the start or by Init or
-	// Join.
-	member chan *replica.Node
+	// member has the services once the data directory has an identity, from the start or by Init
+	// or Join.
+	member chan *services
 	// background is what runs beside Run: keeping or taking up invitations of Proxmox. It ends with
 	// stopBesides.
 	background  sync.WaitGroup
@@ -84,27 +81,22 @@ type daemon struct {
 	stopBesides context.CancelFunc
 	// entering is held by Init and Join, so that only one of them makes the identity.
 	entering sync.Mutex
-	founded  bool // by Init; set before member has the node
+	founded  bool // by Init; set before member has the services
 
 	growth atomic.Pointer[space.History] // set once the node serves guests
 
-	mu          sync.Mutex
-	state       string
-	lacks       error                 // why there is no data directory yet
-	joinError   string                // why the last automatic join has failed
-	removed     *replica.RemovedError // the directory is a former member's
-	limits      config.Limits         // those that node was opened with
-	node        *replica.Node
-	disks       *drive.Server    // with node
-	servesDisks bool             // disks has a socket
-	guarded     *imageusers.Node // with node
-	volumeFiles *files.Service   // with node
-	protection  *protect.Service // with node
-	mirrors     *mirror.Service  // with node
-	serving     *nfsgw.Server    // gateway, while it serves
-	load        *monitor.Monitor // once there is a node
-	drilled     *drill.Host      // drills, while they may be asked
-	page        *web.Server      // while it serves
+	mu           sync.Mutex
+	state        string
+	lacks        error                 // why there is no data directory yet
+	joinError    string                // why the last automatic join has failed
+	removed      *replica.RemovedError // the directory is a former member's
+	limits       config.Limits         // those that node was opened with
+	services     *services             // once there is a node
+	servingDisks *drive.Server         // services.disks, once it serves a socket
+	serving      *nfsgw.Server         // gateway, while it serves
+	load         *monitor.Monitor      // once there is a node
+	drilled      *drill.Host           // drills, while they may be asked
+	page         *web.Server           // while it serves
 }
 
 // The control server finds these by type assertion, so a changed method would disable requests silently.
@@ -134,7 +126,7 @@ func (p *process) newRun(dataDir string, diskFailure error) *daemon {
 		process: p, config: o.Config, version: o.Version, pprof: o.Pprof,
 		diskFailure: diskFailure, ending: make(chan error, 1), successor: make(chan *daemon),
 		configFile: o.ConfigFile, defaultDir: config.Default().DataDir,
-		member: make(chan *replica.Node, 1), state: "starting", lease: cmp.Or(o.DrillLease, drill.LeaseTime),
+		member: make(chan *services, 1), state: "starting", lease: cmp.Or(o.DrillLease, drill.LeaseTime),
 	}
 	d.files = d.filesIn(o.Config.DataDir)
 	return d
@@ -187,23 +179,24 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 	}
 	d.serveMetrics()
 	d.awaitInvitation(beside)
-	node, err := d.waitForMembership(ctx)
-	if node == nil {
+	s, err := d.waitForMembership(ctx)
+	if s == nil {
 		return err
 	}
+	node := s.node
 	d.keepAddress(beside, node)
 	d.keepLinks(beside, node)
 	d.watchNextStart(beside, node)
 	if err := d.keepEvents(beside); err != nil {
 		return err
 	}
-	if err := d.startMonitor(node); err != nil {
+	if err := d.startMonitor(s); err != nil {
 		return err
 	}
 	if err := d.watchHealth(beside, node); err != nil {
 		return err
 	}
-	gatewayFailed, err := d.serveGuests(beside, node)
+	gatewayFailed, err := d.serveGuests(beside, s)
 	if err != nil {
 		return err
 	}
@@ -256,7 +249,8 @@ func (d *daemon) nodeStopped(ctx context.Context, node *replica.Node) error {
 }
 
 // serveGuests starts all that is there for guests, of which a witness has nothing.
-func (d *daemon) serveGuests(beside context.Context, node *replica.Node) (failed <-chan error, err error) {
+func (d *daemon) serveGuests(beside context.Context, s *services) (failed <-chan error, err error) {
+	node := s.node
 	if node.IsWitness() {
 		return nil, d.closeListeners()
 	}
@@ -265,15 +259,15 @@ func (d *daemon) serveGuests(beside context.Context, node *replica.Node) (failed
 	if err := d.recordGrowth(beside, node); err != nil {
 		return nil, err
 	}
-	unused := d.volumesUnused()
-	if err := d.serveNFS(node); err != nil {
+	unused := d.volumesUnused(s.disks)
+	if err := d.serveNFS(s.guarded); err != nil {
 		return nil, err
 	}
-	d.serveNBD()
-	d.background.Go(func() { d.releaseAfterBoot(beside, node, unused) })
-	d.background.Go(func() { d.volumeFiles.Sweep(beside) })
-	d.background.Go(func() { d.protection.Run(beside) })
-	d.background.Go(func() { d.mirrors.Run(beside) })
+	d.serveNBD(s.disks)
+	d.background.Go(func() { d.releaseAfterBoot(beside, s, unused) })
+	d.background.Go(func() { s.files.Sweep(beside) })
+	d.background.Go(func() { s.protection.Run(beside) })
+	d.background.Go(func() { s.mirrors.Run(beside) })
 	return d.gateway.Failed(), d.takePartInDrills(node)
 }
 

@@ -235,7 +235,11 @@ func (d *daemon) restartIn(name string, plan setup.Plan) control.Setup {
 // enterAnew is enter in a diskless run. The node gets a new ID, which is fenced from the images of the
 // old one. So none may be in use here.
 func (d *daemon) enterAnew(ctx context.Context, name string, plan setup.Plan, makeIdentity func(replica.Options, string) error) (control.Setup, error) {
-	for volume, path := range d.guarded.ActiveHere(ctx) {
+	s, err := d.currentServices()
+	if err != nil {
+		return control.Setup{}, err
+	}
+	for volume, path := range s.guarded.ActiveHere(ctx) {
 		return control.Setup{}, &control.Error{
 			Text: fmt.Sprintf("this node is still a member of its cluster, and the image %s of volume %s is active on it", text.Name(path), volume),
 			Hint: "trinas node rebuild fills a new disk while the guests run; to join as a new node, first migrate the guests away",
@@ -247,7 +251,7 @@ func (d *daemon) enterAnew(ctx context.Context, name string, plan setup.Plan, ma
 			return control.Setup{}, err
 		}
 	}
-	err := d.inDataDir(plan.DataDir, func() error {
+	err = d.inDataDir(plan.DataDir, func() error {
 		opt := d.replicaOptions(d.deriveLimits(plan.Address))
 		opt.Advertise, opt.Subnet = plan.Address, plan.Subnet
 		return makeIdentity(opt, name)

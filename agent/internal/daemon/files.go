@@ -7,10 +7,11 @@ import (
 
 // Files returns the service for the files of volumes, or the same errors as Cluster.
 func (d *daemon) Files() (control.Files, error) {
-	if _, err := d.guardedNode(); err != nil {
+	s, err := d.currentServices()
+	if err != nil {
 		return nil, err
 	}
-	return d.volumeFiles, nil // set together with the node
+	return s.files, nil
 }
 
 // Layouts describes Proxmox's storages.

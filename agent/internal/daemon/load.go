@@ -12,16 +12,15 @@ import (
 )
 
 // startMonitor begins to measure the load.
-func (d *daemon) startMonitor(node *replica.Node) error {
-	protection, mirrors := d.protection, d.mirrors
+func (d *daemon) startMonitor(s *services) error {
 	dataDir := d.config.DataDir
 	if d.diskFailure != nil {
 		dataDir = "" // a look at it may hang
 	}
-	c := monitor.Config{Node: node, Name: node.Name(), DataDir: dataDir, Proxmox: d.proxmox(),
+	c := monitor.Config{Node: s.node, Name: s.node.Name(), DataDir: dataDir, Proxmox: d.proxmox(),
 		Interval: time.Duration(d.config.Load.Interval), Log: d.log, Activity: d.takeActivity,
 		Problems: func() []replica.Problem {
-			return slices.Concat(protection.Problems(), mirrors.Problems(), d.haRules.Problems(), d.hungGuests.Problems(), d.nextStart.Problems())
+			return slices.Concat(s.protection.Problems(), s.mirrors.Problems(), d.haRules.Problems(), d.hungGuests.Problems(), d.nextStart.Problems())
 		}}
 	m, err := unlessDiskHangs(d, func() *monitor.Monitor { return monitor.Start(c) }, func(m *monitor.Monitor) { m.Stop(context.Background()) })
 	d.mu.Lock()

@@ -1,9 +1,7 @@
 package daemon
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -13,7 +11,6 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/control"
-	"trinas/agent/internal/imageusers"
 	"trinas/agent/internal/setup"
 	"trinas/replica"
 )
@@ -37,8 +34,8 @@ func (d *daemon) About() control.About {
 	var limits config.Limits
 	var tables int64
 	joinError := d.joinError
-	if d.node != nil {
-		limits, tables, joinError = d.limits, d.node.TableMemory(), ""
+	if d.services != nil {
+		limits, tables, joinError = d.limits, d.services.node.TableMemory(), ""
 	}
 	return control.About{
 		Removed: removed, Next: next, Limits: limits, TableBytes: tables, JoinError: joinError,
@@ -50,33 +47,11 @@ func (d *daemon) About() control.About {
 
 // Cluster returns the node, or why there is none.
 func (d *daemon) Cluster() (control.Cluster, error) {
-	node, err := d.guardedNode()
+	s, err := d.currentServices()
 	if err != nil {
 		return nil, err
 	}
-	return node, nil
-}
-
-func (d *daemon) guardedNode() (*imageusers.Node, error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	switch {
-	case d.node != nil:
-		return d.guarded, nil
-	case d.removed != nil:
-		return nil, d.removed
-	case errors.Is(d.lacks, replica.ErrTwice):
-		return nil, d.lacks
-	case d.lacks != nil:
-		return nil, fmt.Errorf("the agent waits for its data directory: %w", d.lacks)
-	}
-	return nil, replica.ErrNoIdentity
-}
-
-// whyNoNode returns the error for a request that needs a part which starts with the node.
-func (d *daemon) whyNoNode() error {
-	_, err := d.guardedNode()
-	return cmp.Or(err, replica.ErrNoIdentity)
+	return s.guarded, nil
 }
 
 // Init is InitWith without options.

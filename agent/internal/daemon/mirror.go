@@ -7,13 +7,14 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/mirror"
+	"trinas/agent/internal/protect"
 	"trinas/agent/metrics"
 	"trinas/replica"
 )
 
 // newMirrors needs d.mu.
-func (d *daemon) newMirrors(node *replica.Node) *mirror.Service {
-	return mirror.New(mirror.Options{Node: node, Protect: d.protection, Proxmox: d.proxmox(), Log: d.log.With("node", node.Name()),
+func (d *daemon) newMirrors(node *replica.Node, protection *protect.Service) *mirror.Service {
+	return mirror.New(mirror.Options{Node: node, Protect: protection, Proxmox: d.proxmox(), Log: d.log.With("node", node.Name()),
 		Address: d.config.Mirror.Listen, TableBytes: d.limits.TableBytes,
 		HasBridge: func(name string) bool {
 			_, err := net.InterfaceByName(name)
@@ -27,22 +28,25 @@ func (d *daemon) newMirrors(node *replica.Node) *mirror.Service {
 
 // Mirrorer returns the service for mirrors, or the same errors as Cluster.
 func (d *daemon) Mirrorer() (control.Mirrorer, error) {
-	if _, err := d.guardedNode(); err != nil {
+	s, err := d.currentServices()
+	if err != nil {
 		return nil, err
 	}
-	return d.mirrors, nil // set together with the node
+	return s.mirrors, nil
 }
 
 func (d *daemon) answerMirror(ctx context.Context, body []byte) ([]byte, error) {
-	if _, err := d.guardedNode(); err != nil {
+	s, err := d.currentServices()
+	if err != nil {
 		return nil, err
 	}
-	return d.mirrors.Answer(ctx, body)
+	return s.mirrors.Answer(ctx, body)
 }
 
 // guestCopies describes the guests that are to be copied, from or to the volumes that this node leads.
 func (d *daemon) guestCopies() (out []metrics.GuestCopy) {
-	if _, err := d.guardedNode(); err != nil {
+	s, err := d.currentServices()
+	if err != nil {
 		return nil
 	}
 	add := func(pair metrics.GuestCopy, everySec int64, guests []control.MirroredGuest) {
@@ -54,7 +58,7 @@ func (d *daemon) guestCopies() (out []metrics.GuestCopy) {
 			}
 		}
 	}
-	led := d.mirrors.Led()
+	led := s.mirrors.Led()
 	for _, m := range led.Mirrors {
 		add(metrics.GuestCopy{Volume: m.Volume, Pair: m.ID, Peer: m.Name, Role: "mirror"}, m.EverySec, m.Guests)
 	}

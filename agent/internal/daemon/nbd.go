@@ -53,19 +53,21 @@ func (d *daemon) newDisks(node *replica.Node) *drive.Server {
 }
 
 // serveNBD starts to answer on the sockets for disks. The gateway serves already.
-func (d *daemon) serveNBD() {
+func (d *daemon) serveNBD(disks *drive.Server) {
 	for _, l := range d.nbd {
-		d.disks.Serve(l)
+		disks.Serve(l)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.servesDisks, d.nbd = len(d.nbd) > 0, nil
+	if len(d.nbd) > 0 {
+		d.servingDisks, d.nbd = disks, nil
+	}
 }
 
 // stopGuests takes no more requests, by NFS and NBD, and waits for those in flight.
 func (d *daemon) stopGuests(ctx context.Context) error {
-	if node, err := d.guardedNode(); err == nil {
-		node.DropDeferred()
+	if s, err := d.currentServices(); err == nil {
+		s.guarded.DropDeferred()
 	}
 	var stopping sync.WaitGroup
 	defer stopping.Wait()
@@ -88,10 +90,7 @@ func (d *daemon) stopNBD(ctx context.Context) {
 func (d *daemon) currentDisks() *drive.Server {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !d.servesDisks {
-		return nil
-	}
-	return d.disks
+	return d.servingDisks
 }
 
 // diskStats is what was counted of guests' disks; nil: none are served.

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"trinas/agent/config"
+	"trinas/agent/internal/imageusers"
 	"trinas/nfsgw"
 	"trinas/nfsgw/rpc"
 	"trinas/replica"
@@ -54,10 +55,10 @@ func (d *daemon) listenNFS() error {
 }
 
 // serveNFS starts to answer on the listeners, which are the gateway's from here on.
-func (d *daemon) serveNFS(node *replica.Node) error {
+func (d *daemon) serveNFS(node *imageusers.Node) error {
 	own := d.nfs
 	d.nfs = nil
-	gateway, err := nfsgw.Listen(d.guarded, nfsgw.Options{
+	gateway, err := nfsgw.Listen(node, nfsgw.Options{
 		Listeners: own,
 		Further:   d.further,
 		Portmap:   d.config.NFS.Portmap,

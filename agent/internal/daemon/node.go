@@ -14,9 +14,6 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/control"
-	"trinas/agent/internal/files"
-	"trinas/agent/internal/imageusers"
-	"trinas/agent/internal/protect"
 	"trinas/agent/internal/sizing"
 	"trinas/replica"
 )
@@ -143,19 +140,6 @@ func (d *daemon) openNode() error {
 	return nil
 }
 
-// setNode publishes the node, once.
-func (d *daemon) setNode(node *replica.Node) {
-	d.ring.Name(node.Name())
-	disks := d.newDisks(node)
-	d.mu.Lock()
-	d.node, d.disks, d.guarded = node, disks, imageusers.New(node, disks, d.log.With("node", node.Name()))
-	d.volumeFiles = files.New(node, d.guarded, d.proxmox(), d.log.With("node", node.Name()))
-	d.protection = protect.New(node, d.proxmox(), d.log.With("node", node.Name()))
-	d.mirrors = d.newMirrors(node)
-	d.mu.Unlock()
-	d.member <- node
-}
-
 // wasRemoved is not nil when the data directory is a former member's.
 func (d *daemon) wasRemoved() *replica.RemovedError {
 	d.mu.Lock()
@@ -163,17 +147,11 @@ func (d *daemon) wasRemoved() *replica.RemovedError {
 	return d.removed
 }
 
-func (d *daemon) currentNode() *replica.Node {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.node
-}
-
-// waitForMembership returns the node; nil when ctx ended before there was one.
-func (d *daemon) waitForMembership(ctx context.Context) (*replica.Node, error) {
+// waitForMembership returns the services, or nil if ctx has ended before there was a node.
+func (d *daemon) waitForMembership(ctx context.Context) (*services, error) {
 	select {
-	case node := <-d.member:
-		return node, nil
+	case s := <-d.member:
+		return s, nil
 	default:
 	}
 	state := control.Waiting
@@ -191,8 +169,8 @@ func (d *daemon) waitForMembership(ctx context.Context) (*replica.Node, error) {
 	defer look.Stop()
 	for {
 		select {
-		case node := <-d.member:
-			return node, nil
+		case s := <-d.member:
+			return s, nil
 		case <-look.C:
 			if err := d.followMount(); err != nil {
 				return nil, err

@@ -9,18 +9,20 @@ import (
 
 // Protector returns the service for the trash and restore points, or the same errors as Cluster.
 func (d *daemon) Protector() (control.Protector, error) {
-	if _, err := d.guardedNode(); err != nil {
+	s, err := d.currentServices()
+	if err != nil {
 		return nil, err
 	}
-	return d.protection, nil // set together with the node
+	return s.protection, nil
 }
 
 // guestPoints describes the scheduled guests in the volumes that this node leads.
 func (d *daemon) guestPoints() (out []metrics.GuestPoints) {
-	if _, err := d.guardedNode(); err != nil {
+	s, err := d.currentServices()
+	if err != nil {
 		return nil
 	}
-	for _, v := range d.protection.Led() {
+	for _, v := range s.protection.Led() {
 		for _, g := range v.Guests {
 			if g.Schedule != nil {
 				out = append(out, metrics.GuestPoints{Volume: v.Volume, Guest: g.Guest, Newest: g.NewestPoint, Count: g.PointCount,

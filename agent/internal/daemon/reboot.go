@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"trinas/agent/mounts"
+	"trinas/nfsgw/drive"
 	"trinas/replica"
 	"trinas/replica/disk"
 )
@@ -23,12 +24,12 @@ const BootFile = "boot"
 var guestDisk = regexp.MustCompile(`^images/[0-9]+/[^/]+$`)
 
 // releaseAfterBoot deactivates the guests' disks that are still active on this node from an earlier boot.
-func (d *daemon) releaseAfterBoot(ctx context.Context, node *replica.Node, unused bool) {
+func (d *daemon) releaseAfterBoot(ctx context.Context, s *services, unused bool) {
 	now, earlier := d.bootIDs()
 	if !unused || earlier == nil || bytes.Equal(now, earlier) {
-		d.guarded.ReleaseStale(ctx, nil)
-	} else if awaitService(ctx, node) {
-		d.guarded.ReleaseStale(ctx, guestDisk.MatchString)
+		s.guarded.ReleaseStale(ctx, nil)
+	} else if awaitService(ctx, s.node) {
+		s.guarded.ReleaseStale(ctx, guestDisk.MatchString)
 	}
 	if now != nil && !bytes.Equal(now, earlier) && ctx.Err() == nil {
 		if err := disk.ReplaceFile(d.stateDisk(), BootFile, now); err != nil {
@@ -50,9 +51,9 @@ func (d *daemon) bootIDs() (now, earlier []byte) {
 // volumesUnused reports whether nothing on this host has mounted a volume or opened an image. That is
 // not certain after a reboot: a release that keeps no record of boots may have served guests since. Call it
 // before the gateways serve.
-func (d *daemon) volumesUnused() bool {
+func (d *daemon) volumesUnused(disks *drive.Server) bool {
 	all, err := mounts.Read("/")
-	return err == nil && !d.disks.HasHolders() && !slices.ContainsFunc(all, func(m mounts.Mount) bool { return m.Own(d.config.NFS.Listen) })
+	return err == nil && !disks.HasHolders() && !slices.ContainsFunc(all, func(m mounts.Mount) bool { return m.Own(d.config.NFS.Listen) })
 }
 
 // awaitService waits until the node serves all volumes, and knows their primaries. It reports false if

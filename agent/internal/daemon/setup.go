@@ -115,7 +115,7 @@ func (d *daemon) checkNotMoved() error {
 func (d *daemon) setJoinError(why string) {
 	d.mu.Lock()
 	d.joinError = why
-	member := d.node != nil
+	member := d.services != nil
 	d.mu.Unlock()
 	switch {
 	case member: // the admin has joined it meanwhile

@@ -25,16 +25,18 @@ func (d *daemon) recordGrowth(ctx context.Context, node *replica.Node) error {
 
 // Space returns the space of a volume, or of all volumes if name is "".
 func (d *daemon) Space(ctx context.Context, name string, images bool) (control.Space, error) {
-	if _, err := d.guardedNode(); err != nil {
+	s, err := d.currentServices()
+	if err != nil {
 		return control.Space{}, err
 	}
-	return space.Report(ctx, d.currentNode(), cmp.Or(d.growth.Load(), &space.History{}), name, images)
+	return space.Report(ctx, s.node, cmp.Or(d.growth.Load(), &space.History{}), name, images)
 }
 
 // answerSpace answers another agent's question about a volume's content.
 func (d *daemon) answerSpace(ctx context.Context, body []byte) ([]byte, error) {
-	if _, err := d.guardedNode(); err != nil {
+	s, err := d.currentServices()
+	if err != nil {
 		return nil, err
 	}
-	return space.Answer(ctx, d.currentNode(), body)
+	return space.Answer(ctx, s.node, body)
 }

@@ -21,7 +21,7 @@ func (d *daemon) serveControlOnly(ctx context.Context, node *replica.Node) error
 		return err
 	}
 	d.mu.Lock()
-	d.node, d.load, d.lacks = nil, nil, why
+	d.services, d.load, d.lacks = nil, nil, why
 	d.mu.Unlock()
 	state := "stopped: " + why.Error()
 	d.setState(state)

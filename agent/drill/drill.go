@@ -16,10 +16,15 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"trinas/agent/internal/ask"
 )
 
 // Topic is what an agent is asked under (replica.Node.Ask).
 const Topic = "drill"
+
+// topic is Topic with its types.
+const topic ask.Topic[request, answer] = Topic
 
 // Kind is what a drill does to a node.
 type Kind string

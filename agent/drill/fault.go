@@ -2,11 +2,11 @@ package drill
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
 
+	"trinas/agent/internal/ask"
 	"trinas/replica"
 )
 
@@ -317,29 +317,16 @@ func (s *inject) askOnce(ctx context.Context, node string, req request) (answer,
 	req.Session = s.run.ID
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	return ask(ctx, s.host.opt.Node.Ask, node, req)
+	return askAgent(ctx, s.host.opt.Node.Ask, node, req)
 }
 
-// asker brings bytes to the agent of a node and its answer back.
-type asker func(ctx context.Context, node, topic string, body []byte) ([]byte, error)
-
-// ask asks once.
-func ask(ctx context.Context, by asker, node string, req request) (a answer, err error) {
-	body, err := json.Marshal(req)
-	if err != nil {
-		return a, err
-	}
-	raw, err := by(ctx, node, Topic, body)
-	if err != nil {
-		return a, err
-	}
-	if err := json.Unmarshal(raw, &a); err != nil {
-		return a, fmt.Errorf("node %s: its answer cannot be read: %w", node, err)
-	}
+// askAgent sends a request once. It returns a refusal as an error.
+func askAgent(ctx context.Context, send ask.Sender, node string, req request) (answer, error) {
+	a, err := topic.Call(ctx, send, node, req)
 	if a.Refused != "" {
 		return a, refusal(a.Refused)
 	}
-	return a, nil
+	return a, err
 }
 
 // poll calls f until it returns nil or a refusal, or ctx ends.

@@ -2,7 +2,6 @@ package drill
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -150,18 +149,16 @@ func (h *Host) end(ctx context.Context, r *running) error {
 
 // Answer answers an agent, or the command line through one (replica.Options.Answer).
 func (h *Host) Answer(ctx context.Context, from string, body []byte) ([]byte, error) {
-	var req request
-	if err := json.Unmarshal(body, &req); err != nil {
-		return nil, fmt.Errorf("decode what is asked: %w", err)
-	}
+	return topic.Handler(h.answerOrRefuse)(ctx, from, body)
+}
+
+// answerOrRefuse puts a refusal into the answer, because other errors make the caller try again.
+func (h *Host) answerOrRefuse(ctx context.Context, from string, req request) (answer, error) {
 	a, err := h.answer(ctx, from, req)
 	if errors.Is(err, errRefused) {
-		a, err = answer{Refused: err.Error()}, nil
+		return answer{Refused: err.Error()}, nil
 	}
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(a)
+	return a, err
 }
 
 // errRefused is what is not to be asked again.

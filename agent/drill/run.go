@@ -91,7 +91,7 @@ func (l *Leader) look(ctx context.Context) error {
 		return fmt.Errorf("volume %s has %d replicas: a drill needs three, or two and a witness, so that losing a node leaves a majority", l.plan.Volume, len(l.members))
 	}
 	for _, node := range l.nodes {
-		hello, err := ask(ctx, l.Ask, node, request{Do: doHello})
+		hello, err := askAgent(ctx, l.Ask, node, request{Do: doHello})
 		if err != nil {
 			return err
 		}
@@ -212,7 +212,7 @@ func (l *Leader) renew(ctx context.Context) {
 	for pause(ctx, renewEvery) == nil {
 		for _, node := range l.nodes {
 			once, cancel := context.WithTimeout(ctx, renewEvery)
-			_, _ = ask(once, l.Ask, node, request{Do: doRenew, Session: l.session}) // tried again
+			_, _ = askAgent(once, l.Ask, node, request{Do: doRenew, Session: l.session}) // tried again
 			cancel()
 		}
 	}
@@ -255,7 +255,7 @@ func (l *Leader) ask(ctx context.Context, node string, req request, into *answer
 	return poll(ctx, retryEvery, func() error {
 		once, cancel := context.WithTimeout(ctx, askTimeout)
 		defer cancel()
-		a, err := ask(once, l.Ask, node, req)
+		a, err := askAgent(once, l.Ask, node, req)
 		if err == nil && into != nil {
 			*into = a
 		}

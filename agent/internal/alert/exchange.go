@@ -2,7 +2,6 @@ package alert
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -12,10 +11,6 @@ import (
 
 	"trinas/replica"
 )
-
-// ExchangeTopic is the topic under which agents exchange their states (replica.Node.Ask). The
-// request and the reply are both a state, as JSON. Older agents refuse it, and so take no part.
-const ExchangeTopic = "alert-exchange"
 
 const (
 	exchangeTimeout = 1500 * time.Millisecond
@@ -63,10 +58,9 @@ type heardState struct {
 // not ask, so it only replies.
 func (m *Monitor) exchange(ctx context.Context) {
 	m.mu.Lock()
-	members, self, witness := m.members, m.own.ID, m.isWitness()
-	body, err := json.Marshal(m.state())
+	members, self, witness, ours := m.members, m.own.ID, m.isWitness(), m.state()
 	m.mu.Unlock()
-	if witness || err != nil {
+	if witness {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
@@ -78,34 +72,30 @@ func (m *Monitor) exchange(ctx context.Context) {
 		}
 		asking.Go(func() {
 			// A node that is down or too old does not reply, and its state expires.
-			if reply, err := m.Node.Ask(ctx, n.Name, ExchangeTopic, body); err == nil {
-				_ = m.receive(n.Name, reply)
+			if theirs, err := exchangeTopic.Call(ctx, m.Node.Ask, n.Name, ours); err == nil {
+				_ = m.receive(n.Name, theirs)
 			}
 		})
 	}
 	asking.Wait()
 }
 
-// Exchange takes in the state of the named node, and returns this node's state.
-func (m *Monitor) Exchange(from string, body []byte) ([]byte, error) {
-	if err := m.receive(from, body); err != nil {
-		return nil, err
+// answerExchange takes in the state of the named node, and returns this node's state.
+func (m *Monitor) answerExchange(_ context.Context, from string, theirs state) (state, error) {
+	if err := m.receive(from, theirs); err != nil {
+		return state{}, err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if time.Since(m.observed) > stateTTL {
 		// The other nodes must not wait for this one to send.
-		return nil, errors.New("the verdict of this node is out of date, because its agent hangs")
+		return state{}, errors.New("the verdict of this node is out of date, because its agent hangs")
 	}
-	return json.Marshal(m.state())
+	return m.state(), nil
 }
 
-// receive decodes the state of the named node, and takes it in.
-func (m *Monitor) receive(from string, body []byte) error {
-	var s state
-	if err := json.Unmarshal(body, &s); err != nil {
-		return fmt.Errorf("decode the alert state of node %s: %w", from, err)
-	}
+// receive takes in the state of the named node, if that is a member.
+func (m *Monitor) receive(from string, s state) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	i := slices.IndexFunc(m.members, func(n replica.NodeStatus) bool { return n.Name == from })
@@ -132,7 +122,8 @@ func (m *Monitor) takeIn(from replica.NodeStatus, s state) {
 	}
 }
 
-// state returns what this node sends to the others. m.mu must be held.
+// state returns what this node sends to the others. m.mu must be held. The result stays valid without
+// it, because no slice or map of a view or a record is modified in place.
 func (m *Monitor) state() state {
 	s := state{Views: []view{m.own}, Last: m.last}
 	for _, p := range m.presentPeers() {

@@ -197,7 +197,7 @@ func (n *testNode) Known() replica.Status {
 	return st
 }
 
-func (n *testNode) Ask(_ context.Context, name, _ string, body []byte) ([]byte, error) {
+func (n *testNode) Ask(ctx context.Context, name, _ string, body []byte) ([]byte, error) {
 	const transit = 80 * time.Millisecond
 	time.Sleep(transit)
 	defer time.Sleep(transit)
@@ -208,7 +208,7 @@ func (n *testNode) Ask(_ context.Context, name, _ string, body []byte) ([]byte, 
 	if !answers {
 		return nil, errors.New("no answer")
 	}
-	return monitor.Exchange(n.Name, body)
+	return exchangeTopic.Handler(monitor.answerExchange)(ctx, n.Name, body)
 }
 
 func (n *testNode) Send(ctx context.Context, m Message) (string, error) {

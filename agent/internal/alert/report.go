@@ -5,12 +5,6 @@ import (
 	"time"
 )
 
-// The topics under which the command line asks an agent (replica.Node.Ask). The reply is a Report.
-const (
-	CheckTopic = "alert-check"
-	TestTopic  = "alert-test"
-)
-
 // Report says whether a node can send messages.
 type Report struct {
 	Node string `json:"node"`

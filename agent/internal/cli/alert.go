@@ -83,7 +83,8 @@ func (c *cli) testAlerts(ctx context.Context, all bool) ([]alert.Report, error) 
 	var asking sync.WaitGroup
 	for i, n := range nodes {
 		asking.Go(func() {
-			if err := askNode(ctx, client, st, n, alert.TestTopic, struct{}{}, &reports[i]); err != nil {
+			var err error
+			if reports[i], err = askNode(ctx, client, st, n, alert.TestTopic, struct{}{}); err != nil {
 				reports[i] = alert.Report{Node: n.Name, Error: err.Error()}
 			}
 		})
@@ -139,7 +140,7 @@ func (c *cli) alertFinding(ctx context.Context, cfg config.Alert) check.Finding 
 	var r alert.Report
 	st, err := memberStatus(ctx, client)
 	if err == nil {
-		err = askNode(ctx, client, st, st.Node, alert.CheckTopic, struct{}{}, &r)
+		r, err = askNode(ctx, client, st, st.Node, alert.CheckTopic, struct{}{})
 	}
 	if err != nil && ctx.Err() == nil {
 		r.Target, err = alert.Local{Config: cfg, Sendmail: alert.Sendmail}.Check(ctx)

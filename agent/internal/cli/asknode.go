@@ -2,13 +2,13 @@ package cli
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
 
 	"trinas/agent/check"
 	"trinas/agent/control"
+	"trinas/agent/internal/ask"
 	"trinas/replica"
 )
 
@@ -22,29 +22,23 @@ func memberStatus(ctx context.Context, client *control.Client) (control.Status, 
 	return st, err
 }
 
-// askNode sends a request to the agent of a node, and decodes its reply. st is the status of the
+// askNode sends a request to the agent of a node, and returns its reply. st is the status of the
 // local agent. The error names the node and the next step, separated by a semicolon.
-func askNode(ctx context.Context, client *control.Client, st control.Status, n replica.NodeStatus, topic string, request, reply any) error {
+func askNode[In, Out any](ctx context.Context, client *control.Client, st control.Status, n replica.NodeStatus, topic ask.Topic[In, Out], request In) (reply Out, err error) {
 	switch {
 	case st.Node.Witness && n.ID != st.Node.ID:
-		return fmt.Errorf("a witness may not send requests to %s; run this command on a data node", n.Name)
+		return reply, fmt.Errorf("a witness may not send requests to %s; run this command on a data node", n.Name)
 	case !n.Connected:
-		return fmt.Errorf("%s is unreachable; start it, or repair its network", n.Name)
+		return reply, fmt.Errorf("%s is unreachable; start it, or repair its network", n.Name)
 	}
-	body, err := json.Marshal(request)
-	if err != nil {
-		return err
-	}
-	raw, err := client.Ask(ctx, n.Name, topic, body)
+	reply, err = topic.Call(ctx, client.Ask, n.Name, request)
 	switch {
-	case err == nil:
-		return json.Unmarshal(raw, reply)
 	case errors.Is(err, control.ErrUnknownTopic):
-		return fmt.Errorf("the agent on %s is too old for this; upgrade trinas there", n.Name)
+		return reply, fmt.Errorf("the agent on %s is too old for this; upgrade trinas there", n.Name)
 	case errors.Is(err, context.DeadlineExceeded):
-		return fmt.Errorf("%s has not answered in time; see trinas status", n.Name)
+		return reply, fmt.Errorf("%s has not answered in time; see trinas status", n.Name)
 	}
-	return err
+	return reply, err
 }
 
 // warning makes a finding of a message that ends with a semicolon and the next step. do is the next

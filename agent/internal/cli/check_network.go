@@ -65,17 +65,16 @@ func (c *cli) measureFrom(ctx context.Context, client *control.Client, st contro
 		if c.errOut.Control(term.ClearLine); c.errOut.IsTerminal {
 			_ = c.errOut.Printf("%s to %s", from.Name, to.Name)
 		}
-		var links []netcheck.Link
-		measure := func() error {
+		measure := func() ([]netcheck.Link, error) {
 			asking, cancel := context.WithTimeout(ctx, netcheck.Timeout+askTimeout)
 			defer cancel()
-			return askNode(asking, client, st, from, netcheck.Topic, netcheck.Request{To: to.Name}, &links)
+			return askNode(asking, client, st, from, netcheck.Topic, netcheck.Request{To: to.Name})
 		}
-		err := measure()
+		links, err := measure()
 		// A faulty link can break the connection, or make it move to a fallback link.
 		for try := 0; try < 2 && errors.Is(err, transport.ErrBroken); try++ {
 			time.Sleep(time.Second)
-			err = measure()
+			links, err = measure()
 		}
 		if err != nil {
 			return err

@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"os"
 	"time"
@@ -45,16 +44,10 @@ func (d *daemon) watchHealth(ctx context.Context, node *replica.Node) error {
 	return nil
 }
 
-// answerAlert answers the requests about alerts.
-func (d *daemon) answerAlert(ctx context.Context, from, topic string, body []byte) ([]byte, error) {
-	monitor := d.alerts.Load()
-	switch {
-	case monitor == nil:
-		return nil, errors.New("the agent is starting: try again in a few seconds")
-	case topic == alert.CheckTopic:
-		return json.Marshal(monitor.Check(ctx))
-	case topic == alert.TestTopic:
-		return json.Marshal(monitor.Test(ctx))
+// alertMonitor returns the monitor of alerts once it runs.
+func (d *daemon) alertMonitor() (*alert.Monitor, error) {
+	if monitor := d.alerts.Load(); monitor != nil {
+		return monitor, nil
 	}
-	return monitor.Exchange(from, body)
+	return nil, errors.New("the agent is starting: try again in a few seconds")
 }

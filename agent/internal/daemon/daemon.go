@@ -16,9 +16,9 @@ import (
 	"trinas/agent/drill"
 	"trinas/agent/ha"
 	"trinas/agent/internal/alert"
+	"trinas/agent/internal/ask"
 	"trinas/agent/internal/imageusers"
 	"trinas/agent/internal/monitor"
-	"trinas/agent/internal/netcheck"
 	"trinas/agent/internal/preflight"
 	"trinas/agent/internal/space"
 	"trinas/agent/web"
@@ -66,8 +66,8 @@ type daemon struct {
 	lease     time.Duration // of drills; tests shorten it
 	hung      bool          // the disk does not answer: nothing that needs it can be waited for
 
-	alerts atomic.Pointer[alert.Monitor] // once there is a node
-	meter  netcheck.Meter
+	alerts   atomic.Pointer[alert.Monitor] // once there is a node
+	handlers ask.Handlers                  // for the requests of agents; never changes
 
 	// member has the services once the data directory has an identity, from the start or by Init
 	// or Join.
@@ -129,6 +129,7 @@ func (p *process) newRun(dataDir string, diskFailure error) *daemon {
 		member: make(chan *services, 1), state: "starting", lease: cmp.Or(o.DrillLease, drill.LeaseTime),
 	}
 	d.files = d.filesIn(o.Config.DataDir)
+	d.handlers = d.newHandlers()
 	return d
 }
 

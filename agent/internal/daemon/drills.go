@@ -2,64 +2,22 @@ package daemon
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
+	"errors"
 
-	"trinas/agent/control"
 	"trinas/agent/drill"
-	"trinas/agent/internal/alert"
-	"trinas/agent/internal/imageusers"
-	"trinas/agent/internal/mirror"
-	"trinas/agent/internal/monitor"
-	"trinas/agent/internal/netcheck"
-	"trinas/agent/internal/space"
 	"trinas/agent/notify"
 	"trinas/nfsgw/nfs3"
 	"trinas/replica"
 )
 
-// answer answers the agents of all nodes (replica.Options.Answer).
-func (d *daemon) answer(ctx context.Context, from, topic string, body []byte) ([]byte, error) {
-	switch topic {
-	case drill.Topic:
-		d.mu.Lock()
-		host := d.drilled
-		d.mu.Unlock()
-		if host == nil {
-			return nil, fmt.Errorf("the agent is starting or stopping")
-		}
-		return host.Answer(ctx, from, body)
-	case control.RebuildTopic:
-		return d.answerRebuild(ctx, body)
-	case imageusers.UsersTopic, imageusers.ActiveTopic:
-		return d.answerUsage(topic, body)
-	case monitor.TopTopic:
-		return d.answerTop()
-	case space.Topic:
-		return d.answerSpace(ctx, body)
-	case alert.ExchangeTopic, alert.CheckTopic, alert.TestTopic:
-		return d.answerAlert(ctx, from, topic, body)
-	case netcheck.Topic:
-		return d.answerMeasure(ctx, body)
-	case mirror.Topic:
-		return d.answerMirror(ctx, body)
-	case eventsTopic:
-		return d.answerEvents(body)
+func (d *daemon) answerDrill(ctx context.Context, from string, body []byte) ([]byte, error) {
+	d.mu.Lock()
+	host := d.drilled
+	d.mu.Unlock()
+	if host == nil {
+		return nil, errors.New("the agent is starting or stopping")
 	}
-	return nil, fmt.Errorf("%w %q is: install the same version of trinas on all nodes", control.ErrUnknownTopic, topic)
-}
-
-// answerRebuild has this node's replica of a volume rebuilt.
-func (d *daemon) answerRebuild(ctx context.Context, body []byte) ([]byte, error) {
-	var req control.RebuildRequest
-	if err := json.Unmarshal(body, &req); err != nil {
-		return nil, fmt.Errorf("request to rebuild a replica: %w", err)
-	}
-	c, err := d.Cluster()
-	if err != nil {
-		return nil, err
-	}
-	return []byte("{}"), c.RebuildReplica(ctx, req.Volume, req.Discard)
+	return host.Answer(ctx, from, body)
 }
 
 // takePartInDrills lets this node strike and be struck, through its own gateway.

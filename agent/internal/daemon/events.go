@@ -3,7 +3,6 @@ package daemon
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,12 +10,13 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/ask"
 	"trinas/agent/journal"
 	"trinas/replica"
 )
 
-// eventsTopic is what agents ask each other's events under (replica.Node.Ask).
-const eventsTopic = "events"
+// eventsTopic asks an agent for the events of its node.
+const eventsTopic ask.Topic[eventsRequest, []journal.Entry] = "events"
 
 const (
 	eventsWait = time.Second     // for a node's answer
@@ -28,13 +28,8 @@ type eventsRequest struct {
 	Since time.Time `json:"since"`
 }
 
-// answerEvents answers another agent.
-func (d *daemon) answerEvents(body []byte) ([]byte, error) {
-	var req eventsRequest
-	if err := json.Unmarshal(body, &req); err != nil {
-		return nil, fmt.Errorf("decode what is asked: %w", err)
-	}
-	return json.Marshal(d.ring.Since(req.Since))
+func (d *daemon) answerEvents(_ context.Context, _ string, req eventsRequest) ([]journal.Entry, error) {
+	return d.ring.Since(req.Since), nil
 }
 
 // Events gathers what has happened on all nodes after a moment, in eventsWait at most.
@@ -50,10 +45,6 @@ func (d *daemon) Events(ctx context.Context, since time.Time) control.Events {
 func gatherEvents(ctx context.Context, node *replica.Node, since time.Time) control.Events {
 	ctx, cancel := context.WithTimeout(ctx, eventsWait)
 	defer cancel()
-	body, err := json.Marshal(eventsRequest{since})
-	if err != nil { // no time of an API can fail to be encoded
-		return control.Events{}
-	}
 	var mu sync.Mutex
 	var all []journal.Entry
 	missing := []control.MissingNode{}
@@ -61,11 +52,7 @@ func gatherEvents(ctx context.Context, node *replica.Node, since time.Time) cont
 	members := node.Known().Nodes
 	for _, m := range members {
 		asking.Go(func() {
-			raw, err := node.Ask(ctx, m.Name, eventsTopic, body)
-			var told []journal.Entry
-			if err == nil {
-				err = json.Unmarshal(raw, &told)
-			}
+			told, err := eventsTopic.Call(ctx, node.Ask, m.Name, eventsRequest{since})
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {

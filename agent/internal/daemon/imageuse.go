@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"trinas/agent/image"
-	"trinas/agent/internal/imageusers"
 )
 
 // ImageUse tells who uses an image, on all nodes.
@@ -32,16 +31,4 @@ func (d *daemon) ForceDeleteVolume(ctx context.Context, name string) error {
 		return err
 	}
 	return s.guarded.ForceDeleteVolume(ctx, name)
-}
-
-// answerUsage answers another agent's question about the use of images.
-func (d *daemon) answerUsage(topic string, body []byte) ([]byte, error) {
-	s, err := d.currentServices()
-	switch {
-	case err != nil:
-		return nil, err
-	case topic == imageusers.UsersTopic:
-		return s.guarded.AnswerUsers(body)
-	}
-	return s.guarded.AnswerActive(body)
 }

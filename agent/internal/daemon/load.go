@@ -56,14 +56,6 @@ func (d *daemon) takeActivity() (a monitor.Activity) {
 	return a
 }
 
-// AnswerTop answers another agent.
-func (d *daemon) answerTop() ([]byte, error) {
-	if m := d.loadMonitor(); m != nil {
-		return m.AnswerTop()
-	}
-	return []byte("{}"), nil // no guest is served yet
-}
-
 // Top implements control.Agent.
 func (d *daemon) Top(ctx context.Context, history time.Duration) (control.Top, error) {
 	if m := d.loadMonitor(); m != nil {

@@ -35,14 +35,6 @@ func (d *daemon) Mirrorer() (control.Mirrorer, error) {
 	return s.mirrors, nil
 }
 
-func (d *daemon) answerMirror(ctx context.Context, body []byte) ([]byte, error) {
-	s, err := d.currentServices()
-	if err != nil {
-		return nil, err
-	}
-	return s.mirrors.Answer(ctx, body)
-}
-
 // guestCopies describes the guests that are to be copied, from or to the volumes that this node leads.
 func (d *daemon) guestCopies() (out []metrics.GuestCopy) {
 	s, err := d.currentServices()

@@ -31,12 +31,3 @@ func (d *daemon) Space(ctx context.Context, name string, images bool) (control.S
 	}
 	return space.Report(ctx, s.node, cmp.Or(d.growth.Load(), &space.History{}), name, images)
 }
-
-// answerSpace answers another agent's question about a volume's content.
-func (d *daemon) answerSpace(ctx context.Context, body []byte) ([]byte, error) {
-	s, err := d.currentServices()
-	if err != nil {
-		return nil, err
-	}
-	return space.Answer(ctx, s.node, body)
-}

@@ -12,7 +12,6 @@ package imageusers
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -25,16 +24,24 @@ import (
 	"time"
 
 	"trinas/agent/image"
+	"trinas/agent/internal/ask"
 	"trinas/nfsgw/drive"
 	"trinas/replica"
 	"trinas/replica/volume"
 )
 
-// Topics under which agents ask each other (replica.Node.Ask).
 const (
-	UsersTopic  = "image-users"
-	ActiveTopic = "active-images"
+	// usersTopic asks for the users of an image on a node.
+	usersTopic ask.Topic[usersQuestion, []image.User] = "image-users"
+	// activeTopic asks a node's replica of the named volume for the activated images.
+	activeTopic ask.Topic[string, activeAnswer] = "active-images"
 )
+
+// Register adds the topics about the use of images. node returns the agent's node, or why it has none.
+func Register(handlers ask.Handlers, node func() (*Node, error)) {
+	usersTopic.Handle(handlers, ask.With(node, (*Node).answerUsers))
+	activeTopic.Handle(handlers, ask.With(node, (*Node).answerActive))
+}
 
 // askWait is how long another node has for its answer.
 const askWait = 2 * time.Second
@@ -65,19 +72,13 @@ func New(node *replica.Node, disks *drive.Server, log *slog.Logger) *Node {
 // DropDeferred gives up all deferred deactivations, for the agent's stop.
 func (n *Node) DropDeferred() { n.end() }
 
-// usersQuestion is the body of UsersTopic. The answer is a list of image.User.
 type usersQuestion struct {
 	Volume volume.ID     `json:"volume"`
 	File   volume.FileID `json:"file"`
 }
 
-// AnswerUsers answers UsersTopic.
-func (n *Node) AnswerUsers(body []byte) ([]byte, error) {
-	var q usersQuestion
-	if err := json.Unmarshal(body, &q); err != nil {
-		return nil, fmt.Errorf("question about the users of an image: %w", err)
-	}
-	return json.Marshal(n.describe(n.disks.Holders(q.Volume, q.File)))
+func (n *Node) answerUsers(_ context.Context, _ string, q usersQuestion) ([]image.User, error) {
+	return n.describe(n.disks.Holders(q.Volume, q.File)), nil
 }
 
 // Use finds the users of an image on all nodes. Errors as of replica.Node.ImageState.
@@ -94,8 +95,7 @@ func (n *Node) Use(ctx context.Context, volumeName, path string) (image.Use, err
 		if node == n.Name() || slices.Contains(s.Silent, node) {
 			continue
 		}
-		var users []image.User
-		err := n.askJSON(ctx, node, UsersTopic, usersQuestion{Volume: s.Volume, File: s.File}, &users)
+		users, err := usersTopic.Call(ctx, n.askBriefly, node, usersQuestion{Volume: s.Volume, File: s.File})
 		switch {
 		case len(users) > 0:
 			use.Users = append(use.Users, users...)
@@ -119,17 +119,11 @@ func (n *Node) Forget(ctx context.Context, volumeName, path string, pid int) err
 	return err
 }
 
-func (n *Node) askJSON(ctx context.Context, node, topic string, question, answer any) error {
+// askBriefly is Ask within askWait.
+func (n *Node) askBriefly(ctx context.Context, node, topic string, body []byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, askWait)
 	defer cancel()
-	body, err := json.Marshal(question)
-	if err != nil {
-		return err
-	}
-	if body, err = n.Ask(ctx, node, topic, body); err != nil {
-		return err
-	}
-	return json.Unmarshal(body, answer)
+	return n.Ask(ctx, node, topic, body)
 }
 
 // guestPIDFile is the part of QEMU's command line by which Proxmox VE itself knows a virtual machine.

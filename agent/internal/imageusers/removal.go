@@ -3,7 +3,6 @@ package imageusers
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"iter"
 	"slices"
@@ -68,24 +67,18 @@ func (n *Node) ForceDeleteVolume(ctx context.Context, name string) error {
 	return n.base.DeleteVolume(ctx, name)
 }
 
-// activeAnswer answers ActiveTopic, whose body is a volume's name.
 type activeAnswer struct {
 	Primary bool            `json:"primary"`
 	Images  []replica.Image `json:"images"`
 }
 
-// AnswerActive answers ActiveTopic.
-func (n *Node) AnswerActive(body []byte) ([]byte, error) {
-	var name string
-	if err := json.Unmarshal(body, &name); err != nil {
-		return nil, fmt.Errorf("question about active images: %w", err)
-	}
-	images, err := n.Images(name)
+func (n *Node) answerActive(_ context.Context, _, volumeName string) (activeAnswer, error) {
+	images, err := n.Images(volumeName)
 	if err != nil {
-		return nil, err
+		return activeAnswer{}, err
 	}
-	primary, _ := n.Primary(name)
-	return json.Marshal(activeAnswer{Primary: primary == n.Name(), Images: images})
+	primary, _ := n.Primary(volumeName)
+	return activeAnswer{Primary: primary == n.Name(), Images: images}, nil
 }
 
 // ActiveHere yields the volume and the path of each image that is active on this node.
@@ -105,9 +98,10 @@ func (n *Node) ActiveHere(ctx context.Context) iter.Seq2[string, string] {
 // ActivatedImages returns a volume's activated images as its primary knows them. If none answers, it
 // returns what any replica knows. It fails if no replica answers.
 func (n *Node) ActivatedImages(ctx context.Context, name string) (images []replica.Image, err error) {
-	var a activeAnswer
-	if primary, _ := n.Primary(name); primary != "" && n.askJSON(ctx, primary, ActiveTopic, name, &a) == nil && a.Primary {
-		return a.Images, nil
+	if primary, _ := n.Primary(name); primary != "" {
+		if a, err := activeTopic.Call(ctx, n.askBriefly, primary, name); err == nil && a.Primary {
+			return a.Images, nil
+		}
 	}
 	err = fmt.Errorf("no replica of volume %q says which images are active: see trinas status", name)
 	for _, v := range n.Status(ctx).Volumes {
@@ -115,8 +109,8 @@ func (n *Node) ActivatedImages(ctx context.Context, name string) (images []repli
 			continue
 		}
 		for _, node := range v.DataNodes() {
-			var a activeAnswer
-			if n.askJSON(ctx, node, ActiveTopic, name, &a) != nil {
+			a, askErr := activeTopic.Call(ctx, n.askBriefly, node, name)
+			if askErr != nil {
 				continue
 			}
 			if err = nil; a.Primary {

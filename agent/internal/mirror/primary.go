@@ -3,7 +3,6 @@ package mirror
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"path"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/ask"
 	"trinas/agent/internal/protect"
 	"trinas/agent/internal/store"
 	"trinas/replica"
@@ -19,8 +19,13 @@ import (
 
 // This file has the requests that need a mirror's puller. Any node passes them to the volume's primary.
 
-// Topic is the topic of replica.Node.Ask for those requests.
-const Topic = "mirror"
+// topic carries those requests. The type of the reply depends on primaryRequest.Do.
+const topic ask.Topic[primaryRequest, any] = "mirror"
+
+// Register adds the topic of mirrors. service returns the agent's service, or why it has none.
+func Register(handlers ask.Handlers, service func() (*Service, error)) {
+	topic.Handle(handlers, ask.With(service, (*Service).answer))
+}
 
 type primaryRequest struct {
 	Pair  string            `json:"pair"`
@@ -35,13 +40,9 @@ func askPrimary[Reply any](ctx context.Context, s *Service, name string, req pri
 		return reply, err
 	}
 	req.Pair = m.id
-	body, err := json.Marshal(req)
-	if err != nil {
-		return reply, err
-	}
 	service, err := s.Node.Service(ctx, m.Name)
 	if err == nil {
-		body, err = s.Node.Ask(ctx, service.Primary, Topic, body)
+		reply, err = ask.Topic[primaryRequest, Reply](topic).Call(ctx, s.Node.Ask, service.Primary, req)
 	}
 	if declined, ok := errors.AsType[*replica.DeclinedError](err); ok {
 		err = errors.New(declined.Text)
@@ -49,35 +50,26 @@ func askPrimary[Reply any](ctx context.Context, s *Service, name string, req pri
 	if err != nil {
 		return reply, fmt.Errorf("mirror %s: %w", m.settings.Name, err)
 	}
-	return reply, json.Unmarshal(body, &reply)
+	return reply, nil
 }
 
-// Answer handles a request of Topic.
-func (s *Service) Answer(ctx context.Context, body []byte) ([]byte, error) {
-	var req primaryRequest
-	if err := json.Unmarshal(body, &req); err != nil {
-		return nil, fmt.Errorf("request about a mirror: %w", err)
-	}
+func (s *Service) answer(ctx context.Context, _ string, req primaryRequest) (any, error) {
 	p, err := s.awaitPuller(ctx, req.Pair)
-	var reply any
-	switch {
-	case err != nil:
-	case req.Do == "status":
-		err = p.loadMarks(ctx)
-		reply = p.status()
-	case req.Do == "verify":
-		reply, err = p.verifyJob(req.Job)
-	case req.Do == "handover":
-		reply, err = p.handOverJob(ctx, req.Job)
-	case req.Do == "remove":
-		reply, err = s.remove(ctx, p, req.Guest)
-	default:
-		err = fmt.Errorf("node %s does not know the request %.20q: upgrade it", s.Node.Name(), req.Do)
-	}
 	if err != nil {
 		return nil, err
 	}
-	return json.Marshal(reply)
+	switch req.Do {
+	case "status":
+		err := p.loadMarks(ctx)
+		return p.status(), err
+	case "verify":
+		return p.verifyJob(req.Job)
+	case "handover":
+		return p.handOverJob(ctx, req.Job)
+	case "remove":
+		return s.remove(ctx, p, req.Guest)
+	}
+	return nil, fmt.Errorf("node %s does not know the request %.20q: upgrade it", s.Node.Name(), req.Do)
 }
 
 // awaitPuller waits for the puller of a new mirror, or of a new primary.

@@ -84,11 +84,11 @@ func (w *world) newSite(name string, seed uint64, nodes int, proxmox bool) *site
 		s.options = append(s.options, o)
 		o.SegmentBytes, o.ReserveBytes = 4*mib, 16*mib
 		o.WallClock = func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) }
-		o.Answer = func(ctx context.Context, _, _ string, body []byte) ([]byte, error) {
+		o.Answer = func(ctx context.Context, from, _ string, body []byte) ([]byte, error) {
 			s.mu.Lock()
 			service := s.services[index]
 			s.mu.Unlock()
-			return service.Answer(ctx, body)
+			return topic.Handler(service.answer)(ctx, from, body)
 		}
 	})
 	s.vol = s.Volume("vms")

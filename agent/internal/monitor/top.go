@@ -3,7 +3,6 @@ package monitor
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -12,13 +11,14 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/ask"
 	"trinas/agent/load"
 	"trinas/replica"
 )
 
-// TopTopic asks another agent for its ioSample. The images are fetched on demand, because the load
+// topTopic asks another agent for its ioSample. The images are fetched on demand, because the load
 // report travels with every status and must stay small.
-const TopTopic = "top"
+const topTopic ask.Topic[ask.NoBody, ioSample] = "top"
 
 // topWait is how long Top waits for another node.
 const topWait = 600 * time.Millisecond
@@ -36,8 +36,18 @@ type ioSample struct {
 	taken time.Time
 }
 
-// AnswerTop answers a request for TopTopic.
-func (k *Monitor) AnswerTop() ([]byte, error) {
+// Register adds the topic of trinas top. monitor returns the agent's monitor, or nil. An agent without
+// one serves no guest yet, and replies with an empty object.
+func Register(handlers ask.Handlers, monitor func() *Monitor) {
+	ask.Topic[ask.NoBody, any](topTopic).Handle(handlers, func(context.Context, string, ask.NoBody) (any, error) {
+		if k := monitor(); k != nil {
+			return k.latestSample(), nil
+		}
+		return struct{}{}, nil
+	})
+}
+
+func (k *Monitor) latestSample() ioSample {
 	k.mu.Lock()
 	sample := k.sample
 	k.mu.Unlock()
@@ -45,7 +55,7 @@ func (k *Monitor) AnswerTop() ([]byte, error) {
 		sample.Stale = age
 	}
 	sample.Queued = k.Node.Queued(queuedLeast)
-	return json.Marshal(sample)
+	return sample
 }
 
 // Top gathers the I/O of all nodes, within topWait.
@@ -67,8 +77,8 @@ func (k *Monitor) Top(ctx context.Context, history time.Duration) (control.Top, 
 	var asking sync.WaitGroup
 	for i, n := range nodes {
 		asking.Go(func() {
-			raw, err := k.Node.Ask(ctx, n.Name, TopTopic, nil)
-			samples[i] = readSample(n.Name, raw, err, reports[n.Name])
+			sample, err := topTopic.Call(ctx, k.Node.Ask, n.Name, ask.NoBody{})
+			samples[i] = readSample(n.Name, sample, err, reports[n.Name])
 		})
 	}
 	asking.Wait()
@@ -87,11 +97,8 @@ type nodeSample struct {
 }
 
 // readSample interprets a node's answer. report is that node's current load report, or nil.
-func readSample(node string, raw []byte, err error, report *load.Report) nodeSample {
-	s := nodeSample{node: node}
-	if err == nil {
-		err = json.Unmarshal(raw, &s.ioSample)
-	}
+func readSample(node string, sample ioSample, err error, report *load.Report) nodeSample {
+	s := nodeSample{node: node, ioSample: sample}
 	_, declined := errors.AsType[*replica.DeclinedError](err)
 	switch {
 	case declined && report != nil && report.IO == nil:

@@ -15,13 +15,25 @@ import (
 	"sync"
 	"time"
 
+	"trinas/agent/internal/ask"
 	"trinas/agent/internal/pathmtu"
 	"trinas/replica"
 )
 
-// Topic is the topic under which an agent is asked to measure (replica.Node.Ask). The request is a
-// Request, and the reply is a list of Link.
-const Topic = "measure-links"
+// Topic asks an agent to measure its links to another node.
+const Topic ask.Topic[Request, []Link] = "measure-links"
+
+// Register adds Topic, with a Meter of its own. node returns the agent's node, or why it has none.
+func Register(handlers ask.Handlers, node func() (*replica.Node, error)) {
+	var meter Meter
+	Topic.Handle(handlers, func(ctx context.Context, _ string, req Request) ([]Link, error) {
+		n, err := node()
+		if err != nil {
+			return nil, err
+		}
+		return meter.Measure(ctx, n, req.To)
+	})
+}
 
 // Timeout bounds the measurement of all links from one node to another.
 const Timeout = 40 * time.Second

@@ -8,20 +8,19 @@ package space
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/ask"
 	"trinas/replica"
 	"trinas/replica/volume"
 )
 
-// Topic is the topic under which a node asks the primary for a volume's content (replica.Node.Ask).
-const Topic = "space"
+// topic asks the primary for a volume's content.
+const topic ask.Topic[request, control.VolumeSpace] = "space"
 
 const (
 	catchUpWait = 500 * time.Millisecond // for the local replica
@@ -106,33 +105,24 @@ func contentOf(ctx context.Context, node *replica.Node, v replica.VolumeStatus) 
 	return control.VolumeSpace{UsedBytes: v.UsedBytes, Other: []control.ContentSpace{}, Error: remoteErr.Error()}
 }
 
-func askPrimary(ctx context.Context, node *replica.Node, v replica.VolumeStatus) (s control.VolumeSpace, err error) {
+func askPrimary(ctx context.Context, node *replica.Node, v replica.VolumeStatus) (control.VolumeSpace, error) {
 	if v.Primary == "" {
-		return s, errors.New("it has no primary, and this node has no replica in service: see trinas status")
+		return control.VolumeSpace{}, errors.New("it has no primary, and this node has no replica in service: see trinas status")
 	}
 	ctx, cancel := context.WithTimeout(ctx, primaryWait)
 	defer cancel()
-	body, err := json.Marshal(request{v.ID})
-	if err == nil {
-		body, err = node.Ask(ctx, v.Primary, Topic, body)
-	}
-	if err == nil {
-		err = json.Unmarshal(body, &s)
-	}
-	return s, err
+	return topic.Call(ctx, node.Ask, v.Primary, request{v.ID})
 }
 
-// Answer answers another node's request under Topic.
-func Answer(ctx context.Context, node *replica.Node, body []byte) ([]byte, error) {
-	var req request
-	if err := json.Unmarshal(body, &req); err != nil {
-		return nil, fmt.Errorf("request for a volume's space: %w", err)
-	}
-	s, err := examine(ctx, node, req.Volume)
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(s)
+// Register adds the topic of trinas df. node returns the agent's node, or why it has none.
+func Register(handlers ask.Handlers, node func() (*replica.Node, error)) {
+	topic.Handle(handlers, func(ctx context.Context, _ string, req request) (control.VolumeSpace, error) {
+		n, err := node()
+		if err != nil {
+			return control.VolumeSpace{}, err
+		}
+		return examine(ctx, n, req.Volume)
+	})
 }
 
 // examine returns the content of this node's replica, without the capacity.

@@ -1,0 +1,12 @@
+package drill
+
+import (
+	"testing"
+
+	"trinas/agent/internal/ask/asktest"
+)
+
+// Goal: the names and the JSON stay the same, because agents of other releases use them during an upgrade.
+func TestTopics_WireFormat(t *testing.T) {
+	asktest.Check(t, "drill", topic)
+}

@@ -1,0 +1,14 @@
+package alert
+
+import (
+	"testing"
+
+	"trinas/agent/internal/ask/asktest"
+)
+
+// Goal: the names and the JSON stay the same, because agents of other releases use them during an upgrade.
+func TestTopics_WireFormat(t *testing.T) {
+	asktest.Check(t, "alert-exchange", exchangeTopic)
+	asktest.Check(t, "alert-check", CheckTopic)
+	asktest.Check(t, "alert-test", TestTopic)
+}

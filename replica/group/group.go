@@ -210,7 +210,7 @@ type Config struct {
 	LostTailEnded   func(writesLost bool)
 }
 
-// Options are the same for all groups of a node; replica.Options explains them.
+// Options are the same for all groups on one disk of a node; replica.Options explains them.
 type Options struct {
 	Heartbeat, Election, Lease time.Duration
 	LostTailWait               time.Duration
@@ -229,7 +229,10 @@ type Options struct {
 	FallbackPace           *RateLimiter
 
 	Changes *RecentWrites // this node's recent writes; required for volumes
-	Buffer  Buffer        // this node's buffer for indirect writes; required for volumes
+	Buffer  Buffer        // the buffer for indirect writes to this volume's disk; required for volumes
+	// OwnDisk means that the volume is on another disk than the node's other work. That disk may be slow or
+	// hang alone, so no goroutine that serves other groups may wait for it.
+	OwnDisk bool
 
 	Log     *slog.Logger
 	Applied func(vol volume.ID, index uint64, kind volume.Kind, digest func(objects bool) ([32]byte, error))
@@ -444,6 +447,12 @@ func Open(c Config) (*Group, error) {
 // Close stops the member. Waiting requests fail with ErrNotPrimary, the applier exits and the state
 // machine is closed. Durable state stays durable. Close may be called twice.
 func (g *Group) Close() error {
+	g.Stop()
+	return g.sm.Close()
+}
+
+// Stop is Close, except that the state machine stays open. The caller must still call Close.
+func (g *Group) Stop() {
 	last := make(chan struct{})
 	g.post(event{call: func() {
 		g.shut()
@@ -452,7 +461,6 @@ func (g *Group) Close() error {
 	<-last
 	g.queue.close()
 	g.stopped.Wait()
-	return g.sm.Close()
 }
 
 // Resign stops this member from taking part in the group. Waiting requests fail with ErrNotPrimary.

@@ -21,7 +21,7 @@ import (
 // batchBytes is the amount of data in one batch of indirect writes.
 const batchBytes = 4 << 20
 
-// Buffer is the memory that a node's groups use for indirect writes, one group at a time.
+// Buffer is the memory that the groups on one disk use for indirect writes, one group at a time.
 type Buffer chan []byte
 
 // NewBuffer returns a Buffer that allocates its memory on first use.
@@ -62,7 +62,11 @@ func (g *Group) toLog(a wal.Append) {
 		return
 	}
 	a.Lend = false
-	q.appends = append(q.appends, queuedAppend{a, indirectWrites, g.wal.Expect(a.Entries)})
+	arrived := func() {}
+	if !g.opt.OwnDisk { // otherwise this disk would hold back the entries of all groups
+		arrived = g.wal.Expect(a.Entries)
+	}
+	q.appends = append(q.appends, queuedAppend{a, indirectWrites, arrived})
 	select {
 	case q.due <- struct{}{}:
 	default:

@@ -35,9 +35,14 @@ type event struct {
 }
 
 // post submits events to the owner of the Raft loop. If there is no owner, the caller becomes the
-// owner and processes them. post never blocks on the disk or the network.
+// owner and processes them. It waits for a disk only if Raft reads old entries, and never for one that
+// is the group's own.
 func (g *Group) post(es ...event) {
-	if g.push(es) {
+	switch {
+	case !g.push(es):
+	case g.opt.OwnDisk:
+		go g.run(false)
+	default:
 		g.run(false)
 	}
 }
@@ -51,6 +56,10 @@ func (g *Group) post(es ...event) {
 // On this path a slow write to the leader's own log delays the request, whereas on a busy group the
 // followers' logs hide it. Ticks and heartbeats never run inline.
 func (g *Group) postInline(es ...event) {
+	if g.opt.OwnDisk {
+		g.post(es...)
+		return
+	}
 	if !g.push(es) {
 		return
 	}

@@ -46,7 +46,7 @@ const (
 func partLayers() [][]string {
 	return [][]string{
 		{"env", "verify", "catalog", "datadir", "slowlog", "diskerrors"},
-		{"call", "status"},
+		{"call", "status", "pool"},
 		{"peers", "local", "request", "mutes"},
 		{"parttest"}, // only tests import it
 		{"lastquorum"},

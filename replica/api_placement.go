@@ -25,7 +25,7 @@ func (n *Node) RebuildReplica(ctx context.Context, name string, discard bool) er
 // every replica is UpToDate. 2 means two data replicas and the witness. 0 means three replicas if
 // possible, otherwise two and the witness, otherwise one until the cluster has enough nodes.
 func (n *Node) CreateVolume(ctx context.Context, name string, replicas int) (VolumeStatus, error) {
-	return n.placement.CreateVolume(ctx, name, replicas)
+	return n.placement.CreateVolume(ctx, name, replicas, DefaultPool)
 }
 
 // DeleteVolume permanently removes a volume and every copy of its data.

@@ -59,6 +59,7 @@ type Membership struct {
 	CertificateEnds time.Time
 	Members         []cluster.Member // includes this node once it has heard from the cluster
 	Volumes         []cluster.Volume
+	Pools           []PoolPlace   // its named pools
 	Removed         *RemovedError // set if the node has learned that it was removed
 }
 
@@ -75,7 +76,7 @@ func Inspect(fsys disk.FS) (Membership, error) {
 		return Membership{}, err
 	}
 	out := Membership{Cluster: id.ClusterName, ClusterID: id.Cluster, Node: id.Name, ID: id.Node, Witness: id.Witness,
-		CertificateEnds: keys.Expiry(id.Cert), Members: id.Peers}
+		CertificateEnds: keys.Expiry(id.Cert), Members: id.Peers, Pools: id.Pools}
 	if err := eviction.Check(fsys, id); err != nil && !errors.As(err, &out.Removed) {
 		return out, err
 	}

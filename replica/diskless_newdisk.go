@@ -15,6 +15,7 @@ import (
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/incarnation"
+	"trinas/replica/internal/pool"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/volume"
 )
@@ -28,7 +29,7 @@ const primaryWait = 10 * time.Second
 // node then, and Open that directory. The node starts there as one that has lost all its state: it
 // has no vote until the other nodes have brought it up to date. From then on the old disk no longer
 // counts. The directory may also be the node's own, if that has lost its log (HasLostLog). Its replicas
-// are then deleted.
+// are then deleted. Those in named pools are kept, and are brought up to date.
 //
 // It is refused without a majority, while a volume has its only replica on this node, while the old
 // disk may have a volume's only current copy, and if it would delete the last good copy of a block.
@@ -135,6 +136,9 @@ func (n *Node) awaitOtherPrimary(ctx context.Context, s *cluster.State, v *clust
 // as its volume's founders did, and that looks complete.
 func makeEmptyReplicas(fsys disk.FS, volumes []cluster.Volume) error {
 	for _, v := range volumes {
+		if pool.Of(&v) != DefaultPool {
+			continue // its pool may still have it
+		}
 		err := volume.MakeEmpty(fsys.Sub(datadir.VolumeDir(v.ID)), volume.Info{ID: v.ID, Name: v.Name, Created: v.Created})
 		if err == nil {
 			err = fsys.SyncDir(datadir.VolumesDir)

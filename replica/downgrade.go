@@ -71,7 +71,12 @@ func (n *Node) downgradeObstacles(to olderRelease) (found []string) {
 		found = append(found, fmt.Sprintf("the cluster has had %s, which release %s does not know: that cannot be undone",
 			featureOfClusterState(&s), to.name))
 	}
-	if !n.IsWitness() && n.keys.Identity().Format > to.identity {
+	id := n.keys.Identity()
+	for _, p := range id.Pools {
+		found = append(found, fmt.Sprintf("this node has pool %s, and release %s knows no pools: move its volumes (trinas volume set VOLUME --pool default), "+
+			"then run trinas pool remove %[1]s", p.Name, to.name))
+	}
+	if !n.IsWitness() && id.WithPools(nil).Format > to.identity {
 		found = append(found, fmt.Sprintf("this node has stored large writes outside its log, which release %s cannot read: that cannot be undone", to.name))
 	}
 	if n.IsWitness() {

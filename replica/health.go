@@ -81,8 +81,13 @@ func (n *Node) ownHealth() (Health, string) {
 	if n.speed.IsSlow() {
 		j.Add(Unfit, "the disk of its log is slow")
 	}
-	if lack := n.space.Shortage(); lack != "" {
+	if lack := n.dataDirSpace().Shortage(); lack != "" {
 		j.Add(Unfit, lack)
+	}
+	for _, p := range n.Pools() {
+		if p.Lack != "" && p.Name != DefaultPool {
+			j.Add(Degraded, fmt.Sprintf("its pool %s accepts no new data", p.Name))
+		}
 	}
 	if n.IsWitness() {
 		if err := n.witness.Failure(); err != nil {

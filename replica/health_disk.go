@@ -2,28 +2,33 @@ package replica
 
 import (
 	"trinas/replica/internal/diskerrors"
+	"trinas/replica/internal/pool"
 	"trinas/replica/internal/status"
 	"trinas/replica/volume"
 )
 
-// This file counts the read errors of the node's disk, and gives up a disk that has many.
+// This file counts the read errors of the node's disks, and gives up a disk that has many.
 
-// noteReadError counts an unreadable sector. It never blocks.
-func (n *Node) noteReadError(err error) {
-	n.diskErrors.Add(n.opt.Clock())
-	n.log.Error("the disk cannot read a sector", "event", "disk-read-error", "err", err)
+// readErrorsOf returns the function that counts an unreadable sector in a pool. That never blocks.
+func (n *Node) readErrorsOf(p *pool.Pool) func(error) {
+	return func(err error) {
+		p.ReadErrors.Add(n.opt.Clock())
+		n.log.Error("the disk cannot read a sector", "event", "disk-read-error", "err", err)
+	}
 }
 
-// giveUpFailingDisk takes the replicas out of service that their volumes can spare, if the disk is
-// failing. They are reopened later, like any failed replica.
-func (n *Node) giveUpFailingDisk() {
-	if !n.diskErrors.IsFailing(n.opt.Clock()) {
-		return
-	}
-	st := n.Known()
-	for _, g := range n.replicas.List() {
-		if g.Volume != nil && status.CanSpare(&st, volume.ID(g.ID), n.id) {
-			g.Fail(diskerrors.ErrFailing)
+// giveUpFailingDisks takes the replicas on a failing disk out of service, if their volumes can spare
+// them. They are reopened later, like any failed replica.
+func (n *Node) giveUpFailingDisks() {
+	for _, p := range n.pools.List() {
+		if !p.ReadErrors.IsFailing(n.opt.Clock()) {
+			continue
+		}
+		st := n.Known()
+		for g := range n.replicas.In(p) {
+			if g.Volume != nil && status.CanSpare(&st, volume.ID(g.ID), n.id) {
+				g.Fail(diskerrors.ErrFailing)
+			}
 		}
 	}
 }

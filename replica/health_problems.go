@@ -23,7 +23,7 @@ func (n *Node) ownProblems() (l status.Problems) {
 	if n.speed.IsSlow() {
 		l.Add(Warning, "log-slow", self, "check the disk under its data directory (trinas load, smartctl)", "the disk of the log on %s is slow", name)
 	}
-	if lack := n.space.Shortage(); lack != "" {
+	if lack := n.dataDirSpace().Shortage(); lack != "" {
 		l.Add(Warning, "node-full", self, "free space on that node", "%s accepts no new data: %s", name, lack)
 	}
 	if n.space.TablesAreFull() {

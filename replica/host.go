@@ -2,25 +2,29 @@ package replica
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
 	"trinas/replica/group"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/diskspace"
 	"trinas/replica/internal/expiry"
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/peers"
+	"trinas/replica/internal/pool"
 	"trinas/replica/volume"
 )
 
-func (n *Node) groupOptions() group.Options {
+// groupOptions returns the options of the groups in a pool.
+func (n *Node) groupOptions(p *pool.Pool) group.Options {
 	o := &n.opt
 	return group.Options{
 		Heartbeat: o.Heartbeat, Election: o.Election, Lease: o.Lease, ConfirmReads: o.ConfirmReads, Clock: o.Clock, WallClock: o.WallClock,
 		LogBytes: o.LogBytes, UnderWayBytes: o.UnderWayBytes, ReserveBytes: o.ReserveBytes, ResyncBytesPerSecond: o.ResyncBytesPerSecond,
 		TableBytes: o.TableBytes, LostTailWait: o.LostTailWait,
 		FallbackBytesPerSecond: o.FallbackResyncBytesPerSecond, FallbackPace: &n.links.Pace,
-		Changes: n.changes, Buffer: n.buffer, Log: o.Log, Applied: o.Applied, Closing: n.env.Closing(),
+		Changes: n.changes, Buffer: p.Buffer, OwnDisk: !p.IsDefault(), Log: o.Log, Applied: o.Applied, Closing: n.env.Closing(),
 	}
 }
 
@@ -29,14 +33,15 @@ type host struct {
 	n       *Node
 	replica *local.Replica
 	id      uint64
+	space   *diskspace.Space // of the replica's pool
 }
 
 var _ group.Host = (*host)(nil)
 
 func (h *host) LogFailed(err error)           { h.n.logFailed(err) }
-func (h *host) ReleaseBallast()               { h.n.space.ReleaseBallast() }
+func (h *host) ReleaseBallast()               { h.space.ReleaseBallast() }
 func (h *host) Failed()                       { h.n.supervisor.ReportFailure(h.replica) }
-func (h *host) Room() group.FreeSpace         { return h.n.space.Free() }
+func (h *host) Room() group.FreeSpace         { return h.space.Free() }
 func (h *host) Quota() uint64                 { return h.n.cluster.Quota(volume.ID(h.id)) }
 func (h *host) SlowLog() bool                 { return h.n.slowLog() }
 func (h *host) InTouch() []uint16             { return h.n.peers.LiveNodes() }
@@ -70,13 +75,13 @@ func (h *host) Mend(ctx context.Context, bad *volume.BadBlock) error {
 	return h.n.verifier.RepairBlock(ctx, &h.replica.Verify, bad)
 }
 
-// volumeOptions returns the options for this node's replica of a volume.
-func (n *Node) volumeOptions(id volume.ID) volume.Options {
+// volumeOptions returns the options for this node's replica of a volume in a pool.
+func (n *Node) volumeOptions(id volume.ID, p *pool.Pool) volume.Options {
 	return volume.Options{
 		Log: n.log, Node: uint16(n.id),
 		DropSynced:      func() bool { return !n.replicas.Leads(uint64(id)) },
 		HasPeers:        func() bool { return n.hasPeers(id) },
-		ReadFailed:      n.noteReadError,
+		ReadFailed:      n.readErrorsOf(p),
 		Opened:          n.opened,
 		TablesFull:      func() bool { return n.space.TablesAreFull() },
 		WholeTableBytes: n.opt.WholeTableBytes,
@@ -98,7 +103,13 @@ const summedShare = 2 << 10
 
 // openGroup opens this node's member of a group.
 func (n *Node) openGroup(r *local.Replica, id uint64, name string, sm group.StateMachine) (*group.Group, error) {
-	return group.Open(group.Config{ID: id, Name: name, Self: n.id, Options: n.groupOptions(), Net: n.net, Log: n.wal, Machine: sm, Host: &host{n, r, id},
+	space := n.space.Of(r.Pool)
+	if space.TotalBytes() == 0 && !r.Pool.IsDefault() { // it would count as full
+		if space.Measure(); space.TotalBytes() == 0 {
+			return nil, fmt.Errorf("the free space of %s is unknown: check that disk", r.Pool.Path())
+		}
+	}
+	return group.Open(group.Config{ID: id, Name: name, Self: n.id, Options: n.groupOptions(r.Pool), Net: n.net, Log: n.wal, Machine: sm, Host: &host{n, r, id, space},
 		LostTail:           n.incarnations.LostTailOf(id),
 		LostTailExpired:    func() { n.incarnations.LostTailExpired(id) },
 		LostTailEnded:      func(writesLost bool) { n.incarnations.LostTailEnded(id, writesLost) },
@@ -113,5 +124,5 @@ func (n *Node) openGroup(r *local.Replica, id uint64, name string, sm group.Stat
 // allowsIndirectWrites reports whether this node's replica may use indirect writes, which store large data once
 // instead of in both the log and the volume.
 func (n *Node) allowsIndirectWrites(id volume.ID) bool {
-	return !n.opt.LogAll && (n.keys.Identity().Format == datadir.IndirectEntriesFormat || n.peers.AllSupport(id, peers.IndirectWrites))
+	return !n.opt.LogAll && (n.keys.Identity().Format >= datadir.IndirectEntriesFormat || n.peers.AllSupport(id, peers.IndirectWrites))
 }

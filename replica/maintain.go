@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"time"
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/checkpoints"
@@ -14,12 +15,9 @@ import (
 func (n *Node) startMaintenance() {
 	ticks := 0
 	n.env.Every(n.opt.Heartbeat, func(context.Context) { n.tick(ticks); ticks++ })
-	swept := false
 	n.env.Every(env.MaintainEvery, func(ctx context.Context) {
-		n.space.Watch()
-		n.giveUpFailingDisk()
+		n.giveUpFailingDisks()
 		n.peers.WatchOwnClock()
-		swept = swept || n.supervisor.Sweep(ctx)
 		n.membership.Step(ctx)
 		n.addresses.Propose(ctx)
 		n.checkOneWayLinks(ctx)
@@ -32,9 +30,11 @@ func (n *Node) startMaintenance() {
 		n.expiry.Step(ctx)
 		n.supervisor.CollectGarbage(ctx, n.expiry.DeletedRecently)
 	})
+	n.pools.Every(env.MaintainEvery, n.supervisor.Tidy)
+	n.env.Every(time.Second, n.supervisor.MoveBetweenPools)
 	n.expiry.Start()
 	n.mutes.StartPruning(func() bool { return n.replicas.Leads(cluster.Group) })
-	checkpoints.Start(checkpoints.Config{Env: n.env, Replicas: n.replicas, WAL: n.wal, Space: n.space, Opened: n.opened,
+	checkpoints.Start(checkpoints.Config{Env: n.env, Replicas: n.replicas, Pools: n.pools, WAL: n.wal, Space: n.space, Opened: n.opened,
 		Interval: n.opt.CheckpointInterval, LogBytes: n.opt.LogBytes, LogIndexBytes: n.opt.LogIndexBytes,
 		SegmentBytes: n.opt.SegmentBytes, ReserveBytes: n.opt.ReserveBytes})
 }

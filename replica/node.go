@@ -14,7 +14,6 @@ import (
 	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/datadir"
-	"trinas/replica/internal/diskerrors"
 	"trinas/replica/internal/diskspace"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/eviction"
@@ -29,6 +28,7 @@ import (
 	"trinas/replica/internal/mutes"
 	"trinas/replica/internal/peers"
 	"trinas/replica/internal/placement"
+	"trinas/replica/internal/pool"
 	"trinas/replica/internal/readback"
 	"trinas/replica/internal/request"
 	"trinas/replica/internal/slowlog"
@@ -65,6 +65,7 @@ type Node struct {
 	eviction     *eviction.Guard
 	incarnations *incarnation.Tracker
 	membership   *membership.Registry
+	pools        *pool.Set
 	replicas     *local.Table
 	space        *diskspace.Monitor
 	supervisor   *local.Supervisor
@@ -80,7 +81,6 @@ type Node struct {
 
 	// All groups share these.
 	changes *group.RecentWrites
-	buffer  group.Buffer
 	opened  *volume.OpenObjectLimit
 
 	// primaries maps each volume without a local replica to the node that last served it.
@@ -89,7 +89,6 @@ type Node struct {
 	// The input of health and statistics that no part owns.
 	hostReport  atomic.Pointer[Machine]
 	speed       slowlog.Detector
-	diskErrors  diskerrors.Counter
 	counters    counters
 	volumeSpace knownSpace
 	duplicates  duplicateNodes

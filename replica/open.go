@@ -89,7 +89,6 @@ func openNode(opt Options, diskless *disklessState, offline bool) (*Node, error)
 		volumeSpace: knownSpace{by: map[volume.ID]volume.Space{}},
 		speed:       slowlog.Detector{Every: opt.Heartbeat},
 		changes:     group.NewChanges(opt.Clock()),
-		buffer:      group.NewBuffer(),
 	}
 	n.env = env.New(env.Env{Self: id.Node, Name: id.Name, ClusterName: id.ClusterName, Witness: id.Witness, Diskless: diskless != nil,
 		Log: n.log, Clock: opt.Clock, WallClock: opt.WallClock})
@@ -150,6 +149,7 @@ func (n *Node) open() error {
 	if err := n.recovery.Load(); err != nil {
 		return err
 	}
+	n.pools.Open(n.identity.Pools)
 	if err := n.supervisor.Open(); err != nil {
 		return err
 	}
@@ -193,6 +193,9 @@ func (n *Node) stop() {
 		if err := n.wal.Close(); err != nil {
 			n.log.Error("close the log", "event", "log-not-closed", "err", err)
 		}
+	}
+	if n.pools != nil {
+		n.pools.Close()
 	}
 }
 

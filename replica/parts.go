@@ -7,6 +7,7 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/diskspace"
 	"trinas/replica/internal/eviction"
 	"trinas/replica/internal/expiry"
@@ -20,6 +21,7 @@ import (
 	"trinas/replica/internal/mutes"
 	"trinas/replica/internal/peers"
 	"trinas/replica/internal/placement"
+	"trinas/replica/internal/pool"
 	"trinas/replica/internal/request"
 	"trinas/replica/internal/statedir"
 	"trinas/replica/internal/status"
@@ -54,15 +56,22 @@ func (n *Node) openNetwork() error {
 	return nil
 }
 
-// createReplicaParts creates the parts that look after this node's disk and replicas.
+// createReplicaParts creates the parts that look after this node's disks and replicas.
 func (n *Node) createReplicaParts() {
-	n.space = diskspace.New(diskspace.Config{Env: n.env, Replicas: n.replicas, WAL: n.wal,
+	n.pools = pool.New(pool.Config{Env: n.env, OpenDir: n.opt.OpenPool, CloseIdle: n.closeIdle, StuckAfter: n.opt.PoolStuckAfter,
+		Identity: func() *datadir.Identity { return n.keys.Identity() },
+		Save:     func(ctx context.Context, named []datadir.Pool) error { return n.keys.SetPools(ctx, named) },
+	})
+	n.space = diskspace.New(diskspace.Config{Env: n.env, Replicas: n.replicas, Pools: n.pools, WAL: n.wal,
 		ReserveBytes: n.opt.ReserveBytes, SegmentBytes: n.opt.SegmentBytes, TableBytes: n.opt.TableBytes})
-	n.supervisor = local.New(local.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, WAL: n.wal,
+	n.supervisor = local.New(local.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, Pools: n.pools, WAL: n.wal,
 		OpenGroup:      n.openGroup,
 		VolumeOptions:  n.volumeOptions,
 		FollowPeers:    n.followPeers,
-		ReleaseBallast: n.space.ReleaseBallast,
+		ReleaseBallast: func(p *pool.Pool) { n.space.Of(p).ReleaseBallast() },
+		HasLostState:   func(group uint64) bool { return n.incarnations.LossOf(group) != 0 },
+		CheckPoolMove:  n.checkPoolMove,
+		CheckStop:      n.checkReplicaStop,
 		LogTailLost:    func(group uint64) { n.incarnations.LogTailLost(group) },
 		Evicted:        func() bool { return n.eviction.Evicted() },
 		BlockedVolumes: func() []volume.ID { return status.BlockedVolumes(new(n.Known())) },
@@ -75,7 +84,7 @@ func (n *Node) createReplicaParts() {
 		Interval: n.opt.VerifyInterval, BytesPerSecond: n.opt.VerifyBytesPerSecond, Repair: n.opt.VerifyRepair,
 		FollowsData: n.opt.VerifyRateFollowsData, CallTimeout: catalog.Timeout, ErrNoReplica: fmt.Errorf("%w here", ErrNoVolume)}
 	n.files = filecheck.New(filecheck.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, WAL: n.wal, Small: n.smallFiles,
-		Interval: n.opt.VerifyInterval, Repair: n.opt.VerifyRepair, Rate: n.verifier.Rate, ReadFailed: n.noteReadError})
+		Interval: n.opt.VerifyInterval, Repair: n.opt.VerifyRepair, Rate: n.verifier.Rate, ReadFailed: n.readErrorsOf(n.pools.Default())})
 }
 
 // createPeerParts creates the parts that deal with the other nodes.
@@ -113,7 +122,7 @@ func (n *Node) createVolumeParts() {
 	n.expiry = expiry.New(expiry.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, Images: n.images})
 	n.placement = placement.New(placement.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
 		Supervisor: n.supervisor, ReplaceAfter: n.opt.ReplaceAfter,
-		Status: n.status, Health: n.healthOf, LoadScore: n.loadScore, FreeBytes: n.space.AboveReserve})
+		Status: n.status, Health: n.healthOf, LoadScore: n.loadScore, Pools: n.Pools})
 	n.recovery = &survive.Recovery{Config: survive.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
 		LastQuorum: n.lastQuorum, Supervisor: n.supervisor, Images: n.images, ClusterLogEnd: n.clusterLogEnd,
 		ClearLosses: func(groups []uint64) error { return n.incarnations.ClearLosses(groups) }}}

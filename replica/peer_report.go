@@ -43,10 +43,11 @@ func (n *Node) ownReport() status.Report {
 	peers.AnnounceFeatures(&out)
 	out.LogAll = n.opt.LogAll
 	n.keys.Report(&out)
-	out.FreeBytes, out.Lack = max(n.space.AboveReserve(), 1), n.space.Shortage()
+	out.FreeBytes, out.Lack = max(n.dataDirSpace().AboveReserve(), 1), n.dataDirSpace().Shortage()
+	out.Pools, out.InPools, out.PoolMoves = n.Pools(), n.supervisor.PoolsOfReplicas(), n.supervisor.PoolMoves()
 	out.Majority, out.Misses, out.Silent = n.lastQuorum.Noted(cluster.Group), n.peers.Misses(&s), n.peers.LongSilent()
 	out.Waits, out.Problems, out.Impaired, out.Forgot = n.requests.Waits(), n.ownProblems(), n.links.Impaired(), n.incarnations.HasLoss()
-	out.Damage, out.LostData, out.ReadErrors = n.files.Summary(), n.volumesWithLoss(), n.diskErrors.Count(n.opt.Clock())
+	out.Damage, out.LostData, out.ReadErrors = n.files.Summary(), n.volumesWithLoss(), n.pools.Default().ReadErrors.Count(n.opt.Clock())
 	switch {
 	case n.IsWitness():
 		out.Marks = n.witness.Marks()
@@ -57,8 +58,8 @@ func (n *Node) ownReport() status.Report {
 	}
 	for _, f := range n.failures() {
 		out.Failed[f.ID] = f.Err.Error()
-		if disk.IsNoSpace(f.Err) && out.Lack != "" {
-			out.Failed[f.ID] = out.Lack + "; it then recovers automatically: " + out.Failed[f.ID]
+		if p, _ := status.FindPool(out.Pools, f.Pool); disk.IsNoSpace(f.Err) && p.Lack != "" {
+			out.Failed[f.ID] = p.Lack + "; it then recovers automatically: " + out.Failed[f.ID]
 		}
 	}
 	out.Machine = *n.hostReport.Load()

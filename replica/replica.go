@@ -15,7 +15,7 @@
 //	                    Volume.Apply writes the object
 //	proposals.finish    the waiting request gets its result                  group/proposal.go
 //
-// A READ goes from Node.Do either to Group.query (group/readindex.go) on the primary, or to
+// A READ goes from Node.Do either to Group.queryAsLeader (group/readindex.go) on the primary, or to
 // Group.FollowerRead (group/followerread.go) on the guest's node.
 //
 // Package cluster holds the state that all nodes agree on, and package group implements one Raft
@@ -86,6 +86,13 @@ type Options struct {
 	Advertise string  // host:port announced to the other nodes
 	Witness   bool    // Join creates a witness; Open takes the role from the data directory
 
+	// OpenPool returns the directory at the path of a named pool. It is called again after a failure, and
+	// may block. The default is disk.OS.
+	OpenPool func(path string) (disk.FS, error)
+	// PoolStuckAfter is how long a named pool may take for a synced write, before it counts as hanging.
+	// The default is 5 s.
+	PoolStuckAfter time.Duration
+
 	// LogBytes limits the log that is retained for lagging replicas. The default is 2 GiB.
 	LogBytes int64
 	// SegmentBytes is the size of a log segment. The default is 64 MiB.
@@ -130,7 +137,7 @@ type Options struct {
 	VerifyRateFollowsData bool
 	// VerifyRepair makes a scheduled verification repair the damage that it finds.
 	VerifyRepair bool
-	// ReserveBytes is the free space in the data directory below which this node counts as full.
+	// ReserveBytes is the free space below which a pool counts as full.
 	// The default is 256 MiB.
 	ReserveBytes uint64
 	// TableBytes limits the memory for the volumes' tables. Beyond it no snapshots or clones are
@@ -215,6 +222,10 @@ func (o Options) withDefaults() Options {
 	setTime(&o.Heartbeat, 100*time.Millisecond)
 	setTime(&o.Election, time.Second)
 	setTime(&o.Lease, 300*time.Millisecond)
+	setTime(&o.PoolStuckAfter, 5*time.Second)
+	if o.OpenPool == nil {
+		o.OpenPool = func(path string) (disk.FS, error) { return disk.OS(path), nil }
+	}
 	if o.OpenObjects == 0 {
 		o.OpenObjects = 65536
 	}

@@ -56,10 +56,15 @@ func (n *Node) configure(ctx context.Context, name string, row setting.Row, valu
 	if err != nil {
 		return "", fmt.Errorf("%s of volume %s: %w", row.Key, name, err)
 	}
-	if err := n.ChangeSetting(ctx, name, row.Key, stored); err != nil {
+	if shown = row.Shown(stored); row.Key == setting.Pool {
+		err = n.placement.CheckPoolChange(ctx, name, shown)
+	}
+	if err == nil {
+		err = n.ChangeSetting(ctx, name, row.Key, stored)
+	}
+	if err != nil {
 		return "", err
 	}
-	shown = row.Shown(stored)
 	if row.Key == setting.Trash { // it keeps its released event
 		n.log.Info("the trash was configured", "event", "protection-changed", "volume", name, "trash", shown)
 	} else {

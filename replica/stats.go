@@ -71,7 +71,7 @@ func (n *Node) FileNames(vol volume.ID, files ...volume.FileID) (volumeName stri
 // Stats returns the node's statistics. It never waits for the disk or the network.
 func (n *Node) Stats() Stats {
 	out := Stats{LogWrites: n.counters.writes.Counts(), LogBytesWritten: n.counters.logBytes.Load(),
-		FreeBytes: n.space.FreeBytes(), CertificateEnds: n.keys.CertificateEnds()}
+		FreeBytes: n.dataDirSpace().FreeBytes(), CertificateEnds: n.keys.CertificateEnds()}
 	if n.diskless != nil {
 		out.FreeBytes = 0
 	}

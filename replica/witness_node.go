@@ -36,7 +36,7 @@ func (n *Node) openWitness() (err error) {
 	if err := n.openNetwork(); err != nil {
 		return err
 	}
-	n.witness, err = group.OpenWitness(group.WitnessConfig{Self: n.id, Options: n.groupOptions(), Net: n.net, Disk: n.opt.Disk,
+	n.witness, err = group.OpenWitness(group.WitnessConfig{Self: n.id, Options: n.groupOptions(n.pools.Default()), Net: n.net, Disk: n.opt.Disk,
 		Loss: n.incarnations.LossOf, Regained: n.incarnations.Regained, Reaches: n.links.ReachedNow})
 	if err != nil {
 		return fmt.Errorf("this witness has lost its votes: %w; trinas wipe here, then trinas node replace %s on another node "+
@@ -51,8 +51,8 @@ func (n *Node) openWitness() (err error) {
 // maintainWitness does a witness's periodic work, which includes refreshing its copy of the cluster
 // state.
 func (n *Node) maintainWitness(ctx context.Context) {
-	n.space.Measure()
-	n.space.Watch()
+	n.dataDirSpace().Measure()
+	n.dataDirSpace().Watch()
 	n.peers.NoteConnected()
 	n.noteClusterPrimary(n.opt.Clock())
 	if err := n.fetchState(ctx, false); err != nil {

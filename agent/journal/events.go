@@ -9,7 +9,7 @@ import (
 // Events returns every event, by area. An event that is no longer used is removed; its name and id
 // stay unused. A new one gets its id from "journalctl --new-id128" (systemd-id128(1)).
 func Events() []Event {
-	return slices.Concat(agentEvents(), volumeEvents(), adminEvents(), clusterEvents(), networkEvents(), alertEvents(), protectionEvents(), mirrorEvents(), serviceEvents())
+	return slices.Concat(agentEvents(), volumeEvents(), poolEvents(), adminEvents(), clusterEvents(), networkEvents(), alertEvents(), protectionEvents(), mirrorEvents(), serviceEvents())
 }
 
 func agentEvents() []Event {

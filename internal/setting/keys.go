@@ -6,11 +6,16 @@
 // Floor 1.
 package setting
 
+// DefaultPool is the name of the pool in a node's data directory.
+const DefaultPool = "default"
+
 // These are all keys in a volume's settings. They are stored, so never change one. A prefix ends in a
 // slash and begins a family of keys. All of them together may have cluster.MaxSettings entries per volume.
 const (
 	// Trash is how long removed disks are kept, as time.Duration prints it. Without it, the trash is off.
 	Trash = "trash"
+	// Pool is the storage pool in which the volume's replicas belong. Without it, that is DefaultPool.
+	Pool = "pool"
 	// WhenFull, with the value replica.KeepPoints, keeps restore points although space is short.
 	WhenFull = "when-full"
 

@@ -16,6 +16,10 @@ func Table() []Row {
 			Key: Trash, Default: "off", Examples: []string{"3d"}, Parse: parseTrash, Format: formatDuration,
 			Help: "the `time` for which removed disks are kept, such as 3d, or off",
 		},
+		{
+			Key: Pool, Default: DefaultPool,
+			Help: "the `pool` to which the replicas move, one at a time, or default",
+		},
 	}
 }
 

@@ -57,7 +57,7 @@ const (
 )
 
 // Encode returns a command as every version reads it. 3a326a4 refuses fields that it does not know, and would not continue; so what nodes and volumes have
-// got since then is never in a command, but follows from it. Member.Witness and the quota of SetQuota are, once all nodes know them.
+// got since then is never in a command, but follows from it. Member.Witness, the quota of SetQuota and the settings of AddVolume are, once all nodes know them.
 func (c Command) Encode() ([]byte, error) {
 	if c.Node != nil {
 		m := *c.Node
@@ -66,7 +66,10 @@ func (c Command) Encode() ([]byte, error) {
 	}
 	if c.Volume != nil {
 		v := *c.Volume
-		v.Grows, v.Bereft, v.Settings = false, false, nil
+		v.Grows, v.Bereft = false, false
+		if c.Do != AddVolume {
+			v.Settings = nil
+		}
 		if c.Do != SetQuota {
 			v.QuotaBytes = 0
 		}

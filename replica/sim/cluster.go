@@ -43,6 +43,7 @@ type machine struct {
 	opt        replica.Options
 
 	trouble trouble
+	mounts  mountPoints // of its named pools
 }
 
 // Node is a node that is up, nil while it is down.
@@ -171,6 +172,7 @@ func (c *Cluster) Start(id uint64) {
 func (c *Cluster) open(id uint64) error {
 	m := c.nodes[id-1]
 	m.opt.Disk, m.opt.StateDisk = m.dataDir(), m.systemDisk.FS() // a crash ends what was opened before
+	m.opt.OpenPool = m.openPool()
 	n, err := m.open()
 	if err == nil {
 		c.setNode(id, n)
@@ -189,6 +191,9 @@ func (c *Cluster) Crash(id uint64) {
 	c.Net.unplug(id) // nothing that comes later may meet the disk
 	c.nodes[id-1].disk.Crash()
 	c.nodes[id-1].systemDisk.Crash()
+	for _, d := range c.nodes[id-1].mounts.disks() {
+		d.Crash()
+	}
 	c.Resume(id) // what is left of its run must end
 	n.Close()
 }
@@ -202,6 +207,9 @@ func (c *Cluster) Kill(id uint64) {
 	c.setNode(id, nil)
 	c.Net.unplug(id)
 	c.nodes[id-1].disk.Kill()
+	for _, d := range c.nodes[id-1].mounts.disks() {
+		d.Kill()
+	}
 	c.Resume(id) // what is left of its run must end
 	n.Close()
 }

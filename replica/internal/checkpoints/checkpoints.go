@@ -9,25 +9,21 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
+	"trinas/replica/internal/diskspace"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/local"
+	"trinas/replica/internal/pool"
 	"trinas/replica/volume"
 	"trinas/replica/wal"
 )
-
-// Space is what the schedule needs to know about free space.
-type Space interface {
-	LogIsFull() bool
-	LogIsTight() bool
-	FreeBytes() uint64
-}
 
 // Config holds what the schedule needs from the node.
 type Config struct {
 	*env.Env
 	Replicas *local.Table
+	Pools    *pool.Set
 	WAL      *wal.Log
-	Space    Space
+	Space    *diskspace.Monitor
 	Opened   *volume.OpenObjectLimit
 
 	Interval      time.Duration // between two checkpoints of a volume
@@ -37,20 +33,23 @@ type Config struct {
 	ReserveBytes  uint64
 }
 
-// scheduler belongs to one goroutine, so that checkpoints run one at a time.
+// scheduler belongs to the goroutine of one pool, so that each disk takes one checkpoint at a time.
 type scheduler struct {
 	Config
+	pool      *pool.Pool
 	last      map[uint64]time.Time     // of each group's last checkpoint
 	restUntil map[uint64]time.Duration // the earliest time for its next one on a full disk
 }
 
-// Start takes checkpoints and compacts the log until the node closes. It uses a goroutine of its own,
-// because a checkpoint may take many seconds.
+// Start takes checkpoints and compacts the log until the node closes. Each pool has a goroutine
+// for that, because a checkpoint may take many seconds.
 func Start(c Config) {
-	s := &scheduler{Config: c, last: map[uint64]time.Time{}, restUntil: map[uint64]time.Duration{}}
-	c.Every(env.MaintainEvery, func(ctx context.Context) {
-		s.checkpoint(ctx)
-		s.compactLog(ctx)
+	c.Pools.Go(func(ctx context.Context, p *pool.Pool) {
+		s := &scheduler{Config: c, pool: p, last: map[uint64]time.Time{}, restUntil: map[uint64]time.Duration{}}
+		env.Repeat(ctx, env.MaintainEvery, func(ctx context.Context) {
+			s.checkpoint(ctx)
+			s.compactLog(ctx)
+		})
 	})
 }
 
@@ -58,7 +57,7 @@ func Start(c Config) {
 // small and seldom changes, so it is written without delay. Inspect therefore finds the current
 // members.
 func (s *scheduler) checkpoint(ctx context.Context) {
-	for _, g := range s.Replicas.List() {
+	for g := range s.Replicas.In(s.pool) {
 		if at, ok := s.last[g.ID]; !ok {
 			s.last[g.ID] = time.Now()
 		} else if g.ID == cluster.Group || time.Since(at) >= s.Interval || g.ReplayedMuch() {
@@ -97,7 +96,7 @@ func (s *scheduler) compactLog(ctx context.Context) {
 		return
 	}
 	// Groups that are out of service are not listed. Their log stays until they are repaired or removed.
-	for _, g := range s.Replicas.List() {
+	for g := range s.Replicas.In(s.pool) {
 		blocksSpace := tight && slices.Contains(s.WAL.Oldest(), g.ID)
 		if !compact(g, limit, full, blocksSpace) {
 			s.checkpointForLog(ctx, g)
@@ -133,7 +132,7 @@ func compact(g groupLog, limit int64, full, blocksSpace bool) bool {
 
 // checkpointForLog takes a checkpoint so that the log can be compacted.
 func (s *scheduler) checkpointForLog(ctx context.Context, g *local.Replica) {
-	if began := s.Clock(); s.Space.FreeBytes() >= s.ReserveBytes || began >= s.restUntil[g.ID] {
+	if began := s.Clock(); s.Space.Of(s.pool).FreeBytes() >= s.ReserveBytes || began >= s.restUntil[g.ID] {
 		s.last[g.ID] = time.Now()
 		g.Checkpoint(ctx)
 		now := s.Clock()

@@ -20,6 +20,7 @@ const (
 	identityFormat        = 1
 	witnessFormat         = 2
 	IndirectEntriesFormat = 3 // the log may contain indirect entries
+	PoolsFormat           = 4 // the same, and the node has named pools
 )
 
 // FormatOf returns the format of a new data directory.
@@ -53,6 +54,8 @@ type Identity struct {
 	// LogID is the ID of the log that the node's last rebuild has begun, or 0. It keeps the node from
 	// starting with its old log device. Earlier versions ignore it.
 	LogID uint64 `json:"log_id,omitempty"`
+	// Pools lists the node's named pools, sorted by name. Change it with WithPools.
+	Pools []Pool `json:"pools,omitempty"`
 }
 
 // ReadIdentity reads and validates node.json. It returns ErrNoIdentity if there is none.
@@ -73,8 +76,8 @@ func ReadIdentity(fsys disk.FS) (Identity, error) {
 	if HasWrongChecksum(raw) {
 		return Identity{}, fmt.Errorf("%s is damaged: its checksum does not match; %s", path, next)
 	}
-	if id.Format != FormatOf(id.Witness) && (id.Witness || id.Format != IndirectEntriesFormat) {
-		return Identity{}, fmt.Errorf("%s has format %d, this version knows up to %d: install the trinas version that wrote it", path, id.Format, IndirectEntriesFormat)
+	if id.Format != FormatOf(id.Witness) && (id.Witness || id.Format != IndirectEntriesFormat && id.Format != PoolsFormat) {
+		return Identity{}, fmt.Errorf("%s has format %d, this version knows up to %d: install the trinas version that wrote it", path, id.Format, PoolsFormat)
 	}
 	if err := id.Transport().Validate(); err != nil {
 		return Identity{}, fmt.Errorf("%s: %w; %s", path, err, next)

@@ -8,6 +8,7 @@ import (
 	"trinas/replica/group"
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/parttest"
+	"trinas/replica/internal/pool"
 )
 
 // The monitor reports a full or unmeasurable disk once, and stops overwrites only where they need space.
@@ -26,7 +27,8 @@ func TestMonitor(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			parttest.Run(t, parttest.Members(1), func(t *testing.T, n *parttest.Node) {
 				c.prepare(n.Mem)
-				m := New(Config{Env: n.Env, Replicas: &local.Table{}, ReserveBytes: reserve, SegmentBytes: 16 << 20})
+				pools := pool.New(pool.Config{Env: n.Env})
+				m := New(Config{Env: n.Env, Replicas: &local.Table{}, Pools: pools, ReserveBytes: reserve, SegmentBytes: 16 << 20}).Of(pools.Default())
 				if got := m.Shortage(); (got == "") != (c.reason == "") || !strings.Contains(got, c.reason) {
 					t.Errorf("the shortage is %q, want %q", got, c.reason)
 				}

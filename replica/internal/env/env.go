@@ -76,18 +76,21 @@ func (e *Env) Go(f func()) { e.running.Go(f) }
 
 // Every starts a goroutine that calls f once per interval, until the node closes.
 func (e *Env) Every(interval time.Duration, f func(context.Context)) {
-	e.Go(func() {
-		tick := time.NewTicker(interval)
-		defer tick.Stop()
-		for {
-			select {
-			case <-tick.C:
-				f(e.closing)
-			case <-e.Closing():
-				return
-			}
+	e.Go(func() { Repeat(e.closing, interval, f) })
+}
+
+// Repeat calls f once per interval, until ctx ends.
+func Repeat(ctx context.Context, interval time.Duration, f func(context.Context)) {
+	tick := time.NewTicker(interval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			f(ctx)
+		case <-ctx.Done():
+			return
 		}
-	})
+	}
 }
 
 // Pause waits before a retry, for a time that grows with try. It fails if ctx ends or the node

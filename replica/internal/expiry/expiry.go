@@ -196,12 +196,12 @@ func evictsHolds(g *local.Replica) bool {
 }
 
 // MayRelease reports whether a volume can expect free space. Unless its quota is the limit, that
-// includes the space of other volumes on this node, whose own primaries release it.
+// includes the space of other volumes in its pool, whose own primaries release it.
 func (x *Expirer) MayRelease(own *local.Replica) bool {
 	now, quota := x.Clock(), x.Cluster.Quota(volume.ID(own.ID))
 	atQuota := quota > 0 && own.Volume.UsedBytes()+leastSpareBytes > quota
 	return slices.ContainsFunc(x.Replicas.List(), func(g *local.Replica) bool {
-		if g.Volume == nil || atQuota && g != own {
+		if g.Volume == nil || g.Pool != own.Pool || atQuota && g != own {
 			return false
 		}
 		if x.hasExpendable(g) {

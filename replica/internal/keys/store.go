@@ -209,16 +209,26 @@ func (k *Store) known(own *datadir.Identity, s *cluster.State) map[uint64]string
 // EnableIndirectFormat prepares the data directory for indirect entries. It returns once the directory has
 // a format that older versions refuse to open.
 func (k *Store) EnableIndirectFormat() error {
-	if k.own.Load().Format == datadir.IndirectEntriesFormat {
+	if k.own.Load().Format >= datadir.IndirectEntriesFormat {
 		return nil
 	}
-	unlock, err := k.Lock(k.Context())
+	return k.change(k.Context(), func(id *datadir.Identity) { id.Format = max(id.Format, datadir.IndirectEntriesFormat) })
+}
+
+// SetPools durably replaces the list of the node's named pools.
+func (k *Store) SetPools(ctx context.Context, pools []datadir.Pool) error {
+	return k.change(ctx, func(id *datadir.Identity) { *id = id.WithPools(pools) })
+}
+
+// change saves a changed copy of the identity, and then puts it into effect.
+func (k *Store) change(ctx context.Context, edit func(*datadir.Identity)) error {
+	unlock, err := k.Lock(ctx)
 	if err != nil {
 		return group.ErrClosed
 	}
 	defer unlock()
 	next := *k.own.Load()
-	next.Format = datadir.IndirectEntriesFormat
+	edit(&next)
 	if err := next.Save(k.Disk); err != nil {
 		return err
 	}

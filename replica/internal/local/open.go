@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"trinas/replica/cluster"
+	"trinas/replica/disk"
 	"trinas/replica/group"
 	"trinas/replica/internal/datadir"
 	"trinas/replica/volume"
@@ -21,7 +22,7 @@ func (sv *Supervisor) openVolumes() {
 	s := sv.Cluster.State()
 	wanted := map[uint64]bool{cluster.Group: true}
 	for _, v := range s.Volumes {
-		if !slices.Contains(v.Replicas, sv.Self) && !slices.Contains(v.Leaving, sv.Self) {
+		if !sv.isAssigned(&v) {
 			continue
 		}
 		wanted[uint64(v.ID)] = true
@@ -58,6 +59,11 @@ func (sv *Supervisor) openVolumes() {
 	}
 }
 
+// isAssigned reports whether this node should have a replica of v, which may be nil.
+func (sv *Supervisor) isAssigned(v *cluster.Volume) bool {
+	return v != nil && (slices.Contains(v.Replicas, sv.Self) || slices.Contains(v.Leaving, sv.Self))
+}
+
 // repairAdvice returns the advice for a replica that will not recover automatically.
 func repairAdvice(v cluster.Volume) string {
 	if len(v.Replicas) == 1 {
@@ -67,7 +73,11 @@ func repairAdvice(v cluster.Volume) string {
 }
 
 func (sv *Supervisor) openVolume(info cluster.Volume) error {
-	fsys := sv.Disk.Sub(datadir.VolumeDir(info.ID))
+	p, dir, err := sv.locate(&info)
+	if err != nil {
+		return err
+	}
+	fsys := dir.Sub(datadir.VolumeDir(info.ID))
 	founders := info.Founders
 	if founders == nil {
 		founders = info.Replicas
@@ -75,8 +85,9 @@ func (sv *Supervisor) openVolume(info cluster.Volume) error {
 	made := volume.Info{ID: info.ID, Name: info.Name, Created: info.Created}
 	// Make would load an existing table only to check its ID, which doubles the time of a start.
 	exists := func() bool { _, err := fsys.Stat(volume.CheckpointFile); return err == nil }
-	var err error
-	if _, rebuilding := sv.rebuildOf(info.ID); rebuilding || slices.Contains(info.Joined, sv.Self) {
+	// Unlike the data directory, a named pool outlasts the loss of the log.
+	outlastedLog := !p.IsDefault() && !sv.hasLog(info.ID) && sv.HasLostState(uint64(info.ID))
+	if sv.IsRebuilding(info.ID) || slices.Contains(info.Joined, sv.Self) || outlastedLog && len(info.Replicas) > 1 {
 		// This node may have been a member before and forgotten its vote. The replica therefore
 		// starts empty, and does not participate until it has received everything from the others,
 		// including its configuration.
@@ -84,7 +95,7 @@ func (sv *Supervisor) openVolume(info cluster.Volume) error {
 			err = volume.MakeEmpty(fsys, made)
 		}
 	} else if !exists() {
-		if err = sv.checkLogIsComplete(info.ID); err == nil {
+		if err = sv.checkLogIsComplete(info.ID, fsys); err == nil {
 			err = volume.Make(fsys, made, group.Configuration(founders...))
 		}
 	}
@@ -93,12 +104,12 @@ func (sv *Supervisor) openVolume(info cluster.Volume) error {
 	}
 	// Sync VolumeDir too. The previous process may have stopped between renaming a checkpoint and
 	// syncing the directory, and the log is truncated based on that checkpoint.
-	for _, dir := range []string{datadir.VolumeDir(info.ID), datadir.VolumesDir, "."} {
-		if err := sv.Disk.SyncDir(dir); err != nil {
+	for _, name := range []string{datadir.VolumeDir(info.ID), datadir.VolumesDir, "."} {
+		if err := dir.SyncDir(name); err != nil {
 			return fmt.Errorf("make the replica: %w", err)
 		}
 	}
-	vol, err := volume.Open(fsys, sv.VolumeOptions(info.ID))
+	vol, err := volume.Open(fsys, sv.VolumeOptions(info.ID, p))
 	if err != nil {
 		return fmt.Errorf("open the replica: %w", err)
 	}
@@ -106,7 +117,14 @@ func (sv *Supervisor) openVolume(info cluster.Volume) error {
 		return errors.Join(fmt.Errorf("open the replica: %s holds another volume, %q (%d): move that directory away",
 			fsys.Path("."), found.Name, found.ID), vol.Close())
 	}
-	if err := sv.openGroup(uint64(info.ID), info.Name, vol); err != nil {
+	if index, _ := vol.Applied(); outlastedLog && index > 1 {
+		// The objects are ahead of the checkpoint, and the local log no longer covers that.
+		end, err := vol.BeginResync(sv.Context())
+		if end(); err != nil {
+			return errors.Join(err, vol.Close())
+		}
+	}
+	if err := sv.openGroup(uint64(info.ID), info.Name, vol, p, dir); err != nil {
 		return errors.Join(err, vol.Close())
 	}
 	if index, _ := vol.Applied(); index == 1 && founders[0] == sv.Self {
@@ -118,14 +136,14 @@ func (sv *Supervisor) openVolume(info cluster.Volume) error {
 // checkLogIsComplete returns an error unless the log can restore a replica that has no checkpoint.
 // A new, empty checkpoint would otherwise take the place of the lost one, and make the volume look
 // empty to trinas rescue.
-func (sv *Supervisor) checkLogIsComplete(id volume.ID) error {
+func (sv *Supervisor) checkLogIsComplete(id volume.ID, fsys disk.FS) error {
 	const firstEntry = 2 // volume.Make writes a checkpoint at index 1
 	first, err := sv.WAL.Group(uint64(id)).FirstIndex()
 	if err != nil || first <= firstEntry {
 		return err
 	}
 	return fmt.Errorf("%w: the checkpoint %s is missing, and the log begins at entry %d",
-		volume.ErrDamaged, sv.Disk.Sub(datadir.VolumeDir(id)).Path(volume.CheckpointFile), first)
+		volume.ErrDamaged, fsys.Path(volume.CheckpointFile), first)
 }
 
 // dropFailed closes a replica whose disk has failed. This node's operations then go to the other

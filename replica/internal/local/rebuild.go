@@ -153,7 +153,7 @@ func (sv *Supervisor) leaveRebuilds() {
 	for _, id := range sv.rebuildIDs() {
 		r, _ := sv.rebuildOf(id)
 		_, v, index, ok := sv.rebuildView(id, r)
-		if !ok || r.Stage != stageLeave || v == nil || slices.Contains(v.Replicas, sv.Self) || slices.Contains(v.Leaving, sv.Self) {
+		if !ok || r.Stage != stageLeave || v == nil || sv.isAssigned(v) {
 			continue
 		}
 		err := sv.setAside(id, r.Discard)
@@ -247,6 +247,9 @@ func (sv *Supervisor) endRebuild(id volume.ID, r rebuild, name string, done bool
 			return
 		}
 		delete(sv.rebuilds, id)
+		for _, p := range sv.Pools.List() {
+			p.NeedsPurge.Store(true) // the old copy may be in a named pool
+		}
 		if !done {
 			sv.Cluster.Changed() // its remains are removed like those of any former replica
 			return

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"path"
 	"strconv"
 
 	"trinas/replica/disk"
@@ -26,8 +27,8 @@ func (sv *Supervisor) loadRebuilds() error {
 		if err != nil {
 			continue
 		}
-		path := rebuildDir(volume.ID(id)) + "/" + rebuildFile
-		b, err := disk.ReadFile(sv.Disk, path)
+		stage := rebuildDir(volume.ID(id)) + "/" + rebuildFile
+		b, err := disk.ReadFile(sv.Disk, stage)
 		if errors.Is(err, fs.ErrNotExist) {
 			sv.clearRebuild(volume.ID(id)) // the rebuild had not begun, or had finished
 			// An earlier version may have left the old copy behind after a power failure.
@@ -46,7 +47,7 @@ func (sv *Supervisor) loadRebuilds() error {
 		}
 		if err != nil {
 			sv.Log.Warn("the progress of an interrupted rebuild is unknown: start it again with trinas volume rebuild", "event", "rebuild-held",
-				"volume", sv.Cluster.VolumeName(volume.ID(id)), "path", sv.Disk.Path(path), "err", err)
+				"volume", sv.Cluster.VolumeName(volume.ID(id)), "path", sv.Disk.Path(stage), "err", err)
 			continue
 		}
 		sv.rebuilds[volume.ID(id)] = r
@@ -80,31 +81,53 @@ func (sv *Supervisor) saveRebuild(id volume.ID, r rebuild) error {
 	return err
 }
 
-// setAside moves a replica's files to rebuildOld, where they stay until the new replica is
-// complete, and deletes its log. With discard, it removes the files instead. A copy that was set
-// aside earlier is kept.
+// setAside moves a replica's files to rebuildOld in their pool, where they stay until the new replica is
+// complete, and deletes its log. With discard, it removes the files instead. A copy that was set aside
+// earlier is kept.
 func (sv *Supervisor) setAside(id volume.ID, discard bool) error {
 	old := rebuildDir(id) + "/" + rebuildOld
-	_, err := sv.Disk.Stat(old)
-	switch {
-	case err == nil || discard:
-		return sv.removeReplica(id)
-	case !errors.Is(err, fs.ErrNotExist):
-		return err
+	for _, dir := range sv.Pools.Available {
+		switch _, err := dir.Stat(old); {
+		case err == nil || discard:
+			return sv.removeReplica(id)
+		case !errors.Is(err, fs.ErrNotExist):
+			return err
+		}
 	}
 	// After a crash, the stored cluster state must not ask for the old replica.
 	if err := sv.Cluster.Save(); err != nil {
 		return err
 	}
-	if err := sv.Disk.Rename(datadir.VolumeDir(id), old); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	for _, dir := range []string{rebuildDir(id), datadir.VolumesDir} {
-		if err := sv.Disk.SyncDir(dir); err != nil {
+	for _, dir := range sv.Pools.Available {
+		if err := moveDurably(dir, datadir.VolumeDir(id), old); err != nil {
 			return err
 		}
 	}
 	return sv.forgetLog(id)
+}
+
+// moveDurably renames a directory, unless it is missing. It may be called again after a failure.
+func moveDurably(fsys disk.FS, from, to string) error {
+	if !isMissing(fsys, from) {
+		if err := fsys.MkdirAll(path.Dir(to)); err != nil {
+			return err
+		}
+		if err := fsys.Rename(from, to); err != nil {
+			return err
+		}
+	}
+	for _, dir := range []string{path.Dir(to), path.Dir(path.Dir(to)), ".", path.Dir(from)} {
+		if err := fsys.SyncDir(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}
+
+// isMissing reports whether a file is known not to exist.
+func isMissing(fsys disk.FS, name string) bool {
+	_, err := fsys.Stat(name)
+	return errors.Is(err, fs.ErrNotExist)
 }
 
 // removeRebuild removes the old copy and then the stage file. Each step is durable before the next

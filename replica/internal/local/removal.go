@@ -1,16 +1,9 @@
 package local
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"io/fs"
-	"slices"
-	"strconv"
 
-	"trinas/replica/cluster"
 	"trinas/replica/disk"
-	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/datadir"
 	"trinas/replica/volume"
 )
@@ -45,37 +38,41 @@ func (sv *Supervisor) removeData(id volume.ID, name string) {
 //   - It removes the log, and then the remaining files.
 //
 // Until the log is gone, leavingFile distinguishes such remains from a replica that has lost its
-// checkpoint.
+// checkpoint. What an unavailable pool holds is removed when that is back (sweep.go).
 func (sv *Supervisor) removeReplica(id volume.ID) error {
 	if err := sv.Cluster.Save(); err != nil {
 		return err
 	}
-	dir := datadir.VolumeDir(id)
-	if _, err := sv.Disk.Stat(dir); err == nil {
-		if err := disk.ReplaceFile(sv.Disk, dir+"/"+leavingFile, nil); err != nil {
+	name := datadir.VolumeDir(id)
+	for _, dir := range sv.Pools.Available {
+		if _, err := dir.Stat(name); err == nil {
+			if err := disk.ReplaceFile(dir, name+"/"+leavingFile, nil); err != nil {
+				return err
+			}
+		}
+		if err := volume.Forget(dir.Sub(name)); err != nil {
 			return err
 		}
-	}
-	if err := volume.Forget(sv.Disk.Sub(dir)); err != nil {
-		return err
 	}
 	if err := sv.forgetLog(id); err != nil {
 		return err
 	}
-	if err := sv.Disk.RemoveAll(dir); err != nil {
-		return err
+	for p, dir := range sv.Pools.Available {
+		if err := discard(p, dir, id); err != nil {
+			return err
+		}
 	}
-	return sv.Disk.SyncDir(datadir.VolumesDir)
+	sv.mu.Lock()
+	defer sv.mu.Unlock()
+	delete(sv.poolOf, id)
+	return nil
 }
 
 // endRemoval finishes a removal that a crash interrupted, before a new replica is created in the
 // same directory. Without leavingFile, a log without a checkpoint is reported as damage, because a
 // member that started from scratch would have forgotten its vote.
 func (sv *Supervisor) endRemoval(id volume.ID, fsys disk.FS) error {
-	there := func(name string) bool {
-		_, err := fsys.Stat(name)
-		return !errors.Is(err, fs.ErrNotExist)
-	}
+	there := func(name string) bool { return !isMissing(fsys, name) }
 	switch {
 	case there(volume.CheckpointFile) && there(leavingFile): // nothing was removed yet: cancel it
 		if err := fsys.Remove(leavingFile); err != nil {
@@ -87,11 +84,17 @@ func (sv *Supervisor) endRemoval(id volume.ID, fsys disk.FS) error {
 	case there(leavingFile):
 		return sv.removeReplica(id)
 	}
-	g := sv.WAL.Group(uint64(id))
-	if last, err := g.LastIndex(); err != nil || last > 0 || g.HardState() != nil {
-		return errors.Join(err, fmt.Errorf("%w: there is no checkpoint %s, but the log has entries of this replica", volume.ErrDamaged, fsys.Path(volume.CheckpointFile)))
+	if sv.hasLog(id) {
+		return fmt.Errorf("%w: there is no checkpoint %s, but the log has entries of this replica", volume.ErrDamaged, fsys.Path(volume.CheckpointFile))
 	}
 	return nil
+}
+
+// hasLog reports whether the log has entries or a vote of a volume's replica.
+func (sv *Supervisor) hasLog(id volume.ID) bool {
+	g := sv.WAL.Group(uint64(id))
+	last, err := g.LastIndex()
+	return err != nil || last > 0 || g.HardState() != nil
 }
 
 // forgetLog removes a volume's state from the log, and returns once the removal is durable.
@@ -99,49 +102,4 @@ func (sv *Supervisor) forgetLog(id volume.ID) error {
 	gone := make(chan error, 1)
 	sv.WAL.Group(uint64(id)).Remove(func(err error) { gone <- err })
 	return <-gone
-}
-
-// Sweep removes the remains that a crash has left of replicas no longer assigned to this node. It
-// needs the current cluster state, because a volume that is absent from a stale state may be a new
-// one.
-func (sv *Supervisor) Sweep(ctx context.Context) (done bool) {
-	g := sv.Replicas.Get(cluster.Group)
-	if g == nil || sv.Recovering() {
-		return false
-	}
-	left := map[volume.ID]bool{}
-	names, err := sv.Disk.List(datadir.VolumesDir)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		sv.Log.Error("cannot look for what is left of former replicas", "event", "replica-not-removed", "path", sv.Disk.Path(datadir.VolumesDir), "err", err)
-		return true
-	}
-	for _, name := range names {
-		if id, err := strconv.ParseUint(name, 16, 64); err == nil && datadir.VolumeDir(volume.ID(id)) == datadir.VolumesDir+"/"+name {
-			left[volume.ID(id)] = true
-		}
-	}
-	for _, id := range sv.WAL.Groups() {
-		left[volume.ID(id)] = true
-	}
-	delete(left, cluster.Group)
-	// Catch up only after listing, so that the state includes every replica that was listed.
-	ctx, cancel := context.WithTimeout(ctx, catalog.Timeout)
-	defer cancel()
-	if err := g.CatchUp(ctx); err != nil {
-		return false
-	}
-	s := sv.Cluster.State()
-	for id := range left {
-		if v := s.VolumeByID(id); v != nil && (slices.Contains(v.Replicas, sv.Self) || slices.Contains(v.Leaving, sv.Self)) ||
-			sv.Replicas.Get(uint64(id)) != nil {
-			continue
-		}
-		if sv.IsRebuilding(id) {
-			continue // leaveRebuilds handles it
-		}
-		if err := sv.removeReplica(id); err != nil {
-			sv.Log.Error("cannot remove what is left of a former replica", "event", "replica-not-removed", "path", sv.Disk.Path(datadir.VolumeDir(id)), "err", err)
-		}
-	}
-	return true
 }

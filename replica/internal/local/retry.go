@@ -13,6 +13,7 @@ import (
 	"trinas/replica/disk"
 	"trinas/replica/group"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/pool"
 	"trinas/replica/volume"
 )
 
@@ -60,6 +61,8 @@ func (sv *Supervisor) setFailed(id volume.ID, err error) {
 		b.next = now
 	case errors.Is(err, group.ErrOtherHistory) && id != cluster.Group:
 		b.next = math.MaxInt64 // never automatically: an admin must choose the valid history
+	case pool.IsUnavailable(err) && b.tries == 0:
+		b.next = now // as soon as the pool is back, unless it keeps failing under the replica
 	case disk.IsNoSpace(err):
 		b.next = now + min(retryLook<<min(b.tries, 10), retryFullMost)
 	}
@@ -101,19 +104,24 @@ func (sv *Supervisor) retryFailed() {
 // reopen makes one attempt to reopen a replica. failed shows the outcome.
 func (sv *Supervisor) reopen(id volume.ID) {
 	s := sv.Cluster.State()
-	dir, name := cluster.Dir, "cluster"
+	p, dir, name := sv.Pools.Default(), sv.Disk.Sub(cluster.Dir), "cluster"
 	if id != cluster.Group {
 		v := s.VolumeByID(id)
 		if v == nil {
 			return // deleted: openVolumes removes its remains
 		}
-		dir, name = datadir.VolumeDir(id), v.Name
+		found, root, err := sv.locate(v)
+		if err != nil {
+			sv.keepFailed(id, err)
+			return
+		}
+		p, dir, name = found, root.Sub(datadir.VolumeDir(id)), v.Name
 	}
-	err := sv.probeDisk(dir)
+	err := probeDisk(dir)
 	// Try twice, because the probe needs slightly more space than one release frees.
 	for try := 0; try < 2 && disk.IsNoSpace(err); try++ {
-		sv.ReleaseBallast()
-		err = sv.probeDisk(dir)
+		sv.ReleaseBallast(p)
+		err = probeDisk(dir)
 	}
 	if err != nil {
 		sv.Log.Debug("the disk of a failed replica does not answer yet", "volume", name, "err", err)
@@ -141,16 +149,29 @@ func (sv *Supervisor) reopen(id volume.ID) {
 	}
 }
 
+// keepFailed records why a replica could not be located. Waiting for a pool costs no disk access, so it
+// does not count as a failed attempt.
+func (sv *Supervisor) keepFailed(id volume.ID, err error) {
+	if !pool.IsUnavailable(err) {
+		sv.setFailed(id, err)
+		return
+	}
+	sv.mu.Lock()
+	defer sv.mu.Unlock()
+	if b := sv.failed[id]; b != nil {
+		b.err, b.next = err, sv.Clock()
+	}
+}
+
 // reopenCluster reopens this node's member of the cluster group with its existing state.
 func (sv *Supervisor) reopenCluster() {
-	if err := sv.openGroup(cluster.Group, "cluster", sv.Cluster.Machine); err != nil {
+	if err := sv.openCluster(); err != nil {
 		sv.setFailed(cluster.Group, err)
 	}
 }
 
 // probeDisk writes, syncs and reads back 1 MiB in a replica's directory.
-func (sv *Supervisor) probeDisk(dir string) (err error) {
-	fsys := sv.Disk.Sub(dir)
+func probeDisk(fsys disk.FS) (err error) {
 	if err := fsys.MkdirAll("."); err != nil {
 		return err
 	}

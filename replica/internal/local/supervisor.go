@@ -15,6 +15,7 @@ import (
 	"trinas/replica/group"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/env"
+	"trinas/replica/internal/pool"
 	"trinas/replica/volume"
 	"trinas/replica/wal"
 )
@@ -24,16 +25,19 @@ type Config struct {
 	*env.Env
 	Cluster  *catalog.Catalog
 	Replicas *Table
+	Pools    *pool.Set
 	WAL      *wal.Log // nil on a witness and on a diskless node, which have no replicas
 
 	// OpenGroup opens the Raft member of r. If that member fails, the node calls ReportFailure.
 	OpenGroup func(r *Replica, id uint64, name string, sm group.StateMachine) (*group.Group, error)
-	// VolumeOptions returns the options with which a volume is opened.
-	VolumeOptions func(volume.ID) volume.Options
+	// VolumeOptions returns the options with which a volume is opened in a pool.
+	VolumeOptions func(volume.ID, *pool.Pool) volume.Options
 	// FollowPeers updates the connections. It runs before the replicas follow a new cluster state.
 	FollowPeers func()
 	// ReleaseBallast frees a little space on a full disk.
-	ReleaseBallast func()
+	ReleaseBallast func(*pool.Pool)
+	// HasLostState reports whether this node's member of a group is known to have lost state.
+	HasLostState func(group uint64) bool
 	// LogTailLost records that a group's log has lost acknowledged entries, before it is reopened.
 	LogTailLost func(group uint64)
 	// CheckRebuild returns an error if a rebuild would lose the last good copy, or is impossible.
@@ -44,6 +48,10 @@ type Config struct {
 	Recovering func() bool
 	// BlockedVolumes returns the volumes that are not served, as far as this node knows.
 	BlockedVolumes func() []volume.ID
+	// CheckPoolMove returns why a replica cannot be copied to another pool now, where it needs that many
+	// more bytes. CheckStop returns why its volume cannot do without it for a moment.
+	CheckPoolMove func(g *Replica, to *pool.Pool, needBytes uint64) error
+	CheckStop     func(context.Context, *Replica) error
 }
 
 // Supervisor keeps this node's replicas in line with the cluster state. After Open, only the goroutine
@@ -61,18 +69,22 @@ type Supervisor struct {
 	// reopenBackoff is like failed, but also keeps the replicas that have since been reopened.
 	reopenBackoff map[volume.ID]*outOfService
 	rebuilds      map[volume.ID]*rebuild
+	// poolOf names the pool in which each replica was last opened, or for which it waits.
+	poolOf map[volume.ID]string
+	moves  map[volume.ID]*poolMove // the replicas that belong into another pool
 }
 
 // New returns a supervisor that has opened nothing yet.
 func New(c Config) *Supervisor {
 	return &Supervisor{Config: c, changed: make(chan struct{}, 1), failures: make(chan *Replica, cluster.MaxVolumes), exclusive: make(chan func()),
-		failed: map[volume.ID]*outOfService{}, reopenBackoff: map[volume.ID]*outOfService{}, rebuilds: map[volume.ID]*rebuild{}}
+		failed: map[volume.ID]*outOfService{}, reopenBackoff: map[volume.ID]*outOfService{}, rebuilds: map[volume.ID]*rebuild{},
+		poolOf: map[volume.ID]string{}, moves: map[volume.ID]*poolMove{}}
 }
 
 // Open opens the cluster group and the volumes. A volume that cannot be opened is no error: it is out
 // of service, and is retried.
 func (sv *Supervisor) Open() error {
-	if err := sv.openGroup(cluster.Group, "cluster", sv.Cluster.Machine); err != nil {
+	if err := sv.openCluster(); err != nil {
 		return err
 	}
 	if err := sv.loadRebuilds(); err != nil {
@@ -82,13 +94,20 @@ func (sv *Supervisor) Open() error {
 	return nil
 }
 
-func (sv *Supervisor) openGroup(id uint64, name string, sm group.StateMachine) (err error) {
-	r := &Replica{}
+func (sv *Supervisor) openCluster() error {
+	dir, _ := sv.Pools.Default().Dir() // it is always available
+	return sv.openGroup(cluster.Group, "cluster", sv.Cluster.Machine, sv.Pools.Default(), dir)
+}
+
+// openGroup opens the member of a group whose files are below dir, the directory of pool p.
+func (sv *Supervisor) openGroup(id uint64, name string, sm group.StateMachine, p *pool.Pool, dir *pool.Dir) (err error) {
+	r := &Replica{Pool: p}
 	if r.Group, err = sv.OpenGroup(r, id, name, sm); err != nil {
 		return err
 	}
 	r.Verify.Group = r.Group
 	sv.Replicas.add(r)
+	r.stopWatching = dir.OnFailure(r.Fail)
 	return nil
 }
 
@@ -111,6 +130,7 @@ func (sv *Supervisor) withdraw(g *Replica) {
 }
 
 func (sv *Supervisor) closeReplica(g *Replica) {
+	g.stopWatching()
 	if err := g.Close(); err != nil {
 		sv.Log.Error("close a replica", "event", "replica-not-closed", "volume", g.Name, "err", err)
 	}
@@ -196,6 +216,7 @@ type Failure struct {
 	ID         volume.ID // or cluster.Group
 	Err        error
 	Rebuilding bool
+	Pool       string // "" if it is not known
 }
 
 // Failures returns the replicas that are out of service, sorted by ID.
@@ -203,7 +224,7 @@ func (sv *Supervisor) Failures() (all []Failure) {
 	sv.mu.RLock()
 	defer sv.mu.RUnlock()
 	for _, id := range slices.Sorted(maps.Keys(sv.failed)) {
-		all = append(all, Failure{ID: id, Err: sv.failed[id].err, Rebuilding: sv.rebuilds[id] != nil})
+		all = append(all, Failure{ID: id, Err: sv.failed[id].err, Rebuilding: sv.rebuilds[id] != nil, Pool: sv.poolOf[id]})
 	}
 	return all
 }

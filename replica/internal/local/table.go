@@ -2,6 +2,7 @@ package local
 
 import (
 	"cmp"
+	"iter"
 	"maps"
 	"slices"
 	"sync"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"trinas/replica/group"
+	"trinas/replica/internal/pool"
 	"trinas/replica/internal/verify"
 	"trinas/replica/volume"
 )
@@ -17,6 +19,9 @@ import (
 type Replica struct {
 	*group.Group
 	Verify verify.Replica
+	Pool   *pool.Pool // the cluster group is in the default one
+
+	stopWatching func() bool // ends the watch for the pool's failure
 
 	writesBack atomic.Bool   // a writeback of its files is running
 	gcRunning  atomic.Bool   // garbage collection of snapshot space is running
@@ -59,6 +64,17 @@ func (t *Table) List() []*Replica {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.ordered
+}
+
+// In yields the open replicas of one pool, sorted by ID.
+func (t *Table) In(p *pool.Pool) iter.Seq[*Replica] {
+	return func(yield func(*Replica) bool) {
+		for _, g := range t.List() {
+			if g.Pool == p && !yield(g) {
+				return
+			}
+		}
+	}
 }
 
 func (t *Table) add(g *Replica) { t.change(func() { t.groups[g.ID] = g }) }

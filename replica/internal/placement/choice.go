@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"trinas/replica/cluster"
+	"trinas/replica/internal/pool"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/internal/status"
 	"trinas/replica/volume"
@@ -13,6 +14,9 @@ import (
 
 // choose returns the best node to take over the replica of v on node from, or 0 if there is none.
 func (p *Planner) choose(s cluster.State, v *cluster.Volume, from uint64, reports func() map[uint64]status.Report) uint64 {
+	if pool.Of(v) != pool.Default {
+		reports() // only they show which nodes have that pool
+	}
 	for _, id := range p.candidates(s, v, from) {
 		if p.cleared(id, v.ID, reports()) {
 			return id
@@ -37,7 +41,7 @@ func (p *Planner) cleared(id uint64, v volume.ID, reports map[uint64]status.Repo
 // an additional replica if from is 0. The best node comes first and the witness last. A node that
 // is leaving the volume is a candidate too: it would keep its own replica.
 func (p *Planner) candidates(s cluster.State, v *cluster.Volume, from uint64) []uint64 {
-	ids := p.rank(s, p.usedBytes(v.ID))
+	ids := p.rank(s, pool.Of(v), p.usedBytes(v.ID))
 	if w := s.Witness(); w != nil && s.TakesWitness(quorum.Without(v.Replicas, from)) {
 		ids = append(ids, w.ID)
 	}
@@ -60,8 +64,8 @@ func (p *Planner) usedBytes(id volume.ID) uint64 {
 // of any node. Nodes with about the same free space are ranked by their load.
 const freeSpaceSteps = 8
 
-// rank orders the data nodes by preference for a new replica of need bytes. The criteria are, in
-// this order:
+// rank orders the data nodes that can use a pool by preference for a new replica of need bytes there. The
+// criteria are, in this order:
 //   - enough free space for the replica;
 //   - more free space, in eighths (freeSpaceSteps);
 //   - fewer replicas;
@@ -70,7 +74,7 @@ const freeSpaceSteps = 8
 //
 // A node that has not reported its free space, such as one of an older version, is assumed to have
 // the most.
-func (p *Planner) rank(s cluster.State, need uint64) []uint64 {
+func (p *Planner) rank(s cluster.State, poolName string, need uint64) []uint64 {
 	load := map[uint64]int{}
 	for _, v := range s.Volumes {
 		for _, id := range v.Replicas {
@@ -89,12 +93,12 @@ func (p *Planner) rank(s cluster.State, need uint64) []uint64 {
 	ids := make([]uint64, 0, len(s.Nodes))
 	free, most := map[uint64]uint64{}, uint64(1)
 	for _, m := range s.Joined() {
-		if m.Witness {
+		if m.Witness || p.checkPool(m.ID, poolName) != nil {
 			continue
 		}
 		ids = append(ids, m.ID)
 		var known bool
-		if free[m.ID], known = p.freeSpaceOn(m.ID); known {
+		if free[m.ID], known = p.freeSpaceOn(m.ID, poolName); known {
 			most = max(most, free[m.ID])
 		} else {
 			free[m.ID] = math.MaxUint64
@@ -114,14 +118,4 @@ func (p *Planner) rank(s cluster.State, need uint64) []uint64 {
 		return cmp.Or(full(a)-full(b), load[a]-load[b], p.LoadScore(a)-p.LoadScore(b), away(a)-away(b))
 	})
 	return ids
-}
-
-// freeSpaceOn returns the free space of a node's data directory beyond its reserve, as the node last
-// reported it.
-func (p *Planner) freeSpaceOn(id uint64) (bytes uint64, known bool) {
-	if id == p.Self {
-		return p.FreeBytes(), true
-	}
-	r, ok := p.Peers.Recent(id)
-	return r.FreeBytes, ok && r.FreeBytes > 0
 }

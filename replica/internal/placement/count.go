@@ -55,8 +55,8 @@ func (p *Planner) SetReplicas(ctx context.Context, name string, count int) error
 	case count > len(replicas):
 		replicas = append(replicas, p.newcomers(s, v, reports)...)
 		if len(replicas) < count {
-			return fmt.Errorf("volume %q needs %d more nodes that are healthy and have space for it: join more nodes (trinas token), or repair the existing ones (trinas status)",
-				name, count-len(replicas))
+			return fmt.Errorf("volume %q needs %d more nodes that are healthy and have space for it: join more nodes (trinas token), or repair the existing ones (trinas status)%s",
+				name, count-len(replicas), needsPool(v))
 		}
 	case count < len(replicas):
 		if replicas = s.DataNodes(p.upToDate(v, reports)); len(replicas) < count {

@@ -8,6 +8,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/pool"
 	"trinas/replica/internal/status"
 	"trinas/replica/volume"
 )
@@ -74,7 +75,7 @@ func (p *Planner) repairUnderReplicatedVolume(ctx context.Context, s cluster.Sta
 		return
 	}
 	for _, id := range away {
-		if since, noted := p.away[id]; !noted || p.ReplaceAfter <= 0 || now-since < p.ReplaceAfter {
+		if since, noted := p.away[place{node: id}]; !noted || p.ReplaceAfter <= 0 || now-since < p.ReplaceAfter {
 			p.logMissingReplica(v, l, "start node "+strings.Join(p.Cluster.NodeNames(away), ", ")+
 				", which is unreachable and may be rebuilding it, or rebuild it on another node: trinas volume rebuild "+v.Name+" NODE")
 			return
@@ -124,7 +125,7 @@ func (p *Planner) rebuildActivity(s cluster.State, v *cluster.Volume, fresh map[
 func (p *Planner) eligibleNodes(s cluster.State, v *cluster.Volume) []uint64 {
 	need := p.usedBytes(v.ID)
 	return slices.DeleteFunc(p.candidates(s, v, 0), func(id uint64) bool {
-		free, known := p.freeSpaceOn(id)
+		free, known := p.freeSpaceOn(id, pool.Of(v))
 		health, _ := p.Health(s.Node(id))
 		return health == status.Unfit || known && free <= need && !s.IsWitness(id)
 	})

@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -8,6 +9,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/peers"
+	"trinas/replica/internal/pool"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/internal/status"
 	"trinas/replica/volume"
@@ -39,7 +41,7 @@ func (p *Planner) MoveVolume(ctx context.Context, name, from, to string) error {
 	case to == "":
 		id := p.choose(s, v, source.ID, reports)
 		if id == 0 {
-			return fmt.Errorf("volume %q has a replica on every node that could take one: let another node join first (trinas token)", name)
+			return fmt.Errorf("volume %q has a replica on every node that could take one: let another node join first (trinas token)%s", name, needsPool(v))
 		}
 		target = s.Node(id)
 	case slices.Contains(v.Replicas, target.ID):
@@ -53,6 +55,9 @@ func (p *Planner) MoveVolume(ctx context.Context, name, from, to string) error {
 	case !p.cleared(target.ID, v.ID, reports()):
 		return fmt.Errorf("node %q has not yet removed its old replica of volume %q: try again in a few seconds, or see its journal", to, name)
 	}
+	if err := p.checkPool(target.ID, pool.Of(v)); err != nil && !target.Witness {
+		return fmt.Errorf("move volume %q: %w", name, err)
+	}
 	_, errno, err := p.Cluster.Propose(ctx, placeCommand(v, source.ID, target.ID))
 	if err != nil {
 		return fmt.Errorf("move volume %q: %w", name, err)
@@ -61,6 +66,14 @@ func (p *Planner) MoveVolume(ctx context.Context, name, from, to string) error {
 		return fmt.Errorf("move volume %q: it was moved or deleted meanwhile; see trinas status, then try again", name)
 	}
 	return nil
+}
+
+// needsPool continues a next step that adds a node for v.
+func needsPool(v *cluster.Volume) string {
+	if name := pool.Of(v); name != pool.Default {
+		return fmt.Sprintf(", or give another node the volume's pool (trinas pool add %s DIRECTORY)", name)
+	}
+	return ""
 }
 
 // RemoveNode starts removing a node from the cluster, and returns once that is committed to the
@@ -73,15 +86,17 @@ func (p *Planner) RemoveNode(ctx context.Context, name string) error {
 	if !slices.ContainsFunc(s.Nodes, func(o cluster.Member) bool { return o.ID != m.ID && !o.Witness }) {
 		return fmt.Errorf("node %q is the only one of the cluster with data: stop the agent and delete its data directory instead (trinas wipe)", name)
 	}
+	p.Peers.Gather(ctx) // to learn the nodes' pools
 	var stuck []string
+	orPool := ""
 	for i := range s.Volumes {
 		if v := &s.Volumes[i]; slices.Contains(v.Replicas, m.ID) && len(p.candidates(s, v, m.ID)) == 0 {
-			stuck = append(stuck, v.Name)
+			stuck, orPool = append(stuck, v.Name), cmp.Or(orPool, needsPool(v))
 		}
 	}
 	if len(stuck) > 0 {
 		return fmt.Errorf("node %q keeps replicas that no other node could take, of volume %s: let another node join first "+
-			"(trinas token), or put a new one in its place (trinas node replace %s)", name, strings.Join(stuck, ", "), name)
+			"(trinas token), or put a new one in its place (trinas node replace %s)%s", name, strings.Join(stuck, ", "), name, orPool)
 	}
 	_, errno, err := p.Cluster.Propose(ctx, cluster.Command{Do: cluster.LeaveNode, Node: &cluster.Member{ID: m.ID}, From: []uint64{p.Self}})
 	if err != nil {

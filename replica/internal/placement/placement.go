@@ -34,6 +34,7 @@ type Network interface {
 type Supervisor interface {
 	FailureOf(id volume.ID) error
 	IsRebuilding(id volume.ID) bool
+	PoolsOfReplicas() map[volume.ID]string
 }
 
 // Config holds what a Planner needs from the node.
@@ -53,8 +54,8 @@ type Config struct {
 	Health func(*cluster.Member) (status.Health, string)
 	// LoadScore rates any node for new work; lower is better.
 	LoadScore func(node uint64) int
-	// FreeBytes returns this node's free space beyond its reserve.
-	FreeBytes func() uint64
+	// Pools returns this node's pools.
+	Pools func() []status.PoolStatus
 }
 
 // Planner changes the placement of replicas, at an admin's request and in Step.
@@ -62,13 +63,13 @@ type Planner struct {
 	Config
 
 	// Only Step uses these.
-	away            map[uint64]time.Duration // since when each node has been unreachable or diskless
+	away            map[place]time.Duration // since when each has been unable to store replicas
 	missingReplicas map[volume.ID]*missingReplica
 	spreader        spreader
 }
 
 // New returns a planner that has seen no node fail yet.
-func New(c Config) *Planner { return &Planner{Config: c, away: map[uint64]time.Duration{}} }
+func New(c Config) *Planner { return &Planner{Config: c, away: map[place]time.Duration{}} }
 
 // Step takes the next step of all moves and repairs. One goroutine calls it periodically.
 func (p *Planner) Step(ctx context.Context) {
@@ -89,7 +90,7 @@ func (p *Planner) reconcileVolumes(ctx context.Context) {
 			continue
 		}
 		waits, settled := g.Reconfigure(info.Replicas)
-		switch away, gone := p.mustEvacuate(s, waits); {
+		switch away, gone := p.mustEvacuate(s, info, waits); {
 		case len(info.Leaving) == 0:
 		case settled:
 			p.finishMove(ctx, info)
@@ -121,20 +122,34 @@ func (p *Planner) canStore(node uint64) bool {
 	return node == p.Self || p.Net.Connected(node) && !p.Peers.IsDiskless(node)
 }
 
-// noteAway records when each node became unreachable or diskless, by this node's clock.
+// place is a node, or one of its named pools.
+type place struct {
+	node uint64
+	pool string // "" for the whole node
+}
+
+// noteAway records when each node became unreachable or diskless, and each named pool unavailable, by
+// this node's clock.
 func (p *Planner) noteAway() {
-	now := p.Clock()
-	s := p.Cluster.State()
-	for id := range p.away {
-		if s.Node(id) == nil || p.canStore(id) {
-			delete(p.away, id)
+	now, s, away := p.Clock(), p.Cluster.State(), map[place]time.Duration{}
+	note := func(at place) {
+		since, noted := p.away[at]
+		if away[at] = since; !noted {
+			away[at] = now
 		}
 	}
 	for _, m := range s.Joined() {
-		if _, noted := p.away[m.ID]; !noted && !p.canStore(m.ID) {
-			p.away[m.ID] = now
+		if !p.canStore(m.ID) {
+			note(place{node: m.ID})
+			continue
+		}
+		for _, ps := range p.poolsOn(m.ID) {
+			if ps.Unavailable != "" {
+				note(place{m.ID, ps.Name})
+			}
 		}
 	}
+	p.away = away
 }
 
 // pendingMove is a replica that must be moved to another node.
@@ -158,7 +173,7 @@ func (p *Planner) departures(s cluster.State) (out []pendingMove) {
 				// (package survive). A volume that exists only on lost nodes cannot move.
 				break
 			}
-			if away, gone := p.mustEvacuate(s, id); gone {
+			if away, gone := p.mustEvacuate(s, v, id); gone {
 				out = append(out, pendingMove{v, id, away})
 				break
 			}
@@ -167,13 +182,16 @@ func (p *Planner) departures(s cluster.State) (out []pendingMove) {
 	return out
 }
 
-// mustEvacuate reports whether a node's replicas must be moved to other nodes. away has the same meaning as
+// mustEvacuate reports whether a node's replica of v must be moved to another node. away has the same meaning as
 // pendingMove.away.
-func (p *Planner) mustEvacuate(s cluster.State, id uint64) (away time.Duration, gone bool) {
+func (p *Planner) mustEvacuate(s cluster.State, v *cluster.Volume, id uint64) (away time.Duration, gone bool) {
 	if m := s.Node(id); m == nil || m.Leaving {
 		return 0, true
 	}
-	since, noted := p.away[id]
+	since, noted := p.away[place{node: id}]
+	if !noted {
+		since, noted = p.away[place{id, p.poolOn(id, v)}]
+	}
 	if !noted {
 		return 0, false
 	}

@@ -18,6 +18,8 @@ type noFailures struct{}
 func (noFailures) FailureOf(volume.ID) error   { return nil }
 func (noFailures) IsRebuilding(volume.ID) bool { return false }
 
+func (noFailures) PoolsOfReplicas() map[volume.ID]string { return nil }
+
 const gib = 1 << 30
 
 // vms is on nodes 1 to 3, and uses 10 GiB.
@@ -30,7 +32,7 @@ func newPlanner(n *parttest.Node) *Planner {
 			return status.Status{Volumes: []status.VolumeStatus{{ID: 7, UsedBytes: 10 * gib}}}
 		},
 		LoadScore: func(node uint64) int { return -int(node) }, // the last node is the most idle
-		FreeBytes: func() uint64 { return 100 * gib },
+		Pools:     func() []status.PoolStatus { return []status.PoolStatus{{Name: "default", FreeBytes: 100 * gib}} },
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/pool"
 	"trinas/replica/internal/status"
 )
 
@@ -45,10 +46,19 @@ func (p *Planner) CheckRebuild(ctx context.Context, v *cluster.Volume, failed, d
 			return err
 		}
 	}
-	free := p.FreeBytes()
-	if !discard && free < vs.UsedBytes {
+	if ps, _ := status.FindPool(p.Pools(), pool.Of(v)); !discard {
+		if err := p.checkPool(p.Self, pool.Of(v)); err != nil {
+			return err
+		}
+		return checkSpaceForCopy(ps, v, vs.UsedBytes)
+	}
+	return nil
+}
+
+func checkSpaceForCopy(ps status.PoolStatus, v *cluster.Volume, usedBytes uint64) error {
+	if ps.FreeBytes < usedBytes {
 		return fmt.Errorf("%d bytes are free in %s, and a new copy of volume %q takes %d: free some space, or remove the old copy first (--discard)",
-			free, p.Disk.Path("."), v.Name, vs.UsedBytes)
+			ps.FreeBytes, ps.Path, v.Name, usedBytes)
 	}
 	return nil
 }

@@ -7,17 +7,18 @@ import (
 	"slices"
 	"strings"
 
+	"trinas/internal/setting"
 	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/peers"
+	"trinas/replica/internal/pool"
 	"trinas/replica/internal/status"
 	"trinas/replica/volume"
 )
 
-// CreateVolume creates a volume on the given number of nodes, and returns once it has a primary and
-// every replica is UpToDate. 2 means two data replicas and the witness. 0 means three replicas if
-// possible, otherwise two and the witness, otherwise one until the cluster has enough nodes.
-func (p *Planner) CreateVolume(ctx context.Context, name string, replicas int) (status.VolumeStatus, error) {
-	if err := catalog.CheckName("volume", name); err != nil {
+// CreateVolume creates a volume in a pool. See replica.Node.CreateVolumeIn.
+func (p *Planner) CreateVolume(ctx context.Context, name string, replicas int, poolName string) (status.VolumeStatus, error) {
+	if err := cmp.Or(catalog.CheckName("volume", name), catalog.CheckName("pool", poolName)); err != nil {
 		return status.VolumeStatus{}, err
 	}
 	s, err := p.Cluster.Current(ctx)
@@ -35,7 +36,13 @@ func (p *Planner) CreateVolume(ctx context.Context, name string, replicas int) (
 		return status.VolumeStatus{}, err
 	}
 	p.Peers.Gather(ctx) // to learn the nodes' free space
-	info := &cluster.Volume{Name: name, Replicas: p.place(s, count)}
+	info := &cluster.Volume{Name: name, Replicas: p.bestNodes(s, poolName, count)}
+	if poolName != pool.Default {
+		if err := p.checkNewInPool(ctx, s, poolName, min(count, len(p.bestNodes(s, pool.Default, count)))); err != nil {
+			return status.VolumeStatus{}, fmt.Errorf("create volume %q: %w", name, err)
+		}
+		info.Settings = map[string]string{setting.Pool: poolName}
+	}
 	add := cluster.Command{Do: cluster.AddVolume, Volume: info}
 	if w := s.Witness(); w != nil && replicas < cluster.ReplicasPerVolume && s.TakesWitness(info.Replicas) {
 		info.Replicas = append(info.Replicas, w.ID)
@@ -56,8 +63,30 @@ func (p *Planner) CreateVolume(ctx context.Context, name string, replicas int) (
 	default:
 		return status.VolumeStatus{}, fmt.Errorf("create volume %q: the cluster has the maximum of %d volumes", name, cluster.MaxVolumes)
 	}
+	if info.Settings != nil && !s.HadSetting() {
+		// Only this command gives the state the format that keeps releases without settings out. Any later
+		// setting does that too, so a failure here does no lasting harm.
+		_, _, _ = p.Cluster.Propose(ctx, cluster.Command{Do: cluster.ChangeSetting, Volume: &cluster.Volume{ID: volume.ID(index)},
+			Setting: &cluster.Setting{Key: setting.Pool, Value: poolName}})
+	}
 	p.Log.Info("volume is created", "event", "volume-created", "volume", name, "nodes", strings.Join(p.Cluster.NodeNames(info.Replicas), ","))
 	return p.awaitUpToDate(ctx, volume.ID(index), name)
+}
+
+// checkNewInPool returns an error unless that many nodes can use a named pool. A volume must not get
+// fewer replicas than it would in the default pool, only because a node lacks the pool.
+func (p *Planner) checkNewInPool(ctx context.Context, s cluster.State, name string, nodes int) error {
+	if len(p.bestNodes(s, name, nodes)) < nodes {
+		for _, id := range p.bestNodes(s, pool.Default, cluster.MaxNodes) {
+			if err := p.checkPool(id, name); err != nil {
+				return fmt.Errorf("it needs pool %s on %d nodes, and %w", name, nodes, err)
+			}
+		}
+	}
+	if s.HadSetting() {
+		return nil
+	}
+	return p.Peers.RequireEverywhere(ctx, peers.Protection)
 }
 
 // awaitUpToDate waits until every replica of a new volume is UpToDate, so that the volume tolerates the
@@ -84,9 +113,9 @@ func (p *Planner) awaitUpToDate(ctx context.Context, id volume.ID, name string) 
 	}
 }
 
-// place chooses the nodes for a new volume.
-func (p *Planner) place(s cluster.State, replicas int) []uint64 {
-	ids := slices.DeleteFunc(p.rank(s, 0), func(id uint64) bool { return s.Node(id).Leaving })
+// bestNodes chooses the nodes for a new volume.
+func (p *Planner) bestNodes(s cluster.State, poolName string, replicas int) []uint64 {
+	ids := slices.DeleteFunc(p.rank(s, poolName, 0), func(id uint64) bool { return s.Node(id).Leaving })
 	return ids[:min(replicas, len(ids))]
 }
 

@@ -150,13 +150,16 @@ func (l *Problems) addDiskErrors(n *NodeStatus) {
 	if n.ReadErrors == 0 {
 		return
 	}
-	count := fmt.Sprintf("%d unreadable sectors", n.ReadErrors)
-	if n.ReadErrors == 1 {
-		count = "1 unreadable sector"
-	}
 	l.Add(Warning, "disk-errors", OnNodes(n.Name), "check it with smartctl, and run trinas verify VOLUME --repair for each of its volumes; "+
 		"to replace it, restart the agent without it, mount an empty one and run trinas node rebuild on "+n.Name,
-		"the data disk of %s has read errors: %s since the agent started", n.Name, count)
+		"the data disk of %s has read errors: %s since the agent started", n.Name, unreadableSectors(n.ReadErrors))
+}
+
+func unreadableSectors(count int) string {
+	if count == 1 {
+		return "1 unreadable sector"
+	}
+	return fmt.Sprintf("%d unreadable sectors", count)
 }
 
 // CanSpare reports whether a volume can give up its replica on a node. The other replicas must be a
@@ -167,8 +170,9 @@ func CanSpare(st *Status, id volume.ID, node uint64) bool {
 	if i < 0 {
 		return false
 	}
-	t := st.tally(&st.Volumes[i], node)
-	return t.safe >= 0 && !slices.ContainsFunc(t.current, func(other uint64) bool { return st.nodeByID(other).ReadErrors > 0 })
+	v := &st.Volumes[i]
+	t := st.tally(v, node)
+	return t.safe >= 0 && !slices.ContainsFunc(t.current, func(other uint64) bool { return st.hasReadErrors(v.replicaOn(st.nodeByID(other).Name)) })
 }
 
 // BlockedVolumes returns the volumes that have no primary, or no majority that can store a write.

@@ -16,6 +16,7 @@ type Object struct {
 	// Nodes has the names of nodes, sorted and separated by spaces. A link has two.
 	Nodes  string `json:"nodes,omitempty"`
 	Volume string `json:"volume,omitempty"`
+	Pool   string `json:"pool,omitempty"` // a named pool of the node
 	// Mirror is the name of a mirror at its far site, and the ID of the offer at its source.
 	Mirror string `json:"mirror,omitempty"`
 	// File is a path in Volume, or else in the node's data directory.
@@ -35,7 +36,11 @@ func (p Problem) Subject() string {
 	if o == (Object{}) {
 		return p.textSubject()
 	}
-	return fmt.Sprintf("%s %q %q %q %q %d", p.Check, o.Nodes, o.Volume, o.Mirror, string(o.File), o.Time)
+	subject := fmt.Sprintf("%s %q %q %q %q %d", p.Check, o.Nodes, o.Volume, o.Mirror, string(o.File), o.Time)
+	if o.Pool != "" {
+		subject += fmt.Sprintf(" %q", o.Pool)
+	}
+	return subject
 }
 
 // textSubject is the Subject of releases up to 0.4.0: the text up to its first colon, without the words

@@ -209,6 +209,7 @@ func (l *Problems) addNode(st *Status, n *NodeStatus) {
 			"node %s runs without its data disk, and has no replica and no vote: %s", n.Name, n.Diskless)
 	}
 	l.addDiskErrors(n)
+	l.addPools(n)
 	if n.Twice != nil {
 		l.Add(Warning, "node-twice", OnNodes(n.Name), "stop the copy, and run trinas wipe on it", "node %s has been seen on two machines", n.Name)
 	}
@@ -231,13 +232,14 @@ func (l *Problems) addVolume(st *Status, v *VolumeStatus) {
 	for _, r := range v.Replicas {
 		replica := Object{Nodes: r.Node, Volume: v.Name}
 		switch {
-		case st.node(r.Node).Diskless != "": // addNode reports it once
+		case st.node(r.Node).Diskless != "", st.isInUnavailablePool(r): // addNode reports it once
 		case r.State == Failed:
 			l.Add(Warning, "replica-failed", replica, fmt.Sprintf("fix that cause; then run trinas volume retry %s on %s, or trinas volume rebuild %[1]s %[2]s", v.Name, r.Node),
 				"the replica of volume %s on %s has failed: %s", v.Name, r.Node, r.Reason)
 		case v.Primary != "" && r.State != UpToDate && st.node(r.Node).Connected:
 			l.Add(Warning, "replica-behind", replica, "stop no other node until trinas status shows it UpToDate", "%s", st.faultOf(v, st.node(r.Node)).sentence)
 		}
+		l.addPoolMove(v, r)
 		if r.Damaged > 0 {
 			l.Add(Warning, "replica-damaged", replica, fmt.Sprintf("check that disk, then trinas verify %s --repair", v.Name),
 				"the replica of volume %s on %s has %d damaged ranges", v.Name, r.Node, r.Damaged)

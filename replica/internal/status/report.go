@@ -72,6 +72,13 @@ type Report struct {
 	// ReadErrors is the sender's NodeStatus.ReadErrors. Releases up to 0.4.0 omit it.
 	ReadErrors int `json:"read_errors,omitempty"`
 
+	// Pools is the sender's NodeStatus.Pools. InPools names the pool of each of its replicas that is not
+	// in the default one, and PoolMoves has those that belong into another. Lack, FreeBytes and ReadErrors
+	// describe the default pool. Releases up to 0.4.0 omit all three.
+	Pools     []PoolStatus           `json:"pools,omitempty"`
+	InPools   map[volume.ID]string   `json:"in_pools,omitempty"`
+	PoolMoves map[volume.ID]PoolMove `json:"pool_moves,omitempty"`
+
 	// Diskless is the sender's NodeStatus.Diskless. Releases up to 0.3.0 ignore it, and learn from
 	// Failed that the sender does not count.
 	Diskless string `json:"diskless,omitempty"`
@@ -97,6 +104,7 @@ func (r *Report) ForWitness() {
 // DropUntrustedFields removes the fields that a witness is not trusted with from a report that it has sent.
 // By reporting members and their keys, a witness could otherwise get any node admitted.
 func (r *Report) DropUntrustedFields(id uint64) {
+	r.Pools, r.InPools, r.PoolMoves = nil, nil, nil
 	r.Leads, r.Groups, r.Waits, r.Members, r.Keys = nil, nil, nil, nil, map[uint64]string{id: r.Keys[id]}
 }
 

@@ -111,6 +111,10 @@ type NodeStatus struct {
 	// again a week after the last one.
 	ReadErrors int `json:"read_errors,omitempty"`
 
+	// Pools are the storage pools of a connected data node, the default one first. A node up to release
+	// 0.4.0 reports none. Like Links, it is a pointer. Use PoolList.
+	Pools *[]PoolStatus `json:"pools,omitempty"`
+
 	// Diskless says what is wrong with the node's data directory, while the node runs without it. It
 	// then has no replica and no vote, and serves its guests from the other nodes.
 	Diskless string `json:"diskless,omitempty"`
@@ -120,7 +124,7 @@ type NodeStatus struct {
 	ClockAhead time.Duration `json:"clock_ahead_ns,omitempty"`
 
 	restored      bool // it was restored from a backup, and has no vote in some group
-	full          bool // it accepts no new data
+	full          bool // its default pool accepts no new data
 	clusterFailed bool // see report.clusterFailed
 }
 

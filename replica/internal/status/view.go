@@ -40,7 +40,9 @@ func Judge(st *Status, v *View) {
 		if slices.Contains(v.Connected, n.ID) {
 			st.Waits, problems = append(st.Waits, r.Waits...), append(problems, r.Problems...)
 			n.restored, n.full, n.clusterFailed = r.Forgot, r.Lack != "", r.clusterFailed()
-			n.Diskless = r.Diskless
+			if n.Diskless = r.Diskless; len(r.Pools) > 0 {
+				n.Pools = &r.Pools
+			}
 			for _, id := range r.LostData {
 				st.lostData = append(st.lostData, replicaAt{id, n.ID})
 			}
@@ -75,11 +77,19 @@ func (v *View) completeVolume(vs *VolumeStatus) {
 		if m != nil && m.Witness {
 			r.Role, r.LagEntries, r.LagBytes, r.LagSec, r.LagAtLeast = RoleWitness, 0, 0, 0, false
 		}
+		var report Report
+		if m != nil && slices.Contains(v.Connected, m.ID) {
+			report = v.Reports[m.ID]
+		}
+		r.Pool = report.InPools[vs.ID]
+		if move, moves := report.PoolMoves[vs.ID]; moves {
+			r.PoolMove = &move
+		}
 		if reason, failed := v.Failed[r.Node][vs.ID]; failed {
 			r.Role, r.State, r.Reason = "diskless", Failed, reason
-		} else if m != nil && slices.Contains(v.Connected, m.ID) && v.Reports[m.ID].Lack != "" {
+		} else if lack := report.lackIn(r.Pool); lack != "" {
 			// The lack of space explains why the replica lags, and it cannot catch up.
-			if r.Reason = v.Reports[m.ID].Lack; r.State == SyncTarget {
+			if r.Reason = lack; r.State == SyncTarget {
 				r.State = Outdated
 			}
 		}

@@ -111,8 +111,13 @@ type ReplicaStatus struct {
 	// LagAtLeast means that the replica was already unreachable or behind when the primary was
 	// elected, so the real lag may be larger.
 	LagAtLeast bool `json:"lag_at_least,omitempty"`
-	// Reason is set for a Failed replica, and in any state while the node is out of space.
+	// Reason is set for a Failed replica, and in any state while its pool is out of space.
 	Reason string `json:"reason,omitempty"`
+
+	// Pool is the pool that holds the replica. It is "" for the default pool, and while the node is
+	// unreachable. PoolMove is set while that is not the volume's pool.
+	Pool     string    `json:"pool,omitempty"`
+	PoolMove *PoolMove `json:"pool_move,omitempty"`
 
 	// Resync is set for a SyncTarget during its resync.
 	Resync *group.ResyncStatus `json:"resync,omitempty"`

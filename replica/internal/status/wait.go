@@ -60,7 +60,7 @@ func ExplainWait(st *Status, id volume.ID, refused bool) (reason, next string) {
 // fullNodes returns the nodes of a volume that report that they accept no new data.
 func (st *Status) fullNodes(v *VolumeStatus) (ids []uint64) {
 	for _, r := range v.Replicas {
-		if st.node(r.Node).full {
+		if st.isFull(r) {
 			ids = append(ids, st.node(r.Node).ID)
 		}
 	}

@@ -1,0 +1,68 @@
+package replica
+
+import (
+	"context"
+
+	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/pool"
+	"trinas/replica/internal/status"
+)
+
+// This file has the exported methods for storage pools. internal/pool and internal/local implement them.
+
+// DefaultPool is the name of the pool in the data directory.
+const DefaultPool = pool.Default
+
+type (
+	// PoolStatus describes one storage pool of a node.
+	PoolStatus = status.PoolStatus
+	// PoolMove describes a replica that is in another pool than its volume's.
+	PoolMove = status.PoolMove
+	// PoolPlace is where a named pool is stored. Its replicas are in Path/Dir, below VolumeDir.
+	PoolPlace = datadir.Pool
+)
+
+// IsPoolDir reports whether a name has the form of PoolPlace.Dir.
+func IsPoolDir(name string) bool { return datadir.IsPoolDir(name) }
+
+// AddPool gives this node a named pool in the directory path, which must exist. If that directory holds
+// this node's pool of that name, the pool continues there with its replicas. The caller checks that path
+// has a file system of its own.
+func (n *Node) AddPool(ctx context.Context, name, path string) error {
+	if err := n.pools.Add(ctx, name, path); err != nil {
+		return err
+	}
+	n.space.Of(n.pools.Named(name)).Measure()
+	return nil
+}
+
+// RemovePool removes a named pool of this node, and deletes its files. It is refused while a volume uses
+// the pool here.
+func (n *Node) RemovePool(ctx context.Context, name string) error {
+	return n.supervisor.RemovePool(ctx, name)
+}
+
+// RebuildPool gives an unavailable pool a new, empty disk at path, or at its old path if that is "". It
+// returns the volumes whose replicas are then rebuilt from the other nodes, as by RebuildReplica. The old
+// disk is not used again. It is refused if that disk may have the only current copy of a volume.
+func (n *Node) RebuildPool(ctx context.Context, name, path string) (volumes []string, err error) {
+	return n.supervisor.RebuildPool(ctx, name, path)
+}
+
+// CreateVolumeIn is CreateVolume on nodes that have the named pool. Changing the volume's setting "pool"
+// later (Configure) moves its replicas to another pool of their nodes, one at a time.
+func (n *Node) CreateVolumeIn(ctx context.Context, name string, replicas int, poolName string) (VolumeStatus, error) {
+	return n.placement.CreateVolume(ctx, name, replicas, poolName)
+}
+
+// Pools returns this node's pools, the default one first. A witness and a diskless node have none. It
+// never blocks.
+func (n *Node) Pools() (all []PoolStatus) {
+	if n.env.RequireData() != nil {
+		return nil
+	}
+	for _, p := range n.pools.List() {
+		all = append(all, n.poolStatus(p))
+	}
+	return all
+}

@@ -1,0 +1,56 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"trinas/replica/internal/diskspace"
+	"trinas/replica/internal/local"
+	"trinas/replica/internal/placement"
+	"trinas/replica/internal/pool"
+	"trinas/replica/internal/status"
+	"trinas/replica/volume"
+)
+
+// This file describes the node's pools, and decides when a replica may move between them.
+
+// dataDirSpace returns the space of the default pool, which older releases and programs know as the node's.
+func (n *Node) dataDirSpace() *diskspace.Space { return n.space.Of(n.pools.Default()) }
+
+func (n *Node) poolStatus(p *pool.Pool) PoolStatus {
+	ps := PoolStatus{Name: p.Name, Path: p.Path(), ReadErrors: p.ReadErrors.Count(n.opt.Clock())}
+	if _, err := p.Dir(); err != nil {
+		unavailable, _ := errors.AsType[*pool.Unavailable](err)
+		ps.Unavailable = unavailable.Cause
+		return ps
+	}
+	space := n.space.Of(p)
+	ps.TotalBytes, ps.FreeBytes, ps.Lack = space.TotalBytes(), space.AboveReserve(), space.Shortage()
+	return ps
+}
+
+// checkPoolMove returns an error unless it is this replica's turn to move, and the pool has space for it.
+func (n *Node) checkPoolMove(g *local.Replica, to *pool.Pool, needBytes uint64) error {
+	st := n.Status(n.env.Context())
+	switch next := status.NextToChangePool(&st, volume.ID(g.ID), to.Name); next {
+	case n.identity.Name:
+		return placement.CheckSpaceForMove(n.poolStatus(to), next, needBytes)
+	case "":
+		return status.MoveWaits("the volume's replicas are changing")
+	default:
+		return status.MoveWaits("the replica on " + next + " moves first")
+	}
+}
+
+// checkReplicaStop returns an error unless trinas node ok-to-stop would let this replica stop. A volume's
+// only replica may stop too: its guests then wait for a moment.
+func (n *Node) checkReplicaStop(ctx context.Context, g *local.Replica) error {
+	blockers, err := n.StopBlockers(ctx, "")
+	for _, b := range blockers {
+		if b.Volume == g.Name && len(g.Voters().All()) > 1 {
+			return fmt.Errorf("the volume cannot spare this replica for the switch: %s", b.Reason)
+		}
+	}
+	return err
+}

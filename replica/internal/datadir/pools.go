@@ -1,0 +1,37 @@
+package datadir
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+)
+
+// Pool is the place of a named pool. Its replicas are in Path/Dir, which has VolumesDir and RebuildsDir as
+// a data directory does. No other disk has a directory of the name Dir, so its presence proves that the
+// right disk is mounted.
+type Pool struct {
+	Name string `json:"name"`
+	Path string `json:"path"`
+	Dir  string `json:"dir"` // PoolDirPrefix and 8 random hex digits
+}
+
+// PoolDirPrefix returns the start of the names that Pool.Dir can have for a node's pool.
+func PoolDirPrefix(id *Identity, pool string) string {
+	return fmt.Sprintf("pool-%s-%.8s-%d-", pool, id.Cluster, id.Node)
+}
+
+var poolDir = regexp.MustCompile(`^pool-.+-[0-9a-f]{8}-[0-9]+-[0-9a-f]{8}$`)
+
+// IsPoolDir reports whether name has the form of Pool.Dir.
+func IsPoolDir(name string) bool { return poolDir.MatchString(name) }
+
+// WithPools returns the identity with these named pools. While there are any, it has a format that older
+// releases refuse, because they would take the replicas in them for lost.
+func (id Identity) WithPools(pools []Pool) Identity {
+	if id.Pools = slices.Clone(pools); len(pools) > 0 {
+		id.Format = PoolsFormat
+	} else {
+		id.Format = min(id.Format, IndirectEntriesFormat)
+	}
+	return id
+}

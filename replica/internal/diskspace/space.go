@@ -1,0 +1,82 @@
+package diskspace
+
+import (
+	"sync/atomic"
+
+	"trinas/replica/disk"
+	"trinas/replica/group"
+	"trinas/replica/internal/pool"
+)
+
+// Space knows the free space of one pool.
+type Space struct {
+	m        *Monitor
+	pool     *pool.Pool
+	measured atomic.Pointer[measurement]
+	ballast  atomic.Bool // creating the ballast was tried since space became free
+
+	lastShortage string // only Watch uses it
+}
+
+// measurement is one measurement of a pool's free space.
+type measurement struct {
+	shared
+	free          group.FreeSpace
+	data          disk.Space
+	overflowBytes uint64 // size of the changes that wait in memory
+}
+
+// reserveFiles is the number of inodes kept in reserve, capped at a 16th of all inodes.
+const reserveFiles = 16384
+
+// Measure measures the pool's free space, unless the pool is unavailable.
+func (p *Space) Measure() {
+	m := p.m
+	dir, err := p.pool.Dir()
+	if err != nil {
+		return
+	}
+	s := &measurement{data: m.spaceOf(dir, p.measured.Load().data)}
+	if p.pool.IsDefault() {
+		m.measureShared(s.data)
+	}
+	s.shared = *m.measured.Load()
+	for g := range m.Replicas.In(p.pool) {
+		if g.Volume != nil {
+			s.overflowBytes += uint64(g.Volume.Overflow())
+		}
+	}
+	s.free = group.FreeSpace(s.data.FreeBytes)&^group.FreeSpaceFlags | group.HoldsBack
+	if s.logFull || s.overflowBytes > 0 || s.data.CopyOnWrite && s.data.FreeBytes < m.ReserveBytes/2 {
+		s.free |= group.NoWrites
+	}
+	reserve := min(reserveFiles, s.data.TotalFiles/16)
+	if s.data.FreeFiles < reserve || s.tooManyFiles {
+		s.free |= group.FewFiles
+	}
+	if s.data.FreeFiles < reserve/2 {
+		s.free |= group.LastFiles
+	}
+	p.measured.Store(s)
+}
+
+// Free returns the free space in the form that groups exchange.
+func (p *Space) Free() group.FreeSpace { return p.measured.Load().free }
+
+// TotalBytes returns the size of the pool's file system, or 0 if it has never been measured.
+func (p *Space) TotalBytes() uint64 { return p.measured.Load().data.TotalBytes }
+
+// FreeBytes returns the free space that the pool's replicas can use. A full log limits it.
+func (p *Space) FreeBytes() uint64 {
+	s := p.measured.Load()
+	if s.logFull {
+		return min(s.free.Bytes(), s.logBytes)
+	}
+	return s.free.Bytes()
+}
+
+// AboveReserve returns the part of FreeBytes that is beyond the reserve.
+func (p *Space) AboveReserve() uint64 {
+	free := p.FreeBytes()
+	return free - min(free, p.m.ReserveBytes)
+}

@@ -1,0 +1,271 @@
+package local
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"time"
+
+	"trinas/replica/disk"
+	"trinas/replica/group"
+	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/pool"
+	"trinas/replica/internal/status"
+	"trinas/replica/volume"
+)
+
+// A replica moves to another pool of its node by a local copy, and stays in service meanwhile
+// (group/copy.go). Its log and its vote are not touched. It stops only for the switch:
+//
+//	step                                             after a crash
+//	1. copy it to a temporary directory              that is deleted, and the move begins again
+//	2. stop it, and copy what is left                the same
+//	3. rename the copy to the volume's directory     both copies are valid, and locate keeps the newer one
+//	4. discard the old directory, open the copy      the move is complete
+
+const (
+	// switchWithin is how long the last changes may take to copy, for the switch to be tried.
+	switchWithin = 2 * time.Second
+	// switchLimit bounds the switch. The old copy then continues.
+	switchLimit = 20 * time.Second
+	// moveRetry is the pause after a move has failed.
+	moveRetry = time.Minute
+	// followEvery is how often a complete copy catches up while it waits for the switch.
+	followEvery = 500 * time.Millisecond
+)
+
+// poolMove is the state of a replica that belongs into another pool. Supervisor.mu guards it.
+type poolMove struct {
+	status.PoolMove
+	tempDir string        // the copy that is being filled
+	retryAt time.Duration // by the node's clock
+}
+
+// PoolMoves returns the state of the replicas that belong into another pool.
+func (sv *Supervisor) PoolMoves() map[volume.ID]status.PoolMove {
+	sv.mu.RLock()
+	defer sv.mu.RUnlock()
+	moves := make(map[volume.ID]status.PoolMove, len(sv.moves))
+	for id, m := range sv.moves {
+		moves[id] = m.PoolMove
+	}
+	return moves
+}
+
+func (sv *Supervisor) isMoveTarget(name string) bool {
+	sv.mu.RLock()
+	defer sv.mu.RUnlock()
+	for _, m := range sv.moves {
+		if m.tempDir == name {
+			return true
+		}
+	}
+	return false
+}
+
+// destinationOf returns the pool to which a replica should move, or "".
+func (sv *Supervisor) destinationOf(g *Replica) string {
+	v := sv.Cluster.Volume(volume.ID(g.ID))
+	if g.Volume == nil || v == nil || sv.Replicas.Get(g.ID) != g || pool.Of(v) == g.Pool.Name {
+		return ""
+	}
+	return pool.Of(v)
+}
+
+// MoveBetweenPools moves the replicas that belong into another pool, one after the other. Call it
+// periodically, in a goroutine of its own.
+func (sv *Supervisor) MoveBetweenPools(ctx context.Context) {
+	moves := sv.listMoves()
+	for _, g := range sv.Replicas.List() {
+		m := moves[volume.ID(g.ID)]
+		if m == nil || sv.Clock() < m.retryAt {
+			continue
+		}
+		err := sv.move(ctx, g, m)
+		sv.mu.Lock()
+		m.tempDir, m.DoneBytes, m.Waits, m.Failure = "", 0, "", ""
+		switch {
+		case err == nil:
+			delete(sv.moves, volume.ID(g.ID))
+		case errors.As(err, new(status.MoveWaits)) || ctx.Err() != nil:
+			m.Waits = err.Error()
+		default:
+			m.Failure, m.retryAt = err.Error(), sv.Clock()+moveRetry
+		}
+		sv.mu.Unlock()
+		if m.Failure != "" {
+			sv.Log.Warn("a replica cannot move to another pool; retrying", "event", "pool-move-failed", "volume", g.Name, "pool", m.To, "err", err)
+		}
+	}
+}
+
+// listMoves brings moves up to date, and returns a copy of the map.
+func (sv *Supervisor) listMoves() map[volume.ID]*poolMove {
+	moves := map[volume.ID]*poolMove{}
+	for _, g := range sv.Replicas.List() {
+		if to := sv.destinationOf(g); to != "" {
+			moves[volume.ID(g.ID)] = &poolMove{PoolMove: status.PoolMove{To: to, Waits: "another volume moves first"}}
+		}
+	}
+	sv.mu.Lock()
+	defer sv.mu.Unlock()
+	for id, m := range moves {
+		if known := sv.moves[id]; known != nil && known.To == m.To {
+			moves[id] = known
+		}
+	}
+	sv.moves = maps.Clone(moves)
+	return moves
+}
+
+// checkMove returns the target of a move, unless something keeps the move from continuing.
+func (sv *Supervisor) checkMove(g *Replica, name string, needBytes uint64) (*pool.Pool, *pool.Dir, error) {
+	to := sv.Pools.Named(name)
+	switch {
+	case sv.destinationOf(g) != name:
+		return nil, nil, status.MoveWaits("the replica was closed, or its volume's pool has changed")
+	case to == nil:
+		return nil, nil, fmt.Errorf("node %s does not have that pool: run trinas pool add %s DIRECTORY there", sv.Name, name)
+	}
+	dir, err := to.Dir()
+	if err == nil {
+		err = sv.CheckPoolMove(g, to, needBytes)
+	}
+	return to, dir, err
+}
+
+// move returns nil once the replica is in its new pool.
+func (sv *Supervisor) move(ctx context.Context, g *Replica, m *poolMove) error {
+	id, began := volume.ID(g.ID), sv.Clock()
+	to, dir, err := sv.checkMove(g, m.To, g.Volume.UsedBytes())
+	if err != nil {
+		return err
+	}
+	sv.mu.Lock()
+	m.tempDir, m.Waits, m.Failure = newTempDir(id), "", ""
+	sv.mu.Unlock()
+	defer func() {
+		sv.mu.Lock()
+		defer sv.mu.Unlock()
+		m.tempDir = ""
+		to.NeedsPurge.Store(true)
+	}()
+	c, err := sv.beginCopy(ctx, g, to, dir.Sub(m.tempDir))
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	sv.Log.Info("a replica is moving to another pool", "event", "pool-move-begin", "volume", g.Name, "from", g.Pool.Name, "to", to.Name)
+	if err := sv.copyUntilReady(ctx, g, m, c); err != nil {
+		return err
+	}
+	if err := sv.switchTo(ctx, g, c, to, dir, m.tempDir); err != nil {
+		return err
+	}
+	sv.Log.Info("a replica has moved to another pool", "event", "pool-move-end", "volume", g.Name, "from", g.Pool.Name, "to", to.Name,
+		"took", (sv.Clock() - began).Round(time.Millisecond))
+	return nil
+}
+
+func (sv *Supervisor) beginCopy(ctx context.Context, g *Replica, to *pool.Pool, fsys disk.FS) (*group.Copy, error) {
+	if err := volume.MakeEmpty(fsys, g.Volume.Info()); err != nil {
+		return nil, err
+	}
+	options := sv.VolumeOptions(volume.ID(g.ID), to)
+	options.DropSynced = func() bool { return true }
+	options.Log = nil // a failure of the copy is none of the replica
+	vol, err := volume.Open(fsys, options)
+	if err != nil {
+		return nil, err
+	}
+	return g.BeginCopy(ctx, vol)
+}
+
+// copyUntilReady returns once the copy is complete and keeps up, the volume can do without the replica for
+// a moment, and this node has handed over its leadership.
+func (sv *Supervisor) copyUntilReady(ctx context.Context, g *Replica, m *poolMove, c *group.Copy) error {
+	for checked := sv.Clock(); ; {
+		began := sv.Clock()
+		missing, err := c.Step(ctx)
+		if now := sv.Clock(); err == nil && now-checked >= time.Second {
+			_, _, err = sv.checkMove(g, m.To, missing)
+			checked = now
+		}
+		var waits error
+		switch {
+		case errors.Is(err, group.ErrNotCopyable) && sv.destinationOf(g) == m.To:
+			waits = err
+		case err != nil:
+			return err
+		case missing > 0:
+		case sv.Clock()-began > switchWithin:
+			waits = errors.New("the guests write faster than the new pool stores it")
+		default:
+			if waits = sv.leaveService(ctx, g); waits == nil {
+				return nil
+			}
+		}
+		sv.noteProgress(g, m, missing, waits)
+		if waits != nil {
+			select {
+			case <-time.After(followEvery):
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+	}
+}
+
+func (sv *Supervisor) noteProgress(g *Replica, m *poolMove, missing uint64, waits error) {
+	total := g.Volume.UsedBytes()
+	sv.mu.Lock()
+	defer sv.mu.Unlock()
+	if m.TotalBytes, m.DoneBytes, m.Waits = total, total-min(total, missing), ""; waits != nil {
+		m.Waits = waits.Error()
+	}
+}
+
+// leaveService prepares a replica for a short stop, or returns what prevents that.
+func (sv *Supervisor) leaveService(ctx context.Context, g *Replica) error {
+	if err := sv.CheckStop(ctx, g); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, switchLimit)
+	defer cancel()
+	return g.HandOver(ctx, 0)
+}
+
+// switchTo takes steps 2 to 4. After an error the replica continues in its old pool.
+func (sv *Supervisor) switchTo(ctx context.Context, g *Replica, c *group.Copy, to *pool.Pool, dir *pool.Dir, tempDir string) error {
+	ctx, cancel := context.WithTimeout(ctx, switchLimit)
+	defer cancel()
+	// The data of an unapplied indirect entry would be left behind in the old pool.
+	last, resume := g.Volume.PauseIndirectWrites()
+	defer resume()
+	if err := g.AwaitApplied(ctx, last); err != nil {
+		return fmt.Errorf("the replica does not apply its log: %w", err)
+	}
+	return sv.Exclusive(ctx, func() error {
+		if sv.destinationOf(g) != to.Name || sv.Pools.Named(to.Name) != to || g.Failure() != nil {
+			return status.MoveWaits("the replica or its pools have changed")
+		}
+		sv.Replicas.remove(g.ID)
+		g.Stop()
+		err := errors.Join(c.Finish(ctx), c.Close())
+		sv.closeReplica(g)
+		if id := volume.ID(g.ID); err == nil {
+			if err = discard(to, dir, id); err == nil {
+				err = moveDurably(dir, tempDir, datadir.VolumeDir(id))
+			}
+			if from, unavailable := g.Pool.Dir(); err == nil && unavailable == nil {
+				sv.logLeftover(from, datadir.VolumeDir(id), discard(g.Pool, from, id))
+			}
+		}
+		if err := sv.awaitLogWrites(g.ID); err != nil {
+			return err
+		}
+		sv.openVolumes()
+		return err
+	})
+}

@@ -1,0 +1,96 @@
+package placement
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"trinas/replica/cluster"
+	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/pool"
+	"trinas/replica/internal/status"
+	"trinas/replica/text"
+)
+
+// This file answers what the nodes' pools can take, according to their last reports.
+
+// poolsOn returns the pools of a node. A node up to release 0.4.0 reports none.
+func (p *Planner) poolsOn(id uint64) []status.PoolStatus {
+	if id == p.Self {
+		return p.Pools()
+	}
+	r, _ := p.Peers.Recent(id)
+	return r.Pools
+}
+
+// poolOn returns the pool that holds a node's replica of v.
+func (p *Planner) poolOn(id uint64, v *cluster.Volume) string {
+	r, _ := p.Peers.Recent(id)
+	if id == p.Self {
+		r.InPools = p.Supervisor.PoolsOfReplicas()
+	}
+	return cmp.Or(r.InPools[v.ID], pool.Default)
+}
+
+// checkPool returns an error unless a node has a pool, and can use it. Every node has the default pool.
+func (p *Planner) checkPool(id uint64, name string) error {
+	node := p.Cluster.NodeName(id)
+	switch ps, has := status.FindPool(p.poolsOn(id), name); {
+	case name == pool.Default:
+	case !p.canStore(id):
+		return fmt.Errorf("node %s is unreachable or runs without its data disk, so its pool %s is unknown: see trinas health", node, name)
+	case !has:
+		return fmt.Errorf("node %s has no pool %s: run trinas pool add %[2]s DIRECTORY there", node, name)
+	case ps.Unavailable != "":
+		return fmt.Errorf("pool %s on %s is unavailable: see trinas health", name, node)
+	}
+	return nil
+}
+
+// freeSpaceOn returns the free space of a node's pool beyond its reserve.
+func (p *Planner) freeSpaceOn(id uint64, name string) (bytes uint64, known bool) {
+	if ps, has := status.FindPool(p.poolsOn(id), name); has {
+		return ps.FreeBytes, true
+	}
+	r, ok := p.Peers.Recent(id)
+	return r.FreeBytes, ok && r.FreeBytes > 0 && name == pool.Default
+}
+
+// CheckPoolChange returns an error unless each replica of a volume can move to a pool on its node.
+func (p *Planner) CheckPoolChange(ctx context.Context, volumeName, poolName string) error {
+	if err := catalog.CheckName("pool", poolName); err != nil {
+		return err
+	}
+	s, v, err := p.Cluster.CurrentVolume(ctx, volumeName)
+	if err != nil || pool.Of(v) == poolName {
+		return err
+	}
+	p.Peers.GatherPatiently(ctx)
+	used := p.usedBytes(v.ID)
+	for _, id := range s.DataNodes(v.Replicas) {
+		if p.poolOn(id, v) == poolName && (p.canStore(id) || poolName == pool.Default) {
+			continue // this cancels a move
+		}
+		err := p.checkPool(id, poolName)
+		if ps, has := status.FindPool(p.poolsOn(id), poolName); has && err == nil {
+			err = CheckSpaceForMove(ps, p.Cluster.NodeName(id), used)
+		}
+		if err != nil {
+			return fmt.Errorf("volume %s cannot move to pool %s: %w", volumeName, poolName, err)
+		}
+	}
+	return nil
+}
+
+// keepFreePercent is the share of a pool that a move leaves free. With less, the pool's other volumes
+// might delete their trash and restore points (expiry.LowSpacePercent).
+const keepFreePercent = 15
+
+// CheckSpaceForMove returns an error unless a node's pool can take that many more bytes of a replica.
+func CheckSpaceForMove(ps status.PoolStatus, node string, needBytes uint64) error {
+	if need := needBytes + ps.TotalBytes/100*keepFreePercent; ps.FreeBytes < need {
+		return fmt.Errorf("pool %s on %s has %s free, and needs %s for the replica and to keep %d %% free: free space there, or enlarge it",
+			ps.Name, node, text.Bytes(ps.FreeBytes), text.Bytes(need), keepFreePercent)
+	}
+	return nil
+}

@@ -1,0 +1,100 @@
+// Package pool keeps the storage pools of a node: the directories in which its replicas lie.
+//
+// The data directory is the default pool. It also has the log and the identity, so its failure is the
+// node's. A named pool is on another disk, and fails alone: a guard turns its absence or a hang into
+// errors (guard.go), and the pool is attached again once its disk answers.
+//
+// The package must never write into a directory that lacks the pool's own subdirectory, because that
+// is the mount point of a missing disk. Floor 3.
+package pool
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"trinas/internal/setting"
+	"trinas/replica/cluster"
+	"trinas/replica/disk"
+	"trinas/replica/group"
+	"trinas/replica/internal/diskerrors"
+)
+
+// Default is the name of the pool in the data directory.
+const Default = setting.DefaultPool
+
+// Of returns the name of the pool in which a volume's replicas belong.
+func Of(v *cluster.Volume) string { return cmp.Or(v.Settings[setting.Pool], Default) }
+
+// Pool is one pool of this node.
+type Pool struct {
+	Name string
+	// Buffer is the memory for indirect writes, which the pool's replicas take turns with.
+	Buffer     group.Buffer
+	ReadErrors diskerrors.Counter
+	// NeedsSweep and NeedsPurge are set whenever the pool is attached. Package local then looks for the
+	// remains of former replicas, and deletes them.
+	NeedsSweep, NeedsPurge atomic.Bool
+
+	dir    atomic.Pointer[Dir]
+	ctx    context.Context // ends when the pool is removed, or the node closes
+	remove context.CancelFunc
+}
+
+// Dir is a pool's directory, from the time when it was attached until it fails.
+type Dir struct {
+	disk.FS
+	path  string // as the admin has given it
+	guard *guard // nil for the default pool
+}
+
+// OnFailure calls f in a new goroutine once the directory has failed, unless stop was called before.
+func (d *Dir) OnFailure(f func(error)) (stop func() bool) {
+	if d.guard == nil {
+		return func() bool { return true }
+	}
+	return context.AfterFunc(d.guard.ctx, func() { f(d.guard.failure()) })
+}
+
+// IsDefault reports whether this is the pool in the data directory.
+func (p *Pool) IsDefault() bool { return p.Name == Default }
+
+// Path returns the directory that the admin has named.
+func (p *Pool) Path() string { return p.dir.Load().path }
+
+// Dir returns the pool's directory. The error is an *Unavailable. It never blocks.
+func (p *Pool) Dir() (*Dir, error) {
+	d := p.dir.Load()
+	if d.guard != nil && d.guard.failure() != nil {
+		return nil, d.guard.failure()
+	}
+	return d, nil
+}
+
+// IsBusy reports whether a call to a named pool's disk is in flight.
+func (p *Pool) IsBusy() bool {
+	g := p.dir.Load().guard
+	return g != nil && g.inFlight.Load() > 0
+}
+
+func (p *Pool) attach(d *Dir) {
+	p.dir.Store(d)
+	p.NeedsSweep.Store(true)
+	p.NeedsPurge.Store(true)
+}
+
+// Unavailable is the error of a pool that cannot be used. It does not wrap its cause, which would be
+// mistaken for a missing file, a bad sector or a full disk.
+type Unavailable struct {
+	Pool  string
+	Cause string
+}
+
+func (e *Unavailable) Error() string {
+	return fmt.Sprintf("pool %s is unavailable: %s", e.Pool, e.Cause)
+}
+
+// IsUnavailable reports whether err is an *Unavailable, or wraps one.
+func IsUnavailable(err error) bool { return errors.As(err, new(*Unavailable)) }

@@ -1,0 +1,133 @@
+package status
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"trinas/internal/setting"
+	"trinas/replica/volume"
+)
+
+// PoolStatus describes one storage pool of a node.
+type PoolStatus struct {
+	Name string `json:"name"`
+	Path string `json:"path"`
+	// TotalBytes is the size of its file system, and FreeBytes its free space beyond the reserve. Both are
+	// 0 while it is unavailable.
+	TotalBytes uint64 `json:"total_bytes"`
+	FreeBytes  uint64 `json:"free_bytes"`
+	// Unavailable says why the pool cannot be used. Its replicas are then out of service.
+	Unavailable string `json:"unavailable,omitempty"`
+	// Lack says why its replicas accept no new data.
+	Lack string `json:"lack,omitempty"`
+	// ReadErrors is NodeStatus.ReadErrors for the pool's disk.
+	ReadErrors int `json:"read_errors,omitempty"`
+}
+
+// PoolMove describes a replica that is in another pool than its volume's.
+type PoolMove struct {
+	To         string `json:"to"`
+	DoneBytes  uint64 `json:"done_bytes"`
+	TotalBytes uint64 `json:"total_bytes"` // 0 before the copy has begun
+	// Waits says what the move waits for. Failure says why its last attempt has failed.
+	Waits   string `json:"waits,omitempty"`
+	Failure string `json:"failure,omitempty"`
+}
+
+// MoveWaits is the error of a move between pools that only has to wait.
+type MoveWaits string
+
+func (w MoveWaits) Error() string { return string(w) }
+
+// PoolList returns the content of Pools, or nil.
+func (n NodeStatus) PoolList() []PoolStatus {
+	if n.Pools == nil {
+		return nil
+	}
+	return *n.Pools
+}
+
+// Pool returns one of the node's pools. The name "" means the default pool.
+func (n NodeStatus) Pool(name string) (p PoolStatus, has bool) { return FindPool(n.PoolList(), name) }
+
+// FindPool returns the pool of that name. The name "" means the default pool.
+func FindPool(pools []PoolStatus, name string) (p PoolStatus, has bool) {
+	name = cmp.Or(name, setting.DefaultPool)
+	if i := slices.IndexFunc(pools, func(p PoolStatus) bool { return p.Name == name }); i >= 0 {
+		return pools[i], true
+	}
+	return p, false
+}
+
+// lackIn returns why the sender's replicas in a pool accept no new data. "" means the default pool.
+func (r *Report) lackIn(pool string) string {
+	if pool == "" {
+		return r.Lack // which older nodes report too
+	}
+	p, _ := FindPool(r.Pools, pool)
+	return p.Lack
+}
+
+// isFull reports whether the pool of a replica accepts no new data.
+func (st *Status) isFull(r ReplicaStatus) bool {
+	n := st.node(r.Node)
+	p, _ := n.Pool(r.Pool)
+	return r.Pool == "" && n.full || p.Lack != ""
+}
+
+// hasReadErrors reports whether the disk of a replica has had read errors.
+func (st *Status) hasReadErrors(r ReplicaStatus) bool {
+	n := st.node(r.Node)
+	p, _ := n.Pool(r.Pool)
+	return r.Pool == "" && n.ReadErrors > 0 || p.ReadErrors > 0
+}
+
+// isInUnavailablePool reports whether the pool of a replica is reported as unavailable.
+func (st *Status) isInUnavailablePool(r ReplicaStatus) bool {
+	p, _ := st.node(r.Node).Pool(r.Pool)
+	return p.Unavailable != ""
+}
+
+// NextToChangePool returns the node whose replica of a volume is the next to move to a pool, or "". Every
+// node derives the same order, so they move one at a time.
+func NextToChangePool(st *Status, id volume.ID, pool string) (node string) {
+	for _, r := range st.volume(id).Replicas {
+		if _, has := st.node(r.Node).Pool(pool); has && r.State != Failed && cmp.Or(r.Pool, setting.DefaultPool) != pool {
+			return r.Node
+		}
+	}
+	return ""
+}
+
+// addPools reports the problems of a node's named pools. Those of the default pool are the node's own.
+func (l *Problems) addPools(n *NodeStatus) {
+	for _, p := range n.PoolList() {
+		if p.Name == setting.DefaultPool {
+			continue
+		}
+		object := Object{Nodes: n.Name, Pool: p.Name}
+		refill := fmt.Sprintf("mount an empty one at %s and run trinas pool rebuild %s on %s", p.Path, p.Name, n.Name)
+		switch {
+		case p.Unavailable != "":
+			l.Add(Warning, "pool-failed", object, "repair or mount its disk; if that is lost, "+refill,
+				"pool %s on %s is unavailable, and its replicas are out of service: %s", p.Name, n.Name, p.Unavailable)
+		case p.Lack != "":
+			l.Add(Warning, "pool-full", object, "free space in that pool", "pool %s on %s accepts no new data: %s", p.Name, n.Name, p.Lack)
+		}
+		if p.ReadErrors > 0 {
+			l.Add(Warning, "disk-errors", object, "check it with smartctl, and run trinas verify VOLUME --repair for each of its volumes; "+
+				"to replace it, unmount it (umount --lazy), "+refill,
+				"the disk of pool %s on %s has read errors: %s since the agent started", p.Name, n.Name, unreadableSectors(p.ReadErrors))
+		}
+	}
+}
+
+// addPoolMove reports a replica whose move to another pool has failed.
+func (l *Problems) addPoolMove(v *VolumeStatus, r ReplicaStatus) {
+	if m := r.PoolMove; m != nil && m.Failure != "" {
+		l.Add(Warning, "pool-move-failed", Object{Nodes: r.Node, Volume: v.Name},
+			fmt.Sprintf("fix that cause, and it continues within a minute; or cancel it with trinas volume set %s --pool %s", v.Name, cmp.Or(r.Pool, setting.DefaultPool)),
+			"the replica of volume %s on %s cannot move to pool %s: %s", v.Name, r.Node, m.To, m.Failure)
+	}
+}

@@ -64,7 +64,7 @@ func (n *Node) createReplicaParts() {
 	})
 	n.space = diskspace.New(diskspace.Config{Env: n.env, Replicas: n.replicas, Pools: n.pools, WAL: n.wal,
 		ReserveBytes: n.opt.ReserveBytes, SegmentBytes: n.opt.SegmentBytes, TableBytes: n.opt.TableBytes})
-	n.supervisor = local.New(local.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, Pools: n.pools, WAL: n.wal,
+	n.supervisor = local.New(local.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, Pools: n.pools, WAL: n.wal, LogBytes: n.opt.LogBytes,
 		OpenGroup:      n.openGroup,
 		VolumeOptions:  n.volumeOptions,
 		FollowPeers:    n.followPeers,

@@ -218,6 +218,13 @@ func agentEvents() []Event {
 			Next:    "Check the disk under state_dir. The agent rewrites the copy when it starts with its data disk.",
 		},
 		{
+			Name: "log-pinned", ID: "afac83425df04b358ff739c90d9a6c1b", Level: slog.LevelWarn,
+			Text: "The write-ahead log grows beyond its limit",
+			Meaning: "A replica that is out of service needs its log entries. The node cannot move them aside, so it cannot " +
+				"free any later part of the log. It tries again every minute.",
+			Next: "Free space on the log's disk, or repair or rebuild that replica: trinas health has the commands.",
+		},
+		{
 			Name: "log-no-room", ID: "fea1758f2e2844aca67841fa5196f3e0", Level: slog.LevelWarn,
 			Text: "There is no free space for the write-ahead log",
 			Meaning: "This node accepts no writes until a checkpoint has freed a part of the log, or there is space. " +

@@ -154,6 +154,14 @@ func (v *Volume) open(s *Store, base disk.FS, opt Options) error {
 	var log *wal.Group
 	if s.log != nil {
 		log = s.log.Group(n)
+		parked, err := s.log.OpenParked(n)
+		if err != nil {
+			return fmt.Errorf("%w (--without-log reads the last checkpoint alone)", err)
+		}
+		if parked != nil {
+			defer parked.Close()
+			log = parked.Group(n)
+		}
 	}
 	// Without peers, the replay would give a checksum to whatever it finds around a partial write.
 	options := volume.Options{Rescue: v.suspect(opt.Log), Log: opt.Log, HasPeers: func() bool { return true }}

@@ -111,6 +111,8 @@ func untestedFileKinds() []fileKind {
 		{name: "new-segment", pattern: `log/new\.wal`, untested: "it is never read, and a start removes it"},
 		{name: "probe", pattern: `(VOL|cluster)/probe`, untested: "it is written before each time that it is read"},
 		{name: "ages", pattern: `ages\.json`, untested: "without it the trash only expires later, and package expiry tests its damage"},
+		{name: "temporary", pattern: `rebuild/ID\.ID\.temp/.+`, untested: "a start deletes it unread"},
+		{name: "parked-log", pattern: `log/parked/ID(\.new)?/.+`, untested: "it is a log like the node's, and its replica is out of service already"},
 		{name: "leaving", pattern: `VOL/leaving`, untested: "its replica is no longer part of the volume"},
 		{name: "removed", pattern: `removed\.json`, untested: "its node is no longer part of the cluster"},
 		{name: "unfinished", pattern: `unfinished`, untested: "its directory belongs to no node"},

@@ -30,6 +30,8 @@ import (
 // ErrClosed is passed to Done for an append to a closed log.
 var ErrClosed = errors.New("the write-ahead log is closed")
 
+const minSegmentBytes = 64 << 10
+
 // Options are a log's settings; a zero field takes its default.
 type Options struct {
 	// ID, unless it is 0, becomes the ID of a log without frames, and Open refuses a log with another
@@ -53,6 +55,8 @@ type Options struct {
 	// overwritten afterwards. Without OnLostTail, Open fails at an unreadable block, and at a last
 	// frame that is missing after a clean shutdown.
 	OnLostTail func(LostTail) error
+
+	failsWhenFull bool // a lack of space is final, instead of making the writer wait
 }
 
 func (o Options) withDefaults() (Options, error) {
@@ -61,7 +65,7 @@ func (o Options) withDefaults() (Options, error) {
 	o.QueueBytes = cmp.Or(o.QueueBytes, 32<<20)
 	o.SpareSegments = cmp.Or(o.SpareSegments, 1)
 	switch {
-	case o.SegmentBytes < 64<<10 || o.SegmentBytes > 2<<30 || o.SegmentBytes%disk.BlockBytes != 0:
+	case o.SegmentBytes < minSegmentBytes || o.SegmentBytes > 2<<30 || o.SegmentBytes%disk.BlockBytes != 0:
 		return o, fmt.Errorf("segment size of %d bytes: want a multiple of %d from 64 KiB to 2 GiB",
 			o.SegmentBytes, disk.BlockBytes)
 	case o.CacheBytes < 0 || o.SpareSegments < 0 || o.SpareSegments > 64:
@@ -87,6 +91,7 @@ type Log struct {
 	lastWrite    atomic.Int64  // nanoseconds that the last frame took
 	durableFrame atomic.Uint64 // the number of the last frame written since Open
 	metDamage    atomic.Bool   // see MetDamage
+	hasParked    atomic.Bool   // parkedDir may exist
 	opened       time.Time
 	done         chan struct{} // closed when the log has failed
 	stopped      chan struct{} // closed when the writer has returned
@@ -163,6 +168,7 @@ type item struct {
 	group           *Group
 	entries         []*raftpb.Entry
 	indirectEntries []IndirectEntry
+	copied          []ref // of entries that were read from another log, which are not cached
 	hard            hardState
 	index, term     uint64
 	bytes           int64 // cacheCost of entries

@@ -149,6 +149,7 @@ func (l *Log) openSegments() error {
 	if err := l.fs.SyncDir("."); err != nil {
 		return err
 	}
+	l.hasParked.Store(slices.Contains(names, parkedDir))
 	for _, name := range names {
 		num, ours := segmentNumber(name)
 		if !ours {

@@ -66,6 +66,9 @@ const spaceWait = time.Second
 // automatically once there is space. awaitSpace returns false if the log closes or fails. The
 // caller holds l.mu.
 func (l *Log) awaitSpace() bool {
+	if l.opt.failsWhenFull {
+		return false
+	}
 	l.mu.Unlock()
 	released := disk.DropBallast(l.fs)
 	l.mu.Lock()

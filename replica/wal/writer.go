@@ -194,6 +194,11 @@ func (it *item) record(n int) record {
 	if n < len(it.indirectEntries) && it.indirectEntries[n].Data != nil {
 		r.kind, r.data = kindIndirect, it.indirectEntries[n].encode(len(e.Data))
 	}
+	if it.copied != nil {
+		if r.entry = nil; it.copied[n].isIndirect() {
+			r.kind, r.data = kindIndirect, IndirectEntry{Data: e.Data, CRC: it.copied[n].crc}.encode(it.copied[n].size())
+		}
+	}
 	return r
 }
 

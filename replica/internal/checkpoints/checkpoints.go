@@ -95,7 +95,7 @@ func (s *scheduler) compactLog(ctx context.Context) {
 	if !tight && size <= min(idleLogBytes, limit/2) {
 		return
 	}
-	// Groups that are out of service are not listed. Their log stays until they are repaired or removed.
+	// Groups that are out of service are not listed. Package local parks their entries.
 	for g := range s.Replicas.In(s.pool) {
 		blocksSpace := tight && slices.Contains(s.WAL.Oldest(), g.ID)
 		if !compact(g, limit, full, blocksSpace) {

@@ -77,6 +77,9 @@ func (sv *Supervisor) openVolume(info cluster.Volume) error {
 	if err != nil {
 		return err
 	}
+	if err := sv.unparkLog(info.ID); err != nil {
+		return err
+	}
 	fsys := dir.Sub(datadir.VolumeDir(info.ID))
 	founders := info.Founders
 	if founders == nil {

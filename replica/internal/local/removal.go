@@ -99,6 +99,9 @@ func (sv *Supervisor) hasLog(id volume.ID) bool {
 
 // forgetLog removes a volume's state from the log, and returns once the removal is durable.
 func (sv *Supervisor) forgetLog(id volume.ID) error {
+	if err := sv.WAL.DropParked(uint64(id)); err != nil {
+		return err
+	}
 	gone := make(chan error, 1)
 	sv.WAL.Group(uint64(id)).Remove(func(err error) { gone <- err })
 	return <-gone

@@ -27,6 +27,7 @@ type Config struct {
 	Replicas *Table
 	Pools    *pool.Set
 	WAL      *wal.Log // nil on a witness and on a diskless node, which have no replicas
+	LogBytes int64    // the limit of the log
 
 	// OpenGroup opens the Raft member of r. If that member fails, the node calls ReportFailure.
 	OpenGroup func(r *Replica, id uint64, name string, sm group.StateMachine) (*group.Group, error)
@@ -61,7 +62,8 @@ type Supervisor struct {
 	round     checkpointRound
 	changed   chan struct{} // wakes Run (capacity 1)
 	failures  chan *Replica
-	exclusive chan func() // work for Run
+	exclusive chan func()   // work for Run
+	parkAfter time.Duration // no log entries are parked before, by the node's clock; only Run uses it
 
 	mu sync.RWMutex
 	// failed holds the groups whose local replica has failed or could not be opened.
@@ -144,6 +146,7 @@ func (sv *Supervisor) Run() {
 		select {
 		case <-retry.C:
 			sv.retryFailed()
+			sv.parkLogs()
 			sv.leaveRebuilds()
 		case <-sv.changed:
 			sv.FollowPeers()

@@ -71,11 +71,22 @@ func (c *Copy) Step(ctx context.Context) (missingBytes uint64, err error) {
 	return missingBytes, err
 }
 
+// MissingBytes returns about how many bytes are still missing. Any goroutine may call it.
+func (c *Copy) MissingBytes() uint64 {
+	bytes, _ := c.to.Missing()
+	return bytes
+}
+
 func (c *Copy) round(ctx context.Context, batchBytes uint64) (fetchedBytes uint64, err error) {
 	if !c.g.tryBeginObjectRead() {
 		return 0, ErrNotCopyable
 	}
 	defer c.g.endObjectRead()
+	if unfinished, err := c.g.Volume.Unfinished(); err != nil {
+		return 0, err
+	} else if unfinished {
+		return 0, ErrNotCopyable
+	}
 	if followed, err := c.followLog(ctx); err != nil {
 		return 0, err
 	} else if !followed {
@@ -183,8 +194,8 @@ func (c *Copy) answer(ctx context.Context, request []byte) ([]byte, error) {
 // Finish completes the copy after Group.Stop. When it returns nil, the copy is durable, and can be opened
 // with the replica's log in the place of the replica.
 func (c *Copy) Finish(ctx context.Context) error {
-	if unfinished, err := c.g.Volume.Unfinished(); unfinished || err != nil || c.g.Volume.HasIndirectWrites() {
-		return errors.Join(ErrNotCopyable, err)
+	if c.g.Volume.HasIndirectWrites() {
+		return ErrNotCopyable
 	}
 	goal, _ := c.g.sm.Applied()
 	for {
@@ -204,6 +215,7 @@ func (c *Copy) Finish(ctx context.Context) error {
 	if c.to.MarkConsistent(goal); !c.to.Consistent() {
 		return fmt.Errorf("the copy of %s has not reached entry %d", c.g.Name, goal)
 	}
+	c.to.CopyNote(c.g.Volume)
 	if _, err := c.to.Checkpoint(ctx); err != nil {
 		return err
 	}

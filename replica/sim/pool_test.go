@@ -115,7 +115,7 @@ func (c *poolCase) bulkStatus(node uint64) replica.VolumeStatus {
 	return st.Volumes[slices.IndexFunc(st.Volumes, func(v replica.VolumeStatus) bool { return v.ID == c.bulk })]
 }
 
-func (c *poolCase) hdd(node uint64) *poolDisk { return c.nodes[node-1].mounts.mounted[PoolPath("hdd")] }
+func (c *poolCase) hdd(node uint64) *poolDisk { return c.mountedAt(node, "hdd") }
 
 // usedBytes returns the space that is in use on a disk.
 func usedBytes(t testing.TB, d *disk.Mem) uint64 {
@@ -306,6 +306,9 @@ func TestPool_ReturnsTooLate(t *testing.T) {
 		c.mount(3, "hdd", d)
 		c.awaitProblems()
 		c.checkImage(3)
+		if fetched := c.bulkStats(3).ResyncBytes; fetched < poolImageBytes {
+			t.Errorf("the old replica is back without its votes: the resync has fetched only %d bytes", fetched)
+		}
 		c.eventually("the deleted volume is gone", func() bool { return !c.has(3, "hdd", gone.ID) })
 	})
 }

@@ -143,14 +143,10 @@ func TestPoolMove_PowerCut(t *testing.T) {
 // cutMove moves bulk on a single node, and cuts the power at the k-th rename or sync of a directory. It returns
 // false if the move has ended before.
 func (c *poolCase) cutMove(from, to string, k int64) (cut bool) {
-	configure := func(pool string) {
-		_, err := c.Node(1).Configure(c.t.Context(), "bulk", "pool", pool)
-		c.must(err)
-	}
-	configure(from)
+	c.moveAlone(from)
 	c.awaitMoved(from, to, 1)
 	time.Sleep(time.Second)
-	configure(to)
+	c.moveAlone(to)
 	var ops atomic.Int64
 	hook := func(op, name string, _, _ int64) error {
 		if (op == "rename" || op == "syncdir") && (strings.Contains(name, "rebuild") || strings.Contains(name, "volumes")) && ops.Add(1) == k {

@@ -15,6 +15,7 @@ import (
 type poolDisk struct {
 	*disk.Mem
 	trouble trouble
+	resets  int // guarded by mountPoints.mu
 }
 
 // mountPoints are the directories of a machine's pools.
@@ -42,6 +43,7 @@ func (c *Cluster) newPoolDisk(id uint64) *poolDisk {
 	defer m.mu.Unlock()
 	number := 100*int(id) + len(m.all)
 	d := &poolDisk{Mem: disk.NewMem(c.seed<<16 + uint64(number))}
+	c.nodes[id-1].trouble.set(func(t *trouble) { d.trouble.indirectWrite = t.indirectWrite })
 	d.OnOp(func(op, name string, off, n int64) error {
 		_, name, _ = strings.Cut(name, "/") // the pool's subdirectory, whose name is random
 		c.digest.add(number, time.Since(c.start), op, name, off, n)
@@ -64,6 +66,23 @@ func (c *Cluster) mount(id uint64, pool string, d *poolDisk) (before *poolDisk) 
 	return before
 }
 
+// mountedAt returns the disk at a pool's mount point, or nil.
+func (c *Cluster) mountedAt(id uint64, pool string) *poolDisk {
+	m := &c.nodes[id-1].mounts
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.mounted[PoolPath(pool)]
+}
+
+// resetDisk cuts the power of one disk of a running node. Its open files are useless afterwards.
+func (c *Cluster) resetDisk(id uint64, d *poolDisk) {
+	m := &c.nodes[id-1].mounts
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	d.Crash()
+	d.resets++
+}
+
 // disks returns all further disks that a machine has ever had.
 func (m *mountPoints) disks() []*poolDisk {
 	m.mu.Lock()
@@ -74,9 +93,13 @@ func (m *mountPoints) disks() []*poolDisk {
 // openPool returns replica.Options.OpenPool for one run of the node. An empty mount point is a directory
 // of the system disk.
 func (m *machine) openPool() func(path string) (disk.FS, error) {
-	system, ofRun := m.systemDisk.FS(), map[*poolDisk]disk.FS{}
+	type mount struct {
+		disk   *poolDisk
+		resets int
+	}
+	system, ofRun := m.systemDisk.FS(), map[mount]disk.FS{}
 	for _, d := range m.mounts.disks() {
-		ofRun[d] = d.FS() // a crash ends it
+		ofRun[mount{d, d.resets}] = d.FS() // a crash ends it
 	}
 	return func(path string) (disk.FS, error) {
 		if !strings.HasPrefix(path, PoolPath("")) {
@@ -90,10 +113,11 @@ func (m *machine) openPool() func(path string) (disk.FS, error) {
 			if d == nil {
 				return empty
 			}
-			if ofRun[d] == nil {
-				ofRun[d] = d.FS()
+			now := mount{d, d.resets}
+			if ofRun[now] == nil {
+				ofRun[now] = d.FS()
 			}
-			return ofRun[d]
+			return ofRun[now]
 		}}, empty.MkdirAll(".")
 	}
 }

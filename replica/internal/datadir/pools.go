@@ -35,3 +35,7 @@ func (id Identity) WithPools(pools []Pool) Identity {
 	}
 	return id
 }
+
+// ArrivingFile marks the directory of a replica as the copy of an unfinished move between pools. That is the
+// replica only if no pool has a checkpoint of it without this file.
+const ArrivingFile = "arriving"

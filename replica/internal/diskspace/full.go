@@ -17,6 +17,10 @@ func (p *Space) Watch() {
 	if err != nil {
 		return
 	}
+	if dir != p.lastDir { // it may be a new disk
+		p.lastDir = dir
+		p.ballast.Store(false)
+	}
 	was, is := p.lastShortage, p.Shortage()
 	p.lastShortage = is
 	switch {

@@ -15,7 +15,9 @@ type Space struct {
 	measured atomic.Pointer[measurement]
 	ballast  atomic.Bool // creating the ballast was tried since space became free
 
-	lastShortage string // only Watch uses it
+	// Only Watch uses these.
+	lastShortage string
+	lastDir      *pool.Dir
 }
 
 // measurement is one measurement of a pool's free space.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"slices"
 
@@ -24,6 +25,9 @@ import (
 //	                                                     the others are deleted
 //	none                       no                        it is created in the volume's pool
 //	none                       yes                       it waits for any unavailable pool, or is damaged
+//
+// The copy of a move has datadir.ArrivingFile, and does not count in that table. It becomes the replica only
+// if all pools are available, and none has another checkpoint.
 
 // PoolsOfReplicas returns the pool of each replica that is not in the default one.
 func (sv *Supervisor) PoolsOfReplicas() map[volume.ID]string {
@@ -37,12 +41,14 @@ func (sv *Supervisor) PoolsOfReplicas() map[volume.ID]string {
 // locate returns the pool in which to open the replica of v, and its directory.
 func (sv *Supervisor) locate(v *cluster.Volume) (*pool.Pool, *pool.Dir, error) {
 	name, err := sv.choosePool(v)
+	if name != "" {
+		sv.mu.Lock()
+		sv.poolOf[v.ID] = name
+		sv.mu.Unlock()
+	}
 	if err != nil {
 		return nil, nil, err
 	}
-	sv.mu.Lock()
-	sv.poolOf[v.ID] = name
-	sv.mu.Unlock()
 	p := sv.Pools.Named(name)
 	if p == nil {
 		return nil, nil, &pool.Unavailable{Pool: name, Cause: fmt.Sprintf("node %s does not have it: run trinas pool add %s DIRECTORY there", sv.Name, name)}
@@ -51,68 +57,123 @@ func (sv *Supervisor) locate(v *cluster.Volume) (*pool.Pool, *pool.Dir, error) {
 	return p, dir, err
 }
 
-// choosePool implements the table above.
+// choosePool implements the table above. It returns a name with an error if the replica waits for that pool.
 func (sv *Supervisor) choosePool(v *cluster.Volume) (string, error) {
 	wanted := pool.Of(v)
 	if len(sv.Pools.List()) == 1 && wanted == pool.Default {
 		return wanted, nil
 	}
-	holders, err := sv.holdersOf(v)
+	found, err := sv.search(v)
 	switch {
 	case err != nil:
 		return "", err
-	case len(holders) == 1:
-		return holders[0].Name, nil
-	case len(holders) > 1:
-		return sv.keepNewest(v, holders)
-	case !sv.hasLog(v.ID):
-		return wanted, nil
+	case len(found.holders) > 0:
+		newest, err := sv.keepNewest(v, found.holders)
+		if err != nil {
+			return "", err
+		}
+		return newest.Name, nil
+	case len(found.leaving) > 0 && len(found.unavailable) == 0 && sv.hasLog(v.ID):
+		return found.leaving[0].Name, nil // endRemoval finishes that
+	case len(found.arriving) > 0 && len(found.unavailable) == 0:
+		return sv.finishSwitch(v, found.arriving)
 	}
 	sv.mu.RLock()
 	likely := cmp.Or(sv.poolOf[v.ID], wanted)
 	sv.mu.RUnlock()
-	var unavailable []string
-	for _, p := range sv.Pools.List() {
-		if dir, err := p.Dir(); err != nil {
-			unavailable = append(unavailable, p.Name)
-		} else if !isMissing(dir, datadir.VolumeDir(v.ID)+"/"+leavingFile) {
-			return p.Name, nil // endRemoval finishes that
-		}
+	isNew := len(found.arriving) == 0 && !sv.hasLog(v.ID)
+	if isNew {
+		likely = wanted
 	}
-	if len(unavailable) == 0 || slices.Contains(unavailable, likely) {
+	// The error is that of the search, because a pool that has returned since must not be taken for empty.
+	switch i := slices.IndexFunc(found.unavailable, func(u *pool.Unavailable) bool { return u.Pool == likely }); {
+	case i >= 0:
+		return likely, found.unavailable[i]
+	case isNew || len(found.unavailable) == 0:
 		return likely, nil
 	}
-	return unavailable[0], nil
+	return found.unavailable[0].Pool, found.unavailable[0]
 }
 
-// holdersOf returns the available pools that have a checkpoint of v's replica. It deletes the copy of a
-// membership that has ended, because that replica's votes went with its log.
-func (sv *Supervisor) holdersOf(v *cluster.Volume) (holders []*pool.Pool, err error) {
+// searchResult says what the pools have of one replica.
+type searchResult struct {
+	holders     []*pool.Pool // have its checkpoint
+	arriving    []*pool.Pool // have the copy of a move
+	leaving     []*pool.Pool // have the remains of a removal
+	unavailable []*pool.Unavailable
+}
+
+// search looks for v's replica in all pools. It deletes the copy of a membership that has ended, because
+// that replica's votes went with its log.
+func (sv *Supervisor) search(v *cluster.Volume) (found searchResult, _ error) {
 	hasLeft := !sv.hasLog(v.ID) && (sv.IsRebuilding(v.ID) || slices.Contains(v.Joined, sv.Self) && !sv.HasLostState(uint64(v.ID)))
-	for p, dir := range sv.Pools.Available {
-		switch {
-		case isMissing(dir, datadir.VolumeDir(v.ID)+"/"+volume.CheckpointFile):
+	for _, p := range sv.Pools.List() {
+		var names []string
+		dir, err := p.Dir()
+		if err == nil {
+			names, err = dir.List(datadir.VolumeDir(v.ID))
+		}
+		switch unavailable, _ := errors.AsType[*pool.Unavailable](err); {
+		case unavailable != nil:
+			found.unavailable = append(found.unavailable, unavailable)
+		case err != nil && !errors.Is(err, fs.ErrNotExist):
+			// A disk that is failing must not keep the replicas in other pools from opening.
+			found.unavailable = append(found.unavailable, &pool.Unavailable{Pool: p.Name, Cause: err.Error()})
+		case !slices.Contains(names, volume.CheckpointFile):
+			if slices.Contains(names, leavingFile) {
+				found.leaving = append(found.leaving, p)
+			}
 		case hasLeft && !p.IsDefault():
-			err = errors.Join(err, discard(p, dir, v.ID))
+			if err := discard(p, dir, v.ID); err != nil {
+				return found, err
+			}
+		case slices.Contains(names, datadir.ArrivingFile):
+			found.arriving = append(found.arriving, p)
 		default:
-			holders = append(holders, p)
+			found.holders = append(found.holders, p)
 		}
 	}
-	return holders, err
+	return found, nil
 }
 
-// keepNewest chooses among the copies that a crash in a move, or a returning pool, has left.
-func (sv *Supervisor) keepNewest(v *cluster.Volume, holders []*pool.Pool) (string, error) {
+// finishSwitch makes the copy of an interrupted move the replica, and returns its pool.
+func (sv *Supervisor) finishSwitch(v *cluster.Volume, arriving []*pool.Pool) (string, error) {
+	newest, err := sv.keepNewest(v, arriving)
+	if err != nil {
+		return "", err
+	}
+	for _, p := range sv.Pools.List() {
+		dir, err := p.Dir()
+		if err == nil { // the old checkpoint must not come back after a power cut
+			err = dir.SyncDir(datadir.VolumeDir(v.ID))
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return "", err
+		}
+		p.NeedsSweep.Store(true)
+	}
+	dir, err := newest.Dir()
+	if err != nil {
+		return "", err
+	}
+	return newest.Name, dir.Remove(datadir.VolumeDir(v.ID) + "/" + datadir.ArrivingFile) // openVolume syncs that
+}
+
+// keepNewest chooses among the copies that a returning pool has left.
+func (sv *Supervisor) keepNewest(v *cluster.Volume, holders []*pool.Pool) (*pool.Pool, error) {
+	if len(holders) == 1 {
+		return holders[0], nil
+	}
 	log := sv.WAL.Group(uint64(v.ID))
 	first, err := log.FirstIndex()
 	last, err2 := log.LastIndex()
 	if err := errors.Join(err, err2); err != nil {
-		return "", err
+		return nil, err
 	}
 	indexes := map[*pool.Pool]uint64{}
 	for _, p := range holders {
 		if indexes[p], err = checkpointIndex(p, v.ID); err != nil {
-			return "", err
+			return nil, err
 		}
 	}
 	rank := func(p *pool.Pool) []uint64 {
@@ -123,7 +184,7 @@ func (sv *Supervisor) keepNewest(v *cluster.Volume, holders []*pool.Pool) (strin
 	for _, p := range holders {
 		p.NeedsSweep.Store(true) // that deletes the others, once this one is open
 	}
-	return newest.Name, nil
+	return newest, nil
 }
 
 func checkpointIndex(p *pool.Pool, id volume.ID) (uint64, error) {

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"sync"
 	"time"
 
 	"trinas/replica/disk"
 	"trinas/replica/group"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/env"
 	"trinas/replica/internal/pool"
 	"trinas/replica/internal/status"
 	"trinas/replica/volume"
@@ -21,8 +23,12 @@ import (
 //	step                                             after a crash
 //	1. copy it to a temporary directory              that is deleted, and the move begins again
 //	2. stop it, and copy what is left                the same
-//	3. rename the copy to the volume's directory     both copies are valid, and locate keeps the newer one
-//	4. discard the old directory, open the copy      the move is complete
+//	3. rename the copy to the volume's directory     the same, because the copy has datadir.ArrivingFile
+//	4. remove the old checkpoint                     locate takes step 5
+//	5. remove ArrivingFile, and open the copy        the move is complete
+//
+// Only one of the two may ever be opened with the log: each would lack the data of the other's indirect
+// writes. Step 4 decides, because the old copy cannot know of anything that happens in the other pool.
 
 const (
 	// switchWithin is how long the last changes may take to copy, for the switch to be tried.
@@ -157,9 +163,11 @@ func (sv *Supervisor) move(ctx context.Context, g *Replica, m *poolMove) error {
 	}
 	defer c.Close()
 	sv.Log.Info("a replica is moving to another pool", "event", "pool-move-begin", "volume", g.Name, "from", g.Pool.Name, "to", to.Name)
-	if err := sv.copyUntilReady(ctx, g, m, c); err != nil {
+	resume, err := sv.copyUntilReady(ctx, g, m, c)
+	if err != nil {
 		return err
 	}
+	defer resume()
 	if err := sv.switchTo(ctx, g, c, to, dir, m.tempDir); err != nil {
 		return err
 	}
@@ -170,6 +178,9 @@ func (sv *Supervisor) move(ctx context.Context, g *Replica, m *poolMove) error {
 
 func (sv *Supervisor) beginCopy(ctx context.Context, g *Replica, to *pool.Pool, fsys disk.FS) (*group.Copy, error) {
 	if err := volume.MakeEmpty(fsys, g.Volume.Info()); err != nil {
+		return nil, err
+	}
+	if err := disk.ReplaceFile(fsys, datadir.ArrivingFile, nil); err != nil {
 		return nil, err
 	}
 	options := sv.VolumeOptions(volume.ID(g.ID), to)
@@ -183,27 +194,37 @@ func (sv *Supervisor) beginCopy(ctx context.Context, g *Replica, to *pool.Pool, 
 }
 
 // copyUntilReady returns once the copy is complete and keeps up, the volume can do without the replica for
-// a moment, and this node has handed over its leadership.
-func (sv *Supervisor) copyUntilReady(ctx context.Context, g *Replica, m *poolMove, c *group.Copy) error {
-	for checked := sv.Clock(); ; {
+// a moment, and this node has handed over its leadership. Indirect writes are then paused until resume.
+func (sv *Supervisor) copyUntilReady(ctx context.Context, g *Replica, m *poolMove, c *group.Copy) (resume func(), err error) {
+	// The check runs beside the copy, because a step may wait for free space, and keeps a resync waiting.
+	ctx, abort := context.WithCancelCause(ctx)
+	var checking sync.WaitGroup
+	defer checking.Wait()
+	defer abort(nil)
+	checking.Go(func() {
+		env.Repeat(ctx, time.Second, func(context.Context) {
+			if _, _, err := sv.checkMove(g, m.To, c.MissingBytes()); err != nil {
+				abort(err)
+			}
+		})
+	})
+	for {
 		began := sv.Clock()
 		missing, err := c.Step(ctx)
-		if now := sv.Clock(); err == nil && now-checked >= time.Second {
-			_, _, err = sv.checkMove(g, m.To, missing)
-			checked = now
-		}
 		var waits error
 		switch {
-		case errors.Is(err, group.ErrNotCopyable) && sv.destinationOf(g) == m.To:
+		case ctx.Err() != nil:
+			return nil, context.Cause(ctx)
+		case errors.Is(err, group.ErrNotCopyable):
 			waits = err
 		case err != nil:
-			return err
+			return nil, err
 		case missing > 0:
 		case sv.Clock()-began > switchWithin:
 			waits = errors.New("the guests write faster than the new pool stores it")
 		default:
-			if waits = sv.leaveService(ctx, g); waits == nil {
-				return nil
+			if resume, waits = sv.leaveService(ctx, g); waits == nil {
+				return resume, nil
 			}
 		}
 		sv.noteProgress(g, m, missing, waits)
@@ -211,7 +232,7 @@ func (sv *Supervisor) copyUntilReady(ctx context.Context, g *Replica, m *poolMov
 			select {
 			case <-time.After(followEvery):
 			case <-ctx.Done():
-				return ctx.Err()
+				return nil, context.Cause(ctx)
 			}
 		}
 	}
@@ -226,26 +247,31 @@ func (sv *Supervisor) noteProgress(g *Replica, m *poolMove, missing uint64, wait
 	}
 }
 
-// leaveService prepares a replica for a short stop, or returns what prevents that.
-func (sv *Supervisor) leaveService(ctx context.Context, g *Replica) error {
+// leaveService prepares a replica for a short stop, or returns what prevents that. It pauses indirect
+// writes until resume, because the data of an unapplied one would be left behind in the old pool.
+func (sv *Supervisor) leaveService(ctx context.Context, g *Replica) (resume func(), err error) {
 	if err := sv.CheckStop(ctx, g); err != nil {
-		return err
+		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, switchLimit)
 	defer cancel()
-	return g.HandOver(ctx, 0)
+	last, resume := g.Volume.PauseIndirectWrites()
+	if err = g.AwaitApplied(ctx, last); err != nil {
+		err = errors.New("the replica is slow to apply its log")
+	} else if err = g.HandOver(ctx, 0); err == nil {
+		err = sv.CheckStop(ctx, g) // another node may have failed meanwhile
+	}
+	if err != nil {
+		resume()
+		return nil, err
+	}
+	return resume, nil
 }
 
-// switchTo takes steps 2 to 4. After an error the replica continues in its old pool.
+// switchTo takes steps 2 to 5. After an error before step 4, the replica continues in its old pool.
 func (sv *Supervisor) switchTo(ctx context.Context, g *Replica, c *group.Copy, to *pool.Pool, dir *pool.Dir, tempDir string) error {
 	ctx, cancel := context.WithTimeout(ctx, switchLimit)
 	defer cancel()
-	// The data of an unapplied indirect entry would be left behind in the old pool.
-	last, resume := g.Volume.PauseIndirectWrites()
-	defer resume()
-	if err := g.AwaitApplied(ctx, last); err != nil {
-		return fmt.Errorf("the replica does not apply its log: %w", err)
-	}
 	return sv.Exclusive(ctx, func() error {
 		if sv.destinationOf(g) != to.Name || sv.Pools.Named(to.Name) != to || g.Failure() != nil {
 			return status.MoveWaits("the replica or its pools have changed")
@@ -254,13 +280,12 @@ func (sv *Supervisor) switchTo(ctx context.Context, g *Replica, c *group.Copy, t
 		g.Stop()
 		err := errors.Join(c.Finish(ctx), c.Close())
 		sv.closeReplica(g)
-		if id := volume.ID(g.ID); err == nil {
-			if err = discard(to, dir, id); err == nil {
-				err = moveDurably(dir, tempDir, datadir.VolumeDir(id))
-			}
-			if from, unavailable := g.Pool.Dir(); err == nil && unavailable == nil {
-				sv.logLeftover(from, datadir.VolumeDir(id), discard(g.Pool, from, id))
-			}
+		if err == nil {
+			err = sv.replaceWithCopy(g, to, dir, tempDir)
+		}
+		if err != nil { // either pool may be left with a directory that is not the replica
+			to.NeedsSweep.Store(true)
+			g.Pool.NeedsSweep.Store(true)
 		}
 		if err := sv.awaitLogWrites(g.ID); err != nil {
 			return err
@@ -268,4 +293,28 @@ func (sv *Supervisor) switchTo(ctx context.Context, g *Replica, c *group.Copy, t
 		sv.openVolumes()
 		return err
 	})
+}
+
+// replaceWithCopy takes steps 3 to 5 for a closed replica.
+func (sv *Supervisor) replaceWithCopy(g *Replica, to *pool.Pool, dir *pool.Dir, tempDir string) error {
+	id := volume.ID(g.ID)
+	name := datadir.VolumeDir(id)
+	from, err := g.Pool.Dir()
+	if err != nil {
+		return err
+	}
+	if err := discard(to, dir, id); err != nil {
+		return err
+	}
+	if err := moveDurably(dir, tempDir, name); err != nil {
+		return err
+	}
+	if err := volume.Forget(from.Sub(name)); err != nil {
+		return err
+	}
+	if err := dir.Remove(name + "/" + datadir.ArrivingFile); err != nil { // openVolume syncs that
+		return err
+	}
+	sv.logLeftover(from, name, discard(g.Pool, from, id))
+	return nil
 }

@@ -5,6 +5,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/pool"
 	"trinas/replica/volume"
 )
 
@@ -45,12 +46,7 @@ func (sv *Supervisor) removeReplica(id volume.ID) error {
 	}
 	name := datadir.VolumeDir(id)
 	for _, dir := range sv.Pools.Available {
-		if _, err := dir.Stat(name); err == nil {
-			if err := disk.ReplaceFile(dir, name+"/"+leavingFile, nil); err != nil {
-				return err
-			}
-		}
-		if err := volume.Forget(dir.Sub(name)); err != nil {
+		if err := beginRemoval(dir, name); err != nil && !pool.IsUnavailable(err) {
 			return err
 		}
 	}
@@ -58,7 +54,7 @@ func (sv *Supervisor) removeReplica(id volume.ID) error {
 		return err
 	}
 	for p, dir := range sv.Pools.Available {
-		if err := discard(p, dir, id); err != nil {
+		if err := discard(p, dir, id); err != nil && !pool.IsUnavailable(err) {
 			return err
 		}
 	}
@@ -66,6 +62,16 @@ func (sv *Supervisor) removeReplica(id volume.ID) error {
 	defer sv.mu.Unlock()
 	delete(sv.poolOf, id)
 	return nil
+}
+
+// beginRemoval marks a replica's directory, if there is one, and removes its checkpoint.
+func beginRemoval(dir disk.FS, name string) error {
+	if _, err := dir.Stat(name); err == nil {
+		if err := disk.ReplaceFile(dir, name+"/"+leavingFile, nil); err != nil {
+			return err
+		}
+	}
+	return volume.Forget(dir.Sub(name))
 }
 
 // endRemoval finishes a removal that a crash interrupted, before a new replica is created in the

@@ -182,7 +182,7 @@ func (s *Set) commit(ctx context.Context, place datadir.Pool) error {
 	}
 	if p := s.Named(place.Name); p != nil {
 		p.dir.Swap(d).guard.fail(errors.New("it has a new directory"))
-		p.attach(d)
+		p.attached()
 	} else {
 		s.insert(s.newPool(place.Name, d))
 	}

@@ -79,8 +79,8 @@ func (p *Pool) IsBusy() bool {
 	return g != nil && g.inFlight.Load() > 0
 }
 
-func (p *Pool) attach(d *Dir) {
-	p.dir.Store(d)
+// attached is called whenever dir has changed.
+func (p *Pool) attached() {
 	p.NeedsSweep.Store(true)
 	p.NeedsPurge.Store(true)
 }

@@ -52,7 +52,8 @@ func New(c Config) *Set {
 func (s *Set) newPool(name string, d *Dir) *Pool {
 	p := &Pool{Name: name, Buffer: group.NewBuffer()}
 	p.ctx, p.remove = context.WithCancel(s.Context())
-	p.attach(d)
+	p.dir.Store(d)
+	p.attached()
 	return p
 }
 
@@ -136,7 +137,7 @@ func (s *Set) reattach(p *Pool) error {
 	if place, known := s.placeOf(p.Name); known && old.guard.failure() != nil && old.guard.inFlight.Load() == 0 {
 		// Replace may have given the pool another directory meanwhile.
 		if d := s.openDir(place); p.dir.CompareAndSwap(old, d) {
-			p.attach(d)
+			p.attached()
 		}
 	}
 	_, err := p.Dir()

@@ -1,0 +1,185 @@
+package sim
+
+import (
+	"bytes"
+	"context"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"trinas/replica"
+	"trinas/replica/volume"
+)
+
+// This file has the moves between pools that meet indirect writes or a fault. Most volumes have one replica,
+// so that no other node can make up for a mistake.
+
+// isReplicaDir reports whether a path on a disk is the directory of a replica, or of its copy in a move.
+func isReplicaDir(name string) bool {
+	return strings.HasSuffix(name, ".temp") || path.Base(path.Dir(name)) == "volumes"
+}
+
+// moveAlone sets the pool of bulk on a single node.
+func (c *poolCase) moveAlone(pool string) {
+	c.t.Helper()
+	_, err := c.Node(1).Configure(c.t.Context(), "bulk", "pool", pool)
+	c.must(err)
+}
+
+// extend writes the n-th MiB behind the image's slots, which is an indirect write.
+func (c *poolCase) extend(n int) {
+	if res, err := c.Do(1, c.bulk, writeOp(c.image, poolImageBytes+uint64(n)*mib, mibOf(n)), time.Minute); err != nil || res.Err != volume.OK {
+		c.t.Errorf("write MiB %d: errno %d, %v", n, res.Err, err)
+	}
+}
+
+func (c *poolCase) readExtension(count int) {
+	c.t.Helper()
+	for n := range count {
+		if res, err := c.Do(1, c.bulk, readOp(c.image, poolImageBytes+uint64(n)*mib, mib), mostWait); err != nil || !bytes.Equal(res.Data, mibOf(n)) {
+			c.t.Fatalf("MiB %d is not what was written: errno %d, %v", n, res.Err, err)
+		}
+	}
+}
+
+func (c *poolCase) bulkStats(node uint64) replica.VolumeStats {
+	all := c.Node(node).Stats().Volumes
+	return all[slices.IndexFunc(all, func(v replica.VolumeStats) bool { return v.Name == "bulk" })]
+}
+
+func (c *poolCase) requireIndirectWrites() {
+	c.t.Helper()
+	if c.bulkStats(1).DepositedBytes == 0 {
+		c.t.Fatal("no write was indirect")
+	}
+}
+
+// Goal: the indirect writes that are in flight at the switch reach the new pool, and survive a power cut
+// right after it.
+func TestPoolMove_UnderIndirectWrites(t *testing.T) {
+	t.Parallel()
+	withPools(t, 9, 1, func(t *testing.T, c *poolCase) {
+		c.slowApply(1, 300*time.Millisecond)
+		ctx, cancel := context.WithCancel(t.Context())
+		var writers sync.WaitGroup
+		var count atomic.Int64
+		for range 3 {
+			writers.Go(func() {
+				for ctx.Err() == nil && count.Load() < 30 {
+					c.extend(int(count.Add(1) - 1))
+				}
+			})
+		}
+		time.Sleep(time.Second)
+		c.requireIndirectWrites()
+		c.moveAlone(replica.DefaultPool)
+		c.awaitMoved(replica.DefaultPool, "hdd", 1)
+		cancel()
+		writers.Wait()
+		c.Crash(1)
+		c.slowApply(1, 0)
+		c.Start(1)
+		c.readExtension(int(count.Load()))
+	}, largeEntries)
+}
+
+// Goal: a copy whose switch has failed never takes the place of the replica, although its checkpoint is the
+// newer one. It lacks the indirect writes that came later. Method: its pool dies right after the rename.
+func TestPoolMove_AbandonedCopy(t *testing.T) {
+	t.Parallel()
+	withPools(t, 10, 1, func(t *testing.T, c *poolCase) {
+		c.moveAlone(replica.DefaultPool)
+		c.awaitMoved(replica.DefaultPool, "hdd", 1)
+		c.write(1, 0, 42)
+		var renamed atomic.Bool
+		c.hdd(1).OnOp(func(op, name string, _, _ int64) error {
+			if renamed.Load() {
+				return syscall.EIO
+			}
+			renamed.Store(op == "rename" && isReplicaDir(name))
+			return nil
+		})
+		c.moveAlone("hdd")
+		c.eventually("the pool has failed", func() bool { return slices.Contains(c.problems(1), "pool-failed") })
+		c.write(1, 1, 43)
+		time.Sleep(time.Second)
+		c.extend(0)
+		c.requireIndirectWrites()
+		c.Kill(1)
+		c.hdd(1).OnOp(nil)
+		c.Start(1)
+		c.readExtension(1)
+		c.awaitMoved("hdd", replica.DefaultPool, 1)
+		c.readExtension(1)
+		c.readImage(1)
+	}, largeEntries)
+}
+
+// Goal: a move whose new pool fills up while it takes the table ends, is reported, and frees its space.
+func TestPoolMove_PoolFillsUp(t *testing.T) {
+	t.Parallel()
+	withPools(t, 11, 1, func(t *testing.T, c *poolCase) {
+		c.moveAlone(replica.DefaultPool)
+		c.awaitMoved(replica.DefaultPool, "hdd", 1)
+		time.Sleep(time.Second)
+		d := c.hdd(1)
+		d.OnOp(func(_, name string, _, _ int64) error {
+			if strings.Contains(name, "/table.") {
+				d.FillUp()
+			}
+			return nil
+		})
+		c.moveAlone("hdd")
+		c.eventually("the move has failed", func() bool { return slices.Contains(c.problems(1), "pool-move-failed") })
+		d.OnOp(nil)
+		d.SetSpace(0)
+		c.awaitMoved("hdd", replica.DefaultPool, 1)
+		c.readImage(1)
+	})
+}
+
+// Goal: a replica takes the outcome of the last verification along.
+func TestPoolMove_KeepsVerification(t *testing.T) {
+	t.Parallel()
+	withPools(t, 12, 1, func(t *testing.T, c *poolCase) {
+		c.must(c.Node(1).Verify(t.Context(), "bulk", replica.VerifyRequest{}))
+		before := c.verified(c.bulk, replica.VerifyStatus{})
+		c.moveAlone(replica.DefaultPool)
+		c.awaitMoved(replica.DefaultPool, "hdd", 1)
+		c.Restart(1)
+		c.readImage(1)
+		time.Sleep(5 * time.Second)
+		if after := c.verifyStatus(c.bulk); after.Began == nil || !after.Began.Equal(*before.Began) {
+			t.Errorf("the last verification is %+v, and was %+v", after, before)
+		}
+	})
+}
+
+// Goal: a pool that hangs does not keep the space of a deleted volume in another pool, and its new disk gets
+// a ballast.
+func TestPool_HangsBesideDeletion(t *testing.T) {
+	t.Parallel()
+	withPools(t, 13, 3, func(t *testing.T, c *poolCase) {
+		time.Sleep(3 * time.Second)
+		old := c.hdd(3)
+		old.Stall()
+		defer old.Resume()
+		c.must(c.Node(1).DeleteVolume(t.Context(), "fast"))
+		time.Sleep(20 * time.Second)
+		if c.has(3, replica.DefaultPool, c.fast) {
+			t.Error("the deleted volume is still there")
+		}
+		c.mount(3, "hdd", c.newPoolDisk(3))
+		_, err := c.Node(3).RebuildPool(t.Context(), "hdd", "")
+		c.must(err)
+		c.awaitProblems()
+		if !slices.ContainsFunc(filesBelow(c.hdd(3).FS(), "."), func(name string) bool { return strings.HasSuffix(name, "/ballast") }) {
+			t.Error("the new disk has no ballast")
+		}
+	})
+}

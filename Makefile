@@ -28,6 +28,8 @@ SCRIPTS = $(filter-out $(UNCHECKED_SCRIPTS),$(shell find agent packaging plugin 
 VIRTUAL_TIME = replica/sim agent/internal/protect agent/internal/mirror
 WITH_AGENTS  = test/lab test/filesystems test/install
 PLAIN        = $(filter-out $(addprefix trinas/,$(VIRTUAL_TIME) $(WITH_AGENTS)),$(shell $(GO) list ./...))
+# Only these of them do more without -short.
+WITH_SLOW    = $(filter $(PLAIN),$(sort $(patsubst %/,trinas/%,$(dir $(shell grep -rlE --include='*.go' 'need\.LongRun|testing\.Short|test/seeds"' agent nfsgw packaging replica test)))))
 GO_TEST      = $(GO) test -count 1 -vet=off -timeout 25m
 
 # Debian packages by target.
@@ -144,8 +146,8 @@ test-all: ## make test, and all slower tests
 	$(MAKE) -j 1 mutants
 	$(MAKE) -j 1 shrink MUTANT=object-not-synced
 
-test-long: test-packages ## the Go tests in real time, with the slow ones
-	$(GO_TEST) $(PLAIN)
+test-long: test-packages ## the packages that have slow tests in real time, with those
+	$(GO_TEST) $(WITH_SLOW)
 
 test-agents: test-packages ## the tests with agents as processes; as root also the quick scenarios of e2e
 	$(GO_TEST) -p 1 $(WITH_AGENTS:%=./%)

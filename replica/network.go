@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"trinas/replica/internal/incarnation"
-	"trinas/replica/internal/link"
 	"trinas/replica/transport"
 )
 
@@ -77,26 +76,24 @@ func (net *network) sendNow(to uint64, ms []transport.Message) (dropped bool) {
 	return net.Network.Send(to, ms)
 }
 
-// The following methods implement link.LoadReporter. A Network need not have them.
+// The following methods implement link.LoadReporter. Only the real transport has ports and queues.
 
-func (net *network) PortBytes(addr string) (sent, received uint64, err error) {
-	if load, ok := net.Network.(link.LoadReporter); ok {
-		return load.PortBytes(addr)
+func (net *network) PortTo(addr string) (name string, sent, received uint64, err error) {
+	if _, ok := net.Network.(*transport.Transport); ok {
+		return transport.PortTo(addr)
 	}
-	return 0, 0, errors.ErrUnsupported
+	return "", 0, 0, errors.ErrUnsupported
 }
 
-func (net *network) SetQueueDelay(number int, delay time.Duration) {
-	if load, ok := net.Network.(link.LoadReporter); ok {
-		load.SetQueueDelay(number, delay)
+func (net *network) SetQueueDelayFor(node uint64, link int, delay time.Duration) {
+	if t, ok := net.Network.(*transport.Transport); ok {
+		t.SetQueueDelayFor(node, link, delay)
 	}
 }
 
-func (net *network) QueueDelayOf(node uint64, number int) time.Duration {
-	if load, ok := net.Network.(link.LoadReporter); ok {
-		return load.QueueDelayOf(node, number)
+func (net *network) QueueDelayOf(node uint64, link int) time.Duration {
+	if t, ok := net.Network.(*transport.Transport); ok {
+		return t.QueueDelayOf(node, link)
 	}
 	return 0
 }
-
-var _ link.LoadReporter = (*transport.Transport)(nil)

@@ -75,6 +75,7 @@ func TestFallback_Limit(t *testing.T) {
 func TestFallback_Probes(t *testing.T) {
 	one, two := startPair(t)
 	two.SetQueueDelay(1, 40*time.Millisecond)
+	two.SetQueueDelayFor(3, 1, time.Second) // which is not told to node 1
 	for link, want := range []time.Duration{0, 40 * time.Millisecond} {
 		if err := one.Probe(t.Context(), 2, link, two.addr(), 0); err != nil || one.QueueDelayOf(2, link) != want {
 			t.Errorf("link %d has a queue delay of %s, want %s: %v", link, one.QueueDelayOf(2, link), want, err)

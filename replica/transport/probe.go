@@ -41,6 +41,7 @@ type prober struct {
 	conn *conn      // nil: not connected
 
 	queueDelay atomic.Int64 // of the last answer
+	ownDelay   atomic.Int64 // see SetQueueDelayFor
 }
 
 // Probe sends padBytes of padding to a node at addr, and waits for an answer of that size. link is
@@ -85,9 +86,18 @@ func (t *Transport) Probe(ctx context.Context, node NodeID, link int, addr strin
 	return nil
 }
 
-// SetQueueDelay sets how long packets wait at this node's own port of a link. The answers to probes carry it.
-func (t *Transport) SetQueueDelay(link int, delay time.Duration) {
-	t.queueDelays[link].Store(int64(delay))
+// SetQueueDelayFor sets how long packets to a node wait at this node's own port of a link. The answers to that node's probes carry it.
+func (t *Transport) SetQueueDelayFor(node NodeID, link int, delay time.Duration) {
+	if p := t.peer(node); p != nil {
+		p.probes[link].ownDelay.Store(int64(delay))
+	}
+}
+
+func (t *Transport) queueDelayFor(node NodeID, link int) time.Duration {
+	if p := t.peer(node); p != nil {
+		return time.Duration(p.probes[link].ownDelay.Load())
+	}
+	return 0
 }
 
 // QueueDelayOf returns the queue delay with which a node has answered the last probe of a link.
@@ -98,21 +108,22 @@ func (t *Transport) QueueDelayOf(node NodeID, link int) time.Duration {
 	return 0
 }
 
-// PortBytes returns the counters of the network interface that leads to addr. They include the traffic of other programs.
-func (t *Transport) PortBytes(addr string) (sent, received uint64, err error) {
+// PortTo returns the name and the byte counters of the network interface on the route to addr, "IP:port". The counters include the traffic
+// of other programs.
+func PortTo(addr string) (name string, sent, received uint64, err error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
-		return 0, 0, err
+		return "", 0, 0, err
 	}
 	routes, err := netlink.RouteGet(to.Addr().AsSlice())
 	if err != nil || len(routes) == 0 {
-		return 0, 0, fmt.Errorf("find the route to %s: %w", addr, cmp.Or[error](err, unix.ENETUNREACH))
+		return "", 0, 0, fmt.Errorf("find the route to %s: %w", addr, cmp.Or[error](err, unix.ENETUNREACH))
 	}
 	port, err := netlink.LinkByIndex(routes[0].LinkIndex)
 	if err != nil || port.Attrs().Statistics == nil {
-		return 0, 0, fmt.Errorf("read the counters of the interface to %s: %w", addr, cmp.Or(err, errors.ErrUnsupported))
+		return "", 0, 0, fmt.Errorf("read the counters of the interface to %s: %w", addr, cmp.Or(err, errors.ErrUnsupported))
 	}
-	return port.Attrs().Statistics.TxBytes, port.Attrs().Statistics.RxBytes, nil
+	return port.Attrs().Name, port.Attrs().Statistics.TxBytes, port.Attrs().Statistics.RxBytes, nil
 }
 
 // answerProbes serves a probe lane until the connection is gone.
@@ -122,7 +133,7 @@ func (t *Transport) answerProbes(c *conn) error {
 	for {
 		padBytes, _, err := c.readProbe()
 		if err == nil {
-			err = c.writeProbe(max(padBytes, delayBytes), time.Duration(t.queueDelays[link].Load()))
+			err = c.writeProbe(max(padBytes, delayBytes), t.queueDelayFor(c.node, link))
 		}
 		if err != nil {
 			return err

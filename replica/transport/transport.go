@@ -170,20 +170,19 @@ func (e *RemoteError) Error() string {
 // Transport holds one node's connections to the other nodes of its cluster. Its methods may be
 // called concurrently.
 type Transport struct {
-	opt         Options
-	log         *slog.Logger
-	trust       atomic.Pointer[trust]
-	listener    net.Listener
-	pool        pool
-	ctx         context.Context // ends at Close
-	stop        context.CancelFunc
-	running     sync.WaitGroup
-	greeting    pendingHandshakes
-	instance    instance
-	fallbacks   fallbackLinks
-	queueDelays [MaxLinks]atomic.Int64 // see SetQueueDelay
-	ended       atomic.Bool            // the handler was told that this is a duplicate instance
-	joins       chan struct{}          // a slot per join being answered
+	opt       Options
+	log       *slog.Logger
+	trust     atomic.Pointer[trust]
+	listener  net.Listener
+	pool      pool
+	ctx       context.Context // ends at Close
+	stop      context.CancelFunc
+	running   sync.WaitGroup
+	greeting  pendingHandshakes
+	instance  instance
+	fallbacks fallbackLinks
+	ended     atomic.Bool   // the handler was told that this is a duplicate instance
+	joins     chan struct{} // a slot per join being answered
 
 	mu               sync.RWMutex
 	closed           bool

@@ -1,15 +1,17 @@
 package link
 
 import (
+	"iter"
 	"slices"
 	"time"
 )
 
 // Probes wait in the same queues as the traffic, so a busy link would look slow. A queue at a node's
-// own port delays its probes to all peers alike. A node's queue delay is therefore the shortest of its
-// current round trips. It counts only while the port carries more than a Slow link can: the queue of a
-// slow port is no excuse. Nodes tell each other their queue delays, and a probe is judged without the
-// time that both ends' queues explain.
+// own port delays its probes to all peers behind that port alike. A port's queue delay is therefore the
+// shortest of the current round trips through it. With a switch, all peers are behind one port. In a
+// mesh, each has its own. The delay counts only while the port carries more than a Slow link can: the
+// queue of a slow port is no excuse. A node tells each peer the delay of the port that leads there, and a
+// probe is judged without the time that both ends' queues explain.
 
 const (
 	// busyBytesPerSecond is the 20 Mbit/s below which a link is Slow.
@@ -29,15 +31,15 @@ const (
 
 // LoadReporter measures the ports, and carries the queue delays.
 type LoadReporter interface {
-	// PortBytes returns the counters of the network interface that leads to addr.
-	PortBytes(addr string) (sent, received uint64, err error)
-	// SetQueueDelay sets what this node tells others about one of its links.
-	SetQueueDelay(link int, delay time.Duration)
+	// PortTo returns the name and the counters of the network interface that leads to addr.
+	PortTo(addr string) (name string, sent, received uint64, err error)
+	// SetQueueDelayFor sets what this node tells another about one of their links.
+	SetQueueDelayFor(node uint64, link int, delay time.Duration)
 	// QueueDelayOf returns what a node has told in its last answer to a probe.
 	QueueDelayOf(node uint64, link int) time.Duration
 }
 
-// port is the load of this node's interface on one link.
+// port is the load of one network interface of this node.
 type port struct {
 	at             time.Duration // of the counters; 0: never
 	sent, received uint64
@@ -47,41 +49,74 @@ type port struct {
 // excusedDelay records the round trip of a small probe, and returns how much longer queues may make a
 // probe of that link.
 func (m *Monitor) excusedDelay(node uint64, p *peer, link int, roundTrip time.Duration) time.Duration {
-	own := m.shortestRoundTrip(p, link, roundTrip)
-	if own < leastQueueDelay || !m.isBusy(link, p.Addresses[link]) {
-		own = 0
+	var own time.Duration
+	// The fast peers look up their ports too: they show that the queue is not at this end.
+	if m.noteRoundTrip(p, link, roundTrip) >= leastQueueDelay {
+		own = m.queueDelay(p, link)
 	}
-	m.Net.SetQueueDelay(link, own)
+	m.Net.SetQueueDelayFor(node, link, own)
 	return queueRoundTrips * min(own+m.Net.QueueDelayOf(node, link), mostQueueDelay)
 }
 
-func (m *Monitor) shortestRoundTrip(p *peer, link int, latest time.Duration) time.Duration {
+// noteRoundTrip records a round trip, and returns the longest current one of all peers on that link.
+func (m *Monitor) noteRoundTrip(p *peer, link int, latest time.Duration) (longest time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	p.links[link].roundTrips = keepLast(roundTripSamples, p.links[link].roundTrips, latest)
-	shortest := mostQueueDelay
-	for _, other := range m.peers {
-		if link < len(other.links) && len(other.links[link].roundTrips) > 0 {
-			sorted := slices.Sorted(slices.Values(other.links[link].roundTrips))
-			shortest = min(shortest, sorted[len(sorted)/2])
+	for _, roundTrip := range m.roundTrips(link) {
+		longest = max(longest, roundTrip)
+	}
+	return longest
+}
+
+// roundTrips yields each peer's link of that number, with its median round trip. The caller holds m.mu.
+func (m *Monitor) roundTrips(link int) iter.Seq2[*history, time.Duration] {
+	return func(yield func(*history, time.Duration) bool) {
+		for _, p := range m.peers {
+			if link >= len(p.links) || len(p.links[link].roundTrips) == 0 {
+				continue
+			}
+			sorted := slices.Sorted(slices.Values(p.links[link].roundTrips))
+			if !yield(p.links[link], sorted[len(sorted)/2]) {
+				return
+			}
 		}
+	}
+}
+
+// queueDelay returns the queue delay of the port that leads to a peer, or 0 unless that port is busy.
+// The route may change at any time, so it is looked up each time.
+func (m *Monitor) queueDelay(p *peer, link int) time.Duration {
+	name, sent, received, err := m.Net.PortTo(p.Addresses[link])
+	if err != nil {
+		return 0
+	}
+	now := m.Clock()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	p.links[link].port, m.ports[name] = name, m.ports[name].next(now, sent, received)
+	shortest := mostQueueDelay
+	for h, roundTrip := range m.roundTrips(link) {
+		if h.port == name {
+			shortest = min(shortest, roundTrip)
+		}
+	}
+	if shortest < leastQueueDelay || !m.ports[name].busy {
+		return 0
 	}
 	return shortest
 }
 
-// isBusy reports whether the port that leads to addr carries more than a Slow link can.
-func (m *Monitor) isBusy(link int, addr string) bool {
-	sent, received, err := m.Net.PortBytes(addr)
-	now := m.Clock()
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	last := m.ports[link]
-	if span := now - last.at; err == nil && span >= leastRateTime {
-		// The counters restart if the route has changed.
-		bytes := max(sent-min(sent, last.sent), received-min(received, last.received))
-		m.ports[link] = port{now, sent, received, last.at != 0 && span <= mostRateTime && float64(bytes) >= busyBytesPerSecond*span.Seconds()}
+// next returns the port's load after a reading of its counters. It is busy if it carries more than a
+// Slow link can.
+func (p port) next(now time.Duration, sent, received uint64) port {
+	span := now - p.at
+	if span < leastRateTime {
+		return p
 	}
-	return err == nil && m.ports[link].busy
+	// The counters restart if the interface is created again.
+	bytes := max(sent-min(sent, p.sent), received-min(received, p.received))
+	return port{now, sent, received, p.at != 0 && span <= mostRateTime && float64(bytes) >= busyBytesPerSecond*span.Seconds()}
 }
 
 // withoutQueues returns a round as it would have been without its excused delay. No probe becomes

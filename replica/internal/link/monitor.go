@@ -61,7 +61,7 @@ type Monitor struct {
 
 	mu     sync.RWMutex
 	peers  map[uint64]*peer
-	ports  map[int]port // by link
+	ports  map[string]port // by the interface's name
 	closed bool
 }
 
@@ -78,7 +78,7 @@ type peer struct {
 
 // NewMonitor makes a Monitor without peers.
 func NewMonitor(c Config) *Monitor {
-	return &Monitor{Config: c, peers: map[uint64]*peer{}, ports: map[int]port{}}
+	return &Monitor{Config: c, peers: map[uint64]*peer{}, ports: map[string]port{}}
 }
 
 // SetPeers names the nodes that answer probes. What is known of a node is forgotten when its addresses change.

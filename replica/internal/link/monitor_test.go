@@ -75,13 +75,13 @@ func (n *twoLinks) Use(_ uint64, addr string) {
 	n.used = slices.Compact(append(n.used, addr))
 }
 
-func (n *twoLinks) PortBytes(string) (sent, received uint64, err error) {
+func (n *twoLinks) PortTo(addr string) (name string, sent, received uint64, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return uint64(n.Clock().Seconds() * float64(n.bytesPerSecond)), 0, nil
+	return addr, uint64(n.Clock().Seconds() * float64(n.bytesPerSecond)), 0, nil
 }
 
-func (n *twoLinks) SetQueueDelay(link int, delay time.Duration) {
+func (n *twoLinks) SetQueueDelayFor(_ uint64, link int, delay time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if link == 0 {

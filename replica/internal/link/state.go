@@ -68,6 +68,7 @@ type history struct {
 	small, large []time.Duration
 	rounds       []time.Duration // the slower probe of each
 	roundTrips   []time.Duration // of small probes; only these include the excused delay
+	port         string          // the interface that has last led there (load.go)
 }
 
 func (h *history) note(r round) {

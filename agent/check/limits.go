@@ -49,7 +49,16 @@ func (h Host) measure(s Subject) (m sizing.Machine, ok bool) {
 		}
 	}
 	address := cmp.Or(s.Address, s.Config.Peer.Advertise, s.Config.Peer.Listen)
-	return sizing.Host{Root: h.Root}.Measure(s.Config.DataDir, replica.LogDir, address, s.AgentPID), true
+	return sizing.Host{Root: h.Root}.Measure(s.Config.DataDir, replica.LogDir, address, s.AgentPID, dataAddresses(s.Peers)...), true
+}
+
+func dataAddresses(members []replica.Member) (addresses []string) {
+	for _, m := range members {
+		if !m.Witness {
+			addresses = append(addresses, m.Address)
+		}
+	}
+	return addresses
 }
 
 // limitsOn returns the limits of the running agent, or else those that it would start with.

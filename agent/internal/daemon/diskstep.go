@@ -91,7 +91,7 @@ func (d *daemon) openOffline(giveUp func() error) error {
 		err  error
 	}
 	result, err := onDisk(d, giveUp, func() (o opened) {
-		o.node, o.err = replica.OpenOffline(d.replicaOptions(d.deriveLimits(d.knownAddress())))
+		o.node, o.err = replica.OpenOffline(d.replicaOptions(d.deriveLimits(d.knownAddress(), d.knownPeers()...)))
 		return o
 	}, func(o opened) {
 		if o.node != nil {

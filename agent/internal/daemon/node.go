@@ -67,9 +67,9 @@ func (d *daemon) replicaOptions(limits config.Limits) replica.Options {
 
 // deriveLimits returns the limits for a node with the given address, and records them for the
 // status. The data directory must be mounted.
-func (d *daemon) deriveLimits(address string) config.Limits {
+func (d *daemon) deriveLimits(address string, peers ...string) config.Limits {
 	dir, _ := d.ownDir()
-	machine := sizing.Host{Root: "/"}.Measure(dir, replica.LogDir, address, os.Getpid())
+	machine := sizing.Host{Root: "/"}.Measure(dir, replica.LogDir, address, os.Getpid(), peers...)
 	limits := machine.Limits(d.config)
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -90,6 +90,17 @@ func (d *daemon) knownAddress() string {
 		}
 	}
 	return ""
+}
+
+// knownPeers returns the addresses of the other data nodes, before this node is opened.
+func (d *daemon) knownPeers() (addresses []string) {
+	membership, _ := replica.Inspect(d.files) // as in knownAddress
+	for _, m := range membership.Members {
+		if m.ID != membership.ID && !m.Witness {
+			addresses = append(addresses, m.Address)
+		}
+	}
+	return addresses
 }
 
 // openObjects is how many files of volumes may be kept open, each with up to three descriptors: half of what the agent may have, the other half

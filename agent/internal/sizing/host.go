@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -14,6 +13,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/replica/disk"
+	"trinas/replica/transport"
 )
 
 // Host reads the properties of a machine.
@@ -22,12 +22,13 @@ type Host struct {
 }
 
 // Measure describes the machine for an agent. logDir is relative to dataDir, address is the node's
-// "IP:port" or "", and pid is the agent's process or 0. It blocks if a file system hangs.
-func (h Host) Measure(dataDir, logDir, address string, pid int) Machine {
+// "IP:port" or "", pid is the agent's process or 0, and peers are the addresses of the other data
+// nodes, if they are known. It blocks if a file system hangs.
+func (h Host) Measure(dataDir, logDir, address string, pid int, peers ...string) Machine {
 	return Machine{
 		Memory: h.Memory(), GroupMemory: h.GroupMemory(pid),
 		Data: spaceOf(dataDir), Log: spaceOf(filepath.Join(dataDir, logDir)),
-		LinkSpeed: h.linkSpeed(interfaceOf(address), maxInterfaceDepth),
+		LinkSpeed: h.speedTo(address, peers),
 	}
 }
 
@@ -98,23 +99,19 @@ func spaceOf(dir string) disk.Space {
 	}
 }
 
-// interfaceOf returns the name of the network interface that has the IP address of "IP:port", or
-// "" if there is none.
-func interfaceOf(address string) string {
-	own, err := netip.ParseAddrPort(address)
-	if err != nil {
-		return ""
-	}
-	interfaces, _ := net.Interfaces()
-	for _, i := range interfaces {
-		addrs, _ := i.Addrs()
-		for _, a := range addrs {
-			if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().Unmap() == own.Addr().Unmap() {
-				return i.Name
-			}
+// speedTo returns the speed of the slowest card on the routes to the other data nodes. In a mesh, the
+// node's address is on several cards, or on none. That address decides only if the routes show no speed.
+func (h Host) speedTo(address string, peers []string) (speed config.Size) {
+	for _, peer := range peers {
+		if name, _, _, err := transport.PortTo(peer); err == nil {
+			speed = lower(speed, h.linkSpeed(name, maxInterfaceDepth))
 		}
 	}
-	return ""
+	if own, err := netip.ParseAddrPort(address); err == nil && speed == 0 {
+		card, _ := config.InterfaceOf(own.Addr().String())
+		return h.linkSpeed(card.Name, maxInterfaceDepth)
+	}
+	return speed
 }
 
 // maxInterfaceDepth bounds the stack of bridges, VLANs and bonds above a network card.

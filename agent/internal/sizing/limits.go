@@ -17,7 +17,7 @@ type Machine struct {
 	Memory      config.Size // without swap
 	GroupMemory config.Size // the lowest limit of the agent's control group and its ancestors
 	Data, Log   disk.Space  // the file systems of the data directory and of the log
-	LinkSpeed   config.Size // bytes per second of the card that has the node's address
+	LinkSpeed   config.Size // bytes per second of the slowest card that leads to another data node
 }
 
 // RebootLog is the log.limit at which a node catches up from the log after five minutes of 5,000

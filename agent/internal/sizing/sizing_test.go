@@ -163,3 +163,11 @@ func TestHost_Measure(t *testing.T) {
 		t.Errorf("%+v", m)
 	}
 }
+
+// Goal: the route to a peer gives the speed if the node's address is on no card, as in a mesh.
+func TestHost_SpeedOfRoute(t *testing.T) {
+	h := fakeHost(t, map[string]string{"sys/class/net/lo/device": "", "sys/class/net/lo/speed": "8"})
+	if alone, routed := h.speedTo("192.0.2.77:7370", nil), h.speedTo("192.0.2.77:7370", []string{"127.0.0.2:7370", "invalid"}); alone != 0 || routed != 1e6 {
+		t.Errorf("%d bytes per second without peers, and %d with them", alone, routed)
+	}
+}

@@ -61,6 +61,9 @@ func (h Host) inheritedNetwork(r Request, p *Plan) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	if network.IsSingleIP() { // the member's address as ip(8) prints it in a routed mesh; no other node is in it
+		return "", nil
+	}
 	key, fixed := h.fixedAddress()
 	_, inside := config.AddressIn(network)
 	if key != "" {

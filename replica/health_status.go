@@ -9,6 +9,7 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/internal/eviction"
 	"trinas/replica/internal/lastquorum"
+	"trinas/replica/internal/placement"
 	"trinas/replica/internal/status"
 )
 
@@ -75,6 +76,7 @@ func (n *Node) status(fresh map[uint64]status.Report) Status {
 		out.Cluster.SplitWinner = name(n.links.SplitWinner(dataNodes[0].ID, dataNodes[1].ID))
 	}
 	status.Judge(&out, &view)
+	placement.AdviseMoves(&out, n.opt.ReplaceAfter)
 	return out
 }
 

@@ -33,6 +33,7 @@ type adviceScenario struct {
 
 var adviceScenarios = []adviceScenario{
 	{"members", []string{"no-cluster", "no-redundancy", "node-unreachable", "node-removed"}, adviseOnMembers},
+	{"spare node", []string{"node-diskless", "node-unreachable"}, adviseOnSpareNode},
 	{"disks", []string{"node-diskless", "replica-failed", "replica-damaged", "file-damaged"}, adviseOnDisks},
 	{"space", []string{"volume-near-quota", "volume-full", "writes-refused", "bad-blocks"}, adviseOnSpace},
 	{"protection", []string{"exception-unused", "guest-unprotected", "guest-not-mirrored", "mirror-paused"}, adviseOnProtection},

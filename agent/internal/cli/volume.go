@@ -23,7 +23,7 @@ func (c *cli) volumeCommand() *cobra.Command {
 		Args: cobra.NoArgs,
 		RunE: help,
 	}
-	cmd.AddCommand(c.volumeCreate(), c.volumeList(), c.volumeShow(), c.volumeDelete(), c.volumePrimary(), c.volumeMove(), c.volumeReplicas(), c.volumeRetry(), c.volumeRebuild(),
+	cmd.AddCommand(c.volumeCreate(), c.volumeList(), c.volumeShow(), c.volumeDelete(), c.volumePrimary(), c.volumeMove(), c.volumeRebalance(), c.volumeReplicas(), c.volumeRetry(), c.volumeRebuild(),
 		c.volumeSet(setting.Table()), c.volumeAllow(), c.volumeDeny())
 	return cmd
 }

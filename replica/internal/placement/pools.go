@@ -86,9 +86,14 @@ func (p *Planner) CheckPoolChange(ctx context.Context, volumeName, poolName stri
 // might delete their trash and restore points (expiry.LowSpacePercent).
 const keepFreePercent = 15
 
+// spaceForMove returns the free space that a pool needs to take a replica of that size.
+func spaceForMove(ps status.PoolStatus, bytes uint64) uint64 {
+	return bytes + ps.TotalBytes/100*keepFreePercent
+}
+
 // CheckSpaceForMove returns an error unless a node's pool can take that many more bytes of a replica.
 func CheckSpaceForMove(ps status.PoolStatus, node string, needBytes uint64) error {
-	if need := needBytes + ps.TotalBytes/100*keepFreePercent; ps.FreeBytes < need {
+	if need := spaceForMove(ps, needBytes); ps.FreeBytes < need {
 		return fmt.Errorf("pool %s on %s has %s free, and needs %s for the replica and to keep %d %% free: free space there, or enlarge it",
 			ps.Name, node, text.Bytes(ps.FreeBytes), text.Bytes(need), keepFreePercent)
 	}

@@ -42,6 +42,22 @@ func (n *Node) RemovePool(ctx context.Context, name string) error {
 	return n.supervisor.RemovePool(ctx, name)
 }
 
+// CheckRebuildPool returns the path of a named pool, or an error unless the pool is unavailable. It never
+// blocks.
+func (n *Node) CheckRebuildPool(name string) (path string, err error) {
+	return n.pools.CheckReplace(name)
+}
+
+// HangingPool returns an unavailable pool whose disk has yet to answer a call, or "". Close waits for that.
+func (n *Node) HangingPool() string {
+	for _, p := range n.pools.List() {
+		if _, err := p.Dir(); err != nil && p.IsBusy() {
+			return p.Name
+		}
+	}
+	return ""
+}
+
 // RebuildPool gives an unavailable pool a new, empty disk at path, or at its old path if that is "". It
 // returns the volumes whose replicas are then rebuilt from the other nodes, as by RebuildReplica. The old
 // disk is not used again. It is refused if that disk may have the only current copy of a volume.

@@ -18,8 +18,8 @@ type LoopProgress struct {
 const LogVital = "log"
 
 // Vitals returns the progress of the log and of every group. The log is busy while it has data to
-// write. A group is always busy, because it must process ticks (Options.Heartbeat). Vitals never
-// blocks.
+// write. A group is busy, because it must process ticks (Options.Heartbeat), unless it may be waiting
+// for the disk of a named pool. Vitals never blocks.
 func (n *Node) Vitals() []LoopProgress {
 	if n.wal == nil {
 		return nil
@@ -31,7 +31,8 @@ func (n *Node) Vitals() []LoopProgress {
 		if g.Volume != nil {
 			name = "volume " + g.Name
 		}
-		out = append(out, LoopProgress{Name: name, Steps: g.Steps(), Busy: true})
+		// A restart cannot help a loop that waits for a named pool's disk, and would stop the other pools.
+		out = append(out, LoopProgress{Name: name, Steps: g.Steps(), Busy: !g.Pool.IsBusy()})
 	}
 	return out
 }

@@ -93,12 +93,8 @@ func (s *Set) Replace(ctx context.Context, name, path string, giveUp func() erro
 		return err
 	}
 	defer unlock()
-	p, err := s.find(name)
-	if err != nil {
+	if _, err := s.CheckReplace(name); err != nil {
 		return err
-	}
-	if _, err := p.Dir(); err == nil {
-		return fmt.Errorf("pool %s on node %s is in service: to replace its disk, unmount that (umount --lazy %s), and mount an empty one", name, s.Name, p.Path())
 	}
 	old, _ := s.placeOf(name)
 	if path == "" {
@@ -120,6 +116,18 @@ func (s *Set) Replace(ctx context.Context, name, path string, giveUp func() erro
 		s.Log.Info("a pool has a new disk", "event", "pool-replaced", "pool", name, "path", path)
 	}
 	return err
+}
+
+// CheckReplace returns the path of a named pool, or an error unless the pool is unavailable.
+func (s *Set) CheckReplace(name string) (path string, err error) {
+	p, err := s.find(name)
+	if err != nil {
+		return "", err
+	}
+	if _, err := p.Dir(); err == nil {
+		return "", fmt.Errorf("pool %s on node %s is in service: to replace its disk, unmount that (umount --lazy %s), and mount an empty one", name, s.Name, p.Path())
+	}
+	return p.Path(), nil
 }
 
 // find returns a named pool.

@@ -25,6 +25,18 @@ func (c Client) Directory(path string, create bool) error {
 	return err
 }
 
+// Pool makes the directory of a pool usable for this process. It changes nothing unless that holds a pool.
+func (c Client) Pool(path string) error {
+	_, err := c.ask(request{Do: "pool", Path: filepath.Clean(path)})
+	return err
+}
+
+// NewPool is Directory for the directory that an admin has named for a pool.
+func (c Client) NewPool(path string, create bool) error {
+	_, err := c.ask(request{Do: "new-pool", Path: filepath.Clean(path), Create: create})
+	return err
+}
+
 // Listen opens one of the sockets that trinas.toml names.
 func (c Client) Listen(path string) (net.Listener, error) {
 	socket, err := c.ask(request{Do: "listen", Path: path})

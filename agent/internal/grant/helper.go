@@ -20,7 +20,8 @@ import (
 
 // One connection carries one request and its reply, as JSON.
 type request struct {
-	// Do is "directory", or "listen" for a socket that trinas.toml puts outside the runtime directory.
+	// Do is "directory", "pool", "new-pool", or "listen" for a socket that trinas.toml puts outside the
+	// runtime directory.
 	Do     string `json:"do"`
 	Path   string `json:"path"`
 	Create bool   `json:"create,omitempty"`
@@ -53,7 +54,7 @@ type Helper struct {
 
 // Serve returns when the socket is closed.
 func (h *Helper) Serve(socket net.Listener) error {
-	turns := make(chan struct{}, maxRequests)
+	turns, poolTurns := make(chan struct{}, maxRequests), make(chan struct{}, maxPoolRequests)
 	for {
 		turns <- struct{}{}
 		conn, err := socket.Accept()
@@ -61,14 +62,26 @@ func (h *Helper) Serve(socket net.Listener) error {
 			return fmt.Errorf("accept a request of the agent: %w", err)
 		}
 		go func() {
-			defer func() { <-turns }()
+			turn := turns
+			defer func() { <-turn }()
 			defer conn.Close()
-			h.answer(conn.(*net.UnixConn))
+			h.answer(conn.(*net.UnixConn), func() bool {
+				select {
+				case poolTurns <- struct{}{}:
+					<-turns
+					turn = poolTurns
+					return true
+				default:
+					return false
+				}
+			})
 		}()
 	}
 }
 
-func (h *Helper) answer(conn *net.UnixConn) {
+// answer serves one connection. A request for a pool first exchanges its turn with takePoolTurn, so that
+// pools whose disks hang cannot keep the data directory waiting.
+func (h *Helper) answer(conn *net.UnixConn, takePoolTurn func() bool) {
 	var r request
 	_ = conn.SetReadDeadline(time.Now().Add(messageTimeout))
 	pid, err := peerOf(conn)
@@ -77,7 +90,12 @@ func (h *Helper) answer(conn *net.UnixConn) {
 	}
 	var a reply
 	var rights []byte
-	socket, err := h.carryOut(r, func(dir *os.File) error { return makeWritable(pid, dir) })
+	var socket *os.File
+	if r.isForPool() && !takePoolTurn() {
+		err = errors.New("too many requests for pools hang: see journalctl -k, and unmount the disk that does not answer (umount --lazy)")
+	} else {
+		socket, err = h.carryOut(r, func(dir *os.File) error { return makeWritable(pid, dir) })
+	}
 	if err != nil {
 		a.Error = fmt.Sprintf("%.2000s", err)
 	} else if socket != nil {
@@ -109,6 +127,8 @@ func (h *Helper) carryOut(r request, expose func(*os.File) error) (socket *os.Fi
 		return nil, err
 	case r.Do == "directory":
 		return nil, h.giveDirectory(p, r, expose)
+	case r.isForPool():
+		return nil, h.givePool(p, r, expose)
 	case r.Do == "listen" && r.Path != "" && (r.Path == p.Config.Control.Socket || r.Path == p.Config.NBD.Socket):
 		return listen(p.root+r.Path, p.User)
 	}
@@ -124,15 +144,17 @@ func (h *Helper) giveDirectory(p Policy, r request, expose func(*os.File) error)
 		return err
 	}
 	defer dir.Close()
-	return p.eachTree(dir, func(t *transfer, dir *os.File) error {
-		if isReadOnly(dir) {
-			return errors.New("its file system is read-only: see journalctl -k for errors of the disk")
-		}
-		if err := h.transfer(t, dir, p.root); err != nil {
-			return err
-		}
-		return expose(dir)
-	})
+	return p.eachTree(dir, func(t *transfer, dir *os.File) error { return h.give(t, dir, p.root, expose) })
+}
+
+func (h *Helper) give(t *transfer, dir *os.File, root string, expose func(*os.File) error) error {
+	if isReadOnly(dir) {
+		return errors.New("its file system is read-only: see journalctl -k for errors of the disk")
+	}
+	if err := h.transfer(t, dir, root); err != nil {
+		return err
+	}
+	return expose(dir)
 }
 
 // transfer returns once the agent can use the files. Guests wait for that, but not for the sync.

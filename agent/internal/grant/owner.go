@@ -1,7 +1,7 @@
-// Package grant gives the agent its data directory. The agent runs as an unprivileged user in a
-// read-only sandbox, while the directory can be anywhere, can be mounted at any time, and belongs to
-// root after an upgrade or on a new disk. So a helper that runs as root (trinas-data.service) changes
-// its owner, and makes it writable in the agent's sandbox.
+// Package grant gives the agent its data directory and its pools. The agent runs as an unprivileged
+// user in a read-only sandbox, while such a directory can be anywhere, can be mounted at any time, and
+// belongs to root after an upgrade or on a new disk. So a helper that runs as root
+// (trinas-data.service) changes its owner, and makes it writable in the agent's sandbox.
 //
 // It must never trust a path from the agent, or follow a link that the agent may have made.
 //

@@ -20,7 +20,7 @@ import (
 //
 //   - a directory that root has named in trinas.toml,
 //   - one that is the user's already, for example because root has given it to trinas init,
-//   - one that holds a node, or
+//   - one that holds a node or a pool, or
 //   - an empty or new one that nothing else can be meant for: outside the system's directories, and
 //     either a mount point or with "trinas" in its name.
 type Policy struct {
@@ -41,8 +41,8 @@ func systemDirs() []string {
 // open returns a directory that the user may get. Its name has no symbolic links. With create, a missing
 // one is made in an existing parent.
 func (p Policy) open(path string, create bool) (*os.File, error) {
-	if !filepath.IsAbs(path) || filepath.Clean(path) != path {
-		return nil, fmt.Errorf("%q is not a plain absolute path: choose another", path)
+	if err := checkPlain(path); err != nil {
+		return nil, err
 	}
 	dir, err := openDir(p.root + path)
 	if errors.Is(err, fs.ErrNotExist) && create {
@@ -56,6 +56,13 @@ func (p Policy) open(path string, create bool) (*os.File, error) {
 		return nil, err
 	}
 	return dir, nil
+}
+
+func checkPlain(path string) error {
+	if !filepath.IsAbs(path) || filepath.Clean(path) != path {
+		return fmt.Errorf("%q is not a plain absolute path: choose another", path)
+	}
+	return nil
 }
 
 // openDir does not follow the links in /proc, which lead into containers.

@@ -133,13 +133,15 @@ type Agent interface {
 //	    mounts and tests of points, imports that continue
 //	12  exports that skip bad blocks, a node's rebuild that protects the last current copy
 //	13  a volume's settings by their keys
-const Level = 13
+//	14  pools
+const Level = 14
 
 const (
 	oldestLevel = 3 // the lowest level that a request may name
 	pluginLevel = 4 // what the storage plugin needs of every node's agent
 
 	skipBadBlocksLevel = 12 // what ExportRequest.SkipBadBlocks needs
+	poolsLevel         = 14
 )
 
 // Headers of requests and answers.
@@ -240,6 +242,7 @@ type volumeRequest struct {
 	Name     string `json:"name"`
 	Replicas int    `json:"replicas"` // 0: the default
 	NoTrash  bool   `json:"no_trash,omitempty"`
+	Pool     string `json:"pool,omitempty"`
 }
 
 // RebuildTopic is the topic of a RebuildRequest to the agent of another node.

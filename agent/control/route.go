@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"strconv"
 	"strings"
 
 	"trinas/replica/text"
@@ -101,6 +102,16 @@ func (rt route[In, Out]) newRequest(ctx context.Context, in In, query url.Values
 func (rt route[In, Out]) call(ctx context.Context, c *Client, in In, names ...string) (out Out, err error) {
 	req, err := rt.newRequest(ctx, in, nil, names)
 	if err == nil {
+		err = c.do(req, &out)
+	}
+	return out, err
+}
+
+// callAtLevel is call for a request that needs a level. An older agent refuses it, and names the remedy.
+func (rt route[In, Out]) callAtLevel(ctx context.Context, c *Client, level int, in In, names ...string) (out Out, err error) {
+	req, err := rt.newRequest(ctx, in, nil, names)
+	if err == nil {
+		req.Header.Set(LevelHeader, strconv.Itoa(level))
 		err = c.do(req, &out)
 	}
 	return out, err

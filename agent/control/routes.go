@@ -41,6 +41,13 @@ const (
 	postAsk       route[json.RawMessage, json.RawMessage] = "POST /v1/nodes/{name}/ask/{topic}"
 )
 
+// This node's pools.
+const (
+	postPool        route[PoolDir, Pool] = "POST /v1/pools/{name}"
+	deletePool      route[none, none]    = "DELETE /v1/pools/{name}"
+	postRebuildPool route[PoolDir, Pool] = "POST /v1/pools/{name}/rebuild"
+)
+
 // Volumes.
 const (
 	getVolumes   route[none, []replica.VolumeStatus]        = "GET /v1/volumes"

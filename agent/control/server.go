@@ -164,6 +164,7 @@ func (s *Server) routes() http.Handler {
 	mux := http.NewServeMux()
 	s.agentRoutes(mux)
 	s.nodeRoutes(mux)
+	s.poolRoutes(mux)
 	s.volumeRoutes(mux)
 	s.settingRoutes(mux)
 	s.imageRoutes(mux)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"maps"
 	"net/http"
 	"time"
 
@@ -80,7 +81,7 @@ func (s *Server) volumeRoutes(mux *http.ServeMux) {
 // createWithTrash creates a volume, and turns its trash on. A node that is too old can prevent only
 // the latter, which the status then shows.
 func (s *Server) createWithTrash(ctx context.Context, c Cluster, req volumeRequest) (replica.VolumeStatus, error) {
-	v, err := c.CreateVolume(ctx, req.Name, req.Replicas)
+	v, err := createVolume(ctx, c, req)
 	if err != nil || req.NoTrash {
 		return v, err
 	}
@@ -88,7 +89,9 @@ func (s *Server) createWithTrash(ctx context.Context, c Cluster, req volumeReque
 		s.log.Warn("a new volume has no trash", "event", "trash-off", "volume", req.Name, "cause", err)
 	} else {
 		v.TrashSec = int64(replica.DefaultTrashTime / time.Second)
-		v.Settings = setting.Visible(map[string]string{setting.Trash: replica.DefaultTrashTime.String()})
+		shown := setting.Visible(map[string]string{setting.Trash: replica.DefaultTrashTime.String()})
+		maps.Copy(shown, v.Settings)
+		v.Settings = shown
 	}
 	return v, nil
 }

@@ -36,6 +36,7 @@ var adviceScenarios = []adviceScenario{
 	{"spare node", []string{"node-diskless", "node-unreachable"}, adviseOnSpareNode},
 	{"disks", []string{"node-diskless", "replica-failed", "replica-damaged", "file-damaged"}, adviseOnDisks},
 	{"space", []string{"volume-near-quota", "volume-full", "writes-refused", "bad-blocks"}, adviseOnSpace},
+	{"pools", []string{"pool-failed", "pool-move-failed"}, adviseOnPools},
 	{"protection", []string{"exception-unused", "guest-unprotected", "guest-not-mirrored", "mirror-paused"}, adviseOnProtection},
 	{"restore tests", []string{"test-failed", "guest-untested", "test-copy-left"}, adviseOnRestoreTests},
 }
@@ -83,6 +84,10 @@ type adviceNode struct {
 func (a *admin) newNode(site map[string]*adviceNode, name string) *adviceNode {
 	c := agenttest.Config(a.t)
 	agenttest.MoveToMemory(a.t, &c)
+	return a.newNodeWith(site, name, c)
+}
+
+func (a *admin) newNodeWith(site map[string]*adviceNode, name string, c config.Config) *adviceNode {
 	n := &adviceNode{&mirrorSite{t: a.t, proxmox: a.t.TempDir()}, a, site}
 	c.Node.Name, c.StateDir, c.Log.StuckAfter = name, filepath.Join(n.proxmox, "state"), config.Duration(2*time.Second)
 	n.Config, site[name] = c, n

@@ -76,8 +76,8 @@ func (c *cli) addCommands(root *cobra.Command) {
 		root.AddCommand(commands...)
 	}
 	group("setup", "Set up the cluster:",
-		c.initCommand(), c.joinCommand(), c.tokenCommand(), c.nodeCommand(), c.keysCommand(), c.checkCommand(),
-		c.haCommand(), c.agentCommand())
+		c.initCommand(), c.joinCommand(), c.tokenCommand(), c.nodeCommand(), c.poolCommand(), c.keysCommand(),
+		c.checkCommand(), c.haCommand(), c.agentCommand())
 	group("volumes", "Manage volumes and their files:",
 		c.volumeCommand(), c.imageCommand(), c.lsCommand(), c.dfCommand())
 	group("protect", "Protect and restore guests:",

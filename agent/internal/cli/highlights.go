@@ -20,6 +20,8 @@ func highlightsOf(commandPath string) []term.Highlight {
 		return verdicts()
 	case "volume list", "volume show", "node list":
 		return states()
+	case "pool list":
+		return term.Levels(`  @  `, "available", "full", "unavailable")
 	case "mirror status":
 		return term.Levels(`  @(?:,|$)`, "current", "overdue|paused", "")
 	case "check":

@@ -31,17 +31,24 @@ func (c *cli) volumeCommand() *cobra.Command {
 func (c *cli) volumeCreate() *cobra.Command {
 	var replicas int
 	var noTrash bool
+	var pool string
 	cmd := &cobra.Command{
 		Use:   "create NAME",
 		Short: "Create an empty volume, exported as /NAME",
 		Example: `  trinas volume create vms
+  trinas volume create bulk --pool hdd
   trinas volume create scratch --replicas 1`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client := c.client()
 			create := client.CreateVolume
-			if noTrash {
+			switch {
+			case pool != "":
+				create = func(ctx context.Context, name string, replicas int) (replica.VolumeStatus, error) {
+					return client.CreateVolumeIn(ctx, name, replicas, pool, noTrash)
+				}
+			case noTrash:
 				create = client.CreateVolumeWithoutTrash
 			}
 			v, err := create(cmd.Context(), args[0], replicas)
@@ -56,12 +63,17 @@ func (c *cli) volumeCreate() *cobra.Command {
 	}
 	cmd.Flags().IntVar(&replicas, "replicas", 0, "`number` of replicas: 1, 3 or 5, or 2 with a witness (default: 3 or 2; in a smaller cluster 1, growing as nodes join)")
 	cmd.Flags().BoolVar(&noTrash, "no-trash", false, "do not keep removed disks for three days")
+	cmd.Flags().StringVar(&pool, "pool", "", "the `pool` that stores the replicas (default: the data directory)")
+	_ = cmd.RegisterFlagCompletionFunc("pool", c.completePool) // the flag exists
 	return cmd
 }
 
 // createdText is what trinas volume create --replicas N says.
 func createdText(v replica.VolumeStatus, replicas int) string {
 	text := fmt.Sprintf("Volume %s is created and exported as /%s on every node.\n", v.Name, v.Name)
+	if pool := v.Settings[setting.Pool]; pool != "" {
+		text += fmt.Sprintf("Its replicas are in pool %s.\n", pool)
+	}
 	if len(v.Replicas) == 1 {
 		text += fmt.Sprintf("Only %s keeps it: if that is lost, so is the volume.", v.Replicas[0].Node)
 		if replicas == 0 {
@@ -197,7 +209,7 @@ The replica leaves the volume and joins again empty. The volume stays in service
 loses another node meanwhile. The command is refused while too few of the other replicas are
 UpToDate.
 
-The old copy is kept in the directory "rebuild" of the data directory until the new one is complete.
+The old copy is kept in the directory "rebuild" of its pool until the new one is complete.
 If there is no space for both, --discard deletes the old one first.
 
 If NODE is lost during the rebuild, "trinas status" reports a missing replica. Run this command for

@@ -18,10 +18,10 @@ import (
 // volumeSet has a flag for the quota, and one for each row.
 func (c *cli) volumeSet(rows []setting.Row) *cobra.Command {
 	var quota string
-	var force bool
+	var force, wait bool
 	cmd := &cobra.Command{
 		Use:   "set VOLUME",
-		Short: "Change a volume's settings, such as its quota and its trash",
+		Short: "Change a volume's settings, such as its quota, its trash and its pool",
 		Long: `--quota limits the used space of VOLUME, including its snapshots, so that it cannot fill the disks
 that it shares with other volumes. Proxmox and NFS clients see the quota as the volume's size,
 unless the disks have less to offer. A quota reserves no space. At its quota, a volume behaves as if
@@ -31,10 +31,14 @@ machines that write some are paused.
 --trash sets how long removed disks can be restored. See "trinas trash".
 
 All nodes must be running and upgraded when either is first used in a cluster. No node can go back
-to a version without it afterwards.`,
+to a version without it afterwards.
+
+--pool moves the replicas to another pool of their nodes, one at a time, while the guests run. The
+move continues if you interrupt the command. To cancel it, set the former pool. See "trinas pool".`,
 		Example: `  trinas volume set backup --quota 500G
   trinas volume set backup --quota none
-  trinas volume set vms --trash 3d`,
+  trinas volume set vms --trash 3d
+  trinas volume set backup --pool hdd`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -56,18 +60,26 @@ to a version without it afterwards.`,
 					return err
 				}
 			}
+			if set.pool != "" {
+				return c.followPoolMove(cmd.Context(), set, wait)
+			}
 			return c.print(term.Result{Value: set.result, Text: func() string { return set.words }}) // the agent has accepted the name
 		},
 	}
 	cmd.Flags().StringVar(&quota, "quota", "", "the `size` that the volume may use, such as 500G, or none")
 	cmd.Flags().BoolVar(&force, "force", false, "set the quota even if the volume already uses more")
+	cmd.Flags().BoolVar(&wait, "wait", true, "wait for the end of a move to another pool, and show progress")
 	offer := func(flag string, values ...string) {
 		_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
 	}
 	offer("quota", "none")
 	for _, row := range rows {
 		cmd.Flags().String(row.Key, "", row.Help)
-		offer(row.Key, append(slices.Clone(row.Examples), row.Default)...)
+		if row.Key == setting.Pool {
+			_ = cmd.RegisterFlagCompletionFunc(row.Key, c.completePool)
+		} else {
+			offer(row.Key, append(slices.Clone(row.Examples), row.Default)...)
+		}
 	}
 	return cmd
 }
@@ -97,6 +109,7 @@ type volumeSetter struct {
 	volume string
 	result map[string]any
 	words  string
+	pool   string // to which the volume moves, or ""
 }
 
 func (s *volumeSetter) quota(ctx context.Context, value string, force bool) error {
@@ -121,6 +134,10 @@ func (s *volumeSetter) setting(ctx context.Context, change settingChange) error 
 		return err
 	}
 	s.result[change.key] = shown
+	if change.key == setting.Pool {
+		s.pool = shown
+		return nil
+	}
 	s.words += fmt.Sprintf("The setting %s of volume %s is now %s.\n", change.key, s.volume, text.Line(shown))
 	return nil
 }

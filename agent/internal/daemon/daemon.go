@@ -83,6 +83,8 @@ type daemon struct {
 	entering sync.Mutex
 	founded  bool // by Init; set before member has the services
 
+	changingPool sync.Mutex // held while a pool gets a directory; never waited for
+
 	growth atomic.Pointer[space.History] // set once the node serves guests
 
 	mu           sync.Mutex
@@ -108,9 +110,13 @@ var _ interface {
 	control.FileAgent
 	control.ProtectingAgent
 	control.MirroringAgent
+	control.PoolAgent
 } = (*daemon)(nil)
 
-var _ control.ActivationLister = (*imageusers.Node)(nil)
+var _ interface {
+	control.ActivationLister
+	control.PoolCluster
+} = (*imageusers.Node)(nil)
 
 // newDaemon returns the first run of a process.
 func newDaemon(o Options) *daemon {

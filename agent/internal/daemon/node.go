@@ -30,6 +30,8 @@ func (d *daemon) replicaOptions(limits config.Limits) replica.Options {
 		Name:               name,
 		Disk:               d.files,
 		StateDisk:          d.stateDisk(),
+		OpenPool:           d.openPool,
+		PoolStuckAfter:     time.Duration(c.Log.StuckAfter),
 		Listen:             c.Peer.Listen,
 		LogBytes:           limits.LogBytes,
 		LogAll:             !c.Log.LargeOnce,
@@ -252,7 +254,7 @@ func (d *daemon) stopNode(ctx context.Context) error {
 		return nil
 	case <-ctx.Done():
 		d.hung = true
-		return fmt.Errorf("the node did not stop within %s: the disk under the data directory hangs; "+
-			"what was acknowledged is safe, the log is replayed at the next start", stopTimeout)
+		return fmt.Errorf("the node did not stop within %s: %s; "+
+			"what was acknowledged is safe, the log is replayed at the next start", stopTimeout, whyCloseHangs(node))
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"trinas/replica/disk"
 )
 
-// revocable is the data directory as one run sees it. An abandoned run continues when its disk answers
+// revocable is the data directory or a pool as one run sees it. An abandoned run continues when its disk answers
 // at last, and another disk may be mounted at the same path by then. So once revoked is set, the run
 // can change nothing by a path.
 type revocable struct {

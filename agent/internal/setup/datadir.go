@@ -108,9 +108,8 @@ func (h Host) grant(dir string, create bool) error {
 	return h.Grant(dir, create)
 }
 
-// checkNewDir returns why dir cannot become the data directory. It may be missing, but not its
-// parent, which could be a disk that is not mounted.
-func (h Host) checkNewDir(dir string) error {
+// checkPath returns why the agent cannot keep data at a path, whatever is there.
+func (h Host) checkPath(dir string) error {
 	if !filepath.IsAbs(dir) || !utf8.ValidString(dir) || strings.ContainsFunc(dir, unicode.IsControl) {
 		return errors.New("it must be an absolute path in UTF-8, without control characters: choose another")
 	}
@@ -118,6 +117,15 @@ func (h Host) checkNewDir(dir string) error {
 		return fmt.Errorf("it is on %s: choose a disk of this node", m.Type)
 	}
 	if err := checkSandbox(dir); err != nil && h.ConfigFile == config.Path {
+		return err
+	}
+	return nil
+}
+
+// checkNewDir returns why dir cannot become the data directory or a pool. It may be missing, but not its
+// parent, which could be a disk that is not mounted.
+func (h Host) checkNewDir(dir string) error {
+	if err := h.checkPath(dir); err != nil {
 		return err
 	}
 	info, err := os.Stat(dir)

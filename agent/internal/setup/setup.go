@@ -1,5 +1,5 @@
 // Package setup chooses the data directory and the address of a new node, describes and judges that
-// choice, and moves a stopped node to another data directory.
+// choice and that of a pool's directory, and moves a stopped node to another data directory.
 //
 // It must never edit the admin's configuration file, and never let an inherited data directory fall
 // onto the root file system.

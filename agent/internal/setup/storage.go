@@ -12,6 +12,18 @@ import (
 
 // storage describes the disk that holds dir, or would hold it. Unknown facts stay empty.
 func (h Host) storage(dir string) control.Storage {
+	s := h.diskOf(dir)
+	if filesystem.Remote(s.FileSystem) {
+		return s
+	}
+	if space, err := disk.OS(dir).Space(); err == nil {
+		s.FreeBytes, s.TotalBytes = space.FreeBytes, space.TotalBytes
+	}
+	return s
+}
+
+// diskOf is storage without the space.
+func (h Host) diskOf(dir string) control.Storage {
 	s := control.Storage{DataDir: dir}
 	m, ok := h.Machine.MountOf(dir)
 	if ok {
@@ -22,12 +34,6 @@ func (h Host) storage(dir string) control.Storage {
 		if s.OnRoot = m.Dir == "/" || m.Source == root.Source && m.Type == root.Type && !inMemory(m.Type); s.OnRoot {
 			s.Mount = "/"
 		}
-	}
-	if filesystem.Remote(m.Type) {
-		return s
-	}
-	if space, err := disk.OS(dir).Space(); err == nil {
-		s.FreeBytes, s.TotalBytes = space.FreeBytes, space.TotalBytes
 	}
 	return s
 }

@@ -1,0 +1,76 @@
+package cli
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"trinas/agent/internal/agenttest"
+	"trinas/replica"
+)
+
+// adviseOnPools also takes a pool through its life on three nodes.
+func adviseOnPools(a *admin) {
+	site, dirs := map[string]*adviceNode{}, map[*adviceNode]string{}
+	start := func(name string) *adviceNode {
+		dir := agenttest.PoolDir(a.t)
+		n := a.newNodeWith(site, name, agenttest.Config(a.t))
+		dirs[n] = dir
+		return n
+	}
+	n1, n2, n3 := start("n1"), start("n2"), start("n3")
+	n2.join(n1.says("init", ""))
+	n3.join(n1.says("token", ""))
+	n1.says("volume create vm", "is created")
+	image := agenttest.ImagePath(100, 0)
+	writeFiles(a.t, n1.Agent, map[string]sparseFile{image: {uint64(len(adviceImage)), adviceImage}})
+	n1.says("pool add hdd "+dirs[n1], "Node n1 has pool hdd")
+	n1.says("volume set vm --pool hdd", "error: volume vm cannot move to pool hdd: node n2 has no pool hdd")
+	n2.says("pool add hdd "+dirs[n2], "")
+	n3.says("pool add hdd "+dirs[n3], "")
+	n1.awaitOK()
+
+	a.t.Log("a move that fails")
+	obstacle := filepath.Join(poolSubdir(a.t, dirs[n1]), "rebuild") // where the copy is filled
+	a.must(os.RemoveAll(obstacle))
+	a.must(os.WriteFile(obstacle, nil, 0o600))
+	n2.says("volume set vm --pool hdd", "error: the replica of vm on n1 cannot move to pool hdd")
+	p := n2.problem("pool-move-failed")
+	if out := p.follow("volume set"); !strings.Contains(out, "All replicas of vm are in pool default") {
+		a.t.Errorf("the cancellation says %q", out)
+	}
+	p.ends()
+	a.must(os.Remove(obstacle))
+	n2.says("volume set vm --pool hdd", "All replicas of vm are in pool hdd")
+	n1.comesToSay("events", "The replica of volume vm on n3 moved from pool default to pool hdd")
+
+	a.t.Log("a lost disk")
+	a.must(os.Rename(poolSubdir(a.t, dirs[n3]), filepath.Join(agenttest.PoolDir(a.t), "unmounted")))
+	p = n1.problem("pool-failed")
+	n1.says("pool list", "Pool hdd on n3 is unavailable")
+	n3.says("image export vm "+image+" -", string(adviceImage))
+	if left, err := os.ReadDir(dirs[n3]); err != nil || len(left) > 0 {
+		a.t.Errorf("the empty mount point has %v (%v)", left, err)
+	}
+	n1.awaitHealth("only that problem", func(l []replica.Problem) bool { return len(l) == 1 })
+	if out := p.follow("pool rebuild"); !strings.Contains(out, "has given up the old one.\nIts replicas of vm are copied") ||
+		!strings.Contains(out, "rebuilt and UpToDate") {
+		a.t.Errorf("the rebuild says %q", out)
+	}
+	p.ends()
+	n1.awaitOK()
+	n1.says("verify vm", "All replicas are the same")
+
+	a.must(n2.Stop())
+	n1.comesToSay("pool list", "The pools of n2 are unknown")
+	var listing poolListing
+	a.must(json.Unmarshal([]byte(n1.says("pool list --json", "")), &listing))
+	var got []string
+	for _, p := range listing.Pools {
+		got = append(got, p.Name+"@"+p.Node+":"+strings.Join(p.Volumes, ","))
+	}
+	if want := "default@n1: default@n3: hdd@n1:vm hdd@n3:vm"; strings.Join(got, " ") != want {
+		a.t.Errorf("the list has %q, want %q", got, want)
+	}
+}

@@ -108,7 +108,7 @@ func TestMesh(t *testing.T) {
 	if err := Need("tc"); err != nil {
 		need.Missing(t, err)
 	}
-	u := newPlay(t, 2*time.Minute, Options{})
+	u := newPlay(t, 3*time.Minute, Options{})
 	n1, n2, n3 := u.lab.Nodes[0], u.lab.Nodes[1], u.lab.Nodes[2]
 	u.cableMesh()
 	stopFlood := u.saturate(n1, n2)

@@ -84,7 +84,7 @@ func (n *Node) createReplicaParts() {
 		Interval: n.opt.VerifyInterval, BytesPerSecond: n.opt.VerifyBytesPerSecond, Repair: n.opt.VerifyRepair,
 		FollowsData: n.opt.VerifyRateFollowsData, CallTimeout: catalog.Timeout, ErrNoReplica: fmt.Errorf("%w here", ErrNoVolume)}
 	n.files = filecheck.New(filecheck.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, WAL: n.wal, Small: n.smallFiles,
-		Interval: n.opt.VerifyInterval, Repair: n.opt.VerifyRepair, Rate: n.verifier.Rate, ReadFailed: n.readErrorsOf(n.pools.Default())})
+		Interval: n.opt.VerifyInterval, Repair: n.opt.VerifyRepair, Rate: n.verifier.Rate, ReadFailed: n.readErrorsOf, DataDir: n.pools.Default()})
 }
 
 // createPeerParts creates the parts that deal with the other nodes.

@@ -14,7 +14,7 @@ type Damage struct {
 	Volume string // "" for a file that all volumes of the node share
 }
 
-// publishDamage makes the results of the checks visible. Only Run calls it.
+// publishDamage makes the results of the checks visible. The caller holds mu.
 func (fc *Checker) publishDamage() {
 	var all []Damage
 	for _, d := range fc.own.unrepaired() {

@@ -7,8 +7,8 @@ package filecheck
 
 import (
 	"context"
-	"errors"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -16,6 +16,7 @@ import (
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/local"
+	"trinas/replica/internal/pool"
 	"trinas/replica/internal/readback"
 	"trinas/replica/internal/verify"
 	"trinas/replica/volume"
@@ -42,30 +43,33 @@ type Config struct {
 	Replicas *local.Table
 	WAL      *wal.Log // nil on a witness
 	Small    *readback.SmallFiles
+	DataDir  *pool.Pool // has the node's own files
 
 	Interval time.Duration // between scheduled checks; 0: none
 	Repair   bool          // scheduled checks repair what they find
-	// Rate returns the bytes per second that a verification may read, or 0 for no limit.
-	Rate func() int64
-	// ReadFailed is called once for each file that turns out to be unreadable.
-	ReadFailed func(error)
+	// Rate returns the bytes per second that a verification may read in a pool, or 0 for no limit.
+	Rate func(pool string) int64
+	// ReadFailed returns the function to call once for each file in a pool that turns out to be unreadable.
+	ReadFailed func(*pool.Pool) func(error)
 }
 
-// Checker runs the checks one at a time, in Run.
+// Checker runs the checks of the node's own files one at a time, in Run. Those of replicas take turns
+// within each pool (replica.go).
 type Checker struct {
 	Config
-	requests chan func(ctx context.Context)
+	requests chan func()
 	damage   atomic.Pointer[[]Damage]
+	pace     group.RateLimiter // of the node's own files; only Run uses it
 
-	// Only Run uses these.
-	own     fileCheck
+	mu      sync.Mutex
+	own     fileCheck                    // only Run changes it, and so reads it without mu
 	damaged map[*local.Replica]fileCheck // only the replicas with damage
-	pace    group.RateLimiter
+	turns   map[string]*turn             // by pool
 }
 
 // New returns a checker that knows of no damage.
 func New(c Config) *Checker {
-	return &Checker{Config: c, requests: make(chan func(context.Context)), damaged: map[*local.Replica]fileCheck{}}
+	return &Checker{Config: c, requests: make(chan func()), damaged: map[*local.Replica]fileCheck{}, turns: map[string]*turn{}}
 }
 
 // fileCheck is the last check of one scope. Times are on the node's clock.
@@ -99,8 +103,9 @@ func (fc *Checker) Run() {
 	for {
 		select {
 		case run := <-fc.requests:
-			run(ctx)
+			run()
 		case <-t.C:
+			fc.recheckReplicas(ctx)
 			fc.runDueFileChecks(ctx, opened)
 		case <-ctx.Done():
 			return
@@ -118,29 +123,27 @@ func (fc *Checker) runDueFileChecks(ctx context.Context, opened time.Duration) {
 	} else if own.needsRecheck(now) {
 		_ = fc.checkOwnFiles(ctx, own.repair)
 	}
-	for g, last := range fc.damaged {
-		if fc.Replicas.Get(g.ID) != g { // removed, or out of service and reported as such
-			delete(fc.damaged, g)
-			fc.publishDamage()
-		} else if last.needsRecheck(now) {
-			_, _ = fc.checkReplicaFiles(ctx, g, last.repair)
-		}
-	}
 }
 
 // Check runs the check that a verification of a volume requests. It returns the files that are or
-// were damaged.
-func (fc *Checker) Check(ctx context.Context, id volume.ID, req verify.FileRequest) ([]readback.Damage, error) {
-	var found []readback.Damage
-	asked, done := fc.Clock(), make(chan error, 1)
-	run := func(open context.Context) {
-		// The caller's deadline must become a cancellation. Any other error of a checkpoint takes
-		// its replica out of service.
-		running, cancel := context.WithCancel(open)
-		defer cancel()
-		defer context.AfterFunc(ctx, cancel)()
+// were damaged. The replica comes first, because the repair of the log relies on its checkpoint.
+func (fc *Checker) Check(ctx context.Context, id volume.ID, req verify.FileRequest) (found []readback.Damage, err error) {
+	// The caller's deadline must become a cancellation. Any other error of a checkpoint takes its
+	// replica out of service.
+	running, cancel := context.WithCancel(fc.Context())
+	defer cancel()
+	defer context.AfterFunc(ctx, cancel)()
+	asked := fc.Clock()
+	if g := fc.Replicas.OfVolume(id); g != nil {
+		if found, err = fc.checkReplica(running, g, req.Repair); err != nil {
+			return nil, err
+		}
+	}
+	var own []readback.Damage
+	done := make(chan error, 1)
+	run := func() {
 		var err error
-		found, err = fc.checkFiles(running, id, req, asked)
+		own, err = fc.answerForOwnFiles(running, req, asked)
 		done <- err
 	}
 	select {
@@ -150,27 +153,23 @@ func (fc *Checker) Check(ctx context.Context, id volume.ID, req verify.FileReque
 	case <-fc.Closing():
 		return nil, group.ErrClosed
 	}
-	err := <-done
-	return found, err
+	if err := <-done; err != nil {
+		return nil, err
+	}
+	return append(found, own...), nil
 }
 
-// checkFiles answers a request that arrived at the time asked. The replica comes first, because the
-// repair of the log relies on its checkpoint.
-func (fc *Checker) checkFiles(ctx context.Context, id volume.ID, req verify.FileRequest, asked time.Duration) (found []readback.Damage, err error) {
-	if g := fc.Replicas.OfVolume(id); g != nil {
-		if found, err = fc.checkReplicaFiles(ctx, g, req.Repair); err != nil {
-			return nil, err
-		}
-	}
+// answerForOwnFiles answers a request that arrived at the time asked.
+func (fc *Checker) answerForOwnFiles(ctx context.Context, req verify.FileRequest, asked time.Duration) ([]readback.Damage, error) {
 	last := fc.own
 	recent := last.began > asked || req.Scheduled && last.ended != 0 && asked-last.began < fc.Interval/2
 	if recent && len(last.unrepaired()) == 0 {
-		return found, nil
+		return nil, nil
 	}
 	if err := fc.checkOwnFiles(ctx, req.Repair); err != nil {
 		return nil, err
 	}
-	return append(found, fc.own.found...), nil
+	return fc.own.found, nil
 }
 
 // checkOwnFiles checks the files that all volumes of this node share.
@@ -180,39 +179,23 @@ func (fc *Checker) checkOwnFiles(ctx context.Context, repair bool) error {
 	if fc.WAL != nil {
 		segments, err := fc.checkLog(ctx, repair)
 		if err != nil {
-			fc.logFileCheck(fileCheck{}, c) // the next check would not find the repaired files again
+			fc.logFileCheck(fc.DataDir, fileCheck{}, c) // the next check would not find the repaired files again
 			return err
 		}
 		c.found = append(c.found, segments...)
 	}
 	c.ended = fc.Clock()
-	fc.logFileCheck(fc.own, c)
+	fc.logFileCheck(fc.DataDir, fc.own, c)
+	fc.mu.Lock()
+	defer fc.mu.Unlock()
 	fc.own = c
 	fc.publishDamage()
 	return nil
 }
 
-// checkReplicaFiles checks the files of one replica, except for its objects.
-func (fc *Checker) checkReplicaFiles(ctx context.Context, g *local.Replica, repair bool) (_ []readback.Damage, err error) {
-	c := fileCheck{began: fc.Clock(), repair: repair}
-	if c.found, err = g.Volume.ReadBack(ctx, repair, fc.paceFileCheck()); err != nil {
-		return nil, err
-	}
-	c.ended = fc.Clock()
-	fc.logFileCheck(fc.damaged[g], c, "volume", g.Name)
-	if fc.damaged[g] = c; len(c.unrepaired()) == 0 {
-		delete(fc.damaged, g)
-	}
-	fc.publishDamage()
-	// A checkpoint that fails breaks the volume, and an idle group would not notice.
-	if err := g.Volume.Failure(); err != nil && !errors.Is(err, volume.ErrClosed) && g.Failure() == nil {
-		g.Fail(err)
-	}
-	return c.found, nil
-}
-
-func (fc *Checker) paceFileCheck() readback.Pace {
-	rate := fc.Rate()
+// paceFileCheck returns the pace of a check in a pool.
+func (fc *Checker) paceFileCheck(pool string, limiter *group.RateLimiter) readback.Pace {
+	rate := fc.Rate(pool)
 	if rate != 0 {
 		rate = max(rate, minFileCheckRate)
 	}
@@ -220,12 +203,12 @@ func (fc *Checker) paceFileCheck() readback.Pace {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		return fc.pace.Wait(ctx, bytes, rate)
+		return limiter.Wait(ctx, bytes, rate)
 	}
 }
 
-// logFileCheck logs what has changed between two checks of a scope.
-func (fc *Checker) logFileCheck(last, now fileCheck, scope ...any) {
+// logFileCheck logs what has changed between two checks of a scope, whose files are in pool p.
+func (fc *Checker) logFileCheck(p *pool.Pool, last, now fileCheck, scope ...any) {
 	log, before := fc.Log.With(scope...), last.unrepaired()
 	has := func(list []readback.Damage, path string) bool {
 		return slices.ContainsFunc(list, func(d readback.Damage) bool { return d.Path == path })
@@ -235,7 +218,7 @@ func (fc *Checker) logFileCheck(last, now fileCheck, scope ...any) {
 			log.Error("a file that this node needs at its next start is damaged", "event", "file-damaged",
 				"path", d.Path, "reason", d.Cause, "repair", now.repair)
 			if before = append(before, d); d.ReadError != nil {
-				fc.ReadFailed(d.ReadError)
+				fc.ReadFailed(p)(d.ReadError)
 			}
 		}
 	}

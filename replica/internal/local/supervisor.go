@@ -107,7 +107,7 @@ func (sv *Supervisor) openGroup(id uint64, name string, sm group.StateMachine, p
 	if r.Group, err = sv.OpenGroup(r, id, name, sm); err != nil {
 		return err
 	}
-	r.Verify.Group = r.Group
+	r.Verify.Group, r.Verify.Pool = r.Group, p.Name
 	sv.Replicas.add(r)
 	r.stopWatching = dir.OnFailure(r.Fail)
 	return nil

@@ -27,7 +27,8 @@ const (
 )
 
 // Run starts verifications of the volumes that this node leads, and continues those of their
-// previous leaders, until ctx ends. A scheduled verification starts only while no other is running.
+// previous leaders, until ctx ends. A scheduled verification starts only while no other is running in
+// its pool.
 func (vf *Verifier) Run(ctx context.Context) {
 	t := time.NewTicker(pollEvery)
 	defer t.Stop()
@@ -38,11 +39,12 @@ func (vf *Verifier) Run(ctx context.Context) {
 			return
 		}
 		groups := vf.Host.Replicas()
-		busy := slices.ContainsFunc(groups, func(g *Replica) bool {
+		busy := map[string]bool{} // by pool
+		for _, g := range groups {
 			g.state.mu.Lock()
-			defer g.state.mu.Unlock()
-			return g.state.running
-		})
+			busy[g.Pool] = busy[g.Pool] || g.state.running
+			g.state.mu.Unlock()
+		}
 		for _, g := range groups {
 			if g.Volume == nil {
 				continue
@@ -50,8 +52,8 @@ func (vf *Verifier) Run(ctx context.Context) {
 			vf.startLostRepair(ctx, g)
 			vf.startBadRepair(ctx, g)
 			vf.compareUnchecked(ctx, g)
-			if p := vf.nextPass(ctx, g, busy); p != nil {
-				busy = true
+			if p := vf.nextPass(ctx, g, busy[g.Pool]); p != nil {
+				busy[g.Pool] = true
 				vf.Host.Go(func() { vf.runPass(ctx, g, p) })
 			}
 		}

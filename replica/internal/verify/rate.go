@@ -18,24 +18,24 @@ func RateFor(dataBytes uint64, interval time.Duration) int64 {
 // the limit follows the data while it runs.
 func (p *pass) bytesPerSecond() int64 {
 	if time.Since(p.rated) >= notePeriod {
-		p.rate, p.rated = p.vf.Rate(), time.Now()
+		p.rate, p.rated = p.vf.Rate(p.g.Pool), time.Now()
 	}
 	return p.rate
 }
 
-// Rate returns the bytes per second that a verification may read on this node, or 0 for no limit.
-func (vf *Verifier) Rate() int64 {
+// Rate returns the bytes per second that a verification may read in a pool, or 0 for no limit.
+func (vf *Verifier) Rate(pool string) int64 {
 	if !vf.FollowsData || vf.BytesPerSecond == 0 {
 		return vf.BytesPerSecond
 	}
-	return max(vf.BytesPerSecond, RateFor(vf.dataBytes(), vf.Interval))
+	return max(vf.BytesPerSecond, RateFor(vf.dataBytes(pool), vf.Interval))
 }
 
-// dataBytes returns the allocated bytes of all replicas on this node. They all count, because the
-// node may lead them all, and then verifies them one after the other.
-func (vf *Verifier) dataBytes() (n uint64) {
+// dataBytes returns the allocated bytes of this node's replicas in a pool. They all count, because
+// the node may lead them all, and then verifies them one after the other.
+func (vf *Verifier) dataBytes(pool string) (n uint64) {
 	for _, g := range vf.Host.Replicas() {
-		if g.Volume != nil {
+		if g.Volume != nil && g.Pool == pool {
 			n += g.Volume.Stat().UsedBytes
 		}
 	}

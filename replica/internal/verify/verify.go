@@ -63,8 +63,8 @@ type Verifier struct {
 	Net  Network
 
 	Interval       time.Duration // between scheduled verifications of a volume; 0: none
-	BytesPerSecond int64         // the most that a verification reads on each node; 0: no limit
-	FollowsData    bool          // raise that limit to RateFor the data on this node
+	BytesPerSecond int64         // the most that a verification reads from each replica; 0: no limit
+	FollowsData    bool          // raise that limit to RateFor the data in the replica's pool
 	Repair         bool          // scheduled verifications repair what they find
 	CallTimeout    time.Duration // for a short call to another node, or a hand-over
 	ErrNoReplica   error         // the reply to a call about a volume that has no replica here
@@ -73,6 +73,9 @@ type Verifier struct {
 // Replica is a group together with its verification state.
 type Replica struct {
 	*group.Group
+	// Pool names the pool that holds the replica. Each pool has its own schedule and its own rate.
+	Pool string
+
 	state         replicaState
 	alone         alonePeriod             // without any other replica
 	shortOfCopies alonePeriod             // without some of them

@@ -19,11 +19,12 @@ type Space struct {
 //	UsedBytes     = UniqueBytes + SharedBytes + OtherBytes + TrashBytes + ReclaimingBytes
 type VolumeSpace struct {
 	Volume string `json:"volume"`
+	Pool   string `json:"pool,omitempty"` // "" for the default pool
 	// Served is false while no primary reports. Capacity and free space are then unknown, and 0.
 	Served        bool   `json:"served"`
 	CapacityBytes uint64 `json:"capacity_bytes"`
 	UsedBytes     uint64 `json:"used_bytes"`
-	FreeBytes     uint64 `json:"free_bytes"`  // shared with the other volumes on the same nodes
+	FreeBytes     uint64 `json:"free_bytes"`  // shared with the other volumes in the same nodes' pool
 	QuotaBytes    uint64 `json:"quota_bytes"` // 0: none
 	// ProvisionedBytes is the sum of the images' sizes, as their guests see them.
 	ProvisionedBytes uint64 `json:"provisioned_bytes"`
@@ -50,8 +51,8 @@ type VolumeSpace struct {
 type Growth struct {
 	BytesPerDay int64   `json:"bytes_per_day"` // negative if it shrinks
 	OverDays    float64 `json:"over_days"`     // the period that was measured
-	// DaysUntilFull also counts the growth of the other volumes on the same nodes. It is absent if
-	// the free space does not shrink.
+	// DaysUntilFull also counts the growth of the other volumes in the same nodes' pool. It is
+	// absent if the free space does not shrink.
 	DaysUntilFull *float64 `json:"days_until_full,omitempty"`
 }
 

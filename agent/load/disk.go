@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -15,11 +16,8 @@ import (
 	"trinas/agent/mounts"
 )
 
-// diskCounters are a device's, at the last look.
-type diskCounters struct {
-	known bool
-	disk.IOCountersStat
-}
+// diskCounters are the counters of devices at one look, by name.
+type diskCounters map[string]disk.IOCountersStat
 
 // findDisk is the block device under a directory, as /proc/diskstats names it; "" where there is none
 // that can be found. A file system of several devices, or with numbers of its own (btrfs), is known by the device that
@@ -29,11 +27,19 @@ func (s *Sampler) findDisk(dir string) string {
 	if err := unix.Stat(dir, &st); err != nil {
 		return ""
 	}
-	number := fmt.Sprintf("%d:%d", unix.Major(st.Dev), unix.Minor(st.Dev))
-	if link, err := os.Readlink(filepath.Join(s.opt.Sys, "dev/block", number)); err == nil {
+	m, table := mount{number: fmt.Sprintf("%d:%d", unix.Major(st.Dev), unix.Minor(st.Dev))}, s.mountTable()
+	if i := slices.IndexFunc(table, func(other mount) bool { return other.number == m.number }); i >= 0 {
+		m = table[i]
+	}
+	return s.deviceOf(m)
+}
+
+// deviceOf returns the block device of a mount, or "".
+func (s *Sampler) deviceOf(m mount) string {
+	if link, err := os.Readlink(filepath.Join(s.opt.Sys, "dev/block", m.number)); err == nil {
 		return filepath.Base(link)
 	}
-	source, isDevice := strings.CutPrefix(s.mountedFrom(number), "/dev/")
+	source, isDevice := strings.CutPrefix(m.source, "/dev/")
 	if !isDevice {
 		return ""
 	}
@@ -50,41 +56,74 @@ func (s *Sampler) findDisk(dir string) string {
 	return ""
 }
 
-// mountedFrom is the source of the mount with a device number, "MAJOR:MINOR" (proc_pid_mountinfo(5)).
-func (s *Sampler) mountedFrom(number string) string {
-	b, err := os.ReadFile(filepath.Join(s.opt.Proc, "self/mountinfo"))
-	if err != nil {
-		return ""
-	}
-	for line := range strings.Lines(string(b)) {
-		fields := strings.Split(strings.TrimSuffix(line, "\n"), " ")
-		if len(fields) < 10 || fields[2] != number {
-			continue
-		}
-		for i, f := range fields[6:] {
-			if f == "-" && len(fields) > 6+i+2 {
-				return mounts.Unescape(fields[6+i+2])
-			}
-		}
-	}
-	return ""
+// mount is a line of proc_pid_mountinfo(5).
+type mount struct {
+	number      string // "MAJOR:MINOR"
+	dir, source string
 }
 
-// disks returns the log disk's load; nil where it is not known.
-func (s *Sampler) disks(span float64) *Disk {
-	if s.logDisk == "" {
+// mountTable returns the mounts in the order in which they were made.
+func (s *Sampler) mountTable() (all []mount) {
+	b, _ := os.ReadFile(filepath.Join(s.opt.Proc, "self/mountinfo")) // no disk is found without it
+	for line := range strings.Lines(string(b)) {
+		fields := strings.Split(strings.TrimSuffix(line, "\n"), " ")
+		if len(fields) < 10 {
+			continue
+		}
+		if i := 6 + slices.Index(fields[6:], "-"); i >= 6 && len(fields) > i+2 {
+			all = append(all, mount{fields[2], mounts.Unescape(fields[4]), mounts.Unescape(fields[i+2])})
+		}
+	}
+	return all
+}
+
+// poolDisk is findDisk for a directory that may hang, and so must not be touched. It cannot follow a
+// symbolic link. A path that seems to be on the root file system may be one, so its disk stays unknown.
+func (s *Sampler) poolDisk(table []mount, dir string) string {
+	var top mount // a later mount on the same directory hides an earlier one
+	for _, m := range table {
+		if m.dir != "/" && strings.HasPrefix(dir+"/", m.dir+"/") && len(m.dir) >= len(top.dir) {
+			top = m
+		}
+	}
+	if top.dir == "" {
+		return ""
+	}
+	return s.deviceOf(top)
+}
+
+// measureDisks fills in the named pools, and the load of their disks and of the log's.
+func (s *Sampler) measureDisks(r *Report, span float64) {
+	if s.opt.Pools != nil {
+		r.Pools = s.opt.Pools()
+	}
+	devices := []string{s.logDisk}
+	if len(r.Pools) > 0 {
+		table := s.mountTable()
+		for _, p := range r.Pools {
+			devices = append(devices, s.poolDisk(table, p.Path))
+		}
+	}
+	before := s.disks
+	s.disks = nil
+	if known := slices.DeleteFunc(slices.Clone(devices), func(name string) bool { return name == "" }); len(known) > 0 {
+		s.disks, _ = disk.IOCountersWithContext(s.ctx, known...) // after an error their load is unknown
+	}
+	r.LogDisk = diskLoad(s.logDisk, before, s.disks, span)
+	for i := range r.Pools {
+		r.Pools[i].Disk = diskLoad(devices[i+1], before, s.disks, span)
+	}
+}
+
+// diskLoad returns the load of a device between two looks, or nil if it is not known.
+func diskLoad(device string, last, current diskCounters, span float64) *Disk {
+	now, found := current[device]
+	if !found {
 		return nil
 	}
-	all, err := disk.IOCountersWithContext(s.ctx, s.logDisk)
-	now, found := all[s.logDisk]
-	if err != nil || !found {
-		s.disk.known = false
-		return nil
-	}
-	before := s.disk
-	s.disk = diskCounters{known: true, IOCountersStat: now}
-	if !before.known {
-		before.IOCountersStat = now
+	before, known := last[device]
+	if !known {
+		before = now
 	}
 	mean := func(count, ms uint64) float64 { // of int64: a counter that was set back gives nothing
 		if int64(count) <= 0 || int64(ms) < 0 {
@@ -93,7 +132,7 @@ func (s *Sampler) disks(span float64) *Disk {
 		return round(float64(ms) / float64(count))
 	}
 	return &Disk{
-		Device:      s.logDisk,
+		Device:      device,
 		UtilPercent: round(min(100, rate(before.IoTime, now.IoTime, span)/10)), // milliseconds per second
 		ReadMs:      mean(now.ReadCount-before.ReadCount, now.ReadTime-before.ReadTime),
 		WriteMs:     mean(now.WriteCount-before.WriteCount, now.WriteTime-before.WriteTime),

@@ -69,10 +69,14 @@ func TestJudge(t *testing.T) {
 		say    string
 		busy   float64
 	}{
-		"well":     {func(*Report) {}, "", 0},
-		"cpu":      {func(r *Report) { r.CPUPercent = 97 }, "CPUs are busy (97 %)", 0.97},
-		"busy":     {func(r *Report) { r.CPUPercent = 80 }, "", 0.8},
-		"wait":     {func(r *Report) { r.IODelayPercent = 60 }, "I/O delay 60 %", 0.6},
+		"well": {func(*Report) {}, "", 0},
+		"cpu":  {func(r *Report) { r.CPUPercent = 97 }, "CPUs are busy (97 %)", 0.97},
+		"busy": {func(r *Report) { r.CPUPercent = 80 }, "", 0.8},
+		"wait": {func(r *Report) { r.IODelayPercent = 60 }, "I/O delay 60 %", 0.6},
+		"busy pool": {func(r *Report) {
+			r.IODelayPercent, r.Pressure = 60, &Pressure{IOSomePercent: 90}
+			r.Pools = []Pool{{Name: "hdd", Disk: &Disk{UtilPercent: 100, WriteMs: 500}}}
+		}, "", 0},
 		"log":      {func(r *Report) { r.LogWrites.P99Ms = 300 }, "writes of its log take long (300 ms)", 0},
 		"disk":     {func(r *Report) { r.LogDisk = &Disk{UtilPercent: 99, WriteMs: 200} }, "disk of its log is busy (99 %)", 0.99},
 		"memory":   {func(r *Report) { r.Memory.UsedBytes = 97 }, "memory is short (3.0 % free)", 0},

@@ -32,6 +32,10 @@ func Judge(r *Report, h *History) Judgement {
 	from := r.Time.Add(-judgeOver)
 	cpu, wait := h.mean(from, CPUPercent), h.mean(from, IODelayPercent)
 	disk, pressure := h.mean(from, LogDiskUtilPercent), h.mean(from, IOPressurePercent)
+	if len(r.Pools) > 0 {
+		// The kernel does not say which disk the tasks wait for. A busy pool leaves the others fit.
+		wait, pressure = 0, 0
+	}
 	var troubles []string
 	add := func(bad bool, format string, a ...any) {
 		if bad {

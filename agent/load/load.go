@@ -39,6 +39,8 @@ type Report struct {
 	LogWrites *Latency  `json:"log_writes,omitempty"` // of the agent's log, each with its sync
 	Pressure  *Pressure `json:"pressure,omitempty"`   // absent in kernels without PSI
 
+	Pools []Pool `json:"pools,omitempty"` // the named ones; Capacity and LogDisk describe the default pool
+
 	IO *IO `json:"io,omitempty"` // of all files through this node; absent up to release 0.2.0
 
 	Guests []Guest `json:"guests"` // by VMID
@@ -85,6 +87,16 @@ type Disk struct {
 	WritesPerSec     float64 `json:"writes_per_sec"`
 	ReadBytesPerSec  float64 `json:"read_bytes_per_sec"`
 	WriteBytesPerSec float64 `json:"write_bytes_per_sec"`
+}
+
+// Pool is a named storage pool of the node.
+type Pool struct {
+	Name        string `json:"name"`
+	Path        string `json:"path"`
+	Unavailable bool   `json:"unavailable,omitempty"`
+	Full        bool   `json:"full,omitempty"` // it accepts no new data
+	Capacity    Amount `json:"capacity"`       // used: all that replicas cannot use, reserves included
+	Disk        *Disk  `json:"disk,omitempty"` // absent where the kernel has no statistics of it
 }
 
 // Latency says how often something was done, and how long it took. Milliseconds are 0 when nothing was.

@@ -25,6 +25,8 @@ type Options struct {
 	// Peers returns the addresses ("host:port") of the other nodes, to find the interfaces that lead
 	// there; asked once a minute. nil: none.
 	Peers func() []string
+	// Pools returns the named pools, without their Disk. It must not block. nil: none.
+	Pools func() []Pool
 }
 
 // Sampler measures this machine. Its methods are for one goroutine.
@@ -35,7 +37,7 @@ type Sampler struct {
 	last   time.Time
 	cpu    cpu.TimesStat
 	nets   map[string]net.IOCountersStat
-	disk   diskCounters
+	disks  diskCounters
 	psi    pressureTotals
 	guests guestSampler
 
@@ -83,7 +85,7 @@ func (s *Sampler) Sample() (Report, error) {
 	s.cpu, s.last = times[0], now
 	s.memory(&r)
 	rates := s.network(&r, span)
-	r.LogDisk = s.disks(span)
+	s.measureDisks(&r, span)
 	r.Pressure = s.pressure(span)
 	r.Guests = s.guests.sample(span, rates, r.Memory.TotalBytes)
 	return r, nil

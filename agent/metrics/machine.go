@@ -21,6 +21,11 @@ func (e emitter) machine(r *load.Report) {
 	if r.LogDisk != nil {
 		e.gauge("trinas_log_disk_busy_ratio", "Share of time in which the log's disk was busy.", r.LogDisk.UtilPercent/100, "device", r.LogDisk.Device)
 	}
+	for _, p := range r.Pools {
+		if p.Disk != nil {
+			e.gauge("trinas_pool_disk_busy_ratio", "Share of time in which a named pool's disk was busy.", p.Disk.UtilPercent/100, "pool", p.Name, "device", p.Disk.Device)
+		}
+	}
 	if r.Pressure != nil {
 		e.gauge("trinas_machine_io_pressure_ratio", "Share of time in which some task waited for a disk (PSI).", r.Pressure.IOSomePercent/100)
 	}

@@ -74,6 +74,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	if node := c.source.Node(); node != nil {
 		figures, known := node.Figures(), node.Known()
 		e.log(&figures, &known)
+		e.pools(&known)
 		e.cluster(&known)
 		e.health(&known)
 		e.replicas(&figures)

@@ -22,6 +22,23 @@ func (e emitter) log(f *replica.Stats, st *replica.Status) {
 		float64(f.CertificateEnds.Unix()))
 }
 
+// pools shows this node's pools, including the default one.
+func (e emitter) pools(st *replica.Status) {
+	i := slices.IndexFunc(st.Nodes, func(n replica.NodeStatus) bool { return n.Name == st.Node.Name })
+	if i < 0 {
+		return
+	}
+	for _, p := range st.Nodes[i].PoolList() {
+		e.is("trinas_pool_available", "Whether a pool of this node is in service.", p.Unavailable == "", "pool", p.Name)
+		e.gauge("trinas_pool_read_errors", "Unreadable sectors on a pool's disk since the agent started.", float64(p.ReadErrors), "pool", p.Name)
+		if p.Unavailable == "" { // its space is unknown otherwise
+			e.gauge("trinas_pool_size_bytes", "Size of a pool's file system.", float64(p.TotalBytes), "pool", p.Name)
+			e.gauge("trinas_pool_free_bytes", "Free space of a pool beyond its reserve.", float64(p.FreeBytes), "pool", p.Name)
+			e.is("trinas_pool_full", "Whether a pool accepts no new data.", p.Lack != "", "pool", p.Name)
+		}
+	}
+}
+
 // cluster shows the nodes as this one sees them, and its own health.
 func (e emitter) cluster(st *replica.Status) {
 	e.is("trinas_cluster_has_primary", "Whether the cluster's own group has a primary that this node knows of.", st.Cluster.Primary != "")
@@ -103,6 +120,7 @@ func (e emitter) volumes(st *replica.Status) {
 		e.gauge("trinas_volume_may_fail_nodes", "How many more nodes a volume can do without.", float64(v.Margin.MayFail), "volume", v.Name)
 		e.gauge("trinas_volume_free_bytes", "What a majority of the replicas can still take, within the quota.", float64(v.FreeBytes), "volume", v.Name)
 		e.gauge("trinas_volume_quota_bytes", "The limit of a volume's used space; 0 without a quota.", float64(v.QuotaBytes), "volume", v.Name)
+		e.gauge("trinas_volume_pool_info", "The pool in which a volume's replicas belong, as a label.", 1, "volume", v.Name, "pool", v.Pool())
 		merges := cmp.Or(v.Merges, &replica.MergeStatus{})
 		e.gauge("trinas_volume_merge_backlog_layers", "Layers of deleted snapshots that have yet to be merged or removed.", float64(merges.Layers), "volume", v.Name)
 		e.gauge("trinas_volume_merge_backlog_bytes", "Data that merges of deleted snapshots have yet to move.", float64(merges.Bytes), "volume", v.Name)

@@ -94,6 +94,7 @@ func largeCluster() map[string]any {
 	}
 	nodes[1]["links"] = []object{{"address": "198.51.100.2:7370", "state": "down"},
 		{"address": "203.0.113.2:7370", "state": "good", "in_use": true, "fallback": true}}
+	nodes[0]["pools"] = []object{{"name": "default"}, {"name": "hdd", "total_bytes": 8 << 40, "free_bytes": 6 << 40}, {"name": "usb", "unavailable": "it is not mounted"}}
 	for n := range 300 {
 		vmid := 100 + n
 		io = append(io, guestIO(vmid, fmt.Sprint("guest", vmid), "n1", float64(300-n), 10, 0))
@@ -110,7 +111,8 @@ func largeCluster() map[string]any {
 	events[200]["level"] = "error"
 	volume := object{"name": "vms", "primary": "n1", "used_bytes": 900 << 30, "free_bytes": 100 << 30, "margin": object{"may_fail": 0},
 		"merges": object{"layers": 2, "bytes": 64 << 20, "waiting": "the volume is out of space"},
-		"replicas": []object{{"node": "n1", "role": "primary", "state": "UpToDate"},
+		"replicas": []object{{"node": "n1", "role": "primary", "state": "UpToDate", "pool": "hdd",
+			"pool_move": object{"to": "ssd", "done_bytes": 1 << 30, "total_bytes": 2 << 30, "waits": "n2 is behind"}},
 			{"node": "n2", "role": "secondary", "state": "SyncTarget",
 				"resync": object{"done_bytes": 1 << 30, "total_bytes": 4 << 30, "seconds_left": 90}},
 			{"node": "n3", "role": "diskless", "state": "Failed", "reason": "input/output error", "lag_bytes": 3 << 30, "lag_sec": 300}}}

@@ -18,14 +18,15 @@ func TestPage_LargeCluster(t *testing.T) {
 	tab.Expect("#volumes", "900 GiB of 1000 GiB used (90%)", "100 GiB free", "32× capacity", "+8.0 GiB/day", "Full in 12 days",
 		"Resync of n2 25% of 4.0 GiB, 90 s left", "3.0 GiB, 5 min behind", "Failed input/output error",
 		"2 layers and 64 MiB left", "The merge is waiting: the volume is out of space")
-	tab.Expect("#volumes", "7.0 GiB")
+	tab.Expect("#volumes", "7.0 GiB", "pool hdd", "Move of n1 to pool ssd 50% of 2.0 GiB", "is waiting: n2 is behind")
+	tab.Expect("#nodes", "Pool hdd 25% of 8.0 TiB", "Pool usb is unavailable: it is not mounted")
 	tab.Expect("#mirrors", "100 db", "at far", "3 min", "7 unknown", "removed guest oldshop", "Current", "Overdue", "it is locked while its disks change")
 	tab.Expect("#points", "100 db", "20 min ago", "5 unknown", "Protected", "Unprotected", "its disk scsi1 is not in this volume")
 	tab.Expect("#nodes", "90% of 1.3 TiB", "Preferred link 198.51.100.2:7370: down", "last reported 15 min ago", "n3 –")
 	tab.Expect("#guests", "n3 runs an older version", "1 to 8 of 300", "read 45,149 write 2,990")
 	// Three charts have two series and six have three. Each series has a gap.
 	expectValue(t, tab, `document.querySelectorAll("polyline").length`, "48")
-	expectValue(t, tab, `[...document.querySelectorAll("#volumes .meter div")].map((e) => e.style.width)`, "90%,25%,100%")
+	expectValue(t, tab, `[...document.querySelectorAll("#volumes .meter div")].map((e) => e.style.width)`, "90%,25%,50%,100%")
 	expectValue(t, tab, `getComputedStyle(document.querySelector("#verdict .loud")).backgroundColor`, "rgb(245, 179, 43)")
 
 	checkTables(tab)
@@ -99,10 +100,11 @@ func TestPage_Forged(t *testing.T) {
 	for n := range 8 {
 		node, volume := odd(), odd()
 		nodes = append(nodes, object{"name": node, "address": odd(), "connected": true, "health": odd(), "health_reason": odd(),
-			"links": []object{{"address": odd(), "state": odd()}}})
+			"links": []object{{"address": odd(), "state": odd()}}, "pools": []object{{"name": odd(), "unavailable": odd()}}})
 		loads = append(loads, object{"node": node, "answers": true})
 		volumes = append(volumes, object{"name": volume, "primary": node, "used_bytes": 1, "missing": 1, "merges": object{"waiting": odd()},
-			"replicas": []object{{"node": node, "role": odd(), "state": odd(), "reason": odd(), "resync": object{"waiting": odd()}}}})
+			"replicas": []object{{"node": node, "role": odd(), "state": odd(), "reason": odd(), "resync": object{"waiting": odd()},
+				"pool": odd(), "pool_move": object{"to": odd(), "failure": odd()}}}})
 		problems = append(problems, object{"severity": odd(), "text": odd(), "next": odd()})
 		io = append(io, guestIO(100+n, odd(), node, 1, 1, 0))
 		spaces = append(spaces, object{"volume": volume, "error": odd(), "guests": []object{{"guest": odd(),

@@ -33,6 +33,14 @@ tests:
       - {series: 'trinas_data_size_bytes{job="j", instance="n1"}', values: '1000x22'}
       - {series: 'trinas_data_used_bytes{job="j", instance="n2"}', values: '850x22'}
       - {series: 'trinas_data_size_bytes{job="j", instance="n2"}', values: '1000x22'}
+      - {series: 'trinas_pool_free_bytes{job="j", instance="n1", pool="default"}', values: '50x22'}
+      - {series: 'trinas_pool_size_bytes{job="j", instance="n1", pool="default"}', values: '1000x22'}
+      - {series: 'trinas_pool_free_bytes{job="j", instance="n1", pool="hdd"}', values: '50x22'}
+      - {series: 'trinas_pool_size_bytes{job="j", instance="n1", pool="hdd"}', values: '1000x22'}
+      - {series: 'trinas_pool_free_bytes{job="j", instance="n2", pool="hdd"}', values: '150x22'}
+      - {series: 'trinas_pool_size_bytes{job="j", instance="n2", pool="hdd"}', values: '1000x22'}
+      - {series: 'trinas_pool_available{job="j", instance="n1", pool="hdd"}', values: '1x22'}
+      - {series: 'trinas_pool_available{job="j", instance="n3", pool="hdd"}', values: '0x22'}
       - {series: 'trinas_volume_free_bytes{job="j", instance="n1", volume="vms"}', values: '1073741824x22'}
       - {series: 'trinas_volume_free_bytes{job="j", instance="n2", volume="iso"}', values: '9e12x22'}
       - {series: 'trinas_certificate_expiry_timestamp_seconds{job="j", instance="n1"}', values: '864000x22'}
@@ -66,6 +74,8 @@ tests:
           {labels: '{alertname="TrinasReplicaMissing"}', value: 1},
           {labels: '{alertname="TrinasLogSlow"}', value: 2},
           {labels: '{alertname="TrinasSpaceLow"}', value: 1},
+          {labels: '{alertname="TrinasPoolSpaceLow"}', value: 1},
+          {labels: '{alertname="TrinasPoolUnavailable"}', value: 1},
           {labels: '{alertname="TrinasVolumeSpaceLow"}', value: 1},
           {labels: '{alertname="TrinasCertificateEnds"}', value: 1},
           {labels: '{alertname="TrinasPointOverdue"}', value: 2},

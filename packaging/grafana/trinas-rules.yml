@@ -110,6 +110,24 @@ groups:
           summary: The data directory's file system on {{ $labels.instance }} is {{ $value | humanizePercentage }} full
           description: When it is full, its replicas accept no new data. Volumes then lose redundancy, or refuse writes if a majority is full.
 
+      - alert: TrinasPoolSpaceLow
+        expr: 1 - trinas_pool_free_bytes{pool!="default"} / trinas_pool_size_bytes > 0.9
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Pool {{ $labels.pool }} on {{ $labels.instance }} is {{ $value | humanizePercentage }} full
+          description: When it is full, its replicas accept no new data. Its volumes then lose redundancy, or refuse writes if a majority is full.
+
+      - alert: TrinasPoolUnavailable
+        expr: trinas_pool_available == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: Pool {{ $labels.pool }} on {{ $labels.instance }} is unavailable
+          description: Its disk has failed, hangs or is not mounted. Its volumes continue with their other replicas. trinas health has the cause and the next step.
+
       - alert: TrinasVolumeSpaceLow
         expr: trinas_volume_free_bytes < 5 * 1024 ^ 3
         for: 1m

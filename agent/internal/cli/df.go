@@ -11,6 +11,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/term"
+	"trinas/replica"
 	"trinas/replica/text"
 )
 
@@ -21,11 +22,12 @@ func (c *cli) dfCommand() *cobra.Command {
 		Use:   "df [VOLUME]",
 		Short: "Show the space of volumes, guests and images, and when a volume will be full",
 		Long: `Shows each volume's capacity, used and free space, and then what uses the space. All sizes are
-those of one replica. Volumes on the same nodes share their free space.
+those of one replica. Volumes on the same nodes share their free space, if they are in the same
+pool. The column POOL appears once a volume is in a named pool.
 
 PROVISIONED is the sum of the images' sizes, which may exceed the capacity. GROWTH is the trend of
 the last seven days, and appears after one day. FULL IN also counts the growth of the other volumes
-on the same nodes.
+that share the free space.
 
 For an image, SIZE is what the guest sees, and DATA is the part of it that is allocated. UNIQUE is
 the space that only the image, its snapshots and its restore points use. SHARED is the space that it
@@ -68,9 +70,10 @@ func spaceText(s control.Space, images, other bool) string {
 	if len(s.Volumes) == 0 {
 		return "No volumes. Create one: trinas volume create NAME\n"
 	}
-	w := term.NewTable("VOLUME", "CAPACITY", "USED", "FREE", "USE%", "PROVISIONED", "QUOTA", "GROWTH", "FULL IN")
+	pools := poolColumn(slices.ContainsFunc(s.Volumes, func(v control.VolumeSpace) bool { return v.Pool != "" }))
+	w := term.NewTable("VOLUME", "CAPACITY", "USED", "FREE", "USE%", "PROVISIONED", "QUOTA", "GROWTH", "FULL IN"+pools.cell("POOL"))
 	for _, v := range s.Volumes {
-		capacityLine(w, v)
+		capacityLine(w, v, pools)
 	}
 	for _, v := range s.Volumes {
 		switch {
@@ -91,7 +94,7 @@ func spaceText(s control.Space, images, other bool) string {
 	return w.String()
 }
 
-func capacityLine(w io.Writer, v control.VolumeSpace) {
+func capacityLine(w io.Writer, v control.VolumeSpace, pools poolColumn) {
 	capacity, free, use, provisioned, quota := "?", "?", "?", "?", "-"
 	if v.Error == "" {
 		provisioned = text.Bytes(v.ProvisionedBytes)
@@ -107,7 +110,8 @@ func capacityLine(w io.Writer, v control.VolumeSpace) {
 		quota = text.Bytes(v.QuotaBytes)
 	}
 	growth, full := growthText(v.Growth)
-	fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", v.Volume, capacity, text.Bytes(v.UsedBytes), free, use, provisioned, quota, growth, full)
+	fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s%s\n", v.Volume, capacity, text.Bytes(v.UsedBytes), free, use, provisioned, quota, growth, full,
+		pools.cell(cmp.Or(v.Pool, replica.DefaultPool)))
 }
 
 func growthText(g *control.Growth) (growth, full string) {

@@ -19,7 +19,7 @@ import (
 const sparkCells = 12
 
 // loadText is what trinas load shows: a line for each node, below it sparklines where there is a history,
-// what is wrong with nodes, and the volumes' capacity.
+// what is wrong with nodes, their named pools, and the volumes' capacity.
 func loadText(l control.Load) string {
 	w := term.NewTable("NODE", "I/O DELAY", "CPU", "LOAD AVERAGE", "MEMORY", "CAPACITY", "NETWORK IN", "OUT", "LOG DISK", "LOG WRITES", "I/O PRESSURE", "SWAP", "HEALTH", "FIGURES")
 	for _, n := range l.Nodes {
@@ -31,6 +31,7 @@ func loadText(l control.Load) string {
 	for _, n := range l.Nodes {
 		fmt.Fprint(w, troubleText(n.Node, n.Health, n.HealthReason))
 	}
+	poolLoadLines(w, l.Nodes)
 	if len(l.Volumes) > 0 {
 		fmt.Fprintln(w)
 		fmt.Fprintln(w, "VOLUME\tPRIMARY\tUSED\tFREE")

@@ -33,8 +33,8 @@ func (c *cli) nodeList() *cobra.Command {
 		Long: `Lists the nodes with their health. The reasons follow below the table.
 
 - Healthy: nothing is wrong.
-- Degraded: the node serves, but its data disk or a replica has failed, a replica is resyncing, or
-  the machine is overloaded.
+- Degraded: the node serves, but its data disk or a replica has failed, a replica is resyncing, a
+  named pool is full, or the machine is overloaded.
 - Unfit: the node should get no new work. Its log has failed or is slow, its data directory is full,
   it is unreachable, or it has reached no majority of the voting nodes for 10 seconds.`,
 		Example: `  trinas node list`,
@@ -54,7 +54,8 @@ func (c *cli) nodeList() *cobra.Command {
 
 // nodeTable has a line for each node.
 func nodeTable(st replica.Status) string {
-	w := term.NewTable("NODE", "ADDRESS", "STATE", "HEALTH", "PRIMARY OF", "REPLICAS")
+	pools := poolColumn(slices.ContainsFunc(st.Nodes, func(n replica.NodeStatus) bool { return len(n.PoolList()) > 1 }))
+	w := term.NewTable("NODE", "ADDRESS", "STATE", "HEALTH", "PRIMARY OF", "REPLICAS"+pools.cell("POOLS"))
 	for _, n := range st.Nodes {
 		var leads, keeps []string
 		for _, v := range st.Volumes {
@@ -67,8 +68,8 @@ func nodeTable(st replica.Status) string {
 				}
 			}
 		}
-		w.Printf("%s\t%s\t%s\t%s\t%s\t%s\n", n.Name, n.Address, nodeState(n), healthText(n.Health),
-			orNone(strings.Join(leads, ",")), orNone(strings.Join(keeps, ",")))
+		w.Printf("%s\t%s\t%s\t%s\t%s\t%s%s\n", n.Name, n.Address, nodeState(n), healthText(n.Health),
+			orNone(strings.Join(leads, ",")), orNone(strings.Join(keeps, ",")), pools.cell(nodePoolsText(n)))
 	}
 	for _, n := range st.Nodes {
 		fmt.Fprint(w, troubleText(n.Name, n.Health, n.HealthReason)+clockLine(n))

@@ -52,12 +52,9 @@ func statusText(st control.Status) string {
 	}
 	fmt.Fprintln(w)
 	if len(st.Volumes) > 0 {
-		fmt.Fprintln(w, "VOLUME\tPRIMARY\tUSED\tREPLICA\tROLE\tSTATE\tLAG")
+		replicaLines(w, st.Volumes...)
 	} else {
 		fmt.Fprintln(w, "No volumes. Create one: trinas volume create NAME")
-	}
-	for _, v := range st.Volumes {
-		volumeLines(w, v)
 	}
 	freeSpaceLine(w, st.Volumes...)
 	for _, v := range st.Volumes {
@@ -69,6 +66,7 @@ func statusText(st control.Status) string {
 				w.Printf("\nthe resync of %s on %s waits: %s\n", v.Name, r.Node, r.Resync.Waiting)
 			}
 		}
+		poolMoveLines(w, v)
 		if v.Merges != nil {
 			w.Printf("\n%s\n", mergeLine(v.Name, v.Merges))
 		}
@@ -130,14 +128,23 @@ func lackText(v replica.VolumeStatus, nodes []replica.NodeStatus) string {
 	return "let another node join, which then gets it (trinas token)"
 }
 
+// replicaLines is the table of the volumes' replicas.
+func replicaLines(w *term.Table, volumes ...replica.VolumeStatus) {
+	pools := poolColumnOf(volumes...)
+	fmt.Fprintln(w, "VOLUME\tPRIMARY\tUSED\tREPLICA\tROLE\tSTATE\tLAG"+pools.cell("POOL"))
+	for _, v := range volumes {
+		volumeLines(w, v, pools)
+	}
+}
+
 // volumeLines has a line for each replica; the volume's own columns stand in the first.
-func volumeLines(w *term.Table, v replica.VolumeStatus) {
+func volumeLines(w *term.Table, v replica.VolumeStatus, pools poolColumn) {
 	name, primary, used := v.Name, orNone(v.Primary), text.Bytes(v.UsedBytes)
 	if len(v.Replicas) == 0 {
-		fmt.Fprintf(w, "%s\t%s\t%s\t-\t-\t-\t-\n", name, primary, used)
+		fmt.Fprintf(w, "%s\t%s\t%s\t-\t-\t-\t-%s\n", name, primary, used, pools.cell(v.Pool()))
 	}
 	for _, r := range v.Replicas {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", name, primary, used, r.Node, r.Role, r.State, lagText(r))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s%s\n", name, primary, used, r.Node, r.Role, r.State, lagText(r), pools.cell(v.PoolOf(r)))
 		name, primary, used = "", "", ""
 	}
 }

@@ -108,10 +108,11 @@ func volumeTable(vs []replica.VolumeStatus) string {
 	if len(vs) == 0 {
 		return "No volumes. Create one: trinas volume create NAME\n"
 	}
-	w := term.NewTable("VOLUME", "PRIMARY", "REPLICAS", "FILES", "USED", "CLIENTS", "FREE")
+	pools := poolColumnOf(vs...)
+	w := term.NewTable("VOLUME", "PRIMARY", "REPLICAS", "FILES", "USED", "CLIENTS", "FREE"+pools.cell("POOL"))
 	for _, v := range vs {
-		w.Printf("%s\t%s\t%s\t%d\t%s\t%s\t%s\n", v.Name, orNone(v.Primary), replicaSummary(v.Replicas), v.Files,
-			text.Bytes(v.UsedBytes), clientSummary(v.Clients), freeText(v))
+		w.Printf("%s\t%s\t%s\t%d\t%s\t%s\t%s%s\n", v.Name, orNone(v.Primary), replicaSummary(v.Replicas), v.Files,
+			text.Bytes(v.UsedBytes), clientSummary(v.Clients), freeText(v), pools.cell(volumePoolText(v)))
 	}
 	return w.String()
 }

@@ -87,12 +87,13 @@ func (c *cli) volumeShow() *cobra.Command {
 
 // volumeText has a line for each replica, each setting and each rule.
 func volumeText(v replica.VolumeStatus) string {
-	w := term.NewTable("VOLUME", "PRIMARY", "USED", "REPLICA", "ROLE", "STATE", "LAG")
-	volumeLines(w, v)
+	w := term.NewTable()
+	replicaLines(w, v)
 	freeSpaceLine(w, v)
 	for _, key := range slices.Sorted(maps.Keys(v.Settings)) {
 		w.Printf("%s: %s\n", key, v.Settings[key])
 	}
+	poolMoveLines(w, v)
 	fmt.Fprintln(w)
 	if len(v.Clients) == 0 {
 		w.Printf("Only the nodes themselves may mount it. Let others: trinas volume allow %s CLIENT\n", v.Name)

@@ -1,7 +1,9 @@
 package monitor
 
 import (
+	"cmp"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"trinas/agent/internal/filesystem"
@@ -12,7 +14,7 @@ import (
 const (
 	// nearFullPercent is where Ceph warns too (nearfull).
 	nearFullPercent = 85
-	// syncEvery is how often the ZFS properties of the data directory are read.
+	// syncEvery is how often the ZFS properties of each pool are read.
 	syncEvery = time.Minute
 )
 
@@ -21,28 +23,60 @@ type machineProblems struct {
 	node, dataDir string
 	syncDisabled  func(dir string) (dataset string, disabled bool)
 
-	read     time.Time
-	unsynced string // the dataset, as of then; "": there is none
+	syncs map[string]*syncLook // by directory
+}
+
+// syncLook is the latest look at the ZFS datasets of a directory.
+type syncLook struct {
+	began    time.Time
+	unsynced atomic.Value // the name of a dataset with sync=disabled, or ""
 }
 
 func newMachineProblems(node, dataDir string) *machineProblems {
 	return &machineProblems{node: node, dataDir: dataDir, syncDisabled: filesystem.SyncDisabled}
 }
 
+// find never waits for a disk.
 func (m *machineProblems) find(r *load.Report) (problems []replica.Problem) {
-	if m.dataDir != "" && time.Since(m.read) >= syncEvery {
-		m.read = time.Now()
-		m.unsynced, _ = m.syncDisabled(m.dataDir)
-	}
-	if m.unsynced != "" {
-		problems = append(problems, replica.Problem{Severity: replica.Critical, Check: "sync-disabled", Object: replica.ProblemObject{Nodes: m.node},
-			Text: fmt.Sprintf("the ZFS dataset %s on %s has sync=disabled, so a power failure loses acknowledged writes", m.unsynced, m.node),
-			Next: fmt.Sprintf("on %s: zfs set sync=standard %s", m.node, m.unsynced)})
-	}
-	if c := r.Capacity; c.TotalBytes > 0 && c.Percent() >= nearFullPercent {
-		problems = append(problems, replica.Problem{Severity: replica.Warning, Check: "node-near-full", Object: replica.ProblemObject{Nodes: m.node},
-			Text: fmt.Sprintf("the file system of the data directory on %s is %.0f %% full", m.node, c.Percent()),
+	last := m.syncs
+	m.syncs = map[string]*syncLook{}
+	// The data directory is the pool without a name.
+	for _, p := range append([]load.Pool{{Path: m.dataDir, Capacity: r.Capacity}}, r.Pools...) {
+		if p.Unavailable {
+			continue // the node reports that, and a look at it may hang
+		}
+		object := replica.ProblemObject{Nodes: m.node, Pool: p.Name}
+		if dataset := m.unsynced(p.Path, last[p.Path]); dataset != "" {
+			problems = append(problems, replica.Problem{Severity: replica.Critical, Check: "sync-disabled", Object: object,
+				Text: fmt.Sprintf("the ZFS dataset %s on %s has sync=disabled, so a power failure loses acknowledged writes", dataset, m.node),
+				Next: fmt.Sprintf("on %s: zfs set sync=standard %s", m.node, dataset)})
+		}
+		if p.Capacity.Percent() < nearFullPercent || p.Full { // the node reports a full pool
+			continue
+		}
+		check, what := "node-near-full", "the data directory"
+		if p.Name != "" {
+			check, what = "pool-near-full", "pool "+p.Name
+		}
+		problems = append(problems, replica.Problem{Severity: replica.Warning, Check: check, Object: object,
+			Text: fmt.Sprintf("the file system of %s on %s is %.0f %% full", what, m.node, p.Capacity.Percent()),
 			Next: "delete images or snapshots, discard unused blocks, or enlarge the file system"})
 	}
 	return problems
+}
+
+// unsynced returns the result of the last look at dir, which is nil at first. If the next look is due, it
+// starts that in a goroutine, which ends within the time limit of syncDisabled.
+func (m *machineProblems) unsynced(dir string, look *syncLook) (dataset string) {
+	look = cmp.Or(look, &syncLook{})
+	m.syncs[dir] = look
+	if dir != "" && time.Since(look.began) >= syncEvery {
+		look.began = time.Now()
+		go func() {
+			found, _ := m.syncDisabled(dir)
+			look.unsynced.Store(found)
+		}()
+	}
+	dataset, _ = look.unsynced.Load().(string)
+	return dataset
 }

@@ -25,6 +25,7 @@ type Node interface {
 	IsWitness() bool
 	PeerAddresses() []string
 	Stats() replica.Stats
+	Pools() []replica.PoolStatus
 	Queued(least time.Duration) []replica.QueuedRequests
 	Known() replica.Status
 	SetHostReport(replica.Machine)
@@ -76,7 +77,7 @@ func Start(c Config) *Monitor {
 	k := &Monitor{
 		Config:    c,
 		ioHistory: load.NewIOHistory(c.Interval),
-		sampler:   load.NewSampler(load.Options{DataDir: c.DataDir, Peers: c.Node.PeerAddresses}),
+		sampler:   load.NewSampler(load.Options{DataDir: c.DataDir, Peers: c.Node.PeerAddresses, Pools: func() []load.Pool { return namedPools(c.Node.Pools()) }}),
 		names:     &imageNames{node: c.Node, log: c.Log},
 		guests:    &guestNames{dir: c.Proxmox, log: c.Log},
 		problems:  newMachineProblems(c.Name, c.DataDir),
@@ -149,6 +150,17 @@ func (k *Monitor) measure() {
 		m.Health = replica.Degraded
 	}
 	k.Node.SetHostReport(m)
+}
+
+// namedPools converts the node's own measurements, because a look at a pool's path may hang.
+func namedPools(all []replica.PoolStatus) (named []load.Pool) {
+	for _, p := range all {
+		if p.Name != replica.DefaultPool {
+			named = append(named, load.Pool{Name: p.Name, Path: p.Path, Unavailable: p.Unavailable != "", Full: p.Lack != "",
+				Capacity: load.Amount{UsedBytes: p.TotalBytes - min(p.FreeBytes, p.TotalBytes), TotalBytes: p.TotalBytes}})
+		}
+	}
+	return named
 }
 
 func latencyOf(c *latency.Counts, span time.Duration) load.Latency {

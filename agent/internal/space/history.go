@@ -98,18 +98,30 @@ func (h *History) save(samples map[volume.ID][]sample) {
 	}
 }
 
+// place is a pool of one node. The replicas in it share its free space.
+type place struct{ node, pool string }
+
+func placesOf(v replica.VolumeStatus) (places []place) {
+	for _, r := range v.Replicas {
+		if pool := v.PoolOf(r); pool != "" {
+			places = append(places, place{r.Node, pool})
+		}
+	}
+	return places
+}
+
 // forecast returns the growth of the volumes that have enough samples.
 func (h *History) forecast(volumes []replica.VolumeStatus) map[volume.ID]*control.Growth {
 	h.mu.Lock()
 	samples := h.samples
 	h.mu.Unlock()
 	growth := map[volume.ID]*control.Growth{}
-	byNode := map[string]int64{} // the growth of all volumes on a node, in bytes per day
+	byPool := map[place]int64{} // the growth of all volumes in a pool, in bytes per day
 	for _, v := range volumes {
 		if g := trend(samples[v.ID]); g != nil {
 			growth[v.ID] = g
-			for _, node := range v.DataNodes() {
-				byNode[node] += g.BytesPerDay
+			for _, p := range placesOf(v) {
+				byPool[p] += g.BytesPerDay
 			}
 		}
 	}
@@ -119,9 +131,9 @@ func (h *History) forecast(volumes []replica.VolumeStatus) map[volume.ID]*contro
 			continue
 		}
 		var days []float64
-		for _, node := range v.DataNodes() {
-			if byNode[node] > 0 {
-				days = append(days, float64(diskFree(v))/float64(byNode[node]))
+		for _, p := range placesOf(v) {
+			if byPool[p] > 0 {
+				days = append(days, float64(diskFree(v))/float64(byPool[p]))
 			}
 		}
 		if v.QuotaBytes > 0 && g.BytesPerDay > 0 {

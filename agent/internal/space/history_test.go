@@ -87,3 +87,19 @@ func TestHistory_BadInput(t *testing.T) {
 		t.Errorf("after the clock was set back: %+v", samples)
 	}
 }
+
+// Goal: only the volumes in the same pool of a node use up each other's free space.
+func TestHistory_ForecastByPool(t *testing.T) {
+	h, now := OpenHistory(disk.NewMem(1).FS(), slog.New(slog.DiscardHandler)), time.Now()
+	var volumes []replica.VolumeStatus
+	for hour := range uint64(48) {
+		volumes = []replica.VolumeStatus{status(1, "n1", hour*gib, 240*gib), status(2, "n1", 9*hour*gib, 2400*gib), status(3, "n1", hour*gib, 2400*gib)}
+		volumes[1].Settings, volumes[2].Settings = map[string]string{"pool": "hdd"}, map[string]string{"pool": "ssd"}
+		volumes[2].Replicas[0].Pool, volumes[2].Replicas[0].PoolMove = "hdd", &replica.PoolMove{To: "ssd"}
+		h.add(volumes, now.Add(time.Duration(hour)*time.Hour))
+	}
+	g := h.forecast(volumes)
+	expect(t, "in the default pool", g[1], 24, 10)
+	expect(t, "in pool hdd", g[2], 216, 10)
+	expect(t, "still in pool hdd", g[3], 24, 10)
+}

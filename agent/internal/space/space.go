@@ -54,6 +54,9 @@ func Report(ctx context.Context, node *replica.Node, history *History, name stri
 			defer func() { <-slots }()
 			s := contentOf(ctx, node, v)
 			addCapacity(&s, v)
+			if pool := v.Pool(); pool != replica.DefaultPool {
+				s.Pool = pool
+			}
 			if s.Growth = growth[v.ID]; !images {
 				s.Guests = nil
 			}

@@ -42,11 +42,19 @@ function dataDisk(load) {
   return gauge("Data disk", `${percent(full)} of ${bytes(total)}`, meter(full, fullness(full)));
 }
 
+// namedPool shows a pool other than the default one, which is the data disk.
+function namedPool(pool) {
+  if (pool.unavailable) return notice("bad", `Pool ${pool.name} is unavailable: ${pool.unavailable}`);
+  const full = pool.total_bytes ? 100 * (1 - pool.free_bytes / pool.total_bytes) : 0;
+  return gauge(`Pool ${pool.name}`, `${percent(full)} of ${bytes(pool.total_bytes)}`, meter(full, fullness(full)));
+}
+
 export function drawNodes(status, load) {
   show(byId("node-list"), (status.nodes ?? []).map((node) => html("article", { class: "card" },
     html("header", {}, html("h3", {}, node.name), condition(node)),
     html("p", { class: "soft" }, [node.address, role(node, status)].filter(Boolean).join(" · ")),
     node.connected && dataDisk(load?.nodes.find((n) => n.node === node.name)),
+    (node.pools ?? []).filter((pool) => pool.name !== "default").map(namedPool),
     node.health_reason && notice("warn", node.health_reason),
     node.connected && (node.links ?? []).map(linkNote))));
 }

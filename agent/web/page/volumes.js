@@ -50,13 +50,13 @@ function lag(replica) {
 }
 
 function replicaTile(replica) {
-  const notes = [replica.reason, lag(replica), replica.damaged && count(replica.damaged, "damaged range")].filter(Boolean);
+  const notes = [replica.pool && `pool ${replica.pool}`, replica.reason, lag(replica), replica.damaged && count(replica.damaged, "damaged range")].filter(Boolean);
   return html("li", { class: toneOf(replica.state) },
     html("span", {}, html("strong", {}, replica.node), " ", html("small", {}, replica.role)),
     state(replica.state), notes.map((note) => html("small", {}, note)));
 }
 
-// progress shows a resync or a verification.
+// progress shows a resync, a verification or a move to another pool.
 function progress(title, job) {
   const waiting = job.waiting && notice("warn", `${title} is waiting: ${job.waiting}`);
   if (!job.total_bytes) return [gauge(title, "starting", meter(100, "busy")), waiting];
@@ -64,6 +64,11 @@ function progress(title, job) {
   const details = [`${percent(done)} of ${bytes(job.total_bytes)}`, job.bytes_per_second > 0 && throughput(job.bytes_per_second),
     job.seconds_left > 0 && `${duration(job.seconds_left)} left`];
   return [gauge(title, details.filter(Boolean).join(", "), meter(done)), waiting];
+}
+
+function poolMove({ node, pool_move: move }) {
+  const title = `Move of ${node} to pool ${move.to}`;
+  return move.failure ? notice("bad", `${title} has failed: ${move.failure}`) : progress(title, { ...move, waiting: move.waits });
 }
 
 // merging has no percentage, because the agent knows only what remains.
@@ -83,6 +88,7 @@ function card(volume, space) {
     html("ul", { class: "replicas", "aria-label": "Replicas" }, replicas.map(replicaTile)),
     volume.missing > 0 && notice("warn", `A replica is missing. Create it with: trinas volume rebuild ${volume.name} NODE`),
     replicas.filter((replica) => replica.resync).map((replica) => progress(`Resync of ${replica.node}`, replica.resync)),
+    replicas.filter((replica) => replica.pool_move).map(poolMove),
     ["running", "paused"].includes(volume.verify?.state) && progress("Verification", volume.verify),
     volume.merges && merging(volume.merges));
 }

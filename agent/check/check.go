@@ -37,6 +37,8 @@ type Subject struct {
 	Limits     config.Limits
 	TableBytes int64  // the memory of the tables of this node's replicas
 	DataBytes  uint64 // the data in this node's replicas
+	// PoolBytes is the part of DataBytes in each named pool.
+	PoolBytes map[string]uint64
 
 	Split   *replica.Split       // there are two clusters
 	Margin  replica.Margin       // what may fail, as the agent knows
@@ -113,7 +115,7 @@ func probes(witness bool) (all []probe) {
 
 // Run examines everything, within probeTimeout. The order of the findings is always the same.
 func Run(ctx context.Context, s Subject, h Host) []Finding {
-	return run(ctx, s, h, probes(s.isWitness()))
+	return run(ctx, s, h, append(probes(s.isWitness()), poolProbes(s)...))
 }
 
 func run(ctx context.Context, s Subject, h Host, all []probe) []Finding {
@@ -124,6 +126,9 @@ func run(ctx context.Context, s Subject, h Host, all []probe) []Finding {
 		results[i] = make(chan []Finding, 1) // a probe that hangs in the kernel is left behind
 		go func() { results[i] <- p.look(ctx, s, h) }()
 	}
+	// The wait goes a little beyond ctx, so that a probe that keeps to its limit can say what it has found.
+	deadline, _ := ctx.Deadline()
+	giveUp := deadline.Add(time.Second)
 	var out []Finding
 	for i, p := range all {
 		select {
@@ -135,19 +140,12 @@ func run(ctx context.Context, s Subject, h Host, all []probe) []Finding {
 		select {
 		case found := <-results[i]:
 			out = append(out, found...)
-		case <-time.After(untilDone(ctx)):
+		case <-time.After(time.Until(giveUp)):
 			out = append(out, p.name.error(fmt.Sprintf("did not finish within %s", probeTimeout),
 				"see the kernel's log (dmesg) for a disk or a mount that does not answer"))
 		}
 	}
 	return out
-}
-
-// untilDone is how long to wait for a probe: a little beyond ctx, so that one that keeps to its
-// bound can still say what it found.
-func untilDone(ctx context.Context) time.Duration {
-	deadline, _ := ctx.Deadline()
-	return max(time.Until(deadline), 0) + time.Second
 }
 
 func checkAgent(_ context.Context, s Subject, _ Host) []Finding {

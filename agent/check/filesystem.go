@@ -31,10 +31,10 @@ const (
 func checkFileSystem(ctx context.Context, s Subject, h Host) []Finding {
 	var out []Finding
 	if dir, separate := h.logDir(s); separate { // the log may have grown to its limit there already
-		out = append(checkDirectory(s.Config.DataDir, 0, h), checkDirectory(dir, 0, h)...)
+		out = append(dataDir().checkDirectory(s.Config.DataDir, 0, h), dataDir().checkDirectory(dir, 0, h)...)
 	} else {
 		m, _ := h.measure(s) // checkDirectory reports a remote file system
-		out = checkDirectory(s.Config.DataDir, uint64(s.limitsOn(m).LogBytes), h)
+		out = dataDir().checkDirectory(s.Config.DataDir, uint64(s.limitsOn(m).LogBytes), h)
 	}
 	return append(out, checkZFS(ctx, s, h)...)
 }
@@ -47,22 +47,32 @@ func (h Host) logDir(s Subject) (dir string, separate bool) {
 	return dir, log.Dir != data.Dir
 }
 
+// place has the words for the data directory or for a named pool.
+type place struct {
+	replicas string // those that it holds
+	useLocal string // the advice for an unsuitable file system
+}
+
+func dataDir() place {
+	return place{replicas: "this node's replicas", useLocal: "put data_dir on a local ext4, XFS, ZFS or btrfs"}
+}
+
 // checkDirectory looks at the file system of path, where the log may still grow by logLimit bytes.
-func checkDirectory(path string, logLimit uint64, h Host) []Finding {
+func (p place) checkDirectory(path string, logLimit uint64, h Host) []Finding {
 	m, ok := h.mountOf(path)
 	switch {
 	case ok && filesystem.Remote(m.Type):
-		return []Finding{fileSystemCheck.error(fmt.Sprintf("%s is on %s: a replica must be on a disk of this node", path, m.Type), useLocal)}
+		return []Finding{fileSystemCheck.error(fmt.Sprintf("%s is on %s: a replica must be on a disk of this node", path, m.Type), p.useLocal)}
 	case ok && (m.Type == "tmpfs" || m.Type == "ramfs"):
-		return []Finding{fileSystemCheck.error(fmt.Sprintf("%s is in memory (%s): a reboot loses it", path, m.Type), useLocal)}
+		return []Finding{fileSystemCheck.error(fmt.Sprintf("%s is in memory (%s): a reboot loses it", path, m.Type), p.useLocal)}
 	case ok && m.Type == "overlay":
-		return []Finding{fileSystemCheck.error(fmt.Sprintf("%s is on an overlay, which does not keep files sparse and slows down the log", path), useLocal)}
+		return []Finding{fileSystemCheck.error(fmt.Sprintf("%s is on an overlay, which does not keep files sparse and slows down the log", path), p.useLocal)}
 	}
 	dir, err := existing(path)
 	if err != nil {
 		return []Finding{fileSystemCheck.error(fmt.Sprintf("%s cannot be read: %v", dir, err), diskRemedy(err))}
 	}
-	out := []Finding{checkHoles(dir, m.Type), checkSpace(dir, m, logLimit)}
+	out := []Finding{p.checkHoles(dir, m.Type), p.checkSpace(dir, m, logLimit)}
 	if slices.Contains(m.Options, "ro") {
 		out = append(out, fileSystemCheck.error(m.Dir+" is mounted read-only",
 			"see the kernel's log (dmesg) for why, then mount it for writing"))
@@ -70,10 +80,8 @@ func checkDirectory(path string, logLimit uint64, h Host) []Finding {
 	return out
 }
 
-const useLocal = "put data_dir on a local ext4, XFS, ZFS or btrfs"
-
 // checkHoles makes a hole, as volumes do for zeros.
-func checkHoles(dir, fsType string) Finding {
+func (p place) checkHoles(dir, fsType string) Finding {
 	err := func() error {
 		f, remove, err := scratchFile(dir)
 		if err != nil {
@@ -98,35 +106,35 @@ func checkHoles(dir, fsType string) Finding {
 	switch {
 	case errors.Is(err, syscall.EOPNOTSUPP):
 		return fileSystemCheck.error(fmt.Sprintf("%s (%s) cannot punch holes: the space of discarded and zeroed data would never be reclaimed", dir, fsType),
-			useLocal)
+			p.useLocal)
 	case err != nil:
 		return fileSystemCheck.error(fmt.Sprintf("%s cannot be written to: %v", dir, err), diskRemedy(err))
 	}
 	return fileSystemCheck.ok("%s is on %s, which can punch holes", dir, orUnknown(fsType))
 }
 
-func checkSpace(dir string, m mounts.Mount, logLimit uint64) Finding {
+func (p place) checkSpace(dir string, m mounts.Mount, logLimit uint64) Finding {
 	s, err := disk.OS(dir).Space()
 	if err != nil {
 		return fileSystemCheck.error("free space cannot be read: "+err.Error(), diskRemedy(err))
 	}
-	f := judgeSpace(dir, s, logLimit)
+	f := p.judgeSpace(dir, s, logLimit)
 	if m.Type == "zfs" && f.Level > OK { // whose pool others fill as well
 		f.Do += fmt.Sprintf("; zfs set reservation=SIZE %s reserves space against other users of the pool", m.Source)
 	}
 	return f
 }
 
-func judgeSpace(dir string, s disk.Space, logLimit uint64) Finding {
+func (p place) judgeSpace(dir string, s disk.Space, logLimit uint64) Finding {
 	gib := func(n uint64) string { return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30)) }
 	f := fileSystemCheck.ok("%s of %s are free in %s", gib(s.FreeBytes), gib(s.TotalBytes), dir)
 	switch {
 	case s.FreeBytes < spaceError:
 		f.Level = Error
-		f.Do = fmt.Sprintf("free %d MiB there: until then this node's replicas accept no new data, and volumes have one copy less", (spaceError-s.FreeBytes+1<<20-1)>>20)
+		f.Do = fmt.Sprintf("free %d MiB there: until then %s accept no new data, and volumes have one copy less", (spaceError-s.FreeBytes+1<<20-1)>>20, p.replicas)
 	case s.FreeFiles < min(filesError, s.TotalFiles/16):
 		f.Level, f.Text = Error, fmt.Sprintf("%d of %d inodes are free in %s", s.FreeFiles, s.TotalFiles, dir)
-		f.Do = "remove files on that file system (df -i): until then this node's replicas cannot create files"
+		f.Do = "remove files on that file system (df -i): until then " + p.replicas + " cannot create files"
 	case s.FreeBytes < s.TotalBytes/spaceRatio, s.FreeBytes < logLimit:
 		f.Level, f.Do = Warning, "free some space: replicas on a full disk accept no new data"
 		if logLimit > 0 {

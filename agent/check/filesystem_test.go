@@ -89,8 +89,8 @@ func TestDisk_Judge(t *testing.T) {
 func TestSpace_Judge(t *testing.T) {
 	const gib = 1 << 30
 	for free, want := range map[uint64]string{50 * gib: "ok|50.0 GiB of 100.0 GiB", 4 * gib: "warning|4.0 GiB|free some space", gib / 8: "error|0.1 GiB|free 128 MiB"} {
-		expect(t, []Finding{judgeSpace("/d", disk.Space{TotalBytes: 100 * gib, FreeBytes: free, TotalFiles: 1e6, FreeFiles: 1e5}, 2*gib)}, want)
+		expect(t, []Finding{dataDir().judgeSpace("/d", disk.Space{TotalBytes: 100 * gib, FreeBytes: free, TotalFiles: 1e6, FreeFiles: 1e5}, 2*gib)}, want)
 	}
-	expect(t, []Finding{judgeSpace("/d", disk.Space{TotalBytes: 4 * gib, FreeBytes: gib}, 2*gib)}, "warning|1.0 GiB|log.limit")
-	expect(t, []Finding{judgeSpace("/d", disk.Space{TotalBytes: 100 * gib, FreeBytes: 50 * gib, TotalFiles: 1e6, FreeFiles: 100}, 2*gib)}, "error|100 of 1000000 inodes|df -i")
+	expect(t, []Finding{dataDir().judgeSpace("/d", disk.Space{TotalBytes: 4 * gib, FreeBytes: gib}, 2*gib)}, "warning|1.0 GiB|log.limit")
+	expect(t, []Finding{dataDir().judgeSpace("/d", disk.Space{TotalBytes: 100 * gib, FreeBytes: 50 * gib, TotalFiles: 1e6, FreeFiles: 100}, 2*gib)}, "error|100 of 1000000 inodes|df -i")
 }

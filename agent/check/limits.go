@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"trinas/agent/config"
@@ -37,7 +39,7 @@ func checkLimits(_ context.Context, s Subject, h Host) []Finding {
 	if m.GroupMemory > 0 {
 		out = append(out, judgeGroupMemory(s, m))
 	}
-	return withoutImplausible(append(out, judgeResync(s), judgeVerify(s)), s.Config)
+	return withoutImplausible(append(append(out, judgeResync(s)), judgeVerifyRates(s)...), s.Config)
 }
 
 // measure describes the machine. It fails if the data directory or the log is on a remote file
@@ -160,6 +162,18 @@ func judgeResync(s Subject) Finding {
 			text.Bytes(s.DataBytes), timeText(seconds))
 	}
 	return f
+}
+
+// judgeVerifyRates judges the rate in each pool, because each is verified on its own.
+func judgeVerifyRates(s Subject) []Finding {
+	var named []Finding
+	for _, name := range slices.Sorted(maps.Keys(s.PoolBytes)) {
+		pool := s
+		pool.DataBytes = s.PoolBytes[name]
+		s.DataBytes -= pool.DataBytes
+		named = append(named, inPool(name, judgeVerify(pool))...)
+	}
+	return append([]Finding{judgeVerify(s)}, named...)
 }
 
 func judgeVerify(s Subject) Finding {

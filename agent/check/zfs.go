@@ -27,7 +27,7 @@ func checkZFS(ctx context.Context, s Subject, h Host) []Finding {
 		}
 		p, err := h.machine().Properties(ctx, m.Source)
 		if err != nil {
-			out = append(out, zfsCheck.warning("the dataset's properties cannot be read: "+err.Error(), "run this as root, with zfsutils-linux installed"))
+			out = append(out, unreadProperties(err))
 			continue
 		}
 		found := judgeDurability(m.Source, p)
@@ -46,12 +46,20 @@ func checkZFS(ctx context.Context, s Subject, h Host) []Finding {
 					fmt.Sprintf("zfs create -o recordsize=128K -o reservation=%s -o mountpoint=%s %s/log, %s", mebibytes(logReservation(s)), logDir, m.Source, moveAdvice)))
 			}
 		}
-		if len(found) == 0 {
-			found = []Finding{zfsCheck.ok("dataset %s has suitable properties", m.Source)}
-		}
-		out = append(out, found...)
+		out = append(out, orSuitable(m.Source, found)...)
 	}
 	return out
+}
+
+func unreadProperties(err error) Finding {
+	return zfsCheck.warning("the dataset's properties cannot be read: "+err.Error(), "run this as root, with zfsutils-linux installed")
+}
+
+func orSuitable(dataset string, found []Finding) []Finding {
+	if len(found) == 0 {
+		return []Finding{zfsCheck.ok("dataset %s has suitable properties", dataset)}
+	}
+	return found
 }
 
 // logReservation returns the space to reserve for the log. A derived limit would follow the pool's

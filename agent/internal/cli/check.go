@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"slices"
 	"strings"
 	"time"
 
@@ -31,7 +30,8 @@ func (c *cli) checkCommand() *cobra.Command {
 		Short: "Check this node's set-up, and say how to fix it",
 		Long: `Checks the agent and its unit, versions, ports, file systems, ZFS properties, the disk, memory,
 clocks, the network to the other nodes in both directions, packet sizes, certificates, mount options
-and whether alerts can be sent. It prints one line for each, with the fix.
+and whether alerts can be sent. It prints one line for each, with the fix. It checks the file
+system and the disk of each named pool too.
 
 As root it also tests the agent's next start, with the user and in the sandbox of trinas.service:
 the configuration, the access to the data directory, and the formats of the stored data. Run it
@@ -42,7 +42,7 @@ follow the machine and the data. It warns if one of them, or a memory limit of t
 group, is too small for the data on this node.
 
 It works with or without a running agent, also before "trinas init". It changes nothing and takes at
-most 10 seconds. The disk test makes up to 200 synced writes of 4 KiB.
+most 10 seconds. The disk test makes up to 200 synced writes of 4 KiB on each disk.
 
 With --network it measures the links between all nodes instead: latency, bandwidth and path MTU, in
 each direction. This needs running agents. It loads one direction at a time for about 2 seconds,
@@ -170,10 +170,14 @@ func (c *cli) askAgent(ctx context.Context, s *check.Subject) (control.Status, e
 		s.Config.Peer.Listen = own.String()
 	}
 	s.Nodes = st.Nodes
-	s.Limits, s.TableBytes = st.Agent.Limits, st.Agent.TableBytes
+	s.Limits, s.TableBytes, s.PoolBytes = st.Agent.Limits, st.Agent.TableBytes, map[string]uint64{}
 	for _, v := range st.Volumes {
-		if slices.Contains(v.DataNodes(), st.Node.Name) {
-			s.DataBytes += v.UsedBytes
+		for _, r := range v.Replicas {
+			if pool := v.PoolOf(r); r.Node == st.Node.Name && pool != "" {
+				if s.DataBytes += v.UsedBytes; pool != replica.DefaultPool {
+					s.PoolBytes[pool] += v.UsedBytes
+				}
+			}
 		}
 	}
 	s.Split, s.Margin = st.Cluster.Split, st.Margin

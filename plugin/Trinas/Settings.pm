@@ -56,6 +56,7 @@ sub options { return { map { $_ => { optional => 1, $FIXED{$_} ? (fixed => 1) : 
 # dialog gives the keys of plugindata that Proxmox VE 9.3 knows and others leave alone.
 sub dialog {
     return (
+        meta => { 'display-name' => 'trinas (replicated)' },
         'advanced-properties' => { map { $_ => 1 } @ADVANCED },
         'hidden-properties' => { map { $_ => 1 } @HIDDEN },
     );

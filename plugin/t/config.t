@@ -60,6 +60,7 @@ is_deeply($data->{'sensitive-properties'}, {}, 'nothing is secret');
     my ($options, $own) = ($CLASS->options(), $CLASS->properties());
     my $elsewhere = { %{ $data->{'advanced-properties'} }, %{ $data->{'hidden-properties'} } };
     my @asked = grep { !$elsewhere->{$_} || !$options->{$_}->{optional} } keys %$options;
+    is($data->{meta}->{'display-name'}, 'trinas (replicated)', 'the name in the Add menu');
     is_deeply([sort @asked], [qw(content disable max-protected-backups nodes prune-backups trinas-volume)], 'asked at first sight');
     is_deeply([grep { !$own->{$_}->{title} || !$own->{$_}->{description} } keys %$own], [], 'each own property has a title and a description');
     is_deeply([grep { defined($own->{$_}->{default}) } keys %$own], [], 'and no default, which a form would send as a value');

@@ -19,6 +19,10 @@ const LogDir = datadir.LogDir
 // IdentityFile is the path of the node's identity within a data directory.
 const IdentityFile = datadir.IdentityFile
 
+// ArrivingFile marks, in a volume's directory, the copy of a move between pools. That copy is not the
+// replica while another pool may have a checkpoint of the volume.
+const ArrivingFile = datadir.ArrivingFile
+
 // VolumeDir returns the path of a volume's directory within a data directory.
 func VolumeDir(id volume.ID) string { return datadir.VolumeDir(id) }
 

@@ -1,5 +1,5 @@
-// Package rescue reads the data directory of a stopped node, without a cluster or an agent. It
-// lists, copies and serves the files in the node's replicas.
+// Package rescue reads the data directory and the pools of a stopped node, without a cluster or an
+// agent. It lists, copies and serves the files in the node's replicas.
 //
 // It must never change the directory, so the writes of the log replay go to an overlay. It must
 // never present an entry as committed, or data as a file's contents, unless that is certain.
@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"path"
 	"slices"
 	"strconv"
@@ -37,14 +38,26 @@ type Options struct {
 	// "": the system's directory for temporary files.
 	Scratch string
 	Log     *slog.Logger
+	// PoolPaths are further directories in which to look for the node's named pools, for disks that are
+	// mounted elsewhere now.
+	PoolPaths []string
+	// OpenPool returns the directory at the path of a named pool. nil: that of this machine.
+	OpenPool func(path string) (disk.FS, error)
 }
 
 // Store is an open data directory. Safe for concurrent reading once Open has returned.
 type Store struct {
-	Dir     string
+	Dir string
+	// PoolAlone is the directory of a pool that is read without its data directory, or "". WithoutLog is
+	// set then, and also by Options.WithoutLog.
+	PoolAlone  string
+	WithoutLog bool
+	// MissingPools are the node's named pools that cannot be read.
+	MissingPools []MissingPool
+
 	volumes []*Volume
 	lock    *datadir.Lock
-	overlay *Overlay
+	sources []*source // the data directory first, if there is one
 	log     *wal.Log
 }
 
@@ -52,6 +65,7 @@ type Store struct {
 type Volume struct {
 	Dir  string // its directory's name: the volume's id in hexadecimal
 	Name string // "" when it could not be read; Dir when a salvage has not found it
+	Pool string // the named pool that holds it, or ""
 	// Err says why the volume cannot be read; everything below is then zero.
 	Err error
 
@@ -87,6 +101,7 @@ func (v *Volume) Uncommitted() uint64 {
 
 // Open locks dir against agents, opens its log and replays over every volume's checkpoint the
 // entries that are committed or may have been applied. A volume that cannot be read has Err set and does not hinder the others.
+// dir may also be a named pool, which is then read without a log.
 func Open(dir string, opt Options) (*Store, error) {
 	lock, err := datadir.Shared(dir)
 	if errors.Is(err, datadir.ErrInUse) {
@@ -113,38 +128,34 @@ func OpenFS(base disk.FS, opt Options) (*Store, error) {
 }
 
 func (s *Store) open(base disk.FS, opt Options) (err error) {
-	if m, _ := replica.Inspect(base); m.Witness { // whatever else is wrong with a directory, its volumes may be read
+	m, _ := replica.Inspect(base) // whatever else is wrong with a directory, its volumes may be read
+	if m.Witness {
 		return fmt.Errorf("%s is that of witness %s, which has no data of volumes: rescue them on a node with data", s.Dir, m.Node)
 	}
-	volumesDir := path.Dir(replica.VolumeDir(0))
-	if info, err := base.Stat(volumesDir); err != nil || !info.Dir {
-		return fmt.Errorf("%s is not a trinas data directory: it has no directory %q", s.Dir, volumesDir)
-	}
-	if s.overlay, err = NewOverlay(base, opt.Scratch); err != nil {
+	if err := s.findSources(base, m, opt); err != nil {
 		return err
 	}
-	if !opt.WithoutLog {
-		s.log, err = wal.Open(s.overlay.Sub(replica.LogDir), wal.Options{}, opt.Log)
+	if !s.WithoutLog {
+		s.log, err = wal.Open(s.sources[0].overlay.Sub(replica.LogDir), wal.Options{}, opt.Log)
 		if err != nil {
 			return fmt.Errorf("%w (--without-log reads the last checkpoints alone)", err)
 		}
 	}
-	names, err := s.overlay.List(volumesDir)
+	holders, err := s.listVolumes()
 	if err != nil {
-		return fmt.Errorf("list volumes: %w", err)
+		return err
 	}
-	for _, name := range names {
+	for _, name := range slices.Sorted(maps.Keys(holders)) {
 		v := &Volume{Dir: name, refused: &refusedBlocks{}}
-		if err := v.open(s, base, opt); err != nil {
-			v.Err = err
-		}
+		v.Err = v.open(s, holders[name], opt)
 		s.volumes = append(s.volumes, v)
 	}
+	s.addMissingVolumes(m, holders)
 	slices.SortStableFunc(s.volumes, func(a, b *Volume) int { return cmp.Compare(a.Name, b.Name) })
 	return nil
 }
 
-func (v *Volume) open(s *Store, base disk.FS, opt Options) error {
+func (v *Volume) open(s *Store, holders []*source, opt Options) error {
 	n, err := strconv.ParseUint(v.Dir, 16, 64)
 	id := volume.ID(n)
 	dir := replica.VolumeDir(id)
@@ -163,26 +174,31 @@ func (v *Volume) open(s *Store, base disk.FS, opt Options) error {
 			log = parked.Group(n)
 		}
 	}
+	from := newest(id, holders, log, opt)
+	v.Pool = from.pool
 	// Without peers, the replay would give a checksum to whatever it finds around a partial write.
 	options := volume.Options{Rescue: v.suspect(opt.Log), Log: opt.Log, HasPeers: func() bool { return true }}
-	v.files = s.overlay.sub(dir)
-	err = v.openReplica(id, v.files, base.Sub(dir), log, options)
+	v.files = from.overlay.sub(dir)
+	err = v.openReplica(id, v.files, from.base.Sub(dir), log, options)
 	if err != nil {
 		return err
 	}
 	info := v.replica.Info()
 	if info.ID != id {
-		return fmt.Errorf("%s holds volume %016x: it was moved here by hand", s.overlay.Path(dir), uint64(info.ID))
+		return fmt.Errorf("%s holds volume %016x: it was moved here by hand", from.overlay.Path(dir), uint64(info.ID))
 	}
 	v.Name = cmp.Or(info.Name, v.Dir)
 	if v.Unfinished, err = v.replica.Unfinished(); err != nil {
 		return err
 	}
+	if from.isArriving(id) && (len(s.MissingPools) > 0 || s.PoolAlone != "") {
+		v.Unfinished = true // the replica may have continued in another pool
+	}
 	v.Checkpoint, _ = v.replica.Applied()
 	v.Committed, v.Last, v.Applied = v.Checkpoint, v.Checkpoint, v.Checkpoint
 	// An incomplete table takes its blocks from the objects, so their zeros are no sign of a loss.
 	if v.mayLackBlocks = !v.Incomplete(); log != nil && !v.Incomplete() {
-		if err := v.replay(log, base.Sub(dir), opt.Uncommitted); err != nil {
+		if err := v.replay(log, from.base.Sub(dir), opt.Uncommitted); err != nil {
 			return fmt.Errorf("volume %q: %w", v.Name, err)
 		}
 		v.replica.MarkConsistent(0) // checksums count from now on
@@ -230,6 +246,9 @@ func (s *Store) Volume(name string) (*Volume, error) {
 	if unread != nil {
 		return nil, unread
 	}
+	if len(s.MissingPools) > 0 {
+		return nil, fmt.Errorf("volume %q is in no pool that can be read: %w: %w", name, fs.ErrNotExist, s.MissingPools[0])
+	}
 	return nil, fmt.Errorf("%s holds no volume %q: %w: trinas rescue list shows which it holds", s.Dir, name, fs.ErrNotExist)
 }
 
@@ -246,10 +265,10 @@ func (s *Store) Close() error {
 		errs = append(errs, s.log.Close())
 		s.log = nil
 	}
-	if s.overlay != nil {
-		errs = append(errs, s.overlay.Close())
-		s.overlay = nil
+	for _, from := range s.sources {
+		errs = append(errs, from.overlay.Close())
 	}
+	s.sources = nil
 	if s.lock != nil {
 		errs = append(errs, s.lock.Release())
 		s.lock = nil

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -18,7 +19,8 @@ func (c *cli) nodeMoveData() *cobra.Command {
 		Short: "Move this node's data to another disk",
 		Long: `Copies this node's identity, log and replicas to DIR, makes DIR its data directory, and deletes the
 original. DIR must be empty, or missing from an existing directory. Sparse files stay sparse. The
-node keeps its identity, and afterwards only catches up on the writes that it has missed.
+node keeps its identity, and afterwards only catches up on the writes that it has missed. Named
+pools stay where they are, with their replicas.
 
 The agent must be stopped for the whole copy, so migrate this node's guests away first. Move one
 node at a time.
@@ -66,5 +68,9 @@ The new directory is recorded in /var/lib/trinas-state/trinas.auto.toml.`,
 }
 
 func movedText(m setup.Moved) string {
-	return fmt.Sprintf("This node's data has moved from %s. Start the agent: systemctl start trinas\n\n%s", m.From, storageText(m.Storage))
+	text := fmt.Sprintf("This node's data has moved from %s. Start the agent: systemctl start trinas\n", m.From)
+	if len(m.Pools) > 0 {
+		text += fmt.Sprintf("Its named pools stay where they are: %s.\n", strings.Join(m.Pools, ", "))
+	}
+	return text + "\n" + storageText(m.Storage)
 }

@@ -1,11 +1,15 @@
 package cli
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
+	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -45,7 +49,11 @@ the data without a name in the directory lost+found. Nothing in such a volume is
 or copying its files ends with an exit status that is not 0, and it is not served.
 
 DATADIR may be this host's data_dir, by default /var/lib/trinas, even if --data-dir or "trinas node
-move-data" has put the data elsewhere. The command then reads that directory, and says so.`,
+move-data" has put the data elsewhere. The command then reads that directory, and says so.
+
+The node's named pools are read too, and those that are missing are named. If a pool's disk is
+mounted elsewhere now, add --pool-dir. If the data directory is lost, DATADIR may be the directory
+of a pool. Its volumes are then read as with --without-log.`,
 		Example: `  trinas rescue list /var/lib/trinas
   trinas rescue copy /var/lib/trinas vms/images/100 /mnt/backup`,
 		Args: cobra.NoArgs,
@@ -56,6 +64,7 @@ move-data" has put the data elsewhere. The command then reads that directory, an
 	flags.BoolVar(&f.opt.WithoutLog, "without-log", false, "read the last checkpoints alone (for a damaged log)")
 	flags.StringVar(&f.opt.Scratch, "scratch", "", "`directory` for temporary data (default: $TMPDIR or /tmp)")
 	flags.StringVar(&f.configPath, "config", config.Path, "configuration `file`, which names this host's data directory")
+	flags.StringArrayVar(&f.opt.PoolPaths, "pool-dir", nil, "`directory` at which a pool's disk is mounted now (may be repeated)")
 	cmd.MarkFlagsMutuallyExclusive("uncommitted", "without-log")
 	cmd.AddCommand(f.listCommand(), f.copyCommand(), f.serveCommand())
 	return cmd
@@ -68,10 +77,42 @@ func (f *rescueFlags) open(dir string) (*rescue.Store, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := f.refusePoolInUse(s.PoolAlone); err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	for _, p := range s.MissingPools {
+		_ = f.errOut.Printf("trinas: %v\n", p)
+	}
 	for _, v := range s.Volumes() {
-		f.warn(v)
+		f.warn(v, s.WithoutLog)
 	}
 	return s, nil
+}
+
+// refusePoolInUse fails if dir is the subdirectory of a pool that this host's agent uses. The agent locks
+// only its data directory.
+func (f *rescueFlags) refusePoolInUse(dir string) error {
+	if dir == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), askTimeout)
+	defer cancel()
+	st, err := f.client().Status(ctx)
+	if err != nil || st.Status == nil {
+		return nil // a rescue must not depend on an agent
+	}
+	read, _ := os.Stat(dir) // nil is the same as no file
+	for _, n := range st.Nodes {
+		for _, p := range n.PoolList() {
+			if n.ID != st.Node.ID || p.Unavailable != "" {
+				continue
+			}
+			if used, err := os.Stat(filepath.Join(p.Path, filepath.Base(dir))); err == nil && os.SameFile(read, used) {
+				return fmt.Errorf("%s is pool %s, which the agent uses: stop that first (systemctl stop trinas.socket trinas.service)", p.Path, p.Name)
+			}
+		}
+	}
+	return nil
 }
 
 // follow returns this host's data directory if dir is the configured one that it replaces, and is
@@ -88,7 +129,7 @@ func (f *rescueFlags) follow(dir string) string {
 	return choice.DataDir
 }
 
-func (f *rescueFlags) warn(v *rescue.Volume) {
+func (f *rescueFlags) warn(v *rescue.Volume, withoutLog bool) {
 	if v.Unfinished {
 		_ = f.errOut.Printf("trinas: volume %s: this node stopped in the middle of a resync: its files mix "+
 			"bytes of different times; use another node's directory if there is one\n", v.Name)
@@ -97,10 +138,12 @@ func (f *rescueFlags) warn(v *rescue.Volume) {
 		f.warnSalvaged(v)
 	}
 	switch {
+	case errors.As(v.Err, new(rescue.MissingPool)):
+		_ = f.errOut.Printf("trinas: volume %s is missing, because it is in pool %s\n", v.Name, v.Pool)
 	case v.Err != nil:
 		_ = f.errOut.Printf("trinas: volume directory %s cannot be read: %v; use another node's directory if there is one\n", v.Dir, v.Err)
 	case v.Incomplete(): // the log was not replayed
-	case f.opt.WithoutLog:
+	case withoutLog:
 		_ = f.errOut.Printf("trinas: volume %s is shown as of its checkpoint at entry %d, without the log: "+
 			"later writes are missing, or are in files whose sizes and names are older\n", v.Name, v.Checkpoint)
 	default:
@@ -160,6 +203,7 @@ func (f *rescueFlags) listCommand() *cobra.Command {
 type rescuedVolume struct {
 	Name       string `json:"name"`
 	Dir        string `json:"dir"`
+	Pool       string `json:"pool,omitempty"` // a named one
 	Error      string `json:"error,omitempty"`
 	Files      uint64 `json:"files"`
 	UsedBytes  uint64 `json:"used_bytes"`
@@ -174,7 +218,7 @@ type rescuedVolume struct {
 func rescuedVolumes(s *rescue.Store) []rescuedVolume {
 	out := []rescuedVolume{}
 	for _, v := range s.Volumes() {
-		r := rescuedVolume{Name: v.Name, Dir: v.Dir, Files: v.Files, UsedBytes: v.UsedBytes,
+		r := rescuedVolume{Name: v.Name, Dir: v.Dir, Pool: v.Pool, Files: v.Files, UsedBytes: v.UsedBytes,
 			Checkpoint: v.Checkpoint, Committed: v.Committed, Last: v.Last, Shown: v.Applied, Salvage: v.Salvage}
 		if v.Err != nil {
 			r.Error = v.Err.Error()
@@ -185,7 +229,8 @@ func rescuedVolumes(s *rescue.Store) []rescuedVolume {
 }
 
 func rescueTable(volumes []rescuedVolume) string {
-	w := term.NewTable("VOLUME", "FILES", "USED", "CHECKPOINT", "COMMITTED", "LAST", "SHOWN")
+	pools := poolColumn(slices.ContainsFunc(volumes, func(v rescuedVolume) bool { return v.Pool != "" }))
+	w := term.NewTable("VOLUME", "FILES", "USED", "CHECKPOINT", "COMMITTED", "LAST", "SHOWN"+pools.cell("POOL"))
 	for _, v := range volumes {
 		if v.Error != "" {
 			w.Printf("%s\tcannot be read\n", v.Dir)
@@ -195,8 +240,8 @@ func rescueTable(volumes []rescuedVolume) string {
 			w.Printf("%s\t%d\t%s\tsalvaged in part\n", v.Name, v.Files, text.Bytes(v.UsedBytes))
 			continue
 		}
-		w.Printf("%s\t%d\t%s\t%d\t%d\t%d\t%d\n", v.Name, v.Files, text.Bytes(v.UsedBytes),
-			v.Checkpoint, v.Committed, v.Last, v.Shown)
+		w.Printf("%s\t%d\t%s\t%d\t%d\t%d\t%d%s\n", v.Name, v.Files, text.Bytes(v.UsedBytes),
+			v.Checkpoint, v.Committed, v.Last, v.Shown, pools.cell(cmp.Or(v.Pool, replica.DefaultPool)))
 	}
 	return w.String()
 }

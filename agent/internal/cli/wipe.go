@@ -38,9 +38,9 @@ func (c *cli) wipeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "wipe",
 		Short: "Permanently delete this node's replicas and identity",
-		Long: `Deletes this node's identity, log and replicas from its data directory, and the copy of its identity
-from the state directory. Without --yes it only shows what would be lost. Stop the agent first:
-systemctl stop trinas.socket trinas.service.
+		Long: `Deletes this node's identity, log and replicas from its data directory and its named pools, and the
+copy of its identity from the state directory. Without --yes it only shows what would be lost. Stop
+the agent first: systemctl stop trinas.socket trinas.service.
 
 Volumes stay on the other nodes. If a volume has its only replica here, you also need --force. The
 cluster still counts the node as a member that is down, until you replace or remove it.
@@ -48,8 +48,9 @@ cluster still counts the node as a member that is down, until you replace or rem
 With a witness, this node may have a volume's only current copy, and wipe cannot find that out. So
 first check that "trinas status" on another node shows a primary for each volume.
 
-The configuration and other files in the directory stay. An interrupted wipe is completed by the
-next wipe, init or join.`,
+The configuration and other files in the directories stay. So does a pool whose disk is missing or
+fails, with a warning. An interrupted wipe is completed by the next wipe, and once the identity is
+gone also by init or join.`,
 		Example: `  trinas wipe
   trinas wipe --yes n3`,
 		Args: cobra.NoArgs,
@@ -113,11 +114,12 @@ func (f *wipeFlags) run() error {
 	if loss.nothing {
 		return f.print(term.Say(map[string]any{"wiped": false, "data_dir": f.dataDir}, "%s holds nothing of trinas.\n", f.dataDir))
 	}
-	if f.yes != loss.word {
-		return fmt.Errorf("%s; nothing was deleted: to proceed, add --yes %s", loss, loss.word)
+	if err := f.confirm(loss); err != nil {
+		return err
 	}
-	if len(loss.only) > 0 && !f.force {
-		return fmt.Errorf("%s; nothing was deleted: copy out what is needed with trinas rescue; if the rest is to be lost, add --force", loss)
+	pools := wipePools(loss.pools) // while the identity still names them
+	if !loss.known {
+		pools = keepPools(saved.Pools)
 	}
 	if f.stateDir != "" { // first, or an interruption would leave a diskless node
 		if err := wipeStateDir(f.stateDir); err != nil {
@@ -130,19 +132,35 @@ func (f *wipeFlags) run() error {
 	if err := removeOwnFiles(f.dataDir); err != nil {
 		return err
 	}
-	return f.print(term.Say(map[string]any{"wiped": true, "data_dir": f.dataDir}, "Deleted: %s.\n", loss.what))
+	return f.printWiped(loss.what, pools)
 }
 
-// wipeDiskless wipes a node of which only the copy in the state directory is left.
-func (f *wipeFlags) wipeDiskless(m replica.Membership) error {
-	what := fmt.Sprintf("the identity of node %s of cluster %s in %s", m.Node, m.Cluster, f.stateDir)
-	if f.yes != m.Node {
-		return fmt.Errorf("this would delete %s; nothing was deleted: to proceed, add --yes %s", what, m.Node)
+// confirm returns an error unless the flags accept the loss.
+func (f *wipeFlags) confirm(l loss) error {
+	if f.yes != l.word {
+		return fmt.Errorf("%s; nothing was deleted: to proceed, add --yes %s", l, l.word)
 	}
+	if len(l.only) > 0 && !f.force {
+		return fmt.Errorf("%s; nothing was deleted: copy out what is needed with trinas rescue; if the rest is to be lost, add --force", l)
+	}
+	return nil
+}
+
+// wipeDiskless wipes a node of which only the copy in the state directory and the named pools are left.
+func (f *wipeFlags) wipeDiskless(m replica.Membership) error {
+	l := loss{word: m.Node}
+	if len(m.Pools) > 0 { // any of its replicas may be there
+		l = f.lossOfMember(m, nil)
+	}
+	l.what = fmt.Sprintf("the identity of node %s of cluster %s in %s", m.Node, m.Cluster, f.stateDir)
+	if err := f.confirm(l); err != nil {
+		return err
+	}
+	pools := wipePools(l.pools)
 	if err := wipeStateDir(f.stateDir); err != nil {
 		return err
 	}
-	return f.print(term.Say(map[string]any{"wiped": true, "data_dir": f.dataDir}, "Deleted: %s.\n", what))
+	return f.printWiped(l.what, pools)
 }
 
 func wipeStateDir(dir string) error {
@@ -167,6 +185,8 @@ func ownFiles() []string {
 // loss is what a wipe would delete.
 type loss struct {
 	nothing bool
+	known   bool // the node is, and so are its pools
+	pools   []replica.PoolPlace
 	word    string   // what --yes must say
 	what    string   // in words
 	only    []string // volumes that have no other replica
@@ -174,7 +194,7 @@ type loss struct {
 }
 
 func (l loss) String() string {
-	text := "this would delete " + l.what
+	text := "this would delete " + l.what + poolsText(l.pools)
 	if len(l.only) > 0 {
 		text += ", and with it the only replica of " + strings.Join(l.only, ", ")
 	}
@@ -206,7 +226,7 @@ func (f *wipeFlags) lossOf(fsys disk.FS) (loss, error) {
 // lossOfMember is lossOf for a known node. err is why its cluster state cannot be read, or nil.
 func (f *wipeFlags) lossOfMember(m replica.Membership, err error) loss {
 	here := []string{}
-	l := loss{word: m.Node}
+	l := loss{word: m.Node, known: true, pools: m.Pools}
 	if m.Witness {
 		l.what = fmt.Sprintf("witness %s of cluster %s in %s, with its votes", m.Node, m.Cluster, f.dataDir)
 		return l

@@ -36,6 +36,7 @@ type Moved struct {
 	control.Storage
 	From     string   `json:"from"`
 	Warnings []string `json:"warnings"`
+	Pools    []string `json:"pools,omitempty"` // the named pools, which stay where they are
 }
 
 // MoveData copies the node to m.To, switches to the copy once it is durable, and deletes the
@@ -63,7 +64,10 @@ func (h Host) MoveData(ctx context.Context, m Move) (Moved, error) {
 	if _, err := m.deleteOriginal(choice); err != nil {
 		return Moved{}, err
 	}
-	member, _ := replica.Inspect(disk.OS(m.To)) // it only selects the warnings
+	member, _ := replica.Inspect(disk.OS(m.To)) // it only adds to the report
+	for _, p := range member.Pools {
+		out.Pools = append(out.Pools, p.Name)
+	}
 	out.Storage = h.storage(m.To)
 	out.Warnings = append(out.Warnings, storageWarnings(out.Storage, member.Witness)...)
 	if choice.Redirects() && choice.InsteadOf != h.DefaultDir {
@@ -128,10 +132,11 @@ func lockStopped(dir string) (*datadir.Lock, error) {
 // copyNode makes the copy, and returns the lock on its directory. After an error nothing is left.
 func (h Host) copyNode(ctx context.Context, m Move, choice config.Choice) (*datadir.Lock, error) {
 	from := choice.DataDir
-	if _, err := replica.Inspect(disk.OS(from)); errors.Is(err, replica.ErrNoIdentity) {
+	member, err := replica.Inspect(disk.OS(from))
+	if errors.Is(err, replica.ErrNoIdentity) {
 		return nil, fmt.Errorf("%s holds no node, so there is nothing to move: give --data-dir to trinas init or trinas join", from)
 	}
-	if err := h.checkTarget(from, m.To); err != nil {
+	if err := h.checkTarget(from, m.To, member.Pools); err != nil {
 		return nil, fmt.Errorf("cannot move to %s: %w", m.To, err)
 	}
 	claimed, err := claim(m.To)
@@ -156,7 +161,7 @@ func (h Host) copyNode(ctx context.Context, m Move, choice config.Choice) (*data
 	return nil, fmt.Errorf("copy to %s: %w; the node stays in %s: start the agent, or fix the cause and repeat this command", m.To, err, from)
 }
 
-func (h Host) checkTarget(from, to string) error {
+func (h Host) checkTarget(from, to string, pools []replica.PoolPlace) error {
 	if fsType := h.storage(to).FileSystem; inMemory(fsType) {
 		return fmt.Errorf("it is in memory (%s), so a reboot would lose the data: choose a disk", fsType)
 	} else if !filesystem.Remote(fsType) {
@@ -165,6 +170,11 @@ func (h Host) checkTarget(from, to string) error {
 			return errors.New("the node's data is there already")
 		case within(to, from) || within(from, to):
 			return fmt.Errorf("it overlaps with the data directory %s: choose a separate directory", from)
+		}
+		for _, p := range pools { // whose paths are not resolved, because their disks may hang
+			if to := resolve(to); to == p.Path || within(to, p.Path) || within(p.Path, to) {
+				return fmt.Errorf("it overlaps with pool %s in %s: choose another disk", p.Name, p.Path)
+			}
 		}
 	}
 	return h.checkNewDir(to)

@@ -15,6 +15,9 @@ import (
 // the calls free. Writes get only three quarters, which leaves the rest to reads. And an image may hold
 // at most twice as much as is still free, which always leaves some to other images (Choudhury and
 // Hahne, Dynamic Queue Length Thresholds, 1998). Its further operations wait here, in order.
+//
+// Many images of a slow volume can still use up the three quarters. So the writes of a volume that holds
+// little may take up to seven eighths, less what that volume holds.
 type Slots struct {
 	mu     sync.Mutex
 	total  int
@@ -22,6 +25,8 @@ type Slots struct {
 	writes int // the part of used that writes and discards hold
 	images map[Image]*imageSlots
 	turns  []*imageSlots // those with waiters
+
+	volumeWrites map[volume.ID]int // each volume's part of writes
 }
 
 // Image names a queue of Slots. The writes and discards of each file have one. A volume's queries share
@@ -59,7 +64,7 @@ func (s *Slots) Enter(ctx context.Context, image Image, cost, total int) error {
 	of := s.images[image]
 	if of == nil {
 		if s.images == nil {
-			s.images = map[Image]*imageSlots{}
+			s.images, s.volumeWrites = map[Image]*imageSlots{}, map[volume.ID]int{}
 		}
 		of = &imageSlots{Image: image}
 		s.images[image] = of
@@ -100,7 +105,8 @@ func (s *Slots) Leave(image Image, cost int) {
 func (s *Slots) take(of *imageSlots, cost int) bool {
 	free := s.total/16*15 - s.used - cost
 	if of.File != 0 {
-		free = min(free, s.total/4*3-s.writes-cost)
+		limit := max(s.total/4*3, s.total/8*7-s.volumeWrites[of.Volume])
+		free = min(free, limit-s.writes-cost)
 	}
 	if s.used > 0 && (free < 0 || of.used > 0 && of.used+cost > 2*free) {
 		return false
@@ -113,6 +119,9 @@ func (s *Slots) add(of *imageSlots, cost int) {
 	s.used, of.used = s.used+cost, of.used+cost
 	if of.File != 0 {
 		s.writes += cost
+		if s.volumeWrites[of.Volume] += cost; s.volumeWrites[of.Volume] == 0 {
+			delete(s.volumeWrites, of.Volume)
+		}
 	}
 }
 

@@ -65,3 +65,28 @@ func TestSlots_Order(t *testing.T) {
 		}
 	})
 }
+
+// Goal: while the images of a slow volume hold all that they can get, another volume keeps a deep queue
+// of writes, and reads are still sent.
+func TestSlots_SlowVolume(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const total = 18 << 20
+		var slots Slots
+		var stuck sync.WaitGroup
+		defer stuck.Wait()
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		cost := transport.CallCost(4<<10, total)
+		for n := range total / cost {
+			stuck.Go(func() { _ = slots.Enter(ctx, Image{Volume: 1, File: volume.FileID(1 + n%100)}, cost, total) })
+		}
+		synctest.Wait()
+		for _, image := range []Image{{Volume: 2, File: 1}, {Volume: 2, Query: true}} {
+			for range 16 {
+				if err := slots.Enter(ctx, image, cost, total); err != nil { // a wait would be a deadlock
+					t.Fatal(err)
+				}
+			}
+		}
+	})
+}

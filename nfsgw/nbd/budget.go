@@ -25,6 +25,10 @@ type budget struct {
 	waiting  bool
 }
 
+// leastBytes is how much a connection may have in flight regardless of the shared limit. It thus keeps a
+// deep queue of small requests while the guests of a slow volume hold all other memory.
+const leastBytes = 1 << 20
+
 // hangUpCheckPeriod is how often a reader that waits for the budget checks whether its client has
 // disconnected. It is not reading, so it would not notice otherwise.
 const hangUpCheckPeriod = time.Second
@@ -59,7 +63,7 @@ func (r *budget) try(n int64, usual bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	first := r.requests == 0
-	r.waiting = !first && (r.requests >= r.maxRequests || r.bytes+n > r.maxBytes) || !r.sharedBudget.take(n, first && usual)
+	r.waiting = !first && (r.requests >= r.maxRequests || r.bytes+n > r.maxBytes) || !r.sharedBudget.take(n, first && usual || r.bytes+n <= budgetFor(leastBytes))
 	if r.waiting {
 		return false
 	}

@@ -141,7 +141,8 @@ type QueuedRequests struct {
 	Volume string    `json:"volume"`
 	Path   text.Name `json:"path"` // "": the node's own work, such as a merge
 	// Reason is "log" (it has as much in flight as it may), "share" (so has the file), "merge",
-	// "repair", "space" or "discards" (the file system has yet to free earlier ones).
+	// "repair", "space", "discards" (the file system has yet to free earlier ones) or "disk" (the
+	// replicas' disks have a backlog of writes).
 	Reason    string  `json:"reason"`
 	Requests  int     `json:"requests"`
 	OldestSec float64 `json:"oldest_sec"`

@@ -32,6 +32,7 @@ func (g *Group) admit(ctx context.Context, op *volume.Op, entryBytes int) (admit
 	switch op.Kind {
 	case volume.Write:
 		r.MergeBytes = int64(len(op.Data)) + blockBytes
+		r.Writes, r.Offset, r.End = 1, op.Offset, op.Offset+uint64(len(op.Data))
 	case volume.Deallocate:
 		r.MergeBytes = int64(op.Count/volume.ExtentBytes+1) * blockBytes
 	}
@@ -56,7 +57,7 @@ func (g *Group) admit(ctx context.Context, op *volume.Op, entryBytes int) (admit
 // QueuedRequests describes the requests for one file that wait for admission to the log.
 type QueuedRequests struct {
 	File     volume.FileID
-	Reason   string // "log", "share", "merge", "repair", "space" or "discards"
+	Reason   string // "log", "share", "merge", "repair", "space", "discards" or "disk"
 	Requests int
 	Oldest   time.Duration
 }

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"trinas/replica/internal/backlog"
 	"trinas/replica/volume"
 )
 
@@ -227,7 +228,9 @@ func (g *Group) applyEntry(e *raftpb.Entry) error {
 	var res volume.Result
 	var err error
 	if e.GetType() == raftpb.EntryNormal {
+		began := time.Now()
 		res, err = g.sm.Apply(index, term, e.GetData())
+		g.applySpeed.Add(backlog.Seek, time.Since(began))
 	} else {
 		err = g.applyConf(e)
 	}

@@ -63,7 +63,7 @@ func (c *mergedVolume) allUpToDate(also func() bool) (yes bool) {
 }
 
 func (c *mergedVolume) Commit(ops []*volume.Op) (moved uint64, ok bool) {
-	proposals := make([]*proposal, len(ops))
+	proposals, writes := make([]*proposal, len(ops)), 0
 	for i, op := range ops {
 		enc, err := op.Encode(nil)
 		if err != nil {
@@ -73,8 +73,11 @@ func (c *mergedVolume) Commit(ops []*volume.Op) (moved uint64, ok bool) {
 		c.Stamp(enc)
 		proposals[i] = newProposal(enc)
 		proposals[i].only = c.leadership
+		if op.Kind == volume.Merge || op.Kind == volume.LocalMerge {
+			writes++
+		}
 	}
-	if c.awaitAll(c.ctx, proposals) != nil {
+	if c.awaitAll(c.ctx, proposals, writes) != nil {
 		return 0, false
 	}
 	for i, p := range proposals {

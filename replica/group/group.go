@@ -28,6 +28,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"trinas/replica/internal/backlog"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
@@ -159,6 +160,7 @@ type Group struct {
 	proposed       proposals
 	applied        watermark
 	queue          applyQueue
+	applySpeed     backlog.Meter      // each entry counts as a seek
 	indirectWrites indirectWriteQueue // appends that wait for indirect writes
 	majority       atomic.Uint64      // as leader: the free space that a majority has
 	// majorityDataBytes is the same for the data disks alone, whether or not the logs have space.
@@ -341,6 +343,9 @@ func Open(c Config) (*Group, error) {
 	if g.Volume, _ = sm.(*volume.Volume); g.Volume != nil {
 		g.Log = opt.Log.With("volume", name)
 		g.followerReads.again.Store(int64(opt.Changes.since + lateTime))
+		if opt.OwnDisk { // otherwise the first burst would pile up minutes of work before the disk is measured
+			g.Volume.AssumeWriteTime(backlog.HardDisk)
+		}
 	}
 	index, term := sm.Applied()
 	g.applied.set(index)

@@ -1,6 +1,10 @@
 package group
 
-import "time"
+import (
+	"time"
+
+	"trinas/replica/internal/backlog"
+)
 
 // member is this node's record of one member of the group. The zero value means that nothing is
 // known about it. Raft loop owner only. Times are on the group's clock.
@@ -25,6 +29,8 @@ type memberLeadership struct {
 	// freeSpace is the free space that it has reported. It is 0 if it has reported none, or has
 	// stopped answering. A full disk is not 0, because it has flags.
 	freeSpace FreeSpace
+
+	backlog backlog.Report // from its last heartbeat response (backlog.go)
 
 	// slowLog is set if it has reported a slow log. Its log is known to be fast only if logReported
 	// is set too.

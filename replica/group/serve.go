@@ -232,14 +232,15 @@ func (g *Group) awaitAdmitted(ctx context.Context, p *proposal) error {
 
 // awaitAll proposes the node's own entries as one batch, so that they are adjacent in the log and share
 // its write. It waits for all outcomes or the end of ctx. The entries' data must not change afterwards.
-func (g *Group) awaitAll(ctx context.Context, ps []*proposal) (err error) {
+// writes is the number of entries that write data.
+func (g *Group) awaitAll(ctx context.Context, ps []*proposal, writes int) (err error) {
 	events, bytes := make([]event, len(ps)), 0
 	for i, p := range ps {
 		p.queue, p.cancelled = g.proposed.queue, ctx.Done()
 		events[i], bytes = event{prop: p}, bytes+len(p.data)
 	}
 	// The last one holds the ticket of all. Several tickets could wait for each other.
-	if ps[len(ps)-1].ticket, err = g.proposed.queue.Enter(ctx, admit.Request{Bytes: bytes}, nil); err != nil {
+	if ps[len(ps)-1].ticket, err = g.proposed.queue.Enter(ctx, admit.Request{Bytes: bytes, Writes: writes}, nil); err != nil {
 		return ErrNotSent
 	}
 	g.post(events...)

@@ -2,9 +2,12 @@ package group
 
 import (
 	"encoding/binary"
+	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"trinas/replica/internal/backlog"
 )
 
 // This file reads and writes the values that travel in Raft's messages, in fields that Raft does not
@@ -18,6 +21,8 @@ import (
 //	                                 Index       the position's Index
 //	                                 Vote        the leader, if it is open
 //	heartbeat response  data member  RejectHint  1 + its link cost             links.go
+//	                                 LogTerm     its disk's backlog, in ns     backlog.go
+//	                                 Index       its time for a seek, in ns
 //	                    witness      RejectHint  the nodes that it reaches     split.go
 //	                                 LogTerm     its durable position's Number witnessposition.go
 //	granted vote        witness      RejectHint  the nodes that it reaches     split.go
@@ -71,6 +76,16 @@ func linkCostIn(m *raftpb.Message) (cost uint64, ok bool) {
 		return 0, false
 	}
 	return m.GetRejectHint() - 1, true
+}
+
+func putBacklog(m *raftpb.Message, r backlog.Report) {
+	if r.PerSeek > 0 {
+		m.LogTerm, m.Index = proto.Uint64(uint64(r.Backlog)), proto.Uint64(uint64(r.PerSeek))
+	}
+}
+
+func backlogIn(m *raftpb.Message) backlog.Report {
+	return backlog.Report{Backlog: time.Duration(m.GetLogTerm()), PerSeek: time.Duration(m.GetIndex())}
 }
 
 func putReachedNodes(m *raftpb.Message, nodes NodeSet) { m.RejectHint = proto.Uint64(uint64(nodes)) }

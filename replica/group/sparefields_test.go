@@ -5,6 +5,8 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"trinas/replica/internal/backlog"
 )
 
 // Goal: each value travels in the field in which released versions expect it, and is not found in a
@@ -33,6 +35,8 @@ func TestSpareFields(t *testing.T) {
 			func(m *message) bool { return witnessPositionIn(m) == closed }},
 		{"link cost of 0", func(m *message) { putLinkCost(m, 0) }, &message{RejectHint: n(1)},
 			func(m *message) bool { cost, ok := linkCostIn(m); return ok && cost == 0 }},
+		{"backlog", func(m *message) { putBacklog(m, backlog.Report{Backlog: 7, PerSeek: 2}) }, &message{LogTerm: n(7), Index: n(2)},
+			func(m *message) bool { return backlogIn(m) == backlog.Report{Backlog: 7, PerSeek: 2} }},
 		{"reached nodes", func(m *message) { putReachedNodes(m, NodeSet(0).With(1).With(3)) }, &message{RejectHint: n(0b1010)},
 			func(m *message) bool { return reachedNodesIn(m) == 0b1010 }},
 		{"durable position", func(m *message) { putDurablePosition(m, 2) }, &message{LogTerm: n(2)},

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"trinas/replica/internal/backlog"
 	"trinas/replica/transport"
 	"trinas/replica/wal"
 )
@@ -71,6 +72,7 @@ func (g *Group) step(e *event) {
 				g.hearWitness(m)
 			} else {
 				g.hearCost(m, now)
+				sender.leadership.backlog = backlogIn(m)
 			}
 		}
 	}
@@ -139,6 +141,7 @@ func (g *Group) tick(now time.Duration, beat bool) {
 	if leads {
 		g.lease.renew(g.view.Load(), now)
 		g.dropFreeSpaces(now)
+		g.paceWrites(now)
 		g.marks.note(g.earlyApply.committed)
 		g.appended.note(g.logNow(now))
 		g.resendSnapshots(now)
@@ -330,6 +333,7 @@ func (g *Group) send(m *raftpb.Message) {
 		out.Round = g.lease.echo(to, m.GetTerm())
 		out.Free, out.Slow = uint64(g.hostFreeSpace()), g.host.SlowLog()
 		putLinkCost(m, g.linkCost(to))
+		putBacklog(m, g.ownBacklog())
 	case raftpb.MsgPreVote:
 		if g.resuming || g.abstains() || g.host.SlowLog() && g.campaign.yields(g.opt.Clock()) {
 			return // do not campaign: other members are better candidates
@@ -387,6 +391,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 		g.appended.begin(g.logNow(g.opt.Clock()))
 		g.updateQuorumSpace()
 		g.findExcluded(g.opt.Clock())
+		g.paceWrites(g.opt.Clock())
 	}
 	if v.Leader == 0 && old.Leader != 0 {
 		now := g.opt.Clock()
@@ -400,6 +405,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 		g.earlyApply.stop()
 		g.failAccepted()
 		g.proposed.abandon()
+		g.proposed.queue.SetBacklog(backlog.Report{})
 		g.reads.abandon()
 	}
 	old.end()

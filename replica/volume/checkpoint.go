@@ -95,6 +95,16 @@ func (v *Volume) WriteBack(ctx context.Context, over time.Duration) error {
 	return nil
 }
 
+// WritebackBacklog returns about how long the disk needs for the dirty data, and for one scattered
+// write. Both are 0 until WriteBack has measured the disk, or AssumeWriteTime was called.
+func (v *Volume) WritebackBacklog() (backlog, perWrite time.Duration) {
+	r := v.objects.Backlog()
+	return r.Backlog, r.PerSeek
+}
+
+// AssumeWriteTime sets the disk's time for one scattered write, until WriteBack has measured it.
+func (v *Volume) AssumeWriteTime(perWrite time.Duration) { v.objects.AssumeSpeed(perWrite) }
+
 // WantsFlush reports whether half as many objects are dirty as may be, or half as many open on the node.
 func (v *Volume) WantsFlush() bool {
 	_, dirty, _ := v.objects.Stats()

@@ -63,6 +63,7 @@ func queuedLines(queued []replica.QueuedRequests) (lines []string) {
 		"repair":   "a damaged extent is being repaired",
 		"space":    "the volume is waiting for free space",
 		"discards": "earlier discards are still being freed",
+		"disk":     "the volume's disks are still writing earlier data",
 	}
 	for len(queued) > 0 {
 		oldest, files := queued[0], 0

@@ -29,6 +29,7 @@ const (
 	Repair   Reason = "repair"   // an extent of the image is being repaired
 	Space    Reason = "space"    // the volume is about to get free space
 	Discards Reason = "discards" // the file system has yet to free the image's earlier discards
+	Disk     Reason = "disk"     // the replicas' disks have a backlog of writes
 )
 
 // Request describes an operation.
@@ -38,6 +39,10 @@ type Request struct {
 	// MergeBytes is what a write or a discard adds to the merge of its image. It is 0 for all other
 	// operations, which have no share and are not throttled.
 	MergeBytes int64
+	// Writes is the number of places at which it writes data. Operations without any are not paced.
+	Writes int
+	// Offset and End are the bytes of the image that a write changes.
+	Offset, End uint64
 }
 
 // Queue admits the operations of one group. They are in flight from Enter until Done.
@@ -55,6 +60,7 @@ type Queue struct {
 	large    largeWrites
 	shares   shares
 	throttle throttle
+	pace     pace
 }
 
 // class separates an image's operations. Its small writes overtake its large ones, and operations
@@ -232,6 +238,8 @@ func (q *Queue) reasonFor(l *line, r Request, now time.Time) Reason {
 		return Repair
 	case r.Image != 0 && r.Image == q.throttle.image && r.MergeBytes > 0 && q.throttle.credit <= 0:
 		return Merge
+	case r.Writes > 0 && q.pace.next.After(now):
+		return Disk
 	case l.class == smallClass && q.hasUsedShare(l, now):
 		return Share
 	case l.class == largeClass && q.large.isFull(), q.bytes > 0 && q.bytes+r.Bytes > q.limitBytes:
@@ -251,6 +259,9 @@ func (q *Queue) start(l *line, r Request, now time.Time) Ticket {
 	}
 	if r.Image == q.throttle.image {
 		q.throttle.credit -= r.MergeBytes
+	}
+	if r.Writes > 0 {
+		q.charge(r, now)
 	}
 	return t
 }

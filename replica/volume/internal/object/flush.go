@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"trinas/replica/volume/internal/overflow"
 )
@@ -65,10 +66,14 @@ func (s *Store) syncObject(id ID) error {
 		return nil // removed, or synced by settle
 	}
 	o.refs++
-	s.takeDirty(o)
+	s.syncingWork = s.takeDirty(o)
 	s.mu.Unlock()
 	defer s.Release(o)
-	if err := o.File.Sync(); err != nil {
+	err := o.File.Sync()
+	s.mu.Lock()
+	s.syncingWork, s.syncedAt = 0, time.Now()
+	s.mu.Unlock()
+	if err != nil {
 		return fmt.Errorf("sync object %s: %w", s.fs.Path(Path(id)), err)
 	}
 	if s.dropSynced() {

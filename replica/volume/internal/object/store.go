@@ -14,8 +14,10 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"trinas/replica/disk"
+	"trinas/replica/internal/backlog"
 	"trinas/replica/volume/internal/extent"
 	"trinas/replica/volume/internal/overflow"
 )
@@ -63,6 +65,12 @@ type Store struct {
 	dirtyBytes  int64
 	closed      bool
 	failure     error // of an early sync, whose data may be lost
+
+	dirtyWork     backlog.Cost // of all dirty extents
+	syncingWork   backlog.Cost // of the extents that Flush's sync has taken over
+	speed         backlog.Meter
+	writtenBackAt time.Time // the end of the latest write-back that speed has measured
+	syncedAt      time.Time // the end of Flush's latest sync
 }
 
 // Handle is one open object.
@@ -79,7 +87,7 @@ type Handle struct {
 	// that, and has not been synced. With neither, it is clean.
 	since, captured bool
 	// dirty holds, by extent, the bytes whose write-back has not been started.
-	dirty map[uint32]uint32
+	dirty map[uint32]dirtyExtent
 }
 
 func (o *Handle) isDirty() bool { return o.since || o.captured }
@@ -248,13 +256,16 @@ func (s *Store) forget(o *Handle) io.Closer {
 	return nil
 }
 
-// takeDirty clears the dirty bytes of an object that is about to be synced, or is gone. The caller
-// holds mu.
-func (s *Store) takeDirty(o *Handle) {
-	for _, bytes := range o.dirty {
-		s.dirtyBytes -= int64(bytes)
+// takeDirty clears the dirty bytes of an object that is about to be synced, or is gone, and returns
+// the work of writing them. The caller holds mu.
+func (s *Store) takeDirty(o *Handle) (work backlog.Cost) {
+	for _, d := range o.dirty {
+		s.dirtyBytes -= int64(d.bytes)
+		work += d.work()
 	}
+	s.dirtyWork -= work
 	o.dirty = nil
+	return work
 }
 
 func (s *Store) listOf(o *Handle) *list.List {
@@ -289,18 +300,20 @@ func (s *Store) Wrote(o *Handle, off, n uint64) {
 	o.since = true
 	o.wrote++
 	if o.dirty == nil {
-		o.dirty = make(map[uint32]uint32)
+		o.dirty = make(map[uint32]dirtyExtent)
 	}
 	for end := off + n; off < end; {
 		num := uint32(off / extent.Bytes)
 		stop := min(end, (uint64(num)+1)*extent.Bytes)
 		had := o.dirty[num]
-		has := min(had+uint32(stop-off), extent.Bytes)
+		has := had
+		has.add(off%extent.Bytes, stop-uint64(num)*extent.Bytes)
 		o.dirty[num] = has
-		s.dirtyBytes += int64(has - had)
+		s.dirtyBytes += int64(has.bytes - had.bytes)
+		s.dirtyWork += has.work() - had.work()
 		off = stop
 	}
-	if s.dirtyBytes > MaxDirtyBytes {
+	if s.isTooDirty() {
 		wake(s.tooDirty)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"trinas/replica/disk"
+	"trinas/replica/internal/backlog"
 	"trinas/replica/volume/internal/extent"
 )
 
@@ -29,6 +30,9 @@ const (
 	RequestCostBytes = 32 << 10
 	// drainPasses bounds the passes before a sync. Each has twice the window of the one before.
 	drainPasses = 4
+	// drainTime is the time after which only a pass that has halved the dirty data is followed by another.
+	// Guests refill a slow disk's backlog as fast as it is written, and the log waits for the checkpoint.
+	drainTime = time.Second
 	// MaxDirtyBytes is how much may be dirty before write-back stops pausing. A sync writes all of it at
 	// once, and so does Linux when a file has been dirty for 30 s (vm.dirty_expire_centisecs). The log
 	// waits meanwhile. An SSD writes this much in about a tenth of a second, even in scattered blocks.
@@ -43,43 +47,50 @@ func (s *Store) WriteBack(ctx context.Context, over time.Duration) error {
 	_, _, bytes := s.Stats()
 	begun, steps := time.Now(), max(min(len(extents), int(bytes/writebackStepBytes), int(over/writebackStep)), 1)
 	for step := 1; step <= steps; step++ {
-		if err := s.awaitStep(ctx, begun.Add(over*time.Duration(step)/time.Duration(steps))); err != nil {
+		if s.awaitStep(ctx, begun.Add(over*time.Duration(step)/time.Duration(steps))) {
+			w.resumed = time.Now()
+		}
+		if err := ctx.Err(); err != nil {
 			return err
 		}
 		if err := w.write(ctx, extents[len(extents)*(step-1)/steps:len(extents)*step/steps]); err != nil {
 			return err
 		}
 	}
+	w.finish()
 	return nil
 }
 
-// awaitStep returns at the time due, or once too much is dirty.
-func (s *Store) awaitStep(ctx context.Context, due time.Time) error {
-	for timer := time.After(time.Until(due)); ctx.Err() == nil; {
+// awaitStep returns at the time due, once too much is dirty, or when ctx ends. It reports whether it
+// has waited.
+func (s *Store) awaitStep(ctx context.Context, due time.Time) (waited bool) {
+	left := time.Until(due)
+	for timer := time.After(left); left > 0 && ctx.Err() == nil; waited = true {
 		s.mu.Lock()
-		hurry := s.dirtyBytes > MaxDirtyBytes
+		hurry := s.isTooDirty()
 		s.mu.Unlock()
 		if hurry {
 			break
 		}
 		select {
 		case <-timer:
-			return nil
+			return true
 		case <-s.tooDirty:
 		case <-ctx.Done():
 		}
 	}
-	return ctx.Err()
+	return waited
 }
 
 // drain writes an object back until a sync has little to do, unless guests keep making it dirty.
 func (s *Store) drain(ctx context.Context, id ID) error {
-	w := window{objects: s}
+	w, began, before := window{objects: s}, time.Now(), int64(0)
 	for ; w.doublings < drainPasses; w.doublings++ {
 		extents, bytes := s.dirtyExtentsOf(id)
-		if bytes <= 4*WritebackWindowBytes {
+		if bytes <= 4*WritebackWindowBytes || time.Since(began) > drainTime && bytes > before/2 {
 			break
 		}
+		before = bytes
 		if err := w.write(ctx, extents); err != nil {
 			return err
 		}
@@ -113,8 +124,8 @@ func (s *Store) dirtyExtents() []extentOf {
 func (s *Store) dirtyExtentsOf(id ID) (extents []extentOf, bytes int64) {
 	s.mu.Lock()
 	if o := s.open[id]; o != nil {
-		for num, n := range o.dirty {
-			extents, bytes = append(extents, extentOf{id, num}), bytes+int64(n)
+		for num, d := range o.dirty {
+			extents, bytes = append(extents, extentOf{id, num}), bytes+int64(d.bytes)
 		}
 	}
 	s.mu.Unlock()
@@ -126,6 +137,7 @@ type window struct {
 	objects *Store
 	started []writebackRange // the oldest first
 	cost    int64
+	resumed time.Time // the end of the last pause
 
 	doublings int // of its usual size
 }
@@ -144,6 +156,9 @@ type writebackRange struct {
 	offset, length int64 // in the object
 	cost           int64
 	whole          bool // all of the extent was dirty
+
+	work  backlog.Cost
+	began time.Time
 }
 
 // writebackCost estimates the disk's work for an extent with that many dirty bytes, in bytes of one
@@ -157,20 +172,21 @@ func writebackCost(dirtyBytes int64) int64 {
 // does not fit into the window is written in parts.
 func (w *window) write(ctx context.Context, extents []extentOf) error {
 	for _, e := range extents {
-		bytes := w.objects.takeDirtyExtent(e)
+		dirty := w.objects.takeDirtyExtent(e)
+		bytes := int64(dirty.bytes)
 		if bytes == 0 {
 			continue
 		}
 		size := w.size()
-		r := writebackRange{extentOf: e, length: extent.Bytes, cost: writebackCost(bytes), whole: bytes == extent.Bytes}
+		r := writebackRange{extentOf: e, length: extent.Bytes, cost: writebackCost(bytes), whole: bytes == extent.Bytes, work: dirty.work()}
 		for r.cost > size {
-			r.length, r.cost = r.length/2, r.cost/2
+			r.length, r.cost, r.work = r.length/2, r.cost/2, r.work/2
 		}
 		for r.offset = int64(e.num) * extent.Bytes; r.offset < int64(e.num+1)*extent.Bytes; r.offset += r.length {
 			for len(w.started) > 0 && w.cost+r.cost > size {
-				w.objects.awaitWriteback(w.started[0])
-				w.cost, w.started = w.cost-w.started[0].cost, w.started[1:]
+				w.awaitOldest()
 			}
+			r.began = time.Now()
 			if err := cmp.Or(ctx.Err(), w.objects.startWriteback(r)); err != nil {
 				return err
 			}
@@ -180,18 +196,36 @@ func (w *window) write(ctx context.Context, extents []extentOf) error {
 	return nil
 }
 
-// takeDirtyExtent returns an extent's dirty bytes, which no longer count as dirty.
-func (s *Store) takeDirtyExtent(e extentOf) int64 {
+// awaitOldest waits for the oldest write-back. One that began before a pause says nothing about the
+// disk's speed, because it may have ended at any time since.
+func (w *window) awaitOldest() {
+	r := w.started[0]
+	if w.objects.awaitWriteback(r) && !r.began.Before(w.resumed) {
+		w.objects.noteWrittenBack(r.work, r.began)
+	}
+	w.cost, w.started = w.cost-r.cost, w.started[1:]
+}
+
+// finish waits for all write-back. Otherwise short passes would queue any amount on a slow disk.
+func (w *window) finish() {
+	for len(w.started) > 0 {
+		w.awaitOldest()
+	}
+}
+
+// takeDirtyExtent returns an extent's dirty part, which no longer counts as dirty.
+func (s *Store) takeDirtyExtent(e extentOf) dirtyExtent {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	o := s.open[e.id]
 	if o == nil {
-		return 0
+		return dirtyExtent{}
 	}
-	bytes := o.dirty[e.num]
-	s.dirtyBytes -= int64(bytes)
+	d := o.dirty[e.num]
+	s.dirtyBytes -= int64(d.bytes)
+	s.dirtyWork -= d.work()
 	delete(o.dirty, e.num)
-	return int64(bytes)
+	return d
 }
 
 // holdDirty returns an object that has yet to be synced, or nil. Only such an object needs write-back,
@@ -203,7 +237,7 @@ func (s *Store) holdDirty(e extentOf) (o *Handle, dirtyAgain bool) {
 		return nil, false
 	}
 	o.refs++
-	return o, o.dirty[e.num] != 0
+	return o, o.dirty[e.num].bytes != 0
 }
 
 // startWriteback has the kernel begin to write a range.
@@ -219,12 +253,14 @@ func (s *Store) startWriteback(r writebackRange) error {
 	return nil
 }
 
-func (s *Store) awaitWriteback(r writebackRange) {
+// awaitWriteback returns false if the object has been synced or removed meanwhile.
+func (s *Store) awaitWriteback(r writebackRange) bool {
 	o, dirtyAgain := s.holdDirty(r.extentOf)
 	if o == nil {
-		return
+		return false
 	}
 	defer s.Release(o)
 	// The next large write can reuse the memory of a dropped range. For a few blocks that is not worth its cost.
 	o.File.AwaitWriteback(r.offset, r.length, r.whole && !dirtyAgain && s.dropSynced())
+	return true
 }

@@ -60,6 +60,17 @@ func newDiskLimit(dir string, pid int) (*diskLimit, error) {
 	return l, l.enter(l.group)
 }
 
+// newDeviceLimit is newDiskLimit for a device that only this process uses. The kernel's own write-back
+// counts too. Version 1 of control groups charges that to the root group, which then gets the limit.
+func newDeviceLimit(dir string, pid int) (*diskLimit, error) {
+	l, err := newDiskLimit(dir, pid)
+	if err == nil && !l.unified {
+		l.remove()
+		l.group = l.root()
+	}
+	return l, err
+}
+
 func (l *diskLimit) root() string {
 	if l.unified {
 		return cgroups
@@ -85,6 +96,8 @@ func (l *diskLimit) set(writes, bytes int) error {
 // remove ends the limit.
 func (l *diskLimit) remove() {
 	_ = l.set(0, 0) // whatever fails here, the process ends with the lab
-	_ = l.enter(l.root())
-	_ = os.Remove(l.group)
+	if l.group != l.root() {
+		_ = l.enter(l.root())
+		_ = os.Remove(l.group)
+	}
 }

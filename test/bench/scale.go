@@ -57,6 +57,7 @@ func (b *scaleBench) rows() []scaleRow {
 		{name: "mirror-break", run: b.mirrorBreak},
 		{name: "mirror-age", run: func(ctx context.Context) error { return b.mirrorAges(ctx, 256<<20) }},
 		{name: "mirror-wide", run: func(ctx context.Context) error { return b.mirrorAges(ctx, 4<<30) }},
+		{name: "slow-pool", run: b.slowPool, optional: true},
 		{name: "reboot", run: b.reboot, optional: true},
 	}
 }

@@ -91,6 +91,10 @@ type Subject struct {
 	// InUnit says that this process has the user and the sandbox of trinas.service. A start then
 	// gets root's files from trinas-data.service.
 	InUnit bool
+
+	// skipPools is for the running agent. That has opened the pools itself, and would lose a thread at each
+	// look at one that hangs.
+	skipPools bool
 }
 
 // Run returns the first fault, or nil. It blocks while a disk in its scope hangs. It reads a few small
@@ -150,6 +154,9 @@ func (s Subject) checkDataDir(cfg config.Config, scope Scope) *Fault {
 	member, err := replica.Inspect(disk.OS(dir))
 	if err == nil {
 		err = replica.CheckFormats(disk.OS(dir))
+	}
+	if err == nil && !s.skipPools {
+		err = checkPools(member.Pools, func(dir string) error { return replica.CheckFormats(disk.OS(dir)) })
 	}
 	switch {
 	case errors.Is(err, replica.ErrNoIdentity) && scope == Member:

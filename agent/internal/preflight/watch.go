@@ -24,6 +24,7 @@ type Watcher struct {
 
 // Run ends with ctx, unless a disk hangs. So nobody may wait for it.
 func (w *Watcher) Run(ctx context.Context, node string, s Subject, scope Scope) {
+	s.skipPools = true
 	tick := time.NewTicker(watchInterval)
 	defer tick.Stop()
 	for {

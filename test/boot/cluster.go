@@ -18,7 +18,7 @@ func (t *trial) status(ctx context.Context, m *lab.Machine) (st control.Status, 
 	if len(out) > 0 { // the exit status says how the cluster stands
 		err = json.Unmarshal(out, &st)
 	}
-	if err == nil && (st.Status == nil || len(st.Volumes) != 1) {
+	if err == nil && (st.Status == nil || len(st.Volumes) == 0) {
 		err = fmt.Errorf("%s has no volume yet", m.Name)
 	}
 	return st, err
@@ -29,7 +29,12 @@ func (t *trial) primary(ctx context.Context, m *lab.Machine) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return st.Volumes[0].Primary, nil
+	for _, v := range st.Volumes {
+		if v.Name == volumeName {
+			return v.Primary, nil
+		}
+	}
+	return "", fmt.Errorf("%s has no volume %s", m.Name, volumeName)
 }
 
 // settled waits until every node's agent runs and sees every replica UpToDate.
@@ -42,12 +47,14 @@ func (t *trial) settled(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			if n := len(st.Volumes[0].Replicas); st.Agent.State != control.Running || n != len(t.nodes) {
-				return fmt.Errorf("state %s, %d replicas", st.Agent.State, n)
-			}
-			for _, r := range st.Volumes[0].Replicas {
-				if r.State != replica.UpToDate {
-					return fmt.Errorf("the replica on %s is %s", r.Node, r.State)
+			for _, v := range st.Volumes {
+				if n := len(v.Replicas); st.Agent.State != control.Running || n != len(t.nodes) {
+					return fmt.Errorf("state %s, %d replicas of %s", st.Agent.State, n, v.Name)
+				}
+				for _, r := range v.Replicas {
+					if r.State != replica.UpToDate {
+						return fmt.Errorf("the replica of %s on %s is %s", v.Name, r.Node, r.State)
+					}
 				}
 			}
 			return nil

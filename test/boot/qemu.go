@@ -40,7 +40,7 @@ func startGuest(ctx context.Context, m *lab.Machine, dir string) (*writer, error
 		stop()
 		return nil, fmt.Errorf("qemu-io for %s: %w", m.Name, err)
 	}
-	w := &writer{on: m, name: name, file: disk, who: "QEMU on " + m.Name}
+	w := &writer{on: m, volume: volumeName, name: name, file: disk, who: "QEMU on " + m.Name}
 	w.start(ctx, stop)
 	return w, nil
 }

@@ -37,7 +37,7 @@ func (t *trial) run(ctx context.Context) error {
 	}{
 		{"set-up", t.setUp}, {"data directory", t.dataDir},
 		{"sandbox", t.sandbox}, {"root's agent", t.rootAgent}, {"journal", t.journal}, {"upgrade", t.upgrade}, {"stop", t.stop}, {"alerts", t.alerts}, {"refused", t.refused}, {"next start", t.nextStart}, {"remove", t.remove},
-		{"hanging disk", t.hang}, {"hanging agent", t.standStill}, {"hanging /etc/pve", t.hangProxmox}, {"reboot", t.reboot}, {"data", t.data}, {"full disk", t.full},
+		{"hanging disk", t.hang}, {"hanging agent", t.standStill}, {"hanging /etc/pve", t.hangProxmox}, {"reboot", t.reboot}, {"pools", t.pools}, {"data", t.data}, {"full disk", t.full},
 		{"HA", t.ha}, {"mount", t.mount}, {"shutdown", t.shutdown}, {"purge", t.purge}, {"join", t.join},
 		{"dead disk", t.deadDisk}, {fromRootPart, t.fromRoot}, {nextStartFromRootPart, t.nextStartFromRoot},
 		{previousReleasePart, t.previousRelease},
@@ -110,7 +110,7 @@ func (t *trial) setUp(ctx context.Context) error {
 		if err := awaitOpen(ctx, m, openInCluster); err != nil {
 			return err
 		}
-		t.writers = append(t.writers, startWriter(ctx, m))
+		t.writers = append(t.writers, startWriter(ctx, m, volumeName))
 	}
 	return t.allGoOn(ctx)
 }
@@ -299,9 +299,12 @@ func (t *trial) hang(ctx context.Context) error {
 	}
 	t.forgetGaps()
 	began := time.Now()
-	if err := m.FreezeData(ctx, 20*time.Second); err != nil {
+	thaw, err := m.Freeze(ctx, lab.MachineDataDir)
+	if err != nil {
 		return err
 	}
+	defer thaw()
+	time.AfterFunc(20*time.Second, thaw)
 	soon, cancel := context.WithTimeout(ctx, settleWithin)
 	defer cancel()
 	err = m.Await(soon, "the journal to say that the log hangs", func() error {

@@ -24,10 +24,11 @@ type target interface {
 
 // writer writes synced blocks to a file, one after the other, and remembers what was acknowledged.
 type writer struct {
-	on   *lab.Machine
-	name string // of the file, in the volume
-	file target
-	who  string // in reports
+	on     *lab.Machine
+	volume string
+	name   string // of the file, in the volume
+	file   target
+	who    string // in reports
 
 	stop context.CancelFunc
 	done chan struct{}
@@ -41,9 +42,9 @@ type writer struct {
 }
 
 // startWriter starts one that has its file over NFS.
-func startWriter(ctx context.Context, m *lab.Machine) *writer {
+func startWriter(ctx context.Context, m *lab.Machine, volume string) *writer {
 	name := "writer-" + m.Name
-	w := &writer{on: m, name: name, file: m.File(volumeName, name, true), who: m.Name}
+	w := &writer{on: m, volume: volume, name: name, file: m.File(volume, name, true), who: volume + " on " + m.Name}
 	w.start(context.WithCancel(ctx))
 	return w
 }
@@ -119,7 +120,7 @@ func (w *writer) end() (uint64, error) {
 // check reads the file through a machine: every block is the one acknowledged last, or the one that
 // was under way.
 func (w *writer) check(ctx context.Context, through *lab.Machine) error {
-	f := through.File(volumeName, w.name, false)
+	f := through.File(w.volume, w.name, false)
 	defer f.Close()
 	for slot, number := range w.ledger {
 		if number == 0 {

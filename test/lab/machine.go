@@ -49,7 +49,7 @@ type Machine struct {
 const MachineDataDir = "/srv/trinas"
 
 // bootScript starts a machine in a mount namespace of its own, so that no mount outlives it. The
-// data directory is a file system of its own, which FreezeData can stop. Arguments: name, folder,
+// data directory is a file system of its own, which Freeze can stop. Arguments: name, folder,
 // tree, network namespace, folder to show inside under the same path.
 const bootScript = `set -eu
 name=$1 dir=$2 tree=$3 net=$4 shown=$5
@@ -271,15 +271,22 @@ func (m *Machine) Await(ctx context.Context, what string, holds func() error) er
 	}
 }
 
-// FreezeData makes every write to the machine's data directory hang for d, as on a disk that does
-// not answer. It returns at once. The thaw comes whatever happens to this process: a file system
-// that stayed frozen would hold its writers for ever.
-func (m *Machine) FreezeData(ctx context.Context, d time.Duration) error {
-	script := `fsfreeze -f "$1"; (trap '' HUP; sleep "$2"; fsfreeze -u "$1") >/dev/null 2>&1 &`
-	cmd := exec.CommandContext(ctx, "setsid", "nsenter", "-t", strconv.Itoa(m.cmd.Process.Pid), "-m", "sh", "-c", script, "sh",
-		filepath.Join(m.dir, "data"), fmt.Sprint(d.Seconds()))
-	_, err := output(cmd, m.Name+": fsfreeze")
-	return err
+// Freeze makes every write to the file system at a directory of the machine hang until thaw is called, as
+// on a disk that does not answer. thaw may be called twice. The thaw also comes if this process ends: a
+// file system that stayed frozen would hold its writers for ever.
+func (m *Machine) Freeze(ctx context.Context, dir string) (thaw func(), err error) {
+	held, release, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	defer held.Close()
+	script := `exec 4<"$1"; fsfreeze -f /dev/fd/4 || exit; (trap '' HUP; read -r none <&3; fsfreeze -u /dev/fd/4) >/dev/null 2>&1 &`
+	cmd := exec.CommandContext(ctx, "setsid", "sh", "-c", script, "sh", m.Path(dir))
+	cmd.ExtraFiles = []*os.File{held}
+	if _, err := output(cmd, m.Name+": fsfreeze"); err != nil {
+		return nil, errors.Join(err, release.Close())
+	}
+	return func() { release.Close() }, nil
 }
 
 // SetImmutable has a folder below the machine's data directory take no new files and lose none, or lifts that: the

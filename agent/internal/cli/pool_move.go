@@ -9,7 +9,6 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/term"
-	"trinas/internal/setting"
 	"trinas/replica"
 	"trinas/replica/text"
 )
@@ -50,7 +49,7 @@ func (m *poolMove) progress(st replica.Status) (over bool, how string) {
 		return true, fmt.Sprintf("volume %s was deleted meanwhile", m.volume)
 	}
 	v := st.Volumes[i]
-	if now := cmp.Or(v.Settings[setting.Pool], replica.DefaultPool); now != m.pool && m.seen {
+	if now := v.Pool(); now != m.pool && m.seen {
 		return true, fmt.Sprintf("the pool of volume %s was changed to %s meanwhile: see trinas status", v.Name, now)
 	} else if now != m.pool {
 		return false, ""

@@ -93,7 +93,7 @@ func PlanRebalance(st *status.Status, scope RebalanceScope) (RebalancePlan, erro
 // RebalanceScope.From.
 func CheckMove(st *status.Status, m Move, evacuates bool) error {
 	i := slices.IndexFunc(st.Volumes, func(v status.VolumeStatus) bool { return v.Name == m.Volume })
-	if i < 0 || poolOf(&st.Volumes[i]) != m.Pool || !holds(&st.Volumes[i], m.From) || holds(&st.Volumes[i], m.To) {
+	if i < 0 || st.Volumes[i].Pool() != m.Pool || !holds(&st.Volumes[i], m.From) || holds(&st.Volumes[i], m.To) {
 		return fmt.Errorf("volume %s was moved or deleted meanwhile", m.Volume)
 	}
 	v, to, leaving := &st.Volumes[i], nodeNamed(st, m.To), ""
@@ -145,7 +145,7 @@ func (l *layout) addVolume(st *status.Status, v *status.VolumeStatus) {
 		l.holders[v.Name] = append(l.holders[v.Name], r.Node)
 		l.busy = l.busy || r.PoolMove != nil && (r.PoolMove.To == l.pool || cmp.Or(r.Pool, setting.DefaultPool) == l.pool)
 	}
-	if poolOf(v) != l.pool {
+	if v.Pool() != l.pool {
 		return
 	}
 	l.busy = l.busy || len(v.Leaving) > 0
@@ -170,7 +170,7 @@ func (l *layout) isToLeave(st *status.Status, v *status.VolumeStatus) bool {
 	return slices.ContainsFunc(v.Replicas, func(r status.ReplicaStatus) bool {
 		in := cmp.Or(r.Pool, setting.DefaultPool)
 		if len(nodeNamed(st, r.Node).PoolList()) == 0 { // it does not report where its replica is
-			in = poolOf(v)
+			in = v.Pool()
 		}
 		return r.Node == l.scope.From && !slices.Contains(v.Leaving, r.Node) && cmp.Or(l.scope.Pool, in) == in
 	})
@@ -317,13 +317,9 @@ func poolNames(st *status.Status) []string {
 		}
 	}
 	for i := range st.Volumes {
-		names[poolOf(&st.Volumes[i])] = true
+		names[st.Volumes[i].Pool()] = true
 	}
 	return slices.Sorted(maps.Keys(names))
-}
-
-func poolOf(v *status.VolumeStatus) string {
-	return cmp.Or(v.Settings[setting.Pool], setting.DefaultPool)
 }
 
 func holds(v *status.VolumeStatus, node string) bool {

@@ -113,7 +113,7 @@ func makeMove(t *testing.T, st *status.Status, m Move, evacuates bool) {
 	v := &st.Volumes[slices.IndexFunc(st.Volumes, func(v status.VolumeStatus) bool { return v.Name == m.Volume })]
 	pool := func(node string) *status.PoolStatus {
 		pools := nodeNamed(st, node).PoolList()
-		if i := slices.IndexFunc(pools, func(p status.PoolStatus) bool { return p.Name == poolOf(v) }); i >= 0 {
+		if i := slices.IndexFunc(pools, func(p status.PoolStatus) bool { return p.Name == v.Pool() }); i >= 0 {
 			return &pools[i]
 		}
 		return &status.PoolStatus{}

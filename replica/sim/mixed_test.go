@@ -28,7 +28,8 @@ const (
 // and restores from the trash
 // (mixedwork_test.go), and primaries merge behind it. Meanwhile nodes lose power, run out of space or quota, need resyncs, apply slowly, get their links late, hand over and
 // are recovered by force (mixedfaults_test.go), their files are damaged (mixeddamage_test.go), and their disks die
-// (mixeddiskless_test.go). A model of the bytes is compared with every read, with a rescue of every crashed disk and with what a
+// (mixeddiskless_test.go). In some runs the volume is in a named pool or moves between pools (mixedpools_test.go), and those fail
+// (mixedpoolfaults_test.go). A model of the bytes is compared with every read, with a rescue of every crashed disk and with what a
 // forced recovery serves (mixedrecovery_test.go). Replicas must have equal tables all the time, and equal objects in the end. The rare situations
 // that runs reach are counted (mixedwatch_test.go): a long run fails if one never occurs.
 //
@@ -100,6 +101,7 @@ type mixed struct {
 
 	slowDiskUntil [maxMixedNodes]atomic.Int64 // see excuseDisk
 	lasting       lastingFaults
+	pools         mixedPools
 
 	model       byteModel
 	watch       *watch
@@ -108,10 +110,14 @@ type mixed struct {
 	tables      *states
 	abandonWork func() // returns when the workload has ended, in the middle of a step or not
 	stopCallers func()
-	story       []string
+
+	storyMu sync.Mutex
+	story   []string
 }
 
 func (m *mixed) tell(format string, args ...any) {
+	m.storyMu.Lock()
+	defer m.storyMu.Unlock()
 	m.story = append(m.story, fmt.Sprintf("%9.3f s, entry %4d: ", time.Since(m.history.start).Seconds(), m.watch.highestIndex())+fmt.Sprintf(format, args...))
 }
 
@@ -139,6 +145,7 @@ func (m *mixed) run(t *testing.T) {
 	defer m.closeAfterFailure()
 	working.Go(w.run)
 	working.Go(func() { m.changeQuotas(ctx) })
+	working.Go(func() { m.moveBetweenPools(ctx) })
 	m.injectFaults(ctx)
 	working.Wait()
 	for _, phase := range []func(){w.addLastingFaults, w.checkProgress, w.endLastingFaults, m.checkReplicas} {
@@ -147,6 +154,7 @@ func (m *mixed) run(t *testing.T) {
 			working.Wait()
 		}
 	}
+	m.checkMountPoints()
 	m.closeAfterFailure()
 	if m.guests.stop(); m.guests.reported {
 		m.watch.reached(waitReported)
@@ -176,6 +184,7 @@ func (m *mixed) startCluster(s *step) {
 	}
 	m.tables = newStates(m.history)
 	m.tables.rotten = true // objects are too large to be digested all the time
+	created := uint64(0)
 	m.c = New(m.t, m.scenario.seed, int(m.dataNodes), largeEntries, func(o *replica.Options) {
 		o.LogBytes, o.ReserveBytes = 20*mib, 2*mib
 		o.LogCacheBytes = pick[int64](s, "log-cache", 1, 2*mib)
@@ -185,22 +194,25 @@ func (m *mixed) startCluster(s *step) {
 			o.WholeTableBytes = 1
 		}
 		o.LogAll = s.oneIn("log-all", 12)
-		o.Log = slog.New(slog.NewMultiHandler(o.Log.Handler(), falseAlarms{m}))
+		created++
+		o.Log = slog.New(slog.NewMultiHandler(o.Log.Handler(), falseAlarms{m, created}, movesLog{m, created}))
 	}, m.tables.watch(), m.watch.options())
 	if m.dataNodes == 2 {
 		m.c.addWitness(farWay)
 	}
 	m.watch.c = m.c
-	v, err := m.c.Node(1).CreateVolume(context.Background(), "v", int(m.dataNodes))
+	m.addPools()
+	v, err := m.c.Node(1).CreateVolumeIn(context.Background(), "v", int(m.dataNodes), m.pools.first)
 	m.c.must(err)
 	m.vol = v.ID
 	if m.trash = pick(s, "trash", true, true, false); m.trash {
 		m.c.must(m.c.Node(1).SetTrash(context.Background(), "v", time.Hour))
 	}
 	for _, node := range m.c.nodes {
-		node.trouble.set(func(t *trouble) {
-			t.sync, t.indirectWrite = s.duration("sync", 0, 20*time.Millisecond), s.duration("indirect-write", 0, 60*time.Millisecond)
-		})
+		sync, indirectWrite := s.duration("sync", 0, 20*time.Millisecond), s.duration("indirect-write", 0, 60*time.Millisecond)
+		for _, disk := range node.troubles() {
+			disk.set(func(t *trouble) { t.sync, t.indirectWrite = sync, indirectWrite })
+		}
 	}
 	m.tell("%d nodes with data; the guest's node: %d", m.dataNodes, m.home)
 }
@@ -228,6 +240,7 @@ func (m *mixed) gatherReports(ctx context.Context) {
 func (m *mixed) checkReplicas() {
 	m.guests.stop()
 	m.stopCallers()
+	m.awaitMoved()
 	m.awaitReplicas()
 	m.c.wait("the last merge", func() bool {
 		before := m.watch.mergeCount()
@@ -239,7 +252,7 @@ func (m *mixed) checkReplicas() {
 		m.t.Errorf("a verification has found %+v", found)
 	}
 	for id := range m.dataNodes {
-		if m.c.resyncMarked(id+1, m.vol) {
+		if _, marks := m.volumeFiles(id+1, "resyncing"); len(marks) > 0 {
 			m.t.Errorf("node %d is up to date, and its resync counts as unfinished", id+1)
 		}
 	}

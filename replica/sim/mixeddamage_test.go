@@ -27,7 +27,8 @@ func (m *mixed) damageFiles() {
 		if m.fault.oneIn("in-log", 3) {
 			m.spoilLog(id)
 		} else {
-			m.spoilSectors(id, m.volumeFiles(id, "objects/", "sums/0"))
+			d, names := m.volumeFiles(id, "objects/", "sums/0")
+			m.spoilSectors(id, d, names)
 		}
 	case "blocks-everywhere":
 		m.damageDifferentBlocks()
@@ -56,10 +57,11 @@ func (m *mixed) damageFiles() {
 	m.repairDamage()
 }
 
-// volumeFiles returns the files of a node's replica whose paths within it begin with one of the prefixes.
-func (m *mixed) volumeFiles(id uint64, prefixes ...string) []string {
-	dir := replica.VolumeDir(m.vol)
-	return slices.DeleteFunc(filesBelow(m.c.nodes[id-1].disk.FS(), dir), func(name string) bool {
+// volumeFiles returns the files of a node's replica whose paths within it begin with one of the prefixes,
+// and the disk that has them.
+func (m *mixed) volumeFiles(id uint64, prefixes ...string) (*disk.Mem, []string) {
+	p, dir := m.replicaPool(id)
+	return p.disk, slices.DeleteFunc(filesBelow(p.disk.FS(), dir), func(name string) bool {
 		return strings.HasSuffix(name, ".new") ||
 			!slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(name, dir+"/"+prefix) })
 	})
@@ -75,25 +77,33 @@ func (m *mixed) damageObjects(id uint64) {
 		dirs = dirs[1:]
 	}
 	rng := m.fault.random("selection")
-	objects := slices.DeleteFunc(m.volumeFiles(id, "objects/"), func(string) bool { return rng.IntN(2) == 0 })
-	names := slices.DeleteFunc(m.volumeFiles(id, dirs...), func(name string) bool {
+	_, objects := m.volumeFiles(id, "objects/")
+	objects = slices.DeleteFunc(objects, func(string) bool { return rng.IntN(2) == 0 })
+	d, names := m.volumeFiles(id, dirs...)
+	names = slices.DeleteFunc(names, func(name string) bool {
 		return !slices.ContainsFunc(objects, func(object string) bool { return path.Base(object) == path.Base(name) })
 	})
-	m.injure(id, names, m.fault.oneIn("stopped", 2))
+	m.injure(id, d, names, m.fault.oneIn("stopped", 2))
 }
 
 // damageStartFile damages a file of a running node that only its next start would read.
 func (m *mixed) damageStartFile(id uint64) {
-	names := append(m.volumeFiles(id, "checkpoint", "table.", "sums/valid", "sums/small-"), "node.json", "cluster/state")
-	m.injure(id, []string{pick(m.fault, "file", names...)}, false)
+	d, names := m.volumeFiles(id, "checkpoint", "table.", "sums/valid", "sums/small-")
+	// A pool's subdirectory has a random name, which a scenario cannot repeat.
+	withoutPool := func(name string) string { return name[max(strings.Index(name, "volumes/"), 0):] }
+	name := pickBy(m.fault, "file", append(names, "node.json", "cluster/state"), withoutPool)
+	if !slices.Contains(names, name) {
+		d = m.c.nodes[id-1].disk
+	}
+	m.injure(id, d, []string{name}, false)
 }
 
 // injure returns the same injury to files of a node. It skips those that the agent has removed meanwhile.
-func (m *mixed) injure(id uint64, names []string, stopped bool) {
+func (m *mixed) injure(id uint64, d *disk.Mem, names []string, stopped bool) {
 	injury, rng, older := pick(m.fault, "injury", injuries()...), m.fault.random("offsets"), map[string][]byte{}
 	if injury == olderCopy {
 		for _, name := range names {
-			older[name], _ = content(m.c.nodes[id-1].disk.FS(), name)
+			older[name], _ = content(d.FS(), name)
 		}
 		m.pause("older-by", 6*time.Second)
 	}
@@ -101,7 +111,7 @@ func (m *mixed) injure(id uint64, names []string, stopped bool) {
 		m.stop(id)
 		defer m.start(id)
 	}
-	fsys := m.c.nodes[id-1].disk.FS()
+	fsys := d.FS()
 	for _, name := range names {
 		offset, err := usedOffset(fsys, name, rng)
 		if err != nil || injury == olderCopy && older[name] == nil {
@@ -118,8 +128,9 @@ func (m *mixed) injure(id uint64, names []string, stopped bool) {
 func (m *mixed) damageDifferentBlocks() {
 	rng := m.fault.random("offsets")
 	for id := uint64(1); id <= m.dataNodes; id++ {
-		fsys := m.c.nodes[id-1].disk.FS()
-		for _, name := range m.volumeFiles(id, "objects/") {
+		d, names := m.volumeFiles(id, "objects/")
+		fsys := d.FS()
+		for _, name := range names {
 			for range 4 {
 				if offset, err := usedOffset(fsys, name, rng); err == nil && uint64(offset/disk.BlockBytes)%m.dataNodes == id-1 {
 					m.tell("%s on node %d is flipped at byte %d", name, id, offset)
@@ -132,9 +143,9 @@ func (m *mixed) damageDifferentBlocks() {
 }
 
 // spoilSectors makes a few sectors unreadable, anywhere in the given files of a node.
-func (m *mixed) spoilSectors(id uint64, names []string) {
+func (m *mixed) spoilSectors(id uint64, d *disk.Mem, names []string) {
 	m.hadBadSectors.Store(true)
-	rng, d := m.fault.random("offsets"), m.c.nodes[id-1].disk
+	rng := m.fault.random("offsets")
 	for range min(len(names), m.fault.number("sectors", 1, maxBadSectors)) {
 		name := names[rng.IntN(len(names))]
 		if offset, err := usedOffset(d.FS(), name, rng); err == nil && d.MakeUnreadable(name, offset) == nil {
@@ -147,7 +158,7 @@ func (m *mixed) spoilSectors(id uint64, names []string) {
 // segments, so that the node can start again.
 func (m *mixed) spoilLog(id uint64) {
 	segments := slices.DeleteFunc(filesBelow(m.c.nodes[id-1].disk.FS(), replica.LogDir), func(name string) bool { return path.Ext(name) != ".wal" })
-	m.spoilSectors(id, segments)
+	m.spoilSectors(id, m.c.nodes[id-1].disk, segments)
 	m.repairDamage()
 	m.outage(m.fault.duration("off", 0, time.Second), id)
 }
@@ -185,7 +196,10 @@ func (m *mixed) repairDamage() {
 
 // falseAlarms fails the test if a node reports damage while there is none, deletes the trash for lack
 // of space while no data disk was full, or gives up a replica for a small fault.
-type falseAlarms struct{ m *mixed }
+type falseAlarms struct {
+	m    *mixed
+	node uint64
+}
 
 func (l falseAlarms) Enabled(_ context.Context, level slog.Level) bool {
 	return level >= slog.LevelWarn
@@ -202,7 +216,7 @@ func (l falseAlarms) Handle(_ context.Context, r slog.Record) error {
 	if slices.Contains(attrs, "event=verify-damage") && !l.m.damaged.Load() {
 		l.m.history.fault("%s", fmt.Sprint(r.Message, attrs, ", and nobody has damaged anything"))
 	}
-	if slices.Contains(attrs, "event=replica-failed") && l.m.mustServe.Load() {
+	if slices.Contains(attrs, "event=replica-failed") && l.m.mustServe.Load() && !l.m.pools.down[l.node-1].Load() {
 		l.m.t.Errorf("no progress: a replica has left service although its disk works: %s %s", r.Message, attrs)
 	}
 	if slices.Contains(attrs, "event=space-released") && !l.m.wasShort.Load() {

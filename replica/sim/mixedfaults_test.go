@@ -12,7 +12,7 @@ import (
 // faults returns all kinds. After each one all nodes run and reach each other again, unless one has survived alone.
 func (m *mixed) faults() []action {
 	shortOutage := func(ids ...uint64) { m.outage(m.fault.duration("off", 0, 2*time.Second), ids...) }
-	return []action{
+	return append([]action{
 		{"half-broken", 1, func() { m.halfBroken(m.anyNode()) }},
 		{"damage", 0, m.damageFiles},
 		{"full-disks", 2, m.fullDisks},
@@ -27,7 +27,7 @@ func (m *mixed) faults() []action {
 		{"stalled-disks", 3, m.stalledDisks},
 		{"verify", 1, m.startVerification},
 		{"lose-others-while-behind", 1, func() { m.loseOthersWhileBehind(m.dataNode("node")) }},
-	}
+	}, m.poolFaults()...)
 }
 
 // injectFaults begins with a half-broken node. One of the faults after that is damage.
@@ -106,7 +106,7 @@ func (m *mixed) stop(ids ...uint64) {
 		m.watch.stopped(id)
 	}
 	for _, id := range ids {
-		if id <= m.dataNodes {
+		if id <= m.dataNodes && !m.pools.down[id-1].Load() {
 			m.rescue(id)
 		}
 	}
@@ -200,9 +200,11 @@ func (m *mixed) stall(length time.Duration, ids ...uint64) {
 }
 
 // awaitHealthy waits up to a minute for a node to report no problem, except for a disk's earlier read
-// errors, which stay listed for a week.
+// errors, which stay listed for a week, and for a move that an earlier fault has made fail.
 func (m *mixed) awaitHealthy(node uint64) {
-	matters := func(p replica.Problem) bool { return p.Check != "disk-errors" || !m.hadBadSectors.Load() }
+	matters := func(p replica.Problem) bool {
+		return (p.Check != "disk-errors" || !m.hadBadSectors.Load()) && (p.Check != "pool-move-failed" || !m.pools.hadTrouble.Load())
+	}
 	for end := time.Now().Add(time.Minute); slices.ContainsFunc(m.c.status(node).Health.Problems, matters); time.Sleep(250 * time.Millisecond) {
 		if time.Now().After(end) {
 			m.t.Fatalf("node %d still says %+v", node, m.c.status(node).Health)

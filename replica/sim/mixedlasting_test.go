@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"trinas/replica"
 	"trinas/replica/disk"
 	"trinas/replica/volume"
 )
@@ -99,11 +100,15 @@ func (w *workload) lastingFaults() []action {
 			do()
 		}}
 	}
+	poolOut := 0
+	if len(w.pools.named) > 0 {
+		poolOut = 4
+	}
 	return []action{
 		fault("bad-sectors", 2, w.badSectors), fault("bad-checksum-sectors", 1, w.badChecksumSectors),
 		fault("bad-merge-source", 2, w.badMergeSource), fault("bad-resync-source", 3, w.badResyncSource),
 		fault("lost-snapshot-objects", 2, w.lostSnapshotObjects), fault("node-stays-out", 3, w.nodeStaysOut),
-		fault("marked-block", 1, w.markedBlock),
+		fault("marked-block", 1, w.markedBlock), fault("pool-stays-out", poolOut, w.poolStaysOut), {"move", 0, func() { w.move(w.step) }},
 	}
 }
 
@@ -125,9 +130,12 @@ func (w *workload) addLastingFaults() {
 	w.mustServe.Store(true)
 
 	rng := w.scenario.random(livenessStep)
-	faults, operations := 1+rng.IntN(maxLastingFaults), 0
+	faults, operations, move := 1+rng.IntN(maxLastingFaults), 0, w.pools.moving
 	w.scenario.play(w.ctx, &w.step, rng, append(w.lastingFaults(), w.operations()...), func() (string, time.Duration) {
 		switch {
+		case move:
+			move = false
+			return "move", 0
 		case operations > 0:
 			operations--
 			return byWeight(rng, w.operations()), upTo(rng, 200*time.Millisecond)
@@ -194,8 +202,12 @@ func (w *workload) spoilBlocks(im, except modelImage) (number int) {
 
 // spoilCopies makes a block unreadable in every object of a node that has this content at that offset.
 func (m *mixed) spoilCopies(id uint64, offset int64, content []byte) {
-	d, found := m.c.nodes[id-1].disk, make([]byte, blockBytes)
-	for _, name := range m.volumeFiles(id, "objects/") {
+	if m.pools.down[id-1].Load() {
+		return // its disk may hang
+	}
+	d, names := m.volumeFiles(id, "objects/")
+	found := make([]byte, blockBytes)
+	for _, name := range names {
 		file, err := d.FS().Open(name, disk.ReadOnly)
 		if err != nil {
 			continue // the agent has removed it
@@ -211,7 +223,8 @@ func (m *mixed) spoilCopies(id uint64, offset int64, content []byte) {
 // badChecksumSectors may restart the node, which has the checksums in memory until then.
 func (w *workload) badChecksumSectors() {
 	if id := w.victim(w.serving()); id != 0 {
-		w.spoilSectors(id, w.volumeFiles(id, "sums/0"))
+		d, names := w.volumeFiles(id, "sums/0")
+		w.spoilSectors(id, d, names)
 		if !w.step.oneIn("keeps-running", 3) {
 			w.outage(0, id)
 			w.handOver(id)
@@ -281,9 +294,11 @@ func (w *workload) lostSnapshotObjects() {
 	w.snapshotOf(mainImage)
 	w.pause("lost-after", 6*time.Second)
 	w.stop(id)
-	fsys, withChecksums := w.c.nodes[id-1].disk.FS(), !w.step.oneIn("checksums-stay", 3)
-	for _, sums := range w.volumeFiles(id, "sums/0") { // only large objects have one
-		for _, name := range w.volumeFiles(id, "objects/", "sums/0") {
+	d, allSums := w.volumeFiles(id, "sums/0") // only large objects have one
+	_, names := w.volumeFiles(id, "objects/", "sums/0")
+	fsys, withChecksums := d.FS(), !w.step.oneIn("checksums-stay", 3)
+	for _, sums := range allSums {
+		for _, name := range names {
 			if path.Base(name) == path.Base(sums) && (name != sums || withChecksums) {
 				w.tell("%s on node %d is removed", name, id)
 				w.c.must(removeFile(fsys, name))
@@ -330,6 +345,28 @@ func (w *workload) nodeStaysOut() {
 		w.lasting.problems[id], undo = "node-diskless", func() { w.c.RepairDisk(id) }
 	}
 	w.lasting.undo = append(w.lasting.undo, undo)
+}
+
+// poolStaysOut fails the pool that has a node's replica, unless that is the default pool.
+func (w *workload) poolStaysOut() {
+	id := w.victim(slices.DeleteFunc(w.dispensable(w.dataNodes), func(id uint64) bool {
+		if w.lasting.out.has(id) {
+			return true
+		}
+		p, _ := w.replicaPool(id)
+		return p.name == replica.DefaultPool
+	}))
+	if id == 0 {
+		return
+	}
+	if w.dataNodes == 2 && !w.watch.node(id).resyncing {
+		w.awaitReplicas() // the witness votes only for a node that has all writes
+	}
+	if p, _ := w.replicaPool(id); p.name != replica.DefaultPool {
+		w.lasting.out.add(id)
+		w.lasting.problems[id] = "pool-failed"
+		w.lasting.undo = append(w.lasting.undo, w.failPool(id, p.name).repair)
+	}
 }
 
 // keepStalling stalls a disk again and again, each time too briefly for an agent to give it up.

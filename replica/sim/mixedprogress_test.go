@@ -24,6 +24,8 @@ func (w *workload) checkProgress() {
 	w.tell("no more faults")
 	if w.lasting.out != 0 {
 		w.watch.reached(progressWithoutNode)
+	} else {
+		w.awaitMoved()
 	}
 	w.awaitReplicas()
 	w.awaitMerges()
@@ -31,6 +33,12 @@ func (w *workload) checkProgress() {
 	w.expectAll()
 	w.awaitProgress("health does not name what remains", w.healthMismatch)
 	w.guests.mustContinue(progressLimit, w.serving()...)
+	for _, id := range nodesUpTo(w.dataNodes) {
+		if w.pools.down[id-1].Load() {
+			w.watch.reached(progressWithoutPool)
+			w.guests.mustContinue(progressLimit, id)
+		}
+	}
 }
 
 // awaitProgress waits until obstacle returns "".

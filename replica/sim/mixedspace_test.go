@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"trinas/replica"
+	"trinas/replica/disk"
 )
 
 // fullDisks has one disk or all of them copy on write and lose their last byte, perhaps with a snapshot that keeps whatever is freed. One
@@ -17,11 +18,21 @@ func (m *mixed) fullDisks() {
 		ids = []uint64{m.dataNode("node")}
 	}
 	snapshot := m.fault.oneIn("with-snapshot", 3)
-	m.tell("the disks of nodes %d are full; with a snapshot: %t", ids, snapshot)
+	pool := replica.DefaultPool
+	if len(m.pools.named) > 0 {
+		pool = pick(m.fault, "pool", append(m.pools.all(), m.pools.last())...)
+	}
+	m.tell("the disks of pool %s on nodes %d are full; with a snapshot: %t", pool, ids, snapshot)
 	m.guests.wasFull.Store(true)
-	m.wasShort.Store(true)
+	m.pools.hadTrouble.Store(true)
+	if m.pools.moving || pool == m.pools.first { // another pool must not cost the volume its trash
+		m.wasShort.Store(true)
+	}
+	var disks []*disk.Mem
 	for _, id := range ids {
-		d := m.c.nodes[id-1].disk
+		pools := m.storedPools(id)
+		d := pools[slices.IndexFunc(pools, func(p storedPool) bool { return p.name == pool })].disk
+		disks = append(disks, d)
 		if d.SetCopyOnWrite(true); snapshot {
 			d.Snapshot()
 		}
@@ -36,8 +47,7 @@ func (m *mixed) fullDisks() {
 		m.stop(ids[0])
 	}
 	m.tell("the disks have space again")
-	for _, id := range ids {
-		d := m.c.nodes[id-1].disk
+	for _, d := range disks {
 		d.DestroySnapshots()
 		d.SetSpace(0)
 	}
@@ -56,6 +66,7 @@ func (m *mixed) fullLogs() {
 	}
 	m.tell("the log devices of nodes %d are full", ids)
 	m.guests.wasFull.Store(true)
+	m.pools.hadTrouble.Store(true)
 	m.c.SetLogsFull(true, ids...)
 	m.pause("for", 15*time.Second)
 	if _, reason := m.c.healthOf(ids[0], ids[0]); strings.Contains(reason, "the disk of its log is full") {

@@ -54,6 +54,16 @@ const (
 	mergePastBadSector      situation = "a merge had unreadable sectors in its source"
 	lostUnderSnapshot       situation = "a primary had lost the objects of a snapshot"
 	progressWithoutNode     situation = "progress was checked while a node stayed out"
+	poolMoved               situation = "a replica moved to another pool"
+	poolMovedBesideDamage   situation = "a replica moved to another pool while files were damaged"
+	poolMoveFailed          situation = "a move to another pool failed"
+	mergeDuringMove         situation = "a replica applied a merge while it was copied to another pool"
+	moveInterrupted         situation = "a node stopped while it copied its replica to another pool"
+	switchInterrupted       situation = "a fault hit the switch to another pool"
+	startWithoutPool        situation = "a node started while a pool was unavailable"
+	poolWasReset            situation = "a pool returned without what it had not synced"
+	poolReplaced            situation = "a pool got an empty disk"
+	progressWithoutPool     situation = "progress was checked while a pool stayed unavailable"
 )
 
 func situations() []situation {
@@ -63,6 +73,8 @@ func situations() []situation {
 		surviveIncomplete, surviveLostWrites, surviveAfterResync, overflowUsed, waitReported, resyncFollows, resyncResumed, quotaSet, trashRestored,
 		damageOnSeveral, outageBesideDamage, damageRepaired, diskReplaced, disklessFenced, localMerge, logAll, topFrozen, logDeviceFull,
 		fiveReplicas, requestAbandoned, lostBlockRead, lostBlockWritten, resyncPastBadSector, mergePastBadSector, lostUnderSnapshot, progressWithoutNode,
+		poolMoved, poolMovedBesideDamage, poolMoveFailed, mergeDuringMove, moveInterrupted, switchInterrupted, startWithoutPool, poolWasReset,
+		poolReplaced, progressWithoutPool,
 	}
 }
 
@@ -82,6 +94,7 @@ type nodeWatch struct {
 	applied   uint64
 	resyncing bool
 	resyncs   int
+	moving    bool   // its replica is being copied to another pool
 	copied    uint64 // highest, when its last resync ended
 	backlog   uint64 // highest, when it last became the primary
 }
@@ -136,6 +149,7 @@ func (w *watch) stopped(id uint64) {
 	defer w.mu.Unlock()
 	n := &w.nodes[id-1]
 	w.note(resyncInterrupted, n.resyncing)
+	w.note(moveInterrupted, n.moving)
 	*n = nodeWatch{resyncs: n.resyncs}
 }
 
@@ -154,7 +168,7 @@ func (w *watch) options() func(*replica.Options) {
 }
 
 func (w *watch) applied(id, index uint64, kind volume.Kind) {
-	writingIndirectly := w.c.nodes[id-1].trouble.indirectWrites.inFlight()
+	writingIndirectly := slices.ContainsFunc(w.c.nodes[id-1].troubles(), func(t *trouble) bool { return t.indirectWrites.inFlight() })
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	n := &w.nodes[id-1]
@@ -166,6 +180,7 @@ func (w *watch) applied(id, index uint64, kind volume.Kind) {
 	w.note(topFrozen, kind == volume.FreezeTop)
 	if kind == volume.Merge || kind == volume.LocalMerge {
 		w.merges++
+		w.note(mergeDuringMove, n.moving)
 		w.note(resyncFollows, n.resyncing)
 		w.note(mergeDuringResync, slices.ContainsFunc(w.nodes[:], func(other nodeWatch) bool { return other.resyncing }))
 	}

@@ -451,6 +451,8 @@ func (w *workload) rollbackUnderWrite() {
 func (w *workload) slowPartialReads(d time.Duration) {
 	for i, m := range w.c.nodes {
 		w.excuseDisk(uint64(i+1), 2*d)
-		m.trouble.set(func(t *trouble) { t.partialRead = d })
+		for _, disk := range m.troubles() {
+			disk.set(func(t *trouble) { t.partialRead = d })
+		}
 	}
 }

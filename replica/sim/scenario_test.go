@@ -103,6 +103,14 @@ func (s *scenario) setup(name string) *step {
 	return st
 }
 
+// optionalSetup is setup, but returns nil if the scenario is a file without that step.
+func (s *scenario) optionalSetup(name string) *step {
+	if s.fromFile && !slices.ContainsFunc(s.given, func(st *step) bool { return st.name == name }) {
+		return nil
+	}
+	return s.setup(name)
+}
+
 // play runs steps one after the other, until there are no more, the test fails or ctx ends. It sets
 // current before each. Unless they come from a file, invent names the next step and the pause before
 // it, or returns "" to end.

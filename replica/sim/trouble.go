@@ -31,6 +31,8 @@ type trouble struct {
 	partialRead time.Duration // of a read of an object that begins within a block
 
 	indirectWrites delayedIndirectWrites
+
+	observe func(op, name string) // is called before each operation, and may delay it; may be nil
 }
 
 // delayedIndirectWrites lets the worst interleaving happen on ZFS: an indirect write that is in flight lands in the middle of a punch at an object's end. A
@@ -85,6 +87,11 @@ func (d *delayedIndirectWrites) rush() {
 // hook is for disk.Mem.OnOp.
 func (t *trouble) hook(op, name string, off, n int64) error {
 	t.mu.Lock()
+	if observe := t.observe; observe != nil {
+		t.mu.Unlock()
+		observe(op, name)
+		t.mu.Lock()
+	}
 	if dead := t.dead; dead != nil {
 		t.mu.Unlock()
 		<-dead

@@ -59,6 +59,28 @@ func (c *poolCase) requireIndirectWrites() {
 	}
 }
 
+// Goal: a secondary that is slow to apply its log leaves no data of an indirect write behind in the old pool.
+func TestPoolMove_WithBacklog(t *testing.T) {
+	t.Parallel()
+	withPools(t, 14, 3, func(t *testing.T, c *poolCase) {
+		c.must(c.Node(2).Transfer(t.Context(), "bulk", "node2"))
+		c.slowApply(1, 500*time.Millisecond)
+		c.setPool(replica.DefaultPool)
+		for n := 0; n < 12 && c.has(1, "hdd", c.bulk); n++ {
+			res, err := c.Do(2, c.bulk, writeOp(c.image, poolImageBytes+uint64(n)*mib, mibOf(n)), mostWait)
+			if err != nil || res.Err != volume.OK {
+				t.Fatalf("write MiB %d: errno %d, %v", n, res.Err, err)
+			}
+			if time.Sleep(100 * time.Millisecond); n == 1 {
+				c.requireIndirectWrites()
+			}
+		}
+		c.awaitMoved(replica.DefaultPool, "hdd", 1)
+		c.slowApply(1, 0)
+		c.equalDigests(c.bulk)
+	}, largeEntries)
+}
+
 // Goal: the indirect writes that are in flight at the switch reach the new pool, and survive a power cut
 // right after it.
 func TestPoolMove_UnderIndirectWrites(t *testing.T) {

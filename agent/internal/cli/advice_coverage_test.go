@@ -32,7 +32,7 @@ var adviceExceptions = map[string]string{
 	"copy-overdue":            "it arises only after five minutes; TestMirror runs trinas mirror revoke",
 	"copy-unstartable":        "trinas mirror set --bridge needs a bridge on the machine: TestMirror_Unstartable simulates one",
 	"data-lost":               "the repair is automatic, and trinas verify only lists the files",
-	"disk-errors":             "read errors need FUSE: TestBadSectors_AsAnAdminSeesThem runs trinas verify --repair, and TestDiskless replaces a disk",
+	"disk-errors":             "read errors need FUSE: TestBadSectors_AsAnAdminSeesThem runs trinas verify --repair, TestDiskless replaces a disk, and TestBadSectors_InPool runs trinas pool rebuild",
 	"election-waits":          "its advice is put together at run time, and names no command",
 	"fallback-faulty":         onlyShows,
 	"guests-hang":             needsSystemd,

@@ -43,6 +43,13 @@ func (c *Counter) Add(now time.Duration) {
 	}
 }
 
+// Reset forgets all errors, for a new disk.
+func (c *Counter) Reset() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.total, c.recent = 0, nil
+}
+
 // Count returns the number of errors, or 0 if the last one was ReportFor ago.
 func (c *Counter) Count(now time.Duration) int {
 	c.mu.Lock()

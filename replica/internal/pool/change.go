@@ -113,6 +113,7 @@ func (s *Set) Replace(ctx context.Context, name, path string, giveUp func() erro
 		err = s.commit(ctx, place)
 	}
 	if err == nil {
+		s.Named(name).ReadErrors.Reset()
 		s.Log.Info("a pool has a new disk", "event", "pool-replaced", "pool", name, "path", path)
 	}
 	return err

@@ -117,9 +117,9 @@ func (c *cli) poolRebuild() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rebuild NAME [DIRECTORY]",
 		Short: "Refill a pool of this node after its disk was replaced",
-		Long: `Gives the unavailable pool NAME of this node a new disk, and copies its replicas there from the other
-nodes. Mount the empty disk at the pool's directory first, or name another DIRECTORY. The node's
-guests keep running.
+		Long: `Gives the unavailable pool NAME of this node a new disk, and copies its replicas there from the
+other nodes. Mount the empty disk at the pool's directory first, or name another DIRECTORY. The
+node's guests keep running.
 
 This gives up the old disk: the replicas on it are never used again, even if it returns. So the
 command is refused while a volume has its only replica there, or too few others that are UpToDate.

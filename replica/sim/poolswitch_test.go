@@ -59,26 +59,43 @@ func (c *poolCase) requireIndirectWrites() {
 	}
 }
 
-// Goal: a secondary that is slow to apply its log leaves no data of an indirect write behind in the old pool.
-func TestPoolMove_WithBacklog(t *testing.T) {
+// Goal: a secondary leaves no data of an uncommitted indirect write behind in the old pool. Method: all logs
+// are slow, so it always has such a write.
+func TestPoolMove_UncommittedWrite(t *testing.T) {
 	t.Parallel()
 	withPools(t, 14, 3, func(t *testing.T, c *poolCase) {
 		c.must(c.Node(2).Transfer(t.Context(), "bulk", "node2"))
-		c.slowApply(1, 500*time.Millisecond)
-		c.setPool(replica.DefaultPool)
-		for n := 0; n < 12 && c.has(1, "hdd", c.bulk); n++ {
+		for id := range uint64(3) {
+			c.slowDisk(id+1, 300*time.Millisecond)
+		}
+		var moving sync.WaitGroup
+		defer moving.Wait()
+		for n := 0; n < 20 && c.has(1, "hdd", c.bulk); n++ {
 			res, err := c.Do(2, c.bulk, writeOp(c.image, poolImageBytes+uint64(n)*mib, mibOf(n)), mostWait)
 			if err != nil || res.Err != volume.OK {
 				t.Fatalf("write MiB %d: errno %d, %v", n, res.Err, err)
 			}
-			if time.Sleep(100 * time.Millisecond); n == 1 {
+			if n == 0 {
 				c.requireIndirectWrites()
+				moving.Go(func() { c.setPool(replica.DefaultPool) })
 			}
 		}
 		c.awaitMoved(replica.DefaultPool, "hdd", 1)
-		c.slowApply(1, 0)
 		c.equalDigests(c.bulk)
 	}, largeEntries)
+}
+
+// Goal: a primary moves although the leadership keeps returning to it, because only its log is fast.
+func TestPoolMove_LeadershipReturns(t *testing.T) {
+	t.Parallel()
+	withPools(t, 15, 3, func(t *testing.T, c *poolCase) {
+		c.slowDisk(2, 300*time.Millisecond)
+		c.slowDisk(3, 300*time.Millisecond)
+		stop := c.scatter(2)
+		defer stop()
+		c.setPool(replica.DefaultPool)
+		c.awaitMoved(replica.DefaultPool, "hdd", 1)
+	})
 }
 
 // Goal: the indirect writes that are in flight at the switch reach the new pool, and survive a power cut

@@ -258,8 +258,9 @@ func (sv *Supervisor) leaveService(ctx context.Context, g *Replica) (resume func
 	last, resume := g.Volume.PauseIndirectWrites()
 	if err = g.AwaitApplied(ctx, last); err != nil {
 		err = errors.New("the replica is slow to apply its log")
-	} else if err = g.HandOver(ctx, 0); err == nil {
-		err = sv.CheckStop(ctx, g) // another node may have failed meanwhile
+	} else if err = sv.CheckStop(ctx, g); err == nil { // another node may have failed meanwhile
+		// This comes last. A check would fail during the election, and the leadership may soon return.
+		err = g.HandOver(ctx, 0)
 	}
 	if err != nil {
 		resume()

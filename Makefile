@@ -303,7 +303,7 @@ deps: ## install the Debian packages that the targets above need
 
 tidy: ## go.mod, go.sum and the form of all Go files
 	$(GO) mod tidy
-	gofmt -w agent internal nfsgw replica packaging test
+	gofmt -w agent nfsgw replica packaging test
 
 clean: ## remove what was built
 	rm -rf build

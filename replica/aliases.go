@@ -3,7 +3,7 @@ package replica
 import (
 	"time"
 
-	"trinas/internal/setting"
+	"trinas/replica/cluster"
 	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/eviction"
 	"trinas/replica/internal/expiry"
@@ -112,7 +112,7 @@ var (
 const (
 	DefaultTrashTime = expiry.DefaultTrashTime
 	PointPrefix      = expiry.PointPrefix
-	WhenFullSetting  = setting.WhenFull
+	WhenFullSetting  = cluster.WhenFullSetting
 	KeepPoints       = expiry.KeepPoints
 	LowSpacePercent  = expiry.LowSpacePercent
 	HoldSpacePercent = expiry.HoldSpacePercent
@@ -139,4 +139,4 @@ const (
 type JoinSettings = membership.JoinSettings
 
 // MirrorPrefix begins the key of the setting that describes a mirror.
-const MirrorPrefix = setting.MirrorPrefix
+const MirrorPrefix = cluster.MirrorPrefix

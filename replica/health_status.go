@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"trinas/internal/setting"
 	"trinas/replica/cluster"
 	"trinas/replica/internal/eviction"
 	"trinas/replica/internal/lastquorum"
@@ -69,7 +68,7 @@ func (n *Node) status(fresh map[uint64]status.Report) Status {
 			vs = n.localVolumeStatus(&v)
 		}
 		vs.Clients, vs.Leaving, vs.TrashSec = rulesOf(v), n.cluster.NodeNames(v.Leaving), int64(n.TrashTime(v.ID).Seconds())
-		vs.Settings = setting.Visible(v.Settings)
+		vs.Settings = cluster.VisibleSettings(v.Settings)
 		out.Volumes, view.Groups[uint64(v.ID)] = append(out.Volumes, vs), n.reportOnGroup(&s, uint64(v.ID))
 	}
 	if dataNodes := slices.DeleteFunc(s.Joined(), func(m cluster.Member) bool { return m.Witness }); len(dataNodes) == 2 && s.Witness() != nil {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"trinas/internal/setting"
 	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/peers"
@@ -41,14 +40,14 @@ func (n *Node) ChangeSetting(ctx context.Context, name, key, value string) error
 // Configure changes a setting that admins may change (trinas volume set). It takes the value as they
 // type it, and returns it as VolumeStatus.Settings shows it.
 func (n *Node) Configure(ctx context.Context, name, key, value string) (shown string, err error) {
-	row, found := setting.Find(key)
+	row, found := cluster.FindAdminSetting(key)
 	if !found {
 		return "", fmt.Errorf("volume %q: this agent knows no setting %.40q that admins can change: see trinas volume set --help, or upgrade and restart the agent", name, key)
 	}
 	return n.configure(ctx, name, row, value)
 }
 
-func (n *Node) configure(ctx context.Context, name string, row setting.Row, value string) (shown string, err error) {
+func (n *Node) configure(ctx context.Context, name string, row cluster.AdminSetting, value string) (shown string, err error) {
 	stored, err := row.Stored(value)
 	if limit := cluster.MaxSettingBytes - len(row.Key); err == nil && len(stored) > limit {
 		err = fmt.Errorf("the value has %d bytes: shorten it to %d", len(stored), limit)
@@ -56,7 +55,7 @@ func (n *Node) configure(ctx context.Context, name string, row setting.Row, valu
 	if err != nil {
 		return "", fmt.Errorf("%s of volume %s: %w", row.Key, name, err)
 	}
-	if shown = row.Shown(stored); row.Key == setting.Pool {
+	if shown = row.Shown(stored); row.Key == cluster.PoolSetting {
 		err = n.placement.CheckPoolChange(ctx, name, shown)
 	}
 	if err == nil {
@@ -65,7 +64,7 @@ func (n *Node) configure(ctx context.Context, name string, row setting.Row, valu
 	if err != nil {
 		return "", err
 	}
-	if row.Key == setting.Trash { // it keeps its released event
+	if row.Key == cluster.TrashSetting { // it keeps its released event
 		n.log.Info("the trash was configured", "event", "protection-changed", "volume", name, "trash", shown)
 	} else {
 		n.log.Info("a setting was changed", "event", "setting-changed", "volume", name, "setting", row.Key, "value", shown)
@@ -76,7 +75,7 @@ func (n *Node) configure(ctx context.Context, name string, row setting.Row, valu
 // SetTrash sets how long a volume keeps removed disks. 0 turns the trash off. What it holds then
 // expires after DefaultTrashTime.
 func (n *Node) SetTrash(ctx context.Context, name string, keep time.Duration) error {
-	_, err := n.Configure(ctx, name, setting.Trash, keep.String())
+	_, err := n.Configure(ctx, name, cluster.TrashSetting, keep.String())
 	return err
 }
 

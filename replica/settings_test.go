@@ -10,7 +10,7 @@ import (
 	"sync"
 	"testing"
 
-	"trinas/internal/setting"
+	"trinas/replica/cluster"
 	"trinas/replica/disk"
 )
 
@@ -49,7 +49,7 @@ func TestNode_Configure(t *testing.T) {
 	}
 	configure := func(ctx context.Context, name, key, value string) (string, error) {
 		if key == "label" {
-			return n.configure(ctx, name, setting.Row{Key: key, Default: "none"}, value)
+			return n.configure(ctx, name, cluster.AdminSetting{Key: key, Default: "none"}, value)
 		}
 		return n.Configure(ctx, name, key, value)
 	}

@@ -8,8 +8,8 @@ import (
 	"net/http"
 	"time"
 
-	"trinas/internal/setting"
 	"trinas/replica"
+	"trinas/replica/cluster"
 	"trinas/replica/volume"
 )
 
@@ -89,7 +89,7 @@ func (s *Server) createWithTrash(ctx context.Context, c Cluster, req volumeReque
 		s.log.Warn("a new volume has no trash", "event", "trash-off", "volume", req.Name, "cause", err)
 	} else {
 		v.TrashSec = int64(replica.DefaultTrashTime / time.Second)
-		shown := setting.Visible(map[string]string{setting.Trash: replica.DefaultTrashTime.String()})
+		shown := cluster.VisibleSettings(map[string]string{cluster.TrashSetting: replica.DefaultTrashTime.String()})
 		maps.Copy(shown, v.Settings)
 		v.Settings = shown
 	}

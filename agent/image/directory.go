@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"trinas/internal/volumefs"
 	"trinas/replica/text"
 	"trinas/replica/volume"
 )
@@ -42,7 +41,7 @@ func NewEntry(file string, attr volume.Attr) Entry {
 // Find looks up a path from the volume's root, and follows no symbolic link. It returns the zero
 // Attr if there is no such file. Errors: ctx's, replica.ErrNoVolume.
 func Find(ctx context.Context, node Doer, vol volume.ID, file string) (volume.Attr, error) {
-	return volumefs.On(node.Do, vol).Find(ctx, file)
+	return volume.ClientOf(node.Do, vol).Find(ctx, file)
 }
 
 // Head returns the first HeadBytes of a file, or all of a shorter one. Errors as of Find.

@@ -16,7 +16,6 @@ import (
 	"strings"
 	"syscall"
 
-	"trinas/internal/volumefs"
 	"trinas/replica/text"
 	"trinas/replica/volume"
 )
@@ -93,7 +92,7 @@ func Map(ctx context.Context, node Doer, vol volume.ID, file string, offset uint
 	}
 	res, err := l.files.Run(ctx, volume.Op{Kind: volume.ReadMap, File: attr.File, Gen: attr.Gen, Offset: offset})
 	if err != nil {
-		return nil, false, false, volumefs.IgnoreRefusal(err)
+		return nil, false, false, volume.IgnoreRefusal(err)
 	}
 	runs, err = volume.DecodeMap(res.Data)
 	return runs, res.EOF, true, err
@@ -124,12 +123,12 @@ func Chain(ctx context.Context, node Doer, vol volume.ID, file string) ([]string
 // lister gathers images.
 type lister struct {
 	ctx    context.Context
-	files  volumefs.Do
+	files  volume.Client
 	images []Image
 }
 
 func newLister(ctx context.Context, node Doer, vol volume.ID) *lister {
-	return &lister{ctx: ctx, files: volumefs.On(node.Do, vol), images: []Image{}}
+	return &lister{ctx: ctx, files: volume.ClientOf(node.Do, vol), images: []Image{}}
 }
 
 // guest adds the images in one guest's directory.
@@ -227,13 +226,13 @@ func (l *lister) qcow2Header(image *Image, file volume.Attr) error {
 func (l *lister) read(file volume.Attr, offset uint64, count uint32) ([]byte, error) {
 	res, err := l.files.Run(l.ctx, volume.Op{Kind: volume.Read, File: file.File, Gen: file.Gen, Offset: offset, Count: count,
 		Data: make([]byte, 0, count)})
-	if volumefs.Refusal(err) == volume.EIO {
+	if volume.Refusal(err) == volume.EIO {
 		return nil, syscall.EIO
 	}
-	return res.Data, volumefs.IgnoreRefusal(err)
+	return res.Data, volume.IgnoreRefusal(err)
 }
 
 // each calls visit for the entries of a directory. A directory that was removed meanwhile has none.
 func (l *lister) each(dir volume.Attr, visit func(*volume.DirEntry) error) error {
-	return volumefs.IgnoreRefusal(l.files.ReadDir(l.ctx, dir, visit))
+	return volume.IgnoreRefusal(l.files.ReadDir(l.ctx, dir, visit))
 }

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"trinas/agent/internal/filesystem"
-	"trinas/internal/setting"
 	"trinas/replica"
+	"trinas/replica/cluster"
 	"trinas/replica/disk"
 	"trinas/replica/volume"
 	"trinas/replica/wal"
@@ -171,7 +171,7 @@ func rank(id volume.ID, from *source, log *wal.Group, opt Options) []uint64 {
 func (s *Store) addMissingVolumes(m replica.Membership, found map[string][]*source) {
 	for _, v := range m.Volumes {
 		dir := path.Base(replica.VolumeDir(v.ID))
-		i := slices.IndexFunc(s.MissingPools, func(p MissingPool) bool { return p.Name == v.Settings[setting.Pool] })
+		i := slices.IndexFunc(s.MissingPools, func(p MissingPool) bool { return p.Name == v.Settings[cluster.PoolSetting] })
 		if i >= 0 && found[dir] == nil && slices.Contains(v.Replicas, m.ID) {
 			s.volumes = append(s.volumes, &Volume{Dir: dir, Name: v.Name, Pool: s.MissingPools[i].Name, Err: s.MissingPools[i], refused: &refusedBlocks{}})
 		}

@@ -7,13 +7,12 @@ import (
 	"path"
 	"syscall"
 
-	"trinas/internal/volumefs"
 	"trinas/replica/volume"
 )
 
 // client returns the client for the replica. It acts as root: permissions in the volume bind its users,
 // not a rescuer.
-func (v *Volume) client() volumefs.Do {
+func (v *Volume) client() volume.Client {
 	return func(_ context.Context, op *volume.Op, res *volume.Result) (err error) {
 		*res, err = v.replica.Query(op)
 		return err
@@ -25,7 +24,7 @@ func (v *Volume) pathError(op, name string, err error) error {
 	if err == nil {
 		return nil
 	}
-	if errno := volumefs.Refusal(err); errno != volume.OK {
+	if errno := volume.Refusal(err); errno != volume.OK {
 		err = syscall.Errno(errno) // os.IsNotExist unwraps only the PathError
 	}
 	return &fs.PathError{Op: op, Path: "/" + v.Name + "/" + name, Err: err}
@@ -48,7 +47,7 @@ func (v *Volume) Lookup(name string) (volume.Attr, error) {
 }
 
 // split returns the components of a cleaned path.
-func split(name string) []string { return volumefs.Split(path.Clean("/" + name)) }
+func split(name string) []string { return volume.SplitPath(path.Clean("/" + name)) }
 
 // ReadDir lists a directory in the order of its cookies, without "." and "..". name is for
 // messages.

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"trinas/internal/volumefs"
 	"trinas/nfsgw/nbd"
 	"trinas/replica/text"
 	"trinas/replica/volume"
@@ -148,12 +147,12 @@ type found struct {
 }
 
 // Name is the export's name of the image at path from a volume's root.
-func Name(volume, path string) string {
-	b, err := text.Name(strings.Join(volumefs.Split(path), "/")).MarshalText()
+func Name(volumeName, path string) string {
+	b, err := text.Name(strings.Join(volume.SplitPath(path), "/")).MarshalText()
 	if err != nil { // it cannot fail
-		return volume + "/" + path
+		return volumeName + "/" + path
 	}
-	return volume + "/" + string(b)
+	return volumeName + "/" + string(b)
 }
 
 // find looks an export up. It waits while the volume has no primary.
@@ -162,7 +161,7 @@ func (s *Server) find(ctx context.Context, name string) (found, error) {
 		return found{}, fmt.Errorf("%w as %s: %s", nbd.ErrNoExport, name, fmt.Sprintf(format, a...))
 	}
 	vol, path, _ := strings.Cut(name, "/")
-	names := volumefs.Split(string(text.ParseName(path)))
+	names := volume.SplitPath(string(text.ParseName(path)))
 	exports := s.node.Exports()
 	at := slices.IndexFunc(exports, func(e Export) bool { return e.Name == vol })
 	switch {
@@ -173,7 +172,7 @@ func (s *Server) find(ctx context.Context, name string) (found, error) {
 	}
 	f := found{name: name, volume: vol, path: strings.Join(names, "/")}
 	f.vol = exports[at].ID
-	file, err := volumefs.On(s.node.Do, f.vol).Find(ctx, f.path)
+	file, err := volume.ClientOf(s.node.Do, f.vol).Find(ctx, f.path)
 	switch {
 	case err != nil:
 		return found{}, fmt.Errorf("look up %s: %w", name, err)

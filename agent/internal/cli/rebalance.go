@@ -12,8 +12,8 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/term"
-	"trinas/internal/setting"
 	"trinas/replica"
+	"trinas/replica/cluster"
 	"trinas/replica/text"
 )
 
@@ -216,7 +216,7 @@ func (r *rebalancer) awaitMove(ctx context.Context, volume, from string) error {
 		if over {
 			return true, nil
 		}
-		pool = v.Settings[setting.Pool]
+		pool = v.Settings[cluster.PoolSetting]
 		if free, known := freeBytesOn(st, from, pool); known {
 			wantFreeBytes = free + v.UsedBytes/2
 		}

@@ -9,8 +9,8 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/term"
-	"trinas/internal/setting"
 	"trinas/replica"
+	"trinas/replica/cluster"
 	"trinas/replica/text"
 )
 
@@ -24,7 +24,7 @@ func (c *cli) volumeCommand() *cobra.Command {
 		RunE: help,
 	}
 	cmd.AddCommand(c.volumeCreate(), c.volumeList(), c.volumeShow(), c.volumeDelete(), c.volumePrimary(), c.volumeMove(), c.volumeRebalance(), c.volumeReplicas(), c.volumeRetry(), c.volumeRebuild(),
-		c.volumeSet(setting.Table()), c.volumeAllow(), c.volumeDeny())
+		c.volumeSet(cluster.AdminSettings()), c.volumeAllow(), c.volumeDeny())
 	return cmd
 }
 
@@ -71,7 +71,7 @@ func (c *cli) volumeCreate() *cobra.Command {
 // createdText is what trinas volume create --replicas N says.
 func createdText(v replica.VolumeStatus, replicas int) string {
 	text := fmt.Sprintf("Volume %s is created and exported as /%s on every node.\n", v.Name, v.Name)
-	if pool := v.Settings[setting.Pool]; pool != "" {
+	if pool := v.Settings[cluster.PoolSetting]; pool != "" {
 		text += fmt.Sprintf("Its replicas are in pool %s.\n", pool)
 	}
 	if len(v.Replicas) == 1 {

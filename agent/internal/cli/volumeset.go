@@ -10,13 +10,13 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/term"
-	"trinas/internal/setting"
+	"trinas/replica/cluster"
 	"trinas/replica/disk"
 	"trinas/replica/text"
 )
 
 // volumeSet has a flag for the quota, and one for each row.
-func (c *cli) volumeSet(rows []setting.Row) *cobra.Command {
+func (c *cli) volumeSet(rows []cluster.AdminSetting) *cobra.Command {
 	var quota string
 	var force, wait bool
 	cmd := &cobra.Command{
@@ -75,7 +75,7 @@ move continues if you interrupt the command. To cancel it, set the former pool. 
 	offer("quota", "none")
 	for _, row := range rows {
 		cmd.Flags().String(row.Key, "", row.Help)
-		if row.Key == setting.Pool {
+		if row.Key == cluster.PoolSetting {
 			_ = cmd.RegisterFlagCompletionFunc(row.Key, c.completePool)
 		} else {
 			offer(row.Key, append(slices.Clone(row.Examples), row.Default)...)
@@ -88,7 +88,7 @@ move continues if you interrupt the command. To cancel it, set the former pool. 
 type settingChange struct{ key, value, stored string }
 
 // settingChanges checks all flags of the rows, so that an invalid value changes nothing.
-func settingChanges(cmd *cobra.Command, volume string, rows []setting.Row) (changes []settingChange, err error) {
+func settingChanges(cmd *cobra.Command, volume string, rows []cluster.AdminSetting) (changes []settingChange, err error) {
 	for _, row := range rows {
 		flag := cmd.Flags().Lookup(row.Key)
 		if !flag.Changed {
@@ -126,15 +126,15 @@ func (s *volumeSetter) quota(ctx context.Context, value string, force bool) erro
 }
 
 func (s *volumeSetter) setting(ctx context.Context, change settingChange) error {
-	if change.key == setting.Trash {
-		return s.trash(ctx, setting.Duration(change.stored))
+	if change.key == cluster.TrashSetting {
+		return s.trash(ctx, cluster.SettingDuration(change.stored))
 	}
 	shown, err := s.client.Configure(ctx, s.volume, change.key, change.value)
 	if err != nil {
 		return err
 	}
 	s.result[change.key] = shown
-	if change.key == setting.Pool {
+	if change.key == cluster.PoolSetting {
 		s.pool = shown
 		return nil
 	}

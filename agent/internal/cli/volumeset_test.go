@@ -12,7 +12,7 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/internal/agenttest"
 	"trinas/agent/internal/term"
-	"trinas/internal/setting"
+	"trinas/replica/cluster"
 )
 
 // Goal: a setting that was changed through either request appears in the status and in trinas volume show.
@@ -29,11 +29,11 @@ func TestVolumeSet_Shown(t *testing.T) {
 	run("volume create vm --json", `"trash": "3d"`)
 	run("volume set vm --trash 1w --json", `"trash_sec": 604800`)
 	run("volume show vm", "\ntrash: 7d\n")
-	if shown, err := a.Client.Configure(t.Context(), "vm", setting.Trash, "90m"); err != nil || shown != "1h30m" {
+	if shown, err := a.Client.Configure(t.Context(), "vm", cluster.TrashSetting, "90m"); err != nil || shown != "1h30m" {
 		t.Errorf("the request for any setting: %q, %v", shown, err)
 	}
 	run("volume show vm --json", `"trash_sec": 5400`)
-	if _, err := a.Client.Configure(t.Context(), "vm", setting.MirrorPrefix+"1", "{}"); err == nil || !strings.Contains(err.Error(), `no setting "mirror/1"`) {
+	if _, err := a.Client.Configure(t.Context(), "vm", cluster.MirrorPrefix+"1", "{}"); err == nil || !strings.Contains(err.Error(), `no setting "mirror/1"`) {
 		t.Errorf("a key that is not in the table: %v", err)
 	}
 	run("volume set vm --trash off", "has no trash")
@@ -45,7 +45,7 @@ func TestVolumeSet_Shown(t *testing.T) {
 // Goal: a row is all that trinas volume set needs for a new flag. The quota and the trash keep the
 // requests that older agents know, and an invalid value stops all changes.
 func TestVolumeSet_Requests(t *testing.T) {
-	rows := append(setting.Table(), setting.Row{Key: "label", Default: "none"})
+	rows := append(cluster.AdminSettings(), cluster.AdminSetting{Key: "label", Default: "none"})
 	for _, tt := range []struct {
 		line, want string
 		requests   []string

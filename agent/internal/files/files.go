@@ -23,7 +23,6 @@ import (
 	"trinas/agent/internal/imageusers"
 	"trinas/agent/internal/store"
 	"trinas/agent/pve"
-	"trinas/internal/volumefs"
 	"trinas/replica"
 	"trinas/replica/text"
 	"trinas/replica/volume"
@@ -49,7 +48,7 @@ type Service struct {
 
 	// A volume remembers a limited number of replies per client. Writes count as another client, so
 	// that they never evict the reply to a change of a name.
-	writes, changes volumefs.IDs
+	writes, changes volume.RequestIDs
 
 	mu   sync.Mutex
 	held map[string]bool // the names of the temporary files that are in use
@@ -63,7 +62,7 @@ func New(node *replica.Node, guarded *imageusers.Node, proxmox pve.Dir, log *slo
 var errFull = errors.New("the volume is full: delete something in it, or raise its quota if it has one (see trinas df)")
 
 // filesOf returns the client for a volume. It leaves alone the images that are in use.
-func (s *Service) filesOf(vol volume.ID) volumefs.Do {
+func (s *Service) filesOf(vol volume.ID) volume.Client {
 	return func(ctx context.Context, op *volume.Op, res *volume.Result) error {
 		if op.Kind == volume.Write {
 			op.ID = s.writes.Next()
@@ -84,7 +83,7 @@ func (s *Service) do(ctx context.Context, vol volume.ID, op volume.Op) (volume.R
 
 // explain adds the next step to the refusals that have one.
 func explain(err error) error {
-	switch volumefs.Refusal(err) {
+	switch volume.Refusal(err) {
 	case volume.ENOSPC, volume.EDQUOT:
 		return errFull
 	case volume.EFENCED, volume.EPERM: // only the gateway's guard refuses root
@@ -99,7 +98,7 @@ func explain(err error) error {
 
 // cleanPath checks a path from a volume's root, and removes its redundant slashes.
 func cleanPath(name text.Name) (string, error) {
-	parts := volumefs.Split(string(name))
+	parts := volume.SplitPath(string(name))
 	for _, part := range parts {
 		switch {
 		case part == "." || part == "..":

@@ -13,7 +13,6 @@ import (
 
 	"trinas/agent/image"
 	"trinas/agent/internal/store"
-	"trinas/internal/volumefs"
 	"trinas/replica"
 	"trinas/replica/text"
 	"trinas/replica/volume"
@@ -56,7 +55,7 @@ func (t temp) path() string { return tempDir + "/" + t.name }
 func (s *Service) reserveTemp(ctx context.Context, vol volume.ID, prefix string) (temp, error) {
 	// Only root may enter it, because a clone keeps its source's mode but not its directory's.
 	dir, err := s.filesOf(vol).MkdirAll(ctx, tempDir, 0o700)
-	if volumefs.Refusal(err) == volume.ENOTDIR {
+	if volume.Refusal(err) == volume.ENOTDIR {
 		return temp{}, fmt.Errorf("%s in the volume's root is not a directory: remove it", tempDir)
 	}
 	if err != nil {

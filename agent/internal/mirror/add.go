@@ -17,8 +17,8 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/internal/protect"
 	"trinas/agent/internal/store"
-	"trinas/internal/setting"
 	"trinas/replica"
+	"trinas/replica/cluster"
 	"trinas/replica/text"
 )
 
@@ -185,7 +185,7 @@ func (s *Service) place(ctx context.Context, m *mirror, h hello, req control.Add
 		return fmt.Errorf("a mirror is named %s already: choose another name with --name", m.settings.Name)
 	}
 	name, volumes := req.Volume, s.store.Volumes()
-	back := slices.DeleteFunc(s.pairsWith(setting.OfferPrefix), func(p pair) bool { return p.id != h.Pair })
+	back := slices.DeleteFunc(s.pairsWith(cluster.OfferPrefix), func(p pair) bool { return p.id != h.Pair })
 	switch {
 	case len(back) > 0 && name != "" && name != back[0].Name:
 		return fmt.Errorf("these guests return to volume %s: leave out --volume", back[0].Name)
@@ -216,7 +216,7 @@ func (s *Service) place(ctx context.Context, m *mirror, h hello, req control.Add
 // pairWith stores the mirror, and exchanges the token for a key. The setting comes first, so a node
 // that is too old refuses while the token is still good.
 func (s *Service) pairWith(ctx context.Context, m mirror, token secret) error {
-	if err := m.set(ctx, setting.MirrorPrefix, m.settings); err != nil {
+	if err := m.set(ctx, cluster.MirrorPrefix, m.settings); err != nil {
 		return err
 	}
 	if m.settings.Seed {
@@ -240,7 +240,7 @@ func (p pair) clearMirror(ctx context.Context) error {
 	if err := p.removeAll(ctx, incomingDir, copiesDir, verifiedDir, guestsFile, untoldDir, formerDir, seedFile, mirrorKeysDir); err != nil {
 		return err
 	}
-	return cmp.Or(p.set(ctx, setting.MirrorPrefix, nil), p.removeIfUnused(ctx))
+	return cmp.Or(p.set(ctx, cluster.MirrorPrefix, nil), p.removeIfUnused(ctx))
 }
 
 // ChangeMirror implements control.Mirrorer.
@@ -253,7 +253,7 @@ func (s *Service) ChangeMirror(ctx context.Context, name string, req control.Mir
 		err = s.Protect.CheckRules(ctx, *req.Keep)
 	}
 	if err == nil {
-		err = m.set(ctx, setting.MirrorPrefix, m.settings)
+		err = m.set(ctx, cluster.MirrorPrefix, m.settings)
 	}
 	if err != nil {
 		return control.Mirror{}, fmt.Errorf("change mirror %s: %w", name, err)

@@ -12,8 +12,8 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/store"
-	"trinas/internal/setting"
 	"trinas/replica"
+	"trinas/replica/cluster"
 	"trinas/replica/volume"
 )
 
@@ -57,11 +57,11 @@ func (s *Service) makeOffer(ctx context.Context, req control.OfferRequest) (out 
 	token := secret(randomBytes(secretBytes))
 	out.ID, out.Token, out.Expires = p.id, token.token(), time.Now().Add(tokenLife).Truncate(time.Second)
 	// The key's setting comes first, so a node that is too old refuses before anything is stored.
-	if err = p.set(ctx, setting.OfferKeyPrefix, offerKey{KeyID: token.id(), Expires: out.Expires}); err == nil {
+	if err = p.set(ctx, cluster.OfferKeyPrefix, offerKey{KeyID: token.id(), Expires: out.Expires}); err == nil {
 		err = p.writeKey(ctx, offerKeysDir, storedKey{Secret: token})
 	}
 	if err == nil {
-		err = p.set(ctx, setting.OfferPrefix, offerSettings{Guests: req.Guests, Back: req.Back != ""})
+		err = p.set(ctx, cluster.OfferPrefix, offerSettings{Guests: req.Guests, Back: req.Back != ""})
 	}
 	return out, err
 }
@@ -115,7 +115,7 @@ func (s *Service) RevokeOffer(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	if err := o.set(ctx, setting.OfferPrefix, nil); err != nil {
+	if err := o.set(ctx, cluster.OfferPrefix, nil); err != nil {
 		return err
 	}
 	s.Log.Info("an offer was revoked", "event", "mirror-changed", "volume", o.Name, "mirror", cmp.Or(o.key.Peer, o.id), "change", "has lost its offer")
@@ -124,7 +124,7 @@ func (s *Service) RevokeOffer(ctx context.Context, name string) error {
 
 // clearOffer removes what an offer has left.
 func (p pair) clearOffer(ctx context.Context) error {
-	err := p.set(ctx, setting.OfferKeyPrefix, nil)
+	err := p.set(ctx, cluster.OfferKeyPrefix, nil)
 	if err == nil {
 		err = p.deleteHolds(ctx, "")
 	}
@@ -143,7 +143,7 @@ func (p pair) deleteHolds(ctx context.Context, guest string) error {
 // removeIfUnused removes the directory of a pair that has no settings and no copies. That unblocks its guests.
 func (p pair) removeIfUnused(ctx context.Context) error {
 	copies, err := p.points(ctx, volume.CopyPrefix, "")
-	if err != nil || len(copies) > 0 || p.has(setting.OfferPrefix) || p.has(setting.OfferKeyPrefix) || p.has(setting.MirrorPrefix) {
+	if err != nil || len(copies) > 0 || p.has(cluster.OfferPrefix) || p.has(cluster.OfferKeyPrefix) || p.has(cluster.MirrorPrefix) {
 		return err
 	}
 	return p.Remove(ctx, p.path())
@@ -178,15 +178,15 @@ func (s *Service) maintainOffers(ctx context.Context) {
 }
 
 func (s *Service) tidy(ctx context.Context, v store.Volume) (err error) {
-	for _, p := range s.pairsWith(setting.OfferKeyPrefix) {
+	for _, p := range s.pairsWith(cluster.OfferKeyPrefix) {
 		var key offerKey
-		if p.ID != v.ID || !p.setting(setting.OfferKeyPrefix, &key) {
+		if p.ID != v.ID || !p.setting(cluster.OfferKeyPrefix, &key) {
 			continue
 		}
 		switch {
 		case key.expired():
-			err = errors.Join(err, p.set(ctx, setting.OfferPrefix, nil), p.clearOffer(ctx))
-		case !p.has(setting.OfferPrefix) && !key.isToken(): // a revocation was interrupted
+			err = errors.Join(err, p.set(ctx, cluster.OfferPrefix, nil), p.clearOffer(ctx))
+		case !p.has(cluster.OfferPrefix) && !key.isToken(): // a revocation was interrupted
 			err = errors.Join(err, p.clearOffer(ctx))
 		default:
 			err = errors.Join(err, p.pruneKeys(ctx, offerKeysDir, key.KeyID))
@@ -211,7 +211,7 @@ func deleteUselessHolds(ctx context.Context, v store.Volume) error {
 		holds, err = p.points(ctx, volume.HoldPrefix, "")
 		err = cmp.Or(err, p.deletePoints(ctx, slices.DeleteFunc(holds, func(h point) bool {
 			exists := slices.ContainsFunc(h.disks, func(d volume.NamedSnapshot) bool { return !d.Removed })
-			return exists && p.has(setting.OfferPrefix) || time.Since(time.Unix(0, h.disks[0].Created)) < abandonedAfter
+			return exists && p.has(cluster.OfferPrefix) || time.Since(time.Unix(0, h.disks[0].Created)) < abandonedAfter
 		})))
 	}
 	if errors.Is(err, replica.ErrNoVolume) {

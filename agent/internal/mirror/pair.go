@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"trinas/agent/internal/store"
-	"trinas/internal/setting"
 	"trinas/replica"
 	"trinas/replica/cluster"
 )
@@ -96,8 +95,8 @@ func (s *Service) pairsWith(prefix string) (pairs []pair) {
 }
 
 func (s *Service) offers() (offers []offer) {
-	for _, p := range s.pairsWith(setting.OfferPrefix) {
-		if o := (offer{pair: p}); p.setting(setting.OfferPrefix, &o.settings) && p.setting(setting.OfferKeyPrefix, &o.key) {
+	for _, p := range s.pairsWith(cluster.OfferPrefix) {
+		if o := (offer{pair: p}); p.setting(cluster.OfferPrefix, &o.settings) && p.setting(cluster.OfferKeyPrefix, &o.key) {
 			offers = append(offers, o)
 		}
 	}
@@ -105,8 +104,8 @@ func (s *Service) offers() (offers []offer) {
 }
 
 func (s *Service) mirrors() (mirrors []mirror) {
-	for _, p := range s.pairsWith(setting.MirrorPrefix) {
-		if m := (mirror{pair: p}); p.setting(setting.MirrorPrefix, &m.settings) {
+	for _, p := range s.pairsWith(cluster.MirrorPrefix) {
+		if m := (mirror{pair: p}); p.setting(cluster.MirrorPrefix, &m.settings) {
 			mirrors = append(mirrors, m)
 		}
 	}

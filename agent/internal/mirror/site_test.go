@@ -20,8 +20,8 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/internal/protect"
 	"trinas/agent/pve"
-	"trinas/internal/setting"
 	"trinas/replica"
+	"trinas/replica/cluster"
 	"trinas/replica/sim"
 	"trinas/replica/volume"
 )
@@ -161,7 +161,7 @@ func (s *site) service() *Service {
 
 // pair returns the site's end of the only pair.
 func (s *site) pair() pair {
-	return slices.Concat(s.service().pairsWith(setting.OfferPrefix), s.service().pairsWith(setting.MirrorPrefix))[0]
+	return slices.Concat(s.service().pairsWith(cluster.OfferPrefix), s.service().pairsWith(cluster.MirrorPrefix))[0]
 }
 
 func (s *site) offer(req control.OfferRequest) control.Offered {

@@ -15,8 +15,8 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/protect"
-	"trinas/internal/setting"
 	"trinas/replica"
+	"trinas/replica/cluster"
 	"trinas/replica/volume"
 )
 
@@ -63,7 +63,7 @@ func (s *source) rekey(ctx context.Context, req rekeyRequest) (nothing, error) {
 	}
 	err := s.writeKey(ctx, offerKeysDir, storedKey{Secret: req.Secret})
 	if err == nil {
-		err = s.set(ctx, setting.OfferKeyPrefix, key)
+		err = s.set(ctx, cluster.OfferKeyPrefix, key)
 	}
 	if err == nil && s.key.isToken() {
 		s.service.Log.Info("a mirror has paired with an offer", "event", "mirror-changed", "volume", s.Name, "mirror", key.Peer, "change", "has paired with its offer")

@@ -6,16 +6,16 @@ import (
 	"strings"
 
 	"trinas/agent/internal/store"
-	"trinas/internal/setting"
+	"trinas/replica/cluster"
 )
 
 // A guest's exception belongs to the guest that had the number when it was made. That guest's Identity
-// is stored under setting.GuestPrefix. Without it, the exception is that of any guest.
+// is stored under cluster.GuestPrefix. Without it, the exception is that of any guest.
 
 // exceptions returns the numbers that have one.
 func exceptions(settings map[string]string) (ids []string) {
 	for key := range settings {
-		if id, found := strings.CutPrefix(key, setting.PointsPrefix); found {
+		if id, found := strings.CutPrefix(key, cluster.PointsPrefix); found {
 			ids = append(ids, id)
 		}
 	}
@@ -24,13 +24,13 @@ func exceptions(settings map[string]string) (ids []string) {
 
 // scheduleFor returns a guest's schedule or nil, and whether that is an exception.
 func scheduleFor(settings map[string]string, g Guest) (s *schedule, excepted bool) {
-	value, excepted := settings[setting.PointsPrefix+g.ID]
+	value, excepted := settings[cluster.PointsPrefix+g.ID]
 	var owner Identity
-	if excepted && json.Unmarshal([]byte(settings[setting.GuestPrefix+g.ID]), &owner) == nil {
+	if excepted && json.Unmarshal([]byte(settings[cluster.GuestPrefix+g.ID]), &owner) == nil {
 		excepted = owner.Same(g.Identity())
 	}
 	if !excepted {
-		value = settings[setting.Points]
+		value = settings[cluster.PointsSetting]
 	}
 	return decodeSchedule(value), excepted
 }
@@ -38,18 +38,18 @@ func scheduleFor(settings map[string]string, g Guest) (s *schedule, excepted boo
 // bindException ties a number's exception to a guest, unless Proxmox is still changing that guest.
 func (v guestVolume) bindException(ctx context.Context, g Guest) error {
 	raw, err := json.Marshal(g.Identity())
-	if err != nil || g.Config == nil || g.Changing() || g.incomplete || v.node.Settings(v.ID)[setting.GuestPrefix+g.ID] == string(raw) {
+	if err != nil || g.Config == nil || g.Changing() || g.incomplete || v.node.Settings(v.ID)[cluster.GuestPrefix+g.ID] == string(raw) {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, store.PrimaryWait) // the volume may be served while the cluster's state is not
 	defer cancel()
-	return v.node.ChangeSetting(ctx, v.Name, setting.GuestPrefix+g.ID, string(raw))
+	return v.node.ChangeSetting(ctx, v.Name, cluster.GuestPrefix+g.ID, string(raw))
 }
 
 // rebindException ties an exception that an admin has just changed to the guest that has its number
 // now. If there is none, the first round after its creation does that.
 func (s *Service) rebindException(ctx context.Context, name, id string, exists bool) error {
-	if err := s.node.ChangeSetting(ctx, name, setting.GuestPrefix+id, ""); err != nil || !exists || s.node.IsWitness() {
+	if err := s.node.ChangeSetting(ctx, name, cluster.GuestPrefix+id, ""); err != nil || !exists || s.node.IsWitness() {
 		return err
 	}
 	inv, err := s.readInventory(id)

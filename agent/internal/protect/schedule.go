@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"trinas/agent/control"
-	"trinas/internal/setting"
 	"trinas/replica"
+	"trinas/replica/cluster"
 	"trinas/replica/text"
 )
 
 // A schedule is one of a volume's settings, in the form "1h0m0s hourly=24,daily=7". Its key is
-// setting.Points for the volume, and begins with setting.PointsPrefix for a guest's exception, which may
+// cluster.PointsSetting for the volume, and begins with cluster.PointsPrefix for a guest's exception, which may
 // be scheduleOff.
 const scheduleOff = "off"
 
@@ -136,7 +136,7 @@ func (s *Service) CheckRules(ctx context.Context, keep string) error {
 	return nil
 }
 
-// whenFullDelete is the default of setting.WhenFull.
+// whenFullDelete is the default of cluster.WhenFullSetting.
 const whenFullDelete = "delete"
 
 // Protect implements control.Protector.
@@ -167,9 +167,9 @@ func settingsFor(req control.ProtectRequest) (changes []settingChange, err error
 	if err := CheckGuest(req.Guest, true); err != nil {
 		return nil, err
 	}
-	key, off := setting.Points, ""
+	key, off := cluster.PointsSetting, ""
 	if req.Guest != "" {
-		key, off = setting.PointsPrefix+req.Guest, scheduleOff
+		key, off = cluster.PointsPrefix+req.Guest, scheduleOff
 	}
 	switch {
 	case req.Off && req.Inherit, (req.Off || req.Inherit) && req.Keep != "":
@@ -194,9 +194,9 @@ func settingsFor(req control.ProtectRequest) (changes []settingChange, err error
 	case req.Guest != "":
 		return nil, errors.New("--when-full applies to the whole volume: give it without --guest")
 	case req.WhenFull == replica.KeepPoints:
-		changes = append(changes, settingChange{setting.WhenFull, replica.KeepPoints})
+		changes = append(changes, settingChange{cluster.WhenFullSetting, replica.KeepPoints})
 	case req.WhenFull == whenFullDelete:
-		changes = append(changes, settingChange{setting.WhenFull, ""})
+		changes = append(changes, settingChange{cluster.WhenFullSetting, ""})
 	default:
 		return nil, fmt.Errorf("--when-full cannot be %.40q: give delete or pause", req.WhenFull)
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"trinas/agent/control"
-	"trinas/internal/setting"
+	"trinas/replica/cluster"
 	"trinas/replica/volume"
 )
 
@@ -84,7 +84,7 @@ func (s *Service) ledVolumes() (volumes []guestVolume) {
 
 func (p progress) due(wall time.Time, settings map[string]string, inv inventory) bool {
 	for key, value := range settings {
-		isSchedule := key == setting.Points || strings.HasPrefix(key, setting.PointsPrefix)
+		isSchedule := key == cluster.PointsSetting || strings.HasPrefix(key, cluster.PointsPrefix)
 		if s := decodeSchedule(value); isSchedule && s != nil && s.slot(wall) != s.slot(p.wall) {
 			return true
 		}

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"trinas/agent/control"
-	"trinas/internal/setting"
 	"trinas/replica"
+	"trinas/replica/cluster"
 )
 
 const (
@@ -71,8 +71,8 @@ func (s *Service) protectionOf(ctx context.Context, name string, inv inventory, 
 // describe lists the guests that exist or have points. failures has the errors of the last round.
 func (v guestVolume) describe(inv inventory, holders []holder, failures map[string]string, points bool) control.VolumeProtection {
 	settings := v.node.Settings(v.ID)
-	out := control.VolumeProtection{Volume: v.Name, TrashSec: int64(v.node.TrashTime(v.ID) / time.Second), Schedule: decodeSchedule(settings[setting.Points]).describe(),
-		WhenFull: cmp.Or(settings[setting.WhenFull], whenFullDelete), Guests: []control.GuestProtection{}}
+	out := control.VolumeProtection{Volume: v.Name, TrashSec: int64(v.node.TrashTime(v.ID) / time.Second), Schedule: decodeSchedule(settings[cluster.PointsSetting]).describe(),
+		WhenFull: cmp.Or(settings[cluster.WhenFullSetting], whenFullDelete), Guests: []control.GuestProtection{}}
 	used := map[string]bool{}
 	for _, g := range holders {
 		used[g.ID] = g.excepted && !g.former

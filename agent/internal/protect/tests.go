@@ -14,8 +14,8 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/internal/store"
 	"trinas/agent/pve"
-	"trinas/internal/setting"
 	"trinas/replica"
+	"trinas/replica/cluster"
 )
 
 // The last test of each guest is a setting of its volume, so that every node knows it without asking.
@@ -69,7 +69,7 @@ func (s *Service) StoreTest(ctx context.Context, v store.Volume, mirrorID string
 	if err := CheckGuest(test.Guest, false); err != nil {
 		return err
 	}
-	guest, key := path.Join(test.Mirror, test.Guest), setting.TestPrefix+path.Join(mirrorID, test.Guest)
+	guest, key := path.Join(test.Mirror, test.Guest), cluster.TestPrefix+path.Join(mirrorID, test.Guest)
 	switch test.Result {
 	case control.TestFailed:
 		s.log.Warn("a guest has failed its restore test", "event", "test-failed", "volume", v.Name, "guest", guest, "from", test.Point, "cause", test.Error)
@@ -79,7 +79,7 @@ func (s *Service) StoreTest(ctx context.Context, v store.Volume, mirrorID string
 		s.log.Info("a guest's restore was tested", "event", "guest-tested", "volume", v.Name, "guest", guest, "from", test.Point, "result", test.Result)
 	}
 	settings := s.node.Settings(v.ID)
-	keys := slices.DeleteFunc(slices.Sorted(maps.Keys(settings)), func(k string) bool { return !strings.HasPrefix(k, setting.TestPrefix) || k == key })
+	keys := slices.DeleteFunc(slices.Sorted(maps.Keys(settings)), func(k string) bool { return !strings.HasPrefix(k, cluster.TestPrefix) || k == key })
 	if len(keys) >= maxTests {
 		oldest := slices.MinFunc(keys, func(a, b string) int { return decodeTest(settings[a]).Time.Compare(decodeTest(settings[b]).Time) })
 		if err := s.node.ChangeSetting(ctx, v.Name, oldest, ""); err != nil {
@@ -123,7 +123,7 @@ func decodeTest(value string) control.Test {
 
 // LastTest returns the zero Test for a guest that was never tested. It never waits.
 func LastTest(v store.Volume, mirrorID, guest string) control.Test {
-	return decodeTest(v.Node.Settings(v.ID)[setting.TestPrefix+path.Join(mirrorID, guest)])
+	return decodeTest(v.Node.Settings(v.ID)[cluster.TestPrefix+path.Join(mirrorID, guest)])
 }
 
 // lastTestOf leaves out the test of an earlier guest with the same number.

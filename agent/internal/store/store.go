@@ -19,7 +19,6 @@ import (
 	"time"
 
 	"trinas/agent/image"
-	"trinas/internal/volumefs"
 	"trinas/replica"
 	"trinas/replica/disk"
 	"trinas/replica/volume"
@@ -40,7 +39,7 @@ var (
 // Client numbers its changes, so that one that is resent to a new primary takes effect once.
 type Client struct {
 	Node *replica.Node
-	ids  volumefs.IDs
+	ids  volume.RequestIDs
 }
 
 // NewClient returns a client of a node.
@@ -81,7 +80,7 @@ func (v Volume) Leads() bool {
 	return primary == v.Node.Name()
 }
 
-func (v Volume) files() volumefs.Do {
+func (v Volume) files() volume.Client {
 	return func(ctx context.Context, op *volume.Op, res *volume.Result) error {
 		if op.Kind.Mutates() {
 			op.ID = v.ids.Next()
@@ -92,7 +91,7 @@ func (v Volume) files() volumefs.Do {
 
 // explain adds the next step to the refusals that have one.
 func explain(err error) error {
-	switch errno := volumefs.Refusal(err); {
+	switch errno := volume.Refusal(err); {
 	case errno.Limit() != "":
 		return errors.New(errno.Limit())
 	case errno == volume.EFENCED:

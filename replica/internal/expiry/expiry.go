@@ -17,7 +17,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"trinas/internal/setting"
+	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/images"
@@ -29,7 +29,7 @@ import (
 const (
 	// PointPrefix begins the name of a snapshot that is a restore point.
 	PointPrefix = "point="
-	// KeepPoints is the value of setting.WhenFull that exempts restore points.
+	// KeepPoints is the value of cluster.WhenFullSetting that exempts restore points.
 	KeepPoints = "pause"
 
 	// LowSpacePercent is the share of free space below which a volume is short of space. It is large
@@ -182,7 +182,7 @@ func (x *Expirer) RefusesPoints(id volume.ID) bool {
 }
 
 func (x *Expirer) evictsPoints(id volume.ID) bool {
-	return x.Cluster.Settings(id)[setting.WhenFull] != KeepPoints
+	return x.Cluster.Settings(id)[cluster.WhenFullSetting] != KeepPoints
 }
 
 func (x *Expirer) hasExpendable(g *local.Replica) bool {

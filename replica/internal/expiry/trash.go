@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"trinas/internal/setting"
+	"trinas/replica/cluster"
 	"trinas/replica/volume"
 )
 
@@ -18,7 +18,7 @@ const DefaultTrashTime = 3 * 24 * time.Hour
 
 // TrashTime returns how long a volume keeps removed disks, or 0 if its trash is off.
 func (x *Expirer) TrashTime(id volume.ID) time.Duration {
-	return setting.Duration(x.Cluster.Settings(id)[setting.Trash])
+	return cluster.SettingDuration(x.Cluster.Settings(id)[cluster.TrashSetting])
 }
 
 var (

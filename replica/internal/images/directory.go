@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"trinas/internal/volumefs"
 	"trinas/replica/volume"
 )
 
@@ -35,11 +34,11 @@ func (im *Service) MakeDirectories(ctx context.Context, volumeName string, paths
 }
 
 func (im *Service) makeDirectory(ctx context.Context, v volume.ID, path string) error {
-	if names := volumefs.Split(path); len(names) > maxDirectoryDepth || slices.Contains(names, ".") || slices.Contains(names, "..") {
+	if names := volume.SplitPath(path); len(names) > maxDirectoryDepth || slices.Contains(names, ".") || slices.Contains(names, "..") {
 		return fmt.Errorf("give its path from the volume's root, without . and .., at most %d deep", maxDirectoryDepth)
 	}
-	_, err := volumefs.On(im.Do, v).MkdirAll(ctx, path, 0o755)
-	refused, ok := errors.AsType[*volumefs.RefusedError](err)
+	_, err := volume.ClientOf(im.Do, v).MkdirAll(ctx, path, 0o755)
+	refused, ok := errors.AsType[*volume.RefusedError](err)
 	switch {
 	case !ok:
 		return err

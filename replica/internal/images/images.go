@@ -7,7 +7,6 @@ package images
 import (
 	"context"
 
-	"trinas/internal/volumefs"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/local"
@@ -38,7 +37,7 @@ type Config struct {
 // Service acts on images for one node.
 type Service struct {
 	Config
-	requests    volumefs.IDs
+	requests    volume.RequestIDs
 	activations activations
 	fenced      fencedNotes
 }

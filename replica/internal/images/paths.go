@@ -6,17 +6,16 @@ import (
 	"fmt"
 	"strings"
 
-	"trinas/internal/volumefs"
 	"trinas/replica/volume"
 )
 
 // clean returns a path without leading, trailing and repeated slashes.
-func clean(path string) string { return strings.Join(volumefs.Split(path), "/") }
+func clean(path string) string { return strings.Join(volume.SplitPath(path), "/") }
 
 // lookUp finds a file by its path from the volume's root.
 func (im *Service) lookUp(ctx context.Context, v volume.ID, path string) (volume.Attr, error) {
-	file, err := volumefs.On(im.Do, v).Lookup(ctx, path)
-	refused, ok := errors.AsType[*volumefs.RefusedError](err)
+	file, err := volume.ClientOf(im.Do, v).Lookup(ctx, path)
+	refused, ok := errors.AsType[*volume.RefusedError](err)
 	switch {
 	case !ok:
 		return file, err

@@ -9,7 +9,6 @@ import (
 	"syscall"
 	"time"
 
-	"trinas/internal/volumefs"
 	"trinas/replica/internal/peers"
 	"trinas/replica/text"
 	"trinas/replica/volume"
@@ -175,7 +174,7 @@ func (im *Service) cloneImage(ctx context.Context, v volume.ID, f volume.FileRef
 
 // cloneTo clones f to the path to, as of a snapshot, or with its current content if snapshot is "".
 func (im *Service) cloneTo(ctx context.Context, v volume.ID, f volume.FileRef, snapshot, to string) (volume.Attr, error) {
-	parts := volumefs.Split(to)
+	parts := volume.SplitPath(to)
 	if len(parts) == 0 {
 		return volume.Attr{}, errors.New("name the new image, by its path from the volume's root")
 	}

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"trinas/internal/volumefs"
 	"trinas/replica/volume"
 )
 
@@ -132,11 +131,11 @@ func (im *Service) CloseSnapshots(ctx context.Context, volumeName string, v volu
 
 // openedIn lists the files of opened snapshots in SnapshotDir.
 func (im *Service) openedIn(ctx context.Context, v volume.ID, dir volume.Attr) (opened []string, err error) {
-	err = volumefs.On(im.Do, v).ReadDir(ctx, dir, func(e *volume.DirEntry) error {
+	err = volume.ClientOf(im.Do, v).ReadDir(ctx, dir, func(e *volume.DirEntry) error {
 		if e.Attr.Type == volume.Regular && openedName.MatchString(e.Name) {
 			opened = append(opened, strings.Clone(e.Name))
 		}
 		return nil
 	})
-	return opened, volumefs.IgnoreRefusal(err)
+	return opened, volume.IgnoreRefusal(err)
 }

@@ -14,7 +14,6 @@ import (
 	"strings"
 	"time"
 
-	"trinas/internal/setting"
 	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/env"
@@ -107,7 +106,7 @@ func encode(key string, m status.Mute) string {
 
 // Unmute ends the mutes of one kind of problem.
 func (b Book) Unmute(ctx context.Context, check string) error {
-	removed, err := b.remove(ctx, func(key string) bool { return strings.HasPrefix(key, setting.MutePrefix+check+"/") })
+	removed, err := b.remove(ctx, func(key string) bool { return strings.HasPrefix(key, cluster.MutePrefix+check+"/") })
 	if err == nil && removed == 0 {
 		err = fmt.Errorf("no muted problem is named %.64q: see trinas health", check)
 	}
@@ -117,10 +116,10 @@ func (b Book) Unmute(ctx context.Context, check string) error {
 func (b Book) remove(ctx context.Context, matches func(key string) bool) (removed int, err error) {
 	for _, v := range b.Cluster.State().Volumes {
 		for _, key := range slices.Sorted(maps.Keys(v.Settings)) {
-			if !strings.HasPrefix(key, setting.MutePrefix) || !matches(key) {
+			if !strings.HasPrefix(key, cluster.MutePrefix) || !matches(key) {
 				continue
 			}
-			check, _, _ := strings.Cut(strings.TrimPrefix(key, setting.MutePrefix), "/")
+			check, _, _ := strings.Cut(strings.TrimPrefix(key, cluster.MutePrefix), "/")
 			if err := b.ChangeSetting(ctx, v.Name, key, ""); err != nil {
 				return removed, fmt.Errorf("unmute %s: %w", check, err)
 			}

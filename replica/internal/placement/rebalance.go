@@ -7,7 +7,7 @@ import (
 	"maps"
 	"slices"
 
-	"trinas/internal/setting"
+	"trinas/replica/cluster"
 	"trinas/replica/internal/status"
 )
 
@@ -122,7 +122,7 @@ func newLayout(st *status.Status, pool string, scope RebalanceScope, plan *Rebal
 	l := &layout{pool: pool, scope: scope, plan: plan, space: map[string]status.PoolStatus{}, holders: map[string][]string{}}
 	for _, n := range st.Nodes {
 		ps, has := n.Pool(pool)
-		if n.Witness || !has && (pool != setting.DefaultPool || n.Joining || n.Lost) {
+		if n.Witness || !has && (pool != cluster.DefaultPool || n.Joining || n.Lost) {
 			continue
 		}
 		if ps.TotalBytes > 0 {
@@ -143,7 +143,7 @@ func newLayout(st *status.Status, pool string, scope RebalanceScope, plan *Rebal
 func (l *layout) addVolume(st *status.Status, v *status.VolumeStatus) {
 	for _, r := range v.Replicas {
 		l.holders[v.Name] = append(l.holders[v.Name], r.Node)
-		l.busy = l.busy || r.PoolMove != nil && (r.PoolMove.To == l.pool || cmp.Or(r.Pool, setting.DefaultPool) == l.pool)
+		l.busy = l.busy || r.PoolMove != nil && (r.PoolMove.To == l.pool || cmp.Or(r.Pool, cluster.DefaultPool) == l.pool)
 	}
 	if v.Pool() != l.pool {
 		return
@@ -168,7 +168,7 @@ func (l *layout) addVolume(st *status.Status, v *status.VolumeStatus) {
 // isToLeave reports whether a volume has a replica that the scope takes off its node.
 func (l *layout) isToLeave(st *status.Status, v *status.VolumeStatus) bool {
 	return slices.ContainsFunc(v.Replicas, func(r status.ReplicaStatus) bool {
-		in := cmp.Or(r.Pool, setting.DefaultPool)
+		in := cmp.Or(r.Pool, cluster.DefaultPool)
 		if len(nodeNamed(st, r.Node).PoolList()) == 0 { // it does not report where its replica is
 			in = v.Pool()
 		}
@@ -310,7 +310,7 @@ func checkTarget(n status.NodeStatus, pool string, evacuates bool) error {
 
 // poolNames returns the sorted names of the pools that nodes have or that volumes belong in.
 func poolNames(st *status.Status) []string {
-	names := map[string]bool{setting.DefaultPool: true}
+	names := map[string]bool{cluster.DefaultPool: true}
 	for _, n := range st.Nodes {
 		for _, ps := range n.PoolList() {
 			names[ps.Name] = true

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"trinas/internal/setting"
+	"trinas/replica/cluster"
 	"trinas/replica/internal/status"
 	"trinas/test/seeds"
 )
@@ -24,7 +24,7 @@ func clusterOf(freeGiB ...uint64) *status.Status {
 }
 
 func addVolume(st *status.Status, name, pool string, usedGiB uint64, nodes ...string) {
-	v := status.VolumeStatus{Name: name, Primary: nodes[0], UsedBytes: usedGiB * gib, Settings: map[string]string{setting.Pool: pool}}
+	v := status.VolumeStatus{Name: name, Primary: nodes[0], UsedBytes: usedGiB * gib, Settings: map[string]string{cluster.PoolSetting: pool}}
 	for _, node := range nodes {
 		v.Replicas = append(v.Replicas, status.ReplicaStatus{Node: node, State: status.UpToDate, Pool: pool})
 	}

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"trinas/internal/setting"
 	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/peers"
@@ -41,7 +40,7 @@ func (p *Planner) CreateVolume(ctx context.Context, name string, replicas int, p
 		if err := p.checkNewInPool(ctx, s, poolName, min(count, len(p.bestNodes(s, pool.Default, count)))); err != nil {
 			return status.VolumeStatus{}, fmt.Errorf("create volume %q: %w", name, err)
 		}
-		info.Settings = map[string]string{setting.Pool: poolName}
+		info.Settings = map[string]string{cluster.PoolSetting: poolName}
 	}
 	add := cluster.Command{Do: cluster.AddVolume, Volume: info}
 	if w := s.Witness(); w != nil && replicas < cluster.ReplicasPerVolume && s.TakesWitness(info.Replicas) {
@@ -67,7 +66,7 @@ func (p *Planner) CreateVolume(ctx context.Context, name string, replicas int, p
 		// Only this command gives the state the format that keeps releases without settings out. Any later
 		// setting does that too, so a failure here does no lasting harm.
 		_, _, _ = p.Cluster.Propose(ctx, cluster.Command{Do: cluster.ChangeSetting, Volume: &cluster.Volume{ID: volume.ID(index)},
-			Setting: &cluster.Setting{Key: setting.Pool, Value: poolName}})
+			Setting: &cluster.Setting{Key: cluster.PoolSetting, Value: poolName}})
 	}
 	p.Log.Info("volume is created", "event", "volume-created", "volume", name, "nodes", strings.Join(p.Cluster.NodeNames(info.Replicas), ","))
 	return p.awaitUpToDate(ctx, volume.ID(index), name)

@@ -15,7 +15,6 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"trinas/internal/setting"
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
 	"trinas/replica/group"
@@ -23,10 +22,10 @@ import (
 )
 
 // Default is the name of the pool in the data directory.
-const Default = setting.DefaultPool
+const Default = cluster.DefaultPool
 
 // Of returns the name of the pool in which a volume's replicas belong.
-func Of(v *cluster.Volume) string { return cmp.Or(v.Settings[setting.Pool], Default) }
+func Of(v *cluster.Volume) string { return cmp.Or(v.Settings[cluster.PoolSetting], Default) }
 
 // Pool is one pool of this node.
 type Pool struct {

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"trinas/internal/setting"
 	"trinas/replica/cluster"
 )
 
@@ -19,7 +18,7 @@ func MuteKey(p Problem) string { return muteKey(p.Check, p.Subject()) }
 func TextMuteKey(p Problem) string { return muteKey(p.Check, p.textSubject()) }
 
 func muteKey(check, subject string) string {
-	return fmt.Sprintf("%s%s/%08x", setting.MutePrefix, check, crc32.ChecksumIEEE([]byte(subject)))
+	return fmt.Sprintf("%s%s/%08x", cluster.MutePrefix, check, crc32.ChecksumIEEE([]byte(subject)))
 }
 
 // FindMute returns the key of the mute for a problem, or "".
@@ -33,7 +32,7 @@ func FindMute(mutes map[string]Mute, p Problem) string {
 }
 
 // Mute describes a problem as it was when an admin silenced it. It is stored as JSON, in a setting
-// whose key begins with setting.MutePrefix.
+// whose key begins with cluster.MutePrefix.
 type Mute struct {
 	Severity Verdict   `json:"severity"`
 	Until    time.Time `json:"until,omitzero"`
@@ -61,7 +60,7 @@ func Mutes(s *cluster.State) map[string]Mute {
 	mutes := map[string]Mute{}
 	for _, v := range s.Volumes {
 		for key, value := range v.Settings {
-			if !strings.HasPrefix(key, setting.MutePrefix) {
+			if !strings.HasPrefix(key, cluster.MutePrefix) {
 				continue
 			}
 			if m := (Mute{}); json.Unmarshal([]byte(value), &m) == nil {

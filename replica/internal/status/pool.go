@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"trinas/internal/setting"
+	"trinas/replica/cluster"
 	"trinas/replica/volume"
 )
 
@@ -53,7 +53,7 @@ func (n NodeStatus) Pool(name string) (p PoolStatus, has bool) { return FindPool
 
 // FindPool returns the pool of that name. The name "" means the default pool.
 func FindPool(pools []PoolStatus, name string) (p PoolStatus, has bool) {
-	name = cmp.Or(name, setting.DefaultPool)
+	name = cmp.Or(name, cluster.DefaultPool)
 	if i := slices.IndexFunc(pools, func(p PoolStatus) bool { return p.Name == name }); i >= 0 {
 		return pools[i], true
 	}
@@ -93,7 +93,7 @@ func (st *Status) isInUnavailablePool(r ReplicaStatus) bool {
 // node derives the same order, so they move one at a time.
 func NextToChangePool(st *Status, id volume.ID, pool string) (node string) {
 	for _, r := range st.volume(id).Replicas {
-		if _, has := st.node(r.Node).Pool(pool); has && r.State != Failed && cmp.Or(r.Pool, setting.DefaultPool) != pool {
+		if _, has := st.node(r.Node).Pool(pool); has && r.State != Failed && cmp.Or(r.Pool, cluster.DefaultPool) != pool {
 			return r.Node
 		}
 	}
@@ -103,7 +103,7 @@ func NextToChangePool(st *Status, id volume.ID, pool string) (node string) {
 // addPools reports the problems of a node's named pools. Those of the default pool are the node's own.
 func (l *Problems) addPools(n *NodeStatus) {
 	for _, p := range n.PoolList() {
-		if p.Name == setting.DefaultPool {
+		if p.Name == cluster.DefaultPool {
 			continue
 		}
 		object := Object{Nodes: n.Name, Pool: p.Name}
@@ -127,7 +127,7 @@ func (l *Problems) addPools(n *NodeStatus) {
 func (l *Problems) addPoolMove(v *VolumeStatus, r ReplicaStatus) {
 	if m := r.PoolMove; m != nil && m.Failure != "" {
 		l.Add(Warning, "pool-move-failed", Object{Nodes: r.Node, Volume: v.Name},
-			fmt.Sprintf("fix that cause, and it continues within a minute; or cancel it with trinas volume set %s --pool %s", v.Name, cmp.Or(r.Pool, setting.DefaultPool)),
+			fmt.Sprintf("fix that cause, and it continues within a minute; or cancel it with trinas volume set %s --pool %s", v.Name, cmp.Or(r.Pool, cluster.DefaultPool)),
 			"the replica of volume %s on %s cannot move to pool %s: %s", v.Name, r.Node, m.To, m.Failure)
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"trinas/internal/setting"
 	"trinas/replica/cluster"
 	"trinas/replica/internal/link"
 	"trinas/replica/internal/quorum"
@@ -159,7 +158,7 @@ func (st *Status) judge(reported []Problem, gaps []quorum.BrokenLink, v *View) {
 func isSingleNodeMirror(s *cluster.State) bool {
 	for _, v := range s.Volumes {
 		for key := range v.Settings {
-			if strings.HasPrefix(key, setting.MirrorPrefix) {
+			if strings.HasPrefix(key, cluster.MirrorPrefix) {
 				return len(s.Nodes) == 1
 			}
 		}

@@ -3,11 +3,13 @@ package status
 import (
 	"cmp"
 
-	"trinas/internal/setting"
+	"trinas/replica/cluster"
 )
 
 // Pool returns the name of the pool in which the volume's replicas belong.
-func (v *VolumeStatus) Pool() string { return cmp.Or(v.Settings[setting.Pool], setting.DefaultPool) }
+func (v *VolumeStatus) Pool() string {
+	return cmp.Or(v.Settings[cluster.PoolSetting], cluster.DefaultPool)
+}
 
 // PoolOf returns the name of the pool that holds one of the volume's replicas, or "" for a witness. The
 // replica of an unreachable node is assumed to be where it belongs.
@@ -18,5 +20,5 @@ func (v *VolumeStatus) PoolOf(r ReplicaStatus) string {
 	case r.Pool == "" && r.PoolMove == nil:
 		return v.Pool()
 	}
-	return cmp.Or(r.Pool, setting.DefaultPool)
+	return cmp.Or(r.Pool, cluster.DefaultPool)
 }

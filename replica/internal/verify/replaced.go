@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"strings"
 
-	"trinas/internal/volumefs"
 	"trinas/replica/volume"
 )
 
@@ -36,7 +35,7 @@ func (p *pass) keepReplaced(ctx context.Context, d *difference) (note string, er
 
 // store returns once a majority has an extent as a file in ReplacedDir.
 func (p *pass) store(ctx context.Context, name string, extent []byte) error {
-	files := volumefs.Do(p.serve)
+	files := volume.Client(p.serve)
 	dir, err := files.MkdirAll(ctx, ReplacedDir, 0o700)
 	if err != nil {
 		return err

@@ -1,4 +1,4 @@
-package setting
+package cluster
 
 import (
 	"maps"
@@ -8,9 +8,9 @@ import (
 )
 
 // Goal: each row can be a flag, replaces no other setting, and accepts the values that it shows.
-func TestTable_Rows(t *testing.T) {
-	taken := map[string]bool{WhenFull: true, Points: true, "quota": true, "force": true, "json": true, "socket": true, "volume": true, "help": true}
-	for _, r := range Table() {
+func TestAdminSettings_Rows(t *testing.T) {
+	taken := map[string]bool{WhenFullSetting: true, PointsSetting: true, "quota": true, "force": true, "json": true, "socket": true, "volume": true, "help": true}
+	for _, r := range AdminSettings() {
 		if !regexp.MustCompile(`^[a-z]+(-[a-z]+)*$`).MatchString(r.Key) || taken[r.Key] {
 			t.Errorf("key %q is no name of a flag, or is taken", r.Key)
 		}
@@ -27,8 +27,8 @@ func TestTable_Rows(t *testing.T) {
 }
 
 // Goal: the trash's time is stored in the form that every release reads, and only within its limits.
-func TestTable_Trash(t *testing.T) {
-	trash, _ := Find(Trash)
+func TestAdminSettings_Trash(t *testing.T) {
+	trash, _ := FindAdminSetting(TrashSetting)
 	for value, want := range map[string]string{
 		"1m": "1m0s", "3d": "72h0m0s", "1d12h": "36h0m0s", "366d": "8784h0m0s", "off": "", "none": "", "0": "", "0s": "",
 	} {
@@ -44,18 +44,18 @@ func TestTable_Trash(t *testing.T) {
 }
 
 // Goal: the settings that trinas keeps for itself are neither shown nor open to admins.
-func TestTable_OtherKeys(t *testing.T) {
-	stored := map[string]string{Points: "1h0m0s last=3", OfferKeyPrefix + "1": "{}", MutePrefix + "node-down/1": "{}"}
+func TestAdminSettings_OtherKeys(t *testing.T) {
+	stored := map[string]string{PointsSetting: "1h0m0s last=3", OfferKeyPrefix + "1": "{}", MutePrefix + "node-down/1": "{}"}
 	for key := range stored {
-		if _, found := Find(key); found {
+		if _, found := FindAdminSetting(key); found {
 			t.Errorf("admins can change %s", key)
 		}
 	}
-	if shown := Visible(stored); shown != nil {
+	if shown := VisibleSettings(stored); shown != nil {
 		t.Errorf("shown: %v, want nothing", shown)
 	}
-	stored[Trash] = "72h0m0s"
-	if shown := Visible(stored); !maps.Equal(shown, map[string]string{Trash: "3d"}) {
+	stored[TrashSetting] = "72h0m0s"
+	if shown := VisibleSettings(stored); !maps.Equal(shown, map[string]string{TrashSetting: "3d"}) {
 		t.Errorf("shown: %v, want only the trash", shown)
 	}
 }

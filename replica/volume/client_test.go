@@ -1,4 +1,4 @@
-package volumefs
+package volume
 
 import (
 	"context"
@@ -11,23 +11,22 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
-	"trinas/replica/volume"
 )
 
-// newVolume returns a volume in memory, without a cluster. It has the directories a/b, the file a/file
+// newClient returns a volume in memory, without a cluster. It has the directories a/b, the file a/file
 // and the symbolic link a/link, which points to b.
-func newVolume(t *testing.T) Do {
+func newClient(t *testing.T) Client {
 	fsys := disk.NewMem(1).FS()
-	if err := volume.Make(fsys, volume.Info{ID: 7, Name: "vms"}, nil); err != nil {
+	if err := Make(fsys, Info{ID: 7, Name: "vms"}, nil); err != nil {
 		t.Fatal(err)
 	}
-	v, err := volume.Open(fsys, volume.Options{})
+	v, err := Open(fsys, Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { v.Close() })
 	index := uint64(1)
-	do := On(func(_ context.Context, vol volume.ID, op *volume.Op, res *volume.Result) error {
+	do := ClientOf(func(_ context.Context, vol ID, op *Op, res *Result) error {
 		if vol != 7 {
 			t.Errorf("an operation on volume %d", vol)
 		}
@@ -42,17 +41,17 @@ func newVolume(t *testing.T) Do {
 		}
 		return err
 	}, 7)
-	a := create(t, do, volume.MkDir, root(), "a")
-	create(t, do, volume.MkDir, a, "b")
-	create(t, do, volume.Create, a, "file")
-	create(t, do, volume.Symlink, a, "link")
+	a := create(t, do, MkDir, rootAttr(), "a")
+	create(t, do, MkDir, a, "b")
+	create(t, do, Create, a, "file")
+	create(t, do, Symlink, a, "link")
 	return do
 }
 
-func create(t *testing.T, do Do, kind volume.Kind, dir volume.Attr, name string) volume.Attr {
+func create(t *testing.T, do Client, kind Kind, dir Attr, name string) Attr {
 	t.Helper()
-	op := volume.Op{Kind: kind, File: dir.File, Gen: dir.Gen, Name: name}
-	if kind == volume.Symlink {
+	op := Op{Kind: kind, File: dir.File, Gen: dir.Gen, Name: name}
+	if kind == Symlink {
 		op.Target = "b"
 	}
 	res, err := do.Run(t.Context(), op)
@@ -72,10 +71,10 @@ func wantRefusal(t *testing.T, path string, err error, want RefusedError) {
 
 // Goal: a path finds its file whatever its slashes are. A refusal names the component, and is no error
 // for Find.
-func TestLookup(t *testing.T) {
-	do := newVolume(t)
-	for path, want := range map[string]volume.FileType{
-		"": volume.Directory, "/": volume.Directory, "//a//b/": volume.Directory, "a/file": volume.Regular, "a/link": volume.SymLink,
+func TestClient_Lookup(t *testing.T) {
+	do := newClient(t)
+	for path, want := range map[string]FileType{
+		"": Directory, "/": Directory, "//a//b/": Directory, "a/file": Regular, "a/link": SymLink,
 	} {
 		if file, err := do.Lookup(t.Context(), path); err != nil || file.Type != want {
 			t.Errorf("%q: type %d, %v; want type %d", path, file.Type, err, want)
@@ -83,25 +82,25 @@ func TestLookup(t *testing.T) {
 	}
 	long := strings.Repeat("x", 1<<17)
 	for path, want := range map[string]RefusedError{
-		"a/none/x": {volume.ENOENT, "none"},
-		"a/file/x": {volume.ENOTDIR, "x"},
-		"a/link/x": {volume.ENOTDIR, "x"},
-		"a/./b":    {volume.EINVAL, "."},
-		"a/b/..":   {volume.EINVAL, ".."},
-		long:       {volume.ENAMETOOLONG, long},
+		"a/none/x": {ENOENT, "none"},
+		"a/file/x": {ENOTDIR, "x"},
+		"a/link/x": {ENOTDIR, "x"},
+		"a/./b":    {EINVAL, "."},
+		"a/b/..":   {EINVAL, ".."},
+		long:       {ENAMETOOLONG, long},
 	} {
 		_, err := do.Lookup(t.Context(), path)
 		wantRefusal(t, path, err, want)
-		if file, err := do.Find(t.Context(), path); err != nil || file != (volume.Attr{}) {
+		if file, err := do.Find(t.Context(), path); err != nil || file != (Attr{}) {
 			t.Errorf("Find %.20s: %+v, %v", path, file, err)
 		}
 	}
 }
 
 // Goal: a failure to reach the volume never passes for a missing file, even if it wraps ENOENT.
-func TestFailureIsNoRefusal(t *testing.T) {
+func TestClient_FailureIsNoRefusal(t *testing.T) {
 	failure := fmt.Errorf("open the replica: %w", syscall.ENOENT)
-	do := Do(func(_ context.Context, op *volume.Op, _ *volume.Result) error {
+	do := Client(func(_ context.Context, op *Op, _ *Result) error {
 		if op.Kind.Mutates() {
 			t.Errorf("operation %d after a failed lookup", op.Kind)
 		}
@@ -109,7 +108,7 @@ func TestFailureIsNoRefusal(t *testing.T) {
 	})
 	_, findErr := do.Find(t.Context(), "a")
 	_, mkdirErr := do.MkdirAll(t.Context(), "a", 0o700)
-	for i, err := range []error{findErr, mkdirErr, IgnoreRefusal(do.ReadDir(t.Context(), root(), nil))} {
+	for i, err := range []error{findErr, mkdirErr, IgnoreRefusal(do.ReadDir(t.Context(), rootAttr(), nil))} {
 		if err != failure {
 			t.Errorf("call %d: %v", i, err)
 		}
@@ -117,15 +116,15 @@ func TestFailureIsNoRefusal(t *testing.T) {
 }
 
 // Goal: only the missing directories are created, with the mode, and other files are not taken for them.
-func TestMkdirAll(t *testing.T) {
-	do := newVolume(t)
+func TestClient_MkdirAll(t *testing.T) {
+	do := newClient(t)
 	before, _ := do.Lookup(t.Context(), "a/b")
 	created, err := do.MkdirAll(t.Context(), "a/b/c/d", 0o710)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for path, mode := range map[string]uint32{"a/b": before.Mode, "a/b/c": 0o710, "a/b/c/d": 0o710} {
-		if dir, err := do.Lookup(t.Context(), path); err != nil || dir.Type != volume.Directory || dir.Mode != mode {
+		if dir, err := do.Lookup(t.Context(), path); err != nil || dir.Type != Directory || dir.Mode != mode {
 			t.Errorf("%s: %+v, %v; want mode %o", path, dir, err, mode)
 		}
 	}
@@ -133,7 +132,7 @@ func TestMkdirAll(t *testing.T) {
 		t.Errorf("the second call: %+v, %v; want %+v", again, err, created)
 	}
 	for path, want := range map[string]RefusedError{
-		"a/file": {volume.ENOTDIR, "file"}, "a/link/x": {volume.ENOTDIR, "link"}, "a/../x": {volume.EINVAL, ".."},
+		"a/file": {ENOTDIR, "file"}, "a/link/x": {ENOTDIR, "link"}, "a/../x": {EINVAL, ".."},
 	} {
 		_, err := do.MkdirAll(t.Context(), path, 0o700)
 		wantRefusal(t, path, err, want)
@@ -141,12 +140,12 @@ func TestMkdirAll(t *testing.T) {
 }
 
 // Goal: a directory that another client creates between the lookup and the creation is no error.
-func TestMkdirAll_Concurrent(t *testing.T) {
-	do := newVolume(t)
-	var theirs volume.Attr
-	overtaken := Do(func(ctx context.Context, op *volume.Op, res *volume.Result) error {
-		if op.Kind == volume.MkDir {
-			theirs = create(t, do, volume.MkDir, root(), op.Name)
+func TestClient_MkdirAll_Concurrent(t *testing.T) {
+	do := newClient(t)
+	var theirs Attr
+	overtaken := Client(func(ctx context.Context, op *Op, res *Result) error {
+		if op.Kind == MkDir {
+			theirs = create(t, do, MkDir, rootAttr(), op.Name)
 		}
 		return do(ctx, op, res)
 	})
@@ -156,15 +155,15 @@ func TestMkdirAll_Concurrent(t *testing.T) {
 }
 
 // Goal: a listing of several pages has each name once, and ends at the first error.
-func TestReadDir(t *testing.T) {
-	do := newVolume(t)
-	dir := create(t, do, volume.MkDir, root(), "many")
+func TestClient_ReadDir(t *testing.T) {
+	do := newClient(t)
+	dir := create(t, do, MkDir, rootAttr(), "many")
 	var want, got []string
 	for i := range 2*pageEntries + 1 {
 		want = append(want, fmt.Sprint(i))
-		create(t, do, volume.MkDir, dir, want[i])
+		create(t, do, MkDir, dir, want[i])
 	}
-	err := do.ReadDir(t.Context(), dir, func(e *volume.DirEntry) error {
+	err := do.ReadDir(t.Context(), dir, func(e *DirEntry) error {
 		got = append(got, e.Name)
 		return nil
 	})
@@ -173,23 +172,23 @@ func TestReadDir(t *testing.T) {
 	}
 
 	enough, visits := errors.New("enough"), 0
-	if err := do.ReadDir(t.Context(), dir, func(*volume.DirEntry) error { visits++; return enough }); err != enough || visits != 1 {
+	if err := do.ReadDir(t.Context(), dir, func(*DirEntry) error { visits++; return enough }); err != enough || visits != 1 {
 		t.Errorf("%v after %d visits", err, visits)
 	}
 	dir.Gen++
-	wantRefusal(t, "a stale directory", do.ReadDir(t.Context(), dir, nil), RefusedError{Errno: volume.ESTALE})
+	wantRefusal(t, "a stale directory", do.ReadDir(t.Context(), dir, nil), RefusedError{Errno: ESTALE})
 }
 
 // Goal: no ID is handed out twice, neither by concurrent calls nor by two clients.
-func TestIDs(t *testing.T) {
-	var clients [2]IDs
-	var ids [200]volume.RequestID
+func TestClient_IDs(t *testing.T) {
+	var clients [2]RequestIDs
+	var ids [200]RequestID
 	var calls sync.WaitGroup
 	for i := range ids {
 		calls.Go(func() { ids[i] = clients[i%2].Next() })
 	}
 	calls.Wait()
-	seen := map[volume.RequestID]bool{}
+	seen := map[RequestID]bool{}
 	for i, id := range ids {
 		if seen[id] || id.Client == 0 || id.Client != ids[i%2].Client {
 			t.Fatalf("call %d: %+v", i, id)

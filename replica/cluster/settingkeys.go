@@ -1,26 +1,20 @@
-// Package setting declares the settings of a volume: every key that is stored, and the table of those
-// that admins change with trinas volume set.
-//
-// It must never read or change a cluster's state. A setting has its effect in the code that reads it.
-//
-// Floor 1.
-package setting
+package cluster
 
 // DefaultPool is the name of the pool in a node's data directory.
 const DefaultPool = "default"
 
 // These are all keys in a volume's settings. They are stored, so never change one. A prefix ends in a
-// slash and begins a family of keys. All of them together may have cluster.MaxSettings entries per volume.
+// slash and begins a family of keys. All of them together may have MaxSettings entries per volume.
 const (
-	// Trash is how long removed disks are kept, as time.Duration prints it. Without it, the trash is off.
-	Trash = "trash"
-	// Pool is the storage pool in which the volume's replicas belong. Without it, that is DefaultPool.
-	Pool = "pool"
-	// WhenFull, with the value replica.KeepPoints, keeps restore points although space is short.
-	WhenFull = "when-full"
+	// TrashSetting is how long removed disks are kept, as time.Duration prints it. Without it, the trash is off.
+	TrashSetting = "trash"
+	// PoolSetting is the storage pool in which the volume's replicas belong. Without it, that is DefaultPool.
+	PoolSetting = "pool"
+	// WhenFullSetting, with the value replica.KeepPoints, keeps restore points although space is short.
+	WhenFullSetting = "when-full"
 
-	// Points is the volume's schedule of restore points.
-	Points = "points"
+	// PointsSetting is the volume's schedule of restore points.
+	PointsSetting = "points"
 	// PointsPrefix and a guest's number is that guest's exception from the schedule.
 	PointsPrefix = "points/"
 	// GuestPrefix and a guest's number identifies the guest to which that exception belongs.

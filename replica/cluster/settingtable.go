@@ -1,4 +1,4 @@
-package setting
+package cluster
 
 import (
 	"fmt"
@@ -8,24 +8,24 @@ import (
 	"trinas/replica/text"
 )
 
-// Table lists the settings that admins can change. Each row becomes a flag of trinas volume set, a line
+// AdminSettings lists the settings that admins can change. Each row becomes a flag of trinas volume set, a line
 // of trinas volume show, and an entry in the volume's status.
-func Table() []Row {
-	return []Row{
+func AdminSettings() []AdminSetting {
+	return []AdminSetting{
 		{
-			Key: Trash, Default: "off", Examples: []string{"3d"}, Parse: parseTrash, Format: formatDuration,
+			Key: TrashSetting, Default: "off", Examples: []string{"3d"}, Parse: parseTrash, Format: formatDuration,
 			Help: "the `time` for which removed disks are kept, such as 3d, or off",
 		},
 		{
-			Key: Pool, Default: DefaultPool,
+			Key: PoolSetting, Default: DefaultPool,
 			Help: "the `pool` to which the replicas move, one at a time, or default",
 		},
 	}
 }
 
-// Row describes a setting that admins can change. Its value has two forms: the one that admins type
+// AdminSetting describes a setting that admins can change. Its value has two forms: the one that admins type
 // and read, and the one that is stored.
-type Row struct {
+type AdminSetting struct {
 	// Key is the stored key, and the name of the flag.
 	Key string
 	// Help is the flag's help text. A word in back quotes names its value.
@@ -41,17 +41,17 @@ type Row struct {
 	Format func(stored string) string
 }
 
-// Find returns the row of a key, if admins can change it.
-func Find(key string) (Row, bool) {
-	rows := Table()
-	if i := slices.IndexFunc(rows, func(r Row) bool { return r.Key == key }); i >= 0 {
+// FindAdminSetting returns the row of a key, if admins can change it.
+func FindAdminSetting(key string) (AdminSetting, bool) {
+	rows := AdminSettings()
+	if i := slices.IndexFunc(rows, func(r AdminSetting) bool { return r.Key == key }); i >= 0 {
 		return rows[i], true
 	}
-	return Row{}, false
+	return AdminSetting{}, false
 }
 
 // Stored returns the stored form of a value that an admin has typed. "" removes the setting.
-func (r Row) Stored(value string) (string, error) {
+func (r AdminSetting) Stored(value string) (string, error) {
 	switch {
 	case value == r.Default:
 		return "", nil
@@ -62,7 +62,7 @@ func (r Row) Stored(value string) (string, error) {
 }
 
 // Shown returns a stored value as admins read and type it.
-func (r Row) Shown(stored string) string {
+func (r AdminSetting) Shown(stored string) string {
 	switch {
 	case stored == "":
 		return r.Default
@@ -72,10 +72,10 @@ func (r Row) Shown(stored string) string {
 	return r.Format(stored)
 }
 
-// Visible returns those of a volume's stored settings that are in the table, as admins read them. It
+// VisibleSettings returns those of a volume's stored settings that are in the table, as admins read them. It
 // returns nil if there are none.
-func Visible(stored map[string]string) (shown map[string]string) {
-	for _, r := range Table() {
+func VisibleSettings(stored map[string]string) (shown map[string]string) {
+	for _, r := range AdminSettings() {
 		if stored[r.Key] == "" {
 			continue
 		}
@@ -87,7 +87,7 @@ func Visible(stored map[string]string) (shown map[string]string) {
 	return shown
 }
 
-// The limits of Trash.
+// The limits of TrashSetting.
 const (
 	minTrashTime = time.Minute
 	maxTrashTime = 366 * 24 * time.Hour
@@ -107,10 +107,10 @@ func parseTrash(value string) (string, error) {
 	return keep.String(), nil
 }
 
-// Duration reads a stored duration. It returns 0 for a setting that is not stored.
-func Duration(stored string) time.Duration {
+// SettingDuration reads a stored duration. It returns 0 for a setting that is not stored.
+func SettingDuration(stored string) time.Duration {
 	d, _ := time.ParseDuration(stored) // Parse has checked it
 	return d
 }
 
-func formatDuration(stored string) string { return text.ExactDuration(Duration(stored)) }
+func formatDuration(stored string) string { return text.ExactDuration(SettingDuration(stored)) }

@@ -1,6 +1,7 @@
 package rescue
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -21,6 +22,14 @@ import (
 
 // poolWait is how long a pool's disk may take for its first answer. A hard disk may have to spin up.
 const poolWait = 30 * time.Second
+
+// PoolSearch says where to look for a node's named pools.
+type PoolSearch struct {
+	// Paths are tried before the recorded path, for disks that are mounted elsewhere now.
+	Paths []string
+	// Open returns the directory at a path. nil: that of this machine.
+	Open func(path string) (disk.FS, error)
+}
 
 // source is a directory that holds replicas.
 type source struct {
@@ -51,6 +60,7 @@ func volumesDir() string { return path.Dir(replica.VolumeDir(0)) }
 // findSources finds the directories to read. m is what base says about its node.
 func (s *Store) findSources(base disk.FS, m replica.Membership, opt Options) error {
 	s.WithoutLog = opt.WithoutLog
+	search := cmp.Or(opt.Pools, &PoolSearch{})
 	info, err := base.Stat(volumesDir())
 	switch {
 	case replica.IsPoolDir(filepath.Base(s.Dir)):
@@ -64,7 +74,7 @@ func (s *Store) findSources(base disk.FS, m replica.Membership, opt Options) err
 			return s.addPoolAlone(base.Sub(names[0]), opt)
 		}
 		return fmt.Errorf("%s holds %d pools: name one of them, such as %s", s.Dir, len(names), base.Path(names[0]))
-	case len(opt.PoolPaths) > 0 && len(m.Pools) == 0:
+	case len(search.Paths) > 0 && len(m.Pools) == 0:
 		return fmt.Errorf("%s names no pools, or cannot be read: to read a pool alone, give its directory instead of the data directory",
 			base.Path(replica.IdentityFile))
 	}
@@ -72,7 +82,7 @@ func (s *Store) findSources(base disk.FS, m replica.Membership, opt Options) err
 		return err
 	}
 	for _, p := range m.Pools {
-		if dir, cause := findPool(p, opt); cause != nil {
+		if dir, cause := search.find(p); cause != nil {
 			s.MissingPools = append(s.MissingPools, MissingPool{p.Name, cause})
 		} else if err := s.addSource(p.Name, dir, opt); err != nil {
 			return err
@@ -97,15 +107,15 @@ func (s *Store) addSource(pool string, base disk.FS, opt Options) error {
 	return err
 }
 
-// findPool returns a pool's subdirectory. The error is that of the path which the node has recorded.
-func findPool(p replica.PoolPlace, opt Options) (dir disk.FS, err error) {
-	for _, at := range append(slices.Clone(opt.PoolPaths), p.Path) {
+// find returns a pool's subdirectory. The error is that of the path which the node has recorded.
+func (s *PoolSearch) find(p replica.PoolPlace) (dir disk.FS, err error) {
+	for _, at := range append(slices.Clone(s.Paths), p.Path) {
 		if at = filepath.Clean(at); filepath.Base(at) == p.Dir {
 			at = filepath.Dir(at)
 		}
 		parent := disk.OS(at)
-		if opt.OpenPool != nil {
-			if parent, err = opt.OpenPool(at); err != nil {
+		if s.Open != nil {
+			if parent, err = s.Open(at); err != nil {
 				continue
 			}
 		}

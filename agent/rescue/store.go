@@ -38,11 +38,8 @@ type Options struct {
 	// "": the system's directory for temporary files.
 	Scratch string
 	Log     *slog.Logger
-	// PoolPaths are further directories in which to look for the node's named pools, for disks that are
-	// mounted elsewhere now.
-	PoolPaths []string
-	// OpenPool returns the directory at the path of a named pool. nil: that of this machine.
-	OpenPool func(path string) (disk.FS, error)
+	// Pools says where the node's named pools are. nil: at the paths that the node has recorded.
+	Pools *PoolSearch
 }
 
 // Store is an open data directory. Safe for concurrent reading once Open has returned.

@@ -24,7 +24,7 @@ func (m *mixed) rescue(id uint64) {
 	how := pick(m.fault, "rescue", "plain", "plain", "uncommitted", "without-log")
 	opt := rescue.Options{Uncommitted: how == "uncommitted", WithoutLog: how == "without-log"}
 	m.tell("node %d is rescued: %s", id, how)
-	opt.Scratch, opt.Log, opt.OpenPool = m.scratch, slog.New(slog.DiscardHandler), m.c.nodes[id-1].openPool()
+	opt.Scratch, opt.Log, opt.Pools = m.scratch, slog.New(slog.DiscardHandler), &rescue.PoolSearch{Open: m.c.nodes[id-1].openPool()}
 	store, err := rescue.OpenFS(m.c.nodes[id-1].disk.FS(), opt)
 	m.c.must(err)
 	defer store.Close()

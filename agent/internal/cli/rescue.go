@@ -64,7 +64,8 @@ of a pool. Its volumes are then read as with --without-log.`,
 	flags.BoolVar(&f.opt.WithoutLog, "without-log", false, "read the last checkpoints alone (for a damaged log)")
 	flags.StringVar(&f.opt.Scratch, "scratch", "", "`directory` for temporary data (default: $TMPDIR or /tmp)")
 	flags.StringVar(&f.configPath, "config", config.Path, "configuration `file`, which names this host's data directory")
-	flags.StringArrayVar(&f.opt.PoolPaths, "pool-dir", nil, "`directory` at which a pool's disk is mounted now (may be repeated)")
+	f.opt.Pools = &rescue.PoolSearch{}
+	flags.StringArrayVar(&f.opt.Pools.Paths, "pool-dir", nil, "`directory` at which a pool's disk is mounted now (may be repeated)")
 	cmd.MarkFlagsMutuallyExclusive("uncommitted", "without-log")
 	cmd.AddCommand(f.listCommand(), f.copyCommand(), f.serveCommand())
 	return cmd

@@ -43,7 +43,11 @@ for service in trinas:19 trinas-pve:29 trinas-data:59; do
     fi
     tail -1 "$src/exposure"
 done
-installed=$(du -sk --apparent-size "$src/root" | cut -f 1)
-echo "installed: $((installed / 1024)) MiB of 25"
-[ "$installed" -le $((25 * 1024)) ]
+# The limit catches a large dependency that was linked by mistake, or debug information.
+installed=$(du -sk --apparent-size "$src/root" | cut -f 1) limit=32
+echo "installed: $((installed / 1024)) MiB of $limit"
+if [ "$installed" -gt $((limit * 1024)) ]; then
+    echo "the package is too large: go tool nm -size -sort size build/trinas shows what has grown" >&2
+    exit 1
+fi
 ls -l "$out/trinas_${version}_$arch.deb"

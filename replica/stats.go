@@ -19,6 +19,10 @@ type Stats struct {
 	CertificateEnds time.Time
 	Volumes         []VolumeStats // volumes whose local replica is in service, by ID
 	Failed          []string      // volumes whose local replica is out of service
+
+	// GuestBytes is the data that clients have written to this node's replicas, by pool. It leaves out
+	// discards, resyncs, merges and the replay of the log. It is empty on a node that stores no data.
+	GuestBytes map[string]uint64
 }
 
 // VolumeStats holds the statistics of one replica. Its counters start at 0 when the replica is
@@ -74,6 +78,12 @@ func (n *Node) Stats() Stats {
 		FreeBytes: n.dataDirSpace().FreeBytes(), CertificateEnds: n.keys.CertificateEnds()}
 	if n.diskless != nil {
 		out.FreeBytes = 0
+	}
+	if n.env.RequireData() == nil {
+		out.GuestBytes = map[string]uint64{}
+		for _, p := range n.pools.List() {
+			out.GuestBytes[p.Name] = p.GuestBytes.Load()
+		}
 	}
 	for _, g := range n.replicas.List() {
 		if g.Volume == nil {

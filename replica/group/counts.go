@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"trinas/replica/latency"
+	"trinas/replica/volume"
 )
 
 // counters holds a member's statistics since it was opened.
@@ -18,6 +19,16 @@ type counters struct {
 	resyncBytes atomic.Uint64
 	mergedBytes atomic.Uint64
 	written     atomic.Uint64 // bytes stored by indirect writes
+
+	lastAtOpen uint64 // the log's last index when the member was opened
+}
+
+// countWrite adds an applied entry to Options.GuestBytes if it is a write. The entries that Open found in
+// the log are left out, because they were written earlier.
+func (g *Group) countWrite(index uint64, entry []byte, res *volume.Result) {
+	if g.opt.GuestBytes != nil && g.Volume != nil && index > g.count.lastAtOpen && volume.PeekKind(entry) == volume.Write {
+		g.opt.GuestBytes.Add(uint64(res.Count))
+	}
 }
 
 // Counts is a snapshot of a member's statistics since it was opened.

@@ -235,6 +235,8 @@ type Options struct {
 	// OwnDisk means that the volume is on another disk than the node's other work. That disk may be slow or
 	// hang alone, so no goroutine that serves other groups may wait for it.
 	OwnDisk bool
+	// GuestBytes counts the data of the writes that are applied to the volume. It may be nil.
+	GuestBytes *atomic.Uint64
 
 	Log     *slog.Logger
 	Applied func(vol volume.ID, index uint64, kind volume.Kind, digest func(objects bool) ([32]byte, error))
@@ -434,6 +436,7 @@ func Open(c Config) (*Group, error) {
 		g.replayTo = hs.GetCommit()
 	}
 	g.durable, _ = g.store.LastIndex()
+	g.count.lastAtOpen = g.durable
 	g.earlyApply.handed, g.earlyApply.committed = index, max(index, hs.GetCommit())
 	g.view.Store(newView(0, g.term))
 	g.campaign = newCampaign(self, opt.Clock())

@@ -33,6 +33,8 @@ type Pool struct {
 	// Buffer is the memory for indirect writes, which the pool's replicas take turns with.
 	Buffer     group.Buffer
 	ReadErrors diskerrors.Counter
+	// GuestBytes is the data that clients have written to the pool's replicas since the node started.
+	GuestBytes atomic.Uint64
 	// NeedsSweep and NeedsPurge are set whenever the pool is attached. Package local then looks for the
 	// remains of former replicas, and deletes them.
 	NeedsSweep, NeedsPurge atomic.Bool

@@ -239,6 +239,7 @@ func (g *Group) applyEntry(e *raftpb.Entry) error {
 	}
 	g.applied.set(index)
 	g.noteApplied(len(e.GetData()))
+	g.countWrite(index, e.GetData(), &res)
 	g.proposed.finish(index, term, &res)
 	if g.Volume == nil {
 		return nil

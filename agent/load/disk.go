@@ -36,6 +36,9 @@ func (s *Sampler) findDisk(dir string) string {
 
 // deviceOf returns the block device of a mount, or "".
 func (s *Sampler) deviceOf(m mount) string {
+	if m.number == "" {
+		return ""
+	}
 	if link, err := os.Readlink(filepath.Join(s.opt.Sys, "dev/block", m.number)); err == nil {
 		return filepath.Base(link)
 	}
@@ -77,19 +80,24 @@ func (s *Sampler) mountTable() (all []mount) {
 	return all
 }
 
-// poolDisk is findDisk for a directory that may hang, and so must not be touched. It cannot follow a
-// symbolic link. A path that seems to be on the root file system may be one, so its disk stays unknown.
-func (s *Sampler) poolDisk(table []mount, dir string) string {
-	var top mount // a later mount on the same directory hides an earlier one
+// mountOf returns the mount of an absolute path without symbolic links, or the zero mount.
+func mountOf(table []mount, dir string) (top mount) {
 	for _, m := range table {
-		if m.dir != "/" && strings.HasPrefix(dir+"/", m.dir+"/") && len(m.dir) >= len(top.dir) {
+		above := m.dir == "/" && filepath.IsAbs(dir) || strings.HasPrefix(dir+"/", m.dir+"/")
+		if above && len(m.dir) >= len(top.dir) { // a later mount on the same directory hides an earlier one
 			top = m
 		}
 	}
-	if top.dir == "" {
-		return ""
+	return top
+}
+
+// poolMount is mountOf for a directory that may hang, and so must not be touched. It cannot follow a
+// symbolic link. A path that seems to be on the root file system may be one, so its mount stays unknown.
+func poolMount(table []mount, dir string) mount {
+	if m := mountOf(table, dir); m.dir != "/" {
+		return m
 	}
-	return s.deviceOf(top)
+	return mount{}
 }
 
 // measureDisks fills in the named pools, and the load of their disks and of the log's.
@@ -101,7 +109,7 @@ func (s *Sampler) measureDisks(r *Report, span float64) {
 	if len(r.Pools) > 0 {
 		table := s.mountTable()
 		for _, p := range r.Pools {
-			devices = append(devices, s.poolDisk(table, p.Path))
+			devices = append(devices, s.deviceOf(poolMount(table, p.Path)))
 		}
 	}
 	before := s.disks

@@ -41,6 +41,10 @@ type Report struct {
 
 	Pools []Pool `json:"pools,omitempty"` // the named ones; Capacity and LogDisk describe the default pool
 
+	// Wear has the disks of the pools and of the log. It is empty on a node that stores no data, and absent up
+	// to release 0.4.0.
+	Wear []DiskWear `json:"wear,omitzero"`
+
 	IO *IO `json:"io,omitempty"` // of all files through this node; absent up to release 0.2.0
 
 	Guests []Guest `json:"guests"` // by VMID

@@ -40,6 +40,7 @@ type Sampler struct {
 	disks  diskCounters
 	psi    pressureTotals
 	guests guestSampler
+	wear   wearMeter
 
 	logDisk    string // device in /proc/diskstats, "": unknown
 	roles      map[string]role
@@ -60,6 +61,7 @@ func NewSampler(opt Options) *Sampler {
 	s.ctx = context.WithValue(context.Background(), common.EnvKey,
 		common.EnvMap{common.HostProcEnvKey: opt.Proc, common.HostSysEnvKey: opt.Sys})
 	s.logDisk = s.findDisk(opt.DataDir)
+	s.wear = newWearMeter(opt.DataDir)
 	s.guests = newGuestSampler(opt)
 	return s
 }

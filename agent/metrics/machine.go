@@ -31,6 +31,19 @@ func (e emitter) machine(r *load.Report) {
 	}
 }
 
+// wear shows the writes to the disks of the pools and of the log, where those disks are known.
+func (e emitter) wear(r *load.Report) {
+	for _, d := range r.Wear {
+		if d.DiskBytes == nil {
+			continue
+		}
+		e.counter("trinas_disk_written_bytes_total", "Bytes written to a whole disk that holds a pool or the log, by all its users, as the kernel counts them.",
+			float64(*d.DiskBytes), "device", d.Device)
+		e.counter("trinas_disk_guest_written_bytes_total", "Bytes that guests have written to the replicas on a disk, or to all of this node's replicas if it holds the log.",
+			float64(d.GuestBytes), "device", d.Device)
+	}
+}
+
 // rate shows bytes per second, in and out.
 func (e emitter) rate(prefix, whose string, r load.Rate, labels ...string) {
 	e.gauge(prefix+"_receive_bytes_per_second", whose+": bytes received per second.", r.In, labels...)

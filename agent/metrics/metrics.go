@@ -88,6 +88,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	}
 	if report := c.source.Load(); report != nil {
 		e.machine(report)
+		e.wear(report)
 		e.guests(report)
 	}
 	if c.source.Points != nil {

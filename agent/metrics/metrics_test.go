@@ -37,7 +37,7 @@ func (f *fakeNode) Known() replica.Status  { return f.status }
 func fullSource(t *testing.T) Source {
 	t.Helper()
 	node := &fakeNode{
-		figures: replica.Stats{LogBytesWritten: 7, FreeBytes: 1 << 30, CertificateEnds: time.Unix(2e9, 0), Failed: []string{"old"},
+		figures: replica.Stats{LogBytesWritten: 7, FreeBytes: 1 << 30, CertificateEnds: time.Unix(2e9, 0), Failed: []string{"old"}, GuestBytes: map[string]uint64{"hdd": 11},
 			Volumes: []replica.VolumeStats{{Name: "vms", Primary: true, HasPrimary: true, Reads: 5, LeaseMisses: 2}, {Name: "iso"}}},
 		status: replica.Status{Node: replica.NodeStatus{Name: "n1", Health: replica.Degraded},
 			Cluster: replica.ClusterStatus{Primary: "n2"},
@@ -57,6 +57,7 @@ func fullSource(t *testing.T) Source {
 	node.figures.LogWrites.Buckets[50], node.figures.LogWrites.Sum = 3, 30*time.Millisecond
 	report := &load.Report{CPUPercent: 50, LogDisk: &load.Disk{Device: "sda", UtilPercent: 10}, Pressure: &load.Pressure{IOSomePercent: 1},
 		Pools:  []load.Pool{{Name: "hdd", Disk: &load.Disk{Device: "sdb", UtilPercent: 90}}, {Name: "usb"}},
+		Wear:   []load.DiskWear{{Device: "sdb", GuestBytes: 10, DiskBytes: new(uint64(25))}, {GuestBytes: 1}},
 		Guests: []load.Guest{{VMID: 100, Name: "we\xffb", Kind: load.QEMU, CPUPercent: 25, Images: []load.Image{{Volume: "vms", Path: "images/100/x.raw", WaitingRequests: 2, OldestWaitSec: 7}}}},
 		Files:  []load.Image{{Path: "other files"}}}
 	gateway, err := nfsgw.Listen(noBackend{}, nfsgw.Options{Addrs: []string{"127.0.0.1:0"}})
@@ -119,6 +120,7 @@ func TestHandler(t *testing.T) {
 		`trinas_image_waiting_requests{path="images/100/x.raw",volume="vms"} 2`, `trinas_image_wait_seconds{path="images/100/x.raw",volume="vms"} 7`,
 		`trinas_pool_size_bytes{pool="hdd"} 100`, `trinas_pool_free_bytes{pool="hdd"} 40`, `trinas_pool_full{pool="hdd"} 0`, `trinas_pool_read_errors{pool="hdd"} 2`,
 		`trinas_pool_available{pool="usb"} 0`, `trinas_pool_disk_busy_ratio{device="sdb",pool="hdd"} 0.9`, `trinas_volume_pool_info{pool="default",volume="vms"} 1`,
+		`trinas_disk_written_bytes_total{device="sdb"} 25`, `trinas_disk_guest_written_bytes_total{device="sdb"} 10`, `trinas_pool_guest_written_bytes_total{pool="hdd"} 11`,
 		`trinas_machine_cpu_ratio 0.5`, `trinas_guest_cpu_ratio{kind="qemu",name="we` + "\uFFFD" + `b",vmid="100"} 0.25`,
 		`trinas_nfs_request_duration_seconds_count{procedure="READDIRPLUS"} 0`, "go_goroutines", "process_open_fds",
 	} {
@@ -126,7 +128,7 @@ func TestHandler(t *testing.T) {
 			t.Errorf("no %s", want)
 		}
 	}
-	for _, no := range []string{`trinas_pool_free_bytes{pool="usb"}`, `state="Outdated",volume="iso"`, `trinas_volume_free_bytes{volume="iso"}`, "trinas_volume_wait_seconds{volume=\"vms\"} 0\n"} {
+	for _, no := range []string{`device=""`, `trinas_pool_free_bytes{pool="usb"}`, `state="Outdated",volume="iso"`, `trinas_volume_free_bytes{volume="iso"}`, "trinas_volume_wait_seconds{volume=\"vms\"} 0\n"} {
 		if strings.Contains(text, no) {
 			t.Errorf("the metrics have %q", no)
 		}

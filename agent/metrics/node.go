@@ -106,6 +106,9 @@ func (e emitter) replicas(f *replica.Stats) {
 		e.gauge("trinas_volume_checkpoint_stall_seconds", "The longest time for which a checkpoint has held up writes since the replica was opened.",
 			v.CheckpointStall.Seconds(), "volume", v.Name)
 	}
+	for pool, bytes := range f.GuestBytes {
+		e.counter("trinas_pool_guest_written_bytes_total", "Bytes that guests on any node have written to this node's replicas in a pool.", float64(bytes), "pool", pool)
+	}
 	e.gauge("trinas_failed_replicas", "Replicas of this node that are out of service.", float64(len(f.Failed)))
 }
 

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -16,7 +17,7 @@ import (
 )
 
 func (c *cli) dfCommand() *cobra.Command {
-	var summary bool
+	var summary, wear bool
 	var guest string
 	cmd := &cobra.Command{
 		Use:   "df [VOLUME]",
@@ -32,13 +33,26 @@ that share the free space.
 For an image, SIZE is what the guest sees, and DATA is the part of it that is allocated. UNIQUE is
 the space that only the image, its snapshots and its restore points use. SHARED is the space that it
 has in common with its ORIGIN or its clones, and counts once in the volume. "trinas image snapshots
---held" shows the space of each snapshot.`,
+--held" shows the space of each snapshot.
+
+With --wear it lists the disks of all nodes instead. GUEST WRITES is the data written to the node's
+replicas on a disk, or to all its replicas if the disk holds the log. DISK WRITES is the kernel's
+count for the whole disk, so it includes the file system's journal and all other users of the disk.
+It is unknown on ZFS. Both cover PERIOD, which begins anew when the node's agent starts. PER DAY is
+the average of DISK WRITES, and appears after one hour.`,
 		Example: `  trinas df
   trinas df --summary
-  trinas df vms --guest 100`,
+  trinas df vms --guest 100
+  trinas df --wear`,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if wear && len(args) > 0 {
+				return errors.New("--wear lists disks, which the volumes share: run trinas df --wear without a volume")
+			}
+			if wear {
+				return c.showWear(cmd.Context())
+			}
 			space, err := c.client().Space(cmd.Context(), strings.Join(args, ""), !summary)
 			if err != nil {
 				return err
@@ -51,7 +65,8 @@ has in common with its ORIGIN or its clones, and counts once in the volume. "tri
 	}
 	cmd.Flags().BoolVarP(&summary, "summary", "s", false, "show only one line for each volume")
 	cmd.Flags().StringVar(&guest, "guest", "", "show only the images of the guest with this `number`")
-	cmd.MarkFlagsMutuallyExclusive("summary", "guest")
+	cmd.Flags().BoolVar(&wear, "wear", false, "show the bytes that guests wrote, and the bytes that reached each disk")
+	cmd.MarkFlagsMutuallyExclusive("summary", "guest", "wear")
 	return cmd
 }
 

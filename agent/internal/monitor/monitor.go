@@ -124,6 +124,7 @@ func (k *Monitor) measure() {
 		return
 	}
 	stats := k.Node.Stats()
+	k.sampler.AddWear(&r, stats.GuestBytes)
 	span := time.Since(k.measured)
 	if r.IntervalSec > 0 {
 		writes := stats.LogWrites.Since(&k.writes)

@@ -96,12 +96,24 @@ func (t *trial) nextStart(ctx context.Context) error {
 			mkfifo -m 644 /srv/trinas/volumes/hangs/checkpoint
 			says 2 'did not finish' trinas check
 			rm -r /srv/trinas/volumes/hangs`},
+		// The running agent keeps its access through a group, as root's did up to 0.3.0. Otherwise it would
+		// become diskless at its next new file, and a diskless node may stop.
 		{n1, "a closed parent of the data; diskless, the upgrade works", `
+			dropin=/run/systemd/system/trinas.service.d/staff.conf
+			mkdir -p ${dropin%/*}
+			printf '[Service]\nSupplementaryGroups=staff\n' >$dropin
+			systemctl daemon-reload
+			systemctl restart trinas
+			soon trinas node ok-to-stop
+			rm $dropin
+			systemctl daemon-reload
+			chgrp staff /srv
 			chmod 750 /srv
 			refused 'chmod o+x /srv'
 			systemctl restart trinas
 			soon says 2 'runs without its data disk' trinas check
 			completed
+			chgrp root /srv
 			chmod 755 /srv
 			systemctl restart trinas`},
 		{n1, "a private trinas.toml; health says why the agent is down", `

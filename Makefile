@@ -41,6 +41,7 @@ DRILL_PACKAGES = iproute2
 DEMO_PACKAGES  = iproute2 qemu-utils qemu-block-extra e2fsprogs
 MIRROR_PACKAGES = iproute2 qemu-system-x86 kmod xz-utils
 BENCH_PACKAGES = iproute2 util-linux qemu-utils qemu-block-extra mount nfs-ganesha nfs-ganesha-vfs nfs-ganesha-gluster glusterfs-server rpcbind user-mode-linux fio e2fsprogs ceph-mon ceph-osd ceph-common
+OVERWRITES_PACKAGES = iproute2 qemu-system-x86 kmod xz-utils mmdebstrap busybox-static e2fsprogs xfsprogs mount
 SCALE_PACKAGES = iproute2 iputils-ping qemu-utils
 E2E_PACKAGES   = iproute2 procps util-linux user-mode-linux mount nfs-common nfs-kernel-server rpcbind fio sqlite3 git python3 e2fsprogs qemu-utils qemu-block-extra qemu-system-x86 kmod xz-utils stress-ng dbench bonnie++ nbd-client libjson-perl
 PLUGIN_PACKAGES = perl libjson-perl libperl-critic-perl qemu-system-x86 qemu-utils
@@ -51,7 +52,7 @@ APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount user-mode-linux qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-slow test-slow-real test-slow-virtual test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix plugin-test proxmox-test zfs-test points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale e2e deb reproduce apt-repo boot boot-previous boot-from-root copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-slow test-slow-real test-slow-virtual test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix plugin-test proxmox-test zfs-test points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale overwrites e2e deb reproduce apt-repo boot boot-previous boot-from-root copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^##@ / {printf "%s%s:\n", headings++ ? "\n" : "", substr($$0, 5)} \
@@ -65,7 +66,7 @@ build: build/trinas ## the one binary: build/trinas
 build/trinas: FORCE
 	$(GO) build -ldflags '-X main.version=$(VERSION)' -o $@ ./agent
 
-build/demo build/drill build/bench build/e2e build/boot build/seeded: build/%: FORCE
+build/demo build/drill build/bench build/e2e build/boot build/seeded build/overwrites: build/%: FORCE
 	$(GO) build -o $@ ./test/$*
 
 # The tests in virtual time do not mind waiting for a processor, so they yield to the others.
@@ -235,6 +236,12 @@ bench-scale: build/trinas build/bench ## large volumes: resync, tables, merges (
 	packaging/deps.sh $(SCALE_PACKAGES)
 	build/bench -binary build/trinas -client scale $(BENCH_FLAGS)
 
+overwrites: build/trinas build/overwrites ## the share of a real guest's writes that could bypass the log (as root; OVERWRITES_FLAGS=-points)
+	packaging/deps.sh $(OVERWRITES_PACKAGES)
+	test -d build/kernel || test/kernel.sh build/kernel
+	test -d build/overwrites-guest || test/overwrites/build.sh build/kernel build/overwrites-guest
+	build/overwrites -binary build/trinas -guest build/overwrites-guest $(OVERWRITES_FLAGS)
+
 drill-local: build/trinas build/drill ## trinas drill on three agents: what losing a node costs (DRILL_FLAGS="-kill 3")
 	packaging/deps.sh $(DRILL_PACKAGES)
 	build/drill -binary build/trinas $(DRILL_FLAGS)
@@ -299,7 +306,7 @@ copyright: ## debian/copyright, when other modules are linked than before
 ##@ The source tree
 
 deps: ## install the Debian packages that the targets above need
-	packaging/deps.sh $(sort $(LINT_PACKAGES) $(UNIT_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(MIRROR_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(SCALE_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(ZFS_PACKAGES) $(POINTS_PACKAGES) $(BOOT_PACKAGES))
+	packaging/deps.sh $(sort $(LINT_PACKAGES) $(UNIT_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(MIRROR_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(OVERWRITES_PACKAGES) $(SCALE_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(ZFS_PACKAGES) $(POINTS_PACKAGES) $(BOOT_PACKAGES))
 
 tidy: ## go.mod, go.sum and the form of all Go files
 	$(GO) mod tidy

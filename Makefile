@@ -52,7 +52,7 @@ APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount user-mode-linux qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-slow test-slow-real test-slow-virtual test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix plugin-test proxmox-test zfs-test points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale overwrites e2e deb reproduce apt-repo boot boot-previous boot-from-root copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-slow test-slow-real test-slow-virtual test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix plugin-test proxmox-test zfs-test points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale bench-model overwrites e2e deb reproduce apt-repo boot boot-previous boot-from-root copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^##@ / {printf "%s%s:\n", headings++ ? "\n" : "", substr($$0, 5)} \
@@ -235,6 +235,11 @@ bench-quick: build/trinas build/bench ## the same in short, beside the ratios of
 bench-scale: build/trinas build/bench ## large volumes: resync, tables, merges (BENCH_FLAGS="-shrink 32 -pattern merge")
 	packaging/deps.sh $(SCALE_PACKAGES)
 	build/bench -binary build/trinas -client scale $(BENCH_FLAGS)
+
+bench-model: ## the write path on models of NVMe and SATA drives, in virtual time
+	mkdir -p build
+	MODEL_SCALE=16 GOMEMLIMIT=5GiB $(GO_TEST) -v ./replica/sim -run TestHardware_Model >build/model.log; \
+	status=$$?; grep -oE 'model: .*|.*(FAIL|expected).*' build/model.log; exit $$status
 
 overwrites: build/trinas build/overwrites ## the share of a real guest's writes that could bypass the log (as root; OVERWRITES_FLAGS=-points)
 	packaging/deps.sh $(OVERWRITES_PACKAGES)

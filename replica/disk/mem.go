@@ -93,7 +93,7 @@ func (m *Mem) FS() FS {
 // nothing). Operations: open, create, stat, list, mkdir, rename, remove, removeall, syncdir,
 // space; read, write, truncate, punch, punchend (at the file's end), preallocate, writeback, drop, sync, writesync. WriteSync calls
 // it twice: "writesync" before anything is written, "sync" when all is written and nothing is
-// durable.
+// durable. WriteDirect calls it with "writedirect", and then with "write".
 func (m *Mem) OnOp(hook func(op, name string, off, n int64) error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -216,6 +216,7 @@ func (f *memFile) WriteDirect(p []byte, off int64) error {
 	if err := checkAligned("writedirect", "mem:/"+f.name, p, off); err != nil {
 		return err
 	}
+	_ = f.do("writedirect", off, int64(len(p)), func() error { return nil }) // for hooks that count or delay
 	_, err := f.WriteAt(p, off)
 	return err
 }

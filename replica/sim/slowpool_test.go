@@ -3,10 +3,8 @@ package sim
 import (
 	"bytes"
 	"context"
-	"maps"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -16,85 +14,11 @@ import (
 	"trinas/replica/volume"
 )
 
-// hardDisk models a page cache above a disk that serves requests in order. A request takes a seek, plus
-// its bytes at 100 MiB/s.
-type hardDisk struct {
-	mu     sync.Mutex
-	seek   time.Duration
-	dirty  map[string]map[int64]bool      // the blocks of each file
-	queued map[string]map[int64]time.Time // when each block's write-back ends
-	idleAt time.Time
-}
-
 // slowDown turns a node's disk of the pool hdd into a hard disk with that many IOPS.
-func (c *poolCase) slowDown(node uint64, iops int) *hardDisk {
-	d := &hardDisk{seek: time.Second / time.Duration(iops), dirty: map[string]map[int64]bool{}, queued: map[string]map[int64]time.Time{}}
-	c.hdd(node).OnOp(func(op, name string, off, n int64) error {
-		time.Sleep(time.Until(d.submit(op, name, off, n)))
-		return nil
-	})
+func (c *poolCase) slowDown(node uint64, iops int) *modelDisk {
+	d := newModelDisk(drive{100 * mib, time.Second / time.Duration(iops), 1})
+	c.hdd(node).OnOp(d.hook)
 	return d
-}
-
-// submit returns when an operation ends.
-func (d *hardDisk) submit(op, name string, off, n int64) (end time.Time) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.dirty[name] == nil {
-		d.dirty[name], d.queued[name] = map[int64]bool{}, map[int64]time.Time{}
-	}
-	first, stop := off/disk.BlockBytes, (off+n+disk.BlockBytes-1)/disk.BlockBytes
-	switch op {
-	case "write", "writesync":
-		for b := first; b < stop; b++ {
-			d.dirty[name][b] = true
-		}
-	case "writeback":
-		for b := first; b < stop; b++ {
-			d.enqueue(name, b)
-		}
-	case "await writeback":
-		for b := first; b < stop; b++ {
-			if at := d.queued[name][b]; at.After(end) {
-				end = at
-			}
-		}
-	case "sync":
-		for _, b := range slices.Sorted(maps.Keys(d.dirty[name])) {
-			d.enqueue(name, b)
-		}
-		return d.idleAt
-	}
-	return end
-}
-
-func (d *hardDisk) enqueue(name string, block int64) {
-	if !d.dirty[name][block] {
-		return
-	}
-	delete(d.dirty[name], block)
-	if now := time.Now(); d.idleAt.Before(now) {
-		d.idleAt = now
-	}
-	if !d.queued[name][block-1].Equal(d.idleAt) {
-		d.idleAt = d.idleAt.Add(d.seek)
-	}
-	d.idleAt = d.idleAt.Add(time.Second * disk.BlockBytes / (100 * mib))
-	d.queued[name][block] = d.idleAt
-}
-
-// backlog returns how long the disk needs for its queue and for the dirty blocks of objects, if those
-// are scattered.
-func (d *hardDisk) backlog() time.Duration {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	total := max(time.Until(d.idleAt), 0)
-	for name, blocks := range d.dirty {
-		if strings.Contains(name, "/objects/") {
-			total += time.Duration(len(blocks)) * d.seek
-		}
-	}
-	return total
 }
 
 // randomWrites writes blocks all over 1 GiB of an image through node 2, at a queue depth. Each writer
@@ -138,7 +62,7 @@ func TestSlowPool_Saturated(t *testing.T) {
 		alone := c.randomWrites(c.fast, neighbor, 1, 200, 0, length)
 		fastBurst := c.randomWrites(c.fast, neighbor, 16, 128, 0, length)
 		time.Sleep(15 * time.Second) // until nothing is dirty
-		disks := []*hardDisk{c.slowDown(1, 150), c.slowDown(2, 150), c.slowDown(3, slowest)}
+		disks := []*modelDisk{c.slowDown(1, 150), c.slowDown(2, 150), c.slowDown(3, slowest)}
 		if burst := c.randomWrites(c.bulk, c.image, 16, 128, 0, length); p99(burst) > 2*p99(fastBurst) {
 			t.Errorf("a burst has a p99 of %v, and of %v in the fast pool", p99(burst), p99(fastBurst))
 		}

@@ -57,6 +57,7 @@ func (b *scaleBench) rows() []scaleRow {
 		{name: "mirror-break", run: b.mirrorBreak},
 		{name: "mirror-age", run: func(ctx context.Context) error { return b.mirrorAges(ctx, 256<<20) }},
 		{name: "mirror-wide", run: func(ctx context.Context) error { return b.mirrorAges(ctx, 4<<30) }},
+		{name: "stages", run: b.serialStages, optional: true},
 		{name: "slow-pool", run: b.slowPool, optional: true},
 		{name: "reboot", run: b.reboot, optional: true},
 	}
@@ -166,6 +167,14 @@ func (c *cluster) open(ctx context.Context, filledBytes int64, names ...string) 
 		return images, nil
 	}
 	return images, images.Fill(ctx, filledBytes)
+}
+
+// activate makes an image available over NBD on the first node.
+func (c *cluster) activate(ctx context.Context, image string) (control.Disk, error) {
+	if err := c.agent.Activate(ctx, volume, image, 0); err != nil {
+		return control.Disk{}, err
+	}
+	return c.agent.Disk(ctx, volume, image)
 }
 
 // imageNames returns the names of count guests' images.

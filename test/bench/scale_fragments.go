@@ -89,10 +89,7 @@ func (b *scaleBench) besideFreeing(ctx context.Context, c *cluster, neighbor *la
 
 // discard discards the first sizeBytes of an image over NBD, as a guest's fstrim does.
 func (c *cluster) discard(ctx context.Context, image string, sizeBytes int64) error {
-	if err := c.agent.Activate(ctx, volume, image, 0); err != nil {
-		return err
-	}
-	disk, err := c.agent.Disk(ctx, volume, image)
+	disk, err := c.activate(ctx, image)
 	if err != nil {
 		return err
 	}

@@ -16,29 +16,44 @@ import (
 // MetricsConfig is the part of Options.Config that Node.Metric needs.
 const MetricsConfig = "[metrics]\nlisten = \"" + metricsAddress + "\"\n"
 
-const metricsAddress = "127.0.0.1:7371"
+const metricsAddress, profileAddress = "127.0.0.1:7371", "127.0.0.1:6060"
 
 // ErrNoMetric means that the agent does not export a metric, for example because it is too old.
 var ErrNoMetric = errors.New("no such metric")
 
-// Metric returns the value of the first series of one of the agent's Prometheus metrics.
-func (n *Node) Metric(ctx context.Context, name string) (float64, error) {
+// get returns a page that the agent serves on an address in its namespace.
+func (n *Node) get(ctx context.Context, url string) ([]byte, error) {
 	dial := func(ctx context.Context, _, address string) (conn net.Conn, err error) {
 		nsErr := inNamespace(n.NS, func() { conn, err = new(net.Dialer).DialContext(ctx, "tcp4", address) })
 		return conn, errors.Join(nsErr, err)
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+metricsAddress+"/metrics", nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	resp, err := (&http.Transport{DialContext: dial, DisableKeepAlives: true}).RoundTrip(req)
 	if err != nil {
-		return 0, fmt.Errorf("node %s: metrics: %w", n.Name, err)
+		return nil, fmt.Errorf("node %s: get %s: %w", n.Name, url, err)
 	}
 	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
+	page, err := io.ReadAll(resp.Body)
 	if err != nil {
-		return 0, fmt.Errorf("node %s: metrics: %w", n.Name, err)
+		return nil, fmt.Errorf("node %s: read %s: %w", n.Name, url, err)
+	}
+	return page, nil
+}
+
+// Profile records where the agent spends processor time, in the format of pprof. It needs
+// Options.Profiles.
+func (n *Node) Profile(ctx context.Context, seconds int) ([]byte, error) {
+	return n.get(ctx, fmt.Sprintf("http://%s/debug/pprof/profile?seconds=%d", profileAddress, seconds))
+}
+
+// Metric returns the value of the first series of one of the agent's Prometheus metrics.
+func (n *Node) Metric(ctx context.Context, name string) (float64, error) {
+	text, err := n.get(ctx, "http://"+metricsAddress+"/metrics")
+	if err != nil {
+		return 0, err
 	}
 	for line := range strings.Lines(string(text)) {
 		if strings.HasPrefix(line, name+"{") || strings.HasPrefix(line, name+" ") {

@@ -57,6 +57,8 @@ type Options struct {
 	// Proxmox gives each node a directory in place of /etc/pve, with the storage ProxmoxStorage.
 	Proxmox bool
 
+	Profiles bool // the agents serve Node.Profile
+
 	Config string // more of every agent's configuration: tables that the lab does not write itself
 }
 
@@ -110,7 +112,7 @@ func Open(ctx context.Context, opt Options) (*Lab, error) {
 				return nil, errors.Join(err, l.Close(), os.RemoveAll(dir))
 			}
 		}
-		n.hasStateDir = opt.StateDir
+		n.hasStateDir, n.profiles = opt.StateDir, opt.Profiles
 		n.openNFS, n.config, n.Witness = opt.OpenNFS, opt.Config, opt.Witness && i == opt.Nodes-1
 		if err := n.configure(); err != nil {
 			return nil, errors.Join(err, l.Close(), os.RemoveAll(dir))

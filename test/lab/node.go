@@ -32,6 +32,7 @@ type Node struct {
 	binary      string
 	openNFS     bool
 	hasStateDir bool
+	profiles    bool
 	config      string // more tables
 	proxmox     string // pve.dir, with a second network; else "": the host's Proxmox is none of the lab's business
 	control     *control.Client
@@ -158,8 +159,11 @@ func (n *Node) Launch(ctx context.Context) error {
 	}
 	// Not with ctx: only Kill and Close end an agent. The agent is told that it is started again when it
 	// is killed, as systemd does (see Supervise).
-	cmd := n.Command(context.WithoutCancel(ctx), "sh", "-c", `SYSTEMD_EXEC_PID=$$ exec "$0" agent --config "$1"`,
-		n.binary, n.configFile())
+	args := []string{"-c", `SYSTEMD_EXEC_PID=$$ exec "$0" agent "$@"`, n.binary, "--config", n.configFile()}
+	if n.profiles {
+		args = append(args, "--pprof", profileAddress)
+	}
+	cmd := n.Command(context.WithoutCancel(ctx), "sh", args...)
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("node %s: start the agent: %w", n.Name, err)

@@ -86,8 +86,12 @@ func (p *Planner) CheckPoolChange(ctx context.Context, volumeName, poolName stri
 // might delete their trash and restore points (expiry.LowSpacePercent).
 const keepFreePercent = 15
 
-// spaceForMove returns the free space that a pool needs to take a replica of that size.
+// spaceForMove returns the free space that a pool needs to take a replica of that size. An empty
+// replica takes nothing from the other volumes, so it may go wherever a new volume may.
 func spaceForMove(ps status.PoolStatus, bytes uint64) uint64 {
+	if bytes == 0 {
+		return 0
+	}
 	return bytes + ps.TotalBytes/100*keepFreePercent
 }
 

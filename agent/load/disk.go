@@ -34,6 +34,19 @@ func (s *Sampler) findDisk(dir string) string {
 	return s.deviceOf(m)
 }
 
+// findLogDisk returns the device of the log, which may have its own. Before there is a log, it returns that
+// of the data directory.
+func (s *Sampler) findLogDisk() string {
+	if s.opt.DataDir == "" {
+		return ""
+	}
+	dir := filepath.Join(s.opt.DataDir, logDir)
+	if _, err := os.Stat(dir); err != nil {
+		dir = s.opt.DataDir
+	}
+	return s.findDisk(dir)
+}
+
 // deviceOf returns the block device of a mount, or "".
 func (s *Sampler) deviceOf(m mount) string {
 	if m.number == "" {

@@ -1,6 +1,8 @@
 package load
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 )
@@ -26,5 +28,23 @@ func TestSampler_Pools(t *testing.T) {
 	}
 	if r.Pools[1].Disk != nil || r.Pools[2].Disk != nil {
 		t.Errorf("pools without a known device: %+v", r.Pools[1:])
+	}
+}
+
+// Goal: the log's disk is the log device, if there is one. Method: /proc stands in for that device.
+func TestSampler_LogDevice(t *testing.T) {
+	m := newTree(t)
+	m.write(map[string]string{"sys/class/block/sda/size": "1\n", "sys/class/block/nvme0n1/size": "1\n",
+		"proc/self/mountinfo": "1 1 " + numberOf(t, m.dir) + " / / rw - ext4 /dev/sda rw\n2 1 " + numberOf(t, "/proc") + " / /mnt/log rw - ext4 /dev/nvme0n1 rw\n"})
+	s := m.sampler()
+	s.opt.DataDir = m.dir
+	if got := s.findLogDisk(); got != "sda" {
+		t.Errorf("without a log: %q, want sda", got)
+	}
+	if err := os.Symlink("/proc", filepath.Join(m.dir, logDir)); err != nil {
+		t.Fatal(err)
+	}
+	if got := s.findLogDisk(); got != "nvme0n1" {
+		t.Errorf("with a log device: %q, want nvme0n1", got)
 	}
 }

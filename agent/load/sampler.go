@@ -60,7 +60,7 @@ func NewSampler(opt Options) *Sampler {
 	s := &Sampler{opt: opt, roles: map[string]role{}}
 	s.ctx = context.WithValue(context.Background(), common.EnvKey,
 		common.EnvMap{common.HostProcEnvKey: opt.Proc, common.HostSysEnvKey: opt.Sys})
-	s.logDisk = s.findDisk(opt.DataDir)
+	s.logDisk = s.findLogDisk()
 	s.wear = newWearMeter(opt.DataDir)
 	s.guests = newGuestSampler(opt)
 	return s

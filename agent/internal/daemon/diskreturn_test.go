@@ -40,6 +40,7 @@ func isDisklessBecause(words string) func(control.Status) bool {
 // directory's new path.
 func startWithoutDisk(t *testing.T, a agenttest.Agent, run agenttest.RunFunc) (client *control.Client, away string) {
 	away = a.Config.DataDir + ".away"
+	t.Cleanup(func() { os.RemoveAll(away) })
 	check(t, a.Stop(), os.Rename(a.Config.DataDir, away))
 	client, _ = agenttest.Start(t, a.Config, run)
 	agenttest.WaitFor(t, client, "a diskless node", isDiskless)

@@ -38,17 +38,19 @@ var stages = []stage{
 	{"write-back", "trinas/replica/group.(*Group).WriteBack", false},
 }
 
-// stageLoad is what qemu-img writes, at depth 16.
+// stageLoad is what qemu-img writes.
 type stageLoad struct {
 	name                   string
+	depth                  int
 	blockBytes, stepBytes  int64
 	imageBytes, fillsBytes int64
 }
 
 var stageLoads = []stageLoad{
-	{"1 MiB to new blocks", 1 << 20, 1 << 20, 1 << 40, 0},
-	{"1 MiB overwrites", 1 << 20, 1 << 20, 512 << 20, 512 << 20},
-	{"4 KiB overwrites", 4 << 10, 4099 * 4 << 10, 512 << 20, 512 << 20}, // a prime step scatters them
+	{"1 MiB to new blocks", 16, 1 << 20, 1 << 20, 1 << 40, 0},
+	{"1 MiB overwrites", 16, 1 << 20, 1 << 20, 512 << 20, 512 << 20},
+	// A prime step scatters them. A saturated stage works in batches, which the deep queue brings about.
+	{"4 KiB overwrites", 128, 4 << 10, 4099 * 4 << 10, 512 << 20, 512 << 20},
 }
 
 func (b *scaleBench) serialStages(ctx context.Context) error {
@@ -104,7 +106,7 @@ func startWrites(ctx context.Context, c *cluster, disk control.Disk, load stageL
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	running.Go(func() { // it ends by being killed, and the caller notices if it has not written
-		_, _ = c.first.Output(ctx, "qemu-img", "bench", "-w", "-f", "raw", "-d", "16", "-c", "1000000000", "--pattern", "165",
+		_, _ = c.first.Output(ctx, "qemu-img", "bench", "-w", "-f", "raw", "-d", strconv.Itoa(load.depth), "-c", "1000000000", "--pattern", "165",
 			"-s", strconv.FormatInt(load.blockBytes, 10), "-S", strconv.FormatInt(load.stepBytes, 10), nbdURL(disk))
 	})
 	return func() {

@@ -238,7 +238,7 @@ bench-scale: build/trinas build/bench ## large volumes: resync, tables, merges (
 
 bench-model: ## the write path on models of NVMe and SATA drives, in virtual time
 	mkdir -p build
-	MODEL_SCALE=16 GOMEMLIMIT=5GiB $(GO_TEST) -v ./replica/sim -run TestHardware_Model >build/model.log; \
+	MODEL_SCALE=16 GOMEMLIMIT=5GiB $(GO_TEST) -v ./replica/sim -run TestHardware_ >build/model.log; \
 	status=$$?; grep -oE 'model: .*|.*(FAIL|expected).*' build/model.log; exit $$status
 
 overwrites: build/trinas build/overwrites ## the share of a real guest's writes that could bypass the log (as root; OVERWRITES_FLAGS=-points)

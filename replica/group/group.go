@@ -232,6 +232,8 @@ type Options struct {
 
 	Changes *RecentWrites // this node's recent writes; required for volumes
 	Buffer  Buffer        // the buffer for indirect writes to this volume's disk; required for volumes
+	// SpareBuffers let the volumes on a fast disk store indirect writes at the same time. It may be nil.
+	SpareBuffers Buffer
 	// OwnDisk means that the volume is on another disk than the node's other work. That disk may be slow or
 	// hang alone, so no goroutine that serves other groups may wait for it.
 	OwnDisk bool

@@ -8,7 +8,6 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"trinas/replica/disk"
 	"trinas/replica/group/internal/admit"
 	"trinas/replica/volume"
 	"trinas/replica/wal"
@@ -21,16 +20,6 @@ import (
 // batchBytes is the amount of data in one batch of indirect writes.
 const batchBytes = 4 << 20
 
-// Buffer is the memory that the groups on one disk use for indirect writes, one group at a time.
-type Buffer chan []byte
-
-// NewBuffer returns a Buffer that allocates its memory on first use.
-func NewBuffer() Buffer {
-	b := make(Buffer, 1)
-	b <- nil
-	return b
-}
-
 // indirectWriteQueue holds the appends that wait for indirect writes on their way to the log. Raft and
 // wal.Log.AwaitQueue bound its size.
 type indirectWriteQueue struct {
@@ -38,6 +27,7 @@ type indirectWriteQueue struct {
 	since   atomic.Int64   // start of the batch in flight, by the group's clock; 0 if none
 	took    atomic.Int64   // duration of the last batch in ns; 0 if large writes are logged whole
 	entries []volume.Entry // scratch space for the owner of the Raft loop
+	fast    bool           // the last batch was stored at fastBytesPerSecond; only indirectWriteLoop uses it
 
 	mu      sync.Mutex
 	appends []queuedAppend // each stays here until it is submitted to the log
@@ -162,12 +152,11 @@ func (g *Group) storeIndirectWrites(indirectWrites []*volume.IndirectWrite) {
 		g.Log.Debug("large writes are logged whole", "err", err)
 		return
 	}
-	buf := <-g.opt.Buffer
-	if buf == nil {
-		buf = disk.HugeBytes(batchBytes)
-	}
+	buf, owner := g.takeBuffer(q.fast)
+	storing := g.opt.Clock()
 	err := g.Volume.Store(indirectWrites, buf)
-	g.opt.Buffer <- buf
+	q.fast = isFast(indirectWrites, g.opt.Clock()-storing)
+	owner <- buf
 	q.took.Store(int64(g.opt.Clock() - began))
 	if err != nil {
 		g.Fail(err)

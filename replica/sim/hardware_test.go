@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -158,5 +159,48 @@ func measureOnModel(t *testing.T, h hardware, p writePattern, scale int64) {
 	}
 	if share < least {
 		t.Errorf("%.2f of the limit, and at least %.2f is expected", share, least)
+	}
+}
+
+// Goal: the volumes on a fast disk store their large writes at the same time, and those on a slow disk take
+// turns. Method: each indirect write first takes the processor time that the benchmark's row "stages" has
+// measured. One at a time, they would reach half of the NVMe's limit.
+func TestHardware_IndirectWritesOverlap(t *testing.T) {
+	need.LongRun(t)
+	const processorBytesPerSecond = 1e9
+	p := writePattern{blockBytes: mib, depth: 8, volumes: 4}
+	measure := func(h hardware, writes int64) (share float64, mostAtOnce int) {
+		synctest.Test(t, func(t *testing.T) {
+			r := newModelRun(t, h, p.volumes)
+			var mu sync.Mutex
+			atOnce := make([]int, len(r.nodes))
+			count := func(node, change int) {
+				mu.Lock()
+				defer mu.Unlock()
+				atOnce[node] += change
+				mostAtOnce = max(mostAtOnce, atOnce[node])
+			}
+			r.write(p, 8, 1024) // only an image with some data gets indirect writes
+			for i, m := range r.nodes {
+				m.disk.OnOp(func(op, name string, off, n int64) error {
+					if op == "writesync" && strings.Contains(name, "/objects/") {
+						count(i, 1)
+						defer count(i, -1)
+						time.Sleep(transferTime(n, processorBytesPerSecond))
+					}
+					return r.disks[i].hook(op, name, off, n)
+				})
+			}
+			r.write(p, 8, 1024)
+			share = r.write(p, writes, 1024) / h.limit(p)
+		})
+		t.Logf("model: %-4s 1M-new-4-volumes, with processor time: %.0f %% of the limit, at most %d indirect writes at once", h.name, 100*share, mostAtOnce)
+		return share, mostAtOnce
+	}
+	if share, _ := measure(nvmeNodes, 32); share < 0.7 {
+		t.Errorf("NVMe: %.2f of the limit, and at least 0.7 is expected", share)
+	}
+	if _, atOnce := measure(sataNodes, 8); atOnce != 1 {
+		t.Errorf("SATA: %d indirect writes at once, and one is expected", atOnce)
 	}
 }

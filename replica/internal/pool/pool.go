@@ -30,9 +30,9 @@ func Of(v *cluster.Volume) string { return cmp.Or(v.Settings[cluster.PoolSetting
 // Pool is one pool of this node.
 type Pool struct {
 	Name string
-	// Buffer is the memory for indirect writes, which the pool's replicas take turns with.
-	Buffer     group.Buffer
-	ReadErrors diskerrors.Counter
+	// Buffer and SpareBuffers are the memory for indirect writes, which the pool's replicas share.
+	Buffer, SpareBuffers group.Buffer
+	ReadErrors           diskerrors.Counter
 	// GuestBytes is the data that clients have written to the pool's replicas since the node started.
 	GuestBytes atomic.Uint64
 	// NeedsSweep and NeedsPurge are set whenever the pool is attached. Package local then looks for the

@@ -50,7 +50,7 @@ func New(c Config) *Set {
 }
 
 func (s *Set) newPool(name string, d *Dir) *Pool {
-	p := &Pool{Name: name, Buffer: group.NewBuffer()}
+	p := &Pool{Name: name, Buffer: group.NewBuffer(), SpareBuffers: group.NewSpareBuffers()}
 	p.ctx, p.remove = context.WithCancel(s.Context())
 	p.dir.Store(d)
 	p.attached()

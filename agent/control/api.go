@@ -134,7 +134,8 @@ type Agent interface {
 //	12  exports that skip bad blocks, a node's rebuild that protects the last current copy
 //	13  a volume's settings by their keys
 //	14  pools
-const Level = 14
+//	15  report
+const Level = 15
 
 const (
 	oldestLevel = 3 // the lowest level that a request may name
@@ -142,6 +143,7 @@ const (
 
 	skipBadBlocksLevel = 12 // what ExportRequest.SkipBadBlocks needs
 	poolsLevel         = 14
+	reportLevel        = 15
 )
 
 // Headers of requests and answers.

@@ -22,6 +22,7 @@ const (
 	getEvents       route[none, Events]                        = "GET /v1/events" // ?since=TIME
 	getLoad         route[none, Load]                          = "GET /v1/load"   // ?history=DURATION
 	getTop          route[none, Top]                           = "GET /v1/top"    // ?history=DURATION&images=1
+	getReport       route[none, []ReportPart]                  = "GET /v1/report"
 	postWeb         route[none, WebLogin]                      = "POST /v1/web"
 	getKeys         route[none, replica.Keys]                  = "GET /v1/keys"
 	postRenewKeys   route[none, none]                          = "POST /v1/keys/renew"

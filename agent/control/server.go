@@ -142,14 +142,15 @@ type requestClass int
 
 const (
 	commandClass requestClass = iota
-	statusClass               // trinas status and trinas health
+	statusClass               // trinas status, trinas health and trinas report
 	pollClass                 // the storage plugin's poll: Proxmox takes a refusal for an inactive storage
 	requestClasses
 )
 
 func classOf(r *http.Request) requestClass {
 	request := r.Method + " " + r.URL.Path
-	if request == string(getStatus) {
+	asksForReport, _ := path.Match(strings.NewReplacer("{name}", "*", "{topic}", ReportTopic).Replace(string(postAsk)), request)
+	if request == string(getStatus) || request == string(getReport) || asksForReport {
 		return statusClass
 	}
 	isService, _ := path.Match(strings.Replace(string(getService), "{name}", "*", 1), request)
@@ -174,6 +175,7 @@ func (s *Server) routes() http.Handler {
 	s.mirrorRoutes(mux)
 	s.muteRoutes(mux)
 	s.downgradeRoutes(mux)
+	s.reportRoutes(mux)
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		refuse(w, &Error{
 			status: http.StatusNotFound,

@@ -86,7 +86,7 @@ func (c *cli) addCommands(root *cobra.Command) {
 		c.statusCommand(), c.healthCommand(), c.eventsCommand(), c.loadCommand(), c.topCommand(), c.webCommand(),
 		c.alertCommand(), c.benchCommand(), c.drillCommand())
 	group("repair", "Repair:",
-		c.verifyCommand(), c.rescueCommand(), c.wipeCommand())
+		c.verifyCommand(), c.rescueCommand(), c.wipeCommand(), c.reportCommand())
 	group("program", "About this program:",
 		c.versionCommand())
 	root.SetHelpCommandGroupID("program")

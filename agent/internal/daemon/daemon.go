@@ -20,6 +20,7 @@ import (
 	"trinas/agent/internal/imageusers"
 	"trinas/agent/internal/monitor"
 	"trinas/agent/internal/preflight"
+	"trinas/agent/internal/report"
 	"trinas/agent/internal/space"
 	"trinas/agent/web"
 	"trinas/nfsgw"
@@ -68,6 +69,7 @@ type daemon struct {
 
 	alerts   atomic.Pointer[alert.Monitor] // once there is a node
 	handlers ask.Handlers                  // for the requests of agents; never changes
+	reporter *report.Agent                 // never changes
 
 	// member has the services once the data directory has an identity, from the start or by Init
 	// or Join.
@@ -111,6 +113,7 @@ var _ interface {
 	control.ProtectingAgent
 	control.MirroringAgent
 	control.PoolAgent
+	control.ReportingAgent
 } = (*daemon)(nil)
 
 var _ interface {
@@ -135,6 +138,7 @@ func (p *process) newRun(dataDir string, diskFailure error) *daemon {
 		member: make(chan *services, 1), state: "starting", lease: cmp.Or(o.DrillLease, drill.LeaseTime),
 	}
 	d.files = d.filesIn(o.Config.DataDir)
+	d.reporter = d.newReporter()
 	d.handlers = d.newHandlers()
 	return d
 }

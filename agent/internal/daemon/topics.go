@@ -27,6 +27,7 @@ func (d *daemon) newHandlers() ask.Handlers {
 	monitor.Register(handlers, d.loadMonitor)
 	netcheck.Register(handlers, node)
 	space.Register(handlers, node)
+	d.reporter.Register(handlers)
 	eventsTopic.Handle(handlers, d.answerEvents)
 	rebuildTopic.Handle(handlers, d.answerRebuild)
 	return handlers

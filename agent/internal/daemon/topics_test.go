@@ -3,6 +3,7 @@ package daemon
 import (
 	"errors"
 	"maps"
+	"strings"
 	"testing"
 
 	"trinas/agent/control"
@@ -26,13 +27,15 @@ func TestTopics_BeforeStart(t *testing.T) {
 	want := map[string]string{
 		"active-images": noNode, "image-users": noNode, "measure-links": noNode, "mirror": noNode, "rebuild": noNode, "space": noNode,
 		"alert-check": alertsStarting, "alert-exchange": alertsStarting, "alert-test": alertsStarting,
-		"drill": "the agent is starting or stopping", "events": "null", "top": "{}",
+		"drill": "the agent is starting or stopping", "events": "null", "top": "{}", "report": "its files",
 	}
 	got := map[string]string{}
 	for _, e := range asktest.Exchanges() {
 		reply, err := d.answer(t.Context(), "n2", e.Topic, []byte(e.Request))
 		if got[e.Topic] = string(reply); err != nil {
 			got[e.Topic] = err.Error()
+		} else if strings.Contains(string(reply), `{"name":"goroutines.txt","text":`) {
+			got[e.Topic] = "its files"
 		}
 	}
 	if !maps.Equal(got, want) {

@@ -179,20 +179,24 @@ func TestClient_ReadDir(t *testing.T) {
 	wantRefusal(t, "a stale directory", do.ReadDir(t.Context(), dir, nil), RefusedError{Errno: ESTALE})
 }
 
-// Goal: no ID is handed out twice, neither by concurrent calls nor by two clients.
+// Goal: no ID is handed out twice, neither by concurrent calls, nor by two clients, nor after a restart.
+// A restart adds no client to the reply cache.
 func TestClient_IDs(t *testing.T) {
-	var clients [2]RequestIDs
+	clients := []*RequestIDs{NewRequestIDs(1, "a"), NewRequestIDs(1, "b"), NewRequestIDs(2, "a"), NewRequestIDs(1, "a")}
 	var ids [200]RequestID
 	var calls sync.WaitGroup
 	for i := range ids {
-		calls.Go(func() { ids[i] = clients[i%2].Next() })
+		calls.Go(func() { ids[i] = clients[i%4].Next() })
 	}
 	calls.Wait()
 	seen := map[RequestID]bool{}
 	for i, id := range ids {
-		if seen[id] || id.Client == 0 || id.Client != ids[i%2].Client {
+		if seen[id] || id.Client == 0 || id.Client != ids[i%4].Client {
 			t.Fatalf("call %d: %+v", i, id)
 		}
 		seen[id] = true
+	}
+	if first := ids[0].Client; ids[1].Client == first || ids[2].Client == first || ids[3].Client != first {
+		t.Errorf("want the first client again only after the restart: %+v", ids[:4])
 	}
 }

@@ -48,7 +48,7 @@ type Service struct {
 
 	// A volume remembers a limited number of replies per client. Writes count as another client, so
 	// that they never evict the reply to a change of a name.
-	writes, changes volume.RequestIDs
+	writes, changes *volume.RequestIDs
 
 	mu   sync.Mutex
 	held map[string]bool // the names of the temporary files that are in use
@@ -56,7 +56,8 @@ type Service struct {
 
 // New returns the service of a node. The caller also runs Sweep.
 func New(node *replica.Node, guarded *imageusers.Node, proxmox pve.Dir, log *slog.Logger) *Service {
-	return &Service{node: node, guarded: guarded, proxmox: proxmox, log: log, records: store.NewClient(node), held: map[string]bool{}}
+	return &Service{node: node, guarded: guarded, proxmox: proxmox, log: log, records: store.NewClient(node, "file records"),
+		writes: volume.NewRequestIDs(node.ID(), "file writes"), changes: volume.NewRequestIDs(node.ID(), "file changes"), held: map[string]bool{}}
 }
 
 var errFull = errors.New("the volume is full: delete something in it, or raise its quota if it has one (see trinas df)")

@@ -63,7 +63,7 @@ type Service struct {
 
 // New returns the service of a node.
 func New(opt Options) *Service {
-	return &Service{Options: opt, store: store.NewClient(opt.Node), codec: newCodec(), started: time.Now(), maxDisks: maxCopiedDisks,
+	return &Service{Options: opt, store: store.NewClient(opt.Node, "mirror"), codec: newCodec(), started: time.Now(), maxDisks: maxCopiedDisks,
 		changes: rate.NewLimiter(changesPerSecond, changesPerSecond), streams: make(chan struct{}, maxStreams),
 		pullers: map[string]*puller{}, removing: map[string]bool{}}
 }

@@ -37,7 +37,7 @@ type Service struct {
 
 // New returns the service of a node.
 func New(node *replica.Node, proxmox pve.Dir, log *slog.Logger) *Service {
-	return &Service{node: node, proxmox: proxmox, log: log, client: store.NewClient(node), led: map[volume.ID]control.VolumeProtection{}}
+	return &Service{node: node, proxmox: proxmox, log: log, client: store.NewClient(node, "protect"), led: map[volume.ID]control.VolumeProtection{}}
 }
 
 // guestVolume is one volume, as a Service accesses it.

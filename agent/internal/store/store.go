@@ -39,11 +39,13 @@ var (
 // Client numbers its changes, so that one that is resent to a new primary takes effect once.
 type Client struct {
 	Node *replica.Node
-	ids  volume.RequestIDs
+	ids  *volume.RequestIDs
 }
 
-// NewClient returns a client of a node.
-func NewClient(node *replica.Node) *Client { return &Client{Node: node} }
+// NewClient returns a client of a node. Each of the agent's services has a name of its own.
+func NewClient(node *replica.Node, name string) *Client {
+	return &Client{Node: node, ids: volume.NewRequestIDs(node.ID(), name)}
+}
 
 // Volume is one volume, as a Client accesses it.
 type Volume struct {

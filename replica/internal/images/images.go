@@ -37,10 +37,12 @@ type Config struct {
 // Service acts on images for one node.
 type Service struct {
 	Config
-	requests    volume.RequestIDs
+	requests    *volume.RequestIDs
 	activations activations
 	fenced      fencedNotes
 }
 
 // New returns a service that has activated no image.
-func New(c Config) *Service { return &Service{Config: c} }
+func New(c Config) *Service {
+	return &Service{Config: c, requests: volume.NewRequestIDs(c.Self, "images")}
+}

@@ -15,10 +15,10 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
-	"trinas/agent/image"
 	"trinas/replica"
 	"trinas/replica/disk"
 	"trinas/replica/volume"
@@ -194,18 +194,23 @@ type File struct {
 // because a wrong clock has set it.
 func (f File) Age() time.Duration { return time.Since(time.Unix(0, f.Mtime)).Abs() }
 
-// List returns the files in a directory, the oldest first. A missing directory has none.
+// List returns the files in a directory, the oldest first. A missing directory has none. Their number
+// has no limit of its own, because records that cannot be listed are never removed. The result is
+// smaller than those files' part of the volume's table.
 func (v Volume) List(ctx context.Context, dir string) (files []File, err error) {
 	attr, err := v.Find(ctx, dir)
 	if err != nil || attr.Type != volume.Directory {
 		return nil, err
 	}
-	entries, err := image.Entries(ctx, v.Node, v.ID, image.NewEntry(dir, attr), func(image.Entry) bool { return false })
-	for _, e := range entries {
-		files = append(files, File{path.Base(string(e.Path)), e.Attr})
+	err = v.files().ReadDir(ctx, attr, func(e *volume.DirEntry) error {
+		files = append(files, File{strings.Clone(e.Name), e.Attr})
+		return nil
+	})
+	if err = volume.IgnoreRefusal(err); err != nil { // a refusal: the directory has just been removed
+		return nil, err
 	}
 	slices.SortFunc(files, func(a, b File) int { return cmp.Compare(a.File, b.File) })
-	return files, err
+	return files, nil
 }
 
 // Remove removes a file, or a directory with its content. It is no error if there is none.

@@ -42,6 +42,7 @@ var adviceExceptions = map[string]string{
 	"link-fallback":           onlyShows,
 	"link-faulty":             onlyShows,
 	"log-slow":                onlyShows,
+	"mirror-near-limit":       "it needs over 1,600 guests: TestMirror_NearLimit lowers the limits, and follows its advice",
 	"no-majority":             onlyShows + "; TestSurvive runs the forced recovery for lost nodes",
 	"no-primary":              onlyShows,
 	"node-leaving":            onlyShows,

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"trinas/agent/control"
 	"trinas/agent/internal/store"
 	"trinas/replica"
 	"trinas/replica/text"
@@ -27,6 +28,9 @@ const (
 	// A takeover needs the rest for its clones.
 	tablePercent      = 70
 	finalTablePercent = 85
+
+	// nearLimitPercent of a mirror's maximum of guests or disks is a health problem.
+	nearLimitPercent = 80
 
 	neighboursEvery = 10 * time.Second
 )
@@ -98,12 +102,40 @@ func (t *transfer) checkSpace(ctx context.Context) error {
 func (t *transfer) checkDisks() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	disks := 0
-	for _, g := range t.guests {
-		disks += g.disks
-	}
-	if disks >= t.service.maxDisks && !t.final {
+	if disks := t.copiedDisks(); disks >= t.service.maxDisks && !t.final {
 		return fmt.Errorf("the mirror's copies have %d disks in all, which is the maximum: keep fewer (trinas mirror set --keep), or remove those of some guests", disks)
 	}
 	return nil
+}
+
+// copiedDisks counts the disks in all copies. It needs mu.
+func (p *puller) copiedDisks() (disks int) {
+	for _, g := range p.guests {
+		disks += g.disks
+	}
+	return disks
+}
+
+// limitProblems warns before the mirror has its maximum of guests or disks. Destroyed guests keep their
+// copies, so a mirror gets there over the years without having more guests at its source.
+func (p *puller) limitProblems() []replica.Problem {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s, name, guests, disks, removed := p.service, p.settings.Name, len(p.guests), p.copiedDisks(), 0
+	if guests*100 < s.maxGuests*nearLimitPercent && disks*100 < s.maxDisks*nearLimitPercent {
+		return nil
+	}
+	for _, g := range p.guests {
+		if p.stateOf(g) == control.GuestRemoved {
+			removed++
+		}
+	}
+	next := fmt.Sprintf("keep fewer copies with trinas mirror set %s --keep RULES, or divide the guests among several offers", name)
+	if removed > 0 {
+		next = fmt.Sprintf("the source has removed %d of them: see trinas mirror status, and delete their copies with trinas mirror remove %s --guest NUMBER", removed, name)
+	}
+	l := problems{object: replica.ProblemObject{Mirror: name}}
+	l.add("mirror-near-limit", fmt.Sprintf("mirror %s has %d of at most %d guests, and %d of at most %d disks in its copies: at either maximum, guests get no copies",
+		name, guests, s.maxGuests, disks, s.maxDisks), next)
+	return l.found
 }

@@ -208,8 +208,8 @@ func (p *puller) setOffered(offered []listedGuest) (known knownGuests, abandoned
 		g.Removed = true
 	}
 	for _, o := range offered {
-		if p.guests[o.Guest] == nil && len(p.guests) >= maxGuests {
-			err = fmt.Errorf("the mirror has %d guests, which is the maximum: delete the copies of removed ones with trinas mirror remove --guest", maxGuests)
+		if p.guests[o.Guest] == nil && len(p.guests) >= p.service.maxGuests {
+			err = fmt.Errorf("the mirror has %d guests, which is the maximum: delete the copies of removed ones with trinas mirror remove --guest", p.service.maxGuests)
 			continue
 		}
 		g := p.guest(o.Guest)

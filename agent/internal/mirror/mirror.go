@@ -8,6 +8,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"maps"
@@ -45,10 +46,11 @@ type Options struct {
 // Service implements control.Mirrorer on any data node. Run does the work.
 type Service struct {
 	Options
-	store    *store.Client
-	codec    *codec
-	started  time.Time
-	maxDisks int // maxCopiedDisks, except in tests
+	store   *store.Client
+	codec   *codec
+	started time.Time
+	// These are maxGuests and maxCopiedDisks, except in tests.
+	maxGuests, maxDisks int
 
 	changes *rate.Limiter
 	streams chan struct{} // one element for each stream that this node sends
@@ -63,7 +65,8 @@ type Service struct {
 
 // New returns the service of a node.
 func New(opt Options) *Service {
-	return &Service{Options: opt, store: store.NewClient(opt.Node, "mirror"), codec: newCodec(), started: time.Now(), maxDisks: maxCopiedDisks,
+	return &Service{Options: opt, store: store.NewClient(opt.Node, "mirror"), codec: newCodec(), started: time.Now(),
+		maxGuests: maxGuests, maxDisks: maxCopiedDisks,
 		changes: rate.NewLimiter(changesPerSecond, changesPerSecond), streams: make(chan struct{}, maxStreams),
 		pullers: map[string]*puller{}, removing: map[string]bool{}}
 }
@@ -123,10 +126,11 @@ func (s *Service) updatePullers(ctx context.Context, running *sync.WaitGroup) {
 	}
 }
 
+// currentPullers sorts them by their pairs' IDs.
 func (s *Service) currentPullers() []*puller {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Collect(maps.Values(s.pullers))
+	return slices.SortedFunc(maps.Values(s.pullers), func(a, b *puller) int { return cmp.Compare(a.id, b.id) })
 }
 
 // sleep reports whether the time has passed before ctx has ended.

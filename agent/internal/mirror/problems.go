@@ -21,6 +21,9 @@ func (s *Service) Problems() []replica.Problem {
 		l.addMirror(m)
 		all = append(all, l.found...)
 	}
+	for _, p := range s.currentPullers() {
+		all = append(all, p.limitProblems()...)
+	}
 	for _, o := range led.Offers {
 		l := problems{object: replica.ProblemObject{Volume: o.Volume, Mirror: o.ID}}
 		l.addOffer(o, s.Node.WallClock())

@@ -211,7 +211,8 @@ func deleteUselessHolds(ctx context.Context, v store.Volume) error {
 		holds, err = p.points(ctx, volume.HoldPrefix, "")
 		err = cmp.Or(err, p.deletePoints(ctx, slices.DeleteFunc(holds, func(h point) bool {
 			exists := slices.ContainsFunc(h.disks, func(d volume.NamedSnapshot) bool { return !d.Removed })
-			return exists && p.has(cluster.OfferPrefix) || time.Since(time.Unix(0, h.disks[0].Created)) < abandonedAfter
+			age := v.Node.WallClock().Sub(time.Unix(0, h.disks[0].Created)).Abs() // a wrong clock has set a time in the future
+			return exists && p.has(cluster.OfferPrefix) || age < abandonedAfter
 		})))
 	}
 	if errors.Is(err, replica.ErrNoVolume) {

@@ -52,7 +52,7 @@ APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount user-mode-linux qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-slow test-slow-real test-slow-virtual test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix plugin-test proxmox-test zfs-test points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale bench-model overwrites e2e deb reproduce apt-repo boot boot-previous boot-from-root copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-slow test-slow-real test-slow-virtual test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix years plugin-test proxmox-test zfs-test points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale bench-model overwrites e2e deb reproduce apt-repo boot boot-previous boot-from-root copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^##@ / {printf "%s%s:\n", headings++ ? "\n" : "", substr($$0, 5)} \
@@ -144,6 +144,7 @@ test-all: ## make test, and all slower tests
 	$(MAKE) -j 1 test test-agents points-test test-long rules deb race race-sim
 	$(MAKE) -j 1 test-long-sim SEEDS=10
 	$(MAKE) -j 1 sim-unseeded FIRST=1 SEEDS=12
+	$(MAKE) -j 1 years YEARS_PERCENT=1
 	$(MAKE) -j 1 mutants
 	$(MAKE) -j 1 shrink MUTANT=object-not-synced
 
@@ -220,6 +221,10 @@ race-sim: ## all short tests in virtual time, unseeded and with the race detecto
 
 damage-matrix: ## every kind of damage to every kind of file, in the order of steps that FIRST=x chooses
 	SEEDS=1 FIRST=$(FIRST) $(GO) test -count 1 -timeout 60m ./replica/sim -run TestDamageMatrix
+
+years: build/seeded ## the events of five years leave a cluster as small and quick as a young one (YEARS_PERCENT=1: a share of them)
+	YEARS_PERCENT=$(or $(YEARS_PERCENT),100) build/seeded sim -only 'TestYears_.*' -first $(or $(FIRST),1) -limit 120m -o build/years.log
+	@grep -o 'years: .*' build/years.log
 
 ##@ Benchmarks
 

@@ -51,6 +51,7 @@ type world struct {
 	*link
 	t           *testing.T
 	office, far *site
+	smallLogs   bool
 }
 
 type layout struct {
@@ -58,13 +59,19 @@ type layout struct {
 	officeNodes, farNodes int
 	bytesPerSecond        int
 	proxmox               bool
+	smallLogs             bool // see sim.SmallLog
 }
 
 // simulate runs a test in virtual time.
 func simulate(t *testing.T, l layout, test func(*world)) {
 	t.Parallel()
+	simulateAlone(t, l, test)
+}
+
+// simulateAlone is simulate while no other test runs.
+func simulateAlone(t *testing.T, l layout, test func(*world)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{link: newLink(25*time.Millisecond, l.bytesPerSecond), t: t}
+		w := &world{link: newLink(25*time.Millisecond, l.bytesPerSecond), t: t, smallLogs: l.smallLogs}
 		t.Cleanup(func() {
 			time.Sleep(dialLimit) // dials outlast their requests
 			w.reset()
@@ -83,6 +90,9 @@ func (w *world) newSite(name string, seed uint64, nodes int, proxmox bool) *site
 		machines++
 		s.options = append(s.options, o)
 		o.SegmentBytes, o.ReserveBytes = 4*mib, 16*mib
+		if w.smallLogs {
+			sim.SmallLog(o)
+		}
 		o.WallClock = func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) }
 		o.Answer = func(ctx context.Context, from, _ string, body []byte) ([]byte, error) {
 			s.mu.Lock()

@@ -37,10 +37,13 @@ type site struct {
 	stops    [3]func()
 }
 
-func newSite(t *testing.T, seed uint64, proxmox bool) *site {
+func newSite(t *testing.T, seed uint64, proxmox bool, adjust ...func(*replica.Options)) *site {
 	s := &site{t: t}
 	s.Cluster = sim.New(t, seed, 3, func(o *replica.Options) {
 		o.WallClock = func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) }
+		for _, change := range adjust {
+			change(o)
+		}
 	})
 	s.vol = s.Volume("vms")
 	s.must(s.Node(1).SetTrash(t.Context(), "vms", 3*day))

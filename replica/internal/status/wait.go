@@ -34,7 +34,8 @@ func ExplainWait(st *Status, id volume.ID, refused bool) (reason, next string) {
 	t, fullIDs := st.tally(v, 0), st.fullNodes(v)
 	full := st.namesOf(fullIDs)
 	switch primary := st.node(v.Primary); {
-	case refused && v.atQuota():
+	// A refusal is reported for a while, during which the quota may have been raised.
+	case refused && (v.atQuota() || v.QuotaBytes > 0 && v.FreeBytes < v.DiskFreeBytes):
 		return "the volume has reached its quota", v.nextQuota()
 	case refused:
 		return "the volume is full", nextFreeSpace

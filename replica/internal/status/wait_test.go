@@ -30,3 +30,23 @@ func TestExplainWait_FullNodes(t *testing.T) {
 		}
 	}
 }
+
+// Goal: refused writes are blamed on the quota if that is the nearer limit, also just after it was raised.
+func TestExplainWait_Refused(t *testing.T) {
+	const mib, quota, disk = 1 << 20, "the volume has reached its quota", "the volume is full"
+	for name, tt := range map[string]struct {
+		volume VolumeStatus
+		want   string
+	}{
+		"at the quota": {VolumeStatus{Full: true, QuotaBytes: 20 * mib, UsedBytes: 20 * mib, DiskFreeBytes: 900 * mib}, quota},
+		"quota raised": {VolumeStatus{QuotaBytes: 24 * mib, UsedBytes: 20 * mib, FreeBytes: 4 * mib, DiskFreeBytes: 900 * mib}, quota},
+		"disk full":    {VolumeStatus{Full: true, QuotaBytes: 900 * mib, UsedBytes: 20 * mib}, disk},
+		"disk freed":   {VolumeStatus{QuotaBytes: 900 * mib, UsedBytes: 20 * mib, FreeBytes: 4 * mib, DiskFreeBytes: 4 * mib}, disk},
+		"no quota":     {VolumeStatus{Full: true, UsedBytes: 20 * mib}, disk},
+	} {
+		tt.volume.ID = 1
+		if reason, _ := ExplainWait(&Status{Volumes: []VolumeStatus{tt.volume}}, 1, true); reason != tt.want {
+			t.Errorf("%s: %q, want %q", name, reason, tt.want)
+		}
+	}
+}

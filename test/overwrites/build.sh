@@ -10,13 +10,9 @@ work=$(mktemp -d "$(realpath "$dir").XXXXXX")
 trap 'rm -rf --one-file-system "$work"' EXIT
 trap 'exit 1' HUP INT TERM
 chmod 755 "$work"
-mkdir -p "$work/out" "$work/packages" "$work/initrd/bin" "$work/initrd/modules"
+mkdir -p "$work/initrd/bin" "$work/initrd/modules"
 
-mmdebstrap --quiet --variant=apt --include=postgresql,mount --skip=essential/unlink \
-    --customize-hook="sync-out /var/cache/apt/archives $work/packages" bookworm "$work/tree"
-# Without lazy initialisation, which would add the kernel's own writes to the workloads.
-mke2fs -q -t ext4 -E lazy_itable_init=0,lazy_journal_init=0 -d "$work/tree" "$work/out/root.raw" 4G
-mke2fs -q -t ext4 -d "$work/packages" "$work/out/packages.raw" 512M
+"$(dirname "$0")/../debian.sh" "$work/out" postgresql,mount
 
 cp "$(command -v busybox)" "$work/initrd/bin"
 cp "$(dirname "$0")/init.sh" "$work/initrd/init"

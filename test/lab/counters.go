@@ -46,22 +46,45 @@ func (n *Node) get(ctx context.Context, url string) ([]byte, error) {
 // Profile records where the agent spends processor time, in the format of pprof. It needs
 // Options.Profiles.
 func (n *Node) Profile(ctx context.Context, seconds int) ([]byte, error) {
-	return n.get(ctx, fmt.Sprintf("http://%s/debug/pprof/profile?seconds=%d", profileAddress, seconds))
+	return n.Pprof(ctx, fmt.Sprint("profile?seconds=", seconds))
+}
+
+// Pprof returns one of the agent's runtime profiles, such as "heap?gc=1". It needs Options.Profiles.
+func (n *Node) Pprof(ctx context.Context, profile string) ([]byte, error) {
+	return n.get(ctx, "http://"+profileAddress+"/debug/pprof/"+profile)
 }
 
 // Metric returns the value of the first series of one of the agent's Prometheus metrics.
 func (n *Node) Metric(ctx context.Context, name string) (float64, error) {
-	text, err := n.get(ctx, "http://"+metricsAddress+"/metrics")
+	page, err := n.Metrics(ctx)
 	if err != nil {
 		return 0, err
 	}
-	for line := range strings.Lines(string(text)) {
+	value, err := page.Value(name)
+	if err != nil {
+		return 0, fmt.Errorf("node %s: %w", n.Name, err)
+	}
+	return value, nil
+}
+
+// Metrics is an agent's page for Prometheus.
+type Metrics string
+
+// Metrics returns all of the agent's metrics at one moment.
+func (n *Node) Metrics(ctx context.Context) (Metrics, error) {
+	page, err := n.get(ctx, "http://"+metricsAddress+"/metrics")
+	return Metrics(page), err
+}
+
+// Value returns the value of a metric's first series.
+func (m Metrics) Value(name string) (float64, error) {
+	for line := range strings.Lines(string(m)) {
 		if strings.HasPrefix(line, name+"{") || strings.HasPrefix(line, name+" ") {
 			fields := strings.Fields(line)
 			return strconv.ParseFloat(fields[len(fields)-1], 64)
 		}
 	}
-	return 0, fmt.Errorf("node %s: %s: %w", n.Name, name, ErrNoMetric)
+	return 0, fmt.Errorf("%s: %w", name, ErrNoMetric)
 }
 
 // ReceivedBytes returns the kernel's count of the bytes that the node has received from the lab's

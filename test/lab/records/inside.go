@@ -41,19 +41,8 @@ func Inside() {
 }
 
 func work() error {
-	for kind, folder := range map[string]string{"devtmpfs": "/dev", "proc": "/proc"} {
-		if err := unix.Mount(kind, folder, kind, 0, ""); err != nil {
-			return fmt.Errorf("mount %s: %w", folder, err)
-		}
-	}
-	modules, err := filepath.Glob(vm.ModulesDir + "/*")
-	if err != nil {
+	if err := vm.SetUp(); err != nil {
 		return err
-	}
-	for _, path := range modules {
-		if err := load(path); err != nil {
-			return fmt.Errorf("%s: %w", path, err)
-		}
 	}
 	run, err := runNumber()
 	if err != nil {
@@ -95,18 +84,6 @@ func answerPings() {
 			_, err = port.WriteString("{\"return\": {}}\n")
 		}
 	}
-}
-
-func load(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	if err := unix.FinitModule(int(f.Fd()), "", 0); !errors.Is(err, unix.EEXIST) {
-		return err
-	}
-	return nil
 }
 
 // runNumber is what the kernel's command line says of this incarnation.

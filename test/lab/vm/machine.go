@@ -1,6 +1,7 @@
 package vm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,9 +15,11 @@ import (
 	"trinas/test/lab"
 )
 
-// memory is 128 MiB and two pages. Of a multiple of 64 pages QEMU before 9.0, without KVM, loses some of what is written during a live
+const defaultMemoryMiB = 128
+
+// memory adds two pages to a size. Of a multiple of 64 pages QEMU before 9.0, without KVM, loses some of what is written during a live
 // migration (mended by its commit 03bfc2188f).
-const memory = "131080K"
+func memory(mebibytes int) string { return fmt.Sprintf("%dK", mebibytes<<10+8) }
 
 // Options says how a machine is started.
 type Options struct {
@@ -26,6 +29,8 @@ type Options struct {
 	Args     string   // words for the kernel's command line, where the program finds them
 	Incoming string   // "tcp:ADDRESS:PORT": wait there for a machine that moves here; "": boot
 	QEMU     []string // more arguments of QEMU
+
+	MemoryMiB int // 0: 128
 }
 
 // Machine is one QEMU process.
@@ -53,7 +58,7 @@ func (i *Image) Start(ctx context.Context, host *lab.Host, opt Options) (*Machin
 		return nil, fmt.Errorf("machine %s: its serial line: %w", opt.Name, err)
 	}
 	args := []string{
-		"-M", "microvm,acpi=on,accel=tcg", "-cpu", "max", "-m", memory, "-nodefaults", "-no-user-config",
+		"-M", "microvm,acpi=on,accel=tcg", "-cpu", "max", "-m", memory(cmp.Or(opt.MemoryMiB, defaultMemoryMiB)), "-nodefaults", "-no-user-config",
 		"-display", "none", "-no-reboot", "-kernel", i.kernel, "-initrd", i.initrd,
 		// Of the kernel's log only a panic: the rest would come in between the program's lines.
 		"-append", fmt.Sprintf("console=ttyS0 loglevel=1 panic=-1 mitigations=off edd=off tsc_early_khz=%d %s", khz, opt.Args),

@@ -1,0 +1,37 @@
+#!/bin/sh
+# database.sh DISK MOUNTPOINT DIR: creates the database guest's cluster in DIR/postgres, with the
+# programs on the system disk DISK. That would take minutes in an emulated guest. build.sh runs this
+# script in namespaces of its own.
+set -eu
+
+root=$2
+mount -o loop,ro "$1" "$root"
+mount -t tmpfs tmpfs "$root/tmp"
+mount -t tmpfs tmpfs "$root/dev/shm"
+mount --bind "$3" "$root/mnt"
+chroot "$root" install -d -m 700 -o postgres -g postgres /mnt/postgres
+
+postgres() {
+    chroot --userspec=postgres:postgres "$root" env -i PATH=/usr/lib/postgresql/15/bin:/usr/bin:/bin \
+        PGDATA=/mnt/postgres PGHOST=/tmp PGCTLTIMEOUT=600 "$@" >/dev/null
+}
+
+postgres initdb --data-checksums --no-locale --no-sync --auth=trust
+# The buffers are smaller than the tables, and the checkpoints frequent, so that pages are written
+# and read again all the time.
+cat >>"$root/mnt/postgres/postgresql.conf" <<END
+listen_addresses = ''
+unix_socket_directories = '/tmp'
+max_connections = 10
+shared_buffers = 8MB
+min_wal_size = 32MB
+max_wal_size = 64MB
+checkpoint_timeout = 30s
+log_checkpoints = off
+restart_after_crash = off
+jit = off
+END
+postgres pg_ctl start -l /tmp/postgres.log
+postgres pgbench -i -q -s 2
+postgres psql -c 'create extension amcheck' -c 'create table ledger (id bigint primary key)'
+postgres pg_ctl stop

@@ -1,0 +1,149 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"trinas/test/lab"
+	"trinas/test/lab/vm"
+	"trinas/test/soak/inside"
+)
+
+const guestMemoryMiB = 256
+
+// guest is a Linux guest whose data disk is in the volume.
+type guest struct {
+	id   int
+	role string
+
+	node    *lab.Node
+	machine *vm.Machine // nil while it is off
+	read    int         // chunks of the machine's console
+	waits   *waitMeter
+	*transcript
+}
+
+func (g *guest) String() string { return fmt.Sprintf("guest %d (%s)", g.id, g.role) }
+
+func diskPath(guest, disk int) string {
+	return fmt.Sprintf("images/%d/vm-%[1]d-disk-%d.raw", guest, disk)
+}
+
+// follow reads what is new on a guest's console, and returns the guest's first failure.
+func (s *soak) follow(g *guest) error {
+	chunks := g.machine.Console.Chunks()
+	var output []byte
+	for _, c := range chunks[g.read:] {
+		output = append(output, c.Bytes...)
+	}
+	g.read = len(chunks)
+	g.add(output)
+	if g.err != nil {
+		return errors.Join(fmt.Errorf("%s on %s: %w", g, g.node.Name, g.err), s.logConsole(g, output))
+	}
+	return s.logConsole(g, output)
+}
+
+func (s *soak) logConsole(g *guest, output []byte) error {
+	if len(output) == 0 {
+		return nil
+	}
+	f, err := os.OpenFile(filepath.Join(s.out, fmt.Sprintf("guest-%d.log", g.id)), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(output)
+	return errors.Join(err, f.Close())
+}
+
+// startQEMU activates a guest's disk on a node, and starts QEMU there with the plugin's options for NBD.
+func (s *soak) startQEMU(ctx context.Context, g *guest, n *lab.Node, mode, incoming string) (*vm.Machine, error) {
+	if _, err := n.CLI(ctx, "image", "activate", volume, diskPath(g.id, 0)); err != nil {
+		return nil, err
+	}
+	s.machines++
+	return s.image.Start(ctx, n.Host, vm.Options{
+		Name: fmt.Sprint("qemu", s.machines), Dir: s.lab.Dir, MemoryMiB: guestMemoryMiB, Incoming: incoming,
+		Args: "role=" + g.role + " mode=" + mode,
+		QEMU: []string{
+			"-cpu", "Nehalem,+rdrand", // AVX is slow in emulation
+			"-drive", "if=none,id=system,format=raw,readonly=on,file=" + filepath.Join(s.disks, "root.raw"),
+			"-device", "virtio-blk-device,drive=system,serial=" + inside.SystemDisk,
+			"-blockdev", "driver=raw,node-name=data,discard=unmap,detect-zeroes=unmap,file.driver=nbd,file.reconnect-delay=4294967295," +
+				"file.server.type=unix,file.server.path=" + n.DiskSocket() + ",file.export=" + volume + "/" + diskPath(g.id, 0),
+			// An I/O error must reach the guest, where it fails the run.
+			"-device", "virtio-blk-device,drive=data,werror=report,rerror=report,id=" + dataDevice + ",serial=" + inside.DataDisk,
+		},
+	})
+}
+
+// boot starts a guest, which fails later unless its disk has what is expected.
+func (s *soak) boot(ctx context.Context, g *guest, n *lab.Node, mode string, expected ledger) error {
+	m, err := s.startQEMU(ctx, g, n, mode, "")
+	if err != nil {
+		return err
+	}
+	g.node, g.machine, g.read, g.transcript = n, m, 0, newTranscript(expected)
+	s.running = append(s.running, g)
+	g.waits, err = startWaitMeter(m)
+	return err
+}
+
+// powerOff cuts a guest's power. Its ledger is then final.
+func (s *soak) powerOff(g *guest) error {
+	err := s.noteWait(g)
+	g.machine.Kill()
+	err = errors.Join(err, s.follow(g))
+	g.machine = nil
+	s.running = slices.DeleteFunc(s.running, func(other *guest) bool { return other == g })
+	return err
+}
+
+func deactivate(ctx context.Context, g *guest, n *lab.Node) error {
+	_, err := n.CLI(ctx, "image", "deactivate", volume, diskPath(g.id, 0))
+	return err
+}
+
+// migrate moves a guest live. As in Proxmox, its disk is active on both nodes meanwhile.
+func (s *soak) migrate(ctx context.Context, g *guest, to *lab.Node) error {
+	from, uri := g.node, fmt.Sprintf("tcp:%s:%d", to.Addr, 20000+s.machines)
+	target, err := s.startQEMU(ctx, g, to, inside.Work, uri)
+	if err != nil {
+		return err
+	}
+	waits, err := startWaitMeter(target)
+	if err != nil {
+		return err
+	}
+	limited, cancel := context.WithTimeout(ctx, guestLimit)
+	defer cancel()
+	if _, err := g.machine.Migrate(limited, target, uri); err != nil {
+		return err
+	}
+	err = s.noteWait(g)
+	g.machine.Kill()
+	err = errors.Join(err, s.follow(g))
+	g.node, g.machine, g.read, g.waits = to, target, 0, waits
+	return errors.Join(err, deactivate(ctx, g, from))
+}
+
+// awaitProgress waits until both guests have booted, and have then advanced each of their counters.
+func (s *soak) awaitProgress(ctx context.Context) error {
+	before := map[*guest]ledger{}
+	return s.await(ctx, "the guests' progress", guestLimit, func(context.Context) (err error) {
+		for _, g := range s.guests {
+			if g.ready && before[g] == nil {
+				before[g] = maps.Clone(g.ledger)
+			}
+			if !g.ready || !g.ledger.exceeds(before[g]) {
+				err = fmt.Errorf("%s on %s is at [%s]", g, g.node.Name, g.ledger)
+			}
+		}
+		return err
+	})
+}

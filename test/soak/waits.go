@@ -1,0 +1,80 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"trinas/test/lab/vm"
+)
+
+// dataDevice is the ID of a guest's data disk in QEMU.
+const dataDevice = "data-disk"
+
+// waitMeter reads QEMU's histograms of a data disk's reads, writes and flushes. They have every request,
+// which a probe in a slow guest would not.
+type waitMeter struct {
+	machine *vm.Machine
+	counts  []uint64 // by bin, at the previous reading
+}
+
+// binEnd is the upper bound of a bin. The first 600 have 0.1 s each, and the others 10 s.
+func binEnd(bin int) time.Duration {
+	if bin < 600 {
+		return time.Duration(bin+1) * 100 * time.Millisecond
+	}
+	return time.Minute + time.Duration(bin-599)*10*time.Second
+}
+
+func startWaitMeter(m *vm.Machine) (*waitMeter, error) {
+	var boundaries []time.Duration
+	for bin := 0; binEnd(bin) <= guestLimit; bin++ {
+		boundaries = append(boundaries, binEnd(bin))
+	}
+	err := m.Do("block-latency-histogram-set", map[string]any{"id": dataDevice, "boundaries": boundaries}, nil)
+	return &waitMeter{machine: m, counts: make([]uint64, len(boundaries)+1)}, err
+}
+
+// longest returns the longest request that has ended since the previous call, rounded up.
+func (w *waitMeter) longest() (longest time.Duration, err error) {
+	type histogram struct{ Bins []uint64 }
+	var devices []struct {
+		Stats struct {
+			Read  histogram `json:"rd_latency_histogram"`
+			Write histogram `json:"wr_latency_histogram"`
+			Flush histogram `json:"flush_latency_histogram"`
+		}
+	}
+	if err := w.machine.Do("query-blockstats", nil, &devices); err != nil {
+		return 0, err
+	}
+	for _, d := range devices {
+		if len(d.Stats.Write.Bins) != len(w.counts) { // another disk
+			continue
+		}
+		for bin, before := range w.counts {
+			w.counts[bin] = d.Stats.Read.Bins[bin] + d.Stats.Write.Bins[bin] + d.Stats.Flush.Bins[bin]
+			if w.counts[bin] > before {
+				longest = binEnd(bin)
+			}
+		}
+		return longest, nil
+	}
+	return 0, fmt.Errorf("%s has no latency histogram", w.machine.Name)
+}
+
+// noteWait adds a guest's requests to longestWait. It must precede the end of the guest's QEMU.
+func (s *soak) noteWait(g *guest) error {
+	wait, err := g.waits.longest()
+	s.longestWait = max(s.longestWait, wait)
+	return err
+}
+
+// takeLongestWait raises into to the guests' longest I/O wait since the previous call.
+func (s *soak) takeLongestWait(into *time.Duration) (err error) {
+	for _, g := range s.guests {
+		err = errors.Join(err, s.noteWait(g))
+	}
+	*into, s.longestWait = max(*into, s.longestWait), 0
+	return err
+}

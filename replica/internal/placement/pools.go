@@ -10,6 +10,7 @@ import (
 	"trinas/replica/internal/pool"
 	"trinas/replica/internal/status"
 	"trinas/replica/text"
+	"trinas/replica/volume"
 )
 
 // This file answers what the nodes' pools can take, according to their last reports.
@@ -86,11 +87,11 @@ func (p *Planner) CheckPoolChange(ctx context.Context, volumeName, poolName stri
 // might delete their trash and restore points (expiry.LowSpacePercent).
 const keepFreePercent = 15
 
-// spaceForMove returns the free space that a pool needs to take a replica of that size. An empty
-// replica takes nothing from the other volumes, so it may go wherever a new volume may.
+// spaceForMove returns the free space that a pool needs to take a replica of that size. If nothing
+// is left to copy, the move takes nothing from the other volumes, and the pool only must not be full.
 func spaceForMove(ps status.PoolStatus, bytes uint64) uint64 {
 	if bytes == 0 {
-		return 0
+		return volume.MaxIOBytes
 	}
 	return bytes + ps.TotalBytes/100*keepFreePercent
 }

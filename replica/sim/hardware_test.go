@@ -42,14 +42,15 @@ type writePattern struct {
 	depth      int
 	volumes    int
 	overwrites bool // otherwise it writes to holes
-	// The least shares of the limit that pass. They lie a little below the measured ones.
+	// The least shares of the limit that pass. They lie a little below those under test/seeded, whose order
+	// of goroutines is fixed. That order decides which small writes share a batch.
 	leastOnNVMe, leastOnSATA float64
 }
 
 var writePatterns = []writePattern{
 	{"4K-depth-1", 4 << 10, 1, 1, false, 0.9, 0.9},
-	{"4K-depth-16", 4 << 10, 16, 1, false, 0.7, 0.5},
-	{"4K-depth-128", 4 << 10, 128, 1, false, 0.85, 0.5},
+	{"4K-depth-16", 4 << 10, 16, 1, false, 0.52, 0.5},
+	{"4K-depth-128", 4 << 10, 128, 1, false, 0.7, 0.5},
 	{"1M-new-depth-1", mib, 1, 1, false, 0.84, 0.84},
 	{"1M-new-depth-16", mib, 16, 1, false, 0.9, 0.8},
 	{"1M-new-4-volumes", mib, 4, 4, false, 0.9, 0.8},

@@ -38,7 +38,7 @@ has in common with its ORIGIN or its clones, and counts once in the volume. "tri
 With --wear it lists the disks of all nodes instead. GUEST WRITES is the data written to the node's
 replicas on a disk, or to all its replicas if the disk holds the log. DISK WRITES is the kernel's
 count for the whole disk, so it includes the file system's journal and all other users of the disk.
-It is unknown on ZFS. Both cover PERIOD, which begins anew when the node's agent starts. PER DAY is
+It is unknown on ZFS. Both cover PERIOD, which starts over when the node's agent starts. PER DAY is
 the average of DISK WRITES, and appears after one hour.`,
 		Example: `  trinas df
   trinas df --summary

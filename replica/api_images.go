@@ -32,7 +32,7 @@ func (n *Node) Claim(ctx context.Context, volumeName, path string) (already bool
 
 // TakeOver is like Claim, but also fences the nodes in from, even if they are reachable. The caller
 // must know that nothing uses the image on those nodes. A primary of an older version leaves them
-// as writers.
+// as writers. TakeOver is for commands that start no guest, so it also works on an Unfit node.
 func (n *Node) TakeOver(ctx context.Context, volumeName, path string, from []string) (already bool, err error) {
 	return n.images.TakeOver(ctx, volumeName, path, from)
 }

@@ -138,7 +138,7 @@ func TestDisks(t *testing.T) {
 	has(run("nbdinfo", uri), "is_read_only: true", "export-size: 67108864")
 	out, _ := exec.CommandContext(ctx, "nbdinfo", "nbd+unix:///v/none?socket="+disk.Socket).CombinedOutput()
 	has(string(out), "No such file or directory for export")
-	u.must(n1.control.Activate(ctx, "v", "disk", 0))
+	u.must(n1.Activate(ctx, "v", "disk"))
 	has(run("nbdinfo", uri), "is_read_only: false", "can_multi_conn: true", "block_size_minimum: 512", "block_size_maximum: 1048576")
 	has(run("nbdinfo", "--list", "nbd+unix:///?socket="+disk.Socket), `export="v/disk"`)
 

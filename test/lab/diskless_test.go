@@ -53,7 +53,7 @@ func newDiskFault(t *testing.T) *diskFault {
 	file := f.n1.File("v", "disk", true)
 	defer file.Close()
 	f.must(file.Write(f.ctx, []byte{1}, diskBytes-1))
-	f.says(f.n1, 0, "", "image", "activate", "v", "disk")
+	f.must(f.n1.Activate(f.ctx, "v", "disk"))
 	disk, err := f.n1.control.Disk(f.ctx, "v", "disk")
 	f.must(err)
 	f.qemu = openDisk(f.ctx, t, disk)

@@ -357,6 +357,15 @@ func (n *Node) Await(ctx context.Context, what string, holds func(context.Contex
 	}
 }
 
+// Activate activates an image on the node. It tries again until ctx ends, because one stall of a busy
+// test machine's disk makes a node unfit for half a minute.
+func (n *Node) Activate(ctx context.Context, volume, path string) error {
+	return n.Await(ctx, "the activation of "+path, func(ctx context.Context) (bool, error) {
+		err := n.control.Activate(ctx, volume, path, 0)
+		return err == nil, err
+	})
+}
+
 // Status asks the agent over its control socket.
 func (n *Node) Status(ctx context.Context) (control.Status, error) { return n.control.Status(ctx) }
 

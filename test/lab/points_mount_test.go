@@ -231,7 +231,7 @@ func (u *pointsPlay) shows(want map[string]string) {
 }
 
 func (u *pointsPlay) qemuWrite(path string) {
-	u.must(u.office.control.Activate(u.ctx, ProxmoxStorage, path, 0))
+	u.must(u.office.Activate(u.ctx, ProxmoxStorage, path))
 	at, err := u.office.control.Disk(u.ctx, ProxmoxStorage, path)
 	u.must(err)
 	u.must(exec.CommandContext(u.ctx, "qemu-io", "-f", "raw", "-c", "write -P 7 0 64M", diskURI(at)).Run())

@@ -35,7 +35,7 @@ func TestFrozenAgent(t *testing.T) {
 	guest := n3.File("v", u.nextFile(), true)
 	defer guest.Close()
 	u.must(guest.Write(ctx, u.content(7), 0))
-	u.must(n3.control.Activate(ctx, "v", "file0", 0))
+	u.must(n3.Activate(ctx, "v", "file0"))
 
 	dial := func(n *Node) (c *nfs3.Client, root []byte) {
 		c, err := host.Dial(ctx, n.Addr+":2049")
@@ -150,7 +150,7 @@ func TestSurvive_UnderGuest(t *testing.T) {
 	f := n1.File("v", "disk", true)
 	defer f.Close()
 	u.must(f.Write(ctx, []byte{1}, diskBytes-1))
-	u.must(n2.control.Activate(ctx, "v", "disk", 0))
+	u.must(n2.Activate(ctx, "v", "disk"))
 	disk, err := n2.control.Disk(ctx, "v", "disk")
 	u.must(err)
 	guest := openDisk(ctx, t, disk)

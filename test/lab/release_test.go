@@ -268,7 +268,7 @@ func record(t *testing.T, name, binary string) {
 	}
 	if disks {
 		file(root, guestDisk, 1<<20)
-		u.must(l.Nodes[0].control.Activate(ctx, "v", guestDisk, 0))
+		u.must(l.Nodes[0].Activate(ctx, "v", guestDisk))
 		guest("write -P 7 0 1M", "discard 64k 128k")
 	}
 	if strings.Contains(name, "-incremental") { // a block map that is created in one record, and changed in the next

@@ -33,7 +33,7 @@ func usePlay(t *testing.T, size int64) (*play, control.Disk) {
 	defer f.Close()
 	u.must(f.Write(u.ctx, []byte{0}, size-1))
 	u.must(n.control.CloneImage(u.ctx, "v", "seed", "", usedImage))
-	u.must(n.control.Activate(u.ctx, "v", usedImage, 0))
+	u.must(n.Activate(u.ctx, "v", usedImage))
 	disk, err := n.control.Disk(u.ctx, "v", usedImage)
 	u.must(err)
 	return u, disk
@@ -100,7 +100,7 @@ func TestImageInUse(t *testing.T) {
 	if grown := u.entries() - before; grown >= 10 {
 		t.Errorf("10 connections have added %d entries to the log", grown)
 	}
-	u.must(n1.control.Activate(u.ctx, "v", usedImage, 0))
+	u.must(n1.Activate(u.ctx, "v", usedImage))
 	u.says(n2, 1, "trinas image deactivate", "image", "rollback", "v", "s", usedImage, "--yes")
 	for _, n := range u.lab.Nodes {
 		if log, err := os.ReadFile(n.LogFile()); err != nil || bytes.Contains(log, []byte("image-fenced")) {

@@ -108,7 +108,7 @@ func (s *Service) removeTemp(ctx context.Context, vol volume.ID, volumeName stri
 	case len(state.Writers) == 0:
 	case strings.HasPrefix(t.name, forBench):
 		if !here { // its node has left the cluster
-			_, err = s.node.Claim(ctx, volumeName, t.path())
+			_, err = s.node.TakeOver(ctx, volumeName, t.path(), nil)
 		}
 		if err == nil {
 			err = s.node.Deactivate(ctx, volumeName, t.path())
@@ -228,7 +228,7 @@ func (s *Service) WithScratch(ctx context.Context, v replica.Service, sizeBytes 
 	}
 	defer s.releaseTemp(ctx, v, t)
 	if _, err = s.createTemp(setUp, v.ID, t, 0o600, sizeBytes); err == nil {
-		_, err = s.node.Claim(setUp, v.Volume, t.path())
+		_, err = s.node.TakeOver(setUp, v.Volume, t.path(), nil)
 	}
 	if err != nil {
 		return fail(err)

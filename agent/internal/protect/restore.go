@@ -272,7 +272,7 @@ func (r *restoration) replace(ctx context.Context, st step) error {
 	op := volume.Op{Kind: volume.Rename, File: from.File, Gen: from.Gen, Name: path.Base(st.temp), File2: to.File, Gen2: to.Gen, Name2: path.Base(st.to)}
 	res, err := r.Do(ctx, op)
 	if res.Err == volume.EFENCED && r.checkStopped(ctx) == nil {
-		if _, err = r.node.Claim(ctx, r.Name, st.to); err == nil {
+		if _, err = r.node.TakeOver(ctx, r.Name, st.to, nil); err == nil {
 			err = r.node.Deactivate(ctx, r.Name, st.to)
 		}
 		if err == nil {

@@ -30,10 +30,13 @@ type Image struct {
 // Claim activates an image, and reports whether it was already active on this node. See
 // replica.Node.Claim.
 func (im *Service) Claim(ctx context.Context, volumeName, path string) (already bool, err error) {
+	if why := im.UnfitFor(volumeName); why != "" && !im.hasActive(ctx, volumeName, path) {
+		return false, fmt.Errorf("image %s: %w: %s", path, ErrUnfit, why)
+	}
 	return im.claim(ctx, volumeName, path, nil)
 }
 
-// TakeOver is like Claim, but also fences the nodes in from, even if they are reachable. See
+// TakeOver activates an image for a command that starts no guest, and fences the nodes in from. See
 // replica.Node.TakeOver.
 func (im *Service) TakeOver(ctx context.Context, volumeName, path string, from []string) (already bool, err error) {
 	keep := []uint16{uint16(im.Self)}
@@ -47,9 +50,6 @@ func (im *Service) TakeOver(ctx context.Context, volumeName, path string, from [
 
 // claim activates an image. If keep is not nil, only the nodes in keep may remain writers.
 func (im *Service) claim(ctx context.Context, volumeName, path string, keep []uint16) (already bool, err error) {
-	if why := im.UnfitFor(volumeName); why != "" && !im.hasActive(ctx, volumeName, path) {
-		return false, fmt.Errorf("image %s: %w: %s", path, ErrUnfit, why)
-	}
 	err = im.UnlessCutOff(ctx, volumeName, func(ctx context.Context) (err error) {
 		already, err = im.changeImage(ctx, volume.Op{Kind: volume.Activate, Nodes: keep}, volumeName, path)
 		return err

@@ -110,7 +110,7 @@ func (im *Service) claimAll(ctx context.Context, volumeName string, files []volu
 		if s, err := im.State(ctx, volumeName, f.Path); err == nil && !s.Stale && len(s.Writers) == 0 && !slices.Contains(s.Barred, im.Name) {
 			continue
 		}
-		already, err := im.Claim(ctx, volumeName, f.Path)
+		already, err := im.claim(ctx, volumeName, f.Path, nil)
 		if err == nil && already && !idle {
 			err = fmt.Errorf("image %s: %w on this node, %s: stop its guest first, or run trinas image deactivate if it has none", f.Path, ErrImageInUse, im.Name)
 		}

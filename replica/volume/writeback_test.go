@@ -140,3 +140,36 @@ func TestWriteBack_Scattered(t *testing.T) {
 		t.Errorf("%d blocks were queued at once", most)
 	}
 }
+
+// Goal: a disk that is taken for slower than it is gets measured again, although its write-back keeps pausing.
+// Large writes leave such an estimate on an SSD. If it stayed, small writes would be written back almost at once.
+func TestWriteBack_CorrectsEstimate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		mem := disk.NewMem(1)
+		r := newRig(t, mem.FS())
+		f := r.must(in(rootDir, Create, "f"))
+		const perBlock = 50 * time.Microsecond
+		mem.OnOp(func(op, _ string, _, _ int64) error {
+			if op == "await writeback" {
+				time.Sleep(perBlock)
+			}
+			return nil
+		})
+		r.v.AssumeWriteTime(4 * time.Millisecond)
+		ctx, cancel := context.WithCancel(t.Context())
+		var background sync.WaitGroup
+		defer background.Wait()
+		defer cancel()
+		background.Go(func() {
+			for r.v.WriteBack(ctx, 10*time.Second) == nil && ctx.Err() == nil {
+			}
+		})
+		for i := range uint64(4000) {
+			r.must(on(f, Write).data(i*ExtentBytes, []byte(strings.Repeat("x", disk.BlockBytes))))
+			time.Sleep(time.Millisecond)
+		}
+		if _, perWrite := r.v.WritebackBacklog(); perWrite > 2*perBlock || r.v.DirtyBytes() < 1000*disk.BlockBytes {
+			t.Errorf("a write is believed to take %v, and %d blocks are dirty", perWrite, r.v.DirtyBytes()/disk.BlockBytes)
+		}
+	})
+}

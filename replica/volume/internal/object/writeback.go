@@ -47,10 +47,7 @@ func (s *Store) WriteBack(ctx context.Context, over time.Duration) error {
 	_, _, bytes := s.Stats()
 	begun, steps := time.Now(), max(min(len(extents), int(bytes/writebackStepBytes), int(over/writebackStep)), 1)
 	for step := 1; step <= steps; step++ {
-		if s.awaitStep(ctx, begun.Add(over*time.Duration(step)/time.Duration(steps))) {
-			w.resumed = time.Now()
-		}
-		if err := ctx.Err(); err != nil {
+		if err := w.awaitStep(ctx, begun.Add(over*time.Duration(step)/time.Duration(steps))); err != nil {
 			return err
 		}
 		if err := w.write(ctx, extents[len(extents)*(step-1)/steps:len(extents)*step/steps]); err != nil {
@@ -61,25 +58,27 @@ func (s *Store) WriteBack(ctx context.Context, over time.Duration) error {
 	return nil
 }
 
-// awaitStep returns at the time due, once too much is dirty, or when ctx ends. It reports whether it
-// has waited.
-func (s *Store) awaitStep(ctx context.Context, due time.Time) (waited bool) {
-	left := time.Until(due)
-	for timer := time.After(left); left > 0 && ctx.Err() == nil; waited = true {
+// awaitStep returns at the time due, or once too much is dirty. Before it pauses, it waits for the
+// write-back in flight. That could not be timed afterwards, and a disk whose speed is underestimated
+// would then never be measured again.
+func (w *window) awaitStep(ctx context.Context, due time.Time) error {
+	s, left := w.objects, time.Until(due)
+	for timer := time.After(left); left > 0 && ctx.Err() == nil; {
 		s.mu.Lock()
 		hurry := s.isTooDirty()
 		s.mu.Unlock()
 		if hurry {
 			break
 		}
+		w.finish()
 		select {
 		case <-timer:
-			return true
+			return nil
 		case <-s.tooDirty:
 		case <-ctx.Done():
 		}
 	}
-	return waited
+	return ctx.Err()
 }
 
 // drain writes an object back until a sync has little to do, unless guests keep making it dirty.
@@ -137,7 +136,6 @@ type window struct {
 	objects *Store
 	started []writebackRange // the oldest first
 	cost    int64
-	resumed time.Time // the end of the last pause
 
 	doublings int // of its usual size
 }
@@ -196,11 +194,10 @@ func (w *window) write(ctx context.Context, extents []extentOf) error {
 	return nil
 }
 
-// awaitOldest waits for the oldest write-back. One that began before a pause says nothing about the
-// disk's speed, because it may have ended at any time since.
+// awaitOldest waits for the oldest write-back, and measures the disk by it.
 func (w *window) awaitOldest() {
 	r := w.started[0]
-	if w.objects.awaitWriteback(r) && !r.began.Before(w.resumed) {
+	if w.objects.awaitWriteback(r) {
 		w.objects.noteWrittenBack(r.work, r.began)
 	}
 	w.cost, w.started = w.cost-r.cost, w.started[1:]

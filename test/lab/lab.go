@@ -357,13 +357,18 @@ func (n *Node) Await(ctx context.Context, what string, holds func(context.Contex
 	}
 }
 
-// Activate activates an image on the node. It tries again until ctx ends, because one stall of a busy
-// test machine's disk makes a node unfit for half a minute.
+// Activate activates an image on the node. It first waits while the node is unfit, which one stall of a
+// busy test machine's disk causes for half a minute.
 func (n *Node) Activate(ctx context.Context, volume, path string) error {
-	return n.Await(ctx, "the activation of "+path, func(ctx context.Context) (bool, error) {
-		err := n.control.Activate(ctx, volume, path, 0)
-		return err == nil, err
+	err := n.Await(ctx, "the end of the state Unfit", func(ctx context.Context) (bool, error) {
+		st, err := n.Status(ctx)
+		unfit := func(s replica.NodeStatus) bool { return s.Name == n.Name && s.Health == replica.Unfit }
+		return err == nil && !slices.ContainsFunc(st.Nodes, unfit), err
 	})
+	if err != nil {
+		return err
+	}
+	return n.control.Activate(ctx, volume, path, 0)
 }
 
 // Status asks the agent over its control socket.

@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -121,6 +122,9 @@ func (f *diskFault) finish() {
 	f.t.Logf("the NFS client has paused for %s", f.nfs.Longest().Round(100*time.Millisecond))
 	if f.n1.PID() != f.pid || !f.n1.Running() {
 		f.t.Error("the agent has exited")
+	}
+	if log, err := os.ReadFile(f.n1.LogFile()); err != nil || bytes.Contains(log, eventField("requests-dropped")) {
+		f.t.Errorf("the agent reports overdue requests, or its log is unreadable: %v", err)
 	}
 	f.must(f.lab.SetPrimary(f.ctx, "v", f.n1))
 	f.stopNodes(f.n2)

@@ -82,7 +82,7 @@ func (d *daemon) stopNBD(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	if err := disks.Shutdown(ctx); err != nil {
+	if err := disks.Shutdown(ctx); isOverdue(err) {
 		d.log.Warn("requests in flight were dropped: QEMU sends them again", "event", "requests-dropped", "cause", err)
 	}
 }

@@ -97,7 +97,7 @@ func (d *daemon) stopNFS(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	d.setServing(nil)
-	if err := d.gateway.Shutdown(ctx); err != nil {
+	if err := d.gateway.Shutdown(ctx); isOverdue(err) {
 		d.log.Warn("requests in flight were dropped: their clients send them again", "event", "requests-dropped", "cause", err)
 	}
 	return nil

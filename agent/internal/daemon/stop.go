@@ -80,6 +80,10 @@ func (d *daemon) makeWay() {
 		func(context.Context) { d.dropNode() })
 }
 
+// isOverdue reports whether a server's shutdown has waited in vain for its requests. abandon and makeWay
+// do not wait, so their shutdowns fail with context.Canceled even if no request is in flight.
+func isOverdue(shutdown error) bool { return errors.Is(shutdown, context.DeadlineExceeded) }
+
 // dropNode abandons the node, and then closes it and releases the data directory. That blocks while the
 // disk hangs.
 func (d *daemon) dropNode() {

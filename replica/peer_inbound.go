@@ -54,11 +54,18 @@ func (n *Node) PeerUp(node uint64) {
 
 // PeerDown ends the handshake with a node that has become unreachable, and notifies every group
 // (transport.Handler). refused means that the node's process is probably gone.
-func (n *Node) PeerDown(node uint64, refused bool) {
+func (n *Node) PeerDown(node uint64, refused bool) { n.PeerLost(node, refused, nil) }
+
+var _ transport.LossHandler = (*Node)(nil)
+
+// PeerLost is PeerDown, with a cause for the journal (transport.LossHandler). cause may be nil.
+func (n *Node) PeerLost(node uint64, refused bool, cause error) {
 	n.incarnations.PeerDown(node)
 	log := n.log
 	if refused {
 		log = log.With("reason", "its port is closed, so its agent has probably stopped")
+	} else if cause != nil {
+		log = log.With("reason", cause)
 	}
 	log.Warn("connection lost", "event", "peer-down", "peer", n.cluster.NodeName(node), "refused", refused)
 	for _, g := range n.replicas.List() {

@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -145,7 +146,11 @@ func (p *peer) notifyDown(refused bool, cause error) {
 	if p.notifiedUp && p.t.ctx.Err() == nil {
 		p.notifiedUp = false
 		p.log.Debug("node lost", "address", p.addressList.current(), "refused", refused, "err", cause)
-		p.t.opt.Handler.PeerDown(p.id, refused)
+		if h, ok := p.t.opt.Handler.(LossHandler); ok {
+			h.PeerLost(p.id, refused, cause)
+		} else {
+			p.t.opt.Handler.PeerDown(p.id, refused)
+		}
 	}
 }
 
@@ -175,7 +180,7 @@ func (l *link) run() {
 		p.log.Debug("connection lost", "address", p.addressList.current(), "lane", l.lane.String(), "err", err)
 		refused := false
 		c, refused = l.redial(time.Since(began))
-		p.notifyDown(refused, err)
+		p.notifyDown(refused, fmt.Errorf("%s lane: %w", l.lane, err))
 		if l.quick > quickRedials {
 			l.wait(nil)
 		}

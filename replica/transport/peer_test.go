@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"strings"
@@ -180,4 +181,27 @@ func TestRegister_WaitsForOld(t *testing.T) {
 			t.Error("the new connection is not registered")
 		}
 	})
+}
+
+// lossRecorder is a recorder that implements LossHandler.
+type lossRecorder struct{ *recorder }
+
+func (r lossRecorder) PeerLost(node NodeID, refused bool, cause error) {
+	r.note(func() { r.events = append(r.events, fmt.Sprintf("lost %d, refused %t: %v", node, refused, cause)) })
+}
+
+// Goal: a LossHandler learns which lane was lost and why, and gets no PeerDown. Method: real connections.
+func TestLossHandler(t *testing.T) {
+	ca := newAuthority(t, 1)
+	one := startNode(t, ca.identity(1), func(o *Options) { o.Handler = lossRecorder{o.Handler.(*recorder)} })
+	two := startNode(t, ca.identity(2))
+	one.SetPeers(map[NodeID]string{2: two.addr()})
+	two.SetPeers(map[NodeID]string{1: one.addr()})
+	one.seen.awaitEvents(t, "up 2")
+
+	one.mu.Lock()
+	bulk := one.peers[2].links[bulkLane-1].conn.Load()
+	one.mu.Unlock()
+	bulk.fail(syscall.ETIMEDOUT)
+	one.seen.awaitEvents(t, "up 2", "lost 2, refused false: bulk lane: connection timed out", "up 2")
 }

@@ -75,6 +75,12 @@ type Handler interface {
 	Twice(node NodeID, older, younger string)
 }
 
+// LossHandler is an optional extension of Handler, which learns why a connection was lost.
+type LossHandler interface {
+	// PeerLost is called instead of PeerDown. cause is the first error of the lost connection.
+	PeerLost(node NodeID, refused bool, cause error)
+}
+
 // RemovalHandler is an optional extension of Handler, which lets a node learn that it was removed
 // from the cluster.
 type RemovalHandler interface {

@@ -10,7 +10,6 @@ import (
 	"trinas/replica/internal/call"
 	"trinas/replica/internal/remote"
 	"trinas/replica/internal/verify"
-	"trinas/replica/volume"
 )
 
 // Call handles a call from another node (transport.Handler).
@@ -64,7 +63,7 @@ func (n *Node) AnswerBytes(req []byte) int {
 	const usual = 1 << 10
 	switch {
 	case verify.AsksForExtent(req):
-		return volume.ExtentBytes
+		return verify.ExtentReplyBytes
 	case len(req) > 0 && req[0] == call.Probe:
 		return usual + len(req)
 	}

@@ -2,7 +2,9 @@ package sim
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
+	"hash/crc32"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -177,6 +179,41 @@ func TestCluster_MoveRepairs(t *testing.T) {
 			if !bytes.Equal(c.stored(node, vol, f, 1<<20, 65536), pattern(16)) {
 				t.Errorf("node %d has damaged bytes", node)
 			}
+		}
+	})
+}
+
+// Goal: a primary never repairs a block with an older version that has the same checksum. Method: the
+// block ends with its own CRC-32C, like PostgreSQL's pg_control. The replica that is asked first has a
+// slow log, and has not applied the last write.
+func TestCluster_ReadRepairSkipsOlderVersion(t *testing.T) {
+	t.Parallel()
+	version := func(n int) []byte {
+		text := fmt.Appendf(nil, "checkpoint %08d", n)
+		block := binary.LittleEndian.AppendUint32(text, crc32.Checksum(text, crc32.MakeTable(crc32.Castagnoli)))
+		return append(block, make([]byte, blockBytes-len(block))...)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 96, 3, summed)
+		vol := c.Volume("v")
+		c.Transfer(vol, 1)
+		f := c.create(vol, "f")
+		write := func(n int) {
+			if res, err := c.Do(1, vol, writeOp(f, 0, version(n)), time.Second); err != nil || res.Err != volume.OK {
+				t.Fatal(err, res.Err)
+			}
+		}
+		write(1)
+		time.Sleep(3 * time.Second)
+		c.slowDisk(2, time.Second)
+		write(2)
+		time.Sleep(100 * time.Millisecond)
+		if !bytes.Equal(c.stored(2, vol, f, 0, blockBytes), version(1)) {
+			t.Fatal("node 2 does not lag")
+		}
+		c.damage(1, vol, f, 0, "!")
+		if res, err := c.Do(1, vol, readOp(f, 0, blockBytes), 5*time.Second); err != nil || !bytes.Equal(res.Data, version(2)) {
+			t.Errorf("the read returns %.19q: %v, errno %d", res.Data, err, res.Err)
 		}
 	})
 }

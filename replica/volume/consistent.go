@@ -27,11 +27,12 @@ import (
 //	Prepare, GCSteps                  ErrUnsettled
 //	reads of primary and secondaries  wait, or go to the primary (replica/group, tryBeginObjectRead)
 //	verification                      its digest is Unsettled, and is not compared
-//	RepairBlock, Confirm              change nothing
+//	RepairFrom, Confirm               change nothing
 //	Plan                              nothing is written indirectly
 //	readForPeer, for a resync         answers, and passes on which blocks fail: the target is not
 //	                                  consistent until it has applied all that these objects hold
-//	ReadExtent, for a repair          answers: the bytes count only if they match a digest or checksum
+//	ReadExtent, for a repair          answers: the bytes count only if they match a digest, or a
+//	                                  checksum and an index (ReadExtentAsOf)
 //	ResolveEntry                      answers only bytes that match the checksums in the indirect entry
 
 // unknownIndex is consistency.from while no index is known to cover the objects.

@@ -3,6 +3,7 @@ package volume
 import (
 	"errors"
 	"fmt"
+	"math"
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
@@ -18,21 +19,44 @@ func isBad(err error) bool {
 	return bad
 }
 
-// RepairBlock brings an extent, as another replica has it, into the blocks of this one whose checksums are wrong: those blocks
-// that have the right ones, so that it does not matter how new the other's are. left is how many blocks are damaged still.
-// The repair is durable on return, unless the disk is full. An error other than ErrUnsettled is final: this replica is broken.
+// RepairBlock is RepairFrom for an extent that the caller knows to be current.
 func (v *Volume) RepairBlock(id FileID, off uint64, extent []byte) (left int, err error) {
-	err = v.withExtent(ExtentAt{id, off}, func(e *checkedExtent) (err error) {
-		left, err = v.repairByChecksum(id, e, extent)
+	return v.RepairFrom(ExtentAt{id, off}, extent, math.MaxUint64)
+}
+
+// RepairFrom replaces the failing blocks of an extent with those of another replica's copy that match
+// their checksums. The copy has all changes up to index (ReadExtentAsOf). It is not used if the extent
+// has changed since, because an older version of a block can have the same checksum.
+//
+// left is how many blocks are still damaged. The repair is durable on return, unless the disk is full.
+// An error other than ErrUnsettled is final: this replica is broken.
+func (v *Volume) RepairFrom(at ExtentAt, other []byte, index uint64) (left int, err error) {
+	err = v.withExtent(at, func(e *checkedExtent) (err error) {
+		if e.Changed > index {
+			other = nil
+		}
+		left, err = v.repairByChecksum(at.ID, e, other)
 		return err
 	})
 	if err != nil {
 		return 0, err
 	}
-	if err := v.objects.SyncRepair(id); err != nil {
+	if err := v.objects.SyncRepair(at.ID); err != nil {
 		return 0, v.fail(err)
 	}
 	return left, nil
+}
+
+// ReadExtentAsOf is ReadExtent for another replica's RepairFrom. The bytes have all changes up to index,
+// which is 0 if a resync has yet to fetch them.
+func (v *Volume) ReadExtentAsOf(at ExtentAt) (data []byte, index uint64, err error) {
+	v.mu.RLock()
+	if !v.missing.has(at.ID, uint32(min(at.Offset/ExtentBytes, extent.MaxCount))) {
+		index = v.applied
+	}
+	v.mu.RUnlock()
+	data, err = v.ReadExtent(at.ID, at.Offset)
+	return data, index, err
 }
 
 func (v *Volume) repairByChecksum(id ObjectID, e *checkedExtent, other []byte) (left int, err error) {

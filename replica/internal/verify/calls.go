@@ -27,6 +27,7 @@ const (
 	callConfirm = 6 // file 8, offset 8, index 8 -> confirmed 1; see volume.Confirm
 	callRepair  = 7 // file 8, offset 8, node 8 -> next offset 8, repaired 1; see askRepair
 	callPartly  = 8 // file 8, offset 8, index 8, rewrite 1, unknown 32, the extent -> settled 1; see volume.RepairPartly
+	callAsOf    = 9 // file 8, offset 8 -> the extent, index 8; see volume.ReadExtentAsOf
 )
 
 const callHeadBytes = group.CallHeadBytes + 1
@@ -61,6 +62,9 @@ func (vf *Verifier) Answer(ctx context.Context, req, reply []byte) ([]byte, erro
 	case what == callBytes && len(body) == 16:
 		b, err := g.Volume.ReadExtent(volume.FileID(word(body)), word(body[8:]))
 		return append(reply, b...), err
+	case what == callAsOf && len(body) == 16:
+		b, index, err := g.Volume.ReadExtentAsOf(volume.ExtentAt{ID: volume.FileID(word(body)), Offset: word(body[8:])})
+		return binary.LittleEndian.AppendUint64(append(reply, b...), index), err
 	case what == callStart:
 		var r Request
 		if err := json.Unmarshal(body, &r); err != nil {
@@ -103,7 +107,10 @@ func awaitDigest(ctx context.Context, index uint64, applied func(context.Context
 // follows as JSON.
 func StartCall(id volume.ID) []byte { return newCall(uint64(id), callStart) }
 
-// AsksForExtent reports whether req is a call whose reply is an extent.
+// ExtentReplyBytes is the length of the longest reply that has an extent.
+const ExtentReplyBytes = volume.ExtentBytes + 8
+
+// AsksForExtent reports whether req is a call whose reply has an extent.
 func AsksForExtent(req []byte) bool {
-	return len(req) == callHeadBytes+16 && req[0] == CallKind && req[callHeadBytes-1] == callBytes
+	return len(req) == callHeadBytes+16 && req[0] == CallKind && (req[callHeadBytes-1] == callBytes || req[callHeadBytes-1] == callAsOf)
 }

@@ -2,6 +2,7 @@ package verify
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"sync"
 	"time"
@@ -12,10 +13,11 @@ import (
 
 // This file is read repair. When a replica reads a block that it cannot vouch for (volume.BadBlock),
 // for a client or a resync, it first fetches the correct bytes from another replica and stores them.
-// The checksum identifies the correct bytes, so one other replica is enough, at any log index.
+// One other replica is enough, if its bytes match the checksum and it has applied the extent's last
+// change. The checksum alone would also accept older versions of some blocks.
 //
-// If no replica has bytes that match, then the checksum itself is damaged or lost, or the block was
-// partly overwritten after the damage. The replicas then vote on the extent.
+// Otherwise the replicas vote on the extent. The checksum itself may be damaged or lost, the block may
+// have been partly overwritten after the damage, or the other nodes may run release 0.4.0 or older.
 //
 // A hand-over would also answer the read. But all of the volume's clients would wait, and the
 // damage would stay.
@@ -144,12 +146,13 @@ func (vf *Verifier) repairByChecksum(ctx context.Context, g *Replica, file volum
 			continue
 		}
 		calling, cancel := context.WithTimeout(ctx, readRepairTimeout/2) // a frozen node leaves time for the other
-		extent, err := vf.Net.Call(calling, id, newCall(g.ID, callBytes), appendPlace(nil, file, off))
-		if cancel(); err != nil {
+		answer, err := vf.Net.Call(calling, id, newCall(g.ID, callAsOf), appendPlace(nil, file, off))
+		if cancel(); err != nil || len(answer) != ExtentReplyBytes {
 			continue
 		}
-		left, err := g.Volume.RepairBlock(file, off, extent)
-		vf.Net.Free(extent)
+		extent, index := answer[:volume.ExtentBytes], binary.LittleEndian.Uint64(answer[volume.ExtentBytes:])
+		left, err := g.Volume.RepairFrom(volume.ExtentAt{ID: file, Offset: off}, extent, index)
+		vf.Net.Free(answer)
 		if err != nil {
 			return false, g.failUnlessUnsettled(err)
 		}

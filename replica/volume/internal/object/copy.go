@@ -13,8 +13,9 @@ const cloneBytes = 256 << 10
 // Copy copies blocks within one extent, from byte off on, to the same place of another object. sums are
 // their checksums, and buf is memory for the blocks.
 //
-// Where the source does not match, the target keeps a block that does. If neither matches, the target's
-// block fails its checksum afterwards, and is in failing.
+// Where the source does not match, the target's block fails its checksum afterwards, and is in failing.
+// The target's own block may match and yet be an older version (SumOf). So it is kept only as a last
+// resort: in a replay, which may have copied it before, and if no other replica could repair it.
 func (s *Store) Copy(to, from ID, off uint64, sums []uint32, buf []byte) (failing extent.Bitmap, err error) {
 	buf = buf[:len(sums)*disk.BlockBytes]
 	if _, _, err := s.ReadAt(from, buf, int64(off), false, nil); err != nil {
@@ -25,9 +26,13 @@ func (s *Store) Copy(to, from ID, off uint64, sums []uint32, buf []byte) (failin
 		return failing, err
 	}
 	defer s.Release(target)
-	unchanged, failing, err := target.File.keepMatching(buf, off, sums)
-	if err != nil {
-		return failing, err
+	failing = mismatches(buf, off, sums)
+	unchanged := failing.Count() == 0
+	if !unchanged && !s.sums.hasPeers() && !s.sums.consistent() {
+		if err := target.File.keepMatching(buf, off, sums); err != nil {
+			return failing, err
+		}
+		failing = mismatches(buf, off, sums)
 	}
 	dirty := len(buf)
 	err = target.File.write(buf, int64(off), func() error {
@@ -45,27 +50,33 @@ func (s *Store) Copy(to, from ID, off uint64, sums []uint32, buf []byte) (failin
 	return failing, errors.Join(err, s.Settle())
 }
 
+// mismatches returns the blocks of p, which is at byte off of an object, that do not match sums.
+func mismatches(p []byte, off uint64, sums []uint32) (blocks extent.Bitmap) {
+	for i, sum := range sums {
+		if SumOf(BlockOf(p, uint(i))) != sum {
+			blocks.Add(uint(off%extent.Bytes/disk.BlockBytes) + uint(i))
+		}
+	}
+	return blocks
+}
+
 // keepMatching replaces the blocks of p that do not match sums with those of f at off, if these do.
-// unchanged means that all blocks matched before. failing has those that still do not.
-func (f *File) keepMatching(p []byte, off uint64, sums []uint32) (unchanged bool, failing extent.Bitmap, err error) {
+func (f *File) keepMatching(p []byte, off uint64, sums []uint32) error {
 	own := blockBuffers.Get().(*[disk.BlockBytes]byte)
 	defer blockBuffers.Put(own)
-	unchanged = true
 	for i, sum := range sums {
 		block := BlockOf(p, uint(i))
 		if SumOf(block) == sum {
 			continue
 		}
 		if err := f.Block(own, int64(off)+int64(i)*disk.BlockBytes); err != nil {
-			return false, failing, err
+			return err
 		}
-		if unchanged = false; SumOf(own[:]) == sum {
+		if SumOf(own[:]) == sum {
 			copy(block, own[:])
-		} else {
-			failing.Add(uint(off%extent.Bytes/disk.BlockBytes) + uint(i))
 		}
 	}
-	return unchanged, failing, nil
+	return nil
 }
 
 // clone makes f share a range with the object from, if the file system can. After a failure, the

@@ -41,6 +41,9 @@ func (s *soak) checkEverything(ctx context.Context) error {
 	if err := s.awaitVerification(ctx); err != nil {
 		return err
 	}
+	if err := s.checkNothingKept(ctx); err != nil {
+		return err
+	}
 	s.say("%d verifications have repaired %d ranges, and have found no other difference", s.verifier.count, s.verifier.repaired)
 	s.verifier = nil
 	if err := s.takeLongestWait(&s.calmWait); err != nil {

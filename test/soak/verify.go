@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"trinas/agent/control"
+	"trinas/agent/image"
 	"trinas/replica"
 )
 
@@ -97,4 +99,18 @@ func (s *soak) awaitVerification(ctx context.Context) error {
 		}
 		return nil
 	})
+}
+
+// checkNothingKept fails if a repair has replaced bytes that pass their checksum. The soak's damage never
+// does, so a replica has gone wrong, even if the verification's finding fell into a period of damage.
+func (s *soak) checkNothingKept(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, stepLimit)
+	defer cancel()
+	client := control.NewClient(s.lab.Nodes[spared].Socket())
+	defer client.Close()
+	entries, err := client.ListFiles(ctx, volume, control.ListRequest{All: true})
+	if slices.ContainsFunc(entries, func(e image.Entry) bool { return e.Path == replica.ReplacedDir }) {
+		return fmt.Errorf("a repair has replaced bytes that have a valid checksum: see %s in the volume and in the agents' logs", replica.ReplacedDir)
+	}
+	return err
 }

@@ -101,6 +101,9 @@ func (m *mixed) damageStartFile(id uint64) {
 // injure returns the same injury to files of a node. It skips those that the agent has removed meanwhile.
 func (m *mixed) injure(id uint64, d *disk.Mem, names []string, stopped bool) {
 	injury, rng, older := pick(m.fault, "injury", injuries()...), m.fault.random("offsets"), map[string][]byte{}
+	if injury == olderCopy && m.hasEqualChecksums() {
+		injury = blockZeroed // no checksum would reveal it (docs/limits.md)
+	}
 	if injury == olderCopy {
 		for _, name := range names {
 			older[name], _ = content(d.FS(), name)

@@ -153,9 +153,15 @@ func (w *workload) data(n int) []byte {
 	b := make([]byte, 0, n+blockBytes)
 	for len(b) < n {
 		b = append(b, bytes.Repeat(fmt.Appendf(nil, "%8d/%6d\n", w.serial, len(b)/blockBytes), blockBytes/16)...)
+		if w.hasEqualChecksums() {
+			endWithOwnCRC(b[len(b)-blockBytes:])
+		}
 	}
 	return b[:n]
 }
+
+// hasEqualChecksums reports whether all versions of a block that is written whole have one checksum.
+func (m *mixed) hasEqualChecksums() bool { return m.scenario.seed%2 == 0 }
 
 // name returns one that is new. A scenario keeps it, so that later steps can refer to it.
 func (w *workload) name(prefix string) string {

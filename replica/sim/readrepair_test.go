@@ -183,15 +183,22 @@ func TestCluster_MoveRepairs(t *testing.T) {
 	})
 }
 
+// endWithOwnCRC changes a block's last bytes so that it has the same CRC-32C as all other such blocks.
+func endWithOwnCRC(block []byte) {
+	end := len(block) - crc32.Size
+	binary.LittleEndian.PutUint32(block[end:], crc32.Checksum(block[:end], crc32.MakeTable(crc32.Castagnoli)))
+}
+
 // Goal: a primary never repairs a block with an older version that has the same checksum. Method: the
 // block ends with its own CRC-32C, like PostgreSQL's pg_control. The replica that is asked first has a
 // slow log, and has not applied the last write.
 func TestCluster_ReadRepairSkipsOlderVersion(t *testing.T) {
 	t.Parallel()
 	version := func(n int) []byte {
-		text := fmt.Appendf(nil, "checkpoint %08d", n)
-		block := binary.LittleEndian.AppendUint32(text, crc32.Checksum(text, crc32.MakeTable(crc32.Castagnoli)))
-		return append(block, make([]byte, blockBytes-len(block))...)
+		block := make([]byte, blockBytes)
+		copy(block, fmt.Sprintf("checkpoint %08d", n))
+		endWithOwnCRC(block)
+		return block
 	}
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 96, 3, summed)

@@ -197,8 +197,8 @@ func (p *requestPart) receive(d *wire.Decoder, data []byte, withSums bool) (sent
 	for i, n := uint(0), wanted.Seek(0, true); n < extent.Blocks; i, n = i+1, wanted.Seek(n+1, true) {
 		block := object.BlockOf(data, i)
 		if sent.Has(n) {
-			if p.failing.Has(n) && p.offered.Has(n) && sums[i] == object.SumOf(block) {
-				sent.Assign(n, n+1, false) // this replica has the good copy
+			if p.failing.Has(n) && p.offered.Has(n) && sums[i] == object.SumOf(block) && !object.HasOwnCRC(block) {
+				sent.Assign(n, n+1, false) // this replica has the good copy, and not an older version
 				p.failing.Assign(n, n+1, false)
 			} else {
 				copy(block, blocks)

@@ -14,7 +14,7 @@ const cloneBytes = 256 << 10
 // their checksums, and buf is memory for the blocks.
 //
 // Where the source does not match, the target's block fails its checksum afterwards, and is in failing.
-// The target's own block may match and yet be an older version (SumOf). So it is kept only as a last
+// The target's own block may match and yet be an older version (HasOwnCRC). So it is kept only as a last
 // resort: in a replay, which may have copied it before, and if no other replica could repair it.
 func (s *Store) Copy(to, from ID, off uint64, sums []uint32, buf []byte) (failing extent.Bitmap, err error) {
 	buf = buf[:len(sums)*disk.BlockBytes]

@@ -435,8 +435,7 @@ var ZeroBlock [disk.BlockBytes]byte
 
 // SumOf returns the checksum of a block. A short one is padded with zeros.
 //
-// It reveals damage, but does not tell versions apart. All versions of a block that ends with its own
-// CRC-32C and zeros have the same checksum, and PostgreSQL's pg_control is such a block.
+// It reveals damage, but does not always tell two versions of a block apart (HasOwnCRC).
 func SumOf(block []byte) uint32 {
 	crc := wire.CRC(0, block)
 	if len(block) < disk.BlockBytes {

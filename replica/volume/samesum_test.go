@@ -9,6 +9,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/object"
+	"trinas/replica/volume/internal/wire"
 )
 
 // controlFile returns a version of a block like PostgreSQL's pg_control: some bytes, their CRC-32C, and
@@ -111,5 +112,26 @@ func TestSameChecksum_Repair(t *testing.T) {
 	r.v.noteMissing(image.File, []piece{{end: disk.BlockBytes}})
 	if _, index, err := r.v.ReadExtentAsOf(at); index != 0 || err != nil {
 		t.Errorf("an extent that a resync has yet to fetch is offered as of index %d: %v", index, err)
+	}
+}
+
+// Goal: when a resync's source has a bad block, the replica keeps its own matching one, unless that could
+// be an older version.
+func TestSameChecksum_Resync(t *testing.T) {
+	ordinary := bytes.Repeat([]byte{7}, disk.BlockBytes)
+	for _, c := range []struct {
+		own, current []byte
+		wantFailing  bool
+	}{{ordinary, ordinary, false}, {controlFile(t, 1), controlFile(t, 2), true}} {
+		var p requestPart
+		p.extent.Blocks = 1
+		p.extent.Bits.Add(0)
+		p.offered.Add(0)
+		sentAndFailing := p.offered.Append(p.offered.Append(nil))
+		answer := append(wire.AppendU32(sentAndFailing, object.SumOf(c.current)), object.Filler...)
+		_, _, err := p.receive(&wire.Decoder{Data: answer}, bytes.Clone(c.own), true)
+		if err != nil || p.failing.Has(0) != c.wantFailing {
+			t.Errorf("the block %.19q fails: %t, want %t: %v", c.own, p.failing.Has(0), c.wantFailing, err)
+		}
 	}
 }

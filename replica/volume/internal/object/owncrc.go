@@ -13,8 +13,8 @@ func HasOwnCRC(block []byte) bool {
 	const sectorBytes, crcBytes = 512, 4
 	for start := 0; start < len(block); start += sectorBytes {
 		var crc uint32
-		for at := start + crcBytes; at+crcBytes <= len(block); at += crcBytes {
-			crc = wire.CRC(crc, block[at-crcBytes:at])
+		for at := start + 1; at+crcBytes <= len(block); at++ {
+			crc = wire.CRC(crc, block[at-1:at])
 			if stored := binary.LittleEndian.Uint32(block[at:]); stored == crc || stored == ^crc {
 				return true
 			}

@@ -185,7 +185,13 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 		return err
 	}
 	d.haveDataDir()
-	if err := d.serveControl(); err != nil {
+	// A member answers once its parts have started. Before, it would tell the plugin that it has no NFS.
+	if d.currentNode() != nil {
+		_, err = d.controlSocket.open(d.config.Control.Socket)
+	} else {
+		err = d.serveControl()
+	}
+	if err != nil {
 		return err
 	}
 	d.serveMetrics()
@@ -209,6 +215,9 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 	}
 	gatewayFailed, err := d.serveGuests(beside, s)
 	if err != nil {
+		return err
+	}
+	if err := d.serveControl(); err != nil {
 		return err
 	}
 	d.servePage(node)
@@ -280,26 +289,6 @@ func (d *daemon) serveGuests(beside context.Context, s *services) (failed <-chan
 	d.background.Go(func() { s.protection.Run(beside) })
 	d.background.Go(func() { s.mirrors.Run(beside) })
 	return d.gateway.Failed(), d.takePartInDrills(node)
-}
-
-// serveControl begins to serve the control API, once.
-func (d *daemon) serveControl() error {
-	if d.control != nil {
-		return nil
-	}
-	l, err := listenAt("control.socket", d.config.Control.Socket)
-	if err != nil {
-		return err
-	}
-	d.control = control.Serve(l, d, d.log)
-	return nil
-}
-
-func (d *daemon) stopControl(ctx context.Context) error {
-	if d.control == nil {
-		return nil
-	}
-	return d.control.Shutdown(ctx)
 }
 
 func (d *daemon) setState(state string) {

@@ -26,10 +26,11 @@ type process struct {
 	systemd *notify.Systemd
 	started time.Time
 
-	current      atomic.Pointer[daemon]
-	inherited    func() ([]net.Listener, error) // systemd's sockets, which only the first call finds
-	eventsLoaded bool
-	returns      returnPace
+	current       atomic.Pointer[daemon]
+	inherited     func() ([]net.Listener, error) // systemd's sockets, which only the first call finds
+	controlSocket controlSocket
+	eventsLoaded  bool
+	returns       returnPace
 }
 
 func newProcess(o Options) *process {
@@ -57,6 +58,7 @@ func (d *daemon) runAll(ctx context.Context) error {
 		return err
 	}
 	defer unlock()
+	defer d.controlSocket.close() // the last run may have made way for one that does not come
 	for {
 		var next *nextRun
 		if err := d.Run(ctx); !errors.As(err, &next) {
@@ -99,15 +101,21 @@ func lockStateDir(dir string) (unlock func(), err error) {
 func (p *process) inheritedSockets() (copies []net.Listener, err error) {
 	sockets, err := p.inherited()
 	for _, l := range sockets {
-		var file *os.File
-		if file, err = l.(interface{ File() (*os.File, error) }).File(); err == nil {
-			l, err = net.FileListener(file)
-			file.Close()
-		}
+		l, err := copyListener(l)
 		if err != nil {
 			return nil, fmt.Errorf("use a socket from systemd: %w", err)
 		}
 		copies = append(copies, l)
 	}
 	return copies, err
+}
+
+// copyListener returns a second listener on the same socket. Closing one leaves the other open.
+func copyListener(l net.Listener) (net.Listener, error) {
+	file, err := l.(interface{ File() (*os.File, error) }).File()
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	return net.FileListener(file)
 }

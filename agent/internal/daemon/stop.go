@@ -33,6 +33,7 @@ func (d *daemon) Close() error {
 	d.stopPage(ctx)
 	return errors.Join(
 		d.stopGuests(ctx),
+		d.controlSocket.close(),
 		d.stopControl(ctx),
 		d.stopNode(ctx),
 		d.closeListeners(),
@@ -57,8 +58,8 @@ func (d *daemon) abandon() {
 }
 
 // makeWay ends this run for the next one, in twice abandonTimeout at most. It frees the ports and
-// sockets, and drops the requests in flight, which their clients send again. What waits for the disk
-// ends in the background, and holds the lock on the data directory until then.
+// the sockets that are not the process's, and drops the requests in flight, which guests send again. What
+// waits for the disk ends in the background, and holds the lock on the data directory until then.
 func (d *daemon) makeWay() {
 	d.setState(control.Stopping)
 	_ = d.stopPulse()

@@ -37,20 +37,21 @@ LINT_PACKAGES  = shellcheck
 UNIT_PACKAGES  = git systemd man-db qemu-utils libnbd-bin python3-libnbd iproute2 mount e2fsprogs xfsprogs btrfs-progs cpio chromium libjson-perl
 RULES_PACKAGES = prometheus
 RACE_PACKAGES  = gcc libc6-dev
+UML_PACKAGES   = user-mode-linux gcc libc6-dev
 DRILL_PACKAGES = iproute2
 DEMO_PACKAGES  = iproute2 qemu-utils qemu-block-extra e2fsprogs
 MIRROR_PACKAGES = iproute2 qemu-system-x86 kmod xz-utils
-BENCH_PACKAGES = iproute2 util-linux qemu-utils qemu-block-extra mount nfs-ganesha nfs-ganesha-vfs nfs-ganesha-gluster glusterfs-server rpcbind user-mode-linux fio e2fsprogs ceph-mon ceph-osd ceph-common
+BENCH_PACKAGES = iproute2 util-linux qemu-utils qemu-block-extra mount nfs-ganesha nfs-ganesha-vfs nfs-ganesha-gluster glusterfs-server rpcbind $(UML_PACKAGES) fio e2fsprogs ceph-mon ceph-osd ceph-common
 OVERWRITES_PACKAGES = iproute2 qemu-system-x86 kmod xz-utils mmdebstrap busybox-static e2fsprogs xfsprogs mount
 SOAK_PACKAGES  = iproute2 qemu-system-x86 kmod xz-utils mmdebstrap e2fsprogs mount util-linux
 SCALE_PACKAGES = iproute2 iputils-ping qemu-utils
-E2E_PACKAGES   = iproute2 procps util-linux user-mode-linux mount nfs-common nfs-kernel-server rpcbind fio sqlite3 git python3 e2fsprogs qemu-utils qemu-block-extra qemu-system-x86 kmod xz-utils stress-ng dbench bonnie++ nbd-client libjson-perl
+E2E_PACKAGES   = iproute2 procps util-linux $(UML_PACKAGES) mount nfs-common nfs-kernel-server rpcbind fio sqlite3 git python3 e2fsprogs qemu-utils qemu-block-extra qemu-system-x86 kmod xz-utils stress-ng dbench bonnie++ nbd-client libjson-perl
 PLUGIN_PACKAGES = perl libjson-perl libperl-critic-perl qemu-system-x86 qemu-utils
 DEB_PACKAGES   = dpkg-dev debhelper fakeroot lintian man-db systemd
 ZFS_PACKAGES   = gcc make libc6-dev libelf-dev binutils kmod xz-utils debian-archive-keyring busybox-static fdisk iproute2 qemu-system-x86
 POINTS_PACKAGES = guestfish libguestfs-xfs ntfs-3g iproute2 kmod xz-utils
 APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
-BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount user-mode-linux qemu-utils
+BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount $(UML_PACKAGES) qemu-utils
 
 .DEFAULT_GOAL = help
 .PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-slow test-slow-real test-slow-virtual test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix years plugin-test proxmox-test zfs-test points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale bench-model overwrites soak e2e deb reproduce apt-repo boot boot-previous boot-from-root copyright deps tidy clean FORCE

@@ -86,6 +86,10 @@ func (m *Machine) Run(ctx context.Context) (status int, err error) {
 // boot runs the kernel until init has said how the program ended, and then ends the kernel: all
 // that was written is on the host's side by then.
 func (m *Machine) boot(ctx context.Context, initrd string) (int, error) {
+	command, err := m.kernelCommand(ctx)
+	if err != nil {
+		return 0, err
+	}
 	console, err := os.Create(m.Console())
 	if err != nil {
 		return 0, err
@@ -100,9 +104,9 @@ func (m *Machine) boot(ctx context.Context, initrd string) (int, error) {
 
 	// In a process namespace of its own, whose end is the end of all of the kernel's processes. Its
 	// first process is a shell: a kernel that panics aborts itself, which a first process cannot.
-	args := append(slices.Clone(m.Prefix),
-		"unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-c", `"$@"; exit $?`, "sh",
-		kernel, "mem="+m.Memory, "initrd="+initrd, "uml_dir="+filepath.Join(m.Dir, "uml"), "umid=guest",
+	unshare := []string{"unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-c", `"$@"; exit $?`, "sh"}
+	args := append(slices.Concat(m.Prefix, unshare, command),
+		"mem="+m.Memory, "initrd="+initrd, "uml_dir="+filepath.Join(m.Dir, "uml"), "umid=guest",
 		"con=null", "con0=null,fd:1", "ssl=null", "ssl0=null,fd:3", "quiet", "loglevel=5", "printk.time=1")
 	if m.Tap != "" {
 		args = append(args, fmt.Sprintf("vec0:transport=tap,ifname=%s,depth=128,gro=1,mac=52:54:00:%02x:%02x:%02x",

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
 	"trinas/agent/config"
 	"trinas/agent/control"
 	"trinas/agent/internal/agenttest"
+	"trinas/agent/internal/space"
 )
 
 // Goal: a request that comes between two runs is answered by the next one, which can tell the plugin how
@@ -39,9 +41,15 @@ func TestControlSocket_BetweenRuns(t *testing.T) {
 		answered <- err
 	}()
 	first.dropNode() // on a busy machine, makeWay leaves this to the background
-	_, stop := agenttest.Start(t, a.Config, func(ctx context.Context, c config.Config) error {
-		return first.newRun(c.DataDir, nil).runAll(ctx)
-	})
+	history := filepath.Join(a.Config.DataDir, space.HistoryFile)
+	release := hangOn(t, history) // the next run reads it just before it starts the gateway
+	next := first.newRun(a.Config.DataDir, nil)
+	_, stop := agenttest.Start(t, a.Config, func(ctx context.Context, _ config.Config) error { return next.runAll(ctx) })
+	for next.currentNode() == nil && ctx.Err() == nil {
+		time.Sleep(10 * time.Millisecond)
+	}
+	time.Sleep(200 * time.Millisecond) // for an answer that comes too early
+	release(history)
 	if err := <-answered; err != nil || service.Mount == nil {
 		t.Errorf("the request between two runs: %+v, %v", service, err)
 	}

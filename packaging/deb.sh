@@ -35,7 +35,7 @@ if systemd-analyze verify --man=no "$units"/trinas*.service "$units"/trinas*.soc
     exit 1
 fi
 # The threshold is ten times the exposure.
-for service in trinas:19 trinas-pve:29 trinas-data:59; do
+for service in trinas:19 trinas-pve:29 trinas-journal@:19 trinas-data:59; do
     threshold=${service#*:} service=${service%:*}
     if ! systemd-analyze security --offline=true --threshold="$threshold" --no-pager "$units/$service.service" >"$src/exposure"; then
         cat "$src/exposure"

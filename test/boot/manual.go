@@ -92,8 +92,11 @@ systemctl stop trinas.socket trinas.service
 TRINAS_FORCE_DOWNGRADE=1 apt-get install ./trinas_*.deb
 `
 
-// hasNoNewerUnit succeeds if nothing is left of the timer that the previous release lacks.
-const hasNoNewerUnit = `test -z "$(find /etc/systemd -name 'trinas-test-clean*')$(systemctl list-units --no-legend 'trinas-test-clean*')"`
+// hasNewerUnits succeeds if the units that the previous release lacks are in use.
+const hasNewerUnits = `systemctl is-enabled -q trinas-test-clean.timer && systemctl is-active -q trinas-journal.socket`
+
+// hasNoNewerUnit succeeds if nothing is left of those units.
+const hasNoNewerUnit = `test -z "$(find /etc/systemd -name 'trinas-test-clean*')$(systemctl list-units --no-legend 'trinas-test-clean*' 'trinas-journal*')"`
 
 // previousRelease upgrades a cluster from the previous release and goes back, under load and by the
 // manual's commands.
@@ -114,7 +117,7 @@ func (t *trial) previousRelease(ctx context.Context) error {
 		{t.nodes, "the manual's upgrade", upgrade},
 		{first, "a refused downgrade", refusedDowngrade(t.repo.older, `/^\[pve\]/a test_vmid = 999990001`, "test_vmid")},
 		{t.nodes, "the manual's way back", goBack + hasNoNewerUnit},
-		{first, "the upgrade again", upgrade + "systemctl is-enabled -q trinas-test-clean.timer"},
+		{first, "the upgrade again", upgrade + hasNewerUnits},
 		{first, "a forced downgrade", fetchPackage(t.repo.older) + forcedDowngrade + runsPackage},
 	} {
 		for _, m := range step.on {

@@ -16,7 +16,7 @@ import (
 const (
 	mountLimit = 8 * time.Minute
 	// mountChecks is how many checks mount/trial.sh makes: one that was not reached did not pass.
-	mountChecks = 54
+	mountChecks = 58
 	// bootChecks is how many mount/boot.sh makes.
 	bootChecks = 9
 	// shutdownChecks is how many mount/shutdown.sh and mount/last.sh make.

@@ -36,6 +36,9 @@ func (t *trial) hangProxmox(ctx context.Context) error {
 				return err
 			}
 		}
+		if err := t.report(ctx); err != nil {
+			return fmt.Errorf("/etc/pve %s: %w", h.what, err)
+		}
 		t.forgetGaps()
 		if _, err := m.Run(ctx, "systemctl", "kill", "--signal=KILL", "trinas.service"); err != nil {
 			return err

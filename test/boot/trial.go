@@ -36,7 +36,7 @@ func (t *trial) run(ctx context.Context) error {
 		run  func(context.Context) error
 	}{
 		{"set-up", t.setUp}, {"data directory", t.dataDir},
-		{"sandbox", t.sandbox}, {"root's agent", t.rootAgent}, {"journal", t.journal}, {"upgrade", t.upgrade}, {"stop", t.stop}, {"alerts", t.alerts}, {"refused", t.refused}, {"next start", t.nextStart}, {"remove", t.remove},
+		{"sandbox", t.sandbox}, {"root's agent", t.rootAgent}, {"journal", t.journal}, {"report", t.report}, {"upgrade", t.upgrade}, {"stop", t.stop}, {"alerts", t.alerts}, {"refused", t.refused}, {"next start", t.nextStart}, {"remove", t.remove},
 		{"hanging disk", t.hang}, {"hanging agent", t.standStill}, {"hanging /etc/pve", t.hangProxmox}, {"reboot", t.reboot}, {"pools", t.pools}, {"data", t.data}, {"full disk", t.full},
 		{"HA", t.ha}, {"mount", t.mount}, {"shutdown", t.shutdown}, {"purge", t.purge}, {"join", t.join},
 		{"dead disk", t.deadDisk}, {fromRootPart, t.fromRoot}, {nextStartFromRootPart, t.nextStartFromRoot},

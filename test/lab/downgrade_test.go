@@ -57,6 +57,9 @@ func TestDowngrade_Rolling(t *testing.T) {
 		u.allUpToDate()
 		u.writeThroughAll()
 		u.awaitWrites(load, 100)
+		if n == first { // a report copes with a real agent of that release
+			u.says(l.Nodes[1], 0, "too old", "report", t.TempDir())
+		}
 	}
 	u.says(first, 0, "All replicas are the same", "verify", "v")
 	end()

@@ -37,14 +37,14 @@ func (c *cli) reportCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "report [FILE]",
 		Short: "Write an archive that describes the cluster, for a bug report",
-		Long: `Writes a tar.gz archive with the versions, configuration, status, health, events, mounts, disks,
-network links and goroutine stacks of all nodes that answer. Its file index.txt says what is
-missing, and why. Only its owner can read the archive, and the command sends it nowhere.
+		Long: `Writes a tar.gz archive with the versions, configuration, status, health, events, recent journal,
+mounts, disks, network links and goroutine stacks of all nodes that answer. Its file index.txt says
+what is missing, and why. Only its owner can read the archive, and the command sends it nowhere.
 
 FILE may be a directory, by default ` + reportDir + `, or - for standard output.
 
-The journal and the kernel's messages are those of this node only, because an agent cannot read them
-in its sandbox. So run the command as root on the node that has the problem.
+The kernel's messages are those of this node only, because an agent cannot read them in its sandbox.
+So run the command as root on the node that has the problem.
 
 It changes nothing, and ends within a minute. It works without a majority, and with a disk or a
 mount that hangs, unless FILE is there. If this node's agent hangs or does not run, the archive

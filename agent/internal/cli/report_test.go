@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -106,6 +107,26 @@ func fakeHostPrograms(t *testing.T, entries ...map[string]any) {
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 }
 
+// fakeJournalSocket runs journalctl for each connection to a socket, as trinas-journal.socket does.
+func fakeJournalSocket(t *testing.T) {
+	t.Helper()
+	socket := filepath.Join(t.TempDir(), "j.sock")
+	l, err := net.Listen("unix", socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { l.Close() })
+	t.Setenv("TRINAS_JOURNAL_SOCKET", socket)
+	go func() {
+		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
+			cmd := exec.Command("journalctl")
+			cmd.Stdout = conn
+			_ = cmd.Run() // the report then lacks the journal
+			conn.Close()
+		}
+	}()
+}
+
 // privateKeys returns the lines of the keys in a data directory.
 func privateKeys(t *testing.T, dir string) (lines []string) {
 	t.Helper()
@@ -131,6 +152,7 @@ func TestReport_Cluster(t *testing.T) {
 		"cifs: nas\n\tpath /PLANTED-path\n\toptions pass=PLANTED-cifs\n\nother: san\n\tauth_token PLANTED-plugin\n")
 	configFile := plantFile(t, filepath.Join(t.TempDir(), "trinas.toml"), fmt.Sprintf("# the password is PLANTED-comment\n"+
 		"PLANTED-key = 1\n[log]\nlimit = \"8G\" # PLANTED-comment\n[pve]\ndir = %q\n[alert]\ncommand = %q\n", proxmox, hook))
+	fakeJournalSocket(t)
 	agents := agenttest.StartCluster(t, 3, runAgent(func(o *daemon.Options) {
 		o.Config.PVE.Dir, o.Config.Web.Listen, o.Config.Mirror.Listen = proxmox, agenttest.FreeAddress(t), agenttest.FreeAddress(t)
 		o.Config.Alert = config.Alert{Command: hook, Delay: config.Duration(2 * time.Second)}
@@ -163,7 +185,7 @@ func TestReport_Cluster(t *testing.T) {
 		for name, want := range map[string]string{
 			"version.txt": testVersion, "config.txt": `(?s)alert.command = \[removed\].*node.name = "` + node, "status.json": `"verdict"`,
 			"events.txt": "peer-up", "goroutines.txt": `daemon\.\(\*daemon\)\.Run`, "system.txt": "MemTotal", "mounts.txt": " /proc proc ",
-			"links.txt": "127.0.0.1", "threads.txt": ".",
+			"links.txt": "127.0.0.1", "threads.txt": ".", "journal.txt": `(?s)old\\x1b.*alert-failed.*the newest line\n$`,
 		} {
 			files.mustHave(t, "nodes/"+node+"/"+name, want)
 		}
@@ -172,10 +194,9 @@ func TestReport_Cluster(t *testing.T) {
 		"cluster/status.txt": "nodes connected 3 of 3", "cluster/health.txt": "^(OK|WARNING)", "cluster/events.txt": "became the primary",
 		"cluster/df.txt": "vm-100-disk-0", "cluster/points.txt": "(?i)guest", "cluster/mirrors.txt": "vm", "cluster/certificates.txt": "n3",
 		"cluster/top.txt": ".", "cluster/load.txt": "n3", "cluster/load.json": `"n3"`,
-		"nodes/n1/journal.txt":     `(?s)old\\x1b.*alert-failed.*the newest line\n$`,
 		"nodes/n1/config-file.txt": `(?s)log.limit = "8G".*unknown keys: 1`,
 		"nodes/n1/storage.txt":     "^trinas: vm\n\tcontent images\ncifs: nas\nother: san\n$",
-		"index.txt":                `nodes/n2/journal.txt .*\n.*sandbox.*run trinas report on n2`,
+		"index.txt":                `nodes/n2/kernel.txt .*\n.*sandbox.*run trinas report on n2`,
 	} {
 		files.mustHave(t, name, want)
 	}

@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"os"
 	"time"
 
 	"trinas/agent/config"
@@ -10,10 +11,14 @@ import (
 	"trinas/agent/journal"
 )
 
+// journalVariable names trinas-journal.socket's path in the agent's environment. The unit sets it.
+const journalVariable = "TRINAS_JOURNAL_SOCKET"
+
 // newReporter returns this run's side of trinas report. It works before there is a node.
 func (d *daemon) newReporter() *report.Agent {
 	return &report.Agent{
-		Version: d.version,
+		Version:       d.version,
+		JournalSocket: os.Getenv(journalVariable),
 		Config: func() config.Config {
 			d.mu.Lock()
 			defer d.mu.Unlock()

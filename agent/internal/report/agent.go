@@ -30,6 +30,8 @@ type Agent struct {
 	Config  func() config.Config // in effect
 	Status  func(ctx context.Context) control.Status
 	Events  func() []journal.Entry // of this node
+	// JournalSocket is the path of trinas-journal.socket, or empty if there is none.
+	JournalSocket string
 
 	collector Collector
 }
@@ -37,7 +39,7 @@ type Agent struct {
 // Register adds the handler of Topic.
 func (a *Agent) Register(handlers ask.Handlers) {
 	Topic.Handle(handlers, func(ctx context.Context, _ string, _ struct{}) ([]Part, error) {
-		return a.collect(ctx, append(a.sources(), machineSources()...)), nil
+		return a.collect(ctx, slices.Concat(a.sources(), machineSources(), []Source{helperJournal(a.JournalSocket)})), nil
 	})
 }
 

@@ -34,7 +34,7 @@ func HostSources(configFile string) []Source {
 			}
 			return s.text()
 		}},
-		journalSource("journal.txt", 30_000, 4<<20, "--unit="+strings.Join(units(), " --unit=")),
+		journalSource("journal.txt", 30_000, 4<<20, unitFilter()),
 		journalSource("kernel.txt", 3_000, LargeBytes, "--priority=notice _TRANSPORT=kernel"),
 		program("units.txt", "systemctl", slices.Concat([]string{"show", "--property=Id,ActiveState,SubState,Result,MainPID," +
 			"NRestarts,ExecMainStatus,StateChangeTimestamp,MemoryCurrent,MemoryHigh,MemoryMax,DropInPaths"}, units())...),
@@ -53,8 +53,8 @@ func HostSources(configFile string) []Source {
 
 // BeyondAgent returns the parts that the report lacks of any node but the command's own.
 func BeyondAgent(node string) (parts []Part) {
-	reason := fmt.Errorf("the agent's sandbox cannot read the journal or ask the host's programs; run trinas report on %s for these", node)
-	for _, name := range []string{"journal.txt", "kernel.txt", "units.txt", "filesystems.txt"} {
+	reason := fmt.Errorf("the agent's sandbox cannot read the kernel's messages or ask the host's programs; run trinas report on %s for these", node)
+	for _, name := range []string{"kernel.txt", "units.txt", "filesystems.txt"} {
 		parts = append(parts, Missing(name, reason))
 	}
 	return parts

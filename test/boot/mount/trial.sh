@@ -44,6 +44,16 @@ ok "the writer saw no error" wait $writer
 echo 3 >/proc/sys/vm/drop_caches
 is "what was written is there" "$(sha256sum <$M/images/a)" "$sum"
 
+systemctl stop trinas.socket trinas.service
+dd if=/dev/zero of=$M/images/e bs=4k count=1 conv=fsync 2>/dev/null &
+writer=$!
+until_ok grep -q '^State:.D' /proc/$writer/status
+ok "a report while the mount hangs" timeout 60 trinas report /tmp/report.tar.gz
+ok "it has the mount" has "$(tar -xOf /tmp/report.tar.gz --wildcards '*/mounts.txt')" " $M "
+ok "and the thread that hangs" has "$(tar -xOf /tmp/report.tar.gz --wildcards '*/threads.txt')" '"dd" waits'
+systemctl start trinas
+ok "that write ends once the agent is back" wait $writer
+
 mkdir -p /mnt/under
 mount --bind / /mnt/under
 ok "under the mount nothing can be written" says "Operation not permitted" touch /mnt/under$M/x

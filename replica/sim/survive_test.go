@@ -351,3 +351,34 @@ func TestSurvive_Incomplete(t *testing.T) {
 		c.wait("the lost nodes to be out", func() bool { return len(c.Node(3).Status(context.Background()).Nodes) == 1 })
 	})
 }
+
+// Goal: a new node can take the name of a lost or removed node at once, although the cluster drops that
+// node in the background. Method: virtual time.
+func TestJoin_NameOfLeavingNode(t *testing.T) {
+	t.Parallel()
+	for name, leave := range map[string]func(*Cluster) error{
+		"lost": func(c *Cluster) error {
+			c.waitUpToDate(c.Volume("v"))
+			c.Crash(2)
+			c.Crash(3)
+			time.Sleep(time.Minute)
+			c.survive(1, []string{"node2", "node3"})
+			return nil
+		},
+		"removed": func(c *Cluster) error { return c.Node(1).RemoveNode(context.Background(), "node2") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := New(t, 402, 3)
+				if err := leave(c); err != nil {
+					t.Fatal(err)
+				}
+				token, err := c.Node(1).NewToken(context.Background(), "")
+				if err != nil {
+					t.Fatal(err)
+				}
+				c.Join("node2", token)
+			})
+		})
+	}
+}

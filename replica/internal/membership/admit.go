@@ -40,6 +40,7 @@ func (rg *Registry) Admit(ctx context.Context, remote net.Addr, raw []byte) ([]b
 	if err := rg.checkToken(ctx, hash, r.Name); err != nil {
 		return nil, err
 	}
+	rg.awaitRemoval(ctx, r, hash)
 	if r.Witness {
 		if err := rg.checkWitness(ctx, hash); err != nil {
 			return nil, err
@@ -84,6 +85,27 @@ func (rg *Registry) Admit(ctx context.Context, remote net.Addr, raw []byte) ([]b
 	rg.Log.Info("node admitted", "event", "node-joined", "name", r.Name, "address", r.Address, "from", remote.String())
 	return json.Marshal(joinAnswer{Cluster: s.Cluster, ClusterName: s.Name, Node: t.Node, CA: s.CA,
 		Cert: string(cert), Peers: s.Nodes, Keys: rg.Identity().Keys})
+}
+
+// removalWait bounds awaitRemoval, so that a refusal reaches the joining node before it gives up.
+const removalWait = 5 * time.Second
+
+// awaitRemoval waits while the name or the address in a request belongs to a member that is about to be
+// removed. That removal runs in the background, and a script may join the successor right after a forced
+// recovery. A token for a replacement needs no wait, because it takes the member's place.
+func (rg *Registry) awaitRemoval(ctx context.Context, r joinRequest, hash string) {
+	ctx, cancel := context.WithTimeout(ctx, removalWait)
+	defer cancel()
+	for try := 0; ; try++ {
+		s := rg.Cluster.State()
+		t := s.Token(hash)
+		isInTheWay := func(m cluster.Member) bool {
+			return (strings.EqualFold(m.Name, r.Name) || m.Address == r.Address) && (m.Lost != 0 || s.Emptied(m.ID)) && m.ID != t.Replaces
+		}
+		if t == nil || !slices.ContainsFunc(s.Nodes, isInTheWay) || rg.Pause(ctx, try) != nil {
+			return
+		}
+	}
 }
 
 // checkToken refuses a request with an invalid token before any work is done for it. Otherwise

@@ -176,3 +176,22 @@ func (c *poolCase) cutMove(from, to string, k int64) (cut bool) {
 	c.readImage(1)
 	return cut
 }
+
+// Goal: a verification that the primary has accepted also runs if its replica changes the pool before it
+// begins. Method: the request comes at each point of the first replica's move.
+func TestPoolMove_KeepsVerifyRequest(t *testing.T) {
+	t.Parallel()
+	withPools(t, 9, 3, func(t *testing.T, c *poolCase) {
+		from, to := "hdd", replica.DefaultPool
+		for delay := time.Duration(0); delay < 2*time.Second; delay += 250 * time.Millisecond {
+			c.must(c.Node(1).Transfer(t.Context(), "bulk", "node1"))
+			c.setPool(to)
+			time.Sleep(delay)
+			asked := time.Now().Add(-1)
+			c.must(c.Node(2).Verify(t.Context(), "bulk", replica.VerifyRequest{}))
+			c.verified(c.bulk, replica.VerifyStatus{Began: &asked})
+			c.awaitMoved(to, from, 1, 2, 3)
+			from, to = to, from
+		}
+	})
+}

@@ -66,6 +66,11 @@ if damage remains.`,
 	return cmd
 }
 
+// maxIdleLooks is how often in a row a primary may report no verification in progress before a request
+// counts as lost. A primary keeps it only in memory until the verification starts. This is longer than
+// a former primary tries to pass it on.
+const maxIdleLooks = int(30 * time.Second / moveLook)
+
 // verify asks for a verification and waits for its end.
 func (c *cli) verify(ctx context.Context, name string, req replica.VerifyRequest, wait bool) error {
 	client := c.client()
@@ -88,7 +93,7 @@ func (c *cli) verify(ctx context.Context, name string, req replica.VerifyRequest
 		}
 		return c.print(term.Say(map[string]bool{"started": true}, "The verification has started; see trinas verify %s --status.\n", name))
 	}
-	for {
+	for idleLooks := 0; ; {
 		v, err := volumeOf(ctx, client, name)
 		if err != nil {
 			return fmt.Errorf("%w; it continues in the background: see trinas verify %s --status", err, name)
@@ -98,6 +103,11 @@ func (c *cli) verify(ctx context.Context, name string, req replica.VerifyRequest
 			return c.verified(v)
 		} else if !notice.update(v) && s != nil {
 			line.say(verifyProgress(s))
+		}
+		if idleLooks++; v.Verify == nil || v.Verify.State == replica.VerifyRunning || v.Verify.State == replica.VerifyPaused {
+			idleLooks = 0
+		} else if idleLooks >= maxIdleLooks {
+			return fmt.Errorf("the verification of %s has not started, probably because its primary has restarted: run the command again", name)
 		}
 		select {
 		case <-time.After(moveLook):

@@ -2,12 +2,15 @@ package cli
 
 import (
 	"bytes"
+	"encoding/json"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
 
 	"trinas/agent/internal/term"
 	"trinas/replica"
+	"trinas/test/need"
 )
 
 // fixedVerify is a verification with a finding of each kind.
@@ -62,5 +65,22 @@ func TestVerifyText(t *testing.T) {
 	}
 	if err := c.verified(replica.VolumeStatus{Name: "vmstore"}); err == nil {
 		t.Error("without a primary: no error")
+	}
+}
+
+// Goal: the command does not wait for ever if the primary has forgotten the request, and does not show
+// the previous verification as its result.
+func TestVerify_RequestLost(t *testing.T) {
+	need.LongRun(t) // waits for half a minute
+	t.Parallel()
+	socket := standIn(t, func(w http.ResponseWriter, r *http.Request) {
+		var answer any = struct{}{}
+		if r.Method == http.MethodGet {
+			answer = []replica.VolumeStatus{{Name: "vm", Primary: "n1", Verify: fixedVerify(replica.VerifyDone)}}
+		}
+		_ = json.NewEncoder(w).Encode(answer)
+	})
+	if out, err := runCLI(t, "verify", "vm", "--socket", socket); err == nil || !strings.Contains(err.Error(), "has not started") {
+		t.Errorf("%v: %s", err, out)
 	}
 }

@@ -32,6 +32,7 @@ const (
 func (vf *Verifier) Run(ctx context.Context) {
 	t := time.NewTicker(pollEvery)
 	defer t.Stop()
+	var known []*Replica
 	for {
 		select {
 		case <-t.C:
@@ -39,6 +40,7 @@ func (vf *Verifier) Run(ctx context.Context) {
 			return
 		}
 		groups := vf.Host.Replicas()
+		known = append(vf.forwardFromClosed(ctx, known, groups), groups...)
 		busy := map[string]bool{} // by pool
 		for _, g := range groups {
 			g.state.mu.Lock()
@@ -116,7 +118,26 @@ func (p *progress) clone() *progress {
 	return &c
 }
 
-// forwardRequest passes an admin's request to the new leader, if this node lost the leadership
+// forwardFromClosed calls forwardRequest for the known replicas that are no longer open, as after a move
+// to another pool. It returns those whose verification has yet to stop, for the next call.
+func (vf *Verifier) forwardFromClosed(ctx context.Context, known, open []*Replica) (stopping []*Replica) {
+	for _, g := range known {
+		if slices.Contains(open, g) {
+			continue
+		}
+		g.state.mu.Lock()
+		running := g.state.running
+		g.state.mu.Unlock()
+		if running {
+			stopping = append(stopping, g)
+		} else {
+			vf.forwardRequest(ctx, g)
+		}
+	}
+	return stopping
+}
+
+// forwardRequest passes an admin's request to the new leader, if this replica lost the leadership
 // before it had recorded the verification in the log.
 func (vf *Verifier) forwardRequest(ctx context.Context, g *Replica) {
 	s := &g.state

@@ -125,7 +125,17 @@ func (m *mixed) start(ids ...uint64) {
 	for _, id := range ids {
 		if late {
 			m.pause("links-after", 2*time.Second)
-			m.c.Net.Rejoin(id)
+			m.rejoin(id)
+		}
+	}
+}
+
+// rejoin restores a node's links, except those to a node that stays unreachable.
+func (m *mixed) rejoin(id uint64) {
+	m.c.Net.Rejoin(id)
+	for _, other := range nodesUpTo(m.size) {
+		if m.lasting.isolated.has(other) {
+			m.c.Net.Isolate(other)
 		}
 	}
 }

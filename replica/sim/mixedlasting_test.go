@@ -33,6 +33,7 @@ func (s *nodeSet) add(id uint64)     { *s |= 1 << id }
 type lastingFaults struct {
 	begun      bool
 	out        nodeSet            // nodes that are not expected to work
+	isolated   nodeSet            // those of them that are unreachable
 	incomplete nodeSet            // nodes that may lack a good copy of any block
 	resyncs    [maxMixedNodes]int // of each node, before the first lasting fault
 	problems   map[uint64]string  // by node that health must name: how the check begins
@@ -334,6 +335,7 @@ func (w *workload) nodeStaysOut() {
 		undo = func() { w.c.Start(id) }
 	case "unreachable":
 		w.c.Net.Isolate(id)
+		w.lasting.isolated.add(id)
 	case "frozen":
 		w.c.Net.Hang(id)
 		w.lasting.problems[id] = "" // on the simulated network, a node that starts is connected even to a frozen one

@@ -156,7 +156,7 @@ func (w *workload) endLastingFaults() {
 	for _, undo := range w.lasting.undo {
 		undo()
 	}
-	w.lasting.out, w.lasting.problems = 0, nil
+	w.lasting.out, w.lasting.isolated, w.lasting.problems = 0, 0, nil
 	w.awaitReplicas()
 	w.awaitMerges()
 	if !w.damaged.Load() {

@@ -97,7 +97,8 @@ type mixed struct {
 	hadBadSectors atomic.Bool // a passing fault has made sectors unreadable
 	wasShort      atomic.Bool // a data disk was full or a quota was exceeded, so the trash may be gone
 	faultsDone    atomic.Bool
-	mustServe     atomic.Bool // no present fault is a reason to give up a replica
+	mustServe     atomic.Bool                // no present fault is a reason to give up a replica
+	dying         [maxMixedNodes]atomic.Bool // by node: its disks have crashed, and what is left of its run has yet to end
 
 	slowDiskUntil [maxMixedNodes]atomic.Int64 // see excuseDisk
 	lasting       lastingFaults

@@ -219,7 +219,7 @@ func (l falseAlarms) Handle(_ context.Context, r slog.Record) error {
 	if slices.Contains(attrs, "event=verify-damage") && !l.m.damaged.Load() {
 		l.m.history.fault("%s", fmt.Sprint(r.Message, attrs, ", and nobody has damaged anything"))
 	}
-	if slices.Contains(attrs, "event=replica-failed") && l.m.mustServe.Load() && !l.m.pools.down[l.node-1].Load() {
+	if slices.Contains(attrs, "event=replica-failed") && l.m.mustServe.Load() && !l.m.pools.down[l.node-1].Load() && !l.m.dying[l.node-1].Load() {
 		l.m.t.Errorf("no progress: a replica has left service although its disk works: %s %s", r.Message, attrs)
 	}
 	if slices.Contains(attrs, "event=space-released") && !l.m.wasShort.Load() {

@@ -96,6 +96,7 @@ func (m *mixed) awaitMerge() {
 // stop cuts the power of nodes or kills them, and rescues their disks.
 func (m *mixed) stop(ids ...uint64) {
 	for _, id := range ids {
+		m.dying[id-1].Store(true)
 		if pick(m.fault, "stop", "kill", "power-cut", "power-cut") == "kill" {
 			m.tell("node %d is killed", id)
 			m.c.Kill(id)
@@ -103,6 +104,7 @@ func (m *mixed) stop(ids ...uint64) {
 			m.tell("node %d loses power", id)
 			m.c.Crash(id)
 		}
+		m.dying[id-1].Store(false)
 		m.watch.stopped(id)
 	}
 	for _, id := range ids {

@@ -67,8 +67,8 @@ if damage remains.`,
 }
 
 // maxIdleLooks is how often in a row a primary may report no verification in progress before a request
-// counts as lost. A primary keeps it only in memory until the verification starts. This is longer than
-// a former primary tries to pass it on.
+// counts as lost. A primary keeps the request only in memory until the verification starts. The limit
+// exceeds the 20 s for which a former primary tries to pass it on.
 const maxIdleLooks = int(30 * time.Second / moveLook)
 
 // verify asks for a verification and waits for its end.
@@ -104,9 +104,12 @@ func (c *cli) verify(ctx context.Context, name string, req replica.VerifyRequest
 		} else if !notice.update(v) && s != nil {
 			line.say(verifyProgress(s))
 		}
-		if idleLooks++; v.Verify == nil || v.Verify.State == replica.VerifyRunning || v.Verify.State == replica.VerifyPaused {
+		if isIdle(v.Verify) {
+			idleLooks++
+		} else {
 			idleLooks = 0
-		} else if idleLooks >= maxIdleLooks {
+		}
+		if idleLooks >= maxIdleLooks {
 			return fmt.Errorf("the verification of %s has not started, probably because its primary has restarted: run the command again", name)
 		}
 		select {
@@ -115,6 +118,11 @@ func (c *cli) verify(ctx context.Context, name string, req replica.VerifyRequest
 			return fmt.Errorf("%w; it continues in the background: see trinas verify %s --status", ctx.Err(), name)
 		}
 	}
+}
+
+// isIdle reports whether a primary says that no verification is in progress.
+func isIdle(s *replica.VerifyStatus) bool {
+	return s != nil && s.State != replica.VerifyRunning && s.State != replica.VerifyPaused
 }
 
 // sameMoment reports that both are one verification.

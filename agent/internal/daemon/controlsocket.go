@@ -4,22 +4,18 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"sync"
 
 	"trinas/agent/control"
 )
 
 // controlSocket stays open from one run to the next, so that a command or the storage plugin waits for
-// the next run instead of finding no agent. Each run accepts from a copy.
+// the next run instead of finding no agent. Each run accepts from a copy. Only the goroutine of Run uses it.
 type controlSocket struct {
-	mu       sync.Mutex
 	listener net.Listener // nil: not open
 }
 
 // open opens the socket at path, unless it is open. Connections wait until a run serves them.
 func (s *controlSocket) open(path string) (l net.Listener, err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	if s.listener == nil {
 		s.listener, err = listenAt("control.socket", path)
 	}
@@ -28,8 +24,6 @@ func (s *controlSocket) open(path string) (l net.Listener, err error) {
 
 // close may be called twice.
 func (s *controlSocket) close() (err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	if s.listener != nil {
 		err = s.listener.Close()
 		s.listener = nil

@@ -156,12 +156,12 @@ func TestPool_HoldsItsVolumes(t *testing.T) {
 		}
 		_, tooMany := c.Node(1).CreateVolumeIn(t.Context(), "more", 3, "ssd")
 		for want, err := range map[string]error{
-			"has no pool ssd":        tooMany,
-			"node4 has no pool hdd":  c.Node(1).MoveVolume(t.Context(), "bulk", "node3", "node4"),
-			"is used by volume bulk": c.Node(1).RemovePool(t.Context(), "hdd"),
-			"has pool hdd already":   c.Node(1).AddPool(t.Context(), "hdd", PoolPath("other")),
-			"has pool default":       c.Node(1).AddPool(t.Context(), "Default", PoolPath("other")),
-			"belongs to another":     c.Node(1).AddPool(t.Context(), "other", PoolPath("hdd")),
+			"pool ssd is missing":     tooMany,
+			"hdd is missing on node4": c.Node(1).MoveVolume(t.Context(), "bulk", "node3", "node4"),
+			"is used by volume bulk":  c.Node(1).RemovePool(t.Context(), "hdd"),
+			"has pool hdd already":    c.Node(1).AddPool(t.Context(), "hdd", PoolPath("other")),
+			"has pool default":        c.Node(1).AddPool(t.Context(), "Default", PoolPath("other")),
+			"belongs to another":      c.Node(1).AddPool(t.Context(), "other", PoolPath("hdd")),
 		} {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("%v, want %q", err, want)
@@ -186,6 +186,39 @@ func TestPool_HoldsItsVolumes(t *testing.T) {
 		}
 		if d, _ := c.Node(2).PrepareDowngrade("0.4.0"); len(d.Obstacles) != 1 {
 			t.Errorf("with a pool, the downgrade has the obstacles %q", d.Obstacles)
+		}
+	})
+}
+
+// Goal: a refusal names every node that cannot use a pool, and does not depend on the order of the replicas.
+// Method: the nodes report different loads, by which a new volume's replicas are ordered.
+func TestPool_RefusalNamesEveryNode(t *testing.T) {
+	t.Parallel()
+	withPools(t, 1, 3, func(t *testing.T, c *poolCase) {
+		c.AddPool(1, "ssd")
+		for _, busy := range []uint64{2, 3} {
+			c.Node(busy).SetHostReport(replica.Machine{Health: replica.Healthy, Busy: 0.9})
+			name := fmt.Sprint("vm", busy)
+			_, createErr := c.Node(1).CreateVolumeIn(t.Context(), name, 0, "ssd")
+			_, err := c.Node(1).CreateVolume(t.Context(), name, 0)
+			c.must(err)
+			_, moveErr := c.Node(1).Configure(t.Context(), name, "pool", "ssd")
+			for _, err := range []error{createErr, moveErr} {
+				if want := "pool ssd is missing on node2 and node3: run"; err == nil || !strings.Contains(err.Error(), want) {
+					t.Errorf("while node %d is busy: %v, want %q", busy, err, want)
+				}
+			}
+			c.Node(busy).SetHostReport(replica.Machine{Health: replica.Healthy})
+		}
+
+		c.mount(1, "ssd", nil)
+		c.Crash(3)
+		time.Sleep(10 * time.Second)
+		_, err := c.Node(1).Configure(t.Context(), "fast", "pool", "ssd")
+		for _, want := range []string{"unavailable on node1", "missing on node2", "cannot be checked on node3"} {
+			if err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("%v, want %q", err, want)
+			}
 		}
 	})
 }

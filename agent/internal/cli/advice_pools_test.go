@@ -26,7 +26,7 @@ func adviseOnPools(a *admin) {
 	image := agenttest.ImagePath(100, 0)
 	writeFiles(a.t, n1.Agent, map[string]sparseFile{image: {uint64(len(adviceImage)), adviceImage}})
 	n1.says("pool add hdd "+dirs[n1], "Node n1 has pool hdd")
-	n1.says("volume set vm --pool hdd", "error: volume vm cannot move to pool hdd: node n2 has no pool hdd")
+	n1.says("volume set vm --pool hdd", "error: volume vm cannot move to pool hdd: pool hdd is missing on n2 and n3")
 	n2.says("pool add hdd "+dirs[n2], "")
 	n3.says("pool add hdd "+dirs[n3], "")
 	n1.awaitOK()

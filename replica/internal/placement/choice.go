@@ -93,7 +93,7 @@ func (p *Planner) rank(s cluster.State, poolName string, need uint64) []uint64 {
 	ids := make([]uint64, 0, len(s.Nodes))
 	free, most := map[uint64]uint64{}, uint64(1)
 	for _, m := range s.Joined() {
-		if m.Witness || p.checkPool(m.ID, poolName) != nil {
+		if m.Witness || p.checkPool(poolName, m.ID) != nil {
 			continue
 		}
 		ids = append(ids, m.ID)

@@ -55,7 +55,7 @@ func (p *Planner) MoveVolume(ctx context.Context, name, from, to string) error {
 	case !p.cleared(target.ID, v.ID, reports()):
 		return fmt.Errorf("node %q has not yet removed its old replica of volume %q: try again in a few seconds, or see its journal", to, name)
 	}
-	if err := p.checkPool(target.ID, pool.Of(v)); err != nil && !target.Witness {
+	if err := p.checkPool(pool.Of(v), target.ID); err != nil && !target.Witness {
 		return fmt.Errorf("move volume %q: %w", name, err)
 	}
 	_, errno, err := p.Cluster.Propose(ctx, placeCommand(v, source.ID, target.ID))

@@ -3,7 +3,9 @@ package placement
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
@@ -33,19 +35,35 @@ func (p *Planner) poolOn(id uint64, v *cluster.Volume) string {
 	return cmp.Or(r.InPools[v.ID], pool.Default)
 }
 
-// checkPool returns an error unless a node has a pool, and can use it. Every node has the default pool.
-func (p *Planner) checkPool(id uint64, name string) error {
-	node := p.Cluster.NodeName(id)
-	switch ps, has := status.FindPool(p.poolsOn(id), name); {
-	case name == pool.Default:
-	case !p.canStore(id):
-		return fmt.Errorf("node %s is unreachable or runs without its data disk, so its pool %s is unknown: see trinas health", node, name)
-	case !has:
-		return fmt.Errorf("node %s has no pool %s: run trinas pool add %[2]s DIRECTORY there", node, name)
-	case ps.Unavailable != "":
-		return fmt.Errorf("pool %s on %s is unavailable: see trinas health", name, node)
+// checkPool returns an error unless all these nodes have a pool, and can use it. The error names each
+// node that cannot, so that the admin need not find them one by one. Every node has the default pool.
+func (p *Planner) checkPool(name string, nodes ...uint64) error {
+	if name == pool.Default {
+		return nil
 	}
-	return nil
+	var unknown, missing, unavailable []uint64
+	for _, id := range nodes {
+		switch ps, has := status.FindPool(p.poolsOn(id), name); {
+		case !p.canStore(id):
+			unknown = append(unknown, id)
+		case !has:
+			missing = append(missing, id)
+		case ps.Unavailable != "":
+			unavailable = append(unavailable, id)
+		}
+	}
+	refuse := func(ids []uint64, format string) error {
+		if len(ids) == 0 {
+			return nil
+		}
+		names := p.Cluster.NodeNames(ids)
+		slices.Sort(names) // the order of replicas depends on the nodes' load
+		return fmt.Errorf(format, name, text.List(names, "and"))
+	}
+	return errors.Join(
+		refuse(missing, "pool %s is missing on %s: run trinas pool add %[1]s DIRECTORY there"),
+		refuse(unavailable, "pool %s is unavailable on %s: see trinas health"),
+		refuse(unknown, "pool %s cannot be checked on %s (unreachable, or without its data disk): see trinas health"))
 }
 
 // freeSpaceOn returns the free space of a node's pool beyond its reserve.
@@ -67,20 +85,27 @@ func (p *Planner) CheckPoolChange(ctx context.Context, volumeName, poolName stri
 		return err
 	}
 	p.Peers.GatherPatiently(ctx)
-	used := p.usedBytes(v.ID)
-	for _, id := range s.DataNodes(v.Replicas) {
-		if p.poolOn(id, v) == poolName && (p.canStore(id) || poolName == pool.Default) {
-			continue // this cancels a move
-		}
-		err := p.checkPool(id, poolName)
-		if ps, has := status.FindPool(p.poolsOn(id), poolName); has && err == nil {
-			err = CheckSpaceForMove(ps, p.Cluster.NodeName(id), used)
-		}
-		if err != nil {
-			return fmt.Errorf("volume %s cannot move to pool %s: %w", volumeName, poolName, err)
-		}
+	moving := slices.DeleteFunc(s.DataNodes(v.Replicas), func(id uint64) bool {
+		return p.poolOn(id, v) == poolName && (p.canStore(id) || poolName == pool.Default) // this cancels a move
+	})
+	if err = p.checkPool(poolName, moving...); err == nil {
+		err = p.checkSpace(poolName, moving, p.usedBytes(v.ID))
+	}
+	if err != nil {
+		return fmt.Errorf("volume %s cannot move to pool %s: %w", volumeName, poolName, err)
 	}
 	return nil
+}
+
+// checkSpace returns an error for each of these nodes whose pool cannot take a replica of that size.
+func (p *Planner) checkSpace(poolName string, nodes []uint64, bytes uint64) error {
+	var errs []error
+	for _, id := range slices.Sorted(slices.Values(nodes)) {
+		if ps, has := status.FindPool(p.poolsOn(id), poolName); has {
+			errs = append(errs, CheckSpaceForMove(ps, p.Cluster.NodeName(id), bytes))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // keepFreePercent is the share of a pool that a move leaves free. With less, the pool's other volumes

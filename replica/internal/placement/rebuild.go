@@ -47,7 +47,7 @@ func (p *Planner) CheckRebuild(ctx context.Context, v *cluster.Volume, failed, d
 		}
 	}
 	if ps, _ := status.FindPool(p.Pools(), pool.Of(v)); !discard {
-		if err := p.checkPool(p.Self, pool.Of(v)); err != nil {
+		if err := p.checkPool(pool.Of(v), p.Self); err != nil {
 			return err
 		}
 		return checkSpaceForCopy(ps, v, vs.UsedBytes)

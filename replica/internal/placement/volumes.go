@@ -76,10 +76,8 @@ func (p *Planner) CreateVolume(ctx context.Context, name string, replicas int, p
 // fewer replicas than it would in the default pool, only because a node lacks the pool.
 func (p *Planner) checkNewInPool(ctx context.Context, s cluster.State, name string, nodes int) error {
 	if len(p.bestNodes(s, name, nodes)) < nodes {
-		for _, id := range p.bestNodes(s, pool.Default, cluster.MaxNodes) {
-			if err := p.checkPool(id, name); err != nil {
-				return fmt.Errorf("it needs pool %s on %d nodes, and %w", name, nodes, err)
-			}
+		if err := p.checkPool(name, p.bestNodes(s, pool.Default, cluster.MaxNodes)...); err != nil {
+			return fmt.Errorf("it needs pool %s on %d nodes, and %w", name, nodes, err)
 		}
 	}
 	if s.HadSetting() {

@@ -103,7 +103,7 @@ func (g *Group) moveLeaderToClient(now time.Duration) {
 
 // leadsWell reports whether nothing speaks against a member as the leader. Raft loop owner only.
 func (g *Group) leadsWell(node uint64) bool {
-	return g.Fast(node) && !g.worseLinked(node) && g.loadScore(node) <= fitScore
+	return g.Fast(node) && !g.member(node).leadership.applyLags && !g.worseLinked(node) && g.loadScore(node) <= fitScore
 }
 
 // IsUsedEvenly reports whether this member leads, and no single node has sent most of the operations

@@ -440,6 +440,7 @@ func Open(c Config) (*Group, error) {
 	g.durable, _ = g.store.LastIndex()
 	g.count.lastAtOpen = g.durable
 	g.earlyApply.handed, g.earlyApply.committed = index, max(index, hs.GetCommit())
+	g.marks.begin(g.earlyApply.committed)
 	g.view.Store(newView(0, g.term))
 	g.campaign = newCampaign(self, opt.Clock())
 	g.campaign.eager = alone

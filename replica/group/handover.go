@@ -162,11 +162,15 @@ func (g *Group) alone() bool {
 // still be chosen as the new leader. The missing entries arrive during the transfer.
 const closeEntries = 64
 
+// applyLagScore outweighs any load score. An unfit leader still serves, and one that replays its log
+// does not.
+const applyLagScore = 1000
+
 // chooseTransferTarget chooses the target of a leadership transfer among the other voters that fit accepts. A
 // candidate must be connected and replicating, and must have synced nearly as much as the most
-// advanced candidate (closeEntries). Among those, the lowest load score wins, and then the highest
-// synced index. It returns 0 if there is no candidate. Only the owner of the Raft loop may
-// call it.
+// advanced candidate (closeEntries). Among those, one that lags in applying comes last. Otherwise the
+// lowest load score wins, and then the highest synced index. It returns 0 if there is no candidate.
+// Only the owner of the Raft loop may call it.
 func (g *Group) chooseTransferTarget(fit func(id uint64) bool) (best uint64) {
 	st := g.raft.Status()
 	var able []uint64
@@ -188,6 +192,9 @@ func (g *Group) chooseTransferTarget(fit func(id uint64) bool) (best uint64) {
 			continue
 		}
 		score := g.loadScore(id)
+		if g.member(id).leadership.applyLags {
+			score += applyLagScore
+		}
 		if score < least || score == least && match > st.Progress[best].Match {
 			best, least = id, score
 		}

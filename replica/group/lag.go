@@ -14,17 +14,17 @@ const (
 	lagBytes = 8 << 20 // of log
 )
 
-// commitHistory records the leader's commit index at each of its last lagTicks heartbeats.
+// commitHistory records this member's commit index at each of its last lagTicks heartbeats.
 type commitHistory struct {
 	last [lagTicks]uint64 // ring buffer; Raft loop owner only
 	n    int              // number of indexes recorded; Raft loop owner only
 
-	// past is the commit index of lagTicks ago. While the leadership is younger than that, it is
-	// the commit index at which the leadership began.
+	// past is the commit index of lagTicks ago. For that long after this member has started or
+	// has become the leader, it is the commit index of that moment.
 	past atomic.Uint64
 }
 
-// begin resets the history for a new leadership that starts at the given commit index.
+// begin resets the history to the given commit index.
 func (m *commitHistory) begin(commit uint64) {
 	m.n = 0
 	m.past.Store(commit)
@@ -74,3 +74,8 @@ func (g *Group) upToDate(match, commit uint64) bool {
 	}
 	return match >= g.marks.past.Load() && g.store.BytesAfter(match, lagBytes) < lagBytes
 }
+
+// applyLags reports whether this member has yet to apply entries that were committed lagTicks ago, as
+// while it replays its log after a restart. It may be UpToDate, because its log has them. But as the
+// leader it would serve nothing until it has applied them.
+func (g *Group) applyLags() bool { return g.applied.get() < g.marks.past.Load() }

@@ -30,7 +30,9 @@ type memberLeadership struct {
 	// stopped answering. A full disk is not 0, because it has flags.
 	freeSpace FreeSpace
 
-	backlog backlog.Report // from its last heartbeat response (backlog.go)
+	// From its last heartbeat response.
+	backlog   backlog.Report // backlog.go
+	applyLags bool           // lag.go
 
 	// slowLog is set if it has reported a slow log. Its log is known to be fast only if logReported
 	// is set too.

@@ -23,6 +23,7 @@ import (
 //	heartbeat response  data member  RejectHint  1 + its link cost             links.go
 //	                                 LogTerm     its disk's backlog, in ns     backlog.go
 //	                                 Index       its time for a seek, in ns
+//	                                 Vote        1: it lags in applying        lag.go
 //	                    witness      RejectHint  the nodes that it reaches     split.go
 //	                                 LogTerm     its durable position's Number witnessposition.go
 //	granted vote        witness      RejectHint  the nodes that it reaches     split.go
@@ -87,6 +88,10 @@ func putBacklog(m *raftpb.Message, r backlog.Report) {
 func backlogIn(m *raftpb.Message) backlog.Report {
 	return backlog.Report{Backlog: time.Duration(m.GetLogTerm()), PerSeek: time.Duration(m.GetIndex())}
 }
+
+func putApplyLags(m *raftpb.Message) { m.Vote = proto.Uint64(1) }
+
+func applyLagsIn(m *raftpb.Message) bool { return m.GetVote() != 0 }
 
 func putReachedNodes(m *raftpb.Message, nodes NodeSet) { m.RejectHint = proto.Uint64(uint64(nodes)) }
 

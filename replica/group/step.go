@@ -72,7 +72,7 @@ func (g *Group) step(e *event) {
 				g.hearWitness(m)
 			} else {
 				g.hearCost(m, now)
-				sender.leadership.backlog = backlogIn(m)
+				sender.leadership.backlog, sender.leadership.applyLags = backlogIn(m), applyLagsIn(m)
 			}
 		}
 	}
@@ -120,6 +120,7 @@ const (
 // tick does the group's periodic work. beat says whether idle groups send heartbeats on this tick.
 func (g *Group) tick(now time.Duration, beat bool) {
 	g.ticks.Add(1)
+	g.marks.note(g.earlyApply.committed)
 	leads := g.Leads()
 	if g.lostTail != nil {
 		g.tickLostTail()
@@ -142,7 +143,6 @@ func (g *Group) tick(now time.Duration, beat bool) {
 		g.lease.renew(g.view.Load(), now)
 		g.dropFreeSpaces(now)
 		g.paceWrites(now)
-		g.marks.note(g.earlyApply.committed)
 		g.appended.note(g.logNow(now))
 		g.resendSnapshots(now)
 		g.findExcluded(now)
@@ -334,6 +334,9 @@ func (g *Group) send(m *raftpb.Message) {
 		out.Free, out.Slow = uint64(g.hostFreeSpace()), g.host.SlowLog()
 		putLinkCost(m, g.linkCost(to))
 		putBacklog(m, g.ownBacklog())
+		if g.applyLags() {
+			putApplyLags(m)
+		}
 	case raftpb.MsgPreVote:
 		if g.resuming || g.abstains() || g.host.SlowLog() && g.campaign.yields(g.opt.Clock()) {
 			return // do not campaign: other members are better candidates

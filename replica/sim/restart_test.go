@@ -100,3 +100,58 @@ func TestCluster_AskedAtOnce(t *testing.T) {
 		}
 	})
 }
+
+// restartIntoReplay restarts node 2, which then needs that long to replay its log. Node 1 is the primary.
+func (c *Cluster) restartIntoReplay(replay time.Duration) (volume.ID, volume.Attr) {
+	const entries = 500
+	vol := c.Volume("v")
+	f := c.create(vol, "f")
+	c.Transfer(vol, 1)
+	for range entries {
+		c.doWithin(time.Second, 1, vol, writeOp(f, 0, make([]byte, 4096)))
+	}
+	c.nodes[1].trouble.set(func(t *trouble) { t.apply = replay / entries })
+	c.Restart(2)
+	time.Sleep(10 * time.Millisecond) // for its first heartbeat response
+	c.waitUpToDate(vol)
+	return vol, f
+}
+
+func (c *Cluster) doWithin(limit time.Duration, node uint64, vol volume.ID, op volume.Op) {
+	c.t.Helper()
+	if res, err := c.Do(node, vol, op, limit); err != nil || res.Err != volume.OK {
+		c.t.Fatalf("a request through node %d, within %v: %v, errno %d", node, limit, err, res.Err)
+	}
+}
+
+// Goal: in a rolling restart, guests do not wait for the node that was restarted before. It is UpToDate at
+// once, but as the primary it would serve nothing until it has replayed its log. Method: it is the idlest node.
+func TestCluster_HandOverAvoidsReplay(t *testing.T) {
+	t.Parallel()
+	for _, pause := range []time.Duration{0, 150 * time.Millisecond, time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			c := New(t, 83, 3)
+			c.Node(3).SetHostReport(replica.Machine{Health: replica.Healthy, Busy: 0.5})
+			vol, f := c.restartIntoReplay(3 * time.Second)
+			time.Sleep(pause)
+			c.Restart(1)
+			c.doWithin(50*time.Millisecond, 3, vol, writeOp(f, 0, make([]byte, 4096)))
+		})
+	}
+}
+
+// Goal: the primary follows the guests to a restarted node only once that has replayed its log.
+func TestCluster_PrimaryFollowsAfterReplay(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 84, 3)
+		vol, f := c.restartIntoReplay(time.Minute)
+		for end := time.Now().Add(2 * time.Minute); c.Primary(vol) != 2; time.Sleep(20 * time.Millisecond) {
+			c.doWithin(500*time.Millisecond, 2, vol, readOp(f, 0, 4096))
+			if time.Now().After(end) {
+				t.Fatal("the primary has not followed the guest")
+			}
+		}
+		c.doWithin(500*time.Millisecond, 2, vol, readOp(f, 0, 4096))
+	})
+}

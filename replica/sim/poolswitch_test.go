@@ -159,6 +159,39 @@ func TestPoolMove_AbandonedCopy(t *testing.T) {
 	}, largeEntries)
 }
 
+// Goal: the copy of an interrupted switch frees its space, also if the replica's own pool is away when the
+// node starts. Until that returns, the copy must be kept.
+func TestPoolMove_CopyOutlastsPoolOutage(t *testing.T) {
+	t.Parallel()
+	withPools(t, 10, 1, func(t *testing.T, c *poolCase) {
+		var renamed atomic.Bool
+		c.nodes[0].disk.OnOp(func(op, name string, _, _ int64) error {
+			if op == "rename" && isReplicaDir(name) {
+				renamed.Store(true)
+			}
+			return nil
+		})
+		c.hdd(1).OnOp(func(string, string, int64, int64) error {
+			if renamed.Load() {
+				return syscall.EIO
+			}
+			return nil
+		})
+		c.moveAlone(replica.DefaultPool)
+		c.eventually("the pool has failed", func() bool { return slices.Contains(c.problems(1), "pool-failed") })
+		c.moveAlone("hdd")
+		c.Kill(1)
+		c.Start(1)
+		time.Sleep(10 * time.Second)
+		if !c.has(1, replica.DefaultPool, c.bulk) {
+			t.Fatal("the copy is gone while the replica is out of service")
+		}
+		c.hdd(1).OnOp(nil)
+		c.awaitMoved("hdd", replica.DefaultPool, 1)
+		c.readImage(1)
+	})
+}
+
 // Goal: a move whose new pool fills up while it takes the table ends, is reported, and frees its space.
 func TestPoolMove_PoolFillsUp(t *testing.T) {
 	t.Parallel()

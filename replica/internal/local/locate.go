@@ -64,9 +64,16 @@ func (sv *Supervisor) choosePool(v *cluster.Volume) (string, error) {
 		return wanted, nil
 	}
 	found, err := sv.search(v)
-	switch {
-	case err != nil:
+	if err != nil {
 		return "", err
+	}
+	if len(found.all) > 1 {
+		// A sweep deletes second copies only while the replica is open, so an earlier one may have kept them.
+		for _, p := range found.all {
+			p.NeedsSweep.Store(true)
+		}
+	}
+	switch {
 	case len(found.holders) > 0:
 		newest, err := sv.keepNewest(v, found.holders)
 		if err != nil {
@@ -97,6 +104,7 @@ func (sv *Supervisor) choosePool(v *cluster.Volume) (string, error) {
 
 // searchResult says what the pools have of one replica.
 type searchResult struct {
+	all         []*pool.Pool // have its directory, whatever is in it
 	holders     []*pool.Pool // have its checkpoint
 	arriving    []*pool.Pool // have the copy of a move
 	leaving     []*pool.Pool // have the remains of a removal
@@ -112,6 +120,9 @@ func (sv *Supervisor) search(v *cluster.Volume) (found searchResult, _ error) {
 		dir, err := p.Dir()
 		if err == nil {
 			names, err = dir.List(datadir.VolumeDir(v.ID))
+		}
+		if err == nil {
+			found.all = append(found.all, p)
 		}
 		switch unavailable, _ := errors.AsType[*pool.Unavailable](err); {
 		case unavailable != nil:
@@ -150,7 +161,6 @@ func (sv *Supervisor) finishSwitch(v *cluster.Volume, arriving []*pool.Pool) (st
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return "", err
 		}
-		p.NeedsSweep.Store(true)
 	}
 	dir, err := newest.Dir()
 	if err != nil {
@@ -180,11 +190,7 @@ func (sv *Supervisor) keepNewest(v *cluster.Volume, holders []*pool.Pool) (*pool
 		is := map[bool]uint64{true: 1}
 		return []uint64{is[first <= indexes[p]+1 && indexes[p] <= last], indexes[p], is[p.Name == pool.Of(v)]}
 	}
-	newest := slices.MaxFunc(holders, func(a, b *pool.Pool) int { return slices.Compare(rank(a), rank(b)) })
-	for _, p := range holders {
-		p.NeedsSweep.Store(true) // that deletes the others, once this one is open
-	}
-	return newest, nil
+	return slices.MaxFunc(holders, func(a, b *pool.Pool) int { return slices.Compare(rank(a), rank(b)) }), nil
 }
 
 func checkpointIndex(p *pool.Pool, id volume.ID) (uint64, error) {

@@ -162,8 +162,7 @@ func (g *Group) alone() bool {
 // still be chosen as the new leader. The missing entries arrive during the transfer.
 const closeEntries = 64
 
-// applyLagScore outweighs any load score. An unfit leader still serves, and one that replays its log
-// does not.
+// applyLagScore outweighs any load score, because a leader that replays its log serves nothing.
 const applyLagScore = 1000
 
 // chooseTransferTarget chooses the target of a leadership transfer among the other voters that fit accepts. A

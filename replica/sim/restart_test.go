@@ -107,9 +107,7 @@ func (c *Cluster) restartIntoReplay(replay time.Duration) (volume.ID, volume.Att
 	vol := c.Volume("v")
 	f := c.create(vol, "f")
 	c.Transfer(vol, 1)
-	for range entries {
-		c.doWithin(time.Second, 1, vol, writeOp(f, 0, make([]byte, 4096)))
-	}
+	c.writeOften(1, vol, f, entries)
 	c.nodes[1].trouble.set(func(t *trouble) { t.apply = replay / entries })
 	c.Restart(2)
 	time.Sleep(10 * time.Millisecond) // for its first heartbeat response

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"trinas/replica/cluster"
+	"trinas/replica/internal/datadir"
 	"trinas/replica/volume"
 )
 
@@ -19,8 +20,12 @@ type olderRelease struct {
 	ops, checkpoint, cluster, identity int
 }
 
+func (r olderRelease) knowsPools() bool     { return r.identity >= datadir.PoolsFormat }
+func (r olderRelease) knowsBadBlocks() bool { return r.ops >= volume.BadBlocksOp }
+
 // olderReleases is ordered from the newest to the oldest.
 var olderReleases = []olderRelease{
+	{name: "0.5.0", ops: volume.BadBlocksOp, checkpoint: 4, cluster: 5, identity: 4},
 	{name: "0.4.0", ops: volume.LocalMergeOp, checkpoint: 4, cluster: 5, identity: 3},
 	{name: "0.3.0", ops: volume.TrashOp, checkpoint: 4, cluster: 5, identity: 3},
 	{name: "0.2.0", ops: volume.DisksOp, checkpoint: 3, cluster: 3, identity: 3},
@@ -73,8 +78,10 @@ func (n *Node) downgradeObstacles(to olderRelease) (found []string) {
 	}
 	id := n.keys.Identity()
 	for _, p := range id.Pools {
-		found = append(found, fmt.Sprintf("this node has pool %s, and release %s knows no pools: move its volumes (trinas volume set VOLUME --pool default), "+
-			"then run trinas pool remove %[1]s", p.Name, to.name))
+		if !to.knowsPools() {
+			found = append(found, fmt.Sprintf("this node has pool %s, and release %s knows no pools: move its volumes (trinas volume set VOLUME --pool default), "+
+				"then run trinas pool remove %[1]s", p.Name, to.name))
+		}
 	}
 	if !n.IsWitness() && id.WithPools(nil).Format > to.identity {
 		found = append(found, fmt.Sprintf("this node has stored large writes outside its log, which release %s cannot read: that cannot be undone", to.name))
@@ -130,7 +137,7 @@ func (n *Node) advanceDowngrade(to olderRelease) (d Downgrade) {
 			if obstacle := checkpointObstacle(g.Volume, to); obstacle != "" {
 				d.Obstacles = append(d.Obstacles, title+": "+obstacle)
 			}
-			if len(g.Volume.BadExtents()) > 0 {
+			if !to.knowsBadBlocks() && len(g.Volume.BadExtents()) > 0 {
 				d.Warnings = append(d.Warnings, fmt.Sprintf("%s has bad blocks. Release %s does not report them, and stops a resync or a merge at one. "+
 					"trinas verify lists them", title, to.name))
 			}

@@ -71,7 +71,7 @@ func (t *trial) fromRoot(ctx context.Context) error {
 		{n3, "", moveData + "rm /etc/trinas/trinas.auto.toml", "/srv/trinas"},
 		{n3, "", editNode, ""},
 		{n3, "a refused downgrade", refusedDowngrade(t.repo.older, `1i state_dir = "/var/lib/trinas-state"`, "state_dir"), ""},
-		{n3, "back to 0.3.0", goBack + isRootsAgain, ""},
+		{n3, "back to 0.3.0", goBack + hasNoNewerUnit + "\n" + isRootsAgain, ""},
 		{n3, "from 0.3.0 again", newer, ""},
 		{n3, "removed, then 0.3.0", "apt-get remove -y -q trinas && " + older + "\n" + isRootsAgain, ""},
 		{n3, "from 0.3.0 once more", newer, ""},

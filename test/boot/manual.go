@@ -92,7 +92,7 @@ systemctl stop trinas.socket trinas.service
 TRINAS_FORCE_DOWNGRADE=1 apt-get install ./trinas_*.deb
 `
 
-// hasNewerUnits succeeds if the units that the previous release lacks are in use.
+// hasNewerUnits succeeds if the units that releases up to 0.4.0 lack are in use.
 const hasNewerUnits = `systemctl is-enabled -q trinas-test-clean.timer && systemctl is-active -q trinas-journal.socket`
 
 // hasNoNewerUnit succeeds if nothing is left of those units.
@@ -115,8 +115,7 @@ func (t *trial) previousRelease(ctx context.Context) error {
 	}{
 		{t.nodes, "", editNode},
 		{t.nodes, "the manual's upgrade", upgrade},
-		{first, "a refused downgrade", refusedDowngrade(t.repo.older, `/^\[pve\]/a test_vmid = 999990001`, "test_vmid")},
-		{t.nodes, "the manual's way back", goBack + hasNoNewerUnit},
+		{t.nodes, "the manual's way back", goBack + hasNewerUnits},
 		{first, "the upgrade again", upgrade + hasNewerUnits},
 		{first, "a forced downgrade", fetchPackage(t.repo.older) + forcedDowngrade + runsPackage},
 	} {

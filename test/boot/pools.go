@@ -53,7 +53,7 @@ test ! -e $dir/other && test ! -e /srv/trinas/other
 const showPool = `test "$(trinas pool list | grep -c "^hdd .* available .*$dir  *bulk$")" = 3
 says hdd trinas df
 says hdd trinas status
-says 'this node has pool hdd' trinas node prepare-downgrade
+says 'this node has pool hdd' trinas node prepare-downgrade 0.4.0
 test "$(ls $dir/pool-hdd-*/volumes | wc -l) $(ls /srv/trinas/volumes | wc -l)" = '1 1'
 trinas pool list
 `

@@ -23,6 +23,7 @@ func releases() []release {
 		{"0.2.0", "daec1dc", "release020", []string{"control.Agent", "control.Cluster", "replica.Network", "group.Host", "disk.File"}},
 		{"0.3.0", "7c4ed1d", "release030", nil},
 		{"0.4.0", "53e7152a", "release040", nil},
+		{"0.5.0", "61f7647d", "release050", nil},
 	}
 }
 

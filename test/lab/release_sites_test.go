@@ -47,6 +47,10 @@ func TestStoredSites(t *testing.T) {
 		t.Parallel()
 		upgradeSites(t, release040)
 	})
+	t.Run("0.5.0", func(t *testing.T) {
+		t.Parallel()
+		upgradeSites(t, release050)
+	})
 }
 
 func upgradeSites(t *testing.T, release string) *play {

@@ -35,6 +35,7 @@ const (
 	release020   = "daec1dc"
 	release030   = "7c4ed1d"
 	release040   = "53e7152a"
+	release050   = "61f7647d"
 )
 
 // Goal: what a release has stored opens whole: its files read by trinas rescue from each node's disk, and served by a cluster that starts from it, writes

@@ -25,7 +25,7 @@ func (m *mixed) faults() []action {
 		{"hand-over-with-backlog", 3, func() { m.handOverWithBacklog(m.dataNode("to")) }},
 		{"dead-disk", 2, func() { m.deadDisk(m.dataNode("node")) }},
 		{"stalled-disks", 3, m.stalledDisks},
-		{"verify", 1, m.startVerification},
+		{"verify", 1, func() { m.startVerification(m.fault) }},
 		{"lose-others-while-behind", 1, func() { m.loseOthersWhileBehind(m.dataNode("node")) }},
 	}, m.poolFaults()...)
 }
@@ -70,11 +70,13 @@ func nodesUpTo(last uint64) (ids []uint64) {
 // pause lets the fault in progress wait for a time up to most.
 func (m *mixed) pause(key string, most time.Duration) { time.Sleep(m.fault.duration(key, 0, most)) }
 
-func (m *mixed) startVerification() {
+func (m *mixed) startVerification(s *step) {
 	m.tell("a verification with repair")
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	_ = m.c.Node(m.dataNode("node")).Verify(ctx, "v", replica.VerifyRequest{Repair: true}) // one may be running
+	if n := m.c.Node(s.node("node", m.dataNodes)); n != nil {
+		_ = n.Verify(ctx, "v", replica.VerifyRequest{Repair: true}) // the volume may have no primary
+	}
 }
 
 // await waits for something, but not for longer than most.

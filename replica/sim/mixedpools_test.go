@@ -131,6 +131,57 @@ func (m *mixed) move(s *step) {
 	}
 }
 
+// mergeBehindMove lets the copies of a move fall behind the log, so that they hold an older version of a
+// layer, and then has that layer merged. It checks the replicas as soon as the move has ended, because a
+// later write would hide an older block.
+func (w *workload) mergeBehindMove() {
+	if !w.pools.moving {
+		return
+	}
+	w.slowMoves /= 2
+	base := w.snapshotOf(mainImage)
+	w.copyTo(mainImage)
+	defer w.slowCopies(0)
+	w.slowCopies(300 * time.Millisecond)
+	w.move(w.step)
+	w.awaitMoves(func(m *replica.PoolMove) bool { return m.DoneBytes+3*mib < m.TotalBytes })
+	w.slowCopies(2 * time.Second)
+	for range 4 {
+		w.copyTo(mainImage)
+	}
+	newer := w.snapshotOf(mainImage)
+	w.delete(base)
+	w.awaitMerge()
+	time.Sleep(4 * time.Second)
+	w.slowCopies(0)
+	w.awaitMoves(func(*replica.PoolMove) bool { return true })
+	w.expectWhole(mainImage)
+	w.startVerification(w.step) // falseAlarms reports what it finds
+	time.Sleep(5 * time.Second)
+	w.delete(newer)
+}
+
+func (w *workload) slowCopies(d time.Duration) {
+	for _, m := range w.c.nodes {
+		for _, disk := range m.troubles() {
+			disk.set(func(t *trouble) { t.largeCopy = d })
+		}
+	}
+}
+
+// awaitMoves waits up to half a minute until isBusy accepts no replica's move.
+func (w *workload) awaitMoves(isBusy func(*replica.PoolMove) bool) {
+	time.Sleep(2 * time.Second) // the nodes begin to move
+	for end := time.Now().Add(30 * time.Second); time.Now().Before(end) && w.ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
+		n := w.c.Node(1)
+		if n != nil && !slices.ContainsFunc(n.Status(w.ctx).Volumes[0].Replicas, func(r replica.ReplicaStatus) bool {
+			return r.PoolMove != nil && isBusy(r.PoolMove)
+		}) {
+			return
+		}
+	}
+}
+
 // last returns the pool of the last move that was accepted.
 func (p *mixedPools) last() string { return *p.wanted.Load() }
 

@@ -34,6 +34,7 @@ type workload struct {
 	snaps   []modelSnapshot
 
 	slowRollbacks int // the weight of rollbackUnderWrite, which takes long
+	slowMoves     int // the same for mergeBehindMove
 
 	cloneDir  volume.Attr // the root, or images if the volume has a trash
 	mayBeGone bool        // the operation in flight is on a snapshot that may have given way
@@ -65,16 +66,19 @@ func (w *workload) operations() []action {
 		{"snapshot", snapshot, w.snapshot}, {"delete-snapshot", deleteSnapshot, w.deleteSnapshot},
 		{"rollback", 2, w.rollback}, {"copy-changes", 3, w.copyChanges},
 		{"clone", clone, w.cloneSome}, {"remove-clone", removeClone, w.removeClone},
-		{"rollback-under-write", w.slowRollbacks, w.rollbackUnderWrite},
+		{"rollback-under-write", w.slowRollbacks, w.rollbackUnderWrite}, {"merge-behind-move", w.slowMoves, w.mergeBehindMove},
 	}
 }
 
 // run works until the faults are over.
 func (w *workload) run() {
-	defer func() { w.slowRollbacks = 0 }() // it would read a block that may be lost
+	defer func() { w.slowRollbacks, w.slowMoves = 0, 0 }() // they would read a block that may be lost
 	rng := w.scenario.random("operations")
 	if rng.IntN(4) == 0 {
 		w.slowRollbacks = 1
+	}
+	if w.pools.moving {
+		w.slowMoves = 2
 	}
 	w.scenario.play(w.ctx, &w.step, rng, w.operations(), func() (string, time.Duration) {
 		if w.faultsDone.Load() {

@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -194,4 +196,27 @@ func TestPoolMove_KeepsVerifyRequest(t *testing.T) {
 			from, to = to, from
 		}
 	})
+}
+
+// Goal: a merge during the move of a volume's only replica keeps the newest version of a block, although the
+// older one has the same CRC-32C. Method: the copy has fetched the lower layer, and not yet the upper one.
+func TestPoolMove_MergeKeepsNewestVersion(t *testing.T) {
+	t.Parallel()
+	withPools(t, 9, 1, func(t *testing.T, c *poolCase) {
+		var block []byte
+		for version, name := range []string{"monday", "tuesday"} {
+			block = pattern(version)[:blockBytes]
+			endWithOwnCRC(block)
+			_, err := c.Do(1, c.bulk, writeOp(c.image, 0, block), mostWait)
+			c.must(errors.Join(err, c.Node(1).TakeSnapshot(t.Context(), "bulk", name, []string{"image"})))
+		}
+		_, err := c.Node(1).Configure(t.Context(), "bulk", "pool", replica.DefaultPool)
+		c.must(err)
+		time.Sleep(3 * time.Second)
+		c.must(c.Node(1).DeleteSnapshot(t.Context(), "bulk", "monday", []string{"image"}))
+		c.awaitMoved(replica.DefaultPool, "hdd", 1)
+		if res, err := c.Do(1, c.bulk, readOp(c.image, 0, blockBytes), mostWait); err != nil || !bytes.Equal(res.Data, block) {
+			t.Errorf("the block is not the newest version: errno %d, %v", res.Err, err)
+		}
+	}, func(o *replica.Options) { o.ResyncBytesPerSecond = mib / 2 })
 }

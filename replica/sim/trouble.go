@@ -8,6 +8,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/group"
+	"trinas/replica/internal/datadir"
 )
 
 // trouble is what is wrong with a node's disk. The zero trouble is none.
@@ -20,6 +21,7 @@ type trouble struct {
 	read          string        // reads of files whose names begin so fail; "": none
 	objects       error         // of writes of objects and checkpoints
 	write         time.Duration // what each write of an object or a checkpoint takes
+	largeCopy     time.Duration // what each write of 256 KiB or more takes in the copy for a move to another pool
 	open          time.Duration // what opening each of them takes
 	hangs         chan struct{} // if not nil the disk hangs from the next write of an object on, until it is closed
 	hanging       bool          // it does
@@ -98,7 +100,7 @@ func (t *trouble) hook(op, name string, off, n int64) error {
 		return syscall.EIO
 	}
 	delay, indirectWrite, write, open, standing := t.sync, t.indirectWrite, t.write, t.open, t.standing
-	partialRead := t.partialRead
+	partialRead, largeCopy := t.partialRead, t.largeCopy
 	isVotes := strings.HasPrefix(name, group.VotesFile) // what a witness has for a log
 	isLog := strings.HasPrefix(name, "log/") || isVotes
 	var err error
@@ -132,6 +134,9 @@ func (t *trouble) hook(op, name string, off, n int64) error {
 	}
 	if write > 0 && op == "write" && !isLog {
 		time.Sleep(write)
+	}
+	if op == "write" && n >= 256<<10 && strings.Contains(name, datadir.RebuildsDir+"/") {
+		time.Sleep(largeCopy)
 	}
 	if op == "punchend" {
 		t.indirectWrites.rush()
@@ -188,6 +193,6 @@ func (t *trouble) fails() bool {
 func (t *trouble) clear() {
 	t.set(func(t *trouble) {
 		t.sync, t.log, t.read, t.objects, t.write, t.open, t.indirectWrite = 0, false, "", nil, 0, 0, 0
-		t.apply, t.partialRead, t.logFull = 0, 0, false
+		t.apply, t.partialRead, t.largeCopy, t.logFull = 0, 0, 0, false
 	})
 }

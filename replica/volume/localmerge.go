@@ -18,6 +18,7 @@ import (
 //   - Its moved blocks stay on the disk until a checkpoint covers the entry (mergesources.go).
 //   - A block that does not match its checksum all the same fails in the lower layer too, and is
 //     repaired from another replica.
+//   - During a resync, the source may be missing, older or already emptied. Nothing is copied then.
 
 // spareLayers keeps FreezeTop from taking the last layers, which snapshots may need.
 const spareLayers = 4
@@ -53,7 +54,8 @@ func (e *checkedExtent) localMergeData() []byte {
 	return data
 }
 
-// copyDown copies the blocks of a LocalMerge from up into the layer below it.
+// copyDown copies the blocks of a LocalMerge from up into the layer below it. During a resync it notes
+// them as missing instead, so that they are fetched.
 func (v *Volume) copyDown(up *layer, runs []span, sums []byte) error {
 	buf := directBuffers.Get().(*[]byte)
 	defer directBuffers.Put(buf)
@@ -64,16 +66,12 @@ func (v *Volume) copyDown(up *layer, runs []span, sums []byte) error {
 			want[i] = d.U32()
 		}
 		off, end := s.first*disk.BlockBytes, s.end*disk.BlockBytes
-		v.comparison.leave(low, off, end)
-		failing, err := v.objects.Copy(low, up.id, off, want[:s.end-s.first], *buf)
-		switch {
-		case err != nil || failing.Count() == 0:
-		case v.isResyncing():
+		if v.isResyncing() {
 			v.noteMissing(low, []piece{{off: off, end: end}})
-		default:
-			err = v.objects.Change(low, off, 0, false, func(f *object.File) error { return f.RecordBad(uint32(off/ExtentBytes), failing) })
+			continue
 		}
-		if err != nil {
+		v.comparison.leave(low, off, end)
+		if err := v.objects.Copy(low, up.id, off, want[:s.end-s.first], *buf); err != nil {
 			return err
 		}
 	}

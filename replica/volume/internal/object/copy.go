@@ -13,24 +13,24 @@ const cloneBytes = 256 << 10
 // Copy copies blocks within one extent, from byte off on, to the same place of another object. sums are
 // their checksums, and buf is memory for the blocks.
 //
-// Where the source does not match, the target's block fails its checksum afterwards, and is in failing.
+// Where the source does not match, the target's block fails its checksum afterwards, and is recorded.
 // The target's own block may match and yet be an older version (HasOwnCRC). So it is kept only as a last
 // resort: in a replay, which may have copied it before, and if no other replica could repair it.
-func (s *Store) Copy(to, from ID, off uint64, sums []uint32, buf []byte) (failing extent.Bitmap, err error) {
+func (s *Store) Copy(to, from ID, off uint64, sums []uint32, buf []byte) error {
 	buf = buf[:len(sums)*disk.BlockBytes]
 	if _, _, err := s.ReadAt(from, buf, int64(off), false, nil); err != nil {
-		return failing, err
+		return err
 	}
 	target, err := s.Acquire(to, true)
 	if err != nil {
-		return failing, err
+		return err
 	}
 	defer s.Release(target)
-	failing = mismatches(buf, off, sums)
+	failing := mismatches(buf, off, sums)
 	unchanged := failing.Count() == 0
 	if !unchanged && !s.sums.hasPeers() && !s.sums.consistent() {
 		if err := target.File.keepMatching(buf, off, sums); err != nil {
-			return failing, err
+			return err
 		}
 		failing = mismatches(buf, off, sums)
 	}
@@ -45,9 +45,10 @@ func (s *Store) Copy(to, from ID, off uint64, sums []uint32, buf []byte) (failin
 	})
 	if failing.Count() > 0 {
 		target.File.SetSums(uint32(off/extent.Bytes), uint(off%extent.Bytes/disk.BlockBytes), sums)
+		err = errors.Join(err, target.File.RecordBad(uint32(off/extent.Bytes), failing))
 	}
 	s.Wrote(target, off, uint64(dirty))
-	return failing, errors.Join(err, s.Settle())
+	return errors.Join(err, s.Settle())
 }
 
 // mismatches returns the blocks of p, which is at byte off of an object, that do not match sums.

@@ -9,6 +9,7 @@ import (
 
 	"trinas/replica/disk"
 
+	"github.com/zeebo/xxh3"
 	"go.etcd.io/raft/v3/raftpb"
 )
 
@@ -47,8 +48,9 @@ const (
 // frames from those of a recycled file's previous use. The frame number counts the frames of the
 // whole log, without gaps.
 //
-// Each record has its own CRC, so that it can be checked when it is read alone. There is no
-// additional CRC over the whole frame, because that would need a second pass over all data.
+// Each record has its own CRC, so that it can be checked when it is read alone. It also has a hash,
+// which is checked when the whole frame is read. A torn write in a recycled file can leave an older
+// version of a guest's block in place, and that may have the same CRC.
 type header struct {
 	logID   uint64
 	segment uint64
@@ -72,12 +74,14 @@ const (
 //
 //	 0       8       16      24            28         32     33     34      36     40
 //	+-------+-------+-------+-------------+----------+------+------+-------+------+
-//	| group | index | term  | data length | data CRC | kind | form | zeros | 0    |
+//	| group | index | term  | data length | data CRC | kind | form | zeros | hash |
 //	+-------+-------+-------+-------------+----------+------+------+-------+------+
 //
 // In a frame's first slot, zeros is 1 plus the number of the frame's blocks that are all zeros. It
 // reveals a torn write (losttail.go). It is 0 in the other slots. Releases up to 0.4.0 write 0, and
 // ignore it.
+//
+// hash is the result of hashOf for the data. Releases up to 0.5.0 write 0, and ignore it.
 //
 // The data of a state record, 32 bytes:
 //
@@ -97,7 +101,7 @@ type record struct {
 	hard  hardState
 	last  uint64
 
-	damaged bool // set when reading: the data does not match its CRC
+	damaged bool // set when reading: the data does not match its CRC or its hash
 
 	owner *Group        // set when writing: the record's group
 	entry *raftpb.Entry // set when writing: the entry to cache
@@ -165,7 +169,8 @@ func encodeFrame(buf []byte, h header, recs []record) {
 		le.PutUint32(slot[24:], uint32(len(data)))
 		le.PutUint32(slot[28:], r.crc)
 		slot[32], slot[33] = byte(r.kind), r.form
-		clear(slot[34:])
+		le.PutUint16(slot[34:], 0)
+		le.PutUint32(slot[36:], hashOf(data))
 	}
 	clear(buf[at:])
 	copy(buf, magic)
@@ -180,6 +185,9 @@ func encodeFrame(buf []byte, h header, recs []record) {
 	}
 	le.PutUint32(buf[12:], crc32.Checksum(buf[16:table], castagnoli))
 }
+
+// hashOf returns the low half of the XXH3 of data, or 1 in place of 0.
+func hashOf(data []byte) uint32 { return max(uint32(xxh3.Hash(data)), 1) }
 
 // countZeroBlocks returns the number of a frame's blocks that are all zeros.
 func countZeroBlocks(frame []byte) (n int) {
@@ -283,7 +291,8 @@ func decodeRecords(b []byte, h header, recs []record) ([]record, error) {
 			return recs, fmt.Errorf("record %d of %d bytes is longer than its frame", i, n)
 		}
 		data := b[at : at+n : at+n]
-		r.damaged = crc32.Checksum(data, castagnoli) != r.crc
+		hash := le.Uint32(slot[36:])
+		r.damaged = crc32.Checksum(data, castagnoli) != r.crc || hash != 0 && hash != hashOf(data)
 		at += n
 		switch {
 		case r.kind == kindEntry, r.kind == kindIndirect && n >= indirectHeadBytes:

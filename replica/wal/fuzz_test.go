@@ -31,6 +31,26 @@ func reseal(b []byte) {
 	}
 }
 
+// Goal: a frame that has an older version of a block fails, although its CRC is the same. A frame of an
+// older release has no hash, and passes by its CRC.
+func TestFrame_OlderVersionOfBlock(t *testing.T) {
+	withOwnCRC := func(text string) []byte {
+		return binary.LittleEndian.AppendUint32([]byte(text), crc32.Checksum([]byte(text), castagnoli))
+	}
+	recs := []record{{kind: kindEntry, form: formHasData, group: 1, index: 5, term: 2, data: withOwnCRC("newer")}}
+	b, h := make([]byte, frameBytes(payloadBytes(recs))), header{payload: uint32(payloadBytes(recs)), records: 1}
+	encodeFrame(b, h, recs)
+	copy(b[recs[0].place:], withOwnCRC("older"))
+	if _, err := decodeFrame(b, h, nil); err == nil {
+		t.Error("the older version passes")
+	}
+	clear(b[headerBytes+36:][:4])
+	reseal(b)
+	if _, err := decodeFrame(b, h, nil); err != nil {
+		t.Errorf("without a hash: %v", err)
+	}
+}
+
 // Goal: no input makes the decoder panic or read out of bounds, and every frame that it accepts
 // encodes to the same bytes.
 func FuzzFrame(f *testing.F) {
@@ -50,7 +70,10 @@ func FuzzFrame(f *testing.F) {
 		again := make([]byte, frameBytes(payloadBytes(recs)))
 		encodeFrame(again, h, recs)
 		for i := range recs { // a slot's reserved bytes may have any value
-			clear(b[headerBytes+slotBytes*i+34:][:6])
+			at := headerBytes + slotBytes*i
+			if clear(b[at+34:][:2]); binary.LittleEndian.Uint32(b[at+36:]) == 0 { // an older release has no hash
+				copy(b[at+36:][:4], again[at+36:])
+			}
 		}
 		if len(recs) > 0 { // the decoder does not check the count of zero blocks
 			copy(b[zerosOffset:][:2], again[zerosOffset:])

@@ -5,6 +5,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -40,7 +41,7 @@ func TestCheckForRelease(t *testing.T) {
 }
 
 // Goal: a new key cannot be forgotten in olderReleases. Method: the file that each release has shipped
-// sets all of its keys.
+// has all of its keys, since 0.5.0 as comments.
 func TestOlderReleases_KnowTheOtherKeys(t *testing.T) {
 	commits := map[string]string{"0.5.0": "61f7647d", "0.4.0": "53e7152a", "0.3.0": "7c4ed1d", "0.2.0": "daec1dc", "0.1.0": "3a326a4"}
 	keys := knownKeys(reflect.TypeFor[Config](), "")
@@ -53,7 +54,7 @@ func TestOlderReleases_KnowTheOtherKeys(t *testing.T) {
 			section, _, _ := strings.Cut(key, ".")
 			return slices.Contains(r.unknownKeys, key) || slices.Contains(r.unknownKeys, section)
 		})
-		lines := splitLines(shipped)
+		lines := splitLines(regexp.MustCompile(`(?m)^#(\w)`).ReplaceAll(shipped, []byte("$1")))
 		for _, key := range keys {
 			if !slices.ContainsFunc(lines, func(l line) bool { return l.key == key }) {
 				t.Errorf("release %s does not know %s: add it to olderReleases", r.name, key)

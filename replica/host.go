@@ -25,7 +25,7 @@ func (n *Node) groupOptions(p *pool.Pool) group.Options {
 		TableBytes: o.TableBytes, LostTailWait: o.LostTailWait,
 		FallbackBytesPerSecond: o.FallbackResyncBytesPerSecond, FallbackPace: &n.links.Pace,
 		Changes: n.changes, Buffer: p.Buffer, OwnDisk: !p.IsDefault(), Log: o.Log, Applied: o.Applied, Closing: n.env.Closing(),
-		SpareBuffers: p.SpareBuffers, GuestBytes: &p.GuestBytes,
+		SpareBuffers: p.SpareBuffers, GuestBytes: &p.GuestBytes, ResyncPace: &p.ResyncPace,
 	}
 }
 

@@ -30,7 +30,6 @@ type Copy struct {
 	to         *volume.Volume
 	endChanges func()
 	stop       func() // ends the copy's background work
-	pace       RateLimiter
 	savedAt    time.Duration
 }
 
@@ -55,6 +54,7 @@ func (c *Copy) Step(ctx context.Context) (missingBytes uint64, err error) {
 	if rate > 0 {
 		batchBytes = min(batchBytes, uint64(rate/int64(time.Second/batchTime)))
 	}
+	began := c.g.opt.Clock()
 	fetched, err := c.round(ctx, batchBytes)
 	missingBytes, incomplete := c.to.Missing()
 	if err != nil {
@@ -62,7 +62,7 @@ func (c *Copy) Step(ctx context.Context) (missingBytes uint64, err error) {
 	}
 	if incomplete {
 		missingBytes = max(missingBytes, 1)
-		err = c.pace.Wait(ctx, int(fetched), rate)
+		err = c.g.opt.ResyncPace.waitSince(ctx, fetched, rate, c.g.opt.Clock()-began)
 	}
 	if now := c.g.opt.Clock(); err == nil && (!incomplete || now-c.savedAt >= saveEvery || c.to.WantsFlush()) {
 		_, err = c.to.Checkpoint(ctx) // this bounds the dirty data

@@ -17,6 +17,7 @@
 package group
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -226,6 +227,10 @@ type Options struct {
 	ResyncBytesPerSecond int64
 	TableBytes           int64
 
+	// ResyncPace makes the resyncs and copies of the groups on a disk share ResyncBytesPerSecond. With nil,
+	// each group has that rate to itself.
+	ResyncPace *RateLimiter
+
 	// FallbackBytesPerSecond limits the combined rate of this node's resyncs over fallback links.
 	FallbackBytesPerSecond int64
 	FallbackPace           *RateLimiter
@@ -328,6 +333,7 @@ type Host interface {
 // state machine's applied index are replayed as soon as they are known to be committed.
 func Open(c Config) (*Group, error) {
 	id, name, self, opt, log, sm, host := c.ID, c.Name, c.Self, c.Options, c.Log, c.Machine, c.Host
+	opt.ResyncPace = cmp.Or(opt.ResyncPace, &RateLimiter{})
 	g := &Group{
 		ID: id, Name: name, self: self, opt: opt, net: c.Net, sm: sm, wal: log, host: host, knowsLocalMerges: c.KnowsLocalMerges,
 		appliesLocalMerges: c.AppliesLocalMerges,

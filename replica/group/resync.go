@@ -43,12 +43,11 @@ const (
 	// A batch of missing extents is sized to take about batchTime, between these bounds.
 	batchTime     = 250 * time.Millisecond
 	minBatchBytes = 256 << 10
-	maxBatchBytes = 16 << 20
+	maxBatchBytes = 64 << 20
 
-	// A checkpoint is begun when this much has been received or this much time has passed. The next
-	// one waits for it, so an interruption loses at most twice the bytes, and a batch.
-	saveEveryBytes = 16 << 20
-	saveEvery      = 10 * time.Second
+	// A checkpoint is begun this often. It costs a hard disk 16 flushes, so the amount of data must not
+	// decide. The next one waits for it, so an interruption loses at most twice this time, and a batch.
+	saveEvery = 10 * time.Second
 
 	// compareDiscount is how much less a byte counts against the rate limit if it was only compared.
 	// It costs the source a read, but no traffic.
@@ -67,7 +66,6 @@ type resyncer struct {
 
 	saving  sync.WaitGroup // the checkpoint in the background
 	savedAt time.Duration
-	unsaved uint64 // bytes received since then
 }
 
 // resyncVolume resyncs the volume to index or later, and returns when that is durable. It retries
@@ -208,7 +206,6 @@ func (r *resyncer) fetchEntries() (a entriesAnswer, err error) {
 	if a, err = decodeEntries(b, index); a.status == entriesDiverged {
 		return a, ErrOtherHistory
 	}
-	r.unsaved += uint64(len(b))
 	return a, err
 }
 
@@ -278,7 +275,7 @@ func (r *resyncer) adoptTable(tableMemory int64) error {
 	}
 	index, _ := r.sm.Applied()
 	r.applied.set(index)
-	r.needsTable, r.unsaved, r.savedAt = false, 0, r.opt.Clock()
+	r.needsTable, r.savedAt = false, r.opt.Clock()
 	r.resync.adopted()
 	r.noteProgress(0, 0)
 	return nil
@@ -328,21 +325,28 @@ func (r *resyncer) fetchBatch() error {
 					failure = err
 				}
 				cost += received + (done-received)/compareDiscount
-				r.unsaved += received
 				r.noteProgress(done, received)
 			}
 		})
 	}
 	workers.Wait()
-	if took := r.opt.Clock() - began; failure != nil || took > 2*batchTime {
-		r.batchBytes = max(r.batchBytes/2, minBatchBytes)
-	} else if took < batchTime {
-		r.batchBytes = min(r.batchBytes*2, maxBatchBytes)
+	took := r.opt.Clock() - began
+	if r.batchBytes = nextBatchBytes(r.batchBytes, took); failure != nil {
+		r.batchBytes = max(size/2, minBatchBytes)
 	}
-	if r.nextBatch = 0; rate > 0 {
-		r.nextBatch = began + time.Duration(float64(cost)/float64(rate)*float64(time.Second))
-	}
+	r.nextBatch = r.opt.Clock() + r.opt.ResyncPace.reserve(cost, int64(rate), took)
 	return failure
+}
+
+// nextBatchBytes returns the size of the batch that follows one which took that long.
+func nextBatchBytes(bytes uint64, took time.Duration) uint64 {
+	switch {
+	case took > 2*batchTime:
+		return max(bytes/2, minBatchBytes)
+	case took < batchTime:
+		return min(bytes*2, maxBatchBytes)
+	}
+	return bytes
 }
 
 func (r *resyncer) fetchBlocks(request *volume.BlockRequest) (doneBytes, receivedBytes uint64, err error) {
@@ -370,11 +374,11 @@ func (r *resyncer) noteProgress(doneBytes, receivedBytes uint64) {
 
 // saveProgress begins a checkpoint in the background if one is due.
 func (r *resyncer) saveProgress() {
-	if r.unsaved < saveEveryBytes && r.opt.Clock()-r.savedAt < saveEvery {
+	if r.opt.Clock()-r.savedAt < saveEvery {
 		return
 	}
 	r.saving.Wait()
-	r.unsaved, r.savedAt = 0, r.opt.Clock()
+	r.savedAt = r.opt.Clock()
 	r.saving.Go(func() { r.failUnlessPostponed(r.takeCheckpoint(r.ctx)) })
 }
 

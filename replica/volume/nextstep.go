@@ -109,13 +109,7 @@ var ErrUnverified = errors.New("some of the data has no checksums yet")
 func (v *Volume) GCSteps(task GCTask, most int, maxBytes uint64) ([]*Op, error) {
 	switch task.kind {
 	case gcMerge:
-		ops, err := v.mergeSteps(task.Layer, most, maxBytes)
-		for _, op := range ops {
-			if task.Local && task.Image == 0 && op.Kind == Merge && op.MergedBytes() > 0 {
-				op.makeLocal()
-			}
-		}
-		return ops, err
+		return v.mergeSteps(task.Layer, task.Local && task.Image == 0, most, maxBytes)
 	case gcTrim:
 		return v.trimSteps(task.Layer), nil
 	}
@@ -172,7 +166,7 @@ func setKey[V any](m map[ObjectID]V, id ObjectID, value V) map[ObjectID]V {
 
 // mergeSteps plans the next steps of a merge. It takes the extents in turn, so one that a guest
 // writes to all the time holds up no others.
-func (v *Volume) mergeSteps(id ObjectID, most int, maxBytes uint64) (ops []*Op, err error) {
+func (v *Volume) mergeSteps(id ObjectID, local bool, most int, maxBytes uint64) (ops []*Op, err error) {
 	v.mu.RLock()
 	up := v.table.layers[id]
 	if up == nil || !up.canMerge() {
@@ -197,6 +191,9 @@ func (v *Volume) mergeSteps(id ObjectID, most int, maxBytes uint64) (ops []*Op, 
 		return append(ops, &Op{Kind: Merge, File: id, Data: make([]byte, extent.BitmapBytes)}), nil
 	}
 
+	if local {
+		defer v.objects.HoldWriteback()()
+	}
 	moves, bytes := 0, uint64(0)
 	for num := first; moves < most && bytes < maxBytes; moves++ {
 		op, err := v.moveStep(id, num)
@@ -212,7 +209,10 @@ func (v *Volume) mergeSteps(id ObjectID, most int, maxBytes uint64) (ops []*Op, 
 		if op == nil {
 			break
 		}
-		ops, bytes = append(ops, op), bytes+uint64(len(op.Data))
+		if bytes += uint64(len(op.Data)); local && op.MergedBytes() > 0 {
+			op.makeLocal()
+		}
+		ops = append(ops, op)
 		num = uint32(op.Offset/ExtentBytes) + 1
 	}
 	return ops, nil

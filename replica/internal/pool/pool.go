@@ -33,6 +33,8 @@ type Pool struct {
 	// Buffer and SpareBuffers are the memory for indirect writes, which the pool's replicas share.
 	Buffer, SpareBuffers group.Buffer
 	ReadErrors           diskerrors.Counter
+	// ResyncPace is shared by the resyncs into the pool, and the moves out of it.
+	ResyncPace group.RateLimiter
 	// GuestBytes is the data that clients have written to the pool's replicas since the node started.
 	GuestBytes atomic.Uint64
 	// NeedsSweep and NeedsPurge are set whenever the pool is attached. Package local then looks for the

@@ -29,13 +29,11 @@ type gcPace struct {
 	pauseFactor time.Duration
 }
 
-// gcPaceFor returns the gentle pace, which guests hardly notice, or the fast one.
-func gcPaceFor(task volume.GCTask, fast bool) gcPace {
-	switch {
-	case fast:
+// gcPaceFor returns the gentle pace, which guests hardly notice, or the fast one. Local merges have their
+// own (localbatch.go).
+func gcPaceFor(fast bool) gcPace {
+	if fast {
 		return gcPace{extents: 64, bytes: 4 << 20, pauseFactor: 1}
-	case task.Local: // its steps cost the log nothing, and punch no holes
-		return gcPace{extents: 8, bytes: 256 << 10, pauseFactor: 1}
 	}
 	return gcPace{extents: 4, bytes: 256 << 10, pauseFactor: 1}
 }
@@ -98,6 +96,7 @@ type collector struct {
 	guestOps  uint64        // the number of their operations at the last batch
 	activeAt  time.Duration // when that number last changed
 	top       topMerge
+	local     localBatch
 	frozen    map[volume.FileID]uint64 // the backlog with which each image's top was last frozen; 0: never again
 }
 
@@ -126,14 +125,20 @@ func Run(ctx context.Context, config Config) (finished bool) {
 		if top == nil && other == nil {
 			return len(c.postponed) == 0
 		}
-		if other != nil {
-			other.Local = c.Volume.MergesLocally()
-		}
-		if other != nil && !c.runBatch(*other, gcPaceFor(*other, c.isIdle()), nil) || top != nil && !c.mergeTop(*top) {
+		if other != nil && !c.runOther(*other) || top != nil && !c.mergeTop(*top) {
 			break
 		}
 	}
 	return false
+}
+
+// runOther runs one batch of a task that is no merge of a top layer. It returns false to end the run.
+func (c *collector) runOther(task volume.GCTask) bool {
+	idle := c.isIdle()
+	if task.Local = c.Volume.MergesLocally(); !task.Local {
+		return c.runBatch(task, gcPaceFor(idle), nil)
+	}
+	return c.runBatch(task, c.local.pace(idle), func(b batch) { c.local.adjust(b, idle) })
 }
 
 // chooseTasks returns the merge of a top layer to work on, and the next of the other tasks in turn.
@@ -177,7 +182,7 @@ func (c *collector) mergeTop(task volume.GCTask) bool {
 		_, ok := c.Volume.Commit([]*volume.Op{{Kind: volume.FreezeTop, File: task.Layer}})
 		return ok
 	}
-	m, fast := &c.top, gcPaceFor(task, true)
+	m, fast := &c.top, gcPaceFor(true)
 	m.judge(task, c.Clock())
 	if task.Extents <= fast.extents && task.Bytes <= fast.bytes/2 {
 		return c.finishTop(task)
@@ -185,9 +190,9 @@ func (c *collector) mergeTop(task volume.GCTask) bool {
 	if m.stalls < gcThrottleAfter {
 		c.Throttle.Allow(0, 0)
 	}
-	return c.runBatch(task, gcPaceFor(task, m.stalls >= gcFastAfter || c.isIdle()), func(moved uint64) {
-		if m.moved += moved; m.stalls >= gcThrottleAfter {
-			c.Throttle.Allow(task.Image, int64(moved/2))
+	return c.runBatch(task, gcPaceFor(m.stalls >= gcFastAfter || c.isIdle()), func(b batch) {
+		if m.moved += b.moved; m.stalls >= gcThrottleAfter {
+			c.Throttle.Allow(task.Image, int64(b.moved/2))
 		}
 	})
 }
@@ -229,21 +234,21 @@ func (m *topMerge) judge(task volume.GCTask, now time.Duration) {
 func (c *collector) finishTop(task volume.GCTask) bool {
 	began := c.Clock()
 	c.Throttle.Allow(task.Image, 0)
-	steps, ok := 1, true
-	for round := 0; round < gcFinishRounds && steps > 0 && ok; round++ {
-		steps, _, ok = c.propose(task, gcPaceFor(task, true))
+	b, ok := batch{steps: 1}, true
+	for round := 0; round < gcFinishRounds && b.steps > 0 && ok; round++ {
+		b, ok = c.propose(task, gcPaceFor(true))
 	}
 	c.Throttle.Allow(0, 0)
-	return ok && c.pause(gcPaceFor(task, false).pauseFactor*(c.Clock()-began))
+	return ok && c.pause(gcPaceFor(false).pauseFactor*(c.Clock()-began))
 }
 
-// runBatch proposes one batch, tells done how much it has moved, and pauses. It returns false to end
+// runBatch proposes one batch, tells done about it, and pauses. It returns false to end
 // the run.
-func (c *collector) runBatch(task volume.GCTask, pace gcPace, done func(moved uint64)) bool {
+func (c *collector) runBatch(task volume.GCTask, pace gcPace, done func(batch)) bool {
 	began := c.Clock()
-	_, moved, ok := c.propose(task, pace)
+	b, ok := c.propose(task, pace)
 	if done != nil {
-		done(moved)
+		done(b)
 	}
 	return ok && c.pause(pace.pauseFactor*(c.Clock()-began))
 }
@@ -258,16 +263,25 @@ func (c *collector) pause(d time.Duration) bool {
 	return false
 }
 
+// batch describes one that was proposed.
+type batch struct {
+	steps        int
+	moved        uint64        // in the unit of backlogOf
+	plan, commit time.Duration // the time to read its data, and then until it was applied
+}
+
 // propose plans the next steps of a task, and returns when they are applied. It postpones a task that
-// cannot proceed. moved is in the unit of backlogOf. ok is false if the run must end.
-func (c *collector) propose(task volume.GCTask, pace gcPace) (steps int, moved uint64, ok bool) {
+// cannot proceed. ok is false if the run must end.
+func (c *collector) propose(task volume.GCTask, pace gcPace) (b batch, ok bool) {
+	began := c.Clock()
 	ops, blocked, ok := c.Volume.Plan(task, pace.extents, pace.bytes)
 	if blocked {
 		c.postponed[task.Layer] = c.Clock() + gcRetryAfter
 	}
-	if len(ops) == 0 {
-		return 0, 0, ok
+	if b.steps, b.plan = len(ops), c.Clock()-began; b.steps == 0 {
+		return b, ok
 	}
-	moved, ok = c.Volume.Commit(ops)
-	return len(ops), moved, ok
+	b.moved, ok = c.Volume.Commit(ops)
+	b.commit = c.Clock() - began - b.plan
+	return b, ok
 }

@@ -71,6 +71,8 @@ type Store struct {
 	speed         backlog.Meter
 	writtenBackAt time.Time // the end of the latest write-back that speed has measured
 	syncedAt      time.Time // the end of Flush's latest sync
+	holds         int       // see HoldWriteback
+	releasedAt    time.Time // when the latest hold ended
 }
 
 // Handle is one open object.

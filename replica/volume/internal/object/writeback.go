@@ -39,6 +39,11 @@ const (
 	// With 64 MiB, a burst of small writes is a fifth faster, but the worst second of steady ones has half
 	// of the median's throughput instead of two thirds.
 	MaxDirtyBytes = 16 << 20
+
+	// A hold of write-back bridges the gap between two entries, and ends at these limits.
+	holdLingers   = 2 * time.Millisecond
+	longestHold   = time.Second
+	mostHeldBytes = 128 << 20
 )
 
 // WriteBack writes back what is dirty now, evenly over a time, or faster while too much is dirty.
@@ -137,7 +142,8 @@ type window struct {
 	started []writebackRange // the oldest first
 	cost    int64
 
-	doublings int // of its usual size
+	doublings int       // of its usual size
+	yieldedAt time.Time // when it last gave up waiting for a merge
 }
 
 // size returns what the window's write-back may cost. It grows with the dirty data beyond the limit.
@@ -170,6 +176,7 @@ func writebackCost(dirtyBytes int64) int64 {
 // does not fit into the window is written in parts.
 func (w *window) write(ctx context.Context, extents []extentOf) error {
 	for _, e := range extents {
+		w.yield(ctx)
 		dirty := w.objects.takeDirtyExtent(e)
 		bytes := int64(dirty.bytes)
 		if bytes == 0 {
@@ -192,6 +199,35 @@ func (w *window) write(ctx context.Context, extents []extentOf) error {
 		}
 	}
 	return nil
+}
+
+// HoldWriteback makes write-back wait until shortly after release is called. A merge reads and writes the
+// same disk. If the two alternate for each extent, a hard disk spends most of its time seeking.
+func (s *Store) HoldWriteback() (release func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.holds++
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.holds, s.releasedAt = s.holds-1, time.Now()
+	}
+}
+
+// yield waits for the holds of write-back. If they last for longestHold, it ignores them for as long.
+func (w *window) yield(ctx context.Context) {
+	isHeld := func() bool {
+		s := w.objects
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return (s.holds > 0 || time.Since(s.releasedAt) < holdLingers) && s.dirtyBytes < mostHeldBytes
+	}
+	for began := time.Now(); time.Since(w.yieldedAt) >= longestHold && isHeld() && ctx.Err() == nil; {
+		w.finish()
+		if time.Sleep(holdLingers); time.Since(began) >= longestHold {
+			w.yieldedAt = time.Now()
+		}
+	}
 }
 
 // awaitOldest waits for the oldest write-back, and measures the disk by it.

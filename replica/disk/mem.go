@@ -93,7 +93,8 @@ func (m *Mem) FS() FS {
 // nothing). Operations: open, create, stat, list, mkdir, rename, remove, removeall, syncdir,
 // space; read, write, truncate, punch, punchend (at the file's end), preallocate, writeback, drop, sync, writesync. WriteSync calls
 // it twice: "writesync" before anything is written, "sync" when all is written and nothing is
-// durable. WriteDirect calls it with "writedirect", and then with "write".
+// durable. WriteDirect calls it with "writedirect", and then with "write". ReadStored calls it with
+// "readstored", and then with "read".
 func (m *Mem) OnOp(hook func(op, name string, off, n int64) error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -70,6 +70,7 @@ func (f *memFile) ReadStored(p []byte, off int64) (int, error) {
 	if err := checkAligned("readstored", "mem:/"+f.name, p, off); err != nil {
 		return 0, err
 	}
+	_ = f.do("readstored", off, int64(len(p)), func() error { return nil }) // for hooks that count or delay
 	return f.ReadAt(p, off)
 }
 

@@ -76,7 +76,7 @@ func (v *Volume) withExtent(at ExtentAt, do func(*checkedExtent) error) error {
 	buf := directBuffers.Get().(*[]byte)
 	defer directBuffers.Put(buf)
 	e := &checkedExtent{data: (*buf)[:ExtentBytes]}
-	e.Num = uint32(min(at.Offset/ExtentBytes, extent.MaxCount))
+	e.Num = at.number()
 	if x := v.table.object(at.ID); x != nil && at.Offset%ExtentBytes == 0 && at.Offset < MaxFileBytes {
 		e.Extent = x.Find(e.Num)
 	}
@@ -118,7 +118,7 @@ func (v *Volume) rewriteBlock(id ObjectID, e *checkedExtent, n uint, block []byt
 // Recheck looks at the extent that has byte off of an object, after an attempt to repair it. It records
 // the blocks that still fail. With final, they count as unrepairable from now on (BadRanges). passes
 // reports that the block at off has a matching checksum, or no longer exists. Errors as with
-// RepairBlock.
+// RepairFrom.
 func (v *Volume) Recheck(id ObjectID, off uint64, final bool) (passes bool, err error) {
 	err = v.withExtent(ExtentAt{id, off - off%ExtentBytes}, func(e *checkedExtent) error {
 		n := uint(off % ExtentBytes / disk.BlockBytes)
@@ -142,7 +142,7 @@ type PartialRepair struct {
 // if the extent has changed since the vote.
 //
 // settled reports that each block now either is right or is known to be bad. That is durable on
-// return, unless the disk is full. Errors as with RepairBlock.
+// return, unless the disk is full. Errors as with RepairFrom.
 func (v *Volume) RepairPartly(r PartialRepair) (settled bool, err error) {
 	if len(r.Data) != ExtentBytes || len(r.Unknown) != extent.BitmapBytes {
 		return false, nil
@@ -178,7 +178,7 @@ func (v *Volume) repairPartly(e *checkedExtent, r *PartialRepair) (settled bool,
 		case unknown.Has(n): // its copies differ, or there are too many records
 			settled = false
 		case bytes.Equal(own, right) && !e.Failed.Has(n):
-			sums[n] = object.SumOf(own)
+			sums[n] = v.objects.SumOf(own)
 		case r.Rewrite:
 			err = v.rewriteBlock(id, e, n, right)
 		default:

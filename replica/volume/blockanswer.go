@@ -97,7 +97,7 @@ func (v *Volume) ReadObject(id FileID, off uint64, p []byte) error {
 }
 
 // readForPeer reads the wanted blocks of an extent into their places in buf, and returns their
-// checksums. Blocks that the table does not have are zeros: an entry that the peer has yet to apply
+// checksums, which are CRCs for the blocks that pass. Blocks that the table does not have are zeros: an entry that the peer has yet to apply
 // has freed them.
 //
 // A consistent replica returns a *BadBlock where a client would get one. One that is not consistent
@@ -150,7 +150,7 @@ func (v *Volume) readForPeerOnce(id ObjectID, num uint32, wanted extent.Bitmap, 
 		switch {
 		case !allocated.Has(n):
 			clear(block)
-			c.Sums[n] = object.SumOf(block)
+			c.Sums[n] = object.CRCOf(block)
 		case untrusted && !strict:
 			if c.Failed.Add(n); c.Sums[n] == 0 {
 				c.Sums[n] = object.FailingSum(block)
@@ -165,6 +165,8 @@ func (v *Volume) readForPeerOnce(id ObjectID, num uint32, wanted extent.Bitmap, 
 			return c, v.objects.BadBlock(id, at, object.WrongChecksum)
 		case c.Unverified.Has(n) && strict && v.objects.NeedsConfirming(id, num):
 			return c, v.objects.BadBlock(id, at, object.NoChecksum)
+		case !c.Unverified.Has(n):
+			c.Sums[n] = object.CRCOf(block)
 		}
 	}
 	return c, nil

@@ -20,12 +20,12 @@ import (
 //	request:  key 16, extents, each: object 8, number 4, wanted 32, offered 32, a hash 16 for each offered
 //	answer:   extents, each: sent 32, failing 32, a checksum 4 for each wanted, the sent blocks
 //
-// wanted, offered, sent and failing are bitmaps of blocks. The checksums are those that the source
-// has stored, and the replica stores them in turn. An answer from or to a replica up to commit
-// release 0.3.0 has neither them nor failing.
+// wanted, offered, sent and failing are bitmaps of blocks. The checksum of a block that passes on the
+// source is its CRC, which every release can check. That of a failing block is the stored one, and that of
+// an unverified one is 0. An answer from or to a replica up to release 0.3.0 has neither them nor failing.
 //
-// The hash is GMAC with a random key. The stored CRC-32C would save reading the data, but is not
-// good enough: all blocks that end in their own CRC-32C have the same one.
+// The hash is GMAC with a random key. The stored checksums would save reading the data, but 32 bits are
+// too few to decide that a block need not be sent.
 const (
 	hashKeyBytes = 16
 	hashBytes    = 16
@@ -197,15 +197,15 @@ func (p *requestPart) receive(d *wire.Decoder, data []byte, withSums bool) (sent
 	for i, n := uint(0), wanted.Seek(0, true); n < extent.Blocks; i, n = i+1, wanted.Seek(n+1, true) {
 		block := object.BlockOf(data, i)
 		if sent.Has(n) {
-			if p.failing.Has(n) && p.offered.Has(n) && sums[i] == object.SumOf(block) && !object.HasOwnCRC(block) {
-				sent.Assign(n, n+1, false) // this replica has the good copy, and not an older version
+			if p.failing.Has(n) && p.offered.Has(n) && sums[i] == object.XXH3Of(block) {
+				sent.Assign(n, n+1, false) // this replica has the good copy; a CRC would not prove its version
 				p.failing.Assign(n, n+1, false)
 			} else {
 				copy(block, blocks)
 			}
 			blocks = blocks[disk.BlockBytes:]
 		}
-		if sums[i] != 0 && !p.failing.Has(n) && sums[i] != object.SumOf(block) {
+		if sums[i] != 0 && !p.failing.Has(n) && sums[i] != object.CRCOf(block) && sums[i] != object.XXH3Of(block) {
 			return sent, nil, fmt.Errorf("%w: object %d fails its checksum at byte %d", ErrBadAnswer, p.id, p.extent.Offset()+uint64(n)*disk.BlockBytes)
 		}
 	}
@@ -222,7 +222,7 @@ func assumedSums(blocks []byte) (sums []uint32) {
 		if object.IsZero(block) {
 			sums = append(sums, 0)
 		} else {
-			sums = append(sums, object.SumOf(block))
+			sums = append(sums, object.CRCOf(block))
 		}
 	}
 	return sums
@@ -261,7 +261,11 @@ func (p *requestPart) store(f *object.File, data []byte, sent *extent.Bitmap, su
 			return err
 		}
 		if allocated {
-			f.SetSums(p.extent.Num, n, sums[:end-n])
+			for i, sum := range sums[:end-n] { // the others have got checksums of this replica's kind
+				if block := n + uint(i); sum == 0 || p.failing.Has(block) {
+					f.SetSums(p.extent.Num, block, sums[i:i+1])
+				}
+			}
 			data, sums = data[length:], sums[end-n:]
 		}
 		n = end

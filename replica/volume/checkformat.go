@@ -26,8 +26,8 @@ func CheckFormat(fsys disk.FS, dir string) error {
 		return err
 	}
 	isIntact := binary.LittleEndian.Uint32(b[headBytes-4:]) == wire.CRC(0, b[:headBytes-4])
-	if version := binary.LittleEndian.Uint32(b[8:]); isIntact && version > checkpointIncremental {
-		return fmt.Errorf("%s has format %d, and this version knows up to %d: %w", fsys.Path(name), version, checkpointIncremental, ErrNewerFormat)
+	if version := binary.LittleEndian.Uint32(b[8:]); isIntact && version > checkpointNewest {
+		return fmt.Errorf("%s has format %d, and this version knows up to %d: %w", fsys.Path(name), version, checkpointNewest, ErrNewerFormat)
 	}
 	return nil
 }

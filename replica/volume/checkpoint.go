@@ -193,7 +193,7 @@ func (v *Volume) replaceCheckpoint(ctx context.Context, table *FrozenTable) erro
 	small := v.objects.EncodeSmall(table.index) // before BeforeCheckpoint syncs the names of the files that it lists
 	var saveSmall func() error
 	if whole { // otherwise the table file holds them
-		saveSmall = func() error { return writeImage(ctx, v.fs, object.SmallPath(table.index), checkpointVersion, small) }
+		saveSmall = func() error { return v.saveSmallSums(ctx, table.index, small) }
 	}
 	if err := v.objects.BeforeCheckpoint(last.index, table.index, saveSmall); err != nil {
 		return v.giveUp(table.index, fmt.Errorf("checksums of checkpoint %d: %w", table.index, err))
@@ -208,6 +208,10 @@ func (v *Volume) replaceCheckpoint(ctx context.Context, table *FrozenTable) erro
 		}
 		version, content = checkpointIncremental, next.file.encode()
 	}
+	withXXH3 := v.mayHaveXXH3.Load()
+	if withXXH3 {
+		version += checkpointXXH3
+	}
 	if err := writeImage(ctx, v.fs, checkpointNew, version, content); err != nil {
 		return v.giveUp(table.index, err)
 	}
@@ -217,6 +221,7 @@ func (v *Volume) replaceCheckpoint(ctx context.Context, table *FrozenTable) erro
 	if err := v.fs.SyncDir("."); err != nil {
 		return err
 	}
+	v.savedXXH3.Store(withXXH3)
 	v.checkpointBytes.Add(uint64(len(content)))
 	next.index, next.swept = table.index, true
 	v.saved = next
@@ -230,6 +235,19 @@ func (v *Volume) replaceCheckpoint(ctx context.Context, table *FrozenTable) erro
 		return nil
 	}
 	return v.objects.AfterCheckpoint(last.index)
+}
+
+// saveSmallSums writes the checksums of small objects for the checkpoint at index. The caller syncs their
+// directory. If the last checkpoint has the same index, a crash must leave it a whole file.
+func (v *Volume) saveSmallSums(ctx context.Context, index uint64, small []byte) error {
+	name := object.SmallPath(index)
+	if index != v.saved.index {
+		return writeImage(ctx, v.fs, name, checkpointVersion, small)
+	}
+	if err := writeImage(ctx, v.fs, name+".new", checkpointVersion, small); err != nil {
+		return err
+	}
+	return v.fs.Rename(name+".new", name)
 }
 
 // writeRecord makes a table durable in a table file, either as a record of changes or as the first

@@ -125,7 +125,7 @@ func TestOpen_Damage(t *testing.T) {
 		v.Close()
 	}
 	head := slices.Clone(all[:headBytes])
-	head[8] = checkpointIncremental + 1
+	head[8] = checkpointNewest + 1
 	file.WriteAt(wire.AppendU32(head[:headBytes-4], wire.CRC(0, head[:headBytes-4])), 0)
 	if _, err := Open(fsys, Options{}); err == nil || !strings.Contains(err.Error(), "upgrade trinas") {
 		t.Errorf("newer format: %v", err)

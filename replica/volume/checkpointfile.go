@@ -34,11 +34,19 @@ const (
 	checkpointDisks   = 3 // with attachments
 	// checkpointIncremental has a reference to a table file instead of an image (tablefile.go).
 	checkpointIncremental = 4
+	// checkpointXXH3 is added to any of those if the replica may have XXH3 checksums (checksumkind.go).
+	checkpointXXH3   = 4
+	checkpointNewest = checkpointIncremental + checkpointXXH3
 
 	headBytes  = 32
 	chunkBytes = 64 << 10
 	writeBytes = 16 * chunkBytes // written at a time, about
 )
+
+// isIncremental reports whether a checkpoint of that version refers to a table file.
+func isIncremental(version uint32) bool {
+	return version == checkpointIncremental || version == checkpointIncremental+checkpointXXH3
+}
 
 // imageVersion returns the oldest version of checkpoints that holds the table.
 func (t *table) imageVersion() uint32 {
@@ -156,9 +164,9 @@ func joinChunks(b []byte) ([]byte, error) {
 		return nil, &damage{offset: 0, reason: "the header's checksum is wrong"}
 	}
 	version := binary.LittleEndian.Uint32(b[8:])
-	if version > checkpointIncremental {
+	if version > checkpointNewest {
 		return nil, fmt.Errorf("it has format %d and this node knows up to %d: upgrade trinas on this node",
-			version, checkpointIncremental)
+			version, checkpointNewest)
 	}
 	want, crc := appendHead(nil, max(version, checkpointVersion), int(binary.LittleEndian.Uint64(b[16:])))
 	if string(want) != string(b[:headBytes]) {

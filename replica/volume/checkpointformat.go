@@ -7,7 +7,8 @@ import (
 	"trinas/replica/disk"
 )
 
-// CheckpointFormat returns the format of the checkpoint that is on disk now (checkpointfile.go).
+// CheckpointFormat returns the format of the checkpoint that is on disk now (checkpointfile.go). From 5
+// on, it is 4 more than the format that it would have with CRC checksums.
 func (v *Volume) CheckpointFormat() (int, error) {
 	file, err := v.fs.Open(checkpointFile, disk.ReadOnly)
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"math"
 	"testing"
 
 	"trinas/replica/disk"
@@ -39,7 +40,7 @@ func TestConsistent_AfterResync(t *testing.T) {
 			t.Error("an old answer was accepted")
 		}
 		expect("after old answers", false)
-		if _, err := v.RepairBlock(2, 0, make([]byte, ExtentBytes)); !errors.Is(err, ErrUnsettled) {
+		if _, err := v.RepairFrom(ExtentAt{ID: 2}, make([]byte, ExtentBytes), math.MaxUint64); !errors.Is(err, ErrUnsettled) {
 			t.Errorf("a repair of blocks: %v", err)
 		}
 		applied, term := v.Applied()

@@ -3,6 +3,7 @@ package volume
 import (
 	"bytes"
 	"context"
+	"math"
 )
 
 // This file keeps the exported names of earlier releases.
@@ -105,3 +106,8 @@ func (v *Volume) PauseDeposits() (last uint64, resume func()) { return v.PauseIn
 
 // Deprecated: Use ErrNoSpace.
 var ErrNoRoom = ErrNoSpace
+
+// Deprecated: Use RepairFrom, which refuses an extent that is not current.
+func (v *Volume) RepairBlock(id FileID, off uint64, extent []byte) (left int, err error) {
+	return v.RepairFrom(ExtentAt{id, off}, extent, math.MaxUint64)
+}

@@ -106,7 +106,7 @@ func (v *Volume) ResolveEntry(e Entry) ([]byte, error) {
 	for i := uint64(0); i < d.indirectRecord.blocks() && err == nil; i++ {
 		if block, sum := data[i*disk.BlockBytes:][:disk.BlockBytes], d.indirectRecord.sum(i); sum == 0 {
 			clear(block)
-		} else if sum != object.SumOf(block) {
+		} else if !object.Matches(block, sum) {
 			err = ErrSpent
 		}
 	}

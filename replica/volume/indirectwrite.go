@@ -78,7 +78,7 @@ func (v *Volume) storeIn(id ObjectID, all []*IndirectWrite, buf []byte) error {
 		summed, err := v.objects.AnySummed(id, d.off, d.end)
 		if err == nil && !summed {
 			if err = v.claim(d); err == nil {
-				indirectEntries[i], err = d.writeTo(w)
+				indirectEntries[i], err = d.writeTo(w, v.objects.UsesXXH3())
 			}
 		}
 		if err != nil {
@@ -104,7 +104,7 @@ func (v *Volume) endsTooEarly(id ObjectID, file disk.File, end uint64) (bool, er
 }
 
 // writeTo goes through the bytes once: a block is summed while the processor has it at hand.
-func (d *IndirectWrite) writeTo(w *runWriter) (indirectRecord, error) {
+func (d *IndirectWrite) writeTo(w *runWriter, useXXH3 bool) (indirectRecord, error) {
 	at := len(d.entry) - int(d.Bytes())
 	head, data := d.entry[:at], d.entry[at:]
 	r := newIndirectRecord(d.object, head, len(data))
@@ -119,8 +119,10 @@ func (d *IndirectWrite) writeTo(w *runWriter) (indirectRecord, error) {
 			block := data[done:][:disk.BlockBytes]
 			copy(to, block)
 			sum := wire.CRC(0, block)
+			if crc = crcJoin(crc, sum); useXXH3 {
+				sum = object.XXH3Of(block)
+			}
 			r.setSum(done/disk.BlockBytes, max(sum, 1))
-			crc = crcJoin(crc, sum)
 		}
 	}
 	d.crc = wire.CRC(crc, data[done:])

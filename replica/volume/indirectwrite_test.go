@@ -308,7 +308,7 @@ func TestPlan(t *testing.T) {
 		"verified": {func(d *indirectRig, op *Op) { // by a version that gives holes a checksum
 			done(d, d.write(at, 1), d.write(at+8, 1))
 			must(d.t, d.v.objects.Change(d.file().File, 0, 0, false, func(f *object.File) error {
-				f.SetSums(at*quarter/ExtentBytes, (at+1)*quarter%ExtentBytes/disk.BlockBytes, []uint32{object.SumOf(nil)})
+				f.SetSums(at*quarter/ExtentBytes, (at+1)*quarter%ExtentBytes/disk.BlockBytes, []uint32{object.CRCOf(nil)})
 				return nil
 			}))
 			op.Offset += quarter

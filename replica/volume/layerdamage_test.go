@@ -2,6 +2,7 @@ package volume
 
 import (
 	"errors"
+	"math"
 	"testing"
 
 	"trinas/replica/disk"
@@ -31,7 +32,7 @@ func TestLayers_Damage(t *testing.T) {
 		}
 		extent, err := good.v.ReadExtent(bad.File, 0)
 		must(t, err)
-		if left, err := r.v.RepairBlock(bad.File, 0, extent); left != 0 || err != nil {
+		if left, err := r.v.RepairFrom(ExtentAt{ID: bad.File}, extent, math.MaxUint64); left != 0 || err != nil {
 			t.Fatalf("%s: %d blocks are left, %v", what, left, err)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // Every replica already has the bytes that a merge moves. A LocalMerge therefore carries only their
-// checksums, and Apply copies them from the upper layer's object, the source. For a replay, the source
+// CRCs, and Apply copies them from the upper layer's object, the source. For a replay, the source
 // takes the place of the log (DESIGN.md, Local merges):
 //
 //   - It is frozen, so nothing overwrites it. FreezeTop makes a file's top layer so.
@@ -41,7 +41,7 @@ func (op *Op) makeLocal() {
 	which, blocks, _ := splitMerge(op)
 	op.Kind, op.Data = LocalMerge, which.Append(make([]byte, 0, extent.BitmapBytes+which.Count()*object.SumBytes))
 	for block := range slices.Chunk(blocks, disk.BlockBytes) {
-		op.Data = wire.AppendU32(op.Data, object.SumOf(block))
+		op.Data = wire.AppendU32(op.Data, object.CRCOf(block))
 	}
 }
 
@@ -49,7 +49,12 @@ func (op *Op) makeLocal() {
 func (e *checkedExtent) localMergeData() []byte {
 	data := e.Bits.Append(nil)
 	for n := e.Bits.Seek(0, true); n < extent.Blocks; n = e.Bits.Seek(n+1, true) {
-		data = wire.AppendU32(data, cmp.Or(e.Sums[n], object.FailingSum(object.BlockOf(e.data, n))))
+		block := object.BlockOf(e.data, n)
+		sum := object.CRCOf(block)
+		if e.Failed.Has(n) {
+			sum = cmp.Or(e.Sums[n], object.FailingSum(block))
+		}
+		data = wire.AppendU32(data, sum)
 	}
 	return data
 }
@@ -71,7 +76,8 @@ func (v *Volume) copyDown(up *layer, runs []span, sums []byte) error {
 			continue
 		}
 		v.comparison.leave(low, off, end)
-		if err := v.objects.Copy(low, up.id, off, want[:s.end-s.first], *buf); err != nil {
+		r := object.CopyRange{To: low, From: up.id, Offset: off, Sums: want[:s.end-s.first], MayBeFreed: v.resyncMarked.Load() && !v.Consistent()}
+		if err := v.objects.Copy(r, *buf); err != nil {
 			return err
 		}
 	}

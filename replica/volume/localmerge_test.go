@@ -140,7 +140,7 @@ func TestLocalMerge_DamagedSource(t *testing.T) {
 	if bad := m.v.BadExtents(); len(bad) != 1 || bad[0] != (ExtentAt{m.image.File, 0}) {
 		t.Errorf("extents to repair: %v", bad)
 	}
-	if left, err := m.v.RepairBlock(m.image.File, 0, newData(0)); left != 0 || err != nil {
+	if left, err := m.v.RepairFrom(ExtentAt{ID: m.image.File}, newData(0), m.index); left != 0 || err != nil {
 		t.Errorf("repair: %d blocks are left, %v", left, err)
 	}
 	m.mustRead()

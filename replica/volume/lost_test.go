@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math"
 	"path/filepath"
 	"testing"
 
@@ -263,7 +264,7 @@ func TestRepairBlock_Durable(t *testing.T) {
 		damaged[off]++
 	}
 	r.replace(data, damaged)
-	if left, err := r.v.RepairBlock(r.file.File, 0, good[:ExtentBytes]); left != 0 || err != nil {
+	if left, err := r.v.RepairFrom(ExtentAt{ID: r.file.File}, good[:ExtentBytes], math.MaxUint64); left != 0 || err != nil {
 		t.Fatalf("the repair leaves %d blocks: %v", left, err)
 	}
 	r.restart()

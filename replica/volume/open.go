@@ -26,7 +26,7 @@ func Open(fsys disk.FS, opt Options) (*Volume, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("open volume: no checkpoint %s: this directory holds no volume; %w", path, err)
 	}
-	if err == nil && version == checkpointIncremental {
+	if err == nil && isIncremental(version) {
 		err = v.loadIncremental(image)
 	} else if err == nil {
 		if at, derr := decodeImage(v, image); derr != nil {
@@ -39,6 +39,8 @@ func Open(fsys disk.FS, opt Options) (*Volume, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open volume: checkpoint %s: %w", path, err)
 	}
+	v.mayHaveXXH3.Store(version > checkpointXXH3)
+	v.savedXXH3.Store(version > checkpointXXH3)
 	return v.finishOpen(image)
 }
 
@@ -66,6 +68,7 @@ func (v *Volume) finishOpen(image []byte) (_ *Volume, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("open volume: list objects below %s: %w", fsys.Path("."), err)
 	}
+	v.objects.SetXXH3(v.savedXXH3.Load())
 	v.noteCheckpointFiles(image)
 	unfinished, _ := v.Unfinished() // callers that need the answer check again, and get the error
 	v.resyncMarked.Store(unfinished)

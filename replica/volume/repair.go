@@ -3,7 +3,6 @@ package volume
 import (
 	"errors"
 	"fmt"
-	"math"
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
@@ -11,7 +10,7 @@ import (
 )
 
 // BadBlock is the error of a read that met a block which this replica cannot vouch for. The replica is
-// not broken by it. RepairBlock or a Repair entry brings the right bytes.
+// not broken by it. RepairFrom or a Repair entry brings the right bytes.
 type BadBlock = object.BadBlock
 
 func isBad(err error) bool {
@@ -19,14 +18,9 @@ func isBad(err error) bool {
 	return bad
 }
 
-// RepairBlock is RepairFrom for an extent that the caller knows to be current.
-func (v *Volume) RepairBlock(id FileID, off uint64, extent []byte) (left int, err error) {
-	return v.RepairFrom(ExtentAt{id, off}, extent, math.MaxUint64)
-}
-
 // RepairFrom replaces the failing blocks of an extent with those of another replica's copy that match
 // their checksums. The copy has all changes up to index (ReadExtentAsOf). It is not used if the extent
-// has changed since, because an older version of a block can have the same checksum.
+// has changed since, because an older version of a block can have the same CRC.
 //
 // left is how many blocks are still damaged. The repair is durable on return, unless the disk is full.
 // An error other than ErrUnsettled is final: this replica is broken.
@@ -51,7 +45,7 @@ func (v *Volume) RepairFrom(at ExtentAt, other []byte, index uint64) (left int, 
 // which is 0 if a resync has yet to fetch them.
 func (v *Volume) ReadExtentAsOf(at ExtentAt) (data []byte, index uint64, err error) {
 	v.mu.RLock()
-	if !v.missing.has(at.ID, uint32(min(at.Offset/ExtentBytes, extent.MaxCount))) {
+	if !v.missing.has(at.ID, at.number()) {
 		index = v.applied
 	}
 	v.mu.RUnlock()
@@ -64,7 +58,7 @@ func (v *Volume) repairByChecksum(id ObjectID, e *checkedExtent, other []byte) (
 		left = e.Unverified.Count()
 	}
 	for n := e.Failed.Seek(0, true); n < extent.Blocks && err == nil; n = e.Failed.Seek(n+1, true) {
-		if len(other) >= int(n+1)*disk.BlockBytes && e.Sums[n] == object.SumOf(object.BlockOf(other, n)) {
+		if len(other) >= int(n+1)*disk.BlockBytes && object.Matches(object.BlockOf(other, n), e.Sums[n]) {
 			err = v.rewriteBlock(id, e, n, object.BlockOf(other, n))
 		} else {
 			left++

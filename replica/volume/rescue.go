@@ -149,7 +149,8 @@ func (v *Volume) inspect(p part, found *Inspection) error {
 			return err
 		}
 		run := Run{Offset: max(at, p.off), End: min(at+disk.BlockBytes, p.end)}
-		if sum != object.SumOf(block) && object.HasFiller(block) {
+		passes := object.Matches(block, sum)
+		if !passes && object.HasFiller(block) {
 			found.Unreadable = extent.AppendRun(found.Unreadable, run)
 			continue
 		}
@@ -158,7 +159,7 @@ func (v *Volume) inspect(p part, found *Inspection) error {
 			found.Unchecked = extent.AppendRun(found.Unchecked, run)
 		}
 		switch {
-		case sum == object.SumOf(block), unknown && !object.IsZero(block):
+		case passes, unknown && !object.IsZero(block):
 		case unknown:
 			found.UnknownZeros = extent.AppendRun(found.UnknownZeros, run)
 		case object.IsZero(block):

@@ -112,7 +112,11 @@ func (r *restoring) run(ctx context.Context, id ObjectID, off, n uint64) error {
 		if err := writeFetched(f, p, int64(off)); err != nil {
 			return err
 		}
-		f.SetSums(uint32(off/ExtentBytes), uint(off%ExtentBytes/disk.BlockBytes), assumedSums(p))
+		for i, sum := range assumedSums(p) { // the others have got checksums of this replica's kind
+			if sum == 0 {
+				f.SetSums(uint32(off/ExtentBytes), uint(off%ExtentBytes/disk.BlockBytes)+uint(i), []uint32{0})
+			}
+		}
 		return nil
 	}); err != nil {
 		return err

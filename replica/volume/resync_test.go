@@ -247,7 +247,7 @@ func TestResync_EntryWithoutData(t *testing.T) {
 	entry := r.source.log[r.source.index-2]
 	record := newIndirectRecord(f.File, entry[:len(entry)-ExtentBytes], ExtentBytes)
 	for block := range uint64(extent.Blocks) {
-		record.setSum(block, object.SumOf(op.Data[:disk.BlockBytes]))
+		record.setSum(block, object.CRCOf(op.Data[:disk.BlockBytes]))
 	}
 	must(t, r.away.ApplyFetched(r.source.index, 1, record))
 	if left, _ := r.away.Missing(); left != ExtentBytes {

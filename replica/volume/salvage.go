@@ -125,7 +125,7 @@ func (s *salvager) newestIntact(files []tableFile) (newest *Volume) {
 			newest, s.report.Source = v, fmt.Sprintf("the intact table at entry %d in %s", v.applied, name)
 		}
 	}
-	if image, version, err := readImage(s.fs, checkpointFile); err == nil && version != checkpointIncremental {
+	if image, version, err := readImage(s.fs, checkpointFile); err == nil && !isIncremental(version) {
 		v := s.newVolume()
 		_, err := decodeImage(v, image)
 		consider(checkpointFile, v, err)

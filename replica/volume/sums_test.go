@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"testing"
 
@@ -36,8 +37,8 @@ func checkSums(t *testing.T, v *Volume) (known int) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if sum != 0 && sum != object.SumOf(b[:]) {
-				t.Fatalf("object %d at %d: the checksum is %#x, the block's is %#x", row.id, off, sum, object.SumOf(b[:]))
+			if sum != 0 && !object.Matches(b[:], sum) {
+				t.Fatalf("object %d at %d: the checksum is %#x, the block's is %#x", row.id, off, sum, v.objects.SumOf(b[:]))
 			}
 		}
 		v.objects.Release(o)
@@ -161,7 +162,7 @@ func TestSums_Repair(t *testing.T) {
 	good := bytes.Repeat([]byte("trinas!"), 1<<20/7+1)[:1<<20]
 	r.must(on(f, Write).data(0, good))
 	repairAll := func(b []byte) int {
-		left, err := r.v.RepairBlock(f.File, 0, b)
+		left, err := r.v.RepairFrom(ExtentAt{ID: f.File}, b, math.MaxUint64)
 		must(t, err)
 		return left
 	}
@@ -189,7 +190,7 @@ func TestSums_Repair(t *testing.T) {
 	if got := r.ask(on(f, Read).read(0, 1<<20)); !bytes.Equal(got.Data, good) {
 		t.Error("a write of all of the block has not made it good")
 	}
-	if _, err := r.v.RepairBlock(99, 0, good); err != nil {
+	if _, err := r.v.RepairFrom(ExtentAt{ID: 99}, good, math.MaxUint64); err != nil {
 		t.Errorf("a file that is gone: %v", err)
 	}
 }

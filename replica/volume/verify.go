@@ -277,7 +277,7 @@ func (v *Volume) checkPart(c *comparison, i int, data []byte, got int) (err erro
 		p.Checksums, p.Unverified = "", found.Unverified.Append(nil)
 		read := new([extent.Blocks]uint32)
 		for n := found.Unverified.Seek(0, true); n < extent.Blocks; n = found.Unverified.Seek(n+1, true) {
-			read[n] = object.SumOf(object.BlockOf(data, n))
+			read[n] = v.objects.SumOf(object.BlockOf(data, n))
 		}
 		c.unverified[blockAt{p.File, p.Offset}] = read
 	}

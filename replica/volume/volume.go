@@ -143,6 +143,8 @@ type Volume struct {
 	mapMemoryBytes  atomic.Int64  // of the last checkpoint's block maps
 	resyncBlocks    atomic.Uint64 // that the table of the last RestoreTable uses
 	resyncMarked    atomic.Bool   // resyncMark must exist; changed under gate
+	mayHaveXXH3     atomic.Bool   // the next checkpoint gets that format; cleared under gate
+	savedXXH3       atomic.Bool   // the last one has it
 	checkpointBytes atomic.Uint64 // written since Open
 	checkpointStall atomic.Int64  // the longest since Open, in ns
 

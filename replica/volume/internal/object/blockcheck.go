@@ -68,7 +68,7 @@ func (f *File) check(p []byte, off int64, holes []extent.Run) error {
 // checkBlock returns a *BadBlock if the block at off fails. p is that block, or a part of it. sum is
 // its checksum, or 0.
 func (f *File) checkBlock(p []byte, off int64, sum uint32) error {
-	if sum != 0 && off%disk.BlockBytes == 0 && SumOf(p) == sum { // p may be all of a file's last block
+	if off%disk.BlockBytes == 0 && Matches(p, sum) { // p may be all of a file's last block
 		return nil
 	}
 	block := p
@@ -79,7 +79,7 @@ func (f *File) checkBlock(p []byte, off int64, sum uint32) error {
 			return err
 		}
 		block = b[:]
-		if copy(p, block[off%disk.BlockBytes:]); SumOf(block) == sum {
+		if copy(p, block[off%disk.BlockBytes:]); Matches(block, sum) {
 			return nil
 		}
 	}
@@ -118,7 +118,7 @@ func (s *Store) CheckExtent(id ID, num uint32, data []byte, blocks extent.Bitmap
 		block, off := BlockOf(data, n), int64(num)*extent.Bytes+int64(n)*disk.BlockBytes
 		suspect := c.Sums[n] == 0 && s.sums.lost.suspects(id, off)
 		switch {
-		case !isPresent(n), c.Sums[n] != 0 && c.Sums[n] != SumOf(block), suspect && IsZero(block),
+		case !isPresent(n), c.Sums[n] != 0 && !Matches(block, c.Sums[n]), suspect && IsZero(block),
 			c.Sums[n] == 0 && (HasFiller(block) || s.sums.isBad(id, off)):
 			c.Failed.Add(n)
 		case c.Sums[n] == 0:
@@ -128,9 +128,6 @@ func (s *Store) CheckExtent(id ID, num uint32, data []byte, blocks extent.Bitmap
 	}
 	return c, err
 }
-
-// FailingSum returns a checksum that a block does not have.
-func FailingSum(block []byte) uint32 { return max(SumOf(block)^1<<31, 1) }
 
 // maxTolerated bounds toleratedExtents. A read that has lost its extent's place asks for it again.
 const maxTolerated = 4096

@@ -2,6 +2,7 @@ package object
 
 import (
 	"errors"
+	"io/fs"
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
@@ -10,71 +11,106 @@ import (
 // cloneBytes is the shortest run that is worth a reflink, which costs a transaction of the file system.
 const cloneBytes = 256 << 10
 
-// Copy copies blocks within one extent, from byte off on, to the same place of another object. sums are
-// their checksums, and buf is memory for the blocks.
+// CopyRange is a run of blocks within one extent, to be copied to the same place of another object.
+type CopyRange struct {
+	To, From ID
+	Offset   uint64   // bytes
+	Sums     []uint32 // of the blocks on another replica
+	// MayBeFreed says that a resync may have stored zeros in the source, for blocks that a later entry frees.
+	MayBeFreed bool
+}
+
+// Copy copies a range. buf is memory for its blocks.
 //
-// Where the source does not match, the target's block fails its checksum afterwards, and is recorded.
-// The target's own block may match and yet be an older version (HasOwnCRC). So it is kept only as a last
-// resort: in a replay, which may have copied it before, and if no other replica could repair it.
-func (s *Store) Copy(to, from ID, off uint64, sums []uint32, buf []byte) error {
-	buf = buf[:len(sums)*disk.BlockBytes]
-	if _, _, err := s.ReadAt(from, buf, int64(off), false, nil); err != nil {
+// A block of the source must match both its checksum in r and its own. Otherwise the target's block fails
+// its checksum afterwards, and is recorded. The exception is a target that a replay finds copied already.
+func (s *Store) Copy(r CopyRange, buf []byte) error {
+	off, num, first := int64(r.Offset), uint32(r.Offset/extent.Bytes), uint(r.Offset%extent.Bytes/disk.BlockBytes)
+	buf = buf[:len(r.Sums)*disk.BlockBytes]
+	defer s.HoldWriteback()()
+	sums, failing, err := s.readSource(r, buf)
+	if err != nil {
 		return err
 	}
-	target, err := s.Acquire(to, true)
+	target, err := s.Acquire(r.To, true)
 	if err != nil {
 		return err
 	}
 	defer s.Release(target)
-	failing := mismatches(buf, off, sums)
 	unchanged := failing.Count() == 0
-	if !unchanged && !s.sums.hasPeers() && !s.sums.consistent() {
-		if err := target.File.keepMatching(buf, off, sums); err != nil {
-			return err
-		}
-		failing = mismatches(buf, off, sums)
+	if err := target.File.keepCopied(buf, off, &sums, &failing); err != nil {
+		return err
 	}
 	dirty := len(buf)
-	err = target.File.write(buf, int64(off), func() error {
-		if unchanged && len(buf) >= cloneBytes && s.clone(target.File, from, int64(off), int64(len(buf))) {
+	err = target.File.write(buf, off, func() error {
+		if unchanged && len(buf) >= cloneBytes && s.clone(target.File, r.From, off, int64(len(buf))) {
 			dirty = 0
 			return nil
 		}
-		_, err := target.File.File.WriteAt(buf, int64(off))
+		_, err := target.File.File.WriteAt(buf, off)
 		return err
 	})
-	if failing.Count() > 0 {
-		target.File.SetSums(uint32(off/extent.Bytes), uint(off%extent.Bytes/disk.BlockBytes), sums)
-		err = errors.Join(err, target.File.RecordBad(uint32(off/extent.Bytes), failing))
+	for n := failing.Seek(first, true); n < extent.Blocks; n = failing.Seek(n+1, true) {
+		target.File.SetSums(num, n, sums[n:n+1])
 	}
-	s.Wrote(target, off, uint64(dirty))
-	return errors.Join(err, s.Settle())
+	s.Wrote(target, r.Offset, uint64(dirty))
+	return errors.Join(err, target.File.RecordBad(num, failing), s.Settle())
 }
 
-// mismatches returns the blocks of p, which is at byte off of an object, that do not match sums.
-func mismatches(p []byte, off uint64, sums []uint32) (blocks extent.Bitmap) {
-	for i, sum := range sums {
-		if SumOf(BlockOf(p, uint(i))) != sum {
-			blocks.Add(uint(off%extent.Bytes/disk.BlockBytes) + uint(i))
-		}
+// readSource reads a range into buf. It returns the blocks that fail, with checksums by which they do.
+func (s *Store) readSource(r CopyRange, buf []byte) (sums [extent.Blocks]uint32, failing extent.Bitmap, err error) {
+	if _, _, err = s.ReadAt(r.From, buf, int64(r.Offset), false, nil); err != nil {
+		return sums, failing, err
 	}
-	return blocks
-}
-
-// keepMatching replaces the blocks of p that do not match sums with those of f at off, if these do.
-func (f *File) keepMatching(p []byte, off uint64, sums []uint32) error {
-	own := blockBuffers.Get().(*[disk.BlockBytes]byte)
-	defer blockBuffers.Put(own)
-	for i, sum := range sums {
-		block := BlockOf(p, uint(i))
-		if SumOf(block) == sum {
+	if sums, err = s.sumsOf(r.From, uint32(r.Offset/extent.Bytes)); err != nil {
+		return sums, failing, err
+	}
+	for i, others := range r.Sums {
+		n, block := uint(r.Offset%extent.Bytes/disk.BlockBytes)+uint(i), BlockOf(buf, uint(i))
+		switch {
+		case sums[n] != 0 && !Matches(block, sums[n]):
+		case others != CRCOf(block) && others != XXH3Of(block):
+			sums[n] = others
+		case r.MayBeFreed && IsZero(block):
+			sums[n] = FailingSum(block)
+		default:
 			continue
 		}
-		if err := f.Block(own, int64(off)+int64(i)*disk.BlockBytes); err != nil {
+		failing.Add(n)
+	}
+	return sums, failing, nil
+}
+
+// sumsOf returns the checksums of an extent. A missing object has none.
+func (s *Store) sumsOf(id ID, num uint32) (sums [extent.Blocks]uint32, err error) {
+	o, err := s.Acquire(id, false)
+	if errors.Is(err, fs.ErrNotExist) {
+		return sums, nil
+	}
+	if err != nil {
+		return sums, err
+	}
+	defer s.Release(o)
+	err = o.File.use(num, func(stored *[extent.Blocks]uint32) bool {
+		sums = *stored
+		return false
+	})
+	return sums, err
+}
+
+// keepCopied replaces the failing blocks of p, which belongs at off, with those that f has there, if their
+// XXH3 is the checksum in sums. A CRC would also accept an older version.
+func (f *File) keepCopied(p []byte, off int64, sums *[extent.Blocks]uint32, failing *extent.Bitmap) error {
+	own := blockBuffers.Get().(*[disk.BlockBytes]byte)
+	defer blockBuffers.Put(own)
+	first := uint(off % extent.Bytes / disk.BlockBytes)
+	for n := failing.Seek(first, true); n < extent.Blocks; n = failing.Seek(n+1, true) {
+		if err := f.Block(own, off+int64(n-first)*disk.BlockBytes); err != nil {
 			return err
 		}
-		if SumOf(own[:]) == sum {
-			copy(block, own[:])
+		if XXH3Of(own[:]) == sums[n] {
+			copy(BlockOf(p, n-first), own[:])
+			failing.Assign(n, n+1, false)
 		}
 	}
 	return nil

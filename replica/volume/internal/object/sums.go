@@ -14,7 +14,6 @@ import (
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
 	"trinas/replica/volume/internal/overflow"
-	"trinas/replica/volume/internal/wire"
 )
 
 // Each block of an object has a checksum, so that bytes which the disk has changed are never served
@@ -24,7 +23,7 @@ import (
 //
 //	0 4 8 12 ...
 //	+-+-+-+-+
-//	| CRC-32C of the block, zeros where the object has ended; 1 for a CRC of 0; 0, or a hole: not known
+//	| checksum of the block (checksum.go), with zeros where the object has ended; 0, or a hole: not known
 //	+-+-+-+-+
 //
 // blockcheck.go describes how a block without a checksum is treated.
@@ -58,6 +57,7 @@ type sums struct {
 	epoch      uint64                            // of the valid checksum files (sumsmark.go)
 	most       int                               // approximate limit of pages in memory; half may be dirty
 	consistent func() bool                       // Config.Consistent
+	xxh3       atomic.Bool                       // new checksums are of that kind
 	any        atomic.Bool                       // a checksum file exists or existed; otherwise none is looked for
 	crowded    chan struct{}                     // wakes the background goroutine that saves pages (1 buffered)
 	swept      bool                              // leftovers of earlier runs are removed; only checkpoints use it
@@ -221,7 +221,7 @@ func (f *File) write(p []byte, off int64, do func() error) error {
 			next := min(stop, (at/disk.BlockBytes+1)*disk.BlockBytes)
 			switch {
 			case next-at == disk.BlockBytes:
-				now[n] = SumOf(p[at-off : next-off])
+				now[n] = f.of.sumOf(p[at-off : next-off])
 			case at == off:
 				now[n] = head
 			default:
@@ -265,16 +265,16 @@ func (f *File) partly(p []byte, off int64) (uint32, error) {
 			}
 		}
 		copy(b[off-start:], p)
-		return SumOf(b[:]), nil
+		return s.sumOf(b[:]), nil
 	}
 	had, err := f.Sum(off)
 	if err != nil {
 		return 0, err
 	}
-	passed, wasZero, wasFiller := had == SumOf(b[:]), IsZero(b[:]), HasFiller(b[:])
+	passed, wasZero, wasFiller := Matches(b[:], had), IsZero(b[:]), HasFiller(b[:])
 	copy(b[off-start:], p)
 	if passed {
-		return SumOf(b[:]), nil
+		return s.sumOf(b[:]), nil
 	}
 	// Until the replica is consistent, a crash may explain a mismatch: it can keep a block and lose
 	// its checksum, or the reverse.
@@ -288,7 +288,7 @@ func (f *File) partly(p []byte, off int64) (uint32, error) {
 	case suspect || s.hasPeers():
 		return 0, nil
 	}
-	return SumOf(b[:]), nil // no other replica could confirm it
+	return s.sumOf(b[:]), nil // no other replica could confirm it
 }
 
 // Sum returns the checksum of the block that off is in.
@@ -428,20 +428,6 @@ func (f *File) Close() error {
 	}
 	f.closed = true
 	return err
-}
-
-// ZeroBlock is a block of zeros. It must not be modified.
-var ZeroBlock [disk.BlockBytes]byte
-
-// SumOf returns the checksum of a block. A short one is padded with zeros.
-//
-// It reveals damage, but does not always tell two versions of a block apart (HasOwnCRC).
-func SumOf(block []byte) uint32 {
-	crc := wire.CRC(0, block)
-	if len(block) < disk.BlockBytes {
-		crc = wire.CRC(crc, ZeroBlock[len(block):])
-	}
-	return max(crc, 1)
 }
 
 // EachExtent calls do for the part of bytes [off, end) in each extent.

@@ -1,18 +1,20 @@
 package replica
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/local"
 	"trinas/replica/volume"
 )
 
 // This file prepares a node for an older release. That release replays only the log after the last
 // checkpoint. So the node first stops newer operations (peers/hold.go), and then takes a checkpoint
-// that covers those in its log.
+// that covers those in its log. Its replicas also change back to CRC checksums (local/checksums.go).
 
 // olderRelease lists the newest formats that a release can read (DESIGN.md, Formats and releases).
 type olderRelease struct {
@@ -22,6 +24,9 @@ type olderRelease struct {
 
 func (r olderRelease) knowsPools() bool     { return r.identity >= datadir.PoolsFormat }
 func (r olderRelease) knowsBadBlocks() bool { return r.ops >= volume.BadBlocksOp }
+
+// newestCRCCheckpoint is the last format of checkpoints without XXH3 checksums (Volume.CheckpointFormat).
+const newestCRCCheckpoint = 4
 
 // olderReleases is ordered from the newest to the oldest.
 var olderReleases = []olderRelease{
@@ -137,6 +142,7 @@ func (n *Node) advanceDowngrade(to olderRelease) (d Downgrade) {
 			if obstacle := checkpointObstacle(g.Volume, to); obstacle != "" {
 				d.Obstacles = append(d.Obstacles, title+": "+obstacle)
 			}
+			n.awaitChecksums(g, &d)
 			if !to.knowsBadBlocks() && len(g.Volume.BadExtents()) > 0 {
 				d.Warnings = append(d.Warnings, fmt.Sprintf("%s has bad blocks. Release %s does not report them, and stops a resync or a merge at one. "+
 					"trinas verify lists them", title, to.name))
@@ -146,11 +152,28 @@ func (n *Node) advanceDowngrade(to olderRelease) (d Downgrade) {
 	return d
 }
 
+// awaitChecksums adds what remains of a replica's change to CRC checksums to d.
+func (n *Node) awaitChecksums(g *local.Replica, d *Downgrade) {
+	title := n.groupSubject(g.ID)
+	_, moves := n.supervisor.PoolMoves()[volume.ID(g.ID)]
+	switch percent, err := g.ConversionToCRC(); {
+	case err != nil:
+		d.Obstacles = append(d.Obstacles, fmt.Sprintf("the checksums of %s cannot be converted: %v: see trinas health, and try again", title, err))
+	case percent < 100:
+		d.WaitsFor = cmp.Or(d.WaitsFor, fmt.Sprintf("the conversion of the checksums of %s (%d %%)", title, percent))
+	case moves: // the copy may have XXH3 checksums
+		d.WaitsFor = cmp.Or(d.WaitsFor, "the move of "+title+" to another pool")
+	}
+}
+
 // checkpointObstacle returns why a release cannot read a volume's checkpoint, or "".
 func checkpointObstacle(v *volume.Volume, to olderRelease) string {
 	format, err := v.CheckpointFormat()
 	if err != nil {
 		return fmt.Sprintf("%v: see trinas health", err)
+	}
+	if format > newestCRCCheckpoint { // awaitChecksums covers the difference
+		format -= newestCRCCheckpoint
 	}
 	if format <= to.checkpoint {
 		return ""

@@ -27,6 +27,7 @@ func (n *Node) startMaintenance() {
 		n.placement.Step(ctx)
 		n.supervisor.StepRebuilds(ctx)
 		n.supervisor.WriteBack()
+		n.supervisor.ChooseChecksums(ctx)
 		n.expiry.Step(ctx)
 		n.supervisor.CollectGarbage(ctx, n.expiry.DeletedRecently)
 	})

@@ -22,6 +22,7 @@ import (
 	"trinas/replica/internal/peers"
 	"trinas/replica/internal/placement"
 	"trinas/replica/internal/pool"
+	"trinas/replica/internal/readback"
 	"trinas/replica/internal/request"
 	"trinas/replica/internal/statedir"
 	"trinas/replica/internal/status"
@@ -71,6 +72,9 @@ func (n *Node) createReplicaParts() {
 		ReleaseBallast: func(p *pool.Pool) { n.space.Of(p).ReleaseBallast() },
 		HasLostState:   func(group uint64) bool { return n.incarnations.LossOf(group) != 0 },
 		CheckPoolMove:  n.checkPoolMove,
+		AllKnowXXH3:    func(id volume.ID) bool { return n.peers.AllSupport(id, peers.XXH3) },
+		Downgrading:    func() bool { return !n.peers.Supports(peers.XXH3) },
+		Pace:           func(pool string) readback.Pace { return n.verifier.Pace(pool, 0) },
 		CheckStop:      n.checkReplicaStop,
 		LogTailLost:    func(group uint64) { n.incarnations.LogTailLost(group) },
 		Evicted:        func() bool { return n.eviction.Evicted() },
@@ -84,7 +88,7 @@ func (n *Node) createReplicaParts() {
 		Interval: n.opt.VerifyInterval, BytesPerSecond: n.opt.VerifyBytesPerSecond, Repair: n.opt.VerifyRepair,
 		FollowsData: n.opt.VerifyRateFollowsData, CallTimeout: catalog.Timeout, ErrNoReplica: fmt.Errorf("%w here", ErrNoVolume)}
 	n.files = filecheck.New(filecheck.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, WAL: n.wal, Small: n.smallFiles,
-		Interval: n.opt.VerifyInterval, Repair: n.opt.VerifyRepair, Rate: n.verifier.Rate, ReadFailed: n.readErrorsOf, DataDir: n.pools.Default()})
+		Interval: n.opt.VerifyInterval, Repair: n.opt.VerifyRepair, Pace: n.verifier.Pace, ReadFailed: n.readErrorsOf, DataDir: n.pools.Default()})
 }
 
 // createPeerParts creates the parts that deal with the other nodes.

@@ -87,7 +87,7 @@ func (n *Node) ownReport() status.Report {
 		}
 		vs.Full = vs.FreeBytes < volume.MaxIOBytes
 		if info := s.VolumeByID(vs.ID); info != nil {
-			vs.Verify = g.Verify.VerifyStatus(n.opt.VerifyInterval, info.Created)
+			vs.Verify = n.verifier.Status(&g.Verify, info.Created)
 		}
 		last := st.Members[n.id].Synced
 		for _, id := range slices.Sorted(maps.Keys(st.Members)) {

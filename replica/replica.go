@@ -121,8 +121,8 @@ type Options struct {
 	// WholeTableBytes is the size of a volume's encoded table up to which checkpoints write all of
 	// it, in a format that older releases can open. The default is 512 KiB.
 	WholeTableBytes int64
-	// ResyncBytesPerSecond limits the rate at which a lagging replica fetches data. 0 means no
-	// limit.
+	// ResyncBytesPerSecond limits the rate at which the replicas in each pool fetch data, in resyncs
+	// and moves. 0 means no limit.
 	ResyncBytesPerSecond int64
 	// ReplaceAfter is how long a node may be unreachable before its replicas move to other nodes. 0
 	// means never.
@@ -130,10 +130,11 @@ type Options struct {
 	// VerifyInterval is the time between two verifications of a volume. 0 disables scheduled
 	// verification.
 	VerifyInterval time.Duration
-	// VerifyBytesPerSecond limits the read rate of a verification on each node. 0 means no limit.
+	// VerifyBytesPerSecond limits what verifications and repairs read in each pool. With a limit, they
+	// also take at most a third of the time while guests use the pool. 0 means no limit.
 	VerifyBytesPerSecond int64
-	// VerifyRateFollowsData raises that limit as the data grows, so that all replicas on this node
-	// can be verified in half of VerifyInterval.
+	// VerifyRateFollowsData raises that limit as the data grows, so that all replicas in a pool can be
+	// verified in half of VerifyInterval. It also lifts the limit while no guest uses the pool.
 	VerifyRateFollowsData bool
 	// VerifyRepair makes a scheduled verification repair the damage that it finds.
 	VerifyRepair bool

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
-	"trinas/replica/group"
 	"trinas/replica/internal/call"
 	"trinas/replica/internal/readback"
+	"trinas/replica/internal/remote"
 	"trinas/replica/internal/status"
 	"trinas/replica/internal/verify"
 	"trinas/replica/volume"
@@ -54,8 +54,9 @@ const (
 // ReplacedDir is the directory of a volume in which a repair keeps the bytes that it replaces.
 const ReplacedDir = verify.ReplacedDir
 
-// Verify starts or stops the verification of a volume. It returns once the leader has accepted the
-// request. VolumeStatus.Verify shows the progress.
+// Verify starts or stops the verification of a volume, and returns once a majority has synced that request.
+// A verification that is running continues in place of a new one, unless only the new one repairs.
+// VolumeStatus.Verify shows the progress.
 func (n *Node) Verify(ctx context.Context, name string, req VerifyRequest) error {
 	v, err := n.cluster.FindVolume(ctx, name)
 	if err != nil {
@@ -67,18 +68,18 @@ func (n *Node) Verify(ctx context.Context, name string, req VerifyRequest) error
 	}
 	for try := 0; ; try++ {
 		primary := n.primaryOf(ctx, v)
-		switch {
-		case primary == n.id:
-			err = n.replicas.Get(uint64(v.ID)).Verify.Request(req)
-		case primary != 0:
+		switch g := n.replicas.Get(uint64(v.ID)); {
+		case primary == n.id && g != nil:
+			err = n.verifier.Request(ctx, &g.Verify, req)
+		case primary != n.id && primary != 0:
 			_, err = n.net.Call(ctx, primary, verify.StartCall(v.ID), body)
 		default:
-			err = group.ErrNotPrimary
+			err = remote.ErrPrimaryChanged
 		}
 		if err == nil {
 			return nil
 		}
-		if call.IsRemote(err) || !errors.Is(err, group.ErrNotPrimary) && primary == n.id {
+		if !errors.Is(err, remote.ErrPrimaryChanged) && (call.IsRemote(err) || primary == n.id) {
 			return fmt.Errorf("verify volume %q: %w", name, err)
 		}
 		if err := n.env.Pause(ctx, try); err != nil {
@@ -118,6 +119,22 @@ func (h verifyHost) Volume(id volume.ID) *cluster.Volume {
 func (h verifyHost) NodeName(node uint64) string   { return h.cluster.NodeName(node) }
 func (h verifyHost) Connection(node uint64) uint64 { return h.peers.Connection(node) }
 func (h verifyHost) Go(f func())                   { h.env.Go(f) }
+
+func (h verifyHost) Context() context.Context { return h.env.Context() }
+
+// GuestWork counts all writes for the default pool, because it has the log.
+func (h verifyHost) GuestWork(pool string) (n uint64) {
+	for _, g := range h.replicas.List() {
+		if g.Pool.Name == pool {
+			c := g.Counts()
+			n += c.Reads + c.NearReads
+		}
+		if g.Pool.Name == pool || pool == DefaultPool {
+			n += g.Pool.GuestBytes.Load()
+		}
+	}
+	return n
+}
 
 func (h verifyHost) Backoff(ctx context.Context, try int) error { return h.env.Pause(ctx, try) }
 

@@ -67,7 +67,7 @@ func wordings() []wording {
 		{"quota-changed", "The quota of volume {volume} was set to {quota}", nil},
 		{"setting-changed", "The setting {setting} of volume {volume} was changed to {value}", nil},
 		{"verify-begin", "A verification of {bytes} in volume {volume} began", nil},
-		{"verify-end", "The verification of volume {volume} ended after {bytes}[ and {took}], with {damaged} of {found} differences unrepaired", nil},
+		{"verify-end", "The verification of volume {volume} ended after {bytes}[ and {took}], with {damaged} of {found} differences unrepaired[, and without {unverified}]", nil},
 		{"image-active", "Image {volume}:{image} was activated on {node}", nil},
 		{"image-inactive", "Image {volume}:{image} was deactivated on {node}", nil},
 		{"image-imported", "File {volume}:{image} was imported, with a size of {size}", nil},

@@ -103,15 +103,16 @@ func volumeEvents() []Event {
 		{
 			Name: "verify-begin", ID: "20d5bc0a9f2a4818bda9d84606b331eb", Level: slog.LevelInfo,
 			Text: "A verification has begun",
-			Meaning: "The volume's replicas are compared byte for byte while it is in use. trinas verify " +
+			Meaning: "The volume's replicas are checked and compared while it is in use. trinas verify " +
 				"VOLUME --status shows the progress.",
 		},
 		{
 			Name: "verify-end", ID: "ed91ddfefefe44769e135a95f80c46ec", Level: slog.LevelInfo,
-			Ends:    "verify-begin",
-			Text:    "A verification has ended",
-			Meaning: "The message says how many ranges differed, and how many of them are still damaged.",
-			Next:    "If damaged is not 0, see the verify-damage events and run trinas verify VOLUME --repair.",
+			Ends: "verify-begin",
+			Text: "A verification has ended",
+			Meaning: "The message says how many ranges differed, and how many of them are still damaged. " +
+				"If it names nodes as unverified, their replicas were unavailable for some of it.",
+			Next: "If damaged is not 0, see the verify-damage events and run trinas verify VOLUME --repair.",
 		},
 		{
 			Name: "verify-damage", ID: "115302559b394556bab1f98759b1b5a7", Level: slog.LevelError,
@@ -178,8 +179,8 @@ func volumeEvents() []Event {
 		{
 			Name: "verify-paused", ID: "d6df5e6d262c4b96ad21e1797fe05fa2", Level: slog.LevelWarn,
 			Text: "A verification is waiting",
-			Meaning: "All replicas have to be reachable, in service, and of a version that can verify. It then " +
-				"continues automatically.",
+			Meaning: "It waits while a replica moves to another node, and for 10 seconds for one that is unavailable. " +
+				"It then continues automatically.",
 			Next:  "See the reason in the message, and trinas status.",
 			Every: time.Minute,
 		},
@@ -187,7 +188,7 @@ func volumeEvents() []Event {
 			Name: "verify-forgotten", ID: "ae52fb06d62f4fd591d42bc101bc10fa", Level: slog.LevelWarn,
 			Text: "A requested verification has not started",
 			Meaning: "The volume's primary changed before it started, and the new primary did not take it " +
-				"over. Scheduled verifications are not affected.",
+				"over. Only agents up to release 0.5.0 lose a request in that way.",
 			Next: "Run trinas verify VOLUME again.",
 		},
 		{

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -16,6 +17,7 @@ import (
 
 	"trinas/replica"
 	"trinas/replica/group"
+	"trinas/replica/internal/verify"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
 )
@@ -265,6 +267,7 @@ func (e *endpoint) Call(ctx context.Context, to uint64, parts ...[]byte) ([]byte
 	if !e.carryCall(ctx, to, len(req)) {
 		return nil, cmp.Or(ctx.Err(), errUnreachable)
 	}
+	var verifying atomic.Bool // such a call may take minutes
 	target.begin(func() {
 		time.Sleep(delay + late)
 		if e.net.silent(e.self, to) {
@@ -274,11 +277,14 @@ func (e *endpoint) Call(ctx context.Context, to uint64, parts ...[]byte) ([]byte
 		callCtx, cancel := context.WithCancel(target.ctx)
 		defer cancel()
 		defer context.AfterFunc(ctx, cancel)()
-		b, err := []byte(nil), errOlder
-		if !e.net.isOlder(to) && !e.net.isOlder(e.self) || req[0] < firstNewCall {
+		b, err := []byte(nil), refusalOfOlder(req)
+		if !e.net.isOlder(to) && !e.net.isOlder(e.self) || err == nil {
+			verifying.Store(req[0] == verify.CallKind)
 			b, err = target.handler.Call(callCtx, e.self, req, nil)
+			verifying.Store(false)
 			if e.net.isOlder(to) { // it does not know redirect-volume and exact times, and so does not say it
 				b = bytes.Replace(b, fmt.Appendf(nil, `"redirects":true,"addresses":true,"ops":%d,"grants":true,"witnesses":true,"receipts":true,`, volume.NewestOp), nil, 1)
+				b = bytes.Replace(b, []byte(`"xxh3":`), []byte(`"unknown":`), 1)
 				b = bytes.Replace(b, []byte(`"keys":`), []byte(`"unknown":`), 1)
 				b = bytes.Replace(b, []byte(`"groups":`), []byte(`"unknown":`), 1)
 			}
@@ -313,7 +319,7 @@ func (e *endpoint) Call(ctx context.Context, to uint64, parts ...[]byte) ([]byte
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case <-lost.C:
-			if !e.net.silent(e.self, to) {
+			if !e.net.silent(e.self, to) && (!verifying.Load() || !e.Connected(to)) {
 				return nil, errUnreachable
 			}
 		}

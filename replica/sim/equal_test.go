@@ -26,7 +26,6 @@ type states struct {
 	top   uint64            // the highest index applied anywhere
 	last  map[uint64]uint64 // by node: the index applied last
 	solid map[uint64]uint64 // by node: objects are as old as the table above this index
-	older map[uint64]uint64 // by node of an older version: no verification may be put into the log above it
 }
 
 type stateKey struct {
@@ -40,7 +39,7 @@ type state struct {
 }
 
 func newStates(h *history) *states {
-	return &states{h: h, seen: map[stateKey]state{}, last: map[uint64]uint64{}, solid: map[uint64]uint64{}, older: map[uint64]uint64{}}
+	return &states{h: h, seen: map[stateKey]state{}, last: map[uint64]uint64{}, solid: map[uint64]uint64{}}
 }
 
 // watch has all nodes of a cluster tell; it is for New.
@@ -49,21 +48,18 @@ func (s *states) watch() func(*replica.Options) {
 	return func(o *replica.Options) {
 		node++
 		self := node
-		o.Applied = func(_ volume.ID, index uint64, kind volume.Kind, digest func(bool) ([32]byte, error)) {
-			s.applied(self, index, kind, digest)
+		o.Applied = func(_ volume.ID, index uint64, _ volume.Kind, digest func(bool) ([32]byte, error)) {
+			s.applied(self, index, digest)
 		}
 	}
 }
 
-func (s *states) applied(node, index uint64, kind volume.Kind, digest func(bool) ([32]byte, error)) {
+func (s *states) applied(node, index uint64, digest func(bool) ([32]byte, error)) {
 	s.mu.Lock()
 	if index != s.last[node]+1 { // it began, now or again, or a configuration change was between
 		s.solid[node] = max(s.solid[node], s.top+1)
 	}
 	s.last[node], s.top = index, max(s.top, index)
-	if from, old := s.older[node]; old && index > from && kind >= volume.VerifyRange && kind <= volume.Repair {
-		s.h.fault("node %d has an older version, and entry %d is of kind %d, which that does not know", node, index, kind)
-	}
 	objects := !s.rotten && index > s.solid[node] && index%bytesEvery == 0
 	s.mu.Unlock()
 	if index%compareEvery != 0 {
@@ -98,18 +94,4 @@ func (s *states) forget() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	clear(s.seen)
-}
-
-// inFlight is how many entries may have been on their way when a node's older version came.
-const inFlight = 128
-
-// setOlder notes that a node has an older version, or not any more.
-func (s *states) setOlder(node uint64, older bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if older {
-		s.older[node] = s.top + inFlight
-	} else {
-		delete(s.older, node)
-	}
 }

@@ -58,7 +58,6 @@ func faults() []fault {
 			s.tell("node %d gets an older version", id)
 			s.c.Net.SetOlder(id, true)
 			s.c.Restart(id)
-			s.states.setOlder(id, true)
 		}},
 		{"isolate", func(s *simulation) {
 			id := s.any()
@@ -176,7 +175,6 @@ func (s *simulation) repairNode(id uint64) {
 	s.c.Net.Rejoin(id)
 	if s.c.Net.isOlder(id) {
 		s.tell("node %d is upgraded", id)
-		s.states.setOlder(id, false)
 		s.c.Net.SetOlder(id, false)
 		s.c.Restart(id)
 	}

@@ -121,14 +121,20 @@ func (r *modelRun) write(p writePattern, count, blocks int64) (perSecond float64
 	return float64(each) * float64(p.depth*p.volumes) / time.Since(began).Seconds()
 }
 
-// Goal: the write path keeps fast disks and links busy. A run is a burst, of which the page cache takes a
-// good part. make bench-model sets MODEL_SCALE to make it so many times longer.
-func TestHardware_Model(t *testing.T) {
-	need.LongRun(t)
+// modelScale returns by how much make bench-model enlarges the runs.
+func modelScale(t *testing.T) int64 {
 	scale, err := strconv.ParseInt(cmp.Or(os.Getenv("MODEL_SCALE"), "1"), 10, 64)
 	if err != nil || scale < 1 {
 		t.Fatalf("MODEL_SCALE=%s is not a positive number", os.Getenv("MODEL_SCALE"))
 	}
+	return scale
+}
+
+// Goal: the write path keeps fast disks and links busy. A run is a burst, of which the page cache takes a
+// good part. make bench-model sets MODEL_SCALE to make it so many times longer.
+func TestHardware_Model(t *testing.T) {
+	need.LongRun(t)
+	scale := modelScale(t)
 	for _, h := range []hardware{nvmeNodes, sataNodes} {
 		for _, p := range writePatterns {
 			t.Run(h.name+"/"+p.name, func(t *testing.T) {

@@ -93,6 +93,7 @@ type mixed struct {
 	trash     bool   // removed clones go to the trash, and are restored
 	survivor  uint64 // after a forced recovery
 
+	hadOlderCopy  bool        // objects were replaced by older copies, which may have left bytes in holes
 	damaged       atomic.Bool // files are damaged and not repaired yet
 	hadBadSectors atomic.Bool // a passing fault has made sectors unreadable
 	wasShort      atomic.Bool // a data disk was full or a quota was exceeded, so the trash may be gone
@@ -195,6 +196,7 @@ func (m *mixed) startCluster(s *step) {
 			o.WholeTableBytes = 1
 		}
 		o.LogAll = s.oneIn("log-all", 12)
+		o.VerifyBytesPerSecond, o.VerifyRateFollowsData = pick[int64](s, "verify-mib-per-second", 0, 8, 32)*mib, true
 		created++
 		o.Log = slog.New(slog.NewMultiHandler(o.Log.Handler(), falseAlarms{m, created}, movesLog{m, created}))
 	}, m.tables.watch(), m.watch.options())
@@ -248,7 +250,11 @@ func (m *mixed) checkReplicas() {
 		time.Sleep(6 * time.Second)
 		return m.watch.mergeCount() == before
 	})
-	m.c.equalDigests(m.vol)
+	if m.hadOlderCopy { // no read reaches a hole, so nothing repairs it
+		m.verify(1, false)
+	} else {
+		m.c.equalDigests(m.vol)
+	}
 	if found := m.c.verifyStatus(m.vol).Findings; len(found) > 0 {
 		m.t.Errorf("a verification has found %+v", found)
 	}

@@ -101,10 +101,9 @@ func (m *mixed) damageStartFile(id uint64) {
 // injure returns the same injury to files of a node. It skips those that the agent has removed meanwhile.
 func (m *mixed) injure(id uint64, d *disk.Mem, names []string, stopped bool) {
 	injury, rng, older := pick(m.fault, "injury", injuries()...), m.fault.random("offsets"), map[string][]byte{}
-	if injury == olderCopy && m.hasEqualChecksums() {
-		injury = blockZeroed // no checksum would reveal it (docs/limits.md)
-	}
 	if injury == olderCopy {
+		m.convertChecksums()
+		m.hadOlderCopy = true
 		for _, name := range names {
 			older[name], _ = content(d.FS(), name)
 		}
@@ -169,13 +168,18 @@ func (m *mixed) spoilLog(id uint64) {
 // verify runs a verification through a node, and returns its outcome.
 func (m *mixed) verify(id uint64, repair bool) replica.VerifyStatus {
 	m.tell("a verification; with repair: %t", repair)
-	asked := time.Now().Add(-1)
-	m.c.wait("the start of a verification", func() bool {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		defer cancel()
-		return m.c.Node(id).Verify(ctx, "v", replica.VerifyRequest{Repair: repair}) == nil // another one may be running
-	})
-	return m.c.verified(m.vol, replica.VerifyStatus{Began: &asked})
+	for asked := time.Now(); ; { // it may follow one that began earlier
+		m.c.wait("the start of a verification", func() bool {
+			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+			defer cancel()
+			return m.c.Node(id).Verify(ctx, "v", replica.VerifyRequest{Repair: repair}) == nil
+		})
+		if st := m.c.verified(m.vol, replica.VerifyStatus{}); !st.Began.Before(asked) && len(st.Unverified) == 0 {
+			return st
+		} else if time.Since(asked) > 5*time.Minute {
+			m.t.Fatalf("no verification covers all replicas: %+v", st)
+		}
+	}
 }
 
 // repairDamage verifies the volume until no damage is left. Data that moves during a verification may take its damage past it.

@@ -26,6 +26,7 @@ func (m *mixed) faults() []action {
 		{"dead-disk", 2, func() { m.deadDisk(m.dataNode("node")) }},
 		{"stalled-disks", 3, m.stalledDisks},
 		{"verify", 1, func() { m.startVerification(m.fault) }},
+		{"prepare-downgrade", 2, func() { m.prepareDowngrade(m.dataNode("node")) }},
 		{"lose-others-while-behind", 1, func() { m.loseOthersWhileBehind(m.dataNode("node")) }},
 	}, m.poolFaults()...)
 }

@@ -64,6 +64,8 @@ const (
 	poolWasReset            situation = "a pool returned without what it had not synced"
 	poolReplaced            situation = "a pool got an empty disk"
 	progressWithoutPool     situation = "progress was checked while a pool stayed unavailable"
+	backToCRC               situation = "a node converted its checksums for a downgrade"
+	verifiedWithoutNode     situation = "a verification ended without one of the replicas"
 )
 
 func situations() []situation {
@@ -74,7 +76,7 @@ func situations() []situation {
 		damageOnSeveral, outageBesideDamage, damageRepaired, diskReplaced, disklessFenced, localMerge, logAll, topFrozen, logDeviceFull,
 		fiveReplicas, requestAbandoned, lostBlockRead, lostBlockWritten, resyncPastBadSector, mergePastBadSector, lostUnderSnapshot, progressWithoutNode,
 		poolMoved, poolMovedBesideDamage, poolMoveFailed, mergeDuringMove, moveInterrupted, switchInterrupted, startWithoutPool, poolWasReset,
-		poolReplaced, progressWithoutPool,
+		poolReplaced, progressWithoutPool, backToCRC, verifiedWithoutNode,
 	}
 }
 
@@ -196,6 +198,8 @@ func (w *watch) logged(id uint64, values map[string]string) {
 	case "resync-end":
 		n.resyncing, n.copied = false, w.highest
 		n.resyncs++
+	case "verify-end":
+		w.note(verifiedWithoutNode, values["unverified"] != "")
 	case "one-copy":
 		w.seen[oneCopy] = true
 	case "primary":

@@ -151,21 +151,16 @@ func (w *workload) someSnapshot(key string) modelSnapshot {
 	return pickBy(w.step, key, w.snaps, func(s modelSnapshot) string { return s.name })
 }
 
-// data returns bytes that no other write has, and that differ from block to block.
+// data returns bytes that no other write has, and that differ from block to block. All blocks have one CRC.
 func (w *workload) data(n int) []byte {
 	w.serial++
 	b := make([]byte, 0, n+blockBytes)
 	for len(b) < n {
 		b = append(b, bytes.Repeat(fmt.Appendf(nil, "%8d/%6d\n", w.serial, len(b)/blockBytes), blockBytes/16)...)
-		if w.hasEqualChecksums() {
-			endWithOwnCRC(b[len(b)-blockBytes:])
-		}
+		endWithOwnCRC(b[len(b)-blockBytes:])
 	}
 	return b[:n]
 }
-
-// hasEqualChecksums reports whether all versions of a block that is written whole have one checksum.
-func (m *mixed) hasEqualChecksums() bool { return m.scenario.seed%2 == 0 }
 
 // name returns one that is new. A scenario keeps it, so that later steps can refer to it.
 func (w *workload) name(prefix string) string {

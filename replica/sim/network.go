@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"trinas/replica"
+	"trinas/replica/group"
+	"trinas/replica/internal/verify"
 	"trinas/replica/transport"
 )
 
@@ -310,11 +312,18 @@ func (n *Network) SetFar(node uint64, d time.Duration) {
 
 var errUnreachable = errors.New("unreachable")
 
-// A node of an older version does not know calls from firstNewCall on (call.Verify of replica/request_submit.go), and says so. It makes
-// none either: so it verifies nothing when it becomes primary.
-const firstNewCall = 10
-
-var errOlder = errors.New("unknown call: the sender runs a newer version; upgrade this node")
+// refusalOfOlder returns the first release's answer to a call that it does not know, or nil. A node of that
+// version makes no such calls either.
+func refusalOfOlder(req []byte) error {
+	const firstNewPart = 5 // of a verification (internal/verify/calls.go)
+	switch {
+	case req[0] > verify.CallKind:
+		return errors.New("unknown call: the sender runs a newer version; upgrade this node")
+	case req[0] == verify.CallKind && req[group.CallHeadBytes] >= firstNewPart:
+		return errors.New("unknown part of a verification: the sender runs a newer version; upgrade this node")
+	}
+	return nil
+}
 
 // SetOlder makes a node call and answer as an older version does, or not any more.
 func (n *Network) SetOlder(node uint64, older bool) {

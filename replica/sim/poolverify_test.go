@@ -41,6 +41,8 @@ func TestPool_VerifyRate(t *testing.T) {
 			_, err := c.Do(1, c.fast, writeOp(file, uint64(slot)*65536, pattern(slot)), mostWait)
 			c.must(err)
 		}
+		guest := c.startGuests(c.fast, c.create(c.fast, "steady"), blockBytes, 200*time.Millisecond, 1) // an idle pool has no limit
+		defer guest.stop()
 		var v verify.Status
 		c.eventually("fast is verified", func() bool {
 			v = c.verification(c.fast)

@@ -3,6 +3,7 @@ package sim
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -199,29 +200,8 @@ func TestVerify_NoMajority(t *testing.T) {
 	})
 }
 
-// Goal: what an admin has asked for is done, also when the primary hands over before it has begun.
-func TestVerify_PassedOn(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := New(t, 87, 3)
-		vol := c.Volume("v")
-		c.writeSlots(1, vol, c.create(vol, "f"), 4, 0)
-		was := c.Primary(vol)
-		if err := c.Node(was).Verify(t.Context(), "v", replica.VerifyRequest{}); err != nil {
-			t.Fatal(err)
-		}
-		if err := c.Node(was).Transfer(t.Context(), "v", fmt.Sprintf("node%d", was%3+1)); err != nil {
-			t.Fatal(err)
-		}
-		if now := c.Primary(vol); now == was {
-			t.Fatal("the primary is the same")
-		}
-		c.verified(vol, replica.VerifyStatus{})
-	})
-}
-
-// Goal: a verification continues at another primary, over a crash, while clients write, and while a replica is away it
-// waits and says so; a replica that replays its log after a crash is not taken for damaged.
+// Goal: a verification continues at another primary, over a crash, while clients write, and waits briefly
+// for a replica that is away, and says so; a replica that replays its log after a crash is not taken for damaged.
 func TestVerify_GoesOn(t *testing.T) {
 	need.LongRun(t)
 	t.Parallel()
@@ -229,6 +209,8 @@ func TestVerify_GoesOn(t *testing.T) {
 		c := New(t, 83, 3, wideLog, func(o *replica.Options) { o.VerifyBytesPerSecond = 1 << 20 })
 		vol := c.Volume("v")
 		f := c.create(vol, "f")
+		c.gather() // with CRCs, each extent that the writer meets would be read twice
+		time.Sleep(time.Second)
 		for slot := range uint64(480) { // 30 MiB: half a minute
 			if res, err := c.Do(1, vol, writeOp(f, slot*65536, pattern(int(slot))), time.Second); err != nil || res.Err != 0 {
 				t.Fatal(err, res.Err)
@@ -318,7 +300,7 @@ func TestVerify_Schedule(t *testing.T) {
 	})
 }
 
-// Goal: an admin can stop a verification, also one that waits; asking twice is refused with a reason.
+// Goal: an admin can stop a verification, also one that waits. A second request follows the first.
 func TestVerify_Stop(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -340,7 +322,8 @@ func TestVerify_Stop(t *testing.T) {
 				t.Fatal(err)
 			}
 			time.Sleep(4 * time.Second)
-			if err := c.Node(2).Verify(ctx, "v", replica.VerifyRequest{}); err == nil || !strings.Contains(err.Error(), "already") {
+			first := c.verifyStatus(vol)
+			if err := c.Node(2).Verify(ctx, "v", replica.VerifyRequest{}); err != nil || !c.verifyStatus(vol).Began.Equal(*first.Began) {
 				t.Errorf("a second one: %v", err)
 			}
 			if before.Began != nil { // it waits
@@ -400,10 +383,15 @@ func TestVerify_ReadOfDamage(t *testing.T) {
 // entry that made the file; the log continues from there.
 func (c *Cluster) forge(node uint64, vol volume.ID, f volume.Attr, name string) {
 	c.t.Helper()
-	v, err := volume.Open(c.nodes[node-1].disk.FS().Sub(replica.VolumeDir(vol)), volume.Options{})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	dir, scratch := c.nodes[node-1].disk.FS().Sub(replica.VolumeDir(vol)), disk.NewMem(1).FS()
+	v, err := volume.Open(dir, volume.Options{})
+	c.must(err)
+	// The change to XXH3 may have taken a checkpoint already, so the node gets its first one back.
+	c.must(errors.Join(volume.Make(scratch, v.Info(), v.Conf()), v.Close()))
+	first, err := disk.ReadFile(scratch, volume.CheckpointFile)
+	c.must(errors.Join(err, disk.ReplaceFile(dir, volume.CheckpointFile, first)))
+	v, err = volume.Open(dir, volume.Options{})
+	c.must(err)
 	defer v.Close()
 	for index, _ := v.Applied(); index < uint64(f.File); {
 		index++

@@ -2,7 +2,10 @@ package lab
 
 import (
 	"context"
+	"encoding/binary"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
@@ -70,6 +73,58 @@ func TestDowngrade_Rolling(t *testing.T) {
 		t.Errorf("of %d writes during the downgrade %+v: %v", load.Acknowledged(), found, err)
 	}
 	u.readThroughAll()
+}
+
+// Goal: nodes go back to release 0.5.0 one by one, after their checksums have changed to XXH3. That release
+// then finds no damage, and resyncs work in both directions between the kinds of checksum. It refuses a
+// replica that was not prepared. Method: real agents.
+func TestDowngrade_Checksums(t *testing.T) {
+	t.Parallel()
+	old, current := programAt(t, release050), currentProgram(t)
+	u := newPlay(t, 4*time.Minute, Options{Binary: current, Config: SmallLogConfig})
+	ctx, l := u.ctx, u.lab
+	u.must(l.Form(ctx))
+	u.must(l.CreateVolume(ctx, "v"))
+	for _, n := range l.Nodes {
+		u.must(n.Await(ctx, "XXH3 checksums", func(context.Context) (bool, error) { return u.checkpointFormat(n) > 4, nil }))
+	}
+	u.writeThroughAll()
+	n1, n2, n3 := l.Nodes[0], l.Nodes[1], l.Nodes[2]
+	u.writeImage(n1, "image", 16)
+
+	u.must(n3.Shutdown(ctx))
+	if out, err := exec.CommandContext(ctx, old, "rescue", "copy", n3.DataDir(), "v", t.TempDir()).CombinedOutput(); err == nil {
+		t.Errorf("release 0.5.0 reads a replica with XXH3 checksums: %s", out)
+	}
+	u.must(n3.Start(ctx))
+	u.allUpToDate()
+	u.says(n3, 0, "This node is ready for release 0.5.0", prepareDowngrade(n3, "0.5.0")...)
+	u.restartAs(n3, old)
+	u.allUpToDate()
+	for _, c := range []struct{ source, target *Node }{{n1, n3}, {n3, n2}} {
+		u.must(l.SetPrimary(ctx, "v", c.source))
+		u.says(c.source, 0, "All replicas are the same", "verify", "v")
+		u.says(c.target, 0, "", "volume", "rebuild", "v")
+		u.allUpToDate()
+	}
+	for _, n := range []*Node{n1, n2} {
+		u.says(n, 0, "This node is ready for release 0.5.0", prepareDowngrade(n, "0.5.0")...)
+		u.restartAs(n, old)
+		u.allUpToDate()
+	}
+	u.says(n1, 0, "All replicas are the same", "verify", "v")
+	u.readThroughAll()
+}
+
+// checkpointFormat returns the format of a node's checkpoint of its only volume, or 0.
+func (u *play) checkpointFormat(n *Node) uint32 {
+	paths, _ := filepath.Glob(filepath.Join(n.DataDir(), "volumes/*/checkpoint"))
+	for _, path := range paths {
+		if b, err := os.ReadFile(path); err == nil && len(b) >= 12 {
+			return binary.LittleEndian.Uint32(b[8:])
+		}
+	}
+	return 0
 }
 
 // Goal: a node whose log has marks for bad blocks, which release 0.4.0 cannot replay, serves with that

@@ -65,6 +65,7 @@ func TestIndirectWrites_OlderNode(t *testing.T) {
 		return u.hasIndirectEntries(n1) && u.hasIndirectEntries(n2), nil
 	}))
 
+	u.says(n3, 2, "does not know log.large_once", prepareDowngrade(n3, "0.1.0")...) // the restart removes that line
 	u.kill(n3)
 	want := u.restore(n1, "missed")
 	restart(n1, now, "") // no entry is in memory any more

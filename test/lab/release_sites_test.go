@@ -31,7 +31,8 @@ const (
 )
 
 // After an upgrade of both sites, the trash, the restore points and the far copies can be restored with
-// the right bytes, and the mirror continues. The sites can then go back to 0.3.0.
+// the right bytes, and the mirror continues. The sites can then go back to 0.3.0. One of them can
+// also go back to 0.5.0, and the mirror continues between the releases.
 func TestStoredSites(t *testing.T) {
 	t.Parallel()
 	if release := os.Getenv("RECORD"); release != "" {
@@ -49,7 +50,8 @@ func TestStoredSites(t *testing.T) {
 	})
 	t.Run("0.5.0", func(t *testing.T) {
 		t.Parallel()
-		upgradeSites(t, release050)
+		old := programAt(t, release050)
+		upgradeSites(t, release050).downgradeFarSite(old)
 	})
 }
 
@@ -78,6 +80,18 @@ func upgradeSites(t *testing.T, release string) *play {
 	return u
 }
 
+func (u *play) downgradeFarSite(old string) {
+	office, far := u.lab.Nodes[0], u.lab.Nodes[3]
+	u.says(far, 0, "This node is ready for release 0.5.0", prepareDowngrade(far, "0.5.0")...)
+	u.restartAs(far, old)
+	u.must(far.AwaitUpToDate(u.ctx, "v", far.Name))
+	u.diskHas(far, "9101", afterUpgrade)
+	u.writeDisk(office, "100", atThePoint)
+	u.must(far.AwaitCopies(u.ctx, 1, time.Now()))
+	u.says(far, 0, "", "restore", "office/100", "--as", "9102", "--yes")
+	u.diskHas(far, "9102", atThePoint)
+}
+
 // downgradeSites follows the steps of docs/upgrade.md.
 func (u *play) downgradeSites(old string) {
 	office, far := u.lab.Nodes[0], u.lab.Nodes[3]
@@ -88,7 +102,7 @@ func (u *play) downgradeSites(old string) {
 	}
 	u.startSites()
 	for _, n := range u.lab.Nodes {
-		u.awaitCheckpoint(n)
+		u.says(n, 0, "This node is ready for release 0.3.0", prepareDowngrade(n, "0.3.0")...)
 	}
 	stopAll(u.ctx, u.lab, syscall.SIGTERM)
 	for _, n := range u.lab.Nodes {

@@ -53,6 +53,7 @@ var adviceExceptions = map[string]string{
 	"restart-fails":           "its commands, such as chmod, answer refusals that only the user and the sandbox of the unit meet, as in make boot",
 	"split":                   "trinas status only shows the steps, and a partition needs network namespaces: TestSurvive_OnlyACable",
 	"sync-disabled":           "zfs set needs ZFS, which only make zfs-test has",
+	"verify-overdue":          "it arises only after two hours: TestVerify_Overdue lets a verification end it",
 	"write-surge":             "trinas points only shows the last point before the surge, and the problem ends after a day",
 	"writes-maybe-lost":       "it needs a power cut: TestLostTail_SingleReplica takes the mute from the advice",
 }

@@ -92,7 +92,7 @@ func TestCommand_Conventions(t *testing.T) {
 	}
 
 	_ = agents[2].Stop() // what counts is that it is down
-	untilSaid(t, "waits: node n3 is unreachable. It needs all replicas", on(0, "scrub vms")...)
+	untilSaid(t, "waits: node n3 is unreachable. It continues automatically", on(0, "scrub vms")...)
 	_ = agents[1].Stop()
 	agenttest.WaitFor(t, agents[0].Client, "no primary", func(st control.Status) bool { return st.Volumes[0].Primary == "" })
 	untilSaid(t, "waits: the volume has no primary", on(0, "verify vms")...)

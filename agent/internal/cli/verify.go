@@ -17,13 +17,15 @@ func (c *cli) verifyCommand() *cobra.Command {
 	var repair, status, stop, wait bool
 	cmd := &cobra.Command{
 		Use:   "verify VOLUME",
-		Short: "Compare a volume's replicas byte for byte, and repair them",
+		Short: "Compare a volume's replicas, and repair them",
 		Long: `Compares the data of all replicas of VOLUME while the volume is in use, and waits for the result.
-Other systems call this a scrub. It needs all replicas. If one is unreachable, it says so and waits.
+Other systems call this a scrub. Each replica reads its blocks from disk, bypassing the page cache,
+and checks them against their checksums. The replicas then compare digests. That finds data that a
+disk has lost, and changes that another program has made in the data directory. Blocks that are not
+allocated are skipped.
 
-The data is read from disk, bypassing the page cache. That finds data that a disk has lost, and
-changes that another program has made in the data directory. Blocks that were never written are
-skipped.
+If a replica is unavailable for 10 seconds, the verification continues without it. It returns to
+what that replica has missed if the replica is back in time. Otherwise the result names the node.
 
 First, each node reads back the files that it needs at its next start: the volume's checkpoint and
 table, the log, the cluster state, and its identity and keys. With --repair, a node replaces its
@@ -38,9 +40,11 @@ damaged copy hands over. Data of which no copy is known to be right is left as i
 An unreadable sector counts as a damaged block. Blocks that are bad on every replica are listed at
 the end, with their guest, image, snapshots and offset, until they are overwritten.
 
-The verification continues if this command is interrupted or the primary changes; --stop ends it.
-Volumes are also verified on a schedule: see verify.interval in trinas.toml(5). The exit status is 2
-if damage remains.`,
+If a verification is running already, the command follows that one. With --repair, it replaces one
+that does not repair. The verification continues if this command is interrupted or the primary
+changes; --stop ends it. Volumes are also verified on a schedule: see verify.interval in
+trinas.toml(5). The exit status is 2 if damage remains, if a replica was left out, or if the
+verification that the command waited for was stopped.`,
 		Example: `  trinas verify vms
   trinas verify vms --repair
   trinas verify vms --status --json`,
@@ -67,8 +71,8 @@ if damage remains.`,
 }
 
 // maxIdleLooks is how often in a row a primary may report no verification in progress before a request
-// counts as lost. A primary keeps the request only in memory until the verification starts. The limit
-// exceeds the 20 s for which a former primary tries to pass it on.
+// counts as lost. A primary up to release 0.5.0 keeps the request only in memory until the verification
+// starts. The limit exceeds the 20 s for which such a primary tries to pass it on.
 const maxIdleLooks = int(30 * time.Second / moveLook)
 
 // verify asks for a verification and waits for its end.
@@ -84,12 +88,19 @@ func (c *cli) verify(ctx context.Context, name string, req replica.VerifyRequest
 	if err := requestVerify(ctx, client, name, req, notice); err != nil {
 		return err
 	}
+	if s := before.Verify; !req.Stop && s != nil && !isIdle(s) && s.Began != nil {
+		what := "Following it"
+		if req.Repair && !s.Repair {
+			what = "It does not repair, so a new one replaces it"
+		}
+		line.note(fmt.Sprintf("A verification of %s has been running since %s. %s.", name, timeText(*s.Began), what))
+	}
 	switch {
 	case req.Stop:
 		return c.print(term.Say(map[string]bool{"stopped": true}, "The verification of %s is stopping.\n", name))
 	case !wait:
 		if absent := absentReplicas(before); absent != "" {
-			line.note(fmt.Sprintf("The verification of %s needs all replicas, and waits for %s.", name, absent))
+			line.note(fmt.Sprintf("The verification of %s leaves out what is unavailable: %s.", name, absent))
 		}
 		return c.print(term.Say(map[string]bool{"started": true}, "The verification has started; see trinas verify %s --status.\n", name))
 	}
@@ -98,9 +109,12 @@ func (c *cli) verify(ctx context.Context, name string, req replica.VerifyRequest
 		if err != nil {
 			return fmt.Errorf("%w; it continues in the background: see trinas verify %s --status", err, name)
 		}
-		if s := v.Verify; s != nil && s.Ended != nil && s.Began != nil && !sameMoment(s, before.Verify) {
+		if s := v.Verify; endedSince(s, before.Verify) {
 			line.end()
-			return c.verified(v)
+			if err := c.verified(v); err != nil || s.State == replica.VerifyDone {
+				return err
+			}
+			return exitStatus(2)
 		} else if !notice.update(v) && s != nil {
 			line.say(verifyProgress(s))
 		}
@@ -125,9 +139,16 @@ func isIdle(s *replica.VerifyStatus) bool {
 	return s != nil && s.State != replica.VerifyRunning && s.State != replica.VerifyPaused
 }
 
-// sameMoment reports that both are one verification.
-func sameMoment(a, b *replica.VerifyStatus) bool {
-	return b != nil && b.Began != nil && a.Began.Equal(*b.Began)
+// endedSince reports whether s is the end of a verification that had not ended in the status before. Either
+// may be nil.
+func endedSince(s, before *replica.VerifyStatus) bool {
+	switch {
+	case s == nil || s.Began == nil || s.Ended == nil:
+		return false
+	case before == nil || before.Began == nil || s.Began.After(*before.Began):
+		return true
+	}
+	return s.Began.Equal(*before.Began) && (before.Ended == nil || !s.Ended.Equal(*before.Ended))
 }
 
 // verifyResult is the JSON of trinas verify.
@@ -155,7 +176,7 @@ func (c *cli) verified(v replica.VolumeStatus) error {
 	}).Text}); err != nil {
 		return err
 	}
-	if s.Damaged() > 0 || v.BadBlocks != nil {
+	if s.Damaged() > 0 || v.BadBlocks != nil || s.Ended != nil && len(s.Unverified) > 0 {
 		return exitStatus(2)
 	}
 	return nil
@@ -200,7 +221,7 @@ func verifyText(name string, s *replica.VerifyStatus) string {
 	switch {
 	case s.More > 0:
 		fmt.Fprintf(&b, "  and %d more: see the journal of the primary\n", s.More)
-	case s.Ended != nil && len(s.Findings) == 0 && s.State == replica.VerifyDone:
+	case s.Ended != nil && len(s.Findings)+len(s.Unverified) == 0 && s.State == replica.VerifyDone:
 		fmt.Fprintln(&b, "All replicas are the same.")
 	}
 	b.WriteString(nextSteps(name, s))
@@ -224,7 +245,10 @@ func nextSteps(name string, s *replica.VerifyStatus) string {
 	if damagedFiles(s) > 0 && s.Ended != nil {
 		text += fmt.Sprintf("Do not restart a node with a damaged file. To rewrite the files: trinas verify %s --repair\n", name)
 	}
-	if lost {
+	if len(s.Unverified) > 0 && s.Ended != nil {
+		text += fmt.Sprintf("Not verified, or only in part: the replica on %s. Once trinas status shows it UpToDate: trinas verify %s --repair\n",
+			strings.Join(s.Unverified, ", "), name)
+	} else if lost {
 		text += "Where no majority agrees, the correct copy is unknown: restore the file from a backup.\n"
 	}
 	return text

@@ -24,7 +24,7 @@ func (n *waitNotice) update(v replica.VolumeStatus) (waits bool) {
 	case v.Primary == "":
 		why = "the volume has no primary, which needs a majority of its nodes (see trinas status)"
 	case v.Verify != nil && v.Verify.State == replica.VerifyPaused:
-		why = fmt.Sprintf("%s. It needs all replicas, and continues automatically. To cancel it: trinas verify %s --stop",
+		why = fmt.Sprintf("%s. It continues automatically. To cancel it: trinas verify %s --stop",
 			v.Verify.Waiting, v.Name)
 	}
 	if why != "" && why != n.said {
@@ -51,7 +51,7 @@ func requestVerify(ctx context.Context, client *control.Client, name string, req
 	}
 }
 
-// absentReplicas names the replicas that a new verification will wait for, or returns "".
+// absentReplicas names the replicas that a new verification may have to leave out, or returns "".
 func absentReplicas(v replica.VolumeStatus) string {
 	var absent []string
 	for _, r := range v.Replicas {

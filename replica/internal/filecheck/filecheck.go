@@ -47,8 +47,8 @@ type Config struct {
 
 	Interval time.Duration // between scheduled checks; 0: none
 	Repair   bool          // scheduled checks repair what they find
-	// Rate returns the bytes per second that a verification may read in a pool, or 0 for no limit.
-	Rate func(pool string) int64
+	// Pace returns the pace for one check in a pool, with a lowest rate in bytes per second.
+	Pace func(pool string, leastRate int64) readback.Pace
 	// ReadFailed returns the function to call once for each file in a pool that turns out to be unreadable.
 	ReadFailed func(*pool.Pool) func(error)
 }
@@ -59,17 +59,16 @@ type Checker struct {
 	Config
 	requests chan func()
 	damage   atomic.Pointer[[]Damage]
-	pace     group.RateLimiter // of the node's own files; only Run uses it
 
 	mu      sync.Mutex
 	own     fileCheck                    // only Run changes it, and so reads it without mu
 	damaged map[*local.Replica]fileCheck // only the replicas with damage
-	turns   map[string]*turn             // by pool
+	turns   map[string]turn              // by pool
 }
 
 // New returns a checker that knows of no damage.
 func New(c Config) *Checker {
-	return &Checker{Config: c, requests: make(chan func()), damaged: map[*local.Replica]fileCheck{}, turns: map[string]*turn{}}
+	return &Checker{Config: c, requests: make(chan func()), damaged: map[*local.Replica]fileCheck{}, turns: map[string]turn{}}
 }
 
 // fileCheck is the last check of one scope. Times are on the node's clock.
@@ -191,20 +190,6 @@ func (fc *Checker) checkOwnFiles(ctx context.Context, repair bool) error {
 	fc.own = c
 	fc.publishDamage()
 	return nil
-}
-
-// paceFileCheck returns the pace of a check in a pool.
-func (fc *Checker) paceFileCheck(pool string, limiter *group.RateLimiter) readback.Pace {
-	rate := fc.Rate(pool)
-	if rate != 0 {
-		rate = max(rate, minFileCheckRate)
-	}
-	return func(ctx context.Context, bytes int) error {
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		return limiter.Wait(ctx, bytes, rate)
-	}
 }
 
 // logFileCheck logs what has changed between two checks of a scope, whose files are in pool p.

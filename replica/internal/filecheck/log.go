@@ -23,7 +23,7 @@ const (
 
 // checkLog reads the log back. If repair is set, it disposes of the damaged segments.
 func (fc *Checker) checkLog(ctx context.Context, repair bool) (found []readback.Damage, err error) {
-	segments, err := fc.WAL.ReadBack(ctx, fc.paceFileCheck(fc.DataDir.Name, &fc.pace))
+	segments, err := fc.WAL.ReadBack(ctx, fc.Pace(fc.DataDir.Name, minFileCheckRate))
 	if err != nil {
 		return nil, err
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 
-	"trinas/replica/group"
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/readback"
 	"trinas/replica/volume"
@@ -13,16 +12,13 @@ import (
 // This file checks the files of replicas, except for their objects. One check runs at a time in each
 // pool, so a slow disk holds up no check of another.
 
-// turn is the right to check a replica in one pool.
-type turn struct {
-	taken chan struct{} // holds one element during a check
-	pace  group.RateLimiter
-}
+// turn is the right to check a replica in one pool. It holds one element during a check.
+type turn chan struct{}
 
 // turnOf returns the turn of a replica's pool. The caller holds mu.
-func (fc *Checker) turnOf(g *local.Replica) *turn {
+func (fc *Checker) turnOf(g *local.Replica) turn {
 	if fc.turns[g.Pool.Name] == nil {
-		fc.turns[g.Pool.Name] = &turn{taken: make(chan struct{}, 1)}
+		fc.turns[g.Pool.Name] = make(turn, 1)
 	}
 	return fc.turns[g.Pool.Name]
 }
@@ -33,7 +29,7 @@ func (fc *Checker) checkReplica(ctx context.Context, g *local.Replica, repair bo
 	t := fc.turnOf(g)
 	fc.mu.Unlock()
 	select {
-	case t.taken <- struct{}{}:
+	case t <- struct{}{}:
 		return fc.checkInTurn(ctx, t, g, repair)
 	case <-ctx.Done():
 		return nil, ctx.Err()
@@ -51,7 +47,7 @@ func (fc *Checker) recheckReplicas(ctx context.Context) {
 			fc.publishDamage()
 		} else if t := fc.turnOf(g); last.needsRecheck(fc.Clock()) {
 			select {
-			case t.taken <- struct{}{}:
+			case t <- struct{}{}:
 				fc.Go(func() { _, _ = fc.checkInTurn(ctx, t, g, last.repair) })
 			default:
 			}
@@ -60,10 +56,10 @@ func (fc *Checker) recheckReplicas(ctx context.Context) {
 }
 
 // checkInTurn checks a replica, and gives up the turn that the caller has taken.
-func (fc *Checker) checkInTurn(ctx context.Context, t *turn, g *local.Replica, repair bool) (_ []readback.Damage, err error) {
-	defer func() { <-t.taken }()
+func (fc *Checker) checkInTurn(ctx context.Context, t turn, g *local.Replica, repair bool) (_ []readback.Damage, err error) {
+	defer func() { <-t }()
 	c := fileCheck{began: fc.Clock(), repair: repair}
-	if c.found, err = g.Volume.ReadBack(ctx, repair, fc.paceFileCheck(g.Pool.Name, &t.pace)); err != nil {
+	if c.found, err = g.Volume.ReadBack(ctx, repair, fc.Pace(g.Pool.Name, minFileCheckRate)); err != nil {
 		return nil, err
 	}
 	if _, err := g.Pool.Dir(); err != nil {

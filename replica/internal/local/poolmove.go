@@ -190,6 +190,11 @@ func (sv *Supervisor) beginCopy(ctx context.Context, g *Replica, to *pool.Pool, 
 	if err != nil {
 		return nil, err
 	}
+	if g.Volume.ChecksumKind() == volume.XXH3 {
+		if err := vol.EnableXXH3(ctx); err != nil {
+			return nil, errors.Join(err, vol.Close())
+		}
+	}
 	return g.BeginCopy(ctx, vol)
 }
 

@@ -16,6 +16,7 @@ import (
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/pool"
+	"trinas/replica/internal/readback"
 	"trinas/replica/volume"
 	"trinas/replica/wal"
 )
@@ -53,6 +54,12 @@ type Config struct {
 	// more bytes. CheckStop returns why its volume cannot do without it for a moment.
 	CheckPoolMove func(g *Replica, to *pool.Pool, needBytes uint64) error
 	CheckStop     func(context.Context, *Replica) error
+	// AllKnowXXH3 reports whether all data nodes of a volume are known to support that kind of checksum.
+	AllKnowXXH3 func(volume.ID) bool
+	// Downgrading reports whether this node is being prepared for a release that does not.
+	Downgrading func() bool
+	// Pace returns the pace for reading a replica in a pool.
+	Pace func(pool string) readback.Pace
 }
 
 // Supervisor keeps this node's replicas in line with the cluster state. After Open, only the goroutine

@@ -26,6 +26,10 @@ type Replica struct {
 	writesBack atomic.Bool   // a writeback of its files is running
 	gcRunning  atomic.Bool   // garbage collection of snapshot space is running
 	lastGC     time.Duration // when it last started; only CollectGarbage uses it
+
+	changesChecksums atomic.Bool           // their kind is being changed
+	convertedBytes   atomic.Uint64         // by the running change to CRCs
+	conversionErr    atomic.Pointer[error] // why the last such change has failed
 }
 
 // Table holds the replicas that are open on this node. The zero value is an empty table. Only a

@@ -32,6 +32,7 @@ const (
 	LocalMerges                   // operations of volume.LocalMergeOp, and the node's settings allow them
 	LocalMergeOps                 // the same, whatever the settings
 	ProblemObjects                // status.Object, which came in the same release as volume.BadBlocksOp
+	XXH3                          // block checksums of that kind
 	featureCount
 )
 
@@ -62,6 +63,7 @@ var features = [featureCount]struct {
 		inJoin: func(r *Offer) bool { return r.Ops >= volume.TrashOp }},
 	LocalMerges:   {name: "local merges", inReport: func(_ uint64, r *status.Report) bool { return r.Ops >= volume.LocalMergeOp && !r.LogAll }},
 	LocalMergeOps: {name: "merges past bad blocks", inReport: opsVersion(volume.LocalMergeOp)},
+	XXH3:          {name: "XXH3 checksums", inReport: func(_ uint64, r *status.Report) bool { return r.XXH3 }},
 }
 
 func opsVersion(version int) func(uint64, *status.Report) bool {
@@ -71,7 +73,7 @@ func opsVersion(version int) func(uint64, *status.Report) bool {
 // AnnounceFeatures sets the flags by which this node shows its features. Package keys adds the keys.
 func AnnounceFeatures(r *status.Report) {
 	r.Redirects, r.Addresses, r.Grants, r.Witnesses, r.IndirectEntries = true, true, true, true, true
-	r.Quotas, r.Ops = true, volume.NewestOp
+	r.Quotas, r.XXH3, r.Ops = true, true, volume.NewestOp
 }
 
 // ShownBy reports whether a node's report shows the feature. An empty report shows none.
@@ -98,7 +100,7 @@ func (t *Table) AllSupport(id volume.ID, f Feature) bool {
 
 func (t *Table) knownToSupport(node uint64, f Feature) bool {
 	if node == t.Self {
-		return t.supports(f)
+		return t.Supports(f)
 	}
 	t.cache.mu.Lock()
 	defer t.cache.mu.Unlock()

@@ -21,12 +21,12 @@ type hold struct {
 	fetches map[uint64]int // by node: the reports that it has fetched during the hold
 }
 
-// HoldOps makes this node announce no operations above a version, until EndHold or its next start. A
-// stricter hold stays. It reports whether a new hold has begun.
+// HoldOps makes this node announce no operations above a version, and no XXH3 checksums, until EndHold or
+// its next start. A stricter hold stays. It reports whether a new hold has begun.
 func (t *Table) HoldOps(version int) (begun bool) {
 	h := &hold{fetches: map[uint64]int{}}
 	AnnounceFeatures(&h.features)
-	h.features.Ops = version
+	h.features.Ops, h.features.XXH3 = version, false
 	for {
 		old := t.hold.Load()
 		if old != nil && old.features.Ops <= version {
@@ -47,7 +47,7 @@ func (t *Table) ApplyHold(r *status.Report, to uint64) {
 	if h == nil {
 		return
 	}
-	r.Ops = h.features.Ops
+	r.Ops, r.XXH3 = h.features.Ops, h.features.XXH3
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.fetches[to]++
@@ -71,8 +71,8 @@ func (t *Table) UnawareOfHold() (nodes []uint64) {
 	return nodes
 }
 
-// supports reports whether this node itself announces a feature.
-func (t *Table) supports(f Feature) bool {
+// Supports reports whether this node itself announces a feature.
+func (t *Table) Supports(f Feature) bool {
 	h := t.hold.Load()
 	return h == nil || features[f].inReport(t.Self, &h.features)
 }

@@ -19,10 +19,12 @@ var (
 	ErrTableGone   = errors.New("begin again") // a resync must fetch a new table
 	ErrRefused     = errors.New("the hand-over is refused")
 	ErrResyncing   = errors.New("its replica is resyncing")
+	// ErrPrimaryChanged asks the caller to repeat a request for a verification.
+	ErrPrimaryChanged = errors.New("its primary is changing")
 )
 
 // Matches reports whether target is one of these errors, and text has its code.
 func Matches(text string, target error) bool {
-	known := []error{ErrUnknownCall, ErrUnknownPart, ErrJoinFormat, ErrTableGone, ErrRefused, ErrResyncing}
+	known := []error{ErrUnknownCall, ErrUnknownPart, ErrJoinFormat, ErrTableGone, ErrRefused, ErrResyncing, ErrPrimaryChanged}
 	return slices.Contains(known, target) && strings.Contains(text, target.Error())
 }

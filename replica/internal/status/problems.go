@@ -224,6 +224,7 @@ func (l *Problems) addVolume(st *Status, v *VolumeStatus) {
 	}
 	l.addSpace(v)
 	l.AddAll(v.BadBlockProblems()...)
+	l.addOverdue(v)
 	if v.Missing > 0 {
 		l.Add(Warning, "replica-missing", Object{Volume: v.Name}, fmt.Sprintf("create it on a node that has none (trinas volume rebuild %s NODE), or join a new node (trinas token)", v.Name),
 			"volume %s lacks a replica", v.Name)
@@ -244,6 +245,20 @@ func (l *Problems) addVolume(st *Status, v *VolumeStatus) {
 				"the replica of volume %s on %s has %d damaged ranges", v.Name, r.Node, r.Damaged)
 		}
 	}
+}
+
+// addOverdue reports a volume whose replicas have not all been verified for two intervals.
+func (l *Problems) addOverdue(v *VolumeStatus) {
+	if v.Verify == nil || !v.Verify.Overdue {
+		return
+	}
+	since := "it was created"
+	if v.Verify.Verified != nil {
+		since = v.Verify.Verified.Format(time.DateOnly)
+	}
+	l.Add(Warning, "verify-overdue", Object{Volume: v.Name},
+		fmt.Sprintf("run trinas verify %s --repair, which says what it waits for; if it is too slow, raise verify.rate or verify.interval", v.Name),
+		"volume %s has had no complete verification since %s", v.Name, since)
 }
 
 func (st *Status) explainNoPrimary(v *VolumeStatus) (reason, next string) {

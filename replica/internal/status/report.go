@@ -31,6 +31,7 @@ type Report struct {
 	Grants          bool             `json:"grants"`               // supports group/readlease.go
 	Witnesses       bool             `json:"witnesses"`            // supports witnesses
 	IndirectEntries bool             `json:"receipts"`             // supports indirect entries
+	XXH3            bool             `json:"xxh3,omitempty"`       // supports block checksums of that kind
 	LogAll          bool             `json:"log_all,omitempty"`    // has Options.LogAll
 	Members         []cluster.Member `json:"members"`              // the members that it knows of
 	// FreeBytes is the free space of the sender's data directory beyond the reserve. It is at least

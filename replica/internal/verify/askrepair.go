@@ -48,16 +48,13 @@ func (vf *Verifier) answerRepair(ctx context.Context, g *Replica, body, reply []
 //
 // Calls take turns, because Apply waits for one comparison before it starts the next.
 func (vf *Verifier) repairFor(ctx context.Context, g *Replica, node uint64, file volume.FileID, off uint64) (next uint64, repaired bool, err error) {
-	g.turnOnce.Do(func() { g.turn = make(chan struct{}, 1) })
-	select {
-	case g.turn <- struct{}{}:
-		defer func() { <-g.turn }()
-	case <-ctx.Done():
-		return 0, false, ctx.Err()
+	if err := g.repairTurn.take(ctx); err != nil {
+		return 0, false, err
 	}
+	defer g.repairTurn.release()
 	attempt, cancel := context.WithTimeout(ctx, readRepairTimeout)
 	defer cancel()
-	p := &pass{vf: vf, g: g, knows: map[uint64]uint64{}}
+	p := &pass{vf: vf, g: g}
 	if next, repaired, err = p.repairFor(attempt, node, file, off); err != nil && attempt.Err() != nil && ctx.Err() == nil {
 		err = fmt.Errorf("%w: no answer within %s", errReplicaUnavailable, readRepairTimeout)
 	}
@@ -65,14 +62,12 @@ func (vf *Verifier) repairFor(ctx context.Context, g *Replica, node uint64, file
 }
 
 func (p *pass) repairFor(ctx context.Context, node uint64, file volume.FileID, off uint64) (next uint64, repaired bool, err error) {
-	vf, g := p.vf, p.g
+	g := p.g
 	st, _ := g.Status()
 	if !st.Leads {
 		return 0, false, errNotLeader
 	}
-	members := slices.DeleteFunc(slices.Clone(st.DataNodes()), func(id uint64) bool {
-		return id != vf.Self && (!st.Members[id].UpToDate || st.Members[id].Silent || p.whyUnavailable(ctx, id) != "")
-	})
+	members := slices.DeleteFunc(slices.Clone(st.DataNodes()), func(id uint64) bool { return !p.isCurrent(ctx, &st, id) })
 	defer g.ResumeWrites()
 	for range repairTries {
 		if !slices.Contains(members, node) || len(members) < min(2, len(st.DataNodes())) {

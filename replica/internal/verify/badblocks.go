@@ -6,13 +6,12 @@ import (
 	"encoding/binary"
 	"errors"
 	"slices"
-	"time"
 
 	"trinas/replica/volume"
 )
 
 // This file handles blocks of which no reachable replica has a good copy. The rest of their extent is
-// repaired around them, and each replica tries again from time to time.
+// repaired around them, and each replica tries again from time to time (queue.go).
 
 // partlyBytes is the length of the arguments of callPartly.
 const partlyBytes = 3*8 + 1 + extentBlocks/8 + volume.ExtentBytes
@@ -67,80 +66,4 @@ func (g *Replica) repairPartly(r volume.PartialRepair) (settled bool) {
 		_ = g.failUnlessUnsettled(err) // the leader learns it from the answer
 	}
 	return settled
-}
-
-// The pause between two attempts at an extent doubles each time, up to retryBadMost. It starts again
-// when another replica connects.
-const retryBadMost = time.Hour
-
-// startBadRepair starts the repair of a replica's bad blocks, unless there are none or it is running.
-func (vf *Verifier) startBadRepair(ctx context.Context, g *Replica) {
-	if len(g.Volume.BadExtents()) == 0 || !g.repairsBad.CompareAndSwap(false, true) {
-		return
-	}
-	vf.Host.Go(func() {
-		defer g.repairsBad.Store(false)
-		vf.repairBad(ctx, g)
-	})
-}
-
-// repairBad returns when the replica has no bad blocks, or has left service.
-func (vf *Verifier) repairBad(ctx context.Context, g *Replica) {
-	type retry struct {
-		due   time.Time
-		pause time.Duration
-	}
-	p, retries := &pass{vf: vf, g: g}, map[volume.ExtentAt]retry{}
-	var connections []uint64
-	for extents := g.Volume.BadExtents(); len(extents) > 0; extents = g.Volume.BadExtents() {
-		earlier := retries
-		if now := vf.connections(g); !slices.Equal(now, connections) {
-			connections, earlier = now, nil
-		}
-		retries = map[volume.ExtentAt]retry{}
-		for _, at := range extents {
-			r := earlier[at]
-			if !time.Now().Before(r.due) {
-				if vf.retryBad(ctx, g, at) != nil || p.pace.Wait(ctx, volume.ExtentBytes, p.bytesPerSecond()) != nil {
-					return
-				}
-				r.pause = min(max(2*r.pause, pollEvery), retryBadMost)
-				r.due = time.Now().Add(r.pause)
-			}
-			retries[at] = r
-		}
-		if vf.idle(ctx, g) != nil {
-			return
-		}
-	}
-}
-
-// connections returns numbers that change when the leader does, or another replica reconnects.
-func (vf *Verifier) connections(g *Replica) []uint64 {
-	numbers := []uint64{g.Term()}
-	for _, id := range g.Voters().All() {
-		if id != vf.Self && vf.Net.Connected(id) {
-			numbers = append(numbers, id, vf.Host.Connection(id))
-		}
-	}
-	return numbers
-}
-
-// retryBad makes one attempt to repair an extent's bad blocks.
-func (vf *Verifier) retryBad(ctx context.Context, g *Replica, at volume.ExtentAt) error {
-	done, err := vf.repairByChecksum(ctx, g, at.ID, at.Offset)
-	if err != nil {
-		return err
-	}
-	if !done {
-		_, _, err = vf.askRepair(ctx, g, at.ID, at.Offset)
-	}
-	// A secondary may have yet to apply the repair.
-	if _, err := g.Volume.Recheck(at.ID, at.Offset, g.Leads() && (err == nil || errors.Is(err, errTooFewReplicas))); err != nil {
-		return g.failUnlessUnsettled(err)
-	}
-	if done {
-		g.Log.Info("replica is repaired", "event", "verify-repaired", "path", g.Volume.Path(at.ID), "offset", at.Offset, "peer", vf.Host.NodeName(vf.Self))
-	}
-	return nil
 }

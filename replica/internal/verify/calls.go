@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -24,10 +25,11 @@ const (
 	callTable  = 4 // -> empty; the callee fetches the leader's table
 	callFiles  = 5 // FileRequest, in JSON -> the damaged files, in JSON
 
-	callConfirm = 6 // file 8, offset 8, index 8 -> confirmed 1; see volume.Confirm
-	callRepair  = 7 // file 8, offset 8, node 8 -> next offset 8, repaired 1; see askRepair
-	callPartly  = 8 // file 8, offset 8, index 8, rewrite 1, unknown 32, the extent -> settled 1; see volume.RepairPartly
-	callAsOf    = 9 // file 8, offset 8 -> the extent, index 8; see volume.ReadExtentAsOf
+	callConfirm = 6  // file 8, offset 8, index 8 -> confirmed 1; see volume.Confirm
+	callRepair  = 7  // file 8, offset 8, node 8 -> next offset 8, repaired 1; see askRepair
+	callPartly  = 8  // file 8, offset 8, index 8, rewrite 1, unknown 32, the extent -> settled 1; see volume.RepairPartly
+	callAsOf    = 9  // file 8, offset 8 -> the extent, index 8; see volume.ReadExtentAsOf
+	callScan    = 10 // index 8, each: file 8, offset 8 -> each: version 8, digest 8, flags 1; see volume.Scan
 )
 
 const callHeadBytes = group.CallHeadBytes + 1
@@ -70,7 +72,9 @@ func (vf *Verifier) Answer(ctx context.Context, req, reply []byte) ([]byte, erro
 		if err := json.Unmarshal(body, &r); err != nil {
 			return nil, err
 		}
-		return reply, g.Request(r)
+		return reply, vf.Request(ctx, g, r)
+	case what == callScan:
+		return vf.answerScan(ctx, g, body, reply)
 	case what == callTable:
 		return reply, g.RenewTable(ctx)
 	case what == callConfirm && len(body) == 24:
@@ -93,14 +97,22 @@ func (g *Replica) compared(ctx context.Context, index uint64) (volume.Digest, er
 // kind of the entry, so the second timeout is the one for a table.
 func awaitDigest(ctx context.Context, index uint64, applied func(context.Context, uint64) error,
 	digest func(context.Context, uint64) (volume.Digest, error)) (volume.Digest, error) {
-	applying, cancel := context.WithTimeout(ctx, digestTimeout)
-	defer cancel()
-	if err := applied(applying, index); err != nil {
-		return volume.Digest{}, fmt.Errorf("this replica has not reached entry %d: %w", index, applying.Err())
+	if err := awaitEntry(ctx, index, applied); err != nil {
+		return volume.Digest{}, err
 	}
-	ctx, cancel = context.WithTimeout(ctx, tableTimeout)
+	ctx, cancel := context.WithTimeout(ctx, tableTimeout)
 	defer cancel()
 	return digest(ctx, index)
+}
+
+// awaitEntry calls applied with a timeout.
+func awaitEntry(ctx context.Context, index uint64, applied func(context.Context, uint64) error) error {
+	ctx, cancel := context.WithTimeout(ctx, digestTimeout)
+	defer cancel()
+	if err := applied(ctx, index); err != nil {
+		return fmt.Errorf("this replica has not reached entry %d: %w", index, cmp.Or(ctx.Err(), err))
+	}
+	return nil
 }
 
 // StartCall returns the head of the call that passes a Request to a volume's leader. The request

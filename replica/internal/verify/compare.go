@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/binary"
 	"encoding/json"
-	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -38,9 +37,9 @@ func (p *pass) compare(ctx context.Context, members []uint64, op *volume.Op) (*c
 			defer mu.Unlock()
 			switch {
 			case err != nil:
-				away = fmt.Errorf("%w: node %s: %v", errReplicaUnavailable, p.vf.Host.NodeName(id), err)
+				away = p.failureOf(id, ": %v", err)
 			case d.Unsettled:
-				away = fmt.Errorf("%w: node %s is catching up", errReplicaUnavailable, p.vf.Host.NodeName(id))
+				away = p.failureOf(id, " is catching up")
 			}
 			c.by[id] = d
 		})

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -54,12 +53,12 @@ type fileAnswer struct {
 
 // stepFiles has all nodes check their files at the same time. It must succeed on the members, which
 // store the volume's data. The witness and other nodes with known damage take part if they answer.
-func (p *pass) stepFiles(ctx context.Context, members []uint64) error {
+func (p *pass) stepFiles(ctx context.Context, members, absent []uint64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	st, _ := p.g.Status()
 	nodes := slices.Compact(slices.Sorted(slices.Values(slices.Concat(members, st.Voters, p.vf.Host.DamagedNodes()))))
-	nodes = slices.DeleteFunc(nodes, func(id uint64) bool { return slices.Contains(p.FilesDone, id) })
+	nodes = slices.DeleteFunc(nodes, func(id uint64) bool { return slices.Contains(p.FilesDone, id) || slices.Contains(absent, id) })
 	answers, req := make(chan fileAnswer, len(nodes)), FileRequest{Repair: p.Repair, Scheduled: p.Scheduled}
 	for _, id := range nodes {
 		p.vf.Host.Go(func() {
@@ -67,21 +66,14 @@ func (p *pass) stepFiles(ctx context.Context, members []uint64) error {
 			answers <- fileAnswer{id, found, err}
 		})
 	}
-	t := time.NewTicker(pollEvery)
-	defer t.Stop()
 	var failed error
-	for left := len(nodes); left > 0; {
+	for range nodes {
 		select {
 		case a := <-answers:
-			left--
 			if a.err == nil {
 				p.keepFiles(a)
 			} else if slices.Contains(members, a.node) {
-				failed = fmt.Errorf("%w: node %s has not checked its files: %v", errReplicaUnavailable, p.vf.Host.NodeName(a.node), a.err)
-			}
-		case <-t.C:
-			if p.stopped() {
-				return errPassStopped
+				failed = p.failureOf(a.node, " has not checked its files: %v", a.err)
 			}
 		case <-ctx.Done():
 			return errNotLeader
@@ -94,7 +86,7 @@ func (p *pass) stepFiles(ctx context.Context, members []uint64) error {
 	if len(p.Findings) == 0 {
 		return nil
 	}
-	return p.note() // a new leader would not find the repaired files again
+	return p.note(ctx) // a new leader would not find the repaired files again
 }
 
 // askForFiles returns the damaged files of one node. An older node checks nothing.
@@ -102,8 +94,11 @@ func (p *pass) askForFiles(ctx context.Context, node uint64, req FileRequest, re
 	if node == p.vf.Self {
 		return p.vf.Host.CheckFiles(ctx, volume.ID(p.g.ID), req)
 	}
-	if !required {
-		var cancel context.CancelFunc
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if required {
+		defer p.cancelIfSilent(node, cancel)()
+	} else {
 		ctx, cancel = context.WithTimeout(ctx, optionalNodeTimeout)
 		defer cancel()
 	}

@@ -78,6 +78,9 @@ func (p *pass) found(ctx context.Context, members []uint64, part volume.Part) er
 	if err != nil || d == nil {
 		return err
 	}
+	if st, _ := p.g.Status(); d.sum == nil && len(members) < len(st.DataNodes()) && d.onlyLacksChecksums() {
+		return nil // the replica that is left out may confirm them
+	}
 	onlyBadBlocks := false
 	if d.unknown != nil && d.correct != nil {
 		settled, err := p.repairPartly(ctx, d, p.Repair)
@@ -99,13 +102,20 @@ func (p *pass) found(ctx context.Context, members []uint64, part volume.Part) er
 			"detail", f.Detail, "peer", strings.Join(f.Nodes, ","))
 	}
 	p.keep(f)
-	if err := p.note(); err != nil {
+	if err := p.note(ctx); err != nil {
 		return err
 	}
 	if !f.Repaired && len(d.good) > 0 && slices.Contains(d.nodes, p.vf.Self) {
 		return p.handOver(ctx, d.good)
 	}
 	return nil
+}
+
+// onlyLacksChecksums reports whether all copies of an extent are equal, and none is known to be damaged.
+func (d *difference) onlyLacksChecksums() bool {
+	return len(d.copies) > 0 && !slices.ContainsFunc(d.copies, func(c *extentCopy) bool {
+		return isDamaged(&c.part) || !bytes.Equal(c.part.Sum, d.part.Sum)
+	})
 }
 
 // keep adds a finding, replacing an earlier one for the same range.
@@ -128,7 +138,7 @@ func (p *pass) handOver(ctx context.Context, good []uint64) error {
 		return nil
 	}
 	p.HandedOn = true
-	if err := p.note(); err != nil {
+	if err := p.note(ctx); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, p.vf.CallTimeout)
@@ -209,7 +219,7 @@ func (p *pass) repairTable(ctx context.Context, d *difference) error {
 	}
 	for _, id := range d.nodes {
 		if _, err := p.vf.Net.Call(ctx, id, newCall(p.g.ID, callTable)); err != nil && ctx.Err() == nil {
-			return fmt.Errorf("%w: node %s: %v", errReplicaUnavailable, p.vf.Host.NodeName(id), err)
+			return p.failureOf(id, ": %v", err)
 		}
 	}
 	return nil

@@ -2,7 +2,6 @@ package verify
 
 import (
 	"encoding/binary"
-	"errors"
 	"hash/fnv"
 	"slices"
 	"sync"
@@ -37,6 +36,12 @@ type Status struct {
 	SecondsLeft float64    `json:"seconds_left,omitempty"`
 	Findings    []Finding  `json:"findings"`
 	More        int        `json:"more_findings,omitempty"` // findings beyond maxFindings, which are only counted
+	// Unverified names the nodes whose replicas were unavailable for some of the verification, or all of it.
+	Unverified []string `json:"unverified,omitempty"`
+	// Verified is when the last verification began that has covered all data of all replicas.
+	Verified *time.Time `json:"verified,omitempty"`
+	// Overdue says that this was more than two intervals ago.
+	Overdue bool `json:"overdue,omitempty"`
 }
 
 // Damaged counts the findings that are not repaired.
@@ -79,92 +84,54 @@ type Finding struct {
 // maxFindings bounds the findings that one verification keeps. The journal has all of them.
 const maxFindings = 128
 
-// progress is the replicated record of a verification, stored as JSON in a volume.VerifyNote. Of
-// two records of a volume, the newer has the larger ID, or the same ID and the larger Seq.
-type progress struct {
-	ID        int64         `json:"id"` // when it began, nanoseconds since 1970
-	Seq       uint64        `json:"seq"`
-	State     State         `json:"state"` // Running, Done or Stopped
-	Repair    bool          `json:"repair"`
-	Scheduled bool          `json:"scheduled"`
-	Ended     int64         `json:"ended"`                // nanoseconds since 1970
-	Files     bool          `json:"files,omitempty"`      // the nodes are still checking their files
-	FilesDone []uint64      `json:"files_done,omitempty"` // the nodes that have finished that
-	Table     bool          `json:"table"`                // the inodes are still being compared
-	File      volume.FileID `json:"file"`                 // where to continue
-	Offset    uint64        `json:"offset"`
-	Done      uint64        `json:"done"` // bytes
-	Total     uint64        `json:"total"`
-	HandedOn  bool          `json:"handed_on"` // a damaged leader has already handed over
-	Findings  []Finding     `json:"findings"`
-	More      int           `json:"more"`
-}
-
-func (p *progress) newer(than *progress) bool {
-	return than == nil || p.ID > than.ID || p.ID == than.ID && p.Seq > than.Seq
-}
-
 // replicaState is the verification state of one replica.
 type replicaState struct {
 	mu      sync.Mutex
 	pass    *progress   // the newest known record, or nil; immutable
 	learned *group.View // the leadership during which pass was fetched
-	asked   *Request
-	stop    bool
-	running bool
+	running *pass
 	waiting string // why the running verification is paused
 
 	began     time.Time // when it started on this node, to estimate the time left
 	beganDone uint64
 }
 
-// Request starts a verification, or stops the running one.
-type Request struct {
-	Repair bool `json:"repair"`
-	Stop   bool `json:"stop"`
-}
-
-// Request records an admin's request on the leader. Verifier.Run acts on it.
-func (g *Replica) Request(req Request) error {
-	if !g.Leads() {
-		return group.ErrNotPrimary
-	}
-	s := &g.state
+// current returns the pass that is running on this node, or nil.
+func (s *replicaState) current() *pass {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	busy := s.asked != nil || s.pass != nil && s.pass.State == Running
-	switch {
-	case req.Stop && !busy:
-		return errors.New("it is not being verified")
-	case req.Stop:
-		s.stop, s.asked = true, nil
-	case busy:
-		return errors.New("it is being verified already: see trinas verify --status, or stop it first (trinas verify --stop)")
-	default:
-		s.asked = &req
-	}
-	return nil
+	return s.running
 }
 
-// VerifyStatus describes the newest verification known to this leader. every is the scheduled interval,
-// and created is the creation time of the volume.
-func (g *Replica) VerifyStatus(every time.Duration, created int64) *Status {
-	s := &g.state
+func (s *replicaState) newest() *progress {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	out := &Status{State: Never, Findings: []Finding{}}
-	if next := dueAt(g.ID, every, created, s.pass); next != 0 && s.learned != nil {
-		out.Next = timeOf(next)
+	return s.pass
+}
+
+// Status describes the newest verification that a leader knows of. created is the volume's creation time.
+func (vf *Verifier) Status(g *Replica, created int64) *Status {
+	s, view, note := &g.state, g.View(), g.Volume.Note()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	out, p := &Status{State: Never, Findings: []Finding{}}, s.pass
+	if s.learned != view { // another replica may know better
+		p = decodeProgress(note)
+	} else if vf.Interval > 0 {
+		out.Next = timeOf(dueAt(g.ID, vf.Interval, created, p))
+		out.Overdue = time.Since(time.Unix(0, max(p.verifiedAt(), created))) > 2*vf.Interval
 	}
-	if s.asked != nil {
-		out.State = Running
-	}
-	p := s.pass
 	if p == nil {
 		return out
 	}
 	out.State, out.Waiting, out.Repair, out.DoneBytes, out.TotalBytes, out.More = p.State, s.waiting, p.Repair, p.Done, p.Total, p.More
 	out.Began, out.Findings = timeOf(p.ID), append(out.Findings, p.Findings...)
+	if at := p.verifiedAt(); at != 0 {
+		out.Verified = timeOf(at)
+	}
+	if p.Gap != nil {
+		out.Unverified = vf.names(p.Gap.Nodes)
+	}
 	if p.State != Running {
 		out.Ended, out.Waiting = timeOf(p.Ended), ""
 		return out
@@ -173,7 +140,7 @@ func (g *Replica) VerifyStatus(every time.Duration, created int64) *Status {
 	if s.waiting != "" {
 		out.State = Paused
 	}
-	if p.Done > s.beganDone && p.Total > p.Done {
+	if s.running != nil && p.Done > s.beganDone && p.Total > p.Done {
 		out.SecondsLeft = time.Since(s.began).Seconds() / float64(p.Done-s.beganDone) * float64(p.Total-p.Done)
 	}
 	return out

@@ -3,9 +3,10 @@
 //
 // First every node reads back the files that it needs at its next start (files.go).
 //
-// The leader proposes an entry that names some extents. Every replica computes their digests as of
-// that entry, and the leader collects them. A vote decides which content is correct, and a Repair
-// entry carries it to the others. The progress is in the log too, so that a new leader continues there.
+// Then each replica reads its data against its checksums, and the leader compares their digests
+// (scan.go). For an extent in doubt, the leader proposes an entry at which every replica computes its
+// digest again. A vote decides which content is correct, and a Repair entry carries it to the others. The
+// progress is in the log too, so that a new leader continues there.
 //
 // The package never changes a replica unless a checksum or another replica shows the correct content.
 // It never destroys bytes that could be correct.
@@ -36,8 +37,8 @@ type Host interface {
 	NodeName(node uint64) string
 	// Connection returns a number that changes whenever the node reconnects.
 	Connection(node uint64) uint64
-	// Verify passes a request to the volume's leader, wherever that is.
-	Verify(ctx context.Context, name string, req Request) error
+	// GuestWork returns a number that changes whenever guests use the disk of a pool on this node.
+	GuestWork(pool string) uint64
 	// CheckFiles reads back the files that this node needs at its next start: its own, and those of
 	// its replica of a volume, if it has one. It returns those that are or were damaged.
 	CheckFiles(ctx context.Context, id volume.ID, req FileRequest) ([]readback.Damage, error)
@@ -45,6 +46,8 @@ type Host interface {
 	DamagedNodes() []uint64
 	// Backoff waits before a retry. It fails if ctx ends or the node closes.
 	Backoff(ctx context.Context, try int) error
+	// Context ends when the node closes.
+	Context() context.Context
 	// Go runs f in a goroutine that the node waits for when it closes.
 	Go(f func())
 }
@@ -56,18 +59,20 @@ type Network interface {
 	Free(reply []byte)
 }
 
-// Verifier runs the verifications of one node. Its fields do not change after the first call.
+// Verifier runs the verifications of one node. Its exported fields do not change after the first call.
 type Verifier struct {
 	Self uint64 // this node's ID
 	Host Host
 	Net  Network
 
 	Interval       time.Duration // between scheduled verifications of a volume; 0: none
-	BytesPerSecond int64         // the most that a verification reads from each replica; 0: no limit
-	FollowsData    bool          // raise that limit to RateFor the data in the replica's pool
+	BytesPerSecond int64         // the most that is read in each pool; 0: no limit, and no regard for guests
+	FollowsData    bool          // raise that limit to RateFor the pool's data, and lift it while the pool is idle
 	Repair         bool          // scheduled verifications repair what they find
 	CallTimeout    time.Duration // for a short call to another node, or a hand-over
 	ErrNoReplica   error         // the reply to a call about a volume that has no replica here
+
+	limiters sync.Map // of *limiter, by pool
 }
 
 // Replica is a group together with its verification state.
@@ -80,12 +85,9 @@ type Replica struct {
 	alone         alonePeriod             // without any other replica
 	shortOfCopies alonePeriod             // without some of them
 	refused       atomic.Pointer[refusal] // the latest
-	unchecked     uncheckedExtents
-	repairsLost   atomic.Bool // repairLost is running
-	repairsBad    atomic.Bool // repairBad is running
-
-	turnOnce sync.Once
-	turn     chan struct{} // holds one element while repairFor runs
+	repairs       repairQueue
+	control       turn // is taken to start or stop a verification
+	repairTurn    turn // is taken while repairFor runs
 }
 
 func (vf *Verifier) names(nodes []uint64) []string {

@@ -1,0 +1,93 @@
+package verify
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"trinas/replica/volume"
+)
+
+// progress is the replicated record of a verification, stored as JSON in a volume.VerifyNote. Of
+// two records of a volume, the newer has the larger ID, or the same ID and the larger Seq.
+type progress struct {
+	ID        int64         `json:"id"` // when it began, nanoseconds since 1970
+	Seq       uint64        `json:"seq"`
+	State     State         `json:"state"` // Running, Done or Stopped
+	Repair    bool          `json:"repair"`
+	Scheduled bool          `json:"scheduled"`
+	Ended     int64         `json:"ended"`                // nanoseconds since 1970
+	Files     bool          `json:"files,omitempty"`      // the nodes are still checking their files
+	FilesDone []uint64      `json:"files_done,omitempty"` // the nodes that have finished that
+	Table     bool          `json:"table"`                // the inodes are still being compared
+	File      volume.FileID `json:"file"`                 // where to continue
+	Offset    uint64        `json:"offset"`
+	Done      uint64        `json:"done"` // bytes
+	Total     uint64        `json:"total"`
+	HandedOn  bool          `json:"handed_on"` // a damaged leader has already handed over
+	Findings  []Finding     `json:"findings"`
+	More      int           `json:"more"`
+
+	// Releases up to 0.5.0 drop the following.
+	Range    span  `json:"range,omitzero"`     // the data to verify now
+	Gap      *gap  `json:"gap,omitempty"`      // immutable
+	Returns  int   `json:"returns,omitempty"`  // how often it has returned to a gap
+	Verified int64 `json:"verified,omitempty"` // see verifiedAt
+}
+
+func (p *progress) newer(than *progress) bool {
+	return than == nil || p.ID > than.ID || p.ID == than.ID && p.Seq > than.Seq
+}
+
+// newProgress returns the record of a verification that follows last, which may be nil.
+func newProgress(g *Replica, last *progress, repair bool) *progress {
+	p := &progress{ID: time.Now().UnixNano(), State: Running, Repair: repair, Files: true, Table: true, File: volume.RootID,
+		Total: g.Volume.UsedBytes(), Verified: last.verifiedAt()}
+	if last != nil {
+		p.ID = max(p.ID, last.ID+1) // the clock may have been set back
+	}
+	return p
+}
+
+// verifiedAt returns when the last complete verification began, or 0. p may be nil.
+func (p *progress) verifiedAt() int64 {
+	switch {
+	case p == nil:
+		return 0
+	case p.State == Done && p.Gap == nil:
+		return p.ID
+	}
+	return p.Verified
+}
+
+// serves reports whether a verification is running that does all that req asks for. p may be nil.
+func (p *progress) serves(req Request) bool {
+	return p != nil && p.State == Running && (p.Repair || !req.Repair)
+}
+
+func (p *progress) clone() *progress {
+	c := *p
+	c.Findings = slices.Clone(p.Findings)
+	c.FilesDone = slices.Clone(p.FilesDone)
+	return &c
+}
+
+// place is the position of an extent in the order of a verification.
+type place struct {
+	File   volume.FileID `json:"file"`
+	Offset uint64        `json:"offset"`
+}
+
+func (a place) extent() volume.ExtentAt { return volume.ExtentAt{ID: a.File, Offset: a.Offset} }
+
+func (a place) before(b place) bool {
+	return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Offset, b.Offset)) < 0
+}
+
+// span is the extents in [From, To). The zero span has all.
+type span struct {
+	From place `json:"from"`
+	To   place `json:"to"`
+}
+
+func (s span) has(at place) bool { return s == span{} || !at.before(s.From) && at.before(s.To) }

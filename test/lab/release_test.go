@@ -24,7 +24,7 @@ import (
 
 // Stores are the data directories of three nodes, as releases have written them, with a list of what is in their volume: NAME.tar.gz and
 // NAME.txt in testdata, where NAME is the commit, with -witness if the third node is one, -incremental for table
-// files, -quota, -trash or -merge. The binary of that commit makes them:
+// files, -quota, -trash, -merge or -xxh3. The binary of that commit makes them:
 //
 //	RECORD=NAME BINARY=FILE go test ./test/lab -run TestRelease
 //

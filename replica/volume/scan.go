@@ -125,9 +125,10 @@ func (s *objectScan) scanExtent(num uint32) (r ScanResult, err error) {
 	first, err := s.settledExtent(num)
 	found, now := &object.Scanned{Doubtful: first.Bits}, first
 	for try := 0; err == nil && try < scanTries && (found.Doubtful.Count() > 0 || found.SumsDoubtful); try++ {
-		if err := s.scanner.Scan(num, found, try > 0); s.paceErr != nil {
+		switch err := s.scanner.Scan(num, found, try > 0); {
+		case s.paceErr != nil:
 			return r, s.paceErr
-		} else if err != nil {
+		case err != nil:
 			return r, s.failScan(err)
 		}
 		now, err = s.settledExtent(num)

@@ -100,7 +100,7 @@ func (c *cli) verify(ctx context.Context, name string, req replica.VerifyRequest
 		return c.print(term.Say(map[string]bool{"stopped": true}, "The verification of %s is stopping.\n", name))
 	case !wait:
 		if absent := absentReplicas(before); absent != "" {
-			line.note(fmt.Sprintf("The verification of %s leaves out what is unavailable: %s.", name, absent))
+			line.note(fmt.Sprintf("The verification of %s may have to continue without %s.", name, absent))
 		}
 		return c.print(term.Say(map[string]bool{"started": true}, "The verification has started; see trinas verify %s --status.\n", name))
 	}

@@ -3,8 +3,10 @@ package cli
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -53,6 +55,9 @@ func TestVerifyText(t *testing.T) {
 	files := fixedVerify(replica.VerifyDone)
 	files.Findings = []replica.VerifyFinding{{Path: "/var/lib/trinas/node.json", Nodes: []string{"pve2"}, What: replica.FoundFile, Detail: "it is missing"}}
 	b.WriteString("\n" + verifyText("vmstore", files) + verifyLine(replica.VolumeStatus{Name: "vmstore", Verify: files}))
+	partial := fixedVerify(replica.VerifyDone)
+	partial.Findings, partial.Unverified = nil, []string{"pve3"}
+	b.WriteString("\n" + verifyText("vmstore", partial))
 	golden(t, "verify", b.String())
 
 	var out bytes.Buffer
@@ -62,6 +67,9 @@ func TestVerifyText(t *testing.T) {
 	}
 	if err := c.verified(replica.VolumeStatus{Name: "vmstore", Verify: whole}); err != nil {
 		t.Errorf("without: %v", err)
+	}
+	if err := c.verified(replica.VolumeStatus{Name: "vmstore", Verify: partial}); err != exitStatus(2) {
+		t.Errorf("without one replica: %v", err)
 	}
 	if err := c.verified(replica.VolumeStatus{Name: "vmstore"}); err == nil {
 		t.Error("without a primary: no error")
@@ -82,5 +90,29 @@ func TestVerify_RequestLost(t *testing.T) {
 	})
 	if out, err := runCLI(t, "verify", "vm", "--socket", socket); err == nil || !strings.Contains(err.Error(), "has not started") {
 		t.Errorf("%v: %s", err, out)
+	}
+}
+
+// Goal: the command follows a verification that is running to its end. It does not exit with 0 if
+// somebody stops that one.
+func TestVerify_Follows(t *testing.T) {
+	for end, wantErr := range map[replica.VerifyState]error{replica.VerifyDone: nil, replica.VerifyStopped: exitStatus(2)} {
+		var requested atomic.Bool
+		socket := standIn(t, func(w http.ResponseWriter, r *http.Request) {
+			s := fixedVerify(replica.VerifyRunning)
+			if requested.Load() {
+				s = fixedVerify(end)
+			}
+			s.Findings = nil
+			var answer any = []replica.VolumeStatus{{Name: "vm", Primary: "n1", Verify: s}}
+			if r.Method != http.MethodGet {
+				answer = struct{}{}
+				requested.Store(true)
+			}
+			_ = json.NewEncoder(w).Encode(answer)
+		})
+		if out, err := runCLI(t, "verify", "vm", "--socket", socket); !errors.Is(err, wantErr) || !strings.Contains(out, "verification "+string(end)) {
+			t.Errorf("%s: %v: %s", end, err, out)
+		}
 	}
 }

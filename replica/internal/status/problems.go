@@ -252,13 +252,13 @@ func (l *Problems) addOverdue(v *VolumeStatus) {
 	if v.Verify == nil || !v.Verify.Overdue {
 		return
 	}
-	since := "it was created"
+	since := "for more than twice verify.interval"
 	if v.Verify.Verified != nil {
-		since = v.Verify.Verified.Format(time.DateOnly)
+		since = "since " + v.Verify.Verified.Format(time.DateOnly)
 	}
 	l.Add(Warning, "verify-overdue", Object{Volume: v.Name},
 		fmt.Sprintf("run trinas verify %s --repair, which says what it waits for; if it is too slow, raise verify.rate or verify.interval", v.Name),
-		"volume %s has had no complete verification since %s", v.Name, since)
+		"volume %s has had no complete verification %s", v.Name, since)
 }
 
 func (st *Status) explainNoPrimary(v *VolumeStatus) (reason, next string) {

@@ -33,6 +33,7 @@ type progress struct {
 	Gap      *gap  `json:"gap,omitempty"`      // immutable
 	Returns  int   `json:"returns,omitempty"`  // how often it has returned to a gap
 	Verified int64 `json:"verified,omitempty"` // see verifiedAt
+	Since    int64 `json:"since,omitempty"`    // see unverifiedSince
 }
 
 func (p *progress) newer(than *progress) bool {
@@ -42,7 +43,7 @@ func (p *progress) newer(than *progress) bool {
 // newProgress returns the record of a verification that follows last, which may be nil.
 func newProgress(g *Replica, last *progress, repair bool) *progress {
 	p := &progress{ID: time.Now().UnixNano(), State: Running, Repair: repair, Files: true, Table: true, File: volume.RootID,
-		Total: g.Volume.UsedBytes(), Verified: last.verifiedAt()}
+		Total: g.Volume.UsedBytes(), Verified: last.verifiedAt(), Since: last.unverifiedSince(g.Volume.Info().Created)}
 	if last != nil {
 		p.ID = max(p.ID, last.ID+1) // the clock may have been set back
 	}
@@ -58,6 +59,15 @@ func (p *progress) verifiedAt() int64 {
 		return p.ID
 	}
 	return p.Verified
+}
+
+// unverifiedSince returns the time from which the next complete verification becomes overdue. An older
+// release's record does not say when the last one was, so its own beginning counts. p may be nil.
+func (p *progress) unverifiedSince(created int64) int64 {
+	if p == nil {
+		return created
+	}
+	return cmp.Or(p.verifiedAt(), p.Since, p.ID)
 }
 
 // serves reports whether a verification is running that does all that req asks for. p may be nil.

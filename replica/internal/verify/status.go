@@ -40,7 +40,7 @@ type Status struct {
 	Unverified []string `json:"unverified,omitempty"`
 	// Verified is when the last verification began that has covered all data of all replicas.
 	Verified *time.Time `json:"verified,omitempty"`
-	// Overdue says that this was more than two intervals ago.
+	// Overdue says that there has been no such verification for two intervals.
 	Overdue bool `json:"overdue,omitempty"`
 }
 
@@ -111,15 +111,15 @@ func (s *replicaState) newest() *progress {
 
 // Status describes the newest verification that a leader knows of. created is the volume's creation time.
 func (vf *Verifier) Status(g *Replica, created int64) *Status {
-	s, view, note := &g.state, g.View(), g.Volume.Note()
+	s, view := &g.state, g.View()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	out, p := &Status{State: Never, Findings: []Finding{}}, s.pass
 	if s.learned != view { // another replica may know better
-		p = decodeProgress(note)
+		p = decodeProgress(g.Volume.Note())
 	} else if vf.Interval > 0 {
 		out.Next = timeOf(dueAt(g.ID, vf.Interval, created, p))
-		out.Overdue = time.Since(time.Unix(0, max(p.verifiedAt(), created))) > 2*vf.Interval
+		out.Overdue = time.Since(time.Unix(0, p.unverifiedSince(created))) > 2*vf.Interval
 	}
 	if p == nil {
 		return out

@@ -242,8 +242,7 @@ func (c *collector) finishTop(task volume.GCTask) bool {
 	return ok && c.pause(gcPaceFor(false).pauseFactor*(c.Clock()-began))
 }
 
-// runBatch proposes one batch, tells done about it, and pauses. It returns false to end
-// the run.
+// runBatch proposes one batch, tells done about it, and pauses. It returns false to end the run.
 func (c *collector) runBatch(task volume.GCTask, pace gcPace, done func(batch)) bool {
 	began := c.Clock()
 	b, ok := c.propose(task, pace)

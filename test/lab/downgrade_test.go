@@ -103,9 +103,14 @@ func TestDowngrade_Checksums(t *testing.T) {
 	u.allUpToDate()
 	for _, c := range []struct{ source, target *Node }{{n1, n3}, {n3, n2}} {
 		u.must(l.SetPrimary(ctx, "v", c.source))
-		u.says(c.source, 0, "All replicas are the same", "verify", "v")
-		u.says(c.target, 0, "", "volume", "rebuild", "v")
+		u.must(c.target.Shutdown(ctx))
+		for range SmallLogOverflowBytes >> 20 / 8 {
+			u.writeImage(c.source, "other", 8)
+		}
+		u.must(c.target.Start(ctx))
 		u.allUpToDate()
+		u.requireResync(c.target)
+		u.says(c.source, 0, "All replicas are the same", "verify", "v")
 	}
 	for _, n := range []*Node{n1, n2} {
 		u.says(n, 0, "This node is ready for release 0.5.0", prepareDowngrade(n, "0.5.0")...)

@@ -250,7 +250,7 @@ bench-scale: build/trinas build/bench ## large volumes: resync, tables, merges (
 	packaging/deps.sh $(SCALE_PACKAGES)
 	build/bench -binary build/trinas -client scale $(BENCH_FLAGS)
 
-bench-model: ## the write path on models of NVMe and SATA drives, in virtual time
+bench-model: ## the write path on models of SSDs, and background work on hard disks, in virtual time
 	mkdir -p build
 	MODEL_SCALE=16 GOMEMLIMIT=5GiB $(GO_TEST) -v ./replica/sim -run TestHardware_ >build/model.log; \
 	status=$$?; grep -oE 'model: .*|.*(FAIL|expected).*' build/model.log; exit $$status

@@ -138,16 +138,15 @@ func (w *workload) mergeBehindMove() {
 	if !w.pools.moving {
 		return
 	}
-	w.slowMoves /= 2
 	base := w.snapshotOf(mainImage)
-	w.copyTo(mainImage)
+	w.overwrite(mainImage)
 	defer w.slowCopies(0)
 	w.slowCopies(300 * time.Millisecond)
 	w.move(w.step)
 	w.awaitMoves(func(m *replica.PoolMove) bool { return m.DoneBytes+3*mib < m.TotalBytes })
 	w.slowCopies(2 * time.Second)
-	for range 4 {
-		w.copyTo(mainImage)
+	for range 4 { // twice the log's limit
+		w.overwrite(mainImage)
 	}
 	newer := w.snapshotOf(mainImage)
 	w.delete(base)
@@ -159,6 +158,16 @@ func (w *workload) mergeBehindMove() {
 	w.startVerification(w.step) // falseAlarms reports what it finds
 	time.Sleep(5 * time.Second)
 	w.delete(newer)
+}
+
+// overwrite writes a whole image.
+func (w *workload) overwrite(path string) {
+	all := w.data(mixedImageBytes)
+	var ops []volume.Op
+	for off := 0; off < len(all); off += mib {
+		ops = append(ops, volume.Op{Kind: volume.Write, Offset: uint64(off), Data: all[off : off+mib]})
+	}
+	w.change(path, w.model.images()[path].written(0, all), ops...)
 }
 
 func (w *workload) slowCopies(d time.Duration) {

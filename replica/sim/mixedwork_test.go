@@ -34,7 +34,6 @@ type workload struct {
 	snaps   []modelSnapshot
 
 	slowRollbacks int // the weight of rollbackUnderWrite, which takes long
-	slowMoves     int // the same for mergeBehindMove
 
 	cloneDir  volume.Attr // the root, or images if the volume has a trash
 	mayBeGone bool        // the operation in flight is on a snapshot that may have given way
@@ -66,23 +65,25 @@ func (w *workload) operations() []action {
 		{"snapshot", snapshot, w.snapshot}, {"delete-snapshot", deleteSnapshot, w.deleteSnapshot},
 		{"rollback", 2, w.rollback}, {"copy-changes", 3, w.copyChanges},
 		{"clone", clone, w.cloneSome}, {"remove-clone", removeClone, w.removeClone},
-		{"rollback-under-write", w.slowRollbacks, w.rollbackUnderWrite}, {"merge-behind-move", w.slowMoves, w.mergeBehindMove},
+		{"rollback-under-write", w.slowRollbacks, w.rollbackUnderWrite}, {"merge-behind-move", 0, w.mergeBehindMove},
 	}
 }
 
 // run works until the faults are over.
 func (w *workload) run() {
-	defer func() { w.slowRollbacks, w.slowMoves = 0, 0 }() // they would read a block that may be lost
+	defer func() { w.slowRollbacks = 0 }() // it would read a block that may be lost
 	rng := w.scenario.random("operations")
 	if rng.IntN(4) == 0 {
 		w.slowRollbacks = 1
 	}
-	if w.pools.moving {
-		w.slowMoves = 2
-	}
+	mergeIsDue := w.pools.moving // early, before damage excuses a difference between the replicas
 	w.scenario.play(w.ctx, &w.step, rng, w.operations(), func() (string, time.Duration) {
 		if w.faultsDone.Load() {
 			return "", 0
+		}
+		if mergeIsDue {
+			mergeIsDue = false
+			return "merge-behind-move", 0
 		}
 		return byWeight(rng, w.operations()), upTo(rng, 200*time.Millisecond)
 	})

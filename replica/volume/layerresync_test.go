@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"trinas/replica/disk"
@@ -86,7 +87,8 @@ func TestRestore_Layers(t *testing.T) {
 				_, err := away.Apply(at, 1, good.log[at-2])
 				must(t, err)
 			}
-			if len(away.objects.SuspectOffsets()) > 0 { // a source was fetched after its local merge
+			away.MarkConsistent(good.index)
+			if len(away.objects.SuspectOffsets())+len(away.BadExtents()) > 0 { // a source was fetched after its local merge
 				failsWhereItDiffers(t, away, good.v)
 				must(t, away.Close())
 				break
@@ -119,6 +121,7 @@ func failsWhereItDiffers(t *testing.T, v, good *Volume) {
 			must(t, err)
 			_, _, err = v.objects.ReadAt(row.id, got, int64(e.Offset()), true, holes)
 			_, suspect := v.objects.SuspectOffsets()[row.id]
+			suspect = suspect || slices.Contains(v.BadExtents(), ExtentAt{row.id, e.Offset()})
 			if e.Blocks > 0 && !bytes.Equal(got, want) && (err == nil || !suspect) {
 				t.Errorf("extent %d of object %x differs; suspect: %v, read: %v", e.Num, row.id, suspect, err)
 			}

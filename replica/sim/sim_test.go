@@ -203,17 +203,19 @@ func isUnreadableLog(f replica.VerifyFinding) bool {
 	return f.What == replica.FoundFile && strings.HasPrefix(string(f.Path), "mem:/log/") && strings.HasSuffix(strings.Split(f.Detail, ";")[0], syscall.EIO.Error())
 }
 
-// repairAll verifies and repairs the volume.
+// repairAll verifies and repairs the volume. A request follows a running verification, which may have
+// passed some damage already. It is repeated then.
 func (s *simulation) repairAll() {
 	began := time.Now()
-	s.c.wait("the beginning of a repair", func() bool { // a scheduled verification may be in flight
-		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-		defer cancel()
-		return s.c.Node(s.servers()[0]).Verify(ctx, "v", replica.VerifyRequest{Repair: true}) == nil
-	})
 	s.c.wait("the repair of all that was damaged", func() bool {
 		st := s.c.verifyStatus(s.vol)
-		return st.State == replica.VerifyDone && st.Began.After(began)
+		if st.Began != nil && st.Began.After(began) && st.Repair {
+			return st.State == replica.VerifyDone
+		}
+		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		_ = s.c.Node(s.servers()[0]).Verify(ctx, "v", replica.VerifyRequest{Repair: true}) // the status shows the outcome
+		return false
 	})
 }
 

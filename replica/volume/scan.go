@@ -6,8 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/zeebo/xxh3"
-
+	"trinas/replica/internal/datahash"
 	"trinas/replica/internal/readback"
 	"trinas/replica/volume/internal/extent"
 	"trinas/replica/volume/internal/object"
@@ -167,7 +166,7 @@ func (s *objectScan) settledExtent(num uint32) (e extent.Extent, err error) {
 }
 
 func versionOf(e *extent.Extent) uint64 {
-	return max(xxh3.Hash(e.Bits.Append(wire.AppendU64(nil, e.Changed))), 1)
+	return max(datahash.XXH3(e.Bits.Append(wire.AppendU64(nil, e.Changed))), 1)
 }
 
 // convert needs no log entry: after a crash, the blocks pass by either checksum.

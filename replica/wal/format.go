@@ -8,8 +8,8 @@ import (
 	"hash/crc32"
 
 	"trinas/replica/disk"
+	"trinas/replica/internal/datahash"
 
-	"github.com/zeebo/xxh3"
 	"go.etcd.io/raft/v3/raftpb"
 )
 
@@ -187,7 +187,7 @@ func encodeFrame(buf []byte, h header, recs []record) {
 }
 
 // hashOf returns the low half of the XXH3 of data, or 1 in place of 0.
-func hashOf(data []byte) uint32 { return max(uint32(xxh3.Hash(data)), 1) }
+func hashOf(data []byte) uint32 { return max(uint32(datahash.XXH3(data)), 1) }
 
 // countZeroBlocks returns the number of a frame's blocks that are all zeros.
 func countZeroBlocks(frame []byte) (n int) {

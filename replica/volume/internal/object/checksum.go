@@ -1,9 +1,8 @@
 package object
 
 import (
-	"github.com/zeebo/xxh3"
-
 	"trinas/replica/disk"
+	"trinas/replica/internal/datahash"
 	"trinas/replica/volume/internal/wire"
 )
 
@@ -24,7 +23,7 @@ func XXH3Of(block []byte) uint32 {
 		clear(padded[copy(padded[:], block):])
 		block = padded[:]
 	}
-	return shortHash(xxh3.Hash(block))
+	return shortHash(datahash.XXH3(block))
 }
 
 func shortHash(hash uint64) uint32 { return max(uint32(hash), 1) }

@@ -6,9 +6,8 @@ import (
 	"io"
 	"io/fs"
 
-	"github.com/zeebo/xxh3"
-
 	"trinas/replica/disk"
+	"trinas/replica/internal/datahash"
 	"trinas/replica/volume/internal/extent"
 )
 
@@ -65,7 +64,7 @@ func (r *Scanned) Digest() uint64 {
 	for _, hash := range r.hashes {
 		b = binary.LittleEndian.AppendUint64(b, hash)
 	}
-	return xxh3.Hash(b)
+	return datahash.XXH3(b)
 }
 
 // NeedsConversion reports whether a block has passed by a checksum of the other kind.
@@ -121,7 +120,7 @@ func (sc *Scanner) readBlocks(num uint32, r *Scanned) (read extent.Bitmap, err e
 		clear(p[got:])
 		for i := range uint(extent.BlocksOf(uint64(got))) {
 			read.Add(n + i)
-			r.hashes[n+i], r.crcs[n+i] = xxh3.Hash(BlockOf(p, i)), CRCOf(BlockOf(p, i))
+			r.hashes[n+i], r.crcs[n+i] = datahash.XXH3(BlockOf(p, i)), CRCOf(BlockOf(p, i))
 		}
 		n = end
 	}

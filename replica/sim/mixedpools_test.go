@@ -183,7 +183,11 @@ func (w *workload) awaitMoves(isBusy func(*replica.PoolMove) bool) {
 	time.Sleep(2 * time.Second) // the nodes begin to move
 	for end := time.Now().Add(30 * time.Second); time.Now().Before(end) && w.ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
 		n := w.c.Node(1)
-		if n != nil && !slices.ContainsFunc(n.Status(w.ctx).Volumes[0].Replicas, func(r replica.ReplicaStatus) bool {
+		if n == nil {
+			continue
+		}
+		volumes := n.Status(w.ctx).Volumes // none, if the node has just started
+		if len(volumes) > 0 && !slices.ContainsFunc(volumes[0].Replicas, func(r replica.ReplicaStatus) bool {
 			return r.PoolMove != nil && isBusy(r.PoolMove)
 		}) {
 			return

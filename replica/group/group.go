@@ -166,6 +166,8 @@ type Group struct {
 	majority       atomic.Uint64      // as leader: the free space that a majority has
 	// majorityDataBytes is the same for the data disks alone, whether or not the logs have space.
 	majorityDataBytes atomic.Uint64
+	// completeDataBytes is majorityDataBytes if each absent member had as much as the best one that answers.
+	completeDataBytes atomic.Uint64
 	// largeInARow counts the large entries that were applied since the last small one.
 	largeInARow atomic.Int64
 	// noWritesSince is the time, by the group's clock, at which a write first found no space even

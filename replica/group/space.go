@@ -104,13 +104,28 @@ func (g *Group) expectsSpace(until *time.Duration) bool {
 		}
 	}
 	*until = cmp.Or(*until, now+releasePatience)
-	return now < *until && g.SpareBytes() <= volume.MaxIOBytes+2*blockBytes && g.host.MayRelease()
+	return now < *until && g.spareOf(g.majorityDataBytes.Load()) <= largestWriteBytes && g.host.MayRelease()
 }
 
-// SpareBytes is like FreeBytesLeft, but ignores the shortages that deleting data would not end, such
-// as a full log or a full disk on this node alone. It is called on the leader.
-func (g *Group) SpareBytes() uint64 {
-	spare := beyond(g.majorityDataBytes.Load(), g.opt.ReserveBytes)
+// largestWriteBytes is the most space that one write can take.
+const largestWriteBytes = volume.MaxIOBytes + 2*blockBytes
+
+// SpareBytes is like FreeBytesLeft, but ignores the shortages that are not the volume's own: a full log, a
+// full disk on this node alone, and the absence of a member. It is called on the leader.
+func (g *Group) SpareBytes() uint64 { return g.spareOf(g.completeDataBytes.Load()) }
+
+// ShortfallBytes returns how much space must be freed before a write fits, if that is so only because a
+// member is absent. Otherwise it returns 0. It is called on the leader.
+func (g *Group) ShortfallBytes() uint64 {
+	if g.SpareBytes() <= largestWriteBytes {
+		return 0
+	}
+	return beyond(g.opt.ReserveBytes+largestWriteBytes+1, g.majorityDataBytes.Load())
+}
+
+// spareOf returns how much of the data disks' free space the volume may use.
+func (g *Group) spareOf(freeBytes uint64) uint64 {
+	spare := beyond(freeBytes, g.opt.ReserveBytes)
 	if quota := g.host.Quota(); quota > 0 {
 		return min(spare, beyond(quota, g.Volume.UsedBytes()))
 	}
@@ -213,8 +228,8 @@ func (g *Group) updateQuorumSpace() {
 		}
 		return lost
 	}
-	ofMajority := func(bytes func(FreeSpace) uint64) uint64 {
-		free := uint64(g.lease.voters.CommittedIndex(voterValue(func(node uint64) uint64 { return bytes(freeSpaceOf(node)) })))
+	ofMajority := func(bytes voterValue) uint64 {
+		free := uint64(g.lease.voters.CommittedIndex(bytes))
 		for _, m := range g.members {
 			if r := m.leadership.freeSpace; r != 0 && r&HoldsBack == 0 {
 				free = min(free, r.Bytes())
@@ -222,8 +237,14 @@ func (g *Group) updateQuorumSpace() {
 		}
 		return free
 	}
-	g.majorityDataBytes.Store(ofMajority(FreeSpace.Bytes))
-	all := FreeSpace(ofMajority(FreeSpace.usableBytes)) &^ FreeSpaceFlags
+	g.majorityDataBytes.Store(ofMajority(func(node uint64) uint64 { return freeSpaceOf(node).Bytes() }))
+	g.completeDataBytes.Store(ofMajority(func(node uint64) uint64 {
+		if !answers(node) {
+			return g.mostFreeBytes(own)
+		}
+		return freeSpaceOf(node).Bytes()
+	}))
+	all := FreeSpace(ofMajority(func(node uint64) uint64 { return freeSpaceOf(node).usableBytes() })) &^ FreeSpaceFlags
 	for _, lack := range [...]FreeSpace{FewFiles, NoWrites} {
 		if g.lease.voters.CommittedIndex(voterValue(func(node uint64) uint64 { return uint64(^freeSpaceOf(node) & lack) })) == 0 {
 			all |= lack
@@ -245,6 +266,15 @@ func (g *Group) leastFreeSpace(own FreeSpace) FreeSpace {
 		}
 	}
 	return least
+}
+
+// mostFreeBytes returns the largest free space among the responding members.
+func (g *Group) mostFreeBytes(own FreeSpace) uint64 {
+	most := own.Bytes()
+	for _, m := range g.members {
+		most = max(most, m.leadership.freeSpace.Bytes())
+	}
+	return most
 }
 
 // HasFreeSpace reports whether a member has reported enough free space and is Fast: its log is not

@@ -195,3 +195,47 @@ func TestPoints_GiveWay(t *testing.T) {
 		})
 	}
 }
+
+// Goal: beside a node whose disk is nearly full, the absence of another one deletes nothing. Only a write that
+// lacks space does, in its own volume or a neighbour, and only if that can help it.
+func TestTrash_StaysWhileNodeIsAway(t *testing.T) {
+	t.Parallel()
+	for _, which := range []string{"own", "neighbour", "hopeless"} {
+		synctest.Test(t, func(t *testing.T) {
+			c := New(t, 7504, 3, largeEntries, func(o *replica.Options) { o.LogBytes, o.ReserveBytes = 16*mib, 8*mib })
+			g := c.guestDir("v")
+			writer, trashBytes, freeBytes := g, 12*mib, int64(10*mib)
+			switch which {
+			case "neighbour":
+				writer = c.guestDir("neighbour")
+			case "hopeless":
+				trashBytes, freeBytes = blockBytes, 7*mib
+			}
+			g.trashed("0.raw", trashBytes)
+			g.trashed("1.raw", trashBytes)
+			for range 2 {
+				writer.write("warm-up", 24*mib) // the log reaches its size
+			}
+			writer.write("a.raw", 0)
+			writer.write("b.raw", 0)
+			time.Sleep(time.Minute)
+			for _, name := range []string{g.name, writer.name} {
+				c.must(c.Node(2).Transfer(t.Context(), name, "node2"))
+			}
+			c.LimitFreeSpace(3, freeBytes)
+			time.Sleep(5 * time.Second)
+			c.Crash(1)
+			time.Sleep(time.Minute)
+			g.expect("0.raw trash", "1.raw trash")
+
+			writer.write("a.raw", 3*mib)
+			time.Sleep(5 * time.Second) // node 3 measures its free space
+			errno := writer.write("b.raw", mib)
+			if which == "hopeless" {
+				g.expect("0.raw trash", "1.raw trash")
+			} else if g.expect("1.raw trash"); errno != volume.OK {
+				t.Errorf("%s: errno %d while the trash could give way", which, errno)
+			}
+		})
+	}
+}

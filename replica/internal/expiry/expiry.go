@@ -1,6 +1,7 @@
 // Package expiry deletes the snapshots that trinas took automatically. A volume's primary deletes the
 // trash when it expires. When the volume is short of space, it deletes first the trash, then restore
-// points, and then a mirror's holds. A write that lacks space waits for that (group/space.go).
+// points, and then a mirror's holds. A write that lacks space waits for that (group/space.go). An
+// absent node does not make a volume short of space: only a write that waits does then (absent.go).
 //
 // The package must never delete a snapshot that a user took, or a copy that a mirror has received.
 // Floor 3.
@@ -56,6 +57,7 @@ type release struct {
 	running atomic.Bool
 	last    atomic.Int64 // when something was last deleted for lack of space; 0: never
 	seen    atomic.Int64 // when a waiting write last saw something to delete; 0: never
+	waited  atomic.Int64 // when a write of this volume last waited for space; 0: never
 
 	// Only the holder of running uses these.
 	expiredAt  time.Duration
@@ -134,8 +136,9 @@ func (x *Expirer) Step(ctx context.Context) {
 			r.shortSince = 0
 		}
 		expire := g.Leads() && g.Volume.Layered() && now-r.expiredAt >= expireEvery
-		evict := short && now-r.shortSince >= shortFor && x.hasExpendable(g)
-		if !expire && !evict {
+		evict := short && now-r.shortSince >= shortFor && x.hasExpendable(g, g.SpareBytes())
+		forWrite := !evict && g.Leads() && r.blocksWrite(now) && g.ShortfallBytes() > 0
+		if !expire && !evict && !forWrite {
 			r.running.Store(false)
 			continue
 		}
@@ -152,7 +155,10 @@ func (x *Expirer) Step(ctx context.Context) {
 			}
 			if evict {
 				r.shortSince = 0
-				x.evict(ctx, g)
+				x.evict(ctx, g, x.shortage(g), g.SpareBytes())
+			}
+			if forWrite {
+				x.evictForWrite(ctx, g)
 			}
 		})
 	}
@@ -185,13 +191,23 @@ func (x *Expirer) evictsPoints(id volume.ID) bool {
 	return x.Cluster.Settings(id)[cluster.WhenFullSetting] != KeepPoints
 }
 
-func (x *Expirer) hasExpendable(g *local.Replica) bool {
-	return g.Volume.HasSnapshot(volume.TrashPrefix) || x.evictsPoints(volume.ID(g.ID)) && g.Volume.HasSnapshot(PointPrefix) ||
-		evictsHolds(g) && g.Volume.HasSnapshot(volume.HoldPrefix)
+// expendable returns the prefixes of the snapshots that may give way while a volume has that much spare.
+func (x *Expirer) expendable(g *local.Replica, spare uint64) []string {
+	prefixes := []string{volume.TrashPrefix}
+	if x.evictsPoints(volume.ID(g.ID)) {
+		prefixes = append(prefixes, PointPrefix)
+	}
+	if evictsHolds(g, spare) {
+		prefixes = append(prefixes, volume.HoldPrefix)
+	}
+	return prefixes
 }
 
-func evictsHolds(g *local.Replica) bool {
-	spare := g.SpareBytes()
+func (x *Expirer) hasExpendable(g *local.Replica, spare uint64) bool {
+	return slices.ContainsFunc(x.expendable(g, spare), g.Volume.HasSnapshot)
+}
+
+func evictsHolds(g *local.Replica, spare uint64) bool {
 	return spare < max((g.Volume.UsedBytes()+spare)/100*HoldSpacePercent, leastSpareBytes)
 }
 
@@ -200,11 +216,12 @@ func evictsHolds(g *local.Replica) bool {
 func (x *Expirer) MayRelease(own *local.Replica) bool {
 	now, quota := x.Clock(), x.Cluster.Quota(volume.ID(own.ID))
 	atQuota := quota > 0 && own.Volume.UsedBytes()+leastSpareBytes > quota
+	x.releases.of(own).waited.Store(int64(max(now, 1)))
 	return slices.ContainsFunc(x.Replicas.List(), func(g *local.Replica) bool {
 		if g.Volume == nil || g.Pool != own.Pool || atQuota && g != own {
 			return false
 		}
-		if x.hasExpendable(g) {
+		if x.hasExpendable(g, 0) {
 			x.releases.of(g).seen.Store(int64(max(now, 1)))
 			return true
 		}
@@ -228,11 +245,10 @@ func (x *Expirer) expireTrash(ctx context.Context, g *local.Replica) {
 	}
 }
 
-// evict deletes the oldest trash that should end the shortage. Without trash, it deletes the oldest
+// evict deletes the oldest trash that should free lack bytes. Without trash, it deletes the oldest
 // restore points, or else holds, unless the merges of the last ones are still running.
-func (x *Expirer) evict(ctx context.Context, g *local.Replica) {
+func (x *Expirer) evict(ctx context.Context, g *local.Replica, lack, spare uint64) {
 	r, now := x.releases.of(g), x.Clock()
-	lack, spare := x.shortage(g), g.SpareBytes()
 	victims, what := snapshotsNamed(g, volume.TrashPrefix), "trash"
 	for i, sum := 0, uint64(0); i < len(victims); i++ {
 		if sum += victims[i].UsedBytes; sum >= lack {
@@ -250,7 +266,7 @@ func (x *Expirer) evict(ctx context.Context, g *local.Replica) {
 		if x.evictsPoints(volume.ID(g.ID)) {
 			victims, what = oldestPoints(snapshotsNamed(g, PointPrefix)), "restore points"
 		}
-		if len(victims) == 0 && evictsHolds(g) {
+		if len(victims) == 0 && evictsHolds(g, spare) {
 			victims, what = oldestPoints(snapshotsNamed(g, volume.HoldPrefix)), "a mirror's holds"
 		}
 	}
@@ -281,7 +297,7 @@ func snapshotsNamed(g *local.Replica, prefix string) []volume.SnapshotInfo {
 // deleteAll deletes snapshots, adjacent ones of the same name in one entry. It returns those that it
 // has deleted, and leaves the rest to the next round.
 func (x *Expirer) deleteAll(ctx context.Context, g *local.Replica, list []volume.SnapshotInfo) (deleted []volume.SnapshotInfo) {
-	for len(list) > 0 && g.Leads() {
+	for len(list) > 0 {
 		var files []volume.FileRef
 		for _, s := range list {
 			if s.Name != list[0].Name || len(files) == volume.MaxTogether {

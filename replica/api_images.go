@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 
+	"trinas/replica/internal/images"
 	"trinas/replica/internal/peers"
 	"trinas/replica/volume"
 )
@@ -88,6 +89,22 @@ func (n *Node) MakeDirectories(ctx context.Context, volumeName string, paths []s
 // an older version are reported only in the error text.
 func (n *Node) TakeSnapshot(ctx context.Context, volumeName, name string, paths []string) error {
 	return n.images.TakeSnapshot(ctx, volumeName, name, paths)
+}
+
+// SnapshotPart is the files of one volume, for SnapshotAcross.
+type SnapshotPart = images.SnapshotPart
+
+// ErrNoCommonMoment means that SnapshotAcross has met a write. It may succeed when it is repeated.
+var ErrNoCommonMoment = images.ErrNoCommonMoment
+
+// SnapshotAcross takes snapshots of files in one or more volumes, with a name that is never used again.
+// They show one moment: if write B began after write A was acknowledged, they do not have B without A.
+// With several parts, the files' writes are held meanwhile, for at most a second.
+//
+// It returns once a majority of each volume has synced its snapshots. After an error or a crash, some
+// or all of them may exist, and must not be used. So the caller has to record its success.
+func (n *Node) SnapshotAcross(ctx context.Context, name string, parts []SnapshotPart) error {
+	return n.images.SnapshotAcross(ctx, name, parts)
 }
 
 // Rollback rolls images back to a snapshot. Their current content is lost. If idle is set, the

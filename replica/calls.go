@@ -44,7 +44,7 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 		return n.answerProbe(ctx, from, req, reply)
 	case call.Ask:
 		return n.answerAsk(ctx, from, req, reply)
-	case call.Snapshots, call.Changes, call.Named, call.Closest:
+	case call.Snapshots, call.Changes, call.Named, call.Closest, call.Hold:
 		return n.images.Answer(ctx, req, reply)
 	}
 	return nil, fmt.Errorf("%w %d: the sender runs a newer version; upgrade this node", remote.ErrUnknownCall, req[0])

@@ -151,8 +151,8 @@ type QueuedRequests struct {
 	Volume string    `json:"volume"`
 	Path   text.Name `json:"path"` // "": the node's own work, such as a merge
 	// Reason is "log" (it has as much in flight as it may), "share" (so has the file), "merge",
-	// "repair", "space", "discards" (the file system has yet to free earlier ones) or "disk" (the
-	// replicas' disks have a backlog of writes).
+	// "repair", "space", "discards" (the file system has yet to free earlier ones), "disk" (the
+	// replicas' disks have a backlog of writes) or "snapshot" (Node.SnapshotAcross).
 	Reason    string  `json:"reason"`
 	Requests  int     `json:"requests"`
 	OldestSec float64 `json:"oldest_sec"`

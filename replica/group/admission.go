@@ -57,7 +57,7 @@ func (g *Group) admit(ctx context.Context, op *volume.Op, entryBytes int) (admit
 // QueuedRequests describes the requests for one file that wait for admission to the log.
 type QueuedRequests struct {
 	File     volume.FileID
-	Reason   string // "log", "share", "merge", "repair", "space", "discards" or "disk"
+	Reason   string // "log", "share", "merge", "repair", "space", "discards", "disk" or "snapshot"
 	Requests int
 	Oldest   time.Duration
 }
@@ -76,6 +76,18 @@ func (g *Group) PauseWrites(image volume.FileID) { g.proposed.queue.Pause(image)
 
 // ResumeWrites ends PauseWrites.
 func (g *Group) ResumeWrites() { g.PauseWrites(0) }
+
+// HoldWrites holds back further changes of the images on this leader, until ReleaseWrites with the same
+// random id, or for a second. It returns once their earlier changes are applied. It fails if that takes
+// longer, if an image has a hold, or if one has recently ended on its own.
+func (g *Group) HoldWrites(ctx context.Context, id uint64, images []volume.FileID) error {
+	ctx, cancel := context.WithTimeout(ctx, admit.MaxHold)
+	defer cancel()
+	return g.proposed.queue.Hold(ctx, id, images)
+}
+
+// ReleaseWrites ends HoldWrites.
+func (g *Group) ReleaseWrites(id uint64) { g.proposed.queue.Release(id) }
 
 // noteApplied counts an applied entry for HasSmallWrites.
 func (g *Group) noteApplied(entryBytes int) {

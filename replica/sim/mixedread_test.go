@@ -23,7 +23,9 @@ func (w *workload) imageOf(op volume.Op) modelImage {
 	case volume.Read, volume.Write:
 		return w.model.images()[op.Files[0].Path]
 	case volume.ReadSnapshot:
-		return w.snaps[slices.IndexFunc(w.snaps, func(s modelSnapshot) bool { return s.name == op.Name })].held
+		if at := slices.IndexFunc(w.snaps, func(s modelSnapshot) bool { return s.name == op.Name }); at >= 0 {
+			return w.snaps[at].held
+		}
 	}
 	return modelImage{}
 }

@@ -66,6 +66,7 @@ const (
 	progressWithoutPool     situation = "progress was checked while a pool stayed unavailable"
 	backToCRC               situation = "a node converted its checksums for a downgrade"
 	verifiedWithoutNode     situation = "a verification ended without one of the replicas"
+	commonMoment            situation = "separate entries took snapshots of one moment beside dependent writes"
 )
 
 func situations() []situation {
@@ -76,7 +77,7 @@ func situations() []situation {
 		damageOnSeveral, outageBesideDamage, damageRepaired, diskReplaced, disklessFenced, localMerge, logAll, topFrozen, logDeviceFull,
 		fiveReplicas, requestAbandoned, lostBlockRead, lostBlockWritten, resyncPastBadSector, mergePastBadSector, lostUnderSnapshot, progressWithoutNode,
 		poolMoved, poolMovedBesideDamage, poolMoveFailed, mergeDuringMove, moveInterrupted, switchInterrupted, startWithoutPool, poolWasReset,
-		poolReplaced, progressWithoutPool, backToCRC, verifiedWithoutNode,
+		poolReplaced, progressWithoutPool, backToCRC, verifiedWithoutNode, commonMoment,
 	}
 }
 

@@ -63,7 +63,7 @@ func (w *workload) operations() []action {
 		{"unaligned-writes", 2, w.unalignedWrites},
 		{"copy-image", 4, w.copyImage}, {"discard", 2, w.discard}, {"resize", 1, w.resize}, {"read", 3, w.readSome},
 		{"snapshot", snapshot, w.snapshot}, {"delete-snapshot", deleteSnapshot, w.deleteSnapshot},
-		{"rollback", 2, w.rollback}, {"copy-changes", 3, w.copyChanges},
+		{"rollback", 2, w.rollback}, {"copy-changes", 3, w.copyChanges}, {"snapshot-across", 2, w.snapshotAcross},
 		{"clone", clone, w.cloneSome}, {"remove-clone", removeClone, w.removeClone},
 		{"rollback-under-write", w.slowRollbacks, w.rollbackUnderWrite}, {"merge-behind-move", 0, w.mergeBehindMove},
 	}

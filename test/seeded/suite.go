@@ -30,7 +30,7 @@ func packages() []string {
 func simulations() []string {
 	return []string{
 		"TestMixed", "TestSim", "TestSim_Witness", "TestSim_Guests", "TestSim_Snapshots", "TestSim_NearReads", "TestSim_Fence",
-		"TestSurvive_Seeds", "TestPoints_UnderFaults", "TestMirror_UnderFaults",
+		"TestSurvive_Seeds", "TestSnapshotAcross_UnderFaults", "TestPoints_UnderFaults", "TestMirror_UnderFaults",
 	}
 }
 

@@ -64,6 +64,7 @@ func queuedLines(queued []replica.QueuedRequests) (lines []string) {
 		"space":    "the volume is waiting for free space",
 		"discards": "earlier discards are still being freed",
 		"disk":     "the volume's disks are still writing earlier data",
+		"snapshot": "a restore point or a mirror's copy is being taken of several volumes",
 	}
 	for len(queued) > 0 {
 		oldest, files := queued[0], 0

@@ -28,6 +28,7 @@ const (
 	Changes     = 21              // images
 	Named       = 22              // images
 	Closest     = 23              // images
+	Hold        = 25              // images
 )
 
 // IsRemote reports whether err is the other node's reply to a call, and not a network failure.

@@ -203,13 +203,15 @@ func queryClosest(v *volume.Volume, ask closestAsked) *volume.NamedSnapshot {
 	return v.Closest(ask.To, ask.Names)
 }
 
-// Answer handles the calls of askReplica.
+// Answer handles the calls of askReplica and askHold.
 func (im *Service) Answer(ctx context.Context, req, reply []byte) ([]byte, error) {
 	switch req[0] {
 	case call.Snapshots:
 		return answerQuery(ctx, im, querySnapshots, req, reply)
 	case call.Changes:
 		return answerQuery(ctx, im, queryChanges, req, reply)
+	case call.Hold:
+		return im.answerHold(ctx, req, reply)
 	case call.Named:
 		return answerQuery(ctx, im, querySnapshotsNamed, req, reply)
 	}

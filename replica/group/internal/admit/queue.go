@@ -30,6 +30,7 @@ const (
 	Space    Reason = "space"    // the volume is about to get free space
 	Discards Reason = "discards" // the file system has yet to free the image's earlier discards
 	Disk     Reason = "disk"     // the replicas' disks have a backlog of writes
+	Snapshot Reason = "snapshot" // the image is part of a snapshot of several volumes
 )
 
 // Request describes an operation.
@@ -60,6 +61,7 @@ type Queue struct {
 	large    largeWrites
 	shares   shares
 	throttle throttle
+	holds    map[volume.FileID]*hold
 	pace     pace
 }
 
@@ -107,7 +109,8 @@ type Ticket struct {
 // NewQueue returns a queue that keeps at most limitBytes in flight, or a single larger operation.
 // largeTarget returns the latency that large operations may have.
 func NewQueue(limitBytes int, largeTarget func() time.Duration) *Queue {
-	return &Queue{limitBytes: limitBytes, largeTarget: largeTarget, lines: map[lineKey]*line{}, stopped: map[*waiter]Reason{}}
+	return &Queue{limitBytes: limitBytes, largeTarget: largeTarget, lines: map[lineKey]*line{}, stopped: map[*waiter]Reason{},
+		holds: map[volume.FileID]*hold{}}
 }
 
 // Enter returns when an operation may enter the log, or with ctx's error. The caller must pass the
@@ -236,6 +239,8 @@ func (q *Queue) reasonFor(l *line, r Request, now time.Time) Reason {
 	switch {
 	case r.Image != 0 && r.Image == q.throttle.paused:
 		return Repair
+	case q.isHeld(r.Image):
+		return Snapshot
 	case r.Image != 0 && r.Image == q.throttle.image && r.MergeBytes > 0 && q.throttle.credit <= 0:
 		return Merge
 	case r.Writes > 0 && q.pace.next.After(now):
@@ -274,6 +279,7 @@ func (q *Queue) finish(t Ticket) {
 		q.large.number--
 		q.large.bytes -= t.bytes
 	}
+	q.noteFinished(t.line.image)
 	q.dropIfIdle(t.line)
 }
 

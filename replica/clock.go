@@ -27,11 +27,14 @@ func (n *Node) WallClock() time.Time { return n.opt.WallClock().Round(0) }
 func (n *Node) ClockIsSteady() bool { return n.peers.ClockIsSteady() }
 
 // SnapshotAge returns for how long this node has had a snapshot while its volume was in service. No
-// change of the wall clock affects that. The trash and undo points count from their creation, and other
-// snapshots from the first call. known is false if this node has no replica of the volume.
+// change of the wall clock affects that. The trash, undo points and manual points count from their
+// creation, and other snapshots from the first call. known is false if this node has no replica of the volume.
 func (n *Node) SnapshotAge(id volume.ID, name string) (age time.Duration, known bool) {
 	return n.expiry.Age(id, name)
 }
 
 // UndoSuffix ends the name of an undo point.
 const UndoSuffix = expiry.UndoSuffix
+
+// ManualSuffix ends the name of a point that an admin has asked for.
+const ManualSuffix = expiry.ManualSuffix

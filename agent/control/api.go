@@ -135,7 +135,8 @@ type Agent interface {
 //	13  a volume's settings by their keys
 //	14  pools
 //	15  report
-const Level = 15
+//	16  guests in several volumes, manual restore points
+const Level = 16
 
 const (
 	oldestLevel = 3 // the lowest level that a request may name
@@ -144,6 +145,7 @@ const (
 	skipBadBlocksLevel = 12 // what ExportRequest.SkipBadBlocks needs
 	poolsLevel         = 14
 	reportLevel        = 15
+	wholeGuestsLevel   = 16
 )
 
 // Headers of requests and answers.

@@ -72,6 +72,7 @@ func codes() []code {
 		{"partly-restored", ErrPartlyRestored},
 		{"guest-exists", ErrGuestExists},
 		{"unknown-topic", ErrUnknownTopic},
+		{"image-active", replica.ErrImageInUse},
 		{"connection-lost", transport.ErrBroken},
 	}
 }

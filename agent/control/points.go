@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"time"
@@ -16,6 +17,29 @@ type PointReader interface {
 	FindPoint(ctx context.Context, req RestoreRequest) (FoundPoint, error)
 	// RecordTest stores the result of a guest's test, in place of the one before.
 	RecordTest(ctx context.Context, test TestedGuest) error
+}
+
+// PointCreator is a Protector that takes points on request.
+type PointCreator interface {
+	// CreatePoint returns once the point is durable.
+	CreatePoint(ctx context.Context, req CreatePointRequest) (CreatedPoint, error)
+}
+
+// CreatePointRequest is the body of POST /v1/points.
+type CreatePointRequest struct {
+	Guest  string `json:"guest"`
+	Volume string `json:"volume,omitempty"` // for a guest without a configuration
+}
+
+// CreatedPoint is a point that an admin has asked for.
+type CreatedPoint struct {
+	Guest   string    `json:"guest"`
+	ID      string    `json:"id"`
+	Time    time.Time `json:"time"`
+	Expires time.Time `json:"expires"` // or earlier, if one of its volumes runs short of space
+	Volumes []string  `json:"volumes"`
+	Disks   int       `json:"disks"`
+	LeftOut []string  `json:"left_out,omitempty"` // see GuestProtection
 }
 
 // PointHolder is a Files that can hold the disks of a point.
@@ -42,6 +66,7 @@ type AbsentDisk struct {
 	Key      string `json:"key"`                 // in the guest's configuration, such as "scsi0"
 	Source   string `json:"source"`              // a volume ID, or a path on the host
 	NoBackup bool   `json:"no_backup,omitempty"` // the admin has excluded it with backup=0
+	Excluded bool   `json:"excluded,omitempty"`  // the admin has excluded it with a tag
 }
 
 // PointDisk is one file of a FoundPoint.
@@ -52,6 +77,10 @@ type PointDisk struct {
 	File     volume.FileID `json:"file"`
 	Gen      uint32        `json:"gen"`
 	Snapshot string        `json:"snapshot,omitempty"` // "": the file's present content
+	// Volume has the file; "": FoundPoint.Volume.
+	Volume string `json:"volume,omitempty"`
+	// SourceVolume had it at a mirror's source, if that is not the offered volume.
+	SourceVolume string `json:"source_volume,omitempty"`
 }
 
 // The values of Test.Result.
@@ -105,6 +134,13 @@ func (s *Server) pointRoutes(mux *http.ServeMux) {
 		}
 		return reader.FindPoint(r.ctx, in)
 	})
+	serve(mux, postPoint, s.protector, func(p Protector, r request, in CreatePointRequest) (CreatedPoint, error) {
+		creator, ok := p.(PointCreator)
+		if !ok {
+			return CreatedPoint{}, errNoPoints
+		}
+		return creator.CreatePoint(r.ctx, in)
+	})
 	serve(mux, postTest, s.protector, func(_ Protector, r request, in TestedGuest) (none, error) {
 		reader, err := s.pointReader(in.Mirror)
 		if err != nil {
@@ -134,14 +170,39 @@ func (c *Client) FindPoint(ctx context.Context, req RestoreRequest) (FoundPoint,
 	return postFindPoint.call(ctx, c, req)
 }
 
+// CreatePoint implements the request of PointCreator.CreatePoint.
+func (c *Client) CreatePoint(ctx context.Context, req CreatePointRequest) (CreatedPoint, error) {
+	return postPoint.callAtLevel(ctx, c, wholeGuestsLevel, req)
+}
+
 // RecordTest implements the request of PointReader.RecordTest.
 func (c *Client) RecordTest(ctx context.Context, test TestedGuest) error {
 	return errorOf(postTest.call(ctx, c, test))
 }
 
-// WithPoint calls use with the paths of clones of the point's disks. The agent removes them afterwards,
-// and also if this process dies. The context of use ends if the agent stops.
+// VolumeOf returns the volume that has one of the point's disks.
+func (p FoundPoint) VolumeOf(d PointDisk) string { return cmp.Or(d.Volume, p.Volume) }
+
+// WithPoint calls use with the paths of clones of the point's disks, each in its disk's volume. The agent
+// removes them afterwards, and also if this process dies. The context of use ends if the agent stops.
 func (c *Client) WithPoint(ctx context.Context, point FoundPoint, use func(ctx context.Context, paths []string) error) error {
+	if len(point.Disks) == 0 {
+		return use(ctx, nil)
+	}
+	first, rest := point, point
+	first.Volume = point.VolumeOf(point.Disks[0])
+	n := 1
+	for n < len(point.Disks) && point.VolumeOf(point.Disks[n]) == first.Volume {
+		n++
+	}
+	first.Disks, rest.Disks = point.Disks[:n], point.Disks[n:]
+	return c.withDisks(ctx, first, func(ctx context.Context, paths []string) error {
+		return c.WithPoint(ctx, rest, func(ctx context.Context, more []string) error { return use(ctx, append(paths, more...)) })
+	})
+}
+
+// withDisks is WithPoint for disks in point.Volume.
+func (c *Client) withDisks(ctx context.Context, point FoundPoint, use func(ctx context.Context, paths []string) error) error {
 	st, conn, err := openStream(ctx, c, postHoldPoint, point.Volume, point)
 	if err != nil {
 		return err

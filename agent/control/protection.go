@@ -60,7 +60,8 @@ type Schedule struct {
 	Keep     string `json:"keep"` // such as "hourly=24,daily=7"
 }
 
-// GuestProtection describes the restore points of one guest in one volume.
+// GuestProtection describes the restore points of one guest. A guest with a schedule is listed in the volume
+// that has that schedule, with its points in all volumes. A request for one volume lists all guests there.
 type GuestProtection struct {
 	Guest     string    `json:"guest"`
 	Name      string    `json:"name,omitempty"`
@@ -78,6 +79,10 @@ type GuestProtection struct {
 	Surge    time.Time `json:"surge,omitzero"`
 	Points   []Point   `json:"points,omitempty"` // the oldest first
 	LastTest Test      `json:"last_test,omitzero"`
+	// Volumes has those of its protected disks if they are several, that of its system disk first.
+	Volumes []string `json:"volumes,omitempty"`
+	// LeftOut has the keys of the disks that the admin has excluded from its points.
+	LeftOut []string `json:"left_out,omitempty"`
 }
 
 // Point is the state of all of a guest's disks at one moment.
@@ -88,6 +93,10 @@ type Point struct {
 	Disks        int       `json:"disks"`
 	DataBytes    uint64    `json:"data_bytes"`
 	WrittenBytes uint64    `json:"written_bytes"` // since the previous point or snapshot
+
+	Manual  bool      `json:"manual,omitempty"`  // an admin has asked for it
+	Expires time.Time `json:"expires,omitzero"`  // of an undo point or a manual one
+	Volumes []string  `json:"volumes,omitempty"` // that have its disks
 }
 
 // ProtectRequest is the body of POST /v1/volumes/NAME/protect. It sets one of Keep, Off and Inherit,
@@ -112,6 +121,8 @@ type TrashedDisk struct {
 	Expires   time.Time `json:"expires"` // or earlier, if the volume runs short of space
 	SizeBytes uint64    `json:"size_bytes"`
 	DataBytes uint64    `json:"data_bytes"`
+	// Attached means that the last saved configuration with the disk had it attached.
+	Attached bool `json:"attached,omitempty"`
 }
 
 // Deleted counts what a request has deleted.
@@ -126,8 +137,8 @@ type RestoreDiskRequest struct {
 	To   text.Name `json:"to,omitempty"` // "": its former path
 }
 
-// RestoreRequest is the body of POST /v1/restore. Without From and At, it selects the newest point
-// or trash of the guest.
+// RestoreRequest is the body of POST /v1/restore. Without From and At, it selects the guest's newest
+// point, or its trash if the guest has lost something with that since.
 type RestoreRequest struct {
 	Guest  string    `json:"guest"`
 	Volume string    `json:"volume,omitempty"` // "": any
@@ -148,6 +159,10 @@ type RestoreRequest struct {
 	Privileged bool `json:"privileged,omitempty"`
 	// Stopped asserts that a guest which returns is not running here, even if its disks are active.
 	Stopped bool `json:"stopped,omitempty"`
+	// Idle means that Proxmox reports the guest as stopped. An active disk then blocks the restore only if it is open.
+	Idle bool `json:"idle,omitempty"`
+	// Partial allows a restore with Restored.Missing.
+	Partial bool `json:"partial,omitempty"`
 }
 
 // Restored is what a restore has done, or would do.
@@ -162,6 +177,9 @@ type Restored struct {
 	Notes []string `json:"notes,omitempty"`
 	// Config is for the caller to write. It is absent if none was saved.
 	Config *pve.GuestConfig `json:"config,omitempty"`
+	// Missing names the disks that the guest had, that the admin has not excluded, and that it lacks now.
+	Missing []string `json:"missing,omitempty"`
+
 	// ReplacesOther means that another guest had the number, and is replaced.
 	ReplacesOther bool `json:"replaces_other,omitempty"`
 	// NoStart means that the guest must not be started before an admin has followed the Notes.
@@ -175,6 +193,7 @@ type RestoredDisk struct {
 	Path text.Name `json:"path"`
 	// Action is "create", "replace", "roll back", or "keep" for a disk that was never removed.
 	Action string `json:"action"`
+	Volume string `json:"volume,omitempty"`
 }
 
 type trashRequest struct {

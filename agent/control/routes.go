@@ -112,6 +112,7 @@ const (
 	getProtection   route[none, Protection]                 = "GET /v1/protection" // ?volume=&guest=&points=1
 	postProtect     route[ProtectRequest, none]             = "POST /v1/volumes/{name}/protect"
 	deletePoints    route[none, Deleted]                    = "DELETE /v1/points" // ?volume=&guest=&point=
+	postPoint       route[CreatePointRequest, CreatedPoint] = "POST /v1/points"
 	postFindPoint   route[RestoreRequest, FoundPoint]       = "POST /v1/points/find"
 	postTest        route[TestedGuest, none]                = "POST /v1/points/tests"
 	postHoldPoint   route[FoundPoint, stream]               = "POST /v1/volumes/{name}/hold"

@@ -184,7 +184,12 @@ type ConfigDisk struct {
 	CDROM            bool
 	NoBackup         bool // the admin has excluded it from backups
 	NoReplicate      bool // the admin has excluded it from replication
+	Excluded         bool // the admin has excluded it from restore points and mirrors, with ExcludeTag
 }
+
+// ExcludeTag and a disk's key are a tag of a guest, such as "trinas-exclude-scsi1". Proxmox accepts no options
+// of ours for a disk, and a tag stays with the guest wherever its configuration goes.
+const ExcludeTag = "trinas-exclude-"
 
 // Unused reports whether the disk is detached.
 func (d ConfigDisk) Unused() bool { return strings.HasPrefix(d.Key, "unused") }
@@ -196,8 +201,10 @@ func isFalse(value string) bool { return slices.Contains([]string{"0", "no", "of
 
 // Disks lists the disks of the current configuration, including unused ones.
 func (c GuestConfig) Disks() (disks []ConfigDisk) {
+	// Commas, semicolons and spaces separate tags. Proxmox ignores the case of tags by default.
+	tags := strings.FieldsFunc(strings.ToLower(c.Value("tags")), func(r rune) bool { return strings.ContainsRune(",; \t", r) })
 	for key, value := range c.Entries() {
-		d := ConfigDisk{Key: key}
+		d := ConfigDisk{Key: key, Excluded: slices.Contains(tags, ExcludeTag+key)}
 		if !diskKey.MatchString(key) && !d.Unused() {
 			continue
 		}

@@ -133,7 +133,7 @@ func copiesText(guests []control.MirroredGuest, contact time.Time, trouble strin
 			fmt.Fprintf(&notes, "Guest %s has no copy. The copies are those of %s, which had the number before\n", g.Guest, control.GuestNamed(g.FormerName))
 		}
 		if g.LeftOut != "" {
-			fmt.Fprintf(&notes, "Guest %s: its copies lack %s (replicate=0 or backup=0)\n", g.Guest, g.LeftOut)
+			fmt.Fprintf(&notes, "Guest %s: its copies lack %s (excluded by a tag, replicate=0 or backup=0)\n", g.Guest, g.LeftOut)
 		}
 		if g.Unstartable != "" {
 			fmt.Fprintf(&notes, "Guest %s would not start here: %s\n", g.Guest, g.Unstartable)

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -96,6 +97,7 @@ func copyFlags(cmd *cobra.Command, req *control.RestoreRequest, allowed *[]strin
 	cmd.Flags().StringToStringVar(&req.Bridges, "bridge", nil, "replace the source's network bridges, as `OLD=NEW`")
 	cmd.Flags().Lookup("bridge").DefValue = ""
 	cmd.Flags().BoolVar(&req.Replace, "replace", false, "replace another guest that has got the number since")
+	cmd.Flags().BoolVar(&req.Partial, "partial", false, "restore a guest even if one of its disks is gone")
 	cmd.Flags().BoolVar(&req.Privileged, "privileged", false, "allow privileged containers, whose root is root on the host")
 }
 
@@ -106,6 +108,9 @@ func (c *cli) reportTakeover(t *takeover.Run, verb string) error {
 	}
 	if failed := len(t.Result.Guests) - len(t.Ready()); failed > 0 {
 		return fmt.Errorf("the takeover has failed for %s: fix the cause, and repeat it", counted(failed, "guest"))
+	}
+	if slices.ContainsFunc(t.Result.Guests, func(g takeover.Guest) bool { return len(g.Missing) > 0 }) {
+		return restoreIncomplete
 	}
 	return nil
 }

@@ -28,6 +28,10 @@ func (c *cli) protectCommand() *cobra.Command {
 A restore point holds all disks of a guest at one moment, and its configuration. It is
 crash-consistent, as after a power failure. Taking one neither locks nor freezes the guest.
 
+A guest with disks in several volumes follows the schedule of its system disk's volume, or else that of
+its next disk. An exception in any of its volumes comes first. To leave a disk out of points and
+mirrors, give the guest a tag with the disk's key in Proxmox, such as trinas-exclude-scsi1.
+
 --keep has the rules last, hourly, daily, weekly, monthly and yearly, for up to 40 points in all.
 They work as in Proxmox Backup Server, with days in UTC, and may be spelled as there: keep-daily=7.
 Points are taken once in the shortest of those periods, and at least daily. For "last" that is
@@ -127,6 +131,9 @@ func protectionNotes(p control.Protection) string {
 			if g.Unprotected != "" {
 				fmt.Fprintf(&b, "Guest %s gets no points in %s: %s\n", g.Guest, v.Volume, g.Unprotected)
 			}
+			if len(g.LeftOut) > 0 && g.Schedule != nil {
+				fmt.Fprintf(&b, "The points of guest %s leave out %s\n", g.Guest, strings.Join(g.LeftOut, " and "))
+			}
 			if g.Lock != "" && g.Unprotected == "" {
 				fmt.Fprintf(&b, "Guest %s gets no points while Proxmox has locked it (%s)\n", g.Guest, g.Lock)
 			}
@@ -154,7 +161,7 @@ one line for each guest. MIRROR/GUEST lists the copies of a guest of another sit
 
 WRITTEN is the data that the guest wrote since the previous point. A sudden large value can be the
 work of ransomware. An undo point holds the state that "trinas restore" has replaced, and is kept
-for three days.`,
+for three days. A manual point is one from "trinas points create", and is kept for seven days.`,
 		Example: `  trinas points
   trinas points 100
   trinas points office/100`,
@@ -179,7 +186,7 @@ for three days.`,
 		},
 	}
 	cmd.PersistentFlags().StringVar(&volume, "volume", "", "only the points in the volume with this `name`")
-	cmd.AddCommand(c.pointsDelete(&volume), c.pointsMount(&volume), c.pointsUnmount(), c.pointsTest())
+	cmd.AddCommand(c.pointsCreate(&volume), c.pointsDelete(&volume), c.pointsMount(&volume), c.pointsUnmount(), c.pointsTest())
 	return cmd
 }
 
@@ -202,10 +209,15 @@ func guestPointsText(p control.Protection) string {
 			} else if g.Moved {
 				schedule = "its disks have left the volume"
 			}
-			w.Printf("%s\t%s\t%s\t%d\t%s\t%s\t%s\n", g.Guest, orNone(g.Name), v.Volume, g.PointCount, newest, schedule, lastTestCell(g.LastTest))
+			w.Printf("%s\t%s\t%s\t%d\t%s\t%s\t%s\n", g.Guest, orNone(g.Name), volumesCell(g.Volumes, v), g.PointCount, newest, schedule, lastTestCell(g.LastTest))
 		}
 	}
 	return w.String() + protectionNotes(p)
+}
+
+// volumesCell names the volumes of a guest or a point. An older agent sends none.
+func volumesCell(volumes []string, listedIn control.VolumeProtection) string {
+	return cmp.Or(strings.Join(volumes, ","), listedIn.Volume)
 }
 
 func pointsText(p control.Protection) string {
@@ -220,10 +232,12 @@ func pointsText(p control.Protection) string {
 				kind := "scheduled"
 				if found = true; point.Undo {
 					kind = "undo"
+				} else if point.Manual {
+					kind = "manual"
 				} else if strings.HasPrefix(point.ID, volume.CopyPrefix) {
 					kind = "copy"
 				}
-				w.Printf("%s\t%s\t%s\t%d\t%s\t%s\t%s\n", timeText(point.Time), kind, v.Volume, point.Disks,
+				w.Printf("%s\t%s\t%s\t%d\t%s\t%s\t%s\n", timeText(point.Time), kind, volumesCell(point.Volumes, v), point.Disks,
 					text.Bytes(point.DataBytes), text.Bytes(point.WrittenBytes), point.ID)
 			}
 		}

@@ -15,6 +15,9 @@ import (
 	"trinas/agent/pve"
 )
 
+// restoreIncomplete is the status of a restore with --partial that lacks a disk.
+const restoreIncomplete = exitStatus(2)
+
 func (c *cli) restoreCommand() *cobra.Command {
 	var req control.RestoreRequest
 	var at, configPath string
@@ -24,8 +27,12 @@ func (c *cli) restoreCommand() *cobra.Command {
 		Use:   "restore [MIRROR/]GUEST",
 		Short: "Restore a guest from a restore point, from the trash, or from a mirror",
 		Long: `Restores the disks, the configuration and the firewall rules of the guest with the number GUEST. It
-copies no data, so it is quick at any size. Without --at it uses the guest's newest restore point,
-or its trash if that is newer.
+copies no data, so it is quick at any size, and it covers the guest's disks in all volumes. Without
+--at it uses the guest's newest restore point. It uses the trash instead if the guest has since been
+destroyed or overwritten, or has lost an attached disk.
+
+A restore that would lack a disk is refused before it changes anything. --partial restores the rest,
+and exits with status 2.
 
 --at is a time such as "2026-12-24 09:00" or "yesterday 14:00", or an age such as 2h, and selects
 the newest point that is not later. It is local, unless a zone such as UTC or +0100 follows. It can
@@ -57,13 +64,11 @@ Entries that give access to the host, such as hookscript, args, devices and bind
 			if err != nil {
 				return err
 			}
-			client, dryRun := c.client(), req.DryRun
-			req.DryRun = true
-			plan, err := client.Restore(cmd.Context(), req)
+			client, dryRun, dir := c.client(), req.DryRun, pve.Dir(cfg.PVE.Dir)
+			plan, err := takeover.PlanRestore(cmd.Context(), client, dir, &req)
 			if err != nil {
 				return err
 			}
-			dir := pve.Dir(cfg.PVE.Dir)
 			switch err := takeover.CheckConfig(dir, req, plan, allowed); {
 			case dryRun:
 				if err != nil {
@@ -74,6 +79,11 @@ Entries that give access to the host, such as hookscript, args, devices and bind
 				return err
 			}
 			if question := consequenceOf(plan); question != "" {
+				for _, note := range plan.Notes {
+					if !yes {
+						fmt.Fprintln(cmd.ErrOrStderr(), note)
+					}
+				}
 				if err := c.confirm(cmd, yes, question); err != nil {
 					return err
 				}
@@ -83,13 +93,17 @@ Entries that give access to the host, such as hookscript, args, devices and bind
 			if err != nil {
 				return err
 			}
-			return c.print(term.Show(done, func(r control.Restored) string { return restoredText(r, "is") }))
+			err = c.print(term.Show(done, func(r control.Restored) string { return restoredText(r, "is") }))
+			if err == nil && len(done.Missing) > 0 {
+				return restoreIncomplete
+			}
+			return err
 		},
 	}
 	cmd.Flags().StringVar(&at, "at", "", "the `time`, age or ID to restore")
 	cmd.Flags().StringVar(&req.As, "as", "", "restore a copy with this `number`, beside the original")
 	cmd.Flags().BoolVar(&req.Trash, "trash", false, "restore from the trash even if there is a newer point")
-	cmd.Flags().StringVar(&req.Volume, "volume", "", "restore only from the volume with this `name`")
+	cmd.Flags().StringVar(&req.Volume, "volume", "", "restore only from a point or trash with a disk in the volume with this `name`")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "only show what would be restored")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	cmd.Flags().StringVar(&configPath, "config", config.Path, "configuration `file`")
@@ -120,9 +134,16 @@ func consequenceOf(plan control.Restored) string {
 
 func restoredText(r control.Restored, verb string) string {
 	var b strings.Builder
+	if len(r.Missing) > 0 {
+		verb += " partly"
+	}
 	fmt.Fprintf(&b, "Guest %s %s restored to its state of %s (%s).\n", r.Guest, verb, timeText(r.Time), r.From)
+	spread := slices.ContainsFunc(r.Disks, func(d control.RestoredDisk) bool { return d.Volume != r.Disks[0].Volume })
 	for _, d := range r.Disks {
-		fmt.Fprintf(&b, "  %-9s  %s\n", d.Action, d.Path)
+		if fmt.Fprintf(&b, "  %-9s  %s", d.Action, d.Path); spread {
+			fmt.Fprintf(&b, " in %s", d.Volume)
+		}
+		b.WriteString("\n")
 	}
 	for _, note := range r.Notes {
 		fmt.Fprintln(&b, note)

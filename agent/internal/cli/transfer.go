@@ -173,11 +173,18 @@ func (c *cli) exportFromPoint(ctx context.Context, req control.RestoreRequest, a
 	if err != nil {
 		return err
 	}
-	index := slices.IndexFunc(point.Disks, func(d control.PointDisk) bool { return d.Path == file && d.Snapshot != "" })
+	// The disks in two volumes can have one path. A mirror names them by their volumes at the source.
+	disks := slices.DeleteFunc(point.Disks, func(d control.PointDisk) bool { return d.Path != file || d.Snapshot == "" })
+	index := slices.IndexFunc(disks, func(d control.PointDisk) bool { return d.SourceVolume == req.Volume })
 	if index < 0 {
-		return fmt.Errorf("%s has no disk %s: check the path, or choose another point", point.ID, file)
+		index = slices.IndexFunc(disks, func(d control.PointDisk) bool {
+			return d.SourceVolume == "" && (point.Mirror != "" || point.VolumeOf(d) == req.Volume)
+		})
 	}
-	point.Disks = point.Disks[index : index+1]
+	if index < 0 {
+		return fmt.Errorf("%s has no disk %s in volume %s: check the path, or choose another point", point.ID, file, req.Volume)
+	}
+	point.Volume, point.Disks = point.VolumeOf(disks[index]), disks[index:index+1]
 	return c.client().WithPoint(ctx, point, func(ctx context.Context, paths []string) error {
 		export.Path = text.Name(paths[0])
 		return c.exportFile(ctx, point.Volume, export, exportedAs{file, " as of " + timeText(point.Time)}, target)

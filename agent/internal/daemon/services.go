@@ -32,7 +32,7 @@ func (d *daemon) setNode(node *replica.Node) {
 	d.mu.Lock()
 	s.guarded = imageusers.New(node, s.disks, log)
 	s.files = files.New(node, s.guarded, d.proxmox(), log)
-	s.protection = protect.New(node, d.proxmox(), log)
+	s.protection = protect.New(node, s.guarded, d.proxmox(), log)
 	s.mirrors = d.newMirrors(node, s.protection)
 	d.services = s
 	d.mu.Unlock()

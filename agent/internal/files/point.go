@@ -20,6 +20,9 @@ func (s *Service) WithPoint(ctx context.Context, v replica.Service, point contro
 	defer cancel()
 	paths := []string{}
 	for _, d := range point.Disks {
+		if point.VolumeOf(d) != v.Volume { // its file ID may be that of another disk here
+			return fmt.Errorf("open %s of %s: it is in volume %s: ask for each volume's disks separately", d.Path, point.ID, point.VolumeOf(d))
+		}
 		t, err := s.reserveTemp(setUp, v.ID, store.HeldPrefix(point.ID))
 		if err == nil {
 			defer s.releaseTemp(ctx, v, t)

@@ -4,6 +4,7 @@
 package guestformat
 
 import (
+	"cmp"
 	"regexp"
 	"slices"
 	"strings"
@@ -139,6 +140,16 @@ var lxcAssignment = regexp.MustCompile(`(?m)^(lxc\.[\w.-]+)[ \t]*=`)
 func WithColons(c pve.GuestConfig) pve.GuestConfig {
 	c.Text = lxcAssignment.ReplaceAll(c.Text, []byte("$1:"))
 	return c
+}
+
+var bootOrder = regexp.MustCompile(`(?:^|,)order=([\w;]+)`)
+
+// BootDevices returns the keys of the devices that a guest starts from, in their order.
+func BootDevices(c pve.GuestConfig) []string {
+	if m := bootOrder.FindStringSubmatch(c.Value("boot")); m != nil {
+		return strings.Split(m[1], ";")
+	}
+	return []string{cmp.Or(c.Value("bootdisk"), "rootfs")}
 }
 
 // AsDisk returns the disk of an entry, or nil.

@@ -220,7 +220,8 @@ func (s *Service) pairWith(ctx context.Context, m mirror, token secret) error {
 		return err
 	}
 	if m.settings.Seed {
-		if err := m.Write(ctx, m.path(seedFile), nothing{}); err != nil {
+		mark := func(ctx context.Context, in pair) error { return in.Write(ctx, in.path(seedFile), nothing{}) }
+		if err := cmp.Or(mark(ctx, m.pair), m.inOthers(ctx, mark)); err != nil {
 			return err
 		}
 	}

@@ -223,7 +223,7 @@ func TestBadBlocks_Many(t *testing.T) {
 		w.far.mirror(w.office, control.OfferRequest{}, "last=3")
 		w.far.awaitCopies("100")
 		w.far.expectListed("0+262144 1052672+4096")
-		sums, err := w.office.pair().contentOf(newest(w.office.points(volume.HoldPrefix, "100")).disks[0]).sums(w.t.Context(), 0)
+		sums, err := contentOf(newest(w.office.points(volume.HoldPrefix, "100")).disks[0]).sums(w.t.Context(), 0)
 		if err != nil || !slices.Equal(sums.Bad, badRanges{{0, maxSearchedBytes}, {mib, 3 * block}}) {
 			w.t.Errorf("the window has the bad ranges %v: %v", sums.Bad, err)
 		}

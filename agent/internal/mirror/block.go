@@ -14,6 +14,7 @@ import (
 	"trinas/agent/internal/protect"
 	"trinas/agent/internal/store"
 	"trinas/replica"
+	"trinas/replica/cluster"
 )
 
 // This file is the source's part of a takeover: it blocks the guests that now run at the other site.
@@ -148,10 +149,15 @@ func (s *Service) CheckActivation(ctx context.Context, volumeName, file string) 
 		return nil
 	}
 	var blocking string
-	err := s.Node.UnlessCutOff(ctx, volumeName, func(ctx context.Context) (err error) {
-		blocking, err = s.blockingPair(ctx, volumeName, guest)
-		return err
-	})
+	var err error
+	for _, name := range s.volumesWithMarks(volumeName, guest) {
+		if err == nil && blocking == "" {
+			err = s.Node.UnlessCutOff(ctx, name, func(ctx context.Context) (err error) {
+				blocking, err = s.blockingPair(ctx, name, guest)
+				return err
+			})
+		}
+	}
 	switch {
 	case err != nil:
 		return fmt.Errorf("image %s: %w", file, err)
@@ -160,6 +166,23 @@ func (s *Service) CheckActivation(ctx context.Context, volumeName, file string) 
 			Hint: fmt.Sprintf("bring it back with trinas mirror takeover; to use these older disks anyway, run trinas mirror undo-takeover %s --guest %s", blocking, guest)}
 	}
 	return nil
+}
+
+// volumesWithMarks returns the volume of a disk, and those of its guest's other volumes that have an offer. If
+// they are not known yet, a start still fails at the disk in the offered volume.
+func (s *Service) volumesWithMarks(volumeName, guest string) []string {
+	names := []string{volumeName}
+	offers := slices.DeleteFunc(s.pairsWith(cluster.OfferPrefix), func(p pair) bool { return p.Name == volumeName })
+	if len(offers) == 0 {
+		return names
+	}
+	volumes, _ := s.Protect.VolumesOf(guest)
+	for _, p := range offers {
+		if slices.Contains(volumes, p.ID) && !slices.Contains(names, p.Name) {
+			names = append(names, p.Name)
+		}
+	}
+	return names
 }
 
 // blockingPair returns the ID of the pair that blocks a guest, or "". It goes by the volume's files,

@@ -35,47 +35,41 @@ const (
 	neighboursEvery = 10 * time.Second
 )
 
-func spaceOf(ctx context.Context, v store.Volume) (volume.Space, error) {
-	res, err := v.Do(ctx, volume.Op{Kind: volume.FSStat, File: volume.RootID, Gen: 1})
-	return res.Space, err
-}
-
 // hasFree reports whether more than that share of a volume's space is free, after some more bytes.
 func hasFree(space volume.Space, percent, bytes uint64) bool {
 	return space.FreeBytes > space.TotalBytes/100*percent+bytes
 }
 
-// neighbours caches the other volumes that would be short of space before the mirror's own.
+// neighbours caches the cluster's volumes.
 type neighbours struct {
 	mu     sync.Mutex
 	listed time.Time
-	larger []replica.VolumeStatus
+	all    []replica.VolumeStatus
 }
 
-// largerNeighbours returns the volumes in service that share a node with the mirror's, and use more space.
-func (p *puller) largerNeighbours() []replica.VolumeStatus {
+// largerNeighbours returns the volumes in service that share a node with one, and use more space. They would
+// be short of space before it.
+func (p *puller) largerNeighbours(id volume.ID) []replica.VolumeStatus {
 	n := &p.neighbours
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if !n.listed.IsZero() && time.Since(n.listed) < neighboursEvery {
-		return n.larger
+	if n.listed.IsZero() || time.Since(n.listed) >= neighboursEvery {
+		n.listed, n.all = time.Now(), p.Node.Known().Volumes
 	}
-	all := p.Node.Known().Volumes
 	var own replica.VolumeStatus
-	if at := slices.IndexFunc(all, func(v replica.VolumeStatus) bool { return v.ID == p.ID }); at >= 0 {
-		own = all[at]
+	if at := slices.IndexFunc(n.all, func(v replica.VolumeStatus) bool { return v.ID == id }); at >= 0 {
+		own = n.all[at]
 	}
-	n.listed, n.larger = time.Now(), slices.DeleteFunc(all, func(v replica.VolumeStatus) bool {
+	return slices.DeleteFunc(slices.Clone(n.all), func(v replica.VolumeStatus) bool {
 		shares := slices.ContainsFunc(v.Replicas, func(r replica.ReplicaStatus) bool {
 			return slices.ContainsFunc(own.Replicas, func(o replica.ReplicaStatus) bool { return o.Node == r.Node })
 		})
 		return !shares || v.Primary == "" || v.UsedBytes <= own.UsedBytes
 	})
-	return n.larger
 }
 
-// checkSpace refuses more data when the site lacks space or memory for it.
-func (t *transfer) checkSpace(ctx context.Context) error {
+// checkSpace refuses more data in a volume when the site lacks space or memory for it.
+func (t *transfer) checkSpace(ctx context.Context, in store.Volume) error {
 	percent := int64(tablePercent)
 	if t.final {
 		percent = finalTablePercent
@@ -84,9 +78,9 @@ func (t *transfer) checkSpace(ctx context.Context) error {
 		return fmt.Errorf("the metadata on %s takes over %d %% of its %s of memory: raise memory.tables there, or keep fewer copies (trinas mirror set --keep)",
 			t.Node.Name(), percent, text.Bytes(uint64(limit)))
 	}
-	for _, v := range slices.Concat([]replica.VolumeStatus{{ID: t.ID, Name: t.Name}}, t.largerNeighbours()) {
+	for _, v := range slices.Concat([]replica.VolumeStatus{{ID: in.ID, Name: in.Name}}, t.largerNeighbours(in.ID)) {
 		limited, cancel := context.WithTimeout(ctx, requestLimit)
-		space, err := spaceOf(limited, store.Volume{Client: t.Client, ID: v.ID, Name: v.Name})
+		space, err := store.Volume{Client: t.Client, ID: v.ID, Name: v.Name}.Space(limited)
 		if cancel(); err != nil {
 			return fmt.Errorf("read the free space of volume %s: %w", v.Name, err)
 		}

@@ -162,7 +162,8 @@ func (p *puller) list(ctx context.Context) error {
 	}
 	known, abandoned, err := p.setOffered(offered)
 	for _, id := range abandoned {
-		err = errors.Join(err, p.removeAll(ctx, path.Join(incomingDir, id)))
+		remove := func(ctx context.Context, in pair) error { return in.removeAll(ctx, path.Join(incomingDir, id)) }
+		err = errors.Join(err, remove(ctx, p.pair), p.inOthers(ctx, remove))
 	}
 	// Without free space the file only gets outdated, which shows the copies as older than they are.
 	if err := p.Write(ctx, p.path(guestsFile), known); err != nil {
@@ -194,7 +195,7 @@ func (p *puller) withMoved(ctx context.Context, offered []listedGuest) ([]listed
 	for _, id := range existing {
 		if identity, asked := missing[id]; asked {
 			offered = append(offered, listedGuest{offeredGuest: offeredGuest{Guest: id, Name: identity.Name,
-				Unprotected: "its disks have left the mirrored volume, or have replicate=0: move them back, or mirror their new volume"}})
+				Unprotected: "its disks have left the mirrored volume, or are excluded: move them back, or mirror their new volume"}})
 		}
 	}
 	return offered, nil

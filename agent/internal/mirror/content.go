@@ -22,9 +22,7 @@ type content struct {
 	sizeBytes uint64
 }
 
-func (p pair) contentOf(s volume.NamedSnapshot) content {
-	return content{p.Volume, s.SnapshotRef, s.SizeBytes}
-}
+func contentOf(s store.Snapshot) content { return content{s.In, s.SnapshotRef, s.SizeBytes} }
 
 // read fills p, which holds at most volume.MaxIOBytes.
 func (c content) read(ctx context.Context, p []byte, offset uint64) error {

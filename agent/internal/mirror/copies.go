@@ -70,6 +70,10 @@ func describeCopies(guest string, copies []point, points bool) control.GuestProt
 	for _, c := range copies {
 		if used, written := c.dataBytes(); points {
 			g.Points = append(g.Points, control.Point{ID: c.name, Time: c.time, Disks: len(c.disks), DataBytes: used, WrittenBytes: written})
+			for _, v := range store.VolumesOf(c.disks) {
+				last := &g.Points[len(g.Points)-1]
+				last.Volumes = append(last.Volumes, v.Name)
+			}
 		}
 	}
 	return g
@@ -97,8 +101,8 @@ func (p *puller) noteShelf(ctx context.Context, guest string, s shelf) error {
 		}
 	}
 	p.update(guest, func(g *guestState) {
-		if changed {
-			g.newest, g.digest, g.identity, g.needs = last, m.Digest, m.identity(), needsOf(m.Config)
+		if g.newest = last; changed {
+			g.digest, g.identity, g.needs, g.diskCount = m.Digest, m.identity(), needsOf(m.Config), len(m.Disks)
 			p.setAsOf(g, last.time)
 			g.damaged = m.damagedDisks()
 		}
@@ -116,7 +120,11 @@ func (p *puller) noteShelf(ctx context.Context, guest string, s shelf) error {
 
 // expire deletes the copies that are no longer kept, and reads the others.
 func (t *transfer) expire(ctx context.Context) error {
-	s, err := t.readShelf(ctx, t.guest)
+	all, err := t.deleteRemains(ctx)
+	if err != nil {
+		return err
+	}
+	s, err := t.shelve(ctx, t.guest, all)
 	if err != nil {
 		return err
 	}
@@ -134,7 +142,7 @@ func (t *transfer) expire(ctx context.Context) error {
 			expired = append(expired, s.current[i])
 		}
 	}
-	if expired, err = store.WithoutHeld(ctx, t.Volume, expired, func(c point) string { return c.name }); err != nil {
+	if expired, err = store.WithoutHeld(ctx, expired, func(c point) []store.Snapshot { return c.disks }); err != nil {
 		return err
 	}
 	s.former = slices.DeleteFunc(s.former, func(f formerGuest) bool {
@@ -146,7 +154,7 @@ func (t *transfer) expire(ctx context.Context) error {
 		t.service.Log.Info("the copies of a guest have expired", "event", "points-expired", "volume", t.Name, "guest", t.currentSettings().Name+"/"+t.guest, "name", f.Name)
 		return true
 	})
-	if err := t.deletePoints(ctx, expired); err != nil {
+	if err := deletePoints(ctx, expired); err != nil {
 		return err
 	}
 	s.current = slices.DeleteFunc(s.current, func(c point) bool { return hasPoint(expired, c.id) })
@@ -162,6 +170,25 @@ func (t *transfer) expire(ctx context.Context) error {
 		}
 	}
 	return err
+}
+
+// deleteRemains deletes the snapshots in other volumes that belong to no copy and to no plan. It returns the
+// copies. It lists the plans first, because a plan is removed only after its copy exists.
+func (t *transfer) deleteRemains(ctx context.Context) (copies []point, err error) {
+	plans, err := t.List(ctx, t.incoming())
+	if err != nil {
+		return nil, err
+	}
+	all, err := t.pointsAndRemains(ctx, volume.CopyPrefix, t.guest)
+	for _, c := range all {
+		isPlanned := slices.ContainsFunc(plans, func(f store.File) bool { return f.Name == c.id })
+		if !t.isRemainder(c) {
+			copies = append(copies, c)
+		} else if err == nil && !isPlanned && t.Node.WallClock().Sub(c.disks[0].Time()).Abs() > abandonedAfter && t.Node.ClockIsSteady() {
+			err = deletePoints(ctx, []point{c})
+		}
+	}
+	return copies, err
 }
 
 // retire makes the present copies those of a former guest, so that its successor's do not push them out.

@@ -46,7 +46,8 @@ func (m mirror) findPoint(ctx context.Context, req control.RestoreRequest) (out 
 	out = control.FoundPoint{Guest: req.Guest, Mirror: m.settings.Name, Volume: m.Name, ID: from.name, Time: from.time}
 	for i, d := range saved.Disks {
 		snapshot := from.disk(d.Path)
-		out.Disks = append(out.Disks, control.PointDisk{Path: text.Name(d.Path), Key: protect.KeyOf(saved.Config, d.Source), Backing: links[i].isBacking,
+		out.Disks = append(out.Disks, control.PointDisk{Volume: snapshot.In.Name, SourceVolume: d.Volume, Path: text.Name(d.pathInVolume()),
+			Key: protect.KeyOf(saved.Config, d.Source), Backing: links[i].isBacking,
 			File: snapshot.File, Gen: snapshot.Gen, Snapshot: from.name})
 	}
 	out.Absent = protect.AbsentDisks(saved.Config, out.Disks)
@@ -59,7 +60,7 @@ func (m mirror) readCopy(ctx context.Context, from point) (saved manifest, links
 		return saved, nil, fmt.Errorf("%s: %w: choose another copy", from.name, err)
 	}
 	if err = cmp.Or(err, saved.check()); err == nil {
-		links, err = m.checkImages(ctx, from, saved.Disks)
+		links, err = checkImages(ctx, from, saved.Disks)
 	}
 	return saved, links, err
 }

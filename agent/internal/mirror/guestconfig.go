@@ -81,7 +81,7 @@ func (f configFilter) apply(theirs pve.GuestConfig) (out pve.GuestConfig, notes 
 		lines = append(lines, fmt.Sprintf("unused%d: %s", n, source))
 	}
 	for key, value := range guestformat.WithColons(f.own).Entries() {
-		if !accepted[key] && f.own.Kind == f.kind && isLocal(f.kind, key, value) {
+		if !accepted[key] && f.own.Kind == f.kind && f.isLocal(key, value) {
 			lines, f.notes = append(lines, key+": "+value), slices.DeleteFunc(f.notes, func(n note) bool { return n.key == key })
 		}
 	}
@@ -203,9 +203,20 @@ func (f *configFilter) limitStartup(value string) string {
 }
 
 // isLocal reports whether an entry of this site's own configuration is one that no copy has.
-func isLocal(kind, key, value string) bool {
-	if d := guestformat.AsDisk(key, value); d != nil {
-		return !d.Unused() && !d.CDROM && (d.NoBackup || d.NoReplicate || d.Storage == "")
+func (f configFilter) isLocal(key, value string) bool {
+	if guestformat.AsDisk(key, value) != nil {
+		return slices.ContainsFunc(f.own.Disks(), func(d pve.ConfigDisk) bool { return d.Key == key && isLeftOut(d) })
 	}
-	return (&configFilter{kind: kind}).filter(key, value) == "" && key != "lock" && key != "parent" && key != "vmstate" && !strings.HasPrefix(key, "running")
+	return (&configFilter{kind: f.kind}).filter(key, value) == "" && key != "lock" && key != "parent" && key != "vmstate" && !strings.HasPrefix(key, "running")
+}
+
+func isLeftOut(d pve.ConfigDisk) bool {
+	return !d.Unused() && !d.CDROM && (d.NoBackup || d.NoReplicate || d.Excluded || d.Storage == "")
+}
+
+// ownDisks returns the disks that a returning guest has left here without a copy. theirs may be nil.
+func (f configFilter) ownDisks(theirs *pve.GuestConfig) []pve.ConfigDisk {
+	return slices.DeleteFunc(f.own.Disks(), func(d pve.ConfigDisk) bool {
+		return !d.Unused() && !d.NoReplicate && !d.Excluded && (!isLeftOut(d) || theirs != nil && theirs.Value(d.Key) != "")
+	})
 }

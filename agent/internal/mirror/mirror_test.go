@@ -199,7 +199,7 @@ func TestMirror_TakeoverAndReturn(t *testing.T) {
 			office.write(disk, 4096, []byte("home again"))
 			w.expectCopy("100")
 		})
-		trash, err := office.Node(1).SnapshotsNamed(ctx, office.vol, volume.TrashPrefix)
+		trash, err := office.pair().Snapshots(ctx, volume.TrashPrefix)
 		if office.must(err); len(trash) != 1 {
 			w.t.Fatalf("the trash has %+v", trash)
 		}

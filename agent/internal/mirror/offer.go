@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strings"
@@ -137,7 +138,7 @@ func (p pair) clearOffer(ctx context.Context) error {
 // deleteHolds deletes those of one guest, or of all.
 func (p pair) deleteHolds(ctx context.Context, guest string) error {
 	holds, err := p.points(ctx, volume.HoldPrefix, guest)
-	return cmp.Or(err, p.deletePoints(ctx, holds))
+	return cmp.Or(err, deletePoints(ctx, holds))
 }
 
 // removeIfUnused removes the directory of a pair that has no settings and no copies. That unblocks its guests.
@@ -146,6 +147,7 @@ func (p pair) removeIfUnused(ctx context.Context) error {
 	if err != nil || len(copies) > 0 || p.has(cluster.OfferPrefix) || p.has(cluster.OfferKeyPrefix) || p.has(cluster.MirrorPrefix) {
 		return err
 	}
+	_ = p.inOthers(ctx, func(ctx context.Context, other pair) error { return other.Remove(ctx, other.path()) }) // only empty directories are left
 	return p.Remove(ctx, p.path())
 }
 
@@ -192,28 +194,27 @@ func (s *Service) tidy(ctx context.Context, v store.Volume) (err error) {
 			err = errors.Join(err, p.pruneKeys(ctx, offerKeysDir, key.KeyID))
 		}
 	}
-	return errors.Join(err, deleteUselessHolds(ctx, v))
+	return errors.Join(err, s.deleteUselessHolds(ctx, v))
 }
 
-// deleteUselessHolds deletes the holds of destroyed guests, and those that a request has taken during
-// the revocation of its offer.
-func deleteUselessHolds(ctx context.Context, v store.Volume) error {
-	all, err := v.Node.SnapshotsNamed(ctx, v.ID, volume.HoldPrefix)
-	seen := map[string]bool{}
-	for _, s := range all {
-		id, _, _ := strings.Cut(strings.TrimPrefix(s.Name, volume.HoldPrefix), "-")
-		if seen[id] || err != nil {
-			continue
+// deleteUselessHolds deletes a volume's holds of destroyed guests, and those that a request has taken during
+// the revocation of its offer. That offer may be of another volume.
+func (s *Service) deleteUselessHolds(ctx context.Context, v store.Volume) error {
+	all, err := v.Snapshots(ctx, volume.HoldPrefix)
+	offered, holds := map[string]bool{}, map[string][]store.Snapshot{}
+	for _, p := range s.pairsWith(cluster.OfferPrefix) {
+		offered[p.id] = true
+	}
+	for _, d := range all {
+		holds[d.Name] = append(holds[d.Name], d)
+	}
+	for _, name := range slices.Sorted(maps.Keys(holds)) {
+		id, _, _ := strings.Cut(strings.TrimPrefix(name, volume.HoldPrefix), "-")
+		exists := slices.ContainsFunc(holds[name], func(d store.Snapshot) bool { return !d.Removed })
+		age := v.Node.WallClock().Sub(holds[name][0].Time()).Abs() // a wrong clock has set a time in the future
+		if err == nil && !(exists && offered[id]) && age >= abandonedAfter {
+			err = store.DeleteSnapshots(ctx, holds[name]...)
 		}
-		p := pair{v, id}
-		var holds []point
-		seen[id] = true
-		holds, err = p.points(ctx, volume.HoldPrefix, "")
-		err = cmp.Or(err, p.deletePoints(ctx, slices.DeleteFunc(holds, func(h point) bool {
-			exists := slices.ContainsFunc(h.disks, func(d volume.NamedSnapshot) bool { return !d.Removed })
-			age := v.Node.WallClock().Sub(time.Unix(0, h.disks[0].Created)).Abs() // a wrong clock has set a time in the future
-			return exists && p.has(cluster.OfferPrefix) || age < abandonedAfter
-		})))
 	}
 	if errors.Is(err, replica.ErrNoVolume) {
 		return nil

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"regexp"
@@ -8,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"trinas/agent/internal/store"
 	"trinas/replica/volume"
 )
 
@@ -25,8 +27,9 @@ func newPointID(guest string, now time.Time) string {
 type point struct {
 	id, guest string
 	time      time.Time
-	name      string // of its snapshots
-	disks     []volume.NamedSnapshot
+	name      string           // of its snapshots
+	disks     []store.Snapshot // those in the pair's volume first
+	unknown   error            // of another volume, which may have further disks
 }
 
 // parsePointID returns a point without snapshots.
@@ -42,25 +45,41 @@ func parsePointID(id string) (p point, ok bool) {
 // snapshotName returns the name of a point's snapshots. kind is volume.HoldPrefix or volume.CopyPrefix.
 func (p pair) snapshotName(kind, id string) string { return kind + p.id + "-" + id }
 
-// points lists the holds or the copies of one guest, or of all if guest is "", the oldest first.
-func (p pair) points(ctx context.Context, kind, guest string) (points []point, err error) {
+// points lists the holds or the copies of one guest, or of all if guest is "", the oldest first. A copy
+// exists only while it has a snapshot in the pair's volume, which is taken last and deleted first.
+func (p pair) points(ctx context.Context, kind, guest string) ([]point, error) {
+	points, err := p.pointsAndRemains(ctx, kind, guest)
+	return slices.DeleteFunc(points, func(each point) bool { return kind == volume.CopyPrefix && p.isRemainder(each) }), err
+}
+
+func (p pair) isRemainder(c point) bool { return c.disks[0].In.ID != p.ID }
+
+func (p pair) pointsAndRemains(ctx context.Context, kind, guest string) (points []point, err error) {
 	prefix := p.snapshotName(kind, "")
 	if guest != "" {
 		prefix += guest + "-"
 	}
-	snapshots, err := p.Node.SnapshotsNamed(ctx, p.ID, prefix)
+	snapshots, err := p.Snapshots(ctx, prefix)
+	if err != nil {
+		return nil, err
+	}
+	unknown := p.inOthers(ctx, func(ctx context.Context, other pair) error {
+		more, err := other.Snapshots(ctx, prefix)
+		snapshots = append(snapshots, more...)
+		return err
+	})
 	index := map[string]int{}
 	for _, s := range snapshots {
 		if _, known := index[s.Name]; !known {
 			next, ok := parsePointID(strings.TrimPrefix(s.Name, p.snapshotName(kind, "")))
-			if next.name = s.Name; !ok {
+			if next.name, next.unknown = s.Name, unknown; !ok {
 				continue
 			}
 			index[s.Name], points = len(points), append(points, next)
 		}
 		points[index[s.Name]].disks = append(points[index[s.Name]].disks, s)
 	}
-	return points, err
+	return points, nil
 }
 
 func newest(points []point) (p point) {
@@ -82,8 +101,8 @@ func idsOf(points []point) (ids []string) {
 }
 
 // disk returns the snapshot of the disk that had this path at the source, or nil.
-func (p point) disk(path string) *volume.NamedSnapshot {
-	if at := slices.IndexFunc(p.disks, func(s volume.NamedSnapshot) bool { return string(s.Path) == path }); at >= 0 {
+func (p point) disk(path string) *store.Snapshot {
+	if at := slices.IndexFunc(p.disks, func(s store.Snapshot) bool { return string(s.Path) == path }); at >= 0 {
 		return &p.disks[at]
 	}
 	return nil
@@ -98,30 +117,36 @@ func (p point) dataBytes() (used, written uint64) {
 
 // findDisk returns a disk of a hold or a copy, whichever of the kinds this cluster has. Its error is
 // errPointGone if there is none.
-func (p pair) findDisk(ctx context.Context, ref diskRef, kinds ...string) (volume.NamedSnapshot, error) {
-	for _, kind := range kinds {
-		name := p.snapshotName(kind, ref.Point)
-		snapshots, err := p.Node.SnapshotsNamed(ctx, p.ID, name)
-		if err != nil {
-			return volume.NamedSnapshot{}, err
-		}
-		if d := (point{disks: snapshots}).disk(ref.Path); d != nil && d.Name == name {
-			return *d, nil
-		}
-	}
-	return volume.NamedSnapshot{}, errPointGone
-}
-
-func (p pair) deletePoints(ctx context.Context, points []point) error {
-	for _, each := range points {
-		var files []volume.FileRef
-		for _, d := range each.disks {
-			files = append(files, volume.FileRef{File: d.File, Gen: d.Gen})
-		}
-		for together := range slices.Chunk(files, volume.MaxTogether) {
-			if err := p.DeleteSnapshots(ctx, each.name, together); err != nil {
+func (p pair) findDisk(ctx context.Context, ref diskRef, kinds ...string) (found store.Snapshot, err error) {
+	search := func(ctx context.Context, in pair) error {
+		for _, kind := range kinds {
+			if found.Name != "" {
+				break
+			}
+			name := p.snapshotName(kind, ref.Point)
+			snapshots, err := in.Snapshots(ctx, name)
+			if err != nil {
 				return err
 			}
+			if d := (point{disks: snapshots}).disk(ref.Path); d != nil && d.Name == name {
+				found = *d
+			}
+		}
+		return nil
+	}
+	if err = search(ctx, p); err == nil && found.Name == "" {
+		err = p.inOthers(ctx, search)
+	}
+	if found.Name != "" {
+		return found, nil
+	}
+	return found, cmp.Or(err, errPointGone)
+}
+
+func deletePoints(ctx context.Context, points []point) error {
+	for _, each := range points {
+		if err := store.DeleteSnapshots(ctx, each.disks...); err != nil {
+			return err
 		}
 	}
 	return nil

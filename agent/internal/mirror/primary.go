@@ -190,13 +190,19 @@ func (s *Service) remove(ctx context.Context, p *puller, guest string) (done con
 	defer setRemoving(false)
 	p.cancel()
 	<-p.ended
-	copies, err := p.points(ctx, volume.CopyPrefix, guest)
+	copies, err := p.pointsAndRemains(ctx, volume.CopyPrefix, guest)
 	if err == nil && guest != "" && len(copies) == 0 {
 		err = fmt.Errorf("it has no copies of guest %s: see trinas mirror status", guest)
 	}
 	if err == nil {
-		err = p.deletePoints(ctx, copies)
+		err = p.inOthers(ctx, func(ctx context.Context, other pair) error {
+			return other.removeAll(ctx, path.Join(incomingDir, guest))
+		})
 	}
+	if err == nil {
+		err = cmp.Or(newest(copies).unknown, deletePoints(ctx, copies))
+	}
+	copies = slices.DeleteFunc(copies, p.isRemainder)
 	change := "was removed"
 	if err == nil && guest == "" {
 		err = p.clearMirror(ctx)

@@ -6,6 +6,7 @@ import (
 	"path"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"trinas/agent/internal/protect"
@@ -112,6 +113,8 @@ type pointRequest struct {
 	// Digest is that of the point Have[0]. If the guest has not changed since, no point is taken.
 	Digest string `json:"digest,omitempty"`
 	Final  bool   `json:"final,omitempty"` // it belongs to a handover
+	// Volumes means that the mirror takes disks from several volumes. Releases up to 0.5.0 do not.
+	Volumes bool `json:"volumes,omitempty"`
 }
 
 // manifest describes a point. The mirror stores it with the copy, so its fields are a format.
@@ -128,7 +131,9 @@ type manifestDisk struct {
 	Source    string   `json:"source,omitempty"` // its volume ID in Config
 	SizeBytes uint64   `json:"size_bytes"`
 	Base      *diskRef `json:"base,omitempty"` // the closest disk among the points that the mirror has
-	// File is the disk's ID at the source. Release 0.3.0 and backing files have none.
+	// Volume has the disk at the source; "": the offered one. Otherwise Path begins with it and a slash.
+	Volume string `json:"volume,omitempty"`
+	// File is the disk's ID at the source. Release 0.3.0, backing files and other volumes have none.
 	File volume.FileID `json:"file,omitempty"`
 	// Bad is set by the mirror: the blocks that the copy lacks, because the source could not read them.
 	Bad badRanges `json:"bad,omitempty"`
@@ -165,7 +170,11 @@ func (m manifest) check() error {
 		switch {
 		case len(d.Path) > maxPathBytes || !diskPath.MatchString(d.Path):
 			return fmt.Errorf("its disk %.100q is not a raw or qcow2 image with a plain name: convert or rename it", d.Path)
-		case slices.ContainsFunc(m.Disks[:i], func(other manifestDisk) bool { return path.Base(other.Path) == path.Base(d.Path) }):
+		case d.Volume != "" && (!validName.MatchString(d.Volume) || !strings.HasPrefix(d.Path, d.Volume+"/") || d.File != 0):
+			return fmt.Errorf("the volume of its disk %s is invalid", d.Path)
+		case slices.ContainsFunc(m.Disks[:i], func(other manifestDisk) bool {
+			return other.Path == d.Path || other.Volume == d.Volume && path.Base(other.Path) == path.Base(d.Path)
+		}):
 			return fmt.Errorf("two of its disks are named %s: rename one", path.Base(d.Path))
 		case d.SizeBytes > volume.MaxFileBytes || len(d.Source) > maxPathBytes || len(m.Digest) > maxPathBytes:
 			return fmt.Errorf("the description of its disk %s is out of range", d.Path)

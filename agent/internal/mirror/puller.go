@@ -82,6 +82,7 @@ type guestState struct {
 	needs       needs
 	unstartable string         // which of those this site lacks
 	damaged     []manifestDisk // the disks with bad blocks
+	diskCount   int
 
 	retryBadAt time.Time // when the source is next asked for those blocks
 
@@ -108,6 +109,9 @@ type guestState struct {
 const finalTries = 3
 
 func (g *guestState) isFinalDue() bool { return g.finalCopy < g.finalFrom && g.finalErrs < finalTries }
+
+// lacksDisks reports whether a volume with disks of the newest copy is down, or was deleted.
+func (g *guestState) lacksDisks() bool { return len(g.newest.disks) < g.diskCount }
 
 func (s *Service) newPuller(m mirror, cancel context.CancelFunc) *puller {
 	p := &puller{pair: m.pair, service: s, client: s.newClient(m.settings.Addresses, m.mirrorKeys), cancel: cancel,
@@ -264,8 +268,8 @@ func (p *puller) startDue(ctx context.Context, running *sync.WaitGroup) {
 	for _, g := range guests {
 		if !verifying && g.check.isDue() && !g.busy {
 			verifying, g.check.running, g.check.pinned = true, true, g.newest.id
-			copied := g.newest
-			running.Go(func() { p.verify(ctx, g.Guest, copied) })
+			copied, isWhole := g.newest, !g.lacksDisks()
+			running.Go(func() { p.verify(ctx, g.Guest, copied, isWhole) })
 		}
 		switch first := g.copies == 0; {
 		case g.busy:

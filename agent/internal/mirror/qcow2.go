@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -89,18 +90,18 @@ type imageLinks struct {
 }
 
 // checkImages refuses a copy unless each of its qcow2 images refers only to its other disks.
-func (p pair) checkImages(ctx context.Context, c point, disks []manifestDisk) ([]imageLinks, error) {
+func checkImages(ctx context.Context, c point, disks []manifestDisk) ([]imageLinks, error) {
 	links := make([]imageLinks, len(disks))
 	for i, d := range disks {
 		snapshot := c.disk(d.Path)
 		if snapshot == nil {
-			return nil, fmt.Errorf("%s lacks the disk %s, whose snapshot was deleted: choose another copy", c.name, d.Path)
+			return nil, cmp.Or(c.unknown, fmt.Errorf("%s lacks the disk %s, whose snapshot was deleted: choose another copy", c.name, d.Path))
 		}
 		if links[i].backedBy = -1; path.Ext(d.Path) != ".qcow2" {
 			continue
 		}
 		head := make([]byte, min(qcow2HeadBytes, snapshot.SizeBytes))
-		bad, err := p.contentOf(*snapshot).readAround(ctx, head, 0)
+		bad, err := contentOf(*snapshot).readAround(ctx, head, 0)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", d.Path, err)
 		}

@@ -58,14 +58,18 @@ func (r *receiver) progressFile() string {
 func (t *transfer) openDisk(ctx context.Context, pl *plan, n int) (*receiver, error) {
 	d, from := pl.Manifest.Disks[n], pl.Disks[n].From
 	r := &receiver{transfer: t, plan: pl, n: n, disk: d, compares: d.Base == nil && from.File != 0}
-	file, err := t.Find(ctx, t.incoming(pl.diskName(n)))
+	in, err := t.plannedVolume(ctx, pl.Disks[n])
+	if err != nil {
+		return nil, err
+	}
+	file, err := in.Find(ctx, t.incoming(pl.diskName(n)))
 	if err == nil && file.File == 0 {
-		file, err = t.createDisk(ctx, pl.diskName(n), from)
+		file, err = t.createDisk(ctx, in, pl.diskName(n), from)
 	}
 	if err != nil {
 		return nil, err
 	}
-	r.content = content{t.Volume, volume.SnapshotRef{File: file.File, Gen: file.Gen}, d.SizeBytes}
+	r.content = content{in, volume.SnapshotRef{File: file.File, Gen: file.Gen}, d.SizeBytes}
 	var p progress
 	if err := t.Read(ctx, r.progressFile(), &p); err != nil && !errors.Is(err, store.ErrNoRecord) {
 		return nil, err
@@ -80,13 +84,13 @@ func (t *transfer) openDisk(ctx context.Context, pl *plan, n int) (*receiver, er
 		mode = 0o440 // a template
 	}
 	if file.SizeBytes != d.SizeBytes || file.Mode != mode {
-		_, err = t.Do(ctx, volume.Op{Kind: volume.SetAttr, File: file.File, Gen: file.Gen, Set: volume.SetAttrs{Size: &d.SizeBytes, Mode: &mode}})
+		_, err = in.Do(ctx, volume.Op{Kind: volume.SetAttr, File: file.File, Gen: file.Gen, Set: volume.SetAttrs{Size: &d.SizeBytes, Mode: &mode}})
 	}
 	return r, err
 }
 
-func (t *transfer) createDisk(ctx context.Context, name string, from volume.SnapshotRef) (volume.Attr, error) {
-	dir, err := t.MakeDir(ctx, t.incoming())
+func (t *transfer) createDisk(ctx context.Context, in store.Volume, name string, from volume.SnapshotRef) (volume.Attr, error) {
+	dir, err := in.MakeDir(ctx, t.incoming())
 	if err != nil {
 		return dir, err
 	}
@@ -94,7 +98,7 @@ func (t *transfer) createDisk(ctx context.Context, name string, from volume.Snap
 	if from.File != 0 {
 		op = volume.Op{Kind: volume.Clone, File: from.File, Gen: from.Gen, Name: from.Name, File2: dir.File, Gen2: dir.Gen, Name2: name}
 	}
-	res, err := t.Do(ctx, op)
+	res, err := in.Do(ctx, op)
 	if errors.Is(err, syscall.ENOENT) || errors.Is(err, syscall.ESTALE) {
 		err = errPointGone // or rather its origin, with the same remedy
 	}
@@ -188,7 +192,7 @@ func (r *receiver) fetchExtents(ctx context.Context, offsets []uint64) error {
 // receive applies a stream's frames, and passes each to applied once all before it are applied too.
 func (r *receiver) receive(ctx context.Context, req dataRequest, applied func(frame) error) (next uint64, err error) {
 	t := r.transfer
-	if err := t.checkSpace(ctx); err != nil {
+	if err := t.checkSpace(ctx, r.Volume); err != nil {
 		return 0, err
 	}
 	body, err := t.client.open(ctx, routeData, req)
@@ -221,7 +225,7 @@ func (r *receiver) receive(ctx context.Context, req dataRequest, applied func(fr
 func (r *receiver) apply(ctx context.Context, f frame) error {
 	r.transfer.writing.Add(int64(len(f.data)))
 	defer r.transfer.writing.Add(-int64(len(f.data)))
-	if err := r.transfer.checkSpace(ctx); err != nil {
+	if err := r.transfer.checkSpace(ctx, r.Volume); err != nil {
 		return err
 	}
 	if err := r.markBad(ctx, f.bad); err != nil {
@@ -266,5 +270,5 @@ func (r *receiver) advance(ctx context.Context, next uint64, dataBytes int) erro
 
 func (r *receiver) note(ctx context.Context) error {
 	r.noted, r.unnoted = r.offset, 0
-	return r.Write(ctx, r.progressFile(), progress{File: r.ref.File, Offset: r.offset, Bad: r.bad})
+	return r.transfer.Write(ctx, r.progressFile(), progress{File: r.ref.File, Offset: r.offset, Bad: r.bad})
 }

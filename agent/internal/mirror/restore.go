@@ -13,8 +13,10 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/image"
 	"trinas/agent/internal/protect"
+	"trinas/agent/internal/store"
 	"trinas/agent/pve"
 	"trinas/replica/text"
+	"trinas/replica/volume"
 )
 
 // RestoreCopy implements control.Mirrorer. The guest gets clones, so nothing that it writes changes a copy.
@@ -48,20 +50,22 @@ func (s *Service) restore(ctx context.Context, m mirror, req control.RestoreRequ
 	if err != nil {
 		return out, err
 	}
-	c := protect.Copy{Volume: m.Volume, As: req.As, Stopped: req.Stopped, Other: req.Replace}
+	c := protect.Copy{Volume: m.Volume}
 	if req.Takeover { // only a guest that returns replaces one
-		if c.Replace, err = m.isMarked(ctx, awayDir, req.Guest); err != nil {
+		if c.Returns, err = m.isMarked(ctx, awayDir, req.Guest); err != nil {
 			return out, err
 		}
 	}
+	dryRun := req
+	dryRun.DryRun = true
 	notes, lostIDMap, err := s.localize(ctx, m, shelf, newest(copies), req, &c)
 	if err == nil {
-		out, err = s.Protect.RestoreCopy(ctx, c, true)
+		out, err = s.Protect.RestoreCopy(ctx, c, dryRun)
 	}
 	if err == nil && !req.DryRun && req.Takeover {
-		out, err = s.takeOver(ctx, m, c)
+		out, err = s.takeOver(ctx, m, c, req)
 	} else if err == nil && !req.DryRun {
-		out, err = s.Protect.RestoreCopy(ctx, c, false)
+		out, err = s.Protect.RestoreCopy(ctx, c, req)
 	}
 	if err != nil {
 		return out, err
@@ -72,12 +76,12 @@ func (s *Service) restore(ctx context.Context, m mirror, req control.RestoreRequ
 }
 
 // takeOver records the takeover before the guest can run, so that the source will hear of it.
-func (s *Service) takeOver(ctx context.Context, m mirror, c protect.Copy) (out control.Restored, err error) {
+func (s *Service) takeOver(ctx context.Context, m mirror, c protect.Copy, req control.RestoreRequest) (out control.Restored, err error) {
 	if err = m.mark(ctx, takenDir, c.Guest.ID); err == nil {
 		err = m.mark(ctx, untoldDir, c.Guest.ID)
 	}
 	if err == nil {
-		out, err = s.Protect.RestoreCopy(ctx, c, false)
+		out, err = s.Protect.RestoreCopy(ctx, c, req)
 	}
 	if err == nil {
 		if err = m.removeAll(ctx, path.Join(awayDir, c.Guest.ID)); err != nil {
@@ -129,9 +133,11 @@ func (s *Service) localize(ctx context.Context, m mirror, all shelf, from point,
 	if err != nil {
 		return nil, false, err
 	}
-	layout, err := s.layoutOf(m.Name, saved.Config != nil)
-	if err != nil {
-		return nil, false, err
+	layouts := map[volume.ID]pve.Layout{}
+	for _, v := range store.VolumesOf(from.disks) {
+		if layouts[v.ID], err = s.layoutOf(v.Name, saved.Config != nil); err != nil {
+			return nil, false, err
+		}
 	}
 	if note := m.ownerNote(ctx, all, from, saved); note != "" {
 		notes = append(notes, note)
@@ -144,24 +150,30 @@ func (s *Service) localize(ctx context.Context, m mirror, all shelf, from point,
 	}
 	c.Snapshot, c.Time, c.Guest.ID = from.name, from.time, from.guest
 	filter := configFilter{volumes: map[string]string{}, bridges: withBridges(m.settings.Bridges, req.Bridges), privileged: req.Privileged}
+	vmid, _ := strconv.Atoi(from.guest)
+	if c.Returns && saved.Config != nil {
+		configs, err := s.Proxmox.GuestConfigs(vmid)
+		if filter.own = configs[vmid]; err != nil {
+			return nil, false, err
+		}
+	}
+	names := localNames(from, saved.Disks, filter.ownDisks(saved.Config), layouts)
 	for i, d := range saved.Disks {
-		name, snapshot := from.guest+"/"+path.Base(d.Path), from.disk(d.Path)
-		local := protect.Disk{Path: text.Name(cmp.Or(layout.Dir("images"), image.Folder) + "/" + name), File: snapshot.File, Gen: snapshot.Gen, Backing: backing[i].isBacking}
+		snapshot := from.disk(d.Path)
+		if backing[i].isBacking && names[i] != path.Base(d.Path) {
+			return nil, false, fmt.Errorf("its backing file %s has the name of another of its files in volume %s: get its disks with trinas image export --mirror", d.Path, snapshot.In.Name)
+		}
+		name, layout := from.guest+"/"+names[i], layouts[snapshot.In.ID]
+		local := protect.Disk{Volume: snapshot.In.ID, Path: text.Name(cmp.Or(layout.Dir("images"), image.Folder) + "/" + name),
+			File: snapshot.File, Gen: snapshot.Gen, Backing: backing[i].isBacking}
 		if d.Source != "" && !local.Backing {
 			local.Source = layout.Storage + ":" + name
 			filter.volumes[d.Source] = local.Source
 		}
 		c.Guest.Disks, c.Patches = append(c.Guest.Disks, local), append(c.Patches, backing[i].patches)
 	}
-	if saved.Config == nil || layout.Storage == "" {
+	if saved.Config == nil || layouts[m.ID].Storage == "" {
 		return notes, false, nil
-	}
-	vmid, _ := strconv.Atoi(from.guest)
-	if c.Replace {
-		configs, err := s.Proxmox.GuestConfigs(vmid)
-		if filter.own = configs[vmid]; err != nil {
-			return nil, false, err
-		}
 	}
 	config, filtered, err := filter.apply(*saved.Config)
 	notes = append(notes, filtered...)

@@ -46,7 +46,7 @@ func TestMirror_Proxmox(t *testing.T) {
 		if used := far.do(volume.Op{Kind: volume.FSStat, File: volume.RootID, Gen: 1}).Space; used.TotalBytes-used.FreeBytes > 9*mib {
 			w.t.Errorf("the copies take %d bytes", used.TotalBytes-used.FreeBytes)
 		}
-		if g := far.guest("200"); !strings.Contains(g.Error, "scsi1 (local-lvm:vm-200-disk-1) is not in this volume") || g.Copies > 0 {
+		if g := far.guest("200"); !strings.Contains(g.Error, "scsi1 (local-lvm:vm-200-disk-1) is not in a volume of trinas") || g.Copies > 0 {
 			w.t.Errorf("a guest with a disk elsewhere is %+v", g)
 		}
 		for as, want := range map[string]string{

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"trinas/agent/internal/store"
 	"trinas/replica/disk"
 	"trinas/replica/volume"
 )
@@ -44,14 +45,14 @@ type sender struct {
 
 func (s *source) data(ctx context.Context, req dataRequest) (stream, error) {
 	d, err := s.findDisk(ctx, req.Disk, volume.HoldPrefix)
-	var base volume.NamedSnapshot
+	var base store.Snapshot
 	if err == nil && req.Base != nil {
 		base, err = s.findDisk(ctx, *req.Base, volume.HoldPrefix, volume.CopyPrefix)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if req.Offset >= d.SizeBytes || req.Offset%disk.BlockBytes != 0 || len(req.Extents) > windowExtents ||
+	if req.Base != nil && base.In.ID != d.In.ID || req.Offset >= d.SizeBytes || req.Offset%disk.BlockBytes != 0 || len(req.Extents) > windowExtents ||
 		slices.ContainsFunc(req.Extents, func(offset uint64) bool { return offset >= d.SizeBytes }) {
 		return nil, errors.New("the request for data is out of range")
 	}
@@ -61,7 +62,7 @@ func (s *source) data(ctx context.Context, req dataRequest) (stream, error) {
 			return
 		}
 		defer release()
-		out := &sender{content: s.contentOf(d), codec: s.service.codec, sendsBad: req.BadBlocks, planned: req.Offset, sent: req.Offset}
+		out := &sender{content: contentOf(d), codec: s.service.codec, sendsBad: req.BadBlocks, planned: req.Offset, sent: req.Offset}
 		out.frames.finish = func(frame []byte) error { return writeFrame(w, frame) }
 		if len(req.Extents) > 0 {
 			err = out.sendExtents(ctx, req.Extents)

@@ -19,6 +19,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/protect"
+	"trinas/agent/internal/store"
 	"trinas/agent/pve"
 	"trinas/replica"
 	"trinas/replica/cluster"
@@ -139,7 +140,7 @@ func (s *site) startService(id uint64) {
 	if os.Getenv("MIRROR_LOG") != "" {
 		log = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", s.address(id))
 	}
-	service := New(Options{Node: s.Node(id), Protect: protect.New(s.Node(id), s.proxmox, log), Proxmox: s.proxmox, Log: log,
+	service := New(Options{Node: s.Node(id), Protect: protect.New(s.Node(id), nil, s.proxmox, log), Proxmox: s.proxmox, Log: log,
 		Address: s.address(id), Listen: s.link.listen, Dial: s.link.dial, TableBytes: s.tableBytes,
 		HasBridge: func(name string) bool { return name == "vmbr1" }})
 	var running sync.WaitGroup
@@ -346,7 +347,7 @@ func (s *site) read(file string) []byte {
 	return data
 }
 
-func (s *site) readSnapshot(d volume.NamedSnapshot) ([]byte, bool) {
+func (s *site) readSnapshot(d store.Snapshot) ([]byte, bool) {
 	return s.readAll(volume.Op{Kind: volume.ReadSnapshot, File: d.File, Gen: d.Gen, Name: d.Name})
 }
 

@@ -82,7 +82,7 @@ func (s *source) guests(ctx context.Context, only string) (map[string]protect.Gu
 	}
 	guests, err := s.service.Protect.Guests(ctx, s.Volume, only)
 	maps.DeleteFunc(guests, func(id string, _ protect.Guest) bool { return !covers(id) })
-	return guests, err
+	return guests, cmp.Or(err, s.dropShared(ctx, guests))
 }
 
 // coverage returns a test for the numbers that the offer covers.
@@ -99,7 +99,7 @@ func (o offer) coverage(ctx context.Context) (covers func(id string) bool, err e
 }
 
 // existing returns the guests that have left the offer without being destroyed, unless the same site
-// gets them through another offer.
+// gets them through another offer. It releases their holds then.
 func (s *source) existing(ctx context.Context, asked map[string]protect.Identity) ([]string, error) {
 	covers, err := s.coverage(ctx)
 	if err = cmp.Or(err, checkNumbers(slices.Collect(maps.Keys(asked)))); err != nil {
@@ -114,7 +114,11 @@ func (s *source) existing(ctx context.Context, asked map[string]protect.Identity
 		// An offer that cannot be read protects nothing.
 		copied := other.status(ctx).Guests
 		ids = slices.DeleteFunc(ids, func(id string) bool {
-			return slices.ContainsFunc(copied, func(g control.MirroredGuest) bool { return g.Guest == id && g.State == control.GuestCurrent })
+			isCopied := slices.ContainsFunc(copied, func(g control.MirroredGuest) bool { return g.Guest == id && g.State == control.GuestCurrent })
+			if isCopied {
+				err = cmp.Or(err, s.deleteHolds(ctx, id))
+			}
+			return isCopied
 		})
 	}
 	return ids, err
@@ -130,7 +134,7 @@ func (s *source) listGuests(ctx context.Context, _ nothing) ([]listedGuest, erro
 	for id, g := range guests {
 		each := listedGuest{offeredGuest: offeredGuest{Guest: id, Away: away[id], LeftOut: clip(strings.Join(g.LeftOut, ", "))}}
 		if !g.Changing() {
-			each.Unprotected, each.Identity = clip(g.Unprotected), new(g.Identity())
+			each.Unprotected, each.Identity = clip(g.Unprotected), new(g.IdentityIn(s.ID))
 		}
 		if g.Config != nil {
 			each.Name, each.Template = clip(g.Config.Name()), g.Config.Value("template") == "1"
@@ -159,7 +163,7 @@ func (s *source) guest(ctx context.Context, id string) (protect.Guest, error) {
 // isActive reports whether one of a guest's disks is active on any node.
 func (s *source) isActive(ctx context.Context, g protect.Guest) (bool, error) {
 	for _, d := range g.Disks {
-		if state, err := s.Node.ImageState(ctx, s.Name, string(d.Path)); err != nil || len(state.Writers) > 0 && !d.Backing {
+		if state, err := s.Node.ImageState(ctx, s.volumeOf(d).Name, string(d.Path)); err != nil || len(state.Writers) > 0 && !d.Backing {
 			return err == nil, err
 		}
 	}
@@ -175,12 +179,12 @@ func (s *source) describe(ctx context.Context, g protect.Guest) (m manifest, err
 	}
 	var ctimes []int64
 	for _, d := range g.Disks {
-		res, err := s.Do(ctx, volume.Op{Kind: volume.GetAttr, File: d.File, Gen: d.Gen})
+		res, err := s.volumeOf(d).Do(ctx, volume.Op{Kind: volume.GetAttr, File: d.File, Gen: d.Gen})
 		if err != nil {
 			return m, fmt.Errorf("%s: %w", d.Path, err)
 		}
-		each := manifestDisk{Path: string(d.Path), Source: d.Source}
-		if !d.Backing {
+		each := manifestDisk{Source: d.Source}
+		if each.Path, each.Volume = s.nameOf(d); !d.Backing && each.Volume == "" {
 			each.File = d.File
 		}
 		m.Disks, ctimes = append(m.Disks, each), append(ctimes, res.Obj.After.Ctime)
@@ -211,7 +215,9 @@ func (s *source) takePoint(ctx context.Context, req pointRequest) (m manifest, e
 		return m, err
 	case req.Final && m.Running:
 		return m, errors.New("it was started again: stop it")
-	case m.Digest == req.Digest && len(req.Have) > 0 && hasPoint(holds, req.Have[0]):
+	case len(g.Volumes) > 1 && !req.Volumes:
+		return m, errors.New("it has disks in several volumes, which the mirror's version cannot copy: upgrade trinas at the mirror's site")
+	case m.Digest == req.Digest && len(req.Have) > 0 && slices.ContainsFunc(holds, func(h point) bool { return h.id == req.Have[0] && len(h.disks) == len(m.Disks) }):
 		return manifest{Unchanged: true}, nil
 	case len(holds) >= maxHolds:
 		return m, errTooManyHolds
@@ -227,25 +233,31 @@ func (s *source) takePoint(ctx context.Context, req pointRequest) (m manifest, e
 
 // hold takes the snapshots. Nothing locks the guest, so it discards them if its disks have changed meanwhile.
 func (s *source) hold(ctx context.Context, id string, g protect.Guest) (p point, err error) {
-	if space, err := spaceOf(ctx, s.Volume); err != nil || !hasFree(space, replica.HoldSpacePercent+1, 0) {
-		return p, cmp.Or(err, fmt.Errorf("volume %s has at most %d %% free space: see trinas df there", s.Name, replica.HoldSpacePercent+1))
+	parts := g.Parts(func(d protect.Disk) string {
+		name, _ := s.nameOf(d)
+		return name
+	})
+	for _, part := range parts {
+		v, _ := s.ByID(part.Volume)
+		if space, err := v.Space(ctx); err != nil || !hasFree(space, replica.HoldSpacePercent+1, 0) {
+			return p, cmp.Or(err, fmt.Errorf("volume %s has at most %d %% free space: see trinas df there", v.Name, replica.HoldSpacePercent+1))
+		}
 	}
 	if err := s.pace(ctx); err != nil {
 		return p, err
 	}
-	op := volume.Op{Kind: volume.Snapshot, Name: s.snapshotName(volume.HoldPrefix, id)}
-	for _, d := range g.Disks {
-		op.Files = append(op.Files, d.Ref())
-	}
-	if _, err := s.Do(ctx, op); err != nil {
+	// The mirror never hears of a point that fails here, so it releases what is left of that with the older ones.
+	if err := s.Node.SnapshotAcross(ctx, s.snapshotName(volume.HoldPrefix, id), parts); err != nil {
 		return p, fmt.Errorf("take a snapshot: %w", err)
 	}
-	p.name = op.Name
-	if p.disks, err = s.Node.SnapshotsNamed(ctx, s.ID, p.name); err != nil {
-		return p, err
+	holds, err := s.points(ctx, volume.HoldPrefix, g.ID)
+	at := slices.IndexFunc(holds, func(h point) bool { return h.id == id })
+	if err != nil || at < 0 {
+		return p, cmp.Or(err, errPointGone)
 	}
+	p = holds[at]
 	if now, err := s.guest(ctx, g.ID); err != nil || !reflect.DeepEqual(now.Disks, g.Disks) {
-		return p, errors.Join(cmp.Or(err, errors.New("its disks were changed during the snapshot")), s.deletePoints(ctx, []point{p}))
+		return p, errors.Join(cmp.Or(err, errors.New("its disks were changed during the snapshot")), deletePoints(ctx, []point{p}))
 	}
 	return p, nil
 }
@@ -260,9 +272,9 @@ func (s *source) findBases(ctx context.Context, m *manifest, p point, have []str
 	for i := range m.Disks {
 		d := p.disk(m.Disks[i].Path)
 		if d == nil {
-			return errPointGone
+			return cmp.Or(p.unknown, errPointGone)
 		}
-		base, err := s.Node.ClosestSnapshot(ctx, s.ID, d.SnapshotRef, names)
+		base, err := s.Node.ClosestSnapshot(ctx, d.In.ID, d.SnapshotRef, names)
 		if err != nil {
 			return err
 		}
@@ -284,7 +296,7 @@ func (s *source) release(ctx context.Context, req releaseRequest) (left []string
 		if !slices.Contains(req.Points, h.id) {
 			left = append(left, h.id)
 		} else if err == nil {
-			err = s.deletePoints(ctx, []point{h})
+			err = deletePoints(ctx, []point{h})
 		}
 	}
 	return left, err
@@ -300,7 +312,7 @@ func (s *source) sums(ctx context.Context, req sumsRequest) (window, error) {
 		return window{}, err
 	}
 	defer release()
-	w, err := s.contentOf(d).sums(ctx, req.Offset)
+	w, err := contentOf(d).sums(ctx, req.Offset)
 	if len(w.Bad) > 0 && !req.BadBlocks {
 		return window{}, olderMirrorError(w.Bad[0].Offset)
 	}

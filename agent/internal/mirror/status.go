@@ -174,11 +174,12 @@ func (s *Service) unmirrored(ctx context.Context, offers []control.Offer) (list 
 			if g.Removed || g.Moved || listed[g.Guest] {
 				continue
 			}
+			listed[g.Guest] = len(g.Volumes) > 0 // each of its volumes may list it
 			reason := "no offer covers it"
 			if slices.ContainsFunc(offers, func(o control.Offer) bool {
-				return o.Volume == v.Volume && (len(o.Only) == 0 && !o.Back || slices.Contains(o.Only, g.Guest))
+				return (o.Volume == v.Volume || slices.Contains(g.Volumes, o.Volume)) && (len(o.Only) == 0 && !o.Back || slices.Contains(o.Only, g.Guest))
 			}) {
-				reason = "the other site has not reported it yet, or all its disks have replicate=0"
+				reason = "the other site has not reported it yet, or all its disks are excluded"
 			}
 			list = append(list, control.UnmirroredGuest{Guest: g.Guest, Name: g.Name, Volume: v.Volume, Reason: reason})
 		}

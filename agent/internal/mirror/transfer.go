@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"trinas/agent/internal/store"
@@ -36,6 +37,9 @@ type plan struct {
 	Manifest manifest      `json:"manifest"`
 	Disks    []plannedDisk `json:"disks"`
 	Repair   bool          `json:"repair,omitempty"`
+	// Spread is stored in place of Disks if one of them is in another volume. A release up to 0.5.0 then
+	// discards the plan, and does not look for that disk's origin in the wrong volume.
+	Spread []plannedDisk `json:"spread,omitempty"`
 
 	time time.Time
 }
@@ -44,6 +48,26 @@ type plannedDisk struct {
 	// From is the snapshot or file that the disk is cloned from; zero: it starts empty. Without a base
 	// in the manifest, it is a guess that has to be compared with the source.
 	From volume.SnapshotRef `json:"from,omitzero"`
+	// Volume has From, and gets the disk; 0: that of the mirror.
+	Volume volume.ID `json:"volume,omitempty"`
+}
+
+func (t *transfer) storePlan(ctx context.Context, pl plan) error {
+	if slices.ContainsFunc(pl.Disks, func(d plannedDisk) bool { return d.Volume != 0 }) {
+		pl.Disks, pl.Spread = nil, pl.Disks
+	}
+	return t.Write(ctx, t.incoming(pl.Point), pl)
+}
+
+// plannedVolume returns the volume that gets a disk, once that is in service.
+func (t *transfer) plannedVolume(ctx context.Context, d plannedDisk) (store.Volume, error) {
+	if d.Volume == 0 {
+		return t.Volume, nil
+	}
+	if v, exists := t.ByID(d.Volume); exists {
+		return t.Open(ctx, v.Name)
+	}
+	return store.Volume{}, errPointGone // with the same remedy
 }
 
 func (t *transfer) incoming(names ...string) string {
@@ -91,7 +115,8 @@ func (t *transfer) loadPlan(ctx context.Context) (*plan, error) {
 			continue
 		}
 		pl := &plan{time: p.time}
-		switch err := t.ReadFile(ctx, f.Attr, pl); {
+		err := t.ReadFile(ctx, f.Attr, pl)
+		switch pl.Disks = append(pl.Disks, pl.Spread...); {
 		case errors.Is(err, store.ErrNoRecord):
 			continue
 		case err != nil:
@@ -109,19 +134,26 @@ func (t *transfer) loadPlan(ctx context.Context) (*plan, error) {
 
 // clearIncoming removes all but the files of one point.
 func (t *transfer) clearIncoming(ctx context.Context, keep string) error {
-	files, err := t.List(ctx, t.incoming())
-	for _, f := range files { // the oldest first, so a plan goes before its disks
-		if err == nil && (keep == "" || !strings.HasPrefix(f.Name, keep)) {
-			err = t.Remove(ctx, t.incoming(f.Name))
+	clear := func(ctx context.Context, in pair) error {
+		files, err := in.List(ctx, t.incoming())
+		for _, f := range files { // the oldest first, so a plan goes before its disks
+			if err == nil && (keep == "" || !strings.HasPrefix(f.Name, keep)) {
+				err = in.Remove(ctx, t.incoming(f.Name))
+			}
 		}
+		return err
 	}
-	return err
+	if err := clear(ctx, t.pair); err != nil {
+		return err
+	}
+	_ = t.inOthers(ctx, clear) // or the next transfer does
+	return nil
 }
 
 // begin has the source take a point, and stores the plan for it. It returns none if the guest has not
 // changed. abandoned is a plan whose point is gone, or nil.
 func (t *transfer) begin(ctx context.Context, abandoned *plan) (*plan, error) {
-	if err := errors.Join(t.checkSpace(ctx), t.checkDisks(), newest(t.current).checkLayers(t.final)); err != nil {
+	if err := errors.Join(t.checkSpace(ctx, t.Volume), t.checkDisks(), newest(t.current).checkLayers(t.final)); err != nil {
 		return nil, err
 	}
 	req, err := t.newRequest(ctx)
@@ -155,17 +187,23 @@ func (t *transfer) begin(ctx context.Context, abandoned *plan) (*plan, error) {
 		if err != nil {
 			return nil, err
 		}
-		pl.Disks = append(pl.Disks, plannedDisk{From: from})
+		pl.Disks = append(pl.Disks, from)
 	}
-	return pl, t.Write(ctx, t.incoming(pl.Point), pl)
+	if !slices.ContainsFunc(pl.Disks, func(d plannedDisk) bool { return d.Volume == 0 }) { // see pair.points
+		pl.Disks[0], pl.Manifest.Disks[0].Base = plannedDisk{}, nil
+	}
+	return pl, t.storePlan(ctx, *pl)
 }
 
 // newRequest names the points that may serve as bases: the guest's newest copy, the holds from the
 // time when it ran here, and for its first copy the other guests' newest ones.
 func (t *transfer) newRequest(ctx context.Context) (req pointRequest, err error) {
-	req = pointRequest{Point: newPointID(t.guest, t.Node.WallClock()), Final: t.final}
+	req = pointRequest{Point: newPointID(t.guest, t.Node.WallClock()), Final: t.final, Volumes: true}
 	if t.repair {
 		return req, nil
+	}
+	if g := t.state(); g.lacksDisks() { // it is no base, unless only a volume is down
+		return req, g.newest.unknown
 	}
 	if last := newest(t.current); last.id != "" {
 		req.Have = []string{last.id}
@@ -178,7 +216,7 @@ func (t *transfer) newRequest(ctx context.Context) (req pointRequest, err error)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, g := range t.guests {
-		if len(t.current) == 0 && g.copies > 0 && !g.check.Differs {
+		if len(t.current) == 0 && g.copies > 0 && !g.check.Differs && !g.lacksDisks() {
 			req.Have = append(req.Have, g.newest.id)
 		}
 	}
@@ -204,7 +242,12 @@ func (t *transfer) complete(ctx context.Context, pl *plan) error {
 			return fmt.Errorf("fetch %s: %w", r.disk.Path, err)
 		}
 		pl.Manifest.Disks[r.n].Bad = r.bad
-		snapshot.Files = append(snapshot.Files, volume.FileRef{File: r.ref.File, Gen: r.ref.Gen, Path: r.disk.Path})
+		file := volume.FileRef{File: r.ref.File, Gen: r.ref.Gen, Path: r.disk.Path}
+		if r.ID == t.ID {
+			snapshot.Files = append(snapshot.Files, file)
+		} else if _, err := r.Do(ctx, volume.Op{Kind: volume.Snapshot, Name: snapshot.Name, Files: []volume.FileRef{file}}); err != nil && !errors.Is(err, syscall.EEXIST) {
+			return fmt.Errorf("take the snapshot of %s: %w", r.disk.Path, err)
+		}
 	}
 	if err := t.Write(ctx, t.path(copiesDir, t.guest, pl.Point), pl.Manifest); err != nil {
 		return err

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -94,12 +95,15 @@ func (p *puller) loadChecks(ctx context.Context) (map[string]verdict, error) {
 
 // verify compares a copy with its hold, while newer copies arrive. If they differ, the next transfer
 // compares the disks too, and so corrects them.
-func (p *puller) verify(ctx context.Context, guest string, c point) {
+func (p *puller) verify(ctx context.Context, guest string, c point, isWhole bool) {
 	p.mu.Lock()
 	v := verdict{Time: later(p.Node.WallClock(), p.guest(guest).check.wanted)} // even if the clock was set back since
 	p.mu.Unlock()
-	var err error
-	if v.DifferingBytes, err = p.differingBytes(ctx, c); err == nil {
+	err := cmp.Or(c.unknown, errors.New("its newest copy lacks a disk, whose volume was deleted: repeat this after its next copy"))
+	if isWhole {
+		v.DifferingBytes, err = p.differingBytes(ctx, c)
+	}
+	if err == nil {
 		v.Differs = v.DifferingBytes > 0
 		err = p.Write(ctx, p.path(verifiedDir, guest), v)
 	}
@@ -121,7 +125,7 @@ func (p *puller) differingBytes(ctx context.Context, c point) (bytes uint64, err
 	}
 	for _, disk := range c.disks {
 		for offset := uint64(0); offset < disk.SizeBytes; {
-			d, err := p.compare(ctx, diskRef{c.id, string(disk.Path)}, p.contentOf(disk), offset)
+			d, err := p.compare(ctx, diskRef{c.id, string(disk.Path)}, contentOf(disk), offset)
 			if err != nil {
 				return 0, fmt.Errorf("compare %s: %w", disk.Path, err)
 			}

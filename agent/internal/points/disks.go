@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"trinas/agent/control"
+	"trinas/replica/text"
 )
 
 // maxChain bounds the backing files of a qcow2 image.
@@ -31,8 +32,8 @@ type heldPoint struct {
 
 // overlay creates the local image name on top of a file of the point. It takes the writes that replay the
 // file systems' journals.
-func (p heldPoint) overlay(ctx context.Context, name, file string, depth int) error {
-	node, err := p.open(ctx, name, file, depth)
+func (p heldPoint) overlay(ctx context.Context, name string, disk control.PointDisk, depth int) error {
+	node, err := p.open(ctx, name, disk, depth)
 	if err == nil {
 		_, err = run(ctx, "qemu-img", "create", "-q", "-f", "qcow2", "-F", node["driver"].(string), "-b", node.String(), name)
 	}
@@ -41,14 +42,15 @@ func (p heldPoint) overlay(ctx context.Context, name, file string, depth int) er
 
 // open describes a file over NBD. A backing file gets an overlay of its own, because only a local file's name
 // keeps QEMU from opening the path that the image contains (bdrv_open_backing_file).
-func (p heldPoint) open(ctx context.Context, overlay, file string, depth int) (blockNode, error) {
+func (p heldPoint) open(ctx context.Context, overlay string, disk control.PointDisk, depth int) (blockNode, error) {
+	file, in := string(disk.Path), p.VolumeOf(disk)
 	source := file // a template's disk is not part of its clones' points, and does not change
-	if at := slices.IndexFunc(p.Disks, func(d control.PointDisk) bool { return string(d.Path) == file }); at >= 0 {
-		source = p.clones[at]
+	if at := slices.IndexFunc(p.Disks, func(d control.PointDisk) bool { return p.isBeside(d, disk) && d.Path == disk.Path }); at >= 0 {
+		source, in = p.clones[at], p.VolumeOf(p.Disks[at])
 	} else if p.Mirror != "" || !strings.HasPrefix(path.Base(file), "base-") || !fs.ValidPath(file) {
 		return nil, fmt.Errorf("its backing file %s is not part of the point", file)
 	}
-	at, err := p.client.Disk(ctx, p.Volume, source)
+	at, err := p.client.Disk(ctx, in, source)
 	if err != nil {
 		return nil, err
 	}
@@ -69,9 +71,15 @@ func (p heldPoint) open(ctx context.Context, overlay, file string, depth int) (b
 	default:
 		below := overlay + "_"
 		node["backing"] = blockNode{"driver": "qcow2", "file": blockNode{"driver": "file", "filename": below}}
-		err = p.overlay(ctx, below, path.Join(path.Dir(file), backing), depth+1)
+		disk.Path = text.Name(path.Join(path.Dir(file), backing))
+		err = p.overlay(ctx, below, disk, depth+1)
 	}
 	return node, err
+}
+
+// isBeside reports whether two files were in one volume when the point was taken.
+func (p heldPoint) isBeside(a, b control.PointDisk) bool {
+	return a.SourceVolume == b.SourceVolume && (p.Mirror != "" || a.Volume == b.Volume)
 }
 
 func (n blockNode) String() string {
@@ -114,7 +122,7 @@ func (p heldPoint) overlays(ctx context.Context, dir string, contents *Contents)
 		name = unsafeInName.ReplaceAllString(name, "_")
 		if isFirmwareState(d.Key) {
 			contents.noFiles(name, "", "state of the firmware")
-		} else if err := p.overlay(ctx, overlayFile(dir, len(names)), string(d.Path), 0); ctx.Err() != nil {
+		} else if err := p.overlay(ctx, overlayFile(dir, len(names)), d, 0); ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		} else if err != nil {
 			contents.notShown(name, "", fmt.Sprintf("open %s: %v", d.Path, err))
@@ -135,6 +143,8 @@ func listAbsent(disks []control.AbsentDisk, contents *Contents) {
 		switch {
 		case isFirmwareState(d.Key):
 			contents.noFiles(d.Key, "", "state of the firmware")
+		case d.Excluded:
+			contents.noFiles(d.Key, "", fmt.Sprintf("%s is excluded by a tag, and is not part of the point", d.Source))
 		case d.NoBackup:
 			contents.noFiles(d.Key, "", fmt.Sprintf("%s has backup=0, and is not part of the point", d.Source))
 		default:

@@ -2,7 +2,6 @@ package points
 
 import (
 	"context"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -89,14 +88,11 @@ func idMapOf(c pve.GuestConfig) (lines []string) {
 	return lines
 }
 
-var firstBootDevice = regexp.MustCompile(`(?:^|,)order=(\w+)`)
-
 // neededEntry returns the key of an entry that the copy has lost and that it may need to boot, or "".
 func neededEntry(c pve.GuestConfig, leftOut []string) string {
-	boot := firstBootDevice.FindStringSubmatch(c.Value("boot"))
 	for _, line := range leftOut {
 		key, _, _ := strings.Cut(line, ":")
-		if key == "features" || strings.HasPrefix(key, "lxc.") || key == "args" || boot != nil && key == boot[1] {
+		if key == "features" || strings.HasPrefix(key, "lxc.") || key == "args" || key == guestformat.BootDevices(c)[0] {
 			return key
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"trinas/agent/control"
 	"trinas/agent/internal/guestformat"
 	"trinas/agent/pve"
 )
@@ -17,16 +18,21 @@ import (
 
 var networkKey = regexp.MustCompile(`^net[0-9]+$`)
 
-// restoredConfig returns nil if none was saved. current is the whole configuration that it replaces,
-// or nil. Its Node is "" if the guest does not exist now.
-func (r *restoration) restoredConfig(current *pve.GuestConfig) (_ *pve.GuestConfig, notes []string) {
+// restoreConfig sets the configuration, the notes and the missing disks of out. current is the whole
+// configuration that it replaces, or nil. The result's Node is "" if the guest does not exist now.
+func (r *restoration) restoreConfig(current *pve.GuestConfig, out *control.Restored) {
+	for _, d := range r.saved.lost {
+		if d.Source == "" { // the configuration names the others
+			out.Missing = append(out.Missing, string(d.Path))
+		}
+	}
 	if r.saved.Config == nil {
-		return nil, nil
+		return
 	}
 	var present []string // the disks that the guest has now, on any storage
 	if current != nil {
 		for _, d := range current.Disks() {
-			if !d.CDROM {
+			if !d.CDROM && !slices.Contains(r.current.lacking, d.Source) {
 				present = append(present, d.Source)
 			}
 		}
@@ -45,14 +51,17 @@ func (r *restoration) restoredConfig(current *pve.GuestConfig) (_ *pve.GuestConf
 		if !isDisk {
 			value, note := r.restoredValue(key, value)
 			if note != "" {
-				notes = append(notes, note)
+				out.Notes = append(out.Notes, note)
 			}
 			return value
 		}
 		source := r.restoredSource(d, present)
 		switch {
 		case source == "" && !d.Unused():
-			notes = append(notes, fmt.Sprintf("The restored guest lacks %s (%s).", key, d.Source))
+			out.Notes = append(out.Notes, fmt.Sprintf("The restored guest lacks %s (%s).", key, d.Source))
+			if r.saved.hasLost(d.Source) || d.Storage != "" && !d.NoBackup && !d.Excluded {
+				out.Missing = append(out.Missing, fmt.Sprintf("%s (%s)", key, d.Source))
+			}
 			return ""
 		case d.Unused():
 			unused = append(unused, source)
@@ -68,27 +77,23 @@ func (r *restoration) restoredConfig(current *pve.GuestConfig) (_ *pve.GuestConf
 		}
 	}
 	c.VMID, _ = strconv.Atoi(r.target)
-	if c.Node = ""; current == nil {
-		return &c, notes
+	if c.Node = ""; current != nil {
+		c.Node = current.Node
 	}
-	c.Node = current.Node
-	// Proxmox's snapshots of a raw disk outlast a rollback. Those inside a qcow2 file do not.
-	if slices.ContainsFunc(r.steps, func(st step) bool {
-		return st.action != actionKeep && (st.action != actionRollback || path.Ext(st.to) != ".raw")
-	}) {
-		if current.Value("parent") != "" {
-			notes = append(notes, "The guest's snapshots in Proxmox do not fit the restored disks, and are removed from its configuration.")
-		}
-		return &c, notes
+	if !r.isCopy {
+		var notes []string
+		c, notes = r.withSnapshots(c)
+		out.Notes = append(out.Notes, notes...)
 	}
-	return new(c.WithSnapshotsOf(*current)), notes
+	out.Config = &c
 }
 
 // restoredSource returns what a disk is called in the restored guest, or "" if the guest cannot have
 // it. A copy must not share a disk or a directory of the host with its original.
 func (r *restoration) restoredSource(d pve.ConfigDisk, present []string) string {
-	restored := d.CloudInit() || slices.ContainsFunc(r.steps, func(st step) bool { return st.Source == d.Source })
+	restored := d.CloudInit() || r.stepOf(d.Source) != nil
 	switch {
+	case r.saved.hasLost(d.Source): // another file may have its name by now
 	case restored && r.isCopy:
 		base := path.Dir(path.Dir(d.Volname)) // of a linked clone; "." otherwise
 		if !strings.Contains(d.Volname, "/") {

@@ -2,19 +2,18 @@ package protect
 
 import (
 	"context"
-	"fmt"
+	"slices"
 	"time"
 
 	"trinas/agent/control"
 	"trinas/agent/internal/store"
-	"trinas/replica"
 	"trinas/replica/volume"
 )
 
 // This file is what a mirror needs: the guests at its source, and the restore of a copy.
 
-// Guests returns a volume's guests by number, or only the one with that number. Each has all the
-// files that it needs to run at another site.
+// Guests returns the guests that have a disk in a volume, by number, or only the one with that number. Each
+// has all the files that it needs to run at another site, in whatever volume.
 func (s *Service) Guests(ctx context.Context, v store.Volume, only string) (map[string]Guest, error) {
 	inv, err := s.readInventory(only)
 	if err != nil {
@@ -23,7 +22,7 @@ func (s *Service) Guests(ctx context.Context, v store.Volume, only string) (map[
 	inv.forMirror = true
 	guests, err := guestVolume{s, v}.guests(ctx, inv)
 	for id, g := range guests {
-		if g.Disks = g.attached(); len(g.Disks) > 0 {
+		if g.Disks = g.protected(); slices.ContainsFunc(g.Disks, func(d Disk) bool { return d.Volume == v.ID && slices.Contains(g.Volumes, v.ID) }) {
 			guests[id] = g
 		} else {
 			delete(guests, id)
@@ -32,11 +31,20 @@ func (s *Service) Guests(ctx context.Context, v store.Volume, only string) (map[
 	return guests, err
 }
 
+// VolumesOf returns the volumes in which a guest's configuration has protected disks. It asks no volume.
+func (s *Service) VolumesOf(guest string) ([]volume.ID, error) {
+	inv, err := s.readInventory(guest)
+	if c := inv.config(guest); c != nil {
+		return inv.volumesOf(*c), err
+	}
+	return nil, err
+}
+
 // Existing returns those of some guests that Proxmox still has, on whatever storage.
 func (s *Service) Existing(guests map[string]Identity) (ids []string, err error) {
 	inv, err := s.readInventory("")
 	for id, identity := range guests {
-		if c := inv.config(id); c != nil && !guestOfConfig(*c).Changing() && IdentityOf(c, nil).Same(identity) {
+		if c := inv.config(id); c != nil && !inv.guestOf(*c).Changing() && IdentityOf(c, nil).Same(identity) {
 			ids = append(ids, id)
 		}
 	}
@@ -45,16 +53,12 @@ func (s *Service) Existing(guests map[string]Identity) (ids []string, err error)
 
 // Copy is a guest that has arrived from another site. The caller has made it safe to run here.
 type Copy struct {
-	Volume   store.Volume
-	Snapshot string // the name of its disks' snapshots
+	Volume   store.Volume // of the mirror
+	Snapshot string       // the name of its disks' snapshots
 	Time     time.Time
 	Guest    Guest     // its disks have the paths and volume IDs that they are to get
 	Patches  [][]Patch // by disk
-
-	As      string // the number of a test copy, or ""
-	Replace bool   // a guest with its number may be replaced
-	Other   bool   // even if that is another guest
-	Stopped bool   // that guest is known not to run, even if its disks are active
+	Returns  bool      // it may replace the guest that has its number
 }
 
 // Patch is a change to a disk's clone, before the guest gets it.
@@ -64,53 +68,14 @@ type Patch struct {
 }
 
 // RestoreCopy is Restore for a Copy.
-func (s *Service) RestoreCopy(ctx context.Context, c Copy, dryRun bool) (out control.Restored, err error) {
-	r := restoration{source: source{guestVolume: guestVolume{s, c.Volume}, id: c.Snapshot, time: c.Time}, saved: c.Guest, replaceOther: c.Other}
-	var pieces []piece
+func (s *Service) RestoreCopy(ctx context.Context, c Copy, req control.RestoreRequest) (out control.Restored, err error) {
+	r := restoration{source: source{guestVolume: guestVolume{s, c.Volume}, id: c.Snapshot, time: c.Time}, saved: savedGuest{Guest: c.Guest},
+		replaceOther: req.Replace, allowPartial: req.Partial}
 	for i, d := range c.Guest.Disks {
-		pieces = append(pieces, piece{Disk: d, from: replica.Snapshot{Name: c.Snapshot, File: d.File, Gen: d.Gen}, patches: c.Patches[i]})
+		r.saved.pieces = append(r.saved.pieces, piece{Disk: d, in: s.volumeOf(d), from: volume.SnapshotRef{Name: c.Snapshot, File: d.File, Gen: d.Gen}, patches: c.Patches[i]})
 	}
-	out, err = r.plan(ctx, pieces, c.As, c.Replace)
-	if err != nil || dryRun && c.Stopped {
-		return out, err
-	}
-	if c.Stopped {
-		err = r.deactivateAll(ctx)
-	}
-	if err == nil {
-		err = r.checkStopped(ctx)
-	}
-	if err == nil && !dryRun {
-		out.Undo, err = r.run(ctx)
+	if out, err = r.plan(ctx, req.As, c.Returns); err == nil {
+		out.Undo, err = r.runIfStopped(ctx, req)
 	}
 	return out, err
-}
-
-// deactivateAll ends the activations that a power failure has left, and fences their nodes.
-func (r *restoration) deactivateAll(ctx context.Context) error {
-	for _, d := range r.affected().Disks {
-		state, err := r.node.ImageState(ctx, r.Name, string(d.Path))
-		if err == nil && len(state.Writers) > 0 {
-			if _, err = r.node.TakeOver(ctx, r.Name, string(d.Path), state.Writers); err == nil {
-				err = r.node.Deactivate(ctx, r.Name, string(d.Path))
-			}
-		}
-		if err != nil {
-			return fmt.Errorf("deactivate %s: %w", d.Path, err)
-		}
-	}
-	return nil
-}
-
-func (v guestVolume) patch(ctx context.Context, file string, patches []Patch) error {
-	for _, p := range patches {
-		attr, err := v.Find(ctx, file)
-		if err == nil {
-			_, err = v.Do(ctx, volume.Op{Kind: volume.Write, File: attr.File, Gen: attr.Gen, Offset: p.Offset, Data: p.Data})
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }

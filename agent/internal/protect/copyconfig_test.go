@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"trinas/agent/control"
 	"trinas/agent/pve"
 )
 
@@ -24,13 +25,18 @@ func TestRestoredConfig_CopySharesNoIdentity(t *testing.T) {
 			"net0: name=eth0,hwaddr=" + mac + ",ip=dhcp,link_down=1\n", 3},
 	} {
 		saved := pve.GuestConfig{Kind: c.kind, Text: []byte(c.saved)}
-		r := restoration{saved: Guest{Config: &saved}, target: "100"}
-		if inPlace, _ := r.restoredConfig(nil); string(inPlace.Text) != c.saved {
+		r := restoration{saved: savedGuest{Guest: Guest{Config: &saved}}, target: "100"}
+		restored := func() (*pve.GuestConfig, []string) {
+			var out control.Restored
+			r.restoreConfig(nil, &out)
+			return out.Config, out.Notes
+		}
+		if inPlace, _ := restored(); string(inPlace.Text) != c.saved {
 			t.Errorf("in place, the guest becomes\n%s", inPlace.Text)
 		}
 		r.isCopy = true
-		first, notes := r.restoredConfig(nil)
-		second, _ := r.restoredConfig(nil)
+		first, notes := restored()
+		second, _ := restored()
 		if !regexp.MustCompile("^"+c.copied+"$").Match(first.Text) || len(notes) != c.notes {
 			t.Errorf("the copy has the notes %q and\n%s", notes, first.Text)
 		}

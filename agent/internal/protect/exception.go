@@ -3,10 +3,12 @@ package protect
 import (
 	"context"
 	"encoding/json"
+	"slices"
 	"strings"
 
 	"trinas/agent/internal/store"
 	"trinas/replica/cluster"
+	"trinas/replica/volume"
 )
 
 // A guest's exception belongs to the guest that had the number when it was made. That guest's Identity
@@ -22,12 +24,35 @@ func exceptions(settings map[string]string) (ids []string) {
 	return ids
 }
 
-// scheduleFor returns a guest's schedule or nil, and whether that is an exception.
-func scheduleFor(settings map[string]string, g Guest) (s *schedule, excepted bool) {
+// scheduleOf returns the schedule that a guest follows, or nil, and the volume that has it. An exception in any
+// of its volumes comes first, and of those one that ends its points. Otherwise the first of its volumes with a
+// schedule decides. That is the volume of its system disk, if that has one.
+func (s *Service) scheduleOf(g Guest) (found *schedule, home volume.ID) {
+	isException := false
+	for _, id := range g.Volumes {
+		switch its, excepted := scheduleIn(s.node.Settings(id), id, g); {
+		case excepted && its == nil:
+			return nil, id
+		case excepted && !isException, its != nil && found == nil:
+			found, home, isException = its, id, excepted
+		}
+	}
+	return found, home
+}
+
+// homeOf returns the volume for the record of a guest's point. The guest has a protected disk there.
+func (s *Service) homeOf(g Guest) guestVolume {
+	_, home := s.scheduleOf(g)
+	disks := g.protected()
+	return guestVolume{s, s.volumeOf(disks[max(0, slices.IndexFunc(disks, func(d Disk) bool { return d.Volume == home }))])}
+}
+
+// scheduleIn returns one volume's schedule for a guest or nil, and whether that is an exception.
+func scheduleIn(settings map[string]string, id volume.ID, g Guest) (s *schedule, excepted bool) {
 	value, excepted := settings[cluster.PointsPrefix+g.ID]
 	var owner Identity
 	if excepted && json.Unmarshal([]byte(settings[cluster.GuestPrefix+g.ID]), &owner) == nil {
-		excepted = owner.Same(g.Identity())
+		excepted = owner.Same(g.IdentityIn(id))
 	}
 	if !excepted {
 		value = settings[cluster.PointsSetting]
@@ -37,7 +62,7 @@ func scheduleFor(settings map[string]string, g Guest) (s *schedule, excepted boo
 
 // bindException ties a number's exception to a guest, unless Proxmox is still changing that guest.
 func (v guestVolume) bindException(ctx context.Context, g Guest) error {
-	raw, err := json.Marshal(g.Identity())
+	raw, err := json.Marshal(g.IdentityIn(v.ID))
 	if err != nil || g.Config == nil || g.Changing() || g.incomplete || v.node.Settings(v.ID)[cluster.GuestPrefix+g.ID] == string(raw) {
 		return err
 	}

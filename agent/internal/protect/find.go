@@ -20,10 +20,10 @@ func (s *Service) FindPoint(ctx context.Context, req control.RestoreRequest) (co
 	if err != nil {
 		return control.FoundPoint{}, fmt.Errorf("guest %s: %w", req.Guest, err)
 	}
-	g, pieces, _, err := from.load(ctx, req.Guest)
+	g, err := from.load(ctx, req.Guest)
 	out := control.FoundPoint{Guest: req.Guest, Volume: from.Name, ID: from.id, Time: from.time}
-	for _, p := range pieces {
-		out.Disks = append(out.Disks, control.PointDisk{Path: p.Path, Key: KeyOf(g.Config, p.Source), Backing: p.Backing,
+	for _, p := range g.pieces {
+		out.Disks = append(out.Disks, control.PointDisk{Volume: p.in.Name, Path: p.Path, Key: KeyOf(g.Config, p.Source), Backing: p.Backing,
 			File: p.from.File, Gen: p.from.Gen, Snapshot: p.from.Name})
 	}
 	out.Absent = AbsentDisks(g.Config, out.Disks)
@@ -38,7 +38,7 @@ func AbsentDisks(c *pve.GuestConfig, present []control.PointDisk) (absent []cont
 	for _, d := range c.Disks() {
 		isPresent := slices.ContainsFunc(present, func(p control.PointDisk) bool { return p.Key == KeyOf(c, d.Source) })
 		if !isPresent && !d.CDROM && !d.CloudInit() && !d.Unused() && d.Source != "none" && d.Source != "" {
-			absent = append(absent, control.AbsentDisk{Key: d.Key, Source: d.Source, NoBackup: d.NoBackup})
+			absent = append(absent, control.AbsentDisk{Key: d.Key, Source: d.Source, NoBackup: d.NoBackup, Excluded: d.Excluded})
 		}
 	}
 	return absent

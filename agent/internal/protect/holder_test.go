@@ -152,15 +152,15 @@ func TestPoints_LostProtection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t, 5002, true)
-		s.Volume("other")
-		s.writeProxmox("storage.cfg", "trinas: fast\n\ttrinas-volume vms\n\ntrinas: other\n")
+		bulk := s.addBulk()
 		for id := 100; id <= 102; id++ {
 			s.create(id, "shop")
 		}
 		s.configure(102, "shop", "fast", "lock: create\n")
 		s.protect(control.ProtectRequest{Keep: "daily=1"})
 		time.Sleep(time.Minute)
-		s.configure(100, "shop", "other", "")
+		bulk.write(diskPath(100, 0), "shop")
+		s.configure(100, "shop", "bulk", "")
 		s.free(diskPath(100, 0))
 		s.configure(101, "shop", "local-lvm", "unused0: fast:101/vm-101-disk-0.raw\n")
 		time.Sleep(time.Minute)
@@ -171,7 +171,7 @@ func TestPoints_LostProtection(t *testing.T) {
 		if deleted, err := s.service(1).EmptyTrash(t.Context(), "vms", ""); err != nil || deleted.Points > 0 {
 			t.Errorf("emptying the trash deletes %+v, %v", deleted, err)
 		}
-		s.must(s.service(1).Protect(t.Context(), "other", control.ProtectRequest{Keep: "daily=1"}))
+		bulk.protect(control.ProtectRequest{Keep: "daily=1"})
 		s.protect(control.ProtectRequest{Guest: "101", Off: true})
 		time.Sleep(time.Minute)
 		s.expectTroubled("guest-unprotected")

@@ -51,15 +51,30 @@ func IdentityOf(c *pve.GuestConfig, files []volume.FileID) Identity {
 	return id
 }
 
-// Identity leaves out backing files, because guests can share a template's.
-func (g Guest) Identity() Identity {
+// IdentityIn returns the guest's identity with the files of one volume, because each numbers them on its own.
+// It leaves out backing files, because guests can share a template's.
+func (g Guest) IdentityIn(id volume.ID) Identity {
 	var files []volume.FileID
-	for _, d := range g.attached() {
-		if !d.Backing {
+	for _, d := range g.protected() {
+		if !d.Backing && d.Volume == id {
 			files = append(files, d.File)
 		}
 	}
 	return IdentityOf(g.Config, files)
+}
+
+// name returns the guest's name as its identity has it.
+func (g Guest) name() string { return IdentityOf(g.Config, nil).Name }
+
+// isSame is Identity.Same for guests of this cluster.
+func (g Guest) isSame(other Guest) bool {
+	var in volume.ID // one with a common disk, or else any one with a disk
+	for _, d := range slices.Concat(g.protected(), other.protected()) {
+		if in == 0 || !d.Backing && g.disk(d.key()) != nil && other.disk(d.key()) != nil {
+			in = d.Volume
+		}
+	}
+	return g.IdentityIn(in).Same(other.IdentityIn(in))
 }
 
 // Same reports whether two identities can be those of one guest. The strongest evidence that both

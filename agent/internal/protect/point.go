@@ -8,145 +8,179 @@ import (
 	"math/rand/v2"
 	"regexp"
 	"slices"
-	"strings"
+	"strconv"
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/store"
 	"trinas/replica"
+	"trinas/replica/cluster"
 	"trinas/replica/volume"
 )
 
-// pointName matches the ID of a point, which is the name of its snapshots: the guest, the time, a
-// random part, the tag of the number's holder, and a mark for an undo point.
-var pointName = regexp.MustCompile(`^` + replica.PointPrefix + `([0-9]+)-[0-9T]+Z-[0-9a-f]{8}([0-9a-f]*)(` + replica.UndoSuffix + `)?$`)
+// pointName matches the ID of a point, which is the name of its snapshots: the guest, the time, a random
+// part, the tag of the number's holder, the number of volumes if there are several, and its kind.
+var pointName = regexp.MustCompile(`^` + replica.PointPrefix + `([0-9]+)-[0-9T]+Z-[0-9a-f]{8}([0-9a-f]*)(?:-([2-9]|[1-9][0-9])v)?(` +
+	replica.UndoSuffix + `|` + replica.ManualSuffix + `)?$`)
 
 const (
-	// undoTime is how long an undo point is kept.
-	undoTime = 3 * day
+	// undoTime is how long an undo point is kept, and manualTime one that an admin has asked for.
+	undoTime   = 3 * day
+	manualTime = 7 * day
 	// maxDepth is the number of layers from which a disk gets no scheduled point. The rest is left for
 	// restores and for Proxmox's snapshots.
 	maxDepth = volume.MaxLayers - 8
+
+	// takeLimit bounds the taking of one point. Snapshots that are no whole point after remainsTime never
+	// become one.
+	takeLimit   = time.Minute
+	remainsTime = 5 * takeLimit
+
+	// A point of several volumes fails if it meets another one, such as a mirror's. That takes milliseconds.
+	takeTries  = 3
+	takeRepeat = 300 * time.Millisecond
 )
 
 func randomName() string { return fmt.Sprintf("%08x", rand.Uint32()) }
 
-// point is one entry of the log that took a snapshot of all of a guest's disks.
+// point is the snapshots of all of a guest's protected disks at one moment.
 type point struct {
 	control.Point
-	tag   string
-	disks []replica.Snapshot
+	guest, tag string
+	parts      int          // the number of volumes that it was taken in
+	home       store.Volume // has its record
+	disks      []store.Snapshot
+}
+
+// parsePoint returns a point without its snapshots.
+func parsePoint(id string) (p point, ok bool) {
+	m := pointName.FindStringSubmatch(id)
+	if m == nil {
+		return p, false
+	}
+	parts, _ := strconv.Atoi(m[3])
+	return point{Point: control.Point{ID: id, Undo: m[4] == replica.UndoSuffix, Manual: m[4] == replica.ManualSuffix},
+		guest: m[1], tag: m[2], parts: max(parts, 1)}, true
+}
+
+func (p *point) add(s store.Snapshot) {
+	p.disks, p.Disks, p.DataBytes, p.WrittenBytes = append(p.disks, s), p.Disks+1, p.DataBytes+s.UsedBytes, p.WrittenBytes+s.WrittenBytes
+	if !slices.Contains(p.Volumes, s.In.Name) {
+		p.Volumes = append(p.Volumes, s.In.Name)
+	}
+}
+
+// lifetime returns how long a point is kept, or 0 if its schedule decides.
+func (p point) lifetime() time.Duration {
+	switch {
+	case p.Undo:
+		return undoTime
+	case p.Manual:
+		return manualTime
+	}
+	return 0
+}
+
+// disk returns the point's snapshot of a file, or nil.
+func (p point) disk(file fileKey) *store.Snapshot {
+	if at := slices.IndexFunc(p.disks, func(s store.Snapshot) bool { return keyOf(s) == file }); at >= 0 {
+		return &p.disks[at]
+	}
+	return nil
 }
 
 func (p point) hasDiskOf(g Guest) bool {
-	return slices.ContainsFunc(g.attached(), func(d Disk) bool {
-		return slices.ContainsFunc(p.disks, func(s replica.Snapshot) bool { return s.File == d.File })
-	})
+	return slices.ContainsFunc(g.protected(), func(d Disk) bool { return p.disk(d.key()) != nil })
 }
 
-// history holds a volume's automatic snapshots, each list the oldest first.
-type history struct {
-	points map[string][]point // by guest
-	trash  []replica.Snapshot
-	order  map[string]int // by name: grows with the position in the volume's log
-}
+// isIn reports whether the point has a disk in the volume with that name. "" stands for any volume.
+func (p point) isIn(name string) bool { return name == "" || slices.Contains(p.Volumes, name) }
 
-func (v guestVolume) history(ctx context.Context) (history, error) {
-	h := history{points: map[string][]point{}, order: map[string]int{}}
-	all, err := v.node.Snapshots(ctx, v.Name, "", false)
-	for i, s := range all {
-		if h.order[s.Name] = i; strings.HasPrefix(s.Name, volume.TrashPrefix) {
-			h.trash = append(h.trash, s)
+// takePoint takes a point whose home is this volume, which has a disk of it. kind is "" or a suffix of its ID.
+func (v guestVolume) takePoint(ctx context.Context, g Guest, tag, kind string) (p point, err error) {
+	ctx, cancel := context.WithTimeout(ctx, takeLimit)
+	defer cancel()
+	g.Disks = g.protected()
+	for try := 1; ; try++ {
+		if p, err = v.tryPoint(ctx, g, tag, kind); !errors.Is(err, replica.ErrNoCommonMoment) || try == takeTries {
+			return p, err
 		}
-		m := pointName.FindStringSubmatch(s.Name)
-		if m == nil {
-			continue
+		select {
+		case <-time.After(takeRepeat):
+		case <-ctx.Done():
+			return p, err
 		}
-		points := h.points[m[1]]
-		if len(points) == 0 || points[len(points)-1].ID != s.Name {
-			points = append(points, point{Point: control.Point{ID: s.Name, Time: s.Created, Undo: m[3] != ""}, tag: m[2]})
-		}
-		p := &points[len(points)-1]
-		p.disks, p.Disks, p.DataBytes, p.WrittenBytes = append(p.disks, s), p.Disks+1, p.DataBytes+s.UsedBytes, p.WrittenBytes+s.WrittenBytes
-		h.points[m[1]] = points
 	}
-	return h, err
 }
 
-// trashed returns a file's snapshot in the trash, or nil.
-func (h history) trashed(file volume.FileID) *replica.Snapshot {
-	if at := slices.IndexFunc(h.trash, func(s replica.Snapshot) bool { return s.File == file }); at >= 0 {
-		return &h.trash[at]
+// tryPoint ends with the step that makes the point exist. In one volume that is its one entry. In several
+// it is the record, because only then are the snapshots known to show one moment.
+func (v guestVolume) tryPoint(ctx context.Context, g Guest, tag, kind string) (p point, err error) {
+	parts := g.Parts(func(d Disk) string { return string(d.Path) })
+	id := replica.PointPrefix + g.ID + "-" + v.node.WallClock().UTC().Format("20060102T150405Z") + "-" + randomName() + tag
+	if len(parts) > 1 {
+		id += fmt.Sprintf("-%dv", len(parts))
 	}
-	return nil
-}
-
-// takePoint writes the record first. The point exists once the snapshots do.
-func (v guestVolume) takePoint(ctx context.Context, g Guest, tag string, undo bool) (id string, err error) {
-	id = replica.PointPrefix + g.ID + "-" + v.node.WallClock().UTC().Format("20060102T150405Z") + "-" + randomName() + tag
-	if undo {
-		id += replica.UndoSuffix
-	}
-	g.Disks = g.attached()
-	op := volume.Op{Kind: volume.Snapshot, Name: id}
+	p, _ = parsePoint(id + kind)
+	p.home, p.Time = v.Volume, v.node.WallClock().UTC()
 	for _, d := range g.Disks {
-		op.Files = append(op.Files, d.Ref())
+		p.add(store.Snapshot{In: v.volumeOf(d), NamedSnapshot: volume.NamedSnapshot{SnapshotRef: volume.SnapshotRef{File: d.File, Gen: d.Gen, Name: p.ID}}})
 	}
-	if err := v.writeRecord(ctx, id, g); err != nil {
-		return "", err
+	steps := []func() error{
+		func() error { return v.writeRecord(ctx, recordOf(p.ID), g) },
+		func() error { return v.node.SnapshotAcross(ctx, p.ID, parts) },
 	}
-	if res, err := v.Do(ctx, op); err != nil {
-		if res.Err != volume.OK { // otherwise the snapshots may exist
-			_ = v.removeRecord(ctx, id) // or pruneRecords does
+	if len(parts) > 1 {
+		slices.Reverse(steps)
+	}
+	for _, step := range steps {
+		if err := step(); err != nil {
+			return p, err // a later round removes what is left
 		}
-		return "", err
 	}
-	return id, nil
+	return p, nil
 }
 
-// deleteSnapshots deletes snapshots of one name.
-func (v guestVolume) deleteSnapshots(ctx context.Context, list ...replica.Snapshot) error {
-	var files []volume.FileRef
-	for _, s := range list {
-		files = append(files, volume.FileRef{File: s.File, Gen: s.Gen})
-	}
-	return v.DeleteSnapshots(ctx, list[0].Name, files)
-}
-
-func (v guestVolume) deletePoints(ctx context.Context, points []point) error {
-	for _, p := range points {
-		if err := v.deleteSnapshots(ctx, p.disks...); err != nil {
-			return err
+// checkCapacity refuses a point that a volume would delete again, or that would take the last layers.
+func (s *Service) checkCapacity(ctx context.Context, g Guest) error {
+	for _, part := range g.Parts(func(d Disk) string { return string(d.Path) }) {
+		v, _ := s.client.ByID(part.Volume)
+		if refuses, err := refusesPoints(ctx, v); err != nil || refuses {
+			return cmp.Or(err, fmt.Errorf("volume %s has less than %d %% free space", v.Name, replica.LowSpacePercent))
 		}
-		if err := v.removeRecord(ctx, p.ID); err != nil {
-			return err
+		for _, f := range part.Files {
+			if s.node.Depth(v.ID, f.File) >= maxDepth {
+				return fmt.Errorf("%s has too many snapshots, or deleted ones that are still being merged", f.Path)
+			}
 		}
 	}
 	return nil
 }
 
-// expiredPoints returns a holder's points that are no longer kept. ended means that it will get no more,
-// and needs none. age is replica.Node.SnapshotAge, and steady is replica.Node.ClockIsSteady.
-func (g holder) expiredPoints(ended, steady bool, age func(name string) time.Duration) (expired []point) {
-	for _, p := range g.points {
-		if p.Undo && age(p.ID) > undoTime {
-			expired = append(expired, p)
+// refusesPoints is replica.Node.RefusesPoints on any node.
+func refusesPoints(ctx context.Context, v store.Volume) (bool, error) {
+	if v.Leads() || v.Node.Settings(v.ID)[cluster.WhenFullSetting] == replica.KeepPoints {
+		return v.Node.RefusesPoints(v.ID), nil
+	}
+	var space volume.Space
+	err := v.Briefly(ctx, func(ctx context.Context) (err error) {
+		space, err = v.Space(ctx)
+		return err
+	})
+	return space.FreeBytes < space.TotalBytes/100*replica.LowSpacePercent, err
+}
+
+// deletePoints deletes points. Each ends with its first snapshot that is deleted.
+func deletePoints(ctx context.Context, points []point) error {
+	for _, p := range points {
+		if err := store.DeleteSnapshots(ctx, p.disks...); err != nil {
+			return err
+		}
+		if err := p.home.Remove(ctx, recordOf(p.ID)); err != nil {
+			return err
 		}
 	}
-	points := g.scheduled()
-	if g.schedule == nil || len(points) == 0 {
-		return expired
-	}
-	if ended && g.orphaned() && age(points[len(points)-1].ID) > g.schedule.afterRemoval() {
-		return append(expired, points...)
-	}
-	var times []time.Time
-	for _, p := range points {
-		times = append(times, p.Time)
-	}
-	for _, i := range g.schedule.expired(times, steady) {
-		expired = append(expired, points[i])
-	}
-	return expired
+	return nil
 }
 
 // DeletePoints implements control.Protector.
@@ -154,27 +188,25 @@ func (s *Service) DeletePoints(ctx context.Context, name, guest, id string) (don
 	if err := CheckGuest(guest, false); err != nil {
 		return done, err
 	}
-	volumes, err := s.openAll(ctx, name)
+	h, err := s.historyOf(ctx, name)
 	if err != nil {
 		return done, err
 	}
-	for _, v := range volumes {
-		h, err := v.history(ctx)
-		points := slices.DeleteFunc(h.points[guest], func(p point) bool { return id != "" && p.ID != id })
-		if err == nil {
-			err = v.deletePoints(ctx, points)
-		}
-		if err != nil {
-			return done, err
-		}
-		if done.Points += len(points); len(points) > 0 {
-			s.log.Info("restore points were deleted", "event", "snapshot-deleted", "volume", v.Name, "guest", guest, "snapshot", cmp.Or(id, "all points"))
-		}
-	}
-	if done.Points == 0 {
+	points := slices.DeleteFunc(h.points[guest], func(p point) bool { return id != "" && p.ID != id || !p.isIn(name) })
+	if len(points) == 0 {
 		return done, fmt.Errorf("guest %s has %w: see trinas points %[1]s", guest, errNoPoint)
 	}
-	return done, nil
+	if err := deletePoints(ctx, points); err != nil {
+		return done, err
+	}
+	var homes []string
+	for _, p := range points {
+		homes = append(homes, p.home.Name)
+	}
+	for _, home := range slices.Compact(homes) {
+		s.log.Info("restore points were deleted", "event", "snapshot-deleted", "volume", home, "guest", guest, "snapshot", cmp.Or(id, "all points"))
+	}
+	return control.Deleted{Points: len(points)}, nil
 }
 
 var errNoPoint = errors.New("no such restore point")

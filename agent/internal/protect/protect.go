@@ -1,7 +1,7 @@
 // Package protect takes guests' restore points on a schedule, saves their configurations for the
 // trash, and restores guests from both. DESIGN.md explains how.
 //
-// It must never change a disk that is active, never replace data without keeping an undo point, and
+// It must never change a disk that is in use, never replace data without keeping an undo point, and
 // never write to Proxmox's cluster file system.
 //
 // Floor 7.
@@ -25,6 +25,7 @@ import (
 // Service implements control.Protector on any data node. Run does the scheduled work.
 type Service struct {
 	node    *replica.Node
+	users   Users
 	proxmox pve.Dir
 	log     *slog.Logger
 	client  *store.Client
@@ -36,8 +37,8 @@ type Service struct {
 }
 
 // New returns the service of a node.
-func New(node *replica.Node, proxmox pve.Dir, log *slog.Logger) *Service {
-	return &Service{node: node, proxmox: proxmox, log: log, client: store.NewClient(node, "protect"), led: map[volume.ID]control.VolumeProtection{}}
+func New(node *replica.Node, users Users, proxmox pve.Dir, log *slog.Logger) *Service {
+	return &Service{node: node, users: users, proxmox: proxmox, log: log, client: store.NewClient(node, "protect"), led: map[volume.ID]control.VolumeProtection{}}
 }
 
 // guestVolume is one volume, as a Service accesses it.

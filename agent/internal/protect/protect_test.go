@@ -17,7 +17,6 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/store"
-	"trinas/replica"
 	"trinas/replica/volume"
 	"trinas/test/seeds"
 )
@@ -192,12 +191,13 @@ func TestRestore_BackingChain(t *testing.T) {
 	})
 }
 
-// Goal: the points of a destroyed guest outlive its disks, and then expire, as do undo points.
+// Goal: the points of a destroyed guest outlive its disks, and then expire.
 func TestPoints_Expire(t *testing.T) {
 	t.Parallel()
 	var g holder
 	for i := range 3 {
-		g.points = append(g.points, point{Point: control.Point{ID: strconv.Itoa(i), Undo: i == 1}, disks: []replica.Snapshot{{Removed: true}}})
+		removed := store.Snapshot{NamedSnapshot: volume.NamedSnapshot{Removed: true}}
+		g.points = append(g.points, point{Point: control.Point{ID: strconv.Itoa(i), Undo: i == 1}, disks: []store.Snapshot{removed}})
 	}
 	s, _ := parseSchedule("last=2,daily=7", 0)
 	for _, c := range []struct {
@@ -205,9 +205,9 @@ func TestPoints_Expire(t *testing.T) {
 		schedule *schedule
 		ended    bool
 		want     int
-	}{{2 * day, s, true, 0}, {4 * day, s, true, 1}, {8 * day, s, true, 3}, {8 * day, s, false, 1}, {800 * day, nil, true, 1}} {
+	}{{4 * day, s, true, 0}, {8 * day, s, true, 2}, {8 * day, s, false, 0}, {800 * day, nil, true, 0}} {
 		g.schedule = c.schedule
-		if got := g.expiredPoints(c.ended, true, func(string) time.Duration { return c.after }); len(got) != c.want {
+		if got := g.expiredPoints(c.ended, true, func(point) time.Duration { return c.after }); len(got) != c.want {
 			t.Errorf("%+v: %d points expire", c, len(got))
 		}
 	}
@@ -261,17 +261,7 @@ func runFaults(t *testing.T, seed uint64) {
 		// Shortly after the start of a minute the primary is at work.
 		time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute)) + time.Duration(rng.IntN(5100))*time.Millisecond)
 		id, away := s.Primary(s.vol), time.Duration(rng.IntN(20))*time.Second
-		if rng.IntN(2) == 0 {
-			s.Net.Isolate(id)
-			time.Sleep(away)
-			s.Net.Rejoin(id)
-			continue
-		}
-		s.Crash(id)
-		s.stops[id-1]()
-		time.Sleep(away)
-		s.Start(id)
-		s.startService(id)
+		s.interrupt(id, rng.IntN(2) != 0, away)
 	}
 	stop()
 	writing.Wait()

@@ -3,175 +3,161 @@ package protect
 import (
 	"context"
 	"errors"
-	"fmt"
-	"reflect"
+	"path"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"trinas/agent/internal/store"
+	"trinas/agent/pve"
+	"trinas/replica"
 	"trinas/replica/volume"
 )
 
-// recordDir is a directory in the volume's root that only root can enter. A record in it is a guest
-// as JSON. Records are written once, and never changed.
+// Records are in two directories of a volume's root that only root can enter. They are written once, and
+// never changed.
 //
-//	POINT                  the guest of the point with that ID
-//	config-GUEST-RANDOM    the guest since a change of its configuration or disks, for the trash
-//	removed-POINT          no guest: the time at which the guest of that point, its last, was destroyed
-//	restore-RANDOM no record: a clone that is about to replace a disk
+//	POINT                the guest of the point with that ID, in the point's home
+//	config-GUEST-RANDOM  the guest since a change of its configuration or disks, for the trash
+//	removed-POINT        no guest: the time at which the guest of that point, its last, was destroyed
+//	restore-RANDOM       no record: a clone that is about to replace a disk
+//	kept-FILE-POINT      no record: a disk with snapshots that a restore has replaced, for its undo point
+//
+// Releases up to 0.5.0 remove what they do not know from recordDir. So pointsDir has the files of the points
+// that they cannot list, and the kept disks.
 const (
-	recordDir     = ".trinas-guests"
+	recordDir = ".trinas-guests"
+	pointsDir = ".trinas-points"
+
 	configPrefix  = "config-"
 	removedPrefix = "removed-"
 	clonePrefix   = "restore-"
+	keptPrefix    = "kept-"
 )
 
-const (
-	// abandonedAfter is the age from which a file that nothing refers to is removed. Until then, the
-	// node that created it may still be at work.
-	abandonedAfter = time.Hour
-	// removalWait is how long Proxmox waits for a configuration to be saved before it removes a disk.
-	removalWait = 3 * time.Second
-)
+// abandonedAfter is the age from which a file that nothing refers to is removed. Until then, the node that
+// created it may still be at work.
+const abandonedAfter = time.Hour
 
-func (v guestVolume) writeRecord(ctx context.Context, name string, g Guest) error {
-	err := v.Write(ctx, recordDir+"/"+name, g)
+// recordOf returns the path of a point's record.
+func recordOf(id string) string {
+	if p, _ := parsePoint(id); p.parts > 1 || p.Manual {
+		return pointsDir + "/" + id
+	}
+	return recordDir + "/" + id
+}
+
+func removalOf(id string) string { return path.Dir(recordOf(id)) + "/" + removedPrefix + id }
+
+// record is a Guest as one volume stores it. Releases up to 0.5.0 know only the first three fields, and take
+// all of Disks for files of that volume.
+type record struct {
+	ID        string           `json:"guest"`
+	Config    *pve.GuestConfig `json:"config,omitempty"`
+	Disks     []Disk           `json:"disks"`
+	Elsewhere []Disk           `json:"elsewhere,omitempty"` // the disks in other volumes
+	Snapshots []byte           `json:"snapshots,omitempty"`
+}
+
+func (g Guest) recordIn(id volume.ID) record {
+	r := record{ID: g.ID, Config: g.Config, Snapshots: g.snapshots}
+	for _, d := range g.Disks {
+		if d.Volume == id {
+			d.Volume = 0
+			r.Disks = append(r.Disks, d)
+		} else {
+			r.Elsewhere = append(r.Elsewhere, d)
+		}
+	}
+	return r
+}
+
+func (v guestVolume) writeRecord(ctx context.Context, file string, g Guest) error {
+	r := g.recordIn(v.ID)
+	err := v.Write(ctx, file, r)
+	if r.Snapshots = nil; errors.Is(err, store.ErrTooLarge) {
+		err = v.Write(ctx, file, r)
+	}
 	if errors.Is(err, store.ErrTooLarge) {
 		return errors.New("its configuration is too large: shorten its description or its firewall rules")
 	}
 	return err
 }
 
-func (v guestVolume) readRecord(ctx context.Context, file volume.Attr) (g Guest, err error) {
-	if err = v.ReadFile(ctx, file, &g); err == nil && !guestNumber.MatchString(g.ID) {
+func (v guestVolume) readRecord(ctx context.Context, file volume.Attr) (Guest, error) {
+	var r record
+	err := v.ReadFile(ctx, file, &r)
+	if err == nil && !guestNumber.MatchString(r.ID) {
 		err = store.ErrNoRecord
 	}
-	return g, err
+	for i := range r.Disks {
+		r.Disks[i].Volume = v.ID
+	}
+	return Guest{ID: r.ID, Config: r.Config, Disks: slices.Concat(r.Disks, r.Elsewhere), snapshots: r.Snapshots}, err
 }
 
-func (v guestVolume) removeRecord(ctx context.Context, name string) error {
-	return v.Remove(ctx, recordDir+"/"+name)
-}
-
-// savedConfig is a record whose name begins with configPrefix.
-type savedConfig struct {
-	name  string
-	guest Guest
-}
-
-// savedConfigs reads the saved configurations of one guest or of all, the oldest first.
-func (v guestVolume) savedConfigs(ctx context.Context, records []store.File, only string) (saved []savedConfig, err error) {
-	prefix := configPrefix
-	if only != "" {
-		prefix += only + "-"
-	}
-	for _, e := range records {
-		if !strings.HasPrefix(e.Name, prefix) {
-			continue
-		}
-		if g, err := v.readRecord(ctx, e.Attr); err == nil {
-			saved = append(saved, savedConfig{e.Name, g})
-		} else if !errors.Is(err, store.ErrNoRecord) {
-			return nil, err
-		}
-	}
-	return saved, nil
-}
-
-// saveConfigs writes a record for each guest that differs from its newest one, and returns all saved
-// configurations. It skips a guest that lacks a disk, so that the record of a guest that is being
-// destroyed keeps all of them.
-func (v guestVolume) saveConfigs(ctx context.Context, guests map[string]Guest, saved []savedConfig) ([]savedConfig, error) {
-	newest := map[string]Guest{}
-	for _, s := range saved {
-		newest[s.guest.ID] = s.guest
-	}
-	for id, g := range guests {
-		was := newest[id]
-		if g.Config == nil || g.incomplete || g.Changing() || reflect.DeepEqual(g.Config, was.Config) && slices.Equal(g.Disks, was.Disks) {
-			continue
-		}
-		name := configPrefix + id + "-" + randomName()
-		if err := v.writeRecord(ctx, name, g); err != nil {
-			return saved, fmt.Errorf("save the configuration of guest %s: %w", id, err)
-		}
-		saved = append(saved, savedConfig{name, g})
-	}
-	return saved, nil
-}
-
-// BeforeRemoval implements control.Protector. It catches a change that the primary has not seen yet.
-func (s *Service) BeforeRemoval(ctx context.Context, name, file string) {
-	ctx, cancel := context.WithTimeout(ctx, removalWait)
-	defer cancel()
-	id := GuestOf(file)
-	v, err := s.open(ctx, name)
-	if err != nil || id == "" || s.node.TrashTime(v.ID) == 0 {
-		return
-	}
-	if err := v.saveConfigOf(ctx, id); err != nil {
-		s.log.Debug("cannot save a configuration before a disk is removed", "volume", name, "guest", id, "err", err)
-	}
-}
-
-func (v guestVolume) saveConfigOf(ctx context.Context, id string) error {
-	inv, err := v.readInventory(id)
-	if err != nil || inv.config(id) == nil {
-		return err
-	}
-	guests, err := v.guests(ctx, inv)
+func (v guestVolume) readRecordAt(ctx context.Context, file string) (Guest, error) {
+	attr, err := v.Find(ctx, file)
 	if err != nil {
-		return err
+		return Guest{}, err
 	}
-	records, err := v.List(ctx, recordDir)
-	if err != nil {
-		return err
-	}
-	saved, err := v.savedConfigs(ctx, records, id)
-	if err == nil {
-		_, err = v.saveConfigs(ctx, guests, saved)
-	}
-	return err
+	return v.readRecord(ctx, attr)
 }
 
-// pruneRecords removes the files that nothing needs. A saved configuration is needed while it is the
-// newest one that names a disk which exists or is in the trash.
+// pruneRecords removes the files that nothing needs. records is the list of recordDir that saved is from.
 func (v guestVolume) pruneRecords(ctx context.Context, records []store.File, saved []savedConfig, h history) error {
-	needed, claimed := map[string]bool{}, map[volume.FileID]bool{}
-	for _, points := range h.points {
-		for _, p := range points {
-			needed[p.ID], needed[removedPrefix+p.ID] = true, true
-		}
+	needed := v.neededConfigs(ctx, saved, h)
+	isAbandoned := func(f store.File) bool {
+		_, point, _ := strings.Cut(f.Name, replica.PointPrefix)
+		age := time.Since(time.Unix(0, f.Ctime)).Abs() // a kept disk has an old mtime
+		return !needed[f.Name] && !h.has(v.ID, replica.PointPrefix+point) && age > abandonedAfter && v.node.ClockIsSteady()
 	}
-	kept := map[volume.FileID]bool{}
-	for _, s := range h.trash {
-		kept[s.File] = true
-	}
-	for _, s := range slices.Backward(saved) {
-		for _, d := range s.guest.Disks {
-			if claimed[d.File] {
-				continue
-			}
-			claimed[d.File] = true
-			// The trash was listed earlier, so a disk that is gone may have entered it since.
-			_, err := v.Do(ctx, volume.Op{Kind: volume.GetAttr, File: d.File, Gen: d.Gen})
-			needed[s.name] = needed[s.name] || kept[d.File] || !errors.Is(err, syscall.ESTALE) || v.inTrash(ctx, d)
-		}
-	}
-	for _, e := range records {
-		if !needed[e.Name] && e.Age() > abandonedAfter && v.node.ClockIsSteady() {
-			if err := v.removeRecord(ctx, e.Name); err != nil {
+	for _, f := range records {
+		if isAbandoned(f) {
+			if err := v.Remove(ctx, recordDir+"/"+f.Name); err != nil {
 				return err
 			}
 		}
 	}
-	return nil
+	others, err := v.List(ctx, pointsDir)
+	for _, f := range others {
+		if err != nil || !isAbandoned(f) {
+			continue
+		}
+		if strings.HasPrefix(f.Name, keptPrefix) {
+			err = v.node.DeleteSnapshots(ctx, v.Name, pointsDir+"/"+f.Name)
+		}
+		if err == nil {
+			err = v.Remove(ctx, pointsDir+"/"+f.Name)
+		}
+	}
+	return err
+}
+
+// neededConfigs returns the names of the saved configurations that are the newest to name a disk of the volume
+// which exists or is in the trash.
+func (v guestVolume) neededConfigs(ctx context.Context, saved []savedConfig, h history) map[string]bool {
+	needed, claimed, trashed := map[string]bool{}, map[fileKey]bool{}, map[fileKey]bool{}
+	for _, s := range h.trash {
+		trashed[keyOf(s)] = true
+	}
+	for _, s := range slices.Backward(saved) {
+		for _, d := range s.guest.Disks {
+			if d.Volume != v.ID || claimed[d.key()] {
+				continue
+			}
+			claimed[d.key()] = true
+			// The trash was listed earlier, so a disk that is gone may have entered it since.
+			_, err := v.Do(ctx, volume.Op{Kind: volume.GetAttr, File: d.File, Gen: d.Gen})
+			needed[s.name] = needed[s.name] || trashed[d.key()] || !errors.Is(err, syscall.ESTALE) || v.inTrash(ctx, d)
+		}
+	}
+	return needed
 }
 
 // inTrash also returns true if that cannot be found out.
 func (v guestVolume) inTrash(ctx context.Context, d Disk) bool {
-	h, err := v.history(ctx)
-	return err != nil || h.trashed(d.File) != nil
+	trash, err := v.Snapshots(ctx, volume.TrashPrefix)
+	return err != nil || slices.ContainsFunc(trash, func(s store.Snapshot) bool { return s.File == d.File })
 }

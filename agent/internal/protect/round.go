@@ -3,7 +3,6 @@ package protect
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -54,6 +53,11 @@ func (v guestVolume) runRound(ctx context.Context, p *progress) bool {
 
 // run describes the volume after the round, if it got as far as taking the points.
 func (r *round) run(ctx context.Context) (*control.VolumeProtection, error) {
+	if r.node.Settings(r.ID) == nil { // it has no trash and no schedule, but may have points
+		if points, err := r.Snapshots(ctx, replica.PointPrefix); err != nil || len(points) == 0 {
+			return nil, err
+		}
+	}
 	if err := r.findGuests(ctx); err != nil {
 		return nil, err
 	}
@@ -72,6 +76,9 @@ func (r *round) run(ctx context.Context) (*control.VolumeProtection, error) {
 		err = r.prune(ctx, &holders[i])
 	}
 	if err == nil {
+		err = r.deleteRemains(ctx, h)
+	}
+	if err == nil {
 		err = r.updateRecords(ctx, h)
 	}
 	for _, g := range holders {
@@ -79,7 +86,7 @@ func (r *round) run(ctx context.Context) (*control.VolumeProtection, error) {
 			err = r.remember(ctx, g)
 		}
 	}
-	return new(r.describe(r.inv, holders, r.failures, false)), err
+	return new(r.describe(r.inv, holders, r.failures, listing{})), err
 }
 
 func (r *round) findGuests(ctx context.Context) (err error) {
@@ -90,7 +97,7 @@ func (r *round) findGuests(ctx context.Context) (err error) {
 }
 
 func (r *round) findHolders(ctx context.Context) (h history, holders []holder, err error) {
-	if h, err = r.history(ctx); err == nil {
+	if h, err = r.history(ctx, r.guestVolume); err == nil {
 		holders, err = r.holders(ctx, r.inv, r.guests, h)
 	}
 	return h, holders, err
@@ -101,23 +108,26 @@ func (r *round) isDestroyed(g holder) bool {
 	return g.former && (g.Config == nil || len(r.inv.configs) > 0 || r.proxmox.Present())
 }
 
-// prune deletes a holder's expired points. A guest that has moved keeps its last ones until it gets new
-// ones elsewhere.
+// prune deletes a holder's expired points.
 func (r *round) prune(ctx context.Context, g *holder) error {
-	ended := r.isDestroyed(*g) || g.moved() && r.hasPointsElsewhere(r.inv, g.Guest)
-	expired := g.expiredPoints(ended, r.node.ClockIsSteady(), func(name string) time.Duration {
-		age, _ := r.node.SnapshotAge(r.ID, name)
+	age := func(p point) time.Duration {
+		age, _ := r.node.SnapshotAge(r.ID, p.ID)
 		return age
-	})
-	expired, err := store.WithoutHeld(ctx, r.Volume, expired, func(p point) string { return p.ID })
+	}
+	expired := slices.DeleteFunc(slices.Clone(g.points), func(p point) bool { return p.lifetime() == 0 || p.home.ID != r.ID || age(p) <= p.lifetime() })
+	ended := r.isDestroyed(*g)
+	if !g.isAway(r.ID) {
+		expired = append(expired, g.expiredPoints(ended, r.node.ClockIsSteady(), age)...)
+	}
+	expired, err := store.WithoutHeld(ctx, expired, func(p point) []store.Snapshot { return p.disks })
 	if err != nil {
 		return err
 	}
-	if err := r.deletePoints(ctx, expired); err != nil {
+	if err := deletePoints(ctx, expired); err != nil {
 		return err
 	}
 	if ended && len(expired) > 0 && len(expired) == len(g.points) {
-		r.log.Info("the restore points of a guest have expired", "event", "points-expired", "volume", r.Name, "guest", g.ID, "name", g.Identity().Name)
+		r.log.Info("the restore points of a guest have expired", "event", "points-expired", "volume", r.Name, "guest", g.ID, "name", g.name())
 	}
 	g.points = slices.DeleteFunc(slices.Clone(g.points), func(p point) bool {
 		return slices.ContainsFunc(expired, func(e point) bool { return e.ID == p.ID })
@@ -125,15 +135,54 @@ func (r *round) prune(ctx context.Context, g *holder) error {
 	return nil
 }
 
+// expiredPoints returns the scheduled points that are no longer kept. ended means that the guest was destroyed.
+// age is replica.Node.SnapshotAge, and steady is replica.Node.ClockIsSteady.
+func (g holder) expiredPoints(ended, steady bool, age func(point) time.Duration) (expired []point) {
+	points := g.scheduled()
+	if g.schedule == nil || len(points) == 0 {
+		return nil
+	}
+	if ended && g.orphaned() && age(points[len(points)-1]) > g.schedule.afterRemoval() {
+		return points
+	}
+	var times []time.Time
+	for _, p := range points {
+		times = append(times, p.Time)
+	}
+	for _, i := range g.schedule.expired(times, steady) {
+		expired = append(expired, points[i])
+	}
+	return expired
+}
+
+// deleteRemains deletes the volume's snapshots of points that are not whole. A volume that does not answer may
+// have the rest of them, and a new one may still be completed.
+func (r *round) deleteRemains(ctx context.Context, h history) error {
+	for _, p := range h.remains {
+		own := slices.DeleteFunc(slices.Clone(p.disks), func(s store.Snapshot) bool { return s.In.ID != r.ID })
+		if len(own) == 0 || len(h.unknown) > 0 {
+			continue
+		}
+		if age, _ := r.node.SnapshotAge(r.ID, p.ID); age < remainsTime {
+			continue
+		}
+		if err := store.DeleteSnapshots(ctx, own...); err != nil {
+			return err
+		}
+		r.log.Info("the rest of an incomplete restore point was deleted", "event", "snapshot-deleted", "volume", r.Name, "guest", p.guest, "snapshot", p.ID)
+	}
+	return nil
+}
+
 // remember stores what cannot be found out later: whose exception it is, and when a guest was destroyed.
 func (r *round) remember(ctx context.Context, g holder) error {
 	switch {
-	case !g.former && g.excepted && !g.moved():
+	case !g.former && g.excepted && !g.moved:
 		return r.bindException(ctx, g.Guest)
 	case !r.isDestroyed(g) || len(g.points) == 0:
 		return nil
 	}
-	file := recordDir + "/" + removedPrefix + g.newest().ID
+	file := removalOf(g.newest().ID)
 	if attr, err := r.Find(ctx, file); err != nil || attr.SizeBytes > 0 {
 		return err
 	}
@@ -147,7 +196,7 @@ func (r *round) takeDuePoints(ctx context.Context, holders []holder) error {
 	for _, g := range holders {
 		id, s, points := g.ID, g.schedule, g.scheduled()
 		switch {
-		case s == nil || g.former || g.moved():
+		case s == nil || g.former || g.moved || g.isAway(r.ID):
 			continue
 		case len(points) > 0 && s.slot(points[len(points)-1].Time) == s.slot(r.node.WallClock()):
 			continue
@@ -157,6 +206,7 @@ func (r *round) takeDuePoints(ctx context.Context, holders []holder) error {
 			}
 			continue
 		case g.Unprotected != "":
+			r.repeat = r.repeat || g.incomplete && len(g.lacking) == 0 // another volume does not answer
 			continue
 		}
 		p, err := r.takeScheduled(ctx, g)
@@ -180,8 +230,8 @@ func (r *round) takeDuePoints(ctx context.Context, holders []holder) error {
 	for id, p := range taken {
 		// A guest that was destroyed meanwhile keeps its point: each snapshot was of a file that existed.
 		now, exists := r.guests[id]
-		if exists && !now.incomplete && (now.Changing() || now.Unprotected != "" || !slices.Equal(now.attached(), before[id].attached())) {
-			if err := r.deletePoints(ctx, []point{p}); err != nil {
+		if exists && !now.incomplete && (now.Changing() || now.Unprotected != "" || !slices.Equal(now.protected(), before[id].protected())) {
+			if err := deletePoints(ctx, []point{p}); err != nil {
 				return err
 			}
 			r.repeat = true
@@ -191,19 +241,10 @@ func (r *round) takeDuePoints(ctx context.Context, holders []holder) error {
 }
 
 func (r *round) takeScheduled(ctx context.Context, g holder) (p point, err error) {
-	if r.node.RefusesPoints(r.ID) {
-		return p, errors.New("the volume has less than 15 % free space")
+	if err := r.checkCapacity(ctx, g.Guest); err != nil {
+		return p, err
 	}
-	for _, d := range g.attached() {
-		if r.node.Depth(r.ID, d.File) >= maxDepth {
-			return p, fmt.Errorf("%s has too many snapshots, or deleted ones that are still being merged", d.Path)
-		}
-	}
-	p.ID, err = r.takePoint(ctx, g.Guest, g.tag, false)
-	for _, d := range g.attached() {
-		p.disks = append(p.disks, replica.Snapshot{Name: p.ID, File: d.File, Gen: d.Gen})
-	}
-	return p, err
+	return r.takePoint(ctx, g.Guest, g.tag, "")
 }
 
 func (r *round) updateRecords(ctx context.Context, h history) error {

@@ -3,7 +3,6 @@ package protect
 import (
 	"context"
 	"maps"
-	"reflect"
 	"strings"
 	"time"
 
@@ -26,7 +25,7 @@ const (
 // progress is what the last round of a volume has seen.
 type progress struct {
 	began, next time.Time // on the monotonic clock
-	settings    map[string]string
+	settings    map[volume.ID]map[string]string
 	inventory   inventory
 	wall        time.Time            // the node's wall clock at began
 	locked      map[string]time.Time // by guest: since when a lock has kept it from getting a point
@@ -57,7 +56,7 @@ func (s *Service) Run(ctx context.Context) {
 		rounds = map[volume.ID]progress{}
 		for _, v := range volumes {
 			p := last[v.ID]
-			if settings := s.node.Settings(v.ID); p.due(s.node.WallClock(), settings, inv) {
+			if settings := s.allSettings(); p.due(v.ID, s.node.WallClock(), settings, inv) {
 				p = progress{began: time.Now(), next: time.Now().Add(idleRoundEvery), settings: settings, inventory: inv,
 					wall: s.node.WallClock(), locked: p.locked}
 				if !v.runRound(ctx, &p) {
@@ -72,22 +71,31 @@ func (s *Service) Run(ctx context.Context) {
 	}
 }
 
-// ledVolumes returns the volumes that this node leads, and that may have points or trash.
+// ledVolumes returns the volumes that this node leads.
 func (s *Service) ledVolumes() (volumes []guestVolume) {
 	for _, v := range s.client.Volumes() {
-		if v.Leads() && s.node.Settings(v.ID) != nil {
+		if v.Leads() {
 			volumes = append(volumes, guestVolume{s, v})
 		}
 	}
 	return volumes
 }
 
-func (p progress) due(wall time.Time, settings map[string]string, inv inventory) bool {
-	for key, value := range settings {
+// allSettings returns the settings of all volumes, because a guest may follow the schedule of any of them.
+func (s *Service) allSettings() map[volume.ID]map[string]string {
+	all := map[volume.ID]map[string]string{}
+	for _, v := range s.client.Volumes() {
+		all[v.ID] = s.node.Settings(v.ID)
+	}
+	return all
+}
+
+func (p progress) due(id volume.ID, wall time.Time, settings map[volume.ID]map[string]string, inv inventory) bool {
+	for key, value := range settings[id] {
 		isSchedule := key == cluster.PointsSetting || strings.HasPrefix(key, cluster.PointsPrefix)
 		if s := decodeSchedule(value); isSchedule && s != nil && s.slot(wall) != s.slot(p.wall) {
 			return true
 		}
 	}
-	return !time.Now().Before(p.next) || !maps.Equal(settings, p.settings) || !reflect.DeepEqual(inv, p.inventory)
+	return !time.Now().Before(p.next) || !maps.EqualFunc(settings, p.settings, maps.Equal) || !inv.equals(p.inventory)
 }

@@ -28,17 +28,27 @@ type site struct {
 	*sim.Cluster
 	t       *testing.T
 	vol     volume.ID
+	name    string // of that volume
 	proxmox pve.Dir
+	first   *site // has the services, if this one stands for a further volume
 	xid     atomic.Uint32
 	ahead   atomic.Int64 // how far the nodes' wall clocks are ahead
 
 	mu       sync.Mutex
 	services [3]*Service
 	stops    [3]func()
+	users    []image.User // of every image
+}
+
+// Use implements Users.
+func (s *site) Use(context.Context, string, string) (image.Use, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return image.Use{Users: s.users}, nil
 }
 
 func newSite(t *testing.T, seed uint64, proxmox bool, adjust ...func(*replica.Options)) *site {
-	s := &site{t: t}
+	s := &site{t: t, name: "vms"}
 	s.Cluster = sim.New(t, seed, 3, func(o *replica.Options) {
 		o.WallClock = func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) }
 		for _, change := range adjust {
@@ -59,6 +69,16 @@ func newSite(t *testing.T, seed uint64, proxmox bool, adjust ...func(*replica.Op
 	return s
 }
 
+// addBulk adds the volume and storage bulk, with another primary. The result's helpers act on that volume.
+func (s *site) addBulk() *site {
+	bulk := &site{Cluster: s.Cluster, t: s.t, name: "bulk", vol: s.Volume("bulk"), proxmox: s.proxmox, first: s}
+	s.must(s.Node(1).SetTrash(s.t.Context(), "bulk", 3*day))
+	s.writeProxmox("storage.cfg", "trinas: fast\n\ttrinas-volume vms\n\ntrinas: bulk\n\nlvmthin: local-lvm\n")
+	time.Sleep(time.Second)
+	s.must(s.Node(1).Transfer(s.t.Context(), "bulk", fmt.Sprint("node", s.Primary(s.vol)%3+1)))
+	return bulk
+}
+
 func (s *site) must(err error) {
 	s.t.Helper()
 	if err != nil {
@@ -68,7 +88,7 @@ func (s *site) must(err error) {
 
 func (s *site) startService(id uint64) {
 	ctx, cancel := context.WithCancel(context.Background())
-	service := New(s.Node(id), s.proxmox, slog.New(slog.DiscardHandler))
+	service := New(s.Node(id), s, s.proxmox, slog.New(slog.DiscardHandler))
 	var running sync.WaitGroup
 	running.Go(func() { service.Run(ctx) })
 	s.mu.Lock()
@@ -76,7 +96,25 @@ func (s *site) startService(id uint64) {
 	s.services[id-1], s.stops[id-1] = service, func() { cancel(); running.Wait() }
 }
 
+// interrupt crashes a node, or else cuts it off, for a while.
+func (s *site) interrupt(id uint64, crash bool, away time.Duration) {
+	if !crash {
+		s.Net.Isolate(id)
+		time.Sleep(away)
+		s.Net.Rejoin(id)
+		return
+	}
+	s.Crash(id)
+	s.stops[id-1]()
+	time.Sleep(away)
+	s.Start(id)
+	s.startService(id)
+}
+
 func (s *site) service(id uint64) *Service {
+	if s.first != nil {
+		return s.first.service(id)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.services[id-1]
@@ -111,7 +149,7 @@ func block(text string) []byte { return append([]byte(text), make([]byte, 4096-l
 
 // write puts text at the start of a file, which it creates if necessary.
 func (s *site) write(file, text string) volume.Attr {
-	s.must(s.Node(1).MakeDirectories(s.t.Context(), "vms", []string{path.Dir(file)}))
+	s.must(s.Node(1).MakeDirectories(s.t.Context(), s.name, []string{path.Dir(file)}))
 	dir := s.find(path.Dir(file))
 	f := s.do(volume.Op{Kind: volume.Create, File: dir.File, Gen: dir.Gen, Name: path.Base(file)}).Obj.After
 	s.do(volume.Op{Kind: volume.Write, File: f.File, Gen: f.Gen, Data: block(text)})
@@ -132,22 +170,25 @@ func (s *site) expect(file, want string) {
 
 // free removes a disk as the storage plugin does.
 func (s *site) free(file string) {
-	s.service(2).BeforeRemoval(s.t.Context(), "vms", file)
-	s.must(s.Node(2).DeleteSnapshots(s.t.Context(), "vms", file))
+	s.service(2).BeforeRemoval(s.t.Context(), s.name, file)
+	s.must(s.Node(2).DeleteSnapshots(s.t.Context(), s.name, file))
 	dir := s.find(path.Dir(file))
 	s.do(volume.Op{Kind: volume.Remove, File: dir.File, Gen: dir.Gen, Name: path.Base(file)})
 }
 
 func (s *site) protect(req control.ProtectRequest) {
 	s.t.Helper()
-	s.must(s.service(2).Protect(s.t.Context(), "vms", req))
+	s.must(s.service(2).Protect(s.t.Context(), s.name, req))
 }
 
 func (s *site) guest(id string) (g control.GuestProtection) {
 	s.t.Helper()
 	p, err := s.service(3).Protection(s.t.Context(), "", id, true)
-	if s.must(err); len(p.Volumes[0].Guests) > 0 {
-		g = p.Volumes[0].Guests[0]
+	s.must(err)
+	for _, v := range p.Volumes {
+		if v.Volume == s.name && len(v.Guests) > 0 {
+			g = v.Guests[0]
+		}
 	}
 	return g
 }

@@ -5,15 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"trinas/agent/control"
 	"trinas/agent/internal/store"
-	"trinas/replica"
 )
 
-// This file finds what a restore starts from.
+// This file chooses what a restore, a mount, a test or an export starts from.
 
 // removedTogether is how far apart the removals of a guest's disks may be if no saved configuration
 // says which disks belong together.
@@ -21,148 +19,192 @@ const removedTogether = 5 * time.Minute
 
 // source is a point, or the removal of a disk.
 type source struct {
-	guestVolume
-	history history
-	id      string
-	time    time.Time
-	point   *point           // nil for the trash
-	removed replica.Snapshot // for the trash
+	guestVolume // the point's home, or the volume of that disk
+	history     history
+	id          string
+	time        time.Time
+	point       *point         // nil for the trash
+	removed     store.Snapshot // for the trash
 }
 
-// findSource returns the newest source that a request allows, from all volumes that it allows.
+// removal is what the removal of a disk has meant for its guest. A greater one is the better source.
+type removal int
+
+const (
+	// ofStrayDisk: no configuration has named the disk. It may be the target of a failed move, or the
+	// half-written disk of an aborted restore from a backup.
+	ofStrayDisk removal = iota
+	// ofSpareDisk: the guest has continued without it. It was unused, or one of several that was moved.
+	ofSpareDisk
+	// ofGuest: the guest was destroyed or overwritten, or it lacks the disk now.
+	ofGuest
+)
+
+// chooser has what findSource needs to know of one guest.
+type chooser struct {
+	*Service
+	req     control.RestoreRequest
+	history history
+	present Guest // its Config is nil if it does not exist
+}
+
+// findSource returns the newest state of the guest that a request allows. The trash counts as such a state
+// only if the guest has lost something with it, unless the request asks for the trash.
 func (s *Service) findSource(ctx context.Context, req control.RestoreRequest) (found source, err error) {
-	volumes, err := s.openAll(ctx, req.Volume)
+	c := chooser{Service: s, req: req}
+	if c.history, err = s.historyOf(ctx, req.Volume); err != nil {
+		return found, err
+	}
+	points := c.history.points[req.Guest]
+	preferred, err := c.withoutStrays(ctx, points)
 	if err != nil {
 		return found, err
 	}
-	for _, v := range volumes {
-		h, err := v.history(ctx)
-		if err != nil {
+	var trash source
+	var kind removal
+	if found = c.newestPoint(preferred); req.From == "" && req.At.IsZero() || req.From != "" && found.id == "" {
+		if trash, kind, err = c.bestTrash(ctx); err != nil {
 			return found, err
 		}
-		for _, c := range v.candidates(h, req) {
-			if found.id == "" || c.isNewer(found) {
-				found = c
-			}
-		}
+	}
+	if found.id == "" && kind != ofGuest {
+		found = c.newestPoint(points)
 	}
 	switch {
-	case found.id != "":
-		return found, nil
-	case req.From != "":
-		return found, fmt.Errorf("%.80q is neither one of its points nor one of its disks in the trash: see trinas points %s and trinas trash list", req.From, req.Guest)
-	case !req.At.IsZero():
-		return found, fmt.Errorf("it has no restore point that old: see trinas points %s", req.Guest)
-	case req.Trash:
-		return found, errors.New("it has no disk in the trash: see trinas trash list")
+	case trash.id == "":
+	case req.Trash || req.From != "":
+		found = trash
+	case kind == ofGuest, kind == ofStrayDisk && c.present.Config == nil && (found.point == nil || found.point.disk(keyOf(trash.removed)) != nil):
+		if found.id == "" || trash.isNewer(found) {
+			found = trash
+		}
+	case found.id == "":
+		return found, fmt.Errorf("it has no restore point, and the trash has only disks that it has not missed, such as %s: "+
+			"get one with trinas trash restore, or add --trash to return to the state at that removal", trash.removed.Path)
 	}
-	return found, errors.New("it has no restore point and no disk in the trash: see trinas points and trinas trash list")
+	return found, c.checkFound(found)
 }
 
-// isNewer compares times only between volumes, because a clock may have been wrong.
+func (c *chooser) checkFound(found source) error {
+	switch req := c.req; {
+	case found.id != "":
+		return nil
+	case req.From != "":
+		return fmt.Errorf("%.80q is neither one of its points nor one of its disks in the trash: see trinas points %s and trinas trash list", req.From, req.Guest)
+	case !req.At.IsZero():
+		return fmt.Errorf("it has no restore point that old: see trinas points %s", req.Guest)
+	case req.Trash:
+		return errors.New("it has no disk in the trash: see trinas trash list")
+	}
+	return errors.New("it has no restore point and no disk in the trash: see trinas points and trinas trash list")
+}
+
+// isNewer goes by a log that has both if there is one, because a clock may have been wrong.
 func (s source) isNewer(other source) bool {
-	if s.ID == other.ID {
-		return s.history.order[s.id] > s.history.order[other.id]
+	for _, in := range []guestVolume{s.guestVolume, other.guestVolume} {
+		if s.isIn(in) && other.isIn(in) {
+			return s.history.order[in.ID][s.id] > s.history.order[in.ID][other.id]
+		}
 	}
 	return !s.time.Before(other.time)
 }
 
-// candidates returns the newest point and the newest trash of the volume that a request allows.
-func (v guestVolume) candidates(h history, req control.RestoreRequest) (found []source) {
-	for _, p := range h.points[req.Guest] {
-		closer := !p.Time.Truncate(time.Second).After(req.At) && (found == nil || !p.Time.Before(found[0].time))
-		if p.ID == req.From || req.From == "" && !req.Trash && !p.Undo && (req.At.IsZero() || closer) {
-			found = []source{{guestVolume: v, history: h, id: p.ID, time: p.Time, point: &p}}
+func (s source) isIn(v guestVolume) bool {
+	return s.ID == v.ID || s.point != nil && s.point.isIn(v.Name)
+}
+
+// withoutStrays leaves out the points of disks that belonged to no guest, such as one that a destroyed guest has
+// left behind. Those have a tag of their own, so one record for each tag tells.
+func (c *chooser) withoutStrays(ctx context.Context, points []point) (kept []point, err error) {
+	if c.req.From != "" || !c.proxmox.Present() {
+		return points, nil
+	}
+	isStray := map[[2]string]bool{}
+	for _, p := range slices.Backward(points) {
+		holder := [2]string{p.home.Name, p.tag}
+		if _, known := isStray[holder]; !known {
+			g, err := guestVolume{c.Service, p.home}.readRecordAt(ctx, recordOf(p.ID))
+			if isStray[holder] = err == nil && g.Config == nil; err != nil && !errors.Is(err, store.ErrNoRecord) {
+				return nil, err
+			}
+		}
+		if !isStray[holder] {
+			kept = append(kept, p)
 		}
 	}
-	for _, t := range slices.Backward(h.trash) {
-		if GuestOf(string(t.Path)) == req.Guest && (t.Name == req.From || req.From == "" && req.At.IsZero()) {
-			return append(found, source{guestVolume: v, history: h, id: t.Name, time: t.Created, removed: t})
+	slices.Reverse(kept)
+	return kept, nil
+}
+
+// newestPoint returns the zero source if the request allows none of the points.
+func (c *chooser) newestPoint(points []point) (found source) {
+	req := c.req
+	for _, p := range points {
+		next := source{guestVolume: guestVolume{c.Service, p.home}, history: c.history, id: p.ID, time: p.Time, point: &p}
+		switch {
+		case !p.isIn(req.Volume):
+		case p.ID == req.From:
+			return next
+		case req.From != "" || req.Trash || p.Undo:
+		case req.At.IsZero():
+			if found.id == "" || next.isNewer(found) {
+				found = next
+			}
+		case !p.Time.Truncate(time.Second).After(req.At) && !p.Time.Before(found.time):
+			found = next
 		}
 	}
 	return found
 }
 
-// piece is a disk of the guest to restore, and where its content is.
-type piece struct {
-	Disk
-	from replica.Snapshot // without a name if the disk still exists, and is not part of a point
-
-	patches []Patch
-}
-
-// load returns the guest as it was, and its disks. notes describe what cannot be restored.
-func (s source) load(ctx context.Context, id string) (g Guest, pieces []piece, notes []string, err error) {
-	if s.point != nil {
-		g, pieces, err = s.loadPoint(ctx)
-		return g, pieces, nil, err
-	}
-	if g, err = s.guestInTrash(ctx, id); err != nil {
-		return g, nil, nil, err
-	}
-	for _, d := range g.Disks {
-		if t := s.history.trashed(d.File); t != nil {
-			pieces = append(pieces, piece{Disk: d, from: *t})
-			continue
-		}
-		switch attr, err := s.Find(ctx, string(d.Path)); {
-		case err != nil:
-			return g, nil, nil, err
-		case attr.File == d.File:
-			pieces = append(pieces, piece{Disk: d, from: replica.Snapshot{File: d.File, Gen: d.Gen}})
-		case !d.Unused && !strings.Contains(d.Source, "-cloudinit"):
-			notes = append(notes, fmt.Sprintf("The disk %s is not in the trash, and cannot be restored.", d.Path))
-		}
-	}
-	return g, pieces, notes, nil
-}
-
-func (s source) loadPoint(ctx context.Context) (g Guest, pieces []piece, err error) {
-	attr, err := s.Find(ctx, recordDir+"/"+s.id)
-	if err == nil {
-		g, err = s.readRecord(ctx, attr)
-	}
-	if errors.Is(err, store.ErrNoRecord) {
-		return g, nil, fmt.Errorf("%s: %w: choose another point, or get its disks with trinas image clone --snapshot", s.id, err)
-	}
-	for _, d := range g.Disks {
-		at := slices.IndexFunc(s.point.disks, func(snap replica.Snapshot) bool { return snap.File == d.File })
-		if at < 0 {
-			return g, nil, fmt.Errorf("%s lacks the disk %s, whose snapshot was deleted: choose another point", s.id, d.Path)
-		}
-		pieces = append(pieces, piece{Disk: d, from: s.point.disks[at]})
-	}
-	return g, pieces, err
-}
-
-// guestInTrash returns the newest saved guest that has the removed disk. Without one, the guest
-// consists of the disks in its directory that were removed at about the same time.
-func (s source) guestInTrash(ctx context.Context, id string) (Guest, error) {
-	records, err := s.List(ctx, recordDir)
-	if err != nil {
-		return Guest{}, err
-	}
-	saved, err := s.savedConfigs(ctx, records, id)
-	if err != nil {
-		return Guest{}, err
-	}
-	together := slices.DeleteFunc(slices.Clone(s.history.trash), func(t replica.Snapshot) bool {
-		return GuestOf(string(t.Path)) != id || t.Created.After(s.time) || s.time.Sub(t.Created) > removedTogether
+// bestTrash returns the newest of the removals of the greatest kind, or the zero source.
+func (c *chooser) bestTrash(ctx context.Context) (best source, kind removal, err error) {
+	trash := slices.DeleteFunc(slices.Clone(c.history.trash), func(t store.Snapshot) bool {
+		return GuestOf(string(t.Path)) != c.req.Guest || c.req.From != "" && t.Name != c.req.From || c.req.Volume != "" && t.In.Name != c.req.Volume
 	})
-	// qm destroy can also remove disks that the configuration does not name, and those last.
-	for _, t := range slices.Backward(together) {
-		for _, c := range slices.Backward(saved) {
-			if slices.ContainsFunc(c.guest.Disks, func(d Disk) bool { return d.File == t.File }) {
-				return c.guest, nil
+	if len(trash) == 0 {
+		return best, kind, nil
+	}
+	inv, err := c.readInventory(c.req.Guest)
+	if err != nil {
+		return best, kind, err
+	}
+	c.present, _ = presentGuest(ctx, inv, nil) // it is incomplete if a volume does not answer
+	for _, in := range store.VolumesOf(trash) {
+		v := guestVolume{c.Service, in}
+		saved, err := v.savedConfigsOf(ctx, c.req.Guest)
+		if err != nil {
+			return best, kind, err
+		}
+		for _, t := range trash {
+			if t.In.ID != v.ID {
+				continue
+			}
+			next := source{guestVolume: v, history: c.history, id: t.Name, time: t.Time(), removed: t}
+			if its := c.kindOf(t, newestNaming(saved, keyOf(t))); best.id == "" || its > kind || its == kind && next.isNewer(best) {
+				best, kind = next, its
 			}
 		}
 	}
-	g := Guest{ID: id}
-	for _, t := range slices.Backward(together) {
-		if !slices.ContainsFunc(g.Disks, func(d Disk) bool { return d.Path == t.Path }) {
-			g.Disks = append(g.Disks, Disk{Path: t.Path, File: t.File, Gen: t.Gen})
-		}
+	return best, kind, nil
+}
+
+// kindOf judges a removal. was is the last saved guest that had the disk, or nil.
+func (c *chooser) kindOf(t store.Snapshot, was *Guest) removal {
+	now := c.present
+	switch {
+	case was == nil:
+		return ofStrayDisk
+	case was.disk(keyOf(t)).Unused:
+		return ofSpareDisk
+	case now.Config == nil || now.incomplete || now.Changing():
+		return ofGuest
+	case slices.ContainsFunc(was.Disks, func(d Disk) bool { return !d.Unused && !d.isCloudInit() && now.disk(d.key()) != nil }):
+		return ofSpareDisk
+	case slices.ContainsFunc(c.history.points[c.req.Guest], func(p point) bool { // a restore has replaced it
+		return p.Undo && p.disk(keyOf(t)) != nil && t.Time().Sub(p.Time).Abs() < removedTogether
+	}):
+		return ofSpareDisk
 	}
-	slices.Reverse(g.Disks)
-	return g, nil
+	return ofGuest
 }

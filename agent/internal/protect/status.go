@@ -38,8 +38,20 @@ func (s *Service) Protection(ctx context.Context, name, guest string, points boo
 	if err != nil {
 		return out, err
 	}
+	var opened []guestVolume
+	failures := map[string]error{}
 	for _, each := range s.volumeNames(name) {
-		status, err := s.protectionOf(ctx, each, inv, points)
+		v, err := s.open(ctx, each)
+		if failures[each] = err; err == nil {
+			opened = append(opened, v)
+		}
+	}
+	h, err := s.history(ctx, opened...)
+	for _, each := range s.volumeNames(name) {
+		status, err := control.VolumeProtection{}, cmp.Or(failures[each], err)
+		if at := slices.IndexFunc(opened, func(v guestVolume) bool { return v.Name == each }); at >= 0 && err == nil {
+			status, err = opened[at].protection(ctx, inv, h, listing{points: points, alone: name != ""})
+		}
 		if err != nil && (name != "" || errors.Is(err, replica.ErrWitness)) {
 			return out, err
 		}
@@ -51,38 +63,37 @@ func (s *Service) Protection(ctx context.Context, name, guest string, points boo
 	return out, nil
 }
 
-func (s *Service) protectionOf(ctx context.Context, name string, inv inventory, points bool) (status control.VolumeProtection, err error) {
-	v, err := s.open(ctx, name)
-	if err != nil {
-		return status, err
-	}
+// listing says what the description of a volume has.
+type listing struct {
+	points bool // the points themselves
+	// alone adds the guests that follow the schedule of another volume. Otherwise only that one lists them.
+	alone bool
+}
+
+func (v guestVolume) protection(ctx context.Context, inv inventory, h history, list listing) (status control.VolumeProtection, err error) {
 	guests, err := v.guests(ctx, inv)
 	if err != nil {
 		return status, err
 	}
-	h, err := v.history(ctx)
-	if err != nil {
-		return status, err
-	}
 	holders, err := v.holders(ctx, inv, guests, h)
-	return v.describe(inv, holders, nil, points), err
+	return v.describe(inv, holders, nil, list), err
 }
 
 // describe lists the guests that exist or have points. failures has the errors of the last round.
-func (v guestVolume) describe(inv inventory, holders []holder, failures map[string]string, points bool) control.VolumeProtection {
+func (v guestVolume) describe(inv inventory, holders []holder, failures map[string]string, list listing) control.VolumeProtection {
 	settings := v.node.Settings(v.ID)
 	out := control.VolumeProtection{Volume: v.Name, TrashSec: int64(v.node.TrashTime(v.ID) / time.Second), Schedule: decodeSchedule(settings[cluster.PointsSetting]).describe(),
 		WhenFull: cmp.Or(settings[cluster.WhenFullSetting], whenFullDelete), Guests: []control.GuestProtection{}}
 	used := map[string]bool{}
 	for _, g := range holders {
 		used[g.ID] = g.excepted && !g.former
-		if len(g.points) == 0 && (g.former || g.moved() && (!g.excepted || g.schedule == nil)) {
+		if g.isAway(v.ID) && !list.alone || len(g.points) == 0 && (g.former || g.moved && (!g.excepted || g.schedule == nil)) {
 			continue
 		}
 		if last := len(out.Guests) - 1; last >= 0 && out.Guests[last].Guest == g.ID {
 			out.Former, out.Guests = append(out.Former, out.Guests[last]), out.Guests[:last]
 		}
-		out.Guests = append(out.Guests, v.describeGuest(inv, g, failures[g.ID], points))
+		out.Guests = append(out.Guests, v.describeGuest(inv, g, failures[g.ID], list.points))
 	}
 	out.UnusedExceptions = slices.DeleteFunc(exceptions(settings), func(id string) bool { return used[id] || inv.only != "" && id != inv.only })
 	slices.SortFunc(out.UnusedExceptions, CompareGuests)
@@ -90,8 +101,13 @@ func (v guestVolume) describe(inv inventory, holders []holder, failures map[stri
 }
 
 func (v guestVolume) describeGuest(inv inventory, g holder, failure string, points bool) control.GuestProtection {
-	status := control.GuestProtection{Guest: g.ID, Removed: g.former, RemovedAt: g.removedAt, Moved: g.moved(), PointCount: len(g.points),
-		LastTest: v.lastTestOf(g)}
+	status := control.GuestProtection{Guest: g.ID, Removed: g.former, RemovedAt: g.removedAt, Moved: g.moved, PointCount: len(g.points),
+		LastTest: v.lastTestOf(g), LeftOut: g.LeftOut}
+	for _, id := range g.Volumes {
+		if in, _ := v.ByID(id); len(g.Volumes) > 1 {
+			status.Volumes = append(status.Volumes, in.Name)
+		}
+	}
 	if g.Config != nil {
 		status.Name = g.Config.Name()
 	}
@@ -101,10 +117,11 @@ func (v guestVolume) describeGuest(inv inventory, g holder, failure string, poin
 	}
 	for _, p := range g.points {
 		if points {
+			p.Expires = v.expiryOfPoint(p)
 			status.Points = append(status.Points, p.Point)
 		}
 	}
-	if g.schedule == nil || g.former || g.moved() && v.hasPointsElsewhere(inv, g.Guest) {
+	if g.schedule == nil || g.former || g.moved && g.isAway(v.ID) {
 		return status
 	}
 	now := v.node.WallClock()
@@ -112,13 +129,21 @@ func (v guestVolume) describeGuest(inv inventory, g holder, failure string, poin
 	switch {
 	case g.Changing():
 		status.Lock, status.Unprotected = g.lock, failure
-	case g.moved():
-		status.Unprotected = inv.whyMoved(g.Guest, v.Name)
+	case g.moved:
+		status.Unprotected = inv.whyMoved(g.Guest, v.ID)
 	default:
 		status.Unprotected = cmp.Or(g.Unprotected, failure)
 	}
 	status.Overdue = isOverdue(status, now)
 	return status
+}
+
+// expiryOfPoint returns zero for a point that its schedule keeps.
+func (s *Service) expiryOfPoint(p point) time.Time {
+	if p.lifetime() == 0 {
+		return time.Time{}
+	}
+	return s.expiryOf(p.home.ID, p.ID, p.Time, p.lifetime())
 }
 
 // isOverdue also holds for a point from the future. The first round after the clock's correction takes

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/store"
 	"trinas/replica"
 	"trinas/replica/text"
 	"trinas/replica/volume"
@@ -25,55 +26,50 @@ func (s *Service) Trash(ctx context.Context, name string) ([]control.TrashedDisk
 	}
 	out := []control.TrashedDisk{}
 	for _, v := range volumes {
-		h, err := v.history(ctx)
+		trash, err := v.Snapshots(ctx, volume.TrashPrefix)
 		if err != nil {
 			return nil, err
 		}
-		names, err := v.namesInTrash(ctx, h)
+		saved, err := v.savedConfigsFor(ctx, trash)
 		if err != nil {
 			return nil, err
 		}
-		for _, t := range h.trash {
-			out = append(out, control.TrashedDisk{Volume: v.Name, ID: t.Name, Guest: GuestOf(string(t.Path)), Name: names[t.File], Path: t.Path,
-				Removed: t.Created, Expires: v.expiryOf(t), SizeBytes: t.SizeBytes, DataBytes: t.UsedBytes})
+		for _, t := range trash {
+			d := control.TrashedDisk{Volume: v.Name, ID: t.Name, Guest: GuestOf(string(t.Path)), Path: text.Name(t.Path), Removed: t.Time(),
+				Expires: s.expiryOf(v.ID, t.Name, t.Time(), cmp.Or(s.node.TrashTime(v.ID), replica.DefaultTrashTime)), SizeBytes: t.SizeBytes, DataBytes: t.UsedBytes}
+			if g := newestNaming(saved[d.Guest], keyOf(t)); g != nil {
+				d.Name, d.Attached = g.name(), !g.disk(keyOf(t)).Unused
+			}
+			out = append(out, d)
 		}
 	}
 	return out, nil
 }
 
-// namesInTrash returns the names of the guests that had the disks.
-func (v guestVolume) namesInTrash(ctx context.Context, h history) (map[volume.FileID]string, error) {
-	if len(h.trash) == 0 {
+// savedConfigsFor returns the saved configurations of the guests that have disks in the trash, by number.
+func (v guestVolume) savedConfigsFor(ctx context.Context, trash []store.Snapshot) (map[string][]savedConfig, error) {
+	if len(trash) == 0 {
 		return nil, nil
 	}
 	records, err := v.List(ctx, recordDir)
-	names, read := map[volume.FileID]string{}, map[string]bool{"": true}
-	for _, t := range h.trash {
+	saved := map[string][]savedConfig{"": nil}
+	for _, t := range trash {
 		id := GuestOf(string(t.Path))
-		if err != nil || read[id] {
-			continue
-		}
-		var saved []savedConfig
-		saved, err = v.savedConfigs(ctx, records, id)
-		read[id] = true
-		for _, s := range saved {
-			for _, d := range s.guest.Disks {
-				names[d.File] = s.guest.Identity().Name
-			}
+		if _, read := saved[id]; err == nil && !read {
+			saved[id], err = v.savedConfigs(ctx, records, id)
 		}
 	}
-	return names, err
+	return saved, err
 }
 
-// expiryOf returns when a disk will expire from the trash. That differs from its timestamp's answer
-// after an outage, or if a clock was wrong.
-func (v guestVolume) expiryOf(t replica.Snapshot) time.Time {
-	keep := cmp.Or(v.node.TrashTime(v.ID), replica.DefaultTrashTime)
-	age, known := v.node.SnapshotAge(v.ID, t.Name)
-	if began := v.node.WallClock().Add(-age); known && began.Sub(t.Created).Abs() > time.Minute {
+// expiryOf returns when a snapshot will expire that is kept for a fixed time. That differs from its timestamp's
+// answer after an outage, or if a clock was wrong.
+func (s *Service) expiryOf(in volume.ID, name string, created time.Time, keep time.Duration) time.Time {
+	age, known := s.node.SnapshotAge(in, name)
+	if began := s.node.WallClock().Add(-age); known && began.Sub(created).Abs() > time.Minute {
 		return began.Add(keep)
 	}
-	return t.Created.Add(keep)
+	return created.Add(keep)
 }
 
 // EmptyTrash implements control.Protector. It also deletes the points of destroyed guests, which
@@ -86,40 +82,56 @@ func (s *Service) EmptyTrash(ctx context.Context, name, guest string) (done cont
 	if err != nil {
 		return done, err
 	}
-	h, err := v.history(ctx)
+	h, err := s.history(ctx, v)
 	if err != nil {
 		return done, err
 	}
-	inv, err := s.readInventory(guest)
+	points, err := v.pointsOfDestroyed(ctx, h, guest)
 	if err != nil {
 		return done, err
 	}
-	guests, err := v.guests(ctx, inv)
-	if err != nil {
-		return done, err
-	}
-	holders, err := v.holders(ctx, inv, guests, h)
-	if err != nil {
-		return done, err
-	}
-	for _, t := range h.trash {
+	for _, t := range h.trashIn(v.ID) {
 		if guest == "" || GuestOf(string(t.Path)) == guest {
-			if err := v.deleteSnapshots(ctx, t); err != nil {
+			if err := store.DeleteSnapshots(ctx, t); err != nil {
 				return done, err
 			}
 			done.Disks++
 		}
 	}
-	for _, g := range holders {
-		if g.former && g.orphaned() {
-			if err := v.deletePoints(ctx, g.points); err != nil {
-				return done, err
-			}
-			done.Points += len(g.points)
-		}
+	if err := deletePoints(ctx, points); err != nil {
+		return done, err
 	}
+	done.Points = len(points)
 	s.log.Info("the trash was emptied", "event", "trash-emptied", "volume", name, "guest", cmp.Or(guest, "all"), "disks", done.Disks, "points", done.Points)
 	return done, nil
+}
+
+// pointsOfDestroyed returns the points with a disk in the volume, of one destroyed guest or of all.
+func (v guestVolume) pointsOfDestroyed(ctx context.Context, h history, guest string) (points []point, err error) {
+	inv, err := v.readInventory(guest)
+	if err != nil {
+		return nil, err
+	}
+	for _, each := range v.client.Volumes() {
+		if h.unknown[each.ID] != nil {
+			continue
+		}
+		home := guestVolume{v.Service, each}
+		guests, err := home.guests(ctx, inv)
+		if err != nil {
+			return nil, err
+		}
+		holders, err := home.holders(ctx, inv, guests, h)
+		if err != nil {
+			return nil, err
+		}
+		for _, g := range holders {
+			if g.former && g.orphaned() {
+				points = append(points, slices.DeleteFunc(g.points, func(p point) bool { return !p.isIn(v.Name) })...)
+			}
+		}
+	}
+	return points, nil
 }
 
 // RestoreDisk implements control.Protector.
@@ -128,31 +140,31 @@ func (s *Service) RestoreDisk(ctx context.Context, name string, req control.Rest
 	if err != nil {
 		return done, err
 	}
-	h, err := v.history(ctx)
+	trash, err := v.Snapshots(ctx, volume.TrashPrefix)
 	if err != nil {
 		return done, err
 	}
-	for _, t := range slices.Backward(h.trash) {
+	for _, t := range slices.Backward(trash) {
 		if t.Name != string(req.Disk) && string(t.Path) != strings.TrimLeft(string(req.Disk), "/") {
 			continue
 		}
-		to := strings.TrimLeft(string(cmp.Or(req.To, t.Path)), "/")
+		to := strings.TrimLeft(string(cmp.Or(req.To, text.Name(t.Path))), "/")
 		if strings.HasPrefix(to, ".trinas-") {
 			return done, errors.New(`names that begin with ".trinas-" are reserved for trinas: choose another path`)
 		}
-		if err := v.clone(ctx, t, to); err != nil {
+		if err := clone(ctx, v.Volume, t.SnapshotRef, to); err != nil {
 			return done, fmt.Errorf("restore %s in volume %s: %w", to, name, err)
 		}
 		s.log.Info("a disk was restored from the trash", "event", "image-cloned", "volume", name, "image", string(t.Path), "snapshot", t.Name, "to", to)
-		return control.RestoredDisk{Path: text.Name(to), Action: actionCreate}, nil
+		return control.RestoredDisk{Path: text.Name(to), Action: actionCreate, Volume: name}, nil
 	}
 	return done, fmt.Errorf("%.300s is not in the trash of volume %s: see trinas trash list %[2]s", req.Disk, name)
 }
 
 // clone creates a file with the content of a snapshot, and its directory if necessary.
-func (v guestVolume) clone(ctx context.Context, from replica.Snapshot, to string) error {
+func clone(ctx context.Context, v store.Volume, from volume.SnapshotRef, to string) error {
 	parent, name := path.Split(to)
-	if err := v.node.MakeDirectories(ctx, v.Name, []string{parent}); err != nil {
+	if err := v.Node.MakeDirectories(ctx, v.Name, []string{parent}); err != nil {
 		return err
 	}
 	dir, err := v.Find(ctx, parent)

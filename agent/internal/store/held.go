@@ -15,12 +15,20 @@ const TempDir = ".trinas-tmp"
 func HeldPrefix(id string) string { return fmt.Sprintf("point-%08x", crc32.ChecksumIEEE([]byte(id))) }
 
 // WithoutHeld returns those of some expired points that are not mounted or being exported.
-func WithoutHeld[Point any](ctx context.Context, v Volume, expired []Point, id func(Point) string) ([]Point, error) {
-	if len(expired) == 0 {
-		return nil, nil
+func WithoutHeld[Point any](ctx context.Context, expired []Point, disksOf func(Point) []Snapshot) ([]Point, error) {
+	var disks []Snapshot
+	for _, p := range expired {
+		disks = append(disks, disksOf(p)...)
 	}
-	temps, err := v.List(ctx, TempDir)
+	var temps []File
+	for _, v := range VolumesOf(disks) {
+		files, err := v.List(ctx, TempDir)
+		if err != nil {
+			return nil, err
+		}
+		temps = append(temps, files...)
+	}
 	return slices.DeleteFunc(expired, func(p Point) bool {
-		return slices.ContainsFunc(temps, func(f File) bool { return strings.HasPrefix(f.Name, HeldPrefix(id(p))) })
-	}), err
+		return slices.ContainsFunc(temps, func(f File) bool { return strings.HasPrefix(f.Name, HeldPrefix(disksOf(p)[0].Name)) })
+	}), nil
 }

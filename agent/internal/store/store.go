@@ -244,10 +244,8 @@ func (v Volume) empty(ctx context.Context, dir string) error {
 	return err
 }
 
-// DeleteSnapshots deletes the files' snapshots of one name. It is no error if another node was quicker.
-func (v Volume) DeleteSnapshots(ctx context.Context, name string, files []volume.FileRef) error {
-	if _, err := v.Do(ctx, volume.Op{Kind: volume.DeleteSnapshot, Name: name, Files: files}); err != nil && !errors.Is(err, syscall.ENOENT) {
-		return fmt.Errorf("delete %s in volume %s: %w", name, v.Name, err)
-	}
-	return nil
+// Space returns the volume's used and free space.
+func (v Volume) Space(ctx context.Context) (volume.Space, error) {
+	res, err := v.Do(ctx, volume.Op{Kind: volume.FSStat, File: volume.RootID, Gen: 1})
+	return res.Space, err
 }

@@ -30,6 +30,7 @@ func RestoreGuest(ctx context.Context, client Client, dir pve.Dir, req control.R
 	if err != nil {
 		return plan, fmt.Errorf("restore guest %s: %w", req.Guest, err)
 	}
+	req.Idle = req.Idle && isStopped(ctx, client, dir, req.Guest) // it may have started before the lock
 	// An interrupt would leave it unknown what the agent has done.
 	done, err := client.Restore(context.WithoutCancel(ctx), req)
 	switch {

@@ -93,7 +93,7 @@ func (t *Run) Plan(ctx context.Context, names []string, newest bool) error {
 			t.Result.Notes = append(t.Result.Notes, fmt.Sprintf("Guest %s has got no copies since the one named above, and the source may be unable to block it: %s.", g.Guest, g.Error))
 		}
 		each := Guest{}
-		each.Restored, err = t.dryRun(ctx, g.Guest)
+		_, each.Restored, err = t.dryRun(ctx, g.Guest)
 		if each.Guest = g.Guest; newest {
 			each.AsOf = g.AsOf
 		}
@@ -108,14 +108,14 @@ func (t *Run) Plan(ctx context.Context, names []string, newest bool) error {
 	return ctx.Err()
 }
 
-func (t *Run) dryRun(ctx context.Context, guest string) (control.Restored, error) {
-	req := t.Request
-	req.Guest, req.DryRun = guest, true
-	plan, err := t.Client.Restore(ctx, req)
-	if err != nil {
-		return plan, err
+// dryRun also returns the request that carries its plan out.
+func (t *Run) dryRun(ctx context.Context, guest string) (req control.RestoreRequest, plan control.Restored, err error) {
+	req = t.Request
+	req.Guest = guest
+	if plan, err = PlanRestore(ctx, t.Client, t.Proxmox, &req); err == nil {
+		req.From, err = plan.From, CheckConfig(t.Proxmox, req, plan, t.Allowed)
 	}
-	return plan, CheckConfig(t.Proxmox, req, plan, t.Allowed)
+	return req, plan, err
 }
 
 // Ready returns the guests for which nothing has failed.
@@ -149,10 +149,8 @@ func (t *Run) Restore(ctx context.Context) {
 		if g.Error != "" {
 			continue
 		}
-		done, err := t.dryRun(ctx, g.Guest)
+		req, done, err := t.dryRun(ctx, g.Guest)
 		if err == nil {
-			req := t.Request
-			req.Guest, req.From = g.Guest, done.From
 			done, err = RestoreGuest(ctx, t.Client, t.Proxmox, req, done, t.Allowed)
 		}
 		if err != nil {

@@ -19,8 +19,9 @@ import (
 // clock. That is never more than the real time, so a snapshot can only expire late.
 
 const (
-	// UndoSuffix ends the name of a restore point that expires after a fixed time.
-	UndoSuffix = "-undo"
+	// These end the names of the restore points that expire after a fixed time.
+	UndoSuffix   = "-undo"
+	ManualSuffix = "-manual"
 
 	countEvery = 10 * time.Second
 	// saveEvery bounds the time that a restart fails to count.
@@ -57,7 +58,7 @@ func (x *Expirer) Start() {
 	})
 }
 
-// Age returns the age of a snapshot. It counts the trash and undo points from their arrival on this
+// Age returns the age of a snapshot. It counts those with a fixed time from their arrival on this
 // node, and others from the first call. known is false if this node has no replica of the volume.
 func (x *Expirer) Age(id volume.ID, snapshot string) (age time.Duration, known bool) {
 	if x.Replicas.OfVolume(id) == nil {
@@ -100,7 +101,7 @@ func (x *Expirer) countAges() {
 		for name := range present {
 			if age, counting := of[name]; counting {
 				of[name] = age + span
-			} else if strings.HasPrefix(name, volume.TrashPrefix) || strings.HasPrefix(name, PointPrefix) && strings.HasSuffix(name, UndoSuffix) {
+			} else if hasFixedTime(name) {
 				of[name] = 0
 			}
 		}
@@ -108,6 +109,11 @@ func (x *Expirer) countAges() {
 	maps.DeleteFunc(a.Volumes, func(id volume.ID, of map[string]time.Duration) bool {
 		return len(of) == 0 || state.Format != 0 && state.VolumeByID(id) == nil
 	})
+}
+
+func hasFixedTime(name string) bool {
+	return strings.HasPrefix(name, volume.TrashPrefix) ||
+		strings.HasPrefix(name, PointPrefix) && (strings.HasSuffix(name, UndoSuffix) || strings.HasSuffix(name, ManualSuffix))
 }
 
 func (x *Expirer) saveAges() {

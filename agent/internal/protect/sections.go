@@ -1,0 +1,143 @@
+package protect
+
+import (
+	"cmp"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"trinas/agent/pve"
+)
+
+// Each of Proxmox's snapshots is a section of the guest's configuration, and a snapshot of each disk. That of
+// a raw disk is in the volume, and outlasts a rollback of the file. That of a qcow2 disk is inside the file,
+// and goes back in time with it. This file finds the sections that fit the disks after a restore.
+
+// section is one of Proxmox's snapshots.
+type section struct {
+	name string
+	pve.GuestConfig
+}
+
+// snapshotsOf returns the entry parent of a configuration, and its snapshots' sections.
+func snapshotsOf(c pve.GuestConfig) []byte {
+	if text := (pve.GuestConfig{}).WithSnapshotsOf(c).Text; strings.Contains(string(text), "[") {
+		return text
+	}
+	return nil
+}
+
+// parseSections reads what snapshotsOf has returned.
+func parseSections(text []byte) (parent string, sections []section) {
+	for line := range strings.Lines(string(text)) {
+		if header := strings.TrimSpace(line); strings.HasPrefix(header, "[") {
+			sections = append(sections, section{name: strings.Trim(header, "[]")})
+		} else if last := len(sections) - 1; last >= 0 {
+			sections[last].Text = append(sections[last].Text, line...)
+		}
+	}
+	return pve.GuestConfig{Text: text}.Value("parent"), sections
+}
+
+func (s section) isIn(list []section) bool {
+	return slices.ContainsFunc(list, func(other section) bool {
+		return other.name == s.name && other.Value("snaptime") == s.Value("snaptime")
+	})
+}
+
+func sectionNamed(list []section, name string) *section {
+	if at := slices.IndexFunc(list, func(s section) bool { return s.name == name }); at >= 0 {
+		return &list[at]
+	}
+	return nil
+}
+
+// withSnapshots returns a restored configuration with the snapshots that fit its disks, and notes about the
+// others that the guest has now.
+func (r *restoration) withSnapshots(c pve.GuestConfig) (_ pve.GuestConfig, notes []string) {
+	nowParent, now := parseSections(r.current.snapshots)
+	thenParent, then := parseSections(r.saved.snapshots)
+	all := slices.Concat(now, then)
+	var kept []section
+	for _, s := range all {
+		if sectionNamed(kept, s.name) == nil && r.fits(s, s.isIn(now), s.isIn(then)) {
+			kept = append(kept, s)
+		}
+	}
+	for _, s := range now {
+		if !s.isIn(kept) {
+			notes = append(notes, r.lossNote(s))
+		}
+	}
+	// ancestor returns the nearest snapshot that is kept. The bound is for a file that was edited into a loop.
+	ancestor := func(name string) string {
+		for range all {
+			if s := sectionNamed(all, name); s != nil && sectionNamed(kept, name) == nil {
+				name = s.Value("parent")
+			}
+		}
+		if sectionNamed(kept, name) == nil {
+			return ""
+		}
+		return name
+	}
+	var text []byte
+	if parent := ancestor(thenParent); parent != "" || ancestor(nowParent) != "" {
+		text = fmt.Appendf(text, "parent: %s\n", cmp.Or(parent, ancestor(nowParent)))
+	}
+	for _, s := range kept {
+		hasMemory := s.isIn(now) || r.isUndo() // Proxmox deletes the saved memory with the snapshot
+		text = fmt.Appendf(text, "[%s]\n%s", s.name, s.Edited(func(key, value string) string {
+			switch {
+			case key == "parent":
+				return ancestor(value)
+			case isMemoryState(key) && !hasMemory:
+				return ""
+			}
+			return value
+		}).Text)
+	}
+	return c.WithSnapshotsOf(pve.GuestConfig{Text: text}), notes
+}
+
+// fits reports whether all disks of a snapshot have it after the restore. The guest has it now, or had it at
+// the time that is restored, or both.
+func (r *restoration) fits(s section, hasNow, hadThen bool) bool {
+	if !hasNow && s.Value("snapstate") != "" { // it was being taken or deleted
+		return false
+	}
+	return !slices.ContainsFunc(s.Disks(), func(d pve.ConfigDisk) bool {
+		if d.CDROM || d.CloudInit() || d.Unused() || d.Storage == "" { // Proxmox takes no snapshots of those
+			return false
+		}
+		switch st := r.stepOf(d.Source); {
+		case st == nil || st.action == actionKeep:
+			return !hasNow && !r.isUndo()
+		case path.Ext(st.to) != ".raw":
+			return !hadThen
+		case st.action == actionRollback && hasNow:
+			return false
+		default:
+			return st.action != actionRollback && !st.returns || !slices.Contains(r.history.named[st.key()], s.name)
+		}
+	})
+}
+
+func (r *restoration) stepOf(source string) *step {
+	if at := slices.IndexFunc(r.steps, func(st step) bool { return st.Source == source }); at >= 0 {
+		return &r.steps[at]
+	}
+	return nil
+}
+
+// lossNote describes a snapshot that the guest loses. Its raw disks keep theirs, for the undo.
+func (r *restoration) lossNote(s section) string {
+	note := fmt.Sprintf("Its snapshot %s in Proxmox does not fit the restored disks, and is removed from its configuration. The undo brings it back.", s.name)
+	for _, d := range r.current.Disks {
+		if st := r.stepOf(d.Source); slices.Contains(r.history.named[d.key()], s.name) && (st == nil || st.action != actionReplace) {
+			note += fmt.Sprintf(" Otherwise free its name with: trinas image delete-snapshot %s %s %s", r.volumeOf(d).Name, s.name, d.Path)
+		}
+	}
+	return note
+}

@@ -127,10 +127,16 @@ func largeCluster() map[string]any {
 			"growth": object{"bytes_per_day": 8 << 30, "days_until_full": 12.5}}}},
 		"/v1/protection": object{"volumes": []object{{"volume": "vms", "guests": []object{
 			{"guest": "100", "name": "db", "point_count": 31, "last_test": object{"result": "passed", "time": time.Now().Add(-50 * time.Hour)}, "newest_point": time.Now().Add(-20 * time.Minute),
-				"schedule": object{"every_sec": 3600, "keep": "hourly=24,daily=7"}},
+				"schedule": object{"every_sec": 3600, "keep": "hourly=24,daily=7"}, "volumes": []string{"vms", "bulk"},
+				"points": []object{{"id": "point=100-20261229T103217Z-3887efb1-2v-manual", "time": time.Now(), "manual": true, "expires": time.Now()}}},
 			{"guest": "101", "point_count": 0, "unprotected": "its disk scsi1 is not in this volume", "schedule": object{"every_sec": 3600, "keep": "last=1"}},
 			{"guest": "102", "point_count": 5, "newest_point": time.Now().Add(time.Hour)},
 		}}}},
+		"/v1/trash": []object{
+			{"volume": "vms", "id": "trash=368", "guest": "103", "name": "shop", "path": "images/103/vm-103-disk-0.raw", "attached": true,
+				"removed": time.Now(), "expires": time.Now(), "data_bytes": 1 << 30},
+			{"volume": "bulk", "id": "trash=7", "guest": "100", "path": "images/100/vm-100-disk-1.raw", "removed": time.Now(), "expires": time.Now(), "data_bytes": 0},
+		},
 		"/v1/mirrors": object{"mirrors": []object{}, "offers": []object{{"name": "far", "guests": []object{
 			{"guest": "100", "name": "db", "state": "current", "copies": 21, "as_of": time.Now().Add(-3 * time.Minute)},
 			{"guest": "101", "state": "overdue", "copies": 0, "error": "it is locked while its disks change"},

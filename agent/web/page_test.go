@@ -22,6 +22,9 @@ func TestPage_LargeCluster(t *testing.T) {
 	tab.Expect("#nodes", "Pool hdd 25% of 8.0 TiB", "Pool usb is unavailable: it is not mounted")
 	tab.Expect("#mirrors", "100 db", "at far", "3 min", "7 unknown", "removed guest oldshop", "Current", "Overdue", "it is locked while its disks change")
 	tab.Expect("#points", "100 db", "20 min ago", "5 unknown", "Protected", "Unprotected", "its disk scsi1 is not in this volume")
+	tab.Click("#point-table tbody tr:nth-child(2) button")
+	tab.Expect("#guest-points", "Points of guest 100", "manual", "trinas restore 100 --at point=100-20261229T103217Z-3887efb1-2v-manual")
+	tab.Expect("#trash", "103 shop", "trinas restore 103 --volume vms --at trash=368", "trinas trash restore bulk trash=7")
 	tab.Expect("#nodes", "90% of 1.3 TiB", "Preferred link 198.51.100.2:7370: down", "last reported 15 min ago", "n3 –")
 	tab.Expect("#guests", "n3 runs an older version", "1 to 8 of 300", "read 45,149 write 2,990")
 	// Three charts have two series and six have three. Each series has a gap.
@@ -118,12 +121,13 @@ func TestPage_Forged(t *testing.T) {
 		"/v1/space": object{"volumes": spaces},
 		"/v1/protection": object{"volumes": []object{{"volume": odd(), "error": odd(),
 			"guests": []object{{"guest": odd(), "name": odd(), "point_count": 1, "last_test": object{"result": "failed", "time": time.Now(), "error": odd()}, "unprotected": odd(), "schedule": object{"every_sec": 60, "keep": odd()}}}}}},
+		"/v1/trash": []object{{"volume": odd(), "id": odd(), "guest": odd(), "name": odd(), "path": odd(), "attached": true, "data_bytes": 1}},
 		"/v1/mirrors": object{"offers": []object{}, "mirrors": []object{{"name": odd(), "error": odd(),
 			"guests": []object{{"guest": odd(), "name": odd(), "state": odd(), "copies": 1, "error": odd()}}}}},
 		"/v1/load":   object{"nodes": loads},
 		"/v1/events": object{"missing": []object{{"node": odd()}}, "events": events},
 	})
-	for _, part := range []string{"#problems", "#volume-list", "#guest-table", "#image-table", "#point-table", "#mirror-table", "#node-list", "#node-charts", "#event-table"} {
+	for _, part := range []string{"#problems", "#volume-list", "#guest-table", "#image-table", "#point-table", "#trash-table", "#mirror-table", "#node-list", "#node-charts", "#event-table"} {
 		tab.Expect(part, "-end")
 	}
 	dom := tab.Eval("document.documentElement.outerHTML")

@@ -43,7 +43,8 @@ type Options struct {
 
 // Readable are the paths of the control API that the page reads, as patterns of http.ServeMux.
 func Readable() []string {
-	return []string{"/v1/status", "/v1/load", "/v1/events", "/v1/top", "/v1/space", "/v1/protection", "/v1/mirrors", "/v1/volumes/{name}/snapshots"}
+	return []string{"/v1/status", "/v1/load", "/v1/events", "/v1/top", "/v1/space", "/v1/protection", "/v1/trash", "/v1/mirrors",
+		"/v1/volumes/{name}/snapshots"}
 }
 
 // Server serves the page.

@@ -42,3 +42,4 @@ export const age = (time, suffix = "") => (ageSec(time) === Infinity ? "unknown"
 const pad = (n) => String(n).padStart(2, "0");
 export const clock = (t) => `${pad(t.getHours())}:${pad(t.getMinutes())}:${pad(t.getSeconds())}`;
 export const date = (t) => `${t.getFullYear()}-${pad(t.getMonth() + 1)}-${pad(t.getDate())}`;
+export const dateTime = (time) => `${date(new Date(time))} ${clock(new Date(time))}`;

@@ -10,6 +10,7 @@ import { drawImages, refreshSnapshots } from "./images.js";
 import { drawLoad, drawNodes } from "./nodes.js";
 import { drawMirrors } from "./mirrors.js";
 import { drawPoints } from "./points.js";
+import { drawTrash } from "./trash.js";
 import { drawVolumes } from "./volumes.js";
 
 // The newest answers of the agent.
@@ -83,6 +84,7 @@ const feeds = {
   load: new Feed(15000, updateLoad, drawFreshness),
   space: new Feed(60000, updateSpace, drawFreshness), // examines every image
   points: new Feed(60000, async () => drawPoints(await get("/v1/protection")), drawFreshness),
+  trash: new Feed(60000, async () => drawTrash(await get("/v1/trash")), drawFreshness),
   mirrors: new Feed(10000, async () => drawMirrors(await get("/v1/mirrors")), drawFreshness),
 };
 for (const feed of Object.values(feeds)) feed.refresh();

@@ -1,9 +1,10 @@
-// The newest restore point of each guest.
+// The newest restore point of each guest, and all points of the guest that is chosen.
 
 import { byId, html, show } from "./dom.js";
-import { age, ageSec, duration, integer, none } from "./format.js";
+import { get } from "./feed.js";
+import { age, ageSec, dateTime, duration, integer, none } from "./format.js";
 import { Table } from "./table.js";
-import { notice, state } from "./widgets.js";
+import { command, notice, state } from "./widgets.js";
 
 // trouble ranks the guests, so that those that need attention come first.
 const trouble = (guest) => (guest.unprotected || guest.overdue || guest.surge || hasTestWarning(guest) ? 0 : guest.schedule ? 1 : 2);
@@ -31,11 +32,54 @@ export const testColumn = {
   },
 };
 
+function kindCell(point) {
+  const kind = point.undo ? "undo" : point.manual ? "manual" : "scheduled";
+  return [kind, point.expires && html("small", {}, `until ${dateTime(point.expires)}`), point.removed && html("small", {}, `of the removed guest ${point.name ?? ""}`)];
+}
+
+const pointTable = new Table(byId("guest-point-table"), {
+  label: "Points of one guest", pageRows: 8, sortedBy: "Time",
+  columns: [
+    { title: "Time", key: (point) => Date.parse(point.time), cell: (point) => dateTime(point.time), kind: "number" },
+    { title: "Kind", cell: kindCell, kind: "optional" },
+    { title: "Volumes", cell: (point) => (point.volumes ?? []).join(", "), kind: "optional" },
+    { title: "To restore it", cell: (point) => command(`trinas restore ${point.guest} --at ${point.id}`) },
+  ],
+});
+
+// The points of all guests would be too many to fetch each minute.
+let chosen;
+
+async function drawChosen() {
+  const number = chosen;
+  let rows = [], empty = "It has no restore points.";
+  try {
+    const { volumes } = await get(`/v1/protection?points=1&guest=${encodeURIComponent(number)}`);
+    rows = volumes.flatMap((v) => [...v.guests, ...(v.former ?? [])]).filter(({ guest }) => guest === number)
+      .flatMap(({ guest, name, removed, points = [] }) => points.map((point) => ({ ...point, guest, name, removed })));
+  } catch (error) {
+    empty = `Its points are unknown: ${error.message}`;
+  }
+  if (number === chosen) pointTable.setRows(rows, empty);
+}
+
+function choose(number) {
+  chosen = number;
+  byId("guest-points").hidden = false;
+  show(byId("guest-points-title"), `Points of guest ${number}`);
+  pointTable.rewind();
+  pointTable.setRows([], "Loading");
+  drawChosen();
+}
+
+// The button's label has the number, so that a refresh never keeps the button of another guest.
+const guestCell = ({ guest, name }) => [html("button", { type: "button", class: "link", title: "Show its points", click: () => choose(guest) }, guest), " ", name ?? ""];
+
 const table = new Table(byId("point-table"), {
   label: "Restore points", pageRows: 8, sortedBy: "State",
   columns: [
-    { title: "Guest", key: (guest) => guest.guest.padStart(9), cell: (guest) => [html("strong", {}, guest.guest), " ", guest.name ?? ""] },
-    { title: "Volume", key: (guest) => guest.volume, cell: (guest) => guest.volume, kind: "optional" },
+    { title: "Guest", key: (guest) => guest.guest.padStart(9), cell: guestCell },
+    { title: "Volume", key: (guest) => guest.volume, cell: (guest) => (guest.volumes ?? [guest.volume]).join(", "), kind: "optional" },
     { title: "Schedule", cell: ({ schedule }) => (schedule ? `every ${duration(schedule.every_sec)}, ${schedule.keep}` : none), kind: "optional" },
     { title: "Points", key: (guest) => guest.point_count, cell: (guest) => integer(guest.point_count), kind: "number optional" },
     { title: "Newest", key: (guest) => ageSec(guest.newest_point), cell: (guest) => (guest.newest_point ? age(guest.newest_point, " ago") : none), kind: "number" },
@@ -49,4 +93,5 @@ export function drawPoints(protection) {
   const used = guests.some((guest) => guest.schedule || guest.point_count);
   show(byId("point-gaps"), protection.volumes.map((v) => v.error && notice("warn", `The guests of ${v.volume} are missing: ${v.error}`)));
   table.setRows(used ? guests : [], "No guest has restore points. Schedule them with: trinas protect VOLUME --keep hourly=24,daily=7");
+  if (chosen) drawChosen();
 }

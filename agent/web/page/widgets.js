@@ -31,6 +31,9 @@ export const alarm = (word, tone) => html("strong", { class: `badge loud ${tone}
 
 export const notice = (tone, text) => html("p", { class: `notice ${tone}` }, icon(tone), html("span", {}, text));
 
+// command is text to type on a node. One click selects all of it.
+export const command = (text) => html("code", { class: "command" }, text);
+
 // redundancy says how many nodes may fail.
 export function redundancy(margin) {
   if (!margin.may_fail) return alarm("No node may fail", "warn");

@@ -29,6 +29,9 @@ func (n *Node) Exports() []Export {
 	return out
 }
 
+// CatchUp returns once this node knows all volumes and settings that were acknowledged before the call.
+func (n *Node) CatchUp(ctx context.Context) error { return n.cluster.CatchUp(ctx) }
+
 // Allow adds a rule to a volume's allow list, replacing any rule for the same client. The rule is
 // in effect on this node when Allow returns, and on the other nodes as soon as they apply it.
 func (n *Node) Allow(ctx context.Context, name string, r volume.Rule) error {

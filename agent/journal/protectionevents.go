@@ -43,8 +43,8 @@ func protectionEvents() []Event {
 		{
 			Name: "points-expired", ID: "9a37c1e05d2b4f68a41e6b90d8c57f12", Level: slog.LevelInfo,
 			Text: "The last restore points or copies of a guest have expired",
-			Meaning: "The guest was destroyed, or gets its points in another volume, for longer than its rules " +
-				"reach back. It can no longer be restored from this volume.",
+			Meaning: "The guest was destroyed longer ago than its rules reach back. It can no longer be " +
+				"restored from this volume.",
 		},
 		{
 			Name: "point-failed", ID: "2ed49846381a4755aec8991444e8c5e7", Level: slog.LevelWarn,

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -222,4 +223,52 @@ func (g *spreadGuest) injectFault(rng *rand.Rand) {
 	default:
 		_ = g.Node(4).Transfer(g.t.Context(), fmt.Sprint("v", id-1), fmt.Sprint("node", id%3+1))
 	}
+}
+
+// Goal: a guest that fills its data disk gets its snapshots, on gigabit ports with a consumer SSD and hard disks.
+// Method: the duration of the call bounds the pause. The guest runs on node 2, which leads only its system disk.
+func TestHardware_SnapshotAcross(t *testing.T) {
+	t.Parallel()
+	onHardDisks(t, func(t *testing.T, r *hardDiskRun) {
+		fast := r.Volume("fast")
+		system := r.create(fast, "system")
+		r.must(r.Node(2).Transfer(t.Context(), "fast", "node2"))
+		r.Net.SetRate(1e9 / 8)
+		for _, node := range r.nodes {
+			node.trouble.set(func(t *trouble) { t.sync = 5 * time.Millisecond })
+		}
+		r.settle()
+		parts := []replica.SnapshotPart{{Volume: fast, Files: []volume.FileRef{{File: system.File, Gen: system.Gen}}},
+			{Volume: r.vol, Files: []volume.FileRef{{File: r.image.File, Gen: r.image.Gen}}}}
+		var guest sync.WaitGroup
+		defer guest.Wait()
+		write := func(ctx context.Context, vol volume.ID, f volume.Attr, size int, next *atomic.Uint64) {
+			for data := bytes.Repeat([]byte{7}, size); ctx.Err() == nil; {
+				if res, err := r.Do(2, vol, writeOp(f, next.Add(1)%128*uint64(size), data), mostWait); err != nil || res.Err != volume.OK {
+					t.Errorf("errno %d, %v", res.Err, err)
+					return
+				}
+			}
+		}
+		for _, depth := range []int{0, 4} {
+			ctx, stop := context.WithCancel(t.Context())
+			var small, large atomic.Uint64
+			guest.Go(func() { write(ctx, fast, system, blockBytes, &small) })
+			for range depth {
+				guest.Go(func() { write(ctx, r.vol, r.image, mib, &large) })
+			}
+			var pauses []time.Duration
+			for i := range 5 {
+				time.Sleep(time.Duration(300+7*i) * time.Millisecond)
+				began := time.Now()
+				if err := r.Node(2).SnapshotAcross(t.Context(), fmt.Sprint("s", depth, i), parts); err != nil {
+					t.Error(err)
+				}
+				pauses = append(pauses, time.Since(began).Round(time.Millisecond))
+			}
+			stop()
+			guest.Wait()
+			t.Logf("model: with %d writes of 1 MiB in flight, a snapshot of two volumes takes %v", depth, pauses)
+		}
+	})
 }

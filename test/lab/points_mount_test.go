@@ -131,11 +131,18 @@ func (u *pointsPlay) prepare() {
 			u.t.Fatalf("%v: %s", err, out)
 		}
 	}
-	for path, file := range map[string]string{"100/vm-100-disk-0.raw": "system.raw", "100/vm-100-disk-1.qcow2": "clone.qcow2", "9/base-9-disk-0.qcow2": "data.qcow2",
-		"200/vm-200-disk-0.raw": "rootfs.raw"} {
-		u.says(u.office, 0, "Imported", "image", "import", ProxmoxStorage, "images/"+path, filepath.Join(images, file))
+	u.says(u.office, 0, "", "volume", "create", "bulk")
+	u.says(u.far, 0, "", "volume", "create", ProxmoxStorage)
+	u.says(u.far, 0, "", "volume", "create", "bulk")
+	for _, n := range u.lab.Nodes {
+		u.addBulkStorage(n)
 	}
-	u.must(os.WriteFile(u.office.GuestFile("100"), []byte("name: shop\nsata1: vms:9/base-9-disk-0.qcow2/100/vm-100-disk-1.qcow2\nscsi0: vms:100/vm-100-disk-0.raw\n"), 0o600))
+	for volid, file := range map[string]string{"vms:100/vm-100-disk-0.raw": "system.raw", "bulk:100/vm-100-disk-1.qcow2": "clone.qcow2",
+		"bulk:9/base-9-disk-0.qcow2": "data.qcow2", "vms:200/vm-200-disk-0.raw": "rootfs.raw"} {
+		volume, path, _ := strings.Cut(volid, ":")
+		u.says(u.office, 0, "Imported", "image", "import", volume, "images/"+path, filepath.Join(images, file))
+	}
+	u.must(os.WriteFile(u.office.GuestFile("100"), []byte("name: shop\nsata1: bulk:9/base-9-disk-0.qcow2/100/vm-100-disk-1.qcow2\nscsi0: vms:100/vm-100-disk-0.raw\n"), 0o600))
 	u.must(os.Truncate(filepath.Join(images, "short.raw"), 16<<20))
 	config := "name: layouts\nscsi10: local:300/vm-300-disk-0.raw,backup=0\nscsi11: vms:300/vm-300-disk-11.vmdk\n"
 	u.says(u.office, 0, "Imported", "image", "import", ProxmoxStorage, "images/300/vm-300-disk-11.vmdk", script)

@@ -17,8 +17,8 @@ func (c *cli) pointsCreate(volume *string) *cobra.Command {
 		Long: `Takes a restore point of the guest with the number GUEST, for example before an update. The guest
 keeps running, and needs no schedule.
 
-The point is kept for seven days, beside those of the schedule. Like them, it gives way if one of its
-volumes runs short of space. A guest can have eight such points.`,
+The point is kept for seven days, beside those of the schedule. Like them, it gives way if one of
+its volumes runs short of space. A guest can have eight such points.`,
 		Example:           `  trinas points create 100`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeFirst(guestNames),

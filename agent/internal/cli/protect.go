@@ -28,9 +28,9 @@ func (c *cli) protectCommand() *cobra.Command {
 A restore point holds all disks of a guest at one moment, and its configuration. It is
 crash-consistent, as after a power failure. Taking one neither locks nor freezes the guest.
 
-A guest with disks in several volumes follows the schedule of its system disk's volume, or else that of
-its next disk. An exception in any of its volumes comes first. To leave a disk out of points and
-mirrors, give the guest a tag with the disk's key in Proxmox, such as trinas-exclude-scsi1.
+A guest with disks in several volumes follows the schedule of its system disk's volume, or else
+that of its next disk. An exception in any of its volumes comes first. To leave a disk out of points
+and mirrors, give the guest a tag with the disk's key in Proxmox, such as trinas-exclude-scsi1.
 
 --keep has the rules last, hourly, daily, weekly, monthly and yearly, for up to 40 points in all.
 They work as in Proxmox Backup Server, with days in UTC, and may be spelled as there: keep-daily=7.

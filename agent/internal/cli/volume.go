@@ -124,7 +124,7 @@ func (c *cli) volumeDelete() *cobra.Command {
 		Short: "Delete a volume and all its content, on every node",
 		Long: `Deletes the volume NAME and all its content, on every node. If one of its images is active on a
 node, a guest may be using it. The command then lists those images and refuses, unless you give
---force.`,
+--force. A restore point with a disk in the volume is deleted in all other volumes too.`,
 		Example:           `  trinas volume delete scratch --yes`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeVolume,

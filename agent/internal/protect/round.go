@@ -155,16 +155,18 @@ func (g holder) expiredPoints(ended, steady bool, age func(point) time.Duration)
 	return expired
 }
 
-// deleteRemains deletes the volume's snapshots of points that are not whole. A volume that does not answer may
-// have the rest of them, and a new one may still be completed.
+// deleteRemains deletes the volume's snapshots of points that are not whole. A new one may still be completed.
 func (r *round) deleteRemains(ctx context.Context, h history) error {
 	for _, p := range h.remains {
 		own := slices.DeleteFunc(slices.Clone(p.disks), func(s store.Snapshot) bool { return s.In.ID != r.ID })
-		if len(own) == 0 || len(h.unknown) > 0 {
+		if len(own) == 0 {
 			continue
 		}
 		if age, _ := r.node.SnapshotAge(r.ID, p.ID); age < remainsTime {
 			continue
+		}
+		if !r.coversAllVolumes(ctx, h) {
+			return nil
 		}
 		if err := store.DeleteSnapshots(ctx, own...); err != nil {
 			return err
@@ -172,6 +174,15 @@ func (r *round) deleteRemains(ctx context.Context, h history) error {
 		r.log.Info("the rest of an incomplete restore point was deleted", "event", "snapshot-deleted", "volume", r.Name, "guest", p.guest, "snapshot", p.ID)
 	}
 	return nil
+}
+
+// coversAllVolumes is false if a volume has not answered, or if this node did not know of it yet. It may have
+// the rest of a point.
+func (s *Service) coversAllVolumes(ctx context.Context, h history) bool {
+	ctx, cancel := context.WithTimeout(ctx, store.OtherWait)
+	defer cancel()
+	return len(h.unknown) == 0 && s.node.CatchUp(ctx) == nil &&
+		!slices.ContainsFunc(s.client.Volumes(), func(v store.Volume) bool { return h.order[v.ID] == nil })
 }
 
 // remember stores what cannot be found out later: whose exception it is, and when a guest was destroyed.

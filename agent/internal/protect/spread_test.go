@@ -185,6 +185,45 @@ func TestSpread_ExcludedDisks(t *testing.T) {
 	})
 }
 
+// Goal: a volume that is down costs only its own guests their new points, and nobody an old one.
+func TestSpread_VolumeDown(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, 7515, true)
+		v, err := s.Node(1).CreateVolume(t.Context(), "bulk", 1)
+		s.must(err)
+		bulk := &site{Cluster: s.Cluster, t: t, name: "bulk", vol: v.ID, first: s}
+		s.writeProxmox("storage.cfg", "trinas: fast\n\ttrinas-volume vms\n\ntrinas: bulk\n")
+		time.Sleep(5 * time.Second)
+		s.write(diskPath(100, 0), "root")
+		bulk.write(diskPath(100, 0), "data")
+		s.writeProxmox("nodes/node1/lxc/100.conf", "mp0: bulk:100/vm-100-disk-0.raw,mp=/srv\nrootfs: fast:100/vm-100-disk-0.raw\n")
+		s.create(101, "shop")
+		s.protect(control.ProtectRequest{Keep: "last=30", EverySec: 120})
+		time.Sleep(time.Minute)
+		first, down := s.guest("100").Points[0], s.Primary(bulk.vol)
+		s.Crash(down)
+		s.stops[down-1]()
+		time.Sleep(remainsTime + 2*time.Minute)
+		primary := s.service(s.Primary(s.vol))
+		p, err := primary.Protection(t.Context(), "vms", "", false)
+		s.must(err)
+		if g := p.Volumes[0].Guests; g[0].PointCount != 1 || !strings.Contains(g[0].Unprotected, "volume bulk") || g[1].PointCount < 4 {
+			t.Errorf("%+v", g)
+		}
+		if _, err := primary.Restore(t.Context(), control.RestoreRequest{Guest: "100", Volume: "vms"}); err == nil || !strings.Contains(err.Error(), "volume bulk") {
+			t.Errorf("a restore returns %v", err)
+		}
+		s.Start(down)
+		s.startService(down)
+		time.Sleep(2 * time.Minute)
+		s.restore(control.RestoreRequest{Guest: "100", From: first.ID, As: "900"})
+		if bulk.expect(diskPath(900, 0), "data"); s.guest("100").PointCount < 2 {
+			t.Errorf("%+v", s.guest("100"))
+		}
+	})
+}
+
 // Goal: a manual point needs no schedule, is not pushed out by one, and expires when it has said.
 func TestPoints_Manual(t *testing.T) {
 	t.Parallel()
@@ -198,7 +237,7 @@ func TestPoints_Manual(t *testing.T) {
 			t.Errorf("a guest that does not exist: %v", err)
 		}
 		first, err := create("100")
-		if s.must(err); first.Expires.Sub(time.Now()).Round(time.Minute) != 7*day {
+		if s.must(err); time.Until(first.Expires).Round(time.Minute) != 7*day {
 			t.Errorf("%+v", first)
 		}
 		for i := 2; i <= maxManual+1; i++ {
@@ -272,7 +311,6 @@ func (s *site) checkMoments(bulk *site) {
 		if ahead := counts["vms"] - counts["bulk"]; len(counts) != 2 || ahead < 0 || ahead > 1 {
 			s.t.Errorf("%s has the counters %v", p.ID, counts)
 		}
-		s.t.Logf("%s has the counters %v", p.ID, counts)
 		_, err = s.service(1).DeletePoints(s.t.Context(), "", "100", p.ID)
 		s.must(err)
 	}

@@ -19,9 +19,8 @@ type PointReader interface {
 	RecordTest(ctx context.Context, test TestedGuest) error
 }
 
-// PointCreator is a Protector that takes points on request.
-type PointCreator interface {
-	// CreatePoint returns once the point is durable.
+// pointCreator is a Protector that takes points on request.
+type pointCreator interface {
 	CreatePoint(ctx context.Context, req CreatePointRequest) (CreatedPoint, error)
 }
 
@@ -135,7 +134,7 @@ func (s *Server) pointRoutes(mux *http.ServeMux) {
 		return reader.FindPoint(r.ctx, in)
 	})
 	serve(mux, postPoint, s.protector, func(p Protector, r request, in CreatePointRequest) (CreatedPoint, error) {
-		creator, ok := p.(PointCreator)
+		creator, ok := p.(pointCreator)
 		if !ok {
 			return CreatedPoint{}, errNoPoints
 		}
@@ -170,7 +169,7 @@ func (c *Client) FindPoint(ctx context.Context, req RestoreRequest) (FoundPoint,
 	return postFindPoint.call(ctx, c, req)
 }
 
-// CreatePoint implements the request of PointCreator.CreatePoint.
+// CreatePoint takes a restore point of a guest, and returns once that is durable.
 func (c *Client) CreatePoint(ctx context.Context, req CreatePointRequest) (CreatedPoint, error) {
 	return postPoint.callAtLevel(ctx, c, wholeGuestsLevel, req)
 }

@@ -205,6 +205,34 @@ func TestSnapshotAcross_UnderFaults(t *testing.T) {
 	})
 }
 
+// Goal: snapshots are refused if one of them comes so late that the holds have ended.
+// Method: at each step in turn, the caller loses its link to one primary for two seconds. The guest is not affected.
+func TestSnapshotAcross_LatePart(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g, refused := newSpreadGuest(t, 7503, time.Millisecond), 0
+		defer func() { g.stop() }()
+		g.Net.SetDelay(5 * time.Millisecond)
+		for step := range 12 {
+			name, result := fmt.Sprint("s", step), make(chan error, 1)
+			go func() { result <- g.Node(1).SnapshotAcross(t.Context(), name, g.disks) }()
+			time.Sleep(time.Duration(10+4*step) * time.Millisecond)
+			g.Net.Cut(1, 3)
+			time.Sleep(2 * time.Second)
+			g.Net.Heal(1, 3)
+			if err := <-result; err == nil {
+				g.must(g.checkMoment(name))
+			} else if errors.Is(err, replica.ErrNoCommonMoment) {
+				refused++
+			}
+			g.rest()
+		}
+		if refused == 0 {
+			t.Error("no attempt was hit")
+		}
+	})
+}
+
 func (g *spreadGuest) injectFault(rng *rand.Rand) {
 	id := 1 + rng.Uint64N(3)
 	switch rng.IntN(4) {

@@ -14,9 +14,7 @@ import (
 // maxManual leaves a guest's schedule the layers for all its points.
 const maxManual = 8
 
-var _ control.PointCreator = (*Service)(nil)
-
-// CreatePoint implements control.PointCreator.
+// CreatePoint answers control.Client.CreatePoint.
 func (s *Service) CreatePoint(ctx context.Context, req control.CreatePointRequest) (control.CreatedPoint, error) {
 	if err := CheckGuest(req.Guest, false); err != nil {
 		return control.CreatedPoint{}, err

@@ -176,6 +176,7 @@ soak: build/trinas ## two hours of Linux guests under faults, with a check for l
 points-test: ## trinas points mount, with libguestfs and real images (as root)
 	packaging/deps.sh $(POINTS_PACKAGES)
 	test -d build/kernel || test/kernel.sh build/kernel
+	mkdir -p /lib/modules # supermin fails without it, although it takes its modules from build/kernel
 	POINTS_KERNEL=$(CURDIR)/build/kernel $(GO_TEST) -v -run TestPointsMount ./test/lab
 
 zfs-test: ## the conformance test on real ZFS in an emulated machine; the first run compiles ZFS into build/zfs

@@ -74,15 +74,21 @@ func (s *Service) findSource(ctx context.Context, req control.RestoreRequest) (f
 	case trash.id == "":
 	case req.Trash || req.From != "":
 		found = trash
-	case kind == ofGuest, kind == ofStrayDisk && c.present.Config == nil && (found.point == nil || found.point.disk(keyOf(trash.removed)) != nil):
+	case kind == ofGuest, kind == ofStrayDisk && c.mayBeLastState(trash, found.point):
 		if found.id == "" || trash.isNewer(found) {
 			found = trash
 		}
 	case found.id == "":
-		return found, fmt.Errorf("it has no restore point, and the trash has only disks that it has not missed, such as %s: "+
+		return found, fmt.Errorf("it has no restore point, and the trash has only disks that it was not using, such as %s: "+
 			"get one with trinas trash restore, or add --trash to return to the state at that removal", trash.removed.Path)
 	}
 	return found, c.checkFound(found)
+}
+
+// mayBeLastState reports whether a removed disk that no saved configuration names can still have been the guest's.
+// That requires that the guest is gone, and that its newest point, if it has one, has that disk.
+func (c *chooser) mayBeLastState(trash source, newest *point) bool {
+	return c.present.Config == nil && (newest == nil || newest.disk(keyOf(trash.removed)) != nil)
 }
 
 func (c *chooser) checkFound(found source) error {

@@ -60,9 +60,10 @@ func (n *Node) HangingPool() string {
 
 // RebuildPool gives an unavailable pool a new, empty disk at path, or at its old path if that is "". It
 // returns the volumes whose replicas are then rebuilt from the other nodes, as by RebuildReplica. The old
-// disk is not used again. It is refused if that disk may have the only current copy of a volume.
+// disk is not used again. It is refused if that disk may have the only current copy of a volume, or if the
+// new one is too small.
 func (n *Node) RebuildPool(ctx context.Context, name, path string) (volumes []string, err error) {
-	return n.supervisor.RebuildPool(ctx, name, path)
+	return n.supervisor.RebuildPool(ctx, name, path, n.newDiskCheck(ctx, name))
 }
 
 // CreateVolumeIn is CreateVolume on nodes that have the named pool. Changing the volume's setting "pool"

@@ -32,7 +32,8 @@ const primaryWait = 10 * time.Second
 // are then deleted. Those in named pools are kept, and are brought up to date.
 //
 // It is refused without a majority, while a volume has its only replica on this node, while the old
-// disk may have a volume's only current copy, and if it would delete the last good copy of a block.
+// disk may have a volume's only current copy, and if it would delete the last good copy of a block. A new
+// disk that is too small for the replicas of the default pool is refused too.
 func (n *Node) PrepareNewDisk(ctx context.Context, fsys disk.FS) error {
 	return n.PrepareNewDiskAcceptingLoss(ctx, fsys, nil)
 }
@@ -50,6 +51,11 @@ func (n *Node) PrepareNewDiskAcceptingLoss(ctx context.Context, fsys disk.FS, ac
 	s, err := n.cluster.Current(ctx)
 	if err != nil {
 		return fmt.Errorf("%w; start the other nodes, or see trinas node survive if they are lost", err)
+	}
+	if !lostLog { // otherwise the old replicas give way to the new ones
+		if err := n.newDiskCheck(ctx, DefaultPool)(fsys); err != nil {
+			return err
+		}
 	}
 	volumes := n.assignedVolumes()
 	if err := n.checkOtherCopies(ctx, &s, volumes, accepted); err != nil {

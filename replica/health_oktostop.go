@@ -23,11 +23,16 @@ func (n *Node) StopBlockers(ctx context.Context, name string) ([]Blocker, error)
 	if len(s.Nodes) == 0 {
 		return []Blocker{{Reason: "this node has not heard from the cluster yet"}}, nil
 	}
+	return status.StopBlockers(new(n.confirmedStatus(ctx)), stopping), nil
+}
+
+// confirmedStatus queries all nodes, and shows those that do not answer as unreachable.
+func (n *Node) confirmedStatus(ctx context.Context) Status {
 	fresh := n.peers.GatherPatiently(ctx)
 	st := n.status(fresh)
 	for i := range st.Nodes {
 		_, answered := fresh[st.Nodes[i].ID]
 		st.Nodes[i].Connected = st.Nodes[i].Connected && (answered || st.Nodes[i].ID == n.id)
 	}
-	return status.StopBlockers(&st, stopping), nil
+	return st
 }

@@ -3,8 +3,8 @@ package replica
 import (
 	"context"
 	"errors"
-	"fmt"
 
+	"trinas/replica/disk"
 	"trinas/replica/internal/diskspace"
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/placement"
@@ -30,6 +30,20 @@ func (n *Node) poolStatus(p *pool.Pool) PoolStatus {
 	return ps
 }
 
+// newDiskCheck returns a function that refuses a new disk that is too small for the replicas of a pool. Only
+// that function touches the disk.
+func (n *Node) newDiskCheck(ctx context.Context, poolName string) func(disk.FS) error {
+	st := n.Status(ctx)
+	return func(fsys disk.FS) error {
+		space, err := fsys.Space()
+		if err != nil {
+			return err
+		}
+		return placement.CheckNewDisk(&st, PoolStatus{Name: poolName, Path: fsys.Path("."), TotalBytes: space.TotalBytes,
+			FreeBytes: space.FreeBytes - min(space.FreeBytes, n.opt.ReserveBytes)})
+	}
+}
+
 // checkPoolMove returns an error unless it is this replica's turn to move, and the pool has space for it.
 func (n *Node) checkPoolMove(g *local.Replica, to *pool.Pool, needBytes uint64) error {
 	st := n.Status(n.env.Context())
@@ -43,14 +57,11 @@ func (n *Node) checkPoolMove(g *local.Replica, to *pool.Pool, needBytes uint64) 
 	}
 }
 
-// checkReplicaStop returns an error unless trinas node ok-to-stop would let this replica stop. A volume's
-// only replica may stop too: its guests then wait for a moment.
+// checkReplicaStop returns an error unless a volume can do without this replica for a moment. Its only replica
+// may stop too: the guests then wait.
 func (n *Node) checkReplicaStop(ctx context.Context, g *local.Replica) error {
-	blockers, err := n.StopBlockers(ctx, "")
-	for _, b := range blockers {
-		if b.Volume == g.Name && len(g.Voters().All()) > 1 {
-			return fmt.Errorf("the volume cannot spare this replica for the switch: %s", b.Reason)
-		}
+	if len(g.Voters().All()) == 1 {
+		return nil
 	}
-	return err
+	return status.CheckSwitch(new(n.confirmedStatus(ctx)), volume.ID(g.ID), n.id)
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"trinas/agent/control"
@@ -171,7 +170,7 @@ func (d *daemon) RebuildNodeAcceptingLoss(ctx context.Context, volumes []string)
 	defer d.releaseDataDir()
 	ctx, cancel := context.WithTimeout(ctx, rebuildWait)
 	defer cancel()
-	if err := d.checkNewDisk(ctx, node); err != nil {
+	if err := d.checkNewDisk(node); err != nil {
 		return control.Setup{}, err
 	}
 	if err := node.PrepareNewDiskAcceptingLoss(ctx, d.files, volumes); err != nil {
@@ -196,32 +195,15 @@ func (d *daemon) releaseDataDir() {
 	}
 }
 
-// checkNewDisk returns why the data directory or its log device cannot take this node's replicas.
-func (d *daemon) checkNewDisk(ctx context.Context, node *replica.Node) error {
+// checkNewDisk returns why the data directory or its log device cannot be used.
+func (d *daemon) checkNewDisk(node *replica.Node) error {
 	if err := datadir.LookForLog(d.config.DataDir, replica.LogDir); err != nil {
 		return err
 	}
-	if node.HasLostLog(d.files) { // the old replicas give way to the new ones
+	if node.HasLostLog(d.files) {
 		return datadir.ProbeWrite(d.config.DataDir, replica.LogDir)
 	}
-	return d.checkSpace(node.Status(ctx))
-}
-
-// checkSpace refuses a data directory that is too small for this node's replicas. That is usually a
-// mount point without its disk.
-func (d *daemon) checkSpace(st replica.Status) error {
-	var need uint64
-	for _, v := range st.Volumes {
-		if slices.Contains(v.DataNodes(), st.Node.Name) {
-			need += v.UsedBytes
-		}
-	}
-	space, err := d.files.Space()
-	if err == nil && space.FreeBytes < need {
-		err = fmt.Errorf("this node's replicas need %s, and %s has %s free: mount the new disk there, or move volumes to other nodes (trinas volume move)",
-			text.Bytes(need), d.config.DataDir, text.Bytes(space.FreeBytes))
-	}
-	return err
+	return nil
 }
 
 // restartIn ends a diskless run whose data directory has just got an identity, and describes it.

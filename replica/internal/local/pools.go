@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"trinas/replica/cluster"
+	"trinas/replica/disk"
 	"trinas/replica/internal/pool"
 )
 
@@ -38,8 +39,8 @@ func (sv *Supervisor) RemovePool(ctx context.Context, name string) error {
 }
 
 // RebuildPool gives an unavailable pool a new disk, and rebuilds its replicas. See
-// replica.Node.RebuildPool.
-func (sv *Supervisor) RebuildPool(ctx context.Context, name, path string) (volumes []string, err error) {
+// replica.Node.RebuildPool. checkSpace refuses a disk that is too small.
+func (sv *Supervisor) RebuildPool(ctx context.Context, name, path string, checkSpace func(disk.FS) error) (volumes []string, err error) {
 	if err := sv.RequireData(); err != nil {
 		return nil, err
 	}
@@ -49,7 +50,7 @@ func (sv *Supervisor) RebuildPool(ctx context.Context, name, path string) (volum
 	}
 	// The rebuilds are recorded before the pool changes. After a crash in between they wait for the pool,
 	// and the same command completes the job.
-	err = sv.Pools.Replace(ctx, name, path, func() error {
+	err = sv.Pools.Replace(ctx, name, path, checkSpace, func() error {
 		for _, f := range sv.Failures() {
 			v := s.VolumeByID(f.ID)
 			if f.Pool != name || v == nil || !slices.Contains(v.Replicas, sv.Self) || !sv.hasLog(v.ID) {

@@ -38,16 +38,18 @@ func (p *Planner) cleared(id uint64, v volume.ID, reports map[uint64]status.Repo
 }
 
 // candidates returns the nodes that could take over the replica of v on node from, or hold
-// an additional replica if from is 0. The best node comes first and the witness last. A node that
-// is leaving the volume is a candidate too: it would keep its own replica.
+// an additional replica if from is 0. They have space for it. The best node comes first and the witness
+// last. A node that is leaving the volume is a candidate too: it would keep its own replica.
 func (p *Planner) candidates(s cluster.State, v *cluster.Volume, from uint64) []uint64 {
-	ids := p.rank(s, pool.Of(v), p.usedBytes(v.ID))
+	bytes := p.usedBytes(v.ID)
+	ids := p.rank(s, pool.Of(v))
 	if w := s.Witness(); w != nil && s.TakesWitness(quorum.Without(v.Replicas, from)) {
 		ids = append(ids, w.ID)
 	}
 	return slices.DeleteFunc(ids, func(id uint64) bool {
 		m := s.Node(id)
-		return m.Leaving || m.Pending != 0 || slices.Contains(v.Replicas, id) || !p.canStore(id)
+		return m.Leaving || m.Pending != 0 || slices.Contains(v.Replicas, id) || !p.canStore(id) ||
+			p.checkNewReplica(s, v, id, bytes, forRebuild) != nil
 	})
 }
 
@@ -64,9 +66,9 @@ func (p *Planner) usedBytes(id volume.ID) uint64 {
 // of any node. Nodes with about the same free space are ranked by their load.
 const freeSpaceSteps = 8
 
-// rank orders the data nodes that can use a pool by preference for a new replica of need bytes there. The
+// rank orders the data nodes that can use a pool by preference for a new replica there. The
 // criteria are, in this order:
-//   - enough free space for the replica;
+//   - a pool that is not full;
 //   - more free space, in eighths (freeSpaceSteps);
 //   - fewer replicas;
 //   - a lower loadScore, which reflects health and activity;
@@ -74,7 +76,7 @@ const freeSpaceSteps = 8
 //
 // A node that has not reported its free space, such as one of an older version, is assumed to have
 // the most.
-func (p *Planner) rank(s cluster.State, poolName string, need uint64) []uint64 {
+func (p *Planner) rank(s cluster.State, poolName string) []uint64 {
 	load := map[uint64]int{}
 	for _, v := range s.Volumes {
 		for _, id := range v.Replicas {
@@ -97,16 +99,15 @@ func (p *Planner) rank(s cluster.State, poolName string, need uint64) []uint64 {
 			continue
 		}
 		ids = append(ids, m.ID)
-		var known bool
-		if free[m.ID], known = p.freeSpaceOn(m.ID, poolName); known {
-			most = max(most, free[m.ID])
+		if ps, known := p.spaceOn(m.ID, poolName); known {
+			free[m.ID], most = ps.FreeBytes, max(most, ps.FreeBytes)
 		} else {
 			free[m.ID] = math.MaxUint64
 		}
 	}
 	full := func(id uint64) int {
 		switch f := free[id]; {
-		case f <= need:
+		case f == 0:
 			return 2 * freeSpaceSteps
 		case f >= most:
 			return 0

@@ -8,7 +8,6 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
-	"trinas/replica/internal/pool"
 	"trinas/replica/internal/status"
 	"trinas/replica/volume"
 )
@@ -120,14 +119,11 @@ func (p *Planner) rebuildActivity(s cluster.State, v *cluster.Volume, fresh map[
 	return busy, away
 }
 
-// eligibleNodes returns the nodes that are healthy enough for an additional replica of v and have free space
-// for it, best first.
+// eligibleNodes returns the candidates that are healthy enough for an additional replica of v, best first.
 func (p *Planner) eligibleNodes(s cluster.State, v *cluster.Volume) []uint64 {
-	need := p.usedBytes(v.ID)
 	return slices.DeleteFunc(p.candidates(s, v, 0), func(id uint64) bool {
-		free, known := p.freeSpaceOn(id, pool.Of(v))
 		health, _ := p.Health(s.Node(id))
-		return health == status.Unfit || known && free <= need && !s.IsWitness(id)
+		return health == status.Unfit
 	})
 }
 

@@ -41,7 +41,7 @@ func (p *Planner) MoveVolume(ctx context.Context, name, from, to string) error {
 	case to == "":
 		id := p.choose(s, v, source.ID, reports)
 		if id == 0 {
-			return fmt.Errorf("volume %q has a replica on every node that could take one: let another node join first (trinas token)%s", name, needsPool(v))
+			return fmt.Errorf("volume %q has a replica on every node that could take one and has space for it: let another node join first (trinas token)%s", name, needsPool(v))
 		}
 		target = s.Node(id)
 	case slices.Contains(v.Replicas, target.ID):
@@ -56,6 +56,13 @@ func (p *Planner) MoveVolume(ctx context.Context, name, from, to string) error {
 		return fmt.Errorf("node %q has not yet removed its old replica of volume %q: try again in a few seconds, or see its journal", to, name)
 	}
 	if err := p.checkPool(pool.Of(v), target.ID); err != nil && !target.Witness {
+		return fmt.Errorf("move volume %q: %w", name, err)
+	}
+	keep := forRebuild
+	if status.IsUpToDate(p.Status(reports()), v.ID, from) && !source.Leaving {
+		keep = forMove
+	}
+	if err := p.checkNewReplica(s, v, target.ID, p.usedBytes(v.ID), keep); err != nil {
 		return fmt.Errorf("move volume %q: %w", name, err)
 	}
 	_, errno, err := p.Cluster.Propose(ctx, placeCommand(v, source.ID, target.ID))
@@ -95,7 +102,7 @@ func (p *Planner) RemoveNode(ctx context.Context, name string) error {
 		}
 	}
 	if len(stuck) > 0 {
-		return fmt.Errorf("node %q keeps replicas that no other node could take, of volume %s: let another node join first "+
+		return fmt.Errorf("node %q keeps replicas that no other node could take, of volume %s: free space on a node without one, let another node join first "+
 			"(trinas token), or put a new one in its place (trinas node replace %s)%s", name, strings.Join(stuck, ", "), name, orPool)
 	}
 	_, errno, err := p.Cluster.Propose(ctx, cluster.Command{Do: cluster.LeaveNode, Node: &cluster.Member{ID: m.ID}, From: []uint64{p.Self}})

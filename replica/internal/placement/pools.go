@@ -12,10 +12,9 @@ import (
 	"trinas/replica/internal/pool"
 	"trinas/replica/internal/status"
 	"trinas/replica/text"
-	"trinas/replica/volume"
 )
 
-// This file answers what the nodes' pools can take, according to their last reports.
+// This file answers which pools the nodes can use, according to their last reports.
 
 // poolsOn returns the pools of a node. A node up to release 0.4.0 reports none.
 func (p *Planner) poolsOn(id uint64) []status.PoolStatus {
@@ -66,15 +65,6 @@ func (p *Planner) checkPool(name string, nodes ...uint64) error {
 		refuse(unknown, "pool %s cannot be checked on %s (unreachable, or without its data disk): see trinas health"))
 }
 
-// freeSpaceOn returns the free space of a node's pool beyond its reserve.
-func (p *Planner) freeSpaceOn(id uint64, name string) (bytes uint64, known bool) {
-	if ps, has := status.FindPool(p.poolsOn(id), name); has {
-		return ps.FreeBytes, true
-	}
-	r, ok := p.Peers.Recent(id)
-	return r.FreeBytes, ok && r.FreeBytes > 0 && name == pool.Default
-}
-
 // CheckPoolChange returns an error unless each replica of a volume can move to a pool on its node.
 func (p *Planner) CheckPoolChange(ctx context.Context, volumeName, poolName string) error {
 	if err := catalog.CheckName("pool", poolName); err != nil {
@@ -89,43 +79,10 @@ func (p *Planner) CheckPoolChange(ctx context.Context, volumeName, poolName stri
 		return p.poolOn(id, v) == poolName && (p.canStore(id) || poolName == pool.Default) // this cancels a move
 	})
 	if err = p.checkPool(poolName, moving...); err == nil {
-		err = p.checkSpace(poolName, moving, p.usedBytes(v.ID))
+		err = p.checkSpaceOn(poolName, moving, p.usedBytes(v.ID), forMove)
 	}
 	if err != nil {
 		return fmt.Errorf("volume %s cannot move to pool %s: %w", volumeName, poolName, err)
-	}
-	return nil
-}
-
-// checkSpace returns an error for each of these nodes whose pool cannot take a replica of that size.
-func (p *Planner) checkSpace(poolName string, nodes []uint64, bytes uint64) error {
-	var errs []error
-	for _, id := range slices.Sorted(slices.Values(nodes)) {
-		if ps, has := status.FindPool(p.poolsOn(id), poolName); has {
-			errs = append(errs, CheckSpaceForMove(ps, p.Cluster.NodeName(id), bytes))
-		}
-	}
-	return errors.Join(errs...)
-}
-
-// keepFreePercent is the share of a pool that a move leaves free. With less, the pool's other volumes
-// might delete their trash and restore points (expiry.LowSpacePercent).
-const keepFreePercent = 15
-
-// spaceForMove returns the free space that a pool needs to take a replica of that size. If nothing
-// is left to copy, the move takes nothing from the other volumes, and the pool only must not be full.
-func spaceForMove(ps status.PoolStatus, bytes uint64) uint64 {
-	if bytes == 0 {
-		return volume.MaxIOBytes
-	}
-	return bytes + ps.TotalBytes/100*keepFreePercent
-}
-
-// CheckSpaceForMove returns an error unless a node's pool can take that many more bytes of a replica.
-func CheckSpaceForMove(ps status.PoolStatus, node string, needBytes uint64) error {
-	if need := spaceForMove(ps, needBytes); ps.FreeBytes < need {
-		return fmt.Errorf("pool %s on %s has %s free, and needs %s for the replica and to keep %d %% free: free space there, or enlarge it",
-			ps.Name, node, text.Bytes(ps.FreeBytes), text.Bytes(need), keepFreePercent)
 	}
 	return nil
 }

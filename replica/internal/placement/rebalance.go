@@ -190,7 +190,7 @@ func (l *layout) evacuate() {
 			continue
 		}
 		l.omit(Omission{Volume: v.Name}, fmt.Errorf("no node without a replica of volume %s can take it into pool %s and keep %d %% free: "+
-			"free space, or add a node (trinas token)", v.Name, l.pool, keepFreePercent))
+			"free space, or add a node (trinas token)", v.Name, l.pool, forMove))
 	}
 }
 
@@ -236,7 +236,7 @@ func (l *layout) bestTarget(v *status.VolumeStatus) string {
 	var best status.NodeStatus
 	for _, n := range l.targets {
 		ps := l.space[n.Name]
-		if slices.Contains(l.holders[v.Name], n.Name) || ps.FreeBytes < spaceForMove(ps, v.UsedBytes) {
+		if slices.Contains(l.holders[v.Name], n.Name) || checkSpace(ps, n.Name, v.UsedBytes, forMove) != nil {
 			continue
 		}
 		if best.Name == "" || cmp.Or(status.Rank(n.Health)-status.Rank(best.Health), cmp.Compare(l.space[best.Name].FreeBytes, ps.FreeBytes)) < 0 {

@@ -50,15 +50,9 @@ func (p *Planner) CheckRebuild(ctx context.Context, v *cluster.Volume, failed, d
 		if err := p.checkPool(pool.Of(v), p.Self); err != nil {
 			return err
 		}
-		return checkSpaceForCopy(ps, v, vs.UsedBytes)
-	}
-	return nil
-}
-
-func checkSpaceForCopy(ps status.PoolStatus, v *cluster.Volume, usedBytes uint64) error {
-	if ps.FreeBytes < usedBytes {
-		return fmt.Errorf("%d bytes are free in %s, and a new copy of volume %q takes %d: free some space, or remove the old copy first (--discard)",
-			ps.FreeBytes, ps.Path, v.Name, usedBytes)
+		if err := checkSpace(ps, p.Name, vs.UsedBytes, forRebuild); err != nil {
+			return fmt.Errorf("%w for a new copy of volume %q: free some space, or remove the old copy first (--discard)", err, v.Name)
+		}
 	}
 	return nil
 }

@@ -112,7 +112,7 @@ func (p *Planner) awaitUpToDate(ctx context.Context, id volume.ID, name string) 
 
 // bestNodes chooses the nodes for a new volume.
 func (p *Planner) bestNodes(s cluster.State, poolName string, replicas int) []uint64 {
-	ids := slices.DeleteFunc(p.rank(s, poolName, 0), func(id uint64) bool { return s.Node(id).Leaving })
+	ids := slices.DeleteFunc(p.rank(s, poolName), func(id uint64) bool { return s.Node(id).Leaving })
 	return ids[:min(replicas, len(ids))]
 }
 

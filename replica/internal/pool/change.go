@@ -86,8 +86,8 @@ func (s *Set) checkNew(name string) error {
 }
 
 // Replace gives an unavailable pool a new, empty disk at path, or at its old path if that is "". The old
-// disk is not used again. giveUp is called before that, once the new disk has been accepted.
-func (s *Set) Replace(ctx context.Context, name, path string, giveUp func() error) error {
+// disk is not used again. giveUp is called before that, unless checkSpace refuses the new disk.
+func (s *Set) Replace(ctx context.Context, name, path string, checkSpace func(disk.FS) error, giveUp func() error) error {
 	unlock, err := s.lock(ctx)
 	if err != nil {
 		return err
@@ -104,7 +104,7 @@ func (s *Set) Replace(ctx context.Context, name, path string, giveUp func() erro
 		if _, err := parent.Stat(dir + "/" + datadir.VolumesDir); dir == old.Dir || err == nil {
 			return fmt.Errorf("%s is not empty, because it has %s: mount an empty disk there", path, dir)
 		}
-		return nil
+		return checkSpace(parent)
 	})
 	if err == nil {
 		err = giveUp()

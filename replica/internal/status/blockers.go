@@ -3,9 +3,11 @@ package status
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"trinas/replica/internal/quorum"
+	"trinas/replica/volume"
 )
 
 // Blocker is a volume, or the cluster state, that would be unavailable if a node stopped now.
@@ -58,4 +60,22 @@ func StopBlockers(st *Status, stopping uint64) []Blocker {
 		check("", t)
 	}
 	return blockers
+}
+
+// CheckSwitch returns an error unless a volume's replica on a node may stop briefly, to continue in another pool.
+// StopBlockers decides, except for a volume that is full already. That only has to keep a majority with every
+// write, because the move is its way to more space.
+func CheckSwitch(st *Status, id volume.ID, node uint64) error {
+	v := st.volume(id)
+	without := st.tally(v, node)
+	undamaged := slices.DeleteFunc(without.current, func(id uint64) bool { return st.damageOf(v, st.nodeByID(id)) != "" })
+	if st.tally(v, 0).spare < 0 && without.voters.Spare(undamaged, st.brokenLinks) >= 0 {
+		return nil
+	}
+	for _, b := range StopBlockers(st, node) {
+		if b.Volume == v.Name {
+			return fmt.Errorf("the volume cannot spare this replica for the switch: %s", b.Reason)
+		}
+	}
+	return nil
 }

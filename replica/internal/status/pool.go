@@ -90,14 +90,23 @@ func (st *Status) isInUnavailablePool(r ReplicaStatus) bool {
 }
 
 // NextToChangePool returns the node whose replica of a volume is the next to move to a pool, or "". Every
-// node derives the same order, so they move one at a time.
+// node derives the same order, so they move one at a time. A running copy continues. Otherwise a replica in
+// a full pool comes first, because the volume cannot spare another one until that has space.
 func NextToChangePool(st *Status, id volume.ID, pool string) (node string) {
-	for _, r := range st.volume(id).Replicas {
-		if _, has := st.node(r.Node).Pool(pool); has && r.State != Failed && cmp.Or(r.Pool, cluster.DefaultPool) != pool {
-			return r.Node
-		}
+	left := slices.DeleteFunc(slices.Clone(st.volume(id).Replicas), func(r ReplicaStatus) bool {
+		_, has := st.node(r.Node).Pool(pool)
+		return !has || r.State == Failed || cmp.Or(r.Pool, cluster.DefaultPool) == pool
+	})
+	isCopying := func(r ReplicaStatus) bool {
+		return r.PoolMove != nil && r.PoolMove.To == pool && r.PoolMove.DoneBytes > 0 && r.PoolMove.Waits == ""
 	}
-	return ""
+	if i := slices.IndexFunc(left, isCopying); i >= 0 {
+		return left[i].Node
+	}
+	if len(left) == 0 {
+		return ""
+	}
+	return left[max(slices.IndexFunc(left, st.isFull), 0)].Node
 }
 
 // addPools reports the problems of a node's named pools. Those of the default pool are the node's own.

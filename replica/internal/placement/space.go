@@ -1,0 +1,114 @@
+package placement
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"trinas/replica/cluster"
+	"trinas/replica/internal/pool"
+	"trinas/replica/internal/status"
+	"trinas/replica/text"
+	"trinas/replica/volume"
+)
+
+// This file decides whether a pool has space for a replica. Every placement, move and rebuild asks here.
+
+// margin is the share of a pool, in percent, that has to stay free besides its reserve.
+type margin uint64
+
+const (
+	// forMove applies to a replica that could stay where it is. With less free space, the pool's other volumes
+	// might delete their trash and restore points (expiry.LowSpacePercent).
+	forMove margin = 15
+	// forRebuild applies to a copy that a volume lacks, or that has to leave its node. It only has to fit.
+	forRebuild margin = 0
+)
+
+// checkSpace returns an error unless a node's pool can take that many more bytes. The caller adds the next step.
+func checkSpace(ps status.PoolStatus, node string, bytes uint64, keep margin) error {
+	need := bytes + ps.TotalBytes/100*uint64(keep)
+	if bytes == 0 && keep > 0 { // this takes nothing from other volumes, but must not end in a full pool
+		need = volume.MaxIOBytes
+	}
+	if ps.FreeBytes >= need {
+		return nil
+	}
+	err := fmt.Errorf("pool %s on %s has %s free, and needs %s", ps.Name, node, text.Bytes(ps.FreeBytes), text.Bytes(need))
+	if keep > 0 {
+		err = fmt.Errorf("%w for the replica and to keep %d %% free", err, keep)
+	}
+	return err
+}
+
+func adviseSpace(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: free space there, or enlarge it", err)
+}
+
+// CheckSpaceForMove returns an error unless a node's pool can take that many more bytes of a replica.
+func CheckSpaceForMove(ps status.PoolStatus, node string, needBytes uint64) error {
+	return adviseSpace(checkSpace(ps, node, needBytes, forMove))
+}
+
+// spaceOn returns a node's pool, if its free space is known.
+func (p *Planner) spaceOn(id uint64, name string) (ps status.PoolStatus, known bool) {
+	if ps, has := status.FindPool(p.poolsOn(id), name); has {
+		return ps, true
+	}
+	r, ok := p.Peers.Recent(id) // a node up to release 0.4.0 reports only its data directory
+	return status.PoolStatus{Name: name, FreeBytes: r.FreeBytes}, ok && r.FreeBytes > 0 && name == pool.Default
+}
+
+// checkSpaceOn returns an error for each of these nodes whose pool is known to lack space for that many bytes.
+func (p *Planner) checkSpaceOn(poolName string, nodes []uint64, bytes uint64, keep margin) error {
+	var errs []error
+	for _, id := range slices.Sorted(slices.Values(nodes)) {
+		if ps, known := p.spaceOn(id, poolName); known {
+			errs = append(errs, adviseSpace(checkSpace(ps, p.Cluster.NodeName(id), bytes, keep)))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// checkNewReplica returns an error unless a node has space for a replica of v. A witness needs none, and a node
+// that v is leaving still has its replica.
+func (p *Planner) checkNewReplica(s cluster.State, v *cluster.Volume, id, bytes uint64, keep margin) error {
+	if s.IsWitness(id) || slices.Contains(v.Leaving, id) {
+		return nil
+	}
+	return p.checkSpaceOn(pool.Of(v), []uint64{id}, bytes, keep)
+}
+
+// CheckNewDisk returns an error unless a new disk for a pool of this node can hold the replicas that belong there.
+func CheckNewDisk(st *status.Status, ps status.PoolStatus) error {
+	if err := checkSpace(ps, st.Node.Name, bytesToRebuild(st, ps.Name), forRebuild); err != nil {
+		return fmt.Errorf("%w for its replicas: mount a larger disk at %s, or move volumes to other nodes (trinas volume move)", err, ps.Path)
+	}
+	return nil
+}
+
+// bytesToRebuild returns the space that this node's replicas need in a pool. That is their size, or less if
+// another node stores them all in less, as ZFS does with compression.
+func bytesToRebuild(st *status.Status, poolName string) (bytes uint64) {
+	others := slices.Clone(st.Nodes)
+	for _, v := range st.Volumes {
+		if v.Pool() != poolName || !slices.Contains(v.DataNodes(), st.Node.Name) {
+			continue
+		}
+		bytes += v.UsedBytes
+		others = slices.DeleteFunc(others, func(n status.NodeStatus) bool {
+			return n.Name == st.Node.Name || !slices.ContainsFunc(v.Replicas, func(r status.ReplicaStatus) bool {
+				return r.Node == n.Name && r.State == status.UpToDate && r.PoolMove == nil
+			})
+		})
+	}
+	for _, n := range others {
+		if ps, _ := n.Pool(poolName); ps.TotalBytes > ps.FreeBytes {
+			bytes = min(bytes, ps.TotalBytes-ps.FreeBytes)
+		}
+	}
+	return bytes
+}

@@ -94,9 +94,10 @@ type Point struct {
 	DataBytes    uint64    `json:"data_bytes"`
 	WrittenBytes uint64    `json:"written_bytes"` // since the previous point or snapshot
 
-	Manual  bool      `json:"manual,omitempty"`  // an admin has asked for it
-	Expires time.Time `json:"expires,omitzero"`  // of an undo point or a manual one
-	Volumes []string  `json:"volumes,omitempty"` // that have its disks
+	Manual  bool      `json:"manual,omitempty"` // an admin has asked for it
+	Expires time.Time `json:"expires,omitzero"` // of an undo point or a manual one
+	// Volumes names those that have its disks, separated by commas. A slice would keep programs from comparing points.
+	Volumes string `json:"volumes,omitempty"`
 }
 
 // ProtectRequest is the body of POST /v1/volumes/NAME/protect. It sets one of Keep, Off and Inherit,

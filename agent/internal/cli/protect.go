@@ -209,15 +209,10 @@ func guestPointsText(p control.Protection) string {
 			} else if g.Moved {
 				schedule = "its disks have left the volume"
 			}
-			w.Printf("%s\t%s\t%s\t%d\t%s\t%s\t%s\n", g.Guest, orNone(g.Name), volumesCell(g.Volumes, v), g.PointCount, newest, schedule, lastTestCell(g.LastTest))
+			w.Printf("%s\t%s\t%s\t%d\t%s\t%s\t%s\n", g.Guest, orNone(g.Name), cmp.Or(strings.Join(g.Volumes, ","), v.Volume), g.PointCount, newest, schedule, lastTestCell(g.LastTest))
 		}
 	}
 	return w.String() + protectionNotes(p)
-}
-
-// volumesCell names the volumes of a guest or a point. An older agent sends none.
-func volumesCell(volumes []string, listedIn control.VolumeProtection) string {
-	return cmp.Or(strings.Join(volumes, ","), listedIn.Volume)
 }
 
 func pointsText(p control.Protection) string {
@@ -237,7 +232,7 @@ func pointsText(p control.Protection) string {
 				} else if strings.HasPrefix(point.ID, volume.CopyPrefix) {
 					kind = "copy"
 				}
-				w.Printf("%s\t%s\t%s\t%d\t%s\t%s\t%s\n", timeText(point.Time), kind, volumesCell(point.Volumes, v), point.Disks,
+				w.Printf("%s\t%s\t%s\t%d\t%s\t%s\t%s\n", timeText(point.Time), kind, cmp.Or(point.Volumes, v.Volume), point.Disks,
 					text.Bytes(point.DataBytes), text.Bytes(point.WrittenBytes), point.ID)
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"trinas/agent/control"
@@ -69,11 +70,12 @@ func describeCopies(guest string, copies []point, points bool) control.GuestProt
 	g := control.GuestProtection{Guest: guest, NewestPoint: newest(copies).time, PointCount: len(copies)}
 	for _, c := range copies {
 		if used, written := c.dataBytes(); points {
-			g.Points = append(g.Points, control.Point{ID: c.name, Time: c.time, Disks: len(c.disks), DataBytes: used, WrittenBytes: written})
+			var volumes []string
 			for _, v := range store.VolumesOf(c.disks) {
-				last := &g.Points[len(g.Points)-1]
-				last.Volumes = append(last.Volumes, v.Name)
+				volumes = append(volumes, v.Name)
 			}
+			g.Points = append(g.Points, control.Point{ID: c.name, Time: c.time, Disks: len(c.disks), DataBytes: used, WrittenBytes: written,
+				Volumes: strings.Join(volumes, ",")})
 		}
 	}
 	return g

@@ -38,7 +38,7 @@ func (s *Service) history(ctx context.Context, required ...guestVolume) (history
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(found)) {
-		if p := found[id]; p.home.ID != 0 && (len(p.Volumes) >= p.parts || len(h.unknown) > 0) {
+		if p := found[id]; p.home.ID != 0 && (len(p.volumes) >= p.parts || len(h.unknown) > 0) {
 			h.points[p.guest] = append(h.points[p.guest], *p)
 		} else {
 			h.remains = append(h.remains, *p)

@@ -54,7 +54,7 @@ func (s *Service) createPoint(ctx context.Context, req control.CreatePointReques
 	if now, err := s.findProtectable(ctx, req); err != nil || !slices.Equal(now.protected(), g.protected()) {
 		return out, errors.Join(cmp.Or(err, errors.New("its disks were changed meanwhile: try again")), deletePoints(ctx, []point{p}))
 	}
-	return control.CreatedPoint{Guest: g.ID, ID: p.ID, Time: p.Time, Expires: p.Time.Add(manualTime), Volumes: p.Volumes, Disks: p.Disks, LeftOut: g.LeftOut}, nil
+	return control.CreatedPoint{Guest: g.ID, ID: p.ID, Time: p.Time, Expires: p.Time.Add(manualTime), Volumes: p.volumes, Disks: p.Disks, LeftOut: g.LeftOut}, nil
 }
 
 // findProtectable returns a guest of which a point can be taken now.

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"trinas/agent/control"
@@ -47,6 +48,7 @@ func randomName() string { return fmt.Sprintf("%08x", rand.Uint32()) }
 type point struct {
 	control.Point
 	guest, tag string
+	volumes    []string     // Point.Volumes as a list
 	parts      int          // the number of volumes that it was taken in
 	home       store.Volume // has its record
 	disks      []store.Snapshot
@@ -65,8 +67,9 @@ func parsePoint(id string) (p point, ok bool) {
 
 func (p *point) add(s store.Snapshot) {
 	p.disks, p.Disks, p.DataBytes, p.WrittenBytes = append(p.disks, s), p.Disks+1, p.DataBytes+s.UsedBytes, p.WrittenBytes+s.WrittenBytes
-	if !slices.Contains(p.Volumes, s.In.Name) {
-		p.Volumes = append(p.Volumes, s.In.Name)
+	if !slices.Contains(p.volumes, s.In.Name) {
+		p.volumes = append(p.volumes, s.In.Name)
+		p.Volumes = strings.Join(p.volumes, ",")
 	}
 }
 
@@ -94,7 +97,7 @@ func (p point) hasDiskOf(g Guest) bool {
 }
 
 // isIn reports whether the point has a disk in the volume with that name. "" stands for any volume.
-func (p point) isIn(name string) bool { return name == "" || slices.Contains(p.Volumes, name) }
+func (p point) isIn(name string) bool { return name == "" || slices.Contains(p.volumes, name) }
 
 // takePoint takes a point whose home is this volume, which has a disk of it. kind is "" or a suffix of its ID.
 func (v guestVolume) takePoint(ctx context.Context, g Guest, tag, kind string) (p point, err error) {

@@ -142,7 +142,7 @@ func TestSpread_DiskMoves(t *testing.T) {
 		s.free(diskPath(100, 0))
 		time.Sleep(100 * time.Second)
 		g := bulk.guest("100")
-		if len(g.Points) != 3 || g.Points[0].Volumes[0] != "vms" || g.Points[2].Volumes[0] != "bulk" || s.guest("100").Guest != "" {
+		if len(g.Points) != 3 || g.Points[0].Volumes != "vms" || g.Points[2].Volumes != "bulk" || s.guest("100").Guest != "" {
 			t.Fatalf("%+v", g)
 		}
 		s.expectTroubled("guest-unprotected")

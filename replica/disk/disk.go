@@ -28,6 +28,9 @@ type Info struct {
 	AllocatedBytes int64 // bytes that take space on the disk; holes count nothing
 	Dir            bool
 	Inode          uint64 // tells apart files that exist at the same time; 0: unknown
+	// Device tells apart the file systems that are mounted at the same time, even if one is an exact copy of the
+	// other. Only FS.Stat has to set it.
+	Device uint64
 }
 
 // Space describes the file system under an FS.

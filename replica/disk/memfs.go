@@ -140,6 +140,7 @@ func (d *memFS) Stat(name string) (Info, error) {
 		n, err := d.m.find(full)
 		if err == nil {
 			info = n.info()
+			info.Device = d.m.device
 		}
 		return err
 	})

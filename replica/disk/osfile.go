@@ -311,7 +311,7 @@ func infoOf(fi fs.FileInfo) Info {
 	info := Info{SizeBytes: fi.Size(), Dir: fi.IsDir()}
 	if st, ok := fi.Sys().(*syscall.Stat_t); ok {
 		info.AllocatedBytes = st.Blocks * 512 // st_blocks counts 512 bytes whatever the file system
-		info.Inode = st.Ino
+		info.Inode, info.Device = st.Ino, st.Dev
 	}
 	return info
 }

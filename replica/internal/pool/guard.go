@@ -22,8 +22,9 @@ import (
 
 // guard supervises the calls to one attachment of a named pool. Once it has failed, it stays so.
 type guard struct {
-	pool string
-	root disk.FS // the pool's own subdirectory, unguarded
+	pool   string
+	root   disk.FS   // the pool's own subdirectory, unguarded
+	opened disk.Info // what root was when the pool was attached
 
 	ctx      context.Context // its cause is the failure
 	cancel   context.CancelCauseFunc
@@ -59,8 +60,9 @@ func call[T any](g *guard, do func() (T, error), discard func(T)) (none T, _ err
 	go func() {
 		defer g.inFlight.Add(-1)
 		value, err := do()
+		g.noteError(err)
 		select {
-		case done <- result{value, g.examine(err)}:
+		case done <- result{value, err}:
 		case <-g.ctx.Done():
 			if err == nil && discard != nil {
 				discard(value)
@@ -81,27 +83,49 @@ func (g *guard) run(do func() error) error {
 	return err
 }
 
-// examine returns the error for a call that has failed with err. A file that is missing because the
-// disk was unmounted must not look like a lost one.
-func (g *guard) examine(err error) error {
-	switch {
-	case err == nil, err == io.EOF, g.root == nil:
-	case errors.Is(err, fs.ErrNotExist):
-		if failure := g.checkRoot(); failure != nil {
-			return failure
+// callByName is call for a function that looks up a name. Open files stay on the file system that was attached,
+// but a name leads to whatever is mounted now. So the root is checked before, and again before the result counts.
+func callByName[T any](g *guard, do func() (T, error), discard func(T)) (T, error) {
+	return call(g, func() (none T, _ error) {
+		if err := g.checkRoot(); err != nil {
+			return none, err
 		}
-	default:
-		g.hadError.Store(true)
-	}
+		value, err := do()
+		if failure := g.checkRoot(); failure != nil {
+			if err == nil && discard != nil {
+				discard(value)
+			}
+			return none, failure
+		}
+		return value, err
+	}, discard)
+}
+
+// runByName is callByName for a function without a result.
+func (g *guard) runByName(do func() error) error {
+	_, err := callByName(g, func() (struct{}, error) { return struct{}{}, do() }, nil)
 	return err
 }
 
-// checkRoot fails the guard unless the pool's own subdirectory is there.
+// noteError has the disk probed after a call has failed.
+func (g *guard) noteError(err error) {
+	if err != nil && err != io.EOF && !errors.Is(err, fs.ErrNotExist) {
+		g.hadError.Store(true)
+	}
+}
+
+// checkRoot fails the guard unless the pool's own subdirectory is there, and is the one that was attached. The
+// first call decides which one that is.
 func (g *guard) checkRoot() error {
-	if _, err := g.root.Stat("."); errors.Is(err, fs.ErrNotExist) {
+	switch now, err := g.root.Stat("."); {
+	case errors.Is(err, fs.ErrNotExist):
 		g.fail(fmt.Errorf("%s is missing, so its disk is probably not mounted", g.root.Path(".")))
-	} else if err != nil {
+	case err != nil:
 		g.fail(err)
+	case !g.opened.Dir:
+		g.opened = now
+	case now.Device != g.opened.Device || now.Inode != g.opened.Inode:
+		g.fail(fmt.Errorf("%s is no longer the directory that was opened, so another disk was probably mounted there", g.root.Path(".")))
 	}
 	return g.failure()
 }

@@ -34,6 +34,7 @@ func (c *Cluster) stallCommits(vol volume.ID, bytesPerSecond int) {
 func nodeCalls(n *replica.Node, vol volume.ID, f volume.Attr) map[string]func(ctx context.Context) {
 	type ctx = context.Context
 	paths, client := []string{"f"}, netip.MustParsePrefix("192.0.2.0/24")
+	part := replica.SnapshotPart{Volume: vol, Files: []volume.FileRef{{File: f.File, Gen: f.Gen}}}
 	do := func(c ctx, op volume.Op) { _ = n.Do(c, vol, &op, new(volume.Result)) }
 	return map[string]func(ctx){
 		"Do":                   func(c ctx) { do(c, writeOp(f, 0, make([]byte, 4096))) },
@@ -50,6 +51,8 @@ func nodeCalls(n *replica.Node, vol volume.ID, f volume.Attr) map[string]func(ct
 		"Attach":               func(c ctx) { _, _ = n.Attach(c, vol, f.File, f.Gen, nil) },
 		"MakeDirectories":      func(c ctx) { _ = n.MakeDirectories(c, "v", []string{"images/100"}) },
 		"TakeSnapshot":         func(c ctx) { _ = n.TakeSnapshot(c, "v", "t", paths) },
+		"CatchUp":              func(c ctx) { _ = n.CatchUp(c) },
+		"SnapshotAcross":       func(c ctx) { _ = n.SnapshotAcross(c, "u", []replica.SnapshotPart{part, part}) },
 		"Rollback":             func(c ctx) { _ = n.Rollback(c, "v", "s", paths, true) },
 		"DeleteSnapshot":       func(c ctx) { _ = n.DeleteSnapshot(c, "v", "s", paths) },
 		"CloneImage":           func(c ctx) { _ = n.CloneImage(c, "v", "f", "s", "clone") },

@@ -41,7 +41,7 @@ func (p *Planner) cleared(id uint64, v volume.ID, reports map[uint64]status.Repo
 // an additional replica if from is 0. They have space for it. The best node comes first and the witness
 // last. A node that is leaving the volume is a candidate too: it would keep its own replica.
 func (p *Planner) candidates(s cluster.State, v *cluster.Volume, from uint64) []uint64 {
-	bytes := p.usedBytes(v.ID)
+	bytes := max(p.usedBytes(v.ID), 1) // a full pool is no place for an empty volume either
 	ids := p.rank(s, pool.Of(v))
 	if w := s.Witness(); w != nil && s.TakesWitness(quorum.Without(v.Replicas, from)) {
 		ids = append(ids, w.ID)

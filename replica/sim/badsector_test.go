@@ -65,8 +65,13 @@ func TestBadSector_Repaired(t *testing.T) {
 			for range 8 {
 				b.overwrite(1)
 			}
-			b.spoil(badAt, 3) // node 1 hands over to it, because a new disk needs a new term
+			// A new disk needs a new term, so node 1 hands over to node 3. Either may then be the source.
+			b.spoil(badAt, 3)
+			b.spoil(badAt+65536, 1)
 			b.replaceDisk()
+			if time.Sleep(5 * time.Second); len(b.nodes[2].disk.Unreadable()) > 0 {
+				return 1
+			}
 			return 3
 		},
 		"a read of its checksum": func(b *badDisks) uint64 {

@@ -56,7 +56,9 @@ func p99(latencies []time.Duration) time.Duration { return latencies[len(latenci
 // one. The log stays within its limit, all replicas stay UpToDate, and another pool's guest notices
 // nothing. A short burst is not delayed.
 func TestSlowPool_Saturated(t *testing.T) {
-	const logBytes, length, slowest = 16 * mib, 20 * time.Second, 120
+	// A checkpoint begins at half the limit, and the log grows by up to 11 MiB until the slowest disk has finished it.
+	// Without checkpoints, it would exceed the limit by far.
+	const logBytes, length, slowest = 24 * mib, 20 * time.Second, 120
 	withPools(t, 1, 3, func(t *testing.T, c *poolCase) {
 		neighbor := c.create(c.fast, "neighbor")
 		alone := c.randomWrites(c.fast, neighbor, 1, 200, 0, length)

@@ -205,7 +205,7 @@ screenshots: ## the web page in several states, in build/screenshots; renews doc
 # docs/contributing.md explains the variables of these targets.
 sim: build/seeded ## the simulations with fresh seeds, repeatably (SIM=TestMixed FIRST=7 SEEDS=1, MINUTES=60)
 	build/seeded sim -only '$(SIM)' -first $(or $(FIRST),0) -seeds $(or $(SEEDS),10) -minutes $(or $(MINUTES),0) \
-		-times $(or $(TIMES),1) $(if $(SHORT),-short) -o build/sim.log
+		-limit $(or $(SIM_LIMIT),10m) -times $(or $(TIMES),1) $(if $(SHORT),-short) -o build/sim.log
 
 shrink: build/seeded ## a short scenario that fails as the seed FIRST=x of TestMixed does, in build/scenario
 	build/seeded shrink -first $(or $(FIRST),0) -only '$(MUTANT)' -seeds $(or $(SEEDS),30) -o build/scenario

@@ -3,7 +3,9 @@ package replica
 import (
 	"context"
 
+	"trinas/replica/disk"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/placement"
 	"trinas/replica/internal/pool"
 	"trinas/replica/internal/status"
 )
@@ -26,14 +28,36 @@ type (
 func IsPoolDir(name string) bool { return datadir.IsPoolDir(name) }
 
 // AddPool gives this node a named pool in the directory path, which must exist. If that directory holds
-// this node's pool of that name, the pool continues there with its replicas. The caller checks that path
-// has a file system of its own.
+// this node's pool of that name, the pool continues there with its replicas. If it holds that pool of a
+// node that is being replaced, this node inherits the replicas, and copies only their changes. The caller checks that
+// path has a file system of its own.
 func (n *Node) AddPool(ctx context.Context, name, path string) error {
-	if err := n.pools.Add(ctx, name, path); err != nil {
+	if err := n.supervisor.AddPool(ctx, name, path); err != nil {
 		return err
 	}
 	n.space.Of(n.pools.Named(name)).Measure()
 	return nil
+}
+
+// VacatedPoolSuffix ends the name of the pool in the directory that MovePool leaves.
+const VacatedPoolSuffix = pool.VacatedSuffix
+
+// MovePool gives a named pool of this node the empty directory path. Its replicas then move there, and stay in
+// service. Until they have, the old directory is a pool whose name ends with VacatedPoolSuffix. The caller checks
+// that path has a file system of its own.
+func (n *Node) MovePool(ctx context.Context, name, path string) error {
+	st := n.Status(ctx)
+	err := n.supervisor.MovePool(ctx, name, path, func(fsys disk.FS) error {
+		ps, err := n.newDiskStatus(name, fsys)
+		if err != nil {
+			return err
+		}
+		return placement.CheckDiskForMove(&st, ps)
+	})
+	if err == nil {
+		n.space.Of(n.pools.Named(name)).Measure()
+	}
+	return err
 }
 
 // RemovePool removes a named pool of this node, and deletes its files. It is refused while a volume uses
@@ -48,10 +72,10 @@ func (n *Node) CheckRebuildPool(name string) (path string, err error) {
 	return n.pools.CheckReplace(name)
 }
 
-// HangingPool returns an unavailable pool whose disk has yet to answer a call, or "". Close waits for that.
+// HangingPool returns a stalled or unavailable pool whose disk has yet to answer a call, or "". Close waits for that.
 func (n *Node) HangingPool() string {
 	for _, p := range n.pools.List() {
-		if _, err := p.Dir(); err != nil && p.IsBusy() {
+		if _, err := p.Dir(); (err != nil || p.Health.IsStalled() || n.env.Context().Err() != nil) && p.IsBusy() {
 			return p.Name
 		}
 	}

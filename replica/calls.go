@@ -36,6 +36,9 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 		return n.addresses.Answer(from, req, reply)
 	case call.Status:
 		return n.answerStatus(from, reply)
+	case call.ProbeDisks:
+		n.probeDisks(ctx)
+		return reply, nil
 	case call.State:
 		return n.answerState(ctx, req, reply)
 	case call.Certify:

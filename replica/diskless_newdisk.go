@@ -15,6 +15,7 @@ import (
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/incarnation"
+	"trinas/replica/internal/local"
 	"trinas/replica/internal/pool"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/volume"
@@ -87,6 +88,7 @@ func (n *Node) PrepareNewDiskAcceptingLoss(ctx context.Context, fsys disk.FS, ac
 	if err != nil {
 		return datadir.Undo(fsys, err)
 	}
+	n.opt.DataDisk.replaced()
 	return nil
 }
 
@@ -101,8 +103,7 @@ func (n *Node) checkOtherCopies(ctx context.Context, s *cluster.State, volumes [
 	}
 	for _, v := range volumes {
 		if len(v.Replicas) == 1 && v.Replicas[0] == n.id {
-			return fmt.Errorf("volume %s has its only replica on the old disk: copy what is left with trinas rescue, "+
-				"then run trinas volume delete %[1]s on another node", v.Name)
+			return n.refuseOnlyReplica(&v)
 		}
 	}
 	asking, cancel := context.WithTimeout(ctx, primaryWait)
@@ -123,6 +124,18 @@ func (n *Node) checkOtherCopies(ctx context.Context, s *cluster.State, volumes [
 	return fmt.Errorf("the old disk may have the only current copy of volume %s, which has no primary without it: mount the old disk again, "+
 		"or start the nodes that are down (trinas health); if that disk is lost, add --accept-loss %s",
 		strings.Join(doubtful, ", "), strings.Join(doubtful, ","))
+}
+
+// refuseOnlyReplica explains how to keep the data of a volume whose only replica depends on the old disk.
+func (n *Node) refuseOnlyReplica(v *cluster.Volume) error {
+	for _, place := range n.keys.Identity().Pools {
+		if place.Name == pool.Of(v) {
+			return fmt.Errorf("volume %s has its only replica in pool %s, and the log with its newest writes was on the old disk: %s on another node",
+				v.Name, place.Name, local.SaveFromPool(v.Name, place.Path))
+		}
+	}
+	return fmt.Errorf("volume %s has its only replica on the old disk: copy what is left with trinas rescue, "+
+		"then run trinas volume delete %[1]s on another node", v.Name)
 }
 
 // awaitOtherPrimary reports whether another node proves to be a volume's primary before ctx ends.

@@ -40,8 +40,8 @@ func (s *disklessState) setCause(cause error) {
 	s.cause.Store(&text)
 }
 
-// OpenDiskless starts a node without its data directory, from the copy in Options.StateDisk. It never
-// touches Options.Disk. cause says what is wrong with that, and is reported to all nodes. It returns
+// OpenDiskless starts a node without its data directory, from the copy in Options.StateDisk. Only
+// AwaitDataDisk touches Options.Disk. cause says what is wrong with that, and is reported to all nodes. It returns
 // ErrNoIdentity if there is no copy.
 func OpenDiskless(opt Options, cause error) (*Node, error) {
 	if opt.StateDisk == nil {
@@ -51,12 +51,19 @@ func OpenDiskless(opt Options, cause error) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	if opt.Disk, err = c.InMemory(opt.Disk); err != nil {
-		return nil, err
-	}
 	state := &disklessState{}
 	state.setCause(cause)
-	return openNode(opt.withDefaults(), state, false)
+	dataDir := opt.Disk
+	if opt.Disk, err = c.InMemory(dataDir); err != nil {
+		return nil, err
+	}
+	n, err := openNode(opt.withDefaults(), state, false)
+	if err != nil {
+		return nil, err
+	}
+	n.dataDirPath = dataDir
+	n.noteDiskFailure(cause)
+	return n, nil
 }
 
 // InspectStateDir is Inspect for the copy in a state directory.

@@ -12,9 +12,20 @@ import (
 // readErrorsOf returns the function that counts an unreadable sector in a pool. That never blocks.
 func (n *Node) readErrorsOf(p *pool.Pool) func(error) {
 	return func(err error) {
-		p.ReadErrors.Add(n.opt.Clock())
+		if p.ReadErrors.Add(n.opt.Clock()); p.IsDefault() {
+			n.opt.DataDisk.noteReadError(n.opt.Clock(), n.env.Context().Err() != nil)
+		}
 		n.log.Error("the disk cannot read a sector", "event", "disk-read-error", "err", err)
 	}
+}
+
+// blockedVolumes returns the volumes that are not served. The reports at hand may be older than an election, so it
+// asks the other nodes before it names any.
+func (n *Node) blockedVolumes() []volume.ID {
+	if len(status.BlockedVolumes(new(n.Known()))) == 0 {
+		return nil
+	}
+	return status.BlockedVolumes(new(n.status(n.peers.GatherQuickly(n.env.Context()))))
 }
 
 // giveUpFailingDisks takes the replicas on a failing disk out of service, if their volumes can spare

@@ -3,12 +3,16 @@ package replica
 import (
 	"context"
 	"fmt"
+	"sync"
+	"time"
 
+	"trinas/replica/internal/call"
 	"trinas/replica/internal/status"
 )
 
 // StopBlockers lists everything that would be blocked if the named node stopped now. The name ""
-// means this node. It queries all nodes, and relies only on those that answer.
+// means this node. It queries all nodes, and relies only on those that answer. They first probe their
+// disks, which wakes those that sleep.
 func (n *Node) StopBlockers(ctx context.Context, name string) ([]Blocker, error) {
 	s := n.cluster.State()
 	if name == "" {
@@ -23,7 +27,41 @@ func (n *Node) StopBlockers(ctx context.Context, name string) ([]Blocker, error)
 	if len(s.Nodes) == 0 {
 		return []Blocker{{Reason: "this node has not heard from the cluster yet"}}, nil
 	}
+	n.probeAllDisks(ctx)
 	return status.StopBlockers(new(n.confirmedStatus(ctx)), stopping), nil
+}
+
+// spinUpTimeout is how long probeAllDisks waits. It covers the spin-up of a hard disk.
+const spinUpTimeout = 20 * time.Second
+
+// probeAllDisks has all nodes probe their disks, so that their next reports show one that has died while it was
+// idle. It leaves half of ctx's time to those reports.
+func (n *Node) probeAllDisks(ctx context.Context) {
+	timeout := spinUpTimeout
+	if deadline, has := ctx.Deadline(); has {
+		timeout = min(timeout, time.Until(deadline)/2)
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	var all sync.WaitGroup
+	for id, r := range n.peers.Gather(ctx) { // a frozen node would take the whole time
+		if len(r.Pools) > 1 {
+			all.Go(func() { _, _ = n.net.Call(ctx, id, []byte{call.ProbeDisks}) }) // an older release refuses it
+		}
+	}
+	n.probeDisks(ctx)
+	all.Wait()
+}
+
+// probeDisks answers call.ProbeDisks, which has no content. The data disk needs none, because it never sleeps.
+func (n *Node) probeDisks(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, spinUpTimeout)
+	defer cancel()
+	var all sync.WaitGroup
+	for _, p := range n.pools.List()[1:] {
+		all.Go(func() { p.Health.AwaitProbe(ctx) })
+	}
+	all.Wait()
 }
 
 // confirmedStatus queries all nodes, and shows those that do not answer as unreachable.

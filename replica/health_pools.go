@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"errors"
+	"time"
 
 	"trinas/replica/disk"
 	"trinas/replica/internal/diskspace"
@@ -18,6 +19,9 @@ import (
 // dataDirSpace returns the space of the default pool, which older releases and programs know as the node's.
 func (n *Node) dataDirSpace() *diskspace.Space { return n.space.Of(n.pools.Default()) }
 
+// minReportedRequest keeps the noise of a fast disk out of the status.
+const minReportedRequest = 20 * time.Millisecond
+
 func (n *Node) poolStatus(p *pool.Pool) PoolStatus {
 	ps := PoolStatus{Name: p.Name, Path: p.Path(), ReadErrors: p.ReadErrors.Count(n.opt.Clock())}
 	if _, err := p.Dir(); err != nil {
@@ -25,9 +29,23 @@ func (n *Node) poolStatus(p *pool.Pool) PoolStatus {
 		ps.Unavailable = unavailable.Cause
 		return ps
 	}
+	ps.Slow, ps.Stalled = p.Health.Trouble(), p.Health.IsStalled()
+	if took := p.Health.RequestTime(); took >= minReportedRequest {
+		ps.RequestMs = took.Milliseconds()
+	}
 	space := n.space.Of(p)
 	ps.TotalBytes, ps.FreeBytes, ps.Lack = space.TotalBytes(), space.AboveReserve(), space.Shortage()
 	return ps
+}
+
+// peerRequestTime is pool.Config.PeerTime.
+func (n *Node) peerRequestTime(ctx context.Context, poolName string) (longest time.Duration, ok bool) {
+	for _, r := range n.peers.Gather(ctx) {
+		if p, has := status.FindPool(r.Pools, poolName); has && p.Unavailable == "" {
+			longest, ok = max(longest, time.Duration(p.RequestMs)*time.Millisecond), true
+		}
+	}
+	return longest, ok
 }
 
 // newDiskCheck returns a function that refuses a new disk that is too small for the replicas of a pool. Only
@@ -35,13 +53,19 @@ func (n *Node) poolStatus(p *pool.Pool) PoolStatus {
 func (n *Node) newDiskCheck(ctx context.Context, poolName string) func(disk.FS) error {
 	st := n.Status(ctx)
 	return func(fsys disk.FS) error {
-		space, err := fsys.Space()
+		ps, err := n.newDiskStatus(poolName, fsys)
 		if err != nil {
 			return err
 		}
-		return placement.CheckNewDisk(&st, PoolStatus{Name: poolName, Path: fsys.Path("."), TotalBytes: space.TotalBytes,
-			FreeBytes: space.FreeBytes - min(space.FreeBytes, n.opt.ReserveBytes)})
+		return placement.CheckNewDisk(&st, ps)
 	}
+}
+
+// newDiskStatus describes a disk as if it were a pool's.
+func (n *Node) newDiskStatus(poolName string, fsys disk.FS) (PoolStatus, error) {
+	space, err := fsys.Space()
+	return PoolStatus{Name: poolName, Path: fsys.Path("."), TotalBytes: space.TotalBytes,
+		FreeBytes: space.FreeBytes - min(space.FreeBytes, n.opt.ReserveBytes)}, err
 }
 
 // checkPoolMove returns an error unless it is this replica's turn to move, and the pool has space for it.

@@ -19,7 +19,7 @@ const LogVital = "log"
 
 // Vitals returns the progress of the log and of every group. The log is busy while it has data to
 // write. A group is busy, because it must process ticks (Options.Heartbeat), unless it may be waiting
-// for the disk of a named pool. Vitals never blocks.
+// for a disk. Vitals never blocks.
 func (n *Node) Vitals() []LoopProgress {
 	if n.wal == nil {
 		return nil
@@ -31,8 +31,8 @@ func (n *Node) Vitals() []LoopProgress {
 		if g.Volume != nil {
 			name = "volume " + g.Name
 		}
-		// A restart cannot help a loop that waits for a named pool's disk, and would stop the other pools.
-		out = append(out, LoopProgress{Name: name, Steps: g.Steps(), Busy: !g.Pool.IsBusy()})
+		// A restart cannot help a loop that waits for a disk, and would stop the other pools.
+		out = append(out, LoopProgress{Name: name, Steps: g.Steps(), Busy: !g.Pool.IsBusy() && !n.pools.Default().Health.IsStalled()})
 	}
 	return out
 }

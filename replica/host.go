@@ -25,7 +25,7 @@ func (n *Node) groupOptions(p *pool.Pool) group.Options {
 		TableBytes: o.TableBytes, LostTailWait: o.LostTailWait,
 		FallbackBytesPerSecond: o.FallbackResyncBytesPerSecond, FallbackPace: &n.links.Pace,
 		Changes: n.changes, Buffer: p.Buffer, OwnDisk: !p.IsDefault(), Log: o.Log, Applied: o.Applied, Closing: n.env.Closing(),
-		SpareBuffers: p.SpareBuffers, GuestBytes: &p.GuestBytes, ResyncPace: &p.ResyncPace,
+		SpareBuffers: p.SpareBuffers, GuestBytes: &p.GuestBytes, ResyncPace: &p.ResyncPace, DiskHealth: p.Health,
 	}
 }
 
@@ -44,7 +44,7 @@ func (h *host) ReleaseBallast()               { h.space.ReleaseBallast() }
 func (h *host) Failed()                       { h.n.supervisor.ReportFailure(h.replica) }
 func (h *host) Room() group.FreeSpace         { return h.space.Free() }
 func (h *host) Quota() uint64                 { return h.n.cluster.Quota(volume.ID(h.id)) }
-func (h *host) SlowLog() bool                 { return h.n.slowLog() }
+func (h *host) SlowLog() bool                 { return h.n.slowLog() || h.replica.Pool.Health.IsImpaired() }
 func (h *host) InTouch() []uint16             { return h.n.peers.LiveNodes() }
 func (h *host) KnowExact() bool               { return h.n.peers.AllSupport(volume.ID(h.id), peers.ExactOps) }
 func (h *host) KnowGrants() bool              { return h.n.peers.AllSupport(volume.ID(h.id), peers.ReadLeases) }

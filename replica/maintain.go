@@ -54,7 +54,7 @@ func (n *Node) tick(ticks int) {
 	}
 }
 
-// watchLog checks the speed of the log, and transfers this node's leaderships while it is slow.
+// watchLog checks the speed of the log, and transfers the leaderships of the groups whose log or disk is slow.
 func (n *Node) watchLog() {
 	now := n.opt.Clock()
 	for _, g := range n.replicas.List() {
@@ -69,11 +69,10 @@ func (n *Node) watchLog() {
 	case changed:
 		n.log.Info("the log's disk is fast again", "event", "log-fast", "path", n.opt.Disk.Path(datadir.LogDir))
 	}
-	if !slow {
-		return
-	}
 	for _, g := range n.replicas.List() {
-		g.Yield(g.Fast)
+		if slow || g.Pool.Health.IsImpaired() {
+			g.Yield(g.Fast)
+		}
 	}
 }
 

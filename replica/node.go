@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -10,10 +11,12 @@ import (
 	"sync/atomic"
 
 	"trinas/replica/cluster"
+	"trinas/replica/disk"
 	"trinas/replica/group"
 	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/diskhealth"
 	"trinas/replica/internal/diskspace"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/eviction"
@@ -48,12 +51,15 @@ type Node struct {
 	log      *slog.Logger
 	env      *env.Env
 
-	smallFiles *readback.SmallFiles // the data directory
-	wal        *wal.Log             // nil on a witness, and on a diskless node
-	witness    *group.Witness       // on a witness only
-	diskless   *disklessState       // on a diskless node only
-	offline    bool                 // OpenOffline has opened it, and Connect starts it
-	net        *network
+	dataDirPath  disk.FS              // whatever the data directory's path leads to now
+	pins         []pinnedDir          // of the data directory and the log
+	checkingDisk chan struct{}        // holds one element while WatchDataDisk accesses the disk
+	smallFiles   *readback.SmallFiles // the data directory
+	wal          *wal.Log             // nil on a witness, and on a diskless node
+	witness      *group.Witness       // on a witness only
+	diskless     *disklessState       // on a diskless node only
+	offline      bool                 // OpenOffline has opened it, and Connect starts it
+	net          *network
 
 	// The parts, which parts.go connects.
 	cluster      *catalog.Catalog
@@ -131,6 +137,9 @@ func (n *Node) Err() error { return n.env.Err() }
 func (n *Node) logFailed(err error) {
 	if n.env.Context().Err() != nil || n.Err() != nil {
 		return // this node has closed the log itself, or has stopped already
+	}
+	if errors.As(err, new(*diskhealth.LostError)) {
+		err = cmp.Or(n.checkPins(), err)
 	}
 	n.log.Error("log failed", "event", "log-failed", "err", err)
 	n.env.Halt(fmt.Errorf("the log of this node has failed: %w; repair or replace the disk", err))

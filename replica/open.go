@@ -83,12 +83,14 @@ func openNode(opt Options, diskless *disklessState, offline bool) (*Node, error)
 	}
 	n := &Node{
 		id: id.Node, identity: id, opt: opt, log: opt.Log.With("node", id.Name),
-		diskless:    diskless,
-		offline:     offline && !id.Witness,
-		replicas:    &local.Table{},
-		volumeSpace: knownSpace{by: map[volume.ID]volume.Space{}},
-		speed:       slowlog.Detector{Every: opt.Heartbeat},
-		changes:     group.NewChanges(opt.Clock()),
+		diskless:     diskless,
+		dataDirPath:  opt.Disk,
+		checkingDisk: make(chan struct{}, 1),
+		offline:      offline && !id.Witness,
+		replicas:     &local.Table{},
+		volumeSpace:  knownSpace{by: map[volume.ID]volume.Space{}},
+		speed:        slowlog.Detector{Every: opt.Heartbeat},
+		changes:      group.NewChanges(opt.Clock()),
 	}
 	n.env = env.New(env.Env{Self: id.Node, Name: id.Name, ClusterName: id.ClusterName, Witness: id.Witness, Diskless: diskless != nil,
 		Log: n.log, Clock: opt.Clock, WallClock: opt.WallClock})
@@ -126,7 +128,11 @@ func (n *Node) open() error {
 	if err != nil {
 		return err
 	}
-	n.wal, err = wal.Open(n.opt.Disk.Sub(datadir.LogDir), wal.Options{
+	logDir, err := n.pinDir(datadir.LogDir, n.opt.Disk.Sub(datadir.LogDir))
+	if err != nil {
+		return err
+	}
+	n.wal, err = wal.Open(logDir, wal.Options{
 		ID: n.identity.LogID, SegmentBytes: n.opt.SegmentBytes, CacheBytes: n.opt.LogCacheBytes, QueueBytes: n.opt.ReceivedBytes,
 		OnSync: func(took time.Duration, bytes, _ int) {
 			n.speed.Synced(took, n.opt.Clock())
@@ -176,6 +182,8 @@ func (n *Node) stop() {
 		g.Resign()
 	}
 	n.env.Wait()
+	n.checkingDisk <- struct{}{} // a probe must not outlast the lock on the data directory
+	<-n.checkingDisk
 	if n.incarnations != nil {
 		n.links.Close()
 		n.incarnations.Close()
@@ -199,9 +207,14 @@ func (n *Node) stop() {
 	}
 }
 
-// openDisk wraps the data directory, so that the node waits for file descriptors and remembers its
-// small files.
-func (n *Node) openDisk() error {
+// openDisk wraps the data directory, so that the node stays on its file system, waits for file descriptors and
+// remembers its small files.
+func (n *Node) openDisk() (err error) {
+	if n.diskless == nil {
+		if n.opt.Disk, err = n.pinDir(".", n.opt.Disk); err != nil {
+			return err
+		}
+	}
 	n.smallFiles = readback.NewSmallFiles(disk.RetryOnEMFILE(n.opt.Disk, n.closeIdle, n.env.Closing()), datadir.VolumesDir)
 	n.opt.Disk = n.smallFiles
 	// These two files were read before the node existed. Reading them again records them.

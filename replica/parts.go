@@ -25,7 +25,6 @@ import (
 	"trinas/replica/internal/readback"
 	"trinas/replica/internal/request"
 	"trinas/replica/internal/statedir"
-	"trinas/replica/internal/status"
 	"trinas/replica/internal/survive"
 	"trinas/replica/internal/verify"
 	"trinas/replica/transport"
@@ -60,6 +59,7 @@ func (n *Node) openNetwork() error {
 // createReplicaParts creates the parts that look after this node's disks and replicas.
 func (n *Node) createReplicaParts() {
 	n.pools = pool.New(pool.Config{Env: n.env, OpenDir: n.opt.OpenPool, CloseIdle: n.closeIdle, StuckAfter: n.opt.PoolStuckAfter,
+		PeerTime: n.peerRequestTime, DataDiskErrors: &n.opt.DataDisk.readErrors,
 		Identity: func() *datadir.Identity { return n.keys.Identity() },
 		Save:     func(ctx context.Context, named []datadir.Pool) error { return n.keys.SetPools(ctx, named) },
 	})
@@ -78,7 +78,8 @@ func (n *Node) createReplicaParts() {
 		CheckStop:      n.checkReplicaStop,
 		LogTailLost:    func(group uint64) { n.incarnations.LogTailLost(group) },
 		Evicted:        func() bool { return n.eviction.Evicted() },
-		BlockedVolumes: func() []volume.ID { return status.BlockedVolumes(new(n.Known())) },
+		BlockedVolumes: n.blockedVolumes,
+		IsConnected:    func(node uint64) bool { return n.net.Connected(node) },
 		Recovering:     func() bool { return n.recovery.InProgress() },
 		CheckRebuild: func(ctx context.Context, v *cluster.Volume, failed, discard bool) error {
 			return n.placement.CheckRebuild(ctx, v, failed, discard)

@@ -89,9 +89,11 @@ type Options struct {
 	// OpenPool returns the directory at the path of a named pool. It is called again after a failure, and
 	// may block. The default is disk.OS.
 	OpenPool func(path string) (disk.FS, error)
-	// PoolStuckAfter is how long a named pool may take for a synced write, before it counts as hanging.
-	// The default is 5 s.
+	// PoolStuckAfter is how long a disk may take for a synced write. Other nodes then serve the guests of a
+	// named pool, and WatchDataDisk gives the data disk up. The default is 5 s.
 	PoolStuckAfter time.Duration
+	// DataDisk is shared by the nodes that a process opens in turn, with and without the data disk. It may be nil.
+	DataDisk *DataDisk
 
 	// LogBytes limits the log that is retained for lagging replicas. The default is 2 GiB.
 	LogBytes int64
@@ -224,6 +226,9 @@ func (o Options) withDefaults() Options {
 	setTime(&o.Election, time.Second)
 	setTime(&o.Lease, 300*time.Millisecond)
 	setTime(&o.PoolStuckAfter, 5*time.Second)
+	if o.DataDisk == nil {
+		o.DataDisk = &DataDisk{}
+	}
 	if o.OpenPool == nil {
 		o.OpenPool = func(path string) (disk.FS, error) { return disk.OS(path), nil }
 	}

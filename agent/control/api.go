@@ -135,7 +135,7 @@ type Agent interface {
 //	13  a volume's settings by their keys
 //	14  pools
 //	15  report
-//	16  guests in several volumes, manual restore points
+//	16  guests in several volumes, manual restore points, moving a pool
 const Level = 16
 
 const (
@@ -146,6 +146,7 @@ const (
 	poolsLevel         = 14
 	reportLevel        = 15
 	wholeGuestsLevel   = 16
+	movePoolLevel      = 16
 )
 
 // Headers of requests and answers.

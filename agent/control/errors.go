@@ -144,7 +144,8 @@ func classify(err error) (int, *Error) {
 		return cmp.Or(e.status, http.StatusConflict), e
 	case errors.Is(err, replica.ErrNoIdentity):
 		e.Text = "this node belongs to no cluster yet"
-		e.Hint = "trinas init creates a cluster, and trinas join ADDRESS --token TOKEN joins an existing one"
+		e.Hint = "trinas init creates a cluster, and trinas join ADDRESS --token TOKEN joins an existing one; " +
+			"after a reinstallation, trinas node resume continues as the node on the data disk"
 		return http.StatusConflict, e
 	case errors.As(err, new(*replica.RemovedError)), errors.Is(err, image.ErrActiveImages):
 		return http.StatusConflict, e

@@ -18,6 +18,11 @@ type PoolAgent interface {
 	RebuildPool(ctx context.Context, name string, dir PoolDir) (Pool, error)
 }
 
+// poolMover is an Agent that can move a pool of its node to another directory.
+type poolMover interface {
+	MovePool(ctx context.Context, name string, dir PoolDir) (Pool, error)
+}
+
 // PoolCluster is a Cluster that can create volumes in named pools. Its method is that of replica.Node.
 type PoolCluster interface {
 	CreateVolumeIn(ctx context.Context, name string, replicas int, pool string) (replica.VolumeStatus, error)
@@ -63,6 +68,12 @@ func (s *Server) poolRoutes(mux *http.ServeMux) {
 	serve(mux, deletePool, s.poolAgent, func(a PoolAgent, r request, _ none) (none, error) {
 		return none{}, a.RemovePool(r.ctx, r.name)
 	})
+	serve(mux, postMovePool, s.poolAgent, func(a PoolAgent, r request, in PoolDir) (Pool, error) {
+		if mover, ok := a.(poolMover); ok {
+			return mover.MovePool(r.ctx, r.name, in)
+		}
+		return Pool{}, &Error{status: http.StatusNotImplemented, Text: "this agent cannot move a pool", Hint: "upgrade trinas on this node"}
+	})
 	serve(mux, postRebuildPool, s.poolAgent, func(a PoolAgent, r request, in PoolDir) (Pool, error) {
 		return a.RebuildPool(r.ctx, r.name, in)
 	})
@@ -92,6 +103,11 @@ func (c *Client) RemovePool(ctx context.Context, name string) error {
 // RebuildPool implements the request of PoolAgent.RebuildPool.
 func (c *Client) RebuildPool(ctx context.Context, name string, dir PoolDir) (Pool, error) {
 	return postRebuildPool.callAtLevel(ctx, c, poolsLevel, dir, name)
+}
+
+// MovePool checks a directory, gives it to a pool of this node, and begins to move the pool's replicas there.
+func (c *Client) MovePool(ctx context.Context, name string, dir PoolDir) (Pool, error) {
+	return postMovePool.callAtLevel(ctx, c, movePoolLevel, dir, name)
 }
 
 // CreateVolumeIn is CreateVolume on nodes that have the named pool. An agent that knows no pools refuses it.

@@ -46,6 +46,7 @@ const (
 const (
 	postPool        route[PoolDir, Pool] = "POST /v1/pools/{name}"
 	deletePool      route[none, none]    = "DELETE /v1/pools/{name}"
+	postMovePool    route[PoolDir, Pool] = "POST /v1/pools/{name}/move"
 	postRebuildPool route[PoolDir, Pool] = "POST /v1/pools/{name}/rebuild"
 )
 

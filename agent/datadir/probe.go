@@ -10,6 +10,8 @@ import (
 )
 
 // Probe returns an error unless an agent could take dir now, and write to it (ProbeWrite).
+//
+// Deprecated: Use Exclusive and replica.ProbeDataDir.
 func Probe(dir, logDir string) error {
 	lock, err := Exclusive(dir)
 	if err != nil {
@@ -21,6 +23,8 @@ func Probe(dir, logDir string) error {
 
 // ProbeWrite writes to dir and to its subdirectory logDir, which may be on another disk. It blocks while
 // a disk hangs. Its files never get a name.
+//
+// Deprecated: Use replica.ProbeDataDir.
 func ProbeWrite(dir, logDir string) error {
 	err := writeIn(dir)
 	if log := filepath.Join(dir, logDir); err == nil {

@@ -29,6 +29,20 @@ func poolEvents() []Event {
 			Meaning: "Its disk works again, or it has a new one. Its replicas are reopened, and catch up.",
 		},
 		{
+			Name: "disk-slow", ID: "a3152c31519a4831b1983235a4d473e2", Level: slog.LevelWarn,
+			Text: "A disk is slow, or gives no answer",
+			Meaning: "It is far slower than the disks of the other nodes, or has not answered for log.stuck_after. A disk that " +
+				"spins up or meets a bad sector does that briefly. Its replicas stay in service, and other nodes serve their " +
+				"guests if they can.",
+			Next: "If it lasts or repeats, check that disk with smartctl, and see what else uses it.",
+		},
+		{
+			Name: "disk-fast", ID: "afa32a11bd2444259bf86cd2c171e9cd", Level: slog.LevelInfo,
+			Ends:    "disk-slow",
+			Text:    "A disk is fast again",
+			Meaning: "Its replicas may serve guests again.",
+		},
+		{
 			Name: "pool-replaced", ID: "03a9bf8a75854905b6d06802a6f1c84f", Level: slog.LevelInfo,
 			Text: "A pool has a new disk",
 			Meaning: "An admin has run trinas pool rebuild. The pool's replicas are rebuilt from the other nodes, and " +

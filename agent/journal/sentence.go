@@ -60,6 +60,8 @@ func wordings() []wording {
 		{"pool-removed", "Pool {pool} in {path} was removed from {node}", nil},
 		{"pool-failed", "Pool {pool} on {node} is unavailable, and its replicas are out of service", nil},
 		{"pool-back", "Pool {pool} on {node} is available again[ after {took}]", nil},
+		{"disk-slow", "The disk of pool {pool} on {node} is slow", nil},
+		{"disk-fast", "The disk of pool {pool} on {node} is fast again[ after {took}]", nil},
 		{"pool-replaced", "Pool {pool} on {node} has a new disk at {path}", nil},
 		{"pool-move-begin", "The replica of volume {volume} on {node} is moving from pool {from} to pool {to}", nil},
 		{"pool-move-end", "The replica of volume {volume} on {node} moved from pool {from} to pool {to}[ in {took}]", nil},

@@ -313,7 +313,7 @@ func (g *Group) Fail(err error) {
 	}
 	g.failure.CompareAndSwap(nil, &err)
 	g.Log.Error("replica has failed and leaves service", "event", "replica-failed", "err", err,
-		"next", "repair the disk, then restart the agent; the other replicas continue")
+		"next", "repair the disk; the node retries automatically, and the other replicas continue")
 	g.host.Failed()
 }
 

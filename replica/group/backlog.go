@@ -16,7 +16,7 @@ import (
 // ownBacklog returns this member's report. Unapplied entries count too, because Apply itself waits for
 // the disk on ZFS, and when it has to read. Raft loop owner only.
 func (g *Group) ownBacklog() backlog.Report {
-	if g.Volume == nil {
+	if g.Volume == nil || g.opt.DiskHealth.IsStalled() { // waiting would not help it
 		return backlog.Report{}
 	}
 	var r backlog.Report

@@ -61,7 +61,7 @@ type heldReadLease struct {
 // attributes, because other nodes can change some attributes of an image that they may not write.
 func (g *Group) FollowerRead(ctx context.Context, op *volume.Op, res *volume.Result) bool {
 	n := &g.followerReads
-	if op.Kind != volume.Read || g.opt.ConfirmReads {
+	if op.Kind != volume.Read || g.opt.ConfirmReads || g.opt.DiskHealth.IsImpaired() {
 		return false
 	}
 	// Load the lease before checking the fence, so that the fence is at least as recent as the

@@ -30,6 +30,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"trinas/replica/internal/backlog"
+	"trinas/replica/internal/diskhealth"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
@@ -151,6 +152,7 @@ type Group struct {
 	applyPlace        applyPlace // accessed only by the node's tick
 	grantedReadLeases grantedReadLeases
 	followerReads     followerReads
+	readBuffers       sync.Pool // of *[]byte, for queryOwnDisk
 
 	view           atomic.Pointer[View]
 	entered        atomic.Pointer[promotedVoters]
@@ -244,6 +246,8 @@ type Options struct {
 	// OwnDisk means that the volume is on another disk than the node's other work. That disk may be slow or
 	// hang alone, so no goroutine that serves other groups may wait for it.
 	OwnDisk bool
+	// DiskHealth judges the volume's disk. With nil, that is never slow or stalled.
+	DiskHealth *diskhealth.Monitor
 	// GuestBytes counts the data of the writes that are applied to the volume. It may be nil.
 	GuestBytes *atomic.Uint64
 
@@ -279,8 +283,8 @@ type Host interface {
 	TrashPath(op *volume.Op) string
 	// MayRelease reports whether the trash or restore points are about to give way to new data.
 	MayRelease() bool
-	// SlowLog reports whether this node should not lead, because its log is slow or out of space,
-	// or because other nodes cannot reach it.
+	// SlowLog reports whether this node should not lead, because its log or the volume's disk is slow,
+	// its log is out of space, or other nodes cannot reach it.
 	SlowLog() bool
 	// InTouch returns the nodes whose guests count as alive.
 	InTouch() []uint16
@@ -336,6 +340,7 @@ type Host interface {
 func Open(c Config) (*Group, error) {
 	id, name, self, opt, log, sm, host := c.ID, c.Name, c.Self, c.Options, c.Log, c.Machine, c.Host
 	opt.ResyncPace = cmp.Or(opt.ResyncPace, &RateLimiter{})
+	opt.DiskHealth = cmp.Or(opt.DiskHealth, diskhealth.NewMonitor())
 	g := &Group{
 		ID: id, Name: name, self: self, opt: opt, net: c.Net, sm: sm, wal: log, host: host, knowsLocalMerges: c.KnowsLocalMerges,
 		appliesLocalMerges: c.AppliesLocalMerges,

@@ -39,7 +39,7 @@ func (g *Group) resolveIndirectEntries(entries []*raftpb.Entry) error {
 		if committed && g.isBeyondLogLimit(own.Index) {
 			return raft.ErrCompacted
 		}
-		data, err := g.Volume.ResolveEntry(own)
+		data, err := g.resolveEntry(own)
 		if committed && errors.Is(err, volume.ErrSpent) {
 			return raft.ErrCompacted
 		}

@@ -38,7 +38,9 @@ func (s *storage) Entries(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 	switch {
 	case s.applies:
 	case err == nil:
-		err = s.redeem(es)
+		if err = s.redeem(es); err == errLeftBehind {
+			return nil, nil // Raft asks again after the next heartbeat
+		}
 	case isReadFailure(err) && s.isCommitted(lo):
 		return nil, raft.ErrCompacted
 	}

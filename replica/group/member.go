@@ -31,8 +31,9 @@ type memberLeadership struct {
 	freeSpace FreeSpace
 
 	// From its last heartbeat response.
-	backlog   backlog.Report // backlog.go
-	applyLags bool           // lag.go
+	backlog     backlog.Report // backlog.go
+	applyLags   bool           // lag.go
+	diskStalled bool           // owndisk.go
 
 	// slowLog is set if it has reported a slow log. Its log is known to be fast only if logReported
 	// is set too.

@@ -135,15 +135,25 @@ func badBlock(err error) *volume.BadBlock {
 // queryLocal runs a query against the local replica, without checking that the replica is current.
 // Damaged blocks are repaired first. If that is impossible, the leader answers EIO.
 func (g *Group) queryLocal(ctx context.Context, op *volume.Op, res *volume.Result) error {
+	if g.opt.OwnDisk && op.Kind.ReadsData() {
+		return g.queryOwnDisk(ctx, op, res)
+	}
+	return g.queryVolume(op, res, func(bad *volume.BadBlock) error { return g.repairBlock(ctx, bad) })
+}
+
+// queryVolume is queryLocal in the calling goroutine.
+func (g *Group) queryVolume(op *volume.Op, res *volume.Result, repair func(*volume.BadBlock) error) error {
 	if op.Kind.ReadsData() {
 		if !g.tryBeginObjectRead() {
 			return ErrNotPrimary
 		}
 		defer g.endObjectRead()
+		g.opt.DiskHealth.Reads.Add(1)
+		defer g.opt.DiskHealth.Reads.Add(-1)
 	}
 	r, err := g.Volume.Query(op)
 	for bad := badBlock(err); bad != nil; bad = badBlock(err) {
-		switch err := g.repairBlock(ctx, bad); {
+		switch err := repair(bad); {
 		case err == nil:
 		case badBlock(err) != nil && g.view.Load().Leader == g.self:
 			*res = volume.Result{Err: volume.EIO}

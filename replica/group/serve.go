@@ -91,7 +91,7 @@ func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volu
 // repairForWrite repairs a block that a partial write needs. The write is refused if no replica has
 // a good copy. The caller must hold no ticket.
 func (g *Group) repairForWrite(ctx context.Context, bad *volume.BadBlock) (refused volume.Errno, err error) {
-	switch err := g.repairBlock(ctx, bad); {
+	switch err := g.awaitRead(ctx, true, func() error { return g.repairBlock(ctx, bad) }); {
 	case err == nil:
 		return volume.OK, nil
 	case badBlock(err) != nil && g.Leads():
@@ -200,13 +200,15 @@ func (g *Group) fill(ctx context.Context, op *volume.Op) (changed bool, err erro
 	if g.awaitServing(ctx) != nil || !g.tryBeginObjectRead() {
 		return false, ErrNotSent
 	}
-	changed, err = g.Volume.Prepare(op)
+	changed, err = g.prepare(ctx, op)
 	g.endObjectRead()
-	if err != nil && badBlock(err) == nil {
-		g.Fail(err)
-		return false, ErrNotSent
+	if err == nil || badBlock(err) != nil {
+		return changed, err
 	}
-	return changed, err
+	if err != errLeftBehind {
+		g.Fail(err)
+	}
+	return false, ErrNotSent
 }
 
 // isDuplicate reports whether the request has already been executed. An earlier attempt whose reply

@@ -39,6 +39,9 @@ func (g *Group) beginAnswer(from, least uint64) (*View, error) {
 		return nil, ErrNotPrimary
 	}
 	g.source.noteAsked(from, g.opt.Clock())
+	if g.opt.DiskHealth.IsStalled() { // each retry would queue another read of the same bad sector
+		return nil, errors.New("its disk does not answer")
+	}
 	if g.applied.get() < least {
 		// A new leader normally learns its predecessor's commit index only when its own first entry
 		// is committed, which may have to wait for this very resync.

@@ -24,6 +24,7 @@ import (
 //	                                 LogTerm     its disk's backlog, in ns     backlog.go
 //	                                 Index       its time for a seek, in ns
 //	                                 Vote        1: it lags in applying        lag.go
+//	                                             2: its disk is stalled        owndisk.go
 //	                    witness      RejectHint  the nodes that it reaches     split.go
 //	                                 LogTerm     its durable position's Number witnessposition.go
 //	granted vote        witness      RejectHint  the nodes that it reaches     split.go
@@ -92,6 +93,10 @@ func backlogIn(m *raftpb.Message) backlog.Report {
 func putApplyLags(m *raftpb.Message) { m.Vote = proto.Uint64(1) }
 
 func applyLagsIn(m *raftpb.Message) bool { return m.GetVote() != 0 }
+
+func putDiskStalled(m *raftpb.Message) { m.Vote = proto.Uint64(2) }
+
+func diskStalledIn(m *raftpb.Message) bool { return m.GetVote() == 2 }
 
 func putReachedNodes(m *raftpb.Message, nodes NodeSet) { m.RejectHint = proto.Uint64(uint64(nodes)) }
 

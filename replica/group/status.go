@@ -30,6 +30,7 @@ type Progress struct {
 	Synced   uint64 // the member has synced its log up to this index
 	UpToDate bool   // it is a voter and lacks only the entries in flight
 	Silent   bool   // it has not responded recently
+	Stalled  bool   // its volume's disk gives no answer, so it applies nothing
 	Lag      Lag    // its Bytes may be too large by a second's worth of writes; see LagBytes
 }
 
@@ -82,6 +83,7 @@ func (g *Group) status() Status {
 			// Check the heartbeats too: a frozen member keeps its connections, and does not lag
 			// while there are no writes.
 			m := g.member(id)
+			p.Stalled = id != g.self && m.leadership.diskStalled
 			p.Silent = p.Silent || id != g.self && m.everHeard && now-m.heardAt >= 2*g.election
 			p.UpToDate = p.UpToDate && follows && g.upToDate(pr.Match, st.GetCommit())
 		}

@@ -73,6 +73,7 @@ func (g *Group) step(e *event) {
 			} else {
 				g.hearCost(m, now)
 				sender.leadership.backlog, sender.leadership.applyLags = backlogIn(m), applyLagsIn(m)
+				sender.leadership.diskStalled = diskStalledIn(m)
 			}
 		}
 	}
@@ -334,7 +335,9 @@ func (g *Group) send(m *raftpb.Message) {
 		out.Free, out.Slow = uint64(g.hostFreeSpace()), g.host.SlowLog()
 		putLinkCost(m, g.linkCost(to))
 		putBacklog(m, g.ownBacklog())
-		if g.applyLags() {
+		if g.opt.DiskHealth.IsStalled() {
+			putDiskStalled(m)
+		} else if g.applyLags() {
 			putApplyLags(m)
 		}
 	case raftpb.MsgPreVote:

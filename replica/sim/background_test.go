@@ -149,7 +149,7 @@ func TestHardware_VerifyIdle(t *testing.T) {
 		r.settle()
 		more, read := r.timeVerification()-took, r.disks[1].counted().bytesRead-int64(r.mib*mib)
 		t.Logf("model: %d scattered blocks in %d restore points add %v and %d KiB of reads", points*blocks, points, more.Round(time.Millisecond), read>>10)
-		if more > 2*points*blocks*hardDiskSeek || read > 4*points*blocks*blockBytes {
+		if more > 2*points*blocks*seekTime || read > 4*points*blocks*blockBytes {
 			t.Error("expected a cost that follows the allocated blocks")
 		}
 	})
@@ -170,8 +170,8 @@ func TestHardware_VerifyBesideGuests(t *testing.T) {
 			// A read may wait for one read of the scan, which is a seek and 256 KiB. A write waits for none.
 			mostDelay time.Duration
 		}{
-			{"reads with pauses of 50 ms", read, 50 * time.Millisecond, hardDiskSeek + 2*time.Millisecond},
-			{"reads with pauses of 1 ms", read, time.Millisecond, hardDiskSeek + 2*time.Millisecond},
+			{"reads with pauses of 50 ms", read, 50 * time.Millisecond, seekTime + 2*time.Millisecond},
+			{"reads with pauses of 1 ms", read, time.Millisecond, seekTime + 2*time.Millisecond},
 			{"writes with pauses of 50 ms", write, 50 * time.Millisecond, time.Millisecond},
 		} {
 			r.settle()

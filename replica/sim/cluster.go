@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -37,9 +38,11 @@ type Cluster struct {
 // machine is a node's computer: its disk stays when the node stops.
 type machine struct {
 	disk       *disk.Mem
-	systemDisk *disk.Mem     // has the state directory
-	diskless   bool          // disk has failed
-	node       *replica.Node // nil while it is down
+	systemDisk *disk.Mem               // has the state directory
+	cover      atomic.Pointer[disk.FS] // what is mounted over disk, or nil
+	diskless   error                   // why disk is not used, or nil
+	closed     <-chan struct{}         // closed once the node that gave disk up has let go of it
+	node       *replica.Node           // nil while it is down
 	opt        replica.Options
 
 	trouble trouble
@@ -169,7 +172,13 @@ func (c *Cluster) Start(id uint64) {
 	}
 }
 
+// open opens a node in a new process.
 func (c *Cluster) open(id uint64) error {
+	c.nodes[id-1].opt.DataDisk = &replica.DataDisk{}
+	return c.openInProcess(id)
+}
+
+func (c *Cluster) openInProcess(id uint64) error {
 	m := c.nodes[id-1]
 	m.opt.Disk, m.opt.StateDisk = m.dataDir(), m.systemDisk.FS() // a crash ends what was opened before
 	m.opt.OpenPool = m.openPool()

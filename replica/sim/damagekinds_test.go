@@ -118,6 +118,7 @@ func untestedFileKinds() []fileKind {
 		{name: "unfinished", pattern: `unfinished`, untested: "its directory belongs to no node"},
 		{name: "moved-identity", pattern: `node\.json\.moved`, untested: "its directory belongs to no node"},
 		{name: "forced-recovery", pattern: `survive\.json`, untested: "it exists only after the loss of a majority"},
+		{name: "probe", pattern: `(log/|VOL/)?probe`, untested: "it is overwritten before it is read"},
 		{name: "events", pattern: `events\.(log|old)`, untested: agent},
 		{name: "alerts", pattern: `alert\.json`, untested: agent},
 		{name: "space-history", pattern: `growth\.json`, untested: agent},

@@ -17,6 +17,7 @@ import (
 
 	"trinas/replica"
 	"trinas/replica/group"
+	"trinas/replica/internal/call"
 	"trinas/replica/internal/verify"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
@@ -279,7 +280,7 @@ func (e *endpoint) Call(ctx context.Context, to uint64, parts ...[]byte) ([]byte
 		defer context.AfterFunc(ctx, cancel)()
 		b, err := []byte(nil), refusalOfOlder(req)
 		if !e.net.isOlder(to) && !e.net.isOlder(e.self) || err == nil {
-			verifying.Store(req[0] == verify.CallKind)
+			verifying.Store(req[0] == verify.CallKind || req[0] == call.ProbeDisks)
 			b, err = target.handler.Call(callCtx, e.self, req, nil)
 			verifying.Store(false)
 			if e.net.isOlder(to) { // it does not know redirect-volume and exact times, and so does not say it

@@ -10,7 +10,6 @@ import (
 )
 
 const (
-	hardDiskSeek  = 8 * time.Millisecond
 	hardDiskSpeed = 180e6 // bytes per second
 	// nearBytes is how far ahead a request may begin without a seek. The disk passes over the gap.
 	nearBytes      = mib
@@ -153,7 +152,7 @@ func (d *hardDisk) request(name string, from, to int64) time.Time {
 	if name == d.head.name && gap >= 0 && gap < nearBytes {
 		took += transferTime(gap, hardDiskSpeed)
 	} else {
-		took += hardDiskSeek
+		took += seekTime
 		d.counts.seeks++
 	}
 	d.head, d.idleAt = fileOffset{name, to * disk.BlockBytes}, later(time.Now(), d.idleAt).Add(took)

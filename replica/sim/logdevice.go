@@ -7,7 +7,13 @@ import (
 
 // dataDir opens the data directory for one run of the node.
 func (m *machine) dataDir() disk.FS {
-	dir := m.disk.FS()
+	own := m.disk.FS()
+	dir := mountedFS{".", func() disk.FS {
+		if cover := m.cover.Load(); cover != nil {
+			return *cover
+		}
+		return own
+	}}
 	return withLogDisk{dir, logDir{dir.Sub(replica.LogDir), &m.trouble}}
 }
 

@@ -29,6 +29,7 @@ func (m *mixed) damageFiles() {
 		} else {
 			d, names := m.volumeFiles(id, "objects/", "sums/0")
 			m.spoilSectors(id, d, names)
+			defer m.slowErrors(id)()
 		}
 	case "blocks-everywhere":
 		m.damageDifferentBlocks()
@@ -154,6 +155,19 @@ func (m *mixed) spoilSectors(id uint64, d *disk.Mem, names []string) {
 			m.tell("%s on node %d is unreadable at byte %d", name, id, offset)
 		}
 	}
+}
+
+// slowErrors may let the named pool of a node's replica take seconds for a bad sector, until undo is called.
+func (m *mixed) slowErrors(id uint64) (undo func()) {
+	p, _ := m.replicaPool(id)
+	if p.name == replica.DefaultPool || !m.fault.oneIn("slow-errors", 2) {
+		return func() {}
+	}
+	m.tell("pool %s on node %d takes %s for a bad sector", p.name, id, nasRecovery)
+	m.watch.reached(slowBadSector)
+	d := m.c.mountedAt(id, p.name)
+	d.trouble.reportErrorsAfter(d.Mem, nasRecovery)
+	return func() { d.trouble.reportErrorsAfter(nil, 0) }
 }
 
 // spoilLog makes sectors of a running node's log unreadable. A verification has to retire their

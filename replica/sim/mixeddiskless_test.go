@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"trinas/replica/volume"
@@ -40,6 +41,41 @@ func (m *mixed) deadDisk(id uint64) {
 	}
 	m.tell("the disk of node %d works again", id)
 	m.c.RepairDisk(id)
+}
+
+// lostAndFound lets data disks stall, or a copy be mounted over one, while the nodes decide when to give their disks
+// up and to take them back.
+func (m *mixed) lostAndFound() {
+	ids := []uint64{m.dataNode("node")}
+	m.awaitHealthy(ids[0])
+	how := pick(m.fault, "how", "stall", "stall-of-all", "copy", "copy-of-log")
+	if how == "stall-of-all" {
+		ids = nodesUpTo(m.dataNodes)
+	}
+	length := m.fault.duration("for", stuckAfter-time.Second, 3*stuckAfter)
+	m.tell("nodes %d look after their data disks beside a %s, for %s", ids, how, length)
+	defer m.mustServe.Store(m.mustServe.Swap(false))
+	var stops []func() int
+	for _, id := range ids {
+		m.excuseDisk(id, length+mostDisklessWait)
+		stops = append(stops, m.c.LookAfterDisk(id))
+	}
+	if strings.HasPrefix(how, "stall") {
+		m.stall(length, ids...)
+	} else {
+		unmount := m.c.MountCopy(ids[0], how == "copy-of-log")
+		time.Sleep(length)
+		unmount()
+		m.watch.reached(dataDirCovered)
+	}
+	for i, stop := range stops {
+		if stop() > 0 {
+			m.watch.stopped(ids[i])
+			m.watch.reached(diskTakenBack)
+		} else if !strings.HasPrefix(how, "stall") {
+			m.t.Errorf("node %d has not noticed the copy", ids[i])
+		}
+	}
 }
 
 // failDisk returns when the node runs without its data disk.

@@ -24,6 +24,7 @@ func (m *mixed) faults() []action {
 		{"bad-network", 1, func() { m.badNetwork(m.anyNode()) }},
 		{"hand-over-with-backlog", 3, func() { m.handOverWithBacklog(m.dataNode("to")) }},
 		{"dead-disk", 2, func() { m.deadDisk(m.dataNode("node")) }},
+		{"lost-and-found", 3, m.lostAndFound},
 		{"stalled-disks", 3, m.stalledDisks},
 		{"verify", 1, func() { m.startVerification(m.fault) }},
 		{"prepare-downgrade", 2, func() { m.prepareDowngrade(m.dataNode("node")) }},

@@ -366,8 +366,11 @@ func (w *workload) poolStaysOut() {
 	}
 	if p, _ := w.replicaPool(id); p.name != replica.DefaultPool {
 		w.lasting.out.add(id)
-		w.lasting.problems[id] = "pool-failed"
-		w.lasting.undo = append(w.lasting.undo, w.failPool(id, p.name).repair)
+		f := w.failPool(id, p.name)
+		if w.lasting.problems[id] = "pool-failed"; f.how == "hangs" {
+			w.lasting.problems[id] = "" // it is disk-slow at first
+		}
+		w.lasting.undo = append(w.lasting.undo, f.repair)
 	}
 }
 

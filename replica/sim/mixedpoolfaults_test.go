@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"trinas/replica"
@@ -21,7 +22,8 @@ func (m *mixed) poolFaults() []action {
 	if m.pools.moving {
 		interrupted = 10
 	}
-	return []action{{"pool-fails", fails, m.poolFails}, {"interrupted-switch", interrupted, m.interruptedSwitch}}
+	return []action{{"pool-fails", fails, m.poolFails}, {"slow-pool", fails / 2, m.slowPool}, {"pool-copy", fails / 3, m.mountPoolCopy},
+		{"interrupted-switch", interrupted, m.interruptedSwitch}}
 }
 
 // poolFails fails a pool of a healthy cluster, and expects all guests to continue. The node may then meet
@@ -52,6 +54,78 @@ func (m *mixed) poolFails() {
 	} else {
 		f.repair()
 	}
+}
+
+// slowPool lets the disk of a healthy cluster's pool spin up or be slow, and expects all guests to continue.
+func (m *mixed) slowPool() {
+	if len(m.pools.named) == 0 {
+		return
+	}
+	id := m.dataNode("node")
+	m.awaitHealthy(id%m.dataNodes + 1)
+	for _, node := range nodesUpTo(m.dataNodes) {
+		m.guests.takeLongest(node)
+	}
+	pool, spinsUp := m.namedPoolOf(id), m.fault.oneIn("spins-up", 2)
+	m.tell("pool %s on node %d is slow; it spins up: %t", pool, id, spinsUp)
+	m.excuseDisk(id, 2*spinUpTime)
+	d := m.c.mountedAt(id, pool)
+	d.trouble.set(func(t *trouble) {
+		if t.times.asleep = spinsUp; !spinsUp {
+			t.times.perRequest = 50 * seekTime
+		}
+	})
+	time.Sleep(mostWait + time.Second)
+	if m.fault.oneIn("hand-over", 2) {
+		m.handOver(m.dataNode("to"))
+	}
+	d.trouble.set(func(t *trouble) { t.times = diskTimes{} })
+	m.awaitProgress("a pool stays slow", func() string {
+		time.Sleep(time.Second)
+		return poolNamed(m.c.Node(id), pool).Slow
+	})
+	if why := poolNamed(m.c.Node(id), pool).Unavailable; why != "" {
+		m.t.Errorf("the slow pool was given up: %s", why)
+	}
+	m.watch.reached(poolImpaired)
+}
+
+func poolNamed(n *replica.Node, name string) replica.PoolStatus {
+	pools := n.Pools()
+	return pools[slices.IndexFunc(pools, func(p replica.PoolStatus) bool { return p.Name == name })]
+}
+
+// mountPoolCopy mounts an exact copy over a pool while guests write. The node has to close the old disk's files, and
+// to continue with the copy.
+func (m *mixed) mountPoolCopy() {
+	if len(m.pools.named) == 0 {
+		return
+	}
+	id := m.dataNode("node")
+	m.awaitHealthy(id%m.dataNodes + 1)
+	f := poolFault{mixed: m, id: id, pool: m.namedPoolOf(id)}
+	m.tell("a copy is mounted over pool %s on node %d", f.pool, id)
+	m.pools.hadTrouble.Store(true)
+	m.pools.down[id-1].Store(true)
+	old := m.c.mountedAt(id, f.pool)
+	f.disk = m.c.newPoolDisk(id)
+	// The copy is of one moment, and the old disk takes no write after it.
+	frozen := make(chan struct{})
+	old.OnOp(func(op, _ string, _, _ int64) error {
+		if op != "list" && op != "stat" && op != "open" && op != "read" {
+			<-frozen
+			return syscall.EIO
+		}
+		return nil
+	})
+	time.Sleep(time.Second)
+	m.c.must(copyFolder(old.FS(), f.disk.FS(), "."))
+	m.c.mount(id, f.pool, f.disk)
+	time.Sleep(time.Second)
+	close(frozen)
+	m.watch.reached(poolCovered)
+	time.Sleep(stuckAfter)
+	f.repair()
 }
 
 // namedPoolOf returns the pool of a node's replica, or any named one if that is the default pool.

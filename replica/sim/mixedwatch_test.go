@@ -64,6 +64,11 @@ const (
 	poolWasReset            situation = "a pool returned without what it had not synced"
 	poolReplaced            situation = "a pool got an empty disk"
 	progressWithoutPool     situation = "progress was checked while a pool stayed unavailable"
+	poolImpaired            situation = "guests continued beside a pool that was slow or spun up"
+	poolCovered             situation = "a copy was mounted over a pool"
+	slowBadSector           situation = "a pool took seconds to report a bad sector"
+	diskTakenBack           situation = "a node gave its data disk up and took it back"
+	dataDirCovered          situation = "a copy was mounted over a data directory"
 	backToCRC               situation = "a node converted its checksums for a downgrade"
 	verifiedWithoutNode     situation = "a verification ended without one of the replicas"
 	commonMoment            situation = "separate entries took snapshots of one moment beside dependent writes"
@@ -78,6 +83,7 @@ func situations() []situation {
 		fiveReplicas, requestAbandoned, lostBlockRead, lostBlockWritten, resyncPastBadSector, mergePastBadSector, lostUnderSnapshot, progressWithoutNode,
 		poolMoved, poolMovedBesideDamage, poolMoveFailed, mergeDuringMove, moveInterrupted, switchInterrupted, startWithoutPool, poolWasReset,
 		poolReplaced, progressWithoutPool, backToCRC, verifiedWithoutNode, commonMoment,
+		poolImpaired, poolCovered, slowBadSector, diskTakenBack, dataDirCovered,
 	}
 }
 

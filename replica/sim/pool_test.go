@@ -31,22 +31,29 @@ const poolImageBytes = 6 * mib
 
 func withPools(t *testing.T, seed uint64, nodes int, play func(*testing.T, *poolCase), adjust ...func(*replica.Options)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &poolCase{Cluster: New(t, seed, nodes, adjust...), want: make([]int, poolImageBytes/65536)}
-		for id := range uint64(min(nodes, 3)) {
-			c.AddPool(id+1, "hdd")
-		}
-		bulk, err := c.Node(1).CreateVolumeIn(t.Context(), "bulk", 0, "hdd")
-		c.must(err)
-		fast, err := c.Node(1).CreateVolume(t.Context(), "fast", 0)
-		c.must(err)
-		c.bulk, c.fast, c.image = bulk.ID, fast.ID, c.create(bulk.ID, "image")
-		c.must(c.Node(1).Transfer(t.Context(), "bulk", "node1"))
-		c.must(c.Node(1).Transfer(t.Context(), "fast", "node1"))
-		for slot := range c.want {
-			c.write(1, slot, slot)
-		}
-		play(t, c)
+		play(t, newPoolCase(New(t, seed, nodes, adjust...), false))
 	})
+}
+
+func newPoolCase(cluster *Cluster, addsWitness bool) *poolCase {
+	c, ctx := &poolCase{Cluster: cluster, want: make([]int, poolImageBytes/65536)}, context.Background()
+	for id := range uint64(min(len(c.nodes), 3)) {
+		c.AddPool(id+1, "hdd")
+	}
+	if addsWitness {
+		c.addWitness(time.Millisecond)
+	}
+	bulk, err := c.Node(1).CreateVolumeIn(ctx, "bulk", 0, "hdd")
+	c.must(err)
+	fast, err := c.Node(1).CreateVolume(ctx, "fast", 0)
+	c.must(err)
+	c.bulk, c.fast, c.image = bulk.ID, fast.ID, c.create(bulk.ID, "image")
+	c.must(c.Node(1).Transfer(ctx, "bulk", "node1"))
+	c.must(c.Node(1).Transfer(ctx, "fast", "node1"))
+	for slot := range c.want {
+		c.write(1, slot, slot)
+	}
+	return c
 }
 
 func (c *poolCase) write(node uint64, slot, n int) {

@@ -247,6 +247,7 @@ func TestPool_HangsBesideDeletion(t *testing.T) {
 			t.Error("the deleted volume is still there")
 		}
 		c.mount(3, "hdd", c.newPoolDisk(3))
+		c.awaitProblems("pool-failed")
 		_, err := c.Node(3).RebuildPool(t.Context(), "hdd", "")
 		c.must(err)
 		c.awaitProblems()

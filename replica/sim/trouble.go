@@ -33,6 +33,7 @@ type trouble struct {
 	partialRead time.Duration // of a read of an object that begins within a block
 
 	indirectWrites delayedIndirectWrites
+	times          diskTimes
 
 	observe func(op, name string) // is called before each operation, and may delay it; may be nil
 }
@@ -119,7 +120,12 @@ func (t *trouble) hook(op, name string, off, n int64) error {
 	if t.hanging && (op == "write" || op == "writesync" || op == "sync") {
 		standing = t.hangs
 	}
+	var end time.Time
+	if t.times != (diskTimes{}) {
+		end = t.times.submit(op, name, off, n)
+	}
 	t.mu.Unlock()
+	time.Sleep(time.Until(end))
 	if standing != nil {
 		<-standing
 	}

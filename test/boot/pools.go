@@ -76,6 +76,44 @@ trinas pool rebuild hdd
 says 'All replicas are the same' trinas verify bulk
 `
 
+// movePool moves the pool to a larger disk, and back to its directory.
+const movePool = `mkdir $dir-2
+truncate -s 3G /var/hdd2.ext4
+mke2fs -q -t ext4 /var/hdd2.ext4
+mount -o loop /var/hdd2.ext4 $dir-2
+trinas pool move hdd $dir-2
+says "^hdd  *n1  *available .* $dir-2  *bulk$" trinas pool list
+test "$(ls -A $dir)" = lost+found
+trinas pool move hdd $dir
+umount $dir-2
+rm -r $dir-2 /var/hdd2.ext4
+`
+
+// loseSystemDisk leaves only the data disk and the pool, and installs the package again. Another user has taken
+// the ID of their owner.
+const loseSystemDisk = `owner=$(id -u trinas):$(id -g trinas)
+apt-get purge -y -q trinas >/dev/null
+chown -R $owner /srv/trinas $dir
+userdel trinas
+rm -rf /var/lib/trinas /var/lib/trinas-state /run/trinas
+groupadd --system --gid ${owner#*:} other
+useradd --system --uid ${owner%:*} --gid other other
+apt-get install -y -q trinas >/dev/null
+test "$(id -u trinas)" != ${owner%:*}
+`
+
+// resumeNode succeeds if all ways into a cluster name trinas node resume, and that brings the node back.
+const resumeNode = `says 'trinas node resume' trinas health
+says 'trinas node resume /srv/trinas' trinas init
+says 'trinas node resume /srv/trinas' trinas init --data-dir /srv/trinas
+says 'trinas node resume' sh -c "$1"
+timeout 30 sh -c 'until trinas status | grep -q "trinas node resume /srv/trinas"; do sleep 0.2; done'
+says 'This host is node n3 .* /srv/trinas' trinas node resume
+says '^hdd  *n3  *available .* bulk$' trinas pool list
+test -z "$(find /srv/trinas $dir -user other ! -name lost+found)"
+userdel other
+`
+
 const removePool = `trinas pool remove hdd
 test "$(ls -A $dir)" = lost+found
 umount $dir
@@ -111,7 +149,8 @@ func (t *trial) pools(ctx context.Context) error {
 	}
 	for _, step := range []func(context.Context) error{
 		func(ctx context.Context) error { return runPoolScript(ctx, first, showPool) },
-		t.hangPool, t.losePool,
+		t.reinstall, t.hangPool, t.losePool,
+		func(ctx context.Context) error { return runPoolScript(ctx, first, movePool) },
 		func(ctx context.Context) error {
 			return runPoolScript(ctx, first, "trinas volume set bulk --pool default")
 		},
@@ -137,6 +176,24 @@ func (t *trial) pools(ctx context.Context) error {
 	return err
 }
 
+// reinstall takes a node's system disk away, and resumes the node from its other disks.
+func (t *trial) reinstall(ctx context.Context) error {
+	m, other := t.nodes[2], t.nodes[0]
+	if err := runPoolScript(ctx, m, loseSystemDisk); err != nil {
+		return err
+	}
+	join, err := other.Run(ctx, "sh", "-c", "trinas health | grep -q 'trinas node resume' && trinas token | grep '^trinas join'")
+	if err != nil {
+		return err
+	}
+	began := time.Now()
+	if err := errors.Join(runPoolScript(ctx, m, resumeNode, string(join)), t.settled(ctx)); err != nil {
+		return err
+	}
+	report("reinstalled under another user ID: resumed and UpToDate after", time.Since(began), 0)
+	return nil
+}
+
 // hangPool freezes the pool's disk under its volume's primary. The agent outlives its watchdog's time, and
 // keeps its data disk. Its restart then ends as far as it can, and is completed by the thaw.
 func (t *trial) hangPool(ctx context.Context) error {
@@ -146,7 +203,8 @@ func (t *trial) hangPool(ctx context.Context) error {
 	}
 	pid, err := m.Run(ctx, "systemctl", "show", "-P", "MainPID", "trinas")
 	diskless, err2 := countEvents(ctx, m, "node-diskless")
-	if err := errors.Join(err, err2); err != nil {
+	slow, err3 := countEvents(ctx, m, "disk-slow")
+	if err := errors.Join(err, err2, err3); err != nil {
 		return err
 	}
 	t.forgetGaps()
@@ -156,10 +214,10 @@ func (t *trial) hangPool(ctx context.Context) error {
 		return err
 	}
 	defer thaw()
-	if err := logged(ctx, m, "pool-failed", 1); err != nil {
+	if err := logged(ctx, m, "disk-slow", slow+1); err != nil {
 		return err
 	}
-	report("a pool's disk hangs: its agent gives it up after", time.Since(began), 10*time.Second)
+	report("a pool's disk hangs: its guests leave it after", time.Since(began), 10*time.Second)
 	time.Sleep(watchdogAfter + time.Second) // nothing may happen meanwhile
 	if err := errors.Join(t.allGoOn(ctx), logged(ctx, m, "node-diskless", diskless)); err != nil {
 		return err
@@ -167,7 +225,7 @@ func (t *trial) hangPool(ctx context.Context) error {
 	if err := t.reportGaps("meanwhile", nil, 15*time.Second); err != nil {
 		return err
 	}
-	const restart = `says 'pool hdd on n2 is unavailable.*has not answered' trinas health
+	const restart = `says 'the disk of pool hdd on n2 does not answer' trinas health
 says '^default  *n2  *available .* vms$' trinas pool list
 test "$(systemctl show -P MainPID trinas)" -eq "$1"
 systemctl restart --no-block trinas

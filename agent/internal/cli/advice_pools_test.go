@@ -62,6 +62,16 @@ func adviseOnPools(a *admin) {
 	n1.awaitOK()
 	n1.says("verify vm", "All replicas are the same")
 
+	a.t.Log("a replaced node")
+	a.must(n3.Stop())
+	n4 := start("n4")
+	n4.join(n1.says("node replace n3", ""))
+	p = n1.problem("pool-missing")
+	p.follow("pool add", "DIRECTORY", dirs[n3])
+	p.ends()
+	n1.awaitOK()
+	n1.says("verify vm", "All replicas are the same")
+
 	a.must(n2.Stop())
 	n1.comesToSay("pool list", "The pools of n2 are unknown")
 	var listing poolListing
@@ -70,7 +80,7 @@ func adviseOnPools(a *admin) {
 	for _, p := range listing.Pools {
 		got = append(got, p.Name+"@"+p.Node+":"+strings.Join(p.Volumes, ","))
 	}
-	if want := "default@n1: default@n3: hdd@n1:vm hdd@n3:vm"; strings.Join(got, " ") != want {
+	if want := "default@n1: default@n4: hdd@n1:vm hdd@n4:vm"; strings.Join(got, " ") != want {
 		a.t.Errorf("the list has %q, want %q", got, want)
 	}
 }

@@ -36,7 +36,7 @@ var adviceScenarios = []adviceScenario{
 	{"spare node", []string{"node-diskless", "node-unreachable"}, adviseOnSpareNode},
 	{"disks", []string{"node-diskless", "replica-failed", "replica-damaged", "file-damaged"}, adviseOnDisks},
 	{"space", []string{"volume-near-quota", "volume-full", "writes-refused", "bad-blocks"}, adviseOnSpace},
-	{"pools", []string{"pool-failed", "pool-move-failed"}, adviseOnPools},
+	{"pools", []string{"pool-failed", "pool-move-failed", "pool-missing"}, adviseOnPools},
 	{"protection", []string{"exception-unused", "guest-unprotected", "guest-not-mirrored", "mirror-paused"}, adviseOnProtection},
 	{"restore tests", []string{"test-failed", "guest-untested", "test-copy-left"}, adviseOnRestoreTests},
 }

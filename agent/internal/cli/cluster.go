@@ -36,6 +36,11 @@ trinas.toml(5).`,
 			if err != nil {
 				return err
 			}
+			if options.DataDir == "" {
+				if err := checkNotReinstalled(node); err != nil {
+					return err
+				}
+			}
 			var inv control.Created
 			err = c.offerToAgent(options.DataDir, func() (err error) {
 				inv, err = c.client().InitWith(cmd.Context(), cluster, node, options)

@@ -68,7 +68,7 @@ func healthOf(st control.Status, err error) replica.ClusterHealth {
 	case st.Agent.Removed != "":
 		return one(replica.Critical, "node-removed", st.Agent.Removed, st.Agent.Next)
 	case st.Status == nil && st.Agent.State == control.Waiting:
-		return one(replica.Warning, "no-cluster", "this node belongs to no cluster yet", "trinas init or trinas join")
+		return one(replica.Warning, "no-cluster", "this node belongs to no cluster yet", "trinas init or trinas join; after a reinstallation with the data disk intact, trinas node resume")
 	case st.Status == nil:
 		return one(replica.Critical, "agent-down", "the agent does not serve: "+st.Agent.State, "trinas check")
 	case st.Health.Verdict == "":

@@ -22,7 +22,7 @@ func (c *cli) nodeCommand() *cobra.Command {
 		Args: cobra.NoArgs,
 		RunE: help,
 	}
-	cmd.AddCommand(c.nodeList(), c.nodeOKToStop(), c.nodePrepareDowngrade(), c.nodeAddress(), c.nodeMoveData(), c.nodeRebuild(), c.nodeRemove(), c.nodeReplace(), c.nodeSurvive())
+	cmd.AddCommand(c.nodeList(), c.nodeOKToStop(), c.nodePrepareDowngrade(), c.nodeAddress(), c.nodeMoveData(), c.nodeRebuild(), c.nodeRemove(), c.nodeReplace(), c.nodeResume(), c.nodeSurvive())
 	return cmd
 }
 
@@ -178,7 +178,9 @@ func (c *cli) nodeReplace() *cobra.Command {
 		Short: "Print the command that joins a new node in place of another",
 		Long: `Prints the command that joins a new node in place of NODE. Run it on the new node within an hour.
 The new node may have the same name and address. When it has joined, it gets the replicas of NODE,
-and NODE leaves the cluster.
+and NODE leaves the cluster. Give it the pools of NODE with "trinas pool add". If it has their old
+disks, only the changes are copied. If it has the data disk of NODE too, use "trinas node resume"
+instead.
 
 If NODE was stolen, or you give its disks away, run "trinas keys renew" afterwards.
 

@@ -11,6 +11,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/control"
+	"trinas/agent/internal/grant"
 	"trinas/agent/internal/setup"
 	"trinas/agent/internal/term"
 	"trinas/replica"
@@ -20,7 +21,7 @@ import (
 func (c *cli) poolCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "pool",
-		Short: "Add, list, remove and rebuild a node's further disks",
+		Short: "Add, list, move, remove and rebuild a node's further disks",
 		Long: `A pool is a named directory for replicas, on a file system of its own. The data directory is the
 pool "default". It also holds the log, which all pools share.
 
@@ -31,7 +32,7 @@ and "trinas volume set --pool" moves one there while its guests run.`,
 		Args: cobra.NoArgs,
 		RunE: help,
 	}
-	cmd.AddCommand(c.poolAdd(), c.poolList(), c.poolRemove(), c.poolRebuild())
+	cmd.AddCommand(c.poolAdd(), c.poolList(), c.poolMoveDir(), c.poolRemove(), c.poolRebuild())
 	return cmd
 }
 
@@ -47,7 +48,8 @@ and is best the mount point of the disk. It cannot share its file system with th
 the log or another pool.
 
 If the pool's disk has got another mount point, run the command again with that. The pool then
-continues there with its replicas.
+continues there with its replicas. After "trinas node replace", DIRECTORY may hold this pool of the
+replaced node. Only the changes of its replicas are copied then.
 
 A node that has a pool cannot be downgraded to release 0.4.0.`,
 		Example:           `  trinas pool add hdd /srv/trinas-hdd`,
@@ -77,6 +79,11 @@ func (c *cli) offerPoolDir(ctx context.Context, name string, dir control.PoolDir
 	offered := dir.Path
 	if !dir.OnRoot && setup.This(config.Default(), "").IsOnRoot(dir.Path) {
 		offered = ""
+	}
+	if user, ok := grant.OwnerOf(c.socket); ok && offered != "" {
+		if err := user.GivePool(offered); err != nil {
+			return pool, err
+		}
 	}
 	err = c.offerToAgent(offered, func() (err error) {
 		pool, err = send(ctx, name, dir)

@@ -64,24 +64,41 @@ func (m *poolMove) progress(st replica.Status) (over bool, how string) {
 		case r.Role == replica.RoleWitness:
 		case !connected:
 			parts = append(parts, r.Node+" is unreachable")
-		case r.State == replica.Failed:
-			return true, fmt.Sprintf("the replica of %s on %s has failed: see trinas health; the move continues once that is repaired", v.Name, r.Node)
-		case move == nil && r.State != replica.UpToDate:
-			parts = append(parts, fmt.Sprintf("%s is %s", r.Node, r.State))
-		case move == nil && poolOfReplica(r) == m.pool:
+		case move == nil && r.State == replica.UpToDate && poolOfReplica(r) == m.pool:
 			moved++
-		case move == nil || move.To != m.pool: // that node has yet to learn of the change
-		case move.Failure != "":
-			return true, fmt.Sprintf("the replica of %s on %s cannot move to pool %s: %s; the node tries again every minute, see trinas health",
-				v.Name, r.Node, m.pool, move.Failure)
-		case move.Waits != "":
-			parts = append(parts, r.Node+" waits: "+move.Waits)
 		default:
-			parts = append(parts, fmt.Sprintf("%s has copied %s of %s", r.Node, text.Bytes(move.DoneBytes), text.Bytes(move.TotalBytes)))
+			stopped, part := replicaMoveOf(v.Name, r, m.pool)
+			if stopped {
+				return true, part
+			}
+			if part != "" {
+				parts = append(parts, part)
+			}
 		}
 	}
 	if moved == all {
 		return true, ""
 	}
 	return false, strings.Join(append([]string{fmt.Sprintf("%s: %d of %d replicas in pool %s", v.Name, moved, all, m.pool)}, parts...), "; ")
+}
+
+// replicaMoveOf says how far a replica's move to a pool is, or why it has stopped.
+func replicaMoveOf(volume string, r replica.ReplicaStatus, pool string) (stopped bool, how string) {
+	switch move := r.PoolMove; {
+	case r.State == replica.Failed:
+		return true, fmt.Sprintf("the replica of %s on %s has failed: see trinas health; the move continues once that is repaired", volume, r.Node)
+	case move == nil && r.State != replica.UpToDate:
+		return false, fmt.Sprintf("%s is %s", r.Node, r.State)
+	case move == nil || move.To != pool: // that node has yet to learn of the change
+		return false, ""
+	case move.Failure != "":
+		return true, fmt.Sprintf("the replica of %s on %s cannot move to pool %s: %s; the node tries again every minute, see trinas health",
+			volume, r.Node, pool, move.Failure)
+	case move.Stuck:
+		return false, r.Node + " makes no progress, because the guests write faster than it copies: see trinas health"
+	case move.Waits != "":
+		return false, r.Node + " waits: " + move.Waits
+	default:
+		return false, fmt.Sprintf("%s has copied %s of %s", r.Node, text.Bytes(move.DoneBytes), text.Bytes(move.TotalBytes))
+	}
 }

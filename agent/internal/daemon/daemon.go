@@ -51,21 +51,20 @@ type daemon struct {
 	configFile string // Options.ConfigFile
 	defaultDir string // the data directory that counts as not chosen; tests change it
 
-	lock      *datadir.Lock
-	profiles  *webServer
-	metrics   *webServer
-	nfs       []net.Listener // the node's own; the gateway's once it serves
-	further   []string       // addresses for other hosts, which the gateway opens
-	nbd       []net.Listener // for guests' disks; those of disks once it serves
-	diskPath  string         // where QEMU finds them; "": nowhere
-	control   *control.Server
-	watchdog  *watchdog
-	diskProbe readProbe
-	gateway   *nfsgw.Server
-	throttle  drill.Throttle
-	drills    *drill.Host
-	lease     time.Duration // of drills; tests shorten it
-	hung      bool          // the disk does not answer: nothing that needs it can be waited for
+	lock     *datadir.Lock
+	profiles *webServer
+	metrics  *webServer
+	nfs      []net.Listener // the node's own; the gateway's once it serves
+	further  []string       // addresses for other hosts, which the gateway opens
+	nbd      []net.Listener // for guests' disks; those of disks once it serves
+	diskPath string         // where QEMU finds them; "": nowhere
+	control  *control.Server
+	watchdog *watchdog
+	gateway  *nfsgw.Server
+	throttle drill.Throttle
+	drills   *drill.Host
+	lease    time.Duration // of drills; tests shorten it
+	hung     bool          // the disk does not answer: nothing that needs it can be waited for
 
 	alerts   atomic.Pointer[alert.Monitor] // once there is a node
 	handlers ask.Handlers                  // for the requests of agents; never changes
@@ -224,11 +223,16 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 	d.setState(control.Running)
 	d.startPulse()
 	d.background.Go(func() { d.readyWhenServing(beside, node) })
+	diskFailed := make(chan error, 1)
 	if d.diskFailure != nil {
 		go d.awaitDisk(beside, node) // nobody can wait for it
+		d.background.Go(func() { d.endWhenMoved(beside) })
 	} else if !node.IsWitness() {
-		go d.diskProbe.run(beside, d.files)
-		go d.watchFailures(beside, node, d.config.DataDir)
+		d.background.Go(func() {
+			if err := node.WatchDataDisk(beside); err != nil {
+				diskFailed <- err
+			}
+		})
 	}
 
 	select {
@@ -243,8 +247,7 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 		return err
 	case next := <-d.successor:
 		return &nextRun{opened: next}
-	case err := <-d.watchdog.stuck:
-		d.log.Error("log hangs", "event", "log-stuck", "path", d.files.Path("."))
+	case err := <-diskFailed:
 		d.hung = true
 		return d.withoutDisk(err)
 	}

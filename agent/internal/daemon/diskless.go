@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	"trinas/agent/control"
@@ -71,16 +73,8 @@ func (d *daemon) openDiskless() error {
 	if err != nil {
 		return fmt.Errorf("%w; the agent cannot run without its data directory either: %w", d.diskFailure, err)
 	}
-	d.noteDiskFailure(d.diskFailure)
 	d.setNode(node)
 	return nil
-}
-
-// noteDiskFailure logs why the node is diskless, and delays the next attempt to use the disk.
-func (d *daemon) noteDiskFailure(cause error) {
-	d.log.Error("this node runs without its data disk: it has no replica and no vote, and serves its guests from the other nodes",
-		"event", "node-diskless", "path", d.host().Config.DataDir, "cause", cause)
-	d.returns.lost(time.Now())
 }
 
 // checkDisk returns why a member cannot use its data directory, and otherwise the node that it holds.
@@ -102,32 +96,23 @@ func (d *daemon) checkDisk() (replica.Membership, error) {
 		return m, &datadir.Missing{Dir: dir, Cause: "its log is missing", Do: "mount the log device at " + filepath.Join(dir, replica.LogDir) +
 			"; if that is a new one, run trinas node rebuild, which replaces this node's replicas with new copies"}
 	}
-	return m, datadir.Probe(dir, replica.LogDir)
+	lock, err := datadir.Exclusive(dir)
+	if err != nil {
+		return m, err
+	}
+	defer lock.Release()
+	return m, probeDataDir(dir)
 }
 
-// failedProbeEvery is how often the whole disk is tested while a replica is out of service.
-const failedProbeEvery = 5 * time.Second
-
-// watchFailures asks for a diskless run if replicas have failed because the whole disk has. The log does
-// not reveal that, because nothing writes to it any more. It ends with ctx, unless the disk hangs.
-func (d *daemon) watchFailures(ctx context.Context, node *replica.Node, dir string) {
-	tick := time.NewTicker(failedProbeEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-		if len(node.Summary().Failed) == 0 {
-			continue
-		}
-		if err := datadir.ProbeWrite(dir, replica.LogDir); err != nil && !disk.IsNoSpace(err) {
-			if _, ok := d.savedMember(); ok {
-				d.endRun(&nextRun{diskFailure: err})
-			}
+// probeDataDir tests a locked data directory with a write, and explains a log that the sandbox hides.
+func probeDataDir(dir string) error {
+	err := replica.ProbeDataDir(disk.OS(dir))
+	if errors.Is(err, syscall.EROFS) || errors.Is(err, fs.ErrPermission) {
+		if link := datadir.CheckLogLink(dir, replica.LogDir); link != nil {
+			return fmt.Errorf("data directory %s cannot be written: %w", dir, link)
 		}
 	}
+	return err
 }
 
 // useDisk ends a diskless run, for one with the data directory.
@@ -201,7 +186,7 @@ func (d *daemon) checkNewDisk(node *replica.Node) error {
 		return err
 	}
 	if node.HasLostLog(d.files) {
-		return datadir.ProbeWrite(d.config.DataDir, replica.LogDir)
+		return probeDataDir(d.config.DataDir)
 	}
 	return nil
 }

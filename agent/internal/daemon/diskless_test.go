@@ -86,28 +86,6 @@ func TestDiskless_EmptyDataDir(t *testing.T) {
 	}
 }
 
-// Goal: the first attempt to use a disk again is due at once. The delay then grows to an hour, and
-// starts over after a quiet time. A disk that is needed waits for seconds at most, and at first not at all.
-func TestReturnPace(t *testing.T) {
-	var p returnPace
-	now := time.Now()
-	for _, minutes := range []time.Duration{0, 1, 2, 4, 8, 16, 32, 60, 60} {
-		p.lost(now)
-		due := now.Add(minutes * time.Minute)
-		if !p.due(due, false) || p.due(due.Add(-time.Second), false) || !p.due(now.Add(returnNeeded), true) {
-			t.Fatalf("the delay is %s, want %d minutes", p.delay, minutes)
-		}
-		if atOnce := p.due(now.Add(dataDirEvery), true); atOnce != (minutes <= 2) {
-			t.Errorf("with a delay of %d minutes, a needed disk is due at the first look: %t", minutes, atOnce)
-		}
-		now = due.Add(time.Second)
-	}
-	now = now.Add(returnLatest)
-	if p.lost(now); !p.due(now, false) {
-		t.Errorf("after an hour without a failure, the delay is %s", p.delay)
-	}
-}
-
 // Goal: an abandoned run changes nothing by a path, also through a subdirectory that it has kept.
 func TestRevocable(t *testing.T) {
 	var revoked atomic.Bool

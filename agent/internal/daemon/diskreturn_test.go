@@ -1,11 +1,9 @@
 package daemon
 
 import (
-	"context"
 	"errors"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -118,27 +116,6 @@ func TestDiskReturn_ReplacedWhileItHangs(t *testing.T) {
 	_, err = client.RebuildNode(t.Context())
 	check(t, err)
 	agenttest.WaitFor(t, client, "health", isHealthy)
-}
-
-// Goal: a disk that has failed often is taken back without its delay of an hour if a volume needs it,
-// although the cluster group does not.
-func TestDiskReturn_NeededByVolume(t *testing.T) {
-	t.Parallel()
-	agents := agenttest.StartCluster(t, 3, runWithStateDir)
-	v, err := agents[0].CreateVolume(t.Context(), "vm", 1)
-	check(t, err)
-	owner := agents[slices.IndexFunc(agents, func(a agenttest.Agent) bool { return a.Config.Node.Name == v.Replicas[0].Node })]
-	owner.Mount(t, "vm")
-	client, away := startWithoutDisk(t, owner, func(ctx context.Context, c config.Config) error {
-		d := newDaemon(testOptions(withStateDir(c)))
-		d.returns.delay, d.returns.last = returnLatest, time.Now()
-		return d.runAll(ctx)
-	})
-	check(t, os.Rename(away, owner.Config.DataDir))
-	agenttest.WaitFor(t, client, "the disk", func(st control.Status) bool {
-		return st.Status != nil && st.Node.Diskless == "" && st.Agent.State == control.Running
-	})
-	agenttest.WriteFile(t, owner.Config.NFS.Listen[0], "written to the only replica")
 }
 
 // Goal: a step may take any time while the disk answers. Once it does not, a member goes diskless, and the

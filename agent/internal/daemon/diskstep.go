@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"trinas/replica"
@@ -42,21 +43,18 @@ func onDisk[T any](d *daemon, giveUp func() error, step func() T, discard func(T
 }
 
 // withoutProgress returns a giveUp for onDisk. It asks for a diskless run, if that is possible, once
-// progress has stayed the same for as long as a read may take. Like the watchdog, it counts its calls.
+// progress has stayed the same for as long as a read may take.
 func (d *daemon) withoutProgress(progress func() uint64) func() error {
-	patience, dir := readPatience(time.Duration(d.config.Log.StuckAfter)), d.config.DataDir
-	last, still := progress(), time.Duration(0)
+	timeout, dir := 2*time.Duration(d.config.Log.StuckAfter), d.config.DataDir // a read waits behind write-back
+	var hang replica.HangCounter
+	hang.Check(progress(), true)
 	return func() error {
-		if now := progress(); now != last {
-			last, still = now, 0
-		} else {
-			still += beatEvery
-		}
-		if still < patience || !d.hasFallback {
+		if hang.Check(progress(), true) < timeout || !d.hasFallback {
 			return nil
 		}
 		d.log.Error("log hangs", "event", "log-stuck", "path", dir)
-		return &nextRun{diskFailure: diskHangs("a read during the start", patience)}
+		return &nextRun{diskFailure: fmt.Errorf("a read during the start has not ended within %s: the disk under the data directory hangs; "+
+			"look at the kernel's messages, and at what shares the disk", timeout)}
 	}
 }
 
@@ -79,9 +77,19 @@ func (d *daemon) runUnlessDiskHangs(step func() error) error {
 func (d *daemon) openWhileDiskAnswers() error {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	var probe readProbe
-	go probe.run(ctx, d.files)
-	return d.openOffline(d.withoutProgress(probe.steps.Load))
+	var reads atomic.Uint64
+	files := d.files
+	go func() { // nobody can wait for it
+		for ctx.Err() == nil {
+			_ = replica.ReadDataDir(files) // the opening reports errors
+			reads.Add(1)
+			select {
+			case <-time.After(beatEvery):
+			case <-ctx.Done():
+			}
+		}
+	}()
+	return d.openOffline(d.withoutProgress(reads.Load))
 }
 
 // openOffline opens the node in the locked data directory, as d.offline. giveUp is for onDisk.
@@ -103,10 +111,4 @@ func (d *daemon) openOffline(giveUp func() error) error {
 	}
 	d.offline = result.node
 	return result.err
-}
-
-// diskHangs returns the error for a disk operation that has not ended in time.
-func diskHangs(what string, within time.Duration) error {
-	return fmt.Errorf("%s has not ended within %s: the disk under the data directory hangs; "+
-		"look at the kernel's messages, and at what shares the disk", what, within)
 }

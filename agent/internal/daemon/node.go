@@ -30,6 +30,7 @@ func (d *daemon) replicaOptions(limits config.Limits) replica.Options {
 		Name:               name,
 		Disk:               d.files,
 		StateDisk:          d.stateDisk(),
+		DataDisk:           &d.dataDisk,
 		OpenPool:           d.openPool,
 		PoolStuckAfter:     time.Duration(c.Log.StuckAfter),
 		Listen:             c.Peer.Listen,
@@ -146,7 +147,7 @@ func (d *daemon) openNode() error {
 	if err != nil {
 		return d.withoutDisk(fmt.Errorf("open data directory %s: %w", d.config.DataDir, err))
 	}
-	if d.returns.hasFailed() {
+	if d.dataDisk.HasFailed() {
 		d.log.Info("this node uses its data disk again", "event", "node-has-disk", "path", d.config.DataDir)
 	}
 	d.setNode(d.offline)
@@ -185,6 +186,9 @@ func (d *daemon) waitForMembership(ctx context.Context) (*services, error) {
 		case s := <-d.member:
 			return s, nil
 		case <-look.C:
+			if err := d.followChoice(); err != nil {
+				return nil, err
+			}
 			if err := d.followMount(); err != nil {
 				return nil, err
 			}

@@ -44,7 +44,16 @@ func (d *daemon) AddPool(ctx context.Context, name string, dir control.PoolDir) 
 	if err != nil {
 		return control.Pool{}, err
 	}
-	return d.withPoolDir(ctx, node, name, dir, func(path string) error { return node.AddPool(ctx, name, path) })
+	return d.withPoolDir(ctx, node, name, dir, poolsExcept(node, name), func(path string) error { return node.AddPool(ctx, name, path) })
+}
+
+// MovePool answers control.Client.MovePool.
+func (d *daemon) MovePool(ctx context.Context, name string, dir control.PoolDir) (control.Pool, error) {
+	node, err := d.poolNode()
+	if err != nil {
+		return control.Pool{}, err
+	}
+	return d.withPoolDir(ctx, node, name, dir, node.Pools(), func(path string) error { return node.MovePool(ctx, name, path) })
 }
 
 // RemovePool implements control.PoolAgent.
@@ -70,7 +79,7 @@ func (d *daemon) RebuildPool(ctx context.Context, name string, dir control.PoolD
 		dir.Path = oldPath
 	}
 	var volumes []string
-	pool, err := d.withPoolDir(ctx, node, name, dir, func(path string) (err error) {
+	pool, err := d.withPoolDir(ctx, node, name, dir, poolsExcept(node, name), func(path string) (err error) {
 		volumes, err = node.RebuildPool(ctx, name, path)
 		return err
 	})
@@ -92,10 +101,15 @@ func (d *daemon) poolNode() (*replica.Node, error) {
 	}
 }
 
-// withPoolDir checks the new directory of a pool, and passes it to use.
-func (d *daemon) withPoolDir(ctx context.Context, node *replica.Node, name string, dir control.PoolDir, use func(path string) error) (control.Pool, error) {
+func poolsExcept(node *replica.Node, name string) []replica.PoolStatus {
+	return slices.DeleteFunc(node.Pools(), func(p replica.PoolStatus) bool { return p.Name == name })
+}
+
+// withPoolDir checks the new directory of a pool, which shares no disk with the others, and passes it to use.
+func (d *daemon) withPoolDir(ctx context.Context, node *replica.Node, name string, dir control.PoolDir, others []replica.PoolStatus,
+	use func(path string) error) (control.Pool, error) {
 	if !d.changingPool.TryLock() { // two commands could choose the same file system
-		return control.Pool{}, &control.Error{Text: "another pool is being added or rebuilt on this node", Hint: "try again in a minute"}
+		return control.Pool{}, &control.Error{Text: "another pool is being added, moved or rebuilt on this node", Hint: "try again in a minute"}
 	}
 	defer d.changingPool.Unlock()
 	dir.Path = filepath.Clean(dir.Path)
@@ -103,7 +117,6 @@ func (d *daemon) withPoolDir(ctx context.Context, node *replica.Node, name strin
 	if helper, ok := dataHelper(); ok {
 		h.Grant = helper.NewPool
 	}
-	others := slices.DeleteFunc(node.Pools(), func(p replica.PoolStatus) bool { return p.Name == name })
 	type prepared struct {
 		pool control.Pool
 		undo func()

@@ -14,6 +14,7 @@ import (
 	"trinas/agent/datadir"
 	"trinas/agent/journal"
 	"trinas/agent/notify"
+	"trinas/replica"
 )
 
 // process is what outlives a run of the agent. A process has several runs if the node loses its data
@@ -30,7 +31,7 @@ type process struct {
 	inherited     func() ([]net.Listener, error) // systemd's sockets, which only the first call finds
 	controlSocket controlSocket
 	eventsLoaded  bool
-	returns       returnPace
+	dataDisk      replica.DataDisk
 }
 
 func newProcess(o Options) *process {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/setup"
 	"trinas/agent/pve"
 	"trinas/replica"
 )
@@ -164,6 +165,8 @@ type invitee struct {
 	join func(ctx context.Context, address, token string) error
 	log  *slog.Logger
 	show func(why string) // puts a failure into the status, or clears it; may be nil
+	// uninvited is shown while there is no invitation. A node that is still a member gets none.
+	uninvited string
 
 	tried string    // the token that was tried last
 	again time.Time // when to try it again
@@ -191,7 +194,7 @@ func (v *invitee) accept(ctx context.Context, now time.Time) bool {
 	inv, err := v.dir.Invitation(v.name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		v.record("")
+		v.record(v.uninvited)
 		return false
 	case err != nil:
 		v.complain(ctx, err)
@@ -258,7 +261,12 @@ func (d *daemon) awaitInvitation(ctx context.Context) {
 	}
 	v := &invitee{dir: d.proxmox(), name: d.config.Node.Name, log: d.log, show: d.setJoinError,
 		join: func(ctx context.Context, address, token string) error { return d.Join(ctx, "", address, token, false) }}
-	d.background.Go(func() { v.run(ctx) })
+	d.background.Go(func() {
+		if dirs := d.host().FindNodeDirs(); len(dirs) > 0 {
+			v.uninvited = fmt.Sprintf("this host has no invitation, and %s holds a node: %s", dirs[0], setup.ResumeAdvice(dirs[0]))
+		}
+		v.run(ctx)
+	})
 }
 
 // keepInvitations invites the other nodes of Proxmox.

@@ -1,55 +1,40 @@
 package daemon
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"trinas/agent/notify"
 	"trinas/replica"
-	"trinas/replica/disk"
 )
 
-// beatEvery is how often the pulse looks at the node. systemd's watchdog is pinged as often.
+// beatEvery is how often the watchdog checks the node, and pings systemd's watchdog.
 const beatEvery = time.Second
 
-// watchdog watches the loops that the node is nothing without, keeps systemd's watchdog content while
-// they continue, and tells systemd the node's state in a line when it changes.
-//
-// A loop hangs when looks over stuckAfter have found the same step in it. Looks are counted, not
-// time: when the whole process was stopped (SIGSTOP, a suspended host) no look took place either.
+// watchdog pings systemd's watchdog while the loops of the node's groups make progress, and tells systemd the
+// node's state in a line when it changes. A disk that hangs is replica.Node.WatchDataDisk's business.
 type watchdog struct {
 	systemd    *notify.Systemd
 	node       func() *replica.Node // nil: not a member yet
-	probe      *readProbe
 	stuckAfter time.Duration
 
-	stuck chan error // capacity 1: why the log hangs
 	quit  chan struct{}
 	ended chan struct{}
 
-	beats  map[string]beat
+	loops  map[string]replica.HangCounter
 	status string // as systemd knows it
 }
 
-// beat is what a look has found, and how many looks in a row have found the same.
-type beat struct {
-	steps uint64
-	still int
-}
-
-// startPulse begins to look. Before the agent is ready systemd takes the pings for nothing, and shows the state.
-func startPulse(systemd *notify.Systemd, node func() *replica.Node, probe *readProbe, stuckAfter time.Duration) *watchdog {
-	p := &watchdog{systemd: systemd, node: node, probe: probe, stuckAfter: stuckAfter,
-		stuck: make(chan error, 1), quit: make(chan struct{}), ended: make(chan struct{})}
+// startPulse begins to check. Before the agent is ready systemd ignores the pings, and shows the state.
+func startPulse(systemd *notify.Systemd, node func() *replica.Node, stuckAfter time.Duration) *watchdog {
+	p := &watchdog{systemd: systemd, node: node, stuckAfter: stuckAfter, quit: make(chan struct{}), ended: make(chan struct{})}
 	go p.run()
 	return p
 }
 
-// stop ends the looking; it returns when nothing more is told to systemd.
+// stop returns when nothing more is told to systemd.
 func (p *watchdog) stop() {
 	close(p.quit)
 	<-p.ended
@@ -60,7 +45,7 @@ func (p *watchdog) run() {
 	tick := time.NewTicker(beatEvery)
 	defer tick.Stop()
 	for {
-		p.look()
+		p.check()
 		select {
 		case <-tick.C:
 		case <-p.quit:
@@ -69,19 +54,15 @@ func (p *watchdog) run() {
 	}
 }
 
-func (p *watchdog) look() {
+func (p *watchdog) check() {
 	node := p.node()
 	if node == nil {
 		p.systemd.Alive()
 		return
 	}
-	hung := p.hung(append(node.Vitals(), p.probe.progress()))
-	if len(hung) == 0 {
+	hung := p.hung(node.Vitals())
+	if len(hung) == 0 || slices.Contains(hung, replica.LogVital) { // a restart does not help a disk
 		p.systemd.Alive()
-	} else if hung[0] == replica.LogVital {
-		p.report("a write to the log", p.stuckAfter)
-	} else if slices.Contains(hung, diskVital) {
-		p.report("a read", p.patienceFor(diskVital))
 	}
 	if status := statusLine(node.Summary(), hung); status != p.status {
 		p.status = status
@@ -89,41 +70,17 @@ func (p *watchdog) look() {
 	}
 }
 
-func (p *watchdog) report(what string, within time.Duration) {
-	select {
-	case p.stuck <- diskHangs(what, within):
-	default: // told
-	}
-}
-
-// readPatience returns how long a read may take. It waits behind write-back, which the log may not, if
-// it has a disk of its own.
-func readPatience(stuckAfter time.Duration) time.Duration { return 2 * stuckAfter }
-
-// patienceFor returns how long a loop may be stalled.
-func (p *watchdog) patienceFor(vital string) time.Duration {
-	if vital == diskVital {
-		return readPatience(p.stuckAfter)
-	}
-	return p.stuckAfter
-}
-
-// hung returns the names of what hangs, the log's first.
+// hung returns the names of the loops that hang, the log's first.
 func (p *watchdog) hung(vitals []replica.LoopProgress) (names []string) {
-	beats := make(map[string]beat, len(vitals))
+	loops := make(map[string]replica.HangCounter, len(vitals))
 	for _, v := range vitals {
-		b, seen := p.beats[v.Name]
-		if !seen || !v.Busy || b.steps != v.Steps {
-			b = beat{steps: v.Steps}
-		} else {
-			b.still++
-		}
-		beats[v.Name] = b
-		if time.Duration(b.still)*beatEvery >= p.patienceFor(v.Name) {
+		counter := p.loops[v.Name]
+		if counter.Check(v.Steps, v.Busy) >= p.stuckAfter {
 			names = append(names, v.Name)
 		}
+		loops[v.Name] = counter
 	}
-	p.beats = beats
+	p.loops = loops
 	return names
 }
 
@@ -157,7 +114,7 @@ func statusLine(s replica.Summary, hung []string) string {
 // startPulse begins to watch, once.
 func (d *daemon) startPulse() {
 	if d.watchdog == nil {
-		d.watchdog = startPulse(d.systemd, d.currentNode, &d.diskProbe, time.Duration(d.config.Log.StuckAfter))
+		d.watchdog = startPulse(d.systemd, d.currentNode, time.Duration(d.config.Log.StuckAfter))
 	}
 }
 
@@ -167,38 +124,4 @@ func (d *daemon) stopPulse() error {
 		d.watchdog = nil
 	}
 	return nil
-}
-
-// diskVital is the name of a readProbe's progress.
-const diskVital = "data directory"
-
-// readProbe reads a block from the data disk every second. That reveals a hung disk on which guests
-// only read, or whose log is elsewhere.
-type readProbe struct {
-	steps atomic.Uint64 // odd during a read
-}
-
-// run ends with ctx, unless the disk hangs. Errors are left to the parts that need the data.
-func (p *readProbe) run(ctx context.Context, files disk.FS) {
-	tick := time.NewTicker(beatEvery)
-	defer tick.Stop()
-	block := disk.AlignedBytes(disk.BlockBytes)
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-		p.steps.Add(1)
-		if f, err := files.Open(replica.IdentityFile, disk.ReadOnly); err == nil {
-			_, _ = f.ReadStored(block, 0)
-			f.Close()
-		}
-		p.steps.Add(1)
-	}
-}
-
-func (p *readProbe) progress() replica.LoopProgress {
-	steps := p.steps.Load()
-	return replica.LoopProgress{Name: diskVital, Steps: steps, Busy: steps%2 == 1}
 }

@@ -24,6 +24,9 @@ func (r revocable) unlessRevoked(name string, do func(string) error) error {
 }
 
 func (r revocable) Open(name string, mode disk.Mode) (file disk.File, err error) {
+	if mode == disk.ReadOnly { // the run still has to tell a bad sector from a dead disk
+		return r.FS.Open(name, mode)
+	}
 	err = r.unlessRevoked(name, func(name string) (err error) {
 		file, err = r.FS.Open(name, mode)
 		return err

@@ -111,6 +111,21 @@ func (d *daemon) checkNotMoved() error {
 	return fmt.Errorf("the data directory has changed to %s since the agent started: start the agent again", choice.DataDir)
 }
 
+// followChoice asks for another run if trinas node resume has chosen a data directory. It is for an agent that
+// has no node.
+func (d *daemon) followChoice() error {
+	if d.configFile == "" || !d.entering.TryLock() { // a cluster is being created or joined
+		return nil
+	}
+	defer d.entering.Unlock()
+	choice, err := config.LoadChoice(d.configFile)
+	if err != nil || choice.DataDir == d.config.DataDir || d.currentNode() != nil {
+		return nil // a file that was broken since the start does not stop this run
+	}
+	d.setDataDir(choice.DataDir, d.files)
+	return &nextRun{}
+}
+
 // setJoinError shows in the status why an automatic join has failed, or clears it.
 func (d *daemon) setJoinError(why string) {
 	d.mu.Lock()

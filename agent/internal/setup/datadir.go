@@ -135,6 +135,8 @@ func (h Host) checkNewDir(dir string) error {
 	if err == nil {
 		if refused := h.grant(dir, false); refused != nil && len(entriesOf(dir)) > 0 {
 			return cmp.Or(checkEmpty(dir), refused)
+		} else if _, err := os.ReadDir(dir); refused != nil && errors.Is(err, fs.ErrPermission) {
+			return fmt.Errorf("%w; if it holds a node, and this host was reinstalled, run trinas node resume %s instead", refused, dir)
 		} else if refused != nil {
 			return refused
 		}
@@ -159,7 +161,10 @@ func (h Host) checkNewDir(dir string) error {
 // attempt leaves. trinas uses common names there, such as log, and deletes them in a wipe.
 func checkEmpty(dir string) error {
 	if m, _ := replica.Inspect(disk.OS(dir)); m.Node != "" {
-		return fmt.Errorf("it holds node %s of cluster %s: set data_dir to it to run that node, or see trinas wipe --help", m.Node, m.Cluster)
+		return fmt.Errorf("it holds node %s of cluster %s: %s; otherwise see trinas wipe --help", m.Node, m.Cluster, ResumeAdvice(dir))
+	}
+	if hasIdentity(dir) { // of another user
+		return fmt.Errorf("it holds a node: %s; otherwise see trinas wipe --help", ResumeAdvice(dir))
 	}
 	if left, err := replica.Leftovers(disk.OS(dir)); left || err != nil {
 		return err

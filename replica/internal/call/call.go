@@ -29,6 +29,7 @@ const (
 	Named       = 22              // images
 	Closest     = 23              // images
 	Hold        = 25              // images
+	ProbeDisks  = 26              // replica/health_oktostop.go
 )
 
 // IsRemote reports whether err is the other node's reply to a call, and not a network failure.

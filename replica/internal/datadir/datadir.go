@@ -11,6 +11,7 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
 	"trinas/replica/group"
+	"trinas/replica/internal/diskhealth"
 	"trinas/replica/volume"
 )
 
@@ -42,7 +43,7 @@ func Entries() (names []string) {
 	for _, file := range []string{IdentityFile, IncarnationsFile, AddressesFile, RemovedFile, LastQuorumFile, AgesFile, SurviveFile, group.VotesFile} {
 		names = append(names, file, file+".new")
 	}
-	return append(names, retiredIdentityFile, disk.BallastFile, VolumesDir, RebuildsDir, cluster.Dir, LogDir)
+	return append(names, retiredIdentityFile, disk.BallastFile, diskhealth.ProbeFile, VolumesDir, RebuildsDir, cluster.Dir, LogDir)
 }
 
 // IdentityFiles returns the names of which a node's directory always has one.

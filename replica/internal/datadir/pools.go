@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
+	"strings"
 )
 
 // Pool is the place of a named pool. Its replicas are in Path/Dir, which has VolumesDir and RebuildsDir as
@@ -18,6 +20,14 @@ type Pool struct {
 // PoolDirPrefix returns the start of the names that Pool.Dir can have for a node's pool.
 func PoolDirPrefix(id *Identity, pool string) string {
 	return fmt.Sprintf("pool-%s-%.8s-%d-", pool, id.Cluster, id.Node)
+}
+
+// NodeOfPoolDir returns the node whose pool of that name has the subdirectory dir, if that is of id's cluster.
+func NodeOfPoolDir(id *Identity, pool, dir string) (node uint64, ok bool) {
+	rest, ok := strings.CutPrefix(dir, fmt.Sprintf("pool-%s-%.8s-", pool, id.Cluster))
+	number, _, _ := strings.Cut(rest, "-")
+	node, err := strconv.ParseUint(number, 10, 64)
+	return node, ok && err == nil
 }
 
 var poolDir = regexp.MustCompile(`^pool-.+-[0-9a-f]{8}-[0-9]+-[0-9a-f]{8}$`)

@@ -50,6 +50,17 @@ func (c *Counter) Reset() {
 	c.total, c.recent = 0, nil
 }
 
+// MoveTo passes the count to an unused counter, for a disk that continues under another name.
+func (c *Counter) MoveTo(other *Counter) {
+	c.mu.Lock()
+	total, last := c.total, c.last
+	c.total, c.recent = 0, nil
+	c.mu.Unlock()
+	other.mu.Lock()
+	defer other.mu.Unlock()
+	other.total, other.last = other.total+total, max(other.last, last)
+}
+
 // Count returns the number of errors, or 0 if the last one was ReportFor ago.
 func (c *Counter) Count(now time.Duration) int {
 	c.mu.Lock()

@@ -21,6 +21,7 @@ import (
 //	one available pool         yes                       it is opened there
 //	one available pool         no                        the same, unless this node has left the volume
 //	                                                     while that pool was away: then it is deleted
+//	one pool, as inherited     no                        it is opened there (inherit.go)
 //	several available pools    either                    the newest one that fits the log is opened, and
 //	                                                     the others are deleted
 //	none                       no                        it is created in the volume's pool
@@ -119,7 +120,7 @@ func (sv *Supervisor) search(v *cluster.Volume) (found searchResult, _ error) {
 		var names []string
 		dir, err := p.Dir()
 		if err == nil {
-			names, err = dir.List(datadir.VolumeDir(v.ID))
+			names, err = dir.ListUnlessStalled(datadir.VolumeDir(v.ID))
 		}
 		if err == nil {
 			found.all = append(found.all, p)
@@ -134,7 +135,9 @@ func (sv *Supervisor) search(v *cluster.Volume) (found searchResult, _ error) {
 			if slices.Contains(names, leavingFile) {
 				found.leaving = append(found.leaving, p)
 			}
-		case hasLeft && !p.IsDefault():
+		case slices.Contains(names, inheritedFile) && !sv.hasLog(v.ID) && !slices.Contains(names, datadir.ArrivingFile):
+			found.holders = append(found.holders, p)
+		case hasLeft && !p.IsDefault() || slices.Contains(names, inheritedFile):
 			if err := discard(p, dir, v.ID); err != nil {
 				return found, err
 			}

@@ -44,7 +44,9 @@ func (sv *Supervisor) openVolumes() {
 		return // the state does not show yet which replicas stay on this node
 	}
 	for _, g := range sv.Replicas.List() {
-		if !wanted[g.ID] {
+		if !wanted[g.ID] && !g.Pool.IsDefault() && g.Pool.Health.IsStalled() {
+			sv.postponed = true // closing it would wait for its disk
+		} else if !wanted[g.ID] {
 			sv.removeVolume(g)
 		}
 	}
@@ -72,6 +74,12 @@ func repairAdvice(v cluster.Volume) string {
 	return fmt.Sprintf("check the disk, then rebuild the replica from the others, on this node: trinas volume rebuild %s", v.Name)
 }
 
+// SaveFromPool returns the steps for a volume whose only replica is in the pool at path, and has lost its log.
+func SaveFromPool(volume, path string) string {
+	return fmt.Sprintf("its files are in the pool as of its last checkpoint, so list them with trinas rescue list %s %s, "+
+		"and save them with trinas rescue copy; only then run trinas volume delete %[2]s", path, volume)
+}
+
 func (sv *Supervisor) openVolume(info cluster.Volume) error {
 	p, dir, err := sv.locate(&info)
 	if err != nil {
@@ -90,6 +98,10 @@ func (sv *Supervisor) openVolume(info cluster.Volume) error {
 	exists := func() bool { _, err := fsys.Stat(volume.CheckpointFile); return err == nil }
 	// Unlike the data directory, a named pool outlasts the loss of the log.
 	outlastedLog := !p.IsDefault() && !sv.hasLog(info.ID) && sv.HasLostState(uint64(info.ID))
+	inherited := !p.IsDefault() && !isMissing(fsys, inheritedFile)
+	if inherited && len(info.Replicas) == 1 {
+		return fmt.Errorf("its only replica was the replaced node's, and is here without that node's log: %s", SaveFromPool(info.Name, p.Path()))
+	}
 	if sv.IsRebuilding(info.ID) || slices.Contains(info.Joined, sv.Self) || outlastedLog && len(info.Replicas) > 1 {
 		// This node may have been a member before and forgotten its vote. The replica therefore
 		// starts empty, and does not participate until it has received everything from the others,
@@ -120,10 +132,15 @@ func (sv *Supervisor) openVolume(info cluster.Volume) error {
 		return errors.Join(fmt.Errorf("open the replica: %s holds another volume, %q (%d): move that directory away",
 			fsys.Path("."), found.Name, found.ID), vol.Close())
 	}
-	if index, _ := vol.Applied(); outlastedLog && index > 1 {
+	if index, _ := vol.Applied(); (outlastedLog || inherited) && index > 1 {
 		// The objects are ahead of the checkpoint, and the local log no longer covers that.
 		end, err := vol.BeginResync(sv.Context())
 		if end(); err != nil {
+			return errors.Join(err, vol.Close())
+		}
+	}
+	if inherited {
+		if err := takeInherited(fsys); err != nil {
 			return errors.Join(err, vol.Close())
 		}
 	}

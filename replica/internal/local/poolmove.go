@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"sync"
 	"time"
 
@@ -39,6 +40,8 @@ const (
 	moveRetry = time.Minute
 	// followEvery is how often a complete copy catches up while it waits for the switch.
 	followEvery = 500 * time.Millisecond
+	// stuckWindow is the time in which a move has to gain on the guests' writes.
+	stuckWindow = 5 * time.Minute
 )
 
 // poolMove is the state of a replica that belongs into another pool. Supervisor.mu guards it.
@@ -46,6 +49,7 @@ type poolMove struct {
 	status.PoolMove
 	tempDir string        // the copy that is being filled
 	retryAt time.Duration // by the node's clock
+	keptUp  bool          // in the current stuckWindow, the copy has waited for something else than the guests' writes
 }
 
 // PoolMoves returns the state of the replicas that belong into another pool.
@@ -82,6 +86,7 @@ func (sv *Supervisor) destinationOf(g *Replica) string {
 // MoveBetweenPools moves the replicas that belong into another pool, one after the other. Call it
 // periodically, in a goroutine of its own.
 func (sv *Supervisor) MoveBetweenPools(ctx context.Context) {
+	defer sv.removeVacatedPools(ctx)
 	moves := sv.listMoves()
 	for _, g := range sv.Replicas.List() {
 		m := moves[volume.ID(g.ID)]
@@ -90,7 +95,7 @@ func (sv *Supervisor) MoveBetweenPools(ctx context.Context) {
 		}
 		err := sv.move(ctx, g, m)
 		sv.mu.Lock()
-		m.tempDir, m.DoneBytes, m.Waits, m.Failure = "", 0, "", ""
+		m.tempDir, m.DoneBytes, m.Waits, m.Failure, m.Stuck = "", 0, "", "", false
 		switch {
 		case err == nil:
 			delete(sv.moves, volume.ID(g.ID))
@@ -213,6 +218,7 @@ func (sv *Supervisor) copyUntilReady(ctx context.Context, g *Replica, m *poolMov
 			}
 		})
 	})
+	checking.Go(func() { sv.watchProgress(ctx, m, c) })
 	for {
 		began := sv.Clock()
 		missing, err := c.Step(ctx)
@@ -226,7 +232,7 @@ func (sv *Supervisor) copyUntilReady(ctx context.Context, g *Replica, m *poolMov
 			return nil, err
 		case missing > 0:
 		case sv.Clock()-began > switchWithin:
-			waits = errors.New("the guests write faster than the new pool stores it")
+			waits = errOutpaced
 		default:
 			if resume, waits = sv.leaveService(ctx, g); waits == nil {
 				return resume, nil
@@ -243,12 +249,26 @@ func (sv *Supervisor) copyUntilReady(ctx context.Context, g *Replica, m *poolMov
 	}
 }
 
+var errOutpaced = errors.New("the guests write faster than the new pool stores it")
+
+// watchProgress marks a move as stuck while it does not gain on the guests' writes, until ctx ends.
+func (sv *Supervisor) watchProgress(ctx context.Context, m *poolMove, c *group.Copy) {
+	before := uint64(math.MaxUint64)
+	env.Repeat(ctx, stuckWindow, func(context.Context) {
+		missing := c.MissingBytes()
+		sv.mu.Lock()
+		defer sv.mu.Unlock()
+		m.Stuck = missing >= before && !m.keptUp
+		before, m.keptUp = missing, false
+	})
+}
+
 func (sv *Supervisor) noteProgress(g *Replica, m *poolMove, missing uint64, waits error) {
 	total := g.Volume.UsedBytes()
 	sv.mu.Lock()
 	defer sv.mu.Unlock()
 	if m.TotalBytes, m.DoneBytes, m.Waits = total, total-min(total, missing), ""; waits != nil {
-		m.Waits = waits.Error()
+		m.Waits, m.keptUp = waits.Error(), m.keptUp || waits != errOutpaced
 	}
 }
 

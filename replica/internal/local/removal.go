@@ -1,7 +1,9 @@
 package local
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 
 	"trinas/replica/disk"
 	"trinas/replica/internal/datadir"
@@ -39,24 +41,38 @@ func (sv *Supervisor) removeData(id volume.ID, name string) {
 //   - It removes the log, and then the remaining files.
 //
 // Until the log is gone, leavingFile distinguishes such remains from a replica that has lost its
-// checkpoint. What an unavailable pool holds is removed when that is back (sweep.go).
+// checkpoint. What a stalled or unavailable pool holds is removed when that is back (sweep.go).
 func (sv *Supervisor) removeReplica(id volume.ID) error {
 	if err := sv.Cluster.Save(); err != nil {
 		return err
 	}
 	name := datadir.VolumeDir(id)
-	for _, dir := range sv.Pools.Available {
-		if err := beginRemoval(dir, name); err != nil && !pool.IsUnavailable(err) {
-			return err
+	holders := map[*pool.Pool]*pool.Dir{}
+	for p, dir := range sv.Pools.Available {
+		if _, err := dir.ListUnlessStalled(name); pool.IsUnavailable(err) {
+			p.NeedsSweep.Store(true)
+		} else if p.IsDefault() || !errors.Is(err, fs.ErrNotExist) {
+			holders[p] = dir
 		}
+	}
+	inHolders := func(do func(*pool.Pool, *pool.Dir) error) error {
+		for _, p := range sv.Pools.List() {
+			if dir := holders[p]; dir != nil {
+				if err := do(p, dir); err != nil && !pool.IsUnavailable(err) {
+					return err
+				}
+			}
+		}
+		return nil
+	}
+	if err := inHolders(func(_ *pool.Pool, dir *pool.Dir) error { return beginRemoval(dir, name) }); err != nil {
+		return err
 	}
 	if err := sv.forgetLog(id); err != nil {
 		return err
 	}
-	for p, dir := range sv.Pools.Available {
-		if err := discard(p, dir, id); err != nil && !pool.IsUnavailable(err) {
-			return err
-		}
+	if err := inHolders(func(p *pool.Pool, dir *pool.Dir) error { return discard(p, dir, id) }); err != nil {
+		return err
 	}
 	sv.mu.Lock()
 	defer sv.mu.Unlock()

@@ -13,6 +13,7 @@ import (
 	"trinas/replica/disk"
 	"trinas/replica/group"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/diskhealth"
 	"trinas/replica/internal/pool"
 	"trinas/replica/volume"
 )
@@ -23,37 +24,28 @@ import (
 // sync may have lost. If the disk fails again, the retries back off exponentially, unless
 // the volume cannot be served without the replica.
 const (
-	retryReplicaFirst = time.Minute
-	retryReplicaMost  = time.Hour
-	retryFullMost     = 8 * time.Second // limit after a full disk, which can clear at any time
-	retryNeeded       = 5 * time.Second // limit while the volume needs the replica
-	retryLook         = time.Second     // how often a node checks for retries that are due
-	healthyAfter      = time.Hour       // this long in service resets the backoff
-	probeBytes        = 1 << 20
-	probeFile         = "probe"
+	retryFullMost = 8 * time.Second // limit after a full disk, which can clear at any time
+	probeBytes    = 1 << 20         // a replica needs some free space
 )
 
 // outOfService describes a local replica that could not be opened or has failed.
 type outOfService struct {
 	err   error
-	tries int           // consecutive failures
-	since time.Duration // when it was last opened, by the node's clock
-	next  time.Duration // time of the next retry
-	early time.Duration // the same, if the volume needs the replica
+	retry diskhealth.Retry
+	next  time.Duration // time of the next retry, unless the volume needs the replica earlier
 }
 
 // setFailed records that a replica is out of service, and schedules the next retry.
 func (sv *Supervisor) setFailed(id volume.ID, err error) {
 	sv.mu.Lock()
 	defer sv.mu.Unlock()
-	now := sv.Clock()
-	b := sv.reopenBackoff[id]
-	if b == nil || b.tries > 0 && sv.failed[id] == nil && now-b.since > healthyAfter {
-		b = &outOfService{}
-		sv.reopenBackoff[id] = b
+	now, first := sv.Clock(), diskhealth.ShortDelay
+	if pool.IsUnavailable(err) {
+		first = 0 // as soon as the pool is back, unless it keeps failing under the replica
 	}
-	b.err = err
-	b.next = now + min(retryReplicaFirst<<min(b.tries, 10), retryReplicaMost)
+	b := cmp.Or(sv.reopenBackoff[id], &outOfService{})
+	b.retry.Failed(now, first)
+	b.err, b.next = err, b.retry.Next()
 	switch {
 	case errors.Is(err, group.ErrLostEnd):
 		// Retry at once. The other replicas have the missing entries, and the loss is on record
@@ -61,41 +53,32 @@ func (sv *Supervisor) setFailed(id volume.ID, err error) {
 		b.next = now
 	case errors.Is(err, group.ErrOtherHistory) && id != cluster.Group:
 		b.next = math.MaxInt64 // never automatically: an admin must choose the valid history
-	case pool.IsUnavailable(err) && b.tries == 0:
-		b.next = now // as soon as the pool is back, unless it keeps failing under the replica
 	case disk.IsNoSpace(err):
-		b.next = now + min(retryLook<<min(b.tries, 10), retryFullMost)
+		b.next = now + min(diskhealth.CheckEvery<<min(b.retry.Failures()-1, 10), retryFullMost)
 	}
-	if b.early = now + retryNeeded; errors.Is(err, group.ErrOtherHistory) || errors.Is(err, volume.ErrDamaged) {
-		b.early = b.next // a working disk does not help
-	}
-	b.tries++
-	sv.failed[id] = b
+	sv.reopenBackoff[id], sv.failed[id] = b, b
 }
 
 // retryFailed reopens the failed replicas whose retry is due and whose disk responds. Run
-// calls it.
+// calls it every diskhealth.CheckEvery.
 func (sv *Supervisor) retryFailed() {
-	if sv.Evicted() {
+	if sv.Evicted() || len(sv.Failures()) == 0 {
 		return
 	}
-	now := sv.Clock()
-	var due, early []volume.ID
-	sv.mu.RLock()
+	now, blocked := sv.Clock(), sv.BlockedVolumes()
+	var due []volume.ID
+	sv.mu.Lock()
 	for id, b := range sv.failed {
-		switch {
-		case sv.heldForRebuild(id):
-		case now >= b.next:
+		need := diskhealth.NotNeeded
+		// A working disk does not help against another history or damaged files.
+		if slices.Contains(blocked, id) && !errors.Is(b.err, group.ErrOtherHistory) && !errors.Is(b.err, volume.ErrDamaged) {
+			need = diskhealth.MajorityNeeds
+		}
+		if !sv.heldForRebuild(id) && (now >= b.next || b.retry.IsNeeded(now, need)) {
 			due = append(due, id)
-		case now >= b.early:
-			early = append(early, id)
 		}
 	}
-	sv.mu.RUnlock()
-	if len(early) > 0 {
-		blocked := sv.BlockedVolumes()
-		due = append(due, slices.DeleteFunc(early, func(id volume.ID) bool { return !slices.Contains(blocked, id) })...)
-	}
+	sv.mu.Unlock()
 	for _, id := range due {
 		sv.reopen(id)
 	}
@@ -136,7 +119,6 @@ func (sv *Supervisor) reopen(id volume.ID) {
 		sv.mu.Unlock()
 		return
 	}
-	sv.reopenBackoff[id].since = sv.Clock()
 	delete(sv.failed, id)
 	sv.mu.Unlock()
 	if id == cluster.Group {
@@ -170,27 +152,12 @@ func (sv *Supervisor) reopenCluster() {
 	}
 }
 
-// probeDisk writes, syncs and reads back 1 MiB in a replica's directory.
-func probeDisk(fsys disk.FS) (err error) {
+// probeDisk tests the disk in a replica's directory.
+func probeDisk(fsys disk.FS) error {
 	if err := fsys.MkdirAll("."); err != nil {
 		return err
 	}
-	file, err := fsys.Open(probeFile, disk.Create)
-	if err != nil {
-		return err
-	}
-	b := disk.AlignedBytes(probeBytes)
-	for i := range b {
-		b[i] = byte(i)
-	}
-	_, err = file.WriteAt(b, 0)
-	if err == nil {
-		err = file.Sync()
-	}
-	if err == nil {
-		_, err = file.ReadStored(b, 0)
-	}
-	return errors.Join(err, file.Close(), fsys.Remove(probeFile))
+	return diskhealth.ProbeOnce(fsys, probeBytes)
 }
 
 // Retry immediately tries to reopen this node's replica of a volume, which must be out of service.

@@ -9,11 +9,13 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/diskhealth"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/pool"
 	"trinas/replica/internal/readback"
@@ -44,6 +46,8 @@ type Config struct {
 	LogTailLost func(group uint64)
 	// CheckRebuild returns an error if a rebuild would lose the last good copy, or is impossible.
 	CheckRebuild func(ctx context.Context, v *cluster.Volume, failed, discard bool) error
+	// IsConnected reports whether another node is reachable.
+	IsConnected func(node uint64) bool
 	// Evicted reports whether this node is no longer a member. No replica is opened then.
 	Evicted func() bool
 	// Recovering reports whether a forced recovery is in progress. No replica is removed then.
@@ -66,11 +70,13 @@ type Config struct {
 // of Run opens and closes replicas.
 type Supervisor struct {
 	Config
-	round     checkpointRound
-	changed   chan struct{} // wakes Run (capacity 1)
-	failures  chan *Replica
-	exclusive chan func()   // work for Run
-	parkAfter time.Duration // no log entries are parked before, by the node's clock; only Run uses it
+	round          checkpointRound
+	postponed      bool          // openVolumes has left a replica for later; only Run uses it
+	keepsInherited atomic.Bool   // a sweep has left an inherited replica
+	changed        chan struct{} // wakes Run (capacity 1)
+	failures       chan *Replica
+	exclusive      chan func()   // work for Run
+	parkAfter      time.Duration // no log entries are parked before, by the node's clock; only Run uses it
 
 	mu sync.RWMutex
 	// failed holds the groups whose local replica has failed or could not be opened.
@@ -147,7 +153,7 @@ func (sv *Supervisor) closeReplica(g *Replica) {
 
 // Run follows the cluster state, and retries failed replicas, until the node closes.
 func (sv *Supervisor) Run() {
-	retry := time.NewTicker(retryLook)
+	retry := time.NewTicker(diskhealth.CheckEvery)
 	defer retry.Stop()
 	for {
 		select {
@@ -155,7 +161,12 @@ func (sv *Supervisor) Run() {
 			sv.retryFailed()
 			sv.parkLogs()
 			sv.leaveRebuilds()
+			if sv.postponed {
+				sv.postponed = false
+				sv.openVolumes()
+			}
 		case <-sv.changed:
+			sv.sweepInherited()
 			sv.FollowPeers()
 			sv.leaveRebuilds()
 			sv.openVolumes()

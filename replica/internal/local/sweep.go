@@ -105,6 +105,8 @@ func (sv *Supervisor) sweep(ctx context.Context, p *pool.Pool, dir *pool.Dir) (d
 			switch open := sv.Replicas.OfVolume(id); {
 			case open != nil && open.Pool != p:
 				sv.logLeftover(dir, datadir.VolumeDir(id), discard(p, dir, id))
+			case open == nil && !p.IsDefault() && awaitsReplacement(&s, id, dir):
+				sv.keepsInherited.Store(true)
 			case open == nil && !sv.isAssigned(s.VolumeByID(id)) && !sv.IsRebuilding(id):
 				sv.logLeftover(dir, datadir.VolumeDir(id), sv.removeReplica(id))
 			}

@@ -195,7 +195,8 @@ func (rg *Registry) conflict(s cluster.State, r joinRequest) error {
 		if there {
 			return fmt.Errorf("%s, and connected: %s, or see trinas status", what, other)
 		}
-		return fmt.Errorf("%s, and not connected. If this machine takes its place, as after a new installation, type on node %s: trinas node replace %s; "+
+		return fmt.Errorf("%s, and not connected. If this machine was reinstalled and still has that node's data disk, mount that and run trinas node resume. "+
+			"If it takes that node's place without the disk, type on node %s: trinas node replace %s; "+
 			"then here the line that it prints. Else %s", what, rg.Name, m.Name, other)
 	}
 	return errors.New("the name or the address was a member's: try again")

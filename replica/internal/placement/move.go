@@ -58,10 +58,7 @@ func (p *Planner) MoveVolume(ctx context.Context, name, from, to string) error {
 	if err := p.checkPool(pool.Of(v), target.ID); err != nil && !target.Witness {
 		return fmt.Errorf("move volume %q: %w", name, err)
 	}
-	keep := forRebuild
-	if status.IsUpToDate(p.Status(reports()), v.ID, from) && !source.Leaving {
-		keep = forMove
-	}
+	keep := marginFor(new(p.Status(reports())), v.ID, from)
 	if err := p.checkNewReplica(s, v, target.ID, p.usedBytes(v.ID), keep); err != nil {
 		return fmt.Errorf("move volume %q: %w", name, err)
 	}

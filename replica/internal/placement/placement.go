@@ -227,6 +227,7 @@ func (p *Planner) relocate(ctx context.Context, s cluster.State, due []pendingMo
 		if err != nil {
 			return
 		}
+		s = p.Cluster.State() // the next choice has to count this move
 		if errno == volume.OK && d.away > 0 {
 			p.Log.Warn("a replica is being rebuilt on another node", "event", "replica-replaced", "volume", d.volume.Name,
 				"from", p.Cluster.NodeName(d.from), "to", p.Cluster.NodeName(to), "away", d.away.Round(time.Second))

@@ -101,14 +101,16 @@ func CheckMove(st *status.Status, m Move, evacuates bool) error {
 		leaving = m.From
 	}
 	ps, _ := to.Pool(m.Pool)
-	return cmp.Or(checkMovable(v, leaving), checkTarget(to, m.Pool, evacuates), CheckSpaceForMove(ps, m.To, v.UsedBytes))
+	return cmp.Or(checkMovable(v, leaving), checkTarget(to, m.Pool, evacuates),
+		adviseSpace(checkSpace(ps, m.To, v.UsedBytes, marginFor(st, v.ID, m.From))))
 }
 
 // layout is one pool of the cluster, as it will be after the moves that are planned so far.
 type layout struct {
-	pool  string
-	scope RebalanceScope
-	plan  *RebalancePlan
+	status *status.Status
+	pool   string
+	scope  RebalanceScope
+	plan   *RebalancePlan
 
 	nodes   []status.NodeStatus          // those whose free space is known
 	space   map[string]status.PoolStatus // by node
@@ -119,7 +121,7 @@ type layout struct {
 }
 
 func newLayout(st *status.Status, pool string, scope RebalanceScope, plan *RebalancePlan) *layout {
-	l := &layout{pool: pool, scope: scope, plan: plan, space: map[string]status.PoolStatus{}, holders: map[string][]string{}}
+	l := &layout{status: st, pool: pool, scope: scope, plan: plan, space: map[string]status.PoolStatus{}, holders: map[string][]string{}}
 	for _, n := range st.Nodes {
 		ps, has := n.Pool(pool)
 		if n.Witness || !has && (pool != cluster.DefaultPool || n.Joining || n.Lost) {
@@ -190,8 +192,15 @@ func (l *layout) evacuate() {
 			continue
 		}
 		l.omit(Omission{Volume: v.Name}, fmt.Errorf("no node without a replica of volume %s can take it into pool %s and keep %d %% free: "+
-			"free space, or add a node (trinas token)", v.Name, l.pool, forMove))
+			"free space, or add a node (trinas token)", v.Name, l.pool, l.marginFor(v)))
 	}
+}
+
+func (l *layout) marginFor(v *status.VolumeStatus) margin {
+	if l.scope.From == "" {
+		return forMove
+	}
+	return marginFor(l.status, v.ID, l.scope.From)
 }
 
 // evenOut repeats the move that lowers the sum of the squares most, until none is worthwhile.
@@ -236,7 +245,7 @@ func (l *layout) bestTarget(v *status.VolumeStatus) string {
 	var best status.NodeStatus
 	for _, n := range l.targets {
 		ps := l.space[n.Name]
-		if slices.Contains(l.holders[v.Name], n.Name) || checkSpace(ps, n.Name, v.UsedBytes, forMove) != nil {
+		if slices.Contains(l.holders[v.Name], n.Name) || checkSpace(ps, n.Name, v.UsedBytes, l.marginFor(v)) != nil {
 			continue
 		}
 		if best.Name == "" || cmp.Or(status.Rank(n.Health)-status.Rank(best.Health), cmp.Compare(l.space[best.Name].FreeBytes, ps.FreeBytes)) < 0 {
@@ -298,6 +307,8 @@ func checkTarget(n status.NodeStatus, pool string, evacuates bool) error {
 		why = errors.New("it has not reported its free space; upgrade its agent if that is older")
 	case !has || ps.Unavailable != "":
 		why = fmt.Errorf("its pool %s is unavailable", pool)
+	case ps.Slow != "":
+		why = fmt.Errorf("the disk of its pool %s %s", pool, ps.Slow)
 	case ps.ReadErrors > 0 || n.ReadErrors > 0 || n.Damage != "":
 		why = errors.New("it has read errors or damaged files")
 	case n.Health == status.Unfit || n.Health == status.Degraded && !evacuates:

@@ -25,6 +25,14 @@ const (
 	forRebuild margin = 0
 )
 
+// marginFor returns the margin for a move of a volume's replica away from a node.
+func marginFor(st *status.Status, id volume.ID, from string) margin {
+	if status.IsUpToDate(*st, id, from) && !nodeNamed(st, from).Leaving {
+		return forMove
+	}
+	return forRebuild
+}
+
 // checkSpace returns an error unless a node's pool can take that many more bytes. The caller adds the next step.
 func checkSpace(ps status.PoolStatus, node string, bytes uint64, keep margin) error {
 	need := bytes + ps.TotalBytes/100*uint64(keep)
@@ -79,13 +87,41 @@ func (p *Planner) checkNewReplica(s cluster.State, v *cluster.Volume, id, bytes 
 	if s.IsWitness(id) || slices.Contains(v.Leaving, id) {
 		return nil
 	}
-	return p.checkSpaceOn(pool.Of(v), []uint64{id}, bytes, keep)
+	return p.checkSpaceOn(pool.Of(v), []uint64{id}, bytes+p.incomingBytes(s, pool.Of(v), id), keep)
+}
+
+// incomingBytes returns what the moves in progress have yet to copy into a node's pool.
+func (p *Planner) incomingBytes(s cluster.State, poolName string, id uint64) (bytes uint64) {
+	name := p.Cluster.NodeName(id)
+	for _, known := range p.Status(nil).Volumes {
+		v := s.VolumeByID(known.ID)
+		if v == nil || len(v.Leaving) == 0 || pool.Of(v) != poolName || !slices.Contains(v.Replicas, id) {
+			continue
+		}
+		i := slices.IndexFunc(known.Replicas, func(r status.ReplicaStatus) bool { return r.Node == name })
+		switch {
+		case i >= 0 && known.Replicas[i].State == status.UpToDate:
+		case i >= 0 && known.Replicas[i].Resync != nil:
+			bytes += known.UsedBytes - min(known.UsedBytes, known.Replicas[i].Resync.DoneBytes)
+		default:
+			bytes += known.UsedBytes
+		}
+	}
+	return bytes
 }
 
 // CheckNewDisk returns an error unless a new disk for a pool of this node can hold the replicas that belong there.
 func CheckNewDisk(st *status.Status, ps status.PoolStatus) error {
 	if err := checkSpace(ps, st.Node.Name, bytesToRebuild(st, ps.Name), forRebuild); err != nil {
 		return fmt.Errorf("%w for its replicas: mount a larger disk at %s, or move volumes to other nodes (trinas volume move)", err, ps.Path)
+	}
+	return nil
+}
+
+// CheckDiskForMove is CheckNewDisk for replicas that could stay where they are.
+func CheckDiskForMove(st *status.Status, ps status.PoolStatus) error {
+	if err := checkSpace(ps, st.Node.Name, bytesToRebuild(st, ps.Name), forMove); err != nil {
+		return fmt.Errorf("the disk at %s is too small: with it, %w; choose a larger one", ps.Path, err)
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"trinas/replica/disk"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/diskhealth"
 	"trinas/replica/internal/env"
 )
 
@@ -36,7 +37,10 @@ func (s *Set) lock(ctx context.Context) (unlock func(), err error) {
 
 // Add adds a pool in an existing directory. If that has the subdirectory of this node's pool of that
 // name, the pool continues there with its replicas. So Add also follows a disk to another mount point.
-func (s *Set) Add(ctx context.Context, name, path string) error {
+//
+// If it has the subdirectory of another node's pool of that name, inherit is called with that node's ID. Unless
+// that fails, the subdirectory becomes this node's.
+func (s *Set) Add(ctx context.Context, name, path string, inherit func(node uint64, dir disk.FS) error) error {
 	unlock, err := s.lock(ctx)
 	if err != nil {
 		return err
@@ -51,8 +55,10 @@ func (s *Set) Add(ctx context.Context, name, path string) error {
 		if _, err := p.Dir(); err == nil && old.Path == path {
 			return nil
 		} else if err == nil || p.IsBusy() {
-			return fmt.Errorf("node %s has pool %s already, in %s: choose another name, or see trinas pool list", s.Name, name, old.Path)
+			return fmt.Errorf("node %s has pool %s already, in %s: choose another name, or move it with trinas pool move", s.Name, name, old.Path)
 		}
+	} else if err := s.inherit(name, path, inherit); err != nil {
+		return err
 	}
 	place, err := s.prepare(name, path, func(_ disk.FS, dir string) error {
 		if p != nil && dir != old.Dir {
@@ -68,6 +74,46 @@ func (s *Set) Add(ctx context.Context, name, path string) error {
 	}
 	s.Log.Info("a pool was added", "event", "pool-added", "pool", name, "path", path)
 	return nil
+}
+
+// inherit renames the subdirectory of another node's pool in path, if there is one and accept agrees.
+func (s *Set) inherit(name, path string, accept func(node uint64, dir disk.FS) error) error {
+	return newGuard(name).runWithin(diskhealth.RecoveryLimit, func() error {
+		parent, names, err := s.listPoolDirs(path)
+		if err != nil || len(names) != 1 {
+			return err
+		}
+		id := s.Identity()
+		node, isOfCluster := datadir.NodeOfPoolDir(id, name, names[0])
+		if !isOfCluster || node == id.Node {
+			return nil
+		}
+		if err := accept(node, parent.Sub(names[0])); err != nil {
+			return err
+		}
+		if err := parent.Rename(names[0], newPoolDir(id, name)); err != nil {
+			return err
+		}
+		return parent.SyncDir(".")
+	})
+}
+
+func newPoolDir(id *datadir.Identity, name string) string {
+	return fmt.Sprintf("%s%08x", datadir.PoolDirPrefix(id, name), uint32(env.RandomID()))
+}
+
+// listPoolDirs opens the directory that an admin has named, and returns the subdirectories of pools in it.
+func (s *Set) listPoolDirs(path string) (parent disk.FS, names []string, err error) {
+	if !filepath.IsAbs(path) || filepath.Clean(path) != path {
+		return nil, nil, fmt.Errorf("%q is not a plain absolute path: choose another", path)
+	}
+	if parent, err = s.OpenDir(path); err != nil {
+		return nil, nil, err
+	}
+	if names, err = parent.List("."); err != nil {
+		return nil, nil, fmt.Errorf("%w: mount the pool's disk there", err)
+	}
+	return parent, slices.DeleteFunc(names, func(n string) bool { return !datadir.IsPoolDir(n) }), nil
 }
 
 func (s *Set) checkNew(name string) error {
@@ -100,12 +146,7 @@ func (s *Set) Replace(ctx context.Context, name, path string, checkSpace func(di
 	if path == "" {
 		path = old.Path
 	}
-	place, err := s.prepare(name, path, func(parent disk.FS, dir string) error {
-		if _, err := parent.Stat(dir + "/" + datadir.VolumesDir); dir == old.Dir || err == nil {
-			return fmt.Errorf("%s is not empty, because it has %s: mount an empty disk there", path, dir)
-		}
-		return checkSpace(parent)
-	})
+	place, err := s.prepareEmpty(old, path, checkSpace)
 	if err == nil {
 		err = giveUp()
 	}
@@ -119,6 +160,62 @@ func (s *Set) Replace(ctx context.Context, name, path string, checkSpace func(di
 	return err
 }
 
+// prepareEmpty is prepare for a directory that takes the place of old.
+func (s *Set) prepareEmpty(old datadir.Pool, path string, checkSpace func(disk.FS) error) (datadir.Pool, error) {
+	return s.prepare(old.Name, path, func(parent disk.FS, dir string) error {
+		if _, err := parent.Stat(dir + "/" + datadir.VolumesDir); dir == old.Dir || err == nil {
+			return fmt.Errorf("%s is not empty, because it has %s: mount an empty disk there", path, dir)
+		}
+		return checkSpace(parent)
+	})
+}
+
+// VacatedSuffix ends the name of the pool that Move leaves in the old directory.
+const VacatedSuffix = "-old"
+
+// Move gives an available pool a new, empty directory at path. The old one becomes a pool whose name ends with
+// VacatedSuffix. around has to call commit, which makes that change, while no replica is open in the pool.
+func (s *Set) Move(ctx context.Context, name, path string, checkSpace func(disk.FS) error, around func(p *Pool, commit func() error) error) error {
+	unlock, err := s.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	p, err := s.find(name)
+	if err != nil {
+		return err
+	}
+	old, _ := s.placeOf(name)
+	vacated := datadir.Pool{Name: name + VacatedSuffix, Path: old.Path, Dir: old.Dir}
+	if _, err := p.Dir(); err != nil {
+		return fmt.Errorf("%w; if its disk is lost, use trinas pool rebuild", err)
+	}
+	if s.Named(vacated.Name) != nil || s.IsVacating(p) {
+		return fmt.Errorf("node %s has pool %s, so an earlier move may not have ended: see trinas pool list", s.Name, strings.TrimSuffix(name, VacatedSuffix)+VacatedSuffix)
+	}
+	if err := s.checkNew(vacated.Name); err != nil {
+		return fmt.Errorf("the old directory needs a pool of its own during the move: %w", err)
+	}
+	place, err := s.prepareEmpty(old, path, checkSpace)
+	if err != nil {
+		return err
+	}
+	if err := around(p, func() error { return s.commit(ctx, vacated, place) }); err != nil {
+		return err
+	}
+	p.ReadErrors.MoveTo(s.Named(vacated.Name).ReadErrors)
+	s.Log.Info("a pool was added", "event", "pool-added", "pool", name, "path", path)
+	return nil
+}
+
+// IsVacating reports whether a pool is the old directory of one that has moved. Its subdirectory still has that
+// pool's name.
+func (s *Set) IsVacating(p *Pool) bool {
+	name, isOld := strings.CutSuffix(p.Name, VacatedSuffix)
+	place, _ := s.placeOf(p.Name)
+	return isOld && strings.HasPrefix(place.Dir, datadir.PoolDirPrefix(s.Identity(), name))
+}
+
 // CheckReplace returns the path of a named pool, or an error unless the pool is unavailable.
 func (s *Set) CheckReplace(name string) (path string, err error) {
 	p, err := s.find(name)
@@ -126,7 +223,8 @@ func (s *Set) CheckReplace(name string) (path string, err error) {
 		return "", err
 	}
 	if _, err := p.Dir(); err == nil {
-		return "", fmt.Errorf("pool %s on node %s is in service: to replace its disk, unmount that (umount --lazy %s), and mount an empty one", name, s.Name, p.Path())
+		return "", fmt.Errorf("pool %s on node %s is in service: to change to another disk, use trinas pool move; "+
+			"if its disk is failing, unmount that (umount --lazy %s), and mount an empty one", name, s.Name, p.Path())
 	}
 	return p.Path(), nil
 }
@@ -146,22 +244,14 @@ func (s *Set) find(name string) (*Pool, error) {
 // prepare returns the place of a pool in the directory path. It durably creates the pool's subdirectory,
 // unless one is there. accept is asked first, with the name of that subdirectory.
 func (s *Set) prepare(name, path string, accept func(parent disk.FS, dir string) error) (datadir.Pool, error) {
-	if !filepath.IsAbs(path) || filepath.Clean(path) != path {
-		return datadir.Pool{}, fmt.Errorf("%q is not a plain absolute path: choose another", path)
-	}
-	prefix := datadir.PoolDirPrefix(s.Identity(), name)
-	dir, g := fmt.Sprintf("%s%08x", prefix, uint32(env.RandomID())), newGuard(name)
-	err := g.runWithin(s.StuckAfter, func() error {
-		parent, err := s.OpenDir(path)
-		if err != nil {
+	known, _ := s.placeOf(name)
+	prefix, dir := datadir.PoolDirPrefix(s.Identity(), name), newPoolDir(s.Identity(), name)
+	err := newGuard(name).runWithin(s.StuckAfter, func() error {
+		parent, names, err := s.listPoolDirs(path)
+		switch {
+		case err != nil:
 			return err
-		}
-		names, err := parent.List(".")
-		if err != nil {
-			return fmt.Errorf("%w: mount the pool's disk there", err)
-		}
-		switch names = slices.DeleteFunc(names, func(n string) bool { return !datadir.IsPoolDir(n) }); {
-		case len(names) == 1 && strings.HasPrefix(names[0], prefix):
+		case len(names) == 1 && (strings.HasPrefix(names[0], prefix) || names[0] == known.Dir):
 			dir = names[0]
 		case len(names) > 0:
 			return fmt.Errorf("%s belongs to another pool, or to a former one: choose another directory, or delete that if nothing needs it",
@@ -178,29 +268,37 @@ func (s *Set) prepare(name, path string, accept func(parent disk.FS, dir string)
 	return datadir.Pool{Name: name, Path: path, Dir: dir}, nil
 }
 
-// commit attaches a prepared place, and records it in the identity.
-func (s *Set) commit(ctx context.Context, place datadir.Pool) error {
-	d := s.openDir(place)
-	if err := d.guard.failure(); err != nil {
-		return fmt.Errorf("%w; check that disk, or choose another", err)
+// commit attaches prepared places, and records them in the identity, all at once.
+func (s *Set) commit(ctx context.Context, places ...datadir.Pool) error {
+	named, dirs := slices.Clone(s.Identity().Pools), make([]*Dir, len(places))
+	for i, place := range places {
+		if dirs[i] = s.openDir(place); dirs[i].guard.failure() != nil {
+			return fmt.Errorf("%w; check that disk, or choose another", dirs[i].guard.failure())
+		}
+		named = append(without(named, place.Name), place)
 	}
-	named := append(s.without(place.Name), place)
 	slices.SortFunc(named, func(a, b datadir.Pool) int { return strings.Compare(a.Name, b.Name) })
 	if err := s.Save(ctx, named); err != nil {
 		return err
 	}
-	if p := s.Named(place.Name); p != nil {
-		p.dir.Swap(d).guard.fail(errors.New("it has a new directory"))
-		p.attached()
-	} else {
-		s.insert(s.newPool(place.Name, d))
+	for i, place := range places {
+		p := s.Named(place.Name)
+		if p == nil {
+			s.insert(s.newPool(place.Name, dirs[i]))
+			continue
+		}
+		for old := p.dir.Load(); old != dirs[i]; old = p.dir.Load() {
+			if p.attach(old, dirs[i]); p.dir.Load() == dirs[i] {
+				old.guard.fail(errors.New("it has a new directory"))
+			}
+		}
 	}
 	return nil
 }
 
-// without returns the identity's pools, except for one.
-func (s *Set) without(name string) []datadir.Pool {
-	return slices.DeleteFunc(slices.Clone(s.Identity().Pools), func(p datadir.Pool) bool { return p.Name == name })
+// without returns the places, except for that of one pool.
+func without(places []datadir.Pool, name string) []datadir.Pool {
+	return slices.DeleteFunc(slices.Clone(places), func(p datadir.Pool) bool { return p.Name == name })
 }
 
 // Remove removes a pool, and deletes its subdirectory if it is available. The caller makes sure that the
@@ -216,7 +314,7 @@ func (s *Set) Remove(ctx context.Context, name string) error {
 		return err
 	}
 	place, _ := s.placeOf(name)
-	if err := s.Save(ctx, s.without(name)); err != nil {
+	if err := s.Save(ctx, without(s.Identity().Pools, name)); err != nil {
 		return err
 	}
 	s.mu.Lock()

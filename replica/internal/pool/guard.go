@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"trinas/replica/disk"
+	"trinas/replica/internal/diskhealth"
 )
 
 // A system call on a disk that hangs cannot be interrupted, and its caller may hold locks, memory or a
@@ -22,15 +23,15 @@ import (
 
 // guard supervises the calls to one attachment of a named pool. Once it has failed, it stays so.
 type guard struct {
-	pool   string
-	root   disk.FS   // the pool's own subdirectory, unguarded
-	opened disk.Info // what root was when the pool was attached
+	pool string
+	pin  *diskhealth.Pin // of the pool's own subdirectory
 
-	ctx      context.Context // its cause is the failure
-	cancel   context.CancelCauseFunc
-	inFlight atomic.Int64
-	hadError atomic.Bool // a call has failed since the last probe
-	buffers  [bufferSizes]sync.Pool
+	ctx        context.Context // its cause is the failure
+	cancel     context.CancelCauseFunc
+	inFlight   atomic.Int64
+	needsProbe atomic.Bool   // a call has failed or was slow since the last probe
+	errors     atomic.Uint64 // of calls
+	buffers    [bufferSizes]sync.Pool
 }
 
 func newGuard(pool string) *guard {
@@ -59,8 +60,11 @@ func call[T any](g *guard, do func() (T, error), discard func(T)) (none T, _ err
 	done := make(chan result)
 	go func() {
 		defer g.inFlight.Add(-1)
+		began := time.Now()
 		value, err := do()
-		g.noteError(err)
+		if g.noteError(err); time.Since(began) >= diskhealth.SlowRequest {
+			g.needsProbe.Store(true)
+		}
 		select {
 		case done <- result{value, err}:
 		case <-g.ctx.Done():
@@ -71,6 +75,9 @@ func call[T any](g *guard, do func() (T, error), discard func(T)) (none T, _ err
 	}()
 	select {
 	case r := <-done:
+		if failure := g.failure(); failure != nil && r.err != nil {
+			return none, failure
+		}
 		return r.value, r.err
 	case <-g.ctx.Done():
 		return none, g.failure()
@@ -83,82 +90,35 @@ func (g *guard) run(do func() error) error {
 	return err
 }
 
-// callByName is call for a function that looks up a name. Open files stay on the file system that was attached,
-// but a name leads to whatever is mounted now. So the root is checked before, and again before the result counts.
-func callByName[T any](g *guard, do func() (T, error), discard func(T)) (T, error) {
-	return call(g, func() (none T, _ error) {
-		if err := g.checkRoot(); err != nil {
-			return none, err
-		}
-		value, err := do()
-		if failure := g.checkRoot(); failure != nil {
-			if err == nil && discard != nil {
-				discard(value)
-			}
-			return none, failure
-		}
-		return value, err
-	}, discard)
-}
-
-// runByName is callByName for a function without a result.
-func (g *guard) runByName(do func() error) error {
-	_, err := callByName(g, func() (struct{}, error) { return struct{}{}, do() }, nil)
-	return err
-}
-
-// noteError has the disk probed after a call has failed.
+// noteError has the disk probed after a call has failed, and fails the guard if the directory is gone.
 func (g *guard) noteError(err error) {
-	if err != nil && err != io.EOF && !errors.Is(err, fs.ErrNotExist) {
-		g.hadError.Store(true)
-	}
-}
-
-// checkRoot fails the guard unless the pool's own subdirectory is there, and is the one that was attached. The
-// first call decides which one that is.
-func (g *guard) checkRoot() error {
-	switch now, err := g.root.Stat("."); {
-	case errors.Is(err, fs.ErrNotExist):
-		g.fail(fmt.Errorf("%s is missing, so its disk is probably not mounted", g.root.Path(".")))
-	case err != nil:
+	switch {
+	case err == nil || err == io.EOF || errors.Is(err, fs.ErrNotExist):
+	case errors.As(err, new(*diskhealth.LostError)):
 		g.fail(err)
-	case !g.opened.Dir:
-		g.opened = now
-	case now.Device != g.opened.Device || now.Inode != g.opened.Inode:
-		g.fail(fmt.Errorf("%s is no longer the directory that was opened, so another disk was probably mounted there", g.root.Path(".")))
+	default:
+		g.errors.Add(1)
+		g.needsProbe.Store(true)
 	}
-	return g.failure()
 }
-
-// probeFile is written to find out whether the disk works.
-const probeFile = "probe"
 
 // probe fails the guard unless the disk takes a synced write.
 func (g *guard) probe() error {
-	if err := g.checkRoot(); err != nil {
-		return err
-	}
-	f, err := g.root.Open(probeFile, disk.Create)
-	if err == nil {
-		err = errors.Join(f.WriteSync(disk.AlignedBytes(disk.BlockBytes), 0), f.Close())
-	}
-	if err != nil && !disk.IsNoSpace(err) && !disk.NoDescriptor(err) {
+	if err := diskhealth.Probe(g.pin.FS(), disk.BlockBytes); diskhealth.IsFailure(err) {
 		g.fail(err)
 	}
 	return g.failure()
 }
 
-// runWithin is run, but fails the guard if do takes longer than limit. It counts short waits instead of
-// reading a clock, so that a suspended process is not mistaken for a disk that hangs.
+// runWithin is run, but fails the guard if do takes longer than limit.
 func (g *guard) runWithin(limit time.Duration, do func() error) error {
-	const waits = 10
 	done := make(chan error, 1)
 	go func() { done <- g.run(do) }()
-	for range waits {
+	for hang := new(diskhealth.HangCounter); hang.Check(0, true) < limit; {
 		select {
 		case err := <-done:
 			return err
-		case <-time.After(limit / waits):
+		case <-time.After(diskhealth.CheckEvery):
 		}
 	}
 	g.fail(fmt.Errorf("its disk has not answered for %s", limit))

@@ -13,6 +13,7 @@ import (
 
 	"trinas/replica/disk"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/diskhealth"
 	"trinas/replica/internal/env"
 )
 
@@ -24,7 +25,8 @@ func withPool(t *testing.T, test func(t *testing.T, s *Set, p *Pool, mem *disk.M
 		e, mem := env.New(env.Env{Self: 1, Name: "n1", Disk: disk.NewMem(1).FS(), Log: slog.New(slog.DiscardHandler)}), disk.NewMem(2)
 		id := datadir.Identity{Format: 1, Cluster: "0123456789abcdef", Node: 1}
 		s := New(Config{Env: e, StuckAfter: stuckAfter, Identity: func() *datadir.Identity { return &id },
-			OpenDir: func(string) (disk.FS, error) { return mem.FS(), nil },
+			PeerTime: func(context.Context, string) (time.Duration, bool) { return 0, false },
+			OpenDir:  func(string) (disk.FS, error) { return mem.FS(), nil },
 			Save: func(_ context.Context, named []datadir.Pool) error {
 				id = id.WithPools(named)
 				return nil
@@ -33,7 +35,7 @@ func withPool(t *testing.T, test func(t *testing.T, s *Set, p *Pool, mem *disk.M
 		defer e.Wait()
 		defer e.Cancel()
 		s.Open(nil)
-		if err := s.Add(t.Context(), "hdd", "/srv/hdd"); err != nil || id.Format != datadir.PoolsFormat {
+		if err := s.Add(t.Context(), "hdd", "/srv/hdd", nil); err != nil || id.Format != datadir.PoolsFormat {
 			t.Fatalf("the identity has format %d: %v", id.Format, err)
 		}
 		test(t, s, s.Named("hdd"), mem)
@@ -68,16 +70,16 @@ func TestGuard_AbandonsCalls(t *testing.T) {
 		})
 		data := []byte("first")
 		_, err := f.WriteAt(data, 0)
-		if took := time.Since(began); !IsUnavailable(err) || disk.IsUnreadable(err) || took > stuckAfter+2*checkEvery {
-			t.Fatalf("after %s: %v", took, err)
+		if took := time.Since(began); !IsUnavailable(err) || disk.IsUnreadable(err) || took > diskhealth.RecoveryLimit+2*diskhealth.CheckEvery {
+			t.Errorf("after %s: %v", took, err)
 		}
 		copy(data, "other")
 		time.Sleep(time.Minute)
 		if _, err := p.Dir(); err == nil {
-			t.Fatal("the pool is back while its old write may still land")
+			t.Error("the pool is back while its old write may still land")
 		}
 		close(release)
-		time.Sleep(2 * checkEvery)
+		time.Sleep(2 * diskhealth.CheckEvery)
 		if _, err := openFile(t, p).ReadAt(data, 0); err != nil || !bytes.Equal(data, []byte("first")) {
 			t.Errorf("the file has %q: %v", data, err)
 		}

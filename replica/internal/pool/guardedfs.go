@@ -16,7 +16,7 @@ func (d guardedFS) Path(name string) string { return d.fs.Path(name) }
 func (d guardedFS) Sub(dir string) disk.FS  { return guardedFS{d.guard, d.fs.Sub(dir)} }
 
 func (d guardedFS) Open(name string, mode disk.Mode) (disk.File, error) {
-	f, err := callByName(d.guard, func() (disk.File, error) { return d.fs.Open(name, mode) }, func(f disk.File) { f.Close() })
+	f, err := call(d.guard, func() (disk.File, error) { return d.fs.Open(name, mode) }, func(f disk.File) { f.Close() })
 	if err != nil {
 		return nil, err
 	}
@@ -24,33 +24,33 @@ func (d guardedFS) Open(name string, mode disk.Mode) (disk.File, error) {
 }
 
 func (d guardedFS) Stat(name string) (disk.Info, error) {
-	return callByName(d.guard, func() (disk.Info, error) { return d.fs.Stat(name) }, nil)
+	return call(d.guard, func() (disk.Info, error) { return d.fs.Stat(name) }, nil)
 }
 
 func (d guardedFS) List(dir string) ([]string, error) {
-	return callByName(d.guard, func() ([]string, error) { return d.fs.List(dir) }, nil)
+	return call(d.guard, func() ([]string, error) { return d.fs.List(dir) }, nil)
 }
 
 func (d guardedFS) Space() (disk.Space, error) { return call(d.guard, d.fs.Space, nil) }
 
 func (d guardedFS) MkdirAll(dir string) error {
-	return d.guard.runByName(func() error { return d.fs.MkdirAll(dir) })
+	return d.guard.run(func() error { return d.fs.MkdirAll(dir) })
 }
 
 func (d guardedFS) Rename(from, to string) error {
-	return d.guard.runByName(func() error { return d.fs.Rename(from, to) })
+	return d.guard.run(func() error { return d.fs.Rename(from, to) })
 }
 
 func (d guardedFS) Remove(name string) error {
-	return d.guard.runByName(func() error { return d.fs.Remove(name) })
+	return d.guard.run(func() error { return d.fs.Remove(name) })
 }
 
 func (d guardedFS) RemoveAll(name string) error {
-	return d.guard.runByName(func() error { return d.fs.RemoveAll(name) })
+	return d.guard.run(func() error { return d.fs.RemoveAll(name) })
 }
 
 func (d guardedFS) SyncDir(dir string) error {
-	return d.guard.runByName(func() error { return d.fs.SyncDir(dir) })
+	return d.guard.run(func() error { return d.fs.SyncDir(dir) })
 }
 
 // guardedFile passes every call of a disk.File through a guard.

@@ -19,6 +19,7 @@ import (
 	"trinas/replica/disk"
 	"trinas/replica/group"
 	"trinas/replica/internal/diskerrors"
+	"trinas/replica/internal/diskhealth"
 )
 
 // Default is the name of the pool in the data directory.
@@ -32,7 +33,8 @@ type Pool struct {
 	Name string
 	// Buffer and SpareBuffers are the memory for indirect writes, which the pool's replicas share.
 	Buffer, SpareBuffers group.Buffer
-	ReadErrors           diskerrors.Counter
+	ReadErrors           *diskerrors.Counter
+	Health               *diskhealth.Monitor
 	// ResyncPace is shared by the resyncs into the pool, and the moves out of it.
 	ResyncPace group.RateLimiter
 	// GuestBytes is the data that clients have written to the pool's replicas since the node started.
@@ -49,8 +51,36 @@ type Pool struct {
 // Dir is a pool's directory, from the time when it was attached until it fails.
 type Dir struct {
 	disk.FS
-	path  string // as the admin has given it
-	guard *guard // nil for the default pool
+	path   string              // as the admin has given it
+	guard  *guard              // nil for the default pool
+	health *diskhealth.Monitor // its pool's
+}
+
+// ListUnlessStalled is List for a caller that also serves other pools. It returns an *Unavailable as soon as the
+// disk is stalled.
+func (d *Dir) ListUnlessStalled(name string) ([]string, error) {
+	if d.guard == nil {
+		return d.List(name)
+	}
+	type result struct {
+		names []string
+		err   error
+	}
+	stall, results := d.health.Stall(), make(chan result, 1)
+	select {
+	case <-stall:
+	default:
+		go func() {
+			names, err := d.List(name)
+			results <- result{names, err}
+		}()
+	}
+	select {
+	case r := <-results:
+		return r.names, r.err
+	case <-stall:
+		return nil, &Unavailable{Pool: d.guard.pool, Cause: "its disk does not answer"}
+	}
 }
 
 // OnFailure calls f in a new goroutine once the directory has failed, unless stop was called before.
@@ -82,8 +112,11 @@ func (p *Pool) IsBusy() bool {
 	return g != nil && g.inFlight.Load() > 0
 }
 
-// attached is called whenever dir has changed.
-func (p *Pool) attached() {
+// attach gives the pool another directory, unless it no longer has old.
+func (p *Pool) attach(old, d *Dir) {
+	if d.health = p.Health; !p.dir.CompareAndSwap(old, d) {
+		return
+	}
 	p.NeedsSweep.Store(true)
 	p.NeedsPurge.Store(true)
 }

@@ -1,6 +1,7 @@
 package pool
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -11,11 +12,10 @@ import (
 	"trinas/replica/disk"
 	"trinas/replica/group"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/diskerrors"
+	"trinas/replica/internal/diskhealth"
 	"trinas/replica/internal/env"
 )
-
-// checkEvery is how often a named pool is checked, or an attempt is made to attach it.
-const checkEvery = time.Second
 
 // Config holds what a Set needs from the node.
 type Config struct {
@@ -28,8 +28,12 @@ type Config struct {
 	OpenDir func(path string) (disk.FS, error)
 	// CloseIdle is called when the process has run out of file descriptors.
 	CloseIdle func()
-	// StuckAfter is how long a named pool's disk may take for a synced write.
+	// StuckAfter is how long a disk may take for a probe, before it counts as stalled.
 	StuckAfter time.Duration
+	// PeerTime is diskhealth.Disk.PeerTime for the pool of that name.
+	PeerTime func(ctx context.Context, pool string) (longest time.Duration, ok bool)
+	// DataDiskErrors counts the read errors of the default pool.
+	DataDiskErrors *diskerrors.Counter
 }
 
 // Set holds the pools of a node.
@@ -46,14 +50,15 @@ type Set struct {
 func New(c Config) *Set {
 	s := &Set{Config: c, changing: make(chan struct{}, 1)}
 	s.pools.Store(&[]*Pool{s.newPool(Default, &Dir{FS: c.Disk, path: c.Disk.Path(".")})})
+	s.Default().ReadErrors = cmp.Or(c.DataDiskErrors, s.Default().ReadErrors)
 	return s
 }
 
 func (s *Set) newPool(name string, d *Dir) *Pool {
-	p := &Pool{Name: name, Buffer: group.NewBuffer(), SpareBuffers: group.NewSpareBuffers()}
+	p := &Pool{Name: name, Buffer: group.NewBuffer(), SpareBuffers: group.NewSpareBuffers(),
+		ReadErrors: &diskerrors.Counter{}, Health: diskhealth.NewMonitor()}
 	p.ctx, p.remove = context.WithCancel(s.Context())
-	p.dir.Store(d)
-	p.attached()
+	p.attach(nil, d)
 	return p
 }
 
@@ -69,7 +74,7 @@ func (s *Set) Open(named []datadir.Pool) {
 	for i, place := range named {
 		s.insert(s.newPool(place.Name, dirs[i]))
 	}
-	s.Go(s.watch)
+	s.Go(s.keepAttached)
 }
 
 // openDir attaches a pool's directory. After an error, the result is one that has failed.
@@ -81,67 +86,17 @@ func (s *Set) openDir(place datadir.Pool) *Dir {
 		if err != nil {
 			return err
 		}
-		g.root = parent.Sub(place.Dir)
+		if g.pin, err = diskhealth.NewPin(parent.Sub(place.Dir)); err != nil {
+			return err
+		}
 		return g.probe()
 	})
 	if err != nil {
 		g.fail(err)
 		return d
 	}
-	d.FS = disk.RetryOnEMFILE(guardedFS{g, g.root}, s.CloseIdle, s.Closing())
+	d.FS = disk.RetryOnEMFILE(guardedFS{g, g.pin.FS()}, s.CloseIdle, s.Closing())
 	return d
-}
-
-// watch checks a named pool until ctx ends, and attaches it again after a failure.
-func (s *Set) watch(ctx context.Context, p *Pool) {
-	if p.IsDefault() {
-		return
-	}
-	var logged error
-	check := func(context.Context) {
-		_, err := p.Dir()
-		if err == nil {
-			err = s.check(p.dir.Load().guard)
-		} else if logged != nil {
-			err = s.reattach(p)
-		}
-		switch {
-		case ctx.Err() != nil:
-		case err != nil && logged == nil:
-			s.Log.Error("a pool is unavailable, and its replicas are out of service", "event", "pool-failed", "pool", p.Name, "path", p.Path(), "err", err)
-		case err == nil && logged != nil:
-			s.Log.Info("a pool is available again", "event", "pool-back", "pool", p.Name, "path", p.Path())
-		}
-		logged = err
-	}
-	check(ctx)
-	env.Repeat(ctx, checkEvery, check)
-}
-
-// check returns the failure of an attached pool. It writes only to a disk that has had an error, or is
-// busy for longer than a look at its free space takes. So an idle one may spin down.
-func (s *Set) check(g *guard) error {
-	busy := g.inFlight.Load() > 0
-	if busy {
-		time.Sleep(10 * time.Millisecond)
-	}
-	if g.hadError.Swap(false) || busy && g.inFlight.Load() > 0 {
-		return g.runWithin(s.StuckAfter, g.probe)
-	}
-	return g.runWithin(s.StuckAfter, g.checkRoot)
-}
-
-// reattach makes one attempt to attach an unavailable pool, and returns the pool's failure.
-func (s *Set) reattach(p *Pool) error {
-	old := p.dir.Load()
-	if place, known := s.placeOf(p.Name); known && old.guard.failure() != nil && old.guard.inFlight.Load() == 0 {
-		// Replace may have given the pool another directory meanwhile.
-		if d := s.openDir(place); p.dir.CompareAndSwap(old, d) {
-			p.attached()
-		}
-	}
-	_, err := p.Dir()
-	return err
 }
 
 func (s *Set) placeOf(name string) (datadir.Pool, bool) {

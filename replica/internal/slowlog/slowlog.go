@@ -18,10 +18,12 @@ package slowlog
 import (
 	"sync"
 	"time"
+
+	"trinas/replica/internal/diskhealth"
 )
 
 // Threshold is the duration from which a write counts as slow.
-const Threshold = 250 * time.Millisecond
+const Threshold = diskhealth.SlowRequest
 
 const (
 	slowSyncs  = 3

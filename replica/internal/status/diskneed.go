@@ -1,18 +1,19 @@
 package status
 
-import "slices"
+import (
+	"slices"
+
+	"trinas/replica/internal/diskhealth"
+)
 
 // DiskNeed says how much the cluster needs the disk of a diskless node.
 type DiskNeed int
 
+// The values are those of diskhealth.Need.
 const (
-	// DiskNotNeeded means that all groups work without that disk.
-	DiskNotNeeded DiskNeed = iota
-	// MajorityNeedsDisk means that the cluster group or a volume of that node has no primary, or no
-	// majority that can store a write. That is also so during an election.
-	MajorityNeedsDisk
-	// GuestsNeedDisk means that requests on some node wait for a volume of that node.
-	GuestsNeedDisk
+	DiskNotNeeded     = DiskNeed(diskhealth.NotNeeded)
+	MajorityNeedsDisk = DiskNeed(diskhealth.MajorityNeeds)
+	GuestsNeedDisk    = DiskNeed(diskhealth.GuestsNeed)
 )
 
 // NeedOfDisk returns how much the volumes with the given names need their replica on a diskless node.

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"trinas/replica/cluster"
+	"trinas/replica/text"
 	"trinas/replica/volume"
 )
 
@@ -23,6 +24,12 @@ type PoolStatus struct {
 	Lack string `json:"lack,omitempty"`
 	// ReadErrors is NodeStatus.ReadErrors for the pool's disk.
 	ReadErrors int `json:"read_errors,omitempty"`
+	// Slow completes the sentence "Its disk ..." while other nodes serve the pool's guests if they can. Stalled
+	// says that the disk gives no answer at the moment.
+	Slow    string `json:"slow,omitempty"`
+	Stalled bool   `json:"stalled,omitempty"`
+	// RequestMs is the time that the disk has lately taken for a request. It is 0 for an idle or fast one.
+	RequestMs int64 `json:"request_ms,omitempty"`
 }
 
 // PoolMove describes a replica that is in another pool than its volume's.
@@ -33,6 +40,8 @@ type PoolMove struct {
 	// Waits says what the move waits for. Failure says why its last attempt has failed.
 	Waits   string `json:"waits,omitempty"`
 	Failure string `json:"failure,omitempty"`
+	// Stuck says that the copy has not gained on the guests' writes for some minutes.
+	Stuck bool `json:"stuck,omitempty"`
 }
 
 // MoveWaits is the error of a move between pools that only has to wait.
@@ -109,13 +118,17 @@ func NextToChangePool(st *Status, id volume.ID, pool string) (node string) {
 	return left[max(slices.IndexFunc(left, st.isFull), 0)].Node
 }
 
-// addPools reports the problems of a node's named pools. Those of the default pool are the node's own.
+// addPools reports the problems of a node's pools. Most of the default pool's are the node's own.
 func (l *Problems) addPools(n *NodeStatus) {
 	for _, p := range n.PoolList() {
+		object := Object{Nodes: n.Name, Pool: p.Name}
+		if p.Slow != "" {
+			l.Add(Warning, "disk-slow", object, "check that disk (journalctl -k, smartctl) and what else uses it, and replace it if it stays slow; "+
+				"other nodes serve its guests if they can", "the disk of pool %s on %s %s", p.Name, n.Name, p.Slow)
+		}
 		if p.Name == cluster.DefaultPool {
 			continue
 		}
-		object := Object{Nodes: n.Name, Pool: p.Name}
 		refill := fmt.Sprintf("mount an empty one at %s and run trinas pool rebuild %s on %s", p.Path, p.Name, n.Name)
 		switch {
 		case p.Unavailable != "":
@@ -132,8 +145,37 @@ func (l *Problems) addPools(n *NodeStatus) {
 	}
 }
 
-// addPoolMove reports a replica whose move to another pool has failed.
+// addMissingPool reports the nodes that could take the place of a volume's lost replica, if none of them has
+// the volume's pool.
+func (l *Problems) addMissingPool(st *Status, v *VolumeStatus) {
+	isLeaving := func(r ReplicaStatus) bool { return st.node(r.Node).Leaving && r.Role != RoleWitness }
+	if v.Pool() == cluster.DefaultPool || len(v.Leaving) > 0 || !slices.ContainsFunc(v.Replicas, isLeaving) {
+		return
+	}
+	var lacking []string
+	for _, n := range st.Nodes {
+		if len(n.PoolList()) == 0 || n.Leaving || slices.Contains(v.DataNodes(), n.Name) {
+			continue
+		}
+		if _, has := n.Pool(v.Pool()); has {
+			return
+		}
+		lacking = append(lacking, n.Name)
+	}
+	if len(lacking) > 0 {
+		l.Add(Warning, "pool-missing", Object{Volume: v.Name, Pool: v.Pool()},
+			fmt.Sprintf("mount a disk, and run trinas pool add %s DIRECTORY on %s; with the replaced node's disk, only the changes are copied", v.Pool(), lacking[0]),
+			"volume %s cannot get a new replica, because pool %s is missing on %s", v.Name, v.Pool(), text.List(lacking, "and"))
+	}
+}
+
+// addPoolMove reports a replica whose move to another pool has failed, or makes no progress.
 func (l *Problems) addPoolMove(v *VolumeStatus, r ReplicaStatus) {
+	if m := r.PoolMove; m != nil && m.Stuck {
+		l.Add(Warning, "pool-move-stuck", Object{Nodes: r.Node, Volume: v.Name},
+			"limit the writes of its guests for a while (trinas top shows them), or raise resync.rate on that node; the move then continues",
+			"the replica of volume %s on %s does not get to pool %s, because its guests write faster than it is copied", v.Name, r.Node, m.To)
+	}
 	if m := r.PoolMove; m != nil && m.Failure != "" {
 		l.Add(Warning, "pool-move-failed", Object{Nodes: r.Node, Volume: v.Name},
 			fmt.Sprintf("fix that cause, and it continues within a minute; or cancel it with trinas volume set %s --pool %s", v.Name, cmp.Or(r.Pool, cluster.DefaultPool)),

@@ -198,7 +198,8 @@ func (l *Problems) addNode(st *Status, n *NodeStatus) {
 	case len(n.ReachedByList()) > 0:
 		l.addCut(st.Node.Name, n.Name)
 	case !n.Connected || linkInUse(n).State == link.Down:
-		l.Add(Warning, "node-unreachable", OnNodes(n.Name), fmt.Sprintf("start it or repair its network; if it is lost permanently, trinas node replace %s", n.Name),
+		l.Add(Warning, "node-unreachable", OnNodes(n.Name), fmt.Sprintf("start it or repair its network; if it was reinstalled and has its data disk, "+
+			"run trinas node resume on %s; if it is lost permanently, trinas node replace %[1]s", n.Name),
 			"node %s is unreachable", n.Name)
 	case n.AddressTrouble != "":
 		l.Add(Warning, "address", OnNodes(n.Name), n.AddressRemedy, "node %s %s", n.Name, n.AddressTrouble)
@@ -225,6 +226,7 @@ func (l *Problems) addVolume(st *Status, v *VolumeStatus) {
 	l.addSpace(v)
 	l.AddAll(v.BadBlockProblems()...)
 	l.addOverdue(v)
+	l.addMissingPool(st, v)
 	if v.Missing > 0 {
 		l.Add(Warning, "replica-missing", Object{Volume: v.Name}, fmt.Sprintf("create it on a node that has none (trinas volume rebuild %s NODE), or join a new node (trinas token)", v.Name),
 			"volume %s lacks a replica", v.Name)

@@ -76,7 +76,7 @@ type replicaAt struct {
 }
 
 // damageOf returns the known damage that makes it unsafe to rely on a member, or "". Such a member still
-// stores writes. But it may not come back after a restart, or it lacks data that others have.
+// stores writes. But it may not come back after a restart, it lacks data that others have, or its disk may be dead.
 func (st *Status) damageOf(v *VolumeStatus, n *NodeStatus) string {
 	switch {
 	case n.Damage != "":
@@ -84,6 +84,10 @@ func (st *Status) damageOf(v *VolumeStatus, n *NodeStatus) string {
 	case v == nil:
 	case slices.Contains(st.lostData, replicaAt{v.ID, n.ID}), v.Verify != nil && verify.LacksGoodCopy(v.Verify, n.Name):
 		return fmt.Sprintf("%s has damaged data of %s", n.Name, v.Name)
+	default:
+		if p, _ := n.Pool(v.replicaOn(n.Name).Pool); p.Stalled {
+			return fmt.Sprintf("the disk of pool %s on %s %s", p.Name, n.Name, p.Slow)
+		}
 	}
 	return ""
 }

@@ -116,8 +116,10 @@ func (r pauseReason) Unwrap() error { return errReplicaUnavailable }
 
 // isCurrent reports whether a node can take part at once.
 func (p *pass) isCurrent(ctx context.Context, st *group.Status, id uint64) bool {
-	return id == p.vf.Self || st.Members[id].UpToDate && !st.Members[id].Silent && p.whyUnavailable(ctx, id) == ""
+	return id == p.vf.Self || canCompare(st.Members[id]) && p.whyUnavailable(ctx, id) == ""
 }
+
+func canCompare(p group.Progress) bool { return p.UpToDate && !p.Silent && !p.Stalled }
 
 // whyUnavailable returns the reason why a node cannot take part, or "" if it can.
 func (p *pass) whyUnavailable(ctx context.Context, id uint64) string {
@@ -157,7 +159,7 @@ func (p *pass) cancelIfSilent(node uint64, cancel func()) (stop func()) {
 			case <-stopped:
 				return
 			}
-			if st, _ := p.g.Status(); st.Members[node].Silent {
+			if st, _ := p.g.Status(); st.Members[node].Silent || st.Members[node].Stalled {
 				cancel()
 			}
 		}

@@ -213,7 +213,8 @@ func (w *repairWorker) attempt(ctx context.Context, key jobKey, j *job) (retry b
 // repairBad makes one attempt to repair an extent's bad blocks.
 func (w *repairWorker) repairBad(ctx context.Context, at volume.ExtentAt) error {
 	vf, g := w.vf, w.g
-	done, err := vf.repairByChecksum(ctx, g, at.ID, at.Offset)
+	fetched, err := vf.repairByChecksum(ctx, g, at.ID, at.Offset)
+	done := fetched == repaired
 	if err != nil {
 		return err
 	}

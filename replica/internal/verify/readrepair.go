@@ -25,6 +25,9 @@ import (
 // readRepairTimeout is how long a read waits for correct bytes before it fails.
 const readRepairTimeout = 3 * time.Second
 
+// spinUpWait is how much longer it waits while a replica's disk is slow to answer. That disk may have been asleep.
+const spinUpWait = 20 * time.Second
+
 // RepairBlock returns once the block may be read again. It returns bad if no replica has provided
 // its correct content in time, and has recorded the block then. Any other error means that the outcome
 // is unknown.
@@ -44,6 +47,9 @@ func (vf *Verifier) RepairBlock(ctx context.Context, g *Replica, bad *volume.Bad
 			return err
 		}
 		readable := result == repaired
+		if result == awaitsDisk {
+			began = time.Now()
+		}
 		// A replica whose disk has just stalled can use up the time of the first attempt. It is not up to
 		// date afterwards, so the second attempt leaves it out.
 		if final = result == unrepairable || try > 0 && time.Since(began) >= readRepairTimeout; !readable {
@@ -82,6 +88,7 @@ type outcome int
 
 const (
 	undecided    outcome = iota // another attempt may help
+	awaitsDisk                  // the same, once the disk of another replica has answered
 	repaired                    // all of it may be read
 	unrepairable                // the replicas have provided what they can
 )
@@ -100,10 +107,11 @@ func (g *Replica) failUnlessUnsettled(err error) error {
 // take seconds for each damaged extent.
 func (vf *Verifier) repairBlock(ctx context.Context, g *Replica, bad *volume.BadBlock) (outcome, error) {
 	at, began := volume.ExtentOf(bad), time.Now()
-	if done, err := vf.repairByChecksum(ctx, g, at.ID, at.Offset); done || err != nil {
+	fetched, err := vf.repairByChecksum(ctx, g, at.ID, at.Offset)
+	if fetched == repaired || err != nil {
 		return repaired, err
 	}
-	_, _, err := vf.askRepair(ctx, g, at.ID, at.Offset)
+	_, _, err = vf.askRepair(ctx, g, at.ID, at.Offset)
 	switch {
 	case !g.Leads():
 		return undecided, group.ErrNotPrimary // the leader answers the read sooner than the repair is applied here
@@ -112,6 +120,8 @@ func (vf *Verifier) repairBlock(ctx context.Context, g *Replica, bad *volume.Bad
 	case err == nil && vf.allUpToDate(g):
 		g.shortOfCopies.end()
 		return unrepairable, nil
+	case fetched == awaitsDisk && g.awaitingDisk.lasted(began) < spinUpWait:
+		return awaitsDisk, nil
 	case (err == nil || errors.Is(err, errTooFewReplicas)) && g.shortOfCopies.lasted(began) >= readRepairTimeout:
 		return unrepairable, nil
 	}
@@ -126,7 +136,7 @@ func (vf *Verifier) currentPeers(g *Replica) (current, all int) {
 		if id == vf.Self {
 			continue
 		}
-		if all++; st.Members[id].UpToDate && !st.Members[id].Silent && vf.Net.Connected(id) {
+		if all++; canCompare(st.Members[id]) && vf.Net.Connected(id) {
 			current++
 		}
 	}
@@ -139,14 +149,21 @@ func (vf *Verifier) allUpToDate(g *Replica) bool {
 }
 
 // repairByChecksum asks the other replicas for the extent, until all its bad blocks are repaired.
-func (vf *Verifier) repairByChecksum(ctx context.Context, g *Replica, file volume.FileID, off uint64) (done bool, err error) {
+func (vf *Verifier) repairByChecksum(ctx context.Context, g *Replica, file volume.FileID, off uint64) (result outcome, err error) {
 	st, _ := g.Status()
 	for _, id := range st.DataNodes() {
 		if id == vf.Self || !vf.Net.Connected(id) {
 			continue
 		}
+		if st.Members[id].Stalled {
+			result = awaitsDisk
+			continue
+		}
 		calling, cancel := context.WithTimeout(ctx, readRepairTimeout/2) // a frozen node leaves time for the other
 		answer, err := vf.Net.Call(calling, id, newCall(g.ID, callAsOf), appendPlace(nil, file, off))
+		if calling.Err() != nil && !st.Members[id].Silent {
+			result = awaitsDisk
+		}
 		if cancel(); err != nil || len(answer) != ExtentReplyBytes {
 			continue
 		}
@@ -154,13 +171,13 @@ func (vf *Verifier) repairByChecksum(ctx context.Context, g *Replica, file volum
 		left, err := g.Volume.RepairFrom(volume.ExtentAt{ID: file, Offset: off}, extent, index)
 		vf.Net.Free(answer)
 		if err != nil {
-			return false, g.failUnlessUnsettled(err)
+			return undecided, g.failUnlessUnsettled(err)
 		}
 		if left == 0 {
-			return true, nil
+			return repaired, nil
 		}
 	}
-	return false, nil
+	return result, nil
 }
 
 // alonePeriod is the time for which a leader has lacked the replicas that it wants to compare with.

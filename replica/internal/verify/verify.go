@@ -84,6 +84,7 @@ type Replica struct {
 	state         replicaState
 	alone         alonePeriod             // without any other replica
 	shortOfCopies alonePeriod             // without some of them
+	awaitingDisk  alonePeriod             // with one whose disk gives no answer
 	refused       atomic.Pointer[refusal] // the latest
 	repairs       repairQueue
 	control       turn // is taken to start or stop a verification

@@ -59,6 +59,7 @@ type sums struct {
 	consistent func() bool                       // Config.Consistent
 	xxh3       atomic.Bool                       // new checksums are of that kind
 	any        atomic.Bool                       // a checksum file exists or existed; otherwise none is looked for
+	narrowing  atomic.Pointer[failedRead]        // the latest one, or nil
 	crowded    chan struct{}                     // wakes the background goroutine that saves pages (1 buffered)
 	swept      bool                              // leftovers of earlier runs are removed; only checkpoints use it
 

@@ -2,6 +2,7 @@ package object
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"io"
@@ -53,19 +54,71 @@ const ReadPieceBytes = 256 << 10
 
 type readFunc func(p []byte, off int64) (int, error)
 
-// readAround is like read, but gives Filler for unreadable blocks. readBlock reads one aligned block.
-func (s *sums) readAround(id ID, p []byte, off int64, read, readBlock readFunc) (int, error) {
-	if !s.anyUnreadable(id, off, off+int64(len(p))) {
-		if n, err := read(p, off); !disk.IsUnreadable(err) || !s.diskWorks() {
-			return n, err
-		}
+// readAround is like read, but gives Filler for unreadable blocks. readDirect reads whole aligned blocks.
+func (s *sums) readAround(id ID, p []byte, off int64, read, readDirect readFunc) (int, error) {
+	end := off + int64(len(p))
+	if s.narrowing.Load().overlaps(id, off, end) {
+		return s.readBlocks(id, p, off, readDirect)
 	}
-	return s.readBlocks(id, p, off, readBlock)
+	if known := s.unreadable.within(id, uint64(off-off%disk.BlockBytes), extent.BlocksOf(uint64(end))*disk.BlockBytes); len(known) > 0 {
+		return s.readBetween(id, p, off, known, readDirect)
+	}
+	n, err := read(p, off)
+	if !disk.IsUnreadable(err) {
+		return n, err
+	}
+	failed := &failedRead{id, off, end}
+	s.narrowing.Store(failed)
+	defer s.narrowing.CompareAndSwap(failed, nil)
+	if !s.diskWorks() {
+		return n, err
+	}
+	return s.readBlocks(id, p, off, readDirect)
 }
 
-func (s *sums) anyUnreadable(id ID, off, end int64) bool {
-	blocks := s.unreadable.within(id, uint64(off-off%disk.BlockBytes), extent.BlocksOf(uint64(end))*disk.BlockBytes)
-	return slices.ContainsFunc(blocks, func(at uint64) bool { return s.isUnreadable(id, at) })
+// readBetween reads each of the known blocks alone, and each run between them at once. Block by block, an extent
+// takes a busy hard disk seconds, and a resync's request would never end in time.
+func (s *sums) readBetween(id ID, p []byte, off int64, known []uint64, readDirect readFunc) (n int, err error) {
+	slices.Sort(known)
+	for n < len(p) && err == nil {
+		at, got := off+int64(n), 0
+		if len(known) > 0 && int64(known[0]) <= at {
+			got, err = s.readBlocks(id, p[n:min(len(p), int(int64(known[0])+disk.BlockBytes-off))], at, readDirect)
+			known = known[1:]
+		} else if len(known) > 0 {
+			got, err = s.readRun(id, p[n:int64(known[0])-off], at, readDirect)
+		} else {
+			got, err = s.readRun(id, p[n:], at, readDirect)
+		}
+		n += got
+	}
+	return n, err
+}
+
+// readRun reads bytes of which no block is known to be unreadable.
+func (s *sums) readRun(id ID, p []byte, off int64, readDirect readFunc) (int, error) {
+	skip := int(off % disk.BlockBytes)
+	b := disk.AlignedBytes(int(extent.BlocksOf(uint64(skip+len(p)))) * disk.BlockBytes)
+	got, err := readDirect(b, off-int64(skip))
+	if disk.IsUnreadable(err) {
+		return s.readBlocks(id, p, off, readDirect)
+	}
+	n := copy(p, b[min(skip, got):got])
+	if n == len(p) {
+		return n, nil
+	}
+	return n, cmp.Or(err, io.EOF)
+}
+
+// failedRead is a read whose unreadable blocks are not known yet. Other reads of its bytes go block by block too.
+// Each would otherwise hold the disk up for seconds, between two of the blocks that the first one reads.
+type failedRead struct {
+	id       ID
+	off, end int64
+}
+
+func (r *failedRead) overlaps(id ID, off, end int64) bool {
+	return r != nil && r.id == id && r.off < end && off < r.end
 }
 
 func (s *sums) isUnreadable(id ID, off uint64) bool {

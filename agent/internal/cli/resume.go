@@ -193,7 +193,7 @@ func resumedText(r resumed) string {
 
 // checkNotReinstalled keeps trinas init from creating a second cluster beside this host's old node.
 func checkNotReinstalled(node string) error {
-	cfg, err := config.Load(config.Path, true)
+	cfg, err := loadValid(config.Path, true)
 	if err != nil {
 		return nil // the agent has its own copy, and decides
 	}

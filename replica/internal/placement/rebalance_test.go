@@ -10,6 +10,7 @@ import (
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/status"
+	"trinas/replica/volume"
 	"trinas/test/seeds"
 )
 
@@ -24,7 +25,7 @@ func clusterOf(freeGiB ...uint64) *status.Status {
 }
 
 func addVolume(st *status.Status, name, pool string, usedGiB uint64, nodes ...string) {
-	v := status.VolumeStatus{Name: name, Primary: nodes[0], UsedBytes: usedGiB * gib, Settings: map[string]string{cluster.PoolSetting: pool}}
+	v := status.VolumeStatus{ID: volume.ID(len(st.Volumes) + 2), Name: name, Primary: nodes[0], UsedBytes: usedGiB * gib, Settings: map[string]string{cluster.PoolSetting: pool}}
 	for _, node := range nodes {
 		v.Replicas = append(v.Replicas, status.ReplicaStatus{Node: node, State: status.UpToDate, Pool: pool})
 	}
@@ -119,7 +120,11 @@ func makeMove(t *testing.T, st *status.Status, m Move, evacuates bool) {
 		return &status.PoolStatus{}
 	}
 	from, to, health := pool(m.From), pool(m.To), nodeNamed(st, m.To).Health
-	if holds(v, m.To) || to.FreeBytes < v.UsedBytes+to.TotalBytes/7 || to.Name == "" || health == status.Unfit {
+	keep := to.TotalBytes / 7
+	if !nodeNamed(st, m.From).Connected { // the move restores the redundancy
+		keep = 0
+	}
+	if holds(v, m.To) || to.FreeBytes < v.UsedBytes+keep || to.Name == "" || health == status.Unfit {
 		t.Fatalf("%+v: the target has a replica, or is %s with %+v", m, health, to)
 	}
 	degraded := slices.ContainsFunc(v.Replicas, func(r status.ReplicaStatus) bool { return r.State != status.UpToDate })
